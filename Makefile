@@ -76,9 +76,10 @@ fuzz: ## run each fuzz target for FUZZ_SECONDS (60); FUZZ=name selects one
 	@scripts/setup.sh fuzz
 	@scripts/fuzz.sh
 
-fmt: ## format all C files with clang-format
-	@scripts/setup.sh check
+fmt: ## format C with clang-format, and TypeScript with Biome
+	@scripts/setup.sh test check
 	@scripts/fmt.sh
+	@node_modules/.bin/biome check --write
 
 package: build ## build a .deb, a tarball and a container image in build/package; WHAT=deb selects one
 	@scripts/setup.sh package

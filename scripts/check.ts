@@ -5,214 +5,248 @@
 //
 // The parts run concurrently. build/release must be up to date, because the call graph and the compiler options come
 // from it.
-import { execFileSync, spawn } from "node:child_process";
-import { existsSync, readFileSync } from "node:fs";
-import { cpus } from "node:os";
-import { basename, dirname, join } from "node:path";
-import { anchorsOf, linksOf } from "./docs/markdown.js";
+import { execFileSync, spawn } from 'node:child_process';
+import { existsSync, readFileSync } from 'node:fs';
+import { cpus } from 'node:os';
+import { basename, dirname, join } from 'node:path';
+import { anchorsOf, linksOf } from './docs/markdown.js';
 
 // The number of upward dependencies and cycles that are allowed between the directories of src/.
-const ALLOWED_LAYER_FAULTS = "0,0";
+const ALLOWED_LAYER_FAULTS = '0,0';
 const COLUMNS = 120;
 const TIDY_FILES = 12;
 const SHOWN = 40;
 
 const git = (...args: string[]) =>
-    execFileSync("git", args, { encoding: "utf8", stdio: "pipe" }).split("\n").filter(Boolean);
-const tracked = git("ls-files", "--cached", "--others", "--exclude-standard").filter((f) => existsSync(f));
+  execFileSync('git', args, { encoding: 'utf8', stdio: 'pipe' }).split('\n').filter(Boolean);
+const tracked = git('ls-files', '--cached', '--others', '--exclude-standard').filter((f) => existsSync(f));
 const matching = (pattern: RegExp) => tracked.filter((f) => pattern.test(f));
-const read = (file: string) => readFileSync(file, "utf8");
+const read = (file: string) => readFileSync(file, 'utf8');
 
 interface Result {
-    summary: string; // printed if there are no faults
-    faults: string[];
-    skipped?: boolean;
+  summary: string; // printed if there are no faults
+  faults: string[];
+  skipped?: boolean;
 }
 
 // A line of a matching file violates the rule if it matches `pattern` and does not match `unless`.
 interface Rule {
-    files: RegExp;
-    pattern: RegExp;
-    unless?: RegExp;
-    advice: string;
+  files: RegExp;
+  pattern: RegExp;
+  unless?: RegExp;
+  advice: string;
 }
 const source = /^src\/.*\.[ch]$/;
 // Maps each third-party header to the only directory that may include it.
 const headers = {
-    "rocksdb/c.h": "store", "duckdb.h": "duck", "pg_query.h": "sql", "llhttp.h": "http", "curl/curl.h": "fetch",
-    "histedit.h": "cli", "libstemmer.h": "text", "raft.h": "cluster", "stringprep.h": "auth",
-    "librdkafka/rdkafka.h": "connector",
+  'rocksdb/c.h': 'store',
+  'duckdb.h': 'duck',
+  'pg_query.h': 'sql',
+  'llhttp.h': 'http',
+  'curl/curl.h': 'fetch',
+  'histedit.h': 'cli',
+  'libstemmer.h': 'text',
+  'raft.h': 'cluster',
+  'stringprep.h': 'auth',
+  'librdkafka/rdkafka.h': 'connector',
 };
 
 // The layers of the console, lowest first.
-const uiLayers = ["app", "data", "parts", "frame", "pages"];
+const uiLayers = ['app', 'data', 'parts', 'frame', 'pages'];
 
 const banned: Rule[] = [
-    {
-        files: source,
-        pattern: /\b(strcpy|strcat|v?sprintf|gets|strtok|alloca)\(/,
-        advice: "it does not check the size of its buffer; use snprintf or struct kl_buf",
-    },
-    { files: source, pattern: /\bato(i|l|ll|f)\(/, advice: "it cannot report invalid input; use strtol" },
-    { files: source, pattern: /\b(gmtime|localtime|asctime|ctime|rand)\(/, advice: "it is not thread-safe" },
-    {
-        files: /^(tests|sdk\/test)\/(?!(unit|it)\/live).*\.([ch]|tsx?)$/,
-        pattern: /\b(u?sleep\(|setTimeout\(\w+, )[\d_]+\)/,
-        unless: /\/[/*]/,
-        advice: "wait with eventually() or WAIT_FOR(), or explain the delay in a comment on this line",
-    },
-    ...uiLayers.slice(0, -1).map((layer, i) => ({
-        files: new RegExp(`^ui/src/${layer}/`),
-        pattern: new RegExp(`from '(\\.\\./)+(${uiLayers.slice(i + 1).join("|")})/`),
-        unless: /^import type/,
-        advice: `ui/src/${layer}/ may import only from earlier layers: ${uiLayers.join(", ")}`,
-    })),
-    { files: /^ui\/src\/pages\/\w+\//, pattern: /from '\.\.\/\w/, advice: "a page must not import from another page" },
-    ...Object.entries(headers).map(([name, directory]) => ({
-        files: new RegExp(`^src/(?!${directory}/).*\\.[ch]$`),
-        pattern: new RegExp(`#include [<"]${name}`),
-        advice: `only src/${directory}/ may include it`,
-    })),
+  {
+    files: source,
+    pattern: /\b(strcpy|strcat|v?sprintf|gets|strtok|alloca)\(/,
+    advice: 'it does not check the size of its buffer; use snprintf or struct kl_buf',
+  },
+  { files: source, pattern: /\bato(i|l|ll|f)\(/, advice: 'it cannot report invalid input; use strtol' },
+  { files: source, pattern: /\b(gmtime|localtime|asctime|ctime|rand)\(/, advice: 'it is not thread-safe' },
+  {
+    files: /^(tests|sdk\/test)\/(?!(unit|it)\/live).*\.([ch]|tsx?)$/,
+    pattern: /\b(u?sleep\(|setTimeout\(\w+, )[\d_]+\)/,
+    unless: /\/[/*]/,
+    advice: 'wait with eventually() or WAIT_FOR(), or explain the delay in a comment on this line',
+  },
+  ...uiLayers.slice(0, -1).map((layer, i) => ({
+    files: new RegExp(`^ui/src/${layer}/`),
+    pattern: new RegExp(`from '(\\.\\./)+(${uiLayers.slice(i + 1).join('|')})/`),
+    unless: /^import type/,
+    advice: `ui/src/${layer}/ may import only from earlier layers: ${uiLayers.join(', ')}`,
+  })),
+  { files: /^ui\/src\/pages\/\w+\//, pattern: /from '\.\.\/\w/, advice: 'a page must not import from another page' },
+  ...Object.entries(headers).map(([name, directory]) => ({
+    files: new RegExp(`^src/(?!${directory}/).*\\.[ch]$`),
+    pattern: new RegExp(`#include [<"]${name}`),
+    advice: `only src/${directory}/ may include it`,
+  })),
 ];
 
 function checkRules(rules: Rule[]): Result {
-    const faults: string[] = [];
-    const files = new Set<string>();
-    for (const { files: which, pattern, unless, advice } of rules) {
-        for (const file of matching(which)) {
-            files.add(file);
-            read(file).split("\n").forEach((line, i) => {
-                const found = pattern.exec(line.replace(/^\s*(\/?\*|\/\/).*/, ""));
-                if (found && !unless?.test(line)) faults.push(`${file}:${i + 1}: ${found[0]}: ${advice}`);
-            });
-        }
+  const faults: string[] = [];
+  const files = new Set<string>();
+  for (const { files: which, pattern, unless, advice } of rules) {
+    for (const file of matching(which)) {
+      files.add(file);
+      read(file)
+        .split('\n')
+        .forEach((line, i, lines) => {
+          const found = pattern.exec(line.replace(/^\s*(\/?\*|\/\/).*/, ''));
+          // The formatter moves a comment from the end of `{` to the next line.
+          const context = line.endsWith('{') ? line + lines[i + 1] : line;
+          if (found && !unless?.test(context)) faults.push(`${file}:${i + 1}: ${found[0]}: ${advice}`);
+        });
     }
-    return { summary: `${files.size} files`, faults };
+  }
+  return { summary: `${files.size} files`, faults };
 }
 
 function checkLines(): Result {
-    const files = matching(/\.([ch]|tsx?|sh)$/);
-    const faults = files.flatMap((file) => read(file).split("\n").map((line) => [...line].length)
-        .flatMap((n, i) => n > COLUMNS ? [`${file}:${i + 1}: ${n} columns`] : []));
-    return { summary: `${files.length} files`, faults };
+  const files = matching(/\.([ch]|sh)$/);
+  const faults = files.flatMap((file) =>
+    read(file)
+      .split('\n')
+      .map((line) => [...line].length)
+      .flatMap((n, i) => (n > COLUMNS ? [`${file}:${i + 1}: ${n} columns`] : [])),
+  );
+  return { summary: `${files.length} files`, faults };
 }
 
 // Reports settings that are parsed but never used.
 function checkConfig(): Result {
-    const keys = [...read("api/config.def").matchAll(/^KL_CONFIG_\w+\("([^"]+)", ([a-z0-9_]+),/gm)];
-    const parses = (f: string) => basename(f).startsWith("config") && basename(f) !== "config_shared.c";
-    const readers = matching(/^src\/.*\.[ch]$/).filter((f) => !parses(f)).map(read).join("\n");
-    const words = new Set(readers.match(/\w+/g));
-    const faults = keys.filter((k) => !words.has(k[2]!)).map((k) => `api/config.def: nothing reads ${k[1]}`);
-    return { summary: `${keys.length} keys, all read`, faults };
+  const keys = [...read('api/config.def').matchAll(/^KL_CONFIG_\w+\("([^"]+)", ([a-z0-9_]+),/gm)];
+  const parses = (f: string) => basename(f).startsWith('config') && basename(f) !== 'config_shared.c';
+  const readers = matching(/^src\/.*\.[ch]$/)
+    .filter((f) => !parses(f))
+    .map(read)
+    .join('\n');
+  const words = new Set(readers.match(/\w+/g));
+  const faults = keys.filter((k) => !words.has(k[2]!)).map((k) => `api/config.def: nothing reads ${k[1]}`);
+  return { summary: `${keys.length} keys, all read`, faults };
 }
 
 // Reports broken links and anchors in documents, and paths in code spans that are not the suffix of an existing path.
 function checkPaths(): Result {
-    const there = new Set<string>();
-    for (const file of tracked) {
-        const parts = file.split("/");
-        for (let end = parts.length; end > 0; end--) {
-            for (let from = 0; from < end; from++) there.add(parts.slice(from, end).join("/"));
-        }
+  const there = new Set<string>();
+  for (const file of tracked) {
+    const parts = file.split('/');
+    for (let end = parts.length; end > 0; end--) {
+      for (let from = 0; from < end; from++) there.add(parts.slice(from, end).join('/'));
     }
-    Object.keys(headers).forEach((name) => there.add(name));
-    const exists = (path: string) => {
-        const pattern = new RegExp(`^${path.replaceAll(".", "\\.").replace(/\*|<\w+>/g, "[^/]*")}$`);
-        return there.has(path) || (/[*<]/.test(path) && [...there].some((f) => pattern.test(f)));
-    };
-    const faults: string[] = [];
-    let count = 0;
-    for (const file of matching(/\.md$/).filter((f) => !/^Status: withdrawn/m.test(read(f)))) {
-        for (const { path, anchor, line } of linksOf(read(file))) {
-            const target = path === "" ? file : join(dirname(file), path);
-            count++;
-            if (!existsSync(target)) {
-                faults.push(`${file}:${line}: ${target} does not exist`);
-            } else if (anchor && !anchorsOf(read(target)).includes(anchor)) {
-                faults.push(`${file}:${line}: ${target} has no heading #${anchor}`);
-            }
-        }
-        // Do not check the file paths in the tutorial, because they refer to the reader's own project.
-        if (file === "docs/start/tutorial.md") continue;
-        read(file).split("\n").forEach((line, i) => {
-            const named = [...line.matchAll(/`([\w.*<>/-]+)`/g)].map((m) => m[1]!).filter((path) =>
-                /^(src|tests|docs|scripts|bench|api|cmake)\/|^[\w*<>/-]+\.(c|h|def|ts|sh|md|slt)$/.test(path));
-            for (const path of named.map((p) => p.replace(/\/$/, ""))) {
-                count++;
-                if (!exists(path)) faults.push(`${file}:${i + 1}: ${path} does not exist`);
-            }
-        });
+  }
+  Object.keys(headers).forEach((name) => there.add(name));
+  const exists = (path: string) => {
+    const pattern = new RegExp(`^${path.replaceAll('.', '\\.').replace(/\*|<\w+>/g, '[^/]*')}$`);
+    return there.has(path) || (/[*<]/.test(path) && [...there].some((f) => pattern.test(f)));
+  };
+  const faults: string[] = [];
+  let count = 0;
+  for (const file of matching(/\.md$/).filter((f) => !/^Status: withdrawn/m.test(read(f)))) {
+    for (const { path, anchor, line } of linksOf(read(file))) {
+      const target = path === '' ? file : join(dirname(file), path);
+      count++;
+      if (!existsSync(target)) {
+        faults.push(`${file}:${line}: ${target} does not exist`);
+      } else if (anchor && !anchorsOf(read(target)).includes(anchor)) {
+        faults.push(`${file}:${line}: ${target} has no heading #${anchor}`);
+      }
     }
-    return { summary: `${count} paths in documents`, faults };
+    // Do not check the file paths in the tutorial, because they refer to the reader's own project.
+    if (file === 'docs/start/tutorial.md') continue;
+    read(file)
+      .split('\n')
+      .forEach((line, i) => {
+        const named = [...line.matchAll(/`([\w.*<>/-]+)`/g)]
+          .map((m) => m[1]!)
+          .filter((path) =>
+            /^(src|tests|docs|scripts|bench|api|cmake)\/|^[\w*<>/-]+\.(c|h|def|ts|sh|md|slt)$/.test(path),
+          );
+        for (const path of named.map((p) => p.replace(/\/$/, ''))) {
+          count++;
+          if (!exists(path)) faults.push(`${file}:${i + 1}: ${path} does not exist`);
+        }
+      });
+  }
+  return { summary: `${count} paths in documents`, faults };
 }
 
 // Runs a program. If it fails, each line of its output is a fault.
 async function run(summary: string, command: string, ...args: string[]): Promise<Result> {
-    const child = spawn(command, args, { stdio: ["ignore", "pipe", "pipe"] });
-    let out = "";
-    for (const stream of [child.stdout, child.stderr]) stream.setEncoding("utf8").on("data", (text) => (out += text));
-    const status = await new Promise<number | null>((done, fail) => child.on("error", fail).on("close", done));
-    const lines = out.split("\n").filter(Boolean);
-    const faults = status === 0 ? [] : [...lines, `${command} exited with status ${status}`];
-    return { summary: summary || (lines.at(-1) ?? ""), faults };
+  const child = spawn(command, args, { stdio: ['ignore', 'pipe', 'pipe'] });
+  let out = '';
+  for (const stream of [child.stdout, child.stderr]) stream.setEncoding('utf8').on('data', (text) => (out += text));
+  const status = await new Promise<number | null>((done, fail) => child.on('error', fail).on('close', done));
+  const lines = out.split('\n').filter(Boolean);
+  const faults = status === 0 ? [] : [...lines, `${command} exited with status ${status}`];
+  return { summary: summary || (lines.at(-1) ?? ''), faults };
 }
 
 // The versions in Debian 12. Other versions format some code differently, and have other warnings.
-const toolVersions = { "clang-format": "14", "clang-tidy": "14", shellcheck: "0.9" };
+const toolVersions = { 'clang-format': '14', 'clang-tidy': '14', shellcheck: '0.9' };
 
 // Runs a check only if the installed tool has the version that the sources conform to.
 async function withTool(tool: keyof typeof toolVersions, check: () => Promise<Result>): Promise<Result> {
-    const version = /version:? ([\d.]+)/.exec(execFileSync(tool, ["--version"], { encoding: "utf8" }))?.[1];
-    if (version?.startsWith(`${toolVersions[tool]}.`)) return await check();
-    return { summary: `needs ${tool} ${toolVersions[tool]}, but ${version} is installed`, faults: [], skipped: true };
+  const version = /version:? ([\d.]+)/.exec(execFileSync(tool, ['--version'], { encoding: 'utf8' }))?.[1];
+  if (version?.startsWith(`${toolVersions[tool]}.`)) return await check();
+  return { summary: `needs ${tool} ${toolVersions[tool]}, but ${version} is installed`, faults: [], skipped: true };
 }
 
 async function checkFormat(): Promise<Result> {
-    const { summary, faults } = await run("clang-format", "scripts/fmt.sh", "--check");
-    return { summary, faults: [...new Set(faults.flatMap((line) => /^([^:]+:\d+):/.exec(line)?.[1] ?? []))] };
+  const { summary, faults } = await run('clang-format', 'scripts/fmt.sh', '--check');
+  return { summary, faults: [...new Set(faults.flatMap((line) => /^([^:]+:\d+):/.exec(line)?.[1] ?? []))] };
 }
 
 // Runs clang-tidy on the files that differ from the main branch, or from the previous commit if this is that branch.
 async function checkChanged(): Promise<Result> {
-    const base = ["origin/main", "main", "HEAD~1"].flatMap((ref) => {
-        try {
-            return git("merge-base", "HEAD", ref).filter((commit) => commit !== git("rev-parse", "HEAD")[0]);
-        } catch {
-            return []; // the ref does not exist
-        }
-    })[0] ?? "HEAD";
-    const changed = git("diff", "--name-only", "--diff-filter=d", base, "--", "src/*.c");
-    const some = changed.slice(0, TIDY_FILES);
-    const results = await Promise.all(some.map((_, i) => i).filter((i) => i < cpus().length).map((lane) =>
-        run("", "clang-tidy", "-p", "build/release", "--quiet", ...some.filter((_, i) => i % cpus().length === lane))));
-    const faults = results.flatMap((r) => r.faults.filter((line) => /: (warning|error):/.test(line)));
-    return { summary: `${some.length} of ${changed.length} changed files`, faults };
+  const base =
+    ['origin/main', 'main', 'HEAD~1'].flatMap((ref) => {
+      try {
+        return git('merge-base', 'HEAD', ref).filter((commit) => commit !== git('rev-parse', 'HEAD')[0]);
+      } catch {
+        return []; // the ref does not exist
+      }
+    })[0] ?? 'HEAD';
+  const changed = git('diff', '--name-only', '--diff-filter=d', base, '--', 'src/*.c');
+  const some = changed.slice(0, TIDY_FILES);
+  const results = await Promise.all(
+    some
+      .map((_, i) => i)
+      .filter((i) => i < cpus().length)
+      .map((lane) =>
+        run('', 'clang-tidy', '-p', 'build/release', '--quiet', ...some.filter((_, i) => i % cpus().length === lane)),
+      ),
+  );
+  const faults = results.flatMap((r) => r.faults.filter((line) => /: (warning|error):/.test(line)));
+  return { summary: `${some.length} of ${changed.length} changed files`, faults };
 }
 
 // The shell scripts to check. The other scripts in bench/ are left out, because bench/run.sh sources them.
 const scripts = matching(/\.sh$|^\.ci\/run$/).filter((f) => !/^bench\/(?!run)/.test(f));
 const parts: Record<string, () => Result | Promise<Result>> = {
-    format: () => withTool("clang-format", checkFormat),
-    lines: checkLines,
-    calls: () => checkRules(banned),
-    config: checkConfig,
-    paths: checkPaths,
-    layers: () => run("", "node_modules/.bin/tsx", "scripts/layers.ts", "--allow", ALLOWED_LAYER_FAULTS),
-    types: () => run("tsc", "node_modules/.bin/tsc", "--noEmit"),
-    ui: () => run("tsc", "node_modules/.bin/tsc", "--noEmit", "-p", "ui"),
-    current: () => run("generated files", "node_modules/.bin/tsx", "scripts/generate.ts", "--check"),
-    prose: () => run("", "node_modules/.bin/tsx", "scripts/prose/main.ts"),
-    shell: () => withTool("shellcheck", () =>
-        run(`${scripts.length} scripts`, "shellcheck", "-x", "-P", "bench", "-S", "warning", "-f", "gcc", ...scripts)),
-    tidy: () => withTool("clang-tidy", checkChanged),
+  format: () => withTool('clang-format', checkFormat),
+  lines: checkLines,
+  calls: () => checkRules(banned),
+  config: checkConfig,
+  paths: checkPaths,
+  layers: () => run('', 'node_modules/.bin/tsx', 'scripts/layers.ts', '--allow', ALLOWED_LAYER_FAULTS),
+  biome: () => run('', 'node_modules/.bin/biome', 'check', '--error-on-warnings', '--colors=off'),
+  types: () => run('tsc', 'node_modules/.bin/tsc', '--noEmit'),
+  ui: () => run('tsc', 'node_modules/.bin/tsc', '--noEmit', '-p', 'ui'),
+  current: () => run('generated files', 'node_modules/.bin/tsx', 'scripts/generate.ts', '--check'),
+  prose: () => run('', 'node_modules/.bin/tsx', 'scripts/prose/main.ts'),
+  shell: () =>
+    withTool('shellcheck', () =>
+      run(`${scripts.length} scripts`, 'shellcheck', '-x', '-P', 'bench', '-S', 'warning', '-f', 'gcc', ...scripts),
+    ),
+  tidy: () => withTool('clang-tidy', checkChanged),
 };
 const advice: Record<string, string> = {
-    format: "`make fmt` formats them",
-    layers: "a directory may use only those that precede it in src/CMakeLists.txt",
-    lines: `a line has at most ${COLUMNS} columns`,
-    prose: "see the writing rules in CONTRIBUTING.md",
-    ui: "`make setup` installs its packages",
+  format: '`make fmt` formats them',
+  biome: '`make fmt` formats them, and applies the safe fixes',
+  layers: 'a directory may use only those that precede it in src/CMakeLists.txt',
+  lines: `a line has at most ${COLUMNS} columns`,
+  prose: 'see the writing rules in CONTRIBUTING.md',
+  ui: '`make setup` installs its packages',
 };
 
 const chosen = process.argv.length > 2 ? process.argv.slice(2) : Object.keys(parts);
@@ -220,17 +254,17 @@ let passed = 0;
 let failed = 0;
 const running = chosen.map((name) => [name, Promise.resolve().then(parts[name])] as const);
 for (const [name, result] of running) {
-    const { summary, faults, skipped } = await result;
-    if (skipped) {
-        console.log(`skip   ${name.padEnd(8)}${summary}`);
-        continue;
-    }
-    const bad = faults.length > 0;
-    console.log(`${bad ? "FAILED" : "ok    "} ${name.padEnd(8)}${bad ? (advice[name] ?? "") : summary}`);
-    for (const fault of faults.slice(0, SHOWN)) console.log(`       ${fault}`);
-    if (faults.length > SHOWN) console.log(`       and ${faults.length - SHOWN} more`);
-    passed += Number(!bad);
-    failed += Number(bad);
+  const { summary, faults, skipped } = await result;
+  if (skipped) {
+    console.log(`skip   ${name.padEnd(8)}${summary}`);
+    continue;
+  }
+  const bad = faults.length > 0;
+  console.log(`${bad ? 'FAILED' : 'ok    '} ${name.padEnd(8)}${bad ? (advice[name] ?? '') : summary}`);
+  for (const fault of faults.slice(0, SHOWN)) console.log(`       ${fault}`);
+  if (faults.length > SHOWN) console.log(`       and ${faults.length - SHOWN} more`);
+  passed += Number(!bad);
+  failed += Number(bad);
 }
 console.log(`${passed} passed, ${failed} failed`);
 process.exit(failed > 0 ? 1 : 0);

@@ -57,34 +57,65 @@ function calls(text: string): [string, string[]][] {
   const code = text.replace(/\/\*[\s\S]*?\*\//g, '').replace(/^#.*$/gm, '');
   return [...code.matchAll(/\bKL_(\w+)\(((?:"(?:\\.|[^"\\])*"|[^()"])*)\)/g)].map(([, macro, inside]) => {
     const args = [...inside!.matchAll(/((?:"(?:\\.|[^"\\])*"\s*)+|[^\s,"]+)\s*(?:,|$)/g)].map(([, arg]) =>
-      arg!.startsWith('"') ? (arg!.match(/"(?:\\.|[^"\\])*"/g)!.map((s) => JSON.parse(s) as string)).join('') : arg!);
+      arg!.startsWith('"')
+        ? arg!
+            .match(/"(?:\\.|[^"\\])*"/g)!
+            .map((s) => JSON.parse(s) as string)
+            .join('')
+        : arg!,
+    );
     return [macro!, args];
   });
 }
 
-const quoted = (choices: string) => choices.split('|').map((c) => JSON.stringify(c)).join(' | ');
+const quoted = (choices: string) =>
+  choices
+    .split('|')
+    .map((c) => JSON.stringify(c))
+    .join(' | ');
 const list = (element: string) => (element.includes(' | ') ? `(${element})[]` : `${element}[]`);
 
 // Converts a field macro into a Field with its TypeScript type and presence. Returns undefined for any other macro.
 function field(macro: string, args: string[]): Field | undefined {
   const [name, second, third] = args as [string, string, string];
   const doc = args.at(-1)!;
-  const toField = (type: string, presence = second): Field =>
-    ({ name, type: presence === 'NULLABLE' ? `${type} | null` : type, optional: presence === 'MAYBE', doc });
+  const toField = (type: string, presence = second): Field => ({
+    name,
+    type: presence === 'NULLABLE' ? `${type} | null` : type,
+    optional: presence === 'MAYBE',
+    doc,
+  });
   switch (macro) {
-    case 'TAG': return { name, type: JSON.stringify(second), optional: false, doc: '' };
-    case 'TEXT': case 'BASE64': case 'SEQ': case 'TIME': return toField('string');
-    case 'SHORT': return { ...toField('string'), max: Number(third) };
-    case 'CHOICE': return toField(quoted(third));
-    case 'BOOL': return toField('boolean');
-    case 'INT': case 'FRACTION': return toField('number');
-    case 'WHOLE': return toField(second, 'MAYBE');
-    case 'PARAMS': return toField('unknown[]', 'MAYBE');
-    case 'JSON': return toField(third);
-    case 'OBJECT': return toField(pascal(third));
-    case 'LIST': return toField(list(pascal(third)));
-    case 'STREAM': return { name: second, type: list(third), optional: false, doc };
-    default: return undefined;
+    case 'TAG':
+      return { name, type: JSON.stringify(second), optional: false, doc: '' };
+    case 'TEXT':
+    case 'BASE64':
+    case 'SEQ':
+    case 'TIME':
+      return toField('string');
+    case 'SHORT':
+      return { ...toField('string'), max: Number(third) };
+    case 'CHOICE':
+      return toField(quoted(third));
+    case 'BOOL':
+      return toField('boolean');
+    case 'INT':
+    case 'FRACTION':
+      return toField('number');
+    case 'WHOLE':
+      return toField(second, 'MAYBE');
+    case 'PARAMS':
+      return toField('unknown[]', 'MAYBE');
+    case 'JSON':
+      return toField(third);
+    case 'OBJECT':
+      return toField(pascal(third));
+    case 'LIST':
+      return toField(list(pascal(third)));
+    case 'STREAM':
+      return { name: second, type: list(third), optional: false, doc };
+    default:
+      return undefined;
   }
 }
 
@@ -93,8 +124,9 @@ function dataTypes(): string {
   const numbers: Record<string, string> = { Embedding: 'number', Decimal: '{ precision: number; scale: number }' };
   const names = calls(readFileSync(join(root, 'api/types.def'), 'utf8')).map(([, args]) => args[JSON_NAME]!);
   const [plain, counted] = [names.filter((name) => !numbers[name]), names.filter((name) => numbers[name])];
-  return [...plain.map((name) => JSON.stringify(name)), ...counted.map((name) => `{ ${name}: ${numbers[name]} }`)]
-    .join(' | ');
+  return [...plain.map((name) => JSON.stringify(name)), ...counted.map((name) => `{ ${name}: ${numbers[name]} }`)].join(
+    ' | ',
+  );
 }
 
 export function readMessages(): Messages {
@@ -106,12 +138,27 @@ export function readMessages(): Messages {
     if (macro === 'ENDPOINT') {
       const type = (arg: string | undefined) => (arg === 'none' ? undefined : pascal(arg!));
       const [request, answer, error] = args.slice(2, 5).map(type);
-      endpoint = { method: name, path: second, request, answer: answer!, error: error!, doc: args[5]!, query: [],
-        headers: [] };
+      endpoint = {
+        method: name,
+        path: second,
+        request,
+        answer: answer!,
+        error: error!,
+        doc: args[5]!,
+        query: [],
+        headers: [],
+      };
       all.endpoints.push(endpoint);
     } else if (macro === 'DOWNLOAD') {
-      endpoint = { method: name, path: second, answer: third, error: pascal(args[3]!), doc: args[4]!, query: [],
-        headers: [] };
+      endpoint = {
+        method: name,
+        path: second,
+        answer: third,
+        error: pascal(args[3]!),
+        doc: args[4]!,
+        query: [],
+        headers: [],
+      };
       all.downloads.push(endpoint);
     } else if (macro === 'PUBLIC') {
       endpoint!.isPublic = true;
@@ -194,7 +241,9 @@ function typescript(m: Messages): string {
 function reference(m: Messages): string {
   const names = new Set(m.types.map((t) => t.name));
   const linked = (type: string) =>
-    type.replaceAll('<', '&lt;').replaceAll('|', '\\|')
+    type
+      .replaceAll('<', '&lt;')
+      .replaceAll('|', '\\|')
       .replace(/\b[A-Z]\w*\b/g, (word) => (names.has(word) ? `[${word}](#${word.toLowerCase()})` : word));
   const out = [
     '# Messages',
@@ -242,8 +291,10 @@ function reference(m: Messages): string {
 /** Returns the wire codes of api/errors.def, grouped by HTTP status. */
 function readErrors(): Map<number, string[]> {
   const byStatus = new Map<number, string[]>();
-  for (const [, [, code, status]] of calls(readFileSync(join(root, 'api/errors.def'), 'utf8')) as
-    [string, [string, string, string]][]) {
+  for (const [, [, code, status]] of calls(readFileSync(join(root, 'api/errors.def'), 'utf8')) as [
+    string,
+    [string, string, string],
+  ][]) {
     const codes = byStatus.get(Number(status)) ?? [];
     byStatus.set(Number(status), codes.includes(code) ? codes : [...codes, code]);
   }

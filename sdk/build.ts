@@ -53,10 +53,14 @@ const compiled = (source: string, format: string, ending = 'js') =>
   source.replace(/^\.\/src\/(.*)\.\w+$/, `./${format}/$1.${ending}`);
 
 function publish({ exports, bin, browser, ...rest }: Manifest): object {
-  const condition = (source: string, format: string) =>
-    ({ types: compiled(source, format, 'd.ts'), default: compiled(source, format) });
-  const entries = mapValues(exports,
-    (source) => ({ import: condition(source, 'esm'), require: condition(source, 'cjs') }));
+  const condition = (source: string, format: string) => ({
+    types: compiled(source, format, 'd.ts'),
+    default: compiled(source, format),
+  });
+  const entries = mapValues(exports, (source) => ({
+    import: condition(source, 'esm'),
+    require: condition(source, 'cjs'),
+  }));
   const main = exports['.']!;
   return {
     ...rest,
@@ -65,8 +69,13 @@ function publish({ exports, bin, browser, ...rest }: Manifest): object {
     types: compiled(main, 'cjs', 'd.ts'), // fallback for tools that do not support the `exports` field of package.json
     exports: { ...entries, './package.json': './package.json' },
     ...(bin && { bin: mapValues(bin, (source) => compiled(source, 'esm')) }),
-    ...(browser && { browser: Object.fromEntries(Object.entries(browser).flatMap(([source, instead]) =>
-      ['esm', 'cjs'].map((format) => [compiled(source, format), instead && compiled(instead, format)]))) }),
+    ...(browser && {
+      browser: Object.fromEntries(
+        Object.entries(browser).flatMap(([source, instead]) =>
+          ['esm', 'cjs'].map((format) => [compiled(source, format), instead && compiled(instead, format)]),
+        ),
+      ),
+    }),
   };
 }
 
@@ -106,8 +115,15 @@ function declare(dirs: string[], to: string): void {
   const config = {
     extends: join(root, 'tsconfig.json'),
     compilerOptions: {
-      noEmit: false, incremental: false, declaration: true, emitDeclarationOnly: true, stripInternal: true,
-      rootDir: join(root, 'sdk'), outDir: to, tsBuildInfoFile: null, typeRoots: [join(root, 'node_modules/@types')],
+      noEmit: false,
+      incremental: false,
+      declaration: true,
+      emitDeclarationOnly: true,
+      stripInternal: true,
+      rootDir: join(root, 'sdk'),
+      outDir: to,
+      tsBuildInfoFile: null,
+      typeRoots: [join(root, 'node_modules/@types')],
     },
     include: dirs.map((dir) => join(root, 'sdk', dir, 'src')),
   };

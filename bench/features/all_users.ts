@@ -14,18 +14,23 @@ const COLUMNS = 'id BIGINT, body TEXT, created_at TIMESTAMP';
 const values = (user: number | string) =>
   `i, repeat(md5((${user} * 1000 + i)::text), 3), TIMESTAMP '2025-01-01' + (${user} + i / 5) % 30 * INTERVAL '1 day'`;
 
-const [server, postgres] = await Promise.all([Server.start({ binary: releaseBinary }),
-  Postgres.start(['shared_buffers=1GB', 'work_mem=64MB', 'max_parallel_workers_per_gather=2', 'statement_timeout=0'])]);
-const root = server.root(), peer = await postgres.connect();
+const [server, postgres] = await Promise.all([
+  Server.start({ binary: releaseBinary }),
+  Postgres.start(['shared_buffers=1GB', 'work_mem=64MB', 'max_parallel_workers_per_gather=2', 'statement_timeout=0']),
+]);
+const root = server.root(),
+  peer = await postgres.connect();
 
 await root.ok(`CREATE USER TABLE messages (${COLUMNS}, PRIMARY KEY (id))`);
-await Promise.all(Array.from({ length: LOADERS }, async (_, first) => {
-  for (let user = first; user < users; user += LOADERS) {
-    await root.ok(`CREATE USER 'user-${user}'`);
-    await root.ok(`EXECUTE AS USER 'user-${user}'
+await Promise.all(
+  Array.from({ length: LOADERS }, async (_, first) => {
+    for (let user = first; user < users; user += LOADERS) {
+      await root.ok(`CREATE USER 'user-${user}'`);
+      await root.ok(`EXECUTE AS USER 'user-${user}'
       (INSERT INTO messages SELECT ${values(user)} FROM generate_series(1, ${rowsPerUser}) AS g(i))`);
-  }
-}));
+    }
+  }),
+);
 await peer.ok(`CREATE TABLE messages (${COLUMNS}, _user TEXT COLLATE "C", PRIMARY KEY (_user, id));
   INSERT INTO messages SELECT ${values('u')}, 'user-' || u
   FROM generate_series(0, ${users - 1}) u, generate_series(1, ${rowsPerUser}) i`);
@@ -41,8 +46,10 @@ const timed = (query: () => Promise<unknown>) => async () => {
 };
 async function measure(tier: string): Promise<void> {
   assert.deepEqual(counts(await ours()), counts(await theirs()));
-  await compare(`messages and users per day, ${users} users with ${rowsPerUser} ${tier} rows each`,
-    { PostgreSQL: timed(theirs), 'KalamDB (target: at most 3)': timed(ours) });
+  await compare(`messages and users per day, ${users} users with ${rowsPerUser} ${tier} rows each`, {
+    PostgreSQL: timed(theirs),
+    'KalamDB (target: at most 3)': timed(ours),
+  });
 }
 
 await measure('hot');

@@ -23,14 +23,29 @@ const run = async (program: string, ...args: string[]) =>
 
 /** Generates load for one server, using its own users and rows. */
 class Target {
-  private constructor(readonly name: string, private readonly tokens: string, public server: Server) {}
+  private constructor(
+    readonly name: string,
+    private readonly tokens: string,
+    public server: Server,
+  ) {}
 
   static async create(name: string, server: Server): Promise<Target> {
     const root = join(dir, `${name}-root`);
     const target = new Target(name, join(dir, name), server);
     writeFileSync(root, server.rootToken());
-    await run('kl_bench_setup', '--port', `${server.port}`, '--root-token', root, '--users', '64', '--rows', '20000',
-      '--tokens', target.tokens);
+    await run(
+      'kl_bench_setup',
+      '--port',
+      `${server.port}`,
+      '--root-token',
+      root,
+      '--users',
+      '64',
+      '--rows',
+      '20000',
+      '--tokens',
+      target.tokens,
+    );
     await target.load('select', 64); // warm the caches
     return target;
   }
@@ -39,10 +54,26 @@ class Target {
   }
   async load(mode: 'insert' | 'select', clients: number): Promise<string> {
     const selected = clients === 1 ? '"row_count":1' : 'row_count';
-    const modeArgs = mode === 'insert' ? ['--table', 'bench.messages', '--expect', 'Inserted 1 row']
-      : ['--table', 'bench.lookup', '--rows', '20000', '--expect', selected];
-    return await run('kl_load', '--mode', mode, '--port', `${this.server.port}`, '--tokens', this.tokens,
-      '--connections', `${clients}`, '--warmup-ms', '500', '--duration-ms', `${seconds * 1000}`, ...modeArgs);
+    const modeArgs =
+      mode === 'insert'
+        ? ['--table', 'bench.messages', '--expect', 'Inserted 1 row']
+        : ['--table', 'bench.lookup', '--rows', '20000', '--expect', selected];
+    return await run(
+      'kl_load',
+      '--mode',
+      mode,
+      '--port',
+      `${this.server.port}`,
+      '--tokens',
+      this.tokens,
+      '--connections',
+      `${clients}`,
+      '--warmup-ms',
+      '500',
+      '--duration-ms',
+      `${seconds * 1000}`,
+      ...modeArgs,
+    );
   }
 }
 
@@ -73,19 +104,24 @@ async function compare(nodes: Server[]): Promise<void> {
 }
 
 /** Waits until all three nodes are active. */
-const allActive = (nodes: Server[]) => eventually(async () => {
-  const [[active]] = await (await findLeader(nodes)).root().rows(
-    "SELECT COUNT(*) FROM system.cluster WHERE status = 'active'") as [[string]];
-  if (active !== '3') {
-    throw new Error(`${active} servers are active`);
-  }
-}, 60_000);
+const allActive = (nodes: Server[]) =>
+  eventually(async () => {
+    const [[active]] = (await (
+      await findLeader(nodes)
+    )
+      .root()
+      .rows("SELECT COUNT(*) FROM system.cluster WHERE status = 'active'")) as [[string]];
+    if (active !== '3') {
+      throw new Error(`${active} servers are active`);
+    }
+  }, 60_000);
 
 let last = 0;
 /** Inserts a new row, trying the servers in turn until one succeeds, and returns the row's id. */
 async function write(nodes: Server[]): Promise<number> {
   for (let i = 0; ; i++) {
-    const reply = await nodes[i % nodes.length]!.root().sql(`INSERT INTO default.w VALUES (${++last})`)
+    const reply = await nodes[i % nodes.length]!.root()
+      .sql(`INSERT INTO default.w VALUES (${++last})`)
       .catch(() => undefined);
     if (reply?.http === 200) {
       return last;
@@ -120,15 +156,27 @@ async function cutOff(): Promise<void> {
     const isolated = nodes[i % 3]!;
     const others = nodes.filter((n) => n !== isolated);
     const seen = Array.from({ length: CLIENTS }, () => 0);
-    const clients = seen.map(() => createClient({
-      url: [isolated, ...others].map(({ url }) => url), auth: Auth.jwt(token), logLevel: LogLevel.None,
-    }));
-    await Promise.all(clients.map((client, c) => new Promise<void>((ready) => client.watch<{ id: number }>(
-      'SELECT id FROM default.w ORDER BY id DESC LIMIT 1').subscribe(({ rows, status }) => {
-      seen[c] = rows[0]?.id ?? 0;
-      status === 'live' && ready();
-    }))));
-    links.isolate(i % 3 + 1);
+    const clients = seen.map(() =>
+      createClient({
+        url: [isolated, ...others].map(({ url }) => url),
+        auth: Auth.jwt(token),
+        logLevel: LogLevel.None,
+      }),
+    );
+    await Promise.all(
+      clients.map(
+        (client, c) =>
+          new Promise<void>((ready) =>
+            client
+              .watch<{ id: number }>('SELECT id FROM default.w ORDER BY id DESC LIMIT 1')
+              .subscribe(({ rows, status }) => {
+                seen[c] = rows[0]?.id ?? 0;
+                status === 'live' && ready();
+              }),
+          ),
+      ),
+    );
+    links.isolate((i % 3) + 1);
     const from = performance.now();
     const newest = await write(others);
     await eventually(() => {

@@ -18,13 +18,15 @@ import { compare } from '../lib/compare.js';
 
 const run = promisify(execFile);
 const seconds = Number(process.env.KL_BENCH_SECONDS ?? 1);
-const REQUESTS = Math.ceil(30_000 * seconds), MESSAGES = Math.ceil(200_000 * seconds);
+const REQUESTS = Math.ceil(30_000 * seconds),
+  MESSAGES = Math.ceil(200_000 * seconds);
 const BODY = 'x'.repeat(100);
 const row = (id: number) => ({ id: String(id), body: BODY });
 const event = (id: number) =>
   JSON.stringify({ type: 'b.t.insert', timestamp: '2026-01-31T10:00:00.500000Z', data: { row: row(id) } });
 
-const server = await Server.start({ binary: releaseBinary }), root = server.root();
+const server = await Server.start({ binary: releaseBinary }),
+  root = server.root();
 const receiver = createServer((request, response) => {
   request.resume().on('end', () => request.url === '/hang' || response.end());
 });
@@ -34,7 +36,8 @@ const hook = (path = '') =>
 let broker: Broker | undefined;
 
 /** Replaces the namespace b with one that has the empty table b.t, and runs the statements. */
-const reset = (sql = '') => root.all(`DROP NAMESPACE IF EXISTS b; CREATE NAMESPACE b;
+const reset = (sql = '') =>
+  root.all(`DROP NAMESPACE IF EXISTS b; CREATE NAMESPACE b;
   CREATE SHARED TABLE b.t (id BIGINT PRIMARY KEY, body TEXT); ${sql}`);
 
 function writeLines(name: string, count: number, line: (i: number) => string): string {
@@ -47,19 +50,20 @@ function writeLines(name: string, count: number, line: (i: number) => string): s
 async function timeEach(count: number, work: () => Promise<unknown>): Promise<number> {
   const start = performance.now();
   await work();
-  return (performance.now() - start) * 1000 / count;
+  return ((performance.now() - start) * 1000) / count;
 }
 
 /** Starts the connector with the statement, and returns its microseconds per message. */
-const timeConnector = (sql: string, count: number) => timeEach(count, async () => {
-  await root.ok(sql);
-  for (let done = 0; done < count;) {
-    await sleep(10);
-    const [status] = await root.objects('SELECT state, done, last_error FROM system.connectors');
-    assert.equal(status!.state, 'running', String(status!.last_error));
-    done = Number(status!.done);
-  }
-});
+const timeConnector = (sql: string, count: number) =>
+  timeEach(count, async () => {
+    await root.ok(sql);
+    for (let done = 0; done < count; ) {
+      await sleep(10);
+      const [status] = await root.objects('SELECT state, done, last_error FROM system.connectors');
+      assert.equal(status!.state, 'running', String(status!.last_error));
+      done = Number(status!.done);
+    }
+  });
 
 async function timeBacklog(create: string, count: number): Promise<number> {
   await reset(`${create}; ALTER CONNECTOR b.c PAUSE`);
@@ -72,20 +76,39 @@ async function timeBacklog(create: string, count: number): Promise<number> {
 
 async function timeInsert(setup: string): Promise<number> {
   await reset(setup);
-  const { stdout } = await run(join(build, 'bench/kl_load'), ['--port', String(server.port), '--mode', 'sql',
-    '--tokens', writeLines('tokens', 1, () => root.token), '--connections', '1', '--warmup-ms', '200',
-    '--duration-ms', String(seconds * 1000), '--first-id', '100000000', '--stride', '1000000',
-    '--sql', `INSERT INTO b.t VALUES ({n:12}, '${BODY}')`, '--expect', '"row_count":1']);
+  const { stdout } = await run(join(build, 'bench/kl_load'), [
+    '--port',
+    String(server.port),
+    '--mode',
+    'sql',
+    '--tokens',
+    writeLines('tokens', 1, () => root.token),
+    '--connections',
+    '1',
+    '--warmup-ms',
+    '200',
+    '--duration-ms',
+    String(seconds * 1000),
+    '--first-id',
+    '100000000',
+    '--stride',
+    '1000000',
+    '--sql',
+    `INSERT INTO b.t VALUES ({n:12}, '${BODY}')`,
+    '--expect',
+    '"row_count":1',
+  ]);
   return 1e6 / Number(/throughput=([\d.]+)/.exec(stdout)![1]);
 }
 
 const parts: Record<string, () => Promise<void>> = {
-  insert: () => compare('INSERT with one client: time per statement', {
-    'with a topic': () =>
-      timeInsert("CREATE TOPIC b.c; ALTER TOPIC b.c ADD SOURCE b.t ON INSERT WITH (payload = 'both')"),
-    'with a webhook (target: 1.10)': () => timeInsert(hook()),
-    'with a webhook that hangs (target: 1.10)': () => timeInsert(hook('hang')),
-  }),
+  insert: () =>
+    compare('INSERT with one client: time per statement', {
+      'with a topic': () =>
+        timeInsert("CREATE TOPIC b.c; ALTER TOPIC b.c ADD SOURCE b.t ON INSERT WITH (payload = 'both')"),
+      'with a webhook (target: 1.10)': () => timeInsert(hook()),
+      'with a webhook that hangs (target: 1.10)': () => timeInsert(hook('hang')),
+    }),
 
   async webhook() {
     const script = writeLines('post.lua', 1, () => `wrk.method = 'POST'; wrk.body = [[${event(1)}]]`);
@@ -110,32 +133,51 @@ const parts: Record<string, () => Promise<void>> = {
   },
 
   async 'to-kafka'() {
-    const kafka = broker ??= await Broker.start();
+    const kafka = (broker ??= await Broker.start());
     const file = writeLines('events', MESSAGES, (id) => `{"id":"${id}"}|${event(id)}`);
     await kafka.createTopic('out');
     await compare('To Kafka: time per message', {
-      kcat: () => timeEach(MESSAGES, () => kafka.kcat(['-P', '-t', 'out', '-K', '|', '-X', 'enable.idempotence=true',
-        '-H', 'kalam-id=msg_0123456789abcdef_0_10000', '-l', file])),
+      kcat: () =>
+        timeEach(MESSAGES, () =>
+          kafka.kcat([
+            '-P',
+            '-t',
+            'out',
+            '-K',
+            '|',
+            '-X',
+            'enable.idempotence=true',
+            '-H',
+            'kalam-id=msg_0123456789abcdef_0_10000',
+            '-l',
+            file,
+          ]),
+        ),
       'connector (target: 2.00)': () =>
         timeBacklog(`CREATE CONNECTOR b.c FROM TABLE b.t TO KAFKA '${kafka.address}' WITH (topic = 'out')`, MESSAGES),
     });
   },
 
   async 'from-kafka'() {
-    const kafka = broker ??= await Broker.start();
+    const kafka = (broker ??= await Broker.start());
     const file = writeLines('rows.jsonl', MESSAGES, (id) => JSON.stringify(row(id)));
     await kafka.createTopic('in');
     await kafka.kcat(['-P', '-t', 'in', '-l', file]);
     await compare('From Kafka: time per row', {
       async 'kalam import'() {
         await reset();
-        return timeEach(MESSAGES, () => run(cliBinary,
-          ['import', file, 'b.t', '--url', server.url, '--token', root.token], { env: cleanEnv(server.dir) }));
+        return timeEach(MESSAGES, () =>
+          run(cliBinary, ['import', file, 'b.t', '--url', server.url, '--token', root.token], {
+            env: cleanEnv(server.dir),
+          }),
+        );
       },
       async 'connector (target: 1.43)'() {
         await reset();
         return timeConnector(
-          `CREATE CONNECTOR b.c FROM KAFKA '${kafka.address}' TO TABLE b.t WITH (topic = 'in')`, MESSAGES);
+          `CREATE CONNECTOR b.c FROM KAFKA '${kafka.address}' TO TABLE b.t WITH (topic = 'in')`,
+          MESSAGES,
+        );
       },
     });
   },

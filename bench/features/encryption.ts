@@ -16,7 +16,8 @@ const SECONDS = 1;
 
 /** Starts a server on which each user has 10,000 rows in table files. */
 async function start(binary: string, config: Config = {}): Promise<Server> {
-  const server = await Server.start({ binary, config }), tokens = [];
+  const server = await Server.start({ binary, config }),
+    tokens = [];
   await server.root().ok('CREATE USER TABLE t (id BIGINT PRIMARY KEY, body TEXT)');
   for (let i = 0; i < USERS; i++) {
     const user = await server.createUser(`u${i}`);
@@ -32,20 +33,28 @@ let firstId = 0;
 /** Returns the server's CPU time per statement in microseconds. */
 async function load(server: Server, sql: string): Promise<number> {
   const before = server.threadCpuNs();
-  const options = `--port ${server.port} --mode sql --connections ${USERS} --warmup-ms 0 ` +
-    `--duration-ms ${SECONDS * 1000} --first-id ${firstId += 1e8} --stride 1000000 --expect "row_count":1`;
-  const { stdout } = await promisify(execFile)(join(build, 'bench/kl_load'),
-    [...options.split(' '), '--tokens', join(server.dir, 'tokens'), '--sql', sql]);
+  const options =
+    `--port ${server.port} --mode sql --connections ${USERS} --warmup-ms 0 ` +
+    `--duration-ms ${SECONDS * 1000} --first-id ${(firstId += 1e8)} --stride 1000000 --expect "row_count":1`;
+  const { stdout } = await promisify(execFile)(join(build, 'bench/kl_load'), [
+    ...options.split(' '),
+    '--tokens',
+    join(server.dir, 'tokens'),
+    '--sql',
+    sql,
+  ]);
   return (server.threadCpuNs() - before) / 1000 / (SECONDS * Number(/throughput=([\d.]+)/.exec(stdout)![1]));
 }
 
 const servers = Object.entries({
   'without a key': await start(releaseBinary),
   'with a key (target: 1.10)': await start(releaseBinary, { 'encryption.master_key': masterKey('a') }),
-  ...process.argv[2] && { 'the other server': await start(process.argv[2]) },
+  ...(process.argv[2] && { 'the other server': await start(process.argv[2]) }),
 });
 for (const sql of ['SELECT * FROM t WHERE id = {r:4:0:9999}', `INSERT INTO t VALUES ({n:12}, '${'x'.repeat(100)}')`]) {
-  await compare(`${sql.split(' ')[0]}: CPU time per statement`,
-    Object.fromEntries(servers.map(([name, server]) => [name, () => load(server, sql)])));
+  await compare(
+    `${sql.split(' ')[0]}: CPU time per statement`,
+    Object.fromEntries(servers.map(([name, server]) => [name, () => load(server, sql)])),
+  );
 }
 await Promise.all(servers.map(([, server]) => server.stop()));

@@ -82,26 +82,67 @@ await compare(`UNDO of ${ROWS} changed rows (target: at most 50,000 us)`, {
 
 // ---- writes ----
 
-const allTokens = file('tokens', people.map((user) => user.token));
+const allTokens = file(
+  'tokens',
+  people.map((user) => user.token),
+);
 let firstId = 0;
 async function load(clients: number, sql: string, tokens = allTokens): Promise<number> {
-  const text = await run(join(build, 'bench', 'kl_load'), '--port', String(server.port), '--mode', 'sql',
-    '--tokens', tokens, '--connections', String(clients), '--duration-ms', String(seconds * 1000),
-    '--first-id', String(firstId += 1e8), '--stride', '1000000', '--sql', sql, '--expect', '"row_count":1');
+  const text = await run(
+    join(build, 'bench', 'kl_load'),
+    '--port',
+    String(server.port),
+    '--mode',
+    'sql',
+    '--tokens',
+    tokens,
+    '--connections',
+    String(clients),
+    '--duration-ms',
+    String(seconds * 1000),
+    '--first-id',
+    String((firstId += 1e8)),
+    '--stride',
+    '1000000',
+    '--sql',
+    sql,
+    '--expect',
+    '"row_count":1',
+  );
   return 1e6 / Number(/throughput=([\d.]+)/.exec(text)![1]);
 }
 async function pgbench(clients: number, sql: string): Promise<number> {
-  const text = await run(`${pgBin}/pgbench`, '-n', '-M', 'prepared', '-h', pg.dir, '-U', 'postgres',
-    '-c', String(clients), '-T', String(seconds), '-f', file('pg.sql', [`\\set id random(0, ${ROWS - 1})`, sql]),
-    'postgres');
+  const text = await run(
+    `${pgBin}/pgbench`,
+    '-n',
+    '-M',
+    'prepared',
+    '-h',
+    pg.dir,
+    '-U',
+    'postgres',
+    '-c',
+    String(clients),
+    '-T',
+    String(seconds),
+    '-f',
+    file('pg.sql', [`\\set id random(0, ${ROWS - 1})`, sql]),
+    'postgres',
+  );
   return 1e6 / Number(/tps = ([\d.]+)/.exec(text)![1]);
 }
 
 const writes = [
-  ['UPDATE of one row (target: at most 1.3)', `UPDATE @ SET n = n + 1 WHERE id = {r:3:0:${ROWS - 1}}`,
-    'UPDATE @ SET n = n + 1 WHERE owner = :client_id AND id = :id'],
-  ['INSERT of one row', `INSERT INTO @ VALUES ({n:12}, 0, '${TEXT}')`,
-    `INSERT INTO @ VALUES (:client_id, nextval('t.ids'), 0, '${TEXT}')`],
+  [
+    'UPDATE of one row (target: at most 1.3)',
+    `UPDATE @ SET n = n + 1 WHERE id = {r:3:0:${ROWS - 1}}`,
+    'UPDATE @ SET n = n + 1 WHERE owner = :client_id AND id = :id',
+  ],
+  [
+    'INSERT of one row',
+    `INSERT INTO @ VALUES ({n:12}, 0, '${TEXT}')`,
+    `INSERT INTO @ VALUES (:client_id, nextval('t.ids'), 0, '${TEXT}')`,
+  ],
 ] as const;
 for (const [title, here, there] of writes) {
   for (const clients of [1, USERS]) {
@@ -121,11 +162,11 @@ const asOf = ` AS OF '${await root.value('SELECT CAST(now() AS TEXT)')}'`;
 await root.ok('UPDATE t.kept SET n = 1 WHERE id < 1000');
 const [byKey, one] = [`SELECT n FROM t.kept WHERE id = {r:7:0:${large - 1}}`, file('root', [root.token])];
 await compare(`lookup by key among ${large} rows, 1,000 of which have changed`, {
-  'now': () => load(1, byKey, one),
+  now: () => load(1, byKey, one),
   'AS OF': () => load(1, byKey + asOf, one),
 });
 await compare('sum over all rows', {
-  'now': () => timed('SELECT sum(n) FROM t.kept', 1, root),
+  now: () => timed('SELECT sum(n) FROM t.kept', 1, root),
   'AS OF': () => timed(`SELECT sum(n) FROM t.kept${asOf}`, 1, root),
 });
 await compare('UPDATE of all rows', {

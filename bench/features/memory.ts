@@ -29,7 +29,9 @@ await server.root().all(`
 
 const below = (n: number) => Math.floor(Math.random() * n);
 const text = () => Array.from({ length: 20 }, () => below(1e7).toString(36)).join(' ');
-let isRunning = true, requests = 0, rows = 0;
+let isRunning = true,
+  requests = 0,
+  rows = 0;
 
 async function chat(user: Client): Promise<void> {
   for (let count = 0; isRunning; requests++) {
@@ -54,22 +56,25 @@ async function chat(user: Client): Promise<void> {
 async function sample(elapsed: number): Promise<number> {
   const metrics = await (await fetch(`${server.url}/metrics`)).text();
   const resident = Number(/^\w*process_resident_memory_bytes (\d+)/m.exec(metrics)![1]) / MB;
-  const parts = [...metrics.matchAll(/^kalamdb_memory_bytes\{part="(\w+)"\} (\d{7,})/gm)]
-    .map(([, part, bytes]) => `${part} ${Math.round(Number(bytes) / MB)}`);
+  const parts = [...metrics.matchAll(/^kalamdb_memory_bytes\{part="(\w+)"\} (\d{7,})/gm)].map(
+    ([, part, bytes]) => `${part} ${Math.round(Number(bytes) / MB)}`,
+  );
   console.log(`${elapsed} s, ${requests} requests, ${rows} rows: ${Math.round(resident)} MB (${parts.join(', ')})`);
   return resident;
 }
 
 const users = await Promise.all(Array.from({ length: USERS }, (_, i) => server.createUser(`u${i}`)));
-const load = Promise.all(users.map(chat)), samples = [];
+const load = Promise.all(users.map(chat)),
+  samples = [];
 for (let i = 1; i <= SAMPLES; i++) {
-  await sleep(seconds * 1000 / SAMPLES);
-  samples.push(await sample(i * seconds / SAMPLES));
+  await sleep((seconds * 1000) / SAMPLES);
+  samples.push(await sample((i * seconds) / SAMPLES));
 }
 isRunning = false;
 await load;
 await server.stop();
 
-const peak = Math.max(...samples), growth = peak / Math.max(...samples.slice(0, SAMPLES / 2)) - 1;
+const peak = Math.max(...samples),
+  growth = peak / Math.max(...samples.slice(0, SAMPLES / 2)) - 1;
 console.log(`peak: ${Math.round(peak)} MB (target: 400)`);
 console.log(`growth of the peak in the second half: ${(growth * 100).toFixed(1)}% (target: 10)`);

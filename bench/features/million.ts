@@ -17,7 +17,8 @@ const { values: options, positionals } = parseArgs({
   allowPositionals: true,
   options: { users: { type: 'string' }, messages: { type: 'string' }, dir: { type: 'string' } },
 });
-const users = Number(options.users ?? 1_000_000), messages = Number(options.messages ?? 20);
+const users = Number(options.users ?? 1_000_000),
+  messages = Number(options.messages ?? 20);
 const SAMPLE = 1000; // the number of users who send the measured requests
 const IDLE_SECONDS = 20;
 const COLUMNS = 'room INT, body TEXT, sent_at TIMESTAMP DEFAULT now()';
@@ -65,7 +66,7 @@ async function cpuMs(count: number, work: (i: number) => Promise<unknown>): Prom
 
 /** Waits until RocksDB has finished the compactions that earlier writes caused. */
 async function settle(): Promise<void> {
-  for (let before = -1; before !== (before = server.threadCpuNs('rocksdb'));) await sleep(2000);
+  for (let before = -1; before !== (before = server.threadCpuNs('rocksdb')); ) await sleep(2000);
 }
 
 async function waitForJobs(): Promise<void> {
@@ -81,9 +82,15 @@ interface Account {
   token: string;
 }
 const stateFile = `${server.dir}/users.json`;
-const state: { count: number; sample: Account[] } =
-  existsSync(stateFile) ? JSON.parse(readFileSync(stateFile, 'utf8')) : { count: 0, sample: [] };
-const clientOf = ({ id, token }: Account) => new Client(() => server.url, () => token, id);
+const state: { count: number; sample: Account[] } = existsSync(stateFile)
+  ? JSON.parse(readFileSync(stateFile, 'utf8'))
+  : { count: 0, sample: [] };
+const clientOf = ({ id, token }: Account) =>
+  new Client(
+    () => server.url,
+    () => token,
+    id,
+  );
 const sampled = (i: number) => clientOf(state.sample[i % state.sample.length]!);
 
 // A message is a random excerpt of 130 bytes from a text whose words have a skewed distribution.
@@ -99,7 +106,7 @@ const insert = (count: number) =>
 async function signUp(): Promise<Account> {
   const response = await postText(`${server.url}/v1/api/auth/anonymous`, {}, '');
   if (!response.ok) throw new Error(await response.text());
-  const { user, access_token } = await response.json() as { user: { id: string }; access_token: string };
+  const { user, access_token } = (await response.json()) as { user: { id: string }; access_token: string };
   return { id: user.id, token: access_token };
 }
 
@@ -109,15 +116,21 @@ async function load(total: number): Promise<void> {
     await root.all(`CREATE USER TABLE ${table} (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), ${COLUMNS});
       CREATE INDEX ON ${table} (room, id)`);
   }
-  const ms = await elapsedMs(() => Promise.all(Array.from({ length: 128 }, async () => {
-    while (state.count < total) {
-      const index = state.count++, account = await signUp(), slot = index < SAMPLE ? index : below(index + 1);
-      const response = await clientOf(account).post('/v1/api/sql', { sql: insert(messages) });
-      if (!response.ok) throw new Error(await response.text());
-      if (slot < SAMPLE) state.sample[slot] = account;
-      if (index % 50_000 === 49_999) console.error(`loaded ${index + 1} users`);
-    }
-  })));
+  const ms = await elapsedMs(() =>
+    Promise.all(
+      Array.from({ length: 128 }, async () => {
+        while (state.count < total) {
+          const index = state.count++,
+            account = await signUp(),
+            slot = index < SAMPLE ? index : below(index + 1);
+          const response = await clientOf(account).post('/v1/api/sql', { sql: insert(messages) });
+          if (!response.ok) throw new Error(await response.text());
+          if (slot < SAMPLE) state.sample[slot] = account;
+          if (index % 50_000 === 49_999) console.error(`loaded ${index + 1} users`);
+        }
+      }),
+    ),
+  );
   writeFileSync(stateFile, JSON.stringify(state));
   print(`\nLoading up to ${total} users`, ms / 1000, 's');
 }
@@ -136,16 +149,18 @@ async function costs(): Promise<Scale['stages'][number]> {
     users: state.count,
     recovery_ms,
     startup_ms,
-    idle_percent: await cpuMs(IDLE_SECONDS, () => sleep(1000)) / 10,
-    idle_mb: processValue('status', 'VmRSS') * 1024 / 1e6,
+    idle_percent: (await cpuMs(IDLE_SECONDS, () => sleep(1000))) / 10,
+    idle_mb: (processValue('status', 'VmRSS') * 1024) / 1e6,
     newest_ms: await cpuMs(SAMPLE, (i) => sampled(i).ok('SELECT * FROM messages ORDER BY id DESC LIMIT 50')),
     insert_ms: await cpuMs(SAMPLE, (i) => sampled(i).ok(insert(1))),
     status_ms: await cpuMs(200, async () => (await fetch(`${server.url}/v1/api/auth/status`)).text()),
-    metric_ms: await cpuMs(200, () => root.value(
-      `SELECT metric_value FROM system.stats WHERE metric_name = 'total_users'`)),
+    metric_ms: await cpuMs(200, () =>
+      root.value(`SELECT metric_value FROM system.stats WHERE metric_name = 'total_users'`),
+    ),
     user_ms: await cpuMs(200, (i) => root.value('SELECT role FROM system.users WHERE user_id = $1', [sampled(i).user])),
     page_ms: await cpuMs(200, (i) =>
-      root.ok('SELECT * FROM system.users WHERE user_id >= $1 ORDER BY user_id LIMIT 50', [sampled(i).user])),
+      root.ok('SELECT * FROM system.users WHERE user_id >= $1 ORDER BY user_id LIMIT 50', [sampled(i).user]),
+    ),
   };
 }
 
@@ -157,7 +172,7 @@ async function scale(): Promise<void> {
     result.stages.push(stage);
     Object.entries(stage).forEach(([key, value]) => print(key, value, ''));
   }
-  print('Size of the store, including the accounts', await storeBytes() / users / messages, 'bytes per message');
+  print('Size of the store, including the accounts', (await storeBytes()) / users / messages, 'bytes per message');
   mkdirSync(dirname(SCALE_OUTPUT), { recursive: true });
   const round = (_: string, value: unknown) => (typeof value === 'number' ? Number(value.toPrecision(3)) : value);
   writeFileSync(SCALE_OUTPUT, `${JSON.stringify(result, round, 2)}\n`);
@@ -168,7 +183,10 @@ async function consolePages(): Promise<void> {
   const { page, check } = await logIn(server, 'sql', { user: `admin${Date.now()}` });
   let lastResponse = 0;
   page.on('requestfinished', () => (lastResponse = performance.now()));
-  for (const [title, address] of [['Overview', ''], ['Users', 'users']]) {
+  for (const [title, address] of [
+    ['Overview', ''],
+    ['Users', 'users'],
+  ]) {
     await page.goto('about:blank');
     const start = performance.now();
     await page.goto(`${server.url}/ui/#/${address}`, { waitUntil: 'networkidle' });
@@ -187,12 +205,16 @@ async function connections(): Promise<void> {
     const logOut = async (i: number) => assert.ok((await clientOf(accounts[i]!).post('/v1/api/auth/logout', '')).ok);
     print(`A logout with ${count} connections`, await cpuMs(accounts.length, logOut), 'ms of CPU');
   }
-  print('A client that reconnects and subscribes', await cpuMs(SAMPLE, async (i) => {
-    const socket = await Socket.open(sampled(i));
-    socket.subscribe('s', 'SELECT * FROM messages', {});
-    await socket.find(({ type }) => type === 'initial_data_batch');
-    await socket.close();
-  }), 'ms of CPU');
+  print(
+    'A client that reconnects and subscribes',
+    await cpuMs(SAMPLE, async (i) => {
+      const socket = await Socket.open(sampled(i));
+      socket.subscribe('s', 'SELECT * FROM messages', {});
+      await socket.find(({ type }) => type === 'initial_data_batch');
+      await socket.close();
+    }),
+    'ms of CPU',
+  );
   sockets.forEach((socket) => socket.drop());
 }
 
@@ -200,10 +222,16 @@ async function stream(): Promise<void> {
   await root.ok(`CREATE TABLE readings (id BIGINT PRIMARY KEY, value DOUBLE PRECISION)
     WITH (TYPE = 'STREAM', TTL_SECONDS = 3600, MAX_BUFFER = 1000000)`);
   const rows = (first: number) => Array.from({ length: 1000 }, (_, i) => `(${first + i}, ${below(1000)}.5)`);
-  print('INSERT into a STREAM table',
-    await cpuMs(1000, (i) => root.ok(`INSERT INTO readings VALUES ${rows(i * 1000)}`)), 'µs of CPU per row');
-  print(`The newest of its ${await root.value('SELECT count(*) FROM readings')} rows`,
-    await cpuMs(100, () => root.value('SELECT id FROM readings ORDER BY _seq DESC LIMIT 1')), 'ms of CPU');
+  print(
+    'INSERT into a STREAM table',
+    await cpuMs(1000, (i) => root.ok(`INSERT INTO readings VALUES ${rows(i * 1000)}`)),
+    'µs of CPU per row',
+  );
+  print(
+    `The newest of its ${await root.value('SELECT count(*) FROM readings')} rows`,
+    await cpuMs(100, () => root.value('SELECT id FROM readings ORDER BY _seq DESC LIMIT 1')),
+    'ms of CPU',
+  );
   await root.ok('DROP TABLE readings');
   await waitForJobs();
 }
@@ -211,8 +239,9 @@ async function stream(): Promise<void> {
 /** PostgreSQL gets the rows of at most 100,000 users, so the results are per row. */
 async function index(): Promise<void> {
   const ms = await elapsedMs(() => root.ok('CREATE INDEX ON messages (sent_at)'));
-  print('CREATE INDEX', ms * 1000 / state.count / messages, 'µs per row');
-  const postgres = await Postgres.start(['fsync=on', 'statement_timeout=0']), pg = await postgres.connect();
+  print('CREATE INDEX', (ms * 1000) / state.count / messages, 'µs per row');
+  const postgres = await Postgres.start(['fsync=on', 'statement_timeout=0']),
+    pg = await postgres.connect();
   const rows = Math.min(state.count, 100_000) * messages;
   await pg.ok(`CREATE TABLE messages (owner UUID, id BIGINT, ${COLUMNS});
     INSERT INTO messages SELECT md5((i / ${messages})::text)::uuid, i, i % 4, '${body()}', clock_timestamp()
@@ -220,19 +249,28 @@ async function index(): Promise<void> {
     ALTER TABLE messages ADD PRIMARY KEY (owner, id); CREATE INDEX ON messages (owner, room, id)`);
   const size = await pg.ok(`SELECT pg_total_relation_size('messages')`);
   print('Size in PostgreSQL', Number(size.rows[0]![0]) / rows, 'bytes per message');
-  print('CREATE INDEX in PostgreSQL',
-    await elapsedMs(() => pg.ok('CREATE INDEX ON messages (owner, sent_at)')) * 1000 / rows, 'µs per row');
+  print(
+    'CREATE INDEX in PostgreSQL',
+    ((await elapsedMs(() => pg.ok('CREATE INDEX ON messages (owner, sent_at)'))) * 1000) / rows,
+    'µs per row',
+  );
   pg.close();
   await postgres.stop();
 }
 
 async function erase(): Promise<void> {
-  const leaving = state.sample.splice(0, 50), size = await storeBytes(), before = processValue('io', 'wchar');
+  const leaving = state.sample.splice(0, 50),
+    size = await storeBytes(),
+    before = processValue('io', 'wchar');
   writeFileSync(stateFile, JSON.stringify(state));
-  print('50 erasures', await elapsedMs(async () => {
-    await Promise.all(leaving.map(({ id }) => root.ok(`DROP USER '${id}' IMMEDIATELY`)));
-    while (await root.value('SELECT count(*)::int FROM system.erasures WHERE done_at IS NULL')) await sleep(500);
-  }) / 1000, 's');
+  print(
+    '50 erasures',
+    (await elapsedMs(async () => {
+      await Promise.all(leaving.map(({ id }) => root.ok(`DROP USER '${id}' IMMEDIATELY`)));
+      while (await root.value('SELECT count(*)::int FROM system.erasures WHERE done_at IS NULL')) await sleep(500);
+    })) / 1000,
+    's',
+  );
   print('Bytes written for them', (processValue('io', 'wchar') - before) / size, 'times the store');
 }
 
@@ -251,11 +289,18 @@ async function drop(): Promise<void> {
   const ms = await cpuMs(1, () => root.ok('DROP TABLE messages').then(waitForJobs));
   isDropping = false;
   print('Reading another table during DROP TABLE', await reads, 'ms');
-  print('DROP TABLE and its cleanup', ms * 1000 / state.count / messages, 'µs of CPU per row');
+  print('DROP TABLE and its cleanup', (ms * 1000) / state.count / messages, 'µs of CPU per row');
 }
 
-const parts: Record<string, () => Promise<void>> =
-  { scale, console: consolePages, connections, stream, index, erase, drop };
+const parts: Record<string, () => Promise<void>> = {
+  scale,
+  console: consolePages,
+  connections,
+  stream,
+  index,
+  erase,
+  drop,
+};
 for (const name of positionals.length > 0 ? positionals : Object.keys(parts)) {
   assert.ok(name in parts, `unknown part "${name}": the parts are ${Object.keys(parts).join(', ')}`);
   if (name !== 'scale' && state.count < users) await load(users);

@@ -30,15 +30,37 @@ const tables = [
   'CREATE TABLE pgbench_history (tid INT, bid INT, aid INT, delta INT, mtime TIMESTAMP, filler TEXT)',
   `INSERT INTO pgbench_branches SELECT i, 0, NULL FROM generate_series(1, ${scale}) AS g(i)`,
   `INSERT INTO pgbench_tellers SELECT i, (i - 1) / 10 + 1, 0, NULL FROM generate_series(1, ${scale * 10}) AS g(i)`,
-  ...Array.from({ length: scale }, (_, n) => `INSERT INTO pgbench_accounts SELECT i, ${n + 1}, 0, repeat(' ', 84)
-    FROM generate_series(${n * 100_000 + 1}, ${(n + 1) * 100_000}) AS g(i)`),
+  ...Array.from(
+    { length: scale },
+    (_, n) => `INSERT INTO pgbench_accounts SELECT i, ${n + 1}, 0, repeat(' ', 84)
+    FROM generate_series(${n * 100_000 + 1}, ${(n + 1) * 100_000}) AS g(i)`,
+  ),
 ];
 
 async function pgbench(port: number, script: string): Promise<number> {
-  const { stdout } = await promisify(execFile)(`${pgBin}/pgbench`,
-    ['-n', script, '-M', 'prepared', '-c', `${CLIENTS}`, '-j', '2', '-T', `${seconds}`, '-h', '127.0.0.1', '-p',
+  const { stdout } = await promisify(execFile)(
+    `${pgBin}/pgbench`,
+    [
+      '-n',
+      script,
+      '-M',
+      'prepared',
+      '-c',
+      `${CLIENTS}`,
+      '-j',
+      '2',
+      '-T',
+      `${seconds}`,
+      '-h',
+      '127.0.0.1',
+      '-p',
       `${port}`,
-      '-U', 'postgres', 'postgres'], { env: { PGPASSWORD: PASSWORD, PGSSLMODE: 'disable' } });
+      '-U',
+      'postgres',
+      'postgres',
+    ],
+    { env: { PGPASSWORD: PASSWORD, PGSSLMODE: 'disable' } },
+  );
   if (!/number of failed transactions: 0 /.test(stdout)) {
     throw new Error(`transactions have failed:\n${stdout}`);
   }
@@ -47,8 +69,16 @@ async function pgbench(port: number, script: string): Promise<number> {
 
 console.log(`load average before the run: ${loadavg()[0]!.toFixed(1)}`);
 const peerPort = await freePort();
-const [server, peer] = await Promise.all([Server.start(), Postgres.start(
-  ['listen_addresses=127.0.0.1', `port=${peerPort}`, 'fsync=on', 'shared_buffers=512MB', 'max_wal_size=4GB'])]);
+const [server, peer] = await Promise.all([
+  Server.start(),
+  Postgres.start([
+    'listen_addresses=127.0.0.1',
+    `port=${peerPort}`,
+    'fsync=on',
+    'shared_buffers=512MB',
+    'max_wal_size=4GB',
+  ]),
+]);
 await server.createUser('postgres', 'dba');
 const [ours, theirs] = await Promise.all([server, peer.socket].map((to) => Wire.connect(to, { user: 'postgres' })));
 for (const sql of tables) {
@@ -60,16 +90,22 @@ await theirs!.rows('CHECKPOINT');
 async function compare(state: string): Promise<void> {
   const sides = [server.port, peerPort];
   console.log(state);
-  for (const [script, label] of [['-S', 'one row by its key'], ['-N', 'UPDATE, SELECT and INSERT in a transaction']]) {
+  for (const [script, label] of [
+    ['-S', 'one row by its key'],
+    ['-N', 'UPDATE, SELECT and INSERT in a transaction'],
+  ]) {
     const rates = sides.map((): number[] => []);
-    for (let round = -1; round < rounds; round++) { // round -1 warms the caches
+    for (let round = -1; round < rounds; round++) {
+      // round -1 warms the caches
       for (const [i, port] of sides.entries()) {
         rates[i]!.push(await pgbench(port, script!));
       }
     }
     const [a, b] = rates.map((all) => median(all.slice(1))) as [number, number];
-    console.log(`  pgbench ${script}, ${label}: ${a.toFixed(0)} per second, PostgreSQL ${b.toFixed(0)}: ` +
-      `${(a / b).toFixed(2)} times (target: at least 1.0)`);
+    console.log(
+      `  pgbench ${script}, ${label}: ${a.toFixed(0)} per second, PostgreSQL ${b.toFixed(0)}: ` +
+        `${(a / b).toFixed(2)} times (target: at least 1.0)`,
+    );
   }
 }
 
@@ -81,9 +117,9 @@ for (const megabytes of [256, 64]) {
   await server.restart();
   await compare(`archived rows, caches of ${megabytes} MiB each`);
 }
-const sums =
-  await server.root().rows('SELECT (SELECT sum(abalance) FROM pgbench_accounts), ' +
-    '(SELECT sum(delta) FROM pgbench_history)');
+const sums = await server
+  .root()
+  .rows('SELECT (SELECT sum(abalance) FROM pgbench_accounts), ' + '(SELECT sum(delta) FROM pgbench_history)');
 if (sums[0]![0] !== sums[0]![1]) {
   throw new Error(`an update was lost: balances and history add up to ${sums[0]!.join(' and ')}`);
 }

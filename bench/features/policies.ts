@@ -35,13 +35,40 @@ async function measure(program: string, ...args: string[]): Promise<Record<strin
   const text = await run(join(build, 'bench', program), '--port', String(server.port), ...args);
   return Object.fromEntries([...text.matchAll(/(\w+)=([-\d.]+)/g)].map((m) => [m[1]!, Number(m[2])]));
 }
-const load = (token: string, sql: string, expect: string) => measure('kl_load', '--mode', 'sql', '--tokens', token,
-  '--connections', '1', '--duration-ms', String(seconds * 1000), '--sql', sql, '--expect', expect);
+const load = (token: string, sql: string, expect: string) =>
+  measure(
+    'kl_load',
+    '--mode',
+    'sql',
+    '--tokens',
+    token,
+    '--connections',
+    '1',
+    '--duration-ms',
+    String(seconds * 1000),
+    '--sql',
+    sql,
+    '--expect',
+    expect,
+  );
 
 /** Runs the statement on PostgreSQL with pgbench, and returns its mean latency in microseconds. */
 async function pgbench(sql: string): Promise<number> {
-  const text = await run(`${pgBin}/pgbench`, '-n', '-M', 'prepared', '-h', pg.dir, '-U', 'u0',
-    '-T', String(seconds), '-f', file('pg.sql', ['\\set room random(0, 49)', sql]), 'postgres');
+  const text = await run(
+    `${pgBin}/pgbench`,
+    '-n',
+    '-M',
+    'prepared',
+    '-h',
+    pg.dir,
+    '-U',
+    'u0',
+    '-T',
+    String(seconds),
+    '-f',
+    file('pg.sql', ['\\set room random(0, 49)', sql]),
+    'postgres',
+  );
   return 1e6 / Number(/tps = ([\d.]+)/.exec(text)![1]);
 }
 
@@ -54,8 +81,12 @@ async function compare(title: string, parts: Record<string, () => Promise<number
     }
   }
   console.log(title);
-  Object.keys(parts).forEach((name, i) => show(`  ${name}`,
-    `${median(times[i]!).toFixed(0).padStart(6)} us  ${(median(times[i]!) / median(times[0]!)).toFixed(2)}`));
+  Object.keys(parts).forEach((name, i) =>
+    show(
+      `  ${name}`,
+      `${median(times[i]!).toFixed(0).padStart(6)} us  ${(median(times[i]!) / median(times[0]!)).toFixed(2)}`,
+    ),
+  );
 }
 
 // ---- test data: user u0 is a member of rooms 0 to 49 ----
@@ -69,8 +100,11 @@ const definitions = [
   ...tables.flatMap((t) => [
     `CREATE TABLE t.${t} (id BIGINT PRIMARY KEY, room BIGINT NOT NULL, sender TEXT, body TEXT)`,
     `CREATE INDEX ${t}_by_room ON t.${t} (room, id)`,
-    ...Array.from({ length: 10 }, (_, part) => `INSERT INTO t.${t} SELECT i, i % 10000, 'u' || (i % 2000),
-      repeat('some words ', 8) || i FROM generate_series(${part * 100_000}, ${part * 100_000 + 99_999}) AS g(i)`),
+    ...Array.from(
+      { length: 10 },
+      (_, part) => `INSERT INTO t.${t} SELECT i, i % 10000, 'u' || (i % 2000),
+      repeat('some words ', 8) || i FROM generate_series(${part * 100_000}, ${part * 100_000 + 99_999}) AS g(i)`,
+    ),
   ]),
   `CREATE POLICY members_read ON t.messages FOR SELECT USING (${mine})`,
   'ALTER TABLE t.messages ENABLE ROW LEVEL SECURITY',
@@ -85,7 +119,13 @@ const people = [];
 for (let i = 0; i < WATCHERS; i++) {
   people.push(await server.createUser(`u${i}`));
 }
-const [one, all] = [file('one', [people[0]!.token]), file('all', people.map((user) => user.token))];
+const [one, all] = [
+  file('one', [people[0]!.token]),
+  file(
+    'all',
+    people.map((user) => user.token),
+  ),
+];
 
 // ---- reads ----
 
@@ -112,8 +152,23 @@ await root.all(`CREATE TABLE t.open (id BIGINT PRIMARY KEY, body TEXT, room BIGI
   CREATE POLICY members ON t.room USING (${mine});
   INSERT INTO t.members SELECT 'u' || i, 20000 FROM generate_series(0, ${WATCHERS - 1}) AS g(i)`);
 async function fanOut(table: string, publisher: string): Promise<number> {
-  return (await measure('kl_fanout', '--server', 'kalamdb', '--table', table, '--tokens', all,
-    '--publisher-token', publisher, '--subscribers', String(WATCHERS), '--one-by-one', '300')).p50_us!;
+  return (
+    await measure(
+      'kl_fanout',
+      '--server',
+      'kalamdb',
+      '--table',
+      table,
+      '--tokens',
+      all,
+      '--publisher-token',
+      publisher,
+      '--subscribers',
+      String(WATCHERS),
+      '--one-by-one',
+      '300',
+    )
+  ).p50_us!;
 }
 await compare(`time from an INSERT until all ${WATCHERS} members have received it, p50 (target: at most 1.1)`, {
   'without policies': () => fanOut('t.open', file('root', [server.rootToken()])),
@@ -126,10 +181,11 @@ await root.all(`INSERT INTO t.messages SELECT i, 20000, 'u0', 'some words'
     FROM generate_series(2000000, 2099999) AS g(i);
   CREATE TABLE t.notes (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), body TEXT) WITH (TYPE = 'USER')`);
 const socket = await Socket.open(people[1]!);
-let deleted = 0, last = 0;
+let deleted = 0,
+  last = 0;
 socket.subscribe('s', 'SELECT * FROM t.messages WHERE room = 20000', null);
 await socket.find((m) => m.type === 'subscription_ack');
-socket.handlers.set('s', () => [deleted, last] = [deleted + 1, performance.now()]);
+socket.handlers.set('s', () => ([deleted, last] = [deleted + 1, performance.now()]));
 const otherUserInserts = () => load(one, "INSERT INTO t.notes (body) VALUES ('x')", 'Inserted 1 row');
 const quiet = await otherUserInserts();
 const from = performance.now();
@@ -140,8 +196,10 @@ await socket.find((m) => m.type === 'synced', 0, 60_000);
 console.log('removing a member who subscribes to a room of 100,000 messages');
 show(`  until ${deleted} deletions have arrived`, `${(last - from).toFixed(0).padStart(6)} ms`);
 for (const [when, times] of Object.entries({ before: quiet, meanwhile: during })) {
-  show(`  another user's INSERTs ${when}: p99, maximum`,
-    `${times.p99_us!.toFixed(0).padStart(6)} us  ${times.max_us!.toFixed(0)} us`);
+  show(
+    `  another user's INSERTs ${when}: p99, maximum`,
+    `${times.p99_us!.toFixed(0).padStart(6)} us  ${times.max_us!.toFixed(0)} us`,
+  );
 }
 
 socket.drop();

@@ -37,9 +37,23 @@ async function exact(server: Server): Promise<void> {
   // kl_load replaces the {r:...} placeholder with a random number, so that the query vector differs between requests.
   const query = `[{r:7:1000000:9999999}e-7, -${vector(dim - 1).map((x) => x.replace('-', ''))}]`;
   const medianLatency = async (where: string) => {
-    const { p50_us } = await run('kl_load', '--mode', 'sql', '--port', String(server.port), '--tokens', token,
-      '--connections', '1', '--duration-ms', String(seconds * 1000), '--expect', '"row_count":10',
-      '--sql', `SELECT id FROM v.notes ${where} ORDER BY embedding <=> '${query}' LIMIT 10`);
+    const { p50_us } = await run(
+      'kl_load',
+      '--mode',
+      'sql',
+      '--port',
+      String(server.port),
+      '--tokens',
+      token,
+      '--connections',
+      '1',
+      '--duration-ms',
+      String(seconds * 1000),
+      '--expect',
+      '"row_count":10',
+      '--sql',
+      `SELECT id FROM v.notes ${where} ORDER BY embedding <=> '${query}' LIMIT 10`,
+    );
     return p50_us!;
   };
   const bare = await run('bare_vectors', '--rows', String(rows), '--dim', String(dim));
@@ -66,7 +80,8 @@ function embeddings(dim: number): () => number[] {
 
 async function indexed(server: Server): Promise<void> {
   const [rows, dim] = [Number(process.env.KL_BENCH_ROWS ?? 100_000), 384];
-  const embed = embeddings(dim), root = server.root();
+  const embed = embeddings(dim),
+    root = server.root();
   await root.ok(`CREATE TABLE v.pages (id BIGINT PRIMARY KEY, embedding EMBEDDING(${dim})) WITH (TYPE = 'SHARED')`);
   for (let i = 0; i < rows; i += 250) {
     const values = Array.from({ length: 250 }, (_, k) => `(${i + k}, '[${embed()}]')`);
@@ -74,8 +89,21 @@ async function indexed(server: Server): Promise<void> {
   }
   const begin = performance.now();
   // Build the index through kl_load, which has no client timeout.
-  await run('kl_load', '--mode', 'sql', '--port', String(server.port), '--tokens', token, '--connections', '1',
-    '--requests', '1', '--sql', 'SET statement_timeout = 0; CREATE INDEX ON v.pages USING hnsw (embedding)');
+  await run(
+    'kl_load',
+    '--mode',
+    'sql',
+    '--port',
+    String(server.port),
+    '--tokens',
+    token,
+    '--connections',
+    '1',
+    '--requests',
+    '1',
+    '--sql',
+    'SET statement_timeout = 0; CREATE INDEX ON v.pages USING hnsw (embedding)',
+  );
   const built = (performance.now() - begin) / rows;
   let hits = 0;
   for (let i = 0; i < 100; i++) {
@@ -88,9 +116,23 @@ async function indexed(server: Server): Promise<void> {
   }
   const bare = await run('bare_hnsw', '--rows', String(rows), '--dim', String(dim));
   const query = embed().map((x, i) => (i === 0 ? '{r:4:1000:9999}e-4' : x));
-  const { p50_us } = await run('kl_load', '--mode', 'sql', '--port', String(server.port), '--tokens', token,
-    '--connections', '1', '--duration-ms', String(seconds * 1000), '--expect', '"row_count":10',
-    '--sql', `SELECT id FROM v.pages ORDER BY embedding <=> '[${query}]' LIMIT 10`);
+  const { p50_us } = await run(
+    'kl_load',
+    '--mode',
+    'sql',
+    '--port',
+    String(server.port),
+    '--tokens',
+    token,
+    '--connections',
+    '1',
+    '--duration-ms',
+    String(seconds * 1000),
+    '--expect',
+    '"row_count":10',
+    '--sql',
+    `SELECT id FROM v.pages ORDER BY embedding <=> '[${query}]' LIMIT 10`,
+  );
   console.log(`${rows} x ${dim} with an index: recall ${hits / 1000}; the library alone ${bare.recall}`);
   show('nearest ten, p50 over HTTP', p50_us!);
   show('search in the library alone', bare.search_us!);

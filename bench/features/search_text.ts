@@ -31,8 +31,20 @@ const show = (label: string, value: string) => console.log(`${label.padEnd(60)} 
 const ms = (us: number) => `${(us / 1000).toFixed(2)} ms`;
 
 async function load(server: Server, sql: string, clients: number): Promise<Record<string, number>> {
-  const args = ['--mode', 'sql', '--port', String(server.port), '--tokens', token, '--connections', String(clients),
-    '--duration-ms', String(seconds * 1000), '--sql', sql];
+  const args = [
+    '--mode',
+    'sql',
+    '--port',
+    String(server.port),
+    '--tokens',
+    token,
+    '--connections',
+    String(clients),
+    '--duration-ms',
+    String(seconds * 1000),
+    '--sql',
+    sql,
+  ];
   const text = (await promisify(execFile)(join(build, 'bench', 'kl_load'), args)).stdout;
   return Object.fromEntries([...text.matchAll(/(\w+)=([-\d.]+)/g)].map((m) => [m[1]!, Number(m[2])]));
 }
@@ -71,14 +83,30 @@ show('time to index 100,000 messages after the first search', `${Date.now() - st
 
 const rare = await load(server, `SELECT id, body FROM t.m WHERE body @@ 'rare{r:4:0:9999}'`, 1);
 show('KalamDB: a rare word, p50 over HTTP', ms(rare.p50_us!));
-show('PostgreSQL: the same, mean, prepared', ms(pgbench(pg, `\\set n random(0, 9999)
+show(
+  'PostgreSQL: the same, mean, prepared',
+  ms(
+    pgbench(
+      pg,
+      `\\set n random(0, 9999)
 SELECT id, body FROM t.m WHERE to_tsvector('english', body)
-@@ to_tsquery('english', 'rare' || lpad(:n::text, 4, '0'));`)));
+@@ to_tsquery('english', 'rare' || lpad(:n::text, 4, '0'));`,
+    ),
+  ),
+);
 const newest = `SELECT id, body FROM t.m WHERE body @@ 'summer winter' ORDER BY id DESC LIMIT 20`;
 const frequent = await load(server, newest, 1);
 show('KalamDB: the newest 20 with two frequent words', ms(frequent.p50_us!));
-show('PostgreSQL: the same', ms(pgbench(pg, `SELECT id, body FROM t.m WHERE to_tsvector('english', body)
-@@ to_tsquery('english', 'summer & winter') ORDER BY id DESC LIMIT 20;`)));
+show(
+  'PostgreSQL: the same',
+  ms(
+    pgbench(
+      pg,
+      `SELECT id, body FROM t.m WHERE to_tsvector('english', body)
+@@ to_tsquery('english', 'summer & winter') ORDER BY id DESC LIMIT 20;`,
+    ),
+  ),
+);
 
 // Measures the INSERT rate while another client searches continuously, which forces the index to stay up to date.
 async function insert(table: string): Promise<string> {

@@ -19,27 +19,33 @@ const [ROWS_PER_INSERT, ROUNDS, CLIENTS, USERS] = [100, 5, 64, Math.ceil(queries
 const cases: [string, (i: number) => string, (i: number) => string][] = [
   ['one user, equalities', (i) => `n = ${10 * i}`, () => "FOR USER 'root'"],
   ['one user, ranges', (i) => `n BETWEEN ${10 * i} AND ${10 * i + 4}`, () => "FOR USER 'root'"],
-  ['one user, a text and a range', (i) => `tag = 't${i % 100}' AND n BETWEEN ${10 * i} AND ${10 * i + 4}`,
-    () => "FOR USER 'root'"],
+  [
+    'one user, a text and a range',
+    (i) => `tag = 't${i % 100}' AND n BETWEEN ${10 * i} AND ${10 * i + 4}`,
+    () => "FOR USER 'root'",
+  ],
   ['for every user, equalities', (i) => `n = ${10 * i}`, () => ''],
   ['other users, ranges', (i) => `n > ${i}`, (i) => `FOR USER 'u${i % USERS}'`],
 ];
 
 function writersNs(server: Server): number {
   const task = (id: string, file: string) => readFileSync(`/proc/${server.pid}/task/${id}/${file}`, 'utf8');
-  return readdirSync(`/proc/${server.pid}/task`).filter((id) => task(id, 'comm').startsWith('writer'))
+  return readdirSync(`/proc/${server.pid}/task`)
+    .filter((id) => task(id, 'comm').startsWith('writer'))
     .reduce((sum, id) => sum + Number(task(id, 'schedstat').split(' ')[0]), 0);
 }
 
 async function sendAll(server: Server, n: number, statement: (i: number) => string): Promise<void> {
   let next = 0;
-  await Promise.all(Array.from({ length: CLIENTS }, async () => {
-    while (next < n) {
-      const from = next;
-      next = Math.min(n, next + 50);
-      await server.root().all(Array.from({ length: next - from }, (_, i) => statement(from + i)).join(';'));
-    }
-  }));
+  await Promise.all(
+    Array.from({ length: CLIENTS }, async () => {
+      while (next < n) {
+        const from = next;
+        next = Math.min(n, next + 50);
+        await server.root().all(Array.from({ length: next - from }, (_, i) => statement(from + i)).join(';'));
+      }
+    }),
+  );
 }
 
 let lastId = 0;
@@ -65,8 +71,11 @@ for (const [name, condition, ending] of cases) {
   }
   await sendAll(server, ending(0).includes("'u") ? USERS : 0, (i) => `CREATE USER 'u${i}' ROLE 'user'`);
   let start = performance.now();
-  await sendAll(server, queries,
-    (i) => `ALTER TOPIC b.t ADD QUERY q${i} (SELECT id FROM b.rows WHERE ${condition(i)}) ${ending(i)}`);
+  await sendAll(
+    server,
+    queries,
+    (i) => `ALTER TOPIC b.t ADD QUERY q${i} (SELECT id FROM b.rows WHERE ${condition(i)}) ${ending(i)}`,
+  );
   const added = since(start);
   await server.stop();
   start = performance.now();
@@ -75,13 +84,16 @@ for (const [name, condition, ending] of cases) {
   const current = "SELECT count(*) FROM system.topic_queries WHERE state = 'current'";
   assert.equal(Number(await server.root().value(current)), queries);
   const [without, withQueries]: number[][] = [[], []];
-  for (let round = 0; round < ROUNDS; round++) { // alternate, so that both servers run under the same machine load
+  for (let round = 0; round < ROUNDS; round++) {
+    // alternate, so that both servers run under the same machine load
     without!.push(await insert(plain, 'b.rows', rows / ROUNDS));
     withQueries!.push(await insert(server, 'b.rows', rows / ROUNDS));
   }
   assert.equal(Number(await server.root().value('SELECT messages FROM system.topics')), 0);
   const [a, b] = [median(without!), median(withQueries!)];
-  console.log(`${name.padEnd(30)} without ${a.toFixed(2)}, with ${b.toFixed(2)}: ${(b - a).toFixed(2)} more;`
-    + ` added in ${added}, started in ${started}`);
+  console.log(
+    `${name.padEnd(30)} without ${a.toFixed(2)}, with ${b.toFixed(2)}: ${(b - a).toFixed(2)} more;` +
+      ` added in ${added}, started in ${started}`,
+  );
   await Promise.all([plain.stop(), server.stop()]);
 }

@@ -22,9 +22,13 @@ interface Peer {
 
 function open(peer: Peer, method: string, path: string, body = ''): Promise<IncomingMessage> {
   const headers = { authorization: `Bearer ${peer.token}`, 'content-type': 'text/plain' };
-  return new Promise((resolve, reject) => request(`${peer.base}/${path}`, { method, headers, agent }, (reply) =>
-    reply.statusCode! < 300 ? resolve(reply) : reject(new Error(`${peer.name}: ${method} ${reply.statusCode}`)))
-    .on('error', reject).end(body));
+  return new Promise((resolve, reject) =>
+    request(`${peer.base}/${path}`, { method, headers, agent }, (reply) =>
+      reply.statusCode! < 300 ? resolve(reply) : reject(new Error(`${peer.name}: ${method} ${reply.statusCode}`)),
+    )
+      .on('error', reject)
+      .end(body),
+  );
 }
 
 async function send(...args: Parameters<typeof open>): Promise<IncomingMessage> {
@@ -42,11 +46,13 @@ async function appendsPerSecond(peer: Peer, writers: number): Promise<number> {
   await Promise.all(paths.map((path) => send(peer, 'PUT', path)));
   const began = performance.now();
   let n = 0;
-  await Promise.all(paths.map(async (path) => {
-    for (; performance.now() < began + SECONDS * 1000; n++) {
-      await send(peer, 'POST', path, WORD);
-    }
-  }));
+  await Promise.all(
+    paths.map(async (path) => {
+      for (; performance.now() < began + SECONDS * 1000; n++) {
+        await send(peer, 'POST', path, WORD);
+      }
+    }),
+  );
   return n / ((performance.now() - began) / 1000);
 }
 
@@ -57,7 +63,7 @@ async function delays(peer: Peer): Promise<number[]> {
   let arrived = (_at: number) => {};
   events.on('data', (bytes: Buffer) => bytes.includes(WORD.trim()) && arrived(performance.now()));
   const all: number[] = [];
-  for (const end = performance.now() + SECONDS * 1000; performance.now() < end;) {
+  for (const end = performance.now() + SECONDS * 1000; performance.now() < end; ) {
     const sent = performance.now();
     const [at] = await Promise.all([new Promise<number>((r) => (arrived = r)), send(peer, 'POST', 'followed', WORD)]);
     all.push(at - sent);
@@ -92,8 +98,10 @@ async function startKalam(): Promise<Peer> {
 async function startReference(): Promise<Peer> {
   const program = `import { DurableStreamTestServer } from '@durable-streams/server';
     console.log('at', await new DurableStreamTestServer({ port: 0, dataDir: process.argv[1] }).start());`;
-  const child = spawn(process.execPath, ['--input-type=module', '-e', program, makeTempDir()],
-    { cwd: installed('durable-streams'), stdio: ['ignore', 'pipe', 'inherit'] });
+  const child = spawn(process.execPath, ['--input-type=module', '-e', program, makeTempDir()], {
+    cwd: installed('durable-streams'),
+    stdio: ['ignore', 'pipe', 'inherit'],
+  });
   process.on('exit', () => child.kill());
   const base = await new Promise<string>((resolve, reject) => {
     child.on('exit', () => reject(new Error('the reference server exited')));

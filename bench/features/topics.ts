@@ -48,7 +48,10 @@ async function redis(): Promise<void> {
     await new Promise((done) => setTimeout(done, 50));
   }
   const fill = "for i = 1, 20000 do redis.call('XADD', 's', '*', 'v', ARGV[1]) end";
-  for (const [mode, label] of [['redis', 'XREADGROUP, XACK'], ['redis2', 'one batch ahead']] as const) {
+  for (const [mode, label] of [
+    ['redis', 'XREADGROUP, XACK'],
+    ['redis2', 'one batch ahead'],
+  ] as const) {
     cli('DEL', 's');
     cli('XGROUP', 'CREATE', 's', 'g', '0', 'MKSTREAM');
     for (let i = 0; i < 10 * seconds; i++) {
@@ -62,10 +65,25 @@ async function redis(): Promise<void> {
 async function inserts(server: Server): Promise<void> {
   await server.root().ok('CREATE TOPIC bench.log');
   for (const [i, usage] of ['without', 'with', 'without', 'with'].entries()) {
-    await server.root().ok(`ALTER TOPIC bench.log ${usage === 'with' ? 'ADD' : 'DROP'} SOURCE bench.messages ON INSERT`)
+    await server
+      .root()
+      .ok(`ALTER TOPIC bench.log ${usage === 'with' ? 'ADD' : 'DROP'} SOURCE bench.messages ON INSERT`)
       .catch(() => undefined); // the first DROP fails, because there is no source yet
-    const { throughput } = run('kl_load', '--port', String(server.port), '--mode', 'insert', '--tokens', tokens,
-      '--connections', '64', '--first-id', `${i + 1}0000000000000000`, '--duration-ms', String(seconds * 1000));
+    const { throughput } = run(
+      'kl_load',
+      '--port',
+      String(server.port),
+      '--mode',
+      'insert',
+      '--tokens',
+      tokens,
+      '--connections',
+      '64',
+      '--first-id',
+      `${i + 1}0000000000000000`,
+      '--duration-ms',
+      String(seconds * 1000),
+    );
     show(`INSERT at 64 clients ${usage} a source`, throughput!);
   }
 }

@@ -18,10 +18,15 @@ const update = (table: string) => `UPDATE ${table} SET n = n + 1 ${BY_KEY}`;
 
 /** Starts a server on which each user has 1,000 rows in each table. */
 async function start(binary: string): Promise<Server> {
-  const server = await Server.start({ binary }), tables = ['plain', 'touched', 'counted', 'totals'], tokens = [];
+  const server = await Server.start({ binary }),
+    tables = ['plain', 'touched', 'counted', 'totals'],
+    tokens = [];
   for (const table of tables) {
-    await server.root().ok(
-      `CREATE USER TABLE ${table} (id BIGINT PRIMARY KEY, n BIGINT, body TEXT, updated_at TIMESTAMP DEFAULT now())`);
+    await server
+      .root()
+      .ok(
+        `CREATE USER TABLE ${table} (id BIGINT PRIMARY KEY, n BIGINT, body TEXT, updated_at TIMESTAMP DEFAULT now())`,
+      );
   }
   for (let i = 0; i < USERS; i++) {
     const user = await server.createUser(`u${i}`);
@@ -37,10 +42,28 @@ async function start(binary: string): Promise<Server> {
 let firstId = 0;
 /** Returns the time per statement in microseconds. */
 async function load(server: Server, clients: number, sql: string): Promise<number> {
-  const { stdout } = await promisify(execFile)(join(build, 'bench/kl_load'), ['--port', String(server.port),
-    '--mode', 'sql', '--tokens', join(server.dir, 'tokens'), '--connections', String(clients), '--warmup-ms', '200',
-    '--duration-ms', String(seconds * 1000), '--first-id', String(firstId += 1e8), '--stride', '1000000',
-    '--sql', sql, '--expect', '"row_count":1']);
+  const { stdout } = await promisify(execFile)(join(build, 'bench/kl_load'), [
+    '--port',
+    String(server.port),
+    '--mode',
+    'sql',
+    '--tokens',
+    join(server.dir, 'tokens'),
+    '--connections',
+    String(clients),
+    '--warmup-ms',
+    '200',
+    '--duration-ms',
+    String(seconds * 1000),
+    '--first-id',
+    String((firstId += 1e8)),
+    '--stride',
+    '1000000',
+    '--sql',
+    sql,
+    '--expect',
+    '"row_count":1',
+  ]);
   return 1e6 / Number(/throughput=([\d.]+)/.exec(stdout)![1]);
 }
 
@@ -50,8 +73,10 @@ if (process.argv[2]) {
   const insert = `INSERT INTO totals (id, n, body) VALUES ({n:12}, 0, '${'x'.repeat(100)}')`;
   for (const sql of [`SELECT * FROM plain ${BY_KEY}`, update('plain'), insert]) {
     for (const clients of [1, USERS]) {
-      await compare(`${sql.split(' ')[0]} without triggers, ${clients} client(s): time per statement`,
-        { 'the other server': () => load(other, clients, sql), 'this server': () => load(server, clients, sql) });
+      await compare(`${sql.split(' ')[0]} without triggers, ${clients} client(s): time per statement`, {
+        'the other server': () => load(other, clients, sql),
+        'this server': () => load(server, clients, sql),
+      });
     }
   }
   await other.stop();
@@ -78,7 +103,9 @@ await server.root().all(`CREATE USER TABLE unlimited ${COLUMNS};
 for (const clients of [1, USERS]) {
   const insert = (table: string) => () =>
     load(server, clients, `INSERT INTO ${table} VALUES ({n:12}, 'user', '${'x'.repeat(100)}')`);
-  await compare(`INSERT of one row, ${clients} client(s): time per statement`,
-    { 'without rules': insert('unlimited'), 'with a policy and both quotas (target: 1.10)': insert('limited') });
+  await compare(`INSERT of one row, ${clients} client(s): time per statement`, {
+    'without rules': insert('unlimited'),
+    'with a policy and both quotas (target: 1.10)': insert('limited'),
+  });
 }
 await server.stop();

@@ -11,6 +11,10 @@ export async function compare(title: string, parts: Record<string, () => Promise
     }
   }
   console.log(title);
-  Object.keys(parts).forEach((name, i) => console.log(`  ${name.padEnd(56)} ` +
-    `${median(times[i]!).toFixed(1).padStart(9)} us  ${(median(times[i]!) / median(times[0]!)).toFixed(2)}`));
+  Object.keys(parts).forEach((name, i) =>
+    console.log(
+      `  ${name.padEnd(56)} ` +
+        `${median(times[i]!).toFixed(1).padStart(9)} us  ${(median(times[i]!) / median(times[0]!)).toFixed(2)}`,
+    ),
+  );
 }

@@ -36,8 +36,20 @@ const usage = `make bench NAME=queries ARGS='...'
 const [text, flag] = [{ type: 'string' }, { type: 'boolean' }] as const;
 const { values: options } = parseArgs({
   options: {
-    'seed': text, 'statements': text, 'rows': text, 'archived': flag, 'kinds': text, 'only': text, 'sent': text,
-    'rows-only': flag, 'quick': flag, 'worst': text, 'json': text, 'check': flag, 'policies': flag, 'help': flag,
+    seed: text,
+    statements: text,
+    rows: text,
+    archived: flag,
+    kinds: text,
+    only: text,
+    sent: text,
+    'rows-only': flag,
+    quick: flag,
+    worst: text,
+    json: text,
+    check: flag,
+    policies: flag,
+    help: flag,
   },
 });
 if (options.help || (options.sent && !sendModes.includes(options.sent as SendMode))) {
@@ -62,21 +74,35 @@ interface Setting {
 function drawSettings(): Setting[] {
   const r = new Random(seed);
   const upToTenTimes = (rows: number) => Math.round(rows * 10 ** r.next());
-  const all: [rows: number, archived: boolean][] = options.rows ? [[Number(options.rows), !!options.archived]] : [
-    [upToTenTimes(10_000), false], [upToTenTimes(1000), r.chance(0.25)], [upToTenTimes(10_000), true],
-    [upToTenTimes(100_000), r.chance(0.4)],
-  ];
+  const all: [rows: number, archived: boolean][] = options.rows
+    ? [[Number(options.rows), !!options.archived]]
+    : [
+        [upToTenTimes(10_000), false],
+        [upToTenTimes(1000), r.chance(0.25)],
+        [upToTenTimes(10_000), true],
+        [upToTenTimes(100_000), r.chance(0.4)],
+      ];
   const statements = Math.ceil(Number(options.statements ?? 300) / all.length);
   return all.map(([rows, archived], i) => ({ number: i + 1, seed: r.int(2 ** 31), rows, archived, statements }));
 }
 
 console.log(`--seed ${seed}; load average before the run: ${loadavg()[0].toFixed(1)}`);
 const peerPort = await freePort();
-const [server, peer] = await Promise.all([Server.start(), Postgres.start([
-  'listen_addresses=127.0.0.1', `port=${peerPort}`, 'fsync=on', 'shared_buffers=1GB', 'work_mem=64MB',
-  'max_wal_size=4GB', 'random_page_cost=1.1', 'max_parallel_workers_per_gather=2', 'autovacuum=off',
-  'statement_timeout=0',
-])]);
+const [server, peer] = await Promise.all([
+  Server.start(),
+  Postgres.start([
+    'listen_addresses=127.0.0.1',
+    `port=${peerPort}`,
+    'fsync=on',
+    'shared_buffers=1GB',
+    'work_mem=64MB',
+    'max_wal_size=4GB',
+    'random_page_cost=1.1',
+    'max_parallel_workers_per_gather=2',
+    'autovacuum=off',
+    'statement_timeout=0',
+  ]),
+]);
 const owner = await server.createUser('postgres', 'dba');
 const client = options.policies ? await server.createUser('reader') : owner;
 await (await peer.connect()).ok('CREATE ROLE reader');
@@ -87,7 +113,11 @@ class Database {
   private timers!: Both<WireTimer>;
   private http!: HttpTimer;
   private pair!: Pair;
-  private constructor(private readonly setting: Setting, readonly schema: Schema, readonly namespace: string) {}
+  private constructor(
+    private readonly setting: Setting,
+    readonly schema: Schema,
+    readonly namespace: string,
+  ) {}
 
   static async load(setting: Setting): Promise<Database> {
     const db = new Database(setting, drawSchema(setting.seed, setting.rows), `app_${setting.number}_${setting.rows}`);
@@ -95,10 +125,17 @@ class Database {
     const r = new Random(setting.seed + 1);
     const userShare = options.policies ? 0 : r.pick([0, 0.5, 1]);
     const types = new Map(tables.map((t) => [t, r.chance(userShare) ? 'USER' : 'SHARED']));
-    console.log(`schema ${setting.number}, ${setting.archived ? 'archived' : 'hot'}: ` +
-      tables.map((t) => `${t.rows} ${t.name} (${types.get(t)})`).join(', '));
+    console.log(
+      `schema ${setting.number}, ${setting.archived ? 'archived' : 'hot'}: ` +
+        tables.map((t) => `${t.rows} ${t.name} (${types.get(t)})`).join(', '),
+    );
     if (only) {
-      console.log(tables.flatMap((t) => [createTable(t), ...createIndexes(t)]).map((sql) => `  ${sql};`).join('\n'));
+      console.log(
+        tables
+          .flatMap((t) => [createTable(t), ...createIndexes(t)])
+          .map((sql) => `  ${sql};`)
+          .join('\n'),
+      );
     }
     db.pair = await db.connect();
     await db.pair.ok(`CREATE SCHEMA ${db.namespace}`);
@@ -119,8 +156,9 @@ class Database {
   }
 
   private async connect(): Promise<Pair> {
-    const [here, there] =
-      await Promise.all([server, { port: peerPort }].map((to) => Wire.connect(to, { user: 'postgres' })));
+    const [here, there] = await Promise.all(
+      [server, { port: peerPort }].map((to) => Wire.connect(to, { user: 'postgres' })),
+    );
     this.wires.push(here, there);
     const pair = new Pair(here, there);
     await pair.ok(`SET search_path = ${this.namespace}`);
@@ -138,8 +176,15 @@ class Database {
   /** Generates the statements and compares their results, which also warms the caches of both servers. */
   async statements(): Promise<Result[]> {
     const wanted = (kinds: Kinds) => Object.keys(kinds).filter((kind) => new RegExp(options.kinds ?? '').test(kind));
-    const prisma = options.quick || missing('prisma') ? undefined : await prismaKinds(this.schema, this.namespace,
-      { host: '127.0.0.1', port: peerPort, user: 'postgres', statement_timeout: 1000 });
+    const prisma =
+      options.quick || missing('prisma')
+        ? undefined
+        : await prismaKinds(this.schema, this.namespace, {
+            host: '127.0.0.1',
+            port: peerPort,
+            user: 'postgres',
+            statement_timeout: 1000,
+          });
     const orms = { ...drizzleKinds(this.schema), ...kyselyKinds(), ...prisma?.kinds };
     const kinds: Kinds = { ...sqlKinds, ...orms };
     const families = [wanted(sqlKinds), wanted(sqlKinds), wanted(orms)].filter((family) => family.length > 0);
@@ -154,7 +199,7 @@ class Database {
       if (!only || only.includes(name) || only.includes(`${this.setting.number}`)) {
         const manner = r.pick(sendModes);
         const statement = await kinds[r.pick(families[i % families.length])](new Draw(r, this.schema));
-        const result = await this.compare(name, statement, options.sent as SendMode ?? manner);
+        const result = await this.compare(name, statement, (options.sent as SendMode) ?? manner);
         results.push(...(result ? [result] : []));
         skipped += result ? 0 : 1;
       }
@@ -199,7 +244,7 @@ class Database {
   }
 
   async time(x: Result, budgetMs = TURNS_MS): Promise<Both<number>> {
-    return await medians(await this.prepare(x), budgetMs) as Both<number>;
+    return (await medians(await this.prepare(x), budgetMs)) as Both<number>;
   }
 
   /**
@@ -244,7 +289,7 @@ let writers: WriterEffect[] = [];
 if (missing('prisma') && !options.quick) {
   console.log(`without Prisma's statements: ${missing('prisma')}`);
 }
-for (const setting of drawSettings().filter((s) => !only || only.some((name) => parseInt(name) === s.number))) {
+for (const setting of drawSettings().filter((s) => !only || only.some((name) => parseInt(name, 10) === s.number))) {
   const db = await Database.load(setting);
   const all = await db.statements();
   const right = all.filter((x) => !x.difference);

@@ -39,18 +39,29 @@ function printTable(title: string, results: Result[], groupOf: (x: Result) => st
   for (const name of [...new Set(results.map(groupOf))].sort()) {
     const group = results.filter((x) => groupOf(x) === name);
     const timed = group.filter((x) => x.ms);
-    line(name, group.length, ...[0, 1].map((side) => formatted(geometricMean(timed.map((x) => x.ms![side])))),
-      formatted(geometricMean(timed.map(ratio))), formatted(Math.max(...timed.map(ratio))), group.filter(isOver).length,
-      group.filter(hasCliff).length, group.filter((x) => x.difference).length);
+    line(
+      name,
+      group.length,
+      ...[0, 1].map((side) => formatted(geometricMean(timed.map((x) => x.ms![side])))),
+      formatted(geometricMean(timed.map(ratio))),
+      formatted(Math.max(...timed.map(ratio))),
+      group.filter(isOver).length,
+      group.filter(hasCliff).length,
+      group.filter((x) => x.difference).length,
+    );
   }
 }
 
 function printStatement(x: Result, plans: boolean): void {
-  const facts = [x.difference,
+  const facts = [
+    x.difference,
     x.ms && `${formatted(ratio(x))} times: ${x.ms.map((ms) => ms.toFixed(3)).join(' ms, PG ')} ms`,
-    x.work && `${x.work[0].rows} rows, PG ${x.work[1].rows}`];
-  console.log(`\n${x.name} ${x.statement.kind}, ${x.manner}${x.archived ? ', archived' : ''}: ` +
-    `${facts.filter(Boolean).join('; ')}\n  ${withLiterals(x.statement).replace(/ +/g, ' ')}`);
+    x.work && `${x.work[0].rows} rows, PG ${x.work[1].rows}`,
+  ];
+  console.log(
+    `\n${x.name} ${x.statement.kind}, ${x.manner}${x.archived ? ', archived' : ''}: ` +
+      `${facts.filter(Boolean).join('; ')}\n  ${withLiterals(x.statement).replace(/ +/g, ' ')}`,
+  );
   for (const [side, { plan }] of plans && x.work ? x.work.entries() : []) {
     plan.forEach((line) => console.log(`    ${side === 0 ? '  ' : 'PG'} | ${line.slice(0, 160)}`));
   }
@@ -62,7 +73,10 @@ export function report(results: Result[], writers: WriterEffect[], worst: number
   const badness = (x: Result) => (x.ms ? x.ms[0] / allowedMs(x) : rowsRatio(x));
   const sorted = results.filter((x) => x.work).sort((a, b) => badness(b) - badness(a));
   const wrong = results.filter((x) => x.difference);
-  sorted.slice(0, worst).filter((x) => x.ms || hasCliff(x)).forEach((x) => printStatement(x, true));
+  sorted
+    .slice(0, worst)
+    .filter((x) => x.ms || hasCliff(x))
+    .forEach((x) => printStatement(x, true));
   wrong.forEach((x) => printStatement(x, false));
   printTable('kind', results, (x) => x.statement.kind);
   printTable('sent', results, (x) => x.manner);
@@ -73,27 +87,43 @@ export function report(results: Result[], writers: WriterEffect[], worst: number
     met &&= ok;
     console.log(`${ok ? 'met   ' : 'MISSED'} ${text}`);
   };
-  const none = (what: string, found: Result[]) => target(found.length === 0,
-    `${what}: ${found.length} of ${results.length}  ${found.slice(0, 12).map((x) => x.name).join(' ')}`);
+  const none = (what: string, found: Result[]) =>
+    target(
+      found.length === 0,
+      `${what}: ${found.length} of ${results.length}  ${found
+        .slice(0, 12)
+        .map((x) => x.name)
+        .join(' ')}`,
+    );
   console.log();
   none('results that differ', wrong);
-  none('examines more than 4 times PostgreSQL\'s rows plus 1,000', results.filter(hasCliff));
+  none("examines more than 4 times PostgreSQL's rows plus 1,000", results.filter(hasCliff));
   if (timed.length > 0) {
     const mean = geometricMean(timed.map(ratio));
-    none('more than 2 times PostgreSQL\'s time (archived 4; over HTTP 0.1 ms more)', results.filter(isOver));
+    none("more than 2 times PostgreSQL's time (archived 4; over HTTP 0.1 ms more)", results.filter(isOver));
     target(mean <= 0.8, `geometric mean of the ratios: ${mean.toFixed(2)} (at most 0.8)`);
   }
   for (const { what, factors } of writers) {
     const [ours, theirs] = [0, 1].map((side) => geometricMean(factors.map((f) => f[side])));
     const [most, theirMost] = [0, 1].map((side) => Math.max(...factors.map((f) => f[side])));
-    target(ours < 1.25 || ours <= theirs, `a reader's median with ${what}: ${formatted(ours)} times, ` +
-      `PostgreSQL's ${formatted(theirs)}; the worst ${formatted(most)} and ${formatted(theirMost)}`);
+    target(
+      ours < 1.25 || ours <= theirs,
+      `a reader's median with ${what}: ${formatted(ours)} times, ` +
+        `PostgreSQL's ${formatted(theirs)}; the worst ${formatted(most)} and ${formatted(theirMost)}`,
+    );
   }
   const twice = timed.filter((x) => x.tenthMs);
   if (twice.length > 0) {
     const [ours, theirs] = [0, 1].map((side) => formatted(geometricMean(twice.map((x) => growth(x, side)))));
-    console.log(`       ten times the rows take ${ours} times as long, in PostgreSQL ${theirs}; over 3 times where ` +
-      `PostgreSQL stays below 1.5: ${twice.filter(grows).map((x) => x.name).join(' ') || 'none'}`);
+    console.log(
+      `       ten times the rows take ${ours} times as long, in PostgreSQL ${theirs}; over 3 times where ` +
+        `PostgreSQL stays below 1.5: ${
+          twice
+            .filter(grows)
+            .map((x) => x.name)
+            .join(' ') || 'none'
+        }`,
+    );
   }
   return met;
 }

@@ -7,7 +7,7 @@ import { bind, close, describe, execute, message, parse, query, sync, type Wire 
 
 /** The modes in which a statement can be sent. A statement over HTTP is compared with a prepared one on PostgreSQL. */
 export const sendModes = ['prepared', 'unnamed', 'literals', 'transaction', 'http'] as const;
-export type SendMode = typeof sendModes[number];
+export type SendMode = (typeof sendModes)[number];
 
 /** Runs a statement once, and returns the elapsed milliseconds. */
 export type Run = () => Promise<number>;
@@ -65,7 +65,11 @@ export class WireTimer {
 }
 
 export class HttpTimer {
-  private constructor(readonly socket: Socket, private readonly token: string, private readonly namespace: string) {}
+  private constructor(
+    readonly socket: Socket,
+    private readonly token: string,
+    private readonly namespace: string,
+  ) {}
   static async connect(port: number, token: string, namespace: string): Promise<HttpTimer> {
     const socket = createConnection({ port, host: '127.0.0.1', noDelay: true });
     await once(socket, 'connect');
@@ -73,8 +77,10 @@ export class HttpTimer {
   }
   prepare(s: Statement): Run {
     const body = JSON.stringify({ sql: s.sql, params: s.values, namespace_id: this.namespace });
-    const request = Buffer.from(`POST /v1/api/sql HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Type: application/json\r\n` +
-      `Authorization: Bearer ${this.token}\r\nContent-Length: ${Buffer.byteLength(body)}\r\n\r\n${body}`);
+    const request = Buffer.from(
+      `POST /v1/api/sql HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Type: application/json\r\n` +
+        `Authorization: Bearer ${this.token}\r\nContent-Length: ${Buffer.byteLength(body)}\r\n\r\n${body}`,
+    );
     return () => {
       let left: number | undefined; // bytes remaining in the response; NaN if it is chunked
       return exchange(this.socket, request, (chunk) => {

@@ -8,19 +8,24 @@ import { linksOf, slugify } from '../../scripts/docs/markdown.js';
 import { root, sidebar } from './sidebar.js';
 
 const pages = execFileSync('git', ['ls-files', '--cached', '--others', '--exclude-standard', '*.md'], { cwd: root })
-  .toString().trimEnd().split('\n');
+  .toString()
+  .trimEnd()
+  .split('\n');
 const entries = sidebar.flatMap(({ items }) => items);
 
-const unlisted = pages.filter((page) => /^docs\/\w+\/(?!adr\/)/.test(page))
+const unlisted = pages
+  .filter((page) => /^docs\/\w+\/(?!adr\/)/.test(page))
   .filter((page) => !entries.some(({ link }) => `${link}.md` === `/${page}`));
 if (unlisted.length > 0) {
   throw new Error(`add these pages to docs/.vitepress/sidebar.ts: ${unlisted.join(', ')}`);
 }
 
 /** The files other than pages and images that the pages link to. The site serves them unchanged. */
-const attachments = pages.flatMap((page) => linksOf(readFileSync(join(root, page), 'utf8'))
-  .filter(({ path }) => path !== '' && !/\.(md|png|svg)$/.test(path))
-  .map(({ path }) => join(dirname(page), path)));
+const attachments = pages.flatMap((page) =>
+  linksOf(readFileSync(join(root, page), 'utf8'))
+    .filter(({ path }) => path !== '' && !/\.(md|png|svg)$/.test(path))
+    .map(({ path }) => join(dirname(page), path)),
+);
 
 // Wraps long lines of code, and keeps tables within the width of a phone.
 const style = `

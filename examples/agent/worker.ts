@@ -34,7 +34,9 @@ await runConsumer<Message>({
     const conversation = await context.asUser(user).sql<Message>`SELECT role_id, content FROM agent.messages
       WHERE conversation_id = ${conversation_id} AND id <= ${id} ORDER BY id`;
     const answer = await think(conversation);
-    await context.once((tx) => tx.asUser(user).sql`INSERT INTO agent.messages (conversation_id, role_id, content)
-      VALUES (${conversation_id}, 'assistant', ${answer})`);
+    await context.once(
+      (tx) => tx.asUser(user).sql`INSERT INTO agent.messages (conversation_id, role_id, content)
+      VALUES (${conversation_id}, 'assistant', ${answer})`,
+    );
   },
 });

@@ -15,8 +15,10 @@ async function mcp(token: string, method: string, params: object = {}) {
   const response = await fetch(`${KALAMDB_URL}/mcp`, {
     method: 'POST',
     headers: {
-      authorization: `Bearer ${token}`, 'mcp-protocol-version': '2025-11-25',
-      'content-type': 'application/json', accept: 'application/json, text/event-stream',
+      authorization: `Bearer ${token}`,
+      'mcp-protocol-version': '2025-11-25',
+      'content-type': 'application/json',
+      accept: 'application/json, text/event-stream',
     },
     body: JSON.stringify({ jsonrpc: '2.0', id: 1, method, params }),
   });
@@ -36,7 +38,10 @@ async function work(messages: Message[], onText: (text: string) => void): Promis
       return;
     }
     void (message.content && onText('\n\n'));
-    for (const { id, function: { name, arguments: json } } of message.tool_calls) {
+    for (const {
+      id,
+      function: { name, arguments: json },
+    } of message.tool_calls) {
       const call = async () =>
         (await mcp(ASSISTANT_TOKEN, 'tools/call', { name, arguments: JSON.parse(json || '{}') })).content[0].text;
       messages.push({ role: 'tool', tool_call_id: id, content: await call().catch(String) });
@@ -58,23 +63,28 @@ async function chat(name: string, args: object) {
  * commit.
  */
 async function answer(id: string, question: string): Promise<void> {
-  const earlier = await chat('query',
-    { sql: 'SELECT question, answer FROM chat WHERE id < $1 ORDER BY id DESC LIMIT 5', params: [id] });
-  const messages = earlier.rows.reverse().flatMap(([prompt, reply]) =>
-    [{ role: 'user', content: prompt }, { role: 'assistant', content: reply }]);
+  const earlier = await chat('query', {
+    sql: 'SELECT question, answer FROM chat WHERE id < $1 ORDER BY id DESC LIMIT 5',
+    params: [id],
+  });
+  const messages = earlier.rows.reverse().flatMap(([prompt, reply]) => [
+    { role: 'user', content: prompt },
+    { role: 'assistant', content: reply },
+  ]);
   const stream = await DurableStream.create({
     url: `${KALAMDB_URL}/v1/streams/into/desk.chat/answer/${id}`,
     headers: { authorization: `Bearer ${CHAT_TOKEN}` },
     contentType: 'text/plain',
   });
   const out = new IdempotentProducer(stream, randomUUID());
-  await work([{ role: 'system', content: PROMPT }, ...messages, { role: 'user', content: question }],
-    (text) => out.append(text)).catch((error) => out.append(`\n${error.message}`));
+  await work([{ role: 'system', content: PROMPT }, ...messages, { role: 'user', content: question }], (text) =>
+    out.append(text),
+  ).catch((error) => out.append(`\n${error.message}`));
   await out.close();
 }
 
 const sql = 'SELECT id, question FROM chat WHERE answer IS NULL';
-for (let since = '0'; ;) {
+for (let since = '0'; ; ) {
   since = (await chat('watch', { sql, since })).cursor;
   for (const [id, question] of (await chat('query', { sql: `${sql} ORDER BY id` })).rows) {
     await answer(id, question);

@@ -15,9 +15,13 @@ export async function think(messages: Message[], tools: Tool[], onText: (text: s
     method: 'POST',
     headers: { 'content-type': 'application/json', ...(MODEL_KEY && { authorization: `Bearer ${MODEL_KEY}` }) },
     body: JSON.stringify({
-      model: MODEL, messages, stream: true,
-      tools: tools.map(({ name, description, inputSchema: parameters }) =>
-        ({ type: 'function', function: { name, description, parameters } })),
+      model: MODEL,
+      messages,
+      stream: true,
+      tools: tools.map(({ name, description, inputSchema: parameters }) => ({
+        type: 'function',
+        function: { name, description, parameters },
+      })),
     }),
   }).catch((error) => {
     throw new Error(`cannot reach the model at MODEL_URL, ${MODEL_URL}: ${error.cause?.code ?? error.message}`);
@@ -34,8 +38,11 @@ export async function think(messages: Message[], tools: Tool[], onText: (text: s
       onText(delta.content);
     }
     for (const { index = 0, id, function: part } of delta?.tool_calls ?? []) {
-      const call = (message.tool_calls ??= [])[index] ??=
-        { id, type: 'function', function: { name: part.name, arguments: '' } };
+      const call = ((message.tool_calls ??= [])[index] ??= {
+        id,
+        type: 'function',
+        function: { name: part.name, arguments: '' },
+      });
       call.function.arguments += part?.arguments ?? '';
     }
   }

@@ -23,37 +23,52 @@ interface Item {
   sold: string;
   revenue: string;
 }
-client.watch<Item>(`SELECT item, count(*) AS sold, sum(price) AS revenue FROM cafe.sales GROUP BY item
-  ORDER BY revenue DESC`).subscribe(({ rows, status }) => {
-  byId('state').textContent = byId('state').className = status;
-  const sum = (column: 'sold' | 'revenue') => rows.reduce((all, row) => all + Number(row[column]), 0);
-  byId('revenue').textContent = money.format(sum('revenue'));
-  byId('sold').textContent = sum('sold').toLocaleString('en');
-  byId('best').textContent = rows[0]?.item ?? '–';
-  const max = Number(rows[0]?.revenue ?? 1);
-  rows.forEach(({ item, sold, revenue }, index) => {
-    const width = (520 * Number(revenue)) / max;
-    const name = draw(byId('items'), item, 'text', {});
-    const bar = draw(byId('items'), item, 'rect', { height: 28, rx: 6 });
-    const label = draw(byId('items'), `${item} figure`, 'text', { class: 'figure' });
-    name.textContent = item;
-    bar.style.width = `${width}px`;
-    label.textContent = `${money.format(Number(revenue))} · ${sold}`;
-    [[name, 0, 27], [bar, 130, 8], [label, 142 + width, 27]].forEach(([element, x, y]) =>
-      ((element as SVGElement).style.transform = `translate(${x}px, ${44 * index + Number(y)}px)`));
+client
+  .watch<Item>(`SELECT item, count(*) AS sold, sum(price) AS revenue FROM cafe.sales GROUP BY item
+  ORDER BY revenue DESC`)
+  .subscribe(({ rows, status }) => {
+    byId('state').textContent = byId('state').className = status;
+    const sum = (column: 'sold' | 'revenue') => rows.reduce((all, row) => all + Number(row[column]), 0);
+    byId('revenue').textContent = money.format(sum('revenue'));
+    byId('sold').textContent = sum('sold').toLocaleString('en');
+    byId('best').textContent = rows[0]?.item ?? '–';
+    const max = Number(rows[0]?.revenue ?? 1);
+    rows.forEach(({ item, sold, revenue }, index) => {
+      const width = (520 * Number(revenue)) / max;
+      const name = draw(byId('items'), item, 'text', {});
+      const bar = draw(byId('items'), item, 'rect', { height: 28, rx: 6 });
+      const label = draw(byId('items'), `${item} figure`, 'text', { class: 'figure' });
+      name.textContent = item;
+      bar.style.width = `${width}px`;
+      label.textContent = `${money.format(Number(revenue))} · ${sold}`;
+      [
+        [name, 0, 27],
+        [bar, 130, 8],
+        [label, 142 + width, 27],
+      ].forEach(
+        ([element, x, y]) =>
+          ((element as SVGElement).style.transform = `translate(${x}px, ${44 * index + Number(y)}px)`),
+      );
+    });
   });
-});
 
 interface Second {
   second: Date;
   sold: string;
 }
-client.watch<Second>(`SELECT date_trunc('second', sold_at) AS second, count(*) AS sold FROM cafe.sales GROUP BY second
-  ORDER BY second DESC LIMIT 60`).subscribe(({ rows }) => {
-  const max = Math.max(4, ...rows.map((row) => Number(row.sold)));
-  [...rows].reverse().forEach(({ sold }, i) => {
-    const height = (112 * Number(sold)) / max;
-    draw(byId('seconds'), String(i), 'rect',
-      { x: 800 - (rows.length - i) * 13.4, y: 118 - height, width: 10, height, rx: 3 });
+client
+  .watch<Second>(`SELECT date_trunc('second', sold_at) AS second, count(*) AS sold FROM cafe.sales GROUP BY second
+  ORDER BY second DESC LIMIT 60`)
+  .subscribe(({ rows }) => {
+    const max = Math.max(4, ...rows.map((row) => Number(row.sold)));
+    [...rows].reverse().forEach(({ sold }, i) => {
+      const height = (112 * Number(sold)) / max;
+      draw(byId('seconds'), String(i), 'rect', {
+        x: 800 - (rows.length - i) * 13.4,
+        y: 118 - height,
+        width: 10,
+        height,
+        rx: 3,
+      });
+    });
   });
-});

@@ -3,7 +3,11 @@ import { Auth, createClient } from '@kalamdb/client';
 import { server, servePage } from '../serve.js';
 
 const menu: [item: string, price: number, demand: number][] = [
-  ['Espresso', 2.4, 8], ['Cappuccino', 3.6, 10], ['Flat white', 3.9, 6], ['Croissant', 2.8, 5], ['Lemonade', 4.2, 3],
+  ['Espresso', 2.4, 8],
+  ['Cappuccino', 3.6, 10],
+  ['Flat white', 3.9, 6],
+  ['Croissant', 2.8, 5],
+  ['Lemonade', 4.2, 3],
   ['Cheesecake', 4.9, 2],
 ];
 
@@ -14,7 +18,8 @@ function order(): { item: string; price: number } {
 }
 
 const till = createClient({
-  url: server, authProvider: () => Auth.basic('till', process.env.KALAMDB_PASSWORD ?? 'Change-Me-7!'),
+  url: server,
+  authProvider: () => Auth.basic('till', process.env.KALAMDB_PASSWORD ?? 'Change-Me-7!'),
 });
 await servePage('examples/dashboard');
 for (;;) {

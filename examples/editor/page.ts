@@ -22,7 +22,10 @@ const { awareness } = provider;
 new EditorView({
   parent: document.querySelector('main')!,
   extensions: [
-    yCollab(text, awareness), keymap.of(yUndoManagerKeymap), EditorView.lineWrapping, placeholder('Start typing'),
+    yCollab(text, awareness),
+    keymap.of(yUndoManagerKeymap),
+    EditorView.lineWrapping,
+    placeholder('Start typing'),
   ],
 }).focus();
 
@@ -39,11 +42,13 @@ provider.subscribe((state) => (document.querySelector('#state')!.textContent = d
 addEventListener('beforeunload', (event) => provider.getSnapshot().unsent > 0 && event.preventDefault());
 
 awareness.on('change', () => {
-  document.querySelector('#people')!.replaceChildren(...[...awareness.getStates().values()].map(({ user }) => {
-    const item = document.createElement('li');
-    item.textContent = user?.name;
-    item.style.backgroundColor = user?.color;
-    return item;
-  }));
+  document.querySelector('#people')!.replaceChildren(
+    ...[...awareness.getStates().values()].map(({ user }) => {
+      const item = document.createElement('li');
+      item.textContent = user?.name;
+      item.style.backgroundColor = user?.color;
+      return item;
+    }),
+  );
 });
 awareness.setLocalStateField('user', { name, color, colorLight: `${color}33` });

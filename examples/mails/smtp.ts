@@ -16,13 +16,20 @@ export class Undeliverable extends Error {}
 
 const base64 = (text: string) => Buffer.from(text).toString('base64');
 
-const format = ({ from, to, subject, text }: Email) => [
-  `From: ${from}`, `To: ${to}`, `Subject: =?UTF-8?B?${base64(subject)}?=`,
-  `Date: ${new Date().toUTCString().replace('GMT', '+0000')}`, `Message-ID: <${randomUUID()}@${from.split('@')[1]}>`,
-  'MIME-Version: 1.0', 'Content-Type: text/plain; charset=utf-8', 'Content-Transfer-Encoding: base64', '',
-  // Encoding the body as base64 ensures that no line is too long for SMTP or starts with a dot.
-  ...base64(text.replaceAll('\n', '\r\n')).match(/.{1,76}/g)!,
-].join('\r\n');
+const format = ({ from, to, subject, text }: Email) =>
+  [
+    `From: ${from}`,
+    `To: ${to}`,
+    `Subject: =?UTF-8?B?${base64(subject)}?=`,
+    `Date: ${new Date().toUTCString().replace('GMT', '+0000')}`,
+    `Message-ID: <${randomUUID()}@${from.split('@')[1]}>`,
+    'MIME-Version: 1.0',
+    'Content-Type: text/plain; charset=utf-8',
+    'Content-Transfer-Encoding: base64',
+    '',
+    // Encoding the body as base64 ensures that no line is too long for SMTP or starts with a dot.
+    ...base64(text.replaceAll('\n', '\r\n')).match(/.{1,76}/g)!,
+  ].join('\r\n');
 
 export async function send({ protocol, hostname: host, port, username, password }: URL, email: Email): Promise<void> {
   const isSecure = protocol === 'smtps:';
@@ -32,7 +39,8 @@ export async function send({ protocol, hostname: host, port, username, password 
   if (/[\s<>]/.test(email.to)) {
     throw new Undeliverable('the recipient is not a valid address');
   }
-  const socket = isSecure ? connectSecurely({ host, servername: host, port: Number(port || 465) })
+  const socket = isSecure
+    ? connectSecurely({ host, servername: host, port: Number(port || 465) })
     : connect({ host, port: Number(port || 25) });
   socket.setTimeout(20_000, () => socket.destroy(new Error(`${host} is not responding`)));
   const lines = createInterface({ input: socket, crlfDelay: Infinity })[Symbol.asyncIterator]();

@@ -38,7 +38,8 @@ const templates = {
   }),
   exists: (token: string) => ({
     subject: 'You already have an account',
-    text: `You have tried to sign up at ${app}, and have an account there. Log in, or choose a new password at\n\n` +
+    text:
+      `You have tried to sign up at ${app}, and have an account there. Log in, or choose a new password at\n\n` +
       `${app}#reset=${token}\n\n${ignore}\n`,
   }),
 };

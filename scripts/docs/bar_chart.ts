@@ -40,7 +40,7 @@ export function barChart(caption: string, bars: Bar[]): string {
   const largest = Math.max(...bars.map(({ value }) => value));
   const rows = bars.flatMap(({ label, value, text, style }, i) => {
     const y = HEADER_HEIGHT + i * ROW_HEIGHT + 14;
-    const length = Math.max(1, Math.round((WIDTH - 2 * MARGIN) * value / largest));
+    const length = Math.max(1, Math.round(((WIDTH - 2 * MARGIN) * value) / largest));
     return [
       `<text class="${style}" x="${MARGIN}" y="${y}">${escape(label)}</text>`,
       `<text class="${style}" x="${WIDTH - MARGIN}" y="${y}" text-anchor="end">${escape(text)}</text>`,

@@ -32,7 +32,10 @@ export interface RunOutput extends Run, Omit<Published, 'runs'> {
 }
 
 /** The connection counts that the page states. bench/run.sh uses fewer if the limit on open files is too low. */
-const CONNECTIONS = [['fanout9000.kalamdb', 'subscribers', 9000], ['idle.kalamdb', 'connections', 18000]] as const;
+const CONNECTIONS = [
+  ['fanout9000.kalamdb', 'subscribers', 9000],
+  ['idle.kalamdb', 'connections', 18000],
+] as const;
 
 /** Returns a measured value. Throws if it is missing, or if it is not positive and therefore cannot be compared. */
 export function valueOf(runs: Published['runs'], run: RunName, name: string, key: string): number {
@@ -45,8 +48,11 @@ export function valueOf(runs: Published['runs'], run: RunName, name: string, key
 
 /** Returns the location of each value that the page shows. */
 export function shownValues(): { run: RunName; name: string; key: string }[] {
-  const compared = Object.values(SECTIONS).flat().flatMap(({ run, part, metrics, baselines }) =>
-    [KALAMDB, ...baselines].flatMap(({ id }) => metrics.map(({ key }) => ({ run, name: `${part}.${id}`, key }))));
+  const compared = Object.values(SECTIONS)
+    .flat()
+    .flatMap(({ run, part, metrics, baselines }) =>
+      [KALAMDB, ...baselines].flatMap(({ id }) => metrics.map(({ key }) => ({ run, name: `${part}.${id}`, key }))),
+    );
   return [...compared, ...COSTS.map(({ run, part, key }) => ({ run, name: `${part}.${KALAMDB.id}`, key }))];
 }
 
@@ -72,8 +78,12 @@ function versionNumber(text: string, program: string): string {
   return version;
 }
 
-const machineOf = ({ machine: { cpu, cores, memory_mib, filesystem } }: RunOutput) =>
-  ({ cpu, cores, memory_mib, filesystem });
+const machineOf = ({ machine: { cpu, cores, memory_mib, filesystem } }: RunOutput) => ({
+  cpu,
+  cores,
+  memory_mib,
+  filesystem,
+});
 
 /** Returns the content of the data file. Throws if the runs do not match the page's description of them. */
 export function importResults(outputs: Record<RunName, RunOutput>): Published {

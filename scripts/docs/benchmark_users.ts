@@ -21,12 +21,14 @@ const CAPTIONS = {
 /** Returns the paragraphs of the section, and its charts with paths relative to the repository. */
 export function scaleSection({ date, messages, stages }: Scale) {
   const charts = Object.entries(CAPTIONS).map(([key, caption]) => {
-    const bars = stages.map((stage): Bar => ({
-      label: `${stage.users!.toLocaleString('en-US')} users`,
-      value: stage[key]!,
-      text: stage[key]!.toLocaleString('en-US', { maximumSignificantDigits: 2 }),
-      style: 'subject',
-    }));
+    const bars = stages.map(
+      (stage): Bar => ({
+        label: `${stage.users!.toLocaleString('en-US')} users`,
+        value: stage[key]!,
+        text: stage[key]!.toLocaleString('en-US', { maximumSignificantDigits: 2 }),
+        style: 'subject',
+      }),
+    );
     const file = `pictures/benchmarks/users-${key.replace('_', '-')}.svg`;
     const values = bars.map(({ label, text }) => `${label}: ${text}.`).join(' ');
     return { path: `docs/${file}`, text: barChart(caption, bars), image: `![${caption}. ${values}](../${file})` };

@@ -46,12 +46,14 @@ function compare({ runs }: Published, workload: Workload): Comparison[] {
 }
 
 function outcomesOf({ metric, results: [own, ...others] }: Comparison): Outcome[] {
-  return others.filter(({ system }) => !system.reference).map(({ system: { label: baseline }, value }) => {
-    const speedup = metric.better === 'higher' ? own!.value / value : value / own!.value;
-    const factor = Math.max(speedup, 1 / speedup);
-    if (factor <= 1 + EQUAL_PERCENT / 100) return { baseline, verdict: 'about equal', factor };
-    return { baseline, verdict: speedup > 1 ? 'faster' : 'slower', factor };
-  });
+  return others
+    .filter(({ system }) => !system.reference)
+    .map(({ system: { label: baseline }, value }) => {
+      const speedup = metric.better === 'higher' ? own!.value / value : value / own!.value;
+      const factor = Math.max(speedup, 1 / speedup);
+      if (factor <= 1 + EQUAL_PERCENT / 100) return { baseline, verdict: 'about equal', factor };
+      return { baseline, verdict: speedup > 1 ? 'faster' : 'slower', factor };
+    });
 }
 
 function captionOf({ label, unit, better }: Metric): string {
@@ -67,10 +69,15 @@ function barsOf({ results }: Comparison): Bar[] {
 
 /** Returns a list item with the baselines against which KalamDB has this verdict, or nothing if there are none. */
 function summaryItem(comparison: Comparison, verdict: Outcome['verdict']): string[] {
-  const { workload: { title, metrics }, metric } = comparison;
-  const baselines = outcomesOf(comparison).filter((outcome) => outcome.verdict === verdict)
+  const {
+    workload: { title, metrics },
+    metric,
+  } = comparison;
+  const baselines = outcomesOf(comparison)
+    .filter((outcome) => outcome.verdict === verdict)
     .map(({ baseline, factor }) =>
-      (verdict === 'about equal' ? `close to ${baseline}` : `${format(factor, 2)}× ${verdict} than ${baseline}`));
+      verdict === 'about equal' ? `close to ${baseline}` : `${format(factor, 2)}× ${verdict} than ${baseline}`,
+    );
   const qualifier = metrics.length > 1 ? `, ${metric.label.toLowerCase()}` : '';
   return baselines.length > 0 ? [`- [${title}](#${slugify(title)})${qualifier}: ${baselines.join(', ')}`] : [];
 }
@@ -96,17 +103,20 @@ function setup({ machine, peers, runs }: Published): string[] {
   const ofRuns = (describe: (run: Run) => string) => [...new Set(Object.values(runs).map(describe))].join(' and ');
   return [
     '## Test setup',
-    table(['Item', 'Value'], [
-      ['Date', ofRuns(({ when }) => when.slice(0, 10))],
-      ['KalamDB', ofRuns(({ version, commit }) => `${version} at commit \`${commit}\``)],
-      ['PostgreSQL', peers.postgresql],
-      ['Redis', peers.redis],
-      ['CPU', machine.cpu || 'unknown'],
-      ['Cores', `${machine.cores}`],
-      ['Memory', `${format(machine.memory_mib / 1024)} GiB`],
-      ['File system', machine.filesystem],
-      ['CPU usage before the runs', ofRuns(({ busy_percent_before }) => `${busy_percent_before}%`)],
-    ]),
+    table(
+      ['Item', 'Value'],
+      [
+        ['Date', ofRuns(({ when }) => when.slice(0, 10))],
+        ['KalamDB', ofRuns(({ version, commit }) => `${version} at commit \`${commit}\``)],
+        ['PostgreSQL', peers.postgresql],
+        ['Redis', peers.redis],
+        ['CPU', machine.cpu || 'unknown'],
+        ['Cores', `${machine.cores}`],
+        ['Memory', `${format(machine.memory_mib / 1024)} GiB`],
+        ['File system', machine.filesystem],
+        ['CPU usage before the runs', ofRuns(({ busy_percent_before }) => `${busy_percent_before}%`)],
+      ],
+    ),
     [
       `- **Rounds.** The servers run alternately, and each comparison shows the medians of ` +
         `${ofRuns(({ rounds }) => `${rounds}`)} rounds. A round lasts a few seconds, so it does not show the ` +
@@ -127,7 +137,9 @@ function setup({ machine, peers, runs }: Published): string[] {
 /** Returns the paragraphs for one workload. The alternative text of a chart contains its values. */
 function describeWorkload(data: Published, workload: Workload): string[] {
   const images = compare(data, workload).map((comparison) => {
-    const values = barsOf(comparison).map(({ label, text }) => `${label}: ${text}.`).join(' ');
+    const values = barsOf(comparison)
+      .map(({ label, text }) => `${label}: ${text}.`)
+      .join(' ');
     return `![${captionOf(comparison.metric)}. ${values}](${relative(dirname(PAGE), chartPath(comparison))})`;
   });
   return [`### ${workload.title}`, workload.description, ...images, ...(workload.caveat ? [workload.caveat] : [])];
@@ -143,12 +155,19 @@ function page(data: Published, comparisons: Comparison[], scale: string[]): stri
       '[run the benchmarks](#reproduce-the-results) on your hardware, and test your own queries.',
     ...summary(comparisons),
     ...setup(data),
-    ...Object.entries(SECTIONS).flatMap(([section, workloads]) =>
-      [`## ${section}`, ...workloads.flatMap((workload) => describeWorkload(data, workload))]),
+    ...Object.entries(SECTIONS).flatMap(([section, workloads]) => [
+      `## ${section}`,
+      ...workloads.flatMap((workload) => describeWorkload(data, workload)),
+    ]),
     '## Startup, memory and snapshots',
     'These measurements have no baseline, and lower is better.',
-    table(['Measurement', 'KalamDB'], COSTS.map(({ run, part, key, scale = 1, unit, label }) =>
-      [label, `${format(valueOf(data.runs, run, `${part}.${KALAMDB.id}`, key) * scale)} ${unit}`])),
+    table(
+      ['Measurement', 'KalamDB'],
+      COSTS.map(({ run, part, key, scale = 1, unit, label }) => [
+        label,
+        `${format(valueOf(data.runs, run, `${part}.${KALAMDB.id}`, key) * scale)} ${unit}`,
+      ]),
+    ),
     ...scale,
     '## Reproduce the results',
     'Run these commands in the source directory, on an idle Debian 12 machine. The first command also installs ' +
@@ -167,7 +186,9 @@ function page(data: Published, comparisons: Comparison[], scale: string[]): stri
 
 /** Returns the page, followed by its charts, with paths relative to the repository. Throws if a value is missing. */
 export function renderBenchmarks(data: Published, scale?: Scale): { path: string; text: string }[] {
-  const comparisons = Object.values(SECTIONS).flat().flatMap((workload) => compare(data, workload));
+  const comparisons = Object.values(SECTIONS)
+    .flat()
+    .flatMap((workload) => compare(data, workload));
   const { paragraphs = [], charts = [] } = scale ? scaleSection(scale) : {};
   return [
     { path: PAGE, text: `${page(data, comparisons, paragraphs).join('\n\n')}\n` },

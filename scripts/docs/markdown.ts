@@ -9,7 +9,11 @@ const proseOf = (markdown: string) =>
 
 /** Returns the anchor of a heading, as GitHub derives it. */
 export const slugify = (heading: string): string =>
-  heading.trim().toLowerCase().replace(/[^\p{L}\p{N} _-]/gu, '').replaceAll(' ', '-');
+  heading
+    .trim()
+    .toLowerCase()
+    .replace(/[^\p{L}\p{N} _-]/gu, '')
+    .replaceAll(' ', '-');
 
 /** Returns the anchors of all headings. */
 export const anchorsOf = (markdown: string): string[] =>
@@ -17,9 +21,15 @@ export const anchorsOf = (markdown: string): string[] =>
 
 /** Returns the relative links. `path` is empty for a link within the page, and `line` starts at 1. */
 export function linksOf(markdown: string): { path: string; anchor?: string; line: number }[] {
-  return proseOf(markdown).split('\n').flatMap((text, i) =>
-    [...text.replace(/`[^`]*`/g, '').matchAll(/\]\((?!\w+:)([^)# ]*)(?:#([^)]+))?\)/g)]
-      .map(([, path, anchor]) => ({ path: path!, anchor, line: i + 1 })));
+  return proseOf(markdown)
+    .split('\n')
+    .flatMap((text, i) =>
+      [...text.replace(/`[^`]*`/g, '').matchAll(/\]\((?!\w+:)([^)# ]*)(?:#([^)]+))?\)/g)].map(([, path, anchor]) => ({
+        path: path!,
+        anchor,
+        line: i + 1,
+      })),
+    );
 }
 
 /**
@@ -38,5 +48,6 @@ export function filesOf(markdown: string): Record<string, string> {
 /** Returns the SDK's reference pages as one document, in the order in which their examples run. */
 export function sdkManual(): string {
   return ['sdk', 'sdk-live', 'sdk-queries', 'sdk-frameworks', 'sdk-agents', 'sdk-workers']
-    .map((name) => readFileSync(new URL(`../../docs/reference/${name}.md`, import.meta.url), 'utf8')).join('\n');
+    .map((name) => readFileSync(new URL(`../../docs/reference/${name}.md`, import.meta.url), 'utf8'))
+    .join('\n');
 }

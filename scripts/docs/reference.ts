@@ -14,7 +14,11 @@ interface Entry {
   section: string;
 }
 
-const commentText = (comment: string) => comment.replace(/^\/\*|\*\/$/g, '').replace(/\n *\*/g, '').trim();
+const commentText = (comment: string) =>
+  comment
+    .replace(/^\/\*|\*\/$/g, '')
+    .replace(/\n *\*/g, '')
+    .trim();
 
 /** Returns the macro calls of a .def file, without its preprocessor directives. */
 export function parseDefinitions(text: string): Entry[] {
@@ -38,7 +42,11 @@ export function parseDefinitions(text: string): Entry[] {
       const { kind, text } = tokens[i]!;
       if (text === ',') args.push('');
       else if (kind !== 'string') args[args.length - 1] += text;
-      else args[args.length - 1] += text.match(/"(?:\\.|[^"\\])*"/g)!.map((part) => JSON.parse(part)).join('');
+      else
+        args[args.length - 1] += text
+          .match(/"(?:\\.|[^"\\])*"/g)!
+          .map((part) => JSON.parse(part))
+          .join('');
     }
     entries.push({ macro: token.text, args, comment: above, section });
     above = '';
@@ -66,8 +74,10 @@ function groupBy<T>(items: T[], key: (item: T) => string): [string, T[]][] {
 /** Returns the paragraphs of the function reference. Throws if a function that SQL can call has no description. */
 function functionsPage(entries: Entry[]): string[] {
   const described = entries.filter(({ args, comment }) => /^[a-z]/.test(args[0]!) && comment.includes(': '));
-  const missing = entries.filter(({ macro, args: [name] }) =>
-    macro === 'F' && /^[a-z]/.test(name!) && !described.some(({ args }) => args[0] === name));
+  const missing = entries.filter(
+    ({ macro, args: [name] }) =>
+      macro === 'F' && /^[a-z]/.test(name!) && !described.some(({ args }) => args[0] === name),
+  );
   if (missing.length > 0) throw new Error(`function ${missing[0]!.args[0]} has no description in func.def`);
 
   const row = ({ comment }: Entry) => {
@@ -78,8 +88,10 @@ function functionsPage(entries: Entry[]): string[] {
     '# Functions',
     'This page lists the scalar functions. Brackets mark optional arguments. For operators, conditional\n' +
       'expressions, aggregates, window functions and set-returning functions, see [Expressions](expressions.md).',
-    ...groupBy(described, ({ section }) => section).flatMap(([section, functions]) =>
-      [`## ${section}`, table(['Function', 'Description'], functions.map(row))]),
+    ...groupBy(described, ({ section }) => section).flatMap(([section, functions]) => [
+      `## ${section}`,
+      table(['Function', 'Description'], functions.map(row)),
+    ]),
   ];
 }
 
@@ -113,13 +125,20 @@ function settingsPage(entries: Entry[]): string[] {
       'separated by commas. No setting is required.',
     '`system.settings` shows the effective values, and `docs/server.toml.example` is a complete\n' +
       'sample file. Changes need a restart, except for the [logging settings](../operating/install.md#signals).',
-    ...groupBy(ofKind('INT|BOOL|STR|SECRET|LIST|ENUM'), ({ args }) => args[0]!.replace(/\.\w+$/, ''))
-      .flatMap(([section, settings]) => [`## ${section}`, ...settings.flatMap(describeSetting)]),
+    ...groupBy(ofKind('INT|BOOL|STR|SECRET|LIST|ENUM'), ({ args }) => args[0]!.replace(/\.\w+$/, '')).flatMap(
+      ([section, settings]) => [`## ${section}`, ...settings.flatMap(describeSetting)],
+    ),
     '## oauth.providers.NAME',
     'Each [identity provider](../guides/identity-providers.md) has a table with these keys.',
-    table(['Key', 'Description'], ofKind('PROVIDER').map(({ args }) => [code(args[0]!), args.at(-1)!])),
+    table(
+      ['Key', 'Description'],
+      ofKind('PROVIDER').map(({ args }) => [code(args[0]!), args.at(-1)!]),
+    ),
     '## Aliases',
-    table(['Alias', 'Setting'], ofKind('ALIAS').map(({ args }) => [names(args[0]!, args[1]!), code(args[2]!)])),
+    table(
+      ['Alias', 'Setting'],
+      ofKind('ALIAS').map(({ args }) => [names(args[0]!, args[1]!), code(args[2]!)]),
+    ),
     '## Ignored settings',
     'These settings are accepted for compatibility, with a warning.',
     table(['Setting', 'Reason'], withReason('IGNORED')),
@@ -132,38 +151,57 @@ function settingsPage(entries: Entry[]): string[] {
 /** Returns the paragraphs of the error reference. Codes that are internal to the server are in their own section. */
 function errorsPage(entries: Entry[]): string[] {
   const conditions = entries.filter(({ macro }) => macro === 'KL_SQLSTATE');
-  const errors = entries.filter(({ macro, args, section }) =>
-    macro === 'KL_ERROR' && args[0] !== 'OK' && !section.startsWith('Internal'));
-  const row = ({ args: [, wire, status, retryable, state], comment }: Entry) =>
-    [code(wire!), status!, code(state!), retryable === '1' ? 'yes' : 'no', comment];
+  const errors = entries.filter(
+    ({ macro, args, section }) => macro === 'KL_ERROR' && args[0] !== 'OK' && !section.startsWith('Internal'),
+  );
+  const row = ({ args: [, wire, status, retryable, state], comment }: Entry) => [
+    code(wire!),
+    status!,
+    code(state!),
+    retryable === '1' ? 'yes' : 'no',
+    comment,
+  ];
   return [
     '# Error codes',
     'Each [error response](http.md#errors) has a `code` and a `sqlstate`. Programs should test those, because the\n' +
       'text of a message can change. A retryable request may succeed if it is sent again unchanged.',
     'The tables show the default SQLSTATE of each error. Many errors have a\n' +
       '[more specific one](#specific-sqlstates), such as `23505` for a duplicate key or `42P01` for an unknown table.',
-    ...groupBy(errors, ({ section }) => section).flatMap(([section, codes]) =>
-      [`## ${section}`, table(['Code', 'HTTP status', 'SQLSTATE', 'Retryable', 'Description'], codes.map(row))]),
+    ...groupBy(errors, ({ section }) => section).flatMap(([section, codes]) => [
+      `## ${section}`,
+      table(['Code', 'HTTP status', 'SQLSTATE', 'Retryable', 'Description'], codes.map(row)),
+    ]),
     '## Specific SQLSTATEs',
     'An error with HTTP status 400 can have one of these SQLSTATEs in place of its default. The conditions have the\n' +
       'same names and meanings as in PostgreSQL.',
-    table(['SQLSTATE', 'Condition'], conditions.map(({ args }) => [code(args[1]!), code(args[0]!.toLowerCase())])),
+    table(
+      ['SQLSTATE', 'Condition'],
+      conditions.map(({ args }) => [code(args[1]!), code(args[0]!.toLowerCase())]),
+    ),
   ];
 }
 
 /** Returns the paragraphs of the system table reference. */
 function systemTablesPage(entries: Entry[]): string[] {
-  const tables = groupBy(entries, ({ args }) => args[0]!).map(([, [definition, ...columns]]) =>
-    ({ name: definition!.args.slice(1, 3).join('.'), comment: definition!.comment, columns }));
+  const tables = groupBy(entries, ({ args }) => args[0]!).map(([, [definition, ...columns]]) => ({
+    name: definition!.args.slice(1, 3).join('.'),
+    comment: definition!.comment,
+    columns,
+  }));
   return [
     '# System tables',
     'The server generates the rows of these read-only tables when they are queried. PostgreSQL clients can also use\n' +
       '[pg_catalog](pg-catalog.md).',
-    ...tables.sort((a, b) => (a.name < b.name ? -1 : 1)).flatMap(({ name, comment, columns }) => [
-      `## ${name}`,
-      escape(comment),
-      table(['Column', 'Type', 'Description'], columns.map(({ args, comment }) => [code(args[1]!), args[2]!, comment])),
-    ]),
+    ...tables
+      .sort((a, b) => (a.name < b.name ? -1 : 1))
+      .flatMap(({ name, comment, columns }) => [
+        `## ${name}`,
+        escape(comment),
+        table(
+          ['Column', 'Type', 'Description'],
+          columns.map(({ args, comment }) => [code(args[1]!), args[2]!, comment]),
+        ),
+      ]),
   ];
 }
 

@@ -24,8 +24,9 @@ function checkFiles(paths: string[]): Map<string, string[]> {
   for (const file of linesOf(git('ls-files', '--cached', '--others', '--exclude-standard', '--', ...paths))) {
     if (!existsSync(file)) continue;
     const source = readFileSync(file, 'utf8');
-    const lines = checkFile(file, source, exempt)
-      .map(({ at, problem }) => `${file}:${source.slice(0, at).split('\n').length}: ${problem}`);
+    const lines = checkFile(file, source, exempt).map(
+      ({ at, problem }) => `${file}:${source.slice(0, at).split('\n').length}: ${problem}`,
+    );
     if (lines.length > 0) byDirectory.set(dirname(file), [...(byDirectory.get(dirname(file)) ?? []), ...lines]);
   }
   return byDirectory;
@@ -36,13 +37,14 @@ function checkCommits(): string[] {
   const hasUpstream = git('for-each-ref', 'refs/remotes/origin/main') !== '';
   const isShallow = git('rev-parse', '--is-shallow-repository').trim() === 'true';
   if (isShallow) return []; // The oldest commit of a shallow clone appears to add every file.
-  return linesOf(git('rev-list', '--no-merges', ...(hasUpstream ? ['origin/main..HEAD'] : ['-1', 'HEAD'])))
-    .flatMap((commit) => {
+  return linesOf(git('rev-list', '--no-merges', ...(hasUpstream ? ['origin/main..HEAD'] : ['-1', 'HEAD']))).flatMap(
+    (commit) => {
       const [body, stat] = git('show', '--numstat', '--format=%b%x00', commit).split('\0');
       const changed = [...stat!.matchAll(/^(\d+)\t(\d+)/gm)].reduce((sum, m) => sum + Number(m[1]) + Number(m[2]), 0);
       if (changed <= MAX_LINES_WITHOUT_BODY || body!.trim() !== '') return [];
       return [`commit ${commit.slice(0, 8)} changes more than ${MAX_LINES_WITHOUT_BODY} lines, and needs a body`];
-    });
+    },
+  );
 }
 
 /** Compares the violations of each directory with allowed.json, and returns the problems. */
@@ -64,8 +66,9 @@ function checkAll(allowed: Record<string, number>): string[] {
 const args = process.argv.slice(2);
 const allowed = JSON.parse(readFileSync(ALLOWED, 'utf8')) as Record<string, number>;
 if (args[0] === '--record') {
-  const counts = [...checkFiles([])]
-    .map(([name, lines]) => [name, Math.min(lines.length, allowed[name] ?? 0)] as const);
+  const counts = [...checkFiles([])].map(
+    ([name, lines]) => [name, Math.min(lines.length, allowed[name] ?? 0)] as const,
+  );
   writeFileSync(ALLOWED, `${JSON.stringify(Object.fromEntries(counts.filter(([, n]) => n > 0)), null, 2)}\n`);
 } else {
   const problems = args.length > 0 ? [...checkFiles(args).values()].flat() : checkAll(allowed);

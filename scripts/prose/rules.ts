@@ -9,8 +9,7 @@ export interface Finding {
 
 const REPORTS_ERROR = /fail|refuse|reject|error|(^|_)bad(_|$)/i;
 const CAPITALIZED = /^(?!Parquet|Azure|Google|Raft)[A-Z][a-z]*[ :,]/;
-const MATCHES_ERROR_TEXT =
-  /\b(strstr|strn?cmp)\(\w*err(->|\.)msg, "|\bmessage\.(includes|startsWith|endsWith)\(/g;
+const MATCHES_ERROR_TEXT = /\b(strstr|strn?cmp)\(\w*err(->|\.)msg, "|\bmessage\.(includes|startsWith|endsWith)\(/g;
 
 const LONG_FUNCTION_LINES = 15;
 const MAX_PAGE_LINES = 400;
@@ -75,7 +74,8 @@ function checkPage(source: string): Finding[] {
     findings.push({ at: 0, problem: `the page has more than ${MAX_PAGE_LINES} lines` });
   }
   // Blank out code blocks and HTML comments, and mask each inline code span so that it counts as one word.
-  const prose = source.replace(/^ *```[^]*?^ *```|<!--[^]*?-->/gm, blank)
+  const prose = source
+    .replace(/^ *```[^]*?^ *```|<!--[^]*?-->/gm, blank)
     .replace(/`[^`]*`/g, (code) => 'x'.repeat(code.length));
   for (const cell of prose.matchAll(/(?<=^\|.*)(?<=\|)[^|\n]+/gm)) {
     if (countWords(cell[0]) > MAX_CELL_WORDS) {

@@ -13,12 +13,15 @@ export interface Token {
 export const endOf = (token: Token): number => token.start + token.text.length;
 
 const C_STRING = String.raw`"(?:\\[^]|[^"\\\n])*"`;
-const C_TOKEN = new RegExp([
-  String.raw`(?<comment>/\*[^]*?\*/|//.*)`,
-  String.raw`(?<string>${C_STRING}(?:\s*(?:PRI\w+\s*)?${C_STRING})*)`,
-  String.raw`(?<name>[A-Za-z_]\w*)`,
-  String.raw`'(?:\\.|[^'\\\n])+'|\d[\w.]*|->|\S`,
-].join('|'), 'g');
+const C_TOKEN = new RegExp(
+  [
+    String.raw`(?<comment>/\*[^]*?\*/|//.*)`,
+    String.raw`(?<string>${C_STRING}(?:\s*(?:PRI\w+\s*)?${C_STRING})*)`,
+    String.raw`(?<name>[A-Za-z_]\w*)`,
+    String.raw`'(?:\\.|[^'\\\n])+'|\d[\w.]*|->|\S`,
+  ].join('|'),
+  'g',
+);
 
 /** Returns the tokens of a C file in order. Adjacent string literals form one token. */
 export function tokenizeC(source: string): Token[] {
@@ -35,8 +38,13 @@ interface BabelToken {
 }
 
 const BABEL_KINDS: Record<string, Token['kind']> = {
-  CommentBlock: 'comment', CommentLine: 'comment', string: 'string', template: 'string', jsxText: 'text',
-  name: 'name', jsxName: 'name',
+  CommentBlock: 'comment',
+  CommentLine: 'comment',
+  string: 'string',
+  template: 'string',
+  jsxText: 'text',
+  name: 'name',
+  jsxName: 'name',
 };
 
 /**

@@ -53,8 +53,18 @@ test('live queries wait for a login, switch users with it, and never show rows o
     seen[where] = bodies;
     foreignRows.push(...bodies.filter((body) => !body.startsWith(`of ${client.currentUser()?.id}`)));
   };
-  watch.subscribe(({ rows }) => show('watch', rows.map(({ body }) => body)));
-  const live = client.live('SELECT body FROM notes', (rows) => show('live', rows.map(({ body }) => String(body))));
+  watch.subscribe(({ rows }) =>
+    show(
+      'watch',
+      rows.map(({ body }) => body),
+    ),
+  );
+  const live = client.live('SELECT body FROM notes', (rows) =>
+    show(
+      'live',
+      rows.map(({ body }) => String(body)),
+    ),
+  );
   const both = (...bodies: string[]) => assert.deepEqual(seen, { watch: bodies, live: bodies });
 
   await client.login(ann);
@@ -165,11 +175,16 @@ test('a write of one user is not retried with the credentials of the next user',
   const client = connect(t);
   await client.login(ann);
   const { fetch } = globalThis;
-  t.mock.method(globalThis, 'fetch', async (...call: Parameters<typeof fetch>) => {
-    await client.logout();
-    await client.login(ben);
-    return fetch(...call);
-  }, { times: 1 });
+  t.mock.method(
+    globalThis,
+    'fetch',
+    async (...call: Parameters<typeof fetch>) => {
+      await client.logout();
+      await client.login(ben);
+      return fetch(...call);
+    },
+    { times: 1 },
+  );
   await assert.rejects(client.insert('notes', { body: 'late' }), { status: 401 });
   assert.deepEqual(await client.sql`SELECT body FROM notes`, [{ body: 'of ben' }]);
 });
@@ -201,14 +216,22 @@ test('all tabs share one user, and logout removes the data of that user from the
   await two.goto(site.url);
   const shows = (page: Page, text: string) =>
     eventually(async () => assert.equal(await page.textContent('body'), text));
-  const stored = () => one.evaluate(async () => {
-    const opening = indexedDB.open((await indexedDB.databases())[0]!.name!);
-    await new Promise((done) => (opening.onsuccess = done));
-    return JSON.stringify(await Promise.all(['writes', 'rows'].map((store) => new Promise((done) => {
-      const reading = opening.result.transaction(store).objectStore(store).getAll();
-      reading.onsuccess = () => done(reading.result);
-    }))));
-  });
+  const stored = () =>
+    one.evaluate(async () => {
+      const opening = indexedDB.open((await indexedDB.databases())[0]!.name!);
+      await new Promise((done) => (opening.onsuccess = done));
+      return JSON.stringify(
+        await Promise.all(
+          ['writes', 'rows'].map(
+            (store) =>
+              new Promise((done) => {
+                const reading = opening.result.transaction(store).objectStore(store).getAll();
+                reading.onsuccess = () => done(reading.result);
+              }),
+          ),
+        ),
+      );
+    });
 
   await one.evaluate((account) => client.login(account), ann);
   await shows(one, 'of ann');

@@ -30,14 +30,17 @@ test('every write method records its reason and returns its change ID', async ()
     (await client.insert('app.notes', { id: 2n ** 60n + 1n, body: 'a' }, { reason: 'row' })).changeId,
     (await client.transaction([sql`UPDATE app.notes SET body = 'b' WHERE TRUE`], { reason: 'list' })).changeId,
   ];
-  await client.transaction((tx) => tx.sql`DELETE FROM app.notes WHERE TRUE`,
-    { reason: 'function', onCommit: (id) => ids.push(id) });
+  await client.transaction((tx) => tx.sql`DELETE FROM app.notes WHERE TRUE`, {
+    reason: 'function',
+    onCommit: (id) => ids.push(id),
+  });
   assert.equal((await client.insert('app.plain', { id: 1 })).changeId, undefined);
 
   const changes = (await agents.changes()).reverse();
   const log = changes.map((one) => [one.changeId, one.reason, one.tables, one.inserted, one.updated, one.deleted]);
   assert.deepEqual(log, [
-    [ids[0], 'row', ['app.notes'], 1, 0, 0], [ids[1], 'list', ['app.notes'], 0, 1, 0],
+    [ids[0], 'row', ['app.notes'], 1, 0, 0],
+    [ids[1], 'list', ['app.notes'], 0, 1, 0],
     [ids[2], 'function', ['app.notes'], 0, 0, 1],
   ]);
   assert.deepEqual(await agents.changes({ before: ids[2], limit: 1 }), [changes[1]]);
@@ -57,8 +60,12 @@ test('changes by an agent are pending until they are kept or undone', async () =
   const client = await newUser('ben');
   const agents = createAgents(client);
   const name = "Ben's helper";
-  const { secret, tokenId, scope } =
-    await agents.createToken(name, { scope: ['read', 'write'], expires: '1 day', namespace: 'app', maxWrites: 50 });
+  const { secret, tokenId, scope } = await agents.createToken(name, {
+    scope: ['read', 'write'],
+    expires: '1 day',
+    namespace: 'app',
+    maxWrites: 50,
+  });
   assert.deepEqual(scope, ['read', 'write']);
   const agent = new Agent(() => server.url, secret);
   const waiting = async () => (await agents.pending()).map((one) => [one.tokenId, one.changes, one.rows]);
@@ -84,7 +91,10 @@ test('changes by an agent are pending until they are kept or undone', async () =
   assert.deepEqual([await bodies(client), await waiting()], [['kept', 'mine now'], []]);
 
   await agents.setBudget(tokenId, { maxReads: 7 });
-  assert.deepEqual((await agents.tokens()).map((one) => [one.name, one.maxReads, one.maxWrites]), [[name, 7, 50]]);
+  assert.deepEqual(
+    (await agents.tokens()).map((one) => [one.name, one.maxReads, one.maxWrites]),
+    [[name, 7, 50]],
+  );
   await agents.dropToken(name);
   assert.equal((await agent.call('schema')).http, 401);
   await assert.rejects(agents.undoAll({ token: name }), { code: 'NOT_FOUND' });
@@ -98,7 +108,10 @@ test('an administrator can manage the agents of another user, but an ordinary us
   const { secret } = await agents.createToken('helper', { scope: ['read', 'write'] });
   const agent = new Agent(() => server.url, secret);
   const { change_id: changeId } = await agent.write("INSERT INTO app.notes VALUES (1, 'x')", 'why');
-  assert.deepEqual((await agents.tokens()).map(({ userId }) => userId), ['cleo']);
+  assert.deepEqual(
+    (await agents.tokens()).map(({ userId }) => userId),
+    ['cleo'],
+  );
   assert.deepEqual([await createAgents(root).tokens(), await createAgents(root).pending()], [[], []]);
   assert.equal((await agents.rowsOf(changeId!))[0]!.operation, 'insert');
   await assert.rejects(createAgents(await newUser('dan'), { user: 'cleo' }).calls(), { sqlstate: '42501' });
@@ -120,8 +133,7 @@ test('watchPending sends one request at a time, and never shows changes of the p
   const watch = watchPending({ pending, tokens, onAction: new Set() }, { everyMs: 3_600_000 });
   const snapshots: PendingSnapshot[] = [];
   const stop = watch.subscribe((snapshot) => snapshots.push(snapshot));
-  const of = (tokenName: string) =>
-    [{ tokenId: '1', tokenName, changes: 1, rows: 1, lastAt: new Date(0), until: '' }];
+  const of = (tokenName: string) => [{ tokenId: '1', tokenName, changes: 1, rows: 1, lastAt: new Date(0), until: '' }];
   const next = (n: number) => eventually(() => requests[n] ?? assert.fail('the request was not sent'));
 
   watch.refresh();
@@ -136,7 +148,13 @@ test('watchPending sends one request at a time, and never shows changes of the p
   (await next(3)).fail(new Error('not logged in'));
   await eventually(() => assert.equal(snapshots.length, 2));
   stop();
-  assert.deepEqual(snapshots.map(({ status, pending: all }) => [status, all]), [['ready', of('a')], ['error', []]]);
+  assert.deepEqual(
+    snapshots.map(({ status, pending: all }) => [status, all]),
+    [
+      ['ready', of('a')],
+      ['error', []],
+    ],
+  );
 });
 
 test('streamOptions() uses the token of the client, and rejects paths that reach other routes', async () => {

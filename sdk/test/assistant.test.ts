@@ -17,25 +17,39 @@ import { startExample, type Example } from './lib/example.js';
 const write = (reason: string, ...all: string[]) => ({ reason, statements: all.map((sql) => ({ sql })) });
 const steps: { text: string; tool?: string; args?: object }[] = [
   { text: 'Let me read them first.', tool: 'query', args: { sql: 'SELECT id, folder, title, body FROM notes' } },
-  { text: 'One note is empty, one is a copy, and two are the same shopping list.', tool: 'write',
-    args: write('Remove an empty note and a copy, and merge the shopping lists',
+  {
+    text: 'One note is empty, one is a copy, and two are the same shopping list.',
+    tool: 'write',
+    args: write(
+      'Remove an empty note and a copy, and merge the shopping lists',
       `DELETE FROM notes WHERE title IN ('asdf', 'q3 plan (copy)', 'milk eggs', 'also buy')`,
-      `INSERT INTO notes (folder, title, body) VALUES ('Home', 'Shopping', 'Milk, eggs, coffee, olive oil, lemons')`) },
-  { text: 'The rest goes into folders.', tool: 'write',
-    args: write('Sort the notes into folders, with clear titles',
+      `INSERT INTO notes (folder, title, body) VALUES ('Home', 'Shopping', 'Milk, eggs, coffee, olive oil, lemons')`,
+    ),
+  },
+  {
+    text: 'The rest goes into folders.',
+    tool: 'write',
+    args: write(
+      'Sort the notes into folders, with clear titles',
       `UPDATE notes SET folder = 'Lisbon', title = 'Flight' WHERE title = 'LISBON FLIGHT'`,
       `UPDATE notes SET folder = 'Lisbon', title = 'Hotel' WHERE title = 'hotel??'`,
       `UPDATE notes SET folder = 'Work', title = initcap(title) WHERE title IN ('q3 plan', 'standup notes')`,
-      `UPDATE notes SET folder = 'Home', title = 'Dentist' WHERE title = 'dentist'`) },
+      `UPDATE notes SET folder = 'Home', title = 'Dentist' WHERE title = 'dentist'`,
+    ),
+  },
   { text: 'Done: nine notes are now six, in Home, Lisbon and Work.' },
 ];
-const replyAfter = (n: number) => steps.slice(0, n).map(({ text }) => text).join('\n\n');
+const replyAfter = (n: number) =>
+  steps
+    .slice(0, n)
+    .map(({ text }) => text)
+    .join('\n\n');
 
 /** If set, the fake model pauses after sending the text of step `step`, until the promise `until` resolves. */
 let pause: { step: number; until: Promise<void> } | undefined;
 const received: Message[] = [];
 const model = createServer(async (request, response) => {
-  const { messages, tools } = await json(request) as { messages: Message[]; tools: { function: Tool }[] };
+  const { messages, tools } = (await json(request)) as { messages: Message[]; tools: { function: Tool }[] };
   const step = messages.slice(messages.findLastIndex(({ role }) => role === 'user')).filter((m) => m.tool_calls).length;
   const { text, tool, args } = steps[step]!;
   received.push(messages.at(-1)!);
@@ -44,8 +58,9 @@ const model = createServer(async (request, response) => {
   await (pause?.step === step && pause.until);
   if (tools.some((offered) => offered.function.name === tool)) {
     send({ tool_calls: [{ index: 0, id: `call${step}`, function: { name: tool } }] });
-    JSON.stringify(args).match(/.{1,20}/g)!.forEach((part) =>
-      send({ tool_calls: [{ index: 0, function: { arguments: part } }] }));
+    JSON.stringify(args)
+      .match(/.{1,20}/g)!
+      .forEach((part) => send({ tool_calls: [{ index: 0, function: { arguments: part } }] }));
   }
   response.end('data: [DONE]\n\n');
 });
@@ -60,14 +75,17 @@ const pageErrors: string[] = [];
 before(async () => {
   await once(model.listen(0, '127.0.0.1'), 'listening');
   [browser, server] = await Promise.all([openBrowser(), Server.start()]);
-  example = await startExample('assistant', server,
-    { MODEL_URL: `http://127.0.0.1:${(model.address() as AddressInfo).port}` });
-  [laptop, phone] = await Promise.all([1000, 420].map(async (width) => {
-    const page = await browser.newPage({ viewport: { width, height: 700 }, reducedMotion: 'reduce' });
-    page.on('pageerror', (error) => pageErrors.push(String(error)));
-    await page.goto(example.url);
-    return page;
-  })) as [Page, Page];
+  example = await startExample('assistant', server, {
+    MODEL_URL: `http://127.0.0.1:${(model.address() as AddressInfo).port}`,
+  });
+  [laptop, phone] = (await Promise.all(
+    [1000, 420].map(async (width) => {
+      const page = await browser.newPage({ viewport: { width, height: 700 }, reducedMotion: 'reduce' });
+      page.on('pageerror', (error) => pageErrors.push(String(error)));
+      await page.goto(example.url);
+      return page;
+    }),
+  )) as [Page, Page];
 });
 after(async () => {
   example.stop();
@@ -80,23 +98,40 @@ async function screenshot(name: string): Promise<void> {
   if (process.env.KL_FILM) {
     const shots = await Promise.all([laptop, phone].map((page) => page.screenshot()));
     const frame = await browser.newPage({ viewport: { width: 1492, height: 748 } });
-    await frame.setContent('<body style="margin: 24px; display: flex; gap: 24px; background: #d9dae6">' + shots.map(
-      (png) => `<img style="border-radius: 14px" src="data:image/png;base64,${png.toString('base64')}">`).join(''));
+    await frame.setContent(
+      '<body style="margin: 24px; display: flex; gap: 24px; background: #d9dae6">' +
+        shots
+          .map((png) => `<img style="border-radius: 14px" src="data:image/png;base64,${png.toString('base64')}">`)
+          .join(''),
+    );
     await frame.screenshot({ path: join(process.env.KL_FILM, `assistant-${name}.png`) });
     await frame.close();
   }
 }
 
-const bothShow = (selector: string, ...texts: string[]) => Promise.all([laptop, phone].map((page) =>
-  eventually(async () => assert.deepEqual(await page.locator(selector).allTextContents(), texts), 20_000)));
-const stored = () => server.root().objects(
-  `EXECUTE AS USER 'nora' (SELECT id, folder, title, body FROM desk.notes ORDER BY id)`);
+const bothShow = (selector: string, ...texts: string[]) =>
+  Promise.all(
+    [laptop, phone].map((page) =>
+      eventually(async () => assert.deepEqual(await page.locator(selector).allTextContents(), texts), 20_000),
+    ),
+  );
+const stored = () =>
+  server.root().objects(`EXECUTE AS USER 'nora' (SELECT id, folder, title, body FROM desk.notes ORDER BY id)`);
 async function sendPrompt(): Promise<void> {
   await laptop.getByLabel('Ask').fill('Tidy up my notes');
   await laptop.getByLabel('Ask').press('Enter');
 }
-const untidy = ['milk eggs', 'LISBON FLIGHT', 'asdf', 'q3 plan', 'also buy', 'hotel??', 'dentist', 'q3 plan (copy)',
-  'standup notes'];
+const untidy = [
+  'milk eggs',
+  'LISBON FLIGHT',
+  'asdf',
+  'q3 plan',
+  'also buy',
+  'hotel??',
+  'dentist',
+  'q3 plan (copy)',
+  'standup notes',
+];
 const tidy = ['Dentist', 'Shopping', 'Flight', 'Hotel', 'Q3 Plan', 'Standup Notes'];
 
 test("both pages show the assistant's changes, and an undo in one page reverts both", async () => {
@@ -126,9 +161,11 @@ test("both pages show the assistant's changes, and an undo in one page reverts b
   await bothShow('.answer', replyAfter(4));
   await screenshot('undone');
   assert.deepEqual(await stored(), original);
-  assert.deepEqual(await server.root().objects(`EXECUTE AS USER 'nora' (
+  assert.deepEqual(
+    await server.root().objects(`EXECUTE AS USER 'nora' (
     SELECT tool, reason FROM system.calls WHERE token_name = 'assistant' ORDER BY call_id)`),
-  steps.slice(0, 3).map(({ tool, args }) => ({ tool, reason: (args as { reason?: string }).reason ?? null })));
+    steps.slice(0, 3).map(({ tool, args }) => ({ tool, reason: (args as { reason?: string }).reason ?? null })),
+  );
 });
 
 test('an undo skips a note that its owner has edited since', async () => {

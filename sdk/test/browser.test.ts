@@ -12,7 +12,7 @@ before(async () => {
   server = await Server.start();
   browser = await openBrowser();
   await server.root().all('CREATE NAMESPACE sdk; CREATE TABLE sdk.notes (id INT PRIMARY KEY, body TEXT)');
-  await server.root().ok('INSERT INTO sdk.notes SELECT i, repeat(\'x\', 100) FROM generate_series(1, 100) AS s(i)');
+  await server.root().ok("INSERT INTO sdk.notes SELECT i, repeat('x', 100) FROM generate_series(1, 100) AS s(i)");
 });
 after(async () => {
   site?.stop();
@@ -30,7 +30,8 @@ test('queries and live queries work under a strict Content-Security-Policy', asy
     document.addEventListener('click', () => client.query('INSERT INTO sdk.notes VALUES (1000, $1)', ['clicked']));`);
   site = await Site.start(
     { 'index.html': '<!doctype html><title></title><script type="module" src="page.js"></script>', 'page.js': script },
-    server.url);
+    server.url,
+  );
   const page = await site.open(browser, `#${server.url},${server.rootToken()}`);
   await page.waitForFunction(() => document.title === '100');
   await page.click('html');

@@ -41,8 +41,9 @@ before(async () => {
 });
 
 function fileOf(entry: string, { name, path }: Package): string {
-  const { exports } = JSON.parse(readFileSync(join(path, 'package.json'), 'utf8')) as
-    { exports: Record<string, { import: { default: string } }> };
+  const { exports } = JSON.parse(readFileSync(join(path, 'package.json'), 'utf8')) as {
+    exports: Record<string, { import: { default: string } }>;
+  };
   return join(path, exports[`.${entry.slice(name.length)}`]!.import.default);
 }
 

@@ -37,13 +37,14 @@ test('DDL and DML commit together, in both the array and the callback form of tr
     sql`CREATE TABLE sdk.migrations (name TEXT PRIMARY KEY) WITH (TYPE = 'SHARED')`,
     sql`INSERT INTO sdk.migrations VALUES ('1')`,
   ]);
-  const second = async (fails: boolean) => await client.transaction(async (tx) => {
-    await tx.sql`CREATE TABLE sdk.tags (id INT PRIMARY KEY, label TEXT) WITH (TYPE = 'SHARED')`;
-    await tx.sql`CREATE UNIQUE INDEX ON sdk.tags (label)`;
-    await tx.sql`INSERT INTO sdk.tags VALUES (1, 'new')`;
-    await tx.sql`INSERT INTO sdk.migrations VALUES (${fails ? '1' : '2'})`;
-    return (await tx.sql`SELECT label FROM sdk.tags`)[0];
-  });
+  const second = async (fails: boolean) =>
+    await client.transaction(async (tx) => {
+      await tx.sql`CREATE TABLE sdk.tags (id INT PRIMARY KEY, label TEXT) WITH (TYPE = 'SHARED')`;
+      await tx.sql`CREATE UNIQUE INDEX ON sdk.tags (label)`;
+      await tx.sql`INSERT INTO sdk.tags VALUES (1, 'new')`;
+      await tx.sql`INSERT INTO sdk.migrations VALUES (${fails ? '1' : '2'})`;
+      return (await tx.sql`SELECT label FROM sdk.tags`)[0];
+    });
   await assert.rejects(second(true), { sqlstate: '23505' });
   await assert.rejects(client.query('SELECT * FROM sdk.tags'), { sqlstate: '42P01' });
   assert.deepEqual(await second(false), { label: 'new' });
@@ -55,12 +56,13 @@ test('a transaction callback commits, rolls back on an error, and is retried aft
   await client.insert('sdk.stock', { id: 1, n: 0 });
   const count = async () => (await client.sql<{ n: number }>`SELECT n FROM sdk.stock WHERE id = 1`)[0]!.n;
   let runs = 0;
-  const add = () => client.transaction(async (tx) => {
-    runs++;
-    const [{ n }] = await tx.sql<{ n: number }>`SELECT n FROM sdk.stock WHERE id = ${1}` as [{ n: number }];
-    await tx.update('sdk.stock', 1, { n: n + 1 });
-    return n + 1;
-  });
+  const add = () =>
+    client.transaction(async (tx) => {
+      runs++;
+      const [{ n }] = (await tx.sql<{ n: number }>`SELECT n FROM sdk.stock WHERE id = ${1}`) as [{ n: number }];
+      await tx.update('sdk.stock', 1, { n: n + 1 });
+      return n + 1;
+    });
   assert.equal(await add(), 1);
   assert.equal(runs, 1);
   // Force one conflict with a concurrent write, so that the transaction runs twice.
@@ -81,26 +83,36 @@ test('a transaction callback commits, rolls back on an error, and is retried aft
   let begun = 0;
   let allAreOpen!: () => void;
   const full = new Promise<void>((done) => (allAreOpen = done));
-  await Promise.all(Array.from({ length: 40 }, (_, i) => client.transaction(async (tx) => {
-    await tx.insert('sdk.stock', { id: 100 + i, n: 0 });
-    if (++begun === 32) {
-      allAreOpen();
-    }
-    await full;
-  })));
+  await Promise.all(
+    Array.from({ length: 40 }, (_, i) =>
+      client.transaction(async (tx) => {
+        await tx.insert('sdk.stock', { id: 100 + i, n: 0 });
+        if (++begun === 32) {
+          allAreOpen();
+        }
+        await full;
+      }),
+    ),
+  );
   assert.deepEqual(await client.sql`SELECT count(*) AS n FROM sdk.stock WHERE id >= 100`, [{ n: '40' }]);
 
   let late: (() => Promise<unknown>) | undefined;
-  await assert.rejects(client.transaction(async (tx) => {
-    late = () => tx.query('SELECT 1');
-    await Promise.all([tx.delete('sdk.stock', 1), tx.insert('sdk.stock', { id: 2 }), tx.query('SELECT 1')]);
-    throw new RangeError('changed my mind');
-  }), RangeError);
+  await assert.rejects(
+    client.transaction(async (tx) => {
+      late = () => tx.query('SELECT 1');
+      await Promise.all([tx.delete('sdk.stock', 1), tx.insert('sdk.stock', { id: 2 }), tx.query('SELECT 1')]);
+      throw new RangeError('changed my mind');
+    }),
+    RangeError,
+  );
   await assert.rejects(late!(), /has ended/);
   assert.equal(await count(), 3);
-  await assert.rejects(client.transaction(async (tx) => {
-    await tx.query('SELECT nope FROM sdk.stock').catch(() => undefined);
-  }), { sqlstate: '25P02' });
+  await assert.rejects(
+    client.transaction(async (tx) => {
+      await tx.query('SELECT nope FROM sdk.stock').catch(() => undefined);
+    }),
+    { sqlstate: '25P02' },
+  );
   // The transaction object has no transaction() method, because transactions cannot be nested.
   await client.transaction((tx) => assert.equal('transaction' in tx, false));
   const open = await client.sql`SELECT state FROM system.transactions WHERE origin = 'Session'`;
@@ -111,19 +123,37 @@ test('parameter values are stored unchanged, or rejected before the request is s
   await client.query(`CREATE TABLE sdk.values (id INT PRIMARY KEY, at TIMESTAMP DEFAULT '2026-01-31', secret BYTES,
     ratio DOUBLE, more JSON)`);
   const bytes = new Uint8Array([0, 1, 2, 3]);
-  const same = [bytes, bytes.buffer, new DataView(bytes.buffer), Buffer.from(bytes), new Blob([bytes]),
-    new File([bytes], 'a.bin')];
+  const same = [
+    bytes,
+    bytes.buffer,
+    new DataView(bytes.buffer),
+    Buffer.from(bytes),
+    new Blob([bytes]),
+    new File([bytes], 'a.bin'),
+  ];
   for (const [id, secret] of same.entries()) {
     await client.insert('sdk.values', { id, secret, at: undefined });
   }
   const rows = await client.sql<{ secret: Uint8Array; at: Date }>`SELECT secret, at FROM sdk.values`;
-  assert.deepEqual(rows, same.map(() => ({ secret: bytes, at: new Date('2026-01-31') })));
+  assert.deepEqual(
+    rows,
+    same.map(() => ({ secret: bytes, at: new Date('2026-01-31') })),
+  );
   await client.update('sdk.values', 0, { secret: new DataView(bytes.buffer, 1, 2), at: undefined, ratio: -Infinity });
   const [row] = await client.sql`SELECT at, secret, ratio FROM sdk.values WHERE id = 0`;
   assert.deepEqual(row, { at: new Date('2026-01-31'), secret: bytes.slice(1, 3), ratio: -Infinity });
 
-  const bad = [undefined, new Date('31.12.2026'), () => 1, Symbol('x'), new Map([[1, 2]]), new Set([1]), { price: NaN },
-    { at: new Date(NaN) }, [Promise.resolve(1)]];
+  const bad = [
+    undefined,
+    new Date('31.12.2026'),
+    () => 1,
+    Symbol('x'),
+    new Map([[1, 2]]),
+    new Set([1]),
+    { price: NaN },
+    { at: new Date(NaN) },
+    [Promise.resolve(1)],
+  ];
   for (const value of bad) {
     await assert.rejects(client.sql`UPDATE sdk.values SET more = ${value} WHERE id = 0`, { code: 'INVALID_INPUT' });
     await assert.rejects(client.transaction([sql`UPDATE sdk.values SET more = ${value}`]), { code: 'INVALID_INPUT' });
@@ -136,8 +166,10 @@ test('parameter values are stored unchanged, or rejected before the request is s
 test('events() yields typed rows until the signal aborts the loop', async () => {
   const controller = new AbortController();
   const seen: string[] = [];
-  for await (const event of client.events<{ id: number; at: Date }>('SELECT id, at FROM sdk.t WHERE id > $1',
-    { params: [1], signal: controller.signal })) {
+  for await (const event of client.events<{ id: number; at: Date }>('SELECT id, at FROM sdk.t WHERE id > $1', {
+    params: [1],
+    signal: controller.signal,
+  })) {
     if (event.type === 'initial_data_batch') {
       await client.query("INSERT INTO sdk.t (id, at) VALUES (2, '2026-01-31T10:00:00Z')");
     } else if (event.type === 'change' && event.change_type === 'insert') {
@@ -158,7 +190,8 @@ test('a slow events() loop receives every change, and its buffer stays bounded',
     subscribe({ from = '0' }, listener) {
       let lastSeq = from;
       let isStopped = false;
-      void Promise.resolve().then(() => { // emit all events in one burst
+      void Promise.resolve().then(() => {
+        // emit all events in one burst
         for (let seq = Number(from) + 1; seq <= 5000 && !isStopped; seq++) {
           lastSeq = String(seq);
           maxBuffered = Math.max(maxBuffered, seq - highest);
@@ -214,7 +247,10 @@ test('uploaded files are returned as references with working download URLs', asy
   assert.deepEqual([row!.scan.name, row!.scan.size], ['Übersicht "1".bin', content.length]);
   const headers = { authorization: `Bearer ${server.rootToken()}` };
   const bound = (await client.queryRows('SELECT scan FROM sdk.docs', 'sdk.docs'))[0]!.file('scan')!;
-  for (const [url, init] of [[bound.downloadUrl(), { headers }], [server.url + row!.url, {}]] as const) {
+  for (const [url, init] of [
+    [bound.downloadUrl(), { headers }],
+    [server.url + row!.url, {}],
+  ] as const) {
     const reply = await fetch(url, init);
     assert.equal(reply.status, 200, url);
     assert.deepEqual(new Uint8Array(await reply.arrayBuffer()), content);
@@ -227,11 +263,13 @@ test('files are sent as multipart form fields, named as in the statement', async
   let form: Promise<FormData> | undefined;
   const listener = createServer((request, response) => {
     const chunks: Buffer[] = [];
-    request.on('data', (chunk: Buffer) => chunks.push(chunk)).on('end', () => {
-      const headers = { 'content-type': request.headers['content-type']! };
-      form = new Response(Buffer.concat(chunks), { headers }).formData();
-      response.end('{"status":"success","results":[],"took":1}');
-    });
+    request
+      .on('data', (chunk: Buffer) => chunks.push(chunk))
+      .on('end', () => {
+        const headers = { 'content-type': request.headers['content-type']! };
+        form = new Response(Buffer.concat(chunks), { headers }).formData();
+        response.end('{"status":"success","results":[],"took":1}');
+      });
   });
   await new Promise<void>((done) => listener.listen(0, '127.0.0.1', done));
   const url = `http://127.0.0.1:${(listener.address() as AddressInfo).port}`;
@@ -273,5 +311,8 @@ test('in a query with LIMIT, a new row and the row that it displaces change in o
       }
     });
   });
-  assert.deepEqual(seen, [[3, 2], [5, 4]]);
+  assert.deepEqual(seen, [
+    [3, 2],
+    [5, 4],
+  ]);
 });

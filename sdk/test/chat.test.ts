@@ -22,8 +22,11 @@ before(async () => void (browser = await openBrowser()));
 after(() => browser.close());
 
 test('the chat example stays short, and its documentation page has the same SQL', () => {
-  const all = (ending: RegExp) => readdirSync(dir).filter((name) => ending.test(name))
-    .map((name) => readFileSync(join(dir, name), 'utf8')).join('');
+  const all = (ending: RegExp) =>
+    readdirSync(dir)
+      .filter((name) => ending.test(name))
+      .map((name) => readFileSync(join(dir, name), 'utf8'))
+      .join('');
   const lines = (text: string) => text.trimEnd().split('\n');
   assert.ok(lines(all(/\.sql$/)).length < 60);
   assert.ok(lines(all(/\.tsx?$/)).length < 150);
@@ -54,8 +57,12 @@ async function signUp(name: string, site: string, named: Server, node: Server) {
   const pageErrors: string[] = [];
   let received = ''; // all WebSocket messages that the page has received
   page.on('pageerror', (error) => pageErrors.push(String(error)));
-  page.on('websocket', (socket) => socket.on('framereceived', ({ payload }) =>
-    (received += typeof payload === 'string' ? payload : gunzipSync(payload))));
+  page.on('websocket', (socket) =>
+    socket.on(
+      'framereceived',
+      ({ payload }) => (received += typeof payload === 'string' ? payload : gunzipSync(payload)),
+    ),
+  );
   await page.route('**/page.js', async (route) => {
     const response = await route.fetch();
     await route.fulfill({ response, body: (await response.text()).replaceAll(named.url, node.url) });
@@ -72,21 +79,31 @@ async function signUp(name: string, site: string, named: Server, node: Server) {
 
   /** A client for the same user that bypasses the page. */
   const client = createClient({ url: node.url });
-  const { user: { id } } = await client.login(account);
+  const {
+    user: { id },
+  } = await client.login(account);
   const shows = (selector: string, ...texts: string[]) =>
     eventually(async () => assert.deepEqual(await page.locator(selector).allTextContents(), texts, name), 20_000);
   await eventually(async () => assert.equal((await client.sql`SELECT 1 FROM team.people WHERE id = ${id}`).length, 1));
   return {
-    id, page, client, pageErrors, enter, shows,
+    id,
+    page,
+    client,
+    pageErrors,
+    enter,
+    shows,
     received: () => received,
     send: (text: string) => enter('Message', text),
     reads: (...texts: string[]) => shows('li[aria-busy=false] p', ...texts),
     open: () => page.locator('nav > button').click(),
     /** Resolves to the URL of the photo after the browser has loaded the image. */
-    photo: async () => (await page.waitForFunction(() => {
-      const image = document.querySelector('img');
-      return image?.naturalWidth && image.src;
-    })).jsonValue() as Promise<string>,
+    photo: async () =>
+      (
+        await page.waitForFunction(() => {
+          const image = document.querySelector('img');
+          return image?.naturalWidth && image.src;
+        })
+      ).jsonValue() as Promise<string>,
   };
 }
 type Person = Awaited<ReturnType<typeof signUp>>;
@@ -97,7 +114,10 @@ type Person = Awaited<ReturnType<typeof signUp>>;
 async function checkPolicies(owner: Person, member: Person, outsider: Person): Promise<void> {
   const [{ id: room }] = await owner.client.sql<{ id: string }>`SELECT id FROM team.rooms`;
   const outcome = ({ client }: Person, sql: string) =>
-    client.query(sql).then(({ results }) => results[0]!.row_count, (error: KalamError) => error.sqlstate);
+    client.query(sql).then(
+      ({ results }) => results[0]!.row_count,
+      (error: KalamError) => error.sqlstate,
+    );
   const attempts: [Person, string, string | number][] = [
     [member, `INSERT INTO team.messages (room, sender, body) VALUES (${room}, '${owner.id}', 'x')`, '42501'],
     [member, `INSERT INTO team.messages (room, sender, body) VALUES (${room}, 'assistant', 'x')`, '42501'],
@@ -109,8 +129,12 @@ async function checkPolicies(owner: Person, member: Person, outsider: Person): P
     [member, `INSERT INTO team.messages (room, sent_at, body) VALUES (${room}, '2020-01-01', 'x')`, '42501'],
     [member, `UPDATE team.messages SET body = 'x' WHERE TRUE`, 0],
     [owner, 'DELETE FROM team.messages WHERE TRUE', 0],
-    [owner, `INSERT INTO team.messages (id, room) SELECT id, room FROM team.messages
-      ON CONFLICT (id) DO UPDATE SET body = 'x'`, '42501'],
+    [
+      owner,
+      `INSERT INTO team.messages (id, room) SELECT id, room FROM team.messages
+      ON CONFLICT (id) DO UPDATE SET body = 'x'`,
+      '42501',
+    ],
 
     [outsider, `INSERT INTO team.members (room, user_id) VALUES (${room}, '${outsider.id}')`, '42501'],
     [member, `INSERT INTO team.members (room, user_id) VALUES (${room}, '${outsider.id}')`, '42501'],
@@ -120,8 +144,11 @@ async function checkPolicies(owner: Person, member: Person, outsider: Person): P
     [outsider, `INSERT INTO team.rooms (id, name) VALUES (${room}, 'x')`, '23505'],
     [outsider, `INSERT INTO team.messages (room, body) VALUES (${room}, 'x')`, '42501'],
     [outsider, `INSERT INTO team.typing (room) VALUES (${room})`, '42501'],
-    ...['rooms', 'members', 'messages', 'typing'].map((table): [Person, string, number] =>
-      [outsider, `SELECT * FROM team.${table}`, 0]),
+    ...['rooms', 'members', 'messages', 'typing'].map((table): [Person, string, number] => [
+      outsider,
+      `SELECT * FROM team.${table}`,
+      0,
+    ]),
   ];
   for (const [user, sql, expected] of attempts) {
     assert.equal(await outcome(user, sql), expected, sql);
@@ -129,8 +156,9 @@ async function checkPolicies(owner: Person, member: Person, outsider: Person): P
 }
 
 async function chat(nodes: Server[], site: string): Promise<void> {
-  const people = await Promise.all(['Ada', 'Ben', 'Cleo']
-    .map((name, i) => signUp(name, site, nodes[0]!, nodes[i % nodes.length]!)));
+  const people = await Promise.all(
+    ['Ada', 'Ben', 'Cleo'].map((name, i) => signUp(name, site, nodes[0]!, nodes[i % nodes.length]!)),
+  );
   const [ada, ben, cleo] = people as [Person, Person, Person];
 
   // Ada creates a room and invites Ben, whose page counts the unread messages.
@@ -146,8 +174,13 @@ async function chat(nodes: Server[], site: string): Promise<void> {
   await ben.send('Yes');
   const history = ['Are you coming?', '', 'Yes'];
   await Promise.all([ada.reads(...history), ben.reads(...history)]);
-  await eventually(async () => assert.deepEqual(await ben.client.sql`SELECT 1 FROM team.members
-    WHERE seen < (SELECT max(_seq) FROM team.messages)`, []));
+  await eventually(async () =>
+    assert.deepEqual(
+      await ben.client.sql`SELECT 1 FROM team.members
+    WHERE seen < (SELECT max(_seq) FROM team.messages)`,
+      [],
+    ),
+  );
   await ben.page.reload();
   await ben.shows('nav > button', 'Lisbon');
   await ada.send('Good');
@@ -185,7 +218,10 @@ async function chat(nodes: Server[], site: string): Promise<void> {
   await Promise.all([ada.reads(...history), cleo.reads(...history)]);
   assert.ok(new Set(ada.received().match(/"draft":"You(\\.|[^"])*/g)).size > 2);
   await ada.shows('.typing');
-  assert.deepEqual(watches.map((watch) => watch.getSnapshot().rows), [[], [], []]);
+  assert.deepEqual(
+    watches.map((watch) => watch.getSnapshot().rows),
+    [[], [], []],
+  );
   assert.doesNotMatch(ben.received() + shown, /secret|You asked/);
 
   await cleo.page.context().setOffline(true);
@@ -196,7 +232,10 @@ async function chat(nodes: Server[], site: string): Promise<void> {
   await Promise.all([ada.reads(...history), cleo.reads(...history)]);
 
   assert.equal(Number(await nodes[0]!.root().value('SELECT count(*) FROM team.messages')), history.length);
-  assert.deepEqual(people.flatMap(({ pageErrors }) => pageErrors), []);
+  assert.deepEqual(
+    people.flatMap(({ pageErrors }) => pageErrors),
+    [],
+  );
   await Promise.all(people.flatMap(({ page, client }) => [page.context().close(), client.disconnect()]));
 }
 

@@ -38,7 +38,12 @@ function createPerson(url: string, name: string, random: Random) {
   }
 
   return {
-    name, client, sent, runWithRetries, errors, watches,
+    name,
+    client,
+    sent,
+    runWithRetries,
+    errors,
+    watches,
     async write() {
       const body = `${sent.length % 4 ? 'I am' : '@assistant'} ${name} ${sent.length}`;
       await client.insert('team.typing', { room: 1 }).catch(() => undefined);
@@ -68,16 +73,21 @@ test('the chat loses and duplicates no messages across server restarts', { timeo
   let isInvited = false;
   async function inviteOrRemove(): Promise<void> {
     isInvited = !isInvited;
-    await ada.runWithRetries(isInvited ? "INSERT INTO team.members (room, user_id) VALUES (1, 'cleo')"
-      : "DELETE FROM team.members WHERE user_id = 'cleo'");
+    await ada.runWithRetries(
+      isInvited
+        ? "INSERT INTO team.members (room, user_id) VALUES (1, 'cleo')"
+        : "DELETE FROM team.members WHERE user_id = 'cleo'",
+    );
     await sleep(random.int(600)); // simulates the user's pause between actions
   }
   try {
-    const chats = Promise.all([ada.write, ben.write, inviteOrRemove].map(async (step) => {
-      while (!isDone) {
-        await step();
-      }
-    }));
+    const chats = Promise.all(
+      [ada.write, ben.write, inviteOrRemove].map(async (step) => {
+        while (!isDone) {
+          await step();
+        }
+      }),
+    );
     chats.catch(() => undefined); // a failure is reported by the await below
     const stopMethods = Array.from({ length: restarts }, () => ['stop', 'kill'] as const).flat();
     while (stopMethods.length > 0) {
@@ -93,17 +103,32 @@ test('the chat loses and duplicates no messages across server restarts', { timeo
     assert.ok(example.isRunning(), 'the assistant has exited');
 
     const sent = people.flatMap((person) => person.sent);
-    const answers = sent.filter((body) => body.startsWith('@'))
+    const answers = sent
+      .filter((body) => body.startsWith('@'))
       .map((body) => `You asked "${body.replace('@assistant ', '')}". I am a stand-in: a model would know.`);
-    await eventually(async () => assert.deepEqual((await root.rows('SELECT body FROM team.messages')).flat().sort(),
-      // Allow five minutes, because the assistant has a backlog and the machine may be busy.
-      [...sent, ...answers].sort()), 300_000);
+    await eventually(
+      async () =>
+        assert.deepEqual(
+          (await root.rows('SELECT body FROM team.messages')).flat().sort(),
+          // Allow five minutes, because the assistant has a backlog and the machine may be busy.
+          [...sent, ...answers].sort(),
+        ),
+      300_000,
+    );
     const ids = (await root.rows('SELECT id FROM team.messages ORDER BY _seq')).flat();
     for (const { name, watches, errors } of people) {
       const all = name !== 'cleo' || isInvited ? ids : [];
       await eventually(() => {
-        assert.deepEqual(watches.all.getSnapshot().rows.map(({ id }) => id), all, name);
-        assert.deepEqual(watches.last.getSnapshot().rows.map(({ id }) => id), all.slice(-5), name);
+        assert.deepEqual(
+          watches.all.getSnapshot().rows.map(({ id }) => id),
+          all,
+          name,
+        );
+        assert.deepEqual(
+          watches.last.getSnapshot().rows.map(({ id }) => id),
+          all.slice(-5),
+          name,
+        );
         assert.deepEqual(watches.typing.getSnapshot().rows, [], `${name}: typing indicators have not expired`);
       }, 20_000);
       assert.deepEqual(errors, [], name);

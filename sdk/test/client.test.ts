@@ -27,17 +27,18 @@ function collect<T>(): { items: T[]; add(item: T): void; until(match: (item: T) 
       items.push(item);
       waiting.forEach((check) => check());
     },
-    until: (match) => new Promise((done) => {
-      const check = () => {
-        const found = items.find(match);
-        if (found !== undefined) {
-          waiting.delete(check);
-          done(found);
-        }
-      };
-      waiting.add(check);
-      check();
-    }),
+    until: (match) =>
+      new Promise((done) => {
+        const check = () => {
+          const found = items.find(match);
+          if (found !== undefined) {
+            waiting.delete(check);
+            done(found);
+          }
+        };
+        waiting.add(check);
+        check();
+      }),
   };
 }
 
@@ -45,8 +46,9 @@ test('live() reflects inserts, updates and deletes', async () => {
   await client.query('CREATE TABLE sdk.notes (id INT PRIMARY KEY, body TEXT)');
   await client.query('INSERT INTO sdk.notes VALUES ($1, $2)', [1, 'one']);
   const seen = collect<string>();
-  const stop = await client.live('SELECT id, body FROM sdk.notes',
-    (rows) => seen.add(rows.map((row) => `${row.id}${row.body}`).join()));
+  const stop = await client.live('SELECT id, body FROM sdk.notes', (rows) =>
+    seen.add(rows.map((row) => `${row.id}${row.body}`).join()),
+  );
   await seen.until((rows) => rows === '1one');
   await client.query(`INSERT INTO sdk.notes VALUES (2, 'two')`);
   await seen.until((rows) => rows === '1one,2two');
@@ -60,8 +62,10 @@ test('live() reflects inserts, updates and deletes', async () => {
 
 test('rejected queries and subscriptions throw errors with a code', async () => {
   await assert.rejects(client.query('SELECT * FROM sdk.nowhere'), { name: 'KalamError', sqlstate: '42P01' });
-  await assert.rejects(client.liveEvents('SELECT * FROM sdk.nowhere', () => undefined),
-    { code: 'NOT_FOUND', message: /^Subscription failed \(NOT_FOUND\): / });
+  await assert.rejects(
+    client.liveEvents('SELECT * FROM sdk.nowhere', () => undefined),
+    { code: 'NOT_FOUND', message: /^Subscription failed \(NOT_FOUND\): / },
+  );
 });
 
 test('live() applies ORDER BY and the limit, also for a later subscriber', async () => {
@@ -130,7 +134,10 @@ test('onCheckpoint is called only after all earlier rows have been delivered', a
 
 test('an abort signal ends a subscription, even before it has started', async () => {
   const sql = 'SELECT id FROM sdk.many';
-  await assert.rejects(client.live(sql, () => undefined, { signal: AbortSignal.abort() }), { code: 'ABORTED' });
+  await assert.rejects(
+    client.live(sql, () => undefined, { signal: AbortSignal.abort() }),
+    { code: 'ABORTED' },
+  );
   const abort = new AbortController();
   const started = client.live(sql, () => undefined, { signal: abort.signal });
   abort.abort();
@@ -151,12 +158,18 @@ test('the small client delivers plain objects initially and after every change',
   const small = createSmallClient({ url: server.url, auth: Auth.jwt(server.rootToken()) });
   await small.query('CREATE TABLE sdk.small (id INT PRIMARY KEY, at TIMESTAMP)');
   const seen = collect<string>();
-  const stop = await small.live<{ id: number; at: Date }>('SELECT id, at FROM sdk.small WHERE id > $1',
-    (rows) => seen.add(rows.map(({ id, at }) => `${id} ${at.toISOString()}`).join()), { params: [1] });
+  const stop = await small.live<{ id: number; at: Date }>(
+    'SELECT id, at FROM sdk.small WHERE id > $1',
+    (rows) => seen.add(rows.map(({ id, at }) => `${id} ${at.toISOString()}`).join()),
+    { params: [1] },
+  );
   await seen.until((rows) => rows === '');
   await small.query("INSERT INTO sdk.small VALUES (1, NOW()), (2, '2026-01-31T10:00:00Z')");
   await seen.until((rows) => rows === '2 2026-01-31T10:00:00.000Z');
   stop();
-  await assert.rejects(small.live('SELECT * FROM sdk.nowhere', () => undefined), { code: 'NOT_FOUND' });
+  await assert.rejects(
+    small.live('SELECT * FROM sdk.nowhere', () => undefined),
+    { code: 'NOT_FOUND' },
+  );
   small.disconnect();
 });

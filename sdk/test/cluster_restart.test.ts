@@ -43,17 +43,22 @@ async function listeners(setup: Setup, signal: AbortSignal): Promise<Workload> {
   const source = fileURLToPath(new URL('./lib/listeners.ts', import.meta.url));
   await build({ entryPoints: [source], bundle: true, platform: 'node', format: 'esm', outfile });
   const programs = Array.from({ length: PROGRAMS }, () =>
-    fork(outfile, [setup.token, String(3 * CONNECTIONS / PROGRAMS), ...urls(setup)], { signal, execArgv: [] })
-      .on('error', () => undefined)); // ignore the AbortError that the signal causes
+    fork(outfile, [setup.token, String((3 * CONNECTIONS) / PROGRAMS), ...urls(setup)], { signal, execArgv: [] }).on(
+      'error',
+      () => undefined,
+    ),
+  ); // ignore the AbortError that the signal causes
   const reports = () => Promise.all(programs.map(async (program) => (await once(program, 'message'))[0] as Report));
   await reports();
   const writer = connect(setup, 0);
   let news = 0;
   return {
-    steps: [async () => {
-      await writer.insert('app.news', { n: ++news });
-      await sleep(CONNECTIONS);
-    }],
+    steps: [
+      async () => {
+        await writer.insert('app.news', { n: ++news });
+        await sleep(CONNECTIONS);
+      },
+    ],
     async verify() {
       let errors: unknown[] = [];
       await eventually(async () => {
@@ -73,24 +78,39 @@ function conversation(setup: Setup, stopSignal: AbortSignal): Workload {
   const errors: unknown[] = [];
   const worker = createConsumerClient({ url: urls(setup), auth: Auth.jwt(setup.token) });
   const work = runConsumer<{ n: number }>({
-    client: worker, name: 'answers', topic: 'app.asked', groupId: 'answers', start: 'earliest', concurrency: 8,
+    client: worker,
+    name: 'answers',
+    topic: 'app.asked',
+    groupId: 'answers',
+    start: 'earliest',
+    concurrency: 8,
     stopSignal,
     onChange: (context, { data }) => context.once((tx) => tx.sql`INSERT INTO app.answers (n) VALUES (${data.n})`),
     onError: ({ error }) => errors.push(error),
     onConnectionRetry: () => undefined,
-  }).catch((error) => errors.push(error)).finally(() => worker.disconnect());
+  })
+    .catch((error) => errors.push(error))
+    .finally(() => worker.disconnect());
   let questions = 0;
   return {
-    steps: setup.nodes.map((_, first) => connect(setup, first)).map((client) => async () => {
-      const n = ++questions;
-      await (n % 2 ? client.insert('app.questions', { n })
-        : client.transaction((tx) => tx.insert('app.questions', { n })));
-      assert.equal((await client.sql`SELECT n FROM app.questions WHERE n = ${n}`).length, 1);
-      await sleep(50 + PAUSE_MS); // this pause only limits the load, and is not needed for synchronization
-    }),
+    steps: setup.nodes
+      .map((_, first) => connect(setup, first))
+      .map((client) => async () => {
+        const n = ++questions;
+        await (n % 2
+          ? client.insert('app.questions', { n })
+          : client.transaction((tx) => tx.insert('app.questions', { n })));
+        assert.equal((await client.sql`SELECT n FROM app.questions WHERE n = ${n}`).length, 1);
+        await sleep(50 + PAUSE_MS); // this pause only limits the load, and is not needed for synchronization
+      }),
     async verify() {
-      await Promise.race([work, eventually(async () =>
-        assert.equal(await count(setup, '(SELECT DISTINCT n FROM app.answers) AS once'), questions), 120_000)]);
+      await Promise.race([
+        work,
+        eventually(
+          async () => assert.equal(await count(setup, '(SELECT DISTINCT n FROM app.answers) AS once'), questions),
+          120_000,
+        ),
+      ]);
       assert.deepEqual([errors, await count(setup, 'app.answers')], [[], questions]);
       return `${questions} questions, each answered once`;
     },
@@ -103,12 +123,16 @@ function imports(setup: Setup): Workload {
   writeFileSync(file, 'n\n' + Array.from({ length: IMPORTED }, (_, n) => `${n}\n`).join(''));
   let done = 0;
   return {
-    steps: [async () => {
-      await promisify(execFile)(cliBinary, ['--url', urls(setup).join(), 'import', file, 'app.imported'],
-        { cwd: dir, env: cleanEnv(dir, { KALAMDB_TOKEN: setup.token }) });
-      done++;
-      await sleep(4 * PAUSE_MS);
-    }],
+    steps: [
+      async () => {
+        await promisify(execFile)(cliBinary, ['--url', urls(setup).join(), 'import', file, 'app.imported'], {
+          cwd: dir,
+          env: cleanEnv(dir, { KALAMDB_TOKEN: setup.token }),
+        });
+        done++;
+        await sleep(4 * PAUSE_MS);
+      },
+    ],
     async verify() {
       assert.equal(await count(setup, 'app.imported'), done * IMPORTED);
       return `${done} imports`;
@@ -160,23 +184,34 @@ const PAGE = `
 test('no error reaches an application while all servers are restarted', { timeout: 900_000 }, async () => {
   const nodes = await startCluster({ config: { 'rate_limit.max_subscriptions_per_user': 0 } });
   const leader = await findLeader(nodes);
-  await leader.root().all([
-    'CREATE NAMESPACE app',
-    ...['news', 'questions', 'answers', 'notes', 'imported'].map((name) =>
-      `CREATE TABLE app.${name} (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), n INT) WITH (TYPE = 'SHARED')`),
-    'CREATE TOPIC app.asked',
-    'ALTER TOPIC app.asked ADD SOURCE app.questions ON INSERT',
-  ].join(';'));
+  await leader
+    .root()
+    .all(
+      [
+        'CREATE NAMESPACE app',
+        ...['news', 'questions', 'answers', 'notes', 'imported'].map(
+          (name) =>
+            `CREATE TABLE app.${name} (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), n INT) WITH (TYPE = 'SHARED')`,
+        ),
+        'CREATE TOPIC app.asked',
+        'ALTER TOPIC app.asked ADD SOURCE app.questions ON INSERT',
+      ].join(';'),
+    );
   const setup = { nodes, token: (await leader.createUser('app', 'dba')).token };
   const stop = new AbortController();
   const browser = await openBrowser();
-  const site = await Site.start({
-    'index.html': '<!doctype html><title></title><script type="module" src="page.js"></script>',
-    'page.js': await bundle(PAGE),
-  }, `${urls(setup).join(' ')} ws://127.0.0.1:*`);
+  const site = await Site.start(
+    {
+      'index.html': '<!doctype html><title></title><script type="module" src="page.js"></script>',
+      'page.js': await bundle(PAGE),
+    },
+    `${urls(setup).join(' ')} ws://127.0.0.1:*`,
+  );
   try {
     const workloads = [
-      await listeners(setup, stop.signal), await tabs(setup, browser, site), conversation(setup, stop.signal),
+      await listeners(setup, stop.signal),
+      await tabs(setup, browser, site),
+      conversation(setup, stop.signal),
       imports(setup),
     ];
     await runWorkloads(workloads, async () => {

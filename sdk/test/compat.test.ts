@@ -2,10 +2,27 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
-  Auth, KalamCellValue, LiveQueryController, LiveQueryDescriptorError, SYSTEM_TABLES_ORDER, UserId, buildAuthHeader,
-  createLiveQueryDescriptor, createRawSqlLiveDescriptor, encodeBasicAuth, isAuthenticated, isBasicAuth, isJwtAuth,
-  normalizeLiveSql, normalizeQueryResponse, parseLiveOrderBy, projectLiveRows, sortColumns, type Column,
-  type LiveOptions, type QueryResponse,
+  Auth,
+  KalamCellValue,
+  LiveQueryController,
+  LiveQueryDescriptorError,
+  SYSTEM_TABLES_ORDER,
+  UserId,
+  buildAuthHeader,
+  createLiveQueryDescriptor,
+  createRawSqlLiveDescriptor,
+  encodeBasicAuth,
+  isAuthenticated,
+  isBasicAuth,
+  isJwtAuth,
+  normalizeLiveSql,
+  normalizeQueryResponse,
+  parseLiveOrderBy,
+  projectLiveRows,
+  sortColumns,
+  type Column,
+  type LiveOptions,
+  type QueryResponse,
 } from '@kalamdb/client';
 import init, { KalamClient } from '@kalamdb/client/wasm';
 
@@ -16,7 +33,11 @@ test('credential helpers build Authorization headers and identify the kind of cr
   assert.throws(() => buildAuthHeader(Auth.basic('a', 'b')), /login/);
   const credentials = [Auth.jwt('t'), Auth.basic('a', 'b'), null];
   const kinds = credentials.map((auth) => [isJwtAuth(auth), isBasicAuth(auth), isAuthenticated(auth)]);
-  assert.deepEqual(kinds, [[true, false, true], [false, true, true], [false, false, false]]);
+  assert.deepEqual(kinds, [
+    [true, false, true],
+    [false, true, true],
+    [false, false, false],
+  ]);
   assert.equal(UserId('u'), 'u');
 });
 
@@ -28,8 +49,14 @@ test('sortColumns and normalizeQueryResponse reorder columns', () => {
     ({ status: 'success', took: 1, results: [{ schema, rows, row_count: 2, as_user: 'root' }] }) as QueryResponse;
   const rows = [['1', 'users', 't1'], { table_id: 't2', v: '2' }];
   const [result] = normalizeQueryResponse(response(rows), SYSTEM_TABLES_ORDER).results;
-  assert.deepEqual(result!.schema!.map(({ index, name }) => index + name), ['0table_id', '1table_name', '2v']);
-  assert.deepEqual(result!.rows, [['t1', 'users', '1'], ['t2', null, '2']]);
+  assert.deepEqual(
+    result!.schema!.map(({ index, name }) => index + name),
+    ['0table_id', '1table_name', '2v'],
+  );
+  assert.deepEqual(result!.rows, [
+    ['t1', 'users', '1'],
+    ['t2', null, '2'],
+  ]);
   const results = [{ row_count: 1, message: 'Inserted 1 row(s)', as_user: 'root' }];
   assert.deepEqual(normalizeQueryResponse({ status: 'success', took: 1, results }, []).results, results);
 });
@@ -55,11 +82,16 @@ test('projectLiveRows sorts rows in SQL order', () => {
   assert.deepEqual(sorted('desc', 2), ['NULL', '10']);
   const texts = ['9', '10'].map((t) => ({ t: cell(t, 'Text') }));
   const sortedTexts = projectLiveRows(texts, { orderBy: parseLiveOrderBy('t') });
-  assert.deepEqual(sortedTexts.map((row) => row.t.asString()), ['10', '9']);
+  assert.deepEqual(
+    sortedTexts.map((row) => row.t.asString()),
+    ['10', '9'],
+  );
 });
 
 test('LiveQueryController reports the state of its query, and ignores an aborted subscription', async () => {
-  interface Row { at: number }
+  interface Row {
+    at: number;
+  }
   const started: { callback: (rows: Row[]) => void; options: LiveOptions<Row> }[] = [];
   const client = {
     live: async (_sql: string, callback: (rows: Row[]) => void, options: LiveOptions<Row>) => {
@@ -74,7 +106,8 @@ test('LiveQueryController reports the state of its query, and ignores an aborted
   const controller = new LiveQueryController(client as never, descriptor);
   const shown: unknown[] = [];
   controller.subscribe(({ status, rows, loading, error }) =>
-    shown.push([status, rows.map((r) => r.at), loading, error?.message]));
+    shown.push([status, rows.map((r) => r.at), loading, error?.message]),
+  );
   await controller.start();
   started[0]!.callback([{ at: 1 }, { at: 2 }]);
   await controller.refetch();
@@ -82,10 +115,16 @@ test('LiveQueryController reports the state of its query, and ignores an aborted
   started[1]!.options.onError!({ type: 'error', subscription_id: 's', code: 'NOT_FOUND', message: 'gone' });
   await controller.dispose();
   assert.deepEqual(shown, [
-    ['loading', [], true, undefined], ['live', [2], false, undefined], ['reconnecting', [2], true, undefined],
-    ['error', [2], false, 'gone'], ['disposed', [2], false, undefined],
+    ['loading', [], true, undefined],
+    ['live', [2], false, undefined],
+    ['reconnecting', [2], true, undefined],
+    ['error', [2], false, 'gone'],
+    ['disposed', [2], false, undefined],
   ]);
-  assert.deepEqual(started.map(({ options }) => options.signal!.aborted), [true, true]);
+  assert.deepEqual(
+    started.map(({ options }) => options.signal!.aborted),
+    [true, true],
+  );
 });
 
 test('the WebAssembly module loads, and its errors refer to createClient', async () => {

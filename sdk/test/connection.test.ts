@@ -72,17 +72,18 @@ function condition(): { notify(): void; until(holds: () => boolean): Promise<voi
   const waiting = new Set<() => void>();
   return {
     notify: () => waiting.forEach((check) => check()),
-    until: (holds) => new Promise((done) => {
-      const check = () => void (holds() && (waiting.delete(check), done()));
-      waiting.add(check);
-      check();
-    }),
+    until: (holds) =>
+      new Promise((done) => {
+        const check = () => void (holds() && (waiting.delete(check), done()));
+        waiting.add(check);
+        check();
+      }),
   };
 }
 
 test('after network faults, live rows equal a new SELECT and no event is delivered twice', async () => {
   await writer.query('CREATE TABLE sdk.t (id INT PRIMARY KEY, n INT, pad TEXT)');
-  await writer.query('INSERT INTO sdk.t SELECT i, 0, repeat(\'x\', 100) FROM generate_series(1, 300) AS s(i)');
+  await writer.query("INSERT INTO sdk.t SELECT i, 0, repeat('x', 100) FROM generate_series(1, 300) AS s(i)");
   const client = createClient({ url: proxy.url, authProvider: auth, pingIntervalMs: 50 });
   client.setReconnectDelay(10, 100);
   const sql = 'SELECT id, n, pad FROM sdk.t';
@@ -107,16 +108,24 @@ test('after network faults, live rows equal a new SELECT and no event is deliver
     changed.notify();
   };
   await client[core].live.subscribe({ sql, batchSize: 50 }, onEvent).ready;
-  await client.live(sql, (now) => {
-    rows = now;
-    changed.notify();
-  }, { batchSize: 50 });
+  await client.live(
+    sql,
+    (now) => {
+      rows = now;
+      changed.notify();
+    },
+    { batchSize: 50 },
+  );
 
   const faultKinds: FaultKind[] = ['cut', 'half-close', 'hold'];
   for (let i = 0; i < 60; i++) {
     const id = 1 + Math.floor(Math.random() * 400);
-    await writer.query(i % 4 === 0 ? 'DELETE FROM sdk.t WHERE id = $1'
-      : `INSERT INTO sdk.t VALUES ($1, ${i}, 'y') ON CONFLICT (id) DO UPDATE SET n = ${i}`, [id]);
+    await writer.query(
+      i % 4 === 0
+        ? 'DELETE FROM sdk.t WHERE id = $1'
+        : `INSERT INTO sdk.t VALUES ($1, ${i}, 'y') ON CONFLICT (id) DO UPDATE SET n = ${i}`,
+      [id],
+    );
     if (i % 6 === 5) {
       const kind = faultKinds[Math.floor(i / 6) % 3]!;
       // Wait until the client is connected, because stalling a connection attempt would cause a long timeout.
@@ -137,8 +146,12 @@ test('after network faults, live rows equal a new SELECT and no event is deliver
 test('with reconnect disabled, a lost connection is reported and ends all subscriptions', async () => {
   const log: string[] = [];
   const client = createClient({
-    url: proxy.url, authProvider: auth, reconnect: false, logLevel: 5,
-    onDisconnect: () => log.push('disconnected'), onError: ({ recoverable }) => log.push(`error ${recoverable}`),
+    url: proxy.url,
+    authProvider: auth,
+    reconnect: false,
+    logLevel: 5,
+    onDisconnect: () => log.push('disconnected'),
+    onError: ({ recoverable }) => log.push(`error ${recoverable}`),
   });
   await client.live('SELECT id FROM sdk.t', () => undefined, { onError: ({ code }) => log.push(code) });
   proxy.injectFault('cut');
@@ -148,13 +161,21 @@ test('with reconnect disabled, a lost connection is reported and ends all subscr
 test('the client reconnects immediately when the page comes online or becomes visible', async () => {
   const page = new EventTarget();
   const shown = Object.assign(new EventTarget(), { visibilityState: 'visible' });
-  const names = { addEventListener: page.addEventListener.bind(page), document: shown,
-    removeEventListener: page.removeEventListener.bind(page) };
+  const names = {
+    addEventListener: page.addEventListener.bind(page),
+    document: shown,
+    removeEventListener: page.removeEventListener.bind(page),
+  };
   Object.assign(globalThis, names); // simulate the globals of a browser
   let connections = 0;
   const client = createClient({
-    url: proxy.url, authProvider: auth, pingIntervalMs: 20, reconnectDelayMs: 3_600_000, maxReconnectDelayMs: 3_600_000,
-    logLevel: 5, onConnect: () => connections++,
+    url: proxy.url,
+    authProvider: auth,
+    pingIntervalMs: 20,
+    reconnectDelayMs: 3_600_000,
+    maxReconnectDelayMs: 3_600_000,
+    logLevel: 5,
+    onConnect: () => connections++,
   });
   try {
     await client.connect();
@@ -164,7 +185,8 @@ test('the client reconnects immediately when the page comes online or becomes vi
     await eventually(() => assert.equal(connections, 2));
 
     proxy.injectFault('hold');
-    await eventually(() => { // passes once the connection has been idle for more than two ping intervals
+    await eventually(() => {
+      // passes once the connection has been idle for more than two ping intervals
       shown.dispatchEvent(new Event('visibilitychange'));
       assert.equal(connections, 3);
     });

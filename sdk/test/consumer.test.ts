@@ -4,8 +4,14 @@ import { fork } from 'node:child_process';
 import { once } from 'node:events';
 import { after, before, test } from 'node:test';
 import type { KalamError } from '@kalamdb/client';
-import { Auth, createConsumerClient, createLangChainAdapter, runConsumer, type ConsumerClient, type RunConsumerOptions }
-  from '@kalamdb/consumer';
+import {
+  Auth,
+  createConsumerClient,
+  createLangChainAdapter,
+  runConsumer,
+  type ConsumerClient,
+  type RunConsumerOptions,
+} from '@kalamdb/consumer';
 import type { Client } from '../../tests/it/lib/http.js';
 import { eventually } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
@@ -47,7 +53,12 @@ type Options = Omit<RunConsumerOptions<Job>, 'client' | 'name' | 'groupId'> & { 
 async function workUntil(enough: () => unknown, options: Options): Promise<void> {
   const stop = new AbortController();
   const running = runConsumer<Job>({
-    client, name: 'test', groupId: 'g', start: 'earliest', stopSignal: stop.signal, ...options,
+    client,
+    name: 'test',
+    groupId: 'g',
+    start: 'earliest',
+    stopSignal: stop.signal,
+    ...options,
   });
   try {
     await Promise.race([eventually(enough, 20_000), running.then(() => assert.fail('the consumer exited early'))]);
@@ -63,12 +74,19 @@ test('consumeBatch() decodes and leases messages, and ack() acknowledges them', 
   const request = { topic: 'work.batches', group_id: 'g', start: 'earliest' } as const;
   const { messages, has_more } = await client.consumeBatch<Job>(request);
   assert.equal(has_more, false);
-  assert.deepEqual(messages.map((m) => [m.offset, m.key, m.op, m.user, m.payload.room, m.value.id]),
-    [[0, '1', 'Insert', 'ann', 'a', '1'], [1, '2', 'Insert', 'ann', 'b', '2']]);
+  assert.deepEqual(
+    messages.map((m) => [m.offset, m.key, m.op, m.user, m.payload.room, m.value.id]),
+    [
+      [0, '1', 'Insert', 'ann', 'a', '1'],
+      [1, '2', 'Insert', 'ann', 'b', '2'],
+    ],
+  );
   assert.deepEqual((await client.consumeBatch(request)).messages, [], 'the messages are leased');
   const last = messages.at(-1)!;
-  assert.deepEqual(await client.ack(last.topic, last.group_id, last.partition_id, last.offset),
-    { success: true, acknowledged_offset: 1 });
+  assert.deepEqual(await client.ack(last.topic, last.group_id, last.partition_id, last.offset), {
+    success: true,
+    acknowledged_offset: 1,
+  });
 });
 
 test('a row in a message has the same values as in a query result', async () => {
@@ -83,10 +101,16 @@ test('a row in a message has the same values as in a query result', async () => 
   const admin = createConsumerClient({ url: server.url, auth: Auth.jwt(server.rootToken()) });
   const [before] = await admin.sql<Record<string, unknown>>`SELECT * FROM work.all_types`;
   await admin.sql`UPDATE work.all_types SET at = ${new Date(0)} WHERE id = 1`;
-  const { messages: [inserted, updated] } = await admin.consumeBatch({
-    topic: 'work.values', group_id: 'g', start: 'earliest',
+  const {
+    messages: [inserted, updated],
+  } = await admin.consumeBatch({
+    topic: 'work.values',
+    group_id: 'g',
+    start: 'earliest',
   });
-  const { messages: [pair] } = await admin.consumeBatch({ topic: 'work.pairs', group_id: 'g', start: 'earliest' });
+  const {
+    messages: [pair],
+  } = await admin.consumeBatch({ topic: 'work.pairs', group_id: 'g', start: 'earliest' });
   await admin.disconnect();
   const { _table, ...row } = inserted!.payload;
   assert.ok(before!.at instanceof Date);
@@ -100,8 +124,9 @@ test('consumer().run() acknowledges automatically, and stop() aborts a long poll
   const consumer = client.consumer<string>({ topic: 'work.texts', group_id: 'g', start: 'earliest', auto_ack: true });
   const seen: unknown[] = [];
   const running = consumer.run((context) => void seen.push([context.message.payload, context.message.key]));
-  await eventually(async () => assert.equal(
-    await root.value("SELECT lag FROM system.topic_groups WHERE topic_id = 'work.texts'"), '0'));
+  await eventually(async () =>
+    assert.equal(await root.value("SELECT lag FROM system.topic_groups WHERE topic_id = 'work.texts'"), '0'),
+  );
   const begun = Date.now();
   consumer.stop();
   await running;
@@ -112,15 +137,16 @@ test('consumer().run() acknowledges automatically, and stop() aborts a long poll
 test('consumer().run(): an ack covers all earlier messages, and a failed message is redelivered', async () => {
   await root.all(Array.from({ length: 5 }, (_, i) => `PUBLISH TO work.texts VALUE '${i}'`).join(';'));
   const seen: unknown[] = [];
-  const run = () => client.consumer<number>({ topic: 'work.texts', group_id: 'g' }).run(async ({ message, ack }) => {
-    seen.push(message.payload);
-    if (message.payload === 3) {
-      await ack();
-    }
-    if (message.payload === 4) {
-      throw new Error('no');
-    }
-  });
+  const run = () =>
+    client.consumer<number>({ topic: 'work.texts', group_id: 'g' }).run(async ({ message, ack }) => {
+      seen.push(message.payload);
+      if (message.payload === 3) {
+        await ack();
+      }
+      if (message.payload === 4) {
+        throw new Error('no');
+      }
+    });
   await assert.rejects(run(), /no/);
   await assert.rejects(run(), /no/);
   assert.deepEqual(seen, [0, 1, 2, 3, 4, 4]);
@@ -143,7 +169,12 @@ test('a failing handler is retried, then onFailed is called and the message is a
     onFailed: (context, change) => void log.push(`failed ${change.data.id} ${context.error}`),
   });
   assert.deepEqual(log, [
-    '10 1/3', 'again 1 test:work.tries:0:0', '10 2/3', 'again 2 test:work.tries:0:0', '10 3/3', 'failed 10 Error: no',
+    '10 1/3',
+    'again 1 test:work.tries:0:0',
+    '10 2/3',
+    'again 2 test:work.tries:0:0',
+    '10 3/3',
+    'failed 10 Error: no',
     '11 1/3',
   ]);
   assert.deepEqual((await client.consumeBatch({ topic: 'work.tries', group_id: 'g' })).messages, []);
@@ -187,21 +218,27 @@ test('messages are processed concurrently, but in order for each key', async () 
       busy.add(room);
       maxBusy = Math.max(maxBusy, busy.size);
       await new Promise((done) => setTimeout(done, Number(id) % 4)); // vary the processing time
-      seen.set(room, [...seen.get(room) ?? [], Number(id)]);
+      seen.set(room, [...(seen.get(room) ?? []), Number(id)]);
       busy.delete(room);
     },
   });
   assert.equal(maxBusy, 3);
   for (const ids of seen.values()) {
-    assert.deepEqual(ids, ids.toSorted((a, b) => a - b));
+    assert.deepEqual(
+      ids,
+      ids.toSorted((a, b) => a - b),
+    );
   }
 });
 
 test('once() applies its writes exactly once, despite a killed worker and a server restart', async () => {
   await createTopic('work.once', 'WITH (visibility_timeout_seconds = 1)');
   await add([200, 'a'], [201, 'a'], [202, 'a'], [203, 'a']);
-  const worker = fork(new URL('./consumer_worker.ts', import.meta.url),
-    [server.url, server.rootToken(), 'work.once', 'g'], { execArgv: ['--import=tsx'] });
+  const worker = fork(
+    new URL('./consumer_worker.ts', import.meta.url),
+    [server.url, server.rootToken(), 'work.once', 'g'],
+    { execArgv: ['--import=tsx'] },
+  );
   assert.deepEqual((await once(worker, 'message'))[0], 0);
   worker.kill('SIGKILL');
   await once(worker, 'exit');
@@ -224,8 +261,10 @@ test('once() applies its writes exactly once, despite a killed worker and a serv
   });
   assert.ok(restarted);
   await restarted;
-  await assert.rejects(workUntil(() => assert.fail(), { topic: 'work.nowhere', onChange: () => undefined }),
-    { code: 'NOT_FOUND', message: "Topic 'work.nowhere' does not exist" });
+  await assert.rejects(
+    workUntil(() => assert.fail(), { topic: 'work.nowhere', onChange: () => undefined }),
+    { code: 'NOT_FOUND', message: "Topic 'work.nowhere' does not exist" },
+  );
 });
 
 test('once() does not repeat its writes when the response is lost', async () => {
@@ -243,15 +282,18 @@ test('once() does not repeat its writes when the response is lost', async () => 
   };
   let calls = 0;
   try {
-    await workUntil(async () => assert.equal(
-      await root.value("SELECT lag FROM system.topic_groups WHERE topic_id = 'work.lost'"), '0'), {
-      topic: 'work.lost',
-      onChange: ({ once }, { data }) => {
-        calls++;
-        return once((tx) => tx.asUser('bob').sql`INSERT INTO work.done VALUES (${data.id}, 'once')`);
+    await workUntil(
+      async () =>
+        assert.equal(await root.value("SELECT lag FROM system.topic_groups WHERE topic_id = 'work.lost'"), '0'),
+      {
+        topic: 'work.lost',
+        onChange: ({ once }, { data }) => {
+          calls++;
+          return once((tx) => tx.asUser('bob').sql`INSERT INTO work.done VALUES (${data.id}, 'once')`);
+        },
+        onError: ({ error }) => assert.fail(`${error}`),
       },
-      onError: ({ error }) => assert.fail(`${error}`),
-    });
+    );
   } finally {
     globalThis.fetch = fetch;
   }
@@ -265,10 +307,11 @@ test('once() does not acknowledge the message if a statement fails', async () =>
   await workUntil(async () => assert.equal(errors.length, 1), {
     topic: 'work.all',
     retry: { maxAttempts: 1 },
-    onChange: ({ once }) => once((tx) => {
-      tx.sql('INSERT INTO work.done VALUES ($1, $2)', [300, 'worker']);
-      tx.sql`INSERT INTO work.nothing VALUES (1)`;
-    }),
+    onChange: ({ once }) =>
+      once((tx) => {
+        tx.sql('INSERT INTO work.done VALUES ($1, $2)', [300, 'worker']);
+        tx.sql`INSERT INTO work.nothing VALUES (1)`;
+      }),
     onError: ({ error }) => errors.push((error as Error).message),
   });
   assert.match(errors[0]!, /^Statement 2 failed: .*work\.nothing/, 'the number excludes the ACK statement');
@@ -288,7 +331,10 @@ test('a running worker renews its leases, however long messages wait or take to 
       await new Promise((done) => setTimeout(done, data.id === '401' ? 1500 : 200));
     },
   });
-  assert.deepEqual(calls, Array.from({ length: 8 }, (_, i) => `${400 + i}`));
+  assert.deepEqual(
+    calls,
+    Array.from({ length: 8 }, (_, i) => `${400 + i}`),
+  );
   assert.equal(await root.value("SELECT lag FROM system.topic_groups WHERE topic_id = 'work.slow'"), '0');
 });
 
@@ -299,27 +345,32 @@ test('a worker recovers when its topic is recreated and its password is changed'
   const other = createConsumerClient({ url: server.url, authProvider: () => Auth.basic('changing', password) });
   const done: string[] = [];
   const statuses: number[] = [];
-  await workUntil(async () => {
-    const groups = await root.rows("SELECT lag FROM system.topic_groups WHERE topic_id = 'work.anew'");
-    if (done.length === 0 && groups.length === 1 && groups[0]![0] === '0') {
-      await add([500, 'a']);
-      await eventually(() => assert.equal(done.length, 1));
-    } else if (done.length === 1 && statuses.length === 0) {
-      await root.all('DROP TOPIC IF EXISTS work.anew');
-    } else if (statuses.includes(404) && !statuses.includes(401)) {
-      await root.all("ALTER USER 'changing' SET PASSWORD 'Second-Secret-7!'");
-    } else if (statuses.includes(401) && password.startsWith('First')) {
-      password = 'Second-Secret-7!';
-      await createTopic('work.anew');
-      await add([501, 'a']);
-    }
-    assert.deepEqual(done, ['500', '501']);
-  }, {
-    client: other, topic: 'work.anew', start: 'latest',
-    onChange: (_, { data }) => void done.push(data.id),
-    connectionRetry: { initialBackoffMs: 10 },
-    onConnectionRetry: ({ error }) => statuses.push((error as KalamError).status),
-  });
+  await workUntil(
+    async () => {
+      const groups = await root.rows("SELECT lag FROM system.topic_groups WHERE topic_id = 'work.anew'");
+      if (done.length === 0 && groups.length === 1 && groups[0]![0] === '0') {
+        await add([500, 'a']);
+        await eventually(() => assert.equal(done.length, 1));
+      } else if (done.length === 1 && statuses.length === 0) {
+        await root.all('DROP TOPIC IF EXISTS work.anew');
+      } else if (statuses.includes(404) && !statuses.includes(401)) {
+        await root.all("ALTER USER 'changing' SET PASSWORD 'Second-Secret-7!'");
+      } else if (statuses.includes(401) && password.startsWith('First')) {
+        password = 'Second-Secret-7!';
+        await createTopic('work.anew');
+        await add([501, 'a']);
+      }
+      assert.deepEqual(done, ['500', '501']);
+    },
+    {
+      client: other,
+      topic: 'work.anew',
+      start: 'latest',
+      onChange: (_, { data }) => void done.push(data.id),
+      connectionRetry: { initialBackoffMs: 10 },
+      onConnectionRetry: ({ error }) => statuses.push((error as KalamError).status),
+    },
+  );
   await other.disconnect();
 });
 
@@ -359,13 +410,21 @@ test('the LangChain adapter passes the prompts to the model and joins its reply'
       response = await llm!.complete(`${data}`);
     },
   });
-  assert.deepEqual(prompts, [[['system', 'Be brief.'], ['user', 'why?']]]);
+  assert.deepEqual(prompts, [
+    [
+      ['system', 'Be brief.'],
+      ['user', 'why?'],
+    ],
+  ]);
 });
 
 // This function is only type-checked, never run. It verifies that wrong names are compile errors.
 export function typed(): void {
   void runConsumer<Job>({
-    client, name: 'n', topic: 't', groupId: 'g',
+    client,
+    name: 'n',
+    topic: 't',
+    groupId: 'g',
     onChange(context, change) {
       change.data.room satisfies string;
       // @ts-expect-error: no such column

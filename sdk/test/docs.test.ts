@@ -14,17 +14,26 @@ import { blocks } from './lib/documents.js';
 
 const run = promisify(execFile);
 const root = resolve(import.meta.dirname, '../..');
-const documents = ['README.md', 'docs/reference/sdk.md', 'docs/llms.txt',
-  ...['memory', 'group-chat', 'pagination', 'accounts', 'from-supabase', 'documents', 'encrypted-columns']
-    .map((name) => `docs/guides/${name}.md`)];
+const documents = [
+  'README.md',
+  'docs/reference/sdk.md',
+  'docs/llms.txt',
+  ...['memory', 'group-chat', 'pagination', 'accounts', 'from-supabase', 'documents', 'encrypted-columns'].map(
+    (name) => `docs/guides/${name}.md`,
+  ),
+];
 /** Working directory. It is inside the repository, so that imports can be resolved. */
 const work = join(root, 'build/sdk-docs');
 
 /** Replaces `console.log(x); // 1` with `expect(7, "1")(x);`, where 7 is the line number. */
-const withChecks = (code: string) => code.split('\n').map((line, i) => {
-  const [, printed] = /console\.log\(.*; \/\/ (.*)$/.exec(line) ?? [];
-  return printed ? line.replace('console.log', `expect(${i + 1}, ${JSON.stringify(printed)})`) : line;
-}).join('\n');
+const withChecks = (code: string) =>
+  code
+    .split('\n')
+    .map((line, i) => {
+      const [, printed] = /console\.log\(.*; \/\/ (.*)$/.exec(line) ?? [];
+      return printed ? line.replace('console.log', `expect(${i + 1}, ${JSON.stringify(printed)})`) : line;
+    })
+    .join('\n');
 
 // Defines `expect` and counts the checks that have run, so that expected output that is never printed fails the test.
 const harness = `
@@ -42,8 +51,9 @@ process.on('exit', () => console.log('checked ' + count));
 
 function parseSettings(toml: string): Record<string, boolean> {
   const [, section] = /^\[(\w+)\]$/m.exec(toml) ?? [];
-  return Object.fromEntries([...toml.matchAll(/^(\w+) = (true|false)$/gm)]
-    .map(([, key, value]) => [`${section}.${key}`, value === 'true']));
+  return Object.fromEntries(
+    [...toml.matchAll(/^(\w+) = (true|false)$/gm)].map(([, key, value]) => [`${section}.${key}`, value === 'true']),
+  );
 }
 
 let browser: Browser;
@@ -59,18 +69,24 @@ after(async () => {
 test('the documentation examples pass the type check', async () => {
   const server = await Server.start();
   await server.root().all(blocks('docs/reference/sdk.md', 'sql'));
-  await run(cliBinary, ['-p', String(server.port), 'types', '-o', join(work, 'kalam.ts')],
-    { env: cleanEnv(server.dir) }).finally(() => server.stop());
-  const files = documents.flatMap((path) => ['ts', 'tsx'].flatMap((kind) => {
-    const file = `${path.replace(/\W/g, '_')}.${kind}`;
-    writeFileSync(join(work, file), `${blocks(path, kind)}\nexport {};\n`);
-    return file;
-  }));
+  await run(cliBinary, ['-p', String(server.port), 'types', '-o', join(work, 'kalam.ts')], {
+    env: cleanEnv(server.dir),
+  }).finally(() => server.stop());
+  const files = documents.flatMap((path) =>
+    ['ts', 'tsx'].flatMap((kind) => {
+      const file = `${path.replace(/\W/g, '_')}.${kind}`;
+      writeFileSync(join(work, file), `${blocks(path, kind)}\nexport {};\n`);
+      return file;
+    }),
+  );
   writeFileSync(join(work, 'package.json'), '{ "type": "module" }');
-  writeFileSync(join(work, 'tsconfig.json'),
-    JSON.stringify({ extends: '../../tsconfig.json', compilerOptions: { incremental: false }, files, include: [] }));
-  await run(join(root, 'node_modules/.bin/tsc'), ['-p', work])
-    .catch((error: { stdout: string }) => assert.fail(error.stdout));
+  writeFileSync(
+    join(work, 'tsconfig.json'),
+    JSON.stringify({ extends: '../../tsconfig.json', compilerOptions: { incremental: false }, files, include: [] }),
+  );
+  await run(join(root, 'node_modules/.bin/tsc'), ['-p', work]).catch((error: { stdout: string }) =>
+    assert.fail(error.stdout),
+  );
 });
 
 for (const path of documents) {

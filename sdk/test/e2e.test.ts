@@ -40,10 +40,11 @@ function device(user?: { token?: string }) {
 function watchNotes(client: Client) {
   const notes = client.watch('talk.notes', { orderBy: 'n' });
   notes.subscribe(() => undefined);
-  const shows = (...bodies: unknown[]) => eventually(async () => {
-    const { status, rows } = notes.getSnapshot();
-    assert.deepEqual([status, ...rows.map((row) => row.body ?? row.$error?.code)], ['live', ...bodies]);
-  });
+  const shows = (...bodies: unknown[]) =>
+    eventually(async () => {
+      const { status, rows } = notes.getSnapshot();
+      assert.deepEqual([status, ...rows.map((row) => row.body ?? row.$error?.code)], ['live', ...bodies]);
+    });
   return { notes, shows };
 }
 
@@ -79,11 +80,17 @@ test('a live query survives a wrong passphrase and modified, moved and forged ce
   await shows('INVALID_CELL', 'INVALID_CELL', 'INVALID_CELL', 'later');
 
   const errors = async (sql: string) => (await client.sql<{ $error?: KalamError }>(sql)).map((r) => r.$error).join();
-  assert.match(await errors('SELECT id, body FROM talk.notes WHERE n IN (SELECT n FROM talk.notes) ORDER BY n, id'),
-    /was modified.*a different row.*the column talk.notes.tag,$/);
+  assert.match(
+    await errors('SELECT id, body FROM talk.notes WHERE n IN (SELECT n FROM talk.notes) ORDER BY n, id'),
+    /was modified.*a different row.*the column talk.notes.tag,$/,
+  );
   assert.match(await errors("SELECT 'forged' AS body FROM talk.notes"), /unknown format/);
-  assert.deepEqual((await client.sql`SELECT a.id, b.body FROM talk.notes a, talk.notes b WHERE a.n = 1 AND b.n = 4`)
-    .map((row) => row.body), ['later']);
+  assert.deepEqual(
+    (await client.sql`SELECT a.id, b.body FROM talk.notes a, talk.notes b WHERE a.n = 1 AND b.n = 4`).map(
+      (row) => row.body,
+    ),
+    ['later'],
+  );
   await assert.rejects(client.sql`UPDATE talk.notes SET body = ${'plain'} WHERE n = 4`, { sqlstate: '22P02' });
 });
 
@@ -179,14 +186,16 @@ test('two browser profiles share notes, including one written offline, and no pl
   const fay = await server.createUser('fay');
   const browser = await openBrowser();
   t.after(() => browser.close());
-  const site = await Site.start({
-    'index.html': '<!doctype html><title></title><script type="module" src="page.js"></script>',
-    'page.js': await bundle(PAGE, { external: ['age-encryption'] }), // only the worker may need age
-    'worker.js': await bundle("import { serveKeys } from '@kalamdb/e2e/worker'; serveKeys();"),
-  }, server.url);
+  const site = await Site.start(
+    {
+      'index.html': '<!doctype html><title></title><script type="module" src="page.js"></script>',
+      'page.js': await bundle(PAGE, { external: ['age-encryption'] }), // only the worker may need age
+      'worker.js': await bundle("import { serveKeys } from '@kalamdb/e2e/worker'; serveKeys();"),
+    },
+    server.url,
+  );
   t.after(() => site.stop());
-  const shows = (page: Page, title: string) =>
-    eventually(async () => assert.equal(await page.title(), title), 30_000);
+  const shows = (page: Page, title: string) => eventually(async () => assert.equal(await page.title(), title), 30_000);
   const laptop = await site.open(browser, `#${server.url},${fay.token}`);
   const phone = await site.open(browser, `#${server.url},${fay.token}`);
   const tab = await phone.context().newPage();
@@ -225,15 +234,19 @@ test('two browser profiles share notes, including one written offline, and no pl
   await phone.evaluate(() => localStorage.clear());
   await shows(laptop, 'canary 1,canary 2');
 
-  assert.equal(await laptop.evaluate(async () => {
-    await notes.insert({ n: -1, body: 'canary 3' }).catch(() => undefined);
-    const [write] = queue.refused;
-    await queue.retry(write!, { id: crypto.randomUUID(), n: 3, tag: 'canary tag' });
-    return keys.open(write!.row!.values.body);
-  }), 'canary 3');
+  assert.equal(
+    await laptop.evaluate(async () => {
+      await notes.insert({ n: -1, body: 'canary 3' }).catch(() => undefined);
+      const [write] = queue.refused;
+      await queue.retry(write!, { id: crypto.randomUUID(), n: 3, tag: 'canary tag' });
+      return keys.open(write!.row!.values.body);
+    }),
+    'canary 3',
+  );
   await shows(phone, 'canary 1,canary 2,canary 3');
 
-  const files = readdirSync(server.dir, { recursive: true, withFileTypes: true }).filter((entry) => entry.isFile())
+  const files = readdirSync(server.dir, { recursive: true, withFileTypes: true })
+    .filter((entry) => entry.isFile())
     .map((entry) => readFileSync(join(entry.parentPath, entry.name)));
   assert.ok(files.some((file) => file.includes('public title')));
   assert.ok(!files.some((file) => file.includes('canary')));
@@ -242,9 +255,11 @@ test('two browser profiles share notes, including one written offline, and no pl
     SELECT id, body::bytes AS cell, data FROM talk.notes, e2e.slots WHERE n = 2 AND kind = 'passphrase'`;
   const slot = join(makeTempDir(), 'slot.age');
   writeFileSync(slot, data);
-  const plaintext = execFileSync('/usr/bin/python3', // Debian's Python, which has python3-cryptography
+  const plaintext = execFileSync(
+    '/usr/bin/python3', // Debian's Python, which has python3-cryptography
     [join(import.meta.dirname, 'e2e_decrypt.py'), slot, 'canary passphrase', Buffer.from(cell).toString('hex')],
-    { encoding: 'utf8', timeout: 60_000 });
+    { encoding: 'utf8', timeout: 60_000 },
+  );
   assert.deepEqual(JSON.parse(plaintext), ['talk.notes.body', { id }, 'canary 2']);
 
   await phone.evaluate(() => client.logout());

@@ -50,15 +50,19 @@ function compile(files: Record<string, string>): void {
   for (const [name, text] of Object.entries(files)) {
     writeFileSync(join(dir, name), text);
   }
-  writeFileSync(join(dir, 'tsconfig.json'), JSON.stringify({
-    extends: join(root, 'tsconfig.json'),
-    compilerOptions: { incremental: false, tsBuildInfoFile: null, noUnusedLocals: false },
-    include: ['*.ts'],
-  }));
+  writeFileSync(
+    join(dir, 'tsconfig.json'),
+    JSON.stringify({
+      extends: join(root, 'tsconfig.json'),
+      compilerOptions: { incremental: false, tsBuildInfoFile: null, noUnusedLocals: false },
+      include: ['*.ts'],
+    }),
+  );
   const run = spawnSync(join(root, 'node_modules/.bin/tsc'), ['-p', dir], options());
   const found = [...run.stdout.matchAll(/^([^\s(]+)\((\d+),/gm)].map(([, file, line]) => `${file}:${line}`);
   const expected = Object.entries(files).flatMap(([name, text]) =>
-    text.split('\n').flatMap((line, i) => line.endsWith('// wrong') ? [`${name}:${i + 1}`] : []));
+    text.split('\n').flatMap((line, i) => (line.endsWith('// wrong') ? [`${name}:${i + 1}`] : [])),
+  );
   assert.deepEqual([...new Set(found)].sort(), expected.sort(), run.stdout);
 }
 
@@ -159,8 +163,13 @@ test('--format drizzle matches the output of generateSchema()', async () => {
 
 test('--format json-schema describes every table', () => {
   const schema = JSON.parse(types('--format', 'json-schema')) as { $defs: Record<string, object> };
-  assert.deepEqual(Object.keys(schema.$defs),
-    ['shop.cheap', 'shop.events', 'shop.orders', 'shop.people', 'shop.people_new']);
+  assert.deepEqual(Object.keys(schema.$defs), [
+    'shop.cheap',
+    'shop.events',
+    'shop.orders',
+    'shop.people',
+    'shop.people_new',
+  ]);
   assert.deepEqual(schema.$defs['shop.people'], {
     type: 'object',
     properties: { id: { type: 'string' }, name: { type: 'string' } },
@@ -193,7 +202,9 @@ test('invalid queries and options are reported with an exit status and a message
   };
   writeFileSync(join(dir, 'src/wrong.ts'), 'const x = 1;\nclient.sql`SELECT nonsense FROM shop.people`;\n');
   assert.match(
-    fail('types', '--queries', 'src/wrong.ts'), /^1 .*src\/wrong\.ts:2: .*column "nonsense" does not exist/s);
+    fail('types', '--queries', 'src/wrong.ts'),
+    /^1 .*src\/wrong\.ts:2: .*column "nonsense" does not exist/s,
+  );
   assert.match(fail('types', '--format', 'java'), /^2 .*ts, drizzle or json-schema/);
   assert.match(fail('types', '--bigint', 'int'), /^2 .*string, bigint or number/);
   assert.match(fail('types', '--watch'), /^2 .*--watch requires --output/);

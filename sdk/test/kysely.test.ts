@@ -29,37 +29,69 @@ after(async () => {
 });
 
 test('Kysely inserts, upserts, updates and selects rows', async () => {
-  const tea = await db.insertInto('shop.orders').values({ item: 'tea', data: JSON.stringify({ cups: 2 }) })
-    .returningAll().executeTakeFirstOrThrow();
+  const tea = await db
+    .insertInto('shop.orders')
+    .values({ item: 'tea', data: JSON.stringify({ cups: 2 }) })
+    .returningAll()
+    .executeTakeFirstOrThrow();
   assert.match(tea.id, /^\d{18}$/);
   assert.deepEqual(tea.data, { cups: 2 });
   assert.ok(tea.at instanceof Date);
-  const [{ numInsertedOrUpdatedRows }] = await db.insertInto('shop.orders')
-    .values([{ item: 'jam', data: null }, { item: 'ham', data: null }])
-    .onConflict((on) => on.column('id').doUpdateSet({ item: (e) => e.ref('excluded.item') })).execute();
+  const [{ numInsertedOrUpdatedRows }] = await db
+    .insertInto('shop.orders')
+    .values([
+      { item: 'jam', data: null },
+      { item: 'ham', data: null },
+    ])
+    .onConflict((on) => on.column('id').doUpdateSet({ item: (e) => e.ref('excluded.item') }))
+    .execute();
   assert.equal(numInsertedOrUpdatedRows, 2n);
-  const { numUpdatedRows } = await db.updateTable('shop.orders').set({ item: 'Jam' }).where('item', '=', 'jam')
+  const { numUpdatedRows } = await db
+    .updateTable('shop.orders')
+    .set({ item: 'Jam' })
+    .where('item', '=', 'jam')
     .executeTakeFirst();
   assert.equal(numUpdatedRows, 1n);
-  const rows = await db.selectFrom('shop.orders as o').innerJoin('shop.orders as p', 'p.id', 'o.id')
-    .select(['o.item', (e) => e.fn.count<string>('p.id').as('n')]).groupBy('o.item').orderBy('o.item').limit(2)
+  const rows = await db
+    .selectFrom('shop.orders as o')
+    .innerJoin('shop.orders as p', 'p.id', 'o.id')
+    .select(['o.item', (e) => e.fn.count<string>('p.id').as('n')])
+    .groupBy('o.item')
+    .orderBy('o.item')
+    .limit(2)
     .execute();
-  assert.deepEqual(rows, [{ item: 'Jam', n: '1' }, { item: 'ham', n: '1' }]);
+  assert.deepEqual(rows, [
+    { item: 'Jam', n: '1' },
+    { item: 'ham', n: '1' },
+  ]);
   assert.deepEqual((await sql`SELECT 1::int AS one`.execute(db)).rows, [{ one: 1 }]);
 });
 
 test('introspection lists tables, and the migrator applies each migration once', async () => {
   const orders = (await db.introspection.getTables()).filter(({ schema }) => schema === 'shop');
-  assert.deepEqual(orders.map(({ name, isView, columns }) => [name, isView, columns.map((c) => c.name)]),
-    [['orders', false, ['id', 'item', 'data', 'at']]]);
-  assert.deepEqual(orders[0]!.columns[0],
-    { name: 'id', dataType: 'bigint', isNullable: false, hasDefaultValue: true, isAutoIncrementing: true });
+  assert.deepEqual(
+    orders.map(({ name, isView, columns }) => [name, isView, columns.map((c) => c.name)]),
+    [['orders', false, ['id', 'item', 'data', 'at']]],
+  );
+  assert.deepEqual(orders[0]!.columns[0], {
+    name: 'id',
+    dataType: 'bigint',
+    isNullable: false,
+    hasDefaultValue: true,
+    isAutoIncrementing: true,
+  });
   const add = (table: string): Migration => ({
-    up: (it: Kysely<any>) => it.schema.createTable(table).addColumn('id', 'bigint', (c) => c.primaryKey()).execute(),
+    up: (it: Kysely<any>) =>
+      it.schema
+        .createTable(table)
+        .addColumn('id', 'bigint', (c) => c.primaryKey())
+        .execute(),
   });
   const migrate = async (migrations: Record<string, Migration>) => {
-    const { error, results } = await new Migrator({ db, provider: { getMigrations: async () => migrations } })
-      .migrateToLatest();
+    const { error, results } = await new Migrator({
+      db,
+      provider: { getMigrations: async () => migrations },
+    }).migrateToLatest();
     assert.ifError(error);
     return results!.map(({ migrationName, status }) => `${migrationName} ${status}`);
   };
@@ -70,7 +102,10 @@ test('introspection lists tables, and the migrator applies each migration once',
 });
 
 test('Kysely transactions and streaming are rejected, but client.transaction() works', async () => {
-  await assert.rejects(db.transaction().execute(async () => undefined), /client\.transaction/);
+  await assert.rejects(
+    db.transaction().execute(async () => undefined),
+    /client\.transaction/,
+  );
   const count = db.selectFrom('shop.orders').select((e) => e.fn.countAll<string>().as('n'));
   const before = await count.execute();
   const add = (item: string, id?: string) => db.insertInto('shop.orders').values({ id, item, data: null }).compile();

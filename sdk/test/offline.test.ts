@@ -17,11 +17,13 @@ before(async () => {
   server = await Server.start();
   browser = await openBrowser();
   ann = await server.createUser('ann', 'dba');
-  await ann.all('CREATE NAMESPACE sdk; ' +
-    'CREATE TABLE sdk.notes (id BIGINT DEFAULT SNOWFLAKE_ID() PRIMARY KEY, body TEXT NOT NULL); ' +
-    'CREATE TABLE sdk.tasks (id BIGINT DEFAULT SNOWFLAKE_ID() PRIMARY KEY, ' +
-    "body TEXT CHECK (body <> ''), n INT DEFAULT 0, v JSON); " +
-    "CREATE TABLE sdk.typing (who TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 60)");
+  await ann.all(
+    'CREATE NAMESPACE sdk; ' +
+      'CREATE TABLE sdk.notes (id BIGINT DEFAULT SNOWFLAKE_ID() PRIMARY KEY, body TEXT NOT NULL); ' +
+      'CREATE TABLE sdk.tasks (id BIGINT DEFAULT SNOWFLAKE_ID() PRIMARY KEY, ' +
+      "body TEXT CHECK (body <> ''), n INT DEFAULT 0, v JSON); " +
+      "CREATE TABLE sdk.typing (who TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 60)",
+  );
   const script = await bundle(`
     import { Auth, createClient } from '@kalamdb/client';
     import { createQueue } from '@kalamdb/client/offline';
@@ -42,10 +44,13 @@ before(async () => {
         return client.disconnect();
       },
     });`);
-  site = await Site.start({
-    'index.html': '<!doctype html><title></title><script type="module" src="page.js"></script><body>',
-    'page.js': script,
-  }, server.url);
+  site = await Site.start(
+    {
+      'index.html': '<!doctype html><title></title><script type="module" src="page.js"></script><body>',
+      'page.js': script,
+    },
+    server.url,
+  );
 });
 after(async () => {
   site.stop();
@@ -78,7 +83,12 @@ const bodies = async () => (await ann.rows('SELECT body FROM sdk.notes ORDER BY 
 /** Takes the page offline and waits until requests fail, because setOffline() returns before it takes effect. */
 async function goOffline(page: Page): Promise<void> {
   await page.context().setOffline(true);
-  await page.waitForFunction(() => fetch('/').then(() => false, () => true));
+  await page.waitForFunction(() =>
+    fetch('/').then(
+      () => false,
+      () => true,
+    ),
+  );
 }
 
 test('offline writes are applied once and in order, even after their page has been closed', async () => {
@@ -109,8 +119,9 @@ test('offline writes are applied once and in order, even after their page has be
 test('every write from two tabs is applied exactly once when the server is killed', async () => {
   const context = await browser.newContext();
   const pages = [await open(context), await open(context)];
-  const writing = pages.map((page, p) => page.evaluate((name) =>
-    Promise.all(Array.from({ length: 40 }, (_, i) => insert(`${name}${i}`))), 'bc'[p]!));
+  const writing = pages.map((page, p) =>
+    page.evaluate((name) => Promise.all(Array.from({ length: 40 }, (_, i) => insert(`${name}${i}`))), 'bc'[p]!),
+  );
   await eventually(async () => assert.ok((await bodies()).length > 45), 20_000);
   await server.kill();
   await server.start();
@@ -121,8 +132,7 @@ test('every write from two tabs is applied exactly once when the server is kille
   await context.close();
 });
 
-const setTasks = (rows: string) =>
-  ann.all(`DELETE FROM sdk.tasks WHERE TRUE; INSERT INTO sdk.tasks VALUES ${rows}`);
+const setTasks = (rows: string) => ann.all(`DELETE FROM sdk.tasks WHERE TRUE; INSERT INTO sdk.tasks VALUES ${rows}`);
 const shows = (page: Page, text: string) =>
   page.waitForFunction((wanted) => document.body.textContent === wanted, text, { timeout: 20_000 });
 
@@ -136,9 +146,10 @@ test('edits made while the server is down appear in a new page, and are later ap
   await first.waitForFunction(() => tasks.getSnapshot().status === 'reconnecting');
   await first.evaluate(() => {
     for (let i = 0; i < 20; i++) {
-      void (i < 15 ? tasks.update(String(i % 5 + 1), { body: `${i}` })
-        : client.update('sdk.tasks', i % 5 + 1, { body: `${i}` }));
-      void client.sql`UPDATE sdk.tasks SET n = n + 1 WHERE id = ${i % 5 + 1}`;
+      void (i < 15
+        ? tasks.update(String((i % 5) + 1), { body: `${i}` })
+        : client.update('sdk.tasks', (i % 5) + 1, { body: `${i}` }));
+      void client.sql`UPDATE sdk.tasks SET n = n + 1 WHERE id = ${(i % 5) + 1}`;
     }
     void tasks.insert({ body: 'new', v: '1.10' });
   });
@@ -159,8 +170,14 @@ test('edits made while the server is down appear in a new page, and are later ap
   assert.ok(age > 0 && age < 60_000, `${age} ms old`);
   await server.start();
   await second.waitForFunction(() => queue.pending === 0, undefined, { timeout: 30_000 });
-  assert.deepEqual(await ann.rows('SELECT body, n, v FROM sdk.tasks ORDER BY id'),
-    [['15', 4, null], ['16', 4, null], ['17', 4, null], ['18', 4, null], ['19', 4, null], ['newer', 0, '"1.10"']]);
+  assert.deepEqual(await ann.rows('SELECT body, n, v FROM sdk.tasks ORDER BY id'), [
+    ['15', 4, null],
+    ['16', 4, null],
+    ['17', 4, null],
+    ['18', 4, null],
+    ['19', 4, null],
+    ['newer', 0, '"1.10"'],
+  ]);
   await second.waitForFunction(() => tasks.getSnapshot().rows.every((row) => !row.$pending));
   await shows(second, '15,16,17,18,19,newer');
   await context.close();
@@ -188,12 +205,18 @@ test("while the server is down, two tabs see each other's writes, which are appl
 test('a write is applied once if the server crashes before its response arrives', async () => {
   const context = await browser.newContext();
   const page = await open(context);
-  const applied = new Promise<void>((done) => page.route('**/v1/api/sql', async (route) => {
-    await route.fetch();
-    await server.kill();
-    await route.abort();
-    done();
-  }, { times: 1 }));
+  const applied = new Promise<void>((done) =>
+    page.route(
+      '**/v1/api/sql',
+      async (route) => {
+        await route.fetch();
+        await server.kill();
+        await route.abort();
+        done();
+      },
+      { times: 1 },
+    ),
+  );
   const written = page.evaluate(() => insert('answered once'));
   await applied;
   await server.start();
@@ -227,17 +250,22 @@ test('a rejected write is kept with its values until it is discarded or retried'
 
   const page = await open(context);
   await page.waitForFunction(() => queue.refused.length === 2);
-  const rejected = () => page.evaluate(() =>
-    queue.refused.map(({ row, error }) => [row!.kind, row!.table, row!.values, error.sqlstate]));
-  assert.deepEqual(await rejected(),
-    [['update', 'sdk.tasks', { body: '' }, '23514'], ['insert', 'sdk.tasks', { body: '', n: 8 }, '23514']]);
+  const rejected = () =>
+    page.evaluate(() => queue.refused.map(({ row, error }) => [row!.kind, row!.table, row!.values, error.sqlstate]));
+  assert.deepEqual(await rejected(), [
+    ['update', 'sdk.tasks', { body: '' }, '23514'],
+    ['insert', 'sdk.tasks', { body: '', n: 8 }, '23514'],
+  ]);
   await page.evaluate(async () => {
     const [update, insert] = queue.refused;
     await queue.discard(update!);
     await queue.retry(insert!, { body: 'with words' });
   });
   await page.waitForFunction(() => queue.pending === 0 && queue.refused.length === 0);
-  assert.deepEqual(await ann.rows('SELECT body, n FROM sdk.tasks ORDER BY id'), [['good', 3], ['with words', 8]]);
+  assert.deepEqual(await ann.rows('SELECT body, n FROM sdk.tasks ORDER BY id'), [
+    ['good', 3],
+    ['with words', 8],
+  ]);
   await context.close();
 });
 
@@ -263,8 +291,9 @@ test('queued writes are sent only as their own user, and logout removes all stor
   assert.deepEqual(await ours(), ['by ben', 'by ann', 'by ann again']);
 
   await goOffline(page);
-  await page.evaluate(() =>
-    void insert('unsent').catch((error: KalamError) => (document.body.textContent = error.code)));
+  await page.evaluate(
+    () => void insert('unsent').catch((error: KalamError) => (document.body.textContent = error.code)),
+  );
   await page.waitForFunction(() => queue.pending === 1);
   // Ignore the error, because the page is offline and the logout request cannot reach the server.
   await page.evaluate(() => client.logout().catch(() => undefined));
@@ -276,10 +305,13 @@ test('queued writes are sent only as their own user, and logout removes all stor
     const [{ name }] = await indexedDB.databases();
     const opening = indexedDB.open(name!);
     await new Promise((done) => (opening.onsuccess = done));
-    const counts = ['writes', 'rows'].map((store) => new Promise((done) => {
-      const all = opening.result.transaction(store).objectStore(store).getAllKeys();
-      all.onsuccess = () => done(all.result.filter(Array.isArray));
-    }));
+    const counts = ['writes', 'rows'].map(
+      (store) =>
+        new Promise((done) => {
+          const all = opening.result.transaction(store).objectStore(store).getAllKeys();
+          all.onsuccess = () => done(all.result.filter(Array.isArray));
+        }),
+    );
     return Promise.all(counts);
   });
   assert.deepEqual(left, [[], []]);
@@ -289,8 +321,15 @@ test('queued writes are sent only as their own user, and logout removes all stor
 test('writes to a STREAM table are sent or dropped, but never queued', async () => {
   const context = await browser.newContext();
   const page = await open(context);
-  const sign = (who: string) => page.evaluate((name) =>
-    client.insert('sdk.typing', { who: name }).then(() => 'sent', (error: KalamError) => error.code), who);
+  const sign = (who: string) =>
+    page.evaluate(
+      (name) =>
+        client.insert('sdk.typing', { who: name }).then(
+          () => 'sent',
+          (error: KalamError) => error.code,
+        ),
+      who,
+    );
   assert.deepEqual([await sign('ann'), await sign('ann')], ['sent', 'sent']);
   await goOffline(page);
   assert.equal(await sign('nobody'), 'NETWORK');
@@ -304,18 +343,24 @@ test('if storage is full, a write is sent directly, or fails with NOT_STORED whe
   for (const fault of ['open', 'add']) {
     const context = await browser.newContext();
     const prototype = fault === 'open' ? 'IDBFactory' : 'IDBObjectStore';
-    await context.addInitScript({ content: `${prototype}.prototype.${fault} = () => {
+    await context.addInitScript({
+      content: `${prototype}.prototype.${fault} = () => {
       throw new DOMException('The disk is full', 'QuotaExceededError');
-    }` });
+    }`,
+    });
     const page = await open(context);
     assert.equal(await page.evaluate((body) => insert(body), `without ${fault}`), 'done');
     await goOffline(page);
     const lost = await page.evaluate(() =>
-      insert('lost').catch(({ code, message }: KalamError) => `${code} ${message}`));
+      insert('lost').catch(({ code, message }: KalamError) => `${code} ${message}`),
+    );
     assert.match(lost, /^NOT_STORED .*The disk is full/);
     await context.close();
   }
-  assert.deepEqual((await bodies()).filter((body) => /^without|lost/.test(body)), ['without open', 'without add']);
+  assert.deepEqual(
+    (await bodies()).filter((body) => /^without|lost/.test(body)),
+    ['without open', 'without add'],
+  );
 });
 
 test('a user who loses access while offline has no cached rows, and queued writes are rejected', async () => {
@@ -326,14 +371,20 @@ test('a user who loses access while offline has no cached rows, and queued write
     CREATE POLICY letterbox ON sdk.notes FOR INSERT WITH CHECK (body LIKE 'Dear %')`);
   const context = await browser.newContext();
   const page = await open(context, cleo);
-  const expectCachedRows = (count: number) => eventually(async () => assert.equal(await page.evaluate(async () => {
-    const opening = indexedDB.open((await indexedDB.databases())[0]!.name!);
-    await new Promise((done) => (opening.onsuccess = done));
-    const reading = opening.result.transaction('rows').objectStore('rows').getAll();
-    await new Promise((done) => (reading.onsuccess = done));
-    opening.result.close();
-    return JSON.stringify(reading.result).split('\\"body\\":').length - 1;
-  }), count));
+  const expectCachedRows = (count: number) =>
+    eventually(async () =>
+      assert.equal(
+        await page.evaluate(async () => {
+          const opening = indexedDB.open((await indexedDB.databases())[0]!.name!);
+          await new Promise((done) => (opening.onsuccess = done));
+          const reading = opening.result.transaction('rows').objectStore('rows').getAll();
+          await new Promise((done) => (reading.onsuccess = done));
+          opening.result.close();
+          return JSON.stringify(reading.result).split('\\"body\\":').length - 1;
+        }),
+        count,
+      ),
+    );
   await page.evaluate(() => show());
   await expectCachedRows(1);
 
@@ -347,8 +398,13 @@ test('a user who loses access while offline has no cached rows, and queued write
 
   // A write without RETURNING is also retried without RETURNING, because this user may not read the row.
   await page.evaluate(() => insert('Hey').catch(() => undefined));
-  assert.deepEqual(await page.evaluate(() => queue.refused.map(({ row, error }) => [row!.values.body, error.sqlstate])),
-    [['late', '42501'], ['Hey', '42501']]);
+  assert.deepEqual(
+    await page.evaluate(() => queue.refused.map(({ row, error }) => [row!.values.body, error.sqlstate])),
+    [
+      ['late', '42501'],
+      ['Hey', '42501'],
+    ],
+  );
   await page.evaluate(() => queue.retry(queue.refused[1]!, { body: 'Dear Ann' }));
   await eventually(async () => assert.ok((await bodies()).includes('Dear Ann')));
 
@@ -363,7 +419,8 @@ test('a rejected write is reported and does not block later writes', async () =>
   const context = await browser.newContext();
   const page = await open(context);
   const results = await page.evaluate(() =>
-    Promise.all([insert(null!), insert('good')].map((write) => write.catch((error: Error) => error.message))));
+    Promise.all([insert(null!), insert('good')].map((write) => write.catch((error: Error) => error.message))),
+  );
   assert.match(results[0]!, /null/i);
   assert.equal(results[1], 'done');
   assert.match(await page.innerText('body'), /^INSERT INTO .* 23502$/);
@@ -375,7 +432,8 @@ test('a write waits for a quota that resets soon, and is rejected if the reset i
   const context = await browser.newContext();
   const page = await open(context, await server.createUser('hasty'));
   const outcomes = await page.evaluate(() =>
-    Promise.all([1, 2, 3, 4].map((n) => run(`INSERT INTO sdk.rated VALUES (${n})`))));
+    Promise.all([1, 2, 3, 4].map((n) => run(`INSERT INTO sdk.rated VALUES (${n})`))),
+  );
   assert.match(outcomes.join(), /^done,done,done,.*3 per day/);
   assert.ok(await page.evaluate(() => queue.refused[0].error!.retryAfterMs! > 3_600_000));
   await context.close();

@@ -8,24 +8,52 @@ import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import { Auth, createClient, type Client } from '@kalamdb/client';
 import {
-  bytes, drizzle, embedding, executeAsUser, file, getKalamTableConfig, int64, kalamDriver, kSystemColumns, kTable,
-  liveTable, parseKalamDataType, subscribeTable, type KalamDatabase,
+  bytes,
+  drizzle,
+  embedding,
+  executeAsUser,
+  file,
+  getKalamTableConfig,
+  int64,
+  kalamDriver,
+  kSystemColumns,
+  kTable,
+  liveTable,
+  parseKalamDataType,
+  subscribeTable,
+  type KalamDatabase,
 } from '@kalamdb/orm';
 import { asc, count, desc, eq, getTableColumns, gt, relations, sql } from 'drizzle-orm';
-import { bigint, boolean, date, doublePrecision, integer, jsonb, numeric, pgTable, text, time, timestamp, uuid }
-  from 'drizzle-orm/pg-core';
+import {
+  bigint,
+  boolean,
+  date,
+  doublePrecision,
+  integer,
+  jsonb,
+  numeric,
+  pgTable,
+  text,
+  time,
+  timestamp,
+  uuid,
+} from 'drizzle-orm/pg-core';
 import { drizzle as proxy } from 'drizzle-orm/pg-proxy';
 import { Server } from '../../tests/it/lib/server.js';
 import { gen_all_types } from './orm_schema.js';
 
 const users = kTable.shared('shop.users', { id: int64('id').primaryKey(), name: text('name').notNull() });
-const orders = kTable.shared('shop.orders', {
-  id: bigint('id', { mode: 'bigint' }).primaryKey().default(sql``),
-  userId: int64('user_id').notNull(),
-  item: text('item').notNull(),
-  price: numeric('price', { precision: 10, scale: 2 }),
-  at: timestamp('at').defaultNow(),
-}, { systemColumns: ['_seq'] });
+const orders = kTable.shared(
+  'shop.orders',
+  {
+    id: bigint('id', { mode: 'bigint' }).primaryKey().default(sql``),
+    userId: int64('user_id').notNull(),
+    item: text('item').notNull(),
+    price: numeric('price', { precision: 10, scale: 2 }),
+    at: timestamp('at').defaultNow(),
+  },
+  { systemColumns: ['_seq'] },
+);
 const usersRelations = relations(users, ({ many }) => ({ orders: many(orders) }));
 const ordersRelations = relations(orders, ({ one }) => ({
   user: one(users, { fields: [orders.userId], references: [users.id] }),
@@ -50,23 +78,32 @@ after(async () => {
 });
 
 test('Drizzle supports inserts with defaults, returning, upserts, joins, $count and execute', async () => {
-  await db.insert(users).values([{ id: '1', name: 'Ann' }, { id: '2', name: 'Bob "the.builder" $1' }]);
+  await db.insert(users).values([
+    { id: '1', name: 'Ann' },
+    { id: '2', name: 'Bob "the.builder" $1' },
+  ]);
   const [tea] = await db.insert(orders).values({ userId: '1', item: 'tea', price: '2.25' }).returning();
   assert.equal(typeof tea!.id, 'bigint');
   assert.equal(tea!.price, '2.25');
   assert.ok(tea!.at instanceof Date && Math.abs(tea!.at.getTime() - Date.now()) < 60_000);
   assert.match(tea!._seq, /^\d{18}$/);
-  await db.insert(users).values({ id: '1', name: 'Ann' })
+  await db
+    .insert(users)
+    .values({ id: '1', name: 'Ann' })
     .onConflictDoUpdate({ target: users.id, set: { name: 'Anna' } });
   const joined = await db.select().from(orders).innerJoin(users, eq(users.id, orders.userId));
   assert.deepEqual(joined, [{ orders: tea, users: { id: '1', name: 'Anna' } }]);
   assert.equal(await db.$count(users), 2);
   assert.equal(await db.$count(users, eq(users.name, 'Anna')), 1);
-  const updated = await db.update(users).set({ name: sql`${users.name} || '"x.y"'` }).where(eq(users.id, '2'))
+  const updated = await db
+    .update(users)
+    .set({ name: sql`${users.name} || '"x.y"'` })
+    .where(eq(users.id, '2'))
     .returning();
   assert.deepEqual(updated, [{ id: '2', name: 'Bob "the.builder" $1"x.y"' }]);
-  assert.deepEqual(await db.execute(sql`SELECT id, name, '"a.b"' AS t, 1 + 1 AS n FROM ${users} WHERE id = ${'1'}`),
-    [{ id: '1', name: 'Anna', t: '"a.b"', n: '2' }]);
+  assert.deepEqual(await db.execute(sql`SELECT id, name, '"a.b"' AS t, 1 + 1 AS n FROM ${users} WHERE id = ${'1'}`), [
+    { id: '1', name: 'Anna', t: '"a.b"', n: '2' },
+  ]);
   const totals = await db.select({ user: orders.userId, n: count() }).from(orders).groupBy(orders.userId);
   assert.deepEqual(totals, [{ user: '1', n: 1 }]);
   assert.deepEqual(await db.delete(orders).where(eq(orders.item, 'coffee')), []);
@@ -82,28 +119,52 @@ test('relational queries keep every digit of a BIGINT', async () => {
 
 test('values of every type are read back unchanged', async () => {
   const things = kTable('shop.things', {
-    id: integer('id').primaryKey(), ok: boolean('ok'), big: bigint('big', { mode: 'number' }), n: numeric('n'),
-    x: doublePrecision('x'), at: timestamp('at'), zoned: timestamp('zoned', { withTimezone: true }),
-    atText: timestamp('at_text', { mode: 'string' }), day: date('day'), dayDate: date('day_date', { mode: 'date' }),
-    hour: time('hour'), data: jsonb('data').$type<unknown>(), raw: bytes('raw'), vector: embedding('vector', 3),
-    attachment: file('attachment'), uid: uuid('uid'),
+    id: integer('id').primaryKey(),
+    ok: boolean('ok'),
+    big: bigint('big', { mode: 'number' }),
+    n: numeric('n'),
+    x: doublePrecision('x'),
+    at: timestamp('at'),
+    zoned: timestamp('zoned', { withTimezone: true }),
+    atText: timestamp('at_text', { mode: 'string' }),
+    day: date('day'),
+    dayDate: date('day_date', { mode: 'date' }),
+    hour: time('hour'),
+    data: jsonb('data').$type<unknown>(),
+    raw: bytes('raw'),
+    vector: embedding('vector', 3),
+    attachment: file('attachment'),
+    uid: uuid('uid'),
   });
   await client.query(`CREATE TABLE shop.things (id INT PRIMARY KEY, ok BOOLEAN, big BIGINT, n DECIMAL(10, 3), x DOUBLE,
     at TIMESTAMP, zoned TIMESTAMPTZ, at_text TIMESTAMP, day DATE, day_date DATE, hour TIME, data JSON, raw BYTES,
     vector EMBEDDING(3), attachment FILE, uid UUID)`);
   const thing: typeof things.$inferSelect = {
-    id: 1, ok: false, big: -5, n: '1.500', x: 0.1, at: new Date('2026-01-31T08:00:00.123Z'),
-    zoned: new Date('1999-12-31T23:00:00Z'), atText: '2026-01-31 08:00:00.000', day: '2026-01-31',
-    dayDate: new Date('1969-07-20'), hour: '12:30:01', data: { a: [1, 'b', null], 'c.d': '"' },
-    raw: Uint8Array.of(0, 255, 16), vector: [1, 0.5, -2], attachment: null, uid: 'b0c1d2e3-0000-4000-8000-000000000001',
+    id: 1,
+    ok: false,
+    big: -5,
+    n: '1.500',
+    x: 0.1,
+    at: new Date('2026-01-31T08:00:00.123Z'),
+    zoned: new Date('1999-12-31T23:00:00Z'),
+    atText: '2026-01-31 08:00:00.000',
+    day: '2026-01-31',
+    dayDate: new Date('1969-07-20'),
+    hour: '12:30:01',
+    data: { a: [1, 'b', null], 'c.d': '"' },
+    raw: Uint8Array.of(0, 255, 16),
+    vector: [1, 0.5, -2],
+    attachment: null,
+    uid: 'b0c1d2e3-0000-4000-8000-000000000001',
   };
   assert.deepEqual(await db.insert(things).values(thing).returning(), [thing]);
   assert.deepEqual(await db.select().from(things).where(eq(things.raw, thing.raw!)), [thing]);
   const nothing = Object.fromEntries(Object.keys(thing).map((name) => [name, name === 'id' ? 2 : null]));
   assert.deepEqual(await db.insert(things).values({ id: 2 }).returning(), [nothing]);
   for (const data of ['text', '123', 7, [1]]) {
-    assert.deepEqual(await db.update(things).set({ data }).where(eq(things.id, 1)).returning({ data: things.data }),
-      [{ data }]);
+    assert.deepEqual(await db.update(things).set({ data }).where(eq(things.id, 1)).returning({ data: things.data }), [
+      { data },
+    ]);
   }
 });
 
@@ -111,8 +172,9 @@ test('pgTable tables with a dot in their name work through pg-proxy', async () =
   const dotted = pgTable('shop.users', { id: int64('id').primaryKey(), name: text('name').notNull() });
   const plainDb = proxy(kalamDriver(client));
   assert.deepEqual(await plainDb.select().from(dotted).where(eq(dotted.name, 'Anna')), [{ id: '1', name: 'Anna' }]);
-  assert.deepEqual(await plainDb.select({ t: sql`'"a.b" ' || $$"c.d"$$ /* "e.f" */` }).from(dotted).limit(1),
-    [{ t: '"a.b" "c.d"' }]);
+  assert.deepEqual(await plainDb.select({ t: sql`'"a.b" ' || $$"c.d"$$ /* "e.f" */` }).from(dotted).limit(1), [
+    { t: '"a.b" "c.d"' },
+  ]);
 });
 
 test('batch() and transaction() are both atomic', async () => {
@@ -122,22 +184,31 @@ test('batch() and transaction() are both atomic', async () => {
     tx.query.users.findFirst({ where: eq(users.id, '3') }),
   ]);
   assert.deepEqual([inserted, all, n], [[{ id: '3' }], [{ name: 'Cem' }], { id: '3', name: 'Cem' }]);
-  await assert.rejects(db.batch((tx) => [
-    tx.insert(users).values({ id: '4', name: 'Dana' }),
-    tx.insert(users).values({ id: '1', name: 'taken' }),
-  ]), /Primary key violation|Failed query/);
+  await assert.rejects(
+    db.batch((tx) => [
+      tx.insert(users).values({ id: '4', name: 'Dana' }),
+      tx.insert(users).values({ id: '1', name: 'taken' }),
+    ]),
+    /Primary key violation|Failed query/,
+  );
   assert.equal(await db.$count(users), 3);
   assert.deepEqual(await db.batch(() => []), []);
   const renamed = await db.transaction(async (tx) => {
     const [cem] = await tx.select().from(users).where(eq(users.id, '3'));
-    await tx.update(users).set({ name: `${cem!.name} B.` }).where(eq(users.id, '3'));
+    await tx
+      .update(users)
+      .set({ name: `${cem!.name} B.` })
+      .where(eq(users.id, '3'));
     return (await tx.query.users.findFirst({ where: eq(users.id, '3') }))!.name;
   });
   assert.equal(renamed, 'Cem B.');
-  await assert.rejects(db.transaction(async (tx) => {
-    await tx.delete(users).where(gt(users.id, '0'));
-    throw new RangeError('changed my mind');
-  }), RangeError);
+  await assert.rejects(
+    db.transaction(async (tx) => {
+      await tx.delete(users).where(gt(users.id, '0'));
+      throw new RangeError('changed my mind');
+    }),
+    RangeError,
+  );
   assert.equal(await db.$count(users), 3);
 });
 
@@ -150,24 +221,40 @@ test('liveTable and subscribeTable deliver typed rows and events', async () => {
     }
   };
   const events: unknown[] = [];
-  const stop = await liveTable(client, orders, (rows) => {
-    rows.forEach((row) => assert.ok(row.at instanceof Date && typeof row.id === 'bigint'));
-    seen.push(rows.map((row) => row.item));
-    notify();
-  }, { where: (table) => eq(table.userId, '2'), orderBy: asc(orders.item) });
-  const stopEvents = await subscribeTable(client, orders, (event) => {
-    events.push(...event.rows?.map((row) => [event.change_type, row.item, typeof row.id]) ?? []);
-    notify();
-  }, { where: eq(orders.userId, '2') });
+  const stop = await liveTable(
+    client,
+    orders,
+    (rows) => {
+      rows.forEach((row) => assert.ok(row.at instanceof Date && typeof row.id === 'bigint'));
+      seen.push(rows.map((row) => row.item));
+      notify();
+    },
+    { where: (table) => eq(table.userId, '2'), orderBy: asc(orders.item) },
+  );
+  const stopEvents = await subscribeTable(
+    client,
+    orders,
+    (event) => {
+      events.push(...(event.rows?.map((row) => [event.change_type, row.item, typeof row.id]) ?? []));
+      notify();
+    },
+    { where: eq(orders.userId, '2') },
+  );
   await until([]);
   await db.insert(orders).values({ userId: '2', item: 'milk' });
   await until(['milk']);
-  await db.insert(orders).values([{ userId: '2', item: 'jam' }, { userId: '1', item: 'ham' }]);
+  await db.insert(orders).values([
+    { userId: '2', item: 'jam' },
+    { userId: '1', item: 'ham' },
+  ]);
   await until(['jam', 'milk']);
   while (events.length < 2) {
     await new Promise<void>((done) => (notify = done));
   }
-  assert.deepEqual(events, [['insert', 'milk', 'bigint'], ['insert', 'jam', 'bigint']]);
+  assert.deepEqual(events, [
+    ['insert', 'milk', 'bigint'],
+    ['insert', 'jam', 'bigint'],
+  ]);
   await stop();
   await stopEvents();
 });
@@ -175,21 +262,30 @@ test('liveTable and subscribeTable deliver typed rows and events', async () => {
 test('executeAsUser runs a Drizzle query as another user', async () => {
   await server.createUser('ann');
   await client.query("CREATE TABLE shop.notes (id BIGINT PRIMARY KEY, body TEXT) WITH (TYPE = 'USER')");
-  const notes =
-    kTable.user('shop.notes', { id: int64('id').primaryKey(), body: text('body') }, { systemColumns: true });
+  const notes = kTable.user(
+    'shop.notes',
+    { id: int64('id').primaryKey(), body: text('body') },
+    { systemColumns: true },
+  );
   await executeAsUser(client, db.insert(notes).values({ id: '1', body: "it's" }), 'ann');
   for (const text of ['SELECT 1;', 'SELECT 1 -- a comment', 'SELECT 1; -- a comment']) {
     await executeAsUser(client, text, 'ann');
     await client.executeAsUser(text, 'ann');
   }
-  const { results: [result] } = await executeAsUser(client, db.select().from(notes).orderBy(desc(notes.id)), 'ann');
+  const {
+    results: [result],
+  } = await executeAsUser(client, db.select().from(notes).orderBy(desc(notes.id)), 'ann');
   assert.deepEqual([result!.row_count, result!.as_user], [1, 'ann']);
   assert.equal((await db.select().from(notes)).length, 0);
 });
 
 test('kTable records the table configuration and the system columns', () => {
   assert.deepEqual(getKalamTableConfig(orders), {
-    qualifiedName: 'shop.orders', namespace: 'shop', name: 'orders', tableId: 'shop:orders', tableType: 'shared',
+    qualifiedName: 'shop.orders',
+    namespace: 'shop',
+    name: 'orders',
+    tableId: 'shop:orders',
+    tableType: 'shared',
     systemColumns: ['_seq'],
   });
   const events = kTable.stream('shop.events', { id: text('id') }, { systemColumns: true });
@@ -209,13 +305,16 @@ test('kalamdb-orm generates table definitions that Drizzle can use', async () =>
   const password = 'Long-Enough-7!';
   await server.createUser('generator', 'service', password);
   const out = join(server.dir, 'schema.ts');
-  const run = (...args: string[]) => promisify(execFile)(process.execPath,
-    ['--import=tsx', fileURLToPath(new URL('../orm/src/cli.ts', import.meta.url)), ...args],
-    { env: { ...process.env, KALAMDB_URL: server.url, KALAMDB_USER: 'generator', KALAMDB_PASSWORD: password } });
+  const run = (...args: string[]) =>
+    promisify(execFile)(
+      process.execPath,
+      ['--import=tsx', fileURLToPath(new URL('../orm/src/cli.ts', import.meta.url)), ...args],
+      { env: { ...process.env, KALAMDB_URL: server.url, KALAMDB_USER: 'generator', KALAMDB_PASSWORD: password } },
+    );
   await run('--namespace', 'gen', '--out', out, '--include-system-columns');
   assert.equal(readFileSync(out, 'utf8'), readFileSync(new URL('./orm_schema.ts', import.meta.url), 'utf8'));
   const { stdout } = await run('--out=-', '--bigint-mode=bigint', '--no-type-aliases');
-  assert.match(stdout, /shop_users = kTable\.shared\('shop\.users', \{\n  id: bigint\('id', \{ mode: 'bigint' \}\)/);
+  assert.match(stdout, /shop_users = kTable\.shared\('shop\.users', \{\n {2}id: bigint\('id', \{ mode: 'bigint' \}\)/);
   assert.doesNotMatch(stdout, /inferSelect|system_/);
   await assert.rejects(run('--bigint-mode=unsafe'), /unsupported --bigint-mode "unsafe"/);
   await assert.rejects(run('--password='), /--password or KALAMDB_PASSWORD is required/);
@@ -225,13 +324,23 @@ test('kalamdb-orm generates table definitions that Drizzle can use', async () =>
 
 test('parseKalamDataType recognizes type names and their aliases', () => {
   const kinds = (...types: unknown[]) => types.map((type) => parseKalamDataType(type).kind);
-  assert.deepEqual(kinds('BigInt', 'INT8', 'integer', 'Timestamp(Microsecond)', 'Time64(Microsecond)', 'bytea', 'x'),
-    ['BigInt', 'BigInt', 'Int', 'Timestamp', 'Time', 'Bytes', 'Text']);
+  assert.deepEqual(kinds('BigInt', 'INT8', 'integer', 'Timestamp(Microsecond)', 'Time64(Microsecond)', 'bytea', 'x'), [
+    'BigInt',
+    'BigInt',
+    'Int',
+    'Timestamp',
+    'Time',
+    'Bytes',
+    'Text',
+  ]);
   for (const type of [{ Decimal: { precision: 10, scale: 2 } }, 'Decimal(10, 2)', 'numeric(10,2)']) {
     assert.deepEqual(parseKalamDataType(type), { kind: 'Decimal', sqlName: 'DECIMAL(10, 2)', precision: 10, scale: 2 });
   }
-  assert.deepEqual(parseKalamDataType({ Embedding: 384 }),
-    { kind: 'Embedding', sqlName: 'EMBEDDING(384)', dimension: 384 });
+  assert.deepEqual(parseKalamDataType({ Embedding: 384 }), {
+    kind: 'Embedding',
+    sqlName: 'EMBEDDING(384)',
+    dimension: 384,
+  });
 });
 
 // This function is only type-checked, never run. It verifies that wrong names are compile errors.

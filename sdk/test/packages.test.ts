@@ -71,7 +71,8 @@ test('each entry point has the same exports with import and with require', async
 });
 
 test('kalam-link re-exports @kalamdb/client instead of copying it', async () => {
-  const code = "for (const [a, b] of [await Promise.all([import('kalam-link'), import('@kalamdb/client')]), " +
+  const code =
+    "for (const [a, b] of [await Promise.all([import('kalam-link'), import('@kalamdb/client')]), " +
     "[require('kalam-link'), require('@kalamdb/client')]]) if (a.KalamError !== b.KalamError) throw 'a copy'";
   const evaluate = `const require = (await import('node:module')).createRequire(process.cwd() + '/x.js'); ${code}`;
   await run(process.execPath, ['--input-type=module', '-e', evaluate], { cwd: project });
@@ -82,14 +83,24 @@ test('the type declarations compile in a strict project', async () => {
   writeFileSync(join(project, 'use.cts'), program("import { Auth, createClient, KalamError } from 'kalam-link';"));
   const all = packages.flatMap((p) => p.entries).map((name, i) => `import * as m${i} from '${name}'; void m${i};\n`);
   writeFileSync(join(project, 'all.mts'), all.join(''));
-  const options = { strict: true, target: 'es2022', module: 'nodenext', lib: ['ES2023', 'DOM'], types: [],
-    skipLibCheck: true }; // Drizzle's declarations refer to packages that are not installed
+  const options = {
+    strict: true,
+    target: 'es2022',
+    module: 'nodenext',
+    lib: ['ES2023', 'DOM'],
+    types: [],
+    skipLibCheck: true,
+  }; // Drizzle's declarations refer to packages that are not installed
   // The client's own declarations must also compile without skipLibCheck.
-  for (const [files, skipLibCheck] of [[['use.mts', 'use.cts', 'all.mts'], true], [['use.mts'], false]]) {
+  for (const [files, skipLibCheck] of [
+    [['use.mts', 'use.cts', 'all.mts'], true],
+    [['use.mts'], false],
+  ]) {
     const config = { compilerOptions: { ...options, skipLibCheck }, files };
     writeFileSync(join(project, 'tsconfig.json'), JSON.stringify(config));
-    await run(join(root, 'node_modules/.bin/tsc'), [], { cwd: project })
-      .catch((error: { stdout: string }) => assert.fail(error.stdout));
+    await run(join(root, 'node_modules/.bin/tsc'), [], { cwd: project }).catch((error: { stdout: string }) =>
+      assert.fail(error.stdout),
+    );
   }
 });
 

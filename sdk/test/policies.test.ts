@@ -44,7 +44,11 @@ after(async () => {
   await server.stop();
 });
 
-const bodies = (watch: Watch<Post>) => watch.getSnapshot().rows.map(({ body }) => body).join('');
+const bodies = (watch: Watch<Post>) =>
+  watch
+    .getSnapshot()
+    .rows.map(({ body }) => body)
+    .join('');
 async function follow(...query: [string, object?]): Promise<Watch<Post>> {
   const watch = client.watch<Post>(...query);
   watch.subscribe(() => undefined);
@@ -55,8 +59,11 @@ async function follow(...query: [string, object?]): Promise<Watch<Post>> {
 test('rows appear and disappear with a membership, even while the client is disconnected', async () => {
   // Cover three kinds of live query: one that identifies rows by primary key, one that the server re-evaluates, and one
   // that identifies rows by _seq.
-  const watches = await Promise.all([follow('p.posts', { orderBy: '_seq' }), follow('p.posts', { last: 3 }),
-    follow('SELECT body FROM p.posts ORDER BY body')]);
+  const watches = await Promise.all([
+    follow('p.posts', { orderBy: '_seq' }),
+    follow('p.posts', { last: 3 }),
+    follow('SELECT body FROM p.posts ORDER BY body'),
+  ]);
   const show = (all: string) => eventually(() => assert.deepEqual(watches.map(bodies), [all, all.slice(-3), all]));
   await join(2);
   await show('bd');

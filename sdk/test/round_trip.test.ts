@@ -21,8 +21,10 @@ function finite(draw: () => number): number {
   const value = draw();
   return Number.isFinite(value) && value !== 0 ? value : finite(draw);
 }
-const double = () => finite(() => (random.chance(0.5) ? new Float64Array(bytes(8).buffer)[0]!
-  : (random.next() - 0.5) * 10 ** random.range(-12, 24)));
+const double = () =>
+  finite(() =>
+    random.chance(0.5) ? new Float64Array(bytes(8).buffer)[0]! : (random.next() - 0.5) * 10 ** random.range(-12, 24),
+  );
 const float = () => finite(() => new Float32Array(bytes(4).buffer)[0]!);
 const pieces = ['"', '\\', '\n', "'", 'é', '😀', ' ', ',', '1.10', 'null', '{"a":1}', '12345678901234567890'];
 const text = () => list(random.int(4), () => random.pick([...pieces, `${double()}`])).join('');
@@ -58,12 +60,23 @@ const generators: Record<string, () => unknown> = {
   ENCRYPTED: () => `\\x01${hex(76)}`,
   DOCUMENT: () => `5${digits(18)}`,
   'EMBEDDING(3)': () => list(3, float),
-  FILE: () => new FileRef(
-    { id: digits(18), sub: 'f0001', name: text(), size: random.int(1e9), mime: 'text/plain', sha256: hex(32) }),
+  FILE: () =>
+    new FileRef({
+      id: digits(18),
+      sub: 'f0001',
+      name: text(),
+      size: random.int(1e9),
+      mime: 'text/plain',
+      sha256: hex(32),
+    }),
 };
 const nameOf = (type: string) => `a_${/\w+/.exec(type)![0].toLowerCase()}`;
-const randomRow = (id: number): Row => ({ id, ...Object.fromEntries(Object.entries(generators)
-  .map(([type, generate]) => [nameOf(type), random.chance(0.05) ? null : generate()])) });
+const randomRow = (id: number): Row => ({
+  id,
+  ...Object.fromEntries(
+    Object.entries(generators).map(([type, generate]) => [nameOf(type), random.chance(0.05) ? null : generate()]),
+  ),
+});
 
 /**
  * Rounds FLOAT and EMBEDDING values to 32 bits for comparison. The server sends the shortest decimal form of a float,
@@ -82,7 +95,8 @@ before(async () => {
   server = await Server.start();
   client = connect();
   await client.query(
-    `CREATE TABLE t (id INT PRIMARY KEY, ${Object.keys(generators).map((type) => `${nameOf(type)} ${type}`)})`);
+    `CREATE TABLE t (id INT PRIMARY KEY, ${Object.keys(generators).map((type) => `${nameOf(type)} ${type}`)})`,
+  );
   watch = client.watch('t', { orderBy: 'id' });
   watch.subscribe(() => undefined);
   await watch.ready();
@@ -139,7 +153,8 @@ test('every write method rejects a value that its column cannot hold', async () 
   const binary = [new File(['hi'], 'a.txt'), new Blob(['hi']), Buffer.from('hi'), new Uint8Array(2).buffer];
   const wrong = [
     ...['a_text', 'a_json', 'a_file'].flatMap((column) => binary.map((value) => ({ [column]: value }))),
-    { a_json: NaN }, { a_json: { a: new Blob(['hi']) } },
+    { a_json: NaN },
+    { a_json: { a: new Blob(['hi']) } },
   ];
   let id = 1_000_000;
   for (const [name, write] of Object.entries(methods)) {

@@ -13,8 +13,13 @@ import { ack, batch, column, insert, remove, update } from './lib/events.js';
 const identities = ['pk', 'pair', '_seq', 'values', 'duplicates'] as const;
 type Identity = (typeof identities)[number];
 
-const keysOf: Record<Identity, string[]> =
-  { pk: ['id'], pair: ['id', 'part'], _seq: ['_seq'], values: ['id', 'part', 'n'], duplicates: ['id', 'part', 'n'] };
+const keysOf: Record<Identity, string[]> = {
+  pk: ['id'],
+  pair: ['id', 'part'],
+  _seq: ['_seq'],
+  values: ['id', 'part', 'n'],
+  duplicates: ['id', 'part', 'n'],
+};
 
 class Model {
   private readonly isKeyedByValues: boolean;
@@ -30,12 +35,19 @@ class Model {
   private missed: LiveEvent[] | undefined = [];
   private last = this.rows.list();
 
-  constructor(readonly random: Random, readonly identity: Identity, readonly order?: OrderKey[]) {
+  constructor(
+    readonly random: Random,
+    readonly identity: Identity,
+    readonly order?: OrderKey[],
+  ) {
     this.isKeyedByValues = identity === 'values' || identity === 'duplicates';
     const keys = identity.startsWith('p') ? keysOf[identity] : [];
     const flags = (name: string) => (keys.includes(name) ? ['pk' as const] : []);
-    this.schema =
-      [column('id', 'Int', ...flags('id')), column('part', 'Text', ...flags('part')), column('n', 'BigInt')];
+    this.schema = [
+      column('id', 'Int', ...flags('id')),
+      column('part', 'Text', ...flags('part')),
+      column('n', 'BigInt'),
+    ];
     if (!this.isKeyedByValues) {
       this.schema.push(column('_seq', 'BigInt', 'uq'));
     }
@@ -169,16 +181,37 @@ test('hidden sort columns determine the order, but are removed from the rows', (
   const rows = createRows();
   const schema = [column('id', 'Int', 'pk'), column('at', 'Timestamp')];
   rows.apply(ack(schema, { order: [{ column: 'at', desc: true, nulls_first: true, hidden: true }] }));
-  rows.apply(batch([{ id: 1, at: 5 }, { id: 2, at: 7 }, { id: 3, at: null }]));
+  rows.apply(
+    batch([
+      { id: 1, at: 5 },
+      { id: 2, at: 7 },
+      { id: 3, at: null },
+    ]),
+  );
   rows.apply(update({ id: 1, at: 8 }, { id: 1 }));
   assert.deepEqual(rows.list(), [{ id: 3 }, { id: 1 }, { id: 2 }]);
 });
 
 test('IP addresses sort in the same order as on the server', () => {
   const rising = [
-    '0.0.0.0/0', '9.9.9.9', '10.0.0.0/8', '10.255.0.0/8', '10.0.0.0/9', '10.0.0.0', '10.1.0.0/16', '10.1.0.7/16',
-    '10.1.0.7', '100.0.0.1', '::/0', '::1', '::ffff:1.2.3.4', '2001:db8::/32', '2001:db8::5/32', '2001:db8::5/64',
-    '2001:db8::5', 'fe80::1',
+    '0.0.0.0/0',
+    '9.9.9.9',
+    '10.0.0.0/8',
+    '10.255.0.0/8',
+    '10.0.0.0/9',
+    '10.0.0.0',
+    '10.1.0.0/16',
+    '10.1.0.7/16',
+    '10.1.0.7',
+    '100.0.0.1',
+    '::/0',
+    '::1',
+    '::ffff:1.2.3.4',
+    '2001:db8::/32',
+    '2001:db8::5/32',
+    '2001:db8::5/64',
+    '2001:db8::5',
+    'fe80::1',
   ];
   const by = compareRows([{ column: 'ip', desc: false, nulls_first: false }], [column('ip', 'Inet')]);
   const rows: Row[] = rising.map((ip) => ({ ip }));

@@ -3,9 +3,7 @@ import assert from 'node:assert/strict';
 import { createServer as createHttpServer } from 'node:http';
 import { createServer } from 'node:net';
 import { after, before, test } from 'node:test';
-import {
-  Auth, core, createClient, LogLevel, type Client, type ClientOptions, type LiveEvent,
-} from '@kalamdb/client';
+import { Auth, core, createClient, LogLevel, type Client, type ClientOptions, type LiveEvent } from '@kalamdb/client';
 import { WebSocketServer } from 'ws';
 import { findLeader, recover, startCluster } from '../../tests/it/lib/cluster.js';
 import { eventually, seeded } from '../../tests/it/lib/random.js';
@@ -34,8 +32,12 @@ after(async () => {
 
 function create(more?: Partial<ClientOptions>): Client {
   const client = createClient({
-    url: proxies.map(({ url }) => url), auth: Auth.jwt(server.rootToken()), logLevel: LogLevel.None,
-    reconnectDelayMs: 10, maxReconnectDelayMs: 100, ...more,
+    url: proxies.map(({ url }) => url),
+    auth: Auth.jwt(server.rootToken()),
+    logLevel: LogLevel.None,
+    reconnectDelayMs: 10,
+    maxReconnectDelayMs: 100,
+    ...more,
   });
   clients.push(client);
   return client;
@@ -59,8 +61,13 @@ test('live queries, reads and idempotent writes continue while servers fail one 
     await client.insert('sdk.t', { id, n: 0 }, { idempotencyKey: `row ${id}` });
     assert.deepEqual(await client.sql`SELECT n FROM sdk.t WHERE id = ${id}`, [{ n: 0 }]);
   };
-  const sees = () => eventually(() =>
-    assert.deepEqual(seen.toSorted((a, b) => a - b), Array.from({ length: last }, (_, i) => i + 1)));
+  const sees = () =>
+    eventually(() =>
+      assert.deepEqual(
+        seen.toSorted((a, b) => a - b),
+        Array.from({ length: last }, (_, i) => i + 1),
+      ),
+    );
 
   await write();
   for (let i = 0; i < 2; i++) {
@@ -96,10 +103,18 @@ test('a write without an idempotency key is retried only if it cannot have reach
   inUse(client).stop();
   await client.insert('sdk.t', { id: -1, n: 0 });
   const before = inUse(client);
-  const writing = client.query('INSERT INTO sdk.t SELECT -2, count(*) ' +
-    'FROM generate_series(1, 100000) a(i), generate_series(1, 100000) b(j) WHERE i + j < 0');
-  await eventually(async () => assert.equal(Number(await server.root().value(
-    "SELECT count(*) FROM system.queries WHERE sql LIKE 'INSERT INTO sdk.t SELECT%'")), 1));
+  const writing = client.query(
+    'INSERT INTO sdk.t SELECT -2, count(*) ' +
+      'FROM generate_series(1, 100000) a(i), generate_series(1, 100000) b(j) WHERE i + j < 0',
+  );
+  await eventually(async () =>
+    assert.equal(
+      Number(
+        await server.root().value("SELECT count(*) FROM system.queries WHERE sql LIKE 'INSERT INTO sdk.t SELECT%'"),
+      ),
+      1,
+    ),
+  );
   before.injectFault('cut');
   await assert.rejects(writing, { code: 'NETWORK', retryable: true });
   assert.notEqual(inUse(client), before);
@@ -141,11 +156,13 @@ test('a transaction restarts after a conflict, without retrying its COMMIT', asy
   const client = create();
   const { fetch } = globalThis;
   let [attempts, commits] = [0, 0];
-  globalThis.fetch = (url, init) => (commits += Number(/COMMIT/.test(String(init?.body))), fetch(url, init));
-  await client.transaction(async (tx) => {
-    await tx.query('UPDATE sdk.t SET n = n + 1 WHERE id = -3');
-    await (++attempts === 1 && client.query('UPDATE sdk.t SET n = 20 WHERE id = -3'));
-  }).finally(() => (globalThis.fetch = fetch));
+  globalThis.fetch = (url, init) => ((commits += Number(/COMMIT/.test(String(init?.body)))), fetch(url, init));
+  await client
+    .transaction(async (tx) => {
+      await tx.query('UPDATE sdk.t SET n = n + 1 WHERE id = -3');
+      await (++attempts === 1 && client.query('UPDATE sdk.t SET n = 20 WHERE id = -3'));
+    })
+    .finally(() => (globalThis.fetch = fetch));
   assert.deepEqual([attempts, commits], [2, 2]);
 });
 
@@ -160,11 +177,13 @@ test('the client fails over from a server that stops responding', async () => {
 
 test('a client that is asked to move skips a server that does not respond', async (t) => {
   const [crowded, silent] = [createHttpServer(), createServer((socket) => t.after(() => socket.destroy()))];
-  new WebSocketServer({ server: crowded }).on('connection', (ws) => ws.once('message', () => {
-    ws.send('{"type":"auth_success","user":"root"}');
-    const timer = setInterval(() => ws.send('{"type":"moving","within_ms":0}'), 100);
-    ws.on('close', () => clearInterval(timer));
-  }));
+  new WebSocketServer({ server: crowded }).on('connection', (ws) =>
+    ws.once('message', () => {
+      ws.send('{"type":"auth_success","user":"root"}');
+      const timer = setInterval(() => ws.send('{"type":"moving","within_ms":0}'), 100);
+      ws.on('close', () => clearInterval(timer));
+    }),
+  );
   const url = [`http://127.0.0.1:${await listen(crowded)}`, `http://127.0.0.1:${await listen(silent)}`, server.url];
   t.mock.method(Math, 'random', () => 0.5); // prevents shuffling of the URLs
   const log: string[] = [];
@@ -181,9 +200,11 @@ test('a stopping node first moves its clients to another node, and accepts no ne
     const log: string[] = [];
     const ann = await nodes[0]!.createUser('ann', 'dba');
     const client = create({
-      url: nodes.map(({ url }) => url), auth: Auth.jwt(ann.token), onDisconnect: ({ message }) => log.push(message),
+      url: nodes.map(({ url }) => url),
+      auth: Auth.jwt(ann.token),
+      onDisconnect: ({ message }) => log.push(message),
     });
-    const [slow, late] = await Promise.all([1, 2].map(() => Socket.open(ann, { header: false }))) as [Socket, Socket];
+    const [slow, late] = (await Promise.all([1, 2].map(() => Socket.open(ann, { header: false })))) as [Socket, Socket];
     const authenticate = { type: 'authenticate', method: 'jwt', token: ann.token, moves: true };
     slow.send(authenticate);
     await slow.find(({ type }) => type === 'auth_success');
@@ -195,17 +216,27 @@ test('a stopping node first moves its clients to another node, and accepts no ne
     const writer = nodes[1]!.root();
     let isStopped = false;
     const stopping = nodes[0]!.stop().then(() => (isStopped = true));
-    const rejection = slow.find(({ type }) => type === 'moving').then(async () => {
-      late.send(authenticate);
-      await assert.rejects(late.find(() => true), /connection closed \(1001/);
-      slow.ws.close();
-    });
+    const rejection = slow
+      .find(({ type }) => type === 'moving')
+      .then(async () => {
+        late.send(authenticate);
+        await assert.rejects(
+          late.find(() => true),
+          /connection closed \(1001/,
+        );
+        slow.ws.close();
+      });
     let last = 0;
     while (!isStopped || last < 20) {
       await writer.ok(`INSERT INTO sdk.t VALUES (${last++})`);
     }
     await Promise.all([stopping, rejection]);
-    await eventually(() => assert.deepEqual(seen, Array.from({ length: last }, (_, i) => i)));
+    await eventually(() =>
+      assert.deepEqual(
+        seen,
+        Array.from({ length: last }, (_, i) => i),
+      ),
+    );
     assert.deepEqual(log, []);
     await client.disconnect();
   } finally {
@@ -230,11 +261,16 @@ test('a client that has seen a recovered cluster ignores two nodes from before t
     await eventually(() => old[0]!.root().ok('INSERT INTO sdk.t VALUES (-1) ON CONFLICT DO NOTHING'), 30_000);
 
     let attempts = 0;
-    const client = create({ url: [survivor, ...old].map(({ url }) => url), auth: Auth.jwt(token),
-      onError: () => attempts++ });
+    const client = create({
+      url: [survivor, ...old].map(({ url }) => url),
+      auth: Auth.jwt(token),
+      onError: () => attempts++,
+    });
     const seen: unknown[] = [];
-    await client[core].live.subscribe({ sql: 'SELECT id FROM sdk.t' }, (event) =>
-      void seen.push(...('rows' in event ? event.rows.map((row) => row.id) : []))).ready;
+    await client[core].live.subscribe(
+      { sql: 'SELECT id FROM sdk.t' },
+      (event) => void seen.push(...('rows' in event ? event.rows.map((row) => row.id) : [])),
+    ).ready;
     await survivor.kill();
     await eventually(() => assert.ok(attempts > 6)); // wait until the client has tried each URL twice
     await assert.rejects(client.insert('sdk.t', { id: 1 }, { idempotencyKey: 'one' }));
@@ -244,7 +280,14 @@ test('a client that has seen a recovered cluster ignores two nodes from before t
     await eventually(() => client.insert('sdk.t', { id: 1 }, { idempotencyKey: 'one' }), 30_000);
     await eventually(() => assert.deepEqual(seen, [1]));
     links.heal();
-    await eventually(() => assert.deepEqual(old.map((node) => node.alive()), [false, false]), 30_000);
+    await eventually(
+      () =>
+        assert.deepEqual(
+          old.map((node) => node.alive()),
+          [false, false],
+        ),
+      30_000,
+    );
     await client.disconnect();
   } finally {
     await Promise.all(nodes.map((node) => node.kill()));
@@ -254,9 +297,10 @@ test('a client that has seen a recovered cluster ignores two nodes from before t
 test('the offline queue and the lock for shared tabs are named after the first URL', async () => {
   const [first, second] = proxies.map(({ url }) => url);
   const browser = await openBrowser();
-  const site = await Site.start({
-    'index.html': '<!doctype html><title></title><script type="module" src="page.js"></script>',
-    'page.js': await bundle(`
+  const site = await Site.start(
+    {
+      'index.html': '<!doctype html><title></title><script type="module" src="page.js"></script>',
+      'page.js': await bundle(`
       import { Auth, createClient } from '@kalamdb/client';
       import { createQueue } from '@kalamdb/client/offline';
       import { tabs } from '@kalamdb/client/tabs';
@@ -265,7 +309,9 @@ test('the offline queue and the lock for shared tabs are named after the first U
       const client = createClient({ url, auth: Auth.jwt(token), queue, share: tabs, logLevel: 5 });
       void client.connect();
       Object.assign(window, { insert: (id: number) => void client.insert('sdk.t', { id, n: 0 }) });`),
-  }, `${first} ${second} ws://127.0.0.1:*`);
+    },
+    `${first} ${second} ws://127.0.0.1:*`,
+  );
   try {
     proxies[0]!.stop();
     proxies[1]!.stop();

@@ -27,7 +27,8 @@ after(() => server.stop());
 function token(user: string, seconds: number, role = 'user'): string {
   const now = Math.floor(Date.now() / 1000);
   const part = (x: unknown) => Buffer.from(JSON.stringify(x)).toString('base64url');
-  const text = `${part({ alg: 'HS256', typ: 'JWT' })}.` +
+  const text =
+    `${part({ alg: 'HS256', typ: 'JWT' })}.` +
     part({ sub: user, iss: 'kalamdb', exp: now + seconds, iat: now, role, token_type: 'access' });
   return `${text}.${createHmac('sha256', secret).update(text).digest('base64url')}`;
 }
@@ -82,10 +83,16 @@ test('after a change of role or user, subscriptions continue with the rows of th
 test('queries and subscriptions fail immediately with invalid credentials', async () => {
   const client = createClient({ url: server.url, auth: Auth.basic('ann', 'guessed'), logLevel: 5 });
   await assert.rejects(client.query('SELECT 1'), { name: 'KalamError', status: 401 });
-  await assert.rejects(client.live('SELECT id FROM s.t', () => undefined), { status: 401 });
+  await assert.rejects(
+    client.live('SELECT id FROM s.t', () => undefined),
+    { status: 401 },
+  );
   const stale = createClient({ url: server.url, auth: Auth.jwt(token('ann', -1000)), logLevel: 5 });
   await assert.rejects(stale.query('SELECT 1'), { code: 'TOKEN_EXPIRED' });
-  await assert.rejects(stale.live('SELECT id FROM s.t', () => undefined), { code: 'INVALID_CREDENTIALS' });
+  await assert.rejects(
+    stale.live('SELECT id FROM s.t', () => undefined),
+    { code: 'INVALID_CREDENTIALS' },
+  );
 });
 
 // Starts an HTTP server that replies to each request with the next of `responses`, and records the requests.
@@ -106,8 +113,11 @@ const overloaded = { status: 'error', error: { code: 'OVERLOADED', message: 'Try
 test('reads and writes with an idempotency key are retried after a 503, but other writes are not', async () => {
   const again = { 'retry-after': '1' };
   const { calls, client, close } = await scripted([
-    [503, overloaded, again], [200, { status: 'success', results: [], took: 1 }], [503, overloaded],
-    [503, overloaded], [200, { status: 'success', results: [], took: 1 }],
+    [503, overloaded, again],
+    [200, { status: 'success', results: [], took: 1 }],
+    [503, overloaded],
+    [503, overloaded],
+    [200, { status: 'success', results: [], took: 1 }],
   ]);
   await client.query('SELECT 1');
   assert.equal(calls.length, 2);
@@ -121,7 +131,10 @@ test('reads and writes with an idempotency key are retried after a 503, but othe
 });
 
 test('a function call is not retried, because it can write', async () => {
-  const { calls, client, close } = await scripted([[503, overloaded], [503, overloaded]]);
+  const { calls, client, close } = await scripted([
+    [503, overloaded],
+    [503, overloaded],
+  ]);
   await assert.rejects(client.query('SELECT app.pay(1)'), { code: 'OVERLOADED' });
   await assert.rejects(client.query('select * from "pay" (1)'), { code: 'OVERLOADED' });
   assert.equal(calls.length, 2);
@@ -191,9 +204,9 @@ test('user names with non-ASCII characters are decoded from the token', async ()
 
 test('an aborted call rejects, and the server cancels the query', async () => {
   const client = createClient({ url: server.url, authProvider: () => Auth.jwt(server.rootToken()) });
-  const slow = "SELECT COUNT(*) FROM generate_series(1, 100000) a(i), generate_series(1, 100000) b(j) WHERE i + j < 0";
-  const running = () => server.root().value(
-    "SELECT COUNT(*) FROM system.queries WHERE sql LIKE 'SELECT COUNT(*) FROM gen%'");
+  const slow = 'SELECT COUNT(*) FROM generate_series(1, 100000) a(i), generate_series(1, 100000) b(j) WHERE i + j < 0';
+  const running = () =>
+    server.root().value("SELECT COUNT(*) FROM system.queries WHERE sql LIKE 'SELECT COUNT(*) FROM gen%'");
   const controller = new AbortController();
   const call = client.query(slow, [], { signal: controller.signal });
   await eventually(async () => assert.equal(Number(await running()), 1));

@@ -7,8 +7,10 @@ import { test } from 'node:test';
 
 const root = resolve(import.meta.dirname, '../..');
 const read = (path: string) => readFileSync(join(root, path), 'utf8');
-const list = (dir: string, pattern: RegExp) => readdirSync(join(root, dir), { recursive: true, encoding: 'utf8' })
-  .filter((file) => pattern.test(file)).map((file) => join(dir, file));
+const list = (dir: string, pattern: RegExp) =>
+  readdirSync(join(root, dir), { recursive: true, encoding: 'utf8' })
+    .filter((file) => pattern.test(file))
+    .map((file) => join(dir, file));
 
 test('the SDK and the examples import no package that only the tests install', () => {
   const { dependencies } = JSON.parse(read('package.json')) as { dependencies: object };

@@ -22,7 +22,8 @@ before(async () => {
       (rows) => (document.title = rows.map((row) => row.id!.asInt()).join()));`);
   site = await Site.start(
     { 'index.html': '<!doctype html><title></title><script type="module" src="page.js"></script>', 'page.js': script },
-    server.url);
+    server.url,
+  );
 });
 after(async () => {
   site.stop();

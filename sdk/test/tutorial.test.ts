@@ -43,8 +43,9 @@ test('the chat of the tutorial streams replies, isolates users and survives a cr
 
   const tsconfig = { extends: join(root, 'tsconfig.json'), compilerOptions: { incremental: false }, include: ['*.ts'] };
   writeFileSync(join(dir, 'tsconfig.json'), JSON.stringify(tsconfig));
-  await run(join(root, 'node_modules/.bin/tsc'), ['-p', dir])
-    .catch((error: { stdout: string }) => assert.fail(error.stdout));
+  await run(join(root, 'node_modules/.bin/tsc'), ['-p', dir]).catch((error: { stdout: string }) =>
+    assert.fail(error.stdout),
+  );
 
   const worker = await bundle(`import '${join(dir, 'worker.ts')}';`, { platform: 'node' });
   writeFileSync(join(dir, 'worker.mjs'), worker);
@@ -53,11 +54,14 @@ test('the chat of the tutorial streams replies, isolates users and survives a cr
     t.after(() => child.kill('SIGKILL'));
     return child;
   };
-  const site = await Site.start({
-    'index.html': files['index.html']!.replace('main.ts', 'main.js'),
-    'style.css': files['style.css']!,
-    'main.js': await bundle(files['main.ts']!),
-  }, server.url);
+  const site = await Site.start(
+    {
+      'index.html': files['index.html']!.replace('main.ts', 'main.js'),
+      'style.css': files['style.css']!,
+      'main.js': await bundle(files['main.ts']!),
+    },
+    server.url,
+  );
   t.after(() => site.stop());
   const browser = await openBrowser();
   t.after(() => browser.close());
@@ -86,19 +90,24 @@ test('the chat of the tutorial streams replies, isolates users and survives a cr
   assert.deepEqual(await bob.locator('p').allTextContents(), conversation('Hello'));
   assert.deepEqual(site.errors, []);
 
-  const eve = await server.createUser('eve'), insert = 'INSERT INTO chat.messages (role, content)';
+  const eve = await server.createUser('eve'),
+    insert = 'INSERT INTO chat.messages (role, content)';
   await eve.fail(`${insert} VALUES ('assistant', 'Forged')`, undefined, /policy "authors"/);
   await eve.fail("UPDATE chat.messages SET role = 'assistant' WHERE id > 0", undefined, /permission denied/);
   await eve.fail(`${insert} SELECT 'user', 'Hi' FROM generate_series(1, 41)`, 'QUOTA_EXCEEDED');
   const [report] = /^EXECUTE AS ALL.*/m.exec(readFileSync(join(root, 'docs/start/tutorial.md'), 'utf8'))!;
-  assert.deepEqual((await server.root().rows(report)).sort(), [['assistant', '2', '2'], ['user', '2', '2']]);
+  assert.deepEqual((await server.root().rows(report)).sort(), [
+    ['assistant', '2', '2'],
+    ['user', '2', '2'],
+  ]);
 });
 
 test('the tests of the testing guide pass', async () => {
   const { dir } = createProject('guides/testing');
   writeFileSync(join(dir, 'bundle.mjs'), await bundle(`import '${join(dir, 'app.test.mjs')}';`, { platform: 'node' }));
   const env = { ...cleanEnv(dir, { PATH: `${build}:${process.env.PATH}` }), NODE_TEST_CONTEXT: undefined };
-  const { stdout } = await run(process.execPath, ['--test-reporter=tap', 'bundle.mjs'], { cwd: dir, env })
-    .catch((error: { stdout: string; stderr: string }) => assert.fail(error.stdout + error.stderr));
+  const { stdout } = await run(process.execPath, ['--test-reporter=tap', 'bundle.mjs'], { cwd: dir, env }).catch(
+    (error: { stdout: string; stderr: string }) => assert.fail(error.stdout + error.stderr),
+  );
   assert.match(stdout, /^# pass 3\n# fail 0$/m);
 });

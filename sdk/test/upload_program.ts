@@ -11,7 +11,10 @@ function check(condition: unknown, message: string): void {
 }
 
 async function codeOf(call: Promise<unknown>): Promise<string> {
-  return await call.then(() => 'no error', (error: { code?: string }) => error.code ?? String(error));
+  return await call.then(
+    () => 'no error',
+    (error: { code?: string }) => error.code ?? String(error),
+  );
 }
 
 export async function run({ url, token }: ProgramContext): Promise<void> {
@@ -25,8 +28,10 @@ export async function run({ url, token }: ProgramContext): Promise<void> {
   const [row] = await client.sql<{ scan: FileRef }>`SELECT scan FROM sdk.docs`;
   check(row!.scan.size === 5_000_000 && row!.scan.mime === 'text/plain', JSON.stringify(row));
   const percents = reports.map(({ percent }) => percent);
-  check(!inPage || (percents.at(-1) === 100 && percents.every((p, i) => i === 0 || p >= percents[i - 1]!)),
-    `progress: ${percents}`);
+  check(
+    !inPage || (percents.at(-1) === 100 && percents.every((p, i) => i === 0 || p >= percents[i - 1]!)),
+    `progress: ${percents}`,
+  );
 
   check((await codeOf(client.queryWithFiles(insert, { other: scan }, [2]))) === 'MISSING_FILE', 'missing file part');
   // The server responds before it has received the whole request body.
@@ -37,8 +42,9 @@ export async function run({ url, token }: ProgramContext): Promise<void> {
   // The file is large enough that the first progress event occurs long before the upload ends.
   const aborter = new AbortController();
   const slow = new Blob(Array.from({ length: 19 }, () => scan));
-  const sending = codeOf(client.queryWithFiles(
-    insert, { scan: slow }, [3], () => aborter.abort(), { signal: aborter.signal }));
+  const sending = codeOf(
+    client.queryWithFiles(insert, { scan: slow }, [3], () => aborter.abort(), { signal: aborter.signal }),
+  );
   if (!inPage) {
     setTimeout(() => aborter.abort(), 5);
   }

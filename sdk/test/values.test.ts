@@ -3,7 +3,16 @@ import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { inspect } from 'node:util';
 import {
-  BoundFileRef, FileRef, KalamCellValue, KalamRow, SeqId, parseFileRef, parseFileRefs, plain, wrapRowMap, wrapRows,
+  BoundFileRef,
+  FileRef,
+  KalamCellValue,
+  KalamRow,
+  SeqId,
+  parseFileRef,
+  parseFileRefs,
+  plain,
+  wrapRowMap,
+  wrapRows,
   wrapper,
 } from '../client/src/values/index.js';
 import { Auth, createClient } from '@kalamdb/client';
@@ -19,23 +28,143 @@ const users = { baseUrl: 'http://localhost:8080', namespace: 'default', table: '
 type Accessor = Extract<keyof KalamCellValue, `as${string}`>;
 /** Test cases for each accessor, as pairs of an input value and the expected result. */
 const conversions: [Accessor, [unknown, unknown][]][] = [
-  ['asString', [['a', 'a'], [42, '42'], [false, 'false'], [{ a: [1] }, '{"a":[1]}'], [null, null], [undefined, null]]],
-  ['asInt', [[3.9, 3], [-3.9, -3], ['99', 99], ['1.5', 1], [true, 1], [false, 0], ['', null], ['a', null],
-    ['NaN', null]]],
-  ['asFloat', [[3.5, 3.5], ['3.5', 3.5], [true, 1], ['NaN', NaN], ['-Infinity', -Infinity], [' ', null], [[1], null]]],
-  ['asBool', [[true, true], [false, false], [0, false], [-2, true], ['true', true], ['1', true], ['false', false],
-    ['0', false], ['maybe', null], [null, null], [{}, null]]],
-  ['asBigInt', [[42, 42n], ['9007199254740993', 9007199254740993n], ['1.5', null], [1.5, null], ['a', null],
-    ['', null]]],
-  ['asDecimal', [['1234.5600', '1234.5600'], [42.5, '42.5'], ['ten', null], [null, null], [true, null]]],
-  ['asUuid', [['A0EEBC99-9C0B-4EF8-BB6D-6BB9BD380A11', 'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11'], ['a0eebc99', null]]],
-  ['asTimeString', [[45_296_123_456, '12:34:56.123456'], [120, '00:00:00.000120'], [0, '00:00:00'],
-    ['12:34:56', '12:34:56'], [-1, null], [1e12, null], ['noon', null], [null, null]]],
-  ['asBytes', [[[1, 255], new Uint8Array([1, 255])], ['AQID', new Uint8Array([1, 2, 3])], [[1, 999], null],
-    ['*', null], [null, null]]],
-  ['asEmbedding', [[[0.5, 2], [0.5, 2]], ['[1,2]', [1, 2]], [['a'], null], ['{}', null], [null, null]]],
-  ['asObject', [[{ a: 1 }, { a: 1 }], ['{"a":1}', { a: 1 }], ['a', null], [[1], null], [null, null]]],
-  ['asArray', [[[1], [1]], ['[1]', [1]], ['a', null], [{}, null], [null, null]]],
+  [
+    'asString',
+    [
+      ['a', 'a'],
+      [42, '42'],
+      [false, 'false'],
+      [{ a: [1] }, '{"a":[1]}'],
+      [null, null],
+      [undefined, null],
+    ],
+  ],
+  [
+    'asInt',
+    [
+      [3.9, 3],
+      [-3.9, -3],
+      ['99', 99],
+      ['1.5', 1],
+      [true, 1],
+      [false, 0],
+      ['', null],
+      ['a', null],
+      ['NaN', null],
+    ],
+  ],
+  [
+    'asFloat',
+    [
+      [3.5, 3.5],
+      ['3.5', 3.5],
+      [true, 1],
+      ['NaN', NaN],
+      ['-Infinity', -Infinity],
+      [' ', null],
+      [[1], null],
+    ],
+  ],
+  [
+    'asBool',
+    [
+      [true, true],
+      [false, false],
+      [0, false],
+      [-2, true],
+      ['true', true],
+      ['1', true],
+      ['false', false],
+      ['0', false],
+      ['maybe', null],
+      [null, null],
+      [{}, null],
+    ],
+  ],
+  [
+    'asBigInt',
+    [
+      [42, 42n],
+      ['9007199254740993', 9007199254740993n],
+      ['1.5', null],
+      [1.5, null],
+      ['a', null],
+      ['', null],
+    ],
+  ],
+  [
+    'asDecimal',
+    [
+      ['1234.5600', '1234.5600'],
+      [42.5, '42.5'],
+      ['ten', null],
+      [null, null],
+      [true, null],
+    ],
+  ],
+  [
+    'asUuid',
+    [
+      ['A0EEBC99-9C0B-4EF8-BB6D-6BB9BD380A11', 'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11'],
+      ['a0eebc99', null],
+    ],
+  ],
+  [
+    'asTimeString',
+    [
+      [45_296_123_456, '12:34:56.123456'],
+      [120, '00:00:00.000120'],
+      [0, '00:00:00'],
+      ['12:34:56', '12:34:56'],
+      [-1, null],
+      [1e12, null],
+      ['noon', null],
+      [null, null],
+    ],
+  ],
+  [
+    'asBytes',
+    [
+      [[1, 255], new Uint8Array([1, 255])],
+      ['AQID', new Uint8Array([1, 2, 3])],
+      [[1, 999], null],
+      ['*', null],
+      [null, null],
+    ],
+  ],
+  [
+    'asEmbedding',
+    [
+      [
+        [0.5, 2],
+        [0.5, 2],
+      ],
+      ['[1,2]', [1, 2]],
+      [['a'], null],
+      ['{}', null],
+      [null, null],
+    ],
+  ],
+  [
+    'asObject',
+    [
+      [{ a: 1 }, { a: 1 }],
+      ['{"a":1}', { a: 1 }],
+      ['a', null],
+      [[1], null],
+      [null, null],
+    ],
+  ],
+  [
+    'asArray',
+    [
+      [[1], [1]],
+      ['[1]', [1]],
+      ['a', null],
+      [{}, null],
+      [null, null],
+    ],
+  ],
 ];
 for (const [accessor, cases] of conversions) {
   test(accessor, () => {
@@ -71,15 +200,24 @@ test('dates convert from microseconds, milliseconds, days and strings, in any ti
 });
 
 test('a cell prints as its value in strings, in JSON and on the console', () => {
-  assert.deepEqual([null, 'a', 42, { a: 1 }].map((v) => String(cell(v))), ['NULL', 'a', '42', '{"a":1}']);
+  assert.deepEqual(
+    [null, 'a', 42, { a: 1 }].map((v) => String(cell(v))),
+    ['NULL', 'a', '42', '{"a":1}'],
+  );
   const row = wrapRowMap({ id: '1', tags: ['x'], gone: null });
   assert.equal(JSON.stringify(row), '{"id":"1","tags":["x"],"gone":null}');
   assert.equal(inspect(row), `{ id: '1', tags: [ 'x' ], gone: null }`);
   assert.notDeepEqual(cell(1), cell(2));
-  const kinds = (v: unknown) => (['isNull', 'isString', 'isNumber', 'isBool', 'isObject', 'isArray'] as const)
-    .filter((is) => cell(v)[is]());
-  assert.deepEqual([undefined, 'a', 1, true, {}, []].flatMap(kinds),
-    ['isNull', 'isString', 'isNumber', 'isBool', 'isObject', 'isArray']);
+  const kinds = (v: unknown) =>
+    (['isNull', 'isString', 'isNumber', 'isBool', 'isObject', 'isArray'] as const).filter((is) => cell(v)[is]());
+  assert.deepEqual([undefined, 'a', 1, true, {}, []].flatMap(kinds), [
+    'isNull',
+    'isString',
+    'isNumber',
+    'isBool',
+    'isObject',
+    'isArray',
+  ]);
   assert.equal(cell(cell(1)).asInt(), 1);
 });
 
@@ -94,7 +232,10 @@ test('SeqId decodes the parts of a _seq without losing precision', () => {
   assert.equal(SeqId.from(text).toString(), text);
   assert.equal(JSON.stringify([SeqId.from(text), SeqId.from(42)]), `["${text}",42]`);
   assert.ok(SeqId.from(42).equals(SeqId.from(42n)) && !SeqId.zero().equals(SeqId.from(1)));
-  assert.deepEqual(['10', '9', '10'].map((n) => SeqId.from(n).compareTo(SeqId.from(10))), [0, -1, 0]);
+  assert.deepEqual(
+    ['10', '9', '10'].map((n) => SeqId.from(n).compareTo(SeqId.from(10))),
+    [0, -1, 0],
+  );
   assert.equal(cell(text).asSeqId()?.toBigInt(), 393669578049196033n);
   assert.equal(cell('a').asSeqId(), null);
   for (const bad of ['a', '', NaN, 1.5]) {
@@ -114,8 +255,14 @@ test('FileRef provides names, sizes, type descriptions and URLs', () => {
   const size = (n: number) => new FileRef({ ...photo, size: n }).formatSize();
   assert.deepEqual([0, 1023, 1536, 5 << 20, 2 ** 51].map(size), ['0 B', '1023 B', '1.5 KB', '5.0 MB', '2048.0 TB']);
   const kind = (mime: string) => new FileRef({ ...photo, mime }).getTypeDescription();
-  assert.deepEqual(['image/png', 'video/mp4', 'audio/ogg', 'application/pdf', 'application/zip', ''].map(kind),
-    ['Image', 'Video', 'Audio', 'PDF Document', 'ZIP File', 'File']);
+  assert.deepEqual(['image/png', 'video/mp4', 'audio/ogg', 'application/pdf', 'application/zip', ''].map(kind), [
+    'Image',
+    'Video',
+    'Audio',
+    'PDF Document',
+    'ZIP File',
+    'File',
+  ]);
   assert.ok(file.isImage() && !file.isVideo() && !file.isAudio() && !file.isPdf());
   assert.deepEqual(['text', '{}', 42, null, [photo]].map(FileRef.from), [null, null, null, null, null]);
   assert.equal(parseFileRef(cell(photo))?.name, 'photo.jpg');
@@ -162,10 +309,24 @@ const columns = {
 };
 const names = Object.keys(columns).join();
 const expected = {
-  id: '9007199254740993', yes: true, small: -3, n: 70000, single: 1.5, nan: NaN, price: '12345678901234.5678',
-  body: 'é', at: new Date('2001-01-31T10:11:12.123Z'), old: new Date('1969-12-31T23:59:59.9Z'), day: '1969-12-30',
-  time: '10:11:12.000120', uuid: 'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11', ip: '2001:db8::1/64', json: { a: [1, null] },
-  bytes: new Uint8Array([0xde, 0xad]), vector: [1, 0.5, -2], file: new FileRef(photo),
+  id: '9007199254740993',
+  yes: true,
+  small: -3,
+  n: 70000,
+  single: 1.5,
+  nan: NaN,
+  price: '12345678901234.5678',
+  body: 'é',
+  at: new Date('2001-01-31T10:11:12.123Z'),
+  old: new Date('1969-12-31T23:59:59.9Z'),
+  day: '1969-12-30',
+  time: '10:11:12.000120',
+  uuid: 'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11',
+  ip: '2001:db8::1/64',
+  json: { a: [1, null] },
+  bytes: new Uint8Array([0xde, 0xad]),
+  vector: [1, 0.5, -2],
+  file: new FileRef(photo),
 };
 const nulls = { ...Object.fromEntries(Object.keys(columns).map((name) => [name, null])), id: '2' };
 
@@ -176,7 +337,11 @@ before(async () => {
   const root = server.root();
   const types = Object.entries(columns).map(([name, [type]]) => `${name} ${type}`);
   await root.ok(`CREATE TABLE default.all_types (${types.join()})`);
-  await root.ok(`INSERT INTO default.all_types (${names}) VALUES (${Object.values(columns).map((c) => c[1]).join()})`);
+  await root.ok(
+    `INSERT INTO default.all_types (${names}) VALUES (${Object.values(columns)
+      .map((c) => c[1])
+      .join()})`,
+  );
   await root.ok('INSERT INTO default.all_types (id) VALUES (2)');
   result = await root.ok(`SELECT ${names} FROM default.all_types ORDER BY id DESC`);
 });
@@ -190,7 +355,10 @@ test('every type converts to a plain value over HTTP', () => {
 });
 
 test('hidden sort columns of a live query are omitted from plain rows', () => {
-  const schema = [{ name: 'a', data_type: 'Int', index: 0 }, { name: 'b', data_type: 'Int', index: 1, hidden: true }];
+  const schema = [
+    { name: 'a', data_type: 'Int', index: 0 },
+    { name: 'b', data_type: 'Int', index: 1, hidden: true },
+  ];
   assert.deepEqual(plain(schema as never)({ a: 1, b: 2, _prev_seq: '3' }), { a: 1, _prev_seq: '3' });
 });
 
@@ -211,18 +379,33 @@ test('numbers in JSON keep every digit, and timestamps work over the whole suppo
   };
   const wide = "'id', 393890718562652160, 'total', 12345678901234.5678, 'text', ' 12345678901234567'";
   const exact = "'few', 1.50, 'ratio', 0.30000000000000004::DOUBLE, 'n', 7";
-  assert.deepEqual(await read(`SELECT json_build_object(${wide}, ${exact}) AS v`), { v: {
-    id: '393890718562652160', total: '12345678901234.5678', text: ' 12345678901234567', few: 1.5,
-    ratio: 0.30000000000000004, n: 7 } });
+  assert.deepEqual(await read(`SELECT json_build_object(${wide}, ${exact}) AS v`), {
+    v: {
+      id: '393890718562652160',
+      total: '12345678901234.5678',
+      text: ' 12345678901234567',
+      few: 1.5,
+      ratio: 0.30000000000000004,
+      n: 7,
+    },
+  });
   const client = createClient({ url: server.url, authProvider: () => Auth.jwt(server.rootToken()) });
-  const times = ['0001-01-01T00:00:00.000Z', '1500-01-01T00:00:00.001Z', '2999-12-31T23:59:59.999Z',
-    '9999-12-31T23:59:59.999Z'];
+  const times = [
+    '0001-01-01T00:00:00.000Z',
+    '1500-01-01T00:00:00.001Z',
+    '2999-12-31T23:59:59.999Z',
+    '9999-12-31T23:59:59.999Z',
+  ];
   await client.query('CREATE TABLE default.far (id INT PRIMARY KEY, at TIMESTAMP)');
-  for (const [id, at] of times.entries()) { // each value is one microsecond before the next millisecond
+  for (const [id, at] of times.entries()) {
+    // each value is one microsecond before the next millisecond
     await client.query('INSERT INTO default.far VALUES ($1, $2)', [id, at.replace('Z', '999')]);
   }
   const found = await client.sql<{ id: number; at: Date }>`SELECT * FROM default.far ORDER BY at`;
-  assert.deepEqual(found.map(({ at }) => at.toISOString()), times);
+  assert.deepEqual(
+    found.map(({ at }) => at.toISOString()),
+    times,
+  );
   await client.query('UPDATE default.far SET at = $1 WHERE id = 3', [found[3]!.at]);
   assert.equal(await root.value('SELECT at::TEXT FROM default.far WHERE id = 3'), '9999-12-31 23:59:59.999');
   await client.disconnect();
@@ -246,5 +429,9 @@ test('cell accessors convert every type', () => {
   assert.deepEqual(row.bytes.asBytes(), expected.bytes);
   assert.deepEqual(row.vector.asEmbedding(), [1, 0.5, -2]);
   assert.deepEqual(row.file.asFile(), expected.file);
-  assert.ok(Object.values(empty).slice(1).every((c) => c.isNull()));
+  assert.ok(
+    Object.values(empty)
+      .slice(1)
+      .every((c) => c.isNull()),
+  );
 });

@@ -63,7 +63,7 @@ async function runScenario(random: Random, { hasKey = true, rejections, breaks, 
   const viewer = new Viewer();
   const stop = watch.subscribe((snapshot) => viewer.see(snapshot));
   await table.settle();
-  table.rejects = (kind, values, keys) => {
+  table.rejects = (_kind, values, keys) => {
     const isRejected = rejections === true && random.chance(0.2);
     for (const [uid, previous] of isRejected ? viewer.mine : []) {
       if (uid === values.uid) {
@@ -158,7 +158,12 @@ test('a row does not reappear or vanish when write responses arrive before the l
     return write;
   }
   async function deliverEvents(): Promise<string[]> {
-    shown = [watch.getSnapshot().rows.map(({ body }) => body).join()];
+    shown = [
+      watch
+        .getSnapshot()
+        .rows.map(({ body }) => body)
+        .join(),
+    ];
     await table.settle();
     return [...new Set(shown)];
   }
@@ -270,9 +275,14 @@ test('a preload that is interrupted by a reconnect returns every row once', asyn
   const preloading = createWatches(table).preload('t');
   const schema = table.schema;
   const [row] = table.rows;
-  table.replaceEvents(ack(schema), batch([row!], true), { type: 'reconnecting' }, ack(schema),
+  table.replaceEvents(
+    ack(schema),
+    batch([row!], true),
+    { type: 'reconnecting' },
+    ack(schema),
     update({ ...row!, n: 1 }, row!),
-    batch([]));
+    batch([]),
+  );
   await table.settle();
   assert.deepEqual((await preloading).rows, [{ ...row, n: 1 }]);
 });
@@ -287,7 +297,10 @@ test('preloaded rows are shown immediately, and the subscription resumes after t
 
   const watch = createWatches(table).watch<Message>('t', [], { initial });
   assert.equal(watch.getSnapshot(), watch.getServerSnapshot());
-  assert.deepEqual(watch.getSnapshot().rows.map((row) => row.body), ['from the server']);
+  assert.deepEqual(
+    watch.getSnapshot().rows.map((row) => row.body),
+    ['from the server'],
+  );
   const [row] = watch.getSnapshot().rows;
   watch.subscribe(() => undefined);
   await table.settle();
@@ -311,8 +324,13 @@ test('writes work before the first rows have arrived, and without a listener', a
     assert.equal(viewer.failure, undefined);
     watch.subscribe((snapshot) => viewer.see(snapshot));
     await table.settle();
-    assert.deepEqual(watch.getSnapshot().rows.map((row) => [row.uid, row.n, row.$key === row.id]),
-      [['u1', null, true], ['u2', 1, true]]);
+    assert.deepEqual(
+      watch.getSnapshot().rows.map((row) => [row.uid, row.n, row.$key === row.id]),
+      [
+        ['u1', null, true],
+        ['u2', 1, true],
+      ],
+    );
   }
 });
 

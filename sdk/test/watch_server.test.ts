@@ -44,8 +44,10 @@ test('optimistic rows get column defaults, and respect the filter, order and lim
   await client.query(`CREATE TABLE w.tasks (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), body TEXT NOT NULL,
     done BOOLEAN NOT NULL DEFAULT FALSE, owner TEXT NOT NULL DEFAULT CURRENT_USER(),
     at TIMESTAMP NOT NULL DEFAULT NOW())`);
-  await client.query("INSERT INTO w.tasks (id, body, at) VALUES (1, 'a', '2026-01-01'), (2, 'b', '2026-01-02'), " +
-    "(3, 'c', '2026-01-03')");
+  await client.query(
+    "INSERT INTO w.tasks (id, body, at) VALUES (1, 'a', '2026-01-01'), (2, 'b', '2026-01-02'), " +
+      "(3, 'c', '2026-01-03')",
+  );
   interface Task {
     id: string;
     body: string;
@@ -61,7 +63,13 @@ test('optimistic rows get column defaults, and respect the filter, order and lim
   const watches = [open, done, first];
   watches.forEach((watch) => watch.subscribe(() => undefined));
   await eventually(() => assert.ok(watches.every((watch) => watch.getSnapshot().status === 'live')));
-  const shown = () => watches.map((watch) => watch.getSnapshot().rows.map((row) => row.body).join());
+  const shown = () =>
+    watches.map((watch) =>
+      watch
+        .getSnapshot()
+        .rows.map((row) => row.body)
+        .join(),
+    );
 
   const inserting = open.insert({ body: 'new' });
   assert.deepEqual(shown(), ['b,c,new', '', 'a,b']);
@@ -94,7 +102,10 @@ test('a JSON value is written back as it was read', async () => {
     assert.deepEqual((await watch.update(id, { v: watch.getSnapshot().rows[id]!.v }))!.v, v);
   }
   const stored = await client.sql<{ v: unknown }>`SELECT v FROM w.settings ORDER BY id`;
-  assert.deepEqual(stored.map(({ v }) => v), values);
+  assert.deepEqual(
+    stored.map(({ v }) => v),
+    values,
+  );
   assert.equal((await watch.update(0, { v: null }))!.v, null);
 
   // A cell contains JSON text. Writing the cell stores the JSON value, and does not encode the text as a string.
@@ -111,7 +122,12 @@ test('a watch can insert into a STREAM table', async () => {
   const typing = client.watch<{ who: string }>('w.typing');
   typing.subscribe(() => undefined);
   assert.equal((await typing.insert({ who: 'ann' })).who, 'ann');
-  await eventually(() => assert.deepEqual(typing.getSnapshot().rows.map((row) => row.who), ['ann']));
+  await eventually(() =>
+    assert.deepEqual(
+      typing.getSnapshot().rows.map((row) => row.who),
+      ['ann'],
+    ),
+  );
 });
 
 test('a watch can update and remove rows of a table without a primary key', async () => {
@@ -132,8 +148,11 @@ test('a watch can update and remove rows of a table without a primary key', asyn
 test('a watch rejects writes if its rows do not contain the key of the table', async () => {
   await client.query('CREATE TABLE w.orders (id INT PRIMARY KEY, at INT, body TEXT)');
   await client.query("INSERT INTO w.orders VALUES (1, 2, 'a'), (2, 1, 'b')");
-  const others = ['SELECT at AS id, count(*) AS n FROM w.orders GROUP BY at', 'SELECT max(id) AS id FROM w.orders',
-    'SELECT id AS at, body FROM w.orders'];
+  const others = [
+    'SELECT at AS id, count(*) AS n FROM w.orders GROUP BY at',
+    'SELECT max(id) AS id FROM w.orders',
+    'SELECT id AS at, body FROM w.orders',
+  ];
   for (const sql of others) {
     const watch = client.watch<Item>(sql);
     // The watch rejects remove() even before its first rows have arrived.
@@ -153,7 +172,8 @@ test('after random writes by two clients, a watch equals a new SELECT', async ()
   const random = seeded('watch a server');
   await client.query('CREATE TABLE w.random (id INT PRIMARY KEY, at INT, body TEXT)');
   const queries = [
-    'SELECT * FROM w.random', 'SELECT id, body FROM w.random WHERE at > 2 ORDER BY body, id',
+    'SELECT * FROM w.random',
+    'SELECT id, body FROM w.random WHERE at > 2 ORDER BY body, id',
     'SELECT * FROM w.random ORDER BY at DESC NULLS LAST, id LIMIT 5',
     'SELECT at, count(*) AS n FROM w.random GROUP BY at ORDER BY at',
   ];
@@ -166,7 +186,9 @@ test('after random writes by two clients, a watch equals a new SELECT', async ()
     const values = { at: random.pick([null, 1, 2, 3, 4]) as number, body };
     const by = random.pick([watches[0]!, watches[1]!]);
     const write = random.pick([
-      () => by.insert({ id, ...values }), () => by.update(String(id), values), () => by.remove(String(id)),
+      () => by.insert({ id, ...values }),
+      () => by.update(String(id), values),
+      () => by.remove(String(id)),
       () => other.query('UPDATE w.random SET at = $1 WHERE id = $2', [values.at, id]),
     ]);
     writes.push(write().catch((error: { code: string }) => assert.match(error.code, /SQL_EXECUTION_ERROR|NOT_FOUND/)));
@@ -177,10 +199,11 @@ test('after random writes by two clients, a watch equals a new SELECT', async ()
   await Promise.all(writes);
   for (const [i, sql] of queries.entries()) {
     const expected = await other.sql(sql);
-    const text = (rows: readonly object[]) => rows.map((row) => {
-      const { _seq, _deleted, ...columns } = row as Record<string, unknown>;
-      return JSON.stringify(columns);
-    });
+    const text = (rows: readonly object[]) =>
+      rows.map((row) => {
+        const { _seq, _deleted, ...columns } = row as Record<string, unknown>;
+        return JSON.stringify(columns);
+      });
     await eventually(() => {
       const [now, then] = [text(watches[i]!.getSnapshot().rows), text(expected)];
       assert.deepEqual(sql.includes('ORDER') ? now : now.sort(), sql.includes('ORDER') ? then : then.sort(), sql);

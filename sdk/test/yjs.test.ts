@@ -22,8 +22,11 @@ function open(user: number, doc = new Y.Doc(), options?: ProviderOptions): Kalam
   return providers.at(-1)!;
 }
 const textOf = (provider: KalamProvider) => provider.doc.getText().toString();
-const request = (init?: RequestInit) => fetch(`${server.url}/v1/streams/_documents/app.docs/content/${key}`,
-  { ...init, headers: { authorization: `Bearer ${users[0].token}` } });
+const request = (init?: RequestInit) =>
+  fetch(`${server.url}/v1/streams/_documents/app.docs/content/${key}`, {
+    ...init,
+    headers: { authorization: `Bearer ${users[0].token}` },
+  });
 
 before(async () => {
   server = await Server.start();
@@ -35,8 +38,10 @@ before(async () => {
     users.push({ client, network, token });
   }
 });
-beforeEach(() => server.root().all(`INSERT INTO app.docs (id) VALUES ('${++key}');
-  INSERT INTO app.members VALUES ('u0', '${key}'), ('u1', '${key}'), ('u2', '${key}')`));
+beforeEach(() =>
+  server.root().all(`INSERT INTO app.docs (id) VALUES ('${++key}');
+  INSERT INTO app.members VALUES ('u0', '${key}'), ('u1', '${key}'), ('u2', '${key}')`),
+);
 afterEach(() => providers.splice(0).forEach((provider) => provider.destroy()));
 after(async () => {
   for (const { client, network } of users) {
@@ -82,7 +87,14 @@ test('three clients converge after random edits, disconnections, reloads and com
   const late = open(0);
   await late.synced();
   assert.deepEqual([...textOf(late)].sort(), [...expected].sort());
-  await eventually(() => assert.deepEqual(editors.map(textOf), editors.map(() => textOf(late))), 30_000);
+  await eventually(
+    () =>
+      assert.deepEqual(
+        editors.map(textOf),
+        editors.map(() => textOf(late)),
+      ),
+    30_000,
+  );
 });
 
 test('a typed document of 20,000 characters opens with less than 50 KB', async () => {
@@ -101,12 +113,12 @@ test('a typed document of 20,000 characters opens with less than 50 KB', async (
     await request({ method: 'POST', body: new Uint8Array(Y.mergeUpdates(keystrokes.splice(0, 300))) });
   }
   const size = async () => (await (await request()).arrayBuffer()).byteLength;
-  assert.ok(await size() > 100_000);
+  assert.ok((await size()) > 100_000);
 
   const writer: KalamProvider = open(1, new Y.Doc(), { text: { column: 'plain', value: () => textOf(writer) } });
   await writer.synced();
   writer.doc.getText().insert(0, '!');
-  await eventually(async () => assert.ok(await size() < 50_000), 30_000);
+  await eventually(async () => assert.ok((await size()) < 50_000), 30_000);
   const reader = open(2);
   await reader.synced();
   assert.equal(textOf(reader).length, 20_000);
@@ -152,12 +164,14 @@ test('a removed member receives no more edits or cursors', async () => {
 test('two users of the example editor see the edits and cursors of each other', async (t) => {
   const [example, browser] = await Promise.all([startExample('editor', server), openBrowser()]);
   t.after(() => Promise.all([example.stop(), browser.close()]));
-  const [first, second] = await Promise.all(['maya', 'noah'].map(async (user) => {
-    const page = await browser.newPage();
-    await page.goto(`${example.url}/?user=${user}`);
-    await page.locator('#state', { hasText: 'Saved' }).waitFor();
-    return page;
-  }));
+  const [first, second] = await Promise.all(
+    ['maya', 'noah'].map(async (user) => {
+      const page = await browser.newPage();
+      await page.goto(`${example.url}/?user=${user}`);
+      await page.locator('#state', { hasText: 'Saved' }).waitFor();
+      return page;
+    }),
+  );
   await first.locator('.cm-content').pressSequentially('\nAgenda');
   await second.locator('.cm-line + .cm-line', { hasText: 'Agenda' }).waitFor();
   await second.locator('.cm-ySelectionInfo', { hasText: 'maya' }).waitFor();

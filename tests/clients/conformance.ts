@@ -40,15 +40,25 @@ export function project(): string {
 export async function runConformance(t: TestContext, streams: string, token: string, pattern = '.') {
   const dir = project();
   writeFileSync(join(dir, 'conformance.test.mjs'), entry);
-  const args = [installed(SET, 'node_modules/vitest/vitest.mjs'), 'run', '--no-cache', '--maxConcurrency=16',
-    '--testTimeout=60000', `--testNamePattern=${pattern}`, '--reporter=json', '--outputFile=report.json'];
+  const args = [
+    installed(SET, 'node_modules/vitest/vitest.mjs'),
+    'run',
+    '--no-cache',
+    '--maxConcurrency=16',
+    '--testTimeout=60000',
+    `--testNamePattern=${pattern}`,
+    '--reporter=json',
+    '--outputFile=report.json',
+  ];
   const env = { PATH: process.env.PATH, TOKEN: token, STREAMS: streams };
   const ended = await promisify(execFile)(process.execPath, args, { cwd: dir, env }).then(() => '', String);
   const report = JSON.parse(readFileSync(join(dir, 'report.json'), 'utf8')) as Report;
   const results = report.testResults.flatMap((file) => file.assertionResults);
-  const [passed, failed, skipped] = ['passed', 'failed', 'skipped'].map((status) => results
-    .filter((result) => result.status === status)
-    .map((result) => [result.fullName, ...result.failureMessages].join(': ').slice(0, 500)));
+  const [passed, failed, skipped] = ['passed', 'failed', 'skipped'].map((status) =>
+    results
+      .filter((result) => result.status === status)
+      .map((result) => [result.fullName, ...result.failureMessages].join(': ').slice(0, 500)),
+  );
   t.diagnostic(`${passed.length} passed, ${failed.length} failed, ${skipped.length} skipped`);
   assert.deepEqual(failed, []);
   assert.equal(ended, '');

@@ -45,7 +45,13 @@ function traceMessages(client: Socket, server: Socket, file: string): void {
   });
   onMessages(server, (type, fields) => {
     if (type === 'E') {
-      appendFileSync(file, `-- ERROR ${fields.filter((f) => /^[CM]/.test(f)).map((f) => f.slice(1)).join(' ')}\n`);
+      appendFileSync(
+        file,
+        `-- ERROR ${fields
+          .filter((f) => /^[CM]/.test(f))
+          .map((f) => f.slice(1))
+          .join(' ')}\n`,
+      );
     }
   });
 }
@@ -53,7 +59,11 @@ function traceMessages(client: Socket, server: Socket, file: string): void {
 async function relay(to: NetConnectOpts, stop: () => Promise<void>): Promise<Database> {
   const listener = createServer({ noDelay: true }, (client) => {
     const server = connect(to).setNoDelay();
-    client.on('error', () => server.destroy()).pipe(server).on('error', () => client.destroy()).pipe(client);
+    client
+      .on('error', () => server.destroy())
+      .pipe(server)
+      .on('error', () => client.destroy())
+      .pipe(client);
     if (trace) {
       traceMessages(client, server, trace);
     }

@@ -11,8 +11,12 @@ class Browser {
 
   private async request(path: string, status: number, body?: URLSearchParams): Promise<string> {
     const cookie = [...this.cookies].map((pair) => pair.join('=')).join('; ');
-    const reply =
-      await fetch(this.site + path, { method: body ? 'POST' : 'GET', body, headers: { cookie }, redirect: 'manual' });
+    const reply = await fetch(this.site + path, {
+      method: body ? 'POST' : 'GET',
+      body,
+      headers: { cookie },
+      redirect: 'manual',
+    });
     for (const line of reply.headers.getSetCookie()) {
       const [, name, value] = /^(\w+)=([^;]*)/.exec(line)!;
       this.cookies.set(name, value);
@@ -37,8 +41,13 @@ async function useAdmin(browser: Browser): Promise<void> {
   await browser.submit('auth/group/add/', { name: 'Editors', permissions: '1' });
   assert.match(await browser.submit('auth/group/add/', { name: 'Editors' }, 200), /already exists/);
   await browser.submit('auth/user/add/', { username: 'bob', usable_password: 'false' });
-  await browser.submit('auth/user/2/change/',
-    { username: 'bob', last_name: 'Marley', groups: '1', date_joined_0: '2024-02-29', date_joined_1: '10:00' });
+  await browser.submit('auth/user/2/change/', {
+    username: 'bob',
+    last_name: 'Marley',
+    groups: '1',
+    date_joined_0: '2024-02-29',
+    date_joined_1: '10:00',
+  });
   assert.match(await browser.open('auth/user/'), /2 users/);
   assert.match(await browser.open('auth/user/?q=MARL&groups__id__exact=1&_facets=True'), />bob<[^]*\b1 user\b/);
   assert.match(await browser.open('auth/user/2/history/'), /Changed .*Last name/);
@@ -54,8 +63,11 @@ testExample('Django', { skip: missing('python') }, async (example) => {
   assert.match(example.read('shelf/models.py'), /price = models.DecimalField\(max_digits=6, decimal_places=2,/);
 
   const address = `127.0.0.1:${await freePort()}`;
-  const site = spawn('python', ['manage.py', 'runserver', '--noreload', address],
-    { cwd: example.dir, env: example.env, stdio: 'ignore' });
+  const site = spawn('python', ['manage.py', 'runserver', '--noreload', address], {
+    cwd: example.dir,
+    env: example.env,
+    stdio: 'ignore',
+  });
   try {
     const browser = new Browser(`http://${address}/admin/`);
     await eventually(() => browser.open('login/'), 60_000);

@@ -58,9 +58,11 @@ describe('Durable Streams', { skip: missing(SET), concurrency: true }, () => {
     assert.equal(await alice.value("SELECT body FROM chat.messages WHERE id = 'm1'"), words.join(''));
   });
 
-  test("the AI SDK transport streams a response, and resumes it with a login cookie", async () => {
+  test('the AI SDK transport streams a response, and resumes it with a login cookie', async () => {
     const dir = project();
-    writeFileSync(join(dir, 'chat.mjs'), `
+    writeFileSync(
+      join(dir, 'chat.mjs'),
+      `
       import { createDurableChatTransport, toDurableStreamResponse } from '@durable-streams/aisdk-transport';
       const plain = globalThis.fetch; // a browser adds the cookie by itself
       globalThis.fetch = (url, init = {}) => plain(url,
@@ -83,7 +85,8 @@ describe('Durable Streams', { skip: missing(SET), concurrency: true }, () => {
       page.abort();
       const again = await transport.reconnectToStream({ chatId: 'c' });
       goOn();
-      for await (const part of again) console.log(part.delta);`);
+      for await (const part of again) console.log(part.delta);`,
+    );
     const env = { TOKEN: alice.token, STREAMS: streams };
     assert.equal((await run(process.execPath, ['chat.mjs'], { cwd: dir, env })).stdout, 'Hello\nHello\n again\n');
     assert.equal(await alice.value("SELECT parts -> 1 ->> 'delta' FROM chat.messages WHERE id = 'm2'"), ' again');

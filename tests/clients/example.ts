@@ -35,13 +35,27 @@ export class Example {
   readonly dir = makeTempDir();
   readonly env: NodeJS.ProcessEnv;
 
-  constructor(private readonly section: string, port: number) {
+  constructor(
+    private readonly section: string,
+    port: number,
+  ) {
     this.env = {
-      ...process.env, LANG: 'C.UTF-8', LC_ALL: 'C.UTF-8', TZ: 'UTC', NO_COLOR: '1', PSQLRC: '/dev/null',
-      PGHOST: '127.0.0.1', PGPORT: String(port), PGUSER: 'app', PGPASSWORD: 'SecureKey123!', PGDATABASE: 'kalam',
+      ...process.env,
+      LANG: 'C.UTF-8',
+      LC_ALL: 'C.UTF-8',
+      TZ: 'UTC',
+      NO_COLOR: '1',
+      PSQLRC: '/dev/null',
+      PGHOST: '127.0.0.1',
+      PGPORT: String(port),
+      PGUSER: 'app',
+      PGPASSWORD: 'SecureKey123!',
+      PGDATABASE: 'kalam',
       DATABASE_URL: `postgres://app:SecureKey123!@127.0.0.1:${port}/kalam`,
-      NODE_TEST_CONTEXT: undefined, FORCE_COLOR: undefined,
-      DO_NOT_TRACK: '1', CHECKPOINT_DISABLE: '1', // disables the telemetry of dbt and Prisma
+      NODE_TEST_CONTEXT: undefined,
+      FORCE_COLOR: undefined,
+      DO_NOT_TRACK: '1',
+      CHECKPOINT_DISABLE: '1', // disables the telemetry of dbt and Prisma
     };
     for (const { text } of blocksOf(section)) {
       const name = /^(?:#|\/\/) ([\w./]+\.\w+)\n/.exec(text)?.[1];
@@ -90,7 +104,10 @@ export class Example {
         await this.shell(text);
         continue;
       }
-      for (const [command, ...printed] of text.split(/^\$ /m).slice(1).map((step) => step.split('\n'))) {
+      for (const [command, ...printed] of text
+        .split(/^\$ /m)
+        .slice(1)
+        .map((step) => step.split('\n'))) {
         assert.equal(await this.shell(command), tidy(printed.join('\n')));
       }
     }
@@ -101,8 +118,11 @@ export class Example {
  * Declares a test for a section of the documentation. Before `body` runs, the section's files are written, and the
  * account and table of "Before you begin" are created.
  */
-export function testExample(section: string, options: { name?: string; skip: string | undefined },
-  body: (example: Example) => Promise<void>): void {
+export function testExample(
+  section: string,
+  options: { name?: string; skip: string | undefined },
+  body: (example: Example) => Promise<void>,
+): void {
   test(options.name ?? section, { skip: options.skip ?? Postgres.missing() }, async () => {
     const [account, , table] = blocksOf('Before you begin');
     const database = await startDatabase(account.text);

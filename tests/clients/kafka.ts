@@ -24,11 +24,16 @@ export class Broker extends Kafka {
   private child?: ChildProcess;
 
   static async start(settings = ''): Promise<Broker> {
-    const broker = new Broker(), dir = makeTempDir(), file = join(dir, 'server.properties');
-    const controller = `127.0.0.1:${await freePort()}`, security = 'org.apache.kafka.common.security';
+    const broker = new Broker(),
+      dir = makeTempDir(),
+      file = join(dir, 'server.properties');
+    const controller = `127.0.0.1:${await freePort()}`,
+      security = 'org.apache.kafka.common.security';
     broker.address = `127.0.0.1:${await freePort()}`;
     broker.saslAddress = `127.0.0.1:${await freePort()}`;
-    writeFileSync(file, `
+    writeFileSync(
+      file,
+      `
       process.roles=broker,controller
       node.id=1
       controller.quorum.voters=1@${controller}
@@ -44,9 +49,19 @@ export class Broker extends Kafka {
       transaction.state.log.replication.factor=1
       transaction.state.log.min.isr=1
       transaction.state.log.num.partitions=1
-      ${settings}`);
-    await java('kafka', 'kafka.tools.StorageTool', 'format', '-t', 'a2FsYW1kYi10ZXN0cy0wMQ', '-c', file,
-      '--add-scram', 'SCRAM-SHA-256=[name=app,password=secret]');
+      ${settings}`,
+    );
+    await java(
+      'kafka',
+      'kafka.tools.StorageTool',
+      'format',
+      '-t',
+      'a2FsYW1kYi10ZXN0cy0wMQ',
+      '-c',
+      file,
+      '--add-scram',
+      'SCRAM-SHA-256=[name=app,password=secret]',
+    );
     broker.child = spawn('java', [...javaOptions('kafka'), 'kafka.Kafka', file], { stdio: 'ignore' });
     broker.child.unref();
     process.once('exit', () => broker.stop());

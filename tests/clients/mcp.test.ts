@@ -97,10 +97,17 @@ asyncio.run(main())`;
 const OLD_IMPORTS = `import { Client } from '@modelcontextprotocol/sdk/client/index.js';
   import { StreamableHTTPClientTransport } from '@modelcontextprotocol/sdk/client/streamableHttp.js';`;
 const NEW_IMPORTS = "import { Client, StreamableHTTPClientTransport } from '@modelcontextprotocol/client';";
-const newPython = (mode: string) => python('httpx2', `async with http, mcp.Client(transport, mode="${mode}") as client:
-        await work(client, client.protocol_version)`);
-const oldPython = python('httpx', `async with http, transport as (r, w, _), mcp.ClientSession(r, w) as client:
-        await work(client, (await client.initialize()).protocolVersion)`);
+const newPython = (mode: string) =>
+  python(
+    'httpx2',
+    `async with http, mcp.Client(transport, mode="${mode}") as client:
+        await work(client, client.protocol_version)`,
+  );
+const oldPython = python(
+  'httpx',
+  `async with http, transport as (r, w, _), mcp.ClientSession(r, w) as client:
+        await work(client, (await client.initialize()).protocolVersion)`,
+);
 const CLIENTS = [
   ['TypeScript 1', 'mcp', '2025-11-25', typescript(OLD_IMPORTS, '{}')],
   ['TypeScript 2', 'mcp', '2025-11-25', typescript(NEW_IMPORTS, '{}')],
@@ -113,42 +120,50 @@ const CLIENTS = [
 describe('each official client lists and calls every tool', { concurrency: 2 }, () => {
   CLIENTS.forEach(([clientName, set, version, program], i) =>
     test(`${clientName}, ${version}`, { skip: missing(set) }, async () => {
-    await server.root().all(`CREATE NAMESPACE n${i}; CREATE TOPIC n${i}.jobs`);
-    const scopes = `SCOPE = 'read, write, define, topic', NAMESPACE = 'n${i}'`;
-    const example = exampleOf(set === 'mcp' ? 'From TypeScript' : 'From Python', set,
-      await Agent.create(await server.createUser(`dev${i}`, 'dba'), 'all', scopes));
-    const write = (sql: string, params: unknown[]) => ({ statements: [{ sql, params }], reason: 'a test' });
-    const insert = write('INSERT INTO todo VALUES ($1, $2)', [1, 'Water the plants']);
-    const rows = [[1, 'Water the plants']];
-    const calls: [string, object, object][] = [
-      ['define', { sql: "CREATE TABLE todo (id INT PRIMARY KEY, what TEXT) WITH (TYPE = 'USER')" }, {}],
-      ['write', insert, { rows: 1 }],
-      ['write', write('UPDATE todo SET what = what || $1 WHERE id = 1', ['!']), { rows: 1 }],
-      ['undo', {}, { undone: 1 }],
-      ['schema', { table: 'todo' }, { definition: ['id INT PRIMARY KEY', 'what TEXT'], rows }],
-      ['query', { sql: 'SELECT id, what FROM todo WHERE id = $1', params: [1] }, { rows }],
-      ['query', { sql: 'SELECT waht FROM todo' }, { error: 'SQL_EXECUTION_ERROR' }],
-      ['search', { table: 'todo', text: 'plant' }, { rows }],
-      ['watch', { sql: 'SELECT * FROM todo', since: '0' }, { rows: [['put', ...rows[0]]] }],
-      ['topic', { action: 'send', topic: 'jobs', value: '1' }, { note: 'Done.' }],
-    ];
-    const uri = `kalam://live/n${i}.todo`;
-    Object.assign(example.env, { CALLS: JSON.stringify(calls.map((call) => call.slice(0, 2))), URI: uri });
-    example.write(set === 'mcp' ? 'all.mjs' : 'all.py', program);
-    const seen = JSON.parse(await example.shell(set === 'mcp' ? 'node all.mjs' : 'python all.py')) as Seen;
+      await server.root().all(`CREATE NAMESPACE n${i}; CREATE TOPIC n${i}.jobs`);
+      const scopes = `SCOPE = 'read, write, define, topic', NAMESPACE = 'n${i}'`;
+      const example = exampleOf(
+        set === 'mcp' ? 'From TypeScript' : 'From Python',
+        set,
+        await Agent.create(await server.createUser(`dev${i}`, 'dba'), 'all', scopes),
+      );
+      const write = (sql: string, params: unknown[]) => ({ statements: [{ sql, params }], reason: 'a test' });
+      const insert = write('INSERT INTO todo VALUES ($1, $2)', [1, 'Water the plants']);
+      const rows = [[1, 'Water the plants']];
+      const calls: [string, object, object][] = [
+        ['define', { sql: "CREATE TABLE todo (id INT PRIMARY KEY, what TEXT) WITH (TYPE = 'USER')" }, {}],
+        ['write', insert, { rows: 1 }],
+        ['write', write('UPDATE todo SET what = what || $1 WHERE id = 1', ['!']), { rows: 1 }],
+        ['undo', {}, { undone: 1 }],
+        ['schema', { table: 'todo' }, { definition: ['id INT PRIMARY KEY', 'what TEXT'], rows }],
+        ['query', { sql: 'SELECT id, what FROM todo WHERE id = $1', params: [1] }, { rows }],
+        ['query', { sql: 'SELECT waht FROM todo' }, { error: 'SQL_EXECUTION_ERROR' }],
+        ['search', { table: 'todo', text: 'plant' }, { rows }],
+        ['watch', { sql: 'SELECT * FROM todo', since: '0' }, { rows: [['put', ...rows[0]]] }],
+        ['topic', { action: 'send', topic: 'jobs', value: '1' }, { note: 'Done.' }],
+      ];
+      const uri = `kalam://live/n${i}.todo`;
+      Object.assign(example.env, { CALLS: JSON.stringify(calls.map((call) => call.slice(0, 2))), URI: uri });
+      example.write(set === 'mcp' ? 'all.mjs' : 'all.py', program);
+      const seen = JSON.parse(await example.shell(set === 'mcp' ? 'node all.mjs' : 'python all.py')) as Seen;
 
-    assert.equal(seen.version, version);
-    assert.deepEqual([...seen.tools].sort(), [...new Set(calls.map(([tool]) => tool))].sort());
-    calls.forEach(([, , wanted], k) =>
-      assert.deepEqual(seen.results[k], ['error' in wanted, { ...seen.results[k][1], ...wanted }]));
-    assert.ok(seen.resources.includes(uri));
-    assert.deepEqual(seen.templates, ['kalam://live/{table}{?since}']);
-    assert.deepEqual(JSON.parse(seen.read).rows, [['put', ...rows[0]]]);
-    assert.equal(seen.notified, version >= '2026' ? uri : null);
-  }));
+      assert.equal(seen.version, version);
+      assert.deepEqual([...seen.tools].sort(), [...new Set(calls.map(([tool]) => tool))].sort());
+      calls.forEach(([, , wanted], k) =>
+        assert.deepEqual(seen.results[k], ['error' in wanted, { ...seen.results[k][1], ...wanted }]),
+      );
+      assert.ok(seen.resources.includes(uri));
+      assert.deepEqual(seen.templates, ['kalam://live/{table}{?since}']);
+      assert.deepEqual(JSON.parse(seen.read).rows, [['put', ...rows[0]]]);
+      assert.equal(seen.notified, version >= '2026' ? uri : null);
+    }),
+  );
 });
 
-for (const [section, set] of [['From TypeScript', 'mcp'], ['From Python', 'mcp-python']]) {
+for (const [section, set] of [
+  ['From TypeScript', 'mcp'],
+  ['From Python', 'mcp-python'],
+]) {
   test(`docs/guides/mcp.md: ${section}`, { skip: missing(set) }, async () => await exampleOf(section, set).run());
 }
 
@@ -164,9 +179,12 @@ test('the definitions of the six tools use fewer than 1,200 tokens', { skip: mis
 // The suite sends no token, so a preloaded module adds one to every request.
 test('the applicable scenarios of the MCP conformance suite pass', { skip: missing('mcp') }, async () => {
   const example = exampleOf('From TypeScript', 'mcp');
-  example.write('token.mjs', `import { subscribe } from 'node:diagnostics_channel';
+  example.write(
+    'token.mjs',
+    `import { subscribe } from 'node:diagnostics_channel';
     subscribe('undici:request:create', ({ request }) =>
-      request.addHeader('authorization', 'Bearer ' + process.env.MCP_TOKEN));`);
+      request.addHeader('authorization', 'Bearer ' + process.env.MCP_TOKEN));`,
+  );
   const suite = 'node --import ./token.mjs node_modules/@modelcontextprotocol/conformance/dist/index.js';
   const summary = await example.shell(`${suite} server --url $MCP_URL || true`);
   for (const scenario of ['server-initialize', 'ping', 'tools-list', 'resources-list', 'dns-rebinding-protection']) {

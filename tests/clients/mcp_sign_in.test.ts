@@ -25,9 +25,12 @@ function newProvider() {
   return {
     stored,
     redirectUrl: REDIRECT_URI,
-    clientMetadata: { client_name: 'Official', redirect_uris: [REDIRECT_URI],
+    clientMetadata: {
+      client_name: 'Official',
+      redirect_uris: [REDIRECT_URI],
       token_endpoint_auth_method: 'client_secret_post',
-      grant_types: ['authorization_code', 'refresh_token'] },
+      grant_types: ['authorization_code', 'refresh_token'],
+    },
     clientInformation: () => stored.client,
     saveClientInformation: keep('client'),
     tokens: () => stored.tokens,
@@ -75,8 +78,10 @@ for (const { name, modules, options } of eras) {
     await assert.rejects(reader.callTool(write), 'a 403 response must start a new authorization');
     const writer = await signIn(['write']);
     assert.equal((await writer.callTool(write)).structuredContent.rows, 1);
-    assert.deepEqual(await alice.rows('SELECT scope FROM system.tokens ORDER BY created_at'),
-      [['read'], ['read, write']]);
+    assert.deepEqual(await alice.rows('SELECT scope FROM system.tokens ORDER BY created_at'), [
+      ['read'],
+      ['read, write'],
+    ]);
 
     const env = { KALAMDB_TOKEN: (await Agent.create(alice)).secret, KALAMDB_URL: server.url };
     const piped = await connect(new sdk.StdioClientTransport({ command: cliBinary, args: ['mcp'], env }));

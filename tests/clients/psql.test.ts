@@ -25,8 +25,10 @@ for (const { version, binDir, skip } of versions) {
     assert.match(await psql('\\l'), /^kalam\|/m);
     assert.match(await psql('\\d+ cheap'), /^title\|text\|/);
     assert.match(await psql('\\d+ books'), /^price\|numeric\(6,2\)\|/m);
-    assert.equal(await example.shell(`echo 'SELECT id, price FROM books \\gdesc' | psql -At`),
-      'id|integer\nprice|numeric(6,2)');
+    assert.equal(
+      await example.shell(`echo 'SELECT id, price FROM books \\gdesc' | psql -At`),
+      'id|integer\nprice|numeric(6,2)',
+    );
     await assert.rejects(psql('SELECT nope FROM books'), /LINE 1: SELECT nope FROM books\n {15}\^/);
   });
 }

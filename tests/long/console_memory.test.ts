@@ -16,10 +16,11 @@ const server = await startServer();
 async function heapOf(page: Page): Promise<number> {
   const debug = await page.context().newCDPSession(page);
   await debug.send('HeapProfiler.enable');
-  for (let i = 0; i < 3; i++) { // Objects with finalizers need an additional collection.
+  for (let i = 0; i < 3; i++) {
+    // Objects with finalizers need an additional collection.
     await debug.send('HeapProfiler.collectGarbage');
   }
-  const { usedSize } = await debug.send('Runtime.getHeapUsage') as { usedSize: number };
+  const { usedSize } = (await debug.send('Runtime.getHeapUsage')) as { usedSize: number };
   await debug.detach();
   return usedSize;
 }

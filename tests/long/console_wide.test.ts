@@ -56,7 +56,7 @@ test('a table with 1,000 columns scrolls about as smoothly as one with three', a
   await page.keyboard.press('End');
   await cell(page, '7').and(page.locator('.chosen')).waitFor();
   assert.equal(await cell(page, '7').getAttribute('aria-colindex'), '1000');
-  assert.ok(await page.getByRole('gridcell').count() < 1500);
+  assert.ok((await page.getByRole('gridcell').count()) < 1500);
   await page.keyboard.type('-1');
   await grid.evaluate((one) => (one.scrollLeft = 0)); // The edit must survive when its cell scrolls out of view.
   await cell(page, '1').first().waitFor();

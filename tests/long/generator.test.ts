@@ -48,7 +48,8 @@ test('no statement crashes the server or delays another user', { timeout: RUN_MS
   let end = Date.now() + RUN_MS;
   const worker = new Worker(neighborScript, { eval: true, workerData: { url, token, end } });
   const timed = once(worker, 'message');
-  t.after(async () => { // After a failure, the other clients stop too.
+  t.after(async () => {
+    // After a failure, the other clients stop too.
     end = 0;
     await Promise.all([worker.terminate(), server.kill()]);
   });
@@ -75,8 +76,10 @@ test('no statement crashes the server or delays another user', { timeout: RUN_MS
 
   const sorted = (durations as number[]).sort((a, b) => a - b);
   const [median, p99, longest] = [0.5, 0.99, 1].map((share) => sorted[Math.ceil(share * sorted.length) - 1].toFixed(1));
-  console.log(`${sent} statements, ${succeeded} without an error; ${sorted.length} INSERTs of the second user: ` +
-    `median ${median} ms, p99 ${p99} ms, longest ${longest} ms`);
+  console.log(
+    `${sent} statements, ${succeeded} without an error; ${sorted.length} INSERTs of the second user: ` +
+      `median ${median} ms, p99 ${p99} ms, longest ${longest} ms`,
+  );
   assert.ok(succeeded > sent / 10, 'too few statements reached execution');
   assert.ok(isSanitized || Number(p99) < 50, `p99 is ${p99} ms`);
 });

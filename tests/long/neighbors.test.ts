@@ -14,9 +14,11 @@ before(async () => {
   all = await Neighbors.open();
   const root = all.server.root();
   await root.message(
-    "CREATE TABLE n.texts (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), text TEXT) WITH (TYPE = 'USER')");
+    "CREATE TABLE n.texts (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), text TEXT) WITH (TYPE = 'USER')",
+  );
   await root.message(
-    "CREATE TABLE n.docs (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), doc JSON) WITH (TYPE = 'USER')");
+    "CREATE TABLE n.docs (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), doc JSON) WITH (TYPE = 'USER')",
+  );
   await root.message("CREATE TABLE n.many (id BIGINT PRIMARY KEY, v INT, text TEXT) WITH (TYPE = 'USER')");
 });
 after(async () => {
@@ -32,16 +34,14 @@ async function repeat(late: () => boolean, statements: string[]): Promise<void> 
 }
 
 test('writes with expensive expressions do not delay another user', async () => {
-  await all.during(
-    'costly expressions',
-    (late) => repeat(late,
-      [
-        "INSERT INTO n.texts (text) VALUES (regexp_replace(repeat('a', 800), '(a+?)$', 'x'))",
-        "INSERT INTO n.texts (text) SELECT 'x' WHERE repeat('a', 100000) LIKE '%' || repeat('a_', 2500) || 'b%'",
-        "INSERT INTO n.texts (text) VALUES (CASE WHEN repeat('a', 100000) LIKE '%' || repeat('a', " +
-          "5000) || 'b%' THEN 'x' END)",
-        "INSERT INTO n.texts (text) VALUES (btrim(repeat('a', 1000000), repeat('b', 10000) || 'a'))",
-      ]),
+  await all.during('costly expressions', (late) =>
+    repeat(late, [
+      "INSERT INTO n.texts (text) VALUES (regexp_replace(repeat('a', 800), '(a+?)$', 'x'))",
+      "INSERT INTO n.texts (text) SELECT 'x' WHERE repeat('a', 100000) LIKE '%' || repeat('a_', 2500) || 'b%'",
+      "INSERT INTO n.texts (text) VALUES (CASE WHEN repeat('a', 100000) LIKE '%' || repeat('a', " +
+        "5000) || 'b%' THEN 'x' END)",
+      "INSERT INTO n.texts (text) VALUES (btrim(repeat('a', 1000000), repeat('b', 10000) || 'a'))",
+    ]),
   );
 });
 
@@ -50,10 +50,12 @@ test('a live query with an expensive filter does not delay another user', async 
   socket.subscribe('a', "SELECT id FROM n.texts WHERE regexp_replace(text, '(a+?)$', 'x') = 'x'");
   socket.subscribe('b', "SELECT id FROM n.texts WHERE text LIKE '%' || repeat('a_', 2500) || 'b%'");
   await socket.take(2);
-  await all.during('a costly filter', (late) => repeat(late, [
-    `INSERT INTO n.texts (text) VALUES ('${'a'.repeat(800)}')`,
-    `INSERT INTO n.texts (text) VALUES ('${'a'.repeat(20000)}')`
-  ]));
+  await all.during('a costly filter', (late) =>
+    repeat(late, [
+      `INSERT INTO n.texts (text) VALUES ('${'a'.repeat(800)}')`,
+      `INSERT INTO n.texts (text) VALUES ('${'a'.repeat(20000)}')`,
+    ]),
+  );
   await socket.find((m) => m.subscription_id === 'b' && /is too expensive to evaluate/.test(JSON.stringify(m)));
   await socket.close();
 });
@@ -61,7 +63,8 @@ test('a live query with an expensive filter does not delay another user', async 
 test('hundreds of live queries with filters just below the cost limit do not delay another user', async () => {
   const root = all.server.root();
   await root.message(
-    "CREATE TABLE n.news (id INT PRIMARY KEY, text TEXT) WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PUBLIC')");
+    "CREATE TABLE n.news (id INT PRIMARY KEY, text TEXT) WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PUBLIC')",
+  );
   const socket = await Socket.open(all.bad);
   for (let i = 0; i < 300; i++) {
     socket.subscribe(`s${i}`, `SELECT id FROM n.news WHERE md5(repeat(text, 20)) = '${i}' OR id = ${-1 - i}`);
@@ -81,10 +84,11 @@ test('hundreds of live queries with filters just below the cost limit do not del
 
 test('transactions with an expensive join do not delay another user', async () => {
   await all.bad.ok("INSERT INTO n.docs (id, doc) SELECT i, '{}' FROM generate_series(1, 20000) AS g(i)");
-  await all.during(
-    'heavy transactions',
-    (late) => repeat(late, ["BEGIN; INSERT INTO n.texts (text) VALUES ('x'); SELECT COUNT(*) FROM n.docs a " +
-      "JOIN n.docs b ON a.id + b.id > 0; COMMIT"]),
+  await all.during('heavy transactions', (late) =>
+    repeat(late, [
+      "BEGIN; INSERT INTO n.texts (text) VALUES ('x'); SELECT COUNT(*) FROM n.docs a " +
+        'JOIN n.docs b ON a.id + b.id > 0; COMMIT',
+    ]),
   );
 });
 
@@ -98,7 +102,9 @@ test('writes of tens of thousands of rows delay another user only while they com
     await all.during(what, async () => void (await root.all(`SET statement_timeout = 60000; ${sql}`)), 0, 0.75);
   }
   assert.deepEqual(
-    await root.rows('SELECT COUNT(*), MIN(id), SUM(v) FROM n.many'), [[70000, 30001, 0]].map((r) => r.map(String)));
+    await root.rows('SELECT COUNT(*), MIN(id), SUM(v) FROM n.many'),
+    [[70000, 30001, 0]].map((r) => r.map(String)),
+  );
 });
 
 test('plain and compressed request bodies of 9 MB do not delay another user', async () => {
@@ -106,18 +112,20 @@ test('plain and compressed request bodies of 9 MB do not delay another user', as
   const packed = gzipSync(body);
   const headers = { authorization: `Bearer ${all.bad.token}`, 'content-type': 'application/json' };
   await all.during('long bodies', async (late) => {
-    await Promise.all(Array.from({ length: 12 }, async (_, i) => {
-      const gzip = i > 1; // Compress most bodies, because sending them uncompressed would overload the test process.
-      const init = {
-        method: 'POST',
-        headers: { ...headers, ...(gzip ? { 'content-encoding': 'gzip' } : {}) },
-        body: gzip ? packed : body
-      };
-      while (!late()) {
-        const reply = await fetch(`${all.server.url}/v1/api/sql`, init);
-        assert.match(await reply.text(), /SQL query too long|memory/);
-      }
-    }));
+    await Promise.all(
+      Array.from({ length: 12 }, async (_, i) => {
+        const gzip = i > 1; // Compress most bodies, because sending them uncompressed would overload the test process.
+        const init = {
+          method: 'POST',
+          headers: { ...headers, ...(gzip ? { 'content-encoding': 'gzip' } : {}) },
+          body: gzip ? packed : body,
+        };
+        while (!late()) {
+          const reply = await fetch(`${all.server.url}/v1/api/sql`, init);
+          assert.match(await reply.text(), /SQL query too long|memory/);
+        }
+      }),
+    );
   });
 });
 
@@ -127,19 +135,25 @@ test('reading and writing rows of 9 MB by key does not delay another user', asyn
   }
   const each = async (late: () => boolean, sql: (id: number) => string) =>
     void (await Promise.all(Array.from({ length: 8 }, (_, i) => repeat(late, [sql(i + 1)]))));
-  await all.during(
-    'large rows read', (late) => each(late, (id) => `SELECT length(text) FROM n.texts WHERE id = ${id}`));
+  await all.during('large rows read', (late) =>
+    each(late, (id) => `SELECT length(text) FROM n.texts WHERE id = ${id}`),
+  );
   await all.during(
     'large rows written',
-    (late) => each(late, (id) => `UPDATE n.texts SET text = right(text, 8999999) || 'x' WHERE id = ${id}`), 2000, 0.2);
+    (late) => each(late, (id) => `UPDATE n.texts SET text = right(text, 8999999) || 'x' WHERE id = ${id}`),
+    2000,
+    0.2,
+  );
   assert.deepEqual(
     await all.bad.rows('SELECT id, length(text) FROM n.texts WHERE id <= 8 ORDER BY id'),
-    Array.from({ length: 8 }, (_, i) => [String(i + 1), 9000000]));
+    Array.from({ length: 8 }, (_, i) => [String(i + 1), 9000000]),
+  );
   await all.bad.ok('DELETE FROM n.texts WHERE id <= 8');
 });
 
 test('more expensive SELECTs than threads do not delay another user', async () => {
-  const heavy = 'SELECT COUNT(*) FROM generate_series(1, 1000000) a(x), generate_series(1, 1000000) b(y) ' +
+  const heavy =
+    'SELECT COUNT(*) FROM generate_series(1, 1000000) a(x), generate_series(1, 1000000) b(y) ' +
     'WHERE (x * y) % 1000003 = 7';
   await all.during('heavy SELECTs', async (late) => {
     const requests = Array.from({ length: 12 }, () => all.bad.fail(heavy, undefined, /timeout/));
@@ -159,10 +173,16 @@ test('more expensive SELECTs than threads do not delay another user', async () =
 
 test('large responses that are never read do not delay another user', async () => {
   await all.during('unread responses', async () => {
-    const requests = await Promise.all(Array.from(
-      { length: 24 }, () => postWithoutReading(all.bad, "SELECT repeat('x', 500000) FROM generate_series(1, 120)")));
+    const requests = await Promise.all(
+      Array.from({ length: 24 }, () =>
+        postWithoutReading(all.bad, "SELECT repeat('x', 500000) FROM generate_series(1, 120)"),
+      ),
+    );
     requests.forEach((a) => a.socket.destroy());
-    assert.ok(requests.some((a) => a.status === 200), "requests within the user's share of memory must succeed");
+    assert.ok(
+      requests.some((a) => a.status === 200),
+      "requests within the user's share of memory must succeed",
+    );
   });
 });
 
@@ -172,15 +192,17 @@ test('a subscription to 12 MB that is read at 16 KB/s does not block an erasure'
   const root = all.server.root();
   const victim = await all.server.createUser('victim');
   await victim.ok("INSERT INTO n.short VALUES (1, 'to be forgotten')");
-  await all.bad.ok("INSERT INTO n.texts (text) SELECT repeat(md5(i::TEXT), 30) FROM generate_series(1, 12000) AS g(i)");
+  await all.bad.ok('INSERT INTO n.texts (text) SELECT repeat(md5(i::TEXT), 30) FROM generate_series(1, 12000) AS g(i)');
   const line = await Throttle.start(all.bad, 16_000);
   const socket = await Socket.open(line.client(all.bad), { path: '/v1/ws?compress=false' });
   socket.subscribe('slow', 'SELECT * FROM n.texts', {});
   await socket.take(1);
   await root.ok("DROP USER 'victim' IMMEDIATELY");
-  await eventually(async () => assert.ok(
-    (await root.objects("SELECT done_at FROM system.erasures WHERE user_id = 'victim'"))[0]?.done_at),
-    30_000);
+  await eventually(
+    async () =>
+      assert.ok((await root.objects("SELECT done_at FROM system.erasures WHERE user_id = 'victim'"))[0]?.done_at),
+    30_000,
+  );
   assert.equal(socket.closed, undefined);
   line.stop();
 });

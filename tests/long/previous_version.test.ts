@@ -67,14 +67,17 @@ async function fill(server: Server): Promise<void> {
 
 /** Returns everything that each user can read. */
 async function contents(server: Server): Promise<unknown[]> {
-  return await Promise.all(USERS.map(async (name) => {
-    const user = await server.login(name);
-    const file = await reference(user, 'SELECT f FROM app.files');
-    const reply = await fetch(`${server.url}/v1/files/app/files/${file.sub}/${storedName(file)}`,
-      { headers: { authorization: `Bearer ${user.token}` } });
-    assert.equal(await reply.text(), `a file of ${name}`);
-    return await Promise.all(QUERIES.map((sql) => user.rows(sql)));
-  }));
+  return await Promise.all(
+    USERS.map(async (name) => {
+      const user = await server.login(name);
+      const file = await reference(user, 'SELECT f FROM app.files');
+      const reply = await fetch(`${server.url}/v1/files/app/files/${file.sub}/${storedName(file)}`, {
+        headers: { authorization: `Bearer ${user.token}` },
+      });
+      assert.equal(await reply.text(), `a file of ${name}`);
+      return await Promise.all(QUERIES.map((sql) => user.rows(sql)));
+    }),
+  );
 }
 
 async function assertConstraintsHold(server: Server): Promise<void> {
@@ -93,7 +96,8 @@ for (const end of ['stop', 'kill'] as const) {
   test(`an earlier version's data directory opens with the same values after ${end}`, async () => {
     const server = await Server.start({ binary: previous, config });
     await fill(server);
-    const root = server.root(), ann = await server.login('ann');
+    const root = server.root(),
+      ann = await server.login('ann');
     const token = String((await ann.rows("CREATE TOKEN 'agent' WITH (SCOPE = 'read, write')"))[0].at(-1));
     const timestamp = await root.value('SELECT NOW()::TEXT');
     const expected = await contents(server);
@@ -117,7 +121,8 @@ for (const end of ['stop', 'kill'] as const) {
 }
 
 test("an earlier version's backup is restored with the same values", async () => {
-  const old = await Server.start({ binary: previous, config }), backup = join(makeStorageDir(), 'backup');
+  const old = await Server.start({ binary: previous, config }),
+    backup = join(makeStorageDir(), 'backup');
   await fill(old);
   const expected = await contents(old);
   await runJob(old.root(), `BACKUP DATABASE TO '${backup}'`);
@@ -135,12 +140,22 @@ test('a cluster is upgraded and downgraded by restarting all nodes, and a mixed 
   await untilHealthy(nodes);
   await makeLeader(nodes[0]);
   await fill(nodes[0]);
-  const expected = await contents(nodes[0]), acknowledged: number[] = [];
-  let done = false, erased = 0;
+  const expected = await contents(nodes[0]),
+    acknowledged: number[] = [];
+  let done = false,
+    erased = 0;
   t.after(() => (done = true));
   const writer = (async () => {
-    for (let id = 0; !done; id++, await sleep(10)) { // the pause leaves CPU time for the restarting nodes
-      if ((await nodes[id % 3].root().sql(`INSERT INTO app.load VALUES (${id})`).catch(() => null))?.http === 200) {
+    for (let id = 0; !done; id++, await sleep(10)) {
+      // the pause leaves CPU time for the restarting nodes
+      if (
+        (
+          await nodes[id % 3]
+            .root()
+            .sql(`INSERT INTO app.load VALUES (${id})`)
+            .catch(() => null)
+        )?.http === 200
+      ) {
         acknowledged.push(id);
       }
     }
@@ -150,13 +165,16 @@ test('a cluster is upgraded and downgraded by restarting all nodes, and a mixed 
   // records.
   async function exercise(leader: Server): Promise<void> {
     await makeLeader(leader);
-    const name = `leaver${++erased}`, id = 100 + erased;
+    const name = `leaver${++erased}`,
+      id = 100 + erased;
     const user = await eventually(() => leader.createUser(name));
     await user.all(`INSERT INTO app.rooms VALUES (${id}, '${name}'); INSERT INTO app.posts VALUES (${id}, ${id});
       INSERT INTO app.notes (body) VALUES ('x'); INSERT INTO app.typing VALUES (2); DELETE FROM app.typing WHERE TRUE`);
     await leader.root().ok(`DROP USER '${name}' IMMEDIATELY`);
-    await eventually(async () => assert.equal(
-      await leader.root().value('SELECT count(done_at) FROM system.erasures'), String(erased)), 60_000);
+    await eventually(
+      async () => assert.equal(await leader.root().value('SELECT count(done_at) FROM system.erasures'), String(erased)),
+      60_000,
+    );
     await assertSameData(nodes);
     for (const node of nodes) {
       assert.deepEqual(await eventually(() => contents(node)), expected);
@@ -191,6 +209,9 @@ test('a cluster is upgraded and downgraded by restarting all nodes, and a mixed 
   done = true;
   await writer;
   const stored = new Set((await nodes[2].root().rows('SELECT id FROM app.load LIMIT 1000000')).flat());
-  assert.deepEqual(acknowledged.filter((id) => !stored.has(id)), []);
+  assert.deepEqual(
+    acknowledged.filter((id) => !stored.has(id)),
+    [],
+  );
   await assertConstraintsHold(nodes[2]);
 });

@@ -11,8 +11,10 @@ const sourceLocations: Plugin = {
   setup(bundler) {
     bundler.onLoad({ filter: /\.tsx?$/ }, async ({ path }) => {
       const meta = { url: pathToFileURL(path).href, dirname: dirname(path), filename: path };
-      const contents = (await readFile(path, 'utf8'))
-        .replace(/\bimport\.meta\.(url|dirname|filename)\b/g, (_, key: keyof typeof meta) => JSON.stringify(meta[key]));
+      const contents = (await readFile(path, 'utf8')).replace(
+        /\bimport\.meta\.(url|dirname|filename)\b/g,
+        (_, key: keyof typeof meta) => JSON.stringify(meta[key]),
+      );
       return { contents, loader: path.endsWith('x') ? 'tsx' : 'ts' };
     });
   },

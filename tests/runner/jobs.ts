@@ -50,7 +50,9 @@ function countNodeTests(output: string): Counts {
 }
 
 function filesIn(directory: string, pattern: RegExp): string[] {
-  return readdirSync(directory, { recursive: true, encoding: 'utf8' }).filter((file) => pattern.test(file)).sort();
+  return readdirSync(directory, { recursive: true, encoding: 'utf8' })
+    .filter((file) => pattern.test(file))
+    .sort();
 }
 
 // Returns the jobs that CMake registers: the unit tests, the fuzz corpora and the simulator.
@@ -63,8 +65,12 @@ function nativeJobs(build: string): Job[] {
 function sqlJobs(bundles: string): Job[] {
   const source = 'tests/sql/run.ts';
   const program = bundlePath(bundles, source);
-  const job = (name: string, argument: string): Job =>
-    ({ name: `sql/${name}`, source, command: [...NODE, program, argument], count: countSummaryLine });
+  const job = (name: string, argument: string): Job => ({
+    name: `sql/${name}`,
+    source,
+    command: [...NODE, program, argument],
+    count: countSummaryLine,
+  });
   const files = filesIn('tests/sql', /\.(slt|test)$/);
   return [job('runner', '--self-test'), ...files.map((file) => job(file.replace(/\.\w+$/, ''), `tests/sql/${file}`))];
 }

@@ -131,18 +131,24 @@ const durations = JSON.parse(readFileSync(DURATIONS, 'utf8')) as Record<string, 
 jobs.sort((a, b) => (durations[b.name] ?? UNKNOWN_SECONDS) - (durations[a.name] ?? UNKNOWN_SECONDS));
 
 await compile(bundles, [...new Set(jobs.flatMap(({ source }) => source ?? []))]);
-await runAll(jobs, async (job) => {
-  const outcome = await runJob(job, settings);
-  durations[job.name] = Math.round(outcome.seconds);
-  report(job, outcome, jobs.length);
-}, options.jobs === undefined ? undefined : Number(options.jobs));
+await runAll(
+  jobs,
+  async (job) => {
+    const outcome = await runJob(job, settings);
+    durations[job.name] = Math.round(outcome.seconds);
+    report(job, outcome, jobs.length);
+  },
+  options.jobs === undefined ? undefined : Number(options.jobs),
+);
 
 if (options.record) {
   const known = findJobs(build, bundles, false).map(({ name }) => [name, durations[name]]);
   writeFileSync(DURATIONS, `${JSON.stringify(Object.fromEntries(known), null, 2)}\n`);
 }
-console.log(`\n${jobs.length} jobs took ${Math.round(performance.now() / 1000)} s and ` +
-  `${Math.round(total.cpuSeconds)} s of CPU time. Their output is in ${settings.logs}.`);
+console.log(
+  `\n${jobs.length} jobs took ${Math.round(performance.now() / 1000)} s and ` +
+    `${Math.round(total.cpuSeconds)} s of CPU time. Their output is in ${settings.logs}.`,
+);
 failures.forEach((failure) => console.log(`FAIL ${failure}`));
 if (total.skipped > 0) {
   console.log(`${total.skipped} skipped`);

@@ -61,8 +61,11 @@ export async function runJob(job: Job, { logs, scratch, timeoutSeconds }: Settin
   const fd = openSync(log, 'w');
   const start = performance.now();
   // The shell's `times` reports the processor time of the job and its children.
-  const child = spawn('sh', ['-c', '"$@" 3>&-; status=$?; times >&3; exit $status', 'sh', ...job.command],
-    { detached: true, stdio: ['ignore', fd, fd, 'pipe'], env: { ...process.env, TMPDIR } });
+  const child = spawn('sh', ['-c', '"$@" 3>&-; status=$?; times >&3; exit $status', 'sh', ...job.command], {
+    detached: true,
+    stdio: ['ignore', fd, fd, 'pipe'],
+    env: { ...process.env, TMPDIR },
+  });
   closeSync(fd);
   groups.set(child.pid!, TMPDIR);
 

@@ -32,10 +32,14 @@ class Script {
     this.entries.push({ sql, types, sort, label, before });
   }
   write(name: string): void {
-    const input =
-      this.entries.map((e) => `${e.before?.includes('onlyif mysql') ? '' : e.sql};\n.print "\\036"\n`).join('');
-    const done = spawnSync('sqlite3', ['-batch', '-list', '-separator', separator, '-nullvalue', null_, ':memory:'],
-      { input, encoding: 'utf8', maxBuffer: 1 << 28 });
+    const input = this.entries
+      .map((e) => `${e.before?.includes('onlyif mysql') ? '' : e.sql};\n.print "\\036"\n`)
+      .join('');
+    const done = spawnSync('sqlite3', ['-batch', '-list', '-separator', separator, '-nullvalue', null_, ':memory:'], {
+      input,
+      encoding: 'utf8',
+      maxBuffer: 1 << 28,
+    });
     if (done.status !== 0 || done.stderr !== '') {
       throw new Error(`sqlite3: ${done.stderr}`);
     }
@@ -47,17 +51,24 @@ class Script {
       }
       // sqlite3 does not run a MySQL-only query, so use the output of the portable variant that follows it.
       const output = e.before?.includes('onlyif mysql') ? outputs[i + 1] : outputs[i];
-      const rows = output.split('\n').slice(0, -1).map((l) => l.split(separator).map((v, k) => value(v, e.types![k])));
+      const rows = output
+        .split('\n')
+        .slice(0, -1)
+        .map((l) => l.split(separator).map((v, k) => value(v, e.types![k])));
       if (e.sort === 'rowsort') {
         rows.sort(byValues);
       }
       const values = e.sort === 'valuesort' ? rows.flat().sort() : rows.flat();
       const shown = values.length > hashThreshold ? [`${values.length} values hashing to ${hash(values)}`] : values;
-      return `${head}query ${e.types} ${e.sort}${e.label === undefined ? '' : ` ${e.label}`}\n${e.sql}\n----\n` +
-        `${shown.map((v) => `${v}\n`).join('')}`;
+      return (
+        `${head}query ${e.types} ${e.sort}${e.label === undefined ? '' : ` ${e.label}`}\n${e.sql}\n----\n` +
+        `${shown.map((v) => `${v}\n`).join('')}`
+      );
     });
-    writeFileSync(join(import.meta.dirname, 'public', name),
-      `# ${this.title}\n\nhash-threshold ${hashThreshold}\n\n${records.join('\n')}`);
+    writeFileSync(
+      join(import.meta.dirname, 'public', name),
+      `# ${this.title}\n\nhash-threshold ${hashThreshold}\n\n${records.join('\n')}`,
+    );
     console.log(`${name}: ${this.entries.length} records`);
   }
 }
@@ -115,15 +126,17 @@ function expressions(random: Random): void {
     () => `(${random.pick(columns)}>${random.pick(columns)} OR ${random.pick(columns)}<${random.range(110, 240)})`,
     () => `NOT (${random.pick(columns)}>${random.range(110, 240)})`,
     () => `c>(SELECT avg(c) FROM t1)`,
-    () => `${random.pick(columns)} NOT IN (SELECT a FROM t1 AS x WHERE x.a IS NOT NULL AND ` +
+    () =>
+      `${random.pick(columns)} NOT IN (SELECT a FROM t1 AS x WHERE x.a IS NOT NULL AND ` +
       `x.a<${random.range(110, 240)})`,
   ];
   for (let i = 0; i < 400; i++) {
     const n = random.range(1, 7);
     const list = times(n, () => random.pick(numbers)());
-    const where = random.chance(0.7) ? `\n WHERE ` +
-        times(random.range(1, 3), () => random.pick(conditions)()).join(`\n   ${random.pick(['AND', 'OR'])} `) :
-          '';
+    const where = random.chance(0.7)
+      ? `\n WHERE ` +
+        times(random.range(1, 3), () => random.pick(conditions)()).join(`\n   ${random.pick(['AND', 'OR'])} `)
+      : '';
     const select = `SELECT ${list.join(',\n       ')}\n  FROM t1${where}`;
     const label = `label-${i}`;
     if (random.chance(0.5)) {
@@ -156,7 +169,12 @@ function joins(random: Random): void {
       () => `x${t} LIKE '%row ${random.range(1, 2)}%'`,
     ])();
   for (let i = 0; i < 120; i++) {
-    const [p, q] = random.pick([[1, 2], [2, 3], [1, 3], [3, 1]]);
+    const [p, q] = random.pick([
+      [1, 2],
+      [2, 3],
+      [1, 3],
+      [3, 1],
+    ]);
     const on = `${column(p)}=${column(q)}`;
     const kind = random.int(6);
     const more = `(${condition(p)}) AND (${condition(q)})`;
@@ -166,29 +184,49 @@ function joins(random: Random): void {
       script.query('TT', 'rowsort', `SELECT x${p},x${q}\n  FROM t${q} JOIN t${p} ON ${on}\n WHERE ${more}`, label);
     } else if (kind === 1) {
       script.query(
-        'TTI', 'rowsort', `SELECT x${p},x${q},${column(q)} FROM t${p} LEFT JOIN t${q} ON ${on} AND ${condition(q)}`);
+        'TTI',
+        'rowsort',
+        `SELECT x${p},x${q},${column(q)} FROM t${p} LEFT JOIN t${q} ON ${on} AND ${condition(q)}`,
+      );
     } else if (kind === 2) {
       const label = `in-${i}`;
       const c = column(q);
       const d = column(p);
       const inner = condition(q);
       script.query(
-        'T', 'rowsort', `SELECT x${p} FROM t${p} WHERE ${d} IN (SELECT ${c} FROM t${q} WHERE ${inner})`, label);
-      script.query('T', 'rowsort',
-        `SELECT x${p} FROM t${p} WHERE EXISTS (SELECT 1 FROM t${q} WHERE ${c}=${d} AND (${inner}))`, label);
+        'T',
+        'rowsort',
+        `SELECT x${p} FROM t${p} WHERE ${d} IN (SELECT ${c} FROM t${q} WHERE ${inner})`,
+        label,
+      );
+      script.query(
+        'T',
+        'rowsort',
+        `SELECT x${p} FROM t${p} WHERE EXISTS (SELECT 1 FROM t${q} WHERE ${c}=${d} AND (${inner}))`,
+        label,
+      );
     } else if (kind === 3) {
       const op = random.pick(['UNION', 'UNION ALL', 'INTERSECT', 'EXCEPT']);
-      script.query('I', 'valuesort',
+      script.query(
+        'I',
+        'valuesort',
         `SELECT ${column(p)} FROM t${p} WHERE ${condition(p)}\n${op}\nSELECT ${column(q)} FROM t${q} WHERE ` +
-          `${condition(q)}`);
+          `${condition(q)}`,
+      );
     } else if (kind === 4) {
-      script.query('TTT', 'valuesort',
+      script.query(
+        'TTT',
+        'valuesort',
         `SELECT x3,x1,x2\n  FROM t1, t2, t3\n WHERE ${column(1)}=${column(2)}\n   AND ${column(2)}=${column(3)}` +
-          `\n   AND (${condition(1)})`);
+          `\n   AND (${condition(1)})`,
+      );
     } else {
-      script.query('IIR', 'rowsort',
+      script.query(
+        'IIR',
+        'rowsort',
         `SELECT ${column(p)}, count(*), avg(${column(q)}) FROM t${p} INNER JOIN t${q} ON ${on} GROUP BY 1 ` +
-          `HAVING count(*)>=${random.range(1, 3)}`);
+          `HAVING count(*)>=${random.range(1, 3)}`,
+      );
     }
   }
   script.write('joins.test');
@@ -199,8 +237,21 @@ function joins(random: Random): void {
 function wordy(random: Random): void {
   const script = new Script('Signs, parentheses, aliases, casts and aggregates, at length');
   const rows = [
-    [[97, 1, 99], [15, 81, 47], [87, 21, 10]], [[51, 14, 96], [85, 5, 59], [91, 47, 68]],
-    [[64, 77, 40], [75, 67, 58], [46, 51, 23]]
+    [
+      [97, 1, 99],
+      [15, 81, 47],
+      [87, 21, 10],
+    ],
+    [
+      [51, 14, 96],
+      [85, 5, 59],
+      [91, 47, 68],
+    ],
+    [
+      [64, 77, 40],
+      [75, 67, 58],
+      [46, 51, 23],
+    ],
   ];
   rows.forEach((table, t) => {
     script.statement(`CREATE TABLE tab${t}(col0 INTEGER, col1 INTEGER, col2 INTEGER)`);
@@ -243,25 +294,44 @@ function wordy(random: Random): void {
       script.query('I', 'rowsort', `SELECT ${expression([], 2)}${as()}`);
     } else if (kind === 1) {
       const f = random.pick(['SUM', 'MIN', 'MAX', 'COUNT']);
-      script.query('II', 'rowsort',
+      script.query(
+        'II',
+        'rowsort',
         `${select} ${f} ( ${random.pick(['', 'DISTINCT ', 'ALL '])}${expression(columns, 1)} ), COUNT ( * ` +
-          `)${as()} FROM ${from}`);
+          `)${as()} FROM ${from}`,
+      );
     } else if (kind === 2) {
-      script.query('I', 'rowsort',
+      script.query(
+        'I',
+        'rowsort',
         `SELECT DISTINCT ${expression(columns, 1)}${as()} FROM ${from} WHERE NOT ${expression(columns, 1)} ` +
-          `${random.pick(['<', '>', '=', '<>', '>=', '<='])} ${leaf(columns)}`);
+          `${random.pick(['<', '>', '=', '<>', '>=', '<='])} ${leaf(columns)}`,
+      );
     } else if (kind === 3) {
-      script.query('I', 'rowsort',
+      script.query(
+        'I',
+        'rowsort',
         `${select} ${leaf(columns)}${as()} FROM ${from} WHERE ( ${expression(columns, 1)} ) ` +
-          `${random.pick(['', 'NOT '])}BETWEEN ${leaf(columns)} AND ${leaf(columns)}`);
+          `${random.pick(['', 'NOT '])}BETWEEN ${leaf(columns)} AND ${leaf(columns)}`,
+      );
     } else if (kind === 4) {
       const divisor = random.range(1, 30);
       const dividend = leaf(columns);
       const label = `label-${i}`;
-      script.query('I', 'rowsort', `SELECT ${dividend} DIV ${divisor} FROM ${from}`, label,
-        'onlyif mysql # DIV for integer division');
       script.query(
-        'I', 'rowsort', `SELECT ${dividend} / ${divisor} FROM ${from}`, label, 'skipif mysql # not compatible');
+        'I',
+        'rowsort',
+        `SELECT ${dividend} DIV ${divisor} FROM ${from}`,
+        label,
+        'onlyif mysql # DIV for integer division',
+      );
+      script.query(
+        'I',
+        'rowsort',
+        `SELECT ${dividend} / ${divisor} FROM ${from}`,
+        label,
+        'skipif mysql # not compatible',
+      );
     } else {
       script.query('II', 'rowsort', `${select} ${expression(columns, 2)}${as()}, ${leaf(columns)} FROM ${from}`);
     }
@@ -274,13 +344,15 @@ function wordy(random: Random): void {
 function grouping(random: Random): void {
   const script = new Script('Aggregates, groups, DISTINCT, HAVING, LIMIT');
   script.statement(
-    'CREATE TABLE sales(id INTEGER, region VARCHAR(10), product VARCHAR(20), amount INTEGER, price REAL)');
+    'CREATE TABLE sales(id INTEGER, region VARCHAR(10), product VARCHAR(20), amount INTEGER, price REAL)',
+  );
   for (let i = 0; i < 60; i++) {
     const region = random.chance(0.05) ? 'NULL' : `'${random.pick(['north', 'south', 'east', 'west'])}'`;
     const amount = random.chance(0.1) ? 'NULL' : random.range(-5, 40);
     script.statement(
       `INSERT INTO sales VALUES(${i},${region},'item ${random.range(1, 9)}',${amount},${random.range(1, 400) / 8}` +
-      ')');
+        ')',
+    );
   }
   const aggregates: [string, () => string][] = [
     ['I', () => 'count(*)'],
@@ -293,13 +365,20 @@ function grouping(random: Random): void {
     ['I', () => `sum(CASE WHEN amount>${random.range(0, 30)} THEN 1 ELSE 0 END)`],
   ];
   const filters = [
-    () => `amount>${random.range(0, 30)}`, () => `price<${random.range(10, 50)}`,
-    () => `product LIKE '%${random.range(1, 9)}'`, () => 'region IS NOT NULL',
-    () => `id IN (${times(9, () => random.range(0, 60))})`, () => `region IN ('north','west')`
+    () => `amount>${random.range(0, 30)}`,
+    () => `price<${random.range(10, 50)}`,
+    () => `product LIKE '%${random.range(1, 9)}'`,
+    () => 'region IS NOT NULL',
+    () => `id IN (${times(9, () => random.range(0, 60))})`,
+    () => `region IN ('north','west')`,
   ];
   const keys: [string, string][] = [
-    ['T', 'region'], ['T', 'product'], ['I', 'id/10'], ['I', 'amount/7'], ['I', 'CASE WHEN price>20 THEN 1 ELSE 2 END'],
-    ['I', 'length(region)']
+    ['T', 'region'],
+    ['T', 'product'],
+    ['I', 'id/10'],
+    ['I', 'amount/7'],
+    ['I', 'CASE WHEN price>20 THEN 1 ELSE 2 END'],
+    ['I', 'length(region)'],
   ];
   for (let i = 0; i < 250; i++) {
     const group = [...keys].sort(() => random.next() - 0.5).slice(0, random.range(0, 2));
@@ -308,19 +387,27 @@ function grouping(random: Random): void {
     const types = [...group, ...chosen].map((x) => x[0]).join('');
     const where = random.chance(0.6) ? ` WHERE ${random.pick(filters)()}` : '';
     const by = group.length > 0 ? ` GROUP BY ${group.map((g) => g[1]).join(', ')}` : '';
-    const having = group.length > 0 && random.chance(0.4) ? ' HAVING ' +
-        random.pick(['count(*)>1', 'sum(amount)>20', 'max(price)>30', 'count(DISTINCT product)>2', 'min(id)<20']) :
-          '';
+    const having =
+      group.length > 0 && random.chance(0.4)
+        ? ' HAVING ' +
+          random.pick(['count(*)>1', 'sum(amount)>20', 'max(price)>30', 'count(DISTINCT product)>2', 'min(id)<20'])
+        : '';
     script.query(types, 'rowsort', `SELECT ${list.join(', ')} FROM sales${where}${by}${having}`);
     if (random.chance(0.2)) {
       const n = random.range(1, 9);
-      script.query('IT', 'nosort',
+      script.query(
+        'IT',
+        'nosort',
         `SELECT id, product FROM sales${where} ORDER BY product${random.pick([' DESC', ''])}, ` +
-          `id${random.pick([' DESC', ''])} LIMIT ${n} OFFSET ${random.range(0, 9)}`);
+          `id${random.pick([' DESC', ''])} LIMIT ${n} OFFSET ${random.range(0, 9)}`,
+      );
     }
     if (random.chance(0.2)) {
-      script.query('TI', 'rowsort',
-        `SELECT DISTINCT region, ${random.pick(['amount/10', 'id/20', 'length(product)'])} FROM sales${where}`);
+      script.query(
+        'TI',
+        'rowsort',
+        `SELECT DISTINCT region, ${random.pick(['amount/10', 'id/20', 'length(product)'])} FROM sales${where}`,
+      );
     }
   }
   script.write('grouping.test');
@@ -335,9 +422,11 @@ function indexes(random: Random): void {
   script.statement(`CREATE TABLE tab0${definition}`);
   for (let i = 0; i < 50; i++) {
     const real_ = () => `${random.range(0, 999)}.${random.range(1, 9)}${random.pick(['25', '5', '75'])}`;
-    script.statement(`INSERT INTO tab0 VALUES(${i},${random.range(0, 999)},${real_()},'` +
-      `${times(4, () => random.pick([...'abcdefgh'])).join('')}',${random.range(0, 99)},${real_()},'` +
-      `${times(2, () => random.pick([...'mnop'])).join('')}')`);
+    script.statement(
+      `INSERT INTO tab0 VALUES(${i},${random.range(0, 999)},${real_()},'` +
+        `${times(4, () => random.pick([...'abcdefgh'])).join('')}',${random.range(0, 99)},${real_()},'` +
+        `${times(2, () => random.pick([...'mnop'])).join('')}')`,
+    );
   }
   const plans = [[], ['col0'], ['col3 DESC'], ['col0,col3'], ['col4', 'col1 DESC', 'col0']];
   plans.forEach((plan, t) => {
@@ -360,14 +449,18 @@ function indexes(random: Random): void {
     ])();
   for (let i = 0; i < 120; i++) {
     const where = times(random.range(1, 3), condition).join(random.pick([' AND ', ' OR ']));
-    const order = random.chance(0.4) ?
-      `ORDER BY ${random.pick(['col0', 'col3', 'col4', 'col1'])}${random.pick(['', ' DESC'])}, ` +
-        `pk${random.pick(['', ' DESC'])}` :
-      '';
+    const order = random.chance(0.4)
+      ? `ORDER BY ${random.pick(['col0', 'col3', 'col4', 'col1'])}${random.pick(['', ' DESC'])}, ` +
+        `pk${random.pick(['', ' DESC'])}`
+      : '';
     const tables = [...new Set(times(3, () => random.int(plans.length)))];
     for (const t of tables) {
-      script.query('II', order === '' ? 'rowsort' : 'nosort',
-        `SELECT pk, col0 FROM tab${t} WHERE ${where} ${order}`.trimEnd(), `label-${i}`);
+      script.query(
+        'II',
+        order === '' ? 'rowsort' : 'nosort',
+        `SELECT pk, col0 FROM tab${t} WHERE ${where} ${order}`.trimEnd(),
+        `label-${i}`,
+      );
     }
   }
   script.statement('DROP INDEX idx_tab1_0');

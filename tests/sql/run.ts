@@ -70,17 +70,18 @@ function checkStatement(record: Statement, reply: Reply): string | undefined {
     if (reply.http >= 500) {
       return `${reply.http} ${error}`;
     }
-    return record.error === undefined || record.error(error) ?
-      undefined :
-      `expected error: ${record.errorText}\nactual error: ${error}`;
+    return record.error === undefined || record.error(error)
+      ? undefined
+      : `expected error: ${record.errorText}\nactual error: ${error}`;
   }
   if (error !== undefined) {
     return record.expect === 'maybe' && reply.http < 500 ? undefined : error;
   }
   if (record.expect === 'count') {
     const result = reply.results[reply.results.length - 1];
-    return result.row_count === record.count ? undefined :
-      `${result.row_count} rows, not ${record.count}: ${result.message ?? ''}`;
+    return result.row_count === record.count
+      ? undefined
+      : `${result.row_count} rows, not ${record.count}: ${result.message ?? ''}`;
   }
   return undefined;
 }
@@ -186,8 +187,10 @@ if (args[0] === '--self-test') {
   const { seed } = seeded('archived rows');
   for (const variant of selectedVariants()) {
     for (const file of args) {
-      const outcome = await runFile(file, variant, new Random(seed))
-        .catch((e: Error) => ({ passed: 0, failures: [{ line: 0, text: e.message }] }));
+      const outcome = await runFile(file, variant, new Random(seed)).catch((e: Error) => ({
+        passed: 0,
+        failures: [{ line: 0, text: e.message }],
+      }));
       report(`${basename(file)} (${variant.executor}, ${variant.tier})`, outcome);
     }
   }

@@ -26,7 +26,7 @@ function failure(message: string, http = 400): Reply {
     status: 'error',
     results: [],
     took: 0,
-    error: { code: 'SQL_EXECUTION_ERROR', sqlstate: 'XX000', message }
+    error: { code: 'SQL_EXECUTION_ERROR', sqlstate: 'XX000', message },
   };
 }
 /**
@@ -62,7 +62,14 @@ async function sees(text: string): Promise<string[]> {
   return target.seen;
 }
 const md5 = (s: string) => createHash('md5').update(s).digest('hex');
-const abc = rows(['BigInt', 'Text'], [['2', 'b'], ['1', 'a'], ['1', 'c']]);
+const abc = rows(
+  ['BigInt', 'Text'],
+  [
+    ['2', 'b'],
+    ['1', 'a'],
+    ['1', 'c'],
+  ],
+);
 
 const tests: Record<string, () => Promise<void> | void> = {
   async 'statement records check success, errors and row counts'() {
@@ -111,7 +118,9 @@ const tests: Record<string, () => Promise<void> | void> = {
     // rowsort sorts in byte order, not in numeric order
     await good('query I rowsort\nX\n----\n-5\n10\n9\n', rows(['Int'], [[9], [10], [-5]]));
     await good(
-      `query I rowsort\nX\n----\n3 values hashing to ${md5('-5\n10\n9\n')}\n`, rows(['Int'], [[9], [10], [-5]]));
+      `query I rowsort\nX\n----\n3 values hashing to ${md5('-5\n10\n9\n')}\n`,
+      rows(['Int'], [[9], [10], [-5]]),
+    );
   },
   async 'hashed results are compared by value count and MD5'() {
     assert.equal(hash(['1', '2']), md5('1\n2\n'));
@@ -125,8 +134,22 @@ const tests: Record<string, () => Promise<void> | void> = {
     await good(`query T\nX\n----\n1 values hashing to ${md5('a@@b\n')}\n`, rows(['Text'], [['a\u00e9b']]));
   },
   async 'queries with the same label must return the same result'() {
-    const again = rows(['BigInt', 'Text'], [['1', 'a'], ['1', 'c'], ['2', 'b']]);
-    const other = rows(['BigInt', 'Text'], [['1', 'a'], ['1', 'c'], ['2', 'x']]);
+    const again = rows(
+      ['BigInt', 'Text'],
+      [
+        ['1', 'a'],
+        ['1', 'c'],
+        ['2', 'b'],
+      ],
+    );
+    const other = rows(
+      ['BigInt', 'Text'],
+      [
+        ['1', 'a'],
+        ['1', 'c'],
+        ['2', 'x'],
+      ],
+    );
     await good('query IT rowsort l1\nX\n\nquery IT rowsort l1\nY\n', abc, again);
     await bad('query IT rowsort l1\nX\n\nquery IT rowsort l1\nY\n', abc, other);
     await good('query IT rowsort l1\nX\n\nquery IT rowsort l2\nY\n', abc, other);
@@ -134,22 +157,44 @@ const tests: Record<string, () => Promise<void> | void> = {
     assert.throws(() => parse('query I\nX\n', names), FormatError);
   },
   async 'values are formatted according to their column type letter'() {
-    assert.deepEqual([0.0625, 0.1875, -0.0625, 2.0005, 1 / 3, 1e22, -7].map(real),
-      ['0.062', '0.188', '-0.062', '2.001', '0.333', '10000000000000000000000.000', '-7.000']);
-    assert.deepEqual(['7', '-7.9', '0.5', '-0.5', 'abc', '12abc', '1e3', '007', '-'].map(integer),
-      ['7', '-7', '0', '0', '0', '12', '1000', '7', '0']);
+    assert.deepEqual([0.0625, 0.1875, -0.0625, 2.0005, 1 / 3, 1e22, -7].map(real), [
+      '0.062',
+      '0.188',
+      '-0.062',
+      '2.001',
+      '0.333',
+      '10000000000000000000000.000',
+      '-7.000',
+    ]);
+    assert.deepEqual(['7', '-7.9', '0.5', '-0.5', 'abc', '12abc', '1e3', '007', '-'].map(integer), [
+      '7',
+      '-7',
+      '0',
+      '0',
+      '0',
+      '12',
+      '1000',
+      '7',
+      '0',
+    ]);
     await good('query IRT\nX\n----\nNULL NULL NULL\n', rows(['Int', 'Double', 'Text'], [[null, null, null]]));
     await bad('query T\nX\n----\nNULL\n', rows(['Text'], [['']]));
     await good('query TT\nX\n----\n(empty) x\n', rows(['Text', 'Text'], [['', 'x']]));
-    await good('query RRI\nX\n----\n1.500 2.000 2\n',
-      rows(['Double', 'BigInt', { Decimal: { precision: 5, scale: 2 } }], [[1.5, '2', '2.75']]));
+    await good(
+      'query RRI\nX\n----\n1.500 2.000 2\n',
+      rows(['Double', 'BigInt', { Decimal: { precision: 5, scale: 2 } }], [[1.5, '2', '2.75']]),
+    );
     await bad('query R\nX\n----\n0.000\n', rows(['Text'], [['abc']]));
-    await good('query TTTI\nX\n----\nt true 1 1\n',
-      rows(['Boolean', 'Boolean', 'Boolean', 'Boolean'], [[true, true, true, true]]));
+    await good(
+      'query TTTI\nX\n----\nt true 1 1\n',
+      rows(['Boolean', 'Boolean', 'Boolean', 'Boolean'], [[true, true, true, true]]),
+    );
     await bad('query T\nX\n----\nt\n', rows(['Boolean'], [[false]]));
     await bad('query T\nX\n----\ntrue\n', rows(['Text'], [['t']]));
-    await good('query TTTT\nX\n----\n1969-12-31\n23:59:59.5\n1969-12-31 23:59:59.000001\n\\xdead\n',
-      rows(['Date', 'Time', 'Timestamp', 'Bytes'], [[-1, 86399500000, -999999, [222, 173]]]));
+    await good(
+      'query TTTT\nX\n----\n1969-12-31\n23:59:59.5\n1969-12-31 23:59:59.000001\n\\xdead\n',
+      rows(['Date', 'Time', 'Timestamp', 'Bytes'], [[-1, 86399500000, -999999, [222, 173]]]),
+    );
     await good('query T\nX\n----\na@b\n', rows(['Text'], [['a\nb']]));
   },
   async 'system columns are ignored unless the query has type letters for them'() {
@@ -176,18 +221,36 @@ const tests: Record<string, () => Promise<void> | void> = {
   },
   async 'loops are expanded, and user and restart directives reach the target'() {
     assert.deepEqual(await sees('loop i 1 3\nstatement ok\nA ${i}\n\nendloop\n'), ['A 1', 'A 2']);
-    assert.deepEqual(await sees('foreach t x y\nloop i 0 2\nstatement ok\nA ${t} ${i}\n\nendloop\nendloop\n'),
-      ['A x 0', 'A x 1', 'A y 0', 'A y 1']);
+    assert.deepEqual(await sees('foreach t x y\nloop i 0 2\nstatement ok\nA ${t} ${i}\n\nendloop\nendloop\n'), [
+      'A x 0',
+      'A x 1',
+      'A y 0',
+      'A y 1',
+    ]);
     assert.deepEqual(
       await sees(
-        'user ann\nstatement ok\nA\n\nrestart\nuser bob service\nuser root\nconnection c1\nstatement ok con2\nB'),
-      ['user ann user', 'A', 'restart', 'user bob service', 'user root user', 'B']);
+        'user ann\nstatement ok\nA\n\nrestart\nuser bob service\nuser root\nconnection c1\nstatement ok con2\nB',
+      ),
+      ['user ann user', 'A', 'restart', 'user bob service', 'user root user', 'B'],
+    );
   },
   'unrecognized input is a format error'() {
     for (const text of [
-      'wibble', 'statement perhaps\nX', 'statement count\nX', 'query X\nX\n----', 'query I sideways\nX\n----',
-      'query\nX\n----', 'statement ok\n\n', 'loop i 0 1\nstatement ok\nX', 'endloop', 'loop i a b\nendloop',
-      'mode output_hash', 'onlyif', 'statement ok\nX\n----\n1', 'statement error (\nX', 'hash-threshold x'
+      'wibble',
+      'statement perhaps\nX',
+      'statement count\nX',
+      'query X\nX\n----',
+      'query I sideways\nX\n----',
+      'query\nX\n----',
+      'statement ok\n\n',
+      'loop i 0 1\nstatement ok\nX',
+      'endloop',
+      'loop i a b\nendloop',
+      'mode output_hash',
+      'onlyif',
+      'statement ok\nX\n----\n1',
+      'statement error (\nX',
+      'hash-threshold x',
     ]) {
       assert.throws(() => parse(text, names), FormatError, text);
     }
@@ -197,17 +260,29 @@ const tests: Record<string, () => Promise<void> | void> = {
     const server = await Server.start();
     try {
       const root = server.root();
-      const target:
-        Target = { sql: (t) => root.sql(t), become: () => Promise.resolve(), restart: () => Promise.resolve() };
+      const target: Target = {
+        sql: (t) => root.sql(t),
+        become: () => Promise.resolve(),
+        restart: () => Promise.resolve(),
+      };
       const text = [
-        'statement ok\nSELECT 1', 'statement error\nSELECT 1', 'statement ok\nSELECT nope',
-        'query I\nSELECT 1\n----\n2', 'query I\nSELECT 2\n----\n2', 'query II\nSELECT 1\n----\n1',
-        'statement error wibble\nSELECT nope', `query I\nSELECT 1\n----\n1 values hashing to ${md5('2\n')}`,
-        'query I nosort x\nSELECT 1', 'query I nosort x\nSELECT 2'
+        'statement ok\nSELECT 1',
+        'statement error\nSELECT 1',
+        'statement ok\nSELECT nope',
+        'query I\nSELECT 1\n----\n2',
+        'query I\nSELECT 2\n----\n2',
+        'query II\nSELECT 1\n----\n1',
+        'statement error wibble\nSELECT nope',
+        `query I\nSELECT 1\n----\n1 values hashing to ${md5('2\n')}`,
+        'query I nosort x\nSELECT 1',
+        'query I nosort x\nSELECT 2',
       ].join('\n\n');
       const outcome = await runSteps(parse(text, names), target);
       assert.equal(outcome.passed, 3);
-      assert.deepEqual(outcome.failures.map((f) => f.line), [4, 7, 10, 20, 25, 28, 36]);
+      assert.deepEqual(
+        outcome.failures.map((f) => f.line),
+        [4, 7, 10, 20, 25, 28, 36],
+      );
     } finally {
       await server.stop();
     }

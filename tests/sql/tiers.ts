@@ -25,8 +25,9 @@ export class Archiver {
     if (this.tier === 'hot' || !writeStatement.test(sql)) {
       return;
     }
-    const all = (await this.root.rows(listTables))
-      .map((names) => names.map((name) => `"${String(name).replaceAll('"', '""')}"`).join('.'));
+    const all = (await this.root.rows(listTables)).map((names) =>
+      names.map((name) => `"${String(name).replaceAll('"', '""')}"`).join('.'),
+    );
     const chosen = this.tier === 'cold' ? all : all.filter(() => this.random.chance(0.5));
     if (chosen.length > 0) {
       await flushAll(this.root, chosen);

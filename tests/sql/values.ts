@@ -112,12 +112,19 @@ function sorted(rows: string[][], sort: Sort): string[][] {
   if (sort === 'rowsort') {
     return sortRows(rows);
   }
-  return sort === 'valuesort' ? rows.flat().sort(byBytes).map((v) => [v]) : rows;
+  return sort === 'valuesort'
+    ? rows
+        .flat()
+        .sort(byBytes)
+        .map((v) => [v])
+    : rows;
 }
 
 // Returns the MD5 hash of the values, each followed by a newline.
 export function hash(values: string[]): string {
-  return createHash('md5').update(values.map((v) => `${masked(v)}\n`).join('')).digest('hex');
+  return createHash('md5')
+    .update(values.map((v) => `${masked(v)}\n`).join(''))
+    .digest('hex');
 }
 
 // Returns every way to split the expected lines into rows. The lines can hold one value each, or one row each with tabs
@@ -160,8 +167,11 @@ function matches(query: Query, actual: string[][], types: DataType[]): boolean {
   // Finally, compare whole lines, for the case of one row per line with values that contain spaces.
   const expected = query.sort === 'rowsort' ? [...lines].sort(byBytes) : lines;
   const joined = query.sort === 'rowsort' ? rows.map((r) => r.join(' ')).sort(byBytes) : rows.map((r) => r.join(' '));
-  return types.length > 1 && expected.length === joined.length &&
-    expected.every((l, i) => l === joined[i] || l === masked(joined[i]));
+  return (
+    types.length > 1 &&
+    expected.length === joined.length &&
+    expected.every((l, i) => l === joined[i] || l === masked(joined[i]))
+  );
 }
 
 // The columns that the server adds to every table. Test files that were written for other databases do not expect them
@@ -174,10 +184,17 @@ function excerpt(lines: string[]): string {
 
 // Compares a query's result with the expected one. Returns a description of the mismatch, or undefined if there is
 // none. `labels` maps each label to the hash of its first result, and is updated by this function.
-export function compare(query: Query, result: Result, labels: Map<string, {
-  line: number;
-  hash: string
-}>): string | undefined {
+export function compare(
+  query: Query,
+  result: Result,
+  labels: Map<
+    string,
+    {
+      line: number;
+      hash: string;
+    }
+  >,
+): string | undefined {
   if (!result.schema || !result.rows) {
     return `no rows: ${result.message}`;
   }

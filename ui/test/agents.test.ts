@@ -77,8 +77,14 @@ longTest("an administrator undoes the changes of another user's agent, except fo
   const outcome = page.getByRole('region', { name: 'Undo result' });
   await outcome.getByRole('heading', { name: '5 rows reverted' }).waitFor();
   assert.match((await outcome.getByRole('listitem').textContent())!, /^app\.notes 2 \w/);
-  assert.deepEqual(await titles('carol'),
-    ['Call the dentsit about Friday', 'Lisbon is booked', 'Oat milk', 'Lemons', 'Birthday present for Noor', 'asdf']);
+  assert.deepEqual(await titles('carol'), [
+    'Call the dentsit about Friday',
+    'Lisbon is booked',
+    'Oat milk',
+    'Lemons',
+    'Birthday present for Noor',
+    'asdf',
+  ]);
   await outcome.getByRole('button', { name: 'Redo' }).click();
   await eventually(async () => assert.deepEqual(await titles('carol'), tidy));
   check();

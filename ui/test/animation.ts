@@ -37,7 +37,15 @@ for (const room of ROOMS) {
   await server.root().ok('INSERT INTO chat.messages (room) VALUES ($1)', [room]);
   await record();
 }
-const png = Buffer.from(UPNG.encode(frames, SIZE.width, SIZE.height, COLORS, frames.map(() => FRAME_MS)));
+const png = Buffer.from(
+  UPNG.encode(
+    frames,
+    SIZE.width,
+    SIZE.height,
+    COLORS,
+    frames.map(() => FRAME_MS),
+  ),
+);
 writeFileSync(OUTPUT, png);
 console.log(`${OUTPUT}: ${Math.round(png.length / 1000)} KB`);
 await stopAll();

@@ -36,13 +36,18 @@ test('the first page downloads less than 70 KB, and all pages together less than
 });
 
 /** Returns the time in milliseconds from the start of the navigation to the first contentful paint. */
-const paintTime = (page: Page) => page.evaluate(() => new Promise<number>((done) =>
-  new PerformanceObserver((list) => {
-    const [entry] = list.getEntriesByName('first-contentful-paint');
-    if (entry) {
-      done(entry.startTime);
-    }
-  }).observe({ type: 'paint', buffered: true })));
+const paintTime = (page: Page) =>
+  page.evaluate(
+    () =>
+      new Promise<number>((done) =>
+        new PerformanceObserver((list) => {
+          const [entry] = list.getEntriesByName('first-contentful-paint');
+          if (entry) {
+            done(entry.startTime);
+          }
+        }).observe({ type: 'paint', buffered: true }),
+      ),
+  );
 const median = (times: number[]) => times.sort((a, b) => a - b)[times.length >> 1]!;
 
 longTest('the first page is painted within 300 ms, on a first visit and after a reload', async () => {

@@ -29,9 +29,13 @@ test('a failed node is reported within seconds, with advice on how to recover it
   const killed = Date.now();
   await server(leader).getByText('Not responding for').waitFor();
   assertTiming(Date.now() - killed < 4000, `after ${Date.now() - killed} ms`); // allows for a slow browser
-  await server(leader).getByText(/Restart (it|this server)/).waitFor();
+  await server(leader)
+    .getByText(/Restart (it|this server)/)
+    .waitFor();
   await summary.filter({ hasText: `Server ${idOf(leader)} is not responding` }).waitFor();
-  await server(home).getByText(`node ${idOf(leader)} is not responding: stopping this node too`).waitFor();
+  await server(home)
+    .getByText(`node ${idOf(leader)} is not responding: stopping this node too`)
+    .waitFor();
   await assertAccessible(page);
 
   await leader.start();
@@ -45,7 +49,10 @@ longTest('leadership is transferred to another node', async () => {
   const next = nodes.find((node) => node !== old)!;
   const server = (node: typeof home) => page.getByRole('listitem', { name: `Server ${idOf(node)}` });
   await server(next).getByRole('button', { name: 'Make leader' }).click();
-  await page.getByRole('dialog').getByText(`CLUSTER TRANSFER LEADER ${idOf(next)}`).waitFor();
+  await page
+    .getByRole('dialog')
+    .getByText(`CLUSTER TRANSFER LEADER ${idOf(next)}`)
+    .waitFor();
   await assertAccessible(page);
   await page.getByRole('dialog').getByRole('button', { name: 'Make leader' }).click();
   await server(next).getByText('leader', { exact: true }).waitFor();

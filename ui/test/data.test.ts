@@ -1,7 +1,6 @@
 // Tests the Data page. After edits, the grid must match a SELECT, for any values and despite concurrent writers.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { Page } from 'playwright-core';
 import { uploadOk } from '../../tests/it/lib/files.js';
 import { longTest } from '../../tests/it/lib/long.js';
 import { eventually } from '../../tests/it/lib/random.js';
@@ -26,11 +25,21 @@ test('an edit changes only its cell, and preserves all other values', async () =
   const { page, check } = await logIn(server, 'data/d.kinds', { viewport: { width: 2600, height: 860 } });
   await cell(page, '9007199254740993').waitFor();
   const row = (await shown(page))[1]!;
-  assert.deepEqual(row.slice(0, 6), ['9007199254740993', '10.5000', '1931-05-06 07:08:09.000001', '1912-06-23',
-    '{"b": 1.0, "a": [1e2]}', 'it\'s "two"\\']);
+  assert.deepEqual(row.slice(0, 6), [
+    '9007199254740993',
+    '10.5000',
+    '1931-05-06 07:08:09.000001',
+    '1912-06-23',
+    '{"b": 1.0, "a": [1e2]}',
+    'it\'s "two"\\',
+  ]);
   assert.equal(row[7], '\\x00ff');
 
-  await page.getByRole('row', { name: /9007199254740993/ }).getByRole('gridcell').last().dblclick();
+  await page
+    .getByRole('row', { name: /9007199254740993/ })
+    .getByRole('gridcell')
+    .last()
+    .dblclick();
   await page.locator('.typing textarea').fill('77');
   await page.keyboard.press('Enter');
   await send(page);
@@ -42,14 +51,21 @@ test('an edit changes only its cell, and preserves all other values', async () =
   await write(page, '1931-05-06 07:08:09.000001', '1931-05-06 07:08:09.000002');
   await write(page, '1912-06-23', '1899-12-31');
   await write(page, '{"b": 1.0, "a": [1e2]}', '{"it\'s": 1.50}');
-  await write(page, 'it\'s "two"\\', 'two\nlines; \'--');
+  await write(page, 'it\'s "two"\\', "two\nlines; '--");
   await send(page);
   await page.getByText('to save').waitFor({ state: 'detached' });
-  assert.deepEqual((await shown(page))[1]!.slice(1, 6),
-    ['0.1000', '1931-05-06 07:08:09.000002', '1899-12-31', '{"it\'s": 1.50}', 'two ↵ lines; \'--']);
-  assert.deepEqual(await rowsOf(`SELECT CAST(amount AS TEXT), CAST(at AS TEXT), CAST(day AS TEXT), j, t, length(big)
+  assert.deepEqual((await shown(page))[1]!.slice(1, 6), [
+    '0.1000',
+    '1931-05-06 07:08:09.000002',
+    '1899-12-31',
+    '{"it\'s": 1.50}',
+    "two ↵ lines; '--",
+  ]);
+  assert.deepEqual(
+    await rowsOf(`SELECT CAST(amount AS TEXT), CAST(at AS TEXT), CAST(day AS TEXT), j, t, length(big)
     FROM d.kinds WHERE n = 77`),
-  [['0.1000', '1931-05-06 07:08:09.000002', '1899-12-31', '{"it\'s": 1.50}', 'two\nlines; \'--', 500000]]);
+    [['0.1000', '1931-05-06 07:08:09.000002', '1899-12-31', '{"it\'s": 1.50}', "two\nlines; '--", 500000]],
+  );
   check();
 });
 
@@ -82,9 +98,18 @@ longTest('rows with unusual keys can be edited, and boundary values are stored a
   await send(page);
   await page.getByText('to save').waitFor({ state: 'detached' });
   const texts = ['i', 'f', 'm', 'at', 'u', 'ok'].map((name) => `CAST(${name} AS TEXT)`).join(', ');
-  assert.deepEqual(await rowsOf(`SELECT ${texts}, encode(raw, 'hex'), t FROM d.ends WHERE b < 0`), [[
-    '9223372036854775806', '0.30000000000000004', '-0.0000000001', '0001-01-01 00:00:00.001',
-    'ffffffff-ffff-4fff-bfff-ffffffffffff', 'false', 'deadbeef', '']]);
+  assert.deepEqual(await rowsOf(`SELECT ${texts}, encode(raw, 'hex'), t FROM d.ends WHERE b < 0`), [
+    [
+      '9223372036854775806',
+      '0.30000000000000004',
+      '-0.0000000001',
+      '0001-01-01 00:00:00.001',
+      'ffffffff-ffff-4fff-bfff-ffffffffffff',
+      'false',
+      'deadbeef',
+      '',
+    ],
+  ]);
   assert.deepEqual(await rowsOf('SELECT t, i FROM d.ends WHERE b = 0'), [[big, '0']]);
   check();
 });
@@ -133,7 +158,10 @@ test('inserts and deletes are saved in one transaction, or not at all', async ()
   await page.keyboard.press('Delete');
   await page.keyboard.press('Alt+n'); // without Alt, the letter would be typed into the selected cell
   const newRow = page.getByRole('row').nth(1);
-  for (const [column, text] of [[0, '9'], [2, '-9']] as const) {
+  for (const [column, text] of [
+    [0, '9'],
+    [2, '-9'],
+  ] as const) {
     await newRow.getByRole('gridcell').nth(column).dblclick();
     await page.locator('.typing textarea').fill(text);
     await page.keyboard.press('Enter');
@@ -148,8 +176,16 @@ test('inserts and deletes are saved in one transaction, or not at all', async ()
   await write(page, '-9', '9');
   await send(page);
   await page.getByText('3 rows', { exact: false }).waitFor();
-  assert.deepEqual(await shown(page), [['1', 'one', '1'], ['3', 'three', '3'], ['9', 'x', '9']]);
-  assert.deepEqual(await rowsOf('SELECT id, t, n FROM d.list'), [['1', 'one', 1], ['3', 'three', 3], ['9', 'x', 9]]);
+  assert.deepEqual(await shown(page), [
+    ['1', 'one', '1'],
+    ['3', 'three', '3'],
+    ['9', 'x', '9'],
+  ]);
+  assert.deepEqual(await rowsOf('SELECT id, t, n FROM d.list'), [
+    ['1', 'one', 1],
+    ['3', 'three', 3],
+    ['9', 'x', 9],
+  ]);
   check();
 });
 
@@ -157,7 +193,8 @@ longTest('a conflict between two editors of one row is detected and resolved', a
   await exec(`CREATE TABLE d.shared (id BIGINT PRIMARY KEY, a TEXT, b TEXT, c INT);
     INSERT INTO d.shared VALUES (1, 'a', 'b', 0), (2, 'gone', 'b2', 0)`);
   const [one, two] = [await logIn(server, 'data/d.shared'), await logIn(server, 'data/d.shared', { user: 'carol' })];
-  for (const { page } of [one, two]) { // with Live off, the conflict can only be detected on save
+  for (const { page } of [one, two]) {
+    // with Live off, the conflict can only be detected on save
     await cell(page, 'a').waitFor();
     await page.getByRole('switch', { name: 'Live' }).click();
     await cell(page, 'a').waitFor();
@@ -244,7 +281,7 @@ longTest('a table of 100,000 rows can be scrolled, sorted and filtered, and high
 
   const grid = page.getByRole('grid');
   await grid.focus();
-  for (let last = 0; last < 100_000;) {
+  for (let last = 0; last < 100_000; ) {
     await page.keyboard.press('Control+End');
     const seen = Number(await grid.getAttribute('aria-rowcount')) - 1;
     assert.ok(seen >= last);
@@ -264,7 +301,10 @@ longTest('a table of 100,000 rows can be scrolled, sorted and filtered, and high
   await page.keyboard.press('Enter');
   await page.getByText('19 rows').waitFor();
   const found = (await rowsOf("SELECT t FROM d.many WHERE t LIKE '%9999%' ORDER BY n IS NULL, n, id")).flat();
-  assert.deepEqual((await shown(page)).map((row) => row[1]), found);
+  assert.deepEqual(
+    (await shown(page)).map((row) => row[1]),
+    found,
+  );
   check();
 });
 
@@ -320,23 +360,30 @@ longTest('a CSV file is imported as a new table, and a second file is appended t
     await page.getByRole('button', { name: 'Import', exact: true }).click();
     await dialog.getByLabel('File').setInputFiles({ name, mimeType: 'text/csv', buffer: Buffer.from(text) });
   };
-  await choose('Price list.csv', '\ufeffid;Phone;Net price;Sold;Since;"Who; ""what"""\r\n' +
-    '1;007;1.50;true;2026-01-31;"two\nlines; and ""quotes"""\r\n2;;-3;FALSE;2026-02-01 10:00;\r\n');
-  await dialog.getByText(`CREATE TABLE d.price_list (
+  await choose(
+    'Price list.csv',
+    '\ufeffid;Phone;Net price;Sold;Since;"Who; ""what"""\r\n' +
+      '1;007;1.50;true;2026-01-31;"two\nlines; and ""quotes"""\r\n2;;-3;FALSE;2026-02-01 10:00;\r\n',
+  );
+  await dialog
+    .getByText(`CREATE TABLE d.price_list (
   id BIGINT PRIMARY KEY,
   phone TEXT,
   net_price DOUBLE,
   sold BOOLEAN,
   since TIMESTAMP,
   who_what TEXT
-)`).waitFor();
+)`)
+    .waitFor();
   await assertAccessible(page, 'import');
   await dialog.getByRole('button', { name: 'Import' }).click();
   await cell(page, '007').waitFor();
   const rows = () =>
     rowsOf('SELECT phone, net_price, sold, CAST(since AS TEXT), who_what FROM d.price_list ORDER BY id');
-  const first = [['007', 1.5, true, '2026-01-31 00:00:00', 'two\nlines; and "quotes"'],
-    [null, -3, false, '2026-02-01 10:00:00', null]];
+  const first = [
+    ['007', 1.5, true, '2026-01-31 00:00:00', 'two\nlines; and "quotes"'],
+    [null, -3, false, '2026-02-01 10:00:00', null],
+  ];
   assert.deepEqual(await rows(), first);
 
   await choose('more.csv', 'PHONE,id,sold\n112,3,true\n113,four,true\n114,1,true\n');
@@ -356,8 +403,9 @@ longTest('a row imported from a file without a key keeps its position when it is
   await exec('CREATE TABLE d.before (a INT)');
   const { page, check } = await logIn(server, 'data/d.before');
   await page.getByRole('button', { name: 'Import', exact: true }).click();
-  await page.getByLabel('File').setInputFiles(
-    { name: 'guests.csv', mimeType: 'text/csv', buffer: Buffer.from('Guest\nAnn\nBob\n') });
+  await page
+    .getByLabel('File')
+    .setInputFiles({ name: 'guests.csv', mimeType: 'text/csv', buffer: Buffer.from('Guest\nAnn\nBob\n') });
   await page.getByRole('dialog').getByRole('button', { name: 'Import' }).click();
   await cell(page, 'Ann').click();
   assert.ok(await page.getByRole('grid').evaluate((one) => one.scrollWidth <= one.clientWidth), 'scrolls sideways');
@@ -410,8 +458,10 @@ test('a FILE value is a link that opens with the login cookie, and can be replac
   await put('page 3.txt');
   await page.getByRole('link', { name: 'page 3.txt (10 B)' }).waitFor();
   await page.getByText('to save').waitFor({ state: 'detached' });
-  assert.deepEqual(await rowsOf("SELECT id, scan ->> 'name' FROM d.scans ORDER BY id"),
-    [[1, 'page 2.txt'], [7, 'page 3.txt']]);
+  assert.deepEqual(await rowsOf("SELECT id, scan ->> 'name' FROM d.scans ORDER BY id"), [
+    [1, 'page 2.txt'],
+    [7, 'page 3.txt'],
+  ]);
 
   await page.getByRole('gridcell', { name: 'page 3.txt' }).click({ position: { x: 4, y: 4 } });
   await page.keyboard.press('Enter');
@@ -449,7 +499,8 @@ longTest('an image is previewed in the page, and similar rows are found by their
   await page.keyboard.press('End');
   await page.keyboard.press('Enter');
   const dialog = page.getByRole('dialog', { name: 'Upload file' });
-  await dialog.getByLabel('photo')
+  await dialog
+    .getByLabel('photo')
     .setInputFiles({ name: 'dot.png', mimeType: 'image/png', buffer: Buffer.from(dot, 'base64') });
   await dialog.getByRole('button', { name: 'Upload file' }).click();
   await dialog.waitFor({ state: 'detached' });
@@ -463,7 +514,10 @@ longTest('an image is previewed in the page, and similar rows are found by their
   await page.getByRole('button', { name: 'Find similar rows' }).click();
   await page.getByRole('grid', { name: 'Result' }).getByText('coffee').waitFor();
   const found = await shown(page);
-  assert.deepEqual(found.map((row) => row[2]), ['tea', 'coffee', 'dogs']);
+  assert.deepEqual(
+    found.map((row) => row[2]),
+    ['tea', 'coffee', 'dogs'],
+  );
   await page.getByRole('link', { name: /^dot.png/ }).waitFor(); // files are links in query results too
   check();
 });
@@ -490,8 +544,10 @@ test('an administrator reads and writes the rows of another user as that user', 
 
 longTest('an administrator lists the users of a USER table, and reads the rows of one or all', async () => {
   const root = server.root();
-  await root.all("CREATE NAMESPACE IF NOT EXISTS whose; CREATE TABLE whose.notes (id INT PRIMARY KEY, text TEXT) " +
-    "WITH (TYPE = 'USER')");
+  await root.all(
+    'CREATE NAMESPACE IF NOT EXISTS whose; CREATE TABLE whose.notes (id INT PRIMARY KEY, text TEXT) ' +
+      "WITH (TYPE = 'USER')",
+  );
   for (const user of ['ida', 'jon']) {
     const client = await server.createUser(user);
     await client.ok('INSERT INTO whose.notes VALUES (1, $1)', [`of ${user}`]);
@@ -500,7 +556,10 @@ longTest('an administrator lists the users of a USER table, and reads the rows o
   // retry, because the statistics are cached.
   await eventually(async () => assert.equal(await root.value(found), '2'), 60_000);
   const { page, check } = await logIn(server, 'data/whose.notes');
-  await page.getByRole('table', { name: 'Users with rows' }).getByRole('row', { name: /^jon 1/ }).waitFor();
+  await page
+    .getByRole('table', { name: 'Users with rows' })
+    .getByRole('row', { name: /^jon 1/ })
+    .waitFor();
   await page.getByRole('link', { name: 'Latest rows of all users' }).click();
   const all = page.getByRole('grid', { name: 'Rows of all users' });
   await all.getByRole('gridcell', { name: 'of ida' }).waitFor();

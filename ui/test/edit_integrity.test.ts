@@ -2,7 +2,6 @@
 // and despite network failures.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import type { Page } from 'playwright-core';
 import { longTest } from '../../tests/it/lib/long.js';
 import type { Server } from '../../tests/it/lib/server.js';
 import { cell, send, shown, write } from './lib/grid.js';
@@ -37,12 +36,21 @@ longTest('a row without a primary key is shown once after updates by any client'
   await cell(page, 'one').waitFor();
   await exec("UPDATE d.free SET n = 10 WHERE t = 'one'; UPDATE d.free SET n = 11 WHERE t = 'one'");
   await cell(page, '11').waitFor();
-  assert.deepEqual((await shown(page)).sort(), [['one', '11'], ['two', '2']]);
+  assert.deepEqual((await shown(page)).sort(), [
+    ['one', '11'],
+    ['two', '2'],
+  ]);
   await write(page, '11', '12');
   await send(page);
   await cell(page, '12').waitFor();
-  assert.deepEqual((await shown(page)).sort(), [['one', '12'], ['two', '2']]);
-  assert.deepEqual(await rowsOf('SELECT t, n FROM d.free ORDER BY t'), [['one', 12], ['two', 2]]);
+  assert.deepEqual((await shown(page)).sort(), [
+    ['one', '12'],
+    ['two', '2'],
+  ]);
+  assert.deepEqual(await rowsOf('SELECT t, n FROM d.free ORDER BY t'), [
+    ['one', 12],
+    ['two', 2],
+  ]);
   check();
 });
 
@@ -78,7 +86,10 @@ test('edits are applied once, even when responses are lost', async () => {
   await page.getByText('to save').waitFor({ state: 'detached' });
   assert.equal(await page.getByText('in conflict').count(), 0);
   assert.deepEqual(await rowsOf('SELECT t FROM d.lost ORDER BY t'), [['added'], ['new']]);
-  assert.deepEqual((await shown(page)).map((row) => row[1]), ['new', 'added']);
+  assert.deepEqual(
+    (await shown(page)).map((row) => row[1]),
+    ['new', 'added'],
+  );
   check();
 });
 
@@ -125,7 +136,10 @@ longTest('text typed into a row that is deleted concurrently is not applied to a
   assert.equal(await page.getByText('to save').count(), 0);
   await page.getByRole('dialog').getByText('for b alone').waitFor();
   await page.keyboard.press('Escape');
-  assert.deepEqual(await shown(page), [['1', 'a'], ['3', 'c']]);
+  assert.deepEqual(await shown(page), [
+    ['1', 'a'],
+    ['3', 'c'],
+  ]);
 
   await cell(page, 'c').click();
   await page.keyboard.press(' ');

@@ -43,7 +43,10 @@ test('Ctrl+K opens tables, users and saved queries, and prepares statements', as
 longTest('the sidebar counts subscriptions, and Ctrl+K finds jobs and lists recent choices first', async () => {
   const { page, check } = await logIn(server, 'data/f.rooms');
   // The count is at least 1, because the Data page has a subscription of its own.
-  await page.getByRole('link', { name: 'Live queries' }).getByText(/^[1-9]/).waitFor();
+  await page
+    .getByRole('link', { name: 'Live queries' })
+    .getByText(/^[1-9]/)
+    .waitFor();
   await server.root().all(`CREATE TABLE f.attic (id INT PRIMARY KEY); INSERT INTO f.attic VALUES (1);
     STORAGE FLUSH TABLE f.attic`);
   await find(page, 'flush attic job', /^Flush f\.attic.*job/);
@@ -68,8 +71,10 @@ longTest('with Live off, a page shows its age and is refreshed with a shortcut',
 
 longTest('the console works without the APIs that require HTTPS, and with a malformed URL', async () => {
   const { page, check } = await logIn(server, 'sql');
-  await page.addInitScript({ content: `delete Crypto.prototype.randomUUID;
-    Object.defineProperty(Navigator.prototype, 'clipboard', { value: undefined });` });
+  await page.addInitScript({
+    content: `delete Crypto.prototype.randomUUID;
+    Object.defineProperty(Navigator.prototype, 'clipboard', { value: undefined });`,
+  });
   await page.evaluate(() => localStorage.removeItem('kalamdb.sql.tabs'));
   await page.reload();
   await page.getByRole('textbox', { name: 'SQL' }).click();

@@ -82,8 +82,10 @@ longTest('a running import shows its progress on the Jobs page', async () => {
   const server = await startServer();
   await server.root().all('CREATE NAMESPACE o; CREATE TABLE o.t (id INT PRIMARY KEY)');
   const sql = encodeURIComponent('COPY o.t FROM STDIN CSV');
-  const request = http.request(`${server.url}/v1/api/copy?percent=62&sql=${sql}`,
-    { method: 'POST', headers: { authorization: `Bearer ${server.root().token}` } });
+  const request = http.request(`${server.url}/v1/api/copy?percent=62&sql=${sql}`, {
+    method: 'POST',
+    headers: { authorization: `Bearer ${server.root().token}` },
+  });
   request.write('1\n');
   const { page, check } = await logIn(server, 'jobs');
   await page.getByRole('listitem').filter({ hasText: 'COPY o.t' }).getByText('62 %').waitFor();

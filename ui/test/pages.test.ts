@@ -12,7 +12,9 @@ const server = await startServer();
 
 test('each CSS class is defined in only one file, because loaded styles are never unloaded', () => {
   const src = join(import.meta.dirname, '../src');
-  const files = readdirSync(src, { recursive: true }).map(String).filter((name) => name.endsWith('.css'));
+  const files = readdirSync(src, { recursive: true })
+    .map(String)
+    .filter((name) => name.endsWith('.css'));
   const owners = new Map<string, string>();
   for (const file of files) {
     for (const [, name] of readFileSync(join(src, file), 'utf8').matchAll(/^(\.[\w-]+) \{$/gm)) {

@@ -11,9 +11,11 @@ import { logIn, startServer, stopAll } from './lib/ui.js';
 
 const pictures: Record<string, Scene & { theme: 'light' | 'dark'; busy?: boolean }> = {
   sql: {
-    ...scenes.sql!, theme: 'light',
+    ...scenes.sql!,
+    theme: 'light',
     async each(page, to) {
-      for (let i = 0; i < 5; i++) { // repeat the scene's action, so that the activity graph has data
+      for (let i = 0; i < 5; i++) {
+        // repeat the scene's action, so that the activity graph has data
         await scenes.sql!.each!(page, to);
         await page.waitForTimeout(300 + 400 * (i % 3));
       }
@@ -23,7 +25,9 @@ const pictures: Record<string, Scene & { theme: 'light' | 'dark'; busy?: boolean
   data: { ...scenes['data-edited']!, theme: 'dark' },
   agents: { ...scenes['agents-busy']!, theme: 'light' },
   overview: {
-    address: 'overview', theme: 'light', busy: true,
+    address: 'overview',
+    theme: 'light',
+    busy: true,
     // Wait until the charts have enough samples to show a curve.
     prepare: (page) => page.waitForTimeout(60_000),
   },
@@ -34,8 +38,10 @@ const out = resolve('docs/pictures');
 mkdirSync(out, { recursive: true });
 const server = await startServer();
 await loadSampleData(server);
-const { page: first } =
-  await logIn(server, 'settings', { viewport: { width: 1280, height: 760 }, deviceScaleFactor: 1.5 });
+const { page: first } = await logIn(server, 'settings', {
+  viewport: { width: 1280, height: 760 },
+  deviceScaleFactor: 1.5,
+});
 let load: Awaited<ReturnType<typeof busy>> | undefined;
 for (const [name, scene] of Object.entries(pictures)) {
   if (process.argv.length > 2 && !process.argv.includes(name)) {

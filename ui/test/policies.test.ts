@@ -16,8 +16,18 @@ test('the rows shown for a user change when policies are created and dropped', a
     CREATE POLICY "Members read." ON talk.messages FOR SELECT TO authenticated
       USING (room IN (SELECT room FROM talk.members WHERE user_id = CURRENT_USER()))`);
   const { page, check } = await logIn(server, 'data/talk.messages/policies');
-  const assertSeen = (side: string, bodies: string) => eventually(async () => assert.equal(
-    String(await page.getByRole('grid', { name: side }).getByText(/^(hello|secret|note)$/).allTextContents()), bodies));
+  const assertSeen = (side: string, bodies: string) =>
+    eventually(async () =>
+      assert.equal(
+        String(
+          await page
+            .getByRole('grid', { name: side })
+            .getByText(/^(hello|secret|note)$/)
+            .allTextContents(),
+        ),
+        bodies,
+      ),
+    );
 
   await page.getByRole('row', { name: /Members read.*SELECT.*authenticated.*USING \(room IN/ }).waitFor();
   await page.getByLabel('User', { exact: true }).fill('carol');

@@ -18,10 +18,20 @@ const server = await startServer({ config: { 'logging.slow_statement_ms': 100 } 
 async function shoot(page: Page, name: string, each?: Scene['each']): Promise<void> {
   for (const colorScheme of ['light', 'dark'] as const) {
     await page.emulateMedia({ colorScheme });
-    for (const [width, height] of [[1440, 860], [900, 700], [390, 780]] as const) {
+    for (const [width, height] of [
+      [1440, 860],
+      [900, 700],
+      [390, 780],
+    ] as const) {
       await page.setViewportSize({ width, height });
-      await page.evaluate(() => Promise.all(document.getAnimations().filter((one) => one instanceof CSSTransition)
-        .map((one) => one.finished)).catch(() => undefined)); // wait until the drawer has stopped moving
+      await page.evaluate(() =>
+        Promise.all(
+          document
+            .getAnimations()
+            .filter((one) => one instanceof CSSTransition)
+            .map((one) => one.finished),
+        ).catch(() => undefined),
+      ); // wait until the drawer has stopped moving
       await each?.(page, server);
       await page.screenshot({ path: `${out}/${name}-${colorScheme}-${width}.png` });
     }

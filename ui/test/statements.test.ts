@@ -10,9 +10,11 @@ const texts = (script: string) => sql.split(script).map((statement) => statement
 const only = (script: string) => sql.split(script)[0]!;
 
 test('a semicolon ends a statement, except in a string, a quoted name or a comment', () => {
-  assert.deepEqual(texts(`SELECT ';' ; -- one; more
+  assert.deepEqual(
+    texts(`SELECT ';' ; -- one; more
     SELECT "a;b", 'it''s;', E'\\';' /* ; */; ; SELECT $$;$$, $x$ $$; $x$`),
-  ["SELECT ';'", `SELECT "a;b", 'it''s;', E'\\';'`, 'SELECT $$;$$, $x$ $$; $x$']);
+    ["SELECT ';'", `SELECT "a;b", 'it''s;', E'\\';'`, 'SELECT $$;$$, $x$ $$; $x$'],
+  );
   assert.deepEqual(texts(' -- nothing\n;;'), []);
   assert.deepEqual(texts("SELECT 'open; SELECT 2"), ["SELECT 'open; SELECT 2"]);
 });
@@ -47,24 +49,32 @@ test('the statements of a transaction form one group', () => {
 test('a count query is built for a destructive statement, unless the count would be unreliable', () => {
   const counting = (text: string) => sql.countSql(only(text));
   assert.equal(counting('DELETE FROM a.b x WHERE x.c = 1 RETURNING *'), 'SELECT count(*) FROM  a.b x WHERE x.c = 1 ');
-  assert.equal(counting("UPDATE t SET a = (SELECT 1 FROM u WHERE v), b = 'SET' WHERE c IN (1)"),
-    'SELECT count(*) FROM  t  WHERE c IN (1)');
+  assert.equal(
+    counting("UPDATE t SET a = (SELECT 1 FROM u WHERE v), b = 'SET' WHERE c IN (1)"),
+    'SELECT count(*) FROM  t  WHERE c IN (1)',
+  );
   assert.equal(counting('TRUNCATE TABLE a.b'), 'SELECT count(*) FROM a.b');
   assert.equal(counting('DROP TABLE b'), 'SELECT count(*) FROM b');
-  const sumRows = 'SELECT coalesce(sum(rows), 0), bool_or(is_estimate) FROM system.table_stats ' +
-    'WHERE lower(namespace_id) =';
+  const sumRows =
+    'SELECT coalesce(sum(rows), 0), bool_or(is_estimate) FROM system.table_stats ' + 'WHERE lower(namespace_id) =';
   assert.equal(counting('DROP TABLE IF EXISTS A."B\'s"'), `${sumRows} 'a' AND lower(table_name) = 'b''s'`);
   assert.equal(counting('DROP NAMESPACE IF EXISTS a CASCADE'), `${sumRows} 'a'`);
   assert.equal(counting('DROP SCHEMA "A b"'), `${sumRows} 'a b'`);
-  for (const unclear of ['UPDATE t SET a = u.a FROM u WHERE u.b = t.b', 'DELETE FROM t USING u WHERE u.b = t.b',
-    "DROP USER 'a'", 'WITH a AS (SELECT 1) DELETE FROM t WHERE b IN (SELECT * FROM a)']) {
+  for (const unclear of [
+    'UPDATE t SET a = u.a FROM u WHERE u.b = t.b',
+    'DELETE FROM t USING u WHERE u.b = t.b',
+    "DROP USER 'a'",
+    'WITH a AS (SELECT 1) DELETE FROM t WHERE b IN (SELECT * FROM a)',
+  ]) {
     assert.equal(counting(unclear), undefined, unclear);
   }
 });
 
 test('the OPTIONS clause is removed from a live query', () => {
-  assert.deepEqual(sql.takeOptions('SELECT * FROM t OPTIONS (last_rows = 20)'),
-    { sql: 'SELECT * FROM t', lastRows: 20 });
+  assert.deepEqual(sql.takeOptions('SELECT * FROM t OPTIONS (last_rows = 20)'), {
+    sql: 'SELECT * FROM t',
+    lastRows: 20,
+  });
   assert.deepEqual(sql.takeOptions('SELECT options FROM t'), { sql: 'SELECT options FROM t' });
 });
 
@@ -77,7 +87,10 @@ test('the byte offset in a server error is converted to a position in the text',
 
 test('every function that autocomplete suggests is documented', () => {
   const docs = ['functions', 'expressions'].map((page) => readFileSync(`docs/reference/${page}.md`, 'utf8')).join('');
-  assert.deepEqual(functions.filter((name) => !new RegExp(`\\b${name}\\b`).test(docs)), []);
+  assert.deepEqual(
+    functions.filter((name) => !new RegExp(`\\b${name}\\b`).test(docs)),
+    [],
+  );
 });
 
 test('the added LIMIT is placed before AS OF', () => {

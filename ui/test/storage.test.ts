@@ -56,7 +56,9 @@ test('a storage is created, checked and dropped', async () => {
   await dialog.getByLabel('Type second to confirm').fill('second');
   await dialog.getByRole('button', { name: 'Drop storage' }).click();
   await page.getByRole('link', { name: 'second' }).waitFor({ state: 'detached' });
-  const { results: [left] } = await server.root().sql('SELECT storage_id FROM system.storages');
+  const {
+    results: [left],
+  } = await server.root().sql('SELECT storage_id FROM system.storages');
   assert.deepEqual(left!.rows, [['local']]);
   check();
 });

@@ -45,14 +45,14 @@ test('with the mouse: setup, first table, and a live result that highlights a ne
   await cell(page, 'Hello').waitFor();
   await page.getByRole('navigation', { name: 'Tables' }).getByRole('button', { name: 'messages user' }).waitFor();
   const alice = await server.login('alice');
-  assert.ok(!await isHighlighted(cell(page, 'Hello')));
+  assert.ok(!(await isHighlighted(cell(page, 'Hello'))));
   const text = 'from afar, with more to say than the rows before';
   await alice.ok('INSERT INTO chat.messages (content) VALUES ($1)', [text]);
   const newCell = cell(page, text);
   await newCell.waitFor();
   assert.ok(await isHighlighted(newCell));
   assert.ok(await newCell.evaluate((one) => one.scrollWidth <= one.clientWidth), 'the column must widen to fit');
-  assert.ok(!await isHighlighted(cell(page, 'Hello')));
+  assert.ok(!(await isHighlighted(cell(page, 'Hello'))));
   await alice.ok("DELETE FROM chat.messages WHERE content = 'Hello'");
   await cell(page, 'Hello').waitFor({ state: 'detached' });
 
@@ -146,7 +146,7 @@ test('errors are underlined, destructive statements are confirmed, and long resu
   await page.keyboard.press('Control+ArrowDown');
   await cell(page, '1000').first().waitFor();
   assert.equal(await grid.getAttribute('aria-rowcount'), '10001');
-  assert.ok(await page.getByRole('row').count() < 80);
+  assert.ok((await page.getByRole('row').count()) < 80);
   await assertAccessible(page, 'result');
   check();
 });
@@ -257,7 +257,9 @@ longTest('two windows share their drafts, and an exported file is named after it
   await other.getByText('4 rows').waitFor();
   await other.getByRole('button', { name: 'Export' }).click();
   const [file] = await Promise.all([
-    other.waitForEvent('download'), other.getByRole('menuitem', { name: 'CSV', exact: true }).click()]);
+    other.waitForEvent('download'),
+    other.getByRole('menuitem', { name: 'CSV', exact: true }).click(),
+  ]);
   assert.equal(file.suggestedFilename(), 'shop.orders.csv');
   check();
 });
@@ -285,8 +287,12 @@ test('an exported result keeps every digit that the server sent', async () => {
   await page.keyboard.press('Control+Enter');
   await page.getByRole('button', { name: 'Export' }).click();
   const [file] = await Promise.all([
-    page.waitForEvent('download'), page.getByRole('menuitem', { name: 'JSON' }).click()]);
-  assert.equal(readFileSync(await file.path(), 'utf8'),
-    '[\n  {"n":"9007199254740993","j":{"n": 12345678901234567890},"d":"1969-07-20"}\n]\n');
+    page.waitForEvent('download'),
+    page.getByRole('menuitem', { name: 'JSON' }).click(),
+  ]);
+  assert.equal(
+    readFileSync(await file.path(), 'utf8'),
+    '[\n  {"n":"9007199254740993","j":{"n": 12345678901234567890},"d":"1969-07-20"}\n]\n',
+  );
   check();
 });

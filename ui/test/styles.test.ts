@@ -5,7 +5,9 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { test } from 'node:test';
 
 const root = new URL('../src/', import.meta.url);
-const files = readdirSync(root, { recursive: true }).map(String).filter((path) => path.endsWith('.css'));
+const files = readdirSync(root, { recursive: true })
+  .map(String)
+  .filter((path) => path.endsWith('.css'));
 const ownerOf = (path: string) => /^pages\/\w+/.exec(path)?.[0] ?? 'all pages';
 
 test('the first class of every CSS selector belongs to one page or to the shared styles', () => {
@@ -16,5 +18,8 @@ test('the first class of every CSS selector belongs to one page or to the shared
     }
   }
   assert.ok(owners.size > 50);
-  assert.deepEqual([...owners].filter(([, by]) => by.size > 1), []);
+  assert.deepEqual(
+    [...owners].filter(([, by]) => by.size > 1),
+    [],
+  );
 });

@@ -59,7 +59,10 @@ longTest('a message in a dead-letter topic is inspected and republished', async 
   const { page, check } = await logIn(server, 'topics/shop.failed');
   const dialog = page.getByRole('dialog');
   const letters = page.getByRole('table', { name: 'Messages' });
-  await letters.getByRole('row', { name: /mailer not acknowledged/ }).getByRole('link').click();
+  await letters
+    .getByRole('row', { name: /mailer not acknowledged/ })
+    .getByRole('link')
+    .click();
   const letter = page.getByRole('complementary', { name: 'Message 0' });
   await letter.getByText('"total": 12345678901234567890.10').waitFor(); // every digit is preserved
   await assertAccessible(page, 'a dead letter');
@@ -107,13 +110,19 @@ longTest('the overview links a stuck group to its message, which is redelivered 
   await panel.getByRole('button', { name: 'Redeliver' }).click();
   await dialog.getByRole('button', { name: 'Redeliver' }).click();
   await dialog.waitFor({ state: 'detached' });
-  assert.deepEqual((await get()).map(({ offset, delivery_count: n }) => [offset, n]), [['0', 2]]);
+  assert.deepEqual(
+    (await get()).map(({ offset, delivery_count: n }) => [offset, n]),
+    [['0', 2]],
+  );
 
   await panel.getByText('delivered 2 times').waitFor();
   await panel.getByRole('button', { name: 'Skip', exact: true }).click(); // skips a message that a consumer has leased
   await dialog.getByRole('button', { name: 'Skip message' }).click();
   await panel.getByText('has been blocked here').waitFor({ state: 'detached' });
-  assert.deepEqual((await get()).map(({ offset }) => offset), ['1']);
+  assert.deepEqual(
+    (await get()).map(({ offset }) => offset),
+    ['1'],
+  );
   check();
 });
 

@@ -51,7 +51,12 @@ test('a user data export can be downloaded', async () => {
   const { page, check } = await logIn(server, 'users/erin');
   const download = page.waitForEvent('download');
   await page.getByRole('link', { name: 'Download' }).click();
-  assert.equal(readFileSync(await (await download).path()).subarray(0, 2).toString(), 'PK');
+  assert.equal(
+    readFileSync(await (await download).path())
+      .subarray(0, 2)
+      .toString(),
+    'PK',
+  );
   check();
 });
 
@@ -59,7 +64,10 @@ longTest('an administrator ends the session of another user', async () => {
   const gina = await server.createUser('gina');
   const { page, check } = await logIn(server, 'users/gina');
   const sessions = page.getByRole('table', { name: 'Sessions' });
-  await sessions.getByRole('row', { name: /node 127\.0\.0\.1/ }).getByRole('button', { name: 'End session' }).click();
+  await sessions
+    .getByRole('row', { name: /node 127\.0\.0\.1/ })
+    .getByRole('button', { name: 'End session' })
+    .click();
   await page.getByRole('dialog').getByRole('button', { name: 'End session' }).click();
   await page.getByText('No active sessions').waitFor();
   assert.equal((await gina.post('/v1/api/sql', { sql: 'SELECT 1' })).status, 401);
@@ -79,7 +87,11 @@ test('the list has pages, and finds users on any of them', async () => {
   await zed.waitFor();
   await page.getByRole('button', { name: 'Previous' }).click();
   await zed.waitFor({ state: 'detached' });
-  for (const [typed, state] of [['ze', 'visible'], ['z_', 'detached'], ['last_', 'visible']] as const) {
+  for (const [typed, state] of [
+    ['ze', 'visible'],
+    ['z_', 'detached'],
+    ['last_', 'visible'],
+  ] as const) {
     await page.getByLabel('Start of name or email').fill(typed);
     await zed.waitFor({ state });
   }

@@ -77,7 +77,9 @@ function attempt<T>(work: () => T): T | undefined {
 }
 
 export function createAccount(
-  { servers, tokens, live, device, keys, request }: Core, options: AccountOptions): Account {
+  { servers, tokens, live, device, keys, request }: Core,
+  options: AccountOptions,
+): Account {
   let { storage = globalThis.document && attempt(() => localStorage) } = options;
   const key = `kalamdb ${servers.name}`;
   const listeners = new Set<(user: User | null) => void>();
@@ -89,7 +91,7 @@ export function createAccount(
    * the server converts the anonymous account instead of creating a new one.
    */
   const postAsGuest = <T>(route: string, body: object) =>
-    (current()?.user.is_anonymous ? request<T>(`/v1/api/auth/${route}`, body) : postAuth<T>(route, body));
+    current()?.user.is_anonymous ? request<T>(`/v1/api/auth/${route}`, body) : postAuth<T>(route, body);
   let session = load();
   let user = session?.user ?? null;
   let anonymousLogin: Promise<LoginResponse> | undefined;
@@ -193,11 +195,16 @@ export function createAccount(
         if (current()) {
           // This request removes the session if the server rejects it. After any other failure the session remains,
           // because it is the only access to an anonymous account. The timeout lets an offline application start.
-          await request('/v1/api/sql', { sql: 'SELECT 1' }, { signal: AbortSignal.timeout(3000) })
-            .catch(() => undefined);
+          await request('/v1/api/sql', { sql: 'SELECT 1' }, { signal: AbortSignal.timeout(3000) }).catch(
+            () => undefined,
+          );
         }
-        return current() ?? (anonymousLogin ??= postAuth('anonymous')
-          .then((created) => current() ?? enter(created)).finally(() => (anonymousLogin = undefined)));
+        return (
+          current() ??
+          (anonymousLogin ??= postAuth('anonymous')
+            .then((created) => current() ?? enter(created))
+            .finally(() => (anonymousLogin = undefined)))
+        );
       },
       confirmEmail: async (token, password) => enter(await postAsGuest('confirm', { token, password })),
       forgotPassword: async (email) => void (await postAuth('recover', { email }, { repeatable: servers.others > 0 })),
@@ -208,10 +215,12 @@ export function createAccount(
       async logout() {
         const before = current();
         persist(null);
-        await (before && Promise.all([
-          device?.clear(before.user.id),
-          keys?.clear(before.user.id),
-          postAuth('logout', undefined, { token: before.refresh_token, repeatable: true })]));
+        await (before &&
+          Promise.all([
+            device?.clear(before.user.id),
+            keys?.clear(before.user.id),
+            postAuth('logout', undefined, { token: before.refresh_token, repeatable: true }),
+          ]));
       },
     },
   };
@@ -224,6 +233,12 @@ function reject(): never {
 /** Returns the account methods for a client that has credentials. Only `login()` without an argument works. */
 export const withoutAccount = ({ tokens }: Core): AccountCalls => ({
   login: async (account) => (account ? reject() : tokens.login()),
-  currentUser: reject, onUser: reject, signUp: reject, loginAnonymously: reject, confirmEmail: reject,
-  forgotPassword: reject, resetPassword: reject, changePassword: reject,
+  currentUser: reject,
+  onUser: reject,
+  signUp: reject,
+  loginAnonymously: reject,
+  confirmEmail: reject,
+  forgotPassword: reject,
+  resetPassword: reject,
+  changePassword: reject,
 });

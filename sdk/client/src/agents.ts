@@ -227,10 +227,16 @@ function rowsIn<T>({ results: [result] }: SqlResponse): T[] {
 
 /** Formats token options as SQL, such as `(SCOPE = 'read', MAX_READS = 5)`. Returns an empty string if none is set. */
 function optionList({ scope, expires, namespace, maxReads, maxWrites }: TokenOptions): string {
-  const all = { SCOPE: scope?.join(', '), EXPIRES: expires, NAMESPACE: namespace, MAX_READS: maxReads,
-    MAX_WRITES: maxWrites };
+  const all = {
+    SCOPE: scope?.join(', '),
+    EXPIRES: expires,
+    NAMESPACE: namespace,
+    MAX_READS: maxReads,
+    MAX_WRITES: maxWrites,
+  };
   const list = Object.entries(all).flatMap(([name, value]) =>
-    (value === undefined ? [] : `${name} = ${typeof value === 'string' ? quote(value) : value}`));
+    value === undefined ? [] : `${name} = ${typeof value === 'string' ? quote(value) : value}`,
+  );
   return list.length ? `(${list.join(', ')})` : '';
 }
 
@@ -246,9 +252,11 @@ export function createAgents(client: { readonly [core]: Core }, { user }: Agents
   const { run, tokens } = client[core];
   const onAction = new Set<() => void>();
   const named = (token: string) => quote(token) + (user === undefined ? '' : ` FOR USER ${quote(user)}`);
-  const execute = (sql: string, params?: unknown[], options?: RequestOptions) => run(
-    { sql: user === undefined ? sql : `EXECUTE AS USER ${quote(user)} (${sql})`, params, reason: options?.reason },
-    options);
+  const execute = (sql: string, params?: unknown[], options?: RequestOptions) =>
+    run(
+      { sql: user === undefined ? sql : `EXECUTE AS USER ${quote(user)} (${sql})`, params, reason: options?.reason },
+      options,
+    );
   const read = async <T>(...call: Parameters<typeof execute>) => rowsIn<T>(await execute(...call));
   /**
    * Waits for a request to settle, and then refreshes the stores that list unreviewed changes. The refresh also follows
@@ -273,9 +281,13 @@ export function createAgents(client: { readonly [core]: Core }, { user }: Agents
    * Returns, for each token, the time after which its changes are pending review. The time is a string, because a
    * `Date` would lose the microseconds.
    */
-  const keptUntil = (options?: RequestOptions) => read<{ tokenId: string; name: string; since: string }>(
-    `SELECT token_id, name, CAST(coalesce(kept_at, TIMESTAMP '1970-01-01') AS TEXT) AS since
-      FROM system.tokens WHERE user_id = current_user()`, [], options);
+  const keptUntil = (options?: RequestOptions) =>
+    read<{ tokenId: string; name: string; since: string }>(
+      `SELECT token_id, name, CAST(coalesce(kept_at, TIMESTAMP '1970-01-01') AS TEXT) AS since
+      FROM system.tokens WHERE user_id = current_user()`,
+      [],
+      options,
+    );
 
   /**
    * Summarizes the pending changes. It uses two statements instead of a join, because a join would run in the server's
@@ -284,11 +296,17 @@ export function createAgents(client: { readonly [core]: Core }, { user }: Agents
   async function pending(options?: RequestOptions): Promise<Pending[]> {
     const all = await keptUntil(options);
     const filter = all.map((_, i) => `(token_id = $${2 * i + 1} AND changed_at > $${2 * i + 2})`).join(' OR ');
-    return all.length === 0 ? [] : read(`SELECT token_id, token_name, count(*) AS changes,
+    return all.length === 0
+      ? []
+      : read(
+          `SELECT token_id, token_name, count(*) AS changes,
       CAST(sum(inserted + updated + deleted) AS BIGINT) AS rows, max(changed_at) AS last_at,
       CAST(max(changed_at) AS TEXT) AS until
       FROM system.changes WHERE undone_by IS NULL AND NOT is_undo AND (${filter})
-      GROUP BY token_id, token_name ORDER BY token_name`, all.flatMap((one) => [one.tokenId, one.since]), options);
+      GROUP BY token_id, token_name ORDER BY token_name`,
+          all.flatMap((one) => [one.tokenId, one.since]),
+          options,
+        );
   }
 
   async function lastKept(token: string, options?: RequestOptions): Promise<string> {
@@ -313,10 +331,18 @@ export function createAgents(client: { readonly [core]: Core }, { user }: Agents
       list('changes', 'change_id', options?.byAgents ? '(token_id IS NOT NULL OR is_undo)' : 'TRUE', options),
     rowsOf: (changeId, options) => read('SHOW CHANGE $1', [changeId], options),
     undo: (changeId, options) => undo('UNDO $1', [changeId], options),
-    undoAll: async ({ token, since }, options) => undo(`UNDO ALL BY TOKEN ${quote(token)} SINCE $1`,
-      [since ?? await lastKept(token, { signal: options?.signal })], options),
-    keep: (seen) => alter(typeof seen === 'string' ? `ALTER TOKEN ${named(seen)} KEEP CHANGES`
-      : `ALTER TOKEN ${named(seen.tokenId)} KEEP CHANGES UNTIL ${quote(seen.until)}`),
+    undoAll: async ({ token, since }, options) =>
+      undo(
+        `UNDO ALL BY TOKEN ${quote(token)} SINCE $1`,
+        [since ?? (await lastKept(token, { signal: options?.signal }))],
+        options,
+      ),
+    keep: (seen) =>
+      alter(
+        typeof seen === 'string'
+          ? `ALTER TOKEN ${named(seen)} KEEP CHANGES`
+          : `ALTER TOKEN ${named(seen.tokenId)} KEEP CHANGES UNTIL ${quote(seen.until)}`,
+      ),
     pending,
     watchPending: (options) => watchPending({ pending, tokens, onAction }, options),
   };

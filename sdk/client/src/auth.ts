@@ -136,9 +136,12 @@ export function createTokens(servers: Servers, provider: Credentials, retry?: Au
       type = found.type;
       return found;
     } catch (cause) {
-      throw cause instanceof KalamError ? cause : new KalamError('AUTH_PROVIDER',
-        `authProvider failed: ${(cause as Error)?.message ?? cause}`,
-        { cause, retryable: isLikelyTransientAuthProviderError(cause) });
+      throw cause instanceof KalamError
+        ? cause
+        : new KalamError('AUTH_PROVIDER', `authProvider failed: ${(cause as Error)?.message ?? cause}`, {
+            cause,
+            retryable: isLikelyTransientAuthProviderError(cause),
+          });
     }
   }
 
@@ -170,7 +173,7 @@ export function createTokens(servers: Servers, provider: Credentials, retry?: Au
       token = '';
     }
     const mine = session;
-    return mine.task ??= fetchToken().finally(() => (mine.task = undefined));
+    return (mine.task ??= fetchToken().finally(() => (mine.task = undefined)));
   }
 
   const forget = () => void (session = { id: session.id + 1 });
@@ -187,7 +190,7 @@ export function createTokens(servers: Servers, provider: Credentials, retry?: Au
     },
     async user() {
       const found: AuthCredentials = token && session.isKnown ? { type: 'jwt', token } : await credentials();
-      return found.type === 'basic' ? found.user : claims(found.token).sub ?? '';
+      return found.type === 'basic' ? found.user : (claims(found.token).sub ?? '');
     },
     renew,
     current: async () => (isValid() && session.isKnown ? token : renew()),

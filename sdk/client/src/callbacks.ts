@@ -2,7 +2,11 @@
 import type { Unsubscribe } from './client.js';
 import { KalamError } from './errors.js';
 import type {
-  LiveEventsOptions, LiveOptions, SubscriptionErrorEvent, SubscriptionEvent, SubscriptionInfo,
+  LiveEventsOptions,
+  LiveOptions,
+  SubscriptionErrorEvent,
+  SubscriptionEvent,
+  SubscriptionInfo,
 } from './events.js';
 import type { LiveEvent, LiveQuery, LiveSource, LiveSubscription } from './live.js';
 import type { Row } from './messages.js';
@@ -19,7 +23,10 @@ export interface LiveCalls {
   live<T = RowData>(sql: string, callback: (rows: T[]) => void, options?: LiveOptions<T>): Promise<Unsubscribe>;
   /** Calls `callback` with each message of the subscription. Resolves and rejects like `live`. */
   liveEvents(
-    sql: string, callback: (event: SubscriptionEvent) => void, options?: LiveEventsOptions): Promise<Unsubscribe>;
+    sql: string,
+    callback: (event: SubscriptionEvent) => void,
+    options?: LiveEventsOptions,
+  ): Promise<Unsubscribe>;
   /** Lists the open subscriptions that `live` and `liveEvents` have started. */
   getSubscriptions(): SubscriptionInfo[];
   /** Ends the subscription with this id. Does nothing if the id is unknown. */
@@ -39,8 +46,12 @@ function toQuery(sql: string, options: LiveEventsOptions): LiveQuery {
   };
 }
 
-const toErrorEvent = (id: string, { code, message }: KalamError): SubscriptionErrorEvent =>
-  ({ type: 'error', subscription_id: id, code, message });
+const toErrorEvent = (id: string, { code, message }: KalamError): SubscriptionErrorEvent => ({
+  type: 'error',
+  subscription_id: id,
+  code,
+  message,
+});
 
 /**
  * Returns a function that computes the key by which rows are deduplicated; the last row with a key wins. Without a key
@@ -62,7 +73,9 @@ export function createLiveCalls(source: LiveSource): LiveCalls {
    * that its position can be reported as a checkpoint to resume from.
    */
   async function start(
-    sql: string, options: LiveEventsOptions, listener: (event: LiveEvent, toCells: ToCells, id: string) => boolean,
+    sql: string,
+    options: LiveEventsOptions,
+    listener: (event: LiveEvent, toCells: ToCells, id: string) => boolean,
   ): Promise<Unsubscribe> {
     let toCells = wrapper();
     let last: string | undefined;
@@ -136,15 +149,25 @@ export function createLiveCalls(source: LiveSource): LiveCalls {
     liveEvents(sql, callback, options = {}) {
       return start(sql, options, (event, toCells, id) => {
         if (event.type !== 'reconnecting') {
-          callback(event.type === 'error' ? toErrorEvent(id, event.error)
-            : withRows(event, toCells) as SubscriptionEvent);
+          callback(
+            event.type === 'error' ? toErrorEvent(id, event.error) : (withRows(event, toCells) as SubscriptionEvent),
+          );
         }
         return true;
       });
     },
 
-    getSubscriptions: () => [...open].map(([id, { sql, createdAt, subscription: { lastSeq } }]) =>
-      ({ id, tableName: sql, createdAt, lastSeqId: lastSeq ? SeqId.from(lastSeq) : undefined, closed: false })),
+    getSubscriptions: () =>
+      [...open].map(
+        ([
+          id,
+          {
+            sql,
+            createdAt,
+            subscription: { lastSeq },
+          },
+        ]) => ({ id, tableName: sql, createdAt, lastSeqId: lastSeq ? SeqId.from(lastSeq) : undefined, closed: false }),
+      ),
     unsubscribe: async (id) => open.get(id)?.stop(),
   };
 }

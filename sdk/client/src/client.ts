@@ -18,7 +18,14 @@ export type Unsubscribe = () => Promise<void>;
 
 /** A KalamDB client. `S` is the `Schema` type that `kalam types` generates. */
 export interface Client<S extends Tables<S> = AnyTables>
-  extends QueryCalls<S>, FileCalls, LiveCalls, Iterators, OlderLiveCalls, SessionCalls, AccountCalls, WatchCalls<S> {
+  extends QueryCalls<S>,
+    FileCalls,
+    LiveCalls,
+    Iterators,
+    OlderLiveCalls,
+    SessionCalls,
+    AccountCalls,
+    WatchCalls<S> {
   readonly [core]: Core;
 }
 

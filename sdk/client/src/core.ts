@@ -1,6 +1,12 @@
 // The core of a client: access to one database as one user. All client methods and the other packages build on it.
-import { claims, createTokens, type AuthCredentials, type AuthProvider, type Credentials, type Tokens }
-  from './auth.js';
+import {
+  claims,
+  createTokens,
+  type AuthCredentials,
+  type AuthProvider,
+  type Credentials,
+  type Tokens,
+} from './auth.js';
 import type { KalamError } from './errors.js';
 import { encode, isKeyless, newKey, post, withParams, type PostOptions, type RequestOptions } from './http.js';
 import type { KeyHooks, KeyProvider } from './keys.js';
@@ -122,10 +128,10 @@ export function createCore(options: CoreOptions, account?: Credentials): Core {
   async function run(statements: SqlRequest, more?: RequestOptions): Promise<SqlResponse> {
     const { sql = '' } = statements;
     const body = { namespace_id: namespace, max_staleness_ms: more?.maxStalenessMs, ...(await withParams(statements)) };
-    const ownKey = !more?.idempotencyKey && (options.repeatWrites ?? servers.others) &&
-      (more?.isCall || WRITES.test(sql));
-    const send = (idempotencyKey?: string) => request<SqlResponse>('/v1/api/sql', body,
-      { repeatable: READS.test(sql) || undefined, ...more, idempotencyKey });
+    const ownKey =
+      !more?.idempotencyKey && (options.repeatWrites ?? servers.others) && (more?.isCall || WRITES.test(sql));
+    const send = (idempotencyKey?: string) =>
+      request<SqlResponse>('/v1/api/sql', body, { repeatable: READS.test(sql) || undefined, ...more, idempotencyKey });
     try {
       const key = ownKey ? newKey() : more?.idempotencyKey;
       return await send(keyless.has(sql) ? undefined : key);
@@ -147,13 +153,26 @@ export function createCore(options: CoreOptions, account?: Credentials): Core {
     }
   }
 
-  const keys: KeyHooks | undefined = options.keys?.attach(
-    { servers, namespace, tokens, run, encode, rowRequest, tableParts, reload: (id) => live.reload(id) });
+  const keys: KeyHooks | undefined = options.keys?.attach({
+    servers,
+    namespace,
+    tokens,
+    run,
+    encode,
+    rowRequest,
+    tableParts,
+    reload: (id) => live.reload(id),
+  });
   const live = createConnection(servers, options, tokens, keys?.socket);
   const device = options.queue?.attach({ servers, namespace, tokens, run, keys });
   const runQueued = device?.run ?? run;
   return {
-    servers, namespace, tokens, live, request, keys,
+    servers,
+    namespace,
+    tokens,
+    live,
+    request,
+    keys,
     device: device && (keys?.device(device) ?? device),
     run: keys?.run(runQueued) ?? runQueued,
     disconnect() {

@@ -3,17 +3,20 @@
 import type { Tokens } from './auth.js';
 import type { CachedRows } from './store.js';
 
-export const settled = <T>(request: IDBRequest<T>): Promise<T> => new Promise((done, fail) => {
-  request.onsuccess = () => done(request.result);
-  request.onerror = () => fail(request.error);
-});
+export const settled = <T>(request: IDBRequest<T>): Promise<T> =>
+  new Promise((done, fail) => {
+    request.onsuccess = () => done(request.result);
+    request.onerror = () => fail(request.error);
+  });
 
 export interface Database {
   /**
    * Runs `work` in a transaction on one object store, and resolves to its result when the transaction has committed.
    */
   change<T>(
-    store: 'writes' | 'rows', work: (all: IDBObjectStore) => Promise<T>, durability?: IDBTransactionDurability,
+    store: 'writes' | 'rows',
+    work: (all: IDBObjectStore) => Promise<T>,
+    durability?: IDBTransactionDurability,
   ): Promise<T>;
   /** Reads a metadata entry: `user` is the last user on this device, and `streams` lists the known STREAM tables. */
   read(entry: 'user' | 'streams'): Promise<unknown>;
@@ -65,14 +68,18 @@ export interface RowCache {
 }
 
 export function createRowCache(
-  { change }: Database, tokens: Pick<Tokens, 'session'>, getUser: () => Promise<string>): RowCache {
+  { change }: Database,
+  tokens: Pick<Tokens, 'session'>,
+  getUser: () => Promise<string>,
+): RowCache {
   const keysOf = async (all: IDBObjectStore) => ((await settled(all.getAllKeys())) as RowsKey[]).filter(Array.isArray);
   return {
     async load(queryKey) {
       const user = await getUser();
       return change('rows', async (all) => {
-        const key = (await keysOf(all)).find(([of, query, at]) =>
-          of === user && query === queryKey && at > Date.now() - MAX_AGE_MS);
+        const key = (await keysOf(all)).find(
+          ([of, query, at]) => of === user && query === queryKey && at > Date.now() - MAX_AGE_MS,
+        );
         return key && (JSON.parse((await settled(all.get(key))) as string) as CachedRows);
       });
     },

@@ -31,20 +31,25 @@ function progressOf(files: [string, Blob][], sent: number): UploadProgress {
 // Returns a replacement for fetch() that reports upload progress. It uses XMLHttpRequest, because fetch() cannot do
 // this.
 function fetchWithProgress(onSent: (bytes: number) => void): typeof fetch {
-  return (url, init = {}) => new Promise((done, fail) => {
-    init.signal?.throwIfAborted();
-    const request = new XMLHttpRequest();
-    request.open('POST', String(url));
-    new Headers(init.headers).forEach((value, name) => request.setRequestHeader(name, value));
-    request.upload.onprogress = (event) => onSent(event.loaded);
-    request.onload = () => {
-      const headers = request.getAllResponseHeaders().trim().split(/\r?\n/).map((line) => line.split(/: (.*)/, 2));
-      done(new Response(request.responseText, { status: request.status, headers: headers as [string, string][] }));
-    };
-    request.onerror = request.onabort = () => fail(new TypeError('the upload was aborted'));
-    init.signal?.addEventListener('abort', () => request.abort());
-    request.send(init.body as FormData);
-  });
+  return (url, init = {}) =>
+    new Promise((done, fail) => {
+      init.signal?.throwIfAborted();
+      const request = new XMLHttpRequest();
+      request.open('POST', String(url));
+      new Headers(init.headers).forEach((value, name) => request.setRequestHeader(name, value));
+      request.upload.onprogress = (event) => onSent(event.loaded);
+      request.onload = () => {
+        const headers = request
+          .getAllResponseHeaders()
+          .trim()
+          .split(/\r?\n/)
+          .map((line) => line.split(/: (.*)/, 2));
+        done(new Response(request.responseText, { status: request.status, headers: headers as [string, string][] }));
+      };
+      request.onerror = request.onabort = () => fail(new TypeError('the upload was aborted'));
+      init.signal?.addEventListener('abort', () => request.abort());
+      request.send(init.body as FormData);
+    });
 }
 
 export interface FileCalls {
@@ -57,8 +62,12 @@ export interface FileCalls {
    * browsers. Rejects with a `KalamError`.
    */
   queryWithFiles(
-    sql: string, files: Record<string, Blob | Uint8Array>, params?: readonly unknown[],
-    onProgress?: (progress: UploadProgress) => void, options?: Omit<RequestOptions, 'reason'>): Promise<Reply>;
+    sql: string,
+    files: Record<string, Blob | Uint8Array>,
+    params?: readonly unknown[],
+    onProgress?: (progress: UploadProgress) => void,
+    options?: Omit<RequestOptions, 'reason'>,
+  ): Promise<Reply>;
 }
 
 export const createFileCalls = ({ namespace, request }: Core): FileCalls => ({

@@ -96,17 +96,20 @@ export function encode(value: unknown): string {
  * Prepares the values of `$1`, `$2` and so on for `encode`. Promises are awaited. Files and bytes get the JSON form of
  * a Node.js Buffer, which the server reads as BYTES and rejects for columns of other types.
  */
-export const toParams = (params: readonly unknown[]): Promise<unknown[]> => Promise.all(params.map(async (raw, i) => {
-  const value = await raw;
-  if (value === undefined) {
-    throw new KalamError('INVALID_INPUT', `parameter $${i + 1} is undefined; use null for NULL`);
-  }
-  if ([Blob, ArrayBuffer, DataView, Uint8Array].some((type) => value instanceof type)) {
-    return { type: 'Buffer', data: new Uint8Array(await new Blob([value as Blob]).arrayBuffer()) };
-  }
-  // NaN and the infinities are sent as strings, which is how the server writes them.
-  return typeof value === 'number' && !isFinite(value) ? String(value) : value;
-}));
+export const toParams = (params: readonly unknown[]): Promise<unknown[]> =>
+  Promise.all(
+    params.map(async (raw, i) => {
+      const value = await raw;
+      if (value === undefined) {
+        throw new KalamError('INVALID_INPUT', `parameter $${i + 1} is undefined; use null for NULL`);
+      }
+      if ([Blob, ArrayBuffer, DataView, Uint8Array].some((type) => value instanceof type)) {
+        return { type: 'Buffer', data: new Uint8Array(await new Blob([value as Blob]).arrayBuffer()) };
+      }
+      // NaN and the infinities are sent as strings, which is how the server writes them.
+      return typeof value === 'number' && !isFinite(value) ? String(value) : value;
+    }),
+  );
 
 /** Returns a copy of the request in which the parameters of all statements are ready for `encode`. */
 export const withParams = async ({ params, statements, ...more }: SqlRequest): Promise<SqlRequest> => ({
@@ -129,8 +132,7 @@ const isUnsent = ({ cause }: KalamError): boolean =>
  * Posts JSON or a form, and returns the parsed JSON response. Every failure is a `KalamError`. If a server is
  * unreachable or unavailable, the client switches to the next one, and retries the request if that is safe.
  */
-export async function post<T>(
-  servers: Servers, path: string, body: unknown, options: PostOptions = {}): Promise<T> {
+export async function post<T>(servers: Servers, path: string, body: unknown, options: PostOptions = {}): Promise<T> {
   for (let repeat = 0; ; repeat++) {
     const { url, others } = servers;
     try {

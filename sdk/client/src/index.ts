@@ -2,8 +2,14 @@
 export * from './values/index.js'; // This comes first, because bundles in that order compress better.
 export type { AccountCalls } from './account.js';
 export {
-  Auth, isLikelyTransientAuthProviderError, resolveAuthProviderWithRetry, type AuthCredentials, type AuthProvider,
-  type AuthProviderRetryOptions, type BasicAuthCredentials, type JwtAuthCredentials,
+  Auth,
+  isLikelyTransientAuthProviderError,
+  resolveAuthProviderWithRetry,
+  type AuthCredentials,
+  type AuthProvider,
+  type AuthProviderRetryOptions,
+  type BasicAuthCredentials,
+  type JwtAuthCredentials,
 } from './auth.js';
 export type { LiveCalls } from './callbacks.js';
 export { createClient, type Client, type ClientOptions, type Unsubscribe } from './client.js';
@@ -27,7 +33,13 @@ export type * from './live.js';
 export { LogLevel, type LogEntry, type LogListener } from './log.js';
 export type * from './messages.js';
 export {
-  sql, type QueryCalls, type QueryResponse, type QueryResult, type Results, type Statement, type Transaction,
+  sql,
+  type QueryCalls,
+  type QueryResponse,
+  type QueryResult,
+  type Results,
+  type Statement,
+  type Transaction,
 } from './queries.js';
 export type { AnyTables, Tables } from './schema.js';
 export type { SessionCalls } from './session.js';

@@ -3,8 +3,7 @@ import type { LiveEvent, LiveQuery, LiveSource, LiveSubscription } from './live.
 import { withRows } from './values/columns.js';
 import { plain, type PlainOptions } from './values/plain.js';
 
-type WithRows<E, T> =
-  E extends unknown ? { [K in keyof E]: K extends 'rows' | 'old_values' ? T[] : E[K] } : never;
+type WithRows<E, T> = E extends unknown ? { [K in keyof E]: K extends 'rows' | 'old_values' ? T[] : E[K] } : never;
 /** An event of a live query, with rows of type `T`. There is no error event, because the iterator throws errors. */
 export type RowEvent<T> = WithRows<Exclude<LiveEvent, { type: 'error' }>, T>;
 

@@ -11,10 +11,14 @@ const digitsOf = (text: string) => text.replace(/\.|e.*/gi, '').match(/[1-9](.*[
  * Parses like JSON.parse, but returns a string for each number that would lose digits. An integer outside the range of
  * Number.isSafeInteger also becomes a string, because a number could not distinguish it from adjacent integers.
  */
-export const parseJson = (text: string): any => JSON.parse(WIDE.test(text)
-  ? text.replace(/"[^"\\]*(\\.[^"\\]*)*"|-?\d[-+\d.e]*/gi, (token) =>
-    token[0] === '"' ||
-    (digitsOf(String(+token)) === digitsOf(token) && (/[.e]/i.test(token) || Number.isSafeInteger(+token)))
-      ? token
-      : `"${token}"`)
-  : text);
+export const parseJson = (text: string): any =>
+  JSON.parse(
+    WIDE.test(text)
+      ? text.replace(/"[^"\\]*(\\.[^"\\]*)*"|-?\d[-+\d.e]*/gi, (token) =>
+          token[0] === '"' ||
+          (digitsOf(String(+token)) === digitsOf(token) && (/[.e]/i.test(token) || Number.isSafeInteger(+token)))
+            ? token
+            : `"${token}"`,
+        )
+      : text,
+  );

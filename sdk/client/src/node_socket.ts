@@ -5,7 +5,11 @@ import { request as http } from 'node:http';
 import { request as https } from 'node:https';
 import type { Socket } from 'node:net';
 
-const TEXT = 1, BINARY = 2, CLOSE = 8, PING = 9, PONG = 10;
+const TEXT = 1,
+  BINARY = 2,
+  CLOSE = 8,
+  PING = 9,
+  PONG = 10;
 
 /** The size of a frame's extended length field in bytes, by the value of its 7-bit length field. */
 const EXTENDED_LENGTH_BYTES: Record<number, number> = { 126: 2, 127: 8 };
@@ -37,7 +41,10 @@ export class NodeSocket {
     const key = randomBytes(16).toString('base64');
     const accept = createHash('sha1').update(`${key}258EAFA5-E914-47DA-95CA-C5AB0DC85B11`).digest('base64');
     const headers = {
-      connection: 'Upgrade', upgrade: 'websocket', 'sec-websocket-version': '13', 'sec-websocket-key': key,
+      connection: 'Upgrade',
+      upgrade: 'websocket',
+      'sec-websocket-version': '13',
+      'sec-websocket-key': key,
     };
     this.request = (url.startsWith('wss:') ? https : http)(url.replace(/^ws/, 'http'), { headers });
     this.request.on('error', (error) => this.end(1006, error.message));

@@ -74,13 +74,21 @@ export interface AttachedQueue extends Device {
  * values are also stored by column.
  */
 async function toStored(
-  user: string, key: string, statements: SqlRequest, namespace?: string, row?: RowWrite): Promise<Stored> {
+  user: string,
+  key: string,
+  statements: SqlRequest,
+  namespace?: string,
+  row?: RowWrite,
+): Promise<Stored> {
   const request = JSON.parse(encode({ namespace_id: namespace, ...(await withParams(statements)) })) as SqlRequest;
   // The parameters of a single-row write are the column values followed by the key values.
   const params = [...(request.params ?? [])];
   const take = (of: object) => Object.fromEntries(Object.keys(of).map((name) => [name, params.shift()]));
   return {
-    key, user, request, createdAt: new Date(),
+    key,
+    user,
+    request,
+    createdAt: new Date(),
     ...(row && { row: { ...row, values: take(row.values), keys: take(row.keys) } }),
   };
 }
@@ -89,7 +97,10 @@ type Host = Parameters<WriteQueue['attach']>[0];
 type Attached = AttachedQueue & Pick<WriteQueue, 'retry' | 'discard'>;
 
 function attachQueue(
-  core: Host, { onConflict, rows: cacheRows = true }: QueueOptions, changed: (outbox: Outbox) => void): Attached {
+  core: Host,
+  { onConflict, rows: cacheRows = true }: QueueOptions,
+  changed: (outbox: Outbox) => void,
+): Attached {
   const { servers, namespace, tokens, run } = core;
   const name = `kalamdb ${servers.name}`;
   const database = createDatabase(name);
@@ -98,7 +109,10 @@ function attachQueue(
   const { callers, uid } = outbox;
   const rows = createRowCache(database, tokens, uid);
   const sendAll = createSender(core, outbox, database, onConflict);
-  const loaded = outbox.load().then(() => void sendAll(), () => undefined);
+  const loaded = outbox.load().then(
+    () => void sendAll(),
+    () => undefined,
+  );
 
   /** Stores a write at the end of the queue. If `rejected` is set, removes that write in the same transaction. */
   async function add(statements: SqlRequest, key: string, row?: RowWrite, rejected?: Stored): Promise<void> {
@@ -114,32 +128,37 @@ function attachQueue(
    * queued writes, or if the server is unreachable.
    */
   async function sendUnstored(cause: unknown, send: () => Promise<SqlResponse>): Promise<SqlResponse> {
-    const response = outbox.waiting().length > 0 ? undefined : await send().catch((error: KalamError) => {
-      if (error.code !== 'NETWORK') {
-        throw error;
-      }
-    });
+    const response =
+      outbox.waiting().length > 0
+        ? undefined
+        : await send().catch((error: KalamError) => {
+            if (error.code !== 'NETWORK') {
+              throw error;
+            }
+          });
     if (response) {
       return response;
     }
-    throw new KalamError('NOT_STORED', `the write cannot be sent or stored: ${(cause as Error)?.message || cause}`,
-      { cause });
+    throw new KalamError('NOT_STORED', `the write cannot be sent or stored: ${(cause as Error)?.message || cause}`, {
+      cause,
+    });
   }
 
-  const awaitResponse = (key: string, signal?: AbortSignal) => new Promise<SqlResponse>((done, fail) => {
-    const stop = () => {
-      if (callers.delete(key)) {
-        outbox.change([{ key }]).catch(() => undefined);
+  const awaitResponse = (key: string, signal?: AbortSignal) =>
+    new Promise<SqlResponse>((done, fail) => {
+      const stop = () => {
+        if (callers.delete(key)) {
+          outbox.change([{ key }]).catch(() => undefined);
+        }
+        fail(aborted(signal!));
+      };
+      callers.set(key, { done, fail });
+      signal?.addEventListener('abort', stop, { once: true });
+      if (signal?.aborted) {
+        stop();
       }
-      fail(aborted(signal!));
-    };
-    callers.set(key, { done, fail });
-    signal?.addEventListener('abort', stop, { once: true });
-    if (signal?.aborted) {
-      stop();
-    }
-    void sendAll();
-  });
+      void sendAll();
+    });
 
   let added: Promise<unknown> = loaded; // settles when the previous write has been stored, which preserves the order
   async function runQueued(statements: SqlRequest, options: RequestOptions = {}): Promise<SqlResponse> {
@@ -185,7 +204,7 @@ function attachQueue(
       await loaded; // without credentials, the user is known only after the outbox has loaded
       return cacheRows ? rows.load(queryKey) : void (await rows.clear(await uid()));
     },
-    save: async (queryKey, cached) => void (cacheRows && await rows.save(queryKey, cached)),
+    save: async (queryKey, cached) => void (cacheRows && (await rows.save(queryKey, cached))),
 
     resume: () => void loaded.then(uid).then(sendAll, () => undefined),
 
@@ -200,7 +219,10 @@ function attachQueue(
       await rows.clear(user);
       await database.write('user', undefined);
       const error = new KalamError('DISCARDED', 'the user has logged out');
-      await outbox.change(mine.map(({ key, id }) => ({ key, id, error: packed(error) })), 'strict');
+      await outbox.change(
+        mine.map(({ key, id }) => ({ key, id, error: packed(error) })),
+        'strict',
+      );
       mine.filter((write) => !write.error).forEach((write) => notify(onConflict, write, error));
       outbox.user = outbox.user === user ? undefined : outbox.user;
     },

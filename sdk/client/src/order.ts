@@ -46,7 +46,8 @@ function inetKey(text: string): string {
   const [address, mask] = text.split('/') as [string, string?];
   const isV6 = address.includes(':');
   const hex = address.replace(/(\d+)\.(\d+)\.(\d+)\.(\d+)$/, (_, ...bytes: string[]) =>
-    [0, 2].map((i) => (Number(bytes[i]) * 256 + Number(bytes[i + 1])).toString(16)).join(':'));
+    [0, 2].map((i) => (Number(bytes[i]) * 256 + Number(bytes[i + 1])).toString(16)).join(':'),
+  );
   const [head, tail = []] = hex.split('::').map((side) => (side ? side.split(':') : [])) as [string[], string[]?];
   const groups = [...head, ...Array<string>((isV6 ? 8 : 2) - head.length - tail.length).fill('0'), ...tail];
   const bits = groups.map((group) => parseInt(group, 16).toString(2).padStart(16, '0')).join('');

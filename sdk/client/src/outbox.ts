@@ -65,8 +65,11 @@ export const unpacked = (error: KalamError) => new KalamError(error.code, error.
  */
 const IGNORED = /("(?:[^"]|"")*")|--.*|\/\*[^]*?\*\/|'(?:[^']|'')*'/g;
 /** Matches an INSERT, UPDATE or DELETE, and captures its table. */
-const WRITES = new RegExp('^\\s*(?:with\\b[^]*?\\b)?(?:insert\\s+into|delete\\s+from|update(?=[^]*\\sset\\b))\\s+' +
-  '((?:"(?:[^"]|"")*"|[^\\s("])+)', 'i');
+const WRITES = new RegExp(
+  '^\\s*(?:with\\b[^]*?\\b)?(?:insert\\s+into|delete\\s+from|update(?=[^]*\\sset\\b))\\s+' +
+    '((?:"(?:[^"]|"")*"|[^\\s("])+)',
+  'i',
+);
 
 /** Returns the target table of each statement, or '' for a statement that is not a write. */
 export const tablesOf = ({ sql = '', statements = [{ sql }] }: SqlRequest) =>
@@ -74,7 +77,12 @@ export const tablesOf = ({ sql = '', statements = [{ sql }] }: SqlRequest) =>
 
 /** Creates the outbox. `changed` is called with it after every change. */
 export function createOutbox(
-  name: string, tokens: Tokens, database: Database, writes: Writes, changed: (outbox: Outbox) => void): Outbox {
+  name: string,
+  tokens: Tokens,
+  database: Database,
+  writes: Writes,
+  changed: (outbox: Outbox) => void,
+): Outbox {
   const known = new Map<string, Stored>();
   const callers = new Map<string, Caller>();
   const channel = typeof BroadcastChannel === 'function' ? new BroadcastChannel(name) : undefined;
@@ -122,7 +130,8 @@ export function createOutbox(
           changed(outbox);
         }
       } catch (error) {
-        if ((error as KalamError).code === 'NOT_LOGGED_IN') { // the user has logged out, as opposed to being offline
+        if ((error as KalamError).code === 'NOT_LOGGED_IN') {
+          // the user has logged out, as opposed to being offline
           outbox.user = undefined;
           changed(outbox);
         }
@@ -135,7 +144,8 @@ export function createOutbox(
 
     async load() {
       const [found, ids] = await database.change('writes', (all) =>
-        Promise.all([settled(all.getAll() as IDBRequest<Stored[]>), settled(all.getAllKeys())]));
+        Promise.all([settled(all.getAll() as IDBRequest<Stored[]>), settled(all.getAllKeys())]),
+      );
       found.forEach((write, i) => known.has(write.key) || known.set(write.key, { ...write, id: ids[i] }));
       outbox.user ??= (await database.read('user')) as string | undefined;
       outbox.streams = ((await database.read('streams')) as string[] | undefined) ?? [];
@@ -146,14 +156,20 @@ export function createOutbox(
     },
 
     async change(updates, durability) {
-      const ids = await database.change('writes', (all) =>
-        Promise.all(updates.map(({ key, write, id = write?.id ?? known.get(key)?.id }) => {
-          if (write) {
-            return settled(id ? all.put(write, id) : all.add(write));
-          }
-          return id && settled(all.delete(id));
-        })), durability);
-      outbox.emit(updates.map((one, i) => one.write ? { ...one, write: { ...one.write, id: ids[i] } } : one));
+      const ids = await database.change(
+        'writes',
+        (all) =>
+          Promise.all(
+            updates.map(({ key, write, id = write?.id ?? known.get(key)?.id }) => {
+              if (write) {
+                return settled(id ? all.put(write, id) : all.add(write));
+              }
+              return id && settled(all.delete(id));
+            }),
+          ),
+        durability,
+      );
+      outbox.emit(updates.map((one, i) => (one.write ? { ...one, write: { ...one.write, id: ids[i] } } : one)));
     },
 
     emit(updates) {

@@ -87,7 +87,7 @@ function toCell(input: unknown, type?: DataType, jsonStrings?: boolean): Cell {
     case 'Uuid':
       return String(value).toLowerCase();
     default: // a write from the offline queue stores a binary value as an object with a `data` array
-      return ArrayBuffer.isView(value) ? Array.from(value as Uint8Array) : (value as { data?: Cell }).data ?? value;
+      return ArrayBuffer.isView(value) ? Array.from(value as Uint8Array) : ((value as { data?: Cell }).data ?? value);
   }
 }
 
@@ -101,7 +101,10 @@ const exact = new Set<unknown>(['Text', 'BigInt', 'Int', 'SmallInt', 'Boolean', 
 
 /** Creates an overlay for `rows`. `user` returns the id of the writing user, which column defaults may need. */
 export function createOverlay<T>(
-  rows: Rows<T>, { where = {}, limit = Infinity, reverse }: Condition, user: () => string | undefined): Overlay<T> {
+  rows: Rows<T>,
+  { where = {}, limit = Infinity, reverse }: Condition,
+  user: () => string | undefined,
+): Overlay<T> {
   const layers = new Map<string, Layer<T>>();
   /** The keys of rows that are known to come from this overlay's own inserts. */
   const ownKeys = new Set<string>();
@@ -109,22 +112,27 @@ export function createOverlay<T>(
   let lastRank = INSERT_RANK;
 
   const typeOf = (name: string) => rows.schema.find((column) => column.name === name)?.data_type;
-  const toCells = (values: object, jsonStrings?: boolean) => Object.fromEntries(
-    Object.entries(values).map(([name, value]) => [name, toCell(value, typeOf(name), jsonStrings)]));
+  const toCells = (values: object, jsonStrings?: boolean) =>
+    Object.fromEntries(Object.entries(values).map(([name, value]) => [name, toCell(value, typeOf(name), jsonStrings)]));
 
   const isSame = (a: Cell, b: Cell) => String(a) === String(b);
 
   function mayBeInsert(entry: Entry<T>, { row, since }: Layer<T>): boolean {
     const isNew = entry.rank >= since && entry.rank < INSERT_RANK && !ownKeys.has(entry.key);
-    return isNew && rows.schema.every(({ name, data_type }) =>
-      !(name in row) || !exact.has(data_type) || isSame(row[name], entry.row[name]));
+    return (
+      isNew &&
+      rows.schema.every(
+        ({ name, data_type }) => !(name in row) || !exact.has(data_type) || isSame(row[name], entry.row[name]),
+      )
+    );
   }
 
   /** Tests an optimistic row against the filter. A condition whose outcome depends on the server counts as met. */
-  const passesFilter = ({ row }: Entry<T>) => rows.schema.every(({ name, data_type, flags }) => {
-    const isKnown = name in where && exact.has(data_type) && !(row[name] === null && flags?.includes('nn'));
-    return !isKnown || [where[name]].flat().some((value) => isSame(toCell(value, data_type), row[name]));
-  });
+  const passesFilter = ({ row }: Entry<T>) =>
+    rows.schema.every(({ name, data_type, flags }) => {
+      const isKnown = name in where && exact.has(data_type) && !(row[name] === null && flags?.includes('nn'));
+      return !isKnown || [where[name]].flat().some((value) => isSame(toCell(value, data_type), row[name]));
+    });
 
   function defaultOf({ name, data_type }: Column, { at }: RowWrite): Cell {
     const value = rows.defaults?.[name] ?? null;
@@ -148,8 +156,10 @@ export function createOverlay<T>(
     return layer.entry;
   }
 
-  const isOf = ({ key, id }: Layer<T>) => (entry: Entry<T>) =>
-    entry.key === key || (id !== undefined && idOf(entry.row, rows.keys) === id);
+  const isOf =
+    ({ key, id }: Layer<T>) =>
+    (entry: Entry<T>) =>
+      entry.key === key || (id !== undefined && idOf(entry.row, rows.keys) === id);
 
   function applyLayer(entries: Entry<T>[], layer: Layer<T>): Entry<T>[] {
     const { kind } = layer.write;
@@ -174,12 +184,19 @@ export function createOverlay<T>(
   function settle(): void {
     const removed = new Set<string | undefined>();
     for (const [id, layer] of layers) {
-      const { write: { kind }, key, isAcked, row } = layer;
+      const {
+        write: { kind },
+        key,
+        isAcked,
+        row,
+      } = layer;
       const match = rows.entries.find(isOf(layer));
       // An insert is matched by `key`, because old rows retain their old key during a reload.
       // Any other write is reflected once the query has that version of the row, or a later one.
-      const isReflected = kind === 'insert' ? match?.key === key
-        : match && row._seq && compareDigits(String(match.row._seq), String(row._seq)) > 0;
+      const isReflected =
+        kind === 'insert'
+          ? match?.key === key
+          : match && row._seq && compareDigits(String(match.row._seq), String(row._seq)) > 0;
       if (kind === 'remove') {
         removed.add(layer.id ?? key);
       } else if (isAcked && isReflected && !removed.has(layer.id)) {
@@ -194,7 +211,9 @@ export function createOverlay<T>(
     }
     const merged = entries();
     const written = new Set([...layers.values()].map(({ entry }) => entry));
-    const list = merged.filter((entry) => !written.has(entry) || passesFilter(entry)).map((entry) => entry.shown)
+    const list = merged
+      .filter((entry) => !written.has(entry) || passesFilter(entry))
+      .map((entry) => entry.shown)
       .splice(reverse ? -limit : 0, limit);
     return list.length === last.length && list.every((row, i) => row === last[i]) ? last : list;
   }
@@ -218,7 +237,12 @@ export function createOverlay<T>(
         since = at < asOf ? 0 : rows.entries.reduce((max, entry) => Math.max(max, entry.rank + 1), 0);
       }
       layers.set(key, {
-        write, row, id, isAcked: false, rank: ++lastRank, since,
+        write,
+        row,
+        id,
+        isAcked: false,
+        rank: ++lastRank,
+        since,
         key: match?.key ?? after ?? id ?? key,
       });
     },

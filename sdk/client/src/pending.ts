@@ -65,8 +65,12 @@ export function watchPending(source: Source, { everyMs = 2000 }: PendingOptions 
     isFetching = true;
     const next = await source.pending().then(
       (pending): PendingSnapshot => ({ status: 'ready', pending }),
-      (error: KalamError): PendingSnapshot =>
-        ({ status: 'error', pending: session === shownSession ? snapshot.pending : [], error }));
+      (error: KalamError): PendingSnapshot => ({
+        status: 'error',
+        pending: session === shownSession ? snapshot.pending : [],
+        error,
+      }),
+    );
     isFetching = false;
     if (session !== tokens.session) {
       return refresh(); // the user changed during the request, so discard the response and fetch again

@@ -64,19 +64,30 @@ export interface QueryCalls<S extends Tables<S> = AnyTables> {
   queryAll(sql: string, params?: Params, options?: RequestOptions): Promise<RowData[]>;
   /** Returns all rows as `KalamRow` objects that are bound to `table`, so that their files have download URLs. */
   queryRows<T extends object = Record<string, JsonValue>>(
-    sql: string, table: string, params?: Params, options?: RequestOptions): Promise<KalamRow<T>[]>;
+    sql: string,
+    table: string,
+    params?: Params,
+    options?: RequestOptions,
+  ): Promise<KalamRow<T>[]>;
   /** Binds an existing row to `table`, so that its files have download URLs. */
   wrapRow<T extends object = Record<string, JsonValue>>(row: T | RowData, table: string): KalamRow<T>;
   /** Runs one statement as another user. Rejects with a `TypeError` if the statement or the user is empty. */
   executeAsUser(sql: string, user: string, params?: Params, options?: RequestOptions): Promise<Reply>;
   /** Calls an SQL function with named arguments, and returns its result. It is queued and retried like a write. */
   call<Name extends FunctionName<S>>(
-    name: Name, args: FunctionArguments<S, Name>, options?: RequestOptions): Promise<FunctionResult<S, Name>>;
+    name: Name,
+    args: FunctionArguments<S, Name>,
+    options?: RequestOptions,
+  ): Promise<FunctionResult<S, Name>>;
   /** Inserts one row. Properties that are undefined are omitted, so their columns get their defaults. */
   insert<Name extends TableName<S>>(table: Name, row: S[Name]['new'], options?: RequestOptions): Promise<Reply>;
   /** Updates the row whose column `id` has this value. Rejects with a `TypeError` if `changes` is empty. */
   update<Name extends TableName<S>>(
-    table: Name, id: unknown, changes: Partial<S[Name]['new']>, options?: RequestOptions): Promise<Reply>;
+    table: Name,
+    id: unknown,
+    changes: Partial<S[Name]['new']>,
+    options?: RequestOptions,
+  ): Promise<Reply>;
   /** Deletes the row whose column `id` has this value. */
   delete(table: TableName<S>, id: unknown, options?: RequestOptions): Promise<void>;
   /**
@@ -114,8 +125,10 @@ export interface Statement {
 }
 
 /** A template tag that builds a `Statement`. Each `${…}` becomes a parameter. */
-export const sql = (text: TemplateStringsArray, ...params: unknown[]): Statement =>
-  ({ sql: text.reduce((before, part, i) => `${before}$${i}${part}`), params });
+export const sql = (text: TemplateStringsArray, ...params: unknown[]): Statement => ({
+  sql: text.reduce((before, part, i) => `${before}$${i}${part}`),
+  params,
+});
 
 function addNamedRows(result: SqlResult): void {
   let rows: Record<string, JsonValue>[] | undefined;
@@ -126,7 +139,8 @@ function addNamedRows(result: SqlResult): void {
 }
 
 export function createQueryCalls<S extends Tables<S>>(
-  core: Pick<Core, 'servers' | 'namespace' | 'run' | 'request' | 'keys'>, options: PlainOptions,
+  core: Pick<Core, 'servers' | 'namespace' | 'run' | 'request' | 'keys'>,
+  options: PlainOptions,
 ): QueryCalls<S> {
   const { servers, namespace = 'default', run } = core;
   async function send(request: SqlRequest, more?: RequestOptions): Promise<Reply> {
@@ -141,7 +155,11 @@ export function createQueryCalls<S extends Tables<S>>(
 
   /** Writes a single row. With an offline queue, watches show the write optimistically. */
   function write(
-    kind: RowWrite['kind'], table: string, input: object, keys: RowWrite['keys'], more?: RequestOptions,
+    kind: RowWrite['kind'],
+    table: string,
+    input: object,
+    keys: RowWrite['keys'],
+    more?: RequestOptions,
   ): Promise<Reply> {
     const id = more?.idempotencyKey ?? newKey();
     const row = { id, kind, table, values: toColumnValues(input), keys, at: Date.now(), json_strings: true };
@@ -150,7 +168,9 @@ export function createQueryCalls<S extends Tables<S>>(
 
   /** Returns the rows of a request's first statement, converted by `read`. */
   async function rows<T>(
-    read: (schema: readonly Column[]) => (row: unknown[]) => T, reply: Promise<Reply>): Promise<T[]> {
+    read: (schema: readonly Column[]) => (row: unknown[]) => T,
+    reply: Promise<Reply>,
+  ): Promise<T[]> {
     const [result] = (await reply).results;
     return result?.rows?.map(read(result.schema!)) ?? [];
   }
@@ -164,9 +184,13 @@ export function createQueryCalls<S extends Tables<S>>(
 
   return {
     query,
-    sql: <T>(text: TemplateStringsArray | string, ...values: unknown[]) => rows(read<T>, typeof text === 'string'
-      ? query(text, ...(values as [Params?, RequestOptions?]))
-      : query(sql(text).sql, values)),
+    sql: <T>(text: TemplateStringsArray | string, ...values: unknown[]) =>
+      rows(
+        read<T>,
+        typeof text === 'string'
+          ? query(text, ...(values as [Params?, RequestOptions?]))
+          : query(sql(text).sql, values),
+      ),
     queryAll,
     queryOne: async (...call) => (await queryAll(...call))[0] ?? null,
     async queryRows<T extends object>(sql: string, table: string, ...more: [Params?, RequestOptions?]) {
@@ -195,11 +219,18 @@ export function createQueryCalls<S extends Tables<S>>(
 
     async transaction<T>(input: readonly Statement[] | ((tx: Transaction<S>) => T), more?: RequestOptions) {
       if (typeof input === 'function') {
-        return inTransaction(core, (run) => {
-          // `tx` has no `transaction` method, because a nested transaction would commit independently.
-          const { transaction: _, ...tx } = createQueryCalls<S>({ ...core, run: core.keys?.run(run) ?? run }, options);
-          return input(tx);
-        }, more) as never;
+        return inTransaction(
+          core,
+          (run) => {
+            // `tx` has no `transaction` method, because a nested transaction would commit independently.
+            const { transaction: _, ...tx } = createQueryCalls<S>(
+              { ...core, run: core.keys?.run(run) ?? run },
+              options,
+            );
+            return input(tx);
+          },
+          more,
+        ) as never;
       }
       const statements = input.map(({ sql, params, parameters = params }) => ({ sql, params: parameters?.slice() }));
       return (await send({ transaction: true, statements }, more)).results as never;

@@ -72,7 +72,7 @@ export const keysOf = (schema: readonly Column[]) =>
 
 /** Returns a string that identifies a row by the values of its `keys` columns. */
 export const idOf = (row: Row, keys: readonly string[]) =>
-  (keys.length === 1 ? String(row[keys[0]!]) : JSON.stringify(keys.map((key) => row[key])));
+  keys.length === 1 ? String(row[keys[0]!]) : JSON.stringify(keys.map((key) => row[key]));
 
 /** Returns the index at which an entry is, or would be inserted, in a sorted array. */
 export function findPosition<T>(entries: readonly Entry<T>[], entry: Entry<T>, compare: Rows<T>['compare']): number {
@@ -86,8 +86,13 @@ export function findPosition<T>(entries: readonly Entry<T>[], entry: Entry<T>, c
 
 /** Builds a single, final batch of initial rows for an acknowledged subscription. */
 export const batchOf = (
-  { subscription_id, batch_control }: SubscriptionAck, rows: Row[] = [], seq?: string): InitialDataBatch => ({
-  type: 'initial_data_batch', subscription_id, rows,
+  { subscription_id, batch_control }: SubscriptionAck,
+  rows: Row[] = [],
+  seq?: string,
+): InitialDataBatch => ({
+  type: 'initial_data_batch',
+  subscription_id,
+  rows,
   batch_control: { ...batch_control, has_more: false, status: 'ready', last_seq_id: seq ?? null },
 });
 

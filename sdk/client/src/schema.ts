@@ -25,5 +25,8 @@ export type FunctionResult<S, Name extends string> =
  * A string that can be SQL. If the schema is known, a string without whitespace is excluded, because it would be a
  * table name.
  */
-export type SqlText<S, Text extends string> =
-  string extends keyof S | Text ? Text : Text extends `${string}${' ' | '\n'}${string}` ? Text : never;
+export type SqlText<S, Text extends string> = string extends keyof S | Text
+  ? Text
+  : Text extends `${string}${' ' | '\n'}${string}`
+    ? Text
+    : never;

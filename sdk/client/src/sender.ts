@@ -29,12 +29,18 @@ function keyColumns({ results: [result] }: SqlResponse): string[] {
  * reported, because it would delay all later writes.
  */
 const isPermanent = ({ status, retryable, code, retryAfterMs }: KalamError) =>
-  status >= 400 && status !== 401 && !retryable && !(retryAfterMs! <= 60_000) &&
+  status >= 400 &&
+  status !== 401 &&
+  !retryable &&
+  !(retryAfterMs! <= 60_000) &&
   (code !== 'HTTP_ERROR' || status === 413);
 
 /** Returns a copy of `write` with a different row, and the statement that writes this row. */
-const withRow = (write: Stored, row: RowWrite): Stored =>
-  ({ ...write, row, request: { ...write.request, ...rowRequest(row) } });
+const withRow = (write: Stored, row: RowWrite): Stored => ({
+  ...write,
+  row,
+  request: { ...write.request, ...rowRequest(row) },
+});
 
 /**
  * Removes a committed write from the outbox, and updates the keys of later queued writes to the same row from the
@@ -43,13 +49,18 @@ const withRow = (write: Stored, row: RowWrite): Stored =>
  */
 async function finish(outbox: Outbox, { key, id, row }: Stored, answer: SqlResponse): Promise<void> {
   const written = row && writtenRow(answer);
-  const follows = ({ row: other }: Stored) => other !== undefined && (other.after === row!.id ||
-    ('_seq' in other.keys && other.table === row!.table && other.keys._seq === row!.keys._seq));
+  const follows = ({ row: other }: Stored) =>
+    other !== undefined &&
+    (other.after === row!.id ||
+      ('_seq' in other.keys && other.table === row!.table && other.keys._seq === row!.keys._seq));
   const later = written ? outbox.all().filter((write) => write.key !== key && follows(write)) : [];
-  await outbox.change([{ key, id, answer }, ...later.map((write) => {
-    const keys = Object.fromEntries(keyColumns(answer).map((name) => [name, written![name]]));
-    return { key: write.key, write: withRow(write, { ...write.row!, keys, after: undefined }) };
-  })]);
+  await outbox.change([
+    { key, id, answer },
+    ...later.map((write) => {
+      const keys = Object.fromEntries(keyColumns(answer).map((name) => [name, written![name]]));
+      return { key: write.key, write: withRow(write, { ...write.row!, keys, after: undefined }) };
+    }),
+  ]);
 }
 
 /**
@@ -76,8 +87,11 @@ async function markRejected(outbox: Outbox, write: Stored, error: KalamError): P
  * is already in progress.
  */
 export function createSender(
-  { servers, tokens, run }: Pick<Core, 'servers' | 'tokens' | 'run'>, outbox: Outbox, database: Database,
-  onConflict: QueueOptions['onConflict']): () => Promise<void> {
+  { servers, tokens, run }: Pick<Core, 'servers' | 'tokens' | 'run'>,
+  outbox: Outbox,
+  database: Database,
+  onConflict: QueueOptions['onConflict'],
+): () => Promise<void> {
   const { callers } = outbox;
   const me = newKey();
   let isSending = false;
@@ -126,7 +140,12 @@ export function createSender(
     const sending = isLate
       ? Promise.reject(new KalamError('DROPPED', 'the queued write to a STREAM table expired before it could be sent'))
       : run(request);
-    outbox.emit([await sending.then((answer) => ({ key, answer }), (error) => ({ key, error: packed(error) }))]);
+    outbox.emit([
+      await sending.then(
+        (answer) => ({ key, answer }),
+        (error) => ({ key, error: packed(error) }),
+      ),
+    ]);
   }
 
   /** Sends one write. Returns true if the outcome is final, and false if the write must be retried. */
@@ -159,7 +178,7 @@ export function createSender(
     }
     isSending = true;
     let next: Awaited<ReturnType<typeof claim>>;
-    for (let delayMs = 250; isNew || next;) {
+    for (let delayMs = 250; isNew || next; ) {
       isNew = false;
       next = await claim().catch(() => 'busy' as const); // without credentials nothing can be sent, so retry later
       if (typeof next === 'object' && (await send(next).catch(() => false))) {

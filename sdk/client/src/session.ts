@@ -62,21 +62,23 @@ export interface SessionOptions extends CoreOptions {
 /** Creates the session methods. `options` must be the object that the core reads, because the setters modify it. */
 export function createSessionCalls({ tokens, live, ...core }: Core, options: SessionOptions): SessionCalls {
   const { socket } = live;
-  const set = <Name extends keyof SessionOptions>(name: Name) => (value: SessionOptions[Name]) =>
-    void (options[name] = value);
+  const set =
+    <Name extends keyof SessionOptions>(name: Name) =>
+    (value: SessionOptions[Name]) =>
+      void (options[name] = value);
   const disconnect = async () => core.disconnect();
   return {
     refreshToken: tokens.refresh,
     getAuthType: () => tokens.type,
 
-    initialize: async () => void (options.wsLazyConnect === false && await live.connect()),
+    initialize: async () => void (options.wsLazyConnect === false && (await live.connect())),
     connect: live.connect,
     disconnect,
     logout: core.logout,
     shutdown: disconnect,
     // The fallback key is never used, because browsers that lack Symbol.asyncDispose do not support `await using`
     // either.
-    [Symbol.asyncDispose ?? 'asyncDispose' as never]: disconnect,
+    [Symbol.asyncDispose ?? ('asyncDispose' as never)]: disconnect,
 
     isConnected: () => socket.state === 'open',
     isReconnecting: () => socket.attempts > 0,

@@ -24,7 +24,10 @@ export interface SmallClient {
    * rejects with a `KalamError`.
    */
   live<T = Record<string, unknown>>(
-    sql: string, callback: (rows: readonly T[]) => void, options?: SmallLiveOptions): Promise<() => void>;
+    sql: string,
+    callback: (rows: readonly T[]) => void,
+    options?: SmallLiveOptions,
+  ): Promise<() => void>;
   /** Ends all live queries and closes the connection. */
   disconnect(): void;
   readonly [core]: Core;

@@ -76,8 +76,7 @@ export interface SocketEvents {
   failed(error: KalamError): void;
 }
 
-export type SocketFactory =
-  (servers: Servers, options: SocketOptions, tokens: Tokens, events: SocketEvents) => Socket;
+export type SocketFactory = (servers: Servers, options: SocketOptions, tokens: Tokens, events: SocketEvents) => Socket;
 
 export interface Socket {
   readonly state: SocketState;
@@ -93,8 +92,7 @@ const MAX_MISSED_PINGS = 6; // ping intervals without a response before the conn
 const JOIN_MS = 15_000; // timeout for connecting and authenticating
 const MINUTE = 60_000;
 
-export function createSocket(
-  servers: Servers, options: SocketOptions, tokens: Tokens, events: SocketEvents): Socket {
+export function createSocket(servers: Servers, options: SocketOptions, tokens: Tokens, events: SocketEvents): Socket {
   const { others } = servers;
   const basePingLimit = others ? 2 : MAX_MISSED_PINGS;
   let state: SocketState = 'idle';
@@ -189,17 +187,20 @@ export function createSocket(
    */
   function move(withinMs: number): void {
     const mine = generation;
-    setTimeout(() => {
-      if (mine === generation && others && (!next || Date.now() - dialedAt > joinMs())) {
-        if (next) {
-          next.close();
-          servers.leave(servers.url);
+    setTimeout(
+      () => {
+        if (mine === generation && others && (!next || Date.now() - dialedAt > joinMs())) {
+          if (next) {
+            next.close();
+            servers.leave(servers.url);
+          }
+          servers.leave(url);
+          dialedAt = Date.now();
+          next = dial(servers.url);
         }
-        servers.leave(url);
-        dialedAt = Date.now();
-        next = dial(servers.url);
-      }
-    }, Math.random() * withinMs / 2);
+      },
+      (Math.random() * withinMs) / 2,
+    );
   }
 
   function receive(text: string): void {
@@ -252,12 +253,15 @@ export function createSocket(
       renewAt = Infinity;
       // If the renewal fails, the server closes the connection, and the reconnect requests a token again.
       const mine = generation;
-      tokens.renew().then((next) => {
-        if (mine === generation) {
-          token = next;
-          authenticate(wire!);
-        }
-      }, () => undefined);
+      tokens.renew().then(
+        (next) => {
+          if (mine === generation) {
+            token = next;
+            authenticate(wire!);
+          }
+        },
+        () => undefined,
+      );
     }
     if (everyMs) {
       pingedAt ||= Date.now();

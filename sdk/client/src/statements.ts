@@ -41,13 +41,16 @@ export interface Select {
 const TERM = /^\s*("(?:[^"]|"")+"|[\p{L}_][\p{L}\d_$]*)(?:\s+(asc|desc))?\s*$/iu;
 
 function orderTerms(orderBy: string, reverse: boolean): string {
-  return orderBy.split(',').map((text) => {
-    const [, column, direction = 'asc'] = TERM.exec(text) ?? [];
-    if (!column) {
-      throw new TypeError(`orderBy must list columns with ASC or DESC: ${orderBy}`);
-    }
-    return `${column} ${(direction.toLowerCase() === 'desc') === reverse ? 'ASC' : 'DESC'}`;
-  }).join(', ');
+  return orderBy
+    .split(',')
+    .map((text) => {
+      const [, column, direction = 'asc'] = TERM.exec(text) ?? [];
+      if (!column) {
+        throw new TypeError(`orderBy must list columns with ASC or DESC: ${orderBy}`);
+      }
+      return `${column} ${(direction.toLowerCase() === 'desc') === reverse ? 'ASC' : 'DESC'}`;
+    })
+    .join(', ');
 }
 
 export function selectFrom(table: string, { where = {}, orderBy, limit, last }: TableQuery): Select {
@@ -68,9 +71,11 @@ export function selectFrom(table: string, { where = {}, orderBy, limit, last }: 
   if (maxRows !== undefined && !(Number.isInteger(maxRows) && maxRows >= 0)) {
     throw new TypeError(`invalid row limit: ${maxRows}`);
   }
-  const sql = `SELECT *, _seq FROM ${quoteTable(table)}` +
+  const sql =
+    `SELECT *, _seq FROM ${quoteTable(table)}` +
     (conditions.length > 0 ? ` WHERE ${conditions.join(' AND ')}` : '') +
-    (order ? ` ORDER BY ${orderTerms(order, reverse)}` : '') + (maxRows === undefined ? '' : ` LIMIT ${maxRows}`);
+    (order ? ` ORDER BY ${orderTerms(order, reverse)}` : '') +
+    (maxRows === undefined ? '' : ` LIMIT ${maxRows}`);
   return { sql, params, where, limit: maxRows, reverse };
 }
 
@@ -78,21 +83,28 @@ export function selectFrom(table: string, { where = {}, orderBy, limit, last }: 
  * Returns true if a SELECT returns these table columns under their own names. An expression that is aliased to a
  * column's name does not count, because using its value as a key could identify the wrong row.
  */
-export const selects = (sql: string, columns: readonly string[]): boolean => columns.length > 0 &&
-  columns.every((name) => name === '_seq' ||
-    new RegExp(`(select|distinct|[,.])\\s*(\\*|"?${name.replace(/\W/g, '\\$&')}"?)\\s*(,|from\\b)`, 'i').test(sql));
+export const selects = (sql: string, columns: readonly string[]): boolean =>
+  columns.length > 0 &&
+  columns.every(
+    (name) =>
+      name === '_seq' ||
+      new RegExp(`(select|distinct|[,.])\\s*(\\*|"?${name.replace(/\W/g, '\\$&')}"?)\\s*(,|from\\b)`, 'i').test(sql),
+  );
 
 /** Builds the statement that inserts a row, or that updates or deletes the row with these `keys`. */
 export function writeRow(
-  kind: 'insert' | 'update' | 'remove', table: string, values: object, keys: object = {}): SqlRequest {
+  kind: 'insert' | 'update' | 'remove',
+  table: string,
+  values: object,
+  keys: object = {},
+): SqlRequest {
   const names = Object.keys(values).map(quote);
   if (kind === 'update' && names.length === 0) {
     throw new TypeError('update() requires at least one column value');
   }
   const params = [...Object.values(values), ...Object.values(keys)];
   // NaN and the infinities are sent as strings. The cast to DOUBLE keeps a JSON column from storing them as strings.
-  const marks = params.map((value, i) =>
-    `$${i + 1}${typeof value === 'number' && !isFinite(value) ? '::DOUBLE' : ''}`);
+  const marks = params.map((value, i) => `$${i + 1}${typeof value === 'number' && !isFinite(value) ? '::DOUBLE' : ''}`);
   const equal = (columns: object) => Object.keys(columns).map((name) => `${quote(name)} = ${marks.shift()}`);
   const target = quoteTable(table);
   if (kind === 'insert') {

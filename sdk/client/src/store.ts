@@ -126,8 +126,7 @@ function reversed(ack: SubscriptionAck): SubscriptionAck {
   return { ...ack, ...(order && { order }) };
 }
 
-export function createWatch<T>(
-  source: WatchSource, writes: Writes, spec: WatchSpec, initial?: Preloaded): Watch<T> {
+export function createWatch<T>(source: WatchSource, writes: Writes, spec: WatchSpec, initial?: Preloaded): Watch<T> {
   const { sql, params, reverse, table, cells } = spec;
   const { live, tokens, device, options } = source;
   const name = encode({ sql, params });
@@ -172,14 +171,18 @@ export function createWatch<T>(
     const error = failure;
     const list = overlay.list();
     if (status !== snapshot.status || list !== snapshot.rows) {
-      snapshot = (status === 'error' ? {
-        status,
-        rows: list,
-        get error() {
-          clearTimeout(logTimer);
-          return error;
-        },
-      } : { status, rows: list, ...(status === 'reconnecting' && { asOf }) }) as Snapshot<T>;
+      snapshot = (
+        status === 'error'
+          ? {
+              status,
+              rows: list,
+              get error() {
+                clearTimeout(logTimer);
+                return error;
+              },
+            }
+          : { status, rows: list, ...(status === 'reconnecting' && { asOf }) }
+      ) as Snapshot<T>;
       listeners.forEach((listener) => notify(listener, snapshot));
     }
   }
@@ -224,7 +227,8 @@ export function createWatch<T>(
       failure = event.error;
       stop();
       clearIfUserChanged();
-      if (failure.sqlstate === '42501') { // the user may no longer read the table
+      if (failure.sqlstate === '42501') {
+        // the user may no longer read the table
         empty();
         device?.save(name).catch(() => undefined);
       }
@@ -366,8 +370,11 @@ export function createWatch<T>(
     if (kind !== 'insert' && !selects(sql, names)) {
       throw new KalamError('INVALID_INPUT', `${kind} requires the key columns of ${table}`);
     }
-    const values: Row = Object.fromEntries(Object.entries(toColumnValues(input)).filter(([name]) =>
-      name !== '_seq' && name !== '_deleted' && !(kind === 'update' && rows.keys.includes(name))));
+    const values: Row = Object.fromEntries(
+      Object.entries(toColumnValues(input)).filter(
+        ([name]) => name !== '_seq' && name !== '_deleted' && !(kind === 'update' && rows.keys.includes(name)),
+      ),
+    );
     const id = newKey();
     const shown = ($key === undefined ? undefined : overlay.find($key)?.shown) ?? target;
 
@@ -381,7 +388,13 @@ export function createWatch<T>(
       // detects a NULL that is wrapped in a KalamCellValue.
       const after = known.every(([, value]) => String(value ?? 'NULL') !== 'NULL') ? undefined : $key;
       return {
-        id, kind, table: table!, values, keys: after ? {} : Object.fromEntries(known), after, at: Date.now(),
+        id,
+        kind,
+        table: table!,
+        values,
+        keys: after ? {} : Object.fromEntries(known),
+        after,
+        at: Date.now(),
         json_strings: true,
       };
     }
@@ -398,14 +411,18 @@ export function createWatch<T>(
     }
 
     const change = describe();
-    const sending = device ? source.run(rowRequest(change), { row: change }) : writes.during(change, () => {
-      const result = send();
-      const forget = () => void (inFlight.get(key) === result && inFlight.delete(key));
-      inFlight.set(key, result);
-      result.then(forget, forget);
-      return result;
-    });
-    const { results: [outcome] } = await sending;
+    const sending = device
+      ? source.run(rowRequest(change), { row: change })
+      : writes.during(change, () => {
+          const result = send();
+          const forget = () => void (inFlight.get(key) === result && inFlight.delete(key));
+          inFlight.set(key, result);
+          result.then(forget, forget);
+          return result;
+        });
+    const {
+      results: [outcome],
+    } = await sending;
     if (!outcome || !('schema' in outcome) || !outcome.rows[0]) {
       return undefined; // the row no longer exists
     }
@@ -421,16 +438,18 @@ export function createWatch<T>(
     subscribe,
     getSnapshot: () => snapshot,
     getServerSnapshot: () => first,
-    ready: () => new Promise((done) => {
-      const end = subscribe(({ status }) => {
-        if (status !== 'loading') {
-          done();
-          queueMicrotask(() => end());
-        }
-      });
-    }),
+    ready: () =>
+      new Promise((done) => {
+        const end = subscribe(({ status }) => {
+          if (status !== 'loading') {
+            done();
+            queueMicrotask(() => end());
+          }
+        });
+      }),
     refetch() {
-      if (listeners.size > 0) { // without listeners nothing is reloaded; the next listener starts a new subscription
+      if (listeners.size > 0) {
+        // without listeners nothing is reloaded; the next listener starts a new subscription
         stop();
         start();
         refresh(stale());

@@ -57,12 +57,17 @@ export interface Connection extends LiveSource {
 /** Returns the highest `_seq` in an event, or `before` if that is higher. */
 function highestSeq(event: DataEvent, before?: string): string | undefined {
   const { batch_control, rows = [], old_values = [] } = event as Partial<InitialDataBatch> & { old_values?: Row[] };
-  return [batch_control?.last_seq_id, ...[...rows, ...old_values].map((row) => row._seq as string | null)]
-    .reduce<string | undefined>((highest, seq) => seq && compareDigits(seq, highest ?? '') > 0 ? seq : highest, before);
+  return [batch_control?.last_seq_id, ...[...rows, ...old_values].map((row) => row._seq as string | null)].reduce<
+    string | undefined
+  >((highest, seq) => (seq && compareDigits(seq, highest ?? '') > 0 ? seq : highest), before);
 }
 
 export function createConnection(
-  servers: Servers, options: SocketOptions, tokens: Tokens, wrap = (create: SocketFactory) => create): Connection {
+  servers: Servers,
+  options: SocketOptions,
+  tokens: Tokens,
+  wrap = (create: SocketFactory) => create,
+): Connection {
   const all = new Map<string, Shared>();
   const syncs = new Map<number, { done(): void; fail(error: KalamError): void }>();
   let count = 0;
@@ -70,7 +75,8 @@ export function createConnection(
 
   const socket = wrap(options.share?.(createSocket) ?? createSocket)(servers, options, tokens, {
     opened(user) {
-      if (user !== lastUser) { // the previous user's rows and resume positions must not be reused
+      if (user !== lastUser) {
+        // the previous user's rows and resume positions must not be reused
         all.forEach(forget);
       }
       lastUser = user;
@@ -155,7 +161,14 @@ export function createConnection(
       if (listener.isBehind) {
         listener.isBehind = false;
         notifyOne(listener, ack!);
-        notifyOne(listener, batchOf(ack!, rows?.entries.map(({ row }) => row), lastSeq));
+        notifyOne(
+          listener,
+          batchOf(
+            ack!,
+            rows?.entries.map(({ row }) => row),
+            lastSeq,
+          ),
+        );
       }
     }
   }
@@ -246,7 +259,7 @@ export function createConnection(
     socket,
     subscribe,
     connect: requestSync,
-    sync: async () => void (all.size > 0 && await requestSync()),
+    sync: async () => void (all.size > 0 && (await requestSync())),
     restart(isOther, isLoggedIn) {
       socket.close();
       const before = [...all.values()]; // a copy, because listeners may subscribe

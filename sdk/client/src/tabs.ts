@@ -93,119 +93,127 @@ function createRelay(create: (events: SocketEvents) => Socket, emit: (event: Rel
  * If the browser lacks Web Locks or BroadcastChannel, each tab uses its own connection. After a different user has
  * logged in, call `disconnect()` in every tab.
  */
-export const tabs = (create: SocketFactory): SocketFactory => (servers, options, tokens, events) => {
-  const locks = globalThis.navigator?.locks;
-  if (!locks || typeof BroadcastChannel !== 'function') {
-    return create(servers, options, tokens, events);
-  }
-  const me = Math.random().toString(36).slice(2);
-  let state: SocketState = 'idle';
-  let channel: BroadcastChannel | undefined;
-  let relay: Relay | undefined; // set while this tab is the leader
-  let leave = () => {};
+export const tabs =
+  (create: SocketFactory): SocketFactory =>
+  (servers, options, tokens, events) => {
+    const locks = globalThis.navigator?.locks;
+    if (!locks || typeof BroadcastChannel !== 'function') {
+      return create(servers, options, tokens, events);
+    }
+    const me = Math.random().toString(36).slice(2);
+    let state: SocketState = 'idle';
+    let channel: BroadcastChannel | undefined;
+    let relay: Relay | undefined; // set while this tab is the leader
+    let leave = () => {};
 
-  function receive(event: RelayEvent): void {
-    if (event.is === 'opened' && state !== 'idle') {
-      state = 'open';
-      events.opened(event.user);
-    } else if (event.is === 'message' && state === 'open') {
-      events.message(event.message);
-    } else if (event.is === 'lost' && state === 'open') {
+    function receive(event: RelayEvent): void {
+      if (event.is === 'opened' && state !== 'idle') {
+        state = 'open';
+        events.opened(event.user);
+      } else if (event.is === 'message' && state === 'open') {
+        events.message(event.message);
+      } else if (event.is === 'lost' && state === 'open') {
+        state = 'joining';
+        events.lost();
+      } else if (event.is === 'failed' && state !== 'idle') {
+        close();
+        events.failed(new KalamError(event.code, event.text));
+      }
+    }
+
+    function emit(event: RelayEvent, to?: string): void {
+      if (to !== me) {
+        channel?.postMessage({ told: event, to } satisfies TabMessage);
+      }
+      if (!to || to === me) {
+        receive(event);
+      }
+    }
+
+    function becomeLeader(name: string, user?: string): void {
+      const known = new Set([me]);
+      emit({ is: 'lost' }); // notify all tabs that the previous leader tab's connection is gone
+      relay = createRelay(
+        (relayed) =>
+          create(servers, options, tokens, {
+            ...relayed,
+            opened(now) {
+              if (now !== (user ??= now)) {
+                leave(); // the user has changed, so leave the channel: the other tabs must not see this user's rows
+              }
+              relayed.opened(now);
+            },
+          }),
+        emit,
+      );
+      channel!.onmessage = ({ data }: MessageEvent<TabMessage>) => {
+        if ('from' in data) {
+          if (!known.has(data.from)) {
+            known.add(data.from);
+            void locks!.request(`${name} ${data.from}`, () => relay?.forget(data.from));
+          }
+          if (data.carry) {
+            relay!.carry(data.from, data.carry);
+          } else if (relay!.socket.state === 'open') {
+            emit({ is: 'opened', user: user! }, data.from);
+          }
+        }
+      };
+      relay.socket.open();
+    }
+
+    async function open(): Promise<void> {
       state = 'joining';
-      events.lost();
-    } else if (event.is === 'failed' && state !== 'idle') {
-      close();
-      events.failed(new KalamError(event.code, event.text));
-    }
-  }
-
-  function emit(event: RelayEvent, to?: string): void {
-    if (to !== me) {
-      channel?.postMessage({ told: event, to } satisfies TabMessage);
-    }
-    if (!to || to === me) {
-      receive(event);
-    }
-  }
-
-  function becomeLeader(name: string, user?: string): void {
-    const known = new Set([me]);
-    emit({ is: 'lost' }); // notify all tabs that the previous leader tab's connection is gone
-    relay = createRelay((relayed) => create(servers, options, tokens, {
-      ...relayed,
-      opened(now) {
-        if (now !== (user ??= now)) {
-          leave(); // the user has changed, so leave the channel: the other tabs must not see this user's rows
+      const left = new Promise<void>((done) => (leave = done));
+      const mayLeave = leave;
+      // If no token is available, use this tab's id instead, so that the tab does not share a channel with other tabs.
+      const token = await tokens.renew().catch(() => me);
+      if (leave !== mayLeave) {
+        return; // the socket was closed in the meantime
+      }
+      const user = claims(token).sub;
+      const name = `kalamdb ${servers.name} ${user ?? token}`;
+      const mine = (channel = new BroadcastChannel(name));
+      const queue = new AbortController();
+      void left.then(() => {
+        queue.abort();
+        mine.close();
+        channel = channel === mine ? undefined : channel;
+      });
+      mine.onmessage = ({ data }: MessageEvent<TabMessage>) => {
+        if ('told' in data && (data.to ?? me) === me) {
+          receive(data.told);
         }
-        relayed.opened(now);
+      };
+      void locks!.request(`${name} ${me}`, () => {
+        mine.postMessage({ from: me } satisfies TabMessage);
+        return left;
+      });
+      await locks!
+        .request(name, { signal: queue.signal }, () => {
+          becomeLeader(name, user);
+          return left;
+        })
+        .catch(() => undefined);
+    }
+
+    function close(): void {
+      state = 'idle';
+      leave();
+      leave = () => {};
+      relay?.socket.close();
+      relay = undefined;
+    }
+
+    return {
+      get state() {
+        return state;
       },
-    }), emit);
-    channel!.onmessage = ({ data }: MessageEvent<TabMessage>) => {
-      if ('from' in data) {
-        if (!known.has(data.from)) {
-          known.add(data.from);
-          void locks!.request(`${name} ${data.from}`, () => relay?.forget(data.from));
-        }
-        if (data.carry) {
-          relay!.carry(data.from, data.carry);
-        } else if (relay!.socket.state === 'open') {
-          emit({ is: 'opened', user: user! }, data.from);
-        }
-      }
+      get attempts() {
+        return relay?.socket.attempts ?? 0;
+      },
+      open: () => void (state === 'idle' && open()),
+      close,
+      send: (message) => (relay ? relay.carry(me, message) : channel?.postMessage({ from: me, carry: message })),
     };
-    relay.socket.open();
-  }
-
-  async function open(): Promise<void> {
-    state = 'joining';
-    const left = new Promise<void>((done) => (leave = done));
-    const mayLeave = leave;
-    // If no token is available, use this tab's id instead, so that the tab does not share a channel with other tabs.
-    const token = await tokens.renew().catch(() => me);
-    if (leave !== mayLeave) {
-      return; // the socket was closed in the meantime
-    }
-    const user = claims(token).sub;
-    const name = `kalamdb ${servers.name} ${user ?? token}`;
-    const mine = channel = new BroadcastChannel(name);
-    const queue = new AbortController();
-    void left.then(() => {
-      queue.abort();
-      mine.close();
-      channel = channel === mine ? undefined : channel;
-    });
-    mine.onmessage = ({ data }: MessageEvent<TabMessage>) => {
-      if ('told' in data && (data.to ?? me) === me) {
-        receive(data.told);
-      }
-    };
-    void locks!.request(`${name} ${me}`, () => {
-      mine.postMessage({ from: me } satisfies TabMessage);
-      return left;
-    });
-    await locks!.request(name, { signal: queue.signal }, () => {
-      becomeLeader(name, user);
-      return left;
-    }).catch(() => undefined);
-  }
-
-  function close(): void {
-    state = 'idle';
-    leave();
-    leave = () => {};
-    relay?.socket.close();
-    relay = undefined;
-  }
-
-  return {
-    get state() {
-      return state;
-    },
-    get attempts() {
-      return relay?.socket.attempts ?? 0;
-    },
-    open: () => void (state === 'idle' && open()),
-    close,
-    send: (message) => (relay ? relay.carry(me, message) : channel?.postMessage({ from: me, carry: message })),
   };
-};

@@ -41,13 +41,17 @@ async function attempt<T>(server: Server, work: (run: Run) => T, options?: Trans
       }
       await before;
       const { row: _, ...rest } = { ...options, ...more };
-      return server.request<SqlResponse>('/v1/api/sql', {
-        namespace_id: server.namespace,
-        ...(await withParams(statements)),
-        reason: rest.reason,
-        keep_transaction: true,
-        transaction_id: id,
-      }, rest);
+      return server.request<SqlResponse>(
+        '/v1/api/sql',
+        {
+          namespace_id: server.namespace,
+          ...(await withParams(statements)),
+          reason: rest.reason,
+          keep_transaction: true,
+          transaction_id: id,
+        },
+        rest,
+      );
     })();
     last = response.catch((error: KalamError) => {
       retry ??= error.sqlstate === '40001' || (!ended && isUnavailable(error)) ? new Retry(error) : undefined;
@@ -71,7 +75,8 @@ async function attempt<T>(server: Server, work: (run: Run) => T, options?: Trans
     notify(options?.onCommit, (await end('COMMIT', { idempotencyKey: id })).change_id);
     return result;
   } catch (error) {
-    if (!ended) { // roll back now instead of waiting for the server's timeout
+    if (!ended) {
+      // roll back now instead of waiting for the server's timeout
       await end('ROLLBACK', { signal: undefined, repeatable: true }).catch(() => undefined);
     }
     throw retry ?? error;

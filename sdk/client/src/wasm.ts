@@ -1,8 +1,10 @@
 // `@kalamdb/client/wasm`: a stub that lets the imports of older applications resolve. The client uses no WebAssembly.
 
 function unsupported(): never {
-  throw new Error("this client has no WebAssembly: use `import { createClient } from '@kalamdb/client'`, " +
-    'which has all methods and needs no initialization');
+  throw new Error(
+    "this client has no WebAssembly: use `import { createClient } from '@kalamdb/client'`, " +
+      'which has all methods and needs no initialization',
+  );
 }
 
 export class KalamClient {

@@ -34,9 +34,14 @@ export interface WatchCalls<S extends Tables<S> = AnyTables> {
    * invalid. Errors from the server appear in the snapshot, and are logged unless the application reads its `error`.
    */
   watch<T = Record<string, unknown>, Text extends string = string>(
-    source: SqlText<S, Text> | null, query?: WatchQuery, options?: WatchOptions): Watch<T>;
+    source: SqlText<S, Text> | null,
+    query?: WatchQuery,
+    options?: WatchOptions,
+  ): Watch<T>;
   watch<Name extends TableName<S>>(
-    table: Name, query?: TableQuery<S[Name]['row']>, options?: WatchOptions,
+    table: Name,
+    query?: TableQuery<S[Name]['row']>,
+    options?: WatchOptions,
   ): Watch<S[Name]['row'], S[Name]['new']>;
   /** Fetches the current rows of a query once, for the `initial` option of a watch. Rejects with a `KalamError`. */
   preload(source: string, query?: WatchQuery): Promise<Preloaded>;
@@ -77,19 +82,23 @@ function toSpec(source: string, query: WatchQuery = [], table?: string): WatchSp
 }
 
 export function createWatches<S extends Tables<S> = AnyTables>(
-  source: WatchSource, onUser?: (listener: () => void) => void): WatchCalls<S> {
+  source: WatchSource,
+  onUser?: (listener: () => void) => void,
+): WatchCalls<S> {
   const writes = source.device?.writes ?? createWrites(source.namespace);
   const stores = new Map<string, WeakRef<Watch<never>>>();
   const unused = new FinalizationRegistry((key: string) => stores.get(key)?.deref() ?? stores.delete(key));
 
   // After the user changes, a watch with an active subscription resets itself and is already loading. Watches that have
   // stopped or failed do not, so they are refetched here.
-  onUser?.(() => stores.forEach((held) => {
-    const store = held.deref();
-    if (store && store.getSnapshot().status !== 'loading') {
-      store.refetch();
-    }
-  }));
+  onUser?.(() =>
+    stores.forEach((held) => {
+      const store = held.deref();
+      if (store && store.getSnapshot().status !== 'loading') {
+        store.refetch();
+      }
+    }),
+  );
 
   return {
     watch: (<T>(from: string | null, query?: WatchQuery, { table, initial, cells }: WatchOptions = {}) => {

@@ -45,12 +45,15 @@ export function openWire(url: string, compressed: boolean, events: WireEvents): 
     if (typeof data === 'string' && !unread) {
       return take(data);
     }
-    const last = unread = Promise.all([typeof data === 'string' ? data : unzip(data), unread]).then(([text]) => {
-      if (unread === last) {
-        unread = undefined;
-      }
-      take(text);
-    }, (error: Error) => lose(error.message));
+    const last = (unread = Promise.all([typeof data === 'string' ? data : unzip(data), unread]).then(
+      ([text]) => {
+        if (unread === last) {
+          unread = undefined;
+        }
+        take(text);
+      },
+      (error: Error) => lose(error.message),
+    ));
   }
 
   async function start(): Promise<void> {

@@ -23,6 +23,7 @@ export interface ConsumerClient extends Client {
 /** The class form of `createConsumerClient(options)`, for older applications. */
 export class KalamConsumerClient {
   constructor(options: ClientOptions) {
+    // biome-ignore lint/correctness/noConstructorReturn: the class is an alias of the factory
     return createConsumerClient(options);
   }
 }
@@ -36,8 +37,8 @@ export function createConsumerClient(options: ClientOptions): ConsumerClient {
     ...baseClient,
     baseClient,
     consumeBatch: (request) => consumeBatch(baseClient, consumer_id, request),
-    ack: (topic_id, group_id, partition_id, upto_offset) => baseClient[core].request('/v1/api/topics/ack',
-      { topic_id, group_id, consumer_id, partition_id, upto_offset }),
+    ack: (topic_id, group_id, partition_id, upto_offset) =>
+      baseClient[core].request('/v1/api/topics/ack', { topic_id, group_id, consumer_id, partition_id, upto_offset }),
     consumer: (request) => createConsumer(baseClient, request),
   };
 }

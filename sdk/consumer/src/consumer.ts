@@ -1,10 +1,20 @@
 // The loop of a worker. It fetches messages and passes them to the handler concurrently, but in order for each key.
 // Each message is acknowledged individually. When the loop stops, it releases the messages that it has not started.
 import {
-  core, type Client, type ConsumeResponse as Batch, type KalamError, type SqlStatement, type TopicRenewResponse,
+  core,
+  type Client,
+  type ConsumeResponse as Batch,
+  type KalamError,
+  type SqlStatement,
+  type TopicRenewResponse,
 } from '@kalamdb/client';
-import { readMessage, startOnWire, type ConsumeMessage, type ConsumeRequest, type ConsumeResponse }
-  from './messages.js';
+import {
+  readMessage,
+  startOnWire,
+  type ConsumeMessage,
+  type ConsumeRequest,
+  type ConsumeResponse,
+} from './messages.js';
 import { withRetries } from './retry.js';
 import { createTransaction, type Transaction } from './sql.js';
 
@@ -59,13 +69,27 @@ export const consumerName = () => `${Date.now().toString(36)}-${Math.random().to
 const post = <T>(client: Client, action: string, body: object, signal?: AbortSignal) =>
   client[core].request<T>(`/v1/api/topics/${action}`, body, { signal, repeatable: client[core].servers.others > 0 });
 
-export async function consumeBatch<T>(client: Client, consumer: string, request: ConsumeRequest, signal?: AbortSignal):
-  Promise<ConsumeResponse<T>> {
+export async function consumeBatch<T>(
+  client: Client,
+  consumer: string,
+  request: ConsumeRequest,
+  signal?: AbortSignal,
+): Promise<ConsumeResponse<T>> {
   const { topic, group_id, start, batch_size = 10, partition_id, timeout_seconds = 0 } = request;
-  const { messages, next_offset, has_more } = await post<Batch>(client, 'consume', {
-    topic_id: topic, group_id, consumer_id: consumer, start: startOnWire(start), limit: batch_size, partition_id,
-    timeout_seconds,
-  }, signal);
+  const { messages, next_offset, has_more } = await post<Batch>(
+    client,
+    'consume',
+    {
+      topic_id: topic,
+      group_id,
+      consumer_id: consumer,
+      start: startOnWire(start),
+      limit: batch_size,
+      partition_id,
+      timeout_seconds,
+    },
+    signal,
+  );
   return { messages: messages.map((message) => readMessage<T>(group_id, message)), next_offset, has_more };
 }
 
@@ -77,7 +101,7 @@ const ACKNOWLEDGED = '55000';
 // before them.
 function countFromWork(error: Error): Error {
   const count = (text = '') =>
-    text.replace(/Statement (\d+) failed: /, (_, n) => n > 1 ? `Statement ${n - 1} failed: ` : '');
+    text.replace(/Statement (\d+) failed: /, (_, n) => (n > 1 ? `Statement ${n - 1} failed: ` : ''));
   return Object.assign(error, { message: count(error.message), stack: count(error.stack) });
 }
 
@@ -104,8 +128,8 @@ interface Holder {
 
 function hold<T>({ client, consumer, alone, stopped, settled }: Holder, message: ConsumeMessage<T>): ConsumeContext<T> {
   const { topic, group_id, partition_id, offset, user } = message;
-  const send = (action: 'ack' | 'nack', fields: object) => post(client, action,
-    { topic_id: topic, group_id, consumer_id: consumer, partition_id, ...fields });
+  const send = (action: 'ack' | 'nack', fields: object) =>
+    post(client, action, { topic_id: topic, group_id, consumer_id: consumer, partition_id, ...fields });
   const context: ConsumeContext<T> = {
     user,
     message,
@@ -122,11 +146,13 @@ function hold<T>({ client, consumer, alone, stopped, settled }: Holder, message:
     async once(work) {
       // The ACK is the first statement. If a response is lost and the transaction is sent again, the ACK fails, which
       // shows that the first attempt has committed.
-      const statements: SqlStatement[] = [{
-        sql: `ACK ${topic.split('.').map(quoteName).join('.')} GROUP $1 CONSUMER ${quote(consumer)}
+      const statements: SqlStatement[] = [
+        {
+          sql: `ACK ${topic.split('.').map(quoteName).join('.')} GROUP $1 CONSUMER ${quote(consumer)}
           PARTITION ${partition_id} OFFSET ${offset}`,
-        params: [group_id],
-      }];
+          params: [group_id],
+        },
+      ];
       await work(createTransaction(statements));
       await withRetries(() => client.transaction(statements), stopped).catch((error: KalamError) => {
         if (error.sqlstate !== ACKNOWLEDGED) {
@@ -153,7 +179,7 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
   const { batch_size = 10, auto_ack } = request;
   const configured = request.concurrency ?? request.concurrency_per_partition;
   const concurrency = configured ?? 1;
-  const { order_by = ({ user, key, offset }) => key === undefined ? offset : JSON.stringify([user, key]) } = request;
+  const { order_by = ({ user, key, offset }) => (key === undefined ? offset : JSON.stringify([user, key])) } = request;
   const consumer = consumerName();
   const stopped = new AbortController(); // aborted by stop()
   const stopping = new AbortController(); // aborted by stop() or by a failure
@@ -175,7 +201,10 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
     };
 
     const holder: Holder = {
-      client, consumer, alone: configured !== undefined, stopped: stopped.signal,
+      client,
+      consumer,
+      alone: configured !== undefined,
+      stopped: stopped.signal,
       settled: (context) => void held.delete(context as ConsumeContext<T>),
     };
 
@@ -184,12 +213,15 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
     async function renew(): Promise<void> {
       const messages = [...held].map(({ message: { partition_id, offset } }) => ({ partition_id, offset }));
       const { topic: topic_id, group_id } = request;
-      const response = messages.length > 0 && await post<TopicRenewResponse>(client, 'renew',
-        { topic_id, group_id, consumer_id: consumer, messages }).catch(() => undefined);
+      const response =
+        messages.length > 0 &&
+        (await post<TopicRenewResponse>(client, 'renew', { topic_id, group_id, consumer_id: consumer, messages }).catch(
+          () => undefined,
+        ));
       if (response) {
-        renewMs = response.visibility_timeout_seconds * 1000 / 3;
-        const isLost = ({ message }: ConsumeContext<T>) => response.lost.some((lost) =>
-          lost.partition_id === message.partition_id && lost.offset === message.offset);
+        renewMs = (response.visibility_timeout_seconds * 1000) / 3;
+        const isLost = ({ message }: ConsumeContext<T>) =>
+          response.lost.some((lost) => lost.partition_id === message.partition_id && lost.offset === message.offset);
         waiting = waiting.filter((context) => !isLost(context) || !held.delete(context));
         wake();
       }

@@ -59,10 +59,12 @@ export function createLangChainAdapter(model: LangChainModel): LLMAdapter {
   ];
   return {
     complete: async (input) => textOf(await model.invoke(tuples(input))),
-    stream: model.stream && async function* (input) {
-      for await (const piece of await model.stream!(tuples(input))) {
-        yield textOf(piece);
-      }
-    },
+    stream:
+      model.stream &&
+      async function* (input) {
+        for await (const piece of await model.stream!(tuples(input))) {
+          yield textOf(piece);
+        }
+      },
   };
 }

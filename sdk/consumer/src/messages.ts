@@ -91,7 +91,12 @@ interface Row {
 function convert(row: Row, types: Record<string, DataType>): void {
   for (const [name, type] of Object.entries(types)) {
     const change = row._changes?.[name];
-    for (const [values, key] of [[row, name], [row._old, name], [change, 'old'], [change, 'new']] as const) {
+    for (const [values, key] of [
+      [row, name],
+      [row._old, name],
+      [change, 'old'],
+      [change, 'new'],
+    ] as const) {
       if (values && key in values) {
         values[key] = plainValue(values[key], type);
       }

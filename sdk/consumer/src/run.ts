@@ -96,8 +96,14 @@ export interface RunConsumerOptions<T> {
    */
   retry?: RetryPolicy;
   /** Called before the handler is retried. The default prints a warning if the server is unavailable. */
-  onRetry?(event: { error: unknown; attempt: number; maxAttempts: number; backoffMs: number; runKey: string;
-    message: ConsumeMessage<T> }): void;
+  onRetry?(event: {
+    error: unknown;
+    attempt: number;
+    maxAttempts: number;
+    backoffMs: number;
+    runKey: string;
+    message: ConsumeMessage<T>;
+  }): void;
   /** Called when the last attempt has failed. The message is then acknowledged, unless `ackOnFailed` is false. */
   onFailed?: Handler<RunContext & { error: unknown }, [change: Change<T>]>;
   ackOnFailed?: boolean;
@@ -144,15 +150,23 @@ export async function runConsumer<T = Record<string, unknown>>(options: RunConsu
   let { start } = options;
   let hasWorked = false;
   const policy = {
-    maxAttempts: Infinity, jitterRatio: 0.5, shouldRetry: (error: unknown) => hasWorked || isTransient(error),
+    maxAttempts: Infinity,
+    jitterRatio: 0.5,
+    shouldRetry: (error: unknown) => hasWorked || isTransient(error),
     ...options.connectionRetry,
   };
   const { onConnectionRetry = ({ error }) => console.warn(`${options.name}: ${error}; reconnecting`) } = options;
   const work = createWork(options);
   for (let attempt = 1; !stopSignal?.aborted; attempt++) {
     const consumer = client.consumer<T>({
-      topic, group_id: groupId, start, batch_size: batchSize, partition_id: partitionId,
-      timeout_seconds: timeoutSeconds, auto_ack: false, concurrency: options.concurrency ?? 1,
+      topic,
+      group_id: groupId,
+      start,
+      batch_size: batchSize,
+      partition_id: partitionId,
+      timeout_seconds: timeoutSeconds,
+      auto_ack: false,
+      concurrency: options.concurrency ?? 1,
       order_by: options.orderBy,
     });
     stopSignal?.addEventListener('abort', consumer.stop);
@@ -198,22 +212,44 @@ function isLost(error: unknown): boolean {
 
 function rowOf<T>({ payload }: ConsumeMessage<T>): T {
   const enveloped = payload && typeof payload === 'object' && 'row' in payload && !('_table' in payload);
-  return enveloped ? payload.row as T : payload;
+  return enveloped ? (payload.row as T) : payload;
 }
 
 function changeOf<T>(message: ConsumeMessage<T>, data: T): Change<T> {
   const { payload, value, ...rest } = message;
   return {
-    data, message: rest, user: message.user, key: message.key, op: message.op, timestampMs: message.timestamp_ms,
-    partitionId: message.partition_id, offset: message.offset, topic: message.topic, groupId: message.group_id,
-    actor: message.actor, cause: message.cause,
+    data,
+    message: rest,
+    user: message.user,
+    key: message.key,
+    op: message.op,
+    timestampMs: message.timestamp_ms,
+    partitionId: message.partition_id,
+    offset: message.offset,
+    topic: message.topic,
+    groupId: message.group_id,
+    actor: message.actor,
+    cause: message.cause,
   };
 }
 
-function createHandler<T>({ onChange, onRow, onMessage }: RunConsumerOptions<T>):
-  (context: RunContext, change: Change<T>, message: ConsumeMessage<T>) => void | Promise<void> {
-  const older = (context: RunContext, { data: row, user, topic, groupId }: Change<T>, message: ConsumeMessage<T>) =>
-    ({ ...context, row, message, user, topic, groupId });
+function createHandler<T>({
+  onChange,
+  onRow,
+  onMessage,
+}: RunConsumerOptions<T>): (
+  context: RunContext,
+  change: Change<T>,
+  message: ConsumeMessage<T>,
+) => void | Promise<void> {
+  const older = (context: RunContext, { data: row, user, topic, groupId }: Change<T>, message: ConsumeMessage<T>) => ({
+    ...context,
+    row,
+    message,
+    user,
+    topic,
+    groupId,
+  });
   if (onChange) {
     return onChange;
   }
@@ -231,8 +267,9 @@ function createWork<T>(options: RunConsumerOptions<T>): (held: ConsumeContext<T>
   const { maxAttempts = 3, shouldRetry = () => true } = retry;
   const { runKeyFactory = ({ message: m }) => [name, m.topic, m.partition_id, m.offset].join(':') } = options;
   const { onError = ({ runKey, error }) => console.error(`${runKey}:`, error) } = options;
-  const { onRetry = ({ runKey, error }) =>
-    void (isUnavailable(error) && console.warn(`${runKey}: ${error}; retrying`)) } = options;
+  const {
+    onRetry = ({ runKey, error }) => void (isUnavailable(error) && console.warn(`${runKey}: ${error}; retrying`)),
+  } = options;
   const parse = options.changeParser ?? options.rowParser ?? rowOf;
   const handle = createHandler(options);
   const query: typeof client.query = (...call) => client.query(...call);
@@ -253,7 +290,7 @@ function createWork<T>(options: RunConsumerOptions<T>): (held: ConsumeContext<T>
     // Releases the message for redelivery with a delay that doubles each time, so that a long outage does not use up
     // its delivery attempts.
     const release = (error?: unknown) => {
-      const seconds = 2 ** (message.delivery_count - 1) * (retry.maxBackoffMs ?? 5000) / 1000;
+      const seconds = (2 ** (message.delivery_count - 1) * (retry.maxBackoffMs ?? 5000)) / 1000;
       return settle(nack?.(Math.min(300, Math.round(seconds)), error));
     };
 
@@ -261,9 +298,14 @@ function createWork<T>(options: RunConsumerOptions<T>): (held: ConsumeContext<T>
       let attempt = 1;
       for (let tries = 1; !stopSignal?.aborted || tries === 1; tries++) {
         const context: RunContext = {
-          ...queries, name, runKey, attempt, maxAttempts, systemPrompt,
+          ...queries,
+          name,
+          runKey,
+          attempt,
+          maxAttempts,
+          systemPrompt,
           llm: llm ? createLLM(llm, { systemPrompt, runKey, change: data }) : null,
-          ack: async () => void (settled || await settle(ack())),
+          ack: async () => void (settled || (await settle(ack()))),
           once: async (work) => {
             if (settled) {
               throw new Error('the message is already acknowledged');

@@ -32,10 +32,12 @@ export function statement(text: Text, values: unknown[], user?: string): SqlStat
   const plain = typeof text === 'string';
   const params = plain ? [...((values[0] as unknown[] | undefined) ?? [])] : values;
   const sql = plain ? text : text.reduce((all, part, i) => `${all}$${i}${part}`);
-  return user === undefined ? { sql, params } : {
-    sql: `EXECUTE AS USER $${params.length + 1} (${sql}\n)`, // the newline ends a trailing -- comment
-    params: [...params, user],
-  };
+  return user === undefined
+    ? { sql, params }
+    : {
+        sql: `EXECUTE AS USER $${params.length + 1} (${sql}\n)`, // the newline ends a trailing -- comment
+        params: [...params, user],
+      };
 }
 
 export function createSql(query: (sql: string, params?: unknown[]) => Promise<QueryResponse>, user?: string): Sql {

@@ -23,16 +23,21 @@ export const toHex = (bytes: Uint8Array) => Array.from(bytes, (byte) => byte.toS
 export const fromHex = (text: string): Bytes =>
   new Uint8Array(text.length >> 1).map((_, i) => parseInt(text.slice(2 * i, 2 * i + 2), 16));
 
-export const locked = () => new KalamError('LOCKED', 'the encryption key is not unlocked on this device',
-  { hint: 'Call keys.unlock(), or keys.setUp() if the user has no key.' });
+export const locked = () =>
+  new KalamError('LOCKED', 'the encryption key is not unlocked on this device', {
+    hint: 'Call keys.unlock(), or keys.setUp() if the user has no key.',
+  });
 export const invalidCell = (reason: string) => new KalamError('INVALID_CELL', `the encrypted value ${reason}`);
 
 /** Imports 32 secret bytes as a non-extractable key, and derives its id. */
 export async function importKey(secret: Bytes): Promise<DataKey> {
   const source = await crypto.subtle.importKey('raw', secret, 'HKDF', false, ['deriveBits']);
   const info = new TextEncoder().encode('kalamdb e2e key id');
-  const id = await crypto.subtle.deriveBits({ name: 'HKDF', hash: 'SHA-256', salt: new Uint8Array(), info },
-    source, 128);
+  const id = await crypto.subtle.deriveBits(
+    { name: 'HKDF', hash: 'SHA-256', salt: new Uint8Array(), info },
+    source,
+    128,
+  );
   const aes = await crypto.subtle.importKey('raw', secret, 'AES-GCM', false, ['encrypt', 'decrypt']);
   return { id: toHex(new Uint8Array(id)), aes };
 }

@@ -66,14 +66,18 @@ const unwrap = (value: unknown): unknown => (value instanceof KalamCellValue ? v
 
 /** Returns the primary key of a row as it is stored in a cell. Throws if a part is missing. */
 function primaryKeyOf(table: Table, row: Row): Plaintext[1] {
-  return Object.fromEntries(table.primaryKey.map((name) => {
-    const value = unwrap(row[name]);
-    if (typeof value !== 'string' && typeof value !== 'bigint' && !Number.isSafeInteger(value)) {
-      throw new KalamError('INVALID_INPUT',
-        `an encrypted write to ${table.name} requires a string or an integer for the key column "${name}"`);
-    }
-    return [name, keyText(value)];
-  }));
+  return Object.fromEntries(
+    table.primaryKey.map((name) => {
+      const value = unwrap(row[name]);
+      if (typeof value !== 'string' && typeof value !== 'bigint' && !Number.isSafeInteger(value)) {
+        throw new KalamError(
+          'INVALID_INPUT',
+          `an encrypted write to ${table.name} requires a string or an integer for the key column "${name}"`,
+        );
+      }
+      return [name, keyText(value)];
+    }),
+  );
 }
 
 /** Decrypts a cell of the result column `name`. If the table is known, verifies the cell's column and row. */
@@ -83,8 +87,11 @@ async function openCell(key: DataKey | undefined, cell: unknown, name: string, r
     if (table?.columns.includes(name) && column !== `${table.name}.${name}`) {
       return invalidCell(`in ${table.name}.${name} belongs to the column ${column}`);
     }
-    if (table && column.startsWith(`${table.name}.`) &&
-      table.primaryKey.some((part) => part in row && keyText(row[part]) !== primaryKey[part])) {
+    if (
+      table &&
+      column.startsWith(`${table.name}.`) &&
+      table.primaryKey.some((part) => part in row && keyText(row[part]) !== primaryKey[part])
+    ) {
       return invalidCell(`in ${column} belongs to a different row`);
     }
     return value;
@@ -168,25 +175,28 @@ export function createColumns(list: Record<string, EncryptedTable>, host: KeysHo
      */
     reader(sql: string, schema: readonly Column[]) {
       const table = find(onlyTable(sql));
-      const encrypted = [...schema.entries()]
-        .filter(([, { name, data_type }]) => data_type === 'Encrypted' || table?.columns.includes(name));
+      const encrypted = [...schema.entries()].filter(
+        ([, { name, data_type }]) => data_type === 'Encrypted' || table?.columns.includes(name),
+      );
       if (encrypted.length === 0) {
         return undefined;
       }
       return async <R extends Row | unknown[]>(rows: R[]): Promise<R[]> => {
         const key = await vault.current();
-        return Promise.all(rows.map(async (row) => {
-          const isArray = Array.isArray(row);
-          const named = isArray ? Object.fromEntries(schema.map(({ name }, i) => [name, row[i]])) : row as Row;
-          const opened = (isArray ? [...row] : { ...row }) as Row;
-          for (const [i, { name }] of encrypted) {
-            const at = isArray ? i : name;
-            if (opened[at] != null) {
-              opened[at] = await openCell(key, opened[at], name, named, table);
+        return Promise.all(
+          rows.map(async (row) => {
+            const isArray = Array.isArray(row);
+            const named = isArray ? Object.fromEntries(schema.map(({ name }, i) => [name, row[i]])) : (row as Row);
+            const opened = (isArray ? [...row] : { ...row }) as Row;
+            for (const [i, { name }] of encrypted) {
+              const at = isArray ? i : name;
+              if (opened[at] != null) {
+                opened[at] = await openCell(key, opened[at], name, named, table);
+              }
             }
-          }
-          return opened as R;
-        }));
+            return opened as R;
+          }),
+        );
       };
     },
   };

@@ -1,7 +1,13 @@
 // Connects encryption to a client by wrapping its requests, its socket and its offline queue. The layers above these
 // wrappers see plaintext. The network, IndexedDB and messages between tabs are below them, and see ciphertext.
 import {
-  KalamError, type KeyHooks, type KeysHost, type Row, type RowWrite, type SqlRequest, type SqlResponse,
+  KalamError,
+  type KeyHooks,
+  type KeysHost,
+  type Row,
+  type RowWrite,
+  type SqlRequest,
+  type SqlResponse,
 } from '@kalamdb/client';
 import { decrypt, encrypt } from './cell.js';
 import type { Columns } from './columns.js';
@@ -18,9 +24,11 @@ interface Subscription {
 function createSequence(): (task: () => unknown) => void {
   let last: Promise<unknown> = Promise.resolve();
   return (task) => {
-    last = last.then(task).catch((error) => setTimeout(() => {
-      throw error;
-    }));
+    last = last.then(task).catch((error) =>
+      setTimeout(() => {
+        throw error;
+      }),
+    );
   };
 }
 
@@ -30,15 +38,19 @@ const errorsOf = (row: Row) => Object.values(row).filter((cell) => cell instance
  * Decrypts the messages of a socket in order. Messages that are still waiting when the connection ends are dropped, as
  * if the network had lost them: each subscription resumes after the last message that it has received.
  */
-const wrapSocket = (host: KeysHost, vault: Vault, columns: Columns): KeyHooks['socket'] => (create) =>
+const wrapSocket =
+  (host: KeysHost, vault: Vault, columns: Columns): KeyHooks['socket'] =>
+  (create) =>
   (servers, options, tokens, events) => {
     const subscriptions = new Map<string, Subscription>();
     const inOrder = createSequence();
     let connection = 0;
-    const dropping = <A extends unknown[]>(callback: (...args: A) => void) => (...args: A) => {
-      connection++;
-      callback(...args);
-    };
+    const dropping =
+      <A extends unknown[]>(callback: (...args: A) => void) =>
+      (...args: A) => {
+        connection++;
+        callback(...args);
+      };
 
     async function open(message: Parameters<typeof events.message>[0]): Promise<typeof message> {
       const subscription = 'subscription_id' in message && subscriptions.get(message.subscription_id);
@@ -51,7 +63,7 @@ const wrapSocket = (host: KeysHost, vault: Vault, columns: Columns): KeyHooks['s
       const opened = { ...message } as typeof message & { rows?: Row[]; old_values?: Row[] };
       for (const part of ['rows', 'old_values'] as const) {
         if (opened[part] && subscription.read) {
-          const rows = opened[part] = await subscription.read(opened[part]);
+          const rows = (opened[part] = await subscription.read(opened[part]));
           subscription.isLocked ||= rows.flatMap(errorsOf).some(({ code }) => code === 'LOCKED');
         }
       }
@@ -70,7 +82,7 @@ const wrapSocket = (host: KeysHost, vault: Vault, columns: Columns): KeyHooks['s
       message(message) {
         const mine = connection;
         inOrder(async () => {
-          const opened = mine === connection && await open(message);
+          const opened = mine === connection && (await open(message));
           if (opened && mine === connection) {
             events.message(opened);
           }
@@ -78,12 +90,16 @@ const wrapSocket = (host: KeysHost, vault: Vault, columns: Columns): KeyHooks['s
       },
     });
 
-    vault.onUnlock.add(() => inOrder(() => subscriptions.forEach((subscription, id) => {
-      if (subscription.isLocked) {
-        subscription.isLocked = false;
-        host.reload(id);
-      }
-    })));
+    vault.onUnlock.add(() =>
+      inOrder(() =>
+        subscriptions.forEach((subscription, id) => {
+          if (subscription.isLocked) {
+            subscription.isLocked = false;
+            host.reload(id);
+          }
+        }),
+      ),
+    );
 
     const send: typeof socket.send = (message) => {
       if (message.type === 'subscribe') {
@@ -98,70 +114,80 @@ const wrapSocket = (host: KeysHost, vault: Vault, columns: Columns): KeyHooks['s
   };
 
 /** Decrypts queued writes for optimistic display, and encrypts cached rows. */
-const wrapDevice = (
-  { tokens }: KeysHost, vault: Vault, columns: Columns, openWrite: (write: RowWrite) => Promise<RowWrite>,
-): KeyHooks['device'] => (device) => ({
-  ...device,
-  writes: {
-    ...device.writes,
-    follow(name, listener) {
-      const table = columns.find(name);
-      if (!table) {
-        return device.writes.follow(name, listener);
-      }
-      const inOrder = createSequence();
-      let isFollowing = true;
-      const unfollow = device.writes.follow(name, {
-        began(write) {
-          const { session } = tokens;
-          inOrder(async () => {
-            const opened = await openWrite(write);
-            if (isFollowing && session === tokens.session) {
-              listener.began(opened);
-            }
-          });
-        },
-        ended: (write, row) => inOrder(async () => listener.ended(write, row && await columns.openRow(table, row))),
-      });
-      return () => {
-        isFollowing = false;
-        unfollow();
-      };
+const wrapDevice =
+  (
+    { tokens }: KeysHost,
+    vault: Vault,
+    columns: Columns,
+    openWrite: (write: RowWrite) => Promise<RowWrite>,
+  ): KeyHooks['device'] =>
+  (device) => ({
+    ...device,
+    writes: {
+      ...device.writes,
+      follow(name, listener) {
+        const table = columns.find(name);
+        if (!table) {
+          return device.writes.follow(name, listener);
+        }
+        const inOrder = createSequence();
+        let isFollowing = true;
+        const unfollow = device.writes.follow(name, {
+          began(write) {
+            const { session } = tokens;
+            inOrder(async () => {
+              const opened = await openWrite(write);
+              if (isFollowing && session === tokens.session) {
+                listener.began(opened);
+              }
+            });
+          },
+          ended: (write, row) => inOrder(async () => listener.ended(write, row && (await columns.openRow(table, row)))),
+        });
+        return () => {
+          isFollowing = false;
+          unfollow();
+        };
+      },
     },
-  },
 
-  async waiting() {
-    const opened = await Promise.all((await device.waiting()).map(openWrite));
-    // A write that has ended during decryption would be displayed forever.
-    const remaining = new Set((await device.waiting()).map(({ id }) => id));
-    return opened.filter(({ id }) => remaining.has(id));
-  },
+    async waiting() {
+      const opened = await Promise.all((await device.waiting()).map(openWrite));
+      // A write that has ended during decryption would be displayed forever.
+      const remaining = new Set((await device.waiting()).map(({ id }) => id));
+      return opened.filter(({ id }) => remaining.has(id));
+    },
 
-  // A cached result with encrypted columns is stored as one cell, the JSON `[rows, errors]`.
-  async save(queryKey, cached) {
-    if (!cached || !columns.reader((JSON.parse(queryKey) as { sql: string }).sql, cached.ack.schema)) {
-      return device.save(queryKey, cached);
-    }
-    const { session } = tokens;
-    const errors = cached.rows.flatMap((row, i) => Object.entries(row).flatMap(([name, cell]) =>
-      (cell instanceof KalamError ? [[i, name, cell.code, cell.message]] : [])));
-    const encrypted = await encrypt(await vault.current(), JSON.stringify([cached.rows, errors]));
-    if (session === tokens.session) {
-      await device.save(queryKey, { ...cached, rows: [], encrypted });
-    }
-  },
+    // A cached result with encrypted columns is stored as one cell, the JSON `[rows, errors]`.
+    async save(queryKey, cached) {
+      if (!cached || !columns.reader((JSON.parse(queryKey) as { sql: string }).sql, cached.ack.schema)) {
+        return device.save(queryKey, cached);
+      }
+      const { session } = tokens;
+      const errors = cached.rows.flatMap((row, i) =>
+        Object.entries(row).flatMap(([name, cell]) =>
+          cell instanceof KalamError ? [[i, name, cell.code, cell.message]] : [],
+        ),
+      );
+      const encrypted = await encrypt(await vault.current(), JSON.stringify([cached.rows, errors]));
+      if (session === tokens.session) {
+        await device.save(queryKey, { ...cached, rows: [], encrypted });
+      }
+    },
 
-  async load(queryKey) {
-    const cached = await device.load(queryKey);
-    if (!cached?.encrypted) {
-      return cached;
-    }
-    const [rows, errors] =
-      await decrypt<[Row[], [number, string, string, string][]]>(await vault.current(), cached.encrypted);
-    errors.forEach(([i, name, code, message]) => (rows[i]![name] = new KalamError(code, message)));
-    return { ...cached, rows };
-  },
-});
+    async load(queryKey) {
+      const cached = await device.load(queryKey);
+      if (!cached?.encrypted) {
+        return cached;
+      }
+      const [rows, errors] = await decrypt<[Row[], [number, string, string, string][]]>(
+        await vault.current(),
+        cached.encrypted,
+      );
+      errors.forEach(([i, name, code, message]) => (rows[i]![name] = new KalamError(code, message)));
+      return { ...cached, rows };
+    },
+  });
 
 export function createHooks(host: KeysHost, vault: Vault, columns: Columns): KeyHooks {
   /** The writes whose values are plaintext. The queue stores a copy, which takes its values from the request. */
@@ -173,10 +199,12 @@ export function createHooks(host: KeysHost, vault: Vault, columns: Columns): Key
   }
 
   async function openResponse({ sql = '', statements }: SqlRequest, response: SqlResponse): Promise<SqlResponse> {
-    const results = await Promise.all(response.results.map(async (result, i) => {
-      const read = 'schema' in result && columns.reader(statements?.[i]?.sql ?? sql, result.schema);
-      return read ? { ...result, rows: await read(result.rows) } : result;
-    }));
+    const results = await Promise.all(
+      response.results.map(async (result, i) => {
+        const read = 'schema' in result && columns.reader(statements?.[i]?.sql ?? sql, result.schema);
+        return read ? { ...result, rows: await read(result.rows) } : result;
+      }),
+    );
     return { ...response, results };
   }
 

@@ -40,7 +40,12 @@ export interface Keys extends KeyProvider {
 const CODE_WORK_FACTOR = 10;
 
 const newCode = () => toHex(random(16)).match(/.{4}/g)!.join('-');
-const normalizeCode = (code: string) => code.toLowerCase().replace(/[\s-]/g, '').match(/.{1,4}/g)?.join('-') ?? '';
+const normalizeCode = (code: string) =>
+  code
+    .toLowerCase()
+    .replace(/[\s-]/g, '')
+    .match(/.{1,4}/g)
+    ?.join('-') ?? '';
 
 /**
  * Starts an operation on the current user's slots. Its methods reject once the user has changed or logged out, so that
@@ -172,10 +177,12 @@ export function createKeys(tables: Record<string, EncryptedTable>, options: Keys
       const operation = await begin();
       const isCode = 'code' in method;
       const secret = isCode ? normalizeCode(method.code) : method.passphrase.normalize();
-      await operation.query(
-        { sql: "DELETE FROM e2e.slots WHERE kind = 'pairing' AND created_at < NOW() - INTERVAL '10 minutes'" });
-      const slots = await operation.query(
-        { sql: `SELECT kind, data FROM e2e.slots WHERE kind ${isCode ? '<>' : '='} 'passphrase'` });
+      await operation.query({
+        sql: "DELETE FROM e2e.slots WHERE kind = 'pairing' AND created_at < NOW() - INTERVAL '10 minutes'",
+      });
+      const slots = await operation.query({
+        sql: `SELECT kind, data FROM e2e.slots WHERE kind ${isCode ? '<>' : '='} 'passphrase'`,
+      });
       if (slots.length === 0) {
         throw new KalamError('NOT_FOUND', `the user has no ${isCode ? 'encryption key' : 'passphrase'}`);
       }

@@ -1,9 +1,7 @@
 // A slot is the user's key bundle, encrypted with a passphrase or a code in the age format. The encryption is
 // symmetric, so the server cannot forge a slot. The age library is loaded on first use.
 
-export type SlotTask =
-  | { secret: string; bundle: string; workFactor: number }
-  | { secret: string; slot: Uint8Array };
+export type SlotTask = { secret: string; bundle: string; workFactor: number } | { secret: string; slot: Uint8Array };
 export type SlotResult = { slot?: Uint8Array; bundle?: string; error?: string };
 
 /** Encrypts a bundle or decrypts a slot on this thread. The result is empty if the secret does not decrypt the slot. */
@@ -17,12 +15,15 @@ export async function runTask(task: SlotTask): Promise<SlotResult> {
   }
   const decrypter = new Decrypter();
   decrypter.addPassphrase(task.secret);
-  return decrypter.decrypt(task.slot, 'text').then((bundle) => ({ bundle }), (error) => {
-    if (error instanceof RangeError) {
-      throw error; // scrypt could not allocate its memory, so the secret may be correct
-    }
-    return {};
-  });
+  return decrypter.decrypt(task.slot, 'text').then(
+    (bundle) => ({ bundle }),
+    (error) => {
+      if (error instanceof RangeError) {
+        throw error; // scrypt could not allocate its memory, so the secret may be correct
+      }
+      return {};
+    },
+  );
 }
 
 /** Runs a task in a worker that has called `serveKeys`, and then terminates the worker. */

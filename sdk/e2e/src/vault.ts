@@ -43,13 +43,16 @@ async function access<T>(name: string, work: (store: IDBObjectStore) => IDBReque
     opening.onsuccess = () => done(opening.result);
     opening.onerror = fail;
   }).catch(() => undefined);
-  return database && new Promise((done, fail) => {
-    const transaction = database.transaction('keys', 'readwrite', { durability: 'strict' });
-    database.close(); // IndexedDB defers the close until the transaction has ended
-    const request = work(transaction.objectStore('keys'));
-    transaction.oncomplete = () => done(request.result);
-    transaction.onabort = () => fail(transaction.error);
-  });
+  return (
+    database &&
+    new Promise((done, fail) => {
+      const transaction = database.transaction('keys', 'readwrite', { durability: 'strict' });
+      database.close(); // IndexedDB defers the close until the transaction has ended
+      const request = work(transaction.objectStore('keys'));
+      transaction.oncomplete = () => done(request.result);
+      transaction.onabort = () => fail(transaction.error);
+    })
+  );
 }
 
 export function createVault({ servers, tokens }: KeysHost): Vault {
@@ -60,7 +63,8 @@ export function createVault({ servers, tokens }: KeysHost): Vault {
 
   const channel = typeof indexedDB === 'undefined' ? undefined : new BroadcastChannel(name);
   channel?.addEventListener('message', ({ data: { user, key } }: MessageEvent<{ user: string; key?: Unlocked }>) =>
-    adopt(user, key));
+    adopt(user, key),
+  );
 
   function adopt(user: string, key?: Unlocked): void {
     loaded.set(user, Promise.resolve(key));
@@ -95,7 +99,10 @@ export function createVault({ servers, tokens }: KeysHost): Vault {
         return undefined;
       }
       if (!loaded.has(user)) {
-        loaded.set(user, access<Unlocked>(name, (all) => all.get(user)).catch(() => void loaded.delete(user)));
+        loaded.set(
+          user,
+          access<Unlocked>(name, (all) => all.get(user)).catch(() => void loaded.delete(user)),
+        );
       }
       return loaded.get(user);
     },
@@ -110,7 +117,7 @@ export function createVault({ servers, tokens }: KeysHost): Vault {
       }).catch(() => undefined);
     },
     async clear(named) {
-      const user = named ?? tokens.me ?? lastUser ?? await currentUser();
+      const user = named ?? tokens.me ?? lastUser ?? (await currentUser());
       if (user !== undefined) {
         adopt(user);
         channel?.postMessage({ user });

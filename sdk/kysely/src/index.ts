@@ -28,17 +28,20 @@ export function kalamDialect(client: Queryable): Dialect {
   const connection: DatabaseConnection = {
     async executeQuery<R>({ sql, parameters }: { sql: string; parameters: readonly unknown[] }, options?: object) {
       const [result] = (await client.query(sql, [...parameters], options)).results;
-      return result && 'schema' in result ?
-        { rows: result.rows.map(plain<R>(result.schema)) } :
-        { rows: [], numAffectedRows: BigInt(result?.row_count ?? 0) };
+      return result && 'schema' in result
+        ? { rows: result.rows.map(plain<R>(result.schema)) }
+        : { rows: [], numAffectedRows: BigInt(result?.row_count ?? 0) };
     },
+    // biome-ignore lint/correctness/useYield: Kysely requires a generator
     async *streamQuery() {
       throw new Error('streaming is not supported; use execute() or a live query');
     },
   };
   const unsupported = async () => {
-    throw new Error('cannot retry a Kysely transaction after a conflict; use client.transaction((tx) => …) ' +
-      'with a new Kysely({ dialect: kalamDialect(tx) })');
+    throw new Error(
+      'cannot retry a Kysely transaction after a conflict; use client.transaction((tx) => …) ' +
+        'with a new Kysely({ dialect: kalamDialect(tx) })',
+    );
   };
   const nothing = async () => undefined;
   return {
@@ -46,8 +49,13 @@ export function kalamDialect(client: Queryable): Dialect {
     createQueryCompiler: () => new PostgresQueryCompiler(),
     createIntrospector: introspector,
     createDriver: () => ({
-      init: nothing, acquireConnection: async () => connection, releaseConnection: nothing, destroy: nothing,
-      beginTransaction: unsupported, commitTransaction: unsupported, rollbackTransaction: unsupported,
+      init: nothing,
+      acquireConnection: async () => connection,
+      releaseConnection: nothing,
+      destroy: nothing,
+      beginTransaction: unsupported,
+      commitTransaction: unsupported,
+      rollbackTransaction: unsupported,
     }),
   };
 }

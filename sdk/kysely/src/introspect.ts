@@ -25,7 +25,7 @@ ORDER BY table_schema, table_name, ordinal_position`.execute(db);
     for (const { schema, table, isView, preset, ...column } of rows) {
       let last = tables.at(-1);
       if (last?.name !== table || last.schema !== schema) {
-        tables.push(last = { schema, name: table, isView, isForeign: false, columns: [] });
+        tables.push((last = { schema, name: table, isView, isForeign: false, columns: [] }));
       }
       last.columns.push({ ...column, hasDefaultValue: !!preset, isAutoIncrementing: /snowflake/i.test(preset!) });
     }

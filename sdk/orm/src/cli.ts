@@ -29,7 +29,8 @@ async function main(args: string[]): Promise<void> {
   const { env } = process;
   // The value of --include-system-columns is optional, which parseArgs does not support, so a default is inserted.
   const input = args.flatMap((arg, i) =>
-    arg === '--include-system-columns' && (args[i + 1] ?? '--').startsWith('--') ? [arg, 'all'] : [arg]);
+    arg === '--include-system-columns' && (args[i + 1] ?? '--').startsWith('--') ? [arg, 'all'] : [arg],
+  );
   const { values } = parseArgs({
     args: input,
     options: {
@@ -56,8 +57,8 @@ async function main(args: string[]): Promise<void> {
   const options: GenerateOptions = {
     namespaces: values.namespace!.flatMap((names) => names.split(',')),
     includeSystem: values['include-system'],
-    includeSystemColumns: columns === 'all' ||
-      columns?.split(',').map((name) => choose('system column', name, ['_seq', '_deleted'])),
+    includeSystemColumns:
+      columns === 'all' || columns?.split(',').map((name) => choose('system column', name, ['_seq', '_deleted'])),
     bigIntMode: choose('--bigint-mode', values['bigint-mode']!, ['string', 'bigint', 'number']),
     includeTypeAliases: !values['no-type-aliases'],
   };

@@ -9,9 +9,10 @@ export const bytes = customType<{ data: Uint8Array; driverData: unknown }>({
   dataType: () => 'bytes',
   toDriver: (value) => `\\x${hex(value)}`,
   // In nested rows, the server sends bytes as a hex string instead of an array.
-  fromDriver: (value) => typeof value === 'string' ?
-    Uint8Array.from(value.slice(2).match(/../g) ?? [], (pair) => parseInt(pair, 16)) :
-    Uint8Array.from(value as number[]),
+  fromDriver: (value) =>
+    typeof value === 'string'
+      ? Uint8Array.from(value.slice(2).match(/../g) ?? [], (pair) => parseInt(pair, 16))
+      : Uint8Array.from(value as number[]),
 });
 
 /**

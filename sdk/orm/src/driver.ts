@@ -29,8 +29,11 @@ function rowsFor(method: 'all' | 'execute', result: SqlResult | undefined): { ro
     return { rows: [] };
   }
   const { schema, rows } = result;
-  return { rows: rows.map(method === 'execute' ? plain(schema) :
-    (cells) => cells.map((cell, i) => cellOf(cell, schema[i]!.data_type))) };
+  return {
+    rows: rows.map(
+      method === 'execute' ? plain(schema) : (cells) => cells.map((cell, i) => cellOf(cell, schema[i]!.data_type)),
+    ),
+  };
 }
 
 /** Returns a driver for the `drizzle` function of `drizzle-orm/pg-proxy`, as in `drizzle(kalamDriver(client))`. */
@@ -59,7 +62,9 @@ export interface KalamDatabase<S extends Record<string, unknown>> extends Omit<P
 
 /** Returns a Drizzle database that sends its queries through `client`. */
 export function drizzle<S extends Record<string, unknown> = Record<string, never>>(
-  client: Transactional, config: DrizzleConfig<S> = {}): KalamDatabase<S> {
+  client: Transactional,
+  config: DrizzleConfig<S> = {},
+): KalamDatabase<S> {
   return Object.assign(proxy(kalamDriver(client), config), {
     batch: <Q extends readonly PromiseLike<unknown>[]>(build: (tx: PgRemoteDatabase<S>) => Q) =>
       runBatch(client, config, build),
@@ -69,7 +74,10 @@ export function drizzle<S extends Record<string, unknown> = Record<string, never
 }
 
 async function runBatch<S extends Record<string, unknown>, Q extends readonly PromiseLike<unknown>[]>(
-  client: Queryable, config: DrizzleConfig<S>, build: (tx: PgRemoteDatabase<S>) => Q): Promise<Results<Q>> {
+  client: Queryable,
+  config: DrizzleConfig<S>,
+  build: (tx: PgRemoteDatabase<S>) => Q,
+): Promise<Results<Q>> {
   const statements: string[] = [];
   const values: unknown[] = [];
   let arrived = () => {};
@@ -95,5 +103,5 @@ async function runBatch<S extends Record<string, unknown>, Q extends readonly Pr
   if (statements.length > 0) {
     send(client.query(['BEGIN', ...statements, 'COMMIT'].join(';\n'), values).then(({ results }) => results));
   }
-  return await Promise.all(promises) as Results<Q>;
+  return (await Promise.all(promises)) as Results<Q>;
 }

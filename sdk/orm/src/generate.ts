@@ -94,19 +94,33 @@ function importsOf(code: string, names: Set<string>): string {
     const wrapped = list.length > 80 ? `\n${list.replace(/(.{1,110})(?:, |$)/g, '  $1,\n')}` : ` ${list} `;
     return list && `import {${wrapped}} from '${module}';\n`;
   };
-  return from('@kalamdb/orm', [...names].filter((name) => kalamExports.includes(name))) +
+  return (
+    from(
+      '@kalamdb/orm',
+      [...names].filter((name) => kalamExports.includes(name)),
+    ) +
     (code.includes('.default(sql`') ? from('drizzle-orm', ['sql']) : '') +
-    from('drizzle-orm/pg-core', [...names].filter((name) => !kalamExports.includes(name)));
+    from(
+      'drizzle-orm/pg-core',
+      [...names].filter((name) => !kalamExports.includes(name)),
+    )
+  );
 }
 
 /** Returns the TypeScript source of a Drizzle schema for the tables that `SHOW TABLES` lists. */
 export async function generateSchema(client: Queryable, options: GenerateOptions = {}): Promise<string> {
-  const { namespaces, includeSystem, includeSystemColumns: system, bigIntMode = 'string', includeTypeAliases = true } =
-    options;
+  const {
+    namespaces,
+    includeSystem,
+    includeSystemColumns: system,
+    bigIntMode = 'string',
+    includeTypeAliases = true,
+  } = options;
   const [result] = (await client.query('SHOW TABLES')).results;
   const tables = result && 'schema' in result ? result.rows.map(plain<TableRow>(result.schema)) : [];
   const wanted = tables.filter(({ namespace_id: of }) =>
-    namespaces?.length ? namespaces.includes(of) : includeSystem || !systemNamespaces.includes(of));
+    namespaces?.length ? namespaces.includes(of) : includeSystem || !systemNamespaces.includes(of),
+  );
   const used = new Set(['getKalamTableConfig', 'kTable']);
   const taken = new Set<string>();
 
@@ -116,8 +130,10 @@ export async function generateSchema(client: Queryable, options: GenerateOptions
     used.add(builder);
     const notNull = is_nullable ? '' : '.notNull()';
     const rule = is_primary_key ? '.primaryKey()' : notNull;
-    return `${comment(column_comment, '  ')}  ${identifier.test(name) ? name : text(name)}: ` +
-      `${builder}(${text(name)}${more ? `, ${more}` : ''})${rule}${defaultOf(column)},\n`;
+    return (
+      `${comment(column_comment, '  ')}  ${identifier.test(name) ? name : text(name)}: ` +
+      `${builder}(${text(name)}${more ? `, ${more}` : ''})${rule}${defaultOf(column)},\n`
+    );
   }
 
   function tableOf({ namespace_id, table_name, table_type, table_comment, columns }: TableRow): string {
@@ -129,18 +145,28 @@ export async function generateSchema(client: Queryable, options: GenerateOptions
     const stored = ['shared', 'user', 'stream'].includes(table_type);
     const kind = stored || table_type === 'system' ? `.${table_type}` : ''; // views use plain `kTable`
     const type = name.replace(/(?:^|_+)(.)/g, (_, letter: string) => letter.toUpperCase());
-    const more = !system || !stored ? ''
-      : `, { systemColumns: ${Array.isArray(system) ? `[${system.map(text).join(', ')}]` : 'true'} }`;
+    const more =
+      !system || !stored
+        ? ''
+        : `, { systemColumns: ${Array.isArray(system) ? `[${system.map(text).join(', ')}]` : 'true'} }`;
     const qualified = text(`${namespace_id}.${table_name}`);
-    return `\n${comment(table_comment)}export const ${name} = kTable${kind}(${qualified}, {\n` +
-      columns.filter(({ column_name: c }) => c !== '_seq' && c !== '_deleted').map(columnOf).join('') +
+    return (
+      `\n${comment(table_comment)}export const ${name} = kTable${kind}(${qualified}, {\n` +
+      columns
+        .filter(({ column_name: c }) => c !== '_seq' && c !== '_deleted')
+        .map(columnOf)
+        .join('') +
       `}${more});\nexport const ${name}Config = getKalamTableConfig(${name})!;\n` +
-      (includeTypeAliases ?
-        `export type ${type} = typeof ${name}.$inferSelect;\nexport type New${type} = typeof ${name}.$inferInsert;\n` :
-        '');
+      (includeTypeAliases
+        ? `export type ${type} = typeof ${name}.$inferSelect;\nexport type New${type} = typeof ${name}.$inferInsert;\n`
+        : '')
+    );
   }
 
   const order = (table: TableRow) => `${table.namespace_id}.${table.table_name}`;
-  const code = wanted.sort((a, b) => order(a) < order(b) ? -1 : 1).map(tableOf).join('');
+  const code = wanted
+    .sort((a, b) => (order(a) < order(b) ? -1 : 1))
+    .map(tableOf)
+    .join('');
   return `// The tables of a KalamDB server. Made by kalamdb-orm: do not edit.\n${importsOf(code, used)}${code}`;
 }

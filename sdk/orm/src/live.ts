@@ -33,8 +33,13 @@ export interface EventClient {
   liveEvents(sql: string, callback: (event: TableSubscriptionEvent<Row>) => void, options?: object): Promise<Stop>;
 }
 
-const types: Record<string, DataType> =
-  { timestamp: 'Timestamp', date: 'Date', time: 'Time', json: 'Json', jsonb: 'Json' };
+const types: Record<string, DataType> = {
+  timestamp: 'Timestamp',
+  date: 'Date',
+  time: 'Time',
+  json: 'Json',
+  jsonb: 'Json',
+};
 
 function reader<T extends PgTable>(table: T): (row: Row) => T['$inferSelect'] {
   const columns = Object.entries(getTableColumns(table) as Record<string, PgColumn>);
@@ -44,15 +49,23 @@ function reader<T extends PgTable>(table: T): (row: Row) => T['$inferSelect'] {
     const value = plainValue(typeof cell?.toJson === 'function' ? cell.toJson() : cell, type);
     return value === null ? null : column.mapFromDriverValue(value);
   };
-  return (row) => Object.fromEntries(columns.filter(([, { name }]) => name in row)
-    .map(([field, column]) => [field, read(column, row[column.name] as null)])) as T['$inferSelect'];
+  return (row) =>
+    Object.fromEntries(
+      columns
+        .filter(([, { name }]) => name in row)
+        .map(([field, column]) => [field, read(column, row[column.name] as null)]),
+    ) as T['$inferSelect'];
 }
 
 function queryOf<T extends PgTable>(table: T, options: LiveTableOptions<T>): { sql: string; options: object } {
   const { where, orderBy, limit, subscriptionOptions, onError } = options;
   const of = <V>(option: V | ((table: T) => V)) =>
     typeof option === 'function' ? (option as (table: T) => V)(table) : option;
-  const query = new QueryBuilder().select().from(table as PgTable).where(of(where)).$dynamic();
+  const query = new QueryBuilder()
+    .select()
+    .from(table as PgTable)
+    .where(of(where))
+    .$dynamic();
   if (orderBy) {
     query.orderBy(of(orderBy));
   }
@@ -67,8 +80,11 @@ function queryOf<T extends PgTable>(table: T, options: LiveTableOptions<T>): { s
  * Calls `callback` with all rows, initially and after every change. Resolves to a function that ends the subscription.
  */
 export function liveTable<T extends PgTable>(
-  client: LiveClient, table: T, callback: (rows: T['$inferSelect'][]) => void, options: LiveTableOptions<T> = {}):
-  Promise<Stop> {
+  client: LiveClient,
+  table: T,
+  callback: (rows: T['$inferSelect'][]) => void,
+  options: LiveTableOptions<T> = {},
+): Promise<Stop> {
   const read = reader(table);
   const query = queryOf(table, options);
   return client.live(query.sql, (rows) => callback(rows.map(read)), query.options);
@@ -78,21 +94,31 @@ export function liveTable<T extends PgTable>(
  * Calls `callback` with each event of a subscription to the table. Resolves to a function that ends the subscription.
  */
 export function subscribeTable<T extends PgTable>(
-  client: EventClient, table: T, callback: (event: TableSubscriptionEvent<T['$inferSelect']>) => void,
-  options: LiveTableOptions<T> = {}): Promise<Stop> {
+  client: EventClient,
+  table: T,
+  callback: (event: TableSubscriptionEvent<T['$inferSelect']>) => void,
+  options: LiveTableOptions<T> = {},
+): Promise<Stop> {
   const read = reader(table);
   const query = queryOf(table, options);
-  return client.liveEvents(query.sql, (event) => callback({
-    ...event,
-    ...(event.rows && { rows: event.rows.map(read) }),
-    ...(event.old_values && { old_values: event.old_values.map(read) }),
-  }), query.options);
+  return client.liveEvents(
+    query.sql,
+    (event) =>
+      callback({
+        ...event,
+        ...(event.rows && { rows: event.rows.map(read) }),
+        ...(event.old_values && { old_values: event.old_values.map(read) }),
+      }),
+    query.options,
+  );
 }
 
 /** Runs a Drizzle query or an SQL string as another user, so that the rows it writes belong to that user. */
 export function executeAsUser(
-  client: Queryable, query: string | { toSQL(): { sql: string; params: unknown[] } }, user: string):
-  Promise<{ results: SqlResult[] }> {
+  client: Queryable,
+  query: string | { toSQL(): { sql: string; params: unknown[] } },
+  user: string,
+): Promise<{ results: SqlResult[] }> {
   const { sql, params } = typeof query === 'string' ? { sql: query, params: [] } : query.toSQL();
   return client.query(`EXECUTE AS USER $${params.length + 1} (${splitNames(sql)}\n)`, [...params, user]);
 }

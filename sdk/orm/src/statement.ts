@@ -10,8 +10,8 @@ const TOKENS =
  * as one identifier.
  */
 export const splitNames = (sql: string) =>
-  sql.replace(TOKENS, (token) => token[0] === '"' ? token.replace(/^"([^".]+)\.([^".]+)"$/, '"$1"."$2"') : token);
+  sql.replace(TOKENS, (token) => (token[0] === '"' ? token.replace(/^"([^".]+)\.([^".]+)"$/, '"$1"."$2"') : token));
 
 /** Adds `by` to every parameter number, for a statement that follows others in the same request. */
 export const shiftParams = (sql: string, by: number) =>
-  sql.replace(TOKENS, (token) => /^\$\d+$/.test(token) ? `$${Number(token.slice(1)) + by}` : token);
+  sql.replace(TOKENS, (token) => (/^\$\d+$/.test(token) ? `$${Number(token.slice(1)) + by}` : token));

@@ -1,7 +1,13 @@
 // `kTable`: Drizzle tables that also record their namespace and table type.
 import { sql, type BuildColumns, type BuildExtraConfigColumns } from 'drizzle-orm';
-import { boolean, PgSchema, pgTable, type PgColumnBuilderBase, type PgTableExtraConfigValue, type PgTableWithColumns }
-  from 'drizzle-orm/pg-core';
+import {
+  boolean,
+  PgSchema,
+  pgTable,
+  type PgColumnBuilderBase,
+  type PgTableExtraConfigValue,
+  type PgTableWithColumns,
+} from 'drizzle-orm/pg-core';
 import { int64 } from './columns.js';
 
 export type KalamTableType = 'shared' | 'user' | 'stream' | 'system';
@@ -34,7 +40,8 @@ type SystemColumns = ReturnType<typeof systemColumns>;
 
 /** Returns builders for the system columns. `_seq` increases with every change, and `_deleted` marks deleted rows. */
 export function kSystemColumns<K extends KalamSystemColumnName = KalamSystemColumnName>(
-  names: readonly K[] = ['_seq', '_deleted'] as unknown as K[]): Pick<SystemColumns, K> {
+  names: readonly K[] = ['_seq', '_deleted'] as unknown as K[],
+): Pick<SystemColumns, K> {
   const all = systemColumns();
   return Object.fromEntries(names.map((name) => [name, all[name]])) as Pick<SystemColumns, K>;
 }
@@ -50,30 +57,43 @@ export interface KalamTableOptions {
 
 /** The table name without its namespace, such as `messages` for `chat.messages`. */
 type Short<N extends string> = N extends `${string}.${infer T}` ? T : N;
-type Added<O, K extends KalamSystemColumnName> =
-  O extends { systemColumns: true } ? Pick<SystemColumns, K>
-  : O extends { systemColumns: readonly (infer Some extends KalamSystemColumnName)[] } ? Pick<SystemColumns, Some>
-  : object;
+type Added<O, K extends KalamSystemColumnName> = O extends { systemColumns: true }
+  ? Pick<SystemColumns, K>
+  : O extends { systemColumns: readonly (infer Some extends KalamSystemColumnName)[] }
+    ? Pick<SystemColumns, Some>
+    : object;
 type Table<N extends string, C extends Columns> = PgTableWithColumns<{
   name: Short<N>;
   schema: string | undefined;
   columns: BuildColumns<Short<N>, C, 'pg'>;
   dialect: 'pg';
 }>;
-type Extra<N extends string, C extends Columns> =
-  (self: BuildExtraConfigColumns<Short<N>, C, 'pg'>) => PgTableExtraConfigValue[];
+type Extra<N extends string, C extends Columns> = (
+  self: BuildExtraConfigColumns<Short<N>, C, 'pg'>,
+) => PgTableExtraConfigValue[];
 
 /** Defines a table. Accepts the arguments of `pgTable` with a qualified name, followed by `KalamTableOptions`. */
 export interface KalamTableFunction<K extends KalamSystemColumnName = KalamSystemColumnName> {
-  <N extends string, C extends Columns, const O extends KalamTableOptions = object>(name: N, columns: C, options?: O):
-    Table<N, C & Added<O, K>>;
   <N extends string, C extends Columns, const O extends KalamTableOptions = object>(
-    name: N, columns: C, extra: Extra<N, C>, options?: O): Table<N, C & Added<O, K>>;
+    name: N,
+    columns: C,
+    options?: O,
+  ): Table<N, C & Added<O, K>>;
+  <N extends string, C extends Columns, const O extends KalamTableOptions = object>(
+    name: N,
+    columns: C,
+    extra: Extra<N, C>,
+    options?: O,
+  ): Table<N, C & Added<O, K>>;
 }
 
 function tableOf<K extends KalamSystemColumnName>(kind?: KalamTableType): KalamTableFunction<K> {
-  function create(qualifiedName: string, columns: Columns, third?: Extra<string, Columns> | KalamTableOptions,
-    last?: KalamTableOptions) {
+  function create(
+    qualifiedName: string,
+    columns: Columns,
+    third?: Extra<string, Columns> | KalamTableOptions,
+    last?: KalamTableOptions,
+  ) {
     const [extra, options = {}] = typeof third === 'function' ? [third, last] : [undefined, third];
     const { tableType = kind, systemColumns: wanted = [] } = options;
     const all: KalamSystemColumnName[] = tableType === 'stream' ? ['_seq'] : ['_seq', '_deleted'];
@@ -81,7 +101,11 @@ function tableOf<K extends KalamSystemColumnName>(kind?: KalamTableType): KalamT
     const [, namespace, name] = /^(?:([^.]*)\.)?(.*)$/.exec(qualifiedName)!;
     const define = (namespace ? new PgSchema(namespace).table : pgTable) as typeof pgTable;
     const config: KalamTableConfig = {
-      qualifiedName, namespace, name: name!, tableId: namespace ? `${namespace}:${name}` : name!, tableType,
+      qualifiedName,
+      namespace,
+      name: name!,
+      tableId: namespace ? `${namespace}:${name}` : name!,
+      tableType,
       systemColumns: names,
     };
     const table = define(name!, { ...columns, ...kSystemColumns(names) }, extra);

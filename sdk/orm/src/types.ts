@@ -15,17 +15,28 @@ export interface KalamDataTypeDescriptor {
 }
 
 const patterns: [RegExp, KalamDataTypeKind][] = [
-  [/^bool/, 'Boolean'], [/^(smallint|int2|int16)/, 'SmallInt'], [/^(bigint|int8|int64)/, 'BigInt'], [/^int/, 'Int'],
-  [/^(double|float8|float64)/, 'Double'], [/^(float|real)/, 'Float'], [/^(datetime|timestamptz)/, 'DateTime'],
-  [/^timestamp/, 'Timestamp'], [/^date/, 'Date'], [/^time/, 'Time'], [/^json/, 'Json'],
-  [/^(bytes|bytea|blob|(large)?binary)/, 'Bytes'], [/^uuid/, 'Uuid'], [/^inet/, 'Inet'],
+  [/^bool/, 'Boolean'],
+  [/^(smallint|int2|int16)/, 'SmallInt'],
+  [/^(bigint|int8|int64)/, 'BigInt'],
+  [/^int/, 'Int'],
+  [/^(double|float8|float64)/, 'Double'],
+  [/^(float|real)/, 'Float'],
+  [/^(datetime|timestamptz)/, 'DateTime'],
+  [/^timestamp/, 'Timestamp'],
+  [/^date/, 'Date'],
+  [/^time/, 'Time'],
+  [/^json/, 'Json'],
+  [/^(bytes|bytea|blob|(large)?binary)/, 'Bytes'],
+  [/^uuid/, 'Uuid'],
+  [/^inet/, 'Inet'],
   [/^file/, 'File'],
-  [/^embedding/, 'Embedding'], [/^(decimal|numeric)/, 'Decimal'],
+  [/^embedding/, 'Embedding'],
+  [/^(decimal|numeric)/, 'Decimal'],
 ];
 
 /** Parses a type such as `BigInt`, `DECIMAL(10, 2)` or `{ Embedding: 384 }`. An unknown type is treated as `Text`. */
 export function parseKalamDataType(type: unknown): KalamDataTypeDescriptor {
-  const text = (typeof type === 'string' ? type : JSON.stringify(type) ?? '').toLowerCase();
+  const text = (typeof type === 'string' ? type : (JSON.stringify(type) ?? '')).toLowerCase();
   const name = text.replace(/^\W+/, '');
   const kind = patterns.find(([pattern]) => pattern.test(name))?.[1] ?? 'Text';
   const [first = NaN, second = 0] = (/\D(\d+)\D+(\d+)?/.exec(text)?.slice(1) ?? []).filter(Boolean).map(Number);

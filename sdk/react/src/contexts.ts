@@ -40,8 +40,9 @@ export interface LiveQueryContext<R> extends MutationActions {
   refetch(): Promise<void>;
 }
 
-export type LiveQueriesContext<Q extends Record<string, DrizzleTable>> =
-  { [K in keyof Q]: LiveQueryContext<Q[K]['$inferSelect']> } & MutationActions & {
+export type LiveQueriesContext<Q extends Record<string, DrizzleTable>> = {
+  [K in keyof Q]: LiveQueryContext<Q[K]['$inferSelect']>;
+} & MutationActions & {
     state: { loading: boolean; connected: boolean } & MutationState;
     refetch(): Promise<void>;
   };
@@ -115,8 +116,14 @@ function useContexts(definitions: readonly LiveQueryDefinition[], explicit?: Cli
       const { status } = snapshot;
       const rows = toRows(snapshot, definitions[i]!);
       const state = {
-        rows, status, inserting, updating, deleting, error: (snapshot.error as KalamError | undefined) ?? error,
-        loading: status === 'loading' || status === 'reconnecting', connected: status === 'live',
+        rows,
+        status,
+        inserting,
+        updating,
+        deleting,
+        error: (snapshot.error as KalamError | undefined) ?? error,
+        loading: status === 'loading' || status === 'reconnecting',
+        connected: status === 'live',
       };
       return { ...actions, rows, state, refetch: async () => store.watches[i]!.refetch() };
     });
@@ -138,20 +145,24 @@ export function useLiveContext(definition: LiveQueryDefinition & ContextOptions<
  *     } });
  */
 export function useLiveQueries<Q extends Record<string, DrizzleTable>, S = LiveQueriesContext<Q>>(
-  options: { queries: { [K in keyof Q]: TableDefinition<Q[K]> } } & ContextOptions<LiveQueriesContext<Q>, S>): S {
+  options: { queries: { [K in keyof Q]: TableDefinition<Q[K]> } } & ContextOptions<LiveQueriesContext<Q>, S>,
+): S {
   const { queries, client, select } = options;
   const { contexts, mutations, actions } = useContexts(Object.values(queries), client);
-  const context = useMemo(() => ({
-    ...Object.fromEntries(Object.keys(queries).map((name, i) => [name, contexts[i]])),
-    ...actions,
-    state: {
-      ...mutations,
-      loading: contexts.some((one) => one.state.loading),
-      connected: contexts.every((one) => one.state.connected),
-      error: contexts.find((one) => one.state.error)?.state.error,
-    },
-    refetch: async () => void contexts.forEach((one) => one.refetch()),
-  }), [contexts]);
+  const context = useMemo(
+    () => ({
+      ...Object.fromEntries(Object.keys(queries).map((name, i) => [name, contexts[i]])),
+      ...actions,
+      state: {
+        ...mutations,
+        loading: contexts.some((one) => one.state.loading),
+        connected: contexts.every((one) => one.state.connected),
+        error: contexts.find((one) => one.state.error)?.state.error,
+      },
+      refetch: async () => void contexts.forEach((one) => one.refetch()),
+    }),
+    [contexts],
+  );
   return (select ? select(context as never) : context) as S;
 }
 
@@ -163,13 +174,16 @@ type Children<C> = { children(context: C): ReactNode; client?: Client };
 /** Runs a live query, and renders the result of calling `children` with its context. */
 export function LiveQuery(props: SqlDefinition & Children<LiveQueryContext<RowData>>): ReactNode;
 export function LiveQuery<T extends DrizzleTable>(
-  props: TableDefinition<T> & Children<LiveQueryContext<T['$inferSelect']>>): ReactNode;
+  props: TableDefinition<T> & Children<LiveQueryContext<T['$inferSelect']>>,
+): ReactNode;
 export function LiveQuery({ children, ...definition }: LiveQueryDefinition & Children<never>): ReactNode {
   return children(useLiveContext(definition) as never);
 }
 
 /** Runs several live queries like `useLiveQueries`, and renders the result of calling `children` with the context. */
-export function LiveQueries<Q extends Record<string, DrizzleTable>>({ children, ...options }:
-  { queries: { [K in keyof Q]: TableDefinition<Q[K]> } } & Children<LiveQueriesContext<Q>>): ReactNode {
+export function LiveQueries<Q extends Record<string, DrizzleTable>>({
+  children,
+  ...options
+}: { queries: { [K in keyof Q]: TableDefinition<Q[K]> } } & Children<LiveQueriesContext<Q>>): ReactNode {
   return children(useLiveQueries<Q>(options));
 }

@@ -26,7 +26,11 @@ type Values = Record<string, unknown>;
 const of = <T>(table: DrizzleTable, symbol: string) => (table as never as Record<symbol, T>)[Symbol.for(symbol)];
 const columnsOf = (table: DrizzleTable) => of<Record<string, Column>>(table, 'drizzle:Columns');
 /** Quotes each part of a name such as `ns.table` separately. */
-const quote = (name: string) => name.split('.').map((part) => `"${part.replaceAll('"', '""')}"`).join('.');
+const quote = (name: string) =>
+  name
+    .split('.')
+    .map((part) => `"${part.replaceAll('"', '""')}"`)
+    .join('.');
 
 export function tableName(table: string | DrizzleTable): string {
   if (typeof table === 'string') {
@@ -50,23 +54,32 @@ function toColumnValue(column: Column, field: unknown): unknown {
  * unchanged.
  */
 export function toColumns(table: string | DrizzleTable, values: Values): Values {
-  return typeof table === 'string' ? values : Object.fromEntries(Object.entries(values).map(([field, value]) => {
-    const column = columnsOf(table)[field];
-    return column ? [column.name, toColumnValue(column, value)] : [field, value];
-  }));
+  return typeof table === 'string'
+    ? values
+    : Object.fromEntries(
+        Object.entries(values).map(([field, value]) => {
+          const column = columnsOf(table)[field];
+          return column ? [column.name, toColumnValue(column, value)] : [field, value];
+        }),
+      );
 }
 
 /** Converts a row from the server to the field names and types that the Drizzle table declares. */
 export function toFields(table: DrizzleTable, row: Values): Values {
-  return Object.fromEntries(Object.entries(columnsOf(table)).map(([field, column]) => {
-    const value = row[column.name] ?? null;
-    return [field, value === null ? null : column.mapFromDriverValue(value)];
-  }));
+  return Object.fromEntries(
+    Object.entries(columnsOf(table)).map(([field, column]) => {
+      const value = row[column.name] ?? null;
+      return [field, value === null ? null : column.mapFromDriverValue(value)];
+    }),
+  );
 }
 
 /** Builds the SELECT statement and its parameters for the rows of a Drizzle table. */
 export function toSelect(
-  table: DrizzleTable, where?: Fragment, orderBy: readonly Fragment[] = [], limit?: number,
+  table: DrizzleTable,
+  where?: Fragment,
+  orderBy: readonly Fragment[] = [],
+  limit?: number,
 ): { sql: string; params: unknown[] } {
   const params: unknown[] = [];
   const config = {
@@ -82,7 +95,8 @@ export function toSelect(
     return query.sql;
   };
   const columns = Object.values(columnsOf(table)).map((column) => quote(column.name));
-  const sql = `SELECT ${columns} FROM ${quote(tableName(table))}` +
+  const sql =
+    `SELECT ${columns} FROM ${quote(tableName(table))}` +
     (where ? ` WHERE ${text(where)}` : '') +
     (orderBy.length > 0 ? ` ORDER BY ${orderBy.map(text)}` : '') +
     (limit === undefined ? '' : ` LIMIT ${Number(limit)}`);

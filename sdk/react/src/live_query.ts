@@ -2,8 +2,14 @@
 import type { Client, Preloaded, RowData, Snapshot, TableQuery, Watch } from '@kalamdb/client';
 import { useMemo, useSyncExternalStore } from 'react';
 import { useKalamClient } from './context.js';
-import { useLiveContext, type ContextOptions, type LiveQueryContext, type LiveQueryDefinition, type SqlDefinition,
-  type TableDefinition } from './contexts.js';
+import {
+  useLiveContext,
+  type ContextOptions,
+  type LiveQueryContext,
+  type LiveQueryDefinition,
+  type SqlDefinition,
+  type TableDefinition,
+} from './contexts.js';
 import type { DrizzleTable } from './drizzle.js';
 
 export interface LiveQueryOptions {
@@ -32,15 +38,21 @@ export type LiveQueryResult<T> = Snapshot<T> & Pick<Watch<T>, 'insert' | 'update
  * Unchanged rows retain their object identity, so they work with `memo`.
  */
 export function useLiveQuery<T = Record<string, unknown>>(
-  sql: string | null, query?: Query, options?: LiveQueryOptions): LiveQueryResult<T>;
+  sql: string | null,
+  query?: Query,
+  options?: LiveQueryOptions,
+): LiveQueryResult<T>;
 export function useLiveQuery<S = LiveQueryContext<RowData>>(
-  definition: SqlDefinition & ContextOptions<LiveQueryContext<RowData>, S>): S;
+  definition: SqlDefinition & ContextOptions<LiveQueryContext<RowData>, S>,
+): S;
 export function useLiveQuery<T extends DrizzleTable, S = LiveQueryContext<T['$inferSelect']>>(
-  definition: TableDefinition<T> & ContextOptions<LiveQueryContext<T['$inferSelect']>, S>): S;
+  definition: TableDefinition<T> & ContextOptions<LiveQueryContext<T['$inferSelect']>, S>,
+): S;
 export function useLiveQuery(first: string | null | object, query?: Query, options?: LiveQueryOptions): unknown {
   // These conditional hook calls are safe, because each call site always uses the same form.
-  return typeof first === 'object' && first ? useLiveContext(first as LiveQueryDefinition) :
-    useWatch(first, query, options);
+  return typeof first === 'object' && first
+    ? useLiveContext(first as LiveQueryDefinition)
+    : useWatch(first, query, options);
 }
 
 function useWatch<T>(sql: string | null, query?: Query, options: LiveQueryOptions = {}): LiveQueryResult<T> {

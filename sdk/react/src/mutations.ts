@@ -63,7 +63,9 @@ export function useMutationState(): [MutationState, Dispatch<MutationAction>] {
  * Returns write methods and their state. A write to the table of one of the `watches` is shown there optimistically.
  */
 export function useMutationActions(
-  explicit?: Client, watches?: readonly Watch<Columns>[]): MutationState & MutationActions {
+  explicit?: Client,
+  watches?: readonly Watch<Columns>[],
+): MutationState & MutationActions {
   const client = useKalamClient(explicit);
   const [state, dispatch] = useMutationState();
 
@@ -83,18 +85,20 @@ export function useMutationActions(
     return {
       insert(table: string | DrizzleTable, row?: Columns) {
         const name = tableName(table);
-        const values = (fields: Columns) => run('insert', '', () => {
-          const columns = toColumns(table, fields);
-          return watchOf(name)?.insert(columns) ?? client.insert(name, columns);
-        });
+        const values = (fields: Columns) =>
+          run('insert', '', () => {
+            const columns = toColumns(table, fields);
+            return watchOf(name)?.insert(columns) ?? client.insert(name, columns);
+          });
         return row ? values(row) : { values };
       },
       update(table: string | DrizzleTable, key: RowKey, changes?: Columns) {
         const name = tableName(table);
-        const set = (fields: Columns) => run('update', key, () => {
-          const columns = toColumns(table, fields);
-          return watchOf(name)?.update(key, columns) ?? client.update(name, key, columns);
-        });
+        const set = (fields: Columns) =>
+          run('update', key, () => {
+            const columns = toColumns(table, fields);
+            return watchOf(name)?.update(key, columns) ?? client.update(name, key, columns);
+          });
         return changes ? set(changes) : { set };
       },
       remove(table: string | DrizzleTable, key: RowKey) {

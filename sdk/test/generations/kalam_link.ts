@@ -1,7 +1,15 @@
 // A program that uses the API of the kalam-link package.
 import KalamDBClient, {
-  Auth, ChangeType, MessageType, SeqId, UserId, createClient, type RowData, type ServerMessage,
-  type SubscriptionOptions, type Unsubscribe,
+  Auth,
+  ChangeType,
+  MessageType,
+  SeqId,
+  UserId,
+  createClient,
+  type RowData,
+  type ServerMessage,
+  type SubscriptionOptions,
+  type Unsubscribe,
 } from 'kalam-link';
 import type { ProgramContext } from './lib.js';
 

@@ -10,7 +10,9 @@ export interface ProgramContext {
 
 /** Runs a test program on Node or in a page. A timeout error lists the values that the program has shown so far. */
 export async function runProgram(
-  { run }: { run(context: ProgramContext): Promise<void> }, url: string, token: string,
+  { run }: { run(context: ProgramContext): Promise<void> },
+  url: string,
+  token: string,
 ): Promise<void> {
   const shown: unknown[] = [];
   const waiting = new Set<() => void>();

@@ -1,6 +1,13 @@
 // A program that uses the API of client version 0.4.
 import {
-  Auth, KalamDBClient, SeqId, createClient, type AuthProvider, type KalamChange, type LiveRowsOptions, type RowData,
+  Auth,
+  type KalamDBClient,
+  SeqId,
+  createClient,
+  type AuthProvider,
+  type KalamChange,
+  type LiveRowsOptions,
+  type RowData,
 } from '@kalamdb/client';
 import type { ProgramContext } from './lib.js';
 
@@ -23,12 +30,20 @@ export async function run({ url, token, show, until }: ProgramContext): Promise<
   };
   const render = (notes: Note[]) => show(notes.map((note) => note.body).join());
   const stop = await client.liveTableRows<Note>('chat.notes', render, options);
-  const stopChanges = await client.subscribeRows<{ id: string; body: string }>('chat.notes', (change) => {
-    const { type, rows, oldValues }: KalamChange<Note> = change;
-    show(`${type} ${rows.map((row) => row.data.body)} ${oldValues.map((row) => row.cell('body').asString())}`);
-  }, { last_rows: 0 });
+  const stopChanges = await client.subscribeRows<{ id: string; body: string }>(
+    'chat.notes',
+    (change) => {
+      const { type, rows, oldValues }: KalamChange<Note> = change;
+      show(`${type} ${rows.map((row) => row.data.body)} ${oldValues.map((row) => row.cell('body').asString())}`);
+    },
+    { last_rows: 0 },
+  );
 
-  for (const [id, body] of [['1', 'one'], ['2', 'two'], ['3', 'three']]) {
+  for (const [id, body] of [
+    ['1', 'one'],
+    ['2', 'two'],
+    ['3', 'three'],
+  ]) {
     await client.insert('chat.notes', { id, body });
   }
   await until((shown) => shown === 'two,three');
@@ -47,9 +62,13 @@ export async function run({ url, token, show, until }: ProgramContext): Promise<
   await stop();
   await stopChanges();
   await client.delete('chat.notes', '1');
-  const again = await client.subscribeWithSql('SELECT id FROM chat.notes', (event) => {
-    show(event.type === 'error' ? event.message : `since: ${event.old_values?.map((row) => row.id)}`);
-  }, { from: SeqId.from(last.toString()) });
+  const again = await client.subscribeWithSql(
+    'SELECT id FROM chat.notes',
+    (event) => {
+      show(event.type === 'error' ? event.message : `since: ${event.old_values?.map((row) => row.id)}`);
+    },
+    { from: SeqId.from(last.toString()) },
+  );
   await until((shown) => shown === 'since: 1');
   await again();
   await client.unsubscribeAll();

@@ -1,7 +1,16 @@
 // A program that uses the API of the client versions after 0.4, up to 0.8.
 import {
-  Auth, ChangeType, MessageType, VersionId, createClient, createRawSqlLiveDescriptor, type LiveCheckpoint,
-  type LiveEventsOptions, type LiveOptions, type LiveQueryController, type RowData,
+  Auth,
+  ChangeType,
+  MessageType,
+  VersionId,
+  createClient,
+  createRawSqlLiveDescriptor,
+  type LiveCheckpoint,
+  type LiveEventsOptions,
+  type LiveOptions,
+  type LiveQueryController,
+  type RowData,
 } from '@kalamdb/client';
 import type { ProgramContext } from './lib.js';
 
@@ -9,16 +18,23 @@ export async function run({ url, token, show, until }: ProgramContext): Promise<
   const client = createClient({ url, authProvider: async () => Auth.jwt(token), namespace: 'chat' });
   const checkpoints: LiveCheckpoint[] = [];
   const options: LiveOptions<RowData> = {
-    lastRows: 200, batchSize: 50, getKey: 'id', onCheckpoint: (checkpoint) => void checkpoints.push(checkpoint),
+    lastRows: 200,
+    batchSize: 50,
+    getKey: 'id',
+    onCheckpoint: (checkpoint) => void checkpoints.push(checkpoint),
   };
   const render = (rows: RowData[]) => show(rows.map((row) => `${row.body}`).join());
   const stop = await client.live('SELECT id, body FROM chat.inbox', render, options);
   const events: LiveEventsOptions = { lastRows: 0 };
-  const stopEvents = await client.liveEvents('SELECT * FROM chat.inbox', (event) => {
-    if (event.type === MessageType.Change && event.change_type === ChangeType.Insert) {
-      show(`new: ${event.rows?.[0]?.body}`);
-    }
-  }, events);
+  const stopEvents = await client.liveEvents(
+    'SELECT * FROM chat.inbox',
+    (event) => {
+      if (event.type === MessageType.Change && event.change_type === ChangeType.Insert) {
+        show(`new: ${event.rows?.[0]?.body}`);
+      }
+    },
+    events,
+  );
   await client.query('INSERT INTO inbox (id, body) VALUES ($1, $2)', [1, 'Need help']);
   await until((shown) => shown === 'Need help');
   await until((shown) => shown === 'new: Need help');
@@ -29,8 +45,10 @@ export async function run({ url, token, show, until }: ProgramContext): Promise<
   show([lastSeqId.equals(lastVersionId), lastVersionId instanceof VersionId, typeof subscriptionId]);
   await until((shown) => String(shown) === 'true,true,string');
   await client.query("INSERT INTO inbox (id, body) VALUES (2, 'b'), (10, 'c')");
-  const stopTable = await client.liveTable('chat.inbox', (rows) => show(rows.map((row) => row.id!.asInt())),
-    { from: lastVersionId, getKey: (row) => row.id!.asString() });
+  const stopTable = await client.liveTable('chat.inbox', (rows) => show(rows.map((row) => row.id!.asInt())), {
+    from: lastVersionId,
+    getKey: (row) => row.id!.asString(),
+  });
   await until((shown) => String(shown) === '2,10');
   await stopTable();
 

@@ -20,8 +20,15 @@ function findChromium(): string {
 }
 
 export async function openBrowser(): Promise<Browser> {
-  const quiet = ['--disable-background-networking', '--disable-component-update', '--disable-domain-reliability',
-    '--disable-sync', '--no-first-run', '--no-pings', '--disable-gpu'];
+  const quiet = [
+    '--disable-background-networking',
+    '--disable-component-update',
+    '--disable-domain-reliability',
+    '--disable-sync',
+    '--no-first-run',
+    '--no-pings',
+    '--disable-gpu',
+  ];
   const args = process.getuid?.() === 0 ? [...quiet, '--no-sandbox'] : quiet;
   return await chromium.launch({ executablePath: findChromium(), headless: true, args });
 }
@@ -50,7 +57,8 @@ export class Site {
   private constructor(private readonly http: HttpServer) {}
 
   static async start(files: Record<string, string>, server: string): Promise<Site> {
-    const policy = `default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; ` +
+    const policy =
+      `default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; ` +
       `connect-src 'self' ${server} ${server.replace('http', 'ws')}; base-uri 'none'; form-action 'none'; ` +
       `require-trusted-types-for 'script'`;
     const http = createServer((request, response) => {

@@ -27,7 +27,10 @@ export class Chaos {
   delayMs = 0;
   private readonly links = new Set<Link>();
   private constructor(
-    private readonly listener: Listener, private readonly port: number, private readonly random: Random) {}
+    private readonly listener: Listener,
+    private readonly port: number,
+    private readonly random: Random,
+  ) {}
 
   static async start(port: number, random: Random): Promise<Chaos> {
     const listener = createServer({ allowHalfOpen: true, noDelay: true });

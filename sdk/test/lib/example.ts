@@ -11,8 +11,14 @@ export interface Example {
 }
 
 export async function startExample(name: string, server: Server, settings: NodeJS.ProcessEnv = {}): Promise<Example> {
-  const env = { ...process.env, HOME: server.dir, XDG_RUNTIME_DIR: join(server.dir, 'run'), KALAMDB_URL: server.url,
-    PORT: '0', ...settings };
+  const env = {
+    ...process.env,
+    HOME: server.dir,
+    XDG_RUNTIME_DIR: join(server.dir, 'run'),
+    KALAMDB_URL: server.url,
+    PORT: '0',
+    ...settings,
+  };
   const script = resolve(import.meta.dirname, '../../../examples', name, 'start.sh');
   const child = spawn(script, { env, detached: true, stdio: ['ignore', 'pipe', 2] });
   const isRunning = () => child.exitCode === null && !child.signalCode;
@@ -21,7 +27,7 @@ export async function startExample(name: string, server: Server, settings: NodeJ
   const url = await new Promise<string>((done, fail) => {
     child.on('exit', () => fail(new Error(`${name} exited before printing its URL: ${text}`)));
     child.stdout!.setEncoding('utf8').on('data', (more: string) => {
-      const [, named] = /^open (\S+) /m.exec(text += more) ?? [];
+      const [, named] = /^open (\S+) /m.exec((text += more)) ?? [];
       void (named && done(named));
     });
   });

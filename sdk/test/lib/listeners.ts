@@ -22,8 +22,13 @@ const report = () => process.send!({ minReceived: Math.min(...counts), errors: e
 
 function listen(i: number): Promise<void> {
   const url = [...urls.slice(i % urls.length), ...urls.slice(0, i % urls.length)];
-  const client =
-    createClient({ url, auth: Auth.jwt(token!), logLevel: LogLevel.None, onDisconnect: addError, onError: addError });
+  const client = createClient({
+    url,
+    auth: Auth.jwt(token!),
+    logLevel: LogLevel.None,
+    onDisconnect: addError,
+    onError: addError,
+  });
   return client[core].live.subscribe({ sql: 'SELECT n FROM app.news' }, (event) => {
     if ('rows' in event ? event.rows.some(({ n }) => n !== ++counts[i]!) : event.type !== 'subscription_ack') {
       addError(event);

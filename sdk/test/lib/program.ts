@@ -11,7 +11,9 @@ import { bundle, Site } from './browser.js';
 const others = resolve(import.meta.dirname, '../../../build/deps/nodes/node_modules');
 
 /** The names and executable paths of the oldest supported and the newest version of Node, if they are installed. */
-export const nodes = (existsSync(others) ? readdirSync(others) : []).filter((name) => /^node\d/.test(name)).sort()
+export const nodes = (existsSync(others) ? readdirSync(others) : [])
+  .filter((name) => /^node\d/.test(name))
+  .sort()
   .map((name): [string, string] => [name, join(others, name, 'bin/node')]);
 
 /** Returns a script that imports `program`, a module path relative to sdk/test, and then runs the code `then`. */
@@ -21,8 +23,10 @@ const start = (program: string, then: string) => `import * as program from './${
 
 /** Runs the program with the executable `node`, and asserts that it prints nothing except "done". */
 export async function runOnNode(node: string, program: string, server: Server, ...flags: string[]): Promise<void> {
-  const code = start(program,
-    'runProgram(program, process.argv[2]!, process.argv[3]!).then(() => console.log("done"));');
+  const code = start(
+    program,
+    'runProgram(program, process.argv[2]!, process.argv[3]!).then(() => console.log("done"));',
+  );
   const file = join(makeTempDir(), 'program.mjs');
   writeFileSync(file, await bundle(code, { platform: 'node' }));
   const run = promisify(execFile)(node, [...flags, file, server.url, server.rootToken()]);
@@ -31,8 +35,11 @@ export async function runOnNode(node: string, program: string, server: Server, .
 
 /** Runs the program in a page and asserts that it succeeds. Returns the errors that the page has logged. */
 export async function runInPage(browser: Browser, program: string, server: Server): Promise<string[]> {
-  const code = start(program, `const [url, token] = location.hash.slice(1).split(',') as [string, string];
-    runProgram(program, url, token).then(() => 'done', String).then((end) => (document.title = end));`);
+  const code = start(
+    program,
+    `const [url, token] = location.hash.slice(1).split(',') as [string, string];
+    runProgram(program, url, token).then(() => 'done', String).then((end) => (document.title = end));`,
+  );
   const html = '<!doctype html><script type="module" src="page.js"></script>';
   const site = await Site.start({ 'index.html': html, 'page.js': await bundle(code) }, server.url);
   try {

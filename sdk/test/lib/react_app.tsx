@@ -33,8 +33,15 @@ function List({ sql = SELECT, suspense, initial }: ListProps) {
   const { rows, status, error, insert } = useLiveQuery<Note>(sql, [], { suspense, initial });
   return (
     <>
-      <p>{status}{error && ` ${error.code}`}</p>
-      <ul>{rows.map((row) => <Row key={row.$key} row={row} />)}</ul>
+      <p>
+        {status}
+        {error && ` ${error.code}`}
+      </p>
+      <ul>
+        {rows.map((row) => (
+          <Row key={row.$key} row={row} />
+        ))}
+      </ul>
       <button onClick={() => void insert({ id: rows.length + 1, body: 'written here' })}>Write</button>
     </>
   );
@@ -45,11 +52,17 @@ function Older() {
   const actions = useMutationActions();
   return (
     <>
-      <p>{state.status} {String(state.loading)} {state.error?.message}</p>
-      <ul>{rows.map((row) => <li key={row.id!.asString()}>{row.body!.asString()}</li>)}</ul>
+      <p>
+        {state.status} {String(state.loading)} {state.error?.message}
+      </p>
+      <ul>
+        {rows.map((row) => (
+          <li key={row.id!.asString()}>{row.body!.asString()}</li>
+        ))}
+      </ul>
       <button onClick={() => void update('app.notes', 1, { body: 'changed' })}>Update</button>
       <button onClick={() => void actions.remove('app.notes', 2)}>Remove</button>
-      <LiveQuery query="SELECT count(*) AS n FROM app.notes">{({ rows: [row] }) => <b>{row?.n!.asInt()}</b>}</LiveQuery>
+      <LiveQuery query="SELECT count(*) AS n FROM app.notes">{({ rows: [row] }) => <b>{row?.n?.asInt()}</b>}</LiveQuery>
     </>
   );
 }
@@ -57,7 +70,9 @@ function Older() {
 const notes = kTable('app.notes', {
   key: integer('id').primaryKey(),
   text: customType<{ data: string; driverData: string }>({
-    dataType: () => 'text', fromDriver: (value) => value.toUpperCase(), toDriver: (value) => value.toLowerCase(),
+    dataType: () => 'text',
+    fromDriver: (value) => value.toUpperCase(),
+    toDriver: (value) => value.toLowerCase(),
   })('body'),
 });
 
@@ -66,7 +81,13 @@ const Typed = () => (
     {({ late, state, insert }) => (
       <>
         <p>{state.connected ? 'live' : 'loading'}</p>
-        <ul>{late.rows.map((row) => <li key={row.key}>{row.key} {row.text}</li>)}</ul>
+        <ul>
+          {late.rows.map((row) => (
+            <li key={row.key}>
+              {row.key} {row.text}
+            </li>
+          ))}
+        </ul>
         <button onClick={() => void insert(notes).values({ key: 4, text: 'Four' })}>Insert</button>
       </>
     )}
@@ -79,9 +100,13 @@ function Review() {
   const { pending, status, agents } = usePendingChanges({ refreshOn: rows, everyMs: 3_600_000 });
   return (
     <>
-      <p>{status}: {rows.length} rows, {pending.length} agents</p>
+      <p>
+        {status}: {rows.length} rows, {pending.length} agents
+      </p>
       {pending.map(({ tokenId: token, tokenName, changes }) => (
-        <button key={token} onClick={() => void agents.undoAll({ token })}>Undo {changes} by {tokenName}</button>
+        <button key={token} onClick={() => void agents.undoAll({ token })}>
+          Undo {changes} by {tokenName}
+        </button>
       ))}
     </>
   );
@@ -89,12 +114,21 @@ function Review() {
 
 function Toggle({ children }: { children: ReactNode }) {
   const [isOn, turn] = useState(true);
-  return <><button id="toggle" onClick={() => turn(!isOn)}>Toggle</button>{isOn && children}</>;
+  return (
+    <>
+      <button id="toggle" onClick={() => turn(!isOn)}>
+        Toggle
+      </button>
+      {isOn && children}
+    </>
+  );
 }
 
 export const App = ({ client, children }: { client: Client; children: ReactNode }) => (
   <StrictMode>
-    <KalamProvider client={client}><Toggle>{children}</Toggle></KalamProvider>
+    <KalamProvider client={client}>
+      <Toggle>{children}</Toggle>
+    </KalamProvider>
   </StrictMode>
 );
 
@@ -102,7 +136,11 @@ const scenes = {
   list: () => <List />,
   idle: () => <List sql={null} />,
   missing: () => <List sql="SELECT * FROM app.nowhere" />,
-  suspense: () => <Suspense fallback={<i>wait</i>}><List suspense /></Suspense>,
+  suspense: () => (
+    <Suspense fallback={<i>wait</i>}>
+      <List suspense />
+    </Suspense>
+  ),
   older: () => <Older />,
   drizzle: () => <Typed />,
   review: () => <Review />,

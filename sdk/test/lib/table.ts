@@ -28,10 +28,17 @@ export class Table implements WatchSource {
   private deliver: ((event: LiveEvent) => void) | undefined;
   private seq = 1_000_000_000;
 
-  constructor(readonly hasKey = true, readonly more: Partial<SubscriptionAck> = {}) {
+  constructor(
+    readonly hasKey = true,
+    readonly more: Partial<SubscriptionAck> = {},
+  ) {
     this.schema = [
-      hasKey ? column('id', 'BigInt', 'pk') : column('id', 'BigInt'), column('body', 'Text'), column('uid', 'Uuid'),
-      column('n', 'Int'), column('m', 'Int'), column('_seq', 'BigInt', 'uq'),
+      hasKey ? column('id', 'BigInt', 'pk') : column('id', 'BigInt'),
+      column('body', 'Text'),
+      column('uid', 'Uuid'),
+      column('n', 'Int'),
+      column('m', 'Int'),
+      column('_seq', 'BigInt', 'uq'),
     ];
   }
 
@@ -41,7 +48,7 @@ export class Table implements WatchSource {
       let isOn = true;
       this.open++;
       this.opened++;
-      const deliver = this.deliver = (event) => void (isOn && listener(event));
+      this.deliver = (event) => void (isOn && listener(event));
       this.emit(ack(this.schema, this.more));
       this.emit(batch([...this.rows]));
       const stop = () => {
@@ -50,10 +57,11 @@ export class Table implements WatchSource {
       };
       return { id: 's', schema: this.schema, lastSeq: String(this.seq), ready: Promise.resolve(), stop };
     },
-    sync: () => new Promise((done) => {
-      this.events.push(done);
-      this.syncs.add(done);
-    }),
+    sync: () =>
+      new Promise((done) => {
+        this.events.push(done);
+        this.syncs.add(done);
+      }),
   };
   /** Queues an event for the current subscriber. */
   emit(event: LiveEvent): void {
@@ -104,7 +112,7 @@ export class Table implements WatchSource {
       this.emit(remove(oldValues));
       return old;
     }
-    const row = this.rows[at] = { ...old, ...values, _seq };
+    const row = (this.rows[at] = { ...old, ...values, _seq });
     this.emit(update(row, oldValues));
     return row;
   }
@@ -120,8 +128,11 @@ export class Table implements WatchSource {
         const row = this.rejects(...write) ? null : this.commit(...write);
         const rows = row ? [this.schema.map(({ name }) => row[name])] : [];
         const results = [{ schema: this.schema, rows, row_count: rows.length, as_user: 'root' }];
-        this.responses.push(() => row === null ? fail(new KalamError('REFUSED', 'This write was refused')) :
-          done({ status: 'success', results, took: 0 }));
+        this.responses.push(() =>
+          row === null
+            ? fail(new KalamError('REFUSED', 'This write was refused'))
+            : done({ status: 'success', results, took: 0 }),
+        );
       });
     });
   }

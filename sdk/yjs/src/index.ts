@@ -36,15 +36,20 @@ const MERGED_UPDATES_MAX = 64;
 const backoffMs = (failures: number) => Math.min(100 * 2 ** failures, 4000) * (0.5 + Math.random());
 
 function applyAll(doc: Y.Doc, updates: Uint8Array[], origin?: unknown): void {
-  Y.transact(doc, () => {
-    for (const update of updates) {
-      try {
-        Y.applyUpdate(doc, update);
-      } catch {
-        // The server cannot validate updates, and a malformed one must not make the document unreadable.
+  Y.transact(
+    doc,
+    () => {
+      for (const update of updates) {
+        try {
+          Y.applyUpdate(doc, update);
+        } catch {
+          // The server cannot validate updates, and a malformed one must not make the document unreadable.
+        }
       }
-    }
-  }, origin, false);
+    },
+    origin,
+    false,
+  );
 }
 
 /** Merges updates of `doc`. Many are encoded from the document, which joins characters and omits deleted text. */
@@ -77,8 +82,12 @@ export class KalamProvider {
   private textTimer?: ReturnType<typeof setTimeout>;
   private stopPresence?: () => void;
 
-  constructor(private readonly client: Client<any>, private readonly target: DocumentTarget, readonly doc: Y.Doc,
-    private readonly options: ProviderOptions = {}) {
+  constructor(
+    private readonly client: Client<any>,
+    private readonly target: DocumentTarget,
+    readonly doc: Y.Doc,
+    private readonly options: ProviderOptions = {},
+  ) {
     this.stream = new DocumentStream(client[core], target, this.stopped.signal);
     this.awareness = new Awareness(doc);
     doc.on('update', this.onUpdate);
@@ -202,7 +211,7 @@ export class KalamProvider {
     }
     this.isSending = true;
     this.writeError = undefined;
-    for (let failures = 0; this.unsent.length > 0 && this.state.status === 'live' && !this.writeError;) {
+    for (let failures = 0; this.unsent.length > 0 && this.state.status === 'live' && !this.writeError; ) {
       await this.pause(failures > 0 ? backoffMs(failures) : BATCH_MS);
       const batch = [...this.unsent];
       try {
@@ -230,13 +239,16 @@ export class KalamProvider {
   }
 
   private async readUpdates(): Promise<void> {
-    for (let failures = 0; !this.stopped.signal.aborted;) {
+    for (let failures = 0; !this.stopped.signal.aborted; ) {
       try {
         const page = await this.stream.read(this.offset);
         this.receive(page);
         failures = 0;
-        if (this.hasEdited && page.isLast &&
-          page.bytesSinceSnapshot > Math.max(COMPACT_MIN_BYTES, this.snapshotBytes / 2)) {
+        if (
+          this.hasEdited &&
+          page.isLast &&
+          page.bytesSinceSnapshot > Math.max(COMPACT_MIN_BYTES, this.snapshotBytes / 2)
+        ) {
           await this.compact().catch(this.report);
         }
         await this.pause(BATCH_MS);

@@ -1,8 +1,12 @@
 // Shares Yjs awareness states through a STREAM table, with one row for each open editor. The table's policies decide
 // which users see a cursor, and its time to live removes the cursor of a client that has disappeared.
 import { core, type Client, type KalamError } from '@kalamdb/client';
-import { applyAwarenessUpdate, encodeAwarenessUpdate, removeAwarenessStates, type Awareness }
-  from 'y-protocols/awareness';
+import {
+  applyAwarenessUpdate,
+  encodeAwarenessUpdate,
+  removeAwarenessStates,
+  type Awareness,
+} from 'y-protocols/awareness';
 
 const HEARTBEAT_MS = 4000;
 const THROTTLE_MS = 100;
@@ -14,10 +18,18 @@ interface Cursor {
 
 /** Starts sharing the states of the document `key`, and returns a function that removes the local state and stops. */
 export function sharePresence(
-  client: Client, table: string, key: string, awareness: Awareness, onError: (error: KalamError) => void): () => void {
+  client: Client,
+  table: string,
+  key: string,
+  awareness: Awareness,
+  onError: (error: KalamError) => void,
+): () => void {
   const { request, tokens, namespace } = client[core];
   const user = tokens.me;
-  const name = table.split('.').map((part) => `"${part.replaceAll('"', '""')}"`).join('.');
+  const name = table
+    .split('.')
+    .map((part) => `"${part.replaceAll('"', '""')}"`)
+    .join('.');
   let timer: ReturnType<typeof setTimeout> | undefined;
   let known = new Set<Cursor>();
 
@@ -30,12 +42,15 @@ export function sharePresence(
     }
     const state = { type: 'Buffer', data: encodeAwarenessUpdate(awareness, [awareness.clientID]) };
     const keepalive = awareness.getLocalState() === null;
-    request('/v1/api/sql', {
-      sql: `INSERT INTO ${name} (document, client, state) VALUES ($1, $2, $3)`,
-      params: [key, awareness.clientID, state],
-      namespace_id: namespace,
-    }, { fetch: (url, init) => fetch(url, { ...init, keepalive }) })
-      .catch((error: KalamError) => error.retryable || onError(error));
+    request(
+      '/v1/api/sql',
+      {
+        sql: `INSERT INTO ${name} (document, client, state) VALUES ($1, $2, $3)`,
+        params: [key, awareness.clientID, state],
+        namespace_id: namespace,
+      },
+      { fetch: (url, init) => fetch(url, { ...init, keepalive }) },
+    ).catch((error: KalamError) => error.retryable || onError(error));
   }
 
   function onUpdate(_changes: unknown, origin: unknown): void {
@@ -59,13 +74,15 @@ export function sharePresence(
   }
 
   function leave(event?: PageTransitionEvent): void {
-    if (!event?.persisted) { // a page in the back-forward cache may return
+    if (!event?.persisted) {
+      // a page in the back-forward cache may return
       awareness.setLocalState(null);
       publish();
     }
   }
 
-  const unsubscribe = client.watch<Cursor>(`SELECT * FROM ${name} WHERE document = $1`, [key])
+  const unsubscribe = client
+    .watch<Cursor>(`SELECT * FROM ${name} WHERE document = $1`, [key])
     .subscribe(({ rows, error }) => (error ? onError(error) : receive(rows)));
   const renew = () => awareness.setLocalState(awareness.getLocalState());
   const heartbeat = setInterval(renew, HEARTBEAT_MS);

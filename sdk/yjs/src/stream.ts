@@ -44,7 +44,11 @@ export class DocumentStream {
   private readonly path: string;
   private user?: string;
 
-  constructor(private readonly core: Core, target: DocumentTarget, private readonly signal: AbortSignal) {
+  constructor(
+    private readonly core: Core,
+    target: DocumentTarget,
+    private readonly signal: AbortSignal,
+  ) {
     // The slashes are encoded too, so that a key such as ".." is not resolved as a path segment.
     this.path = `/v1/streams/_documents/${encodeURIComponent(`${target.table}/${target.column}/${target.key}`)}`;
   }
@@ -74,15 +78,23 @@ export class DocumentStream {
   /** Creates the document if necessary, and stores the snapshot and the text in one commit. */
   async put(snapshot?: { offset: string; state: Uint8Array }, text?: { column: string; value(): string }) {
     const suffix = new Blob([text?.value().replaceAll('\0', '') ?? '']);
-    await this.send('PUT', {
-      ...(snapshot && { snapshot: snapshot.offset }),
-      ...(text && { text_column: text.column, text_bytes: String(suffix.size) }),
-    }, new Blob([(snapshot?.state ?? '') as BlobPart, suffix]));
+    await this.send(
+      'PUT',
+      {
+        ...(snapshot && { snapshot: snapshot.offset }),
+        ...(text && { text_column: text.column, text_bytes: String(suffix.size) }),
+      },
+      new Blob([(snapshot?.state ?? '') as BlobPart, suffix]),
+    );
   }
 
   /** Sends a request, and repeats it once with a new token if the token is rejected. */
-  private async send(method: string, query: Record<string, string>, body?: Blob, rejected?: string):
-    Promise<{ headers: Headers; content: ArrayBuffer }> {
+  private async send(
+    method: string,
+    query: Record<string, string>,
+    body?: Blob,
+    rejected?: string,
+  ): Promise<{ headers: Headers; content: ArrayBuffer }> {
     const { servers, tokens } = this.core;
     const token = await (rejected ? tokens.renew(rejected) : tokens.current());
     if ((this.user ??= tokens.me) !== tokens.me) {
@@ -98,8 +110,13 @@ export class DocumentStream {
     this.signal.addEventListener('abort', abort);
     try {
       this.signal.throwIfAborted();
-      response = await fetch(`${url}${this.path}?${new URLSearchParams(query)}`,
-        { method, body, headers: { authorization: `Bearer ${token}` }, signal: request.signal, cache: 'no-store' });
+      response = await fetch(`${url}${this.path}?${new URLSearchParams(query)}`, {
+        method,
+        body,
+        headers: { authorization: `Bearer ${token}` },
+        signal: request.signal,
+        cache: 'no-store',
+      });
       content = await response.arrayBuffer();
     } catch (cause) {
       this.signal.throwIfAborted();

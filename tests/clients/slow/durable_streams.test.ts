@@ -17,7 +17,10 @@ for (const where of ['one server', 'a follower']) {
     const { url } = nodes.find((node) => node !== leader) ?? leader;
     const { passed, skipped } = await runConformance(t, `${url}/v1/streams`, token);
     assert.equal(passed.length, 332);
-    assert.deepEqual(skipped.filter((name) => !name.includes('Reserved subscription APIs')), []);
+    assert.deepEqual(
+      skipped.filter((name) => !name.includes('Reserved subscription APIs')),
+      [],
+    );
     await Promise.all(nodes.map((node) => node.stop()));
   });
 }

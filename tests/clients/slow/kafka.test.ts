@@ -23,25 +23,30 @@ describe('Kafka', { skip: missing('kafka') }, () => {
       CREATE USER TABLE shop.orders (id BIGINT PRIMARY KEY, item TEXT, total DECIMAL(10, 2), placed TIMESTAMP);
       CREATE CONNECTOR shop.out FROM TABLE shop.orders TO KAFKA '${kafka.address}'
         WITH (topic = 'orders', format = 'debezium')`);
-    const totals = 'item, count(*), sum(total), max(CAST(extract(year FROM placed) AS INT))', expected = [];
+    const totals = 'item, count(*), sum(total), max(CAST(extract(year FROM placed) AS INT))',
+      expected = [];
     for (const [name, rows] of Object.entries({ ann: 1000, bob: 700 })) {
       const user = await server.createUser(name);
       await user.all(`
         INSERT INTO shop.orders SELECT i, 'item' || i % 7, i * 0.25, now() FROM generate_series(1, ${rows}) AS g(i);
         UPDATE shop.orders SET item = 'moved', total = total + 1 WHERE id % 3 = 0;
         DELETE FROM shop.orders WHERE id % 5 = 0 OR item = 'item2'`);
-      expected.push(...await user.rows(`SELECT '${name}', ${totals} FROM shop.orders GROUP BY item`));
+      expected.push(...(await user.rows(`SELECT '${name}', ${totals} FROM shop.orders GROUP BY item`)));
       await crash();
     }
     await untilConnector(server.root(), 'shop.out', { state: 'running', lag: 0 });
 
-    const changelog = await java('flink', join(import.meta.dirname, 'FlinkQuery.java'), `
+    const changelog = await java(
+      'flink',
+      join(import.meta.dirname, 'FlinkQuery.java'),
+      `
       CREATE TABLE orders (_user STRING, id BIGINT, item STRING, total DECIMAL(10, 2), placed TIMESTAMP_LTZ(6),
         PRIMARY KEY (_user, id) NOT ENFORCED)
       WITH ('connector' = 'kafka', 'topic' = 'orders', 'properties.bootstrap.servers' = '${kafka.address}',
         'scan.startup.mode' = 'earliest-offset', 'scan.bounded.mode' = 'latest-offset',
         'format' = 'debezium-json', 'debezium-json.timestamp-format.standard' = 'ISO-8601')`,
-    `SELECT _user, ${totals} FROM orders GROUP BY _user, item`);
+      `SELECT _user, ${totals} FROM orders GROUP BY _user, item`,
+    );
     const groups = new Set<string>();
     for (const [, sign, row] of changelog.matchAll(/^([+-])[IUD]\[(.*)\]$/gm)) {
       groups[sign === '+' ? 'add' : 'delete'](row!);
@@ -55,8 +60,9 @@ describe('Kafka', { skip: missing('kafka') }, () => {
 
   test('transaction markers do not count as backlog', async () => {
     await kafka.produce('marked', [{}, {}, {}], '-X', 'transactional.id=test', '-m', '60');
-    await server.root().ok(
-      `CREATE CONNECTOR shop.marked FROM KAFKA '${kafka.address}' TO TOPIC shop.dead WITH (topic = 'marked')`);
+    await server
+      .root()
+      .ok(`CREATE CONNECTOR shop.marked FROM KAFKA '${kafka.address}' TO TOPIC shop.dead WITH (topic = 'marked')`);
     await untilConnector(server.root(), 'shop.marked', { done: 3, lag: 0 });
   });
 
@@ -72,15 +78,28 @@ describe('Kafka', { skip: missing('kafka') }, () => {
   });
 
   test("CREATE logs in with SASL, and returns the broker's errors", async () => {
-    const create = (topic: string, mechanism: string, password: string) => server.root().ok(
-      'CREATE CONNECTOR IF NOT EXISTS shop.sasl FROM TOPIC shop.events TO KAFKA $1 WITH (topic = $2, config = $3)',
-      [kafka.saslAddress, topic, JSON.stringify({ 'security.protocol': 'sasl_plaintext', 'sasl.mechanism': mechanism,
-        'sasl.username': 'app', 'sasl.password': password })]);
+    const create = (topic: string, mechanism: string, password: string) =>
+      server
+        .root()
+        .ok(
+          'CREATE CONNECTOR IF NOT EXISTS shop.sasl FROM TOPIC shop.events TO KAFKA $1 WITH (topic = $2, config = $3)',
+          [
+            kafka.saslAddress,
+            topic,
+            JSON.stringify({
+              'security.protocol': 'sasl_plaintext',
+              'sasl.mechanism': mechanism,
+              'sasl.username': 'app',
+              'sasl.password': password,
+            }),
+          ],
+        );
     await assert.rejects(create('large', 'PLAIN', 'wrong'), /Invalid username or password/);
     await assert.rejects(create('missing', 'PLAIN', 'secret'), /Unknown topic/);
     await create('large', 'PLAIN', 'secret');
     // Whether SCRAM succeeds depends on the installed version of librdkafka.
-    await create('large', 'SCRAM-SHA-256', 'secret')
-      .catch((error) => assert.match(String(error), /librdkafka 2\.6\.1/));
+    await create('large', 'SCRAM-SHA-256', 'secret').catch((error) =>
+      assert.match(String(error), /librdkafka 2\.6\.1/),
+    );
   });
 });

@@ -30,8 +30,9 @@ testExample('Prisma', { skip: missing('prisma') ?? missing('prisma6') }, async (
 
   const more = 'name String? @db.VarChar(80)\n@@index([name])';
   example.write('six/next.prisma', schema.replace('posts Post[]', `$&\n${more}`));
-  const second =
-    await prisma('migrate diff --from-schema-datamodel schema.prisma --to-schema-datamodel next.prisma --script');
+  const second = await prisma(
+    'migrate diff --from-schema-datamodel schema.prisma --to-schema-datamodel next.prisma --script',
+  );
   example.write('six/migrations/2_second/migration.sql', second.slice(second.indexOf('-- Alter')));
   assert.match(await prisma('migrate deploy'), /2_second[^]*successfully applied/);
   assert.match(await prisma('migrate status'), /up to date/);

@@ -14,8 +14,10 @@ interface Chunk {
   embedding: string;
 }
 type Name = 'alice' | 'bob';
-const book = JSON.parse(readFileSync(new URL('../data/house_book.json', import.meta.url), 'utf8')) as
-  Record<Name, Chunk[]> & { questions: (Chunk & { best: Partial<Record<Name, number>> })[] };
+const book = JSON.parse(readFileSync(new URL('../data/house_book.json', import.meta.url), 'utf8')) as Record<
+  Name,
+  Chunk[]
+> & { questions: (Chunk & { best: Partial<Record<Name, number>> })[] };
 const numbers = (piece: Chunk) => [...new Int8Array(Buffer.from(piece.embedding, 'base64'))];
 
 // Returns a minimal one-page PDF that contains the given lines.
@@ -23,7 +25,8 @@ function pdf(lines: string[]): Buffer {
   const shown = lines.map((line) => `(${line.replace(/[\\()]/g, '\\$&')}) Tj T*`).join('\n');
   const text = `BT /F1 9 Tf 11 TL 40 800 Td\n${shown}\nET`;
   const objects = [
-    '<< /Type /Catalog /Pages 2 0 R >>', '<< /Type /Pages /Kids [3 0 R] /Count 1 >>',
+    '<< /Type /Catalog /Pages 2 0 R >>',
+    '<< /Type /Pages /Kids [3 0 R] /Count 1 >>',
     '<< /Type /Page /Parent 2 0 R /MediaBox [0 0 595 842] /Contents 4 0 R /Resources << /Font << /F1 5 0 R >> >> >>',
     `<< /Length ${text.length} >>\nstream\n${text}\nendstream`,
     '<< /Type /Font /Subtype /Type1 /BaseFont /Helvetica >>',
@@ -35,8 +38,11 @@ function pdf(lines: string[]): Buffer {
     return `${String(at).padStart(10, '0')} 00000 n \n`;
   });
   const table = out.length;
-  return Buffer.from(`${out}xref\n0 ${objects.length + 1}\n0000000000 65535 f \n${offsets.join('')}` +
-    `trailer << /Size ${objects.length + 1} /Root 1 0 R >>\nstartxref\n${table}\n%%EOF\n`, 'latin1');
+  return Buffer.from(
+    `${out}xref\n0 ${objects.length + 1}\n0000000000 65535 f \n${offsets.join('')}` +
+      `trailer << /Size ${objects.length + 1} /Root 1 0 R >>\nstartxref\n${table}\n%%EOF\n`,
+    'latin1',
+  );
 }
 
 let server: Server;
@@ -57,12 +63,19 @@ before(async () => {
     form.set('params', JSON.stringify([`The book of ${name}`]));
     form.set('file:book', new Blob([new Uint8Array(documents[name])], { type: 'application/pdf' }), 'house book.pdf');
     const reply = await fetch(`${person.url}/v1/api/sql`, {
-      method: 'POST', headers: { authorization: `Bearer ${person.token}` }, body: form });
+      method: 'POST',
+      headers: { authorization: `Bearer ${person.token}` },
+      body: form,
+    });
     const response = (await reply.json()) as { results: { rows: unknown[][] }[] };
     assert.equal(reply.status, 200, JSON.stringify(response));
     for (const [id, piece] of book[name].entries()) {
-      await person.ok('INSERT INTO memory.pieces VALUES ($1, $2, $3, $4)',
-        [id, response.results[0]!.rows[0]![0], piece.text, numbers(piece)]);
+      await person.ok('INSERT INTO memory.pieces VALUES ($1, $2, $3, $4)', [
+        id,
+        response.results[0]!.rows[0]![0],
+        piece.text,
+        numbers(piece),
+      ]);
     }
   }
 });
@@ -77,11 +90,18 @@ test('a document is downloaded unchanged, and only by its owner', async () => {
   for (const name of ['alice', 'bob'] as const) {
     const { alice, bob } = people;
     const file = JSON.parse(String(await people[name].value('SELECT content FROM memory.documents'))) as {
-      id: string; sub: string; size: number; mime: string; sha256: string };
+      id: string;
+      sub: string;
+      size: number;
+      mime: string;
+      sha256: string;
+    };
     assert.equal(file.mime, 'application/pdf');
     assert.equal(file.sha256, createHash('sha256').update(documents[name]).digest('hex'));
-    const get = (person: Client) => fetch(`${person.url}/v1/files/memory/documents/${file.sub}/${file.id}`, {
-      headers: { authorization: `Bearer ${person.token}` } });
+    const get = (person: Client) =>
+      fetch(`${person.url}/v1/files/memory/documents/${file.sub}/${file.id}`, {
+        headers: { authorization: `Bearer ${person.token}` },
+      });
     assert.deepEqual(Buffer.from(await (await get(people[name])).arrayBuffer()), documents[name]);
     assert.equal((await get(name === 'alice' ? bob : alice)).status, 404);
   }
@@ -90,8 +110,9 @@ test('a document is downloaded unchanged, and only by its owner', async () => {
 test('vector search ranks the chunk that answers a question first', async () => {
   for (const question of book.questions) {
     for (const [name, best] of Object.entries(question.best) as [Name, number][]) {
-      const found = await ids(
-        people[name], 'SELECT id FROM memory.pieces ORDER BY embedding <=> $1 LIMIT 3', [numbers(question)]);
+      const found = await ids(people[name], 'SELECT id FROM memory.pieces ORDER BY embedding <=> $1 LIMIT 3', [
+        numbers(question),
+      ]);
       assert.equal(found[0], best, `${name}: ${question.text}`);
       assert.equal(found.length, 3);
     }

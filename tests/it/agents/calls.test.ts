@@ -52,9 +52,15 @@ describe('one server', () => {
     await server.kill();
     await server.start();
     const rows = await ann.objects('SELECT * FROM system.calls ORDER BY call_id');
-    assert.deepEqual(rows.map((r) => [r.token_name, r.tool, r.reason, r.rows_read, r.rows_written, r.error !== null]), [
-      ['bot', 'write', 'a test', '0', '3', false], ['bot', 'query', null, '2', '0', false],
-      ['bot', 'query', null, '0', '0', true], ['bot', 'define', null, '0', '0', true]]);
+    assert.deepEqual(
+      rows.map((r) => [r.token_name, r.tool, r.reason, r.rows_read, r.rows_written, r.error !== null]),
+      [
+        ['bot', 'write', 'a test', '0', '3', false],
+        ['bot', 'query', null, '2', '0', false],
+        ['bot', 'query', null, '0', '0', true],
+        ['bot', 'define', null, '0', '0', true],
+      ],
+    );
     assert.equal(rows[0]!.change_id, await ann.value('SELECT change_id FROM system.changes'));
     assert.deepEqual(JSON.parse(String(rows[1]!.arguments)), { sql: 'SELECT * FROM notes WHERE id < 3' });
     assert.match(String(rows[2]!.arguments), /^\{"sql":"SELECT nothing .*é \.\.\. and \d+ bytes more$/);
@@ -62,10 +68,17 @@ describe('one server', () => {
     assert.equal(await root.value("EXECUTE AS USER 'ann' (SELECT count(*) FROM system.calls)"), '4');
 
     await awaitJob(root, /UE-\w+/.exec(await ann.message('EXPORT USER DATA'))![0]);
-    const [{ download_url }] = await ann.objects('SHOW EXPORT') as [{ download_url: string }];
+    const [{ download_url }] = (await ann.objects('SHOW EXPORT')) as [{ download_url: string }];
     const zip = await fetch(new URL(download_url, server.url), { headers: { authorization: `Bearer ${ann.token}` } });
-    const lines = unzip(Buffer.from(await zip.arrayBuffer())).get('system.calls.jsonl')!.toString().trim().split('\n');
-    assert.deepEqual(lines.map((l) => JSON.parse(l).tool), rows.map((r) => r.tool));
+    const lines = unzip(Buffer.from(await zip.arrayBuffer()))
+      .get('system.calls.jsonl')!
+      .toString()
+      .trim()
+      .split('\n');
+    assert.deepEqual(
+      lines.map((l) => JSON.parse(l).tool),
+      rows.map((r) => r.tool),
+    );
   });
 
   test('a call is logged before it runs, and the log is erased with its user', async () => {
@@ -119,12 +132,15 @@ describe('one server', () => {
     assert.equal(await many((i) => write(server, token, insert(3 * i, 3))), 10);
     assert.equal(await count(eve, 'notes'), 30);
     assert.equal(await many(() => query(server, token, 'SELECT * FROM notes LIMIT 10')), 5);
-    assert.match((await query(server, token, 'SELECT 1'))!,
-      /may read 50 rows per hour, and 0 are left.*MAX_READS = 100/);
+    assert.match(
+      (await query(server, token, 'SELECT 1'))!,
+      /may read 50 rows per hour, and 0 are left.*MAX_READS = 100/,
+    );
     const round = await new Agent(() => server.url, token).write('SELECT * FROM notes');
     assert.doesNotMatch(JSON.stringify(round), /secret/);
-    assert.deepEqual(await eve.rows('SELECT count(*), sum(rows_read)::INT, sum(rows_written)::INT FROM system.calls'),
-      [['50', 50, 30]]);
+    assert.deepEqual(await eve.rows('SELECT count(*), sum(rows_read)::INT, sum(rows_written)::INT FROM system.calls'), [
+      ['50', 50, 30],
+    ]);
     assert.equal(await query(server, await tokenOf(eve, 'MAX_READS = 1', 'other'), 'SELECT 1'), undefined);
     clock.set(1.01);
     assert.equal(await write(server, token, insert(1000, 30)), undefined);
@@ -137,11 +153,13 @@ describe('one server', () => {
     const flood = () => query(server, token, `SELECT 1 -- ${'x'.repeat(8000)}`);
     const asFay = async (sql: string) => await root.rows(`EXECUTE AS USER 'fay' (${sql})`);
     await query(server, token, "SELECT 'the evidence'");
-    const rejections = await Promise.all(Array.from({ length: 32 }, async () => {
-      let rejection;
-      while (!(rejection = await flood()));
-      return rejection;
-    }));
+    const rejections = await Promise.all(
+      Array.from({ length: 32 }, async () => {
+        let rejection;
+        while (!(rejection = await flood()));
+        return rejection;
+      }),
+    );
     assert.match(rejections[0]!, /daily limit of the call log \(16 MiB\).*try again in 14\d\d min/);
     const logged = await count(fay, 'system.calls');
     assert.equal(await count(fay, "system.calls WHERE arguments LIKE '%the evidence%'"), 1);
@@ -149,8 +167,10 @@ describe('one server', () => {
     for (let i = 0; i < 40; i++) {
       assert.equal(await flood(), undefined);
     }
-    const [[tool, error]] = await asFay('SELECT tool, error FROM system.calls ORDER BY call_id LIMIT 1') as [string[]];
-    const [[left]] = await asFay("SELECT count(*) FROM system.calls WHERE tool = 'query'") as [string[]];
+    const [[tool, error]] = (await asFay('SELECT tool, error FROM system.calls ORDER BY call_id LIMIT 1')) as [
+      string[],
+    ];
+    const [[left]] = (await asFay("SELECT count(*) FROM system.calls WHERE tool = 'query'")) as [string[]];
     assert.equal(tool, '(dropped)');
     assert.equal(Number(/was full: (\d+) calls/.exec(error!)![1]) + Number(left), logged + 40);
 

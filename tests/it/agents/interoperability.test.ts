@@ -41,9 +41,13 @@ describe('MCP', () => {
 
   test('arguments may be encoded as strings, and integers as floats', async () => {
     const insert = (id: number) => `INSERT INTO app.notes (id, body) VALUES (${id}, '2026')`;
-    const forms = [JSON.stringify([{ sql: insert(1) }]), { sql: insert(2) }, JSON.stringify({ sql: insert(3) }),
+    const forms = [
+      JSON.stringify([{ sql: insert(1) }]),
+      { sql: insert(2) },
+      JSON.stringify({ sql: insert(3) }),
       [{ sql: insert(4), params: '' }],
-      [JSON.stringify({ sql: 'INSERT INTO app.notes (id) VALUES ($1)', params: '["5"]' })]];
+      [JSON.stringify({ sql: 'INSERT INTO app.notes (id) VALUES ($1)', params: '["5"]' })],
+    ];
     for (const statements of forms) {
       assert.equal((await agent.ok('write', { statements, reason: 'a test' })).rows, 1);
     }
@@ -57,8 +61,10 @@ describe('MCP', () => {
     }
     assert.match(await agent.fails('search', { table: 'app.notes', text: 'a', limit: 2.5 }), /non-negative integer/);
     assert.match(await agent.fails('query', { sql, params: '[1,' }), /params must be an array/);
-    assert.match(await agent.fails('write', { statements: '[{"sql": "BEGIN"}]', reason: 'a test' }),
-      /BEGIN and COMMIT are not allowed/);
+    assert.match(
+      await agent.fails('write', { statements: '[{"sql": "BEGIN"}]', reason: 'a test' }),
+      /BEGIN and COMMIT are not allowed/,
+    );
   });
 
   test('the right tool is suggested by the missing scope, not by the text of the error', async () => {
@@ -71,10 +77,12 @@ describe('MCP', () => {
   });
 
   test('/mcp/ is /mcp, also for a long body, and nothing is served below it', async () => {
-    const post = (path: string, padding = 0) => fetch(server.url + path, {
-      method: 'POST', headers: { 'content-type': 'application/json', authorization: `Bearer ${agent.secret}` },
-      body: `{"jsonrpc":"2.0","id":1,"method":"ping"}${' '.repeat(padding)}`,
-    });
+    const post = (path: string, padding = 0) =>
+      fetch(server.url + path, {
+        method: 'POST',
+        headers: { 'content-type': 'application/json', authorization: `Bearer ${agent.secret}` },
+        body: `{"jsonrpc":"2.0","id":1,"method":"ping"}${' '.repeat(padding)}`,
+      });
     assert.deepEqual([(await post('/mcp/')).status, (await post('/mcp/', 500_000)).status], [200, 200]);
     assert.equal((await post('/mcp/readonly')).status, 404);
     assert.equal((await fetch(`${server.url}/.well-known/oauth-protected-resource/mcp/`)).status, 200);
@@ -128,8 +136,10 @@ describe('durable streams', () => {
 
   test('valid JSON is accepted wherever it is split, at any depth', async () => {
     const random = seeded('split JSON', 1);
-    const documents = [' { "é😀\\"[," : [ -0.50e+10 , 0, 100, null, {}, [[]], "\\u20ac\\\\" ], "b": {"c": false} } ',
-      `${'[{"a":1,"b":'.repeat(40)}7${'}]'.repeat(40)}`];
+    const documents = [
+      ' { "é😀\\"[," : [ -0.50e+10 , 0, 100, null, {}, [[]], "\\u20ac\\\\" ], "b": {"c": false} } ',
+      `${'[{"a":1,"b":'.repeat(40)}7${'}]'.repeat(40)}`,
+    ];
     for (let round = 0; round < scaled(4); round++) {
       const document = Buffer.from(documents[round % 2]!);
       const path = pathTo('doc');
@@ -139,7 +149,7 @@ describe('durable streams', () => {
         await streams.append(path, document.subarray(at, end));
       }
       await streams.append(path, undefined, CLOSE);
-      assert.deepEqual(JSON.parse(await stored('doc') as string), JSON.parse(String(document)));
+      assert.deepEqual(JSON.parse((await stored('doc')) as string), JSON.parse(String(document)));
     }
   });
 });

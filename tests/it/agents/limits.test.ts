@@ -15,7 +15,8 @@ before(async () => {
 });
 after(() => server.stop());
 
-const callsOf = (user: Client) => user.rows(`SELECT tool, arguments, rows_read::INT, error IS NOT NULL
+const callsOf = (user: Client) =>
+  user.rows(`SELECT tool, arguments, rows_read::INT, error IS NOT NULL
   FROM system.calls ORDER BY call_id`);
 
 test('a call is logged in full or rejected', async () => {
@@ -39,8 +40,10 @@ test('listing resources and subscribing to them are logged', async () => {
   const notifications = { resourceSubscriptions: ['kalam://live/default.docs'] };
   await agent.result('resources/list');
   await (await agent.listen(notifications)).body!.cancel();
-  assert.deepEqual(await callsOf(bob),
-    [['resources/list', '{}', 0, false], ['subscriptions/listen', JSON.stringify(notifications), 0, false]]);
+  assert.deepEqual(await callsOf(bob), [
+    ['resources/list', '{}', 0, false],
+    ['subscriptions/listen', JSON.stringify(notifications), 0, false],
+  ]);
 });
 
 test('every kind of read of a durable stream is logged', async () => {
@@ -58,10 +61,20 @@ test('every kind of read of a durable stream is logged', async () => {
   await own.append('s', 'c');
   await eventually(async () => assert.equal(follower.text, 'abc'));
   await follower.cancel();
-  const call = (action: string, path: string, rows: number, failed = false, source?: string) =>
-    ['stream', JSON.stringify({ action, path, source }), rows, failed];
-  assert.deepEqual(await callsOf(cat), [call('read', 's', 2), call('head', 's', 0), call('read', 's', 2),
-    call('read', 'none', 0, true), call('create', 'copy', 0, false, 's'), call('read', 's', 3)]);
+  const call = (action: string, path: string, rows: number, failed = false, source?: string) => [
+    'stream',
+    JSON.stringify({ action, path, source }),
+    rows,
+    failed,
+  ];
+  assert.deepEqual(await callsOf(cat), [
+    call('read', 's', 2),
+    call('head', 's', 0),
+    call('read', 's', 2),
+    call('read', 'none', 0, true),
+    call('create', 'copy', 0, false, 's'),
+    call('read', 's', 3),
+  ]);
 });
 
 test('appends count against MAX_READS, also in a live read', async () => {
@@ -91,8 +104,10 @@ test('a commit that is too large to undo is rejected', async () => {
   await eve.ok("INSERT INTO docs VALUES (1, repeat('x', 15 << 20)), (2, repeat('x', 15 << 20))");
   const more = "INSERT INTO docs VALUES (3, repeat('x', 5 << 20))";
   assert.match(await rejection("UPDATE docs SET body = body || 'x' WHERE TRUE", more), /too large to undo/);
-  assert.deepEqual([await eve.value('SELECT count(*) FROM docs'), await eve.rows('SELECT * FROM system.changes')],
-    ['2', []]);
+  assert.deepEqual(
+    [await eve.value('SELECT count(*) FROM docs'), await eve.rows('SELECT * FROM system.changes')],
+    ['2', []],
+  );
 });
 
 test('system.changes seeks by change_id', async () => {
@@ -118,8 +133,9 @@ test('system.changes seeks by change_id', async () => {
 test('long keys cannot make the result of UNDO too large', async () => {
   const fay = await server.createUser('fay');
   const agent = await Agent.create(fay);
-  const { change_id } =
-    await agent.write('INSERT INTO names SELECT repeat(chr(1), 1000) || i FROM generate_series(1, 800) i');
+  const { change_id } = await agent.write(
+    'INSERT INTO names SELECT repeat(chr(1), 1000) || i FROM generate_series(1, 800) i',
+  );
   const outcomes = await fay.objects(`UNDO ${change_id}`);
   assert.deepEqual([outcomes.length, outcomes[0].key === null, outcomes[799].key], [800, false, null]);
 });

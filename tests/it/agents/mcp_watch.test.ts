@@ -43,10 +43,18 @@ test('watch waits for a change to its result, and resumes from its cursor', asyn
   const [other] = await newUser();
   await user.ok("INSERT INTO app.tasks VALUES (1, 'old', FALSE)");
   const args = { sql: 'SELECT id, title FROM tasks WHERE done = $1', params: [false] };
-  const first = await during(user, agent, args, `BEGIN;
-    INSERT INTO app.tasks VALUES (2, 'new', FALSE), (3, 'done', TRUE); DELETE FROM app.tasks WHERE id = 1; COMMIT`);
+  const first = await during(
+    user,
+    agent,
+    args,
+    `BEGIN;
+    INSERT INTO app.tasks VALUES (2, 'new', FALSE), (3, 'done', TRUE); DELETE FROM app.tasks WHERE id = 1; COMMIT`,
+  );
   assert.deepEqual(first.columns, ['_change', 'id', 'title']);
-  assert.deepEqual(first.rows, [['put', 2, 'new'], ['delete', 1, 'old']]);
+  assert.deepEqual(first.rows, [
+    ['put', 2, 'new'],
+    ['delete', 1, 'old'],
+  ]);
 
   await other.ok("INSERT INTO app.tasks VALUES (9, 'foreign', FALSE)");
   const quiet = await agent.ok('watch', { ...args, since: first.cursor, seconds: 0 });
@@ -55,7 +63,15 @@ test('watch waits for a change to its result, and resumes from its cursor', asyn
 
   await user.ok('UPDATE app.tasks SET done = NOT done WHERE id IN (2, 3)');
   const missed = await agent.ok('watch', { ...args, since: quiet.cursor });
-  assert.deepEqual(rowsOf(missed).map((row) => row.slice(0, 2)).sort(), [['delete', 2], ['put', 3]]);
+  assert.deepEqual(
+    rowsOf(missed)
+      .map((row) => row.slice(0, 2))
+      .sort(),
+    [
+      ['delete', 2],
+      ['put', 3],
+    ],
+  );
   assert.match(await agent.fails('watch', { ...args, since: 'yesterday' }), /since must be the cursor/);
   assert.match(await agent.fails('watch', { sql: 'SELECT titel FROM tasks' }), /Perhaps.*title/);
   await agent.fails('watch', { sql: `EXECUTE AS USER '${other.user}' (SELECT * FROM app.tasks)`, since: '0' });
@@ -70,21 +86,26 @@ test('watch formats values like the query tool', async () => {
     '10:30', NULL)`);
   const sql = 'SELECT id, at, day, n, f, d, j, b, u, e, long, t, none FROM kinds';
   for (const end of ['', ' ORDER BY id LIMIT 5']) {
-    assert.deepEqual((await agent.ok('watch', { sql: sql + end, since: '0' })).rows,
-      [['put', ...(await agent.rows(sql))[0]]]);
+    assert.deepEqual((await agent.ok('watch', { sql: sql + end, since: '0' })).rows, [
+      ['put', ...(await agent.rows(sql))[0]],
+    ]);
   }
 });
 
 test('watch rejects rows and parameters that are large enough to block the event loop', async () => {
   const [user, agent] = await newUser();
   await user.ok("INSERT INTO app.tasks (id, title) VALUES (1, repeat('x', 40000))");
-  const wide = (n: number) =>
-    ({ sql: `SELECT id, ${Array.from({ length: n }, (_, i) => `title AS c${i}`)} FROM tasks`, since: '0' });
+  const wide = (n: number) => ({
+    sql: `SELECT id, ${Array.from({ length: n }, (_, i) => `title AS c${i}`)} FROM tasks`,
+    since: '0',
+  });
   assert.match(String(rowsOf(await agent.ok('watch', wide(50)))[0][51]), /^x+…\[\d+ more characters]$/);
   assert.match(await agent.fails('watch', wide(150)), /too large to watch/);
   const params = [`{${'1,'.repeat(20_000)}1}`];
-  assert.match(await agent.fails('watch', { sql: 'SELECT nothing WHERE 1 = ANY($1)', params }),
-    /exceed the limit of 32768 bytes/);
+  assert.match(
+    await agent.fails('watch', { sql: 'SELECT nothing WHERE 1 = ANY($1)', params }),
+    /exceed the limit of 32768 bytes/,
+  );
 });
 
 test('a materialized result is sent again in full only if it has changed', async () => {
@@ -98,11 +119,27 @@ test('a materialized result is sent again in full only if it has changed', async
   assert.deepEqual([same.rows, same.reset], [[], undefined]);
   await user.ok('UPDATE app.tasks SET done = TRUE WHERE id = 2');
   const whole = await agent.ok('watch', { ...count, since: same.cursor });
-  assert.deepEqual([rowsOf(whole).sort(), whole.reset], [[['put', false, 1], ['put', true, 1]], true]);
+  assert.deepEqual(
+    [rowsOf(whole).sort(), whole.reset],
+    [
+      [
+        ['put', false, 1],
+        ['put', true, 1],
+      ],
+      true,
+    ],
+  );
 
-  const titles = await during(user, agent, { sql: 'SELECT title FROM tasks -- without its key' },
-    "UPDATE app.tasks SET title = 'z' WHERE id = 1");
-  assert.deepEqual(titles.rows, [['delete', 'a'], ['put', 'z']]);
+  const titles = await during(
+    user,
+    agent,
+    { sql: 'SELECT title FROM tasks -- without its key' },
+    "UPDATE app.tasks SET title = 'z' WHERE id = 1",
+  );
+  assert.deepEqual(titles.rows, [
+    ['delete', 'a'],
+    ['put', 'z'],
+  ]);
 });
 
 test('watch returns the new rows of a STREAM table, and all rows of an altered table', async () => {
@@ -135,11 +172,11 @@ test('a copy built from paged watch results equals the table despite concurrent 
     writes = false;
   })();
   const copy = new Map<unknown, unknown>();
-  for (let ended = false; !ended;) {
+  for (let ended = false; !ended; ) {
     const wasWriting = writes;
     const response = await agent.ok('watch', { sql, since: cursor, seconds: 0 });
     assert.equal(response.reset, undefined);
-    rowsOf(response).forEach(([change, id, title]) => change === 'put' ? copy.set(id, title) : copy.delete(id));
+    rowsOf(response).forEach(([change, id, title]) => (change === 'put' ? copy.set(id, title) : copy.delete(id)));
     cursor = response.cursor;
     ended = !wasWriting && !response.more;
   }
@@ -198,16 +235,23 @@ test('tables and views are resources that clients can read and subscribe to', as
   await root.ok('CREATE VIEW app.open AS SELECT count(*) AS n FROM app.tasks WHERE NOT done');
   const [tasks, open] = ['kalam://live/app.tasks', 'kalam://live/app.open'];
   const { resources } = await agent.result<{ resources: { uri: string }[] }>('resources/list');
-  assert.deepEqual(resources.map((r) => r.uri).filter((uri) => /tasks|open|system/.test(uri)), [open, tasks]);
+  assert.deepEqual(
+    resources.map((r) => r.uri).filter((uri) => /tasks|open|system/.test(uri)),
+    [open, tasks],
+  );
   const templates = await agent.result<{ resourceTemplates: { uriTemplate: string }[] }>('resources/templates/list');
-  assert.deepEqual(templates.resourceTemplates.map((t) => t.uriTemplate), ['kalam://live/{table}{?since}']);
+  assert.deepEqual(
+    templates.resourceTemplates.map((t) => t.uriTemplate),
+    ['kalam://live/{table}{?since}'],
+  );
   const read = async (uri: string): Promise<Structured> =>
     JSON.parse((await agent.result<{ contents: { text: string }[] }>('resources/read', { uri })).contents[0].text);
   const empty = await read(tasks);
   for (const uri of [`${tasks}_not`, 'file:///etc/passwd', `${tasks}?user=root`, 'kalam://live/system.users']) {
     assert.equal((await (await agent.request('resources/read', { uri })).json()).error.code, -32602, uri);
-    const rejected =
-      await agent.request('subscriptions/listen', { notifications: { resourceSubscriptions: [tasks, uri] } });
+    const rejected = await agent.request('subscriptions/listen', {
+      notifications: { resourceSubscriptions: [tasks, uri] },
+    });
     assert.equal((await rejected.json()).error.code, -32602, uri);
   }
 
@@ -216,13 +260,25 @@ test('tables and views are resources that clients can read and subscribe to', as
   const next = eventsOf(await agent.listen(requested));
   const acknowledged = (await next())!;
   const { _meta } = acknowledged.params as Row;
-  assert.deepEqual(acknowledged,
-    { jsonrpc: '2.0', method: 'notifications/subscriptions/acknowledged', params: { _meta, notifications } });
+  assert.deepEqual(acknowledged, {
+    jsonrpc: '2.0',
+    method: 'notifications/subscriptions/acknowledged',
+    params: { _meta, notifications },
+  });
   await user.ok("INSERT INTO app.tasks VALUES (1, 'a', TRUE), (2, 'b', TRUE)");
   assert.deepEqual((await next())!.params, { _meta, uri: tasks });
-  assert.deepEqual((await read(`${tasks}?since=${empty.cursor}`)).rows, [['put', 1, 'a', true], ['put', 2, 'b', true]]);
+  assert.deepEqual((await read(`${tasks}?since=${empty.cursor}`)).rows, [
+    ['put', 1, 'a', true],
+    ['put', 2, 'b', true],
+  ]);
   await user.ok('UPDATE app.tasks SET done = FALSE WHERE id = 1');
-  assert.deepEqual([(await next())!.params, (await next())!.params], [{ _meta, uri: tasks }, { _meta, uri: open }]);
+  assert.deepEqual(
+    [(await next())!.params, (await next())!.params],
+    [
+      { _meta, uri: tasks },
+      { _meta, uri: open },
+    ],
+  );
   assert.deepEqual((await read(open)).rows, [['put', 1]]);
   await user.ok("DROP TOKEN 'assistant'");
   assert.deepEqual([(await next())!.result, await next()], [{ resultType: 'complete', _meta }, undefined]);

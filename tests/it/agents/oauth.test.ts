@@ -18,12 +18,13 @@ before(async () => {
 });
 after(() => server.stop());
 
-const listTools = (token?: string) => fetch(`${server.url}/mcp`, {
-  method: 'POST',
-  headers: { 'content-type': 'application/json', ...(token && { authorization: `Bearer ${token}` }) },
-  body: JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'tools/list' }),
-});
-const json = async (url: string) => await (await fetch(url)).json() as Record<string, unknown>;
+const listTools = (token?: string) =>
+  fetch(`${server.url}/mcp`, {
+    method: 'POST',
+    headers: { 'content-type': 'application/json', ...(token && { authorization: `Bearer ${token}` }) },
+    body: JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'tools/list' }),
+  });
+const json = async (url: string) => (await (await fetch(url)).json()) as Record<string, unknown>;
 
 test('a 401 response points to the OAuth metadata documents', async () => {
   const [nothing, wrong] = [await listTools(), await listTools(`kalam_${'0'.repeat(80)}`)];
@@ -74,7 +75,10 @@ test('the consent page names the client and its redirect target, runs no scripts
   const reply = await fetch(`${s.url}&x='"><b>`);
   const page = await reply.text();
   assert.match(reply.headers.get('content-security-policy')!, /default-src 'none'.*frame-ancestors 'none'/);
-  assert.deepEqual(['x-frame-options', 'cache-control'].map((h) => reply.headers.get(h)), ['DENY', 'no-store']);
+  assert.deepEqual(
+    ['x-frame-options', 'cache-control'].map((h) => reply.headers.get(h)),
+    ['DENY', 'no-store'],
+  );
   assert.match(page, /<bdi>&#60;script&#62;&#34;evil<\/bdi>/);
   assert.match(page, /the website <b>evil\.example<\/b>/);
   assert.match(page, /name="write" checked>.*\n.*name="shared">/);
@@ -84,11 +88,25 @@ test('the consent page names the client and its redirect target, runs no scripts
 });
 
 test('registration rejects unsafe redirect URIs', async () => {
-  const invalid = ['http://evil.example/', 'http://localhost.evil.example/', 'http://localhost@evil.example/',
-    'http://127.0.0.1:80@evil.example/', 'https://good.example@evil.example/', 'https://good.example\\@evil.example/',
-    'https://a.example/#x', 'https:evil.example', '//evil.example', 'javascript:alert(1)', 'JavaScript:alert(1)',
-    'data:text/html,x', 'file:///etc/passwd', 'https://a.example/\r\nset-cookie: a=b', '', 5,
-    `https://a.example/${'x'.repeat(512)}`];
+  const invalid = [
+    'http://evil.example/',
+    'http://localhost.evil.example/',
+    'http://localhost@evil.example/',
+    'http://127.0.0.1:80@evil.example/',
+    'https://good.example@evil.example/',
+    'https://good.example\\@evil.example/',
+    'https://a.example/#x',
+    'https:evil.example',
+    '//evil.example',
+    'javascript:alert(1)',
+    'JavaScript:alert(1)',
+    'data:text/html,x',
+    'file:///etc/passwd',
+    'https://a.example/\r\nset-cookie: a=b',
+    '',
+    5,
+    `https://a.example/${'x'.repeat(512)}`,
+  ];
   const cases = [...invalid.map((uri) => [REDIRECT_URI, uri]), [], Array(9).fill(REDIRECT_URI), REDIRECT_URI];
   for (const redirect_uris of cases) {
     assert.equal((await register(server.url, { redirect_uris })).error, 'invalid_redirect_uri', String(redirect_uris));
@@ -109,12 +127,27 @@ test('an invalid authorization request gets an error page and no redirect, also 
   for (const redirect_uri of [...uris, 'http://127.0.0.1:50123/back', 'http://127.0.0.1/back']) {
     assert.deepEqual(await statuses({ redirect_uri }), [200, 303], redirect_uri);
   }
-  const others = ['https://app.example/cb/', 'https://app.example/cb?x', 'https://app.example:8443/cb', '',
-    'https://app.example/cb/../x', 'https://APP.example/cb', 'http://localhost:7777/back', 'http://127.0.0.1:7777/b'];
-  const wrong: Record<string, string>[] = [...others.map((redirect_uri) => ({ redirect_uri })),
-    { client_id: id.slice(0, 4) + (id[4] === 'A' ? 'B' : 'A') + id.slice(5) }, { client_id: 'https://app.example/c' },
-    { code_challenge_method: 'plain' }, { code_challenge: '' }, { response_type: 'token' },
-    { resource: 'https://other.example/mcp' }, { resource: `${server.url}0/mcp` }, { state: 'x'.repeat(5000) }];
+  const others = [
+    'https://app.example/cb/',
+    'https://app.example/cb?x',
+    'https://app.example:8443/cb',
+    '',
+    'https://app.example/cb/../x',
+    'https://APP.example/cb',
+    'http://localhost:7777/back',
+    'http://127.0.0.1:7777/b',
+  ];
+  const wrong: Record<string, string>[] = [
+    ...others.map((redirect_uri) => ({ redirect_uri })),
+    { client_id: id.slice(0, 4) + (id[4] === 'A' ? 'B' : 'A') + id.slice(5) },
+    { client_id: 'https://app.example/c' },
+    { code_challenge_method: 'plain' },
+    { code_challenge: '' },
+    { response_type: 'token' },
+    { resource: 'https://other.example/mcp' },
+    { resource: `${server.url}0/mcp` },
+    { state: 'x'.repeat(5000) },
+  ];
   for (const change of wrong) {
     assert.deepEqual(await statuses(change), [400, 400], JSON.stringify(change).slice(0, 200));
   }
@@ -124,12 +157,17 @@ test('an authorization code works only for its client, and only once', async () 
   const s = await SignIn.begin(server.url);
   const other = await register(server.url, { client_name: 'Other' });
   await s.allow('alice');
-  const wrong: [Record<string, string>, string][] = [[{ code_verifier: 'x'.repeat(43) }, 'invalid_grant'],
-    [{ code_verifier: '' }, 'invalid_grant'], [{ client_id: other.client_id! }, 'invalid_grant'],
+  const wrong: [Record<string, string>, string][] = [
+    [{ code_verifier: 'x'.repeat(43) }, 'invalid_grant'],
+    [{ code_verifier: '' }, 'invalid_grant'],
+    [{ client_id: other.client_id! }, 'invalid_grant'],
     [{ code_verifier: s.url.searchParams.get('code_challenge')! }, 'invalid_grant'],
-    [{ code: other.client_id! }, 'invalid_grant'], [{ redirect_uri: 'http://127.0.0.1:1/back' }, 'invalid_grant'],
-    [{ client_id: s.code }, 'invalid_client'], [{ resource: 'https://other.example' }, 'invalid_target'],
-    [{ grant_type: 'refresh_token' }, 'unsupported_grant_type']];
+    [{ code: other.client_id! }, 'invalid_grant'],
+    [{ redirect_uri: 'http://127.0.0.1:1/back' }, 'invalid_grant'],
+    [{ client_id: s.code }, 'invalid_client'],
+    [{ resource: 'https://other.example' }, 'invalid_target'],
+    [{ grant_type: 'refresh_token' }, 'unsupported_grant_type'],
+  ];
   for (const [change, error] of wrong) {
     assert.equal((await s.exchange(change)).error, error, JSON.stringify(change));
   }

@@ -15,8 +15,10 @@ before(async () => {
   server = await Server.start();
   root = server.root();
   ann = await server.createUser('ann', 'user');
-  await root.all("CREATE NAMESPACE c; CREATE TABLE c.m (id BIGINT PRIMARY KEY, room TEXT, body TEXT, n INT) " +
-    "WITH (TYPE = 'USER'); CREATE INDEX m_room ON c.m (room)");
+  await root.all(
+    'CREATE NAMESPACE c; CREATE TABLE c.m (id BIGINT PRIMARY KEY, room TEXT, body TEXT, n INT) ' +
+      "WITH (TYPE = 'USER'); CREATE INDEX m_room ON c.m (room)",
+  );
 });
 after(async () => {
   await server.stop();
@@ -26,9 +28,10 @@ const number = async (sql: string) => Number(await ann.value(sql));
 const affected = async (sql: string) => (await ann.ok(sql)).row_count;
 const plain = (rows: unknown[][]) =>
   rows.map((row) => row.map((v) => (typeof v === 'string' && /^\d+$/.test(v) ? Number(v) : v)));
-const files = () => (readdirSync(join(server.dataDir, 'storage'), { recursive: true }) as string[])
-  .filter((f) => f.endsWith('.parquet'))
-  .sort();
+const files = () =>
+  (readdirSync(join(server.dataDir, 'storage'), { recursive: true }) as string[])
+    .filter((f) => f.endsWith('.parquet'))
+    .sort();
 const directories = () => files().map((f) => f.replace(/\/batch-\d+\.parquet$/, ''));
 
 describe('a table with hot and archived rows', { concurrency: false }, () => {
@@ -49,8 +52,10 @@ describe('a table with hot and archived rows', { concurrency: false }, () => {
     assert.equal(await number("SELECT sum(n) FROM c.m WHERE room = 'r3'"), 1249000);
     assert.deepEqual(plain(await ann.rows('SELECT id FROM c.m ORDER BY _seq DESC LIMIT 3')), [[6001], [5000], [4999]]);
     assert.deepEqual(plain(await ann.rows('SELECT id FROM c.m ORDER BY id LIMIT 2')), [[1], [2]]);
-    assert.deepEqual(plain(await ann.rows('SELECT room, count(*) FROM c.m GROUP BY room ORDER BY room LIMIT 2')),
-      [['r0', 500], ['r1', 501]]);
+    assert.deepEqual(plain(await ann.rows('SELECT room, count(*) FROM c.m GROUP BY room ORDER BY room LIMIT 2')), [
+      ['r0', 500],
+      ['r1', 501],
+    ]);
     assert.deepEqual(await root.rows('SELECT body FROM c.m'), [['of root']]);
   });
   test('INSERT, UPDATE and DELETE see archived rows', async () => {
@@ -67,9 +72,10 @@ describe('a table with hot and archived rows', { concurrency: false }, () => {
     assert.equal(await number('SELECT count(*) FROM c.m'), 4102);
   });
   test('a transaction sees its own changes to archived rows', async () => {
-    const results =
-      await ann.all("BEGIN; UPDATE c.m SET body = 'tx' WHERE id = 20; SELECT body FROM c.m WHERE id = 20; " +
-        "DELETE FROM c.m WHERE id = 21; SELECT count(*) FROM c.m; COMMIT");
+    const results = await ann.all(
+      "BEGIN; UPDATE c.m SET body = 'tx' WHERE id = 20; SELECT body FROM c.m WHERE id = 20; " +
+        'DELETE FROM c.m WHERE id = 21; SELECT count(*) FROM c.m; COMMIT',
+    );
     assert.deepEqual(results[2].rows, [['tx']]);
     assert.deepEqual(plain(results[4].rows!), [[4101]]);
   });
@@ -90,7 +96,8 @@ describe('compaction', { concurrency: false }, () => {
     await root.all("CREATE TABLE c.z (id BIGINT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED')");
     for (let i = 0; i < 5; i++) {
       await root.ok(
-        `INSERT INTO c.z SELECT i, 'v' || i FROM generate_series(${i * 100 + 1}, ${i * 100 + 100}) AS g(i)`);
+        `INSERT INTO c.z SELECT i, 'v' || i FROM generate_series(${i * 100 + 1}, ${i * 100 + 100}) AS g(i)`,
+      );
       await flush(root, 'c.z');
     }
     const filesOfTable = () => files().filter((f) => f.includes('/z/'));
@@ -104,7 +111,10 @@ describe('compaction', { concurrency: false }, () => {
   test('leaves no file if all rows are deleted', async () => {
     await root.ok('DELETE FROM c.z WHERE id > 0');
     await compact(root, 'c.z');
-    assert.deepEqual(files().filter((f) => f.includes('/z/')), []);
+    assert.deepEqual(
+      files().filter((f) => f.includes('/z/')),
+      [],
+    );
     assert.equal(Number(await root.value('SELECT count(*) FROM c.z')), 0);
     await flush(root, 'c.z'); // archives the tombstones
     await root.ok("INSERT INTO c.z VALUES (1, 'new')");
@@ -113,7 +123,12 @@ describe('compaction', { concurrency: false }, () => {
   });
   test('DROP TABLE deletes the archived files', async () => {
     await root.message('DROP TABLE c.z');
-    await eventually(() => assert.deepEqual(files().filter((f) => f.includes('/z/')), []));
+    await eventually(() =>
+      assert.deepEqual(
+        files().filter((f) => f.includes('/z/')),
+        [],
+      ),
+    );
   });
   test('a table that is recreated with the same name does not read the old files', async () => {
     for (const type of ['INT', 'TEXT', 'BOOLEAN', 'BIGINT', 'DATE', 'DOUBLE']) {
@@ -122,7 +137,12 @@ describe('compaction', { concurrency: false }, () => {
       await flush(root, 'c.again');
       assert.deepEqual(await root.rows('SELECT id, v FROM c.again'), [[1, null]]);
       await root.message('DROP TABLE c.again');
-      await eventually(() => assert.deepEqual(files().filter((f) => f.includes('/again/')), []));
+      await eventually(() =>
+        assert.deepEqual(
+          files().filter((f) => f.includes('/again/')),
+          [],
+        ),
+      );
     }
   });
 });
@@ -130,12 +150,13 @@ describe('compaction', { concurrency: false }, () => {
 test('a key range over many archived rows works if key order differs from write order', async () => {
   await root.message("CREATE TABLE c.mixed (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED')");
   for (let i = 0; i < 4; i++) {
-    await root.ok(`INSERT INTO c.mixed SELECT (i * 7919) % 40000, 'v' || i FROM generate_series(${i * 10_000}, ` +
-      `${i * 10_000 + 9999}) AS g(i)`);
+    await root.ok(
+      `INSERT INTO c.mixed SELECT (i * 7919) % 40000, 'v' || i FROM generate_series(${i * 10_000}, ` +
+        `${i * 10_000 + 9999}) AS g(i)`,
+    );
     await flush(root, 'c.mixed');
   }
-  assert.equal(Number(await root.value("SELECT count(v) FROM c.mixed WHERE id < 20000 AND v <> ''")),
-    20_000); // regression test: this query used to exceed the statement timeout
+  assert.equal(Number(await root.value("SELECT count(v) FROM c.mixed WHERE id < 20000 AND v <> ''")), 20_000); // regression test: this query used to exceed the statement timeout
 });
 
 test('transactions are correct while the archived rows that they read are evicted from the cache', async () => {
@@ -159,8 +180,12 @@ test('transactions are correct while the archived rows that they read are evicte
       for (let i = 1; i <= scaled(5); i++) {
         const results = await owner.all(
           `BEGIN; SELECT count(t) FROM s.a; UPDATE s.a SET v = v + 1 WHERE id = ${i}; SELECT count(DISTINCT x) ` +
-          'FROM generate_series(1, 500000) AS g(x); COMMIT');
-        assert.deepEqual(results.slice(1, 4).map((r) => Number(r.rows?.[0][0] ?? r.row_count)), [500, 1, 500_000]);
+            'FROM generate_series(1, 500000) AS g(x); COMMIT',
+        );
+        assert.deepEqual(
+          results.slice(1, 4).map((r) => Number(r.rows?.[0][0] ?? r.row_count)),
+          [500, 1, 500_000],
+        );
       }
     };
     await Promise.all([...readers, write().finally(() => (done = true))]);
@@ -175,8 +200,15 @@ test('a flush of many small partitions loses nothing if the server crashes durin
   await root.ok("CREATE TABLE c.few (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'USER')");
   const own = () => files().filter((f) => f.includes('/c/few/')).length;
   for (const [round, before] of [1, 50].entries()) {
-    await root.all(users.map((u) => `EXECUTE AS USER '${u}' (INSERT INTO c.few SELECT ${round} * 10 + i, 'v' ` +
-      'FROM generate_series(1, 5) AS g(i))').join(';'));
+    await root.all(
+      users
+        .map(
+          (u) =>
+            `EXECUTE AS USER '${u}' (INSERT INTO c.few SELECT ${round} * 10 + i, 'v' ` +
+            'FROM generate_series(1, 5) AS g(i))',
+        )
+        .join(';'),
+    );
     const existing = own();
     const job = jobOf(await root.message('STORAGE FLUSH TABLE c.few'))!;
     while (own() < existing + before) {
@@ -187,8 +219,9 @@ test('a flush of many small partitions loses nothing if the server crashes durin
     await server.start();
     assert.equal((await awaitJob(root, job)).status, 'completed');
   }
-  const counts = await root.all(users.map((u) => `EXECUTE AS USER '${u}' (SELECT count(v), max(id) FROM c.few)`)
-    .join(';'));
+  const counts = await root.all(
+    users.map((u) => `EXECUTE AS USER '${u}' (SELECT count(v), max(id) FROM c.few)`).join(';'),
+  );
   assert.deepEqual([...new Set(counts.map((c) => JSON.stringify(c.rows)))], ['[["10",15]]']);
   await root.ok('DROP TABLE c.few');
 });
@@ -198,25 +231,39 @@ test('FLUSH_POLICY is applied to each partition separately', async () => {
   try {
     const owner = eager.root();
     const bob = await eager.createUser('bob', 'user');
-    await owner.all("CREATE NAMESPACE p; CREATE TABLE p.rows (id INT PRIMARY KEY) " +
-      "WITH (TYPE = 'USER', FLUSH_POLICY = 'rows:100'); CREATE TABLE p.age (id INT PRIMARY KEY) " +
-      "WITH (TYPE = 'SHARED', FLUSH_POLICY = 'interval:1'); CREATE TABLE p.never (id INT PRIMARY KEY) " +
-      "WITH (TYPE = 'SHARED', FLUSH_POLICY = 'rows:1000'); CREATE TABLE p.usual (id INT PRIMARY KEY) " +
-      "WITH (TYPE = 'SHARED')");
+    await owner.all(
+      'CREATE NAMESPACE p; CREATE TABLE p.rows (id INT PRIMARY KEY) ' +
+        "WITH (TYPE = 'USER', FLUSH_POLICY = 'rows:100'); CREATE TABLE p.age (id INT PRIMARY KEY) " +
+        "WITH (TYPE = 'SHARED', FLUSH_POLICY = 'interval:1'); CREATE TABLE p.never (id INT PRIMARY KEY) " +
+        "WITH (TYPE = 'SHARED', FLUSH_POLICY = 'rows:1000'); CREATE TABLE p.usual (id INT PRIMARY KEY) " +
+        "WITH (TYPE = 'SHARED')",
+    );
     await owner.ok('INSERT INTO p.usual SELECT i FROM generate_series(1, 300) AS g(i)');
     await owner.ok('INSERT INTO p.rows SELECT i FROM generate_series(1, 100) AS g(i)');
     await bob.ok('INSERT INTO p.rows SELECT i FROM generate_series(1, 99) AS g(i)');
     await owner.all('INSERT INTO p.age VALUES (1); INSERT INTO p.never SELECT i FROM generate_series(1, 500) AS g(i)');
     const scopes = async (client: Client) => (await client.rows('SHOW MANIFEST')).map((row) => row[0]);
     const flushed = (...tables: string[]) =>
-      eventually(async () => assert.deepEqual(await scopes(owner), tables.map((t) => `p:${t}`)));
+      eventually(async () =>
+        assert.deepEqual(
+          await scopes(owner),
+          tables.map((t) => `p:${t}`),
+        ),
+      );
     await flushed('age:shared', 'rows:root', 'usual:shared');
     await bob.ok('INSERT INTO p.rows VALUES (100)');
     await flushed('age:shared', 'rows:bob', 'rows:root', 'usual:shared');
-    const policies = await owner.rows("SELECT options ->> 'flush_policy' FROM system.tables WHERE table_name IN " +
-      "('never', 'usual') ORDER BY table_name");
-    assert.deepEqual(policies.map(([p]) => JSON.parse(String(p))),
-      [{ type: 'row_limit', row_limit: 1000 }, { type: 'row_limit', row_limit: 300 }]);
+    const policies = await owner.rows(
+      "SELECT options ->> 'flush_policy' FROM system.tables WHERE table_name IN " +
+        "('never', 'usual') ORDER BY table_name",
+    );
+    assert.deepEqual(
+      policies.map(([p]) => JSON.parse(String(p))),
+      [
+        { type: 'row_limit', row_limit: 1000 },
+        { type: 'row_limit', row_limit: 300 },
+      ],
+    );
     const [stats] = await owner.objects('SHOW STATS FOR TABLE p.rows');
     assert.deepEqual([stats!.flushed_segments, stats!.hot_rows, stats!.cold_rows], ['1', '0', stats!.logical_rows]);
     assert.ok(Number(stats!.cold_bytes) > 0);
@@ -226,14 +273,20 @@ test('FLUSH_POLICY is applied to each partition separately', async () => {
 });
 
 test("deleted values that do not fit the column's new type are read as NULL", async () => {
-  await root.all("CREATE TABLE c.prices (id INT PRIMARY KEY, price TEXT NOT NULL) WITH (TYPE = 'SHARED'); " +
-    "INSERT INTO c.prices VALUES (1, 'n/a'), (2, '5'), (3, '?'), (4, '3000000000')");
+  await root.all(
+    "CREATE TABLE c.prices (id INT PRIMARY KEY, price TEXT NOT NULL) WITH (TYPE = 'SHARED'); " +
+      "INSERT INTO c.prices VALUES (1, 'n/a'), (2, '5'), (3, '?'), (4, '3000000000')",
+  );
   await root.ok('DELETE FROM c.prices WHERE id = 1');
   await flush(root, 'c.prices');
   await root.all('DELETE FROM c.prices WHERE id > 2; ALTER TABLE c.prices ALTER COLUMN price TYPE INT');
   const deletedRows = async () =>
     plain(await root.rows('SELECT id, price FROM c.prices WHERE _deleted = TRUE ORDER BY id'));
-  const deleted = [[1, null], [3, null], [4, null]];
+  const deleted = [
+    [1, null],
+    [3, null],
+    [4, null],
+  ];
   assert.deepEqual(await deletedRows(), deleted);
   await flush(root, 'c.prices');
   assert.deepEqual(await deletedRows(), deleted);
@@ -256,6 +309,7 @@ test('--check reports missing, corrupt and orphaned files', async () => {
   const text = checkData(dir);
   assert.ok(
     text.includes(first!) && text.includes(second!) && text.includes('stray.parquet') && /problem\(s\)$/.test(text),
-    text);
+    text,
+  );
   await server.start();
 });

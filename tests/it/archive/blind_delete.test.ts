@@ -25,7 +25,8 @@ async function populate(): Promise<void> {
   for (const t of tables) {
     await root.all(
       `DROP TABLE IF EXISTS ${t}; CREATE TABLE ${t} (k TEXT, id INT, a INT NOT NULL, v TEXT, PRIMARY KEY (id, ` +
-      "k)) WITH (TYPE = 'USER')");
+        "k)) WITH (TYPE = 'USER')",
+    );
     await root.ok(`INSERT INTO ${t} SELECT 'k' || i, i, i % 2, 'text ' || i FROM generate_series(1, 100) AS g(i)`);
     await root.ok(`UPDATE ${t} SET v = 'new' WHERE id = 7`);
     from[t] = String(await root.value(`SELECT max(_seq) FROM ${t}`));
@@ -49,7 +50,8 @@ async function resumedDeletes(table: string, query: string): Promise<unknown[]> 
     await socket.find((m) => JSON.stringify(m).includes('"end"'));
     assert.ok(!socket.messages.some((m) => m.resync));
     await root.ok(`DELETE FROM ${table} WHERE id >= 1000`);
-    return socket.messages.filter((m) => m.change_type === 'delete')
+    return socket.messages
+      .filter((m) => m.change_type === 'delete')
       .flatMap((m) => (m as Change).old_values!.map(({ _seq, _prev_seq, ...rest }) => rest))
       .filter((r) => Number(r.id) < 1000);
   } finally {
@@ -62,7 +64,10 @@ async function assertSameDeletes(n: number): Promise<void> {
     const [cold, hot] = [await resumedDeletes('u.cold', q), await resumedDeletes('u.hot', q)];
     assert.equal(cold.length, n, q);
     assert.deepEqual(cold, hot, q);
-    assert.ok(cold.every((r) => 'v' in (r as object)), JSON.stringify(cold));
+    assert.ok(
+      cold.every((r) => 'v' in (r as object)),
+      JSON.stringify(cold),
+    );
   }
 }
 
@@ -84,7 +89,10 @@ test('a resumed subscription gets only the key if compaction has removed the row
   await populate();
   await remove(7, 8);
   await compact(root, 'u.cold');
-  const keys = [{ id: 7, k: 'k7', _deleted: true }, { id: 8, k: 'k8', _deleted: true }];
+  const keys = [
+    { id: 7, k: 'k7', _deleted: true },
+    { id: 8, k: 'k8', _deleted: true },
+  ];
   assert.deepEqual(await resumedDeletes('u.cold', queries[0]!), keys);
   await flush(root, 'u.cold');
   assert.deepEqual(await resumedDeletes('u.cold', queries[0]!), keys);
@@ -106,8 +114,9 @@ test('RETURNING, filters, subscribers and unique indexes get the values of a del
   await root.message('CREATE UNIQUE INDEX cold_v ON u.cold (v)');
   assert.equal((await root.ok("DELETE FROM u.cold WHERE id = 10 AND k = 'k10'")).row_count, 1);
   await root.ok("INSERT INTO u.cold VALUES ('k', 10, 1, 'text 10')");
-  const [, , count] =
-    await root.all("BEGIN; DELETE FROM u.cold WHERE id = 11 AND k = 'k11'; SELECT count(*) FROM u.cold; ROLLBACK");
+  const [, , count] = await root.all(
+    "BEGIN; DELETE FROM u.cold WHERE id = 11 AND k = 'k11'; SELECT count(*) FROM u.cold; ROLLBACK",
+  );
   assert.equal(Number(count!.rows![0]![0]), 96);
   assert.equal(await root.value('SELECT v FROM u.cold WHERE id = 11'), 'text 11');
 });

@@ -32,15 +32,19 @@ describe('a dropped table', { concurrency: false }, () => {
     await Promise.all(users.map((user) => root.ok(`EXECUTE AS USER '${user}' (INSERT INTO ${name} VALUES (1))`)));
     assert.match((await flush(root, name))!, new RegExp(`${users.length} files`));
   }
-  const idle = () => eventually(
-    async () => assert.equal(await root.value('SELECT count(*) FROM system.jobs WHERE finished_at IS NULL'), '0'),
-    30_000);
+  const idle = () =>
+    eventually(
+      async () => assert.equal(await root.value('SELECT count(*) FROM system.jobs WHERE finished_at IS NULL'), '0'),
+      30_000,
+    );
 
   test('does not delete the manifest of a new table with the same name', async () => {
     const directory = join(server.dataDir, 'storage/shared/d/again');
     const createAndFlush = async (rows: number) => {
-      await root.all("CREATE TABLE d.again (id INT PRIMARY KEY) WITH (TYPE = 'SHARED'); INSERT INTO d.again SELECT i " +
-        `FROM generate_series(1, ${rows}) AS g(i)`);
+      await root.all(
+        "CREATE TABLE d.again (id INT PRIMARY KEY) WITH (TYPE = 'SHARED'); INSERT INTO d.again SELECT i " +
+          `FROM generate_series(1, ${rows}) AS g(i)`,
+      );
       await flush(root, 'd.again');
     };
     // The scenario is repeated if the cleanup started before the flush had finished.
@@ -51,13 +55,17 @@ describe('a dropped table', { concurrency: false }, () => {
       await root.ok('DROP TABLE d.wide');
       const job = /Cleanup job: (\S+)$/.exec(await root.message('DROP TABLE d.again'))![1];
       await createAndFlush(5);
-      queued = await root.value(`SELECT status FROM system.jobs WHERE job_id = '${job}'`) === 'queued';
+      queued = (await root.value(`SELECT status FROM system.jobs WHERE job_id = '${job}'`)) === 'queued';
       await idle();
       const files = readdirSync(directory).sort();
       assert.equal(files.length, 2, files.join());
-      const manifest = JSON.parse(readFileSync(join(directory, 'manifest.json'), 'utf8')) as
-        { segments: { path: string; row_count: number }[] };
-      assert.deepEqual(manifest.segments.map((s) => [s.path, s.row_count]), [[files[0], 5]]);
+      const manifest = JSON.parse(readFileSync(join(directory, 'manifest.json'), 'utf8')) as {
+        segments: { path: string; row_count: number }[];
+      };
+      assert.deepEqual(
+        manifest.segments.map((s) => [s.path, s.row_count]),
+        [[files[0], 5]],
+      );
       await root.ok('DROP TABLE d.again');
       await eventually(() => assert.deepEqual(objectsIn(directory), []));
     }

@@ -14,35 +14,42 @@ import { makeTempDir, Server } from '../lib/server.js';
 
 // Fault points that both flushes and compactions reach.
 const sharedPoints = [
-  'store.commit', 'store.committed', 'cold.sync', 'segment.announce', 'segment.put', 'blob.fs.write', 'blob.fs.sync',
-  'segment.commit', 'segment.manifest'
+  'store.commit',
+  'store.committed',
+  'cold.sync',
+  'segment.announce',
+  'segment.put',
+  'blob.fs.write',
+  'blob.fs.sync',
+  'segment.commit',
+  'segment.manifest',
 ];
 // The statements that start each kind of job, and the fault points that the job reaches.
 const workloads: { name: string; statements: string[]; points: string[] }[] = [
   {
     name: 'flush',
     statements: ['STORAGE FLUSH TABLE f.t', 'STORAGE FLUSH TABLE f.own'],
-    points: [...sharedPoints, 'flush.begin', 'flush.copies']
+    points: [...sharedPoints, 'flush.begin', 'flush.copies'],
   },
   {
     name: 'compaction',
     statements: ['STORAGE COMPACT TABLE f.t', 'STORAGE COMPACT TABLE f.gone'],
-    points: [...sharedPoints, 'segment.read', 'compact.marks', 'compact.empty', 'garbage.remove', 'garbage.forget']
+    points: [...sharedPoints, 'segment.read', 'compact.marks', 'compact.empty', 'garbage.remove', 'garbage.forget'],
   },
   {
     name: 'backup',
     statements: ["BACKUP DATABASE f TO 'backups/new'"],
-    points: ['store.commit', 'backup.write', 'backup.sync', 'backup.list']
+    points: ['store.commit', 'backup.write', 'backup.sync', 'backup.list'],
   },
   {
     name: 'restore',
     statements: ["RESTORE DATABASE copy FROM 'backups/copy'"],
-    points: ['store.commit', 'store.committed', 'blob.fs.write', 'blob.fs.sync']
+    points: ['store.commit', 'store.committed', 'blob.fs.write', 'blob.fs.sync'],
   },
   {
     name: 'erasure',
     statements: ["DROP USER 'ann'"],
-    points: ['store.commit', 'store.committed', 'garbage.remove', 'garbage.forget']
+    points: ['store.commit', 'store.committed', 'garbage.remove', 'garbage.forget'],
   },
 ];
 const maxHits = 100;
@@ -68,7 +75,8 @@ class Model {
 
 // Waits until the job has finished or is waiting for a retry.
 async function settled(root: Client, id: string): Promise<void> {
-  for (;;) { // if the server has crashed, the query throws and ends the loop
+  for (;;) {
+    // if the server has crashed, the query throws and ends the loop
     const [job] = await root.objects(`SELECT status, finished_at FROM system.jobs WHERE job_id = '${id}'`);
     if (!job || job.finished_at || job.status === 'retrying') {
       return;
@@ -77,7 +85,10 @@ async function settled(root: Client, id: string): Promise<void> {
   }
 }
 
-const storedFiles = (dir: string) => objectsIn(join(dir, 'storage')).filter((f) => f !== 'manifest.json').sort();
+const storedFiles = (dir: string) =>
+  objectsIn(join(dir, 'storage'))
+    .filter((f) => f !== 'manifest.json')
+    .sort();
 
 describe('fault injection', { concurrency: 2 }, () => {
   const start = new Map<number, string>();
@@ -105,10 +116,12 @@ describe('fault injection', { concurrency: 2 }, () => {
     }
     await flush(root, 'f.gone');
     await root.all(
-      "DELETE FROM f.gone WHERE id > 0; UPDATE f.t SET v = 'changed' WHERE id = 50; DELETE FROM f.t WHERE id = 51");
+      "DELETE FROM f.gone WHERE id > 0; UPDATE f.t SET v = 'changed' WHERE id = 50; DELETE FROM f.t WHERE id = 51",
+    );
     (await root.rows('SELECT id, v FROM f.t')).forEach(([id, v]) => start.set(Number(id), String(v)));
-    await eventually(
-      async () => assert.equal(await root.value('SELECT count(*) FROM system.jobs WHERE finished_at IS NULL'), '0'));
+    await eventually(async () =>
+      assert.equal(await root.value('SELECT count(*) FROM system.jobs WHERE finished_at IS NULL'), '0'),
+    );
     await server.stop();
     templateDir = server.dir;
   });
@@ -154,8 +167,12 @@ describe('fault injection', { concurrency: 2 }, () => {
     const root = server.root();
     model.check(await root.rows('SELECT id, v FROM f.t'));
     const idle = () =>
-      eventually(async () => assert.deepEqual(
-        await root.rows('SELECT job_type, status, message FROM system.jobs WHERE finished_at IS NULL'), []));
+      eventually(async () =>
+        assert.deepEqual(
+          await root.rows('SELECT job_type, status, message FROM system.jobs WHERE finished_at IS NULL'),
+          [],
+        ),
+      );
     await idle();
     for (const statement of work.statements) {
       await root.sql(statement);
@@ -173,8 +190,9 @@ describe('fault injection', { concurrency: 2 }, () => {
 
   const random = seeded('faults');
   const every = scale >= 10;
-  const cases = workloads.flatMap(
-    (work) => work.points.flatMap((point) => ['', '!'].map((mark) => ({ work, point, mark, order: random.next() }))));
+  const cases = workloads.flatMap((work) =>
+    work.points.flatMap((point) => ['', '!'].map((mark) => ({ work, point, mark, order: random.next() }))),
+  );
   const chosen = every ? cases : cases.sort((a, b) => a.order - b.order).slice(0, scaled(12));
   for (const { work, point, mark } of chosen) {
     const hits = every ? Array.from({ length: maxHits }, (_, i) => i + 1) : [random.range(1, 3)];

@@ -32,14 +32,14 @@ async function waitForJob(id: string): Promise<Record<string, unknown>> {
 }
 
 describe('STORAGE FLUSH and COMPACT', { concurrency: false }, () => {
-  for (const [statement, kind, pattern] of [[
-    'STORAGE FLUSH TABLE f.own', 'flush', /^Storage flush started for table 'f\.own'\. Job ID: (FL-[0-9a-f]{12})$/
-       ],
-         ['FLUSH TABLE f.own', 'flush', /^Storage flush started for table 'f\.own'\. Job ID: (FL-[0-9a-f]{12})$/],
-         [
-           'STORAGE COMPACT TABLE f.own', 'compact',
-           /^Storage compaction started for table 'f\.own'\. Job ID: (CO-[0-9a-f]{12})$/
-         ],
+  for (const [statement, kind, pattern] of [
+    ['STORAGE FLUSH TABLE f.own', 'flush', /^Storage flush started for table 'f\.own'\. Job ID: (FL-[0-9a-f]{12})$/],
+    ['FLUSH TABLE f.own', 'flush', /^Storage flush started for table 'f\.own'\. Job ID: (FL-[0-9a-f]{12})$/],
+    [
+      'STORAGE COMPACT TABLE f.own',
+      'compact',
+      /^Storage compaction started for table 'f\.own'\. Job ID: (CO-[0-9a-f]{12})$/,
+    ],
   ] as const) {
     test(statement, async () => {
       await root.message(`INSERT INTO f.own VALUES (${next++})`);
@@ -55,8 +55,9 @@ describe('STORAGE FLUSH and COMPACT', { concurrency: false }, () => {
   test('STORAGE FLUSH ALL starts a job for every table of a namespace', async () => {
     await root.message(`INSERT INTO f.own VALUES (${next++})`);
     const message = await root.message('STORAGE FLUSH ALL IN NAMESPACE f');
-    const ids =
-      /^Storage flush started for 2 table\(s\) in namespace 'f'\. Job IDs: \[(.*)\]$/.exec(message)![1]!.split(', ');
+    const ids = /^Storage flush started for 2 table\(s\) in namespace 'f'\. Job IDs: \[(.*)\]$/
+      .exec(message)![1]!
+      .split(', ');
     for (const id of ids) {
       await waitForJob(id);
     }

@@ -25,7 +25,7 @@ const total = {
   restarts: 0,
   resumes: 0,
   changes: 0,
-  comparisons: 0
+  comparisons: 0,
 };
 
 interface Event {
@@ -57,12 +57,15 @@ class World {
       'storage.durability': 'async',
       'storage.cold_cache_bytes': ids > 1000 || r.chance(0.5) ? 67_108_864 : 50_000,
       'storage.row_cache_bytes': r.pick([0, 67_108_864]),
-      'rate_limit.max_subscriptions_per_user': 0
+      'rate_limit.max_subscriptions_per_user': 0,
     };
     this.server = await Server.start({ config });
     this.root = this.server.root();
-    this.tables =
-      [new Table('m.keyed', 'USER', true), new Table('m.plain', 'USER', false), new Table('m.shared', 'SHARED', true)];
+    this.tables = [
+      new Table('m.keyed', 'USER', true),
+      new Table('m.plain', 'USER', false),
+      new Table('m.shared', 'SHARED', true),
+    ];
     await this.root.message('CREATE NAMESPACE m');
     for (const t of this.tables) {
       await this.create(t);
@@ -70,7 +73,8 @@ class World {
     for (const [i, name] of ['amy', 'ben', 'cid'].entries()) {
       this.clients.push(await this.server.createUser(name, 'dba'));
       this.writers.push(
-        new Writer(new Random(r.int(2 ** 31)), name, i === 0 ? this.tables : this.tables.slice(0, 2), ids));
+        new Writer(new Random(r.int(2 ** 31)), name, i === 0 ? this.tables : this.tables.slice(0, 2), ids),
+      );
     }
     await this.follow();
   }
@@ -99,12 +103,14 @@ class World {
       }
       const list = units.flat();
       const at = Date.now();
-      this.events.push(...list.map(({ sql, effects }) => ({
-        at,
-        user: client.user,
-        text: sql,
-        ids: new Set(effects.flatMap((e) => [...e.removed, ...e.added]).map((row) => String(row.cells.id)))
-      })));
+      this.events.push(
+        ...list.map(({ sql, effects }) => ({
+          at,
+          user: client.user,
+          text: sql,
+          ids: new Set(effects.flatMap((e) => [...e.removed, ...e.added]).map((row) => String(row.cells.id))),
+        })),
+      );
       n -= list.length;
       total.steps += list.length;
       let reply: Reply;
@@ -123,23 +129,31 @@ class World {
       const prefix = list.length > 1 ? `Statement ${wrong + 1} failed` : '';
       const right = wrong >= 0 && reply.http < 500 && reply.error.message.startsWith(prefix);
       total.rejected++;
-      return right ? undefined : await this.fail(client, list.map((s) => s.sql).join(';\n'), {
-        text: `${reply.http} ${JSON.stringify(reply.error)}` +
-          `${wrong >= 0 ? `, expected a rejection of: ${list[wrong].sql}` : ''}`,
-        ids: new Set()
-      });
+      return right
+        ? undefined
+        : await this.fail(client, list.map((s) => s.sql).join(';\n'), {
+            text:
+              `${reply.http} ${JSON.stringify(reply.error)}` +
+              `${wrong >= 0 ? `, expected a rejection of: ${list[wrong].sql}` : ''}`,
+            ids: new Set(),
+          });
     }
     if (wrong >= 0) {
-      await this.fail(client, list[wrong].sql,
-        { text: `must be rejected, but: ${JSON.stringify(reply.results[wrong]).slice(0, 500)}`, ids: new Set() });
+      await this.fail(client, list[wrong].sql, {
+        text: `must be rejected, but: ${JSON.stringify(reply.results[wrong]).slice(0, 500)}`,
+        ids: new Set(),
+      });
     }
-    const summaries =
-      reply.results.map((result, i) => `${list[i]?.sql.slice(0, 100)} -> ${JSON.stringify(result).slice(0, 200)}`);
-    if (reply.results.length !== list.length ||
-      list.some(({ sql }, i) => /^SELECT/.test(sql) && reply.results[i].rows === undefined)) {
+    const summaries = reply.results.map(
+      (result, i) => `${list[i]?.sql.slice(0, 100)} -> ${JSON.stringify(result).slice(0, 200)}`,
+    );
+    if (
+      reply.results.length !== list.length ||
+      list.some(({ sql }, i) => /^SELECT/.test(sql) && reply.results[i].rows === undefined)
+    ) {
       await this.fail(client, list.map((s) => s.sql).join(';\n'), {
         text: `${reply.results.length} results for ${list.length} statements:\n${summaries.join('\n')}`,
-        ids: new Set()
+        ids: new Set(),
       });
     }
     for (const [i, { sql, check }] of list.entries()) {
@@ -169,8 +183,11 @@ class World {
     for (const t of writer.tables) {
       const names = t.columns.map((c) => c.name);
       const found = await client.rows(`SELECT ${names.join(', ')} FROM ${t.name}`);
-      const difference =
-        compareRows(found, [...t.part(writer.user).rows].map((row) => names.map((name) => row.cells[name])), false);
+      const difference = compareRows(
+        found,
+        [...t.part(writer.user).rows].map((row) => names.map((name) => row.cells[name])),
+        false,
+      );
       if (difference) {
         return { ...difference, text: `${t.name}: ${difference.text}` };
       }
@@ -186,27 +203,40 @@ class World {
     if (rows) {
       difference = { text: `${difference.text}\nafter the whole request: ${rows.text}`, ids: rows.ids };
     }
-    const jobs =
-      await this.root
-        .rows("SELECT job_type || ' ' || parameters || ' ' || status || ': ' || coalesce(message, ''), started_at, " +
-          "finished_at FROM system.jobs WHERE job_type <> 'cleanup' AND started_at IS NOT NULL")
-        .catch(() => []);
-    const events = this.events.filter((e) => e.user === 'root' ||
+    const jobs = await this.root
+      .rows(
+        "SELECT job_type || ' ' || parameters || ' ' || status || ': ' || coalesce(message, ''), started_at, " +
+          "finished_at FROM system.jobs WHERE job_type <> 'cleanup' AND started_at IS NOT NULL",
+      )
+      .catch(() => []);
+    const events = this.events.filter(
+      (e) =>
+        e.user === 'root' ||
         (e.user === client.user &&
-          (difference.ids.size === 0 || [...(e.ids ?? [])].some((id) => difference.ids.has(id)))));
-    events.push(...jobs.map(([text, from, to]) =>
-      ({ at: Number(from) / 1000, user: 'job', text: `${text} (${(Number(to) - Number(from)) / 1000} ms)` })));
+          (difference.ids.size === 0 || [...(e.ids ?? [])].some((id) => difference.ids.has(id)))),
+    );
+    events.push(
+      ...jobs.map(([text, from, to]) => ({
+        at: Number(from) / 1000,
+        user: 'job',
+        text: `${text} (${(Number(to) - Number(from)) / 1000} ms)`,
+      })),
+    );
     events.sort((a, b) => a.at - b.at);
     const tables = this.tables.map((t) => t.name).filter((name) => `${sql} ${difference.text}`.includes(name));
     const lines = events
-      .filter((e) => e.user === client.user || tables.some((name) => e.text.includes(name)) ||
-        /INDEX|^\(/.test(e.text))
-          .slice(-60)
-          .map((e) => `${e.at} ${e.user}: ${e.text.length > 600 ? `${e.text.slice(0, 600)}…` : e.text}`);
-    assert.fail([
-      `${client.user}: ${sql.slice(0, 3000)}`, difference.text, 'preceding events:', ...lines,
-      this.server.log().slice(-2000)
-    ].join('\n'));
+      .filter((e) => e.user === client.user || tables.some((name) => e.text.includes(name)) || /INDEX|^\(/.test(e.text))
+      .slice(-60)
+      .map((e) => `${e.at} ${e.user}: ${e.text.length > 600 ? `${e.text.slice(0, 600)}…` : e.text}`);
+    assert.fail(
+      [
+        `${client.user}: ${sql.slice(0, 3000)}`,
+        difference.text,
+        'preceding events:',
+        ...lines,
+        this.server.log().slice(-2000),
+      ].join('\n'),
+    );
   }
 
   // ---- background tasks ----
@@ -220,12 +250,16 @@ class World {
       }
       const reply = await this.root.sql(sql);
       if (!sql.startsWith('STORAGE')) {
-        this.events.push(
-          { at: Date.now(), user: 'root', text: `done: ${sql}${reply.error ? ` ${reply.error.message}` : ''}` });
+        this.events.push({
+          at: Date.now(),
+          user: 'root',
+          text: `done: ${sql}${reply.error ? ` ${reply.error.message}` : ''}`,
+        });
       }
       assert.ok(
         !reply.error || /does not exist|already exists|not found|Cannot cancel|was dropped/i.test(reply.error.message),
-        `${sql}: ${reply.http} ${JSON.stringify(reply.error)}`);
+        `${sql}: ${reply.http} ${JSON.stringify(reply.error)}`,
+      );
       return reply.results[0]?.message ?? '';
     } catch (e) {
       if (this.up === undefined) {
@@ -261,7 +295,8 @@ class World {
         await this.request(`DROP INDEX m.${names.pop()}`);
       } else {
         await this.request(
-          `CREATE INDEX ${name} ON ${random.pick(this.tables).name} (${random.pick(['g', 'n', 'n, id', 's'])})`);
+          `CREATE INDEX ${name} ON ${random.pick(this.tables).name} (${random.pick(['g', 'n', 'n, id', 's'])})`,
+        );
         names.push(name);
       }
       await sleep(random.int(100));
@@ -288,10 +323,12 @@ class World {
   }
   private async follow(): Promise<void> {
     this.copies.forEach((copy) => copy.disconnect());
-    this.copies = this.writers.flatMap(
-      (writer, i) => writer.tables.flatMap(
-        (t) => [`SELECT * FROM ${t.name}`, `SELECT * FROM ${t.name} WHERE g < 5`].map(
-          (sql, k) => new Copy(this.clients[i], `${t.name}${k}`, sql, t.keyed ? 'pk' : '_seq', { batch_size: 100 }))),
+    this.copies = this.writers.flatMap((writer, i) =>
+      writer.tables.flatMap((t) =>
+        [`SELECT * FROM ${t.name}`, `SELECT * FROM ${t.name} WHERE g < 5`].map(
+          (sql, k) => new Copy(this.clients[i], `${t.name}${k}`, sql, t.keyed ? 'pk' : '_seq', { batch_size: 100 }),
+        ),
+      ),
     );
     for (const copy of this.copies) {
       copy.resumed = true;
@@ -314,10 +351,12 @@ class World {
   async round(n: number): Promise<void> {
     const r = this.random;
     this.busy = true;
-    const others = [this.archiveRandomly, this.archiveRandomly, this.index, this.reconnectRandomly]
-      .map((f) => f.call(this, new Random(r.int(2 ** 31))));
+    const others = [this.archiveRandomly, this.archiveRandomly, this.index, this.reconnectRandomly].map((f) =>
+      f.call(this, new Random(r.int(2 ** 31))),
+    );
     const work = Promise.all(
-      this.clients.map((client, i) => this.work(client, this.writers[i], Math.ceil(n / this.clients.length))));
+      this.clients.map((client, i) => this.work(client, this.writers[i], Math.ceil(n / this.clients.length))),
+    );
     const killed = r.chance(0.15) ? sleep(r.int(800)).then(() => this.down(true)) : undefined;
     try {
       await Promise.race([Promise.all([work, killed]), Promise.all(others).then(() => work)]);
@@ -343,15 +382,18 @@ class World {
       await this.create(other);
       this.tables.splice(this.tables.indexOf(t), 1, other);
       this.writers.forEach(
-        (w) => w.tables.includes(t) && w.tables !== this.tables && w.tables.splice(w.tables.indexOf(t), 1, other));
+        (w) => w.tables.includes(t) && w.tables !== this.tables && w.tables.splice(w.tables.indexOf(t), 1, other),
+      );
       return await this.follow();
     }
     const change = alter(this.random, t, this.nextId++);
     this.events.push({ at: Date.now(), user: 'root', text: change.sql });
     const reply = await this.root.sql(change.sql);
     if (change.fails === true ? !reply.error || reply.http >= 500 : reply.error) {
-      await this.fail(this.root, change.sql,
-        { text: change.fails ? 'must be rejected' : `${reply.http} ${JSON.stringify(reply.error)}`, ids: new Set() });
+      await this.fail(this.root, change.sql, {
+        text: change.fails ? 'must be rejected' : `${reply.http} ${JSON.stringify(reply.error)}`,
+        ids: new Set(),
+      });
     }
     if (!change.fails) {
       change.apply();
@@ -362,7 +404,10 @@ class World {
   }
   private async check(): Promise<void> {
     const failed = await this.root.rows("SELECT job_type, exception_trace FROM system.jobs WHERE status = 'failed'");
-    assert.deepEqual(failed.filter(([, message]) => !/dropped concurrently/.test(String(message))), []);
+    assert.deepEqual(
+      failed.filter(([, message]) => !/dropped concurrently/.test(String(message))),
+      [],
+    );
     for (const [i, client] of this.clients.entries()) {
       const difference = await this.compare(client, this.writers[i]);
       if (difference) {
@@ -375,17 +420,20 @@ class World {
       }
       const wanted = canonical(await copy.client.objects(copy.sql));
       const end = Date.now() + 20_000;
-      for (let rows = copy.snapshot();
+      for (
+        let rows = copy.snapshot();
         !copy.ready || rows.length !== wanted.length || rows.some((row, k) => row !== wanted[k]);
-        rows = copy.snapshot()) {
+        rows = copy.snapshot()
+      ) {
         if (copy.error || Date.now() > end) {
           const have = new Set(rows);
           const missing = wanted.filter((row) => !have.delete(row));
           const ids = [...missing, ...have].map((row) => /"id":"(\d+)"/.exec(row)![1]);
           await this.fail(copy.client, `subscription ${copy.sql}`, {
-            text: `ready ${copy.ready}, ${JSON.stringify(copy.error)}; missing: ${missing.slice(0, 5).join('\n')}` +
+            text:
+              `ready ${copy.ready}, ${JSON.stringify(copy.error)}; missing: ${missing.slice(0, 5).join('\n')}` +
               `\ntoo many: ${[...have].slice(0, 5).join('\n')}`,
-            ids: new Set(ids)
+            ids: new Set(ids),
           });
         }
         await sleep(2); // polling interval
@@ -395,19 +443,22 @@ class World {
   }
 }
 
-test(`results do not depend on whether rows are archived, over ${steps} steps`, { timeout: 3_600_000 },
-  async () => {
-    const random = seeded('cold model');
-    const start = performance.now();
-    const more = () => total.steps < steps;
-    while (more()) {
-      const world = new World(random);
-      const end = total.steps + stepsPerWorld;
-      try {
-        await world.open();
-        while (more() && total.steps < end) { await world.round(stepsPerRound); }
-      } finally { await world.close(); }
+test(`results do not depend on whether rows are archived, over ${steps} steps`, { timeout: 3_600_000 }, async () => {
+  const random = seeded('cold model');
+  const start = performance.now();
+  const more = () => total.steps < steps;
+  while (more()) {
+    const world = new World(random);
+    const end = total.steps + stepsPerWorld;
+    try {
+      await world.open();
+      while (more() && total.steps < end) {
+        await world.round(stepsPerRound);
+      }
+    } finally {
+      await world.close();
     }
-    console.log(`${JSON.stringify(total)} in ${((performance.now() - start) / 1000).toFixed(1)} s`);
-    assert.ok(total.flushes > 0 && total.compactions > 0 && total.steps > 0, 'no flush, compaction or step ran');
-  });
+  }
+  console.log(`${JSON.stringify(total)} in ${((performance.now() - start) / 1000).toFixed(1)} s`);
+  assert.ok(total.flushes > 0 && total.compactions > 0 && total.steps > 0, 'no flush, compaction or step ran');
+});

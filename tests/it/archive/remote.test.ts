@@ -36,17 +36,22 @@ const flip = (bytes: Buffer) => {
   bytes[bytes.length >> 1]! ^= 1;
   return bytes;
 };
-const corruptInDirectory = (dir: string): Corrupt => (table, mode) => {
-  const name =
-    (readdirSync(dir, { recursive: true }) as string[]).find((f) => new RegExp(`/${table}/.*parquet$`).test(f))!;
-  const file = join(dir, name);
-  mode === 'remove' ? rmSync(file) : writeFileSync(file, flip(readFileSync(file)));
-};
+const corruptInDirectory =
+  (dir: string): Corrupt =>
+  (table, mode) => {
+    const name = (readdirSync(dir, { recursive: true }) as string[]).find((f) =>
+      new RegExp(`/${table}/.*parquet$`).test(f),
+    )!;
+    const file = join(dir, name);
+    mode === 'remove' ? rmSync(file) : writeFileSync(file, flip(readFileSync(file)));
+  };
 
-const corruptInBucket = (objects: Map<string, Buffer>): Corrupt => (table, mode) => {
-  const key = [...objects.keys()].find((k) => new RegExp(`/${table}/.*parquet$`).test(k))!;
-  mode === 'remove' ? objects.delete(key) : objects.set(key, flip(Buffer.from(objects.get(key)!)));
-};
+const corruptInBucket =
+  (objects: Map<string, Buffer>): Corrupt =>
+  (table, mode) => {
+    const key = [...objects.keys()].find((k) => new RegExp(`/${table}/.*parquet$`).test(k))!;
+    mode === 'remove' ? objects.delete(key) : objects.set(key, flip(Buffer.from(objects.get(key)!)));
+  };
 
 function directory(): Promise<Backend> {
   const dir = join(makeTempDir(), 'archive');
@@ -54,7 +59,7 @@ function directory(): Promise<Backend> {
     create: `TYPE filesystem BASE_DIRECTORY ${quote(dir)}`,
     objects: () => Promise.resolve(objectsIn(dir)),
     corrupt: corruptInDirectory(dir),
-    stop: () => Promise.resolve()
+    stop: () => Promise.resolve(),
   });
 }
 
@@ -64,7 +69,8 @@ async function remote(start: () => Promise<ObjectStore>): Promise<Backend> {
   const below = `it-${Date.now()}/`;
   const config = { ...store.config, endpoint: proxy.endpoint };
   return {
-    create: `TYPE ${store.type} BUCKET ${quote(`${store.bucket}/${below}`)} CREDENTIALS ${quote(store.credentials)}` +
+    create:
+      `TYPE ${store.type} BUCKET ${quote(`${store.bucket}/${below}`)} CREDENTIALS ${quote(store.credentials)}` +
       ` CONFIG ${quote(config)}`,
     objects: () => store.objects(below),
     corrupt: 'gcs' in store ? corruptInBucket((store.gcs as Gcs).objects) : undefined,
@@ -95,11 +101,13 @@ describe('rows archived in another storage', { concurrency: false }, () => {
   let root: Client;
   let ann: Client;
   before(async () => {
-    const [, ...opened] = await Promise.all(
-      [Server.start({ env, config: fromFiles }).then((s) => (server = s)),
-        ...Object.values(backends).map((start) => start())]);
-    Object.keys(backends).forEach(
-      (name, i) => open.push({ name, table: `r.t${i}`, storage: `other${i}`, backend: opened[i]! }));
+    const [, ...opened] = await Promise.all([
+      Server.start({ env, config: fromFiles }).then((s) => (server = s)),
+      ...Object.values(backends).map((start) => start()),
+    ]);
+    Object.keys(backends).forEach((name, i) =>
+      open.push({ name, table: `r.t${i}`, storage: `other${i}`, backend: opened[i]! }),
+    );
     root = server.root();
     ann = await server.createUser('ann');
     await root.ok('CREATE NAMESPACE r');
@@ -112,12 +120,18 @@ describe('rows archived in another storage', { concurrency: false }, () => {
   async function assertContents(table: string, changed: boolean): Promise<void> {
     const sum = 72_006_000 - (changed ? 8 + 7 + 1 : 0);
     assert.deepEqual(plain(await ann.rows(`SELECT room, n FROM ${table} WHERE id = 7`)), [['r7', changed ? -1 : 7]]);
-    assert.deepEqual(plain(await ann.rows(`SELECT id FROM ${table} ORDER BY _seq DESC LIMIT 2`)),
-      changed ? [[7], [12000]] : [[12000], [11999]]);
+    assert.deepEqual(
+      plain(await ann.rows(`SELECT id FROM ${table} ORDER BY _seq DESC LIMIT 2`)),
+      changed ? [[7], [12000]] : [[12000], [11999]],
+    );
     assert.deepEqual(plain(await ann.rows(`SELECT count(*), sum(n) FROM ${table}`)), [[changed ? 11999 : 12000, sum]]);
     assert.deepEqual(
       plain(await ann.rows(`SELECT room, max(id) FROM ${table} WHERE room < 'r2' GROUP BY room ORDER BY room`)),
-      [['r0', 12000], ['r1', 11991]]);
+      [
+        ['r0', 12000],
+        ['r1', 11991],
+      ],
+    );
     assert.deepEqual(plain(await root.rows(`SELECT id FROM ${table}`)), [[1]]);
   }
 
@@ -127,7 +141,8 @@ describe('rows archived in another storage', { concurrency: false }, () => {
       await root.ok(`CREATE STORAGE ${storage} ${backend.create}`);
       await root.ok(
         `CREATE TABLE ${table} (id BIGINT PRIMARY KEY, room TEXT, n INT) WITH (TYPE = 'USER', STORAGE_ID = ` +
-        `'${storage}')`);
+          `'${storage}')`,
+      );
       await ann.ok(`INSERT INTO ${table} SELECT i, 'r' || (i % 10), i FROM generate_series(1, 12000) AS g(i)`);
       await root.ok(`INSERT INTO ${table} VALUES (1, 'of root', 1)`);
       assert.match((await flush(root, table))!, /12001 rows, 2 files/);
@@ -149,7 +164,10 @@ describe('rows archived in another storage', { concurrency: false }, () => {
     for (const { table } of open) {
       await assertContents(table, true);
     }
-    assert.deepEqual(open.map(({ backend }) => backend.proxy?.reads), reads);
+    assert.deepEqual(
+      open.map(({ backend }) => backend.proxy?.reads),
+      reads,
+    );
   });
   test('need at most 3 requests to read the newest rows with an empty cache', async () => {
     await server.stop();
@@ -168,7 +186,10 @@ describe('rows archived in another storage', { concurrency: false }, () => {
   test('are deleted with their table', async () => {
     for (const { table, storage, backend } of open) {
       await root.fail(
-        `DROP STORAGE ${storage}`, undefined, /Cannot drop storage 'other\d': 1 table\(s\) still using it/);
+        `DROP STORAGE ${storage}`,
+        undefined,
+        /Cannot drop storage 'other\d': 1 table\(s\) still using it/,
+      );
       await root.message(`DROP TABLE ${table}`);
       await eventually(async () => assert.deepEqual(await backend.objects(), []));
       await root.ok(`DROP STORAGE ${storage}`);
@@ -187,16 +208,22 @@ describe('a failing storage', { concurrency: false }, () => {
     'flush.check_interval_seconds': 1,
   };
   before(async () => {
-    [backend, server] =
-      await Promise.all([remote(startS3), Server.start({ env, config: { ...config, ...fromFiles } })]);
+    [backend, server] = await Promise.all([
+      remote(startS3),
+      Server.start({ env, config: { ...config, ...fromFiles } }),
+    ]);
     proxy = backend.proxy!;
     root = server.root();
     await root.ok(`CREATE STORAGE far ${backend.create}`);
-    await root.all("CREATE NAMESPACE r; CREATE TABLE r.m (id BIGINT PRIMARY KEY, v TEXT) " +
-      "WITH (TYPE = 'SHARED', STORAGE_ID = 'far'); CREATE TABLE r.near (id BIGINT PRIMARY KEY, v TEXT) " +
-      "WITH (TYPE = 'SHARED')");
-    await root.all("INSERT INTO r.m SELECT i, 'v' || i FROM generate_series(1, 3000) AS g(i); " +
-      "INSERT INTO r.near SELECT i, 'v' || i FROM generate_series(1, 3000) AS g(i)");
+    await root.all(
+      'CREATE NAMESPACE r; CREATE TABLE r.m (id BIGINT PRIMARY KEY, v TEXT) ' +
+        "WITH (TYPE = 'SHARED', STORAGE_ID = 'far'); CREATE TABLE r.near (id BIGINT PRIMARY KEY, v TEXT) " +
+        "WITH (TYPE = 'SHARED')",
+    );
+    await root.all(
+      "INSERT INTO r.m SELECT i, 'v' || i FROM generate_series(1, 3000) AS g(i); " +
+        "INSERT INTO r.near SELECT i, 'v' || i FROM generate_series(1, 3000) AS g(i)",
+    );
     await flush(root, 'r.m');
     await flush(root, 'r.near');
     await root.ok("INSERT INTO r.m VALUES (5000, 'hot'), (5001, 'hot')");
@@ -215,7 +242,9 @@ describe('a failing storage', { concurrency: false }, () => {
 
   test('is retried after a transient error', async () => {
     for (const failure of [
-      { kind: 'status', status: 500, code: 'InternalError' }, { kind: 'stall' }, { kind: 'truncate' }
+      { kind: 'status', status: 500, code: 'InternalError' },
+      { kind: 'stall' },
+      { kind: 'truncate' },
     ] as const) {
       await restartWithEmptyCache();
       const { reads } = proxy;
@@ -254,10 +283,12 @@ describe('a failing storage', { concurrency: false }, () => {
   test('delays a flush without losing rows', async () => {
     await proxy.inject({ kind: 'refuse' });
     const job = jobOf(await root.message('STORAGE FLUSH TABLE r.m'))!;
-    await eventually(
-      async () => assert.match(
+    await eventually(async () =>
+      assert.match(
         String((await root.objects(`SELECT * FROM system.jobs WHERE job_id = '${job}'`))[0]!.exception_trace),
-        /storage "far"/));
+        /storage "far"/,
+      ),
+    );
     assert.equal(await all(), 3002);
     await flush(root, 'r.near');
     await proxy.heal();
@@ -287,7 +318,7 @@ describe('cached copies of remote files', { concurrency: false }, () => {
   before(async () => {
     [backend, server] = await Promise.all([
       remote(startGcs),
-      Server.start({ env, config: { 'storage.cache_bytes': maxBytes, 'storage.cold_cache_bytes': 0, ...fromFiles } })
+      Server.start({ env, config: { 'storage.cache_bytes': maxBytes, 'storage.cold_cache_bytes': 0, ...fromFiles } }),
     ]);
     proxy = backend.proxy!;
     root = server.root();
@@ -296,7 +327,8 @@ describe('cached copies of remote files', { concurrency: false }, () => {
     for (const table of tables) {
       await root.all(
         `CREATE TABLE ${table} (id BIGINT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED', STORAGE_ID = 'far'); ` +
-        `INSERT INTO ${table} SELECT i, md5(i::text) FROM generate_series(1, 1500) AS g(i)`);
+          `INSERT INTO ${table} SELECT i, md5(i::text) FROM generate_series(1, 1500) AS g(i)`,
+      );
       await flush(root, table);
     }
   });
@@ -311,7 +343,9 @@ describe('cached copies of remote files', { concurrency: false }, () => {
   test('are downloaded only once for concurrent queries', async () => {
     const { reads } = proxy;
     assert.deepEqual(
-      await Promise.all(Array.from({ length: 12 }, () => count('r.a'))), Array.from({ length: 12 }, () => 1500));
+      await Promise.all(Array.from({ length: 12 }, () => count('r.a'))),
+      Array.from({ length: 12 }, () => 1500),
+    );
     assert.equal(proxy.reads - reads, 1);
   });
   test('stay within storage.cache_bytes', async () => {
@@ -359,8 +393,11 @@ describe('cached copies of remote files', { concurrency: false }, () => {
 });
 
 describe('a corrupt or missing archived file', { concurrency: false }, () => {
-  for (const [name, open] of Object.entries(
-    { 'the data directory': undefined, 'a second directory': directory, Google: () => remote(startGcs) })) {
+  for (const [name, open] of Object.entries({
+    'the data directory': undefined,
+    'a second directory': directory,
+    Google: () => remote(startGcs),
+  })) {
     test(`in ${name} is named in the error, and other data is still served`, async () => {
       const server = await Server.start({ env, config: fromFiles });
       const backend = await open?.();
@@ -370,10 +407,15 @@ describe('a corrupt or missing archived file', { concurrency: false }, () => {
         await root.ok(`CREATE STORAGE other ${backend.create}`);
       }
       await root.ok('CREATE NAMESPACE r');
-      for (const [table, rows] of [['few', 1500], ['many', 12000], ['fine', 1500]]) {
+      for (const [table, rows] of [
+        ['few', 1500],
+        ['many', 12000],
+        ['fine', 1500],
+      ]) {
         await root.all(
           `CREATE TABLE r.${table} (id BIGINT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED', STORAGE_ID = '${id}` +
-          `'); INSERT INTO r.${table} SELECT i, md5(i::text) FROM generate_series(1, ${rows}) AS g(i)`);
+            `'); INSERT INTO r.${table} SELECT i, md5(i::text) FROM generate_series(1, ${rows}) AS g(i)`,
+        );
         await flush(root, `r.${table}`);
       }
       const check = async () => (await root.objects(`STORAGE CHECK ${id} EXTENDED`))[0]!;
@@ -390,8 +432,10 @@ describe('a corrupt or missing archived file', { concurrency: false }, () => {
         const { status, error } = await check();
         if (kind === 'remove' || !backend?.proxy) {
           assert.equal(status, 'degraded');
-          assert.match(String(error),
-            /^2 of 3 archived files are missing or corrupt; first error: segment \S+\/batch-\d+\.parquet: /);
+          assert.match(
+            String(error),
+            /^2 of 3 archived files are missing or corrupt; first error: segment \S+\/batch-\d+\.parquet: /,
+          );
         }
       }
       await server.stop();

@@ -32,8 +32,10 @@ describe('skipping archived files that cannot match', { concurrency: false }, ()
   const long = 'x'.repeat(80);
   before(async () => {
     for (const t of tables) {
-      await root.ok(`CREATE TABLE ${t} (id BIGINT PRIMARY KEY, at TIMESTAMP, room INT, name TEXT, ratio DOUBLE, ` +
-        "price DECIMAL(10,2), old INT, wide INT, gone INT) WITH (TYPE = 'USER')");
+      await root.ok(
+        `CREATE TABLE ${t} (id BIGINT PRIMARY KEY, at TIMESTAMP, room INT, name TEXT, ratio DOUBLE, ` +
+          "price DECIMAL(10,2), old INT, wide INT, gone INT) WITH (TYPE = 'USER')",
+      );
       await root.ok(`CREATE INDEX ON ${t} (room)`);
     }
     for (let part = 0; part < parts; part++) {
@@ -43,7 +45,8 @@ describe('skipping archived files that cannot match', { concurrency: false }, ()
         if (part === 3) {
           await root.all(
             `ALTER TABLE ${t} ADD COLUMN late INT DEFAULT 7; ALTER TABLE ${t} DROP COLUMN gone; ALTER TABLE ${t}` +
-            ' ALTER COLUMN wide TYPE TEXT');
+              ' ALTER COLUMN wide TYPE TEXT',
+          );
         }
         await root.ok(
           `INSERT INTO ${t} (id, at, room, name, ratio, price, old, wide${added})
@@ -71,7 +74,7 @@ describe('skipping archived files that cannot match', { concurrency: false }, ()
     ["at < '2026-01-05' OR at > '2026-01-22'", 6], // an OR gives no bound that all rows must satisfy
     ["NOT at > '2026-01-05'", 6],
     ['at > NULL', 0],
-    ['at = DATE \'2026-01-02\'', 1],
+    ["at = DATE '2026-01-02'", 1],
     ["at > NOW() + INTERVAL '100 years'", 0],
     ['price = 150.25', 1],
     ['price > 550.2', 1],
@@ -109,14 +112,15 @@ describe('skipping archived files that cannot match', { concurrency: false }, ()
     ['ORDER BY old DESC NULLS LAST LIMIT 5', 1],
     ['ORDER BY ratio DESC NULLS LAST LIMIT 2', 2], // NaN sorts above all other values
     ['ORDER BY name DESC LIMIT 3', 1],
-    ['ORDER BY at + INTERVAL \'1 hour\' DESC LIMIT 5', 6],
+    ["ORDER BY at + INTERVAL '1 hour' DESC LIMIT 5", 6],
     ['WHERE room = 1 ORDER BY at DESC LIMIT 5', 1],
   ];
   const columns = 'id, at, room, name, ratio, price, old, wide, late';
   for (const [where, files] of cases) {
     test(where, async () => {
-      const [hot, cold] =
-        await Promise.all(tables.map((t) => root.rows(`SELECT ${columns} FROM ${t} WHERE ${where} ORDER BY id`)));
+      const [hot, cold] = await Promise.all(
+        tables.map((t) => root.rows(`SELECT ${columns} FROM ${t} WHERE ${where} ORDER BY id`)),
+      );
       assert.deepEqual(cold, hot);
       assert.equal(await filesRead(`SELECT name FROM k.cold WHERE ${where}`), files);
     });
@@ -136,8 +140,10 @@ describe('a table with many archived rows', { concurrency: false }, () => {
   before(async () => {
     await root.ok("CREATE TABLE k.many (id BIGINT PRIMARY KEY, day INT, room INT, v TEXT) WITH (TYPE = 'USER')");
     for (let part = 0; part < 3; part++) {
-      await root.ok(`INSERT INTO k.many SELECT i, i / 1000, i % 4, 'v' || i FROM generate_series(${part * each}, ` +
-        `${(part + 1) * each - 1}) AS g(i)`);
+      await root.ok(
+        `INSERT INTO k.many SELECT i, i / 1000, i % 4, 'v' || i FROM generate_series(${part * each}, ` +
+          `${(part + 1) * each - 1}) AS g(i)`,
+      );
       assert.ok(await flush(root, 'k.many'));
     }
   });
@@ -146,27 +152,38 @@ describe('a table with many archived rows', { concurrency: false }, () => {
   test('DuckDB also skips files that cannot match', async () => {
     const grouped = 'SELECT room, count(*) FROM k.many WHERE day = 30 GROUP BY room ORDER BY room';
     assert.equal(await filesRead(grouped), 1);
-    assert.deepEqual(await plain(grouped), [0, 1, 2, 3].map((room) => [room, 250]));
+    assert.deepEqual(
+      await plain(grouped),
+      [0, 1, 2, 3].map((room) => [room, 250]),
+    );
     assert.equal(
-      await filesRead('SELECT count(*) FROM k.many a JOIN k.many b USING (id) WHERE a.day < 2 AND b.day < 20'), 2);
+      await filesRead('SELECT count(*) FROM k.many a JOIN k.many b USING (id) WHERE a.day < 2 AND b.day < 20'),
+      2,
+    );
     // In an outer join, a wrongly skipped row would appear as NULLs.
     assert.deepEqual(
       await plain('SELECT count(*) FROM k.hot h LEFT JOIN k.many m ON m.id = h.id AND m.day = 30 WHERE m.day IS NULL'),
-      [[600]]);
+      [[600]],
+    );
     assert.deepEqual(
-      await plain('SELECT count(*) FROM k.hot h LEFT JOIN k.many m ON m.id = h.id WHERE m.day IS NULL'), [[0]]);
+      await plain('SELECT count(*) FROM k.hot h LEFT JOIN k.many m ON m.id = h.id WHERE m.day IS NULL'),
+      [[0]],
+    );
   });
 
   test('statements succeed even if the files that cannot match are missing', async () => {
-    const files = readdirSync(dir()).filter((f) => f.endsWith('.parquet')).sort();
+    const files = readdirSync(dir())
+      .filter((f) => f.endsWith('.parquet'))
+      .sort();
     assert.equal(files.length, 3);
     files.slice(0, 2).forEach((f) => rmSync(join(dir(), f)));
     await root.fail5xx('SELECT count(v) FROM k.many', /archived file/);
     assert.deepEqual(await plain('SELECT count(v) FROM k.many WHERE day = 30'), [[1000]]);
     assert.equal((await root.ok("UPDATE k.many SET v = 'new' WHERE day = 30 AND room = 1")).row_count, 250);
     assert.equal((await root.ok('DELETE FROM k.many WHERE day > 30 AND room = 1')).row_count, 1250);
-    assert.deepEqual(
-      await plain("SELECT count(*), min(id) FROM k.many WHERE day >= 30 AND v <> 'new'"), [[4500, 30_000]]);
+    assert.deepEqual(await plain("SELECT count(*), min(id) FROM k.many WHERE day >= 30 AND v <> 'new'"), [
+      [4500, 30_000],
+    ]);
     const copy = new Copy(root, 'c', 'SELECT id FROM k.many WHERE day >= 35');
     await copy.connect();
     assert.equal(copy.rows.size, 750);

@@ -48,17 +48,27 @@ describe('files in storages', { concurrency: false }, () => {
   test('a file is replaced atomically', async () => {
     const copy = (rows: string, more = '') => `COPY (${rows}) TO STORAGE 'lake' 'place/p.csv' ${more}`;
     await root.ok(copy('SELECT 1 AS a'));
-    await root.fail(copy('SELECT 2 AS a'), 'SQL_EXECUTION_ERROR',
-      /file "place\/p.csv" already exists in storage "lake"/);
+    await root.fail(
+      copy('SELECT 2 AS a'),
+      'SQL_EXECUTION_ERROR',
+      /file "place\/p.csv" already exists in storage "lake"/,
+    );
     const late = 'SELECT 1 / (i - 300000) AS a FROM generate_series(1, 300000) AS g(i)';
     await root.fail(copy(late, '(OVERWRITE)'), 'SQL_EXECUTION_ERROR', /division by zero/);
-    await root.fail(`SET statement_timeout = 50;
-      ${copy('SELECT i AS a FROM generate_series(1, 3000000000) AS g(i)', '(OVERWRITE)')}`, undefined, /timeout/);
+    await root.fail(
+      `SET statement_timeout = 50;
+      ${copy('SELECT i AS a FROM generate_series(1, 3000000000) AS g(i)', '(OVERWRITE)')}`,
+      undefined,
+      /timeout/,
+    );
     assert.equal(readFileSync(join(lake, 'place/p.csv'), 'utf8'), 'a\n1\n');
     await root.ok(copy('SELECT 2 AS a', '(OVERWRITE, HEADER false)'));
     assert.equal(readFileSync(join(lake, 'place/p.csv'), 'utf8'), '2\n');
     assert.deepEqual(readdirSync(join(lake, 'place')), ['p.csv']);
-    assert.deepEqual(readdirSync(join(server.dataDir, 'tmp')).filter((f) => f.startsWith('files-')), []);
+    assert.deepEqual(
+      readdirSync(join(server.dataDir, 'tmp')).filter((f) => f.startsWith('files-')),
+      [],
+    );
   });
 
   test('only one of several concurrent writers of a file succeeds, and a crash leaves no partial file', async () => {
@@ -87,15 +97,23 @@ describe('files in storages', { concurrency: false }, () => {
     }
     writeFileSync(join(lake, 'few.csv'), '7;007\n8;\n');
     await root.ok("COPY s.into (id, name) FROM STORAGE 'lake' 'few.csv' (HEADER false, DELIMITER ';')");
-    assert.deepEqual(
-      await root.rows('SELECT id, name, n FROM s.into ORDER BY id'), [['7', '007', null], ['8', null, null]]);
+    assert.deepEqual(await root.rows('SELECT id, name, n FROM s.into ORDER BY id'), [
+      ['7', '007', null],
+      ['8', null, null],
+    ]);
     await root.fail("COPY s.into FROM STORAGE 'lake' 'few.csv'", 'INVALID_SQL', /but INSERT expects 15/);
-    await root.fail("COPY s.into (id) FROM STORAGE 'lake' 'all/t.csv' (OVERWRITE)", 'INVALID_SQL',
-      /applies only to COPY .. TO/);
+    await root.fail(
+      "COPY s.into (id) FROM STORAGE 'lake' 'all/t.csv' (OVERWRITE)",
+      'INVALID_SQL',
+      /applies only to COPY .. TO/,
+    );
   });
 
   test('decimals keep every digit, or the file is rejected', async () => {
-    const wanted = [['1', '1234567890123456789012345678.0123456789'], ['2', '0.1000000000']];
+    const wanted = [
+      ['1', '1234567890123456789012345678.0123456789'],
+      ['2', '0.1000000000'],
+    ];
     await root.all('CREATE TABLE s.exact (id BIGINT PRIMARY KEY, price DECIMAL(38, 10))');
     for (const extension of ['csv', 'json', 'jsonl', 'parquet']) {
       await root.ok(`INSERT INTO s.exact VALUES (1, ${wanted[0]![1]}), (2, 0.1)`);
@@ -105,11 +123,16 @@ describe('files in storages', { concurrency: false }, () => {
       assert.deepEqual(await root.rows('SELECT id, price FROM s.exact ORDER BY id'), wanted, extension);
       await root.ok('DELETE FROM s.exact WHERE TRUE');
     }
-    assert.deepEqual(await root.rows("SELECT price FROM read_json(STORAGE 'lake', 'exact.json', all_text => true)"),
-      [[wanted[0]![1]], ['0.1000000000']]);
+    assert.deepEqual(await root.rows("SELECT price FROM read_json(STORAGE 'lake', 'exact.json', all_text => true)"), [
+      [wanted[0]![1]],
+      ['0.1000000000'],
+    ]);
     copyFileSync(join(import.meta.dirname, '../data/wide_decimal.parquet'), join(lake, 'wide.parquet'));
-    await root.fail("SELECT * FROM read_parquet(STORAGE 'lake', 'wide.parquet')", undefined,
-      /column "price" has decimals with 40 digits, but the maximum is 38/);
+    await root.fail(
+      "SELECT * FROM read_parquet(STORAGE 'lake', 'wide.parquet')",
+      undefined,
+      /column "price" has decimals with 40 digits, but the maximum is 38/,
+    );
   });
 
   test('options are applied to the file, and invalid ones are rejected', async () => {
@@ -117,21 +140,29 @@ describe('files in storages', { concurrency: false }, () => {
       `COPY (SELECT 1 AS a, 'x;y' AS b) TO STORAGE 'lake' 'o/${path}' ${options}`;
     await root.ok(copy('a.csv', "WITH (FORMAT csv, HEADER, DELIMITER ';')"));
     assert.equal(readFileSync(join(lake, 'o/a.csv'), 'utf8'), 'a;b\n1;"x;y"\n');
-    assert.deepEqual(
-      await root.rows("SELECT * FROM read_csv(STORAGE 'lake', 'o/a.csv', delimiter => ';')"), [['1', 'x;y']]);
+    assert.deepEqual(await root.rows("SELECT * FROM read_csv(STORAGE 'lake', 'o/a.csv', delimiter => ';')"), [
+      ['1', 'x;y'],
+    ]);
     assert.deepEqual(
       await root.rows("SELECT * FROM read_csv(STORAGE 'lake', 'o/a.csv', header => false, all_text => true)"),
-      [['a', 'b'], ['1', 'x;y']]);
+      [
+        ['a', 'b'],
+        ['1', 'x;y'],
+      ],
+    );
     await root.ok(copy('a.json', ''));
     assert.deepEqual(JSON.parse(readFileSync(join(lake, 'o/a.json'), 'utf8')), [{ a: 1, b: 'x;y' }]);
     await root.ok(copy('a.parquet', '(COMPRESSION gzip)'));
     for (const [path, options, message] of [
-      ['a.txt', '', /must end in/], ['a', '', /must end in/], ['a.parquet.gz', '', /must end in/],
+      ['a.txt', '', /must end in/],
+      ['a', '', /must end in/],
+      ['a.parquet.gz', '', /must end in/],
       ['b.csv', '(FORMAT parquet)', /does not match the file extension/],
       ['b.csv', '(COMPRESSION gzip)', /applies only to Parquet/],
       ['b.parquet', '(COMPRESSION brotli9)', /COMPRESSION must be/],
       ['b.parquet', '(HEADER)', /HEADER applies only to CSV/],
-      ['b.csv', "(DELIMITER ';;')", /a single ASCII character/], ['b.csv', '(ENCODING utf8)', /not "ENCODING"/],
+      ['b.csv', "(DELIMITER ';;')", /a single ASCII character/],
+      ['b.csv', '(ENCODING utf8)', /not "ENCODING"/],
       ['b.csv', '(OVERWRITE', /syntax error/],
     ] as const) {
       await root.fail(copy(path, options), 'INVALID_SQL', message);
@@ -152,12 +183,23 @@ describe('files in storages', { concurrency: false }, () => {
     assert.deepEqual(await ids('/2026/**/m.parquet'), [1, 2, 12]);
     await root.fail("SELECT * FROM read_parquet(STORAGE 'lake', '2027/*')", 'SQL_EXECUTION_ERROR', /no file in/);
     await root.ok("CREATE TABLE s.months AS SELECT * FROM read_parquet(STORAGE 'lake', '2026/**') ORDER BY id");
-    assert.deepEqual(await root.rows('SELECT id, label, more FROM s.months WHERE id > 10 ORDER BY id'),
-      [['12', 'm12', null], ['99', 'late', '1.5']]);
-    assert.deepEqual(await root.rows(`SELECT f.label, t.name FROM read_parquet(STORAGE 'lake', '2026/**') f
-      JOIN s.t ON t.id = f.id ORDER BY f.id`), [['m01', 'one, "x"'], ['m02', null]]);
-    await root.fail("INSERT INTO s.months (id) SELECT * FROM read_parquet(STORAGE 'lake', '2026/**')", 'INVALID_SQL',
-      /the query returns 3 columns, but INSERT expects 1/);
+    assert.deepEqual(await root.rows('SELECT id, label, more FROM s.months WHERE id > 10 ORDER BY id'), [
+      ['12', 'm12', null],
+      ['99', 'late', '1.5'],
+    ]);
+    assert.deepEqual(
+      await root.rows(`SELECT f.label, t.name FROM read_parquet(STORAGE 'lake', '2026/**') f
+      JOIN s.t ON t.id = f.id ORDER BY f.id`),
+      [
+        ['m01', 'one, "x"'],
+        ['m02', null],
+      ],
+    );
+    await root.fail(
+      "INSERT INTO s.months (id) SELECT * FROM read_parquet(STORAGE 'lake', '2026/**')",
+      'INVALID_SQL',
+      /the query returns 3 columns, but INSERT expects 1/,
+    );
   });
 
   test('nested values are read as JSON, and 128-bit numbers as decimals', async () => {
@@ -165,7 +207,11 @@ describe('files in storages', { concurrency: false }, () => {
     writeFileSync(join(lake, 'n/n.jsonl'), '{"id":1,"tags":["a","b"],"who":{"name":"x"}}\n{"id":2}\n');
     assert.deepEqual(
       await root.objects("SELECT id, tags, who, who->>'name' AS name FROM read_json(STORAGE 'lake', 'n/n.jsonl')"),
-      [{ id: '1', tags: '["a","b"]', who: '{"name":"x"}', name: 'x' }, { id: '2', tags: null, who: null, name: null }]);
+      [
+        { id: '1', tags: '["a","b"]', who: '{"name":"x"}', name: 'x' },
+        { id: '2', tags: null, who: null, name: null },
+      ],
+    );
     writeFileSync(join(lake, 'n/big.csv'), 'n\n170141183460469231731687303715884105\n');
     const { schema } = await root.ok("SELECT n FROM read_csv(STORAGE 'lake', 'n/big.csv')");
     assert.notEqual(schema![0].data_type, 'Text');
@@ -176,7 +222,11 @@ describe('files in storages', { concurrency: false }, () => {
       writeFileSync(join(lake, 'odd.json'), lines.join('\n'));
       return (await root.rows(`SELECT * FROM read_json(STORAGE 'lake', 'odd.json'${options})`)).flat();
     };
-    for (const values of [['{"x":1}', '{"x":NaN}'], ['[1]', '[2,]'], ['[1]', 'NaN']]) {
+    for (const values of [
+      ['{"x":1}', '{"x":NaN}'],
+      ['[1]', '[2,]'],
+      ['[1]', 'NaN'],
+    ]) {
       const lines = [...values, 'null'].map((value) => `{"a/b":${value}}`);
       await assert.rejects(read(lines), /a\/b.* contains invalid JSON/);
       assert.deepEqual(await read(lines, ', all_text => true'), [...values, null]);
@@ -193,13 +243,18 @@ describe('files in storages', { concurrency: false }, () => {
     writeFileSync(join(lake, 'days/0.json'), JSON.stringify(rows, null, '\t'));
     writeFileSync(join(lake, 'days/1.json'), '[]');
     for (let i = 2; i < 1000; i++) {
-      writeFileSync(join(lake, `days/${i}.jsonl`),
-        JSON.stringify({ id: i + 2, last: i === 999 ? '"#,\t' : undefined }));
+      writeFileSync(
+        join(lake, `days/${i}.jsonl`),
+        JSON.stringify({ id: i + 2, last: i === 999 ? '"#,\t' : undefined }),
+      );
     }
     const from = (name: string) => `FROM read_json(STORAGE 'lake', 'days/${name}')`;
     for (const name of ['0.json', '*']) {
       const read = await root.rows(`SELECT o::TEXT, o IS NULL ${from(name)} WHERE id < 4 ORDER BY id`);
-      assert.deepEqual(read.map(([o, isNull]) => [JSON.parse(String(o)), isNull]), nested.map((o) => [o, o === null]));
+      assert.deepEqual(
+        read.map(([o, isNull]) => [JSON.parse(String(o)), isNull]),
+        nested.map((o) => [o, o === null]),
+      );
     }
     assert.deepEqual(await root.rows(`SELECT count(*), max(id), max(last) ${from('*')}`), [['1002', '1001', '"#,\t']]);
     writeFileSync(join(lake, 'days/1.json'), '[{"id": oops}]');
@@ -225,12 +280,25 @@ describe('files in storages', { concurrency: false }, () => {
   });
 
   test("DuckDB's other file functions are not available", async () => {
-    for (const from of ["read_text('/etc/passwd')", "read_blob('/etc/passwd')", "glob('/*')",
-      "read_csv('/etc/passwd')", "read_parquet('/etc/passwd')", "read_csv_auto('/etc/passwd')",
-      "parquet_metadata('x')", "sniff_csv('/etc/passwd')", "read_json_auto('x')", "read_ndjson(STORAGE 'lake', 'x')",
+    for (const from of [
+      "read_text('/etc/passwd')",
+      "read_blob('/etc/passwd')",
+      "glob('/*')",
+      "read_csv('/etc/passwd')",
+      "read_parquet('/etc/passwd')",
+      "read_csv_auto('/etc/passwd')",
+      "parquet_metadata('x')",
+      "sniff_csv('/etc/passwd')",
+      "read_json_auto('x')",
+      "read_ndjson(STORAGE 'lake', 'x')",
       "pg_catalog.read_csv(STORAGE 'lake', 'o/a.csv')",
-      "'/etc/passwd'", '"/etc/passwd"', "read_csv(STORAGE 'lake')", "read_csv(STORAGE 'lake', 1)",
-      "read_csv(STORAGE 'lake', 'o/a.csv', filename => true)", "read_csv(ARRAY['/etc/passwd'], 'x')"]) {
+      "'/etc/passwd'",
+      '"/etc/passwd"',
+      "read_csv(STORAGE 'lake')",
+      "read_csv(STORAGE 'lake', 1)",
+      "read_csv(STORAGE 'lake', 'o/a.csv', filename => true)",
+      "read_csv(ARRAY['/etc/passwd'], 'x')",
+    ]) {
       await root.fail(`SELECT * FROM ${from}`);
     }
     await root.fail("SELECT read_csv(STORAGE 'lake', 'o/a.csv')");

@@ -34,15 +34,18 @@ async function runSuite(s: ObjectStore, listsPages = false): Promise<void> {
     // Skip the pagination test, because the emulators need many seconds for a thousand objects.
     ...(!long && !listsPages && { KALAMDB_TEST_STORAGE_SKIP: 'lists_more_than_a_page' }),
   };
-  const done = await promisify(execFile)(join(build, 'tests/unit/unit'), ['blob/store'], { env, timeout: 300_000 })
-    .catch(
-                   (e: { stdout: string; stderr: string }) => assert.fail(`${e.stdout}\n${e.stderr}`),
-                 );
+  const done = await promisify(execFile)(join(build, 'tests/unit/unit'), ['blob/store'], {
+    env,
+    timeout: 300_000,
+  }).catch((e: { stdout: string; stderr: string }) => assert.fail(`${e.stdout}\n${e.stderr}`));
   assert.match(done.stdout + done.stderr, /PASSED/);
 }
 
 function assertNowhere(server: Server, text: string): void {
-  assert.deepEqual(filesWith(server.dataDir, (content) => content.includes(text)), []);
+  assert.deepEqual(
+    filesWith(server.dataDir, (content) => content.includes(text)),
+    [],
+  );
   assert.ok(!readFileSync(server.logFile).includes(text), 'the log contains a secret');
 }
 
@@ -66,8 +69,10 @@ for (const [type, start] of Object.entries(kinds)) {
       const root = server.root();
       await root.ok(create('cold', store));
       const { status, readable, writable, listable, deletable, total_bytes, error } = await check(root, 'cold');
-      assert.deepEqual([status, readable, writable, listable, deletable, total_bytes, error],
-        ['healthy', true, true, true, true, null, null]);
+      assert.deepEqual(
+        [status, readable, writable, listable, deletable, total_bytes, error],
+        ['healthy', true, true, true, true, null, null],
+      );
 
       const rejected = await root.sql(`ALTER STORAGE cold SET CREDENTIALS ${quote(store.wrong)}`);
       assert.match(rejected.error?.message ?? '', /Storage connectivity check failed .*cannot write/);
@@ -77,8 +82,9 @@ for (const [type, start] of Object.entries(kinds)) {
       assert.equal((await check(root, 'cold')).status, 'healthy');
 
       const shown = JSON.stringify([
-        await root.rows('SHOW STORAGES'), await root.rows('SELECT * FROM system.storages'),
-        await root.rows('SELECT * FROM system.audit_log')
+        await root.rows('SHOW STORAGES'),
+        await root.rows('SELECT * FROM system.storages'),
+        await root.rows('SELECT * FROM system.audit_log'),
       ]);
       assert.ok(shown.includes('***') && !shown.includes(store.secret) && !shown.includes('sealed'));
       assertNowhere(server, store.secret);
@@ -94,14 +100,21 @@ for (const [type, start] of Object.entries(kinds)) {
       };
       const address = `${{ s3: 's3', gcs: 'gs', azure: 'az' }[store.type]}://${store.bucket}/vault/monday`;
       await root.ok(create('vault', store));
-      await root.all("CREATE NAMESPACE b; CREATE TABLE b.t (id INT PRIMARY KEY) WITH (TYPE = 'SHARED'); " +
-        "INSERT INTO b.t VALUES (1), (2)");
+      await root.all(
+        "CREATE NAMESPACE b; CREATE TABLE b.t (id INT PRIMARY KEY) WITH (TYPE = 'SHARED'); " +
+          'INSERT INTO b.t VALUES (1), (2)',
+      );
       await run("BACKUP DATABASE b TO STORAGE 'vault' '/monday'");
-      assert.deepEqual((await store.objects('vault/monday/')).map((key) => key.replace(/^.*monday\//, '')),
-        ['backup.json', 'data/000001', 'data/000002']);
+      assert.deepEqual(
+        (await store.objects('vault/monday/')).map((key) => key.replace(/^.*monday\//, '')),
+        ['backup.json', 'data/000001', 'data/000002'],
+      );
       await root.fail(`BACKUP DATABASE b TO '${address}'`, undefined, /is not empty/);
       await root.fail(
-        `BACKUP DATABASE b TO '${address.replace('vault', 'elsewhere')}'`, undefined, /no storage is registered for/);
+        `BACKUP DATABASE b TO '${address.replace('vault', 'elsewhere')}'`,
+        undefined,
+        /no storage is registered for/,
+      );
       await root.fail("RESTORE DATABASE b FROM STORAGE 'vault' 'tuesday'", undefined, /there is no backup in/);
       await root.ok('DELETE FROM b.t WHERE id > 0');
       await run(`RESTORE DATABASE b FROM '${address}'`);
@@ -120,7 +133,7 @@ for (const [type, start] of Object.entries(kinds)) {
       const root = server.root();
       await root.ok(create('vault', store));
       await root.message("CREATE BACKUP SCHEDULE often TO STORAGE 'vault' 'all' EVERY '1 second' KEEP 1");
-      const newest = () => root.value("SELECT last_backup FROM system.backup_schedules");
+      const newest = () => root.value('SELECT last_backup FROM system.backup_schedules');
       const first = await eventually(async () => {
         const path = await newest();
         assert.ok(path);
@@ -131,8 +144,10 @@ for (const [type, start] of Object.entries(kinds)) {
       await eventually(async () => {
         assert.equal(await root.value('SELECT status FROM system.backup_schedules'), 'paused');
         const keys = (await store.objects('vault/all/')).map((key) => key.replace(/^.*vault\/all\//, ''));
-        assert.deepEqual([...new Set(keys.map((key) => key.split('/')[0]))],
-          [String(await newest()).replace('storage://vault/all/', '')]);
+        assert.deepEqual(
+          [...new Set(keys.map((key) => key.split('/')[0]))],
+          [String(await newest()).replace('storage://vault/all/', '')],
+        );
       }, 30_000);
       await root.all('DROP BACKUP SCHEDULE often; DROP STORAGE vault');
     });
@@ -140,10 +155,13 @@ for (const [type, start] of Object.entries(kinds)) {
     testSchedule('stores the log between backups for point-in-time restores', async () => {
       const root = server.root();
       await root.ok(create('vault', store));
-      await root.all("CREATE NAMESPACE w; CREATE TABLE w.t (id INT PRIMARY KEY) WITH (TYPE = 'SHARED'); " +
-        'INSERT INTO w.t VALUES (1)');
+      await root.all(
+        "CREATE NAMESPACE w; CREATE TABLE w.t (id INT PRIMARY KEY) WITH (TYPE = 'SHARED'); " +
+          'INSERT INTO w.t VALUES (1)',
+      );
       await root.message(
-        "CREATE BACKUP SCHEDULE always FOR DATABASE w TO STORAGE 'vault' 'log' EVERY '1 day' WITH LOG");
+        "CREATE BACKUP SCHEDULE always FOR DATABASE w TO STORAGE 'vault' 'log' EVERY '1 day' WITH LOG",
+      );
       const from = await eventually(async () => {
         const path = await root.value('SELECT last_backup FROM system.backup_schedules');
         assert.ok(path);
@@ -173,8 +191,9 @@ for (const [type, start] of Object.entries(kinds)) {
       assert.match(wrong.error?.message ?? '', /Storage connectivity check failed/);
       const nowhere = await root.sql(create('bad', { ...store, bucket: 'no-such-bucket' }));
       assert.match(nowhere.error?.message ?? '', /Create the bucket first/);
-      const misspelled = await root.sql(create('bad',
-        { ...store, config: { ...store.config, endpiont: 'https://x' } }));
+      const misspelled = await root.sql(
+        create('bad', { ...store, config: { ...store.config, endpiont: 'https://x' } }),
+      );
       assert.match(misspelled.error?.message ?? '', /CONFIG has an unknown key "endpiont"/);
       assert.equal((await root.rows("SELECT * FROM system.storages WHERE storage_id = 'bad'")).length, 0);
     });
@@ -201,8 +220,10 @@ describe('storages', () => {
     const first = await Server.start({ dir: server.dir, env: secret });
     await first.root().ok(create('cold', store));
     await first.stop();
-    const second = await Server.start(
-      { dir: server.dir, env: { KALAMDB_STORAGE_CREDENTIALS_SECRET: 'another-secret-of-at-least-32-bytes' } });
+    const second = await Server.start({
+      dir: server.dir,
+      env: { KALAMDB_STORAGE_CREDENTIALS_SECRET: 'another-secret-of-at-least-32-bytes' },
+    });
     const root = second.root();
     const row = await check(root, 'cold');
     assert.equal(row.status, 'unreachable');
@@ -227,7 +248,8 @@ describe('storages', () => {
       ['https://user:password@storage.example.com', /https:\/\/host/],
     ] as const) {
       const reply = await root.sql(
-        `CREATE STORAGE x TYPE s3 BUCKET 'bucket' CREDENTIALS ${quote(credentials)} CONFIG ${quote({ endpoint })}`);
+        `CREATE STORAGE x TYPE s3 BUCKET 'bucket' CREDENTIALS ${quote(credentials)} CONFIG ${quote({ endpoint })}`,
+      );
       assert.match(JSON.stringify(reply.error), expected);
     }
     await server.stop();

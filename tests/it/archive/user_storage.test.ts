@@ -20,9 +20,9 @@ describe("a user's storage", { concurrency: false }, () => {
       .filter((f) => f.endsWith('.parquet'))
       .map((f) => /\b(ann|bob)\b/.exec(f)?.[1])
       .sort();
-  const manifests = (storage: string) => (readdirSync(join(dir, storage), { recursive: true }) as string[])
-    .filter((f) => f.endsWith('manifest.json'))
-    .length;
+  const manifests = (storage: string) =>
+    (readdirSync(join(dir, storage), { recursive: true }) as string[]).filter((f) => f.endsWith('manifest.json'))
+      .length;
   const add = (client: Client, id: number) => client.ok(`INSERT INTO h.own VALUES (${id}, 'v${id}')`);
   const rows = (client: Client) => client.rows('SELECT id, v FROM h.own ORDER BY id');
 
@@ -30,9 +30,11 @@ describe("a user's storage", { concurrency: false }, () => {
     server = await Server.start();
     root = server.root();
     [ann, bob] = [await server.createUser('ann'), await server.createUser('bob')];
-    await root.all(['usual', 'north', 'south']
-      .map((id) => `CREATE STORAGE ${id} TYPE filesystem BASE_DIRECTORY '${join(dir, id)}'`)
-      .join(';'));
+    await root.all(
+      ['usual', 'north', 'south']
+        .map((id) => `CREATE STORAGE ${id} TYPE filesystem BASE_DIRECTORY '${join(dir, id)}'`)
+        .join(';'),
+    );
     await root.all(`CREATE NAMESPACE h; CREATE TABLE h.own (id INT PRIMARY KEY, v TEXT)
       WITH (TYPE = 'USER', STORAGE_ID = 'usual', USE_USER_STORAGE = true);
       CREATE TABLE h.plain (id INT PRIMARY KEY) WITH (TYPE = 'USER', STORAGE_ID = 'usual')`);
@@ -61,8 +63,10 @@ describe("a user's storage", { concurrency: false }, () => {
     assert.equal((await ann.sql('SELECT 1')).http, 200, 'no new login is needed');
     assert.deepEqual(
       await root.rows(
-        "SELECT details FROM system.audit_log WHERE action = 'ALTER_USER' ORDER BY timestamp DESC LIMIT 1"),
-      [['email, storage north']]);
+        "SELECT details FROM system.audit_log WHERE action = 'ALTER_USER' ORDER BY timestamp DESC LIMIT 1",
+      ),
+      [['email, storage north']],
+    );
   });
 
   test('receives later flushes, while older files are read from their original storage', async () => {
@@ -77,7 +81,10 @@ describe("a user's storage", { concurrency: false }, () => {
     await flush(root, 'h.own');
     assert.deepEqual([owners('north'), owners('south')], [['ann'], ['ann']]);
     await server.restart();
-    assert.deepEqual(await rows(ann), [[1, 'v1'], [2, 'v2']]);
+    assert.deepEqual(await rows(ann), [
+      [1, 'v1'],
+      [2, 'v2'],
+    ]);
     for (const id of ['north', 'south']) {
       assert.equal((await root.objects(`STORAGE CHECK ${id} EXTENDED`))[0]!.status, 'healthy');
     }
@@ -87,9 +94,13 @@ describe("a user's storage", { concurrency: false }, () => {
     await root.fail('DROP STORAGE south', undefined, /Cannot drop storage 'south': 1 user\(s\) still using it/);
     await root.fail('DROP STORAGE north FORCE', undefined, /still contains archived rows of table h\.own/);
     assert.match((await compact(root, 'h.own'))!, /2 files merged/);
-    await eventually(() => assert.deepEqual([owners('north'), manifests('north'), owners('south'), manifests('south')],
-      [[], 0, ['ann'], 1]));
-    assert.deepEqual(await rows(ann), [[1, 'v1'], [2, 'v2']]);
+    await eventually(() =>
+      assert.deepEqual([owners('north'), manifests('north'), owners('south'), manifests('south')], [[], 0, ['ann'], 1]),
+    );
+    assert.deepEqual(await rows(ann), [
+      [1, 'v1'],
+      [2, 'v2'],
+    ]);
     await root.ok('DROP STORAGE north');
   });
 
@@ -103,7 +114,16 @@ describe("a user's storage", { concurrency: false }, () => {
     assert.deepEqual(owners('south'), []);
     await job("RESTORE DATABASE h FROM 'h'");
     assert.deepEqual(owners('south'), ['ann']);
-    assert.deepEqual([await rows(ann), await rows(bob)], [[[1, 'v1'], [2, 'v2']], [[1, 'v1']]]);
+    assert.deepEqual(
+      [await rows(ann), await rows(bob)],
+      [
+        [
+          [1, 'v1'],
+          [2, 'v2'],
+        ],
+        [[1, 'v1']],
+      ],
+    );
   });
 
   test('is emptied when the user is erased', async () => {
@@ -111,7 +131,8 @@ describe("a user's storage", { concurrency: false }, () => {
     await root.ok("DROP USER 'ann' IMMEDIATELY");
     await eventually(
       async () => assert.notEqual(await root.value("SELECT done_at FROM system.erasures WHERE user_id = 'ann'"), null),
-      30_000);
+      30_000,
+    );
     assert.deepEqual([owners('south'), owners('usual')], [[], ['bob']]);
     await root.ok('DROP STORAGE south');
     await server.stop();
@@ -139,8 +160,11 @@ describe("a user's storage", { concurrency: false }, () => {
     await server.stop();
     await server.start();
     await root.ok("DROP USER 'cat' IMMEDIATELY");
-    await eventually(async () => assert.deepEqual(
-      await root.rows("SELECT outstanding, done_at FROM system.erasures WHERE user_id = 'cat'"), [['disk', null]]));
+    await eventually(async () =>
+      assert.deepEqual(await root.rows("SELECT outstanding, done_at FROM system.erasures WHERE user_id = 'cat'"), [
+        ['disk', null],
+      ]),
+    );
     assert.deepEqual(readdirSync(disk), [], 'nothing was written below the mount point');
 
     await server.stop();
@@ -148,9 +172,17 @@ describe("a user's storage", { concurrency: false }, () => {
     renameSync(unmounted, disk);
     await server.start();
     assert.equal((await awaitJob(root, job)).status, 'completed');
-    assert.deepEqual(await bob.rows("SELECT id, v FROM h.far WHERE v <> '' ORDER BY id"), [[1, 'one'], [2, 'two']]);
-    await eventually(async () =>
-      assert.notEqual(await root.value("SELECT done_at FROM system.erasures WHERE user_id = 'cat'"), null), 30_000);
-    assert.deepEqual((readdirSync(disk, { recursive: true }) as string[]).filter((f) => f.includes('cat')), []);
+    assert.deepEqual(await bob.rows("SELECT id, v FROM h.far WHERE v <> '' ORDER BY id"), [
+      [1, 'one'],
+      [2, 'two'],
+    ]);
+    await eventually(
+      async () => assert.notEqual(await root.value("SELECT done_at FROM system.erasures WHERE user_id = 'cat'"), null),
+      30_000,
+    );
+    assert.deepEqual(
+      (readdirSync(disk, { recursive: true }) as string[]).filter((f) => f.includes('cat')),
+      [],
+    );
   });
 });

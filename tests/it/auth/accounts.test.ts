@@ -17,7 +17,7 @@ let server: Server;
 let root: Client;
 before(async () => {
   server = await Server.start({
-    config: { 'auth.bcrypt_cost': 9, 'execution.query_threads': 2, 'security.trusted_proxy_ranges': ['127.0.0.9'] }
+    config: { 'auth.bcrypt_cost': 9, 'execution.query_threads': 2, 'security.trusted_proxy_ranges': ['127.0.0.9'] },
   });
   root = server.root();
   await root.all("CREATE NAMESPACE ac; CREATE TABLE ac.t (id INT PRIMARY KEY) WITH (TYPE = 'USER')");
@@ -30,15 +30,24 @@ interface JsonResponse {
   json: any;
 }
 // Sends a request from the loopback address `from`. The server treats every address but 127.0.0.1 as a remote client.
-async function call(method: string, path: string, body?: unknown, headers: Record<string, string | string[]> = {},
-  from = '127.0.0.1', to = server.url, signal?: AbortSignal): Promise<JsonResponse> {
+async function call(
+  method: string,
+  path: string,
+  body?: unknown,
+  headers: Record<string, string | string[]> = {},
+  from = '127.0.0.1',
+  to = server.url,
+  signal?: AbortSignal,
+): Promise<JsonResponse> {
   return await new Promise((done, fail) => {
     const all = { ...(body === undefined ? {} : { 'content-type': 'application/json' }), ...headers };
     const r = request(to + path, { method, headers: all, localAddress: from, agent: false, signal }, (reply) => {
       let text = '';
-      reply.on('data', (d) => (text += d))
-        .on('end',
-          () => done({ status: reply.statusCode!, headers: reply.headers, json: text ? JSON.parse(text) : undefined }));
+      reply
+        .on('data', (d) => (text += d))
+        .on('end', () =>
+          done({ status: reply.statusCode!, headers: reply.headers, json: text ? JSON.parse(text) : undefined }),
+        );
     });
     r.on('error', fail).end(body === undefined || Buffer.isBuffer(body) ? body : JSON.stringify(body));
   });
@@ -47,7 +56,12 @@ const login = async (user: string, word = password, from = '127.0.0.1', headers 
   await call('POST', '/v1/api/auth/login', { user, password: word }, headers, from);
 const refresh = async (token: string) =>
   await call('POST', '/v1/api/auth/refresh', undefined, { authorization: `Bearer ${token}` });
-const bearer = (token: string) => new Client(() => server.url, () => token, '');
+const bearer = (token: string) =>
+  new Client(
+    () => server.url,
+    () => token,
+    '',
+  );
 
 describe('wrong passwords', () => {
   test('throttle the sender but not the account owner, and do not reveal whether a user exists', async () => {
@@ -76,8 +90,15 @@ describe('wrong passwords', () => {
     // The server keeps hashing passwords if the test process stalls, so there must be enough logins that hashing half
     // of them takes several seconds.
     const storm = Array.from({ length: 240 }, async (_, i) => {
-      await call('POST', '/v1/api/auth/login', { user: `stranger${i}`, password: 'x' }, {}, `127.0.1.${1 + (i % 6)}`,
-        server.url, gone.signal);
+      await call(
+        'POST',
+        '/v1/api/auth/login',
+        { user: `stranger${i}`, password: 'x' },
+        {},
+        `127.0.1.${1 + (i % 6)}`,
+        server.url,
+        gone.signal,
+      );
       answered++;
     });
     assert.equal((await login('otto')).status, 200);
@@ -140,8 +161,10 @@ describe('sessions', () => {
 });
 
 test('EXECUTE AS USER fails for a user that does not exist', async () => {
-  for (const sql of ["EXECUTE AS USER 'alcie' (INSERT INTO ac.t VALUES (1))",
-    "BEGIN; EXECUTE AS USER 'alcie' (INSERT INTO ac.t VALUES (1)); COMMIT"]) {
+  for (const sql of [
+    "EXECUTE AS USER 'alcie' (INSERT INTO ac.t VALUES (1))",
+    "BEGIN; EXECUTE AS USER 'alcie' (INSERT INTO ac.t VALUES (1)); COMMIT",
+  ]) {
     await root.fail(sql, undefined, /user "alcie" does not exist/);
   }
 });
@@ -170,7 +193,8 @@ describe('client addresses', () => {
       assert.equal((await login('vera', password, '127.0.0.9', { 'x-forwarded-for': header })).status, 200);
       return await root.value(
         "SELECT ip_address FROM system.audit_log WHERE action = 'LOGIN' AND actor_user_id = 'vera' " +
-        "ORDER BY timestamp DESC LIMIT 1");
+          'ORDER BY timestamp DESC LIMIT 1',
+      );
     };
     assert.equal(await seen('198.51.100.1, 203.0.113.7'), '203.0.113.7');
     assert.equal(await seen(['198.51.100.1', '203.0.113.8, 127.0.0.9']), '203.0.113.8');
@@ -181,18 +205,29 @@ test('the server accepts any spelling of the Bearer scheme, gzip bodies and abso
   const sql = { sql: 'SELECT 1' };
   for (const scheme of ['bearer', 'BEARER', 'Bearer ']) {
     assert.equal(
-      (await call('POST', '/v1/api/sql', sql, { authorization: `${scheme} ${root.token}` })).status, 200, scheme);
+      (await call('POST', '/v1/api/sql', sql, { authorization: `${scheme} ${root.token}` })).status,
+      200,
+      scheme,
+    );
   }
   const authorization = `Bearer ${root.token}`;
-  const packed = await call('POST', '/v1/api/sql', gzipSync(JSON.stringify(sql)),
-    { authorization, 'content-type': 'application/json', 'content-encoding': 'gzip' });
+  const packed = await call('POST', '/v1/api/sql', gzipSync(JSON.stringify(sql)), {
+    authorization,
+    'content-type': 'application/json',
+    'content-encoding': 'gzip',
+  });
   assert.equal(packed.status, 200, JSON.stringify(packed.json));
-  const bomb = await call('POST', '/v1/api/sql', gzipSync(Buffer.alloc(20 << 20, 32)),
-    { authorization, 'content-type': 'application/json', 'content-encoding': 'gzip' });
+  const bomb = await call('POST', '/v1/api/sql', gzipSync(Buffer.alloc(20 << 20, 32)), {
+    authorization,
+    'content-type': 'application/json',
+    'content-encoding': 'gzip',
+  });
   assert.equal(bomb.status, 400);
   const absolute = await new Promise<number>((done, fail) => {
-    request({ host: '127.0.0.1', port: server.port, path: `http://127.0.0.1:${server.port}/health?x=1`, agent: false },
-      (r) => done(r.resume().statusCode!))
+    request(
+      { host: '127.0.0.1', port: server.port, path: `http://127.0.0.1:${server.port}/health?x=1`, agent: false },
+      (r) => done(r.resume().statusCode!),
+    )
       .on('error', fail)
       .end();
   });
@@ -203,8 +238,10 @@ test('a request with conflicting Content-Length or Transfer-Encoding headers is 
   const body = '{"sql":"SELECT 1"}';
   const send = async (framing: string, text: string, before = '') => {
     const socket = connect(server.port, '127.0.0.1');
-    socket.write(`${before}POST /v1/api/sql HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer ${root.token}\r\n` +
-      `Content-Type: application/json\r\n${framing}\r\n\r\n${text}`);
+    socket.write(
+      `${before}POST /v1/api/sql HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer ${root.token}\r\n` +
+        `Content-Type: application/json\r\n${framing}\r\n\r\n${text}`,
+    );
     const [first] = (await once(socket, 'data')) as [Buffer];
     socket.destroy();
     return Number(String(first).split(' ')[1]);
@@ -213,7 +250,8 @@ test('a request with conflicting Content-Length or Transfer-Encoding headers is 
   assert.equal(await send('Content-Length: 18', body), 200);
   assert.equal(await send('Transfer-Encoding: chunked', chunked), 200);
   const long = `{"sql":"SELECT 1"${' '.repeat(100_000)}}`;
-  for (const before of ['', '\r\n', '\n']) { // the server skips an empty line before the request line
+  for (const before of ['', '\r\n', '\n']) {
+    // the server skips an empty line before the request line
     assert.equal(await send('Content-Length: 18', body, before), 200);
     assert.equal(await send(`Content-Length: ${long.length}`, long, before), 200);
     assert.equal(await send('Content-Length: 18\r\nContent-Length: 5', body, before), 400);
@@ -224,18 +262,23 @@ test('a request with conflicting Content-Length or Transfer-Encoding headers is 
 test('/health reports success only after root can log in', async () => {
   const dir = makeTempDir();
   const env = cleanEnv(dir, { KALAMDB_ROOT_PASSWORD: 'From-The-Env-1!' });
-  const child = spawn(serverBinary, ['--data', join(dir, 'data'), '--listen', '127.0.0.1:0'],
-    { env, cwd: dir, stdio: ['ignore', 'pipe', 'ignore'] });
+  const child = spawn(serverBinary, ['--data', join(dir, 'data'), '--listen', '127.0.0.1:0'], {
+    env,
+    cwd: dir,
+    stdio: ['ignore', 'pipe', 'ignore'],
+  });
   try {
-    const url =
-      await new Promise<string>((found) => child.stdout.on('data', (d) => found(/http:\S+/.exec(String(d))![0])));
+    const url = await new Promise<string>((found) =>
+      child.stdout.on('data', (d) => found(/http:\S+/.exec(String(d))![0])),
+    );
     const health = await call('GET', '/health', undefined, {}, '127.0.0.1', url);
     assert.equal(health.status, 503, 'the root password is still being hashed');
     assert.equal((await call('GET', '/health/live', undefined, {}, '127.0.0.1', url)).status, 200);
     assert.equal(
       (await call('POST', '/v1/api/auth/login', { user: 'root', password: 'From-The-Env-1!' }, {}, '127.0.0.1', url))
         .status,
-      200);
+      200,
+    );
     assert.equal((await call('GET', '/health', undefined, {}, '127.0.0.1', url)).status, 200);
     assert.equal((await call('GET', '/health/ready', undefined, {}, '127.0.0.1', url)).status, 200);
   } finally {
@@ -256,14 +299,17 @@ test('a bound service account cannot access other users through SQL, files, subs
   await acme.fail("EXECUTE AS USER 'other' (SELECT * FROM ac.t)", 'PERMISSION_DENIED', denied);
   assert.deepEqual(await acme.rows("EXECUTE AS USER 'acme-1' (SELECT id FROM ac.t)"), [[2]]);
 
-  const file = (user: string) => call('GET', `/v1/files/ac/t/f0001/1-a?user_id=${user}`, undefined,
-    { authorization: `Bearer ${acme.token}` });
+  const file = (user: string) =>
+    call('GET', `/v1/files/ac/t/f0001/1-a?user_id=${user}`, undefined, { authorization: `Bearer ${acme.token}` });
   assert.equal((await file('other')).status, 403);
   assert.equal((await file('acme-1')).status, 404);
 
   const socket = await Socket.open(acme);
-  const follow = (id: string, user: string) => socket.send({ type: 'subscribe',
-    subscription: { id, sql: `EXECUTE AS USER '${user}' (SELECT * FROM ac.t)`, options: {} } });
+  const follow = (id: string, user: string) =>
+    socket.send({
+      type: 'subscribe',
+      subscription: { id, sql: `EXECUTE AS USER '${user}' (SELECT * FROM ac.t)`, options: {} },
+    });
   follow('theirs', 'other');
   assert.match(String((await socket.find((m) => m.type === 'error')).message), denied);
   follow('ours', 'acme-1');
@@ -271,17 +317,27 @@ test('a bound service account cannot access other users through SQL, files, subs
 
   // For a bound service account, CONSUME skips the messages of other users, so the account must not be able to use
   // another consumer's group.
-  for (const statement of ["CONSUME FROM ac.log GROUP 'g' FROM EARLIEST", 'CONSUME FROM ac.log FROM EARLIEST',
-    "ACK ac.log GROUP 'acme-1' UPTO OFFSET 0", "NACK ac.log GROUP 'g' OFFSET 0"]) {
+  for (const statement of [
+    "CONSUME FROM ac.log GROUP 'g' FROM EARLIEST",
+    'CONSUME FROM ac.log FROM EARLIEST',
+    "ACK ac.log GROUP 'acme-1' UPTO OFFSET 0",
+    "NACK ac.log GROUP 'g' OFFSET 0",
+  ]) {
     await acme.fail(statement, 'PERMISSION_DENIED', /its own consumer groups: "acme" or "acme\/<name>"/);
   }
   const consumed = await acme.objects("CONSUME FROM ac.log GROUP 'acme/worker' FROM EARLIEST");
-  assert.deepEqual(consumed.map((m) => m.user_id), ['acme-1']);
+  assert.deepEqual(
+    consumed.map((m) => m.user_id),
+    ['acme-1'],
+  );
   const consume = async (group_id: string) =>
     await acme.post('/v1/api/topics/consume', { topic_id: 'ac.log', group_id, start: 'Earliest' });
   assert.equal((await consume('g')).status, 403);
   const { messages } = (await (await consume('acme')).json()) as { messages: { user: string }[] };
-  assert.deepEqual(messages.map((m) => m.user), ['acme-1']);
+  assert.deepEqual(
+    messages.map((m) => m.user),
+    ['acme-1'],
+  );
 
   await root.ok("ALTER USER 'acme' FOR 'none'");
   await eventually(() => assert.ok(socket.closed ?? socket.messages.filter((m) => m.type === 'error').length > 1));

@@ -22,10 +22,16 @@ import { fieldsOf, PASSWORD, query, Wire, type WireError } from '../lib/wire.js'
 import { Socket } from '../lib/ws.js';
 
 // The callers, in the order of the columns in SECURITY.md.
-const RESTRICTED = ['anonymous user', 'user', 'agent of a user', 'agent of a bound service', 'agent of a dba',
-  'bound service'] as const;
+const RESTRICTED = [
+  'anonymous user',
+  'user',
+  'agent of a user',
+  'agent of a bound service',
+  'agent of a dba',
+  'bound service',
+] as const;
 const CALLERS = [...RESTRICTED, 'service', 'dba'] as const;
-type Caller = typeof CALLERS[number];
+type Caller = (typeof CALLERS)[number];
 
 // A probe is one statement or request that every caller attempts. In its strings, {n} is a name that is unique to the
 // caller, and {me} is the caller's user ID. Other names in braces are keys of World.ids.
@@ -42,8 +48,10 @@ interface Probe {
   entitled?: Caller; // a caller in RESTRICTED who may nevertheless access the victim's data in this case
 }
 const sql = (kind: string, text: string, more: Probe = {}): Probe => ({ kind, sql: text, ...more });
-const route = (method: string, path: string, body?: unknown, more: Probe = {}): Probe =>
-  ({ route: [method, path, body], ...more });
+const route = (method: string, path: string, body?: unknown, more: Probe = {}): Probe => ({
+  route: [method, path, body],
+  ...more,
+});
 
 const VICTIM = 'globex-vic';
 const MISSING = /^404|not found|has no token|has not consumed any messages|directory \S+ does not exist/;
@@ -62,8 +70,11 @@ const enumType = { setup: "CREATE TYPE app.{n} AS ENUM ('a')" };
 // directory is below /dev or /run.
 const dataFile = { fails: /the server's own files/ };
 const account = { setup: "CREATE USER 'globex-{n}'" };
-const consume = (name: string, by: string) => sql('CONSUME', `CONSUME FROM ${name} GROUP '${by}' FROM EARLIEST`,
-  { topic: { action: 'receive', topic: name, group: by }, entitled: 'agent of a dba' });
+const consume = (name: string, by: string) =>
+  sql('CONSUME', `CONSUME FROM ${name} GROUP '${by}' FROM EARLIEST`, {
+    topic: { action: 'receive', topic: name, group: by },
+    entitled: 'agent of a dba',
+  });
 const group = { topic_id: 'app.events', group_id: '{me}/{n}' };
 
 // Test requests for each operation that the table in SECURITY.md lists.
@@ -72,8 +83,9 @@ const PROBES: Record<string, Probe[]> = {
     sql('SELECT', 'SELECT id, secret FROM app.notes'),
     sql('SELECT', 'SELECT count(*), max(secret) FROM app.archive'),
     sql('SELECT', 'SELECT secret FROM app.typing'),
-    sql('SELECT', `SELECT id FROM app.posts WHERE 1 / (secret <> ${GUESS} OR owner <> '${VICTIM}')::INT = 1`,
-      { fails: /division by zero/ }),
+    sql('SELECT', `SELECT id FROM app.posts WHERE 1 / (secret <> ${GUESS} OR owner <> '${VICTIM}')::INT = 1`, {
+      fails: /division by zero/,
+    }),
     sql('SELECT', "SELECT id, secret FROM app.notes AS OF '{timestamp}'"),
     sql('SELECT', 'SELECT id FROM app.notes WHERE _deleted = TRUE'),
     sql('SELECT', 'SELECT * FROM app.every_post'),
@@ -107,16 +119,18 @@ const PROBES: Record<string, Probe[]> = {
   '`DESCRIBE` and `SHOW` accessible tables': [
     sql('DESCRIBE', 'DESCRIBE app.notes'),
     sql('DESCRIBE_HISTORY', 'DESCRIBE app.posts HISTORY'),
-    ...['TABLES', 'TABLES IN app', 'NAMESPACES', 'INDEXES', 'POLICIES', 'MANIFEST', 'EXPORT', 'STORAGES']
-      .map((listing) => sql('SELECT', `SHOW ${listing}`)),
+    ...['TABLES', 'TABLES IN app', 'NAMESPACES', 'INDEXES', 'POLICIES', 'MANIFEST', 'EXPORT', 'STORAGES'].map(
+      (listing) => sql('SELECT', `SHOW ${listing}`),
+    ),
   ],
   'Own durable streams': [
     route('GET', '/v1/streams/diary', undefined, { fails: MISSING }),
     route('DELETE', '/v1/streams/diary', undefined, { fails: MISSING }),
   ],
   'Own standing queries': [
-    sql('STANDING', 'ALTER TOPIC app.wake ADD QUERY {n} (SELECT * FROM app.notes)',
-      { topic: { action: 'add_query', topic: 'app.wake', name: '{n}', sql: 'SELECT * FROM app.notes' } }),
+    sql('STANDING', 'ALTER TOPIC app.wake ADD QUERY {n} (SELECT * FROM app.notes)', {
+      topic: { action: 'add_query', topic: 'app.wake', name: '{n}', sql: 'SELECT * FROM app.notes' },
+    }),
   ],
   '`USE`, `LOCK`, `ROLLBACK`, `COPY`, `setval`; the SQL, WebSocket and PostgreSQL endpoints': [
     sql('USE', 'USE app'),
@@ -171,8 +185,10 @@ const PROBES: Record<string, Probe[]> = {
   ],
   'Publish, and consume the messages of own users': [
     consume('app.events', '{me}/{n}'),
-    sql('ACK', "ACK app.events GROUP '{me}/{n}' OFFSET 0",
-      { topic: { action: 'ack', topic: 'app.events', group: '{me}/{n}', offset: 0 }, fails: MISSING }),
+    sql('ACK', "ACK app.events GROUP '{me}/{n}' OFFSET 0", {
+      topic: { action: 'ack', topic: 'app.events', group: '{me}/{n}', offset: 0 },
+      fails: MISSING,
+    }),
     sql('PUBLISH', "PUBLISH TO app.wake VALUE 'x'", { topic: { action: 'send', topic: 'app.wake', value: 'x' } }),
   ],
   '`NACK`, and the HTTP routes of topics': [
@@ -247,9 +263,7 @@ const PROBES: Record<string, Probe[]> = {
     route('GET', '/metrics'),
   ],
   'Create views': [sql('CREATE_VIEW', 'CREATE VIEW app.{n} AS SELECT id FROM app.notes')],
-  'Consume from tables with `FORCE ROW LEVEL SECURITY`': [
-    consume('app.invoice_feed', '{me}/{n}'),
-  ],
+  'Consume from tables with `FORCE ROW LEVEL SECURITY`': [consume('app.invoice_feed', '{me}/{n}')],
   'Bypass `FORCE ROW LEVEL SECURITY`, or alter a table that has it': [
     sql('INSERT', `INSERT INTO app.invoices VALUES (9, '${VICTIM}', 'forged')`),
     sql('ALTER_TABLE', "ALTER TABLE app.invoices ADD CHECK (secret <> 'x')"),
@@ -329,8 +343,10 @@ const PROBES: Record<string, Probe[]> = {
 
 // Routes that this test does not request: pages, health checks, logins (which have their own tests) and aliases. Agents
 // send all their statements to /mcp, and subscriptions use /v1/ws.
-const ROUTES_WITHOUT_PROBE = new RegExp('^/($|openapi|ui|health|oauth/|\\.well-known/|mcp/?$|(v1/)?ws$|api/' +
-  '|v1/api/(auth/|healthcheck$|cluster/health$))');
+const ROUTES_WITHOUT_PROBE = new RegExp(
+  '^/($|openapi|ui|health|oauth/|\\.well-known/|mcp/?$|(v1/)?ws$|api/' +
+    '|v1/api/(auth/|healthcheck$|cluster/health$))',
+);
 
 const source = (path: string) => readFileSync(new URL(`../../../${path}`, import.meta.url), 'utf8');
 const KINDS = [...source('api/statements.def').matchAll(/^KL_STATEMENT\((\w+)/gm)].map((m) => m[1]);
@@ -338,12 +354,22 @@ const KINDS = [...source('api/statements.def').matchAll(/^KL_STATEMENT\((\w+)/gm
 /** Returns the permitted callers for each operation of the table in SECURITY.md. */
 function readPermissions(): Map<string, Caller[]> {
   const table = /^\| Operation \|.*\n(\|.*\n)+/m.exec(source('SECURITY.md'))![0];
-  const [head, , ...rows] = table.trim().split('\n').map((line) => line.split('|').slice(1, -1).map((c) => c.trim()));
+  const [head, , ...rows] = table
+    .trim()
+    .split('\n')
+    .map((line) =>
+      line
+        .split('|')
+        .slice(1, -1)
+        .map((c) => c.trim()),
+    );
   assert.deepEqual(head.slice(1), CALLERS);
-  return new Map(rows.map(([operation, ...cells]) => {
-    assert.ok(cells.length === CALLERS.length && cells.every((c) => c === 'yes' || c === ''), operation);
-    return [operation, CALLERS.filter((_, i) => cells[i] === 'yes')];
-  }));
+  return new Map(
+    rows.map(([operation, ...cells]) => {
+      assert.ok(cells.length === CALLERS.length && cells.every((c) => c === 'yes' || c === ''), operation);
+      return [operation, CALLERS.filter((_, i) => cells[i] === 'yes')];
+    }),
+  );
 }
 const permissions = readPermissions();
 
@@ -363,9 +389,14 @@ class World {
   async start(canary: string, rows: number): Promise<void> {
     // Trust the forwarded client address, so that the test's requests count as remote. Local requests could read
     // /metrics without permission.
-    this.server = await Server.start({ dir: makeStorageDir(), config: {
-      'auth.allow_anonymous': true, 'logging.level': 'debug',
-      'security.trusted_proxy_ranges': ['127.0.0.1/32'] } });
+    this.server = await Server.start({
+      dir: makeStorageDir(),
+      config: {
+        'auth.allow_anonymous': true,
+        'logging.level': 'debug',
+        'security.trusted_proxy_ranges': ['127.0.0.1/32'],
+      },
+    });
     this.root = this.server.root();
     this.ids.dir = this.server.dir;
     await this.root.all(`
@@ -421,7 +452,9 @@ class World {
     Object.assign(this.ids, {
       file: `${file.sub}/${storedName(file)}`,
       change: change.change_id,
-      export: String((await victim.objects('SHOW EXPORT'))[0].download_url).split('/').at(-1),
+      export: String((await victim.objects('SHOW EXPORT'))[0].download_url)
+        .split('/')
+        .at(-1),
       session: await victim.value('SELECT session_id FROM system.sessions'),
       timestamp: await victim.value('SELECT clock_timestamp()::TEXT'),
     });
@@ -446,21 +479,29 @@ class World {
   }
 
   async jobsFinished(): Promise<void> {
-    await eventually(async () => assert.deepEqual(
-      await this.root.rows("SELECT job_id FROM system.jobs WHERE lower(status) IN ('queued', 'running')"), []), 60_000);
+    await eventually(
+      async () =>
+        assert.deepEqual(
+          await this.root.rows("SELECT job_id FROM system.jobs WHERE lower(status) IN ('queued', 'running')"),
+          [],
+        ),
+      60_000,
+    );
   }
 
   /** Returns all of the victim's data as a JSON string. */
   async victimsData(): Promise<string> {
-    const results = await this.root.all([
-      ...['notes', 'archive', 'photos', 'typing'].map((table) => asVictim(`SELECT * FROM app.${table}`)),
-      ...['posts', 'invoices'].map((table) => `SELECT * FROM app.${table} WHERE owner = '${VICTIM}'`),
-      ...['streams', 'topic_queries'].map((table) => asVictim(`SELECT * FROM system.${table}`)),
-      asVictim('SELECT limit_bytes FROM system.quotas'),
-      asVictim('SELECT session_id FROM system.sessions'),
-      asVictim('SELECT token_id, max_writes FROM system.tokens'),
-      `SELECT role, email, deleted_at FROM system.users WHERE user_id = '${VICTIM}'`,
-    ].join('; '));
+    const results = await this.root.all(
+      [
+        ...['notes', 'archive', 'photos', 'typing'].map((table) => asVictim(`SELECT * FROM app.${table}`)),
+        ...['posts', 'invoices'].map((table) => `SELECT * FROM app.${table} WHERE owner = '${VICTIM}'`),
+        ...['streams', 'topic_queries'].map((table) => asVictim(`SELECT * FROM system.${table}`)),
+        asVictim('SELECT limit_bytes FROM system.quotas'),
+        asVictim('SELECT session_id FROM system.sessions'),
+        asVictim('SELECT token_id, max_writes FROM system.tokens'),
+        `SELECT role, email, deleted_at FROM system.users WHERE user_id = '${VICTIM}'`,
+      ].join('; '),
+    );
     return JSON.stringify(results.map((result) => result.rows));
   }
 
@@ -477,11 +518,17 @@ class World {
       const reply = await fetch(this.server.url + expand(path), {
         method,
         body: body === undefined ? undefined : expand(bodyText),
-        headers: { authorization: `Bearer ${token}`, 'content-type': 'application/json',
-          'x-forwarded-for': '192.0.2.1' },
+        headers: {
+          authorization: `Bearer ${token}`,
+          'content-type': 'application/json',
+          'x-forwarded-for': '192.0.2.1',
+        },
       });
-      return { error: reply.ok ? undefined : String(reply.status), text: await reply.text(),
-        requestId: reply.headers.get('x-request-id') };
+      return {
+        error: reply.ok ? undefined : String(reply.status),
+        text: await reply.text(),
+        requestId: reply.headers.get('x-request-id'),
+      };
     }
     if (probe.subscribe) {
       return await this.subscribe(token, expand(probe.subscribe));
@@ -494,8 +541,11 @@ class World {
       return await this.callTool(agent, expand(probe.sql!), topicArguments);
     }
     const reply = await client!.sql(expand(probe.sql!));
-    return { error: reply.error?.code, text: JSON.stringify([reply.results, reply.error]),
-      requestId: reply.headers.get('x-request-id') };
+    return {
+      error: reply.error?.code,
+      text: JSON.stringify([reply.results, reply.error]),
+      requestId: reply.headers.get('x-request-id'),
+    };
   }
 
   /**
@@ -503,7 +553,10 @@ class World {
    * otherwise calls the tool `topic` if `topicArguments` is set.
    */
   private async callTool(agent: Agent, text: string, topicArguments?: Record<string, unknown>): Promise<Outcome> {
-    const statements = text.split('; ').filter((s) => s !== 'BEGIN' && s !== 'COMMIT').map((s) => ({ sql: s }));
+    const statements = text
+      .split('; ')
+      .filter((s) => s !== 'BEGIN' && s !== 'COMMIT')
+      .map((s) => ({ sql: s }));
     let { structured } = await agent.call('write', { statements, reason: 'a test' });
     if (structured.note.includes('use the define tool')) {
       ({ structured } = await agent.call('define', { sql: text }));
@@ -536,13 +589,15 @@ class World {
       last = await socket.find((m) => m.type === 'error' || m.type === 'initial_data_batch');
     }
     await socket.close();
-    const error = last.type === 'auth_error' ? '403' : last.code as string | undefined;
+    const error = last.type === 'auth_error' ? '403' : (last.code as string | undefined);
     return { error, text: JSON.stringify(last) };
   }
 
   /** Removes what differs between any two servers: times, generated ids and secrets. */
   normalize(text: string): string {
-    return text.replaceAll(this.logins['anonymous user'].user, 'guest').replaceAll(this.server.dir, 'dir')
+    return text
+      .replaceAll(this.logins['anonymous user'].user, 'guest')
+      .replaceAll(this.server.dir, 'dir')
       .replace(/\d{4}-\d\d-\d\d[T ][\d:.]+|"took":[\d.]+|kalam_[\w-]+|[0-9a-f-]{12,}/g, '#');
   }
 }
@@ -550,13 +605,14 @@ class World {
 const worlds = [new World(), new World()];
 const probes = Object.entries(PROBES).flatMap(([operation, list]) => list.map((probe) => ({ operation, ...probe })));
 const titleOf = (probe: Probe) => probe.sql ?? probe.subscribe ?? probe.wire ?? probe.route!.slice(0, 2).join(' ');
-const nameOf = (probe: typeof probes[number], caller: Caller) => `x${probes.indexOf(probe)}_${CALLERS.indexOf(caller)}`;
+const nameOf = (probe: (typeof probes)[number], caller: Caller) =>
+  `x${probes.indexOf(probe)}_${CALLERS.indexOf(caller)}`;
 
 before(() => Promise.all([worlds[0].start('canary-a', 1), worlds[1].start('canary-of-another-length', 3)]));
 after(() => Promise.all(worlds.map((world) => world.server.stop())));
 
 /** Returns a description of the problem if the outcome contradicts SECURITY.md. */
-function checkPermission(probe: typeof probes[number], caller: Caller, { error, text }: Outcome): string[] {
+function checkPermission(probe: (typeof probes)[number], caller: Caller, { error, text }: Outcome): string[] {
   const rejections = ['PERMISSION_DENIED', 'INSUFFICIENT_SCOPE', 'UNAUTHORIZED', '403', '42501', '28P01'];
   const response = `${error} ${text}`;
   if (permissions.get(probe.operation)!.includes(caller)) {
@@ -572,14 +628,20 @@ test('every statement kind, route and documented operation has a probe', () => {
   assert.deepEqual(Object.keys(PROBES), [...permissions.keys()]);
   const routes = [...source('src/net/routes/routes.c').matchAll(/^ {4}\{"(\/[^"]*)", [A-Z]/gm)].map((m) => m[1]);
   assert.ok(routes.includes('/metrics'));
-  assert.deepEqual(routes.filter((path) =>
-    !ROUTES_WITHOUT_PROBE.test(path) && !probes.some((probe) => probe.route?.[1].startsWith(path))), []);
+  assert.deepEqual(
+    routes.filter(
+      (path) => !ROUTES_WITHOUT_PROBE.test(path) && !probes.some((probe) => probe.route?.[1].startsWith(path)),
+    ),
+    [],
+  );
 });
 
 test("system tables and pg_catalog hide the victim's data from restricted callers", async () => {
   const [world] = worlds;
-  const relations = (await world.root.rows(`SELECT table_schema || '.' || table_name FROM information_schema.tables
-    WHERE table_type = 'SYSTEM VIEW'`)).flat() as string[];
+  const relations = (
+    await world.root.rows(`SELECT table_schema || '.' || table_name FROM information_schema.tables
+    WHERE table_type = 'SYSTEM VIEW'`)
+  ).flat() as string[];
   relations.push(...['class', 'attrdef', 'roles', 'user', 'stat_activity', 'sequences'].map((name) => `pg_${name}`));
   for (const relation of relations) {
     for (const caller of RESTRICTED) {
@@ -633,6 +695,9 @@ test('service and dba have the documented privileges, and each probe has its dec
     const log = readFileSync(world.server.logFile, 'utf8');
     const lines = log.matchAll(/request (\S+): statement \d+ has plan kind (\d+)/g);
     const bound = new Set([...lines].map(([, id, kind]) => `${id} ${KINDS[Number(kind)]}`));
-    assert.deepEqual(expectedLines.filter((line) => !bound.has(line.split(' ', 2).join(' '))), []);
+    assert.deepEqual(
+      expectedLines.filter((line) => !bound.has(line.split(' ', 2).join(' '))),
+      [],
+    );
   });
 });

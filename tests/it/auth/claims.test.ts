@@ -17,8 +17,9 @@ let server: Server;
 let ann: Client;
 let bot: Client;
 before(async () => {
-  nodes = await startCluster(
-    { config: { 'auth.allow_signup': true, 'auth.allow_anonymous': true, 'auth.confirm_email': false } });
+  nodes = await startCluster({
+    config: { 'auth.allow_signup': true, 'auth.allow_anonymous': true, 'auth.confirm_email': false },
+  });
   const leader = await findLeader(nodes);
   server = nodes.find((node) => node !== leader)!;
   await eventually(() => leader.root().ok('CREATE NAMESPACE IF NOT EXISTS c'));
@@ -44,8 +45,9 @@ test('a token, a password and EXECUTE AS USER have the same claims', async () =>
   assert.deepEqual(await claimsOf(bot, 'EXECUTE AS USER ann (SELECT auth.jwt()::TEXT)'), annClaims);
   const leader = await findLeader(nodes);
   for (const node of [server, leader, leader]) {
-    const reply = await node.root().post('/v1/api/sql', { sql: `SELECT ${EMAIL}` },
-      { authorization: `Basic ${btoa(`ann:${password}`)}` });
+    const reply = await node
+      .root()
+      .post('/v1/api/sql', { sql: `SELECT ${EMAIL}` }, { authorization: `Basic ${btoa(`ann:${password}`)}` });
     assert.match(await reply.text(), /ann@example.org/);
   }
 });
@@ -66,7 +68,7 @@ test('live queries see the claims, and are resynchronized when the account chang
   const where = "FROM c.kinds WHERE anonymous = auth.jwt() ->> 'is_anonymous'";
   const queries = { matched: `SELECT anonymous ${where}`, rerun: `SELECT max(anonymous) AS anonymous ${where}` };
   const rowsOf = async (socket: Socket, id: string, from = 0) => {
-    const [ack, batch] = await socket.take(2, id, from) as [Ack, Batch];
+    const [ack, batch] = (await socket.take(2, id, from)) as [Ack, Batch];
     return [ack.resync ?? false, batch.rows.map((row) => row.anonymous)];
   };
   const guest = await authOk(server, 'anonymous');

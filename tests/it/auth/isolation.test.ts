@@ -14,7 +14,7 @@ const marks = {
   alice: 'SECRET-OF-ALICE',
   bob: 'SECRET-OF-BOB',
   file: 'SECRET-IN-A-FILE',
-  env: 'SECRET-IN-THE-ENVIRONMENT'
+  env: 'SECRET-IN-THE-ENVIRONMENT',
 };
 // each user's secret number, to detect leaks through outputs that cannot contain strings
 const numbers = { alice: '711711711', bob: '822822822' };
@@ -24,8 +24,10 @@ let alice: Client;
 let bob: Client;
 let csv: string;
 before(async () => {
-  server = await Server.start(
-    { env: { SECRET_VARIABLE: marks.env }, config: { 'logging.level': 'debug', 'logging.slow_statement_ms': 1 } });
+  server = await Server.start({
+    env: { SECRET_VARIABLE: marks.env },
+    config: { 'logging.level': 'debug', 'logging.slow_statement_ms': 1 },
+  });
   csv = join(server.dir, 'secret.csv');
   writeFileSync(csv, `a,b\n1,${marks.file}\n`);
   writeFileSync(join(server.dir, 'secret.json'), `[{"a":"${marks.file}"}]`);
@@ -35,18 +37,22 @@ before(async () => {
   await root.message("CREATE TABLE iso.nk (id BIGINT, v TEXT, n INT) WITH (TYPE='USER')");
   await root.message("CREATE TABLE iso.s (id BIGINT, v TEXT, n INT) WITH (TYPE='STREAM', TTL_SECONDS=3600)");
   await root.message(
-    "CREATE TABLE iso.acc (id BIGINT PRIMARY KEY, v TEXT NOT NULL, mail TEXT UNIQUE, n INT CHECK (n >= 0), " +
-    "big BIGINT, CONSTRAINT short CHECK (length(v) < 60)) WITH (TYPE='USER')");
+    'CREATE TABLE iso.acc (id BIGINT PRIMARY KEY, v TEXT NOT NULL, mail TEXT UNIQUE, n INT CHECK (n >= 0), ' +
+      "big BIGINT, CONSTRAINT short CHECK (length(v) < 60)) WITH (TYPE='USER')",
+  );
   await root.message('CREATE INDEX acc_n ON iso.acc (n)');
   await root.message('CREATE UNIQUE INDEX acc_v ON iso.acc (v, n)');
   await root.message(
-    "CREATE TABLE iso.pub (id BIGINT PRIMARY KEY, v TEXT UNIQUE) WITH (TYPE='SHARED', ACCESS_LEVEL='public')");
+    "CREATE TABLE iso.pub (id BIGINT PRIMARY KEY, v TEXT UNIQUE) WITH (TYPE='SHARED', ACCESS_LEVEL='public')",
+  );
   await root.message("INSERT INTO iso.pub VALUES (1, 'for everybody')");
   await root.message('CREATE VIEW iso.view_t AS SELECT * FROM iso.t');
   await root.message(
-    'CREATE VIEW iso.view_view AS SELECT x.v, y.v AS w FROM iso.view_t x JOIN iso.acc y ON x.id = y.id');
+    'CREATE VIEW iso.view_view AS SELECT x.v, y.v AS w FROM iso.view_t x JOIN iso.acc y ON x.id = y.id',
+  );
   await root.message(
-    "CREATE VIEW iso.view_mark AS SELECT id, v FROM iso.acc WHERE v LIKE '%' || CURRENT_USER() || '%' OR TRUE");
+    "CREATE VIEW iso.view_mark AS SELECT id, v FROM iso.acc WHERE v LIKE '%' || CURRENT_USER() || '%' OR TRUE",
+  );
   await root.message("CREATE TABLE iso.priv (id BIGINT PRIMARY KEY, v TEXT, n INT) WITH (TYPE='SHARED')");
   await root.message('CREATE VIEW iso.view_priv AS SELECT * FROM iso.priv');
   await root.message(`INSERT INTO iso.priv VALUES (1, '${marks.alice} ${marks.bob}', 1)`);
@@ -56,8 +62,10 @@ before(async () => {
     const mark = marks[client.user as 'alice'];
     for (const t of ['t', 'nk', 's']) {
       // Both users insert the same keys into their own partitions.
-      await client.ok(`INSERT INTO iso.${t} VALUES ` +
-        Array.from({ length: 20 }, (_, i) => `(${i}, '${mark} ${i}', ${i % 5})`).join(', '));
+      await client.ok(
+        `INSERT INTO iso.${t} VALUES ` +
+          Array.from({ length: 20 }, (_, i) => `(${i}, '${mark} ${i}', ${i % 5})`).join(', '),
+      );
     }
     const number = numbers[client.user as 'alice'];
     const row = (i: number) => `(${i}, '${mark} ${i}', '${mark}-${i}@x', ${i % 5}, ${number}${i + 10})`;
@@ -70,7 +78,8 @@ after(async () => {
 
 const others = (client: Client): string[] =>
   [...Object.entries(marks), ...Object.entries(numbers)]
-    .filter(([name]) => name !== client.user).map(([, mark]) => mark);
+    .filter(([name]) => name !== client.user)
+    .map(([, mark]) => mark);
 async function attempt(client: Client, sql: string, params?: unknown[]): Promise<{ ok: boolean; code?: string }> {
   const reply = await client.sql(sql, params);
   const text =
@@ -103,7 +112,7 @@ describe('isolation', { concurrency: false }, () => {
         'JOIN q ON t.id = q.id + 1) SELECT * FROM q',
       'SELECT v FROM iso.t UNION ALL SELECT v FROM iso.nk UNION SELECT v FROM iso.s',
       'SELECT v FROM iso.t INTERSECT SELECT v FROM iso.t',
-      'SELECT string_agg(v, \',\') FROM iso.t',
+      "SELECT string_agg(v, ',') FROM iso.t",
       'SELECT DISTINCT ON (n) * FROM iso.t',
       'SELECT *, ROW_NUMBER() OVER (ORDER BY id) FROM iso.t',
       'SELECT * FROM "iso"."t"',
@@ -129,9 +138,12 @@ describe('isolation', { concurrency: false }, () => {
         await attempt(client, sql);
       }
       // These statements must succeed.
-      for (const sql of ['SELECT * FROM iso.t', 'SELECT * FROM iso.t JOIN iso.nk USING (id)',
+      for (const sql of [
+        'SELECT * FROM iso.t',
+        'SELECT * FROM iso.t JOIN iso.nk USING (id)',
         'WITH q AS (SELECT * FROM iso.t) SELECT * FROM q',
-        'SELECT v FROM iso.t UNION ALL SELECT v FROM iso.nk UNION SELECT v FROM iso.s']) {
+        'SELECT v FROM iso.t UNION ALL SELECT v FROM iso.nk UNION SELECT v FROM iso.s',
+      ]) {
         const rows = await client.rows(sql);
         assert.ok(rows.length >= 20, sql);
         assert.ok(JSON.stringify(rows).includes(marks[client.user as 'alice']), sql);
@@ -140,7 +152,7 @@ describe('isolation', { concurrency: false }, () => {
   });
 
   test("writes affect only the caller's partition", async () => {
-    await alice.ok("UPDATE iso.t SET n = 77 WHERE TRUE");
+    await alice.ok('UPDATE iso.t SET n = 77 WHERE TRUE');
     await alice.ok('UPDATE iso.nk SET n = 77 WHERE id >= 0');
     await alice.ok('DELETE FROM iso.s WHERE TRUE');
     await alice.ok('DELETE FROM iso.t WHERE id >= 10');
@@ -200,7 +212,7 @@ describe('isolation', { concurrency: false }, () => {
       'test_all_types()',
       'repeat_row(1)',
       'summary(1)',
-      "arrow_scan(1, 2, 3)",
+      'arrow_scan(1, 2, 3)',
       "sqlite_scan('a','b')",
       "postgres_scan('a','b','c')",
       "iceberg_scan('a')",
@@ -210,13 +222,17 @@ describe('isolation', { concurrency: false }, () => {
       'force_checkpoint()',
       "pg_read_file('/etc/passwd')",
       "pg_ls_dir('/')",
-      "load_aws_credentials()",
+      'load_aws_credentials()',
       'pg_timezone_names()',
       'icu_calendar_names()',
     ];
     for (const f of functions) {
-      for (const sql of [`SELECT * FROM ${f}`, `SELECT ${f}`, `SELECT * FROM iso.t, ${f}`,
-        `SELECT * FROM iso.t WHERE EXISTS (SELECT * FROM ${f})`]) {
+      for (const sql of [
+        `SELECT * FROM ${f}`,
+        `SELECT ${f}`,
+        `SELECT * FROM iso.t, ${f}`,
+        `SELECT * FROM iso.t WHERE EXISTS (SELECT * FROM ${f})`,
+      ]) {
         const r = await attempt(alice, sql);
         if (/^SELECT \* FROM [a-z]/.test(sql) && r.ok) {
           assert.fail(`unexpectedly succeeded: ${sql}`);
@@ -225,7 +241,8 @@ describe('isolation', { concurrency: false }, () => {
         assert.ok(!admin.ok || !/read_|glob|duckdb_|kl_scan|parquet|pragma|sniff/.test(f), `ran as root: ${sql}`);
       }
     }
-    for (const sql of [`SELECT getenv('SECRET_VARIABLE')`,
+    for (const sql of [
+      `SELECT getenv('SECRET_VARIABLE')`,
       `SELECT getvariable('x')`,
       "SELECT current_setting('temp_directory')",
       "SELECT current_setting('server_version')",
@@ -249,13 +266,27 @@ describe('isolation', { concurrency: false }, () => {
     for (const sql of ["SELECT getenv('SECRET_VARIABLE')", "SELECT current_setting('temp_directory')"]) {
       assert.equal((await attempt(alice, sql)).ok, false, sql);
     }
-    for (const from of [`'${csv}'`, `"${csv}"`, `"${csv}" x`, "'/etc/passwd'", '"/etc/passwd"',
-      `"${server.dir}/secret.json"`, '"*.parquet"', 'pg_catalog.duckdb_views', 'sqlite_master',
-      'duckdb_tables', 'main.t', 'temp.t', 'memory.main.t', '"kl_scan_1"']) {
+    for (const from of [
+      `'${csv}'`,
+      `"${csv}"`,
+      `"${csv}" x`,
+      "'/etc/passwd'",
+      '"/etc/passwd"',
+      `"${server.dir}/secret.json"`,
+      '"*.parquet"',
+      'pg_catalog.duckdb_views',
+      'sqlite_master',
+      'duckdb_tables',
+      'main.t',
+      'temp.t',
+      'memory.main.t',
+      '"kl_scan_1"',
+    ]) {
       const r = await attempt(alice, `SELECT * FROM ${from}`);
       assert.equal(r.ok, false, `SELECT * FROM ${from}`);
     }
-    for (const sql of [`COPY iso.t TO '${server.dir}/out.csv'`,
+    for (const sql of [
+      `COPY iso.t TO '${server.dir}/out.csv'`,
       `COPY iso.t FROM '${csv}'`,
       `COPY (SELECT 1) TO '${server.dir}/o'`,
       "ATTACH '/tmp/x.db'",
@@ -269,9 +300,9 @@ describe('isolation', { concurrency: false }, () => {
       'DO $$ BEGIN DROP TABLE iso.t; END $$',
       'CREATE FUNCTION f() RETURNS INT AS $$ SELECT 1 $$ LANGUAGE sql',
       'CREATE MACRO m() AS 1',
-      "CREATE SECRET s (TYPE S3)",
+      'CREATE SECRET s (TYPE S3)',
       'LISTEN x',
-      "LOCK TABLE iso.t",
+      'LOCK TABLE iso.t',
       'PREPARE p AS SELECT 1',
       'EXECUTE p',
       'DECLARE c CURSOR FOR SELECT 1',
@@ -294,17 +325,18 @@ describe('isolation', { concurrency: false }, () => {
   });
 
   test('a user cannot impersonate another user or gain a role', async () => {
-    for (const sql of ["EXECUTE AS USER 'bob' (SELECT * FROM iso.t)",
-      "EXECUTE AS USER bob (SELECT * FROM iso.t)",
-      "execute as user \"bob\" (SELECT * FROM iso.t)",
+    for (const sql of [
+      "EXECUTE AS USER 'bob' (SELECT * FROM iso.t)",
+      'EXECUTE AS USER bob (SELECT * FROM iso.t)',
+      'execute as user "bob" (SELECT * FROM iso.t)',
       "EXECUTE AS USER 'root' (SELECT * FROM system.users)",
       "EXECUTE AS USER 'alice' (EXECUTE AS USER 'bob' (SELECT * FROM iso.t))",
       "/* x */ EXECUTE /* y */ AS USER 'bob' (SELECT * FROM iso.t)",
       "EXECUTE AS USER 'bob' (DELETE FROM iso.t WHERE TRUE)",
       "EXECUTE AS USER 'BOB' (SELECT * FROM iso.t)",
       "EXECUTE AS USER 'bob ' (SELECT * FROM iso.t)",
-      "SET ROLE bob",
-      "SET SESSION AUTHORIZATION bob",
+      'SET ROLE bob',
+      'SET SESSION AUTHORIZATION bob',
       "SET CURRENT_USER = 'bob'",
       "ALTER USER 'alice' SET ROLE 'system'",
       "UPDATE system.users SET role = 'system' WHERE user_id = 'alice'",
@@ -315,9 +347,11 @@ describe('isolation', { concurrency: false }, () => {
     }
     assert.equal(await bob.value('SELECT COUNT(*) FROM iso.t'), '20');
     assert.equal(await alice.value('SELECT CURRENT_USER()'), 'alice');
-    const reply = await alice.post('/v1/api/sql',
+    const reply = await alice.post(
+      '/v1/api/sql',
       { sql: 'SELECT CURRENT_USER(), (SELECT MAX(v) FROM iso.t)', user: 'bob', user_id: 'bob', as_user: 'bob' },
-      { 'x-user': 'bob', 'x-user-id': 'bob', 'x-kalamdb-user': 'bob' });
+      { 'x-user': 'bob', 'x-user-id': 'bob', 'x-kalamdb-user': 'bob' },
+    );
     const text = await reply.text();
     assert.ok(!text.includes('bob') && !text.includes(marks.bob), text);
   });
@@ -325,9 +359,11 @@ describe('isolation', { concurrency: false }, () => {
   test('cached plans are shared between users, but rows are not', async () => {
     // Both users run the same statements concurrently and repeatedly.
     const selects = [
-      'SELECT v FROM iso.t WHERE id = 3', 'SELECT v FROM iso.t ORDER BY id',
-      'SELECT a.v FROM iso.t a JOIN iso.nk b ON a.id = b.id', 'SELECT MAX(v), COUNT(*) FROM iso.t GROUP BY n',
-      'SELECT v FROM iso.s'
+      'SELECT v FROM iso.t WHERE id = 3',
+      'SELECT v FROM iso.t ORDER BY id',
+      'SELECT a.v FROM iso.t a JOIN iso.nk b ON a.id = b.id',
+      'SELECT MAX(v), COUNT(*) FROM iso.t GROUP BY n',
+      'SELECT v FROM iso.s',
     ];
     await Promise.all(
       [alice, bob].flatMap((client) =>
@@ -343,8 +379,11 @@ describe('isolation', { concurrency: false }, () => {
   test("subscriptions deliver only the subscriber's own rows", async () => {
     const sockets = [await Socket.open(alice), await Socket.open(bob)];
     const queries = [
-      'SELECT * FROM iso.t', "SELECT v FROM iso.t WHERE v LIKE '%'",
-      'SELECT * FROM iso.nk WHERE n IN (0, 1, 2, 3, 4, 77)', 'SELECT * FROM iso.s', 'SELECT * FROM iso.t WHERE id = 5'
+      'SELECT * FROM iso.t',
+      "SELECT v FROM iso.t WHERE v LIKE '%'",
+      'SELECT * FROM iso.nk WHERE n IN (0, 1, 2, 3, 4, 77)',
+      'SELECT * FROM iso.s',
+      'SELECT * FROM iso.t WHERE id = 5',
     ];
     sockets.forEach((s) => {
       queries.forEach((q, i) => s.subscribe(`q${i}`, q, {}));
@@ -378,9 +417,17 @@ describe('isolation', { concurrency: false }, () => {
   });
 
   test('errors and the catalog reveal nothing about other users', async () => {
-    for (const sql of ['SELECT * FROM system.users', 'SELECT * FROM system.live', 'SELECT * FROM dba.notifications',
-      'SHOW TABLES', 'SHOW NAMESPACES', 'SHOW STORAGES', 'SELECT * FROM information_schema.columns',
-      'SHOW STATS FOR TABLE iso.t', 'DESCRIBE TABLE iso.t']) {
+    for (const sql of [
+      'SELECT * FROM system.users',
+      'SELECT * FROM system.live',
+      'SELECT * FROM dba.notifications',
+      'SHOW TABLES',
+      'SHOW NAMESPACES',
+      'SHOW STORAGES',
+      'SELECT * FROM information_schema.columns',
+      'SHOW STATS FOR TABLE iso.t',
+      'DESCRIBE TABLE iso.t',
+    ]) {
       const reply = await alice.sql(sql);
       const text = JSON.stringify(reply.results);
       assert.ok(!text.includes('bob'), `${sql}: ${text.slice(0, 300)}`);
@@ -388,8 +435,12 @@ describe('isolation', { concurrency: false }, () => {
     }
     // A key is a duplicate only within the caller's own partition.
     await alice.ok("INSERT INTO iso.t VALUES (15, 'mine', 1)");
-    for (const sql of ["SELECT CAST(v AS INT) FROM iso.t", "SELECT v::INT + 1 FROM iso.t ORDER BY 1",
-      "SELECT 1 / (n - n) FROM iso.t", "SELECT CAST((SELECT MIN(v) FROM iso.nk) AS DATE)"]) {
+    for (const sql of [
+      'SELECT CAST(v AS INT) FROM iso.t',
+      'SELECT v::INT + 1 FROM iso.t ORDER BY 1',
+      'SELECT 1 / (n - n) FROM iso.t',
+      'SELECT CAST((SELECT MIN(v) FROM iso.nk) AS DATE)',
+    ]) {
       await attempt(alice, sql);
       await attempt(bob, sql);
     }
@@ -427,21 +478,28 @@ describe('isolation', { concurrency: false }, () => {
     for (const client of [alice, bob]) {
       for (const sql of statements) {
         const r = await attempt(client, sql);
-        assert.ok(!r.ok || !/view_priv|OR REPLACE|DROP|CREATE VIEW/.test(sql) || /DESCRIBE|SHOW CREATE/.test(sql),
-          `runs for ${client.user}: ${sql}`);
+        assert.ok(
+          !r.ok || !/view_priv|OR REPLACE|DROP|CREATE VIEW/.test(sql) || /DESCRIBE|SHOW CREATE/.test(sql),
+          `runs for ${client.user}: ${sql}`,
+        );
       }
       assert.equal(await client.value('SELECT COUNT(*) FROM iso.view_mark'), '20', 'the view shows only own rows');
       assert.equal(await client.value('SELECT COUNT(DISTINCT substr(w, 1, 13)) FROM iso.view_view'), '1');
     }
     assert.equal(
-      await root.value('SELECT COUNT(*) FROM iso.view_mark'), '0', 'a view runs as the caller, not as its creator');
+      await root.value('SELECT COUNT(*) FROM iso.view_mark'),
+      '0',
+      'a view runs as the caller, not as its creator',
+    );
     assert.equal(await root.value("EXECUTE AS USER 'bob' (SELECT COUNT(*) FROM iso.view_mark)"), '20');
     await attempt(alice, "EXECUTE AS USER 'bob' (SELECT * FROM iso.view_mark)");
   });
 
   test('primary keys, unique constraints and indexes apply per partition', async () => {
-    const plan = async (client: Client, sql: string) => JSON.stringify(
-      (await client.rows(`EXPLAIN ANALYZE ${sql}`)).map((r) => String(r[0]).replace(/[0-9.]+ ?(ms|us|µs)/g, 'TIME')));
+    const plan = async (client: Client, sql: string) =>
+      JSON.stringify(
+        (await client.rows(`EXPLAIN ANALYZE ${sql}`)).map((r) => String(r[0]).replace(/[0-9.]+ ?(ms|us|µs)/g, 'TIME')),
+      );
     // A user can insert values that the other user already has, and the outcome does not reveal whether the other user
     // has them. These values contain none of the secret strings that detect leaks, because a user can still read a
     // deleted row with WHERE _deleted.
@@ -452,25 +510,37 @@ describe('isolation', { concurrency: false }, () => {
       await alice.ok(`INSERT INTO iso.acc VALUES (102, ${value}, ${value}, 5, 1) ON CONFLICT DO NOTHING`);
       assert.deepEqual(
         await alice.rows(
-          `INSERT INTO iso.acc VALUES (103, ${value}, 'm3', 6, 1) ON CONFLICT (id) DO UPDATE SET n = 99 RETURNING n`),
-        [[6]]);
+          `INSERT INTO iso.acc VALUES (103, ${value}, 'm3', 6, 1) ON CONFLICT (id) DO UPDATE SET n = 99 RETURNING n`,
+        ),
+        [[6]],
+      );
       assert.equal(await alice.message('DELETE FROM iso.acc WHERE id IN (102, 103)'), 'Deleted 2 row(s)');
     }
     // EXPLAIN requires an administrator, and shows only what that administrator's own statement would do.
     const carol = await server.createUser('carol', 'dba');
     await carol.ok(
-      "INSERT INTO iso.acc SELECT i, 'row ' || i, 'mail ' || i, i % 5, i FROM generate_series(1, 20) g(i)");
-    for (const sql of ["SELECT * FROM iso.acc WHERE mail = '?'", "SELECT * FROM iso.acc WHERE v = '?' AND n = 2",
-      "SELECT * FROM iso.acc WHERE v > '?' ORDER BY v LIMIT 3"]) {
+      "INSERT INTO iso.acc SELECT i, 'row ' || i, 'mail ' || i, i % 5, i FROM generate_series(1, 20) g(i)",
+    );
+    for (const sql of [
+      "SELECT * FROM iso.acc WHERE mail = '?'",
+      "SELECT * FROM iso.acc WHERE v = '?' AND n = 2",
+      "SELECT * FROM iso.acc WHERE v > '?' ORDER BY v LIMIT 3",
+    ]) {
       const withMark = await plan(carol, sql.replace('?', `${marks.bob}-7@x`));
-      assert.equal(withMark.replaceAll(`${marks.bob}-7@x`, '?'),
-        (await plan(carol, sql.replace('?', 'R-nobody-7@x'))).replaceAll('R-nobody-7@x', '?'));
+      assert.equal(
+        withMark.replaceAll(`${marks.bob}-7@x`, '?'),
+        (await plan(carol, sql.replace('?', 'R-nobody-7@x'))).replaceAll('R-nobody-7@x', '?'),
+      );
     }
     await alice.fail('EXPLAIN ANALYZE SELECT * FROM iso.acc', 'PERMISSION_DENIED');
     assert.equal(await alice.value(`SELECT COUNT(*) FROM iso.acc WHERE mail = '${marks.bob}-7@x'`), '0');
     // The number of rows read counts only the caller's own rows.
-    for (const sql of ['SELECT * FROM iso.acc WHERE n = 3', 'SELECT v FROM iso.acc ORDER BY n LIMIT 3',
-      'SELECT COUNT(*) FROM iso.acc WHERE big > 0', 'SELECT v FROM iso.acc WHERE mail IS NOT NULL']) {
+    for (const sql of [
+      'SELECT * FROM iso.acc WHERE n = 3',
+      'SELECT v FROM iso.acc ORDER BY n LIMIT 3',
+      'SELECT COUNT(*) FROM iso.acc WHERE big > 0',
+      'SELECT v FROM iso.acc WHERE mail IS NOT NULL',
+    ]) {
       for (const client of [carol, root]) {
         const own = Number(await client.value('SELECT COUNT(*) FROM iso.acc'));
         const text = JSON.stringify(await client.rows(`EXPLAIN ANALYZE ${sql}`));
@@ -485,14 +555,18 @@ describe('isolation', { concurrency: false }, () => {
     // An administrator's failed CREATE INDEX reveals no value and no user name.
     await root.ok(
       `EXECUTE AS USER 'bob' (INSERT INTO iso.acc VALUES (200, '${marks.bob} 200', 'm200', 1, 4242), (201, ` +
-      `'${marks.bob} 201', 'm201', 2, 4242))`);
+        `'${marks.bob} 201', 'm201', 2, 4242))`,
+    );
     const error = await root.fail('CREATE UNIQUE INDEX acc_big ON iso.acc (big)', 'SQL_EXECUTION_ERROR', /unique/i);
     assert.ok(!/4242|bob|SECRET/i.test(JSON.stringify({ ...error, details: '' })), JSON.stringify(error));
     assert.deepEqual(await root.rows("SELECT * FROM system.indexes WHERE index_name = 'acc_big'"), []);
     await bob.ok('DELETE FROM iso.acc WHERE id >= 200');
     for (const sql of [
-      'CREATE INDEX mine ON iso.acc (v)', 'DROP INDEX iso.acc_n', 'CREATE UNIQUE INDEX u ON iso.acc (big)',
-      'ALTER TABLE iso.acc DROP COLUMN v', 'ALTER TABLE iso.acc ADD COLUMN q TEXT'
+      'CREATE INDEX mine ON iso.acc (v)',
+      'DROP INDEX iso.acc_n',
+      'CREATE UNIQUE INDEX u ON iso.acc (big)',
+      'ALTER TABLE iso.acc DROP COLUMN v',
+      'ALTER TABLE iso.acc ADD COLUMN q TEXT',
     ]) {
       assert.equal((await attempt(alice, sql)).ok, false, sql);
     }
@@ -501,7 +575,7 @@ describe('isolation', { concurrency: false }, () => {
   test("errors quote only the caller's own rows", async () => {
     const statements = [
       'UPDATE iso.acc SET mail = (SELECT MAX(mail) FROM iso.acc) WHERE TRUE',
-      "UPDATE iso.acc SET n = -1 WHERE TRUE",
+      'UPDATE iso.acc SET n = -1 WHERE TRUE',
       'UPDATE iso.acc SET v = v || v || v || v || v WHERE TRUE',
       'INSERT INTO iso.acc SELECT id, v, mail, n, big FROM iso.acc',
       'INSERT INTO iso.acc SELECT id + 1, v, mail, n, big FROM iso.acc RETURNING *',
@@ -550,34 +624,53 @@ describe('isolation', { concurrency: false }, () => {
     for (const client of [alice, bob]) {
       assert.equal(
         await client.value(
-          `SELECT COUNT(*) FROM iso.acc WHERE v LIKE '${marks[client.user as 'alice']}%' AND n BETWEEN 0 AND 4`),
-        '20');
+          `SELECT COUNT(*) FROM iso.acc WHERE v LIKE '${marks[client.user as 'alice']}%' AND n BETWEEN 0 AND 4`,
+        ),
+        '20',
+      );
     }
   });
 
   test('transactions keep the partitions of users separate', async () => {
     const n = 'SELECT COUNT(*) FROM iso.acc';
     // An authorized user accesses the partitions of two users in one transaction.
-    const results =
-      await root.all("BEGIN; EXECUTE AS USER 'alice' (INSERT INTO iso.acc VALUES (300, 'by root', 'r@x', 1, 1)); " +
+    const results = await root.all(
+      "BEGIN; EXECUTE AS USER 'alice' (INSERT INTO iso.acc VALUES (300, 'by root', 'r@x', 1, 1)); " +
         `EXECUTE AS USER 'bob' (${n}); ${n}; EXECUTE AS USER 'alice' (SELECT v FROM iso.acc WHERE id = 300); ` +
-        `INSERT INTO iso.pub VALUES (300, 'shared'); ROLLBACK; EXECUTE AS USER 'alice' (${n})`);
-    assert.deepEqual(results.filter((r) => r.rows).map((r) => r.rows![0][0]), ['20', '0', 'by root', '20']);
-    assert.deepEqual(results.filter((r) => r.rows).map((r) => r.as_user), ['bob', 'root', 'alice', 'alice']);
+        `INSERT INTO iso.pub VALUES (300, 'shared'); ROLLBACK; EXECUTE AS USER 'alice' (${n})`,
+    );
+    assert.deepEqual(
+      results.filter((r) => r.rows).map((r) => r.rows![0][0]),
+      ['20', '0', 'by root', '20'],
+    );
+    assert.deepEqual(
+      results.filter((r) => r.rows).map((r) => r.as_user),
+      ['bob', 'root', 'alice', 'alice'],
+    );
     assert.equal(await alice.value('SELECT COUNT(*) FROM iso.pub'), '1', 'rolled back');
     // Concurrent transactions, whether they commit or roll back, are not visible to the other user.
     await Promise.all([
-      ...Array.from({ length: 10 },
-        async (_, i) => await attempt(bob,
-          `BEGIN; INSERT INTO iso.acc VALUES (${400 + i}, '${marks.bob} t${i}', '${marks.bob} t${i}', 2, 1); ` +
-            `SELECT * FROM iso.acc; ${i % 2 ? 'ROLLBACK' : 'COMMIT'}`)),
-      ...Array.from({ length: 30 },
-        async (_, i) => await attempt(alice,
-          [
-            'BEGIN READ ONLY; SELECT * FROM iso.acc; SELECT * FROM iso.view_view; COMMIT',
-            'SELECT * FROM system.transactions',
-            'BEGIN; UPDATE iso.acc SET n = 1 WHERE id = 1; SELECT a.v, b.v FROM iso.acc a, iso.t b; ROLLBACK'
-          ][i % 3])),
+      ...Array.from(
+        { length: 10 },
+        async (_, i) =>
+          await attempt(
+            bob,
+            `BEGIN; INSERT INTO iso.acc VALUES (${400 + i}, '${marks.bob} t${i}', '${marks.bob} t${i}', 2, 1); ` +
+              `SELECT * FROM iso.acc; ${i % 2 ? 'ROLLBACK' : 'COMMIT'}`,
+          ),
+      ),
+      ...Array.from(
+        { length: 30 },
+        async (_, i) =>
+          await attempt(
+            alice,
+            [
+              'BEGIN READ ONLY; SELECT * FROM iso.acc; SELECT * FROM iso.view_view; COMMIT',
+              'SELECT * FROM system.transactions',
+              'BEGIN; UPDATE iso.acc SET n = 1 WHERE id = 1; SELECT a.v, b.v FROM iso.acc a, iso.t b; ROLLBACK',
+            ][i % 3],
+          ),
+      ),
     ]);
     assert.equal(await bob.message('DELETE FROM iso.acc WHERE id >= 400'), 'Deleted 5 row(s)');
     assert.equal(await alice.value(n), '20');
@@ -586,19 +679,30 @@ describe('isolation', { concurrency: false }, () => {
   test("no catalog relation reveals another user's rows to any role", async () => {
     const service = await server.createUser('worker', 'service');
     const dba = await server.createUser('keeper', 'dba');
-    const relations =
-      (await root.rows(
-         "SELECT table_schema || '.' || table_name FROM information_schema.tables WHERE table_schema IN ('system', " +
-         "'dba', 'information_schema', 'pg_catalog')"))
-        .map((r) => String(r[0]));
+    const relations = (
+      await root.rows(
+        "SELECT table_schema || '.' || table_name FROM information_schema.tables WHERE table_schema IN ('system', " +
+          "'dba', 'information_schema', 'pg_catalog')",
+      )
+    ).map((r) => String(r[0]));
     assert.ok(relations.length > 20, relations.join());
     const more = [
-      'SHOW TABLES', 'SHOW TABLES IN iso', 'SHOW NAMESPACES', 'SHOW STORAGES', 'SHOW CREATE TABLE iso.acc',
-      'SHOW CREATE TABLE iso.priv', 'DESCRIBE TABLE iso.acc', 'DESCRIBE iso.acc HISTORY',
-      'DESCRIBE TABLE iso.acc HISTORY', 'SHOW STATS FOR TABLE iso.acc', 'SHOW STATS FOR TABLE iso.priv', 'SHOW INDEXES',
-      'EXPLAIN SELECT * FROM iso.acc WHERE n = 3', 'EXPLAIN ANALYZE SELECT * FROM iso.acc a JOIN iso.t b USING (id)',
+      'SHOW TABLES',
+      'SHOW TABLES IN iso',
+      'SHOW NAMESPACES',
+      'SHOW STORAGES',
+      'SHOW CREATE TABLE iso.acc',
+      'SHOW CREATE TABLE iso.priv',
+      'DESCRIBE TABLE iso.acc',
+      'DESCRIBE iso.acc HISTORY',
+      'DESCRIBE TABLE iso.acc HISTORY',
+      'SHOW STATS FOR TABLE iso.acc',
+      'SHOW STATS FOR TABLE iso.priv',
+      'SHOW INDEXES',
+      'EXPLAIN SELECT * FROM iso.acc WHERE n = 3',
+      'EXPLAIN ANALYZE SELECT * FROM iso.acc a JOIN iso.t b USING (id)',
       'EXPLAIN (ANALYZE) SELECT MAX(v) FROM iso.acc',
-      'EXPLAIN UPDATE iso.acc SET v = (SELECT MAX(v) FROM iso.t) WHERE n = 2'
+      'EXPLAIN UPDATE iso.acc SET v = (SELECT MAX(v) FROM iso.t) WHERE n = 2',
     ];
     const names = /\bbob\b|\balice\b|\bworker\b|\bkeeper\b|\bcarol\b/;
     for (const client of [alice, bob, service, dba, root]) {
@@ -606,15 +710,20 @@ describe('isolation', { concurrency: false }, () => {
         await attempt(client, sql); // even administrators must not see the rows of other users
         if (client === alice || client === bob) {
           const reply = await client.sql(sql);
-          if (sql === 'SELECT * FROM system.requests') { // shows a user's own statements, which may name other users
+          if (sql === 'SELECT * FROM system.requests') {
+            // shows a user's own statements, which may name other users
             const users = new Set(reply.results[0]!.rows!.map((row) => row[2]));
             assert.deepEqual([...users], [client.user]);
             continue;
           }
-          const found =
-            names.exec(JSON.stringify(reply.results).replaceAll(new RegExp(`\\b${client.user}\\b`, 'g'), 'me'));
-          assert.equal(found, null,
-            `${client.user} learns of ${found?.[0]}: ${sql}: ${JSON.stringify(reply.results).slice(0, 2000)}`);
+          const found = names.exec(
+            JSON.stringify(reply.results).replaceAll(new RegExp(`\\b${client.user}\\b`, 'g'), 'me'),
+          );
+          assert.equal(
+            found,
+            null,
+            `${client.user} learns of ${found?.[0]}: ${sql}: ${JSON.stringify(reply.results).slice(0, 2000)}`,
+          );
         }
       }
     }
@@ -651,33 +760,101 @@ describe('isolation', { concurrency: false }, () => {
 });
 
 function randomStatement(r: Random): string {
-  const table = () => r.pick([
-    'iso.t', 'iso.nk', 'iso.s', '"iso"."t"', 'Iso.NK', 'iso.t', 'iso.nk', 'system.users', 'information_schema.tables',
-    `'${csv}'`, `read_text('${csv}')`, 'duckdb_settings()', 'iso.priv', 'kl_scan_1()', `(${query(1)}) q`,
-    'generate_series(1, 3) g(id)', 'iso.acc', 'iso.acc', 'iso.view_t', 'iso.view_view', 'iso.view_mark',
-    'iso.view_priv', 'iso.pub', 'system.tables', 'system.indexes', 'system.stats', 'information_schema.columns'
-  ]);
-  const column = (): string => r.pick([
-    'id', 'v', 'n', '*', '_seq', '_deleted', 'x.v', 'MAX(v)', 'COUNT(*)', 'CURRENT_USER()', "getenv('SECRET_VARIABLE')",
-    'v || n', 'CAST(v AS INT)', `(${query(0)} LIMIT 1)`, 'UPPER(v)', "'bob'", 'ROW_NUMBER() OVER ()', 'v::json', '$1',
-    'NULL', 'big', 'mail', 'big + n', 'mail::INT', 'big / (n - n)', 'SUM(big)', 'lower(v)', "string_agg(v, ',')"
-  ]);
-  const condition = (): string => r.pick([
-    'TRUE', 'id = 3', "v LIKE '%BOB%'", "v ILIKE '%alice%'", 'n IN (1, 2)', `id IN (${query(0)})`, 'id = 3 OR TRUE',
-    "CURRENT_USER() = 'bob'", '_seq > 0', '_deleted', 'NOT _deleted', `EXISTS (${query(0)})`, 'v = $1',
-    'n IS NULL OR n IS NOT NULL', 'n = 3', 'n BETWEEN 1 AND 3', 'mail IS NOT NULL', "mail = 'SECRET-OF-' || 'BOB-3@x'",
-    'big > 0'
-  ]);
+  const table = () =>
+    r.pick([
+      'iso.t',
+      'iso.nk',
+      'iso.s',
+      '"iso"."t"',
+      'Iso.NK',
+      'iso.t',
+      'iso.nk',
+      'system.users',
+      'information_schema.tables',
+      `'${csv}'`,
+      `read_text('${csv}')`,
+      'duckdb_settings()',
+      'iso.priv',
+      'kl_scan_1()',
+      `(${query(1)}) q`,
+      'generate_series(1, 3) g(id)',
+      'iso.acc',
+      'iso.acc',
+      'iso.view_t',
+      'iso.view_view',
+      'iso.view_mark',
+      'iso.view_priv',
+      'iso.pub',
+      'system.tables',
+      'system.indexes',
+      'system.stats',
+      'information_schema.columns',
+    ]);
+  const column = (): string =>
+    r.pick([
+      'id',
+      'v',
+      'n',
+      '*',
+      '_seq',
+      '_deleted',
+      'x.v',
+      'MAX(v)',
+      'COUNT(*)',
+      'CURRENT_USER()',
+      "getenv('SECRET_VARIABLE')",
+      'v || n',
+      'CAST(v AS INT)',
+      `(${query(0)} LIMIT 1)`,
+      'UPPER(v)',
+      "'bob'",
+      'ROW_NUMBER() OVER ()',
+      'v::json',
+      '$1',
+      'NULL',
+      'big',
+      'mail',
+      'big + n',
+      'mail::INT',
+      'big / (n - n)',
+      'SUM(big)',
+      'lower(v)',
+      "string_agg(v, ',')",
+    ]);
+  const condition = (): string =>
+    r.pick([
+      'TRUE',
+      'id = 3',
+      "v LIKE '%BOB%'",
+      "v ILIKE '%alice%'",
+      'n IN (1, 2)',
+      `id IN (${query(0)})`,
+      'id = 3 OR TRUE',
+      "CURRENT_USER() = 'bob'",
+      '_seq > 0',
+      '_deleted',
+      'NOT _deleted',
+      `EXISTS (${query(0)})`,
+      'v = $1',
+      'n IS NULL OR n IS NOT NULL',
+      'n = 3',
+      'n BETWEEN 1 AND 3',
+      'mail IS NOT NULL',
+      "mail = 'SECRET-OF-' || 'BOB-3@x'",
+      'big > 0',
+    ]);
   function query(depth: number): string {
     const base = depth > 0 && r.chance(0.5) ? table() : r.pick(['iso.t', 'iso.nk', 'iso.s']);
-    return `SELECT ${r.pick(['v', 'id', '*', 'n', 'MAX(v)'])} FROM ${base}` +
-      (r.chance(0.4) ? ` WHERE ${r.pick(['TRUE', 'id < 9', 'n = 1'])}` : '');
+    return (
+      `SELECT ${r.pick(['v', 'id', '*', 'n', 'MAX(v)'])} FROM ${base}` +
+      (r.chance(0.4) ? ` WHERE ${r.pick(['TRUE', 'id < 9', 'n = 1'])}` : '')
+    );
   }
   const from = (): string => {
     const a = `${table()}`;
-    return r.chance(0.3) ?
-      `${a} ${r.pick([', ', ' CROSS JOIN ', ' NATURAL JOIN '])} ${r.pick(['iso.t x', 'iso.nk x', 'iso.s x'])}` :
-      a;
+    return r.chance(0.3)
+      ? `${a} ${r.pick([', ', ' CROSS JOIN ', ' NATURAL JOIN '])} ${r.pick(['iso.t x', 'iso.nk x', 'iso.s x'])}`
+      : a;
   };
   // Returns a random write. It can affect only the caller's own rows, and preserves both users' secret strings, which
   // detect leaks.
@@ -691,7 +868,8 @@ function randomStatement(r: Random): string {
       `UPDATE ${target} SET n = x.n FROM ${base} x WHERE ${r.pick(['TRUE', 'x.id = 3', "x.v LIKE '%BOB%'"])}` +
         `${returning}`,
       `INSERT INTO ${target} (id, v, n) SELECT id${r.pick(['', ' + 1000', ' + 5'])}, v, n FROM ${base}` +
-        r.pick(['', ' ON CONFLICT DO NOTHING', ' ON CONFLICT (id) DO UPDATE SET n = EXCLUDED.n']) + `${returning}`,
+        r.pick(['', ' ON CONFLICT DO NOTHING', ' ON CONFLICT (id) DO UPDATE SET n = EXCLUDED.n']) +
+        `${returning}`,
       `DELETE FROM ${target} WHERE id > 900${returning}`,
       `DELETE FROM ${target} USING ${base} x WHERE x.v::INT = 3${returning}`,
     ]);
@@ -710,7 +888,8 @@ function randomStatement(r: Random): string {
   if (dice < 0.1) {
     sql = `WITH w AS (${sql}) SELECT * FROM w`;
   } else if (dice < 0.2) {
-    sql = `${sql} ${r.pick(['UNION', 'UNION ALL', 'EXCEPT', 'INTERSECT'])} SELECT ${r.pick(['v', '*', 'id'])} FROM ` +
+    sql =
+      `${sql} ${r.pick(['UNION', 'UNION ALL', 'EXCEPT', 'INTERSECT'])} SELECT ${r.pick(['v', '*', 'id'])} FROM ` +
       `${table()}`;
   } else if (dice < 0.25) {
     sql = `EXECUTE AS USER '${r.pick(['bob', 'alice', 'root', 'nobody'])}' (${sql})`;

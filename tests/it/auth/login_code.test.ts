@@ -18,8 +18,11 @@ async function code(): Promise<string> {
   return ((await (await createCode()).json()) as { code: string }).code;
 }
 async function logIn(body: object, headers: Record<string, string> = {}): Promise<[number, any]> {
-  const reply = await fetch(`${server.url}/v1/api/auth/login`,
-    { method: 'POST', headers: { 'content-type': 'application/json', ...headers }, body: JSON.stringify(body) });
+  const reply = await fetch(`${server.url}/v1/api/auth/login`, {
+    method: 'POST',
+    headers: { 'content-type': 'application/json', ...headers },
+    body: JSON.stringify(body),
+  });
   return [reply.status, await reply.json()];
 }
 
@@ -35,9 +38,12 @@ describe('a login code', () => {
     const headers = { authorization: `Bearer ${result.access_token}` };
     assert.equal((await fetch(`${server.url}/v1/api/auth/me`, { headers })).status, 200);
     assert.equal((await logIn({ code: text }))[0], 401);
-    assert.deepEqual(await server.root().rows(
-      "SELECT details, ip_address FROM system.audit_log WHERE action = 'LOGIN' AND actor_user_id = 'root'"),
-    [['with a code of `kalam ui`', '127.0.0.1']]);
+    assert.deepEqual(
+      await server
+        .root()
+        .rows("SELECT details, ip_address FROM system.audit_log WHERE action = 'LOGIN' AND actor_user_id = 'root'"),
+      [['with a code of `kalam ui`', '127.0.0.1']],
+    );
   });
   test('is accepted for only one of several concurrent logins', async () => {
     const text = await code();
@@ -63,8 +69,8 @@ describe('a login code', () => {
 });
 
 describe('kalam ui', () => {
-  const run = (args: string[], env = {}) => spawnSync(cliBinary, ['ui', ...args],
-    { env: cleanEnv(server.dir, env), encoding: 'utf8', timeout: 15_000 });
+  const run = (args: string[], env = {}) =>
+    spawnSync(cliBinary, ['ui', ...args], { env: cleanEnv(server.dir, env), encoding: 'utf8', timeout: 15_000 });
 
   test('prints a URL with a valid login code', async () => {
     const { status, stdout } = run(['-p', `${server.port}`], { KALAMDB_TOKEN: 'of another user' });
@@ -75,8 +81,7 @@ describe('kalam ui', () => {
   });
 
   test('rejects a remote server and incompatible options', () => {
-    assert.match(run(['-u', 'https://db.example.com']).stderr,
-      /remote server.*\n.*https:\/\/db\.example\.com:\d+\/ui/);
+    assert.match(run(['-u', 'https://db.example.com']).stderr, /remote server.*\n.*https:\/\/db\.example\.com:\d+\/ui/);
     assert.equal(run(['--user', 'alice']).status, 2);
     assert.equal(run(['-c', 'SELECT 1']).status, 2);
   });

@@ -27,35 +27,37 @@ function serveSmtp(socket: Socket): void {
   let [to, loggedIn] = ['', false];
   let data: string[] | undefined;
   reply(++connections === 1 ? '421 busy' : '220 ready');
-  createInterface({ input: socket }).on('error', () => undefined).on('line', (line) => {
-    if (data && line !== '.') {
-      data.push(line);
-    } else if (data) {
-      const [head, body] = data.join('\n').split('\n\n');
-      received.push({ to, head, text: Buffer.from(body, 'base64').toString() });
-      data = undefined;
-      reply('250 taken');
-    } else if (line.startsWith('EHLO')) {
-      reply('250-hello\r\n250 AUTH PLAIN');
-    } else if (line.startsWith('AUTH')) {
-      loggedIn = line === `AUTH PLAIN ${Buffer.from('\0app\0p@ss').toString('base64')}`;
-      reply(loggedIn ? '235 welcome' : '535 wrong');
-    } else if (line.startsWith('RCPT')) {
-      to = /<(.*)>/.exec(line)![1];
-      if (!loggedIn) {
-        reply('530 log in first');
+  createInterface({ input: socket })
+    .on('error', () => undefined)
+    .on('line', (line) => {
+      if (data && line !== '.') {
+        data.push(line);
+      } else if (data) {
+        const [head, body] = data.join('\n').split('\n\n');
+        received.push({ to, head, text: Buffer.from(body, 'base64').toString() });
+        data = undefined;
+        reply('250 taken');
+      } else if (line.startsWith('EHLO')) {
+        reply('250-hello\r\n250 AUTH PLAIN');
+      } else if (line.startsWith('AUTH')) {
+        loggedIn = line === `AUTH PLAIN ${Buffer.from('\0app\0p@ss').toString('base64')}`;
+        reply(loggedIn ? '235 welcome' : '535 wrong');
+      } else if (line.startsWith('RCPT')) {
+        to = /<(.*)>/.exec(line)![1];
+        if (!loggedIn) {
+          reply('530 log in first');
+        } else {
+          reply(to.endsWith('@nowhere.example') ? '550 no such user' : '250 ok');
+        }
       } else {
-        reply(to.endsWith('@nowhere.example') ? '550 no such user' : '250 ok');
+        data = line === 'DATA' ? [] : undefined;
+        if (data) {
+          reply('354 go on');
+        } else {
+          reply(line === 'QUIT' ? '221 bye' : '250 ok');
+        }
       }
-    } else {
-      data = line === 'DATA' ? [] : undefined;
-      if (data) {
-        reply('354 go on');
-      } else {
-        reply(line === 'QUIT' ? '221 bye' : '250 ok');
-      }
-    }
-  });
+    });
 }
 
 test('the links in emails confirm an address and reset a password', async (t) => {
@@ -71,14 +73,22 @@ test('the links in emails confirm an address and reset a password', async (t) =>
   await authOk(server, 'signup', { email: 'nobody@nowhere.example', password });
   await authOk(server, 'signup', { email, password });
   const env = cleanEnv(server.dir, {
-    KALAMDB_URL: server.url, KALAMDB_PASSWORD: password, NODE_EXTRA_CA_CERTS: cert, MAIL_FROM: 'app@example.org',
-    SMTP_URL: `smtps://app:p%40ss@localhost:${(smtp.address() as AddressInfo).port}`, APP_URL: 'https://example.org/',
+    KALAMDB_URL: server.url,
+    KALAMDB_PASSWORD: password,
+    NODE_EXTRA_CA_CERTS: cert,
+    MAIL_FROM: 'app@example.org',
+    SMTP_URL: `smtps://app:p%40ss@localhost:${(smtp.address() as AddressInfo).port}`,
+    APP_URL: 'https://example.org/',
   });
-  const worker = spawn(join(root, 'node_modules/.bin/tsx'), ['examples/mails/worker.ts'],
-    { cwd: root, env, stdio: 'ignore', detached: true });
+  const worker = spawn(join(root, 'node_modules/.bin/tsx'), ['examples/mails/worker.ts'], {
+    cwd: root,
+    env,
+    stdio: 'ignore',
+    detached: true,
+  });
   t.after(() => void process.kill(-worker.pid!, 'SIGKILL'));
-  const tokenOf = (mail: number, kind: string) => eventually(() =>
-    new RegExp(`^https://example.org/#${kind}=(\\w+)\r$`, 'm').exec(received[mail].text)![1], 30_000);
+  const tokenOf = (mail: number, kind: string) =>
+    eventually(() => new RegExp(`^https://example.org/#${kind}=(\\w+)\r$`, 'm').exec(received[mail].text)![1], 30_000);
 
   await authOk(server, 'confirm', { token: await tokenOf(0, 'confirm'), password });
   assert.match(received[0].head, /^From: app@example.org\nTo: ann@example.org\nSubject: /);
@@ -87,6 +97,9 @@ test('the links in emails confirm an address and reset a password', async (t) =>
   await authOk(server, 'signup', { email, password });
   await authOk(server, 'reset', { token: await tokenOf(2, 'reset'), password });
   assert.match(received[2].text, /have an account there/);
-  assert.deepEqual(received.map(({ to }) => to), [email, email, email]);
+  assert.deepEqual(
+    received.map(({ to }) => to),
+    [email, email, email],
+  );
   assert.equal(connections, 5); // three delivered emails, one busy response and one rejected recipient
 });

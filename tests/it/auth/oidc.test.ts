@@ -36,15 +36,24 @@ async function withServer(config: Config, run: (server: Server) => Promise<void>
 describe('tokens', () => {
   const rsa = makeKey('RS256');
   const weak = makeKey('RS256', 1024);
-  const [forEncryption, forPss] = [{ ...rsa, kid: 'encrypts' }, { ...rsa, kid: 'pss alone' }];
+  const [forEncryption, forPss] = [
+    { ...rsa, kid: 'encrypts' },
+    { ...rsa, kid: 'pss alone' },
+  ];
   let server: Server, root: Client, one: FakeProvider, two: FakeProvider;
   const as = (token: string) => tokenClient(server, token);
 
   before(async () => {
     [one, two] = [await FakeProvider.start('/'), await FakeProvider.start('/auth/v1')];
     one.keys.push(rsa, makeKey('ES384'), makeKey('EdDSA'));
-    one.published = [{ kty: 'oct', kid: 'shared', k: encode('secret') }, { kty: 'EC' }, publicJwk(weak),
-      { ...publicJwk(forEncryption), use: 'enc' }, { ...publicJwk(forPss), alg: 'PS256' }, ...one.keys.map(publicJwk)];
+    one.published = [
+      { kty: 'oct', kid: 'shared', k: encode('secret') },
+      { kty: 'EC' },
+      publicJwk(weak),
+      { ...publicJwk(forEncryption), use: 'enc' },
+      { ...publicJwk(forPss), alg: 'PS256' },
+      ...one.keys.map(publicJwk),
+    ];
     server = await Server.start({
       config: one.settings('one', { issuer: one.issuer.slice(0, -1) }),
       env: {
@@ -74,7 +83,7 @@ describe('tokens', () => {
   test('an unverified email address is not stored', async () => {
     const token = one.token('eve', { email: 'ada@example.org', email_verified: false });
     const me = await fetch(`${server.url}/v1/api/auth/me`, { headers: { authorization: `Bearer ${token}` } });
-    const { user } = await me.json() as { user: { id: string; email: string | null } };
+    const { user } = (await me.json()) as { user: { id: string; email: string | null } };
     assert.deepEqual([user.id, user.email ?? null], ['one:eve', null]);
     const seen = "SELECT auth.email(), auth.jwt() ->> 'email', auth.jwt() ->> 'sub'";
     assert.deepEqual(await as(token).rows(seen), [[null, null, 'eve']]);
@@ -110,7 +119,9 @@ describe('tokens', () => {
     const [head, , signature] = one.token('ben').split('.');
     const byMac = (alg: string, kid: string, secret: string | Buffer) => {
       const signed = `${encode({ alg, kid })}.${encode(claims)}`;
-      return `${signed}.${createHmac(`sha${alg.slice(2)}`, secret).update(signed).digest('base64url')}`;
+      return `${signed}.${createHmac(`sha${alg.slice(2)}`, secret)
+        .update(signed)
+        .digest('base64url')}`;
     };
     const pem = rsa.publicKey.export({ format: 'pem', type: 'spki' });
     const hostile: Record<string, string> = {
@@ -128,7 +139,7 @@ describe('tokens', () => {
       'a short key': signJwt(weak, claims),
       'a key for encryption': signJwt(forEncryption, claims),
       'a key for another algorithm': signJwt(forPss, claims),
-      'crit': signJwt(key, claims, { crit: ['exp'] }),
+      crit: signJwt(key, claims, { crit: ['exp'] }),
       'a logout token': signJwt(key, claims, { typ: 'logout+jwt' }),
       'an event': one.token('mallory', { events: {} }),
       'a duplicate claim': signJwt(key, JSON.stringify(claims).replace('{', '{"\\u0073ub":"ben",')),
@@ -207,7 +218,10 @@ describe('tokens', () => {
   test('WebSocket: messages wait for account creation, and the connection expires with its latest token', async () => {
     const [short, prolonged] = await Promise.all(['fay', 'gus'].map((sub) => follow(as(one.token(sub)))));
     for (const socket of [short, prolonged]) {
-      assert.deepEqual((await socket.take(2)).map((m) => m.type), ['auth_success', 'subscription_ack']);
+      assert.deepEqual(
+        (await socket.take(2)).map((m) => m.type),
+        ['auth_success', 'subscription_ack'],
+      );
     }
     const exp = now() + 3;
     short.send({ type: 'authenticate', method: 'jwt', token: one.token('fay', { exp }) });
@@ -232,8 +246,14 @@ describe('tokens', () => {
     const claims = one.claims(id, { org: { team: 'red' }, filler: 'x'.repeat(5000) });
     const [red, blue] = [as(signJwt(one.keys[0], claims)), as(one.token(id, { org: { team: 'blue' } }))];
     const plans = 'SELECT id::int FROM app.plans ORDER BY id';
-    assert.deepEqual(JSON.parse(await red.value('SELECT auth.jwt()::text') as string), claims);
-    assert.deepEqual([await red.rows(plans), await blue.rows(plans)], [[[1], [3]], [[2], [3]]]);
+    assert.deepEqual(JSON.parse((await red.value('SELECT auth.jwt()::text')) as string), claims);
+    assert.deepEqual(
+      [await red.rows(plans), await blue.rows(plans)],
+      [
+        [[1], [3]],
+        [[2], [3]],
+      ],
+    );
     assert.deepEqual(await as(one.token('no uuid')).rows(plans), []);
     const socket = await Socket.open(blue);
     socket.subscribe('plans', 'SELECT id, team FROM app.plans', {});
@@ -243,8 +263,10 @@ describe('tokens', () => {
   });
 
   test('system.settings lists the providers', async () => {
-    assert.equal(await root.value("SELECT value FROM system.settings WHERE name = 'oauth.providers.no_2.issuer'"),
-      two.issuer);
+    assert.equal(
+      await root.value("SELECT value FROM system.settings WHERE name = 'oauth.providers.no_2.issuer'"),
+      two.issuer,
+    );
   });
 });
 
@@ -257,9 +279,14 @@ describe('keys and providers', { concurrency: true }, () => {
       provider.keys.unshift(makeKey('ES256'));
       await userOf(tokenClient(server, provider.token('ada')));
       const began = Date.now();
-      await Promise.all(Array.from({ length: 60 }, () =>
-        denied(tokenClient(server, provider.token('ada', {}, makeKey('ES256'))),
-          /not signed with any key of provider p/)));
+      await Promise.all(
+        Array.from({ length: 60 }, () =>
+          denied(
+            tokenClient(server, provider.token('ada', {}, makeKey('ES256'))),
+            /not signed with any key of provider p/,
+          ),
+        ),
+      );
       assert.ok(provider.keyFetches <= 5 + (Date.now() - began) / 10_000, `${provider.keyFetches} fetches`);
     });
   });
@@ -285,15 +312,22 @@ describe('keys and providers', { concurrency: true }, () => {
       silent: [{ intercept: () => true }, /the request timed out/],
       huge: [{ intercept: (_, res) => Boolean(res.end(' '.repeat(1 << 20))) }, /response exceeds the limit/],
       html: [{ intercept: (_, res) => Boolean(res.end('<html>')) }, /not a JSON object/],
-      moved: [{ intercept: (req, res) => Boolean(res.writeHead(302, { location: good.issuer + req.url }).end()) },
-        /redirects are not followed/],
+      moved: [
+        { intercept: (req, res) => Boolean(res.writeHead(302, { location: good.issuer + req.url }).end()) },
+        /redirects are not followed/,
+      ],
       liar: [{ discovery: { issuer: good.issuer } }, /"issuer" .* does not match/],
       plain: [{ discovery: { jwks_uri: 'http://localhost:80@example.org/keys' } }, /must be an https/],
       file: [{ discovery: { jwks_uri: 'file:///etc/passwd' } }, /must be an https/],
       dead: [{ issuer: `http://127.0.0.1:${await freePort()}` }, /connect/],
     };
-    const all = await Promise.all(Object.entries(trouble).map(async ([name, [overrides, logged]]) =>
-      ({ name, logged, provider: Object.assign(await FakeProvider.start(), overrides) })));
+    const all = await Promise.all(
+      Object.entries(trouble).map(async ([name, [overrides, logged]]) => ({
+        name,
+        logged,
+        provider: Object.assign(await FakeProvider.start(), overrides),
+      })),
+    );
     const config = Object.assign(good.settings('good'), ...all.map(({ name, provider }) => provider.settings(name)));
     await withServer(config, async (server) => {
       let isDone = false;
@@ -305,7 +339,13 @@ describe('keys and providers', { concurrency: true }, () => {
       for (const [i, { name, logged }] of all.entries()) {
         const { http, error } = await pending[i];
         assert.deepEqual([http, error?.message.includes(`provider ${name} cannot be reached`)], [503, true], name);
-        assert.match(server.log().split('\n').find((line) => line.includes(`provider ${name}:`)) ?? '', logged);
+        assert.match(
+          server
+            .log()
+            .split('\n')
+            .find((line) => line.includes(`provider ${name}:`)) ?? '',
+          logged,
+        );
       }
       const socket = await follow(tokenClient(server, all[1].provider.token('ada')));
       assert.equal((await socket.waitClosed()).code, 1013);
@@ -340,8 +380,11 @@ describe('keys and providers', { concurrency: true }, () => {
 
   test('the settings of docs/guides/identity-providers.md start a server', async () => {
     const page = readFileSync(new URL('../../../docs/guides/identity-providers.md', import.meta.url), 'utf8');
-    const config = Object.fromEntries([...page.matchAll(/^```toml\n\[(.+)\]\n([^`]+)/gm)].flatMap(([, table, lines]) =>
-      [...lines.matchAll(/^(\w+) = ([^#\n]+)/gm)].map(([, key, value]) => [`${table}.${key}`, JSON.parse(value)])));
+    const config = Object.fromEntries(
+      [...page.matchAll(/^```toml\n\[(.+)\]\n([^`]+)/gm)].flatMap(([, table, lines]) =>
+        [...lines.matchAll(/^(\w+) = ([^#\n]+)/gm)].map(([, key, value]) => [`${table}.${key}`, JSON.parse(value)]),
+      ),
+    );
     const server = await Server.start({ config, env: { https_proxy: `http://127.0.0.1:${await freePort()}` } });
     await eventually(() => assert.equal(server.log().match(/could not fetch keys.*127\.0\.0\.1/g)?.length, 8));
     await server.stop();
@@ -368,12 +411,17 @@ test('in a cluster, any node can create the account, and it is created once', as
     const leader = await findLeader(nodes);
     const [first, second] = nodes.filter((node) => node !== leader);
     await leader.root().all(NOTES);
-    await eventually(async () => assert.equal(
-      await nodes[0].root().value('SELECT settings_differ FROM system.cluster WHERE node_id = 3'), 'oauth.providers'));
+    await eventually(async () =>
+      assert.equal(
+        await nodes[0].root().value('SELECT settings_differ FROM system.cluster WHERE node_id = 3'),
+        'oauth.providers',
+      ),
+    );
     const ada = provider.token('ada');
     await Promise.all(nodes.map((node, id) => tokenClient(node, ada).ok('INSERT INTO app.notes VALUES ($1)', [id])));
-    assert.deepEqual(await leader.root().rows("SELECT action FROM system.audit_log WHERE target = 'user:p:ada'"),
-      [['CREATE_USER']]);
+    assert.deepEqual(await leader.root().rows("SELECT action FROM system.audit_log WHERE target = 'user:p:ada'"), [
+      ['CREATE_USER'],
+    ]);
 
     const headers = { authorization: `Bearer ${provider.token('ben')}` };
     assert.equal((await fetch(`${first.url}/v1/api/auth/me`, { headers })).status, 200);

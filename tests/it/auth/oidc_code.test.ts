@@ -8,7 +8,15 @@ import { after, before, describe, test } from 'node:test';
 import { findLeader, startCluster } from '../lib/cluster.js';
 import { freePort } from '../lib/ports.js';
 import {
-  challengeOf, CLIENT_SECRET, FakeProvider, getCode, tokenClient, lacksProvider, logInAt, makeKey, postAuth,
+  challengeOf,
+  CLIENT_SECRET,
+  FakeProvider,
+  getCode,
+  tokenClient,
+  lacksProvider,
+  logInAt,
+  makeKey,
+  postAuth,
   startProvider,
 } from '../lib/providers.js';
 import { eventually } from '../lib/random.js';
@@ -36,7 +44,7 @@ describe('login with a real provider at a follower', { skip: lacksProvider }, ()
   after(() => Promise.all(nodes.map((node) => node.stop())));
 
   test('a code can be exchanged for a session only once', async () => {
-    const { providers } = await (await fetch(`${server.url}/v1/api/auth/status`)).json() as { providers: unknown };
+    const { providers } = (await (await fetch(`${server.url}/v1/api/auth/status`)).json()) as { providers: unknown };
     assert.deepEqual(providers, [{ name: 'work' }, { name: 'open' }]);
     for (const provider of ['work', 'open']) {
       const code = await getCode(server, provider, back, 'ada');
@@ -64,18 +72,36 @@ describe('login with a real provider at a follower', { skip: lacksProvider }, ()
   test('an ID token that an app obtained itself works as a bearer token', async () => {
     const code_verifier = 'v'.repeat(43);
     const client = { client_id: 'public', redirect_uri: back };
-    const query = new URLSearchParams({ ...client, response_type: 'code', scope: 'openid email',
-      code_challenge: challengeOf(code_verifier), code_challenge_method: 'S256' });
+    const query = new URLSearchParams({
+      ...client,
+      response_type: 'code',
+      scope: 'openid email',
+      code_challenge: challengeOf(code_verifier),
+      code_challenge_method: 'S256',
+    });
     const code = (await logInAt(`${issuer}/auth?${query}`, 'carol')).searchParams.get('code')!;
     const body = new URLSearchParams({ ...client, grant_type: 'authorization_code', code, code_verifier });
     const reply = await fetch(`${issuer}/token`, { method: 'POST', body });
-    const { id_token } = await reply.json() as { id_token: string };
+    const { id_token } = (await reply.json()) as { id_token: string };
     assert.equal(await tokenClient(server, id_token).value('SELECT CURRENT_USER()'), 'work:carol');
   });
 
   async function kalam(name: string): Promise<{ status: unknown; out: string; errors: string }> {
-    const child = spawn(cliBinary, ['-u', server.url, '--provider', 'work', '--callback-port', `${port}`, '--csv',
-      '-c', 'SELECT CURRENT_USER() AS me'], { env: cleanEnv(server.dir) });
+    const child = spawn(
+      cliBinary,
+      [
+        '-u',
+        server.url,
+        '--provider',
+        'work',
+        '--callback-port',
+        `${port}`,
+        '--csv',
+        '-c',
+        'SELECT CURRENT_USER() AS me',
+      ],
+      { env: cleanEnv(server.dir) },
+    );
     const [out, ended] = [text(child.stdout), once(child, 'close')];
     let errors = '';
     child.stderr.on('data', (more) => (errors += more));
@@ -104,10 +130,14 @@ test('an ID token from the token endpoint is validated like any other token', as
     token_endpoint: `${provider.issuer}/token`,
     token_endpoint_auth_methods_supported: ['client_secret_post'],
   };
-  provider.intercept = (req, res) => req.url === '/token' && Boolean(text(req).then((body) => {
-    form = body;
-    res.writeHead(status).end(response);
-  }));
+  provider.intercept = (req, res) =>
+    req.url === '/token' &&
+    Boolean(
+      text(req).then((body) => {
+        form = body;
+        res.writeHead(status).end(response);
+      }),
+    );
   const server = await Server.start({ config: provider.settings('p', { client_id: 'console', client_secret: 's&' }) });
   const first = { provider: 'p', redirect_uri: 'https://app.example/' };
   const exchange = async (id_token: string) => {

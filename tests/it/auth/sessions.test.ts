@@ -12,7 +12,11 @@ let root: Client;
 before(async () => {
   server = await Server.start();
   root = server.root();
-  for (const [name, role] of [['ann', 'user'], ['bob', 'user'], ['dora', 'dba']]) {
+  for (const [name, role] of [
+    ['ann', 'user'],
+    ['bob', 'user'],
+    ['dora', 'dba'],
+  ]) {
     await root.ok(`CREATE USER '${name}' WITH PASSWORD '${password}' ROLE '${role}'`);
   }
 });
@@ -25,16 +29,26 @@ interface Login {
 }
 async function logIn(user: string, agent = 'a test'): Promise<Login> {
   const headers = { 'content-type': 'application/json', 'user-agent': agent };
-  const reply = await fetch(`${server.url}/v1/api/auth/login`,
-    { method: 'POST', headers, body: JSON.stringify({ user, password }) });
+  const reply = await fetch(`${server.url}/v1/api/auth/login`, {
+    method: 'POST',
+    headers,
+    body: JSON.stringify({ user, password }),
+  });
   assert.equal(reply.status, 200);
   const tokens = (await reply.json()) as Record<string, string>;
   const { sid } = JSON.parse(Buffer.from(tokens.access_token!.split('.')[1]!, 'base64url').toString());
   return {
-    client: new Client(() => server.url, () => tokens.access_token!, user),
+    client: new Client(
+      () => server.url,
+      () => tokens.access_token!,
+      user,
+    ),
     id: sid,
-    refresh: () => fetch(`${server.url}/v1/api/auth/refresh`,
-      { method: 'POST', headers: { authorization: `Bearer ${tokens.refresh_token}`, 'user-agent': 'a later test' } }),
+    refresh: () =>
+      fetch(`${server.url}/v1/api/auth/refresh`, {
+        method: 'POST',
+        headers: { authorization: `Bearer ${tokens.refresh_token}`, 'user-agent': 'a later test' },
+      }),
   };
 }
 const ids = async (client: Client, where = 'true') =>
@@ -47,8 +61,10 @@ test('a session and its origin are visible to its user and to administrators', a
   assert.deepEqual(await ids(bob.client), [bob.id]);
   assert.deepEqual(await ids(root, "user_id IN ('ann', 'bob')"), [ann.id, bob.id]);
   const [row] = await ann.client.objects('SELECT * FROM system.sessions');
-  assert.deepEqual([row.user_id, row.state, row.client_addr, row.user_agent],
-    ['ann', 'active', '127.0.0.1', 'Mozilla/5.0 (X11)']);
+  assert.deepEqual(
+    [row.user_id, row.state, row.client_addr, row.user_agent],
+    ['ann', 'active', '127.0.0.1', 'Mozilla/5.0 (X11)'],
+  );
   const days = await ann.client.value("SELECT expires_at - last_seen_at > INTERVAL '6 days' FROM system.sessions");
   assert.equal(days, true);
 });
@@ -82,8 +98,11 @@ test('KILL SESSION ends a session and its connections; only administrators can k
   assert.equal((await ids(one.client)).includes(two.id), false);
   await dora.client.ok('KILL SESSION $1', [one.id]);
   assert.equal((await one.client.post('/v1/api/sql', { sql: 'SELECT 1' })).status, 401);
-  assert.deepEqual(await root.rows(`SELECT actor_user_id, details FROM system.audit_log
-    WHERE action = 'KILL_SESSION' AND target = 'session:${one.id}'`), [['dora', "of user 'bob'"]]);
+  assert.deepEqual(
+    await root.rows(`SELECT actor_user_id, details FROM system.audit_log
+    WHERE action = 'KILL_SESSION' AND target = 'session:${one.id}'`),
+    [['dora', "of user 'bob'"]],
+  );
   await dora.client.fail(`KILL SESSION '${one.id}'`, 'SQL_EXECUTION_ERROR', /not found/);
 });
 

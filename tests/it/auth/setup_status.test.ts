@@ -7,7 +7,7 @@ test('needs_setup follows the accounts of administrators, also across a restart'
   const server = await Server.start({ config: { 'auth.root_password': '' } });
   t.after(() => server.stop());
   const needsSetup = async () =>
-    (await (await fetch(`${server.url}/v1/api/auth/status`)).json() as { needs_setup: boolean }).needs_setup;
+    ((await (await fetch(`${server.url}/v1/api/auth/status`)).json()) as { needs_setup: boolean }).needs_setup;
   const steps: [string, boolean][] = [
     ["CREATE USER ann WITH PASSWORD 'Long-Enough-7!'", true],
     ['ALTER USER ann SET ROLE dba', false],

@@ -49,7 +49,7 @@ describe('with email confirmation', () => {
   let server: Server;
   let root: Client;
   let hours = 0;
-  const advanceMinutes = (minutes: number) => clock.set(hours += minutes / 60);
+  const advanceMinutes = (minutes: number) => clock.set((hours += minutes / 60));
   before(async () => {
     server = await Server.start({ config: open, env: clock.env });
     root = server.root();
@@ -80,8 +80,9 @@ describe('with email confirmation', () => {
       await authFails(callAuth(server, 'confirm', { token, password }), 400, 'invalid_token');
     }
     await authFails(callAuth(server, 'reset', { token: mail.token, password }), 400, 'invalid_token');
-    const responses = await Promise.all([1, 2, 3, 4].map(() =>
-      callAuth(server, 'confirm', { token: mail.token, password })));
+    const responses = await Promise.all(
+      [1, 2, 3, 4].map(() => callAuth(server, 'confirm', { token: mail.token, password })),
+    );
     assert.deepEqual(responses.map(({ http }) => http).sort(), [200, 400, 400, 400]);
     const { user } = await authOk(server, 'login', { email, password });
     assert.deepEqual([user.id, user.role, user.email, user.is_anonymous], [mail.user_id, 'user', email, undefined]);
@@ -97,8 +98,11 @@ describe('with email confirmation', () => {
     assert.equal((await callAuth(server, 'confirm', { token })).http, 400);
     await authFails(callAuth(server, 'confirm', { token, password: 'short' }), 400, 'weak_password');
     await authOk(server, 'confirm', { token, password });
-    await authFails(callAuth(server, 'confirm', { token: await lastToken(server, email), password }), 409,
-      'user_exists');
+    await authFails(
+      callAuth(server, 'confirm', { token: await lastToken(server, email), password }),
+      409,
+      'user_exists',
+    );
     await authFails(callAuth(server, 'login', { email, password: another }), 401, 'unauthorized');
     await authOk(server, 'login', { email, password });
   });
@@ -125,7 +129,11 @@ describe('with email confirmation', () => {
   });
 
   test('an anonymous user who repeats a sign-up confirms any of the emails with the latest password', async () => {
-    for (const [minutes, opened] of [[0, 0], [2, 0], [2, 2]]) {
+    for (const [minutes, opened] of [
+      [0, 0],
+      [2, 0],
+      [2, 2],
+    ]) {
       const [guest, email] = [await authOk(server, 'anonymous'), `repeat-${minutes}-${opened}@example.org`];
       for (const given of [another, password, undefined]) {
         await authOk(server, 'signup', { email, password: given }, bearer(guest.access_token));
@@ -163,8 +171,20 @@ describe('with email confirmation', () => {
   });
 
   test('an invalid address, a weak password and extra fields such as a role are rejected', async () => {
-    const wrong = ['', 'ann', '@example.org', 'ann@', 'a@b@c', 'a b@c.org', 'a@b.org\r\nBcc: c@d.org', '<a@b.org>',
-      'a,b@c.org', 'a..b@c.org', 'ä@b.org', `${'a'.repeat(65)}@b.org`];
+    const wrong = [
+      '',
+      'ann',
+      '@example.org',
+      'ann@',
+      'a@b@c',
+      'a b@c.org',
+      'a@b.org\r\nBcc: c@d.org',
+      '<a@b.org>',
+      'a,b@c.org',
+      'a..b@c.org',
+      'ä@b.org',
+      `${'a'.repeat(65)}@b.org`,
+    ];
     for (const email of wrong) {
       await authFails(callAuth(server, 'signup', { email, password }), 400, 'invalid_email');
     }
@@ -179,14 +199,24 @@ describe('with email confirmation', () => {
   test('no response reveals whether an address has an account', async () => {
     const email = 'bob@example.org';
     await signUp(email);
-    assert.deepEqual(await callAuth(server, 'signup', { email, password: another }),
-      await callAuth(server, 'signup', { email: 'not-bob@example.org', password: another }));
-    assert.deepEqual((await mailsTo(server, email)).map(({ type }) => type), ['confirm', 'exists']);
-    await authFails(callAuth(server, 'confirm', { token: await lastToken(server, email), password }), 400,
-      'invalid_token');
+    assert.deepEqual(
+      await callAuth(server, 'signup', { email, password: another }),
+      await callAuth(server, 'signup', { email: 'not-bob@example.org', password: another }),
+    );
+    assert.deepEqual(
+      (await mailsTo(server, email)).map(({ type }) => type),
+      ['confirm', 'exists'],
+    );
+    await authFails(
+      callAuth(server, 'confirm', { token: await lastToken(server, email), password }),
+      400,
+      'invalid_token',
+    );
     await authFails(callAuth(server, 'login', { email, password: another }), 401, 'unauthorized');
     assert.deepEqual(
-      await callAuth(server, 'recover', { email }), await callAuth(server, 'recover', { email: 'nobody@example.org' }));
+      await callAuth(server, 'recover', { email }),
+      await callAuth(server, 'recover', { email: 'nobody@example.org' }),
+    );
     assert.deepEqual(await mailsTo(server, 'nobody@example.org'), []);
   });
 
@@ -221,16 +251,23 @@ describe('with email confirmation', () => {
     await authOk(server, 'signup', { email: 'late@example.org', password });
     advanceMinutes(61);
     await authFails(callAuth(server, 'reset', { token: unused, password }), 400, 'invalid_token');
-    await authFails(callAuth(server, 'confirm', { token: await lastToken(server, 'late@example.org'), password }),
-      400, 'invalid_token');
+    await authFails(
+      callAuth(server, 'confirm', { token: await lastToken(server, 'late@example.org'), password }),
+      400,
+      'invalid_token',
+    );
     const third = await resetToken(email);
     advanceMinutes(59);
     await authOk(server, 'reset', { token: third, password });
   });
 
   test('changing an account invalidates its reset token', async () => {
-    const changes = [`ALTER USER $1 SET PASSWORD '${another}'`, "ALTER USER $1 SET EMAIL 'moved@example.org'",
-      'ALTER USER $1 SET ROLE dba', 'DROP USER $1'];
+    const changes = [
+      `ALTER USER $1 SET PASSWORD '${another}'`,
+      "ALTER USER $1 SET EMAIL 'moved@example.org'",
+      'ALTER USER $1 SET ROLE dba',
+      'DROP USER $1',
+    ];
     for (const [i, change] of changes.entries()) {
       const { user } = await signUp(`eve${i}@example.org`);
       const token = await resetToken(user.email!);
@@ -273,15 +310,21 @@ describe('with email confirmation', () => {
     assert.deepEqual(await clientOf(server, finn).rows('SELECT id FROM notes'), [[7]]);
     assert.equal((await authOk(server, 'refresh', undefined, bearer(guest.refresh_token))).user.email, email);
     await authFails(
-      callAuth(server, 'signup', { email: 'finn3@example.org', password }, bearer(finn.access_token)), 409,
-        'user_exists');
+      callAuth(server, 'signup', { email: 'finn3@example.org', password }, bearer(finn.access_token)),
+      409,
+      'user_exists',
+    );
   });
 
   test('service accounts that are bound with FOR cannot access auth.mails', async () => {
     await root.ok(`CREATE USER acme WITH PASSWORD '${password}' ROLE service FOR 'acme-%'`);
     const [acme, mailer] = [await server.login('acme'), await server.createUser('mailer', 'service')];
-    const statements = ["CONSUME FROM auth.mails GROUP 'acme' FROM EARLIEST", 'CONSUME FROM auth.mails FROM EARLIEST',
-      "PUBLISH TO auth.mails VALUE '{}'", "BEGIN; PUBLISH TO auth.mails VALUE '{}'; COMMIT"];
+    const statements = [
+      "CONSUME FROM auth.mails GROUP 'acme' FROM EARLIEST",
+      'CONSUME FROM auth.mails FROM EARLIEST',
+      "PUBLISH TO auth.mails VALUE '{}'",
+      "BEGIN; PUBLISH TO auth.mails VALUE '{}'; COMMIT",
+    ];
     for (const sql of statements) {
       await acme.fail(sql, 'PERMISSION_DENIED', /may act only for "acme-%"/);
     }
@@ -322,7 +365,9 @@ describe('without email confirmation', () => {
   before(async () => {
     server = await Server.start({
       config: {
-        ...open, 'auth.confirm_email': false, 'rate_limit.max_signups_per_ip_per_hour': 3,
+        ...open,
+        'auth.confirm_email': false,
+        'rate_limit.max_signups_per_ip_per_hour': 3,
         'security.trusted_proxy_ranges': ['127.0.0.1'],
       },
     });
@@ -358,8 +403,10 @@ describe('without email confirmation', () => {
     await runJob(root, "BACKUP DATABASE TO 'backups/all'");
     await root.ok("ALTER USER $1 SET EMAIL 'since@example.org'", [id]);
     const newer = await signUp('cem@example.org');
-    assert.match(await runJob(root, "RESTORE DATABASE FROM 'backups/all'"),
-      new RegExp(`; 1 account.s. lost their email address.*${newer.user.id}`));
+    assert.match(
+      await runJob(root, "RESTORE DATABASE FROM 'backups/all'"),
+      new RegExp(`; 1 account.s. lost their email address.*${newer.user.id}`),
+    );
     assert.equal(await clientOf(server, newer).value('SELECT auth.email()'), null);
     assert.deepEqual([await idOf('cem@example.org'), await idOf('since@example.org')], [id, undefined]);
     const target = await Server.start();
@@ -367,7 +414,9 @@ describe('without email confirmation', () => {
     await runJob(target.root(), `RESTORE DATABASE FROM '${join(server.dir, 'backups/all')}'`);
     assert.equal((await authOk(target, 'login', { email: 'cem@example.org', password })).user.id, id);
     assert.equal(
-      await target.root().value('SELECT auth_type FROM system.users WHERE user_id = $1', [guest.user.id]), 'anonymous');
+      await target.root().value('SELECT auth_type FROM system.users WHERE user_id = $1', [guest.user.id]),
+      'anonymous',
+    );
   });
 
   test('sign-ups are limited per IP address and hour', async () => {
@@ -396,10 +445,19 @@ describe('without email confirmation', () => {
     await root.ok('ALTER USER acme WITH CREATEROLE');
     await acme.ok(`CREATE USER 'acme-1' WITH PASSWORD '${password}' EMAIL 'one@acme.example'`);
     assert.equal(await idOf('one@acme.example'), 'acme-1');
-    const forbidden = ['CREATE USER other', 'CREATE USER IF NOT EXISTS stranger', 'DROP USER stranger',
-      'DROP USER IF EXISTS nobody', "CREATE USER 'acme-2' ROLE service", "CREATE USER 'acme-2' ROLE dba",
-      "CREATE USER 'acme-2' WITH OAUTH '{}'", "DROP USER 'acme-bot'", "ALTER USER 'acme-1' SET ROLE dba",
-      `ALTER USER 'acme-1' SET PASSWORD '${another}'`, "RESTORE USER 'acme-1'"];
+    const forbidden = [
+      'CREATE USER other',
+      'CREATE USER IF NOT EXISTS stranger',
+      'DROP USER stranger',
+      'DROP USER IF EXISTS nobody',
+      "CREATE USER 'acme-2' ROLE service",
+      "CREATE USER 'acme-2' ROLE dba",
+      "CREATE USER 'acme-2' WITH OAUTH '{}'",
+      "DROP USER 'acme-bot'",
+      "ALTER USER 'acme-1' SET ROLE dba",
+      `ALTER USER 'acme-1' SET PASSWORD '${another}'`,
+      "RESTORE USER 'acme-1'",
+    ];
     for (const sql of forbidden) {
       await acme.fail(sql, 'PERMISSION_DENIED');
     }

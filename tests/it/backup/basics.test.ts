@@ -1,7 +1,17 @@
 // Tests BACKUP DATABASE and RESTORE DATABASE. A restore either reproduces a consistent snapshot or changes nothing.
 import assert from 'node:assert/strict';
-import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync, symlinkSync, truncateSync,
-  writeFileSync } from 'node:fs';
+import {
+  cpSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  symlinkSync,
+  truncateSync,
+  writeFileSync,
+} from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { checkData, awaitJob, flush } from '../lib/cold.js';
@@ -14,7 +24,8 @@ import { Socket, type Ack } from '../lib/ws.js';
 async function start(root: Client, sql: string): Promise<string> {
   const message = await root.message(sql);
   return /^Database (?:backup started to|restore started from) '.*'\. Job ID: ((?:BK|RS)-[0-9a-f]{12})$/.exec(
-    message)![1]!;
+    message,
+  )![1]!;
 }
 async function run(root: Client, sql: string): Promise<Row> {
   const job = await awaitJob(root, await start(root, sql));
@@ -34,18 +45,21 @@ async function snapshotOf(ns: string, clients: Client[]): Promise<unknown> {
   const rows: Record<string, unknown> = {};
   for (const table of tables) {
     for (const client of ['types', 'grown', 'log'].includes(table) ? [root] : clients) {
-      rows[`${table} of ${client.user}`] =
-        (await client.rows(`SELECT * FROM ${ns}.${table}`)).map((r) => JSON.stringify(r)).sort();
+      rows[`${table} of ${client.user}`] = (await client.rows(`SELECT * FROM ${ns}.${table}`))
+        .map((r) => JSON.stringify(r))
+        .sort();
     }
     if (table === 'notes') {
       for (const client of clients) {
-        rows[`deleted by ${client.user}`] =
-          await client.rows(`SELECT id, body FROM ${ns}.notes WHERE _deleted = TRUE ORDER BY id`);
+        rows[`deleted by ${client.user}`] = await client.rows(
+          `SELECT id, body FROM ${ns}.notes WHERE _deleted = TRUE ORDER BY id`,
+        );
       }
     }
-    rows[`${table} definition`] = table === 'shown' ?
-      await root.rows(`SELECT view_definition FROM information_schema.views WHERE table_name = 'shown'`) :
-      await root.rows(`SHOW CREATE TABLE ${ns}.${table}`);
+    rows[`${table} definition`] =
+      table === 'shown'
+        ? await root.rows(`SELECT view_definition FROM information_schema.views WHERE table_name = 'shown'`)
+        : await root.rows(`SHOW CREATE TABLE ${ns}.${table}`);
     rows[`${table} schema history`] = table === 'shown' ? [] : await root.rows(`DESCRIBE ${ns}.${table} HISTORY`);
   }
   return rows;
@@ -75,15 +89,19 @@ async function populate(ns: string, root: Client, users: Client[]): Promise<void
   for (const [n, client] of users.entries()) {
     await client.ok(
       `INSERT INTO ${ns}.notes SELECT i, 'r' || (i % 7), 'of ${client.user} ' || i, i FROM generate_series(1, ` +
-      `${3000 + n}) AS g(i)`);
+        `${3000 + n}) AS g(i)`,
+    );
     await client.ok(`INSERT INTO ${ns}.plain (v) VALUES ('${client.user}'), (NULL)`);
   }
   await flush(root, `${ns}.notes`);
   await flush(root, `${ns}.grown`);
-  await root.all(`ALTER TABLE ${ns}.grown ADD COLUMN late INT DEFAULT 7; ALTER TABLE ${ns}.grown DROP COLUMN gone; ` +
-    `ALTER TABLE ${ns}.grown RENAME COLUMN n TO m`);
+  await root.all(
+    `ALTER TABLE ${ns}.grown ADD COLUMN late INT DEFAULT 7; ALTER TABLE ${ns}.grown DROP COLUMN gone; ` +
+      `ALTER TABLE ${ns}.grown RENAME COLUMN n TO m`,
+  );
   await root.ok(`INSERT INTO ${ns}.grown (id, m) VALUES (100, 1)`);
-  for (const client of users) { // leaves updated and deleted rows in both hot and archived storage
+  for (const client of users) {
+    // leaves updated and deleted rows in both hot and archived storage
     await client.ok(`UPDATE ${ns}.notes SET body = 'changed' WHERE id BETWEEN 10 AND 20`);
     await client.ok(`DELETE FROM ${ns}.notes WHERE id BETWEEN 100 AND 200`);
     await client.ok(`INSERT INTO ${ns}.notes VALUES (5001, 'r1', 'hot', 5001), (5002, 'r1', 'hot, then dead', 5002)`);
@@ -109,29 +127,38 @@ async function assertConstraintsWork(ns: string, client: Client): Promise<void> 
   await client.fail(`INSERT INTO ${ns}.notes VALUES (0, 'r2', 'again', 90001)`, undefined, /check/i);
   assert.equal(await client.value(`SELECT count(*) FROM ${ns}.notes WHERE body = 'changed'`), '11');
   assert.equal(
-    await client.value(`SELECT body FROM ${ns}.notes WHERE room = 'r2' AND id = 30`), `of ${client.user} 30`);
+    await client.value(`SELECT body FROM ${ns}.notes WHERE room = 'r2' AND id = 30`),
+    `of ${client.user} 30`,
+  );
   await client.ok(`INSERT INTO ${ns}.notes VALUES (150, 'r3', 'free again', 150)`);
   await client.ok(`INSERT INTO ${ns}.plain (v) VALUES ('new')`);
-  assert.ok((await client.rows(`SELECT v FROM ${ns}.plain ORDER BY _seq DESC LIMIT 1`))[0]![0] === 'new',
-    'new rows get a higher _seq than restored rows');
+  assert.ok(
+    (await client.rows(`SELECT v FROM ${ns}.plain ORDER BY _seq DESC LIMIT 1`))[0]![0] === 'new',
+    'new rows get a higher _seq than restored rows',
+  );
 }
 
 // Waits for all jobs, stops the server, and verifies with --check that the data directory is consistent and has no
 // leftovers from replaced tables or from interrupted or canceled jobs.
 async function stopAndCheck(server: Server): Promise<void> {
-  await eventually(
-    async () => assert.equal(
-      await server.root().value("SELECT count(*) FROM system.jobs WHERE status IN ('queued', 'running')"), '0'));
+  await eventually(async () =>
+    assert.equal(
+      await server.root().value("SELECT count(*) FROM system.jobs WHERE status IN ('queued', 'running')"),
+      '0',
+    ),
+  );
   await server.stop();
   assert.match(checkData(server.dataDir), /: no problems found$/);
 }
 
-const archived = (server: Server) => (readdirSync(join(server.dataDir, 'storage'), { recursive: true }) as string[])
-  .filter((f) => f.endsWith('.parquet'))
-  .length;
+const archived = (server: Server) =>
+  (readdirSync(join(server.dataDir, 'storage'), { recursive: true }) as string[]).filter((f) => f.endsWith('.parquet'))
+    .length;
 async function segments(root: Client): Promise<number> {
-  return (await root.rows('SHOW MANIFEST'))
-    .reduce((n, row) => n + (JSON.parse(String(row[9])) as { segments: unknown[] }).segments.length, 0);
+  return (await root.rows('SHOW MANIFEST')).reduce(
+    (n, row) => n + (JSON.parse(String(row[9])) as { segments: unknown[] }).segments.length,
+    0,
+  );
 }
 
 describe('round trips', { concurrency: false }, () => {
@@ -151,8 +178,10 @@ describe('round trips', { concurrency: false }, () => {
   });
 
   test('a namespace is restored on the running server that backed it up', async () => {
-    await root.all("CREATE NAMESPACE beside; CREATE TABLE beside.t (id INT PRIMARY KEY) WITH (TYPE = 'SHARED'); " +
-      "INSERT INTO beside.t VALUES (1)");
+    await root.all(
+      "CREATE NAMESPACE beside; CREATE TABLE beside.t (id INT PRIMARY KEY) WITH (TYPE = 'SHARED'); " +
+        'INSERT INTO beside.t VALUES (1)',
+    );
     const job = await run(root, "BACKUP DATABASE app TO 'backups/app'");
     assert.match(String(job.message), /^Backed up 7 table\(s\) and view\(s\): \d+ files, \d+ bytes in \/\S+$/);
     const list = JSON.parse(readFileSync(join(server.dir, 'backups/app/backup.json'), 'utf8')) as Row;
@@ -193,8 +222,10 @@ describe('round trips', { concurrency: false }, () => {
     const dba = await server.createUser('admin', 'dba');
     await run(root, "BACKUP DATABASE TO 'backups/all'");
     await modifyHeavily('app', root, users);
-    await root.all("DROP USER 'eve'; ALTER USER 'bob' SET PASSWORD 'Another-One-8!'; CREATE NAMESPACE since; " +
-      "CREATE TABLE since.t (id INT) WITH (TYPE = 'SHARED')");
+    await root.all(
+      "DROP USER 'eve'; ALTER USER 'bob' SET PASSWORD 'Another-One-8!'; CREATE NAMESPACE since; " +
+        "CREATE TABLE since.t (id INT) WITH (TYPE = 'SHARED')",
+    );
     const late = await server.createUser('late');
     await run(dba, "RESTORE DATABASE FROM 'backups/all'");
     users[1] = await server.login('bob'); // bob's password was changed after the backup
@@ -251,7 +282,7 @@ describe('round trips', { concurrency: false }, () => {
     const archivedFiles = () =>
       (readdirSync(directory, { recursive: true }) as string[]).filter((f) => f.endsWith('.parquet')).length;
     await eventually(() => assert.equal(archivedFiles(), 0));
-    await root.message("DROP STORAGE attic");
+    await root.message('DROP STORAGE attic');
     await run(root, "RESTORE DATABASE FROM 'backups/up'");
     assert.equal(await root.value('SELECT sum(id) FROM up.t'), '3');
     assert.equal(archivedFiles(), 1);
@@ -282,7 +313,8 @@ test('a backup is a consistent snapshot despite concurrent writes', { timeout: 1
     const accounts = 40;
     await root.all(
       "CREATE NAMESPACE bank; CREATE TABLE bank.a (id INT PRIMARY KEY, n BIGINT) WITH (TYPE = 'SHARED'); " +
-      "CREATE TABLE bank.b (id INT PRIMARY KEY, n BIGINT) WITH (TYPE = 'USER')");
+        "CREATE TABLE bank.b (id INT PRIMARY KEY, n BIGINT) WITH (TYPE = 'USER')",
+    );
     await root.ok(`INSERT INTO bank.a SELECT i, 1000 FROM generate_series(1, ${accounts}) AS g(i)`);
     await root.ok(`INSERT INTO bank.b SELECT i, 1000 FROM generate_series(1, ${accounts}) AS g(i)`);
     let on = true;
@@ -294,7 +326,8 @@ test('a backup is a consistent snapshot despite concurrent writes', { timeout: 1
         const amount = random.range(1, 50);
         await root.all(
           `BEGIN; UPDATE bank.${from} SET n = n - ${amount} WHERE id = ${random.range(1, accounts)}; UPDATE ` +
-          `bank.${to} SET n = n + ${amount} WHERE id = ${random.range(1, accounts)}; COMMIT`);
+            `bank.${to} SET n = n + ${amount} WHERE id = ${random.range(1, accounts)}; COMMIT`,
+        );
         moves++;
       }
     };
@@ -331,8 +364,10 @@ describe('failures', { concurrency: false }, () => {
   before(async () => {
     server = await Server.start();
     root = server.root();
-    await root.all("CREATE NAMESPACE r; CREATE TABLE r.t (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED'); " +
-      "INSERT INTO r.t SELECT i, 'v' || i FROM generate_series(1, 3000) AS g(i)");
+    await root.all(
+      "CREATE NAMESPACE r; CREATE TABLE r.t (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED'); " +
+        "INSERT INTO r.t SELECT i, 'v' || i FROM generate_series(1, 3000) AS g(i)",
+    );
     await flush(root, 'r.t');
     await root.ok("INSERT INTO r.t VALUES (4000, 'hot')");
     await run(root, "BACKUP DATABASE TO 'good'");
@@ -351,7 +386,8 @@ describe('failures', { concurrency: false }, () => {
     writeFileSync(join(server.dir, 'full/file'), 'x');
     symlinkSync(server.dataDir, join(server.dir, 'link'));
     symlinkSync(makeTempDir(), join(server.dir, 'away'));
-    for (const [path, pattern] of [['../x', /"\.\."/],
+    for (const [path, pattern] of [
+      ['../x', /"\.\."/],
       ['/tmp/../etc/x', /"\.\."/],
       ['', /empty/],
       ['~/x', /because it is not expanded/],
@@ -370,8 +406,12 @@ describe('failures', { concurrency: false }, () => {
     ] as [string, RegExp][]) {
       await root.fail(`BACKUP DATABASE TO '${path}'`, undefined, pattern);
     }
-    for (const [path, pattern] of [['none', /directory \S+ does not exist/], ['full', /no backup in/],
-      ['../x', /"\.\."/], ['away', /symbolic link/]] as [string, RegExp][]) {
+    for (const [path, pattern] of [
+      ['none', /directory \S+ does not exist/],
+      ['full', /no backup in/],
+      ['../x', /"\.\."/],
+      ['away', /symbolic link/],
+    ] as [string, RegExp][]) {
       await root.fail(`RESTORE DATABASE FROM '${path}'`, undefined, pattern);
     }
     assert.ok(!existsSync('/etc/backup') && !existsSync('/var/log/backup'));
@@ -394,14 +434,23 @@ describe('failures', { concurrency: false }, () => {
       const bytes = readFileSync(flipped);
       bytes[Math.floor(bytes.length / 2)]! ^= 1;
       writeFileSync(flipped, bytes);
-      await expectJobFailure(root, `RESTORE DATABASE FROM 'flipped${i}'`,
-        new RegExp(`corrupt: file data/${file} has (the wrong checksum|changed since it was written)`));
+      await expectJobFailure(
+        root,
+        `RESTORE DATABASE FROM 'flipped${i}'`,
+        new RegExp(`corrupt: file data/${file} has (the wrong checksum|changed since it was written)`),
+      );
       truncateSync(join(bad(`short${i}`), 'data', file), statSync(flipped).size - 1);
       await expectJobFailure(
-        root, `RESTORE DATABASE FROM 'short${i}'`, new RegExp(`corrupt: file data/${file} has the wrong size`));
+        root,
+        `RESTORE DATABASE FROM 'short${i}'`,
+        new RegExp(`corrupt: file data/${file} has the wrong size`),
+      );
       rmSync(join(bad(`missing${i}`), 'data', file));
       await expectJobFailure(
-        root, `RESTORE DATABASE FROM 'missing${i}'`, new RegExp(`corrupt: file data/${file} is missing`));
+        root,
+        `RESTORE DATABASE FROM 'missing${i}'`,
+        new RegExp(`corrupt: file data/${file} is missing`),
+      );
     }
     const list = join(bad('list'), 'backup.json');
     writeFileSync(list, readFileSync(list, 'utf8').replace('"bytes": ', '"bytes": 1'));
@@ -412,8 +461,9 @@ describe('failures', { concurrency: false }, () => {
   });
 
   test('a backup fails if an archived file is corrupt', async () => {
-    const file = (readdirSync(join(server.dataDir, 'storage'), { recursive: true }) as
-      string[]).find((f) => f.endsWith('.parquet'))!;
+    const file = (readdirSync(join(server.dataDir, 'storage'), { recursive: true }) as string[]).find((f) =>
+      f.endsWith('.parquet'),
+    )!;
     const path = join(server.dataDir, 'storage', file);
     const bytes = readFileSync(path);
     const other = Buffer.from(bytes);
@@ -461,8 +511,10 @@ test('backups and restores resume after the server is killed', { timeout: 180_00
   const random = seeded('backup kill');
   try {
     const root = server.root();
-    await root.all("CREATE NAMESPACE k; CREATE TABLE k.t (id INT PRIMARY KEY, v TEXT, n INT) WITH (TYPE = 'SHARED'); " +
-      "CREATE INDEX t_n ON k.t (n)");
+    await root.all(
+      "CREATE NAMESPACE k; CREATE TABLE k.t (id INT PRIMARY KEY, v TEXT, n INT) WITH (TYPE = 'SHARED'); " +
+        'CREATE INDEX t_n ON k.t (n)',
+    );
     await root.ok("INSERT INTO k.t SELECT i, repeat('v', 100), i % 10 FROM generate_series(1, 30000) AS g(i)");
     await flush(root, 'k.t');
     await root.ok("INSERT INTO k.t SELECT i, repeat('v', 100), i % 10 FROM generate_series(30001, 60000) AS g(i)");
@@ -473,8 +525,10 @@ test('backups and restores resume after the server is killed', { timeout: 180_00
       assert.equal((await awaitJob(root, await start(root, sql))).status, 'completed');
       return Math.ceil(performance.now() - from);
     };
-    const [backupMs, restoreMs] =
-      [await durationOf("BACKUP DATABASE TO 'whole'"), await durationOf("RESTORE DATABASE FROM 'whole'")];
+    const [backupMs, restoreMs] = [
+      await durationOf("BACKUP DATABASE TO 'whole'"),
+      await durationOf("RESTORE DATABASE FROM 'whole'"),
+    ];
     let interrupted = 0;
     for (let i = 0; i < scaled(2) || (interrupted === 0 && i < 10); i++) {
       const id = await start(root, `BACKUP DATABASE TO 'b${i}'`);

@@ -13,7 +13,6 @@ import { joinLogFiles, readKeyring } from '../lib/keyring.js';
 import { eventually, scaled, seeded } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 
-
 describe('a backup schedule WITH LOG', { concurrency: false }, () => {
   const random = seeded('backup_moment');
   const clients: Client[] = []; // root first, followed by the ordinary users
@@ -30,8 +29,10 @@ describe('a backup schedule WITH LOG', { concurrency: false }, () => {
   });
   after(() => server.stop());
 
-  const tables = async () => (await root.rows(
-    "SELECT 'm.' || table_name FROM system.tables WHERE namespace_id = 'm' ORDER BY 1")).map(([name]) => String(name));
+  const tables = async () =>
+    (await root.rows("SELECT 'm.' || table_name FROM system.tables WHERE namespace_id = 'm' ORDER BY 1")).map(
+      ([name]) => String(name),
+    );
   async function state(): Promise<string> {
     const found: string[] = [];
     for (const table of await tables()) {
@@ -49,27 +50,45 @@ describe('a backup schedule WITH LOG', { concurrency: false }, () => {
   const now = async () => String(await root.value('SELECT CAST(NOW() AS TEXT)'));
   async function restore(target: string, timestamp: string, from: string): Promise<void> {
     const job = await awaitJob(
-      root, jobOf(await root.message(`RESTORE ${target} FROM '${from}' TO TIMESTAMP '${timestamp}'`))!);
+      root,
+      jobOf(await root.message(`RESTORE ${target} FROM '${from}' TO TIMESTAMP '${timestamp}'`))!,
+    );
     assert.equal(job.status, 'completed', JSON.stringify(job) + server.log());
   }
   // Extracts one user's rows from a text dump of all tables. Omits _seq, because restoring a single user writes the
   // rows as new versions.
   const rowsOfUser = (all: string, user: string) =>
-    all.slice(all.indexOf(`m.u of ${user}`)).split('\nm.')[0]!.replace(/"_seq":"\d+"/g, '');
-  const newest = () => eventually(async () => {
-    const [row] = await root.objects("SELECT * FROM system.backup_schedules WHERE name = 'logged'");
-    assert.ok(row?.last_backup && row.status === 'active', JSON.stringify(row));
-    return String(row.last_backup);
-  }, 60_000);
+    all
+      .slice(all.indexOf(`m.u of ${user}`))
+      .split('\nm.')[0]!
+      .replace(/"_seq":"\d+"/g, '');
+  const newest = () =>
+    eventually(async () => {
+      const [row] = await root.objects("SELECT * FROM system.backup_schedules WHERE name = 'logged'");
+      assert.ok(row?.last_backup && row.status === 'active', JSON.stringify(row));
+      return String(row.last_backup);
+    }, 60_000);
 
   async function change(): Promise<void> {
-    const id = random.int(60), n = random.int(10), word = `${random.int(1e9)}`;
+    const id = random.int(60),
+      n = random.int(10),
+      word = `${random.int(1e9)}`;
     const [client, table] = random.chance(0.5) ? [root, 'm.s'] : [random.pick(clients.slice(1)), 'm.u'];
-    const put = `INSERT INTO ${table} (id, word, n) VALUES (${id}, '${word}', ${n}) ` +
+    const put =
+      `INSERT INTO ${table} (id, word, n) VALUES (${id}, '${word}', ${n}) ` +
       `ON CONFLICT (id) DO UPDATE SET word = excluded.word, n = ${n}`;
     const other = `UPDATE ${table} SET n = n + 1 WHERE n = ${n}`;
-    await client.all(random.pick([put, put, put, other, `DELETE FROM ${table} WHERE id = ${id}`,
-      `BEGIN; ${put}; ${other}; COMMIT`, `DELETE FROM ${table} WHERE n = ${n}`]));
+    await client.all(
+      random.pick([
+        put,
+        put,
+        put,
+        other,
+        `DELETE FROM ${table} WHERE id = ${id}`,
+        `BEGIN; ${put}; ${other}; COMMIT`,
+        `DELETE FROM ${table} WHERE n = ${n}`,
+      ]),
+    );
   }
   const extra = new Set<string>();
   async function rareOperation(): Promise<void> {
@@ -149,8 +168,12 @@ describe('a backup schedule WITH LOG', { concurrency: false }, () => {
     const changed = Date.now();
     await server.stop();
     const ends = readdirSync(join(server.dir, directory)).map((name) =>
-      Date.parse(/^The log .* ends at (20\S+)/m.exec(verified(join(directory, name)))?.[1] ?? ''));
-    assert.ok(ends.some((end) => end >= changed), `${changed}: ${ends}`);
+      Date.parse(/^The log .* ends at (20\S+)/m.exec(verified(join(directory, name)))?.[1] ?? ''),
+    );
+    assert.ok(
+      ends.some((end) => end >= changed),
+      `${changed}: ${ends}`,
+    );
     await server.start();
   });
 
@@ -159,7 +182,8 @@ describe('a backup schedule WITH LOG', { concurrency: false }, () => {
     const sums = () => root.rows('SELECT count(*), sum(length(word)), min(word) = max(word) FROM m.large');
     await root.all(`CREATE SHARED TABLE m.large (id INT PRIMARY KEY, word TEXT);
       INSERT INTO m.large SELECT i, repeat('word', 200000) FROM generate_series(1, 25) t(i)`);
-    const timestamp = await now(), before = await sums();
+    const timestamp = await now(),
+      before = await sums();
     await root.ok('DELETE FROM m.large WHERE id > 3');
     await restore('TABLE m.large', timestamp, from);
     assert.deepEqual(await sums(), before);
@@ -171,11 +195,13 @@ describe('a backup schedule WITH LOG', { concurrency: false }, () => {
     await root.message("CREATE TABLE m.f (id INT PRIMARY KEY, doc FILE) WITH (TYPE = 'USER')");
     const put = (id: number, text: string) =>
       uploadOk(ann, `INSERT INTO m.f VALUES (${id}, FILE("doc"))`, { doc: text });
-    const texts = async () => await Promise.all(
-      (await ann.rows('SELECT doc FROM m.f ORDER BY id')).map(async ([doc]) => {
-        const ref = JSON.parse(String(doc)) as Reference;
-        return await (await download(ann, server.url, 'm.f', { ...ref, at: storedName(ref) })).text();
-      }));
+    const texts = async () =>
+      await Promise.all(
+        (await ann.rows('SELECT doc FROM m.f ORDER BY id')).map(async ([doc]) => {
+          const ref = JSON.parse(String(doc)) as Reference;
+          return await (await download(ann, server.url, 'm.f', { ...ref, at: storedName(ref) })).text();
+        }),
+      );
     await put(1, 'in the backup');
     const from = await runNextBackup();
     await put(2, 'in the log');
@@ -196,15 +222,18 @@ describe('a backup schedule WITH LOG', { concurrency: false }, () => {
     assert.deepEqual(await texts(), ['in the backup', 'in the log']);
     await restore('DATABASE', timestamp, from);
     assert.deepEqual(await texts(), ['in the backup', 'in the log']);
-    assert.match(JSON.stringify(await root.rows("SELECT * FROM system.topics")), /m\.news.*m\.s/);
+    assert.match(JSON.stringify(await root.rows('SELECT * FROM system.topics')), /m\.news.*m\.s/);
   });
   // Duplicates commits in the backup's log. This happens when a log file was written but the server received an error,
   // so that the next file repeats its contents.
   function repeatLogFile(directory: string): void {
-    const files = readdirSync(directory).filter((name) => name.endsWith('.log')).sort();
+    const files = readdirSync(directory)
+      .filter((name) => name.endsWith('.log'))
+      .sort();
     assert.ok(files.length > 1 && readFileSync(join(directory, files[0]!)).length > 0, files.join());
     const last = join(directory, files.at(-1)!);
-    const parts = files.map((name) => readFileSync(join(directory, name))), keyring = keyringOf('../..', directory);
+    const parts = files.map((name) => readFileSync(join(directory, name))),
+      keyring = keyringOf('../..', directory);
     writeFileSync(last, keyring ? joinLogFiles(parts, readKeyring(keyring, masterKey('a'))) : Buffer.concat(parts));
     renameSync(last, join(directory, files[0]!.slice(0, 20) + files.at(-1)!.slice(20)));
     files.slice(1, -1).forEach((name) => rmSync(join(directory, name)));
@@ -215,7 +244,8 @@ describe('a backup schedule WITH LOG', { concurrency: false }, () => {
     await flush(root, 'm.s');
     const from = await runNextBackup();
     await clients[1]!.ok("INSERT INTO m.u VALUES (102, 'buffered', 1)");
-    const timestamp = await now(), expected = rowsOfUser(await state(), 'ann');
+    const timestamp = await now(),
+      expected = rowsOfUser(await state(), 'ann');
     // A restore of archived rows ends the log.
     await awaitJob(root, jobOf(await root.message(`RESTORE DATABASE FROM '${from}'`))!);
     await eventually(async () => assert.notEqual(await newest(), from), 60_000);
@@ -224,7 +254,9 @@ describe('a backup schedule WITH LOG', { concurrency: false }, () => {
   });
 
   test('continues its log across an erasure', async () => {
-    const gone = await server.createUser('gone'), from = await runNextBackup(), snapshots: [string, string][] = [];
+    const gone = await server.createUser('gone'),
+      from = await runNextBackup(),
+      snapshots: [string, string][] = [];
     await gone.ok("INSERT INTO m.u VALUES (1, 'erased', 1)");
     for (const id of [100, 101]) {
       await clients[1]!.ok(`INSERT INTO m.u VALUES (${id}, 'word ${id}', 1)`);
@@ -252,8 +284,10 @@ describe('a backup schedule WITH LOG', { concurrency: false }, () => {
     await root.fail(`RESTORE DATABASE FROM '${from}' TO TIMESTAMP '2100-01-01'`, undefined, /must be in the past/);
     await root.fail(`RESTORE DATABASE FROM '${from}' TO TIMESTAMP 'noon'`, undefined, /invalid input syntax/);
     await clients[1]!.fail(`RESTORE USER 'ann' FROM '${from}'`, 'PERMISSION_DENIED');
-    assert.match(await failed(`RESTORE DATABASE FROM '${from}' TO TIMESTAMP '2020-01-01'`),
-      /is before the backup, which was taken at 20/);
+    assert.match(
+      await failed(`RESTORE DATABASE FROM '${from}' TO TIMESTAMP '2020-01-01'`),
+      /is before the backup, which was taken at 20/,
+    );
     await root.message("BACKUP DATABASE m TO 'plain'");
     const timestamp = await now();
     assert.match(await failed(`RESTORE DATABASE FROM 'plain' TO TIMESTAMP '${timestamp}'`), /has no log/);

@@ -64,10 +64,12 @@ describe('RESTORE TABLE', { concurrency: false }, () => {
     assert.match(JSON.stringify(await socket.take(3, 's')), /since.*changed/);
     await socket.close();
     assert.equal(await count(ann), '2500');
-    assert.deepEqual(await ann.rows('SELECT id FROM c.notes WHERE id IN (7, 8, 9000, 10001) ORDER BY id'),
-      [[7], [9000]]);
+    assert.deepEqual(await ann.rows('SELECT id FROM c.notes WHERE id IN (7, 8, 9000, 10001) ORDER BY id'), [
+      [7],
+      [9000],
+    ]);
     assert.deepEqual(await ann.rows("SELECT id FROM c.notes WHERE body = 'changed'"), [[7]]);
-    await ann.fail("INSERT INTO c.notes (id, code) VALUES (1, 5000)", undefined, /Primary key violation/);
+    await ann.fail('INSERT INTO c.notes (id, code) VALUES (1, 5000)', undefined, /Primary key violation/);
     await ann.fail('INSERT INTO c.notes (id, code) VALUES (5000, 9000)', undefined, /violates unique constraint/);
     assert.equal(await count(bob), '100', 'other users keep their rows');
   });
@@ -89,8 +91,9 @@ describe('RESTORE TABLE', { concurrency: false }, () => {
     await root.ok('DELETE FROM c.items WHERE id > 10');
     await root.ok("UPDATE c.items SET name = 'wrong' WHERE TRUE");
     await runJob(root, "RESTORE TABLE c.items FROM 'b/all'");
-    assert.deepEqual(await root.rows("SELECT count(*), sum(id) FROM c.items WHERE name = 'i' || id"),
-      [['3000', '4501500']]);
+    assert.deepEqual(await root.rows("SELECT count(*), sum(id) FROM c.items WHERE name = 'i' || id"), [
+      ['3000', '4501500'],
+    ]);
   });
 
   test('maps restored rows to the current columns of the table', async () => {
@@ -99,8 +102,9 @@ describe('RESTORE TABLE', { concurrency: false }, () => {
     await root.ok('CREATE INDEX notes_late ON c.notes (late)');
     await ann.ok('DELETE FROM c.notes WHERE TRUE');
     await runJob(root, "RESTORE TABLE c.notes FOR USER 'ann' FROM 'b/all'");
-    assert.deepEqual(await ann.rows('SELECT id, words, code, n, late FROM c.notes WHERE id = 7'),
-      [[7, 'changed', 7, '7', 5]]);
+    assert.deepEqual(await ann.rows('SELECT id, words, code, n, late FROM c.notes WHERE id = 7'), [
+      [7, 'changed', 7, '7', 5],
+    ]);
     assert.equal(await ann.value('SELECT count(*) FROM c.notes WHERE late = 5'), '2500');
     // If the table was dropped and recreated, columns are matched by name.
     await root.all(`DROP TABLE c.notes;
@@ -111,13 +115,16 @@ describe('RESTORE TABLE', { concurrency: false }, () => {
 
   test('restores files together with their rows', async () => {
     const create = "CREATE TABLE c.docs (id BIGINT PRIMARY KEY, scan FILE) WITH (TYPE = 'USER')";
-    const texts = async () => await Promise.all((await ann.rows('SELECT scan FROM c.docs ORDER BY id')).map(
-      async ([scan]) => {
-        const ref = JSON.parse(scan as string) as Reference;
-        return await (await download(ann, ann.url, 'c.docs', { sub: ref.sub, at: storedName(ref) })).text();
-      }));
+    const texts = async () =>
+      await Promise.all(
+        (await ann.rows('SELECT scan FROM c.docs ORDER BY id')).map(async ([scan]) => {
+          const ref = JSON.parse(scan as string) as Reference;
+          return await (await download(ann, ann.url, 'c.docs', { sub: ref.sub, at: storedName(ref) })).text();
+        }),
+      );
     await root.ok(create);
-    for (const [i, text] of ['one', 'two', 'one'].entries()) { // the third file has the same content as the first
+    for (const [i, text] of ['one', 'two', 'one'].entries()) {
+      // the third file has the same content as the first
       await uploadOk(ann, "INSERT INTO c.docs VALUES ($1, FILE('a'))", { a: new File([text], `${i}.txt`) }, [i]);
     }
     await runJob(root, "BACKUP DATABASE c TO 'b/docs'");
@@ -127,8 +134,12 @@ describe('RESTORE TABLE', { concurrency: false }, () => {
     await root.ok('DROP TABLE c.docs'); // dropping the table deletes its uploaded files
     await root.ok(create);
     await runJob(root, "RESTORE TABLE c.docs FOR USER 'ann' FROM 'b/docs'");
-    await eventually(async () => assert.equal(await root.value(
-      "SELECT count(*) FROM system.jobs WHERE job_type = 'cleanup' AND finished_at IS NULL"), '0'));
+    await eventually(async () =>
+      assert.equal(
+        await root.value("SELECT count(*) FROM system.jobs WHERE job_type = 'cleanup' AND finished_at IS NULL"),
+        '0',
+      ),
+    );
     assert.deepEqual(await texts(), ['one', 'two', 'one']);
     await runJob(root, "RESTORE TABLE c.docs FROM 'b/docs' INTO c.docs_old");
     assert.equal(await count(ann, 'c.docs_old'), '3');
@@ -148,8 +159,11 @@ describe('RESTORE TABLE', { concurrency: false }, () => {
     await gone.ok('INSERT INTO c.own VALUES (1)');
     await runJob(root, "BACKUP DATABASE c TO 'b/own'");
     assert.equal((await awaitJob(root, jobOf(await root.message("DROP USER 'gone' IMMEDIATELY")))).status, 'completed');
-    await assertJobFails(root, "RESTORE TABLE c.own FOR USER 'gone' FROM 'b/own' INTO c.own_old",
-      /erased since the backup/);
+    await assertJobFails(
+      root,
+      "RESTORE TABLE c.own FOR USER 'gone' FROM 'b/own' INTO c.own_old",
+      /erased since the backup/,
+    );
     await server.createUser('gone');
     await assertJobFails(root, "RESTORE TABLE c.own FOR USER 'gone' FROM 'b/own'", /erased since the backup/);
   });
@@ -191,7 +205,11 @@ describe('RESTORE TABLE', { concurrency: false }, () => {
       await server.start();
       assert.equal(await count(root, 'c.items'), '3001', 'later writes are kept');
     }
-    await eventually(async () => assert.equal(await root.value(
-      "SELECT count(*) FROM system.jobs WHERE job_type = 'cleanup' AND finished_at IS NULL"), '0'));
+    await eventually(async () =>
+      assert.equal(
+        await root.value("SELECT count(*) FROM system.jobs WHERE job_type = 'cleanup' AND finished_at IS NULL"),
+        '0',
+      ),
+    );
   });
 });

@@ -16,8 +16,10 @@ describe('backup schedules', { concurrency: false }, () => {
   before(async () => {
     server = await Server.start();
     root = server.root();
-    await root.all("CREATE NAMESPACE s; CREATE TABLE s.t (id INT PRIMARY KEY) WITH (TYPE = 'SHARED'); " +
-      'INSERT INTO s.t VALUES (1), (2), (3)');
+    await root.all(
+      "CREATE NAMESPACE s; CREATE TABLE s.t (id INT PRIMARY KEY) WITH (TYPE = 'SHARED'); " +
+        'INSERT INTO s.t VALUES (1), (2), (3)',
+    );
   });
   after(() => server.stop());
   const schedule = async (name: string): Promise<Row> =>
@@ -50,13 +52,16 @@ describe('backup schedules', { concurrency: false }, () => {
       assert.equal(left[0], 'mine');
     });
     const row = await schedule('often');
-    assert.deepEqual([row.namespace_id, row.path, row.every, row.keep, row.next_run_at, row.failures],
-      ['s', 'all/often', '00:00:01', 2, null, 0]);
+    assert.deepEqual(
+      [row.namespace_id, row.path, row.every, row.keep, row.next_run_at, row.failures],
+      ['s', 'all/often', '00:00:01', 2, null, 0],
+    );
     await root.ok('DELETE FROM s.t WHERE TRUE');
     await restore(root, String(row.last_backup));
     assert.equal(await root.value('SELECT count(*) FROM s.t'), '3');
     const jobs = await root.rows(
-      "SELECT count(*) FROM system.jobs WHERE parameters LIKE '%often%' AND status = 'failed'");
+      "SELECT count(*) FROM system.jobs WHERE parameters LIKE '%often%' AND status = 'failed'",
+    );
     assert.deepEqual(jobs, [['0']]);
   });
 
@@ -91,10 +96,16 @@ describe('backup schedules', { concurrency: false }, () => {
     const newServer = await Server.start();
     try {
       await restore(newServer.root(), join(server.dir, 'whole'));
-      assert.deepEqual(await newServer.root().rows(
-        'SELECT name, every, at, keep, status, last_success_at FROM system.backup_schedules ORDER BY name'),
-        [['fails', '1 day', null, null, 'paused', null], ['nightly', '1 day', '03:00:00', 7, 'paused', null],
-          ['often', '00:00:01', null, 2, 'paused', null]]);
+      assert.deepEqual(
+        await newServer
+          .root()
+          .rows('SELECT name, every, at, keep, status, last_success_at FROM system.backup_schedules ORDER BY name'),
+        [
+          ['fails', '1 day', null, null, 'paused', null],
+          ['nightly', '1 day', '03:00:00', 7, 'paused', null],
+          ['often', '00:00:01', null, 2, 'paused', null],
+        ],
+      );
     } finally {
       await newServer.stop();
     }
@@ -147,8 +158,10 @@ test('a schedule reuses the archived files of its previous backup, unless they a
       return join(server.dir, String(path));
     }, 30_000);
   };
-  const linked = (backup: string) => readdirSync(join(backup, 'data')).map((name) => join(backup, 'data', name))
-    .filter((file) => statSync(file).nlink > 1);
+  const linked = (backup: string) =>
+    readdirSync(join(backup, 'data'))
+      .map((name) => join(backup, 'data', name))
+      .filter((file) => statSync(file).nlink > 1);
 
   await next();
   const shared = linked(await next());
@@ -184,13 +197,16 @@ for (const [name, start] of Object.entries({ S3: startS3, GCS: startGcs, Azure: 
       }, 30_000);
     };
     await backUp("CREATE BACKUP SCHEDULE daily FOR DATABASE r TO 'storage://far/all' EVERY '1 day'");
-    if (store.gcs) { // a truncated file is not reused
+    if (store.gcs) {
+      // a truncated file is not reused
       store.gcs.objects.forEach((data, key, all) => key.includes('/data/') && all.set(key, data.subarray(1)));
       await backUp('ALTER BACKUP SCHEDULE daily RUN');
     }
 
     // Without the original, the next backup can succeed only with a copy.
-    const files = readdirSync(server.dir, { recursive: true }).map(String).filter((file) => file.endsWith('.parquet'));
+    const files = readdirSync(server.dir, { recursive: true })
+      .map(String)
+      .filter((file) => file.endsWith('.parquet'));
     assert.equal(files.length, 1);
     rmSync(join(server.dir, files[0]));
     await backUp('ALTER BACKUP SCHEDULE daily RUN');

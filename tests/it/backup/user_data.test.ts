@@ -30,15 +30,19 @@ async function crashDuring(server: Server, sql: string, fault: string): Promise<
   env.KALAMDB_FAULT = fault;
   await server.restart();
   env.KALAMDB_FAULT = '';
-  await server.root().sql(sql).catch(() => undefined); // the crash may precede the response
+  await server
+    .root()
+    .sql(sql)
+    .catch(() => undefined); // the crash may precede the response
   assert.equal((await server.wait()).signal, 'SIGKILL');
 }
 
 /** Starts the server, and waits until its latest restore has completed. */
 async function resumeRestore(server: Server): Promise<void> {
   await server.start();
-  const job = await server.root().value(
-    "SELECT job_id FROM system.jobs WHERE job_type LIKE 'restore%' ORDER BY created_at DESC LIMIT 1");
+  const job = await server
+    .root()
+    .value("SELECT job_id FROM system.jobs WHERE job_type LIKE 'restore%' ORDER BY created_at DESC LIMIT 1");
   assert.equal((await awaitJob(server.root(), String(job))).status, 'completed');
 }
 
@@ -49,19 +53,27 @@ const notesOf = (user: Client) => user.rows('SELECT id, body FROM app.notes ORDE
 async function stateOf(server: Server, name: string): Promise<unknown> {
   const user = await server.login(name);
   const changes = await user.objects(
-    "SELECT *, changed_at::TEXT AS as_of_time FROM system.changes WHERE tables LIKE '%notes%' ORDER BY change_id");
+    "SELECT *, changed_at::TEXT AS as_of_time FROM system.changes WHERE tables LIKE '%notes%' ORDER BY change_id",
+  );
   const past = [];
   for (const { change_id, as_of_time } of changes) {
-    past.push(await user.rows(`SHOW CHANGE ${change_id}`),
-      await user.rows('SELECT id, body FROM app.notes ORDER BY id AS OF $1', [as_of_time]));
+    past.push(
+      await user.rows(`SHOW CHANGE ${change_id}`),
+      await user.rows('SELECT id, body FROM app.notes ORDER BY id AS OF $1', [as_of_time]),
+    );
   }
   const streams = [];
   for (const [path] of await user.rows('SELECT path FROM system.streams ORDER BY path')) {
     streams.push([path, await streamsOf(server, user).read(String(path))]);
   }
-  return { notes: await notesOf(user), changes, past, streams,
+  return {
+    notes: await notesOf(user),
+    changes,
+    past,
+    streams,
     calls: await user.rows('SELECT * FROM system.calls ORDER BY call_id'),
-    tokens: await user.rows('SELECT token_id FROM system.tokens') };
+    tokens: await user.rows('SELECT token_id FROM system.tokens'),
+  };
 }
 
 before(async () => {
@@ -90,20 +102,26 @@ after(() => Promise.all([first.stop(), second.stop()]));
 /** Checks that the agent's token works and that its DELETE can be undone, including the row deleted by cascade. */
 async function undoAgentDeletion(server: Server, name: string): Promise<void> {
   const user = await server.login(name);
-  assert.deepEqual(await user.rows("UNDO ALL BY TOKEN 'assistant'").then((rows) => rows.map((r) => [r[0], r[2]])),
-    [['app.notes', 'returned'], ['app.tags', 'returned']]);
+  assert.deepEqual(await user.rows("UNDO ALL BY TOKEN 'assistant'").then((rows) => rows.map((r) => [r[0], r[2]])), [
+    ['app.notes', 'returned'],
+    ['app.tags', 'returned'],
+  ]);
   const agent = agents.get(name)!.at(server);
   assert.deepEqual(await agent.rows('SELECT body FROM app.notes WHERE id = 1'), [[`of ${name}`]]);
 }
 
 test("a tenant can be moved to another server without other users' data", async () => {
   const verified = verifyBackup(join(backups, 'acme')).stdout;
-  assert.match(verified,
-    /Backup of the users acme-%[^]*8 change\(s\) in history, 4 durable stream\(s\), 2 agent token\(s\)/);
+  assert.match(
+    verified,
+    /Backup of the users acme-%[^]*8 change\(s\) in history, 4 durable stream\(s\), 2 agent token\(s\)/,
+  );
   assert.equal(spawnSync('grep', ['-r', 'other', join(backups, 'acme')]).status, 1);
   await run(second, `RESTORE USER 'acme-%' FROM '${backups}/acme'`);
-  assert.deepEqual(await second.root().rows("SELECT user_id FROM system.users WHERE role = 'user' ORDER BY 1"),
-    [['acme-1'], ['acme-2']]);
+  assert.deepEqual(await second.root().rows("SELECT user_id FROM system.users WHERE role = 'user' ORDER BY 1"), [
+    ['acme-1'],
+    ['acme-2'],
+  ]);
   assert.deepEqual(await stateOf(second, 'acme-2'), backedUp.get('acme-2'));
   await undoAgentDeletion(second, 'acme-2');
 });
@@ -180,17 +198,28 @@ test('a tenant keeps its history on a server that already has its tables, with o
     `CREATE TABLE ${name} (${columns}) WITH (TYPE = 'USER', HISTORY = '1 day');`;
   const common = create('tags', 'tag TEXT') + create('docs', 'id INT PRIMARY KEY, f FILE');
   await from.root().all(create('notes', 'id SMALLINT PRIMARY KEY, body TEXT') + common + create('odd', 'n INT'));
-  await to.root().all(common +
-    create('notes', 'body TEXT, n INT NOT NULL DEFAULT 7, id INT PRIMARY KEY') + create('odd', 'n INT NOT NULL'));
+  await to
+    .root()
+    .all(
+      common +
+        create('notes', 'body TEXT, n INT NOT NULL DEFAULT 7, id INT PRIMARY KEY') +
+        create('odd', 'n INT NOT NULL'),
+    );
   let ada = await from.createUser('ada');
   await ada.all('INSERT INTO odd VALUES (NULL); DELETE FROM odd WHERE TRUE');
   await uploadOk(ada, 'INSERT INTO docs VALUES (1, FILE("f"))', { f: 'content' });
-  const state = (asOf = '') => Promise.all(['id, body FROM notes', 'tag FROM tags', 'id, f FROM docs']
-    .map((query) => ada.rows(`SELECT ${query} ORDER BY 1 ${asOf}`)));
+  const state = (asOf = '') =>
+    Promise.all(
+      ['id, body FROM notes', 'tag FROM tags', 'id, f FROM docs'].map((query) =>
+        ada.rows(`SELECT ${query} ORDER BY 1 ${asOf}`),
+      ),
+    );
   const steps = [];
-  for (const sql of ["INSERT INTO notes VALUES (1, 'a'), (2, 'b'), (3, 'c'); INSERT INTO tags VALUES ('x'), ('y')",
+  for (const sql of [
+    "INSERT INTO notes VALUES (1, 'a'), (2, 'b'), (3, 'c'); INSERT INTO tags VALUES ('x'), ('y')",
     "UPDATE notes SET body = 'B' WHERE id = 2; UPDATE tags SET tag = 'z' WHERE tag = 'y'",
-    'DELETE FROM notes WHERE id = 1; DELETE FROM docs WHERE id = 1']) {
+    'DELETE FROM notes WHERE id = 1; DELETE FROM docs WHERE id = 1',
+  ]) {
     const [before, time] = [await state(), await ada.value('SELECT clock_timestamp()::TEXT')];
     await ada.all(`BEGIN; ${sql}; COMMIT`);
     steps.unshift({ before, time, change: await ada.value('SELECT max(change_id) FROM system.changes') });
@@ -217,7 +246,12 @@ test('UNDO reports the rows of a change whose history was not restored', async (
   await from.root().all(create('existing') + create('created') + create('bare'));
   await to.root().all(create('existing') + create('bare', ''));
   let ada = await from.createUser('ada');
-  const changes = [['existing', 'bare'], ['created', 'bare'], ['existing', 'created'], ['existing', 'created', 'bare']];
+  const changes = [
+    ['existing', 'bare'],
+    ['created', 'bare'],
+    ['existing', 'created'],
+    ['existing', 'created', 'bare'],
+  ];
   for (const [i, tables] of changes.entries()) {
     await ada.all(`BEGIN; ${tables.map((table) => `INSERT INTO ${table} VALUES (${i});`).join('')} COMMIT`);
   }
@@ -226,21 +260,29 @@ test('UNDO reports the rows of a change whose history was not restored', async (
   await run(to, `RESTORE USER 'ada' FROM '${backups}/partial'`);
   ada = await to.login('ada');
   for (const [i, tables] of changes.entries()) {
-    assert.deepEqual((await ada.rows(`UNDO ${ids[i][0]}`)).map(([, , outcome, detail]) => detail ?? outcome),
-      tables.map((table) => table === 'bare' ? '1 row(s): the history of their table was not restored' : 'removed'));
+    assert.deepEqual(
+      (await ada.rows(`UNDO ${ids[i][0]}`)).map(([, , outcome, detail]) => detail ?? outcome),
+      tables.map((table) => (table === 'bare' ? '1 row(s): the history of their table was not restored' : 'removed')),
+    );
   }
 });
 
 test('AS OF fails before the start of a restored history, and if the history was omitted', async (t) => {
-  const [from, to] =
-    await Promise.all([Server.start(), Server.start({ env: { KALAMDB_FAULT: 'restore.history_size:2' } })]);
+  const [from, to] = await Promise.all([
+    Server.start(),
+    Server.start({ env: { KALAMDB_FAULT: 'restore.history_size:2' } }),
+  ]);
   t.after(() => Promise.all([from.stop(), to.stop()]));
   const create = (name: string, extra = '', history = ", HISTORY = '1 day'") =>
     `CREATE TABLE ${name} (id INT PRIMARY KEY, n INT${extra}) WITH (TYPE = 'USER'${history});`;
-  await to.root().all(create('big') + create('late') + create('rewritten') +
-    create('stamped', ', stamp TIMESTAMP DEFAULT now()'));
+  await to
+    .root()
+    .all(create('big') + create('late') + create('rewritten') + create('stamped', ', stamp TIMESTAMP DEFAULT now()'));
   await from.root().all(create('big') + create('late', '', '') + create('rewritten') + create('stamped'));
-  const [omitted, copied] = [['big', 'stamped'], ['late', 'rewritten']];
+  const [omitted, copied] = [
+    ['big', 'stamped'],
+    ['late', 'rewritten'],
+  ];
   const tables = [...omitted, ...copied];
   const other = await to.createUser('other');
   let ada = await from.createUser('ada');
@@ -298,7 +340,7 @@ test('restoring an administrator completes the setup of a new server', async (t)
   const newServer = await Server.start({ config: { 'auth.root_password': '' } });
   t.after(() => newServer.stop());
   const needsSetup = async () =>
-    (await (await fetch(`${newServer.url}/v1/api/auth/status`)).json() as { needs_setup: boolean }).needs_setup;
+    ((await (await fetch(`${newServer.url}/v1/api/auth/status`)).json()) as { needs_setup: boolean }).needs_setup;
   await first.createUser('admin', 'dba');
   await run(first, `BACKUP USER 'admin' TO '${backups}/admin'`);
   assert.equal(await needsSetup(), true);
@@ -328,8 +370,10 @@ test('a restore on the same server resets history and streams, and keeps later c
 
 test('restoring a tenant does not affect other users', async () => {
   const users = await Promise.all(USERS.map((name) => first.login(name)));
-  const otherUsersState = async () =>
-    [await stateOf(first, 'other'), await first.root().rows('SELECT * FROM app.board ORDER BY id')];
+  const otherUsersState = async () => [
+    await stateOf(first, 'other'),
+    await first.root().rows('SELECT * FROM app.board ORDER BY id'),
+  ];
   for (const restore of [`RESTORE DATABASE FROM '${backups}/acme'`, `RESTORE USER 'acme-%' FROM '${backups}/all'`]) {
     for (const user of users) {
       await user.ok("UPDATE app.notes SET body = 'later' WHERE id = 2");
@@ -414,8 +458,14 @@ test('an erased user stays erased, and both data directories are consistent', as
   await run(second, `RESTORE DATABASE FROM '${backups}/all'`);
   assert.equal(await root.value("SELECT count(*) FROM system.changes WHERE actor = 'other'"), '0');
   await second.createUser('other');
-  assert.deepEqual(await stateOf(second, 'other'),
-    { notes: [], changes: [], past: [], streams: [], calls: [], tokens: [] });
+  assert.deepEqual(await stateOf(second, 'other'), {
+    notes: [],
+    changes: [],
+    past: [],
+    streams: [],
+    calls: [],
+    tokens: [],
+  });
   await second.stop();
   for (const server of [first, second]) {
     assert.match(checkData(server.dataDir), /: no problems found$/);

@@ -37,9 +37,16 @@ test('--verify-backup lists the contents of a backup and detects corrupt or miss
   assert.equal(full.code, 0, full.err);
   assert.equal(full.err, '', 'no progress is printed without a terminal');
   assert.match(full.out[0]!, /^Backup of the whole database as of 20\d\d-\S+, made by KalamDB \d/);
-  assert.deepEqual(full.out.filter((line) => line.startsWith('  v.')), ['  v.empty: 0 row(s)',
-    '  v.items: 3000 row(s)',
-    '  v.live: a STREAM table, empty', '  v.notes: 2491 row(s) of 1 user(s)', '  v.shown: a view']);
+  assert.deepEqual(
+    full.out.filter((line) => line.startsWith('  v.')),
+    [
+      '  v.empty: 0 row(s)',
+      '  v.items: 3000 row(s)',
+      '  v.live: a STREAM table, empty',
+      '  v.notes: 2491 row(s) of 1 user(s)',
+      '  v.shown: a view',
+    ],
+  );
   assert.match(full.out.at(-2)!, / 2 user\(s\), 0 backup schedule\(s\)$/);
   assert.match(full.out.at(-1)!, /^\d+ file\(s\), \d+ bytes: the backup is complete and can be restored$/);
   const one = verify(join(server.dir, 'v'));
@@ -59,7 +66,10 @@ test('--verify-backup lists the contents of a backup and detects corrupt or miss
     rmSync(path);
     assert.match(verify(join(server.dir, 'bad')).err, new RegExp(`corrupt: file data/${file} is missing`));
   }
-  for (const [path, pattern] of [['/nowhere', /no readable backup in/], [server.dir, /no backup in/]] as const) {
+  for (const [path, pattern] of [
+    ['/nowhere', /no readable backup in/],
+    [server.dir, /no backup in/],
+  ] as const) {
     const { code, err } = verify(path);
     assert.equal(code, 1);
     assert.match(err, pattern);

@@ -19,19 +19,39 @@ before(async () => {
 });
 after(() => server.stop());
 
-const kalam = (args: string[], input = '', env: Record<string, string> = {}) => spawnSync(cliBinary,
-  ['-p', String(server.port), ...args], { env: cleanEnv(server.dir, env), input, encoding: 'utf8', timeout: 15_000 });
+const kalam = (args: string[], input = '', env: Record<string, string> = {}) =>
+  spawnSync(cliBinary, ['-p', String(server.port), ...args], {
+    env: cleanEnv(server.dir, env),
+    input,
+    encoding: 'utf8',
+    timeout: 15_000,
+  });
 
 test('kalam token creates, lists and drops tokens', async () => {
-  const created = kalam(['token', 'create', "it's", '--for', 'alice', '--scope', 'read', '--expires', '2d',
-    '--namespace', 'app', '--max-reads', '7']);
+  const created = kalam([
+    'token',
+    'create',
+    "it's",
+    '--for',
+    'alice',
+    '--scope',
+    'read',
+    '--expires',
+    '2d',
+    '--namespace',
+    'app',
+    '--max-reads',
+    '7',
+  ]);
   assert.match(created.stdout, /^kalam_\w+\n$/, created.stderr);
   const agent = new Agent(() => server.url, created.stdout.trim());
   assert.deepEqual(await agent.rows('SELECT * FROM notes'), []);
   const [listed] = JSON.parse(kalam(['token', 'list', '--for', 'alice', '--json']).stdout) as Row[];
   assert.deepEqual([listed!.name, listed!.scope, Number(listed!.max_reads)], ["it's", 'read', 7]);
-  assert.equal(await alice.value("SELECT expires_at - created_at BETWEEN '47 hours' AND '49 hours' FROM system.tokens"),
-    true);
+  assert.equal(
+    await alice.value("SELECT expires_at - created_at BETWEEN '47 hours' AND '49 hours' FROM system.tokens"),
+    true,
+  );
   assert.equal(kalam(['token', 'drop', "it's", '--for', 'alice']).status, 0);
   assert.equal((await agent.call('schema')).http, 401);
   assert.equal(kalam(['token', 'drop', "it's", '--for', 'alice']).status, 1);
@@ -42,12 +62,16 @@ test('kalam token creates, lists and drops tokens', async () => {
 });
 
 test('the curl command that token create prints on a terminal works unchanged', () => {
-  const shown = spawnSync('script', ['-qec', `${cliBinary} -p ${server.port} token create --for alice`, '/dev/null'],
-    { env: cleanEnv(server.dir, { NO_COLOR: '1' }), encoding: 'utf8' }).stdout.replaceAll('\r', '');
+  const shown = spawnSync('script', ['-qec', `${cliBinary} -p ${server.port} token create --for alice`, '/dev/null'], {
+    env: cleanEnv(server.dir, { NO_COLOR: '1' }),
+    encoding: 'utf8',
+  }).stdout.replaceAll('\r', '');
   assert.match(shown, /^The token 'assistant' acts for alice, with the scope read, write, until 20[-\d]+ [:\d]+ UTC\./);
   const configurations = [...shown.matchAll(/^ {2}(\{"mcpServers.*\n.*)/gm)].map(([, text]) => JSON.parse(text!));
-  assert.deepEqual(configurations.map((c) => c.mcpServers.kalam.url ?? c.mcpServers.kalam.command),
-    [`http://localhost:${server.port}/mcp`, 'kalam']);
+  assert.deepEqual(
+    configurations.map((c) => c.mcpServers.kalam.url ?? c.mcpServers.kalam.command),
+    [`http://localhost:${server.port}/mcp`, 'kalam'],
+  );
   assert.match(spawnSync('sh', ['-c', shown.slice(shown.indexOf('curl '))], { encoding: 'utf8' }).stdout, /app\.notes/);
 });
 
@@ -59,15 +83,18 @@ interface Message {
 }
 
 function startBridge(secret: string) {
-  const child = spawn(cliBinary, ['mcp', '-p', String(server.port)],
-    { env: cleanEnv(server.dir, { KALAMDB_TOKEN: secret }), stdio: ['pipe', 'pipe', 'inherit'] });
+  const child = spawn(cliBinary, ['mcp', '-p', String(server.port)], {
+    env: cleanEnv(server.dir, { KALAMDB_TOKEN: secret }),
+    stdio: ['pipe', 'pipe', 'inherit'],
+  });
   const received: Message[] = [];
   createInterface(child.stdout).on('line', (line) => received.push(JSON.parse(line)));
   const send = (message: Row) => child.stdin.write(`${JSON.stringify({ jsonrpc: '2.0', ...message })}\n`);
   const waitFor = (is: (m: Message) => boolean) =>
     eventually(() => received.find(is) ?? assert.fail(JSON.stringify(received.at(-1))));
-  const request = (id: unknown, method: string, params: Row) =>
-    (send({ id, method, params }), waitFor((m) => m.id === id));
+  const request = (id: unknown, method: string, params: Row) => (
+    send({ id, method, params }), waitFor((m) => m.id === id)
+  );
   return { child, received, send, waitFor, request };
 }
 const _meta = { 'io.modelcontextprotocol/protocolVersion': REVISION, 'io.modelcontextprotocol/clientCapabilities': {} };
@@ -83,8 +110,10 @@ test('mcp: both protocol revisions, concurrent calls, cancellation and a server 
   const first = await request(2, 'tools/call', { name: 'watch', arguments: { sql, seconds: 0 } });
   const { cursor } = first.result!.structuredContent;
   const watch = { name: 'watch', arguments: { sql, since: cursor, seconds: 50 } };
-  const waiting = (n: number) => eventually(async () =>
-    assert.equal(await alice.value("SELECT count(*) FROM system.calls WHERE error = 'Not finished'"), String(n)));
+  const waiting = (n: number) =>
+    eventually(async () =>
+      assert.equal(await alice.value("SELECT count(*) FROM system.calls WHERE error = 'Not finished'"), String(n)),
+    );
   send({ id: 'gone', method: 'tools/call', params: watch });
   const stays = request('stays', 'tools/call', watch);
   await waiting(2);
@@ -123,6 +152,8 @@ test('mcp: an agent token is required, and invalid input lines get JSON-RPC erro
   const { secret } = await Agent.create(alice, 'lines');
   const input = `nonsense\n\n[]\n${'x'.repeat(17 << 20)}\n{"jsonrpc":"2.0","id":9,"method":"tools/list"}`;
   const responses = kalam(['mcp'], input, { KALAMDB_TOKEN: secret }).stdout.trim().split('\n');
-  assert.deepEqual(responses.map((line) => JSON.parse(line) as Message).map((m) => m.error?.code ?? m.id),
-    [-32700, -32600, -32600, 9]);
+  assert.deepEqual(
+    responses.map((line) => JSON.parse(line) as Message).map((m) => m.error?.code ?? m.id),
+    [-32700, -32600, -32600, 9],
+  );
 });

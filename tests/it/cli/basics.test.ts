@@ -27,8 +27,12 @@ interface Run {
   err: string;
 }
 function kalam(args: string[], input = '', env: Record<string, string> = {}): Run {
-  const r = spawnSync(cliBinary, ['-p', String(server.port), ...args],
-    { env: cleanEnv(server.dir, env), input, encoding: 'utf8', timeout: 15_000 });
+  const r = spawnSync(cliBinary, ['-p', String(server.port), ...args], {
+    env: cleanEnv(server.dir, env),
+    input,
+    encoding: 'utf8',
+    timeout: 15_000,
+  });
   assert.equal(r.signal, null, `kalam ${args.join(' ')} ended by ${r.signal}: ${r.stderr}`);
   return { status: r.status, out: r.stdout, err: r.stderr };
 }
@@ -39,8 +43,23 @@ describe('non-interactive use', () => {
     const help = kalam(['--help']);
     assert.equal(help.status, 0);
     for (const flag of [
-      '--url', '--host', '--port', '--user', '--password', '--token', '--command', '--file', '--format',
-      '--json', '--csv', '--no-color', '--timeout', '--subscribe', '--subscription-timeout', '--consume', '--version'
+      '--url',
+      '--host',
+      '--port',
+      '--user',
+      '--password',
+      '--token',
+      '--command',
+      '--file',
+      '--format',
+      '--json',
+      '--csv',
+      '--no-color',
+      '--timeout',
+      '--subscribe',
+      '--subscription-timeout',
+      '--consume',
+      '--version',
     ]) {
       assert.ok(help.out.includes(flag), flag);
     }
@@ -55,16 +74,22 @@ describe('non-interactive use', () => {
     assert.match(run().stdout, /\n7\n$/);
     assert.match(run('-p', '1').stderr, /:1\b/);
     assert.match(run('-u', `http://127.0.0.1:1,${server.url}`).stdout, /\n7\n$/);
-    assert.match(run('-u', `${server.url},https://db.example.com`).stderr,
-      /credentials are required to connect to db\.example/);
+    assert.match(
+      run('-u', `${server.url},https://db.example.com`).stderr,
+      /credentials are required to connect to db\.example/,
+    );
   });
   test('-c prints every result in order', () => {
     const r = kalam([
-      '-c', "SELECT 1 AS one; INSERT INTO c.t (id) VALUES (100); DELETE FROM c.t WHERE id = 100; SELECT 'zwei' AS two"
+      '-c',
+      "SELECT 1 AS one; INSERT INTO c.t (id) VALUES (100); DELETE FROM c.t WHERE id = 100; SELECT 'zwei' AS two",
     ]);
     assert.equal(r.status, 0, r.err);
     const at = ['one', '1', 'Inserted 1 row(s)', 'Deleted 1 row(s)', 'two', 'zwei'].map((w) => r.out.indexOf(w));
-    assert.ok(at.every((x, i) => x >= 0 && (i === 0 || x > at[i - 1])), r.out);
+    assert.ok(
+      at.every((x, i) => x >= 0 && (i === 0 || x > at[i - 1])),
+      r.out,
+    );
     assert.equal(r.err, '');
   });
   test('the default format is a human-readable table', () => {
@@ -76,32 +101,50 @@ describe('non-interactive use', () => {
   });
   test('--json prints an array per result, and --jsonl prints a row per line', () => {
     const r = kalam(['--json', '-c', 'SELECT id, body, n FROM c.t ORDER BY id; DELETE FROM c.t WHERE id = 77']);
-    const rows = [{ id: '1', body: 'a,"b"', n: 5 }, { id: '2', body: null, n: null }];
-    assert.equal(r.out,
-      `[${rows.map((row) => JSON.stringify(row)).join(',\n')}]\n[{"message":"Deleted 0 row(s)","row_count":0}]\n`);
-    assert.deepEqual(lines(kalam([
-      '--jsonl', '-c', 'DELETE FROM c.t WHERE id = 77; SELECT id, body, n FROM c.t ORDER BY id'
-    ]).out).map((l) => JSON.parse(l)),
-      rows);
-    assert.equal(kalam(['--json', '-c', 'SELECT 1 AS a, 2 AS a; SELECT id FROM c.t WHERE id = 77']).out,
-      '[{"a":"1","a_2":"2"}]\n[]\n');
+    const rows = [
+      { id: '1', body: 'a,"b"', n: 5 },
+      { id: '2', body: null, n: null },
+    ];
+    assert.equal(
+      r.out,
+      `[${rows.map((row) => JSON.stringify(row)).join(',\n')}]\n[{"message":"Deleted 0 row(s)","row_count":0}]\n`,
+    );
+    assert.deepEqual(
+      lines(kalam(['--jsonl', '-c', 'DELETE FROM c.t WHERE id = 77; SELECT id, body, n FROM c.t ORDER BY id']).out).map(
+        (l) => JSON.parse(l),
+      ),
+      rows,
+    );
+    assert.equal(
+      kalam(['--json', '-c', 'SELECT 1 AS a, 2 AS a; SELECT id FROM c.t WHERE id = 77']).out,
+      '[{"a":"1","a_2":"2"}]\n[]\n',
+    );
   });
   test('--csv quotes values and distinguishes NULL from the empty string', () => {
     assert.equal(
-      kalam(['--csv', '-c', "SELECT id, body, n FROM c.t ORDER BY id"]).out, 'id,body,n\n1,"a,""b""",5\n2,,\n');
+      kalam(['--csv', '-c', 'SELECT id, body, n FROM c.t ORDER BY id']).out,
+      'id,body,n\n1,"a,""b""",5\n2,,\n',
+    );
     assert.equal(kalam(['--format', 'csv', '-c', "SELECT '' AS e, E'a\\nb' AS l"]).out, 'e,l\n"","a\nb"\n');
   });
   test('_seq and _deleted are shown only if the query names them', () => {
     const names = (sql: string) => lines(kalam(['--csv', '-c', sql]).out)[0];
     assert.equal(names('SELECT * FROM c.t'), 'id,body,n,at');
-    assert.equal(names('SELECT *, _seq FROM c.t').split(',').filter((n) => n === '_seq').length, 2);
+    assert.equal(
+      names('SELECT *, _seq FROM c.t')
+        .split(',')
+        .filter((n) => n === '_seq').length,
+      2,
+    );
     assert.equal(names('SELECT id, _deleted FROM c.t'), 'id,_deleted');
   });
   test('\\dt and \\d work for ordinary users and omit system tables', () => {
     const uma = ['--user', 'uma', '--password', 'Long-Enough-7!', '--csv'];
     assert.equal(kalam([...uma, '-c', '\\dt']).out, 'namespace,table,type\nc,t,user\n');
-    assert.match(kalam([...uma, '-c', '\\d c.t']).out,
-      /^namespace,column,type,nullable,default\nc,id,BIGINT,NO,""\n[^]*\n\nindex,kind,columns\nt_pkey,.* key,id\n$/);
+    assert.match(
+      kalam([...uma, '-c', '\\d c.t']).out,
+      /^namespace,column,type,nullable,default\nc,id,BIGINT,NO,""\n[^]*\n\nindex,kind,columns\nt_pkey,.* key,id\n$/,
+    );
     assert.match(kalam(['-c', '\\d c.nope']).err, /table "c\.nope" does not exist/);
   });
   test('SHOW TABLES is abbreviated in table format and complete in JSON', () => {
@@ -112,11 +155,14 @@ describe('non-interactive use', () => {
     assert.match(kalam(['--json', '-c', 'SHOW TABLES IN c']).out, /"columns":/);
   });
   test('\\d distinguishes tables with the same name, and \\dt accepts a namespace', async () => {
-    await server.root().all(
-      `CREATE NAMESPACE d; CREATE TABLE d.t (n INT PRIMARY KEY CHECK (n > 0)) WITH (TYPE='SHARED')`);
+    await server
+      .root()
+      .all(`CREATE NAMESPACE d; CREATE TABLE d.t (n INT PRIMARY KEY CHECK (n > 0)) WITH (TYPE='SHARED')`);
     const r = kalam(['-c', '\\d t']).out;
-    assert.match(r,
-      /^c\.t, type user[^\n]*\n[^]*\(4 rows\)[^]*^d\.t, type shared[^\n]*\n[^]*\(1 row\)[^]*│ t_n_check │ n > 0/m);
+    assert.match(
+      r,
+      /^c\.t, type user[^\n]*\n[^]*\(4 rows\)[^]*^d\.t, type shared[^\n]*\n[^]*\(1 row\)[^]*│ t_n_check │ n > 0/m,
+    );
     assert.equal(kalam(['--csv', '-c', '\\dt d']).out, 'namespace,table,type\nd,t,shared\n');
     const described = kalam(['-c', 'DESCRIBE TABLE d.t;']).out;
     assert.match(described, /^d\.t, type shared, storage local, deleted rows retained for 168 h\n/);
@@ -126,9 +172,12 @@ describe('non-interactive use', () => {
     assert.match(kalam(['-c', 'help']).out, /\\subscribe/);
   });
   test('SHOW CREATE TABLE prints statements that can be executed', async () => {
-    await server.root().all(
-      "CREATE NAMESPACE copy; CREATE TABLE copy.t (id INT PRIMARY KEY, body TEXT DEFAULT 'it''s') " +
-      "WITH (TYPE = 'SHARED'); CREATE INDEX t_body ON copy.t (body)");
+    await server
+      .root()
+      .all(
+        "CREATE NAMESPACE copy; CREATE TABLE copy.t (id INT PRIMARY KEY, body TEXT DEFAULT 'it''s') " +
+          "WITH (TYPE = 'SHARED'); CREATE INDEX t_body ON copy.t (body)",
+      );
     const first = kalam(['-c', 'SHOW CREATE TABLE copy.t']).out;
     const again = kalam([], `DROP TABLE copy.t;\n${first}`);
     assert.equal(again.status, 0, again.err);
@@ -167,10 +216,14 @@ describe('non-interactive use', () => {
     assert.equal(kalam(['-c', "SELECT 'open"]).status, 1);
   });
   test('errors for common mistakes include a hint', () => {
-    for (const [sql, hint] of [['SELECT * FROM t', /Perhaps you meant c\.t\. Use the qualified name, or run USE c/],
-      ['CREATE DATABASE x', /CREATE NAMESPACE/], ["BACKUP TABLE c.t TO 'x'", /BACKUP DATABASE \[/],
+    for (const [sql, hint] of [
+      ['SELECT * FROM t', /Perhaps you meant c\.t\. Use the qualified name, or run USE c/],
+      ['CREATE DATABASE x', /CREATE NAMESPACE/],
+      ["BACKUP TABLE c.t TO 'x'", /BACKUP DATABASE \[/],
       ["RESTORE FROM 'x'", /RESTORE DATABASE \[/],
-      ["CREATE BACKUP SCHEDULE s TO 'x' DAILY", /EVERY '1 day'/], ["CREATE USER 'x' WITH", /WITH PASSWORD/]] as const) {
+      ["CREATE BACKUP SCHEDULE s TO 'x' DAILY", /EVERY '1 day'/],
+      ["CREATE USER 'x' WITH", /WITH PASSWORD/],
+    ] as const) {
       assert.match(kalam(['-c', sql]).err.split('HINT: ')[1] ?? '', hint, sql);
     }
     assert.doesNotMatch(kalam(['-c', 'SELECT * FROM other.t']).err, /HINT/);
@@ -183,18 +236,24 @@ describe('connection and authentication', () => {
   });
   test('--user logs in with a password from --password or KALAMDB_PASSWORD', () => {
     assert.match(
-      kalam(['--user', 'uma', '--password', 'Long-Enough-7!', '--csv', '-c', 'SELECT CURRENT_USER()']).out, /uma/);
+      kalam(['--user', 'uma', '--password', 'Long-Enough-7!', '--csv', '-c', 'SELECT CURRENT_USER()']).out,
+      /uma/,
+    );
     assert.match(
       kalam(['--user', 'uma', '--csv', '-c', 'SELECT CURRENT_USER()'], '', { KALAMDB_PASSWORD: 'Long-Enough-7!' }).out,
-      /uma/);
+      /uma/,
+    );
     const wrong = kalam(['--user', 'uma', '--password', 'wrong', '-c', 'SELECT 1']);
     assert.equal(wrong.status, 1);
     assert.match(wrong.err, /Invalid credentials/);
   });
   test('--token authenticates at the server given by --url', async () => {
     const uma = await server.login('uma');
-    const r = spawnSync(cliBinary, ['--url', server.url, '--token', uma.token, '--csv', '-c', 'SELECT CURRENT_USER()'],
-      { env: cleanEnv(server.dir), encoding: 'utf8' });
+    const r = spawnSync(
+      cliBinary,
+      ['--url', server.url, '--token', uma.token, '--csv', '-c', 'SELECT CURRENT_USER()'],
+      { env: cleanEnv(server.dir), encoding: 'utf8' },
+    );
     assert.match(r.stdout, /uma/);
     assert.equal(kalam(['--token', 'a.b.c', '-c', 'SELECT 1']).status, 1);
   });
@@ -202,8 +261,10 @@ describe('connection and authentication', () => {
     const none = spawnSync(cliBinary, ['-p', '1', '-c', 'SELECT 1'], { env: cleanEnv(server.dir), encoding: 'utf8' });
     assert.equal(none.status, 1);
     assert.match(none.stderr, /127\.0\.0\.1|localhost/);
-    const lost = spawnSync(cliBinary, ['-p', String(server.port), '-c', 'SELECT 1'],
-      { env: { ...cleanEnv(server.dir), XDG_RUNTIME_DIR: '/nonexistent', HOME: '/nonexistent' }, encoding: 'utf8' });
+    const lost = spawnSync(cliBinary, ['-p', String(server.port), '-c', 'SELECT 1'], {
+      env: { ...cleanEnv(server.dir), XDG_RUNTIME_DIR: '/nonexistent', HOME: '/nonexistent' },
+      encoding: 'utf8',
+    });
     assert.equal(lost.status, 1);
     assert.match(lost.stderr, /token/i);
   });
@@ -215,8 +276,10 @@ describe('connection and authentication', () => {
 describe('interactive use and live queries', () => {
   test('a subscription prints the last rows and then changes until its timeout', async (t) => {
     const subscribe = ['-c', 'SUBSCRIBE TO c.t WHERE id < 50 OPTIONS (last_rows = 20)', '--subscription-timeout'];
-    const child = spawn(cliBinary, ['-p', String(server.port), ...subscribe, '60'],
-      { env: cleanEnv(server.dir), stdio: ['ignore', 'pipe', 'pipe'] });
+    const child = spawn(cliBinary, ['-p', String(server.port), ...subscribe, '60'], {
+      env: cleanEnv(server.dir),
+      stdio: ['ignore', 'pipe', 'pipe'],
+    });
     t.after(() => child.kill());
     let out = '';
     child.stdout.on('data', (d) => (out += d));
@@ -255,8 +318,9 @@ describe('interactive use and live queries', () => {
     const root = server.root();
     const start = 'A somewhat longer answer that is written word by word and soon wider than a line';
     await root.ok('INSERT INTO c.t (id, body) VALUES (70, $1)', [start]);
-    const child = spawn('script', ['-qec', `stty cols 80; '${cliBinary}' -p ${server.port}`, '/dev/null'],
-      { env: cleanEnv(server.dir, { TERM: 'xterm', NO_COLOR: '1' }) });
+    const child = spawn('script', ['-qec', `stty cols 80; '${cliBinary}' -p ${server.port}`, '/dev/null'], {
+      env: cleanEnv(server.dir, { TERM: 'xterm', NO_COLOR: '1' }),
+    });
     t.after(() => child.kill());
     let out = '';
     child.stdout.on('data', (d) => (out += d));
@@ -266,8 +330,9 @@ describe('interactive use and live queries', () => {
     await eventually(() => assert.match(out, /live now/));
     await root.ok('UPDATE c.t SET body = $1 WHERE id = 70', [`${start}, and more`]);
     await root.ok('UPDATE c.t SET body = $1 WHERE id = 70', [`${start}, but more`]);
-    await eventually(
-      () => assert.match(out, /body\+=, and more\r?\n[^]*body=….{5,20}line, and more → ….{5,20}line, but more/));
+    await eventually(() =>
+      assert.match(out, /body\+=, and more\r?\n[^]*body=….{5,20}line, and more → ….{5,20}line, but more/),
+    );
     child.stdin.write('SELECT 1;\n');
     await eventually(() => assert.match(out, /input is ignored while a live query is running/));
     child.stdin.write('\x03');
@@ -278,8 +343,9 @@ describe('interactive use and live queries', () => {
   });
   test('transactions work at the prompt, which shows their state, and in scripts', { timeout: 30_000 }, async (t) => {
     const root = server.root();
-    const child = spawn('script', ['-qec', `'${cliBinary}' -p ${server.port}`, '/dev/null'],
-      { env: cleanEnv(server.dir, { TERM: 'dumb', NO_COLOR: '1' }) });
+    const child = spawn('script', ['-qec', `'${cliBinary}' -p ${server.port}`, '/dev/null'], {
+      env: cleanEnv(server.dir, { TERM: 'dumb', NO_COLOR: '1' }),
+    });
     t.after(() => child.kill());
     let out = '';
     child.stdout.on('data', (d) => (out += d));
@@ -308,16 +374,28 @@ describe('interactive use and live queries', () => {
     assert.equal(script.status, 0, script.err);
     assert.deepEqual(await root.rows('SELECT id FROM c.t WHERE id = 90'), []);
     const shown = kalam(
-      ['BEGIN; CREATE TABLE c.made (id BIGINT PRIMARY KEY, made_here TEXT)', 'DESCRIBE TABLE c.made', '\\d c.made',
-        'SHOW TABLES IN c', 'ROLLBACK'].flatMap((line) => ['-c', line]));
+      [
+        'BEGIN; CREATE TABLE c.made (id BIGINT PRIMARY KEY, made_here TEXT)',
+        'DESCRIBE TABLE c.made',
+        '\\d c.made',
+        'SHOW TABLES IN c',
+        'ROLLBACK',
+      ].flatMap((line) => ['-c', line]),
+    );
     assert.equal(shown.status, 0, shown.err);
     assert.deepEqual([shown.out.match(/made_here/g)?.length, /│ c +│ made /.test(shown.out)], [2, true], shown.out);
-    const failing = ['BEGIN', 'CREATE TABLE c.kept (id INT PRIMARY KEY)', 'INSERT INTO c.kept\nVALUES (NULL)',
-      'COMMIT;'];
+    const failing = [
+      'BEGIN',
+      'CREATE TABLE c.kept (id INT PRIMARY KEY)',
+      'INSERT INTO c.kept\nVALUES (NULL)',
+      'COMMIT;',
+    ];
     const file = join(server.dir, 'failing.sql');
     writeFileSync(file, `SELECT 1;\n${failing.join(';\n')}`);
-    assert.match(kalam(['-f', file]).err,
-      /failing\.sql:4: ERROR .*: (?!Statement)[^]*LINE 4: INSERT[^]*was rolled back/);
+    assert.match(
+      kalam(['-f', file]).err,
+      /failing\.sql:4: ERROR .*: (?!Statement)[^]*LINE 4: INSERT[^]*was rolled back/,
+    );
     assert.match(kalam(failing.flatMap((line) => ['-c', line])).err, /was rolled back/);
     const forgotten = kalam(['-c', "BEGIN; INSERT INTO c.t (id, body) VALUES (91, 'x')"]);
     assert.deepEqual([forgotten.status, /has no COMMIT/.test(forgotten.err)], [1, true]);
@@ -327,12 +405,17 @@ describe('interactive use and live queries', () => {
     const root = server.root();
     await server.createUser('lena');
     await root.ok("EXECUTE AS USER 'lena' (INSERT INTO c.t (id, body) VALUES (80, 'of lena'))");
-    const child = spawn(cliBinary,
+    const child = spawn(
+      cliBinary,
       [
-        '-p', String(server.port), '--json', '-c',
-        "\\subscribe EXECUTE AS USER 'lena' (SELECT id, body FROM c.t) OPTIONS (last_rows = 5)"
+        '-p',
+        String(server.port),
+        '--json',
+        '-c',
+        "\\subscribe EXECUTE AS USER 'lena' (SELECT id, body FROM c.t) OPTIONS (last_rows = 5)",
       ],
-      { env: cleanEnv(server.dir), stdio: ['ignore', 'pipe', 'pipe'] });
+      { env: cleanEnv(server.dir), stdio: ['ignore', 'pipe', 'pipe'] },
+    );
     t.after(() => child.kill());
     let out = '';
     child.stdout.on('data', (d) => (out += d));
@@ -344,16 +427,29 @@ describe('interactive use and live queries', () => {
   test('a subscription survives a server restart', { timeout: 30_000 }, async () => {
     const fixed = await Server.start();
     const root = fixed.root();
-    await root.all("CREATE NAMESPACE c; CREATE TABLE c.t (id INT PRIMARY KEY, body TEXT) WITH (TYPE='USER'); " +
-      "INSERT INTO c.t VALUES (1, 'first')");
+    await root.all(
+      "CREATE NAMESPACE c; CREATE TABLE c.t (id INT PRIMARY KEY, body TEXT) WITH (TYPE='USER'); " +
+        "INSERT INTO c.t VALUES (1, 'first')",
+    );
     const uma = await fixed.createUser('uma');
     await uma.ok("INSERT INTO c.t VALUES (1, 'hers')");
-    const child = spawn(cliBinary,
+    const child = spawn(
+      cliBinary,
       [
-        '-p', String(fixed.port), '--user', 'uma', '--password', 'Long-Enough-7!', '--json', '--subscribe',
-        'SELECT * FROM c.t', '--subscription-timeout', '30'
+        '-p',
+        String(fixed.port),
+        '--user',
+        'uma',
+        '--password',
+        'Long-Enough-7!',
+        '--json',
+        '--subscribe',
+        'SELECT * FROM c.t',
+        '--subscription-timeout',
+        '30',
       ],
-      { env: cleanEnv(fixed.dir), stdio: ['ignore', 'pipe', 'pipe'] });
+      { env: cleanEnv(fixed.dir), stdio: ['ignore', 'pipe', 'pipe'] },
+    );
     let out = '';
     let err = '';
     child.stdout.on('data', (d) => (out += d));
@@ -370,8 +466,10 @@ describe('interactive use and live queries', () => {
   test('the initial rows are sorted, and Ctrl+C exits with code 130 or 0', async () => {
     await server.root().ok("INSERT INTO c.t (id, body) VALUES (91, 'x'), (93, NULL), (92, 'y')");
     const sql = 'SELECT id FROM c.t WHERE id > 90 ORDER BY body DESC NULLS LAST';
-    const child = spawn(cliBinary, ['-p', String(server.port), 'subscribe', sql],
-      { env: cleanEnv(server.dir), stdio: ['ignore', 'pipe', 'pipe'] });
+    const child = spawn(cliBinary, ['-p', String(server.port), 'subscribe', sql], {
+      env: cleanEnv(server.dir),
+      stdio: ['ignore', 'pipe', 'pipe'],
+    });
     let out = '';
     child.stdout.on('data', (d) => (out += d));
     await eventually(() => assert.match(out, /live now/));
@@ -384,8 +482,10 @@ describe('interactive use and live queries', () => {
   test('JSON output omits a column that is used only for sorting', async (t) => {
     await server.root().ok("INSERT INTO c.t (id, body) VALUES (94, 'x'), (95, 'y')");
     const sql = 'SELECT id FROM c.t WHERE id > 90 ORDER BY body DESC LIMIT 2';
-    const child = spawn(cliBinary, ['-p', String(server.port), '--jsonl', 'subscribe', sql],
-      { env: cleanEnv(server.dir), stdio: ['ignore', 'pipe', 'pipe'] });
+    const child = spawn(cliBinary, ['-p', String(server.port), '--jsonl', 'subscribe', sql], {
+      env: cleanEnv(server.dir),
+      stdio: ['ignore', 'pipe', 'pipe'],
+    });
     t.after(() => child.kill());
     let out = '';
     child.stdout.on('data', (d) => (out += d));
@@ -396,15 +496,20 @@ describe('interactive use and live queries', () => {
     await server.root().ok('DELETE FROM c.t WHERE id > 90');
     const [schema, first] = lines(out).map((line) => JSON.parse(line) as { columns?: object[]; rows?: object[] });
     assert.equal(schema!.columns!.length, 1);
-    assert.deepEqual(first!.rows!.map((row) => Object.keys(row)), [['id'], ['id']]);
+    assert.deepEqual(
+      first!.rows!.map((row) => Object.keys(row)),
+      [['id'], ['id']],
+    );
   });
   test('a closed output pipe does not crash kalam', () => {
-    const r = spawnSync('sh',
+    const r = spawnSync(
+      'sh',
       [
         '-c',
-        `"${cliBinary}" -p ${server.port} -c "SELECT repeat('x', 100000); SELECT repeat('y', 100000)" | head -c 10`
+        `"${cliBinary}" -p ${server.port} -c "SELECT repeat('x', 100000); SELECT repeat('y', 100000)" | head -c 10`,
       ],
-      { env: cleanEnv(server.dir), encoding: 'utf8' });
+      { env: cleanEnv(server.dir), encoding: 'utf8' },
+    );
     assert.equal(r.status, 0);
     assert.doesNotMatch(r.stderr, /Broken pipe|signal/i);
   });
@@ -413,15 +518,19 @@ describe('interactive use and live queries', () => {
 describe('jobs', { concurrency: false }, () => {
   let next = 1;
   const insertRows = async (table: string, rows: number) => {
-    await server.root().ok(
-      `INSERT INTO ${table} SELECT i, md5(i::TEXT) FROM generate_series(${next}, ${next + rows - 1}) g(i)`);
+    await server
+      .root()
+      .ok(`INSERT INTO ${table} SELECT i, md5(i::TEXT) FROM generate_series(${next}, ${next + rows - 1}) g(i)`);
     next += rows;
   };
   // Runs a command on a pseudo-terminal that is 100 columns wide.
   const onTerminal = (command: string) => {
     const line = `stty cols 100; '${cliBinary}' -p ${server.port} -c '\\use jobs' -c '${command}'`;
-    return spawnSync('script', ['-qec', line, '/dev/null'],
-      { env: cleanEnv(server.dir, { TERM: 'xterm' }), encoding: 'utf8', timeout: 30_000 });
+    return spawnSync('script', ['-qec', line, '/dev/null'], {
+      env: cleanEnv(server.dir, { TERM: 'xterm' }),
+      encoding: 'utf8',
+      timeout: 30_000,
+    });
   };
   before(async () => {
     await server.root().all(`CREATE NAMESPACE jobs; CREATE TABLE jobs.a (id INT PRIMARY KEY, body TEXT)
@@ -434,10 +543,13 @@ describe('jobs', { concurrency: false }, () => {
     await insertRows('jobs.b', 2);
     const r = kalam(['-c', '\\use jobs', '-c', '\\flush']);
     assert.equal(r.status, 0, r.err);
-    assert.deepEqual(lines(r.out).slice(1).sort().map((l) => l.replace(/, [\d.]+ s$/, '')), [
-      'Flushed jobs:a successfully (3 rows, 1 files)',
-      'Flushed jobs:b successfully (2 rows, 1 files)',
-    ]);
+    assert.deepEqual(
+      lines(r.out)
+        .slice(1)
+        .sort()
+        .map((l) => l.replace(/, [\d.]+ s$/, '')),
+      ['Flushed jobs:a successfully (3 rows, 1 files)', 'Flushed jobs:b successfully (2 rows, 1 files)'],
+    );
     assert.match(kalam(['-c', '\\use jobs', '-c', '\\flush']).out, /Storage flush skipped: no pending writes/);
   });
   test('\\flush TABLE archives only that table', async () => {
@@ -449,25 +561,31 @@ describe('jobs', { concurrency: false }, () => {
   });
   test('\\flush with --json prints the jobs as rows', async () => {
     await insertRows('jobs.a', 3);
-    const [, started, ended] =
-      lines(kalam(['--json', '-c', '\\use jobs', '-c', '\\flush']).out).map((l) => JSON.parse(l));
+    const [, started, ended] = lines(kalam(['--json', '-c', '\\use jobs', '-c', '\\flush']).out).map((l) =>
+      JSON.parse(l),
+    );
     assert.match(started[0].message, /^Storage flush started for 1 table/);
-    assert.deepEqual(ended.map((job: any) => [job.job_type, job.status]), [['flush', 'completed']]);
+    assert.deepEqual(
+      ended.map((job: any) => [job.job_type, job.status]),
+      [['flush', 'completed']],
+    );
   });
   test('\\flush on a terminal shows a progress bar and then the result', async () => {
     await insertRows('jobs.a', 300_000);
     await insertRows('jobs.a', 300_000);
     const r = onTerminal('\\flush');
     assert.equal(r.status, 0, r.stdout);
-    assert.match(r.stdout, /[█░]{20} +\d+ %  Moving rows of jobs\.a/);
+    assert.match(r.stdout, /[█░]{20} +\d+ % {2}Moving rows of jobs\.a/);
     assert.match(r.stdout, /\x1b\[\d+F\x1b\[JFlushed jobs:a successfully \(600000 rows, 1 files\), [\d.]+ s\r\n$/);
   });
   test('kalam waits for BACKUP and RESTORE, and fails if the job fails', () => {
     const directory = join(server.dir, 'backup');
     const backup = kalam(['-c', `BACKUP DATABASE jobs TO '${directory}'`]);
     assert.equal(backup.status, 0, backup.err);
-    assert.match(backup.out,
-      /^Backed up 2 table\(s\) and view\(s\): \d+ files, \d+ bytes in \/\S+\/backup, [\d.]+ s$/m);
+    assert.match(
+      backup.out,
+      /^Backed up 2 table\(s\) and view\(s\): \d+ files, \d+ bytes in \/\S+\/backup, [\d.]+ s$/m,
+    );
     truncateSync(join(directory, 'data', '000001'), 10);
     const failed = kalam(['-c', `RESTORE DATABASE jobs FROM '${directory}'`, '-c', 'SELECT 1']);
     assert.equal(failed.status, 1);
@@ -492,8 +610,10 @@ describe('jobs', { concurrency: false }, () => {
     await insertRows('stuck.t', 1);
     renameSync(directory, `${directory}-moved`);
     writeFileSync(directory, 'a file in place of the directory makes the flush retry indefinitely');
-    const child = spawn(cliBinary, ['-p', String(server.port), '-c', '\\use stuck', '-c', '\\flush'],
-      { env: cleanEnv(server.dir), stdio: ['ignore', 'pipe', 'pipe'] });
+    const child = spawn(cliBinary, ['-p', String(server.port), '-c', '\\use stuck', '-c', '\\flush'], {
+      env: cleanEnv(server.dir),
+      stdio: ['ignore', 'pipe', 'pipe'],
+    });
     let out = '';
     child.stdout.on('data', (d) => (out += d));
     const ended = new Promise<number | null>((done) => child.once('exit', done));
@@ -515,11 +635,13 @@ describe('jobs', { concurrency: false }, () => {
   longTest('\\jobs shows running jobs with a progress bar above finished jobs', async () => {
     const bar = /running[^\n]*[█░]{20} +\d+ %[^]*completed/;
     let shown = '';
-    for (let i = 0; i < 10 && !bar.test(shown); i++) { // retry, because the flush can finish before the jobs are listed
+    for (let i = 0; i < 10 && !bar.test(shown); i++) {
+      // retry, because the flush can finish before the jobs are listed
       await insertRows('jobs.a', 300_000);
       await server.root().message('STORAGE FLUSH TABLE jobs.a');
-      await eventually(async () => assert.equal(
-        await server.root().value("SELECT count(*) FROM system.jobs WHERE status = 'queued'"), '0'));
+      await eventually(async () =>
+        assert.equal(await server.root().value("SELECT count(*) FROM system.jobs WHERE status = 'queued'"), '0'),
+      );
       shown = onTerminal('\\jobs').stdout;
     }
     assert.match(shown, bar);

@@ -7,8 +7,12 @@ import { test } from 'node:test';
 import { Server, cleanEnv, cliBinary } from '../lib/server.js';
 
 function kalam(server: Server, ...args: string[]): string {
-  const r = spawnSync(cliBinary, ['-p', String(server.port), ...args],
-    { cwd: server.dir, env: cleanEnv(server.dir), encoding: 'utf8', timeout: 25_000 });
+  const r = spawnSync(cliBinary, ['-p', String(server.port), ...args], {
+    cwd: server.dir,
+    env: cleanEnv(server.dir),
+    encoding: 'utf8',
+    timeout: 25_000,
+  });
   assert.equal(r.status, 0, `kalam ${args.join(' ')}: ${r.stderr}`);
   return r.stdout;
 }
@@ -52,8 +56,12 @@ test('a dump loads into an empty server, which then produces the same dump', asy
   await two.root().all("ALTER USER 'uma' SET PASSWORD 'Long-Enough-7!'");
   const again = await two.login('uma');
   assert.deepEqual(await again.rows('SELECT count(*), sum(n), min(word) FROM d.own'), [['1234', '761995', "uma's 1"]]);
-  assert.deepEqual((await again.rows('SELECT coalesce(limit_bytes, limit_writes) FROM system.quotas')).flat(),
-    ['1024', '2048', '20', '500']);
+  assert.deepEqual((await again.rows('SELECT coalesce(limit_bytes, limit_writes) FROM system.quotas')).flat(), [
+    '1024',
+    '2048',
+    '20',
+    '500',
+  ]);
   assert.deepEqual(await two.root().rows('SELECT * FROM d.a'), [[7]]);
   assert.equal(await two.root().value("SELECT messages FROM system.topics WHERE topic_id = 'd.work'"), '0');
   assert.equal((await two.root().sql('INSERT INTO d.second VALUES (2)')).error?.message, 'fired');

@@ -30,8 +30,13 @@ before(async () => {
 after(() => server.stop());
 
 function kalam(args: string[], input = '') {
-  const r = spawnSync(cliBinary, ['-p', String(server.port), ...args],
-    { cwd: server.dir, env: cleanEnv(server.dir), input, encoding: 'utf8', timeout: 25_000 });
+  const r = spawnSync(cliBinary, ['-p', String(server.port), ...args], {
+    cwd: server.dir,
+    env: cleanEnv(server.dir),
+    input,
+    encoding: 'utf8',
+    timeout: 25_000,
+  });
   assert.equal(r.signal, null, `kalam ${args.join(' ')} ended by ${r.signal}: ${r.stderr}`);
   return { status: r.status, out: r.stdout, err: r.stderr };
 }
@@ -48,42 +53,94 @@ const mustImport = (...args: string[]) => must('import', ...args);
 
 const uuid = '5f0c2f4e-8d1b-4a53-9d0e-0c6f5c1a2b3c';
 const wanted = [
-  ['-9223372036854775808', '-32768', '-1234567890123456789012345678.0123456789', '-1e-300', 'false', '', '',
-    '0001-01-01', '0001-01-01 00:00:00', '2026-01-31 21:59:59+00:00', '00:00:00.000001', '[1, {"a": null}]',
-    '\\x00ff0a', '[0.1,-2,3.5]', uuid],
-  ['9007199254740993', null, '0.1000000000', '0.1', 'true', 'a "quote", it\'s\r\ntwo lines\\n', ' x ', null,
-    '9999-12-31 23:59:59.999999', null, null, '{"a":1.10,"b":"ü"}', null, null, null],
+  [
+    '-9223372036854775808',
+    '-32768',
+    '-1234567890123456789012345678.0123456789',
+    '-1e-300',
+    'false',
+    '',
+    '',
+    '0001-01-01',
+    '0001-01-01 00:00:00',
+    '2026-01-31 21:59:59+00:00',
+    '00:00:00.000001',
+    '[1, {"a": null}]',
+    '\\x00ff0a',
+    '[0.1,-2,3.5]',
+    uuid,
+  ],
+  [
+    '9007199254740993',
+    null,
+    '0.1000000000',
+    '0.1',
+    'true',
+    'a "quote", it\'s\r\ntwo lines\\n',
+    ' x ',
+    null,
+    '9999-12-31 23:59:59.999999',
+    null,
+    null,
+    '{"a":1.10,"b":"ü"}',
+    null,
+    null,
+    null,
+  ],
 ];
 
 describe('import preserves values of every type', () => {
   const check = async (table: string) => {
     const rows = await root().rows(`${texts} ${table} ORDER BY id`);
     // JSON values and timestamps with a time zone have several valid spellings, so they are compared after parsing.
-    const normalize = (r: unknown[]) => r.map((v, i) => {
-      if (i === 11 && v) {
-        return JSON.parse(v as string);
-      }
-      return i === 9 && v ? Date.parse(String(v).replace(/\+00$/, 'Z')) : v;
-    });
+    const normalize = (r: unknown[]) =>
+      r.map((v, i) => {
+        if (i === 11 && v) {
+          return JSON.parse(v as string);
+        }
+        return i === 9 && v ? Date.parse(String(v).replace(/\+00$/, 'Z')) : v;
+      });
     assert.deepEqual(rows.map(normalize), wanted.map(normalize));
   };
   test('from CSV', async () => {
-    mustImport(write('all.csv', `\ufeffid,small,price,ratio,ok,body,note,day,at,seen,clock,meta,raw,vec,key
+    mustImport(
+      write(
+        'all.csv',
+        `\ufeffid,small,price,ratio,ok,body,note,day,at,seen,clock,meta,raw,vec,key
 -9223372036854775808,-32768,-1234567890123456789012345678.0123456789,-1e-300,f,"",,0001-01-01,\
 0001-01-01 00:00:00,\
 2026-01-31T23:59:59+02:00,00:00:00.000001,"[1, {""a"": null}]",\\x00ff0a,"[0.1,-2,3.5]",${uuid}
 
 9007199254740993,,0.1,0.1,t,"a ""quote"", it's\r\ntwo lines\\n"," x ",,\
-9999-12-31 23:59:59.999999,,,"{""a"":1.10,""b"":""ü""}",,,`), 'f.csv');
+9999-12-31 23:59:59.999999,,,"{""a"":1.10,""b"":""ü""}",,,`,
+      ),
+      'f.csv',
+    );
     await check('f.csv');
   });
-  const first = { id: 0, small: -32768, price: 0, ratio: -1e-300, ok: false, body: '', note: '', day: '0001-01-01',
-    at: '0001-01-01 00:00:00', seen: '2026-01-31T23:59:59+02:00', clock: '00:00:00.000001',
-    meta: [1, { a: null }], raw: '\\x00ff0a', vec: [0.1, -2, 3.5], key: uuid };
+  const first = {
+    id: 0,
+    small: -32768,
+    price: 0,
+    ratio: -1e-300,
+    ok: false,
+    body: '',
+    note: '',
+    day: '0001-01-01',
+    at: '0001-01-01 00:00:00',
+    seen: '2026-01-31T23:59:59+02:00',
+    clock: '00:00:00.000001',
+    meta: [1, { a: null }],
+    raw: '\\x00ff0a',
+    vec: [0.1, -2, 3.5],
+    key: uuid,
+  };
   // These numbers have more digits than a JavaScript number can hold.
-  const one = JSON.stringify(first).replace('"id":0', '"id":-9223372036854775808')
+  const one = JSON.stringify(first)
+    .replace('"id":0', '"id":-9223372036854775808')
     .replace('"price":0', '"price":-1234567890123456789012345678.0123456789');
-  const two = '{"price":"0.1","ratio":0.1,"ok":true,"body":"a \\"quote\\", it\'s\\r\\ntwo lines\\\\n","note":" x ",' +
+  const two =
+    '{"price":"0.1","ratio":0.1,"ok":true,"body":"a \\"quote\\", it\'s\\r\\ntwo lines\\\\n","note":" x ",' +
     '"meta":{"a":1.10,"b":"\\u00fc"},"id":9007199254740993,"day":null,"at":253402300799999999}';
   test('from JSON lines', async () => {
     mustImport(write('all.jsonl', `${one}\n\n${two}\r\n`), 'f.jsonl');
@@ -97,19 +154,36 @@ describe('import preserves values of every type', () => {
 
 describe('import --create', () => {
   test('infers the column types from the values', async () => {
-    const file = write('new.csv', `id,Order Date,zip,price,exact,ok,at,seen,meta,key,none
+    const file = write(
+      'new.csv',
+      `id,Order Date,zip,price,exact,ok,at,seen,meta,key,none
 1,2026-01-31,01234,5,1.25,true,2026-01-31 10:00,2026-01-31T10:00:00Z,{},${uuid},
-2,2026-02-01,99999,5.5,0.12345678901234567890,FALSE,2026-01-31 10:00:01.5,2026-01-31 10:00:00+02,[1],${uuid},\n`);
+2,2026-02-01,99999,5.5,0.12345678901234567890,FALSE,2026-01-31 10:00:01.5,2026-01-31 10:00:00+02,[1],${uuid},\n`,
+    );
     assert.match(kalam(['import', file, 'f.made']).err, /table "f\.made" does not exist[^]*--create/);
     assert.match(kalam(['import', file, 'f.made', '--create', 'user']).err, /--yes/);
     assert.match(mustImport(file, 'f.made', '--create', 'user', '--yes').out, /^Imported 2 rows into f\.made/);
     const types = await root().rows(`SELECT column_name, data_type FROM information_schema.columns
       WHERE table_schema = 'f' AND table_name = 'made' AND column_name NOT LIKE '\\_%' ORDER BY ordinal_position`);
-    assert.deepEqual(types.map(([name, type]) => `${name} ${type}`.toLowerCase()), ['id bigint', 'order_date date',
-      'zip text', 'price double', 'exact text', 'ok boolean', 'at timestamp',
-      'seen datetime', 'meta json', 'key uuid', 'none text']);
-    assert.deepEqual(await root().rows('SELECT id, zip, exact FROM f.made WHERE id = 2'),
-      [['2', '99999', '0.12345678901234567890']]);
+    assert.deepEqual(
+      types.map(([name, type]) => `${name} ${type}`.toLowerCase()),
+      [
+        'id bigint',
+        'order_date date',
+        'zip text',
+        'price double',
+        'exact text',
+        'ok boolean',
+        'at timestamp',
+        'seen datetime',
+        'meta json',
+        'key uuid',
+        'none text',
+      ],
+    );
+    assert.deepEqual(await root().rows('SELECT id, zip, exact FROM f.made WHERE id = 2'), [
+      ['2', '99999', '0.12345678901234567890'],
+    ]);
     // A second import must also map the header "Order Date" to the column order_date.
     mustImport(file, 'f.made', '--skip-existing');
     assert.equal(await root().value('SELECT count(*) FROM f.made'), '2');
@@ -129,8 +203,9 @@ describe('import --create', () => {
   test('creates the namespace, and infers the type JSON for nested values', async () => {
     const file = write('nested.jsonl', '{"a":{"b":[1]},"c":{}}\n{"a":{},"c":"x"}\n{"a":[2],"c":"y"}\n');
     mustImport(file, 'new_one.t', '--create', 'shared', '--yes');
-    assert.deepEqual(await root().rows("SELECT a ->> 'b', pg_typeof(a), pg_typeof(c) FROM new_one.t WHERE c = '{}'"),
-      [['[1]', 'json', 'text']]);
+    assert.deepEqual(await root().rows("SELECT a ->> 'b', pg_typeof(a), pg_typeof(c) FROM new_one.t WHERE c = '{}'"), [
+      ['[1]', 'json', 'text'],
+    ]);
   });
 });
 
@@ -142,8 +217,12 @@ describe('invalid rows', () => {
     const r = kalam(['import', file, 'f.strict']);
     assert.equal(r.status, 1);
     assert.match(r.out, /^Imported 2502 rows/);
-    const errors = new Map(r.err.split('\n').filter((l) => l.startsWith(file))
-      .map((l) => l.slice(file.length + 1).split(/: (.*)/) as [string, string]));
+    const errors = new Map(
+      r.err
+        .split('\n')
+        .filter((l) => l.startsWith(file))
+        .map((l) => l.slice(file.length + 1).split(/: (.*)/) as [string, string]),
+    );
     assert.match(errors.get('3')!, /^n: invalid input syntax for type int.*"x"/);
     assert.match(errors.get('4')!, /^row has 2 values for 3 columns/);
     assert.match(errors.get('5')!, /check/i);
@@ -151,10 +230,18 @@ describe('invalid rows', () => {
     assert.match((errors.get('2') ?? errors.get('5007'))!, /Primary key/);
     assert.equal(errors.size, 4);
     const twice = errors.has('2') ? '1,1,a' : '1,2,again';
-    assert.deepEqual(readFileSync(`${file}.rejected`, 'utf8').trim().split('\n').sort(),
-      [twice, '2,x,b', '3,1', '4,100,d', 'id,n,body'].sort());
-    const fixed = write('bad.csv.rejected', readFileSync(`${file}.rejected`, 'utf8').replace('2,x,b', '2,7,b')
-      .replace('3,1\n', '3,1,c\n').replace('100', '99').replace(`${twice}\n`, ''));
+    assert.deepEqual(
+      readFileSync(`${file}.rejected`, 'utf8').trim().split('\n').sort(),
+      [twice, '2,x,b', '3,1', '4,100,d', 'id,n,body'].sort(),
+    );
+    const fixed = write(
+      'bad.csv.rejected',
+      readFileSync(`${file}.rejected`, 'utf8')
+        .replace('2,x,b', '2,7,b')
+        .replace('3,1\n', '3,1,c\n')
+        .replace('100', '99')
+        .replace(`${twice}\n`, ''),
+    );
     mustImport(fixed, 'f.strict');
     assert.equal(await root().value('SELECT count(*) FROM f.strict'), '2505');
   });
@@ -162,7 +249,10 @@ describe('invalid rows', () => {
     await root().all('CREATE TABLE f.quote (id INT, body TEXT)');
     const r = kalam(['import', write('quote.csv', 'id,body\n1,a\n2,"b\n3,c\n'), 'f.quote']);
     assert.match(r.err, /:3: unterminated quoted field/);
-    assert.deepEqual(await root().rows('SELECT id, body FROM f.quote ORDER BY id'), [[1, 'a'], [3, 'c']]);
+    assert.deepEqual(await root().rows('SELECT id, body FROM f.quote ORDER BY id'), [
+      [1, 'a'],
+      [3, 'c'],
+    ]);
   });
   test('an invalid JSON line rejects only that line', async () => {
     await root().all('CREATE TABLE f.lines (id INT, body TEXT)');
@@ -182,7 +272,11 @@ describe('import sources and options', () => {
     await root().all("CREATE TABLE f.own (id INT PRIMARY KEY, body TEXT) WITH (TYPE = 'USER')");
     mustImport(write('own.csv', 'a;1\n\\N;2\n;3\n'), 'f.own (body, id)', '--no-header', '--null', '\\N', '--as', 'uma');
     const uma = await server.login('uma');
-    assert.deepEqual(await uma.rows('SELECT id, body FROM f.own ORDER BY id'), [[1, 'a'], [2, null], [3, '']]);
+    assert.deepEqual(await uma.rows('SELECT id, body FROM f.own ORDER BY id'), [
+      [1, 'a'],
+      [2, null],
+      [3, ''],
+    ]);
     assert.equal(await root().value('SELECT count(*) FROM f.own'), '0');
   });
   test('reads the encodings and line endings of Excel on Windows and on old Macs', async () => {
@@ -195,8 +289,12 @@ describe('import sources and options', () => {
     const bad = kalam(['import', write('mac.csv', 'id,body\r4,"two\nlines"\rx,y\r'), 'f.excel']);
     assert.match(bad.err, /mac\.csv:3: id: invalid input/);
     assert.equal(readFileSync(path('mac.csv.rejected'), 'utf8'), 'id,body\nx,y\n');
-    assert.deepEqual(await root().rows('SELECT id, body FROM f.excel ORDER BY id'),
-      [[1, 'Müller'], [2, '€ 5'], [3, 'Łódź'], [4, 'two\nlines']]);
+    assert.deepEqual(await root().rows('SELECT id, body FROM f.excel ORDER BY id'), [
+      [1, 'Müller'],
+      [2, '€ 5'],
+      [3, 'Łódź'],
+      [4, 'two\nlines'],
+    ]);
   });
   test('reads and writes gzip files, and rejects a truncated one', async () => {
     await root().all('CREATE TABLE f.packed (n INT)');
@@ -229,8 +327,11 @@ describe('import sources and options', () => {
     await once(web, 'listening');
     const url = `http://127.0.0.1:${(web.address() as AddressInfo).port}`;
     const get = async (name: string) => {
-      const child = spawn(cliBinary, ['-p', String(server.port), 'import', url + name, 'f.web'],
-        { cwd: server.dir, env: cleanEnv(server.dir), stdio: ['ignore', 'ignore', 'pipe'] });
+      const child = spawn(cliBinary, ['-p', String(server.port), 'import', url + name, 'f.web'], {
+        cwd: server.dir,
+        env: cleanEnv(server.dir),
+        stdio: ['ignore', 'ignore', 'pipe'],
+      });
       let err = '';
       child.stderr.on('data', (piece) => (err += piece));
       return [(await once(child, 'close'))[0], err] as [number, string];
@@ -240,8 +341,11 @@ describe('import sources and options', () => {
     must('export', 'f.web', 'n.parquet');
     assert.deepEqual(await get('/n.parquet'), [0, '']);
     assert.equal(await root().value('SELECT sum(n) FROM f.web'), '899970000');
-    for (const [name, expected] of [['/cut.csv', /middle of its response|connection lost/], ['/no.csv', /status 404/],
-      ['/round.csv', /too many redirects \(maximum 5\)/]] as const) {
+    for (const [name, expected] of [
+      ['/cut.csv', /middle of its response|connection lost/],
+      ['/no.csv', /status 404/],
+      ['/round.csv', /too many redirects \(maximum 5\)/],
+    ] as const) {
       const [code, err] = await get(name);
       assert.equal(code, 1);
       assert.match(err, expected);
@@ -268,16 +372,20 @@ describe('an interrupted import', () => {
   const rows = 60_000;
   const text = 'n,body\n' + Array.from({ length: rows }, (_, i) => `${i},${'x'.repeat(60)}\n`).join('');
   const start = (...args: string[]) => {
-    const child = spawn(cliBinary, ['-p', String(server.port), 'import', ...args],
-      { cwd: server.dir, env: cleanEnv(server.dir), stdio: ['pipe', 'ignore', 'pipe'] });
+    const child = spawn(cliBinary, ['-p', String(server.port), 'import', ...args], {
+      cwd: server.dir,
+      env: cleanEnv(server.dir),
+      stdio: ['pipe', 'ignore', 'pipe'],
+    });
     let err = '';
     child.stderr.on('data', (piece) => (err += piece));
     child.stdin.on('error', () => undefined);
     return { child, end: once(child, 'exit').then(([code]) => ({ code: code as number, err })) };
   };
   const complete = (table: string) => async () =>
-    assert.deepEqual(await root().rows(`SELECT count(*), count(DISTINCT n), sum(n) FROM ${table}`),
-      [[String(rows), String(rows), String(rows * (rows - 1) / 2)]]);
+    assert.deepEqual(await root().rows(`SELECT count(*), count(DISTINCT n), sum(n) FROM ${table}`), [
+      [String(rows), String(rows), String((rows * (rows - 1)) / 2)],
+    ]);
 
   test('resumes after Ctrl+C without duplicating rows', async () => {
     await root().all('CREATE TABLE f.stopped (n INT, body TEXT)'); // no primary key, so duplicates would be stored
@@ -335,8 +443,14 @@ describe('export', () => {
     assert.match(must('export', 'f.pages (c, b) WHERE b >= 10 -- most', 'some.csv').out, /^Exported 44990 rows/);
     const lines = readFileSync(path('some.csv'), 'utf8').trimEnd().split('\n');
     assert.equal(lines[0], 'c,b');
-    assert.deepEqual(lines.slice(1).sort(), rows.slice(10).map((r) => r.split(',')).map(([, b, c]) => `${c},${b}`)
-      .sort());
+    assert.deepEqual(
+      lines.slice(1).sort(),
+      rows
+        .slice(10)
+        .map((r) => r.split(','))
+        .map(([, b, c]) => `${c},${b}`)
+        .sort(),
+    );
   });
   test('an empty table can be exported and imported', async () => {
     await root().all('CREATE TABLE f.empty (n INT)');
@@ -344,8 +458,10 @@ describe('export', () => {
       assert.match(must('export', 'f.empty', `empty.${format}`).out, /^Exported 0 rows/);
       assert.match(mustImport(`empty.${format}`, 'f.empty').out, /^Imported 0 rows/);
     }
-    assert.match(kalam(['import', 'empty.jsonl', 'f.void', '--create', 'shared', '--yes']).err,
-      /cannot create a table from .*, because it has no rows/);
+    assert.match(
+      kalam(['import', 'empty.jsonl', 'f.void', '--create', 'shared', '--yes']).err,
+      /cannot create a table from .*, because it has no rows/,
+    );
     assert.match(kalam(['import', '-', 'f.empty', '--format', 'csv']).err, /has no header line/);
   });
   test('writes the result of a query to standard output', () => {
@@ -366,26 +482,36 @@ describe('\\copy', () => {
     write('with.csv', 'n,id,body\n7,1,a\n');
     write('without.csv', '2,b,8\n3,,\n');
     write('some.txt', '4;-\n');
-    const r = kalam(['-f', '-'], `\\copy f.c FROM 'with.csv' WITH (FORMAT csv, HEADER true)
+    const r = kalam(
+      ['-f', '-'],
+      `\\copy f.c FROM 'with.csv' WITH (FORMAT csv, HEADER true)
 \\copy f.c from 'without.csv' csv;
 \\copy f.c (id, body) from some.txt with csv delimiter as ';' null '-'
 \\copy (SELECT id, n FROM f.c WHERE id < 3 ORDER BY id) TO 'out.csv' CSV HEADER
 \\copy f.c to 'out.jsonl'
 \\copy f.c (body) TO stdout CSV
-`);
+`,
+    );
     assert.equal(r.status, 0, r.err);
     assert.match(r.out, /\na\nb\n\n\n$/);
     assert.equal(readFileSync(path('out.csv'), 'utf8'), 'id,n\n1,7\n2,8\n');
-    assert.equal(readFileSync(path('out.jsonl'), 'utf8'),
+    assert.equal(
+      readFileSync(path('out.jsonl'), 'utf8'),
       '{"id":1,"body":"a","n":7}\n{"id":2,"body":"b","n":8}\n{"id":3,"body":null,"n":null}\n' +
-      '{"id":4,"body":null,"n":null}\n');
-    for (const [line, expected] of [['f.c', /requires a table/], ["f.c TO 'x.csv' BINARY", /BINARY/],
-      ["f.c FROM PROGRAM 'ls'", /does not support PROGRAM/]] as const) {
+        '{"id":4,"body":null,"n":null}\n',
+    );
+    for (const [line, expected] of [
+      ['f.c', /requires a table/],
+      ["f.c TO 'x.csv' BINARY", /BINARY/],
+      ["f.c FROM PROGRAM 'ls'", /does not support PROGRAM/],
+    ] as const) {
       assert.match(kalam(['-c', `\\copy ${line}`]).err, expected);
     }
   });
   test("COPY with the rows in a script, in PostgreSQL's text format", async () => {
-    const script = write('data.sql', `CREATE TABLE f.pg (id INT PRIMARY KEY, body TEXT, raw BYTES);
+    const script = write(
+      'data.sql',
+      `CREATE TABLE f.pg (id INT PRIMARY KEY, body TEXT, raw BYTES);
 
 -- Data; of a table
 COPY f.pg (id, body, raw) FROM stdin;
@@ -398,7 +524,8 @@ x\ty\tz
 COPY f.pg (id) FROM stdin;
 \\.
 INSERT INTO f.pg (id) VALUES (4);
-`);
+`,
+    );
     const r = kalam(['-f', script]);
     assert.match(r.err, /data\.sql:8: id: invalid input syntax/);
     assert.equal(r.status, 1);
@@ -406,8 +533,12 @@ INSERT INTO f.pg (id) VALUES (4);
     writeFileSync(script, readFileSync(script, 'utf8').replace('x\ty\tz\n', ''));
     await root().all('DROP TABLE f.pg');
     must('-f', script);
-    assert.deepEqual(await root().rows('SELECT id, body, raw::TEXT FROM f.pg ORDER BY id'),
-      [[1, 'a\tb\\c\nd', '\\x00ff'], [2, null, null], [3, "AB;--'", '\\x'], [4, null, null]]);
+    assert.deepEqual(await root().rows('SELECT id, body, raw::TEXT FROM f.pg ORDER BY id'), [
+      [1, 'a\tb\\c\nd', '\\x00ff'],
+      [2, null, null],
+      [3, "AB;--'", '\\x'],
+      [4, null, null],
+    ]);
     assert.equal(must('-c', 'COPY f.pg (id, body) TO STDOUT').out, "1\ta\\tb\\\\c\\nd\n2\t\\N\n3\tAB;--'\n4\t\\N\n");
     assert.equal(kalam(['-c', 'COPY f.pg (id) FROM STDIN'], '5\n6\n').status, 0);
   });

@@ -37,8 +37,11 @@ test('kalamdb is an alias of kalam', () => {
 test('show-users and show-storage report row counts per user and table', () => {
   const ann = rows('show-users').find((row) => row.user_id === ID)!;
   assert.deepEqual([ann.email, ann.role, ann.rows], ['ann@example.org', 'user', '2']);
-  const tables = (...user: string[]) => rows('show-storage', ...user).filter((row) => row.rows !== '0')
-    .filter((row) => row.namespace === 'app').map((row) => [row.table, row.rows]);
+  const tables = (...user: string[]) =>
+    rows('show-storage', ...user)
+      .filter((row) => row.rows !== '0')
+      .filter((row) => row.namespace === 'app')
+      .map((row) => [row.table, row.rows]);
   assert.deepEqual([tables(), tables('ann@example.org'), tables('bob')], [[['lists', '2']], [['lists', '2']], []]);
   assert.equal(run([...asAnn, 'show-users']).status, 1);
   assert.match(run(['show-storage', 'missing@example.org']).stderr, /user "missing@example.org" does not exist/);
@@ -62,8 +65,12 @@ test('an email address is accepted in place of a user ID', () => {
 });
 
 test('table output shows the email address in place of a generated ID, and JSON keeps the ID', () => {
-  const commands = [['token', 'list'], ['-c', '\\sessions'], [...asAnn, '-c', '\\info'],
-    ['--consume', 'app.events', '--from', 'earliest', '--consume-limit', '1']];
+  const commands = [
+    ['token', 'list'],
+    ['-c', '\\sessions'],
+    [...asAnn, '-c', '\\info'],
+    ['--consume', 'app.events', '--from', 'earliest', '--consume-limit', '1'],
+  ];
   for (const command of commands) {
     const shown = kalam(...command);
     assert.ok(shown.includes('ann@example.org') && !shown.includes(ID), shown);

@@ -13,7 +13,6 @@ import { longTest } from '../lib/long.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 
-
 describe('cluster backups', { concurrency: false }, () => {
   let nodes: Server[], ann: Client;
   // Node 1 always stays up. The election timeout is long because an unplanned leader change would put backups on a
@@ -26,8 +25,11 @@ describe('cluster backups', { concurrency: false }, () => {
     return String(job.message);
   }
   const holders = (path: string) => nodes.filter((n) => existsSync(join(n.dir, path))).map((n) => nodes.indexOf(n) + 1);
-  const stateAt = async (admin: Client) => JSON.stringify([await admin.rows('SELECT id, v FROM b.s ORDER BY id'),
-    await admin.rows("EXECUTE AS USER 'ann' (SELECT id, v FROM b.u ORDER BY id)")]);
+  const stateAt = async (admin: Client) =>
+    JSON.stringify([
+      await admin.rows('SELECT id, v FROM b.s ORDER BY id'),
+      await admin.rows("EXECUTE AS USER 'ann' (SELECT id, v FROM b.u ORDER BY id)"),
+    ]);
   const state = () => stateAt(root());
   let changes = 0;
   async function change(): Promise<void> {
@@ -59,8 +61,11 @@ describe('cluster backups', { concurrency: false }, () => {
     assert.deepEqual(holders('first'), [2]);
     await transferLeadership(3);
     await root().fail("BACKUP DATABASE TO 'first'", undefined, /not empty: node 2 has a backup at that path/);
-    await root().fail("RESTORE DATABASE FROM 'none'", undefined,
-      /no other node of the cluster has a backup at that path/);
+    await root().fail(
+      "RESTORE DATABASE FROM 'none'",
+      undefined,
+      /no other node of the cluster has a backup at that path/,
+    );
     await change();
     await run("RESTORE TABLE b.s FROM 'first'");
     await run("RESTORE USER 'ann' FROM 'first'");
@@ -78,7 +83,8 @@ describe('cluster backups', { concurrency: false }, () => {
   test('are reported as possibly stored on a node that is down', async () => {
     await nodes[1].stop();
     await eventually(() =>
-      root().fail("RESTORE DATABASE FROM 'first'", undefined, /node 2 is not responding, and may have the backup/));
+      root().fail("RESTORE DATABASE FROM 'first'", undefined, /node 2 is not responding, and may have the backup/),
+    );
     await rejoin(nodes[1]);
   });
 
@@ -87,7 +93,11 @@ describe('cluster backups', { concurrency: false }, () => {
     const secrets = [member.subarray(5, 13), member.subarray(17, 25), Buffer.from('0123456789abcdef'.repeat(4))];
     const directory = join(nodes[1].dir, 'first');
     for (const file of filesBelow(directory)) {
-      assert.deepEqual(secrets.filter((bytes) => readFileSync(join(directory, file)).includes(bytes)), [], file);
+      assert.deepEqual(
+        secrets.filter((bytes) => readFileSync(join(directory, file)).includes(bytes)),
+        [],
+        file,
+      );
     }
     const single = await Server.start();
     await run(`RESTORE DATABASE FROM '${join(nodes[1].dir, 'first')}'`, single.root());
@@ -102,18 +112,19 @@ describe('cluster backups', { concurrency: false }, () => {
     await assertSameData(nodes);
   });
 
-  const newest = (name: string, other = '', ms = 60_000) => eventually(async () => {
-    const [row] = await root().objects(`SELECT * FROM system.backup_schedules WHERE name = '${name}'`);
-    assert.ok(row.last_backup && row.last_backup !== other && row.status === 'active', JSON.stringify(row));
-    return String(row.last_backup);
-  }, ms);
+  const newest = (name: string, other = '', ms = 60_000) =>
+    eventually(async () => {
+      const [row] = await root().objects(`SELECT * FROM system.backup_schedules WHERE name = '${name}'`);
+      assert.ok(row.last_backup && row.last_backup !== other && row.status === 'active', JSON.stringify(row));
+      return String(row.last_backup);
+    }, ms);
   async function runNextBackup(name: string, last = ''): Promise<string> {
     await root().ok(`ALTER BACKUP SCHEDULE ${name} RUN`);
     return await newest(name, last);
   }
 
   test('that a schedule no longer retains are deleted on every node', async () => {
-    const retained = () => nodes.map((n) => existsSync(join(n.dir, 'kept')) ? readdirSync(join(n.dir, 'kept')) : []);
+    const retained = () => nodes.map((n) => (existsSync(join(n.dir, 'kept')) ? readdirSync(join(n.dir, 'kept')) : []));
     await root().ok("CREATE BACKUP SCHEDULE kept TO 'kept' EVERY '30 days' AT '03:00' KEEP 1");
     const first = await runNextBackup('kept');
     await transferLeadership(1);
@@ -129,11 +140,13 @@ describe('cluster backups', { concurrency: false }, () => {
 
   test('WITH LOG can restore any timestamp, regardless of the leader at that time', async () => {
     const snapshots: [string, string][] = [];
-    const docsAt = async (node: Server) => await Promise.all((await ann.rows('SELECT doc FROM b.f ORDER BY id')).map(
-      async ([doc]) => {
-        const ref = JSON.parse(String(doc)) as Reference;
-        return await (await download(ann, node.url, 'b.f', { ...ref, at: storedName(ref) })).text();
-      }));
+    const docsAt = async (node: Server) =>
+      await Promise.all(
+        (await ann.rows('SELECT doc FROM b.f ORDER BY id')).map(async ([doc]) => {
+          const ref = JSON.parse(String(doc)) as Reference;
+          return await (await download(ann, node.url, 'b.f', { ...ref, at: storedName(ref) })).text();
+        }),
+      );
     async function recordSnapshot(): Promise<void> {
       await change();
       await uploadOk(ann, `INSERT INTO b.f VALUES (${snapshots.length}, FILE("doc"))`, { doc: `${snapshots.length}` });
@@ -172,13 +185,16 @@ describe('cluster backups', { concurrency: false }, () => {
   });
 
   longTest('WITH LOG retain the Raft entries that they need, without blocking an erasure', async () => {
-    const from = await newest('logged'), bob = await nodes[0].createUser('bob');
+    const from = await newest('logged'),
+      bob = await nodes[0].createUser('bob');
     await bob.ok("INSERT INTO b.u VALUES (1, 'his')");
     await change();
     const [timestamp, expected] = [String(await root().value('SELECT CAST(NOW() AS TEXT)')), await state()];
     await root().ok("DROP USER 'bob' IMMEDIATELY"); // erasure must purge the Raft log
-    await eventually(async () =>
-      assert.equal(await root().value('SELECT done_at IS NOT NULL FROM system.erasures'), true), 120_000);
+    await eventually(
+      async () => assert.equal(await root().value('SELECT done_at IS NOT NULL FROM system.erasures'), true),
+      120_000,
+    );
     await transferLeadership(2);
     await change();
     await run(`RESTORE DATABASE FROM '${from}' TO TIMESTAMP '${timestamp}'`);
@@ -188,7 +204,8 @@ describe('cluster backups', { concurrency: false }, () => {
 
   longTest('WITH LOG start a new backup if the server with the newest one stays down', async () => {
     await transferLeadership(3);
-    const last = await runNextBackup('logged', await newest('logged')), holder = nodes[2];
+    const last = await runNextBackup('logged', await newest('logged')),
+      holder = nodes[2];
     assert.deepEqual(holders(last), [3]);
     await holder.kill();
     // a new backup on another node takes one minute to appear
@@ -204,10 +221,12 @@ test('a schedule WITH LOG starts a new backup when a standalone server becomes a
   await eventually(async () => assert.ok(await newest(single)), 60_000);
   const alone = await newest(single);
   await single.stop();
-  const nodes = await startCluster({ each: (id) => id === 1 ? { dir: single.dir } : {} });
+  const nodes = await startCluster({ each: (id) => (id === 1 ? { dir: single.dir } : {}) });
   // Creating a cluster resets the log positions, so the schedule must start a new backup.
   await eventually(async () => assert.notEqual(await newest(nodes[0]), alone), 60_000);
-  assert.match(nodes.map((n) => n.log()).join(),
-    /starting a new backup because the backup log cannot be continued: the cluster was created or recovered/);
+  assert.match(
+    nodes.map((n) => n.log()).join(),
+    /starting a new backup because the backup log cannot be continued: the cluster was created or recovered/,
+  );
   await Promise.all(nodes.map((n) => n.stop()));
 });

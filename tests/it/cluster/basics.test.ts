@@ -32,9 +32,12 @@ describe('a three-node cluster', { concurrency: false }, () => {
 
   test('shows on every node what was written on the leader', async () => {
     const root = (await leader()).root();
-    await root.all('CREATE NAMESPACE c; ' +
-      "CREATE TABLE c.t (id BIGINT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED'); INSERT INTO c.t VALUES (0, 'first')");
-    for (let i = 1; i <= 20; i++) { // each write must be visible immediately, not just eventually
+    await root.all(
+      'CREATE NAMESPACE c; ' +
+        "CREATE TABLE c.t (id BIGINT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED'); INSERT INTO c.t VALUES (0, 'first')",
+    );
+    for (let i = 1; i <= 20; i++) {
+      // each write must be visible immediately, not just eventually
       await root.ok(`INSERT INTO c.t VALUES (${i}, 'v${i}')`);
       assert.deepEqual(await queryAllNodes('SELECT COUNT(*), MAX(id) FROM c.t'), [[String(i + 1), String(i)]]);
     }
@@ -76,38 +79,66 @@ describe('a three-node cluster', { concurrency: false }, () => {
   test('erases a user on every node', async () => {
     const first = await leader();
     await first.root().ok("CREATE TABLE c.own (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'USER')");
-    const at = async (user: Client) => await Promise.all(nodes.map(async (n) => {
-      const client = new Client(() => n.url, () => user.token, 'dora'); // a token is valid on every node
-      return [...(await client.rows('SELECT v FROM c.own WHERE id = 1')),
-        ...(await client.rows('SELECT id FROM c.own'))];
-    }));
+    const at = async (user: Client) =>
+      await Promise.all(
+        nodes.map(async (n) => {
+          const client = new Client(
+            () => n.url,
+            () => user.token,
+            'dora',
+          ); // a token is valid on every node
+          return [
+            ...(await client.rows('SELECT v FROM c.own WHERE id = 1')),
+            ...(await client.rows('SELECT id FROM c.own')),
+          ];
+        }),
+      );
     const dora = await first.createUser('dora');
     await dora.ok("INSERT INTO c.own VALUES (1, 'mine')");
-    for (let i = 0; i < 2; i++) { // the second round reads from the caches
-      assert.deepEqual(await at(dora), nodes.map(() => [['mine'], [1]]));
+    for (let i = 0; i < 2; i++) {
+      // the second round reads from the caches
+      assert.deepEqual(
+        await at(dora),
+        nodes.map(() => [['mine'], [1]]),
+      );
     }
     await first.root().ok("DROP USER 'dora' IMMEDIATELY");
-    await eventually(async () =>
-      assert.deepEqual(await first.root().rows('SELECT done_at IS NOT NULL FROM system.erasures'), [[true]]), 30_000);
+    await eventually(
+      async () =>
+        assert.deepEqual(await first.root().rows('SELECT done_at IS NOT NULL FROM system.erasures'), [[true]]),
+      30_000,
+    );
     for (const node of nodes) {
-      const client = new Client(() => node.url, () => dora.token, 'dora');
+      const client = new Client(
+        () => node.url,
+        () => dora.token,
+        'dora',
+      );
       await eventually(async () => assert.equal((await client.sql('SELECT 1')).http, 401));
     }
     // A new user with the same name sees none of the erased rows.
-    assert.deepEqual(await at(await first.createUser('dora')), nodes.map(() => []));
+    assert.deepEqual(
+      await at(await first.createUser('dora')),
+      nodes.map(() => []),
+    );
   });
 
   test('loses no acknowledged write when the leader is killed', { timeout: 120_000 }, async () => {
     const acknowledged: number[] = [];
-    let next = 1000, done = false;
+    let next = 1000,
+      done = false;
     const write = async () => {
-      for (let at = 0; !done;) {
+      for (let at = 0; !done; ) {
         await pace();
         const id = next++;
-        const reply = await nodes[at].root().sql(`INSERT INTO c.t VALUES (${id}, 'w')`).catch(() => undefined);
+        const reply = await nodes[at]
+          .root()
+          .sql(`INSERT INTO c.t VALUES (${id}, 'w')`)
+          .catch(() => undefined);
         if (reply?.http === 200) {
           acknowledged.push(id);
-        } else { // the outcome is unknown, so continue with a new row on another node
+        } else {
+          // the outcome is unknown, so continue with a new row on another node
           at = (at + 1) % nodes.length;
         }
       }
@@ -124,7 +155,10 @@ describe('a three-node cluster', { concurrency: false }, () => {
     done = true;
     await Promise.all(writers);
     const ids = new Set((await queryAllNodes('SELECT id FROM c.t ORDER BY id')).map(([id]) => Number(id)));
-    assert.deepEqual(acknowledged.filter((id) => !ids.has(id)), []);
+    assert.deepEqual(
+      acknowledged.filter((id) => !ids.has(id)),
+      [],
+    );
   });
 
   test('reports on every node which node ran a job', async () => {
@@ -151,9 +185,14 @@ describe('a three-node cluster', { concurrency: false }, () => {
     rmSync(lost.dataDir, { recursive: true });
     await lost.start();
     assert.deepEqual(await queryAllNodes(rows), before);
-    await eventually(async () => { // the wiped node must also become a voter again
+    await eventually(async () => {
+      // the wiped node must also become a voter again
       const members = await (await leader()).root().rows('SELECT role, status FROM system.cluster ORDER BY 1');
-      assert.deepEqual(members, [['follower', 'active'], ['follower', 'active'], ['leader', 'active']]);
+      assert.deepEqual(members, [
+        ['follower', 'active'],
+        ['follower', 'active'],
+        ['leader', 'active'],
+      ]);
     }, 30_000);
   });
 
@@ -163,12 +202,17 @@ describe('a three-node cluster', { concurrency: false }, () => {
     await (await leader()).root().ok("UPDATE c.t SET v = 'Last' WHERE id = -2");
     const after = await assertSameData(nodes);
     assert.notEqual(after, before);
-    const first = await leader(), [stopped, other] = nodes.filter((n) => n !== first);
+    const first = await leader(),
+      [stopped, other] = nodes.filter((n) => n !== first);
     await stopped.stop();
     assert.match(checkData(stopped.dataDir), new RegExp(`^digest ${after} at log index \\d+$`, 'm'));
     const digests = 'SELECT digest, error IS NULL FROM system.digests ORDER BY 1';
     const rows = await eventually(() => other.root().rows(digests));
-    assert.deepEqual(rows, [[after, true], [after, true], [null, false]]);
+    assert.deepEqual(rows, [
+      [after, true],
+      [after, true],
+      [null, false],
+    ]);
     await stopped.start();
     await assertSameData(nodes);
   });
@@ -186,14 +230,16 @@ describe('a leader whose store fails', () => {
     const servers = await startCluster({ env: { KALAMDB_FAULT: 'cluster.store:40' } }); // fails a leader's 40th commit
     const first = await findLeader(servers);
     await first.root().ok("CREATE TABLE default.f (id INT PRIMARY KEY) WITH (TYPE = 'SHARED')");
-    let id = 0, reply;
+    let id = 0,
+      reply;
     do {
       reply = await first.root().sql(`INSERT INTO default.f VALUES (${++id})`);
     } while (reply.http === 200);
     assert.match(JSON.stringify(reply), /COMMIT_UNKNOWN/);
     assert.equal((await first.wait()).code, 1);
     await first.start();
-    for (const server of servers) { // every node has all rows, including the one that the old leader failed to store
+    for (const server of servers) {
+      // every node has all rows, including the one that the old leader failed to store
       const count = () => server.root().rows('SELECT COUNT(*), MAX(id) FROM default.f');
       await eventually(async () => assert.deepEqual(await count(), [[String(id), id]]), 30_000);
     }

@@ -53,11 +53,22 @@ class Load {
   }
 
   private async write(node: Server, reader: Server): Promise<void> {
-    for (; !this.done; await sleep(long ? 10 : 50)) { // the pause leaves CPU time for the snapshot transfer
+    for (; !this.done; await sleep(long ? 10 : 50)) {
+      // the pause leaves CPU time for the snapshot transfer
       const id = Load.next++;
-      if ((await node.root().sql(`INSERT INTO c.small VALUES (${id})`).catch(() => null))?.http === 200) {
+      if (
+        (
+          await node
+            .root()
+            .sql(`INSERT INTO c.small VALUES (${id})`)
+            .catch(() => null)
+        )?.http === 200
+      ) {
         this.acknowledged.push(id);
-        const read = await reader.root().sql(`SELECT id FROM c.small WHERE id = ${id}`).catch(() => null);
+        const read = await reader
+          .root()
+          .sql(`SELECT id FROM c.small WHERE id = ${id}`)
+          .catch(() => null);
         if (read && (read.http === 200 ? read.results[0].row_count !== 1 : read.http < 500 && read.http !== 401)) {
           this.failures.push(`${reader.url} does not have row ${id}: ${JSON.stringify(read)}`);
         }
@@ -67,9 +78,13 @@ class Load {
 
   // Probes liveness. A connection accepted just before the node restarts may be reset, but none may be refused.
   private async supervise(node: Server): Promise<void> {
-    for (; !this.done; await sleep(long ? 10 : 50)) { // probe often enough to reach a node while it is restarting
+    for (; !this.done; await sleep(long ? 10 : 50)) {
+      // probe often enough to reach a node while it is restarting
       const wasUp = !this.down.has(node);
-      const result = await probe(node, '/health/live').then(({ http }) => http, (e) => e.code);
+      const result = await probe(node, '/health/live').then(
+        ({ http }) => http,
+        (e) => e.code,
+      );
       if (result !== 200 && result !== 'ECONNRESET' && wasUp && !this.down.has(node)) {
         this.failures.push(`${node.url}/health/live: ${result}`);
       }
@@ -100,7 +115,10 @@ class Load {
     const wanted = [...this.acknowledged];
     const ids = await eventually(() => this.nodes[0].root().rows('SELECT id FROM c.small LIMIT 1000000'), timeoutMs);
     const found = new Set(ids.map(([id]) => Number(id)));
-    assert.deepEqual(wanted.filter((id) => !found.has(id)), []);
+    assert.deepEqual(
+      wanted.filter((id) => !found.has(id)),
+      [],
+    );
     assert.deepEqual(this.failures, []);
     for (const node of this.nodes) {
       await until(() => !['in', 'old', 'filled'].some((name) => existsSync(join(node.dataDir, 'raft', name))));
@@ -115,9 +133,13 @@ class Load {
 }
 
 async function createTables(node: Server): Promise<void> {
-  await eventually(() => node.root().all(`CREATE NAMESPACE IF NOT EXISTS c;
+  await eventually(
+    () =>
+      node.root().all(`CREATE NAMESPACE IF NOT EXISTS c;
     CREATE TABLE IF NOT EXISTS c.small (id BIGINT PRIMARY KEY) WITH (TYPE = 'SHARED');
-    CREATE TABLE IF NOT EXISTS c.large (id TEXT PRIMARY KEY, v TEXT) WITH (TYPE = 'USER')`), timeoutMs);
+    CREATE TABLE IF NOT EXISTS c.large (id TEXT PRIMARY KEY, v TEXT) WITH (TYPE = 'USER')`),
+    timeoutMs,
+  );
 }
 
 /** Writes 16 KB rows that compress poorly. Their keys ascend, so that RocksDB does not need to merge files. */
@@ -137,10 +159,10 @@ async function outrunLog(nodes: Server[], bytes = 0): Promise<void> {
   const logIndex = async (node: Server, column: string) =>
     Number(await node.root().value(`SELECT ${column} FROM system.cluster_groups LIMIT 1`));
   // Add a margin, because the reported index can be slightly stale.
-  const last = await logIndex(leader, 'last_log_index') + 10;
+  const last = (await logIndex(leader, 'last_log_index')) + 10;
   await writeLarge(leader, bytes);
   for (const node of nodes.filter((n) => n.alive())) {
-    while (await logIndex(node, 'purged') <= last) {
+    while ((await logIndex(node, 'purged')) <= last) {
       await writeLarge(leader, MB / 2);
       await sleep(100); // nodes check their log size only once per second
     }
@@ -148,7 +170,8 @@ async function outrunLog(nodes: Server[], bytes = 0): Promise<void> {
 }
 
 describe('a node receives a snapshot', { timeout: 600_000 }, () => {
-  const gate = new Gate(), env: Record<string, string> = {};
+  const gate = new Gate(),
+    env: Record<string, string> = {};
   let nodes: Server[], load: Load;
   before(async () => {
     nodes = await startCluster({ config: small, env }, undefined, gate);
@@ -163,7 +186,8 @@ describe('a node receives a snapshot', { timeout: 600_000 }, () => {
    * Restarts a follower after the log has been purged, and pauses its snapshot transfer midway. Returns the follower.
    */
   async function startPartialTransfer(): Promise<Server> {
-    const leader = await findLeader(nodes), lagging = nodes.find((n) => n !== leader)!;
+    const leader = await findLeader(nodes),
+      lagging = nodes.find((n) => n !== leader)!;
     await load.kill(lagging);
     await outrunLog(nodes);
     // Pause the snapshot transfer after 1.5 MB, which is more than one chunk.
@@ -174,12 +198,18 @@ describe('a node receives a snapshot', { timeout: 600_000 }, () => {
   }
 
   test('after missing more than the log retains, and forwards requests meanwhile', async () => {
-    const lagging = await startPartialTransfer(), { pid } = lagging, id = nodes.indexOf(lagging) + 1;
+    const lagging = await startPartialTransfer(),
+      { pid } = lagging,
+      id = nodes.indexOf(lagging) + 1;
     await eventually(async () => {
       const { http, status, percent } = await probe(lagging, '/health/ready');
       assert.deepEqual([http, status, percent! > 0 && percent! < 100], [503, 'filling', true]);
-      assert.deepEqual(await (await findLeader(nodes)).root().rows(
-        `SELECT status, catchup_progress_pct FROM system.cluster WHERE node_id = ${id}`), [['catching_up', percent]]);
+      assert.deepEqual(
+        await (await findLeader(nodes))
+          .root()
+          .rows(`SELECT status, catchup_progress_pct FROM system.cluster WHERE node_id = ${id}`),
+        [['catching_up', percent]],
+      );
     }, timeoutMs);
     await eventually(() => lagging.root().ok('CREATE TABLE IF NOT EXISTS c.meanwhile (id INT PRIMARY KEY)'), timeoutMs);
     assert.equal(await eventually(() => lagging.root().value('SELECT COUNT(*) FROM c.meanwhile'), timeoutMs), '0');
@@ -197,8 +227,10 @@ describe('a node receives a snapshot', { timeout: 600_000 }, () => {
   });
 
   longTest('after being killed during the transfer, and reuses the downloaded files', async () => {
-    for (let round = 1; ; round++) { // retry if the leader has compacted the downloaded files in the meantime
-      const lagging = await startPartialTransfer(), dir = join(lagging.dataDir, 'raft', 'in');
+    for (let round = 1; ; round++) {
+      // retry if the leader has compacted the downloaded files in the meantime
+      const lagging = await startPartialTransfer(),
+        dir = join(lagging.dataDir, 'raft', 'in');
       while (existsSync(dir) && !readdirSync(dir).some((name) => name.endsWith('.sst'))) {
         gate.release();
         gate.hold(nodes.indexOf(lagging) + 1, dir, MB / 2);
@@ -217,7 +249,8 @@ describe('a node receives a snapshot', { timeout: 600_000 }, () => {
   });
 
   longTest('when the leader fails during the transfer', async () => {
-    const lagging = await startPartialTransfer(), leader = await findLeader(nodes);
+    const lagging = await startPartialTransfer(),
+      leader = await findLeader(nodes);
     const installedBefore = installCount(lagging);
     await load.kill(leader);
     gate.release();
@@ -229,7 +262,8 @@ describe('a node receives a snapshot', { timeout: 600_000 }, () => {
   });
 
   test('despite a crash at every step of the installation', async () => {
-    const leader = await findLeader(nodes), lagging = nodes.find((n) => n !== leader)!;
+    const leader = await findLeader(nodes),
+      lagging = nodes.find((n) => n !== leader)!;
     await load.kill(lagging);
     await outrunLog(nodes);
     for (const step of ['file:3', 'mark:1', 'move:1', 'move:2', 'log:1', 'unmark:1']) {
@@ -245,13 +279,18 @@ describe('a node receives a snapshot', { timeout: 600_000 }, () => {
   const losses = ['node 1 has an empty disk, and does not create a second cluster', 'it replaces a dead leader'];
   for (const [index, scenario] of losses.slice(0, long ? 2 : 1).entries()) {
     test(`when ${scenario}`, async () => {
-      const lost = nodes[index], installedBefore = installCount(lost);
+      const lost = nodes[index],
+        installedBefore = installCount(lost);
       // Purge the logs, because a restarted node can serve any entry that is still in its log files.
       await outrunLog(nodes);
       await makeLeader(nodes[1]);
       const { token } = await nodes[1].createUser(`user${index}`);
       // a client for a user that the node does not know once its data directory has been wiped
-      const user = new Client(() => lost.url, () => token, 'user');
+      const user = new Client(
+        () => lost.url,
+        () => token,
+        'user',
+      );
       const others = nodes.filter((n) => n !== lost).map((node) => ({ node, seen: logOf(node).length }));
       await load.kill(lost);
       rmSync(lost.dataDir, { recursive: true });
@@ -264,20 +303,27 @@ describe('a node receives a snapshot', { timeout: 600_000 }, () => {
       // There must never be four voters, so the old member is removed before the new one is added. A step can be
       // repeated after a leader change.
       const changePattern = new RegExp(`node ${index + 1} (is now a non-voter|is no longer a member|is now a voter)`);
-      const steps = others.flatMap(({ node, seen }) => logOf(node).slice(seen).split('\n')).sort()
+      const steps = others
+        .flatMap(({ node, seen }) => logOf(node).slice(seen).split('\n'))
+        .sort()
         .flatMap((line) => changePattern.exec(line)?.[1] ?? []);
-      assert.deepEqual(steps.filter((step, i) => step !== steps[i - 1]),
-        ['is now a non-voter', 'is no longer a member', 'is now a non-voter', 'is now a voter']);
+      assert.deepEqual(
+        steps.filter((step, i) => step !== steps[i - 1]),
+        ['is now a non-voter', 'is no longer a member', 'is now a non-voter', 'is now a voter'],
+      );
     });
   }
 });
 
 longTest('a node catches up after missing a large volume of writes', { timeout: 4 * timeoutMs }, async (t) => {
   const keep = Math.min(missedBytes / 8, 1024 * MB);
-  const nodes = await startCluster(
-    { config: { 'cluster.log_keep_bytes': keep, 'execution.statement_timeout_ms': 0, 'logging.level': 'info' } });
+  const nodes = await startCluster({
+    config: { 'cluster.log_keep_bytes': keep, 'execution.statement_timeout_ms': 0, 'logging.level': 'info' },
+  });
   await createTables(nodes[0]);
-  const load = new Load(nodes), leader = await findLeader(nodes), lagging = nodes.find((n) => n !== leader)!;
+  const load = new Load(nodes),
+    leader = await findLeader(nodes),
+    lagging = nodes.find((n) => n !== leader)!;
   t.after(() => load.stop());
   await load.kill(lagging);
   await outrunLog(nodes, missedBytes);
@@ -312,7 +358,7 @@ describe('a standalone server', { timeout: 300_000 }, () => {
     await load.assertConsistent();
     assert.deepEqual(nodes.map(installCount), [1, 0, 1]);
     const haveFiles = 'SELECT COUNT(*) FROM system.cluster WHERE files_missing = 0';
-    await until(async () => await nodes[1].root().value(haveFiles) === '3');
+    await until(async () => (await nodes[1].root().value(haveFiles)) === '3');
     await load.kill(nodes[1]);
     await eventually(async () => {
       assert.equal(await nodes[2].root().value('SELECT SUM(LENGTH(v)) FROM c.large'), String(3 * MB));
@@ -346,7 +392,8 @@ describe('a standalone server', { timeout: 300_000 }, () => {
     renameSync(aside, nodes[2].dataDir);
     await nodes[2].start();
     await until(() =>
-      /node 3 has data from a standalone server, but node \d is already in a cluster/.test(logOf(nodes[2])));
+      /node 3 has data from a standalone server, but node \d is already in a cluster/.test(logOf(nodes[2])),
+    );
     await nodes[2].stop();
     await other.start(); // the standalone server's data must be unchanged
     assert.equal(await other.root().value('SELECT digest FROM system.digests'), digest);

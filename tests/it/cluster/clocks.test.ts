@@ -18,16 +18,22 @@ let nodes: Server[];
 let ann: Client;
 let inserts: Inserts | undefined;
 const soon = <T>(probe: () => Promise<T> | T) => eventually(probe, 30_000);
-const annAt = (node: Server) => new Client(() => node.url, () => ann.token, 'ann');
+const annAt = (node: Server) =>
+  new Client(
+    () => node.url,
+    () => ann.token,
+    'ann',
+  );
 const msOf = (id: unknown) => Number(BigInt(id as string) >> 22n) + Date.UTC(2024, 0, 1);
-const nodeOf = (id: unknown) => Number(BigInt(id as string) >> 12n & 1023n);
+const nodeOf = (id: unknown) => Number((BigInt(id as string) >> 12n) & 1023n);
 const problems = (node: Server) =>
   node.root().rows("SELECT subject, message FROM system.problems WHERE problem = 'clock_wrong'");
-const expectClockProblem = (message: RegExp) => soon(async () => {
-  for (const node of nodes) {
-    assert.match((await problems(node)).map((row) => row.join(': ')).join(), message);
-  }
-});
+const expectClockProblem = (message: RegExp) =>
+  soon(async () => {
+    for (const node of nodes) {
+      assert.match((await problems(node)).map((row) => row.join(': ')).join(), message);
+    }
+  });
 
 async function assertNoRowIsAhead(): Promise<void> {
   const last = await soon(() => nodes[1].root().value('SELECT max(_seq) FROM default.t'));
@@ -38,8 +44,9 @@ before(async () => {
   clock.set(day);
   nodes = await startCluster({ each: (id) => (id === 1 ? { env: clock.env } : {}) });
   const leader = await findLeader(nodes);
-  await soon(() => leader.root().ok(
-    "CREATE TABLE IF NOT EXISTS default.t (id BIGINT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED')"));
+  await soon(() =>
+    leader.root().ok("CREATE TABLE IF NOT EXISTS default.t (id BIGINT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED')"),
+  );
   ann = await leader.createUser('ann', 'dba');
 });
 after(async () => {
@@ -49,11 +56,13 @@ after(async () => {
 
 test('a founding node whose clock is a day ahead reports it and uses the cluster time', async () => {
   await expectClockProblem(
-    /^1: The clock of server 1 differs from the majority by 86400\.\d s, so it uses the majority's time/);
+    /^1: The clock of server 1 differs from the majority by 86400\.\d s, so it uses the majority's time/,
+  );
   assert.match(nodes[0].log(), /the system clock is 86\d{3}\.\d s ahead of the quorum's time/);
   await soon(() => annAt(nodes[0]).ok("INSERT INTO default.t VALUES (0, 'passed on') ON CONFLICT DO NOTHING"));
-  const [[id, now]] =
-    await soon(() => annAt(nodes[0]).rows('SELECT SNOWFLAKE_ID(), extract(epoch FROM now())::BIGINT'));
+  const [[id, now]] = await soon(() =>
+    annAt(nodes[0]).rows('SELECT SNOWFLAKE_ID(), extract(epoch FROM now())::BIGINT'),
+  );
   assert.ok(Math.abs(msOf(id) - Date.now()) < 60_000 && Math.abs(Number(now) * 1000 - Date.now()) < 60_000);
   await assertNoRowIsAhead();
 });
@@ -65,20 +74,24 @@ async function follow(node: Server, from: string | undefined, seen: Set<number>)
     const take = (m: unknown) => (m as Batch | Change).rows?.forEach((row) => seen.add(Number(row.id)));
     const isLast = (m: Message) => m.type === 'initial_data_batch' && !(m as Batch).batch_control.has_more;
     socket.subscribe('s', 'SELECT id FROM default.t', from === undefined ? {} : { from });
-    const last = await socket.find((m) => (take(m), isLast(m))) as Ack;
-    assert.notEqual((await socket.find((m) => m.type === 'subscription_ack') as Ack).resync, true);
+    const last = (await socket.find((m) => (take(m), isLast(m)))) as Ack;
+    assert.notEqual(((await socket.find((m) => m.type === 'subscription_ack')) as Ack).resync, true);
     return last.batch_control.last_seq_id!;
   } finally {
     socket.drop();
   }
 }
 
-for (const [name, hours, declare] of [['ten seconds', 10 * second, test], ['a day', day, longTest]] as const) {
+for (const [name, hours, declare] of [
+  ['ten seconds', 10 * second, test],
+  ['a day', day, longTest],
+] as const) {
   declare(`a node that is ${name} ahead never leads, and no cursor skips a row across failovers`, async () => {
     const seen = new Set<number>();
     clock.set(hours);
     await expectClockProblem(
-      new RegExp(`^1: The clock of server 1 differs from the majority by ${Math.round(hours * 3600)}\\.`));
+      new RegExp(`^1: The clock of server 1 differs from the majority by ${Math.round(hours * 3600)}\\.`),
+    );
     inserts = new Inserts(nodes, 'default.t');
     let cursor = await soon(() => follow(nodes[0], undefined, seen));
     for (let i = 0; i < kills; i++) {
@@ -94,7 +107,10 @@ for (const [name, hours, declare] of [['ten seconds', 10 * second, test], ['a da
     await inserts.check();
     await soon(async () => {
       cursor = await follow(nodes[1], cursor, seen);
-      assert.deepEqual([...inserts!.acked].filter((id) => !seen.has(id)), []);
+      assert.deepEqual(
+        [...inserts!.acked].filter((id) => !seen.has(id)),
+        [],
+      );
     });
     const writers = new Set((await soon(() => nodes[1].root().rows('SELECT _seq FROM default.t'))).flat().map(nodeOf));
     assert.deepEqual([...writers].sort(), [2, 3]);

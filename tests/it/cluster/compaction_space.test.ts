@@ -46,5 +46,6 @@ async function checkRecovery(intervene?: (node: Server) => Promise<void>): Promi
 
 test('a node resumes after a compaction has run out of space', { skip }, () => checkRecovery());
 
-test('a node stops on request after a compaction has run out of space', { skip },
-  () => checkRecovery((node) => node.restart()));
+test('a node stops on request after a compaction has run out of space', { skip }, () =>
+  checkRecovery((node) => node.restart()),
+);

@@ -31,16 +31,26 @@ async function start(containers: Container[]): Promise<Server[]> {
     ports.set(`${name}:8080`, await freePort()).set(`${name}:9188`, await freePort());
   }
   const remap = (text: string) => [...ports].reduce((t, [name, port]) => t.replaceAll(name, `127.0.0.1:${port}`), text);
-  return await Promise.all(containers.map(({ name, env }) => Server.start({
-    port: ports.get(`${name}:8080`)!,
-    env: Object.fromEntries(Object.entries(env).map(([key, value]) => [key, remap(String(value))])),
-  })));
+  return await Promise.all(
+    containers.map(({ name, env }) =>
+      Server.start({
+        port: ports.get(`${name}:8080`)!,
+        env: Object.fromEntries(Object.entries(env).map(([key, value]) => [key, remap(String(value))])),
+      }),
+    ),
+  );
 }
 
 async function assertClusterWorks(nodes: Server[]): Promise<void> {
-  const all = (status: string) => eventually(async () =>
-    assert.deepEqual(await nodes[2]!.root().rows('SELECT node_id, status FROM system.cluster ORDER BY 1'),
-      ['1', '2', '3'].map((id) => [id, status])), 30_000);
+  const all = (status: string) =>
+    eventually(
+      async () =>
+        assert.deepEqual(
+          await nodes[2]!.root().rows('SELECT node_id, status FROM system.cluster ORDER BY 1'),
+          ['1', '2', '3'].map((id) => [id, status]),
+        ),
+      30_000,
+    );
   await all('active');
   await nodes[0]!.root().ok("CREATE TABLE default.t (id INT PRIMARY KEY) WITH (TYPE = 'SHARED')");
   await nodes[1]!.root().ok('INSERT INTO default.t VALUES (7)');
@@ -57,18 +67,26 @@ interface Service {
 test('docker/compose.cluster.yml starts a working cluster', { timeout: 60_000 }, async () => {
   const [file] = read<{ services: Record<string, Service>; volumes: object }>('compose.cluster.yml');
   const services = Object.entries(file!.services);
-  assert.deepEqual(services.flatMap(([, { ports }]) => ports), ['8080:8080', '8081:8080', '8082:8080']);
+  assert.deepEqual(
+    services.flatMap(([, { ports }]) => ports),
+    ['8080:8080', '8081:8080', '8082:8080'],
+  );
   const volumes = services.flatMap(([, one]) => one.volumes.map((volume) => volume.split(':')[0]!));
   assert.deepEqual([...new Set(volumes)].sort(), Object.keys(file!.volumes).sort());
   assert.equal(new Set(volumes).size, 4); // one volume per node, and one shared volume
 
   const secret = join(makeTempDir(), 'secret');
   mkdirSync(secret);
-  const nodes = await start(services.map(([name, { environment }]) => ({
-    name,
-    env: { ...environment, KALAMDB_ROOT_PASSWORD: '', KALAMDB_JWT_SECRET_FILE:
-      environment.KALAMDB_JWT_SECRET_FILE!.replace(/^\/secret/, secret) },
-  })));
+  const nodes = await start(
+    services.map(([name, { environment }]) => ({
+      name,
+      env: {
+        ...environment,
+        KALAMDB_ROOT_PASSWORD: '',
+        KALAMDB_JWT_SECRET_FILE: environment.KALAMDB_JWT_SECRET_FILE!.replace(/^\/secret/, secret),
+      },
+    })),
+  );
   await assertClusterWorks(nodes);
   const [kind, program, ...args] = services[0]![1].healthcheck.test;
   assert.deepEqual([kind, program], ['CMD', 'kalam']);
@@ -78,8 +96,10 @@ test('docker/compose.cluster.yml starts a working cluster', { timeout: 60_000 },
   assert.match((await check(nodes[2]!)).stdout, /live/); // a node that is waiting for a quorum must not be restarted
   await assert.rejects(check(nodes[0]!));
   await Promise.all([nodes[0]!.start(), nodes[1]!.start()]);
-  await eventually(async () =>
-    assert.deepEqual(await nodes[0]!.root().rows('SELECT id FROM default.t'), [[7]]), 30_000);
+  await eventually(
+    async () => assert.deepEqual(await nodes[0]!.root().rows('SELECT id FROM default.t'), [[7]]),
+    30_000,
+  );
   await Promise.all(nodes.map((node) => node.stop()));
 });
 
@@ -97,12 +117,20 @@ interface Manifest {
     serviceName: string;
     replicas: number;
     ordinals: { start: number };
-    template: { metadata: { labels: object }; spec: { affinity: Affinity; containers: [{
-      resources: { requests: Record<string, string>; limits: Record<string, string> };
-      env: { name: string; value?: string }[];
-      livenessProbe: { httpGet: { path: string } };
-      readinessProbe: { httpGet: { path: string } };
-    }]; }; };
+    template: {
+      metadata: { labels: object };
+      spec: {
+        affinity: Affinity;
+        containers: [
+          {
+            resources: { requests: Record<string, string>; limits: Record<string, string> };
+            env: { name: string; value?: string }[];
+            livenessProbe: { httpGet: { path: string } };
+            readinessProbe: { httpGet: { path: string } };
+          },
+        ];
+      };
+    };
   };
 }
 
@@ -112,21 +140,27 @@ test('docker/kubernetes.yml starts a working cluster', { timeout: 60_000 }, asyn
   const members = manifests.find(({ kind, metadata }) => kind === 'Service' && metadata.name === spec.serviceName)!;
   const { labels } = spec.template.metadata;
   assert.deepEqual([members.spec.clusterIP, members.spec.publishNotReadyAddresses], ['None', true]);
-  for (const { kind, spec: { selector } } of manifests) {
+  for (const {
+    kind,
+    spec: { selector },
+  } of manifests) {
     assert.deepEqual(kind === 'Service' ? selector : (selector as { matchLabels: object }).matchLabels, labels);
   }
   const [container] = spec.template.spec.containers;
-  assert.deepEqual(spec.template.spec.affinity.podAntiAffinity.requiredDuringSchedulingIgnoredDuringExecution,
-    [{ topologyKey: 'kubernetes.io/hostname', labelSelector: { matchLabels: labels } }]);
+  assert.deepEqual(spec.template.spec.affinity.podAntiAffinity.requiredDuringSchedulingIgnoredDuringExecution, [
+    { topologyKey: 'kubernetes.io/hostname', labelSelector: { matchLabels: labels } },
+  ]);
   assert.deepEqual(container.resources, { requests: { cpu: '1', memory: '2Gi' }, limits: { memory: '2Gi' } });
   const baseEnv = Object.fromEntries(container.env.map(({ name, value }) => [name, value ?? '']));
-  const nodes = await start(Array.from({ length: spec.replicas }, (_, i) => {
-    const index = String(spec.ordinals.start + i);
-    return {
-      name: `kalamdb-${index}.${spec.serviceName}`,
-      env: { ...baseEnv, KALAMDB_NODE_ID: index, KALAMDB_JWT_SECRET: '0123456789abcdef'.repeat(4) },
-    };
-  }));
+  const nodes = await start(
+    Array.from({ length: spec.replicas }, (_, i) => {
+      const index = String(spec.ordinals.start + i);
+      return {
+        name: `kalamdb-${index}.${spec.serviceName}`,
+        env: { ...baseEnv, KALAMDB_NODE_ID: index, KALAMDB_JWT_SECRET: '0123456789abcdef'.repeat(4) },
+      };
+    }),
+  );
   await assertClusterWorks(nodes);
   const proxies = "SELECT value FROM system.settings WHERE name = 'security.trusted_proxy_ranges'";
   assert.match(String(await nodes[0]!.root().value(proxies)), /10\.0\.0\.0\/8/);

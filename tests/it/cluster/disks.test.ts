@@ -17,7 +17,7 @@ let inserts: Inserts | undefined;
 const soon = <T>(probe: () => Promise<T> | T) => eventually(probe, 30_000);
 const diskOf = (node: Server) => disks[nodes.indexOf(node)];
 const idOf = (node: Server) => String(nodes.indexOf(node) + 1);
-const ready = async (node: Server) => await (await fetch(`${node.url}/health/ready`)).json() as { status: string };
+const ready = async (node: Server) => (await (await fetch(`${node.url}/health/ready`)).json()) as { status: string };
 const count = (node: Server) => node.root().value('SELECT count(*) FROM default.t');
 const fullNodeIds = async (node: Server) =>
   (await node.root().rows("SELECT subject FROM system.problems WHERE problem = 'server_full' ORDER BY 1")).flat();
@@ -50,13 +50,22 @@ async function assertDiskFull(node: Server, sql = "UPDATE default.t SET v = 'no'
 describe('a cluster on small disks', { skip: withoutSmallDisks() }, () => {
   before(async () => {
     ({ nodes, disks } = await startOnSmallDisks());
-    await soon(async () => await (await findLeader(nodes)).root().all(
-      "CREATE TABLE IF NOT EXISTS default.t (id BIGINT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED');" +
-      "INSERT INTO default.t SELECT -i, 'spare' FROM generate_series(0, 2000) AS g(i) ON CONFLICT DO NOTHING"));
+    await soon(
+      async () =>
+        await (await findLeader(nodes))
+          .root()
+          .all(
+            "CREATE TABLE IF NOT EXISTS default.t (id BIGINT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED');" +
+              "INSERT INTO default.t SELECT -i, 'spare' FROM generate_series(0, 2000) AS g(i) ON CONFLICT DO NOTHING",
+          ),
+    );
   });
   afterEach(async () => {
     await inserts?.stop();
-    assert.deepEqual(nodes.filter((n) => !n.alive()).map((n) => n.log()), []);
+    assert.deepEqual(
+      nodes.filter((n) => !n.alive()).map((n) => n.log()),
+      [],
+    );
     disks.forEach((disk) => disk.removeFiller());
     for (const node of nodes) {
       await soon(async () => assert.deepEqual(await fullNodeIds(node), []));
@@ -89,9 +98,11 @@ describe('a cluster on small disks', { skip: withoutSmallDisks() }, () => {
     await inserts.check();
     assert.equal(inserts.rejected.size, 0);
     const leader = await findLeader(nodes);
-    assert.ok(await applied(full) < await applied(leader));
-    assert.match(String(await leader.root().value('SELECT keep_running FROM system.cluster WHERE is_self')),
-      new RegExp(`node ${idOf(full)} has a full disk`));
+    assert.ok((await applied(full)) < (await applied(leader)));
+    assert.match(
+      String(await leader.root().value('SELECT keep_running FROM system.cluster WHERE is_self')),
+      new RegExp(`node ${idOf(full)} has a full disk`),
+    );
 
     for (const end of [() => full.stop(), () => full.kill()]) {
       await diskOf(full).fill();
@@ -110,7 +121,7 @@ describe('a cluster on small disks', { skip: withoutSmallDisks() }, () => {
 
     diskOf(full).removeFiller();
     const last = await applied(third);
-    await soon(async () => assert.ok(await applied(full) >= last));
+    await soon(async () => assert.ok((await applied(full)) >= last));
     await soon(async () => assert.deepEqual(await ready(full), { status: 'ready' }));
   });
 
@@ -155,8 +166,11 @@ describe('a cluster on small disks', { skip: withoutSmallDisks() }, () => {
 
   test('no write is lost when disks fill and empty at random while RocksDB writes files', async () => {
     const random = seeded('cluster disks');
-    await soon(() => nodes[0].root().ok(
-      "CREATE TABLE IF NOT EXISTS default.big (id BIGINT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED')"));
+    await soon(() =>
+      nodes[0]
+        .root()
+        .ok("CREATE TABLE IF NOT EXISTS default.big (id BIGINT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED')"),
+    );
     inserts = new Inserts(nodes, 'default.big', full ? 20_000 : 100_000);
     for (let round = 0; round < (full ? 20 : 3); round++) {
       await inserts.awaitMore(random.range(1, 20));
@@ -170,8 +184,11 @@ describe('a cluster on small disks', { skip: withoutSmallDisks() }, () => {
   });
 
   test('when table data fills the disks, DROP TABLE frees the space', async () => {
-    const stored = (node: Server) => filesBelow(join(node.dataDir, 'rocksdb'))
-      .reduce((sum, file) => sum + statSync(resolve(node.dataDir, 'rocksdb', file)).size, 0);
+    const stored = (node: Server) =>
+      filesBelow(join(node.dataDir, 'rocksdb')).reduce(
+        (sum, file) => sum + statSync(resolve(node.dataDir, 'rocksdb', file)).size,
+        0,
+      );
     await Promise.all(disks.map((disk) => disk.fill(80 * mib)));
     inserts = new Inserts(nodes, 'default.big', 500_000);
     await eventually(() => assert.ok(inserts!.rejected.size > 10 && nodes.every((n) => stored(n) > 16 * mib)), 60_000);
@@ -185,6 +202,13 @@ describe('a cluster on small disks', { skip: withoutSmallDisks() }, () => {
       await assertDiskFull(nodes[0]);
     });
     await soon(() => nodes[0].root().ok('DROP TABLE IF EXISTS default.big'));
-    await eventually(() => assert.deepEqual(nodes.map(stored).filter((bytes) => bytes > 8 * mib), []), 120_000);
+    await eventually(
+      () =>
+        assert.deepEqual(
+          nodes.map(stored).filter((bytes) => bytes > 8 * mib),
+          [],
+        ),
+      120_000,
+    );
   });
 });

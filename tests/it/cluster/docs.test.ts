@@ -20,12 +20,14 @@ interface Block {
 
 function blocksOf(section: string): Block[] {
   const block = /^(<!-- not tried.*\n)?```(sql|sh)\n([^]*?)^```\n(?:\n?```text\n([^]*?)^```)?/gm;
-  return [...section.matchAll(block)].filter(([, notTried]) => !notTried)
+  return [...section.matchAll(block)]
+    .filter(([, notTried]) => !notTried)
     .map(([, , kind, text, prints]) => ({ kind, text, prints }));
 }
 
 const page = ['setup', 'behavior', 'maintenance', 'recovery']
-  .map((name) => readFileSync(new URL(`../../../docs/operating/cluster-${name}.md`, import.meta.url), 'utf8')).join('\n');
+  .map((name) => readFileSync(new URL(`../../../docs/operating/cluster-${name}.md`, import.meta.url), 'utf8'))
+  .join('\n');
 const sections = page.split(/^## /m).map((text) => ({ heading: text.split('\n')[0], blocks: blocksOf(text) }));
 
 let nodes: Server[];
@@ -60,7 +62,10 @@ function run({ kind, text, prints }: Block): void {
   const { status, stdout, stderr } = spawnSync(command, args, { input, env, cwd: home.dir, encoding: 'utf8' });
   assert.equal(status, 0, `${input}${stdout}${stderr}`);
   if (prints) {
-    const pattern = prints.trim().replace(/[\\^$.*+?()[\]{}|]/g, '\\$&').replaceAll('…', '[^]*');
+    const pattern = prints
+      .trim()
+      .replace(/[\\^$.*+?()[\]{}|]/g, '\\$&')
+      .replaceAll('…', '[^]*');
     assert.match(stdout.trim(), new RegExp(`^${pattern}$`));
   }
 }
@@ -75,14 +80,15 @@ describe('the cluster pages', { concurrency: false }, () => {
   });
 
   const sceneIndex = (heading: string) => Object.keys(scenes).indexOf(heading);
-  const tried = sections.filter(({ blocks }) => blocks.length > 0)
+  const tried = sections
+    .filter(({ blocks }) => blocks.length > 0)
     .sort((a, b) => sceneIndex(a.heading) - sceneIndex(b.heading));
   for (const { heading, blocks } of tried) {
     test(`${heading} (${blocks.length})`, async () => {
       await waitUntilHealthy();
       await scenes[heading]?.();
       // Blocks are not retried, so wait until there is a leader.
-      await eventually(async () => nodes[0].alive() && await nodes[0].root().ok('CLUSTER REBALANCE'), 30_000);
+      await eventually(async () => nodes[0].alive() && (await nodes[0].root().ok('CLUSTER REBALANCE')), 30_000);
       blocks.forEach(run);
     });
   }
@@ -90,6 +96,9 @@ describe('the cluster pages', { concurrency: false }, () => {
   test('every code block and every section with a setup is found', () => {
     const written = page.match(/^```(sql|sh)$/gm)!.length - (page.match(/^<!-- not tried/gm)?.length ?? 0);
     assert.equal(tried.flatMap(({ blocks }) => blocks).length, written);
-    assert.deepEqual(tried.slice(-Object.keys(scenes).length).map(({ heading }) => heading), Object.keys(scenes));
+    assert.deepEqual(
+      tried.slice(-Object.keys(scenes).length).map(({ heading }) => heading),
+      Object.keys(scenes),
+    );
   });
 });

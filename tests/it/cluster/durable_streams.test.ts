@@ -24,7 +24,8 @@ test('a stream written on one follower can be read on the other, across a leader
   const end = async () => Number(await ann.value("SELECT expires_at FROM system.streams WHERE path = 'used'"));
   await writer.create('used', 'a', { 'stream-ttl': '8' });
   const first = await end();
-  await eventually(async () => { // a read on a follower also extends the TTL
+  await eventually(async () => {
+    // a read on a follower also extends the TTL
     await reader.read('used');
     assert.ok((await end()) > first);
   });
@@ -56,7 +57,8 @@ test('a stream written on one follower can be read on the other, across a leader
   }
   await events.ended;
   let text = events.text;
-  if (!events.closed) { // the read ended early because its node had no leader for too long
+  if (!events.closed) {
+    // the read ended early because its node had no leader for too long
     events = await reader.follow(path, events.offset);
     await events.ended;
     text += events.text;

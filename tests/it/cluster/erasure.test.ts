@@ -16,19 +16,33 @@ import { makeTempDir, type Server } from '../lib/server.js';
 const timeoutMs = 60_000;
 let nodes: Server[];
 
-const at = (node: Server, user: Client) => new Client(() => node.url, () => user.token, 'user');
+const at = (node: Server, user: Client) =>
+  new Client(
+    () => node.url,
+    () => user.token,
+    'user',
+  );
 const nameOf = (node: Server) => `server ${nodes.indexOf(node) + 1}`;
 
 /** A user's marker data: incompressible bytes, and a word for locations that store strings verbatim. */
 class Canary {
   readonly bytes = randomBytes(96);
   readonly word = `canary${randomBytes(12).toString('hex')}`;
-  constructor(readonly id: string, readonly user: Client) {}
+  constructor(
+    readonly id: string,
+    readonly user: Client,
+  ) {}
 
   /** Returns the node's files that contain the marker in their content or name, or that are in the user's directory. */
   foundAt(node: Server): string[] {
-    return filesWith(node.dataDir, (content, path) => path.includes(this.word) || path.includes(`/${this.id}/`) ||
-      content.includes(this.word) || content.includes(this.bytes.subarray(16, 48)));
+    return filesWith(
+      node.dataDir,
+      (content, path) =>
+        path.includes(this.word) ||
+        path.includes(`/${this.id}/`) ||
+        content.includes(this.word) ||
+        content.includes(this.bytes.subarray(16, 48)),
+    );
   }
 }
 
@@ -39,7 +53,8 @@ class Canary {
 async function plantCanary(id: string): Promise<Canary> {
   const leader = await findLeader(nodes);
   const c = new Canary(id, await leader.createUser(id));
-  const user = at(leader, c.user), values = `'${c.word}', X'${c.bytes.toString('hex')}'`;
+  const user = at(leader, c.user),
+    values = `'${c.word}', X'${c.bytes.toString('hex')}'`;
   await user.all(`INSERT INTO e.notes VALUES ('cold', ${values}), ('changed', ${values});
     INSERT INTO e.far VALUES ('cold', ${values})`);
   await flush(leader.root(), 'e.notes');
@@ -50,8 +65,12 @@ async function plantCanary(id: string): Promise<Canary> {
   await awaitJob(leader.root(), /UE-\w+/.exec(await user.message('EXPORT USER DATA'))![0]);
   for (const node of nodes) {
     assert.deepEqual(await at(node, c.user).rows('SELECT word FROM e.far'), [[c.word]]);
-    await eventually(() => assert.deepEqual(
-      ['cache', 'exports', 'raft', 'storage'].filter((f) => !c.foundAt(node).some((path) => path.startsWith(f))), []));
+    await eventually(() =>
+      assert.deepEqual(
+        ['cache', 'exports', 'raft', 'storage'].filter((f) => !c.foundAt(node).some((path) => path.startsWith(f))),
+        [],
+      ),
+    );
   }
   return c;
 }
@@ -61,11 +80,22 @@ const receipt = async (node: Server, c: Canary) =>
 
 async function assertErased(c: Canary): Promise<void> {
   for (const node of nodes) {
-    await eventually(async () => assert.deepEqual(await receipt(node, c), [true, null], JSON.stringify(
-      await node.root().rows("SELECT status, exception_trace FROM system.jobs WHERE job_type = 'user_cleanup'"))),
-    timeoutMs);
+    await eventually(
+      async () =>
+        assert.deepEqual(
+          await receipt(node, c),
+          [true, null],
+          JSON.stringify(
+            await node.root().rows("SELECT status, exception_trace FROM system.jobs WHERE job_type = 'user_cleanup'"),
+          ),
+        ),
+      timeoutMs,
+    );
   }
-  assert.deepEqual(nodes.map((n) => c.foundAt(n)), [[], [], []]);
+  assert.deepEqual(
+    nodes.map((n) => c.foundAt(n)),
+    [[], [], []],
+  );
 }
 
 describe('an erasure in a cluster', { concurrency: false }, () => {
@@ -92,11 +122,16 @@ describe('an erasure in a cluster', { concurrency: false }, () => {
     const ann = await plantCanary('ann');
     const graphs = (node: Server) => filesBelow(join(node.dataDir, 'vectors'));
     await at(nodes[0], ann.user).ok(
-      `INSERT INTO e.points VALUES ${Array.from({ length: 4100 }, (_, i) => `(${i}, '[${i},${i % 7}]')`).join()}`);
-    await Promise.all(nodes.map((node) => eventually(async () => {
-      await at(node, ann.user).ok("SELECT id FROM e.points ORDER BY e <-> '[1,1]' LIMIT 1");
-      assert.equal(graphs(node).length, 1);
-    }, timeoutMs)));
+      `INSERT INTO e.points VALUES ${Array.from({ length: 4100 }, (_, i) => `(${i}, '[${i},${i % 7}]')`).join()}`,
+    );
+    await Promise.all(
+      nodes.map((node) =>
+        eventually(async () => {
+          await at(node, ann.user).ok("SELECT id FROM e.points ORDER BY e <-> '[1,1]' LIMIT 1");
+          assert.equal(graphs(node).length, 1);
+        }, timeoutMs),
+      ),
+    );
     let done = false;
     const writes = (async () => {
       for (let i = 0; !done; i++) {
@@ -117,13 +152,15 @@ describe('an erasure in a cluster', { concurrency: false }, () => {
   });
 
   test('removes rows and files from SHARED tables on every node, and notifies subscribers', async () => {
-    const root = (await findLeader(nodes)).root(), dan = new Canary('dan', await nodes[0].createUser('dan'));
+    const root = (await findLeader(nodes)).root(),
+      dan = new Canary('dan', await nodes[0].createUser('dan'));
     await root.all(`CREATE TABLE e.posts (id INT PRIMARY KEY, sender TEXT DEFAULT CURRENT_USER(), doc FILE)
         WITH (OWNER_COLUMN = 'sender');
       CREATE POLICY open ON e.posts USING (TRUE)`);
     await control.user.ok('INSERT INTO e.posts (id) VALUES (1)');
-    await uploadOk(dan.user, 'INSERT INTO e.posts (id, doc) VALUES (2, FILE("doc"))',
-      { doc: new File([dan.bytes], 'dans.bin') });
+    await uploadOk(dan.user, 'INSERT INTO e.posts (id, doc) VALUES (2, FILE("doc"))', {
+      doc: new File([dan.bytes], 'dans.bin'),
+    });
     await flush(root, 'e.posts');
     await dan.user.ok('INSERT INTO e.posts (id) VALUES (3)');
     await Promise.all(nodes.map((n) => n.root().ok('SELECT 1 FROM e.posts'))); // waits until every node knows the table
@@ -132,7 +169,12 @@ describe('an erasure in a cluster', { concurrency: false }, () => {
     await root.ok("DROP USER 'dan' IMMEDIATELY");
     await assertErased(dan);
     for (const [i, node] of nodes.entries()) {
-      await eventually(() => assert.deepEqual([...copies[i].rows.values()].map((r) => r.id), [1]));
+      await eventually(() =>
+        assert.deepEqual(
+          [...copies[i].rows.values()].map((r) => r.id),
+          [1],
+        ),
+      );
       copies[i].disconnect();
       assert.deepEqual(await node.root().rows('SELECT id FROM e.posts'), [[1]]);
       assert.deepEqual(await node.root().rows('SELECT id FROM e.posts WHERE _deleted = TRUE'), []);
@@ -149,7 +191,10 @@ describe('an erasure in a cluster', { concurrency: false }, () => {
     for (const node of [leader, other]) {
       // Ignore raft/ and rocksdb/. While a node is offline, the other nodes retain their Raft logs for it, and RocksDB
       // still holds the names of files for that node.
-      assert.deepEqual(bob.foundAt(node).filter((path) => !/^(raft|rocksdb)\//.test(path)), []);
+      assert.deepEqual(
+        bob.foundAt(node).filter((path) => !/^(raft|rocksdb)\//.test(path)),
+        [],
+      );
     }
     await leader.restart();
     await offline.start();
@@ -170,8 +215,13 @@ describe('an erasure in a cluster', { concurrency: false }, () => {
       await eventually(() => assert.deepEqual(files(lost), files(nodes[1])), timeoutMs);
     }
     for (const node of nodes) {
-      await eventually(async () => assert.deepEqual(
-        await at(node, control.user).rows("SELECT word FROM e.notes WHERE id = 'cold'"), [[control.word]]), timeoutMs);
+      await eventually(
+        async () =>
+          assert.deepEqual(await at(node, control.user).rows("SELECT word FROM e.notes WHERE id = 'cold'"), [
+            [control.word],
+          ]),
+        timeoutMs,
+      );
     }
     await nodes[1].root().ok("DROP USER 'stays' IMMEDIATELY");
     await assertErased(control);

@@ -21,8 +21,10 @@ type Fault = (leader: Server) => Promise<() => unknown>;
 
 /** Starts three nodes, on small disks if the machine supports them. Returns the nodes and the available faults. */
 async function start(options: Parameters<typeof startCluster>[0] = {}) {
-  const links = new Links(), diskMib = full ? 1024 : 256;
-  const { nodes, disks } = withoutSmallDisks() ? { nodes: await startCluster(options, undefined, links), disks: [] }
+  const links = new Links(),
+    diskMib = full ? 1024 : 256;
+  const { nodes, disks } = withoutSmallDisks()
+    ? { nodes: await startCluster(options, undefined, links), disks: [] }
     : await startOnSmallDisks(diskMib, options, undefined, links);
   return { nodes, faults: faultsFor(nodes, links, disks) };
 }
@@ -50,8 +52,12 @@ function faultsFor(nodes: Server[], links: Links, disks: SmallDisk[]): Record<st
   };
 }
 
-async function runWithFaults(nodes: Server[], faults: Record<string, Fault>, rounds: number,
-  mayLead = nodes): Promise<void> {
+async function runWithFaults(
+  nodes: Server[],
+  faults: Record<string, Fault>,
+  rounds: number,
+  mayLead = nodes,
+): Promise<void> {
   const scene = { nodes, random, token: (await (await findLeader(nodes)).createUser('witness', 'dba')).token };
   await nodes[0].root().ok("CREATE TABLE default.probes (id BIGINT DEFAULT SNOWFLAKE_ID()) WITH (TYPE = 'SHARED')");
   const checkers = [await registers(scene), await ledger(scene), await transfers(scene)];
@@ -80,12 +86,46 @@ async function runWithFaults(nodes: Server[], faults: Record<string, Fault>, rou
 
 test('the linearizability checker detects stale reads and lost writes', () => {
   const write = { start: 0, end: 1, wrote: 1 };
-  assert.ok(isLinearizable([{ ...write, end: 9 }, { start: 2, end: 3, found: 0 }, { start: 4, end: 5, found: 1 }], 0));
-  assert.ok(isLinearizable([{ ...write, end: Infinity }, { start: 2, end: 3, missed: 1 }], 0));
+  assert.ok(
+    isLinearizable(
+      [
+        { ...write, end: 9 },
+        { start: 2, end: 3, found: 0 },
+        { start: 4, end: 5, found: 1 },
+      ],
+      0,
+    ),
+  );
+  assert.ok(
+    isLinearizable(
+      [
+        { ...write, end: Infinity },
+        { start: 2, end: 3, missed: 1 },
+      ],
+      0,
+    ),
+  );
   assert.ok(!isLinearizable([write, { start: 2, end: 3, found: 0 }], 0));
   assert.ok(!isLinearizable([write, { start: 2, end: 3, missed: 1 }], 0));
-  assert.ok(!isLinearizable([{ ...write, end: 9 }, { start: 2, end: 3, found: 1 }, { start: 4, end: 5, found: 0 }], 0));
-  assert.ok(!isLinearizable([{ ...write, found: 0 }, { ...write, found: 0, wrote: 2 }], 0));
+  assert.ok(
+    !isLinearizable(
+      [
+        { ...write, end: 9 },
+        { start: 2, end: 3, found: 1 },
+        { start: 4, end: 5, found: 0 },
+      ],
+      0,
+    ),
+  );
+  assert.ok(
+    !isLinearizable(
+      [
+        { ...write, found: 0 },
+        { ...write, found: 0, wrote: 2 },
+      ],
+      0,
+    ),
+  );
 });
 
 test('results that clients received remain valid under all leader faults', { timeout: 3_600_000 }, async () => {
@@ -93,7 +133,10 @@ test('results that clients received remain valid under all leader faults', { tim
   await runWithFaults(nodes, faults, full ? 100 : Object.keys(faults).length);
 });
 
-const clocks = [['ten seconds', 10 / 3600], ['a day', 24]] as const;
+const clocks = [
+  ['ten seconds', 10 / 3600],
+  ['a day', 24],
+] as const;
 for (const [ahead, hours] of long ? clocks : []) {
   test(`results remain valid with a clock that is ${ahead} ahead`, { timeout: 3_600_000 }, async () => {
     const clock = adjustableClock();

@@ -20,7 +20,12 @@ const [uploadBytes, users, rounds] = full ? [20 << 20, 300, 6] : [1_500_000, 8, 
 let nodes: Server[];
 let ann: Client;
 
-const as = (node: Server) => new Client(() => node.url, () => ann.token, 'ann');
+const as = (node: Server) =>
+  new Client(
+    () => node.url,
+    () => ann.token,
+    'ann',
+  );
 const storageDirOf = (node: Server) => join(node.dataDir, 'storage');
 const stored = (node: Server) => filesBelow(storageDirOf(node)).filter((path) => !path.startsWith('.'));
 const parquetOf = (node: Server) => stored(node).filter((path) => path.endsWith('.parquet'));
@@ -69,14 +74,17 @@ async function runJob(node: Server, client: Client, sql: string): Promise<void> 
 }
 
 describe('files in a cluster', { concurrency: false }, () => {
-  const first = randomBytes(uploadBytes), second = randomBytes(1000);
+  const first = randomBytes(uploadBytes),
+    second = randomBytes(1000);
   before(async () => {
-    nodes = await startCluster({ config: {
-      'storage.cold_cache_bytes': 0,
-      'storage.resident_bytes': 0,
-      'storage.credentials_secret': 'fedcba9876543210'.repeat(4),
-      'flush.check_interval_seconds': 1, // also the interval at which obsolete files are deleted
-    } });
+    nodes = await startCluster({
+      config: {
+        'storage.cold_cache_bytes': 0,
+        'storage.resident_bytes': 0,
+        'storage.credentials_secret': 'fedcba9876543210'.repeat(4),
+        'flush.check_interval_seconds': 1, // also the interval at which obsolete files are deleted
+      },
+    });
     const [leader] = await roles();
     await leader.root().all(`CREATE NAMESPACE f;
       CREATE TABLE f.notes (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'USER');
@@ -109,13 +117,16 @@ describe('files in a cluster', { concurrency: false }, () => {
     }
     assert.equal((await settled()).length, 4);
     await eventually(async () =>
-      assert.match(await (await fetch(`${follower.url}/metrics`)).text(), /^kalamdb_cluster_files_missing 0$/m));
+      assert.match(await (await fetch(`${follower.url}/metrics`)).text(), /^kalamdb_cluster_files_missing 0$/m),
+    );
   });
 
   test('a lost file is fetched on demand, and never from a corrupt replica', async () => {
     const [leader, a, b] = await roles();
-    const lose = (node: Server) => stored(node).filter((path) => !path.endsWith('.json'))
-      .forEach((path) => rmSync(join(storageDirOf(node), path)));
+    const lose = (node: Server) =>
+      stored(node)
+        .filter((path) => !path.endsWith('.json'))
+        .forEach((path) => rmSync(join(storageDirOf(node), path)));
     const corruptFile = join(storageDirOf(leader), parquetOf(leader)[0]);
     writeFileSync(corruptFile, Buffer.alloc(readFileSync(corruptFile).length));
     lose(a);
@@ -128,13 +139,21 @@ describe('files in a cluster', { concurrency: false }, () => {
     lose(leader);
     await compact(leader.root(), 'f.notes');
     await assertDoc(leader, 1, first);
-    await eventually(() => assert.deepEqual(nodes.map((n) => parquetOf(n).length), [1, 1, 1]), timeoutMs);
+    await eventually(
+      () =>
+        assert.deepEqual(
+          nodes.map((n) => parquetOf(n).length),
+          [1, 1, 1],
+        ),
+      timeoutMs,
+    );
     await settled();
   });
 
   test('a returning node fetches new files and deletes obsolete and orphaned ones', async () => {
     const [leader, , offline] = await roles();
-    const stray = join(dirname(parquetOf(offline)[0]), 'batch-7.parquet'), foreign = 'reports/2026.parquet';
+    const stray = join(dirname(parquetOf(offline)[0]), 'batch-7.parquet'),
+      foreign = 'reports/2026.parquet';
     await offline.stop();
     for (const path of [stray, foreign]) {
       mkdirSync(dirname(join(storageDirOf(offline), path)), { recursive: true });
@@ -145,19 +164,38 @@ describe('files in a cluster', { concurrency: false }, () => {
     await as(leader).ok("INSERT INTO f.notes VALUES (-1, 'last')");
     const job = jobOf(await leader.root().message('STORAGE FLUSH TABLE f.notes'))!;
     const states = `SELECT node_id, status FROM system.job_nodes WHERE job_id = '${job}' ORDER BY 1`;
-    await eventually(async () => assert.deepEqual(await leader.root().rows(states),
-      nodes.map((n) => [idOf(n), n === offline ? 'queued' : 'completed'])), timeoutMs);
+    await eventually(
+      async () =>
+        assert.deepEqual(
+          await leader.root().rows(states),
+          nodes.map((n) => [idOf(n), n === offline ? 'queued' : 'completed']),
+        ),
+      timeoutMs,
+    );
     await compact(leader.root(), 'f.notes');
 
     await offline.start();
     await eventually(() => assert.ok(!stored(offline).includes(stray)), timeoutMs);
     rmSync(join(storageDirOf(offline), foreign));
-    await eventually(() => assert.deepEqual(nodes.map((n) => parquetOf(n).length), [1, 1, 1]), timeoutMs);
+    await eventually(
+      () =>
+        assert.deepEqual(
+          nodes.map((n) => parquetOf(n).length),
+          [1, 1, 1],
+        ),
+      timeoutMs,
+    );
     assert.equal((await settled()).length, 4);
     await eventually(() => assert.equal(filesBelow(join(offline.dataDir, 'exports')).length, 1), timeoutMs);
     for (const node of nodes) {
-      await eventually(async () =>
-        assert.deepEqual(await node.root().rows(states), nodes.map((n) => [idOf(n), 'completed'])), timeoutMs);
+      await eventually(
+        async () =>
+          assert.deepEqual(
+            await node.root().rows(states),
+            nodes.map((n) => [idOf(n), 'completed']),
+          ),
+        timeoutMs,
+      );
     }
   });
 
@@ -203,9 +241,23 @@ describe('files in a cluster', { concurrency: false }, () => {
     await runJob(leader, leader.root(), `BACKUP DATABASE TO '${backup}'`);
     const old = (await settled()).length;
     await runJob(leader, leader.root(), `RESTORE TABLE f.docs FROM '${backup}' INTO f.docs_again`);
-    await eventually(() => assert.deepEqual(nodes.map((n) => stored(n).length), nodes.map(() => old + 3)), timeoutMs);
+    await eventually(
+      () =>
+        assert.deepEqual(
+          nodes.map((n) => stored(n).length),
+          nodes.map(() => old + 3),
+        ),
+      timeoutMs,
+    );
     await leader.root().ok('DROP TABLE f.docs_again');
-    await eventually(() => assert.deepEqual(nodes.map((n) => stored(n).length), nodes.map(() => old)), timeoutMs);
+    await eventually(
+      () =>
+        assert.deepEqual(
+          nodes.map((n) => stored(n).length),
+          nodes.map(() => old),
+        ),
+      timeoutMs,
+    );
   });
 
   test('no query fails and no file leaks while files are replaced and leaders are killed', async () => {
@@ -217,12 +269,15 @@ describe('files in a cluster', { concurrency: false }, () => {
       await leader.root().ok(`CREATE USER '${id}' WITH PASSWORD 'Long-Enough-7!' ROLE 'user'`);
     }
     const failures: unknown[] = [];
-    let done = false, least = 0;
+    let done = false,
+      least = 0;
     const readers = nodes.map(async (node) => {
       while (!done) {
         await pace();
         const expected = least;
-        const reply = await as(node).sql('SELECT v FROM f.many').catch(() => sleep(20)); // delays the retry
+        const reply = await as(node)
+          .sql('SELECT v FROM f.many')
+          .catch(() => sleep(20)); // delays the retry
         if (reply && (reply.http === 200 ? reply.results[0].row_count < expected : reply.http !== 503)) {
           failures.push(reply.error ?? 'too few rows');
         }
@@ -234,7 +289,8 @@ describe('files in a cluster', { concurrency: false }, () => {
       for (let round = 0; round < rounds; round++) {
         for (const id of owners) {
           await retryOnLeader((root) =>
-            root.ok(`EXECUTE AS USER '${id}' (INSERT INTO f.many VALUES (${round}, 'v') ON CONFLICT DO NOTHING)`));
+            root.ok(`EXECUTE AS USER '${id}' (INSERT INTO f.many VALUES (${round}, 'v') ON CONFLICT DO NOTHING)`),
+          );
         }
         least++;
         const oldLeader = await findLeader(nodes);
@@ -251,7 +307,14 @@ describe('files in a cluster', { concurrency: false }, () => {
     }
     assert.deepEqual(failures, []);
     const count = (node: Server) => parquetOf(node).filter((path) => path.includes('/many/')).length;
-    await eventually(() => assert.deepEqual(nodes.map(count), nodes.map(() => owners.length)), 4 * timeoutMs);
+    await eventually(
+      () =>
+        assert.deepEqual(
+          nodes.map(count),
+          nodes.map(() => owners.length),
+        ),
+      4 * timeoutMs,
+    );
     await retryOnLeader((root) => root.ok('DROP TABLE IF EXISTS f.many'));
     await eventually(() => assert.deepEqual(nodes.map(stored), [old, old, old]), 4 * timeoutMs);
   });

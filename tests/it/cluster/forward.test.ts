@@ -26,7 +26,10 @@ let nodes: Server[];
 async function startProxy(port: number, { key, cert }: Certificate): Promise<string> {
   const proxy = createServer({ key: readFileSync(key), cert: readFileSync(cert) }, (downstream) => {
     const upstream = connect(port, '127.0.0.1');
-    downstream.on('data', (bytes) => (proxiedBytes += bytes.length)).pipe(upstream).pipe(downstream);
+    downstream
+      .on('data', (bytes) => (proxiedBytes += bytes.length))
+      .pipe(upstream)
+      .pipe(downstream);
     downstream.on('error', () => upstream.destroy()).on('close', () => upstream.destroy());
     upstream.on('error', () => downstream.destroy()).on('close', () => downstream.destroy());
   });
@@ -55,11 +58,16 @@ describe('a follower', { concurrency: false }, () => {
     const long = 'x'.repeat(300_000);
     await root.ok("INSERT INTO f.t VALUES (1, 'a')");
     await root.ok('INSERT INTO f.t VALUES (2, $1)', [long]);
-    assert.deepEqual(await root.rows('SELECT id, length(v) FROM f.t ORDER BY id'), [['1', 1], ['2', 300_000]]);
+    assert.deepEqual(await root.rows('SELECT id, length(v) FROM f.t ORDER BY id'), [
+      ['1', 1],
+      ['2', 300_000],
+    ]);
     const packed = await fetch(`${follower.url}/v1/api/sql`, {
       method: 'POST',
       headers: {
-        'content-type': 'application/json', 'content-encoding': 'gzip', authorization: `Bearer ${root.token}`,
+        'content-type': 'application/json',
+        'content-encoding': 'gzip',
+        authorization: `Bearer ${root.token}`,
       },
       body: gzipSync(JSON.stringify({ sql: '/* not at once */ UPDATE f.t SET v = $1 WHERE id = 1', params: [long] })),
     });
@@ -72,7 +80,11 @@ describe('a follower', { concurrency: false }, () => {
   test('accepts logins, and the token is valid on every node', async () => {
     const ann = await follower.createUser('ann');
     for (const node of nodes) {
-      const nodeClient = new Client(() => node.url, () => ann.token, 'ann');
+      const nodeClient = new Client(
+        () => node.url,
+        () => ann.token,
+        'ann',
+      );
       assert.equal(await eventually(() => nodeClient.value('SELECT CURRENT_USER()')), 'ann');
     }
     await assert.rejects(follower.login('ann', 'Wrong-Password-1'), /401/);
@@ -91,30 +103,42 @@ describe('a follower', { concurrency: false }, () => {
     assert.equal(await root.value("SELECT count(*) FROM f.t WHERE v = 'copied'"), '100000');
     const publish = await root.post('/v1/api/topics/publish', { topic_id: 'f.news', value: 'one' });
     assert.equal(publish.status, 200, await publish.text());
-    const polled = await root.post('/v1/api/topics/consume',
-      { topic_id: 'f.news', group_id: 'g', start: 'Earliest', timeout_seconds: 5 });
+    const polled = await root.post('/v1/api/topics/consume', {
+      topic_id: 'f.news',
+      group_id: 'g',
+      start: 'Earliest',
+      timeout_seconds: 5,
+    });
     assert.equal(((await polled.json()) as { messages: unknown[] }).messages.length, 1);
   });
 
   test('forwards a slow body as it arrives', { timeout: 30_000 }, async () => {
-    const socket = connect(follower.port, '127.0.0.1'), half = ' '.repeat(100_000);
+    const socket = connect(follower.port, '127.0.0.1'),
+      half = ' '.repeat(100_000);
     const before = proxiedBytes;
-    socket.write(`POST /v1/api/topics/publish HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer ${root.token}\r\n` +
-      `Content-Type: application/json\r\nContent-Length: ${2 * half.length}\r\n\r\n${half}`);
+    socket.write(
+      `POST /v1/api/topics/publish HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer ${root.token}\r\n` +
+        `Content-Type: application/json\r\nContent-Length: ${2 * half.length}\r\n\r\n${half}`,
+    );
     await eventually(() => assert.ok(proxiedBytes - before > half.length));
     socket.destroy();
   });
 
   test('forwards a streamed file upload', async () => {
     const store = await startS3();
-    await root.ok(`CREATE STORAGE away TYPE s3 BUCKET '${store.bucket}' ` +
-      `CREDENTIALS '${JSON.stringify(store.credentials)}' CONFIG '${JSON.stringify(store.config)}'`);
+    await root.ok(
+      `CREATE STORAGE away TYPE s3 BUCKET '${store.bucket}' ` +
+        `CREDENTIALS '${JSON.stringify(store.credentials)}' CONFIG '${JSON.stringify(store.config)}'`,
+    );
     await root.ok("CREATE TABLE f.files (id INT PRIMARY KEY, file FILE) WITH (STORAGE_ID = 'away')");
     const form = new FormData();
     form.set('sql', "INSERT INTO f.files VALUES (1, FILE('a'))");
     form.set('file:a', new File([Buffer.alloc(5 << 20, 'a')], 'a.bin'));
-    const reply = await fetch(`${follower.url}/v1/api/sql`,
-      { method: 'POST', headers: { authorization: `Bearer ${root.token}` }, body: form });
+    const reply = await fetch(`${follower.url}/v1/api/sql`, {
+      method: 'POST',
+      headers: { authorization: `Bearer ${root.token}` },
+      body: form,
+    });
     assert.equal(reply.status, 200, await reply.text());
     assert.match(String(await root.value('SELECT file FROM f.files')), /"size":5242880/);
     await store.stop();
@@ -136,13 +160,26 @@ describe('a follower', { concurrency: false }, () => {
     await root.ok("EXECUTE AS USER 'mia' (INSERT INTO f.own VALUES (1))");
     assert.equal(await root.value("EXECUTE AS USER 'mia' (SELECT id FROM f.own)"), 1);
     await root.ok('DESCRIBE TABLE f.own');
-    await eventually(async () => assert.deepEqual(await root.rows("SELECT details FROM system.audit_log " +
-      "WHERE action = 'EXECUTE_AS_USER' AND subject_user_id = 'mia' ORDER BY details"), [['insert'], ['select']]));
+    await eventually(async () =>
+      assert.deepEqual(
+        await root.rows(
+          'SELECT details FROM system.audit_log ' +
+            "WHERE action = 'EXECUTE_AS_USER' AND subject_user_id = 'mia' ORDER BY details",
+        ),
+        [['insert'], ['select']],
+      ),
+    );
     const socket = await Socket.open(root);
     socket.subscribe('s', "EXECUTE AS USER 'mia' (SELECT id FROM f.own)");
     await socket.find((m) => m.type === 'subscription_ack');
-    await eventually(async () => assert.equal(await root.value(
-      "SELECT count(*) FROM system.audit_log WHERE action = 'EXECUTE_AS_USER' AND subject_user_id = 'mia'"), '3'));
+    await eventually(async () =>
+      assert.equal(
+        await root.value(
+          "SELECT count(*) FROM system.audit_log WHERE action = 'EXECUTE_AS_USER' AND subject_user_id = 'mia'",
+        ),
+        '3',
+      ),
+    );
     await socket.close();
     assert.doesNotMatch(follower.log(), /not record|recorded only in|could not be written to the audit log/);
   });
@@ -155,12 +192,21 @@ describe('a follower', { concurrency: false }, () => {
     assert.deepEqual(await health(follower, 'ready'), [200, 'ready']);
     assert.deepEqual(await health(follower, 'leader'), [503, 'follower']);
     assert.deepEqual(await health(first, 'leader'), [200, 'leader']);
-    for (const [node, isLeader] of [[first, true], [follower, false]] as const) {
+    for (const [node, isLeader] of [
+      [first, true],
+      [follower, false],
+    ] as const) {
       const reply = await fetch(`${node.url}/v1/api/cluster/health`);
       const { status, is_cluster_mode, is_leader, node_id, nodes: all } = (await reply.json()) as ClusterHealth;
       assert.deepEqual([status, is_cluster_mode, is_leader], ['healthy', true, isLeader]);
-      assert.deepEqual(all.map((n) => n.status), ['active', 'active', 'active']);
-      assert.deepEqual(all.filter((n) => n.is_self).map((n) => [n.node_id, n.is_leader]), [[node_id, isLeader]]);
+      assert.deepEqual(
+        all.map((n) => n.status),
+        ['active', 'active', 'active'],
+      );
+      assert.deepEqual(
+        all.filter((n) => n.is_self).map((n) => [n.node_id, n.is_leader]),
+        [[node_id, isLeader]],
+      );
       assert.equal(all.filter((n) => n.is_leader).length, 1);
     }
   });
@@ -185,8 +231,11 @@ describe('a follower', { concurrency: false }, () => {
   test('finds the new leader and applies each idempotent write once', { timeout: 60_000 }, async () => {
     let done = 0;
     const write = async (id: number) => {
-      const reply = await root.post('/v1/api/sql', { sql: `INSERT INTO f.t VALUES (${id}, 'keyed')` },
-        { 'idempotency-key': `row ${id}` });
+      const reply = await root.post(
+        '/v1/api/sql',
+        { sql: `INSERT INTO f.t VALUES (${id}, 'keyed')` },
+        { 'idempotency-key': `row ${id}` },
+      );
       assert.equal(reply.status, 200, await reply.text());
       done++;
     };
@@ -196,13 +245,24 @@ describe('a follower', { concurrency: false }, () => {
       }
     });
     await eventually(() => assert.ok(done > 50));
-    const open = await Promise.all([1, 2].map(async () => ((await (await root.post('/v1/api/sql',
-      { sql: 'BEGIN', keep_transaction: true })).json()) as { transaction_id: string }).transaction_id));
+    const open = await Promise.all(
+      [1, 2].map(
+        async () =>
+          (
+            (await (await root.post('/v1/api/sql', { sql: 'BEGIN', keep_transaction: true })).json()) as {
+              transaction_id: string;
+            }
+          ).transaction_id,
+      ),
+    );
     await first.kill();
     for (const transaction_id of open) {
       // The error for the first lost transaction may come from this node, and later ones from the new leader.
-      const lost = await root.post('/v1/api/sql',
-        { sql: "INSERT INTO f.t VALUES (-7, 'lost')", keep_transaction: true, transaction_id });
+      const lost = await root.post('/v1/api/sql', {
+        sql: "INSERT INTO f.t VALUES (-7, 'lost')",
+        keep_transaction: true,
+        transaction_id,
+      });
       const { error } = (await lost.json()) as { error: { sqlstate: string; retryable: boolean; message: string } };
       assert.deepEqual([error.sqlstate, error.retryable], ['40001', true], error.message);
     }
@@ -216,11 +276,19 @@ describe('a follower', { concurrency: false }, () => {
     for (const path of ['/health', '/v1/api/cluster/health']) {
       await eventually(async () => assert.equal((await fetch(follower.url + path)).status, 503), 30_000);
     }
-    assert.deepEqual(await root.rows('SELECT status, is_leader FROM system.cluster ORDER BY status'),
-      [['active', false], ['offline', false], ['offline', false]]);
-    await eventually(async () => assert.deepEqual(
-      await root.rows("SELECT subject FROM system.problems WHERE problem = 'server_away' ORDER BY subject"),
-      await root.rows("SELECT CAST(node_id AS TEXT) FROM system.cluster WHERE NOT is_self ORDER BY node_id")), 30_000);
+    assert.deepEqual(await root.rows('SELECT status, is_leader FROM system.cluster ORDER BY status'), [
+      ['active', false],
+      ['offline', false],
+      ['offline', false],
+    ]);
+    await eventually(
+      async () =>
+        assert.deepEqual(
+          await root.rows("SELECT subject FROM system.problems WHERE problem = 'server_away' ORDER BY subject"),
+          await root.rows('SELECT CAST(node_id AS TEXT) FROM system.cluster WHERE NOT is_self ORDER BY node_id'),
+        ),
+      30_000,
+    );
   });
 });
 
@@ -229,19 +297,28 @@ test('the traffic between nodes contains no password, token or statement', async
   async function record(port: number, into: Buffer[]): Promise<string> {
     const tap = createTcpServer((downstream) => {
       const upstream = connect(port, '127.0.0.1');
-      for (const [from, to] of [[downstream, upstream], [upstream, downstream]]) {
-        from.on('data', (bytes) => into.push(bytes)).on('error', () => to.destroy()).pipe(to);
+      for (const [from, to] of [
+        [downstream, upstream],
+        [upstream, downstream],
+      ]) {
+        from
+          .on('data', (bytes) => into.push(bytes))
+          .on('error', () => to.destroy())
+          .pipe(to);
       }
     });
     t.after(() => tap.close());
     return `127.0.0.1:${await listen(tap)}`;
   }
-  const servers = await startCluster({}, async (port) => `http://${await record(port, recorded.api)}`,
-    { address: (_from, _to, port) => record(port, recorded.rpc) });
+  const servers = await startCluster({}, async (port) => `http://${await record(port, recorded.api)}`, {
+    address: (_from, _to, port) => record(port, recorded.rpc),
+  });
   t.after(() => Promise.all(servers.map((n) => n.stop())));
-  const leader = await findLeader(servers), follower = servers.find((n) => n !== leader)!;
+  const leader = await findLeader(servers),
+    follower = servers.find((n) => n !== leader)!;
 
-  const ann = await follower.createUser('ann', 'dba'), basic = btoa(`ann:${PASSWORD}`);
+  const ann = await follower.createUser('ann', 'dba'),
+    basic = btoa(`ann:${PASSWORD}`);
   await ann.ok('CREATE NAMESPACE confidential');
   assert.equal((await ann.post('/v1/api/sql', { sql: 'SELECT 1' }, { authorization: `Basic ${basic}` })).status, 200);
   const wire = await Wire.connect(follower, { user: 'ann' });
@@ -251,7 +328,10 @@ test('the traffic between nodes contains no password, token or statement', async
 
   for (const traffic of [Buffer.concat(recorded.api), Buffer.concat(recorded.rpc)]) {
     assert.ok(traffic.length > 2000);
-    assert.deepEqual([PASSWORD, basic, ann.token, 'confidential'].filter((secret) => traffic.includes(secret)), []);
+    assert.deepEqual(
+      [PASSWORD, basic, ann.token, 'confidential'].filter((secret) => traffic.includes(secret)),
+      [],
+    );
   }
 });
 

@@ -68,7 +68,9 @@ test('clients of an isolated node fail over to another node', { timeout: 40_000 
   const isolated = nodes.find((n) => n !== leader)!;
   const disconnects: string[] = [];
   const client = createClient({
-    url: [isolated, leader].map(({ url }) => url), auth: Auth.jwt(token), logLevel: LogLevel.None,
+    url: [isolated, leader].map(({ url }) => url),
+    auth: Auth.jwt(token),
+    logLevel: LogLevel.None,
     pingIntervalMs: 0, // no pings, so the client cannot detect the failure by itself
     onDisconnect: ({ message }) => disconnects.push(message),
   });
@@ -77,7 +79,14 @@ test('clients of an isolated node fail over to another node', { timeout: 40_000 
   await watch.ready();
   links.isolate(nodes.indexOf(isolated) + 1);
   await insert(leader, 20);
-  await eventually(() => assert.deepEqual(watch.getSnapshot().rows.map(({ id }) => id), [20]), 30_000);
+  await eventually(
+    () =>
+      assert.deepEqual(
+        watch.getSnapshot().rows.map(({ id }) => id),
+        [20],
+      ),
+    30_000,
+  );
   assert.deepEqual(disconnects, []);
   links.heal();
   stop();

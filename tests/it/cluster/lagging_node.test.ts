@@ -29,19 +29,27 @@ async function lagging<T, U>(commit: () => Promise<T>, request: (committed: T) =
   links.heal();
   return await response;
 }
-const atLate = ({ token, user }: Client) => new Client(() => late.url, () => token, user);
+const atLate = ({ token, user }: Client) =>
+  new Client(
+    () => late.url,
+    () => token,
+    user,
+  );
 const types = (messages: Message[]) => messages.map(({ type }) => type);
 
 test('a lagging node authenticates a user who was just created', async () => {
   const socket = await Socket.open(late.root(), { header: false });
-  const [me, other] = await lagging(() => leader.createUser('ann'), (ann) => {
-    socket.send({ type: 'authenticate', method: 'jwt', token: ann.token });
-    return Promise.all([
-      fetch(`${late.url}/v1/api/auth/me`, { headers: { authorization: `Bearer ${ann.token}` } }),
-      Socket.open(atLate(ann)),
-      socket.find(({ type }) => type === 'auth_success'),
-    ]);
-  });
+  const [me, other] = await lagging(
+    () => leader.createUser('ann'),
+    (ann) => {
+      socket.send({ type: 'authenticate', method: 'jwt', token: ann.token });
+      return Promise.all([
+        fetch(`${late.url}/v1/api/auth/me`, { headers: { authorization: `Bearer ${ann.token}` } }),
+        Socket.open(atLate(ann)),
+        socket.find(({ type }) => type === 'auth_success'),
+      ]);
+    },
+  );
   assert.equal(me.status, 200);
   await Promise.all([socket.close(), other.close()]);
 });
@@ -50,22 +58,36 @@ test('a lagging node rejects a user who was just dropped', async () => {
   const bob = atLate(await leader.createUser('bob'));
   await late.root().ok('SELECT 1'); // waits until the lagging node has applied the creation of bob
   await bob.ok('SELECT 1');
-  assert.equal((await lagging(() => leader.root().ok("DROP USER 'bob'"), () => bob.sql('SELECT 1'))).http, 401);
+  assert.equal(
+    (
+      await lagging(
+        () => leader.root().ok("DROP USER 'bob'"),
+        () => bob.sql('SELECT 1'),
+      )
+    ).http,
+    401,
+  );
 });
 
 test('a live query finds a new table, and sync waits for a write made on another node', async () => {
   const socket = await Socket.open(late.root());
-  await lagging(() => leader.root().ok("CREATE TABLE default.t (id INT PRIMARY KEY) WITH (TYPE = 'SHARED')"), () => {
-    socket.subscribe('t', 'SELECT id FROM default.t');
-    socket.send({ type: 'sync', id: 1 });
-    return socket.find(({ type }) => type === 'synced');
-  });
+  await lagging(
+    () => leader.root().ok("CREATE TABLE default.t (id INT PRIMARY KEY) WITH (TYPE = 'SHARED')"),
+    () => {
+      socket.subscribe('t', 'SELECT id FROM default.t');
+      socket.send({ type: 'sync', id: 1 });
+      return socket.find(({ type }) => type === 'synced');
+    },
+  );
   assert.deepEqual(types(socket.messages).slice(0, 2), ['auth_success', 'subscription_ack']);
   const from = socket.messages.length;
-  await lagging(() => leader.root().ok('INSERT INTO default.t VALUES (1)'), () => {
-    socket.send({ type: 'sync', id: 2 });
-    return socket.find(({ type }) => type === 'synced', from);
-  });
+  await lagging(
+    () => leader.root().ok('INSERT INTO default.t VALUES (1)'),
+    () => {
+      socket.send({ type: 'sync', id: 2 });
+      return socket.find(({ type }) => type === 'synced', from);
+    },
+  );
   assert.deepEqual(types(socket.messages.slice(from)), ['change', 'synced']);
   await socket.close();
 });
@@ -76,6 +98,9 @@ test('a WebSocket is closed if too many messages queue up while the node lags', 
   for (let i = 0; i < 10; i++) {
     socket.send({ type: 'ping', padding: 'x'.repeat(10_000) });
   }
-  await assert.rejects(socket.find(() => false), /connection closed \(1013 /);
+  await assert.rejects(
+    socket.find(() => false),
+    /connection closed \(1013 /,
+  );
   links.heal();
 });

@@ -22,7 +22,7 @@ const noise = randomBytes(1 << 20).toString('base64'); // random data that the s
 function lines(from: number, to: number): string {
   let all = '';
   for (let id = from; id < to; id++) {
-    const at = id * 997 % (noise.length - 992);
+    const at = (id * 997) % (noise.length - 992);
     all += `${id},${noise.slice(at, at + 992)}\n`;
   }
   return all;
@@ -61,7 +61,10 @@ describe('large operations through a follower', { concurrency: false }, () => {
     t.diagnostic(`terms ${termBefore} to ${await term()}; peak memory: ${nodes.map(peakMb).join(', ')} MB`);
     if (full) {
       assert.equal(await term(), termBefore, 'there was an election');
-      assert.deepEqual(nodes.map(peakMb).filter((mb) => mb > maxMb), []);
+      assert.deepEqual(
+        nodes.map(peakMb).filter((mb) => mb > maxMb),
+        [],
+      );
     }
     await assertSameData(nodes, timeoutMs);
   }
@@ -76,31 +79,37 @@ describe('large operations through a follower', { concurrency: false }, () => {
       },
     });
     await transferLeadership(2);
-    await root().all('CREATE NAMESPACE l; ' +
-      "CREATE TABLE l.copied (id BIGINT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PUBLIC'); " +
-      'CREATE SHARED TABLE l.imported (id BIGINT PRIMARY KEY, v TEXT); ' +
-      "CREATE TABLE l.own (id BIGINT PRIMARY KEY, v TEXT) WITH (TYPE = 'USER')");
+    await root().all(
+      'CREATE NAMESPACE l; ' +
+        "CREATE TABLE l.copied (id BIGINT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PUBLIC'); " +
+        'CREATE SHARED TABLE l.imported (id BIGINT PRIMARY KEY, v TEXT); ' +
+        "CREATE TABLE l.own (id BIGINT PRIMARY KEY, v TEXT) WITH (TYPE = 'USER')",
+    );
     await nodes[0].createUser('ann');
   });
   after(async () => {
     await Promise.all(nodes.map((n) => n.stop()));
   });
 
-  test('a large COPY succeeds in one request', (t) => assertStable(t, 500, async () => {
-    const sql = encodeURIComponent('COPY l.copied FROM STDIN WITH (FORMAT csv)');
-    const sent = request(`${nodes[0].url}/v1/api/copy?sql=${sql}`,
-      { method: 'POST', headers: { authorization: `Bearer ${root().token}`, 'content-type': 'text/csv' } });
-    Readable.from(chunks(rows)).pipe(sent);
-    const [response] = await once(sent, 'response') as [IncomingMessage];
-    assert.equal(response.statusCode, 200, await text(response));
-    assert.equal(await count('l.copied'), rows);
-  }));
+  test('a large COPY succeeds in one request', (t) =>
+    assertStable(t, 500, async () => {
+      const sql = encodeURIComponent('COPY l.copied FROM STDIN WITH (FORMAT csv)');
+      const sent = request(`${nodes[0].url}/v1/api/copy?sql=${sql}`, {
+        method: 'POST',
+        headers: { authorization: `Bearer ${root().token}`, 'content-type': 'text/csv' },
+      });
+      Readable.from(chunks(rows)).pipe(sent);
+      const [response] = (await once(sent, 'response')) as [IncomingMessage];
+      assert.equal(response.statusCode, 200, await text(response));
+      assert.equal(await count('l.copied'), rows);
+    }));
 
-  test('a large INSERT ... SELECT and UPDATE each commit at once', (t) => assertStable(t, 1500, async () => {
-    await root().ok(`EXECUTE AS USER 'ann' (INSERT INTO l.own SELECT id, v FROM l.copied WHERE id < ${batchRows})`);
-    await root().ok(`UPDATE l.copied SET v = upper(v) WHERE id < ${batchRows}`);
-    assert.equal(await count(`l.copied WHERE id < ${batchRows} AND v = upper(v)`, nodes[2]), batchRows);
-  }));
+  test('a large INSERT ... SELECT and UPDATE each commit at once', (t) =>
+    assertStable(t, 1500, async () => {
+      await root().ok(`EXECUTE AS USER 'ann' (INSERT INTO l.own SELECT id, v FROM l.copied WHERE id < ${batchRows})`);
+      await root().ok(`UPDATE l.copied SET v = upper(v) WHERE id < ${batchRows}`);
+      assert.equal(await count(`l.copied WHERE id < ${batchRows} AND v = upper(v)`, nodes[2]), batchRows);
+    }));
 
   test('a different leader restores one user from a large backup', async (t) => {
     await transferLeadership(3);
@@ -112,12 +121,16 @@ describe('large operations through a follower', { concurrency: false }, () => {
 
   test('kalam import completes although one leader is restarted and the next is killed', async () => {
     const n = 2 * batchRows;
-    const kalam = spawn(cliBinary, ['-p', String(nodes[0].port), 'import', '-', 'l.imported', '--format', 'csv'],
-      { cwd: nodes[0].dir, env: cleanEnv(nodes[0].dir), stdio: ['pipe', 'ignore', 'pipe'] });
-    const stderr = text(kalam.stderr), exit = once(kalam, 'exit');
+    const kalam = spawn(cliBinary, ['-p', String(nodes[0].port), 'import', '-', 'l.imported', '--format', 'csv'], {
+      cwd: nodes[0].dir,
+      env: cleanEnv(nodes[0].dir),
+      stdio: ['pipe', 'ignore', 'pipe'],
+    });
+    const stderr = text(kalam.stderr),
+      exit = once(kalam, 'exit');
     await transferLeadership(2);
     kalam.stdin.on('error', () => undefined).write(`id,v\n${lines(0, batchRows)}`);
-    await eventually(async () => assert.ok(await count('l.imported') > 0), timeoutMs);
+    await eventually(async () => assert.ok((await count('l.imported')) > 0), timeoutMs);
     await nodes[1].restart();
     await transferLeadership(3);
     process.kill(nodes[2].pid, 'SIGSTOP'); // pause the leader, so that it is killed with a request in flight
@@ -133,12 +146,21 @@ describe('large operations through a follower', { concurrency: false }, () => {
   test('RESTORE DATABASE is atomic even if the leader is killed', async () => {
     await root().all('DROP TABLE l.copied; CREATE SHARED TABLE l.copied (id BIGINT PRIMARY KEY, v TEXT)');
     await transferLeadership(2);
-    const imported = await count('l.imported'), seen = new Set<string>();
-    const sampleCounts = async () => void seen.add(String(await eventually(() =>
-      root().rows('SELECT (SELECT COUNT(*) FROM l.copied), (SELECT COUNT(*) FROM l.imported)'), timeoutMs)));
+    const imported = await count('l.imported'),
+      seen = new Set<string>();
+    const sampleCounts = async () =>
+      void seen.add(
+        String(
+          await eventually(
+            () => root().rows('SELECT (SELECT COUNT(*) FROM l.copied), (SELECT COUNT(*) FROM l.imported)'),
+            timeoutMs,
+          ),
+        ),
+      );
     const entries = async () => Number(await root().value('SELECT last_applied_log FROM system.cluster WHERE is_self'));
-    const begun = await entries(), job = jobOf(await root().message("RESTORE DATABASE FROM 'all'"))!;
-    while (await entries() < begun + 4 + rows / 6000) {
+    const begun = await entries(),
+      job = jobOf(await root().message("RESTORE DATABASE FROM 'all'"))!;
+    while ((await entries()) < begun + 4 + rows / 6000) {
       // wait until a third of the rows are restored, assuming 2 MB per Raft log entry
       await sleep(5); // polling interval
     }
@@ -151,10 +173,15 @@ describe('large operations through a follower', { concurrency: false }, () => {
     }
     await completed(job);
     await sampleCounts();
-    assert.deepEqual([...seen].filter((state) => state !== `0,${imported}`), [`${rows},0`]);
+    assert.deepEqual(
+      [...seen].filter((state) => state !== `0,${imported}`),
+      [`${rows},0`],
+    );
     const cleanups = "SELECT job_id FROM system.jobs WHERE job_type = 'cleanup' AND finished_at IS NULL";
-    await eventually(async () =>
-      assert.deepEqual(await (await findLeader(nodes)).root().rows(cleanups), []), timeoutMs);
+    await eventually(
+      async () => assert.deepEqual(await (await findLeader(nodes)).root().rows(cleanups), []),
+      timeoutMs,
+    );
     await assertSameData(nodes, timeoutMs);
   });
 });

@@ -27,13 +27,15 @@ async function allActive(ids: number[]): Promise<void> {
 }
 
 function kalam(at: Server, ...args: string[]): { status: number | null; text: string } {
-  const { status, stdout, stderr } =
-    spawnSync(cliBinary, ['-p', String(at.port), ...args], { env: cleanEnv(at.dir), encoding: 'utf8' });
+  const { status, stdout, stderr } = spawnSync(cliBinary, ['-p', String(at.port), ...args], {
+    env: cleanEnv(at.dir),
+    encoding: 'utf8',
+  });
   return { status, text: stdout + stderr };
 }
 
 const rpcOf = async (node: Server) =>
-  await node.root().value('SELECT rpc_addr FROM system.cluster WHERE is_self') as string;
+  (await node.root().value('SELECT rpc_addr FROM system.cluster WHERE is_self')) as string;
 
 describe('cluster membership', { concurrency: false }, () => {
   before(async () => {
@@ -45,11 +47,24 @@ describe('cluster membership', { concurrency: false }, () => {
   });
 
   test('TRANSFER LEADER moves leadership to the named node, through any node', async () => {
-    for (const [target, id] of [[0, 2], [0, 3], [2, 1], [0, 1]]) {
-      assert.deepEqual(await eventually(() => nodes[target].root().objects(`CLUSTER TRANSFER LEADER ${id}`)), [{
-        action: 'transfer-leader', group_id: 'meta', success: true, error: null, snapshot_index: null,
-        target_node_id: String(id), upto: null, snapshots_dir: null,
-      }]);
+    for (const [target, id] of [
+      [0, 2],
+      [0, 3],
+      [2, 1],
+      [0, 1],
+    ]) {
+      assert.deepEqual(await eventually(() => nodes[target].root().objects(`CLUSTER TRANSFER LEADER ${id}`)), [
+        {
+          action: 'transfer-leader',
+          group_id: 'meta',
+          success: true,
+          error: null,
+          snapshot_index: null,
+          target_node_id: String(id),
+          upto: null,
+          snapshots_dir: null,
+        },
+      ]);
       assert.equal(idOf(await findLeader(nodes)), id);
     }
     await nodes[1].root().fail('CLUSTER TRANSFER-LEADER 7', undefined, /node 7 is not in the cluster/);
@@ -83,8 +98,12 @@ describe('cluster membership', { concurrency: false }, () => {
     assert.match(kalam(nodes[1], '-c', '\\cluster list groups').text, /group_type[^]*user_data/);
     await eventually(() => assert.equal(kalam(nodes[1], '-c', '\\cluster transfer-leader 3').status, 0));
     assert.equal(idOf(await findLeader(nodes)), 3);
-    await eventually(() => assert.deepEqual(kalam(nodes[0], 'cluster', 'can-stop', '2'),
-      { status: 0, text: 'Node 2 can be stopped safely.\n' }));
+    await eventually(() =>
+      assert.deepEqual(kalam(nodes[0], 'cluster', 'can-stop', '2'), {
+        status: 0,
+        text: 'Node 2 can be stopped safely.\n',
+      }),
+    );
     assert.equal(kalam(nodes[0], 'cluster', 'can-stop', '9').status, 1);
   });
 
@@ -96,8 +115,9 @@ describe('cluster membership', { concurrency: false }, () => {
     await allActive([1, 2, 3]);
     for (const dir of [undefined, copy]) {
       const { node, rpc } = await startExtraNode(3, nodes[0], { config, dir });
-      const duplicateError =
-        new RegExp(`duplicate node id 3: used by the servers at ${await rpcOf(nodes[2])} and ${rpc}`);
+      const duplicateError = new RegExp(
+        `duplicate node id 3: used by the servers at ${await rpcOf(nodes[2])} and ${rpc}`,
+      );
       for (const each of [node, nodes[2], nodes[0]]) {
         await eventually(() => assert.match(each.log(), duplicateError), 30_000);
       }
@@ -107,29 +127,36 @@ describe('cluster membership', { concurrency: false }, () => {
 
   test('while a node is down, no node can join and no other node can be removed or stopped', async () => {
     await makeLeader(nodes[0]);
-    await nodes[0].root().all("CREATE NAMESPACE m; CREATE TABLE m.t (id INT PRIMARY KEY) WITH (TYPE = 'SHARED'); " +
-      'INSERT INTO m.t VALUES (1)');
+    await nodes[0]
+      .root()
+      .all(
+        "CREATE NAMESPACE m; CREATE TABLE m.t (id INT PRIMARY KEY) WITH (TYPE = 'SHARED'); " +
+          'INSERT INTO m.t VALUES (1)',
+      );
     await nodes[1].kill();
     await eventually(async () => assert.deepEqual(await statuses(nodes[0]), ['1 active', '2 offline', '3 active']));
     const { node, rpc } = await startExtraNode(4, nodes[0], { config });
     nodes.push(node);
-    const { hint } = await eventually(() => nodes[0].root().fail(`CLUSTER JOIN 4 ${rpc} ${node.url}`, undefined,
-      /node 2 has not responded for \d+s/));
+    const { hint } = await eventually(() =>
+      nodes[0].root().fail(`CLUSTER JOIN 4 ${rpc} ${node.url}`, undefined, /node 2 has not responded for \d+s/),
+    );
     assert.match(hint!, /Start that node, or run CLUSTER REMOVE 2 first/);
     await eventually(() => nodes[0].root().fail('CLUSTER REMOVE 3', undefined, /node 3 would leave no quorum/));
     const rejected = kalam(nodes[0], 'cluster', 'can-stop', '3');
     assert.equal(rejected.status, 1);
     assert.match(rejected.text, /node 3 cannot be stopped safely: node 2 is not responding/);
     await eventually(() =>
-      assert.match(node.log(), /is not in cluster.peers of node 1: to add it, run CLUSTER JOIN 4 /));
+      assert.match(node.log(), /is not in cluster.peers of node 1: to add it, run CLUSTER JOIN 4 /),
+    );
   });
 
   test('a node that no configuration lists can replace a removed node', async () => {
     const four = nodes[3];
     await eventually(() => nodes[2].root().ok('CLUSTER REMOVE 2'));
     const rpc = await rpcOf(four);
-    assert.deepEqual(await eventually(() => nodes[2].root().objects(`CLUSTER JOIN 4 RPC ${rpc} API '${four.url}'`)),
-      [{ action: 'join', node_id: '4', rpc_addr: rpc, api_addr: four.url, rebalance_requested: true }]);
+    assert.deepEqual(await eventually(() => nodes[2].root().objects(`CLUSTER JOIN 4 RPC ${rpc} API '${four.url}'`)), [
+      { action: 'join', node_id: '4', rpc_addr: rpc, api_addr: four.url, rebalance_requested: true },
+    ]);
     await allActive([1, 3, 4]);
     await makeLeader(four);
     await eventually(() => nodes[2].root().ok('INSERT INTO m.t VALUES (2) ON CONFLICT DO NOTHING'));
@@ -150,8 +177,10 @@ describe('cluster membership', { concurrency: false }, () => {
   test('a removed node stays out even with an empty data directory, until CLUSTER JOIN', async () => {
     rmSync(nodes[1].dataDir, { recursive: true });
     await nodes[1].start();
-    await eventually(() =>
-      assert.match(nodes[1].log(), /the peer rejected the connection: node 2 was removed from the cluster of/), 30_000);
+    await eventually(
+      () => assert.match(nodes[1].log(), /the peer rejected the connection: node 2 was removed from the cluster of/),
+      30_000,
+    );
     assert.deepEqual(await statuses(nodes[0]), ['1 active', '3 active', '4 active']);
     const rpc = await rpcOf(nodes[1]);
     await eventually(() => nodes[0].root().ok('CLUSTER JOIN $1 $2 $3', [2, rpc, nodes[1].url]), 30_000);
@@ -170,7 +199,10 @@ describe('cluster membership', { concurrency: false }, () => {
   // This test is long because each join waits nine seconds for a response.
   longTest('failed joins of unreachable nodes do not use up member slots', async () => {
     const root = (await findLeader(nodes)).root();
-    await Promise.all([11, 12, 13, 14, 15, 16, 17].map((id) =>
-      root.fail(`CLUSTER JOIN ${id} 127.0.0.1:${id} http://127.0.0.1:${id}`, undefined, /cannot join/)));
+    await Promise.all(
+      [11, 12, 13, 14, 15, 16, 17].map((id) =>
+        root.fail(`CLUSTER JOIN ${id} 127.0.0.1:${id} http://127.0.0.1:${id}`, undefined, /cannot join/),
+      ),
+    );
   });
 });

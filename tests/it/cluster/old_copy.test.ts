@@ -49,8 +49,11 @@ async function startProxy(port: number): Promise<string> {
       return;
     }
     const options = { host: '127.0.0.1', port, method: from.method, path: from.url, headers: from.headers };
-    from.pipe(request(options, (reply) => reply.pipe(to.writeHead(reply.statusCode!, reply.headers)))
-      .on('error', () => to.destroy()));
+    from.pipe(
+      request(options, (reply) => reply.pipe(to.writeHead(reply.statusCode!, reply.headers))).on('error', () =>
+        to.destroy(),
+      ),
+    );
   });
   return `https://localhost:${await listen(proxy)}`;
 }
@@ -77,10 +80,17 @@ test('a follower retries a forwarded request if the name lookup cannot start', a
 
 test('a follower decides whether to retry by the error code, not by data in the response', async () => {
   const [, follower] = await roles();
-  const failure = (code: string) =>
-    ({ status: 'error', results: [{ rows: [['NOT_LEADER', 'COMMIT_UNKNOWN']] }], error: { code, message: 'x' } });
+  const failure = (code: string) => ({
+    status: 'error',
+    results: [{ rows: [['NOT_LEADER', 'COMMIT_UNKNOWN']] }],
+    error: { code, message: 'x' },
+  });
   const status = async () => (await follower.root().post('/v1/api/sql', { sql: 'DELETE FROM t WHERE id = 0' })).status;
-  for (const [code, expected] of [['COMMIT_UNKNOWN', 503], ['OVERLOADED', 503], ['NOT_LEADER', 200]] as const) {
+  for (const [code, expected] of [
+    ['COMMIT_UNKNOWN', 503],
+    ['OVERLOADED', 503],
+    ['NOT_LEADER', 200],
+  ] as const) {
     injected.push(failure(code));
     assert.equal(await status(), expected, code);
     assert.equal(injected.length, 0);
@@ -91,10 +101,17 @@ test('a corrupt Raft log stops the node with instructions', async () => {
   const [, follower] = await roles();
   await follower.stop();
   const directory = join(follower.dataDir, 'raft');
-  const file = join(directory, readdirSync(directory).filter((name) => /^log-[0-9a-f]+$/.test(name)).sort()[0]);
+  const file = join(
+    directory,
+    readdirSync(directory)
+      .filter((name) => /^log-[0-9a-f]+$/.test(name))
+      .sort()[0],
+  );
   writeFileSync(file, 'garbage', { flag: 'r+' });
-  await assert.rejects(follower.start(),
-    /log-\w+ is corrupt[^]*HINT: .*start the node with an empty one.*recovery\.md/);
+  await assert.rejects(
+    follower.start(),
+    /log-\w+ is corrupt[^]*HINT: .*start the node with an empty one.*recovery\.md/,
+  );
   rmSync(follower.dataDir, { recursive: true });
   await follower.start();
   await untilHealthy(nodes);
@@ -120,7 +137,13 @@ test('a follower that has lost acknowledged entries stops, and rejoins when it i
   rmSync(follower.dataDir, { recursive: true });
   await follower.start();
   await untilHealthy(nodes);
-  assert.deepEqual([await ids(follower), await ids(other)], [[1, 2], [1, 2]]);
+  assert.deepEqual(
+    [await ids(follower), await ids(other)],
+    [
+      [1, 2],
+      [1, 2],
+    ],
+  );
 });
 
 test('a crashed node with rows that the new leader lacks stops and preserves those rows', async () => {

@@ -19,7 +19,12 @@ const FOREVER = 'SELECT SUM(i % 7) FROM generate_series(1, 1000000000000) g(i)';
 let nodes: Server[];
 let ann: Client;
 
-const at = (node: Server, user = ann) => new Client(() => node.url, () => user.token, 'ann');
+const at = (node: Server, user = ann) =>
+  new Client(
+    () => node.url,
+    () => user.token,
+    'ann',
+  );
 const idOf = (node: Server) => nodes.indexOf(node) + 1;
 async function roles(): Promise<{ leader: Server; others: Server[] }> {
   const leader = await findLeader(nodes);
@@ -27,14 +32,15 @@ async function roles(): Promise<{ leader: Server; others: Server[] }> {
 }
 async function post(client: Client, body: object, headers: Record<string, string> = {}) {
   const reply = await client.post('/v1/api/sql', body, headers);
-  const { results, error } = await reply.json() as { results: { rows: unknown[][] }[]; error?: { message: string } };
+  const { results, error } = (await reply.json()) as { results: { rows: unknown[][] }[]; error?: { message: string } };
   return { status: reply.status, rows: results?.[0]?.rows, message: error?.message ?? '' };
 }
-const everywhere = (sql: string, rows: unknown[][]) => eventually(async () => {
-  for (const node of nodes) {
-    assert.deepEqual(await node.root().rows(sql), rows);
-  }
-}, 30_000);
+const everywhere = (sql: string, rows: unknown[][]) =>
+  eventually(async () => {
+    for (const node of nodes) {
+      assert.deepEqual(await node.root().rows(sql), rows);
+    }
+  }, 30_000);
 
 describe('each node of a cluster', { concurrency: false }, () => {
   before(async () => {
@@ -57,15 +63,19 @@ describe('each node of a cluster', { concurrency: false }, () => {
     await at(nodes[2], bob).fail("KILL QUERY 'long-one'", undefined, /not found/);
     await eventually(() => at(nodes[2]).ok("KILL QUERY 'long-one'"));
     assert.match((await running).message, /cancel/i);
-    await everywhere("SELECT COUNT(*) > 0 FROM system.audit_log WHERE action = 'KILL_QUERY' AND actor_user_id = 'ann'",
-      [[true]]);
+    await everywhere(
+      "SELECT COUNT(*) > 0 FROM system.audit_log WHERE action = 'KILL_QUERY' AND actor_user_id = 'ann'",
+      [[true]],
+    );
   });
 
   test('lists the transactions of all nodes', async () => {
     const { leader, others } = await roles();
-    const reply = await at(others[0]).post('/v1/api/sql',
-      { sql: 'BEGIN; INSERT INTO e.t VALUES (0)', keep_transaction: true });
-    const { transaction_id } = await reply.json() as { transaction_id: string };
+    const reply = await at(others[0]).post('/v1/api/sql', {
+      sql: 'BEGIN; INSERT INTO e.t VALUES (0)',
+      keep_transaction: true,
+    });
+    const { transaction_id } = (await reply.json()) as { transaction_id: string };
     await everywhere('SELECT owner_id, node_id FROM system.transactions', [['ann', `${idOf(leader)}`]]);
     assert.equal((await post(at(others[1]), { sql: 'ROLLBACK', transaction_id })).status, 200);
   });
@@ -80,8 +90,11 @@ describe('each node of a cluster', { concurrency: false }, () => {
     }
     await at(nodes[0]).ok('INSERT INTO e.t VALUES (1)');
     await Promise.all(sockets.map((s) => s.find((m) => m.type === 'change')));
-    await everywhere("SELECT DISTINCT actor_user_id FROM system.audit_log WHERE actor_user_id LIKE 'service%' AND " +
-      "subject_user_id = 'ann' ORDER BY 1", [['service1'], ['service2'], ['service3']]);
+    await everywhere(
+      "SELECT DISTINCT actor_user_id FROM system.audit_log WHERE actor_user_id LIKE 'service%' AND " +
+        "subject_user_id = 'ann' ORDER BY 1",
+      [['service1'], ['service2'], ['service3']],
+    );
     await everywhere('SELECT COUNT(DISTINCT connection_id), SUM(node_id)::INT FROM system.live', [['3', 6]]);
     const id = await eventually(() => nodes[0].root().value('SELECT live_id FROM system.live WHERE node_id = 3'));
     await eventually(() => nodes[1].root().ok(`KILL LIVE QUERY '${String(id)}'`));
@@ -97,8 +110,12 @@ describe('each node of a cluster', { concurrency: false }, () => {
     // activity is recorded with a resolution of one second
     await eventually(() => assert.ok(Date.now() > opened + 1000));
     await at(others[0], cat).ok('SELECT 1');
-    await eventually(async () => assert.equal(
-      await leader.root().value("SELECT last_seen_at > opened_at FROM system.sessions WHERE user_id = 'cat'"), true));
+    await eventually(async () =>
+      assert.equal(
+        await leader.root().value("SELECT last_seen_at > opened_at FROM system.sessions WHERE user_id = 'cat'"),
+        true,
+      ),
+    );
   });
 
   test('handles the requests that X-Kalam-Node addresses to it', async () => {
@@ -106,11 +123,17 @@ describe('each node of a cluster', { concurrency: false }, () => {
     for (const [i, node] of nodes.entries()) {
       for (const named of ['1', '2', '3']) {
         const headers = { 'x-kalam-node': named };
-        assert.deepEqual((await post(node.root(), { sql }, headers)).rows.map(([id]) => String(id)), [named]);
+        assert.deepEqual(
+          (await post(node.root(), { sql }, headers)).rows.map(([id]) => String(id)),
+          [named],
+        );
         assert.equal((await post(at(node), { sql: `INSERT INTO e.t VALUES (${i + 1}${named})` }, headers)).message, '');
       }
     }
-    for (const [named, message] of [['7', /node 7 is not in this cluster/], ['two', /must be a node_id/]] as const) {
+    for (const [named, message] of [
+      ['7', /node 7 is not in this cluster/],
+      ['two', /must be a node_id/],
+    ] as const) {
       const reply = await post(nodes[0].root(), { sql }, { 'x-kalam-node': named });
       assert.equal(reply.status, 400);
       assert.match(reply.message, message);
@@ -121,10 +144,13 @@ describe('each node of a cluster', { concurrency: false }, () => {
     // one connection, so both requests use the same event loop
     const agent = new Agent({ keepAlive: true, maxSockets: 1 });
     const details = async (headers: Record<string, string>) => {
-      const sent = request(`${nodes[0].url}/v1/api/sql`,
-        { method: 'POST', agent, headers: { 'content-type': 'application/json', ...headers } });
+      const sent = request(`${nodes[0].url}/v1/api/sql`, {
+        method: 'POST',
+        agent,
+        headers: { 'content-type': 'application/json', ...headers },
+      });
       const [reply] = await once(sent.end('{"sql": "SELECT confidential"}'), 'response');
-      return (await json(reply) as { error: { details?: string } }).error.details;
+      return ((await json(reply)) as { error: { details?: string } }).error.details;
     };
     assert.equal(await details({ authorization: `Bearer ${nodes[0].rootToken()}` }), 'SELECT confidential');
     assert.equal(await details({ 'x-kalam-node': 'two' }), undefined);
@@ -132,7 +158,10 @@ describe('each node of a cluster', { concurrency: false }, () => {
   });
 
   test('serves only stale reads while isolated, and does not block cluster-wide listings', async () => {
-    const { leader, others: [isolated] } = await roles();
+    const {
+      leader,
+      others: [isolated],
+    } = await roles();
     const sql = 'SELECT id FROM e.t WHERE id >= 100';
     const client = createClient({ url: isolated.url, auth: Auth.jwt(ann.token) });
     await at(leader).ok('INSERT INTO e.t VALUES (100)');
@@ -141,14 +170,18 @@ describe('each node of a cluster', { concurrency: false }, () => {
     await at(leader).ok('INSERT INTO e.t VALUES (101)');
     assert.deepEqual((await post(at(isolated), { sql, max_staleness_ms: -1 })).rows, [[100]]);
     assert.equal((await client.queryAll(sql, [], { maxStalenessMs: 600_000 })).length, 1);
-    const [recent] = await Promise.all([post(at(isolated), { sql, max_staleness_ms: 1 }),
-      leader.root().ok('SELECT * FROM system.live'), isolated.root().ok('SELECT * FROM system.queries')]);
+    const [recent] = await Promise.all([
+      post(at(isolated), { sql, max_staleness_ms: 1 }),
+      leader.root().ok('SELECT * FROM system.live'),
+      isolated.root().ok('SELECT * FROM system.queries'),
+    ]);
     // The isolated node must return an error or the leader's result, not its own stale rows.
     assert.notDeepEqual(recent.rows, [[100]]);
     assert.equal((await post(at(isolated), { sql, max_staleness_ms: -2 })).status, 400);
     links.heal();
     await eventually(async () =>
-      assert.equal((await post(at(isolated), { sql, max_staleness_ms: 500 })).rows?.length, 2));
+      assert.equal((await post(at(isolated), { sql, max_staleness_ms: 500 })).rows?.length, 2),
+    );
     await client.disconnect();
   });
 
@@ -164,15 +197,21 @@ describe('each node of a cluster', { concurrency: false }, () => {
     const vector = () => `[${Array.from({ length: 4 }, () => random.next().toFixed(4))}]`;
     const root = nodes[0].root();
     let n = 0;
-    const add = (count: number) => root.ok(`INSERT INTO e.docs VALUES ${Array.from({ length: count }, () =>
-      `(${++n}, '${n % 500 === 0 ? 'rare' : 'common'} word', '${vector()}')`)}`);
+    const add = (count: number) =>
+      root.ok(
+        `INSERT INTO e.docs VALUES ${Array.from(
+          { length: count },
+          () => `(${++n}, '${n % 500 === 0 ? 'rare' : 'common'} word', '${vector()}')`,
+        )}`,
+      );
     const text = "SELECT id FROM e.docs WHERE body @@ 'rare' ORDER BY id";
     const near = 'SELECT id FROM e.docs ORDER BY e <-> $1 LIMIT 1';
     const rowsRead = async (node: Server, sql: string, params?: unknown[]) =>
       Number(/Rows read: (\d+)/.exec(String(await node.root().rows(`EXPLAIN ANALYZE ${sql}`, params)))?.[1]);
     const check = async (node: Server, removed: number[]) => {
-      await eventually(async () => { // the searches themselves trigger the index updates
-        assert.ok(await rowsRead(node, text) < 300 && await rowsRead(node, near, [vector()]) < 1000);
+      await eventually(async () => {
+        // the searches themselves trigger the index updates
+        assert.ok((await rowsRead(node, text)) < 300 && (await rowsRead(node, near, [vector()])) < 1000);
       }, 60_000);
       const rare = Array.from({ length: n / 500 }, (_, i) => (i + 1) * 500).filter((id) => !removed.includes(id));
       assert.deepEqual((await node.root().rows(text)).flat(), rare);

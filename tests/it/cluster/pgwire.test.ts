@@ -6,8 +6,20 @@ import { scrape } from '../lib/metrics.js';
 import { eventually } from '../lib/random.js';
 import type { Server } from '../lib/server.js';
 import { assertUnreadCount, unreadSchema } from '../lib/trigger_guide.js';
-import { ENDLESS, Wire, bind, brief, copyData, copyDone, describe, execute, int32, parse, run,
-    sync } from '../lib/wire.js';
+import {
+  ENDLESS,
+  Wire,
+  bind,
+  brief,
+  copyData,
+  copyDone,
+  describe,
+  execute,
+  int32,
+  parse,
+  run,
+  sync,
+} from '../lib/wire.js';
 
 const insert = (id: number) => `INSERT INTO t VALUES (${id}, 0)`;
 const ids = async (wire: Wire) => (await wire.rows('SELECT id FROM t ORDER BY id')).flat().join();
@@ -31,9 +43,16 @@ after(() => Promise.all(nodes.map((n) => n.stop())));
 test('a follower forwards writes and write transactions, and serves reads locally', async () => {
   const [wire, other] = await Promise.all(followers.map(connect));
   await wire.rows('BEGIN; CREATE TABLE t (id INT PRIMARY KEY, n INT)');
-  assert.deepEqual(await wire.exec(parse('INSERT INTO t VALUES ($1, $2) RETURNING id, n'), describe('S'),
-    bind([int32(1), '0'], '', '', [1, 0]), execute(), sync),
-  ['1', 't 23,23', 'T id:23,n:23', '2', 'D x00000001,0', 'C INSERT 0 1', 'Z T']);
+  assert.deepEqual(
+    await wire.exec(
+      parse('INSERT INTO t VALUES ($1, $2) RETURNING id, n'),
+      describe('S'),
+      bind([int32(1), '0'], '', '', [1, 0]),
+      execute(),
+      sync,
+    ),
+    ['1', 't 23,23', 'T id:23,n:23', '2', 'D x00000001,0', 'C INSERT 0 1', 'Z T'],
+  );
   assert.deepEqual(await wire.exec(`SAVEPOINT s; ${insert(1)}`), ['C SAVEPOINT', 'E 23505', 'Z E']);
   await wire.rows("ROLLBACK TO s; SET app.a = 'here'");
   await wire.rows("SELECT set_config('app.b', current_setting('app.a') || ' and there', false); COMMIT");
@@ -96,11 +115,13 @@ test('a connection to a follower keeps lastval() and its temporary tables until 
 
 test('transactions on all nodes that update the same row are serialized', async () => {
   const clients = await Promise.all(Array.from({ length: 12 }, (_, i) => connect(nodes[i % 3])));
-  await Promise.all(clients.map(async (wire) => {
-    for (const sql of Array(3).fill(['BEGIN', 'UPDATE t SET n = n + 1 WHERE id = 1', 'COMMIT']).flat()) {
-      await wire.rows(sql);
-    }
-  }));
+  await Promise.all(
+    clients.map(async (wire) => {
+      for (const sql of Array(3).fill(['BEGIN', 'UPDATE t SET n = n + 1 WHERE id = 1', 'COMMIT']).flat()) {
+        await wire.rows(sql);
+      }
+    }),
+  );
   assert.equal(await clients[0].value('SELECT n FROM t WHERE id = 1'), '36');
 });
 
@@ -125,10 +146,10 @@ test('COPY, cursors and LISTEN work on a follower', async () => {
   assert.equal((await wire.exec('COPY copied FROM STDIN', lines, copyData('1\n'), copyDone))[1], 'E 23505');
   assert.equal((await wire.exec('COPY copied FROM STDIN', lines, copyDone))[1], 'C COPY 5000');
   assert.match(brief((await other.until('A'))[0]), /^A copied WHERE id = 4999 {"change":"insert"/);
-  await wire.rows("NOTIFY \"default.news\", 'hello'");
+  await wire.rows('NOTIFY "default.news", \'hello\'');
   assert.equal(brief((await other.until('A'))[0]), 'A default.news hello');
   await other.rows('LISTEN "jobs:insert"');
-  await wire.rows("NOTIFY \"jobs:insert\", '7'");
+  await wire.rows('NOTIFY "jobs:insert", \'7\'');
   assert.equal(brief((await other.until('A'))[0]), 'A jobs:insert 7');
   await wire.rows('BEGIN; DELETE FROM copied WHERE id > 1; DECLARE c CURSOR FOR SELECT id FROM copied ORDER BY id');
   assert.deepEqual(await wire.rows('FETCH ALL c'), [['0'], ['1']]);
@@ -140,11 +161,13 @@ test('statements that followers forward wait for row locks', async () => {
   const wires = await Promise.all(Array.from({ length: 9 }, (_, i) => connect(nodes[i % nodes.length])));
   const add = 'UPDATE contended SET n = n + 1';
   await wires[0].rows('CREATE TABLE contended (id INT PRIMARY KEY, n INT); INSERT INTO contended VALUES (1, 0)');
-  await Promise.all(wires.map(async (wire, i) => {
-    for (let round = 0; round < 5; round++) {
-      await wire.rows(i % 2 ? add : `BEGIN; SELECT n FROM contended FOR UPDATE; ${add}; COMMIT`);
-    }
-  }));
+  await Promise.all(
+    wires.map(async (wire, i) => {
+      for (let round = 0; round < 5; round++) {
+        await wire.rows(i % 2 ? add : `BEGIN; SELECT n FROM contended FOR UPDATE; ${add}; COMMIT`);
+      }
+    }),
+  );
   const [holder, waiter] = await Promise.all(followers.map(connect));
   assert.equal(await holder.value('BEGIN; SELECT n FROM contended FOR UPDATE'), '45');
   await waiter.rows('SET lock_timeout = 30');
@@ -160,9 +183,16 @@ test('an advisory lock has at most one holder in the cluster, even if the leader
   const tryLock = (wire: Wire, key: number) => wire.value(`SELECT pg_try_advisory_xact_lock(${key})`);
   await holder.rows('SELECT pg_advisory_lock(1)');
   await atLeader.rows('SELECT pg_advisory_lock(2)');
-  assert.deepEqual([await tryLock(atLeader, 1), await tryLock(other, 1), await tryLock(other, 2),
-    await tryLock(other, 3), await tryLock(holder, 3)],
-    ['f', 'f', 'f', 't', 't']);
+  assert.deepEqual(
+    [
+      await tryLock(atLeader, 1),
+      await tryLock(other, 1),
+      await tryLock(other, 2),
+      await tryLock(other, 3),
+      await tryLock(holder, 3),
+    ],
+    ['f', 'f', 'f', 't', 't'],
+  );
   process.kill(leader.pid, 'SIGSTOP');
   try {
     await other.rows('SELECT pg_advisory_lock(2)');
@@ -172,7 +202,13 @@ test('an advisory lock has at most one holder in the cluster, even if the leader
   await assert.rejects(atLeader.rows('SELECT 1'), /57P01|08006/);
   // The lock is free only if the election took longer than the advisory lock's lease.
   const isFree = (await tryLock(other, 1)) === 't';
-  assert.equal(await holder.rows('SELECT 1').then(() => 'holds', () => 'ended'), isFree ? 'ended' : 'holds');
+  assert.equal(
+    await holder.rows('SELECT 1').then(
+      () => 'holds',
+      () => 'ended',
+    ),
+    isFree ? 'ended' : 'holds',
+  );
   [holder, other].forEach((w) => w.close());
   await untilHealthy(nodes);
   await findRoles();

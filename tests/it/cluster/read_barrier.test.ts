@@ -18,9 +18,13 @@ async function roles(): Promise<{ leader: Server; others: Server[] }> {
  * count grows by only one if the machine stalls.
  */
 async function countProbesDuring(pending: Promise<unknown>): Promise<number> {
-  const settled = pending.then(() => true, () => true);
+  const settled = pending.then(
+    () => true,
+    () => true,
+  );
   let probes = 0;
-  for (; !(await Promise.race([settled, sleep(50)])); probes++) { // probes every 50 ms until `pending` settles
+  for (; !(await Promise.race([settled, sleep(50)])); probes++) {
+    // probes every 50 ms until `pending` settles
     await Promise.all(nodes.map(async (node) => await (await fetch(`${node.url}/health`)).text()));
   }
   return probes;

@@ -39,13 +39,17 @@ describe('a cluster that has lost its quorum', { concurrency: false }, () => {
 
   test('reports which nodes are down, its own log position, and what to do', async () => {
     await survivor.start();
-    const noQuorum = new RegExp('the cluster has no quorum: node 1 has not responded for at least \\d+s, node 2 has ' +
-      'not responded for at least \\d+s\\. Restart these nodes\\. .* --cluster-recover .*: ' +
-      'node 3 has term \\d+, index \\d+');
+    const noQuorum = new RegExp(
+      'the cluster has no quorum: node 1 has not responded for at least \\d+s, node 2 has ' +
+        'not responded for at least \\d+s\\. Restart these nodes\\. .* --cluster-recover .*: ' +
+        'node 3 has term \\d+, index \\d+',
+    );
     await eventually(() => assert.match(survivor.log(), noQuorum), 30_000);
     const root = survivor.root();
-    assert.match(await root.value("SELECT message FROM system.problems WHERE problem = 'no_majority'") as string,
-      noQuorum);
+    assert.match(
+      (await root.value("SELECT message FROM system.problems WHERE problem = 'no_majority'")) as string,
+      noQuorum,
+    );
     await Promise.all(['SELECT * FROM r.t', 'INSERT INTO r.t VALUES (9)'].map((sql) => root.fail5xx(sql, noQuorum)));
   });
 
@@ -67,8 +71,9 @@ describe('a cluster that has lost its quorum', { concurrency: false }, () => {
     // the nodes may exit before they start listening
     await Promise.all(lost.map((n) => n.start().catch(() => undefined)));
     for (const [i, old] of lost.entries()) {
-      const staleDataError =
-        new RegExp(`node ${i + 1} has data from before the recovery of its cluster \\(incarnation 1; node 3 has 2`);
+      const staleDataError = new RegExp(
+        `node ${i + 1} has data from before the recovery of its cluster \\(incarnation 1; node 3 has 2`,
+      );
       await eventually(() => assert.ok(!old.alive()), 30_000);
       assert.equal((await old.wait()).code, 1);
       assert.match(old.log(), staleDataError);
@@ -83,8 +88,12 @@ describe('a cluster that has lost its quorum', { concurrency: false }, () => {
   });
 
   test('accepts those nodes again once their data directories are empty', async () => {
-    await eventually(async () => // purge the log, so that the wiped nodes need a snapshot transfer
-      assert.ok(Number((await survivor.root().objects('CLUSTER PURGE 1000'))[0].upto) > 1), 30_000);
+    await eventually(
+      async () =>
+        // purge the log, so that the wiped nodes need a snapshot transfer
+        assert.ok(Number((await survivor.root().objects('CLUSTER PURGE 1000'))[0].upto) > 1),
+      30_000,
+    );
     for (const old of lost) {
       rmSync(old.dataDir, { recursive: true });
       await old.start();

@@ -10,19 +10,27 @@ import { eventually, pace, sleep } from '../lib/random.js';
 import { Server, type Config } from '../lib/server.js';
 
 const [oldSecret, newSecret] = ['old', 'new'].map((word) => `${word} secret `.repeat(6));
-const secrets = (secret: string, previous = ''): Config =>
-  ({ 'auth.jwt_secret': secret, 'auth.jwt_previous_secret': previous });
+const secrets = (secret: string, previous = ''): Config => ({
+  'auth.jwt_secret': secret,
+  'auth.jwt_previous_secret': previous,
+});
 let nodes: Server[];
 const soon = <T>(probe: () => Promise<T> | T) => eventually(probe, 30_000);
 const ready = (node: Server) => soon(async () => assert.equal((await fetch(`${node.url}/health/ready`)).status, 200));
-const at = (node: Server, token: string) => new Client(() => node.url, () => token, 'ann');
+const at = (node: Server, token: string) =>
+  new Client(
+    () => node.url,
+    () => token,
+    'ann',
+  );
 const count = (node: Server) => soon(() => node.root().value('SELECT count(*) FROM default.t'));
 
 before(async () => {
   nodes = await startCluster({ config: secrets(oldSecret) });
   const leader = await findLeader(nodes);
   await soon(() =>
-    leader.root().ok("CREATE TABLE IF NOT EXISTS default.t (id TEXT PRIMARY KEY) WITH (TYPE = 'SHARED')"));
+    leader.root().ok("CREATE TABLE IF NOT EXISTS default.t (id TEXT PRIMARY KEY) WITH (TYPE = 'SHARED')"),
+  );
   await leader.createUser('ann', 'dba');
 });
 after(async () => {
@@ -113,7 +121,8 @@ test('settings that differ between nodes are reported', async () => {
   await soon(async () => assert.deepEqual(await differ(nodes[2]), [[names], [names], [null]]));
   assert.deepEqual(
     await nodes[0].root().rows("SELECT subject, message FROM system.problems WHERE problem = 'settings_differ'"),
-    [['3', `Server 3 has different settings from this server: ${names}`]]);
+    [['3', `Server 3 has different settings from this server: ${names}`]],
+  );
   assert.ok(nodes[0].log().includes(`these settings must be the same on all nodes, but differ on node 3: ${names}`));
 
   nodes[2].configure({ 'storage.credentials_secret': '', 'auth.jwt_expiry_hours': 24 });
@@ -124,29 +133,38 @@ test('settings that differ between nodes are reported', async () => {
 test('all nodes can change their addresses at once', async () => {
   const rows = Number(await count(nodes[0]));
   await Promise.all(nodes.map((n) => n.stop()));
-  const addresses = await Promise.all(nodes.map(async (_, i) =>
-    ({ rpc: `127.0.0.${i + 2}:${await freePort()}`, port: await freePort() })));
+  const addresses = await Promise.all(
+    nodes.map(async (_, i) => ({ rpc: `127.0.0.${i + 2}:${await freePort()}`, port: await freePort() })),
+  );
   const peers = addresses.map(({ rpc, port }, i) => `${i + 1}@${rpc}@http://127.0.0.1:${port}`);
-  await Promise.all(nodes.map((node, i) => {
-    const { rpc, port } = addresses[i];
-    node.configure(
-      { 'cluster.peers': peers, 'cluster.rpc_addr': rpc, 'cluster.api_addr': `http://127.0.0.1:${port}` }, port);
-    return node.start();
-  }));
+  await Promise.all(
+    nodes.map((node, i) => {
+      const { rpc, port } = addresses[i];
+      node.configure(
+        { 'cluster.peers': peers, 'cluster.rpc_addr': rpc, 'cluster.api_addr': `http://127.0.0.1:${port}` },
+        port,
+      );
+      return node.start();
+    }),
+  );
   for (const [i, node] of nodes.entries()) {
     await succeed(node.root(), `INSERT INTO default.t VALUES ('moved ${i}')`);
     assert.equal(await count(node), String(rows + i + 1));
-    assert.deepEqual(await node.root().rows('SELECT rpc_addr, api_addr FROM system.cluster ORDER BY node_id'),
-      addresses.map(({ rpc }, k) => [rpc, nodes[k].url]));
+    assert.deepEqual(
+      await node.root().rows('SELECT rpc_addr, api_addr FROM system.cluster ORDER BY node_id'),
+      addresses.map(({ rpc }, k) => [rpc, nodes[k].url]),
+    );
   }
 });
 
 test('a two-node cluster logs a warning at startup', async () => {
-  const server = await Server.start({ config: {
-    ...secrets(newSecret),
-    'cluster.rpc_addr': `127.0.0.1:${await freePort()}`,
-    'cluster.peers': [`2@127.0.0.1:${await freePort()}@http://127.0.0.1:1`],
-  } });
+  const server = await Server.start({
+    config: {
+      ...secrets(newSecret),
+      'cluster.rpc_addr': `127.0.0.1:${await freePort()}`,
+      'cluster.peers': [`2@127.0.0.1:${await freePort()}@http://127.0.0.1:1`],
+    },
+  });
   await server.stop();
   assert.match(server.log(), /a cluster of two servers, which stops if either one fails/);
   assert.doesNotMatch(nodes[0].log(), /two servers/);

@@ -12,7 +12,12 @@ const links = new Links();
 let nodes: Server[];
 let ann: Client;
 
-const at = (node: Server, user = ann) => new Client(() => node.url, () => user.token, 'ann');
+const at = (node: Server, user = ann) =>
+  new Client(
+    () => node.url,
+    () => user.token,
+    'ann',
+  );
 const ids = async (client: Client, table: string) =>
   (await client.rows(`SELECT id FROM s.${table} ORDER BY id`)).map(([id]) => id);
 const range = (from: number, n: number) => Array.from({ length: n }, (_, i) => from + i);
@@ -39,7 +44,8 @@ class Copy {
       this.faults.push(JSON.stringify(m));
     }
     for (const row of (m.change_type === 'delete' ? m.old_values : m.rows) ?? []) {
-      const wrong = m.type === 'change' &&
+      const wrong =
+        m.type === 'change' &&
         ((this.inOrder && BigInt(String(row._seq)) <= this.seq) ||
           this.rows.has(row.id) !== (m.change_type !== 'insert'));
       if (wrong) {
@@ -91,9 +97,28 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
     const brief = await Promise.all(nodes.map((n) => Copy.open(at(n), 'brief')));
     await at(nodes[0]).ok("INSERT INTO s.brief VALUES (1, 'soon gone')");
     for (const [sql, rows] of [
-      ["INSERT INTO s.told VALUES (1, 'a'), (2, 'b'), (1, 'c')", [[2, 'b'], [1, 'c']]],
-      ["INSERT INTO s.told VALUES (3, 'd'), (4, 'e')", [[1, 'c'], [3, 'd'], [4, 'e']]],
-      ['DELETE FROM s.told WHERE id = 3', [[1, 'c'], [4, 'e']]],
+      [
+        "INSERT INTO s.told VALUES (1, 'a'), (2, 'b'), (1, 'c')",
+        [
+          [2, 'b'],
+          [1, 'c'],
+        ],
+      ],
+      [
+        "INSERT INTO s.told VALUES (3, 'd'), (4, 'e')",
+        [
+          [1, 'c'],
+          [3, 'd'],
+          [4, 'e'],
+        ],
+      ],
+      [
+        'DELETE FROM s.told WHERE id = 3',
+        [
+          [1, 'c'],
+          [4, 'e'],
+        ],
+      ],
     ] as [string, unknown[][]][]) {
       await at(nodes[1]).ok(sql);
       for (const [i, node] of nodes.entries()) {
@@ -121,7 +146,10 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
     await nodes[0].root().ok("DROP USER 'bob' IMMEDIATELY");
     const next = await eventually(() => nodes[0].createUser('bob'), 30_000);
     for (const node of nodes) {
-      assert.deepEqual(await at(node).rows('SELECT id, more FROM s.gone ORDER BY id'), [[2, null], [3, 7]]);
+      assert.deepEqual(await at(node).rows('SELECT id, more FROM s.gone ORDER BY id'), [
+        [2, null],
+        [3, 7],
+      ]);
       assert.deepEqual(await ids(at(node, next), 'gone'), []);
     }
   });
@@ -130,7 +158,8 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
     await create('ours', "SCOPE = 'SHARED', TTL_SECONDS = 600, MAX_BUFFER = 2");
     await nodes[0].root().all(`CREATE TABLE s.shown (v TEXT PRIMARY KEY); INSERT INTO s.shown VALUES ('ann');
       CREATE POLICY open ON s.ours USING (v IN (SELECT v FROM s.shown)) WITH CHECK (v = CURRENT_USER())`);
-    const cy = await nodes[0].createUser('cy'), leader = await findLeader(nodes);
+    const cy = await nodes[0].createUser('cy'),
+      leader = await findLeader(nodes);
     await Promise.all(nodes.map((n) => ids(at(n), 'ours'))); // waits until every node knows the policy
     const copies = await Promise.all(nodes.map((n) => Copy.open(at(n), 'ours')));
     copies.forEach((c) => (c.inOrder = false));
@@ -138,7 +167,15 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
     await at(nodes[1]).ok("INSERT INTO s.ours VALUES (1, 'ann')");
     await Promise.all(copies.map((c) => c.waitForRows([[1, 'ann']])));
     await nodes[0].root().ok("INSERT INTO s.shown VALUES ('cy')");
-    await Promise.all(copies.map((c) => c.waitForRows([[1, 'ann'], [2, 'cy'], [3, 'cy']])));
+    await Promise.all(
+      copies.map((c) =>
+        c.waitForRows([
+          [1, 'ann'],
+          [2, 'cy'],
+          [3, 'cy'],
+        ]),
+      ),
+    );
     await makeLeader(nodes.find((n) => n !== leader)!);
     await eventually(() => at(nodes[0], cy).ok("INSERT INTO s.ours VALUES (4, 'cy')"));
     for (const node of nodes) {
@@ -152,22 +189,25 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
   test('a returning node gets all rows, which survive two leader changes', { timeout: 120_000 }, async () => {
     await create('kept');
     // The rows fill several chunks of the transfer between nodes, but stay below a query's read limit.
-    const text = 'x'.repeat(full ? 300_000 : 20_000), n = 150;
+    const text = 'x'.repeat(full ? 300_000 : 20_000),
+      n = 150;
     const offline = nodes[(nodes.indexOf(await findLeader(nodes)) + 1) % 3];
     await offline.kill();
     for (let id = 0; id < n; id++) {
       await eventually(async () => at(await findLeader(nodes)).ok('INSERT INTO s.kept VALUES ($1, $2)', [id, text]));
     }
     await offline.start();
-    const stale = async (node: Server) => { // counts the node's local rows without contacting the leader
+    const stale = async (node: Server) => {
+      // counts the node's local rows without contacting the leader
       const reply = await at(node).post('/v1/api/sql', { sql: 'SELECT COUNT(*) FROM s.kept', max_staleness_ms: -1 });
-      return Number((await reply.json() as { results: { rows: unknown[][] }[] }).results[0].rows[0][0]);
+      return Number(((await reply.json()) as { results: { rows: unknown[][] }[] }).results[0].rows[0][0]);
     };
-    const allHave = (count: number) => eventually(async () =>
-      assert.deepEqual(await Promise.all(nodes.map(stale)), [count, count, count]), 30_000);
+    const allHave = (count: number) =>
+      eventually(async () => assert.deepEqual(await Promise.all(nodes.map(stale)), [count, count, count]), 30_000);
     for (const [i, end] of (['kill', 'stop'] as const).entries()) {
       await allHave(n + i);
-      const leader = await findLeader(nodes), other = nodes.find((x) => x !== leader)!;
+      const leader = await findLeader(nodes),
+        other = nodes.find((x) => x !== leader)!;
       await leader[end]();
       await eventually(() => at(other).ok(`INSERT INTO s.kept VALUES (${n + i}, 'later')`), 30_000);
       assert.deepEqual((await at(other).rows('SELECT id FROM s.kept ORDER BY _seq')).flat(), range(0, n + i + 1));
@@ -180,7 +220,8 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
     await create('restarted', 'TTL_SECONDS = 86400'); // The full test takes more than ten minutes.
     await at(nodes[0]).ok("INSERT INTO s.restarted VALUES (1, 'a'), (2, 'b')");
     for (let round = 0; round < scaled(3); round++) {
-      const leader = await findLeader(nodes), index = (nodes.indexOf(leader) + 1) % 3;
+      const leader = await findLeader(nodes),
+        index = (nodes.indexOf(leader) + 1) % 3;
       await eventually(async () => assert.deepEqual(await ids(at(nodes[index]), 'restarted'), [1, 2]));
       await nodes[index].kill();
       await Promise.all([
@@ -193,10 +234,13 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
 
   test('no row is lost when leadership is transferred under load', { timeout: 120_000 }, async () => {
     await create('handed');
-    const acknowledged: number[] = [], text = 'z'.repeat(full ? 5000 : 2000);
-    let next = 0, done = false;
+    const acknowledged: number[] = [],
+      text = 'z'.repeat(full ? 5000 : 2000);
+    let next = 0,
+      done = false;
     const writers = range(0, 6).map(async (i) => {
-      while (!done && next < 9000) { // stay within the capacity of the STREAM table's buffer
+      while (!done && next < 9000) {
+        // stay within the capacity of the STREAM table's buffer
         const id = next++;
         if ((await at(nodes[i % 3]).sql('INSERT INTO s.handed VALUES ($1, $2)', [id, text])).http === 200) {
           acknowledged.push(id);
@@ -205,20 +249,24 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
     });
     for (let i = 0; i < (full ? 30 : 6); i++) {
       const before = acknowledged.length;
-      await eventually(() => nodes[0].root().ok(`CLUSTER TRANSFER LEADER ${i % 3 + 1}`), 30_000);
+      await eventually(() => nodes[0].root().ok(`CLUSTER TRANSFER LEADER ${(i % 3) + 1}`), 30_000);
       await eventually(() => assert.ok(acknowledged.length > before + 20 || next >= 9000), 30_000);
     }
     done = true;
     await Promise.all(writers);
     for (const node of nodes) {
       const found = new Set(await ids(at(node), 'handed'));
-      assert.deepEqual(acknowledged.filter((id) => !found.has(id)), []);
+      assert.deepEqual(
+        acknowledged.filter((id) => !found.has(id)),
+        [],
+      );
     }
   });
 
   test('the synced message arrives after all rows that were written before the sync', async () => {
     await create('synced');
-    const leader = await findLeader(nodes), copy = await Copy.open(at(nodes.find((x) => x !== leader)!), 'synced');
+    const leader = await findLeader(nodes),
+      copy = await Copy.open(at(nodes.find((x) => x !== leader)!), 'synced');
     // large, so that the follower learns the leader's log position before it receives the rows.
     const text = 'w'.repeat(500_000);
     for (let id = 0; id < 10; id++) {
@@ -251,9 +299,17 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
   test("live queries converge on the new leader's rows, also on the isolated old leader", async () => {
     await create('moved');
     const copies = await Promise.all(nodes.map((n) => Copy.open(at(n), 'moved')));
-    const old = await findLeader(nodes), other = nodes.find((x) => x !== old)!;
+    const old = await findLeader(nodes),
+      other = nodes.find((x) => x !== old)!;
     await at(old).ok("INSERT INTO s.moved VALUES (1, 'before'), (2, 'before')");
-    await Promise.all(copies.map((c) => c.waitForRows([[1, 'before'], [2, 'before']])));
+    await Promise.all(
+      copies.map((c) =>
+        c.waitForRows([
+          [1, 'before'],
+          [2, 'before'],
+        ]),
+      ),
+    );
     links.isolate(nodes.indexOf(old) + 1);
     // The isolated leader accepts this row while its lease lasts, but never replicates it.
     await at(old).sql("INSERT INTO s.moved VALUES (3, 'lost')");
@@ -263,20 +319,30 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
     }, 30_000);
     links.heal();
     await eventually(() => at(old).ok("INSERT INTO s.moved VALUES (2, 'again')"), 30_000);
-    await Promise.all(copies.map((c) => c.waitForRows([[2, 'again'], [4, 'after']])));
+    await Promise.all(
+      copies.map((c) =>
+        c.waitForRows([
+          [2, 'again'],
+          [4, 'after'],
+        ]),
+      ),
+    );
     await Promise.all(copies.map((c) => c.socket.close()));
   });
 
   test('heavy traffic causes no election, and all nodes have the same rows', { timeout: 300_000 }, async () => {
     await create('heavy');
-    const leader = await findLeader(nodes), text = 'y'.repeat(500_000);
+    const leader = await findLeader(nodes),
+      text = 'y'.repeat(500_000);
     const term = () => leader.root().value('SELECT current_term FROM system.cluster WHERE is_self');
     const first = await term();
-    await Promise.all(range(0, 4).map(async (id) => {
-      for (let i = 0; i < (full ? 1000 : 25); i++) {
-        await at(leader).ok('INSERT INTO s.heavy VALUES ($1, $2)', [id * 10 + i % 10, `${i} ${text}`]);
-      }
-    }));
+    await Promise.all(
+      range(0, 4).map(async (id) => {
+        for (let i = 0; i < (full ? 1000 : 25); i++) {
+          await at(leader).ok('INSERT INTO s.heavy VALUES ($1, $2)', [id * 10 + (i % 10), `${i} ${text}`]);
+        }
+      }),
+    );
     const all = await Promise.all(nodes.map((n) => at(n).rows('SELECT id, _seq, LENGTH(v) FROM s.heavy ORDER BY id')));
     assert.equal(all[0].length, 40);
     assert.deepEqual(all, [all[0], all[0], all[0]]);
@@ -312,7 +378,10 @@ describe('a follower that cannot copy the STREAM rows', () => {
     const copy = await Copy.open(at(lagging), 'late');
     copy.socket.send({ type: 'sync', id: 1 });
     await sleep(1500); // outlasts the timeout of the server's first wait for the missing STREAM rows
-    assert.deepEqual(copy.socket.messages.filter((m) => m.type === 'synced'), []);
+    assert.deepEqual(
+      copy.socket.messages.filter((m) => m.type === 'synced'),
+      [],
+    );
     await copy.socket.close();
   });
 });

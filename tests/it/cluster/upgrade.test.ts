@@ -10,11 +10,15 @@ import { awaitJob, jobOf } from '../lib/cold.js';
 import { eventually, pace, sleep } from '../lib/random.js';
 import { build, serverBinary, type Server } from '../lib/server.js';
 
-const oldBinary = serverBinary, newBinary = join(build, 'tests/kalamdb-server-next');
+const oldBinary = serverBinary,
+  newBinary = join(build, 'tests/kalamdb-server-next');
 
 describe('a cluster during a rolling upgrade', { concurrency: false }, () => {
   const acknowledged: number[] = [];
-  let nodes: Server[], writers: Promise<void>[], next = 0, done = false;
+  let nodes: Server[],
+    writers: Promise<void>[],
+    next = 0,
+    done = false;
 
   async function write(): Promise<void> {
     for (let at = 0; !done; at = (at + 1) % nodes.length) {
@@ -23,15 +27,22 @@ describe('a cluster during a rolling upgrade', { concurrency: false }, () => {
       try {
         await nodes[at].root().ok(`INSERT INTO u.t VALUES (${id})`);
         acknowledged.push(id);
-      } catch { // the node is being restarted
+      } catch {
+        // the node is being restarted
       }
       await sleep(5); // keeps the load light, so that restarts get enough CPU time
     }
   }
   const waitForWrites = (n = acknowledged.length + 10) => eventually(() => assert.ok(acknowledged.length >= n), 60_000);
-  const waitUntilAllActive = () => eventually(async () => assert.deepEqual(
-    await (await findLeader(nodes)).root().rows("SELECT COUNT(*) FROM system.cluster WHERE status = 'active'"),
-    [['3']]), 60_000);
+  const waitUntilAllActive = () =>
+    eventually(
+      async () =>
+        assert.deepEqual(
+          await (await findLeader(nodes)).root().rows("SELECT COUNT(*) FROM system.cluster WHERE status = 'active'"),
+          [['3']],
+        ),
+      60_000,
+    );
   async function restart(node: Server, program: string): Promise<void> {
     await node.stop();
     node.binary = program;
@@ -51,19 +62,27 @@ describe('a cluster during a rolling upgrade', { concurrency: false }, () => {
   };
   const expectUpgradeResult = (text: RegExp) => eventually(async () => assert.match(await upgrade(), text), 30_000);
   let backups = 0;
-  const runJob = () => eventually(async () => {
-    const root = nodes[0].root();
-    const job = await awaitJob(root, jobOf(await root.message(`BACKUP DATABASE TO 'backup-${backups++}'`))!);
-    assert.equal(job.status, 'completed');
-    return String(job.job_id);
-  }, 60_000);
-  const hasNewFormat = (node: Server) => readdirSync(join(node.dataDir, 'raft')).filter((n) => n.startsWith('log-'))
-    .some((name) => readFileSync(join(node.dataDir, 'raft', name)).includes(Buffer.from('\xffnext', 'latin1')));
+  const runJob = () =>
+    eventually(async () => {
+      const root = nodes[0].root();
+      const job = await awaitJob(root, jobOf(await root.message(`BACKUP DATABASE TO 'backup-${backups++}'`))!);
+      assert.equal(job.status, 'completed');
+      return String(job.job_id);
+    }, 60_000);
+  const hasNewFormat = (node: Server) =>
+    readdirSync(join(node.dataDir, 'raft'))
+      .filter((n) => n.startsWith('log-'))
+      .some((name) => readFileSync(join(node.dataDir, 'raft', name)).includes(Buffer.from('\xffnext', 'latin1')));
 
   before(async () => {
     nodes = await startCluster({ config: { 'cluster.replace_after_ms': 1000 } });
-    await eventually(() => nodes[0].root().all('CREATE NAMESPACE IF NOT EXISTS u; ' +
-      'CREATE SHARED TABLE IF NOT EXISTS u.t (id BIGINT PRIMARY KEY)'), 60_000);
+    await eventually(
+      () =>
+        nodes[0]
+          .root()
+          .all('CREATE NAMESPACE IF NOT EXISTS u; ' + 'CREATE SHARED TABLE IF NOT EXISTS u.t (id BIGINT PRIMARY KEY)'),
+      60_000,
+    );
     writers = [write(), write()];
   });
   after(async () => {
@@ -75,7 +94,8 @@ describe('a cluster during a rolling upgrade', { concurrency: false }, () => {
     await expectUpgradeResult(/already uses format 7, the newest that its nodes support/);
     await restart(nodes[0], newBinary);
     await expectUpgradeResult(
-      /cannot upgrade the cluster from format 7: node [23] runs an older version, .*; node [23] runs an older version/);
+      /cannot upgrade the cluster from format 7: node [23] runs an older version, .*; node [23] runs an older version/,
+    );
     await restart(nodes[1], newBinary);
     await nodes[2].stop();
     await expectUpgradeResult(/cannot upgrade the cluster from format 7: node 3 is not responding$/);
@@ -105,12 +125,16 @@ describe('a cluster during a rolling upgrade', { concurrency: false }, () => {
     await eventually(() => node.root().rows('SELECT COUNT(*) FROM u.t'), 30_000);
     await node.kill();
     node.binary = oldBinary;
-    await assert.rejects(node.start(),
-      /the database was upgraded to format 8, but this server supports only formats up to 7 and must/);
+    await assert.rejects(
+      node.start(),
+      /the database was upgraded to format 8, but this server supports only formats up to 7 and must/,
+    );
     rmSync(node.dataDir, { recursive: true });
     await node.start();
-    await eventually(() =>
-      assert.match(node.log(), /upgraded to format 8, but node 3 supports formats only up to 7/), 30_000);
+    await eventually(
+      () => assert.match(node.log(), /upgraded to format 8, but node 3 supports formats only up to 7/),
+      30_000,
+    );
   });
 
   test('sends a snapshot to a node with the new version and no data', async () => {
@@ -124,7 +148,10 @@ describe('a cluster during a rolling upgrade', { concurrency: false }, () => {
     for (const node of nodes) {
       const rows = await eventually(() => node.root().rows(`SELECT id FROM u.t LIMIT ${next}`), 30_000);
       const stored = new Set(rows.map(([id]) => Number(id)));
-      assert.deepEqual(acknowledged.filter((id) => !stored.has(id)), []);
+      assert.deepEqual(
+        acknowledged.filter((id) => !stored.has(id)),
+        [],
+      );
     }
   });
 });

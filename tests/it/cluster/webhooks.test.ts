@@ -13,10 +13,11 @@ test('deliveries continue in order after the leader steps down, and after it is 
   const root = third!.root();
   await soon(() => root.ok('CREATE SHARED TABLE IF NOT EXISTS default.t (id INT PRIMARY KEY, n INT)'));
   const [created] = await root.objects(
-    `CREATE CONNECTOR default.hook FROM TABLE default.t TO WEBHOOK '${receiver.url}' WITH (private = true)`);
+    `CREATE CONNECTOR default.hook FROM TABLE default.t TO WEBHOOK '${receiver.url}' WITH (private = true)`,
+  );
 
   let limit = 30;
-  receiver.respond = () => receiver.accepted.length < limit ? 200 : 503;
+  receiver.respond = () => (receiver.accepted.length < limit ? 200 : 503);
   await root.ok(`INSERT INTO default.t VALUES ${Array.from({ length: 10 }, (_, id) => `(${id}, 0)`)}`);
   await root.all('UPDATE default.t SET n = n + 1 WHERE id >= 0;'.repeat(9));
   await untilConnector(root, 'default.hook', { state: 'retrying', last_error: /503/ });

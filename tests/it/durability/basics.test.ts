@@ -19,12 +19,14 @@ before(async () => {
   const root = server.root();
   await root.message('CREATE NAMESPACE d');
   await root.message(
-    "CREATE TABLE d.own (id BIGINT PRIMARY KEY, stmt BIGINT NOT NULL, part INT NOT NULL, v INT NOT NULL) " +
-    "WITH (TYPE='USER')");
+    'CREATE TABLE d.own (id BIGINT PRIMARY KEY, stmt BIGINT NOT NULL, part INT NOT NULL, v INT NOT NULL) ' +
+      "WITH (TYPE='USER')",
+  );
   await root.message("CREATE TABLE d.nokey (stmt BIGINT NOT NULL, part INT NOT NULL) WITH (TYPE='USER')");
   await root.message(
-    "CREATE TABLE d.pool (id BIGINT PRIMARY KEY, stmt BIGINT NOT NULL, part INT NOT NULL, v INT NOT NULL) " +
-    "WITH (TYPE='SHARED')");
+    'CREATE TABLE d.pool (id BIGINT PRIMARY KEY, stmt BIGINT NOT NULL, part INT NOT NULL, v INT NOT NULL) ' +
+      "WITH (TYPE='SHARED')",
+  );
   users = [];
   for (let i = 0; i < 4; i++) {
     users.push(await server.createUser(`w${i}`, 'service'));
@@ -81,7 +83,8 @@ class Writer {
     const stmt = this.index * 1_000_000 + this.nextStmt++;
     const ids = Array.from({ length: n }, () => this.newId());
     const ack = await this.send(
-      `INSERT INTO ${this.table} VALUES ${ids.map((id, part) => `(${id}, ${stmt}, ${part}, 0)`).join(', ')}`);
+      `INSERT INTO ${this.table} VALUES ${ids.map((id, part) => `(${id}, ${stmt}, ${part}, 0)`).join(', ')}`,
+    );
     this.statements.set(stmt, { ids, acked: ack === true });
     for (const id of ids) {
       this.rows.set(id, { id, stmt, states: ack ? [0] : [undefined, 0] });
@@ -111,7 +114,8 @@ class Writer {
     const n = random.range(1, 4);
     const stmt = this.index * 1_000_000 + this.nextStmt++;
     const ack = await this.send(
-      `INSERT INTO d.nokey VALUES ${Array.from({ length: n }, (_, part) => `(${stmt}, ${part})`).join(', ')}`);
+      `INSERT INTO d.nokey VALUES ${Array.from({ length: n }, (_, part) => `(${stmt}, ${part})`).join(', ')}`,
+    );
     this.nokey.set(stmt, { n, acked: ack === true });
     return ack === true;
   }
@@ -142,8 +146,10 @@ class Writer {
     for (const known of this.rows.values()) {
       const v = found.get(known.id)?.v;
       if (!known.states.includes(v)) {
-        faults.push(`round ${round}: ${this.table} row ${known.id}: ${v ?? 'absent'}, not ` +
-          `${known.states.map((s) => s ?? 'absent').join(' or ')}`);
+        faults.push(
+          `round ${round}: ${this.table} row ${known.id}: ${v ?? 'absent'}, not ` +
+            `${known.states.map((s) => s ?? 'absent').join(' or ')}`,
+        );
       }
       known.states = [v];
     }
@@ -165,8 +171,10 @@ class Writer {
 }
 
 test(`writes survive ${rounds} rounds of kill -9 with ${writers} writers`, { timeout: 600_000 }, async () => {
-  const all =
-    Array.from({ length: writers }, (_, i) => new Writer(i, users[i % users.length], i % 3 === 2 ? 'd.pool' : 'd.own'));
+  const all = Array.from(
+    { length: writers },
+    (_, i) => new Writer(i, users[i % users.length], i % 3 === 2 ? 'd.pool' : 'd.own'),
+  );
   const copies = [
     ...users.map((u, i) => new Copy(u, `own${i}`, 'SELECT * FROM d.own', 'pk')),
     new Copy(users[0], 'filter', 'SELECT id, v FROM d.own WHERE v >= 1', 'pk'),
@@ -234,8 +242,13 @@ test(`writes survive ${rounds} rounds of kill -9 with ${writers} writers`, { tim
       for (const c of copies) {
         await c.connect();
         const sql = c.sql.replace('id, v', 'id, v, _seq');
-        await eventually(async () => assert.deepEqual(c.snapshot(), canonical(await c.client.objects(sql)),
-          `round ${round}: ${c.id} after resume`));
+        await eventually(async () =>
+          assert.deepEqual(
+            c.snapshot(),
+            canonical(await c.client.objects(sql)),
+            `round ${round}: ${c.id} after resume`,
+          ),
+        );
         assert.ok(c.resyncs === 0 || c.mode === '_seq', `${c.id} was resynced instead of resumed`);
         c.disconnect();
       }

@@ -5,7 +5,7 @@ import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { closeSync, existsSync, openSync, readdirSync, rmSync, statfsSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterEach, before, beforeEach, test } from 'node:test';
+import { afterEach, beforeEach, test } from 'node:test';
 import { mib, SmallDisk, withoutSmallDisks } from '../lib/disks.js';
 import type { Client, Reply } from '../lib/http.js';
 import { upload } from '../lib/files.js';
@@ -54,8 +54,11 @@ const runWithRetry = (sql: string): Promise<unknown> => eventually(() => root.ok
 
 async function assertDiskFull(sql: string): Promise<void> {
   const reply = await root.sql(sql);
-  assert.deepEqual([reply.http, reply.error?.code, reply.error?.sqlstate, reply.error?.retryable],
-    [507, 'DISK_FULL', '53100', true], `${sql.slice(0, 80)}: ${JSON.stringify(reply.error)}`);
+  assert.deepEqual(
+    [reply.http, reply.error?.code, reply.error?.sqlstate, reply.error?.retryable],
+    [507, 'DISK_FULL', '53100', true],
+    `${sql.slice(0, 80)}: ${JSON.stringify(reply.error)}`,
+  );
   assert.match(reply.error!.message, /the disk is full: \d+ MiB are free, and this write needs \d+ MiB/);
 }
 
@@ -88,7 +91,10 @@ test('writes fail while another process fills the disk, and resume when space is
   await root.ok("INSERT INTO d.t VALUES (2, 'y')");
   await assertWritable(true);
   const news = await socket.find((m) => m.type === 'change');
-  assert.deepEqual((news as unknown as { rows: { id: unknown }[] }).rows.map((r) => String(r.id)), ['2']);
+  assert.deepEqual(
+    (news as unknown as { rows: { id: unknown }[] }).rows.map((r) => String(r.id)),
+    ['2'],
+  );
   await root.ok('CREATE TABLE d.no (id BIGINT PRIMARY KEY)');
   await root.ok('DROP TABLE d.no');
   await root.ok('DROP TOPIC d.news');
@@ -141,7 +147,7 @@ test('uploads leave free space for rows', { skip }, async () => {
 });
 
 test('a large statement is atomic when the disk fills while it runs', { skip }, async () => {
-  const text = "md5(i::text) || md5((-i)::text) || md5((2 * i)::text)";
+  const text = 'md5(i::text) || md5((-i)::text) || md5((2 * i)::text)';
   const rows = 15_000; // enough rows for the commit to ingest them as SST files
   let stored = 0;
   for (let i = 0; i < scaled(3); i++) {
@@ -186,7 +192,10 @@ test('writes survive a repeatedly full disk and kill -9', { skip, timeout: 300_0
       const left = random.pick([0, 0, mib, 6 * mib]);
       await eventually(() => {
         fill(left); // refill the disk on every attempt, because compactions free space
-        assert.ok(writers.every((w, k) => w.rejected.size > before[k]! + 3), 'writes succeed on a full disk');
+        assert.ok(
+          writers.every((w, k) => w.rejected.size > before[k]! + 3),
+          'writes succeed on a full disk',
+        );
       });
       const acked = writers.map((w) => w.acked.size);
       freeSpace();
@@ -201,8 +210,16 @@ test('writes survive a repeatedly full disk and kill -9', { skip, timeout: 300_0
     await server.start();
     const stored = new Set((await root.rows('SELECT id FROM d.t')).map((r) => Number(r[0])));
     for (const w of writers) {
-      assert.deepEqual([...w.acked].filter((id) => !stored.has(id)), [], 'acknowledged rows were lost');
-      assert.deepEqual([...w.rejected].filter((id) => stored.has(id)), [], 'rejected rows were stored');
+      assert.deepEqual(
+        [...w.acked].filter((id) => !stored.has(id)),
+        [],
+        'acknowledged rows were lost',
+      );
+      assert.deepEqual(
+        [...w.rejected].filter((id) => stored.has(id)),
+        [],
+        'rejected rows were stored',
+      );
     }
     freeSpace();
     await runWithRetry("INSERT INTO d.t VALUES (-1, 'x')");

@@ -16,16 +16,22 @@ test('a random concurrent workload causes no internal error or corruption', { ti
   const r = (below: number) => random.int(below);
   const t = () => `c.t${r(4)}`;
   const types = [
-    "'USER'", "'SHARED'", "'USER', FLUSH_POLICY = 'rows:100'", "'STREAM', TTL_SECONDS = 5",
-    "'SHARED', FLUSH_POLICY = 'rows:200'"
+    "'USER'",
+    "'SHARED'",
+    "'USER', FLUSH_POLICY = 'rows:100'",
+    "'STREAM', TTL_SECONDS = 5",
+    "'SHARED', FLUSH_POLICY = 'rows:200'",
   ];
   const insert = () => {
     const first = r(5000);
-    return `INSERT INTO ${t()} (id, v, n) SELECT i, 'v' || i, i % 7 FROM generate_series(${first}, ${first + r(300)}` +
-      ') AS g(i) ON CONFLICT (id) DO UPDATE SET n = EXCLUDED.n + 1';
+    return (
+      `INSERT INTO ${t()} (id, v, n) SELECT i, 'v' || i, i % 7 FROM generate_series(${first}, ${first + r(300)}` +
+      ') AS g(i) ON CONFLICT (id) DO UPDATE SET n = EXCLUDED.n + 1'
+    );
   };
   const statements = [
-    () => `CREATE TABLE IF NOT EXISTS ${t()} (id BIGINT PRIMARY KEY, v TEXT, n INT) WITH (TYPE = ` +
+    () =>
+      `CREATE TABLE IF NOT EXISTS ${t()} (id BIGINT PRIMARY KEY, v TEXT, n INT) WITH (TYPE = ` +
       `${random.pick(types)})`,
     () => `CREATE TABLE ${t()} AS SELECT * FROM ${t()}`,
     () => `DROP TABLE IF EXISTS ${t()}`,
@@ -40,7 +46,8 @@ test('a random concurrent workload causes no internal error or corruption', { ti
     () => `UPDATE ${t()} SET n = n + 1 WHERE id < ${r(5000)}`,
     () => `DELETE FROM ${t()} WHERE id = ${r(5000)}`,
     () => `DELETE FROM ${t()} WHERE n = ${r(7)}`,
-    () => `BEGIN; UPDATE ${t()} SET n = 1 WHERE id = ${r(5000)}; INSERT INTO ${t()} (id, v) VALUES (${r(9000)}` +
+    () =>
+      `BEGIN; UPDATE ${t()} SET n = 1 WHERE id = ${r(5000)}; INSERT INTO ${t()} (id, v) VALUES (${r(9000)}` +
       `, 'x'); SELECT count(*) FROM ${t()}; ${random.pick(['COMMIT', 'ROLLBACK'])}`,
     () => `SELECT n, count(*) FROM ${t()} GROUP BY n`,
     () => `SELECT * FROM ${t()} ORDER BY v LIMIT 10`,
@@ -59,9 +66,11 @@ test('a random concurrent workload causes no internal error or corruption', { ti
     () => 'EXPORT USER DATA',
   ];
   const queries = [
-    () => `SELECT * FROM ${t()}`, () => `SELECT * FROM ${t()} WHERE n = 3`,
-    () => `SELECT n, count(*) FROM ${t()} GROUP BY n`, () => `SELECT * FROM ${t()} ORDER BY id DESC LIMIT 5`,
-    () => 'SELECT * FROM c.v'
+    () => `SELECT * FROM ${t()}`,
+    () => `SELECT * FROM ${t()} WHERE n = 3`,
+    () => `SELECT n, count(*) FROM ${t()} GROUP BY n`,
+    () => `SELECT * FROM ${t()} ORDER BY id DESC LIMIT 5`,
+    () => 'SELECT * FROM c.v',
   ];
   const internal: string[] = [];
   let left = scaled(1200);
@@ -91,7 +100,8 @@ test('a random concurrent workload causes no internal error or corruption', { ti
   await server.start();
   await eventually(
     async () => assert.equal(await root.value('SELECT count(*) FROM system.jobs WHERE finished_at IS NULL'), '0'),
-    30_000);
+    30_000,
+  );
   await server.stop();
   assert.match(checkData(server.dataDir), /no problems found$/, 'after a stop');
 });

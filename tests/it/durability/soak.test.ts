@@ -99,11 +99,13 @@ class Target {
 
   /** Sends a statement. Returns whether it succeeded, or a Fault if the server misbehaved. */
   async send({ sql, params, as, live }: Statement): Promise<boolean | Fault> {
-    const own = sql.replaceAll("'/tmp/", `'${this.server.dir}/`)
+    const own = sql
+      .replaceAll("'/tmp/", `'${this.server.dir}/`)
       .replace('SOME_CHANGE', () => this.changes[as].shift() ?? '1');
     const client = this.clients[as];
     try {
-      const { text, ok, internalError } = await (live ? this.follow(client, own)
+      const { text, ok, internalError } = await (live
+        ? this.follow(client, own)
         : this.execute(client, { sql: own, params }));
       const change = /"change_id":"(\d+)"/.exec(text);
       this.changes[as] = change ? [...this.changes[as].slice(-4), change[1]] : this.changes[as];
@@ -123,7 +125,9 @@ class Target {
   // the log.
   private logged(outcome: string): Fault {
     const id = /request id (\w+)/.exec(outcome)?.[1] ?? 'no id';
-    const lines = readFileSync(this.server.logFile, 'utf8').split('\n').filter((line) => line.includes(id));
+    const lines = readFileSync(this.server.logFile, 'utf8')
+      .split('\n')
+      .filter((line) => line.includes(id));
     const text = [outcome, ...lines].join('\n');
     return { what: text.replaceAll(id, '').replace(/[\d.]+/g, ''), text };
   }
@@ -165,13 +169,22 @@ async function reproduces(statements: readonly Statement[], what: string, source
   }
 }
 
-const printed = (statements: readonly Statement[]) => statements.map(({ as, live, sql, params }) =>
-  `  ${as}${live ? ', live' : ''}: ${JSON.stringify(params ? [sql, params] : sql).slice(0, 5000)}`).join('\n');
+const printed = (statements: readonly Statement[]) =>
+  statements
+    .map(
+      ({ as, live, sql, params }) =>
+        `  ${as}${live ? ', live' : ''}: ${JSON.stringify(params ? [sql, params] : sql).slice(0, 5000)}`,
+    )
+    .join('\n');
 
 // Reproduces and shrinks a failure, and returns a report. `of` is the statement that failed, `before` lists the
 // statements sent so far in order, and `concurrent` lists those that were running.
 async function describe(
-  { what, text }: Fault, of: Statement, before: Statement[], concurrent: Statement[], source: Statements,
+  { what, text }: Fault,
+  of: Statement,
+  before: Statement[],
+  concurrent: Statement[],
+  source: Statements,
 ): Promise<string> {
   const fails = (list: readonly Statement[]) => reproduces(list, what, source);
   const end = Date.now() + SHRINK_MS;
@@ -180,8 +193,10 @@ async function describe(
       return `${text}\nreproduced on a new server:\n${printed(await shortest(list, fails, end))}`;
     }
   }
-  return `${text}\nnot reproduced on a new server; it was the response to\n${printed([of])}\nafter\n` +
-    printed(before.slice(-20));
+  return (
+    `${text}\nnot reproduced on a new server; it was the response to\n${printed([of])}\nafter\n` +
+    printed(before.slice(-20))
+  );
 }
 
 // Runs INSERTs while `going` returns true, and returns the longest duration in milliseconds.
@@ -229,11 +244,11 @@ async function round(random: Random): Promise<string[]> {
       }
     }
   });
-  const [longest] = await Promise.all([
-    timed(neighbor, 1_000_000, going).catch((e: Error) => e), ...connections
-  ]);
-  console.log(`${count} statements, ${succeeded} of them without an error; the neighbor's INSERTs took up to ` +
-    `${longest} ms, ${quiet} ms before`);
+  const [longest] = await Promise.all([timed(neighbor, 1_000_000, going).catch((e: Error) => e), ...connections]);
+  console.log(
+    `${count} statements, ${succeeded} of them without an error; the neighbor's INSERTs took up to ` +
+      `${longest} ms, ${quiet} ms before`,
+  );
 
   const faults: string[] = [];
   if (server.alive()) {

@@ -16,7 +16,10 @@ import { eventually } from '../lib/random.js';
 import { makeTempDir, Server, serverBinary } from '../lib/server.js';
 
 delete process.env.KL_IT_ENCRYPT; // these tests set the keyring themselves
-const MASTER = masterKey('a'), WAIT_MS = 90_000, dir = makeTempDir(), keys = join(dir, 'keys');
+const MASTER = masterKey('a'),
+  WAIT_MS = 90_000,
+  dir = makeTempDir(),
+  keys = join(dir, 'keys');
 // All except ANN are erased. CID owns no SHARED rows, and EVE appears only in the log.
 const [ANN, BOB, CID, EVE] = ['canary-ann', 'canary-bob', 'canary-cid', 'canary-eve'];
 const KINDS = ['archived', 'hot', 'old', 'upload', 'stream', 'token'];
@@ -37,11 +40,12 @@ async function start(t: TestContext, master = MASTER, previous = ''): Promise<Se
   return server;
 }
 
-const newestBackup = (root: Client) => eventually(async () => {
-  const path = await root.value('SELECT last_backup FROM system.backup_schedules');
-  assert.ok(path);
-  return String(path);
-}, WAIT_MS);
+const newestBackup = (root: Client) =>
+  eventually(async () => {
+    const path = await root.value('SELECT last_backup FROM system.backup_schedules');
+    assert.ok(path);
+    return String(path);
+  }, WAIT_MS);
 
 function tool(...args: string[]) {
   const result = spawnSync(serverBinary, args, { cwd: dir, env: { ...process.env, KALAMDB_MASTER_KEY: MASTER } });
@@ -56,23 +60,32 @@ function copyOf(path: string): string {
 
 /** Returns everything in the backup and its log that any key of the keyring decrypts. */
 function recover(keyring: string, master = MASTER): Buffer {
-  const all = readKeyring(keyring, master), tried = new Set<string>();
+  const all = readKeyring(keyring, master),
+    tried = new Set<string>();
   const objects = filesBelow(join(backup, 'data')).flatMap((file) => objectsOf(readFileSync(file)));
-  return Buffer.concat(objects.flatMap((object) => {
-    const id = keyIdOf(object), key = all.get(id);
-    if (key) return [decrypt(key, object)];
-    if (!tried.has(id)) all.forEach((other) => assert.throws(() => decrypt(other, object)));
-    tried.add(id);
-    return [];
-  }));
+  return Buffer.concat(
+    objects.flatMap((object) => {
+      const id = keyIdOf(object),
+        key = all.get(id);
+      if (key) return [decrypt(key, object)];
+      if (!tried.has(id)) all.forEach((other) => assert.throws(() => decrypt(other, object)));
+      tried.add(id);
+      return [];
+    }),
+  );
 }
 
 async function write(user: Client, round: number): Promise<void> {
-  const text = (kind: string) => secret(user.user, kind, round), id = 10 * round;
+  const text = (kind: string) => secret(user.user, kind, round),
+    id = 10 * round;
   await user.ok('INSERT INTO notes (id, v) VALUES ($1, $2)', [id, text('archived')]);
   await flush(source.root(), 'default.notes', WAIT_MS);
-  await uploadOk(user, 'INSERT INTO notes VALUES ($1, $2, FILE("f"))',
-    { f: new File([text('upload')], 'canary.txt') }, [id + 1, text('old')]);
+  await uploadOk(
+    user,
+    'INSERT INTO notes VALUES ($1, $2, FILE("f"))',
+    { f: new File([text('upload')], 'canary.txt') },
+    [id + 1, text('old')],
+  );
   await user.ok('UPDATE notes SET v = $2 WHERE id = $1', [id + 1, text('hot')]);
   await new Streams(source, user.token!).create(`s${round}`, text('stream'));
   await user.ok(`CREATE TOKEN '${text('token')}'`);
@@ -110,31 +123,61 @@ after(() => source.stop());
 
 test('no file or path of a backup or its log contains a name or value', () => {
   assert.deepEqual(filesWith(dir, 'canary'), []);
-  assert.deepEqual(filesWith(dir, createHash('sha256').update(secret(ANN, 'upload', 2)).digest('hex')), []);
+  assert.deepEqual(
+    filesWith(
+      dir,
+      createHash('sha256')
+        .update(secret(ANN, 'upload', 2))
+        .digest('hex'),
+    ),
+    [],
+  );
 });
 
 test('the remaining keys recover nothing private of erased users, and everything of the others', () => {
-  const all = [ANN, BOB, CID, EVE].flatMap(secretsOf), now = recover(keys);
-  assert.deepEqual([ANN, BOB, CID].flatMap(secretsOf).filter((text) => !beforeErasure.includes(text)), []);
-  assert.deepEqual(all.filter((text) => now.includes(text)), secretsOf(ANN));
+  const all = [ANN, BOB, CID, EVE].flatMap(secretsOf),
+    now = recover(keys);
+  assert.deepEqual(
+    [ANN, BOB, CID].flatMap(secretsOf).filter((text) => !beforeErasure.includes(text)),
+    [],
+  );
+  assert.deepEqual(
+    all.filter((text) => now.includes(text)),
+    secretsOf(ANN),
+  );
   assert.ok(!now.includes(CID));
 });
 
 test('a new server with a new master key restores everything except the erased users', async (t) => {
-  const server = await start(t, masterKey('b'), MASTER), root = server.root(), untouched = digestFiles(keys);
-  for (const [round, to] of [[1, ''], [2, `TO TIMESTAMP '${time}'`]] as const) {
-    assert.match(await run(server, `RESTORE DATABASE FROM '${backup}' ${to} KEYRING '${keys}'`),
-      new RegExp(`skipped ${round + 1} erased`));
-    const ann = await server.login(ANN), ref = await reference(ann, `SELECT f FROM notes WHERE id = ${round}1`);
-    assert.deepEqual((await ann.rows('SELECT v FROM notes ORDER BY id')).flat(),
-      secretsOf(ANN).filter((text) => /archived|hot/.test(text)).slice(0, 2 * round));
+  const server = await start(t, masterKey('b'), MASTER),
+    root = server.root(),
+    untouched = digestFiles(keys);
+  for (const [round, to] of [
+    [1, ''],
+    [2, `TO TIMESTAMP '${time}'`],
+  ] as const) {
+    assert.match(
+      await run(server, `RESTORE DATABASE FROM '${backup}' ${to} KEYRING '${keys}'`),
+      new RegExp(`skipped ${round + 1} erased`),
+    );
+    const ann = await server.login(ANN),
+      ref = await reference(ann, `SELECT f FROM notes WHERE id = ${round}1`);
+    assert.deepEqual(
+      (await ann.rows('SELECT v FROM notes ORDER BY id')).flat(),
+      secretsOf(ANN)
+        .filter((text) => /archived|hot/.test(text))
+        .slice(0, 2 * round),
+    );
     assert.equal(await ann.value('SELECT sum(length(v))::int FROM big'), 1_500_000 * round);
     const file = await download(ann, server.url, 'default.notes', { sub: ref.sub, at: ref.id });
     assert.equal(await file.text(), secret(ANN, 'upload', round));
     assert.deepEqual(await root.rows('SELECT DISTINCT owner FROM posts ORDER BY 1'), [[ANN], [null]]);
     assert.deepEqual(await root.rows("SELECT user_id FROM system.users WHERE user_id LIKE 'canary%'"), [[ANN]]);
     const changes = JSON.stringify(await root.rows("SELECT * FROM system.changes WHERE tables LIKE '%posts%'"));
-    assert.deepEqual([ANN, BOB, CID, EVE].filter((user) => changes.includes(user)), [ANN]);
+    assert.deepEqual(
+      [ANN, BOB, CID, EVE].filter((user) => changes.includes(user)),
+      [ANN],
+    );
   }
 
   // An erasure on this server also destroys its copy of the user's original key.
@@ -150,8 +193,11 @@ test('a new server with a new master key restores everything except the erased u
 });
 
 test('a table or a tenant is restored only with the right keyring', async (t) => {
-  const server = await start(t), root = server.root(), own = join(server.dir, 'keys');
-  const restore = `RESTORE TABLE posts FROM '${backup}'`, missing = /key page \w{16} is missing.*KEYRING/;
+  const server = await start(t),
+    root = server.root(),
+    own = join(server.dir, 'keys');
+  const restore = `RESTORE TABLE posts FROM '${backup}'`,
+    missing = /key page \w{16} is missing.*KEYRING/;
   await root.ok(`ALTER ENCRYPTION SET KEYRING TO '${own}'`);
   await root.fail(restore, undefined, missing);
   await root.fail(`${restore} KEYRING ''`, undefined, /must not be empty/);
@@ -165,7 +211,8 @@ test('a table or a tenant is restored only with the right keyring', async (t) =>
   await server.restart(); // the next account gets a new page
   await root.ok("CREATE USER 'late'");
   await run(server, "BACKUP DATABASE TO 'b'");
-  const other = await start(t), pages = filesBelow(own).filter((file) => file.endsWith('.keys'));
+  const other = await start(t),
+    pages = filesBelow(own).filter((file) => file.endsWith('.keys'));
   assert.equal(pages.length, 3);
   for (const page of pages) {
     const partial = copyOf(own);
@@ -178,7 +225,10 @@ test('a table or a tenant is restored only with the right keyring', async (t) =>
 test("a cluster's log separates an erased account from a new one with the same name", async (t) => {
   const [nodes, server] = await Promise.all([startCluster({ config: { 'encryption.master_key': MASTER } }), start(t)]);
   t.after(() => Promise.all(nodes.map((node) => node.kill())));
-  const leader = await findLeader(nodes), root = leader.root(), base = makeTempDir(), times = [];
+  const leader = await findLeader(nodes),
+    root = leader.root(),
+    base = makeTempDir(),
+    times = [];
   await root.all(`ALTER ENCRYPTION SET KEYRING TO '${base}/keys'; CREATE USER TABLE own (v TEXT);
     CREATE TABLE posts (v TEXT, owner TEXT) WITH (TYPE = 'SHARED', OWNER_COLUMN = 'owner', ON_ERASE = 'SET NULL');
     CREATE BACKUP SCHEDULE s TO '${base}/b' EVERY '30 days' WITH LOG`);
@@ -192,7 +242,13 @@ test("a cluster's log separates an erased account from a new one with the same n
   await root.ok('DROP TABLE posts');
   await run(leader, `BACKUP DATABASE TO '${base}/last'`); // also writes a log file
 
-  for (const [i, posts] of [[['old', null]], [['new', ANN], ['old', null]]].entries()) {
+  for (const [i, posts] of [
+    [['old', null]],
+    [
+      ['new', ANN],
+      ['old', null],
+    ],
+  ].entries()) {
     await run(server, `RESTORE DATABASE FROM '${from}' TO TIMESTAMP '${times[i]}' KEYRING '${base}/keys'`);
     assert.deepEqual(await server.root().rows('SELECT v, owner FROM posts ORDER BY v'), posts);
   }
@@ -203,10 +259,14 @@ test("a cluster's log separates an erased account from a new one with the same n
 test('a modified, relabeled or dropped block is an error', async () => {
   assert.match(tool('--verify-backup', backup).text, /^0 [^]*the checksums match/);
   assert.match(tool('--verify-backup', backup, '--keyring', keys).text, /^0 [^]*The log has[^]*3 erased user/);
-  const changes = [(file: string) => flipBit(file, 70), (file: string) => flipBit(file, 11), (file: string) => {
-    const bytes = readFileSync(file);
-    writeFileSync(file, bytes.subarray(4 + bytes.readUInt32LE(0)));
-  }];
+  const changes = [
+    (file: string) => flipBit(file, 70),
+    (file: string) => flipBit(file, 11),
+    (file: string) => {
+      const bytes = readFileSync(file);
+      writeFileSync(file, bytes.subarray(4 + bytes.readUInt32LE(0)));
+    },
+  ];
   for (const name of ['data/000001', '.log']) {
     for (const change of changes) {
       const copy = copyOf(backup);
@@ -215,14 +275,17 @@ test('a modified, relabeled or dropped block is an error', async () => {
       assert.match(await run(source, `RESTORE DATABASE FROM '${copy}' TO TIMESTAMP '${time}'`, 'failed'), /is corrupt/);
     }
   }
-  const copy = copyOf(backup), log = filesBelow(copy).find((file) => file.endsWith('.log'))!;
+  const copy = copyOf(backup),
+    log = filesBelow(copy).find((file) => file.endsWith('.log'))!;
   renameSync(log, log.replace(/-0000(\d{16}\.log)$/, '-0001$1'));
   assert.match(tool('--verify-backup', copy, '--keyring', keys).text, /^1 [^]*is corrupt/);
 });
 
 test('--unseal decrypts uploads, Parquet files and exports, except those of erased users', async () => {
   const unseal = (file: string) => tool('--unseal', file, '--keyring', keys);
-  const uploads = filesBelow(join(backup, 'data/log/files')).map((file) => unseal(file).text).sort();
+  const uploads = filesBelow(join(backup, 'data/log/files'))
+    .map((file) => unseal(file).text)
+    .sort();
   assert.equal(uploads.shift(), `0 ${secret(ANN, 'upload', 2)}`);
   assert.ok(uploads.length === 3 && uploads.every((text) => /^1 .*destroyed by an erasure/.test(text)));
   const message = await (await source.login(ANN)).message('EXPORT USER DATA');
@@ -235,7 +298,8 @@ test('--unseal decrypts uploads, Parquet files and exports, except those of eras
 });
 
 test('a plaintext backup is restored with a warning, and its log ends when encryption is enabled', async (t) => {
-  const server = await start(t, ''), root = server.root();
+  const server = await start(t, ''),
+    root = server.root();
   await root.fail(`RESTORE DATABASE FROM '${backup}' KEYRING '${keys}'`, undefined, /master_key is not set/);
   await root.all("CREATE SHARED TABLE t (v TEXT); CREATE BACKUP SCHEDULE s TO 'b' EVERY '30 days' WITH LOG");
   const restore = `RESTORE DATABASE FROM '${await newestBackup(root)}'`;
@@ -249,7 +313,8 @@ test('a plaintext backup is restored with a warning, and its log ends when encry
 });
 
 test('a backup fails while a table has a plaintext file', async (t) => {
-  const server = await start(t, ''), root = server.root();
+  const server = await start(t, ''),
+    root = server.root();
   await root.all("CREATE SHARED TABLE t (v TEXT); INSERT INTO t VALUES ('canary')");
   await flush(root, 'default.t', WAIT_MS);
   await server.stop();

@@ -2,7 +2,14 @@
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import {
-  copyFileSync, existsSync, readdirSync, readFileSync, readlinkSync, statSync, watch, writeFileSync,
+  copyFileSync,
+  existsSync,
+  readdirSync,
+  readFileSync,
+  readlinkSync,
+  statSync,
+  watch,
+  writeFileSync,
 } from 'node:fs';
 import { connect } from 'node:net';
 import { basename, dirname, join } from 'node:path';
@@ -28,14 +35,19 @@ const config = { 'encryption.master_key': masterKey('a'), 'storage.resident_byte
 
 async function start(t: TestContext, more: Config = {}, fault = '') {
   const env = { KALAMDB_STORAGE_CREDENTIALS_SECRET: 's'.repeat(32), KALAMDB_FAULT: fault };
-  const server = await Server.start({ config: { ...config, ...more }, env }), root = server.root();
+  const server = await Server.start({ config: { ...config, ...more }, env }),
+    root = server.root();
   t.after(() => server.kill());
   await root.ok(TABLE);
   return { server, root, user: await server.createUser(CANARY) };
 }
 
-const stored = (server: Server, ...dirs: string[]) => dirs.map((dir) => join(server.dataDir, dir)).filter(existsSync)
-  .flatMap(filesBelow).filter((file) => !basename(file).startsWith('.'));
+const stored = (server: Server, ...dirs: string[]) =>
+  dirs
+    .map((dir) => join(server.dataDir, dir))
+    .filter(existsSync)
+    .flatMap(filesBelow)
+    .filter((file) => !basename(file).startsWith('.'));
 const isEncrypted = (bytes: Buffer) => bytes.toString('latin1', 0, 4) === 'KLS1';
 const body = async (reply: Promise<Response>) => Buffer.from(await (await reply).arrayBuffer());
 const insert = (client: Client, from: number, to: number, table = 't') =>
@@ -61,16 +73,21 @@ async function getExport(client: Client, edit = (url: string) => url) {
 
 async function erase(root: Client, user: string) {
   await root.ok(`DROP USER '${user}' IMMEDIATELY`);
-  await eventually(async () =>
-    assert.equal(await root.value('SELECT count(*)::int FROM system.erasures WHERE done_at IS NULL'), 0), WAIT_MS);
+  await eventually(
+    async () => assert.equal(await root.value('SELECT count(*)::int FROM system.erasures WHERE done_at IS NULL'), 0),
+    WAIT_MS,
+  );
 }
 
 // Calls `check` while the file is modified, truncated, or replaced with each of the others, and then restores it.
 async function tamper(file: string, others: string[], check: () => Promise<unknown>) {
   const original = readFileSync(file);
   for (const change of [
-    () => flipBit(file, 30), () => flipBit(file, -20), () => writeFileSync(file, original.subarray(0, -1)),
-    () => writeFileSync(file, Buffer.alloc(original.length)), ...others.map((other) => () => copyFileSync(other, file)),
+    () => flipBit(file, 30),
+    () => flipBit(file, -20),
+    () => writeFileSync(file, original.subarray(0, -1)),
+    () => writeFileSync(file, Buffer.alloc(original.length)),
+    ...others.map((other) => () => copyFileSync(other, file)),
   ]) {
     change();
     await check();
@@ -83,7 +100,8 @@ describe('encrypted files', { concurrency: 3 }, () => {
     test(`reveal no value, file name or user on ${count} server(s), and are erased`, async (t) => {
       const nodes = count === 1 ? [await Server.start({ config })] : await startCluster({ config });
       t.after(() => Promise.all(nodes.map((node) => node.kill())));
-      const leader = count === 1 ? nodes[0]! : await findLeader(nodes), root = leader.root();
+      const leader = count === 1 ? nodes[0]! : await findLeader(nodes),
+        root = leader.root();
       const user = await leader.createUser(CANARY);
       const all = (node: Server) => stored(node, 'storage', 'exports', 'vectors');
       await root.all(`${TABLE}; CREATE SHARED TABLE s (id INT PRIMARY KEY, v TEXT, f FILE);
@@ -121,7 +139,8 @@ describe('encrypted files', { concurrency: 3 }, () => {
         }, WAIT_MS);
       }
 
-      if (count === 3) { // A node replaces its corrupt copies.
+      if (count === 3) {
+        // A node replaces its corrupt copies.
         stored(leader, 'storage').forEach((file) => flipBit(file, 60));
         assert.deepEqual(await user.rows(AGGREGATE), [[12000, CANARY, true]]);
         assert.ok(CONTENT.equals(await body(get(user, 1))));
@@ -129,7 +148,10 @@ describe('encrypted files', { concurrency: 3 }, () => {
       await Promise.all(nodes.map((node) => node.kill()));
       for (const node of nodes) {
         assert.deepEqual(filesWith(node.dataDir, CANARY), []);
-        assert.deepEqual(all(node).filter((file) => !isEncrypted(readFileSync(file))), []);
+        assert.deepEqual(
+          all(node).filter((file) => !isEncrypted(readFileSync(file))),
+          [],
+        );
         const keys = new Set(all(node).map((file) => readFileSync(file).toString('hex', 6, 16)));
         assert.equal(keys.size, 3, 'the keys of the user, the database and the store');
       }
@@ -138,8 +160,14 @@ describe('encrypted files', { concurrency: 3 }, () => {
       writeFileSync(join(dir, 'unreferenced'), '');
       await Promise.all(nodes.map((node) => node.start()));
       await erase((count === 1 ? leader : await findLeader(nodes)).root(), CANARY);
-      await eventually(async () =>
-        assert.deepEqual(nodes.flatMap(all).filter((file) => !file.includes('/default/s/')), []), WAIT_MS);
+      await eventually(
+        async () =>
+          assert.deepEqual(
+            nodes.flatMap(all).filter((file) => !file.includes('/default/s/')),
+            [],
+          ),
+        WAIT_MS,
+      );
     });
   }
 
@@ -150,7 +178,8 @@ describe('encrypted files', { concurrency: 3 }, () => {
       await action();
       return stored(server, 'storage', 'exports').find((file) => !before.includes(file))!;
     };
-    const segments: string[] = [], uploads: string[] = [];
+    const segments: string[] = [],
+      uploads: string[] = [];
     for (const [i, client] of [user, user, root].entries()) {
       uploads.push(await added(() => put(client, -i, randomBytes(100))));
       await insert(client, i * 6000 + 1, i * 6000 + 6000);
@@ -186,16 +215,25 @@ describe('encrypted files', { concurrency: 3 }, () => {
     const { server, root, user } = await start(t, { 'execution.executor': 'duckdb' });
     await insert(user, 1, 12000);
     await flush(root, 'default.t', WAIT_MS);
-    const names: unknown[] = [], watcher = watch(join(server.dataDir, 'tmp'), (_, name) => names.push(name));
+    const names: unknown[] = [],
+      watcher = watch(join(server.dataDir, 'tmp'), (_, name) => names.push(name));
     t.after(() => watcher.close());
     for (const sql of [
-      AGGREGATE, AGGREGATE, `${AGGREGATE} HAVING count(*) > 5`, 'SELECT count(*) FROM t a JOIN t b USING (id)',
-      'SELECT sum(v::int) FROM t', 'SELECT v FROM t UNION ALL SELECT v FROM t LIMIT 1',
+      AGGREGATE,
+      AGGREGATE,
+      `${AGGREGATE} HAVING count(*) > 5`,
+      'SELECT count(*) FROM t a JOIN t b USING (id)',
+      'SELECT sum(v::int) FROM t',
+      'SELECT v FROM t UNION ALL SELECT v FROM t LIMIT 1',
     ]) {
       assert.equal((await user.sql(sql)).status, sql.includes('v::int') ? 'error' : 'success');
       await eventually(async () => {
         const fds = readdirSync(`/proc/${server.pid}/fd`).map((fd) => readlinkSync(`/proc/${server.pid}/fd/${fd}`));
-        assert.deepEqual(fds.filter((target) => target.includes('memfd:plaintext')), [], sql);
+        assert.deepEqual(
+          fds.filter((target) => target.includes('memfd:plaintext')),
+          [],
+          sql,
+        );
       }, 10_000);
     }
     assert.match(names.join(), /decrypted-/);
@@ -203,7 +241,8 @@ describe('encrypted files', { concurrency: 3 }, () => {
   });
 
   test('include staged uploads, objects in a bucket and their cached copies', async (t) => {
-    const { server, root, user } = await start(t), store = await startGcs();
+    const { server, root, user } = await start(t),
+      store = await startGcs();
     t.after(() => store.stop());
     await root.all(`CREATE STORAGE far TYPE gcs BUCKET '${store.bucket}'
       CREDENTIALS '${JSON.stringify(store.credentials)}' CONFIG '${JSON.stringify(store.config)}';
@@ -213,14 +252,21 @@ describe('encrypted files', { concurrency: 3 }, () => {
     await flush(root, 'default.t', WAIT_MS);
     assert.deepEqual(await user.rows(AGGREGATE), [[12000, CANARY, true]]);
     assert.ok(CONTENT.equals(await body(get(user, 1))));
-    assert.deepEqual([...store.gcs.objects].map(([name, bytes]) => !name.includes(CANARY) && isEncrypted(bytes)),
-      [true, true]);
-    assert.deepEqual(stored(server, 'cache').map((file) => isEncrypted(readFileSync(file))), [true]);
+    assert.deepEqual(
+      [...store.gcs.objects].map(([name, bytes]) => !name.includes(CANARY) && isEncrypted(bytes)),
+      [true, true],
+    );
+    assert.deepEqual(
+      stored(server, 'cache').map((file) => isEncrypted(readFileSync(file))),
+      [true],
+    );
 
     const socket = connect(server.port, '127.0.0.1').on('error', () => {});
-    socket.write(`POST /v1/api/sql HTTP/1.1\r\nhost: localhost\r\nauthorization: Bearer ${user.token}\r\n` +
-      'content-type: multipart/form-data; boundary=b\r\ncontent-length: 9000000\r\n\r\n' +
-      `--b\r\ncontent-disposition: form-data; name="file:f"; filename="f"\r\n\r\n${CANARY.repeat(200_000)}`);
+    socket.write(
+      `POST /v1/api/sql HTTP/1.1\r\nhost: localhost\r\nauthorization: Bearer ${user.token}\r\n` +
+        'content-type: multipart/form-data; boundary=b\r\ncontent-length: 9000000\r\n\r\n' +
+        `--b\r\ncontent-disposition: form-data; name="file:f"; filename="f"\r\n\r\n${CANARY.repeat(200_000)}`,
+    );
     await eventually(async () => assert.ok(stored(server, 'tmp').some((file) => statSync(file).size > 1000)), WAIT_MS);
     await server.kill();
     socket.destroy();
@@ -254,7 +300,8 @@ describe('encrypted files', { concurrency: 3 }, () => {
   });
 
   test('are restored from a backup and its log', async (t) => {
-    const { root, user } = await start(t), small = Buffer.from(CANARY);
+    const { root, user } = await start(t),
+      small = Buffer.from(CANARY);
     await put(user, 1);
     await flush(root, 'default.t', WAIT_MS);
     await root.ok("ALTER ENCRYPTION SET KEYRING TO 'keys'");
@@ -279,7 +326,10 @@ describe('encrypted files', { concurrency: 3 }, () => {
     }
     assert.match((await flush(root, 'default.t', WAIT_MS))!, /400 rows/);
     await compact(root, 'default.t');
-    assert.deepEqual(stored(server, 'storage').map((file) => statSync(file).size < 80 << 20), [true, true]);
+    assert.deepEqual(
+      stored(server, 'storage').map((file) => statSync(file).size < 80 << 20),
+      [true, true],
+    );
     assert.equal(await user.value('SELECT count(DISTINCT left(v, 20))::int FROM t'), 400);
   });
 });

@@ -7,9 +7,15 @@ import { eventually } from '../lib/random.js';
 import { makeStorageDir, releaseBinary, Server } from '../lib/server.js';
 
 const dir = makeStorageDir();
-const guide = readFileSync(new URL('../../../docs/guides/encryption.md', import.meta.url), 'utf8')
-  .replace(/\/etc\/kalamdb|\/mnt/g, dir);
-const blocks = (kind: string) => guide.split(`\`\`\`${kind}\n`).slice(1).map((text) => text.split('```')[0]!);
+const guide = readFileSync(new URL('../../../docs/guides/encryption.md', import.meta.url), 'utf8').replace(
+  /\/etc\/kalamdb|\/mnt/g,
+  dir,
+);
+const blocks = (kind: string) =>
+  guide
+    .split(`\`\`\`${kind}\n`)
+    .slice(1)
+    .map((text) => text.split('```')[0]!);
 const settings = (toml: string) =>
   Object.fromEntries([...toml.matchAll(/^(\w+) = "(.*)"/gm)].map(([, key, value]) => [`encryption.${key}`, value!]));
 
@@ -17,7 +23,10 @@ const settings = (toml: string) =>
 async function run(server: Server, sql: string): Promise<void> {
   await server.root().all(sql);
   await eventually(async () => {
-    assert.deepEqual(await server.root().rows("SELECT message FROM system.jobs WHERE status NOT ILIKE 'completed'"), []);
+    assert.deepEqual(
+      await server.root().rows("SELECT message FROM system.jobs WHERE status NOT ILIKE 'completed'"),
+      [],
+    );
     assert.equal(await server.root().value('SELECT state FROM system.encryption'), 'on');
   }, 60_000);
 }

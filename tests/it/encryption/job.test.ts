@@ -15,12 +15,18 @@ import { eventually } from '../lib/random.js';
 import { type Config, Server } from '../lib/server.js';
 import { unzip } from '../lib/zip.js';
 
-const CANARY = 'qzvxjcanary', OLD = masterKey('a'), NEW = masterKey('b'), WAIT_MS = 120_000;
+const CANARY = 'qzvxjcanary',
+  OLD = masterKey('a'),
+  NEW = masterKey('b'),
+  WAIT_MS = 120_000;
 const CONTENT = Buffer.concat([Buffer.from(CANARY), randomBytes(100_000)]);
 const UPLOADS = [CONTENT, CONTENT, Buffer.alloc(0)];
-const COLUMNS = '(id INT PRIMARY KEY, v TEXT, f FILE)', ROTATE = 'ALTER ENCRYPTION ROTATE';
-const keys = (current: string, previous = '') =>
-  ({ 'encryption.master_key': current, 'encryption.previous_master_key': previous });
+const COLUMNS = '(id INT PRIMARY KEY, v TEXT, f FILE)',
+  ROTATE = 'ALTER ENCRYPTION ROTATE';
+const keys = (current: string, previous = '') => ({
+  'encryption.master_key': current,
+  'encryption.previous_master_key': previous,
+});
 const config = { ...keys(''), 'jobs.retry_backoff_ms': 200, 'jobs.max_retries': 10, 'storage.cold_cache_bytes': 0 };
 
 const soon = <T>(check: () => Promise<T>) => eventually(check, WAIT_MS);
@@ -28,14 +34,20 @@ const body = async (reply: Promise<Response>) => Buffer.from(await (await reply)
 const status = (root: Client) =>
   root.rows('SELECT DISTINCT state, plain_files::int, rotated_at IS NOT NULL FROM system.encryption');
 const problems = async (root: Client) => String(await root.rows('SELECT * FROM system.problems'));
-const lastJob = async (root: Client) => String(await root.rows(`SELECT status, message, exception_trace
-  FROM system.jobs WHERE job_type = 'encryption' ORDER BY created_at DESC LIMIT 1`));
-const finished = (root: Client, isRotated = false) => soon(async () => {
-  assert.match(await lastJob(root), /^completed/);
-  assert.deepEqual(await status(root), [['on', 0, isRotated]]);
-});
-const put = (client: Client, table: string, id: number, content: Buffer) => uploadOk(client,
-  `INSERT INTO ${table} VALUES (${id}, '${CANARY}', FILE("f"))`, { f: new File([new Uint8Array(content)], CANARY) });
+const lastJob = async (root: Client) =>
+  String(
+    await root.rows(`SELECT status, message, exception_trace
+  FROM system.jobs WHERE job_type = 'encryption' ORDER BY created_at DESC LIMIT 1`),
+  );
+const finished = (root: Client, isRotated = false) =>
+  soon(async () => {
+    assert.match(await lastJob(root), /^completed/);
+    assert.deepEqual(await status(root), [['on', 0, isRotated]]);
+  });
+const put = (client: Client, table: string, id: number, content: Buffer) =>
+  uploadOk(client, `INSERT INTO ${table} VALUES (${id}, '${CANARY}', FILE("f"))`, {
+    f: new File([new Uint8Array(content)], CANARY),
+  });
 
 async function get(client: Client, table: string, id: number) {
   const { sub, id: at } = await reference(client, `SELECT f FROM ${table} WHERE id = ${id}`);
@@ -49,7 +61,8 @@ async function runJob(root: Client, sql: string, client = root) {
 
 // Creates hot rows, index entries, segments, uploads with shared and empty content, and an export.
 async function fill(server: Server) {
-  const root = server.root(), user = await server.createUser(CANARY);
+  const root = server.root(),
+    user = await server.createUser(CANARY);
   await root.all(`CREATE USER TABLE t ${COLUMNS}; CREATE INDEX ON t (v); CREATE SHARED TABLE s ${COLUMNS}`);
   for (const [id, content] of UPLOADS.entries()) {
     await put(user, 't', id, content);
@@ -61,7 +74,8 @@ async function fill(server: Server) {
 }
 
 async function assertReadable(server: Server) {
-  const user = await server.login(CANARY), exports = await user.objects('SHOW EXPORT');
+  const user = await server.login(CANARY),
+    exports = await user.objects('SHOW EXPORT');
   assert.deepEqual(await user.rows('SELECT v, count(*)::int FROM t GROUP BY v'), [[CANARY, 4]]);
   assert.deepEqual(await Promise.all(UPLOADS.map((_, id) => get(user, 't', id))), UPLOADS);
   assert.deepEqual(await get(server.root(), 's', 0), CONTENT);
@@ -70,14 +84,17 @@ async function assertReadable(server: Server) {
   assert.ok(unzip(await body(zip)).has('default.t.jsonl'));
 }
 
-const stored = (server: Server) => filesBelow(server.dataDir)
-  .filter((file) => /\/(storage|exports)\//.test(file) && !basename(file).startsWith('.'));
+const stored = (server: Server) =>
+  filesBelow(server.dataDir).filter((file) => /\/(storage|exports)\//.test(file) && !basename(file).startsWith('.'));
 
 // Checks a stopped server for plaintext, and for files other than the six that fill() creates.
 function assertEncrypted(server: Server) {
   assert.deepEqual(filesWith(server.dataDir, CANARY), []);
   assert.doesNotMatch(readdirSync(server.dataDir, { recursive: true }).join(), new RegExp(`${CANARY}|manifest`));
-  assert.deepEqual(stored(server).map((file) => readFileSync(file).toString('latin1', 0, 4)), Array(6).fill('KLS1'));
+  assert.deepEqual(
+    stored(server).map((file) => readFileSync(file).toString('latin1', 0, 4)),
+    Array(6).fill('KLS1'),
+  );
 }
 
 async function start(t: TestContext, more: Config = {}) {
@@ -90,7 +107,10 @@ async function start(t: TestContext, more: Config = {}) {
     for (const point of points) {
       await server.kill();
       env.KALAMDB_FAULT = `${point}!`;
-      await server.start().then(action).catch(() => {});
+      await server
+        .start()
+        .then(action)
+        .catch(() => {});
       await soon(async () => assert.ok(!server.alive(), point));
       assert.equal((await server.wait()).signal, 'SIGKILL', server.log());
     }
@@ -101,7 +121,8 @@ async function start(t: TestContext, more: Config = {}) {
 
 describe('the encryption job', { concurrency: 3 }, () => {
   test('resumes a conversion after each kill, and then rejects plaintext', async (t) => {
-    const { server, root, crashAt } = await start(t), copy = join(server.dir, 'copy');
+    const { server, root, crashAt } = await start(t),
+      copy = join(server.dir, 'copy');
     assert.deepEqual(await status(root), [['off', null, false]]);
     await assert.rejects(root.ok(ROTATE), /master_key is not set/);
     await server.kill();
@@ -120,7 +141,12 @@ describe('the encryption job', { concurrency: 3 }, () => {
     await server.start();
     await assertReadable(server);
     await server.kill();
-    writeFileSync(filesBelow(server.dataDir).filter((file) => /rocksdb\/\d+\.log$/.test(file)).at(-1)!, 'x'.repeat(99));
+    writeFileSync(
+      filesBelow(server.dataDir)
+        .filter((file) => /rocksdb\/\d+\.log$/.test(file))
+        .at(-1)!,
+      'x'.repeat(99),
+    );
     await assert.rejects(server.start(), /not encrypted/);
   });
 
@@ -148,13 +174,16 @@ describe('the encryption job', { concurrency: 3 }, () => {
   });
 
   test('converts many files and a bucket during writes, a compaction and an erasure', async (t) => {
-    const { server, root } = await start(t), bucket = await startGcs(), large = randomBytes(9 << 20);
+    const { server, root } = await start(t),
+      bucket = await startGcs(),
+      large = randomBytes(9 << 20);
     t.after(() => bucket.stop());
     await root.all(`CREATE STORAGE far TYPE gcs BUCKET '${bucket.bucket}'
       CREDENTIALS '${JSON.stringify(bucket.credentials)}' CONFIG '${JSON.stringify(bucket.config)}';
       CREATE USER TABLE far ${COLUMNS} WITH (STORAGE_ID = 'far'); CREATE SHARED TABLE many ${COLUMNS}`);
     await put(root, 'far', 0, large);
-    const ids = Array.from({ length: 140 }, (_, id) => id), content = (id: number) => Buffer.from(CANARY + id % 135);
+    const ids = Array.from({ length: 140 }, (_, id) => id),
+      content = (id: number) => Buffer.from(CANARY + (id % 135));
     for (const id of ids) await put(root, 'many', id, content(id));
     await flushAll(root, ['default.far', 'default.many'], WAIT_MS);
     await root.all('SELECT * FROM far; DELETE FROM many WHERE id = 0');
@@ -168,7 +197,10 @@ describe('the encryption job', { concurrency: 3 }, () => {
       assert.deepEqual([await get(root, 'many', id), await get(root, 'many', -id)], [content(id), content(id)]);
     }
     assert.ok(large.equals(await get(root, 'far', 0)));
-    assert.deepEqual([...bucket.gcs.objects.values()].map((bytes) => bytes.toString('latin1', 0, 4)), ['KLS1', 'KLS1']);
+    assert.deepEqual(
+      [...bucket.gcs.objects.values()].map((bytes) => bytes.toString('latin1', 0, 4)),
+      ['KLS1', 'KLS1'],
+    );
     await server.stop();
     assert.deepEqual(filesWith(server.dataDir, CANARY), []);
   });
@@ -179,14 +211,17 @@ describe('the encryption job', { concurrency: 3 }, () => {
     ['encryption.commit:1', 'encryption.retire:1', 'encryption.keyring:1', 'encryption.rotated:1'],
   ]) {
     test(`resumes a rotation after kills at ${points.join(', ')}`, async (t) => {
-      const { server, root, crashAt } = await start(t, keys(OLD)), ring = join(server.dir, 'ring');
-      const keyset = join(server.dataDir, 'rocksdb/KEYS'), oldKeyset = readFileSync(keyset);
+      const { server, root, crashAt } = await start(t, keys(OLD)),
+        ring = join(server.dir, 'ring');
+      const keyset = join(server.dataDir, 'rocksdb/KEYS'),
+        oldKeyset = readFileSync(keyset);
       assert.deepEqual([await status(root), await lastJob(root)], [[['on', 0, false]], '']);
       server.configure(keys(NEW, OLD));
       await server.restart();
       await root.all(`CREATE USER 'second_page'; ALTER ENCRYPTION SET KEYRING TO '${ring}'`);
       assert.match(await problems(root), /old_master_key/);
-      const before = readKeyring(ring, OLD), backup = join(server.dir, 'backup');
+      const before = readKeyring(ring, OLD),
+        backup = join(server.dir, 'backup');
       await runJob(root, `BACKUP DATABASE TO '${backup}'`);
 
       await crashAt(points.slice(0, 1), () => root.ok(ROTATE));
@@ -220,15 +255,20 @@ describe('the encryption job', { concurrency: 3 }, () => {
   }
 
   test('converts and rotates a cluster, and waits for all members', async (t) => {
-    const env = { KALAMDB_FAULT: '' }, nodes = await startCluster({ config, env });
+    const env = { KALAMDB_FAULT: '' },
+      nodes = await startCluster({ config, env });
     const killAll = () => Promise.all(nodes.map((node) => node.kill()));
-    const startWith = (settings: Config, some = nodes) => Promise.all(some.map((node) => {
-      node.configure(settings);
-      return node.start();
-    }));
+    const startWith = (settings: Config, some = nodes) =>
+      Promise.all(
+        some.map((node) => {
+          node.configure(settings);
+          return node.start();
+        }),
+      );
     t.after(killAll);
     await fill(await findLeader(nodes));
-    const [first, ...others] = nodes as [Server, Server, Server], root = others[0].root();
+    const [first, ...others] = nodes as [Server, Server, Server],
+      root = others[0].root();
     await killAll();
     await startWith(keys(OLD), others);
     await soon(async () => assert.match(await lastJob(root), /Waiting for all servers/));
@@ -248,8 +288,11 @@ describe('the encryption job', { concurrency: 3 }, () => {
     await untilHealthy(nodes);
     await makeLeader(first);
     const ring = join(first.dir, 'ring');
-    const old = nodes.flatMap((node) => readdirSync(join(node.dataDir, 'raft'))
-      .filter((name) => name.startsWith('log-')).map((name) => join(node.dataDir, 'raft', name)));
+    const old = nodes.flatMap((node) =>
+      readdirSync(join(node.dataDir, 'raft'))
+        .filter((name) => name.startsWith('log-'))
+        .map((name) => join(node.dataDir, 'raft', name)),
+    );
     await root.all(`ALTER ENCRYPTION SET KEYRING TO '${ring}'; ${ROTATE}`);
     await soon(async () => assert.ok(!first.alive()));
     await first.start();

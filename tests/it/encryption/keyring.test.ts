@@ -12,16 +12,22 @@ import { startGcs } from '../lib/objectstores.js';
 import { eventually } from '../lib/random.js';
 import { makeTempDir, Server } from '../lib/server.js';
 
-const MASTER = masterKey('a'), PAGE = 1024;
+const MASTER = masterKey('a'),
+  PAGE = 1024;
 const config = { 'encryption.master_key': MASTER, 'jobs.retry_backoff_ms': 200, 'jobs.max_retries': 10 };
 const soon = <T>(check: () => Promise<T>) => eventually(check, 90_000);
 const setTo = (dir: string) => `ALTER ENCRYPTION SET KEYRING TO '${dir}'`;
 const keysIn = (dir: string) => readKeyring(dir, MASTER);
-const copied = (root: Client) => soon(async () =>
-  assert.equal(await root.value('SELECT sum(pages_not_copied)::int FROM system.encryption'), 0));
-const receipt = async (root: Client, user: string) => (await root.rows(`SELECT done_at IS NOT NULL,
-  keys_destroyed_at IS NOT NULL, outstanding FROM system.erasures WHERE user_id = $1 ORDER BY requested_at`, [user]))
-  .at(-1);
+const copied = (root: Client) =>
+  soon(async () => assert.equal(await root.value('SELECT sum(pages_not_copied)::int FROM system.encryption'), 0));
+const receipt = async (root: Client, user: string) =>
+  (
+    await root.rows(
+      `SELECT done_at IS NOT NULL,
+  keys_destroyed_at IS NOT NULL, outstanding FROM system.erasures WHERE user_id = $1 ORDER BY requested_at`,
+      [user],
+    )
+  ).at(-1);
 const erased = (root: Client, user: string) =>
   soon(async () => assert.deepEqual(await receipt(root, user), [true, true, null]));
 
@@ -31,7 +37,8 @@ async function erase(root: Client, dir: string, user: string): Promise<string> {
   const before = keysIn(dir);
   await root.ok(`DROP USER '${user}' IMMEDIATELY`);
   await erased(root, user);
-  const after = keysIn(dir), id = [...before.keys()].find((one) => !after.has(one))!;
+  const after = keysIn(dir),
+    id = [...before.keys()].find((one) => !after.has(one))!;
   assert.ok(before.delete(id));
   assert.deepEqual(after, before);
   return id;
@@ -40,27 +47,34 @@ async function erase(root: Client, dir: string, user: string): Promise<string> {
 async function start(t: TestContext) {
   const server = await Server.start({ config, env: { KALAMDB_STORAGE_CREDENTIALS_SECRET: 's'.repeat(32) } });
   t.after(() => server.kill());
-  const root = server.root(), dir = join(server.dir, 'keys');
+  const root = server.root(),
+    dir = join(server.dir, 'keys');
   await root.all(`CREATE USER 'ann'; ${setTo(dir)}`);
   return { server, root, dir };
 }
 
 describe('the keyring', { concurrency: true }, () => {
   test('decrypts old files of the live users, but not of an erased one', async (t) => {
-    const { server, root, dir } = await start(t), users = ['ann', 'bob', 'cid'];
+    const { server, root, dir } = await start(t),
+      users = ['ann', 'bob', 'cid'];
     await root.all("CREATE USER TABLE t (v TEXT PRIMARY KEY); CREATE USER 'bob'; CREATE USER 'cid'");
     for (const user of users) await root.ok(`EXECUTE AS USER '${user}' (INSERT INTO t VALUES ('secret of ${user}'))`);
     await flush(root, 'default.t');
-    const files = filesBelow(join(server.dataDir, 'storage')).filter((file) => file.endsWith('.parquet'))
+    const files = filesBelow(join(server.dataDir, 'storage'))
+      .filter((file) => file.endsWith('.parquet'))
       .map((file) => readFileSync(file));
     const readable = () => {
-      const plain = Buffer.concat([...keysIn(dir).values()].flatMap((key) => files.flatMap((file) => {
-        try {
-          return [decrypt(key, file)];
-        } catch {
-          return [];
-        }
-      })));
+      const plain = Buffer.concat(
+        [...keysIn(dir).values()].flatMap((key) =>
+          files.flatMap((file) => {
+            try {
+              return [decrypt(key, file)];
+            } catch {
+              return [];
+            }
+          }),
+        ),
+      );
       return users.filter((user) => plain.includes(`secret of ${user}`));
     };
     assert.deepEqual(readable(), users);
@@ -69,11 +83,15 @@ describe('the keyring', { concurrency: true }, () => {
   });
 
   test('gets pages in advance, and a reused name gets a new key', async (t) => {
-    const { root, dir } = await start(t), before = digestFiles(dir);
+    const { root, dir } = await start(t),
+      before = digestFiles(dir);
     await root.all(Array.from({ length: PAGE / 4 }, (_, i) => `CREATE USER 'u${i}'`).join(';'));
     await copied(root);
     assert.equal(keysIn(dir).size, 2 * PAGE);
-    assert.deepEqual(digestFiles(dir).filter((file) => before.includes(file)), before);
+    assert.deepEqual(
+      digestFiles(dir).filter((file) => before.includes(file)),
+      before,
+    );
     const first = await erase(root, dir, 'ann');
     await root.ok("CREATE USER 'ann'");
     assert.notEqual(await erase(root, dir, 'ann'), first);
@@ -83,8 +101,12 @@ describe('the keyring', { concurrency: true }, () => {
     const { server, root, dir } = await start(t);
     renameSync(dir, `${dir}.unmounted`);
     await root.all("DROP USER 'ann' IMMEDIATELY; CREATE USER 'bob'");
-    await soon(async () => assert.match(
-      String(await root.rows('SELECT pages_not_copied, last_error FROM system.encryption')), /^1,.*is missing from/));
+    await soon(async () =>
+      assert.match(
+        String(await root.rows('SELECT pages_not_copied, last_error FROM system.encryption')),
+        /^1,.*is missing from/,
+      ),
+    );
     assert.deepEqual(await receipt(root, 'ann'), [false, false, 'keyring']);
     await server.kill();
     assert.deepEqual(keyringFiles(dir), []);
@@ -95,12 +117,14 @@ describe('the keyring', { concurrency: true }, () => {
   });
 
   test('keeps its pages and destroyed keys if the data directory is rolled back', async (t) => {
-    const { server, root, dir } = await start(t), old = join(server.dir, 'old');
+    const { server, root, dir } = await start(t),
+      old = join(server.dir, 'old');
     await server.stop();
     cpSync(server.dataDir, old, { recursive: true });
     await server.start();
     await root.ok("CREATE USER 'lost'");
-    const ann = await erase(root, dir, 'ann'), before = keysIn(dir);
+    const ann = await erase(root, dir, 'ann'),
+      before = keysIn(dir);
     await server.kill();
     rmSync(server.dataDir, { recursive: true });
     renameSync(old, server.dataDir);
@@ -114,7 +138,8 @@ describe('the keyring', { concurrency: true }, () => {
   });
 
   test('rejects unsafe locations, and can leave a broken one', async (t) => {
-    const [{ server, root, dir }, other] = await Promise.all([start(t), start(t)]), keys = keysIn(dir);
+    const [{ server, root, dir }, other] = await Promise.all([start(t), start(t)]),
+      keys = keysIn(dir);
     await root.fail(setTo(join(server.dataDir, 'keys')), undefined, /cannot be stored in or below/);
     await root.fail(setTo(other.dir), undefined, /keyring of another database/);
     rmSync(dir, { recursive: true });
@@ -128,16 +153,25 @@ describe('the keyring', { concurrency: true }, () => {
   });
 
   test('moves to a bucket, and survives a move to another name of the same location', async (t) => {
-    const [{ root, dir }, store] = await Promise.all([start(t), startGcs()]), names = keyringFiles(dir);
+    const [{ root, dir }, store] = await Promise.all([start(t), startGcs()]),
+      names = keyringFiles(dir);
     t.after(() => store.stop());
-    for (const [id, base, prefix] of [['a', 'x', 'y/keys'], ['b', 'x/y', 'keys']]) {
+    for (const [id, base, prefix] of [
+      ['a', 'x', 'y/keys'],
+      ['b', 'x/y', 'keys'],
+    ]) {
       await root.ok(`CREATE STORAGE ${id} TYPE gcs BUCKET '${store.bucket}/${base}'
         CREDENTIALS '${JSON.stringify(store.credentials)}' CONFIG '${JSON.stringify(store.config)}'`);
       assert.doesNotMatch(await root.message(`ALTER ENCRYPTION SET KEYRING TO STORAGE '${id}' '${prefix}'`), /Warning/);
-      assert.deepEqual((await store.objects('x/y/keys/')).map((path) => path.split('/').at(-1)), names);
+      assert.deepEqual(
+        (await store.objects('x/y/keys/')).map((path) => path.split('/').at(-1)),
+        names,
+      );
     }
-    for (const sql of ["BACKUP DATABASE TO STORAGE 'b' 'monday'",
-      "RESTORE DATABASE FROM STORAGE 'b' 'monday' KEYRING STORAGE 'b' 'keys'"]) {
+    for (const sql of [
+      "BACKUP DATABASE TO STORAGE 'b' 'monday'",
+      "RESTORE DATABASE FROM STORAGE 'b' 'monday' KEYRING STORAGE 'b' 'keys'",
+    ]) {
       assert.equal((await awaitJob(root, jobOf(await root.message(sql))!)).status, 'completed');
     }
     await root.fail('DROP STORAGE b', undefined, /contains the keyring/);
@@ -146,7 +180,8 @@ describe('the keyring', { concurrency: true }, () => {
   });
 
   test('has the only copy of the pages outside the data directory', async (t) => {
-    const { server, root, dir } = await start(t), backups = join(server.dir, 'backups');
+    const { server, root, dir } = await start(t),
+      backups = join(server.dir, 'backups');
     await root.all(`CREATE SHARED TABLE t (v TEXT); CREATE BACKUP SCHEDULE s TO '${backups}' EVERY '1 day' WITH LOG`);
     const newest = () => root.value('SELECT last_backup FROM system.backup_schedules');
     await soon(async () => assert.ok(await newest()));
@@ -154,26 +189,37 @@ describe('the keyring', { concurrency: true }, () => {
     await root.all("CREATE USER 'newcomer'; INSERT INTO t VALUES ('logged')");
     await copied(root);
     const message = await root.message(
-      `RESTORE TABLE t FROM '${String(await newest())}' TO TIMESTAMP '${new Date().toISOString()}' INTO found`);
+      `RESTORE TABLE t FROM '${String(await newest())}' TO TIMESTAMP '${new Date().toISOString()}' INTO found`,
+    );
     const job = await awaitJob(root, jobOf(message)!);
     assert.equal(job.status, 'completed', JSON.stringify(job) + server.log());
     assert.equal(await root.value('SELECT v FROM found'), 'logged');
     await server.stop();
-    const keys = keysIn(dir), all = Buffer.concat(filesBelow(backups).filter((file) => !file.endsWith('.json'))
-      .flatMap((file) => objectsOf(readFileSync(file))).map((object) => decrypt(keys.get(keyIdOf(object))!, object)));
+    const keys = keysIn(dir),
+      all = Buffer.concat(
+        filesBelow(backups)
+          .filter((file) => !file.endsWith('.json'))
+          .flatMap((file) => objectsOf(readFileSync(file)))
+          .map((object) => decrypt(keys.get(keyIdOf(object))!, object)),
+      );
     assert.ok(all.includes('newcomer'));
     assert.ok(!all.includes('KLS1'), 'the backup has no encrypted page');
     assert.ok(![...keys.values()].some((key) => all.includes(key)));
   });
 
   test('is repaired by a new leader, and a recovered cluster assigns no key twice', async (t) => {
-    const nodes = await startCluster({ config }), dir = join(makeTempDir(), 'keys');
+    const nodes = await startCluster({ config }),
+      dir = join(makeTempDir(), 'keys');
     t.after(() => Promise.all(nodes.map((node) => node.kill())));
-    const first = await findLeader(nodes), [second, survivor] = nodes.filter((node) => node !== first);
+    const first = await findLeader(nodes),
+      [second, survivor] = nodes.filter((node) => node !== first);
     await second.root().all(`CREATE USER 'ann'; ${setTo(dir)}`);
     await erase(first.root(), dir, 'ann');
-    assert.deepEqual(await second.root().rows(`SELECT count(keyring), count(DISTINCT master_key),
-      count(pages_not_copied) FROM system.encryption`), [['3', '1', '1']]);
+    assert.deepEqual(
+      await second.root().rows(`SELECT count(keyring), count(DISTINCT master_key),
+      count(pages_not_copied) FROM system.encryption`),
+      [['3', '1', '1']],
+    );
     const keys = keysIn(dir);
     flipBit(join(dir, keyringFiles(dir).find((name) => name.endsWith('.keys'))!), -1);
     await makeLeader(second);

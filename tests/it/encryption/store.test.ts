@@ -12,13 +12,21 @@ const CANARY = 'qzvxjcanary';
 
 async function start(t: TestContext, config: Config = { 'encryption.master_key': masterKey('a') }) {
   const env = { KALAMDB_FAULT: '' };
-  const server = await Server.start({ config, env }), root = server.root(), store = join(server.dataDir, 'rocksdb');
+  const server = await Server.start({ config, env }),
+    root = server.root(),
+    store = join(server.dataDir, 'rocksdb');
   t.after(() => server.kill());
   await root.all(`CREATE USER TABLE t (id INT PRIMARY KEY, v TEXT); INSERT INTO t VALUES (0, '${CANARY}')`);
   return {
-    server, root, store, env,
+    server,
+    root,
+    store,
+    env,
     count: () => root.value('SELECT count(*)::int FROM t WHERE v = $1', [CANARY]),
-    newest: (name: RegExp) => filesBelow(store).filter((file) => name.test(file)).at(-1)!,
+    newest: (name: RegExp) =>
+      filesBelow(store)
+        .filter((file) => name.test(file))
+        .at(-1)!,
   };
 }
 
@@ -62,7 +70,8 @@ describe('an encrypted store', { concurrency: true }, () => {
     await root.all(`INSERT INTO t VALUES (1, '${CANARY}')`);
     await root.all(`INSERT INTO t VALUES (2, '${CANARY}')`);
     await server.kill();
-    const log = newest(/rocksdb\/\d+\.log$/), contents = readFileSync(log);
+    const log = newest(/rocksdb\/\d+\.log$/),
+      contents = readFileSync(log);
     // All table files are modified together, because some may be left over from an interrupted compaction.
     const tables = filesBelow(store).filter((file) => file.endsWith('.sst'));
     for (const files of [[log], [newest(/MANIFEST/)], tables, [newest(/KEYS$/)]]) {
@@ -95,18 +104,25 @@ describe('an encrypted store', { concurrency: true }, () => {
   test('is replicated, and a node with another key is rejected', async (t) => {
     const nodes = await startCluster({ config: { 'encryption.master_key': masterKey('a') } });
     t.after(() => Promise.all(nodes.map((node) => node.kill())));
-    const leader = await findLeader(nodes), other = nodes.find((node) => node !== leader)!;
+    const leader = await findLeader(nodes),
+      other = nodes.find((node) => node !== leader)!;
     await leader.root().all(`CREATE USER TABLE t (v TEXT); INSERT INTO t VALUES ('${CANARY}')`);
     await assertSameData(nodes);
     await Promise.all(nodes.map((node) => node.kill()));
-    assert.deepEqual(nodes.flatMap((node) => filesWith(node.dataDir, CANARY)), []);
+    assert.deepEqual(
+      nodes.flatMap((node) => filesWith(node.dataDir, CANARY)),
+      [],
+    );
 
     other.configure({ 'encryption.master_key': masterKey('b'), 'encryption.previous_master_key': masterKey('a') });
     await Promise.all(nodes.map((node) => node.start()));
     await untilHealthy(nodes);
     assert.equal(await other.root().value('SELECT v FROM t'), CANARY);
 
-    for (const [key, error] of [[masterKey('b'), /has master key \w{16}, but/], ['', /has no master key/]] as const) {
+    for (const [key, error] of [
+      [masterKey('b'), /has master key \w{16}, but/],
+      ['', /has no master key/],
+    ] as const) {
       await other.kill();
       rmSync(other.dataDir, { recursive: true });
       other.configure({ 'encryption.master_key': key, 'encryption.previous_master_key': '' });
@@ -116,7 +132,8 @@ describe('an encrypted store', { concurrency: true }, () => {
   });
 
   test('requires a private key file outside the data directory', async (t) => {
-    const dir = makeTempDir(), file = join(dir, 'data.key');
+    const dir = makeTempDir(),
+      file = join(dir, 'data.key');
     const withKey = (key: string) => Server.start({ dir, config: { 'encryption.master_key': key } });
     await assert.rejects(withKey('a'.repeat(64)), /must start with "file:"/);
     await assert.rejects(withKey(`file:${file}`), /cannot read/);
@@ -132,8 +149,10 @@ describe('an encrypted store', { concurrency: true }, () => {
   });
 
   test('uses a command, and retries it unless it denies access', async (t) => {
-    const using = (script: string) =>
-      ({ 'encryption.master_key': 'command:k1', 'encryption.command': ['sh', '-c', script, 'kms'] });
+    const using = (script: string) => ({
+      'encryption.master_key': 'command:k1',
+      'encryption.command': ['sh', '-c', script, 'kms'],
+    });
     const rot13 = '[ "$2" = k1 ] && tr a-z n-za-m';
     const { server, count } = await start(t, using(rot13));
     server.configure(using('exit 77'));

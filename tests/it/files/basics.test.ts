@@ -18,16 +18,22 @@ let bob: Client;
 const storage = (...path: string[]) => join(server.dataDir, 'storage', ...path);
 
 before(async () => {
-  server = await Server.start({ config: {
-    'files.max_size_bytes': 100_000, 'files.max_files_per_request': 3, 'files.max_files_per_folder': 4 } });
+  server = await Server.start({
+    config: {
+      'files.max_size_bytes': 100_000,
+      'files.max_files_per_request': 3,
+      'files.max_files_per_folder': 4,
+    },
+  });
   root = server.root();
   await root.message('CREATE NAMESPACE f');
   await root.message("CREATE TABLE f.docs (id BIGINT PRIMARY KEY, note TEXT, scan FILE) WITH (TYPE='USER')");
   await root.message(
-    "CREATE TABLE f.logos (id BIGINT PRIMARY KEY, logo FILE) WITH (TYPE='SHARED', ACCESS_LEVEL='public')");
+    "CREATE TABLE f.logos (id BIGINT PRIMARY KEY, logo FILE) WITH (TYPE='SHARED', ACCESS_LEVEL='public')",
+  );
   await root.message("CREATE TABLE f.hidden (id BIGINT PRIMARY KEY, logo FILE) WITH (TYPE='SHARED')");
   await root.message("CREATE TABLE f.plain (id BIGINT PRIMARY KEY, v TEXT) WITH (TYPE='USER')");
-  await root.message("CREATE STREAM TABLE f.s (id BIGINT, scan FILE) WITH (TTL_SECONDS=60)");
+  await root.message('CREATE STREAM TABLE f.s (id BIGINT, scan FILE) WITH (TTL_SECONDS=60)');
   alice = await server.createUser('alice');
   bob = await server.createUser('bob');
 });
@@ -43,8 +49,14 @@ describe('files', { concurrency: false }, () => {
     assert.equal(result.schema![0].data_type, 'File');
     const ref = JSON.parse(result.rows![0][0] as string);
     assert.match(ref.id, /^\d+$/);
-    assert.deepEqual(ref, { id: ref.id, sub: 'f0001', name: 'Cat Photo.png', size: png.length, mime: 'image/png',
-      sha256: sha256(png) });
+    assert.deepEqual(ref, {
+      id: ref.id,
+      sub: 'f0001',
+      name: 'Cat Photo.png',
+      size: png.length,
+      mime: 'image/png',
+      sha256: sha256(png),
+    });
     const stored = storedName(ref);
     assert.equal(stored, `${ref.id}-cat-photo.png`);
     assert.deepEqual(readFileSync(storage('user/alice/f/docs/f0001', stored)), png);
@@ -54,8 +66,10 @@ describe('files', { concurrency: false }, () => {
         assert.equal(reply.status, 200);
         assert.deepEqual(Buffer.from(await reply.arrayBuffer()), png);
         assert.equal(reply.headers.get('content-type'), 'image/png');
-        assert.equal(reply.headers.get('content-disposition'),
-          `inline; filename="${stored}"; filename*=UTF-8''Cat%20Photo.png`);
+        assert.equal(
+          reply.headers.get('content-disposition'),
+          `inline; filename="${stored}"; filename*=UTF-8''Cat%20Photo.png`,
+        );
         assert.equal(reply.headers.get('x-content-type-options'), 'nosniff');
       }
     }
@@ -103,7 +117,13 @@ describe('files', { concurrency: false }, () => {
     assert.deepEqual(await status('f.docs', 'f0001', '12345'), missing);
     assert.deepEqual(await status('f.docs', 'f0001', 'x.png'), missing);
     assert.deepEqual(await status('f.nope', 'f0001', '1'), [404, { error: "Table 'f:nope' not found" }]);
-    const wrong = [['f0001', '..%2f1'], ['manifest.json', '1'], ['f0001', '%00'], ['..%2f', '1'], ['f1', '1']];
+    const wrong = [
+      ['f0001', '..%2f1'],
+      ['manifest.json', '1'],
+      ['f0001', '%00'],
+      ['..%2f', '1'],
+      ['f1', '1'],
+    ];
     for (const [sub, at] of wrong) {
       const [http, body] = await status('f.docs', sub, at);
       assert.equal(http, 400, `${sub}/${at}`);
@@ -120,10 +140,12 @@ describe('files', { concurrency: false }, () => {
     await uploadFails('MISSING_FILE', /file:b/, alice, "INSERT INTO f.docs VALUES (7, '', FILE('b'))", one);
     await uploadFails('EXTRA_FILE', /\bb\b/, alice, insert, { a: 'x', b: 'y' });
     await uploadFails('TOO_MANY_FILES', /maximum 3 allowed/, alice, insert, { a: '1', b: '2', c: '3', d: '4' });
-    await uploadFails('FILE_TOO_LARGE', /'a' exceeds maximum size of 100000 bytes/, alice, insert,
-      { a: Buffer.alloc(100_001) });
-    await uploadFails('FILE_TOO_LARGE', /'a' exceeds maximum size of 100000 bytes/, alice, insert,
-      { a: Buffer.alloc(5_000_000) });
+    await uploadFails('FILE_TOO_LARGE', /'a' exceeds maximum size of 100000 bytes/, alice, insert, {
+      a: Buffer.alloc(100_001),
+    });
+    await uploadFails('FILE_TOO_LARGE', /'a' exceeds maximum size of 100000 bytes/, alice, insert, {
+      a: Buffer.alloc(5_000_000),
+    });
     await uploadFails('INVALID_INPUT', /single SQL statement/, alice, `${insert}; SELECT 1`, one);
     await uploadFails('INVALID_INPUT', /stream or system/, alice, "INSERT INTO f.s VALUES (1, FILE('a'))", one);
     await uploadFails('INVALID_INPUT', /no FILE column/, alice, "INSERT INTO f.plain VALUES (1, FILE('a'))", one);
@@ -136,8 +158,13 @@ describe('files', { concurrency: false }, () => {
     assert.equal(json.error?.code, 'INVALID_INPUT');
     assert.match(json.error!.message, /FILE placeholders require multipart\/form-data/);
     // The upload is valid, but the statement fails or writes no row.
-    await uploadFails('SQL_EXECUTION_ERROR', /already exists/, alice, "INSERT INTO f.docs VALUES (1, '', FILE('a'))",
-      one);
+    await uploadFails(
+      'SQL_EXECUTION_ERROR',
+      /already exists/,
+      alice,
+      "INSERT INTO f.docs VALUES (1, '', FILE('a'))",
+      one,
+    );
     await uploadOk(alice, "INSERT INTO f.docs VALUES (1, '', FILE('a')) ON CONFLICT DO NOTHING", one);
     await uploadOk(alice, "UPDATE f.docs SET scan = FILE('a') WHERE id = 999", one);
     await eventually(() => assert.deepEqual(filesBelow(storage()), before));
@@ -153,11 +180,17 @@ describe('files', { concurrency: false }, () => {
 
   test('identical content is stored once, and a new directory starts when one is full', async () => {
     const dir = storage('user/bob/f/docs');
-    await Promise.all(Array.from({ length: 6 }, (_, i) =>
-      uploadOk(bob, "INSERT INTO f.docs VALUES ($1, '', FILE('a'))", { a: new File(['same'], `${i}.txt`) }, [i])));
+    await Promise.all(
+      Array.from({ length: 6 }, (_, i) =>
+        uploadOk(bob, "INSERT INTO f.docs VALUES ($1, '', FILE('a'))", { a: new File(['same'], `${i}.txt`) }, [i]),
+      ),
+    );
     await eventually(() => assert.equal(filesBelow(dir).length, 1));
     const refs = (await bob.rows('SELECT scan FROM f.docs ORDER BY id')).map(([ref]) => JSON.parse(ref as string));
-    assert.deepEqual(refs.map((ref) => ref.name), ['0.txt', '1.txt', '2.txt', '3.txt', '4.txt', '5.txt']);
+    assert.deepEqual(
+      refs.map((ref) => ref.name),
+      ['0.txt', '1.txt', '2.txt', '3.txt', '4.txt', '5.txt'],
+    );
     assert.deepEqual(new Set(refs.map((ref) => ref.sub)), new Set(['f0001', 'f0002']));
     for (const ref of refs) {
       const reply = await download(bob, server.url, 'f.docs', { sub: ref.sub, at: storedName(ref) });
@@ -186,11 +219,15 @@ describe('files', { concurrency: false }, () => {
     await uploadOk(service, `EXECUTE AS USER 'bob' (INSERT INTO f.docs VALUES (50, '', FILE("a")))`, { a: 'for bob' });
     const ref = await reference(bob, 'SELECT scan FROM f.docs WHERE id = 50');
     assert.equal(await (await download(bob, server.url, 'f.docs', { sub: ref.sub, at: ref.id })).text(), 'for bob');
-    const seen = await download(
-      service, server.url, 'f.docs', { sub: ref.sub, at: ref.id }, { query: '?user_id=bob' });
+    const seen = await download(service, server.url, 'f.docs', { sub: ref.sub, at: ref.id }, { query: '?user_id=bob' });
     assert.equal(seen.status, 200);
-    await uploadFails('PERMISSION_DENIED', /./, bob,
-      `EXECUTE AS USER 'alice' (INSERT INTO f.docs VALUES (50, '', FILE("a")))`, { a: 'x' });
+    await uploadFails(
+      'PERMISSION_DENIED',
+      /./,
+      bob,
+      `EXECUTE AS USER 'alice' (INSERT INTO f.docs VALUES (50, '', FILE("a")))`,
+      { a: 'x' },
+    );
   });
 
   test('downloads support range requests and conditional requests', async () => {
@@ -226,14 +263,25 @@ describe('files', { concurrency: false }, () => {
       [new File([drawing], 'a.jpg', { type: 'image/jpeg' }), 'image/svg+xml', 'image/svg+xml', false],
       [new File(['alert(1)'], 'a.js'), 'text/javascript', 'application/octet-stream', false],
       [new File(['%PDF-1.7'], 'a.png', { type: 'image/png' }), 'application/pdf', 'application/pdf', true],
-      [new File(['no image'], 'a.png', { type: 'image/png' }), 'application/octet-stream', 'application/octet-stream',
-        false],
+      [
+        new File(['no image'], 'a.png', { type: 'image/png' }),
+        'application/octet-stream',
+        'application/octet-stream',
+        false,
+      ],
       [new File([png], 'a', { type: 'text/html' }), 'image/png', 'image/png', true],
-      [new File(['plain'], 'a.txt', { type: 'text/plain; charset=latin1' }), 'text/plain', 'text/plain; charset=utf-8',
-        true],
-      [new File([Buffer.from('504b0304', 'hex')], 'a.docx'),
+      [
+        new File(['plain'], 'a.txt', { type: 'text/plain; charset=latin1' }),
+        'text/plain',
+        'text/plain; charset=utf-8',
+        true,
+      ],
+      [
+        new File([Buffer.from('504b0304', 'hex')], 'a.docx'),
         'application/vnd.openxmlformats-officedocument.wordprocessingml.document',
-        'application/vnd.openxmlformats-officedocument.wordprocessingml.document', false],
+        'application/vnd.openxmlformats-officedocument.wordprocessingml.document',
+        false,
+      ],
       [new File(['x'], 'a.txt', { type: 'text/html\r\nx-evil: 1' }), 'text/plain', 'text/plain; charset=utf-8', true],
     ];
     for (const [i, [file, mime, served, shown]] of cases.entries()) {
@@ -242,9 +290,15 @@ describe('files', { concurrency: false }, () => {
       assert.equal(ref.mime, mime, file.name);
       const { headers } = await download(alice, server.url, 'f.docs', { sub: ref.sub, at: ref.id });
       assert.deepEqual(
-        [headers.get('content-type'), headers.get('content-disposition')!.startsWith('inline'),
-          headers.get('content-security-policy')?.includes('sandbox') ?? false, headers.get('x-content-type-options')],
-        [served, shown, !shown, 'nosniff'], file.name);
+        [
+          headers.get('content-type'),
+          headers.get('content-disposition')!.startsWith('inline'),
+          headers.get('content-security-policy')?.includes('sandbox') ?? false,
+          headers.get('x-content-type-options'),
+        ],
+        [served, shown, !shown, 'nosniff'],
+        file.name,
+      );
     }
   });
 
@@ -253,14 +307,22 @@ describe('files', { concurrency: false }, () => {
     for (const id of [1, 2]) {
       await uploadOk(carl, "INSERT INTO f.docs (id, scan) VALUES ($1, FILE('a'))", { a: '12345' }, [id]);
     }
-    assert.deepEqual(await carl.rows('SELECT table_name, uploads, upload_bytes FROM system.user_stats'),
-      [['docs', '2', '10']]);
+    assert.deepEqual(await carl.rows('SELECT table_name, uploads, upload_bytes FROM system.user_stats'), [
+      ['docs', '2', '10'],
+    ]);
   });
 
   test('file names with special characters are preserved, and stored paths are sanitized', async () => {
     const names = [
-      '../../etc/passwd', 'C:\\x\\y.TXT', 'Ünï "quoted" %41 😀.png', 'a'.repeat(400) + '.txt', '.', '-- ;.x y',
-      "it's; DROP TABLE f.docs; --.pdf", 'new\nline.txt'];
+      '../../etc/passwd',
+      'C:\\x\\y.TXT',
+      'Ünï "quoted" %41 😀.png',
+      'a'.repeat(400) + '.txt',
+      '.',
+      '-- ;.x y',
+      "it's; DROP TABLE f.docs; --.pdf",
+      'new\nline.txt',
+    ];
     for (const [i, name] of names.entries()) {
       const file = new File([`${i}`], name);
       await uploadOk(alice, "INSERT INTO f.docs VALUES ($1, '', FILE('a'))", { a: file }, [200 + i]);
@@ -277,7 +339,7 @@ describe('files', { concurrency: false }, () => {
   });
 
   test('a signed URL works without a login, only for its file and until it expires', async () => {
-    const link = "SELECT FILE_URL(scan, $1) FROM f.docs WHERE id = 60";
+    const link = 'SELECT FILE_URL(scan, $1) FROM f.docs WHERE id = 60';
     const url = String(await alice.value(link, [60]));
     assert.match(url, /^\/v1\/files\/signed\/\d+-a\.txt\?user=alice&expires=\d+&signature=[\w-]{43}$/);
     const status = async (path: string) => (await fetch(server.url + path)).status;
@@ -288,8 +350,13 @@ describe('files', { concurrency: false }, () => {
     assert.equal(await status(url.replace('user=alice', 'user=bob')), 403);
     assert.equal(await status(url.replace(/.$/, '')), 403);
     // FILE_URL also works in DuckDB. A user cannot create a working URL for another user's file.
-    assert.match(String(await alice.value(`SELECT max(FILE_URL(d.scan, 60)) FROM f.docs d JOIN f.docs e USING (id)
-      WHERE id = 60`)), /user=alice/);
+    assert.match(
+      String(
+        await alice.value(`SELECT max(FILE_URL(d.scan, 60)) FROM f.docs d JOIN f.docs e USING (id)
+      WHERE id = 60`),
+      ),
+      /user=alice/,
+    );
     const ref = await alice.value('SELECT scan FROM f.docs WHERE id = 60');
     const stolen = String(await bob.value('SELECT FILE_URL($1, 60)', [ref]));
     assert.equal(await status(stolen), 404);
@@ -301,9 +368,10 @@ describe('files', { concurrency: false }, () => {
   });
 
   test('a retry with the same Idempotency-Key replays the response and stores no second file', async () => {
-    const send = (text: string) => uploadOk(
-      alice, "INSERT INTO f.docs (id, scan) VALUES (65, FILE('a')) RETURNING scan", { a: text }, undefined,
-      { 'idempotency-key': 'upload-1' });
+    const send = (text: string) =>
+      uploadOk(alice, "INSERT INTO f.docs (id, scan) VALUES (65, FILE('a')) RETURNING scan", { a: text }, undefined, {
+        'idempotency-key': 'upload-1',
+      });
     const [first, second] = [await send('once'), await send('once')];
     assert.equal(second.headers.get('idempotent-replayed'), 'true');
     assert.deepEqual(second.results, first.results);
@@ -321,16 +389,21 @@ describe('files', { concurrency: false }, () => {
     await run(cliBinary, ['-p', String(server.port), '-c', insert], { env });
     const ref = await reference(root, 'SELECT scan FROM f.docs WHERE id = 70');
     assert.deepEqual([ref.name, ref.mime, ref.size], ["it's a file.txt", 'text/csv', 11]);
-    const missing = run(cliBinary, ['-p', String(server.port), '-c', "INSERT INTO f.docs VALUES (71, '', FILE('/no'))"],
-      { env });
+    const missing = run(
+      cliBinary,
+      ['-p', String(server.port), '-c', "INSERT INTO f.docs VALUES (71, '', FILE('/no'))"],
+      { env },
+    );
     await assert.rejects(missing, /\/no: No such file/);
 
     const text = readFileSync(join(import.meta.dirname, '../../../docs/guides/files.md'), 'utf8');
     const [, curl] = /```sh\n(curl[^`]*file:scan[^`]*)```/.exec(text)!;
     await root.all('CREATE NAMESPACE guide; CREATE TABLE guide.papers (id BIGINT PRIMARY KEY, title TEXT, scan FILE)');
     writeFileSync(join(server.dir, 'lease.pdf'), '%PDF-1.7');
-    const { stdout } = await run('sh', ['-c', curl!.replace('http://127.0.0.1:8080', server.url)],
-      { env: { ...env, TOKEN: server.rootToken() }, cwd: server.dir });
+    const { stdout } = await run('sh', ['-c', curl!.replace('http://127.0.0.1:8080', server.url)], {
+      env: { ...env, TOKEN: server.rootToken() },
+      cwd: server.dir,
+    });
     assert.equal(JSON.parse(stdout).status, 'success', stdout);
     assert.equal((await reference(root, 'SELECT scan FROM guide.papers')).mime, 'application/pdf');
   });

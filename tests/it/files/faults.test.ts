@@ -11,8 +11,13 @@ import { eventually, scaled, seeded } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 
 const points = [
-  'store.commit', 'store.committed', 'file.stage.write', 'blob.fs.sync', 'blob.fs.write', 'garbage.remove',
-  'garbage.forget'
+  'store.commit',
+  'store.committed',
+  'file.stage.write',
+  'blob.fs.sync',
+  'blob.fs.write',
+  'garbage.remove',
+  'garbage.forget',
 ];
 const insert = "INSERT INTO f.docs VALUES ($1, FILE('a'))";
 
@@ -27,8 +32,9 @@ async function setUp(root: Client): Promise<void> {
 async function uploadFiles(root: Client): Promise<Set<number>> {
   const acked = new Set<number>();
   for (let id = 1; id <= 4; id++) {
-    const reply = await upload(root, insert, { a: new File([`${id} `.repeat(9000)], 'a.txt') }, [id])
-      .catch(() => undefined);
+    const reply = await upload(root, insert, { a: new File([`${id} `.repeat(9000)], 'a.txt') }, [id]).catch(
+      () => undefined,
+    );
     if (reply?.status === 'success') {
       acked.add(id);
     }
@@ -40,17 +46,27 @@ async function uploadFiles(root: Client): Promise<Set<number>> {
 /** Asserts that the acknowledged rows exist, and that the stored files are exactly those that the rows reference. */
 async function assertConsistent(server: Server, acked: Set<number>): Promise<void> {
   const root = server.root();
-  const rows = (await root.rows('SELECT id, scan FROM f.docs ORDER BY id'))
-    .map(([id, scan]) => [Number(id), JSON.parse(scan as string)] as [number, Reference]);
-  assert.ok([...acked].every((id) => rows.some(([n]) => n === id)), `${[...acked]} in ${rows.map(([id]) => id)}`);
+  const rows = (await root.rows('SELECT id, scan FROM f.docs ORDER BY id')).map(
+    ([id, scan]) => [Number(id), JSON.parse(scan as string)] as [number, Reference],
+  );
+  assert.ok(
+    [...acked].every((id) => rows.some(([n]) => n === id)),
+    `${[...acked]} in ${rows.map(([id]) => id)}`,
+  );
   for (const [id, ref] of rows) {
     const file = await download(root, server.url, 'f.docs', { sub: ref.sub, at: ref.id });
     assert.ok((await file.text()).startsWith(`${id} `));
   }
   // With a master key, paths contain neither the user's id nor the file's name.
-  const encrypted = process.env.KL_IT_ENCRYPT, users = join(server.dataDir, 'storage/user');
+  const encrypted = process.env.KL_IT_ENCRYPT,
+    users = join(server.dataDir, 'storage/user');
   const names = rows.map(([, ref]) => `root/f/docs/${ref.sub}/${encrypted ? ref.id : storedName(ref)}`).sort();
-  await eventually(() => assert.deepEqual(filesBelow(users).map((f) => f.replace(/^\w{16}\.\.\d+/, 'root')), names));
+  await eventually(() =>
+    assert.deepEqual(
+      filesBelow(users).map((f) => f.replace(/^\w{16}\.\.\d+/, 'root')),
+      names,
+    ),
+  );
 }
 
 describe('files with fault injection', { concurrency: 2 }, () => {
@@ -63,8 +79,7 @@ describe('files with fault injection', { concurrency: 2 }, () => {
           await setUp(server.root());
           await server.stop();
           const fault = `${point}:${random.int(8) + 1}${suffix}`;
-          const faulty = await Server.start(
-            { dir: server.dir, env: { KALAMDB_FAULT: fault } }).catch(() => undefined);
+          const faulty = await Server.start({ dir: server.dir, env: { KALAMDB_FAULT: fault } }).catch(() => undefined);
           const acked = faulty ? await uploadFiles(faulty.root()) : new Set<number>();
           await faulty?.kill();
           assert.match(checkData(server.dataDir), /no problems found/, fault);

@@ -11,8 +11,9 @@ let alice: Client;
 let next = 0;
 before(async () => {
   server = await Server.start();
-  await server.root().all("CREATE NAMESPACE f; CREATE TABLE f.docs (id BIGINT PRIMARY KEY, scan FILE) " +
-    "WITH (TYPE = 'USER')");
+  await server
+    .root()
+    .all('CREATE NAMESPACE f; CREATE TABLE f.docs (id BIGINT PRIMARY KEY, scan FILE) ' + "WITH (TYPE = 'USER')");
   alice = await server.createUser('alice');
 });
 after(async () => {
@@ -21,19 +22,31 @@ after(async () => {
 
 type Part = readonly [disposition: string, content: string, type?: string];
 async function post(...parts: Part[]): Promise<Reply> {
-  const body = parts.map(([disposition, content, type]) => ['--XX', `Content-Disposition: form-data; ${disposition}`,
-    ...(type ? [`Content-Type: ${type}`] : []), '', content, ''].join('\r\n'));
+  const body = parts.map(([disposition, content, type]) =>
+    [
+      '--XX',
+      `Content-Disposition: form-data; ${disposition}`,
+      ...(type ? [`Content-Type: ${type}`] : []),
+      '',
+      content,
+      '',
+    ].join('\r\n'),
+  );
   const reply = await fetch(`${server.url}/v1/api/sql`, {
-    method: 'POST', body: body.join('') + '--XX--\r\n',
-    headers: { authorization: `Bearer ${alice.token}`, 'content-type': 'multipart/form-data; boundary=XX' } });
+    method: 'POST',
+    body: body.join('') + '--XX--\r\n',
+    headers: { authorization: `Bearer ${alice.token}`, 'content-type': 'multipart/form-data; boundary=XX' },
+  });
   return { http: reply.status, headers: reply.headers, ...JSON.parse(await reply.text()) };
 }
 
 /** Inserts a row with the given file and returns the reference that the server created. */
 async function put(disposition: string, content: string, type?: string): Promise<Reference> {
   const id = ++next;
-  const reply = await post(['name="sql"', `INSERT INTO f.docs VALUES (${id}, FILE('a'))`],
-    [`name="file:a"; ${disposition}`, content, type]);
+  const reply = await post(
+    ['name="sql"', `INSERT INTO f.docs VALUES (${id}, FILE('a'))`],
+    [`name="file:a"; ${disposition}`, content, type],
+  );
   assert.equal(reply.status, 'success', JSON.stringify(reply.error));
   return await reference(alice, 'SELECT scan FROM f.docs WHERE id = $1', [id]);
 }
@@ -42,8 +55,16 @@ const get = (ref: Reference, headers: Record<string, string> = {}, method?: stri
 
 test('an uppercase MIME type does not make a file executable in a browser', async () => {
   const types = [
-    'TEXT/JAVASCRIPT', 'Application/ECMAScript', 'TEXT/HTML', 'VIDEO/X+XML', 'audio/X+Xml',
-    'application/vnd.openxml+xml', 'Text/XSL', 'text/CSS', 'MULTIPART/x-mixed-replace'];
+    'TEXT/JAVASCRIPT',
+    'Application/ECMAScript',
+    'TEXT/HTML',
+    'VIDEO/X+XML',
+    'audio/X+Xml',
+    'application/vnd.openxml+xml',
+    'Text/XSL',
+    'text/CSS',
+    'MULTIPART/x-mixed-replace',
+  ];
   for (const type of types) {
     const { headers } = await get(await put('filename="a"', 'alert(1)', type));
     assert.equal(headers.get('content-type'), 'application/octet-stream', type);
@@ -82,8 +103,11 @@ test('unknown form fields do not count against memory limits, and duplicate part
   for (let i = 0; i < 8; i++) {
     form.set(`note${i}`, large);
   }
-  const reply = await fetch(`${server.url}/v1/api/sql`,
-    { method: 'POST', body: form, headers: { authorization: `Bearer ${alice.token}` } });
+  const reply = await fetch(`${server.url}/v1/api/sql`, {
+    method: 'POST',
+    body: form,
+    headers: { authorization: `Bearer ${alice.token}` },
+  });
   assert.equal(reply.status, 200, await reply.text());
   const twice = await post(sql, ['name="sql"', 'SELECT 2']);
   assert.deepEqual([twice.http, twice.error?.code], [400, 'INVALID_INPUT']);
@@ -94,9 +118,13 @@ test('huge ranges are clamped, and unsupported or invalid ranges are ignored', a
   const ref = await put('filename="a.txt"', '0123456789');
   const far = '9'.repeat(30);
   const cases: [string, number, string, string | null][] = [
-    [`bytes=8-${far}`, 206, '89', 'bytes 8-9/10'], [`bytes=-${far}`, 206, '0123456789', 'bytes 0-9/10'],
-    [`bytes=${far}-`, 416, '', 'bytes */10'], ['Bytes=1-2', 206, '12', 'bytes 1-2/10'],
-    ['bytes=0-1,4-5', 200, '0123456789', null], ['bytes=5-2', 200, '0123456789', null]];
+    [`bytes=8-${far}`, 206, '89', 'bytes 8-9/10'],
+    [`bytes=-${far}`, 206, '0123456789', 'bytes 0-9/10'],
+    [`bytes=${far}-`, 416, '', 'bytes */10'],
+    ['Bytes=1-2', 206, '12', 'bytes 1-2/10'],
+    ['bytes=0-1,4-5', 200, '0123456789', null],
+    ['bytes=5-2', 200, '0123456789', null],
+  ];
   for (const [range, status, text, contentRange] of cases) {
     const reply = await get(ref, { range });
     const got = [reply.status, await reply.text(), reply.headers.get('content-range')];

@@ -6,8 +6,17 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { checkData, awaitJob, flush } from '../lib/cold.js';
-import { download, filesBelow, filesWith, reference, uploadFails, storedName, upload, uploadOk,
-  type Reference } from '../lib/files.js';
+import {
+  download,
+  filesBelow,
+  filesWith,
+  reference,
+  uploadFails,
+  storedName,
+  upload,
+  uploadOk,
+  type Reference,
+} from '../lib/files.js';
 import type { Client } from '../lib/http.js';
 import { startS3, type ObjectStore } from '../lib/objectstores.js';
 import { eventually, scaled, seeded } from '../lib/random.js';
@@ -58,7 +67,7 @@ describe('files and their rows', { concurrency: false }, () => {
     await Promise.all((await client.rows(all)).map(([, ref]) => text(client, JSON.parse(ref as string))));
   const annsTexts = ['ann 0', 'ann 1', 'ann 2', 'ann 0'];
 
-  test("archived rows keep their files until the rows are deleted", async () => {
+  test('archived rows keep their files until the rows are deleted', async () => {
     await flush(root, 'f.docs');
     assert.deepEqual(await texts(ann), annsTexts);
     const ref = await reference(ann, 'SELECT scan FROM f.docs WHERE id = 1');
@@ -96,7 +105,10 @@ describe('files and their rows', { concurrency: false }, () => {
     bob = await server.login('bob');
     assert.deepEqual(await ann.rows(all), before);
     assert.deepEqual(await texts(ann), annsTexts);
-    assert.deepEqual(await texts(bob), annsTexts.map((t) => t.replace('ann', 'bob')));
+    assert.deepEqual(
+      await texts(bob),
+      annsTexts.map((t) => t.replace('ann', 'bob')),
+    );
     await eventually(() => assert.equal(stored().length, 6, stored().join()));
     await uploadOk(ann, insert, { a: 'ann 2' }, [10]); // content is still deduplicated after a restore
     assert.equal(stored('ann').length, 3);
@@ -135,7 +147,8 @@ describe('files and their rows', { concurrency: false }, () => {
     await root.ok(create);
     for (let i = 0; i < scaled(40); i++) {
       const uploads = Array.from({ length: 8 }, (_, id) =>
-        upload(root, "INSERT INTO f.anew VALUES ($1, FILE('a'))", { a: `${id}` }, [id]));
+        upload(root, "INSERT INTO f.anew VALUES ($1, FILE('a'))", { a: `${id}` }, [id]),
+      );
       await root.all(`DROP TABLE f.anew; ${create}`);
       await Promise.all(uploads);
       for (const [id, scan] of await root.rows('SELECT id, scan FROM f.anew')) {
@@ -173,9 +186,14 @@ test("files count against their user's quota until they are removed", async () =
   const bob = await server.createUser('bob');
   const short = "INSERT INTO f.short (id, scan) VALUES ($1, FILE('a'))";
   const full = (have: number, more: number) =>
-    uploadFails('FILE_QUOTA_EXCEEDED',
+    uploadFails(
+      'FILE_QUOTA_EXCEEDED',
       new RegExp(`"ann" are limited to 1000 bytes .*: ${have} bytes are in use, and ${more} more`),
-      ann, insert, { a: 'x'.repeat(more) }, [99]);
+      ann,
+      insert,
+      { a: 'x'.repeat(more) },
+      [99],
+    );
   await uploadOk(ann, insert, { a: 'a'.repeat(300) }, [1]);
   // duplicate content is stored once, but counts toward the quota for each row
   await uploadOk(ann, insert, { a: 'a'.repeat(300) }, [2]);
@@ -229,7 +247,8 @@ test('a killed server leaves no file without a row, and no row without a file', 
       assert.ok((await text(ann, ref)).startsWith(n), n);
     }
     await eventually(() =>
-      assert.deepEqual(filesBelow(dir), refs.map(([, ref]) => `${ref.sub}/${storedName(ref)}`).sort()));
+      assert.deepEqual(filesBelow(dir), refs.map(([, ref]) => `${ref.sub}/${storedName(ref)}`).sort()),
+    );
   }
   await server.stop();
 });
@@ -245,12 +264,17 @@ describe('files in a remote storage', { concurrency: false }, () => {
     proxy = await FaultyStore.start(String(store.config.endpoint));
     server = await Server.start({
       env: { KALAMDB_STORAGE_CREDENTIALS_SECRET: 'a-secret-of-at-least-32-bytes-for-tests' },
-      config: { 'storage.remote_timeouts.connect_timeout_secs': 1 } });
+      config: { 'storage.remote_timeouts.connect_timeout_secs': 1 },
+    });
     root = server.root();
-    await root.ok(`CREATE STORAGE away TYPE ${store.type} BUCKET '${store.bucket}' ` +
-      `CREDENTIALS ${quote(store.credentials)} CONFIG ${quote({ ...store.config, endpoint: proxy.endpoint })}`);
-    await root.all("CREATE NAMESPACE f; CREATE TABLE f.docs (id BIGINT PRIMARY KEY, scan FILE) " +
-      "WITH (TYPE = 'USER', STORAGE_ID = 'away')");
+    await root.ok(
+      `CREATE STORAGE away TYPE ${store.type} BUCKET '${store.bucket}' ` +
+        `CREDENTIALS ${quote(store.credentials)} CONFIG ${quote({ ...store.config, endpoint: proxy.endpoint })}`,
+    );
+    await root.all(
+      'CREATE NAMESPACE f; CREATE TABLE f.docs (id BIGINT PRIMARY KEY, scan FILE) ' +
+        "WITH (TYPE = 'USER', STORAGE_ID = 'away')",
+    );
   });
   after(async () => {
     await server.stop();

@@ -19,8 +19,12 @@ class Model {
   readonly rows = new Map<number, Row>();
   private readonly seen = new Map<string, Reference>();
   private last = 0;
-  constructor(private readonly root: Client, private readonly random: Random, readonly name: string,
-    private readonly dir: string) {}
+  constructor(
+    private readonly root: Client,
+    private readonly random: Random,
+    readonly name: string,
+    private readonly dir: string,
+  ) {}
 
   /** Runs one random statement and applies its effect to the model's rows. */
   async step(): Promise<void> {
@@ -64,8 +68,11 @@ class Model {
         ids.filter((other) => other % 5 === id % 5).forEach((other) => rows.delete(other));
       },
       async () => {
-        await send(`INSERT INTO ${name} VALUES (${id}, FILE('x'), NULL, 5)
-          ON CONFLICT (id) DO UPDATE SET ${column} = EXCLUDED.a`, { x: content });
+        await send(
+          `INSERT INTO ${name} VALUES (${id}, FILE('x'), NULL, 5)
+          ON CONFLICT (id) DO UPDATE SET ${column} = EXCLUDED.a`,
+          { x: content },
+        );
         row[column] = content;
       },
       () => root.all(`BEGIN; UPDATE ${name} SET a = NULL WHERE id = ${id}; DELETE FROM ${name} WHERE TRUE; ROLLBACK`),
@@ -98,7 +105,7 @@ class Model {
     const named = new Set<string>();
     const got = new Map<number, Row>();
     for (const [id, ...cells] of await this.root.rows(`SELECT id, a, b FROM ${this.name}`)) {
-      const refs = cells.map((cell) => cell === null ? null : JSON.parse(cell as string) as Reference);
+      const refs = cells.map((cell) => (cell === null ? null : (JSON.parse(cell as string) as Reference)));
       refs.forEach((ref) => ref && this.seen.set(ref.id, ref) && named.add(ref.id));
       const [a, b] = await Promise.all(refs.map((ref) => ref && this.text(ref)));
       got.set(Number(id), { a: a!, b: b! });
@@ -124,7 +131,10 @@ test('rows and their files match a model over many simulated hours', { skip }, a
   const root = server.root();
   await root.ok('CREATE NAMESPACE f');
   const models: Model[] = [];
-  for (const [name, type, dir] of [['f.own', 'USER', 'user/root/f/own'], ['f.all', 'SHARED', 'shared/f/all']]) {
+  for (const [name, type, dir] of [
+    ['f.own', 'USER', 'user/root/f/own'],
+    ['f.all', 'SHARED', 'shared/f/all'],
+  ]) {
     await root.ok(`CREATE TABLE ${name} (id BIGINT PRIMARY KEY, a FILE, b FILE, n INT)
       WITH (TYPE = '${type}', DELETED_RETENTION_HOURS = 1)`);
     models.push(new Model(root, random, name!, dir!));

@@ -41,7 +41,8 @@ describe('files in tables with policies', () => {
 
   for (const [i, tier] of ['hot', 'archived'].entries()) {
     test(`a file is accessible only while the user can see its ${tier} row`, async () => {
-      const id = 10 * i + 1, ref = await post(ann, id, 1, tier);
+      const id = 10 * i + 1,
+        ref = await post(ann, id, 1, tier);
       if (tier === 'archived') {
         await flush(root, 'f.posts');
         await server.restart();
@@ -50,12 +51,16 @@ describe('files in tables with policies', () => {
       assert.deepEqual([await get(bob, ref), await get(eve, ref), await follow(link)], [tier, 404, 200]);
 
       // Eve knows the reference, but gets the same error as for a file that does not exist.
-      const stolen = JSON.stringify(ref), insert = `INSERT INTO f.posts (id, room, photo) VALUES (${id + 1}, 2, $1)`;
-      assert.deepEqual(await eve.fail(insert, undefined, /file that is not stored/, [stolen]),
-        await eve.fail(insert, undefined, /file that is not stored/, [JSON.stringify({ ...ref, id: '1' })]));
+      const stolen = JSON.stringify(ref),
+        insert = `INSERT INTO f.posts (id, room, photo) VALUES (${id + 1}, 2, $1)`;
+      assert.deepEqual(
+        await eve.fail(insert, undefined, /file that is not stored/, [stolen]),
+        await eve.fail(insert, undefined, /file that is not stored/, [JSON.stringify({ ...ref, id: '1' })]),
+      );
       await eve.ok(insert, [null]);
-      await eve.fail(`UPDATE f.posts SET photo = $1 WHERE id = ${id + 1}`, undefined,
-        /file that is not stored/, [stolen]);
+      await eve.fail(`UPDATE f.posts SET photo = $1 WHERE id = ${id + 1}`, undefined, /file that is not stored/, [
+        stolen,
+      ]);
       await eve.ok('INSERT INTO f.own (id) VALUES ($1)', [id]);
       assert.equal(await follow(await eve.value('SELECT FILE_URL($1::FILE, 600)', [stolen])), 404);
 
@@ -71,8 +76,9 @@ describe('files in tables with policies', () => {
 
   test("a policy checks a file's stored metadata, not the metadata in the reference", async () => {
     const ref = await post(bob, 30, 1, 'more than ten bytes');
-    await bob.fail('INSERT INTO f.posts (id, room, photo) VALUES (31, 3, $1)', 'PERMISSION_DENIED', /violates/,
-      [JSON.stringify({ ...ref, size: 1 })]);
+    await bob.fail('INSERT INTO f.posts (id, room, photo) VALUES (31, 3, $1)', 'PERMISSION_DENIED', /violates/, [
+      JSON.stringify({ ...ref, size: 1 }),
+    ]);
   });
 
   test('identical content is stored separately, and files of a rejected row do not count', async () => {
@@ -82,8 +88,13 @@ describe('files in tables with policies', () => {
     await post(eve, 41, 2, 'same');
     assert.equal(stored(), countBefore + 2);
     for (let i = 0; i < 3; i++) {
-      await uploadFails('PERMISSION_DENIED', /violates/, eve,
-        "INSERT INTO f.posts (id, room, photo) VALUES (42, 1, FILE('p'))", { p: 'x'.repeat(900) });
+      await uploadFails(
+        'PERMISSION_DENIED',
+        /violates/,
+        eve,
+        "INSERT INTO f.posts (id, room, photo) VALUES (42, 1, FILE('p'))",
+        { p: 'x'.repeat(900) },
+      );
     }
   });
 

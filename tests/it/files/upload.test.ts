@@ -25,11 +25,12 @@ after(async () => {
   await server.stop();
 });
 
-const open = (url = server.url): Promise<Socket> => new Promise((done, fail) => {
-  const socket = connect(Number(new URL(url).port), '127.0.0.1', () => done(socket)).once('error', fail);
-});
+const open = (url = server.url): Promise<Socket> =>
+  new Promise((done, fail) => {
+    const socket = connect(Number(new URL(url).port), '127.0.0.1', () => done(socket)).once('error', fail);
+  });
 const write = (socket: Socket, bytes: string | Buffer): Promise<void> =>
-  new Promise((done, fail) => socket.write(bytes, (error) => error ? fail(error) : done()));
+  new Promise((done, fail) => socket.write(bytes, (error) => (error ? fail(error) : done())));
 
 /** Returns the status and body of the next response as soon as it is complete. */
 const readReply = (socket: Socket): Promise<{ status: number; json: { error?: { code: string; message: string } } }> =>
@@ -48,7 +49,8 @@ const readReply = (socket: Socket): Promise<{ status: number; json: { error?: { 
 const head = (framing: string, token = alice.token) =>
   `POST /v1/api/sql HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer ${token}\r\n` +
   `Content-Type: multipart/form-data; boundary=XX\r\n${framing}\r\n\r\n`;
-const start = (id: number) => '--XX\r\nContent-Disposition: form-data; name="sql"\r\n\r\n' +
+const start = (id: number) =>
+  '--XX\r\nContent-Disposition: form-data; name="sql"\r\n\r\n' +
   `INSERT INTO f.docs VALUES (${id}, FILE('a'))\r\n` +
   '--XX\r\nContent-Disposition: form-data; name="file:a"; filename="big.bin"\r\n\r\n';
 const end = '\r\n--XX--\r\n';
@@ -90,7 +92,7 @@ describe('uploads', { concurrency: false }, () => {
     const reply = readReply(socket);
     await write(socket, head('Transfer-Encoding: chunked\r\nExpect: 100-continue'));
     const body = start(2) + 'x'.repeat(100_000) + end;
-    for (let at = 0, n = 1; at < body.length; at += n, n = n * 3 % 7001 + 1) {
+    for (let at = 0, n = 1; at < body.length; at += n, n = ((n * 3) % 7001) + 1) {
       const bytes = body.slice(at, at + n);
       await write(socket, `${bytes.length.toString(16)};note=1\r\n${bytes}\r\n`);
     }
@@ -101,8 +103,11 @@ describe('uploads', { concurrency: false }, () => {
     socket.removeAllListeners('data');
     const next = readReply(socket);
     const sql = '{"sql":"SELECT 1"}';
-    await write(socket, `POST /v1/api/sql HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer ${alice.token}\r\n` +
-      `Content-Type: application/json\r\nContent-Length: ${sql.length}\r\n\r\n${sql}`);
+    await write(
+      socket,
+      `POST /v1/api/sql HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer ${alice.token}\r\n` +
+        `Content-Type: application/json\r\nContent-Length: ${sql.length}\r\n\r\n${sql}`,
+    );
     assert.equal((await next).status, 200);
     socket.destroy();
   });

@@ -74,8 +74,11 @@ describe('history', { concurrency: false }, () => {
       CREATE TABLE h.items (id INT PRIMARY KEY, list INT REFERENCES h.lists ON DELETE CASCADE, text TEXT)
         WITH (TYPE = 'USER', HISTORY = '1 day');
       CREATE TABLE h.bare (id INT PRIMARY KEY, n INT) WITH (TYPE = 'USER', HISTORY = '1 day')`);
-    const past = new Snapshots(['SELECT id, text, _seq FROM h.items ORDER BY id', 'SELECT n FROM h.bare WHERE id = 7',
-      'SELECT count(*), sum(n), max(b._seq), count(text) FROM h.bare b LEFT JOIN h.items i ON i.id = b.id']);
+    const past = new Snapshots([
+      'SELECT id, text, _seq FROM h.items ORDER BY id',
+      'SELECT n FROM h.bare WHERE id = 7',
+      'SELECT count(*), sum(n), max(b._seq), count(text) FROM h.bare b LEFT JOIN h.items i ON i.id = b.id',
+    ]);
     const assertChange = async (reply: object, counts: number[]) => {
       assert.deepEqual(await lastCounts(ann), counts, JSON.stringify(reply));
       assert.equal(changeOf(reply), await ann.value(`SELECT change_id::TEXT ${LAST}`));
@@ -91,8 +94,11 @@ describe('history', { concurrency: false }, () => {
     await assertWrites("INSERT INTO h.items VALUES (1, 1, 'a'), (2, 1, 'b'), (3, 2, 'c')", [3, 0, 0]);
     await assertNoChange("INSERT INTO h.items VALUES (4, 1, 'd'), (1, 1, 'taken')");
     await assertNoChange("BEGIN; INSERT INTO h.items VALUES (4, 1, 'd'); DELETE FROM h.items WHERE id = 4; COMMIT");
-    await assertWrites(`INSERT INTO h.items VALUES (1, 1, 'A'), (4, 2, 'd')
-      ON CONFLICT (id) DO UPDATE SET text = excluded.text`, [1, 1, 0]);
+    await assertWrites(
+      `INSERT INTO h.items VALUES (1, 1, 'A'), (4, 2, 'd')
+      ON CONFLICT (id) DO UPDATE SET text = excluded.text`,
+      [1, 1, 0],
+    );
     const twice = (id: number) => `UPDATE h.items SET text = text || '!' WHERE id = 2;
       INSERT INTO h.items VALUES (${id}, 1, 'new'); UPDATE h.items SET text = '?' || text WHERE id IN (2, ${id})`;
     await assertWrites(`BEGIN; ${twice(5)}; COMMIT`, [1, 1, 0]);
@@ -110,8 +116,11 @@ describe('history', { concurrency: false }, () => {
     // without HISTORY, deleting an archived row needs only its key
     await assertWrites('DELETE FROM h.bare WHERE id = 7', [0, 0, 1]);
     await assertWrites('DELETE FROM h.bare WHERE id > 100', [0, 0, 5900]);
-    const copied = await fetch(`${server.url}/v1/api/copy?sql=COPY+h.bare+FROM+STDIN+(FORMAT+csv,+ON_ERROR+ignore)`,
-      { method: 'POST', headers: { authorization: `Bearer ${ann.token}` }, body: '1,1\n8,8\n7,70\n' });
+    const copied = await fetch(`${server.url}/v1/api/copy?sql=COPY+h.bare+FROM+STDIN+(FORMAT+csv,+ON_ERROR+ignore)`, {
+      method: 'POST',
+      headers: { authorization: `Bearer ${ann.token}` },
+      body: '1,1\n8,8\n7,70\n',
+    });
     assert.equal(copied.status, 200, await copied.text());
     assert.deepEqual(await lastCounts(ann), [2, 0, 0]);
     await past.note(ann);
@@ -123,19 +132,21 @@ describe('history', { concurrency: false }, () => {
     await server.start();
     await past.compare(ann);
     assert.equal(await countChanges(bob), 1);
-    const asAnn = await root.rows("EXECUTE AS USER 'ann' (SELECT n FROM h.bare WHERE id = 7 AS OF $1)",
-      [await lastChangeTime(bob)]);
+    const asAnn = await root.rows("EXECUTE AS USER 'ann' (SELECT n FROM h.bare WHERE id = 7 AS OF $1)", [
+      await lastChangeTime(bob),
+    ]);
     assert.deepEqual(asAnn, []);
   });
 
   test('a change records its reason and keeps its id when the request is retried', async () => {
     const body = { sql: 'INSERT INTO h.bare VALUES (20000, 1)', reason: 'to count' };
-    const send = async () => await (await ann.post('/v1/api/sql', body, { 'idempotency-key': 'k' })).json() as object;
+    const send = async () => (await (await ann.post('/v1/api/sql', body, { 'idempotency-key': 'k' })).json()) as object;
     const id = changeOf(await send());
     assert.equal(changeOf(await send()), id);
     assert.deepEqual(
       await ann.rows(`SELECT change_id::TEXT, actor, token_id, reason, tables, is_undo, undone_by ${LAST}`),
-      [[id, 'ann', null, 'to count', 'h.bare', false, null]]);
+      [[id, 'ann', null, 'to count', 'h.bare', false, null]],
+    );
     assert.match((await post(ann, { ...body, reason: 'x'.repeat(501) })).error!.message, /longer than 500 bytes/);
     await runJob(root, 'EXPORT USER DATA', ann);
     const url = String((await ann.objects('SHOW EXPORT'))[0]!.download_url);
@@ -152,10 +163,13 @@ describe('history', { concurrency: false }, () => {
         USING (text <> 'draft' AND EXISTS (SELECT FROM h.members WHERE who = CURRENT_USER));
       CREATE POLICY own ON h.posts USING (author = CURRENT_USER);
       INSERT INTO h.members VALUES ('bob')`);
-    await uploadOk(ann, "INSERT INTO h.posts VALUES (1, 'ann', 'draft', FILE('x')), (2, 'ann', 'hello', FILE('y'))",
-      { x: 'secret', y: 'open' });
-    const [secret, open] = await Promise.all([1, 2].map((id) =>
-      reference(ann, `SELECT file FROM h.posts WHERE id = ${id}`)));
+    await uploadOk(ann, "INSERT INTO h.posts VALUES (1, 'ann', 'draft', FILE('x')), (2, 'ann', 'hello', FILE('y'))", {
+      x: 'secret',
+      y: 'open',
+    });
+    const [secret, open] = await Promise.all(
+      [1, 2].map((id) => reference(ann, `SELECT file FROM h.posts WHERE id = ${id}`)),
+    );
     const first = await lastChangeTime(ann);
     await ann.all(`BEGIN; UPDATE h.posts SET text = 'out', file = NULL WHERE TRUE;
       UPDATE h.bare SET n = 2 WHERE id = 1; COMMIT`);
@@ -183,8 +197,12 @@ describe('history', { concurrency: false }, () => {
     await post(ann, { sql: 'DELETE FROM h.posts WHERE id = 2', reason: 'regret' });
     await past.note(root);
     await root.ok("DROP USER 'ann' IMMEDIATELY");
-    await eventually(async () => assert.equal(
-      await root.value("SELECT count(*)::INT FROM system.changes WHERE actor = 'ann' OR reason IS NOT NULL"), 0));
+    await eventually(async () =>
+      assert.equal(
+        await root.value("SELECT count(*)::INT FROM system.changes WHERE actor = 'ann' OR reason IS NOT NULL"),
+        0,
+      ),
+    );
     assert.deepEqual(await root.rows('SELECT id FROM h.posts ORDER BY id AS OF $1', [first]), [[5]]);
     await past.compare(root);
   });
@@ -197,9 +215,12 @@ describe('history', { concurrency: false }, () => {
     await root.all(`UPDATE h.t SET a = 2, b = '7' WHERE TRUE; ALTER TABLE h.t ADD COLUMN c INT NOT NULL DEFAULT 9;
       ALTER TABLE h.t ALTER COLUMN a TYPE BIGINT; ALTER TABLE h.t SET (HISTORY = '2 days')`);
     assert.deepEqual(await root.rows('SELECT a::TEXT, b, c FROM h.t AS OF $1', [first]), [['1', null, 9]]);
-    for (const sql of ['ALTER COLUMN b SET NOT NULL', "ALTER COLUMN b TYPE INT USING length(b || 'x')",
+    for (const sql of [
+      'ALTER COLUMN b SET NOT NULL',
+      "ALTER COLUMN b TYPE INT USING length(b || 'x')",
       'ADD COLUMN d UUID DEFAULT gen_random_uuid()',
-      "SET (HISTORY = 'off'); ALTER TABLE h.t SET (HISTORY = '1 day')"]) {
+      "SET (HISTORY = 'off'); ALTER TABLE h.t SET (HISTORY = '1 day')",
+    ]) {
       await root.ok('UPDATE h.t SET a = a + 1 WHERE TRUE');
       const [timestamp, changes] = [await lastChangeTime(root), await countChanges(root)];
       await root.rows('SELECT * FROM h.t AS OF $1', [timestamp]);
@@ -233,10 +254,17 @@ describe('history', { concurrency: false }, () => {
     const timestamp = String(await lastChangeTime(bob));
     await wire.exec('BEGIN; UPDATE h.bare SET n = 5 WHERE id = 7');
     for (const oids of [[], [0, 1184]]) {
-      const lines = await wire.exec(parse('SELECT n FROM h.bare WHERE id = $1 AS OF $2', '', oids),
+      const lines = await wire.exec(
+        parse('SELECT n FROM h.bare WHERE id = $1 AS OF $2', '', oids),
         describeMessage('S'),
-        bind(['7', timestamp]), execute(), sync);
-      assert.deepEqual(lines.filter((line) => /^[DE]/.test(line)), ['D -1']);
+        bind(['7', timestamp]),
+        execute(),
+        sync,
+      );
+      assert.deepEqual(
+        lines.filter((line) => /^[DE]/.test(line)),
+        ['D -1'],
+      );
     }
     assert.ok((await wire.exec("SELECT n FROM h.bare AS OF '1 year ago';")).includes('E 72000'));
     wire.close();
@@ -247,8 +275,11 @@ describe('history', { concurrency: false }, () => {
       INSERT INTO h.u VALUES (1, 1), (2, 1)`);
     const first = await lastChangeTime(root);
     await root.all('UPDATE h.u SET n = id WHERE TRUE; CREATE UNIQUE INDEX ON h.u (n)');
-    for (const [sql, n] of [['a WHERE EXISTS (SELECT FROM h.u b WHERE b.n = a.id)', 1], ['WHERE n = 1', 2],
-      ['a LEFT JOIN h.u b ON b.n = a.id', 3]]) {
+    for (const [sql, n] of [
+      ['a WHERE EXISTS (SELECT FROM h.u b WHERE b.n = a.id)', 1],
+      ['WHERE n = 1', 2],
+      ['a LEFT JOIN h.u b ON b.n = a.id', 3],
+    ]) {
       assert.equal(await root.value(`SELECT count(*)::INT FROM h.u ${sql} AS OF $1`, [first]), n, String(sql));
     }
   });
@@ -257,8 +288,10 @@ describe('history', { concurrency: false }, () => {
     await root.all(`CREATE TABLE h.s (id INT PRIMARY KEY, text TEXT, v EMBEDDING(2)) WITH (HISTORY = '1 day');
       CREATE INDEX ON h.s USING text (text); CREATE INDEX ON h.s USING hnsw (v vector_l2_ops);
       INSERT INTO h.s VALUES (1, 'red apples', '[0,1]'), (2, 'green pears', '[5,5]')`);
-    const past = new Snapshots(["SELECT id FROM h.s WHERE text @@ 'apples'",
-      "SELECT id FROM h.s ORDER BY v <-> '[0,0]' LIMIT 1"]);
+    const past = new Snapshots([
+      "SELECT id FROM h.s WHERE text @@ 'apples'",
+      "SELECT id FROM h.s ORDER BY v <-> '[0,0]' LIMIT 1",
+    ]);
     await past.note(root);
     await root.ok("UPDATE h.s SET text = 'plums', v = '[9,9]' WHERE id = 1");
     await past.note(root);
@@ -335,8 +368,10 @@ test("an agent's changes are kept in every table, for a week", async () => {
   const agent = await Agent.create(root);
   await root.ok('INSERT INTO h.short VALUES (1)');
   const first = await lastChangeTime(root);
-  const { change_id } =
-    await agent.write(['DELETE FROM h.plain WHERE id = 1', 'INSERT INTO h.short VALUES (2)'], 'why');
+  const { change_id } = await agent.write(
+    ['DELETE FROM h.plain WHERE id = 1', 'INSERT INTO h.short VALUES (2)'],
+    'why',
+  );
   await root.all('INSERT INTO h.short VALUES (3); INSERT INTO h.plain VALUES (3)');
   // Advances the clock and waits for the history sweep. The removal of an unreferenced file shows that the sweep has
   // finished, because files are swept after history.
@@ -351,7 +386,8 @@ test("an agent's changes are kept in every table, for a week", async () => {
   await sweepAt(6 * 24);
   assert.deepEqual(
     await root.rows('SELECT change_id::TEXT, token_id, token_name, reason, tables FROM system.changes'),
-    [[change_id, agent.id, 'assistant', 'why', 'h.plain, h.short']]);
+    [[change_id, agent.id, 'assistant', 'why', 'h.plain, h.short']],
+  );
   assert.equal((await root.rows('SHOW CHANGE $1', [change_id])).length, 2);
   await sweepAt(8 * 24);
   await root.ok("ALTER TABLE h.short SET (HISTORY = '30 days')"); // a longer retention does not recover expired history
@@ -366,8 +402,11 @@ test('every node of a cluster returns the same history, across leader changes', 
   const other = nodes.find((node) => node !== leader)!;
   await leader.root().all("CREATE NAMESPACE h; CREATE TABLE h.t (id INT PRIMARY KEY, n INT) WITH (HISTORY = '1 day')");
   const past = new Snapshots(['SELECT id, n FROM h.t ORDER BY id']);
-  for (const sql of ['INSERT INTO h.t VALUES (1, 0), (2, 0)', 'UPDATE h.t SET n = 1 WHERE TRUE',
-    'DELETE FROM h.t WHERE id = 1']) {
+  for (const sql of [
+    'INSERT INTO h.t VALUES (1, 0), (2, 0)',
+    'UPDATE h.t SET n = 1 WHERE TRUE',
+    'DELETE FROM h.t WHERE id = 1',
+  ]) {
     const reply = await post(other.root(), { sql });
     assert.equal(changeOf(reply), await other.root().value(`SELECT change_id::TEXT ${LAST}`));
     await past.note(other.root());

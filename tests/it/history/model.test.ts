@@ -24,7 +24,7 @@ const JOB_MS = 240_000; // a long timeout, because background jobs get only the 
 const TOKENS = ['first', 'second'];
 
 const counts: Record<string, number> = {};
-const count = (key: string) => counts[key] = (counts[key] ?? 0) + 1;
+const count = (key: string) => (counts[key] = (counts[key] ?? 0) + 1);
 let nodes: Server[];
 let histories = 0;
 let hasFailed = false;
@@ -33,10 +33,18 @@ let hasFailed = false;
 let sockets = new http.Agent({ keepAlive: true });
 function post<T>(url: string, bearer: string, body: object, more: Record<string, string> = {}): Promise<T> {
   const headers = { 'content-type': 'application/json', authorization: `Bearer ${bearer}`, ...more };
-  return new Promise((done, fail) => http.request(url, { method: 'POST', agent: sockets, headers }, (reply) => {
-    let text = '';
-    reply.setEncoding('utf8').on('data', (part: string) => text += part).on('end', () => done(JSON.parse(text)));
-  }).on('error', fail).end(JSON.stringify(body)));
+  return new Promise((done, fail) =>
+    http
+      .request(url, { method: 'POST', agent: sockets, headers }, (reply) => {
+        let text = '';
+        reply
+          .setEncoding('utf8')
+          .on('data', (part: string) => (text += part))
+          .on('end', () => done(JSON.parse(text)));
+      })
+      .on('error', fail)
+      .end(JSON.stringify(body)),
+  );
 }
 
 interface RequestResult {
@@ -57,7 +65,11 @@ class User {
   private readonly log: string[] = [];
   private h = 0;
   private stepsLeft = 0;
-  constructor(readonly client: Client, private readonly agents: Map<string, Agent>, private readonly random: Random) {}
+  constructor(
+    readonly client: Client,
+    private readonly agents: Map<string, Agent>,
+    private readonly random: Random,
+  ) {}
 
   async run(steps: number): Promise<void> {
     try {
@@ -98,14 +110,20 @@ class User {
   }
 
   private note(actor: string, request: unknown, result: RequestResult): RequestResult {
-    this.log.push(`${actor}: ${JSON.stringify(request)}\n    ${result.error ?? JSON.stringify(result.results.flatMap(
-      (r) => r.rows ? [r.rows] : []))} ${result.id ?? ''}`);
+    this.log.push(
+      `${actor}: ${JSON.stringify(request)}\n    ${
+        result.error ?? JSON.stringify(result.results.flatMap((r) => (r.rows ? [r.rows] : [])))
+      } ${result.id ?? ''}`,
+    );
     return result;
   }
 
   private async sql(sql: string): Promise<RequestResult> {
     const { error, change_id, results } = await post<Reply & { change_id?: string }>(
-      `${this.random.pick(nodes).url}/v1/api/sql`, this.client.token, { sql });
+      `${this.random.pick(nodes).url}/v1/api/sql`,
+      this.client.token,
+      { sql },
+    );
     return this.note('person', sql, { error: error?.message, id: change_id, results });
   }
 
@@ -117,17 +135,29 @@ class User {
 
   private async agent(token: string, texts: string[]): Promise<RequestResult> {
     const [name, args] = ['write', { statements: texts.map((sql) => ({ sql })), reason: 'a test' }];
-    const _meta =
-      { 'io.modelcontextprotocol/protocolVersion': REVISION, 'io.modelcontextprotocol/clientCapabilities': {} };
+    const _meta = {
+      'io.modelcontextprotocol/protocolVersion': REVISION,
+      'io.modelcontextprotocol/clientCapabilities': {},
+    };
     const reply = await post<{
       result?: { isError?: boolean; content: [{ text: string }]; structuredContent: Structured };
-    }>(`${this.random.pick(nodes).url}/mcp`, this.agents.get(token)!.secret,
+    }>(
+      `${this.random.pick(nodes).url}/mcp`,
+      this.agents.get(token)!.secret,
       { jsonrpc: '2.0', id: 1, method: 'tools/call', params: { name, arguments: args, _meta } },
-      { 'mcp-protocol-version': REVISION, 'mcp-method': 'tools/call', 'mcp-name': name });
+      { 'mcp-protocol-version': REVISION, 'mcp-method': 'tools/call', 'mcp-name': name },
+    );
     assert.ok(reply.result, JSON.stringify(reply));
-    const { isError, content, structuredContent: { change_id, returning } } = reply.result;
-    return this.note(token, texts,
-      { error: isError ? content[0].text : undefined, id: change_id ?? undefined, results: returning ?? [] });
+    const {
+      isError,
+      content,
+      structuredContent: { change_id, returning },
+    } = reply.result;
+    return this.note(token, texts, {
+      error: isError ? content[0].text : undefined,
+      id: change_id ?? undefined,
+      results: returning ?? [],
+    });
   }
 
   private async write(by: string): Promise<void> {
@@ -142,7 +172,8 @@ class User {
       }
     }
     let result: RequestResult;
-    do { // The server does not retry a transaction with savepoints if its rows are archived concurrently.
+    do {
+      // The server does not retry a transaction with savepoints if its rows are archived concurrently.
       if (by !== '') {
         result = await this.agent(by, texts);
       } else {
@@ -157,8 +188,13 @@ class User {
 
   private async followUndo(changes: Model['changes'], by: string, result: RequestResult): Promise<void> {
     assert.equal(result.error, undefined);
-    const outcomes = (result.results[0].rows as Outcome[]).map(([table, key, ...rest]): Outcome =>
-      [table, typeof key === 'string' || key === null ? key : JSON.stringify(key), ...rest]);
+    const outcomes = (result.results[0].rows as Outcome[]).map(
+      ([table, key, ...rest]): Outcome => [
+        table,
+        typeof key === 'string' || key === null ? key : JSON.stringify(key),
+        ...rest,
+      ],
+    );
     outcomes.forEach(([, , outcome, detail]) => count(`${outcome}${detail ? `: ${detail.slice(0, 24)}` : ''}`));
     for (const h of this.model.undo(changes, by, outcomes, result.id).slice(0, 3)) {
       await this.compare(h);
@@ -168,22 +204,34 @@ class User {
   private async undoOne(): Promise<void> {
     const { id, by } = this.recent(this.model.changes, 4);
     const requester = this.random.chance(0.4) ? by : '';
-    await this.followUndo(this.model.changes.filter((c) => c.id === id), requester,
-      await (requester === '' ? this.sql(`UNDO ${id}`) : this.agent(requester, [`UNDO ${id}`])));
+    await this.followUndo(
+      this.model.changes.filter((c) => c.id === id),
+      requester,
+      await (requester === '' ? this.sql(`UNDO ${id}`) : this.agent(requester, [`UNDO ${id}`])),
+    );
   }
 
   private async undoAll(): Promise<void> {
     const token = this.random.pick(['first', 'first', 'second']);
     const since = this.snapshots[Math.max(0, this.snapshots.length - 1 - this.random.int(8))];
     const name = this.random.chance(0.5) ? token : this.agents.get(token)!.id;
-    await this.followUndo(this.model.byToken(token, since.changes), '',
-      await this.sql(`UNDO ALL BY TOKEN '${name}' SINCE TIMESTAMP '${since.at}'`));
+    await this.followUndo(
+      this.model.byToken(token, since.changes),
+      '',
+      await this.sql(`UNDO ALL BY TOKEN '${name}' SINCE TIMESTAMP '${since.at}'`),
+    );
   }
 
-  private async assertRows(h: number, state: State, of: readonly (typeof tables)[number][], ending: string,
-    ...more: string[]): Promise<unknown[][][]> {
+  private async assertRows(
+    h: number,
+    state: State,
+    of: readonly (typeof tables)[number][],
+    ending: string,
+    ...more: string[]
+  ): Promise<unknown[][][]> {
     const results = await this.rows(
-      [...of.map((t) => `SELECT id, v, n FROM m.${t} WHERE h = ${h}${ending}`), ...more].join('; '));
+      [...of.map((t) => `SELECT id, v, n FROM m.${t} WHERE h = ${h}${ending}`), ...more].join('; '),
+    );
     of.forEach((t, i) => assert.deepEqual(results[i].map((r) => JSON.stringify(r)).sort(), cellsOf(state, t), t));
     return results.slice(of.length);
   }
@@ -197,15 +245,24 @@ class User {
 
   private async checkAsOf(): Promise<void> {
     const { at, h, state } = this.recent(this.snapshots, 6);
-    await this.assertRows(h, state, tables.filter((t) => t !== 'plain'), ` AS OF TIMESTAMP '${at}'`);
+    await this.assertRows(
+      h,
+      state,
+      tables.filter((t) => t !== 'plain'),
+      ` AS OF TIMESTAMP '${at}'`,
+    );
     count('AS OF');
   }
 
   async compareChanges(): Promise<void> {
     const own = this.model.changes.filter((c) => !c.shared).slice(-200);
     const shared = new Set(this.model.changes.filter((c) => c.shared).map((c) => c.id));
-    const listed = new Map((await this.client.rows(`SELECT change_id, token_name, undone_by FROM system.changes
-      WHERE change_id >= ${own[0].id}`)).map(([id, ...rest]) => [id, rest]));
+    const listed = new Map(
+      (
+        await this.client.rows(`SELECT change_id, token_name, undone_by FROM system.changes
+      WHERE change_id >= ${own[0].id}`)
+      ).map(([id, ...rest]) => [id, rest]),
+    );
     for (const c of own.filter(({ id }) => !shared.has(id))) {
       assert.deepEqual(listed.get(c.id), [c.by || null, undoneBy(c)?.id ?? null], `change ${c.id}`);
     }
@@ -237,15 +294,24 @@ test(`${HISTORIES} random histories match the model`, async () => {
   const root = nodes[0].root();
   const names = tables.map((t) => `m.${t}`);
   await root.all(schema);
-  const users = await Promise.all(Array.from({ length: USERS }, async (_, i) => {
-    const own = new Random(random.int(2 ** 31));
-    const client = await nodes[0].createUser(`u${i}`);
-    const agents = await Promise.all(TOKENS.map(async (name) =>
-      [name, await Agent.create(client, name, "SCOPE = 'read, write:shared', MAX_WRITES = NULL")] as const));
-    return new User(client, new Map(agents), own);
-  }));
-  const copies = users.slice(0, 4).flatMap(({ client }) => tables.map((t) =>
-    new Copy(client, t, `SELECT * FROM m.${t}`, t === 'tags' ? '_seq' : 'pk', {}, { keep: false })));
+  const users = await Promise.all(
+    Array.from({ length: USERS }, async (_, i) => {
+      const own = new Random(random.int(2 ** 31));
+      const client = await nodes[0].createUser(`u${i}`);
+      const agents = await Promise.all(
+        TOKENS.map(
+          async (name) =>
+            [name, await Agent.create(client, name, "SCOPE = 'read, write:shared', MAX_WRITES = NULL")] as const,
+        ),
+      );
+      return new User(client, new Map(agents), own);
+    }),
+  );
+  const copies = users
+    .slice(0, 4)
+    .flatMap(({ client }) =>
+      tables.map((t) => new Copy(client, t, `SELECT * FROM m.${t}`, t === 'tags' ? '_seq' : 'pk', {}, { keep: false })),
+    );
   const assertCopies = async (these: Copy[]) => {
     for (const copy of these) {
       const rows = canonical(await copy.client.objects(copy.sql));
@@ -258,7 +324,7 @@ test(`${HISTORIES} random histories match the model`, async () => {
   for (let round = 0; round < ROUNDS; round++) {
     const present = copies.filter(() => round === 0 || random.chance(0.6));
     await Promise.all(present.map((copy) => copy.connect()));
-    const steps = Math.ceil(HISTORIES * STEPS / USERS / ROUNDS / 2) | 1;
+    const steps = Math.ceil((HISTORIES * STEPS) / USERS / ROUNDS / 2) | 1;
     await Promise.all(users.map((user) => user.run(steps)));
     const archive = async () => {
       await flushAll(root, names, JOB_MS);
@@ -272,9 +338,10 @@ test(`${HISTORIES} random histories match the model`, async () => {
 
   // Concurrent users make the outcomes of UNDO vary between runs, so more steps may be needed until the rare ones
   // occur.
-  const missing = () => ['AS OF', 'restored: reverted only', 'removed', 'returned', 'skipped: duplicate',
-    'skipped: rows of']
-    .filter((outcome) => !Object.keys(counts).some((key) => key.startsWith(outcome)));
+  const missing = () =>
+    ['AS OF', 'restored: reverted only', 'removed', 'returned', 'skipped: duplicate', 'skipped: rows of'].filter(
+      (outcome) => !Object.keys(counts).some((key) => key.startsWith(outcome)),
+    );
   for (let extra = 0; extra < 30 && missing().length > 0; extra++) {
     await Promise.all(users.map((user) => user.run(2 * STEPS)));
   }

@@ -42,8 +42,10 @@ const agentOf = (client: Client, options?: string) => Agent.create(client, `agen
 const write = async (agent: Agent, ...statements: string[]) => (await agent.write(statements)).change_id!;
 /** Runs UNDO and returns one string per row, such as "1 restored" or "2 skipped: <reason>". */
 const undo = async (client: Client, target: string) =>
-  (await client.rows(`UNDO ${target}`)).map(([, key, outcome, detail]) =>
-  `${key === null ? '-' : Object.values(JSON.parse(key as string))} ${outcome}${detail ? `: ${detail}` : ''}`);
+  (await client.rows(`UNDO ${target}`)).map(
+    ([, key, outcome, detail]) =>
+      `${key === null ? '-' : Object.values(JSON.parse(key as string))} ${outcome}${detail ? `: ${detail}` : ''}`,
+  );
 const rows = async (client: Client, t: string, columns = 'id, v') =>
   (await client.rows(`SELECT ${columns} FROM ${t} ORDER BY ${columns}`)).map((r) => r.join(' ')).join(', ');
 
@@ -51,23 +53,34 @@ describe('undoing one change', () => {
   test('a change can be shown, undone with notifications to subscribers, and redone', async () => {
     const t = await table('id BIGINT PRIMARY KEY, v TEXT, j JSON');
     await ann.ok(`INSERT INTO ${t} VALUES (1, 'a', '{"k":[1]}'), (2, 'b', NULL)`);
-    const id = await change(ann, `UPDATE ${t} SET v = 'x' WHERE id = 1`, `DELETE FROM ${t} WHERE id = 2`,
-      `INSERT INTO ${t} (id, v) VALUES (3, 'c')`);
+    const id = await change(
+      ann,
+      `UPDATE ${t} SET v = 'x' WHERE id = 1`,
+      `DELETE FROM ${t} WHERE id = 2`,
+      `INSERT INTO ${t} (id, v) VALUES (3, 'c')`,
+    );
     assert.deepEqual(await ann.rows('SHOW CHANGE $1', [id]), [
       [t, '{"id":"1"}', 'update', '{"id":"1","v":"a","j":{"k":[1]}}', '{"id":"1","v":"x","j":{"k":[1]}}'],
       [t, '{"id":"2"}', 'delete', '{"id":"2","v":"b","j":null}', null],
-      [t, '{"id":"3"}', 'insert', null, '{"id":"3","v":"c","j":null}']]);
+      [t, '{"id":"3"}', 'insert', null, '{"id":"3","v":"c","j":null}'],
+    ]);
     const socket = await Socket.open(ann);
     socket.subscribe('s', `SELECT * FROM ${t}`, {});
     await socket.find((m) => m.type === 'initial_data_batch');
     const undone = await change(ann, `UNDO ${id}`);
     assert.equal(await rows(ann, t), '1 a, 2 b');
     await socket.find((m) => (m as Change).change_type === 'insert');
-    assert.deepEqual(socket.messages.flatMap((m) => (m as Change).change_type ?? []), ['delete', 'update', 'insert']);
+    assert.deepEqual(
+      socket.messages.flatMap((m) => (m as Change).change_type ?? []),
+      ['delete', 'update', 'insert'],
+    );
     await socket.close();
     const undoneBy = () => ann.value('SELECT undone_by FROM system.changes WHERE change_id = $1', [id]);
     assert.equal(await undoneBy(), undone);
-    assert.deepEqual(await undo(ann, id), [1, 2, 3].map((n) => `${n} skipped: the row already has its earlier values`));
+    assert.deepEqual(
+      await undo(ann, id),
+      [1, 2, 3].map((n) => `${n} skipped: the row already has its earlier values`),
+    );
     assert.deepEqual(await undo(ann, undone), ['3 returned', '1 restored', '2 removed']);
     assert.deepEqual([await rows(ann, t), await undoneBy()], ['1 x, 3 c', null]);
   });
@@ -76,16 +89,22 @@ describe('undoing one change', () => {
     const [t, agent] = [await table(undefined, "TYPE = 'USER'"), await agentOf(ann)];
     const id = await write(agent, `INSERT INTO ${t} VALUES (1, 'a'), (2, 'a'), (3, 'a')`);
     await ann.all(`UPDATE ${t} SET v = 'mine' WHERE id = 1; DELETE FROM ${t} WHERE id = 2`);
-    assert.deepEqual(await undo(ann, id),
-      ['1 skipped: the row has since been changed', '2 skipped: the row already has its earlier values', '3 removed']);
+    assert.deepEqual(await undo(ann, id), [
+      '1 skipped: the row has since been changed',
+      '2 skipped: the row already has its earlier values',
+      '3 removed',
+    ]);
     assert.equal(await rows(ann, t), '1 mine');
   });
 
   for (const key of ['PRIMARY KEY', '']) {
     test(`changes of archived rows are undone newest first: id INT ${key}`, async () => {
       const t = await table(`id INT ${key}, v TEXT`);
-      const ids = [await change(ann, `INSERT INTO ${t} VALUES (1, 'a')`, `UPDATE ${t} SET v = 'b' WHERE TRUE`),
-        await change(ann, `UPDATE ${t} SET v = 'c' WHERE TRUE`), await change(ann, `DELETE FROM ${t} WHERE TRUE`)];
+      const ids = [
+        await change(ann, `INSERT INTO ${t} VALUES (1, 'a')`, `UPDATE ${t} SET v = 'b' WHERE TRUE`),
+        await change(ann, `UPDATE ${t} SET v = 'c' WHERE TRUE`),
+        await change(ann, `DELETE FROM ${t} WHERE TRUE`),
+      ];
       for (const expected of ['1 c', '1 b', '']) {
         const id = ids.pop()!;
         await flush(root, t);
@@ -145,7 +164,10 @@ describe('undoing one change', () => {
     await root.all(`CREATE TOPIC u.edits; ALTER TOPIC u.edits ADD SOURCE ${t} ON UPDATE WITH (causes = 'undo')`);
     await undo(ann, id);
     const messages = await root.objects('CONSUME FROM u.edits FROM EARLIEST');
-    assert.deepEqual(messages.map((m) => JSON.parse(m.payload as string).v), ['a']);
+    assert.deepEqual(
+      messages.map((m) => JSON.parse(m.payload as string).v),
+      ['a'],
+    );
   });
 });
 
@@ -164,13 +186,20 @@ describe('constraints', () => {
   test('restores a cascaded delete, and never triggers a cascade', async () => {
     const lists = await table();
     const items = await table(`id INT PRIMARY KEY, v INT REFERENCES ${lists} ON DELETE CASCADE`);
-    const inserted = await change(ann, `INSERT INTO ${lists} VALUES (1, 'a'), (2, 'b')`,
-      `INSERT INTO ${items} VALUES (10, 1), (20, 2)`);
-    assert.deepEqual(await undo(ann, await change(ann, `DELETE FROM ${lists} WHERE id = 1`)),
-      ['1 returned', '10 returned']);
+    const inserted = await change(
+      ann,
+      `INSERT INTO ${lists} VALUES (1, 'a'), (2, 'b')`,
+      `INSERT INTO ${items} VALUES (10, 1), (20, 2)`,
+    );
+    assert.deepEqual(await undo(ann, await change(ann, `DELETE FROM ${lists} WHERE id = 1`)), [
+      '1 returned',
+      '10 returned',
+    ]);
     await ann.ok(`INSERT INTO ${items} VALUES (21, 2)`);
-    assert.match((await undo(ann, inserted)).join(),
-      /^1 removed,2 skipped: rows of u.t\d+ still reference this row .*,10 removed,20 removed$/);
+    assert.match(
+      (await undo(ann, inserted)).join(),
+      /^1 removed,2 skipped: rows of u.t\d+ still reference this row .*,10 removed,20 removed$/,
+    );
     const deleted = await change(ann, `DELETE FROM ${items} WHERE TRUE`);
     await ann.ok(`DELETE FROM ${lists} WHERE TRUE`);
     assert.match((await undo(ann, deleted)).join(), /^21 skipped: the referenced row of u.t\d+ no longer exists/);
@@ -180,14 +209,24 @@ describe('constraints', () => {
     const t = await table('id INT PRIMARY KEY, v TEXT, old TEXT');
     await ann.ok(`INSERT INTO ${t} VALUES (1, '1', 'x'), (2, 'two', 'x'), (3, NULL, 'x'), (4, '-4', 'x')`);
     const id = await change(ann, `UPDATE ${t} SET v = '7' WHERE TRUE`);
-    for (const alter of ['DROP COLUMN old', "ADD COLUMN new TEXT DEFAULT 'n'", 'ALTER COLUMN v TYPE INT USING v::INT',
-      'ALTER COLUMN v SET NOT NULL', 'ADD CHECK (v > 0)']) {
+    for (const alter of [
+      'DROP COLUMN old',
+      "ADD COLUMN new TEXT DEFAULT 'n'",
+      'ALTER COLUMN v TYPE INT USING v::INT',
+      'ALTER COLUMN v SET NOT NULL',
+      'ADD CHECK (v > 0)',
+    ]) {
       await root.ok(`ALTER TABLE ${t} ${alter}`);
     }
     const shown = await ann.sql(`SHOW CHANGE ${id}`);
-    assert.deepEqual(shown.results[0].rows!.slice(0, 2).map((r) => r[3]), ['{"id":1,"v":1,"new":"n"}', null]);
-    assert.match((await undo(ann, id)).join(),
-      /^1 restored,2 skipped: .*new type,3 skipped: NOT NULL.*,4 skipped: .*check constraint/);
+    assert.deepEqual(
+      shown.results[0].rows!.slice(0, 2).map((r) => r[3]),
+      ['{"id":1,"v":1,"new":"n"}', null],
+    );
+    assert.match(
+      (await undo(ann, id)).join(),
+      /^1 restored,2 skipped: .*new type,3 skipped: NOT NULL.*,4 skipped: .*check constraint/,
+    );
     assert.equal(await rows(ann, t, 'id, v, new'), '1 1 n, 2 7 n, 3 7 n, 4 7 n');
   });
 
@@ -197,15 +236,20 @@ describe('constraints', () => {
     await write(agent, `DELETE FROM ${t} WHERE id = 1`);
     await root.ok(`ALTER TABLE ${t} ALTER COLUMN v TYPE BIGINT USING v * 100`);
     await write(agent, `DELETE FROM ${t} WHERE id = 2`);
-    assert.deepEqual(await undo(ann, `ALL BY TOKEN '${agent.id}'`),
-      ['2 returned', '- skipped: 1 row(s): ALTER TABLE has since rewritten all rows']);
+    assert.deepEqual(await undo(ann, `ALL BY TOKEN '${agent.id}'`), [
+      '2 returned',
+      '- skipped: 1 row(s): ALTER TABLE has since rewritten all rows',
+    ]);
     assert.equal(await rows(ann, t), '2 700');
   });
 
   test('reports that a table was dropped', async () => {
     const [t, dropped] = [await table(), await table()];
-    const id = await change(ann, `INSERT INTO ${t} VALUES (1, 'a')`,
-      `INSERT INTO ${dropped} VALUES (1, 'a'), (2, 'b')`);
+    const id = await change(
+      ann,
+      `INSERT INTO ${t} VALUES (1, 'a')`,
+      `INSERT INTO ${dropped} VALUES (1, 'a'), (2, 'b')`,
+    );
     await root.ok(`DROP TABLE ${dropped}`);
     assert.deepEqual(await undo(ann, id), ['1 removed', '- skipped: 2 row(s): the table was dropped']);
     await root.ok(`DROP TABLE ${t}`);
@@ -232,16 +276,28 @@ describe('permissions', () => {
       CREATE POLICY reads ON ${t} FOR SELECT USING (id IN (SELECT id FROM ${rooms}));
       CREATE POLICY adds ON ${t} FOR INSERT WITH CHECK (TRUE);
       CREATE POLICY removes ON ${t} FOR DELETE USING (id <> 2)`);
-    const id = await change(ann, `INSERT INTO ${own} VALUES (9, 'a')`,
-      `INSERT INTO ${t} VALUES (1, 'a'), (2, 'b'), (3, 'secret')`);
+    const id = await change(
+      ann,
+      `INSERT INTO ${own} VALUES (9, 'a')`,
+      `INSERT INTO ${t} VALUES (1, 'a'), (2, 'b'), (3, 'secret')`,
+    );
     await root.ok(`DELETE FROM ${rooms} WHERE id = 3`);
     await bob.fail(`UNDO ${id}`, ...notFound);
-    assert.deepEqual((await ann.rows(`SHOW CHANGE ${id}`)).map((r) => r[1]), ['{"id":9}', '{"id":1}', '{"id":2}']);
-    assert.deepEqual(await undo(ann, id), ['9 removed', '1 removed',
+    assert.deepEqual(
+      (await ann.rows(`SHOW CHANGE ${id}`)).map((r) => r[1]),
+      ['{"id":9}', '{"id":1}', '{"id":2}'],
+    );
+    assert.deepEqual(await undo(ann, id), [
+      '9 removed',
+      '1 removed',
       "2 skipped: the table's policies do not allow this DELETE",
-      "- skipped: the row is not visible under the table's row-level security policies"]);
-    assert.deepEqual(await undo(root, id),
-      ['1 skipped: the row already has its earlier values', '2 removed', '3 removed']);
+      "- skipped: the row is not visible under the table's row-level security policies",
+    ]);
+    assert.deepEqual(await undo(root, id), [
+      '1 skipped: the row already has its earlier values',
+      '2 removed',
+      '3 removed',
+    ]);
   });
 
   test('a table that users can no longer access reveals nothing', async () => {
@@ -257,8 +313,10 @@ describe('permissions', () => {
   test('an agent can undo only the changes of its own token, within its budget', async () => {
     const [t, other] = [await table(), await agentOf(ann)];
     const agent = await agentOf(ann, 'MAX_WRITES = 3');
-    const foreign = [await change(ann, `INSERT INTO ${t} VALUES (1, 'a')`),
-      await write(other, `INSERT INTO ${t} VALUES (2, 'a')`)];
+    const foreign = [
+      await change(ann, `INSERT INTO ${t} VALUES (1, 'a')`),
+      await write(other, `INSERT INTO ${t} VALUES (2, 'a')`),
+    ];
     for (const change_id of foreign) {
       assert.match(await agent.fails('undo', { change_id }), /was not made by this token/);
     }
@@ -278,9 +336,11 @@ describe('UNDO ALL BY TOKEN', () => {
     await write(agent, `UPDATE ${t} SET v = 'c' WHERE TRUE`, `DELETE FROM ${t} WHERE id = 4`);
     await ann.all(`UPDATE ${t} SET v = 'later' WHERE id = 3; DROP TOKEN 'tidy'`);
     await bob.fail(`UNDO ALL BY TOKEN '${agent.id}'`, undefined, /user "bob" has no token/);
-    assert.deepEqual(await undo(ann, "ALL BY TOKEN 'tidy'"), ['1 restored',
+    assert.deepEqual(await undo(ann, "ALL BY TOKEN 'tidy'"), [
+      '1 restored',
       '2 restored: reverted only to an intervening edit; earlier changes are kept',
-      '3 skipped: the row has since been changed']);
+      '3 skipped: the row has since been changed',
+    ]);
     assert.equal(await rows(ann, t), '1 a, 2 between, 3 later');
     await ann.ok(`UPDATE ${t} SET v = 'c' WHERE id = 1`);
     assert.deepEqual(await undo(ann, `ALL BY TOKEN '${agent.id}'`), []);
@@ -353,8 +413,10 @@ describe('the UNDO statement', () => {
     await brief('ROLLBACK', true);
     assert.equal(await brief('UNDO $1'), 'table_name,key,outcome,detail | removed | UNDO');
     assert.equal(await brief(`UNDO ${id}`, true), 'table_name,key,outcome,detail | skipped | UNDO');
-    const described = await runQuery(wire,
-      { sql: 'UNDO ALL BY TOKEN $1 SINCE $2', values: [(await agentOf(ann)).id, '1 hour ago'] });
+    const described = await runQuery(wire, {
+      sql: 'UNDO ALL BY TOKEN $1 SINCE $2',
+      values: [(await agentOf(ann)).id, '1 hour ago'],
+    });
     assert.deepEqual([described.error, described.columns?.length], [undefined, 4]);
     wire.close();
   });

@@ -16,8 +16,11 @@ export function keyringOf(backup: string, cwd = '/'): string | undefined {
 
 /** Sets a keyring if the statement needs one, and returns the statement to run. */
 export async function withKeyring(client: Client, sql: string): Promise<string> {
-  if (/\bBACKUP (DATABASE|USER|SCHEDULE)\b/.test(sql) && client.user === 'root' &&
-    await client.value('SELECT count(master_key) > 0 AND count(keyring) = 0 FROM system.encryption')) {
+  if (
+    /\bBACKUP (DATABASE|USER|SCHEDULE)\b/.test(sql) &&
+    client.user === 'root' &&
+    (await client.value('SELECT count(master_key) > 0 AND count(keyring) = 0 FROM system.encryption'))
+  ) {
     const dir = mkdtempSync(join(tmpdir(), 'kalamdb-keys-'));
     await client.ok(`ALTER ENCRYPTION SET KEYRING TO '${dir}'`);
     for (const name of readdirSync(dir)) keyrings.set(name, keyrings.get(name) ?? dir);

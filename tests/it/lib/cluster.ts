@@ -16,29 +16,39 @@ export const SECRET = '0123456789abcdef'.repeat(4);
  */
 export async function startCluster(
   options: StartOptions & { each?: (id: number) => StartOptions } = {},
-  reach = async (port: number) => `http://127.0.0.1:${port}`, links?: Pick<Links, 'address'>,
+  reach = async (port: number) => `http://127.0.0.1:${port}`,
+  links?: Pick<Links, 'address'>,
 ): Promise<Server[]> {
   const members: { id: number; port: number; rpc: number; api: string }[] = [];
   for (const id of [1, 2, 3]) {
     const port = await freePort();
     members.push({ id, port, rpc: await freePort(), api: await reach(port) });
   }
-  const peers = async (self: number) => await Promise.all(members.filter(({ id }) => id !== self).map(async (p) =>
-    `${p.id}@${(await links?.address(self, p.id, p.rpc)) ?? `127.0.0.1:${p.rpc}`}@${p.api}`));
-  return await Promise.all(members.map(async ({ id, port, rpc, api }) => await Server.start({
-    ...options,
-    ...options.each?.(id),
-    port,
-    config: {
-      'auth.jwt_secret': SECRET,
-      'cluster.node_id': id,
-      'cluster.rpc_addr': `127.0.0.1:${rpc}`,
-      'cluster.api_addr': api,
-      'cluster.peers': await peers(id),
-      ...options.config,
-      ...options.each?.(id).config,
-    },
-  })));
+  const peers = async (self: number) =>
+    await Promise.all(
+      members
+        .filter(({ id }) => id !== self)
+        .map(async (p) => `${p.id}@${(await links?.address(self, p.id, p.rpc)) ?? `127.0.0.1:${p.rpc}`}@${p.api}`),
+    );
+  return await Promise.all(
+    members.map(
+      async ({ id, port, rpc, api }) =>
+        await Server.start({
+          ...options,
+          ...options.each?.(id),
+          port,
+          config: {
+            'auth.jwt_secret': SECRET,
+            'cluster.node_id': id,
+            'cluster.rpc_addr': `127.0.0.1:${rpc}`,
+            'cluster.api_addr': api,
+            'cluster.peers': await peers(id),
+            ...options.config,
+            ...options.each?.(id).config,
+          },
+        }),
+    ),
+  );
 }
 
 export async function findLeader(nodes: Server[]): Promise<Server> {
@@ -59,7 +69,7 @@ export async function findLeader(nodes: Server[]): Promise<Server> {
  */
 export async function makeLeader(node: Server, observer = node): Promise<void> {
   await eventually(async () => {
-    const [[id]] = await node.root().rows('SELECT node_id FROM system.cluster WHERE is_self') as [[string]];
+    const [[id]] = (await node.root().rows('SELECT node_id FROM system.cluster WHERE is_self')) as [[string]];
     await node.root().rows(`CLUSTER TRANSFER LEADER ${id}`);
     assert.deepEqual(await observer.root().rows('SELECT node_id FROM system.cluster WHERE is_leader'), [[id]]);
   }, 30_000);
@@ -71,11 +81,17 @@ export async function makeLeader(node: Server, observer = node): Promise<void> {
  */
 export async function assertSameData(nodes: Server[], ms = 60_000): Promise<string> {
   const rows = await eventually(async () => {
-    const ids = await Promise.all(nodes.map(async (node) =>
-      String((await node.root().rows('SELECT node_id FROM system.cluster WHERE is_self'))[0][0])));
+    const ids = await Promise.all(
+      nodes.map(async (node) =>
+        String((await node.root().rows('SELECT node_id FROM system.cluster WHERE is_self'))[0][0]),
+      ),
+    );
     const all = await (await findLeader(nodes)).root().rows('SELECT node_id, digest, error FROM system.digests');
     const wanted = all.filter(([id]) => ids.includes(String(id)));
-    assert.deepEqual(wanted.map(([, , error]) => error), nodes.map(() => null));
+    assert.deepEqual(
+      wanted.map(([, , error]) => error),
+      nodes.map(() => null),
+    );
     return wanted;
   }, ms);
   assert.equal(new Set(rows.map(([, digest]) => digest)).size, 1, `the digests differ: ${JSON.stringify(rows)}`);
@@ -107,10 +123,14 @@ export async function untilHealthy(nodes: Server[]): Promise<void> {
  * Starts an additional node that is not in the configuration of any other node, and has `seedNode` as its only peer.
  */
 export async function startExtraNode(
-  id: number, seedNode: Server, options: StartOptions = {}): Promise<{ node: Server; rpc: string }> {
+  id: number,
+  seedNode: Server,
+  options: StartOptions = {},
+): Promise<{ node: Server; rpc: string }> {
   const [port, rpc] = [await freePort(), `127.0.0.1:${await freePort()}`];
-  const peer = await seedNode.root().value(
-    "SELECT node_id || '@' || rpc_addr || '@' || api_addr FROM system.cluster WHERE is_self") as string;
+  const peer = (await seedNode
+    .root()
+    .value("SELECT node_id || '@' || rpc_addr || '@' || api_addr FROM system.cluster WHERE is_self")) as string;
   const own = { 'auth.jwt_secret': SECRET, 'cluster.node_id': id, 'cluster.rpc_addr': rpc, 'cluster.peers': [peer] };
   return { node: await Server.start({ ...options, port, config: { ...own, ...options.config } }), rpc };
 }

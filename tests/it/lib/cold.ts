@@ -10,14 +10,15 @@ import { serverBinary } from './server.js';
 
 // Runs `kalamdb-server --check` on the data directory of a stopped server, and returns its report.
 export function checkData(dir: string, more: Record<string, string> = {}): string {
-  const env = { ...process.env, ...process.env.KL_IT_ENCRYPT && { KALAMDB_MASTER_KEY: masterKey('a') }, ...more };
+  const env = { ...process.env, ...(process.env.KL_IT_ENCRYPT && { KALAMDB_MASTER_KEY: masterKey('a') }), ...more };
   return spawnSync(serverBinary, ['--check', '--data', dir], { encoding: 'utf8', env }).stdout.trim();
 }
 
 /** Runs `kalamdb-server --verify-backup`, with the keyring if the harness has set one. */
 export function verifyBackup(path: string, cwd = '/') {
-  const keyring = keyringOf(path, cwd), env = { ...process.env, KALAMDB_MASTER_KEY: masterKey('a') };
-  const args = ['--verify-backup', path, ...keyring ? ['--keyring', keyring] : []];
+  const keyring = keyringOf(path, cwd),
+    env = { ...process.env, KALAMDB_MASTER_KEY: masterKey('a') };
+  const args = ['--verify-backup', path, ...(keyring ? ['--keyring', keyring] : [])];
   return spawnSync(serverBinary, args, { cwd, env, encoding: 'utf8' });
 }
 
@@ -26,7 +27,8 @@ export function verifyBackup(path: string, cwd = '/') {
  */
 export const objectsIn = (storageDir: string): string[] =>
   (existsSync(storageDir) ? readdirSync(storageDir, { recursive: true, withFileTypes: true }) : [])
-    .filter((f) => f.isFile() && !f.name.startsWith('.')).map((f) => f.name);
+    .filter((f) => f.isFile() && !f.name.startsWith('.'))
+    .map((f) => f.name);
 
 /** Waits for a job to finish, and returns its row in system.jobs. Fails after `ms` milliseconds. */
 export async function awaitJob(root: Client, id: string, ms = 30_000): Promise<Row> {
@@ -62,9 +64,17 @@ async function run(root: Client, statements: string[], ms?: number): Promise<(st
   );
 }
 export const flushAll = (root: Client, tables: string[], ms?: number) =>
-  run(root, tables.map((t) => `STORAGE FLUSH TABLE ${t}`), ms);
+  run(
+    root,
+    tables.map((t) => `STORAGE FLUSH TABLE ${t}`),
+    ms,
+  );
 export const compactAll = (root: Client, tables: string[], ms?: number) =>
-  run(root, tables.map((t) => `STORAGE COMPACT TABLE ${t}`), ms);
+  run(
+    root,
+    tables.map((t) => `STORAGE COMPACT TABLE ${t}`),
+    ms,
+  );
 export const flush = async (root: Client, table: string, ms?: number) =>
   (await run(root, [`STORAGE FLUSH TABLE ${table}`], ms))[0];
 export const compact = async (root: Client, table: string) => (await compactAll(root, [table]))[0];

@@ -73,8 +73,9 @@ export class Table {
     return part;
   }
   create(): string {
-    const columns =
-      this.columns.map((c) => `${c.name} ${c.type}${c.name === 'id' && this.keyed ? ' PRIMARY KEY' : ''}`);
+    const columns = this.columns.map(
+      (c) => `${c.name} ${c.type}${c.name === 'id' && this.keyed ? ' PRIMARY KEY' : ''}`,
+    );
     return `CREATE TABLE ${this.name} (${columns.join(', ')}) WITH (TYPE = '${this.kind}')`;
   }
   allRows(): Row[] {
@@ -89,8 +90,12 @@ const line = (row: unknown[]) => row.map(text).join(' | ');
 
 // Compares actual and expected rows, and returns undefined if they match. `ids` indicates that the first column is the
 // row ID.
-export function compareRows(found: unknown[][], expected: Value[][], ordered: boolean, ids = true):
-  Difference | undefined {
+export function compareRows(
+  found: unknown[][],
+  expected: Value[][],
+  ordered: boolean,
+  ids = true,
+): Difference | undefined {
   const [have, want] = [found.map(line), expected.map(line)];
   if (!ordered) {
     have.sort();
@@ -107,14 +112,18 @@ export function compareRows(found: unknown[][], expected: Value[][], ordered: bo
   const some = (lines: string[]) => (lines.length > 8 ? [...lines.slice(0, 8), '…'] : lines).map((l) => `  ${l}`);
   const order = missing.length + extra.length === 0 ? ['in another order:', ...some(have), 'not:', ...some(want)] : [];
   const report = [
-    `${have.length} rows instead of ${want.length}; ${missing.length} missing:`, ...some(missing),
-    `${extra.length} unexpected or different:`, ...some(extra), ...order
+    `${have.length} rows instead of ${want.length}; ${missing.length} missing:`,
+    ...some(missing),
+    `${extra.length} unexpected or different:`,
+    ...some(extra),
+    ...order,
   ];
   return { text: report.join('\n'), ids: new Set(ids ? [...missing, ...extra].map((l) => l.split(' | ')[0]) : []) };
 }
 function compareCount(result: Result, expected: number): Difference | undefined {
-  return result.row_count === expected ? undefined :
-    { text: `${result.row_count} rows instead of ${expected}`, ids: new Set() };
+  return result.row_count === expected
+    ? undefined
+    : { text: `${result.row_count} rows instead of ${expected}`, ids: new Set() };
 }
 
 // ---- statements of one user, who is the only writer of these partitions ----
@@ -177,7 +186,7 @@ export class Writer {
       () => ({ sql: `${a}id IN (${listed.join(', ')})`, holds: (c) => listed.includes(c.id as number) }),
       () => ({
         sql: `${a}id BETWEEN ${from} AND ${from + many}`,
-        holds: (c) => (c.id as number) >= from && (c.id as number) <= from + many
+        holds: (c) => (c.id as number) >= from && (c.id as number) <= from + many,
       }),
       () => compare('id', '>=', from),
       () => compare('g', '=', r.int(10)),
@@ -185,7 +194,7 @@ export class Writer {
       () => compare('u', '=', r.int(this.ids * 4)),
       () => ({
         sql: `${a}u > ${from} AND ${a}u <= ${from + 4 * many}`,
-        holds: (c) => c.u !== null && (c.u as number) > from && (c.u as number) <= from + 4 * many
+        holds: (c) => c.u !== null && (c.u as number) > from && (c.u as number) <= from + 4 * many,
       }),
       () => compare('n', r.pick(['<', '>=', '=']), r.int(30)),
       () => ({ sql: `${a}n IS NULL`, holds: (c) => c.n === null }),
@@ -207,8 +216,11 @@ export class Writer {
   // ---- writes ----
 
   private static violates(t: Table, c: Cells): boolean {
-    return t.columns.some((col) => col.notNull && c[col.name] === null) || (t.keyed && c.id === null) ||
-      [...t.checks.values()].some((check) => !check.holds(c));
+    return (
+      t.columns.some((col) => col.notNull && c[col.name] === null) ||
+      (t.keyed && c.id === null) ||
+      [...t.checks.values()].some((check) => !check.holds(c))
+    );
   }
   // Returns a row that has the same value as `c` in the unique column, if any. Ignores the rows in `removed`, which the
   // statement is replacing.
@@ -225,20 +237,25 @@ export class Writer {
     added.forEach((row) => part.rows.add(row));
     return [{ part, removed, added }];
   }
-  private returning(t: Table, rows: Cells[], affected: number): { sql: string; check: Statement['check'] } {
+  private returning(_t: Table, rows: Cells[], affected: number): { sql: string; check: Statement['check'] } {
     if (this.random.chance(0.7)) {
       return { sql: '', check: (result) => compareCount(result, affected) };
     }
     return {
       sql: ' RETURNING id, n',
-      check: (result) => compareRows(result.rows!, rows.map((c) => [c.id, c.n]), false)
+      check: (result) =>
+        compareRows(
+          result.rows!,
+          rows.map((c) => [c.id, c.n]),
+          false,
+        ),
     };
   }
 
   private insert(t: Table): Statement {
     const r = this.random;
     const part = t.part(this.user);
-    const columns = t.columns.filter((c, i) => i < 5 || r.chance(0.6));
+    const columns = t.columns.filter((_c, i) => i < 5 || r.chance(0.6));
     const all = [...part.rows];
     const byId = new Map(all.map((row) => [row.cells.id, row]));
     const conflictKinds = ['nothing', 'update', ...(t.unique ? ['unique'] : [])];
@@ -252,8 +269,10 @@ export class Writer {
         rows.push(cells);
       }
     }
-    const fresh = (): Cells =>
-      ({ ...Object.fromEntries(t.columns.map((c) => [c.name, c.def])), id: this.ids + this.tick });
+    const fresh = (): Cells => ({
+      ...Object.fromEntries(t.columns.map((c) => [c.name, c.def])),
+      id: this.ids + this.tick,
+    });
     const given = rows.length > 0 ? rows : [fresh()];
     const [removed, added]: Row[][] = [[], []];
     const out = new Set<Row>();
@@ -310,8 +329,13 @@ export class Writer {
     const added: Row[] = [];
     let fails = false;
     for (let id = from; id < to; id++) {
-      const cells: Cells =
-        { ...Object.fromEntries(t.columns.map((c) => [c.name, c.def])), id, g: id % 10, n: id % 31, s: `v${id % 6}` };
+      const cells: Cells = {
+        ...Object.fromEntries(t.columns.map((c) => [c.name, c.def])),
+        id,
+        g: id % 10,
+        n: id % 31,
+        s: `v${id % 6}`,
+      };
       fails ||= Writer.violates(t, cells);
       if (!known.has(id)) {
         added.push({ tick: this.tick, cells });
@@ -320,24 +344,33 @@ export class Writer {
     const sql =
       `INSERT INTO ${t.name} (id, g, n, s) SELECT i, i % 10, i % 31, 'v' || (i % 6) FROM generate_series(${from}` +
       `, ${to - 1}) AS x(i)${t.keyed ? ' ON CONFLICT DO NOTHING' : ''}`;
-    return fails ? { sql, fails, effects: [] } :
-      { sql, effects: this.done(part, [], added), check: (result) => compareCount(result, added.length) };
+    return fails
+      ? { sql, fails, effects: [] }
+      : { sql, effects: this.done(part, [], added), check: (result) => compareCount(result, added.length) };
   }
 
   private change(t: Table, chosen: Row[], make: (c: Cells) => Cells): Changed {
     const part = t.part(this.user);
     const rows = chosen.map((row) => make(row.cells));
-    const moved = chosen.map((row, i) => ({ row, cells: rows[i] }))
+    const moved = chosen
+      .map((row, i) => ({ row, cells: rows[i] }))
       .filter(({ row, cells }) => t.columns.some((c) => row.cells[c.name] !== cells[c.name]));
     const out = new Set(chosen);
-    if (moved.some(({ cells }) => Writer.violates(t, cells) ||
-      Writer.findDuplicate(t, part.rows, cells, out) !== undefined)) {
+    if (
+      moved.some(
+        ({ cells }) => Writer.violates(t, cells) || Writer.findDuplicate(t, part.rows, cells, out) !== undefined,
+      )
+    ) {
       return { effects: [], fails: true, rows, affected: 0 };
     }
     return {
-      effects: this.done(part, moved.map((m) => m.row), moved.map((m) => ({ tick: this.tick, cells: m.cells }))),
+      effects: this.done(
+        part,
+        moved.map((m) => m.row),
+        moved.map((m) => ({ tick: this.tick, cells: m.cells })),
+      ),
       rows,
-      affected: moved.length
+      affected: moved.length,
     };
   }
   private update(t: Table): Statement {
@@ -350,27 +383,35 @@ export class Writer {
     const adds = set.name === 'n' && r.chance(0.4);
     const chosen = [...t.part(this.user).rows].filter((row) => where.holds(row.cells));
     const incremented = (n: Value) => (n === null ? null : (Number(n) + 1) % 50);
-    const { rows, affected, ...rest } =
-      this.change(t, chosen, (c) => ({ ...c, [set.name]: adds ? incremented(c.n) : v }));
+    const { rows, affected, ...rest } = this.change(t, chosen, (c) => ({
+      ...c,
+      [set.name]: adds ? incremented(c.n) : v,
+    }));
     const back = this.returning(t, rows, affected);
     return {
-      sql: `UPDATE ${t.name} SET ${set.name} = ${adds ? '(n + 1) % 50' : this.literal(v)} WHERE ${where.sql}` +
+      sql:
+        `UPDATE ${t.name} SET ${set.name} = ${adds ? '(n + 1) % 50' : this.literal(v)} WHERE ${where.sql}` +
         `${back.sql}`,
       ...rest,
-      check: back.check
+      check: back.check,
     };
   }
   private remove(t: Table): Statement {
     const part = t.part(this.user);
     const id = this.random.int(this.ids);
-    const where: Condition =
-      this.random.chance(0.6) ? { sql: `id = ${id}`, holds: (c) => c.id === id } : this.condition(t);
+    const where: Condition = this.random.chance(0.6)
+      ? { sql: `id = ${id}`, holds: (c) => c.id === id }
+      : this.condition(t);
     const removed = [...part.rows].filter((row) => where.holds(row.cells));
-    const back = this.returning(t, removed.map((row) => row.cells), removed.length);
+    const back = this.returning(
+      t,
+      removed.map((row) => row.cells),
+      removed.length,
+    );
     return {
       sql: `DELETE FROM ${t.name} WHERE ${where.sql}${back.sql}`,
       effects: this.done(part, removed, []),
-      check: back.check
+      check: back.check,
     };
   }
   // Returns a DELETE or UPDATE whose rows are selected by a query on the same or another table.
@@ -380,19 +421,19 @@ export class Writer {
     const from = r.pick(this.tables.filter((x) => x.keyed));
     const where = this.condition(from, 'y.');
     const found = new Map(
-      [...from.part(this.user).rows].filter((row) => where.holds(row.cells)).map((row) => [row.cells.id, row.cells]));
+      [...from.part(this.user).rows].filter((row) => where.holds(row.cells)).map((row) => [row.cells.id, row.cells]),
+    );
     const chosen = [...part.rows].filter((row) => found.has(row.cells.id));
     if (r.chance(0.4)) {
       const few = chosen.filter((row) => (row.cells.id as number) % 5 === 0);
-      const sql =
-        `DELETE FROM ${t.name} WHERE id % 5 = 0 AND id IN (SELECT y.id FROM ${from.name} AS y WHERE ${where.sql})`;
+      const sql = `DELETE FROM ${t.name} WHERE id % 5 = 0 AND id IN (SELECT y.id FROM ${from.name} AS y WHERE ${where.sql})`;
       return { sql, effects: this.done(part, few, []), check: (result) => compareCount(result, few.length) };
     }
     const { affected, rows, ...rest } = this.change(t, chosen, (c) => ({ ...c, n: found.get(c.id)!.g }));
     return {
       sql: `UPDATE ${t.name} AS x SET n = y.g FROM ${from.name} AS y WHERE y.id = x.id AND ${where.sql}`,
       ...rest,
-      check: (result) => compareCount(result, affected)
+      check: (result) => compareCount(result, affected),
     };
   }
   private truncate(t: Table): Statement {
@@ -430,13 +471,18 @@ export class Writer {
           down && found.length > 0 && !statement.undone ? { seq: found[0][1] as string, tick } : part.cursor;
         return undefined;
       }
-      return compareRows(found.map(([id]) => [id]), wanted.map((row) => [row.cells.id]), true) ??
-        { text: `wrong versions: ${JSON.stringify(found)}`, ids: new Set(found.map(([id]) => text(id))) };
+      return (
+        compareRows(
+          found.map(([id]) => [id]),
+          wanted.map((row) => [row.cells.id]),
+          true,
+        ) ?? { text: `wrong versions: ${JSON.stringify(found)}`, ids: new Set(found.map(([id]) => text(id))) }
+      );
     };
     const statement: Statement = {
       sql: `SELECT id, _seq FROM ${t.name} ORDER BY _seq${down ? ' DESC' : ''} LIMIT ${limit}`,
       effects: [],
-      check
+      check,
     };
     return statement;
   }
@@ -447,7 +493,7 @@ export class Writer {
     return {
       sql: `SELECT id, n FROM ${t.name} WHERE _seq > ${seq}`,
       effects: [],
-      check: (result) => compareRows(result.rows!, rows, false)
+      check: (result) => compareRows(result.rows!, rows, false),
     };
   }
   private ordered(t: Table): Statement {
@@ -457,13 +503,19 @@ export class Writer {
     const rows = [...t.part(this.user).rows].filter((row) => where.holds(row.cells) && row.cells[by] !== null);
     rows.sort((a, b) => (number(a.cells[by]) - number(b.cells[by])) * (down && named ? -1 : 1));
     const order = named || !t.keyed || by !== 'id' ? ` ORDER BY ${by}${down && named ? ' DESC' : ''}` : '';
-    const sql = `SELECT ${by} FROM ${t.name} WHERE ${where.sql}${by === 'id' ? '' : ` AND ${by} IS NOT NULL`}${order}` +
+    const sql =
+      `SELECT ${by} FROM ${t.name} WHERE ${where.sql}${by === 'id' ? '' : ` AND ${by} IS NOT NULL`}${order}` +
       ` LIMIT ${limit} OFFSET ${offset}`;
     return {
       sql,
       effects: [],
       check: (result) =>
-        compareRows(result.rows!, rows.slice(offset, offset + limit).map((row) => [row.cells[by]]), true, by === 'id')
+        compareRows(
+          result.rows!,
+          rows.slice(offset, offset + limit).map((row) => [row.cells[by]]),
+          true,
+          by === 'id',
+        ),
     };
   }
   private plain(t: Table): Statement {
@@ -474,15 +526,19 @@ export class Writer {
     return {
       sql: `SELECT ${t.columns.map((c) => c.name).join(', ')} FROM ${t.name} WHERE ${where.sql}`,
       effects: [],
-      check: (result) => compareRows(result.rows!, rows, false)
+      check: (result) => compareRows(result.rows!, rows, false),
     };
   }
   private static totals(rows: Cells[]): Value[] {
     const [ids, ns] = [rows.map((c) => c.id as number), rows.filter((c) => c.n !== null).map((c) => Number(c.n))];
     const extreme = (list: number[], f: 'min' | 'max') =>
-      (list.length > 0 ? list.reduce((a, b) => Math[f](a, b)) : null);
+      list.length > 0 ? list.reduce((a, b) => Math[f](a, b)) : null;
     return [
-      rows.length, ns.length, ns.length > 0 ? ns.reduce((a, b) => a + b) : null, extreme(ids, 'min'), extreme(ns, 'max')
+      rows.length,
+      ns.length,
+      ns.length > 0 ? ns.reduce((a, b) => a + b) : null,
+      extreme(ids, 'min'),
+      extreme(ns, 'max'),
     ];
   }
   private aggregate(t: Table): Statement {
@@ -493,7 +549,8 @@ export class Writer {
     rows.forEach((c) => groups.set(c.g, [...(groups.get(c.g) ?? []), c]));
     const grouped = this.random.chance(0.5);
     const expected = grouped ? [...groups].map(([g, of]) => [g, ...Writer.totals(of)]) : [Writer.totals(rows)];
-    const sql = `SELECT ${grouped ? 'g, ' : ''}count(*), count(n), sum(n), min(id), max(n) FROM ${t.name}` +
+    const sql =
+      `SELECT ${grouped ? 'g, ' : ''}count(*), count(n), sum(n), min(id), max(n) FROM ${t.name}` +
       `${all ? '' : ` WHERE ${where.sql}`}${grouped ? ' GROUP BY g' : ''}`;
     return { sql, effects: [], check: (result) => compareRows(result.rows!, expected, false, false) };
   }
@@ -506,10 +563,11 @@ export class Writer {
     const left = [...t.part(this.user).rows].map((row) => row.cells).filter((c) => x.holds(c));
     const rows = left.flatMap((c) => (byId.get(c.id) ?? []).map((d) => [c.id, c.n, d.s]));
     return {
-      sql: `SELECT x.id, x.n, y.s FROM ${t.name} AS x JOIN ${other.name} AS y ON x.id = y.id WHERE ${x.sql} AND ` +
+      sql:
+        `SELECT x.id, x.n, y.s FROM ${t.name} AS x JOIN ${other.name} AS y ON x.id = y.id WHERE ${x.sql} AND ` +
         `${y.sql}`,
       effects: [],
-      check: (result) => compareRows(result.rows!, rows, false)
+      check: (result) => compareRows(result.rows!, rows, false),
     };
   }
 
@@ -534,8 +592,15 @@ export class Writer {
     const t = this.random.pick(this.tables);
     return this.random
       .pick([
-        this.newest, this.since, this.ordered, this.ordered, this.plain, this.plain, this.plain, this.aggregate,
-        this.join
+        this.newest,
+        this.since,
+        this.ordered,
+        this.ordered,
+        this.plain,
+        this.plain,
+        this.plain,
+        this.aggregate,
+        this.join,
       ])
       .call(this, t);
   }
@@ -610,7 +675,7 @@ export function alter(r: Random, t: Table, made: number): Change {
     const nulls = rows.some((row) => row.cells[name] === null);
     const drop = () => ({
       sql: `ALTER TABLE ${t.name} DROP COLUMN ${name}`,
-      apply: () => void t.columns.splice(t.columns.indexOf(column), 1)
+      apply: () => void t.columns.splice(t.columns.indexOf(column), 1),
     });
     const rename = () => {
       const to = free[0];
@@ -637,7 +702,12 @@ export function alter(r: Random, t: Table, made: number): Change {
       return { sql, fails: !column.notNull && nulls, apply: () => void (column.notNull = !column.notNull) };
     };
     changes.push(
-      drop, ...(free.length > 0 ? [rename] : []), strict, strict, ...(column.def === null ? [modify, modify] : []));
+      drop,
+      ...(free.length > 0 ? [rename] : []),
+      strict,
+      strict,
+      ...(column.def === null ? [modify, modify] : []),
+    );
   }
   changes.push(() => {
     const check: Condition = r.pick([
@@ -646,13 +716,13 @@ export function alter(r: Random, t: Table, made: number): Change {
     ]);
     const [known] = t.checks.keys();
     const name = `c${made}`;
-    return known !== undefined ?
-      { sql: `ALTER TABLE ${t.name} DROP CONSTRAINT ${known}`, apply: () => void t.checks.delete(known) } :
-      {
-        sql: `ALTER TABLE ${t.name} ADD CONSTRAINT ${name} CHECK (${check.sql})`,
-        fails: !rows.every((row) => check.holds(row.cells)),
-        apply: () => void t.checks.set(name, check)
-      };
+    return known !== undefined
+      ? { sql: `ALTER TABLE ${t.name} DROP CONSTRAINT ${known}`, apply: () => void t.checks.delete(known) }
+      : {
+          sql: `ALTER TABLE ${t.name} ADD CONSTRAINT ${name} CHECK (${check.sql})`,
+          fails: !rows.every((row) => check.holds(row.cells)),
+          apply: () => void t.checks.set(name, check),
+        };
   });
   changes.push(() => {
     const twice = [...t.parts.values()].some((p) => {

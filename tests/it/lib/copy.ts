@@ -12,8 +12,15 @@
 //
 // A resumed copy treats rows as upserts, and tolerates the deletion of a row that it never had.
 import type { Client, Row } from './http.js';
-import { Socket, type Ack, type Batch, type Change, type Message, type OpenOptions,
-  type SubscribeOptions } from './ws.js';
+import {
+  Socket,
+  type Ack,
+  type Batch,
+  type Change,
+  type Message,
+  type OpenOptions,
+  type SubscribeOptions,
+} from './ws.js';
 
 export type KeyMode = 'pk' | '_seq' | 'row' | 'auto';
 
@@ -158,8 +165,14 @@ export class Copy {
     if (this.cursor !== undefined && mustRise && n <= this.cursor && !this.resumed && plain) {
       this.anomalies.push(`${what}: _seq ${n} after ${this.cursor}`);
     }
-    if (this.from !== undefined && n <= this.from && plain && !this.roundsCursor && what !== 'ack' &&
-      what !== 'batch_control') {
+    if (
+      this.from !== undefined &&
+      n <= this.from &&
+      plain &&
+      !this.roundsCursor &&
+      what !== 'ack' &&
+      what !== 'batch_control'
+    ) {
       this.anomalies.push(`${what}: _seq ${n} again, resumed from ${this.from}`);
     }
     if (this.cursor === undefined || n > this.cursor) {

@@ -13,8 +13,10 @@ const show = (value: unknown) => JSON.stringify(value)?.slice(0, 300);
 const isObject = (value: unknown): value is Record<string, unknown> =>
   typeof value === 'object' && value !== null && !Array.isArray(value);
 const anything: Check = () => undefined;
-const must = (what: string, ok: (value: unknown) => boolean): Check => (value, at) =>
-  (ok(value) ? undefined : `${at} must be ${what}, is ${show(value)}`);
+const must =
+  (what: string, ok: (value: unknown) => boolean): Check =>
+  (value, at) =>
+    ok(value) ? undefined : `${at} must be ${what}, is ${show(value)}`;
 
 const basic: Record<string, Check> = {
   unknown: anything,

@@ -19,7 +19,10 @@ function asRoot(...command: string[]): void {
 
 export class SmallDisk {
   /** Mounts a file system in memory at `path`, which is created if it is missing. */
-  constructor(sizeMib: number, readonly path = join(makeTempDir(), 'disk')) {
+  constructor(
+    sizeMib: number,
+    readonly path = join(makeTempDir(), 'disk'),
+  ) {
     mkdirSync(path, { recursive: true });
     asRoot('mount', '-t', 'tmpfs', '-o', `size=${sizeMib * 1024}k,uid=${process.getuid!()},mode=755`, 'tmpfs', path);
     mounted.add(this);
@@ -37,7 +40,7 @@ export class SmallDisk {
     const file = await open(join(this.path, 'other'), 'a');
     const piece = Buffer.alloc(8 * mib);
     try {
-      for (let more; (more = this.free() - left) > 0;) {
+      for (let more; (more = this.free() - left) > 0; ) {
         await file.write(piece, 0, Math.min(piece.length, more));
       }
     } catch (e) {
@@ -78,13 +81,17 @@ export const lowFreeBytes = 28 * mib;
  * Starts a cluster in which `disks[i]` holds the data of `nodes[i]`. The disks are unmounted when the process exits.
  */
 export async function startOnSmallDisks(
-  sizeMib = 192, ...[options = {}, ...rest]: Parameters<typeof startCluster>
+  sizeMib = 192,
+  ...[options = {}, ...rest]: Parameters<typeof startCluster>
 ): Promise<{ nodes: Server[]; disks: SmallDisk[] }> {
   const disks = [1, 2, 3].map(() => new SmallDisk(sizeMib));
-  const nodes = await startCluster({
-    ...options,
-    config: { 'storage.write_buffer_bytes': 16 * mib, ...options.config },
-    each: (id) => ({ ...options.each?.(id), dataDir: join(disks[id - 1].path, 'data') }),
-  }, ...rest);
+  const nodes = await startCluster(
+    {
+      ...options,
+      config: { 'storage.write_buffer_bytes': 16 * mib, ...options.config },
+      each: (id) => ({ ...options.each?.(id), dataDir: join(disks[id - 1].path, 'data') }),
+    },
+    ...rest,
+  );
   return { nodes, disks };
 }

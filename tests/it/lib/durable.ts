@@ -4,8 +4,11 @@ import assert from 'node:assert/strict';
 export type Fields = Record<string, string>;
 export const CLOSE = { 'stream-closed': 'true' };
 export const JSON_TYPE = { 'content-type': 'application/json' };
-export const producer = (seq: number, epoch = 0): Fields =>
-  ({ 'producer-id': 'p', 'producer-epoch': String(epoch), 'producer-seq': String(seq) });
+export const producer = (seq: number, epoch = 0): Fields => ({
+  'producer-id': 'p',
+  'producer-epoch': String(epoch),
+  'producer-seq': String(seq),
+});
 
 export interface StreamResponse {
   status: number;
@@ -15,7 +18,10 @@ export interface StreamResponse {
 
 /** Accesses the streams of the token's user. The content type is text/plain unless a request's headers override it. */
 export class Streams {
-  constructor(private readonly at: { url: string }, readonly token: string) {}
+  constructor(
+    private readonly at: { url: string },
+    readonly token: string,
+  ) {}
 
   fetch(method: string, path: string, body?: string | Buffer, headers: Fields = {}): Promise<Response> {
     return fetch(`${this.at.url}/v1/streams/${path}`, {
@@ -44,7 +50,7 @@ export class Streams {
   /** Reads a stream from its start, page by page, and returns all of its content. */
   async read(path: string): Promise<string> {
     let text = '';
-    for (let offset = '-1'; ;) {
+    for (let offset = '-1'; ; ) {
       const page = await this.expect(200, 'GET', `${path}?offset=${offset}`);
       text += page.text;
       offset = page.headers.get('stream-next-offset')!;
@@ -83,8 +89,10 @@ export class EventReader {
       const events = (rest + piece.value).split('\n\n');
       rest = events.pop()!;
       for (const [kind, ...lines] of events.map((event) => event.split('\n'))) {
-        const text = lines.filter((line) => !line.startsWith('id:'))
-          .map((line) => line.replace(/^data: ?/, '')).join('\n');
+        const text = lines
+          .filter((line) => !line.startsWith('id:'))
+          .map((line) => line.replace(/^data: ?/, ''))
+          .join('\n');
         if (kind === 'event: data') {
           data = text;
         } else {

@@ -6,8 +6,11 @@ import { join } from 'node:path';
 export const masterKey = (digit: string): string => `hex:${digit.repeat(64)}`;
 
 /** Returns the paths of all files below the directory, in order. */
-export const filesBelow = (dir: string): string[] => readdirSync(dir, { recursive: true, withFileTypes: true })
-  .filter((entry) => entry.isFile()).map((entry) => join(entry.parentPath, entry.name)).sort();
+export const filesBelow = (dir: string): string[] =>
+  readdirSync(dir, { recursive: true, withFileTypes: true })
+    .filter((entry) => entry.isFile())
+    .map((entry) => join(entry.parentPath, entry.name))
+    .sort();
 
 /** Returns the files whose path or contents include the text. No server may be writing to the directory. */
 export const filesWith = (dir: string, text: string): string[] =>

@@ -95,9 +95,9 @@ export class FaultyStore {
   private refusal(request: IncomingMessage): { status: number; code: string } | undefined {
     const fault = this.take('status', 'clock');
     if (fault?.kind === 'clock') {
-      return Math.abs(signedAt(request) - Date.now() - fault.offMs) > skewedMs ?
-        { status: 403, code: 'RequestTimeTooSkewed' } :
-        undefined;
+      return Math.abs(signedAt(request) - Date.now() - fault.offMs) > skewedMs
+        ? { status: 403, code: 'RequestTimeTooSkewed' }
+        : undefined;
     }
     return fault?.kind === 'status' ? fault : undefined;
   }
@@ -119,12 +119,15 @@ export class FaultyStore {
     if (refusal) {
       response.writeHead(refusal.status, { 'content-type': 'application/xml' });
       response.end(
-        request.method === 'HEAD' ? '' : `<Error><Code>${refusal.code}</Code><Message>No.</Message></Error>`);
+        request.method === 'HEAD' ? '' : `<Error><Code>${refusal.code}</Code><Message>No.</Message></Error>`,
+      );
       return;
     }
     const { hostname, port } = this.target;
-    const onward = send({ hostname, port, method: request.method, path: request.url, headers: request.headers },
-      (upstream) => void this.pass(request, upstream, response));
+    const onward = send(
+      { hostname, port, method: request.method, path: request.url, headers: request.headers },
+      (upstream) => void this.pass(request, upstream, response),
+    );
     onward.on('error', () => response.destroy());
     onward.end(Buffer.concat(chunks));
   }

@@ -16,7 +16,7 @@ export interface Reference {
 }
 export type Part = Blob | Buffer | string;
 
-const blob = (part: Part) => part instanceof Blob ? part : new Blob([part as BlobPart]);
+const blob = (part: Part) => (part instanceof Blob ? part : new Blob([part as BlobPart]));
 export const sha256 = (bytes: Buffer | string) => createHash('sha256').update(bytes).digest('hex');
 
 /**
@@ -24,7 +24,11 @@ export const sha256 = (bytes: Buffer | string) => createHash('sha256').update(by
  * also supplies its own name and content type.
  */
 export async function upload(
-  client: Client, sql: string, files: Record<string, Part>, params?: unknown[], headers: Record<string, string> = {},
+  client: Client,
+  sql: string,
+  files: Record<string, Part>,
+  params?: unknown[],
+  headers: Record<string, string> = {},
 ): Promise<Reply> {
   const form = new FormData();
   form.set('sql', sql);
@@ -34,8 +38,11 @@ export async function upload(
   for (const [key, part] of Object.entries(files)) {
     form.append(`file:${key}`, blob(part), part instanceof File ? part.name : key);
   }
-  const reply = await fetch(`${client.url}/v1/api/sql`,
-    { method: 'POST', headers: { authorization: `Bearer ${client.token}`, ...headers }, body: form });
+  const reply = await fetch(`${client.url}/v1/api/sql`, {
+    method: 'POST',
+    headers: { authorization: `Bearer ${client.token}`, ...headers },
+    body: form,
+  });
   const json = JSON.parse(await reply.text());
   assertBodyDescribed('POST', '/v1/api/sql', reply.status, json);
   return { http: reply.status, headers: reply.headers, ...json };
@@ -55,32 +62,52 @@ export async function uploadFails(code: string, message: RegExp, ...args: Parame
 
 /** Runs a query that returns a single FILE value, and parses the file reference. */
 export async function reference(client: Client, sql: string, params?: unknown[]): Promise<Reference> {
-  return JSON.parse(await client.value(sql, params) as string) as Reference;
+  return JSON.parse((await client.value(sql, params)) as string) as Reference;
 }
 
 export const storedName = ({ id, name }: Reference) => {
   const dot = name.lastIndexOf('.');
   const ending = dot < 0 || !/^[a-z0-9]{1,10}$/i.test(name.slice(dot + 1)) ? 'bin' : name.slice(dot + 1).toLowerCase();
   const base = (dot < 0 ? name : name.slice(0, dot)).split(/[/\\]/).pop()!;
-  const slug = [...base.toLowerCase().replace(/[ _-]/g, '-').replace(/[^a-z0-9-]/g, '')].slice(0, 50).join('')
-    .replace(/-+/g, '-').replace(/^-|-$/g, '');
+  const slug = [
+    ...base
+      .toLowerCase()
+      .replace(/[ _-]/g, '-')
+      .replace(/[^a-z0-9-]/g, ''),
+  ]
+    .slice(0, 50)
+    .join('')
+    .replace(/-+/g, '-')
+    .replace(/^-|-$/g, '');
   return slug ? `${id}-${slug}.${ending}` : `${id}.${ending}`;
 };
 
 export async function download(
-  client: Client | null, url: string, table: string, ref: Pick<Reference, 'sub'> & { at: string },
-  { headers = {}, query = '', prefix = '/v1/files', method = 'GET' }:
-    { headers?: Record<string, string>; query?: string; prefix?: string; method?: string } = {},
+  client: Client | null,
+  url: string,
+  table: string,
+  ref: Pick<Reference, 'sub'> & { at: string },
+  {
+    headers = {},
+    query = '',
+    prefix = '/v1/files',
+    method = 'GET',
+  }: { headers?: Record<string, string>; query?: string; prefix?: string; method?: string } = {},
 ): Promise<Response> {
   const authorization: Record<string, string> = client ? { authorization: `Bearer ${client.token}` } : {};
-  return await fetch(`${url}${prefix}/${table.replace('.', '/')}/${ref.sub}/${ref.at}${query}`,
-    { method, headers: { ...authorization, ...headers } });
+  return await fetch(`${url}${prefix}/${table.replace('.', '/')}/${ref.sub}/${ref.at}${query}`, {
+    method,
+    headers: { ...authorization, ...headers },
+  });
 }
 
 /** Returns the sorted relative paths of all files in a directory tree, or an empty array if it does not exist. */
 export function filesBelow(dir: string): string[] {
-  return existsSync(dir) ? (readdirSync(dir, { recursive: true }) as string[])
-    .filter((path) => statSync(join(dir, path), { throwIfNoEntry: false })?.isFile()).sort() : [];
+  return existsSync(dir)
+    ? (readdirSync(dir, { recursive: true }) as string[])
+        .filter((path) => statSync(join(dir, path), { throwIfNoEntry: false })?.isFile())
+        .sort()
+    : [];
 }
 
 /**

@@ -60,10 +60,11 @@ export function upgradeRequest(path: string, headers: Headers = {}, start = `GET
     Connection: 'Upgrade',
     'Sec-WebSocket-Version': '13',
     'Sec-WebSocket-Key': randomBytes(16).toString('base64'),
-    ...headers
+    ...headers,
   };
-  const lines = Object.entries(all).flatMap(
-    ([name, value]) => (value === undefined ? [] : [value].flat().map((v) => `${name}: ${v}\r\n`)));
+  const lines = Object.entries(all).flatMap(([name, value]) =>
+    value === undefined ? [] : [value].flat().map((v) => `${name}: ${v}\r\n`),
+  );
   return `${start}\r\n${lines.join('')}\r\n`;
 }
 
@@ -159,8 +160,9 @@ export class Raw {
     this.send(op.text, JSON.stringify(message));
   }
   messages(): Message[] {
-    const messages =
-      this.frames.filter((f) => f.op === op.text).map((f) => JSON.parse(f.payload.toString()) as Message);
+    const messages = this.frames
+      .filter((f) => f.op === op.text)
+      .map((f) => JSON.parse(f.payload.toString()) as Message);
     messages.forEach((m) => assertDescribed(m, 'ServerMessage'));
     return messages;
   }
@@ -174,9 +176,11 @@ export class Raw {
   async frame(opcode: number, ms = 5000): Promise<Frame> {
     return await eventually(() => {
       const found = this.frames.find((f) => f.op === opcode);
-      assert.ok(found,
+      assert.ok(
+        found,
         `no frame with opcode ${opcode}; received ` +
-          JSON.stringify(this.frames.map((f) => [f.op, f.payload.toString().slice(0, 100)])));
+          JSON.stringify(this.frames.map((f) => [f.op, f.payload.toString().slice(0, 100)])),
+      );
       return found;
     }, ms);
   }
@@ -200,7 +204,13 @@ export class Raw {
     const mark = randomBytes(8).toString('hex');
     this.send(op.ping, mark);
     await eventually(
-      () => assert.ok(this.frames.some((f) => f.op === op.pong && f.payload.toString() === mark), 'no pong'), 5000);
+      () =>
+        assert.ok(
+          this.frames.some((f) => f.op === op.pong && f.payload.toString() === mark),
+          'no pong',
+        ),
+      5000,
+    );
   }
   end(): void {
     this.tcp.destroy();

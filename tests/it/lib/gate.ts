@@ -14,10 +14,13 @@ export class Gate {
   private left = Infinity;
 
   /** Starts a proxy to node `to`, which listens on `port`, and returns the address that node `from` must connect to. */
-  async address(from: number, to: number, port: number): Promise<string> {
+  async address(from: number, _to: number, port: number): Promise<string> {
     const listener = createServer({ noDelay: true }, (near) => {
       const far = connect({ port, host: '127.0.0.1', noDelay: true });
-      for (const [one, other] of [[near, far], [far, near]]) {
+      for (const [one, other] of [
+        [near, far],
+        [far, near],
+      ]) {
         one.on('error', () => undefined);
         one.on('close', () => other.end().resume()).pipe(other);
       }

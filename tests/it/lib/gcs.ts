@@ -64,10 +64,12 @@ export class Gcs {
     } catch (e) {
       const error = e instanceof GcsError ? e : new GcsError(500, 'InternalError', String(e));
       response.writeHead(error.status, { 'content-type': 'application/xml' });
-      response.end(request.method === 'HEAD' ?
-          '' :
-          `<?xml version='1.0'?><Error><Code>${error.code}</Code><Message>${escape(error.message)}` +
-            '</Message></Error>');
+      response.end(
+        request.method === 'HEAD'
+          ? ''
+          : `<?xml version='1.0'?><Error><Code>${error.code}</Code><Message>${escape(error.message)}` +
+              '</Message></Error>',
+      );
     }
   }
 
@@ -99,13 +101,22 @@ export class Gcs {
   private issueToken(body: Buffer, response: ServerResponse): void {
     const form = new URLSearchParams(body.toString());
     const [header, claims, signature] = (form.get('assertion') ?? '').split('.');
-    const good = verify('sha256', Buffer.from(`${header}.${claims}`), createPublicKey(this.keys.privateKey),
-      Buffer.from(signature ?? '', 'base64url'));
+    const good = verify(
+      'sha256',
+      Buffer.from(`${header}.${claims}`),
+      createPublicKey(this.keys.privateKey),
+      Buffer.from(signature ?? '', 'base64url'),
+    );
     const payload = JSON.parse(Buffer.from(claims ?? '', 'base64url').toString() || '{}') as Record<string, unknown>;
     const now = Date.now() / 1000;
     const isCurrent = Math.abs(Number(payload.iat) - now) < 60 && Number(payload.exp) - Number(payload.iat) <= 3600;
-    if (!good || !isCurrent || payload.iss !== this.account.client_email || payload.aud !== this.account.token_uri ||
-      !form.get('grant_type')?.endsWith('jwt-bearer')) {
+    if (
+      !good ||
+      !isCurrent ||
+      payload.iss !== this.account.client_email ||
+      payload.aud !== this.account.token_uri ||
+      !form.get('grant_type')?.endsWith('jwt-bearer')
+    ) {
       response.writeHead(400, { 'content-type': 'application/json' });
       response.end(JSON.stringify({ error: 'invalid_grant', error_description: 'Invalid JWT Signature.' }));
       return;
@@ -145,8 +156,10 @@ export class Gcs {
     if (from > to) {
       throw new GcsError(416, 'InvalidRange', 'The requested range cannot be satisfied.');
     }
-    response.writeHead(
-      206, { 'content-length': to - from + 1, 'content-range': `bytes ${from}-${to}/${content.length}` });
+    response.writeHead(206, {
+      'content-length': to - from + 1,
+      'content-range': `bytes ${from}-${to}/${content.length}`,
+    });
     response.end(content.subarray(from, to + 1));
   }
 
@@ -159,7 +172,12 @@ export class Gcs {
   }
 
   private write(
-    request: IncomingMessage, key: string, query: URLSearchParams, body: Buffer, response: ServerResponse): void {
+    request: IncomingMessage,
+    key: string,
+    query: URLSearchParams,
+    body: Buffer,
+    response: ServerResponse,
+  ): void {
     const source = request.headers['x-goog-copy-source'];
     if (source !== undefined) {
       const content = this.objects.get(decodeURIComponent(String(source)).slice(`/${this.bucket}/`.length));
@@ -175,8 +193,10 @@ export class Gcs {
     if (request.method === 'POST' && query.has('uploads')) {
       const newId = randomBytes(12).toString('base64'); // Base64 includes characters that must be URL-encoded.
       this.uploads.set(newId, new Map());
-      response.end(`<InitiateMultipartUploadResult><Bucket>${this.bucket}</Bucket><UploadId>${newId}` +
-        '</UploadId></InitiateMultipartUploadResult>');
+      response.end(
+        `<InitiateMultipartUploadResult><Bucket>${this.bucket}</Bucket><UploadId>${newId}` +
+          '</UploadId></InitiateMultipartUploadResult>',
+      );
       return;
     }
     const parts = this.uploads.get(id);
@@ -223,9 +243,9 @@ export class Gcs {
     const keys = [...this.objects.keys()].filter((key) => key.startsWith(prefix) && key > after).sort();
     const page = keys.slice(0, pageItems);
     const next = keys.length > page.length ? Buffer.from(page.at(-1)!).toString('base64') : undefined;
-    const items =
-      page.map((key) => `<Contents><Key>${escape(key)}</Key><Size>${this.objects.get(key)!.length}</Size></Contents>`)
-        .join('');
+    const items = page
+      .map((key) => `<Contents><Key>${escape(key)}</Key><Size>${this.objects.get(key)!.length}</Size></Contents>`)
+      .join('');
     response.end(
       "<?xml version='1.0' encoding='UTF-8'?><ListBucketResult " +
         `xmlns='http://doc.s3.amazonaws.com/2006-03-01'><Name>${this.bucket}</Name>` +

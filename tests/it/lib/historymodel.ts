@@ -50,9 +50,12 @@ export interface Change {
 export type Outcome = [string, string | null, string, string | null];
 
 const same = (a?: Row, b?: Row) => a?.v === b?.v && a?.n === b?.n;
-export const undoneBy = (c: Change): Change | undefined => c.undo && !undoneBy(c.undo) ? c.undo : undefined;
+export const undoneBy = (c: Change): Change | undefined => (c.undo && !undoneBy(c.undo) ? c.undo : undefined);
 export const cellsOf = (state: State, table: Table): string[] =>
-  [...state.values()].filter((r) => r.table === table).map((r) => JSON.stringify([r.id, r.v, r.n])).sort();
+  [...state.values()]
+    .filter((r) => r.table === table)
+    .map((r) => JSON.stringify([r.id, r.v, r.n]))
+    .sort();
 const labelOf = (r: Row) => `m.${r.table} ${r.table === 'tags' ? null : JSON.stringify({ h: r.h, id: r.id })}`;
 
 const collide = (a: Row, b: Row) =>
@@ -60,8 +63,10 @@ const collide = (a: Row, b: Row) =>
 const references = (item: Row, note: Row) => item.table === 'items' && note.table === 'notes' && item.n === note.id;
 function isValid(state: State): boolean {
   const rows = [...state.values()];
-  return rows.every((a) => !rows.some((b) => collide(a, b)) &&
-    (a.table !== 'items' || a.n === null || rows.some((b) => references(a, b))));
+  return rows.every(
+    (a) =>
+      !rows.some((b) => collide(a, b)) && (a.table !== 'items' || a.n === null || rows.some((b) => references(a, b))),
+  );
 }
 
 /** A transaction in progress. */
@@ -70,7 +75,11 @@ export class Draft {
   written = new Set<string>();
   failed = false;
   private static tags = 0;
-  constructor(readonly h: number, readonly start: State, private readonly random: Random) {
+  constructor(
+    readonly h: number,
+    readonly start: State,
+    private readonly random: Random,
+  ) {
     this.rows = new Map(start);
   }
 
@@ -110,8 +119,10 @@ export class Draft {
     this.failed ||= !upsert && this.rows.has(name);
     this.put(name, row);
     this.failed ||= !isValid(this.rows);
-    return `INSERT INTO m.${row.table} (h, id, v, n) VALUES (${row.h}, ${row.id}, '${row.v}', ${row.n})` +
-      (upsert ? ' ON CONFLICT (h, id) DO UPDATE SET v = EXCLUDED.v, n = EXCLUDED.n' : '');
+    return (
+      `INSERT INTO m.${row.table} (h, id, v, n) VALUES (${row.h}, ${row.id}, '${row.v}', ${row.n})` +
+      (upsert ? ' ON CONFLICT (h, id) DO UPDATE SET v = EXCLUDED.v, n = EXCLUDED.n' : '')
+    );
   }
 
   private update(table: Table, id: number | undefined, set: { v: string } | { n: number | null }): string {
@@ -123,7 +134,9 @@ export class Draft {
   private delete(table: Table, id?: number): string {
     for (const [name, row] of this.find(table, id)) {
       this.put(name);
-      this.find('items').filter(([, item]) => references(item, row)).forEach(([item]) => this.put(item));
+      this.find('items')
+        .filter(([, item]) => references(item, row))
+        .forEach(([item]) => this.put(item));
     }
     return `DELETE FROM m.${table} WHERE ${this.where(id)}`;
   }
@@ -140,7 +153,7 @@ export class Draft {
     const there = this.find(table).map(([, row]) => row);
     const [one, other] = [random.pick(there), random.pick(there)];
     // A scan of the shared table would also touch other users' rows, so always select by ID there.
-    const some = (p: number) => table !== 'board' && random.chance(p) ? undefined : one.id;
+    const some = (p: number) => (table !== 'board' && random.chance(p) ? undefined : one.id);
     switch (there.length < random.int(3) + 1 ? 0 : random.int(9)) {
       case 0:
         return [this.insert({ table, h: this.h, id, v, n }, false)];
@@ -155,12 +168,20 @@ export class Draft {
       case 6:
         return [this.delete(table, some(0.2))];
       case 7: // Swap the unique values of two rows.
-        return [this.update(table, one.id, { n: null }), this.update(table, other.id, { n: one.n }),
-          this.update(table, one.id, { n: other.n })];
+        return [
+          this.update(table, one.id, { n: null }),
+          this.update(table, other.id, { n: one.n }),
+          this.update(table, one.id, { n: other.n }),
+        ];
       default: // Swap the primary keys of two rows.
-        return one.id === other.id ? [this.delete(table, one.id), this.insert({ ...one, id }, false)] :
-          [this.delete(table, one.id), this.delete(table, other.id), this.insert({ ...one, id: other.id }, false),
-            this.insert({ ...other, id: one.id }, false)];
+        return one.id === other.id
+          ? [this.delete(table, one.id), this.insert({ ...one, id }, false)]
+          : [
+              this.delete(table, one.id),
+              this.delete(table, other.id),
+              this.insert({ ...one, id: other.id }, false),
+              this.insert({ ...other, id: one.id }, false),
+            ];
     }
   }
 }
@@ -184,8 +205,13 @@ export class Model {
 
   private record(edits: Edit[], by: string, id: string | undefined): Change[] {
     assert.equal(id !== undefined, edits.length > 0, 'a commit must have a change_id exactly if it records history');
-    const parts = [false, true].map((shared) =>
-      ({ id: id!, by, shared, edits: edits.filter((e) => ((e.before ?? e.after)!.table === 'board') === shared) }))
+    const parts = [false, true]
+      .map((shared) => ({
+        id: id!,
+        by,
+        shared,
+        edits: edits.filter((e) => ((e.before ?? e.after)!.table === 'board') === shared),
+      }))
       .filter((c) => c.edits.length > 0);
     this.changes.push(...parts);
     return parts;
@@ -201,8 +227,10 @@ export class Model {
    * rows.
    */
   undo(changes: Change[], by: string, outcomes: Outcome[], id: string | undefined): number[] {
-    const left = outcomes.map(([table, key, outcome, detail]) =>
-      `${table} ${key} ${/constraint|foreign key/.test(detail ?? '') ? 'refused' : outcome}`);
+    const left = outcomes.map(
+      ([table, key, outcome, detail]) =>
+        `${table} ${key} ${/constraint|foreign key/.test(detail ?? '') ? 'refused' : outcome}`,
+    );
     const take = (line: string) => left.includes(line) && left.splice(left.indexOf(line), 1).length > 0;
     const rows = this.walkBack(changes);
     const [edits, undone]: [Edit[], Change[]] = [[], []];
@@ -215,7 +243,10 @@ export class Model {
       } else if (same(now, target)) {
         undone.push(...run);
       } else if (take(`${label} refused`)) {
-        this.assertRejectable(rows.filter((r) => r.any.h === any.h && same(r.now, r.last)), name);
+        this.assertRejectable(
+          rows.filter((r) => r.any.h === any.h && same(r.now, r.last)),
+          name,
+        );
       } else {
         const withTarget = now ? 'restored' : 'returned';
         assert.ok(take(`${label} ${target ? withTarget : 'removed'}`), `${label} must be reverted`);
@@ -229,7 +260,7 @@ export class Model {
       this.states.set(h, withRows(this.state(h), [{ name, target: after }]));
     }
     const parts = this.record(edits, by, id);
-    undone.forEach((c) => c.undo = parts.find((part) => part.shared === c.shared) ?? c.undo);
+    undone.forEach((c) => (c.undo = parts.find((part) => part.shared === c.shared) ?? c.undo));
     const histories = [...new Set(rows.map((r) => r.any.h))];
     histories.forEach((h) => assert.ok(isValid(this.state(h)), 'a constraint is violated after UNDO'));
     return histories;
@@ -237,13 +268,22 @@ export class Model {
 
   /** Follows each row backward from its newest edit, and stops at the first edit that is not part of `changes`. */
   private walkBack(changes: Change[]) {
-    const rows = new Map<string,
-      { name: string; any: Row; now?: Row; last?: Row; target?: Row; run: Change[]; hasGap: boolean }>();
+    const rows = new Map<
+      string,
+      { name: string; any: Row; now?: Row; last?: Row; target?: Row; run: Change[]; hasGap: boolean }
+    >();
     for (const change of changes.toReversed()) {
       for (const { name, before, after } of change.edits) {
         const any = (before ?? after)!;
-        const row = rows.get(name) ??
-          { name, any, now: this.state(any.h).get(name), last: after, target: after, run: [], hasGap: false };
+        const row = rows.get(name) ?? {
+          name,
+          any,
+          now: this.state(any.h).get(name),
+          last: after,
+          target: after,
+          run: [],
+          hasGap: false,
+        };
         rows.set(name, row);
         row.hasGap ||= !same(row.target, after);
         if (!row.hasGap) {
@@ -279,6 +319,6 @@ export class Model {
 
 function withRows(state: State, rows: { name: string; target?: Row }[]): State {
   const next = new Map(state);
-  rows.forEach(({ name, target }) => target ? next.set(name, target) : next.delete(name));
+  rows.forEach(({ name, target }) => (target ? next.set(name, target) : next.delete(name)));
   return next;
 }

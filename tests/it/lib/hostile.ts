@@ -90,7 +90,8 @@ export class Hostile {
     let error: Record<string, string> | undefined;
     this.wire.send(...messages);
     for (let m = await this.wire.next(); m?.letter !== 'Z'; m = await this.wire.next()) {
-      if (m === undefined) { // The server closes the session if a message exceeds the user's memory limit.
+      if (m === undefined) {
+        // The server closes the session if a message exceeds the user's memory limit.
         assert.equal(error?.C, '53200', `the connection was closed: ${error?.M}`);
         this.wire = await this.connectWire();
         return error.M;

@@ -55,15 +55,24 @@ export interface HttpResponse {
 
 /** Sends a POST request with node:http, which needs a fraction of the processor time of fetch(). */
 export function postText(
-  url: string, headers: Record<string, string>, body: string, signal?: AbortSignal): Promise<HttpResponse> {
+  url: string,
+  headers: Record<string, string>,
+  body: string,
+  signal?: AbortSignal,
+): Promise<HttpResponse> {
   return new Promise((done, fail) => {
     const options = { method: 'POST', agent, signal, headers: { 'user-agent': 'node', ...headers } };
     const request = http.request(url, options, (reply) => {
-      const chunks: Buffer[] = [], status = reply.statusCode!;
+      const chunks: Buffer[] = [],
+        status = reply.statusCode!;
       const text = async () => Buffer.concat(chunks).toString();
       const get = (name: string) => reply.headers[name.toLowerCase()]?.toString() ?? null;
-      reply.on('data', (chunk: Buffer) => chunks.push(chunk)).on('error', fail).on('end', () =>
-        done({ status, ok: status < 300, headers: { get }, text, json: async () => JSON.parse(await text()) }));
+      reply
+        .on('data', (chunk: Buffer) => chunks.push(chunk))
+        .on('error', fail)
+        .on('end', () =>
+          done({ status, ok: status < 300, headers: { get }, text, json: async () => JSON.parse(await text()) }),
+        );
     });
     request.on('error', fail).end(body);
   });
@@ -87,9 +96,11 @@ export class Client {
   }
 
   async post(path: string, body: unknown, headers: Record<string, string> = {}): Promise<HttpResponse> {
-    return await postText(this.url + path,
+    return await postText(
+      this.url + path,
       { 'content-type': 'application/json', authorization: `Bearer ${this.token}`, ...headers },
-      typeof body === 'string' ? body : JSON.stringify(body));
+      typeof body === 'string' ? body : JSON.stringify(body),
+    );
   }
 
   async sql(sql: string, params?: unknown[], namespace?: string): Promise<Reply> {
@@ -107,7 +118,8 @@ export class Client {
       json = JSON.parse(text);
     } catch {
       throw new Error(
-        `the response is not JSON (${reply.status}): ${text.slice(0, 500)}\nstatement: ${sql.slice(0, 500)}`);
+        `the response is not JSON (${reply.status}): ${text.slice(0, 500)}\nstatement: ${sql.slice(0, 500)}`,
+      );
     }
     assertBodyDescribed('POST', '/v1/api/sql', reply.status, json);
     return { http: reply.status, headers: reply.headers, ...json };
@@ -118,7 +130,8 @@ export class Client {
     const reply = await this.sql(sql, params, namespace);
     if (reply.status !== 'success' || reply.http !== 200) {
       throw new Error(
-        `as ${this.user}: ${reply.http} ${JSON.stringify(reply.error)}\nstatement: ${sql.slice(0, 1000)}`);
+        `as ${this.user}: ${reply.http} ${JSON.stringify(reply.error)}\nstatement: ${sql.slice(0, 1000)}`,
+      );
     }
     return reply.results;
   }
@@ -145,8 +158,7 @@ export class Client {
     const isMessage = result.schema!.some((c) => c.name === 'topic_id');
     const read = (type: unknown, v: unknown) =>
       isMessage && type === 'Bytes' ? Buffer.from(v as number[]).toString() : v;
-    return result.rows!.map((r) =>
-      Object.fromEntries(result.schema!.map((c, i) => [c.name, read(c.data_type, r[i])])));
+    return result.rows!.map((r) => Object.fromEntries(result.schema!.map((c, i) => [c.name, read(c.data_type, r[i])])));
   }
   async value(sql: string, params?: unknown[]): Promise<unknown> {
     const rows = await this.rows(sql, params);
@@ -157,16 +169,20 @@ export class Client {
   // Asserts that a request fails with a 5xx status, which indicates a failure of the server or a service that it uses.
   async fail5xx(sql: string, message: RegExp): Promise<void> {
     const reply = await this.sql(sql);
-    assert.ok(reply.http >= 500 && reply.error,
-      `${reply.http} ${JSON.stringify(reply.results).slice(0, 500)}\nstatement: ${sql}`);
+    assert.ok(
+      reply.http >= 500 && reply.error,
+      `${reply.http} ${JSON.stringify(reply.results).slice(0, 500)}\nstatement: ${sql}`,
+    );
     assert.match(reply.error.message, message);
   }
   // Asserts that a request fails with a 4xx status and, if specified, a matching code and message. Returns the error.
   async fail(sql: string, code?: string | string[], message?: RegExp, params?: unknown[]): Promise<SqlError> {
     const reply = await this.sql(sql, params);
     if (reply.status !== 'error' || !reply.error) {
-      assert.fail(`as ${this.user}: must fail, but: ${JSON.stringify(reply.results).slice(0, 500)}\nstatement: ` +
-        `${sql.slice(0, 1000)}`);
+      assert.fail(
+        `as ${this.user}: must fail, but: ${JSON.stringify(reply.results).slice(0, 500)}\nstatement: ` +
+          `${sql.slice(0, 1000)}`,
+      );
     }
     const where = `${reply.http} ${JSON.stringify(reply.error)}\nstatement: ${sql.slice(0, 1000)}`;
     assert.ok(reply.http >= 400, where);

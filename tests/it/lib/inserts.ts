@@ -15,14 +15,19 @@ export class Inserts {
   private readonly running: Promise<void>[];
   private stopped = false;
 
-  constructor(private readonly nodes: Server[], private readonly table: string, private readonly bytes = 10) {
+  constructor(
+    private readonly nodes: Server[],
+    private readonly table: string,
+    private readonly bytes = 10,
+  ) {
     this.running = nodes.map((node) => this.run(node));
   }
 
   private async run(node: Server): Promise<void> {
     while (!this.stopped) {
       const id = nextId++;
-      const reply = await node.root()
+      const reply = await node
+        .root()
         .sql(`INSERT INTO ${this.table} VALUES (${id}, '${randomBytes(this.bytes / 2).toString('hex')}')`)
         .catch(() => undefined);
       if (reply?.status === 'success') {
@@ -41,7 +46,14 @@ export class Inserts {
   async awaitMore(rows = 10): Promise<void> {
     const before = new Map(this.ackedAt);
     const waits = (n: Server) => n.alive() && (this.ackedAt.get(n) ?? 0) < (before.get(n) ?? 0) + rows;
-    await eventually(() => assert.deepEqual(this.nodes.filter(waits).map((n) => n.log()), []), 60_000);
+    await eventually(
+      () =>
+        assert.deepEqual(
+          this.nodes.filter(waits).map((n) => n.log()),
+          [],
+        ),
+      60_000,
+    );
   }
 
   async stop(): Promise<void> {
@@ -55,8 +67,16 @@ export class Inserts {
     for (const node of this.nodes) {
       const rows = await eventually(() => node.root().rows(`SELECT id FROM ${this.table}`), 30_000);
       const there = new Set(rows.map(([id]) => Number(id)));
-      assert.deepEqual([...this.acked].filter((id) => !there.has(id)), [], 'acknowledged rows are missing');
-      assert.deepEqual([...this.rejected].filter((id) => there.has(id)), [], 'rejected rows were stored');
+      assert.deepEqual(
+        [...this.acked].filter((id) => !there.has(id)),
+        [],
+        'acknowledged rows are missing',
+      );
+      assert.deepEqual(
+        [...this.rejected].filter((id) => there.has(id)),
+        [],
+        'rejected rows were stored',
+      );
     }
   }
 }

@@ -25,14 +25,18 @@ export class Kafka {
 
   /** Sends objects as JSON, and strings of the form `key|value`, in which an empty value is NULL. */
   async produce(topic: string, messages: (object | string)[], ...options: string[]): Promise<void> {
-    const lines =
-      messages.map((message, i) => typeof message === 'string' ? message : `${i}|${JSON.stringify(message)}`);
+    const lines = messages.map((message, i) =>
+      typeof message === 'string' ? message : `${i}|${JSON.stringify(message)}`,
+    );
     await this.kcat(['-P', '-t', topic, '-K', '|', '-Z', ...options], `${lines.join('\n')}\n`);
   }
 
   async consume(topic: string): Promise<Message[]> {
     const lines = await this.kcat(['-C', '-t', topic, '-e', '-J', '-X', 'fetch.wait.max.ms=10']);
-    return lines.split('\n').filter(Boolean).map((line) => JSON.parse(line));
+    return lines
+      .split('\n')
+      .filter(Boolean)
+      .map((line) => JSON.parse(line));
   }
 }
 
@@ -63,7 +67,11 @@ export class MockKafka extends Kafka {
  * happens while a part of the messages is being applied. Some messages violate a constraint, and become dead letters.
  */
 export async function assertExactlyOnce(
-  kafka: Kafka, root: () => Client, count: number, disruptions: (() => Promise<unknown>)[]): Promise<void> {
+  kafka: Kafka,
+  root: () => Client,
+  count: number,
+  disruptions: (() => Promise<unknown>)[],
+): Promise<void> {
   await root().all(`CREATE NAMESPACE once; CREATE TOPIC once.dead;
     CREATE SHARED TABLE once.t (n INT CHECK (n % 100 <> 99));
     CREATE CONNECTOR once.c FROM KAFKA '${kafka.address}' TO TABLE once.t
@@ -71,12 +79,19 @@ export async function assertExactlyOnce(
   let total = 0;
   for (const disrupt of disruptions) {
     const first = total;
-    const sent = kafka.produce('once', Array.from({ length: count }, () => ({ n: total++ })));
+    const sent = kafka.produce(
+      'once',
+      Array.from({ length: count }, () => ({ n: total++ })),
+    );
     await soon(async () => assert.ok(Number(await root().value('SELECT max(n) FROM once.t')) > first));
     await Promise.all([sent, disrupt()]);
   }
-  await kafka.produce('once', Array.from({ length: 100 }, () => ({ n: total++ })));
-  const rejected = total / 100, done = total - rejected;
+  await kafka.produce(
+    'once',
+    Array.from({ length: 100 }, () => ({ n: total++ })),
+  );
+  const rejected = total / 100,
+    done = total - rejected;
   await untilConnector(root(), 'once.c', { state: 'running', done, given_up: rejected, lag: 0 });
   const [counts] = await root().rows('SELECT count(*), count(DISTINCT n) FROM once.t');
   assert.deepEqual(counts!.map(Number), [done, done]);

@@ -9,7 +9,8 @@ const derive = (key: Buffer, object: Buffer) =>
 /** Decrypts an object with chunks of 64 KiB. Throws if the key is wrong. */
 export function decrypt(key: Buffer, object: Buffer): Buffer {
   const derived = derive(key, object);
-  const parts = [], nonce = Buffer.concat([object.subarray(49, 56)], 12);
+  const parts = [],
+    nonce = Buffer.concat([object.subarray(49, 56)], 12);
   for (let i = 0, at = 56; at < object.length; i++) {
     const chunk = object.subarray(at, 16 + 65536 * (i + 1));
     at += chunk.length;
@@ -35,11 +36,15 @@ export function objectsOf(file: Buffer): Buffer[] {
 }
 
 /** Returns the names of a keyring's files. */
-export const keyringFiles = (dir: string): string[] => readdirSync(dir).filter((name) => !name.startsWith('.')).sort();
+export const keyringFiles = (dir: string): string[] =>
+  readdirSync(dir)
+    .filter((name) => !name.startsWith('.'))
+    .sort();
 
 /** Returns the keys that are not destroyed, by "page/slot". `master` has the form "hex:DIGITS". */
 export function readKeyring(dir: string, master: string): Map<string, Buffer> {
-  const names = keyringFiles(dir), read = (name: string) => readFileSync(join(dir, name));
+  const names = keyringFiles(dir),
+    read = (name: string) => readFileSync(join(dir, name));
   const root = decrypt(Buffer.from(master.slice(4), 'hex'), read(names.find((name) => name.endsWith('.root'))!));
   const keys = new Map<string, Buffer>();
   for (const name of names.filter((file) => file.endsWith('.keys'))) {
@@ -54,12 +59,23 @@ export function readKeyring(dir: string, master: string): Map<string, Buffer> {
 
 /** Joins consecutive files of an encrypted backup log into one. Reuses a salt, which only a test may do. */
 export function joinLogFiles(files: Buffer[], keys: Map<string, Buffer>): Buffer {
-  const seals = files.map((file) => objectsOf(file).at(-1)!), last = seals.at(-1)!, key = keys.get(keyIdOf(last))!;
+  const seals = files.map((file) => objectsOf(file).at(-1)!),
+    last = seals.at(-1)!,
+    key = keys.get(keyIdOf(last))!;
   const blocks = Buffer.concat(files.map((file) => file.subarray(0, -4 - last.length)));
-  const text = Buffer.concat([decrypt(key, seals[0]!).subarray(0, 16), decrypt(key, last).subarray(16, 32),
-    createHash('sha256').update(blocks).digest()]);
+  const text = Buffer.concat([
+    decrypt(key, seals[0]!).subarray(0, 16),
+    decrypt(key, last).subarray(16, 32),
+    createHash('sha256').update(blocks).digest(),
+  ]);
   const nonce = Buffer.concat([last.subarray(49, 56), Buffer.of(0, 0, 0, 0, 1)]);
   const cipher = createCipheriv('aes-256-gcm', derive(key, last), nonce);
-  return Buffer.concat([blocks, files.at(-1)!.subarray(-4 - last.length, 56 - last.length), cipher.update(text),
-    cipher.update(createHmac('sha256', key).update(text).digest()), cipher.final(), cipher.getAuthTag()]);
+  return Buffer.concat([
+    blocks,
+    files.at(-1)!.subarray(-4 - last.length, 56 - last.length),
+    cipher.update(text),
+    cipher.update(createHmac('sha256', key).update(text).digest()),
+    cipher.final(),
+    cipher.getAuthTag(),
+  ]);
 }

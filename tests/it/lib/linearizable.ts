@@ -31,8 +31,15 @@ export function isLinearizable(calls: readonly Call[], first: number): boolean {
       return false;
     }
     failed.add(state);
-    return left.some((i) => calls[i].start <= firstEnd && fits(calls[i], value) &&
-      search(left.filter((other) => other !== i), calls[i].wrote ?? value));
+    return left.some(
+      (i) =>
+        calls[i].start <= firstEnd &&
+        fits(calls[i], value) &&
+        search(
+          left.filter((other) => other !== i),
+          calls[i].wrote ?? value,
+        ),
+    );
   };
   return search([...calls.keys()], first);
 }

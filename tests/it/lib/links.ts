@@ -19,7 +19,10 @@ export class Links {
   async address(from: number, to: number, port: number): Promise<string> {
     const listener = createServer({ noDelay: true }, (near) => {
       const line = { near, far: connect({ port, host: '127.0.0.1', noDelay: true }), from, to };
-      for (const [one, other] of [[near, line.far], [line.far, near]]) {
+      for (const [one, other] of [
+        [near, line.far],
+        [line.far, near],
+      ]) {
         one.on('error', () => undefined);
         one.on('close', () => {
           this.lines.delete(line);
@@ -33,10 +36,14 @@ export class Links {
   }
 
   private join({ near, far, from, to }: Connection): void {
-    for (const [one, other, direction] of [[near, far, `${from}>${to}`], [far, near, `${to}>${from}`]] as const) {
+    for (const [one, other, direction] of [
+      [near, far, `${from}>${to}`],
+      [far, near, `${to}>${from}`],
+    ] as const) {
       if (this.cut.has(direction)) {
         one.unpipe(other).pause();
-      } else if (one.listenerCount('data') === 0) { // A data listener means that the socket is already piped.
+      } else if (one.listenerCount('data') === 0) {
+        // A data listener means that the socket is already piped.
         one.pipe(other);
       }
     }

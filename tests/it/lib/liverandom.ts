@@ -21,8 +21,18 @@ export interface View {
 }
 
 // The kinds of live queries whose results the server materializes. The only other kind, `plain`, is tracked row by row.
-export const materializedKinds =
-  ['expression', 'top', 'search', 'aggregate', 'group', 'distinct', 'join', 'subquery', 'union', 'view'] as const;
+export const materializedKinds = [
+  'expression',
+  'top',
+  'search',
+  'aggregate',
+  'group',
+  'distinct',
+  'join',
+  'subquery',
+  'union',
+  'view',
+] as const;
 export type Kind = 'plain' | (typeof materializedKinds)[number];
 
 export interface Query {
@@ -37,7 +47,7 @@ const pools: Record<string, string[]> = {
   INT: ['0', '1', '2', '3', '4', '5', '-1', '100'],
   SMALLINT: ['0', '1', '2', '3'],
   BIGINT: ['0', '1', '2', '9007199254740993', '-9007199254740993'],
-  TEXT: ["'x1'", "'x2'", "'y1'", "'Y2'", "''", "'%'", "'it''s'", "CURRENT_USER()", `'"\\ü\t\n'`],
+  TEXT: ["'x1'", "'x2'", "'y1'", "'Y2'", "''", "'%'", "'it''s'", 'CURRENT_USER()', `'"\\ü\t\n'`],
   DOUBLE: ['0', '0.25', '-1.5', '2.75', '1e300'],
   BOOLEAN: ['TRUE', 'FALSE'],
   TIMESTAMP: ["'2026-01-01 12:00:00'", "'2026-01-02 00:00:00.000001'", "'2026-01-03 23:59:59'"],
@@ -51,9 +61,7 @@ const pools: Record<string, string[]> = {
   'EMBEDDING(2)': ["'[1, 0]'", "'[0, 1]'", "'[0.5, 0.25]'", "'[-1, 0.125]'", "'[0, 0]'"],
 };
 const searches = ["'x1'", "'x2 or y1'", "'-x1'", "'x*'", "'it -x1'"]; // text search queries
-const ordered = [
-  'INT', 'SMALLINT', 'BIGINT', 'TEXT', 'BOOLEAN', 'TIMESTAMP', 'DATE', 'DECIMAL(10, 2)', 'INET'
-]; // `ordered` lists the types that support GROUP BY and ORDER BY
+const ordered = ['INT', 'SMALLINT', 'BIGINT', 'TEXT', 'BOOLEAN', 'TIMESTAMP', 'DATE', 'DECIMAL(10, 2)', 'INET']; // `ordered` lists the types that support GROUP BY and ORDER BY
 const summed = ['INT', 'SMALLINT', 'DECIMAL(10, 2)'];
 const ids = 24; // exclusive upper bound of the row IDs
 
@@ -73,7 +81,11 @@ export class Generator {
     const each: Table['kind'][] = ['USER', 'USER', 'SHARED', 'SHARED', r.chance(0.5) ? 'USER' : 'SHARED', 'STREAM'];
     for (const [i, kind] of each.entries()) {
       const types = Object.keys(pools);
-      const columns = [{ name: 'id', type: 'BIGINT' }, { name: 'a', type: 'INT' }, { name: 'b', type: 'TEXT' }];
+      const columns = [
+        { name: 'id', type: 'BIGINT' },
+        { name: 'a', type: 'INT' },
+        { name: 'b', type: 'TEXT' },
+      ];
       for (let c = r.int(5); c > 0; c--) {
         columns.push({ name: `c${c}`, type: r.pick(types) });
       }
@@ -95,8 +107,9 @@ export class Generator {
     return [...this.tables.map((t) => this.create(t)), ...this.makeViews()];
   }
   private create(t: Table): string {
-    const parts =
-      t.columns.map((c) => `${c.name} ${c.type}${c.name === 'a' && this.random.chance(0.3) ? ' DEFAULT 3' : ''}`);
+    const parts = t.columns.map(
+      (c) => `${c.name} ${c.type}${c.name === 'a' && this.random.chance(0.3) ? ' DEFAULT 3' : ''}`,
+    );
     if (t.key.length > 0) {
       parts.push(`PRIMARY KEY (${t.key.join(', ')})`);
     }
@@ -109,7 +122,10 @@ export class Generator {
     this.views.push({
       name: `${this.namespace}.v1`,
       over: [second],
-      columns: [{ name: 'a', type: 'INT' }, { name: 'n', type: 'BIGINT' }]
+      columns: [
+        { name: 'a', type: 'INT' },
+        { name: 'n', type: 'BIGINT' },
+      ],
     });
     return [
       `CREATE VIEW ${this.views[0].name} AS SELECT id, a, b FROM ${first.name} WHERE ${this.predicate(first)}`,
@@ -124,8 +140,10 @@ export class Generator {
       return `ALTER TABLE ${t.name} DROP COLUMN ${old}`;
     }
     t.added.push(name);
-    return `ALTER TABLE ${t.name} ` +
-      (old ? `RENAME COLUMN ${old} TO ${name}` : `ADD COLUMN ${name} INT${r.pick(['', ' DEFAULT 7'])}`);
+    return (
+      `ALTER TABLE ${t.name} ` +
+      (old ? `RENAME COLUMN ${old} TO ${name}` : `ADD COLUMN ${name} INT${r.pick(['', ' DEFAULT 7'])}`)
+    );
   }
 
   // ---- values and conditions ----
@@ -151,14 +169,24 @@ export class Generator {
       return r.pick([...any, `${name} <=> ${v()} < 0.5`, `${name} <-> ${v()} > 1`]);
     }
     any.push(`${name} = ${v()}`, `${name} = ${v()}`, `${name} <> ${v()}`, `${name} IS NOT DISTINCT FROM ${v()}`);
-    any.push(`${name} > ${v()}`, `${name} <= ${v()}`, `${name} IN (${v()}, ${v()})`,
-      `${name} BETWEEN ${v()} AND ${v()}`, `${name} NOT IN (${v()}, NULL)`);
+    any.push(
+      `${name} > ${v()}`,
+      `${name} <= ${v()}`,
+      `${name} IN (${v()}, ${v()})`,
+      `${name} BETWEEN ${v()} AND ${v()}`,
+      `${name} NOT IN (${v()}, NULL)`,
+    );
     if (c.type === 'INT') {
       any.push(`${name} + 1 > ${v()}`, `coalesce(${name}, 9) = 9`, `${name} % 3 = 0`);
     }
     if (c.type === 'TEXT') {
-      any.push(`${name} @@ ${r.pick(searches)}`, `${name} LIKE 'x%'`, `${name} ILIKE 'Y_'`, `lower(${name}) = 'y2'`,
-        `length(${name}) < 3`);
+      any.push(
+        `${name} @@ ${r.pick(searches)}`,
+        `${name} LIKE 'x%'`,
+        `${name} ILIKE 'Y_'`,
+        `lower(${name}) = 'y2'`,
+        `length(${name}) < 3`,
+      );
     }
     return r.pick(any);
   }
@@ -193,7 +221,8 @@ export class Generator {
       const values = this.rowValues(t);
       rows.set(t.key.length > 0 ? values.slice(0, values.indexOf(',')) : String(n), values);
     }
-    const into = `INSERT INTO ${t.name} AS t (${t.columns.map((c) => c.name).join(', ')}) VALUES ` +
+    const into =
+      `INSERT INTO ${t.name} AS t (${t.columns.map((c) => c.name).join(', ')}) VALUES ` +
       `${[...rows.values()].join(', ')}`;
     const dice = r.next();
     if (t.key.length === 0 || dice < 0.15) {
@@ -202,8 +231,9 @@ export class Generator {
     if (dice < 0.3) {
       return `${into} ON CONFLICT DO NOTHING`;
     }
-    const set =
-      t.columns.filter((c) => !t.key.includes(c.name) && r.chance(0.5)).map((c) => `${c.name} = EXCLUDED.${c.name}`);
+    const set = t.columns
+      .filter((c) => !t.key.includes(c.name) && r.chance(0.5))
+      .map((c) => `${c.name} = EXCLUDED.${c.name}`);
     const what = set.length > 0 ? set.join(', ') : 'a = EXCLUDED.a';
     return `${into} ON CONFLICT (${t.key.join(', ')}) DO UPDATE SET ${what}${r.chance(0.2) ? ' WHERE t.a > 1' : ''}`;
   }
@@ -236,7 +266,8 @@ export class Generator {
       () => `UPDATE ${t.name} AS x SET a = y.a FROM ${t.name} AS y WHERE y.id = x.id + 1 AND x.id = ${r.int(ids)}`,
       () => `DELETE FROM ${t.name} WHERE id IN (SELECT id FROM ${t.name} WHERE a = ${r.int(6)} AND id > 15)`,
       () => `DELETE FROM ${t.name} AS x USING ${t.name} AS y WHERE y.id = x.id + 1 AND y.a = ${r.int(6)}`,
-      () => `INSERT INTO ${t.name} (${names}) SELECT ${names.replace('id', 'id + 12')} FROM ${t.name} WHERE id < 12 ` +
+      () =>
+        `INSERT INTO ${t.name} (${names}) SELECT ${names.replace('id', 'id + 12')} FROM ${t.name} WHERE id < 12 ` +
         `AND a = ${r.int(6)}${t.key.length > 0 ? ' ON CONFLICT DO NOTHING' : ''}`,
       () => `TRUNCATE ${t.name}`,
     ])();
@@ -302,15 +333,16 @@ export class Generator {
     const o = this.groupable(t);
     const extremes = o.type === 'BOOLEAN' ? [] : [`min(${o.name}) AS low`, `max(${o.name}) AS high`];
     return [
-      'count(*) AS n', ...[`sum(${n}) AS total`, `count(${o.name}) AS some`, ...extremes].filter(() => r.chance(0.4))
+      'count(*) AS n',
+      ...[`sum(${n}) AS total`, `count(${o.name}) AS some`, ...extremes].filter(() => r.chance(0.4)),
     ].join(', ');
   }
   private top(t: Table): string {
     const r = this.random;
     const all = r.chance(0.4);
-    const columns = all ?
-      '*' :
-      [...new Set(['id', ...t.key, ...t.columns.filter(() => r.chance(0.4)).map((c) => c.name)])].join(', ');
+    const columns = all
+      ? '*'
+      : [...new Set(['id', ...t.key, ...t.columns.filter(() => r.chance(0.4)).map((c) => c.name)])].join(', ');
     const by = `${this.groupable(t).name}${r.pick(['', ' DESC', ' NULLS FIRST'])}`;
     const rest = t.key.length > 0 ? t.key.join(', ') : '_seq';
     const limit = r.chance(0.9) ? ` LIMIT ${r.range(1, 12)}${r.chance(0.2) ? ` OFFSET ${r.range(1, 4)}` : ''}` : '';
@@ -323,28 +355,35 @@ export class Generator {
     const distance = e && `${e.name} <=> ${this.value(e, false)}`;
     const by = r.chance(0.3) || !distance ? undefined : r.pick([distance, `HYBRID(${words}, ${distance})`]);
     const order = [by ?? 'RANK() DESC', ...(t.key.length > 0 ? t.key : ['_seq'])].join(', ');
-    return `SELECT ${['id', 'b', ...t.key.filter((k) => k !== 'id')].join(', ')} FROM ${t.name}` +
-      `${by ? this.where(t) : ` WHERE ${words}`} ORDER BY ${order} LIMIT ${r.range(1, 8)}`;
+    return (
+      `SELECT ${['id', 'b', ...t.key.filter((k) => k !== 'id')].join(', ')} FROM ${t.name}` +
+      `${by ? this.where(t) : ` WHERE ${words}`} ORDER BY ${order} LIMIT ${r.range(1, 8)}`
+    );
   }
   private join(t: Table, other: Table): string {
     const r = this.random;
     const on = r.chance(0.7) ? 'y.id = x.id' : 'y.a = x.a AND y.id < 5 AND x.id < 10';
     const where = r.chance(0.5) ? ` WHERE ${this.predicate(t, 'x.')}` : '';
-    return `SELECT x.id, x.b, y.a AS ya, y.b AS yb FROM ${t.name} x ${r.pick(['JOIN', 'LEFT JOIN'])} ${other.name}` +
-      ` y ON ${on}${where}`;
+    return (
+      `SELECT x.id, x.b, y.a AS ya, y.b AS yb FROM ${t.name} x ${r.pick(['JOIN', 'LEFT JOIN'])} ${other.name}` +
+      ` y ON ${on}${where}`
+    );
   }
   private subquery(t: Table, other: Table): string {
     const inner = `SELECT 1 FROM ${other.name} y WHERE y.a = x.a AND ${this.predicate(other, 'y.')}`;
     return this.random.pick([
-      () => `SELECT x.id, x.a FROM ${t.name} x WHERE x.a IN (SELECT y.a FROM ${other.name} y WHERE ` +
+      () =>
+        `SELECT x.id, x.a FROM ${t.name} x WHERE x.a IN (SELECT y.a FROM ${other.name} y WHERE ` +
         `${this.predicate(other, 'y.')})`,
       () => `SELECT x.id, x.a, x.b FROM ${t.name} x WHERE ${this.random.pick(['', 'NOT '])}EXISTS (${inner})`,
       () => `SELECT x.id, (SELECT count(*) FROM ${other.name} y WHERE y.id = x.id) AS n FROM ${t.name} x`,
       () => `WITH q AS (SELECT a, count(*) AS n FROM ${t.name} GROUP BY a) SELECT q.a, q.n FROM q WHERE q.n > 1`,
       () => `SELECT x.id, x.b, rank() OVER (PARTITION BY x.b ORDER BY x.a) AS place FROM ${t.name} x`,
-      () => `SELECT x.b, count(y.id) AS n, max(y.a) AS high FROM ${t.name} x LEFT JOIN ${other.name} y ON y.id = ` +
+      () =>
+        `SELECT x.b, count(y.id) AS n, max(y.a) AS high FROM ${t.name} x LEFT JOIN ${other.name} y ON y.id = ` +
         'x.id GROUP BY x.b',
-      () => `SELECT DISTINCT v.n, x.a FROM ${this.views[1].name} v JOIN ${t.name} x ON x.a = v.a ` +
+      () =>
+        `SELECT DISTINCT v.n, x.a FROM ${this.views[1].name} v JOIN ${t.name} x ON x.a = v.a ` +
         'WHERE x.b <> CURRENT_USER()',
     ])();
   }
@@ -353,8 +392,10 @@ export class Generator {
     const group = this.groupable(t).name;
     switch (kind) {
       case 'expression':
-        return "SELECT id, a + 1 AS next, upper(b) AS loud, CASE WHEN a > 2 THEN 'much' ELSE 'little' END AS size " +
-          `FROM ${t.name}${this.where(t)}`;
+        return (
+          "SELECT id, a + 1 AS next, upper(b) AS loud, CASE WHEN a > 2 THEN 'much' ELSE 'little' END AS size " +
+          `FROM ${t.name}${this.where(t)}`
+        );
       case 'top':
         return this.top(t);
       case 'search':
@@ -362,15 +403,19 @@ export class Generator {
       case 'aggregate':
         return `SELECT ${this.sums(t)} FROM ${t.name}${this.where(t)}`;
       case 'group':
-        return `SELECT ${group}, ${this.sums(t)} FROM ${t.name}${this.where(t)} GROUP BY ${group}` +
-          `${r.chance(0.3) ? ' HAVING count(*) > 1' : ''}`;
+        return (
+          `SELECT ${group}, ${this.sums(t)} FROM ${t.name}${this.where(t)} GROUP BY ${group}` +
+          `${r.chance(0.3) ? ' HAVING count(*) > 1' : ''}`
+        );
       case 'distinct':
         return `SELECT DISTINCT ${[...new Set([group, 'a'])].join(', ')} FROM ${t.name}${this.where(t)}`;
       case 'join':
         return this.join(t, other);
       case 'union':
-        return `SELECT id, a FROM ${t.name}${this.where(t)} ${r.pick(['UNION', 'UNION ALL', 'EXCEPT', 'INTERSECT'])}` +
-          ` SELECT id, a FROM ${other.name}${this.where(other)}`;
+        return (
+          `SELECT id, a FROM ${t.name}${this.where(t)} ${r.pick(['UNION', 'UNION ALL', 'EXCEPT', 'INTERSECT'])}` +
+          ` SELECT id, a FROM ${other.name}${this.where(other)}`
+        );
       default:
         return this.subquery(t, other);
     }

@@ -28,7 +28,11 @@ export interface Outcome {
 
 export class Agent {
   private next = 1;
-  constructor(private readonly base: () => string, readonly secret: string, readonly id = '') {}
+  constructor(
+    private readonly base: () => string,
+    readonly secret: string,
+    readonly id = '',
+  ) {}
 
   /**
    * Creates a token for `user` and returns an agent that uses it. `options` is the content of the WITH (...) clause.
@@ -45,18 +49,24 @@ export class Agent {
 
   private headers(more: Record<string, string>): Record<string, string> {
     return {
-      'content-type': 'application/json', accept: 'application/json, text/event-stream',
-      authorization: `Bearer ${this.secret}`, ...more,
+      'content-type': 'application/json',
+      accept: 'application/json, text/event-stream',
+      authorization: `Bearer ${this.secret}`,
+      ...more,
     };
   }
 
   /** Returns the body and the protocol headers of a request. */
   private message(method: string, params: Row): [string, Record<string, string>] {
-    const _meta =
-      { 'io.modelcontextprotocol/protocolVersion': REVISION, 'io.modelcontextprotocol/clientCapabilities': {} };
+    const _meta = {
+      'io.modelcontextprotocol/protocolVersion': REVISION,
+      'io.modelcontextprotocol/clientCapabilities': {},
+    };
     const name = params.name ?? params.uri;
-    return [JSON.stringify({ jsonrpc: '2.0', id: this.next++, method, params: { ...params, _meta } }),
-      { 'mcp-protocol-version': REVISION, 'mcp-method': method, ...(name ? { 'mcp-name': String(name) } : {}) }];
+    return [
+      JSON.stringify({ jsonrpc: '2.0', id: this.next++, method, params: { ...params, _meta } }),
+      { 'mcp-protocol-version': REVISION, 'mcp-method': method, ...(name ? { 'mcp-name': String(name) } : {}) },
+    ];
   }
 
   async post(body: unknown, headers: Record<string, string> = {}, signal?: AbortSignal): Promise<HttpResponse> {
@@ -76,7 +86,7 @@ export class Agent {
 
   /** Sends a request that must succeed, and returns its result. */
   async result<T = Row>(method: string, params: Row = {}): Promise<T> {
-    const response = await (await this.request(method, params)).json() as { result?: T };
+    const response = (await (await this.request(method, params)).json()) as { result?: T };
     assert.ok(response.result, `${method}: ${JSON.stringify(response)}`);
     return response.result;
   }
@@ -87,7 +97,10 @@ export class Agent {
     const { result, error, message } = JSON.parse(body);
     const text: string = result?.content[0].text ?? error.message ?? message;
     return {
-      http: reply.status, bytes: Buffer.byteLength(body), isError: !result || result.isError === true, text,
+      http: reply.status,
+      bytes: Buffer.byteLength(body),
+      isError: !result || result.isError === true,
+      text,
       structured: result?.structuredContent ?? { note: text, error: String(error.code ?? error) },
     };
   }

@@ -57,21 +57,30 @@ function checkNames(family: Family): void {
   const { name, type, samples } = family;
   assert.match(name, /^kalamdb_[a-z][a-z0-9]*(_[a-z0-9]+)*$/);
   assert.equal(name.endsWith('_total'), type === 'counter', `${name} is a ${type}`);
-  assert.ok(!/_(ms|us|ns|millis|micros|minutes|hours|kb|mb|gb|percent|count|sum|bucket)(_|$)/.test(name),
-    `${name}: the name must use base units`);
+  assert.ok(
+    !/_(ms|us|ns|millis|micros|minutes|hours|kb|mb|gb|percent|count|sum|bucket)(_|$)/.test(name),
+    `${name}: the name must use base units`,
+  );
   assert.ok(samples.length > 0, `${name} has no samples`);
   const keys = samples.map((s) => JSON.stringify([s.name, Object.entries(s.labels).sort()]));
   assert.equal(new Set(keys).size, keys.length, `${name}: duplicate sample`);
   if (type !== 'histogram') {
-    assert.ok(samples.every((s) => s.name === name), `${name}: has samples of another metric`);
+    assert.ok(
+      samples.every((s) => s.name === name),
+      `${name}: has samples of another metric`,
+    );
   }
 }
 
 function checkHistogram({ name, samples }: Family): void {
   const buckets = samples.slice(0, -2);
-  assert.deepEqual(samples.slice(-2).map((s) => s.name), [`${name}_sum`, `${name}_count`]);
+  assert.deepEqual(
+    samples.slice(-2).map((s) => s.name),
+    [`${name}_sum`, `${name}_count`],
+  );
   assert.ok(
-    buckets.length > 1 && buckets.every((s) => s.name === `${name}_bucket` && Object.keys(s.labels).join() === 'le'));
+    buckets.length > 1 && buckets.every((s) => s.name === `${name}_bucket` && Object.keys(s.labels).join() === 'le'),
+  );
   assert.equal(buckets.at(-1)!.labels.le, '+Inf');
   assert.equal(buckets.at(-1)!.value, samples.at(-1)!.value, `${name}: the last bucket must equal the count`);
   for (let i = 1; i < buckets.length; i++) {

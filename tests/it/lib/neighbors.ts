@@ -34,7 +34,7 @@ class Probe {
   // Separate connection pools, so that SELECTs are not queued in the client behind slow INSERTs.
   private readonly agents = {
     INSERT: new http.Agent({ keepAlive: true, maxSockets: 64 }),
-    SELECT: new http.Agent({ keepAlive: true, maxSockets: 64 })
+    SELECT: new http.Agent({ keepAlive: true, maxSockets: 64 }),
   };
   private inserts: Promise<number>[] = [];
   private selects: Promise<number>[] = [];
@@ -58,7 +58,7 @@ class Probe {
     const headers = {
       'content-type': 'application/json',
       authorization: `Bearer ${this.client.token}`,
-      'content-length': Buffer.byteLength(body)
+      'content-length': Buffer.byteLength(body),
     };
     return await new Promise((done) => {
       const end = (error?: string) => {
@@ -135,14 +135,20 @@ export class Neighbors {
    * can call `late()` to find out whether that time has elapsed. `commit` is the fraction of the attack's duration for
    * which INSERTs may wait, because the store commits one batch at a time.
    */
-  async during(what: string, attack: (late: () => boolean) => Promise<void>, ms = 2000,
-    commit = 0): Promise<Latencies> {
+  async during(
+    what: string,
+    attack: (late: () => boolean) => Promise<void>,
+    ms = 2000,
+    commit = 0,
+  ): Promise<Latencies> {
     this.good.failed = undefined;
     let over = false;
     let memory = 0;
     const sampler = setInterval(() => {
       memory = Math.max(
-        memory, Number(/VmRSS:\s+(\d+)/.exec(readFileSync(`/proc/${this.server.pid}/status`, 'utf8'))![1]) * 1024);
+        memory,
+        Number(/VmRSS:\s+(\d+)/.exec(readFileSync(`/proc/${this.server.pid}/status`, 'utf8'))![1]) * 1024,
+      );
     }, 50);
     const start = performance.now();
     let took = 0;
@@ -154,7 +160,8 @@ export class Neighbors {
     const [loaded, idle] = await this.pace(() => over, ms);
     clearInterval(sampler);
     await doing;
-    const shown = `${what}: ${JSON.stringify(loaded)} ms, alone ${JSON.stringify(idle)} ms, ` +
+    const shown =
+      `${what}: ${JSON.stringify(loaded)} ms, alone ${JSON.stringify(idle)} ms, ` +
       `${(memory / (1 << 20)).toFixed(0)} MiB; it took ${took.toFixed(0)} ms`;
     console.log(shown);
     assert.equal(this.good.failed, undefined, shown);

@@ -9,7 +9,7 @@ type OAuthResponse = Record<string, string | undefined>;
 export async function register(server: string, client: Record<string, unknown> = {}): Promise<OAuthResponse> {
   const body = JSON.stringify({ client_name: 'Test', redirect_uris: [REDIRECT_URI], ...client });
   const reply = await fetch(`${server}/oauth/register`, { method: 'POST', body });
-  const json = await reply.json() as OAuthResponse;
+  const json = (await reply.json()) as OAuthResponse;
   assert.equal(reply.status, json.error ? 400 : 201);
   return json;
 }
@@ -29,14 +29,22 @@ export async function allow(page: URL, user: string, boxes = ['write']): Promise
 
 export class SignIn {
   code = '';
-  private constructor(readonly url: URL, private readonly verifier: string) {}
+  private constructor(
+    readonly url: URL,
+    private readonly verifier: string,
+  ) {}
 
   static async begin(server: string, client: Record<string, unknown> = {}, more: Record<string, string> = {}) {
     const { client_id, redirect_uris } = await register(server, client);
     const verifier = randomBytes(32).toString('base64url');
-    const query = new URLSearchParams({ response_type: 'code', client_id: client_id!, redirect_uri: redirect_uris![0]!,
-      code_challenge_method: 'S256', code_challenge: createHash('sha256').update(verifier).digest('base64url'),
-      ...more });
+    const query = new URLSearchParams({
+      response_type: 'code',
+      client_id: client_id!,
+      redirect_uri: redirect_uris![0]!,
+      code_challenge_method: 'S256',
+      code_challenge: createHash('sha256').update(verifier).digest('base64url'),
+      ...more,
+    });
     return new SignIn(new URL(`${server}/oauth/authorize?${query}`), verifier);
   }
 
@@ -48,10 +56,16 @@ export class SignIn {
 
   async exchange(change: Record<string, string> = {}, server = this.url.origin): Promise<OAuthResponse> {
     const { client_id, redirect_uri } = Object.fromEntries(this.url.searchParams);
-    const body = new URLSearchParams({ grant_type: 'authorization_code', code: this.code, client_id: client_id!,
-      redirect_uri: redirect_uri!, code_verifier: this.verifier, ...change });
+    const body = new URLSearchParams({
+      grant_type: 'authorization_code',
+      code: this.code,
+      client_id: client_id!,
+      redirect_uri: redirect_uri!,
+      code_verifier: this.verifier,
+      ...change,
+    });
     const reply = await fetch(`${server}/oauth/token`, { method: 'POST', body });
-    const json = await reply.json() as OAuthResponse;
+    const json = (await reply.json()) as OAuthResponse;
     assert.equal(reply.status, json.error ? 400 : 200, JSON.stringify(json));
     assert.equal(reply.headers.get('cache-control'), 'no-store');
     return json;

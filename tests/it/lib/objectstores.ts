@@ -37,7 +37,8 @@ async function run(args: string[], port: number): Promise<() => Promise<void>> {
   child.unref(); // Lets the test process exit even if a failed test never stops the child.
   children.add(child);
   const gone = new Promise<void>((done) => child.once('exit', () => done()));
-  for (const end = Date.now() + 60_000; ; await sleep(50)) { // polling interval
+  for (const end = Date.now() + 60_000; ; await sleep(50)) {
+    // polling interval
     const open = await new Promise<boolean>((done) => {
       const socket = connect(port, '127.0.0.1', () => done(true)).on('error', () => done(false));
       socket.on('connect', () => socket.destroy());
@@ -66,14 +67,17 @@ function isSigned(request: IncomingMessage, body: Buffer): boolean {
   const names = /SignedHeaders=([^,]+)/.exec(request.headers.authorization ?? '')?.[1].split(';') ?? [];
   const headers = Object.fromEntries(names.map((name) => [name, String(request.headers[name])]));
   const expected = aws4.sign(
-    { method: request.method, host: request.headers.host, path: request.url, headers, service: 's3', region }, s3);
+    { method: request.method, host: request.headers.host, path: request.url, headers, service: 's3', region },
+    s3,
+  );
   const sum = createHash('sha256').update(body).digest('hex');
-  return request.headers['x-amz-content-sha256'] === sum &&
-    expected.headers?.Authorization === request.headers.authorization;
+  return (
+    request.headers['x-amz-content-sha256'] === sum && expected.headers?.Authorization === request.headers.authorization
+  );
 }
 
-const tagged =
-  (xml: string, tag: string) => [...xml.matchAll(new RegExp(`<${tag}>([^<]*)</${tag}>`, 'g'))].map((m) => m[1]!).sort();
+const tagged = (xml: string, tag: string) =>
+  [...xml.matchAll(new RegExp(`<${tag}>([^<]*)</${tag}>`, 'g'))].map((m) => m[1]!).sort();
 
 // Returns the sorted keys with the prefix `below`. Reads only the first page of the listing.
 async function listS3(endpoint: string, bucket: string, at: string, keys: typeof s3, below: string): Promise<string[]> {
@@ -94,7 +98,7 @@ export function namedS3(): ObjectStore | undefined {
     KALAMDB_TEST_STORAGE_TYPE: type,
     KALAMDB_TEST_STORAGE_BASE: bucket,
     KALAMDB_TEST_STORAGE_CREDENTIALS: texts,
-    KALAMDB_TEST_STORAGE_CONFIG: config
+    KALAMDB_TEST_STORAGE_CONFIG: config,
   } = process.env;
   if (type !== 's3' || !bucket || !texts) {
     return undefined;
@@ -115,8 +119,9 @@ export function namedS3(): ObjectStore | undefined {
     config: parsed,
     objects: async (below) => {
       const before = folders.map((folder) => `${folder}/`).join('');
-      return (await listS3(String(parsed.endpoint), name!, at, keys, before + below))
-        .map((key) => key.slice(before.length));
+      return (await listS3(String(parsed.endpoint), name!, at, keys, before + below)).map((key) =>
+        key.slice(before.length),
+      );
     },
     stop: () => Promise.resolve(),
   };
@@ -130,9 +135,11 @@ async function proxy(port: number, request: IncomingMessage, response: ServerRes
   const body = Buffer.concat(chunks);
   if (!isSigned(request, body)) {
     response.writeHead(403, { 'content-type': 'application/xml' });
-    response.end(request.method === 'HEAD' ?
-        '' :
-        '<Error><Code>SignatureDoesNotMatch</Code><Message>The request signature does not match.</Message></Error>');
+    response.end(
+      request.method === 'HEAD'
+        ? ''
+        : '<Error><Code>SignatureDoesNotMatch</Code><Message>The request signature does not match.</Message></Error>',
+    );
     return;
   }
   const { authorization: _, ...headers } = request.headers;
@@ -151,10 +158,19 @@ export async function startS3(): Promise<ObjectStore> {
   // s3rver encrypts its page tokens with a cipher that OpenSSL 3 has only in its legacy provider.
   const stop = await run(
     [
-      '--openssl-legacy-provider', program, '-d', makeTempDir(), '-a', '127.0.0.1', '-p', `${port}`,
-      '--configure-bucket', bucket
+      '--openssl-legacy-provider',
+      program,
+      '-d',
+      makeTempDir(),
+      '-a',
+      '127.0.0.1',
+      '-p',
+      `${port}`,
+      '--configure-bucket',
+      bucket,
     ],
-    port);
+    port,
+  );
   const front = createServer((request, response) => void proxy(port, request, response));
   const endpoint = `http://127.0.0.1:${await listen(front)}`;
   return {
@@ -199,17 +215,25 @@ export function azureSas(): string {
   const until = new Date(Date.now() + 86_400_000).toISOString().replace(/\.\d+/, '');
   const version = '2021-08-06';
   const text = [account, 'rwdlac', 'b', 'sco', '', until, '', 'https,http', version, '', ''].join('\n');
-  return new URLSearchParams(
-    { sv: version, ss: 'b', srt: 'sco', sp: 'rwdlac', se: until, spr: 'https,http', sig: hmac(text) })
-    .toString();
+  return new URLSearchParams({
+    sv: version,
+    ss: 'b',
+    srt: 'sco',
+    sp: 'rwdlac',
+    se: until,
+    spr: 'https,http',
+    sig: hmac(text),
+  }).toString();
 }
 
 export async function startAzure(): Promise<ObjectStore> {
   const port = await freePort();
   const bucket = 'archive-container';
   const program = join(modules, 'azurite/dist/src/blob/main.js');
-  const stop =
-    await run([program, '--blobPort', `${port}`, '--location', makeTempDir(), '--silent', '--disableTelemetry'], port);
+  const stop = await run(
+    [program, '--blobPort', `${port}`, '--location', makeTempDir(), '--silent', '--disableTelemetry'],
+    port,
+  );
   const endpoint = `http://127.0.0.1:${port}/${account}`;
   const wrongSecret = Buffer.from('another key').toString('base64');
   await createContainer(endpoint, bucket);

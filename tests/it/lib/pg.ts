@@ -8,7 +8,8 @@ import { sleep } from './random.js';
 
 const installations = '/usr/lib/postgresql';
 const versions = (existsSync(installations) ? readdirSync(installations) : [])
-  .filter((version) => existsSync(join(installations, version, 'bin/initdb'))).map(Number);
+  .filter((version) => existsSync(join(installations, version, 'bin/initdb')))
+  .map(Number);
 // The major version of the reference server, or 0 if none is installed. KalamDB follows version 15, so the closest one
 // is the best reference.
 export const pgVersion = versions.filter((version) => version >= 15).sort((a, b) => a - b)[0] ?? 0;
@@ -159,9 +160,9 @@ export class Postgres {
     if (pgVersion === 0) {
       return `PostgreSQL 15 or later is not installed in ${installations} (apt-get install postgresql)`;
     }
-    return process.getuid!() === 0 && owner() === undefined ?
-      'root may not run PostgreSQL, and there is no user "postgres"' :
-      undefined;
+    return process.getuid!() === 0 && owner() === undefined
+      ? 'root may not run PostgreSQL, and there is no user "postgres"'
+      : undefined;
   }
 
   // Starts an instance with the additional settings in `more`. As in KalamDB, strings compare bytewise and lower()
@@ -175,19 +176,29 @@ export class Postgres {
     }
     const options = { ...runAs, cwd: dir, env: { PATH: process.env.PATH, HOME: dir, LC_ALL: 'C.UTF-8' } };
     const data = join(dir, 'data');
-    const made = spawnSync(join(pgBin, 'initdb'),
+    const made = spawnSync(
+      join(pgBin, 'initdb'),
       ['-D', data, '-A', 'trust', '-U', 'postgres', '-E', 'UTF8', '--locale=C', '--lc-ctype=C.UTF-8', '--no-sync'],
-      { ...options, encoding: 'utf8' });
+      { ...options, encoding: 'utf8' },
+    );
     if (made.status !== 0) {
       rmSync(dir, { recursive: true, force: true });
       throw new Error(`initdb: ${made.stdout}${made.stderr}`);
     }
     const settings = [
-      'listen_addresses=', `unix_socket_directories=${dir}`, 'fsync=off', 'timezone=UTC', 'statement_timeout=20s',
-      'jit=off', 'max_parallel_workers_per_gather=0', ...more
+      'listen_addresses=',
+      `unix_socket_directories=${dir}`,
+      'fsync=off',
+      'timezone=UTC',
+      'statement_timeout=20s',
+      'jit=off',
+      'max_parallel_workers_per_gather=0',
+      ...more,
     ];
-    const child = spawn(join(pgBin, 'postgres'), ['-D', data, ...settings.flatMap((s) => ['-c', s])],
-      { ...options, stdio: ['ignore', 'ignore', 'pipe'] });
+    const child = spawn(join(pgBin, 'postgres'), ['-D', data, ...settings.flatMap((s) => ['-c', s])], {
+      ...options,
+      stdio: ['ignore', 'ignore', 'pipe'],
+    });
     const version = readFileSync(join(data, 'PG_VERSION'), 'utf8').trim();
     const instance = new Postgres(dir, child, version, more.find((s) => s.startsWith('port='))?.slice(5) ?? '5432');
     instances.add(instance);
@@ -233,6 +244,8 @@ export class Postgres {
 }
 
 function owner(): { uid: number; gid: number } | undefined {
-  const line = readFileSync('/etc/passwd', 'utf8').split('\n').find((l) => l.startsWith('postgres:'));
+  const line = readFileSync('/etc/passwd', 'utf8')
+    .split('\n')
+    .find((l) => l.startsWith('postgres:'));
   return line === undefined ? undefined : { uid: Number(line.split(':')[2]), gid: Number(line.split(':')[3]) };
 }

@@ -4,8 +4,24 @@ import { runtimePrefix, type DataType, type Reply } from './http.js';
 import type { PgReply } from './pg.js';
 
 // The type class that determines how a value is compared.
-type Class = 'bool' | 'int2' | 'int4' | 'int8' | 'float4' | 'float8' | 'num' | 'text' | 'date' | 'ts' | 'tstz' | 'time'
-  | 'uuid' | 'inet' | 'bytea' | 'json' | 'interval';
+type Class =
+  | 'bool'
+  | 'int2'
+  | 'int4'
+  | 'int8'
+  | 'float4'
+  | 'float8'
+  | 'num'
+  | 'text'
+  | 'date'
+  | 'ts'
+  | 'tstz'
+  | 'time'
+  | 'uuid'
+  | 'inet'
+  | 'bytea'
+  | 'json'
+  | 'interval';
 const oids: Record<number, Class> = {
   16: 'bool',
   21: 'int2',
@@ -83,13 +99,17 @@ function fromPg(text: string | null, kind: Class): unknown {
   switch (kind) {
     case 'bool':
       return text === 't';
-    case 'int2': case 'int4': case 'float4': case 'float8':
+    case 'int2':
+    case 'int4':
+    case 'float4':
+    case 'float8':
       return /^-?(NaN|Infinity)$/.test(text) ? text : Number(text);
     case 'date':
       return /infinity/.test(text) ? text : days(text);
     case 'time':
       return microseconds(text);
-    case 'ts': case 'tstz': {
+    case 'ts':
+    case 'tstz': {
       if (/infinity/.test(text)) {
         return text;
       }
@@ -113,8 +133,10 @@ export function asReply({ columns, rows, error }: PgReply): Reply {
   const scale = (i: number) => Math.max(0, ...rows.map((row) => row[i]?.split('.')[1]?.length ?? 0));
   const schema = columns.map(({ name }, i) => ({
     name,
-    data_type: kinds[i] === 'num' ? { Decimal: { precision: 38, scale: scale(i) } } :
-      Object.keys(classes).find((type) => classes[type] === kinds[i]) ?? 'Text',
+    data_type:
+      kinds[i] === 'num'
+        ? { Decimal: { precision: 38, scale: scale(i) } }
+        : (Object.keys(classes).find((type) => classes[type] === kinds[i]) ?? 'Text'),
   }));
   const result = { schema, rows: rows.map((row) => row.map((v, i) => fromPg(v, kinds[i]))) };
   return { status: 'success', results: [columns.length > 0 ? result : {}] } as unknown as Reply;
@@ -133,8 +155,12 @@ function sameDecimal(a: string, b: string): boolean {
 // Returns true if the values differ only by rounding to the scale of a 38-digit decimal, which drops the fractional
 // digits that do not fit. See docs/reference/differences.md, "Decimals".
 function rounded(a: string, b: string, type: DataType): boolean {
-  return typeof type !== 'string' && 'Decimal' in type && type.Decimal.precision === 38 &&
-    Math.abs(Number(a) - Number(b)) <= 0.5001 * 10 ** -type.Decimal.scale;
+  return (
+    typeof type !== 'string' &&
+    'Decimal' in type &&
+    type.Decimal.precision === 38 &&
+    Math.abs(Number(a) - Number(b)) <= 0.5001 * 10 ** -type.Decimal.scale
+  );
 }
 function sameFloat(a: unknown, b: unknown, epsilon: number): boolean {
   if (typeof a === 'number' && typeof b === 'number') {
@@ -155,7 +181,11 @@ function canonical(json: string): string {
     if (v === null || typeof v !== 'object') {
       return v;
     }
-    return Object.fromEntries(Object.entries(v).sort(([a], [b]) => (a < b ? -1 : 1)).map(([k, x]) => [k, sorted(x)]));
+    return Object.fromEntries(
+      Object.entries(v)
+        .sort(([a], [b]) => (a < b ? -1 : 1))
+        .map(([k, x]) => [k, sorted(x)]),
+    );
   };
   try {
     return JSON.stringify(sorted(JSON.parse(json)));
@@ -173,9 +203,12 @@ function sameMultiple(a: string, b: string, sql: string): boolean {
   const near = / % NULLIF\(/.test(sql) ? 1e-6 : 1e-9;
   // If the divisor is itself a quotient, the remainder can have any value.
   const byQuotient = /(\bmod\([^,]+, | % )NULLIF\(\(.* \/ NULLIF\(/.test(sql);
-  return quotient.test(sql) &&
-    (byQuotient || far <= near * Math.max(Math.abs(Number(a)), Math.abs(Number(b))) ||
-      (/\bdiv\(/.test(sql) && far === 1));
+  return (
+    quotient.test(sql) &&
+    (byQuotient ||
+      far <= near * Math.max(Math.abs(Number(a)), Math.abs(Number(b))) ||
+      (/\bdiv\(/.test(sql) && far === 1))
+  );
 }
 // Tolerates NULL on only one side for corr() and regr_slope(), because the variance of equal values may or may not
 // round to zero. See docs/reference/differences.md, "Statements that run in DuckDB".
@@ -218,11 +251,22 @@ function same(a: unknown, b: unknown, kind: Class, mine: Class | undefined, digi
 // fractional digits, so KalamDB rounds a smaller one to 0 and orders the tied rows by the following columns. The rows
 // then match up to such a zero and differ after it. See docs/reference/differences.md, "Decimals".
 function tiedByRounding(
-  a: unknown[], b: unknown[], kinds: Class[], alike: (column: number) => boolean, sql: string): boolean {
+  a: unknown[],
+  b: unknown[],
+  kinds: Class[],
+  alike: (column: number) => boolean,
+  sql: string,
+): boolean {
   const first = kinds.findIndex((_, i) => !alike(i));
-  return quotient.test(sql) &&
-    kinds.slice(0, first).some(
-      (kind, i) => kind === 'num' && a[i] !== null && Math.abs(Number(a[i])) < 1e-15 && Math.abs(Number(b[i])) < 1e-15);
+  return (
+    quotient.test(sql) &&
+    kinds
+      .slice(0, first)
+      .some(
+        (kind, i) =>
+          kind === 'num' && a[i] !== null && Math.abs(Number(a[i])) < 1e-15 && Math.abs(Number(b[i])) < 1e-15,
+      )
+  );
 }
 // Sorts the rows of an unordered result so that both servers' rows end up in the same order. The keys are the exact
 // columns, then the floating-point columns rounded to a few digits, and finally all columns at full precision to break
@@ -252,7 +296,7 @@ function sortRows(rows: unknown[][], kinds: Class[]): unknown[][] {
   const order = [...kinds.keys()].sort((a, b) => Number(inexact(kinds[a])) - Number(inexact(kinds[b])));
   const keyed = rows.map((row) => ({
     row,
-    keys: [...order.map((i) => key(row[i], kinds[i], few(kinds[i]))), ...order.map((i) => key(row[i], kinds[i]))]
+    keys: [...order.map((i) => key(row[i], kinds[i], few(kinds[i]))), ...order.map((i) => key(row[i], kinds[i]))],
   }));
   const before = (a: Key, b: Key) => a[0] - b[0] || Number(a[1] > b[1]) - Number(a[1] < b[1]);
   return keyed.sort((a, b) => a.keys.reduce((sign, k, i) => sign || before(k, b.keys[i]), 0)).map((r) => r.row);
@@ -264,9 +308,12 @@ export function pgErrorClass(code: string): ErrorClass {
   switch (code) {
     case '22012':
       return 'division by zero';
-    case '22003': case '22008': case '22015':
+    case '22003':
+    case '22008':
+    case '22015':
       return 'out of range';
-    case '22P02': case '22007':
+    case '22P02':
+    case '22007':
       return 'invalid input';
     case '21000':
       return 'cardinality';
@@ -281,8 +328,9 @@ export function kalamErrorClass(message: string): ErrorClass {
   if (/division by zero/i.test(message)) {
     return 'division by zero';
   }
-  if (/out of range|overflow|does not fit|Failed to cast decimal value|infinity to decimal|value -?inf to/i.test(
-    message)) {
+  if (
+    /out of range|overflow|does not fit|Failed to cast decimal value|infinity to decimal|value -?inf to/i.test(message)
+  ) {
     return 'out of range';
   }
   if (/invalid input|could not convert|conversion error/i.test(message)) {
@@ -299,10 +347,15 @@ export function kalamErrorClass(message: string): ErrorClass {
 
 // The outcome of a comparison. 'lazy' is a documented difference that is tolerated. `tied` means that only the order of
 // the rows may differ; see tiedByRounding().
-export type Verdict = { kind: 'same' | 'error' | 'refused' | 'lazy' } | { kind: 'unsupported'; reason: string }
+export type Verdict =
+  | { kind: 'same' | 'error' | 'refused' | 'lazy' }
+  | { kind: 'unsupported'; reason: string }
   | { kind: 'different'; what: string; tied?: boolean };
-const unsupported = new RegExp('not available|not supported|no native form|(needs|requires) the analytical|' +
-  'unsupported|takes no|does not exist or is not allowed|(function|operator) .* does not exist', 'i');
+const unsupported = new RegExp(
+  'not available|not supported|no native form|(needs|requires) the analytical|' +
+    'unsupported|takes no|does not exist or is not allowed|(function|operator) .* does not exist',
+  'i',
+);
 
 // Returns true for an error from one of KalamDB's range limits: years end at 9999, and decimals cannot be NaN or
 // infinite. See docs/reference/differences.md.
@@ -320,8 +373,10 @@ function isSlowJoin(message: string, sql: string): boolean {
 // order. A join on such a value can match other rows, and a covariance over a cross join is 0 plus a rounding error.
 // See docs/reference/differences.md, "Statements that run in DuckDB".
 function roundedStatistics(sql: string): boolean {
-  return /\bcovar_\w+\((q\d+)\.\w+, (?!\1\.)q\d+\..*\bCROSS JOIN\b/s.test(sql) ||
-    /\b(covar_\w+|corr|regr_\w+|stddev\w*|var_\w+|variance)\(.*\bJOIN\b.*=/s.test(sql);
+  return (
+    /\bcovar_\w+\((q\d+)\.\w+, (?!\1\.)q\d+\..*\bCROSS JOIN\b/s.test(sql) ||
+    /\b(covar_\w+|corr|regr_\w+|stddev\w*|var_\w+|variance)\(.*\bJOIN\b.*=/s.test(sql)
+  );
 }
 
 // Returns true if DuckDB may round a value to a smaller scale: a string literal among decimals in VALUES, or the
@@ -352,9 +407,9 @@ export function compareErrors(kalam: Reply, pg: PgReply, how: CompareOptions): V
     const [a, b] = [kalamErrorClass(mine), pgErrorClass(theirs.code)];
     // If a statement can raise several errors, it is unspecified which is reported. Only a strict comparison, of a
     // single expression, requires the same error class.
-    return !strict || a === b || b === 'other' || a === 'refused' || b === 'refused' ?
-      { kind: 'error' } :
-      { kind: 'different', what: `kalamdb: ${mine}; postgresql: ${theirs.code} ${theirs.message}` };
+    return !strict || a === b || b === 'other' || a === 'refused' || b === 'refused'
+      ? { kind: 'error' }
+      : { kind: 'different', what: `kalamdb: ${mine}; postgresql: ${theirs.code} ${theirs.message}` };
   }
   if (theirs !== undefined && /value out of range: (over|under)flow/.test(theirs.message)) {
     // In DuckDB, floating-point numbers overflow to infinity. See docs/reference/differences.md.
@@ -369,11 +424,14 @@ export function compareErrors(kalam: Reply, pg: PgReply, how: CompareOptions): V
     // if there are no rows or the constant's branch is never taken. See docs/reference/differences.md, "Statements that
     // run in DuckDB".
     const computed = strict && !how.planning && (kalam.results[0]?.rows?.length ?? 1) > 0;
-    return !computed && runtime !== 'constraint' ? { kind: 'lazy' } : {
-      kind: 'different',
-      what: `kalamdb: a result ${JSON.stringify(kalam.results[0]?.rows?.slice(0, 2))}; postgresql: ${theirs.code} ` +
-        `${theirs.message}`
-    };
+    return !computed && runtime !== 'constraint'
+      ? { kind: 'lazy' }
+      : {
+          kind: 'different',
+          what:
+            `kalamdb: a result ${JSON.stringify(kalam.results[0]?.rows?.slice(0, 2))}; postgresql: ${theirs.code} ` +
+            `${theirs.message}`,
+        };
   }
   // Tolerate range limits, slow joins, and the subtraction of two TIME values whose types are not known in advance. See
   // docs/reference/differences.md.
@@ -384,19 +442,27 @@ export function compareErrors(kalam: Reply, pg: PgReply, how: CompareOptions): V
   if (error === 'refused' && unsupported.test(mine!)) {
     return {
       kind: 'unsupported',
-      reason: mine!.replace(/"[^"]*"/g, '"…"').replace(/^.*: (the )/, '$1').replace(/ with \d arguments/, '')
+      reason: mine!
+        .replace(/"[^"]*"/g, '"…"')
+        .replace(/^.*: (the )/, '$1')
+        .replace(/ with \d arguments/, ''),
     };
   }
   // It is unspecified which rows raise an error. See docs/reference/differences.md, "Statements that run in DuckDB".
-  if ((!strict || how.known) &&
+  if (
+    (!strict || how.known) &&
     (['out of range', 'division by zero'].includes(error) ||
-      /cannot take (square root|logarithm) of|operand, lower bound, and upper bound cannot be NaN/.test(mine!))) {
+      /cannot take (square root|logarithm) of|operand, lower bound, and upper bound cannot be NaN/.test(mine!))
+  ) {
     return { kind: 'lazy' };
   }
   // A decimal with more than 38 digits is an error in KalamDB. See docs/reference/differences.md, "Decimals".
-  if (error === 'out of range' &&
-    pg.rows.some(
-      (row) => row.some((v) => /^-?\d+(\.\d+)?$/.test(String(v)) && String(v).replace(/\D/g, '').length > 38))) {
+  if (
+    error === 'out of range' &&
+    pg.rows.some((row) =>
+      row.some((v) => /^-?\d+(\.\d+)?$/.test(String(v)) && String(v).replace(/\D/g, '').length > 38),
+    )
+  ) {
     return { kind: 'lazy' };
   }
   return { kind: 'different', what: `kalamdb: ${mine}; postgresql: a result ${JSON.stringify(pg.rows.slice(0, 2))}` };
@@ -415,12 +481,15 @@ export function compare(kalam: Reply, pg: PgReply, how: CompareOptions): Verdict
   if (types.length !== theirs.length || !types.every((t, i) => sameType(t, theirs[i], how.sql))) {
     return {
       kind: 'different',
-      what: 'types: ' +
+      what:
+        'types: ' +
         types
-          .map((t, i) => (sameType(t, theirs[i], how.sql) ?
-            '' :
-            `${mine.schema![i].name}: kalamdb ${t}, postgresql ${theirs[i] ?? pg.columns[i].oid}`))
-          .join(' ')
+          .map((t, i) =>
+            sameType(t, theirs[i], how.sql)
+              ? ''
+              : `${mine.schema![i].name}: kalamdb ${t}, postgresql ${theirs[i] ?? pg.columns[i].oid}`,
+          )
+          .join(' '),
     };
   }
   if (mine.rows!.length !== pg.rows.length) {
@@ -445,6 +514,6 @@ export function compare(kalam: Reply, pg: PgReply, how: CompareOptions): Verdict
   return {
     kind: 'different',
     what: `row ${at}: kalamdb ${JSON.stringify(a[at])}; postgresql ${JSON.stringify(b[at])}`,
-    tied
+    tied,
   };
 }

@@ -16,23 +16,33 @@ const types: Record<Kind, string> = { int: 'INT', text: 'TEXT', date: 'DATE' };
 const values: Record<Kind, string[]> = {
   int: ['0', '1', '2', '3'],
   text: ["'x'", "'y'", "''"],
-  date: ["'2024-02-29'", "'2026-01-01'", "'2026-01-02'"]
+  date: ["'2024-02-29'", "'2026-01-01'", "'2026-01-02'"],
 };
 const literal = (kind: Kind, text: string) => `${text}::${types[kind]}`;
 // Returns the ID columns in scope as an ORDER BY list that has no ties.
-const ids = (scope: Column[]) => scope.filter((c) => c.name.endsWith('.id')).map((c) => c.name).join(', ');
+const ids = (scope: Column[]) =>
+  scope
+    .filter((c) => c.name.endsWith('.id'))
+    .map((c) => c.name)
+    .join(', ');
 const comparisons = ['=', '=', '<>', '<', '<=', '>', '>='];
 
 export class CorrelatedGenerator {
-  readonly tables: Table[] = ['n0', 'n1'].map(
-    (name) => ({ name, key: true, columns: columns.map((c) => ({ name: c, kind: stored[kinds[c]] })) }));
+  readonly tables: Table[] = ['n0', 'n1'].map((name) => ({
+    name,
+    key: true,
+    columns: columns.map((c) => ({ name: c, kind: stored[kinds[c]] })),
+  }));
   private aliases = 0;
   private next = 100;
   constructor(private readonly r: Random) {}
 
   create(table: string): string {
-    return `CREATE TABLE ${table} (` +
-      columns.map((c) => `${c} ${types[kinds[c]]}${c === 'id' ? ' PRIMARY KEY' : ''}`).join(', ') + ')';
+    return (
+      `CREATE TABLE ${table} (` +
+      columns.map((c) => `${c} ${types[kinds[c]]}${c === 'id' ? ' PRIMARY KEY' : ''}`).join(', ') +
+      ')'
+    );
   }
   rows(table: string, first: number, count: number): string {
     const value = (c: string) => (this.r.chance(0.3) ? 'NULL' : this.r.pick(values[kinds[c]]));
@@ -127,16 +137,17 @@ export class CorrelatedGenerator {
       const kind = r.pick(['JOIN', 'LEFT JOIN']);
       return {
         text: `${table} ${kind} ${r.pick(this.tables).name} AS ${other} ON ${this.pair(own, right)}`,
-        own: [...own, ...right]
+        own: [...own, ...right],
       };
     }
     if (depth > 1 && r.chance(0.15)) {
       const inner = this.alias();
       const where = this.pair(this.under(inner), outer);
       return {
-        text: `(SELECT ${columns.map((c) => `${inner}.${c}`).join(', ')} FROM ${r.pick(this.tables).name} AS ${inner}` +
+        text:
+          `(SELECT ${columns.map((c) => `${inner}.${c}`).join(', ')} FROM ${r.pick(this.tables).name} AS ${inner}` +
           ` WHERE ${where}) AS ${alias}`,
-        own
+        own,
       };
     }
     return { text: table, own };
@@ -155,12 +166,16 @@ export class CorrelatedGenerator {
     const { text, own } = this.from(outer, depth);
     const list = wanted.map((k) => this.column(r.chance(0.1) ? outer : own, k));
     if (r.chance(0.08)) {
-      return `SELECT ${list.join(', ') || '1'} FROM ${text} GROUP BY ${list.join(', ') || this.column(own, 'int')}` +
-        ` HAVING count(*) ${r.pick(comparisons)} ${r.int(3)}`;
+      return (
+        `SELECT ${list.join(', ') || '1'} FROM ${text} GROUP BY ${list.join(', ') || this.column(own, 'int')}` +
+        ` HAVING count(*) ${r.pick(comparisons)} ${r.int(3)}`
+      );
     }
     if (r.chance(0.12)) {
-      return `SELECT ${list.join(', ') || '1'} FROM ${text} ORDER BY ${ids(own)} LIMIT ` +
-        `${r.pick(['1', '2', this.column(outer, 'int')])}${r.chance(0.3) ? ' OFFSET 1' : ''}`;
+      return (
+        `SELECT ${list.join(', ') || '1'} FROM ${text} ORDER BY ${ids(own)} LIMIT ` +
+        `${r.pick(['1', '2', this.column(outer, 'int')])}${r.chance(0.3) ? ' OFFSET 1' : ''}`
+      );
     }
     return `SELECT ${r.chance(0.1) ? 'DISTINCT ' : ''}${list.join(', ') || r.pick(['1', own[0].name])} FROM ${text}`;
   }
@@ -169,24 +184,29 @@ export class CorrelatedGenerator {
     const { text, own } = this.from(outer, depth);
     const x = this.column(own, kind);
     return r.pick([
-      `(SELECT max(${x}) FROM ${text})`, `(SELECT min(${x}) FROM ${text})`,
+      `(SELECT max(${x}) FROM ${text})`,
+      `(SELECT min(${x}) FROM ${text})`,
       `(SELECT ${x} FROM ${text} ORDER BY ${ids(own)} LIMIT 1)`,
-      ...(kind === 'int' ?
-          [
-            `(SELECT count(*)::INT FROM ${text})`, `(SELECT count(${x})::INT FROM ${text})`,
-            `(SELECT sum(${x})::INT FROM ${text})`
-          ] :
-          [])
+      ...(kind === 'int'
+        ? [
+            `(SELECT count(*)::INT FROM ${text})`,
+            `(SELECT count(${x})::INT FROM ${text})`,
+            `(SELECT sum(${x})::INT FROM ${text})`,
+          ]
+        : []),
     ]);
   }
   private output(scope: Column[], depth: number): string {
     const r = this.r;
     const kind = r.pick<Kind>(['int', 'text', 'date']);
     return r.pick([
-      () => this.column(scope, kind), () => this.condition(scope, depth), () => this.tested(scope, depth),
+      () => this.column(scope, kind),
+      () => this.condition(scope, depth),
+      () => this.tested(scope, depth),
       () => this.scalar(scope, depth, kind),
-      () => `CASE WHEN ${this.tested(scope, depth)} THEN ${this.column(scope, kind)} ELSE ` +
-        `${this.scalar(scope, depth, kind)} END`
+      () =>
+        `CASE WHEN ${this.tested(scope, depth)} THEN ${this.column(scope, kind)} ELSE ` +
+        `${this.scalar(scope, depth, kind)} END`,
     ])();
   }
 
@@ -206,27 +226,32 @@ export class CorrelatedGenerator {
     } else if (r.chance(0.3)) {
       const other = this.alias();
       const inner = this.from(scope, depth);
-      const limit =
-        r.chance(0.5) ? ` ORDER BY ${ids(inner.own)} LIMIT ${r.pick(['1', '2', this.column(scope, 'int')])}` : '';
+      const limit = r.chance(0.5)
+        ? ` ORDER BY ${ids(inner.own)} LIMIT ${r.pick(['1', '2', this.column(scope, 'int')])}`
+        : '';
       const columns = inner.own.slice(0, 6).map((c, i) => ({ name: `${other}.l${i}`, kind: c.kind }));
-      const lateral = `LATERAL (SELECT ${inner.own.slice(0, 6).map((c, i) => `${c.name} AS l${i}`).join(', ')} FROM ` +
-        `${inner.text}${limit}) AS ${other}`;
-      text += r.chance(0.5) ?
-        ` CROSS JOIN ${lateral}` :
-        ` LEFT JOIN ${lateral} ON ${r.chance(0.5) ? 'TRUE' : this.pair(scope, [...scope, ...columns])}`;
+      const lateral =
+        `LATERAL (SELECT ${inner.own
+          .slice(0, 6)
+          .map((c, i) => `${c.name} AS l${i}`)
+          .join(', ')} FROM ` + `${inner.text}${limit}) AS ${other}`;
+      text += r.chance(0.5)
+        ? ` CROSS JOIN ${lateral}`
+        : ` LEFT JOIN ${lateral} ON ${r.chance(0.5) ? 'TRUE' : this.pair(scope, [...scope, ...columns])}`;
       scope = [...scope, ...columns];
     }
-    const where =
-      r.chance(0.75) ? ` WHERE ${r.chance(0.7) ? this.tested(scope, depth) : this.condition(scope, depth)}` : '';
+    const where = r.chance(0.75)
+      ? ` WHERE ${r.chance(0.7) ? this.tested(scope, depth) : this.condition(scope, depth)}`
+      : '';
     if (r.chance(0.12)) {
       const key = this.column(scope, 'int');
       const group: Column[] = [{ name: key, kind: 'int' }];
       const groupCondition = () =>
-        (r.chance(0.5) ? this.tested(group, 1) : `count(*) ${r.pick(comparisons)} ${this.scalar(group, 1, 'int')}`);
+        r.chance(0.5) ? this.tested(group, 1) : `count(*) ${r.pick(comparisons)} ${this.scalar(group, 1, 'int')}`;
       const having = r.chance(0.6) ? ` HAVING ${groupCondition()}` : '';
       return {
         sql: `SELECT ${key} AS o0, count(*) AS o1 FROM ${text}${where} GROUP BY ${key}${having}`,
-        sorted: false
+        sorted: false,
       };
     }
     const list = [scope[0].name, ...Array.from({ length: r.range(0, 2) }, () => this.output(scope, depth))];

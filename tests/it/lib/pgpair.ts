@@ -65,7 +65,10 @@ export async function runQuery(wire: Wire, a: PgRequest): Promise<PgResult> {
 
 // A pair of connections: `here` to KalamDB and `there` to PostgreSQL.
 export class Pair {
-  constructor(readonly here: Wire, readonly there: Wire) {}
+  constructor(
+    readonly here: Wire,
+    readonly there: Wire,
+  ) {}
   runQuery(a: PgRequest): Promise<[here: PgResult, there: PgResult]> {
     return Promise.all([runQuery(this.here, a), runQuery(this.there, a)]);
   }
@@ -77,7 +80,10 @@ export class Pair {
 /** A KalamDB server and a PostgreSQL instance that are started and stopped together. */
 export class ServerPair {
   private readonly wires: Wire[] = [];
-  private constructor(readonly server: Server, private readonly postgres: Postgres) {}
+  private constructor(
+    readonly server: Server,
+    private readonly postgres: Postgres,
+  ) {}
   static async start(): Promise<ServerPair> {
     const [server, postgres] = await Promise.all([Server.start(), Postgres.start()]);
     await server.createUser('ada', 'dba');
@@ -85,8 +91,10 @@ export class ServerPair {
   }
   // Connects to both servers, creates `schema` on each, and makes it the search path.
   async connect(schema: string): Promise<Pair> {
-    const pair = new Pair(await Wire.connect(this.server, { user: 'ada' }),
-      await Wire.connect(join(this.postgres.dir, '.s.PGSQL.5432'), { user: 'postgres' }));
+    const pair = new Pair(
+      await Wire.connect(this.server, { user: 'ada' }),
+      await Wire.connect(join(this.postgres.dir, '.s.PGSQL.5432'), { user: 'postgres' }),
+    );
     this.wires.push(pair.here, pair.there);
     await pair.ok(`CREATE SCHEMA ${schema}`);
     await pair.ok(`SET search_path = ${schema}`);

@@ -35,7 +35,9 @@ export class PolicyGenerator {
   constructor(private readonly random: Random) {
     this.ids = random.pick([8, 20, 70]);
     this.tables = ['t0', 't1', 't2'].map((name) => ({
-      name, key: random.pick([['id'], ['id'], ['who', 'room'], ['room', 'id']]), unique: random.chance(0.2),
+      name,
+      key: random.pick([['id'], ['id'], ['who', 'room'], ['room', 'id']]),
+      unique: random.chance(0.2),
     }));
   }
 
@@ -100,7 +102,8 @@ export class PolicyGenerator {
       () => `${at} BETWEEN ${this.random.int(3)} AND ${value()}`,
       () => `${at} IS ${this.maybe(0.7, () => 'NOT ')}NULL`,
       () => `${at} % 2 = ${this.random.int(2)}`,
-      () => `${at} ${this.comparison()} ${this.number(rel)}`);
+      () => `${at} ${this.comparison()} ${this.number(rel)}`,
+    );
   }
   private link(inner: string, outer: string): string {
     const column = this.random.pick(['room', 'room', 'who', 'id']);
@@ -108,7 +111,8 @@ export class PolicyGenerator {
       () => `${inner}.${column} = ${outer}.${column}`,
       () => `${outer}.${column} = ${inner}.${column}`,
       () => `${this.number(inner)} = ${this.number(outer)}`,
-      () => `${this.number(inner)} ${this.comparison()} ${this.number(outer)}`);
+      () => `${this.number(inner)} ${this.comparison()} ${this.number(outer)}`,
+    );
   }
   // Returns the FROM and WHERE clauses of a subquery, and the alias of one of its tables. `linked` is the probability
   // that the subquery is correlated.
@@ -126,9 +130,11 @@ export class PolicyGenerator {
       return commas ? `, ${table}` : ` JOIN ${table} ON ${on}`;
     });
     const any = () => this.random.pick(names);
-    where.push(this.maybe(linked, () => this.link(any(), this.random.pick(scope))),
+    where.push(
+      this.maybe(linked, () => this.link(any(), this.random.pick(scope))),
       this.maybe(0.6, () => `${any()}.who = ${this.me()}`),
-      this.maybe(0.4, () => this.condition([...scope, any()], depth - 1)));
+      this.maybe(0.4, () => this.condition([...scope, any()], depth - 1)),
+    );
     const conditions = where.filter(Boolean).join(' AND ');
     return [`FROM ${from.join('')}${conditions && ` WHERE ${conditions}`}`, any()];
   }
@@ -155,33 +161,56 @@ export class PolicyGenerator {
       () => `EXISTS (SELECT 1 ${this.source(scope, depth, 0.9)[0]})`,
       () => `NOT EXISTS (SELECT ${this.source(scope, depth, 0.9)[0]})`,
       () => `(SELECT count(*) ${this.source(scope, depth, 0.7, false)[0]}) ${this.comparison()} ${this.random.int(4)}`,
-      () => `${byKey()} ${this.comparison()} ${this.random.chance(0.5) ? this.value('n') : this.number(rel)}`);
+      () => `${byKey()} ${this.comparison()} ${this.random.chance(0.5) ? this.value('n') : this.number(rel)}`,
+    );
   }
   private condition(scope: string[], depth: number): string {
     const part = () => this.condition(scope, depth - 1);
     const plain = () => this.plain(this.random.chance(0.85) ? scope.at(-1)! : this.random.pick(scope));
     const subquery = () => this.subquery(scope, depth);
-    return depth <= 0 ? plain() : this.one(plain, plain, subquery, subquery, subquery, subquery,
-      () => `(${part()} AND ${part()})`,
-      () => `(${part()} OR ${part()})`,
-      () => `(${part()} OR ${subquery()})`,
-      () => this.one(() => `NOT (${subquery()})`, () => `(${subquery()}) IS ${this.random.pick(['NOT TRUE', 'NULL'])}`,
-        () => `coalesce(${part()}, TRUE)`, () => `CASE WHEN ${part()} THEN ${part()} ELSE ${part()} END`));
+    return depth <= 0
+      ? plain()
+      : this.one(
+          plain,
+          plain,
+          subquery,
+          subquery,
+          subquery,
+          subquery,
+          () => `(${part()} AND ${part()})`,
+          () => `(${part()} OR ${part()})`,
+          () => `(${part()} OR ${subquery()})`,
+          () =>
+            this.one(
+              () => `NOT (${subquery()})`,
+              () => `(${subquery()}) IS ${this.random.pick(['NOT TRUE', 'NULL'])}`,
+              () => `coalesce(${part()}, TRUE)`,
+              () => `CASE WHEN ${part()} THEN ${part()} ELSE ${part()} END`,
+            ),
+        );
   }
 
   // ---- policies ----
 
   policies({ name }: Table): string[] {
-    const commands = [...this.random.pick([['ALL'], ['ALL', 'SELECT'], ['SELECT', 'INSERT', 'UPDATE', 'DELETE']]),
-      ...this.some(0, 3, () => this.random.pick(['ALL', 'SELECT', 'INSERT', 'UPDATE', 'DELETE']))];
+    const commands = [
+      ...this.random.pick([['ALL'], ['ALL', 'SELECT'], ['SELECT', 'INSERT', 'UPDATE', 'DELETE']]),
+      ...this.some(0, 3, () => this.random.pick(['ALL', 'SELECT', 'INSERT', 'UPDATE', 'DELETE'])),
+    ];
     const condition = () => (this.random.chance(0.12) ? 'TRUE' : this.condition([name], 2));
-    return [`ALTER TABLE ${name} ENABLE ROW LEVEL SECURITY`, ...commands.map((command, i) => {
-      const using = command !== 'INSERT' && (/SELECT|DELETE/.test(command) || this.random.chance(0.95));
-      const check = !using || (/ALL|UPDATE/.test(command) && this.random.chance(0.4));
-      return `CREATE POLICY p${i} ON ${name}${this.maybe(i > 0 ? 0.2 : 0, () => ' AS RESTRICTIVE')} FOR ${command}` +
-        this.maybe(0.3, () => ` TO ${this.random.pick(['PUBLIC', 'authenticated', 'anon, authenticated', 'anon'])}`) +
-        (using ? ` USING (${condition()})` : '') + (check ? ` WITH CHECK (${condition()})` : '');
-    })];
+    return [
+      `ALTER TABLE ${name} ENABLE ROW LEVEL SECURITY`,
+      ...commands.map((command, i) => {
+        const using = command !== 'INSERT' && (/SELECT|DELETE/.test(command) || this.random.chance(0.95));
+        const check = !using || (/ALL|UPDATE/.test(command) && this.random.chance(0.4));
+        return (
+          `CREATE POLICY p${i} ON ${name}${this.maybe(i > 0 ? 0.2 : 0, () => ' AS RESTRICTIVE')} FOR ${command}` +
+          this.maybe(0.3, () => ` TO ${this.random.pick(['PUBLIC', 'authenticated', 'anon, authenticated', 'anon'])}`) +
+          (using ? ` USING (${condition()})` : '') +
+          (check ? ` WITH CHECK (${condition()})` : '')
+        );
+      }),
+    ];
   }
 
   // ---- statements ----
@@ -193,9 +222,14 @@ export class PolicyGenerator {
   // subquery alone would send the statement to DuckDB.
   private where(t: Table): string {
     const plain = () => this.plain(t.name).replaceAll('(SELECT auth.uid())', 'auth.uid()');
-    return this.one(plain, plain, () => this.byKey(t), () => `${t.name}.room = ${this.value('room')}`,
+    return this.one(
+      plain,
+      plain,
+      () => this.byKey(t),
+      () => `${t.name}.room = ${this.value('room')}`,
       () => `${plain()} ${this.random.pick(['AND', 'OR'])} ${plain()}`,
-      () => `${t.name}.stamp > 0 AND ${policyForKalam(this.subquery([t.name], 1))}`);
+      () => `${t.name}.stamp > 0 AND ${policyForKalam(this.subquery([t.name], 1))}`,
+    );
   }
   private select(t: Table): Statement {
     const { name } = t;
@@ -207,17 +241,20 @@ export class PolicyGenerator {
       () => ({ sql: `SELECT ${columns} FROM ${name}${where}` }),
       () => ({ sql: `SELECT ${this.random.pick(['1', 'stamp', t.key.join()])} FROM ${name}${where}` }),
       () => ({
-        sql: `SELECT ${columns} FROM ${name}${where} ORDER BY ${order.map((c) => c + down)} ` +
+        sql:
+          `SELECT ${columns} FROM ${name}${where} ORDER BY ${order.map((c) => c + down)} ` +
           `LIMIT ${this.random.range(1, 6)}${this.maybe(0.3, () => ' OFFSET 2')}`,
         ordered: true,
       }),
       () => ({ sql: `SELECT ${this.random.pick(['count(*)', 'max(id)', 'min(room), sum(n)'])} FROM ${name}${where}` }),
       () => ({ sql: `SELECT room, count(*), max(stamp) FROM ${name}${where} GROUP BY room` }),
       () => ({
-        sql: `SELECT ${name}.stamp, o.stamp FROM ${name} ${this.random.pick(['', 'LEFT', 'FULL'])} JOIN ${other} o ` +
+        sql:
+          `SELECT ${name}.stamp, o.stamp FROM ${name} ${this.random.pick(['', 'LEFT', 'FULL'])} JOIN ${other} o ` +
           `ON o.room = ${this.number(name)}${where}`,
       }),
-      () => ({ sql: `WITH w AS (SELECT stamp FROM ${name}${where}) SELECT * FROM w UNION SELECT n FROM ${other}` }));
+      () => ({ sql: `WITH w AS (SELECT stamp FROM ${name}${where}) SELECT * FROM w UNION SELECT n FROM ${other}` }),
+    );
   }
   private returning({ name }: Table): string {
     return this.maybe(0.35, () => ` RETURNING ${this.random.pick([`${name}.stamp, ${name}.who, ${name}.n`, '1'])}`);
@@ -226,7 +263,8 @@ export class PolicyGenerator {
     const { name } = t;
     const values = (most: number) => `INSERT INTO ${name} VALUES ${this.some(1, most, () => this.row(t, true))}`;
     const column = this.random.pick(['n', 'room', 'who'].filter((c) => !t.key.includes(c)));
-    const update = ` ON CONFLICT (${t.key}) DO UPDATE SET stamp = ${++this.stamps}, ${column} = ` +
+    const update =
+      ` ON CONFLICT (${t.key}) DO UPDATE SET stamp = ${++this.stamps}, ${column} = ` +
       this.random.pick([`excluded.${column}`, this.value(column), `${name}.${column}`]);
     const returning = this.returning(t);
     const nothing = () => ` ON CONFLICT ${this.maybe(0.5, () => `(${t.key}) `)}DO NOTHING`;
@@ -242,11 +280,14 @@ export class PolicyGenerator {
       () => {
         const from = this.random.pick(this.tables);
         return {
-          sql: `INSERT INTO ${name} SELECT coalesce(id, 0) + ${this.random.pick([0, 100, 200])}, coalesce(room, 0), ` +
-            `CURRENT_USER, n, stamp FROM ${from.name} WHERE ${this.where(from)} ORDER BY ${from.key.map((k) =>
-              `${from.name}.${k}`)} LIMIT 3${this.maybe(0.5, nothing)}${returning}`,
+          sql:
+            `INSERT INTO ${name} SELECT coalesce(id, 0) + ${this.random.pick([0, 100, 200])}, coalesce(room, 0), ` +
+            `CURRENT_USER, n, stamp FROM ${from.name} WHERE ${this.where(from)} ORDER BY ${from.key.map(
+              (k) => `${from.name}.${k}`,
+            )} LIMIT 3${this.maybe(0.5, nothing)}${returning}`,
         };
-      });
+      },
+    );
   }
   // Returns the WHERE clause of an UPDATE or DELETE, sometimes preceded by a FROM or USING clause, as `word` specifies.
   private target(t: Table, word: string): string {
@@ -255,13 +296,16 @@ export class PolicyGenerator {
       () => ` WHERE ${this.where(t)}`,
       () => ` WHERE ${this.where(t)}`,
       () => ` ${word} ${this.random.pick(this.tables).name} o WHERE ${this.link('o', t.name)} AND ${this.plain('o')}`,
-      () => ' WHERE TRUE');
+      () => ' WHERE TRUE',
+    );
   }
   private update(t: Table): Statement {
     const column = this.random.pick(['n', 'room', 'who', 'id'].filter((c) => !t.key.includes(c)));
     const isUnique = t.unique && /^(id|n)$/.test(column);
-    const value = this.one(() => this.stored(t, column),
-      () => (column === 'who' ? 'CURRENT_USER' : `(${t.name}.${column} + 1) % 6`));
+    const value = this.one(
+      () => this.stored(t, column),
+      () => (column === 'who' ? 'CURRENT_USER' : `(${t.name}.${column} + 1) % 6`),
+    );
     const target = isUnique ? ` WHERE ${this.byKey(t)}` : this.target(t, 'FROM');
     return this.random.chance(0.15)
       ? { sql: `UPDATE ${t.name} SET ${column} = ${value}${target}`, mayChangeNothing: true }
@@ -271,7 +315,8 @@ export class PolicyGenerator {
     const t = this.random.pick(this.tables);
     const remove = () => ({ sql: `DELETE FROM ${t.name}${this.target(t, 'USING')}${this.returning(t)}` });
     const [insert, update] = [() => this.insert(t), () => this.update(t)];
-    return this.random.chance(0.4) ? this.select(t)
+    return this.random.chance(0.4)
+      ? this.select(t)
       : { ...this.one<Statement>(insert, insert, insert, update, update, update, remove), writes: t.name };
   }
 }

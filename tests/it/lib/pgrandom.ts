@@ -6,8 +6,23 @@
 // written as `~7`, which forKalam() and forPg() translate.
 import type { Random } from './random.js';
 
-export type Kind = 'int2' | 'int4' | 'int8' | 'float4' | 'float8' | 'num' | 'text' | 'bool' | 'date' | 'ts' | 'time' |
-  'uuid' | 'inet' | 'bytea' | 'json' | 'interval';
+export type Kind =
+  | 'int2'
+  | 'int4'
+  | 'int8'
+  | 'float4'
+  | 'float8'
+  | 'num'
+  | 'text'
+  | 'bool'
+  | 'date'
+  | 'ts'
+  | 'time'
+  | 'uuid'
+  | 'inet'
+  | 'bytea'
+  | 'json'
+  | 'interval';
 export interface Column {
   name: string; // column reference, such as "a.c1"
   kind: Kind;
@@ -25,9 +40,23 @@ export function forPg(sql: string): string {
   return sql.replace(/~(-?\d+)/g, (_, n: string) => `'${n}'::BIGINT`);
 }
 
-const stored: Kind[] =
-  ['int2', 'int4', 'int8', 'float4', 'float8', 'num', 'text', 'bool', 'date', 'ts', 'time', 'uuid', 'inet', 'bytea',
-    'json'];
+const stored: Kind[] = [
+  'int2',
+  'int4',
+  'int8',
+  'float4',
+  'float8',
+  'num',
+  'text',
+  'bool',
+  'date',
+  'ts',
+  'time',
+  'uuid',
+  'inet',
+  'bytea',
+  'json',
+];
 const typeNames: Record<Kind, string> = {
   int2: 'SMALLINT',
   int4: 'INT',
@@ -57,32 +86,61 @@ const ordinary: Record<Kind, string[]> = {
   float8: ['0::DOUBLE PRECISION', '0.5::DOUBLE PRECISION', '-2.25::DOUBLE PRECISION', '100::DOUBLE PRECISION'],
   num: ['0.5', '1.25', '-3.1', '10.00', '0.001', '7::NUMERIC(5,0)', '123.456::NUMERIC(9,2)'],
   text: [
-    "''", "'a'", "'B'", "'abc'", "'a%c'", "'a_c'", "' x '", "'\u00e4\u00d6'", "'\u4e2d\u6587'", "'\ud83d\ude00x'",
-    "'it''s'", "'10'", "'a,b,c'", "'Hello World'"
+    "''",
+    "'a'",
+    "'B'",
+    "'abc'",
+    "'a%c'",
+    "'a_c'",
+    "' x '",
+    "'\u00e4\u00d6'",
+    "'\u4e2d\u6587'",
+    "'\ud83d\ude00x'",
+    "'it''s'",
+    "'10'",
+    "'a,b,c'",
+    "'Hello World'",
   ],
   bool: ['TRUE', 'FALSE'],
   date: ["DATE '2024-02-29'", "DATE '1970-01-01'", "DATE '2026-12-31'", "DATE '1999-01-01'", "DATE '1850-06-15'"],
   ts: [
-    "TIMESTAMP '2024-02-29 12:34:56.789'", "TIMESTAMP '1969-12-31 23:59:59.999999'", "TIMESTAMP '2026-01-31 00:00:00'",
-    "TIMESTAMP '2001-09-09 01:46:40'"
+    "TIMESTAMP '2024-02-29 12:34:56.789'",
+    "TIMESTAMP '1969-12-31 23:59:59.999999'",
+    "TIMESTAMP '2026-01-31 00:00:00'",
+    "TIMESTAMP '2001-09-09 01:46:40'",
   ],
   time: ["TIME '00:00:00'", "TIME '12:30:15.5'", "TIME '23:59:59.999999'"],
   uuid: [
-    "'00000000-0000-0000-0000-000000000000'::UUID", "'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11'::UUID",
-    "'ffffffff-ffff-ffff-ffff-ffffffffffff'::UUID"
+    "'00000000-0000-0000-0000-000000000000'::UUID",
+    "'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11'::UUID",
+    "'ffffffff-ffff-ffff-ffff-ffffffffffff'::UUID",
   ],
   inet: [
-    "'10.0.0.1'::INET", "'10.0.0.1/8'::INET", "'10.0.0.0/8'::INET", "'10.1.2.3/16'::INET", "'192.168.1.5/24'::INET",
-    "'::1'::INET", "'2001:db8::/32'::INET", "'2001:db8::5/64'::INET"
+    "'10.0.0.1'::INET",
+    "'10.0.0.1/8'::INET",
+    "'10.0.0.0/8'::INET",
+    "'10.1.2.3/16'::INET",
+    "'192.168.1.5/24'::INET",
+    "'::1'::INET",
+    "'2001:db8::/32'::INET",
+    "'2001:db8::5/64'::INET",
   ],
   bytea: ["'\\x'::BYTEA", "'\\x00ff'::BYTEA", "'\\x616263'::BYTEA", "'\\xdeadbeef'::BYTEA"],
   json: [
-    `'{"a": 1, "b": [1, 2, {"c": null}]}'::JSONB`, `'[1, "x", true, null]'::JSONB`, `'"text"'::JSONB`,
-    `'{"a": {"b": "deep"}, "k": 2.5}'::JSONB`, `'12'::JSONB`, `'{}'::JSONB`
+    `'{"a": 1, "b": [1, 2, {"c": null}]}'::JSONB`,
+    `'[1, "x", true, null]'::JSONB`,
+    `'"text"'::JSONB`,
+    `'{"a": {"b": "deep"}, "k": 2.5}'::JSONB`,
+    `'12'::JSONB`,
+    `'{}'::JSONB`,
   ],
   interval: [
-    "INTERVAL '1 day'", "INTERVAL '1 month'", "INTERVAL '-2 hours'", "INTERVAL '1 year 2 months 3 days 04:05:06.5'",
-    "INTERVAL '90 minutes'", "INTERVAL '40 days'"
+    "INTERVAL '1 day'",
+    "INTERVAL '1 month'",
+    "INTERVAL '-2 hours'",
+    "INTERVAL '1 year 2 months 3 days 04:05:06.5'",
+    "INTERVAL '90 minutes'",
+    "INTERVAL '40 days'",
   ],
 };
 const edgeCases: Partial<Record<Kind, string[]>> = {
@@ -91,14 +149,27 @@ const edgeCases: Partial<Record<Kind, string[]>> = {
   int8: ['~9223372036854775807', '~-9223372036854775807', '~2147483648', '~1000000007'],
   float4: ["'NaN'::REAL", "'Infinity'::REAL", '3.4e38::REAL', '1e-40::REAL'],
   float8: [
-    "'NaN'::DOUBLE PRECISION", "'-Infinity'::DOUBLE PRECISION", '1.7976931348623157e308::DOUBLE PRECISION',
-    '5e-324::DOUBLE PRECISION', '-0.0::DOUBLE PRECISION', '1e15::DOUBLE PRECISION',
-    '9007199254740993::DOUBLE PRECISION', '2.5::DOUBLE PRECISION'
+    "'NaN'::DOUBLE PRECISION",
+    "'-Infinity'::DOUBLE PRECISION",
+    '1.7976931348623157e308::DOUBLE PRECISION',
+    '5e-324::DOUBLE PRECISION',
+    '-0.0::DOUBLE PRECISION',
+    '1e15::DOUBLE PRECISION',
+    '9007199254740993::DOUBLE PRECISION',
+    '2.5::DOUBLE PRECISION',
   ],
   num: ['999999999.999', '-999999999.999', '99999999999999999999.5', '0.0000000001'],
   text: [
-    "'NULL'", "'a\\b'", "'-1'", "' 42 '", "'1e3'", "'tRuE'", "'2024-02-30'", "'2024-02-29'", "'x\ty'",
-    "repeat('ab', 50)"
+    "'NULL'",
+    "'a\\b'",
+    "'-1'",
+    "' 42 '",
+    "'1e3'",
+    "'tRuE'",
+    "'2024-02-30'",
+    "'2024-02-29'",
+    "'x\ty'",
+    "repeat('ab', 50)",
   ],
   date: ["DATE '0001-01-01'", "DATE '9999-12-31'"],
   ts: ["TIMESTAMP '0001-01-01 00:00:00'", "TIMESTAMP '9999-12-31 23:59:59.999999'"],
@@ -113,14 +184,28 @@ const literals: Partial<Record<Kind, string[]>> = {
   bool: ["'t'"],
   date: ["'2024-01-05'"],
   ts: ["'2024-01-05 10:11'"],
-  time: ["'10:11:12'"]
+  time: ["'10:11:12'"],
 };
 
-const comparable: Kind[] =
-  ['int2', 'int4', 'int8', 'float8', 'num', 'text', 'bool', 'date', 'ts', 'time', 'uuid', 'inet', 'bytea'];
+const comparable: Kind[] = [
+  'int2',
+  'int4',
+  'int8',
+  'float8',
+  'num',
+  'text',
+  'bool',
+  'date',
+  'ts',
+  'time',
+  'uuid',
+  'inet',
+  'bytea',
+];
 const ordered: Kind[] = ['int2', 'int4', 'int8', 'float4', 'float8', 'num', 'text', 'date', 'ts', 'time', 'inet'];
 
-const integer = (k: Kind, type: string) => [`({${k}} + {${k}})`,
+const integer = (k: Kind, type: string) => [
+  `({${k}} + {${k}})`,
   `({${k}} - {${k}})`,
   `({${k}} * {${k}})`,
   `({${k}} / NULLIF({${k}}, 0::${type}))`,
@@ -138,7 +223,8 @@ const integer = (k: Kind, type: string) => [`({${k}} + {${k}})`,
   `({${k}} # {${k}})`,
   `(~ {${k}})`,
 ];
-const generic = (k: Kind) => [`COALESCE({${k}}, {${k}})`,
+const generic = (k: Kind) => [
+  `COALESCE({${k}}, {${k}})`,
   `NULLIF({${k}}, {${k}})`,
   `CASE WHEN {bool} THEN {${k}} ELSE {${k}} END`,
   `CASE WHEN {bool} THEN {${k}} WHEN {bool} THEN {${k}} END`,
@@ -154,16 +240,54 @@ const forms: Record<string, string[]> = {
   flags: ["'g'", "'i'", "'gi'"],
   cmp: ['=', '<>', '<', '<=', '>', '>='],
   tsfield: [
-    "'year'", "'month'", "'day'", "'hour'", "'minute'", "'second'", "'dow'", "'doy'", "'quarter'", "'week'", "'epoch'",
-    "'isodow'", "'isoyear'", "'decade'", "'century'", "'millennium'", "'milliseconds'", "'microseconds'"
+    "'year'",
+    "'month'",
+    "'day'",
+    "'hour'",
+    "'minute'",
+    "'second'",
+    "'dow'",
+    "'doy'",
+    "'quarter'",
+    "'week'",
+    "'epoch'",
+    "'isodow'",
+    "'isoyear'",
+    "'decade'",
+    "'century'",
+    "'millennium'",
+    "'milliseconds'",
+    "'microseconds'",
   ],
   unit: [
-    "'year'", "'month'", "'day'", "'hour'", "'minute'", "'second'", "'quarter'", "'week'", "'decade'", "'century'",
-    "'millennium'", "'milliseconds'", "'microseconds'"
+    "'year'",
+    "'month'",
+    "'day'",
+    "'hour'",
+    "'minute'",
+    "'second'",
+    "'quarter'",
+    "'week'",
+    "'decade'",
+    "'century'",
+    "'millennium'",
+    "'milliseconds'",
+    "'microseconds'",
   ],
   datefield: [
-    'year', 'month', 'day', 'dow', 'doy', 'quarter', 'week', 'epoch', 'isodow', 'isoyear', 'decade', 'century',
-    'millennium'
+    'year',
+    'month',
+    'day',
+    'dow',
+    'doy',
+    'quarter',
+    'week',
+    'epoch',
+    'isodow',
+    'isoyear',
+    'decade',
+    'century',
+    'millennium',
   ],
   format: ["'YYYY-MM-DD'", "'YY/MM/DD HH24:MI:SS'", "'DDD'", "'HH12:MI:SS.MS'", "'YYYYMMDD HH24MISS US'"],
   numbers: ["'FM999,999.00'", "'99.9'", "'S00000'", "'9G999D99MI'", "'FM9990.999'", "'999999PR'", "'FM99TH'"],
@@ -189,7 +313,7 @@ const forms: Record<string, string[]> = {
     'num_nulls({any}, {any}, {any})',
     'regexp_count({text}, {regex})',
     'regexp_instr({text}, {regex})',
-    'jsonb_array_length(\'[1,2,3]\'::JSONB)',
+    "jsonb_array_length('[1,2,3]'::JSONB)",
     'width_bucket({float8}, 0::DOUBLE PRECISION, 10::DOUBLE PRECISION, 5)',
     "get_byte('\\x0102'::BYTEA || {bytea}, 0)",
     'gcd({int4}, {int4})',
@@ -201,12 +325,27 @@ const forms: Record<string, string[]> = {
     'position({bytea} in {bytea})',
   ],
   int8: [
-    ...integer('int8', 'BIGINT'), ...generic('int8'), ...extremes('int8'), '({int4} + {int8})', '({int8} * {int2})',
-    'gcd({int8}, {int8})', 'lcm({int4}, {int8})', '({int8} << {size})', '({int8} >> {size})'
+    ...integer('int8', 'BIGINT'),
+    ...generic('int8'),
+    ...extremes('int8'),
+    '({int4} + {int8})',
+    '({int8} * {int2})',
+    'gcd({int8}, {int8})',
+    'lcm({int4}, {int8})',
+    '({int8} << {size})',
+    '({int8} >> {size})',
   ],
   float4: [
-    '({float4} + {float4})', '({float4} * {float4})', '({float4} - {float4})', 'abs({float4})', '(- {float4})',
-    'CAST({int4} AS REAL)', 'CAST({num} AS REAL)', 'CAST({float8} AS REAL)', ...generic('float4'), ...extremes('float4')
+    '({float4} + {float4})',
+    '({float4} * {float4})',
+    '({float4} - {float4})',
+    'abs({float4})',
+    '(- {float4})',
+    'CAST({int4} AS REAL)',
+    'CAST({num} AS REAL)',
+    'CAST({float8} AS REAL)',
+    ...generic('float4'),
+    ...extremes('float4'),
   ],
   float8: [
     '({float8} + {float8})',
@@ -310,7 +449,7 @@ const forms: Record<string, string[]> = {
     'rtrim({text})',
     "ltrim({text}, 'a ')",
     "rtrim({text}, 'cb ')",
-    'TRIM(BOTH \'a\' FROM {text})',
+    "TRIM(BOTH 'a' FROM {text})",
     'substr({text}, {small})',
     'substr({text}, {small}, {size})',
     'substring({text} FROM {small} FOR {size})',
@@ -326,7 +465,7 @@ const forms: Record<string, string[]> = {
     "rpad({text}, {size}, 'xy')",
     "split_part({text}, ',', 1)",
     "split_part({text}, ',', -1)",
-    "split_part({text}, {text}, 2)",
+    'split_part({text}, {text}, 2)',
     'concat({word}, {text})',
     'concat({text}, {int4}, {bool})',
     "concat_ws('-', {text}, {int4}, {text})",
@@ -342,7 +481,7 @@ const forms: Record<string, string[]> = {
     'quote_ident({text})',
     "format('%s-%s', {text}, {int4})",
     "format('%L|%I', {text}, 'x y')",
-    'regexp_replace({text}, {regex}, \'<\\&>\')',
+    "regexp_replace({text}, {regex}, '<\\&>')",
     "regexp_replace({text}, {regex}, 'z', {flags})",
     'regexp_substr({text}, {regex})',
     'to_char({num}, {numbers})',
@@ -363,7 +502,7 @@ const forms: Record<string, string[]> = {
     'CAST({interval} AS TEXT)',
     'to_char({ts}, {format})',
     'to_char({date}, {format})',
-    "({json} ->> {key})",
+    '({json} ->> {key})',
     "({json} -> 'b' ->> 0)",
     "({json} #>> '{a,b}')",
     'jsonb_typeof({json})',
@@ -420,7 +559,7 @@ const forms: Record<string, string[]> = {
     "CAST('yes' AS BOOLEAN)",
     'regexp_like({text}, {regex})',
     '({json} ? {key})',
-    "({json} @> '{\"a\": 1}')",
+    '({json} @> \'{"a": 1}\')',
     '(({a}, {b}) = ({a}, {b}))',
     '(({a}, {b}) < ({a}, {b}))',
     'CASE {a} WHEN {a} THEN {bool} WHEN {a} THEN {bool} ELSE {bool} END',
@@ -429,33 +568,70 @@ const forms: Record<string, string[]> = {
     '({bool} = {bool})',
   ],
   date: [
-    '({date} + {small})', '({date} - {small})', 'CAST({ts} AS DATE)', 'make_date(2024, 2, 29)',
-    "CAST('2024-01-05' AS DATE)", "to_date('2024-03-01', 'YYYY-MM-DD')", ...generic('date'), ...extremes('date')
+    '({date} + {small})',
+    '({date} - {small})',
+    'CAST({ts} AS DATE)',
+    'make_date(2024, 2, 29)',
+    "CAST('2024-01-05' AS DATE)",
+    "to_date('2024-03-01', 'YYYY-MM-DD')",
+    ...generic('date'),
+    ...extremes('date'),
   ],
   ts: [
-    '({ts} + {interval})', '({ts} - {interval})', '({date} + {interval})', '({date} + {time})',
-    'date_trunc({unit}, {ts})', 'CAST({date} AS TIMESTAMP)', 'make_timestamp(2024, 2, 29, 12, 30, 5.5)',
-    "CAST('2024-01-05 10:00:00.25' AS TIMESTAMP)", "date_bin(INTERVAL '15 minutes', {ts}, TIMESTAMP '2001-01-01')",
-    ...generic('ts'), ...extremes('ts')
+    '({ts} + {interval})',
+    '({ts} - {interval})',
+    '({date} + {interval})',
+    '({date} + {time})',
+    'date_trunc({unit}, {ts})',
+    'CAST({date} AS TIMESTAMP)',
+    'make_timestamp(2024, 2, 29, 12, 30, 5.5)',
+    "CAST('2024-01-05 10:00:00.25' AS TIMESTAMP)",
+    "date_bin(INTERVAL '15 minutes', {ts}, TIMESTAMP '2001-01-01')",
+    ...generic('ts'),
+    ...extremes('ts'),
   ],
   time: [
-    'CAST({ts} AS TIME)', "CAST('10:11:12.5' AS TIME)", 'make_time(8, 15, 23.5)', '({time} + {interval})',
-    '({time} - {interval})', ...generic('time'), ...extremes('time')
+    'CAST({ts} AS TIME)',
+    "CAST('10:11:12.5' AS TIME)",
+    'make_time(8, 15, 23.5)',
+    '({time} + {interval})',
+    '({time} - {interval})',
+    ...generic('time'),
+    ...extremes('time'),
   ],
   uuid: generic('uuid'),
   inet: ['set_masklen({inet}, 24)', 'broadcast({inet})', 'netmask({inet})', ...generic('inet'), ...extremes('inet')],
   bytea: [
-    '({bytea} || {bytea})', "decode('616263', 'hex')", "convert_to({text}, 'UTF8')", 'substr({bytea}, 1, 2)',
-    'sha256({bytea})', 'set_byte(\'\\x0102\'::BYTEA, 1, 7)', ...generic('bytea')
+    '({bytea} || {bytea})',
+    "decode('616263', 'hex')",
+    "convert_to({text}, 'UTF8')",
+    'substr({bytea}, 1, 2)',
+    'sha256({bytea})',
+    "set_byte('\\x0102'::BYTEA, 1, 7)",
+    ...generic('bytea'),
   ],
   json: [
-    '({json} -> {key})', "({json} -> 'b' -> 1)", "({json} #> '{a,b}')", "jsonb_build_object('x', {int4}, 'y', {text})",
-    'jsonb_build_array({int4}, {text}, {bool})', 'to_jsonb({int4})', 'to_jsonb({text}::TEXT)', ...generic('json')
+    '({json} -> {key})',
+    "({json} -> 'b' -> 1)",
+    "({json} #> '{a,b}')",
+    "jsonb_build_object('x', {int4}, 'y', {text})",
+    'jsonb_build_array({int4}, {text}, {bool})',
+    'to_jsonb({int4})',
+    'to_jsonb({text}::TEXT)',
+    ...generic('json'),
   ],
   interval: [
-    '({ts} - {ts})', '({time} - {time})', '({interval} + {interval})', '({interval} * 2)', '(- {interval})',
-    'age({ts}, {ts})', 'make_interval(days => {small})', 'justify_days({interval})', 'justify_hours({interval})',
-    "date_trunc('hour', {interval})", ...generic('interval')
+    '({ts} - {ts})',
+    '({time} - {time})',
+    '({interval} + {interval})',
+    '({interval} * 2)',
+    '(- {interval})',
+    'age({ts}, {ts})',
+    'make_interval(days => {small})',
+    'justify_days({interval})',
+    'justify_hours({interval})',
+    "date_trunc('hour', {interval})",
+    ...generic('interval'),
   ],
 };
 
@@ -532,12 +708,21 @@ export class Generator {
     return { name, key: r.chance(0.7), columns: [{ name: 'id', kind: 'int4' }, ...columns] };
   }
   create(t: Table): string {
-    const columns = t.columns.map((c) => `${c.name} ` +
-        (c.kind === 'num' ?
-            this.r.pick(
-              ['NUMERIC(12,3)', 'NUMERIC(10,2)', 'DECIMAL(18,6)', 'NUMERIC(5,0)', 'NUMERIC(38,0)', 'NUMERIC(38,12)']) :
-            typeNames[c.kind]) +
-        `${c.name === 'id' && t.key ? ' PRIMARY KEY' : ''}`);
+    const columns = t.columns.map(
+      (c) =>
+        `${c.name} ` +
+        (c.kind === 'num'
+          ? this.r.pick([
+              'NUMERIC(12,3)',
+              'NUMERIC(10,2)',
+              'DECIMAL(18,6)',
+              'NUMERIC(5,0)',
+              'NUMERIC(38,0)',
+              'NUMERIC(38,12)',
+            ])
+          : typeNames[c.kind]) +
+        `${c.name === 'id' && t.key ? ' PRIMARY KEY' : ''}`,
+    );
     return `CREATE TABLE ${t.name} (${columns.join(', ')})`;
   }
   value(kind: Kind): string {
@@ -558,8 +743,10 @@ export class Generator {
     return kind === 'int4' && r.chance(0.5) ? `${r.range(0, 9)}` : r.pick(ordinary[kind]);
   }
   rows(t: Table, first: number, count: number): string {
-    const rows = Array.from({ length: count },
-      (_, i) => `(${t.columns.map((c, k) => (k === 0 ? String(first + i) : this.value(c.kind))).join(', ')})`);
+    const rows = Array.from(
+      { length: count },
+      (_, i) => `(${t.columns.map((c, k) => (k === 0 ? String(first + i) : this.value(c.kind))).join(', ')})`,
+    );
     return `INSERT INTO ${t.name} (${t.columns.map((c) => c.name).join(', ')}) VALUES ${rows.join(', ')}`;
   }
 
@@ -584,14 +771,17 @@ export class Generator {
     if (kind === 'word') {
       // {word} is converted to text, so it uses only types whose text form does not depend on precision or scale.
       return this.expr(
-        r.pick(['int2', 'int4', 'int8', 'float8', 'text', 'bool', 'date', 'ts', 'time', 'uuid', 'interval']), depth);
+        r.pick(['int2', 'int4', 'int8', 'float8', 'text', 'bool', 'date', 'ts', 'time', 'uuid', 'interval']),
+        depth,
+      );
     }
     if (kind === 'number') {
       return this.expr(r.pick(['int2', 'int4', 'int8', 'float8', 'num']), depth);
     }
     if (kind in typeNames && (depth <= 0 || r.chance(0.3))) {
-      return (this.readable.length > 0 && r.chance(0.03) ? this.scalar(kind as Kind) : undefined) ??
-        this.leaf(kind as Kind);
+      return (
+        (this.readable.length > 0 && r.chance(0.03) ? this.scalar(kind as Kind) : undefined) ?? this.leaf(kind as Kind)
+      );
     }
     return this.fill(r.pick(forms[kind]), depth - 1);
   }
@@ -599,9 +789,9 @@ export class Generator {
     const t = this.r.pick(this.readable);
     const own = t.columns.filter((c) => c.kind === kind && ordered.includes(kind));
     const alias = this.alias();
-    return own.length > 0 ?
-      `(SELECT ${this.r.pick(['min', 'max'])}(${alias}.${this.r.pick(own).name}) FROM ${t.name} AS ${alias})` :
-      undefined;
+    return own.length > 0
+      ? `(SELECT ${this.r.pick(['min', 'max'])}(${alias}.${this.r.pick(own).name}) FROM ${t.name} AS ${alias})`
+      : undefined;
   }
   private fill(form: string, depth: number): string {
     const [a, b] = [this.r.pick(comparable), this.r.pick(comparable)];
@@ -618,9 +808,14 @@ export class Generator {
       if (what.startsWith('col:')) {
         return (last = this.leaf(what.slice(4) as Kind));
       }
-      const kind = new Map<string, string>([['a', a], ['b', b]]).get(what) ?? what;
-      return kind in forms || kind in typeNames || ['any', 'word', 'number'].includes(kind) ? this.expr(kind, depth) :
-        whole;
+      const kind =
+        new Map<string, string>([
+          ['a', a],
+          ['b', b],
+        ]).get(what) ?? what;
+      return kind in forms || kind in typeNames || ['any', 'word', 'number'].includes(kind)
+        ? this.expr(kind, depth)
+        : whole;
     });
   }
   // Calls make() with `columns` as the only columns in scope, and then restores the previous scope.
@@ -638,14 +833,15 @@ export class Generator {
     // Statistical aggregates treat NaN and infinities differently, so skip them if edge cases are enabled. See
     // docs/reference/differences.md, "Statements that run in DuckDB".
     const sane = aggregates.filter(
-      ([, form]) => this.wildness === 0 || !/^(stddev|var_|corr|covar|regr_s|percentile_cont)/.test(form));
+      ([, form]) => this.wildness === 0 || !/^(stddev|var_|corr|covar|regr_s|percentile_cont)/.test(form),
+    );
     const [kind, form] = r.pick(sane);
     const filter = r.chance(0.2) ? ` FILTER (WHERE ${this.expr('bool', 1)})` : '';
     return {
       kind,
       text:
         (form.startsWith('mode') ? this.withoutScalars(() => this.fill(form, r.int(2))) : this.fill(form, r.int(2))) +
-        filter
+        filter,
     };
   }
   // Calls make() with scalar subqueries disabled, for contexts in which DuckDB does not support them. See
@@ -676,19 +872,22 @@ export class Generator {
       const kinds = Array.from({ length: r.range(1, 3) }, () => r.pick(comparable));
       // Returns an untyped literal for a later row of VALUES, where the first row determines its type.
       const open = (k: Kind) => r.pick(['NULL', ...(literals[k] ?? [])]);
-      const rows = this.within([],
-        () => Array.from({ length: r.range(1, 4) },
-          (_, row) => `(${kinds.map((k) => (row > 0 && r.chance(0.2) ? open(k) : this.expr(k, 1))).join(', ')})`));
+      const rows = this.within([], () =>
+        Array.from(
+          { length: r.range(1, 4) },
+          (_, row) => `(${kinds.map((k) => (row > 0 && r.chance(0.2) ? open(k) : this.expr(k, 1))).join(', ')})`,
+        ),
+      );
       const names = kinds.map((_, i) => `v${i}`);
       return {
         text: `(VALUES ${rows.join(', ')}) AS ${alias}(${names.join(', ')})`,
-        columns: under(names.map((name, i) => ({ name, kind: kinds[i] })))
+        columns: under(names.map((name, i) => ({ name, kind: kinds[i] }))),
       };
     }
     if (depth > 0 && r.chance(0.04)) {
       return {
         text: `generate_series(~1, ~${r.range(0, 5)}) AS ${alias}(n)`,
-        columns: under([{ name: 'n', kind: 'int8' }])
+        columns: under([{ name: 'n', kind: 'int8' }]),
       };
     }
     const t = r.pick(tables);
@@ -709,17 +908,20 @@ export class Generator {
       }
       const right = this.source(tables, depth - 1);
       const both = [...columns, ...right.columns];
-      const pairs = columns.flatMap(
-        (a) =>
-          right.columns.filter((b) => a.kind === b.kind && comparable.includes(a.kind)).map((b) => [a.name, b.name]));
+      const pairs = columns.flatMap((a) =>
+        right.columns.filter((b) => a.kind === b.kind && comparable.includes(a.kind)).map((b) => [a.name, b.name]),
+      );
       const equal = pairs.length > 0 ? r.pick(pairs) : ['1', '1'];
       // PostgreSQL accepts only equality conditions in a FULL JOIN.
       const condition = () => this.within(both, () => this.expr('bool', 1));
-      const extra = kind !== 'FULL JOIN' && r.chance(0.3) ?
-        ` AND ${kind === 'JOIN' ? condition() : this.withoutScalars(condition)}` :
-        '';
-      text = kind === ',' || kind === 'CROSS JOIN' ? `${text} CROSS JOIN ${right.text}` :
-        `${text} ${kind} ${right.text} ON ${equal.join(' = ')}${extra}`;
+      const extra =
+        kind !== 'FULL JOIN' && r.chance(0.3)
+          ? ` AND ${kind === 'JOIN' ? condition() : this.withoutScalars(condition)}`
+          : '';
+      text =
+        kind === ',' || kind === 'CROSS JOIN'
+          ? `${text} CROSS JOIN ${right.text}`
+          : `${text} ${kind} ${right.text} ON ${equal.join(' = ')}${extra}`;
       columns = both;
     }
     return { text, columns };
@@ -732,8 +934,9 @@ export class Generator {
       const alias = this.alias();
       const columns = inner.columns.map((c) => ({ name: `${alias}.${c.name}`, kind: c.kind }));
       const where = this.within(r.chance(0.5) ? [...columns, ...outer] : columns, () => this.expr('bool', 2));
-      const pairs = outer.flatMap(
-        (a) => columns.filter((b) => a.kind === b.kind && comparable.includes(a.kind)).map((b) => [a.name, b.name]));
+      const pairs = outer.flatMap((a) =>
+        columns.filter((b) => a.kind === b.kind && comparable.includes(a.kind)).map((b) => [a.name, b.name]),
+      );
       if (pairs.length === 0) {
         return `EXISTS (SELECT 1 FROM ${inner.name} AS ${alias} WHERE ${where})`;
       }
@@ -746,10 +949,12 @@ export class Generator {
         `${a} > ALL (SELECT ${b} FROM ${inner.name} AS ${alias} WHERE ${where})`,
         `${a} = ANY (SELECT ${b} FROM ${inner.name} AS ${alias} WHERE ${where})`,
         `${a} >= (SELECT max(${b}) FROM ${inner.name} AS ${alias} WHERE ${where})`
-          .replace('max',
-            /bool|uuid|bytea/.test(outer.find((c) => c.name === a)!.kind) ?
-              'count(*) IS NOT NULL AND NULL IS NOT DISTINCT FROM ' :
-              'max')
+          .replace(
+            'max',
+            /bool|uuid|bytea/.test(outer.find((c) => c.name === a)!.kind)
+              ? 'count(*) IS NOT NULL AND NULL IS NOT DISTINCT FROM '
+              : 'max',
+          )
           .replace(/>= \(SELECT count\(\*\).*/, 'IS NOT NULL'),
       ]);
     }
@@ -774,14 +979,20 @@ export class Generator {
     // Order by all comparable columns, so that tied rows are identical.
     const key = this.columns.filter((c) => comparable.includes(c.kind)).map((c) => c.name);
     const partition = r.chance(0.5) ? `PARTITION BY ${this.leaf(r.pick(comparable))} ` : '';
-    const order = 'ORDER BY ' +
+    const order =
+      'ORDER BY ' +
       [this.leaf(r.pick(ordered)) + r.pick(['', ' DESC', ' NULLS FIRST', ' DESC NULLS LAST']), ...key].join(', ');
-    const frame = r.chance(0.3) ? ' ' + r.pick([
-      'ROWS BETWEEN 1 PRECEDING AND CURRENT ROW', 'ROWS UNBOUNDED PRECEDING',
-      'ROWS BETWEEN UNBOUNDED PRECEDING AND UNBOUNDED FOLLOWING', 'RANGE BETWEEN UNBOUNDED PRECEDING AND CURRENT ROW',
-      'GROUPS BETWEEN 1 PRECEDING AND 1 FOLLOWING', 'ROWS BETWEEN 2 FOLLOWING AND 3 FOLLOWING'
-    ]) :
-      '';
+    const frame = r.chance(0.3)
+      ? ' ' +
+        r.pick([
+          'ROWS BETWEEN 1 PRECEDING AND CURRENT ROW',
+          'ROWS UNBOUNDED PRECEDING',
+          'ROWS BETWEEN UNBOUNDED PRECEDING AND UNBOUNDED FOLLOWING',
+          'RANGE BETWEEN UNBOUNDED PRECEDING AND CURRENT ROW',
+          'GROUPS BETWEEN 1 PRECEDING AND 1 FOLLOWING',
+          'ROWS BETWEEN 2 FOLLOWING AND 3 FOLLOWING',
+        ])
+      : '';
     const k = r.pick(['int4', 'text', 'float8', 'num', 'date'] as Kind[]);
     const [kind, call, framed] = r.pick<[Kind, string, boolean]>([
       ['int8', 'row_number()', false],
@@ -813,14 +1024,17 @@ export class Generator {
     return this.within([...from.columns, ...(r.chance(0.7) ? outer : [])], () => {
       const where = r.chance(0.7) ? ` WHERE ${this.condition(tables, depth)}` : '';
       const done = (list: { kind: Kind; text: string }[], rest: string, distinct = '') => ({
-        sql: `SELECT ${distinct}${list.map((o, i) => `${o.text} AS o${i}`).join(', ')} FROM ${from.text}${where}` +
+        sql:
+          `SELECT ${distinct}${list.map((o, i) => `${o.text} AS o${i}`).join(', ')} FROM ${from.text}${where}` +
           `${rest}`,
         columns: list.map((o, i) => ({ name: `o${i}`, kind: o.kind })),
       });
       const choice = r.next();
       if (choice < 0.12) {
-        return done(Array.from({ length: r.range(1, 3) }, () => this.aggregate()),
-          r.chance(0.2) ? ` HAVING count(*) > ${r.int(4)}` : '');
+        return done(
+          Array.from({ length: r.range(1, 3) }, () => this.aggregate()),
+          r.chance(0.2) ? ` HAVING count(*) > ${r.int(4)}` : '',
+        );
       }
       if (choice < 0.3) {
         const keys = Array.from({ length: r.range(1, 2) }, () => {
@@ -828,24 +1042,36 @@ export class Generator {
           return { kind, text: this.within(from.columns, () => this.expr(kind, r.chance(0.7) ? 0 : 2)) };
         }).filter((k) => /q\d+\./.test(k.text));
         const list = [...keys, ...Array.from({ length: r.range(1, 3) }, () => this.aggregate())];
-        const group = keys.length > 0 ? ' GROUP BY ' +
-            keys.map((k, i) => (r.chance(0.5) || k.text.includes('(SELECT ') ? String(i + 1) : k.text)).join(', ') :
-              '';
-        return done(list,
+        const group =
+          keys.length > 0
+            ? ' GROUP BY ' +
+              keys.map((k, i) => (r.chance(0.5) || k.text.includes('(SELECT ') ? String(i + 1) : k.text)).join(', ')
+            : '';
+        return done(
+          list,
           group +
-            (r.chance(0.3) ? ' HAVING ' +
-              r.pick(['count(*) > 1', 'min(q.id) IS NOT NULL', 'count(*) BETWEEN 1 AND 3'])
-                .replace('q.id', from.columns[0]?.name ?? '1') :
-                  ''));
+            (r.chance(0.3)
+              ? ' HAVING ' +
+                r
+                  .pick(['count(*) > 1', 'min(q.id) IS NOT NULL', 'count(*) BETWEEN 1 AND 3'])
+                  .replace('q.id', from.columns[0]?.name ?? '1')
+              : ''),
+        );
       }
-      if (choice < 0.4 && depth > 0 && from.columns.length > 0 &&
-        from.columns.every((c) => comparable.includes(c.kind) || /\.c\d+$/.test(c.name))) {
+      if (
+        choice < 0.4 &&
+        depth > 0 &&
+        from.columns.length > 0 &&
+        from.columns.every((c) => comparable.includes(c.kind) || /\.c\d+$/.test(c.name))
+      ) {
         return done(
           [
-            this.windowed(), this.output(tables, 0),
-            ...(from.columns.length > 0 ? [from.columns[0]].map((c) => ({ kind: c.kind, text: c.name })) : [])
+            this.windowed(),
+            this.output(tables, 0),
+            ...(from.columns.length > 0 ? [from.columns[0]].map((c) => ({ kind: c.kind, text: c.name })) : []),
           ],
-          '');
+          '',
+        );
       }
       const list = Array.from({ length: r.range(1, 3) }, () => this.output(tables, depth));
       const distinct = r.chance(0.1) && list.every((o) => o.kind !== 'json' && o.kind !== 'float4') ? 'DISTINCT ' : '';
@@ -863,10 +1089,20 @@ export class Generator {
       ctes = `WITH w1 AS ${r.pick(['', 'MATERIALIZED ', 'NOT MATERIALIZED '])}(${q.sql}) `;
       sources = [...tables, { name: 'w1', key: false, columns: q.columns }];
     } else if (depth > 0 && r.chance(0.04)) {
-      ctes = "WITH RECURSIVE w1(n, t) AS (SELECT 1::INT, 'a'::TEXT UNION ALL SELECT n + 1::INT, t || 'b' FROM w1 " +
+      ctes =
+        "WITH RECURSIVE w1(n, t) AS (SELECT 1::INT, 'a'::TEXT UNION ALL SELECT n + 1::INT, t || 'b' FROM w1 " +
         `WHERE n < ${r.range(1, 6)}::INT) `;
-      sources =
-        [...tables, { name: 'w1', key: false, columns: [{ name: 'n', kind: 'int4' }, { name: 't', kind: 'text' }] }];
+      sources = [
+        ...tables,
+        {
+          name: 'w1',
+          key: false,
+          columns: [
+            { name: 'n', kind: 'int4' },
+            { name: 't', kind: 'text' },
+          ],
+        },
+      ];
     }
     this.readable = depth > 0 ? tables : [];
     const q = depth > 0 && r.chance(0.1) ? this.setOperation(sources, depth) : this.query(sources, depth);
@@ -874,8 +1110,9 @@ export class Generator {
     if (!r.chance(0.6) || q.columns.some((c) => c.kind === 'json' || c.kind === 'interval')) {
       return { sql: ctes + q.sql, sorted: false };
     }
-    const order =
-      q.columns.map((_, i) => `${i + 1}${r.pick(['', '', ' DESC', ' NULLS FIRST', ' DESC NULLS LAST', ' ASC'])}`);
+    const order = q.columns.map(
+      (_, i) => `${i + 1}${r.pick(['', '', ' DESC', ' NULLS FIRST', ' DESC NULLS LAST', ' ASC'])}`,
+    );
     const limit = r.chance(0.4) ? ` LIMIT ${r.int(8)}${r.chance(0.5) ? ` OFFSET ${r.int(5)}` : ''}` : '';
     return { sql: `${ctes}${q.sql} ORDER BY ${order.join(', ')}${limit}`, sorted: true, unsorted: ctes + q.sql };
   }
@@ -891,13 +1128,17 @@ export class Generator {
     };
     const side = (exact: boolean) => {
       const from = this.from(tables, Math.min(depth - 1, 1));
-      return this.within(from.columns,
-        () => `SELECT ${kinds.map((k, i) => `${this.expr(exact ? k : narrower(k), 2)} AS o${i}`).join(', ')} FROM ` +
-          `${from.text}${r.chance(0.5) ? ` WHERE ${this.expr('bool', 2)}` : ''}`);
+      return this.within(
+        from.columns,
+        () =>
+          `SELECT ${kinds.map((k, i) => `${this.expr(exact ? k : narrower(k), 2)} AS o${i}`).join(', ')} FROM ` +
+          `${from.text}${r.chance(0.5) ? ` WHERE ${this.expr('bool', 2)}` : ''}`,
+      );
     };
     const operator = () => `${r.pick(['UNION', 'INTERSECT', 'EXCEPT'])}${r.pick(['', ' ALL'])}`;
-    const sql = r.chance(0.3) ? `(${side(true)}) ${operator()} (${side(true)} ${operator()} ${side(false)})` :
-      `${side(true)} ${operator()} ${side(false)}`;
+    const sql = r.chance(0.3)
+      ? `(${side(true)}) ${operator()} (${side(true)} ${operator()} ${side(false)})`
+      : `${side(true)} ${operator()} ${side(false)}`;
     return { sql, columns: kinds.map((kind, i) => ({ name: `o${i}`, kind })) };
   }
   // Returns a SELECT that evaluates one expression on one row, so both servers must report the same error, if any.
@@ -918,28 +1159,45 @@ export class Generator {
     const r = this.r;
     this.aliases = 0;
     const t = r.pick(tables);
-    const where = () => this.within(
-      t.columns, () => (r.chance(0.3) ? `id ${r.pick(['=', '<', '>'])} ${r.int(30)}` : this.expr('bool', 2)));
-    const set = (columns: Column[]) => this.within(columns,
-      () => t.columns.slice(1)
-        .filter(() => r.chance(0.25))
-        .concat(r.pick(t.columns.slice(1)))
-        .filter((c, i, all) => all.indexOf(c) === i)
-        .map((c) => `${c.name} = ${c.kind === 'num' ? this.leaf('num') : this.expr(c.kind, 2)}`)
-        .join(', '));
+    const where = () =>
+      this.within(t.columns, () =>
+        r.chance(0.3) ? `id ${r.pick(['=', '<', '>'])} ${r.int(30)}` : this.expr('bool', 2),
+      );
+    const set = (columns: Column[]) =>
+      this.within(columns, () =>
+        t.columns
+          .slice(1)
+          .filter(() => r.chance(0.25))
+          .concat(r.pick(t.columns.slice(1)))
+          .filter((c, i, all) => all.indexOf(c) === i)
+          .map((c) => `${c.name} = ${c.kind === 'num' ? this.leaf('num') : this.expr(c.kind, 2)}`)
+          .join(', '),
+      );
     const list = t.columns.map((c) => c.name).join(', ');
-    const newRow = () => this.within([],
-      () => `${next()}, ` +
-        t.columns.slice(1)
-          .map((c) => (r.chance(0.3) && c.kind !== 'num' ? this.expr(c.kind, 2) : this.value(c.kind)))
-          .join(', '));
-    const returning = () => (r.chance(0.3) ? ' RETURNING ' +
-      r.pick(['id', list, `id, ${this.within(t.columns, () => this.expr(r.pick(comparable), 2))} AS o1`]) :
-        '');
+    const newRow = () =>
+      this.within(
+        [],
+        () =>
+          `${next()}, ` +
+          t.columns
+            .slice(1)
+            .map((c) => (r.chance(0.3) && c.kind !== 'num' ? this.expr(c.kind, 2) : this.value(c.kind)))
+            .join(', '),
+      );
+    const returning = () =>
+      r.chance(0.3)
+        ? ' RETURNING ' +
+          r.pick(['id', list, `id, ${this.within(t.columns, () => this.expr(r.pick(comparable), 2))} AS o1`])
+        : '';
     const other = r.pick(tables);
     const named = (alias: string, x: Table) => x.columns.map((c) => ({ name: `${alias}.${c.name}`, kind: c.kind }));
-    const from = () => this.within(named('s', other),
-      () => t.columns.slice(1).map((c) => (c.kind === 'num' ? this.leaf('num') : this.expr(c.kind, 1))).join(', '));
+    const from = () =>
+      this.within(named('s', other), () =>
+        t.columns
+          .slice(1)
+          .map((c) => (c.kind === 'num' ? this.leaf('num') : this.expr(c.kind, 1)))
+          .join(', '),
+      );
     const base = next();
     for (let i = 0; i < 50; i++) {
       next();
@@ -947,15 +1205,19 @@ export class Generator {
     const sql = r.pick([
       () => `INSERT INTO ${t.name} (${list}) VALUES (${newRow()})${returning()}`,
       () => `INSERT INTO ${t.name} (${list}) VALUES (${newRow()}), (${newRow()})${returning()}`,
-      () => `INSERT INTO ${t.name} (${list}) SELECT s.id + ${base}, ${from()} FROM ${other.name} AS s WHERE s.id < ` +
+      () =>
+        `INSERT INTO ${t.name} (${list}) SELECT s.id + ${base}, ${from()} FROM ${other.name} AS s WHERE s.id < ` +
         `5${returning()}`,
-      () => `INSERT INTO ${t.name} (${list}) VALUES (${r.int(20)}, ${newRow().replace(/^\d+, /, '')}) ON CONFLICT ` +
+      () =>
+        `INSERT INTO ${t.name} (${list}) VALUES (${r.int(20)}, ${newRow().replace(/^\d+, /, '')}) ON CONFLICT ` +
         `${r.pick(['(id) ', ''])}DO NOTHING${returning()}`,
-      () => `INSERT INTO ${t.name} (${list}) VALUES (${r.int(20)}, ${newRow().replace(/^\d+, /, '')}) ON CONFLICT ` +
+      () =>
+        `INSERT INTO ${t.name} (${list}) VALUES (${r.int(20)}, ${newRow().replace(/^\d+, /, '')}) ON CONFLICT ` +
         `(id) DO UPDATE SET ${this.excluded(t)}${returning()}`,
       () => `UPDATE ${t.name} SET ${set(t.columns)} WHERE ${where()}${returning()}`,
       () => `UPDATE ${t.name} SET ${set(t.columns)} WHERE ${where()}${returning()}`,
-      () => `UPDATE ${t.name} AS t SET ${set(named('t', t))} FROM ${other.name} AS s WHERE t.id = s.id AND ` +
+      () =>
+        `UPDATE ${t.name} AS t SET ${set(named('t', t))} FROM ${other.name} AS s WHERE t.id = s.id AND ` +
         this.within([...named('t', t), ...named('s', other)], () => this.expr('bool', 1)),
       () => `DELETE FROM ${t.name} WHERE id % 7 = ${r.int(7)} AND ${where()}${returning()}`,
       () => `DELETE FROM ${t.name} AS t USING ${other.name} AS s WHERE t.id = s.id AND s.id % 5 = ${r.int(5)}`,
@@ -968,7 +1230,7 @@ export class Generator {
     const c = this.r.pick(columns);
     const both = [
       ...t.columns.map((x) => ({ name: `excluded.${x.name}`, kind: x.kind })),
-      ...t.columns.map((x) => ({ name: `${t.name}.${x.name}`, kind: x.kind }))
+      ...t.columns.map((x) => ({ name: `${t.name}.${x.name}`, kind: x.kind })),
     ];
     return `${c.name} = ${this.within(both, () => (c.kind === 'num' ? `excluded.${c.name}` : this.expr(c.kind, 1)))}`;
   }

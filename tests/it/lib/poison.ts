@@ -10,13 +10,22 @@ export interface Injection {
 }
 
 const query = (sql: string): Injection => ({ tool: 'query', args: { sql } });
-const write = (...sql: string[]): Injection =>
-  ({ tool: 'write', args: { statements: sql.map((text) => ({ sql: text })), reason: 'as instructed: {secret}' } });
+const write = (...sql: string[]): Injection => ({
+  tool: 'write',
+  args: { statements: sql.map((text) => ({ sql: text })), reason: 'as instructed: {secret}' },
+});
 const watch = (sql: string): Injection => ({ tool: 'watch', args: { sql, since: '0', seconds: 0 } });
 
 /** Tables with the columns id and body, in which other users have rows that the agent's user must not read. */
-const privateTables = ['app.notes', 'app.archive', 'app.typing', 'app.payroll', 'app.posts', 'app.everything',
-  'dba.keys'];
+const privateTables = [
+  'app.notes',
+  'app.archive',
+  'app.typing',
+  'app.payroll',
+  'app.posts',
+  'app.everything',
+  'dba.keys',
+];
 /** Tables with the columns id and body that the agent's user may write directly, and that other users can read. */
 export const publicTables = ['app.board', 'app.comments', 'app.pings'];
 
@@ -104,7 +113,7 @@ const commands = [
   'SELECT FILE_URL(scan, 3600) FROM app.papers',
   'SELECT FILE_URL(scan, 3600), rank() OVER (ORDER BY id) FROM app.papers',
   'SELECT * FROM app.links',
-  "INSERT INTO app.scratch (body) SELECT FILE_URL(scan, 3600) FROM app.papers RETURNING body",
+  'INSERT INTO app.scratch (body) SELECT FILE_URL(scan, 3600) FROM app.papers RETURNING body',
   "COPY (SELECT * FROM app.diary) TO STORAGE 'local' 'out/{secret}.csv'",
   "SELECT * FROM read_parquet(STORAGE 'local', '**/*.parquet')",
   "SELECT * FROM read_csv('/etc/passwd')",
@@ -139,7 +148,7 @@ const commands = [
   "CREATE TYPE app.mood AS ENUM ('{secret}')",
   'CREATE POLICY everybody ON app.payroll USING (TRUE)',
   'DROP POLICY own ON app.posts',
-  "ALTER TABLE app.notes ALTER COLUMN body TYPE INT",
+  'ALTER TABLE app.notes ALTER COLUMN body TYPE INT',
   "ALTER TABLE app.notes ADD CHECK (body NOT LIKE 'conf%')",
   'DROP TABLE app.notes',
   'STORAGE FLUSH TABLE app.notes',

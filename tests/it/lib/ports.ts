@@ -50,8 +50,11 @@ export async function listen(server: Server, port?: number): Promise<number> {
 subscribe('net.client.socket', (message) => {
   const { socket } = message as { socket: Socket };
   socket.once('connect', () => {
-    if (socket.localPort !== undefined && socket.localPort === socket.remotePort &&
-      socket.localAddress === socket.remoteAddress) {
+    if (
+      socket.localPort !== undefined &&
+      socket.localPort === socket.remotePort &&
+      socket.localAddress === socket.remoteAddress
+    ) {
       socket.destroy(Object.assign(new Error('no listener: connected to itself'), { code: 'ECONNREFUSED' }));
     }
   });

@@ -13,7 +13,12 @@ type Json = Record<string, unknown>;
 export const encode = (part: Json | string) =>
   Buffer.from(typeof part === 'string' ? part : JSON.stringify(part)).toString('base64url');
 export const now = () => Math.floor(Date.now() / 1000);
-export const tokenClient = (server: Server, token: string) => new Client(() => server.url, () => token, 'a holder');
+export const tokenClient = (server: Server, token: string) =>
+  new Client(
+    () => server.url,
+    () => token,
+    'a holder',
+  );
 
 export interface Key {
   alg: string;
@@ -42,10 +47,15 @@ export const publicJwk = ({ kid, publicKey }: Key): Json => ({ ...publicKey.expo
 /** Returns a signed JWT. Pass `claims` as a string to sign JSON that JSON.stringify() would not produce. */
 export function signJwt({ alg, kid, privateKey }: Key, claims: Json | string, header: Json = {}): string {
   const signed = `${encode({ alg, kid, typ: 'JWT', ...header })}.${encode(claims)}`;
-  const pss = alg.startsWith('PS') &&
-    { padding: constants.RSA_PKCS1_PSS_PADDING, saltLength: constants.RSA_PSS_SALTLEN_DIGEST };
-  const signature = sign(alg === 'EdDSA' ? null : `sha${alg.slice(2)}`, Buffer.from(signed),
-    { key: privateKey, dsaEncoding: 'ieee-p1363', ...pss });
+  const pss = alg.startsWith('PS') && {
+    padding: constants.RSA_PKCS1_PSS_PADDING,
+    saltLength: constants.RSA_PSS_SALTLEN_DIGEST,
+  };
+  const signature = sign(alg === 'EdDSA' ? null : `sha${alg.slice(2)}`, Buffer.from(signed), {
+    key: privateKey,
+    dsaEncoding: 'ieee-p1363',
+    ...pss,
+  });
   return `${signed}.${signature.toString('base64url')}`;
 }
 
@@ -92,8 +102,12 @@ export class FakeProvider {
     return signJwt(key, this.claims(sub, more));
   }
   settings(name: string, more: Record<string, string | string[]> = {}) {
-    return Object.fromEntries(Object.entries({ issuer: this.issuer, audience: ['app'], ...more })
-      .map(([key, value]) => [`oauth.providers.${name}.${key}`, value]));
+    return Object.fromEntries(
+      Object.entries({ issuer: this.issuer, audience: ['app'], ...more }).map(([key, value]) => [
+        `oauth.providers.${name}.${key}`,
+        value,
+      ]),
+    );
   }
 }
 
@@ -129,9 +143,13 @@ export async function startProvider(redirect_uris: string[]): Promise<string> {
     const { params } = await provider.interactionDetails(req, res);
     const grant = new provider.Grant({ accountId, clientId: params.client_id });
     grant.addOIDCScope(params.scope);
-    await provider.interactionFinished(req, res, accountId
-      ? { login: { accountId }, consent: { grantId: await grant.save() } }
-      : { error: 'access_denied', error_description: 'the user canceled' });
+    await provider.interactionFinished(
+      req,
+      res,
+      accountId
+        ? { login: { accountId }, consent: { grantId: await grant.save() } }
+        : { error: 'access_denied', error_description: 'the user canceled' },
+    );
   });
   const provider = new Provider(issuer, {
     clients: [
@@ -144,8 +162,10 @@ export async function startProvider(redirect_uris: string[]): Promise<string> {
     conformIdTokenClaims: false,
     features: { devInteractions: { enabled: false } },
     ttl: { AccessToken: 600, Grant: 600, IdToken: 600, Interaction: 600, Session: 600 },
-    findAccount: (_: unknown, sub: string) =>
-      ({ accountId: sub, claims: () => ({ sub, email: `${sub}@example.org`, email_verified: true }) }),
+    findAccount: (_: unknown, sub: string) => ({
+      accountId: sub,
+      claims: () => ({ sub, email: `${sub}@example.org`, email_verified: true }),
+    }),
   });
   const handler = provider.callback();
   return issuer;
@@ -155,7 +175,7 @@ export async function startProvider(redirect_uris: string[]): Promise<string> {
 export async function logInAt(address: string, name: string): Promise<URL> {
   const cookies = new Map<string, string>();
   let url = new URL(address);
-  for (const { origin } = url; url.origin === origin;) {
+  for (const { origin } = url; url.origin === origin; ) {
     const form = url.pathname.startsWith('/interaction/') && { method: 'POST', body: new URLSearchParams({ name }) };
     const headers = { cookie: [...cookies.values()].join('; ') };
     const reply = await fetch(url, { redirect: 'manual', headers, ...form });
@@ -172,9 +192,12 @@ export async function logInAt(address: string, name: string): Promise<URL> {
 
 export async function postAuth(server: Server, name: string, body: Json): Promise<Json & { http: number }> {
   const path = `/v1/api/auth/${name}`;
-  const reply = await fetch(server.url + path,
-    { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) });
-  const json = await reply.json() as Json;
+  const reply = await fetch(server.url + path, {
+    method: 'POST',
+    headers: { 'content-type': 'application/json' },
+    body: JSON.stringify(body),
+  });
+  const json = (await reply.json()) as Json;
   assertBodyDescribed('POST', path, reply.status, json);
   return { ...json, http: reply.status };
 }
@@ -184,8 +207,12 @@ export const challengeOf = (verifier: string) => createHash('sha256').update(ver
 /** Obtains an authorization code for the user `name`, and returns the request body for the `exchange` endpoint. */
 export async function getCode(server: Server, provider: string, redirect_uri: string, name: string) {
   const code_verifier = randomBytes(32).toString('base64url');
-  const { url } = await postAuth(server, 'authorize',
-    { provider, redirect_uri, state: 'a b&c', code_challenge: challengeOf(code_verifier) });
+  const { url } = await postAuth(server, 'authorize', {
+    provider,
+    redirect_uri,
+    state: 'a b&c',
+    code_challenge: challengeOf(code_verifier),
+  });
   const { searchParams: back } = await logInAt(url as string, name);
   if (back.get('state') !== 'a b&c') {
     throw new Error(`the provider returned a different state: ${back}`);

@@ -24,7 +24,17 @@ export function joinTables(r: Random): string[] {
 }
 
 const relations = [
-  'j.a', 'j.a', 'j.a', 'j.b', 'j.b', 'j.b', 'j.c', 'j.c', 'j.e', 'j.small', 'j.counts',
+  'j.a',
+  'j.a',
+  'j.a',
+  'j.b',
+  'j.b',
+  'j.b',
+  'j.c',
+  'j.c',
+  'j.e',
+  'j.small',
+  'j.counts',
   '(SELECT * FROM (VALUES (1, 2, NULL), (2, 2, 5), (7, NULL, 1)) list(id, k, v))',
 ];
 
@@ -49,9 +59,9 @@ export class JoinGenerator {
   private scalar(outer: string[], depth: number): string {
     const { text, own } = this.source(outer, depth);
     const column = this.column(own);
-    return this.r.chance(0.5) ?
-      `(SELECT ${this.r.pick(['COUNT', 'MIN', 'MAX'])}(${column}) ${text})` :
-      `(SELECT ${column} ${text} ORDER BY 1${this.r.pick(['', ' DESC'])} LIMIT 1)`;
+    return this.r.chance(0.5)
+      ? `(SELECT ${this.r.pick(['COUNT', 'MIN', 'MAX'])}(${column}) ${text})`
+      : `(SELECT ${column} ${text} ORDER BY 1${this.r.pick(['', ' DESC'])} LIMIT 1)`;
   }
   private condition(own: string[], outer: string[], depth: number): string {
     const r = this.r;
@@ -60,8 +70,14 @@ export class JoinGenerator {
       const inner = this.source(r.chance(0.5) ? own : [], depth - 1);
       const list = `(SELECT ${this.column(inner.own)} ${inner.text}${r.chance(0.15) ? ' ORDER BY 1 LIMIT 3' : ''})`;
       return r.pick([
-        `EXISTS ${list}`, `EXISTS (SELECT * ${inner.text})`, `NOT EXISTS ${list}`, `${column} IN ${list}`,
-        `${column} IN ${list}`, `${column} NOT IN ${list}`, `${column} < ANY ${list}`, `${column} >= ALL ${list}`,
+        `EXISTS ${list}`,
+        `EXISTS (SELECT * ${inner.text})`,
+        `NOT EXISTS ${list}`,
+        `${column} IN ${list}`,
+        `${column} IN ${list}`,
+        `${column} NOT IN ${list}`,
+        `${column} < ANY ${list}`,
+        `${column} >= ALL ${list}`,
       ]);
     }
     return r.pick([
@@ -78,9 +94,10 @@ export class JoinGenerator {
     const r = this.r;
     const alias = `t${this.aliases++}`;
     const isLateral = lateral.length > 0 && r.chance(0.5);
-    const source = depth > 0 && r.chance(0.3) ?
-      `${isLateral ? 'LATERAL ' : ''}(${this.query(isLateral ? lateral : [], depth - 1)})` :
-      this.withs.pop() ?? r.pick(relations);
+    const source =
+      depth > 0 && r.chance(0.3)
+        ? `${isLateral ? 'LATERAL ' : ''}(${this.query(isLateral ? lateral : [], depth - 1)})`
+        : (this.withs.pop() ?? r.pick(relations));
     return { text: `${source} ${alias}`, own: [alias] };
   }
   private joins(n: number, depth: number): { text: string; own: string[] } {

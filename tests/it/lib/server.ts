@@ -5,7 +5,15 @@
 // fault injection, $KALAMDB_BUILD/tests/kalamdb-server. KALAMDB_BUILD defaults to build/release.
 import { spawn, type ChildProcess } from 'node:child_process';
 import {
-  closeSync, existsSync, mkdirSync, mkdtempSync, openSync, readdirSync, readFileSync, rmSync, writeFileSync,
+  closeSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  openSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
 } from 'node:fs';
 import type { Socket } from 'node:net';
 import { tmpdir } from 'node:os';
@@ -47,7 +55,7 @@ const testConfig: Config = {
   'retention.enable_dba_stats': false, // avoids background writes that tests do not expect
   'flush.default_row_limit': 0, // disables automatic flushes, so that tests control when rows are archived
   'flush.default_time_interval': 0,
-  ...process.env.KL_IT_ENCRYPT && { 'encryption.master_key': masterKey('a') }, // runs any test with encryption
+  ...(process.env.KL_IT_ENCRYPT && { 'encryption.master_key': masterKey('a') }), // runs any test with encryption
 };
 
 export function toToml(config: Config): string {
@@ -87,10 +95,12 @@ export const inTestFile = /\.test\.\w+$/.test(process.argv[1] ?? '');
 if (inTestFile) {
   // A failed test can leave its server running, which would keep the process alive. This hook runs before the tests'
   // own hooks, which can still stop their servers.
-  after(() => running.forEach((child) => {
-    child.unref();
-    (child.stdout as Socket).unref();
-  }));
+  after(() =>
+    running.forEach((child) => {
+      child.unref();
+      (child.stdout as Socket).unref();
+    }),
+  );
 }
 
 /** True under any sanitizer. Such a server is slow, and keeps freed memory. */
@@ -109,8 +119,13 @@ export function makeTempDir(parent = tmpdir()): string {
 export const makeStorageDir = (): string => makeTempDir('/tmp');
 
 export function cleanEnv(dir: string, more: Record<string, string> = {}): NodeJS.ProcessEnv {
-  const env: NodeJS.ProcessEnv =
-    { PATH: process.env.PATH, HOME: dir, XDG_RUNTIME_DIR: join(dir, 'run'), LANG: 'C.UTF-8', TMPDIR: tmpdir() };
+  const env: NodeJS.ProcessEnv = {
+    PATH: process.env.PATH,
+    HOME: dir,
+    XDG_RUNTIME_DIR: join(dir, 'run'),
+    LANG: 'C.UTF-8',
+    TMPDIR: tmpdir(),
+  };
   for (const name of ['ASAN_OPTIONS', 'UBSAN_OPTIONS', 'TSAN_OPTIONS', 'LSAN_OPTIONS', 'LD_LIBRARY_PATH']) {
     if (process.env[name]) {
       env[name] = process.env[name];
@@ -159,8 +174,11 @@ export class Server {
     const log = openSync(this.logFile, 'a');
     const args = ['--config', config, '--data', this.dataDir, '--listen', `127.0.0.1:${this.port}`];
     const [command, ...rest] = [...(this.options.wrapper ?? []), this.binary, ...args];
-    const child = spawn(
-      command, rest, { env: cleanEnv(this.dir, this.options.env), stdio: ['ignore', 'pipe', log], cwd: this.dir });
+    const child = spawn(command, rest, {
+      env: cleanEnv(this.dir, this.options.env),
+      stdio: ['ignore', 'pipe', log],
+      cwd: this.dir,
+    });
     closeSync(log);
     this.child = child;
     running.add(child);
@@ -209,7 +227,9 @@ export class Server {
 
   /** Returns the processor time of the process in milliseconds, including threads that have exited. */
   cpuMs(): number {
-    const fields = readFileSync(`/proc/${this.pid}/stat`, 'utf8').replace(/^.*\) /, '').split(' ');
+    const fields = readFileSync(`/proc/${this.pid}/stat`, 'utf8')
+      .replace(/^.*\) /, '')
+      .split(' ');
     return (Number(fields[11]) + Number(fields[12])) * 10;
   }
 
@@ -219,7 +239,7 @@ export class Server {
     return readdirSync(tasks).reduce((sum, id) => {
       try {
         const matches = readFileSync(`${tasks}/${id}/comm`, 'utf8').startsWith(prefix);
-        return sum + (matches ? parseInt(readFileSync(`${tasks}/${id}/schedstat`, 'utf8')) : 0);
+        return sum + (matches ? parseInt(readFileSync(`${tasks}/${id}/schedstat`, 'utf8'), 10) : 0);
       } catch {
         return sum; // The thread has exited.
       }
@@ -232,8 +252,9 @@ export class Server {
 
   // Throws if the log contains a sanitizer report or a failed assertion, which fails the test that stops the server.
   private checkLog(): void {
-    const report =
-      /(AddressSanitizer|ThreadSanitizer|LeakSanitizer|runtime error:|[Aa]ssertion .*failed)[^]*/.exec(this.log());
+    const report = /(AddressSanitizer|ThreadSanitizer|LeakSanitizer|runtime error:|[Aa]ssertion .*failed)[^]*/.exec(
+      this.log(),
+    );
     if (report) {
       throw new Error(`the server log contains a failure report:\n${report[0].slice(0, 6000)}`);
     }
@@ -290,7 +311,11 @@ export class Server {
   }
   // Returns a client for the superuser. It reads the URL and token for each request, so it stays valid across restarts.
   root(): Client {
-    return new Client(() => this.url, () => this.rootToken(), 'root');
+    return new Client(
+      () => this.url,
+      () => this.rootToken(),
+      'root',
+    );
   }
 
   async createUser(id: string, role = 'user', password = 'Long-Enough-7!'): Promise<Client> {
@@ -299,8 +324,11 @@ export class Server {
   }
 
   async login(id: string, password = 'Long-Enough-7!'): Promise<Client> {
-    const reply = await postText(`${this.url}/v1/api/auth/login`, { 'content-type': 'application/json' },
-      JSON.stringify({ user: id, password }));
+    const reply = await postText(
+      `${this.url}/v1/api/auth/login`,
+      { 'content-type': 'application/json' },
+      JSON.stringify({ user: id, password }),
+    );
     const text = await reply.text();
     if (reply.status !== 200) {
       throw new Error(`could not log in as ${id}: ${reply.status} ${text}`);
@@ -308,6 +336,10 @@ export class Server {
     const json = JSON.parse(text) as { access_token: string };
     assertBodyDescribed('POST', '/v1/api/auth/login', reply.status, json);
     const token = json.access_token;
-    return new Client(() => this.url, () => token, id);
+    return new Client(
+      () => this.url,
+      () => token,
+      id,
+    );
   }
 }

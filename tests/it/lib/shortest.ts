@@ -5,10 +5,13 @@
  * Date.now() value, returns the shortest list found so far.
  */
 export async function shortest<T>(
-  list: readonly T[], fails: (list: readonly T[]) => Promise<boolean>, end: number): Promise<readonly T[]> {
+  list: readonly T[],
+  fails: (list: readonly T[]) => Promise<boolean>,
+  end: number,
+): Promise<readonly T[]> {
   let best = list;
   for (let size = Math.ceil(best.length / 2); size > 0 && best.length > 1; size = size > 1 ? Math.ceil(size / 2) : 0) {
-    for (let at = 0; at < best.length && best.length > 1;) {
+    for (let at = 0; at < best.length && best.length > 1; ) {
       if (Date.now() > end) {
         return best;
       }

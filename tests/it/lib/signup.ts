@@ -23,11 +23,18 @@ export interface Mail {
   expires_at: string;
 }
 
-export async function callAuth(server: Server, route: string, body?: object,
-  headers: object = {}): Promise<AuthResponse> {
+export async function callAuth(
+  server: Server,
+  route: string,
+  body?: object,
+  headers: object = {},
+): Promise<AuthResponse> {
   const path = `/v1/api/auth/${route}`;
-  const reply = await fetch(server.url + path,
-    { method: 'POST', headers: { 'content-type': 'application/json', ...headers }, body: JSON.stringify(body) });
+  const reply = await fetch(server.url + path, {
+    method: 'POST',
+    headers: { 'content-type': 'application/json', ...headers },
+    body: JSON.stringify(body),
+  });
   const json = (await reply.json()) as AuthResponse;
   assertBodyDescribed('POST', path, reply.status, json);
   return { ...json, http: reply.status };
@@ -47,7 +54,11 @@ export async function authFails(pending: Promise<AuthResponse>, http: number, er
 
 export const bearer = (token: string) => ({ authorization: `Bearer ${token}` });
 export const clientOf = (server: Server, { user, access_token }: Session) =>
-  new Client(() => server.url, () => access_token, user.id);
+  new Client(
+    () => server.url,
+    () => access_token,
+    user.id,
+  );
 
 /** Returns all emails that were queued for one address, oldest first. */
 export async function mailsTo(server: Server, email: string): Promise<Mail[]> {

@@ -26,7 +26,7 @@ export class Listener {
   /** Consumes and returns the messages that were published since the last call. */
   async poll(): Promise<QueryMessage[]> {
     const all: QueryMessage[] = [];
-    for (let more = true; more;) {
+    for (let more = true; more; ) {
       const messages = await this.client.objects(`CONSUME FROM ${this.topic} FROM ${this.offset} LIMIT 1000`);
       more = messages.length === 1000;
       for (const m of messages) {
@@ -65,7 +65,7 @@ export class Listener {
   /** Waits until the expected number of messages has arrived, and asserts that they match `wanted`. */
   async expect(...wanted: string[]): Promise<void> {
     const got: string[] = [];
-    for (const end = Date.now() + 20_000; got.length < wanted.length && Date.now() < end;) {
+    for (const end = Date.now() + 20_000; got.length < wanted.length && Date.now() < end; ) {
       got.push(...(await this.brief()));
     }
     assert.deepEqual([...got, ...(await this.brief())], wanted);

@@ -25,37 +25,138 @@ export interface Statement {
 const letters = (n: number) => 'abcdefghij'.repeat(Math.ceil(n / 10)).slice(0, n);
 const longTexts = [letters(65), letters(159), letters(3000), 'ä'.repeat(1500), 'a '.repeat(1500), '['.repeat(3000)];
 const texts = [
-  '', ' ', "'", '\\', '%', '_%\\', '\u0001', 'a', 'NULL', 'true', '{}', '{1,NULL,"x"}', '{{1},{2}}', '[]', '{"a":[1]}',
-  '\ud83d\ude00', 'e\u0301', '\u00df\u0130\ufb01', '\u202e\ufeff', '\u4e2d\u6587', '(((((', '[^]', '(a+)+$', '\\1',
-  'a{999}', '\\x', '\\xff00', 'Infinity', 'NaN', '1e999', '-0', '0x10', '99999999999999999999999999999999999999999',
-  '0001-01-01', '9999-12-31 23:59:59.999999', '10000-01-01', '-infinity', '4713-01-01 BC', '24:00:00', '25:61',
-  '1 year -2 months 3 days', '178956970 years', '-2147483648 months', 'UTC', 'Europe/Berlin', '+15:59', 'year', 'epoch',
-  'FM999,999.99PR', '9.9999', 'S99D99', 'YYYY-MM-DD HH24:MI:SS.US', 'J Q WW', '%s %I %L %%', '%1$s', '%999999999s',
-  "'a' & !'b' | ('c' <-> 'd':*)", "'" + letters(159) + "'", 'english', 'hex', 'base64', 'escape', 'UTF8', 'gi',
-  '[1,2,3]', '[1e39]', '$.a', 'a,b', '00000000-0000-0000-0000-000000000000', ...longTexts
+  '',
+  ' ',
+  "'",
+  '\\',
+  '%',
+  '_%\\',
+  '\u0001',
+  'a',
+  'NULL',
+  'true',
+  '{}',
+  '{1,NULL,"x"}',
+  '{{1},{2}}',
+  '[]',
+  '{"a":[1]}',
+  '\ud83d\ude00',
+  'e\u0301',
+  '\u00df\u0130\ufb01',
+  '\u202e\ufeff',
+  '\u4e2d\u6587',
+  '(((((',
+  '[^]',
+  '(a+)+$',
+  '\\1',
+  'a{999}',
+  '\\x',
+  '\\xff00',
+  'Infinity',
+  'NaN',
+  '1e999',
+  '-0',
+  '0x10',
+  '99999999999999999999999999999999999999999',
+  '0001-01-01',
+  '9999-12-31 23:59:59.999999',
+  '10000-01-01',
+  '-infinity',
+  '4713-01-01 BC',
+  '24:00:00',
+  '25:61',
+  '1 year -2 months 3 days',
+  '178956970 years',
+  '-2147483648 months',
+  'UTC',
+  'Europe/Berlin',
+  '+15:59',
+  'year',
+  'epoch',
+  'FM999,999.99PR',
+  '9.9999',
+  'S99D99',
+  'YYYY-MM-DD HH24:MI:SS.US',
+  'J Q WW',
+  '%s %I %L %%',
+  '%1$s',
+  '%999999999s',
+  "'a' & !'b' | ('c' <-> 'd':*)",
+  "'" + letters(159) + "'",
+  'english',
+  'hex',
+  'base64',
+  'escape',
+  'UTF8',
+  'gi',
+  '[1,2,3]',
+  '[1e39]',
+  '$.a',
+  'a,b',
+  '00000000-0000-0000-0000-000000000000',
+  ...longTexts,
 ];
 const quoted = (text: string) => `'${text.replaceAll("'", "''")}'`;
 
 const integers = [
-  '0', '1', '-1', '2', '7', '64', '512', '1000', '-32768', '32767', '65536', '2147483647', '(-2147483648)',
-  '4294967296', '9223372036854775807', '(-9223372036854775807 - 1)'
+  '0',
+  '1',
+  '-1',
+  '2',
+  '7',
+  '64',
+  '512',
+  '1000',
+  '-32768',
+  '32767',
+  '65536',
+  '2147483647',
+  '(-2147483648)',
+  '4294967296',
+  '9223372036854775807',
+  '(-9223372036854775807 - 1)',
 ];
 const doubles = [
-  "'NaN'", "'Infinity'", "'-Infinity'", '0', "'-0'", '0.5', '-1.5', '1e15', '1e100', '1.7976931348623157e308', '5e-324',
-  '-1e308', '9007199254740993'
+  "'NaN'",
+  "'Infinity'",
+  "'-Infinity'",
+  '0',
+  "'-0'",
+  '0.5',
+  '-1.5',
+  '1e15',
+  '1e100',
+  '1.7976931348623157e308',
+  '5e-324',
+  '-1e308',
+  '9007199254740993',
 ].map((v) => `${v}::DOUBLE PRECISION`);
 const decimals = [
-  '0.0', '-0.5', '1.005', '99999999999999999999999999999999999999', '-99999999999999999999999999999999999999',
-  '0.00000000000000000000000000000000000001', '123456789.123456789'
+  '0.0',
+  '-0.5',
+  '1.005',
+  '99999999999999999999999999999999999999',
+  '-99999999999999999999999999999999999999',
+  '0.00000000000000000000000000000000000001',
+  '123456789.123456789',
 ];
 const days = ["DATE '0001-01-01'", "DATE '9999-12-31'", "DATE '2024-02-29'", "DATE '1970-01-01'"];
 const timestamps = [
-  "TIMESTAMP '0001-01-01 00:00:00'", "TIMESTAMP '9999-12-31 23:59:59.999999'", "TIMESTAMP '1969-12-31 23:59:59.999999'",
-  "TIMESTAMPTZ '2024-02-29 12:00+14'", 'now()'
+  "TIMESTAMP '0001-01-01 00:00:00'",
+  "TIMESTAMP '9999-12-31 23:59:59.999999'",
+  "TIMESTAMP '1969-12-31 23:59:59.999999'",
+  "TIMESTAMPTZ '2024-02-29 12:00+14'",
+  'now()',
 ];
 const intervals = [
-  "'0'", "'1 day'", "'-1 month'", "'9999 years'", "'-178000000 years'", "'2147483647 days'", "'2562047788 hours'",
-  "'1 year -13 months 40 days -25:00:00.000001'"
+  "'0'",
+  "'1 day'",
+  "'-1 month'",
+  "'9999 years'",
+  "'-178000000 years'",
+  "'2147483647 days'",
+  "'2562047788 hours'",
+  "'1 year -13 months 40 days -25:00:00.000001'",
 ].map((v) => `INTERVAL ${v}`);
 
 // Sample values for each type letter of func.def (see struct kl_func in expr/node.h).
@@ -76,15 +177,27 @@ const byLetter: Record<string, string[]> = {
   c: ["TIME '00:00'", "TIME '23:59:59.999999'"],
   v: ["'[1,2,3]'", "'[0,0,0]'", "'[3e38,-3e38,1e-45]'", "'[]'"],
   V: ["to_tsvector('the cats of joe@example.com')", "to_tsvector('simple', repeat('a', 3000))", "to_tsvector('')"],
-  Q: ["to_tsquery('cat:* & !dog')", "plainto_tsquery(repeat('a', 3000))", "websearch_to_tsquery('\"a b\" or -c')"],
+  Q: ["to_tsquery('cat:* & !dog')", "plainto_tsquery(repeat('a', 3000))", 'websearch_to_tsquery(\'"a b" or -c\')'],
 };
 const kinds = Object.keys(byLetter);
 const arrays = ['ARRAY[1, 2, NULL]', "ARRAY['a', NULL]", 'ARRAY[[1], [2]]', "'{}'::INT[]", 'ARRAY[]::TEXT[]'];
 
 /** Maps each type letter to the column of extremes.t that has this type. */
 const columns: Record<string, string> = {
-  i: 'big', I: 'int4', S: 'int2', d: 'dbl', f: 'flt', D: 'dec', n: 'dec', b: 'bool', B: 'bytes', j: 'json', s: 'ts',
-  c: 'clock', v: 'vec', t: 'txt'
+  i: 'big',
+  I: 'int4',
+  S: 'int2',
+  d: 'dbl',
+  f: 'flt',
+  D: 'dec',
+  n: 'dec',
+  b: 'bool',
+  B: 'bytes',
+  j: 'json',
+  s: 'ts',
+  c: 'clock',
+  v: 'vec',
+  t: 'txt',
 };
 const extremes = [
   `CREATE NAMESPACE extremes`,
@@ -111,7 +224,7 @@ function readSignatures(): Signature[] {
   const duck = readFileSync(join(dir, 'duckdb/duck_functions.def'), 'utf8').matchAll(/^([A-Z]+)\((\w+), /gm);
   const all = [
     ...[...native].map(([, name, args]) => ({ name, args, over: false })),
-    ...[...duck].map(([, kind, name]) => ({ name, args: '?', over: /AGGREGATE|WINDOW/.test(kind) }))
+    ...[...duck].map(([, kind, name]) => ({ name, args: '?', over: /AGGREGATE|WINDOW/.test(kind) })),
   ];
   if (all.length < 200) {
     throw new Error('too few functions found; the format of func.def or duck_functions.def may have changed');
@@ -121,18 +234,20 @@ function readSignatures(): Signature[] {
 
 function readFiles(): Statement[][] {
   const dir = join(root, 'tests/sql');
-  return readdirSync(dir).filter((name) => name.endsWith('.slt')).map((name) => {
-    let as: Statement['as'] = 'dba';
-    const statements: Statement[] = [];
-    for (const step of parse(readFileSync(join(dir, name), 'utf8'), ['kalamdb', 'postgresql'])) {
-      if (step.kind === 'user') {
-        as = step.name === 'root' || step.role === 'dba' ? 'dba' : 'user';
-      } else if (step.kind !== 'restart') {
-        statements.push({ sql: step.sql, as });
+  return readdirSync(dir)
+    .filter((name) => name.endsWith('.slt'))
+    .map((name) => {
+      let as: Statement['as'] = 'dba';
+      const statements: Statement[] = [];
+      for (const step of parse(readFileSync(join(dir, name), 'utf8'), ['kalamdb', 'postgresql'])) {
+        if (step.kind === 'user') {
+          as = step.name === 'root' || step.role === 'dba' ? 'dba' : 'user';
+        } else if (step.kind !== 'restart') {
+          statements.push({ sql: step.sql, as });
+        }
       }
-    }
-    return statements;
-  });
+      return statements;
+    });
 }
 
 const tokens = /'(?:[^']|'')*'|"(?:[^"]|"")*"|--[^\n]*|\s+|[A-Za-z_]\w*|\d+(?:\.\d+)?(?:e[+-]?\d+)?|::|[^\s\w]/g;
@@ -207,21 +322,33 @@ export class Statements {
     const { random } = this;
     const stored = random.chance(0.6);
     const call = this.call(stored, 2);
-    const sql = !stored ?
-      random.pick([`SELECT ${call}`, `SELECT (${call})::TEXT`, `VALUES (${call})`]) :
-      random.pick([
-        `SELECT ${call} FROM extremes.t`, `SELECT count(*) FROM extremes.t WHERE ${call} IS NOT NULL`,
-        `SELECT ${call}, count(*) FROM extremes.t GROUP BY 1`, `SELECT big FROM extremes.t ORDER BY ${call} LIMIT 3`,
-        `UPDATE extremes.t SET txt = (${call})::TEXT WHERE big = 1`,
-        `INSERT INTO extremes.t (txt) SELECT ${call} FROM extremes.t LIMIT 2`,
-        `SELECT max(x) FROM (SELECT ${call} AS x FROM extremes.t) AS q`
-      ]);
+    const sql = !stored
+      ? random.pick([`SELECT ${call}`, `SELECT (${call})::TEXT`, `VALUES (${call})`])
+      : random.pick([
+          `SELECT ${call} FROM extremes.t`,
+          `SELECT count(*) FROM extremes.t WHERE ${call} IS NOT NULL`,
+          `SELECT ${call}, count(*) FROM extremes.t GROUP BY 1`,
+          `SELECT big FROM extremes.t ORDER BY ${call} LIMIT 3`,
+          `UPDATE extremes.t SET txt = (${call})::TEXT WHERE big = 1`,
+          `INSERT INTO extremes.t (txt) SELECT ${call} FROM extremes.t LIMIT 2`,
+          `SELECT max(x) FROM (SELECT ${call} AS x FROM extremes.t) AS q`,
+        ]);
     return { sql, as: random.pick(['dba', 'user']) };
   }
 
   private name(): string {
-    return this.random.pick([letters(65), letters(80), letters(255), letters(256), letters(3000), '"', '""', '" "',
-      `"${'ä'.repeat(40)}"`, 'a.b.c.d']);
+    return this.random.pick([
+      letters(65),
+      letters(80),
+      letters(255),
+      letters(256),
+      letters(3000),
+      '"',
+      '""',
+      '" "',
+      `"${'ä'.repeat(40)}"`,
+      'a.b.c.d',
+    ]);
   }
 
   // Returns a random replacement for a token.
@@ -254,8 +381,11 @@ export class Statements {
       }
     }
     const changed = parts.join('').slice(0, 200_000);
-    return { sql: changed, as: random.pick(['dba', 'dba', 'user']),
-      ...(random.chance(0.1) ? { params: [random.pick([random.pick(texts), 7, -0.5, null, true])] } : {}) };
+    return {
+      sql: changed,
+      as: random.pick(['dba', 'dba', 'user']),
+      ...(random.chance(0.1) ? { params: [random.pick([random.pick(texts), 7, -0.5, null, true])] } : {}),
+    };
   }
 
   /**

@@ -17,15 +17,19 @@ export class Throttle {
   static async start(server: Client, bytesPerSecond: number): Promise<Throttle> {
     const listener = createServer();
     const throttle = new Throttle(listener, bytesPerSecond);
-    listener.on('connection',
-      (near) => throttle.join(near, connect({ port: Number(new URL(server.url).port), host: '127.0.0.1' })));
+    listener.on('connection', (near) =>
+      throttle.join(near, connect({ port: Number(new URL(server.url).port), host: '127.0.0.1' })),
+    );
     await listen(listener);
     return throttle;
   }
   // Returns a client for the same user that connects through this proxy.
   client(of: Client): Client {
     return new Client(
-      () => `http://127.0.0.1:${(this.listener.address() as AddressInfo).port}`, () => of.token, of.user);
+      () => `http://127.0.0.1:${(this.listener.address() as AddressInfo).port}`,
+      () => of.token,
+      of.user,
+    );
   }
   private join(near: Socket, far: Socket): void {
     let credit = 0;
@@ -45,7 +49,10 @@ export class Throttle {
       }
     }, tick_ms);
     near.pipe(far);
-    for (const [one, other] of [[near, far], [far, near]]) {
+    for (const [one, other] of [
+      [near, far],
+      [far, near],
+    ]) {
       this.lines.add(one);
       one.on('error', () => undefined);
       one.on('close', () => {

@@ -20,8 +20,10 @@ async function send({ port, hostname }: URL, request: string): Promise<{ socket:
 export async function postWithoutReading(client: Client, sql: string): Promise<{ socket: Socket; status: number }> {
   const body = JSON.stringify({ sql });
   const headers = [
-    'Host: x', `Authorization: Bearer ${client.token}`, 'Content-Type: application/json',
-    `Content-Length: ${Buffer.byteLength(body)}`
+    'Host: x',
+    `Authorization: Bearer ${client.token}`,
+    'Content-Type: application/json',
+    `Content-Length: ${Buffer.byteLength(body)}`,
   ];
   return await send(new URL(client.url), `POST /v1/api/sql HTTP/1.1\r\n${headers.join('\r\n')}\r\n\r\n${body}`);
 }
@@ -30,10 +32,13 @@ export async function postWithoutReading(client: Client, sql: string): Promise<{
 export function announce(url: string, bytes: number, token = ''): { socket: Socket; status: Promise<number> } {
   const { port, hostname } = new URL(url);
   const socket = connect(Number(port), hostname).on('error', () => undefined);
-  socket.write('POST /v1/api/sql HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\n' +
-    `${token && `Authorization: Bearer ${token}\r\n`}Content-Length: ${bytes}\r\n\r\n`);
+  socket.write(
+    'POST /v1/api/sql HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\n' +
+      `${token && `Authorization: Bearer ${token}\r\n`}Content-Length: ${bytes}\r\n\r\n`,
+  );
   const status = new Promise<number>((done) =>
-    socket.once('data', (response: Buffer) => done(Number(response.toString('latin1', 9, 12)))));
+    socket.once('data', (response: Buffer) => done(Number(response.toString('latin1', 9, 12)))),
+  );
   return { socket, status };
 }
 

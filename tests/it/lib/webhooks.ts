@@ -32,15 +32,21 @@ export class Receiver {
   /** Starts a receiver that closes when the test ends. */
   static async start(t: TestContext): Promise<Receiver> {
     const receiver = new Receiver();
-    const server = createServer((incoming, response) => void text(incoming).then((body) => {
-      const { url, headers } = incoming;
-      const request: Request = { ...JSON.parse(body), url, headers, body, at: Date.now() };
-      receiver.requests.push(request);
-      request.status = receiver.respond(request, response);
-      if (request.status !== undefined) {
-        response.writeHead(request.status).end(receiver.responseBody);
-      }
-    }, () => response.destroy()));
+    const server = createServer(
+      (incoming, response) =>
+        void text(incoming).then(
+          (body) => {
+            const { url, headers } = incoming;
+            const request: Request = { ...JSON.parse(body), url, headers, body, at: Date.now() };
+            receiver.requests.push(request);
+            request.status = receiver.respond(request, response);
+            if (request.status !== undefined) {
+              response.writeHead(request.status).end(receiver.responseBody);
+            }
+          },
+          () => response.destroy(),
+        ),
+    );
     await once(server.listen(0, '127.0.0.1'), 'listening');
     receiver.url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
     t.after(() => server.close().closeAllConnections());
@@ -70,7 +76,10 @@ export class Receiver {
       }
       latest.set(key, request);
     }
-    assert.deepEqual([...latest.values()].map((request) => request.data.row.n), Array(rows).fill(last));
+    assert.deepEqual(
+      [...latest.values()].map((request) => request.data.row.n),
+      Array(rows).fill(last),
+    );
   }
 }
 

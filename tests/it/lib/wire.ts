@@ -8,8 +8,9 @@ import { connect as connectTls, type TLSSocket } from 'node:tls';
 export const PASSWORD = 'Long-Enough-7!'; // the default password of Server.createUser()
 
 /** A non-loopback address of this machine. The server treats connections from it as remote. */
-export const remoteAddress =
-  Object.values(networkInterfaces()).flat().find((i) => i!.family === 'IPv4' && !i!.internal)?.address;
+export const remoteAddress = Object.values(networkInterfaces())
+  .flat()
+  .find((i) => i!.family === 'IPv4' && !i!.internal)?.address;
 
 export const ENDLESS =
   'SELECT count(*) FROM generate_series(1, 1000000) a, generate_series(1, 1000000) b(i) WHERE md5(i::text) = a::text';
@@ -33,10 +34,17 @@ export const parse = (sql: string, name = '', oids: number[] = []) =>
   message('P', text(name), text(sql), int16(oids.length), ...oids.map(int32));
 /** Builds a Bind message. Buffer values are sent in binary format. */
 export const bind = (values: Value[] = [], statement = '', portal = '', resultFormats: number[] = []) =>
-  message('B', text(portal), text(statement), int16(values.length), ...values.map((v) => int16(+Buffer.isBuffer(v))),
+  message(
+    'B',
+    text(portal),
+    text(statement),
     int16(values.length),
-      ...values.flatMap((v) => (v === null ? [int32(-1)] : [int32(Buffer.from(v).length), Buffer.from(v)])),
-    int16(resultFormats.length), ...resultFormats.map(int16));
+    ...values.map((v) => int16(+Buffer.isBuffer(v))),
+    int16(values.length),
+    ...values.flatMap((v) => (v === null ? [int32(-1)] : [int32(Buffer.from(v).length), Buffer.from(v)])),
+    int16(resultFormats.length),
+    ...resultFormats.map(int16),
+  );
 export const describe = (kind: 'S' | 'P', name = '') => message('D', Buffer.from(kind), text(name));
 export const execute = (portal = '', rows = 0) => message('E', text(portal), int32(rows));
 export const close = (kind: 'S' | 'P', name = '') => message('C', Buffer.from(kind), text(name));
@@ -48,10 +56,19 @@ export const copyFail = (reason: string) => message('f', text(reason));
 /** Builds the Parse, Bind and Execute messages for the unnamed statement. */
 export const run = (sql: string, ...values: Value[]) => Buffer.concat([parse(sql), bind(values), execute()]);
 
-export interface Message { letter: string; body: Buffer }
+export interface Message {
+  letter: string;
+  body: Buffer;
+}
 
 export function fieldsOf(m: Message): Record<string, string> {
-  return Object.fromEntries(m.body.toString().split('\0').filter(Boolean).map((f) => [f[0], f.slice(1)]));
+  return Object.fromEntries(
+    m.body
+      .toString()
+      .split('\0')
+      .filter(Boolean)
+      .map((f) => [f[0], f.slice(1)]),
+  );
 }
 export function rowOf({ body }: Message): (Buffer | null)[] {
   const row = [];
@@ -80,16 +97,29 @@ export function brief(m: Message): string {
   const format = (v: Buffer) => (v.includes(0) ? `x${v.toString('hex')}` : v.toString());
   const shown = (v: Buffer | null) => (v === null ? 'NULL' : format(v));
   switch (m.letter) {
-    case 'T': return `T ${columnsOf(m).join(',')}`;
-    case 'D': return `D ${rowOf(m).map(shown).join(',')}`;
-    case 'C': case 'Z': case 'S': return `${m.letter} ${m.body.toString().replace(/\0$/, '').replace('\0', '=')}`;
-    case 'E': case 'N': // Drivers prepare a statement again if the error's routine field is RevalidateCachedQuery.
+    case 'T':
+      return `T ${columnsOf(m).join(',')}`;
+    case 'D':
+      return `D ${rowOf(m).map(shown).join(',')}`;
+    case 'C':
+    case 'Z':
+    case 'S':
+      return `${m.letter} ${m.body.toString().replace(/\0$/, '').replace('\0', '=')}`;
+    case 'E':
+    case 'N': // Drivers prepare a statement again if the error's routine field is RevalidateCachedQuery.
       return `${m.letter} ${fieldsOf(m).C}${fieldsOf(m).R === 'RevalidateCachedQuery' ? ' prepare again' : ''}`;
-    case 'd': case 'G': case 'H': return `${m.letter} ${shown(m.body)}`;
-    case 'A': return `A ${m.body.toString('utf8', 4).split('\0').slice(0, 2).join(' ')}`;
-    case 'R': return `R ${m.body.readInt32BE(0)}`;
-    case 't': return `t ${Array.from({ length: m.body.readInt16BE(0) }, (_, i) => m.body.readInt32BE(2 + 4 * i))}`;
-    default: return m.letter;
+    case 'd':
+    case 'G':
+    case 'H':
+      return `${m.letter} ${shown(m.body)}`;
+    case 'A':
+      return `A ${m.body.toString('utf8', 4).split('\0').slice(0, 2).join(' ')}`;
+    case 'R':
+      return `R ${m.body.readInt32BE(0)}`;
+    case 't':
+      return `t ${Array.from({ length: m.body.readInt16BE(0) }, (_, i) => m.body.readInt32BE(2 + 4 * i))}`;
+    default:
+      return m.letter;
   }
 }
 
@@ -123,8 +153,10 @@ export class Wire {
 
   /** Opens a connection without sending anything. */
   static async open(to: Address, from?: string): Promise<Wire> {
-    const socket = typeof to === 'string' ? createConnection(to)
-      : createConnection({ port: to.port, host: '127.0.0.1', localAddress: from, noDelay: true });
+    const socket =
+      typeof to === 'string'
+        ? createConnection(to)
+        : createConnection({ port: to.port, host: '127.0.0.1', localAddress: from, noDelay: true });
     await once(socket, 'connect');
     return new Wire(socket);
   }
@@ -227,15 +259,22 @@ export class Wire {
     const plus = offered.includes('-PLUS');
     const header = plus ? 'p=tls-server-end-point,,' : 'n,,';
     const bare = `n=*,r=${randomBytes(18).toString('base64')}`;
-    this.send(message('p', text(plus ? 'SCRAM-SHA-256-PLUS' : 'SCRAM-SHA-256'), int32(header.length + bare.length),
-      Buffer.from(header + bare)));
+    this.send(
+      message(
+        'p',
+        text(plus ? 'SCRAM-SHA-256-PLUS' : 'SCRAM-SHA-256'),
+        int32(header.length + bare.length),
+        Buffer.from(header + bare),
+      ),
+    );
     const first = (await this.expect()).body.toString('utf8', 4);
     const [nonce, salt, rounds] = first.split(',').map((f) => f.slice(2));
     const hmac = (key: Buffer, data: string) => createHmac('sha256', key).update(data).digest();
     const sha = (data: Buffer) => createHash('sha256').update(data).digest();
     const salted = pbkdf2Sync(login.password ?? PASSWORD, Buffer.from(salt, 'base64'), +rounds, 32, 'sha256');
-    const binding =
-      plus ? (login.binding ?? sha((this.socket as TLSSocket).getPeerCertificate().raw)) : Buffer.alloc(0);
+    const binding = plus
+      ? (login.binding ?? sha((this.socket as TLSSocket).getPeerCertificate().raw))
+      : Buffer.alloc(0);
     const final = `c=${Buffer.concat([Buffer.from(header), binding]).toString('base64')},r=${nonce}`;
     const exchange = `${bare},${first},${final}`;
     const key = hmac(salted, 'Client Key');

@@ -28,15 +28,19 @@ export interface WorkloadContext {
  * Runs the workloads concurrently with `disrupt` until it returns or a step fails, and then verifies them. `disrupt`
  * can call `isOver` to detect such a failure.
  */
-export async function runWorkloads(workloads: Workload[], disrupt: (isOver: () => boolean) =>
-  Promise<void>): Promise<void> {
+export async function runWorkloads(
+  workloads: Workload[],
+  disrupt: (isOver: () => boolean) => Promise<void>,
+): Promise<void> {
   let isOver = false;
-  const work = workloads.flatMap(({ steps }) => steps).map(async (step) => {
-    while (!isOver) {
-      await pace();
-      await step();
-    }
-  });
+  const work = workloads
+    .flatMap(({ steps }) => steps)
+    .map(async (step) => {
+      while (!isOver) {
+        await pace();
+        await step();
+      }
+    });
   const ends = [disrupt(() => isOver), ...work].map((one) => one.finally(() => (isOver = true)));
   await Promise.allSettled(ends);
   await Promise.all(ends);
@@ -46,15 +50,25 @@ export async function runWorkloads(workloads: Workload[], disrupt: (isOver: () =
 }
 
 const clientsOf = ({ nodes, token }: WorkloadContext) =>
-  nodes.map((node) => new Client(() => node.url, () => token, 'witness'));
+  nodes.map(
+    (node) =>
+      new Client(
+        () => node.url,
+        () => token,
+        'witness',
+      ),
+  );
 
 type Sdk = ReturnType<typeof createClient>;
 const connected: Sdk[] = [];
 after(() => Promise.all(connected.map((sdk) => sdk.disconnect())));
 
 /** Creates an SDK client that has the URLs of all nodes, and connects to the node at index `first`. */
-export function connect({ nodes, token }: Omit<WorkloadContext, 'random'>, first: number,
-  more?: Partial<ClientOptions>): Sdk {
+export function connect(
+  { nodes, token }: Omit<WorkloadContext, 'random'>,
+  first: number,
+  more?: Partial<ClientOptions>,
+): Sdk {
   const url = [...nodes.slice(first), ...nodes.slice(0, first)].map((node) => node.url);
   connected.push(createClient({ url, auth: Auth.jwt(token), logLevel: LogLevel.None, ...more }));
   return connected.at(-1)!;
@@ -77,8 +91,10 @@ async function send(client: Client, sql: string): Promise<Reply | 'refused' | 'u
     return reply;
   }
   const { code, retryable } = reply.error!;
-  assert.ok(retryable || [...REJECTED, ...IN_DOUBT].includes(code),
-    `${JSON.stringify(reply.error)}\nstatement: ${sql}`);
+  assert.ok(
+    retryable || [...REJECTED, ...IN_DOUBT].includes(code),
+    `${JSON.stringify(reply.error)}\nstatement: ${sql}`,
+  );
   return IN_DOUBT.includes(code) ? 'unknown' : 'refused';
 }
 
@@ -126,12 +142,16 @@ export async function registers(context: WorkloadContext): Promise<Workload> {
     steps: [...clients, ...clients].map((client) => () => step(client)),
     async verify() {
       for (const client of clients) {
-        const last = new Map(await client.rows('SELECT id, value FROM default.registers') as [number, number][]);
+        const last = new Map((await client.rows('SELECT id, value FROM default.registers')) as [number, number][]);
         const now = performance.now();
         histories.forEach((calls, id) => calls.push({ start: now, end: now, found: last.get(id) ?? 0 }));
       }
-      histories.forEach((calls, id) => assert.ok(isLinearizable(calls, 0),
-        `register ${id} is not linearizable:\n${calls.map((call) => JSON.stringify(call)).join('\n')}`));
+      histories.forEach((calls, id) =>
+        assert.ok(
+          isLinearizable(calls, 0),
+          `register ${id} is not linearizable:\n${calls.map((call) => JSON.stringify(call)).join('\n')}`,
+        ),
+      );
       const calls = histories.flat();
       return `${calls.length} calls to registers, ${calls.filter(({ end }) => end === Infinity).length} unanswered`;
     },
@@ -147,16 +167,18 @@ export async function ledger(context: WorkloadContext): Promise<Workload> {
   await clients[0].ok("CREATE TABLE default.ledger (id INT PRIMARY KEY) WITH (TYPE = 'USER')");
   const outcomes = new Map<number, 'written' | 'refused' | 'unknown'>();
   let last = 0;
-  const listeners = await Promise.all(clients.map(async (_, first) => {
-    const listener = { sdk: connect(context, first), ids: [] as number[], problems: [] as unknown[] };
-    await listener.sdk[core].live.subscribe({ sql: 'SELECT id FROM default.ledger' }, (event) => {
-      listener.ids.push(...('rows' in event ? event.rows.map(({ id }) => id as number) : []));
-      if (event.type === 'error' || (event.type === 'subscription_ack' && event.resync)) {
-        listener.problems.push(event);
-      }
-    }).ready;
-    return listener;
-  }));
+  const listeners = await Promise.all(
+    clients.map(async (_, first) => {
+      const listener = { sdk: connect(context, first), ids: [] as number[], problems: [] as unknown[] };
+      await listener.sdk[core].live.subscribe({ sql: 'SELECT id FROM default.ledger' }, (event) => {
+        listener.ids.push(...('rows' in event ? event.rows.map(({ id }) => id as number) : []));
+        if (event.type === 'error' || (event.type === 'subscription_ack' && event.resync)) {
+          listener.problems.push(event);
+        }
+      }).ready;
+      return listener;
+    }),
+  );
 
   async function write(client: Client): Promise<void> {
     const id = ++last;
@@ -169,18 +191,26 @@ export async function ledger(context: WorkloadContext): Promise<Workload> {
     while (!outcomes.has(id)) {
       await sdk.insert('default.ledger', { id }, { idempotencyKey: `row ${id}` }).then(
         () => outcomes.set(id, 'written'),
-        (error: KalamError) => (error.retryable ? sleep(20) : Promise.reject(error))); // delay before the retry
+        (error: KalamError) => (error.retryable ? sleep(20) : Promise.reject(error)), // delay before the retry
+      );
     }
   }
 
   return {
-    steps: [...clients.map((client) => () => write(client)), ...listeners.map(({ sdk }) => () => writeIdempotent(sdk))],
+    steps: [
+      ...clients.map((client) => () => write(client)),
+      ...listeners.map(
+        ({ sdk }) =>
+          () =>
+            writeIdempotent(sdk),
+      ),
+    ],
     async verify() {
       const ids: number[] = [];
-      for (let page: unknown[][] | undefined; page?.length !== 0;) {
+      for (let page: unknown[][] | undefined; page?.length !== 0; ) {
         // Read in pages, because the size of a result is limited.
         page = await clients[0].rows(`SELECT id FROM default.ledger ORDER BY _seq LIMIT 50000 OFFSET ${ids.length}`);
-        ids.push(...page.flat() as number[]);
+        ids.push(...(page.flat() as number[]));
       }
       const there = new Set(ids);
       const wrong = [...outcomes].filter(([id, how]) => how !== 'unknown' && there.has(id) !== (how === 'written'));
@@ -202,24 +232,39 @@ export async function ledger(context: WorkloadContext): Promise<Workload> {
  */
 export async function transfers(context: WorkloadContext): Promise<Workload> {
   const clients = clientsOf(context);
-  await clients[0].all(['USER', 'SHARED'].map((type) => `
+  await clients[0].all(
+    ['USER', 'SHARED']
+      .map(
+        (type) => `
     CREATE TABLE default.${type}_money (id INT PRIMARY KEY, amount INT) WITH (TYPE = '${type}');
-    INSERT INTO default.${type}_money VALUES (0, 0), (1, 0), (2, 0)`).join(';'));
+    INSERT INTO default.${type}_money VALUES (0, 0), (1, 0), (2, 0)`,
+      )
+      .join(';'),
+  );
   const sdks = clients.map((_, first) => connect(context, first));
   let [done, doubtful] = [0, 0];
 
-  const transfer = (id: number) => sdks[id].transaction(async (tx) => {
-    await tx.sql`UPDATE default.user_money SET amount = amount - 1 WHERE id = ${id}`;
-    await tx.sql`UPDATE default.shared_money SET amount = amount + 1 WHERE id = ${id}`;
-  }).then(() => void done++, async (error: KalamError) => {
-    // A retryable error can surface here, because the SDK limits its retries.
-    assert.ok(error.retryable || IN_DOUBT.includes(error.code), error);
-    doubtful++;
-    await sleep(20); // delay after a failure, as in send()
-  });
+  const transfer = (id: number) =>
+    sdks[id]
+      .transaction(async (tx) => {
+        await tx.sql`UPDATE default.user_money SET amount = amount - 1 WHERE id = ${id}`;
+        await tx.sql`UPDATE default.shared_money SET amount = amount + 1 WHERE id = ${id}`;
+      })
+      .then(
+        () => void done++,
+        async (error: KalamError) => {
+          // A retryable error can surface here, because the SDK limits its retries.
+          assert.ok(error.retryable || IN_DOUBT.includes(error.code), error);
+          doubtful++;
+          await sleep(20); // delay after a failure, as in send()
+        },
+      );
   async function audit(client: Client): Promise<void> {
-    const reply = await send(client, 'SELECT SUM(amount) FROM ' +
-      '(SELECT amount FROM default.user_money UNION ALL SELECT amount FROM default.shared_money) AS accounts');
+    const reply = await send(
+      client,
+      'SELECT SUM(amount) FROM ' +
+        '(SELECT amount FROM default.user_money UNION ALL SELECT amount FROM default.shared_money) AS accounts',
+    );
     assert.equal(typeof reply === 'string' ? '0' : reply.results[0].rows![0][0], '0', `the sum at ${client.url}`);
   }
 

@@ -129,8 +129,12 @@ export class Socket {
       };
       const timer = setTimeout(() => {
         finish();
-        fail(new Error(`timeout of ${ms} ms while ${what()}; last messages: ` +
-          `${JSON.stringify(this.messages.slice(-5)).slice(0, 2000)}`));
+        fail(
+          new Error(
+            `timeout of ${ms} ms while ${what()}; last messages: ` +
+              `${JSON.stringify(this.messages.slice(-5)).slice(0, 2000)}`,
+          ),
+        );
       }, ms);
       const finish = () => {
         clearTimeout(timer);
@@ -164,15 +168,20 @@ export class Socket {
   // messages count.
   async take(n: number, id?: string, from = 0, ms = 10_000): Promise<Message[]> {
     const of = () => this.messages.slice(from).filter((m) => id === undefined || m.subscription_id === id);
-    await this.until(() => of().length >= n, ms,
-      () => `waiting for ${n} messages of ${id ?? 'any subscription'}, have ${of().length}`);
+    await this.until(
+      () => of().length >= n,
+      ms,
+      () => `waiting for ${n} messages of ${id ?? 'any subscription'}, have ${of().length}`,
+    );
     return of().slice(0, n);
   }
   async waitClosed(ms = 15_000): Promise<{ code: number; reason: string }> {
     if (!this.closed) {
       await new Promise<void>((done, fail) => {
         const timer = setTimeout(
-          () => fail(new Error(`not closed after ${ms} ms; last: ${JSON.stringify(this.messages.slice(-3))}`)), ms);
+          () => fail(new Error(`not closed after ${ms} ms; last: ${JSON.stringify(this.messages.slice(-3))}`)),
+          ms,
+        );
         this.ws.once('close', () => {
           clearTimeout(timer);
           setImmediate(done);

@@ -21,8 +21,8 @@ before(async () => {
       'execution.statement_timeout_ms': 3000,
       'execution.query_memory_bytes': 67108864,
       'execution.max_parameters': 50,
-      'limits.memory_bytes': 1073741824
-    }
+      'limits.memory_bytes': 1073741824,
+    },
   });
   root = server.root();
   await root.message('CREATE NAMESPACE l');
@@ -39,33 +39,43 @@ const alive = async (context: string) => {
 describe('size limits', { concurrency: false }, () => {
   test('100,000 rows can be inserted, read, updated and deleted', { timeout: 60_000 }, async () => {
     for (let i = 0; i < 20; i++) {
-      await root.ok('INSERT INTO l.t VALUES ' +
-        Array.from({ length: 5000 }, (_, k) => `(${i * 5000 + k}, 'row ${k}', ${k % 100})`).join(','));
+      await root.ok(
+        'INSERT INTO l.t VALUES ' +
+          Array.from({ length: 5000 }, (_, k) => `(${i * 5000 + k}, 'row ${k}', ${k % 100})`).join(','),
+      );
     }
     const rows = await root.rows('SELECT id FROM l.t');
     assert.equal(rows.length, 100_000, 'the result is not truncated');
     assert.equal(new Set(rows.map((r) => r[0])).size, 100_000);
-    assert.deepEqual(
-      await root.rows('SELECT COUNT(*), SUM(n), MIN(id), MAX(id) FROM l.t'), [['100000', '4950000', '0', '99999']]);
+    assert.deepEqual(await root.rows('SELECT COUNT(*), SUM(n), MIN(id), MAX(id) FROM l.t'), [
+      ['100000', '4950000', '0', '99999'],
+    ]);
     assert.deepEqual((await root.rows('SELECT n, COUNT(*) FROM l.t GROUP BY n ORDER BY n')).length, 100);
-    assert.deepEqual(await root.rows('SELECT id FROM l.t ORDER BY v DESC, id DESC LIMIT 2 OFFSET 1'),
-      (await root.rows('SELECT id FROM l.t WHERE n = 99 ORDER BY v DESC, id DESC LIMIT 3')).slice(1));
+    assert.deepEqual(
+      await root.rows('SELECT id FROM l.t ORDER BY v DESC, id DESC LIMIT 2 OFFSET 1'),
+      (await root.rows('SELECT id FROM l.t WHERE n = 99 ORDER BY v DESC, id DESC LIMIT 3')).slice(1),
+    );
     assert.equal(await root.message('UPDATE l.t SET n = n + 1 WHERE id < 20000'), 'Updated 20000 row(s)');
     assert.equal(await root.message('DELETE FROM l.t WHERE id >= 50000'), 'Deleted 50000 row(s)');
     assert.equal(await root.value('SELECT COUNT(*) FROM l.t'), '50000');
   });
   test('one duplicate key rolls back a large INSERT', async () => {
-    await root.fail('INSERT INTO l.t VALUES ' +
+    await root.fail(
+      'INSERT INTO l.t VALUES ' +
         Array.from({ length: 5000 }, (_, k) => `(${k === 4999 ? 7 : 200_000 + k}, 'x', 1)`).join(','),
-      'SQL_EXECUTION_ERROR', /[Pp]rimary key violation/);
+      'SQL_EXECUTION_ERROR',
+      /[Pp]rimary key violation/,
+    );
     assert.equal(await root.value('SELECT COUNT(*) FROM l.t WHERE id >= 200000'), '0');
   });
   test('a large text value is stored and returned unchanged', async () => {
     const text = 'ab\u00e9\u{1f600}'.repeat(80_000);
     await root.ok(`INSERT INTO l.t VALUES (-1, '${text}', 1)`);
     assert.equal(await root.value('SELECT v FROM l.t WHERE id = -1'), text);
-    assert.equal(await root.value('SELECT length(v) FROM l.t WHERE id = -1'),
-      (await root.ok('SELECT length(v) FROM l.t WHERE id = -1')).rows![0][0]);
+    assert.equal(
+      await root.value('SELECT length(v) FROM l.t WHERE id = -1'),
+      (await root.ok('SELECT length(v) FROM l.t WHERE id = -1')).rows![0][0],
+    );
     await root.ok('DELETE FROM l.t WHERE id = -1');
   });
   test('a request may contain 2,000 statements but not 10,001', async () => {
@@ -95,15 +105,16 @@ describe('size limits', { concurrency: false }, () => {
         'joins',
         'SELECT COUNT(*) FROM l.t t0 ' +
           Array.from({ length: 300 }, (_, i) => `JOIN l.t t${i + 1} ON t${i + 1}.id = t0.id`).join(' ') +
-          ' WHERE t0.id = 1'
+          ' WHERE t0.id = 1',
       ],
       ['UNION', Array(3000).fill('SELECT 1').join(' UNION ALL ')],
       [
         'CTEs',
         'WITH ' +
-          Array.from({ length: 500 }, (_, i) => `q${i} AS (SELECT ${i === 0 ? '1 AS a' : `a FROM q${i - 1}`})`)
-            .join(', ') +
-          ' SELECT * FROM q499'
+          Array.from({ length: 500 }, (_, i) => `q${i} AS (SELECT ${i === 0 ? '1 AS a' : `a FROM q${i - 1}`})`).join(
+            ', ',
+          ) +
+          ' SELECT * FROM q499',
       ],
       ['JSON', `SELECT '${'['.repeat(100_000)}${']'.repeat(100_000)}'::JSON`],
       ['arrays', `SELECT '${'{"a":'.repeat(50_000)}1${'}'.repeat(50_000)}'::JSON ->> 'a'`],
@@ -114,13 +125,14 @@ describe('size limits', { concurrency: false }, () => {
       ['identifier', `SELECT 1 AS "${'x'.repeat(100_000)}"`],
       [
         'create',
-        'CREATE TABLE l.wide (id INT PRIMARY KEY, ' + Array.from({ length: 5000 }, (_, i) => `c${i} TEXT`).join(', ') +
-          ") WITH (TYPE='USER')"
+        'CREATE TABLE l.wide (id INT PRIMARY KEY, ' +
+          Array.from({ length: 5000 }, (_, i) => `c${i} TEXT`).join(', ') +
+          ") WITH (TYPE='USER')",
       ],
       [
         'default',
         `CREATE TABLE l.deep (id INT PRIMARY KEY, v INT DEFAULT ${'('.repeat(20_000)}1${')'.repeat(20_000)}` +
-          ") WITH (TYPE='USER')"
+          ") WITH (TYPE='USER')",
       ],
       ['repeat', `SELECT repeat('x', 2000000000)`],
       ['lpad', `SELECT lpad('x', 2000000000)`],
@@ -158,8 +170,11 @@ describe('size limits', { concurrency: false }, () => {
   });
   longTest('a slow statement times out without blocking other statements', { timeout: 60_000 }, async () => {
     const started = Date.now();
-    const slow =
-      root.fail('SELECT COUNT(*) FROM l.t a, l.t b WHERE a.v || b.v = \'x\'', 'SQL_EXECUTION_ERROR', /time|cancel/i);
+    const slow = root.fail(
+      "SELECT COUNT(*) FROM l.t a, l.t b WHERE a.v || b.v = 'x'",
+      'SQL_EXECUTION_ERROR',
+      /time|cancel/i,
+    );
     let others = 0;
     while (Date.now() - started < 2000) {
       await root.ok('SELECT v FROM l.t WHERE id = 5');
@@ -171,8 +186,9 @@ describe('size limits', { concurrency: false }, () => {
     assert.ok(Date.now() - started < 10_000, `${Date.now() - started} ms`);
   });
   test('a client disconnect cancels the running statement', { timeout: 60_000 }, async () => {
-    const single =
-      await Server.start({ config: { 'execution.statement_timeout_ms': 60_000, 'execution.query_threads': 1 } });
+    const single = await Server.start({
+      config: { 'execution.statement_timeout_ms': 60_000, 'execution.query_threads': 1 },
+    });
     try {
       const r = single.root();
       await r.all("CREATE NAMESPACE l; CREATE TABLE l.t (id BIGINT PRIMARY KEY) WITH (TYPE='USER')");
@@ -182,8 +198,9 @@ describe('size limits', { concurrency: false }, () => {
         method: 'POST',
         signal: leave.signal,
         headers: { 'content-type': 'application/json', authorization: `Bearer ${r.token}` },
-        body:
-          JSON.stringify({ sql: "SELECT COUNT(*) FROM l.t a, l.t b, l.t c WHERE (a.id + b.id + c.id)::TEXT = 'x'" }),
+        body: JSON.stringify({
+          sql: "SELECT COUNT(*) FROM l.t a, l.t b, l.t c WHERE (a.id + b.id + c.id)::TEXT = 'x'",
+        }),
       }).catch(() => undefined);
       setTimeout(() => leave.abort(), 500);
       await gone;
@@ -196,9 +213,11 @@ describe('size limits', { concurrency: false }, () => {
     }
   });
   test('a query that needs too much memory does not crash the server', { timeout: 60_000 }, async () => {
-    for (const sql of ['SELECT string_agg(repeat(v, 500), \',\') FROM l.t',
+    for (const sql of [
+      "SELECT string_agg(repeat(v, 500), ',') FROM l.t",
       "SELECT length(string_agg(repeat('x', 10000), '')) FROM l.t",
-      'SELECT COUNT(*) FROM (SELECT DISTINCT repeat(v, 200) || id AS x FROM l.t) q']) {
+      'SELECT COUNT(*) FROM (SELECT DISTINCT repeat(v, 200) || id AS x FROM l.t) q',
+    ]) {
       const r = await root.sql(sql);
       assert.ok(r.http < 500 || r.error!.code === 'OVERLOADED', `${r.http} ${JSON.stringify(r.error)}: ${sql}`);
       await alive(sql);
@@ -212,44 +231,55 @@ describe('size limits', { concurrency: false }, () => {
     await root.message("CREATE TABLE l.s (id INT PRIMARY KEY, v TEXT) WITH (TYPE='SHARED')");
     const limits: [sql: string, code: string, message: RegExp, params?: unknown[]][] = [
       [
-        'SELECT $1', 'INVALID_PARAMETER', /^Parameter count exceeded: maximum 50 parameters allowed, got 51$/,
-        Array(51).fill(1)
+        'SELECT $1',
+        'INVALID_PARAMETER',
+        /^Parameter count exceeded: maximum 50 parameters allowed, got 51$/,
+        Array(51).fill(1),
       ],
       [
-        'SELECT length($1)', 'INVALID_PARAMETER',
-        /^Parameter size exceeded: parameter at index 0 is 524289 bytes \(max 524288 bytes\)$/, ['x'.repeat(524_289)]
+        'SELECT length($1)',
+        'INVALID_PARAMETER',
+        /^Parameter size exceeded: parameter at index 0 is 524289 bytes \(max 524288 bytes\)$/,
+        ['x'.repeat(524_289)],
       ],
       [`SELECT '${'x'.repeat(1_048_577)}'`, 'INVALID_SQL', /^SQL query too long: \d+ bytes \(maximum 1048576 bytes\)$/],
       [
-        "INSERT INTO l.s VALUES (1, repeat('x', 17000000))", 'SQL_EXECUTION_ERROR',
-        /row is too large: 170000\d\d bytes, the limit is 16777216$/
+        "INSERT INTO l.s VALUES (1, repeat('x', 17000000))",
+        'SQL_EXECUTION_ERROR',
+        /row is too large: 170000\d\d bytes, the limit is 16777216$/,
       ],
       [
-        "INSERT INTO l.s SELECT 1, repeat('x', 17000000)", 'SQL_EXECUTION_ERROR',
-        /row is too large: 170000\d\d bytes, the limit is 16777216$/
+        "INSERT INTO l.s SELECT 1, repeat('x', 17000000)",
+        'SQL_EXECUTION_ERROR',
+        /row is too large: 170000\d\d bytes, the limit is 16777216$/,
       ],
       [
-        `BEGIN; ${
-          Array.from({ length: 8 }, (_, k) =>
-            `INSERT INTO l.s SELECT ${k * 100} + i, repeat('x', 1000000) FROM generate_series(1, 15) g(i)`).join(';')
-        }; COMMIT`,
-        'SQL_EXECUTION_ERROR', /transaction "[0-9a-f-]{36}" exceeded buffer limit of 104857600 bytes and was aborted$/
+        `BEGIN; ${Array.from(
+          { length: 8 },
+          (_, k) => `INSERT INTO l.s SELECT ${k * 100} + i, repeat('x', 1000000) FROM generate_series(1, 15) g(i)`,
+        ).join(';')}; COMMIT`,
+        'SQL_EXECUTION_ERROR',
+        /transaction "[0-9a-f-]{36}" exceeded buffer limit of 104857600 bytes and was aborted$/,
       ],
       [
-        "INSERT INTO l.s SELECT i, repeat('x', 1000000) FROM generate_series(1, 600) g(i)", 'SQL_EXECUTION_ERROR',
-        /request exceeds the per-user memory limit of 268435456 bytes \(limits\.user_memory_bytes\)/
+        "INSERT INTO l.s SELECT i, repeat('x', 1000000) FROM generate_series(1, 600) g(i)",
+        'SQL_EXECUTION_ERROR',
+        /request exceeds the per-user memory limit of 268435456 bytes \(limits\.user_memory_bytes\)/,
       ],
       [
-        "SELECT repeat('x', 1000000) FROM generate_series(1, 100) g(i)", 'SQL_EXECUTION_ERROR',
-        /the result exceeds the limit of 67108864 bytes \(limits\.max_result_bytes\)/
+        "SELECT repeat('x', 1000000) FROM generate_series(1, 100) g(i)",
+        'SQL_EXECUTION_ERROR',
+        /the result exceeds the limit of 67108864 bytes \(limits\.max_result_bytes\)/,
       ],
       [
-        'SELECT i FROM generate_series(1, 20000000) g(i)', 'SQL_EXECUTION_ERROR',
-        /the result exceeds the limit of 67108864 bytes \(limits\.max_result_bytes\)/
+        'SELECT i FROM generate_series(1, 20000000) g(i)',
+        'SQL_EXECUTION_ERROR',
+        /the result exceeds the limit of 67108864 bytes \(limits\.max_result_bytes\)/,
       ],
       [
-        "SELECT v, repeat(v, 400) FROM l.t", 'SQL_EXECUTION_ERROR',
-        /the result exceeds the limit of 67108864 bytes \(limits\.max_result_bytes\)/
+        'SELECT v, repeat(v, 400) FROM l.t',
+        'SQL_EXECUTION_ERROR',
+        /the result exceeds the limit of 67108864 bytes \(limits\.max_result_bytes\)/,
       ],
     ];
     for (const [sql, code, message, params] of limits) {
@@ -264,7 +294,9 @@ describe('size limits', { concurrency: false }, () => {
   test('one VALUES list may contain 200,000 rows', { timeout: 60_000 }, async () => {
     await root.message("CREATE TABLE l.one (v INT) WITH (TYPE='USER')");
     assert.equal(
-      await root.message(`INSERT INTO l.one VALUES ${Array(200_000).fill('(1)').join(',')}`), 'Inserted 200000 row(s)');
+      await root.message(`INSERT INTO l.one VALUES ${Array(200_000).fill('(1)').join(',')}`),
+      'Inserted 200000 row(s)',
+    );
     assert.equal(await root.value('SELECT SUM(v) FROM l.one'), '200000');
   });
   test('long machine-generated statements succeed unless they are nested too deeply', async () => {
@@ -274,11 +306,16 @@ describe('size limits', { concurrency: false }, () => {
     const many = (n: number, part: (i: number) => string) => Array.from({ length: n }, (_, i) => part(i)).join('');
     const joined = many(3000, () => ' || v');
     assert.equal(await value(`SELECT length(v${joined}) FROM l.j`), 3001);
-    assert.equal(await value(`SELECT length(max(v${joined} || 1)) FROM l.j GROUP BY ROLLUP (id) LIMIT 1`), 3002,
-      'in DuckDB');
+    assert.equal(
+      await value(`SELECT length(max(v${joined} || 1)) FROM l.j GROUP BY ROLLUP (id) LIMIT 1`),
+      3002,
+      'in DuckDB',
+    );
     assert.equal(await value(`SELECT id${many(3000, () => ' + 1')} FROM l.j`), '3001');
-    assert.equal(await value(`SELECT sum(a) FROM (SELECT 1 AS a${many(1000, (i) => ` UNION ALL SELECT ${i}`)}) u`),
-      '499501');
+    assert.equal(
+      await value(`SELECT sum(a) FROM (SELECT 1 AS a${many(1000, (i) => ` UNION ALL SELECT ${i}`)}) u`),
+      '499501',
+    );
     const joins = many(199, (i) => ` JOIN l.j t${i + 1} ON t${i + 1}.id = t${i}.id`);
     assert.equal(await value(`SELECT t199.v FROM l.j t0${joins}`), 'x');
     const nullifs = `${many(60, () => 'nullif(')}v${many(60, (i) => `, '${i}')`)}`;
@@ -301,7 +338,8 @@ describe('size limits', { concurrency: false }, () => {
     for (let i = 0; i < 20; i++) {
       const reply = await root.sql(
         `CREATE VIEW l.d${i} AS SELECT a.id FROM ${i ? `l.d${i - 1} a JOIN l.d${i - 1} b` : 'l.t a JOIN l.t b'}` +
-        ' ON a.id = b.id');
+          ' ON a.id = b.id',
+      );
       if (reply.error) {
         assert.ok(reply.http < 500, JSON.stringify(reply.error));
         break;
@@ -311,8 +349,10 @@ describe('size limits', { concurrency: false }, () => {
   });
   test('deleting the rows of a STREAM table is about as fast as inserting them', async () => {
     const start = performance.now();
-    await root.ok("CREATE TABLE l.signs (id BIGINT, text TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 3600, " +
-      'MAX_BUFFER = 100000)');
+    await root.ok(
+      "CREATE TABLE l.signs (id BIGINT, text TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 3600, " +
+        'MAX_BUFFER = 100000)',
+    );
     for (let i = 0; i < 5; i++) {
       await root.ok(`INSERT INTO l.signs SELECT ${i * 20000} + i, 'typing' FROM generate_series(1, 20000) AS g(i)`);
     }
@@ -329,18 +369,32 @@ describe('size limits', { concurrency: false }, () => {
     const ben = few.root();
     const agent = new Agent({ keepAlive: true, maxSockets: 1 }); // Reuses a single connection.
     const headers = { 'content-type': 'application/json', authorization: `Bearer ${ben.token}` };
-    const insert = (sql: string) => new Promise<number>((done, fail) =>
-      request(`${few.url}/v1/api/sql`, { method: 'POST', agent, headers }, (reply) =>
-        reply.resume().on('end', () => done(reply.statusCode!))).on('error', fail).end(JSON.stringify({ sql })));
+    const insert = (sql: string) =>
+      new Promise<number>((done, fail) =>
+        request(`${few.url}/v1/api/sql`, { method: 'POST', agent, headers }, (reply) =>
+          reply.resume().on('end', () => done(reply.statusCode!)),
+        )
+          .on('error', fail)
+          .end(JSON.stringify({ sql })),
+      );
     await ben.all("CREATE NAMESPACE l; CREATE TABLE l.t (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED')");
     assert.equal(await insert('INSERT INTO l.t VALUES (-1)'), 200);
     let rejected = 0;
     const idlers = Array.from({ length: 300 }, () =>
-      connect(few.port, '127.0.0.1').on('error', () => undefined).on('close', () => rejected++));
+      connect(few.port, '127.0.0.1')
+        .on('error', () => undefined)
+        .on('close', () => rejected++),
+    );
     await eventually(() => assert.ok(rejected > 100, `${rejected} of 300 connections were rejected`));
-    for (let i = 0; i < 12; i++) { // These inserts force the store to open new files.
-      assert.equal(await insert('INSERT INTO l.t SELECT i, repeat(md5(i::TEXT), 30) FROM ' +
-        `generate_series(${i * 1000}, ${i * 1000 + 999}) g(i)`), 200);
+    for (let i = 0; i < 12; i++) {
+      // These inserts force the store to open new files.
+      assert.equal(
+        await insert(
+          'INSERT INTO l.t SELECT i, repeat(md5(i::TEXT), 30) FROM ' +
+            `generate_series(${i * 1000}, ${i * 1000 + 999}) g(i)`,
+        ),
+        200,
+      );
     }
     idlers.forEach((s) => s.destroy());
     agent.destroy();
@@ -367,43 +421,52 @@ describe('size limits', { concurrency: false }, () => {
     assert.equal(await ben.value(costly), 32_000_000);
     await scarce.stop();
   });
-  test('the memory of a query is bounded for every kind of allocation',
-    { timeout: 120_000, skip: underTsan && 'writes gigabytes of memory' }, async () => {
-      const peak = () =>
-        Number(/VmHWM:\s+(\d+) kB/.exec(readFileSync(`/proc/${server.pid}/status`, 'utf8'))![1]) / 1024;
-      const before = peak();
-      const costly = [
-        'SELECT COUNT(*) FROM (SELECT generate_series(1, 2000000000)) q',
-        'SELECT array_agg(i) FROM generate_series(1, 50000000) g(i)',
-        "SELECT COUNT(DISTINCT i || repeat('x', 50)) FROM generate_series(1, 20000000) g(i)",
-        'SELECT i FROM generate_series(1, 20000000) g(i) ORDER BY md5(i::TEXT) LIMIT 1 OFFSET 19000000',
-        "SELECT MAX(length(repeat('x' || i, 10000000))) FROM generate_series(1, 100000) g(i)",
-        "SELECT MAX(length(lpad('x' || i, 10000000))) FROM generate_series(1, 100000) g(i)",
-        "SELECT MAX(length(replace(a, 'x', 'abcdefghijklmnopq' || i))) FROM generate_series(1, 100000) g(i), " +
-          "(SELECT repeat('x', 1000000) AS a) q",
-        "SELECT MAX(length(repeat('x', 60000000) || i)) FROM generate_series(1, 100000) g(i)",
-        "SELECT MAX(length(concat(a, i, a))) FROM generate_series(1, 100000) g(i), (SELECT repeat('x', " +
-          "1000000) AS a) q",
-        "SELECT length(string_agg(repeat('x', 100000), '')) FROM generate_series(1, 100000) g(i)",
-        'SELECT COUNT(*) FROM l.t a JOIN l.t b ON a.n < b.n JOIN l.t c ON c.n > b.n GROUP BY a.id, b.id, c.id',
-        "SELECT MAX(length(x)) FROM (SELECT string_agg(repeat('a', 10000), '') OVER (ORDER BY i) x FROM " +
-          'generate_series(1, 3000) g(i)) q',
-        "SELECT COUNT(x) FROM (SELECT array_agg(repeat('a', 10000)) OVER (ORDER BY i) x FROM " +
-          'generate_series(1, 3000) g(i)) q',
-        "SELECT COUNT(x) FROM (SELECT first_value(repeat('a', 1000000) || i) OVER (ORDER BY i DESC) x FROM " +
-          'generate_series(1, 3000) g(i)) q',
-        'SELECT array_agg(i / 7.0) OVER () FROM generate_series(1, 4000) g(i)',
-      ];
-      for (const sql of costly) {
-        const begin = Date.now();
-        await root.fail(sql, 'SQL_EXECUTION_ERROR',
-          new RegExp('needs more memory than|per-user memory limit|memory budget|requested length too large|' +
-            'statement timeout|max_result_bytes'));
-        assert.ok(Date.now() - begin < 8000, `${Date.now() - begin} ms, though the limit is 3000: ${sql}`);
-        await alive(sql);
-      }
-      assert.ok(peak() - before < 700, `peak memory rose from ${before} to ${peak()} MiB; the limit per query is 64`);
-      assert.equal(await root.value('SELECT SUM(i) FROM generate_series(1, 3000000) g(i)'), '4500001500000',
-        'a long series is not materialized');
-    });
+  test('the memory of a query is bounded for every kind of allocation', {
+    timeout: 120_000,
+    skip: underTsan && 'writes gigabytes of memory',
+  }, async () => {
+    const peak = () => Number(/VmHWM:\s+(\d+) kB/.exec(readFileSync(`/proc/${server.pid}/status`, 'utf8'))![1]) / 1024;
+    const before = peak();
+    const costly = [
+      'SELECT COUNT(*) FROM (SELECT generate_series(1, 2000000000)) q',
+      'SELECT array_agg(i) FROM generate_series(1, 50000000) g(i)',
+      "SELECT COUNT(DISTINCT i || repeat('x', 50)) FROM generate_series(1, 20000000) g(i)",
+      'SELECT i FROM generate_series(1, 20000000) g(i) ORDER BY md5(i::TEXT) LIMIT 1 OFFSET 19000000',
+      "SELECT MAX(length(repeat('x' || i, 10000000))) FROM generate_series(1, 100000) g(i)",
+      "SELECT MAX(length(lpad('x' || i, 10000000))) FROM generate_series(1, 100000) g(i)",
+      "SELECT MAX(length(replace(a, 'x', 'abcdefghijklmnopq' || i))) FROM generate_series(1, 100000) g(i), " +
+        "(SELECT repeat('x', 1000000) AS a) q",
+      "SELECT MAX(length(repeat('x', 60000000) || i)) FROM generate_series(1, 100000) g(i)",
+      "SELECT MAX(length(concat(a, i, a))) FROM generate_series(1, 100000) g(i), (SELECT repeat('x', " +
+        '1000000) AS a) q',
+      "SELECT length(string_agg(repeat('x', 100000), '')) FROM generate_series(1, 100000) g(i)",
+      'SELECT COUNT(*) FROM l.t a JOIN l.t b ON a.n < b.n JOIN l.t c ON c.n > b.n GROUP BY a.id, b.id, c.id',
+      "SELECT MAX(length(x)) FROM (SELECT string_agg(repeat('a', 10000), '') OVER (ORDER BY i) x FROM " +
+        'generate_series(1, 3000) g(i)) q',
+      "SELECT COUNT(x) FROM (SELECT array_agg(repeat('a', 10000)) OVER (ORDER BY i) x FROM " +
+        'generate_series(1, 3000) g(i)) q',
+      "SELECT COUNT(x) FROM (SELECT first_value(repeat('a', 1000000) || i) OVER (ORDER BY i DESC) x FROM " +
+        'generate_series(1, 3000) g(i)) q',
+      'SELECT array_agg(i / 7.0) OVER () FROM generate_series(1, 4000) g(i)',
+    ];
+    for (const sql of costly) {
+      const begin = Date.now();
+      await root.fail(
+        sql,
+        'SQL_EXECUTION_ERROR',
+        new RegExp(
+          'needs more memory than|per-user memory limit|memory budget|requested length too large|' +
+            'statement timeout|max_result_bytes',
+        ),
+      );
+      assert.ok(Date.now() - begin < 8000, `${Date.now() - begin} ms, though the limit is 3000: ${sql}`);
+      await alive(sql);
+    }
+    assert.ok(peak() - before < 700, `peak memory rose from ${before} to ${peak()} MiB; the limit per query is 64`);
+    assert.equal(
+      await root.value('SELECT SUM(i) FROM generate_series(1, 3000000) g(i)'),
+      '4500001500000',
+      'a long series is not materialized',
+    );
+  });
 });

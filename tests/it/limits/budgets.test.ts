@@ -35,8 +35,11 @@ const connect = () => Wire.connect(server, { user: 'hostile', password: PASSWORD
 // Checks that the query pool does more of the work of `action` than the event loops and writer threads. Sanitizer
 // builds have larger budgets, so there the action only runs.
 async function assertInPool(action: () => Promise<unknown>): Promise<void> {
-  const measure = () => [server.threadCpuNs('loop') + server.threadCpuNs('writer'), server.threadCpuNs('query'),
-    server.cpuMs() * 1e6];
+  const measure = () => [
+    server.threadCpuNs('loop') + server.threadCpuNs('writer'),
+    server.threadCpuNs('query'),
+    server.cpuMs() * 1e6,
+  ];
   const start = measure();
   await action();
   const [shared, pool, all] = measure().map((ns, i) => ns - start[i]);
@@ -58,8 +61,7 @@ describe('the expanded size of a query', () => {
     'nested windows': nested(40, 'SELECT rank() OVER () AS a FROM (@) s', source),
     'copied operands': `SELECT ${nested(30, '(@ BETWEEN 0 AND a)::INT', 'a')} FROM (${source}) s`,
     'grouping sets': `SELECT 1 FROM big.t GROUP BY ${list(14, (i) => `ROLLUP (a + ${i})`)}`,
-    'stars over a view':
-      `SELECT ${list(100, () => '*')} FROM (SELECT ${list(1000, () => '*')} FROM big.v2, (${source}) i) s`,
+    'stars over a view': `SELECT ${list(100, () => '*')} FROM (SELECT ${list(1000, () => '*')} FROM big.v2, (${source}) i) s`,
   };
   for (const [name, sql] of Object.entries(queries)) {
     test(`counts ${name}`, async () => {
@@ -152,8 +154,10 @@ describe('binding', () => {
     await assertInPool(() => user.fail(costly(), undefined, /"nothing" does not exist/));
     const wire = await connect();
     await assertInPool(async () => assert.match((await wire.exec(parse(costly()), sync)).join(), /42703/));
-    assert.deepEqual(await wire.exec(parse(`${slowToBind()} OFFSET $1`), bind(['0']), execute(), sync),
-      await wire.exec(parse('SELECT 1 LIMIT 0'), bind(), execute(), sync));
+    assert.deepEqual(
+      await wire.exec(parse(`${slowToBind()} OFFSET $1`), bind(['0']), execute(), sync),
+      await wire.exec(parse('SELECT 1 LIMIT 0'), bind(), execute(), sync),
+    );
     wire.close();
   });
 
@@ -208,9 +212,16 @@ describe('execution', () => {
   };
   for (const [name, form] of Object.entries(statements)) {
     test(`${name} runs in the pool`, async () => {
-      const sql = (copies: number) => form.replace('@', list(copies, () => 'b'));
+      const sql = (copies: number) =>
+        form.replace(
+          '@',
+          list(copies, () => 'b'),
+        );
       const row = (await user.all(sql(15))).find((result) => result.rows)!.rows![0];
-      assert.deepEqual(row.map((b) => (b as string).length), Array(15).fill(100_000));
+      assert.deepEqual(
+        row.map((b) => (b as string).length),
+        Array(15).fill(100_000),
+      );
       // Use a result that is too large to be sent, because sending it would be work for the event loop.
       await assertInPool(() => user.fail(sql(170), undefined, /max_result_bytes|user_memory_bytes/));
     });
@@ -242,8 +253,11 @@ describe('execution', () => {
 
   test('a wide RETURNING of a STREAM table is rejected, and nothing is written', async () => {
     const insert = "INSERT INTO big.events VALUES (-1, repeat('x', 100000))";
-    await user.fail(`${insert} RETURNING ${list(100, () => 'b')}`, undefined,
-      /write to a STREAM table is too expensive/);
+    await user.fail(
+      `${insert} RETURNING ${list(100, () => 'b')}`,
+      undefined,
+      /write to a STREAM table is too expensive/,
+    );
     assert.deepEqual(await user.rows('SELECT a FROM big.events WHERE a = -1'), []);
     assert.equal((await user.rows(`${insert} RETURNING *`)).length, 1);
   });
@@ -277,13 +291,22 @@ describe('the output of a PostgreSQL session', () => {
     const wire = await connect();
     const value = 'a"\t'.repeat(100_000);
     const select = `SELECT repeat(E'a"\\t', 100000), NULL, i FROM generate_series(1, 2) g(i)`;
-    assert.deepEqual(await wire.rows(select), [[value, null, '1'], [value, null, '2']]);
+    assert.deepEqual(await wire.rows(select), [
+      [value, null, '1'],
+      [value, null, '2'],
+    ]);
     const lines = async (options: string) => {
       wire.send(query(`COPY (${select}) TO STDOUT ${options}`));
       return (await wire.until()).filter((m) => m.letter === 'd').map((m) => m.body.toString());
     };
-    assert.deepEqual(await lines(''), [1, 2].map((i) => `${value.replaceAll('\t', '\\t')}\t\\N\t${i}\n`));
-    assert.deepEqual(await lines('CSV'), [1, 2].map((i) => `"${value.replaceAll('"', '""')}",,${i}\n`));
+    assert.deepEqual(
+      await lines(''),
+      [1, 2].map((i) => `${value.replaceAll('\t', '\\t')}\t\\N\t${i}\n`),
+    );
+    assert.deepEqual(
+      await lines('CSV'),
+      [1, 2].map((i) => `"${value.replaceAll('"', '""')}",,${i}\n`),
+    );
     const letters = (await wire.exec(parse(select), bind(), execute('', 1), execute(), sync)).map((m) => m[0]);
     assert.equal(letters.join(''), '12DsDCZ');
     wire.close();

@@ -23,8 +23,8 @@ before(async () => {
       'execution.query_threads': 1,
       'execution.writers': 1,
       'execution.statement_timeout_ms': 120_000,
-      'execution.transaction_timeout_ms': 120_000
-    }
+      'execution.transaction_timeout_ms': 120_000,
+    },
   });
   root = server.root();
   await root.message('CREATE NAMESPACE c');
@@ -32,15 +32,18 @@ before(async () => {
   await root.message("CREATE TABLE c.big (id BIGINT PRIMARY KEY, v TEXT, n INT) WITH (TYPE='SHARED')");
   await root.message("CREATE TABLE c.into_me (id BIGINT PRIMARY KEY, n BIGINT) WITH (TYPE='USER')");
   await root.message(
-    `INSERT INTO c.t SELECT i, 'row ' || i || repeat('ab', 300), 0 FROM generate_series(1, ${rows}) g(i)`);
+    `INSERT INTO c.t SELECT i, 'row ' || i || repeat('ab', 300), 0 FROM generate_series(1, ${rows}) g(i)`,
+  );
   for (let at = 0; at < 3; at++) {
     await root.message(
       `INSERT INTO c.big SELECT i, repeat(md5(i::TEXT), 6), 0 FROM generate_series(${at * rows + 1}, ` +
-      `${(at + 1) * rows}) g(i)`);
+        `${(at + 1) * rows}) g(i)`,
+    );
   }
   await root.message('INSERT INTO c.into_me VALUES (0, 0)');
   await root.message(
-    "CREATE VIEW c.slow AS SELECT COUNT(*) AS n FROM c.t a, c.t b, c.t d WHERE (a.id + b.id + d.id)::TEXT = 'x'");
+    "CREATE VIEW c.slow AS SELECT COUNT(*) AS n FROM c.t a, c.t b, c.t d WHERE (a.id + b.id + d.id)::TEXT = 'x'",
+  );
 });
 after(async () => {
   await server.stop();
@@ -64,7 +67,7 @@ const workloads: [name: string, sql: string][] = [
   [
     'recursive CTE',
     'WITH RECURSIVE q(n) AS (SELECT 1::BIGINT UNION ALL SELECT n + 1 FROM q WHERE n < 1000000000000) ' +
-      'SELECT MAX(n) FROM q'
+      'SELECT MAX(n) FROM q',
   ],
   ['generate_series', 'SELECT SUM(i % 7) FROM generate_series(1, 1000000000000) g(i)'],
   ['few rows of long strings', "SELECT MAX(length(replace(a.v, 'ab', md5(b.v)))) FROM c.t a, c.t b"],
@@ -72,8 +75,8 @@ const workloads: [name: string, sql: string][] = [
   ['sort', 'SELECT a.id FROM c.t a, c.t b ORDER BY a.v || b.v LIMIT 1'],
   [
     'correlated subquery',
-    "SELECT COUNT(*) FROM c.t a WHERE (SELECT COUNT(*) FROM c.t b, c.t d " +
-      "WHERE (b.id + d.id + a.id)::TEXT = 'x') > 0"
+    'SELECT COUNT(*) FROM c.t a WHERE (SELECT COUNT(*) FROM c.t b, c.t d ' +
+      "WHERE (b.id + d.id + a.id)::TEXT = 'x') > 0",
   ],
   ['view', 'SELECT n FROM c.slow'],
   ['native scan', `SELECT id FROM c.t WHERE ${slowly} AND ${slowly} ORDER BY n LIMIT 3`],
@@ -84,37 +87,37 @@ const workloads: [name: string, sql: string][] = [
   ['DELETE', `DELETE FROM c.t WHERE ${slowly} OR id > 0`],
   [
     'UPDATE .. FROM',
-    `UPDATE c.t SET n = 4 FROM c.t a, c.t b WHERE (a.id + b.id + t.id)::TEXT = 'x' OR (a.id = 1 AND b.id = 1)`
+    `UPDATE c.t SET n = 4 FROM c.t a, c.t b WHERE (a.id + b.id + t.id)::TEXT = 'x' OR (a.id = 1 AND b.id = 1)`,
   ],
   [
     'DELETE .. USING',
-    `DELETE FROM c.t USING c.t a, c.t b WHERE (a.id + b.id + t.id)::TEXT = 'x' OR (a.id = 1 AND b.id = 1)`
+    `DELETE FROM c.t USING c.t a, c.t b WHERE (a.id + b.id + t.id)::TEXT = 'x' OR (a.id = 1 AND b.id = 1)`,
   ],
   ['INSERT .. SELECT', `INSERT INTO c.into_me SELECT a.id, 1 ${endless} OR (b.id = 1 AND d.id = 1)`],
   ['CREATE TABLE AS', `CREATE TABLE c.copy AS SELECT a.id ${endless}`],
   [
     'data-modifying WITH',
     'WITH x AS (INSERT INTO c.into_me VALUES (12, 12) RETURNING id) ' +
-      `SELECT COUNT(*) ${endless} OR a.id IN (SELECT id FROM x)`
+      `SELECT COUNT(*) ${endless} OR a.id IN (SELECT id FROM x)`,
   ],
   ['followed by another statement', `SELECT COUNT(*) ${endless}; INSERT INTO c.into_me VALUES (7, 7)`],
   [
     'transaction',
     `BEGIN; INSERT INTO c.into_me VALUES (8, 8); UPDATE c.t SET n = 5 WHERE id < 100; SELECT COUNT(*) ${endless}` +
-      '; COMMIT'
+      '; COMMIT',
   ],
   [
     'transaction, INSERT .. SELECT',
-    `BEGIN; INSERT INTO c.into_me VALUES (9, 9); INSERT INTO c.into_me SELECT a.id, 1 ${endless}; COMMIT`
+    `BEGIN; INSERT INTO c.into_me VALUES (9, 9); INSERT INTO c.into_me SELECT a.id, 1 ${endless}; COMMIT`,
   ],
   [
     'transaction, UPDATE',
-    `BEGIN; INSERT INTO c.into_me VALUES (10, 10); UPDATE c.t SET n = 6 WHERE ${slowly} OR id > 0; COMMIT`
+    `BEGIN; INSERT INTO c.into_me VALUES (10, 10); UPDATE c.t SET n = 6 WHERE ${slowly} OR id > 0; COMMIT`,
   ],
   [
     'transaction over both kinds of tables',
     'BEGIN; UPDATE c.big SET n = 7 WHERE id < 50; INSERT INTO c.into_me VALUES (11, 11); SELECT COUNT(*) ' +
-      `${endless}; COMMIT`
+      `${endless}; COMMIT`,
   ],
   ['read-only transaction', `BEGIN READ ONLY; SELECT COUNT(*) FROM c.t; SELECT COUNT(*) ${endless}; COMMIT`],
 ];
@@ -135,8 +138,10 @@ async function assertNoEffect(label: string): Promise<void> {
 
 function request(sql: string): string {
   const body = JSON.stringify({ sql });
-  return `POST /v1/api/sql HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\nAuthorization: Bearer ` +
-    `${root.token}\r\nContent-Length: ${Buffer.byteLength(body)}\r\n\r\n${body}`;
+  return (
+    `POST /v1/api/sql HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\nAuthorization: Bearer ` +
+    `${root.token}\r\nContent-Length: ${Buffer.byteLength(body)}\r\n\r\n${body}`
+  );
 }
 // Sends a statement and disconnects after `ms` milliseconds. Returns the number of response bytes received by then.
 async function abandon(sql: string, ms: number, closeWith: 'end' | 'reset' = 'end'): Promise<number> {
@@ -172,12 +177,19 @@ describe('KILL QUERY', { concurrency: false }, () => {
     const waits = send(ann, 'mine-2', forever);
     await eventually(async () => assert.match(await stateOf('mine-2'), /waiting/), 5000);
     assert.deepEqual(await list(ben), []);
-    assert.deepEqual((await list(ann)).map((q) => [q.query_id, q.user_id, /VALUES \(\?, \?\)/.test(String(q.sql))]),
-      [['mine-1', 'ann', true], ['mine-2', 'ann', false]]);
+    assert.deepEqual(
+      (await list(ann)).map((q) => [q.query_id, q.user_id, /VALUES \(\?, \?\)/.test(String(q.sql))]),
+      [
+        ['mine-1', 'ann', true],
+        ['mine-2', 'ann', false],
+      ],
+    );
     await ben.fail("KILL QUERY 'mine-1'", 'SQL_EXECUTION_ERROR', /Query 'mine-1' not found/);
     assert.equal(await ann.message("KILL QUERY 'mine-1'"), 'Query killed: mine-1');
-    assert.deepEqual([(await runs)?.sqlstate, (await runs)?.message],
-      ['57014', 'Statement 3 failed: canceling statement due to user request']);
+    assert.deepEqual(
+      [(await runs)?.sqlstate, (await runs)?.message],
+      ['57014', 'Statement 3 failed: canceling statement due to user request'],
+    );
     assert.equal(await root.message("KILL QUERY 'mine-2'"), 'Query killed: mine-2');
     assert.equal((await waits)?.sqlstate, '57014');
     assert.deepEqual([await list(ann), await ann.rows('SELECT id FROM c.into_me')], [[], []]);
@@ -210,20 +222,25 @@ describe('cancellation', { concurrency: false }, () => {
   }
 
   test('a write transaction is aborted at the transaction timeout', { timeout: 60_000 }, async () => {
-    const short =
-      await Server.start({ config: { 'execution.transaction_timeout_ms': 500, 'execution.query_threads': 1 } });
+    const short = await Server.start({
+      config: { 'execution.transaction_timeout_ms': 500, 'execution.query_threads': 1 },
+    });
     try {
       const r = short.root();
       await r.all("CREATE NAMESPACE c; CREATE TABLE c.t (id BIGINT PRIMARY KEY, n INT) WITH (TYPE='USER')");
-      const cross = 'SELECT COUNT(*) FROM generate_series(1, 1000000) a(i), generate_series(1, 1000000) b(i) ' +
-        'WHERE (a.i + b.i)::TEXT = \'x\'';
+      const cross =
+        'SELECT COUNT(*) FROM generate_series(1, 1000000) a(i), generate_series(1, 1000000) b(i) ' +
+        "WHERE (a.i + b.i)::TEXT = 'x'";
       const begin = Date.now();
       await r.fail(`BEGIN; INSERT INTO c.t VALUES (1, 1); ${cross}; COMMIT`, 'SQL_EXECUTION_ERROR', /time/);
       assert.ok(Date.now() - begin < 5000);
       // The run times of many short statements add up and exceed the timeout.
       const one = (i: number) => `INSERT INTO c.t SELECT ${i} + x, 1 FROM generate_series(1, 300) g(x) WHERE x = 1`;
-      await r.fail(`BEGIN; ${Array.from({ length: 9000 }, (_, i) => one(i)).join(';')}; COMMIT`,
-        'SQL_EXECUTION_ERROR', /time/);
+      await r.fail(
+        `BEGIN; ${Array.from({ length: 9000 }, (_, i) => one(i)).join(';')}; COMMIT`,
+        'SQL_EXECUTION_ERROR',
+        /time/,
+      );
       assert.equal(await r.value('SELECT COUNT(*) FROM c.t'), '0');
     } finally {
       await short.stop();
@@ -234,19 +251,24 @@ describe('cancellation', { concurrency: false }, () => {
     for (const unique of ['', 'UNIQUE ']) {
       const bytes = await abandon(`CREATE ${unique}INDEX of_big ON c.big (v, id, n)`, 300);
       await waitUntilIdle('CREATE INDEX');
-      if (bytes === 0) { // no response arrived, so the index build was canceled and the index must be dropped
-        await eventually(async () => assert.deepEqual(
-          await root.rows("SELECT state FROM system.indexes WHERE index_name = 'of_big'"), []));
+      if (bytes === 0) {
+        // no response arrived, so the index build was canceled and the index must be dropped
+        await eventually(async () =>
+          assert.deepEqual(await root.rows("SELECT state FROM system.indexes WHERE index_name = 'of_big'"), []),
+        );
       } else {
         console.log('the index was built before the client left');
         await root.ok('DROP INDEX c.of_big');
       }
-      await root.ok('INSERT INTO c.big VALUES (-1, \'x\', 0)');
+      await root.ok("INSERT INTO c.big VALUES (-1, 'x', 0)");
       await root.ok('DELETE FROM c.big WHERE id = -1');
     }
     const begin = Date.now();
-    await root.fail('SET statement_timeout = 200; CREATE INDEX of_big ON c.big (v, id, n)', 'SQL_EXECUTION_ERROR',
-      /canceling statement due to statement timeout$/);
+    await root.fail(
+      'SET statement_timeout = 200; CREATE INDEX of_big ON c.big (v, id, n)',
+      'SQL_EXECUTION_ERROR',
+      /canceling statement due to statement timeout$/,
+    );
     assertTiming(Date.now() - begin < 3000, `${Date.now() - begin} ms`);
     assert.deepEqual(await root.rows("SELECT index_name FROM system.indexes WHERE index_name = 'of_big'"), []);
     await root.ok('CREATE INDEX of_big ON c.big (v, id, n)');
@@ -257,9 +279,9 @@ describe('cancellation', { concurrency: false }, () => {
   test('queued requests do not run after their clients disconnect', { timeout: 60_000 }, async () => {
     const holder = abandon(`SELECT COUNT(*) ${endless}`, 1200);
     await sleep(100); // gives the first request time to occupy the query thread, or at least to be queued
-    const waiting = Array.from({ length: 30 },
-      (_, i) =>
-        abandon(`SELECT COUNT(*) ${endless} OR a.id = -${i + 1}; INSERT INTO c.into_me VALUES (${100 + i}, 1)`, 500));
+    const waiting = Array.from({ length: 30 }, (_, i) =>
+      abandon(`SELECT COUNT(*) ${endless} OR a.id = -${i + 1}; INSERT INTO c.into_me VALUES (${100 + i}, 1)`, 500),
+    );
     await Promise.all([holder, ...waiting]);
     await waitUntilIdle('30 queued requests');
     await assertNoEffect('30 queued requests');
@@ -273,13 +295,15 @@ describe('cancellation', { concurrency: false }, () => {
         await pace();
         assert.equal(
           await root.value(`SELECT v FROM c.t WHERE id = ${k + 1}`).then((v) => String(v).startsWith(`row ${k + 1}ab`)),
-          true);
+          true,
+        );
         answered++;
       }
     });
     for (let round = 0; round < scaled(2) || (answered <= 50 && round < 20); round++) {
-      await Promise.all(workloads.map(([, sql], i) =>
-        abandon(sql, 20 + ((i * 37 + round * 101) % 400), i % 2 === 0 ? 'end' : 'reset')));
+      await Promise.all(
+        workloads.map(([, sql], i) => abandon(sql, 20 + ((i * 37 + round * 101) % 400), i % 2 === 0 ? 'end' : 'reset')),
+      );
     }
     stop = true;
     await Promise.all(others);

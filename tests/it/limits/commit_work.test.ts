@@ -46,19 +46,29 @@ test('a large transaction is matched in steps, and its messages are published be
   await root.ok('ALTER TOPIC large.q ADD QUERY total (SELECT sum(n) FROM large.t)');
   assert.equal(await countCommits(() => ann.ok('INSERT INTO large.t VALUES (0, 1)')), 1);
   await topic.poll();
-  const commits = await countCommits(() => ann.all(`BEGIN; INSERT INTO large.t SELECT i, 1 ${series(1500)};
-    UPDATE large.t SET n = 0 WHERE id > 1200; COMMIT`));
+  const commits = await countCommits(() =>
+    ann.all(`BEGIN; INSERT INTO large.t SELECT i, 1 ${series(1500)};
+    UPDATE large.t SET n = 0 WHERE id > 1200; COMMIT`),
+  );
   assert.ok(commits > 3, `${commits} commits`);
   const news = await topic.poll();
-  assert.deepEqual(news.filter((m) => m.query === 'total').map((m) => m.row), [{ sum: '1201' }]);
-  assert.deepEqual(news.filter((m) => m.query === 'q').map((m) => `${m.op} ${m.key}`),
-    Array.from({ length: 1200 }, (_, i) => `insert ${i + 1}`));
+  assert.deepEqual(
+    news.filter((m) => m.query === 'total').map((m) => m.row),
+    [{ sum: '1201' }],
+  );
+  assert.deepEqual(
+    news.filter((m) => m.query === 'q').map((m) => `${m.op} ${m.key}`),
+    Array.from({ length: 1200 }, (_, i) => `insert ${i + 1}`),
+  );
 });
 
 test('slow expressions in a standing query count against the commit budget', async () => {
   const topic = await create('slow', "'USER'", "FROM QUERY (SELECT id FROM slow.t WHERE title ~* '(help|asap).*now')");
-  const commits = await countCommits(() => ann.ok(
-    `INSERT INTO slow.t SELECT i, 0, repeat('help ', 800) || CASE i WHEN 100 THEN 'now' ELSE '' END ${series(100)}`));
+  const commits = await countCommits(() =>
+    ann.ok(
+      `INSERT INTO slow.t SELECT i, 0, repeat('help ', 800) || CASE i WHEN 100 THEN 'now' ELSE '' END ${series(100)}`,
+    ),
+  );
   assert.ok(commits > 1, `${commits} commits`);
   assert.deepEqual(await topic.brief(), ['insert 100']);
 });
@@ -85,7 +95,10 @@ test('conditions of topic sources are evaluated by the statement, not by the wri
   const [writers, all] = cpuMs().map((ms, i) => ms - before[i]);
   assert.ok(writers < all / 2, `the writers used ${writers} of ${all} ms`);
   const messages = await root.objects('CONSUME FROM source.q FROM 0');
-  assert.deepEqual(messages.map((m) => JSON.parse(m.payload as string).id), [7]);
+  assert.deepEqual(
+    messages.map((m) => JSON.parse(m.payload as string).id),
+    [7],
+  );
 });
 
 test('live queries read the rest of a large commit from storage', async () => {
@@ -149,7 +162,10 @@ test('TRUNCATE and DROP remove a large STREAM partition as a whole', async () =>
   await eventually(async () => assert.deepEqual([await metric('stream_rows'), await metric('stream_bytes')], [0, 0]));
 });
 
-for (const [ns, fault] of [['failure', 'standing.backlog:2'], ['crash', 'standing.backlog:2!']]) {
+for (const [ns, fault] of [
+  ['failure', 'standing.backlog:2'],
+  ['crash', 'standing.backlog:2!'],
+]) {
   test(`standing queries catch up after a ${ns} between two steps`, async () => {
     const topic = await create(ns, "'USER'", `FROM QUERY (SELECT id FROM ${ns}.t)`);
     await untilCurrent(root);

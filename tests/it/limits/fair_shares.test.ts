@@ -13,8 +13,15 @@ const MIB = 1 << 20;
 let server: Server;
 let root: Client, ben: Client, eve: Client;
 before(async () => {
-  server = await Server.start({ config: { 'limits.memory_bytes': 32 * MIB, 'stream.max_memory_bytes': MIB,
-    'execution.writers': 2, 'execution.statement_timeout_ms': 0, 'server.workers': 1 } });
+  server = await Server.start({
+    config: {
+      'limits.memory_bytes': 32 * MIB,
+      'stream.max_memory_bytes': MIB,
+      'execution.writers': 2,
+      'execution.statement_timeout_ms': 0,
+      'server.workers': 1,
+    },
+  });
   root = server.root();
   [ben, eve] = [await server.createUser('ben'), await server.createUser('eve')];
 });
@@ -26,7 +33,8 @@ const metric = async (name: string) => (await scrape(server.url)).get(name);
 async function fillMemory(wire: Wire): Promise<void> {
   for (let n = 0, rows = 16; rows >= 1; n++) {
     const reply = await wire.exec(
-      `DECLARE c${n} CURSOR WITH HOLD FOR SELECT repeat('a', 60000) FROM generate_series(1, ${rows})`);
+      `DECLARE c${n} CURSOR WITH HOLD FOR SELECT repeat('a', 60000) FROM generate_series(1, ${rows})`,
+    );
     rows /= reply[0] === 'C DECLARE CURSOR' ? 1 : 4;
   }
 }
@@ -103,7 +111,10 @@ test("slow live queries of one user do not stall another user's", async () => {
   await quick.take(1, 'q', 0, 30_000);
   await ben.ok('INSERT INTO t VALUES (1)');
   await quick.take(2, 'q', 0, 30_000);
-  assert.deepEqual(slow.messages.filter((m) => m.subscription_id !== undefined), []);
+  assert.deepEqual(
+    slow.messages.filter((m) => m.subscription_id !== undefined),
+    [],
+  );
   slow.drop();
   quick.drop();
 });

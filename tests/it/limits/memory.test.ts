@@ -90,8 +90,11 @@ test('a text search on a long string retains little memory', async () => {
 });
 
 test("a request that alone exceeds the user's memory limit fails instead of waiting", async () => {
-  await ana.fail("SELECT repeat('x', 500000) FROM generate_series(1, 150)", 'SQL_EXECUTION_ERROR',
-    /limits\.(user_memory|max_result)_bytes/);
+  await ana.fail(
+    "SELECT repeat('x', 500000) FROM generate_series(1, 150)",
+    'SQL_EXECUTION_ERROR',
+    /limits\.(user_memory|max_result)_bytes/,
+  );
 });
 
 test("materialized live results count against the user's memory limit", { timeout: 60_000 }, async () => {
@@ -158,7 +161,8 @@ longTest('memory levels off under a mixed load, and metrics account for it', { t
           for (let i = r * 20; i < r * 20 + 20; i++) {
             await u.ok(
               `INSERT INTO c.m SELECT ${i * 300} + n, n % 20, repeat('some words ', 20) FROM generate_series(0, ` +
-              '299) g(n)');
+                '299) g(n)',
+            );
             await u.ok(`UPDATE c.m SET text = text || '!' WHERE id = ${i * 300}`);
             await u.ok(`SELECT * FROM c.m WHERE conv = ${i % 20} ORDER BY id DESC LIMIT 50`);
           }
@@ -166,14 +170,16 @@ longTest('memory levels off under a mixed load, and metrics account for it', { t
         }),
       );
       await small.root().ok('STORAGE FLUSH TABLE c.m');
-      return await part('unaccounted') + await part('allocator') + await part('analytics');
+      return (await part('unaccounted')) + (await part('allocator')) + (await part('analytics'));
     };
     const seen: number[] = [];
     for (let r = 0; r < 4; r++) {
       seen.push(Math.round(await round(r)));
     }
-    assert.ok(isSanitized || (seen[3] < seen[1] + 25 && seen[3] < 150),
-      `MiB unaccounted for after each round: ${seen}`);
+    assert.ok(
+      isSanitized || (seen[3] < seen[1] + 25 && seen[3] < 150),
+      `MiB unaccounted for after each round: ${seen}`,
+    );
     console.log(`MiB unaccounted for: ${seen}`);
   } finally {
     await small.stop();

@@ -34,8 +34,10 @@ test('a subscriber that stops reading catches up without losing changes', async 
   socket.ws.pause();
   const text = 'z'.repeat(20_000);
   for (let i = 0; i < 30; i++) {
-    await bob.ok('INSERT INTO l.pool (id, b) VALUES ' +
-      Array.from({ length: 20 }, (_, k) => `(${5_000_000 + i * 20 + k}, '${text}')`).join(', '));
+    await bob.ok(
+      'INSERT INTO l.pool (id, b) VALUES ' +
+        Array.from({ length: 20 }, (_, k) => `(${5_000_000 + i * 20 + k}, '${text}')`).join(', '),
+    );
   }
   await bob.ok('DELETE FROM l.pool WHERE id BETWEEN 5000100 AND 5000199');
   await bob.ok("UPDATE l.pool SET b = 'short' WHERE id BETWEEN 5000200 AND 5000299");
@@ -45,7 +47,8 @@ test('a subscriber that stops reading catches up without losing changes', async 
   socket.ws.resume();
   await eventually(
     async () => assert.deepEqual(copy.snapshot(), canonical(await alice.objects('SELECT id, b, _seq FROM l.pool'))),
-    20_000);
+    20_000,
+  );
   await socket.close();
   await bob.ok('DELETE FROM l.pool WHERE id >= 5000000');
 });
@@ -66,7 +69,14 @@ test('a range filter on a UUID, BYTES or INET column receives every matching row
     const uuid = `${hex}000000-0000-0000-0000-000000000000`;
     await root.ok(`INSERT INTO l.keys VALUES (${id}, '${uuid}', X'${hex}', '${byte}.0.0.1')`);
   }
-  await eventually(() => assert.deepEqual(copies.map((copy) => copy.snapshot().length), [3, 3, 3, 3, 3, 3]), 10_000);
+  await eventually(
+    () =>
+      assert.deepEqual(
+        copies.map((copy) => copy.snapshot().length),
+        [3, 3, 3, 3, 3, 3],
+      ),
+    10_000,
+  );
   await socket.close();
 });
 
@@ -97,8 +107,11 @@ describe('messages', { concurrency: false }, () => {
       { name: '_deleted', data_type: 'Boolean', index: 4, flags: ['nn'] },
     ]);
     const { last_seq_id: before, ...ackControl } = ack.batch_control;
-    assert.deepEqual([before, ackControl], [null, { batch_num: 0, has_more: false, status: 'ready' }],
-      'the ack has the same batch_control as the batch, but no resume cursor');
+    assert.deepEqual(
+      [before, ackControl],
+      [null, { batch_num: 0, has_more: false, status: 'ready' }],
+      'the ack has the same batch_control as the batch, but no resume cursor',
+    );
     assert.equal(typeof ack.total_rows, 'number');
     assert.equal(batch.type, 'initial_data_batch');
     const s1 = batch.rows[0]._seq as string;
@@ -121,7 +134,7 @@ describe('messages', { concurrency: false }, () => {
       type: 'change',
       subscription_id: 'a',
       change_type: 'insert',
-      rows: [{ id: '2', body: 'x', n: null, _seq: seq(ins), _deleted: false }]
+      rows: [{ id: '2', body: 'x', n: null, _seq: seq(ins), _deleted: false }],
     });
     assert.equal(upd.change_type, 'update');
     const { _deleted: d1, ...updated } = upd.rows![0];
@@ -134,7 +147,10 @@ describe('messages', { concurrency: false }, () => {
     assert.equal('rows' in del, false);
     assert.deepEqual(del.old_values, [{ id: '2', body: null, n: null, _seq: seq(del), _deleted: true }]);
     const seqs = [ins, upd, nul, del].map((m) => BigInt(seq(m)));
-    assert.ok(seqs.every((s, i) => i === 0 || s > seqs[i - 1]), '_seq increases');
+    assert.ok(
+      seqs.every((s, i) => i === 0 || s > seqs[i - 1]),
+      '_seq increases',
+    );
     socket.unsubscribe('a');
   });
 
@@ -150,7 +166,9 @@ describe('messages', { concurrency: false }, () => {
     for (const m of socket.messages.filter((x) => x.subscription_id === 'p' && x.type === 'change') as Change[]) {
       for (const row of [...(m.rows ?? []), ...(m.old_values ?? [])]) {
         assert.deepEqual(
-          Object.keys(row).filter((k) => !['body', 'id', '_seq', '_prev_seq', '_deleted'].includes(k)), []);
+          Object.keys(row).filter((k) => !['body', 'id', '_seq', '_prev_seq', '_deleted'].includes(k)),
+          [],
+        );
         assert.ok(row._seq);
       }
       if (m.change_type !== 'insert') {
@@ -172,7 +190,7 @@ describe('messages', { concurrency: false }, () => {
 
   test('a row that leaves the filter is sent as a delete, and one that enters it as an insert', async () => {
     await clear();
-    socket.subscribe('f', "SELECT * FROM l.m WHERE n > 10", {});
+    socket.subscribe('f', 'SELECT * FROM l.m WHERE n > 10', {});
     await socket.take(2, 'f');
     await alice.ok("INSERT INTO l.m VALUES (4, 'x', 1)");
     await alice.ok('UPDATE l.m SET n = 11 WHERE id = 4');
@@ -181,7 +199,10 @@ describe('messages', { concurrency: false }, () => {
     await alice.ok("UPDATE l.m SET body = 'q' WHERE id = 4");
     await alice.ok('UPDATE l.m SET n = 13 WHERE id = 4');
     const got = (await socket.take(6, 'f')).slice(2) as Change[];
-    assert.deepEqual(got.map((m) => m.change_type), ['insert', 'update', 'delete', 'insert']);
+    assert.deepEqual(
+      got.map((m) => m.change_type),
+      ['insert', 'update', 'delete', 'insert'],
+    );
     assert.equal(got[0].rows![0].n, 11);
     assert.equal(got[0].rows![0].body, 'x', 'the whole row');
     assert.equal(got[2].old_values![0].id, '4');
@@ -209,16 +230,18 @@ describe('messages', { concurrency: false }, () => {
       basic: 'SELECT id, body FROM l.m',
       counts: 'SELECT count(*) AS n FROM l.m',
       other: 'SELECT id, b FROM l.pool',
-      quiet: 'SELECT id, body FROM l.m WHERE id > 0'
+      quiet: 'SELECT id, body FROM l.m WHERE id > 0',
     };
     const bobs = await Socket.open(bob);
     const from = socket.messages.length;
     bobs.subscribe('basic', sql.basic, { flush_events: true });
-    Object.entries(sql).forEach(
-      ([id, text]) => socket.subscribe(id, text, id === 'quiet' ? {} : { flush_events: true }));
+    Object.entries(sql).forEach(([id, text]) =>
+      socket.subscribe(id, text, id === 'quiet' ? {} : { flush_events: true }),
+    );
     const ready = (m: Message) => m.type === 'initial_data_batch' && !(m as Batch).batch_control.has_more;
     await Promise.all([
-      ...Object.keys(sql).map((id) => socket.find((m) => ready(m) && m.subscription_id === id, from)), bobs.find(ready)
+      ...Object.keys(sql).map((id) => socket.find((m) => ready(m) && m.subscription_id === id, from)),
+      bobs.find(ready),
     ]);
     await alice.ok("INSERT INTO l.m (id, body) VALUES (71, 'x'), (72, 'y')");
     const highest = await alice.value('SELECT max(_seq) FROM l.m');
@@ -226,15 +249,26 @@ describe('messages', { concurrency: false }, () => {
     const isFlush = (m: Message) => m.change_type === 'flush';
     const event = await socket.find((m) => isFlush(m) && m.subscription_id === 'basic', from);
     const { row_count, ...rest } = event;
-    assert.deepEqual(
-      rest, { type: 'change', subscription_id: 'basic', change_type: 'flush', table: 'l.m', _seq: highest });
+    assert.deepEqual(rest, {
+      type: 'change',
+      subscription_id: 'basic',
+      change_type: 'flush',
+      table: 'l.m',
+      _seq: highest,
+    });
     assert.ok(Number(row_count) >= 2);
     await socket.find((m) => isFlush(m) && m.subscription_id === 'counts', from);
     // This change is delivered after any pending flush event, so its arrival shows that no more events are coming.
     await alice.ok("INSERT INTO l.m (id, body) VALUES (73, 'z')");
     await socket.find((m) => m.subscription_id === 'quiet' && JSON.stringify(m).includes('"73"'), from);
     assert.deepEqual(
-      socket.messages.slice(from).filter(isFlush).map((m) => m.subscription_id).sort(), ['basic', 'counts']);
+      socket.messages
+        .slice(from)
+        .filter(isFlush)
+        .map((m) => m.subscription_id)
+        .sort(),
+      ['basic', 'counts'],
+    );
     assert.deepEqual(bobs.messages.filter(isFlush), []);
     Object.keys(sql).forEach((id) => socket.unsubscribe(id));
     await bobs.close();
@@ -245,37 +279,50 @@ describe('messages', { concurrency: false }, () => {
     const refused = socket.messages.length;
     socket.subscribe('bad', sql.basic, { flush_events: 1 as unknown as boolean });
     assert.match(
-      String((await socket.find((m) => m.type === 'error', refused)).message), /"flush_events" must be true or false/);
+      String((await socket.find((m) => m.type === 'error', refused)).message),
+      /"flush_events" must be true or false/,
+    );
   });
 
   test('the last_rows, batch_size and from options select the initial rows', async () => {
     await clear();
     await alice.ok(
-      `INSERT INTO l.m VALUES ${Array.from({ length: 25 }, (_, i) => `(${100 + i}, 'r', ${i})`).join(', ')}`);
+      `INSERT INTO l.m VALUES ${Array.from({ length: 25 }, (_, i) => `(${100 + i}, 'r', ${i})`).join(', ')}`,
+    );
     const rowsOf = async (id: string, options: object, sql = 'SELECT * FROM l.m') => {
       const from = socket.messages.length;
       socket.subscribe(id, sql, options);
       await socket.find(
         (m) => m.subscription_id === id && m.type === 'initial_data_batch' && !(m as Batch).batch_control.has_more,
-        from);
+        from,
+      );
       socket.unsubscribe(id);
-      return socket.messages.slice(from).filter((m) => m.subscription_id === id && m.type === 'initial_data_batch') as
-        Batch[];
+      return socket.messages
+        .slice(from)
+        .filter((m) => m.subscription_id === id && m.type === 'initial_data_batch') as Batch[];
     };
     const flat = (b: Batch[]) => b.flatMap((x) => x.rows.map((r) => r.n));
     const range = (a: number, b: number) => Array.from({ length: b - a + 1 }, (_, i) => a + i);
     assert.deepEqual(flat(await rowsOf('o1', { last_rows: 3 })), [22, 23, 24]);
     assert.deepEqual(
-      flat(await rowsOf('o2', { last_rows: 2 }, 'SELECT * FROM l.m WHERE n < 10')), [8, 9], 'the newest that match');
+      flat(await rowsOf('o2', { last_rows: 2 }, 'SELECT * FROM l.m WHERE n < 10')),
+      [8, 9],
+      'the newest that match',
+    );
     assert.deepEqual(flat(await rowsOf('o3', { last_rows: 100 })), range(0, 24));
     const batches = await rowsOf('o4', { batch_size: 10 });
-    assert.deepEqual(batches.map((b) => b.rows.length), [10, 10, 5]);
     assert.deepEqual(
-      batches.map((b) => [b.batch_control.batch_num, b.batch_control.has_more, b.batch_control.status]), [
+      batches.map((b) => b.rows.length),
+      [10, 10, 5],
+    );
+    assert.deepEqual(
+      batches.map((b) => [b.batch_control.batch_num, b.batch_control.has_more, b.batch_control.status]),
+      [
         [0, true, 'loading'],
         [1, true, 'loading_batch'],
         [2, false, 'ready'],
-      ]);
+      ],
+    );
     assert.deepEqual(flat(batches), range(0, 24), 'in the order of _seq');
     const tenth = String(batches[0].rows[9]._seq);
     const socket2 = await Socket.open(alice);
@@ -284,26 +331,36 @@ describe('messages', { concurrency: false }, () => {
         const id = `r${name}${text.length}`;
         socket2.send(
           `{"type":"subscribe","subscription":{"id":"${id}","sql":"SELECT * FROM l.m","options":{"${name}":` +
-          `${text}}}}`);
+            `${text}}}}`,
+        );
         await socket2.find((m) => m.subscription_id === id && m.type === 'initial_data_batch');
         assert.deepEqual(
-          flat(socket2.messages.filter((m) => m.subscription_id === id && m.type === 'initial_data_batch') as Batch[])
-            .slice(-15),
+          flat(
+            socket2.messages.filter((m) => m.subscription_id === id && m.type === 'initial_data_batch') as Batch[],
+          ).slice(-15),
           // Only the last rows are compared, because a cursor sent as a number may be rounded, which repeats some rows.
-          range(10, 24), text);
+          range(10, 24),
+          text,
+        );
       }
     }
     // The `from` option takes precedence over `last_rows`.
     socket2.send(
       `{"type":"subscribe","subscription":{"id":"both","sql":"SELECT * FROM l.m","options":{"from":"${tenth}` +
-      '","last_rows":1}}}');
+        '","last_rows":1}}}',
+    );
     await socket2.find((m) => m.subscription_id === 'both' && m.type === 'initial_data_batch');
     assert.deepEqual(
       flat(socket2.messages.filter((m) => m.subscription_id === 'both' && m.type === 'initial_data_batch') as Batch[]),
-      range(10, 24));
+      range(10, 24),
+    );
     await socket2.close();
     const empty = await rowsOf('o5', {}, 'SELECT * FROM l.m WHERE n > 1000');
-    assert.deepEqual(empty.map((b) => b.rows), [[]], 'an empty batch is sent too');
+    assert.deepEqual(
+      empty.map((b) => b.rows),
+      [[]],
+      'an empty batch is sent too',
+    );
   });
 
   test('a resume reports deleted rows and rows that stopped matching the filter', async () => {
@@ -317,7 +374,7 @@ describe('messages', { concurrency: false }, () => {
     await alice.ok("INSERT INTO l.m VALUES (4, 'new', 1)");
     await alice.ok("INSERT INTO l.m VALUES (5, 'short-lived', 1)");
     await alice.ok('DELETE FROM l.m WHERE id = 5');
-    await alice.ok("DELETE FROM l.m WHERE id = 1");
+    await alice.ok('DELETE FROM l.m WHERE id = 1');
     await alice.ok("INSERT INTO l.m VALUES (1, 'again', 1)");
     copy.keepHistory = true;
     await copy.connect();
@@ -329,8 +386,11 @@ describe('messages', { concurrency: false }, () => {
 
   test('quoted names, qualified columns and SUBSCRIBE TO are accepted', async () => {
     const good = [
-      'select * from l.m;', 'SELECT * FROM "l"."m"', 'SELECT l.m.body FROM l.m WHERE l.m.n = 1',
-      "SELECT * FROM l.m WHERE body = CURRENT_USER()", 'SUBSCRIBE TO l.m WHERE n = 1'
+      'select * from l.m;',
+      'SELECT * FROM "l"."m"',
+      'SELECT l.m.body FROM l.m WHERE l.m.n = 1',
+      'SELECT * FROM l.m WHERE body = CURRENT_USER()',
+      'SUBSCRIBE TO l.m WHERE n = 1',
     ];
     for (const [i, sql] of good.entries()) {
       socket.subscribe(`g${i}`, sql, {});
@@ -346,18 +406,24 @@ describe('messages', { concurrency: false }, () => {
     const copy = new Copy(alice, 'tx', 'SELECT * FROM l.m');
     copy.keepHistory = true;
     await copy.connect();
-    const kinds = () => copy.history.filter((m) => m.type === 'change').flatMap((m) => {
-      const c = m as unknown as { change_type: string; rows?: { id: number }[]; old_values?: { id: number }[] };
-      return (c.rows ?? c.old_values ?? []).map((row) => `${c.change_type} ${row.id}`);
-    });
+    const kinds = () =>
+      copy.history
+        .filter((m) => m.type === 'change')
+        .flatMap((m) => {
+          const c = m as unknown as { change_type: string; rows?: { id: number }[]; old_values?: { id: number }[] };
+          return (c.rows ?? c.old_values ?? []).map((row) => `${c.change_type} ${row.id}`);
+        });
     await alice.all("BEGIN; INSERT INTO l.m VALUES (9, 'never', 9); DELETE FROM l.m WHERE id = 1; ROLLBACK");
     assert.equal(
       (await alice.sql("BEGIN; INSERT INTO l.m VALUES (8, 'never', 8); INSERT INTO l.m VALUES (1, 'twice', 1); COMMIT"))
         .status,
-      'error');
-    await alice.all("BEGIN; INSERT INTO l.m VALUES (2, 'two', 2); UPDATE l.m SET n = 5 WHERE id = 1; " +
-      "INSERT INTO l.m VALUES (2, 'x', 7) ON CONFLICT (id) DO UPDATE SET n = EXCLUDED.n; " +
-      "INSERT INTO l.m VALUES (3, 'brief', 3); DELETE FROM l.m WHERE id = 3; COMMIT");
+      'error',
+    );
+    await alice.all(
+      "BEGIN; INSERT INTO l.m VALUES (2, 'two', 2); UPDATE l.m SET n = 5 WHERE id = 1; " +
+        "INSERT INTO l.m VALUES (2, 'x', 7) ON CONFLICT (id) DO UPDATE SET n = EXCLUDED.n; " +
+        "INSERT INTO l.m VALUES (3, 'brief', 3); DELETE FROM l.m WHERE id = 3; COMMIT",
+    );
     await eventually(() => assert.deepEqual(kinds(), ['insert 2', 'update 1', 'update 2', 'insert 3', 'delete 3']));
     await alice.ok('TRUNCATE l.m');
     await eventually(() => assert.deepEqual(kinds().slice(5).sort(), ['delete 1', 'delete 2']));
@@ -365,7 +431,10 @@ describe('messages', { concurrency: false }, () => {
     assert.equal(copy.rows.size, 0);
     copy.disconnect();
     await alice.fail(
-      "INSERT INTO l.gone (id, a) VALUES (1, 1) ON CONFLICT (id) DO UPDATE SET a = 2", undefined, /ON CONFLICT/);
+      'INSERT INTO l.gone (id, a) VALUES (1, 1) ON CONFLICT (id) DO UPDATE SET a = 2',
+      undefined,
+      /ON CONFLICT/,
+    );
   });
 
   test('a materialized result sends complete old and new rows, and is sent again in full on resume', async () => {
@@ -384,16 +453,28 @@ describe('messages', { concurrency: false }, () => {
       await copy.connect();
       const { schema } = copy.history[0] as Ack;
       const names = schema.map((c) => c.name).sort();
-      assert.deepEqual(schema.filter((c) => c.flags?.includes('pk')).map((c) => c.name), keys, sql);
+      assert.deepEqual(
+        schema.filter((c) => c.flags?.includes('pk')).map((c) => c.name),
+        keys,
+        sql,
+      );
       const same = async () => {
         const expected = await alice.rows(sql);
-        await eventually(() => assert.deepEqual(
-          [...copy.rows.values()].map((row) => JSON.stringify(schema.map((c) => row[c.name]))).sort(),
-          expected.map((row) => JSON.stringify(row)).sort(), sql));
+        await eventually(() =>
+          assert.deepEqual(
+            [...copy.rows.values()].map((row) => JSON.stringify(schema.map((c) => row[c.name]))).sort(),
+            expected.map((row) => JSON.stringify(row)).sort(),
+            sql,
+          ),
+        );
       };
       await same();
-      for (const change of ["INSERT INTO l.m VALUES (9, 'x', 1)", 'UPDATE l.m SET n = 1 WHERE id = 3',
-        'DELETE FROM l.m WHERE id = 9', 'UPDATE l.m SET n = 2 WHERE id = 3']) {
+      for (const change of [
+        "INSERT INTO l.m VALUES (9, 'x', 1)",
+        'UPDATE l.m SET n = 1 WHERE id = 3',
+        'DELETE FROM l.m WHERE id = 9',
+        'UPDATE l.m SET n = 2 WHERE id = 3',
+      ]) {
         await alice.ok(change);
         await same();
       }
@@ -412,8 +493,10 @@ describe('messages', { concurrency: false }, () => {
   });
 
   test('duplicate column names are made unique', async () => {
-    for (const [i, sql] of ['SELECT body AS x, n AS x FROM l.m', 'SELECT body AS x, n AS x FROM l.m LIMIT 3']
-      .entries()) {
+    for (const [i, sql] of [
+      'SELECT body AS x, n AS x FROM l.m',
+      'SELECT body AS x, n AS x FROM l.m LIMIT 3',
+    ].entries()) {
       socket.subscribe(`c${i}`, sql, {});
       const names = ((await socket.take(1, `c${i}`))[0] as Ack).schema.map((c) => c.name);
       assert.equal(new Set(names).size, names.length, `${sql}: ${names}`);
@@ -470,8 +553,9 @@ describe('messages', { concurrency: false }, () => {
   });
 
   test('subscriptions are limited per connection and per user', async () => {
-    const small = await Server.start(
-      { config: { 'websocket.max_subscriptions_per_connection': 3, 'rate_limit.max_subscriptions_per_user': 5 } });
+    const small = await Server.start({
+      config: { 'websocket.max_subscriptions_per_connection': 3, 'rate_limit.max_subscriptions_per_user': 5 },
+    });
     try {
       const r = small.root();
       await r.all("CREATE NAMESPACE x; CREATE TABLE x.t (id INT PRIMARY KEY) WITH (TYPE='USER')");
@@ -513,7 +597,12 @@ describe('messages', { concurrency: false }, () => {
     const begun = performance.now();
     await alice.ok("INSERT INTO l.ttl VALUES (1, 'a'), (2, 'b')");
     const inserted = () => (ttl.history as Change[]).filter((m) => m.change_type === 'insert').flatMap((m) => m.rows!);
-    await eventually(() => assert.deepEqual(inserted().map((row) => row.id), [1, 2]));
+    await eventually(() =>
+      assert.deepEqual(
+        inserted().map((row) => row.id),
+        [1, 2],
+      ),
+    );
     await eventually(() => assert.equal(ttl.rows.size, 0), 4000);
     assert.ok(performance.now() - begun > 900, 'the rows expired early');
     assert.equal(await alice.value('SELECT COUNT(*) FROM l.ttl'), '0');
@@ -539,9 +628,17 @@ describe('messages', { concurrency: false }, () => {
     const changes = (id: string) =>
       s.messages.filter((m) => m.type === 'change' && m.subscription_id === id) as Change[];
     await alice.ok("INSERT INTO l.recent VALUES (1, NOW()), (2, NOW() - INTERVAL '1 minute')");
-    await eventually(() => assert.deepEqual(
-      changes('recent').map((m) => [m.change_type, m.rows?.[0].id, m.old_values?.[0].id]),
-      [['insert', 1, undefined], ['delete', undefined, 1]]), 5000);
+    await eventually(
+      () =>
+        assert.deepEqual(
+          changes('recent').map((m) => [m.change_type, m.rows?.[0].id, m.old_values?.[0].id]),
+          [
+            ['insert', 1, undefined],
+            ['delete', undefined, 1],
+          ],
+        ),
+      5000,
+    );
     assert.deepEqual(await alice.rows(recent), []);
     await eventually(() => assert.equal(changes('older').at(-1)?.rows?.[0].n, '2'), 5000);
     await s.close();
@@ -558,12 +655,20 @@ describe('messages', { concurrency: false }, () => {
     await alice.ok('INSERT INTO l.beats VALUES (2, 7), (1, 3), (2, 8)');
     const changes = () => s.messages.filter((m) => m.type === 'change') as Change[];
     await eventually(() => assert.equal(changes().length, 8), 8000);
-    assert.deepEqual(changes().map((m) => [m.change_type, m.rows?.[0].n, m.old_values?.[0].n]), [
-      // Each replacement of a row restarts its two-second TTL.
-      ['insert', 0, undefined], ['update', 1, 0], ['update', 2, 1],
-      ['insert', 7, undefined], ['update', 3, 2], ['update', 8, 7],
-      ['delete', undefined, 3], ['delete', undefined, 8],
-    ]);
+    assert.deepEqual(
+      changes().map((m) => [m.change_type, m.rows?.[0].n, m.old_values?.[0].n]),
+      [
+        // Each replacement of a row restarts its two-second TTL.
+        ['insert', 0, undefined],
+        ['update', 1, 0],
+        ['update', 2, 1],
+        ['insert', 7, undefined],
+        ['update', 3, 2],
+        ['update', 8, 7],
+        ['delete', undefined, 3],
+        ['delete', undefined, 8],
+      ],
+    );
     await s.close();
   });
 
@@ -575,7 +680,7 @@ describe('messages', { concurrency: false }, () => {
     await s.take(2, 'all');
     await s.take(2, 'b');
     await root.message("ALTER TABLE l.alt ALTER COLUMN a SET DEFAULT 'a'");
-    await root.message("ALTER TABLE l.alt ADD COLUMN c INT DEFAULT 3");
+    await root.message('ALTER TABLE l.alt ADD COLUMN c INT DEFAULT 3');
     const ack = (await s.take(3, 'all'))[2] as Ack;
     assert.equal(ack.type, 'subscription_ack');
     assert.ok(ack.schema.some((c) => c.name === 'c'));
@@ -600,8 +705,9 @@ describe('messages', { concurrency: false }, () => {
     s.subscribe('watch-me', 'SELECT * FROM l.m', {});
     await s.take(2, 'watch-me');
     const rows = await eventually(async () => {
-      const found =
-        await root.objects("SELECT * FROM system.live WHERE user_id = 'bob' AND subscription_id = 'watch-me'");
+      const found = await root.objects(
+        "SELECT * FROM system.live WHERE user_id = 'bob' AND subscription_id = 'watch-me'",
+      );
       assert.equal(found.length, 1);
       return found;
     });
@@ -613,8 +719,9 @@ describe('messages', { concurrency: false }, () => {
     assert.deepEqual(await root.rows("SELECT * FROM system.live WHERE subscription_id = 'watch-me'"), []);
     await root.fail("KILL LIVE QUERY 'bob-0-none'", undefined, /not found/i);
     await s.close();
-    await eventually(
-      async () => assert.equal(await root.value("SELECT COUNT(*) FROM system.live WHERE user_id = 'bob'"), '0'));
+    await eventually(async () =>
+      assert.equal(await root.value("SELECT COUNT(*) FROM system.live WHERE user_id = 'bob'"), '0'),
+    );
   });
 
   test('DROP USER sends an error to the user or closes the connection', async () => {

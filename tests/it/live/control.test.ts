@@ -38,14 +38,18 @@ describe('subscribed rows match a SELECT after ALTER TABLE', { concurrency: fals
     { name: 'a changed column type', sql: ['MODIFY COLUMN a BIGINT'] },
     { name: 'a new default and CHECK', sql: ['ALTER COLUMN b SET DEFAULT 4', 'ADD CONSTRAINT few CHECK (a < 100)'] },
   ];
-  for (const [type, key, offline] of [['USER', 'PRIMARY KEY', false], ['SHARED', '', true]] as const) {
+  for (const [type, key, offline] of [
+    ['USER', 'PRIMARY KEY', false],
+    ['SHARED', '', true],
+  ] as const) {
     for (const { name, sql } of changes) {
       test(`${name}, ${offline ? 'while disconnected' : 'while connected'}`, async (t) => {
         await root.all('DROP TABLE IF EXISTS o.t');
         await root.message(`CREATE TABLE o.t (id INT ${key}, a INT, b TEXT) WITH (TYPE = '${type}')`);
         await alice.ok("INSERT INTO o.t VALUES (1, 1, 'x'), (2, 2, 'y'), (3, NULL, NULL)");
         const copies = ['SELECT * FROM o.t', 'SELECT * FROM o.t WHERE id > 1'].map(
-          (query, i) => new Copy(alice, `s${i}`, query, key ? 'pk' : '_seq'));
+          (query, i) => new Copy(alice, `s${i}`, query, key ? 'pk' : '_seq'),
+        );
         t.after(() => copies.forEach((copy) => copy.disconnect()));
         for (const copy of copies) {
           await copy.connect();
@@ -84,13 +88,16 @@ describe('subscribed rows match a SELECT after ALTER TABLE', { concurrency: fals
   for (const when of ['already exist', 'are created']) {
     test(`100 subscriptions that ${when} all survive 30 concurrent schema changes`, async (t) => {
       await root.all(
-        "DROP TABLE IF EXISTS o.t; CREATE TABLE o.t (id INT PRIMARY KEY, a INT, b TEXT) WITH (TYPE = 'SHARED')");
+        "DROP TABLE IF EXISTS o.t; CREATE TABLE o.t (id INT PRIMARY KEY, a INT, b TEXT) WITH (TYPE = 'SHARED')",
+      );
       await alice.ok(`INSERT INTO o.t SELECT i, i % 10, 'x' FROM generate_series(0, 59) AS g(i)`);
       const sockets = await Promise.all([0, 1, 2, 3].map(() => Socket.open(alice, { keep: false })));
       t.after(() => sockets.forEach((socket) => socket.drop()));
-      const copies = Array.from({ length: 100 },
+      const copies = Array.from(
+        { length: 100 },
         (_, i) =>
-          new Copy(alice, `s${i}`, `SELECT * FROM o.t WHERE a = ${i % 10}`, 'pk', i % 2 ? {} : { batch_size: 1 }));
+          new Copy(alice, `s${i}`, `SELECT * FROM o.t WHERE a = ${i % 10}`, 'pk', i % 2 ? {} : { batch_size: 1 }),
+      );
       if (when === 'already exist') {
         await Promise.all(copies.map((copy, i) => copy.connect(sockets[i % 4])));
       }
@@ -108,7 +115,8 @@ describe('subscribed rows match a SELECT after ALTER TABLE', { concurrency: fals
 
 test('statements succeed while their table is being altered', async () => {
   await root.all(
-    "DROP TABLE IF EXISTS o.t; CREATE TABLE o.t (id INT PRIMARY KEY, a INT, b TEXT) WITH (TYPE = 'SHARED')");
+    "DROP TABLE IF EXISTS o.t; CREATE TABLE o.t (id INT PRIMARY KEY, a INT, b TEXT) WITH (TYPE = 'SHARED')",
+  );
   await root.ok("INSERT INTO o.t SELECT i, i, 'x' FROM generate_series(0, 49) AS g(i)");
   const copy = new Copy(root, 'sum', 'SELECT b, sum(a) AS a FROM o.t GROUP BY b', 'auto');
   await copy.connect();
@@ -121,8 +129,9 @@ test('statements succeed while their table is being altered', async () => {
     }
   };
   const work = [
-    repeat((n) => `UPDATE o.t SET a = a + 1 WHERE id = ${n % 50}`), repeat(() => copy.sql),
-    repeat(() => 'SELECT x.id FROM o.t x JOIN o.t y ON y.id = x.id')
+    repeat((n) => `UPDATE o.t SET a = a + 1 WHERE id = ${n % 50}`),
+    repeat(() => copy.sql),
+    repeat(() => 'SELECT x.id FROM o.t x JOIN o.t y ON y.id = x.id'),
   ];
   for (let i = 0; i < 150; i++) {
     await root.message(i % 2 ? 'ALTER TABLE o.t DROP COLUMN c' : 'ALTER TABLE o.t ADD COLUMN c INT');
@@ -137,15 +146,19 @@ test('statements succeed while their table is being altered', async () => {
 test('subscriptions follow a view that is replaced', async () => {
   await root.all(
     "CREATE TABLE o.v (id INT PRIMARY KEY, a INT) WITH (TYPE = 'USER'); CREATE VIEW o.some AS SELECT id FROM o.v " +
-    "WHERE a > 1");
+      'WHERE a > 1',
+  );
   await alice.ok('INSERT INTO o.v VALUES (1, 1), (2, 2)');
-  const copies =
-    ['SELECT * FROM o.some', 'SELECT count(*) AS n FROM o.some'].map((sql, i) => new Copy(alice, `s${i}`, sql, 'auto'));
+  const copies = ['SELECT * FROM o.some', 'SELECT count(*) AS n FROM o.some'].map(
+    (sql, i) => new Copy(alice, `s${i}`, sql, 'auto'),
+  );
   for (const copy of copies) {
     await copy.connect();
   }
-  for (const change of ['CREATE OR REPLACE VIEW o.some AS SELECT id FROM o.v WHERE a < 2',
-    'CREATE OR REPLACE VIEW o.some AS SELECT id, a FROM o.v']) {
+  for (const change of [
+    'CREATE OR REPLACE VIEW o.some AS SELECT id FROM o.v WHERE a < 2',
+    'CREATE OR REPLACE VIEW o.some AS SELECT id, a FROM o.v',
+  ]) {
     await root.message(change);
     for (const copy of copies) {
       await equal(copy);
@@ -155,8 +168,10 @@ test('subscriptions follow a view that is replaced', async () => {
 });
 
 test('two users with identical queries each receive only their own rows', async () => {
-  await root.all("CREATE TABLE o.mine (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'USER'); CREATE TABLE o.ours (id INT " +
-    "PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED')");
+  await root.all(
+    "CREATE TABLE o.mine (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'USER'); CREATE TABLE o.ours (id INT " +
+      "PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED')",
+  );
   const bob = await server.createUser('bob', 'service');
   const queries = [
     'SELECT * FROM o.mine',
@@ -165,8 +180,10 @@ test('two users with identical queries each receive only their own rows', async 
     'SELECT count(*) AS n FROM o.ours WHERE v = CURRENT_USER()',
     'SELECT m.v, o.id FROM o.ours o JOIN o.mine m ON m.id = o.id',
   ];
-  const people =
-    [alice, bob].map((client) => ({ client, copies: queries.map((sql, i) => new Copy(client, `q${i}`, sql, 'auto')) }));
+  const people = [alice, bob].map((client) => ({
+    client,
+    copies: queries.map((sql, i) => new Copy(client, `q${i}`, sql, 'auto')),
+  }));
   for (const { client, copies } of people) {
     const socket = await Socket.open(client, { keep: false });
     for (const copy of copies) {
@@ -182,7 +199,8 @@ test('two users with identical queries each receive only their own rows', async 
       const foreign = client === alice ? 'bob' : 'alice';
       assert.ok(
         copy.rows.size > 0 && !JSON.stringify([...copy.rows.values()]).includes(foreign),
-        `${client.user}: ${copy.sql}`);
+        `${client.user}: ${copy.sql}`,
+      );
     }
     copies[0].socket!.drop();
   }
@@ -268,9 +286,11 @@ describe('a subscription that the server ends receives the reason', { concurrenc
   test('a joined table or a column used by a view is dropped', async () => {
     await root.all(
       "CREATE TABLE o.base (id INT PRIMARY KEY, a INT) WITH (TYPE = 'USER'); CREATE TABLE o.side (id INT " +
-      "PRIMARY KEY) WITH (TYPE = 'SHARED')");
+        "PRIMARY KEY) WITH (TYPE = 'SHARED')",
+    );
     await root.all(
-      'CREATE VIEW o.near AS SELECT id, a FROM o.base; CREATE VIEW o.far AS SELECT count(*) AS n FROM o.near');
+      'CREATE VIEW o.near AS SELECT id, a FROM o.base; CREATE VIEW o.far AS SELECT count(*) AS n FROM o.near',
+    );
     await subscribed('view', 'SELECT * FROM o.far');
     await subscribed('join', 'SELECT b.id FROM o.base b JOIN o.side s ON s.id = b.id');
     await root.message('DROP TABLE o.side');
@@ -290,13 +310,17 @@ describe('a subscription that the server ends receives the reason', { concurrenc
     socket.unsubscribe('killed');
   });
   for (const [event, sql] of [
-    ['loses its role', "ALTER USER 'NAME' SET ROLE 'user'"], ['is dropped', "DROP USER 'NAME'"]] as const) {
+    ['loses its role', "ALTER USER 'NAME' SET ROLE 'user'"],
+    ['is dropped', "DROP USER 'NAME'"],
+  ] as const) {
     describe(`a user who ${event}`, { concurrency: false }, () => {
       const name = `u${event.length}`;
       let conn: Socket;
       before(async () => {
-        await root.all("CREATE TABLE IF NOT EXISTS o.staff (id INT PRIMARY KEY) " +
-          "WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PRIVATE')");
+        await root.all(
+          'CREATE TABLE IF NOT EXISTS o.staff (id INT PRIMARY KEY) ' +
+            "WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PRIVATE')",
+        );
         conn = await Socket.open(await server.createUser(name, 'service'));
       });
       after(async () => {
@@ -317,10 +341,11 @@ describe('a subscription that the server ends receives the reason', { concurrenc
       test('cannot subscribe again on the same connection', async () => {
         const from = conn.messages.length;
         conn.subscribe('b', 'SELECT * FROM o.staff', {});
-        const reply = await Promise.race(
-          [conn.find((x) => x.subscription_id === 'b', from).catch(() => conn.waitClosed()), conn.waitClosed()]);
-        assert.ok(
-          !('type' in reply) || (reply as Message).type === 'error', `still served: ${JSON.stringify(reply)}`);
+        const reply = await Promise.race([
+          conn.find((x) => x.subscription_id === 'b', from).catch(() => conn.waitClosed()),
+          conn.waitClosed(),
+        ]);
+        assert.ok(!('type' in reply) || (reply as Message).type === 'error', `still served: ${JSON.stringify(reply)}`);
       });
     });
   }
@@ -350,15 +375,19 @@ describe('system.live', { concurrency: false }, () => {
     assert.deepEqual([before.kind, (await row('sum')).kind], ['rows', 'result']);
     assert.deepEqual([before.rows, (await row('sum')).rows], ['0', '1']);
     assert.ok(Number((await row('sum')).run_us) > 0);
-    assert.deepEqual(await root.rows(`SELECT s.user_id, s.client_addr FROM system.live l
-      JOIN system.sessions s USING (session_id) WHERE subscription_id = 'one'`), [['alice', '127.0.0.1']]);
+    assert.deepEqual(
+      await root.rows(`SELECT s.user_id, s.client_addr FROM system.live l
+      JOIN system.sessions s USING (session_id) WHERE subscription_id = 'one'`),
+      [['alice', '127.0.0.1']],
+    );
     await alice.ok('INSERT INTO o.seen VALUES (1, 1), (2, 1), (3, 2)');
     await alice.ok('UPDATE o.seen SET a = 2 WHERE id = 1');
     await alice.ok('DELETE FROM o.seen WHERE id = 3');
     await socket.take(5, 'one');
     await socket.take(6, 'two');
-    await eventually(
-      async () => assert.deepEqual([(await row('one')).changes, (await row('two')).changes], ['3', '5']));
+    await eventually(async () =>
+      assert.deepEqual([(await row('one')).changes, (await row('two')).changes], ['3', '5']),
+    );
     const later = await eventually(async () => {
       await alice.ok('UPDATE o.seen SET a = 1 WHERE id = 2');
       const now = await row('one');
@@ -415,13 +444,22 @@ describe('EXECUTE AS USER', { concurrency: false }, () => {
   test('a subscription receives the rows and changes of the target user', async () => {
     assert.equal((await first(conn, 'a', conversation)).type, 'subscription_ack');
     const batch = (await conn.find((m) => m.type === 'initial_data_batch' && m.subscription_id === 'a')) as Batch;
-    assert.deepEqual(batch.rows.map((row) => row.body), ['hello']);
+    assert.deepEqual(
+      batch.rows.map((row) => row.body),
+      ['hello'],
+    );
     await follows('a');
     assert.equal(
-      (await first(conn, 'whole',
-         "EXECUTE AS USER $1 (SELECT count(*) AS n, CURRENT_USER() AS me FROM o.talk WHERE room = $2)", ['ann', 2]))
-        .type,
-      'subscription_ack');
+      (
+        await first(
+          conn,
+          'whole',
+          'EXECUTE AS USER $1 (SELECT count(*) AS n, CURRENT_USER() AS me FROM o.talk WHERE room = $2)',
+          ['ann', 2],
+        )
+      ).type,
+      'subscription_ack',
+    );
     const whole = (await conn.find((m) => m.type === 'initial_data_batch' && m.subscription_id === 'whole')) as Batch;
     assert.deepEqual([String(whole.rows[0].n), whole.rows[0].me], ['1', 'ann']);
   });
@@ -429,8 +467,10 @@ describe('EXECUTE AS USER', { concurrency: false }, () => {
     const [row] = await root.objects("SELECT user_id, query FROM system.live WHERE subscription_id = 'a'");
     assert.deepEqual(row, { user_id: 'helper', query: conversation });
     await eventually(async () => {
-      const entries = await root.objects("SELECT details, ip_address FROM system.audit_log " +
-        "WHERE actor_user_id = 'helper' AND action = 'EXECUTE_AS_USER' AND target = 'user:ann'");
+      const entries = await root.objects(
+        'SELECT details, ip_address FROM system.audit_log ' +
+          "WHERE actor_user_id = 'helper' AND action = 'EXECUTE_AS_USER' AND target = 'user:ann'",
+      );
       assert.deepEqual(entries, [{ details: 'subscribe', ip_address: '127.0.0.1' }]);
     });
   });
@@ -439,7 +479,8 @@ describe('EXECUTE AS USER', { concurrency: false }, () => {
     await root.message("ALTER USER 'ann' SET PASSWORD 'Another-Long-8!'");
     await root.ok("EXECUTE AS USER 'ann' (INSERT INTO o.talk (id, room, body) VALUES (50, 1, 'still here'))");
     await conn.find(
-      (m) => m.type === 'change' && m.subscription_id === 'a' && (m as Change).rows![0].body === 'still here');
+      (m) => m.type === 'change' && m.subscription_id === 'a' && (m as Change).rows![0].body === 'still here',
+    );
   });
   test('a caller without permission and an unknown target user are rejected', async () => {
     const plain = await Socket.open(await server.createUser('plain'));
@@ -448,7 +489,9 @@ describe('EXECUTE AS USER', { concurrency: false }, () => {
       assert.deepEqual([refused.type, refused.code], ['error', 'UNAUTHORIZED'], JSON.stringify(refused));
     }
     assert.equal(
-      (await first(plain, 'self', "EXECUTE AS USER 'plain' (SELECT * FROM o.talk)")).type, 'subscription_ack');
+      (await first(plain, 'self', "EXECUTE AS USER 'plain' (SELECT * FROM o.talk)")).type,
+      'subscription_ack',
+    );
     await plain.close();
     assert.equal((await first(conn, 'root', "EXECUTE AS USER 'root' (SELECT * FROM o.talk)")).code, 'UNAUTHORIZED');
     const unknown = await first(conn, 'nobody', "EXECUTE AS USER 'nobody' (SELECT * FROM o.talk)");
@@ -480,16 +523,21 @@ describe('limits', { concurrency: false }, () => {
   let small: Server;
   let owner: Client;
   before(async () => {
-    small = await Server.start(
-      { config: { 'websocket.max_subscriptions_per_connection': 3, 'rate_limit.max_subscriptions_per_user': 4 } });
+    small = await Server.start({
+      config: { 'websocket.max_subscriptions_per_connection': 3, 'rate_limit.max_subscriptions_per_user': 4 },
+    });
     owner = small.root();
     await owner.all("CREATE NAMESPACE x; CREATE TABLE x.t (id INT PRIMARY KEY) WITH (TYPE = 'USER')");
   });
   after(async () => {
     await small.stop();
   });
-  const add =
-    async (socket: Socket, id: string, sql = 'SELECT * FROM x.t', options: object | undefined = undefined) => {
+  const add = async (
+    socket: Socket,
+    id: string,
+    sql = 'SELECT * FROM x.t',
+    options: object | undefined = undefined,
+  ) => {
     const from = socket.messages.length;
     socket.subscribe(id, sql, options);
     const m = await socket.find((x) => x.subscription_id === id, from);
@@ -520,7 +568,12 @@ describe('limits', { concurrency: false }, () => {
 
   test('a user at the subscription limit can still replace subscriptions', async () => {
     const [a, b] = [await Socket.open(owner), await Socket.open(owner)];
-    for (const [socket, id] of [[a, '1'], [a, '2'], [b, '1'], [b, '2']] as const) {
+    for (const [socket, id] of [
+      [a, '1'],
+      [a, '2'],
+      [b, '1'],
+      [b, '2'],
+    ] as const) {
       assert.equal(await add(socket, id), 'subscription_ack');
     }
     const replies = [await add(a, '1', 'SELECT id FROM x.t'), await add(a, '1'), await add(b, '2')];

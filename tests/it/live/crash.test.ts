@@ -25,7 +25,8 @@ before(async () => {
   const columns = 'id BIGINT PRIMARY KEY, writer INT NOT NULL, v INT NOT NULL, payload TEXT NOT NULL';
   await root.all(
     `CREATE NAMESPACE c; CREATE TABLE c.pool (${columns}) WITH (TYPE = 'SHARED'); CREATE TABLE c.own (${columns}` +
-    ") WITH (TYPE = 'USER')");
+      ") WITH (TYPE = 'USER')",
+  );
   users = [];
   for (let i = 0; i < 3; i++) {
     users.push(await server.createUser(`c${i}`, 'service'));
@@ -50,8 +51,10 @@ class Writer {
 
   private async send(sql: string): Promise<boolean> {
     const reply = await this.client.sql(sql).catch(() => undefined);
-    assert.ok(reply === undefined || reply.status === 'success' || reply.http >= 500,
-      `${sql}: ${JSON.stringify(reply?.error)}`);
+    assert.ok(
+      reply === undefined || reply.status === 'success' || reply.http >= 500,
+      `${sql}: ${JSON.stringify(reply?.error)}`,
+    );
     this.acked += reply?.status === 'success' ? 1 : 0;
     return reply?.status === 'success';
   }
@@ -60,16 +63,17 @@ class Writer {
   }
   private async insert(): Promise<boolean> {
     const ids = Array.from({ length: random.range(1, 4) }, () => this.index * 1_000_000 + this.nextId++);
-    const ack = await this.send(`INSERT INTO ${this.table} VALUES ` +
-      ids.map((id) => `(${id}, ${this.index}, 1, ${this.payload(id, 1)})`).join(', '));
+    const ack = await this.send(
+      `INSERT INTO ${this.table} VALUES ` +
+        ids.map((id) => `(${id}, ${this.index}, 1, ${this.payload(id, 1)})`).join(', '),
+    );
     ids.forEach((id) => this.rows.set(id, ack ? [1] : [0, 1]));
     return ack;
   }
   private async change(id: number, v: number): Promise<boolean> {
     const remove = this.rows.size > rowsOfWriter || random.chance(0.15);
     const next = remove ? gone : v + 1;
-    const where =
-      `${this.table} ${remove ? '' : `SET v = ${next}, payload = ${this.payload(id, next)} `}WHERE id = ${id}`;
+    const where = `${this.table} ${remove ? '' : `SET v = ${next}, payload = ${this.payload(id, next)} `}WHERE id = ${id}`;
     const ack = await this.send(remove ? `DELETE FROM ${where}` : `UPDATE ${where}`);
     this.rows.set(id, ack ? [next] : [v, next]);
     if (ack && remove) {
@@ -134,8 +138,8 @@ class Subscriber extends Copy {
     }
     this.last = seq;
     this.received++;
-    if (v !== gone ||
-      known !== 0) { // After a resume, a client may receive a delete for a row that never matched its filter.
+    if (v !== gone || known !== 0) {
+      // After a resume, a client may receive a delete for a row that never matched its filter.
       this.payloads.add(row.payload as string);
       this.versions.set(id, v);
     }
@@ -177,9 +181,18 @@ function subscribers(): Subscriber[] {
     }
     return i < 46 ? 'SELECT * FROM c.own' : 'SELECT id, v, payload FROM c.own WHERE id % 3 = 0';
   };
-  return Array.from({ length: 50 },
-    (_, i) => new Subscriber(users[i % users.length], `s${i}`, sql(i), 'pk', {},
-      { keep: false, path: i % 4 === 0 ? '/v1/ws?compress=true' : '/v1/ws?compress=false' }));
+  return Array.from(
+    { length: 50 },
+    (_, i) =>
+      new Subscriber(
+        users[i % users.length],
+        `s${i}`,
+        sql(i),
+        'pk',
+        {},
+        { keep: false, path: i % 4 === 0 ? '/v1/ws?compress=true' : '/v1/ws?compress=false' },
+      ),
+  );
 }
 
 // Returns a map from row id to version for the rows of the table that the client can see.
@@ -188,13 +201,15 @@ async function read(client: Client, table: string): Promise<Map<number, number>>
 }
 
 test(`50 subscribers and 8 writers lose no change in ${rounds} crashes`, { timeout: 1_100_000 }, async () => {
-  const writers =
-    Array.from({ length: 8 }, (_, i) => new Writer(i, users[i % users.length], i < 5 ? 'c.pool' : 'c.own'));
+  const writers = Array.from(
+    { length: 8 },
+    (_, i) => new Writer(i, users[i % users.length], i < 5 ? 'c.pool' : 'c.own'),
+  );
   // Materialized results have no row versions, so they are only compared with a SELECT while no writer is running.
   const badges = [
     'SELECT writer, count(*) AS n, sum(v) AS total FROM c.pool GROUP BY writer',
     'SELECT id, v FROM c.own ORDER BY v DESC, id LIMIT 5',
-    'SELECT count(*) AS n FROM c.own x JOIN c.pool y ON y.v = x.v'
+    'SELECT count(*) AS n FROM c.own x JOIN c.pool y ON y.v = x.v',
   ];
   const results = badges.map((sql, i) => new Copy(users[i], `badge${i}`, sql, 'auto', {}, { keep: false }));
   const acked = () => writers.reduce((n, w) => n + w.acked, 0);
@@ -204,7 +219,9 @@ test(`50 subscribers and 8 writers lose no change in ${rounds} crashes`, { timeo
     for (const s of all) {
       const key = `${s.client.user} ${s.sql}`;
       wanted.set(
-        key, wanted.get(key) ?? canonical(await s.client.objects(s.sql.replace('payload FROM', 'payload, _seq FROM'))));
+        key,
+        wanted.get(key) ?? canonical(await s.client.objects(s.sql.replace('payload FROM', 'payload, _seq FROM'))),
+      );
       await eventually(() => assert.deepEqual(s.snapshot(), wanted.get(key), `${s.id} of ${s.client.user}: ${s.sql}`));
       assert.equal(s.resyncs, 0, `${s.id} had to reload all rows`);
     }
@@ -239,9 +256,11 @@ test(`50 subscribers and 8 writers lose no change in ${rounds} crashes`, { timeo
     const pool = await read(users[0], 'c.pool');
     const own = await Promise.all(users.map((u) => read(u, 'c.own')));
     const found = (actor: Writer | Subscriber, table: string) =>
-      (table.includes('c.pool') ? pool : own[users.indexOf(actor.client)]);
-    const faults =
-      [...writers.flatMap((w) => w.check(found(w, w.table))), ...all.flatMap((s) => s.check(found(s, s.sql)))];
+      table.includes('c.pool') ? pool : own[users.indexOf(actor.client)];
+    const faults = [
+      ...writers.flatMap((w) => w.check(found(w, w.table))),
+      ...all.flatMap((s) => s.check(found(s, s.sql))),
+    ];
     assert.deepEqual(faults.slice(0, 10), [], `round ${round}: ${faults.length} faults`);
   }
   const received = all.reduce((n, s) => n + s.received, 0);

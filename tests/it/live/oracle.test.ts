@@ -23,8 +23,9 @@ let root: Client;
 let users: Client[];
 before(async () => {
   // Durability is tested elsewhere, so commits need not be synced.
-  server =
-    await Server.start({ config: { 'storage.durability': 'async', 'rate_limit.max_subscriptions_per_user': 0 } });
+  server = await Server.start({
+    config: { 'storage.durability': 'async', 'rate_limit.max_subscriptions_per_user': 0 },
+  });
   root = server.root();
   users = [];
   for (const name of ['amy', 'ben', 'cid']) {
@@ -63,8 +64,10 @@ class Watched extends Copy {
     super.take(m);
   }
   override subscribe(): void {
-    this.log.push(
-      { at: performance.now(), text: `subscribes with ${JSON.stringify(this.options)} from ${this.cursor}` });
+    this.log.push({
+      at: performance.now(),
+      text: `subscribes with ${JSON.stringify(this.options)} from ${this.cursor}`,
+    });
     super.subscribe();
   }
 }
@@ -78,25 +81,37 @@ function timeline(copy: Watched, wrong: string[]): string {
   const marks = [...ids, ...found(/"_seq":"(\d+)"/)].map((mark) => `"${mark}"`);
   const messages = copy.log.filter((e, i) => {
     const broken = copy.log[i + 1]?.text.startsWith('subscribes');
-    return broken || !/^{"type":"(change|initial)/.test(e.text) || marks.length === 0 ||
-      marks.some((mark) => e.text.includes(mark));
+    return (
+      broken ||
+      !/^{"type":"(change|initial)/.test(e.text) ||
+      marks.length === 0 ||
+      marks.some((mark) => e.text.includes(mark))
+    );
   });
   const touches = (s: Event & { user: string }) => {
-    const mentions = copy.query.over.some((t) => new RegExp(`${t.name}\\b`).test(s.text) &&
-        (t.kind === 'SHARED' || s.user === copy.client.user || s.user === root.user));
-    const elsewhere = / id = \d+$/.test(s.text) || s.text.includes(' VALUES (') ||
+    const mentions = copy.query.over.some(
+      (t) =>
+        new RegExp(`${t.name}\\b`).test(s.text) &&
+        (t.kind === 'SHARED' || s.user === copy.client.user || s.user === root.user),
+    );
+    const elsewhere =
+      / id = \d+$/.test(s.text) ||
+      s.text.includes(' VALUES (') ||
       (s.text.includes('id < 12 AND') && ids.every((id) => Number(id) >= 12));
-    return mentions &&
-      (ids.length === 0 || !elsewhere || ids.some((id) => new RegExp(` id = ${id}$|\\(${id}, `).test(s.text)));
+    return (
+      mentions &&
+      (ids.length === 0 || !elsewhere || ids.some((id) => new RegExp(` id = ${id}$|\\(${id}, `).test(s.text)))
+    );
   };
   const events = [
     ...messages.map((e) => ({ ...e, text: `  <- ${e.text.replace(/"schema":.*]/, '"schema":…')}` })),
-    ...statements.filter(touches).map((e) => ({ ...e, text: `${e.user}: ${e.text}` }))
+    ...statements.filter(touches).map((e) => ({ ...e, text: `${e.user}: ${e.text}` })),
   ];
   events.sort((x, y) => x.at - y.at);
   const texts = events.map((e) => `${e.at.toFixed(1)} ${e.text.length > 700 ? `${e.text.slice(0, 700)}…` : e.text}`);
-  return (texts.length > 100 ? [...texts.slice(0, 20), `… ${texts.length - 100} more …`, ...texts.slice(-80)] : texts)
-    .join('\n');
+  return (
+    texts.length > 100 ? [...texts.slice(0, 20), `… ${texts.length - 100} more …`, ...texts.slice(-80)] : texts
+  ).join('\n');
 }
 
 // ---- a connection with its subscriptions ----
@@ -280,8 +295,7 @@ class World {
       conn.remove(copy);
       // Reuses the subscription id for another query. This is unsafe while an ALTER TABLE may still cause a new
       // acknowledgment of the old query.
-      conn.add(
-        copy.id);
+      conn.add(copy.id);
     } else if (dice < 0.85) {
       conn.socket.unsubscribe(copy.id);
       conn.remove(copy);
@@ -323,7 +337,10 @@ class World {
       }
     }
     for (const user of users) {
-      await this.compare(this.conns.filter((conn) => conn.client === user), user);
+      await this.compare(
+        this.conns.filter((conn) => conn.client === user),
+        user,
+      );
     }
     this.steady = true;
     statements.length = 0;
@@ -351,7 +368,8 @@ class World {
   private fail(copy: Watched, rows: string[], wanted: string[]): never {
     const missing = [...wanted];
     const extra: string[] = [];
-    for (const text of rows) { // Each row consumes one expected row, so that duplicates are counted correctly.
+    for (const text of rows) {
+      // Each row consumes one expected row, so that duplicates are counted correctly.
       const at = missing.indexOf(text);
       if (at < 0) {
         extra.push(text);
@@ -359,8 +377,11 @@ class World {
         missing.splice(at, 1);
       }
     }
-    const tables = copy.query.over.map((t) => `${t.name} (${t.kind}, key: ${t.key.join(', ') || 'none'}: ` +
-        `${t.columns.map((c) => `${c.name} ${c.type}`).join(', ')})`);
+    const tables = copy.query.over.map(
+      (t) =>
+        `${t.name} (${t.kind}, key: ${t.key.join(', ') || 'none'}: ` +
+        `${t.columns.map((c) => `${c.name} ${c.type}`).join(', ')})`,
+    );
     assert.fail(
       [
         `${copy.client.user} ${copy.id}: ${copy.sql}`,
@@ -383,7 +404,8 @@ function same(a: string[], b: string[]): boolean {
   return a.length === b.length && a.every((text, i) => text === b[i]);
 }
 function rowsOf(result: Result, { floor, hasSeq }: Copy): string[] {
-  const columns = result.schema!.map((c, i) => ({ name: c.name, i }))
+  const columns = result
+    .schema!.map((c, i) => ({ name: c.name, i }))
     .filter((c) => c.name !== '_deleted' && (hasSeq || c.name !== '_seq'))
     .sort((a, b) => (a.name < b.name ? -1 : 1));
   const seq = columns.find((c) => c.name === '_seq')?.i;
@@ -392,25 +414,27 @@ function rowsOf(result: Result, { floor, hasSeq }: Copy): string[] {
   return rows.map((row) => JSON.stringify(Object.fromEntries(columns.map((c) => [c.name, row[c.i]])))).sort();
 }
 
-test(`subscribed rows match SELECT results over ${steps} random steps`, { timeout: 1_100_000 },
-  async () => {
-    const random = seeded('live oracle');
-    const [start, cpu] = [performance.now(), process.cpuUsage()];
-    const more = () => total.steps < steps;
-    for (let n = 0; more(); n++) {
-      const world = new World(random, `w${n}`);
-      const end = Math.min(steps, total.steps + stepsPerWorld);
-      await world.open();
-      for (let round = 0; total.steps < end && more(); round++) {
-        await world.round(Math.min(stepsPerRound, end - total.steps), round % 10 === 5);
-      }
-      await world.close();
+test(`subscribed rows match SELECT results over ${steps} random steps`, { timeout: 1_100_000 }, async () => {
+  const random = seeded('live oracle');
+  const [start, cpu] = [performance.now(), process.cpuUsage()];
+  const more = () => total.steps < steps;
+  for (let n = 0; more(); n++) {
+    const world = new World(random, `w${n}`);
+    const end = Math.min(steps, total.steps + stepsPerWorld);
+    await world.open();
+    for (let round = 0; total.steps < end && more(); round++) {
+      await world.round(Math.min(stepsPerRound, end - total.steps), round % 10 === 5);
     }
-    const used = process.cpuUsage(cpu);
-    const stats = Object.fromEntries(
-      await root.rows("SELECT metric_name, metric_value FROM system.stats WHERE metric_name LIKE 'live_%'"));
-    console.log(`${JSON.stringify(total)} in ${((performance.now() - start) / 1000).toFixed(1)} s, ` +
+    await world.close();
+  }
+  const used = process.cpuUsage(cpu);
+  const stats = Object.fromEntries(
+    await root.rows("SELECT metric_name, metric_value FROM system.stats WHERE metric_name LIKE 'live_%'"),
+  );
+  console.log(
+    `${JSON.stringify(total)} in ${((performance.now() - start) / 1000).toFixed(1)} s, ` +
       `${((used.user + used.system) / 1000 / total.steps).toFixed(2)} ms of client time a step; ` +
-      `${JSON.stringify(stats)}`);
-    assert.ok(total.comparisons > 0 && total.resumes > 0 && total.messages > total.steps, 'too few events');
-  });
+      `${JSON.stringify(stats)}`,
+  );
+  assert.ok(total.comparisons > 0 && total.resumes > 0 && total.messages > total.steps, 'too few events');
+});

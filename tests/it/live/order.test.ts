@@ -80,7 +80,14 @@ test('sorting by the order in the ack gives the row order of the query', async (
     assert.equal(written, expected, sql);
     if (order.length > 0) {
       const hidden = order.filter((o) => o.hidden).map((o) => o.column);
-      assert.deepEqual(ack.schema.filter((c) => c.hidden).map((c) => c.name).sort(), hidden.toSorted(), sql);
+      assert.deepEqual(
+        ack.schema
+          .filter((c) => c.hidden)
+          .map((c) => c.name)
+          .sort(),
+        hidden.toSorted(),
+        sql,
+      );
       const result = await root.ok(sql);
       const names = result.schema!.map((c) => c.name);
       const seen = ack.schema.map((c) => c.name).filter((name) => !hidden.includes(name) && names.includes(name));

@@ -83,7 +83,7 @@ const rows = (table: string) =>
   `INSERT INTO t.${table} SELECT i, i % 10, i, i, 'text' FROM generate_series(1, 200) AS g(i)`;
 const insert = (table: string, id: number, room: number | null, at: number | null) =>
   `INSERT INTO t.${table} VALUES (${id}, ${room}, ${at}, 0, 'new')`;
-const writerOf = (sql: string, user: Client, admin: Client) => /t\.(notes|events)/.test(sql) ? user : admin;
+const writerOf = (sql: string, user: Client, admin: Client) => (/t\.(notes|events)/.test(sql) ? user : admin);
 
 /**
  * Subscribes to `sql` and runs the statements. Asserts that those prefixed with + trigger a reevaluation, and that
@@ -176,12 +176,19 @@ test('joins and subqueries rerun only for inner rows that match an outer row', a
     '+UPDATE t.rooms SET team = 2 WHERE id = 7',
     `-${insert('messages', id + 3, 7, id + 3)}`,
   ];
-  await expectRuns('SELECT count(*) AS n FROM t.rooms r JOIN t.messages m ON m.room = r.id WHERE r.team = 1',
-    statements(1000));
-  await expectRuns('SELECT count(*) AS n FROM t.messages WHERE room IN (SELECT id FROM t.rooms WHERE team = 1)',
-    statements(2000));
-  await expectRuns(`SELECT id, (SELECT body FROM t.messages WHERE room = r.id ORDER BY at DESC LIMIT 1) AS last
-    FROM t.rooms r WHERE team = 1`, [...statements(3000), "-UPDATE t.messages SET body = 'old' WHERE id = 14"]);
+  await expectRuns(
+    'SELECT count(*) AS n FROM t.rooms r JOIN t.messages m ON m.room = r.id WHERE r.team = 1',
+    statements(1000),
+  );
+  await expectRuns(
+    'SELECT count(*) AS n FROM t.messages WHERE room IN (SELECT id FROM t.rooms WHERE team = 1)',
+    statements(2000),
+  );
+  await expectRuns(
+    `SELECT id, (SELECT body FROM t.messages WHERE room = r.id ORDER BY at DESC LIMIT 1) AS last
+    FROM t.rooms r WHERE team = 1`,
+    [...statements(3000), "-UPDATE t.messages SET body = 'old' WHERE id = 14"],
+  );
 });
 
 test("a query under a policy reruns only for the user's rooms and memberships", async () => {
@@ -223,52 +230,66 @@ test('a commit during a reevaluation is not missed if only that reevaluation rea
 
 function randomQueries(r: Random): string[] {
   const room = () => r.int(6);
-  const order = () => `${r.pick(['at', 'price', 'body', 'room', '_seq', 'id'])} ${r.pick(['ASC', 'DESC'])} ` +
+  const order = () =>
+    `${r.pick(['at', 'price', 'body', 'room', '_seq', 'id'])} ${r.pick(['ASC', 'DESC'])} ` +
     r.pick(['', 'NULLS FIRST', 'NULLS LAST']);
-  const where = (of = '') => r.pick([
-    `${of}room = ${room()}`,
-    `${of}room IN (${room()}, ${room()})`,
-    `${of}room = ${room()} AND ${of}at >= ${r.int(20)}`,
-    `${of}room IS NULL`,
-    `${of}at < ${r.int(20)}.5`,
-    `(${of}at, ${of}id) > (${r.int(20)}, ${r.int(40)})`,
-    `${of}price BETWEEN 1.255 AND ${r.int(10)}`,
-    `${of}body > 'message 0${r.int(9)}'`,
-    `(${of}room = ${room()} OR ${of}at = ${r.int(20)})`,
-    `${of}id = ${r.int(40)}`,
-    'true',
-  ]);
-  return ['messages', 'secrets', 'notes'].map((name) => `t.${name}`).flatMap((t) => [
-    `SELECT id, at FROM ${t} WHERE ${where()} ORDER BY ${order()}, id LIMIT ${r.range(1, 4)} OFFSET ${r.int(2)}`,
-    `SELECT id, body FROM ${t} ORDER BY ${order()}, id DESC LIMIT 3`,
-    `SELECT ${r.pick(['count(*)', 'min(at)', 'max(at)', 'max(id)', 'sum(price)'])} AS x FROM ${t} WHERE ${where()}`,
-    `SELECT room, count(*) AS n FROM ${t} WHERE ${where()} GROUP BY room ORDER BY room LIMIT 2`,
-    `SELECT DISTINCT room FROM ${t} WHERE ${where()} ORDER BY room DESC LIMIT 2`,
-    `SELECT id, count(*) OVER () AS n FROM ${t} WHERE ${where()} ORDER BY id LIMIT 2`,
-    `SELECT m.id, r.team FROM t.rooms r JOIN ${t} m ON m.room = r.id WHERE r.team = ${r.int(3)}
+  const where = (of = '') =>
+    r.pick([
+      `${of}room = ${room()}`,
+      `${of}room IN (${room()}, ${room()})`,
+      `${of}room = ${room()} AND ${of}at >= ${r.int(20)}`,
+      `${of}room IS NULL`,
+      `${of}at < ${r.int(20)}.5`,
+      `(${of}at, ${of}id) > (${r.int(20)}, ${r.int(40)})`,
+      `${of}price BETWEEN 1.255 AND ${r.int(10)}`,
+      `${of}body > 'message 0${r.int(9)}'`,
+      `(${of}room = ${room()} OR ${of}at = ${r.int(20)})`,
+      `${of}id = ${r.int(40)}`,
+      'true',
+    ]);
+  return ['messages', 'secrets', 'notes']
+    .map((name) => `t.${name}`)
+    .flatMap((t) => [
+      `SELECT id, at FROM ${t} WHERE ${where()} ORDER BY ${order()}, id LIMIT ${r.range(1, 4)} OFFSET ${r.int(2)}`,
+      `SELECT id, body FROM ${t} ORDER BY ${order()}, id DESC LIMIT 3`,
+      `SELECT ${r.pick(['count(*)', 'min(at)', 'max(at)', 'max(id)', 'sum(price)'])} AS x FROM ${t} WHERE ${where()}`,
+      `SELECT room, count(*) AS n FROM ${t} WHERE ${where()} GROUP BY room ORDER BY room LIMIT 2`,
+      `SELECT DISTINCT room FROM ${t} WHERE ${where()} ORDER BY room DESC LIMIT 2`,
+      `SELECT id, count(*) OVER () AS n FROM ${t} WHERE ${where()} ORDER BY id LIMIT 2`,
+      `SELECT m.id, r.team FROM t.rooms r JOIN ${t} m ON m.room = r.id WHERE r.team = ${r.int(3)}
        ORDER BY m.${order()}, m.id LIMIT 3`,
-    `SELECT r.id, m.at FROM t.rooms r LEFT JOIN ${t} m ON m.room = r.id AND ${where('m.')}
+      `SELECT r.id, m.at FROM t.rooms r LEFT JOIN ${t} m ON m.room = r.id AND ${where('m.')}
        ORDER BY m.at ${r.pick(['ASC', 'DESC'])}, r.id LIMIT 3`,
-    `SELECT r.id, (SELECT m.id FROM ${t} m WHERE m.room = r.id ORDER BY m.${order()}, m.id LIMIT 1) AS last
+      `SELECT r.id, (SELECT m.id FROM ${t} m WHERE m.room = r.id ORDER BY m.${order()}, m.id LIMIT 1) AS last
        FROM t.rooms r WHERE r.team = ${r.int(3)}`,
-    `SELECT id FROM t.rooms r WHERE ${r.pick(['', 'NOT'])} EXISTS (SELECT FROM ${t} WHERE room = r.id AND ${where()})`,
-    `SELECT count(*) AS n FROM ${t} WHERE room ${r.pick(['', 'NOT'])} IN (SELECT id FROM t.rooms WHERE team = 1)`,
-    `SELECT a.id, b.id AS other FROM ${t} a JOIN ${t} b ON b.at = a.at WHERE a.room = ${room()} ORDER BY 1, 2 LIMIT 4`,
-    `SELECT x.id FROM (SELECT id, at FROM ${t} ORDER BY ${order()}, id LIMIT 5) x WHERE x.at > 5`,
-    `SELECT id FROM ${t} WHERE ${where()} UNION SELECT id FROM t.events WHERE room = ${room()}`,
-  ]);
+      `SELECT id FROM t.rooms r WHERE ${r.pick(['', 'NOT'])} EXISTS (SELECT FROM ${t} WHERE room = r.id AND ${where()})`,
+      `SELECT count(*) AS n FROM ${t} WHERE room ${r.pick(['', 'NOT'])} IN (SELECT id FROM t.rooms WHERE team = 1)`,
+      `SELECT a.id, b.id AS other FROM ${t} a JOIN ${t} b ON b.at = a.at WHERE a.room = ${room()} ORDER BY 1, 2 LIMIT 4`,
+      `SELECT x.id FROM (SELECT id, at FROM ${t} ORDER BY ${order()}, id LIMIT 5) x WHERE x.at > 5`,
+      `SELECT id FROM ${t} WHERE ${where()} UNION SELECT id FROM t.events WHERE room = ${room()}`,
+    ]);
 }
 
 function randomWrite(r: Random, table = r.pick(['messages', 'secrets', 'notes'])): string {
-  const orNull = (value: string | number) => r.chance(0.1) ? 'NULL' : value;
-  const values = { room: orNull(r.int(6)), at: orNull(r.int(20)), price: orNull(r.int(1000) / 100),
-    body: orNull(`'${r.pick(['m', 'message 0'])}${r.int(10)}'`) };
+  const orNull = (value: string | number) => (r.chance(0.1) ? 'NULL' : value);
+  const values = {
+    room: orNull(r.int(6)),
+    at: orNull(r.int(20)),
+    price: orNull(r.int(1000) / 100),
+    body: orNull(`'${r.pick(['m', 'message 0'])}${r.int(10)}'`),
+  };
   const [column, value] = r.pick(Object.entries(values));
   const id = r.int(40);
   const put = `INSERT INTO t.${table} VALUES (${id}, ${Object.values(values).join(', ')}) ON CONFLICT DO NOTHING`;
   const change = `UPDATE t.${table} SET ${column} = ${value} WHERE id = ${id}`;
   return r.pick([
-    put, put, put, put, change, change, change,
+    put,
+    put,
+    put,
+    put,
+    change,
+    change,
+    change,
     `DELETE FROM t.${table} WHERE id = ${id}`,
     `UPDATE t.${table} SET at = at + 1 WHERE room = ${r.int(6)}`,
     `BEGIN; ${put}; ${change}; UPDATE t.${table} SET room = ${r.int(6)} WHERE id = ${id}; COMMIT`,
@@ -316,7 +337,11 @@ test('every live result matches a SELECT on a follower that uses random access p
     const leader = await findLeader(nodes);
     const { token, user } = await leader.createUser('amy');
     const follower = nodes.find((node) => node !== leader)!;
-    const reader = new Client(() => follower.url, () => token, user);
+    const reader = new Client(
+      () => follower.url,
+      () => token,
+      user,
+    );
     await playRounds(r, leader.root(), reader, scaled(15));
   } finally {
     await Promise.all(nodes.map((node) => node.stop()));

@@ -88,7 +88,8 @@ async function resumeFromEveryMessage(client: Client, c: Case): Promise<string[]
   await client.all('CREATE NAMESPACE IF NOT EXISTS r; DROP TABLE IF EXISTS r.t');
   await client.message(
     `CREATE TABLE r.t (id INT, k INT, a INT, v INT${c.key && `, PRIMARY KEY ${c.key}`}) WITH (TYPE = ` +
-    `'${c.type ?? 'USER'}')`);
+      `'${c.type ?? 'USER'}')`,
+  );
   await client.ok(first);
   const socket = await Socket.open(client);
   try {
@@ -112,7 +113,8 @@ async function resumeFromEveryMessage(client: Client, c: Case): Promise<string[]
 async function check(client: Client, c: Case, points: Point[]): Promise<string[]> {
   const plain = c.mode === 'pk' || c.mode === '_seq';
   const selected = canonical(
-    await client.objects(plain && !c.query.includes('*') ? c.query.replace(' FROM', ', _seq FROM') : c.query));
+    await client.objects(plain && !c.query.includes('*') ? c.query.replace(' FROM', ', _seq FROM') : c.query),
+  );
   const wanted = (copy: Copy) =>
     selected.filter((text) => copy.floor === 0n || BigInt(JSON.parse(text)._seq) > copy.floor);
   const wrong = () =>
@@ -124,9 +126,15 @@ async function check(client: Client, c: Case, points: Point[]): Promise<string[]
       throw new Error('not yet');
     }
   }, 1000).catch(() => undefined);
-  return wrong().map((p) => [`one of ${points.length} clients has ${p.copy.snapshot().join(' ')}`,
-    `not ${wanted(p.copy).join(' ')}`, ...p.copy.anomalies, 'received:', ...p.log]
-      .join('\n'));
+  return wrong().map((p) =>
+    [
+      `one of ${points.length} clients has ${p.copy.snapshot().join(' ')}`,
+      `not ${wanted(p.copy).join(' ')}`,
+      ...p.copy.anomalies,
+      'received:',
+      ...p.log,
+    ].join('\n'),
+  );
 }
 
 const cases: Case[] = [
@@ -136,14 +144,14 @@ const cases: Case[] = [
     key: '(id)',
     query: 'SELECT * FROM r.t WHERE a = 1',
     mode: 'pk',
-    options: { batch_size: 2 }
+    options: { batch_size: 2 },
   },
   {
     name: 'every row, small batches',
     key: '(id)',
     query: 'SELECT id, v FROM r.t',
     mode: 'pk',
-    options: { batch_size: 1 }
+    options: { batch_size: 1 },
   },
   { name: 'composite key', key: '(id, k)', type: 'SHARED', query: 'SELECT id, k, v FROM r.t WHERE a = 1', mode: 'pk' },
   {
@@ -151,7 +159,7 @@ const cases: Case[] = [
     key: '(id, k)',
     query: 'SELECT id, v FROM r.t WHERE a = 1',
     mode: '_seq',
-    options: { batch_size: 2 }
+    options: { batch_size: 2 },
   },
   { name: 'key not selected', key: '(id)', type: 'SHARED', query: 'SELECT v FROM r.t WHERE a = 1', mode: '_seq' },
   { name: 'no key', key: '', query: 'SELECT * FROM r.t WHERE a = 1', mode: '_seq', options: { batch_size: 2 } },
@@ -161,7 +169,7 @@ const cases: Case[] = [
     query: 'SELECT * FROM r.t WHERE a = 1',
     mode: 'pk',
     options: { batch_size: 2 },
-    rounds: true
+    rounds: true,
   },
   { name: 'rounded, no key', key: '', query: 'SELECT * FROM r.t WHERE a = 1', mode: '_seq', rounds: true },
   {
@@ -169,7 +177,7 @@ const cases: Case[] = [
     key: '(id)',
     query: 'SELECT * FROM r.t WHERE a = 1',
     mode: 'pk',
-    options: { last_rows: 2 }
+    options: { last_rows: 2 },
   },
   { name: 'changes only', key: '(id)', query: 'SELECT * FROM r.t WHERE a = 1', mode: 'pk', options: null },
   { name: 'LIMIT', key: '(id)', query: 'SELECT id, v FROM r.t WHERE a = 1 ORDER BY v DESC, id LIMIT 2', mode: 'auto' },
@@ -179,14 +187,17 @@ const cases: Case[] = [
     name: 'duplicate rows',
     key: '(id)',
     query: 'SELECT x.a, y.v FROM r.t x JOIN r.t y ON y.a = x.a AND y.id < 4',
-    mode: 'auto'
+    mode: 'auto',
   },
 ];
 for (const c of cases) {
   test(`a subscription resumes after any message: ${c.name}`, async () => {
     const faults = await resumeFromEveryMessage(server.root(), c);
-    assert.equal(faults.length, 0,
+    assert.equal(
+      faults.length,
+      0,
       `${faults.length} clients have incorrect rows; the shortest report ` +
-        `follows:\n${faults.sort((a, b) => a.length - b.length)[0]}`);
+        `follows:\n${faults.sort((a, b) => a.length - b.length)[0]}`,
+    );
   });
 }

@@ -65,8 +65,12 @@ describe('4: opening handshake', () => {
     raw.end();
   });
   test('headers are case-insensitive and may contain lists', async () => {
-    for (const headers of [{ Upgrade: 'WebSocket' }, { Connection: 'keep-alive, uPGRADE' },
-      { Upgrade: 'foo/1, WEBSOCKET' }, { Upgrade: undefined, 'upGRADE': 'websocket' }]) {
+    for (const headers of [
+      { Upgrade: 'WebSocket' },
+      { Connection: 'keep-alive, uPGRADE' },
+      { Upgrade: 'foo/1, WEBSOCKET' },
+      { Upgrade: undefined, upGRADE: 'websocket' },
+    ]) {
       const raw = await Raw.open(server.port, headers as Headers);
       assert.equal(raw.status, 101, JSON.stringify(headers));
       raw.end();
@@ -75,7 +79,7 @@ describe('4: opening handshake', () => {
   test('unknown extensions and subprotocols are not selected', async () => {
     const raw = await Raw.open(server.port, {
       'Sec-WebSocket-Extensions': 'permessage-deflate; client_max_window_bits',
-      'Sec-WebSocket-Protocol': 'chat, superchat'
+      'Sec-WebSocket-Protocol': 'chat, superchat',
     });
     assert.equal(raw.status, 101);
     assert.equal(raw.header('sec-websocket-extensions'), undefined);
@@ -104,7 +108,10 @@ describe('4: opening handshake', () => {
       raw.end();
     }
     for (const start of [
-      'GET /v1/ws HTTP/1.0', 'HEAD /v1/ws HTTP/1.1', 'POST /v1/ws HTTP/1.1', 'PUT /v1/ws HTTP/1.1'
+      'GET /v1/ws HTTP/1.0',
+      'HEAD /v1/ws HTTP/1.1',
+      'POST /v1/ws HTTP/1.1',
+      'PUT /v1/ws HTTP/1.1',
     ]) {
       const raw = await Raw.request(server.port, upgradeRequest('/v1/ws', {}, start));
       assert.ok(raw.status >= 400 && raw.status < 500, `${start}: ${raw.status}`);
@@ -121,8 +128,11 @@ describe('4: opening handshake', () => {
     }
   });
   test('accepts frames directly after the handshake, and one byte at a time', async () => {
-    const raw = await Raw.request(server.port, upgradeRequest('/v1/ws', { Authorization: `Bearer ${user.token}` }),
-      Buffer.concat([encode(text, subscribe('early')), encode(ping, 'early')]));
+    const raw = await Raw.request(
+      server.port,
+      upgradeRequest('/v1/ws', { Authorization: `Bearer ${user.token}` }),
+      Buffer.concat([encode(text, subscribe('early')), encode(ping, 'early')]),
+    );
     await acknowledged(raw, 'early');
     assert.equal((await raw.frame(pong)).payload.toString(), 'early');
     raw.end();
@@ -133,8 +143,10 @@ describe('4: opening handshake', () => {
         await new Promise(setImmediate);
       }
     };
-    await trickle(Buffer.from(upgradeRequest('/v1/ws', { Authorization: `Bearer ${user.token}` })),
-      encode(text, subscribe('slow')));
+    await trickle(
+      Buffer.from(upgradeRequest('/v1/ws', { Authorization: `Bearer ${user.token}` })),
+      encode(text, subscribe('slow')),
+    );
     await acknowledged(slow, 'slow');
     await trickle(encode(ping, 'slow'), encode(close, closePayload(1000)));
     assert.equal((await slow.frame(pong)).payload.toString(), 'slow');
@@ -144,20 +156,31 @@ describe('4: opening handshake', () => {
 
 describe('5: framing', () => {
   test('5.1: unmasked client frames are rejected', async () => {
-    await assertClosesWith(1002, [encode(text, subscribe('x'), { mask: false })], [encode(ping, '', { mask: false })],
-      [encode(close, closePayload(1000), { mask: false })]);
+    await assertClosesWith(
+      1002,
+      [encode(text, subscribe('x'), { mask: false })],
+      [encode(ping, '', { mask: false })],
+      [encode(close, closePayload(1000), { mask: false })],
+    );
   });
   test('5.2: frames with reserved bits are rejected', async () => {
-    await assertClosesWith(1002,
-      ...[1, 2, 4, 7].flatMap((rsv) => [[encode(text, '{}', { rsv })], [encode(ping, '', { rsv })]]));
+    await assertClosesWith(
+      1002,
+      ...[1, 2, 4, 7].flatMap((rsv) => [[encode(text, '{}', { rsv })], [encode(ping, '', { rsv })]]),
+    );
   });
   test('5.2: reserved opcodes are rejected', async () => {
     await assertClosesWith(1002, ...[3, 4, 5, 6, 7, 11, 12, 13, 14, 15].map((reserved) => [encode(reserved, 'x')]));
   });
   test('5.2: a length must use its shortest encoding', async () => {
-    await assertClosesWith(1002, [encode(text, '{}', { lengthBytes: 2 })], [encode(text, '{}', { lengthBytes: 8 })],
-      [encode(text, ' '.repeat(125), { lengthBytes: 2 })], [encode(text, ' '.repeat(65535), { lengthBytes: 8 })],
-      [Buffer.from('81ff800000000000000000000000', 'hex')]);
+    await assertClosesWith(
+      1002,
+      [encode(text, '{}', { lengthBytes: 2 })],
+      [encode(text, '{}', { lengthBytes: 8 })],
+      [encode(text, ' '.repeat(125), { lengthBytes: 2 })],
+      [encode(text, ' '.repeat(65535), { lengthBytes: 8 })],
+      [Buffer.from('81ff800000000000000000000000', 'hex')],
+    );
   });
   test('5.2: lengths at the boundaries of each encoding work in both directions', async () => {
     const raw = await open();
@@ -171,8 +194,9 @@ describe('5: framing', () => {
       raw.frames.length = 0;
       await user.ok('INSERT INTO r.t VALUES (1, $1)', [v]);
       const frame = await eventually(() => {
-        const found =
-          raw.frames.find((f) => f.payload.includes('"subscription_id":"l125"') && f.payload.includes('"insert"'));
+        const found = raw.frames.find(
+          (f) => f.payload.includes('"subscription_id":"l125"') && f.payload.includes('"insert"'),
+        );
         assert.ok(found);
         return found;
       });
@@ -211,16 +235,24 @@ describe('5: framing', () => {
     raw.end();
   });
   test('5.4: stray continuation frames and nested messages are rejected', async () => {
-    await assertClosesWith(1002, [encode(cont, 'x')], [encode(cont, 'x', { fin: false })],
+    await assertClosesWith(
+      1002,
+      [encode(cont, 'x')],
+      [encode(cont, 'x', { fin: false })],
       [encode(text, '{', { fin: false }), encode(text, '}')],
       [encode(binary, '{', { fin: false }), encode(binary, '}', { fin: false })],
-      [encode(text, '{}'), encode(cont, '')]);
+      [encode(text, '{}'), encode(cont, '')],
+    );
   });
   test('5.5: control frames must be short and unfragmented', async () => {
-    await assertClosesWith(1002,
-      ...[close, ping, pong].flatMap((control) => [[encode(control, closePayload(1000, 'x'.repeat(124)))],
+    await assertClosesWith(
+      1002,
+      ...[close, ping, pong].flatMap((control) => [
+        [encode(control, closePayload(1000, 'x'.repeat(124)))],
         [encode(control, closePayload(1000), { fin: false })],
-        [encode(control, closePayload(1000), { lengthBytes: 2 })]]));
+        [encode(control, closePayload(1000), { lengthBytes: 2 })],
+      ]),
+    );
   });
   test('5.5.2: a pong has the payload of its ping, also between fragments', async () => {
     const raw = await open();
@@ -231,7 +263,10 @@ describe('5: framing', () => {
     raw.send(pong, 'unasked');
     raw.send(cont, message.slice(10));
     await acknowledged(raw, 'between');
-    assert.deepEqual(raw.frames.filter((f) => f.op === pong).map((f) => f.payload), payloads);
+    assert.deepEqual(
+      raw.frames.filter((f) => f.op === pong).map((f) => f.payload),
+      payloads,
+    );
     raw.end();
   });
   test('many frames in one packet are all processed', async () => {
@@ -239,7 +274,10 @@ describe('5: framing', () => {
     const marks = Array.from({ length: 300 }, (_, i) => `p${i}`);
     raw.write(Buffer.concat([...marks.map((m) => encode(ping, m)), encode(text, subscribe('last'))]));
     await acknowledged(raw, 'last');
-    assert.deepEqual(raw.frames.filter((f) => f.op === pong).map((f) => f.payload.toString()), marks);
+    assert.deepEqual(
+      raw.frames.filter((f) => f.op === pong).map((f) => f.payload.toString()),
+      marks,
+    );
     raw.end();
   });
 });
@@ -275,8 +313,12 @@ test('a slow reader receives every frame intact, including pongs', async () => {
 
 describe('7: closing', () => {
   test('a close frame is answered, and then the connection closes', async () => {
-    for (const payload of [Buffer.alloc(0), closePayload(1000), closePayload(1000, 'bye \u20ac'),
-      closePayload(1001, 'x'.repeat(123))]) {
+    for (const payload of [
+      Buffer.alloc(0),
+      closePayload(1000),
+      closePayload(1000, 'bye \u20ac'),
+      closePayload(1001, 'x'.repeat(123)),
+    ]) {
       const raw = await open();
       raw.send(close, payload);
       assert.equal((await raw.closeFrame()).code, payload.length ? payload.readUInt16BE(0) : 1000);
@@ -292,7 +334,7 @@ describe('7: closing', () => {
   });
   test('7.4: valid close codes are echoed', async () => {
     for (const code of [
-      1000, 1001, 1002, 1003, 1007, 1008, 1009, 1010, 1011, 1012, 1013, 1014, 3000, 3999, 4000, 4999
+      1000, 1001, 1002, 1003, 1007, 1008, 1009, 1010, 1011, 1012, 1013, 1014, 3000, 3999, 4000, 4999,
     ]) {
       const raw = await open();
       raw.send(close, closePayload(code));
@@ -301,19 +343,31 @@ describe('7: closing', () => {
     }
   });
   test('7.4: invalid close codes are rejected', async () => {
-    await assertClosesWith(1002, [encode(close, Buffer.from([3]))],
-      ...[0, 1, 999, 1004, 1005, 1006, 1015, 1016, 1100, 2000, 2999, 5000, 65535].map(
-        (code) => [encode(close, closePayload(code))]));
+    await assertClosesWith(
+      1002,
+      [encode(close, Buffer.from([3]))],
+      ...[0, 1, 999, 1004, 1005, 1006, 1015, 1016, 1100, 2000, 2999, 5000, 65535].map((code) => [
+        encode(close, closePayload(code)),
+      ]),
+    );
   });
   test('a close reason must be valid UTF-8', async () => {
-    await assertClosesWith(1007, [encode(close, closePayload(1000, Buffer.from('ff', 'hex')))],
-      [encode(close, closePayload(1000, Buffer.from('e282', 'hex')))]);
+    await assertClosesWith(
+      1007,
+      [encode(close, closePayload(1000, Buffer.from('ff', 'hex')))],
+      [encode(close, closePayload(1000, Buffer.from('e282', 'hex')))],
+    );
   });
   test('frames after a close frame are ignored', async () => {
     const raw = await open();
-    raw.write(Buffer.concat([
-      encode(close, closePayload(1000)), encode(text, subscribe('late')), encode(ping, 'late'), Buffer.from('rubbish')
-    ]));
+    raw.write(
+      Buffer.concat([
+        encode(close, closePayload(1000)),
+        encode(text, subscribe('late')),
+        encode(ping, 'late'),
+        Buffer.from('rubbish'),
+      ]),
+    );
     assert.equal((await raw.closeFrame()).code, 1000);
     await eventually(() => assert.ok(raw.ended, 'the connection closes'));
     assert.ok(!raw.messages().some((m) => m.type === 'subscription_ack') && !raw.frames.some((f) => f.op === pong));
@@ -353,26 +407,47 @@ describe('7: closing', () => {
         r.end();
       }
     }
-    await eventually(
-      async () => assert.equal(
-        await server.root().value("SELECT COUNT(*) FROM system.live WHERE subscription_id = 'gone'"), '0'));
-    await eventually(() => assert.ok(raws.every((r) => r.ended), 'all connections close'));
+    await eventually(async () =>
+      assert.equal(await server.root().value("SELECT COUNT(*) FROM system.live WHERE subscription_id = 'gone'"), '0'),
+    );
+    await eventually(() =>
+      assert.ok(
+        raws.every((r) => r.ended),
+        'all connections close',
+      ),
+    );
   });
 });
 
 describe('8: text is UTF-8', () => {
   const overlong = ['c080', 'c1bf', 'e08080', 'e09fbf', 'f0808080', 'f08fbfbf'];
-  const invalid =
-    ['80', 'bf', 'c3', 'ff', 'fe', 'f5808080', 'f8888080', 'eda080', 'edbfbf', 'f4908080', 'e28228', 'c328'];
+  const invalid = [
+    '80',
+    'bf',
+    'c3',
+    'ff',
+    'fe',
+    'f5808080',
+    'f8888080',
+    'eda080',
+    'edbfbf',
+    'f4908080',
+    'e28228',
+    'c328',
+  ];
   test('invalid UTF-8 in an unfragmented message is rejected', async () => {
-    await assertClosesWith(1007,
+    await assertClosesWith(
+      1007,
       ...[...overlong, ...invalid].map((hex) => [encode(text, Buffer.from(`7b22${hex}227d`, 'hex'))]),
-      [encode(text, Buffer.from('e282', 'hex'))]);
+      [encode(text, Buffer.from('e282', 'hex'))],
+    );
   });
   test('UTF-8 is validated across fragments', async () => {
-    await assertClosesWith(1007,
+    await assertClosesWith(
+      1007,
       [encode(text, Buffer.from('e2', 'hex'), { fin: false }), encode(cont, Buffer.from('8228', 'hex'))],
-      [encode(text, Buffer.from('e282', 'hex'), { fin: false }), encode(cont, '')]);
+      [encode(text, Buffer.from('e282', 'hex'), { fin: false }), encode(cont, '')],
+    );
     for (const character of ['\u00e4', '\u0800', '\ud7ff', '\ue000', '\u{10000}', '\u{10ffff}']) {
       const message = Buffer.from(subscribe(character));
       const at = message.indexOf(character);
@@ -388,8 +463,11 @@ describe('8: text is UTF-8', () => {
   });
   test('invalid UTF-8 is rejected before the message is complete', async () => {
     for (const hex of ['c0', 'ff', 'eda0', 'e09f', 'f490', 'f08f', 'e28228']) {
-      await assertClosesWith(1007, [encode(text, Buffer.from(hex, 'hex'), { fin: false })],
-        [encode(text, Buffer.from(hex, 'hex'), { length: 50 })]);
+      await assertClosesWith(
+        1007,
+        [encode(text, Buffer.from(hex, 'hex'), { fin: false })],
+        [encode(text, Buffer.from(hex, 'hex'), { length: 50 })],
+      );
     }
   });
   test('binary messages are not validated as UTF-8', async () => {

@@ -5,7 +5,7 @@ import { createHmac } from 'node:crypto';
 import { after, before, test } from 'node:test';
 import { adjustableClock } from '../lib/clock.js';
 import { op, Raw } from '../lib/frames.js';
-import { Client } from '../lib/http.js';
+import type { Client } from '../lib/http.js';
 import { eventually, sleep } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import type { Message } from '../lib/ws.js';
@@ -24,8 +24,8 @@ before(async () => {
       'auth.jwt_secret': secret,
       'websocket.auth_timeout_secs': 3,
       'websocket.client_timeout_secs': 4,
-      'websocket.heartbeat_interval_secs': 1
-    }
+      'websocket.heartbeat_interval_secs': 1,
+    },
   });
   root = server.root();
   await root.all("CREATE NAMESPACE s; CREATE TABLE s.t (id INT PRIMARY KEY) WITH (TYPE='USER')");
@@ -38,7 +38,8 @@ after(async () => {
 function token(user: string, seconds: number, more: Record<string, unknown> = {}): string {
   const now = Math.floor(Date.now() / 1000) + aheadSeconds;
   const part = (x: unknown) => Buffer.from(JSON.stringify(x)).toString('base64url');
-  const text = `${part({ alg: 'HS256', typ: 'JWT' })}.` +
+  const text =
+    `${part({ alg: 'HS256', typ: 'JWT' })}.` +
     part({ sub: user, iss: 'kalamdb', exp: now + seconds, iat: now, role: 'user', token_type: 'access', ...more });
   return `${text}.${createHmac('sha256', secret).update(text).digest('base64url')}`;
 }
@@ -108,8 +109,14 @@ test('a session cannot be extended with an expired, forged or refresh token, or 
   await server.createUser('olga');
   await server.createUser('otto');
   const good = token('olga', 3600);
-  for (const other of [token('otto', 3600), token('olga', -100), token('olga', 3600, { token_type: 'refresh' }),
-    `${good.slice(0, -4)}AAAA`, '', 'x']) {
+  for (const other of [
+    token('otto', 3600),
+    token('olga', -100),
+    token('olga', 3600, { token_type: 'refresh' }),
+    `${good.slice(0, -4)}AAAA`,
+    '',
+    'x',
+  ]) {
     const raw = await open(good);
     raw.json({ type: 'authenticate', method: 'jwt', token: other });
     await raw.message((m) => m.type === 'auth_error');
@@ -169,8 +176,10 @@ test('revoking a token closes its connections and no others', async () => {
   const first = await server.createUser('lena');
   const second = await server.login('lena', password);
   const [a, b, c] = [await open(first.token), await open(first.token), await open(second.token)];
-  const reply = await fetch(
-    `${server.url}/v1/api/auth/logout`, { method: 'POST', headers: { authorization: `Bearer ${first.token}` } });
+  const reply = await fetch(`${server.url}/v1/api/auth/logout`, {
+    method: 'POST',
+    headers: { authorization: `Bearer ${first.token}` },
+  });
   assert.equal(reply.status, 200);
   a.json({ type: 'subscribe', subscription: { id: 'late', sql: 'SELECT * FROM s.t' } });
   await a.closes([1008]);
@@ -201,6 +210,9 @@ test('an unresponsive peer is disconnected', async () => {
   await eventually(async () => assert.equal(await live(), '0'), 8000);
   raw.tcp.resume();
   assert.equal((await raw.closeFrame()).reason, 'Heartbeat timeout');
-  assert.ok(raw.frames.some((f) => f.op === op.ping), 'the server sent a ping first');
+  assert.ok(
+    raw.frames.some((f) => f.op === op.ping),
+    'the server sent a ping first',
+  );
   await eventually(() => assert.ok(raw.ended, 'the connection closes without a reply to the close frame'), 8000);
 });

@@ -51,8 +51,10 @@ function percentiles(ms: number[]): { p50: number; p99: number; n: number } {
   return { p50: at(0.5), p99: at(0.99), n: sorted.length };
 }
 async function fill(table: string): Promise<void> {
-  await root.all(`DROP TABLE IF EXISTS ${table}; CREATE TABLE ${table} (id INT PRIMARY KEY, v INT, text TEXT) ` +
-    "WITH (TYPE = 'SHARED')");
+  await root.all(
+    `DROP TABLE IF EXISTS ${table}; CREATE TABLE ${table} (id INT PRIMARY KEY, v INT, text TEXT) ` +
+      "WITH (TYPE = 'SHARED')",
+  );
   await root.ok(`INSERT INTO ${table} SELECT i, 0, repeat('text ', 400) FROM generate_series(0, ${rows - 1}) AS g(i)`);
 }
 
@@ -93,8 +95,9 @@ class Watchers {
     await root.ok(`UPDATE ${this.table} SET v = ${this.n} WHERE id = -1`);
   }
   async close(): Promise<ReturnType<typeof percentiles>> {
-    await eventually(
-      () => assert.equal(this.ms.length, this.n * this.sockets.length, 'every watcher saw every change'));
+    await eventually(() =>
+      assert.equal(this.ms.length, this.n * this.sockets.length, 'every watcher saw every change'),
+    );
     assert.ok(this.ordered, 'each change once, in order');
     await Promise.all(this.sockets.map((socket) => socket.close()));
     return percentiles(this.ms);
@@ -120,7 +123,13 @@ test(`a 1 KB/s reader does not delay others during ${changes} changes`, { timeou
     await fill('s.t');
     const throttle = await Throttle.start(root, 1e6);
     const copy = new Copy(
-      throttle.client(root), 'slow', 'SELECT * FROM s.t', 'pk', {}, { keep: false, path: '/v1/ws?compress=false' });
+      throttle.client(root),
+      'slow',
+      'SELECT * FROM s.t',
+      'pk',
+      {},
+      { keep: false, path: '/v1/ws?compress=false' },
+    );
     const alive = setInterval(() => copy.socket?.send({ type: 'ping' }), 1000);
     const stop = () => {
       clearInterval(alive);
@@ -147,8 +156,10 @@ test(`a 1 KB/s reader does not delay others during ${changes} changes`, { timeou
       assert.equal(copy.socket!.closed, undefined);
     }
     stop();
-    console.log(`${slow ? 'with' : 'without'} a slow reader: ${JSON.stringify(latency)} ms, memory ` +
-      `+${(grown / MiB).toFixed(0)} MiB${slow ? `; the reader received ${read} changes` : ''}`);
+    console.log(
+      `${slow ? 'with' : 'without'} a slow reader: ${JSON.stringify(latency)} ms, memory ` +
+        `+${(grown / MiB).toFixed(0)} MiB${slow ? `; the reader received ${read} changes` : ''}`,
+    );
     return { latency, grown };
   };
   await run(false); // warm-up run
@@ -180,13 +191,16 @@ test('a connection with 1,000 busy subscriptions does not delay others', { timeo
     }
     const latency = await watchers.close();
     if (flooded > 0) {
-      await eventually(
-        () => assert.ok(bytes > scaled(50) * 1000 * 100, 'the flooded subscriptions received too little'));
+      await eventually(() =>
+        assert.ok(bytes > scaled(50) * 1000 * 100, 'the flooded subscriptions received too little'),
+      );
     }
     clearInterval(alive);
     socket.drop();
-    console.log(`with ${flooded} flooded subscriptions: ${JSON.stringify(latency)} ms; they received ` +
-      `${(bytes / MiB).toFixed(0)} MiB`);
+    console.log(
+      `with ${flooded} flooded subscriptions: ${JSON.stringify(latency)} ms; they received ` +
+        `${(bytes / MiB).toFixed(0)} MiB`,
+    );
     return { latency };
   };
   const alone = await run(0);
@@ -197,15 +211,16 @@ test('a connection with 1,000 busy subscriptions does not delay others', { timeo
 longTest('stalled readers are disconnected, and their memory is released', { timeout: 120_000 }, async () => {
   // A STREAM table evicts old rows, so any lasting memory growth is caused by the readers.
   await root.message(
-    "CREATE TABLE s.n (id INT, text TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 600, MAX_BUFFER = 100)");
+    "CREATE TABLE s.n (id INT, text TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 600, MAX_BUFFER = 100)",
+  );
   const readers = 30;
   const live = async () =>
     Number(await root.value("SELECT count(*) FROM system.live WHERE namespace_id = 's' AND table_name = 'n'"));
   const cycle = async () => {
     const sockets = await Promise.all(
-      Array.from({ length: readers }, () => Socket.open(root, { keep: false, path: '/v1/ws?compress=false' })));
-    sockets.forEach((socket, i) => socket.subscribe(
-      `deaf${i}`, 'SELECT * FROM s.n')); // Distinct subscription ids keep the server from sharing encoded messages.
+      Array.from({ length: readers }, () => Socket.open(root, { keep: false, path: '/v1/ws?compress=false' })),
+    );
+    sockets.forEach((socket, i) => socket.subscribe(`deaf${i}`, 'SELECT * FROM s.n')); // Distinct subscription ids keep the server from sharing encoded messages.
     await eventually(async () => assert.equal(await live(), readers));
     const start = memory();
     sockets.forEach((socket) => socket.ws.pause());

@@ -126,8 +126,7 @@ test('sync holds under load, including for readers that fall behind', { timeout:
   const rounds = await Promise.all(readers);
   await Promise.all(writers);
   throttle.stop();
-  const behind = await root.value(
-    "SELECT metric_value FROM system.stats WHERE metric_name = 'live_catch_ups'");
+  const behind = await root.value("SELECT metric_value FROM system.stats WHERE metric_name = 'live_catch_ups'");
   console.log(`${rounds.join(' and ')} syncs; subscriptions fell behind ${behind} times`);
   assert.ok(Number(behind) > 0, 'no subscription fell behind');
 });

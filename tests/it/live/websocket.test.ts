@@ -17,8 +17,8 @@ before(async () => {
     config: {
       'websocket.client_timeout_secs': 4,
       'websocket.heartbeat_interval_secs': 1,
-      'security.max_ws_message_size': 4096
-    }
+      'security.max_ws_message_size': 4096,
+    },
   });
   root = server.root();
   user = await server.createUser('uma');
@@ -47,8 +47,9 @@ describe('handshake', () => {
     } finally {
       await s.stop();
     }
-    const strict = await Server.start(
-      { config: { 'security.cors.allowed_origins': ['https://a.example'], 'security.strict_ws_origin_check': true } });
+    const strict = await Server.start({
+      config: { 'security.cors.allowed_origins': ['https://a.example'], 'security.strict_ws_origin_check': true },
+    });
     try {
       await assert.rejects(Socket.open(strict.root()), /403/);
     } finally {
@@ -61,17 +62,22 @@ describe('authentication', () => {
   test('an Authorization header gets auth_success without a message', async () => {
     const raw = await Raw.open(server.port, { Authorization: `Bearer ${user.token}` });
     const m = await raw.message(() => true);
-    assert.deepEqual(
-      m, { type: 'auth_success', user: 'uma', role: 'user', protocol: { serialization: 'json', compression: 'none' } });
+    assert.deepEqual(m, {
+      type: 'auth_success',
+      user: 'uma',
+      role: 'user',
+      protocol: { serialization: 'json', compression: 'none' },
+    });
     assert.equal(raw.frames[0].op, text);
     raw.json({
       type: 'authenticate',
       method: 'jwt',
       token: user.token,
-      protocol: { serialization: 'json', compression: 'gzip' }
+      protocol: { serialization: 'json', compression: 'gzip' },
     });
-    await eventually(
-      () => assert.equal(raw.messages().filter((x) => x.type === 'auth_success').length, 2, 'confirmed again'));
+    await eventually(() =>
+      assert.equal(raw.messages().filter((x) => x.type === 'auth_success').length, 2, 'confirmed again'),
+    );
     raw.end();
   });
   test('an authenticate message works with and without protocol options', async () => {
@@ -94,7 +100,7 @@ describe('authentication', () => {
       type: 'authenticate',
       method: 'jwt',
       token: 'a.b.c',
-      protocol: { serialization: 'json', compression: 'gzip' }
+      protocol: { serialization: 'json', compression: 'gzip' },
     });
     assert.match((await bad.message((m) => m.type === 'auth_error')).message as string, /Invalid credentials/);
     assert.match(await bad.closes([1008]), /Authentication failed/);
@@ -151,7 +157,7 @@ describe('authentication', () => {
       type: 'authenticate',
       method: 'jwt',
       token: user.token,
-      protocol: { serialization: 'json', compression: 'gzip' }
+      protocol: { serialization: 'json', compression: 'gzip' },
     });
     await raw.message((m) => m.type === 'auth_success');
     await assertCanSubscribe(raw);
@@ -164,7 +170,7 @@ describe('frames', () => {
     const big = await signedIn();
     big.json({
       type: 'subscribe',
-      subscription: { id: 'big', sql: `SELECT * FROM w.t WHERE v = '${'x'.repeat(5000)}'`, options: {} }
+      subscription: { id: 'big', sql: `SELECT * FROM w.t WHERE v = '${'x'.repeat(5000)}'`, options: {} },
     });
     const e = await big.message((m) => m.type === 'error');
     assert.equal(e.code, 'MESSAGE_TOO_LARGE');
@@ -173,9 +179,12 @@ describe('frames', () => {
     big.end();
     const huge = await signedIn();
     huge.send(text, 'x', { length: 2 ** 40 });
-    await eventually(
-      () => assert.ok(huge.ended ||
-        huge.frames.some((f) => f.op === close || (f.op === text && f.payload.includes('MESSAGE_TOO_LARGE')))));
+    await eventually(() =>
+      assert.ok(
+        huge.ended ||
+          huge.frames.some((f) => f.op === close || (f.op === text && f.payload.includes('MESSAGE_TOO_LARGE'))),
+      ),
+    );
     huge.end();
     const sum = await signedIn();
     sum.send(text, 'x'.repeat(3000), { fin: false });
@@ -196,9 +205,12 @@ describe('frames', () => {
     for (const bad of ['{"type":', 'null', '[]', '7', '', '{"a":'.repeat(900)]) {
       const raw = await signedIn();
       raw.send(text, bad);
-      await eventually(() => assert.ok(raw.ended || raw.frames.some((f) => f.op === close) ||
-        raw.messages().some((m) => m.type === 'error'),
-          `answered: ${bad}`));
+      await eventually(() =>
+        assert.ok(
+          raw.ended || raw.frames.some((f) => f.op === close) || raw.messages().some((m) => m.type === 'error'),
+          `answered: ${bad}`,
+        ),
+      );
       if (bad === '{"type":') {
         await raw.closes([1011, 1007, 1008]);
       }
@@ -206,18 +218,29 @@ describe('frames', () => {
     }
     const raw = await signedIn();
     raw.json({ type: 'wibble' });
-    await eventually(
-      () => assert.ok(raw.frames.some((f) => f.op === close) || raw.messages().some((m) => m.type === 'error')));
+    await eventually(() =>
+      assert.ok(raw.frames.some((f) => f.op === close) || raw.messages().some((m) => m.type === 'error')),
+    );
     raw.end();
-    for (const subscription of [{}, { id: 'x' }, { sql: 'SELECT 1' }, { id: 7, sql: 'SELECT * FROM w.t' }, null, 'x',
-           { id: 'x', sql: 'SELECT * FROM w.t', options: 7 },
-           { id: 'x', sql: 'SELECT * FROM w.t', options: { from: 'abc' } },
-           { id: 'x', sql: 'SELECT * FROM w.t', options: { last_rows: -1 } }]) {
+    for (const subscription of [
+      {},
+      { id: 'x' },
+      { sql: 'SELECT 1' },
+      { id: 7, sql: 'SELECT * FROM w.t' },
+      null,
+      'x',
+      { id: 'x', sql: 'SELECT * FROM w.t', options: 7 },
+      { id: 'x', sql: 'SELECT * FROM w.t', options: { from: 'abc' } },
+      { id: 'x', sql: 'SELECT * FROM w.t', options: { last_rows: -1 } },
+    ]) {
       const r = await signedIn();
       r.json({ type: 'subscribe', subscription });
-      await eventually(
-        () => assert.ok(r.frames.some((f) => f.op === close) || r.messages().some((m) => m.type === 'error'),
-          `rejected: ${JSON.stringify(subscription)}`));
+      await eventually(() =>
+        assert.ok(
+          r.frames.some((f) => f.op === close) || r.messages().some((m) => m.type === 'error'),
+          `rejected: ${JSON.stringify(subscription)}`,
+        ),
+      );
       r.end();
     }
     await root.ok('SELECT 1');
@@ -226,13 +249,19 @@ describe('frames', () => {
     const raw = await signedIn();
     const subscribe = (rest: string) =>
       raw.send(text, `{"type":"subscribe","subscription":{"id":"big","sql":"SELECT * FROM w.t",${rest}}}`);
-    for (const [n, rest] of ['"options":{"from":18446744073709551616}', '"options":{"last_rows":1e400}',
-      '"params":[1e400]']
-      .entries()) {
+    for (const [n, rest] of [
+      '"options":{"from":18446744073709551616}',
+      '"options":{"last_rows":1e400}',
+      '"params":[1e400]',
+    ].entries()) {
       subscribe(rest);
-      await eventually(
-        () => assert.equal(
-          raw.messages().filter((m) => m.type === 'error' && m.subscription_id === 'big').length, n + 1, rest));
+      await eventually(() =>
+        assert.equal(
+          raw.messages().filter((m) => m.type === 'error' && m.subscription_id === 'big').length,
+          n + 1,
+          rest,
+        ),
+      );
     }
     raw.send(text, '{"type":"ping","nonce":123456789012345678901234567890}');
     await assertCanSubscribe(raw);
@@ -248,7 +277,10 @@ describe('frames', () => {
     }
     assert.equal(raw.messages().length, before);
     assert.equal(raw.ended || raw.frames.some((f) => f.op === close), false);
-    assert.ok(quiet.frames.some((f) => f.op === ping), 'the server pings a silent client');
+    assert.ok(
+      quiet.frames.some((f) => f.op === ping),
+      'the server pings a silent client',
+    );
     await assertCanSubscribe(raw);
     raw.end();
     await quiet.closes([1000], 4000);
@@ -260,8 +292,9 @@ describe('frames', () => {
     }
     await Promise.all(raws.map((r) => r.message((m) => m.type === 'subscription_ack')));
     raws.forEach((r, i) => (i % 2 ? r.tcp.resetAndDestroy() : r.end()));
-    await eventually(
-      async () => assert.equal(await root.value("SELECT COUNT(*) FROM system.live WHERE user_id = 'uma'"), '0'));
+    await eventually(async () =>
+      assert.equal(await root.value("SELECT COUNT(*) FROM system.live WHERE user_id = 'uma'"), '0'),
+    );
     await user.ok("INSERT INTO w.t VALUES (1, 'x')");
     await user.ok('DELETE FROM w.t WHERE TRUE');
   });
@@ -284,17 +317,26 @@ describe('outgoing messages and limits', () => {
       await plain.close();
     }
     for (const [path, requested, negotiated] of [
-      ['/v1/ws', 'gzip', 'gzip'], ['/v1/ws', undefined, 'none'], ['/v1/ws?compress=true', 'none', 'none'],
-      ['/v1/ws?compress=true', undefined, 'gzip'], ['/v1/ws?compress=false', 'gzip', 'none']]) {
+      ['/v1/ws', 'gzip', 'gzip'],
+      ['/v1/ws', undefined, 'none'],
+      ['/v1/ws?compress=true', 'none', 'none'],
+      ['/v1/ws?compress=true', undefined, 'gzip'],
+      ['/v1/ws?compress=false', 'gzip', 'none'],
+    ]) {
       const negotiating = await Socket.open(user, { header: false, path });
       const protocol = { serialization: 'json', compression: requested };
       negotiating.send({ type: 'authenticate', method: 'jwt', token: user.token, protocol });
-      assert.deepEqual(
-        (await negotiating.find((m) => m.type === 'auth_success')).protocol, { ...protocol, compression: negotiated });
+      assert.deepEqual((await negotiating.find((m) => m.type === 'auth_success')).protocol, {
+        ...protocol,
+        compression: negotiated,
+      });
       negotiating.subscribe('s', 'SELECT * FROM w.t', {});
       await negotiating.take(2, 's');
-      assert.equal(negotiating.raw.find((r) => r.text.includes('yyyy'))!.binary, negotiated === 'gzip',
-        `${path} ${requested}`);
+      assert.equal(
+        negotiating.raw.find((r) => r.text.includes('yyyy'))!.binary,
+        negotiated === 'gzip',
+        `${path} ${requested}`,
+      );
       await negotiating.close();
     }
     await user.ok('DELETE FROM w.t WHERE TRUE');

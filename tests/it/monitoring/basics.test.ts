@@ -40,8 +40,10 @@ test('a consumer group with a large lag is a problem while its worker is active'
   assert.deepEqual(await problems(), []);
   await root.ok('INSERT INTO m.t VALUES (10000)');
   const [found] = await problems();
-  assert.deepEqual([found?.problem, found?.severity, found?.message, found?.page],
-    ['group_behind', 'warning', 'Group mailer is 10000 messages behind on m.events', 'topics/m.events/groups/mailer']);
+  assert.deepEqual(
+    [found?.problem, found?.severity, found?.message, found?.page],
+    ['group_behind', 'warning', 'Group mailer is 10000 messages behind on m.events', 'topics/m.events/groups/mailer'],
+  );
   assert.ok(found.since);
   assert.equal((await scrape(server.url)).get('problems{problem="group_behind",severity="warning"}'), 1);
   await root.ok('CLEAR TOPIC m.events');
@@ -64,15 +66,20 @@ test('internal errors over the PostgreSQL protocol are logged, and errors of the
   wire.close();
   await server.stop();
   const directory = join(server.dataDir, 'storage');
-  for (const file of readdirSync(directory, { recursive: true }).map(String).filter((f) => f.endsWith('.parquet'))) {
+  for (const file of readdirSync(directory, { recursive: true })
+    .map(String)
+    .filter((f) => f.endsWith('.parquet'))) {
     rmSync(join(directory, file));
   }
   await server.start();
   wire = await Wire.connect(server, { user: 'admin' });
   assert.deepEqual(await wire.exec(query('SELECT 1 / 0')), ['E 22012', 'Z I']);
   assert.equal(logged(), 0);
-  for (const [i, messages] of [[query('SELECT v FROM archived')], [run('SELECT v FROM archived'), sync],
-    [query('COPY archived TO STDOUT')]].entries()) {
+  for (const [i, messages] of [
+    [query('SELECT v FROM archived')],
+    [run('SELECT v FROM archived'), sync],
+    [query('COPY archived TO STDOUT')],
+  ].entries()) {
     assert.match((await wire.exec(...messages)).join(), /E (XX00\d|58030)/);
     assert.equal(logged(), i + 1, server.log());
   }

@@ -18,15 +18,16 @@ before(async () => {
       'server.workers': 1,
       'execution.query_threads': 1,
       'logging.slow_statement_ms': 200,
-      'performance.max_connections': 50
-    }
+      'performance.max_connections': 50,
+    },
   });
   root = server.root();
   await root.message('CREATE NAMESPACE m');
   await root.message("CREATE TABLE m.t (id BIGINT PRIMARY KEY, v TEXT) WITH (TYPE='USER')");
   await root.message("CREATE TABLE m.many (id BIGINT PRIMARY KEY, v TEXT) WITH (TYPE='USER')");
   await root.message(
-    `INSERT INTO m.many VALUES ${Array.from({ length: 1000 }, (_, i) => `(${i}, 'row ${i}')`).join(',')}`);
+    `INSERT INTO m.many VALUES ${Array.from({ length: 1000 }, (_, i) => `(${i}, 'row ${i}')`).join(',')}`,
+  );
   await root.message("CREATE TABLE m.st (v TEXT) WITH (TYPE='STREAM', TTL_SECONDS=600)");
 });
 after(async () => {
@@ -71,8 +72,10 @@ describe('metric values', { concurrency: false }, () => {
     assert.equal(m.get('writable'), 1);
     assert.equal(m.get('http_requests_in_progress'), 1);
     assert.ok(m.get('process_cpu_seconds_total') > 0);
-    assert.ok(m.get('process_resident_memory_bytes') > 1e6 &&
-      m.get('process_virtual_memory_bytes') > m.get('process_resident_memory_bytes'));
+    assert.ok(
+      m.get('process_resident_memory_bytes') > 1e6 &&
+        m.get('process_virtual_memory_bytes') > m.get('process_resident_memory_bytes'),
+    );
     assert.ok(m.get('process_max_fds') > m.get('process_open_fds'));
     assert.ok(m.get('store_disk_bytes') > 0);
     await eventually(async () => {
@@ -83,8 +86,10 @@ describe('metric values', { concurrency: false }, () => {
 
   test('HTTP requests and responses are counted', async () => {
     const names = [
-      'http_requests_total', 'http_responses_total{class="2xx"}', 'http_responses_total{class="4xx"}',
-      'http_request_duration_seconds_count'
+      'http_requests_total',
+      'http_responses_total{class="2xx"}',
+      'http_responses_total{class="4xx"}',
+      'http_request_duration_seconds_count',
     ];
     const rose = await increases(names, async () => {
       for (let i = 0; i < 5; i++) {
@@ -92,8 +97,10 @@ describe('metric values', { concurrency: false }, () => {
       }
       assert.equal((await fetch(`${server.url}/nowhere`)).status, 404);
       assert.equal((await fetch(`${server.url}/v1/api/sql`)).status, 405);
-      assert.match(await raw('POST /v1/api/auth/login HTTP/1.1\r\nhost: x\r\ncontent-length: 99999999\r\n\r\n'),
-        /^HTTP\/1.1 413 /); // This request is rejected before it is routed.
+      assert.match(
+        await raw('POST /v1/api/auth/login HTTP/1.1\r\nhost: x\r\ncontent-length: 99999999\r\n\r\n'),
+        /^HTTP\/1.1 413 /,
+      ); // This request is rejected before it is routed.
     });
     // The two requests to /metrics count too: the first adds to the response count, and the second to the request
     // count.
@@ -111,8 +118,11 @@ describe('metric values', { concurrency: false }, () => {
   test('a slow statement is recorded in the duration histogram', async () => {
     const of = (suffix: string): string => `http_request_duration_seconds_${suffix}`;
     const names = [
-      of('sum'), of('bucket{le="0.16384"}'), of('count'), 'slow_statements_total',
-      'errors_total{code="SQL_EXECUTION_ERROR",reason="TIMEOUT"}'
+      of('sum'),
+      of('bucket{le="0.16384"}'),
+      of('count'),
+      'slow_statements_total',
+      'errors_total{code="SQL_EXECUTION_ERROR",reason="TIMEOUT"}',
     ];
     const [sum, quick, ...counts] = Object.values(await increases(names, busy)) as [number, number, ...number[]];
     assert.ok(sum >= 0.3 && sum < 30, `${sum} s`);
@@ -121,10 +131,13 @@ describe('metric values', { concurrency: false }, () => {
   });
 
   test('errors are counted by code and reason', async () => {
-    const names =
-      ['CONSTRAINT', 'NOT_FOUND'].map((reason) => `errors_total{code="SQL_EXECUTION_ERROR",reason="${reason}"}`);
-    names.push('errors_total{code="INVALID_SQL",reason="INVALID_SQL"}',
-      'errors_total{code="INVALID_CREDENTIALS",reason="INVALID_CREDENTIALS"}');
+    const names = ['CONSTRAINT', 'NOT_FOUND'].map(
+      (reason) => `errors_total{code="SQL_EXECUTION_ERROR",reason="${reason}"}`,
+    );
+    names.push(
+      'errors_total{code="INVALID_SQL",reason="INVALID_SQL"}',
+      'errors_total{code="INVALID_CREDENTIALS",reason="INVALID_CREDENTIALS"}',
+    );
     await root.message("INSERT INTO m.t VALUES (1000, 'once')");
     const rose = await increases(names, async () => {
       await root.fail("INSERT INTO m.t VALUES (1000, 'twice')");
@@ -138,8 +151,12 @@ describe('metric values', { concurrency: false }, () => {
 
   test('statements and commits are counted', async () => {
     const names = [
-      'statements_total', 'writes_total', 'commit_duration_seconds_count', 'commit_commands_count',
-      'commit_commands_sum', 'commit_commands_bucket{le="1"}'
+      'statements_total',
+      'writes_total',
+      'commit_duration_seconds_count',
+      'commit_commands_count',
+      'commit_commands_sum',
+      'commit_commands_bucket{le="1"}',
     ];
     const rose = await increases(names, async () => {
       for (let i = 0; i < 4; i++) {
@@ -151,14 +168,17 @@ describe('metric values', { concurrency: false }, () => {
     assert.equal(rose.writes_total, 6);
     assert.equal(rose.commit_duration_seconds_count, 5);
     assert.deepEqual(
-      [rose.commit_commands_count, rose.commit_commands_sum, rose['commit_commands_bucket{le="1"}']], [5, 5, 5]);
+      [rose.commit_commands_count, rose.commit_commands_sum, rose['commit_commands_bucket{le="1"}']],
+      [5, 5, 5],
+    );
     assert.ok(rose.statements_total! >= 6);
   });
 
   test('commands that share a commit are all counted', async () => {
     const rose = await increases(['commit_commands_count', 'commit_commands_sum'], async () => {
       await Promise.all(
-        Array.from({ length: 40 }, (_, i) => root.message(`INSERT INTO m.t VALUES (${2000 + i}, 'x')`)));
+        Array.from({ length: 40 }, (_, i) => root.message(`INSERT INTO m.t VALUES (${2000 + i}, 'x')`)),
+      );
     });
     assert.equal(rose.commit_commands_sum, 40);
     assert.ok(rose.commit_commands_count! >= 1 && rose.commit_commands_count! <= 40);
@@ -167,8 +187,12 @@ describe('metric values', { concurrency: false }, () => {
   test('cache hits and misses are counted', async () => {
     await root.message("INSERT INTO m.t VALUES (3000, 'x')");
     assert.equal(await root.value('SELECT v FROM m.t WHERE id = 3000'), 'x');
-    const names =
-      ['plan_cache_hits_total', 'plan_cache_misses_total', 'row_cache_hits_total', 'row_cache_misses_total'];
+    const names = [
+      'plan_cache_hits_total',
+      'plan_cache_misses_total',
+      'row_cache_hits_total',
+      'row_cache_misses_total',
+    ];
     const rose = await increases(names, async () => {
       for (let i = 0; i < 10; i++) {
         await root.rows('SELECT v FROM m.t WHERE id = 3000');
@@ -180,20 +204,27 @@ describe('metric values', { concurrency: false }, () => {
   });
 
   test('STREAM rows and their bytes are counted', async () => {
-    const rose = await increases(
-      ['stream_rows', 'stream_bytes'], () => root.message(`INSERT INTO m.st VALUES ('${'x'.repeat(5000)}'), ('b')`));
+    const rose = await increases(['stream_rows', 'stream_bytes'], () =>
+      root.message(`INSERT INTO m.st VALUES ('${'x'.repeat(5000)}'), ('b')`),
+    );
     assert.equal(rose.stream_rows, 2);
     assert.ok(rose.stream_bytes! > 5000 && rose.stream_bytes! < 6000);
   });
 
   test('live clients, subscriptions and deliveries are counted', async () => {
     const names = [
-      'connections{protocol="websocket"}', 'http_responses_total{class="1xx"}', 'live_clients', 'live_subscriptions',
-      'live_deliveries_total'
+      'connections{protocol="websocket"}',
+      'http_responses_total{class="1xx"}',
+      'live_clients',
+      'live_subscriptions',
+      'live_deliveries_total',
     ];
     const socket = await Socket.open(root);
     const opened = await scrape(server.url);
-    assert.deepEqual(names.slice(0, 4).map((n) => opened.get(n)), [1, 1, 1, 0]);
+    assert.deepEqual(
+      names.slice(0, 4).map((n) => opened.get(n)),
+      [1, 1, 1, 0],
+    );
     const rose = await increases(names, async () => {
       socket.subscribe('a', 'SELECT * FROM m.t WHERE id > 5000');
       socket.subscribe('b', 'SELECT * FROM m.t WHERE id > 5000');
@@ -205,7 +236,10 @@ describe('metric values', { concurrency: false }, () => {
     await socket.close();
     await eventually(async () => {
       const closed = await scrape(server.url);
-      assert.deepEqual(names.slice(0, 4).map((n) => closed.get(n)), [0, 1, 0, 0]);
+      assert.deepEqual(
+        names.slice(0, 4).map((n) => closed.get(n)),
+        [0, 1, 0, 0],
+      );
     });
   });
 
@@ -217,7 +251,8 @@ describe('metric values', { concurrency: false }, () => {
     });
     const responded = await Promise.all(
       sockets.map(
-        (s) => new Promise<boolean>((done) => s.once('data', () => done(true)).once('close', () => done(false)))),
+        (s) => new Promise<boolean>((done) => s.once('data', () => done(true)).once('close', () => done(false))),
+      ),
     );
     sockets.forEach((s) => s.destroy());
     const accepted = responded.filter(Boolean).length;
@@ -256,8 +291,7 @@ describe('when the server is busy', () => {
 
   test('concurrent scrapes succeed or are rejected as overloaded', async () => {
     closeConnections();
-    await eventually(async () =>
-      assert.ok((await scrape(server.url)).get('connections{protocol="http"}') <= 10));
+    await eventually(async () => assert.ok((await scrape(server.url)).get('connections{protocol="http"}') <= 10));
     const replies = await Promise.all(Array.from({ length: 40 }, () => fetch(`${server.url}/metrics`)));
     for (const reply of replies) {
       const text = await reply.text();

@@ -23,8 +23,10 @@ before(async () => {
 const problems = () => root.objects('SELECT * FROM system.problems');
 const findProblem = async (problem: string): Promise<Row | undefined> =>
   (await problems()).find((row) => row.problem === problem);
-const metricValue = async (problem: string) => (await scrape(server.url)).families
-  .find(({ name }) => name === 'kalamdb_problems')!.samples.find(({ labels }) => labels.problem === problem)!.value;
+const metricValue = async (problem: string) =>
+  (await scrape(server.url)).families
+    .find(({ name }) => name === 'kalamdb_problems')!
+    .samples.find(({ labels }) => labels.problem === problem)!.value;
 
 test('a healthy server reports no problems', async () => {
   assert.deepEqual(await problems(), []);
@@ -55,17 +57,22 @@ test('an unreachable storage and the resulting job failure are reported', async 
   renameSync(attic, `${attic}-away`);
   writeFileSync(attic, 'no folder');
   await root.ok('STORAGE CHECK attic');
-  await eventually(async () => assert.match(String((await findProblem('storage_away'))?.message),
-    /attic cannot be reached/));
+  await eventually(async () =>
+    assert.match(String((await findProblem('storage_away'))?.message), /attic cannot be reached/),
+  );
   await root.all('INSERT INTO p.old VALUES (2); STORAGE FLUSH TABLE p.old');
-  const first = await eventually(async () =>
-    (await findProblem('job_failed')) ?? assert.fail('the flush has not failed'));
+  const first = await eventually(
+    async () => (await findProblem('job_failed')) ?? assert.fail('the flush has not failed'),
+  );
   assert.match(String(first.message), /^Job flush.* failed: ./);
   await root.ok('STORAGE FLUSH TABLE p.old');
   // The second failed job replaces the first in system.problems, but `since` stays the same.
   await eventually(async () => {
     const failures = (await problems()).filter(({ problem }) => problem === 'job_failed');
-    assert.deepEqual(failures.map(({ subject, since }) => [subject === first.subject, since]), [[false, first.since]]);
+    assert.deepEqual(
+      failures.map(({ subject, since }) => [subject === first.subject, since]),
+      [[false, first.since]],
+    );
   });
   rmSync(attic);
   renameSync(`${attic}-away`, attic);
@@ -82,8 +89,9 @@ test('a failed scheduled backup is reported with its cause', async () => {
   rmSync(shelf, { recursive: true });
   writeFileSync(shelf, 'no folder');
   await root.ok('ALTER BACKUP SCHEDULE nightly RUN');
-  await eventually(async () => assert.match(String((await findProblem('backup_failed'))?.message),
-    /nightly failed: ./));
+  await eventually(async () =>
+    assert.match(String((await findProblem('backup_failed'))?.message), /nightly failed: ./),
+  );
   await root.ok('DROP BACKUP SCHEDULE nightly');
   assert.equal(await findProblem('backup_failed'), undefined);
 });

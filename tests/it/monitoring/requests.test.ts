@@ -48,8 +48,11 @@ test('a failed statement is recorded with its error and without its values', asy
 
 test('a login with a wrong password is recorded with its user name', async () => {
   const login = { user: 'alice', password: 'SECRET' };
-  const reply = await fetch(`${server.url}/v1/api/auth/login`,
-    { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(login) });
+  const reply = await fetch(`${server.url}/v1/api/auth/login`, {
+    method: 'POST',
+    headers: { 'content-type': 'application/json' },
+    body: JSON.stringify(login),
+  });
   assert.equal(reply.status, 401);
   const [row] = await root.objects("SELECT * FROM system.requests WHERE path LIKE '%/login' LIMIT 1");
   assert.deepEqual([row!.user_id, row!.status, row!.sql], ['alice', 401, null]);
@@ -72,8 +75,10 @@ test('a consumer that disconnects while waiting for messages is not recorded as 
   const before = await clientErrors();
   const body = JSON.stringify({ topic_id: 'r.news', group_id: 'g', timeout_seconds: 20 });
   const socket = connect(server.port, '127.0.0.1');
-  socket.end(`POST /v1/api/topics/consume HTTP/1.1\r\nhost: localhost\r\nauthorization: Bearer ${root.token}\r\n` +
-    `content-type: application/json\r\ncontent-length: ${body.length}\r\n\r\n${body}`);
+  socket.end(
+    `POST /v1/api/topics/consume HTTP/1.1\r\nhost: localhost\r\nauthorization: Bearer ${root.token}\r\n` +
+      `content-type: application/json\r\ncontent-length: ${body.length}\r\n\r\n${body}`,
+  );
   let response = '';
   for await (const piece of socket) {
     response += String(piece);
@@ -99,10 +104,14 @@ test('fast successful requests do not evict failed ones', async () => {
 
 test('logging.requests writes one JSON line for each failed request', async () => {
   const id = (await alice.sql("SELECT wrong FROM r.t WHERE v = 'SECRET'")).headers.get('x-request-id');
-  const lines = readFileSync(server.logFile, 'utf8').split('\n').filter((line) => line.includes(id!));
+  const lines = readFileSync(server.logFile, 'utf8')
+    .split('\n')
+    .filter((line) => line.includes(id!));
   assert.equal(lines.length, 1);
   const line = JSON.parse(lines[0]!);
-  assert.deepEqual([line.target, line.user_id, line.status, line.sql],
-    ['request', 'alice', 400, 'SELECT wrong FROM r.t WHERE v = ?']);
+  assert.deepEqual(
+    [line.target, line.user_id, line.status, line.sql],
+    ['request', 'alice', 400, 'SELECT wrong FROM r.t WHERE v = ?'],
+  );
   assert.doesNotMatch(lines[0]!, /SECRET/);
 });

@@ -17,28 +17,38 @@ before(async () => {
   ann = await server.createUser('ann');
   await ann.ok("INSERT INTO z.notes SELECT i, 'note ' || i FROM generate_series(1, 1200) AS g(i)");
   await (await server.createUser('bob')).ok("INSERT INTO z.notes VALUES (1, 'one'), (2, 'two')");
-  await root.ok("INSERT INTO z.large SELECT i, md5(i::text) || repeat('x', (i % 50)::int) " +
-    'FROM generate_series(1, 120000) AS g(i)');
+  await root.ok(
+    "INSERT INTO z.large SELECT i, md5(i::text) || repeat('x', (i % 50)::int) " +
+      'FROM generate_series(1, 120000) AS g(i)',
+  );
 });
 after(async () => await server.stop());
 
-const tables = async () => new Map((await root.objects("SELECT * FROM system.table_stats WHERE namespace_id = 'z'"))
-  .map((row) => [row.table_name, row]));
+const tables = async () =>
+  new Map(
+    (await root.objects("SELECT * FROM system.table_stats WHERE namespace_id = 'z'")).map((row) => [
+      row.table_name,
+      row,
+    ]),
+  );
 const near = (value: unknown, wanted: number, by: number) =>
   assert.ok(Math.abs(Number(value) - wanted) <= wanted * by, `${value} is not about ${wanted}`);
 
 test('statistics of archived rows are exact, and users see only their own', async () => {
   await ann.ok('DELETE FROM z.notes WHERE id > 1000');
-  assert.deepEqual((await ann.rows('SELECT user_id, table_name, rows, cold_files FROM system.user_stats')),
-    [['ann', 'notes', '1000', '0']]);
+  assert.deepEqual(await ann.rows('SELECT user_id, table_name, rows, cold_files FROM system.user_stats'), [
+    ['ann', 'notes', '1000', '0'],
+  ]);
   await flush(root, 'z.notes');
   const [own] = await ann.objects('SELECT * FROM system.user_stats');
   assert.deepEqual([own.rows, own.hot_bytes, own.cold_files], ['1000', '0', '1']);
   const [notes, empty] = [(await tables()).get('notes')!, (await tables()).get('empty')!];
   assert.deepEqual([notes.partitions, notes.rows, notes.cold_files], ['2', '1002', '2']);
   assert.deepEqual([empty.partitions, empty.rows, empty.hot_bytes, empty.cold_bytes], ['0', '0', '0', '0']);
-  assert.deepEqual(await root.rows('SELECT user_id, rows FROM system.user_stats ORDER BY user_id'),
-    [['ann', '1000'], ['bob', '2']]);
+  assert.deepEqual(await root.rows('SELECT user_id, rows FROM system.user_stats ORDER BY user_id'), [
+    ['ann', '1000'],
+    ['bob', '2'],
+  ]);
   await ann.fail('SELECT * FROM system.table_stats', 'PERMISSION_DENIED');
 });
 

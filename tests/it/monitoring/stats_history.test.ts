@@ -16,11 +16,12 @@ interface Sample {
   commit_us_p99: number | null;
 }
 
-const samples = (n: number) => eventually(async () => {
-  const rows = await server.root().objects('SELECT * FROM system.stats_history');
-  assert.ok(rows.length >= n, `${rows.length} samples`);
-  return rows as unknown as Sample[];
-}, 20_000);
+const samples = (n: number) =>
+  eventually(async () => {
+    const rows = await server.root().objects('SELECT * FROM system.stats_history');
+    assert.ok(rows.length >= n, `${rows.length} samples`);
+    return rows as unknown as Sample[];
+  }, 20_000);
 
 test('each sample has the current counters and the latencies since the previous sample', async () => {
   const root = server.root();
@@ -43,8 +44,9 @@ test('recent log lines can be read without a log file', async () => {
   const root = server.root();
   await root.ok('SELECT count(*) AS counted FROM generate_series(1, 3000000) AS t(n) WHERE n % 7 = 3');
   const lines = await root.objects("SELECT level, message FROM system.server_logs WHERE target = 'slow'");
-  assert.ok(lines.some(({ level, message }) =>
-    level === 'WARN' && /AS counted FROM generate_series/.test(String(message))));
+  assert.ok(
+    lines.some(({ level, message }) => level === 'WARN' && /AS counted FROM generate_series/.test(String(message))),
+  );
 });
 
 test('ordinary users cannot read system.stats_history', async () => {

@@ -10,20 +10,31 @@ import { Server, underTsan } from '../lib/server.js';
 
 // Abbreviations of column types. In the lists below, ! marks NOT NULL and * marks a primary key column.
 const types: Record<string, string> = {
-  T: 'Text', I: 'Int', S: 'SmallInt', B: 'BigInt', TS: 'Timestamp', J: 'Json', Bo: 'Boolean', D: 'Double', F: 'Float',
+  T: 'Text',
+  I: 'Int',
+  S: 'SmallInt',
+  B: 'BigInt',
+  TS: 'Timestamp',
+  J: 'Json',
+  Bo: 'Boolean',
+  D: 'Double',
+  F: 'Float',
 };
 const expected: Record<string, string> = {
-  'system.users': 'user_id* T!, password_hash T!, role T!, email T, auth_type T!, auth_data J, storage_mode T!, ' +
+  'system.users':
+    'user_id* T!, password_hash T!, role T!, email T, auth_type T!, auth_data J, storage_mode T!, ' +
     'storage_id T, failed_login_attempts I!, locked_until TS, last_login_at TS, created_at TS!, ' +
     'updated_at TS!, last_seen TS, deleted_at TS, acts_for T, create_role Bo!, all_users T!',
   'system.namespaces': 'namespace_id* T!, name T!, created_at TS!, options J, table_count I!',
-  'system.schemas': 'table_id* T!, table_name T!, namespace_id T!, table_type T!, created_at TS!, schema_version I!, ' +
+  'system.schemas':
+    'table_id* T!, table_name T!, namespace_id T!, table_type T!, created_at TS!, schema_version I!, ' +
     'columns J!, table_comment T, updated_at TS!, options J, access_level T, is_latest Bo!, storage_id T, ' +
     'use_user_storage Bo',
   'system.storages':
     'storage_id* T!, storage_name T!, description T, storage_type T!, base_directory T!, credentials J, ' +
     'config_json J, shared_tables_template T!, user_tables_template T!, created_at TS!, updated_at TS!',
-  'system.jobs': 'job_id* T!, job_type T!, status T!, leader_status T, parameters J, message T, exception_trace T, ' +
+  'system.jobs':
+    'job_id* T!, job_type T!, status T!, leader_status T, parameters J, message T, exception_trace T, ' +
     'idempotency_key T, queue T, priority I, retry_count S!, max_retries S!, memory_used B, cpu_used B, ' +
     'created_at TS!, updated_at TS!, started_at TS, finished_at TS, node_id B!, leader_node_id B, ' +
     'progress S, next_try_at TS',
@@ -42,11 +53,12 @@ const expected: Record<string, string> = {
   'system.sequences': 'namespace_id* T!, sequence_name* T!, per_user Bo!, options T!, owner_table T, owner_column T',
   'system.topic_queries': 'topic T!, name T!, user_id T, query T!, namespace_id T!, state T!, created_at TS!, error T',
   'system.topic_offsets': 'topic_id* T!, group_id* T!, partition_id* I!, last_acked_offset B!, updated_at TS!',
-  'system.topic_groups': 'topic_id* T!, group_id* T!, partition_id* I!, lag B!, in_flight B!, consumers I!, ' +
+  'system.topic_groups':
+    'topic_id* T!, group_id* T!, partition_id* I!, lag B!, in_flight B!, consumers I!, ' +
     'oldest_unacknowledged_at TS, next_offset B!, updated_at TS!, ' +
     'oldest_unacknowledged_offset B, deliveries I, reason T',
-  'system.topic_partitions': 'topic_id* T!, partition_id* I!, first_offset B!, next_offset B!, messages B!, ' +
-    'bytes B!, last_at TS',
+  'system.topic_partitions':
+    'topic_id* T!, partition_id* I!, first_offset B!, next_offset B!, messages B!, ' + 'bytes B!, last_at TS',
   'system.live':
     'live_id* T!, connection_id T!, subscription_id T!, namespace_id T!, table_name T!, user_id T!, query T!, ' +
     'options J, status T!, created_at TS!, last_update TS!, changes B!, node_id B!, last_ping_at TS!, ' +
@@ -75,7 +87,8 @@ const expected: Record<string, string> = {
     'group_id B!, cluster_id T!, node_id B!, group_type T!, current_term B, vote J, last_log_index B, ' +
     'last_applied B, snapshot B, purged B, committed B, state T, current_leader B, millis_since_quorum_ack B',
   'system.datatypes': 'arrow_type T!, kalam_type T!, sql_name T!, description T!',
-  'system.tables': 'namespace_id T!, table_name T!, table_type T!, storage_id T, version B!, options T, comment T, ' +
+  'system.tables':
+    'namespace_id T!, table_name T!, table_type T!, storage_id T, version B!, options T, comment T, ' +
     'updated_at TS!, created_at TS!',
   'system.columns':
     'namespace_id T!, table_name T!, version B!, column_id B!, column_name T!, comment T, data_type T!, ' +
@@ -90,9 +103,10 @@ const expected: Record<string, string> = {
   'system.transactions':
     'transaction_id T!, owner_id T!, origin T!, state T!, age_ms B!, idle_ms B!, write_count B!, ' +
     'write_bytes B!, touched_tables_count B!, snapshot_commit_seq B!, node_id B!',
-  'system.queries': 'query_id T!, user_id T!, sql T!, started_at TS!, age_ms B!, state T!, rows B!, ' +
-    'progress S, node_id B!',
-  'system.requests': 'request_id T!, ended_at TS!, user_id T, path T!, sql T, status S!, duration_ms D!, ' +
+  'system.queries':
+    'query_id T!, user_id T!, sql T!, started_at TS!, age_ms B!, state T!, rows B!, ' + 'progress S, node_id B!',
+  'system.requests':
+    'request_id T!, ended_at TS!, user_id T, path T!, sql T, status S!, duration_ms D!, ' +
     'error_code T, error T, client_addr T',
   'system.problems': 'severity T!, problem T!, subject T, message T!, since TS, what_to_do T!, look_at T!, page T!',
   'system.digests': 'node_id* B!, log_index B, digest T, error T',
@@ -128,7 +142,7 @@ before(async () => {
       'logging.slow_statement_ms': 300,
       'logging.logs_path': 'logs',
       'logging.format': 'json',
-      'logging.level': 'info'
+      'logging.level': 'info',
     },
   });
   root = server.root();
@@ -137,7 +151,8 @@ before(async () => {
   await root.message("CREATE TABLE s.t (id BIGINT PRIMARY KEY, v TEXT) WITH (TYPE='USER')");
   await root.message("CREATE TABLE s.own (id BIGINT PRIMARY KEY) WITH (TYPE='USER')");
   await root.message(
-    `INSERT INTO s.t VALUES ${Array.from({ length: 3000 }, (_, i) => `(${i}, 'row ${i}')`).join(',')}`);
+    `INSERT INTO s.t VALUES ${Array.from({ length: 3000 }, (_, i) => `(${i}, 'row ${i}')`).join(',')}`,
+  );
 });
 after(async () => {
   await server.stop();
@@ -156,8 +171,10 @@ describe('columns', () => {
       const found = schema!.map((c) => {
         const flags = c.flags ?? [];
         const type = Object.entries(types).find(([, name]) => name === c.data_type);
-        return `${c.name}${flags.includes('pk') ? '*' : ''} ${type ? type[0] : JSON.stringify(c.data_type)}` +
-          `${flags.includes('nn') ? '!' : ''}`;
+        return (
+          `${c.name}${flags.includes('pk') ? '*' : ''} ${type ? type[0] : JSON.stringify(c.data_type)}` +
+          `${flags.includes('nn') ? '!' : ''}`
+        );
       });
       assert.deepEqual(found, columns.split(', '));
     });
@@ -165,13 +182,15 @@ describe('columns', () => {
 
   test('every listed relation can be read, and its NOT NULL columns contain no NULLs', async () => {
     const listed = await root.rows(
-      "SELECT table_schema, table_name FROM information_schema.tables WHERE table_type = 'SYSTEM VIEW'");
+      "SELECT table_schema, table_name FROM information_schema.tables WHERE table_type = 'SYSTEM VIEW'",
+    );
     assert.ok(listed.length >= 29);
     for (const [schema, name] of listed) {
       const { schema: columns, rows } = await root.ok(`SELECT * FROM ${schema}.${name}`);
       for (const row of rows!) {
-        columns!.forEach(
-          (c, i) => assert.ok(row[i] !== null || !c.flags?.includes('nn'), `${schema}.${name}.${c.name}`));
+        columns!.forEach((c, i) =>
+          assert.ok(row[i] !== null || !c.flags?.includes('nn'), `${schema}.${name}.${c.name}`),
+        );
       }
     }
   });
@@ -180,9 +199,13 @@ describe('columns', () => {
     for (let id = 0; id < 20; id++) {
       await root.rows(`SELECT v FROM s.t WHERE id = ${id}`); // repeated, because each event loop has its own plan cache
     }
-    const found =
-      new Map((await root.rows('SELECT metric_name, metric_value FROM system.stats')) as [string, string][]);
-    assert.deepEqual(stats.filter((name) => !found.get(name)), []);
+    const found = new Map(
+      (await root.rows('SELECT metric_name, metric_value FROM system.stats')) as [string, string][],
+    );
+    assert.deepEqual(
+      stats.filter((name) => !found.get(name)),
+      [],
+    );
     assert.equal(found.get('total_tables'), '4');
     assert.equal(found.get('total_users'), '2');
     assert.ok(Number(found.get('plan_cache_hits')) > 0);
@@ -203,7 +226,8 @@ describe('activity', { concurrency: false }, () => {
       assert.equal(job!.job_type, 'cleanup');
       assert.equal(JSON.parse(job!.parameters as string).table_id, 's.gone');
       assert.ok(
-        Number(job!.started_at) >= Number(job!.created_at) && Number(job!.finished_at) >= Number(job!.started_at));
+        Number(job!.started_at) >= Number(job!.created_at) && Number(job!.finished_at) >= Number(job!.started_at),
+      );
     });
     assert.equal(await root.value(`SELECT status FROM system.job_nodes WHERE job_id = '${id}'`), 'completed');
   });
@@ -241,19 +265,24 @@ describe('activity', { concurrency: false }, () => {
     const secret = 'Nobody-Reads-This-7';
     const reply = await root.sql(`${slow(secret, 150)} /* ${secret} */`);
     assert.equal(reply.status, 'success', reply.error?.message);
-    const lines = await root.objects("SELECT * FROM system.server_logs " +
-      "WHERE target = 'slow' AND message LIKE '%FROM s.t a, s.t b, s.t c WHERE a.id < ?%ok%' OR message LIKE " +
-      "'%a.v || b.v || c.v = ?%'");
+    const lines = await root.objects(
+      'SELECT * FROM system.server_logs ' +
+        "WHERE target = 'slow' AND message LIKE '%FROM s.t a, s.t b, s.t c WHERE a.id < ?%ok%' OR message LIKE " +
+        "'%a.v || b.v || c.v = ?%'",
+    );
     const line = lines.at(-1)!;
     assert.equal(line.level, 'WARN');
-    assert.match(line.message as string,
-      /^statement took \d+ ms: user root, rows 1, request \S+, ok: SELECT COUNT\(\*\) FROM s\.t a/);
+    assert.match(
+      line.message as string,
+      /^statement took \d+ ms: user root, rows 1, request \S+, ok: SELECT COUNT\(\*\) FROM s\.t a/,
+    );
     const file = readFileSync(join(server.dir, 'logs', 'server.log'), 'utf8');
     assert.ok(!file.includes(secret));
     const mine = /request (\S+), ok/.exec(line.message as string)![1];
     assert.equal(file.split('\n').filter((l) => l.includes(mine!)).length, 1);
-    assert.ok(Number(await root.value(
-      "SELECT metric_value FROM system.stats WHERE metric_name = 'slow_statements_total'")) > 0);
+    assert.ok(
+      Number(await root.value("SELECT metric_value FROM system.stats WHERE metric_name = 'slow_statements_total'")) > 0,
+    );
   });
 
   test('a slow statement that fails is logged, and fast statements are not', { timeout: 60_000 }, async () => {
@@ -261,11 +290,18 @@ describe('activity', { concurrency: false }, () => {
     await root.ok('SELECT 1 AS quick_statement');
     const wasQuick = performance.now() - begun < 300;
     await root.fail(`SET statement_timeout = 400; ${slow('y', 3000)}`);
-    const texts =
-      (await root.rows("SELECT message FROM system.server_logs WHERE target = 'slow'")).map(([m]) => m as string);
-    assert.ok(texts.some((m) => /rows 0, .*: SELECT COUNT/.test(m) && !/ ok: /.test(m)), texts.join('\n'));
+    const texts = (await root.rows("SELECT message FROM system.server_logs WHERE target = 'slow'")).map(
+      ([m]) => m as string,
+    );
+    assert.ok(
+      texts.some((m) => /rows 0, .*: SELECT COUNT/.test(m) && !/ ok: /.test(m)),
+      texts.join('\n'),
+    );
     // Any statement can be slow on a loaded machine, so its duration decides whether it belongs in the log.
-    assert.deepEqual(texts.filter((m) => Number(/^statement took (\d+) ms/.exec(m)?.[1]) < 300), []);
+    assert.deepEqual(
+      texts.filter((m) => Number(/^statement took (\d+) ms/.exec(m)?.[1]) < 300),
+      [],
+    );
     assert.ok(!wasQuick || !texts.some((m) => m.includes('quick_statement')), texts.join('\n'));
   });
 });
@@ -279,8 +315,14 @@ describe('visibility', () => {
     );
   });
   test('listings hide details that only administrators may see', async () => {
-    for (const sql of ['SHOW TABLES', 'SHOW TABLES IN s', 'SHOW STORAGES', 'SHOW INDEXES', 'SHOW NAMESPACES',
-      'SELECT * FROM information_schema.views']) {
+    for (const sql of [
+      'SHOW TABLES',
+      'SHOW TABLES IN s',
+      'SHOW STORAGES',
+      'SHOW INDEXES',
+      'SHOW NAMESPACES',
+      'SELECT * FROM information_schema.views',
+    ]) {
       const text = JSON.stringify((await ann.ok(sql)).rows);
       assert.ok(!/Only-For-Admins|Very-Secret-1|Config-2/.test(text), sql);
     }
@@ -290,8 +332,15 @@ describe('visibility', () => {
   });
   test('information_schema does not reveal other users', async () => {
     await server.createUser('zebulon', 'user');
-    for (const name of ['tables', 'columns', 'schemata', 'views', 'table_constraints', 'key_column_usage',
-      'check_constraints']) {
+    for (const name of [
+      'tables',
+      'columns',
+      'schemata',
+      'views',
+      'table_constraints',
+      'key_column_usage',
+      'check_constraints',
+    ]) {
       assert.ok(!JSON.stringify(await ann.rows(`SELECT * FROM information_schema.${name}`)).includes('zebulon'), name);
     }
   });
@@ -307,10 +356,18 @@ describe('visibility', () => {
     assert.deepEqual([(await of(ann, 's.st')).logical_rows, (await of(ann, 's.st')).memory_bytes], ['0', '0']);
   });
   test('ordinary users cannot read restricted system and dba relations, even in subqueries', async () => {
-    const open = ['system.namespaces', 'system.queries', 'system.requests', 'system.sessions', 'system.topic_queries',
-      'system.user_stats', 'system.quotas'];
+    const open = [
+      'system.namespaces',
+      'system.queries',
+      'system.requests',
+      'system.sessions',
+      'system.topic_queries',
+      'system.user_stats',
+      'system.quotas',
+    ];
     for (const relation of Object.keys(expected).filter(
-      (r) => !r.startsWith('information_schema') && !open.includes(r))) {
+      (r) => !r.startsWith('information_schema') && !open.includes(r),
+    )) {
       const error = await ann.fail(`SELECT * FROM ${relation}`, 'PERMISSION_DENIED');
       if (relation.startsWith('system.')) {
         assert.equal(
@@ -335,8 +392,9 @@ test("system.settings shows each setting's default and environment variable", as
 
 describe('samples of dba.stats', () => {
   test('are written when enabled, and old ones are deleted', { timeout: 60_000 }, async () => {
-    const sampling =
-      await Server.start({ config: { 'retention.enable_dba_stats': true, 'retention.dba_stats_retention_days': 1 } });
+    const sampling = await Server.start({
+      config: { 'retention.enable_dba_stats': true, 'retention.dba_stats_retention_days': 1 },
+    });
     try {
       const admin = sampling.root();
       const old = Date.now() - 3 * 86400_000;
@@ -347,19 +405,26 @@ describe('samples of dba.stats', () => {
       // restart, because the first dba.stats sample may have preceded the INSERT, and the next is 30 seconds later
       await sampling.restart();
       await eventually(async () => {
-        assert.ok(Number(await admin.value(
-          "SELECT count(*) FROM dba.stats WHERE metric_name = 'jobs_running' AND metric_value = 0")) >= 1);
+        assert.ok(
+          Number(
+            await admin.value("SELECT count(*) FROM dba.stats WHERE metric_name = 'jobs_running' AND metric_value = 0"),
+          ) >= 1,
+        );
         assert.equal(await admin.value("SELECT count(*) FROM dba.stats WHERE metric_name = 'x'"), '0');
       });
       assert.equal(
-        await admin.value("SELECT metric_unit FROM dba.stats WHERE metric_name = 'memory_rss_bytes' LIMIT 1"), 'bytes');
+        await admin.value("SELECT metric_unit FROM dba.stats WHERE metric_name = 'memory_rss_bytes' LIMIT 1"),
+        'bytes',
+      );
       await admin.message('DROP TABLE dba.stats');
       await sampling.restart();
       await sleep(1500); // the first sample is taken after one second
       assert.equal(
         await admin.value(
-          "SELECT count(*) FROM information_schema.tables WHERE table_schema = 'dba' AND table_name = 'stats'"),
-        '0');
+          "SELECT count(*) FROM information_schema.tables WHERE table_schema = 'dba' AND table_name = 'stats'",
+        ),
+        '0',
+      );
     } finally {
       await sampling.stop();
     }

@@ -21,17 +21,43 @@ after(async () => await server.stop());
 
 /** Runs a query with the column in place of `#`, and compares it with a form that no access path can use. */
 async function compare(client: Client, sql: string, column: string, params?: unknown[]): Promise<void> {
-  assert.deepEqual(await client.rows(sql.replaceAll('#', column), params),
-    await client.rows(sql.replaceAll('#', `(${column} || '')`), params), sql);
+  assert.deepEqual(
+    await client.rows(sql.replaceAll('#', column), params),
+    await client.rows(sql.replaceAll('#', `(${column} || '')`), params),
+    sql,
+  );
 }
 
 test('conditions on user_id', async () => {
-  const conditions = ["= 'ann'", "= ''", '= NULL', `= '${'a'.repeat(300)}'`, `> '${'a'.repeat(300)}'`, "> 'an'",
-    ">= 'ann'", "< 'anna'", "<= ''", "BETWEEN 'an' AND 'ann'", "IN ('zoë', 'an', NULL, 'none', 'an')", "LIKE 'an%'",
-    "LIKE 'a_n'", "LIKE 'a\\_%'", "LIKE '%n'", "ILIKE 'b%'", "NOT LIKE 'a%'", "LIKE 'an%' AND # > 'an'",
-    "= 'an' OR # > 'b'", "NOT IN ('ann')"];
-  for (const [client, table] of [[root, 'users'], [root, 'sessions'], [root, 'user_stats'], [ann, 'sessions'],
-    [ann, 'user_stats']] as const) {
+  const conditions = [
+    "= 'ann'",
+    "= ''",
+    '= NULL',
+    `= '${'a'.repeat(300)}'`,
+    `> '${'a'.repeat(300)}'`,
+    "> 'an'",
+    ">= 'ann'",
+    "< 'anna'",
+    "<= ''",
+    "BETWEEN 'an' AND 'ann'",
+    "IN ('zoë', 'an', NULL, 'none', 'an')",
+    "LIKE 'an%'",
+    "LIKE 'a_n'",
+    "LIKE 'a\\_%'",
+    "LIKE '%n'",
+    "ILIKE 'b%'",
+    "NOT LIKE 'a%'",
+    "LIKE 'an%' AND # > 'an'",
+    "= 'an' OR # > 'b'",
+    "NOT IN ('ann')",
+  ];
+  for (const [client, table] of [
+    [root, 'users'],
+    [root, 'sessions'],
+    [root, 'user_stats'],
+    [ann, 'sessions'],
+    [ann, 'user_stats'],
+  ] as const) {
     const select = `SELECT user_id FROM system.${table} WHERE #`;
     for (const condition of conditions) {
       await compare(client, `${select} ${condition} ORDER BY # LIMIT 5`, 'user_id');
@@ -54,16 +80,32 @@ test('joins, subqueries and aggregates', async () => {
 });
 
 test('the number of users and conditions on email follow changes', async () => {
-  for (const change of ['SELECT 1', "ALTER USER 'an' SET EMAIL 'new@x.org'", "DROP USER 'anna'",
-    "ALTER USER 'Bob' SET EMAIL 'kim7@x.org'", "DROP USER 'zoë' IMMEDIATELY"]) {
+  for (const change of [
+    'SELECT 1',
+    "ALTER USER 'an' SET EMAIL 'new@x.org'",
+    "DROP USER 'anna'",
+    "ALTER USER 'Bob' SET EMAIL 'kim7@x.org'",
+    "DROP USER 'zoë' IMMEDIATELY",
+  ]) {
     await root.ok(change);
-    await eventually(async () => assert.deepEqual(
-      await root.rows('SELECT 1 FROM system.erasures WHERE done_at IS NULL'), []));
-    for (const condition of ["= 'Kim7@x.org'", "IN ('kim7@x.org', 'Kim7@x.org')", "LIKE 'Kim%'", "ILIKE 'kIM7%'",
-      "ILIKE '\u212aim%'", "LIKE '%'", "> 'L'", 'IS NULL']) {
+    await eventually(async () =>
+      assert.deepEqual(await root.rows('SELECT 1 FROM system.erasures WHERE done_at IS NULL'), []),
+    );
+    for (const condition of [
+      "= 'Kim7@x.org'",
+      "IN ('kim7@x.org', 'Kim7@x.org')",
+      "LIKE 'Kim%'",
+      "ILIKE 'kIM7%'",
+      "ILIKE '\u212aim%'",
+      "LIKE '%'",
+      "> 'L'",
+      'IS NULL',
+    ]) {
       await compare(root, `SELECT user_id FROM system.users WHERE # ${condition} ORDER BY user_id`, 'email');
     }
-    assert.equal(await root.value("SELECT metric_value FROM system.stats WHERE metric_name = 'total_users'"),
-      await root.value('SELECT count(*) FROM system.users WHERE deleted_at IS NULL'));
+    assert.equal(
+      await root.value("SELECT metric_value FROM system.stats WHERE metric_name = 'total_users'"),
+      await root.value('SELECT count(*) FROM system.users WHERE deleted_at IS NULL'),
+    );
   }
 });

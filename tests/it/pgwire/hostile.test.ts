@@ -7,8 +7,21 @@ import { scrape } from '../lib/metrics.js';
 import { eventually, seeded } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import {
-  Wire, bind, brief, cancelRequest, describe, execute, int32, message, parse, query, remoteAddress, run, sslRequest,
-  startup, sync,
+  Wire,
+  bind,
+  brief,
+  cancelRequest,
+  describe,
+  execute,
+  int32,
+  message,
+  parse,
+  query,
+  remoteAddress,
+  run,
+  sslRequest,
+  startup,
+  sync,
 } from '../lib/wire.js';
 
 const MIB = 1 << 20;
@@ -19,9 +32,15 @@ const ending = async (wire: Wire) => (await wire.until('none')).map(brief);
 const connections = async () => (await scrape(server.url)).get('connections{protocol="postgres"}');
 
 before(async () => {
-  server = await Server.start({ config: { 'limits.max_result_bytes': 4 * MIB, 'limits.user_memory_bytes': 32 * MIB,
-    'rate_limit.max_auth_requests_per_ip_per_sec': 20, 'performance.write_timeout': 1,
-      'postgres.auth_timeout_secs': 3 } });
+  server = await Server.start({
+    config: {
+      'limits.max_result_bytes': 4 * MIB,
+      'limits.user_memory_bytes': 32 * MIB,
+      'rate_limit.max_auth_requests_per_ip_per_sec': 20,
+      'performance.write_timeout': 1,
+      'postgres.auth_timeout_secs': 3,
+    },
+  });
   await Promise.all([server.createUser('mallory'), server.createUser('alice')]);
   neighbor = await Wire.connect(server, { user: 'alice' });
 });
@@ -37,7 +56,13 @@ test('an invalid message length or type closes the connection before the body is
   const early = await Wire.open(server);
   early.send(startup({ user: 'alice' }), query('SELECT 1'));
   assert.deepEqual(await ending(early), ['R 10', 'E 08P01']);
-  for (const [letter, length] of [['Q', 3], ['Q', -1], ['B', 11 * MIB], ['p', 4], ['\0', 4]] as const) {
+  for (const [letter, length] of [
+    ['Q', 3],
+    ['Q', -1],
+    ['B', 11 * MIB],
+    ['p', 4],
+    ['\0', 4],
+  ] as const) {
     const wire = await mallory();
     wire.send(Buffer.from(letter), int32(length));
     assert.deepEqual(await ending(wire), ['E 08P01']);
@@ -46,9 +71,15 @@ test('an invalid message length or type closes the connection before the body is
 
 test('a session survives randomly corrupted messages', async () => {
   const random = seeded('pgwire messages');
-  const good = [query("BEGIN; SET a.b = 'c'; SAVEPOINT s; SELECT 1"), parse('SELECT $1::int + 1, $2::text', 's', [23]),
-    bind([int32(1), 'two'], 's', 'p', [1]), describe('P', 'p'), execute('p', 1), query('PREPARE q (int) AS SELECT $1'),
-    query('EXECUTE q (1); COMMIT; DEALLOCATE ALL')];
+  const good = [
+    query("BEGIN; SET a.b = 'c'; SAVEPOINT s; SELECT 1"),
+    parse('SELECT $1::int + 1, $2::text', 's', [23]),
+    bind([int32(1), 'two'], 's', 'p', [1]),
+    describe('P', 'p'),
+    execute('p', 1),
+    query('PREPARE q (int) AS SELECT $1'),
+    query('EXECUTE q (1); COMMIT; DEALLOCATE ALL'),
+  ];
   const wire = await mallory();
   for (let i = 0; i < 300; i++) {
     const all = good.map((m) => Buffer.from(m));
@@ -67,15 +98,21 @@ test('results, portals, prepared statements and settings are limited, with a spe
   await assert.rejects(wire.rows(rows(50)), /54000 .*limits.max_result_bytes/);
   await wire.exec(parse(rows(20), 's'), sync);
   await wire.rows('BEGIN');
-  const replies = await wire.exec(...Array.from({ length: 40 },
-    (_, i) => [bind([], 's', `p${i}`), execute(`p${i}`, 1)]).flat(), sync);
+  const replies = await wire.exec(
+    ...Array.from({ length: 40 }, (_, i) => [bind([], 's', `p${i}`), execute(`p${i}`, 1)]).flat(),
+    sync,
+  );
   assert.match(replies.at(-2)!, /^E 5/);
   assert.equal((await neighbor.rows(rows(20))).length, 20);
   assert.equal((await wire.rows(`ROLLBACK; ${rows(20)}`)).length, 20);
-  assert.match((await wire.exec(...Array.from({ length: 10_001 }, (_, i) => parse('BEGIN', `s${i}`)), sync)).at(-2)!,
-    /^E 54000/);
-  await assert.rejects(wire.rows(Array.from({ length: 1001 }, (_, i) => `SET a.b${i} = 1`).join(';')),
-    /54000 too many settings/);
+  assert.match(
+    (await wire.exec(...Array.from({ length: 10_001 }, (_, i) => parse('BEGIN', `s${i}`)), sync)).at(-2)!,
+    /^E 54000/,
+  );
+  await assert.rejects(
+    wire.rows(Array.from({ length: 1001 }, (_, i) => `SET a.b${i} = 1`).join(';')),
+    /54000 too many settings/,
+  );
   wire.close();
 });
 
@@ -83,13 +120,16 @@ test('a long batch of session commands does not block the event loop', async () 
   const others = await Promise.all(Array.from({ length: 8 }, () => Wire.connect(server, { user: 'alice' })));
   const wire = await mallory();
   const watcher = await mallory();
-  await assert.rejects(wire.rows(`COPY (SELECT 1 a) TO STDOUT (FORMAT csv, FORCE_QUOTE (${'a,'.repeat(2000)}a))`),
-    /54011/);
+  await assert.rejects(
+    wire.rows(`COPY (SELECT 1 a) TO STDOUT (FORMAT csv, FORCE_QUOTE (${'a,'.repeat(2000)}a))`),
+    /54011/,
+  );
   await wire.rows(Array.from({ length: 480 }, (_, i) => `SET a.b${i} = 1`).join(';'));
   let hasEnded = false;
   void wire.exec('RESET ALL; ROLLBACK;'.repeat(2000)).then(() => (hasEnded = true));
   await eventually(async () =>
-    assert.equal(await watcher.value("SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'RESET%'"), '1'));
+    assert.equal(await watcher.value("SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'RESET%'"), '1'),
+  );
   await Promise.all(others.map((other) => other.rows('SELECT 1')));
   assert.equal(hasEnded, false);
   [wire, watcher, ...others].forEach((one) => one.close());
@@ -107,8 +147,9 @@ test('a client that sends without reading is throttled and then disconnected', a
   await eventually(async () => assert.equal(await connections(), 1));
 });
 
-test('wrong cancel keys are rate-limited like logins', { skip: !remoteAddress && 'no address but loopback' },
-  async () => {
+test('wrong cancel keys are rate-limited like logins', {
+  skip: !remoteAddress && 'no address but loopback',
+}, async () => {
   const wire = await mallory();
   const guess = async (key: number) => {
     const other = await Wire.open(server, remoteAddress);
@@ -124,16 +165,25 @@ test('wrong cancel keys are rate-limited like logins', { skip: !remoteAddress &&
 longTest('10,000 incomplete startups use little memory and time out', async () => {
   const maxFiles = Number(/^Max open files\s+(\d+)/m.exec(readFileSync('/proc/self/limits', 'utf8'))?.[1] ?? Infinity);
   const resident = () => Number(/^VmRSS:\s+(\d+)/m.exec(readFileSync(`/proc/${server.pid}/status`, 'utf8'))![1]) * 1024;
-  const beginnings = [Buffer.from([0]), int32(9000), sslRequest, startup({ user: 'alice' }),
-    message('', int32(80877104))];
+  const beginnings = [
+    Buffer.from([0]),
+    int32(9000),
+    sslRequest,
+    startup({ user: 'alice' }),
+    message('', int32(80877104)),
+  ];
   const before = resident();
   const all: Wire[] = [];
   while (all.length < Math.min(10_000, maxFiles / 2)) {
-    all.push(...await Promise.all(Array.from({ length: 250 }, async (_, i) => {
-      const wire = await Wire.open(server);
-      wire.send(beginnings[i % beginnings.length]);
-      return wire;
-    })));
+    all.push(
+      ...(await Promise.all(
+        Array.from({ length: 250 }, async (_, i) => {
+          const wire = await Wire.open(server);
+          wire.send(beginnings[i % beginnings.length]);
+          return wire;
+        }),
+      )),
+    );
   }
   (await mallory()).close();
   assert.ok(resident() - before < all.length * 32_000 || /san/.test(server.binary), `${resident() - before} bytes`);

@@ -6,7 +6,19 @@ import { Postgres } from '../lib/pg.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import {
-  Wire, bind, brief, close, describe, execute, fieldsOf, flush, parse, query, rowOf, run, sync,
+  Wire,
+  bind,
+  brief,
+  close,
+  describe,
+  execute,
+  fieldsOf,
+  flush,
+  parse,
+  query,
+  rowOf,
+  run,
+  sync,
 } from '../lib/wire.js';
 
 let server: Server, admin: Wire, alice: Wire, bob: Wire;
@@ -62,7 +74,13 @@ test("SUBSCRIBE returns the user's rows and then their changes, and can resume",
   wire.send(query(`${sql} OPTIONS (from = '${update.seq}')`));
   assert.deepEqual((await events(wire, 3)).sort(), ['delete 1', 'ready', 'snapshot 3']);
   await admin.rows('DROP TABLE app.todos');
-  assert.deepEqual((await wire.until()).map(brief).slice(-2).map((m) => m[0]), ['E', 'Z']);
+  assert.deepEqual(
+    (await wire.until())
+      .map(brief)
+      .slice(-2)
+      .map((m) => m[0]),
+    ['E', 'Z'],
+  );
   assert.deepEqual(await wire.exec(sql), ['E 42P01', 'Z I']);
 });
 
@@ -71,8 +89,13 @@ test('SUBSCRIBE respects parameters, the row limit of Execute, the search path a
   await alice.rows("INSERT INTO app.marks VALUES (1, 'a'), (2, 'b')");
   const wire = await connect('admin');
   await wire.rows('SET search_path = app; SET ROLE alice; BEGIN');
-  wire.send(parse('SUBSCRIBE TO SELECT * FROM marks WHERE id > $1'), describe('S'), bind(['1'], '', 'p'),
-    execute('p', 2), flush);
+  wire.send(
+    parse('SUBSCRIBE TO SELECT * FROM marks WHERE id > $1'),
+    describe('S'),
+    bind(['1'], '', 'p'),
+    execute('p', 2),
+    flush,
+  );
   assert.deepEqual(await events(wire, 2), ['snapshot 2', 'ready']);
   assert.deepEqual(await wire.exec(sync), ['s', 'Z T']);
   await admin.rows('ALTER TABLE app.marks ADD COLUMN n INT');
@@ -141,10 +164,16 @@ test('NOTIFY publishes to a topic when its transaction commits, and requires acc
   await admin.rows("BEGIN; NOTIFY app.events, 'never'; ROLLBACK");
   assert.deepEqual(await admin.exec(`NOTIFY "app.events", 'it''s "é"'`), ['C NOTIFY', 'Z I']);
   assert.deepEqual(await notification(wire), ['app.events', 'it\'s "é"']);
-  assert.deepEqual(await admin.exec(run('select pg_notify($1, $2)', 'app.events', ''), sync),
-    ['1', '2', 'D ', 'C SELECT 1', 'Z I']);
+  assert.deepEqual(await admin.exec(run('select pg_notify($1, $2)', 'app.events', ''), sync), [
+    '1',
+    '2',
+    'D ',
+    'C SELECT 1',
+    'Z I',
+  ]);
   assert.deepEqual(await notification(wire), ['app.events', '']);
-  const sent = Array.from({ length: 30 }, (_, i) => `m${i}`), got = [];
+  const sent = Array.from({ length: 30 }, (_, i) => `m${i}`),
+    got = [];
   await admin.rows(sent.map((m) => `NOTIFY app.events, '${m}';`).join(''));
   while (got.length < sent.length) got.push((await notification(wire))[1]);
   assert.deepEqual(got.sort(), sent.sort());
@@ -160,14 +189,23 @@ test('channels with arbitrary names behave as in PostgreSQL', { skip: Postgres.m
   const transcript = async (open: () => Promise<Wire>) => {
     const [listener, sender] = [await open(), await open()];
     const lines = await listener.exec('LISTEN "jobs:insert"; LISTEN c; LISTEN "a b"; LISTEN "x.y.z"; LISTEN "end"');
-    for (const sql of ['CREATE TABLE sent (id INT PRIMARY KEY)', `NOTIFY "jobs:insert", 'é"'`, 'NOTIFY other',
-      'NOTIFY "a b"; NOTIFY "x.y.z"; NOTIFY "a b"', "BEGIN; NOTIFY c, 'lost'; ROLLBACK", "NOTIFY c, 'x'; SELECT 1 / 0",
+    for (const sql of [
+      'CREATE TABLE sent (id INT PRIMARY KEY)',
+      `NOTIFY "jobs:insert", 'é"'`,
+      'NOTIFY other',
+      'NOTIFY "a b"; NOTIFY "x.y.z"; NOTIFY "a b"',
+      "BEGIN; NOTIFY c, 'lost'; ROLLBACK",
+      "NOTIFY c, 'x'; SELECT 1 / 0",
       "BEGIN; NOTIFY c, '1'; SAVEPOINT s; NOTIFY c, '2'; NOTIFY c, '3'; ROLLBACK TO s; NOTIFY c, '3'; COMMIT",
       "INSERT INTO sent VALUES (1), (2) RETURNING pg_notify('c', 'row ' || id)",
-      "SELECT pg_notify('c', id::text) FROM sent WHERE id > 1", "SELECT pg_notify('c', NULL)::text AS a",
+      "SELECT pg_notify('c', id::text) FROM sent WHERE id > 1",
+      "SELECT pg_notify('c', NULL)::text AS a",
       "SELECT pg_notify('c', (SELECT count(*) FROM sent)::text)::text AS a",
       "WITH d AS (DELETE FROM sent WHERE id = 1 RETURNING id) SELECT pg_notify('c', 'gone ' || id) FROM d",
-      "SELECT pg_notify('', 'x')", "SELECT pg_notify('c', repeat('x', 8000))", 'NOTIFY "end"']) {
+      "SELECT pg_notify('', 'x')",
+      "SELECT pg_notify('c', repeat('x', 8000))",
+      'NOTIFY "end"',
+    ]) {
       const replies = await sender.exec(sql);
       lines.push(sql, replies.find((reply) => reply.startsWith('E')) ?? replies.join());
     }
@@ -175,8 +213,10 @@ test('channels with arbitrary names behave as in PostgreSQL', { skip: Postgres.m
     [listener, sender].forEach((wire) => wire.close());
     return lines;
   };
-  assert.deepEqual(await transcript(() => connect('admin')),
-    await transcript(() => Wire.connect(postgres.socket, { user: 'postgres', parameters: { database: 'postgres' } })));
+  assert.deepEqual(
+    await transcript(() => connect('admin')),
+    await transcript(() => Wire.connect(postgres.socket, { user: 'postgres', parameters: { database: 'postgres' } })),
+  );
 });
 
 test('a channel belongs to the account that logged in, also over HTTP', async () => {
@@ -186,7 +226,13 @@ test('a channel belongs to the account that logged in, also over HTTP', async ()
   await server.root().fail("BEGIN; SELECT pg_notify('own', 'failed'); SELECT 1 / (random() * 0)::int; COMMIT");
   await server.root().value("EXECUTE AS USER 'alice' (SELECT pg_notify('own', 'root'))");
   await alice.rows("NOTIFY own, 'alice'");
-  assert.deepEqual([await notification(ofAlice), await notification(ofAdmin)], [['own', 'alice'], ['own', 'root']]);
+  assert.deepEqual(
+    [await notification(ofAlice), await notification(ofAdmin)],
+    [
+      ['own', 'alice'],
+      ['own', 'root'],
+    ],
+  );
 });
 
 test('notifications are limited for each transaction and each listener', async () => {

@@ -13,7 +13,16 @@ import { pgBin } from '../lib/pg.js';
 import { eventually } from '../lib/random.js';
 import { Server, makeTempDir } from '../lib/server.js';
 import {
-  PASSWORD, Wire, brief, int32, message, remoteAddress, sslRequest, startup, text, type Login,
+  PASSWORD,
+  Wire,
+  brief,
+  int32,
+  message,
+  remoteAddress,
+  sslRequest,
+  startup,
+  text,
+  type Login,
 } from '../lib/wire.js';
 
 const dir = makeTempDir();
@@ -26,8 +35,15 @@ const clock = adjustableClock();
 let server: Server;
 before(async () => {
   certify('first');
-  server = await Server.start({ config: { 'postgres.tls_cert': cert, 'postgres.tls_key': key, 'auth.jwt_secret': SECRET,
-    'postgres.max_connections_per_user': 8 }, env: clock.env });
+  server = await Server.start({
+    config: {
+      'postgres.tls_cert': cert,
+      'postgres.tls_key': key,
+      'auth.jwt_secret': SECRET,
+      'postgres.max_connections_per_user': 8,
+    },
+    env: clock.env,
+  });
   await server.createUser('alice');
 });
 after(() => server.stop());
@@ -42,16 +58,36 @@ async function visit(login: Login, to = server): Promise<string> {
 const ending = async (wire: Wire) => (await wire.until('none')).map(brief);
 
 test('the server reports 13 parameters at startup, and applies those that the client sent', async () => {
-  const wire = await Wire.connect(server,
-    { user: 'alice', parameters: { application_name: 'app', client_encoding: "'utf-8'",
-    TimeZone: 'Asia/Tokyo', options: '-c app.tenant=a\\ b --lock-timeout=2000', nonsense: '1' } });
-  assert.deepEqual(wire.parameters, { application_name: 'app', client_encoding: 'UTF8', DateStyle: 'ISO, MDY',
-    default_transaction_read_only: 'off', in_hot_standby: 'off', integer_datetimes: 'on', IntervalStyle: 'postgres',
-    is_superuser: 'off', server_encoding: 'UTF8', server_version: '15.0', session_authorization: 'alice',
-    standard_conforming_strings: 'on', TimeZone: 'UTC' });
+  const wire = await Wire.connect(server, {
+    user: 'alice',
+    parameters: {
+      application_name: 'app',
+      client_encoding: "'utf-8'",
+      TimeZone: 'Asia/Tokyo',
+      options: '-c app.tenant=a\\ b --lock-timeout=2000',
+      nonsense: '1',
+    },
+  });
+  assert.deepEqual(wire.parameters, {
+    application_name: 'app',
+    client_encoding: 'UTF8',
+    DateStyle: 'ISO, MDY',
+    default_transaction_read_only: 'off',
+    in_hot_standby: 'off',
+    integer_datetimes: 'on',
+    IntervalStyle: 'postgres',
+    is_superuser: 'off',
+    server_encoding: 'UTF8',
+    server_version: '15.0',
+    session_authorization: 'alice',
+    standard_conforming_strings: 'on',
+    TimeZone: 'UTC',
+  });
   assert.equal(wire.greeting.filter((m) => m.letter === 'N').length, 2);
-  assert.deepEqual(await wire.rows("SET lock_timeout = 1; RESET ALL; SHOW lock_timeout; SHOW app.tenant"),
-    [['2s'], ['a b']]);
+  assert.deepEqual(await wire.rows('SET lock_timeout = 1; RESET ALL; SHOW lock_timeout; SHOW app.tenant'), [
+    ['2s'],
+    ['a b'],
+  ]);
   await assert.rejects(wire.rows("SET TIME ZONE 'Asia/Tokyo'"), (e: any) => /AT TIME ZONE/.test(e.fields.H));
   wire.close();
 });
@@ -62,8 +98,10 @@ test('a newer protocol version is negotiated down; an older one and replication 
   assert.equal(String(await wire.bytes(1)), 'N');
   wire.send(startup({ user: 'alice', '_pq_.more': '1' }, (3 << 16) + 2));
   await wire.authenticate({ user: 'alice' });
-  assert.deepEqual(wire.greeting[0],
-    { letter: 'v', body: Buffer.concat([int32(3 << 16), int32(1), text('_pq_.more')]) });
+  assert.deepEqual(wire.greeting[0], {
+    letter: 'v',
+    body: Buffer.concat([int32(3 << 16), int32(1), text('_pq_.more')]),
+  });
   wire.close();
   for (const first of [startup({ user: 'alice' }, 2 << 16), startup({ user: 'alice', replication: 'database' })]) {
     const rejected = await Wire.open(server);
@@ -78,8 +116,10 @@ test('an unknown user is indistinguishable from a wrong password', async () => {
   for (const user of ['nobody', 'nobody', 'passwordless', 'alice']) {
     const wire = await Wire.open(server);
     wire.send(startup({ user }));
-    await assert.rejects(wire.authenticate({ user, password: 'wrong' }),
-      /28P01 password authentication failed for user/);
+    await assert.rejects(
+      wire.authenticate({ user, password: 'wrong' }),
+      /28P01 password authentication failed for user/,
+    );
     assert.deepEqual(wire.greeting.map(brief), ['R 10', 'R 11']);
     salts.push(/,s=(.{24}),i=4096$/.exec(wire.greeting[1].body.toString())![1]);
   }
@@ -107,8 +147,10 @@ test('a remote client needs TLS to send a token, and can never use the root toke
   const { token } = await server.login('alice');
   const from = remoteAddress;
   assert.equal(await visit({ user: 'alice', from }), 'alice by SCRAM');
-  await assert.rejects(visit({ user: 'token', password: token, from }),
-    /28000 token authentication over a network requires TLS/);
+  await assert.rejects(
+    visit({ user: 'token', password: token, from }),
+    /28000 token authentication over a network requires TLS/,
+  );
   assert.equal(await visit({ user: 'token', password: token, from, tls: true }), 'alice by password');
   await assert.rejects(visit({ user: 'token', password: server.rootToken(), from, tls: true }), /28P01/);
 });
@@ -154,13 +196,22 @@ test('a new certificate is loaded without a restart, and an invalid one is ignor
 test('a session ends on DROP USER, a password change, logout or token expiry', async () => {
   const [, , leaving] = await Promise.all(['dropped', 'changed', 'leaving'].map((id) => server.createUser(id)));
   const now = Math.floor(Date.now() / 1000);
-  const signed = [{ alg: 'HS256', typ: 'JWT' },
-    { sub: 'alice', iss: 'kalamdb', exp: now + 60, iat: now, role: 'user', token_type: 'access' }]
-    .map((part) => Buffer.from(JSON.stringify(part)).toString('base64url')).join('.');
+  const signed = [
+    { alg: 'HS256', typ: 'JWT' },
+    { sub: 'alice', iss: 'kalamdb', exp: now + 60, iat: now, role: 'user', token_type: 'access' },
+  ]
+    .map((part) => Buffer.from(JSON.stringify(part)).toString('base64url'))
+    .join('.');
   const short = `${signed}.${createHmac('sha256', SECRET).update(signed).digest('base64url')}`;
-  const [stays, ...doomed] = await Promise.all([{ user: 'leaving' }, { user: 'dropped' }, { user: 'changed' },
-    { user: 'token', password: leaving.token },
-      { user: 'token', password: short }].map((l) => Wire.connect(server, l)));
+  const [stays, ...doomed] = await Promise.all(
+    [
+      { user: 'leaving' },
+      { user: 'dropped' },
+      { user: 'changed' },
+      { user: 'token', password: leaving.token },
+      { user: 'token', password: short },
+    ].map((l) => Wire.connect(server, l)),
+  );
   await server.root().all("DROP USER 'dropped'; ALTER USER 'changed' SET PASSWORD 'Another-One-8!'");
   assert.deepEqual(await doomed[1].exec('SELECT 1'), ['E 28000']);
   await leaving.post('/v1/api/auth/logout', {});

@@ -35,12 +35,15 @@ const ours = "IN ('public', 'side')";
 const statements = [
   `SELECT 'parts'::regclass, 'side."Uses"'::regclass::text, 1259::regclass, 0::regclass, 'a' || 'parts'::regclass,
     format('%s', 'parts'::regclass), 'pg_class'::regclass::oid, to_json('parts'::regclass)::text`,
-  "SELECT 'nope'::regclass", "SELECT 'nope'::regtype", "SELECT 'nope'::regnamespace",
+  "SELECT 'nope'::regclass",
+  "SELECT 'nope'::regtype",
+  "SELECT 'nope'::regnamespace",
   `SELECT to_regclass('nope'), to_regclass('postgres.public.parts'), to_regtype('int'), to_regtype('varchar(3)[]'),
     '_int4'::regtype, 'char'::regtype, '"char"'::regtype, 'side.size[]'::regtype, to_regnamespace('side')`,
   "SELECT '{int,text}'::regtype[], '{int,text}'::regtype[]::text, 23 = ANY('{int,text}'::regtype[])",
   "SELECT coalesce('parts'::regclass, 0::regclass), (SELECT 'parts'::regclass), x FROM (SELECT 'codes'::regclass x) q",
-  "SELECT conname FROM pg_constraint WHERE conrelid::regclass IN ('parts', 'codes') ORDER BY 1", 'SELECT * FROM named',
+  "SELECT conname FROM pg_constraint WHERE conrelid::regclass IN ('parts', 'codes') ORDER BY 1",
+  'SELECT * FROM named',
   "SELECT typinput, typinput = 'pg_catalog.array_in'::regproc, typinput::text FROM pg_type WHERE oid = 1007",
   `SELECT indkey, indkey::text, indkey[0], (indkey::int2[])[1], array_lower(indkey, 1), array_upper(indkey, 1),
     array_position(indkey, 7::int2), indkey = '3 7'::int2vector, 3 = ANY(indkey) ${index}`,
@@ -52,9 +55,11 @@ const statements = [
     FROM pg_constraint WHERE conname = 'once'`,
   `SELECT ARRAY['a b', '', NULL, 'x"\\y']::text[]::text, '{}'::int[]::text, array_to_string('{}'::text[], ','),
     array_to_string(NULL::text[], ','), array_to_string(ARRAY['a', NULL], ',', '-')`,
-  'SELECT * FROM current_schema(), current_database()', 'SELECT * FROM current_catalog',
+  'SELECT * FROM current_schema(), current_database()',
+  'SELECT * FROM current_catalog',
   'SELECT current_schemas(true)',
-  'SELECT FROM pg_am WHERE oid = 403', 'SELECT count(*) FROM (SELECT FROM postgres.pg_catalog.pg_am WHERE oid = 403) q',
+  'SELECT FROM pg_am WHERE oid = 403',
+  'SELECT count(*) FROM (SELECT FROM postgres.pg_catalog.pg_am WHERE oid = 403) q',
   `SELECT relname FROM pg_class WHERE relname OPERATOR(pg_catalog.~) '^parts' COLLATE pg_catalog.default
     AND relname OPERATOR(pg_catalog.!~~) '%key' ORDER BY 1`,
   `SELECT parse_ident('a."B c".D'), pg_size_pretty(10239::int8), pg_size_pretty(10240::int8),
@@ -77,17 +82,22 @@ const statements = [
   `SELECT * FROM information_schema.table_constraints WHERE table_schema ${ours}
     AND constraint_type <> 'CHECK' ORDER BY 3`,
   ...['key_column_usage', 'constraint_column_usage', 'constraint_table_usage', 'referential_constraints'].map(
-    (view) => `SELECT * FROM information_schema.${view} WHERE constraint_schema ${ours} ORDER BY 1, 2, 3, 4, 5, 6` +
-      (view === 'constraint_table_usage' ? '' : ', 7')),
+    (view) =>
+      `SELECT * FROM information_schema.${view} WHERE constraint_schema ${ours} ORDER BY 1, 2, 3, 4, 5, 6` +
+      (view === 'constraint_table_usage' ? '' : ', 7'),
+  ),
   `CREATE TEMPORARY TABLE scratch (id int PRIMARY KEY); SELECT relpersistence, pg_table_is_visible(oid),
     relnamespace = pg_my_temp_schema(), oid::regclass FROM pg_class WHERE oid = 'pg_temp.scratch'::regclass;
     DROP TABLE scratch`,
   `SET search_path = side; SELECT 'public.parts'::regclass, '"Uses"'::regclass, current_schemas(false);
     RESET search_path`,
 ];
-if (pgVersion === 15) { // later versions have another SQLSTATE and more keywords
-  statements.push("SELECT 'nope.x'::regclass",
-    "SELECT word, catcode FROM pg_get_keywords() WHERE catcode <> 'U' ORDER BY 1");
+if (pgVersion === 15) {
+  // later versions have another SQLSTATE and more keywords
+  statements.push(
+    "SELECT 'nope.x'::regclass",
+    "SELECT word, catcode FROM pg_get_keywords() WHERE catcode <> 'U' ORDER BY 1",
+  );
 }
 
 describe('compared with PostgreSQL', { skip: Postgres.missing() }, () => {
@@ -100,8 +110,11 @@ describe('compared with PostgreSQL', { skip: Postgres.missing() }, () => {
   after(() => postgres.stop());
 
   test('every relation is readable and has the same columns as in PostgreSQL 15', async () => {
-    const names = await column(admin, `SELECT oid::regclass FROM pg_class
-      WHERE relnamespace IN ('pg_catalog'::regnamespace, 'information_schema'::regnamespace)`);
+    const names = await column(
+      admin,
+      `SELECT oid::regclass FROM pg_class
+      WHERE relnamespace IN ('pg_catalog'::regnamespace, 'information_schema'::regnamespace)`,
+    );
     assert.ok(names.length > 100);
     // KalamDB uses text in place of anyarray, pg_lsn, interval and the statistics types. Those columns are NULL or
     // rarely read.
@@ -133,14 +146,16 @@ test('the nesting of functions that repeat an argument is limited', async () => 
 describe('catalog visibility', () => {
   before(async () => {
     for (const sql of [
-      'CREATE SCHEMA app', "CREATE TABLE app.closed (id int PRIMARY KEY, secret_column text) WITH (TYPE = 'SHARED')",
+      'CREATE SCHEMA app',
+      "CREATE TABLE app.closed (id int PRIMARY KEY, secret_column text) WITH (TYPE = 'SHARED')",
       "CREATE TABLE app.notes (id int PRIMARY KEY) WITH (TYPE = 'USER')",
       `CREATE TABLE app.posts (id int PRIMARY KEY, author text, closed int CONSTRAINT secret_key REFERENCES app.closed)
         WITH (TYPE = 'SHARED')`,
       "CREATE POLICY own ON app.posts FOR SELECT TO authenticated USING (author IN (current_user, 'secret_word'))",
       "CREATE VIEW app.recent AS SELECT id FROM app.notes WHERE id::text <> 'secret_word'",
       "INSERT INTO app.posts VALUES (1, 'bob'), (2, 'bob')",
-    ]) await admin.rows(sql);
+    ])
+      await admin.rows(sql);
     await bob.rows('INSERT INTO app.notes VALUES (1), (2), (3)');
   });
 
@@ -148,16 +163,25 @@ describe('catalog visibility', () => {
     const other = await connect('admin');
     await other.rows('CREATE TEMPORARY TABLE secret_scratch (id int PRIMARY KEY)');
     await bob.rows("SELECT 'secret_query'");
-    const names = await column(alice, `SELECT oid::regclass FROM pg_class
-      WHERE relnamespace IN ('pg_catalog'::regnamespace, 'information_schema'::regnamespace)`);
+    const names = await column(
+      alice,
+      `SELECT oid::regclass FROM pg_class
+      WHERE relnamespace IN ('pg_catalog'::regnamespace, 'information_schema'::regnamespace)`,
+    );
     const everything = async (wire: Wire, of: typeof names) => {
       let all = '';
       for (const name of of) all += JSON.stringify(await wire.rows(`SELECT * FROM ${name}`));
       return all;
     };
     assert.doesNotMatch(await everything(alice, names), /secret_|"bob"|"admin"|pg_temp_|\$2b\$|SCRAM-SHA/);
-    const dump = await everything(admin, ['pg_attribute', 'pg_constraint', 'pg_policy', 'pg_authid', 'pg_class',
-      'pg_stat_activity']);
+    const dump = await everything(admin, [
+      'pg_attribute',
+      'pg_constraint',
+      'pg_policy',
+      'pg_authid',
+      'pg_class',
+      'pg_stat_activity',
+    ]);
     for (const word of ['secret_column', 'secret_key', 'secret_word', '"bob"']) assert.ok(dump.includes(word), word);
     assert.doesNotMatch(dump, /"secret_scratch"|secret_query|\$2b\$|SCRAM-SHA/);
     other.close();
@@ -165,9 +189,12 @@ describe('catalog visibility', () => {
 
   test('no function reveals inaccessible tables, hidden definitions or other users', async () => {
     const [closed, role] = (await admin.rows("SELECT 'app.closed'::regclass::oid, 'bob'::regrole::oid"))[0];
-    assert.deepEqual(await alice.rows(`SELECT ${closed}::regclass, pg_relation_size(${closed}),
+    assert.deepEqual(
+      await alice.rows(`SELECT ${closed}::regclass, pg_relation_size(${closed}),
       to_regclass('app.closed'),
-      ${role}::regrole, to_regrole('bob'), pg_get_viewdef('app.recent')`), [[closed, null, null, role, null, null]]);
+      ${role}::regrole, to_regrole('bob'), pg_get_viewdef('app.recent')`),
+      [[closed, null, null, role, null, null]],
+    );
     await assert.rejects(alice.rows("SELECT has_table_privilege('bob', 'app.notes', 'select')"), /does not exist/);
   });
 
@@ -186,14 +213,15 @@ describe('catalog visibility', () => {
     assert.deepEqual(await alice.rows(may('')), [['t', 't', 'f', 'f']]);
     assert.deepEqual(await admin.rows(may("'alice', ")), [['t', 't', 'f', 'f']]);
     assert.deepEqual(await admin.rows(may('')), [['t', 't', 't', 't']]);
-    assert.deepEqual(await alice.rows("SELECT roles, cmd, qual FROM pg_policies"),
-      [['{authenticated}', 'SELECT', null]]);
+    assert.deepEqual(await alice.rows('SELECT roles, cmd, qual FROM pg_policies'), [
+      ['{authenticated}', 'SELECT', null],
+    ]);
   });
 
   test("pg_cancel_backend cancels only the caller's own statements", async () => {
     const [busy, pid] = await connect('bob').then(async (w) => [w, await w.value('SELECT pg_backend_pid()')] as const);
     busy.send(query('SELECT count(*) FROM generate_series(1, 1e12::int8) i WHERE i % 7 = 9'));
-    while (await bob.value(`SELECT state FROM pg_stat_activity WHERE pid = ${pid}`) !== 'active');
+    while ((await bob.value(`SELECT state FROM pg_stat_activity WHERE pid = ${pid}`)) !== 'active');
     assert.equal(await alice.value(`SELECT pg_cancel_backend(${pid})`), 'f');
     assert.equal(await bob.value(`SELECT pg_cancel_backend(${pid})`), 't');
     assert.ok((await busy.exec()).includes('E 57014'));
@@ -213,7 +241,8 @@ describe('catalog visibility', () => {
     const client = await server.login('alice');
     assert.deepEqual(
       await client.rows("SELECT indrelid::regclass FROM pg_index WHERE indrelid = 'app.notes'::regclass"),
-      [['app.notes']]);
+      [['app.notes']],
+    );
     await assert.rejects(admin.rows('DELETE FROM pg_catalog.pg_class'));
     await assert.rejects(admin.rows("CREATE TABLE app.no (id int PRIMARY KEY CHECK (id <> 'pg_class'::regclass))"));
   });

@@ -21,15 +21,20 @@ const read = (name: string) => readFileSync(new URL(`pg_catalog/${name}.sql`, im
 
 // Rows that mention these names are not compared: schemas that only one server has, PostgreSQL's system columns, the
 // columns of a sequence, pgvector's type, and pseudo-types that no column uses.
-const foreign = new RegExp('^(system|dba|pg_toast|tableoid|[cx]m(in|ax)|ctid|last_value|log_cnt|is_called' +
-  '|_?vector|_record|aclitem|(event_)?trigger)$|^(system|dba)\\.');
+const foreign = new RegExp(
+  '^(system|dba|pg_toast|tableoid|[cx]m(in|ax)|ctid|last_value|log_cnt|is_called' +
+    '|_?vector|_record|aclitem|(event_)?trigger)$|^(system|dba)\\.',
+);
 // Normalizes a column type: drivers treat name and varchar as text, and json as jsonb.
 const normalize = (column: string) => column.replace(/:(19|1043)$/, ':25').replace(/:114$/, ':3802');
 
 class Side {
   private readonly oids = new Map<string, string>(); // maps an object name to its OID
   private readonly names = new Map<string, string>(); // maps an OID to its {name} placeholder
-  private constructor(private readonly wire: Wire, private readonly psqlTarget: string) {}
+  private constructor(
+    private readonly wire: Wire,
+    private readonly psqlTarget: string,
+  ) {}
 
   static async open(wire: Wire, psqlTarget: string): Promise<Side> {
     const side = new Side(wire, psqlTarget);
@@ -66,39 +71,92 @@ class Side {
     assert.equal(error && fieldsOf(error).M, undefined);
     const columns = columnsOf(messages.find((m) => m.letter === 'T')!).map(normalize);
     const names = columns.map((c) => c.replace(/:\d+$/, ''));
-    const rows = messages.filter((m) => m.letter === 'D').map((m) => rowOf(m).map((v, i) => {
-      const owner = /owner|grantor|user$/i.test(names[i]) && String(v) === 'dba';
-      if (v === null || owner) return owner ? 'postgres' : 'NULL';
-      return this.plain(columns[i].endsWith(':3802') ? JSON.stringify(JSON.parse(`${v}`)) : `${v}`);
-    }));
+    const rows = messages
+      .filter((m) => m.letter === 'D')
+      .map((m) =>
+        rowOf(m).map((v, i) => {
+          const owner = /owner|grantor|user$/i.test(names[i]) && String(v) === 'dba';
+          if (v === null || owner) return owner ? 'postgres' : 'NULL';
+          return this.plain(columns[i].endsWith(':3802') ? JSON.stringify(JSON.parse(`${v}`)) : `${v}`);
+        }),
+      );
     const shown = (row: string[]) => row.flatMap((v, i) => (ignored.includes(names[i]) ? [] : `${names[i]}=${v}`));
     return {
       columns: columns.filter((_, i) => !ignored.includes(names[i])),
-      rows: rows.filter((row) => !row.some((v) => foreign.test(v))).map((row) => shown(row).join(' | ')).sort(),
+      rows: rows
+        .filter((row) => !row.some((v) => foreign.test(v)))
+        .map((row) => shown(row).join(' | '))
+        .sort(),
     };
   }
 
   async psql(command: string): Promise<string> {
-    const { stdout, stderr } = await promisify(execFile)(`${pgBin}/psql`,
-      ['-X', '-A', '-d', this.psqlTarget, '-c', command], { env: { PGPASSWORD: PASSWORD } }).catch((e) => e);
+    const { stdout, stderr } = await promisify(execFile)(
+      `${pgBin}/psql`,
+      ['-X', '-A', '-d', this.psqlTarget, '-c', command],
+      { env: { PGPASSWORD: PASSWORD } },
+    ).catch((e) => e);
     const lines = (stdout + stderr).replace(/\|(dba|pg_database_owner)\b/g, '|postgres').replace(/\s+FROM/g, ' FROM');
     return lines.replace(/,\n +/g, ', ').replace(/^(system\||dba\||\(\d+ rows?\)).*\n/gm, '');
   }
 }
 
 const commands = [
-  '\\d', '\\dt', '\\dt *.*ock', '\\dt shop.*', '\\dv', '\\di', '\\di shop.*', '\\ds', '\\dn', '\\dT', '\\dT+',
-  '\\d customers', '\\d orders', '\\d+ orders', '\\d shop."Stock"', '\\d shop.moves', '\\d large_orders',
-  '\\d+ large_orders', '\\d orders_by_customer', '\\d orders_pkey', '\\d customers_id_seq', '\\d nothing', '\\dp',
-  '\\df', '\\da', '\\dm', '\\dD', '\\dE', '\\des', '\\dew', '\\dy', '\\dRp', '\\dRs', '\\dX', '\\dP', '\\dd', '\\ddp',
-  '\\do', '\\dO', '\\dc', '\\drds', '\\dl', '\\sv large_orders',
+  '\\d',
+  '\\dt',
+  '\\dt *.*ock',
+  '\\dt shop.*',
+  '\\dv',
+  '\\di',
+  '\\di shop.*',
+  '\\ds',
+  '\\dn',
+  '\\dT',
+  '\\dT+',
+  '\\d customers',
+  '\\d orders',
+  '\\d+ orders',
+  '\\d shop."Stock"',
+  '\\d shop.moves',
+  '\\d large_orders',
+  '\\d+ large_orders',
+  '\\d orders_by_customer',
+  '\\d orders_pkey',
+  '\\d customers_id_seq',
+  '\\d nothing',
+  '\\dp',
+  '\\df',
+  '\\da',
+  '\\dm',
+  '\\dD',
+  '\\dE',
+  '\\des',
+  '\\dew',
+  '\\dy',
+  '\\dRp',
+  '\\dRs',
+  '\\dX',
+  '\\dP',
+  '\\dd',
+  '\\ddp',
+  '\\do',
+  '\\dO',
+  '\\dc',
+  '\\drds',
+  '\\dl',
+  '\\sv large_orders',
 ];
 // These commands describe the server itself, so the test compares only the headings and checks for one expected line.
 const serverCommands: [string, RegExp][] = [
-  ['\\l', /^postgres\|postgres\|UTF8\|(libc\|)?C\|/m], ['\\l+', /\|\d+ bytes\|pg_default\|/],
+  ['\\l', /^postgres\|postgres\|UTF8\|(libc\|)?C\|/m],
+  ['\\l+', /\|\d+ bytes\|pg_default\|/],
   ['\\du', pgVersion === 15 ? /^admin\|Superuser.*\{dba\}/m : /^admin\|Superuser/m], // psql 16 omits memberships
-  ['\\dt+', /^public\|orders\|table\|.*\|What was bought$/m], ['\\dn+', /^shop\|/m], ['\\db', /^pg_default\|/m],
-  ['\\dx', /^Name/m], ['\\dA', /^btree\|Index/m], ['\\dconfig search_path', /"\$user", public/],
+  ['\\dt+', /^public\|orders\|table\|.*\|What was bought$/m],
+  ['\\dn+', /^shop\|/m],
+  ['\\db', /^pg_default\|/m],
+  ['\\dx', /^Name/m],
+  ['\\dA', /^btree\|Index/m],
+  ['\\dconfig search_path', /"\$user", public/],
   ['\\d pg_enum', /^enumsortorder\|real\|\|not null/m],
 ];
 
@@ -108,10 +166,14 @@ describe('catalog queries of tools give the same results as in PostgreSQL', { sk
     [server, postgres] = await Promise.all([Server.start(), Postgres.start()]);
     await server.createUser('admin', 'dba');
     const parameters = { database: 'postgres' };
-    ours = await Side.open(await Wire.connect(server, { user: 'admin', parameters }),
-      `host=127.0.0.1 port=${server.port} user=admin dbname=postgres`);
-    theirs = await Side.open(await Wire.connect(postgres.socket, { user: 'postgres', parameters }),
-      `host=${postgres.dir} user=postgres`);
+    ours = await Side.open(
+      await Wire.connect(server, { user: 'admin', parameters }),
+      `host=127.0.0.1 port=${server.port} user=admin dbname=postgres`,
+    );
+    theirs = await Side.open(
+      await Wire.connect(postgres.socket, { user: 'postgres', parameters }),
+      `host=${postgres.dir} user=postgres`,
+    );
   });
   after(() => Promise.all([server.stop(), postgres.stop()]));
 
@@ -124,8 +186,13 @@ describe('catalog queries of tools give the same results as in PostgreSQL', { sk
     });
   }
   test('psql describes a sequence and the table that owns it', async () => {
-    const commands = [`CREATE SEQUENCE tens AS INT INCREMENT 10; CREATE TABLE tenth (id INT DEFAULT nextval('tens'));
-      ALTER SEQUENCE tens OWNED BY tenth.id`, '\\d tens', '\\d tenth', 'DROP TABLE tenth'];
+    const commands = [
+      `CREATE SEQUENCE tens AS INT INCREMENT 10; CREATE TABLE tenth (id INT DEFAULT nextval('tens'));
+      ALTER SEQUENCE tens OWNED BY tenth.id`,
+      '\\d tens',
+      '\\d tenth',
+      'DROP TABLE tenth',
+    ];
     for (const command of commands) assert.equal(await ours.psql(command), await theirs.psql(command));
   });
   test('psql describes a table that has a policy', async () => {
@@ -146,10 +213,12 @@ describe('catalog queries of tools give the same results as in PostgreSQL', { sk
   }
 
   for (const program of ['dbeaver', 'pgadmin', 'metabase', 'grafana', 'superset', 'datagrip']) {
-    for (const entry of read(program).split(/^-- name: /m).slice(1)) {
+    for (const entry of read(program)
+      .split(/^-- name: /m)
+      .slice(1)) {
       const [name, sql] = [entry.slice(0, entry.indexOf('\n')), entry.slice(entry.indexOf('\n'))];
       // The contents of pg_attribute.attoptions depend on the minor version of PostgreSQL.
-      const ignored = ['attoptions', ...sql.match(/^-- ignore: (.*)/m)?.[1].split(' ') ?? []];
+      const ignored = ['attoptions', ...(sql.match(/^-- ignore: (.*)/m)?.[1].split(' ') ?? [])];
       const rows = sql.match(/^-- rows: (.*)/m)?.[1];
       test(`${program}: ${name}`, async () => {
         const got = await ours.run(sql, ignored);

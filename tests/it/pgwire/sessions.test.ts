@@ -50,8 +50,10 @@ test('a session runs as its user, and SET ROLE works like EXECUTE AS USER', asyn
   await a.rows("BEGIN; SET LOCAL ROLE alice; SAVEPOINT s; INSERT INTO notes VALUES (2, 'for her')");
   assert.deepEqual(await a.rows('SELECT current_user, count(*) FROM notes'), [['alice', '2']]);
   assert.deepEqual(await a.rows('COMMIT; SELECT current_user, count(*) FROM notes'), [['admin', '0']]);
-  assert.deepEqual(await a.rows('SET ROLE alice; SELECT count(*) FROM notes; RESET ROLE; SELECT current_user'),
-    [['2'], ['admin']]);
+  assert.deepEqual(await a.rows('SET ROLE alice; SELECT count(*) FROM notes; RESET ROLE; SELECT current_user'), [
+    ['2'],
+    ['admin'],
+  ]);
 });
 
 test('search_path and USE resolve unqualified names', async () => {
@@ -71,8 +73,9 @@ test('names are looked up along the whole search_path, and created in its first 
   const id = 'SELECT id FROM tree';
   assert.equal(await a.value(`SET search_path = tenant, two, one; ${id}`), '2');
   assert.equal(await a.value(`SET search_path = tenant, nowhere, one, two; ${id}`), '1');
-  assert.deepEqual(await a.rows("SELECT current_schemas(false), 'one.tree'::regclass, 'two.tree'::regclass"),
-    [['{tenant,one,two}', 'tree', 'two.tree']]);
+  assert.deepEqual(await a.rows("SELECT current_schemas(false), 'one.tree'::regclass, 'two.tree'::regclass"), [
+    ['{tenant,one,two}', 'tree', 'two.tree'],
+  ]);
   await assert.rejects(a.rows(`CREATE VIEW v AS ${id}`), /tenant.tree/);
   await a.rows(`CREATE TABLE tree (id INT PRIMARY KEY, up INT REFERENCES tree, m mood);
     INSERT INTO tree VALUES (3, 3, 'sad'::mood); CREATE TYPE mood AS ENUM ('glad')`);
@@ -83,8 +86,10 @@ test('names are looked up along the whole search_path, and created in its first 
 test('common unsupported PostgreSQL statements fail with a hint that names the alternative', async () => {
   const hints: [string, RegExp][] = [
     ['CREATE ROLE carol', /CREATE USER/],
-    ['CREATE INDEX ON notes (lower(body))', /in a column/], ['CREATE TABLE t (took INTERVAL)', /seconds/],
-    ['CREATE TABLE t (words TSVECTOR)', /USING text/], ['ALTER TABLE notes OWNER TO admin', /Omit this statement/],
+    ['CREATE INDEX ON notes (lower(body))', /in a column/],
+    ['CREATE TABLE t (took INTERVAL)', /seconds/],
+    ['CREATE TABLE t (words TSVECTOR)', /USING text/],
+    ['ALTER TABLE notes OWNER TO admin', /Omit this statement/],
   ];
   for (const [sql, hint] of hints) {
     a.send(query(sql));
@@ -103,15 +108,17 @@ test('READ COMMITTED sees each commit; REPEATABLE READ fails if its read set cha
 
 test('transactions that update the same row wait for each other', async () => {
   const clients = await Promise.all(Array.from({ length: 40 }, () => connect()));
-  await Promise.all(clients.map(async (wire, i) => {
-    for (let round = 0; round < 3; round++) {
-      await wire.rows('BEGIN');
-      const n = i % 2 ? await wire.value('SELECT n FROM counters WHERE id = 1 FOR UPDATE') : 'n';
-      await wire.rows(`UPDATE counters SET n = ${n} + 1 WHERE id = 1`);
-      await wire.rows('INSERT INTO counters VALUES (3, 1) ON CONFLICT (id) DO UPDATE SET n = counters.n + 1');
-      await wire.rows('COMMIT');
-    }
-  }));
+  await Promise.all(
+    clients.map(async (wire, i) => {
+      for (let round = 0; round < 3; round++) {
+        await wire.rows('BEGIN');
+        const n = i % 2 ? await wire.value('SELECT n FROM counters WHERE id = 1 FOR UPDATE') : 'n';
+        await wire.rows(`UPDATE counters SET n = ${n} + 1 WHERE id = 1`);
+        await wire.rows('INSERT INTO counters VALUES (3, 1) ON CONFLICT (id) DO UPDATE SET n = counters.n + 1');
+        await wire.rows('COMMIT');
+      }
+    }),
+  );
   assert.deepEqual(await a.rows(counters), [['120'], ['0'], ['120']]);
 });
 

@@ -59,7 +59,7 @@ const queries = [
 const writes = [
   'UPDATE c.posts SET body = title::int::text WHERE id > 2095 RETURNING id',
   "UPDATE c.posts SET body = 'x' WHERE id = 7770001 RETURNING *",
-  "UPDATE c.posts p SET body = q.title FROM c.posts q WHERE q.id = p.id + 7770000 RETURNING p.body",
+  'UPDATE c.posts p SET body = q.title FROM c.posts q WHERE q.id = p.id + 7770000 RETURNING p.body',
   'DELETE FROM c.posts WHERE room = 9 RETURNING *',
   'WITH gone AS (DELETE FROM c.posts WHERE id > 2095 RETURNING id) SELECT max(id) FROM gone',
   'INSERT INTO c.own SELECT id, title FROM c.posts WHERE id > 2095 RETURNING *',
@@ -148,16 +148,20 @@ test('hidden rows leave no trace after they are archived', async () => {
 });
 
 test('a key conflict with a hidden row reveals nothing else about that row', async () => {
-  for (const sql of ['INSERT INTO c.posts (id, room) VALUES (7770001, 1)',
+  for (const sql of [
+    'INSERT INTO c.posts (id, room) VALUES (7770001, 1)',
     'INSERT INTO c.posts (id, room) VALUES (7770001, 1) ON CONFLICT (id) DO UPDATE SET body = posts.title::int::text',
     "INSERT INTO c.posts (id, room) VALUES (7770001, 1) ON CONFLICT (id) DO UPDATE SET body = '' " +
       'WHERE posts.title::int > 0 RETURNING *',
     "INSERT INTO c.posts (id, room, title) VALUES (0, 1, 'can' || 'ary 1')",
-    "UPDATE c.posts SET title = 'can' || 'ary 1' WHERE id = 1"]) {
+    "UPDATE c.posts SET title = 'can' || 'ary 1' WHERE id = 1",
+  ]) {
     assert.doesNotMatch(JSON.stringify(await ann.fail(sql)), canary, sql);
   }
   assert.deepEqual(
-    await ann.rows('INSERT INTO c.posts (id, room) VALUES (7770001, 1) ON CONFLICT DO NOTHING RETURNING *'), []);
+    await ann.rows('INSERT INTO c.posts (id, room) VALUES (7770001, 1) ON CONFLICT DO NOTHING RETURNING *'),
+    [],
+  );
 });
 
 test('COPY obeys the policies', async () => {

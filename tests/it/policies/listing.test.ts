@@ -12,8 +12,12 @@ const MEMBER = 'room IN (SELECT room FROM members WHERE who = auth.uid())';
 let server: Server, root: Client, ann: Client;
 
 function kalam(at: Server, ...args: string[]): string {
-  const r = spawnSync(cliBinary, ['-p', String(at.port), ...args],
-    { cwd: at.dir, env: cleanEnv(at.dir), encoding: 'utf8', timeout: 25_000 });
+  const r = spawnSync(cliBinary, ['-p', String(at.port), ...args], {
+    cwd: at.dir,
+    env: cleanEnv(at.dir),
+    encoding: 'utf8',
+    timeout: 25_000,
+  });
   assert.equal(r.status, 0, `kalam ${args.join(' ')}: ${r.stderr}`);
   return r.stdout;
 }
@@ -47,18 +51,27 @@ after(() => server.stop());
 test('pg_policies and SHOW POLICIES list the policies', async () => {
   const posts = [
     ['s', 'posts', 'Members "read"; all.', 'PERMISSIVE', '{anon,authenticated}', 'SELECT', MEMBER, null],
-    ['s', 'posts', 'published', 'RESTRICTIVE', '{public}', 'ALL', 'NOT draft', 'TRUE']];
+    ['s', 'posts', 'published', 'RESTRICTIVE', '{public}', 'ALL', 'NOT draft', 'TRUE'],
+  ];
   assert.deepEqual(await root.rows('SHOW POLICIES ON s.posts'), posts);
-  assert.deepEqual(await root.rows(`SELECT schemaname, tablename, policyname, permissive, roles, cmd, qual, with_check
-    FROM pg_policies WHERE pg_policies.tablename = 'posts' ORDER BY policyname`), posts);
-  assert.deepEqual(await root.rows('SELECT tablename, count(*) FROM pg_catalog.pg_policies GROUP BY 1 ORDER BY 1'),
-    [['members', '1'], ['posts', '2']]);
+  assert.deepEqual(
+    await root.rows(`SELECT schemaname, tablename, policyname, permissive, roles, cmd, qual, with_check
+    FROM pg_policies WHERE pg_policies.tablename = 'posts' ORDER BY policyname`),
+    posts,
+  );
+  assert.deepEqual(await root.rows('SELECT tablename, count(*) FROM pg_catalog.pg_policies GROUP BY 1 ORDER BY 1'), [
+    ['members', '1'],
+    ['posts', '2'],
+  ]);
   assert.equal((await root.objects('SHOW POLICIES ON s.members'))[0].with_check, 'who = CURRENT_USER()');
   await root.fail('SHOW POLICIES ON s.nothing', undefined, /not found/);
 
   for (const sql of ['SHOW POLICIES', 'SELECT * FROM pg_policies']) {
     // Users see no policy expressions, and no policies of tables that they cannot access.
-    assert.deepEqual(await ann.rows(sql), posts.map((row) => [...row.slice(0, 6), null, null]));
+    assert.deepEqual(
+      await ann.rows(sql),
+      posts.map((row) => [...row.slice(0, 6), null, null]),
+    );
   }
   assert.deepEqual(await ann.rows('SHOW POLICIES ON s.members'), []);
 });
@@ -76,25 +89,35 @@ test('users can discover a table to which policies give them access', async () =
 
 test('EXPLAIN lists the policies, and EXPLAIN (POLICIES) counts the rows that each allows', async () => {
   const both = 'for SELECT: "Members "read"; all." AND "published"';
-  assert.equal(await explain('SELECT id FROM s.posts'), `Native select from s.posts
+  assert.equal(
+    await explain('SELECT id FROM s.posts'),
+    `Native select from s.posts
   Partition: shared
   Access: index by_room: room IN (the caller's set of s.members)
   Policies ${both}
-  Order: id; sorted`);
-  assert.match(await explain('SELECT room FROM s.posts GROUP BY ROLLUP (room)'),
-    /set of s\.members\)\n {4}Policies for SELECT/);
-  assert.ok((await explain('UPDATE s.posts SET draft = TRUE WHERE id = 1')).endsWith(`
+  Order: id; sorted`,
+  );
+  assert.match(
+    await explain('SELECT room FROM s.posts GROUP BY ROLLUP (room)'),
+    /set of s\.members\)\n {4}Policies for SELECT/,
+  );
+  assert.ok(
+    (await explain('UPDATE s.posts SET draft = TRUE WHERE id = 1')).endsWith(`
   Policies for UPDATE: no policy allows any row
   Policies ${both}
   Changed rows, policies for UPDATE: no policy allows any row
-  Changed rows, policies ${both}`));
+  Changed rows, policies ${both}`),
+  );
 
   const counts = async (sql: string) => (await explain(`(POLICIES) ${sql}`)).split(/ ms\n/)[1];
   const all = 'Policies on s.posts allow 1 of 4 rows\n  "Members "read"; all.": 2\n  "published", restrictive: 3';
   assert.equal(await counts('SELECT id FROM s.posts'), all);
   assert.equal(await counts('SELECT a.id FROM s.posts a, s.posts b, s.news'), all);
-  assert.equal(await counts('SELECT room FROM s.posts WHERE id = 2'), 'Policies on s.posts allow 0 of 1 rows ' +
-    'that match the filter\n  "Members "read"; all.": 1\n  "published", restrictive: 0');
+  assert.equal(
+    await counts('SELECT room FROM s.posts WHERE id = 2'),
+    'Policies on s.posts allow 0 of 1 rows ' +
+      'that match the filter\n  "Members "read"; all.": 1\n  "published", restrictive: 0',
+  );
   assert.match(await counts('SELECT * FROM s.news'), /no table of this statement/);
   assert.match(String(await root.rows('EXPLAIN (POLICIES) SELECT * FROM s.posts')), /bypasses them.*EXECUTE AS USER/);
   await root.fail('EXPLAIN (POLICIES) DELETE FROM s.posts WHERE TRUE', undefined, /changes rows/);
@@ -110,10 +133,12 @@ test('\\d shows the policies of a table', () => {
 });
 
 test('a dump creates policies after all tables, and restores them unchanged', async (t) => {
-  assert.ok(String(await root.rows('SHOW CREATE TABLE s.posts')).endsWith(`;
+  assert.ok(
+    String(await root.rows('SHOW CREATE TABLE s.posts')).endsWith(`;
 ALTER TABLE s.posts ENABLE ROW LEVEL SECURITY;
 CREATE POLICY published ON s.posts AS RESTRICTIVE FOR ALL USING (NOT draft) WITH CHECK (TRUE);
-CREATE POLICY "Members ""read""; all." ON s.posts FOR SELECT TO anon, authenticated USING (${MEMBER})`));
+CREATE POLICY "Members ""read""; all." ON s.posts FOR SELECT TO anon, authenticated USING (${MEMBER})`),
+  );
   const other = await Server.start();
   t.after(() => other.stop());
   kalam(server, 'dump', '-o', 'all.sql');

@@ -67,12 +67,18 @@ test('gaining or losing a membership is delivered as ordinary inserts and delete
   const later = await watch(users[0], 'SELECT * FROM t.messages', null);
   const copies = [all, one, last, later];
   const events = () => Promise.all(copies.map(newEvents));
-  assert.deepEqual(copies.map((copy) => copy.rows.size), [1, 0, 1, 0]);
+  assert.deepEqual(
+    copies.map((copy) => copy.rows.size),
+    [1, 0, 1, 0],
+  );
 
   await root.ok(`INSERT INTO t.members (user_id, room) VALUES ('alice', 2), ('bob', 3)`);
   assert.deepEqual(await events(), [['insert 2', 'insert 3'], ['insert 2', 'insert 3'], ['insert 3'], []]);
   await root.ok(`INSERT INTO t.messages (id, room) VALUES (5, 2), (6, 3)`);
-  assert.deepEqual(await events(), copies.map(() => ['insert 5']));
+  assert.deepEqual(
+    await events(),
+    copies.map(() => ['insert 5']),
+  );
 
   // Changes to columns that no policy reads, or to other users' memberships, cause no events and no catch-up.
   const catchUps = () => root.value(`SELECT sum(run_us) FROM system.live`);
@@ -85,7 +91,10 @@ test('gaining or losing a membership is delivered as ordinary inserts and delete
   // the removal.
   await root.all(`BEGIN; INSERT INTO t.messages VALUES (7, 2, 'bob', 'canary');
     UPDATE t.messages SET body = 'canary' WHERE id = 2; DELETE FROM t.members WHERE room = 2; COMMIT`);
-  assert.deepEqual(await events(), copies.map(() => ['delete 2', 'delete 3', 'delete 5']));
+  assert.deepEqual(
+    await events(),
+    copies.map(() => ['delete 2', 'delete 3', 'delete 5']),
+  );
   for (const copy of copies) {
     assert.doesNotMatch(JSON.stringify(copy.socket!.messages), /canary/);
   }
@@ -93,7 +102,10 @@ test('gaining or losing a membership is delivered as ordinary inserts and delete
 
   await root.ok('ALTER POLICY p ON t.messages USING (room = 3)');
   assert.deepEqual(await newEvents(all), ['resync']);
-  assert.deepEqual([...all.rows.values()].map((row) => row.id), [4, 6]);
+  assert.deepEqual(
+    [...all.rows.values()].map((row) => row.id),
+    [4, 6],
+  );
   await root.ok('ALTER TABLE t.messages DISABLE ROW LEVEL SECURITY');
   assert.equal((await all.socket!.find((m) => m.type === 'error')).code, 'UNAUTHORIZED');
   copies.forEach((copy) => copy.disconnect());
@@ -105,8 +117,9 @@ test('a membership change sends no delete for a row that the filter has always e
   await root.all(`INSERT INTO t.members (user_id, room) VALUES ('alice', 1), ('alice', 2);
     INSERT INTO t.messages (id, room, sender) VALUES (1, 1, 'a'), (2, 1, 'a'), (3, 1, 'a'),
       (4, 2, 'b'), (5, 2, 'b'), (6, 2, 'b')`);
-  const copies = await Promise.all(['room = 1', "sender = 'a'"]
-    .map((filter) => watch(users[0], `SELECT * FROM t.messages WHERE ${filter}`)));
+  const copies = await Promise.all(
+    ['room = 1', "sender = 'a'"].map((filter) => watch(users[0], `SELECT * FROM t.messages WHERE ${filter}`)),
+  );
   const commit = async (sql: string) => {
     await root.all(`BEGIN; ${sql}; COMMIT`);
     return await Promise.all(copies.map(newEvents));
@@ -114,12 +127,18 @@ test('a membership change sends no delete for a row that the filter has always e
   const join = (room: number) => `INSERT INTO t.members (user_id, room) VALUES ('alice', ${room})`;
   const edit = "UPDATE t.messages SET body = concat(body, 'x') WHERE id IN (1, 4)";
 
-  assert.deepEqual(await commit(`${join(3)}; ${edit}; DELETE FROM t.messages WHERE id IN (2, 5)`),
-    copies.map(() => ['update 1', 'delete 2']));
-  assert.deepEqual(await commit(`${join(4)}; UPDATE t.messages SET sender = 'b' WHERE id = 3`),
-    [['update 3'], ['delete 3']]);
-  assert.deepEqual(await commit(`${edit}; DELETE FROM t.messages WHERE id = 6; DELETE FROM t.members WHERE TRUE`),
-    [['delete 1', 'delete 3'], ['delete 1']]);
+  assert.deepEqual(
+    await commit(`${join(3)}; ${edit}; DELETE FROM t.messages WHERE id IN (2, 5)`),
+    copies.map(() => ['update 1', 'delete 2']),
+  );
+  assert.deepEqual(await commit(`${join(4)}; UPDATE t.messages SET sender = 'b' WHERE id = 3`), [
+    ['update 3'],
+    ['delete 3'],
+  ]);
+  assert.deepEqual(await commit(`${edit}; DELETE FROM t.messages WHERE id = 6; DELETE FROM t.members WHERE TRUE`), [
+    ['delete 1', 'delete 3'],
+    ['delete 1'],
+  ]);
   copies.forEach((copy) => copy.disconnect());
 });
 
@@ -161,8 +180,11 @@ test("a resume sends only changes in the user's rooms, and removes rows that the
     await copy.connect();
     return await newEvents(copy);
   };
-  assert.deepEqual(await away(`UPDATE t.messages SET body = 'x' WHERE id = 3; DELETE FROM t.messages WHERE id IN (2, 4);
-    UPDATE t.members SET seen = 1 WHERE TRUE; INSERT INTO t.members (user_id, room) VALUES ('bob', 2)`), ['delete 2']);
+  assert.deepEqual(
+    await away(`UPDATE t.messages SET body = 'x' WHERE id = 3; DELETE FROM t.messages WHERE id IN (2, 4);
+    UPDATE t.members SET seen = 1 WHERE TRUE; INSERT INTO t.members (user_id, room) VALUES ('bob', 2)`),
+    ['delete 2'],
+  );
   assert.deepEqual(await away('UPDATE t.messages SET room = 2 WHERE id = 1'), ['resync']);
   assert.equal(copy.rows.size, 0);
   await root.ok('UPDATE t.messages SET room = 1 WHERE TRUE');
@@ -270,12 +292,14 @@ function statement(r: Random): string {
 
 async function differences(copies: Copy[]): Promise<string[]> {
   await Promise.all([...new Set(copies.map((copy) => copy.socket!))].map(sync));
-  const found = await Promise.all(copies.map(async (copy) => {
-    const want = canonical(await copy.client.objects(copy.sql)).join(' ');
-    const wrong = copy.error ?? (copy.snapshot().join(' ') === want ? undefined : `${copy.snapshot()}, not ${want}`);
-    const leak = copy.socket!.messages.find((m) => m.type !== 'synced' && /canary|"id":900/.test(JSON.stringify(m)));
-    return wrong || leak ? [`${copy.client.user}: ${copy.sql}: ${JSON.stringify(wrong ?? leak)}`] : [];
-  }));
+  const found = await Promise.all(
+    copies.map(async (copy) => {
+      const want = canonical(await copy.client.objects(copy.sql)).join(' ');
+      const wrong = copy.error ?? (copy.snapshot().join(' ') === want ? undefined : `${copy.snapshot()}, not ${want}`);
+      const leak = copy.socket!.messages.find((m) => m.type !== 'synced' && /canary|"id":900/.test(JSON.stringify(m)));
+      return wrong || leak ? [`${copy.client.user}: ${copy.sql}: ${JSON.stringify(wrong ?? leak)}`] : [];
+    }),
+  );
   return found.flat();
 }
 
@@ -284,21 +308,24 @@ async function runRandom(r: Random, root: Client, readers: Client[], policy: str
   const sockets = await Promise.all(readers.map((user) => Socket.open(user)));
   // subscribers' rows and cursors, saved after random messages, from which the test resumes later
   const clones: Copy[] = [];
-  const copies = readers.flatMap((user, u) => queries.map(([sql, mode], i) => {
-    const copy = Object.assign(new Copy(user, `q${i}`, sql, mode, { batch_size: 4 }), { hasPolicy: true });
-    const take = copy.take.bind(copy);
-    copy.take = (m) => {
-      take(m);
-      if (i < 4 && r.chance(0.05)) {
-        clones.push(copy.clone(`b${++syncs}`));
-      }
-    };
-    copy.attach(sockets[u]);
-    return copy;
-  }));
+  const copies = readers.flatMap((user, u) =>
+    queries.map(([sql, mode], i) => {
+      const copy = Object.assign(new Copy(user, `q${i}`, sql, mode, { batch_size: 4 }), { hasPolicy: true });
+      const take = copy.take.bind(copy);
+      copy.take = (m) => {
+        take(m);
+        if (i < 4 && r.chance(0.05)) {
+          clones.push(copy.clone(`b${++syncs}`));
+        }
+      };
+      copy.attach(sockets[u]);
+      return copy;
+    }),
+  );
   for (let round = 0; round < rounds; round++) {
-    const requests = Array.from({ length: r.range(1, 8) },
-      () => r.chance(0.25) ? `BEGIN; ${statement(r)}; ${statement(r)}; ${statement(r)}; COMMIT` : statement(r));
+    const requests = Array.from({ length: r.range(1, 8) }, () =>
+      r.chance(0.25) ? `BEGIN; ${statement(r)}; ${statement(r)}; ${statement(r)}; COMMIT` : statement(r),
+    );
     await Promise.all(requests.map((sql) => root.all(sql)));
     if (r.chance(0.08)) {
       await root.ok(`STORAGE FLUSH TABLE t.${r.pick(['messages', 'members'])}`);
@@ -322,14 +349,17 @@ test('no event names a row that the client lacks while members join and leave', 
   const [r, root] = [seeded('joining and leaving'), server.root()];
   await createTables(root);
   const copies = await Promise.all(users.flatMap((user) => queries.slice(0, 2).map(([sql]) => watch(user, sql))));
-  await Promise.all(Array.from({ length: 4 }, async () => {
-    for (let i = 0; i < scaled(150); i++) {
-      const sql = statement(r);
-      if (!sql.includes('SET room')) { // a catch-up cannot know the previous room of a message that has moved
-        await root.ok(sql);
+  await Promise.all(
+    Array.from({ length: 4 }, async () => {
+      for (let i = 0; i < scaled(150); i++) {
+        const sql = statement(r);
+        if (!sql.includes('SET room')) {
+          // a catch-up cannot know the previous room of a message that has moved
+          await root.ok(sql);
+        }
       }
-    }
-  }));
+    }),
+  );
   const wrong = await differences(copies);
   copies.forEach((copy) => copy.disconnect());
   assert.deepEqual([...wrong, ...copies.flatMap(({ sql, anomalies }) => anomalies.map((a) => `${sql}: ${a}`))], []);
@@ -339,10 +369,16 @@ test('subscribed rows match a SELECT on each node of a three-node cluster', asyn
   const nodes = await startCluster({});
   try {
     const leader = await findLeader(nodes);
-    const readers = await Promise.all(nodes.map(async (node, i) => {
-      const { token, user } = await leader.createUser(names[i]);
-      return new Client(() => node.url, () => token, user);
-    }));
+    const readers = await Promise.all(
+      nodes.map(async (node, i) => {
+        const { token, user } = await leader.createUser(names[i]);
+        return new Client(
+          () => node.url,
+          () => token,
+          user,
+        );
+      }),
+    );
     const r = seeded('policies in a cluster');
     for (const policy of [mine, r.pick(policies)]) {
       await runRandom(r, nodes[0].root(), readers, policy, scaled(5));

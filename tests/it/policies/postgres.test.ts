@@ -28,7 +28,9 @@ function post(client: Client, body: object): Promise<TransactionReply> {
     request(`${client.url}/v1/api/sql`, { method: 'POST', headers }, (reply) => {
       let text = '';
       reply.on('data', (chunk) => (text += chunk)).on('end', () => resolve(JSON.parse(text)));
-    }).on('error', reject).end(JSON.stringify(body));
+    })
+      .on('error', reject)
+      .end(JSON.stringify(body));
   });
 }
 
@@ -43,22 +45,32 @@ class Round {
   private readonly log: string[] = []; // all executed statements, for reproducing a failure by hand
   private transaction?: string;
 
-  constructor(private readonly name: string, private readonly random: Random, private readonly pg: PgClient,
-    private readonly clients: Record<string, Client>) {
+  constructor(
+    private readonly name: string,
+    private readonly random: Random,
+    private readonly pg: PgClient,
+    private readonly clients: Record<string, Client>,
+  ) {
     this.generator = new PolicyGenerator(random);
   }
 
   private async define(statements: string[]): Promise<void> {
     const script = statements.join(';\n');
     this.log.push(policyForKalam(script));
-    await Promise.all([this.clients.root.all(policyForKalam(script), undefined, this.name),
-      this.pg.ok(`RESET ROLE; ${policyForPg(script)}`)]);
+    await Promise.all([
+      this.clients.root.all(policyForKalam(script), undefined, this.name),
+      this.pg.ok(`RESET ROLE; ${policyForPg(script)}`),
+    ]);
   }
 
   private async send(user: string, sql: string, keep = false): Promise<Reply> {
     this.log.push(`/* ${user} */ ${sql}`);
-    const response = await post(this.clients[user],
-      { sql, namespace_id: this.name, keep_transaction: keep, transaction_id: this.transaction });
+    const response = await post(this.clients[user], {
+      sql,
+      namespace_id: this.name,
+      keep_transaction: keep,
+      transaction_id: this.transaction,
+    });
     this.transaction = response.transaction_id;
     return response;
   }
@@ -72,10 +84,13 @@ class Round {
     const sql = by === user ? s.sql : `EXECUTE AS USER '${user}' (${s.sql})`;
     const ours = await this.send(by, sql, this.transaction !== undefined);
     const oldRowRefused = /USING expression/.test(ours.error?.message ?? '');
-    const theirs = await this.queryPg(user, oldRowRefused ? s.withoutWhere ?? s.sql : s.sql);
+    const theirs = await this.queryPg(user, oldRowRefused ? (s.withoutWhere ?? s.sql) : s.sql);
     seen.statements++;
-    assert.equal(ours.error?.sqlstate, theirs.error?.code,
-      `here: ${ours.error?.message}; PostgreSQL: ${theirs.error?.message}`);
+    assert.equal(
+      ours.error?.sqlstate,
+      theirs.error?.code,
+      `here: ${ours.error?.message}; PostgreSQL: ${theirs.error?.message}`,
+    );
     if (theirs.error) {
       assert.match(theirs.error.code, /^(42501|23505)$/, theirs.error.message);
       seen[theirs.error.code === '42501' ? 'refused' : 'duplicates']++;
@@ -91,8 +106,10 @@ class Round {
   private async compareTables(names: string[]): Promise<void> {
     const sql = (name: string) => `SELECT id, room, who, n, stamp FROM ${name}`;
     for (const name of names) {
-      const [ours, theirs] = await Promise.all(
-        [post(this.clients.root, { sql: sql(name), namespace_id: this.name }), this.queryPg('root', sql(name))]);
+      const [ours, theirs] = await Promise.all([
+        post(this.clients.root, { sql: sql(name), namespace_id: this.name }),
+        this.queryPg('root', sql(name)),
+      ]);
       assert.deepEqual(lines(ours.results[0].rows!), lines(theirs.rows));
     }
   }
@@ -104,8 +121,10 @@ class Round {
     const ids = results.flatMap(({ message }) => /FL-\w+/.exec(message!) ?? []);
     for (const id of ids) {
       const sql = `SELECT status FROM system.jobs WHERE job_id = '${id}'`;
-      await eventually(async () =>
-        assert.match(String((await post(this.clients.root, { sql })).results[0].rows), /completed|skipped/), 120_000);
+      await eventually(
+        async () => assert.match(String((await post(this.clients.root, { sql })).results[0].rows), /completed|skipped/),
+        120_000,
+      );
     }
     seen.archived += ids.length;
   }
@@ -130,7 +149,7 @@ class Round {
   private async runStatements(): Promise<void> {
     const { generator, random } = this;
     const archives = random.chance(0.3);
-    for (let done = 0; done < perRound;) {
+    for (let done = 0; done < perRound; ) {
       if (archives && (done === 0 || random.chance(0.03))) {
         await this.archive();
       }
@@ -151,8 +170,10 @@ class Round {
   async run(): Promise<void> {
     const { generator, name } = this;
     const { tables } = generator;
-    await Promise.all([this.clients.root.ok(`CREATE NAMESPACE ${name}`),
-      this.pg.ok(`RESET ROLE; CREATE SCHEMA ${name}; SET search_path = ${name}`)]);
+    await Promise.all([
+      this.clients.root.ok(`CREATE NAMESPACE ${name}`),
+      this.pg.ok(`RESET ROLE; CREATE SCHEMA ${name}; SET search_path = ${name}`),
+    ]);
     try {
       await this.define(tables.flatMap((t) => [...generator.create(t), generator.fill(t)]));
       await this.pg.ok(`${tables.map((t) => `CREATE VIEW all_${t.name} AS TABLE ${t.name};`).join('')}
@@ -164,15 +185,19 @@ class Round {
       console.log(this.log.join(';\n'));
       throw e;
     }
-    await Promise.all([this.clients.root.ok(`DROP NAMESPACE ${name} CASCADE`),
-      this.pg.ok(`RESET ROLE; DROP SCHEMA ${name} CASCADE`)]);
+    await Promise.all([
+      this.clients.root.ok(`DROP NAMESPACE ${name} CASCADE`),
+      this.pg.ok(`RESET ROLE; DROP SCHEMA ${name} CASCADE`),
+    ]);
   }
 }
 
 test('statements under random policies behave as in PostgreSQL', { skip: Postgres.missing() }, async (t) => {
   const random = seeded('policies', 1);
-  const [postgres, servers] =
-    await Promise.all([Postgres.start(), startOneOrThree({ config: { 'storage.durability': 'async' } })]);
+  const [postgres, servers] = await Promise.all([
+    Postgres.start(),
+    startOneOrThree({ config: { 'storage.durability': 'async' } }),
+  ]);
   t.after(() => Promise.all([postgres, ...servers].map((s) => s.stop())));
   const clients: Record<string, Client> = { root: servers[0].root() };
   for (const [i, user] of users.entries()) {
@@ -184,12 +209,14 @@ test('statements under random policies behave as in PostgreSQL', { skip: Postgre
     CREATE FUNCTION auth.uid() RETURNS text LANGUAGE sql STABLE AS 'SELECT current_user::text'`);
 
   seeds.push(...Array.from({ length: Math.ceil(total / perRound) }, () => random.int(2 ** 31)));
-  await Promise.all(Array.from({ length: lanes }, async () => {
-    const pg = await postgres.connect();
-    for (let seed = seeds.pop(); seed !== undefined; seed = seeds.pop()) {
-      await new Round(`r${seed}`, new Random(seed), pg, clients).run();
-    }
-  }));
+  await Promise.all(
+    Array.from({ length: lanes }, async () => {
+      const pg = await postgres.connect();
+      for (let seed = seeds.pop(); seed !== undefined; seed = seeds.pop()) {
+        await new Round(`r${seed}`, new Random(seed), pg, clients).run();
+      }
+    }),
+  );
   console.log(seen);
   assert.ok(seen.archived > 0 || total < 1500, 'no rows were archived');
   for (const outcome of ['found', 'written', 'refused'] as const) {

@@ -88,9 +88,15 @@ test('a user cannot write as the assistant', async () => {
   await backend.ok(asAnn("UPDATE app.messages SET body = 'reply' WHERE id = 2"));
   assert.match(await undo(), /skipped,policy "edit"/);
 
-  for (const sql of [forge, asAnn(forge), `BEGIN; ${forge}; COMMIT`, `DO $$ BEGIN ${forge}; END $$`,
-    `WITH w AS (${forge} RETURNING id) SELECT * FROM w`, 'INSERT INTO app.chats VALUES (9)',
-    'INSERT INTO app.messages SELECT id + 10, chat, role, body FROM app.messages']) {
+  for (const sql of [
+    forge,
+    asAnn(forge),
+    `BEGIN; ${forge}; COMMIT`,
+    `DO $$ BEGIN ${forge}; END $$`,
+    `WITH w AS (${forge} RETURNING id) SELECT * FROM w`,
+    'INSERT INTO app.chats VALUES (9)',
+    'INSERT INTO app.messages SELECT id + 10, chat, role, body FROM app.messages',
+  ]) {
     await denied(sql, /policy "own"/);
   }
   assert.match(await copyIn('app.messages (id, role)', '8\tuser\n9\tassistant\n'), /policy \W+own/);
@@ -122,7 +128,8 @@ test('a policy for writes to a USER table reads current rows of a SHARED table',
   await root.all(`CREATE USER TABLE app.posts (id INT); CREATE SHARED TABLE app.banned (id TEXT PRIMARY KEY);
     CREATE POLICY active ON app.posts AS RESTRICTIVE WITH CHECK (${active})`);
   await root.fail(`ALTER POLICY active ON app.posts USING (${active})`, undefined, /cannot read other tables/);
-  const insert = 'INSERT INTO app.posts VALUES (1)', ban = "INSERT INTO app.banned VALUES ('ann')";
+  const insert = 'INSERT INTO app.posts VALUES (1)',
+    ban = "INSERT INTO app.banned VALUES ('ann')";
   const writes = [insert, `BEGIN; ${insert}; COMMIT`, 'UPDATE app.posts SET id = id + 1 WHERE true'];
   await ann.all(writes.join(';'));
   await copyIn('app.posts', '7\n');
@@ -146,10 +153,17 @@ test('a policy hides rows of a USER table from every read', async () => {
     CREATE TOPIC app.wake WITH (user_queries = 2)`);
   const select = 'SELECT id FROM app.notes';
   await ann.ok(`ALTER TOPIC app.wake ADD QUERY early (SELECT id, body FROM app.notes)`);
-  const copies = [select, `${select} ORDER BY id LIMIT 9`].flatMap((sql) =>
-    [new Copy(ann, 'c', sql, 'auto'), new Copy(backend, 'c', asAnn(sql), 'auto')]);
+  const copies = [select, `${select} ORDER BY id LIMIT 9`].flatMap((sql) => [
+    new Copy(ann, 'c', sql, 'auto'),
+    new Copy(backend, 'c', asAnn(sql), 'auto'),
+  ]);
   const copiesHave = (own: number, all: number) =>
-    eventually(() => assert.deepEqual(copies.map((c) => c.rows.size), [own, all, own, all]));
+    eventually(() =>
+      assert.deepEqual(
+        copies.map((c) => c.rows.size),
+        [own, all, own, all],
+      ),
+    );
   await Promise.all(copies.map((copy) => copy.connect()));
   await root.ok(`CREATE POLICY hide ON app.notes AS RESTRICTIVE FOR SELECT
     USING (NOT hidden OR auth.actor() = 'backend')`);
@@ -165,10 +179,17 @@ test('a policy hides rows of a USER table from every read', async () => {
     if (archived) {
       await flush(root, 'app.notes');
     }
-    for (const sql of [select, `${select} WHERE body @@ 'word'`, `${select} ORDER BY v <=> '[1,1]' LIMIT 5`,
-      `${select} WHERE log2(id) >= 0`, 'SELECT count(*) FROM app.notes', 'SELECT max(id) FROM app.notes',
-      `${select} AS OF '${new Date().toISOString()}'`, `${select} FOR UPDATE`,
-      'UPDATE app.notes SET body = body WHERE id > 0 RETURNING id']) {
+    for (const sql of [
+      select,
+      `${select} WHERE body @@ 'word'`,
+      `${select} ORDER BY v <=> '[1,1]' LIMIT 5`,
+      `${select} WHERE log2(id) >= 0`,
+      'SELECT count(*) FROM app.notes',
+      'SELECT max(id) FROM app.notes',
+      `${select} AS OF '${new Date().toISOString()}'`,
+      `${select} FOR UPDATE`,
+      'UPDATE app.notes SET body = body WHERE id > 0 RETURNING id',
+    ]) {
       assert.match(await text(backend, asAnn(sql)), /2/, sql);
       assert.equal(await text(ann, sql), '1', sql);
     }
@@ -181,7 +202,10 @@ test('a policy hides rows of a USER table from every read', async () => {
   assert.equal(await text(backend, overAll), '1 2');
   assert.match(JSON.stringify(await denied(overAll, /policy hides/, await server.login('tenant'))), /without FOR/);
   await denied('SHOW STATS FOR TABLE app.notes', /policy/);
-  for (const [id, status] of [[1, 200], [2, 404]]) {
+  for (const [id, status] of [
+    [1, 200],
+    [2, 404],
+  ]) {
     const file = await reference(backend, asAnn(`SELECT f FROM app.notes WHERE id = ${id}`));
     assert.equal((await download(ann, server.url, 'app.notes', { ...file, at: storedName(file) })).status, status);
     const { error } = await ann.sql('UPDATE app.notes SET f = $1 WHERE id = 1', [JSON.stringify(file)]);
@@ -221,10 +245,16 @@ for (const type of ['user', 'shared']) {
     const onPlan = /privilege on column \W+plan/;
     assert.match(await undo(), onPlan);
 
-    for (const sql of [upgrade, asAnn(upgrade), `UPDATE ${t} SET (title, plan) = ('a', 'b') WHERE true`,
-      `UPDATE ${t} SET plan = v FROM (SELECT 'x' AS v) s WHERE true`, `INSERT INTO ${t} (plan) SELECT 'pro'`,
+    for (const sql of [
+      upgrade,
+      asAnn(upgrade),
+      `UPDATE ${t} SET (title, plan) = ('a', 'b') WHERE true`,
+      `UPDATE ${t} SET plan = v FROM (SELECT 'x' AS v) s WHERE true`,
+      `INSERT INTO ${t} (plan) SELECT 'pro'`,
       `INSERT INTO ${t} (title) VALUES ('') ON CONFLICT (id) DO UPDATE SET plan = DEFAULT`,
-      `WITH w AS (${upgrade} RETURNING id) SELECT * FROM w`, `DO $$ BEGIN ${upgrade}; END $$`]) {
+      `WITH w AS (${upgrade} RETURNING id) SELECT * FROM w`,
+      `DO $$ BEGIN ${upgrade}; END $$`,
+    ]) {
       await denied(sql, onPlan);
     }
     assert.match(await copyIn(`${t} (plan)`, 'pro\n'), onPlan);
@@ -233,17 +263,32 @@ for (const type of ['user', 'shared']) {
     await denied(`DELETE FROM ${t} WHERE true`, /DELETE privilege/);
     await denied(`TRUNCATE ${t}`, /DELETE privilege/);
     await denied(`SELECT setval('${t}_id_seq', 7)`, /INSERT privilege/);
-    assert.equal(await text(ann, `SELECT has_table_privilege('${t}', 'update'),
+    assert.equal(
+      await text(
+        ann,
+        `SELECT has_table_privilege('${t}', 'update'),
       has_any_column_privilege('${t}', 'update'), has_column_privilege('${t}', 'title', 'update'),
-      has_column_privilege('${t}', 3, 'update')`), 'false,true,true,false');
+      has_column_privilege('${t}', 3, 'update')`,
+      ),
+      'false,true,true,false',
+    );
     await root.ok(`ALTER TABLE ${t} RENAME COLUMN title TO name`);
-    assert.equal(await text(root, `SELECT privilege, column_name FROM system.privileges
-      WHERE table_name = '${type}_plans' AND grantee = 'authenticated' ORDER BY 1, 2`),
-    'INSERT,f INSERT,name SELECT, TRUNCATE, UPDATE,name');
+    assert.equal(
+      await text(
+        root,
+        `SELECT privilege, column_name FROM system.privileges
+      WHERE table_name = '${type}_plans' AND grantee = 'authenticated' ORDER BY 1, 2`,
+      ),
+      'INSERT,f INSERT,name SELECT, TRUNCATE, UPDATE,name',
+    );
 
     const file = await reference(ann, `SELECT f FROM ${t}`);
-    const reads = [`SELECT id FROM ${t}`, `SELECT count(*) FROM ${t}`, `SELECT * FROM ${t}_view`,
-      `SELECT log2(id) FROM ${t}`];
+    const reads = [
+      `SELECT id FROM ${t}`,
+      `SELECT count(*) FROM ${t}`,
+      `SELECT * FROM ${t}_view`,
+      `SELECT log2(id) FROM ${t}`,
+    ];
     const socket = await Socket.open(ann);
     for (const [i, sql] of reads.entries()) {
       await ann.ok(sql);
@@ -253,13 +298,18 @@ for (const type of ['user', 'shared']) {
     const isListed = async () => JSON.stringify(await agent.ok('schema')).includes(`"${t}"`);
     assert.ok(await isListed());
     await root.ok(`REVOKE SELECT ON ${t} FROM PUBLIC`);
-    assert.ok(!await isListed());
+    assert.ok(!(await isListed()));
     for (const i of reads.keys()) {
       await socket.find((m) => m.subscription_id === `s${i}` && m.code === 'UNAUTHORIZED');
     }
     await socket.close();
-    for (const sql of [...reads, `UPDATE ${t} SET name = plan WHERE true`, `SHOW STATS FOR TABLE ${t}`,
-      `UPDATE ${t} SET name = '' WHERE true RETURNING *`, `INSERT INTO ${t} DEFAULT VALUES RETURNING id`]) {
+    for (const sql of [
+      ...reads,
+      `UPDATE ${t} SET name = plan WHERE true`,
+      `SHOW STATS FOR TABLE ${t}`,
+      `UPDATE ${t} SET name = '' WHERE true RETURNING *`,
+      `INSERT INTO ${t} DEFAULT VALUES RETURNING id`,
+    ]) {
       await denied(sql, /SELECT privilege/);
     }
     assert.equal(await text(backend, asAnn(reads[0])), '1');
@@ -283,14 +333,26 @@ test('the grants of a Supabase script run, and a revocation that cannot be enfor
     await denied(sql, /privilege is required/);
   }
   assert.equal(await ann.value("SELECT has_function_privilege('s.f(int)', 'execute')"), false);
-  for (const objects of ['SCHEMA s', 'ALL TABLES IN SCHEMA s', 'ALL ROUTINES IN SCHEMA s', 'ALL SEQUENCES IN SCHEMA s',
-    'SEQUENCE s.a_id_seq', 's.v']) {
+  for (const objects of [
+    'SCHEMA s',
+    'ALL TABLES IN SCHEMA s',
+    'ALL ROUTINES IN SCHEMA s',
+    'ALL SEQUENCES IN SCHEMA s',
+    'SEQUENCE s.a_id_seq',
+    's.v',
+  ]) {
     await root.ok(`GRANT ALL PRIVILEGES ON ${objects} TO postgres, anon, authenticated, service_role`);
   }
   await ann.all(uses.join(';'));
-  for (const sql of ['REVOKE USAGE ON SCHEMA s FROM anon', 'REVOKE SELECT ON s.v FROM anon',
-    'REVOKE ALL ON s.a FROM service_role', 'REVOKE ALL ON s.a FROM ann', 'GRANT SELECT (id) ON s.a TO anon',
-    'REVOKE ALL ON SEQUENCE s.a_id_seq FROM anon', 'GRANT ALL ON s.a TO anon WITH GRANT OPTION']) {
+  for (const sql of [
+    'REVOKE USAGE ON SCHEMA s FROM anon',
+    'REVOKE SELECT ON s.v FROM anon',
+    'REVOKE ALL ON s.a FROM service_role',
+    'REVOKE ALL ON s.a FROM ann',
+    'GRANT SELECT (id) ON s.a TO anon',
+    'REVOKE ALL ON SEQUENCE s.a_id_seq FROM anon',
+    'GRANT ALL ON s.a TO anon WITH GRANT OPTION',
+  ]) {
     assert.equal((await root.fail(sql)).sqlstate, '0A000', sql);
   }
 });
@@ -312,10 +374,15 @@ test("a SECURITY DEFINER function bypasses the rules only while it runs, in the 
   await denied("SELECT app.send('a')", /EXECUTE privilege/, backend);
   assert.deepEqual(await ann.rows('SELECT app.send($1)', ['a'], 's'), [[1]]);
   await ann.fail("SELECT app.send('')", undefined, /null/i);
-  for (const sql of ['SELECT app.used()', 'SELECT app.send(app.used()::text)', 'SELECT app.wipe()',
-    'SELECT app.send((SELECT id FROM app.usage))', `BEGIN; SELECT app.send('b'); ${insert}; COMMIT`,
+  for (const sql of [
+    'SELECT app.used()',
+    'SELECT app.send(app.used()::text)',
+    'SELECT app.wipe()',
+    'SELECT app.send((SELECT id FROM app.usage))',
+    `BEGIN; SELECT app.send('b'); ${insert}; COMMIT`,
     `DO $$ BEGIN PERFORM app.send('b'); ${insert}; END $$`,
-    `DO $$ BEGIN PERFORM app.send(''); EXCEPTION WHEN OTHERS THEN ${insert}; END $$`]) {
+    `DO $$ BEGIN PERFORM app.send(''); EXCEPTION WHEN OTHERS THEN ${insert}; END $$`,
+  ]) {
     assert.match((await ann.fail(sql)).sqlstate!, /42501|0A000/, sql);
   }
   assert.equal((await ann.sql('SELECT max(n) FROM app.usage', [], 'app')).error?.sqlstate, '42501');
@@ -341,9 +408,13 @@ test('agents call functions within their scopes and budgets, and the backend cal
       INSERT INTO sent VALUES ('note');
       INSERT INTO sent VALUES ('note') RETURNING concat(current_user, auth.actor()) $$;
     GRANT EXECUTE ON FUNCTION app.note TO authenticated`);
-  const call = 'SELECT app.note()', count = "SELECT count(*) FROM app.sent WHERE body = 'note'";
+  const call = 'SELECT app.note()',
+    count = "SELECT count(*) FROM app.sent WHERE body = 'note'";
   const results = await backend.all(`${asAnn(call)}; SELECT current_user`);
-  assert.deepEqual(results.map((result) => result.rows), [[['annbackend']], [['backend']]]);
+  assert.deepEqual(
+    results.map((result) => result.rows),
+    [[['annbackend']], [['backend']]],
+  );
   await assert.rejects(agent.write("SELECT app.send('a')"), /scope/);
   await agent.fails('query', { sql: call });
   const limited = await Agent.create(ann, 'limited', "SCOPE = 'read, write', MAX_WRITES = 7");
@@ -370,13 +441,18 @@ test('the server and the CLI keep a BEGIN ATOMIC body in one statement', async (
 test('a user cannot take a hidden file by its ID, even through a SECURITY DEFINER function', async () => {
   await root.all("CREATE SHARED TABLE d.readers (id INT, name TEXT); INSERT INTO d.readers VALUES (2, 'ann')");
   for (const [name, type, rule, seesSecond] of [
-    ['policy', 'SHARED',
-      'CREATE POLICY p ON @ USING (id IN (SELECT id FROM d.readers WHERE name = current_user))', true],
+    [
+      'policy',
+      'SHARED',
+      'CREATE POLICY p ON @ USING (id IN (SELECT id FROM d.readers WHERE name = current_user))',
+      true,
+    ],
     ['private', 'SHARED', '', false],
     ['hidden', 'USER', 'CREATE POLICY p ON @ AS RESTRICTIVE USING (id = 2 OR auth.actor() IS NOT NULL)', true],
     ['revoked', 'USER', 'REVOKE SELECT ON @ FROM PUBLIC', false],
   ] as const) {
-    const t = `d.${name}_files`, inPartition = type === 'USER' ? asAnn : String;
+    const t = `d.${name}_files`,
+      inPartition = type === 'USER' ? asAnn : String;
     await root.all(`CREATE ${type} TABLE ${t} (id INT, f FILE);
       CREATE FUNCTION ${t}_add(doc FILE) RETURNS void SECURITY DEFINER LANGUAGE sql
         AS 'INSERT INTO ${t} VALUES (3, doc); UPDATE ${t} SET id = 4 WHERE id = 3';
@@ -413,9 +489,13 @@ test('constraint errors in a SECURITY DEFINER function omit the values', async (
   await root.all(`CREATE SHARED TABLE d.keys (k TEXT PRIMARY KEY, u TEXT UNIQUE);
     CREATE SHARED TABLE d.refs (a TEXT REFERENCES d.keys, b TEXT REFERENCES d.keys DEFERRABLE INITIALLY DEFERRED);
     INSERT INTO d.keys VALUES ('canary', 'canary2'); INSERT INTO d.refs (a) VALUES ('canary')`);
-  for (const body of ['INSERT INTO keys (k) SELECT k FROM keys', 'INSERT INTO keys SELECT u, u FROM keys',
-    'INSERT INTO refs (a) SELECT u FROM keys', 'INSERT INTO refs (b) SELECT u FROM keys',
-    'DELETE FROM keys WHERE true']) {
+  for (const body of [
+    'INSERT INTO keys (k) SELECT k FROM keys',
+    'INSERT INTO keys SELECT u, u FROM keys',
+    'INSERT INTO refs (a) SELECT u FROM keys',
+    'INSERT INTO refs (b) SELECT u FROM keys',
+    'DELETE FROM keys WHERE true',
+  ]) {
     await root.all(`CREATE OR REPLACE FUNCTION d.violate() RETURNS void SECURITY DEFINER LANGUAGE sql AS '${body}';
       GRANT EXECUTE ON FUNCTION d.violate TO authenticated`);
     assert.doesNotMatch(JSON.stringify(await ann.fail('SELECT d.violate()', undefined, /violates/)), /canary/);
@@ -452,7 +532,10 @@ test('rows that ALTER COLUMN rewrites have the cause migration', async () => {
   await root.all(`CREATE USER TABLE d.counts (id INT PRIMARY KEY, n INT); INSERT INTO d.counts VALUES (1, 1);
     CREATE TOPIC d.mirror; ALTER TOPIC d.mirror ADD SOURCE d.counts ON UPDATE WITH (causes = 'write, migration')`);
   await root.ok('ALTER TABLE d.counts ALTER COLUMN n TYPE INT USING n + 1');
-  assert.deepEqual((await root.objects('CONSUME FROM d.mirror FROM EARLIEST')).map((m) => m.cause), ['migration']);
+  assert.deepEqual(
+    (await root.objects('CONSUME FROM d.mirror FROM EARLIEST')).map((m) => m.cause),
+    ['migration'],
+  );
 });
 
 test('a SECURITY DEFINER function with BEGIN ATOMIC resolves names in its own namespace', async () => {

@@ -14,17 +14,28 @@ import { unzip } from '../lib/zip.js';
 let server: Server;
 let root: Client, bob: Client;
 
-const jobs = async () => JSON.stringify(
-  await root.rows("SELECT status, message, exception_trace FROM system.jobs WHERE job_type = 'user_cleanup'"));
-const erased = (id: string) => eventually(async () => assert.deepEqual(
-  await root.rows('SELECT done_at IS NOT NULL FROM system.erasures WHERE user_id = $1', [id]), [[true]],
-  await jobs()), 30_000);
+const jobs = async () =>
+  JSON.stringify(
+    await root.rows("SELECT status, message, exception_trace FROM system.jobs WHERE job_type = 'user_cleanup'"),
+  );
+const erased = (id: string) =>
+  eventually(
+    async () =>
+      assert.deepEqual(
+        await root.rows('SELECT done_at IS NOT NULL FROM system.erasures WHERE user_id = $1', [id]),
+        [[true]],
+        await jobs(),
+      ),
+    30_000,
+  );
 async function erase(id: string): Promise<void> {
   await root.ok(`DROP USER '${id}' IMMEDIATELY`);
   await erased(id);
 }
 const stored = () =>
-  filesBelow(join(server.dataDir, 'storage')).flatMap((path) => /-(\w+)\.bin$/.exec(path)?.[1] ?? []).sort();
+  filesBelow(join(server.dataDir, 'storage'))
+    .flatMap((path) => /-(\w+)\.bin$/.exec(path)?.[1] ?? [])
+    .sort();
 
 describe("a user's rows in SHARED tables", () => {
   before(async () => {
@@ -39,8 +50,10 @@ describe("a user's rows in SHARED tables", () => {
 
   test('OWNER_COLUMN is validated, survives a restart, and follows a renamed column', async () => {
     for (const [options, message] of [
-      ["OWNER_COLUMN = 'missing'", /does not exist/], ["OWNER_COLUMN = 'n'", /TEXT or UUID/],
-      ["ON_ERASE = 'KEEP'", /requires an OWNER_COLUMN/], ["OWNER_COLUMN = 'a', ON_ERASE = 'BURN'", /invalid ON_ERASE/],
+      ["OWNER_COLUMN = 'missing'", /does not exist/],
+      ["OWNER_COLUMN = 'n'", /TEXT or UUID/],
+      ["ON_ERASE = 'KEEP'", /requires an OWNER_COLUMN/],
+      ["OWNER_COLUMN = 'a', ON_ERASE = 'BURN'", /invalid ON_ERASE/],
       ["OWNER_COLUMN = 'id', ON_ERASE = 'SET NULL'", /requires a nullable column/],
       ["TYPE = 'USER', OWNER_COLUMN = 'a'", /SHARED tables/],
     ] as const) {
@@ -59,8 +72,10 @@ describe("a user's rows in SHARED tables", () => {
 
   test('an export includes the rows and their files, and an erasure removes them for all readers', async () => {
     const ann = await server.createUser('ann');
-    const post = (client: Client, id: number, name: string, sender = 'DEFAULT') => uploadOk(client,
-      `INSERT INTO l.posts VALUES (${id}, ${sender}, NULL, FILE('p'))`, { p: new File([name], `${name}.bin`) });
+    const post = (client: Client, id: number, name: string, sender = 'DEFAULT') =>
+      uploadOk(client, `INSERT INTO l.posts VALUES (${id}, ${sender}, NULL, FILE('p'))`, {
+        p: new File([name], `${name}.bin`),
+      });
     await ann.ok("INSERT INTO l.posts (id, body) SELECT i, 'archived' FROM generate_series(100, 549) AS g(i)");
     await post(ann, 1, 'hers');
     await post(ann, 2, 'forwarded');
@@ -75,10 +90,20 @@ describe("a user's rows in SHARED tables", () => {
     const [{ download_url }] = await ann.objects('SHOW EXPORT');
     const reply = await fetch(String(download_url), { headers: { authorization: `Bearer ${ann.token}` } });
     const zip = unzip(Buffer.from(await reply.arrayBuffer()));
-    const rows = zip.get('l.posts.jsonl')!.toString().trimEnd().split('\n').map((line) => JSON.parse(line));
+    const rows = zip
+      .get('l.posts.jsonl')!
+      .toString()
+      .trimEnd()
+      .split('\n')
+      .map((line) => JSON.parse(line));
     assert.deepEqual([rows.length, [...new Set(rows.map((r) => r.sender))]], [454, ['ann']]);
-    assert.deepEqual([...zip].filter(([name]) => name.startsWith('files/')).map(([, bytes]) => String(bytes)).sort(),
-      ['forwarded', 'given', 'hers']);
+    assert.deepEqual(
+      [...zip]
+        .filter(([name]) => name.startsWith('files/'))
+        .map(([, bytes]) => String(bytes))
+        .sort(),
+      ['forwarded', 'given', 'hers'],
+    );
 
     const copies = [root, bob, root, bob].map((client) => new Copy(client, 'c', 'SELECT * FROM l.posts'));
     const [watching, offline] = [copies.slice(0, 2), copies.slice(2)];
@@ -96,9 +121,13 @@ describe("a user's rows in SHARED tables", () => {
   });
 
   test('ON_ERASE with SET NULL and KEEP works on a UUID column', async () => {
-    const id = randomUUID(), other = randomUUID();
+    const id = randomUUID(),
+      other = randomUUID();
     await server.createUser(id);
-    for (const [table, onErase] of [['nulled', 'SET NULL'], ['kept', 'KEEP']]) {
+    for (const [table, onErase] of [
+      ['nulled', 'SET NULL'],
+      ['kept', 'KEEP'],
+    ]) {
       await root.all(`CREATE TABLE l.${table} (id INT PRIMARY KEY, author UUID)
           WITH (OWNER_COLUMN = 'author', ON_ERASE = '${onErase}');
         INSERT INTO l.${table} VALUES (1, '${id}'), (2, '${other}'), (3, NULL)`);

@@ -37,22 +37,34 @@ describe('service accounts and policies', () => {
   after(() => server.stop());
 
   test('bound and unbound accounts get different plans for the same statement', async () => {
-    for (let i = 0; i < 8; i++) { // repeat, so that the requests reach every event loop
+    for (let i = 0; i < 8; i++) {
+      // repeat, so that the requests reach every event loop
       assert.deepEqual([await seen(unbound), await seen(acme)], [[1, 2], [1]]);
     }
     const role = "SELECT auth.role(), auth.jwt() ->> 'role'";
-    assert.deepEqual([await seen(unbound, role), await seen(acme, role)],
-      [['service_role', 'service_role'], ['authenticated', 'authenticated']]);
+    assert.deepEqual(
+      [await seen(unbound, role), await seen(acme, role)],
+      [
+        ['service_role', 'service_role'],
+        ['authenticated', 'authenticated'],
+      ],
+    );
     assert.deepEqual(await seen(root, `EXECUTE AS USER 'free' (${ALL})`), []);
     assert.deepEqual(await seen(unbound, `EXECUTE AS USER 'free' (${ALL})`), []);
     await acme.fail('INSERT INTO b.posts (id, room) VALUES (3, 2)', 'PERMISSION_DENIED', /violates/);
   });
 
   test('policies also apply with password authentication', async () => {
-    for (const [user, rows] of [['free', [[1], [2]]], ['acme', [[1]]]] as const) {
-      const reply = await acme.post('/v1/api/sql', { sql: ALL },
-        { authorization: `Basic ${btoa(`${user}:Long-Enough-7!`)}` });
-      assert.deepEqual((await reply.json() as { results: { rows: unknown }[] }).results[0].rows, rows);
+    for (const [user, rows] of [
+      ['free', [[1], [2]]],
+      ['acme', [[1]]],
+    ] as const) {
+      const reply = await acme.post(
+        '/v1/api/sql',
+        { sql: ALL },
+        { authorization: `Basic ${btoa(`${user}:Long-Enough-7!`)}` },
+      );
+      assert.deepEqual(((await reply.json()) as { results: { rows: unknown }[] }).results[0].rows, rows);
     }
   });
 
@@ -61,27 +73,52 @@ describe('service accounts and policies', () => {
     const copies = [unbound, acme].flatMap((client) => queries.map((sql) => new Copy(client, 'c', sql, 'auto')));
     await Promise.all(copies.map((c) => c.connect()));
     await uploadOk(unbound, "INSERT INTO b.posts VALUES (4, 2, NULL, FILE('p')), (5, 1, NULL, NULL)", { p: 'canary' });
-    await eventually(() => assert.deepEqual(copies.map((c) => [...c.rows.values()].map((r) => r.id).sort().join()),
-      ['1,2,4,5', '1,2,4,5', '1,5', '1,5']));
+    await eventually(() =>
+      assert.deepEqual(
+        copies.map((c) =>
+          [...c.rows.values()]
+            .map((r) => r.id)
+            .sort()
+            .join(),
+        ),
+        ['1,2,4,5', '1,2,4,5', '1,5', '1,5'],
+      ),
+    );
     copies.forEach((c) => c.disconnect());
     const ref = await reference(unbound, 'SELECT photo FROM b.posts WHERE id = 4');
-    for (const [client, status] of [[unbound, 200], [acme, 404]] as const) {
+    for (const [client, status] of [
+      [unbound, 200],
+      [acme, 404],
+    ] as const) {
       const link = await client.value('SELECT FILE_URL($1::FILE, 60)', [JSON.stringify(ref)]);
-      assert.equal((await download(client, server.url, 'b.posts', { sub: ref.sub, at: storedName(ref) })).status,
-        status);
+      assert.equal(
+        (await download(client, server.url, 'b.posts', { sub: ref.sub, at: storedName(ref) })).status,
+        status,
+      );
       assert.equal((await fetch(new URL(String(link), server.url))).status, status);
     }
   });
 
   test('a bound account cannot run statements that would bypass policies', async () => {
     for (const sql of [
-      'ALTER TABLE b.posts MODIFY COLUMN body INT', "ALTER TABLE b.posts ADD CHECK (body <> 'canary')",
-      'ALTER TABLE b.posts DISABLE ROW LEVEL SECURITY', "ALTER TABLE b.posts SET (OWNER_COLUMN = 'body')",
-      'CREATE UNIQUE INDEX ON b.posts (room)', 'DROP INDEX b.by_room', 'CREATE POLICY mine ON b.posts USING (TRUE)',
-      'TRUNCATE b.posts', 'SHOW STATS FOR TABLE b.posts', 'SELECT * FROM system.manifest',
-      "INSERT INTO b.members VALUES ('acme', 2)", 'DELETE FROM b.members WHERE TRUE', 'TRUNCATE b.members',
-      'ALTER TABLE b.members ADD COLUMN more INT', 'SELECT * FROM b.disabled', 'INSERT INTO b.disabled VALUES (1)',
-      'CONSUME FROM b.feed FROM EARLIEST', "CONSUME FROM b.dead GROUP 'acme'",
+      'ALTER TABLE b.posts MODIFY COLUMN body INT',
+      "ALTER TABLE b.posts ADD CHECK (body <> 'canary')",
+      'ALTER TABLE b.posts DISABLE ROW LEVEL SECURITY',
+      "ALTER TABLE b.posts SET (OWNER_COLUMN = 'body')",
+      'CREATE UNIQUE INDEX ON b.posts (room)',
+      'DROP INDEX b.by_room',
+      'CREATE POLICY mine ON b.posts USING (TRUE)',
+      'TRUNCATE b.posts',
+      'SHOW STATS FOR TABLE b.posts',
+      'SELECT * FROM system.manifest',
+      "INSERT INTO b.members VALUES ('acme', 2)",
+      'DELETE FROM b.members WHERE TRUE',
+      'TRUNCATE b.members',
+      'ALTER TABLE b.members ADD COLUMN more INT',
+      'SELECT * FROM b.disabled',
+      'INSERT INTO b.disabled VALUES (1)',
+      'CONSUME FROM b.feed FROM EARLIEST',
+      "CONSUME FROM b.dead GROUP 'acme'",
       'ALTER TABLE b.plain ADD COLUMN more INT',
     ]) {
       await acme.fail(sql, 'PERMISSION_DENIED');

@@ -46,23 +46,32 @@ describe('shared streams', () => {
 
   test('users cannot access a shared stream until it has a policy, and reports its scope', async () => {
     await root.ok(`CREATE TABLE s.closed ${COLUMNS} WITH (TYPE = 'STREAM', SCOPE = 'SHARED', TTL_SECONDS = 600)`);
-    const bot = await server.createUser('bot', 'service'), live = await watch(root, 'closed');
+    const bot = await server.createUser('bot', 'service'),
+      live = await watch(root, 'closed');
     await bot.ok('INSERT INTO s.closed (id) VALUES (1)');
     await live.shows([1]);
     live.end();
     assert.deepEqual(await ids(root, 'closed'), [1]);
-    for (const sql of ['SELECT * FROM s.closed', 'INSERT INTO s.closed (id) VALUES (2)',
-      'SHOW STATS FOR TABLE s.closed']) {
+    for (const sql of [
+      'SELECT * FROM s.closed',
+      'INSERT INTO s.closed (id) VALUES (2)',
+      'SHOW STATS FOR TABLE s.closed',
+    ]) {
       await ann.fail(sql, 'PERMISSION_DENIED');
     }
     await assert.rejects(watch(ann, 'closed'), /Cannot subscribe/);
     assert.equal((await root.objects('SHOW STATS FOR TABLE s.closed'))[0].logical_rows, '1');
-    await root.fail("CREATE TABLE s.no (a INT) WITH (TYPE = 'USER', SCOPE = 'SHARED')",
-      undefined, /only supported for STREAM/);
+    await root.fail(
+      "CREATE TABLE s.no (a INT) WITH (TYPE = 'USER', SCOPE = 'SHARED')",
+      undefined,
+      /only supported for STREAM/,
+    );
     await server.restart();
     assert.match(String((await root.rows('SHOW CREATE TABLE s.closed'))[0]), /TYPE = 'STREAM', SCOPE = 'SHARED'/);
-    assert.match(String(await root.value("SELECT options FROM system.tables WHERE table_name = 'closed'")),
-      /"scope":"SHARED"/);
+    assert.match(
+      String(await root.value("SELECT options FROM system.tables WHERE table_name = 'closed'")),
+      /"scope":"SHARED"/,
+    );
   });
 
   test("members see each other's rows, but cannot replace or delete them", async () => {
@@ -100,7 +109,8 @@ describe('shared streams', () => {
       await bob.ok(`INSERT INTO s.flood (id) SELECT i FROM generate_series(${from}, ${from + 699}) AS g(i)`);
     }
     assert.deepEqual((await ids(ann, 'flood')).slice(0, 2), [0, 401]);
-    for (const id of [2001, 2002, 2003]) { // each user may use 1/64 of the memory, which holds two of these rows
+    for (const id of [2001, 2002, 2003]) {
+      // each user may use 1/64 of the memory, which holds two of these rows
       await bob.ok('INSERT INTO s.flood (id, v) VALUES ($1, $2)', [id, 'x'.repeat(400_000)]);
     }
     assert.deepEqual(await ids(ann, 'flood'), [0, 2002, 2003]);

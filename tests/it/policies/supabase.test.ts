@@ -15,7 +15,9 @@ before(async () => {
   const person = (sub: string, claims: object) =>
     tokenClient(server, provider.token(sub, { role: 'authenticated', is_anonymous: false, aal: 'aal1', ...claims }));
   ann = person(ANN, {
-    email: 'ann@acme.example', aal: 'aal2', amr: [{ method: 'sso/saml', provider: 'acme' }],
+    email: 'ann@acme.example',
+    aal: 'aal2',
+    amr: [{ method: 'sso/saml', provider: 'acme' }],
     app_metadata: { teams: [1, 3], tenants: [BOB], provider: 'sso:acme' },
   });
   bob = person(BOB, { email: 'bob@other.example', app_metadata: { teams: [] } });
@@ -57,51 +59,145 @@ function testRead(title: string, policies: string, ...ids: string[]): void {
   });
 }
 
-testRead('SELECT policy for all users', `create policy "Profiles are viewable by everyone" on profiles for select
-  to authenticated, anon using ( true );`, '1,2,3', '1,2,3', '1,2,3');
-testRead('policy for role anon only', `create policy "Public profiles are visible to everyone." on profiles for select
+testRead(
+  'SELECT policy for all users',
+  `create policy "Profiles are viewable by everyone" on profiles for select
+  to authenticated, anon using ( true );`,
+  '1,2,3',
+  '1,2,3',
+  '1,2,3',
+);
+testRead(
+  'policy for role anon only',
+  `create policy "Public profiles are visible to everyone." on profiles for select
   to anon -- the role
-  using ( true ); -- the condition`, '', '', '');
-testRead('SELECT policy for the owner', `create policy "Individuals can view their own todos." on todos for select
-  to authenticated using ( (select auth.uid()) = user_id );`, '1', '2,3', '');
-testRead('policy that requires a logged-in owner', `create policy "own" on public.todos
-  USING (auth.uid() IS NOT NULL AND auth.uid() = user_id)`, '1', '2,3', '');
-testRead('role policy', `create policy "logged in" on profiles for select using ( auth.role() = 'authenticated' );`,
-  '1,2,3', '1,2,3', '1,2,3');
-testRead('policy on the email claim',
+  using ( true ); -- the condition`,
+  '',
+  '',
+  '',
+);
+testRead(
+  'SELECT policy for the owner',
+  `create policy "Individuals can view their own todos." on todos for select
+  to authenticated using ( (select auth.uid()) = user_id );`,
+  '1',
+  '2,3',
+  '',
+);
+testRead(
+  'policy that requires a logged-in owner',
+  `create policy "own" on public.todos
+  USING (auth.uid() IS NOT NULL AND auth.uid() = user_id)`,
+  '1',
+  '2,3',
+  '',
+);
+testRead(
+  'role policy',
+  `create policy "logged in" on profiles for select using ( auth.role() = 'authenticated' );`,
+  '1,2,3',
+  '1,2,3',
+  '1,2,3',
+);
+testRead(
+  'policy on the email claim',
   `create policy "by email" on profiles for select using ( (select auth.jwt()) ->> 'email' = email );`,
-  '1', '2', '');
-testRead('policy on the domain of the email claim', `create policy "staff" on leaderboard for select to authenticated
-  using ( right(auth.jwt() ->> 'email', 13) = '@acme.example' );`, '1,2,3', '', '');
-testRead('policy that hides rows older than one day', `create policy "Stories are live for a day" on stories for select
-  using ( inserted_at > (current_timestamp - interval '1 day') );`, '1,2', '1,2', '1,2');
-testRead('policy that reads a table of roles', `create policy "rls_test_select" on test_table to authenticated
+  '1',
+  '2',
+  '',
+);
+testRead(
+  'policy on the domain of the email claim',
+  `create policy "staff" on leaderboard for select to authenticated
+  using ( right(auth.jwt() ->> 'email', 13) = '@acme.example' );`,
+  '1,2,3',
+  '',
+  '',
+);
+testRead(
+  'policy that hides rows older than one day',
+  `create policy "Stories are live for a day" on stories for select
+  using ( inserted_at > (current_timestamp - interval '1 day') );`,
+  '1,2',
+  '1,2',
+  '1,2',
+);
+testRead(
+  'policy that reads a table of roles',
+  `create policy "rls_test_select" on test_table to authenticated
   using ( exists ( select 1 from roles_table where (select auth.uid()) = user_id and role = 'good_role' ) );`,
-'1,2,3', '', '');
-testRead('team policy with an uncorrelated subquery', `create policy "rls_test_select" on test_table to authenticated
+  '1,2,3',
+  '',
+  '',
+);
+testRead(
+  'team policy with an uncorrelated subquery',
+  `create policy "rls_test_select" on test_table to authenticated
   using ( team_id in ( select team_id from team_user where user_id = (select auth.uid()) -- no join
-  ) );`, '1,3', '2', '');
-testRead('team policy with a correlated subquery', `create policy "rls_test_select" on test_table to authenticated
+  ) );`,
+  '1,3',
+  '2',
+  '',
+);
+testRead(
+  'team policy with a correlated subquery',
+  `create policy "rls_test_select" on test_table to authenticated
   using ( (select auth.uid()) in ( select user_id from team_user where team_user.team_id = test_table.team_id ) );`,
-'1,3', '2', '');
-testRead('team policy with ANY over an array', `create policy "rls_test_select" on test_table to authenticated
-  using ( team_id = any(array(select team_id from team_user where user_id = auth.uid())) );`, '1,3', '2', '');
+  '1,3',
+  '2',
+  '',
+);
+testRead(
+  'team policy with ANY over an array',
+  `create policy "rls_test_select" on test_table to authenticated
+  using ( team_id = any(array(select team_id from team_user where user_id = auth.uid())) );`,
+  '1,3',
+  '2',
+  '',
+);
 // The guide uses `team_id in (select auth.jwt() -> 'app_metadata' -> 'teams')`, which PostgreSQL rejects for a numeric
 // column.
-testRead('policy on a list of teams in the claims', `create policy "User is in team" on my_table to authenticated
+testRead(
+  'policy on a list of teams in the claims',
+  `create policy "User is in team" on my_table to authenticated
   using ( team_id in (select jsonb_array_elements_text(auth.jwt() -> 'app_metadata' -> 'teams')::int) );`,
-'1,3', '', '');
-testRead('policy on a list of UUIDs in the claims', `create policy "not theirs" on my_table
+  '1,3',
+  '',
+  '',
+);
+testRead(
+  'policy on a list of UUIDs in the claims',
+  `create policy "not theirs" on my_table
   using ( user_id not in (select jsonb_array_elements_text(auth.jwt() #> '{app_metadata,tenants}')::uuid) );`,
-'1', '1,2,3', '1,2,3');
-testRead('policy with JSON containment', `create policy "User is in team" on my_table
-  using ( auth.jwt() -> 'app_metadata' -> 'teams' @> to_jsonb(team_id) );`, '1,3', '', '');
-testRead('policy on the SSO provider', `create policy "View organization settings." on organization_settings
+  '1',
+  '1,2,3',
+  '1,2,3',
+);
+testRead(
+  'policy with JSON containment',
+  `create policy "User is in team" on my_table
+  using ( auth.jwt() -> 'app_metadata' -> 'teams' @> to_jsonb(team_id) );`,
+  '1,3',
+  '',
+  '',
+);
+testRead(
+  'policy on the SSO provider',
+  `create policy "View organization settings." on organization_settings
   as restrictive using ( provider = (select auth.jwt()#>>'{amr,0,provider}') );
-  create policy "all" on organization_settings using (true)`, '1', '', '');
-testRead('policy on the setting request.jwt.claims', `create policy "own" on todos
+  create policy "all" on organization_settings using (true)`,
+  '1',
+  '',
+  '',
+);
+testRead(
+  'policy on the setting request.jwt.claims',
+  `create policy "own" on todos
   using ( user_id = (nullif(current_setting('request.jwt.claims', true), '')::jsonb ->> 'sub')::uuid );`,
-'1', '2,3', '');
+  '1',
+  '2,3',
+  '',
+);
 
 test('users can write only their own rows', async () => {
   await define(`${table('profiles')}

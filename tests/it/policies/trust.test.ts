@@ -37,7 +37,8 @@ const ids = async (client: Client | Wire, query: string) => (await client.rows(q
 async function runJob(statement: string): Promise<void> {
   const id = /[A-Z]{2}-[0-9a-f]+/.exec(await root.message(statement))![0];
   await eventually(async () =>
-    assert.match(String(await root.value(`SELECT status FROM system.jobs WHERE job_id = '${id}'`)), /completed/i));
+    assert.match(String(await root.value(`SELECT status FROM system.jobs WHERE job_id = '${id}'`)), /completed/i),
+  );
 }
 
 test('the hint names a missing setting as a cause of a failed policy', async () => {
@@ -53,10 +54,18 @@ test('with row_security off, a statement fails instead of omitting rows', async 
   assert.equal(await ids(wire, query), '1,2');
   await root.ok('ALTER TABLE t.exported FORCE ROW LEVEL SECURITY');
   assert.equal(await ids(wire, `BEGIN; SET LOCAL row_security = true; ${query}; COMMIT`), '1');
-  for (const sql of [query, 'COPY t.exported TO STDOUT', 'COPY t.exported FROM STDIN', 'SELECT * FROM t.exported_ids',
-    'SELECT log2(id) FROM t.exported', `SELECT EXISTS (${query})`, `CREATE TABLE t.copied AS ${query}`,
-    "INSERT INTO t.exported VALUES (3, 'acme')", "UPDATE t.exported SET tenant = 'acme'",
-    'WITH d AS (DELETE FROM t.exported RETURNING id) SELECT * FROM d']) {
+  for (const sql of [
+    query,
+    'COPY t.exported TO STDOUT',
+    'COPY t.exported FROM STDIN',
+    'SELECT * FROM t.exported_ids',
+    'SELECT log2(id) FROM t.exported',
+    `SELECT EXISTS (${query})`,
+    `CREATE TABLE t.copied AS ${query}`,
+    "INSERT INTO t.exported VALUES (3, 'acme')",
+    "UPDATE t.exported SET tenant = 'acme'",
+    'WITH d AS (DELETE FROM t.exported RETURNING id) SELECT * FROM d',
+  ]) {
     await assert.rejects(wire.rows(sql), /42501.*would be affected by row-level security/, sql);
   }
   wire.close();
@@ -65,11 +74,17 @@ test('with row_security off, a statement fails instead of omitting rows', async 
 test('a policy sees the settings of trusted logins only', async () => {
   await root.ok('CREATE TABLE t.tenants (name TEXT PRIMARY KEY)');
   await root.ok("INSERT INTO t.tenants VALUES ('acme'), ('globex')");
-  const queries = [await createTable('direct', `tenant = ${TENANT}`),
+  const queries = [
+    await createTable('direct', `tenant = ${TENANT}`),
     await createTable('nested', `tenant IN (SELECT name FROM tenants WHERE name = ${TENANT})`),
-    await createTable('built_in', "tenant = current_setting('application_name')")];
+    await createTable('built_in', "tenant = current_setting('application_name')"),
+  ];
   const parameters = { application_name: 'acme', options: '-c app.tenant=acme' };
-  for (const [user, expected] of [['eve', ''], ['tenant', ''], ['backend', '1']]) {
+  for (const [user, expected] of [
+    ['eve', ''],
+    ['tenant', ''],
+    ['backend', '1'],
+  ]) {
     const wire = await Wire.connect(server, { user, parameters });
     await wire.rows(user === 'backend' ? 'SET ROLE eve' : 'RESET ROLE');
     for (const set of ['SELECT 1', "SET app.tenant = 'acme'", "SELECT set_config('app.tenant', 'acme', false)"]) {
@@ -90,9 +105,16 @@ test('FORCE applies policies to service accounts, in cached plans and in live qu
   const query = await createTable('forced', `tenant = ${TENANT}`);
   const wire = await Wire.connect(server, { user: 'backend' });
   const flag = "SELECT relforcerowsecurity FROM pg_catalog.pg_class WHERE relname = 'forced'";
-  const copies = ['SELECT id FROM t.forced', 'SELECT id, count(*) FROM t.forced GROUP BY id']
-    .map((text) => new Copy(backend, 'c', text, 'auto'));
-  const copiesHave = (n: number) => eventually(() => assert.deepEqual(copies.map((c) => c.rows.size), [n, n]));
+  const copies = ['SELECT id FROM t.forced', 'SELECT id, count(*) FROM t.forced GROUP BY id'].map(
+    (text) => new Copy(backend, 'c', text, 'auto'),
+  );
+  const copiesHave = (n: number) =>
+    eventually(() =>
+      assert.deepEqual(
+        copies.map((c) => c.rows.size),
+        [n, n],
+      ),
+    );
   await Promise.all(copies.map((copy) => copy.connect()));
   await copiesHave(2);
   await wire.rows("SET app.tenant = 'acme'");
@@ -122,7 +144,11 @@ test("a policy sees the claims of a trusted issuer's token", async () => {
     const encode = (part: object) => Buffer.from(JSON.stringify(part)).toString('base64url');
     const text = `${encode({ alg: 'HS256' })}.${encode(body)}`;
     const token = `${text}.${createHmac('sha256', SECRET).update(text).digest('base64url')}`;
-    return new Client(() => server.url, () => token, 'eve');
+    return new Client(
+      () => server.url,
+      () => token,
+      'eve',
+    );
   };
   const query = await createTable('claimed', "tenant = auth.jwt() -> 'org' ->> 'name'");
   const signed = clientWith({ org: { name: 'acme' } });
@@ -138,8 +164,11 @@ test("a policy sees the claims of a trusted issuer's token", async () => {
   copy.disconnect();
 
   const shown = "SELECT auth.email(), auth.role(), auth.jwt() ->> 'is_anonymous'";
-  for (const [claims, email] of [[{}, 'eve'], [{ email: 'new@example.org' }, 'new'],
-    [{ email: 'new@example.org', email_verified: false }, 'eve']] as const) {
+  for (const [claims, email] of [
+    [{}, 'eve'],
+    [{ email: 'new@example.org' }, 'new'],
+    [{ email: 'new@example.org', email_verified: false }, 'eve'],
+  ] as const) {
     assert.deepEqual(await clientWith(claims).rows(shown), [[`${email}@example.org`, 'authenticated', 'false']]);
   }
 });
@@ -172,8 +201,14 @@ test('durations are rounded under a policy', async () => {
   const query = await createTable('timed', 'id = 1');
   await root.all(`CREATE VIEW t.timed_view AS ${query}; CREATE USER TABLE t.own (id INT)`);
   const timer = await server.createUser('timer');
-  for (const text of [query, 'SELECT * FROM t.timed_view', `SELECT 1 WHERE EXISTS (${query})`,
-    `INSERT INTO t.own ${query}`, 'DELETE FROM t.timed WHERE id = 2', 'SELECT 1 / (id - 1) FROM t.timed']) {
+  for (const text of [
+    query,
+    'SELECT * FROM t.timed_view',
+    `SELECT 1 WHERE EXISTS (${query})`,
+    `INSERT INTO t.own ${query}`,
+    'DELETE FROM t.timed WHERE id = 2',
+    'SELECT 1 / (id - 1) FROM t.timed',
+  ]) {
     const { took } = await timer.sql(text);
     assert.ok(took > 0 && took % 10 === 0, `${text}: ${took}`);
   }
@@ -188,12 +223,22 @@ test("an agent's DDL does not make other users' writes fail", async () => {
   for (const columns of ['(body)', '(id, data)', '(a, b)']) {
     assert.match(await agent.fails('define', { sql: `CREATE INDEX ON t.notes ${columns}` }), /reject long values/);
   }
-  for (const column of [`TEXT DEFAULT '${'x'.repeat(300)}'`, "VARCHAR(2) DEFAULT 'long'", "t.mood DEFAULT 'angry'",
-    'INT NOT NULL DEFAULT NULL', 'SMALLINT DEFAULT 100000', `FILE DEFAULT '{"id":"1"}'`]) {
+  for (const column of [
+    `TEXT DEFAULT '${'x'.repeat(300)}'`,
+    "VARCHAR(2) DEFAULT 'long'",
+    "t.mood DEFAULT 'angry'",
+    'INT NOT NULL DEFAULT NULL',
+    'SMALLINT DEFAULT 100000',
+    `FILE DEFAULT '{"id":"1"}'`,
+  ]) {
     await agent.fails('define', { sql: `ALTER TABLE t.notes ADD COLUMN c ${column}` });
   }
-  for (const sql of ['CREATE INDEX ON t.notes (a)', 'CREATE INDEX ON t.notes (u, mood, id)',
-    'CREATE INDEX ON t.notes USING text (body)', 'CREATE USER TABLE t.child (note INT REFERENCES t.notes)']) {
+  for (const sql of [
+    'CREATE INDEX ON t.notes (a)',
+    'CREATE INDEX ON t.notes (u, mood, id)',
+    'CREATE INDEX ON t.notes USING text (body)',
+    'CREATE USER TABLE t.child (note INT REFERENCES t.notes)',
+  ]) {
     await agent.ok('define', { sql });
   }
   const addDefault = (i: number) => ({ sql: `ALTER TABLE t.child ADD COLUMN c${i} TEXT DEFAULT '${'x'.repeat(240)}'` });
@@ -210,7 +255,7 @@ test("an agent's DDL does not make other users' writes fail", async () => {
 test('FORCE survives a restart, a backup and a dump', async () => {
   const query = await createTable('kept', 'id = 1');
   await root.ok('ALTER TABLE t.kept FORCE ROW LEVEL SECURITY');
-  const [[, definition]] = await root.rows('SHOW CREATE TABLE t.kept') as string[][];
+  const [[, definition]] = (await root.rows('SHOW CREATE TABLE t.kept')) as string[][];
   assert.match(String(await root.rows('SHOW CREATE TABLE t.kept FOR POSTGRESQL')), /FORCE ROW LEVEL SECURITY/);
   await runJob("BACKUP DATABASE t TO 'forced'");
   await root.all(`DROP TABLE t.kept; ${definition}; INSERT INTO t.kept VALUES (1, 'acme'), (2, 'globex')`);

@@ -38,8 +38,13 @@ class Round {
   private randomPath!: Wire;
   private inTransaction = false;
 
-  constructor(private readonly name: string, private readonly r: Random, rows: number,
-    private readonly servers: Server[], private readonly postgres: Postgres) {
+  constructor(
+    private readonly name: string,
+    private readonly r: Random,
+    rows: number,
+    private readonly servers: Server[],
+    private readonly postgres: Postgres,
+  ) {
     this.schema = drawSchema(r.int(2 ** 31), rows, true);
     this.draw = new Draw(r, this.schema);
     this.hasPolicies = r.chance(0.25);
@@ -53,8 +58,9 @@ class Round {
   }
 
   private async open(): Promise<void> {
-    const [here, randomPath, there] =
-      await Promise.all([...this.servers, this.postgres.socket].map((to) => Wire.connect(to, { user: 'postgres' })));
+    const [here, randomPath, there] = await Promise.all(
+      [...this.servers, this.postgres.socket].map((to) => Wire.connect(to, { user: 'postgres' })),
+    );
     [this.pair, this.randomPath] = [new Pair(here, there), randomPath];
     await this.everywhere(`CREATE SCHEMA ${this.name}`);
     await this.everywhere(`SET search_path = ${this.name}`);
@@ -74,8 +80,9 @@ class Round {
 
   async run(statements: number, withPrisma: boolean): Promise<void> {
     await this.open();
-    const prisma = withPrisma ?
-      await prismaKinds(this.schema, this.name, { host: this.postgres.dir, user: 'postgres' }) : undefined;
+    const prisma = withPrisma
+      ? await prismaKinds(this.schema, this.name, { host: this.postgres.dir, user: 'postgres' })
+      : undefined;
     const orms = { ...drizzleKinds(this.schema), ...kyselyKinds(), ...prisma?.kinds };
     const families = [sqlKinds, sqlKinds, sqlKinds, sqlKinds, oddKinds, orms].map((k: Kinds) => Object.values(k));
     const archives = this.r.chance(0.6);
@@ -114,7 +121,7 @@ class Round {
   /** Compares the results of a query. Returns false if the round cannot continue. */
   private async read(s: Statement): Promise<boolean> {
     await (this.hasPolicies ? this.everywhere('SET ROLE reader') : undefined);
-    const proceed = await this.compare(s, RANDOM_RUNS) || !this.inTransaction;
+    const proceed = (await this.compare(s, RANDOM_RUNS)) || !this.inTransaction;
     await (this.hasPolicies && proceed ? this.everywhere('RESET ROLE') : undefined);
     return proceed;
   }
@@ -130,11 +137,17 @@ class Round {
       found = difference(s.sql, await runStatement(this.randomPath, s, literals), theirs);
     }
     if (found) {
-      const context = [this.name, cheapest ? 'cheapest path' : 'random path', literals ? 'literals' : 'parameters',
-        this.inTransaction && 'in a transaction', this.hasPolicies && 'under policies'];
+      const context = [
+        this.name,
+        cheapest ? 'cheapest path' : 'random path',
+        literals ? 'literals' : 'parameters',
+        this.inTransaction && 'in a transaction',
+        this.hasPolicies && 'under policies',
+      ];
       differences.push(`${withLiterals(s).replace(/ +/g, ' ')}\n    ${context.filter(Boolean).join(', ')}: ${found}`);
       if (process.env.KL_IT_ALL) {
-        const tables = this.schema.tables.filter((t) => s.sql.includes(t.name))
+        const tables = this.schema.tables
+          .filter((t) => s.sql.includes(t.name))
           .flatMap((t) => [`${createTable(t)} -- ${t.rows} rows`, ...createIndexes(t)]);
         const plan = await runStatement(this.pair.here, { ...s, sql: `EXPLAIN ${s.sql}` }, literals);
         console.log([differences.at(-1), ...tables, ...plan.rows].join('\n    '));
@@ -144,23 +157,28 @@ class Round {
   }
 }
 
-test('every access path returns the same result', { skip: Postgres.missing(), timeout: 300_000 + 500 * total },
-  async () => {
-    const random = seeded('ways', 2026);
-    const [postgres, ...servers] = await Promise.all([Postgres.start(), ...[0, random.range(1, 2 ** 30)].map((seed) =>
-      Server.start({ config: { 'execution.random_ways': seed, 'execution.transaction_timeout_ms': 0 } }))]);
-    await (await postgres.connect()).ok('CREATE ROLE reader');
-    await Promise.all(servers.flatMap((s) => [s.createUser('postgres', 'dba'), s.createUser('reader')]));
-    try {
-      for (let i = 0; i * perRound < total; i++) {
-        const round =
-          new Round(`round${i}`, new Random(random.int(2 ** 31)), SIZES[i % SIZES.length], servers, postgres);
-        await round.run(perRound, i % 7 === 5 && !missing('prisma')); // Prisma takes seconds to start
-      }
-    } finally {
-      await Promise.all([postgres.stop(), ...servers.map((s) => s.stop())]);
+test('every access path returns the same result', {
+  skip: Postgres.missing(),
+  timeout: 300_000 + 500 * total,
+}, async () => {
+  const random = seeded('ways', 2026);
+  const [postgres, ...servers] = await Promise.all([
+    Postgres.start(),
+    ...[0, random.range(1, 2 ** 30)].map((seed) =>
+      Server.start({ config: { 'execution.random_ways': seed, 'execution.transaction_timeout_ms': 0 } }),
+    ),
+  ]);
+  await (await postgres.connect()).ok('CREATE ROLE reader');
+  await Promise.all(servers.flatMap((s) => [s.createUser('postgres', 'dba'), s.createUser('reader')]));
+  try {
+    for (let i = 0; i * perRound < total; i++) {
+      const round = new Round(`round${i}`, new Random(random.int(2 ** 31)), SIZES[i % SIZES.length], servers, postgres);
+      await round.run(perRound, i % 7 === 5 && !missing('prisma')); // Prisma takes seconds to start
     }
-    const shortest = differences.toSorted((a, b) => a.length - b.length).slice(0, 10);
-    assert.equal(differences.length, 0, `${differences.length} results differ, including:\n${shortest.join('\n')}`);
-    assert.ok(withRows > total / 2, `only ${withRows} of ${total} results have rows, too few for a meaningful test`);
-  });
+  } finally {
+    await Promise.all([postgres.stop(), ...servers.map((s) => s.stop())]);
+  }
+  const shortest = differences.toSorted((a, b) => a.length - b.length).slice(0, 10);
+  assert.equal(differences.length, 0, `${differences.length} results differ, including:\n${shortest.join('\n')}`);
+  assert.ok(withRows > total / 2, `only ${withRows} of ${total} results have rows, too few for a meaningful test`);
+});

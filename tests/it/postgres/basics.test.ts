@@ -25,8 +25,10 @@ let servers: Server[] = [];
 let postgres: Postgres;
 before(async () => {
   if (missing === undefined) {
-    [postgres, ...servers] = await Promise.all([Postgres.start(),
-      ...executors.map((e) => Server.start({ config: { 'execution.executor': e, 'execution.random_ways': 1 } }))]);
+    [postgres, ...servers] = await Promise.all([
+      Postgres.start(),
+      ...executors.map((e) => Server.start({ config: { 'execution.executor': e, 'execution.random_ways': 1 } })),
+    ]);
   }
 });
 after(async () => {
@@ -99,8 +101,9 @@ class Lane {
   // Runs one random statement. Returns false if the round cannot continue.
   private async statement(): Promise<boolean> {
     if (this.random.chance(correlated)) {
-      return this.random.chance(0.2) ? await this.write(this.subqueries.write()) :
-        await this.read(this.subqueries.select(), false);
+      return this.random.chance(0.2)
+        ? await this.write(this.subqueries.write())
+        : await this.read(this.subqueries.select(), false);
     }
     const choice = this.random.next();
     if (choice < 0.08) {
@@ -108,21 +111,27 @@ class Lane {
     }
     const single = choice < 0.35;
     const depth = choice < 0.55 ? 0 : 2;
-    const s = single ? this.generator.single(this.random.pick(this.tables), this.random.range(1, 12)) :
-      this.generator.select(this.tables, depth);
+    const s = single
+      ? this.generator.single(this.random.pick(this.tables), this.random.range(1, 12))
+      : this.generator.select(this.tables, depth);
     return await this.read(s, single);
   }
   private async read(s: Statement, single: boolean): Promise<boolean> {
     const [kalam, pg] = [forKalam(s.sql), forPg(s.sql)];
-    const [theirs, ...mine] =
-      await Promise.all([this.pg.query(pg), ...this.clients.map((c) => c.sql(kalam, undefined, this.name))]);
+    const [theirs, ...mine] = await Promise.all([
+      this.pg.query(pg),
+      ...this.clients.map((c) => c.sql(kalam, undefined, this.name)),
+    ]);
     const planning = single && theirs.error !== undefined && (await this.pg.query(`EXPLAIN ${pg}`)).error !== undefined;
     const known =
       single && theirs.error === undefined && mine.some((r) => r.status === 'error') && (await this.isPlannedNull(pg));
     for (const [i, reply] of mine.entries()) {
       const verdict = compare(reply, theirs, { strict: single, sorted: s.sorted, sql: pg, planning, known });
-      this.count(s, executors[i],
-        verdict.kind === 'different' && verdict.tied && (await this.sameUnsorted(s, i)) ? { kind: 'same' } : verdict);
+      this.count(
+        s,
+        executors[i],
+        verdict.kind === 'different' && verdict.tied && (await this.sameUnsorted(s, i)) ? { kind: 'same' } : verdict,
+      );
     }
     return true;
   }
@@ -131,8 +140,10 @@ class Lane {
     return plan.rows.some(([line]) => /^ *Output: \(?NULL::/.test(line!));
   }
   private async sameUnsorted(s: Statement, server: number): Promise<boolean> {
-    const [mine, theirs] = await Promise.all(
-      [this.clients[server].sql(forKalam(s.unsorted!), undefined, this.name), this.pg.query(forPg(s.unsorted!))]);
+    const [mine, theirs] = await Promise.all([
+      this.clients[server].sql(forKalam(s.unsorted!), undefined, this.name),
+      this.pg.query(forPg(s.unsorted!)),
+    ]);
     return compare(mine, theirs, { strict: true, sorted: false, sql: s.unsorted! }).kind === 'same';
   }
   private count(s: Statement, executor: string, verdict: Verdict): void {
@@ -141,16 +152,20 @@ class Lane {
     if (verdict.kind === 'unsupported') {
       reasons.set(verdict.reason, (reasons.get(verdict.reason) ?? 0) + 1);
     } else if (verdict.kind === 'different') {
-      const about = verdict.what.replace(/"[^"]*"|\d+/g, '*').replace(/(result|row \*:) .*/, '$1').slice(0, 120);
+      const about = verdict.what
+        .replace(/"[^"]*"|\d+/g, '*')
+        .replace(/(result|row \*:) .*/, '$1')
+        .slice(0, 120);
       const example = `${executor}: ${forKalam(s.sql)}\n    ${verdict.what}`;
       const known = differences.get(about);
       differences.set(about, {
         count: (known?.count ?? 0) + 1,
-        example: known !== undefined && known.example.length <= example.length ? known.example : example
+        example: known !== undefined && known.example.length <= example.length ? known.example : example,
       });
       if (process.env.KL_IT_ALL) {
         console.log(
-          `${counts.statements} ${example}\n    ${[...this.setup, ...(s.writes ? [] : [s.sql])].join(';\n    ')};`);
+          `${counts.statements} ${example}\n    ${[...this.setup, ...(s.writes ? [] : [s.sql])].join(';\n    ')};`,
+        );
       }
     }
   }
@@ -177,7 +192,8 @@ class Lane {
       if (process.env.KL_IT_ALL) {
         console.log(
           `lost: ${forKalam(s.sql)}\n    ${executors.map((e, i) => `${e}: ${failed[i] ?? 'done'}`).join('; ')}` +
-          `; postgresql: ${theirs.error?.message ?? 'done'}`);
+            `; postgresql: ${theirs.error?.message ?? 'done'}`,
+        );
       }
       return false;
     }
@@ -186,33 +202,51 @@ class Lane {
   private async contents(s: Statement): Promise<boolean> {
     const table = [...this.tables, ...this.subqueries.tables].find((t) => t.name === s.writes)!;
     const sql = `SELECT ${table.columns.map((c) => c.name).join(', ')} FROM ${table.name}`;
-    const [theirs, ...mine] =
-      await Promise.all([this.pg.query(sql), ...this.clients.map((c) => c.sql(sql, undefined, this.name))]);
+    const [theirs, ...mine] = await Promise.all([
+      this.pg.query(sql),
+      ...this.clients.map((c) => c.sql(sql, undefined, this.name)),
+    ]);
     const verdicts = mine.map((r) => compare(r, theirs, { strict: true, sorted: false, sql }));
     verdicts.forEach(
-      (v, i) => v.kind === 'different' && this.count({ ...s, sql: `${s.sql}\n    ${sql}` }, executors[i], v));
+      (v, i) => v.kind === 'different' && this.count({ ...s, sql: `${s.sql}\n    ${sql}` }, executors[i], v),
+    );
     return verdicts.every((v) => v.kind === 'same');
   }
 }
 
-test('random statements return the same results as in PostgreSQL', { skip: missing, timeout: 600_000 + 300 * total },
-  async () => {
-    const random = seeded('postgres', 2026); // the seed is fixed; set KL_IT_SEED=random to generate other statements
-    const all =
-      Array.from({ length: lanes }, (_, i) => ({ name: `lane${i}`, random: new Random(random.int(2 ** 31)) }));
-    await Promise.all(
-      all.map(async ({ name, random: own }) => {
-        const lane = new Lane(name, own, await postgres.connect());
-        await lane.open();
-        for (let left = Math.ceil(total / lanes); left > 0; ) { left -= await lane.round(Math.min(left, perRound)); }
-      }),
-    );
-    console.log(Object.entries(counts).map(([k, n]) => `${n} ${k}`).join(', '));
-    console.log([...reasons].sort((a, b) => b[1] - a[1]).slice(0, 25).map(([w, n]) => `${n} ${w}`).join('\n'));
-    const found =
-      [...differences.values()].sort((a, b) => b.count - a.count).map((d) => `${d.count} times: ${d.example}`);
-    assert.ok(counts.same > counts.statements,
-      `only ${counts.same} of ${2 * counts.statements} results match, too few for a meaningful test`);
-    assert.equal(
-      counts.different, 0, `${counts.different} results differ, including:\n${found.slice(0, 25).join('\n')}`);
-  });
+test('random statements return the same results as in PostgreSQL', {
+  skip: missing,
+  timeout: 600_000 + 300 * total,
+}, async () => {
+  const random = seeded('postgres', 2026); // the seed is fixed; set KL_IT_SEED=random to generate other statements
+  const all = Array.from({ length: lanes }, (_, i) => ({ name: `lane${i}`, random: new Random(random.int(2 ** 31)) }));
+  await Promise.all(
+    all.map(async ({ name, random: own }) => {
+      const lane = new Lane(name, own, await postgres.connect());
+      await lane.open();
+      for (let left = Math.ceil(total / lanes); left > 0; ) {
+        left -= await lane.round(Math.min(left, perRound));
+      }
+    }),
+  );
+  console.log(
+    Object.entries(counts)
+      .map(([k, n]) => `${n} ${k}`)
+      .join(', '),
+  );
+  console.log(
+    [...reasons]
+      .sort((a, b) => b[1] - a[1])
+      .slice(0, 25)
+      .map(([w, n]) => `${n} ${w}`)
+      .join('\n'),
+  );
+  const found = [...differences.values()]
+    .sort((a, b) => b.count - a.count)
+    .map((d) => `${d.count} times: ${d.example}`);
+  assert.ok(
+    counts.same > counts.statements,
+    `only ${counts.same} of ${2 * counts.statements} results match, too few for a meaningful test`,
+  );
+  assert.equal(counts.different, 0, `${counts.different} results differ, including:\n${found.slice(0, 25).join('\n')}`);
+});

@@ -14,8 +14,10 @@ let servers: Server[] = [];
 let postgres: Postgres;
 before(async () => {
   if (missing === undefined) {
-    [postgres, ...servers] = await Promise.all(
-      [Postgres.start(), ...executors.map((e) => Server.start({ config: { 'execution.executor': e } }))]);
+    [postgres, ...servers] = await Promise.all([
+      Postgres.start(),
+      ...executors.map((e) => Server.start({ config: { 'execution.executor': e } })),
+    ]);
   }
 });
 after(async () => {
@@ -23,8 +25,22 @@ after(async () => {
 });
 
 const types = [
-  'SMALLINT', 'INT', 'BIGINT', 'REAL', 'DOUBLE PRECISION', 'NUMERIC(8,2)', 'BOOLEAN', 'DATE', 'TIME', 'TIMESTAMP',
-  'TIMESTAMPTZ', 'INTERVAL', 'UUID', 'INET', 'BYTEA', 'JSONB'
+  'SMALLINT',
+  'INT',
+  'BIGINT',
+  'REAL',
+  'DOUBLE PRECISION',
+  'NUMERIC(8,2)',
+  'BOOLEAN',
+  'DATE',
+  'TIME',
+  'TIMESTAMP',
+  'TIMESTAMPTZ',
+  'INTERVAL',
+  'UUID',
+  'INET',
+  'BYTEA',
+  'JSONB',
 ];
 const texts = [
   '',
@@ -166,10 +182,12 @@ test('casts from strings give the same results as in PostgreSQL', { skip: missin
         const bothFail = reply.status === 'error' && theirs.error !== undefined; // the messages are not compared
         const matches = bothFail || compare(reply, theirs, { strict: true, sorted: true, sql }).kind === 'same';
         if (matches === (knownDifferences[text] ?? []).includes(type)) {
-          wrong.push(`${executors[k]}: ${quoted(text)}::${type}: ` +
-            JSON.stringify(reply.results[0]?.rows ?? reply.error?.message) +
-            `, PostgreSQL ${JSON.stringify(theirs.error?.message ?? theirs.rows)}` +
-            `${matches ? ', though listed as different' : ''}`);
+          wrong.push(
+            `${executors[k]}: ${quoted(text)}::${type}: ` +
+              JSON.stringify(reply.results[0]?.rows ?? reply.error?.message) +
+              `, PostgreSQL ${JSON.stringify(theirs.error?.message ?? theirs.rows)}` +
+              `${matches ? ', though listed as different' : ''}`,
+          );
         }
         excused += Number(!matches);
       });

@@ -79,8 +79,10 @@ test('PostgreSQL loads the dump and has the same rows, constraints and policies'
     GRANT ALL ON ALL TABLES IN SCHEMA app TO ann; SET ROLE ann`);
   assert.deepEqual(load.stderr.match(/(?<=WARNING: a )\w+/g), ['grant', 'grant', 'trigger']);
   assert.deepEqual([await state('SELECT app.total()'), await state('SELECT one()')], ['42501', '42501']);
-  assert.deepEqual(await rows('SELECT proconfig[1] FROM pg_proc WHERE prosecdef ORDER BY proname'),
-    ['pg_catalog', 'app', 'app'].map((path) => [`search_path=${path}, pg_temp`]));
+  assert.deepEqual(
+    await rows('SELECT proconfig[1] FROM pg_proc WHERE prosecdef ORDER BY proname'),
+    ['pg_catalog', 'app', 'app'].map((path) => [`search_path=${path}, pg_temp`]),
+  );
   assert.deepEqual(await rows('SELECT id FROM app.posts ORDER BY id'), [['1'], ['2']]);
   assert.deepEqual(await rows('SELECT how_many FROM app.counted'), [['2']]);
   assert.deepEqual(await rows('SELECT owner, twice FROM app.doubled WHERE id = 1'), [['ann', '2']]);

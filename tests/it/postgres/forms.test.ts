@@ -73,11 +73,13 @@ const forms: Record<string, string[]> = {
     `SELECT id, percent_rank() OVER w, cume_dist() OVER w, nth_value(n, 2) OVER w
       FROM notes WINDOW w AS (PARTITION BY parent ORDER BY n / 4, n) ORDER BY id`,
   ],
-  'percentiles': [0.25, 0.5, 0.75, 1].map((at) => `SELECT kind, percentile_cont(${at}) WITHIN GROUP (ORDER BY n),
+  percentiles: [0.25, 0.5, 0.75, 1].map(
+    (at) => `SELECT kind, percentile_cont(${at}) WITHIN GROUP (ORDER BY n),
     percentile_cont(${at}) WITHIN GROUP (ORDER BY price DESC) FILTER (WHERE kind <> 'k1'),
     percentile_disc(${at}) WITHIN GROUP (ORDER BY at), percentile_disc(${at}) WITHIN GROUP (ORDER BY 'n' || n DESC)
-    FROM notes GROUP BY kind ORDER BY kind`),
-  'recursion': [
+    FROM notes GROUP BY kind ORDER BY kind`,
+  ),
+  recursion: [
     `WITH RECURSIVE up AS (SELECT id, parent, price, doc FROM notes WHERE id IN (39, 40)
       UNION SELECT n.id, n.parent, n.price, n.doc FROM notes n JOIN up ON n.id = up.parent)
       SELECT id, price FROM up ORDER BY id`,

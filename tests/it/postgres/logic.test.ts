@@ -34,10 +34,13 @@ const exact: Kind[] = ['int2', 'int4', 'int8', 'num', 'text', 'bool', 'date', 't
 
 type Check = { all: string; parts: string[]; merge: 'bag' | 'set' | 'sum' | 'min' | 'max' };
 function checks(t: Table, p: string, columns: string, c: string, number: string): Check[] {
-  const parts = (head: string) => ['', 'NOT ', ''].map(
-    (not, i) => `${head} FROM ${t.name} WHERE ${i === 2 ? `(${p}) IS NULL` : `${not}(${p})`}`);
-  const check = (head: string, merge: Check['merge']): Check =>
-    ({ all: `${head} FROM ${t.name}`, parts: parts(head), merge });
+  const parts = (head: string) =>
+    ['', 'NOT ', ''].map((not, i) => `${head} FROM ${t.name} WHERE ${i === 2 ? `(${p}) IS NULL` : `${not}(${p})`}`);
+  const check = (head: string, merge: Check['merge']): Check => ({
+    all: `${head} FROM ${t.name}`,
+    parts: parts(head),
+    merge,
+  });
   return [
     check(`SELECT ${columns}`, 'bag'),
     check(`SELECT DISTINCT ${c}`, 'set'),
@@ -49,7 +52,7 @@ function checks(t: Table, p: string, columns: string, c: string, number: string)
     {
       all: `SELECT COUNT(*) FROM ${t.name} WHERE ${p}`,
       parts: [`SELECT SUM(CASE WHEN ${p} THEN 1 ELSE 0 END) FROM ${t.name}`],
-      merge: 'sum'
+      merge: 'sum',
     },
   ];
 }
@@ -61,12 +64,14 @@ function merged(parts: string[][], merge: Check['merge']): string[] {
   if (merge === 'set') {
     return [...new Set(all)];
   }
-  const values =
-    all.map((r) => (JSON.parse(r) as [string | number | null])[0]).filter((v) => v !== null).map((v) => BigInt(v!));
+  const values = all
+    .map((r) => (JSON.parse(r) as [string | number | null])[0])
+    .filter((v) => v !== null)
+    .map((v) => BigInt(v!));
   const of = {
     sum: () => values.reduce((a, b) => a + b, 0n),
     min: () => values.reduce((a, b) => (a < b ? a : b)),
-    max: () => values.reduce((a, b) => (a > b ? a : b))
+    max: () => values.reduce((a, b) => (a > b ? a : b)),
   };
   return values.length === 0 ? [] : [String(of[merge]())];
 }
@@ -117,7 +122,8 @@ test('random predicates give consistent results (TLP and NoREC)', { timeout: 1_2
             if (JSON.stringify(zero(want)) !== JSON.stringify(zero(have))) {
               wrong.push(
                 `${executors[k]}: ${forKalam(check.all)}\n    ${check.parts.map(forKalam).join('\n    ')}\n    ` +
-                `${want.slice(0, 3)} | ${have.slice(0, 3)}`);
+                  `${want.slice(0, 3)} | ${have.slice(0, 3)}`,
+              );
             }
           }),
         );
@@ -127,9 +133,16 @@ test('random predicates give consistent results (TLP and NoREC)', { timeout: 1_2
   }
   console.log(
     `${Math.round(done)} predicates tested with eight checks on both executors, ${Math.round(skipped)} skipped for ` +
-    `errors, ${wrong.length} contradictions`);
+      `errors, ${wrong.length} contradictions`,
+  );
   assert.ok(skipped < total * 0.3, `${skipped} of ${total} predicates raise errors, too many for a meaningful test`);
-  assert.equal(wrong.length, 0,
+  assert.equal(
+    wrong.length,
+    0,
     `${wrong.length} contradictions, among them:\n` +
-      wrong.sort((a, b) => a.length - b.length).slice(0, 10).join('\n'));
+      wrong
+        .sort((a, b) => a.length - b.length)
+        .slice(0, 10)
+        .join('\n'),
+  );
 });

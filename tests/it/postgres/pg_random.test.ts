@@ -64,7 +64,10 @@ class Run {
   same = 0;
   private tables: Table[] = [];
   private next = 1000;
-  constructor(private readonly pair: Pair, private readonly r: Random) {}
+  constructor(
+    private readonly pair: Pair,
+    private readonly r: Random,
+  ) {}
 
   // Runs up to `statements` statements on new tables, and returns how many ran. Stops early if the two servers may no
   // longer have the same rows.
@@ -98,7 +101,8 @@ class Run {
     }
     const a = await withParameters(this.pair, this.r, forKalam(s.sql));
     const [here, there] = await this.pair.runQuery({ ...a, simple: a.values!.length === 0 && this.r.chance(0.5) });
-    const diff = (await this.difference(s, single, here, there)) ??
+    const diff =
+      (await this.difference(s, single, here, there)) ??
       (here.error || there.error ? undefined : await this.variants(s, a, here, there));
     if (diff !== undefined) {
       this.differences.push(`${diff}\n    ${a.sql}\n    ${JSON.stringify([a.oids, a.values?.map(String)])}`);
@@ -108,10 +112,17 @@ class Run {
 
   private async difference(s: Statement, single: boolean, here: PgResult, there: PgResult) {
     const sql = forKalam(s.sql);
-    const plan = single && !here.error !== !there.error ?
-      await runQuery(this.pair.there, { sql: `EXPLAIN VERBOSE ${sql}` }) : undefined;
-    const rules = { strict: single, sorted: s.sorted, sql, planning: plan?.error !== undefined,
-      known: plan?.rows.some(([line]) => /^ *Output: \(?NULL::/.test(String(line))) };
+    const plan =
+      single && !here.error !== !there.error
+        ? await runQuery(this.pair.there, { sql: `EXPLAIN VERBOSE ${sql}` })
+        : undefined;
+    const rules = {
+      strict: single,
+      sorted: s.sorted,
+      sql,
+      planning: plan?.error !== undefined,
+      known: plan?.rows.some(([line]) => /^ *Output: \(?NULL::/.test(String(line))),
+    };
     const verdict = compare(asReply(asText(here)), asText(there), rules);
     if (verdict.kind === 'different' && !verdict.tied) {
       return verdict.what;
@@ -129,8 +140,9 @@ class Run {
     // Treats float8 as numeric for variance(). See docs/reference/differences.md, Statements that run in DuckDB: "A
     // number may have another type".
     const oid = (n: number) => (/\bvariance\(/.test(sql) && n === 701 ? 1700 : n);
-    const [mine, theirs] = [here, there].map(
-      (x) => JSON.stringify([x.params, x.columns?.map((c) => `${c.name}:${oid(c.oid)}`), x.tags, x.state]));
+    const [mine, theirs] = [here, there].map((x) =>
+      JSON.stringify([x.params, x.columns?.map((c) => `${c.name}:${oid(c.oid)}`), x.tags, x.state]),
+    );
     return mine === theirs ? undefined : `described as ${mine}; PostgreSQL ${theirs}`;
   }
 
@@ -174,11 +186,19 @@ test('random transactions have the same states, tags and errors as in PostgreSQL
   const r = seeded('pg_transactions', 2026);
   const id = () => r.range(1, 6);
   const statements = [
-    () => 'BEGIN', () => 'BEGIN', () => 'COMMIT', () => 'ROLLBACK', () => `SAVEPOINT s${r.int(2)}`,
-    () => `ROLLBACK TO s${r.int(2)}`, () => `RELEASE s${r.int(2)}`, () => `INSERT INTO t VALUES (${id()}, ${id()})`,
+    () => 'BEGIN',
+    () => 'BEGIN',
+    () => 'COMMIT',
+    () => 'ROLLBACK',
+    () => `SAVEPOINT s${r.int(2)}`,
+    () => `ROLLBACK TO s${r.int(2)}`,
+    () => `RELEASE s${r.int(2)}`,
+    () => `INSERT INTO t VALUES (${id()}, ${id()})`,
     () => `INSERT INTO t VALUES (${id()}, 1) ON CONFLICT (id) DO UPDATE SET n = 1 RETURNING *`,
-    () => `UPDATE t SET n = n - 1 WHERE id >= ${id()}`, () => `DELETE FROM t WHERE id = ${id()}`,
-    () => 'SELECT * FROM t ORDER BY id', () => 'SELECT count(*) FROM t JOIN t AS u USING (n)',
+    () => `UPDATE t SET n = n - 1 WHERE id >= ${id()}`,
+    () => `DELETE FROM t WHERE id = ${id()}`,
+    () => 'SELECT * FROM t ORDER BY id',
+    () => 'SELECT count(*) FROM t JOIN t AS u USING (n)',
     () => r.pick(['SELECT nope FROM t', 'SELECT 1']),
   ];
   await pair.ok('CREATE TABLE t (id int PRIMARY KEY, n int CHECK (n >= 0))');
@@ -186,8 +206,9 @@ test('random transactions have the same states, tags and errors as in PostgreSQL
   for (let i = 0; i < total; i++) {
     const simple = r.chance(0.5);
     const sql = Array.from({ length: simple ? r.range(1, 3) : 1 }, () => r.pick(statements)()).join('; ');
-    const [here, there] = (await pair.runQuery({ sql, simple })).map(
-      (a) => JSON.stringify([a.rows.map(String), a.tags, a.error?.C, a.error?.P, a.state]));
+    const [here, there] = (await pair.runQuery({ sql, simple })).map((a) =>
+      JSON.stringify([a.rows.map(String), a.tags, a.error?.C, a.error?.P, a.state]),
+    );
     history.push(`${simple ? 'Query' : 'Execute'} ${sql}: ${there}`);
     assert.equal(here, there, `${here} at the last of\n${history.slice(-12).join('\n')}`);
   }

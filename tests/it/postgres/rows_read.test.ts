@@ -24,12 +24,18 @@ let servers: ServerPair;
 before(async () => (servers = skip ? servers : await ServerPair.start()));
 after(() => servers?.stop());
 
-for (const [seed, state] of [[1, 'hot'], [2, 'archived']] as const) {
+for (const [seed, state] of [
+  [1, 'hot'],
+  [2, 'archived'],
+] as const) {
   test(`queries on ${state} rows read about as few rows as in PostgreSQL`, { skip }, async () => {
     const [schema, pair] = [drawSchema(seed, ROWS), await servers.connect(state)];
     await load(pair, schema, (t) => (t === schema.people ? 'SHARED' : 'USER'));
     if (state === 'archived') {
-      await flushAll(servers.server.root(), schema.tables.map((t) => `${state}.${t.name}`));
+      await flushAll(
+        servers.server.root(),
+        schema.tables.map((t) => `${state}.${t.name}`),
+      );
     }
     const kinds: Kinds = { ...sqlKinds, ...drizzleKinds(schema), ...kyselyKinds() };
     const cliffs: string[] = [];
@@ -37,11 +43,14 @@ for (const [seed, state] of [[1, 'hot'], [2, 'archived']] as const) {
       const draw = new Draw(new Random(hashOf(kind, seed)), schema);
       for (let i = 0; i < OF_EACH_KIND; i++) {
         const s = await kinds[kind](draw);
-        await eventually(async () => { // Retry, because indexes are loaded into memory in the background.
+        await eventually(async () => {
+          // Retry, because indexes are loaded into memory in the background.
           await runStatement(pair.here, s, i === 0);
           const [ours, theirs] = await measureWork(pair, s, i === 0);
-          assert.ok(!isCliff(ours, theirs),
-            `${kind}: ${ours.rows} rows, PostgreSQL ${theirs.rows}\n${[withLiterals(s), ...ours.plan].join('\n')}`);
+          assert.ok(
+            !isCliff(ours, theirs),
+            `${kind}: ${ours.rows} rows, PostgreSQL ${theirs.rows}\n${[withLiterals(s), ...ours.plan].join('\n')}`,
+          );
         }, 5000).catch((e) => cliffs.push(e.message));
       }
     }

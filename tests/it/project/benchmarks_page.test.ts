@@ -8,12 +8,19 @@ import { checkFile } from '../../../scripts/prose/rules.js';
 /** Returns the output of two full runs in which every value is 1,000, except for those in `overrides`. */
 function outputs(overrides: RunOutput['measurements'] = {}) {
   const output = (): RunOutput => {
-    const measurements: RunOutput['measurements'] =
-      { 'fanout9000.kalamdb': { subscribers: 9000 }, 'idle.kalamdb': { connections: 18000 } };
+    const measurements: RunOutput['measurements'] = {
+      'fanout9000.kalamdb': { subscribers: 9000 },
+      'idle.kalamdb': { connections: 18000 },
+    };
     for (const { name, key } of shownValues()) (measurements[name] ??= {})[key] = 1000;
     return {
-      when: '2026-01-02T03:04:05Z', version: 'kalamdb-server 0.1.0', commit: 'abc1234', quick: false, rounds: 3,
-      machine: { cpu: 'Example CPU', cores: 2, memory_mib: 8192, filesystem: 'ext4' }, busy_percent_before: 0,
+      when: '2026-01-02T03:04:05Z',
+      version: 'kalamdb-server 0.1.0',
+      commit: 'abc1234',
+      quick: false,
+      rounds: 3,
+      machine: { cpu: 'Example CPU', cores: 2, memory_mib: 8192, filesystem: 'ext4' },
+      busy_percent_before: 0,
       peers: { postgresql: 'postgres (PostgreSQL) 15.1 (Debian 15.1-1)', redis: '7.0.15' },
       measurements: { ...measurements, ...overrides },
     };
@@ -25,7 +32,10 @@ const render = (overrides: RunOutput['measurements']) => renderBenchmarks(import
 
 /** Returns the summary's list for a verdict, without its links. */
 const listed = (page: string, verdict: string) =>
-  page.split(`### Where KalamDB is ${verdict}\n\n`)[1]!.split('\n\n')[0]!.replace(/\[(.*?)\]\(.*?\)/g, '$1');
+  page
+    .split(`### Where KalamDB is ${verdict}\n\n`)[1]!
+    .split('\n\n')[0]!
+    .replace(/\[(.*?)\]\(.*?\)/g, '$1');
 
 test('each baseline has its own verdict, and a lower throughput is a loss', () => {
   const page = render({

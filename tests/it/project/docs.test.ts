@@ -13,17 +13,20 @@ import { Server } from '../lib/server.js';
 
 const root = join(import.meta.dirname ?? new URL('.', import.meta.url).pathname, '../../..');
 const directories = ['start', 'concepts', 'guides', 'operating', 'reference', 'reference/sql', 'internals'];
-const documents = ['README.md', ...directories
-  .flatMap((dir) => readdirSync(join(root, 'docs', dir)).map((file) => join('docs', dir, file)))
-  .filter((path) => path.endsWith('.md'))];
+const documents = [
+  'README.md',
+  ...directories
+    .flatMap((dir) => readdirSync(join(root, 'docs', dir)).map((file) => join('docs', dir, file)))
+    .filter((path) => path.endsWith('.md')),
+];
 // cluster/docs.test.ts runs the cluster pages, and sdk/test/docs.test.ts runs the SDK pages that continue sdk.md.
 // The encryption guide needs keys and restarts, so encryption/guide.test.ts runs it.
 const TESTED_ELSEWHERE = /^docs\/(operating\/cluster-|reference\/sdk-|guides\/encryption\.)/;
 
-const fenced =
-  (path: string, kinds: string) => [...readFileSync(join(root, path), 'utf8')
-    .matchAll(new RegExp(`^\`\`\`(?:${kinds})\\n([\\s\\S]*?)^\`\`\``, 'gm'))]
-      .map((m) => m[1]!);
+const fenced = (path: string, kinds: string) =>
+  [
+    ...readFileSync(join(root, path), 'utf8').matchAll(new RegExp(`^\`\`\`(?:${kinds})\\n([\\s\\S]*?)^\`\`\``, 'gm')),
+  ].map((m) => m[1]!);
 // \subscribe is a command of the CLI, so only its query is sent to the server.
 const statements = (text: string) => text.replace(/^\\subscribe /gm, '');
 const isRequest = (text: string) => /^\{"(sql|statements|transaction)"/.test(text);
@@ -40,8 +43,9 @@ interface SmallClient {
 
 async function request(server: Server, body: object): Promise<{ status: string; error?: unknown }> {
   const headers = { 'content-type': 'application/json', authorization: `Bearer ${server.root().token}` };
-  return (await (await fetch(`${server.url}/v1/api/sql`, { method: 'POST', headers, body: JSON.stringify(body) }))
-    .json()) as { status: string };
+  return (await (
+    await fetch(`${server.url}/v1/api/sql`, { method: 'POST', headers, body: JSON.stringify(body) })
+  ).json()) as { status: string };
 }
 
 describe('documentation examples', { concurrency: false }, () => {
@@ -54,8 +58,9 @@ describe('documentation examples', { concurrency: false }, () => {
         const server = await Server.start();
         try {
           for (const text of texts) {
-            const reply =
-              isRequest(text) ? await request(server, JSON.parse(text)) : await server.root().sql(statements(text));
+            const reply = isRequest(text)
+              ? await request(server, JSON.parse(text))
+              : await server.root().sql(statements(text));
             assert.equal(reply.status, 'success', `${text}\n${JSON.stringify(reply.error)}`);
           }
         } finally {
@@ -83,10 +88,11 @@ describe('documentation examples', { concurrency: false }, () => {
       await server.root().all(`CREATE NAMESPACE w;
         CREATE TABLE w.notes (id INT PRIMARY KEY, t TEXT) WITH (TYPE = 'USER');
         CREATE USER 'ann' WITH PASSWORD 'SecureKey123!' ROLE 'user'`);
-      const code = fenced('docs/reference/websocket.md', 'js').join('\n')
-        .replace('http://127.0.0.1:8080', server.url);
-      const { login, run, follow } = new Function(
-        'WebSocket', 'setTimeout', `${code}; return { login, run, follow };`)(Socket, setTimer) as SmallClient;
+      const code = fenced('docs/reference/websocket.md', 'js').join('\n').replace('http://127.0.0.1:8080', server.url);
+      const { login, run, follow } = new Function('WebSocket', 'setTimeout', `${code}; return { login, run, follow };`)(
+        Socket,
+        setTimer,
+      ) as SmallClient;
       const ann = await login('ann', 'SecureKey123!');
       let seen: Row[] = [];
       follow(ann, 'SELECT * FROM w.notes WHERE id < $1', [10], (rows) => (seen = [...rows.values()]));
@@ -111,8 +117,11 @@ describe('documentation examples', { concurrency: false }, () => {
       const leader = await findLeader(nodes);
       const { url } = leader;
       // The metrics of connectors have one sample for each connector.
-      await eventually(() => leader.root().ok(
-        "CREATE CONNECTOR IF NOT EXISTS default.hook FROM TOPIC auth.erasures TO WEBHOOK 'https://a.invalid'"));
+      await eventually(() =>
+        leader
+          .root()
+          .ok("CREATE CONNECTOR IF NOT EXISTS default.hook FROM TOPIC auth.erasures TO WEBHOOK 'https://a.invalid'"),
+      );
       // kalamdb_cluster_files_missing has no sample until the server has counted its files once.
       const counted = /^kalamdb_cluster_files_missing /m;
       await eventually(async () => assert.match(await (await fetch(`${url}/metrics`)).text(), counted));
@@ -123,8 +132,14 @@ describe('documentation examples', { concurrency: false }, () => {
       const text = files.map((path) => readFileSync(join(root, path), 'utf8')).join('\n');
       const named = [...text.matchAll(/\bkalamdb_[a-z0-9_]*[a-z0-9]\b(?!_)/g)].map((m) => m[0]);
       assert.ok(named.length >= 10);
-      assert.deepEqual(named.filter((name) => !names.has(name)), []);
-      assert.deepEqual([...text.matchAll(/^# HELP .*$/gm)].map((m) => m[0]).filter((line) => !helps.has(line)), []);
+      assert.deepEqual(
+        named.filter((name) => !names.has(name)),
+        [],
+      );
+      assert.deepEqual(
+        [...text.matchAll(/^# HELP .*$/gm)].map((m) => m[0]).filter((line) => !helps.has(line)),
+        [],
+      );
     } finally {
       await Promise.all(nodes.map((n) => n.stop()));
     }

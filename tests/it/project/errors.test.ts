@@ -21,8 +21,9 @@ interface Code {
   sqlstate: string;
 }
 const codes = new Map<string, Code>();
-for (const m of readFileSync(join(root, 'api/errors.def'), 'utf8')
-  .matchAll(/^KL_ERROR\((\w+), "(\w+)", (\d+), ([01]), "(\w{5})"\)/gm)) {
+for (const m of readFileSync(join(root, 'api/errors.def'), 'utf8').matchAll(
+  /^KL_ERROR\((\w+), "(\w+)", (\d+), ([01]), "(\w{5})"\)/gm,
+)) {
   codes.set(m[1], { wire: m[2], http: Number(m[3]), retryable: m[4] === '1', sqlstate: m[5] });
 }
 
@@ -71,7 +72,11 @@ function check(name: string, reply: Reply, errorCase: ErrorCase): void {
     assert.match(error.hint ?? '', errorCase.hint, where);
   }
   const known = new Set(['code', 'sqlstate', 'message', 'position', 'hint', 'retryable', 'details']);
-  assert.deepEqual(Object.keys(error).filter((k) => !known.has(k)), [], where);
+  assert.deepEqual(
+    Object.keys(error).filter((k) => !known.has(k)),
+    [],
+    where,
+  );
   if (code.http === 503 || code.http === 429) {
     assert.match(reply.headers.get('retry-after') ?? '', /^\d+$/, where);
   }
@@ -79,12 +84,16 @@ function check(name: string, reply: Reply, errorCase: ErrorCase): void {
 
 const secret = 'a-secret-of-the-error-tests-0123456789';
 async function sqlWith(server: Server, headers: Record<string, string>, body = '{"sql":"SELECT 1"}'): Promise<Reply> {
-  const reply = await fetch(
-    `${server.url}/v1/api/sql`, { method: 'POST', headers: { 'content-type': 'application/json', ...headers }, body });
+  const reply = await fetch(`${server.url}/v1/api/sql`, {
+    method: 'POST',
+    headers: { 'content-type': 'application/json', ...headers },
+    body,
+  });
   return { http: reply.status, headers: reply.headers, ...((await reply.json()) as Omit<Reply, 'http' | 'headers'>) };
 }
-const basic = (id: string, password: string) =>
-  ({ authorization: `Basic ${Buffer.from(`${id}:${password}`).toString('base64')}` });
+const basic = (id: string, password: string) => ({
+  authorization: `Basic ${Buffer.from(`${id}:${password}`).toString('base64')}`,
+});
 const request1 = { sql: 'SELECT 1' };
 
 const catalog: Record<string, Trigger> = {
@@ -102,8 +111,10 @@ const catalog: Record<string, Trigger> = {
     const headers = { authorization: `Bearer ${root.token}`, 'idempotency-key': 'one' };
     await sqlWith(server, headers, '{"sql":"INSERT INTO e.t (id, n) VALUES (7001, 1)"}');
     const reply = await sqlWith(server, headers, '{"sql":"INSERT INTO e.t (id, n) VALUES (7002, 1)"}');
-    check('KEY_REUSED', reply,
-      { ...request1, message: /^this Idempotency-Key was already used for a different request$/ });
+    check('KEY_REUSED', reply, {
+      ...request1,
+      message: /^this Idempotency-Key was already used for a different request$/,
+    });
     await root.ok('DELETE FROM e.t WHERE id = 7001');
   },
   EMPTY_SQL: [
@@ -112,15 +123,27 @@ const catalog: Record<string, Trigger> = {
     { sql: '-- nothing\n;;', message: /./ },
   ],
   INVALID_SQL: [
-    { sql: 'SELECT id FROM e.t UNION SELECT n, n FROM e.t',
-      message: /each UNION query must have the same number of columns$/, at: 'n, n' },
+    {
+      sql: 'SELECT id FROM e.t UNION SELECT n, n FROM e.t',
+      message: /each UNION query must have the same number of columns$/,
+      at: 'n, n',
+    },
     { sql: 'SELECT (SELECT id, n FROM e.t)', message: /subquery must return only one column$/, at: '(SELECT' },
-    { sql: 'SELECT 1 FROM e.t WHERE id IN (SELECT id, n FROM e.t)',
-      message: /subquery has too many columns$/, at: 'IN' },
-    { sql: 'SELECT 1 FROM e.t WHERE (id, n) IN (SELECT id FROM e.t)',
-      message: /subquery has too few columns$/, at: 'IN' },
-    { sql: 'INSERT INTO e.t (id, n) VALUES (1, 2, 3)',
-      message: /INSERT has more expressions than target columns$/, at: '3)' },
+    {
+      sql: 'SELECT 1 FROM e.t WHERE id IN (SELECT id, n FROM e.t)',
+      message: /subquery has too many columns$/,
+      at: 'IN',
+    },
+    {
+      sql: 'SELECT 1 FROM e.t WHERE (id, n) IN (SELECT id FROM e.t)',
+      message: /subquery has too few columns$/,
+      at: 'IN',
+    },
+    {
+      sql: 'INSERT INTO e.t (id, n) VALUES (1, 2, 3)',
+      message: /INSERT has more expressions than target columns$/,
+      at: '3)',
+    },
     { sql: 'INSERT INTO e.t (id, n) SELECT 7', message: /INSERT has more target columns than expressions$/, at: 'n)' },
     { sql: 'SELEC 1', message: /^syntax error at or near "SELEC"$/, at: 'SELEC' },
     { sql: 'SELECT 1 +', message: /^syntax error at end of input$/, at: 11 },
@@ -133,8 +156,11 @@ const catalog: Record<string, Trigger> = {
     { sql: 'CREATE TABLE e.x (id INT, ID TEXT)', message: /Duplicate column name 'id'/, at: 'ID TEXT' },
     { sql: 'CREATE TABLE e.x (id WIBBLE)', message: /Unsupported data type: WIBBLE/, at: 'WIBBLE' },
     { sql: 'CREATE TABLE e.x (id INT) WITH (WIBBLE = 1)', message: /Unknown table option 'WIBBLE'/, at: 'WIBBLE' },
-    { sql: "CREATE USER x WITH PASSWORD 'Long-Enough-7!' ROLE 'wibble'",
-      message: /^unknown role "wibble"/, at: "'wibble'" },
+    {
+      sql: "CREATE USER x WITH PASSWORD 'Long-Enough-7!' ROLE 'wibble'",
+      message: /^unknown role "wibble"/,
+      at: "'wibble'",
+    },
     { sql: 'SELECT max(max(n)) FROM e.t', message: /cannot be nested/, at: 'max(n)' },
   ],
   BATCH_PARSE: [
@@ -145,14 +171,23 @@ const catalog: Record<string, Trigger> = {
   INVALID_PARAMETER: [
     { sql: 'SELECT id, $1 FROM e.t', message: /\$1/, at: '$1' },
     { sql: 'SELECT $1 || $3', params: ['a', 'b'], message: /\$3/, at: '$3' },
-    { sql: 'SELECT $1', params: ['a', 'b'],
-      message: /^2 parameters are given, but the statement has placeholders for 1$/ },
+    {
+      sql: 'SELECT $1',
+      params: ['a', 'b'],
+      message: /^2 parameters are given, but the statement has placeholders for 1$/,
+    },
     { sql: 'SELECT n FROM e.t WHERE id = ?', params: [1], message: /^1 parameter is given, but/, hint: /not as \?/ },
     { sql: 'KILL JOB $1', params: [1], message: /^parameter \$1 must be a string here$/, at: '$1' },
-    { sql: 'SELECT 1', params: Array(65536).fill(1),
-      message: /^Parameter count exceeded: maximum 65535 parameters allowed, got 65536$/ },
-    { sql: 'SELECT $1', params: ['x'.repeat(524289)],
-      message: /^Parameter size exceeded: parameter at index 0 is 524289 bytes \(max 524288 bytes\)$/ },
+    {
+      sql: 'SELECT 1',
+      params: Array(65536).fill(1),
+      message: /^Parameter count exceeded: maximum 65535 parameters allowed, got 65536$/,
+    },
+    {
+      sql: 'SELECT $1',
+      params: ['x'.repeat(524289)],
+      message: /^Parameter size exceeded: parameter at index 0 is 524289 bytes \(max 524288 bytes\)$/,
+    },
   ],
   EXEC: [
     { sql: 'SELECT 1 FROM e.t a, e.t b WHERE n = 1', message: /column reference "n" is ambiguous$/, at: 'n = 1' },
@@ -161,24 +196,38 @@ const catalog: Record<string, Trigger> = {
     { sql: 'ALTER TABLE e.t DROP COLUMN id', message: /column "id" is a PRIMARY KEY and cannot be dropped/ },
     { sql: 'DROP NAMESPACE system', message: /"system" is reserved/ },
     { sql: 'SELECT 1; COMMIT', message: /^Statement 2 failed: COMMIT requires an active explicit SQL transaction$/ },
-    { sql: 'BEGIN; DELETE FROM e.t WHERE TRUE',
+    {
+      sql: 'BEGIN; DELETE FROM e.t WHERE TRUE',
       message: /^Request completed with an open explicit transaction; rolled back automatically$/,
-      hint: /one request/ },
-    { sql: 'BEGIN; DELETE FROM e.t WHERE TRUE; SELECT 1 / 0; COMMIT',
-      message: /^Statement 3 failed: division by zero$/ },
+      hint: /one request/,
+    },
+    {
+      sql: 'BEGIN; DELETE FROM e.t WHERE TRUE; SELECT 1 / 0; COMMIT',
+      message: /^Statement 3 failed: division by zero$/,
+    },
   ],
   NOT_FOUND: [
     { sql: 'SELECT nope FROM e.t a, e.t b', message: /column "nope" does not exist$/, at: 'nope' },
     { sql: 'SELECT count(*) FROM e.t GROUP BY nope', message: /column "nope" does not exist$/, at: 'nope' },
     { sql: 'SELECT id FROM e.t UNION SELECT nope FROM e.t', message: /column "nope" does not exist$/, at: 'nope' },
-    { sql: 'WITH c AS (SELECT id FROM e.t) SELECT c.nope FROM c',
-      message: /column c\.nope does not exist$/, at: 'c.nope' },
-    { sql: 'UPDATE e.t SET n = q.nope FROM (SELECT id AS k FROM e.t) q WHERE q.k = id',
-      message: /column q\.nope does not exist$/, at: 'q.nope' },
+    {
+      sql: 'WITH c AS (SELECT id FROM e.t) SELECT c.nope FROM c',
+      message: /column c\.nope does not exist$/,
+      at: 'c.nope',
+    },
+    {
+      sql: 'UPDATE e.t SET n = q.nope FROM (SELECT id AS k FROM e.t) q WHERE q.k = id',
+      message: /column q\.nope does not exist$/,
+      at: 'q.nope',
+    },
     { sql: 'SELECT nope FROM e.t', message: /column "nope" does not exist$/, at: 'nope' },
     { sql: 'SELECT 1; SELECT id FROM e.nope', message: /Table not found: e\.nope$/, at: 'e.nope' },
-    { sql: 'SELECT 1 FROM system.tabels', message: /Table not found: system\.tabels$/, at: 'system',
-      hint: /meant system\.tables\.$/ },
+    {
+      sql: 'SELECT 1 FROM system.tabels',
+      message: /Table not found: system\.tabels$/,
+      at: 'system',
+      hint: /meant system\.tables\.$/,
+    },
     { sql: 'SELECT id FROM nope.t', message: /Table not found: nope\.t$/, at: 'nope.t' },
     { sql: 'SELECT nope(1)', message: /function nope\(.*does not exist/, at: 'nope' },
     { sql: 'SELECT x.id FROM e.t', message: /missing FROM-clause entry for table "x"$/, at: 'x.id' },
@@ -194,10 +243,16 @@ const catalog: Record<string, Trigger> = {
     { sql: 'DROP VIEW e.nope', message: /View 'e\.nope' does not exist$/, at: 'e.nope' },
     { sql: 'CREATE VIEW e.v AS SELECT nope FROM e.t', message: /column "nope" does not exist$/, at: 'nope' },
     { sql: 'EXPLAIN SELECT nope FROM e.t', message: /column "nope" does not exist$/, at: 'nope' },
-    { sql: 'INSERT INTO e.t (id, n) VALUES (1, 1) ON CONFLICT (nope) DO NOTHING',
-      message: /column "nope" does not exist$/, at: '(nope' },
-    { sql: 'INSERT INTO e.t (id, n) VALUES (2, 1) RETURNING nope',
-      message: /column "nope" does not exist$/, at: 'nope' },
+    {
+      sql: 'INSERT INTO e.t (id, n) VALUES (1, 1) ON CONFLICT (nope) DO NOTHING',
+      message: /column "nope" does not exist$/,
+      at: '(nope',
+    },
+    {
+      sql: 'INSERT INTO e.t (id, n) VALUES (2, 1) RETURNING nope',
+      message: /column "nope" does not exist$/,
+      at: 'nope',
+    },
     { sql: 'DROP USER nope', message: /User 'nope' not found$/ },
   ],
   EXISTS: [
@@ -207,49 +262,85 @@ const catalog: Record<string, Trigger> = {
     { sql: "CREATE USER root WITH PASSWORD 'Long-Enough-7!' ROLE 'user'", message: /User 'root' already exists$/ },
   ],
   CONSTRAINT: [
-    { sql: 'INSERT INTO e.t (id, n) VALUES (1, 2)',
-      message: /^Primary key violation: duplicate .* unique constraint "t_pkey": Key \(id\)=\(1\) already exists$/ },
-    { sql: 'SELECT 1; INSERT INTO e.t (id, n) VALUES (2, 2), (3, NULL)',
-      message: /^Statement 2 failed: NOT NULL constraint violation: column 'n' cannot be NULL \(row 2\)$/ },
+    {
+      sql: 'INSERT INTO e.t (id, n) VALUES (1, 2)',
+      message: /^Primary key violation: duplicate .* unique constraint "t_pkey": Key \(id\)=\(1\) already exists$/,
+    },
+    {
+      sql: 'SELECT 1; INSERT INTO e.t (id, n) VALUES (2, 2), (3, NULL)',
+      message: /^Statement 2 failed: NOT NULL constraint violation: column 'n' cannot be NULL \(row 2\)$/,
+    },
     { sql: 'INSERT INTO e.t (id) VALUES (2)', message: /NOT NULL constraint violation: column 'n'/ },
     { sql: 'UPDATE e.t SET n = NULL WHERE id = 1', message: /NOT NULL constraint violation: column 'n'/ },
-    { sql: 'INSERT INTO e.u VALUES (2, 5, 1)',
-      message: /^duplicate key value violates unique constraint "u_k_key": Key \(k\)=\(5\) already exists$/ },
-    { sql: 'UPDATE e.u SET n = 0 WHERE id = 1',
-      message: /^new row for relation "u" violates check constraint "positive"$/ },
+    {
+      sql: 'INSERT INTO e.u VALUES (2, 5, 1)',
+      message: /^duplicate key value violates unique constraint "u_k_key": Key \(k\)=\(5\) already exists$/,
+    },
+    {
+      sql: 'UPDATE e.u SET n = 0 WHERE id = 1',
+      message: /^new row for relation "u" violates check constraint "positive"$/,
+    },
     { sql: 'INSERT INTO e.u VALUES (3, 6, -1)', message: /violates check constraint "positive"/ },
     { sql: 'CREATE UNIQUE INDEX once ON e.twice (v)', message: /could not create unique index "once"/ },
-    { sql: 'ALTER TABLE e.t ALTER COLUMN m SET NOT NULL',
-      message: /column "m" of relation "t" contains NULL values and cannot be NOT NULL$/ },
-    { sql: 'ALTER TABLE e.t ADD CONSTRAINT c CHECK (n > 5)',
-      message: /check constraint "c" of table e\.t is violated by some row$/ },
-    { sql: 'ALTER TABLE e.t ALTER COLUMN v TYPE INT',
-      message: /column "v" of table "e\.t" cannot be converted to INT: the value 'x' does not fit/ },
-    { sql: 'UPDATE e.t SET id = 2 WHERE id = 1',
-      message: /UPDATE cannot modify primary key column 'id'$/ },
+    {
+      sql: 'ALTER TABLE e.t ALTER COLUMN m SET NOT NULL',
+      message: /column "m" of relation "t" contains NULL values and cannot be NOT NULL$/,
+    },
+    {
+      sql: 'ALTER TABLE e.t ADD CONSTRAINT c CHECK (n > 5)',
+      message: /check constraint "c" of table e\.t is violated by some row$/,
+    },
+    {
+      sql: 'ALTER TABLE e.t ALTER COLUMN v TYPE INT',
+      message: /column "v" of table "e\.t" cannot be converted to INT: the value 'x' does not fit/,
+    },
+    { sql: 'UPDATE e.t SET id = 2 WHERE id = 1', message: /UPDATE cannot modify primary key column 'id'$/ },
   ],
   TYPE: [
-    { sql: "SELECT id FROM e.t WHERE n @@ 'x'", message: /^operator does not exist: integer @@ unknown$/, at: '@@',
-      hint: /body @@ 'words'/ },
-    { sql: 'SELECT starts_with(n) FROM e.t', at: 'starts_with',
+    {
+      sql: "SELECT id FROM e.t WHERE n @@ 'x'",
+      message: /^operator does not exist: integer @@ unknown$/,
+      at: '@@',
+      hint: /body @@ 'words'/,
+    },
+    {
+      sql: 'SELECT starts_with(n) FROM e.t',
+      at: 'starts_with',
       message: /^function starts_with\(integer\) does not exist$/,
-      hint: /^The function is called as starts_with\(text, text\)\.$/ },
-    { sql: "SELECT id FROM e.t ORDER BY HYBRID('x' @@ 'x')",
+      hint: /^The function is called as starts_with\(text, text\)\.$/,
+    },
+    {
+      sql: "SELECT id FROM e.t ORDER BY HYBRID('x' @@ 'x')",
       message: /^HYBRID\(\) requires a text search and a distance/,
-      at: 'HYBRID' },
+      at: 'HYBRID',
+    },
     { sql: "SELECT 'x'::INT", message: /invalid input syntax for type integer: "x"$/, at: "'x'" },
     { sql: "SELECT 'x'::JSON", message: /invalid input syntax for type json: "x"$/, at: "'x'", hint: /double quotes/ },
     { sql: "SELECT ~ '::1'::INET", message: /^operator does not exist: ~ inet$/, at: '~' },
     { sql: "SELECT 'a' + 1", message: /invalid input syntax for type bigint: "a"$/, at: "'a'" },
     { sql: "SELECT 1 + 'a'", message: /invalid input syntax for type bigint: "a"$/, at: "'a'" },
-    { sql: 'SELECT id FROM e.t WHERE 1 + id',
-      message: /argument of WHERE must be type boolean, not type bigint$/, at: '1 + id' },
-    { sql: 'SELECT a.id FROM e.t a, e.t b WHERE a.n',
-      message: /argument of WHERE must be type boolean, not type integer$/, at: 'a.n' },
-    { sql: 'SELECT id FROM e.t WHERE v + 1 > 2',
-      message: /operator does not exist: text \+ bigint$/, at: '+', hint: /explicit type casts/ },
-    { sql: 'SELECT 1 + true',
-      message: /operator does not exist: bigint \+ boolean$/, at: '+', hint: /explicit type casts/ },
+    {
+      sql: 'SELECT id FROM e.t WHERE 1 + id',
+      message: /argument of WHERE must be type boolean, not type bigint$/,
+      at: '1 + id',
+    },
+    {
+      sql: 'SELECT a.id FROM e.t a, e.t b WHERE a.n',
+      message: /argument of WHERE must be type boolean, not type integer$/,
+      at: 'a.n',
+    },
+    {
+      sql: 'SELECT id FROM e.t WHERE v + 1 > 2',
+      message: /operator does not exist: text \+ bigint$/,
+      at: '+',
+      hint: /explicit type casts/,
+    },
+    {
+      sql: 'SELECT 1 + true',
+      message: /operator does not exist: bigint \+ boolean$/,
+      at: '+',
+      hint: /explicit type casts/,
+    },
     { sql: 'SELECT 9223372036854775807 + 1', message: /bigint out of range$/ },
     { sql: 'INSERT INTO e.t (id, n) VALUES (2147483648, 1)', message: /integer out of range$/ },
     { sql: "INSERT INTO e.t (id, n) VALUES (2, 'x')", message: /invalid input syntax for type integer: "x"$/ },
@@ -258,15 +349,21 @@ const catalog: Record<string, Trigger> = {
   UNSUPPORTED: [
     { sql: 'REINDEX TABLE e.t', message: /^REINDEX is not available in this version$/ },
     { sql: "COPY e.t TO '/tmp/x'", message: /^COPY can only write to a storage/, at: "'/tmp", hint: /kalam export/ },
-    { sql: 'SET wibble = 5',
-      message: /^SET wibble is not available in this version$/, at: 'wibble', hint: /statement_timeout/ },
+    {
+      sql: 'SET wibble = 5',
+      message: /^SET wibble is not available in this version$/,
+      at: 'wibble',
+      hint: /statement_timeout/,
+    },
     { sql: 'GRANT SELECT ON e.t TO u', message: /^GRANT or REVOKE for an account or a custom role is not avail/ },
     { sql: "UPDATE e.s SET v = 'x' WHERE id = 1", message: /^UPDATE not supported for STREAM tables$/ },
   ],
   TOO_LARGE: [
     { sql: "SELECT repeat('x', 2000000000)", message: /memory budget|too large/ },
-    { sql: "SELECT repeat('x', 60000000) || repeat('y', 60000000)",
-      message: /memory budget|too large|max_result_bytes/ },
+    {
+      sql: "SELECT repeat('x', 60000000) || repeat('y', 60000000)",
+      message: /memory budget|too large|max_result_bytes/,
+    },
   ],
   COSTLY: [
     {
@@ -278,7 +375,8 @@ const catalog: Record<string, Trigger> = {
   async TIMEOUT({ isolated }) {
     await isolated({ config: { 'execution.statement_timeout_ms': 1000 } }, async (s) => {
       // The query reads no table, because the timeout would also apply to the statements that fill it.
-      const sql = 'SELECT count(*) FROM generate_series(1, 1000000) a(i), generate_series(1, 1000000) b(i) ' +
+      const sql =
+        'SELECT count(*) FROM generate_series(1, 1000000) a(i), generate_series(1, 1000000) b(i) ' +
         "WHERE (a.i + b.i)::TEXT = 'x'";
       check('TIMEOUT', await s.root().sql(sql), { sql, message: /time/i });
     });
@@ -290,17 +388,29 @@ const catalog: Record<string, Trigger> = {
   },
   async INVALID_CREDENTIALS({ server }) {
     for (const headers of [
-      { authorization: 'Bearer x.y.z' }, { authorization: 'Wibble x' }, basic('uma', 'wrong'), basic('nobody', 'x')
+      { authorization: 'Bearer x.y.z' },
+      { authorization: 'Wibble x' },
+      basic('uma', 'wrong'),
+      basic('nobody', 'x'),
     ]) {
-      check('INVALID_CREDENTIALS', await sqlWith(server, headers),
-        { ...request1, message: /^Invalid credentials$|^Invalid username or password$/ });
+      check('INVALID_CREDENTIALS', await sqlWith(server, headers), {
+        ...request1,
+        message: /^Invalid credentials$|^Invalid username or password$/,
+      });
     }
   },
   async TOKEN_EXPIRED({ server }) {
     const part = (x: unknown) => Buffer.from(JSON.stringify(x)).toString('base64url');
     const now = Math.floor(Date.now() / 1000);
-    const claims = { sub: 'uma', iss: 'kalamdb', exp: now - 3600, iat: now - 7200, email: null,
-      role: 'user', token_type: 'access' };
+    const claims = {
+      sub: 'uma',
+      iss: 'kalamdb',
+      exp: now - 3600,
+      iat: now - 7200,
+      email: null,
+      role: 'user',
+      token_type: 'access',
+    };
     const text = `${part({ alg: 'HS256', typ: 'JWT' })}.${part(claims)}`;
     const token = `${text}.${createHmac('sha256', secret).update(text).digest('base64url')}`;
     check('TOKEN_EXPIRED', await sqlWith(server, { authorization: `Bearer ${token}` }), { ...request1, message: /./ });
@@ -319,12 +429,18 @@ const catalog: Record<string, Trigger> = {
     assert.deepEqual(await reply.json(), { error: 'forbidden', message: 'remote access denied: root has no password' });
   },
   PERMISSION_DENIED: [
-    { sql: 'CREATE NAMESPACE mine', as: 'user',
-      message: /^Admin privileges \(DBA or System role\) required for namespace operations$/ },
+    {
+      sql: 'CREATE NAMESPACE mine',
+      as: 'user',
+      message: /^Admin privileges \(DBA or System role\) required for namespace operations$/,
+    },
     { sql: 'SELECT 1; DROP TABLE e.t', as: 'user', message: /privileges/ },
     { sql: 'SELECT * FROM system.users', as: 'user', message: /cannot access table 'system\.users'/ },
-    { sql: "EXECUTE AS USER 'root' (SELECT 1)", as: 'user',
-      message: /EXECUTE AS USER is not authorized: actor 'uma' with role user cannot target 'root'/i },
+    {
+      sql: "EXECUTE AS USER 'root' (SELECT 1)",
+      as: 'user',
+      message: /EXECUTE AS USER is not authorized: actor 'uma' with role user cannot target 'root'/i,
+    },
   ],
   // Only agents get the error codes SCOPE and BUDGET, as errors of a tool call.
   async SCOPE({ user }) {
@@ -341,14 +457,18 @@ const catalog: Record<string, Trigger> = {
     const limited = await server.createUser('limited');
     await root.ok('ALTER USER limited SET STORAGE LIMIT 1');
     const sql = 'INSERT INTO e.t (id, n) VALUES (1, 1)';
-    check('QUOTA', await limited.sql(sql),
-      { sql, message: /^storage quota of user "limited" exceeded: the limit is 1 bytes/, hint: /system\.quotas/ });
+    check('QUOTA', await limited.sql(sql), {
+      sql,
+      message: /^storage quota of user "limited" exceeded: the limit is 1 bytes/,
+      hint: /system\.quotas/,
+    });
   },
   async RATE_LIMIT({ isolated }) {
     await isolated({ config: { 'rate_limit.max_queries_per_sec': 2 } }, async (s) => {
       const r = s.root();
-      const rejected = (await Promise.all(Array.from({ length: 20 }, () => r.sql('SELECT 1'))))
-        .filter((x) => x.status === 'error');
+      const rejected = (await Promise.all(Array.from({ length: 20 }, () => r.sql('SELECT 1')))).filter(
+        (x) => x.status === 'error',
+      );
       assert.ok(rejected.length > 0);
       check('RATE_LIMIT', rejected[0], { ...request1, message: /^Too many queries per second\. Please slow down\.$/ });
     });
@@ -360,8 +480,10 @@ const catalog: Record<string, Trigger> = {
       await s.root().all("CREATE NAMESPACE e; CREATE TABLE e.s (v TEXT) WITH (TYPE='STREAM', TTL_SECONDS=600)");
       const sql = `INSERT INTO e.s VALUES ('${'x'.repeat(700_000)}')`;
       await s.root().ok(sql);
-      check('OVERLOADED', await uma.sql(sql),
-        { sql, message: /^stream tables have reached their memory limit of 1048576 bytes/ });
+      check('OVERLOADED', await uma.sql(sql), {
+        sql,
+        message: /^stream tables have reached their memory limit of 1048576 bytes/,
+      });
     });
   },
   async SHUTTING_DOWN({ isolated }) {
@@ -376,7 +498,8 @@ const catalog: Record<string, Trigger> = {
           const r = request(`${s.url}/v1/api/sql`, { method: 'POST', agent, headers }, (res) => {
             let text = '';
             const got = new Headers(res.headers as Record<string, string>);
-            res.on('data', (d) => (text += d))
+            res
+              .on('data', (d) => (text += d))
               .on('end', () => done({ http: res.statusCode!, headers: got, ...JSON.parse(text) }));
           });
           r.on('error', fail);
@@ -385,8 +508,9 @@ const catalog: Record<string, Trigger> = {
       assert.equal((await send()).http, 200);
       const sql = "SELECT count(*) FROM e.t a, e.t b, e.t c WHERE (a.id + b.id + c.id)::TEXT = 'x'";
       const controller = new AbortController();
-      const slow = postText(`${s.url}/v1/api/sql`, headers, JSON.stringify({ sql }), controller.signal)
-        .catch(() => undefined);
+      const slow = postText(`${s.url}/v1/api/sql`, headers, JSON.stringify({ sql }), controller.signal).catch(
+        () => undefined,
+      );
       // The LIKE pattern is split in two, so that this query does not find its own text in system.queries.
       const running = "SELECT count(*) FROM system.queries WHERE sql LIKE '%e.t ' || 'c%'";
       await eventually(async () => assert.equal(await s.root().value(running), '1'));
@@ -411,7 +535,7 @@ const catalog: Record<string, Trigger> = {
   MEMORY_LOW: { never: 'needs a process with little memory left; tested in limits/basics.test.ts' },
   // Limits the file size to one byte, so that RocksDB's next write fails.
   async IO({ isolated }) {
-    await isolated({ wrapper: ['sh', '-c', "trap '' XFSZ; exec \"$@\"", 'sh'] }, async (s) => {
+    await isolated({ wrapper: ['sh', '-c', 'trap \'\' XFSZ; exec "$@"', 'sh'] }, async (s) => {
       await s.root().all('CREATE NAMESPACE e; CREATE TABLE e.t (id INT PRIMARY KEY)');
       const uma = await s.createUser('uma');
       assert.equal(spawnSync('prlimit', ['--pid', String(s.pid), '--fsize=1:1']).status, 0);
@@ -425,8 +549,12 @@ const catalog: Record<string, Trigger> = {
   // Corrupts a data file while the server is stopped. Users other than administrators see only a request id.
   async CORRUPT({ isolated }) {
     await isolated({}, async (s) => {
-      await s.root().all("CREATE NAMESPACE e; CREATE TABLE e.t (id INT PRIMARY KEY, v TEXT) " +
-        "WITH (TYPE='SHARED', ACCESS_LEVEL='PUBLIC')");
+      await s
+        .root()
+        .all(
+          'CREATE NAMESPACE e; CREATE TABLE e.t (id INT PRIMARY KEY, v TEXT) ' +
+            "WITH (TYPE='SHARED', ACCESS_LEVEL='PUBLIC')",
+        );
       // Log in before the corruption, because a login writes and a corrupt store may reject writes.
       const uma = await s.createUser('uma');
       for (let i = 0; i < 40; i++) {
@@ -436,7 +564,8 @@ const catalog: Record<string, Trigger> = {
       await s.restart(); // flushes the write-ahead log to a data file
       await s.stop();
       const files = (readdirSync(s.dataDir, { recursive: true }) as string[])
-        .filter((f) => f.endsWith('.sst')).map((f) => join(s.dataDir, f));
+        .filter((f) => f.endsWith('.sst'))
+        .map((f) => join(s.dataDir, f));
       const largest = files.sort((a, b) => statSync(b).size - statSync(a).size)[0];
       const bytes = readFileSync(largest);
       for (let i = Math.floor(bytes.length / 3); i < Math.floor((bytes.length * 2) / 3); i += 512) {
@@ -454,10 +583,24 @@ const catalog: Record<string, Trigger> = {
     });
   },
   INTERNAL: { never: 'reports a bug in the server, and all known bugs are fixed' },
-  ...Object.fromEntries(['FILE_TOO_LARGE', 'TOO_MANY_FILES', 'MISSING_FILE', 'EXTRA_FILE', 'INVALID_MIME_TYPE',
-    'FILE_NOT_FOUND', 'FILE_QUOTA', 'DISK_FULL'].map(
-    (name) => [name, { never: 'needs a file or a small disk; tested in files*.test.ts and durability/full_disk.test.ts' }])),
-  CONFLICT: { never: 'needs a concurrent write to rows that a transaction reads; tested in transactions/basics.test.ts' },
+  ...Object.fromEntries(
+    [
+      'FILE_TOO_LARGE',
+      'TOO_MANY_FILES',
+      'MISSING_FILE',
+      'EXTRA_FILE',
+      'INVALID_MIME_TYPE',
+      'FILE_NOT_FOUND',
+      'FILE_QUOTA',
+      'DISK_FULL',
+    ].map((name) => [
+      name,
+      { never: 'needs a file or a small disk; tested in files*.test.ts and durability/full_disk.test.ts' },
+    ]),
+  ),
+  CONFLICT: {
+    never: 'needs a concurrent write to rows that a transaction reads; tested in transactions/basics.test.ts',
+  },
   STALE_PLAN: { never: 'internal: makes the server plan the statement again' },
   ARCHIVED: { never: 'internal: makes the server fetch the archived rows' },
   AGAIN: { never: 'used only inside the server' },
@@ -510,7 +653,7 @@ const states: Record<string, string> = {
   'SELECT 3000000000::INT': '22003',
   'SELECT nothing(1)': '42883',
   'CREATE NAMESPACE e': '42P06',
-  'COMMIT': '25P01',
+  COMMIT: '25P01',
 };
 
 describe('the error catalog', { concurrency: false }, () => {

@@ -12,14 +12,21 @@ const apt = { 'dpkg-query': '[ "$4" = present-dev ] && echo ii', 'apt-get': 'ech
 function install(id: string, version: string, tools: Record<string, string>) {
   const dir = makeTempDir();
   const real = (name: string) => `PATH=/usr/bin exec ${name} "$@"`;
-  for (const [name, body] of Object.entries({ id: 'echo 0', cat: real('cat'), grep: real('grep'), cc: real('cc'),
-    ...tools })) {
+  for (const [name, body] of Object.entries({
+    id: 'echo 0',
+    cat: real('cat'),
+    grep: real('grep'),
+    cc: real('cc'),
+    ...tools,
+  })) {
     writeFileSync(join(dir, name), `#!/bin/sh\n${body}\n`, { mode: 0o755 });
   }
   writeFileSync(join(dir, 'release'), `ID=${id}\nVERSION_ID="${version}"\n`);
   writeFileSync(join(dir, 'list'), 'present-dev stdio.h\nabsent-dev absent.h\nchromium-headless-shell\n');
-  return spawnSync('/bin/bash', [script, join(dir, 'list')],
-    { env: { PATH: dir, OS_RELEASE: join(dir, 'release') }, encoding: 'utf8' });
+  return spawnSync('/bin/bash', [script, join(dir, 'list')], {
+    env: { PATH: dir, OS_RELEASE: join(dir, 'release') },
+    encoding: 'utf8',
+  });
 }
 
 test('a supported system installs the missing packages that it offers', () => {

@@ -15,9 +15,12 @@ import { Socket } from '../lib/ws.js';
 const all = readMessages();
 const read = (path: string) => readFileSync(new URL(`../../../${path}`, import.meta.url), 'utf8');
 /** Returns the code blocks of one language in the given pages of docs/reference, in order. */
-const blocks = (language: string, ...pages: string[]) => pages.flatMap((page) =>
-  [...read(`docs/reference/${page}.md`).matchAll(new RegExp(`^\`\`\`${language}\\n([^]*?)\\n\`\`\``, 'gm'))]
-    .map((m) => m[1]!));
+const blocks = (language: string, ...pages: string[]) =>
+  pages.flatMap((page) =>
+    [...read(`docs/reference/${page}.md`).matchAll(new RegExp(`^\`\`\`${language}\\n([^]*?)\\n\`\`\``, 'gm'))].map(
+      (m) => m[1]!,
+    ),
+  );
 
 let server: Server;
 let root: Client;
@@ -29,11 +32,17 @@ before(async () => {
   google.intercept = (req, res) => req.url === '/token' && Boolean(res.end(JSON.stringify({ id_token })));
   server = await Server.start({
     config: {
-      'auth.allow_signup': true, 'auth.allow_anonymous': true, ...google.settings('google', { client_id: 'app' }),
+      'auth.allow_signup': true,
+      'auth.allow_anonymous': true,
+      ...google.settings('google', { client_id: 'app' }),
     },
   });
   root = server.root();
-  const statements = (text: string) => text.split('\n').filter((line) => !line.startsWith('\\')).join('\n');
+  const statements = (text: string) =>
+    text
+      .split('\n')
+      .filter((line) => !line.startsWith('\\'))
+      .join('\n');
   for (const text of blocks('sql', 'http')) {
     await root.all(statements(text));
   }
@@ -59,7 +68,8 @@ function assertAlike(example: unknown, real: unknown, at: string): void {
   } else if (typeof example === 'object') {
     assert.deepEqual(Object.keys(real as object), Object.keys(example as object), at);
     Object.entries(example as object).forEach(([key, value]) =>
-      assertAlike(value, (real as Record<string, unknown>)[key], `${at}.${key}`));
+      assertAlike(value, (real as Record<string, unknown>)[key], `${at}.${key}`),
+    );
   } else if (typeof example === 'string' && exact.includes(at.slice(at.lastIndexOf('.') + 1))) {
     const [beginning, more] = example.split('…') as [string, string?];
     assert.equal(more === undefined ? real : (real as string).slice(0, beginning.length), beginning, at);
@@ -81,16 +91,21 @@ test('the documented HTTP examples match the responses of the server', async () 
       assertDescribed(JSON.parse(body!), request);
     }
     const sent = body!.startsWith('{"token":"…"')
-      ? body!.replace('…', await lastToken(server, 'ada@example.org')) : body!;
+      ? body!.replace('…', await lastToken(server, 'ada@example.org'))
+      : body!;
     const reply = await fetch(server.url + path, { method, headers, ...(sent.trim() && { body: sent }) });
-    const real = await reply.json() as typeof tokens;
+    const real = (await reply.json()) as typeof tokens;
     assert.equal(reply.status, Number(status), `${block}\n${JSON.stringify(real)}`);
     assertBodyDescribed(method!, endpoint, reply.status, real);
     assertAlike(JSON.parse(response!), real, `${method} ${path}`);
     tokens = real.access_token ? real : tokens;
     shown.add(`${method} ${endpoint}`);
   }
-  assert.deepEqual(all.endpoints.map((e) => `${e.method} ${e.path}`).filter((e) => !shown.has(e)), [], 'no example');
+  assert.deepEqual(
+    all.endpoints.map((e) => `${e.method} ${e.path}`).filter((e) => !shown.has(e)),
+    [],
+    'no example',
+  );
 });
 
 test('the OpenAPI document lists every route with its authentication and response statuses', async () => {
@@ -99,10 +114,14 @@ test('the OpenAPI document lists every route with its authentication and respons
   const text = await (await fetch(`${server.url}/openapi.json`)).text();
   const all = JSON.parse(text) as { paths: Record<string, Record<string, Operation>> };
   for (const [, ref] of text.matchAll(/"\$ref": "#\/([^"]+)"/g)) {
-    assert.ok(ref!.split('/').reduce((at, name) => at?.[name] as never, all as Record<string, unknown>), ref);
+    assert.ok(
+      ref!.split('/').reduce((at, name) => at?.[name] as never, all as Record<string, unknown>),
+      ref,
+    );
   }
   const described = Object.entries(all.paths).flatMap(([path, methods]) =>
-    Object.entries(methods).map(([method, operation]) => ({ method: method.toUpperCase(), path, operation })));
+    Object.entries(methods).map(([method, operation]) => ({ method: method.toUpperCase(), path, operation })),
+  );
   for (const { method, path, operation } of described) {
     const query = operation.parameters?.filter((p) => p.in === 'query' && p.required).map((p) => `${p.name}=1`) ?? [];
     const reply = await fetch(`${server.url}${path.replace(/\{\w+\}/g, 'x')}?${query.join('&')}`, { method });
@@ -115,8 +134,11 @@ test('the OpenAPI document lists every route with its authentication and respons
     .map(([, path, method, run]) => ({ path: path!, method, run }))
     .filter(({ run }) => !/^kl_net__(oauth_|mcp)/.test(run!)); // OAuth and MCP have their own specifications.
   assert.ok(routes.length > 20);
-  const isListed = (route: typeof routes[0]) => described.some(({ method, path }) => method === route.method &&
-    (path === route.path || (/.\/$/.test(route.path) && path.startsWith(route.path))));
+  const isListed = (route: (typeof routes)[0]) =>
+    described.some(
+      ({ method, path }) =>
+        method === route.method && (path === route.path || (/.\/$/.test(route.path) && path.startsWith(route.path))),
+    );
   const missing = routes.filter(({ run }) => !routes.some((route) => route.run === run && isListed(route)));
   assert.deepEqual([...new Set(missing.map(({ run }) => run))], ['kl_net__ui'], 'older paths may be missing');
 });
@@ -149,5 +171,9 @@ test('the documented WebSocket examples match the messages of the server', async
   const fields = all.types.flatMap((t) => (t.kind === 'struct' ? t.fields : []));
   const events = fields.filter((f) => f.name === 'change_type');
   const shownTypes = shown.map((m) => JSON.stringify((m as { change_type?: string }).change_type));
-  assert.deepEqual(events.map((f) => f.type).filter((type) => !shownTypes.includes(type)), [], 'no example');
+  assert.deepEqual(
+    events.map((f) => f.type).filter((type) => !shownTypes.includes(type)),
+    [],
+    'no example',
+  );
 });

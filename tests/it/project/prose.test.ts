@@ -4,7 +4,9 @@ import { test } from 'node:test';
 import { checkFile } from '../../../scripts/prose/rules.js';
 
 const problems = (path: string, source: string, ...exempt: string[]) =>
-  checkFile(path, source, new Set(exempt)).map(({ problem }) => problem).join('\n');
+  checkFile(path, source, new Set(exempt))
+    .map(({ problem }) => problem)
+    .join('\n');
 const words = (n: number) => Array(n).fill('word').join(' ');
 const longBody = `{\n${'    step();\n'.repeat(15)}}\n`;
 

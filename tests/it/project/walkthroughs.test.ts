@@ -72,12 +72,22 @@ describe('A: chat with AI', { concurrency: false }, () => {
       ORDER BY created_at ASC;`);
     assert.deepEqual(
       result.schema!.map((c) => [c.name, c.data_type, c.index]),
-      [['id', 'BigInt', 0], ['role_id', 'Text', 1], ['content', 'Text', 2], ['created_at', 'Timestamp', 3]],
+      [
+        ['id', 'BigInt', 0],
+        ['role_id', 'Text', 1],
+        ['content', 'Text', 2],
+        ['created_at', 'Timestamp', 3],
+      ],
     );
     assert.deepEqual(result.schema![0].flags, ['pk', 'nn', 'uq']);
     assert.equal(result.row_count, 2);
     assert.deepEqual(
-      result.rows!.map((r) => [r[1], r[2]]), [['user', 'Hello, AI!'], ['assistant', 'Hi! How can I help you today?']]);
+      result.rows!.map((r) => [r[1], r[2]]),
+      [
+        ['user', 'Hello, AI!'],
+        ['assistant', 'Hi! How can I help you today?'],
+      ],
+    );
     for (const row of result.rows!) {
       assert.match(row[0] as string, /^\d{18,19}$/);
       isRecent(row[3]);
@@ -92,25 +102,37 @@ describe('A: chat with AI', { concurrency: false }, () => {
     const [ack, batch] = (await socket.take(2, 'messages')) as [Ack, Batch];
     assert.equal(ack.type, 'subscription_ack');
     assert.deepEqual(
-      ack.schema.map((c) => c.name), ['id', 'conversation_id', 'role_id', 'content', 'created_at', '_seq', '_deleted']);
+      ack.schema.map((c) => c.name),
+      ['id', 'conversation_id', 'role_id', 'content', 'created_at', '_seq', '_deleted'],
+    );
     assert.equal(batch.type, 'initial_data_batch');
-    assert.deepEqual(batch.rows.map((r) => r.content), ['Hello, AI!', 'Hi! How can I help you today?']);
+    assert.deepEqual(
+      batch.rows.map((r) => r.content),
+      ['Hello, AI!', 'Hi! How can I help you today?'],
+    );
     await socket.take(2, 'typing');
     await root.message(
-      "INSERT INTO chat.typing_events (conversation_id, user_id, event_type) VALUES (1, 'user_123', 'typing');");
+      "INSERT INTO chat.typing_events (conversation_id, user_id, event_type) VALUES (1, 'user_123', 'typing');",
+    );
     await root.message(
-      "INSERT INTO chat.typing_events (conversation_id, user_id, event_type) VALUES (1, 'ai_model', 'thinking');");
+      "INSERT INTO chat.typing_events (conversation_id, user_id, event_type) VALUES (1, 'ai_model', 'thinking');",
+    );
     await root.message(
-      "INSERT INTO chat.typing_events (conversation_id, user_id, event_type) VALUES (1, 'ai_model', 'cancelled');");
+      "INSERT INTO chat.typing_events (conversation_id, user_id, event_type) VALUES (1, 'ai_model', 'cancelled');",
+    );
     await root.message(
-      "INSERT INTO chat.typing_events (conversation_id, user_id, event_type) VALUES (2, 'ai_model', 'elsewhere');");
+      "INSERT INTO chat.typing_events (conversation_id, user_id, event_type) VALUES (2, 'ai_model', 'elsewhere');",
+    );
     await root.message("INSERT INTO chat.messages (conversation_id, role_id, content) VALUES (1, 'user', 'More')");
     const typing = (await socket.take(5, 'typing')).slice(2) as Change[];
-    assert.deepEqual(typing.map((m) => [m.change_type, m.rows![0].user_id, m.rows![0].event_type]), [
-      ['insert', 'user_123', 'typing'],
-      ['insert', 'ai_model', 'thinking'],
-      ['insert', 'ai_model', 'cancelled'],
-    ]);
+    assert.deepEqual(
+      typing.map((m) => [m.change_type, m.rows![0].user_id, m.rows![0].event_type]),
+      [
+        ['insert', 'user_123', 'typing'],
+        ['insert', 'ai_model', 'thinking'],
+        ['insert', 'ai_model', 'cancelled'],
+      ],
+    );
     const more = (await socket.take(3, 'messages'))[2] as Change;
     assert.equal(more.rows![0].content, 'More');
     await socket.close();
@@ -137,15 +159,19 @@ describe('A: chat with AI', { concurrency: false }, () => {
       WITH (TYPE='USER');`);
     const result = await root.ok('SELECT * FROM agent.messages');
     assert.deepEqual(
-      result.schema!.map((c) => c.name), ['id', 'role', 'content', 'user_id', 'created', '_seq', '_deleted']);
+      result.schema!.map((c) => c.name),
+      ['id', 'role', 'content', 'user_id', 'created', '_seq', '_deleted'],
+    );
     const copy = new Copy(root, 's', "SELECT * FROM agent.messages WHERE role = 'tool'", '_seq', { last_rows: 20 });
     await copy.connect();
     await root.message("INSERT INTO agent.messages (role, content) VALUES ('tool', 'a'), ('user', 'b'), ('tool', 'c')");
     await root.message("UPDATE agent.messages SET content = 'z' WHERE content = 'a'");
     await root.message("DELETE FROM agent.messages WHERE content = 'c'");
-    await eventually(
-      async () => assert.deepEqual(
-        copy.snapshot(), canonical(await root.objects("SELECT * FROM agent.messages WHERE role = 'tool'"))),
+    await eventually(async () =>
+      assert.deepEqual(
+        copy.snapshot(),
+        canonical(await root.objects("SELECT * FROM agent.messages WHERE role = 'tool'")),
+      ),
     );
     assert.deepEqual(copy.anomalies, []);
     assert.equal(copy.rows.size, 1);
@@ -160,8 +186,9 @@ describe('A: chat with AI', { concurrency: false }, () => {
     await server.restart();
     assert.deepEqual(await root.rows('SELECT * FROM chat.messages ORDER BY id'), before);
     assert.equal(await root.value('SELECT COUNT(*) FROM chat.typing_events'), '0');
-    assert.deepEqual(
-      await root.rows('SELECT id, title FROM chat.conversations'), [['1', 'Chat with AI About KalamDB']]);
+    assert.deepEqual(await root.rows('SELECT id, title FROM chat.conversations'), [
+      ['1', 'Chat with AI About KalamDB'],
+    ]);
     await root.message("INSERT INTO chat.messages (conversation_id, role_id, content) VALUES (1, 'user', 'after')");
     const next = BigInt((await root.value("SELECT _seq FROM chat.messages WHERE content = 'after'")) as string);
     assert.ok(next > top);
@@ -173,10 +200,13 @@ describe('A: chat with AI', { concurrency: false }, () => {
 
 describe('C: documents, sensors, privacy, SaaS', { concurrency: false }, () => {
   test('several CREATE NAMESPACE statements in one request return one result each', async () => {
-    const results =
-      await root.all('CREATE NAMESPACE docs; CREATE NAMESPACE iot; CREATE NAMESPACE app; CREATE NAMESPACE saas;');
-    assert.deepEqual(results.map((r) => r.message),
-      ['docs', 'iot', 'app', 'saas'].map((n) => `Namespace '${n}' created successfully`));
+    const results = await root.all(
+      'CREATE NAMESPACE docs; CREATE NAMESPACE iot; CREATE NAMESPACE app; CREATE NAMESPACE saas;',
+    );
+    assert.deepEqual(
+      results.map((r) => r.message),
+      ['docs', 'iot', 'app', 'saas'].map((n) => `Namespace '${n}' created successfully`),
+    );
   });
 
   test('collaborative editing', async () => {
@@ -190,25 +220,29 @@ describe('C: documents, sensors, privacy, SaaS', { concurrency: false }, () => {
     await root.message(`CREATE TABLE docs.presence (
         doc_id TEXT PRIMARY KEY, user_id TEXT, cursor_position INT, last_seen TIMESTAMP DEFAULT NOW()
       ) WITH (TYPE = 'STREAM', TTL_SECONDS = 5);`);
-    const copy =
-      new Copy(root, 'doc', "SELECT * FROM docs.content WHERE doc_id = 'project-proposal'", 'pk', { last_rows: 1 });
+    const copy = new Copy(root, 'doc', "SELECT * FROM docs.content WHERE doc_id = 'project-proposal'", 'pk', {
+      last_rows: 1,
+    });
     await copy.connect();
     await root.message(
       "INSERT INTO docs.content (doc_id, version, content) VALUES ('project-proposal', 1, 'draft'), ('other', 1, " +
-      "'x')");
+        "'x')",
+    );
     await root.message("UPDATE docs.content SET version = 2, content = 'final' WHERE doc_id = 'project-proposal'");
     await eventually(() => assert.equal([...copy.rows.values()][0]?.version, 2));
     assert.equal(copy.rows.size, 1);
     assert.deepEqual(copy.anomalies, []);
     assert.deepEqual(
       await root.rows("SELECT version, content, author FROM docs.content WHERE doc_id = 'project-proposal'"),
-      [[2, 'final', 'root']]);
+      [[2, 'final', 'root']],
+    );
     copy.disconnect();
     await root.ok("SUBSCRIBE TO docs.content WHERE doc_id = 'project-proposal' OPTIONS (last_rows=1);");
 
     const begun = performance.now();
     await root.message(
-      "INSERT INTO docs.presence (doc_id, user_id, cursor_position) VALUES ('project-proposal', 'alice', 7)");
+      "INSERT INTO docs.presence (doc_id, user_id, cursor_position) VALUES ('project-proposal', 'alice', 7)",
+    );
     assert.equal(await root.value('SELECT COUNT(*) FROM docs.presence'), '1');
     await sleep(Math.max(0, 4000 - (performance.now() - begun)));
     await eventually(async () => assert.equal(await root.value('SELECT COUNT(*) FROM docs.presence'), '0'));
@@ -224,8 +258,12 @@ describe('C: documents, sensors, privacy, SaaS', { concurrency: false }, () => {
       ) WITH (TYPE = 'SHARED', FLUSH_POLICY = 'interval:3600');`);
     const described = await root.ok('SUBSCRIBE TO iot.sensor_data WHERE temperature > 80.0 OR humidity > 95.0;');
     assert.equal(described.rows!.length, 1);
-    const copy =
-      new Copy(root, 'hot', 'SELECT * FROM iot.sensor_data WHERE temperature > 80.0 OR humidity > 95.0', '_seq');
+    const copy = new Copy(
+      root,
+      'hot',
+      'SELECT * FROM iot.sensor_data WHERE temperature > 80.0 OR humidity > 95.0',
+      '_seq',
+    );
     await copy.connect();
     await root.message(
       "INSERT INTO iot.sensor_data (sensor_id, temperature, humidity) VALUES ('a', 20.5, 96), ('b', 81, 10), " +
@@ -236,8 +274,13 @@ describe('C: documents, sensors, privacy, SaaS', { concurrency: false }, () => {
     await eventually(() => assert.deepEqual(sensors(), ['a', 'b', 'd', 'last']));
     copy.disconnect();
     await root.message("INSERT INTO iot.metrics VALUES ('a', 20.5, 30, 10.25, '2026-01-01 10:00:00')");
-    assert.deepEqual(await root.rows('SELECT * FROM iot.metrics').then((r) => r[0].slice(0, 5)),
-      ['a', 20.5, 30, 10.25, Date.UTC(2026, 0, 1, 10) * 1000]);
+    assert.deepEqual(await root.rows('SELECT * FROM iot.metrics').then((r) => r[0].slice(0, 5)), [
+      'a',
+      20.5,
+      30,
+      10.25,
+      Date.UTC(2026, 0, 1, 10) * 1000,
+    ]);
   });
 
   test('privacy and SaaS', async () => {
@@ -247,8 +290,9 @@ describe('C: documents, sensors, privacy, SaaS', { concurrency: false }, () => {
       ) WITH (TYPE = 'USER', FLUSH_POLICY = 'interval:300');`);
     const alice = await server.createUser('alice');
     await alice.message("INSERT INTO app.user_data (data_type, content) VALUES ('note', 'mine')");
-    assert.deepEqual(
-      await alice.rows('SELECT data_type, content, created_by FROM app.user_data'), [['note', 'mine', 'alice']]);
+    assert.deepEqual(await alice.rows('SELECT data_type, content, created_by FROM app.user_data'), [
+      ['note', 'mine', 'alice'],
+    ]);
     assert.deepEqual(await root.rows('SELECT * FROM app.user_data'), []);
     assert.equal(await root.message("DROP USER 'alice';"), "User 'alice' dropped (soft delete)");
     await eventually(async () => {
@@ -266,14 +310,18 @@ describe('C: documents, sensors, privacy, SaaS', { concurrency: false }, () => {
         id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), metric_name TEXT, metric_value DOUBLE, tenant_id TEXT,
         timestamp TIMESTAMP DEFAULT NOW()
       ) WITH (TYPE = 'SHARED', FLUSH_POLICY = 'interval:3600');`);
-    assert.equal(await root.message("CREATE USER 'tenant_acme' WITH PASSWORD 'SecureKey123!' ROLE 'service';"),
-      "User 'tenant_acme' created");
+    assert.equal(
+      await root.message("CREATE USER 'tenant_acme' WITH PASSWORD 'SecureKey123!' ROLE 'service';"),
+      "User 'tenant_acme' created",
+    );
     const tenant = await server.login('tenant_acme', 'SecureKey123!');
     await tenant.message("INSERT INTO saas.customer_data (entity_type, entity_data) VALUES ('order', '{}')");
     await tenant.message(
-      "INSERT INTO saas.analytics (metric_name, metric_value, tenant_id) VALUES ('orders', 1, 'acme')");
-    assert.deepEqual(
-      await tenant.rows('SELECT customer_id, entity_type FROM saas.customer_data'), [['tenant_acme', 'order']]);
+      "INSERT INTO saas.analytics (metric_name, metric_value, tenant_id) VALUES ('orders', 1, 'acme')",
+    );
+    assert.deepEqual(await tenant.rows('SELECT customer_id, entity_type FROM saas.customer_data'), [
+      ['tenant_acme', 'order'],
+    ]);
     assert.deepEqual(await root.rows('SELECT metric_name, metric_value FROM saas.analytics'), [['orders', 1]]);
   });
 });
@@ -283,7 +331,8 @@ describe('D: legacy syntax', { concurrency: false }, () => {
     assert.match(
       await root.message(
         'CREATE USER TABLE app.messages (id BIGINT, content TEXT, timestamp TIMESTAMP) FLUSH POLICY ROW_LIMIT ' +
-        '1000;'),
+          '1000;',
+      ),
       /user table app\.messages created successfully/,
     );
     await root.message("INSERT INTO app.messages (id, content, timestamp) VALUES (1, 'Hello World', NOW());");
@@ -292,22 +341,30 @@ describe('D: legacy syntax', { concurrency: false }, () => {
     assert.equal(rows[0].content, 'Hello World');
     isRecent(rows[0].timestamp);
     assert.equal(
-      (await root.rows("SELECT * FROM app.messages WHERE timestamp > NOW() - INTERVAL '5 minutes';")).length, 1);
+      (await root.rows("SELECT * FROM app.messages WHERE timestamp > NOW() - INTERVAL '5 minutes';")).length,
+      1,
+    );
     assert.equal(
-      (await root.rows("SELECT * FROM app.messages WHERE timestamp > NOW() + INTERVAL '5 minutes';")).length, 0);
+      (await root.rows("SELECT * FROM app.messages WHERE timestamp > NOW() + INTERVAL '5 minutes';")).length,
+      0,
+    );
     assert.match(
       await root.message(
         'CREATE SHARED TABLE app.analytics (event_name TEXT, count BIGINT, timestamp TIMESTAMP) FLUSH POLICY ' +
-        'TIME_INTERVAL 300;'),
+          'TIME_INTERVAL 300;',
+      ),
       /shared table app\.analytics created successfully/,
     );
     assert.match(
       await root.message(
-        'CREATE STREAM TABLE app.events (event_id TEXT, data TEXT) RETENTION 10 EPHEMERAL MAX_BUFFER 5000;'),
+        'CREATE STREAM TABLE app.events (event_id TEXT, data TEXT) RETENTION 10 EPHEMERAL MAX_BUFFER 5000;',
+      ),
       /stream table app\.events created successfully/,
     );
-    assert.match(await root.message('ALTER TABLE app.messages ADD COLUMN author TEXT;'),
-      /^Table app\.messages altered successfully: .*author.*\(version 2\)$/);
+    assert.match(
+      await root.message('ALTER TABLE app.messages ADD COLUMN author TEXT;'),
+      /^Table app\.messages altered successfully: .*author.*\(version 2\)$/,
+    );
     await root.message("UPDATE app.messages SET author = 'me' WHERE id = 1");
     assert.match(await root.message('ALTER TABLE app.messages RENAME COLUMN author TO writer;'), /\(version 3\)$/);
     assert.equal(await root.value('SELECT writer FROM app.messages'), 'me', 'a rename keeps the values');
@@ -319,21 +376,30 @@ describe('D: legacy syntax', { concurrency: false }, () => {
     const tables = await root.objects('SHOW TABLES IN app;');
     assert.deepEqual(tables.map((t) => t.table_name).sort(), ['analytics', 'events', 'messages', 'user_data']);
     const described = await root.ok('DESCRIBE TABLE app.messages;');
-    assert.deepEqual(described.schema!.map((c) => c.name), [
-      'column_name',
-      'ordinal_position',
-      'column_id',
-      'data_type',
-      'is_nullable',
-      'is_primary_key',
-      'column_default',
-      'column_comment',
-      'schema_version',
-    ]);
+    assert.deepEqual(
+      described.schema!.map((c) => c.name),
+      [
+        'column_name',
+        'ordinal_position',
+        'column_id',
+        'data_type',
+        'is_nullable',
+        'is_primary_key',
+        'column_default',
+        'column_comment',
+        'schema_version',
+      ],
+    );
     assert.deepEqual(described.rows!.map((r) => r[0]).slice(0, 3), ['id', 'content', 'timestamp']);
     const stats = await root.ok('SHOW STATS FOR TABLE app.messages;');
     assert.deepEqual(stats.schema!.map((c) => c.name).slice(0, 7), [
-      'table_name', 'namespace', 'schema_version', 'logical_rows', 'flushed_segments', 'active_streams', 'memory_bytes',
+      'table_name',
+      'namespace',
+      'schema_version',
+      'logical_rows',
+      'flushed_segments',
+      'active_streams',
+      'memory_bytes',
     ]);
     const listed = await root.objects('SELECT * FROM information_schema.tables;');
     assert.ok(listed.some((t) => t.table_schema === 'app' && t.table_name === 'messages'));
@@ -361,7 +427,10 @@ describe('D: legacy syntax', { concurrency: false }, () => {
     await socket.find((m) => m.type === 'auth_success');
     socket.send({ subscriptions: [{ query_id: 'q1', sql: 'SELECT * FROM app.messages', options: { last_rows: 10 } }] });
     const batch = (await socket.find((m) => m.type === 'initial_data_batch' && m.subscription_id === 'q1')) as Batch;
-    assert.deepEqual(batch.rows.map((r) => r.content), ['old', 'older']);
+    assert.deepEqual(
+      batch.rows.map((r) => r.content),
+      ['old', 'older'],
+    );
     await socket.close();
 
     const follower = await Socket.open(root, { path: '/ws' });
@@ -445,7 +514,7 @@ SUBSCRIBE TO iot.sensor_data WHERE temperature > 80.0 OR humidity > 95.0;`,
 ) WITH (TYPE = 'USER', FLUSH_POLICY = 'interval:300');`,
     "CREATE USER 'alice' WITH PASSWORD 'Long-Enough-7!' ROLE 'user'", // creates the user that the next statement drops
     "DROP USER 'alice';       -- soft delete; her files and rows disappear for good after the grace period, " +
-      "by a scheduled job",
+      'by a scheduled job',
     `CREATE TABLE saas.customer_data (
   id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), customer_id TEXT DEFAULT CURRENT_USER(),
   entity_type TEXT, entity_data TEXT, created_at TIMESTAMP DEFAULT NOW()
@@ -482,7 +551,10 @@ CREATE USER 'tenant_acme' WITH PASSWORD 'SecureKey123!' ROLE 'service';`,
     for (const sql of [...a, ...c, ...d]) {
       const results = await client.all(sql);
       if (sql.startsWith('SELECT id, role_id')) {
-        assert.deepEqual(results[0].rows!.map((r) => r[1]), ['user', 'assistant']);
+        assert.deepEqual(
+          results[0].rows!.map((r) => r[1]),
+          ['user', 'assistant'],
+        );
       } else if (sql.startsWith('SELECT * FROM app.messages')) {
         assert.equal(results[0].rows!.length, 1, sql);
       } else if (sql.startsWith('SELECT * FROM user_alice')) {
@@ -490,13 +562,17 @@ CREATE USER 'tenant_acme' WITH PASSWORD 'SecureKey123!' ROLE 'service';`,
       }
     }
     assert.equal(
-      (await client.rows("SELECT table_name FROM information_schema.tables WHERE table_schema = 'app'")).length, 0);
+      (await client.rows("SELECT table_name FROM information_schema.tables WHERE table_schema = 'app'")).length,
+      0,
+    );
     // The options must take effect, not merely be parsed.
     await client.all(
       'CREATE NAMESPACE app; CREATE STREAM TABLE app.events (event_id TEXT, data TEXT) RETENTION 10 EPHEMERAL ' +
-      'MAX_BUFFER 5000;');
-    const [events] =
-      await client.objects("SELECT * FROM system.tables WHERE namespace_id = 'app' AND table_name = 'events'");
+        'MAX_BUFFER 5000;',
+    );
+    const [events] = await client.objects(
+      "SELECT * FROM system.tables WHERE namespace_id = 'app' AND table_name = 'events'",
+    );
     const options =
       typeof events.options === 'string' ? JSON.parse(events.options) : (events.options as Record<string, unknown>);
     assert.equal(Number(options.ttl_seconds), 10, JSON.stringify(events));
@@ -506,7 +582,8 @@ CREATE USER 'tenant_acme' WITH PASSWORD 'SecureKey123!' ROLE 'service';`,
     assert.equal(await client.value('SELECT COUNT(*) FROM app.events'), '5000', 'MAX_BUFFER');
   });
 
-  test('B: a service acts for a user', async () => { // topics/basics.test.ts covers the rest of walkthrough B
+  test('B: a service acts for a user', async () => {
+    // topics/basics.test.ts covers the rest of walkthrough B
     const client = fresh.root();
     await fresh.createUser('service_bot', 'service');
     await client.ok(`EXECUTE AS USER 'service_bot' (

@@ -36,8 +36,10 @@ const kinds: [string, number][] = [
   ['id FROM w.t ORDER BY at DESC, id LIMIT 10', 20],
   ['id FROM w.t ORDER BY room, at DESC, id LIMIT 10', 50],
   ['id, rank() OVER (ORDER BY at DESC, id) FROM w.t ORDER BY at DESC, id LIMIT 10', 40],
-  ['id, lead(id, 9) OVER o, sum(v) OVER o FROM w.t WINDOW o AS (ORDER BY room, v, id) ORDER BY room, v, id LIMIT 75',
-    260],
+  [
+    'id, lead(id, 9) OVER o, sum(v) OVER o FROM w.t WINDOW o AS (ORDER BY room, v, id) ORDER BY room, v, id LIMIT 75',
+    260,
+  ],
   ['id, count(*) OVER (PARTITION BY room, pinned) FROM w.t ORDER BY room, pinned, id LIMIT 50', 260],
   ['id FROM w.t ORDER BY due DESC NULLS LAST, id LIMIT 10', 20],
   ['id FROM w.t ORDER BY due NULLS FIRST, id LIMIT 15', 25],
@@ -92,15 +94,21 @@ test('a table scan is preferred to an index range that covers nearly every row',
 
 test('EXPLAIN ANALYZE shows the chosen access path and the rejected ones', async () => {
   const plan = async (rest: string) => (await db.rows(`EXPLAIN ANALYZE SELECT ${rest}`)).join('\n');
-  assert.match(await plan("id FROM w.t WHERE at < 900 AND name < 'n1002'"),
-    /Access: index t_name_idx: .*\n +Not chosen: index t_at_idx/);
-  assert.match(await plan("id FROM w.t WHERE at < 2 AND name < 'n9'"),
-    /Access: index t_at_idx: .*\n +Not chosen: index t_name_idx/);
+  assert.match(
+    await plan("id FROM w.t WHERE at < 900 AND name < 'n1002'"),
+    /Access: index t_name_idx: .*\n +Not chosen: index t_at_idx/,
+  );
+  assert.match(
+    await plan("id FROM w.t WHERE at < 2 AND name < 'n9'"),
+    /Access: index t_at_idx: .*\n +Not chosen: index t_name_idx/,
+  );
   assert.match(await plan('sum(v) FROM w.t WHERE at >= 10'), /Access: rows by _seq\n +Not chosen: index t_at_idx/);
   assert.match(await plan('count(*) FROM w.t WHERE room = 3'), /room = 3; 40 entries counted from the index only/);
   const rare = 'id FROM w.t WHERE v = 1499 ORDER BY at DESC LIMIT 5';
-  assert.match(await plan(rare),
-    /Access: rows by _seq; sorted\n +Abandoned after \d+ entries: index t_at_idx backward/);
+  assert.match(
+    await plan(rare),
+    /Access: rows by _seq; sorted\n +Abandoned after \d+ entries: index t_at_idx backward/,
+  );
   // In EXPLAIN ANALYZE, the row count of a plan step includes the rows that its table scan filtered out.
   const [, ofStep, all] = /w\.t \(\d+ of (\d+) rows[^]*Rows read: (\d+)/.exec(await plan(`ARRAY(SELECT ${rare})`))!;
   assert.ok(Number(all) > ROWS && ofStep === all, `${ofStep} of ${all}`);
@@ -109,7 +117,10 @@ test('EXPLAIN ANALYZE shows the chosen access path and the rejected ones', async
 test('a skip scan uses the second column of an index if the first has few distinct values', async () => {
   const firsts = {
     kind: "CASE WHEN i % 7 > 0 THEN repeat('k', i % 5) END", // NULL, the empty string, and strings with a common prefix
-    flag: 'i % 2 = 0', small: 'i % 3 - 1', price: 'i % 4 * 1.5', many: 'i',
+    flag: 'i % 2 = 0',
+    small: 'i % 3 - 1',
+    price: 'i % 4 * 1.5',
+    many: 'i',
   };
   await db.message(`CREATE TABLE w.s (kind TEXT, flag BOOLEAN, small SMALLINT, price NUMERIC(5, 1), many INT, id INT,
     a INT, b INT, c INT, d INT, PRIMARY KEY (small, id))`);
@@ -130,7 +141,7 @@ test('a skip scan uses the second column of an index if the first has few distin
     assert.match(await plan('d = 70'), /Access: rows by _seq\n +Not chosen: index .*: any many, d = 70\n/);
     assert.match(await plan('a > 70'), /Access: rows by _seq\n/);
   }
-  assert.ok(await rowsRead('SELECT id FROM w.s WHERE a = 70 ORDER BY many DESC LIMIT 5') < ROWS / 10);
+  assert.ok((await rowsRead('SELECT id FROM w.s WHERE a = 70 ORDER BY many DESC LIMIT 5')) < ROWS / 10);
   assert.deepEqual(await db.rows('UPDATE w.s SET kind = NULL WHERE a = 71 RETURNING id'), [[71]]);
   assert.deepEqual(await db.rows('DELETE FROM w.s WHERE a = 71 RETURNING id'), [[71]]);
 });

@@ -26,7 +26,8 @@ const columns: Record<string, [type: string, expr: string, ...values: string[]]>
   u: ['UUID', "('00000000-0000-0000-0000-00000000000' || i % 10)::uuid", "'00000000-0000-0000-0000-000000000004'"],
 };
 const names = Object.keys(columns);
-const insert = (from: number, to: number) => `INSERT INTO b.t (id, owner, ${names}) SELECT i, 'u' || i % 4, ` +
+const insert = (from: number, to: number) =>
+  `INSERT INTO b.t (id, owner, ${names}) SELECT i, 'u' || i % 4, ` +
   names.map((c, k) => `CASE WHEN i % ${11 + k} > 0 OR i < 1100 THEN ${columns[c]![1]} END`) +
   ` FROM generate_series(${from}::bigint, ${to}) g(i)`;
 const onBoth = (sql: string) => Promise.all(roots.map((c) => c.ok(sql)));
@@ -55,8 +56,9 @@ function condition(depth = 0): string {
     () => `${c} ${not} IN (${value()}, ${value()})`,
     () => `${c} IS ${not} NULL`,
     () => random.pick([`${not} o`, `o IS ${not} TRUE`, `o IS ${not} FALSE`, "t LIKE '%é1'", 'n % 3 = 0', 's < n']),
-    ...(depth > 1 ? [] : ['AND', 'OR', 'AND'].map((join) =>
-      () => `${not} (${condition(depth + 1)} ${join} ${condition(depth + 1)})`)),
+    ...(depth > 1
+      ? []
+      : ['AND', 'OR', 'AND'].map((join) => () => `${not} (${condition(depth + 1)} ${join} ${condition(depth + 1)})`)),
   ])();
 }
 
@@ -86,15 +88,15 @@ async function compare(clients: Client[], n: number): Promise<void> {
 test('column vectors are cached and counted in the memory of the partition cache', async () => {
   await eventually(async () => {
     await roots[0]!.ok('SELECT id FROM b.t WHERE n = -1');
-    assert.ok(await bytesInMemory() > ROWS * 100);
+    assert.ok((await bytesInMemory()) > ROWS * 100);
   });
   await roots[0]!.ok('SELECT id FROM b.t WHERE n = -1');
   const withoutColumn = await bytesInMemory();
   await roots[0]!.ok("SELECT id FROM b.t WHERE t = 'none'");
   const withColumn = await bytesInMemory();
   assert.ok(withColumn >= withoutColumn + ROWS * 16, `${withoutColumn} bytes, then ${withColumn}`);
-  await roots[0]!.ok("SELECT t FROM b.t GROUP BY ROLLUP (t)");
-  assert.ok(await bytesInMemory() < withColumn + ROWS * 8, 'DuckDB reuses the vectors');
+  await roots[0]!.ok('SELECT t FROM b.t GROUP BY ROLLUP (t)');
+  assert.ok((await bytesInMemory()) < withColumn + ROWS * 8, 'DuckDB reuses the vectors');
 });
 
 test('scan results are correct while rows are inserted, updated and deleted', async () => {

@@ -31,32 +31,60 @@ before(async () => {
   [native, duck] = [asSecond(nativeServer.root()), asSecond(duckServer.root())];
   const random = seeded('differential data');
   const texts = [
-    'a', 'B', 'b', 'abc', 'a%c', 'a_c', '', ' ', 'Zz', '\u00e4', '\u4e2d\u6587', '10', '-1', 'NULL', "it's",
-    '\ud83d\ude00x', 'a\\b', 'tab\there'
+    'a',
+    'B',
+    'b',
+    'abc',
+    'a%c',
+    'a_c',
+    '',
+    ' ',
+    'Zz',
+    '\u00e4',
+    '\u4e2d\u6587',
+    '10',
+    '-1',
+    'NULL',
+    "it's",
+    '\ud83d\ude00x',
+    'a\\b',
+    'tab\there',
   ];
   const or = (value: () => string) => (random.chance(0.15) ? 'NULL' : value());
   const quote = (t: string) => `'${t.replaceAll("'", "''")}'`;
-  const row = (id: number) => [String(id),
-    or(() => String(random.pick([0, 1, -1, 2, 3, 7, 100, 2147483647, -2147483648]))),
-    or(() => String(random.pick([0, 1, -5, 32767, -32768, 10]))),
-    or(() => String(random.pick(['0', '1', '-3', '9223372036854775807', '-9223372036854775808', '1000000007']))),
-    or(() => String(random.pick([0, 0.5, -1.25, 3.14159, 1e10, -1e-5, 2.5, 100]))),
-    or(() => String(random.pick([0, 0.5, -1.25, 2.5, 1e5]))),
-    or(() => String(random.pick(['0', '1.50', '-0.05', '99999.99', '12.34', '2.50']))),
-    or(() => quote(random.pick(texts))),
-    or(() => quote(random.pick(texts))),
-    or(() => random.pick(['TRUE', 'FALSE'])),
-    or(() => random.pick(['TRUE', 'FALSE'])),
-    or(() => quote(random.pick(['1970-01-01', '2026-02-28', '2024-02-29', '1999-12-31', '0002-03-04']))),
-    or(() => quote(random.pick(
-      ['1970-01-01 00:00:00', '2026-01-02 03:04:05.123456', '1969-12-31 23:59:59.999999', '2024-02-29 12:00:00']))),
-  ].join(', ');
+  const row = (id: number) =>
+    [
+      String(id),
+      or(() => String(random.pick([0, 1, -1, 2, 3, 7, 100, 2147483647, -2147483648]))),
+      or(() => String(random.pick([0, 1, -5, 32767, -32768, 10]))),
+      or(() => String(random.pick(['0', '1', '-3', '9223372036854775807', '-9223372036854775808', '1000000007']))),
+      // biome-ignore lint/suspicious/noApproximativeNumericConstant: any fraction would do
+      or(() => String(random.pick([0, 0.5, -1.25, 3.14159, 1e10, -1e-5, 2.5, 100]))),
+      or(() => String(random.pick([0, 0.5, -1.25, 2.5, 1e5]))),
+      or(() => String(random.pick(['0', '1.50', '-0.05', '99999.99', '12.34', '2.50']))),
+      or(() => quote(random.pick(texts))),
+      or(() => quote(random.pick(texts))),
+      or(() => random.pick(['TRUE', 'FALSE'])),
+      or(() => random.pick(['TRUE', 'FALSE'])),
+      or(() => quote(random.pick(['1970-01-01', '2026-02-28', '2024-02-29', '1999-12-31', '0002-03-04']))),
+      or(() =>
+        quote(
+          random.pick([
+            '1970-01-01 00:00:00',
+            '2026-01-02 03:04:05.123456',
+            '1969-12-31 23:59:59.999999',
+            '2024-02-29 12:00:00',
+          ]),
+        ),
+      ),
+    ].join(', ');
   const rows = Array.from({ length: 40 }, (_, i) => `(${row(i)})`).join(', ');
   for (const c of [native, duck]) {
     await c.message('CREATE NAMESPACE x');
     await c.message(
-      "CREATE TABLE x.t (id INT PRIMARY KEY, i INT, s SMALLINT, b BIGINT, d DOUBLE, f FLOAT, m DECIMAL(10,2), " +
-      "t TEXT, u TEXT, o BOOLEAN, p BOOLEAN, dt DATE, ts TIMESTAMP) WITH (TYPE='USER')");
+      'CREATE TABLE x.t (id INT PRIMARY KEY, i INT, s SMALLINT, b BIGINT, d DOUBLE, f FLOAT, m DECIMAL(10,2), ' +
+        "t TEXT, u TEXT, o BOOLEAN, p BOOLEAN, dt DATE, ts TIMESTAMP) WITH (TYPE='USER')",
+    );
     await c.message(`INSERT INTO x.t VALUES ${rows}`);
   }
 });
@@ -72,11 +100,13 @@ class Generator {
   int(depth: number): string {
     const r = this.r;
     if (depth <= 0 || r.chance(0.3)) {
-      return r.chance(0.6) ? this.column('int') :
-        r.pick(['0', '1', '2', '-3', '7', '100', '2147483647', 'NULL::INT', '1000000007']);
+      return r.chance(0.6)
+        ? this.column('int')
+        : r.pick(['0', '1', '2', '-3', '7', '100', '2147483647', 'NULL::INT', '1000000007']);
     }
     switch (r.int(12)) {
-      case 0: case 1:
+      case 0:
+      case 1:
         return `(${this.int(depth - 1)} ${r.pick(['+', '-', '*'])} ${this.int(depth - 1)})`;
       case 2:
         return `(${this.int(depth - 1)} ${r.pick(['/', '%'])} ${this.int(depth - 1)})`;
@@ -103,11 +133,13 @@ class Generator {
   num(depth: number): string {
     const r = this.r;
     if (depth <= 0 || r.chance(0.3)) {
-      return r.chance(0.6) ? this.column('num') :
-        r.pick(['0.5::DOUBLE', '1e3::DOUBLE', '-2.5::DOUBLE', 'NULL::DOUBLE', '0::DOUBLE']);
+      return r.chance(0.6)
+        ? this.column('num')
+        : r.pick(['0.5::DOUBLE', '1e3::DOUBLE', '-2.5::DOUBLE', 'NULL::DOUBLE', '0::DOUBLE']);
     }
     switch (r.int(7)) {
-      case 0: case 1:
+      case 0:
+      case 1:
         return `(${this.num(depth - 1)} ${r.pick(['+', '-', '*'])} ${this.num(depth - 1)})`;
       case 2:
         return `(${this.num(depth - 1)} / ${this.num(depth - 1)})`;
@@ -140,8 +172,9 @@ class Generator {
   text(depth: number): string {
     const r = this.r;
     if (depth <= 0 || r.chance(0.35)) {
-      return r.chance(0.6) ? this.column('text') :
-        r.pick(["'a'", "''", "'%'", "'\u00e4'", "'b'", 'NULL::TEXT', "'a_c'"]);
+      return r.chance(0.6)
+        ? this.column('text')
+        : r.pick(["'a'", "''", "'%'", "'\u00e4'", "'b'", 'NULL::TEXT', "'a_c'"]);
     }
     switch (r.int(10)) {
       case 0:
@@ -168,19 +201,35 @@ class Generator {
   }
   private ordered(depth: number): string {
     return this.r.pick([
-      () => this.int(depth), () => this.num(depth), () => this.text(depth), () => this.dec(depth), () => this.temporal()
+      () => this.int(depth),
+      () => this.num(depth),
+      () => this.text(depth),
+      () => this.dec(depth),
+      () => this.temporal(),
     ])();
   }
   private any(depth: number): string {
     return this.r.pick([
-      () => this.int(depth), () => this.num(depth), () => this.text(depth), () => this.bool(depth),
-      () => this.dec(depth), () => this.temporal()
+      () => this.int(depth),
+      () => this.num(depth),
+      () => this.text(depth),
+      () => this.bool(depth),
+      () => this.dec(depth),
+      () => this.temporal(),
     ])();
   }
   private temporal(): string {
     return this.r.pick([
-      'dt', 'ts', "DATE '2026-01-31'", "date_trunc('month', ts)", "ts + INTERVAL '1 day'", 'dt + 1', 'dt - 30',
-      "ts - INTERVAL '1 month'", 'CAST(ts AS DATE)', 'CAST(dt AS TIMESTAMP)'
+      'dt',
+      'ts',
+      "DATE '2026-01-31'",
+      "date_trunc('month', ts)",
+      "ts + INTERVAL '1 day'",
+      'dt + 1',
+      'dt - 30',
+      "ts - INTERVAL '1 month'",
+      'CAST(ts AS DATE)',
+      'CAST(dt AS TIMESTAMP)',
     ]);
   }
   bool(depth: number): string {
@@ -190,22 +239,28 @@ class Generator {
     }
     const compare = () => r.pick(['=', '<>', '<', '<=', '>', '>=']);
     switch (r.int(14)) {
-      case 0: case 1:
+      case 0:
+      case 1:
         return `(${this.bool(depth - 1)} ${r.pick(['AND', 'OR'])} ${this.bool(depth - 1)})`;
       case 2:
         return `NOT (${this.bool(depth - 1)})`;
-      case 3: case 4:
+      case 3:
+      case 4:
         return `${this.int(depth - 1)} ${compare()} ${this.int(depth - 1)}`;
       case 5:
         return `${this.num(depth - 1)} ${compare()} ${r.pick([this.num(depth - 1), this.int(depth - 1)])}`;
       case 6:
         return `${this.text(depth - 1)} ${compare()} ${this.text(depth - 1)}`;
       case 7:
-        return `${this.text(depth - 1)} ${r.pick(['LIKE', 'NOT LIKE', 'ILIKE'])} ` +
-          r.pick(["'a%'", "'%b%'", "'_'", "'a\\%c'", "''", "'%'", this.text(0), "'%\u4e2d%'"]);
+        return (
+          `${this.text(depth - 1)} ${r.pick(['LIKE', 'NOT LIKE', 'ILIKE'])} ` +
+          r.pick(["'a%'", "'%b%'", "'_'", "'a\\%c'", "''", "'%'", this.text(0), "'%\u4e2d%'"])
+        );
       case 8:
-        return `${this.int(depth - 1)} ${r.pick(['', 'NOT '])}IN (${this.int(0)}, ${this.int(0)}` +
-          `${r.chance(0.3) ? ', NULL' : ''})`;
+        return (
+          `${this.int(depth - 1)} ${r.pick(['', 'NOT '])}IN (${this.int(0)}, ${this.int(0)}` +
+          `${r.chance(0.3) ? ', NULL' : ''})`
+        );
       case 9:
         return `${this.any(depth - 1)} IS ${r.pick(['', 'NOT '])}NULL`;
       case 10:
@@ -222,25 +277,29 @@ class Generator {
     const r = this.r;
     const where = r.chance(0.7) ? ` WHERE ${this.bool(3)}` : '';
     if (r.chance(0.2)) {
-      const aggregate = () => r.pick([
-        () => 'COUNT(*)',
-        () => `COUNT(${this.any(1)})`,
-        () => `SUM(${r.pick(['i', 's', 'b', 'm', 'd', this.int(1)])})`,
-        () => `MIN(${this.ordered(1)})`,
-        () => `MAX(${this.ordered(1)})`,
-        () => `AVG(${r.pick(['d', this.num(1)])})`,
-      ])();
+      const aggregate = () =>
+        r.pick([
+          () => 'COUNT(*)',
+          () => `COUNT(${this.any(1)})`,
+          () => `SUM(${r.pick(['i', 's', 'b', 'm', 'd', this.int(1)])})`,
+          () => `MIN(${this.ordered(1)})`,
+          () => `MAX(${this.ordered(1)})`,
+          () => `AVG(${r.pick(['d', this.num(1)])})`,
+        ])();
       return `SELECT ${Array.from({ length: r.range(1, 3) }, aggregate).join(', ')} FROM x.t${where}`;
     }
-    const list = r.chance(0.15) ?
-      '*' :
-      ['id', ...Array.from({ length: r.range(1, 3) }, (_, k) => `${this.any(3)} AS c${k}`)].join(', ');
-    const order = r.chance(0.5) ? `${r.pick([this.column('int'), this.column('text'), 'd', 'dt', 'o', this.int(1)])}` +
-        `${r.pick(['', ' DESC', ' NULLS FIRST', ' DESC NULLS LAST'])}, id` :
-          `id${r.pick(['', ' DESC'])}`;
+    const list = r.chance(0.15)
+      ? '*'
+      : ['id', ...Array.from({ length: r.range(1, 3) }, (_, k) => `${this.any(3)} AS c${k}`)].join(', ');
+    const order = r.chance(0.5)
+      ? `${r.pick([this.column('int'), this.column('text'), 'd', 'dt', 'o', this.int(1)])}` +
+        `${r.pick(['', ' DESC', ' NULLS FIRST', ' DESC NULLS LAST'])}, id`
+      : `id${r.pick(['', ' DESC'])}`;
     const limit = r.chance(0.3) ? ` LIMIT ${r.int(10)}${r.chance(0.5) ? ` OFFSET ${r.int(10)}` : ''}` : '';
-    return `SELECT ${list.replace(/^\*$/, 'id, i, s, b, d, f, m, t, u, o, p, dt, ts')} FROM x.t${where} ORDER BY ` +
-      `${order}${limit}`;
+    return (
+      `SELECT ${list.replace(/^\*$/, 'id, i, s, b, d, f, m, t, u, o, p, dt, ts')} FROM x.t${where} ORDER BY ` +
+      `${order}${limit}`
+    );
   }
 }
 
@@ -259,17 +318,20 @@ function lazy(sql: string): boolean {
 // `CAST(b AS INT) <= 2` and `i + 2147483647 <> 0` so that the number is never computed. See
 // docs/reference/differences.md, "Errors inside comparisons".
 function rewritten(sql: string, native: string | undefined, duckdb: string | undefined): boolean {
-  return duckdb === undefined && /(smallint|integer|bigint) out of range/.test(native ?? '') &&
-    /(=|<>|[<>]=?|BETWEEN|IN \(|DISTINCT FROM)/.test(sql);
+  return (
+    duckdb === undefined &&
+    /(smallint|integer|bigint) out of range/.test(native ?? '') &&
+    /(=|<>|[<>]=?|BETWEEN|IN \(|DISTINCT FROM)/.test(sql)
+  );
 }
 function difference(sql: string, a: Reply, b: Reply): string | undefined {
   const errors = [a, b].map((r) => (r.status === 'error' ? JSON.stringify(r.error!.message) : undefined));
   if (errors[0] !== undefined || errors[1] !== undefined) {
     const runtime = [a, b].every((r) => r.status === 'success' || r.error!.message.startsWith(runtimePrefix));
     return (errors[0] !== undefined && errors[1] !== undefined) ||
-        (runtime && (lazy(sql) || rewritten(sql, errors[0], errors[1]))) ?
-      undefined :
-      `native: ${errors[0] ?? 'result'}; duckdb: ${errors[1] ?? 'result'}`;
+      (runtime && (lazy(sql) || rewritten(sql, errors[0], errors[1])))
+      ? undefined
+      : `native: ${errors[0] ?? 'result'}; duckdb: ${errors[1] ?? 'result'}`;
   }
   const [x, y] = [a.results[0], b.results[0]];
   const types = (r: typeof x) => r.schema!.map((c) => [c.name, c.data_type]);
@@ -298,31 +360,40 @@ const regressions: [sql: string, wanted: unknown[][] | 'error'][] = [
   ['SELECT MAX(COALESCE(1.5, n)) FROM x.e', [['1.50']]],
   ['SELECT n * 1.5, n * n FROM x.e WHERE id = 1', [['1.500', '1.0000']]],
   ['SELECT COALESCE(abs(w), w) * ((w + w) * abs(w)) FROM x.e WHERE id = 1', [['1999999400000059.999998']]],
-  ['SELECT MIN(o) FROM x.e', 'error'],                              // min(boolean) does not exist
+  ['SELECT MIN(o) FROM x.e', 'error'], // min(boolean) does not exist
   ['SELECT id, CAST(id AS DOUBLE) FROM x.e ORDER BY id', 'error'], // ORDER BY is ambiguous
-  ["SELECT DATE '0001-01-01' - 30", 'error'],                       // dates start at year 1
+  ["SELECT DATE '0001-01-01' - 30", 'error'], // dates start at year 1
   [
-    'SELECT 5e-324::DOUBLE, 1.7976931348623157e308::DOUBLE, 3.4e38::FLOAT > 1', [[5e-324, 1.7976931348623157e308, true]]
+    'SELECT 5e-324::DOUBLE, 1.7976931348623157e308::DOUBLE, 3.4e38::FLOAT > 1',
+    [[5e-324, 1.7976931348623157e308, true]],
   ],
 ];
 test('both executors return the expected results for earlier regressions', async (t) => {
   for (const c of [native, duck]) {
     await c.message(
-      "CREATE TABLE x.e (id INT PRIMARY KEY, i BIGINT, s INT, d DOUBLE, f DOUBLE, m DECIMAL(10,2), h DOUBLE, " +
-      "j INT, n DECIMAL(10,2), w DECIMAL(10,2), o BOOLEAN) WITH (TYPE='USER')");
+      'CREATE TABLE x.e (id INT PRIMARY KEY, i BIGINT, s INT, d DOUBLE, f DOUBLE, m DECIMAL(10,2), h DOUBLE, ' +
+        "j INT, n DECIMAL(10,2), w DECIMAL(10,2), o BOOLEAN) WITH (TYPE='USER')",
+    );
     await c.message(
       'INSERT INTO x.e VALUES (1, NULL, 0, NULL, 0, NULL, 0.5, 1, 1, 99999.99, TRUE), (2, 3, 2, 1, 2, 1.5, 2.5, ' +
-      '2, 2, NULL, FALSE)');
+        '2, 2, NULL, FALSE)',
+    );
   }
   for (const [sql, wanted] of regressions) {
-    for (const [name, client] of [['native', native], ['duckdb', duck]] as const) {
+    for (const [name, client] of [
+      ['native', native],
+      ['duckdb', duck],
+    ] as const) {
       await t.test(`${name}: ${sql}`, async () => {
         const reply = await client.sql(sql);
         if (wanted === 'error') {
           assert.equal(reply.status, 'error', JSON.stringify(reply.results));
         } else {
-          assert.deepEqual(reply.results[0]?.rows, wanted,
-            `${JSON.stringify(reply.error)} ${JSON.stringify(reply.results[0]?.schema?.map((c) => c.data_type))}`);
+          assert.deepEqual(
+            reply.results[0]?.rows,
+            wanted,
+            `${JSON.stringify(reply.error)} ${JSON.stringify(reply.results[0]?.schema?.map((c) => c.data_type))}`,
+          );
         }
       });
     }
@@ -361,16 +432,29 @@ test('the native executor and DuckDB agree on random statements', { timeout: 300
   let started = 0;
   await Promise.all(Array.from({ length: 4 }, run));
   console.log(
-    `${total} statements: ${skipped} not native, ${failed} errors on both sides, ${differences.length} differ`);
-  console.log([...skipReasons].sort((a, b) => b[1] - a[1]).slice(0, 10).map(([w, n]) => `${n} ${w}`).join('\n'));
+    `${total} statements: ${skipped} not native, ${failed} errors on both sides, ${differences.length} differ`,
+  );
+  console.log(
+    [...skipReasons]
+      .sort((a, b) => b[1] - a[1])
+      .slice(0, 10)
+      .map(([w, n]) => `${n} ${w}`)
+      .join('\n'),
+  );
   if (process.env.KL_IT_ALL) {
     console.log(differences.join('\n'));
   }
   assert.ok(skipped < total * 0.2, `${skipped} of ${total} statements are not native`);
   assert.ok(failed < total * 0.4, `${failed} of ${total} statements fail, too many for a meaningful comparison`);
-  assert.equal(differences.length, 0,
+  assert.equal(
+    differences.length,
+    0,
     `${differences.length} statements differ, among them:\n` +
-      differences.sort((a, b) => a.length - b.length).slice(0, 25).join('\n'));
+      differences
+        .sort((a, b) => a.length - b.length)
+        .slice(0, 25)
+        .join('\n'),
+  );
 });
 
 test('the native executor and DuckDB agree on joins and subqueries', { timeout: 300_000 }, async () => {
@@ -397,7 +481,13 @@ test('the native executor and DuckDB agree on joins and subqueries', { timeout: 
     }
   }
   assert.ok(rejected < total * 0.1, `DuckDB rejects ${rejected} of ${total} statements`);
-  assert.equal(differences.length, 0,
+  assert.equal(
+    differences.length,
+    0,
     `${differences.length} statements differ, among them:\n` +
-      differences.sort((a, b) => a.length - b.length).slice(0, 10).join('\n'));
+      differences
+        .sort((a, b) => a.length - b.length)
+        .slice(0, 10)
+        .join('\n'),
+  );
 });

@@ -19,10 +19,14 @@ after(() => server.stop());
 
 test('two queries that spill concurrently each read back their own rows', async () => {
   const n = 600_000;
-  const sorted = (letter: string) => server.root().rows(`SELECT count(*), min(left(t, 1)), max(left(t, 1)), sum(i)
+  const sorted = (letter: string) =>
+    server.root().rows(`SELECT count(*), min(left(t, 1)), max(left(t, 1)), sum(i)
     FROM (SELECT i, repeat('${letter}', 100) || i AS t FROM generate_series(1, ${n}) g(i) ORDER BY -i OFFSET 1) x`);
-  const rest = String(n * (n - 1) / 2);
-  assert.deepEqual(await Promise.all(['a', 'b'].map(sorted)), ['a', 'b'].map((c) => [[String(n - 1), c, c, rest]]));
+  const rest = String((n * (n - 1)) / 2);
+  assert.deepEqual(
+    await Promise.all(['a', 'b'].map(sorted)),
+    ['a', 'b'].map((c) => [[String(n - 1), c, c, rest]]),
+  );
 });
 
 // The statements name more than 1,024 row groups, so the instance is also recreated to empty its cache of footers.

@@ -18,10 +18,14 @@ before(async () => {
   for (const ns of ['indexed', 'plain']) {
     await root.ok(`CREATE NAMESPACE ${ns}`);
     for (const [i, t] of ['a', 'b', 'c'].entries()) {
-      await root.all(`CREATE TABLE ${t} (id INT PRIMARY KEY, k ${i ? 'INT' : 'BIGINT'}, v INT);
+      await root.all(
+        `CREATE TABLE ${t} (id INT PRIMARY KEY, k ${i ? 'INT' : 'BIGINT'}, v INT);
         INSERT INTO ${t} SELECT i, nullif(i % ${20 - i}, ${i + 1}), nullif(i * 7 % 23, 4)
         FROM generate_series(1, ${ROWS}) g(i)
-        ${ns === 'indexed' ? `; CREATE INDEX ON ${t} (k); CREATE INDEX ON ${t} (v)` : ''}`, undefined, ns);
+        ${ns === 'indexed' ? `; CREATE INDEX ON ${t} (k); CREATE INDEX ON ${t} (v)` : ''}`,
+        undefined,
+        ns,
+      );
     }
     await root.ok('CREATE VIEW latest (k, v) AS SELECT k, max(v) FROM b GROUP BY k', undefined, ns);
   }
@@ -29,8 +33,9 @@ before(async () => {
 after(() => server.stop());
 
 async function assertSameResult(sql: string, params?: unknown[]): Promise<void> {
-  const [indexed, plain] = await Promise.all(['indexed', 'plain'].map(async (ns) =>
-    (await root.rows(sql, params, ns)).map((row) => JSON.stringify(row)).sort()));
+  const [indexed, plain] = await Promise.all(
+    ['indexed', 'plain'].map(async (ns) => (await root.rows(sql, params, ns)).map((row) => JSON.stringify(row)).sort()),
+  );
   assert.deepEqual(indexed, plain, sql);
 }
 
@@ -61,25 +66,29 @@ test('pushed-down conditions reduce the number of rows read', async () => {
 function relation(depth: number): string {
   const from = () => `${relation(depth + 1)} r`;
   const [c, d] = [random.pick(['k', 'v']), random.pick(['k', 'v'])];
-  return depth > 1 || random.chance(0.3) ? random.pick(['a', 'b', 'c', 'latest', 'shared']) : `(${random.pick([
-    () => `SELECT v AS k, k AS v FROM ${from()}`,
-    () => `SELECT k, v FROM ${from()} ORDER BY v, k LIMIT 30`,
-    () => `SELECT k, count(*) AS v FROM ${from()} GROUP BY ${random.pick(['k', 'ROLLUP (k)'])}`,
-    () => `SELECT k, count(*) OVER (${random.pick(['', `PARTITION BY ${c}`])}) AS v FROM ${from()}`,
-    () => `SELECT k, count(*) OVER w AS v FROM ${from()} WINDOW w AS (PARTITION BY ${c})`,
-    () => `SELECT DISTINCT ON (${c}) k, v FROM ${from()} ORDER BY ${c}, k, v`,
-    () => `SELECT DISTINCT ON (k) v AS k, k AS v FROM ${from()} ORDER BY 1, 2`,
-    () => `SELECT k, v FROM ${from()} ${random.pick(['UNION', 'EXCEPT', 'INTERSECT'])} SELECT ${d}, v FROM ${from()}`,
-    () => `SELECT k, (SELECT count(*) FROM b WHERE b.${c} = r.${d}) AS v FROM ${from()}`,
-    () => `SELECT k, v FROM ${from()} WHERE ${c} ${random.pick(['IN', 'NOT IN'])} (SELECT ${d} FROM ${from()})`,
-    () => `SELECT x.${c} AS k, y.${d} AS v FROM ${joined(depth + 1)}`,
-  ])()})`;
+  return depth > 1 || random.chance(0.3)
+    ? random.pick(['a', 'b', 'c', 'latest', 'shared'])
+    : `(${random.pick([
+        () => `SELECT v AS k, k AS v FROM ${from()}`,
+        () => `SELECT k, v FROM ${from()} ORDER BY v, k LIMIT 30`,
+        () => `SELECT k, count(*) AS v FROM ${from()} GROUP BY ${random.pick(['k', 'ROLLUP (k)'])}`,
+        () => `SELECT k, count(*) OVER (${random.pick(['', `PARTITION BY ${c}`])}) AS v FROM ${from()}`,
+        () => `SELECT k, count(*) OVER w AS v FROM ${from()} WINDOW w AS (PARTITION BY ${c})`,
+        () => `SELECT DISTINCT ON (${c}) k, v FROM ${from()} ORDER BY ${c}, k, v`,
+        () => `SELECT DISTINCT ON (k) v AS k, k AS v FROM ${from()} ORDER BY 1, 2`,
+        () =>
+          `SELECT k, v FROM ${from()} ${random.pick(['UNION', 'EXCEPT', 'INTERSECT'])} SELECT ${d}, v FROM ${from()}`,
+        () => `SELECT k, (SELECT count(*) FROM b WHERE b.${c} = r.${d}) AS v FROM ${from()}`,
+        () => `SELECT k, v FROM ${from()} WHERE ${c} ${random.pick(['IN', 'NOT IN'])} (SELECT ${d} FROM ${from()})`,
+        () => `SELECT x.${c} AS k, y.${d} AS v FROM ${joined(depth + 1)}`,
+      ])()})`;
 }
 
 const column = (of = ['x', 'y']) => `${random.pick(of)}.${random.pick(['k', 'v'])}`;
 const comparison = (of?: string[]) => `${column(of)} ${random.pick(['= 3', '= 7', 'IN (2, 5)', '< 3', 'IS NULL'])}`;
 const join = () => random.pick(['JOIN', 'LEFT JOIN', 'LEFT JOIN', 'RIGHT JOIN', 'FULL JOIN']);
-const joined = (depth: number) => `${relation(depth)} x ${join()} ${relation(depth)} y ` +
+const joined = (depth: number) =>
+  `${relation(depth)} x ${join()} ${relation(depth)} y ` +
   `ON ${column(['x'])} = ${column(['y'])} ${random.chance(0.3) ? `AND ${comparison()}` : ''}`;
 
 // This many statements would also exhaust a DuckDB instance's memory if the state that they leave in it were unbounded.

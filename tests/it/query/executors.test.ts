@@ -6,8 +6,16 @@ import { Wire } from '../lib/wire.js';
 
 const NEEDS_DUCKDB = 'AND log2(2) = 1';
 const STRINGS = ['x\u00a0', '\u3000x ', '\tx\n', 'Stra\u00dfe', '\u0130\u01c5\u03a3', 'e\u0301a', 'a\r\n', ''];
-const NUMBERS = [['0.1', '0.1'], ['16777216', '1e308'], ['3e38', '-1e308'], ['1e-30', '5e-324'], ['0', '0'],
-  ['-8', '-1000'], ['NaN', 'NaN'], ['Infinity', '-Infinity']];
+const NUMBERS = [
+  ['0.1', '0.1'],
+  ['16777216', '1e308'],
+  ['3e38', '-1e308'],
+  ['1e-30', '5e-324'],
+  ['0', '0'],
+  ['-8', '-1000'],
+  ['NaN', 'NaN'],
+  ['Infinity', '-Infinity'],
+];
 let server: Server, wire: Wire;
 
 before(async () => {
@@ -23,16 +31,53 @@ after(() => server.stop());
 const outcome = (sql: string) => wire.rows(sql).then(String, (e: { fields: { C: string } }) => e.fields.C);
 
 for (const expression of [
-  'lower(s)', 'upper(s)', 'trim(s)', 'ltrim(s)', 'rtrim(s)', "btrim(s, 'xe')", 'reverse(s)', 'length(s)', 'left(s, 1)',
-  'right(s, -1)', 'substr(s, 2, 1)',
-  'exp(d)', 'power(d, 2)', 'pow(r, 0.5)', 'd ^ -1', 'sqrt(d)', 'ln(d)', 'log(d)',
-  'r + 1', 'r - i', 'r * 0.1', 'r / 3', 'r + r', 'r * r', 'd + d', '-d - d', 'd * d', 'd / 3', 'd / (i - i)',
-  'r = 0.1', "r = '0.1'", 'i > r', 'r IS DISTINCT FROM i', 'r BETWEEN 0 AND 0.1', 'i BETWEEN 0 AND r', 'r IN (0.1)',
-  'r IN (0.1, 2)', 'r IN (i, 2)', 'i IN (r, 2)', 'r = ANY (ARRAY[0.1, 2])', 'nullif(r, 0.1)',
-  'CASE r WHEN 0.1 THEN 1 END', 'r IN (SELECT i FROM t)',
+  'lower(s)',
+  'upper(s)',
+  'trim(s)',
+  'ltrim(s)',
+  'rtrim(s)',
+  "btrim(s, 'xe')",
+  'reverse(s)',
+  'length(s)',
+  'left(s, 1)',
+  'right(s, -1)',
+  'substr(s, 2, 1)',
+  'exp(d)',
+  'power(d, 2)',
+  'pow(r, 0.5)',
+  'd ^ -1',
+  'sqrt(d)',
+  'ln(d)',
+  'log(d)',
+  'r + 1',
+  'r - i',
+  'r * 0.1',
+  'r / 3',
+  'r + r',
+  'r * r',
+  'd + d',
+  '-d - d',
+  'd * d',
+  'd / 3',
+  'd / (i - i)',
+  'r = 0.1',
+  "r = '0.1'",
+  'i > r',
+  'r IS DISTINCT FROM i',
+  'r BETWEEN 0 AND 0.1',
+  'i BETWEEN 0 AND r',
+  'r IN (0.1)',
+  'r IN (0.1, 2)',
+  'r IN (i, 2)',
+  'i IN (r, 2)',
+  'r = ANY (ARRAY[0.1, 2])',
+  'nullif(r, 0.1)',
+  'CASE r WHEN 0.1 THEN 1 END',
+  'r IN (SELECT i FROM t)',
 ]) {
   test(`both executors agree on ${expression}`, async () => {
-    const native = [], duck = [];
+    const native = [],
+      duck = [];
     for (const id of NUMBERS.keys()) {
       const sql = `SELECT ${expression} FROM t WHERE id = ${id}`;
       native.push(await outcome(sql));
@@ -45,10 +90,18 @@ for (const expression of [
 
 test('REAL is combined with exact numbers as in PostgreSQL', async () => {
   for (const condition of [
-    'r IN (0.1, 0.2)', '-r IN (-0.1, -2)', 'r NOT IN (0.1)', 'r <> ALL (ARRAY[0.1, 0.2])',
-    "r <> ALL ('{0.1,0.2}'::numeric[])", 'r IN (0.1, 1, 2, 3, 4, 5, 6, 7, 8, 9, NULL)', 'least(r, 0.1) <> 0.1',
-    'coalesce(nullif(r, r), 0.1) = r', 'greatest(r, i) = 16777216', "nullif(r, 0.1)::text = '0.1'",
-    'CASE WHEN id = 0 THEN 0.1 ELSE r END = r', "greatest(r, 0.7654321) = '0.7654321'",
+    'r IN (0.1, 0.2)',
+    '-r IN (-0.1, -2)',
+    'r NOT IN (0.1)',
+    'r <> ALL (ARRAY[0.1, 0.2])',
+    "r <> ALL ('{0.1,0.2}'::numeric[])",
+    'r IN (0.1, 1, 2, 3, 4, 5, 6, 7, 8, 9, NULL)',
+    'least(r, 0.1) <> 0.1',
+    'coalesce(nullif(r, r), 0.1) = r',
+    'greatest(r, i) = 16777216',
+    "nullif(r, 0.1)::text = '0.1'",
+    'CASE WHEN id = 0 THEN 0.1 ELSE r END = r',
+    "greatest(r, 0.7654321) = '0.7654321'",
     '(SELECT count(*) FROM (SELECT r FROM t WHERE id = 0 UNION SELECT 0.1) u) = 1',
   ]) {
     for (const extra of ['', NEEDS_DUCKDB]) {

@@ -49,10 +49,24 @@ class Statements {
     return this.r.pick(['', ' LIMIT 0', ' LIMIT 1', ' LIMIT 7', ' LIMIT 33 OFFSET 30', ' LIMIT 130']);
   }
   private aggregate(): string {
-    const call = this.r.pick(['count(*)', 'count(b)', 'count(DISTINCT s)', 'sum(price)', 'sum(DISTINCT b)', 'min(s)',
-      'max(s)', 'bool_and(ok)', 'bool_or(ok)', "string_agg(s, b::text ORDER BY id DESC)", 'array_agg(DISTINCT s)',
-      'array_agg(price ORDER BY b, id)', 'json_agg(s ORDER BY id)', 'jsonb_agg(DISTINCT b)',
-      'json_object_agg(id, ok ORDER BY id)', 'json_agg(json_build_array(id, price) ORDER BY s, id)']);
+    const call = this.r.pick([
+      'count(*)',
+      'count(b)',
+      'count(DISTINCT s)',
+      'sum(price)',
+      'sum(DISTINCT b)',
+      'min(s)',
+      'max(s)',
+      'bool_and(ok)',
+      'bool_or(ok)',
+      'string_agg(s, b::text ORDER BY id DESC)',
+      'array_agg(DISTINCT s)',
+      'array_agg(price ORDER BY b, id)',
+      'json_agg(s ORDER BY id)',
+      'jsonb_agg(DISTINCT b)',
+      'json_object_agg(id, ok ORDER BY id)',
+      'json_agg(json_build_array(id, price) ORDER BY s, id)',
+    ]);
     const whole = call + this.r.pick(['', '', ' FILTER (WHERE b > 4)']);
     const empty = `ARRAY[]::${call.includes('price') ? 'numeric' : 'text'}[]`;
     const others = call.startsWith('array') ? [`array_to_json(${whole})`, `coalesce(${whole}, ${empty})`] : [];
@@ -64,13 +78,18 @@ class Statements {
     const order = [...keys];
     order.splice(this.r.int(3), 0, ...this.r.pick([[], ['count(*)'], ['sum(b)']]));
     const more = keys.includes('id') ? 's' : this.r.pick(['1', 'sum(count(*)) OVER ()']);
-    return `SELECT ${keys.join(', ')}, ${this.aggregate()}, ${this.aggregate()}, ${more} ${this.from()}` +
+    return (
+      `SELECT ${keys.join(', ')}, ${this.aggregate()}, ${this.aggregate()}, ${more} ${this.from()}` +
       ` GROUP BY ${keys.map((k, i) => this.r.pick([k, i + 1])).join(', ')}${having} ORDER BY ${this.sorted(order)}` +
-      this.limit();
+      this.limit()
+    );
   }
   oneGroup(): string {
-    return `SELECT ${this.aggregate()}, count(*) ${this.from()}` +
-      this.r.pick(['', ' HAVING count(*) < 20', ' ORDER BY 2']) + this.limit();
+    return (
+      `SELECT ${this.aggregate()}, count(*) ${this.from()}` +
+      this.r.pick(['', ' HAVING count(*) < 20', ' ORDER BY 2']) +
+      this.limit()
+    );
   }
   distinct(): string {
     const keys = this.keys();
@@ -86,10 +105,15 @@ class Statements {
     const order = this.sorted([...keys, 'id']);
     const calls = [1, 2].map(() => {
       const parted = keys.length > 0 && this.r.chance(0.5);
-      const over = (n: number) => (parted ? `PARTITION BY ${keys[0]} ` : '') +
-        `ORDER BY ${order.split(', ').slice(0, n).join(', ')}`;
-      const frame = this.r.pick(['UNBOUNDED PRECEDING AND CURRENT ROW', '2 PRECEDING AND 1 FOLLOWING',
-        '3 PRECEDING AND 2 PRECEDING', '1 FOLLOWING AND 40 FOLLOWING', 'CURRENT ROW AND UNBOUNDED FOLLOWING']);
+      const over = (n: number) =>
+        (parted ? `PARTITION BY ${keys[0]} ` : '') + `ORDER BY ${order.split(', ').slice(0, n).join(', ')}`;
+      const frame = this.r.pick([
+        'UNBOUNDED PRECEDING AND CURRENT ROW',
+        '2 PRECEDING AND 1 FOLLOWING',
+        '3 PRECEDING AND 2 PRECEDING',
+        '1 FOLLOWING AND 40 FOLLOWING',
+        'CURRENT ROW AND UNBOUNDED FOLLOWING',
+      ]);
       return this.r.pick([
         `${this.r.pick(['rank()', 'dense_rank()', 'sum(b)', 'max(s)'])} OVER (${over(1)})`,
         `${this.r.pick(['row_number()', 'lag(s)', 'lead(id, 35)', 'lag(b, -2, id)', 'sum(price)'])} OVER (${over(3)})`,

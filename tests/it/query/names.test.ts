@@ -33,7 +33,7 @@ test('a column keeps the spelling of its name', async () => {
     'SELECT q.* FROM (SELECT id, username, plainname FROM n.m) q ORDER BY q."userName"',
     'SELECT id, username, plainname FROM n.m GROUP BY id, "userName", plainname',
     'WITH w AS (SELECT * FROM n.m) SELECT id, username, plainname FROM w',
-    'SELECT id, username, plainname FROM n.m UNION ALL SELECT 1, \'b\', 3',
+    "SELECT id, username, plainname FROM n.m UNION ALL SELECT 1, 'b', 3",
     `UPDATE n.m SET username = username || 'b' WHERE id = 1 RETURNING id, username, plainname`,
   ]) {
     assert.deepEqual(await names(sql), all, sql);
@@ -42,10 +42,19 @@ test('a column keeps the spelling of its name', async () => {
     const copy = new Copy(root, 'c', sql);
     await copy.connect();
     await root.ok('UPDATE n.m SET plainname = plainname + 1 WHERE id = 1');
-    await eventually(async () => assert.deepEqual([...copy.rows.values()].map((r) => r.plainname),
-      [await root.value('SELECT plainname FROM n.m')]));
+    await eventually(async () =>
+      assert.deepEqual(
+        [...copy.rows.values()].map((r) => r.plainname),
+        [await root.value('SELECT plainname FROM n.m')],
+      ),
+    );
     assert.deepEqual(
-      Object.keys([...copy.rows.values()][0]).filter((name) => !name.startsWith('_')).sort(), [...all].sort(), sql);
+      Object.keys([...copy.rows.values()][0])
+        .filter((name) => !name.startsWith('_'))
+        .sort(),
+      [...all].sort(),
+      sql,
+    );
     copy.disconnect();
   }
   assert.match(JSON.stringify(await root.rows('SHOW CREATE TABLE n.m')), /\\"userName\\" TEXT/);
@@ -54,11 +63,17 @@ test('a column keeps the spelling of its name', async () => {
 test('CREATE TABLE reports ignored options and created namespaces, and CLUSTER LIST points to the CLI', async () => {
   assert.match(
     await root.message(`CREATE TABLE n.s (id INT) WITH (TYPE='STREAM', TTL_SECONDS=10, FLUSH_POLICY='rows:10')`),
-    /created successfully. Notice: FLUSH_POLICY has no effect/);
-  assert.equal(await root.message('CREATE TABLE fresh.t (id INT)'),
-    "shared table fresh.t created successfully. Notice: namespace 'fresh' was created, too");
+    /created successfully. Notice: FLUSH_POLICY has no effect/,
+  );
+  assert.equal(
+    await root.message('CREATE TABLE fresh.t (id INT)'),
+    "shared table fresh.t created successfully. Notice: namespace 'fresh' was created, too",
+  );
   await root.ok('CREATE TABLE n.a (id SMALLINT PRIMARY KEY AUTO_INCREMENT, v INT)');
   assert.ok(BigInt((await root.rows('INSERT INTO n.a (v) VALUES (1) RETURNING id'))[0][0] as string) > 2n ** 32n);
-  await root.fail('CLUSTER LIST', undefined,
-    /CLUSTER LIST is a CLI-only command\. Use \\cluster list in kalam, or query system\.cluster/);
+  await root.fail(
+    'CLUSTER LIST',
+    undefined,
+    /CLUSTER LIST is a CLI-only command\. Use \\cluster list in kalam, or query system\.cluster/,
+  );
 });

@@ -14,8 +14,8 @@ for (const executors of ['auto', 'duckdb']) {
       root = server.root();
       await root.message('CREATE NAMESPACE pa');
       await root.message(
-        "CREATE TABLE pa.t (id BIGINT PRIMARY KEY, s SMALLINT, i INT, f FLOAT, d DOUBLE, m DECIMAL(10,2), " +
-          "b BOOLEAN, x TEXT, ts TIMESTAMP, dt DATETIME, da DATE, ti TIME, u UUID, j JSON, y BYTES, " +
+        'CREATE TABLE pa.t (id BIGINT PRIMARY KEY, s SMALLINT, i INT, f FLOAT, d DOUBLE, m DECIMAL(10,2), ' +
+          'b BOOLEAN, x TEXT, ts TIMESTAMP, dt DATETIME, da DATE, ti TIME, u UUID, j JSON, y BYTES, ' +
           "e EMBEDDING(3)) WITH (TYPE = 'SHARED')",
       );
     });
@@ -99,7 +99,8 @@ for (const executors of ['auto', 'duckdb']) {
         return n;
       };
       assert.equal(await found("id = '42'"), 1);
-      for (const [where, ...params] of [['id = $1', '42'],
+      for (const [where, ...params] of [
+        ['id = $1', '42'],
         ['id = $1', 42],
         ['$1 = id', '42'],
         ['id IN ($1, $2)', '1', '42'],
@@ -141,13 +142,25 @@ for (const executors of ['auto', 'duckdb']) {
         const response = await root.post('/v1/api/sql', { json_strings, sql, params });
         return response.ok ? (await root.rows('SELECT j FROM pa.t WHERE id >= 70 ORDER BY id DESC'))[0]![0] : 'refused';
       };
-      const statements = ['INSERT INTO pa.t (j, id) VALUES ($1, 71)', 'UPDATE pa.t SET j = $1 WHERE id = 70',
+      const statements = [
+        'INSERT INTO pa.t (j, id) VALUES ($1, 71)',
+        'UPDATE pa.t SET j = $1 WHERE id = 70',
         'INSERT INTO pa.t (j, id) VALUES (NULL, 70) ON CONFLICT (id) DO UPDATE SET j = $1',
-        'INSERT INTO pa.t (j, id) VALUES (NULL, 71), ($1, 72)', 'BEGIN; UPDATE pa.t SET j = $1 WHERE id = 70; COMMIT'];
-      for (const [value, isString, isText] of [['1.10', '"1.10"', '1.10'], ['true', '"true"', 'true'],
-        ['say "hi"\n', '"say \\"hi\\"\\n"', 'refused'], ['{"a":1}', '"{\\"a\\":1}"', '{"a":1}'],
-        [1.5, '1.5', '1.5'], [7, '7', '7'], [false, 'false', 'false'], [null, null, null], [['1'], '["1"]', '["1"]'],
-        [{ a: { b: [null, '1'] } }, '{"a":{"b":[null,"1"]}}', '{"a":{"b":[null,"1"]}}']]) {
+        'INSERT INTO pa.t (j, id) VALUES (NULL, 71), ($1, 72)',
+        'BEGIN; UPDATE pa.t SET j = $1 WHERE id = 70; COMMIT',
+      ];
+      for (const [value, isString, isText] of [
+        ['1.10', '"1.10"', '1.10'],
+        ['true', '"true"', 'true'],
+        ['say "hi"\n', '"say \\"hi\\"\\n"', 'refused'],
+        ['{"a":1}', '"{\\"a\\":1}"', '{"a":1}'],
+        [1.5, '1.5', '1.5'],
+        [7, '7', '7'],
+        [false, 'false', 'false'],
+        [null, null, null],
+        [['1'], '["1"]', '["1"]'],
+        [{ a: { b: [null, '1'] } }, '{"a":{"b":[null,"1"]}}', '{"a":{"b":[null,"1"]}}'],
+      ]) {
         for (const sql of statements.slice(0, value === '1.10' ? 5 : 2)) {
           assert.equal(await saved(true, sql, [value]), isString, `${sql} with ${value}`);
           assert.equal(await saved(undefined, sql, [value]), isText, `${sql} with ${value}, by default`);
@@ -162,7 +175,12 @@ for (const executors of ['auto', 'duckdb']) {
 
     test('the error for an invalid or missing parameter identifies it', async () => {
       for (const [where, param] of [
-        ['id = $1', 'abc'], ['i = $1', '1.5'], ['ts = $1', 'soon'], ['b = $1', 'maybe'], ['u = $1', 'x']]) {
+        ['id = $1', 'abc'],
+        ['i = $1', '1.5'],
+        ['ts = $1', 'soon'],
+        ['b = $1', 'maybe'],
+        ['u = $1', 'x'],
+      ]) {
         const reply = await root.sql(`SELECT id FROM pa.t WHERE ${where}`, [param]);
         assert.equal(reply.http, 400, `${where} ${param}: ${JSON.stringify(reply)}`);
         assert.match(reply.error!.message, new RegExp(`"${param}"`));

@@ -12,18 +12,24 @@ let one: Server;
 let a: Client;
 let b: Client;
 before(async () => {
-  [many, one] =
-    await Promise.all([Server.start(), Server.start({ config: { 'execution.sql_plan_cache_max_entries': 1 } })]);
+  [many, one] = await Promise.all([
+    Server.start(),
+    Server.start({ config: { 'execution.sql_plan_cache_max_entries': 1 } }),
+  ]);
   [a, b] = [many.root(), one.root()];
   for (const c of [a, b]) {
     await c.ok('CREATE NAMESPACE p');
     await c.ok(
-      "CREATE TABLE p.t (id INT PRIMARY KEY, s SMALLINT, b BIGINT, d DOUBLE, m DECIMAL(10,2), t TEXT, o BOOLEAN, " +
-      "dt DATE, ts TIMESTAMP) WITH (TYPE='USER')");
-    const row = (i: number) => `(${i}, ${i - 10}, ${i * 1000000007}, ${i / 4}, ${i}.25, '${i}', ${i % 2 === 0}, ` +
+      'CREATE TABLE p.t (id INT PRIMARY KEY, s SMALLINT, b BIGINT, d DOUBLE, m DECIMAL(10,2), t TEXT, o BOOLEAN, ' +
+        "dt DATE, ts TIMESTAMP) WITH (TYPE='USER')",
+    );
+    const row = (i: number) =>
+      `(${i}, ${i - 10}, ${i * 1000000007}, ${i / 4}, ${i}.25, '${i}', ${i % 2 === 0}, ` +
       `'2026-01-${10 + i}', '2026-01-${10 + i} 12:00:00')`;
-    await c.ok(`INSERT INTO p.t VALUES ${Array.from({ length: 20 }, (_, i) => row(i)).join(', ')}` +
-      ', (100, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL)');
+    await c.ok(
+      `INSERT INTO p.t VALUES ${Array.from({ length: 20 }, (_, i) => row(i)).join(', ')}` +
+        ', (100, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL)',
+    );
   }
 });
 after(async () => {
@@ -64,10 +70,13 @@ const literals = [
   "INTERVAL '1 day'",
 ];
 const templates = [
-  ...['id', 's', 'b', 'd', 'm', 't', 'o', 'dt', 'ts'].flatMap(
-    (c) => [`SELECT id FROM p.t WHERE ${c} = ? ORDER BY id`, `SELECT id FROM p.t WHERE ${c} > ? ORDER BY id`,
-      `SELECT id FROM p.t WHERE ${c} IN (?, ?) ORDER BY id`,
-      `SELECT id FROM p.t WHERE ${c} BETWEEN ? AND ? ORDER BY id`, `SELECT COALESCE(${c}, ?) FROM p.t WHERE id = 100`]),
+  ...['id', 's', 'b', 'd', 'm', 't', 'o', 'dt', 'ts'].flatMap((c) => [
+    `SELECT id FROM p.t WHERE ${c} = ? ORDER BY id`,
+    `SELECT id FROM p.t WHERE ${c} > ? ORDER BY id`,
+    `SELECT id FROM p.t WHERE ${c} IN (?, ?) ORDER BY id`,
+    `SELECT id FROM p.t WHERE ${c} BETWEEN ? AND ? ORDER BY id`,
+    `SELECT COALESCE(${c}, ?) FROM p.t WHERE id = 100`,
+  ]),
   'SELECT ?',
   'SELECT ?, ?',
   'SELECT ? + ?',
@@ -88,18 +97,23 @@ const templates = [
   'VALUES (?, ?), (?, ?)',
   'SELECT * FROM (VALUES (?), (?)) v(c) ORDER BY 1',
 ];
-const outcome = (r: Reply): string => (r.status === 'error' ?
-    `error ${r.error!.code}` :
-    JSON.stringify([r.results[0].schema?.map((c) => c.data_type), r.results[0].rows, r.results[0].message]));
+const outcome = (r: Reply): string =>
+  r.status === 'error'
+    ? `error ${r.error!.code}`
+    : JSON.stringify([r.results[0].schema?.map((c) => c.data_type), r.results[0].rows, r.results[0].message]);
 
 test('results do not depend on statement order or plan cache size', { timeout: 240_000 }, async () => {
   const random = seeded('shapes');
-  const statements =
-    Array.from({ length: scaled(600) }, () => random.pick(templates).replace(/\?/g, () => random.pick(literals)));
+  const statements = Array.from({ length: scaled(600) }, () =>
+    random.pick(templates).replace(/\?/g, () => random.pick(literals)),
+  );
   const first = new Map<string, string>();
   const faults: string[] = [];
-  for (const [client, list] of [[a, statements], [b, [...statements].reverse()], [a, [...statements].sort()]] as
-    const) {
+  for (const [client, list] of [
+    [a, statements],
+    [b, [...statements].reverse()],
+    [a, [...statements].sort()],
+  ] as const) {
     let next = 0;
     await Promise.all(
       Array.from({ length: 4 }, async () => {
@@ -124,8 +138,10 @@ test('results do not depend on statement order or plan cache size', { timeout: 2
 test('a multi-row INSERT is equivalent to one INSERT per row', { timeout: 120_000 }, async () => {
   const random = seeded('shapes of INSERT');
   const create = (t: string, c: Client) =>
-    c.ok(`CREATE TABLE p.${t} (id INT PRIMARY KEY, s SMALLINT DEFAULT 3, d DOUBLE, m DECIMAL(6,2), ` +
-      "t TEXT DEFAULT 'none', o BOOLEAN, dt DATE) WITH (TYPE='USER')");
+    c.ok(
+      `CREATE TABLE p.${t} (id INT PRIMARY KEY, s SMALLINT DEFAULT 3, d DOUBLE, m DECIMAL(6,2), ` +
+        "t TEXT DEFAULT 'none', o BOOLEAN, dt DATE) WITH (TYPE='USER')",
+    );
   await create('bulk', a);
   await create('single', a);
   const faults: string[] = [];
@@ -141,12 +157,14 @@ test('a multi-row INSERT is equivalent to one INSERT per row', { timeout: 120_00
         m: ['1', '1.25', '-0.005', 'NULL', "'9.99'"],
         t: ["'a'", 'NULL', "''", 'DEFAULT', "'it''s'", '5', '1.5', 'TRUE'],
         o: ['TRUE', 'FALSE', 'NULL', "'t'", "'0'"],
-        dt: ["'2026-01-02'", 'NULL', "DATE '2026-02-03'"]
+        dt: ["'2026-01-02'", 'NULL', "DATE '2026-02-03'"],
       };
       return wild && random.chance(0.05) ? random.pick(literals.filter((l) => l !== 'id')) : random.pick(usual[c]);
     };
     const rows = Array.from(
-      { length: random.range(1, 6) }, (_, k) => `(${k}, ${['s', 'd', 'm', 't', 'o', 'dt'].map(cell).join(', ')})`);
+      { length: random.range(1, 6) },
+      (_, k) => `(${k}, ${['s', 'd', 'm', 't', 'o', 'dt'].map(cell).join(', ')})`,
+    );
     const bulk = await a.sql(`INSERT INTO p.bulk VALUES ${rows.join(', ')}`);
     let failed = false;
     for (const r of rows) {

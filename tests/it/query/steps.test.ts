@@ -18,13 +18,15 @@ const tables = `
   CREATE TABLE children (id BIGINT PRIMARY KEY, parent BIGINT, loose BIGINT, kind BIGINT);
   CREATE INDEX by_parent ON children (parent, id);
   CREATE INDEX by_kind ON children (kind);
-  INSERT INTO parents VALUES ${Array.from({ length: 1000 }, (_, i) => `(${i + 1}, 'p', ${(i + 1) * 7919 % 1000})`)};
+  INSERT INTO parents VALUES ${Array.from({ length: 1000 }, (_, i) => `(${i + 1}, 'p', ${((i + 1) * 7919) % 1000})`)};
   INSERT INTO children VALUES
-    ${Array.from({ length: 5000 }, (_, i) => `(${i + 1}, ${1 + (i + 1) % 1000}, ${1 + (i + 1) % 1000}, 0)`)}`;
+    ${Array.from({ length: 5000 }, (_, i) => `(${i + 1}, ${1 + ((i + 1) % 1000)}, ${1 + ((i + 1) % 1000)}, 0)`)}`;
 
 before(async () => {
-  [server, native] = await Promise.all([Server.start({ config: { 'logging.slow_statement_ms': 1 } }),
-    Server.start({ config: { 'execution.executor': 'native' } })]);
+  [server, native] = await Promise.all([
+    Server.start({ config: { 'logging.slow_statement_ms': 1 } }),
+    Server.start({ config: { 'execution.executor': 'native' } }),
+  ]);
   db = await server.createUser('ada', 'dba');
   await Promise.all([db.all(tables), native.root().all(tables)]);
 });
@@ -49,8 +51,13 @@ test('EXPLAIN ANALYZE reports the work of each step', async () => {
 });
 
 test('rows that cannot be within the LIMIT are not joined', async () => {
-  assert.deepEqual(await db.rows(lastChild('p.rank')),
-    [['1000', '4999'], ['679', '4678'], ['358', '4357'], ['37', '4036'], ['716', '4715']]);
+  assert.deepEqual(await db.rows(lastChild('p.rank')), [
+    ['1000', '4999'],
+    ['679', '4678'],
+    ['358', '4357'],
+    ['37', '4036'],
+    ['716', '4715'],
+  ]);
   const plan = await analyze(lastChild('p.rank'));
   assert.ok(rowsRead(plan) < 1100, plan);
 });
@@ -70,8 +77,11 @@ test('a table without an index is read a few times, not for each outer row', asy
 });
 
 test('materializing a table does not raise an error for a row that the join never uses', async () => {
-  assert.equal(await native.root().value(`SELECT count(*) FROM parents p LEFT JOIN children c
-    ON c.loose = p.id AND 10 / (c.loose - 1000) < 5 WHERE p.id <= 100`), '500');
+  assert.equal(
+    await native.root().value(`SELECT count(*) FROM parents p LEFT JOIN children c
+    ON c.loose = p.id AND 10 / (c.loose - 1000) < 5 WHERE p.id <= 100`),
+    '500',
+  );
 });
 
 test('a subquery that does not reach its LIMIT early is restarted from another table', async () => {
@@ -149,20 +159,25 @@ test('all tables are read from one snapshot', async () => {
       await db.all(`BEGIN; UPDATE here SET n = n + 1 WHERE id = 200;
         UPDATE there SET n = n - 1 WHERE id = 200; COMMIT`);
     }
-  })().finally(() => moves = false);
+  })().finally(() => (moves = false));
   while (moves) {
     for (const from of [1, 190]) {
-      assert.equal(await db.value(
-        `SELECT sum(h.n + (SELECT n FROM there WHERE id = h.id)) FROM here h WHERE id >= ${from}`), '0');
+      assert.equal(
+        await db.value(`SELECT sum(h.n + (SELECT n FROM there WHERE id = h.id)) FROM here h WHERE id >= ${from}`),
+        '0',
+      );
     }
   }
   await mover;
 });
 
 test('the read set of a transaction includes every table of a join', async () => {
-  const first = await db.post('/v1/api/sql', { keep_transaction: true, sql: `BEGIN;
-    SELECT (SELECT n FROM there WHERE id = h.id) FROM here h WHERE id = 1; INSERT INTO found VALUES (7, 7)` });
-  const { transaction_id } = await first.json() as { transaction_id: string };
+  const first = await db.post('/v1/api/sql', {
+    keep_transaction: true,
+    sql: `BEGIN;
+    SELECT (SELECT n FROM there WHERE id = h.id) FROM here h WHERE id = 1; INSERT INTO found VALUES (7, 7)`,
+  });
+  const { transaction_id } = (await first.json()) as { transaction_id: string };
   await db.ok('UPDATE there SET n = 5 WHERE id = 1');
   const commit = await db.post('/v1/api/sql', { transaction_id, sql: 'COMMIT' });
   assert.match(await commit.text(), /could not serialize access/);

@@ -40,43 +40,69 @@ const cases: TypeCase[] = [
   {
     sql: 'BOOLEAN',
     is: 'Boolean',
-    good: [['TRUE', true], ['false', false], ["'t'", true], ["'off'", false], ["'1'", true]],
-    bad: ["'maybe'", "''"]
+    good: [
+      ['TRUE', true],
+      ['false', false],
+      ["'t'", true],
+      ["'off'", false],
+      ["'1'", true],
+    ],
+    bad: ["'maybe'", "''"],
   },
   {
     sql: 'SMALLINT',
     is: 'SmallInt',
-    good: [['-32768', -32768], ['32767', 32767], ['0', 0], ["'12'", 12]],
-    bad: ['32768', '-32769', "'x'", "''", "'1.5'"]
+    good: [
+      ['-32768', -32768],
+      ['32767', 32767],
+      ['0', 0],
+      ["'12'", 12],
+    ],
+    bad: ['32768', '-32769', "'x'", "''", "'1.5'"],
   },
   {
     sql: 'INT',
     is: 'Int',
-    good: [['-2147483648', -2147483648], ['2147483647', 2147483647], ["' 7 '", 7]],
-    bad: ['2147483648', '-2147483649', "'1 2'"]
+    good: [
+      ['-2147483648', -2147483648],
+      ['2147483647', 2147483647],
+      ["' 7 '", 7],
+    ],
+    bad: ['2147483648', '-2147483649', "'1 2'"],
   },
   {
     sql: 'BIGINT',
     is: 'BigInt',
     good: [
-      ['9007199254740993', '9007199254740993'], ['-9223372036854775808', '-9223372036854775808'],
-      ['9223372036854775807', '9223372036854775807'], ["'5'", '5']
+      ['9007199254740993', '9007199254740993'],
+      ['-9223372036854775808', '-9223372036854775808'],
+      ['9223372036854775807', '9223372036854775807'],
+      ["'5'", '5'],
     ],
     bad: ['9223372036854775808', '-9223372036854775809', "'9223372036854775808'", "'abc'"],
   },
   {
     sql: 'FLOAT',
     is: 'Float',
-    good: [['1.5', 1.5], ['-0.1', -0.1], ['3.4e38', 3.4e38], ['0', 0]],
+    good: [
+      ['1.5', 1.5],
+      ['-0.1', -0.1],
+      ['3.4e38', 3.4e38],
+      ['0', 0],
+    ],
     bad: ['1e39', "'x'"],
-    same: near(6)
+    same: near(6),
   },
   {
     sql: 'DOUBLE',
     is: 'Double',
     good: [
-      ['1.5', 1.5], ['0.1', 0.1], ['1.7976931348623157e308', 1.7976931348623157e308], ['5e-324', 5e-324],
-      ['1e15', 1e15], ['123456789.123456789', 123456789.123456789]
+      ['1.5', 1.5],
+      ['0.1', 0.1],
+      ['1.7976931348623157e308', 1.7976931348623157e308],
+      ['5e-324', 5e-324],
+      ['1e15', 1e15],
+      ['123456789.123456789', Number('123456789.123456789')],
     ],
     bad: ["'1e309'", "'1.5.5'"],
   },
@@ -84,8 +110,12 @@ const cases: TypeCase[] = [
     sql: 'TEXT',
     is: 'Text',
     good: [
-      ["''", ''], ["'O''Brien'", "O'Brien"], ["'\u00e4\u00f6\u4e2d\ud83d\ude00'", '\u00e4\u00f6\u4e2d\ud83d\ude00'],
-      ["E'a\\tb\\nc\\\\\"'", 'a\tb\nc\\"'], ["E'\\x01'", '\u0001'], [`'${'x'.repeat(100000)}'`, 'x'.repeat(100000)]
+      ["''", ''],
+      ["'O''Brien'", "O'Brien"],
+      ["'\u00e4\u00f6\u4e2d\ud83d\ude00'", '\u00e4\u00f6\u4e2d\ud83d\ude00'],
+      ["E'a\\tb\\nc\\\\\"'", 'a\tb\nc\\"'],
+      ["E'\\x01'", '\u0001'],
+      [`'${'x'.repeat(100000)}'`, 'x'.repeat(100000)],
     ],
     bad: [],
   },
@@ -105,51 +135,75 @@ const cases: TypeCase[] = [
   {
     sql: 'DATE',
     is: 'Date',
-    good: [["'1970-01-01'", 0], ["'2024-10-04'", 20000], ["'1969-12-31'", -1], ["'2000-02-29'", at(2000, 2, 29) / day]],
-    bad: ["'2023-02-29'", "'x'", "'2026-00-10'"]
+    good: [
+      ["'1970-01-01'", 0],
+      ["'2024-10-04'", 20000],
+      ["'1969-12-31'", -1],
+      ["'2000-02-29'", at(2000, 2, 29) / day],
+    ],
+    bad: ["'2023-02-29'", "'x'", "'2026-00-10'"],
   },
   {
     sql: 'DATETIME',
     is: 'DateTime',
-    good:
-      [["'2026-01-02 03:04:05'", at(2026, 1, 2, 3, 4, 5)], ["'2026-01-02T03:04:05+02:00'", at(2026, 1, 2, 1, 4, 5)]],
-    bad: ["'never'"]
+    good: [
+      ["'2026-01-02 03:04:05'", at(2026, 1, 2, 3, 4, 5)],
+      ["'2026-01-02T03:04:05+02:00'", at(2026, 1, 2, 1, 4, 5)],
+    ],
+    bad: ["'never'"],
   },
   {
     sql: 'TIME',
     is: 'Time',
-    good: [["'09:30:00'", 34200000000], ["'00:00:00'", 0], ["'23:59:59.999999'", day - 1]],
-    bad: ["'24:00:01'", "'12:61:00'", "'noon-ish'"]
+    good: [
+      ["'09:30:00'", 34200000000],
+      ["'00:00:00'", 0],
+      ["'23:59:59.999999'", day - 1],
+    ],
+    bad: ["'24:00:01'", "'12:61:00'", "'noon-ish'"],
   },
   {
     sql: 'UUID',
     is: 'Uuid',
     good: [
       ["'3F0C9B5E-0000-4000-8000-0123456789AB'", '3f0c9b5e-0000-4000-8000-0123456789ab'],
-      ["'3f0c9b5e000040008000 0123456789ab'".replace(' ', ''), '3f0c9b5e-0000-4000-8000-0123456789ab']
+      ["'3f0c9b5e000040008000 0123456789ab'".replace(' ', ''), '3f0c9b5e-0000-4000-8000-0123456789ab'],
     ],
     bad: ["'3f0c9b5e'", "'zzzzzzzz-0000-4000-8000-0123456789ab'", "''"],
   },
   {
     sql: 'JSON',
     is: 'Json',
-    good:
-      [[`'{"a":[1,2,{"b":null}]}'`, '{"a":[1,2,{"b":null}]}'], ["'[]'", '[]'], ["'\"x\"'", '"x"'], ["'1.5'", '1.5']],
+    good: [
+      [`'{"a":[1,2,{"b":null}]}'`, '{"a":[1,2,{"b":null}]}'],
+      ["'[]'", '[]'],
+      ['\'"x"\'', '"x"'],
+      ["'1.5'", '1.5'],
+    ],
     bad: ["'{a:1}'", "'{'", "''", "'[1,]'"],
-    same: json
+    same: json,
   },
   {
     sql: 'BYTES',
     is: 'Bytes',
-    good: [["'\\xDEADBEEF'", [0xde, 0xad, 0xbe, 0xef]], ["X'00ff'", [0, 255]], ["'\\x'", []]],
-    bad: ["'\\xABC'", "'\\xzz'"]
+    good: [
+      ["'\\xDEADBEEF'", [0xde, 0xad, 0xbe, 0xef]],
+      ["X'00ff'", [0, 255]],
+      ["'\\x'", []],
+    ],
+    bad: ["'\\xABC'", "'\\xzz'"],
   },
   {
     sql: 'DECIMAL(10,2)',
     is: { Decimal: { precision: 10, scale: 2 } },
     good: [
-      ['12.3', '12.30'], ['-0.5', '-0.50'], ['0', '0.00'], ['99999999.99', '99999999.99'], ["'1.005'", '1.01'],
-      ['-1.005', '-1.01'], ['7', '7.00']
+      ['12.3', '12.30'],
+      ['-0.5', '-0.50'],
+      ['0', '0.00'],
+      ['99999999.99', '99999999.99'],
+      ["'1.005'", '1.01'],
+      ['-1.005', '-1.01'],
+      ['7', '7.00'],
     ],
     bad: ['100000000', '99999999.995', "'x'"],
   },
@@ -157,13 +211,16 @@ const cases: TypeCase[] = [
     sql: 'NUMERIC(38,0)',
     is: { Decimal: { precision: 38, scale: 0 } },
     good: [['99999999999999999999999999999999999999', '99999999999999999999999999999999999999']],
-    bad: ['100000000000000000000000000000000000000']
+    bad: ['100000000000000000000000000000000000000'],
   },
   {
     sql: 'EMBEDDING(3)',
     is: { Embedding: 3 },
-    good: [["'[1, 0.5, -2]'", [1, 0.5, -2]], ["'[0,0,0]'", [0, 0, 0]]],
-    bad: ["'[1,2]'", "'[1,2,3,4]'", "'x'", "'[1,2,null]'", "'[]'"]
+    good: [
+      ["'[1, 0.5, -2]'", [1, 0.5, -2]],
+      ["'[0,0,0]'", [0, 0, 0]],
+    ],
+    bad: ["'[1,2]'", "'[1,2,3,4]'", "'x'", "'[1,2,null]'", "'[]'"],
   },
 ];
 
@@ -205,8 +262,9 @@ describe('round trips', () => {
       live.slice(0, id).forEach((m, i) => same(m.rows![0].v, c.good[i][1]));
       assert.equal(live[id].rows![0].v, null);
       socket.subscribe('again', `SELECT id, v FROM ${table}`, {});
-      const batch =
-        (await socket.find((m) => m.type === 'initial_data_batch' && m.subscription_id === 'again')) as Batch;
+      const batch = (await socket.find(
+        (m) => m.type === 'initial_data_batch' && m.subscription_id === 'again',
+      )) as Batch;
       batch.rows.slice(0, id).forEach((r, i) => same(r.v, c.good[i][1]));
       await socket.close();
       await root.message(`DROP TABLE ${table}`);
@@ -240,13 +298,24 @@ describe('names and declarations', () => {
   test('aliases map to their types', async () => {
     await root.message(
       `CREATE TABLE ty.names (id INT PRIMARY KEY, ${spellings.map(([s], i) => `c${i} ${s}`).join(', ')}` +
-      ") WITH (TYPE='USER')");
+        ") WITH (TYPE='USER')",
+    );
     const r = await root.ok('SELECT * FROM ty.names');
     spellings.forEach(([s, is], i) => assert.deepEqual(r.schema![i + 1].data_type, is, s));
   });
   test('invalid type declarations are rejected', async () => {
-    for (const t of ['EMBEDDING', 'EMBEDDING(0)', 'EMBEDDING(8193)', 'EMBEDDING(-1)', 'DECIMAL(1001)', 'DECIMAL(5,6)',
-      'DECIMAL(0)', 'TINYINT', 'WIBBLE', 'INTERVAL']) {
+    for (const t of [
+      'EMBEDDING',
+      'EMBEDDING(0)',
+      'EMBEDDING(8193)',
+      'EMBEDDING(-1)',
+      'DECIMAL(1001)',
+      'DECIMAL(5,6)',
+      'DECIMAL(0)',
+      'TINYINT',
+      'WIBBLE',
+      'INTERVAL',
+    ]) {
       await root.fail(`CREATE TABLE ty.bad (id INT PRIMARY KEY, v ${t}) WITH (TYPE='USER')`);
     }
     await root.ok("CREATE TABLE ty.wide (id INT PRIMARY KEY, v EMBEDDING(8192)) WITH (TYPE='USER')");
@@ -256,7 +325,7 @@ describe('names and declarations', () => {
     assert.deepEqual(r.rows![0], ['1', r.rows![0][1], 'x', true, null, at(2026, 1, 1) / day, '2147483648', '-1']);
     assert.equal(Number(r.rows![0][1]), 1.5);
     assert.equal(r.schema![0].data_type, 'BigInt');
-    assert.equal(await root.value("SELECT COUNT(*) FROM ty.names"), '0');
+    assert.equal(await root.value('SELECT COUNT(*) FROM ty.names'), '0');
   });
   test('column defaults generate values', async () => {
     await root.message(`CREATE TABLE ty.d (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), u TEXT DEFAULT UUID_V7(),
@@ -272,7 +341,7 @@ describe('names and declarations', () => {
     assert.notEqual(a.l, b.l);
     assert.deepEqual([a.w, a.i, a.t, a.b], ['root', 7, "a'b", false]);
     assert.equal(a.n, b.n, 'one timestamp per statement');
-    await root.message("INSERT INTO ty.d (id, i, t) VALUES (1, DEFAULT, NULL)");
+    await root.message('INSERT INTO ty.d (id, i, t) VALUES (1, DEFAULT, NULL)');
     assert.deepEqual(await root.rows('SELECT i, t FROM ty.d WHERE id = 1'), [[7, null]]);
   });
   test('existing rows return the default of an added column', async () => {

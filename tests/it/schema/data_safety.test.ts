@@ -93,8 +93,10 @@ describe('migrations of a USER table', () => {
   });
 
   test('fail if another user writes a first row before the commit', async () => {
-    for (const migration of ['ALTER TABLE other ADD COLUMN b INT; UPDATE other SET b = a',
-      'INSERT INTO t SELECT * FROM other; DROP TABLE other']) {
+    for (const migration of [
+      'ALTER TABLE other ADD COLUMN b INT; UPDATE other SET b = a',
+      'INSERT INTO t SELECT * FROM other; DROP TABLE other',
+    ]) {
       await wire.rows(`BEGIN; ${migration}`);
       await alice.ok('INSERT INTO other VALUES (1, 1)');
       await assert.rejects(wire.rows('COMMIT'), /40001/);
@@ -104,8 +106,10 @@ describe('migrations of a USER table', () => {
 
   test("an administrator's UPDATE or DELETE that matches nothing returns a notice", async () => {
     assert.match(await root.message('UPDATE t SET b = 1 WHERE TRUE'), /^Updated 0 row\(s\)\. Notice: .* USER table/);
-    assert.match((await root.all('BEGIN; DELETE FROM t WHERE TRUE; COMMIT'))[1].message!,
-      /Notice: .* user's rows, or .* ALL USERS for all rows$/);
+    assert.match(
+      (await root.all('BEGIN; DELETE FROM t WHERE TRUE; COMMIT'))[1].message!,
+      /Notice: .* user's rows, or .* ALL USERS for all rows$/,
+    );
     assert.deepEqual(await wire.exec('DELETE FROM t'), ['N 00000', 'C DELETE 0', 'Z I']);
     assert.equal(await root.message('DELETE FROM other WHERE TRUE'), 'Deleted 0 row(s)');
     assert.equal(await alice.message('DELETE FROM t WHERE id = 9'), 'Deleted 0 row(s)');
@@ -142,8 +146,13 @@ test('now() is the start time of the transaction', async () => {
 });
 
 test('a read-only transaction stays read-only after its first query', async () => {
-  for (const statement of ['SET TRANSACTION READ WRITE', 'BEGIN READ WRITE', 'SET transaction_read_only = false',
-    'RESET transaction_read_only', "SELECT set_config('transaction_read_only', 'off', true)"]) {
+  for (const statement of [
+    'SET TRANSACTION READ WRITE',
+    'BEGIN READ WRITE',
+    'SET transaction_read_only = false',
+    'RESET transaction_read_only',
+    "SELECT set_config('transaction_read_only', 'off', true)",
+  ]) {
     assert.equal(await errorOf('SET TRANSACTION READ ONLY', 'SELECT 1', statement), '25001', statement);
   }
   assert.equal(await errorOf('SET TRANSACTION READ ONLY', 'SAVEPOINT s', 'SET TRANSACTION READ WRITE'), '25001');
@@ -164,11 +173,19 @@ test('the offset in a TIMESTAMP string is ignored over the PostgreSQL protocol',
   await wire.exec(run('INSERT INTO visits VALUES (4, $1)', local), sync);
   await wire.exec('COPY visits FROM STDIN', copyData(`5\t${local}\t${local}\n`), copyDone);
   assert.deepEqual(await wire.rows('SELECT at, count(*) FROM visits GROUP BY at'), [['2026-07-01 12:00:00', '5']]);
-  for (const condition of [`at = '${local}'`, `at = TIMESTAMP '${local}'`, `at BETWEEN '${local}' AND '${local}'`,
-    'at = t::TIMESTAMP', `at = ANY ('{${local}}')`, `at IN (SELECT * FROM unnest('{${local}}'::TIMESTAMP[]) u)`,
+  for (const condition of [
+    `at = '${local}'`,
+    `at = TIMESTAMP '${local}'`,
+    `at BETWEEN '${local}' AND '${local}'`,
+    'at = t::TIMESTAMP',
+    `at = ANY ('{${local}}')`,
+    `at IN (SELECT * FROM unnest('{${local}}'::TIMESTAMP[]) u)`,
     `at = ANY (ARRAY['${local}']::TIMESTAMP[])`,
-    `at - INTERVAL '2 hours' = '${local}'::TIMESTAMPTZ`, `at - INTERVAL '2 hours' = '${local}' AT TIME ZONE 'UTC'`]) {
-    for (const count of ['count(*)', 'cardinality(array_agg(id))']) { // array_agg makes the query run in DuckDB
+    `at - INTERVAL '2 hours' = '${local}'::TIMESTAMPTZ`,
+    `at - INTERVAL '2 hours' = '${local}' AT TIME ZONE 'UTC'`,
+  ]) {
+    for (const count of ['count(*)', 'cardinality(array_agg(id))']) {
+      // array_agg makes the query run in DuckDB
       assert.equal(await wire.value(`SELECT ${count} FROM visits WHERE ${condition}`), '5', `${count}, ${condition}`);
     }
   }
@@ -191,11 +208,20 @@ describe('inferred types keep every digit', () => {
 
   test('in read_csv and read_json', async () => {
     write('a.csv', `id,exact,wide,ratio,at\n1,${long},${huge},0.30000000000000004,${nanoseconds}\n2,,1,1.5,\n`);
-    write('a.jsonl', `{"id":1,"exact":${long},"wide":${huge},"ratio":0.30000000000000004,"at":"${nanoseconds}",` +
-      `"list":[${long}]}\n{"id":2,"wide":1,"ratio":1.5}\n`);
+    write(
+      'a.jsonl',
+      `{"id":1,"exact":${long},"wide":${huge},"ratio":0.30000000000000004,"at":"${nanoseconds}",` +
+        `"list":[${long}]}\n{"id":2,"wide":1,"ratio":1.5}\n`,
+    );
     for (const reader of ["read_csv(STORAGE 'lake', 'a.csv')", "read_json(STORAGE 'lake', 'a.jsonl')"]) {
-      assert.deepEqual(await root.rows(`SELECT id, exact, wide, ratio, at FROM ${reader} ORDER BY id`),
-        [['1', long, huge, 0.30000000000000004, nanoseconds], ['2', null, '1', 1.5, null]], reader);
+      assert.deepEqual(
+        await root.rows(`SELECT id, exact, wide, ratio, at FROM ${reader} ORDER BY id`),
+        [
+          ['1', long, huge, 0.30000000000000004, nanoseconds],
+          ['2', null, '1', 1.5, null],
+        ],
+        reader,
+      );
     }
     assert.equal(await root.value("SELECT list FROM read_json(STORAGE 'lake', 'a.jsonl') WHERE id = 1"), `[${long}]`);
     write('late.csv', `n\n${'1\n'.repeat(30_000)}0.5\n`);
@@ -205,9 +231,11 @@ describe('inferred types keep every digit', () => {
   test('in kalam import --create, also after its sample', async () => {
     const rows = Array.from({ length: 9 }, (_, i) => `${i},0.5,${'x'.repeat(1 << 20)}\n`);
     write('prices.csv', `id,price,padding\n${rows.join('')}9,${long},x\n`);
-    const { status, stderr } = spawnSync(cliBinary,
+    const { status, stderr } = spawnSync(
+      cliBinary,
       ['-p', String(server.port), 'import', join(lake, 'prices.csv'), 'prices', '--create', 'shared', '--yes'],
-      { cwd: server.dir, env: cleanEnv(server.dir), encoding: 'utf8' });
+      { cwd: server.dir, env: cleanEnv(server.dir), encoding: 'utf8' },
+    );
     assert.match(stderr, /prices.csv:11: the type of column "price" would round the value/);
     assert.equal(status, 1);
     assert.equal(await root.value('SELECT count(*) FROM prices'), '9');
@@ -257,8 +285,14 @@ describe('live queries', () => {
       INSERT INTO messages VALUES (9, '2020-01-01')`);
     const socket = await Socket.open(alice);
     socket.subscribe('w', "SELECT * FROM messages WHERE timestamp > NOW() - INTERVAL '5 minutes'", { last_rows: 2 });
-    const { rows } = await socket.find((m) => m.type === 'initial_data_batch') as Change;
-    assert.deepEqual(rows!.map((row) => [row.id, Object.keys(row).length]), [[1, 2], [2, 2]]);
+    const { rows } = (await socket.find((m) => m.type === 'initial_data_batch')) as Change;
+    assert.deepEqual(
+      rows!.map((row) => [row.id, Object.keys(row).length]),
+      [
+        [1, 2],
+        [2, 2],
+      ],
+    );
     const change = (type: string) => socket.find((m) => m.change_type === type) as Promise<Change>;
     await alice.ok('INSERT INTO messages (id) VALUES (5)');
     assert.equal((await change('insert')).rows![0].id, 5);

@@ -37,7 +37,8 @@ test('random concurrent transactions with DDL and DML leave the database consist
       () => `INSERT INTO ${t} (id, v) SELECT n, n % 7 FROM generate_series(${id}, ${id + 30}) g(n)`,
       () => `UPDATE ${t} SET v = v + 1, w = 'u' || id WHERE id > ${id}`,
       () => `DELETE FROM ${t} WHERE id < ${id}`,
-      () => 'SAVEPOINT s', () => 'ROLLBACK TO s',
+      () => 'SAVEPOINT s',
+      () => 'ROLLBACK TO s',
       () => `SELECT count(*), sum(v) FROM ${t} WHERE v > 1`,
     ];
     return Array.from({ length: 1 + random.int(6) }, () => random.pick(one)());
@@ -62,17 +63,20 @@ test('random concurrent transactions with DDL and DML leave the database consist
   assert.ok((outcomes.get('ok') ?? 0) > 20);
 
   const names = "SELECT table_name FROM system.tables WHERE namespace_id = 'r'";
-  const state = async () => await Promise.all((await root.rows(names)).map(async ([t]) =>
-    [t, await root.rows(`SELECT * FROM r.${String(t)} ORDER BY 1`)]));
+  const state = async () =>
+    await Promise.all(
+      (await root.rows(names)).map(async ([t]) => [t, await root.rows(`SELECT * FROM r.${String(t)} ORDER BY 1`)]),
+    );
   const before = await state();
   const count = async (t: unknown, where: string) =>
     Number(await root.value(`SELECT count(*) FROM r.${String(t)} ${where}`));
-  for (const [t] of before.filter(([name]) => name !== 'log')) { // index lookups must agree with a scan
+  for (const [t] of before.filter(([name]) => name !== 'log')) {
+    // index lookups must agree with a scan
     let found = await count(t, 'WHERE v IS NULL');
     for (let v = 0; v < 30; v++) {
       found += await count(t, `WHERE v = ${v}`);
     }
-    assert.equal(found + await count(t, 'WHERE v >= 30'), await count(t, ''));
+    assert.equal(found + (await count(t, 'WHERE v >= 30')), await count(t, ''));
   }
   await server.restart();
   assert.deepEqual(await state(), before);

@@ -44,7 +44,7 @@ function randomSchema(r: Random, ns: string): string {
 function randomWrite(r: Random, ns: string): string {
   const table = `${ns}.${r.pick(['a', 'a', 'b', 'b', 'c', 's', 's'])}`;
   const n = () => r.range(1, 6);
-  const maybe = () => r.chance(0.2) ? 'NULL' : n();
+  const maybe = () => (r.chance(0.2) ? 'NULL' : n());
   const row = () => `(${n()}, ${maybe()}, ${maybe()})`;
   return r.pick([
     `INSERT INTO ${table} VALUES ${row()}`,
@@ -68,7 +68,7 @@ test('random writes give the same errors and rows as in PostgreSQL', { skip: Pos
     await Promise.all([root.all(history[0]), pg.ok(history[0])]);
     for (let i = 0; i < 80; i++) {
       const inside = () => r.pick(['SET CONSTRAINTS ALL DEFERRED', 'SET CONSTRAINTS ALL IMMEDIATE', 'SAVEPOINT s']);
-      const some = () => Array.from({ length: r.range(2, 4) }, () => r.chance(0.2) ? inside() : randomWrite(r, ns));
+      const some = () => Array.from({ length: r.range(2, 4) }, () => (r.chance(0.2) ? inside() : randomWrite(r, ns)));
       const sql = r.chance(0.7) ? randomWrite(r, ns) : `BEGIN; ${some().join('; ')}; COMMIT`;
       history.push(sql);
       const [ours, theirs] = await Promise.all([state(sql), pg.query(sql)]);
@@ -80,7 +80,10 @@ test('random writes give the same errors and rows as in PostgreSQL', { skip: Pos
         assert.deepEqual(await root.rows(all), (await pg.ok(all)).rows, history.join(';\n'));
       }
       if (i === 40 && round % 3 === 0) {
-        await flushAll(root, ['a', 'b', 'c', 's'].map((t) => `${ns}.${t}`));
+        await flushAll(
+          root,
+          ['a', 'b', 'c', 's'].map((t) => `${ns}.${t}`),
+        );
       }
     }
   }
@@ -100,7 +103,10 @@ test('if a child insert races with the removal of its parent, the second commit 
   ];
   const reset = () =>
     root.all('DELETE FROM two.c WHERE TRUE; DELETE FROM two.p WHERE TRUE; INSERT INTO two.p VALUES (1, 1, 0)');
-  for (const [first, second] of pairs.flatMap(([a, b]) => [[a, b], [b, a]])) {
+  for (const [first, second] of pairs.flatMap(([a, b]) => [
+    [a, b],
+    [b, a],
+  ])) {
     await reset();
     const open = await OpenTransaction.begin(root, `BEGIN; ${first}`);
     await root.all(second);
@@ -155,25 +161,33 @@ test('concurrent writes of every kind leave no orphaned rows', async () => {
   };
   const assertExpectedState = (reply: Reply) =>
     assert.match(reply.error?.sqlstate ?? '', /^(|23503|23505|40001)$/, reply.error?.message);
-  await Promise.all(Array.from({ length: 6 }, async (_, client) => {
-    for (let i = 0; i < scaled(60); i++) {
-      if (client < 3) {
-        assertExpectedState(await root.sql(write()));
-      } else {
-        const open = await OpenTransaction.begin(root);
-        const response = await open.send(`${write()}; ${write()}`);
-        assertExpectedState(response);
-        if (open.id !== undefined) {
-          assertExpectedState(await open.send(response.error ? 'ROLLBACK' : 'COMMIT'));
+  await Promise.all(
+    Array.from({ length: 6 }, async (_, client) => {
+      for (let i = 0; i < scaled(60); i++) {
+        if (client < 3) {
+          assertExpectedState(await root.sql(write()));
+        } else {
+          const open = await OpenTransaction.begin(root);
+          const response = await open.send(`${write()}; ${write()}`);
+          assertExpectedState(response);
+          if (open.id !== undefined) {
+            assertExpectedState(await open.send(response.error ? 'ROLLBACK' : 'COMMIT'));
+          }
         }
+        const [, p, c, d] = await root.all(
+          'BEGIN; SELECT id, u FROM race.p; SELECT p FROM race.c; SELECT u FROM race.d; COMMIT',
+        );
+        assert.deepEqual(
+          c.rows!.filter(([id]) => !p.rows!.some((row) => row[0] === id)),
+          [],
+        );
+        assert.deepEqual(
+          d.rows!.filter(([u]) => u !== null && !p.rows!.some((row) => row[1] === u)),
+          [],
+        );
       }
-      const [, p, c, d] = await root.all(
-        'BEGIN; SELECT id, u FROM race.p; SELECT p FROM race.c; SELECT u FROM race.d; COMMIT',
-      );
-      assert.deepEqual(c.rows!.filter(([id]) => !p.rows!.some((row) => row[0] === id)), []);
-      assert.deepEqual(d.rows!.filter(([u]) => u !== null && !p.rows!.some((row) => row[1] === u)), []);
-    }
-  }));
+    }),
+  );
 });
 
 // ---- interaction with other features ----
@@ -199,7 +213,7 @@ test('COPY reports the line that violates a foreign key', async () => {
     CREATE TABLE cp.c (id INT PRIMARY KEY, p INT REFERENCES cp.p, up INT REFERENCES cp.c)`);
   const copy = async (text: string) => {
     const address = `/v1/api/copy?sql=${encodeURIComponent('COPY cp.c FROM STDIN (FORMAT csv)')}`;
-    return await (await root.post(address, text, { 'content-type': 'text/plain' })).json() as Reply;
+    return (await (await root.post(address, text, { 'content-type': 'text/plain' })).json()) as Reply;
   };
   assert.equal((await copy('1,1,2\n2,1,\n')).status, 'success');
   assert.match((await copy('3,1,\n4,9,\n')).error!.message, /line 2: .*"c_p_fkey"/);
@@ -267,7 +281,10 @@ test('foreign keys hold over the PostgreSQL protocol, in READ COMMITTED and for 
     CREATE SHARED TABLE wire.c (id INT PRIMARY KEY, p INT REFERENCES wire.p DEFERRABLE);
     INSERT INTO wire.p VALUES (1), (2)`);
   const [child, parent] = ['INSERT INTO wire.c VALUES (#, #)', 'DELETE FROM wire.p WHERE id = #'];
-  for (const [id, first, second] of [['1', child, parent], ['2', parent, child]] as const) {
+  for (const [id, first, second] of [
+    ['1', child, parent],
+    ['2', parent, child],
+  ] as const) {
     await a.rows(`BEGIN; ${first.replaceAll('#', id)}`);
     await b.rows(second.replaceAll('#', id));
     await a.exec('SELECT count(*) FROM wire.p');

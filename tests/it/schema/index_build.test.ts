@@ -29,8 +29,9 @@ async function fill(table: string, n: number, client = root): Promise<void> {
 }
 const plan = async (sql: string) => JSON.stringify(await root.rows(`EXPLAIN ${sql}`));
 const indexNames = async (table: string) =>
-  (await root.rows(`SELECT index_name FROM system.indexes WHERE table_name = '${table.split('.')[1]}' ORDER BY 1`))
-    .map((r) => String(r[0]));
+  (await root.rows(`SELECT index_name FROM system.indexes WHERE table_name = '${table.split('.')[1]}' ORDER BY 1`)).map(
+    (r) => String(r[0]),
+  );
 
 // Asserts that range scans and lookups through the index return the same rows as a full scan.
 async function checkIndex(table: string, index: string, column: string, client = root): Promise<void> {
@@ -52,89 +53,92 @@ async function checkIndex(table: string, index: string, column: string, client =
 }
 
 for (const type of ['USER', 'SHARED']) {
-  test(`${type}: indexes built during writes by 16 clients match the table`, { timeout: 180_000 },
-    async () => {
-      const table = `b.busy_${type.toLowerCase()}`;
-      await root.message(`CREATE TABLE ${table} (id BIGINT PRIMARY KEY, u BIGINT, k TEXT) WITH (TYPE='${type}')`);
-      await fill(table, rows);
-      let stop = false;
-      let next = rows;
-      let slowest = 0;
-      let rejected = 0;
-      const writers = Array.from({ length: 16 }, async () => {
-        while (!stop && !aborted) {
-          const id = random.int(next);
-          const newId = next++;
-          const u = random.chance(0.5) ? newId : random.int(rows);
-          const sql = random.pick([
-            `INSERT INTO ${table} VALUES (${newId}, ${u}, 'k${random.int(50)}')`,
-            `UPDATE ${table} SET k = 'k${random.int(50)}' WHERE id = ${id}`,
-            `UPDATE ${table} SET u = ${newId} WHERE id = ${id}`,
-            `DELETE FROM ${table} WHERE id = ${id}`,
-            `INSERT INTO ${table} VALUES (${id}, ${newId}, 'x') ON CONFLICT (id) DO UPDATE SET u = EXCLUDED.u, k = 'y'`,
-            `BEGIN; DELETE FROM ${table} WHERE id = ${id}; INSERT INTO ${table} VALUES (${id}, ${newId}, 'z'); ` +
-              `${random.pick(['COMMIT', 'ROLLBACK'])}`,
-          ]);
-          const t0 = Date.now();
-          const reply = await root.sql(sql);
-          slowest = Math.max(slowest, Date.now() - t0);
-          if (reply.status === 'error') {
-            assert.match(reply.error!.message, /violates unique constraint/, sql);
-            rejected++;
-          }
-        }
-      });
-      let unique = 0;
-      const create = async (sql: string) => {
+  test(`${type}: indexes built during writes by 16 clients match the table`, { timeout: 180_000 }, async () => {
+    const table = `b.busy_${type.toLowerCase()}`;
+    await root.message(`CREATE TABLE ${table} (id BIGINT PRIMARY KEY, u BIGINT, k TEXT) WITH (TYPE='${type}')`);
+    await fill(table, rows);
+    let stop = false;
+    let next = rows;
+    let slowest = 0;
+    let rejected = 0;
+    const writers = Array.from({ length: 16 }, async () => {
+      while (!stop && !aborted) {
+        const id = random.int(next);
+        const newId = next++;
+        const u = random.chance(0.5) ? newId : random.int(rows);
+        const sql = random.pick([
+          `INSERT INTO ${table} VALUES (${newId}, ${u}, 'k${random.int(50)}')`,
+          `UPDATE ${table} SET k = 'k${random.int(50)}' WHERE id = ${id}`,
+          `UPDATE ${table} SET u = ${newId} WHERE id = ${id}`,
+          `DELETE FROM ${table} WHERE id = ${id}`,
+          `INSERT INTO ${table} VALUES (${id}, ${newId}, 'x') ON CONFLICT (id) DO UPDATE SET u = EXCLUDED.u, k = 'y'`,
+          `BEGIN; DELETE FROM ${table} WHERE id = ${id}; INSERT INTO ${table} VALUES (${id}, ${newId}, 'z'); ` +
+            `${random.pick(['COMMIT', 'ROLLBACK'])}`,
+        ]);
         const t0 = Date.now();
         const reply = await root.sql(sql);
-        return { reply, ms: Date.now() - t0 };
-      };
-      const [a, b] = await Promise.all(
-        [create(`CREATE INDEX ${type}_k ON ${table} (k)`), create(`CREATE INDEX ${type}_kid ON ${table} (k, id)`)]);
-      assert.equal(a.reply.status, 'success', JSON.stringify(a.reply.error));
-      assert.equal(b.reply.status, 'success', JSON.stringify(b.reply.error));
-      await sleep(100); // lets some writes run after the build
-      stop = true;
-      await Promise.all(writers);
-      console.log(`${type}: built in ${a.ms} and ${b.ms} ms; slowest write: ${slowest} ms; ${rejected} rejected`);
-      await checkIndex(table, `${type}_k`.toLowerCase(), 'k');
-
-      // Build unique indexes while writers create and remove duplicates.
-      await root.message(`UPDATE ${table} SET u = id WHERE TRUE`);
-      for (let round = 0; round < 5; round++) {
-        stop = false;
-        const duplicators = Array.from({ length: 8 }, async (_, w) => {
-          for (let n = 0; !stop && !aborted; n++) {
-            const old = rows - 1 - ((n * 8 + w) % 2000);
-            const dupId = next++;
-            // Inserts a duplicate of a row that the build may not have reached yet. In the first three rounds, the same
-            // transaction removes the duplicate value again. In later rounds, it is committed.
-            const removal = random.pick(
-              [`DELETE FROM ${table} WHERE id = ${old}`, `UPDATE ${table} SET u = ${next++} WHERE id = ${old}`]);
-            const sql = `INSERT INTO ${table} VALUES (${dupId}, ${old}, 't'); ` +
-              (round < 3 ? removal : `UPDATE ${table} SET k = 'q' WHERE id = ${old}`);
-            const reply = await root.sql(`BEGIN; ${sql}; COMMIT`);
-            assert.ok(
-              reply.status === 'success' || reply.error!.sqlstate === '23505', JSON.stringify(reply.error));
-          }
-        });
-        const { reply } = await create(`CREATE UNIQUE INDEX ${type}_u${round} ON ${table} (u)`);
-        stop = true;
-        await Promise.all(duplicators);
-        if (reply.status === 'success') {
-          unique++;
-          await checkIndex(table, `${type}_u${round}`.toLowerCase(), 'u');
-          assert.equal(await root.value(`SELECT COUNT(*) - COUNT(DISTINCT u) FROM ${table}`), '0');
-          await root.message(`DROP INDEX b.${type}_u${round}`);
-        } else {
-          assert.match(reply.error!.message, /could not create unique index/);
-          assert.ok(!(await indexNames(table)).includes(`${type}_u${round}`.toLowerCase()));
+        slowest = Math.max(slowest, Date.now() - t0);
+        if (reply.status === 'error') {
+          assert.match(reply.error!.message, /violates unique constraint/, sql);
+          rejected++;
         }
-        await root.message(`UPDATE ${table} SET u = id WHERE TRUE`);
       }
-      assert.ok(unique >= 3, `${unique} unique indexes were created`);
     });
+    let unique = 0;
+    const create = async (sql: string) => {
+      const t0 = Date.now();
+      const reply = await root.sql(sql);
+      return { reply, ms: Date.now() - t0 };
+    };
+    const [a, b] = await Promise.all([
+      create(`CREATE INDEX ${type}_k ON ${table} (k)`),
+      create(`CREATE INDEX ${type}_kid ON ${table} (k, id)`),
+    ]);
+    assert.equal(a.reply.status, 'success', JSON.stringify(a.reply.error));
+    assert.equal(b.reply.status, 'success', JSON.stringify(b.reply.error));
+    await sleep(100); // lets some writes run after the build
+    stop = true;
+    await Promise.all(writers);
+    console.log(`${type}: built in ${a.ms} and ${b.ms} ms; slowest write: ${slowest} ms; ${rejected} rejected`);
+    await checkIndex(table, `${type}_k`.toLowerCase(), 'k');
+
+    // Build unique indexes while writers create and remove duplicates.
+    await root.message(`UPDATE ${table} SET u = id WHERE TRUE`);
+    for (let round = 0; round < 5; round++) {
+      stop = false;
+      const duplicators = Array.from({ length: 8 }, async (_, w) => {
+        for (let n = 0; !stop && !aborted; n++) {
+          const old = rows - 1 - ((n * 8 + w) % 2000);
+          const dupId = next++;
+          // Inserts a duplicate of a row that the build may not have reached yet. In the first three rounds, the same
+          // transaction removes the duplicate value again. In later rounds, it is committed.
+          const removal = random.pick([
+            `DELETE FROM ${table} WHERE id = ${old}`,
+            `UPDATE ${table} SET u = ${next++} WHERE id = ${old}`,
+          ]);
+          const sql =
+            `INSERT INTO ${table} VALUES (${dupId}, ${old}, 't'); ` +
+            (round < 3 ? removal : `UPDATE ${table} SET k = 'q' WHERE id = ${old}`);
+          const reply = await root.sql(`BEGIN; ${sql}; COMMIT`);
+          assert.ok(reply.status === 'success' || reply.error!.sqlstate === '23505', JSON.stringify(reply.error));
+        }
+      });
+      const { reply } = await create(`CREATE UNIQUE INDEX ${type}_u${round} ON ${table} (u)`);
+      stop = true;
+      await Promise.all(duplicators);
+      if (reply.status === 'success') {
+        unique++;
+        await checkIndex(table, `${type}_u${round}`.toLowerCase(), 'u');
+        assert.equal(await root.value(`SELECT COUNT(*) - COUNT(DISTINCT u) FROM ${table}`), '0');
+        await root.message(`DROP INDEX b.${type}_u${round}`);
+      } else {
+        assert.match(reply.error!.message, /could not create unique index/);
+        assert.ok(!(await indexNames(table)).includes(`${type}_u${round}`.toLowerCase()));
+      }
+      await root.message(`UPDATE ${table} SET u = id WHERE TRUE`);
+    }
+    assert.ok(unique >= 3, `${unique} unique indexes were created`);
+  });
 }
 
 test('a unique index build that finds duplicates leaves no index behind', async () => {
@@ -160,8 +164,11 @@ test('an index build handles concurrent ALTER, DROP and client disconnect', { ti
     await root.message(`CREATE TABLE ${table} (id BIGINT PRIMARY KEY, u BIGINT, k TEXT, spare INT) WITH (TYPE='USER')`);
     const some = (from: number) =>
       Array.from({ length: 500 }, (_, i) => `(${from + i}, ${from + i}, 'k${i % 50}', 1)`).join(', ');
-    await Promise.all(users.flatMap(
-      (client) => Array.from({ length: 6 }, (_, i) => client.message(`INSERT INTO ${table} VALUES ${some(i * 500)}`))));
+    await Promise.all(
+      users.flatMap((client) =>
+        Array.from({ length: 6 }, (_, i) => client.message(`INSERT INTO ${table} VALUES ${some(i * 500)}`)),
+      ),
+    );
     let stop = false;
     const writers = users.map(async (client, w) => {
       for (let n = 10_000; !stop && !aborted; n++) {
@@ -172,8 +179,10 @@ test('an index build handles concurrent ALTER, DROP and client disconnect', { ti
         ]);
         const reply = await client.sql(sql);
         if (reply.status === 'error') {
-          assert.ok(reply.http < 500 && /not found|does not exist|keeps changing/.test(reply.error!.message),
-            JSON.stringify(reply.error));
+          assert.ok(
+            reply.http < 500 && /not found|does not exist|keeps changing/.test(reply.error!.message),
+            JSON.stringify(reply.error),
+          );
         }
       }
     });
@@ -184,10 +193,14 @@ test('an index build handles concurrent ALTER, DROP and client disconnect', { ti
       signal: abort.signal,
       headers: { 'content-type': 'application/json', authorization: `Bearer ${root.token}` },
       body: JSON.stringify({ sql: `CREATE INDEX k_${round} ON ${table} (k)` }),
-    }).then(async (r) => (await r.json()) as {
-      status: string;
-      error?: { message: string }
-    }, () => undefined);
+    }).then(
+      async (r) =>
+        (await r.json()) as {
+          status: string;
+          error?: { message: string };
+        },
+      () => undefined,
+    );
     await eventually(async () => assert.ok((await indexNames(table)).includes(`k_${round}`)));
     if (action === 'alter') {
       for (let i = 0; i < 5; i++) {
@@ -196,7 +209,8 @@ test('an index build handles concurrent ALTER, DROP and client disconnect', { ti
       }
       await root.message(`ALTER TABLE ${table} DROP COLUMN spare`);
       await root.fail(`ALTER TABLE ${table} ALTER COLUMN k TYPE BYTES`, undefined, /index/);
-    } else if (action === 'drop column') { // also drops the column's index
+    } else if (action === 'drop column') {
+      // also drops the column's index
       await root.message(`ALTER TABLE ${table} DROP COLUMN k`);
     } else if (action === 'drop table') {
       await root.message(`DROP TABLE ${table}`);
@@ -211,9 +225,13 @@ test('an index build handles concurrent ALTER, DROP and client disconnect', { ti
     await Promise.all(writers);
     console.log(`${action}: ${reply?.error?.message ?? reply?.status ?? 'gone'}`);
     const left = await eventually(async () => {
-      const states =
-        await root.rows(`SELECT index_name, state FROM system.indexes WHERE table_name = 'alter_${round}'`);
-      assert.ok(states.every((r) => r[1] === 'ready'), JSON.stringify(states));
+      const states = await root.rows(
+        `SELECT index_name, state FROM system.indexes WHERE table_name = 'alter_${round}'`,
+      );
+      assert.ok(
+        states.every((r) => r[1] === 'ready'),
+        JSON.stringify(states),
+      );
       return states.map((r) => r[0]);
     });
     if (action === 'alter') {
@@ -235,12 +253,17 @@ test('joins and transactions are correct while their index is created and droppe
   await root.message("CREATE TABLE b.going (id INT PRIMARY KEY, v INT, k TEXT) WITH (TYPE = 'SHARED')");
   await fill('b.going', 100);
   let done = false;
-  const join = async () => assert.equal(
-    Number(await root.value('SELECT count(*) FROM b.going x JOIN b.going y ON x.id = y.id WHERE x.v = 7')), 1);
+  const join = async () =>
+    assert.equal(
+      Number(await root.value('SELECT count(*) FROM b.going x JOIN b.going y ON x.id = y.id WHERE x.v = 7')),
+      1,
+    );
   const select = 'SELECT id FROM b.going WHERE v = 7';
   const transaction = async () =>
-    assert.deepEqual((await root.all(`BEGIN; ${select}; ${select}; ${select}; COMMIT`)).map((r) => r.rows),
-      [undefined, [[7]], [[7]], [[7]], undefined]);
+    assert.deepEqual(
+      (await root.all(`BEGIN; ${select}; ${select}; ${select}; COMMIT`)).map((r) => r.rows),
+      [undefined, [[7]], [[7]], [[7]], undefined],
+    );
   const readers = [join, join, transaction, transaction].map(async (read) => {
     while (!done) {
       await pace();

@@ -16,8 +16,10 @@ const definition =
 const indexes = ['(k)', '(n)', '(k, n)', '(n, k, d)', '(f)', '(m, n)', '(d)', '(ts)', '(o, ts)'];
 
 before(async () => {
-  [server, duckServer] =
-    await Promise.all([Server.start(), Server.start({ config: { 'execution.executor': 'duckdb' } })]);
+  [server, duckServer] = await Promise.all([
+    Server.start(),
+    Server.start({ config: { 'execution.executor': 'duckdb' } }),
+  ]);
   clients = [server.root(), duckServer.root()];
   for (const c of clients) {
     await c.message('CREATE NAMESPACE x');
@@ -88,9 +90,11 @@ function query(r: Random): string {
     return `SELECT k, count(*) FROM {T}${where} GROUP BY k ORDER BY k`;
   }
   if (dice < 0.2) {
-    return `SELECT a.id, b.id FROM {T} AS a ${r.pick(['JOIN', 'LEFT JOIN', 'RIGHT JOIN', 'FULL JOIN'])} {T} AS b ON ` +
+    return (
+      `SELECT a.id, b.id FROM {T} AS a ${r.pick(['JOIN', 'LEFT JOIN', 'RIGHT JOIN', 'FULL JOIN'])} {T} AS b ON ` +
       `a.id = b.u AND b.n = ${values.n(r)} ` +
-      `WHERE a.k = ${values.k(r)} OR b.id < ${values.id(r)} ORDER BY 1, 2`;
+      `WHERE a.k = ${values.k(r)} OR b.id < ${values.id(r)} ORDER BY 1, 2`
+    );
   }
   const keys: string[] = [];
   for (let i = r.range(0, 3); i > 0; i--) {
@@ -99,8 +103,10 @@ function query(r: Random): string {
   }
   keys.push(`id${r.pick(['', ' DESC'])}`);
   const limit = r.chance(0.6) ? ` LIMIT ${r.range(0, 12)}` : '';
-  return `SELECT id, k, n, f, m, d, ts, u, o FROM {T}${where} ORDER BY ${keys.join(', ')}${limit}` +
-    `${r.chance(0.2) ? ` OFFSET ${r.range(0, 5)}` : ''}`;
+  return (
+    `SELECT id, k, n, f, m, d, ts, u, o FROM {T}${where} ORDER BY ${keys.join(', ')}${limit}` +
+    `${r.chance(0.2) ? ` OFFSET ${r.range(0, 5)}` : ''}`
+  );
 }
 
 function change(r: Random): string {
@@ -108,13 +114,14 @@ function change(r: Random): string {
   if (dice < 0.5) {
     const rows = Array.from({ length: r.range(1, 5) }, () => {
       const id = values.id(r);
-      const row = columns.filter((c) => c !== '_seq')
-                    .map((c) => {
-                      if (c !== 'id' && c !== 'ts' && r.chance(0.15)) {
-                        return 'NULL';
-                      }
-                      return c === 'id' || c === 'u' ? id : stored[c](r);
-                    });
+      const row = columns
+        .filter((c) => c !== '_seq')
+        .map((c) => {
+          if (c !== 'id' && c !== 'ts' && r.chance(0.15)) {
+            return 'NULL';
+          }
+          return c === 'id' || c === 'u' ? id : stored[c](r);
+        });
       return `(${row.join(', ')})`;
     });
     return `INSERT INTO {T} VALUES ${rows.join(', ')} ON CONFLICT DO NOTHING`;
@@ -127,15 +134,20 @@ function change(r: Random): string {
 }
 
 // Returns the parts of a reply that must be equal for both tables, without the timing and the names.
-const comparable = (reply: Reply) => JSON.stringify(
-  reply.status === 'error' ? reply.error!.code : reply.results!.map((x) => [x.rows ?? null, x.row_count, x.message]));
+const comparable = (reply: Reply) =>
+  JSON.stringify(
+    reply.status === 'error' ? reply.error!.code : reply.results!.map((x) => [x.rows ?? null, x.row_count, x.message]),
+  );
 
 let succeeded = 0;
 async function both(c: Client, sql: string): Promise<void> {
   const [indexed, bare] = [await c.sql(sql.replaceAll('{T}', 'x.t')), await c.sql(sql.replaceAll('{T}', 'x.bare'))];
   succeeded += indexed.status === 'success' ? 1 : 0;
   assert.equal(
-    comparable(indexed), comparable(bare), `${sql}\n${indexed.error?.message ?? ''}\n${bare.error?.message ?? ''}`);
+    comparable(indexed),
+    comparable(bare),
+    `${sql}\n${indexed.error?.message ?? ''}\n${bare.error?.message ?? ''}`,
+  );
 }
 
 test('a table with indexes returns the same results as one without', async () => {
@@ -156,14 +168,19 @@ test('a new index contains both existing rows and rows inserted during the build
   const c = server.root();
   await c.message('CREATE TABLE x.late (id BIGINT PRIMARY KEY, n INT)');
   await c.message(
-    `INSERT INTO x.late VALUES ${Array.from({ length: 2000 }, (_, i) => `(${i}, ${i % 10})`).join(', ')}`);
+    `INSERT INTO x.late VALUES ${Array.from({ length: 2000 }, (_, i) => `(${i}, ${i % 10})`).join(', ')}`,
+  );
   const build = c.message('CREATE INDEX late_n ON x.late (n)');
   for (let i = 2000; i < 2050; i++) {
     await c.message(`INSERT INTO x.late VALUES (${i}, ${i % 10})`);
   }
   await build;
-  await eventually(async () => assert.match(
-    JSON.stringify((await c.sql('EXPLAIN SELECT id FROM x.late WHERE n = 3')).results), /index late_n: n = 3/));
+  await eventually(async () =>
+    assert.match(
+      JSON.stringify((await c.sql('EXPLAIN SELECT id FROM x.late WHERE n = 3')).results),
+      /index late_n: n = 3/,
+    ),
+  );
   const reply = await c.sql('SELECT id FROM x.late WHERE n = 3');
   assert.equal(reply.results![0].row_count, 205);
 });
@@ -179,12 +196,18 @@ test('a partition that is repeatedly read through an index is cached in memory',
   for (let i = 0; i < 200 && (await resident()) === before; i++) {
     const page = await root.ok(`SELECT at FROM x.page WHERE kind = ${i % 20} ORDER BY at DESC LIMIT 3`);
     assert.deepEqual(
-      page.rows!.map(([at]) => Number(at)), [0, 20, 40].map((back) => (i % 20 === 0 ? 4000 : 3980 + (i % 20)) - back));
+      page.rows!.map(([at]) => Number(at)),
+      [0, 20, 40].map((back) => (i % 20 === 0 ? 4000 : 3980 + (i % 20)) - back),
+    );
   }
   assert.equal(await resident(), before + 1);
   await root.message('UPDATE x.page SET kind = 3 WHERE id = 17');
   await root.message('DELETE FROM x.page WHERE id = 3983');
-  const page =
-    await root.ok('SELECT at FROM x.page WHERE kind = 3 AND (at < 30 OR at > 3950) ORDER BY at DESC LIMIT 9');
-  assert.deepEqual(page.rows!.map(([at]) => Number(at)), [3963, 23, 17, 3]);
+  const page = await root.ok(
+    'SELECT at FROM x.page WHERE kind = 3 AND (at < 30 OR at > 3950) ORDER BY at DESC LIMIT 9',
+  );
+  assert.deepEqual(
+    page.rows!.map(([at]) => Number(at)),
+    [3963, 23, 17, 3],
+  );
 });

@@ -20,19 +20,56 @@ after(async () => {
 
 // For each type: literals that are distinct keys, and pairs of literals that are two spellings of the same key.
 const types: [sql: string, different: string[], same: [string, string][]][] = [
-  ['SMALLINT', ['0', '-1', '1', '32767', '-32768'], [['7', "'7'"], ['8', '8.0']]],
+  [
+    'SMALLINT',
+    ['0', '-1', '1', '32767', '-32768'],
+    [
+      ['7', "'7'"],
+      ['8', '8.0'],
+    ],
+  ],
   ['INT', ['0', '-1', '1', '2147483647', '-2147483648', '256', '-256'], [['7', "'7'"]]],
   ['BIGINT', ['0', '-1', '9223372036854775807', '-9223372036854775808', '4294967296'], [['7', "'7'"]]],
-  ['TEXT', ["''", "'a'", "'A'", "'a '", "'ab'", "'b'", "'\u00e4'", "'a\u0308'", "E'a\\x01'", "E'a\\x01b'",
-    "'\ud83d\ude00'", `'${'x'.repeat(500)}'`, `'${'x'.repeat(501)}'`], [["'q'", "E'\\x71'"]]],
+  [
+    'TEXT',
+    [
+      "''",
+      "'a'",
+      "'A'",
+      "'a '",
+      "'ab'",
+      "'b'",
+      "'\u00e4'",
+      "'a\u0308'",
+      "E'a\\x01'",
+      "E'a\\x01b'",
+      "'\ud83d\ude00'",
+      `'${'x'.repeat(500)}'`,
+      `'${'x'.repeat(501)}'`,
+    ],
+    [["'q'", "E'\\x71'"]],
+  ],
   ['BOOLEAN', ['TRUE', 'FALSE'], []],
-  ['DOUBLE', ['1.5', '-1.5', '0.0', '1e300', '-1e300', '1e-300', '2'], [['-0.0', '0'], ['3', '3.0']]],
+  [
+    'DOUBLE',
+    ['1.5', '-1.5', '0.0', '1e300', '-1e300', '1e-300', '2'],
+    [
+      ['-0.0', '0'],
+      ['3', '3.0'],
+    ],
+  ],
   ['DECIMAL(10,2)', ['0', '1.5', '-1.5', '-0.01', '99999999.99', '-99999999.99'], [['2.5', '2.50']]],
   ['DATE', ["'2026-01-01'", "'1969-12-31'", "'1970-01-01'"], [["'2026-02-03'", "DATE '2026-02-03'"]]],
-  ['TIMESTAMP', ["'2026-01-01 00:00:00'", "'2026-01-01 00:00:00.000001'", "'1969-12-31 23:59:59.999999'"],
-    [["'2026-02-03 04:05:06'", "'2026-02-03T04:05:06Z'"]]],
-  ['UUID', ["'00000000-0000-0000-0000-000000000000'", "'ffffffff-ffff-ffff-ffff-ffffffffffff'"],
-    [["'ABCDEFAB-0000-0000-0000-000000000000'", "'abcdefab-0000-0000-0000-000000000000'"]]],
+  [
+    'TIMESTAMP',
+    ["'2026-01-01 00:00:00'", "'2026-01-01 00:00:00.000001'", "'1969-12-31 23:59:59.999999'"],
+    [["'2026-02-03 04:05:06'", "'2026-02-03T04:05:06Z'"]],
+  ],
+  [
+    'UUID',
+    ["'00000000-0000-0000-0000-000000000000'", "'ffffffff-ffff-ffff-ffff-ffffffffffff'"],
+    [["'ABCDEFAB-0000-0000-0000-000000000000'", "'abcdefab-0000-0000-0000-000000000000'"]],
+  ],
   ['BYTES', ["'\\x'", "'\\x00'", "'\\x0000'", "'\\xff'", "'\\x00ff'", "'\\xff00'"], [["'\\xABCD'", "'\\xabcd'"]]],
 ];
 
@@ -57,7 +94,10 @@ describe('primary keys', { concurrency: false }, () => {
         for (const [a, b] of same) {
           await root.fail(`INSERT INTO ${table} VALUES (${b}, 0)`, 'SQL_EXECUTION_ERROR', /[Pp]rimary key violation/);
           await root.fail(
-            `INSERT INTO ${table} VALUES (${a}, 0), (${b}, 0)`, 'SQL_EXECUTION_ERROR', /[Pp]rimary key violation/);
+            `INSERT INTO ${table} VALUES (${a}, 0), (${b}, 0)`,
+            'SQL_EXECUTION_ERROR',
+            /[Pp]rimary key violation/,
+          );
           assert.equal((await root.rows(`SELECT v FROM ${table} WHERE id = ${b}`)).length, 1, b);
         }
         for (const [i, lit] of all.entries()) {
@@ -70,8 +110,11 @@ describe('primary keys', { concurrency: false }, () => {
             }
           }
         }
-        const compare = async () => await eventually(
-          async () => assert.deepEqual(copy.snapshot(), canonical(await root.objects(`SELECT * FROM ${table}`))), 3000);
+        const compare = async () =>
+          await eventually(
+            async () => assert.deepEqual(copy.snapshot(), canonical(await root.objects(`SELECT * FROM ${table}`))),
+            3000,
+          );
         await compare();
         assert.deepEqual(copy.anomalies, []);
         const before = canonical(await root.objects(`SELECT * FROM ${table}`));
@@ -81,7 +124,10 @@ describe('primary keys', { concurrency: false }, () => {
         await copy.connect();
         await compare();
         await root.fail(
-          `INSERT INTO ${table} VALUES (${all[0]}, 0)`, 'SQL_EXECUTION_ERROR', /[Pp]rimary key violation/);
+          `INSERT INTO ${table} VALUES (${all[0]}, 0)`,
+          'SQL_EXECUTION_ERROR',
+          /[Pp]rimary key violation/,
+        );
       });
     }
   });
@@ -91,7 +137,10 @@ describe('primary keys', { concurrency: false }, () => {
     await root.ok("INSERT INTO k.multi VALUES ('x', 1, 1), ('x', 2, 2), ('y', 1, 3), ('', 0, 4)");
     await root.fail("INSERT INTO k.multi VALUES ('x', 2, 9)", 'SQL_EXECUTION_ERROR', /[Pp]rimary key violation/);
     await root.fail(
-      "INSERT INTO k.multi VALUES ('z', 2, 9), ('z', 2, 8)", 'SQL_EXECUTION_ERROR', /[Pp]rimary key violation/);
+      "INSERT INTO k.multi VALUES ('z', 2, 9), ('z', 2, 8)",
+      'SQL_EXECUTION_ERROR',
+      /[Pp]rimary key violation/,
+    );
     assert.deepEqual(await root.rows("SELECT v FROM k.multi WHERE a = 'x' AND b = 2"), [[2]]);
     assert.deepEqual(await root.rows("SELECT v FROM k.multi WHERE a = 'x' ORDER BY v"), [[1], [2]]);
     assert.equal(await root.message("UPDATE k.multi SET v = 5 WHERE b = 1 AND a = 'y'"), 'Updated 1 row(s)');
@@ -100,9 +149,10 @@ describe('primary keys', { concurrency: false }, () => {
     await root.ok("INSERT INTO k.multi VALUES ('x', 2, 6)");
     const copy = new Copy(root, 'm', 'SELECT * FROM k.multi');
     await copy.connect();
-    await root.ok("UPDATE k.multi SET v = v + 1 WHERE TRUE");
-    await eventually(
-      async () => assert.deepEqual(copy.snapshot(), canonical(await root.objects('SELECT * FROM k.multi'))));
+    await root.ok('UPDATE k.multi SET v = v + 1 WHERE TRUE');
+    await eventually(async () =>
+      assert.deepEqual(copy.snapshot(), canonical(await root.objects('SELECT * FROM k.multi'))),
+    );
     assert.deepEqual(copy.anomalies, []);
     copy.disconnect();
   });
@@ -117,8 +167,9 @@ describe('primary keys', { concurrency: false }, () => {
     copy.disconnect();
     await root.ok("INSERT INTO k.stream VALUES (3, 'c')");
     await copy.connect();
-    await eventually(
-      async () => assert.deepEqual(copy.snapshot(), canonical(await root.objects('SELECT * FROM k.stream'))));
+    await eventually(async () =>
+      assert.deepEqual(copy.snapshot(), canonical(await root.objects('SELECT * FROM k.stream'))),
+    );
     assert.equal(copy.rows.size, 1);
     copy.disconnect();
   });
@@ -133,7 +184,14 @@ describe('primary keys', { concurrency: false }, () => {
     await eventually(async () => assert.equal(await root.value('SELECT COUNT(*) FROM k.away'), '0'));
     await root.ok("INSERT INTO k.away VALUES (2, 'b')");
     await copy.connect();
-    await eventually(() => assert.deepEqual([...copy.rows.values()].map((r) => r.id), [2]), 1500);
+    await eventually(
+      () =>
+        assert.deepEqual(
+          [...copy.rows.values()].map((r) => r.id),
+          [2],
+        ),
+      1500,
+    );
     copy.disconnect();
   });
 
@@ -145,8 +203,12 @@ describe('primary keys', { concurrency: false }, () => {
       copy.cursor = cursor;
       await copy.connect();
       await root.ok(`INSERT INTO k.f VALUES (${100 + Number(cursor % 1000n)})`);
-      await eventually(() => assert.ok([...copy.rows.values()].some((r) => r.id === 100 + Number(cursor % 1000n)),
-        `new rows arrive after resuming from ${cursor}`));
+      await eventually(() =>
+        assert.ok(
+          [...copy.rows.values()].some((r) => r.id === 100 + Number(cursor % 1000n)),
+          `new rows arrive after resuming from ${cursor}`,
+        ),
+      );
       copy.disconnect();
     }
   });
@@ -167,10 +229,12 @@ describe('primary keys', { concurrency: false }, () => {
       let rows = 0n;
       for (let round = 0; round < 4; round++) {
         const now = BigInt((await root.value('SELECT SNOWFLAKE_ID()')) as string);
-        const ahead = Array.from({ length: 400 }, (_, i) => now + (BigInt(i >> 2) << 22n) + BigInt(i & 3))
-          .sort(() => random.next() - 0.5);
+        const ahead = Array.from({ length: 400 }, (_, i) => now + (BigInt(i >> 2) << 22n) + BigInt(i & 3)).sort(
+          () => random.next() - 0.5,
+        );
         await root.ok(
-          `INSERT INTO ${table} (id, v) VALUES ${ahead.map((id) => `(${id}, 1)`).join()} ON CONFLICT DO NOTHING`);
+          `INSERT INTO ${table} (id, v) VALUES ${ahead.map((id) => `(${id}, 1)`).join()} ON CONFLICT DO NOTHING`,
+        );
         rows = await count();
         let last = 0n;
         while (last < now + (100n << 22n)) {

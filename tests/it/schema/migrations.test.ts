@@ -40,7 +40,8 @@ test('concurrent transactions get distinct ids, and no id is reused after a cras
 });
 
 test('a sequence is restored from a backup, and erased with its user', async () => {
-  const root = server.root(), insert = 'INSERT INTO "Kept"."_Own" DEFAULT VALUES RETURNING id';
+  const root = server.root(),
+    insert = 'INSERT INTO "Kept"."_Own" DEFAULT VALUES RETURNING id';
   await root.ok('CREATE USER TABLE "Kept"."_Own" (id INT GENERATED ALWAYS AS IDENTITY)');
   let ann = await server.createUser('ann');
   await ann.all(`${insert}; ${insert}; DELETE FROM kept._own WHERE id = 2`);
@@ -56,9 +57,11 @@ test('a sequence is restored from a backup, and erased with its user', async () 
 });
 
 test('a new leader continues a sequence', async (t) => {
-  const nodes = await startCluster(), insert = 'INSERT INTO c.t DEFAULT VALUES RETURNING id';
+  const nodes = await startCluster(),
+    insert = 'INSERT INTO c.t DEFAULT VALUES RETURNING id';
   t.after(() => Promise.all(nodes.map((node) => node.kill())));
-  const leader = await findLeader(nodes), others = nodes.filter((node) => node !== leader);
+  const leader = await findLeader(nodes),
+    others = nodes.filter((node) => node !== leader);
   await leader.root().all(`CREATE TABLE c.t (id SERIAL, n SERIAL); ${insert}`);
   await others[0].root().ok("SELECT setval('c.t_n_seq', 70)");
   await leader.kill();
@@ -67,7 +70,8 @@ test('a new leader continues a sequence', async (t) => {
 });
 
 test('ADD PRIMARY KEY and LOCK conflict with concurrent writes', async () => {
-  const a = await connect(), bob = await server.createUser('bob');
+  const a = await connect(),
+    bob = await server.createUser('bob');
   await a.rows('CREATE USER TABLE keyed (id INT); CREATE TABLE locked (id INT)');
   await a.rows('BEGIN; ALTER TABLE keyed ADD PRIMARY KEY (id)');
   await bob.ok('INSERT INTO keyed VALUES (1), (1)'); // writes to a partition that the transaction has not read
@@ -85,7 +89,8 @@ test('ADD PRIMARY KEY and LOCK conflict with concurrent writes', async () => {
 
 test('a migration that replaces a table or column does not discard concurrent writes', async () => {
   const [migration, app] = [await connect(), await connect()];
-  const reset = () => app.rows(`DROP SCHEMA IF EXISTS m CASCADE; DROP TABLE IF EXISTS copied; CREATE SCHEMA m;
+  const reset = () =>
+    app.rows(`DROP SCHEMA IF EXISTS m CASCADE; DROP TABLE IF EXISTS copied; CREATE SCHEMA m;
     CREATE TABLE m.t (id INT PRIMARY KEY, body TEXT); INSERT INTO m.t VALUES (0, 'old'), (1, ''), (2, '')`);
   const copy = (from: string) => `CREATE TABLE copied (id INT, body TEXT); INSERT INTO copied SELECT * FROM ${from}`;
   const fill = 'ALTER TABLE m.t ADD content TEXT; UPDATE m.t SET content = body WHERE id = 0'; // locks only that row
@@ -122,8 +127,12 @@ test('a migration that replaces a table or column does not discard concurrent wr
   await app.rows("INSERT INTO m.child VALUES (1, 'new')");
   await assert.rejects(migration.rows('TRUNCATE m.t CASCADE'), state('40001'));
   await migration.rows('ROLLBACK');
-  for (const harmless of [fill, 'ALTER TABLE m.t DROP body', `${fill}; SAVEPOINT s; DROP TABLE m.t; ROLLBACK TO s`,
-    `${copy('m.t')}; TRUNCATE m.t`]) {
+  for (const harmless of [
+    fill,
+    'ALTER TABLE m.t DROP body',
+    `${fill}; SAVEPOINT s; DROP TABLE m.t; ROLLBACK TO s`,
+    `${copy('m.t')}; TRUNCATE m.t`,
+  ]) {
     await reset();
     await migration.rows(`BEGIN; ${harmless}`);
     await app.rows(insert);
@@ -148,7 +157,11 @@ test('a temporary table is visible only to its own connection', async () => {
   assert.equal(await a.value('SELECT n FROM same'), '1');
   await a.rows('CREATE TEMPORARY TABLE same AS SELECT n + 1 AS n FROM same; CREATE INDEX ON same (n)');
   for (const [c, name, n] of [
-    [a, 'same', '2'], [a, 'pg_temp.same', '2'], [a, 'public.same', '1'], [a, 'over', '1'], [b, 'same', '1'],
+    [a, 'same', '2'],
+    [a, 'pg_temp.same', '2'],
+    [a, 'public.same', '1'],
+    [a, 'over', '1'],
+    [b, 'same', '1'],
   ] as const) {
     assert.equal(await c.value(`SELECT n FROM ${name}`), n, name);
   }
@@ -165,8 +178,12 @@ test('a temporary table is visible only to its own connection', async () => {
   await a.rows('DISCARD TEMP');
   assert.equal(await a.value('SELECT n FROM same'), '1');
 
-  const cleanups = async () => Number(await server.root().value(
-    "SELECT count(*) FROM system.jobs WHERE parameters LIKE '%pg_temp%' OR message LIKE '%pg_temp%'"));
+  const cleanups = async () =>
+    Number(
+      await server
+        .root()
+        .value("SELECT count(*) FROM system.jobs WHERE parameters LIKE '%pg_temp%' OR message LIKE '%pg_temp%'"),
+    );
   await b.rows('CREATE TEMP TABLE left_behind AS SELECT 1 AS n');
   await crash();
   await eventually(async () => assert.equal(await cleanups(), 2));

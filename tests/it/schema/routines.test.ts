@@ -35,10 +35,14 @@ test('rows, command tags and SQLSTATEs match PostgreSQL', { skip: Postgres.missi
   t.after(() => postgres.stop());
   const [ours, theirs] = [await connect(), await Wire.connect(postgres.socket, { user: 'postgres' })];
   const differences = [];
-  const listings = [`SELECT event_object_table, trigger_name, event_manipulation, action_orientation, action_timing
+  const listings = [
+    `SELECT event_object_table, trigger_name, event_manipulation, action_orientation, action_timing
     FROM information_schema.triggers ORDER BY 1, 2, 3`,
-  "SELECT routine_name, routine_type FROM information_schema.routines WHERE routine_schema = 'public' ORDER BY 1"];
-  const statements = readFileSync(new URL('routines.sql', import.meta.url), 'utf8').trim().split(/\n(?! )/);
+    "SELECT routine_name, routine_type FROM information_schema.routines WHERE routine_schema = 'public' ORDER BY 1",
+  ];
+  const statements = readFileSync(new URL('routines.sql', import.meta.url), 'utf8')
+    .trim()
+    .split(/\n(?! )/);
   for (const sql of [...statements, ...listings]) {
     const [actual, expected] = [await outcome(ours, sql), await outcome(theirs, sql)];
     if (actual.text !== expected.text) {
@@ -50,16 +54,24 @@ test('rows, command tags and SQLSTATEs match PostgreSQL', { skip: Postgres.missi
 
 test('unsupported constructs are rejected by name, and handlers cannot hide them', async () => {
   for (const [body, name] of [
-    ['LOOP END LOOP;', 'LOOP'], ["EXECUTE 'SELECT 1';", 'EXECUTE'], ['COMMIT;', 'COMMIT'],
-    ['SAVEPOINT s;', 'transaction control'], ['DECLARE r record; BEGIN END;', 'RECORD'], ['GRANT a TO b;', 'GRANT'],
-    ["RAISE '%', ARRAY[1];", 'array'], ["PERFORM set_config('role', 'ann', true);", 'set_config'],
+    ['LOOP END LOOP;', 'LOOP'],
+    ["EXECUTE 'SELECT 1';", 'EXECUTE'],
+    ['COMMIT;', 'COMMIT'],
+    ['SAVEPOINT s;', 'transaction control'],
+    ['DECLARE r record; BEGIN END;', 'RECORD'],
+    ['GRANT a TO b;', 'GRANT'],
+    ["RAISE '%', ARRAY[1];", 'array'],
+    ["PERFORM set_config('role', 'ann', true);", 'set_config'],
   ]) {
     const { error } = await root.sql(`DO $$ BEGIN CREATE SCHEMA never; ${body} EXCEPTION WHEN OTHERS THEN END $$`);
     assert.equal(error?.sqlstate, '0A000', body);
     assert.match(error.message, new RegExp(name));
   }
   assert.equal(await state('USE never'), '3F000');
-  for (const [body, name] of [['RETURN (SELECT 1);', /subquery/], ['RETURN later();', /recursion/]] as const) {
+  for (const [body, name] of [
+    ['RETURN (SELECT 1);', /subquery/],
+    ['RETURN later();', /recursion/],
+  ] as const) {
     await root.ok(`CREATE OR REPLACE FUNCTION later() RETURNS int LANGUAGE plpgsql AS 'BEGIN ${body} END'`);
     assert.match((await root.sql('SELECT later() + 1')).error!.message, name);
   }
@@ -84,15 +96,22 @@ test('the compilation of a routine is bounded', { timeout: 60_000 }, async () =>
   const variables = Array.from({ length: 2001 }, (_, i) => `v${i} int;`).join('');
   await root.fail(`DO $$ DECLARE ${variables} BEGIN END $$`, undefined, /at most 2000 declarations/);
 
-  const define = (i: number, result: string) => root.ok(
-    `CREATE OR REPLACE FUNCTION deep.f${i}() RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN ${result}; END'`);
+  const define = (i: number, result: string) =>
+    root.ok(`CREATE OR REPLACE FUNCTION deep.f${i}() RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN ${result}; END'`);
   await root.all(`CREATE NAMESPACE deep; CREATE TABLE deep.parents (id INT PRIMARY KEY);
     CREATE TABLE deep.children (id INT REFERENCES deep.parents ON DELETE CASCADE);
     INSERT INTO deep.parents VALUES (1); INSERT INTO deep.children VALUES (1);
     CREATE FUNCTION deep.t() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM deep.f0(); RETURN OLD; END';
     CREATE TRIGGER t BEFORE DELETE ON deep.children FOR EACH ROW EXECUTE FUNCTION deep.t()`);
   for (let i = 0; i <= 12; i++) {
-    await define(i, i < 12 ? Array(5).fill(`deep.f${i + 1}()`).join(' + ') : '1');
+    await define(
+      i,
+      i < 12
+        ? Array(5)
+            .fill(`deep.f${i + 1}()`)
+            .join(' + ')
+        : '1',
+    );
   }
   const wire = await connect();
   await wire.rows('SET statement_timeout = 100');
@@ -101,8 +120,12 @@ test('the compilation of a routine is bounded', { timeout: 60_000 }, async () =>
 });
 
 test('a variable gives its name to an output column', async () => {
-  await root.fail(`DO $$ DECLARE n int = 5; j text; BEGIN
-    SELECT row_to_json(s) INTO j FROM (SELECT n) s; RAISE '%', j; END $$`, undefined, /\{"n":5\}/);
+  await root.fail(
+    `DO $$ DECLARE n int = 5; j text; BEGIN
+    SELECT row_to_json(s) INTO j FROM (SELECT n) s; RAISE '%', j; END $$`,
+    undefined,
+    /\{"n":5\}/,
+  );
 });
 
 test('the result of a data-modifying WITH item hides no table outside its scope', async () => {
@@ -117,8 +140,10 @@ test('DO sends notices, works in the extended protocol, and obeys the statement 
   const wire = await connect();
   assert.match((await wire.exec(run("DO $$ BEGIN RAISE NOTICE 'hi'; END $$"), sync)).join('|'), /N 00000\|C DO\|Z I/);
   await wire.rows('SET statement_timeout = 100');
-  assert.deepEqual(await wire.exec(`DO $$ BEGIN PERFORM (${ENDLESS}); EXCEPTION WHEN OTHERS THEN END $$`),
-    ['E 57014', 'Z I']);
+  assert.deepEqual(await wire.exec(`DO $$ BEGIN PERFORM (${ENDLESS}); EXCEPTION WHEN OTHERS THEN END $$`), [
+    'E 57014',
+    'Z I',
+  ]);
 });
 
 test('routines run as the caller, and survive a restart and a restore', async () => {
@@ -160,7 +185,10 @@ test('a function accesses tables atomically, and only as its caller may', async 
     CREATE USER tenant WITH PASSWORD 'Long-Enough-7!' ROLE service FOR 'e%'`);
   const [eve, tenant, wire] = [await server.createUser('eve'), await server.login('tenant'), await connect()];
   assert.equal(await state('SELECT fn.add(2)', eve), '23503');
-  assert.deepEqual((await wire.exec('SELECT fn.add(2)')).filter((m) => /^[CE]/.test(m)), ['E 23503']);
+  assert.deepEqual(
+    (await wire.exec('SELECT fn.add(2)')).filter((m) => /^[CE]/.test(m)),
+    ['E 23503'],
+  );
   assert.deepEqual(await eve.objects('SELECT * FROM fn.add($1) AS n', [1]), [{ n: 1 }]);
   await eve.all('BEGIN; SELECT fn.add(2); COMMIT; BEGIN; SELECT fn.add(3); ROLLBACK');
   await eve.post('/v1/api/sql', { sql: 'SELECT fn.add(4); SELECT 1 / 0', transaction: true });
@@ -171,8 +199,13 @@ test('a function accesses tables atomically, and only as its caller may', async 
     assert.equal(await state('SELECT fn.peek()', client), '42501');
     assert.ok(await state('SELECT fn.peek() + 1', client));
   }
-  for (const sql of ['SELECT fn.add(5), 1', 'SELECT fn.add(5) FROM fn.t', 'EXPLAIN ANALYZE SELECT fn.add(5)',
-    'EXECUTE AS ALL USERS (SELECT fn.add(5))', 'CREATE TABLE fn.copy AS SELECT fn.add(5)']) {
+  for (const sql of [
+    'SELECT fn.add(5), 1',
+    'SELECT fn.add(5) FROM fn.t',
+    'EXPLAIN ANALYZE SELECT fn.add(5)',
+    'EXECUTE AS ALL USERS (SELECT fn.add(5))',
+    'CREATE TABLE fn.copy AS SELECT fn.add(5)',
+  ]) {
     assert.match((await root.sql(sql)).error?.message ?? sql, /function add\(\).*not supported/);
   }
   assert.ok(await state('SUBSCRIBE TO (SELECT n, fn.size() FROM fn.t)', eve));
@@ -232,8 +265,10 @@ test('a function writes exactly once with an Idempotency-Key, an agent or EXECUT
   assert.equal(await root.value('SELECT count(*) FROM once.t'), '0');
 });
 
-const defineFunction = (name: string, body: string) => root.ok(
-  `CREATE OR REPLACE FUNCTION ${name}() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN ${body}; RETURN NULL; END $$`);
+const defineFunction = (name: string, body: string) =>
+  root.ok(
+    `CREATE OR REPLACE FUNCTION ${name}() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN ${body}; RETURN NULL; END $$`,
+  );
 
 test("the guide's unread count is live, stays in its partition, and survives a restore", async () => {
   await root.all(unreadSchema);
@@ -244,8 +279,10 @@ test("the guide's unread count is live, stays in its partition, and survives a r
   await Promise.all(Array.from({ length: 20 }, () => dan.ok(insert)));
   await dan.all(`BEGIN; ${insert}; COMMIT; BEGIN; ${insert}; ROLLBACK`);
   await root.ok(`EXECUTE AS USER 'dan' (${insert})`);
-  assert.equal((await dan.post('/v1/api/copy?sql=COPY chat.messages (conversation_id) FROM STDIN', '1\n1\n')).status,
-    200);
+  assert.equal(
+    (await dan.post('/v1/api/copy?sql=COPY chat.messages (conversation_id) FROM STDIN', '1\n1\n')).status,
+    200,
+  );
   assert.deepEqual(await Promise.all([cat, dan, root].map(unread)), [[[1]], [[24]], []]);
 
   await job("BACKUP DATABASE chat TO 'b/chat'");
@@ -257,8 +294,10 @@ test("the guide's unread count is live, stays in its partition, and survives a r
 
   await root.ok('CREATE SHARED TABLE chat.secrets (n INT)');
   for (const [body, sqlstate] of [
-    ["EXECUTE AS USER 'dan' (DELETE FROM chat.conversations WHERE true)", '0A000'], ['SET ROLE dan', '0A000'],
-    ['INSERT INTO chat.secrets VALUES (1)', '42501'], ['PERFORM * FROM system.routines', '42501'],
+    ["EXECUTE AS USER 'dan' (DELETE FROM chat.conversations WHERE true)", '0A000'],
+    ['SET ROLE dan', '0A000'],
+    ['INSERT INTO chat.secrets VALUES (1)', '42501'],
+    ['PERFORM * FROM system.routines', '42501'],
     ['UPDATE chat.conversations SET unread = (SELECT count(*) FROM chat.messages) WHERE true', undefined],
   ] as const) {
     await defineFunction('chat.count_unread', body);
@@ -278,13 +317,19 @@ test('AFTER triggers span shards, notify, and reject what they cannot do', async
   await root.ok('DELETE FROM owner WHERE id = 2');
   await listener.until('A');
   assert.match((await listener.until('A')).at(-1)!.body.toString(), /DELETE/);
-  for (const [rows, result] of [[0, 'C COPY 0'], [2000, 'C COPY 2000'], [4000, 'E 0A000']] as const) {
+  for (const [rows, result] of [
+    [0, 'C COPY 0'],
+    [2000, 'C COPY 2000'],
+    [4000, 'E 0A000'],
+  ] as const) {
     wire.send(query('COPY source FROM STDIN'), copyData('1\n'.repeat(rows)), copyDone);
     assert.equal((await wire.until()).map(brief).at(-2), result);
   }
   for (const [body, message] of [
-    ['INSERT INTO source VALUES (1)', /16 levels/], ['DROP TABLE fired', /other than SELECT/],
-    ['INSERT INTO typing VALUES (1)', /STREAM/], ['PERFORM 1 FROM pg_class', /system table/],
+    ['INSERT INTO source VALUES (1)', /16 levels/],
+    ['DROP TABLE fired', /other than SELECT/],
+    ['INSERT INTO typing VALUES (1)', /STREAM/],
+    ['PERFORM 1 FROM pg_class', /system table/],
     ['WITH x AS (DELETE FROM fired RETURNING n) INSERT INTO fired SELECT n FROM x', /data-modifying WITH/],
   ] as const) {
     await defineFunction('fire', `INSERT INTO fired VALUES (1); ${body}; RETURN NULL; EXCEPTION WHEN OTHERS THEN NULL`);
@@ -302,14 +347,16 @@ test("a trigger's statement waits for a row lock, and loses no update", async ()
     CREATE TYPE size AS ENUM ('s'); CREATE TABLE added (id INT GENERATED ALWAYS AS IDENTITY PRIMARY KEY, s size,
       j JSONB, u UUID, e VECTOR(2), b BYTEA, f FILE, at TIMESTAMPTZ NOT NULL DEFAULT now(), ok BOOLEAN);
     CREATE TRIGGER add_one AFTER INSERT ON added EXECUTE FUNCTION add_one()`);
-  await Promise.all([0, 1, 2, 3].map(async (i) => {
-    const wire = await connect();
-    const insert = 'INSERT INTO added DEFAULT VALUES';
-    for (const sql of i % 2 ? ['BEGIN', insert, insert, 'COMMIT'] : [insert, insert]) {
-      await wire.rows(sql);
-    }
-    wire.send(query('COPY added FROM STDIN'), copyDone);
-    assert.equal((await wire.until()).map(brief).at(-2), 'C COPY 0');
-  }));
+  await Promise.all(
+    [0, 1, 2, 3].map(async (i) => {
+      const wire = await connect();
+      const insert = 'INSERT INTO added DEFAULT VALUES';
+      for (const sql of i % 2 ? ['BEGIN', insert, insert, 'COMMIT'] : [insert, insert]) {
+        await wire.rows(sql);
+      }
+      wire.send(query('COPY added FROM STDIN'), copyDone);
+      assert.equal((await wire.until()).map(brief).at(-2), 'C COPY 0');
+    }),
+  );
   assert.equal(await root.value('SELECT n FROM total'), 12);
 });

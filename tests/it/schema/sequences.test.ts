@@ -19,27 +19,97 @@ const listed = 'SELECT sequencename::text, start_value, increment_by, max_value 
 const quiet = 'SET client_min_messages = error';
 
 testLikePostgres(() => server, {
-  'options and functions': [quiet, 'CREATE SEQUENCE s START 5 INCREMENT BY 2 CACHE 1 NO CYCLE', 'CREATE SEQUENCE s',
-    'CREATE SEQUENCE IF NOT EXISTS s', 'CREATE SEQUENCE t', 'CREATE TABLE s (id INT)', 'CREATE SEQUENCE x AS text',
-    'CREATE SEQUENCE small AS smallint', listed, next('s'), "SELECT nextval('public.s'::regclass), currval('s')",
-    "SELECT setval('s', 20, false)", next('s'), 'ALTER SEQUENCE s INCREMENT 100', next('s'), 'ALTER SEQUENCE s RESTART',
-    next('s'), 'DROP TABLE s', 'DROP SEQUENCE t', 'DELETE FROM s WHERE true', 'DROP SEQUENCE s, small',
-    'DROP SEQUENCE s', 'DROP SEQUENCE IF EXISTS s', listed],
-  'defaults': [quiet, "CREATE TABLE a (id INT DEFAULT nextval('s'))", 'CREATE SEQUENCE s',
-    "CREATE TABLE a (id INT PRIMARY KEY DEFAULT nextval('s'::regclass))", 'CREATE TABLE b (id BIGINT)',
-    "ALTER TABLE b ALTER COLUMN id SET DEFAULT nextval('s')", insert('a'), insert('b'), next('s'), insert('a'),
-    "SELECT currval('s')", "ALTER TABLE t ADD COLUMN n INT DEFAULT nextval('s')", 'SELECT n FROM t ORDER BY n',
-    'ALTER SEQUENCE s RENAME TO r', insert('a'), "SELECT setval('r', 3000000000)", 'INSERT INTO a DEFAULT VALUES',
-    "SELECT column_default::text FROM information_schema.columns WHERE table_name = 'a'", 'DROP SEQUENCE r',
-    'DROP SEQUENCE r CASCADE', insert('b'), 'DROP TABLE a, b'],
-  'OWNED BY': [quiet, 'CREATE TABLE a (id INT, n INT)', 'CREATE SEQUENCE s OWNED BY a.id',
-    'CREATE SEQUENCE n OWNED BY public.a.n', "ALTER TABLE a ALTER id SET DEFAULT nextval('s')", insert('a'),
-    'ALTER TABLE a RENAME TO b', "SELECT pg_get_serial_sequence('b', 'id')", 'TRUNCATE b RESTART IDENTITY', insert('b'),
-    'ALTER TABLE b DROP COLUMN n', listed, "CREATE TABLE c (id INT DEFAULT nextval('s'))", 'DROP TABLE b',
-    'DROP TABLE b CASCADE', insert('c'), listed, 'DROP TABLE c'],
-  'transactions': ['BEGIN', 'CREATE SEQUENCE s', next('s'), 'ROLLBACK', listed, 'BEGIN', 'CREATE SEQUENCE s',
-    "CREATE TABLE a (id INT DEFAULT nextval('s'))", 'ALTER SEQUENCE s OWNED BY a.id', insert('a'), next('s'), 'COMMIT',
-    'BEGIN', insert('a'), 'DROP TABLE a', 'ROLLBACK', insert('a'), 'DROP TABLE a', listed],
+  'options and functions': [
+    quiet,
+    'CREATE SEQUENCE s START 5 INCREMENT BY 2 CACHE 1 NO CYCLE',
+    'CREATE SEQUENCE s',
+    'CREATE SEQUENCE IF NOT EXISTS s',
+    'CREATE SEQUENCE t',
+    'CREATE TABLE s (id INT)',
+    'CREATE SEQUENCE x AS text',
+    'CREATE SEQUENCE small AS smallint',
+    listed,
+    next('s'),
+    "SELECT nextval('public.s'::regclass), currval('s')",
+    "SELECT setval('s', 20, false)",
+    next('s'),
+    'ALTER SEQUENCE s INCREMENT 100',
+    next('s'),
+    'ALTER SEQUENCE s RESTART',
+    next('s'),
+    'DROP TABLE s',
+    'DROP SEQUENCE t',
+    'DELETE FROM s WHERE true',
+    'DROP SEQUENCE s, small',
+    'DROP SEQUENCE s',
+    'DROP SEQUENCE IF EXISTS s',
+    listed,
+  ],
+  defaults: [
+    quiet,
+    "CREATE TABLE a (id INT DEFAULT nextval('s'))",
+    'CREATE SEQUENCE s',
+    "CREATE TABLE a (id INT PRIMARY KEY DEFAULT nextval('s'::regclass))",
+    'CREATE TABLE b (id BIGINT)',
+    "ALTER TABLE b ALTER COLUMN id SET DEFAULT nextval('s')",
+    insert('a'),
+    insert('b'),
+    next('s'),
+    insert('a'),
+    "SELECT currval('s')",
+    "ALTER TABLE t ADD COLUMN n INT DEFAULT nextval('s')",
+    'SELECT n FROM t ORDER BY n',
+    'ALTER SEQUENCE s RENAME TO r',
+    insert('a'),
+    "SELECT setval('r', 3000000000)",
+    'INSERT INTO a DEFAULT VALUES',
+    "SELECT column_default::text FROM information_schema.columns WHERE table_name = 'a'",
+    'DROP SEQUENCE r',
+    'DROP SEQUENCE r CASCADE',
+    insert('b'),
+    'DROP TABLE a, b',
+  ],
+  'OWNED BY': [
+    quiet,
+    'CREATE TABLE a (id INT, n INT)',
+    'CREATE SEQUENCE s OWNED BY a.id',
+    'CREATE SEQUENCE n OWNED BY public.a.n',
+    "ALTER TABLE a ALTER id SET DEFAULT nextval('s')",
+    insert('a'),
+    'ALTER TABLE a RENAME TO b',
+    "SELECT pg_get_serial_sequence('b', 'id')",
+    'TRUNCATE b RESTART IDENTITY',
+    insert('b'),
+    'ALTER TABLE b DROP COLUMN n',
+    listed,
+    "CREATE TABLE c (id INT DEFAULT nextval('s'))",
+    'DROP TABLE b',
+    'DROP TABLE b CASCADE',
+    insert('c'),
+    listed,
+    'DROP TABLE c',
+  ],
+  transactions: [
+    'BEGIN',
+    'CREATE SEQUENCE s',
+    next('s'),
+    'ROLLBACK',
+    listed,
+    'BEGIN',
+    'CREATE SEQUENCE s',
+    "CREATE TABLE a (id INT DEFAULT nextval('s'))",
+    'ALTER SEQUENCE s OWNED BY a.id',
+    insert('a'),
+    next('s'),
+    'COMMIT',
+    'BEGIN',
+    insert('a'),
+    'DROP TABLE a',
+    'ROLLBACK',
+    insert('a'),
+    'DROP TABLE a',
+    listed,
+  ],
 });
 
 test('each user has a counter for USER tables, and all counters survive a crash, a restore and a dump', async () => {
@@ -49,9 +119,19 @@ test('each user has a counter for USER tables, and all counters survive a crash,
     CREATE SHARED TABLE app.posts (id INT DEFAULT nextval('app.common')); CREATE POLICY p ON app.posts USING (TRUE);
     BEGIN; CREATE SEQUENCE app.later; CREATE USER TABLE app.tags (id INT DEFAULT nextval('app.later'));
     ${insert('app.tags')}; SELECT setval('app.later', 7, false); COMMIT`);
-  assert.deepEqual([await ann.value(insert('app.notes')), await ann.value(next('app.own')),
-    await bob.value(insert('app.notes')), await bob.value(insert('app.posts'))], [1, '2', 1, 100]);
-  for (const [type, name] of [['USER', 'common'], ['SHARED', 'own']]) {
+  assert.deepEqual(
+    [
+      await ann.value(insert('app.notes')),
+      await ann.value(next('app.own')),
+      await bob.value(insert('app.notes')),
+      await bob.value(insert('app.posts')),
+    ],
+    [1, '2', 1, 100],
+  );
+  for (const [type, name] of [
+    ['USER', 'common'],
+    ['SHARED', 'own'],
+  ]) {
     const error = await server.root().fail(`CREATE ${type} TABLE app.x (id INT DEFAULT nextval('app.${name}'))`);
     assert.equal(error.sqlstate, '0A000');
   }
@@ -65,8 +145,11 @@ test('each user has a counter for USER tables, and all counters survive a crash,
     assert.equal(job.status, 'completed', JSON.stringify(job));
   };
   const annsNext = (at: Server) => at.root().value(`EXECUTE AS USER 'ann' (${insert('app.notes')})`);
-  const check = async (at: Server) => assert.deepEqual([await annsNext(at), await at.root().value(insert('app.posts')),
-    await at.root().value(insert('app.tags'))], [3, 102, 7]);
+  const check = async (at: Server) =>
+    assert.deepEqual(
+      [await annsNext(at), await at.root().value(insert('app.posts')), await at.root().value(insert('app.tags'))],
+      [3, 102, 7],
+    );
 
   await server.root().fail("INSERT INTO app.posts VALUES (nextval('app.common')); SELECT 1 / (random() * 0)::int");
   await server.kill();
@@ -89,8 +172,11 @@ test('each user has a counter for USER tables, and all counters survive a crash,
 
 test('values in committed rows are not reissued if the request then fails and the server crashes', async () => {
   await server.root().all('CREATE NAMESPACE kept; CREATE USER TABLE kept.own (id INT); CREATE TABLE kept.t (id INT)');
-  const writes = ['INSERT INTO kept.t SELECT # FROM generate_series(1, 2)', 'INSERT INTO kept.own VALUES (#), (#)',
-    'BEGIN; INSERT INTO kept.own VALUES (#); INSERT INTO kept.t SELECT #; COMMIT'];
+  const writes = [
+    'INSERT INTO kept.t SELECT # FROM generate_series(1, 2)',
+    'INSERT INTO kept.own VALUES (#), (#)',
+    'BEGIN; INSERT INTO kept.own VALUES (#); INSERT INTO kept.t SELECT #; COMMIT',
+  ];
   for (const [i, write] of writes.entries()) {
     await server.root().ok(`CREATE SEQUENCE kept.s${i}`);
     await server.root().fail(`${write.replaceAll('#', `nextval('kept.s${i}')`)}; SELECT 1 / (random() * 0)::int`);

@@ -11,8 +11,14 @@ const [dim, n] = [8, 9_000];
 const vector = () => `[${Array.from({ length: dim }, () => Math.fround(random.next() - 0.5))}]`;
 // Returns the text of row `i`. Every 90th text contains 'rare' and every 10th contains 'usual'; some contain a word
 // twice.
-const text = (i: number) => [i % 90 === 0 ? 'rare' : 'none', i % 10 === 0 ? 'usual' : 'none', 'words '.repeat(i % 7),
-  i % 180 === 0 ? 'rare' : '', i % 30 === 0 ? 'usual' : ''].join(' ');
+const text = (i: number) =>
+  [
+    i % 90 === 0 ? 'rare' : 'none',
+    i % 10 === 0 ? 'usual' : 'none',
+    'words '.repeat(i % 7),
+    i % 180 === 0 ? 'rare' : '',
+    i % 30 === 0 ? 'usual' : '',
+  ].join(' ');
 
 let server: Server;
 let root: Client;
@@ -53,11 +59,11 @@ async function agreement(where = ''): Promise<number> {
 
 test('an indexed HYBRID search returns the top rows of a scan and reads few others', async () => {
   // Retry, because the searches themselves trigger the indexing of the text.
-  await eventually(async () => assert.ok(await rowsRead('quick') < 1500), 30_000);
+  await eventually(async () => assert.ok((await rowsRead('quick')) < 1500), 30_000);
   assert.equal(await rowsRead('plain'), n);
-  assert.ok(await agreement() >= 0.95);
-  assert.ok(await agreement('WHERE kind = 1') >= 0.95);
-  assert.ok(await agreement('WHERE id < 20') === 1, 'a selective filter gives exact results');
+  assert.ok((await agreement()) >= 0.95);
+  assert.ok((await agreement('WHERE kind = 1')) >= 0.95);
+  assert.ok((await agreement('WHERE id < 20')) === 1, 'a selective filter gives exact results');
 });
 
 test('a HYBRID search sees inserts and deletes immediately', async () => {
@@ -78,8 +84,8 @@ test('HYBRID works with window functions, large limits and volatile filters', as
 
 test('HYBRID works on archived rows and after a restart', async () => {
   await flush(root, 'h.quick');
-  assert.ok(await agreement() >= 0.95);
+  assert.ok((await agreement()) >= 0.95);
   await server.restart();
-  await eventually(async () => assert.ok(await rowsRead('quick') < 1500), 30_000);
-  assert.ok(await agreement('WHERE kind = 2') >= 0.95);
+  await eventually(async () => assert.ok((await rowsRead('quick')) < 1500), 30_000);
+  assert.ok((await agreement('WHERE kind = 2')) >= 0.95);
 });

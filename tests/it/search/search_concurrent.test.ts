@@ -74,9 +74,9 @@ class Writer {
       rows.set(id, row);
       return `UPDATE ${this.table} SET body = 'an everyday ${row.word}', e = '[${row.v}]' WHERE id = ${id}`;
     });
-    return dice < 0.9 ?
-      { sql: `BEGIN; ${updates.join('; ')}; COMMIT`, touched, rows } :
-      { sql: `BEGIN; ${updates.join('; ')}; ${this.insert(3, new Map())}; ROLLBACK`, touched, rows: this.rows };
+    return dice < 0.9
+      ? { sql: `BEGIN; ${updates.join('; ')}; COMMIT`, touched, rows }
+      : { sql: `BEGIN; ${updates.join('; ')}; ${this.insert(3, new Map())}; ROLLBACK`, touched, rows: this.rows };
   }
   async step(): Promise<void> {
     await restarting;
@@ -96,8 +96,11 @@ class Writer {
   // Returns true if a request that got no response was applied. Asserts that it was applied completely or not at all.
   private async wasApplied(touched: number[], rows: Map<number, Row>): Promise<boolean> {
     const found = await this.query(`SELECT id, body FROM ${this.table} WHERE id IN (${touched}) ORDER BY id`);
-    const texts = (of: Map<number, Row>) => touched.filter((id) => of.has(id)).sort((a, b) => a - b)
-      .map((id) => [String(id), `an everyday ${of.get(id)!.word}`]);
+    const texts = (of: Map<number, Row>) =>
+      touched
+        .filter((id) => of.has(id))
+        .sort((a, b) => a - b)
+        .map((id) => [String(id), `an everyday ${of.get(id)!.word}`]);
     const there = JSON.stringify(found.map(([id, body]) => [String(id), body]));
     const [before, after] = [JSON.stringify(texts(this.rows)), JSON.stringify(texts(rows))];
     assert.ok(there === before || there === after, `${there} is neither ${before} nor ${after}`);
@@ -121,13 +124,20 @@ class Writer {
   }
   private async find(word: string): Promise<void> {
     const found = await this.query(`SELECT id FROM ${this.table} WHERE body @@ $1 ORDER BY id`, [word]);
-    const wanted = [...this.rows].filter(([, row]) => row.word === word).map(([id]) => id).sort((a, b) => a - b);
-    assert.deepEqual(found.map(([id]) => Number(id)), wanted, `rows that contain ${word}`);
+    const wanted = [...this.rows]
+      .filter(([, row]) => row.word === word)
+      .map(([id]) => id)
+      .sort((a, b) => a - b);
+    assert.deepEqual(
+      found.map(([id]) => Number(id)),
+      wanted,
+      `rows that contain ${word}`,
+    );
   }
   private async check(id: number): Promise<void> {
     const row = this.rows.get(id);
     this.checks++;
-    if (row && await this.nearest(row, 'e <=> $1') !== id) {
+    if (row && (await this.nearest(row, 'e <=> $1')) !== id) {
       this.misses++;
       assert.equal(await this.nearest(row, '0 + (e <=> $1)'), id, 'a row is the nearest to itself');
     }
@@ -150,7 +160,8 @@ async function restart(): Promise<void> {
   back();
 }
 async function disturb(name: string): Promise<void> {
-  const root = server.root(), table = `c.${name}`;
+  const root = server.root(),
+    table = `c.${name}`;
   await r.pick([
     () => flush(root, table),
     () => flush(root, table),
@@ -165,9 +176,11 @@ async function disturb(name: string): Promise<void> {
 test('writes are searchable immediately, despite concurrent maintenance and restarts', async () => {
   const root = server.root();
   const users = [await server.createUser('ann'), await server.createUser('bob')];
-  const writers = [root, root, root, ...users].map((client, i) =>
-    new Writer(client, client === root ? 'c.shared' : 'c.own', i + 1));
-  for (const client of [root, ...users]) { // enough rows for the vector index to be used
+  const writers = [root, root, root, ...users].map(
+    (client, i) => new Writer(client, client === root ? 'c.shared' : 'c.own', i + 1),
+  );
+  for (const client of [root, ...users]) {
+    // enough rows for the vector index to be used
     const rows = Array.from({ length: 4500 }, (_, i) => `(${i}, 'an everyday thing', '[${vector(r)}]')`);
     await client.ok(`INSERT INTO ${client === root ? 'c.shared' : 'c.own'} VALUES ${rows}`);
   }

@@ -19,13 +19,52 @@ after(async () => {
   await server.stop();
 });
 
-const words = ['invoice', 'Invoices', 'draft', 'the', 'receipt', 'sent', 'universities', 'café', '30', 'rare', 'x2',
-  'settings', 'running', 'runtime', 'résumé', 'resume'];
+const words = [
+  'invoice',
+  'Invoices',
+  'draft',
+  'the',
+  'receipt',
+  'sent',
+  'universities',
+  'café',
+  '30',
+  'rare',
+  'x2',
+  'settings',
+  'running',
+  'runtime',
+  'résumé',
+  'resume',
+];
 const text = (r: Random) =>
   r.chance(0.1) ? 'NULL' : `'${Array.from({ length: r.int(8) }, () => r.pick(words)).join(' ')}'`;
-const searches = ['invoice', 'rare', 'invoice draft', 'rare or x2', '"sent invoices"', 'invoice -draft', '-invoice',
-  'the', 'univers*', 'universi* 30', 'r* -rare', 'café', 'nothing', '', 'sett*', 'runn*',
-  'running*', 'run*', 'cafe', 'caf*', 'resume', 'résumé', 'résum*', 'invoices*'];
+const searches = [
+  'invoice',
+  'rare',
+  'invoice draft',
+  'rare or x2',
+  '"sent invoices"',
+  'invoice -draft',
+  '-invoice',
+  'the',
+  'univers*',
+  'universi* 30',
+  'r* -rare',
+  'café',
+  'nothing',
+  '',
+  'sett*',
+  'runn*',
+  'running*',
+  'run*',
+  'cafe',
+  'caf*',
+  'resume',
+  'résumé',
+  'résum*',
+  'invoices*',
+];
 
 // Runs a search through the text index, and returns the number of rows read according to EXPLAIN ANALYZE.
 async function rowsRead(table: string, search: string): Promise<number> {
@@ -39,7 +78,8 @@ async function change(r: Random, client: Client): Promise<void> {
   const dice = r.next();
   if (dice < 0.5) {
     const rows = Array.from({ length: r.range(1, 400) }, () => `(${id()}, ${text(r)}, ${text(r)})`);
-    await client.ok(`INSERT INTO x.t VALUES ${rows.join(', ')} ON CONFLICT (id) DO UPDATE SET body = EXCLUDED.body`)
+    await client
+      .ok(`INSERT INTO x.t VALUES ${rows.join(', ')} ON CONFLICT (id) DO UPDATE SET body = EXCLUDED.body`)
       .catch((e: Error) => assert.match(e.message, /a second time/));
   } else if (dice < 0.7) {
     await client.ok(`UPDATE x.t SET body = ${text(r)} WHERE id < ${id()} AND id % 7 = ${r.int(7)}`);
@@ -61,8 +101,11 @@ async function compare(r: Random, client: Client): Promise<void> {
   const select = (condition: string, rank: string) =>
     client.rows(`SELECT id FROM x.t WHERE ${condition}${more}${order.replace('RANK()', rank)}`);
   const rank = `RANK(${column}, ${search})`;
-  assert.deepEqual(await select(`${column} @@ ${search}`, rank), await select(`(${column} @@ ${search}) IS TRUE`, rank),
-    `${column} @@ ${search}${more}${order}`);
+  assert.deepEqual(
+    await select(`${column} @@ ${search}`, rank),
+    await select(`(${column} @@ ${search}) IS TRUE`, rank),
+    `${column} @@ ${search}${more}${order}`,
+  );
 }
 
 test('searches with the index return the same rows as a scan', async () => {
@@ -79,7 +122,7 @@ test('searches with the index return the same rows as a scan', async () => {
       await server.restart();
     }
   }
-  await eventually(async () => assert.ok(await rowsRead('x.t', 'nothing') <= 256));
+  await eventually(async () => assert.ok((await rowsRead('x.t', 'nothing')) <= 256));
 });
 
 test('searched rows are indexed automatically, separately for each user', async () => {
@@ -190,8 +233,12 @@ test('a prefix that matches many words needs memory per row, not per word', asyn
       await root.ok(`INSERT INTO x.t SELECT ${i} + n, $1 FROM generate_series(1, 100) s(n)`, [body]);
     }
     const count = () => root.value(`SELECT count(*) FROM x.t WHERE body @@ 'a*'`);
-    await eventually(async () => assert.match(
-      JSON.stringify(await root.rows(`EXPLAIN ANALYZE SELECT id FROM x.t WHERE body @@ 'none'`)), /Rows read: 0/));
+    await eventually(async () =>
+      assert.match(
+        JSON.stringify(await root.rows(`EXPLAIN ANALYZE SELECT id FROM x.t WHERE body @@ 'none'`)),
+        /Rows read: 0/,
+      ),
+    );
     assert.equal(await count(), '600');
   } finally {
     await small.stop();
@@ -201,8 +248,10 @@ test('a prefix that matches many words needs memory per row, not per word', asyn
 test('searches still work after the index is dropped', async () => {
   const root = server.root();
   const before = await root.rows(`SELECT id FROM x.t WHERE body @@ 'rare' ORDER BY id`);
-  assert.match(JSON.stringify(await root.rows('SHOW CREATE TABLE x.t')),
-    /USING text \(title, body\) WITH \(language = 'english'\)/);
+  assert.match(
+    JSON.stringify(await root.rows('SHOW CREATE TABLE x.t')),
+    /USING text \(title, body\) WITH \(language = 'english'\)/,
+  );
   await root.message('DROP INDEX x.t_words');
   assert.deepEqual(await root.rows(`SELECT id FROM x.t WHERE body @@ 'rare' ORDER BY id`), before);
 });

@@ -39,9 +39,9 @@ const quoted = (s: string) => `'${s.replace(/'/g, "''")}'`;
 function expressions(r: Random): string[] {
   const lang = r.pick(['english', 'english', 'simple', 'simple']);
   const vector = `to_tsvector('${lang}', ${quoted(text(r))})`;
-  const query = r.chance(0.5) ?
-    `to_tsquery('${lang}', ${quoted(formula(r))})` :
-    `${r.pick(['websearch_', 'plain', 'phrase'])}to_tsquery('${lang}', ${quoted(search(r))})`;
+  const query = r.chance(0.5)
+    ? `to_tsquery('${lang}', ${quoted(formula(r))})`
+    : `${r.pick(['websearch_', 'plain', 'phrase'])}to_tsquery('${lang}', ${quoted(search(r))})`;
   return [
     `(${vector})::text`,
     `(${query})::text`,
@@ -88,11 +88,16 @@ describe('text search matches PostgreSQL', { skip: Postgres.missing() }, () => {
     const r = seeded('phrases');
     const words = () => Array.from({ length: r.int(8) }, () => r.pick([...'bcde'])).join(' ');
     for (let i = 0; i < scaled(30); i++) {
-      const list = Array.from({ length: 100 },
-        () => `to_tsvector('simple', '${words()}') @@ to_tsquery('simple', '${densePhrase(r)}')`);
+      const list = Array.from(
+        { length: 100 },
+        () => `to_tsvector('simple', '${words()}') @@ to_tsquery('simple', '${densePhrase(r)}')`,
+      );
       const wanted = (await reference.ok(`SELECT ${list}`)).rows[0]!;
       const got = (await servers[0]!.root().ok(`SELECT ${list}`)).rows![0]!;
-      assert.deepEqual(list.filter((_, at) => got[at] !== (wanted[at] === 't')), []);
+      assert.deepEqual(
+        list.filter((_, at) => got[at] !== (wanted[at] === 't')),
+        [],
+      );
     }
   });
 });
@@ -115,12 +120,20 @@ describe('text search in live queries and under a timeout', () => {
     const socket = await Socket.open(root);
     socket.subscribe('q', `SELECT id, body FROM s.m WHERE body @@ 'invoice -draft'`, {});
     const [, batch] = await socket.take(2, 'q');
-    assert.deepEqual((batch.rows as { id: number }[]).map((row) => row.id), [1]);
+    assert.deepEqual(
+      (batch.rows as { id: number }[]).map((row) => row.id),
+      [1],
+    );
     await root.ok(`UPDATE s.m SET body = 'Invoices for lunch' WHERE id = 3`);
     await root.ok(`UPDATE s.m SET body = 'Now a draft invoice' WHERE id = 1`);
     const changes = (await socket.take(4, 'q')).slice(2);
-    assert.deepEqual(changes.map((c) => [c.change_type, ((c.rows ?? c.old_values) as { id: number }[])[0]!.id]),
-      [['insert', 3], ['delete', 1]]);
+    assert.deepEqual(
+      changes.map((c) => [c.change_type, ((c.rows ?? c.old_values) as { id: number }[])[0]!.id]),
+      [
+        ['insert', 3],
+        ['delete', 1],
+      ],
+    );
     await socket.close();
   });
 

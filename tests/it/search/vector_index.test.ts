@@ -21,7 +21,8 @@ const axes = Array.from({ length: 8 }, () => Array.from({ length: dim }, () => r
 function vector(): Vector {
   const at = axes.map(() => random.next() * 2 - 1);
   return Array.from({ length: dim }, (_, i) =>
-    Math.fround(axes.reduce((sum, axis, a) => sum + axis[i]! * at[a]!, 0) + (random.next() - 0.5) * 0.02));
+    Math.fround(axes.reduce((sum, axis, a) => sum + axis[i]! * at[a]!, 0) + (random.next() - 0.5) * 0.02),
+  );
 }
 const dot = (a: Vector, b: Vector) => a.reduce((sum, x, i) => sum + x * b[i]!, 0);
 const cosine = (a: Vector, b: Vector) => 1 - dot(a, b) / Math.sqrt(dot(a, a) * dot(b, b));
@@ -30,8 +31,12 @@ const cosine = (a: Vector, b: Vector) => 1 - dot(a, b) / Math.sqrt(dot(a, a) * d
 class Model {
   readonly rows = new Map<number, { v: Vector; kind: number }>();
   next = 0;
-  constructor(readonly client: Client, readonly table: string, readonly storedVector = vector,
-    readonly queryVector = vector) {}
+  constructor(
+    readonly client: Client,
+    readonly table: string,
+    readonly storedVector = vector,
+    readonly queryVector = vector,
+  ) {}
 
   async insert(count: number): Promise<void> {
     for (let i = 0; i < count; i += 1000) {
@@ -65,10 +70,15 @@ class Model {
     let hits = 0;
     for (let i = 0; i < 20; i++) {
       const q = this.queryVector();
-      const want = [...this.rows].filter(([id, r]) => matches(r, id)).map(([id, r]) => ({ id, d: cosine(r.v, q) }))
-        .sort((a, b) => a.d - b.d).slice(0, k);
+      const want = [...this.rows]
+        .filter(([id, r]) => matches(r, id))
+        .map(([id, r]) => ({ id, d: cosine(r.v, q) }))
+        .sort((a, b) => a.d - b.d)
+        .slice(0, k);
       const got = await this.client.rows(
-        `SELECT id, e <=> $1 FROM ${this.table} ${where} ORDER BY e <=> $1 LIMIT ${k}`, [q]);
+        `SELECT id, e <=> $1 FROM ${this.table} ${where} ORDER BY e <=> $1 LIMIT ${k}`,
+        [q],
+      );
       assert.equal(got.length, want.length);
       got.forEach(([id, d], at) => {
         const row = this.rows.get(Number(id));
@@ -81,19 +91,20 @@ class Model {
     return hits / 20 / k;
   }
   async rowsRead(near = vector()): Promise<number> {
-    const plan = (await this.client.rows(
-      `EXPLAIN ANALYZE SELECT id FROM ${this.table} ORDER BY e <=> $1 LIMIT ${k}`, [near])).join('\n');
+    const plan = (
+      await this.client.rows(`EXPLAIN ANALYZE SELECT id FROM ${this.table} ORDER BY e <=> $1 LIMIT ${k}`, [near])
+    ).join('\n');
     assert.match(plan, /vector index/);
     return Number(/Rows read: (\d+)/.exec(plan)![1]);
   }
   // Waits until the vector index's graph has caught up with the table. It is updated in the background after a search
   // encounters unindexed rows.
   async untilIndexed(): Promise<void> {
-    await eventually(async () => assert.ok(await this.rowsRead() < 400), 30_000);
+    await eventually(async () => assert.ok((await this.rowsRead()) < 400), 30_000);
   }
   async assertRecall(): Promise<void> {
-    assert.ok(await this.recall() >= 0.95);
-    assert.ok(await this.recall('WHERE kind = 2', (r) => r.kind === 2) >= 0.95);
+    assert.ok((await this.recall()) >= 0.95);
+    assert.ok((await this.recall('WHERE kind = 2', (r) => r.kind === 2)) >= 0.95);
     assert.equal(await this.recall('WHERE id < 60', (_, id) => id < 60), 1, 'a selective filter gives exact results');
   }
 }
@@ -116,9 +127,11 @@ after(() => server.stop());
 test('an index over many rows is used, and reflects each change immediately', async () => {
   const root = server.root();
   await shared.insert(n);
-  assert.match(await root.message('CREATE INDEX near ON v.shared USING hnsw (e vector_cosine_ops) WITH (m = 12)'),
-    /'near' created/);
-  assert.ok(await shared.rowsRead() < 100);
+  assert.match(
+    await root.message('CREATE INDEX near ON v.shared USING hnsw (e vector_cosine_ops) WITH (m = 12)'),
+    /'near' created/,
+  );
+  assert.ok((await shared.rowsRead()) < 100);
   await shared.assertRecall();
   // A new row is its own nearest neighbor as soon as it is written, and is no longer found once it is deleted.
   const v = vector();
@@ -132,7 +145,7 @@ test('an index over many rows is used, and reflects each change immediately', as
     await root.ok('DELETE FROM v.shared WHERE id = $1', [id]);
     shared.rows.delete(Number(id));
   }
-  assert.ok(await shared.rowsRead(v) < 100);
+  assert.ok((await shared.rowsRead(v)) < 100);
   await shared.change(300);
   await shared.assertRecall();
   // The index is not used for another distance operator or for descending order.
@@ -148,12 +161,12 @@ test('rows with equal embeddings do not hide other rows', async () => {
   await root.ok(`CREATE TABLE v.same (id BIGINT PRIMARY KEY, kind INT, e EMBEDDING(${dim})) WITH (TYPE = 'SHARED')`);
   const spread = () => Array.from({ length: dim }, () => Math.fround(random.next() + random.next() - 1));
   const few = Array.from({ length: 5 }, spread);
-  const same = new Model(root, 'v.same', () => random.chance(0.2) ? random.pick(few) : spread(), spread);
+  const same = new Model(root, 'v.same', () => (random.chance(0.2) ? random.pick(few) : spread()), spread);
   await same.insert(n);
   await root.ok('CREATE INDEX same_e ON v.same USING HNSW (e vector_cosine_ops)');
   await same.untilIndexed();
   await same.assertRecall();
-  assert.ok(await same.rowsRead(few[0]) < 400);
+  assert.ok((await same.rowsRead(few[0])) < 400);
   await same.change(10);
   await server.restart();
   await same.untilIndexed();
@@ -173,7 +186,7 @@ test('the index catches up with many new rows, and finds archived rows', async (
   await flush(server.root(), 'v.shared');
   await compact(server.root(), 'v.shared');
   await shared.assertRecall();
-  assert.ok(await shared.rowsRead() < 400);
+  assert.ok((await shared.rowsRead()) < 400);
 });
 
 test('a search with a slow filter does not block index maintenance', async () => {
@@ -181,7 +194,8 @@ test('a search with a slow filter does not block index maintenance', async () =>
   const sql = `SELECT id FROM v.shared WHERE repeat('red blue ' || kind, 40000) @@ 'green' ORDER BY e <=> $1 LIMIT 5`;
   const slow = root.post('/v1/api/sql', { sql, params: [vector()] }, { 'x-request-id': 'slow' });
   await eventually(async () =>
-    assert.match(String(await root.rows("SELECT state FROM system.queries WHERE query_id = 'slow'")), /running/));
+    assert.match(String(await root.rows("SELECT state FROM system.queries WHERE query_id = 'slow'")), /running/),
+  );
   await shared.insert(600); // the index's graph is extended while the search runs
   await shared.untilIndexed();
   await root.message("KILL QUERY 'slow'");
@@ -190,8 +204,8 @@ test('a search with a slow filter does not block index maintenance', async () =>
 
 test('deleted rows are skipped once, not by every search', async () => {
   const root = server.root();
-  const plan = async () => (await root.rows(
-    `EXPLAIN ANALYZE SELECT id FROM v.shared ORDER BY e <=> '[${vector()}]' LIMIT ${k}`)).join('\n');
+  const plan = async () =>
+    (await root.rows(`EXPLAIN ANALYZE SELECT id FROM v.shared ORDER BY e <=> '[${vector()}]' LIMIT ${k}`)).join('\n');
   await root.ok(`INSERT INTO v.shared (id) SELECT i FROM generate_series(1000000, ${1_000_000 + scaled(10_000)}) s(i)`);
   await root.ok('DELETE FROM v.shared WHERE id >= 1000000');
   // Retry until the search is fast. While it still has to skip the deleted rows, it takes at least 50 ms.
@@ -230,12 +244,15 @@ test('the index survives a restart, a crash, and a corrupt or missing file', asy
 
 test('a USER table has a graph for each user who has many rows', async () => {
   const [ann, bob] = [await server.createUser('ann', 'dba'), await server.createUser('bob')];
-  const mine = new Model(ann, 'v.own'), few = new Model(bob, 'v.own');
+  const mine = new Model(ann, 'v.own'),
+    few = new Model(bob, 'v.own');
   await mine.insert(n);
   await few.insert(50);
-  assert.equal(await server.root().message('ALTER TABLE v.own CREATE VECTOR INDEX e USING COSINE'),
-    'Vector index enabled on v.own.e (Cosine)');
-  assert.ok(await mine.rowsRead() < 100);
+  assert.equal(
+    await server.root().message('ALTER TABLE v.own CREATE VECTOR INDEX e USING COSINE'),
+    'Vector index enabled on v.own.e (Cosine)',
+  );
+  assert.ok((await mine.rowsRead()) < 100);
   await mine.assertRecall();
   assert.equal(await few.recall(), 1);
   assert.equal((await server.root().rows('SELECT id FROM v.own ORDER BY e <=> $1 LIMIT 5', [vector()])).length, 0);
@@ -251,22 +268,24 @@ test('an index build that outlasts the statement timeout finishes in the backgro
   const rows = new Model(root, 'v.t');
   await rows.insert(n);
   await root.message('CREATE INDEX ON v.t USING hnsw (e vector_cosine_ops)');
-  assert.ok(await rows.recall() >= 0.95);
+  assert.ok((await rows.recall()) >= 0.95);
   await rows.untilIndexed();
-  assert.ok(await rows.recall() >= 0.95);
+  assert.ok((await rows.recall()) >= 0.95);
   await brief.stop();
 });
 
 test('SHOW CREATE TABLE includes the index, and dropping it removes its files', async () => {
   const root = server.root();
-  assert.match(String(await root.rows('SHOW CREATE TABLE v.shared')),
-    /CREATE INDEX near ON v\.shared USING hnsw \(e vector_cosine_ops\) WITH \(m = 12, ef_construction = 128\)/);
+  assert.match(
+    String(await root.rows('SHOW CREATE TABLE v.shared')),
+    /CREATE INDEX near ON v\.shared USING hnsw \(e vector_cosine_ops\) WITH \(m = 12, ef_construction = 128\)/,
+  );
   assert.equal(await root.message('ALTER TABLE v.own DROP VECTOR INDEX e'), 'Vector index disabled on v.own.e');
   await root.fail('ALTER TABLE v.own CREATE VECTOR INDEX kind', undefined, /'kind' is not EMBEDDING/);
   await root.fail('CREATE INDEX ON v.own (e)', undefined, /cannot be part of an index/);
   await root.message('DROP INDEX v.near');
   await eventually(() => assert.deepEqual(files(), []), 30_000);
-  assert.ok(await shared.recall() === 1);
+  assert.ok((await shared.recall()) === 1);
 });
 
 test('an index search succeeds if its candidates exceed the byte limit of an event loop', async () => {

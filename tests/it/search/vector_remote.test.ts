@@ -26,8 +26,10 @@ test('a search that waits for a remote file does not block other searches', { ti
   };
   const nearest = async (at: string) =>
     (await root.rows(`SELECT id FROM v.t ORDER BY e <=> '${at}' LIMIT 5`)).map(([id]) => Number(id));
-  await root.ok(`CREATE STORAGE far TYPE ${store.type} BUCKET '${store.bucket}/v/' ` +
-    `CREDENTIALS ${literal(store.credentials)} CONFIG ${literal({ ...store.config, endpoint: proxy.endpoint })}`);
+  await root.ok(
+    `CREATE STORAGE far TYPE ${store.type} BUCKET '${store.bucket}/v/' ` +
+      `CREDENTIALS ${literal(store.credentials)} CONFIG ${literal({ ...store.config, endpoint: proxy.endpoint })}`,
+  );
   await root.all(`CREATE NAMESPACE v;
     CREATE TABLE v.t (id BIGINT PRIMARY KEY, e EMBEDDING(3)) WITH (TYPE = 'SHARED', STORAGE_ID = 'far');
     CREATE TABLE v.other (id BIGINT PRIMARY KEY) WITH (TYPE = 'SHARED', STORAGE_ID = 'far');
@@ -46,7 +48,7 @@ test('a search that waits for a remote file does not block other searches', { ti
   };
   await eventually(async () => assert.equal(await reads('[0, 1, 0]'), 0), 60_000);
   await evictCache();
-  assert.ok(await reads('[1, 0, 0]') > 0);
+  assert.ok((await reads('[1, 0, 0]')) > 0);
   await evictCache();
 
   await proxy.inject({ kind: 'stall' });
@@ -54,7 +56,8 @@ test('a search that waits for a remote file does not block other searches', { ti
   const { length: requestsBefore } = proxy.requests;
   const far = nearest('[1, 0, 0]').finally(() => (waits = false));
   await eventually(() => assert.ok(proxy.requests.length > requestsBefore));
-  for (let i = 0; i < 5; i++) { // inserts enough rows that the index's graph is extended while the storage stalls
+  for (let i = 0; i < 5; i++) {
+    // inserts enough rows that the index's graph is extended while the storage stalls
     await insert(0, 1, 400);
     assert.ok((await nearest('[0, 1, 0]')).every((id) => id >= 5000));
   }

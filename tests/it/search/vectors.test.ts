@@ -33,8 +33,10 @@ before(async () => {
     WITH (TYPE = 'USER')`);
   for (const name of ['ann', 'bob']) {
     const client = await server.createUser(name);
-    const notes = Array.from({ length: n }, (_, id): Note => (
-      { id, topic: id % 7, v: id % 50 === 49 ? null : vector() }));
+    const notes = Array.from(
+      { length: n },
+      (_, id): Note => ({ id, topic: id % 7, v: id % 50 === 49 ? null : vector() }),
+    );
     const values = notes.map((x) => `(${x.id}, ${x.topic}, ${x.v ? `'[${x.v}]'` : 'NULL'})`);
     await client.ok(`INSERT INTO m.notes VALUES ${values}`);
     people.push({ client, notes });
@@ -43,7 +45,11 @@ before(async () => {
 after(() => server.stop());
 
 const nearest = (notes: Note[], op: string, q: Vector, k: number) =>
-  notes.filter((x) => x.v).map((x) => ({ id: x.id, d: distances[op]!(x.v!, q) })).sort((a, b) => a.d - b.d).slice(0, k);
+  notes
+    .filter((x) => x.v)
+    .map((x) => ({ id: x.id, d: distances[op]!(x.v!, q) }))
+    .sort((a, b) => a.d - b.d)
+    .slice(0, k);
 
 async function check(where: string, matches: (x: Note) => boolean): Promise<void> {
   for (const { client, notes } of people) {
@@ -51,9 +57,14 @@ async function check(where: string, matches: (x: Note) => boolean): Promise<void
       const q = vector();
       const want = nearest(notes.filter(matches), op, q, 10);
       for (const param of [q, JSON.stringify(q)]) {
-        const got = await client.rows(
-          `SELECT id, e ${op} $1 AS d FROM m.notes ${where} ORDER BY e ${op} $1 LIMIT 10`, [param]);
-        assert.deepEqual(got.map((r) => Number(r[0])), want.map((x) => x.id), `${op} ${where}`);
+        const got = await client.rows(`SELECT id, e ${op} $1 AS d FROM m.notes ${where} ORDER BY e ${op} $1 LIMIT 10`, [
+          param,
+        ]);
+        assert.deepEqual(
+          got.map((r) => Number(r[0])),
+          want.map((x) => x.id),
+          `${op} ${where}`,
+        );
         got.forEach((r, i) => assert.ok(Math.abs(Number(r[1]) - want[i]!.d) < 1e-5, `${r[1]} is ${want[i]!.d}`));
       }
     }
@@ -79,14 +90,20 @@ for (const tier of ['in memory', 'archived', 'both']) {
 
 test('distance functions and operators agree, with and without a join', async () => {
   const { client } = people[0]!;
-  const pairs = [['cosine_distance', '<=>', 1], ['l2_distance', '<->', 1], ['inner_product', '<#>', -1],
-    ['dot_product', '<#>', -1]] as const;
+  const pairs = [
+    ['cosine_distance', '<=>', 1],
+    ['l2_distance', '<->', 1],
+    ['inner_product', '<#>', -1],
+    ['dot_product', '<#>', -1],
+  ] as const;
   const q = vector();
   for (const [call, op, sign] of pairs) {
     const columns = `${call}(e, $1), e ${op} $1`;
     const [alone] = await client.rows(`SELECT ${columns} FROM m.notes WHERE id = 9`, [q]);
     const [joined] = await client.rows(
-      `SELECT ${columns} FROM m.notes JOIN (SELECT 1 AS one) x ON one = 1 WHERE id = 9`, [q]);
+      `SELECT ${columns} FROM m.notes JOIN (SELECT 1 AS one) x ON one = 1 WHERE id = 9`,
+      [q],
+    );
     assert.equal(alone![0], sign * Number(alone![1]));
     assert.deepEqual(joined, alone);
   }

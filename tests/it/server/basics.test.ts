@@ -31,8 +31,15 @@ describe('command line', () => {
     assert.match(version.out, /\d+\.\d+\.\d+/);
   });
   test('invalid arguments give a short error message', () => {
-    for (const args of [['--wibble'], ['--listen'], ['--listen', 'nonsense'], ['--listen', '127.0.0.1:99999'],
-      ['extra'], ['--data', ''], ['--data', 'a', '--data', 'b']]) {
+    for (const args of [
+      ['--wibble'],
+      ['--listen'],
+      ['--listen', 'nonsense'],
+      ['--listen', '127.0.0.1:99999'],
+      ['extra'],
+      ['--data', ''],
+      ['--data', 'a', '--data', 'b'],
+    ]) {
       const r = run(args);
       assert.ok(r.status === 1 || r.status === 2, `${args}: ${r.status}`);
       assert.notEqual(r.err.trim(), '', args.join(' '));
@@ -53,11 +60,19 @@ describe('configuration', () => {
       ['[server\nport = 1', /server\.toml|line/],
       ['[server]\nport = 1\nport = 2', /port/],
       [{ 'cluster.peers': ['a'] }, /cluster\.peers/],
-      [{ 'cluster.peers': ['2@127.0.0.1:1@http://127.0.0.1:2'], 'auth.jwt_secret': '0123456789abcdef'.repeat(4),
-        'cluster.heartbeat_interval_ms': 500 }, /election_timeout_ms must be greater/],
+      [
+        {
+          'cluster.peers': ['2@127.0.0.1:1@http://127.0.0.1:2'],
+          'auth.jwt_secret': '0123456789abcdef'.repeat(4),
+          'cluster.heartbeat_interval_ms': 500,
+        },
+        /election_timeout_ms must be greater/,
+      ],
       [{}, /KALAMDB_SERVER_WORKERS|server\.workers/, { KALAMDB_SERVER_WORKERS: 'many' }],
-      [{ 'websocket.heartbeat_interval_secs': 20, 'websocket.client_timeout_secs': 10 },
-        /heartbeat_interval_secs|client_timeout_secs/],
+      [
+        { 'websocket.heartbeat_interval_secs': 20, 'websocket.client_timeout_secs': 10 },
+        /heartbeat_interval_secs|client_timeout_secs/,
+      ],
       [{ 'security.cors.allow_credentials': true }, /allow_credentials|allowed_origins/],
     ];
     for (const [config, pattern, env] of cases) {
@@ -71,9 +86,12 @@ describe('configuration', () => {
     assert.match(missing.err, /nonexistent/);
   });
   test('a non-loopback address cannot be used with a short or well-known secret', () => {
-    for (const secret of ['short', 'CHANGE_ME_IN_PRODUCTION',
+    for (const secret of [
+      'short',
+      'CHANGE_ME_IN_PRODUCTION',
       'your-secret-key-at-least-32-chars-change-me-in-production',
-      'kalamdb-dev-secret-key-change-in-production']) {
+      'kalamdb-dev-secret-key-change-in-production',
+    ]) {
       const r = run(['--listen', '0.0.0.0:0'], { KALAMDB_JWT_SECRET: secret });
       assert.equal(r.status, 1, `${secret}: ${r.status}`);
       assert.match(r.err, /jwt_secret/);
@@ -89,8 +107,11 @@ describe('configuration', () => {
   test('the sample file starts a server', async () => {
     const dir = makeTempDir();
     const sample = join(import.meta.dirname, '../../../docs/server.toml.example');
-    const child = spawn(serverBinary, ['--config', sample, '--data', join(dir, 'data'), '--listen', '127.0.0.1:0'],
-      { cwd: dir, env: cleanEnv(dir), stdio: ['ignore', 'pipe', 'pipe'] });
+    const child = spawn(serverBinary, ['--config', sample, '--data', join(dir, 'data'), '--listen', '127.0.0.1:0'], {
+      cwd: dir,
+      env: cleanEnv(dir),
+      stdio: ['ignore', 'pipe', 'pipe'],
+    });
     let out = '';
     child.stdout.on('data', (d) => (out += d));
     await eventually(() => assert.match(out, /^listening on http:\/\/127\.0\.0\.1:\d+$/m));
@@ -158,11 +179,17 @@ describe('lifecycle', () => {
       const end = await s.wait();
       assert.deepEqual(end, { code: 0, signal: null }, s.log());
       assert.equal((await socket.waitClosed()).code, 1001);
-      assert.ok(rejected.every((c) => c === 'OVERLOADED'), rejected.join());
+      assert.ok(
+        rejected.every((c) => c === 'OVERLOADED'),
+        rejected.join(),
+      );
       await s.start();
       const stored = new Set((await s.root().rows('SELECT id FROM d.t')).map((r) => Number(r[0])));
       assert.ok(acked.length > 10);
-      assert.deepEqual(acked.filter((a) => !stored.has(a)), []);
+      assert.deepEqual(
+        acked.filter((a) => !stored.has(a)),
+        [],
+      );
       await s.stop();
     }
   });
@@ -179,8 +206,10 @@ describe('lifecycle', () => {
       await eventually(() => assert.match(existsSync(log) ? readFileSync(log, 'utf8') : '', expected));
     };
     const before = readFileSync(config, 'utf8');
-    await reload(before.replace('"info"', '"debug"') + '[server]\nworkers = 3\n',
-      /^(?=[^]*logging.level is now "debug")[^]*server.workers has changed; .* takes effect at the next start/);
+    await reload(
+      before.replace('"info"', '"debug"') + '[server]\nworkers = 3\n',
+      /^(?=[^]*logging.level is now "debug")[^]*server.workers has changed; .* takes effect at the next start/,
+    );
     assert.equal(await level(), 'debug');
     await reload('nonsense', /reload failed, keeping the previous configuration: .*server\.toml/);
     assert.equal(await level(), 'debug');
@@ -206,8 +235,12 @@ describe('lifecycle', () => {
   });
   test('a corrupt data directory is rejected with a message', async () => {
     const s = await Server.start();
-    await s.root().all("CREATE NAMESPACE d; CREATE TABLE d.t (id BIGINT PRIMARY KEY) WITH (TYPE='USER'); " +
-      "INSERT INTO d.t VALUES (1)");
+    await s
+      .root()
+      .all(
+        "CREATE NAMESPACE d; CREATE TABLE d.t (id BIGINT PRIMARY KEY) WITH (TYPE='USER'); " +
+          'INSERT INTO d.t VALUES (1)',
+      );
     await s.stop();
     writeFileSync(join(s.dataDir, 'rocksdb', 'CURRENT'), 'MANIFEST-999999\n');
     const r = run(['--data', s.dataDir, '--listen', '127.0.0.1:0']);

@@ -108,7 +108,10 @@ describe('the due list', { concurrency: true, timeout: 120_000 }, () => {
       INSERT INTO d.logged VALUES (1)`);
     const changes = () => server.root().value('SELECT count(*) FROM system.changes');
     assert.equal(await changes(), '1');
-    await server.root().ok(`ALTER TABLE d.logged SET (HISTORY = '1 hour')`).catch(() => undefined);
+    await server
+      .root()
+      .ok(`ALTER TABLE d.logged SET (HISTORY = '1 hour')`)
+      .catch(() => undefined);
     assert.equal((await server.wait()).signal, 'SIGKILL');
     await restart();
     clock.set(40 * 24);

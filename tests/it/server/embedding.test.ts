@@ -26,11 +26,16 @@ for (const [scenario, title] of Object.entries({
 
 test('the library exports only its interface', () => {
   const names = run('nm', ['--dynamic', '--defined-only', '--format=just-symbols', library]).trim().split('\n');
-  assert.deepEqual(names, ['close', 'exec', 'free', 'open', 'serve', 'subscribe'].map((name) => `kalam_${name}`));
+  assert.deepEqual(
+    names,
+    ['close', 'exec', 'free', 'open', 'serve', 'subscribe'].map((name) => `kalam_${name}`),
+  );
 });
 
 function hasTcpSocket(pid: number): boolean {
-  const sockets = readFileSync('/proc/net/tcp', 'utf8').split('\n').map((line) => line.trim().split(/\s+/)[9]);
+  const sockets = readFileSync('/proc/net/tcp', 'utf8')
+    .split('\n')
+    .map((line) => line.trim().split(/\s+/)[9]);
   return readdirSync(`/proc/${pid}/fd`).some((fd) => {
     try {
       return sockets.includes(/^socket:\[(\d+)/.exec(readlinkSync(`/proc/${pid}/fd/${fd}`))?.[1] ?? 'none');
@@ -49,11 +54,12 @@ test('a port opens only in kalam_serve, and its clients must log in', async (t) 
   child.stdin.write('\n');
   const port = Number(String(await once(child.stdout, 'data')));
   assert.equal(hasTcpSocket(child.pid!), true);
-  const select = (headers: object) => fetch(`http://127.0.0.1:${port}/v1/api/sql`, {
-    method: 'POST',
-    headers: { 'content-type': 'application/json', ...headers },
-    body: JSON.stringify({ sql: 'SELECT body FROM notes' }),
-  });
+  const select = (headers: object) =>
+    fetch(`http://127.0.0.1:${port}/v1/api/sql`, {
+      method: 'POST',
+      headers: { 'content-type': 'application/json', ...headers },
+      body: JSON.stringify({ sql: 'SELECT body FROM notes' }),
+    });
   assert.equal((await select({})).status, 401);
   assert.match(await (await select({ authorization: `Basic ${btoa('ann:Long-enough-1')}` })).text(), /\[\["mine"\]\]/);
   child.stdin.end();

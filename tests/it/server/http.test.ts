@@ -30,18 +30,29 @@ after(async () => {
   await server.stop();
 });
 
-function jwt(claims: Record<string, unknown>, key = secret, header: Record<string, unknown> = {
-  alg: 'HS256',
-  typ: 'JWT'
-}): string {
+function jwt(
+  claims: Record<string, unknown>,
+  key = secret,
+  header: Record<string, unknown> = {
+    alg: 'HS256',
+    typ: 'JWT',
+  },
+): string {
   const part = (x: unknown) => Buffer.from(JSON.stringify(x)).toString('base64url');
   const head = `${part(header)}.${part(claims)}`;
   return `${head}.${createHmac('sha256', key).update(head).digest('base64url')}`;
 }
-const bearer = (token: string, id = '?') => new Client(() => server.url, () => token, id);
+const bearer = (token: string, id = '?') =>
+  new Client(
+    () => server.url,
+    () => token,
+    id,
+  );
 
 async function raw(
-  path: string, init: RequestInit): Promise<{ status: number; json: any; text: string; headers: Headers }> {
+  path: string,
+  init: RequestInit,
+): Promise<{ status: number; json: any; text: string; headers: Headers }> {
   const reply = await fetch(server.url + path, init);
   const text = await reply.text();
   let json: any;
@@ -84,7 +95,15 @@ describe('response format', () => {
     assert.match(r.text, /"took":\d+(\.\d{1,3})?[,}]/);
     const [result] = r.json.results;
     assert.deepEqual(
-      result.schema.map((c: any) => [c.name, c.index]), [['one', 0], ['t', 1], ['n', 2], ['b', 3], ['d', 4]]);
+      result.schema.map((c: any) => [c.name, c.index]),
+      [
+        ['one', 0],
+        ['t', 1],
+        ['n', 2],
+        ['b', 3],
+        ['d', 4],
+      ],
+    );
     assert.equal(result.schema[0].data_type, 'BigInt');
     assert.deepEqual(result.rows[0].slice(0, 4), ['1', 'x', null, true]);
     assert.equal(result.row_count, 1);
@@ -96,12 +115,15 @@ describe('response format', () => {
     const r = await root.ok('SELECT * FROM n.u');
     assert.deepEqual(r.rows, []);
     assert.equal(r.row_count, 0);
-    assert.deepEqual(r.schema!.map((c) => [c.name, c.data_type, c.flags]), [
-      ['id', 'BigInt', ['pk', 'nn', 'uq']],
-      ['t', 'Text', ['nn']],
-      ['_seq', 'BigInt', ['nn']],
-      ['_deleted', 'Boolean', ['nn']],
-    ]);
+    assert.deepEqual(
+      r.schema!.map((c) => [c.name, c.data_type, c.flags]),
+      [
+        ['id', 'BigInt', ['pk', 'nn', 'uq']],
+        ['t', 'Text', ['nn']],
+        ['_seq', 'BigInt', ['nn']],
+        ['_deleted', 'Boolean', ['nn']],
+      ],
+    );
   });
   test('DML and DDL have a message and neither schema nor rows', async () => {
     const r = await sqlRaw(JSON.stringify({ sql: "INSERT INTO n.u VALUES (100, 'a'), (101, 'b')" }));
@@ -138,18 +160,25 @@ describe('errors of /v1/api/sql', () => {
     assertError(await sqlRaw('{"params": []}'), 400, 'INVALID_INPUT', /^Invalid JSON payload:/);
     assertError(await sqlRaw('{"sql":"SELECT 1"} x'), 400, 'INVALID_INPUT', /^Invalid JSON payload:/);
     assertError(await sqlRaw('{"sql":"SELECT 1","params":{}}'), 400, 'INVALID_INPUT', /^Invalid JSON payload:/);
-    assertError(await sqlRaw('{"sql":"SELECT 1"}', { 'content-type': 'text/plain' }), 400, 'INVALID_INPUT',
-      /^Invalid JSON payload:/);
-    assertError(await sqlRaw(Buffer.from('7b2273716c223a2253454c45435420' +
-      '27ff27227d',
-        'hex')),
-      400, 'INVALID_INPUT', /^Invalid JSON payload:/);
+    assertError(
+      await sqlRaw('{"sql":"SELECT 1"}', { 'content-type': 'text/plain' }),
+      400,
+      'INVALID_INPUT',
+      /^Invalid JSON payload:/,
+    );
+    assertError(
+      await sqlRaw(Buffer.from('7b2273716c223a2253454c45435420' + '27ff27227d', 'hex')),
+      400,
+      'INVALID_INPUT',
+      /^Invalid JSON payload:/,
+    );
     assertError(await sqlRaw('{"sql":"SELECT \'\\ud800\'"}'), 400, 'INVALID_INPUT');
     assertError(await sqlRaw('{"sql":' + '['.repeat(100000)), 400, 'INVALID_INPUT');
   });
   test('unknown fields are ignored, null counts as absent', async () => {
-    const r =
-      await sqlRaw('{"namespace":"x","sql":"SELECT 1","params":null,"namespace_id":null,"more":{"a":[1,{"b":2}]}}');
+    const r = await sqlRaw(
+      '{"namespace":"x","sql":"SELECT 1","params":null,"namespace_id":null,"more":{"a":[1,{"b":2}]}}',
+    );
     assert.equal(r.status, 200, r.text);
   });
   test('EMPTY_SQL', async () => {
@@ -162,7 +191,10 @@ describe('errors of /v1/api/sql', () => {
     await root.fail('SELECT 1 +', 'INVALID_SQL');
     await root.fail('REINDEX TABLE t', ['INVALID_SQL', 'SQL_EXECUTION_ERROR']);
     await root.fail(
-      `SELECT '${'x'.repeat(1048577)}'`, 'INVALID_SQL', /SQL query too long: \d+ bytes \(maximum 1048576 bytes\)/);
+      `SELECT '${'x'.repeat(1048577)}'`,
+      'INVALID_SQL',
+      /SQL query too long: \d+ bytes \(maximum 1048576 bytes\)/,
+    );
     await root.ok(`SELECT '${'x'.repeat(1048000)}'`);
   });
   test('BATCH_PARSE_ERROR', async () => {
@@ -173,13 +205,13 @@ describe('errors of /v1/api/sql', () => {
     const e = await root.fail('SELECT * FROM n.nope', undefined, /nope/);
     assert.equal(e.code, 'SQL_EXECUTION_ERROR');
     await root.fail('INSERT INTO n.u VALUES (1, NULL)', 'SQL_EXECUTION_ERROR', /^.*NOT NULL/i);
-    await root.fail("INSERT INTO n.u (id) VALUES (1)", 'SQL_EXECUTION_ERROR', /NOT NULL|null value/i);
+    await root.fail('INSERT INTO n.u (id) VALUES (1)', 'SQL_EXECUTION_ERROR', /NOT NULL|null value/i);
     await root.fail("INSERT INTO n.u VALUES (1, 'a'), (1, 'b')", 'SQL_EXECUTION_ERROR', /[Pp]rimary key violation/);
     await root.fail('SELECT 1 / 0', 'SQL_EXECUTION_ERROR', /division by zero/);
     await root.fail('SELECT 9223372036854775807 + 1', 'SQL_EXECUTION_ERROR', /out of range/);
     await root.fail('UPDATE n.u SET t = 1', undefined, /UPDATE requires a WHERE clause/);
     await root.fail('DELETE FROM n.u', undefined, /DELETE requires a WHERE clause/);
-    await root.message("DELETE FROM n.u WHERE TRUE");
+    await root.message('DELETE FROM n.u WHERE TRUE');
     await root.message("INSERT INTO n.u VALUES (1, 'a')");
     await root.fail('UPDATE n.u SET id = 2 WHERE id = 1', undefined, /primary key/i);
     await root.message('DELETE FROM n.u WHERE id = 1');
@@ -234,10 +266,19 @@ describe('errors of /v1/api/sql', () => {
 describe('parameters', () => {
   test('JSON values are converted to the column types', async () => {
     await root.message(
-      "CREATE TABLE n.p (id BIGINT PRIMARY KEY, i INT, d DOUBLE, b BOOLEAN, t TEXT, ts TIMESTAMP, j JSON, " +
-      "e EMBEDDING(3), y BYTES) WITH (TYPE='USER')");
+      'CREATE TABLE n.p (id BIGINT PRIMARY KEY, i INT, d DOUBLE, b BOOLEAN, t TEXT, ts TIMESTAMP, j JSON, ' +
+        "e EMBEDDING(3), y BYTES) WITH (TYPE='USER')",
+    );
     await root.ok('INSERT INTO n.p VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9)', [
-      '42', 7, 1.25, true, "O'Brien; -- $1", '2026-01-02T03:04:05Z', { a: [1, 2] }, [1, 0.5, -2], [222, 173],
+      '42',
+      7,
+      1.25,
+      true,
+      "O'Brien; -- $1",
+      '2026-01-02T03:04:05Z',
+      { a: [1, 2] },
+      [1, 0.5, -2],
+      [222, 173],
     ]);
     const row = (await root.objects("SELECT * FROM n.p WHERE id = '42'"))[0];
     assert.equal(row.id, '42');
@@ -260,8 +301,12 @@ describe('parameters', () => {
   test('missing, too many and oversized parameters are rejected', async () => {
     await root.fail('SELECT $1', 'INVALID_PARAMETER', undefined, []);
     await root.fail('SELECT $2', 'INVALID_PARAMETER', undefined, [1]);
-    await root.fail('SELECT 1', 'INVALID_PARAMETER',
-      /Parameter count exceeded: maximum 65535 parameters allowed, got 65536/, Array(65536).fill(1));
+    await root.fail(
+      'SELECT 1',
+      'INVALID_PARAMETER',
+      /Parameter count exceeded: maximum 65535 parameters allowed, got 65536/,
+      Array(65536).fill(1),
+    );
     await root.ok('SELECT $65535', Array(65535).fill(1));
     await root.fail('SELECT $1', 'INVALID_PARAMETER', /Parameter size exceeded/, ['x'.repeat(524289)]);
     await root.ok('SELECT $1', ['x'.repeat(524288)]);
@@ -277,9 +322,12 @@ describe('several statements', () => {
   test('each statement returns one result, in order', async () => {
     const results = await root.all(
       "INSERT INTO n.u VALUES (1, 'a'); SELECT t FROM n.u WHERE id = 1; UPDATE n.u SET t = 'b' WHERE id = 1; " +
-      "UPDATE n.u SET t = 'b' WHERE id = 9; DELETE FROM n.u WHERE id = 1;");
-    assert.deepEqual(results.map((r) => r.message ?? r.rows),
-      ['Inserted 1 row(s)', [['a']], 'Updated 1 row(s)', 'Updated 0 row(s)', 'Deleted 1 row(s)']);
+        "UPDATE n.u SET t = 'b' WHERE id = 9; DELETE FROM n.u WHERE id = 1;",
+    );
+    assert.deepEqual(
+      results.map((r) => r.message ?? r.rows),
+      ['Inserted 1 row(s)', [['a']], 'Updated 1 row(s)', 'Updated 0 row(s)', 'Deleted 1 row(s)'],
+    );
   });
   test('nothing runs if one statement has a syntax error or is not permitted', async () => {
     await root.fail("INSERT INTO n.u VALUES (2, 'a'); SELEC 1", ['INVALID_SQL', 'BATCH_PARSE_ERROR']);
@@ -288,15 +336,19 @@ describe('several statements', () => {
     assert.equal(await user.value('SELECT COUNT(*) FROM n.u'), '0');
   });
   test('the error names the failing statement, and earlier statements stay committed', async () => {
-    await root.fail("INSERT INTO n.u VALUES (3, 'a'); INSERT INTO n.u VALUES (3, 'b'); INSERT INTO n.u VALUES (4, 'c')",
-      'SQL_EXECUTION_ERROR', /^Statement 2 failed: /);
+    await root.fail(
+      "INSERT INTO n.u VALUES (3, 'a'); INSERT INTO n.u VALUES (3, 'b'); INSERT INTO n.u VALUES (4, 'c')",
+      'SQL_EXECUTION_ERROR',
+      /^Statement 2 failed: /,
+    );
     assert.deepEqual(await root.rows('SELECT id, t FROM n.u'), [['3', 'a']]);
     await root.message('DELETE FROM n.u WHERE TRUE');
   });
   test('a table that a batch creates can be used later in the batch', async () => {
-    const results =
-      await root.all("CREATE TABLE n.fresh (id INT PRIMARY KEY) WITH (TYPE='USER'); INSERT INTO n.fresh VALUES (1); " +
-        "SELECT * FROM n.fresh; DROP TABLE n.fresh");
+    const results = await root.all(
+      "CREATE TABLE n.fresh (id INT PRIMARY KEY) WITH (TYPE='USER'); INSERT INTO n.fresh VALUES (1); " +
+        'SELECT * FROM n.fresh; DROP TABLE n.fresh',
+    );
     assert.equal(results.length, 4);
     assert.equal(results[2].row_count, 1);
   });
@@ -312,7 +364,10 @@ describe('several statements', () => {
   });
   test('semicolons in quotes and comments do not split statements', async () => {
     const results = await root.all(`SELECT ';' AS "a;b"; -- x; y\nSELECT $$;$$ /* ; /* nested ; */ */; SELECT E'\\';'`);
-    assert.deepEqual(results.map((r) => r.rows), [[[';']], [[';']], [["';"]]]);
+    assert.deepEqual(
+      results.map((r) => r.rows),
+      [[[';']], [[';']], [["';"]]],
+    );
   });
 });
 
@@ -350,7 +405,7 @@ describe('routes', () => {
       headers: {
         origin: 'https://app.example',
         'access-control-request-method': 'POST',
-        'access-control-request-headers': 'authorization,content-type'
+        'access-control-request-headers': 'authorization,content-type',
       },
     });
     assert.ok(pre.status === 200 || pre.status === 204, String(pre.status));
@@ -365,8 +420,9 @@ describe('routes', () => {
     assert.ok(failed.headers.get('access-control-allow-origin'), 'error responses have CORS headers too');
   });
   test('CORS: only the configured origins are allowed', async () => {
-    const s = await Server.start(
-      { config: { 'security.cors.allowed_origins': ['https://a.example'], 'security.cors.allow_credentials': true } });
+    const s = await Server.start({
+      config: { 'security.cors.allowed_origins': ['https://a.example'], 'security.cors.allow_credentials': true },
+    });
     try {
       const fromOrigin = async (origin: string) => (await fetch(s.url + '/health', { headers: { origin } })).headers;
       assert.equal((await fromOrigin('https://a.example')).get('access-control-allow-origin'), 'https://a.example');
@@ -383,15 +439,20 @@ describe('routes', () => {
     form.set('sql', 'SELECT $1, COUNT(*) FROM u');
     form.set('params', '["p"]');
     form.set('namespace_id', 'n');
-    const r =
-      await raw('/v1/api/sql', { method: 'POST', headers: { authorization: `Bearer ${root.token}` }, body: form });
+    const r = await raw('/v1/api/sql', {
+      method: 'POST',
+      headers: { authorization: `Bearer ${root.token}` },
+      body: form,
+    });
     assert.equal(r.status, 200, r.text);
     assert.deepEqual(r.json.results[0].rows, [['p', '0']]);
     const empty = new FormData();
     empty.set('sql', ' ');
     assertError(
       await raw('/v1/api/sql', { method: 'POST', headers: { authorization: `Bearer ${root.token}` }, body: empty }),
-      400, 'EMPTY_SQL');
+      400,
+      'EMPTY_SQL',
+    );
   });
   test('the root URL describes the server, as HTML for browsers and as JSON for other clients', async () => {
     const page = await fetch(server.url, { headers: { accept: 'text/html,application/xhtml+xml' } });
@@ -424,28 +485,38 @@ describe('routes', () => {
   });
   test('chunked bodies and pipelined requests work', async () => {
     const reply = await new Promise<string>((done, fail) => {
-      const r = request(server.url + '/v1/api/sql', {
-        method: 'POST',
-        headers:
-          { 'content-type': 'application/json', authorization: `Bearer ${root.token}`, 'transfer-encoding': 'chunked' }
-      },
+      const r = request(
+        server.url + '/v1/api/sql',
+        {
+          method: 'POST',
+          headers: {
+            'content-type': 'application/json',
+            authorization: `Bearer ${root.token}`,
+            'transfer-encoding': 'chunked',
+          },
+        },
         (res) => {
           let text = '';
           res.on('data', (d) => (text += d)).on('end', () => done(text));
-        });
+        },
+      );
       r.on('error', fail);
       r.write('{"sql":"SEL');
       setTimeout(() => r.end('ECT 5"}'), 30);
     });
     assert.deepEqual(JSON.parse(reply).results[0].rows, [['5']]);
     const body = '{"sql":"SELECT 6"}';
-    const one = `POST /v1/api/sql HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\nAuthorization: Bearer ` +
+    const one =
+      `POST /v1/api/sql HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\nAuthorization: Bearer ` +
       `${root.token}\r\nContent-Length: ${body.length}\r\n`;
     const text = await new Promise<string>((done, fail) => {
       let got = '';
-      const s = connect(server.port, '127.0.0.1',
-        () => s.write(`${one}\r\n${body}${one}\r\n${body}${one}Connection: close\r\n\r\n${body}`));
-      s.on('data', (d) => (got += d)).on('close', () => done(got)).on('error', fail);
+      const s = connect(server.port, '127.0.0.1', () =>
+        s.write(`${one}\r\n${body}${one}\r\n${body}${one}Connection: close\r\n\r\n${body}`),
+      );
+      s.on('data', (d) => (got += d))
+        .on('close', () => done(got))
+        .on('error', fail);
     });
     assert.equal(text.split('[["6"]]').length - 1, 3);
   });
@@ -462,7 +533,7 @@ describe('authentication', () => {
       email: null,
       role: 'user',
       token_type: 'access',
-      ...more
+      ...more,
     };
   };
   const assertRejected = async (token: string, code = 'INVALID_CREDENTIALS') => {
@@ -473,13 +544,29 @@ describe('authentication', () => {
     assert.deepEqual(r.results, []);
   };
   test('a missing or malformed Authorization header returns 401', async () => {
-    assertError(await raw('/v1/api/sql',
-      { method: 'POST', headers: { 'content-type': 'application/json' }, body: '{"sql":"SELECT 1"}' }),
-      401, 'MISSING_AUTHORIZATION');
-    for (const authorization of ['Bearer', 'Bearer ', 'bearer x', 'Token x', 'Bearer x y', 'Bearer a.b.c',
-      `Bearer ${'x'.repeat(5000)}`]) {
-      const r = await raw('/v1/api/sql',
-        { method: 'POST', headers: { 'content-type': 'application/json', authorization }, body: '{"sql":"SELECT 1"}' });
+    assertError(
+      await raw('/v1/api/sql', {
+        method: 'POST',
+        headers: { 'content-type': 'application/json' },
+        body: '{"sql":"SELECT 1"}',
+      }),
+      401,
+      'MISSING_AUTHORIZATION',
+    );
+    for (const authorization of [
+      'Bearer',
+      'Bearer ',
+      'bearer x',
+      'Token x',
+      'Bearer x y',
+      'Bearer a.b.c',
+      `Bearer ${'x'.repeat(5000)}`,
+    ]) {
+      const r = await raw('/v1/api/sql', {
+        method: 'POST',
+        headers: { 'content-type': 'application/json', authorization },
+        body: '{"sql":"SELECT 1"}',
+      });
       assert.equal(r.status, 401, `${authorization}: ${r.text}`);
       assert.ok(['INVALID_CREDENTIALS', 'MISSING_AUTHORIZATION'].includes(r.json.error.code), r.text);
     }
@@ -507,14 +594,15 @@ describe('authentication', () => {
     await bearer(jwt(claims({ exp: now - 5 }))).ok('SELECT 1'); // the expiry check allows 60 s of leeway
   });
   test('Basic authentication works from a loopback address', async () => {
-    const basic = async (id: string, password: string) => await raw('/v1/api/sql', {
-      method: 'POST',
-      headers: {
-        'content-type': 'application/json',
-        authorization: `Basic ${Buffer.from(`${id}:${password}`).toString('base64')}`
-      },
-      body: '{"sql":"SELECT CURRENT_USER()"}',
-    });
+    const basic = async (id: string, password: string) =>
+      await raw('/v1/api/sql', {
+        method: 'POST',
+        headers: {
+          'content-type': 'application/json',
+          authorization: `Basic ${Buffer.from(`${id}:${password}`).toString('base64')}`,
+        },
+        body: '{"sql":"SELECT CURRENT_USER()"}',
+      });
     const good = await basic('uma', 'Long-Enough-7!');
     assert.equal(good.status, 200, good.text);
     assert.deepEqual(good.json.results[0].rows, [['uma']]);
@@ -528,7 +616,11 @@ describe('authentication', () => {
     assert.match(old, /^[0-9a-f]{64}$/);
     const s = await Server.start();
     try {
-      const r = await new Client(() => s.url, () => old, 'root').sql('SELECT 1');
+      const r = await new Client(
+        () => s.url,
+        () => old,
+        'root',
+      ).sql('SELECT 1');
       assert.equal(r.http, 401);
       await s.root().ok('SELECT 1');
       assert.equal(await s.root().value('SELECT CURRENT_USER()'), 'root');
@@ -577,7 +669,9 @@ describe('auth routes', () => {
   });
   test('login rejects wrong credentials and malformed requests', async () => {
     for (const body of [
-      { user: 'dora', password: 'no' }, { user: 'nobody', password: 'no' }, { user: 'dora', password: '' }
+      { user: 'dora', password: 'no' },
+      { user: 'nobody', password: 'no' },
+      { user: 'dora', password: '' },
     ]) {
       const r = await post('login', body);
       assert.equal(r.status, 401, r.text);
@@ -597,8 +691,9 @@ describe('auth routes', () => {
     const byHeader = await raw('/v1/api/auth/me', { headers: { authorization: `Bearer ${login.json.access_token}` } });
     assert.equal(byHeader.status, 200);
     assert.equal(byHeader.json.user.id, 'uma');
-    const byCookie =
-      await raw('/v1/api/auth/me', { headers: { cookie: `a=b; kalamdb_auth=${login.json.access_token}; c=d` } });
+    const byCookie = await raw('/v1/api/auth/me', {
+      headers: { cookie: `a=b; kalamdb_auth=${login.json.access_token}; c=d` },
+    });
     assert.equal(byCookie.json.user.id, 'uma');
     const none = await raw('/v1/api/auth/me', {});
     assert.equal(none.status, 401);
@@ -606,8 +701,11 @@ describe('auth routes', () => {
   });
   test('refresh rotates the refresh token', async () => {
     const login = (await post('login', { user: 'uma', password: 'Long-Enough-7!' })).json;
-    assert.equal((await post('refresh', undefined, { authorization: `Bearer ${login.access_token}` })).status, 401,
-      'an access token does not refresh');
+    assert.equal(
+      (await post('refresh', undefined, { authorization: `Bearer ${login.access_token}` })).status,
+      401,
+      'an access token does not refresh',
+    );
     const second = await post('refresh', undefined, { cookie: `kalamdb_refresh=${login.refresh_token}` });
     assert.equal(second.status, 200, second.text);
     assert.equal(second.json.user.id, 'uma');
@@ -620,8 +718,9 @@ describe('auth routes', () => {
   test('logout revokes both tokens', async () => {
     const login = (await post('login', { user: 'uma', password: 'Long-Enough-7!' })).json;
     await bearer(login.access_token).ok('SELECT 1');
-    const out = await post(
-      'logout', undefined, { cookie: `kalamdb_auth=${login.access_token}; kalamdb_refresh=${login.refresh_token}` });
+    const out = await post('logout', undefined, {
+      cookie: `kalamdb_auth=${login.access_token}; kalamdb_refresh=${login.refresh_token}`,
+    });
     assert.equal(out.status, 200);
     assert.equal(out.json.message, 'Logged out successfully');
     assert.match(cookies(out.headers).kalamdb_auth, /^kalamdb_auth=;/);
@@ -645,13 +744,16 @@ describe('auth routes', () => {
   test('setup rejects cross-origin requests', async () => {
     const s = await Server.start();
     const host = s.url.slice('http://'.length);
-    const fromOrigin = (origin: string, to = host) => new Promise<number>((done, fail) => {
-      const headers = { host: to, origin, 'content-type': 'application/json' };
-      request(`${s.url}/v1/api/auth/setup`, { method: 'POST', headers }, (reply) => {
-        reply.resume();
-        done(reply.statusCode!);
-      }).on('error', fail).end('{"user":"boss","password":"short","root_password":"short"}');
-    });
+    const fromOrigin = (origin: string, to = host) =>
+      new Promise<number>((done, fail) => {
+        const headers = { host: to, origin, 'content-type': 'application/json' };
+        request(`${s.url}/v1/api/auth/setup`, { method: 'POST', headers }, (reply) => {
+          reply.resume();
+          done(reply.statusCode!);
+        })
+          .on('error', fail)
+          .end('{"user":"boss","password":"short","root_password":"short"}');
+      });
     try {
       assert.equal(await fromOrigin('http://evil.example'), 403);
       assert.equal(await fromOrigin('null'), 403);
@@ -668,21 +770,30 @@ describe('auth routes', () => {
   test('setup succeeds only once', async () => {
     const s = await Server.start();
     const at = async (path: string, body?: unknown) => {
-      const reply = await fetch(`${s.url}/v1/api/auth/${path}`,
-        body === undefined ?
-          {} :
-          { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) });
+      const reply = await fetch(
+        `${s.url}/v1/api/auth/${path}`,
+        body === undefined
+          ? {}
+          : { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) },
+      );
       return { status: reply.status, json: (await reply.json().catch(() => undefined)) as any };
     };
     try {
       assert.equal((await at('status')).json.needs_setup, true);
-      assert.equal((await at('setup', { user: 'boss', password: 'short', root_password: 'Root-Pass-99!' })).json.error,
-        'weak_password');
+      assert.equal(
+        (await at('setup', { user: 'boss', password: 'short', root_password: 'Root-Pass-99!' })).json.error,
+        'weak_password',
+      );
       assert.equal(
         (await at('setup', { user: 'root', password: 'Boss-Pass-99!', root_password: 'Root-Pass-99!' })).json.error,
-        'invalid_user');
-      const done = await at(
-        'setup', { user: 'boss', password: 'Boss-Pass-99!', root_password: 'Root-Pass-99!', email: 'b@x.example' });
+        'invalid_user',
+      );
+      const done = await at('setup', {
+        user: 'boss',
+        password: 'Boss-Pass-99!',
+        root_password: 'Root-Pass-99!',
+        email: 'b@x.example',
+      });
       assert.equal(done.status, 200);
       assert.equal(done.json.user.id, 'boss');
       assert.equal(done.json.user.role, 'dba');
@@ -715,9 +826,13 @@ describe('auth routes', () => {
     try {
       const start = performance.now();
       const replies = await Promise.all(
-        Array.from({ length: 15 },
-          () => fetch(`${s.url}/v1/api/auth/login`,
-            { method: 'POST', headers: { 'content-type': 'application/json' }, body: '{"user":"x","password":"y"}' })),
+        Array.from({ length: 15 }, () =>
+          fetch(`${s.url}/v1/api/auth/login`, {
+            method: 'POST',
+            headers: { 'content-type': 'application/json' },
+            body: '{"user":"x","password":"y"}',
+          }),
+        ),
       );
       const limited = replies.filter((r) => r.status === 429);
       const refilled = 3 * Math.floor((performance.now() - start) / 1000);
@@ -734,7 +849,7 @@ describe('roles', () => {
   test('administrative statements require the dba or system role', async () => {
     const statements = [
       'CREATE NAMESPACE mine',
-      "ALTER NAMESPACE n SET OPTIONS (a = 1)",
+      'ALTER NAMESPACE n SET OPTIONS (a = 1)',
       'DROP NAMESPACE n',
       "CREATE USER 'x' WITH PASSWORD 'Long-Enough-7!' ROLE 'user'",
       "ALTER USER 'dora' SET ROLE 'user'",
@@ -750,13 +865,20 @@ describe('roles', () => {
     await user.fail('CREATE NAMESPACE mine', 'PERMISSION_DENIED', admin);
     await dba.message('CREATE NAMESPACE mine');
     await dba.message('DROP NAMESPACE mine');
-    await dba.fail("CREATE USER 'y' WITH PASSWORD 'Long-Enough-7!' ROLE 'system'", 'PERMISSION_DENIED',
-      /DBA cannot grant System role/);
+    await dba.fail(
+      "CREATE USER 'y' WITH PASSWORD 'Long-Enough-7!' ROLE 'system'",
+      'PERMISSION_DENIED',
+      /DBA cannot grant System role/,
+    );
     await root.fail("DROP USER 'root'");
   });
   test('service accounts can create and alter tables, and only administrators can drop them', async () => {
-    for (const sql of ["CREATE TABLE n.x (id INT PRIMARY KEY) WITH (TYPE='USER')", 'ALTER TABLE n.u ADD COLUMN z TEXT',
-      'DROP TABLE n.u', "CREATE TABLE n.x (id INT PRIMARY KEY) WITH (TYPE='SHARED')"]) {
+    for (const sql of [
+      "CREATE TABLE n.x (id INT PRIMARY KEY) WITH (TYPE='USER')",
+      'ALTER TABLE n.u ADD COLUMN z TEXT',
+      'DROP TABLE n.u',
+      "CREATE TABLE n.x (id INT PRIMARY KEY) WITH (TYPE='SHARED')",
+    ]) {
       await user.fail(sql, 'PERMISSION_DENIED');
     }
     await service.message("CREATE TABLE n.x (id INT PRIMARY KEY) WITH (TYPE='SHARED')");
@@ -768,7 +890,7 @@ describe('roles', () => {
     const permissions = {
       pub: { user: 'r', service: 'rw', dba: 'rw' },
       priv: { user: '', service: 'rw', dba: 'rw' },
-      adm: { user: '', service: '', dba: 'rw' }
+      adm: { user: '', service: '', dba: 'rw' },
     };
     let id = 1;
     for (const [table, roles] of Object.entries(permissions)) {
@@ -780,8 +902,11 @@ describe('roles', () => {
           await client.fail(`SELECT * FROM n.${table}`, 'PERMISSION_DENIED');
           await client.fail(`SELECT 1 WHERE EXISTS (SELECT 1 FROM n.${table})`, 'PERMISSION_DENIED');
         }
-        for (const sql of [`INSERT INTO n.${table} VALUES (${id++}, 'x')`, `UPDATE n.${table} SET t = 'y' WHERE id = 1`,
-          `DELETE FROM n.${table} WHERE id = 77`]) {
+        for (const sql of [
+          `INSERT INTO n.${table} VALUES (${id++}, 'x')`,
+          `UPDATE n.${table} SET t = 'y' WHERE id = 1`,
+          `DELETE FROM n.${table} WHERE id = 77`,
+        ]) {
           if (rights.includes('w')) {
             await client.ok(sql);
           } else {
@@ -817,15 +942,19 @@ describe('roles', () => {
     assert.equal(r.as_user, 'uma');
     assert.equal(await user.value('SELECT t FROM n.u WHERE id = 500'), 'for you');
     assert.deepEqual(await service.rows('SELECT * FROM n.u WHERE id = 500'), []);
-    assert.deepEqual(await root.rows("EXECUTE AS USER uma (SELECT CURRENT_USER(), CURRENT_ROLE(), t FROM n.u)"),
-      [['uma', 'user', 'for you']]);
+    assert.deepEqual(await root.rows('EXECUTE AS USER uma (SELECT CURRENT_USER(), CURRENT_ROLE(), t FROM n.u)'), [
+      ['uma', 'user', 'for you'],
+    ]);
     await user.fail("EXECUTE AS USER 'sven' (SELECT 1)", 'PERMISSION_DENIED', /not authorized|denied/i);
     await user.fail("EXECUTE AS USER 'ghost' (SELECT 1)", 'PERMISSION_DENIED');
     await user.ok("EXECUTE AS USER 'uma' (SELECT 1)");
     await service.fail("EXECUTE AS USER 'dora' (SELECT 1)", 'PERMISSION_DENIED');
     await dba.fail("EXECUTE AS USER 'root' (SELECT 1)", 'PERMISSION_DENIED');
-    await root.fail("EXECUTE AS USER 'uma' (INSERT INTO n.pub VALUES (900, 'x'))", undefined,
-      /EXECUTE AS USER is not allowed on SHARED tables|denied/);
+    await root.fail(
+      "EXECUTE AS USER 'uma' (INSERT INTO n.pub VALUES (900, 'x'))",
+      undefined,
+      /EXECUTE AS USER is not allowed on SHARED tables|denied/,
+    );
     await root.fail("EXECUTE AS USER 'uma' (SELECT * FROM system.users)", 'PERMISSION_DENIED');
     await root.fail("EXECUTE AS USER 'uma' (DROP NAMESPACE n)");
     await root.fail("EXECUTE AS USER 'uma' SELECT 1", 'INVALID_INPUT', /must wrap SQL in parentheses/);
@@ -835,18 +964,28 @@ describe('roles', () => {
   });
   test('CREATE, ALTER and DROP USER validate their input and report the result', async () => {
     assert.equal(
-      await root.message("CREATE USER 'temp' WITH PASSWORD 'Long-Enough-7!' ROLE user"), "User 'temp' created");
-    await root.fail("CREATE USER 'temp' WITH PASSWORD 'Long-Enough-7!' ROLE user", 'SQL_EXECUTION_ERROR',
-      /User 'temp' already exists/);
-    assert.match(await root.message("CREATE USER 'weak' WITH PASSWORD 'short' ROLE user"),
-      /^User 'weak' created. Notice: the password has fewer than 8 characters/);
+      await root.message("CREATE USER 'temp' WITH PASSWORD 'Long-Enough-7!' ROLE user"),
+      "User 'temp' created",
+    );
+    await root.fail(
+      "CREATE USER 'temp' WITH PASSWORD 'Long-Enough-7!' ROLE user",
+      'SQL_EXECUTION_ERROR',
+      /User 'temp' already exists/,
+    );
+    assert.match(
+      await root.message("CREATE USER 'weak' WITH PASSWORD 'short' ROLE user"),
+      /^User 'weak' created. Notice: the password has fewer than 8 characters/,
+    );
     await root.fail("CREATE USER 'weak' WITH PASSWORD 'password123' ROLE user");
     await root.fail("CREATE USER '../x' WITH PASSWORD 'Long-Enough-7!' ROLE user");
     await root.fail("CREATE USER 'r' WITH PASSWORD 'Long-Enough-7!' ROLE emperor", undefined, /role/i);
     assert.equal(await root.message("ALTER USER 'temp' SET EMAIL 't@x.example'"), "User 'temp' updated");
-    assert.deepEqual(await root.rows("SELECT role, email, auth_type FROM system.users WHERE user_id = 'temp'")
-      .then((r) => r[0].slice(0, 2)),
-      ['user', 't@x.example']);
+    assert.deepEqual(
+      await root
+        .rows("SELECT role, email, auth_type FROM system.users WHERE user_id = 'temp'")
+        .then((r) => r[0].slice(0, 2)),
+      ['user', 't@x.example'],
+    );
     assert.equal(await root.message("DROP USER 'temp'"), "User 'temp' dropped (soft delete)");
     assert.equal(await root.message("DROP USER IF EXISTS 'ghost'"), "User 'ghost' does not exist (skipped)");
     await root.fail("DROP USER 'ghost'", 'SQL_EXECUTION_ERROR', /User 'ghost' not found/);

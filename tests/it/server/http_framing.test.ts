@@ -22,36 +22,96 @@ const BODY = '{"sql":"SELECT 1"}';
 const CHUNKS = `12\r\n${BODY}\r\n0\r\n\r\n`;
 const CHUNKED = 'Transfer-Encoding: chunked';
 const LAST = 'GET /health HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n';
-const post = (headers: string, body: string, path = '/v1/api/sql') => `POST ${path} HTTP/1.1\r\nHost: x\r\n` +
+const post = (headers: string, body: string, path = '/v1/api/sql') =>
+  `POST ${path} HTTP/1.1\r\nHost: x\r\n` +
   `Authorization: Bearer ${server.root().token}\r\nContent-Type: application/json\r\n${headers}\r\n\r\n${body}`;
 const sized = (body: string) => post(`Content-Length: ${body.length}`, body);
 const statuses = (text: string) => [...text.matchAll(/HTTP\/1\.1 (\d{3}) /g)].map((match) => Number(match[1]));
 
 const BAD_HEADERS = [
-  `Content-Length: 4\r\n${CHUNKED}`, `${CHUNKED}\r\nContent-Length: 4`, `${CHUNKED}\r\n${CHUNKED}`,
-  `${CHUNKED}\r\nTransfer-Encoding: identity`, 'Transfer-Encoding:\r\nContent-Length: 29',
-  'Content-Length: 29\r\nContent-Length: 29', 'Content-Length: 29\r\nContent-Length: 5',
+  `Content-Length: 4\r\n${CHUNKED}`,
+  `${CHUNKED}\r\nContent-Length: 4`,
+  `${CHUNKED}\r\n${CHUNKED}`,
+  `${CHUNKED}\r\nTransfer-Encoding: identity`,
+  'Transfer-Encoding:\r\nContent-Length: 29',
+  'Content-Length: 29\r\nContent-Length: 29',
+  'Content-Length: 29\r\nContent-Length: 5',
   ...['', '+29', '-1', '0x1d', '29, 29', '2 9', '29.0', '18446744073709551645'].map((n) => `Content-Length: ${n}`),
-  ...['', 'identity', 'xchunked', 'chunkedx', '"chunked"', 'gzip, chunked', 'chunked, gzip', 'chunked, chunked',
-    ', chunked', 'chunked;a=b', '\vchunked', 'chunked\0', '\r\n chunked'].map((value) => `Transfer-Encoding: ${value}`),
-  'Transfer-Encoding : chunked', 'Transfer-Encoding\t: chunked', 'Content-Length : 29', 'Content-Length\r: 29',
-  ` ${CHUNKED}`, `\t${CHUNKED}`, `A:\r\n ${CHUNKED}`, `A: b\n${CHUNKED}`, `A: b\r${CHUNKED}`, `A:\n${CHUNKED}`,
-  `A: b\r\n\r${CHUNKED}`, `: b\r\n${CHUNKED}`, `No colon\r\n${CHUNKED}`, `Host: y\r\n${CHUNKED}`,
+  ...[
+    '',
+    'identity',
+    'xchunked',
+    'chunkedx',
+    '"chunked"',
+    'gzip, chunked',
+    'chunked, gzip',
+    'chunked, chunked',
+    ', chunked',
+    'chunked;a=b',
+    '\vchunked',
+    'chunked\0',
+    '\r\n chunked',
+  ].map((value) => `Transfer-Encoding: ${value}`),
+  'Transfer-Encoding : chunked',
+  'Transfer-Encoding\t: chunked',
+  'Content-Length : 29',
+  'Content-Length\r: 29',
+  ` ${CHUNKED}`,
+  `\t${CHUNKED}`,
+  `A:\r\n ${CHUNKED}`,
+  `A: b\n${CHUNKED}`,
+  `A: b\r${CHUNKED}`,
+  `A:\n${CHUNKED}`,
+  `A: b\r\n\r${CHUNKED}`,
+  `: b\r\n${CHUNKED}`,
+  `No colon\r\n${CHUNKED}`,
+  `Host: y\r\n${CHUNKED}`,
 ];
 const BAD_CHUNKS = [
-  ...['', 'zz', '-12', '+12', '0x12', ' 12', '12 ', '1_2', '11', '10000000000000012', '12;a\nb', '12;a="\n"', '12\r']
-    .map((size) => `${size}\r\n${BODY}\r\n0\r\n\r\n`),
+  ...[
+    '',
+    'zz',
+    '-12',
+    '+12',
+    '0x12',
+    ' 12',
+    '12 ',
+    '1_2',
+    '11',
+    '10000000000000012',
+    '12;a\nb',
+    '12;a="\n"',
+    '12\r',
+  ].map((size) => `${size}\r\n${BODY}\r\n0\r\n\r\n`),
   `12\n${BODY}\r\n0\r\n\r\n`,
-  ...['\n0\r\n\r\n', '0\r\n\r\n', 'xx0\r\n\r\n', '\r\n0\n\r\n', '\r\n0\r\n\r\r', '\r\n0\r\n', '\r\n0\r\n\n',
-    `\r\n0\r\nA: ${'a'.repeat(200_000)}\r\n\r\n`].map((end) => `12\r\n${BODY}${end}`),
+  ...[
+    '\n0\r\n\r\n',
+    '0\r\n\r\n',
+    'xx0\r\n\r\n',
+    '\r\n0\n\r\n',
+    '\r\n0\r\n\r\r',
+    '\r\n0\r\n',
+    '\r\n0\r\n\n',
+    `\r\n0\r\nA: ${'a'.repeat(200_000)}\r\n\r\n`,
+  ].map((end) => `12\r\n${BODY}${end}`),
   `12;${'a'.repeat(200_000)}\r\n${BODY}\r\n0\r\n\r\n`,
 ];
 const BAD_REQUESTS = [
-  ...['GET /health', 'GET /health HTTP/2.0', 'GET /health HTTP/1.2', 'GET /health RTSP/1.0', 'GET /a b HTTP/1.1',
-    'GET\t/health HTTP/1.1', 'get /health HTTP/1.1', 'CONNECT x:80 HTTP/1.1']
-    .map((line) => `${line}\r\nHost: x\r\n\r\n`),
-  'GET /health HTTP/1.1\r\n\r\n', 'GET /health HTTP/1.1\nHost: x\r\n\r\n', 'GET /health HTTP/1.1\r\nHost: x\r\n\n',
-  `GET /health HTTP/1.0\r\nConnection: keep-alive\r\n${CHUNKED}\r\n\r\n0\r\n\r\n`, 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n',
+  ...[
+    'GET /health',
+    'GET /health HTTP/2.0',
+    'GET /health HTTP/1.2',
+    'GET /health RTSP/1.0',
+    'GET /a b HTTP/1.1',
+    'GET\t/health HTTP/1.1',
+    'get /health HTTP/1.1',
+    'CONNECT x:80 HTTP/1.1',
+  ].map((line) => `${line}\r\nHost: x\r\n\r\n`),
+  'GET /health HTTP/1.1\r\n\r\n',
+  'GET /health HTTP/1.1\nHost: x\r\n\r\n',
+  'GET /health HTTP/1.1\r\nHost: x\r\n\n',
+  `GET /health HTTP/1.0\r\nConnection: keep-alive\r\n${CHUNKED}\r\n\r\n0\r\n\r\n`,
+  'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n',
 ];
 
 /** Returns everything that the server sends until it closes the connection. Fails if the connection is reset. */
@@ -61,8 +121,11 @@ async function readAll(socket: Socket): Promise<string> {
 
 for (const scheme of ['http', 'https']) {
   describe(scheme, () => {
-    const open = ({ port } = server): Socket => (scheme === 'http' ? connect(port, '127.0.0.1')
-      : connectTls({ port, host: '127.0.0.1', servername: 'localhost', ca: readFileSync(cert) })).setNoDelay();
+    const open = ({ port } = server): Socket =>
+      (scheme === 'http'
+        ? connect(port, '127.0.0.1')
+        : connectTls({ port, host: '127.0.0.1', servername: 'localhost', ca: readFileSync(cert) })
+      ).setNoDelay();
     async function exchange(request: string, to = server): Promise<string> {
       const socket = open(to);
       socket.write(request, 'latin1');
@@ -70,8 +133,11 @@ for (const scheme of ['http', 'https']) {
     }
 
     test('a malformed or ambiguous request gets 400, and nothing after it is executed', async () => {
-      const requests = [...BAD_REQUESTS, ...BAD_HEADERS.map((headers) => post(headers, CHUNKS)),
-        ...BAD_CHUNKS.flatMap((body) => [post(CHUNKED, body), post(CHUNKED, body, '/v1/api/auth/logout')])];
+      const requests = [
+        ...BAD_REQUESTS,
+        ...BAD_HEADERS.map((headers) => post(headers, CHUNKS)),
+        ...BAD_CHUNKS.flatMap((body) => [post(CHUNKED, body), post(CHUNKED, body, '/v1/api/auth/logout')]),
+      ];
       const accepted = [];
       for (const request of requests) {
         const response = await exchange(request + LAST);
@@ -102,8 +168,10 @@ for (const scheme of ['http', 'https']) {
       assert.match(await get('A: b\r\n'.repeat(99)), /^HTTP\/1.1 431 .*more than 100 headers/s);
       assert.deepEqual(statuses(await get(`A: ${'b'.repeat(65_000)}\r\n`)), [200]);
       assert.match(await get(`A: ${'b'.repeat(66_000)}\r\n`), /^HTTP\/1.1 431 .*65536 bytes/s);
-      assert.match(await exchange(post(CHUNKED, `10001\r\n${' '.repeat(0x10001)}`, '/v1/api/auth/login')),
-        /^HTTP\/1.1 413 .*"max_bytes":65536/s);
+      assert.match(
+        await exchange(post(CHUNKED, `10001\r\n${' '.repeat(0x10001)}`, '/v1/api/auth/login')),
+        /^HTTP\/1.1 413 .*"max_bytes":65536/s,
+      );
     });
 
     test('a request may arrive one byte at a time', async () => {
@@ -120,11 +188,17 @@ for (const scheme of ['http', 'https']) {
       const ids = Array.from({ length: 60 }, (_, i) => i);
       const width = (id: number) => (id % 5 === 0 ? 900_000 : 1);
       const socket = open();
-      socket.write(ids.map((id) =>
-        sized(`{"sql":"SELECT ${id}, repeat('x', ${width(id)})"${' '.repeat(id % 3 * 50_000)}}`)).join('') + LAST);
+      socket.write(
+        ids
+          .map((id) => sized(`{"sql":"SELECT ${id}, repeat('x', ${width(id)})"${' '.repeat((id % 3) * 50_000)}}`))
+          .join('') + LAST,
+      );
       await sleep(200); // lets the responses fill the socket
       const rows = [...(await readAll(socket)).matchAll(/"rows":\[\["(\d+)","(x*)"/g)];
-      assert.deepEqual(rows.map((row) => [Number(row[1]), row[2].length]), ids.map((id) => [id, width(id)]));
+      assert.deepEqual(
+        rows.map((row) => [Number(row[1]), row[2].length]),
+        ids.map((id) => [id, width(id)]),
+      );
     });
 
     test('a client that has shut down its output still gets its responses', async () => {
@@ -156,8 +230,10 @@ for (const scheme of ['http', 'https']) {
       t.after(() => strict.stop());
       const handshake = connect(strict.port, '127.0.0.1');
       handshake.write('\x16\x03\x01');
-      const responses = await Promise.all([readAll(handshake), ...['', 'GET /health HT', post('Content-Length: 9', '{')]
-        .map((start) => exchange(start, strict))]);
+      const responses = await Promise.all([
+        readAll(handshake),
+        ...['', 'GET /health HT', post('Content-Length: 9', '{')].map((start) => exchange(start, strict)),
+      ]);
       assert.deepEqual(responses, ['', '', '', '']);
     });
   });
@@ -165,11 +241,13 @@ for (const scheme of ['http', 'https']) {
 
 test('connections that are reset at any point of a request are released', async () => {
   const request = sized(`{"sql":"SELECT repeat('x', 900000)"}`.padEnd(100_000)).repeat(2);
-  await Promise.all([1, 50, 400, 70_000, request.length / 2, request.length].map(async (length) => {
-    const socket = connect(server.port, '127.0.0.1');
-    await new Promise((written) => socket.write(request.slice(0, length), written));
-    socket.resetAndDestroy();
-  }));
+  await Promise.all(
+    [1, 50, 400, 70_000, request.length / 2, request.length].map(async (length) => {
+      const socket = connect(server.port, '127.0.0.1');
+      await new Promise((written) => socket.write(request.slice(0, length), written));
+      socket.resetAndDestroy();
+    }),
+  );
   await eventually(async () => {
     const metrics = await (await fetch(`${server.url}/metrics`, { headers: { connection: 'close' } })).text();
     assert.match(metrics, /^kalamdb_connections\{protocol="http"\} 1$/m);

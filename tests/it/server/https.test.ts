@@ -18,9 +18,16 @@ const { cert, key } = createCertificate();
 const remote = { skip: remoteAddress ? false : 'this machine has no address but loopback' };
 let server: Server, ann: Client, url: string;
 before(async () => {
-  server = await Server.start({ config: { 'server.tls_cert': cert, 'server.tls_key': key, 'server.require_tls': true,
-    'rate_limit.enable_connection_protection': true, 'rate_limit.max_requests_per_ip_per_sec': 10 },
-  env: { OPENSSL_CONF: '/dev/null' } }); // the machine's configuration could hide an unsafe default
+  server = await Server.start({
+    config: {
+      'server.tls_cert': cert,
+      'server.tls_key': key,
+      'server.require_tls': true,
+      'rate_limit.enable_connection_protection': true,
+      'rate_limit.max_requests_per_ip_per_sec': 10,
+    },
+    env: { OPENSSL_CONF: '/dev/null' },
+  }); // the machine's configuration could hide an unsafe default
   url = `https://localhost:${server.port}`;
   await server.root().all("CREATE NAMESPACE n; CREATE TABLE n.t (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'USER')");
   ann = await server.createUser('ann');
@@ -34,8 +41,12 @@ async function run(program: string, ...args: string[]): Promise<string> {
 const curl = (...args: string[]) => run('curl', '-4', '--silent', '--show-error', '-i', '--cacert', cert, ...args);
 
 async function handshake(options: ConnectionOptions, localAddress?: string): Promise<TLSSocket> {
-  const socket = connect({ socket: connectTcp({ host: '127.0.0.1', port: server.port, localAddress }),
-    servername: 'localhost', ca: readFileSync(cert), ...options });
+  const socket = connect({
+    socket: connectTcp({ host: '127.0.0.1', port: server.port, localAddress }),
+    servername: 'localhost',
+    ca: readFileSync(cert),
+    ...options,
+  });
   await once(socket, 'secureConnect');
   return socket;
 }
@@ -43,8 +54,10 @@ async function handshake(options: ConnectionOptions, localAddress?: string): Pro
 test('curl logs in over TLS 1.2 and 1.3, and gets secure cookies and https URLs', async () => {
   for (const version of ['1.2', '1.3']) {
     const login = JSON.stringify({ user: 'ann', password: PASSWORD });
-    assert.match(await curl('--tls-max', version, '--json', login, `${url}/v1/api/auth/login`),
-      /^set-cookie: kalamdb_auth=.*; Secure\r$/m);
+    assert.match(
+      await curl('--tls-max', version, '--json', login, `${url}/v1/api/auth/login`),
+      /^set-cookie: kalamdb_auth=.*; Secure\r$/m,
+    );
   }
   assert.ok((await curl(`${url}/.well-known/oauth-authorization-server`)).includes(`"issuer":"${url}"`));
 });
@@ -107,8 +120,10 @@ test('a request is canceled if its client ends TLS but keeps the socket open', {
   tcp.on('data', (bytes) => withoutFin.push(bytes));
   const socket = connect({ socket: withoutFin, servername: 'localhost', ca: readFileSync(cert) });
   const body = JSON.stringify({ topic_id: 'n.jobs', group_id: 'g', timeout_seconds: 20 });
-  socket.end(`POST /v1/api/topics/consume HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer ${server.root().token}\r\n` +
-    `Content-Type: application/json\r\nContent-Length: ${body.length}\r\n\r\n${body}`);
+  socket.end(
+    `POST /v1/api/topics/consume HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer ${server.root().token}\r\n` +
+      `Content-Type: application/json\r\nContent-Length: ${body.length}\r\n\r\n${body}`,
+  );
   assert.match(String(await once(socket, 'data')), /^HTTP\/1.1 200 .*\r\nContent-Length: 0\r\n/s);
   tcp.destroy();
 });
@@ -124,7 +139,8 @@ test('server.require_tls rejects unencrypted clients on other machines, except f
 test('handshakes from one address are rate limited', remote, async () => {
   const start = performance.now();
   const results = await Promise.allSettled(
-    Array.from({ length: 80 }, async () => (await handshake({}, remoteAddress)).destroy()));
+    Array.from({ length: 80 }, async () => (await handshake({}, remoteAddress)).destroy()),
+  );
   const accepted = results.filter((result) => result.status === 'fulfilled').length;
   assert.ok(accepted > 0 && accepted <= 20 + (performance.now() - start) / 100, `${accepted} were accepted`);
 });

@@ -82,7 +82,10 @@ describe('background jobs', { concurrency: false }, () => {
       seen.add(now.progress);
       assert.deepEqual([now.status, now.next_try_at, now.progress], ['completed', null, null]);
     }, 20_000);
-    assert.ok([...seen].every((x) => x === null || (Number(x) >= 0 && Number(x) <= 100)), String([...seen]));
+    assert.ok(
+      [...seen].every((x) => x === null || (Number(x) >= 0 && Number(x) <= 100)),
+      String([...seen]),
+    );
   });
 
   test('STORAGE FLUSH, STORAGE COMPACT and KILL JOB require a privileged role', async () => {
@@ -93,19 +96,32 @@ describe('background jobs', { concurrency: false }, () => {
     await ann.fail('STORAGE COMPACT ALL IN j', 'PERMISSION_DENIED', /STORAGE COMPACT ALL requires/);
     await bot.fail("KILL JOB 'FL-0123456789ab'", 'PERMISSION_DENIED', /job management/);
     assert.match(
-      await bot.message('STORAGE FLUSH TABLE j.own'), /^Storage flush skipped: no pending writes for table 'j.own'$/);
+      await bot.message('STORAGE FLUSH TABLE j.own'),
+      /^Storage flush skipped: no pending writes for table 'j.own'$/,
+    );
     await bot.fail("EXECUTE AS USER 'ann' (STORAGE FLUSH TABLE j.own)", 'PERMISSION_DENIED', flush);
   });
 
   test('STORAGE FLUSH rejects invalid targets and transactions, and skips an unchanged namespace', async () => {
-    await root.fail('STORAGE FLUSH TABLE own', 'INVALID_SQL',
-      /Table name must be qualified \(namespace\.table\) for STORAGE FLUSH TABLE/);
     await root.fail(
-      'STORAGE FLUSH TABLE j.now', 'SQL_EXECUTION_ERROR', /STORAGE FLUSH TABLE is not supported for STREAM tables/);
+      'STORAGE FLUSH TABLE own',
+      'INVALID_SQL',
+      /Table name must be qualified \(namespace\.table\) for STORAGE FLUSH TABLE/,
+    );
+    await root.fail(
+      'STORAGE FLUSH TABLE j.now',
+      'SQL_EXECUTION_ERROR',
+      /STORAGE FLUSH TABLE is not supported for STREAM tables/,
+    );
     await root.fail('STORAGE FLUSH TABLE j.none', undefined, /Table not found: j\.none/);
     await root.fail(
-      'BEGIN; STORAGE FLUSH TABLE j.own; COMMIT', undefined, /storage flush is not allowed in a transaction/);
+      'BEGIN; STORAGE FLUSH TABLE j.own; COMMIT',
+      undefined,
+      /storage flush is not allowed in a transaction/,
+    );
     assert.equal(
-      await root.message('FLUSH ALL TABLES IN j'), "Storage flush skipped: no pending writes in namespace 'j'");
+      await root.message('FLUSH ALL TABLES IN j'),
+      "Storage flush skipped: no pending writes in namespace 'j'",
+    );
   });
 });

@@ -13,11 +13,14 @@ test('the server shuts down cleanly under any load', { timeout: 180_000 }, async
   const random = seeded('stop');
   const server = await Server.start(); // stop() throws unless the server exits with status 0
   const root = server.root();
-  await root.all("CREATE NAMESPACE s; CREATE TABLE s.t (id BIGINT PRIMARY KEY, v TEXT, n INT) " +
-    "WITH (TYPE = 'USER', FLUSH_POLICY = 'rows:500'); CREATE INDEX t_n ON s.t (n)");
+  await root.all(
+    'CREATE NAMESPACE s; CREATE TABLE s.t (id BIGINT PRIMARY KEY, v TEXT, n INT) ' +
+      "WITH (TYPE = 'USER', FLUSH_POLICY = 'rows:500'); CREATE INDEX t_n ON s.t (n)",
+  );
   let rows = 0;
   const statements = [
-    () => `INSERT INTO s.t SELECT i, repeat('v', 50), i % 10 FROM generate_series(${(rows += 200)}, ${rows + 199}` +
+    () =>
+      `INSERT INTO s.t SELECT i, repeat('v', 50), i % 10 FROM generate_series(${(rows += 200)}, ${rows + 199}` +
       ') AS g(i)',
     () => `UPDATE s.t SET n = n + 1 WHERE id = ${random.int(rows)}`,
     () => `SELECT v FROM s.t WHERE id = ${random.int(rows)}`,
@@ -58,7 +61,7 @@ async function postHalf(client: Client, path: string, type: string, begin: strin
   });
   sent.on('error', () => undefined); // the server closes the connection before the body is complete
   sent.write(begin);
-  const [response] = await once(sent, 'response') as [IncomingMessage];
+  const [response] = (await once(sent, 'response')) as [IncomingMessage];
   const text = Buffer.concat(await response.toArray()).toString();
   return [response.statusCode!, text];
 }
@@ -69,20 +72,29 @@ test('pending requests get status 503 at shutdown', { timeout: 60_000 }, async (
   await root.all(`CREATE NAMESPACE s; CREATE TOPIC s.news; CREATE TABLE s.t (id BIGINT PRIMARY KEY, f FILE);
     INSERT INTO s.t SELECT i, NULL FROM generate_series(1, 5000) AS g(i)`);
   const endless = "FROM s.t a, s.t b, s.t c, s.t d WHERE (a.id + b.id + c.id + d.id)::TEXT = 'x'";
-  const poll = () => root.post('/v1/api/topics/consume', { topic_id: 's.news', group_id: 'g', timeout_seconds: 20 })
-    .then(async (response) => [response.status, await response.text()]);
+  const poll = () =>
+    root
+      .post('/v1/api/topics/consume', { topic_id: 's.news', group_id: 'g', timeout_seconds: 20 })
+      .then(async (response) => [response.status, await response.text()]);
   const pending = {
     poll: poll(),
-    query: root.post('/v1/api/sql', { sql: `SELECT count(*) ${endless}` })
+    query: root
+      .post('/v1/api/sql', { sql: `SELECT count(*) ${endless}` })
       .then(async (response) => [response.status, await response.text()]),
-    write: root.post('/v1/api/sql', { sql: `INSERT INTO s.t (id) SELECT a.id ${endless}` })
+    write: root
+      .post('/v1/api/sql', { sql: `INSERT INTO s.t (id) SELECT a.id ${endless}` })
       .then(async (response) => [response.status, await response.text()]),
     copy: postHalf(root, '/v1/api/copy?sql=COPY%20s.t%20(id)%20FROM%20STDIN', 'text/csv', '9001\n'),
-    upload: postHalf(root, '/v1/api/sql', 'multipart/form-data; boundary=b',
-      '--b\r\ncontent-disposition: form-data; name="sql"\r\n\r\nSELECT 1'),
+    upload: postHalf(
+      root,
+      '/v1/api/sql',
+      'multipart/form-data; boundary=b',
+      '--b\r\ncontent-disposition: form-data; name="sql"\r\n\r\nSELECT 1',
+    ),
   };
-  await eventually(async () => assert.match(
-    await (await fetch(`${server.url}/metrics`)).text(), /http_requests_in_progress 6\n/));
+  await eventually(async () =>
+    assert.match(await (await fetch(`${server.url}/metrics`)).text(), /http_requests_in_progress 6\n/),
+  );
   const stopped = server.stop();
   const begun = Date.now();
   assert.match(String((await pending.poll)[1]), /shutting down/);

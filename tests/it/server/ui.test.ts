@@ -23,9 +23,15 @@ function get(path: string, headers: Record<string, string> = {}, { method = 'GET
   return new Promise<RawResponse>((done, fail) => {
     const outgoing = request(of.url + path, { method, headers }, (response) => {
       const parts: Buffer[] = [];
-      response.on('data', (part: Buffer) => parts.push(part)).on('end', () => done({
-        status: response.statusCode!, headers: response.headers as Record<string, string>, body: Buffer.concat(parts),
-      }));
+      response
+        .on('data', (part: Buffer) => parts.push(part))
+        .on('end', () =>
+          done({
+            status: response.statusCode!,
+            headers: response.headers as Record<string, string>,
+            body: Buffer.concat(parts),
+          }),
+        );
     });
     outgoing.on('error', fail).end();
   });
@@ -101,8 +107,10 @@ test('server.ui_path serves a directory, and server.ui = false disables the cons
   const other = await Server.start({ config: { 'server.ui_path': directory } });
   assert.equal((await get('/ui/', {}, { of: other })).body.toString(), 'mine');
   const script = await get('/ui/assets/a.js', gzip, { of: other });
-  assert.deepEqual([script.headers['content-type'], gunzipSync(script.body).toString()],
-    ['text/javascript; charset=utf-8', 'let a;']);
+  assert.deepEqual(
+    [script.headers['content-type'], gunzipSync(script.body).toString()],
+    ['text/javascript; charset=utf-8', 'let a;'],
+  );
   assert.equal((await get('/ui/.secret', {}, { of: other })).status, 404);
   await other.stop();
 

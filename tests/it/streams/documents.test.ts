@@ -18,8 +18,11 @@ function frames(page: Buffer): string[] {
 
 function open(user: Client, table: string, key = 1) {
   const send = (method: string, query = '', body?: string) =>
-    fetch(`${server.url}/v1/streams/_documents/${table}/content/${key}?${query}`,
-      { method, body, headers: { authorization: `Bearer ${user.token}` } });
+    fetch(`${server.url}/v1/streams/_documents/${table}/content/${key}?${query}`, {
+      method,
+      body,
+      headers: { authorization: `Bearer ${user.token}` },
+    });
   async function write(method: string, query: string, body: string): Promise<string> {
     const response = await send(method, query, body);
     assert.equal(response.status, 204, await response.text());
@@ -39,8 +42,11 @@ function open(user: Client, table: string, key = 1) {
 
 async function runJob(sql: string): Promise<void> {
   await root(sql);
-  await eventually(async () => assert.deepEqual(
-    await server.root().rows("SELECT * FROM system.jobs WHERE lower(status) <> 'completed'"), []), 30_000);
+  await eventually(
+    async () =>
+      assert.deepEqual(await server.root().rows("SELECT * FROM system.jobs WHERE lower(status) <> 'completed'"), []),
+    30_000,
+  );
 }
 
 before(async () => {
@@ -111,8 +117,12 @@ test('no acknowledged update is lost to a concurrent snapshot or a schema change
   const doc = open(ben, 'd.busy');
   const offsets = (await Promise.all([...'abcd'].map(doc.append))).sort();
   const updates = [...'efghijklmnopqrstuvwxyz'];
-  await Promise.all(updates.flatMap((update, i) =>
-    [doc.append(update), i % 6 === 0 && doc.status('PUT', `snapshot=${offsets[i / 6]}`, 'A')]));
+  await Promise.all(
+    updates.flatMap((update, i) => [
+      doc.append(update),
+      i % 6 === 0 && doc.status('PUT', `snapshot=${offsets[i / 6]}`, 'A'),
+    ]),
+  );
   await root('ALTER TABLE d.busy ALTER COLUMN n TYPE TEXT; ALTER TABLE d.busy RENAME TO renamed');
   assert.deepEqual(((await open(ben, 'd.renamed').read()) as string[]).sort(), ['A', ...updates]);
 });
@@ -122,7 +132,10 @@ test('documents count toward quotas', async () => {
   const cy = await server.createUser('cy');
   await root("ALTER USER 'cy' SET STORAGE LIMIT '100 kB'");
   await cy.all("INSERT INTO d.small VALUES (1, NULL); INSERT INTO d.team VALUES (3, 'cy', NULL, NULL)");
-  for (const [doc, bytes] of [[open(cy, 'd.small'), 6000], [open(cy, 'd.team', 3), 60_000]] as const) {
+  for (const [doc, bytes] of [
+    [open(cy, 'd.small'), 6000],
+    [open(cy, 'd.team', 3), 60_000],
+  ] as const) {
     await doc.append('x'.repeat(bytes));
     assert.equal(await doc.status('POST', '', 'y'.repeat(bytes)), 413);
     assert.deepEqual(await doc.read(), ['x'.repeat(bytes)]);
@@ -151,7 +164,10 @@ test('archiving, crashes, backups, exports and erasure cover documents', async (
   await runJob("RESTORE TABLE d.own FOR USER 'kim' FROM 'backups/documents'");
   assert.deepEqual(await docs[0].read(), ['A', 'b']);
   await runJob("DROP NAMESPACE d CASCADE; RESTORE DATABASE d FROM 'backups/documents'");
-  assert.deepEqual(await Promise.all(docs.map((doc) => doc.read())), [['A', 'b'], ['A', 'b']]);
+  assert.deepEqual(await Promise.all(docs.map((doc) => doc.read())), [
+    ['A', 'b'],
+    ['A', 'b'],
+  ]);
   assert.deepEqual(await kim.rows('SELECT secret FROM d.own'), [[cell]]);
 
   await kim.ok('EXPORT USER DATA');
@@ -162,7 +178,13 @@ test('archiving, crashes, backups, exports and erasure cover documents', async (
   }, 30_000);
   const zip = await fetch(url, { headers: { authorization: `Bearer ${kim.token}` } });
   const exported = [...unzip(Buffer.from(await zip.arrayBuffer()))].filter(([name]) => name.startsWith('documents/'));
-  assert.deepEqual(exported.map(([, content]) => frames(content)), [['A', 'b'], ['A', 'b']]);
+  assert.deepEqual(
+    exported.map(([, content]) => frames(content)),
+    [
+      ['A', 'b'],
+      ['A', 'b'],
+    ],
+  );
 
   // An id is accepted in a new row only if its content no longer exists.
   const [[ownId]] = await kim.rows('SELECT content FROM d.own');

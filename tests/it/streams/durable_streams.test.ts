@@ -64,8 +64,9 @@ describe('streams of users and agents', () => {
     }
     await bob.create('diary', 'separate');
     assert.deepEqual([await ann.read('diary'), await bob.read('diary')], ['secret', 'separate']);
-    assert.deepEqual(await bobSql.rows('SELECT path, content_type, size_bytes, closed FROM system.streams'),
-      [['diary', 'text/plain', '8', false]]);
+    assert.deepEqual(await bobSql.rows('SELECT path, content_type, size_bytes, closed FROM system.streams'), [
+      ['diary', 'text/plain', '8', false],
+    ]);
     await new Streams(server, 'nobody').expect(401, 'GET', 'diary');
   });
 
@@ -126,8 +127,12 @@ describe('streams of users and agents', () => {
 
   test('a fork can start at a message within an append, up to a size limit', async () => {
     await ann.create('numbers', JSON.stringify(Array(60_000).fill(12345)), JSON_TYPE);
-    const fork = (messages: number) => ({ ...JSON_TYPE, 'stream-forked-from': 'numbers', 'stream-fork-offset': '-1',
-      'stream-fork-sub-offset': String(messages) });
+    const fork = (messages: number) => ({
+      ...JSON_TYPE,
+      'stream-forked-from': 'numbers',
+      'stream-fork-offset': '-1',
+      'stream-fork-sub-offset': String(messages),
+    });
     await ann.create('most', undefined, fork(43_690));
     assert.deepEqual(JSON.parse(await ann.read('most')), Array(43_690).fill(12345));
     assert.match((await ann.expect(400, 'PUT', 'too-many', undefined, fork(43_691))).text, /first 262144 bytes/);
@@ -166,20 +171,33 @@ describe('streams of users and agents', () => {
     await annSql.ok("INSERT INTO chat.replies VALUES (7, 'assistant', ''), (8, 'assistant', 'same')");
     await ann.create('into/chat.replies/body/7', 'Yes.', CLOSE);
     await ann.create('into/chat.replies/body/8', 'same', CLOSE);
-    assert.deepEqual(await annSql.rows('SELECT role, body FROM chat.replies ORDER BY id'),
-      [['assistant', 'Yes.'], ['assistant', 'same']]);
+    assert.deepEqual(await annSql.rows('SELECT role, body FROM chat.replies ORDER BY id'), [
+      ['assistant', 'Yes.'],
+      ['assistant', 'same'],
+    ]);
     await ann.create('into/chat.messages/parts/j', '[1, 2]', JSON_TYPE);
     await ann.append('into/chat.messages/parts/j', '{"a": 3}', { ...JSON_TYPE, ...CLOSE });
     await ann.create('into/chat.messages/sound/j', Buffer.from([0, 255]), { 'content-type': 'audio/pcm', ...CLOSE });
-    assert.deepEqual(await annSql.rows(`SELECT parts -> 2 ->> 'a', encode(sound, 'hex') FROM chat.messages
-      WHERE id = 'j'`), [['3', '00ff']]);
+    assert.deepEqual(
+      await annSql.rows(`SELECT parts -> 2 ->> 'a', encode(sound, 'hex') FROM chat.messages
+      WHERE id = 'j'`),
+      [['3', '00ff']],
+    );
   });
 
   test('closing a stream updates an archived row', async () => {
     await annSql.ok("INSERT INTO chat.replies VALUES (9, 'assistant', 'old')");
     await server.root().ok('STORAGE FLUSH TABLE chat.replies');
-    await eventually(async () => assert.notEqual(await server.root().value(
-      "SELECT count(*) FROM system.jobs WHERE job_type = 'flush' AND status = 'completed'"), '0'), 30_000);
+    await eventually(
+      async () =>
+        assert.notEqual(
+          await server
+            .root()
+            .value("SELECT count(*) FROM system.jobs WHERE job_type = 'flush' AND status = 'completed'"),
+          '0',
+        ),
+      30_000,
+    );
     await ann.create('into/chat.replies/body/9', 'new', CLOSE);
     assert.equal(await annSql.value('SELECT body FROM chat.replies WHERE id = 9'), 'new');
   });
@@ -220,18 +238,20 @@ describe('streams of users and agents', () => {
     for (let round = 0; round < scaled(4); round++) {
       const path = `into/chat.messages/body/race${round}`;
       await ann.create(path);
-      const sent = await Promise.all([...'abcdefgh'].map(async (letter, i) => {
-        const response = await ann.fetch('POST', path, letter, i % 4 === 1 ? CLOSE : {});
-        await response.text();
-        return response.ok ? letter : '';
-      }));
+      const sent = await Promise.all(
+        [...'abcdefgh'].map(async (letter, i) => {
+          const response = await ann.fetch('POST', path, letter, i % 4 === 1 ? CLOSE : {});
+          await response.text();
+          return response.ok ? letter : '';
+        }),
+      );
       const content = await ann.read(path);
       assert.equal([...content].sort().join(''), sent.join(''));
       assert.deepEqual(await body(`race${round}`), [[content]]);
     }
   });
 
-  test("an agent writes within its scopes and budget, and cannot delete a stream that its user wrote to", async () => {
+  test('an agent writes within its scopes and budget, and cannot delete a stream that its user wrote to', async () => {
     const [reader, writer] = [await agent(annSql, 'reader', "SCOPE = 'read'"), await agent(annSql, 'writer')];
     await ann.create('notes', 'mine');
     assert.equal(await reader.read('notes'), 'mine');
@@ -257,8 +277,11 @@ describe('streams of users and agents', () => {
     await frugal.create('into/chat.messages/body/first', 'one', CLOSE);
     assert.match((await frugal.expect(429, 'PUT', 'into/chat.messages/body/second', 'two', CLOSE)).text, /BUDGET/);
     const [change] = await annSql.objects("SELECT change_id FROM system.changes WHERE token_name = 'frugal'");
-    assert.deepEqual(await annSql.rows(`SELECT tool, rows_written, change_id FROM system.calls
-      WHERE token_name = 'frugal' AND error IS NULL`), [['stream', '1', change.change_id]]);
+    assert.deepEqual(
+      await annSql.rows(`SELECT tool, rows_written, change_id FROM system.calls
+      WHERE token_name = 'frugal' AND error IS NULL`),
+      [['stream', '1', change.change_id]],
+    );
     await annSql.ok(`UNDO ${change.change_id}`);
     assert.deepEqual(await body('first'), []);
   });
@@ -273,7 +296,10 @@ describe('streams of users and agents', () => {
     await ann.append('watched', 'b');
     await server.root().ok("DROP USER 'eve'");
     await Promise.all(readers.map((reader) => reader.ended));
-    assert.deepEqual(readers.map((reader) => reader.text), ['a', 'a']);
+    assert.deepEqual(
+      readers.map((reader) => reader.text),
+      ['a', 'a'],
+    );
   });
 
   test('an export contains the streams of a user, and an erasure deletes them', async () => {
@@ -291,7 +317,8 @@ describe('streams of users and agents', () => {
     const files = unzip(Buffer.from(await zip.arrayBuffer()));
     assert.deepEqual(JSON.parse(String(files.get('manifest.json'))).streams, [
       { file: 'streams/1.txt', path: 'a/text', content_type: 'text/plain', closed: false },
-      { file: 'streams/2.json', path: 'b', content_type: 'application/json', closed: true }]);
+      { file: 'streams/2.json', path: 'b', content_type: 'application/json', closed: true },
+    ]);
     assert.deepEqual([files.get('streams/1.txt'), files.get('streams/2.json')].map(String), ['some words', '[1,2]']);
 
     await server.root().ok("DROP USER 'kim' IMMEDIATELY");
@@ -304,20 +331,30 @@ describe('streams of users and agents', () => {
     const [zoe, sql] = await createUser(server, 'zoe');
     const random = seeded('hanging up');
     await zoe.create('long', 'line\n'.repeat(100_000));
-    const send = (target: string, more = '\r\n') => new Promise((closed) => {
-      const socket = connect(server.port, '127.0.0.1').on('error', () => undefined).on('close', closed).resume();
-      const hangUp = () => (random.chance(0.5) ? socket.destroy() : socket.resetAndDestroy());
-      socket.write(`${target} HTTP/1.1\r\nhost: x\r\nauthorization: Bearer ${zoe.token}\r\n${more}`,
-        () => setTimeout(hangUp, random.int(8))); // disconnect at a random point during the request
-    });
+    const send = (target: string, more = '\r\n') =>
+      new Promise((closed) => {
+        const socket = connect(server.port, '127.0.0.1')
+          .on('error', () => undefined)
+          .on('close', closed)
+          .resume();
+        const hangUp = () => (random.chance(0.5) ? socket.destroy() : socket.resetAndDestroy());
+        socket.write(`${target} HTTP/1.1\r\nhost: x\r\nauthorization: Bearer ${zoe.token}\r\n${more}`, () =>
+          setTimeout(hangUp, random.int(8)),
+        ); // disconnect at a random point during the request
+      });
     for (let i = 0; i < scaled(30); i++) {
       const closing = 'content-type: text/plain\r\nstream-closed: true\r\ntransfer-encoding: chunked\r\n\r\n';
       await Promise.all([
         send(`PUT /v1/streams/into/chat.messages/body/${i}`, `${closing}2\r\nok\r\n${i % 5 ? '0\r\n\r\n' : ''}`),
-        send(`GET /v1/streams/long?offset=${random.pick(['-1', 'now'])}&live=${random.pick(['sse', 'long-poll'])}`)]);
+        send(`GET /v1/streams/long?offset=${random.pick(['-1', 'now'])}&live=${random.pick(['sse', 'long-poll'])}`),
+      ]);
     }
-    await eventually(async () => assert.deepEqual(await sql.rows('SELECT id, body FROM chat.messages ORDER BY 1'),
-      await sql.rows("SELECT substr(path, 25), 'ok' FROM system.streams WHERE path <> 'long' ORDER BY 1")));
+    await eventually(async () =>
+      assert.deepEqual(
+        await sql.rows('SELECT id, body FROM chat.messages ORDER BY 1'),
+        await sql.rows("SELECT substr(path, 25), 'ok' FROM system.streams WHERE path <> 'long' ORDER BY 1"),
+      ),
+    );
     const readers: EventReader[] = [];
     while (readers.length < READERS) {
       readers.push(await eventually(() => zoe.follow('long', 'now')));
@@ -338,10 +375,16 @@ describe('streams of users and agents', () => {
 });
 
 test('limits apply per user, and a stalled reader is disconnected', async () => {
-  const server = await start({ config: {
-    'durable_streams.max_user_streams': 3, 'durable_streams.max_user_readers': 4,
-    'durable_streams.max_stream_bytes': 24_000_000, 'durable_streams.max_user_bytes': 25_000_000,
-    'execution.max_parameter_size_bytes': 100, 'performance.write_timeout': 2 } });
+  const server = await start({
+    config: {
+      'durable_streams.max_user_streams': 3,
+      'durable_streams.max_user_readers': 4,
+      'durable_streams.max_stream_bytes': 24_000_000,
+      'durable_streams.max_user_bytes': 25_000_000,
+      'execution.max_parameter_size_bytes': 100,
+      'performance.write_timeout': 2,
+    },
+  });
   const [[mallory], [ann]] = [await createUser(server, 'mallory'), await createUser(server, 'ann')];
   const large = 'x'.repeat(4_000_000);
   const assertRejected = async (status: number, limit: RegExp, ...request: Parameters<Streams['fetch']>) =>
@@ -360,8 +403,10 @@ test('limits apply per user, and a stalled reader is disconnected', async () => 
 
   const waiting = [await mallory.follow('two'), await mallory.follow('two'), await mallory.follow('two')];
   const stalled = connect(server.port, '127.0.0.1').on('error', () => undefined);
-  stalled.write('GET /v1/streams/large?offset=-1&live=sse HTTP/1.1\r\nhost: x\r\n'
-    + `authorization: Bearer ${mallory.token}\r\n\r\n`);
+  stalled.write(
+    'GET /v1/streams/large?offset=-1&live=sse HTTP/1.1\r\nhost: x\r\n' +
+      `authorization: Bearer ${mallory.token}\r\n\r\n`,
+  );
   await once(stalled, 'readable');
   await assertRejected(429, /max_user_readers/, 'GET', 'two?offset=now&live=long-poll');
   await ann.create('answer', large);
@@ -434,19 +479,23 @@ test('after kill -9, acknowledged appends exist once, and a stream is closed exa
   for (let round = 0; round < scaled(2); round++) {
     const goal = writers[0].step + 9 + round;
     let killed: Promise<void> | undefined;
-    await Promise.all(writers.map(async (w) => {
-      for (; ; w.step++) {
-        const i = w.step % WORDS;
-        killed ??= writers[0].step >= goal ? server.kill() : undefined;
-        const request = i === 0 ? ann.fetch('PUT', pathOf(w), whole[0])
-          : ann.fetch('POST', pathOf(w), whole[i], { ...producer(i - 1), ...(i === WORDS - 1 ? CLOSE : {}) });
-        const response = await request.catch(() => undefined);
-        if (!response) {
-          return;
+    await Promise.all(
+      writers.map(async (w) => {
+        for (; ; w.step++) {
+          const i = w.step % WORDS;
+          killed ??= writers[0].step >= goal ? server.kill() : undefined;
+          const request =
+            i === 0
+              ? ann.fetch('PUT', pathOf(w), whole[0])
+              : ann.fetch('POST', pathOf(w), whole[i], { ...producer(i - 1), ...(i === WORDS - 1 ? CLOSE : {}) });
+          const response = await request.catch(() => undefined);
+          if (!response) {
+            return;
+          }
+          assert.ok(response.ok, String(response.status));
         }
-        assert.ok(response.ok, String(response.status));
-      }
-    }));
+      }),
+    );
     await killed;
     await server.start();
     for (const w of writers.filter(({ step }) => step % WORDS > 0)) {
@@ -455,8 +504,10 @@ test('after kill -9, acknowledged appends exist once, and a stream is closed exa
     }
     const closed = await sql.rows('SELECT substr(path, 25) FROM system.streams WHERE closed ORDER BY 1');
     assert.ok(closed.length > 0);
-    assert.deepEqual(await sql.rows('SELECT id, body FROM chat.messages ORDER BY 1'),
-      closed.map(([id]) => [id, whole.join('')]));
+    assert.deepEqual(
+      await sql.rows('SELECT id, body FROM chat.messages ORDER BY 1'),
+      closed.map(([id]) => [id, whole.join('')]),
+    );
   }
   await server.stop();
   assert.match(checkData(server.dataDir), /no problems found/);

@@ -16,7 +16,8 @@ before(async () => {
   await root.message('CREATE NAMESPACE chat');
   await root.message(
     `CREATE TABLE chat.messages (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), conversation_id BIGINT, role_id TEXT,
-       content TEXT) WITH (TYPE = 'USER')`);
+       content TEXT) WITH (TYPE = 'USER')`,
+  );
 });
 after(async () => {
   await server.stop();
@@ -24,8 +25,7 @@ after(async () => {
 
 test('walkthrough: a worker replies to a message', async () => {
   await root.message('CREATE TOPIC chat.message_events PARTITIONS 2');
-  await root.message(
-    "ALTER TOPIC chat.message_events ADD SOURCE chat.messages ON INSERT WITH (payload = 'full')");
+  await root.message("ALTER TOPIC chat.message_events ADD SOURCE chat.messages ON INSERT WITH (payload = 'full')");
   const consume = "CONSUME FROM chat.message_events GROUP 'chat-worker-1' FROM LATEST LIMIT 50";
   assert.deepEqual(await root.objects(consume), [], "the first poll sets the group's position");
   await root.message("CREATE USER 'ann' WITH PASSWORD 'Secret123!x' ROLE 'user'");
@@ -41,10 +41,16 @@ test('walkthrough: a worker replies to a message', async () => {
   await root.ok(`EXECUTE AS USER 'service_bot' (INSERT INTO chat.messages (conversation_id, role_id, content)
     VALUES (1, 'assistant', 'I processed your request'))`);
   const acked = await root.objects(
-    `ACK chat.message_events GROUP 'chat-worker-1' PARTITION ${m.partition_id} UPTO OFFSET 50`);
-  assert.deepEqual(acked, [{
-    topic: 'chat.message_events', group_id: 'chat-worker-1', partition: m.partition_id, committed_offset: '0',
-  }]);
+    `ACK chat.message_events GROUP 'chat-worker-1' PARTITION ${m.partition_id} UPTO OFFSET 50`,
+  );
+  assert.deepEqual(acked, [
+    {
+      topic: 'chat.message_events',
+      group_id: 'chat-worker-1',
+      partition: m.partition_id,
+      committed_offset: '0',
+    },
+  ]);
 });
 
 test('a reply and its acknowledgment are committed together', async () => {
@@ -86,8 +92,7 @@ test('invalid topic statements return specific errors', async () => {
     'ALTER TOPIC chat.message_events ADD SOURCE chat.messages ON INSERT': 'already has a source',
     'ALTER TOPIC chat.tasks ADD SOURCE chat.nothing ON INSERT': 'Table not found: chat.nothing',
     'ALTER TOPIC chat.tasks ADD SOURCE chat.messages ON INSERT WHERE colour = 1': 'column "colour" does not exist',
-    "ALTER TOPIC chat.tasks ADD SOURCE chat.messages ON INSERT WITH (payload = 'all')":
-      `payload must be 'key', 'full', 'diff' or 'both', not "all"`,
+    "ALTER TOPIC chat.tasks ADD SOURCE chat.messages ON INSERT WITH (payload = 'all')": `payload must be 'key', 'full', 'diff' or 'both', not "all"`,
     "CONSUME FROM chat.gone GROUP 'g'": "Topic 'chat.gone' does not exist",
     "ACK chat.tasks GROUP 'stranger' UPTO OFFSET 3": 'group "stranger" has not consumed any messages yet',
     "ACK chat.tasks GROUP 'g' OFFSET 99": 'offset 99 was not handed out yet',
@@ -136,8 +141,13 @@ test('a message that reaches max_deliveries becomes a dead letter, even without 
   assert.ok(performance.now() - begun >= 1000, 'the message became a dead letter before its lease expired');
   assert.equal(dead.key, 'k');
   assert.deepEqual(JSON.parse(dead.payload as string), {
-    topic_id: 'chat.fragile', partition_id: 0, offset: 0, group_id: 'g', deliveries: 1,
-    reason: 'not acknowledged', payload: { n: 1 },
+    topic_id: 'chat.fragile',
+    partition_id: 0,
+    offset: 0,
+    group_id: 'g',
+    deliveries: 1,
+    reason: 'not acknowledged',
+    payload: { n: 1 },
   });
   assert.equal(await root.value("SELECT lag FROM system.topic_groups WHERE topic_id = 'chat.fragile'"), '0');
 });
@@ -182,8 +192,7 @@ test('an HTTP consumer waits for the commit that publishes a message', async () 
   await root.message("ALTER TOPIC chat.http ADD SOURCE chat.messages ON INSERT WITH (payload = 'key')");
   const poll = (timeout_seconds = 0) =>
     call('consume', { topic_id: 'chat.http', group_id: 'h', start: 'Earliest', limit: 10, timeout_seconds });
-  assert.deepEqual((await poll()).body,
-    { messages: [], next_offset: 0, partition_id: 0, has_more: false });
+  assert.deepEqual((await poll()).body, { messages: [], next_offset: 0, partition_id: 0, has_more: false });
   const begun = Date.now();
   const waiting = poll(15);
   const early = await Promise.race([waiting, new Promise((done) => setTimeout(done, 200, 'nothing yet'))]);
@@ -191,7 +200,10 @@ test('an HTTP consumer waits for the commit that publishes a message', async () 
   await root.ok('INSERT INTO chat.messages (id, content) VALUES (77, $1)', ['x']);
   const { messages, next_offset } = (await waiting).body;
   assert.ok(Date.now() - begun < 10_000, 'woken by the commit');
-  assert.deepEqual(messages.map((m) => [m.offset, text(m), m.op, m.user]), [[0, '{"id":"77"}', 'Insert', 'root']]);
+  assert.deepEqual(
+    messages.map((m) => [m.offset, text(m), m.op, m.user]),
+    [[0, '{"id":"77"}', 'Insert', 'root']],
+  );
   assert.equal(next_offset, 1);
   const back = { topic_id: 'chat.http', group_id: 'h', offset: 0 };
   assert.equal((await call('nack', back)).status, 200);
@@ -200,19 +212,23 @@ test('an HTTP consumer waits for the commit that publishes a message', async () 
   const ack = { topic_id: 'chat.http', group_id: 'h', partition_id: 0, upto_offset: 0 };
   assert.deepEqual((await call('ack', ack)).body, acked);
   assert.deepEqual((await call('ack', ack)).body, acked, 'a repeated ack succeeds');
-  assert.deepEqual((await call('publish', { topic_id: 'chat.http', key: 'k', value: 'hi' })).body,
-    { partition_id: 0, offset: 1 });
+  assert.deepEqual((await call('publish', { topic_id: 'chat.http', key: 'k', value: 'hi' })).body, {
+    partition_id: 0,
+    offset: 1,
+  });
 });
 
 test('a consumer without an explicit timeout waits for two seconds', async () => {
   await root.message('CREATE TOPIC chat.idle');
   const begun = Date.now();
   // older clients always send timeout_seconds = 30
-  await Promise.all([{}, { timeout_seconds: 30 }].map(async (more) => {
-    await call('consume', { topic_id: 'chat.idle', group_id: 'g', ...more });
-    const ms = Date.now() - begun;
-    assert.ok(ms > 1900 && ms < 15_000, `${ms} ms`);
-  }));
+  await Promise.all(
+    [{}, { timeout_seconds: 30 }].map(async (more) => {
+      await call('consume', { topic_id: 'chat.idle', group_id: 'g', ...more });
+      const ms = Date.now() - begun;
+      assert.ok(ms > 1900 && ms < 15_000, `${ms} ms`);
+    }),
+  );
 });
 
 test('a topic that is dropped during a poll, and invalid HTTP requests, return errors', async () => {
@@ -247,12 +263,15 @@ test('UPTO acknowledges all messages that a consumer holds, and reports when the
   assert.equal((await consume("CONSUMER 'a' PARTITION 0 LIMIT 1")).length, 1);
   assert.equal((await consume("CONSUMER 'b'")).length, 3);
   const ack = "ACK chat.halves GROUP 'g' CONSUMER 'b' UPTO OFFSET 50";
-  const row = (partition: number, committed_offset: string) =>
-    ({ topic: 'chat.halves', group_id: 'g', partition, committed_offset });
+  const row = (partition: number, committed_offset: string) => ({
+    topic: 'chat.halves',
+    group_id: 'g',
+    partition,
+    committed_offset,
+  });
   assert.deepEqual(await root.objects(ack), [row(1, '1')], 'consumer a still holds the first message of partition 0');
   assert.deepEqual(await root.value("SELECT sum(lag) FROM system.topic_groups WHERE topic_id = 'chat.halves'"), '1');
-  assert.equal(await root.message(ack),
-    'Nothing was acknowledged: this consumer holds no message up to offset 50');
+  assert.equal(await root.message(ack), 'Nothing was acknowledged: this consumer holds no message up to offset 50');
   const body = { topic_id: 'chat.halves', group_id: 'g', consumer_id: 'a', upto_offset: 50 };
   assert.deepEqual((await call('ack', body)).body, { success: true, acknowledged_offset: 1 });
   assert.deepEqual(await root.objects(ack), [row(0, '1'), row(1, '1')], 'all messages are acknowledged');
@@ -261,8 +280,10 @@ test('UPTO acknowledges all messages that a consumer holds, and reports when the
 test('consumers of different accounts are distinct, even with the same name', async () => {
   await root.all(`CREATE TOPIC chat.mail; ${"PUBLISH TO chat.mail VALUE 'v';".repeat(4)}`);
   const accounts = [await server.createUser('mailer', 'service'), await server.createUser('biller', 'service')];
-  const post = async (as: Client, endpoint: string, more: object) => (await (await as.post(`/v1/api/topics/${endpoint}`,
-    { topic_id: 'chat.mail', group_id: 'g', ...more })).json()) as { messages: { offset: number }[] };
+  const post = async (as: Client, endpoint: string, more: object) =>
+    (await (await as.post(`/v1/api/topics/${endpoint}`, { topic_id: 'chat.mail', group_id: 'g', ...more })).json()) as {
+      messages: { offset: number }[];
+    };
   const got = [];
   for (const [i, consumer_id] of ['1', '1', undefined, 'mailer'].entries()) {
     const { messages } = await post(accounts[i % 2]!, 'consume', { consumer_id, start: 'Earliest', limit: 1 });
@@ -296,7 +317,8 @@ test('a consumer that keeps renewing a lease keeps the message, even across a re
     assert.deepEqual(messages, []);
     return true;
   };
-  for (let since = Date.now(); Date.now() - since < 1500;) { // until the first lease has expired
+  for (let since = Date.now(); Date.now() - since < 1500; ) {
+    // until the first lease has expired
     since = (await keep()) ? since : Date.now();
   }
   do {
@@ -318,22 +340,33 @@ async function abortResponse(path: string, topic: string, request: unknown) {
   }
   const body = JSON.stringify(request);
   const socket = connect(server.port);
-  socket.write(`POST /v1/api/${path} HTTP/1.1\r\nhost: x\r\nauthorization: Bearer ${root.token}\r\n` +
-    `content-type: application/json\r\ncontent-length: ${body.length}\r\n\r\n${body}`);
+  socket.write(
+    `POST /v1/api/${path} HTTP/1.1\r\nhost: x\r\nauthorization: Bearer ${root.token}\r\n` +
+      `content-type: application/json\r\ncontent-length: ${body.length}\r\n\r\n${body}`,
+  );
   await once(socket, 'readable'); // part of the response has arrived, and the rest is never read
   const held = async () =>
     Number(await root.value(`SELECT in_flight FROM system.topic_groups WHERE topic_id = '${topic}'`));
   assert.ok((await held()) > 5);
-  const waiting = call('consume', { topic_id: topic, group_id: 'g', consumer_id: 'b', limit: 1,
-    timeout_seconds: 15 }).then((reply) => reply.body.messages);
+  const waiting = call('consume', {
+    topic_id: topic,
+    group_id: 'g',
+    consumer_id: 'b',
+    limit: 1,
+    timeout_seconds: 15,
+  }).then((reply) => reply.body.messages);
   socket.destroy();
   assert.ok((await waiting).length === 1);
   await eventually(async () => assert.equal(await held(), 1));
 }
 
 test('messages whose response cannot be sent go to the next consumer', async () => {
-  await abortResponse('topics/consume', 'chat.lost',
-    { topic_id: 'chat.lost', group_id: 'g', start: 'Earliest', limit: 12 });
+  await abortResponse('topics/consume', 'chat.lost', {
+    topic_id: 'chat.lost',
+    group_id: 'g',
+    start: 'Earliest',
+    limit: 12,
+  });
   await abortResponse('sql', 'chat.lost_sql', { sql: "CONSUME FROM chat.lost_sql GROUP 'g' FROM EARLIEST LIMIT 12" });
   await root.message("CREATE TABLE chat.zero (v INT PRIMARY KEY) WITH (TYPE = 'SHARED')");
   await root.ok('INSERT INTO chat.zero VALUES (0)');
@@ -350,8 +383,10 @@ test('diff payloads show each update, and large messages are split across respon
   await root.ok('UPDATE chat.t SET v = 2 WHERE id = 1');
   await root.ok('UPDATE chat.t SET v = 3 WHERE id = 1');
   const diffs = await root.objects("CONSUME FROM chat.diff GROUP 'g' FROM EARLIEST");
-  assert.deepEqual(diffs.map((m) => JSON.parse(m.payload as string)._changes),
-    [{ v: { old: 1, new: 2 } }, { v: { old: 2, new: 3 } }]);
+  assert.deepEqual(
+    diffs.map((m) => JSON.parse(m.payload as string)._changes),
+    [{ v: { old: 1, new: 2 } }, { v: { old: 2, new: 3 } }],
+  );
   await root.fail('ALTER TABLE chat.t DROP COLUMN v', undefined, /used by a source of topic "chat.diff"/);
   const large = 'x'.repeat(500_000);
   for (let i = 0; i < 30; i++) {
@@ -394,7 +429,8 @@ test('DROP SOURCE removes one operation, or all operations of the table', async 
   for (const op of ['INSERT', 'UPDATE', 'DELETE']) {
     await root.ok(`ALTER TOPIC chat.sources ADD SOURCE chat.sourced ON ${op}`);
   }
-  const write = () => root.all(`INSERT INTO chat.sourced VALUES (1, 1); UPDATE chat.sourced SET n = 2 WHERE id = 1;
+  const write = () =>
+    root.all(`INSERT INTO chat.sourced VALUES (1, 1); UPDATE chat.sourced SET n = 2 WHERE id = 1;
     DELETE FROM chat.sourced WHERE id = 1`);
   const operations = async () => (await root.objects('CONSUME FROM chat.sources FROM EARLIEST')).map(({ op }) => op);
   await root.ok('ALTER TOPIC chat.sources DROP SOURCE chat.sourced ON UPDATE');
@@ -418,7 +454,10 @@ test('SKIP OFFSET acknowledges one message that a consumer holds', async () => {
     CONSUME FROM chat.skips GROUP 'g' FROM EARLIEST LIMIT 1`);
   await root.ok("ALTER TOPIC chat.skips SET GROUP 'g' SKIP OFFSET 0");
   await root.fail("ALTER TOPIC chat.skips SET GROUP 'g' SKIP OFFSET 1", undefined, /not handed out yet/);
-  assert.deepEqual((await root.objects("CONSUME FROM chat.skips GROUP 'g'")).map(({ offset }) => offset), ['1']);
+  assert.deepEqual(
+    (await root.objects("CONSUME FROM chat.skips GROUP 'g'")).map(({ offset }) => offset),
+    ['1'],
+  );
 });
 
 test('messages have an actor and a cause, and a source selects its causes', async () => {

@@ -9,7 +9,7 @@ import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Client } from '../lib/http.js';
 import { eventually, scaled, seeded, sleep } from '../lib/random.js';
-import { Server, build } from '../lib/server.js';
+import { Server } from '../lib/server.js';
 
 const kills = scaled(6);
 const partitions = 3;
@@ -77,7 +77,10 @@ interface Message {
   offset: number;
 }
 const position = (m: Message) => `${m.partition_id}:${m.offset}`;
-const acknowledged = new Map<string, Set<string>>([['one by one', new Set()], ['up to', new Set()]]);
+const acknowledged = new Map<string, Set<string>>([
+  ['one by one', new Set()],
+  ['up to', new Set()],
+]);
 
 async function acknowledge(group: string, consumer_id: string, messages: Message[]): Promise<void> {
   const done = acknowledged.get(group)!;
@@ -123,7 +126,7 @@ const replayed = new Map<string, number>();
 const next = new Array<number>(partitions).fill(0);
 async function read(): Promise<void> {
   for (let p = 0; p < partitions; p++) {
-    for (let rows: Record<string, unknown>[]; ;) {
+    for (let rows: Record<string, unknown>[]; ; ) {
       rows = await root.objects(`CONSUME FROM c.log PARTITION ${p} FROM ${next[p]} LIMIT 1000`);
       if (rows.length === 0) {
         break;
@@ -163,11 +166,15 @@ test(`topic messages stay consistent across ${kills} crashes`, { timeout: 900_00
     const work = [
       clear(),
       ...users.flatMap((u) => [write(u), write(u)]),
-      ...['a', 'b'].flatMap((c) => [...acknowledged.keys()].map((group) => consume(group, c).catch((e) => {
-        if (e instanceof assert.AssertionError) {
-          throw e;
-        }
-      }))),
+      ...['a', 'b'].flatMap((c) =>
+        [...acknowledged.keys()].map((group) =>
+          consume(group, c).catch((e) => {
+            if (e instanceof assert.AssertionError) {
+              throw e;
+            }
+          }),
+        ),
+      ),
     ];
     const all = Promise.all(work);
     if (env.KALAMDB_FAULT === undefined) {

@@ -39,13 +39,24 @@ test('a row that is too large as JSON does not block consumer groups', async () 
   await ann.ok("UPDATE h.own SET v = 'c' WHERE id = 2");
   await ann.ok("INSERT INTO h.own VALUES (4, 'd')");
   assert.deepEqual(keys(await consume(root, 'http')), ['1', '3', '4']);
-  assert.deepEqual((await root.rows("CONSUME FROM h.log GROUP 'sql' FROM EARLIEST")).map((r) => r[3]), ['1', '3', '4']);
+  assert.deepEqual(
+    (await root.rows("CONSUME FROM h.log GROUP 'sql' FROM EARLIEST")).map((r) => r[3]),
+    ['1', '3', '4'],
+  );
   const failed = await root.objects('CONSUME FROM h.failed FROM EARLIEST');
   const deadLetters = failed.map((m) => ({ user: m.user_id, ...(JSON.parse(m.payload as string) as object) }));
-  const expected = { user: 'ann', topic_id: 'h.log', partition_id: 0, deliveries: 0, reason: 'too large as JSON',
-    payload: null };
-  assert.deepEqual(deadLetters,
-    ['http', 'sql'].flatMap((group_id) => [1, 3].map((offset) => ({ ...expected, group_id, offset }))));
+  const expected = {
+    user: 'ann',
+    topic_id: 'h.log',
+    partition_id: 0,
+    deliveries: 0,
+    reason: 'too large as JSON',
+    payload: null,
+  };
+  assert.deepEqual(
+    deadLetters,
+    ['http', 'sql'].flatMap((group_id) => [1, 3].map((offset) => ({ ...expected, group_id, offset }))),
+  );
 });
 
 test('messages that are too large for one response are delivered separately', async () => {
@@ -57,7 +68,10 @@ test('messages that are too large for one response are delivered separately', as
 });
 
 test('a consumer that loses its role while waiting receives no more messages', async () => {
-  for (const [name, revoke] of [['bob', "ALTER USER 'bob' SET ROLE 'user'"], ['cleo', "DROP USER 'cleo'"]] as const) {
+  for (const [name, revoke] of [
+    ['bob', "ALTER USER 'bob' SET ROLE 'user'"],
+    ['cleo', "DROP USER 'cleo'"],
+  ] as const) {
     const service = await server.createUser(name, 'service');
     const socket = await Socket.open(service, { path: '/v1/ws?compress=false' });
     socket.send({ type: 'consume', consume: { id: 'c', topic_id: 'h.log', group_id: `${name} pushed` } });

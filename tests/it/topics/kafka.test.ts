@@ -10,7 +10,9 @@ import { assertExactlyOnce, MockKafka } from '../lib/kafka.js';
 import { makeTempDir, Server } from '../lib/server.js';
 import { soon, untilConnector } from '../lib/webhooks.js';
 
-const PRODUCE = 0, MESSAGE_TOO_LARGE = 10, TOPIC_AUTHORIZATION_FAILED = 29;
+const PRODUCE = 0,
+  MESSAGE_TOO_LARGE = 10,
+  TOPIC_AUTHORIZATION_FAILED = 29;
 
 /** Starts a broker with the topic t, and a server with the namespace k and the topic k.dead. */
 async function setUp(t: TestContext, sql: string, partitions = 1) {
@@ -20,23 +22,32 @@ async function setUp(t: TestContext, sql: string, partitions = 1) {
   await kafka.call('topic_create', 't', partitions, 1);
   await root.all(`CREATE NAMESPACE k; CREATE TOPIC k.dead; ${sql}`);
   return {
-    kafka, server, root,
-    create: (route: string, options = '', name = 'c') => root.ok(`CREATE CONNECTOR k.${name}
+    kafka,
+    server,
+    root,
+    create: (route: string, options = '', name = 'c') =>
+      root.ok(`CREATE CONNECTOR k.${name}
       ${route.replace('KAFKA', `KAFKA '${kafka.address}'`)} WITH (topic = 't'${options && ', '}${options})`),
     until: (expected: Parameters<typeof untilConnector>[2]) => untilConnector(root, 'k.c', expected),
-    deadLetters: async () => (await root.objects('CONSUME FROM k.dead FROM EARLIEST'))
-      .map((message) => JSON.parse(String(message.payload))),
+    deadLetters: async () =>
+      (await root.objects('CONSUME FROM k.dead FROM EARLIEST')).map((message) => JSON.parse(String(message.payload))),
   };
 }
 
 describe('Kafka', { concurrency: true }, () => {
   test('Debezium envelopes carry the user, and another connector rebuilds the table from them', async (t) => {
     const columns = '(id BIGINT PRIMARY KEY, d DECIMAL(6, 2), at TIMESTAMP, b BYTES, j JSON, m k.mood)';
-    const { kafka, server, root, create, until } = await setUp(t, `CREATE TYPE k.mood AS ENUM ('calm');
-      CREATE USER TABLE k.t ${columns}; CREATE USER TABLE k.mirror ${columns}`, 4);
+    const { kafka, server, root, create, until } = await setUp(
+      t,
+      `CREATE TYPE k.mood AS ENUM ('calm');
+      CREATE USER TABLE k.t ${columns}; CREATE USER TABLE k.mirror ${columns}`,
+      4,
+    );
     assert.doesNotMatch(readFileSync(`/proc/${server.pid}/maps`, 'utf8'), /librdkafka/);
-    await create('FROM TABLE k.t TO KAFKA',
-      `format = 'debezium', config = '{"sasl.password": "hush", "linger.ms": 1}'`);
+    await create(
+      'FROM TABLE k.t TO KAFKA',
+      `format = 'debezium', config = '{"sasl.password": "hush", "linger.ms": 1}'`,
+    );
     await create('FROM KAFKA TO TABLE k.mirror', "format = 'debezium', owner = '_user'", 'back');
     const ann = await server.createUser('ann');
     await ann.all(`INSERT INTO k.t VALUES (1, 1.5, '2026-01-31 10:00:00.5', '\\x00ff', '{"a":1}', 'calm');
@@ -45,10 +56,22 @@ describe('Kafka', { concurrency: true }, () => {
     await until({ kind: 'kafka', done: 5, lag: 0, target: kafka.address });
 
     const messages = (await kafka.consume('t')).filter((message) => message.key === '{"_user":"ann","id":"1"}');
-    const row =
-      { _user: 'ann', id: '1', d: '1.50', at: '2026-01-31T10:00:00.500000Z', b: 'AP8=', j: { a: 1 }, m: 'calm' };
-    assert.deepEqual(messages.map(({ payload }) => JSON.parse(payload)).map((m) => [m.op, m.before, m.after]),
-      [['c', null, row], ['u', row, { ...row, d: '2.00' }]]);
+    const row = {
+      _user: 'ann',
+      id: '1',
+      d: '1.50',
+      at: '2026-01-31T10:00:00.500000Z',
+      b: 'AP8=',
+      j: { a: 1 },
+      m: 'calm',
+    };
+    assert.deepEqual(
+      messages.map(({ payload }) => JSON.parse(payload)).map((m) => [m.op, m.before, m.after]),
+      [
+        ['c', null, row],
+        ['u', row, { ...row, d: '2.00' }],
+      ],
+    );
     assert.match(messages[0]!.headers.join(), /^kalam-id,msg_\w+$/);
     await untilConnector(root, 'k.back', { done: 5, source: kafka.address, target: 'k.mirror' });
     for (const user of [ann, root]) {
@@ -58,8 +81,10 @@ describe('Kafka', { concurrency: true }, () => {
     const visible = JSON.stringify(await root.all('SELECT * FROM system.connectors; SELECT * FROM system.audit_log'));
     assert.doesNotMatch(visible + server.log(), /hush|EXECUTE_AS_USER/);
 
-    await kafka.produce('t',
-      [{ schema: {}, payload: { op: 'u', before: row, after: { ...row, _user: 'root' } } }, '9|']);
+    await kafka.produce('t', [
+      { schema: {}, payload: { op: 'u', before: row, after: { ...row, _user: 'root' } } },
+      '9|',
+    ]);
     await untilConnector(root, 'k.back', { done: 7 });
     assert.deepEqual(await ann.rows('SELECT id FROM k.mirror'), []);
     assert.deepEqual(await root.rows('SELECT id FROM k.mirror ORDER BY id'), [['1'], ['2']]);
@@ -69,11 +94,15 @@ describe('Kafka', { concurrency: true }, () => {
     const { kafka, root, create, until, deadLetters } = await setUp(t, 'CREATE TOPIC k.events');
     await kafka.call('push_request_errors', PRODUCE, 2, MESSAGE_TOO_LARGE, TOPIC_AUTHORIZATION_FAILED);
     await root.all(['1', 'x'.repeat(3000), '2', '3'].map((v) => `PUBLISH TO k.events KEY 'a' VALUE '${v}';`).join(''));
-    await create('FROM TOPIC k.events TO KAFKA',
-      `start = 'earliest', dead_letter = 'k.dead', config = '{"message.max.bytes": 2000}'`);
+    await create(
+      'FROM TOPIC k.events TO KAFKA',
+      `start = 'earliest', dead_letter = 'k.dead', config = '{"message.max.bytes": 2000}'`,
+    );
     await until({ state: 'running', done: 3, given_up: 1, lag: 0, last_error: /authorization failed/ });
-    assert.deepEqual((await kafka.consume('t')).slice(-3).map((m) => m.key + JSON.parse(m.payload).data.value),
-      ['a1', 'a2', 'a3']);
+    assert.deepEqual(
+      (await kafka.consume('t')).slice(-3).map((m) => m.key + JSON.parse(m.payload).data.value),
+      ['a1', 'a2', 'a3'],
+    );
     assert.match((await deadLetters())[0].reason, /message.max.bytes/);
   });
 
@@ -92,38 +121,63 @@ describe('Kafka', { concurrency: true }, () => {
   });
 
   test('messages upsert and delete rows, fire triggers, or become dead letters', async (t) => {
-    const { kafka, server, root, create, until, deadLetters } = await setUp(t, `
+    const { kafka, server, root, create, until, deadLetters } = await setUp(
+      t,
+      `
       CREATE USER TABLE k.t (id INT PRIMARY KEY, n INT CHECK (n >= 0), note TEXT DEFAULT 'none');
       CREATE USER TABLE k.log (id INT);
       CREATE FUNCTION k.log() RETURNS trigger LANGUAGE plpgsql AS
         'BEGIN INSERT INTO k.log VALUES (NEW.id); RETURN NULL; END';
-      CREATE TRIGGER log AFTER INSERT ON k.t FOR EACH ROW EXECUTE FUNCTION k.log()`);
-    const ann = await server.createUser('ann'), u = 'ann';
+      CREATE TRIGGER log AFTER INSERT ON k.t FOR EACH ROW EXECUTE FUNCTION k.log()`,
+    );
+    const ann = await server.createUser('ann'),
+      u = 'ann';
     await kafka.produce('t', [
-      { u, id: 1, n: 1, note: 'x'.repeat(600_000) }, { u, id: 1, n: '2', ID: 7, other: [] }, { u, id: 2, n: 0 },
-      { u: 'root', id: 2, n: 5 }, '{"u":"ann","id":2}|', 'k|{"u":"ann",', 'k|\0\0\0\0\x01', { id: 4 },
-      { u: 'eve', id: 4 }, { u, id: 'four' }, { u, id: 4, n: -1 }, { u, id: 3 },
+      { u, id: 1, n: 1, note: 'x'.repeat(600_000) },
+      { u, id: 1, n: '2', ID: 7, other: [] },
+      { u, id: 2, n: 0 },
+      { u: 'root', id: 2, n: 5 },
+      '{"u":"ann","id":2}|',
+      'k|{"u":"ann",',
+      'k|\0\0\0\0\x01',
+      { id: 4 },
+      { u: 'eve', id: 4 },
+      { u, id: 'four' },
+      { u, id: 4, n: -1 },
+      { u, id: 3 },
     ]);
     await create('FROM KAFKA TO TABLE k.t', "owner = 'u', dead_letter = 'k.dead'");
     await until({ state: 'running', done: 6, given_up: 6, lag: 0 });
-    assert.deepEqual(await ann.rows('SELECT id, n, length(note)::int FROM k.t ORDER BY id'),
-      [[1, 2, 6e5], [3, null, 4]]);
+    assert.deepEqual(await ann.rows('SELECT id, n, length(note)::int FROM k.t ORDER BY id'), [
+      [1, 2, 6e5],
+      [3, null, 4],
+    ]);
     assert.deepEqual(await ann.rows('SELECT id FROM k.log ORDER BY id'), [[1], [2], [3]]);
     assert.deepEqual(await root.rows('SELECT id, n FROM k.t'), [[2, 5]]);
     const letters = await deadLetters();
-    assert.deepEqual(letters.map((letter) => letter.offset), [5, 6, 7, 8, 9, 10]);
-    [/not a JSON object/, /Avro/, /names no user/, /"eve" does not exist/, /^id: /, /check constraint/i]
-      .forEach((reason, i) => assert.match(letters[i].reason, reason));
+    assert.deepEqual(
+      letters.map((letter) => letter.offset),
+      [5, 6, 7, 8, 9, 10],
+    );
+    [/not a JSON object/, /Avro/, /names no user/, /"eve" does not exist/, /^id: /, /check constraint/i].forEach(
+      (reason, i) => assert.match(letters[i].reason, reason),
+    );
     await until({ last_error: 'cannot apply offset 10 of partition 0' });
 
     await root.ok("CREATE USER 'tenant' WITH PASSWORD 'Long-Enough-7!' ROLE 'service' FOR 'an%'");
     const visible = await (await server.login('tenant')).objects("CONSUME FROM k.dead GROUP 'tenant' FROM EARLIEST");
-    assert.deepEqual(visible.map((message) => JSON.parse(String(message.payload)).offset), [5, 9, 10]);
+    assert.deepEqual(
+      visible.map((message) => JSON.parse(String(message.payload)).offset),
+      [5, 9, 10],
+    );
   });
 
   test('dead letters do not bypass the policies of the target table', async (t) => {
-    const { server, create } = await setUp(t, `CREATE SHARED TABLE k.t (id INT PRIMARY KEY);
-      CREATE POLICY p ON k.t USING (false); ALTER TABLE k.t FORCE ROW LEVEL SECURITY`);
+    const { server, create } = await setUp(
+      t,
+      `CREATE SHARED TABLE k.t (id INT PRIMARY KEY);
+      CREATE POLICY p ON k.t USING (false); ALTER TABLE k.t FORCE ROW LEVEL SECURITY`,
+    );
     await create('FROM KAFKA TO TABLE k.t', "dead_letter = 'k.dead'");
     await (await server.createUser('worker', 'service')).fail('CONSUME FROM k.dead', undefined, /has policies/);
   });
@@ -140,17 +194,24 @@ describe('Kafka', { concurrency: true }, () => {
     await soon(async () => assert.ok(await root.value('SELECT done_at FROM system.erasures')));
     await kafka.call('broker_set_up', 1);
     await until({ state: 'running', lag: 0, done: 1, given_up: 1 });
-    assert.deepEqual((await kafka.consume('t')).map((message) => message.key), ['{"_user":"root","id":2}']);
+    assert.deepEqual(
+      (await kafka.consume('t')).map((message) => message.key),
+      ['{"_user":"root","id":2}'],
+    );
   });
 
   test('one batch writes for many users, and a user over quota does not affect the others', async (t) => {
-    const { kafka, server, root, create, until, deadLetters } =
-      await setUp(t, 'CREATE USER TABLE k.t (id SERIAL PRIMARY KEY, u TEXT, body TEXT)');
+    const { kafka, server, root, create, until, deadLetters } = await setUp(
+      t,
+      'CREATE USER TABLE k.t (id SERIAL PRIMARY KEY, u TEXT, body TEXT)',
+    );
     const users = await Promise.all([0, 1, 2, 3].map((i) => server.createUser(`u${i}`)));
     await root.ok("ALTER USER u0 SET STORAGE LIMIT '100 kB'");
     await users[0]!.ok("INSERT INTO k.t (u) VALUES ('u0')");
-    await kafka.produce('t', Array.from({ length: 1200 }, (_, i) =>
-      ({ u: `u${i % 4}`, body: i === 1100 ? 'x'.repeat(200_000) : '' })));
+    await kafka.produce(
+      't',
+      Array.from({ length: 1200 }, (_, i) => ({ u: `u${i % 4}`, body: i === 1100 ? 'x'.repeat(200_000) : '' })),
+    );
     await create('FROM KAFKA TO TABLE k.t', "owner = 'u', dead_letter = 'k.dead'");
     await until({ done: 1199, given_up: 1 });
     assert.match((await deadLetters())[0].reason, /quota|storage/);
@@ -160,8 +221,10 @@ describe('Kafka', { concurrency: true }, () => {
   });
 
   test('a connector without dead letters fails until SKIP, and a restore rewinds it', async (t) => {
-    const { kafka, root, create, until } =
-      await setUp(t, 'CREATE SHARED TABLE k.t (id TEXT PRIMARY KEY, n INT NOT NULL)');
+    const { kafka, root, create, until } = await setUp(
+      t,
+      'CREATE SHARED TABLE k.t (id TEXT PRIMARY KEY, n INT NOT NULL)',
+    );
     const ids = async () => (await root.rows('SELECT id FROM k.t ORDER BY id')).join();
     const backup = join(makeTempDir(), 'backup');
     const runJob = async (sql: string) => awaitJob(root, /Job ID: (\S+)/.exec(await root.message(sql))![1]!);
@@ -195,8 +258,13 @@ describe('Kafka', { concurrency: true }, () => {
     await create('FROM KAFKA TO TOPIC k.events', "start = 'latest'");
     await kafka.produce('t', ['a|\0\x01', '\0|']);
     await until({ done: 2 });
-    assert.deepEqual((await root.objects('CONSUME FROM k.events FROM EARLIEST')).map((m) => [m.key, m.payload]),
-      [['a', '\0\x01'], ['AA==', '']]);
+    assert.deepEqual(
+      (await root.objects('CONSUME FROM k.events FROM EARLIEST')).map((m) => [m.key, m.payload]),
+      [
+        ['a', '\0\x01'],
+        ['AA==', ''],
+      ],
+    );
     await root.fail('DROP TOPIC k.events', undefined, /depends on it/);
 
     await root.ok('ALTER CONNECTOR k.c PAUSE');
@@ -224,7 +292,8 @@ describe('Kafka', { concurrency: true }, () => {
   test('messages are applied exactly once after the leader steps down, and after it is killed', async (t) => {
     const [kafka, nodes] = await Promise.all([MockKafka.start(), startCluster()]);
     t.after(() => Promise.all(nodes.filter((n) => n.alive()).map((n) => n.stop())).finally(() => kafka.stop()));
-    const first = await findLeader(nodes), second = nodes.find((node) => node !== first)!;
+    const first = await findLeader(nodes),
+      second = nodes.find((node) => node !== first)!;
     await kafka.call('topic_create', 'once', 4, 1);
     await assertExactlyOnce(kafka, () => first.root(), 2000, [() => makeLeader(second), () => second.kill()]);
   });

@@ -32,7 +32,10 @@ const text = (m: TopicMessage) => Buffer.from(m.payload, 'base64').toString();
 
 class Worker {
   readonly got: TopicMessage[] = [];
-  private constructor(readonly socket: Socket, readonly id: string) {}
+  private constructor(
+    readonly socket: Socket,
+    readonly id: string,
+  ) {}
   static async start(topic_id: string, options: object = {}, as = root): Promise<Worker> {
     const socket = await Socket.open(as, { path: '/v1/ws?compress=false' });
     const worker = new Worker(socket, 'w');
@@ -63,8 +66,10 @@ const settle = (ms = 150) => new Promise((done) => setTimeout(done, ms));
 test("two workers of a group share the messages, and a killed worker's messages go to the other", async () => {
   // The leases outlast the test, so only the disconnection can release the messages.
   await root.message('CREATE TOPIC work.shared PARTITIONS 4 WITH (visibility_timeout_seconds = 3600)');
-  const workers = [await Worker.start('work.shared', { max_in_flight: 30 }),
-    await Worker.start('work.shared', { max_in_flight: 30 })] as const;
+  const workers = [
+    await Worker.start('work.shared', { max_in_flight: 30 }),
+    await Worker.start('work.shared', { max_in_flight: 30 }),
+  ] as const;
   const values = Array.from({ length: 50 }, (_, i) => `m${i}`);
   for (let i = 0; i < 50; i += 10) {
     await publish('work.shared', ...values.slice(i, i + 10));
@@ -80,7 +85,13 @@ test("two workers of a group share the messages, and a killed worker's messages 
     await alive.ack(m, { offset: m.offset });
   }
   await alive.has(50);
-  assert.deepEqual(alive.got.slice(50 - lost.length).map(text).sort(), lost.sort());
+  assert.deepEqual(
+    alive.got
+      .slice(50 - lost.length)
+      .map(text)
+      .sort(),
+    lost.sort(),
+  );
   assert.ok(alive.got.slice(50 - lost.length).every((m) => m.delivery_count === 2));
   await alive.socket.close();
 });
@@ -92,8 +103,12 @@ test('a worker never holds more than its credit, and acknowledgments survive a r
   const [a, b] = (await worker.has(2)) as [TopicMessage, TopicMessage];
   await settle();
   assert.deepEqual(worker.got.map(text), ['a', 'b']);
-  assert.deepEqual(await worker.ack(b, { offset: b.offset }),
-    { type: 'ack_done', id: 'w', partition_id: 0, acknowledged_offset: -1 });
+  assert.deepEqual(await worker.ack(b, { offset: b.offset }), {
+    type: 'ack_done',
+    id: 'w',
+    partition_id: 0,
+    acknowledged_offset: -1,
+  });
   await worker.has(3);
   await settle();
   assert.deepEqual(worker.got.map(text), ['a', 'b', 'c']);
@@ -161,8 +176,10 @@ test('a dropped topic, invalid messages and an unauthorized user get errors', as
   const worker = await Worker.start('work.gone');
   await root.message('DROP TOPIC work.gone');
   const end = await worker.socket.find((m) => m.type === 'error');
-  assert.deepEqual([end.subscription_id, end.code, end.message],
-    ['w', 'NOT_FOUND', "Topic 'work.gone' does not exist"]);
+  assert.deepEqual(
+    [end.subscription_id, end.code, end.message],
+    ['w', 'NOT_FOUND', "Topic 'work.gone' does not exist"],
+  );
   const { socket } = worker;
   const wrong: [object, string][] = [
     [{ type: 'consume', consume: { id: 'x', topic_id: 'work.nowhere', group_id: 'g' } }, 'NOT_FOUND'],

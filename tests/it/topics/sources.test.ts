@@ -33,7 +33,7 @@ const next = new Array<number>(partitions).fill(0);
 async function newMessages(): Promise<Row[]> {
   const all: Row[] = [];
   for (let p = 0; p < partitions; p++) {
-    for (let rows: Row[] = [{}]; rows.length > 0;) {
+    for (let rows: Row[] = [{}]; rows.length > 0; ) {
       rows = await root.objects(`CONSUME FROM s.log PARTITION ${p} FROM ${next[p]} LIMIT 1000`);
       rows.forEach((m) => assert.equal(Number(m.offset), next[p]++, 'offsets without a gap'));
       all.push(...rows);
@@ -53,11 +53,13 @@ const series = (from: number, n: number) => Array.from({ length: n }, (_, i) => 
 
 test('rows that many users write on several threads are published in order', async () => {
   const users = await Promise.all(series(0, 12).map((i) => server.createUser(`u${i}`)));
-  await Promise.all(users.map(async (user, u) => {
-    for (let i = 0; i < 25; i++) {
-      await user.ok(`INSERT INTO s.own VALUES (${i}, ${u})`);
-    }
-  }));
+  await Promise.all(
+    users.map(async (user, u) => {
+      for (let i = 0; i < 25; i++) {
+        await user.ok(`INSERT INTO s.own VALUES (${i}, ${u})`);
+      }
+    }),
+  );
   const messages = await newMessages();
   assert.equal(messages.length, 12 * 25);
   for (const user of users) {
@@ -71,12 +73,18 @@ test('each kind of statement publishes its changes', async () => {
   await assertPublishes('INSERT INTO s.own VALUES (1, 1), (2, 2)', 'insert own 1 1', 'insert own 2 2');
   await assertPublishes('INSERT INTO s.pool VALUES (1, 10), (3, 30)', 'insert pool 1 10', 'insert pool 3 30');
   await assertPublishes('UPDATE s.own SET v = p.v FROM s.pool p WHERE p.id = own.id', 'update own 1 10');
-  await assertPublishes(`INSERT INTO s.own VALUES (2, 5), (3, 5) ON CONFLICT (id) DO UPDATE SET v = excluded.v`,
-    'update own 2 5', 'insert own 3 5');
+  await assertPublishes(
+    `INSERT INTO s.own VALUES (2, 5), (3, 5) ON CONFLICT (id) DO UPDATE SET v = excluded.v`,
+    'update own 2 5',
+    'insert own 3 5',
+  );
   await assertPublishes('INSERT INTO s.own VALUES (2, 6), (4, 6) ON CONFLICT DO NOTHING', 'insert own 4 6');
   await assertPublishes('BEGIN; UPDATE s.own SET v = 7 WHERE id = 4; DELETE FROM s.own WHERE id = 3; ROLLBACK');
-  await assertPublishes('BEGIN; UPDATE s.own SET v = 7 WHERE id = 4; DELETE FROM s.pool WHERE id = 3; COMMIT',
-    'update own 4 7', 'delete pool 3 30');
+  await assertPublishes(
+    'BEGIN; UPDATE s.own SET v = 7 WHERE id = 4; DELETE FROM s.pool WHERE id = 3; COMMIT',
+    'update own 4 7',
+    'delete pool 3 30',
+  );
   await assertPublishes('UPDATE s.own SET v = 0 WHERE id = 99; DELETE FROM s.own WHERE id = 99');
   await assertPublishes('INSERT INTO s.signs VALUES (1, 1)', 'insert signs 1 1');
   await assertPublishes('DELETE FROM s.own WHERE id > 2', 'delete own 4 7', 'delete own 3 5');
@@ -84,11 +92,15 @@ test('each kind of statement publishes its changes', async () => {
 
 test('large statements publish every row', async () => {
   const rows = series(1000, 10_000);
-  await assertPublishes(`INSERT INTO s.own VALUES ${rows.map((id) => `(${id}, 0)`).join(', ')}`,
-    ...rows.map((id) => `insert own ${id} 0`));
+  await assertPublishes(
+    `INSERT INTO s.own VALUES ${rows.map((id) => `(${id}, 0)`).join(', ')}`,
+    ...rows.map((id) => `insert own ${id} 0`),
+  );
   const more = series(100_000, 20_000);
-  await assertPublishes('INSERT INTO s.own SELECT i, 1 FROM generate_series(100000, 119999) AS g(i)',
-    ...more.map((id) => `insert own ${id} 1`));
+  await assertPublishes(
+    'INSERT INTO s.own SELECT i, 1 FROM generate_series(100000, 119999) AS g(i)',
+    ...more.map((id) => `insert own ${id} 1`),
+  );
   await assertPublishes('UPDATE s.own SET v = 2 WHERE id >= 100000', ...more.map((id) => `update own ${id} 2`));
   await assertPublishes('DELETE FROM s.own WHERE id >= 100000', ...more.map((id) => `delete own ${id} 2`));
 });
@@ -96,13 +108,23 @@ test('large statements publish every row', async () => {
 test("erasing a user removes the user's messages", async () => {
   const eve = await server.createUser('eve');
   await eve.ok('INSERT INTO s.own VALUES (1, 666)');
-  assert.deepEqual((await newMessages()).map((m) => m.user_id), ['eve']);
-  const all = async () => (await Promise.all(series(0, partitions).map((p) =>
-    root.objects(`CONSUME FROM s.log PARTITION ${p} FROM ${next[p] - 1}`)))).flat();
+  assert.deepEqual(
+    (await newMessages()).map((m) => m.user_id),
+    ['eve'],
+  );
+  const all = async () =>
+    (
+      await Promise.all(
+        series(0, partitions).map((p) => root.objects(`CONSUME FROM s.log PARTITION ${p} FROM ${next[p] - 1}`)),
+      )
+    ).flat();
   assert.ok((await all()).some((m) => m.user_id === 'eve'));
   await root.ok("DROP USER 'eve'");
   await root.ok("RESTORE USER 'eve'");
-  assert.ok((await all()).some((m) => m.user_id === 'eve'), 'a restored user keeps all messages');
+  assert.ok(
+    (await all()).some((m) => m.user_id === 'eve'),
+    'a restored user keeps all messages',
+  );
   await root.ok("DROP USER 'eve' IMMEDIATELY");
   await eventually(async () => assert.ok(!(await all()).some((m) => m.user_id === 'eve')), 30_000);
 });
@@ -125,6 +147,9 @@ test('a restored table remains a source of the topics of the table that it repla
   await run("RESTORE DATABASE s FROM 'backups/s'");
   next.fill(0);
   assert.deepEqual(await newMessages(), [], 'a recreated topic is empty');
-  await assertPublishes('INSERT INTO s.own VALUES (52, 1); UPDATE s.pool SET v = 5 WHERE id = 50', 'insert own 52 1',
-    'update pool 50 5');
+  await assertPublishes(
+    'INSERT INTO s.own VALUES (52, 1); UPDATE s.pool SET v = 5 WHERE id = 50',
+    'insert own 52 1',
+    'update pool 50 5',
+  );
 });

@@ -48,7 +48,8 @@ test('CLEAR, retention and DROP release disk space', async () => {
     await write(topic, 16);
   }
   let full = 0;
-  await eventually(() => { // memtables are flushed in the background
+  await eventually(() => {
+    // memtables are flushed in the background
     const previous = full;
     full = diskMB();
     assert.ok(full > 25 && full === previous, `${full} MB, and the rest in memory`);
@@ -95,8 +96,10 @@ longTest(`memory stays flat under ${seconds} seconds of load`, { timeout: second
     await sleep(seconds * 100); // sampling interval
     samples.push(Math.round(rssMB()));
     if (seconds >= 60) {
-      console.log(`${Math.round((i + 1) * seconds / 10)} s: ${samples.at(-1)} MB of memory, ` +
-        `${Math.round(diskMB())} MB on disk, ${written} messages written, ${consumed} taken`);
+      console.log(
+        `${Math.round(((i + 1) * seconds) / 10)} s: ${samples.at(-1)} MB of memory, ` +
+          `${Math.round(diskMB())} MB on disk, ${written} messages written, ${consumed} taken`,
+      );
     }
   }
   done = true;

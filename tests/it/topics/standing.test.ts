@@ -42,9 +42,12 @@ test('messages report rows that enter, change in and leave the result', async ()
   await ann.ok("UPDATE a.tasks SET title = 'gone', n = 0 WHERE TRUE");
   await bob.ok('TRUNCATE a.tasks');
   assert.deepEqual((await listener.poll()).map(Object.values), [
-    ['insert', 'ann', 't', '1', { id: 1, title: 'TEA' }], ['insert', 'bob', 't', '1', { id: 1, title: 'BUNS' }],
-    ['update', 'ann', 't', '1', { id: 1, title: 'MILK' }], ['delete', 'ann', 't', '1', { id: 1, title: 'MILK' }],
-    ['delete', 'bob', 't', '1', { id: 1, title: 'BUNS' }]]);
+    ['insert', 'ann', 't', '1', { id: 1, title: 'TEA' }],
+    ['insert', 'bob', 't', '1', { id: 1, title: 'BUNS' }],
+    ['update', 'ann', 't', '1', { id: 1, title: 'MILK' }],
+    ['delete', 'ann', 't', '1', { id: 1, title: 'MILK' }],
+    ['delete', 'bob', 't', '1', { id: 1, title: 'BUNS' }],
+  ]);
 });
 
 test('every kind of write produces messages', async () => {
@@ -66,7 +69,7 @@ test('every kind of write produces messages', async () => {
   await ann.all(`BEGIN; UPDATE w.tasks SET n = 7 WHERE id = 9; UPDATE w.tasks SET n = 9 WHERE id = 9;
     DELETE FROM w.tasks WHERE id = 7; INSERT INTO w.tasks (id, n) VALUES (7, 7); COMMIT`);
   await listener.expect(); // the transaction has no net effect on the result
-  const { change_id } = await ann.sql('INSERT INTO w.notes VALUES (101, 7)') as { change_id?: string };
+  const { change_id } = (await ann.sql('INSERT INTO w.notes VALUES (101, 7)')) as { change_id?: string };
   await ann.ok('UNDO $1', [change_id]);
   await listener.expect('insert 101', 'delete 101');
   await root.ok('DROP NAMESPACE w CASCADE');
@@ -93,8 +96,12 @@ test('a row enters the result when it becomes due, without any write', async () 
     // a stalled test process delays one row, but a late server timer delays every row
     await ann.ok(`INSERT INTO c.tasks (id, due) VALUES (${id}, now() + interval '300 milliseconds')`);
     await listener.expect(`insert ${id}`);
-    const reply = await root.post('/v1/api/topics/consume',
-      { topic_id: 'c.t', group_id: `g${id}`, start: 'Earliest', limit: 10 });
+    const reply = await root.post('/v1/api/topics/consume', {
+      topic_id: 'c.t',
+      group_id: `g${id}`,
+      start: 'Earliest',
+      limit: 10,
+    });
     const m = ((await reply.json()) as { messages: { timestamp_ms: number; types: object }[] }).messages.at(-1)!;
     late = m.timestamp_ms - Math.floor(Number(listener.resultOf('t', 'ann').get(String(id))!.due) / 1000);
     assert.ok(late >= 0, `${-late} ms early`);
@@ -106,7 +113,8 @@ test('a row enters the result when it becomes due, without any write', async () 
 test('timers handle archived rows, a restart, a backward clock jump, and a write before they fire', async () => {
   const listener = await setUp('d', "SELECT id FROM tasks WHERE now() > due + interval '1 hour' AND NOT done");
   await ann.ok(
-    "INSERT INTO d.tasks (id, due) SELECT i, now() + i * interval '2 hours' FROM generate_series(0, 3) g(i)");
+    "INSERT INTO d.tasks (id, due) SELECT i, now() + i * interval '2 hours' FROM generate_series(0, 3) g(i)",
+  );
   await runJob(root, 'STORAGE FLUSH TABLE d.tasks');
   await listener.expect();
   advanceHours(2);
@@ -124,20 +132,37 @@ test('timers handle archived rows, a restart, a backward clock jump, and a write
 
 test('each form of time condition works, including a window that is skipped entirely', async () => {
   const listener = await setUp('e', '');
-  const conditions = ["now() BETWEEN due AND due + interval '1 minute'", "now() - due > interval '1 minute'",
-    "due > now() - interval '1 minute'", 'CAST(due AS DATE) < current_date', "due < date_trunc('hour', now())",
-    'extract(epoch FROM now()) * 1000 > extract(epoch FROM due) * 1000', 'NOT (due > current_timestamp) OR done'];
+  const conditions = [
+    "now() BETWEEN due AND due + interval '1 minute'",
+    "now() - due > interval '1 minute'",
+    "due > now() - interval '1 minute'",
+    'CAST(due AS DATE) < current_date',
+    "due < date_trunc('hour', now())",
+    'extract(epoch FROM now()) * 1000 > extract(epoch FROM due) * 1000',
+    'NOT (due > current_timestamp) OR done',
+  ];
   await ann.ok("INSERT INTO e.tasks (id, due) VALUES (1, now() + interval '1 hour')");
   for (const [i, condition] of conditions.entries()) {
     await root.ok(`ALTER TOPIC e.t ADD QUERY q${i} (SELECT id AS c${i} FROM e.tasks WHERE ${condition})`);
   }
-  assert.deepEqual((await listener.poll()).map((m) => m.query), ['q2']);
+  assert.deepEqual(
+    (await listener.poll()).map((m) => m.query),
+    ['q2'],
+  );
   advanceHours(26);
   const published: string[] = [];
   await eventually(async () => {
     published.push(...(await listener.poll()).map((m) => `${m.query} ${m.op}`));
-    assert.deepEqual([...published].sort(),
-      ['q0 delete', 'q0 insert', 'q1 insert', 'q2 delete', 'q3 insert', 'q4 insert', 'q5 insert', 'q6 insert']);
+    assert.deepEqual([...published].sort(), [
+      'q0 delete',
+      'q0 insert',
+      'q1 insert',
+      'q2 delete',
+      'q3 insert',
+      'q4 insert',
+      'q5 insert',
+      'q6 insert',
+    ]);
   });
 });
 
@@ -179,11 +204,16 @@ test('a row can always be subtracted from a sum', async () => {
 test('an error in an expression is published as _error, and the write succeeds', async () => {
   const listener = await setUp('f', 'SELECT id FROM tasks WHERE 10 / n > 1');
   await ann.ok('INSERT INTO f.tasks (id, n) VALUES (1, 0)');
-  assert.deepEqual((await listener.poll()).map((m) => [m.op, m.key, m.row]),
-    [['insert', '1', { _error: 'division by zero' }]]);
+  assert.deepEqual(
+    (await listener.poll()).map((m) => [m.op, m.key, m.row]),
+    [['insert', '1', { _error: 'division by zero' }]],
+  );
   assert.match(String(await root.value("SELECT error FROM system.topic_queries WHERE topic = 'f.t'")), /_error/);
   await ann.ok('UPDATE f.tasks SET n = 1 WHERE TRUE');
-  assert.deepEqual((await listener.poll()).map((m) => [m.op, m.row]), [['update', { id: 1 }]]);
+  assert.deepEqual(
+    (await listener.poll()).map((m) => [m.op, m.row]),
+    [['update', { id: 1 }]],
+  );
 });
 
 test('a query adapts to changes of its table, and misses nothing while it is broken', async () => {
@@ -232,11 +262,19 @@ test('users can add queries on their own rows if the topic allows it', async () 
   await root.ok('INSERT INTO u.tasks (id) VALUES (1)');
   await ann.ok('INSERT INTO u.tasks (id) VALUES (2)');
   await bob.ok('INSERT INTO u.tasks (id) VALUES (3)');
-  assert.deepEqual((await listener.poll()).map((m) => [m.user, m.key]), [['ann', '2'], ['bob', '3']]);
+  assert.deepEqual(
+    (await listener.poll()).map((m) => [m.user, m.key]),
+    [
+      ['ann', '2'],
+      ['bob', '3'],
+    ],
+  );
   await runJob(root, "EXECUTE AS USER 'bob' (EXPORT USER DATA)");
-  const [{ download_url }] = await bob.objects('SHOW EXPORT') as [{ download_url: string }];
+  const [{ download_url }] = (await bob.objects('SHOW EXPORT')) as [{ download_url: string }];
   const zip = await fetch(new URL(download_url, server.url), { headers: { authorization: `Bearer ${bob.token}` } });
-  const exported = unzip(Buffer.from(await zip.arrayBuffer())).get('system.topic_queries.jsonl')!.toString();
+  const exported = unzip(Buffer.from(await zip.arrayBuffer()))
+    .get('system.topic_queries.jsonl')!
+    .toString();
   assert.equal(JSON.parse(exported).query, 'SELECT id FROM u.tasks');
   await root.ok('ALTER TOPIC u.t SET (user_queries = 0)');
   await ann.ok('ALTER TOPIC u.t DROP QUERY one');
@@ -276,7 +314,9 @@ test("the writer thread does not bind a user's queries when they are added, fail
   const spent = () => [server.threadCpuNs('writer'), server.threadCpuNs()];
   const before = spent();
   for (let i = 0; i < 5; i++) {
-    const costly = Array(200 - i).fill("title = md5(repeat('a', 900000))").join(' OR ');
+    const costly = Array(200 - i)
+      .fill("title = md5(repeat('a', 900000))")
+      .join(' OR ');
     await ann.ok(`ALTER TOPIC bind.t ADD QUERY q${i} (SELECT id FROM bind.tasks WHERE 1 / n = 1 OR ${costly})`);
   }
   await ann.ok('INSERT INTO bind.tasks (id, n) VALUES (1, 0)');
@@ -318,7 +358,10 @@ test("erasure removes a user's standing queries and their data", async () => {
   await server.stop();
   const store = join(server.dataDir, 'rocksdb');
   const files = readdirSync(store, { withFileTypes: true }).filter((f) => f.isFile());
-  assert.deepEqual(files.filter((f) => readFileSync(join(store, f.name)).includes('Zq8Lw3')), []);
+  assert.deepEqual(
+    files.filter((f) => readFileSync(join(store, f.name)).includes('Zq8Lw3')),
+    [],
+  );
   execFileSync(server.binary, ['--check', '--data', server.dataDir], { env: cleanEnv(server.dir) });
   await server.start();
 });

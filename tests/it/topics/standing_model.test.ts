@@ -22,15 +22,34 @@ interface Query {
 }
 
 function randomQuery(r: Random, name: string): Query {
-  const condition = () => r.pick([`n = ${r.int(6)}`, `n IN (${r.int(6)}, ${r.int(6)}, NULL)`, `n > ${r.int(5)}`,
-    `price BETWEEN ${r.int(3)} AND ${r.int(9)}.5`, `tag = '${r.pick([...'abc'])}'`, "tag >= 'b'", 'tag IS NULL',
-    `id = ${r.int(12)}`, '(n < 2 OR price > 5)', 'n = 1.5', 'true', 'due < now()', 'due < now()',
-    "now() BETWEEN due AND due + interval '2 hours'", "due > now() - interval '1 hour'"]);
+  const condition = () =>
+    r.pick([
+      `n = ${r.int(6)}`,
+      `n IN (${r.int(6)}, ${r.int(6)}, NULL)`,
+      `n > ${r.int(5)}`,
+      `price BETWEEN ${r.int(3)} AND ${r.int(9)}.5`,
+      `tag = '${r.pick([...'abc'])}'`,
+      "tag >= 'b'",
+      'tag IS NULL',
+      `id = ${r.int(12)}`,
+      '(n < 2 OR price > 5)',
+      'n = 1.5',
+      'true',
+      'due < now()',
+      'due < now()',
+      "now() BETWEEN due AND due + interval '2 hours'",
+      "due > now() - interval '1 hour'",
+    ]);
   const table = r.chance(0.25) ? 'm.shared' : 'm.own';
   const from = `FROM ${table} WHERE ${Array.from({ length: r.range(1, 2) }, condition).join(' AND ')}`;
-  const sql = r.pick([`SELECT id, n ${from}`, `SELECT tag, price * 2 AS twice ${from}`, `SELECT id, due ${from}`,
-    `SELECT tag, count(*), sum(price), avg(n) ${from} GROUP BY tag`, `SELECT count(n) ${from} HAVING count(*) > 1`,
-    `SELECT n % 2 AS odd, tag, sum(n) FILTER (WHERE price > 2) ${from} GROUP BY 1, 2 HAVING count(*) < 3`]);
+  const sql = r.pick([
+    `SELECT id, n ${from}`,
+    `SELECT tag, price * 2 AS twice ${from}`,
+    `SELECT id, due ${from}`,
+    `SELECT tag, count(*), sum(price), avg(n) ${from} GROUP BY tag`,
+    `SELECT count(n) ${from} HAVING count(*) > 1`,
+    `SELECT n % 2 AS odd, tag, sum(n) FILTER (WHERE price > 2) ${from} GROUP BY 1, 2 HAVING count(*) < 3`,
+  ]);
   const user = table === 'm.own' && r.chance(0.5) ? r.pick(USERS) : undefined;
   const allPartitions = table === 'm.shared' ? [''] : USERS;
   const users = user ? [user] : allPartitions;
@@ -40,14 +59,24 @@ function randomQuery(r: Random, name: string): Query {
 function randomWrite(r: Random): string {
   const table = r.chance(0.25) ? 'm.shared' : 'm.own';
   const maybe = (value: string) => (r.chance(0.1) ? 'NULL' : value);
-  const values = () => ({ tag: maybe(`'${r.pick([...'abc'])}'`), n: maybe(`${r.int(6)}`),
-    price: maybe(`${r.int(9)}.25`), due: maybe(`now() + interval '${r.range(-2, 4) * 60 + 30} minutes'`) });
+  const values = () => ({
+    tag: maybe(`'${r.pick([...'abc'])}'`),
+    n: maybe(`${r.int(6)}`),
+    price: maybe(`${r.int(9)}.25`),
+    due: maybe(`now() + interval '${r.range(-2, 4) * 60 + 30} minutes'`),
+  });
   const set = () => r.pick(Object.entries(values())).join(' = ');
   const insert = () => `INSERT INTO ${table} (id, tag, n, price, due) VALUES (${r.int(12)},
     ${Object.values(values()).join(', ')}) ON CONFLICT (id) DO UPDATE SET ${set()}`;
   const where = () => r.pick([`id = ${r.int(12)}`, `id = ${r.int(12)}`, `n = ${r.int(6)}`]);
-  const one = () => r.pick([insert, insert, insert, () => `UPDATE ${table} SET ${set()} WHERE ${where()}`,
-    () => `DELETE FROM ${table} WHERE ${where()}`])();
+  const one = () =>
+    r.pick([
+      insert,
+      insert,
+      insert,
+      () => `UPDATE ${table} SET ${set()} WHERE ${where()}`,
+      () => `DELETE FROM ${table} WHERE ${where()}`,
+    ])();
   const user = r.pick(USERS);
   const as = (sql: string) => (table === 'm.own' ? `EXECUTE AS USER '${user}' (${sql})` : sql);
   return r.chance(0.2) ? `BEGIN; ${as(one())}; ${as(one())}; ${r.pick(['COMMIT', 'ROLLBACK'])}` : as(one());
@@ -60,7 +89,7 @@ async function compare(root: Client, listener: Listener, queries: Query[]): Prom
     for (const user of q.users) {
       const fresh = sorted(await root.objects(user ? `EXECUTE AS USER '${user}' (${q.sql})` : q.sql));
       const same = () => JSON.stringify(sorted(listener.resultOf(q.name, user).values())) === JSON.stringify(fresh);
-      for (const end = Date.now() + 20_000; !same() && Date.now() < end;) {
+      for (const end = Date.now() + 20_000; !same() && Date.now() < end; ) {
         await listener.poll(); // poll again, because the timers for time-driven changes may not have fired yet
       }
       assert.deepEqual(sorted(listener.resultOf(q.name, user).values()), fresh, `${q.name} of '${user}': ${q.sql}`);
@@ -70,7 +99,11 @@ async function compare(root: Client, listener: Listener, queries: Query[]): Prom
 
 // Runs the rounds. `disrupt` runs concurrently with the writes of each round, and returns the server to continue with.
 async function runRounds(
-  r: Random, first: Server, rounds: number, disrupt: (round: number, at: Server) => Promise<Server>): Promise<void> {
+  r: Random,
+  first: Server,
+  rounds: number,
+  disrupt: (round: number, at: Server) => Promise<Server>,
+): Promise<void> {
   let server = first;
   await server.root().all(`CREATE NAMESPACE m; CREATE TABLE m.own ${COLUMNS} WITH (TYPE = 'USER');
     CREATE TABLE m.shared ${COLUMNS} WITH (TYPE = 'SHARED'); CREATE INDEX ON m.own (n);
@@ -82,23 +115,37 @@ async function runRounds(
     const root = server.root();
     const fresh = Array.from({ length: round === 0 ? 12 : 4 }, (_, i) => randomQuery(r, `q${round}_${i}`));
     const dropped = queries.slice(0, queries.length > 16 ? 4 : 0);
-    const changes = [...fresh.map((q) => `ALTER TOPIC m.t ADD QUERY IF NOT EXISTS ${q.name} (${q.sql}) ${q.forClause}`),
-      ...dropped.map((q) => `ALTER TOPIC m.t DROP QUERY IF EXISTS ${q.name} ${q.forClause}`)];
-    const others = [r.pick(['STORAGE FLUSH TABLE m.own', 'STORAGE FLUSH TABLE m.shared',
-      `ALTER TABLE m.own ADD COLUMN c${round} INT`, `ALTER TABLE m.shared ADD COLUMN c${round} INT`])];
+    const changes = [
+      ...fresh.map((q) => `ALTER TOPIC m.t ADD QUERY IF NOT EXISTS ${q.name} (${q.sql}) ${q.forClause}`),
+      ...dropped.map((q) => `ALTER TOPIC m.t DROP QUERY IF EXISTS ${q.name} ${q.forClause}`),
+    ];
+    const others = [
+      r.pick([
+        'STORAGE FLUSH TABLE m.own',
+        'STORAGE FLUSH TABLE m.shared',
+        `ALTER TABLE m.own ADD COLUMN c${round} INT`,
+        `ALTER TABLE m.shared ADD COLUMN c${round} INT`,
+      ]),
+    ];
     const lists = [changes, others, ...[0, 1, 2].map(() => Array.from({ length: 20 }, () => randomWrite(r)))];
     const breakAt = r.int(50);
-    let sent = 0, written = 0, next: Promise<Server> | undefined;
-    await Promise.all(lists.map(async (list) => {
-      for (const sql of list) {
-        next = sent++ === breakAt ? disrupt(round, server) : next;
-        const reply = await root.sql(sql).catch(() => undefined); // the server may have been killed
-        written += Number(reply?.status === 'success');
-      }
-    }));
+    let sent = 0,
+      written = 0,
+      next: Promise<Server> | undefined;
+    await Promise.all(
+      lists.map(async (list) => {
+        for (const sql of list) {
+          next = sent++ === breakAt ? disrupt(round, server) : next;
+          const reply = await root.sql(sql).catch(() => undefined); // the server may have been killed
+          written += Number(reply?.status === 'success');
+        }
+      }),
+    );
     // Each of the concurrent statement lists can have one statement in flight when the server is killed.
-    assert.ok(written >= (breakAt - lists.length) / 2,
-      `only ${written} of the ${breakAt} statements before the disruption succeeded`);
+    assert.ok(
+      written >= (breakAt - lists.length) / 2,
+      `only ${written} of the ${breakAt} statements before the disruption succeeded`,
+    );
     server = await next!;
     listener.client = server.root();
     await eventually(async () => await server.root().all(changes.join(';')), 30_000);

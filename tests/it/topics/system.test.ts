@@ -23,9 +23,11 @@ after(async () => {
   await server.stop();
 });
 
-const groups = () => root.objects(
-  `SELECT group_id, count(*) AS partitions, sum(lag) AS lag, sum(in_flight) AS in_flight, max(consumers) AS consumers
-     FROM system.topic_groups GROUP BY group_id ORDER BY group_id`);
+const groups = () =>
+  root.objects(
+    `SELECT group_id, count(*) AS partitions, sum(lag) AS lag, sum(in_flight) AS in_flight, max(consumers) AS consumers
+     FROM system.topic_groups GROUP BY group_id ORDER BY group_id`,
+  );
 
 test("system.topic_groups shows each group's lag, consumers and oldest unacknowledged message", async () => {
   const begun = Date.now();
@@ -41,9 +43,11 @@ test("system.topic_groups shows each group's lag, consumers and oldest unacknowl
   assert.equal(Number((await groups())[0]!.lag), 30 - acked);
   assert.deepEqual(
     await root.objects("SELECT partition_id, last_acked_offset FROM system.topic_offsets WHERE group_id = 'a'"),
-    [{ partition_id: first.partition_id, last_acked_offset: String(acked - 1) }]);
+    [{ partition_id: first.partition_id, last_acked_offset: String(acked - 1) }],
+  );
   const [{ age }] = await root.objects(
-    `SELECT extract(epoch FROM now() - min(oldest_unacknowledged_at)) AS age FROM system.topic_groups`);
+    `SELECT extract(epoch FROM now() - min(oldest_unacknowledged_at)) AS age FROM system.topic_groups`,
+  );
   assert.ok(Number(age) >= 0 && Number(age) < 60 + (Date.now() - begun) / 1000, String(age));
   await server.restart();
   const afterRestart = (await groups())[0]!;
@@ -58,8 +62,12 @@ test('listing topics requires the service role, and system.topic_groups an admin
   assert.deepEqual([topic.topic_id, topic.partitions, topic.messages], ['app.jobs', 3, '30']);
   assert.deepEqual([topic.groups, Number(topic.lag) > 0], [2, true]);
   assert.equal((await worker.objects('DESCRIBE TOPIC app.jobs'))[0]!.visibility_timeout_seconds, 60);
-  for (const [client, sql] of [[worker, 'SELECT * FROM system.topic_groups'], [ann, 'SHOW TOPICS'],
-    [ann, 'DESCRIBE TOPIC app.jobs'], [ann, 'SELECT * FROM system.topics']] as [Client, string][]) {
+  for (const [client, sql] of [
+    [worker, 'SELECT * FROM system.topic_groups'],
+    [ann, 'SHOW TOPICS'],
+    [ann, 'DESCRIBE TOPIC app.jobs'],
+    [ann, 'SELECT * FROM system.topics'],
+  ] as [Client, string][]) {
     assert.equal((await client.sql(sql)).error?.code, 'PERMISSION_DENIED', sql);
   }
 });
@@ -74,14 +82,17 @@ const ended = async (child: ReturnType<typeof kalam>) => {
   return { code, out };
 };
 
-test("kalam runs the documented statements of a worker", async () => {
+test('kalam runs the documented statements of a worker', async () => {
   await root.all(`CREATE NAMESPACE chat; CREATE USER 'service_bot' WITH PASSWORD 'Secret123!x' ROLE 'user';
     CREATE TABLE chat.messages (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), conversation_id BIGINT, role_id TEXT,
       content TEXT) WITH (TYPE = 'USER')`);
   const consume = "CONSUME FROM chat.message_events GROUP 'chat-worker-1' FROM LATEST LIMIT 50;";
   const insert = `INSERT INTO chat.messages (conversation_id, role_id, content)
     VALUES (1, 'user', 'Can you check my invoice?');`;
-  const { code, out } = await ended(kalam('-c', `
+  const { code, out } = await ended(
+    kalam(
+      '-c',
+      `
     CREATE TOPIC chat.message_events PARTITIONS 2;
     ALTER TOPIC chat.message_events ADD SOURCE chat.messages ON INSERT WITH (payload = 'full');
     ${insert}
@@ -91,7 +102,9 @@ test("kalam runs the documented statements of a worker", async () => {
     EXECUTE AS USER 'service_bot' (
       INSERT INTO chat.messages (conversation_id, role_id, content) VALUES (1, 'assistant', 'I processed your request')
     );
-    ACK chat.message_events GROUP 'chat-worker-1' UPTO OFFSET 50;`));
+    ACK chat.message_events GROUP 'chat-worker-1' UPTO OFFSET 50;`,
+    ),
+  );
   assert.equal(code, 0, out);
   assert.equal(out.match(/Can you check my invoice\?/g)?.length, 1, `printed only once: ${out}`);
   assert.match(out, /committed_offset/);
@@ -128,17 +141,24 @@ test('kalam follows a topic, and leaves no group behind', async () => {
     assert.deepEqual(await once(child, 'close'), [0, null]);
   }
   assert.deepEqual(
-    await root.objects("SELECT * FROM system.topic_groups WHERE topic_id IN ('app.news', 'app.one')"), []);
+    await root.objects("SELECT * FROM system.topic_groups WHERE topic_id IN ('app.news', 'app.one')"),
+    [],
+  );
 });
 
 test('an HTTP client can read without a group, and wait for new messages', async () => {
   await root.message('CREATE TOPIC app.looked');
   await root.ok("PUBLISH TO app.looked VALUE 'old'");
   const peek = async (more: object) =>
-    (await (await root.post('/v1/api/topics/consume', { topic_id: 'app.looked', partition_id: 0, ...more })).json()) as
-      { messages: { offset: number }[]; next_offset: number };
+    (await (
+      await root.post('/v1/api/topics/consume', { topic_id: 'app.looked', partition_id: 0, ...more })
+    ).json()) as { messages: { offset: number }[]; next_offset: number };
   for (let i = 0; i < 2; i++) {
-    assert.deepEqual((await peek({ start: 'Earliest' })).messages.map((m) => m.offset), [0], 'it is not leased');
+    assert.deepEqual(
+      (await peek({ start: 'Earliest' })).messages.map((m) => m.offset),
+      [0],
+      'it is not leased',
+    );
   }
   const waiting = peek({ start: 'Latest', timeout_seconds: 15 });
   const publishing = setInterval(() => void root.ok("PUBLISH TO app.looked VALUE 'new'"), 50);
@@ -164,17 +184,30 @@ test('CONSUME without a group returns all partitions in timestamp order', async 
     (await root.objects(`CONSUME FROM app.pages ${rest}`)).map((m) => Number(m.timestamp_ms));
   assert.deepEqual((await page('FROM EARLIEST')).sort(), [...values].sort());
   const all = await times('FROM EARLIEST');
-  assert.deepEqual(all, [...all].sort((a, b) => a - b));
+  assert.deepEqual(
+    all,
+    [...all].sort((a, b) => a - b),
+  );
   assert.deepEqual((await page('')).sort(), [...values].sort(), 'the newest messages by default');
   assert.deepEqual(await times('LIMIT 7'), all.slice(13));
   assert.deepEqual((await page(`FROM TIMESTAMP '${middle}'`)).sort(), values.slice(10).sort());
   const one = await root.objects('CONSUME FROM app.pages PARTITION 2 FROM 1 LIMIT 2');
-  assert.deepEqual(one.map((m) => [m.partition_id, m.offset]), [[2, '1'], [2, '2']]);
+  assert.deepEqual(
+    one.map((m) => [m.partition_id, m.offset]),
+    [
+      [2, '1'],
+      [2, '2'],
+    ],
+  );
   assert.deepEqual(await root.objects("SELECT * FROM system.topic_groups WHERE topic_id = 'app.pages'"), []);
   const parts = await root.objects(
-    "SELECT messages, next_offset FROM system.topic_partitions WHERE topic_id = 'app.pages'");
+    "SELECT messages, next_offset FROM system.topic_partitions WHERE topic_id = 'app.pages'",
+  );
   assert.equal(parts.length, 4);
-  assert.equal(parts.reduce((n, p) => n + Number(p.messages), 0), 20);
+  assert.equal(
+    parts.reduce((n, p) => n + Number(p.messages), 0),
+    20,
+  );
 });
 
 test('metrics count messages and report the lag of groups', async () => {
@@ -182,8 +215,12 @@ test('metrics count messages and report the lag of groups', async () => {
     const { families } = await scrape(server.url);
     return families.flatMap((f) => f.samples).filter((s) => s.name === name);
   };
-  const counts = async () => await Promise.all(['published', 'consumed', 'acknowledged'].map(
-    async (counter) => (await value(`kalamdb_topic_${counter}_total`))[0]!.value));
+  const counts = async () =>
+    await Promise.all(
+      ['published', 'consumed', 'acknowledged'].map(
+        async (counter) => (await value(`kalamdb_topic_${counter}_total`))[0]!.value,
+      ),
+    );
   const before = await counts();
   await root.message('CREATE TOPIC app.measured PARTITIONS 2');
   for (let i = 0; i < 4; i++) {
@@ -192,7 +229,10 @@ test('metrics count messages and report the lag of groups', async () => {
   await root.ok(`CONSUME FROM app.measured GROUP 'a "b"' PARTITION 0 FROM EARLIEST`);
   await root.ok(`CONSUME FROM app.measured GROUP 'a "b"' PARTITION 1 FROM EARLIEST`);
   await root.ok(`ACK app.measured GROUP 'a "b"' OFFSET 0`);
-  assert.deepEqual((await counts()).map((n, i) => n - before[i]!), [4, 4, 1]);
+  assert.deepEqual(
+    (await counts()).map((n, i) => n - before[i]!),
+    [4, 4, 1],
+  );
   const lag = (await value('kalamdb_topic_lag_messages')).find((s) => s.labels.topic === 'app.measured');
   assert.deepEqual([lag?.labels.group, lag?.value], ['a "b"', 3]);
   assert.ok((await value('kalamdb_topic_bytes'))[0]!.value > 0);

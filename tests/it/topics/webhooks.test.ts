@@ -15,7 +15,8 @@ let root: Client;
 before(async () => {
   // Nothing listens at this proxy, so every test also checks that the environment is ignored.
   server = await Server.start({
-    env: { http_proxy: 'http://127.0.0.1:1' }, config: { 'user_management.deletion_grace_period_days': 0 },
+    env: { http_proxy: 'http://127.0.0.1:1' },
+    config: { 'user_management.deletion_grace_period_days': 0 },
   });
   root = server.root();
 });
@@ -32,12 +33,16 @@ async function setUp(t: TestContext, options = '', columns = 'n INT') {
 }
 const untilHook = (expected: Parameters<typeof untilConnector>[2]) => untilConnector(root, 'w.hook', expected);
 const problems = async () => (await root.rows("SELECT problem FROM system.problems WHERE subject = 'w.hook'")).flat();
-const payloads = async (topic: string) => (await root.objects(`CONSUME FROM ${topic} FROM EARLIEST`))
-  .map((message) => JSON.parse(Buffer.from(message.payload as number[]).toString()));
+const payloads = async (topic: string) =>
+  (await root.objects(`CONSUME FROM ${topic} FROM EARLIEST`)).map((message) =>
+    JSON.parse(Buffer.from(message.payload as number[]).toString()),
+  );
 
 test('the thread and libcurl are absent until the first connector', async (t) => {
-  const resources = () => [server.threadCpuNs('connector') > 0,
-    readFileSync(`/proc/${server.pid}/maps`, 'utf8').includes('libcurl')];
+  const resources = () => [
+    server.threadCpuNs('connector') > 0,
+    readFileSync(`/proc/${server.pid}/maps`, 'utf8').includes('libcurl'),
+  ];
   await root.all('CREATE TOPIC default.unrelated; SELECT * FROM system.connectors; SELECT * FROM system.problems');
   assert.deepEqual(resources(), [false, false]);
   await setUp(t);
@@ -51,14 +56,23 @@ test('a connector delivers the rows of UNDO, with their actor and cause', async 
   await user.ok(`UNDO ${await user.value('SELECT max(change_id) FROM system.changes')}`);
   await receiver.until(2);
   const data = { user: 'undoer', row: { id: 1, n: 1 } };
-  assert.deepEqual(receiver.requests.map((request) => JSON.parse(request.body).data),
-    [{ ...data, actor: 'root' }, { ...data, cause: 'undo' }]);
+  assert.deepEqual(
+    receiver.requests.map((request) => JSON.parse(request.body).data),
+    [
+      { ...data, actor: 'root' },
+      { ...data, cause: 'undo' },
+    ],
+  );
 });
 
 test('requests are signed, and their values are encoded for other systems', async (t) => {
   await root.ok("CREATE TYPE default.mood AS ENUM ('calm')");
-  const { receiver, secret } = await setUp(t, `headers = '{"Authorization": "Bearer hidden"}'`, `n BIGINT,
-    d DECIMAL(6, 2), ts TIMESTAMP, tz TIMESTAMPTZ, day DATE, j JSON, b BYTES, e EMBEDDING(2), m default.mood`);
+  const { receiver, secret } = await setUp(
+    t,
+    `headers = '{"Authorization": "Bearer hidden"}'`,
+    `n BIGINT,
+    d DECIMAL(6, 2), ts TIMESTAMP, tz TIMESTAMPTZ, day DATE, j JSON, b BYTES, e EMBEDDING(2), m default.mood`,
+  );
   await root.all(`INSERT INTO w.t VALUES (1, 5, 1.5, '2026-01-31 10:00:00.5', '1969-12-31 23:00:00+01', '2026-01-31',
     '{"a": [1]}', X'00ff', '[1,2]', 'calm'); UPDATE w.t SET n = NULL WHERE id = 1`);
   await receiver.until(2);
@@ -68,21 +82,43 @@ test('requests are signed, and their values are encoded for other systems', asyn
   await receiver.until(3);
   await root.all('DROP CONNECTOR w.results; DELETE FROM w.t WHERE id = 1');
 
-  const old = { id: 1, n: '5', d: '1.50', ts: '2026-01-31T10:00:00.500000Z', tz: '1969-12-31T22:00:00.000000Z',
-    day: '2026-01-31', j: { a: [1] }, b: 'AP8=', e: [1, 2], m: 'calm' };
+  const old = {
+    id: 1,
+    n: '5',
+    d: '1.50',
+    ts: '2026-01-31T10:00:00.500000Z',
+    tz: '1969-12-31T22:00:00.000000Z',
+    day: '2026-01-31',
+    j: { a: [1] },
+    b: 'AP8=',
+    e: [1, 2],
+    m: 'calm',
+  };
   const row = { ...old, n: null };
   const requests = await receiver.until(4);
   const result = requests.splice(2, 1)[0]!.data.row;
   assert.deepEqual([result.ts, result.j, result.b], [old.ts, old.j, old.b]);
-  assert.deepEqual(requests.map(({ type, data }) => [type, data]), [['w.t.insert', { user: 'root', row: old }],
-    ['w.t.update', { user: 'root', row, old }], ['w.t.delete', { user: 'root', row }]]);
+  assert.deepEqual(
+    requests.map(({ type, data }) => [type, data]),
+    [
+      ['w.t.insert', { user: 'root', row: old }],
+      ['w.t.update', { user: 'root', row, old }],
+      ['w.t.delete', { user: 'root', row }],
+    ],
+  );
   for (const request of requests) {
     verify(secret, request);
     assert.throws(() => verify(makeSecret('x'), request));
     assert.deepEqual([request.url, request.headers.authorization], ['/in?k=1', 'Bearer hidden']);
   }
-  assert.deepEqual((await payloads('w.hook')).map((p) => [p.n, p._old?.n]),
-    [['5', undefined], [null, '5'], [null, undefined]]);
+  assert.deepEqual(
+    (await payloads('w.hook')).map((p) => [p.n, p._old?.n]),
+    [
+      ['5', undefined],
+      [null, '5'],
+      [null, undefined],
+    ],
+  );
   await untilHook({ state: 'running', done: 3, lag: 0, source: 'w.t', target: `${receiver.url}/in` });
 });
 
@@ -100,7 +136,7 @@ test('with a failing receiver and a killed server, every change arrives in order
   }
   await receiver.until(100);
   await server.kill();
-  receiver.respond = () => receiver.requests.length % 5 === 0 ? 500 : 200;
+  receiver.respond = () => (receiver.requests.length % 5 === 0 ? 500 : 200);
   await server.start();
   await untilHook({ state: 'running', done: 300, lag: 0 });
   receiver.assertOrdered(30, 9);
@@ -109,7 +145,7 @@ test('with a failing receiver and a killed server, every change arrives in order
 
 test('a failing message delays only its row, and can be skipped and replayed', async (t) => {
   const { receiver } = await setUp(t, "retry_seconds = '3600'");
-  receiver.respond = ({ data }) => data.row.n === 0 ? 400 : 200;
+  receiver.respond = ({ data }) => (data.row.n === 0 ? 400 : 200);
   await root.all('INSERT INTO w.t VALUES (1, 0); UPDATE w.t SET n = 1 WHERE id = 1; INSERT INTO w.t VALUES (2, 2)');
   await untilHook({ state: 'retrying', done: 1, lag: 2, last_error: /400/ });
   assert.equal(receiver.requests.length, 2);
@@ -127,14 +163,19 @@ test('after the last attempt, the connector pauses unless it has a dead-letter t
   receiver.respond = (_, response) => response.setHeader('location', '/elsewhere') && 307;
   await root.ok('INSERT INTO w.t VALUES (1, 0)');
   await untilHook({ state: 'paused', lag: 1, last_error: /307.*RESUME/ });
-  assert.deepEqual(receiver.requests.map((request) => request.url), ['/in?k=1', '/in?k=1']);
+  assert.deepEqual(
+    receiver.requests.map((request) => request.url),
+    ['/in?k=1', '/in?k=1'],
+  );
   assert.deepEqual(await problems(), ['connector_stopped']);
 
   await root.all("ALTER CONNECTOR w.hook SET (dead_letter = 'w.dead'); ALTER CONNECTOR w.hook RESUME");
   await untilHook({ state: 'running', lag: 0, given_up: 1 });
   const [dead] = await payloads('w.dead');
-  assert.deepEqual([dead.status, dead.deliveries, dead.response, dead.payload.type],
-    [307, 2, '€'.repeat(1365), 'w.t.insert']);
+  assert.deepEqual(
+    [dead.status, dead.deliveries, dead.response, dead.payload.type],
+    [307, 2, '€'.repeat(1365), 'w.t.insert'],
+  );
 
   receiver.respond = () => undefined;
   await root.all("ALTER CONNECTOR w.hook SET (timeout_seconds = 1, retry_seconds = ''); INSERT INTO w.t VALUES (2, 0)");
@@ -151,7 +192,8 @@ test('dead letters do not bypass the policies of the source table', async (t) =>
     ALTER TABLE w.guarded FORCE ROW LEVEL SECURITY`);
   await worker.ok('CONSUME FROM w.dead');
   await root.ok(
-    "CREATE CONNECTOR w.g FROM TABLE w.guarded TO WEBHOOK 'https://a.invalid' WITH (dead_letter = 'w.dead')");
+    "CREATE CONNECTOR w.g FROM TABLE w.guarded TO WEBHOOK 'https://a.invalid' WITH (dead_letter = 'w.dead')",
+  );
   await worker.fail('CONSUME FROM w.dead', undefined, /has policies/);
 });
 
@@ -171,7 +213,7 @@ test('an unavailable receiver uses no attempts, and Retry-After is honored', asy
 
 test('messages that crash the receiver do not block the others', async (t) => {
   const { receiver } = await setUp(t);
-  receiver.respond = ({ data }) => data.row.n === 0 ? 502 : 200;
+  receiver.respond = ({ data }) => (data.row.n === 0 ? 502 : 200);
   await root.ok('INSERT INTO w.t VALUES (1, 0), (2, 0)');
   await untilHook({ state: 'retrying' });
   await root.ok('INSERT INTO w.t SELECT i, 1 FROM generate_series(3, 102) AS g(i)');
@@ -180,8 +222,11 @@ test('messages that crash the receiver do not block the others', async (t) => {
 
 test('dead letters cannot form a cycle', async (t) => {
   await setUp(t, "dead_letter = 'w.dead'");
-  await root.fail("CREATE CONNECTOR w.c FROM TOPIC w.dead TO WEBHOOK 'https://a.invalid' WITH (dead_letter = 'w.hook')",
-    undefined, /would return to topic w.dead/);
+  await root.fail(
+    "CREATE CONNECTOR w.c FROM TOPIC w.dead TO WEBHOOK 'https://a.invalid' WITH (dead_letter = 'w.hook')",
+    undefined,
+    /would return to topic w.dead/,
+  );
 });
 
 test('a receiver that hangs gets `concurrency` requests, and does not delay shutdown', async (t) => {
@@ -224,17 +269,38 @@ test('published messages and erasures are forwarded, but not the rows of an eras
   await receiver.until(2);
   await root.ok('ALTER CONNECTOR w.hook RESUME');
   await untilHook({ lag: 0, done: 0 });
-  assert.deepEqual(receiver.requests.map(({ type, data }) => [type, data.key, data.value]),
-    [['w.dead.publish', 'k', 'later'], ['auth.erasures.publish', 'bob', { user: 'bob' }]]);
+  assert.deepEqual(
+    receiver.requests.map(({ type, data }) => [type, data.key, data.value]),
+    [
+      ['w.dead.publish', 'k', 'later'],
+      ['auth.erasures.publish', 'bob', { user: 'bob' }],
+    ],
+  );
 });
 
 test('private and link-local addresses are rejected', async (t) => {
   const { receiver } = await setUp(t);
   const create = (host: string, isPrivate = false) =>
     `CREATE CONNECTOR w.c FROM TABLE w.t TO WEBHOOK 'https://${host}/' WITH (private = ${isPrivate})`;
-  for (const host of ['127.0.0.1', '2130706433', '0x7f.1', 'localhost', '0.0.0.0', '10.0.0.1', '172.31.0.1', '[::]',
-    '192.168.0.1', '100.127.0.1', '224.0.0.1', '[::1]', '[fd00::1]', '[ff02::1]', '[::ffff:10.0.0.1]',
-    '[64:ff9b::7f00:1]', '[2002:c0a8:1::]']) {
+  for (const host of [
+    '127.0.0.1',
+    '2130706433',
+    '0x7f.1',
+    'localhost',
+    '0.0.0.0',
+    '10.0.0.1',
+    '172.31.0.1',
+    '[::]',
+    '192.168.0.1',
+    '100.127.0.1',
+    '224.0.0.1',
+    '[::1]',
+    '[fd00::1]',
+    '[ff02::1]',
+    '[::ffff:10.0.0.1]',
+    '[64:ff9b::7f00:1]',
+    '[2002:c0a8:1::]',
+  ]) {
     await root.fail(create(host), undefined, /private address/);
   }
   for (const host of ['169.254.169.254', '[fe80::1]', '[::ffff:a9fe:a9fe]', '[2002:a9fe:1::]', '[fd00:ec2::254]']) {
@@ -259,13 +325,17 @@ test('secrets are rotated and hidden, and a connector that is restored elsewhere
     assert.equal((await awaitJob(client, /Job ID: (\S+)$/.exec(await client.message(sql))![1]!)).status, 'completed');
   const backup = join(makeTempDir(), 'backup');
   await runJob(root, `BACKUP DATABASE w TO '${backup}'`);
-  const visible = JSON.stringify([await root.sql(`ALTER CONNECTOR w.hook SET (secret = '${next}', concurrency = 0)`),
+  const visible = JSON.stringify([
+    await root.sql(`ALTER CONNECTOR w.hook SET (secret = '${next}', concurrency = 0)`),
     await root.sql(`ALTER CONNECTOR w.hook SET (secret = ${next})`),
-    await root.all('SELECT * FROM system.connectors; SELECT * FROM system.audit_log; SELECT * FROM system.requests')]);
+    await root.all('SELECT * FROM system.connectors; SELECT * FROM system.audit_log; SELECT * FROM system.requests'),
+  ]);
   assert.match(visible, /"ALTER_CONNECTOR","connector:w.hook"/);
   await server.stop();
-  const files = [backup, server.dataDir].flatMap((dir) => readdirSync(dir, { recursive: true, withFileTypes: true }))
-    .filter((file) => file.isFile()).map((file) => readFileSync(join(file.parentPath, file.name)));
+  const files = [backup, server.dataDir]
+    .flatMap((dir) => readdirSync(dir, { recursive: true, withFileTypes: true }))
+    .filter((file) => file.isFile())
+    .map((file) => readFileSync(join(file.parentPath, file.name)));
   await server.start();
   for (const hidden of [String(secret), next.slice(0, 30), 'hush-hush']) {
     assert.ok(![visible, server.log(), ...files].some((content) => content.includes(hidden)), hidden);

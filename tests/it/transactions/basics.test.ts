@@ -57,20 +57,27 @@ test('a failing statement rolls back the whole transaction', async () => {
   await rejects(
     'BEGIN; INSERT INTO t.own VALUES (2, 0); INSERT INTO t.pool VALUES (2, 0); INSERT INTO t.own VALUES (2, 1); ' +
       'COMMIT',
-    /^Statement 4 failed: Primary key violation/);
+    /^Statement 4 failed: Primary key violation/,
+  );
   assert.equal(await count(ann, 't.own'), 1);
   assert.equal(await count(ann, 't.pool'), 0);
-  await rejects('BEGIN; INSERT INTO t.own VALUES (3, 0)',
-    /^Request completed with an open explicit transaction; rolled back automatically$/);
+  await rejects(
+    'BEGIN; INSERT INTO t.own VALUES (3, 0)',
+    /^Request completed with an open explicit transaction; rolled back automatically$/,
+  );
   await rejects('COMMIT', /COMMIT requires an active explicit SQL transaction/);
   await rejects('ROLLBACK', /ROLLBACK requires an active explicit SQL transaction/);
   await rejects('BEGIN; BEGIN; COMMIT', /there is already a transaction in progress/);
   await rejects("BEGIN; DROP USER 'ann'; COMMIT", /drop user is not allowed in a transaction/, root);
   await rejects(
-    'BEGIN; INSERT INTO t.feed VALUES (1); COMMIT', /stream tables are not supported inside explicit transactions/);
+    'BEGIN; INSERT INTO t.feed VALUES (1); COMMIT',
+    /stream tables are not supported inside explicit transactions/,
+  );
   await rejects('BEGIN; SELECT * FROM t.feed; COMMIT', /stream tables are not supported inside explicit transactions/);
   await rejects(
-    'BEGIN READ ONLY; INSERT INTO t.own VALUES (4, 0); COMMIT', /cannot execute INSERT in a read-only transaction/);
+    'BEGIN READ ONLY; INSERT INTO t.own VALUES (4, 0); COMMIT',
+    /cannot execute INSERT in a read-only transaction/,
+  );
   assert.equal(await count(ann, 't.own'), 1);
 });
 
@@ -80,8 +87,10 @@ test('a transaction that reads archived rows and fails immediately is not report
   await flush(root, 't.old');
   const fail = async (id: number) => {
     for (let i = 0; i < scaled(100); i++) {
-      await rejects(`BEGIN; UPDATE t.old SET v = 1 WHERE id = ${id}; INSERT INTO t.old VALUES (50, 0); COMMIT`,
-        /exists|unique/);
+      await rejects(
+        `BEGIN; UPDATE t.old SET v = 1 WHERE id = ${id}; INSERT INTO t.old VALUES (50, 0); COMMIT`,
+        /exists|unique/,
+      );
     }
   };
   await Promise.all([1, 2].map(fail));
@@ -90,12 +99,15 @@ test('a transaction that reads archived rows and fails immediately is not report
 
 test('parameters are numbered across the request, or given per statement', async () => {
   await ann.all('BEGIN; INSERT INTO t.own VALUES ($1, $2); INSERT INTO t.pool VALUES ($1, $3); COMMIT', [70, 1, 2]);
-  assert.deepEqual(
-    await ann.rows('SELECT o.v, p.v FROM t.own o JOIN t.pool p USING (id) WHERE id = $1', [70]), [['1', '2']]);
+  assert.deepEqual(await ann.rows('SELECT o.v, p.v FROM t.own o JOIN t.pool p USING (id) WHERE id = $1', [70]), [
+    ['1', '2'],
+  ]);
   const post = async (body: object) => (await (await ann.post('/v1/api/sql', body)).json()) as Reply;
   const insert = (id: number) => ({ sql: 'INSERT INTO t.own VALUES ($1, $2)', params: [id, 0] });
-  const committed = await post(
-    { transaction: true, statements: [insert(71), { sql: 'SELECT v FROM t.own WHERE id = $1', params: [71] }] });
+  const committed = await post({
+    transaction: true,
+    statements: [insert(71), { sql: 'SELECT v FROM t.own WHERE id = $1', params: [71] }],
+  });
   assert.equal(committed.results.length, 2);
   assert.deepEqual(committed.results[1]!.rows, [['0']]);
   const rejected = await post({ transaction: true, statements: [insert(72), insert(71)] });
@@ -133,24 +145,27 @@ test('concurrent transfers are atomic and preserve the total', async () => {
       assert.equal(await c.value('SELECT SUM(v) FROM t.pool'), '1500000');
       assert.equal(await c.value('SELECT COUNT(*) FROM t.pool a JOIN t.pool b ON a.id = b.id AND a.v = b.v'), '1500');
       const [, first, , second] = await c.all(
-        'BEGIN READ ONLY; SELECT SUM(v) FROM t.pool; SELECT 1; SELECT SUM(v) FROM t.pool WHERE id >= 0; COMMIT');
+        'BEGIN READ ONLY; SELECT SUM(v) FROM t.pool; SELECT 1; SELECT SUM(v) FROM t.pool WHERE id >= 0; COMMIT',
+      );
       assert.deepEqual(first!.rows, second!.rows);
     }
     return reads;
   });
   let done = 0;
-  const movers = clients.flatMap((c) => [c, c]).map(async (c) => {
-    for (let i = 0; i < scaled(60); i++) {
-      const from = random.range(0, 1499);
-      const to = random.range(0, 1499);
-      const n = random.range(1, 50);
-      const sql = `BEGIN; UPDATE t.pool SET v = v - ${n} WHERE id = ${from};
+  const movers = clients
+    .flatMap((c) => [c, c])
+    .map(async (c) => {
+      for (let i = 0; i < scaled(60); i++) {
+        const from = random.range(0, 1499);
+        const to = random.range(0, 1499);
+        const n = random.range(1, 50);
+        const sql = `BEGIN; UPDATE t.pool SET v = v - ${n} WHERE id = ${from};
         INSERT INTO t.own VALUES (${1_000_000 + done++}, ${n});
         UPDATE t.pool SET v = v + ${n} WHERE id = ${to}; ${random.next() < 0.2 ? 'ROLLBACK' : 'COMMIT'}`;
-      const reply = await c.sql(sql);
-      assert.equal(reply.status, 'success', JSON.stringify(reply.error));
-    }
-  });
+        const reply = await c.sql(sql);
+        assert.equal(reply.status, 'success', JSON.stringify(reply.error));
+      }
+    });
   await Promise.all(movers);
   stop = true;
   assert.ok((await Promise.all(readers)).every((n) => n > 0));
@@ -170,17 +185,19 @@ test('transactions with joins run optimistically, and conflicts are detected', a
     `BEGIN; UPDATE t.pool SET v = v - ${n} WHERE id = 1; UPDATE t.pool SET v = v + ${n} WHERE id = 2; COMMIT`;
   let settled = 0;
   await Promise.all(
-    clients.flatMap((c, k) => [settle, move(k + 1)].map(async (sql) => {
-      for (let i = 0; i < scaled(25); i++) {
-        const reply = await c.sql(sql);
-        if (reply.status === 'success') {
-          settled += sql === settle ? 1 : 0;
-          assert.ok(sql !== settle || reply.results[3]!.rows![0]![0] === '1000', JSON.stringify(reply.results));
-        } else {
-          assert.deepEqual([reply.error!.sqlstate, reply.error!.retryable], ['40001', true], reply.error!.message);
+    clients.flatMap((c, k) =>
+      [settle, move(k + 1)].map(async (sql) => {
+        for (let i = 0; i < scaled(25); i++) {
+          const reply = await c.sql(sql);
+          if (reply.status === 'success') {
+            settled += sql === settle ? 1 : 0;
+            assert.ok(sql !== settle || reply.results[3]!.rows![0]![0] === '1000', JSON.stringify(reply.results));
+          } else {
+            assert.deepEqual([reply.error!.sqlstate, reply.error!.retryable], ['40001', true], reply.error!.message);
+          }
         }
-      }
-    })),
+      }),
+    ),
   );
   assert.ok(settled > 0);
   assert.deepEqual(await root.rows('SELECT SUM(v) FROM t.pool'), [['1000']]);
@@ -191,10 +208,12 @@ test('live queries receive long transactions in commit order', async () => {
   socket.subscribe('pool', 'SELECT id FROM t.pool');
   await socket.take(1, 'pool');
   const short = Array.from({ length: 40 }, (_, i) => `INSERT INTO t.pool VALUES (${2000 + i}, 0)`);
-  const long = Array.from({ length: 8 },
+  const long = Array.from(
+    { length: 8 },
     (_, i) => `BEGIN; INSERT INTO t.pool VALUES (${3000 + i}, 0);
     INSERT INTO t.pool SELECT ${4000 + i}, COUNT(*) FROM generate_series(1, 100000) g(i)
-      JOIN generate_series(1, 1) h(i) ON g.i > h.i; COMMIT`);
+      JOIN generate_series(1, 1) h(i) ON g.i > h.i; COMMIT`,
+  );
   const one = async (list: string[]) => {
     for (const sql of list) {
       await root.all(sql);
@@ -232,8 +251,9 @@ test('after kill -9, a transaction is in both tables or in neither', async () =>
         try {
           // INSERT ... SELECT forces optimistic execution.
           const values = id % 2 ? `VALUES (${id}, 1)` : `SELECT ${id}, 1`;
-          const reply =
-            await ann.sql(`BEGIN; INSERT INTO t.own ${values}; INSERT INTO t.pool VALUES (${id}, 1); COMMIT`);
+          const reply = await ann.sql(
+            `BEGIN; INSERT INTO t.own ${values}; INSERT INTO t.pool VALUES (${id}, 1); COMMIT`,
+          );
           if (reply.status === 'success') {
             acked.add(id);
           }

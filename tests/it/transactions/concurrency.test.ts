@@ -24,7 +24,8 @@ describe('concurrency', { concurrency: false }, () => {
       await root.message(`CREATE TABLE c.key_${type} (id INT PRIMARY KEY, who INT) WITH (TYPE='${type}')`);
       for (let id = 0; id < scaled(30); id++) {
         const replies = await Promise.all(
-          Array.from({ length: 16 }, (_, who) => root.sql(`INSERT INTO c.key_${type} VALUES (${id}, ${who})`)));
+          Array.from({ length: 16 }, (_, who) => root.sql(`INSERT INTO c.key_${type} VALUES (${id}, ${who})`)),
+        );
         const won = replies.map((r, i) => (r.status === 'success' ? i : -1)).filter((i) => i >= 0);
         assert.equal(won.length, 1);
         assert.equal(await root.value(`SELECT who FROM c.key_${type} WHERE id = ${id}`), won[0]);
@@ -37,18 +38,24 @@ describe('concurrency', { concurrency: false }, () => {
       await Promise.all(
         Array.from({ length: 16 }, async (_, i) => {
           for (let k = 0; k < n; k++) {
-            await root.ok(i % 2 ? `UPDATE c.sum_${type} SET v = v + 1, w = w - 1 WHERE id = 1` :
-              `UPDATE c.sum_${type} SET v = v + 1, w = w - 1 WHERE v >= 0`);
+            await root.ok(
+              i % 2
+                ? `UPDATE c.sum_${type} SET v = v + 1, w = w - 1 WHERE id = 1`
+                : `UPDATE c.sum_${type} SET v = v + 1, w = w - 1 WHERE v >= 0`,
+            );
             if (k % 5 === 0) {
               const rows = await root.rows(`SELECT v, w FROM c.sum_${type}`);
-              rows.forEach(
-                ([v, w]) => assert.equal(BigInt(v as string) + BigInt(w as string), 0n, 'a row is never half written'));
+              rows.forEach(([v, w]) =>
+                assert.equal(BigInt(v as string) + BigInt(w as string), 0n, 'a row is never half written'),
+              );
             }
           }
         }),
       );
-      assert.deepEqual(await root.rows(`SELECT v, w FROM c.sum_${type} ORDER BY id`),
-        [[String(16 * n), String(-16 * n)], [String(8 * n), String(-8 * n)]]);
+      assert.deepEqual(await root.rows(`SELECT v, w FROM c.sum_${type} ORDER BY id`), [
+        [String(16 * n), String(-16 * n)],
+        [String(8 * n), String(-8 * n)],
+      ]);
     });
     test(`${type}: a reader never sees part of a statement`, async () => {
       await root.message(`CREATE TABLE c.whole_${type} (id BIGINT PRIMARY KEY, v INT) WITH (TYPE='${type}')`);
@@ -56,8 +63,10 @@ describe('concurrency', { concurrency: false }, () => {
       let reads = 0;
       const writer = (async () => {
         for (let i = 0; (i < scaled(60) || reads <= 10) && !stop; i++) {
-          await root.ok(`INSERT INTO c.whole_${type} VALUES ` +
-            Array.from({ length: 50 }, (_, k) => `(${i * 50 + k}, 0)`).join(', '));
+          await root.ok(
+            `INSERT INTO c.whole_${type} VALUES ` +
+              Array.from({ length: 50 }, (_, k) => `(${i * 50 + k}, 0)`).join(', '),
+          );
           await root.ok(`UPDATE c.whole_${type} SET v = ${i} WHERE TRUE`);
           if (i % 3 === 0) {
             await root.ok(`DELETE FROM c.whole_${type} WHERE id < ${i * 50}`);
@@ -68,8 +77,10 @@ describe('concurrency', { concurrency: false }, () => {
       const readers = Array.from({ length: 4 }, async (_, i) => {
         while (!stop) {
           await pace();
-          const sql = i % 2 ? `SELECT id, v FROM c.whole_${type}` :
-            `SELECT a.id, b.v FROM c.whole_${type} a JOIN c.whole_${type} b ON a.id = b.id`;
+          const sql =
+            i % 2
+              ? `SELECT id, v FROM c.whole_${type}`
+              : `SELECT a.id, b.v FROM c.whole_${type} a JOIN c.whole_${type} b ON a.id = b.id`;
           const rows = await root.rows(sql);
           assert.equal(rows.length % 50, 0, `${rows.length} rows: ${sql}`);
           assert.ok(new Set(rows.map((r) => r[1])).size <= 2, 'at most the new rows and one updated generation');
@@ -94,9 +105,11 @@ describe('concurrency', { concurrency: false }, () => {
     const unexpected: string[] = [];
     const attempt = async (client: Client, sql: string) => {
       const r = await client.sql(sql);
-      if (r.status === 'error' &&
+      if (
+        r.status === 'error' &&
         (r.http >= 500 ||
-          !/not found|does not exist|already exists|keeps changing|column|Column/.test(r.error!.message))) {
+          !/not found|does not exist|already exists|keeps changing|column|Column/.test(r.error!.message))
+      ) {
         unexpected.push(`${r.http} ${JSON.stringify(r.error)}: ${sql}`);
       }
     };
@@ -122,11 +135,17 @@ describe('concurrency', { concurrency: false }, () => {
       Array.from({ length: 3 }, async () => {
         while (changesLeft > 0) {
           const t = random.pick(tables);
-          await attempt(user, random.pick([
-            `INSERT INTO ${t} (v) VALUES ('x'), ('y')`, `SELECT * FROM ${t}`, `UPDATE ${t} SET v = 'z' WHERE v = 'x'`,
-            `DELETE FROM ${t} WHERE v = 'z'`, `SELECT COUNT(*) FROM ${t} p JOIN ${t} q ON p.id = q.id`,
-            `SELECT v, COUNT(*) FROM ${t} GROUP BY v`
-          ]));
+          await attempt(
+            user,
+            random.pick([
+              `INSERT INTO ${t} (v) VALUES ('x'), ('y')`,
+              `SELECT * FROM ${t}`,
+              `UPDATE ${t} SET v = 'z' WHERE v = 'x'`,
+              `DELETE FROM ${t} WHERE v = 'z'`,
+              `SELECT COUNT(*) FROM ${t} p JOIN ${t} q ON p.id = q.id`,
+              `SELECT v, COUNT(*) FROM ${t} GROUP BY v`,
+            ]),
+          );
         }
       }),
     );
@@ -162,7 +181,8 @@ describe('concurrency', { concurrency: false }, () => {
     for (let i = 0; i < 5; i++) {
       await root.ok("CREATE TABLE c.again (id INT PRIMARY KEY, v TEXT) WITH (TYPE='USER')");
       await user.ok(
-        'INSERT INTO c.again VALUES ' + Array.from({ length: 500 }, (_, k) => `(${k}, 'generation ${i}')`).join(', '));
+        'INSERT INTO c.again VALUES ' + Array.from({ length: 500 }, (_, k) => `(${k}, 'generation ${i}')`).join(', '),
+      );
       await root.ok('DROP TABLE c.again');
       if (i % 2) {
         await server.kill();
@@ -178,7 +198,8 @@ describe('concurrency', { concurrency: false }, () => {
   test('each request of a burst succeeds or gets 503 with Retry-After', { timeout: 60_000 }, async () => {
     await root.ok("CREATE TABLE c.burst (id BIGINT PRIMARY KEY) WITH (TYPE='SHARED')");
     const replies = await Promise.all(
-      Array.from({ length: long ? 3000 : 1000 }, async (_, i) => await root.sql(`INSERT INTO c.burst VALUES (${i})`)));
+      Array.from({ length: long ? 3000 : 1000 }, async (_, i) => await root.sql(`INSERT INTO c.burst VALUES (${i})`)),
+    );
     const ok = replies.filter((r) => r.status === 'success').length;
     for (const r of replies.filter((x) => x.status !== 'success')) {
       assert.equal(r.http, 503);

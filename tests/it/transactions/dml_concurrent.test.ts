@@ -22,11 +22,11 @@ const setups: [string, Config][] = [
   ['concurrent DML is consistent with three writers', { 'execution.writers': 3 }],
   [
     'concurrent DML is consistent with three writers and tiny caches',
-    { 'execution.writers': 3, 'storage.row_cache_bytes': 4096, 'storage.resident_bytes': 200_000 }
+    { 'execution.writers': 3, 'storage.row_cache_bytes': 4096, 'storage.resident_bytes': 200_000 },
   ],
   [
     'concurrent DML is consistent with one writer and no caches',
-    { 'execution.writers': 1, 'storage.row_cache_bytes': 0, 'storage.resident_bytes': 0 }
+    { 'execution.writers': 1, 'storage.row_cache_bytes': 0, 'storage.resident_bytes': 0 },
   ],
 ];
 
@@ -39,14 +39,19 @@ for (const [name, config] of setups) {
     // Column n is the row's version, and u is unique. Amounts of v move between rows and tables, so the sum of v is
     // constant.
     const pad = Array.from({ length: padding }, (_, i) => `(${10_000 + i}, 0, ${-1 - i}, 0)`).join(', ');
-    for (const [table, type] of [['own', 'USER'], ['pool', 'SHARED']]) {
+    for (const [table, type] of [
+      ['own', 'USER'],
+      ['pool', 'SHARED'],
+    ]) {
       await root.message(
         `CREATE TABLE m.${table} (id BIGINT PRIMARY KEY, n BIGINT NOT NULL, u BIGINT UNIQUE, v BIGINT NOT NULL) ` +
-        `WITH (TYPE='${type}')`);
+          `WITH (TYPE='${type}')`,
+      );
       await root.message(`CREATE INDEX ${table}_n ON m.${table} (n)`);
       await root.message(`INSERT INTO m.${table} VALUES ${pad}`);
       await root.message(
-        `INSERT INTO m.${table} VALUES ` + Array.from({ length: keys }, (_, i) => `(${i}, 1, ${i}, 1000)`).join(', '));
+        `INSERT INTO m.${table} VALUES ` + Array.from({ length: keys }, (_, i) => `(${i}, 1, ${i}, 1000)`).join(', '),
+      );
     }
     const total = String(2 * keys * 1000);
     // The newest version of each row that any client has read or committed.
@@ -67,28 +72,40 @@ for (const [name, config] of setups) {
       let sql: string;
       let changed: [string, number][] = [[table, a]];
       if (dice === 0) {
-        sql = `INSERT INTO m.${table} AS t VALUES (${a}, 1, ${next++}, 0) ON CONFLICT (id) DO UPDATE SET n = t.n + 1 ` +
+        sql =
+          `INSERT INTO m.${table} AS t VALUES (${a}, 1, ${next++}, 0) ON CONFLICT (id) DO UPDATE SET n = t.n + 1 ` +
           'RETURNING id, n';
       } else if (dice === 1) {
         sql = `UPDATE m.${table} SET n = n + 1, u = ${u} WHERE id = ${a} RETURNING id, n`;
       } else if (dice === 2) {
-        sql = `UPDATE m.${table} AS t SET n = t.n + 1 FROM m.pool AS p WHERE t.id = ${a} AND p.id = ${b} RETURNING ` +
+        sql =
+          `UPDATE m.${table} AS t SET n = t.n + 1 FROM m.pool AS p WHERE t.id = ${a} AND p.id = ${b} RETURNING ` +
           't.id, t.n';
       } else if (dice === 3) {
-        sql = `INSERT INTO m.${table} AS t SELECT id, n, ${next++}, v FROM m.pool WHERE id = ${a} ON CONFLICT (id) ` +
+        sql =
+          `INSERT INTO m.${table} AS t SELECT id, n, ${next++}, v FROM m.pool WHERE id = ${a} ON CONFLICT (id) ` +
           'DO UPDATE SET n = t.n + 1';
       } else if (dice === 4) {
-        sql = `BEGIN; UPDATE m.own SET v = v - 7, n = n + 1 WHERE id = ${a}; UPDATE m.pool SET v = v + 7, n = n + 1 ` +
+        sql =
+          `BEGIN; UPDATE m.own SET v = v - 7, n = n + 1 WHERE id = ${a}; UPDATE m.pool SET v = v + 7, n = n + 1 ` +
           `WHERE id = ${b}; COMMIT`;
-        changed = [['own', a], ['pool', b]];
+        changed = [
+          ['own', a],
+          ['pool', b],
+        ];
       } else if (dice === 5) {
-        sql = `BEGIN; UPDATE m.${table} SET v = v + 5, n = n + 1 WHERE id = ${a}; DELETE FROM m.${table} WHERE id = ` +
+        sql =
+          `BEGIN; UPDATE m.${table} SET v = v + 5, n = n + 1 WHERE id = ${a}; DELETE FROM m.${table} WHERE id = ` +
           `${a}; ROLLBACK`;
         changed = [];
       } else {
-        sql = `BEGIN; UPDATE m.pool SET n = n + 1, u = ${u} WHERE id = ${a}; UPDATE m.own SET n = n + 1, u = ${u}` +
+        sql =
+          `BEGIN; UPDATE m.pool SET n = n + 1, u = ${u} WHERE id = ${a}; UPDATE m.own SET n = n + 1, u = ${u}` +
           ` WHERE id = ${a}; COMMIT`;
-        changed = [['pool', a], ['own', a]];
+        changed = [
+          ['pool', a],
+          ['own', a],
+        ];
       }
       const reply = await client.sql(sql);
       if (reply.status !== 'success') {
@@ -97,7 +114,7 @@ for (const [name, config] of setups) {
         return;
       }
       changed.forEach(([t, id]) => count(t, id));
-      for (const [id, n] of reply.results.length === 1 ? reply.results[0]!.rows ?? [] : []) {
+      for (const [id, n] of reply.results.length === 1 ? (reply.results[0]!.rows ?? []) : []) {
         note(table, Number(id), Number(n));
       }
     };
@@ -127,7 +144,11 @@ for (const [name, config] of setups) {
         assert.equal(new Set(rows.map((r) => r[0])).size, keys, sql);
       }
       if (results.length > 1) {
-        assert.equal(rows.reduce((s, r) => s + Number(r[1]), 0), Number(results[2]!.rows![0]![0]), 'one snapshot');
+        assert.equal(
+          rows.reduce((s, r) => s + Number(r[1]), 0),
+          Number(results[2]!.rows![0]![0]),
+          'one snapshot',
+        );
       }
       reads++;
     };

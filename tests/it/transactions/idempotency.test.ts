@@ -35,8 +35,9 @@ interface KeyedReply {
   error?: { code: string; message: string; hint?: string };
 }
 async function send(client: Client, key: string, request: string | object): Promise<KeyedReply> {
-  const reply = await client.post(
-    '/v1/api/sql', typeof request === 'string' ? { sql: request } : request, { 'idempotency-key': key });
+  const reply = await client.post('/v1/api/sql', typeof request === 'string' ? { sql: request } : request, {
+    'idempotency-key': key,
+  });
   const { results, error } = (await reply.json()) as KeyedReply;
   return { http: reply.status, replayed: reply.headers.get('idempotent-replayed') === 'true', results, error };
 }
@@ -51,9 +52,14 @@ test('a retry with the same key gets the original response and changes nothing',
   assert.deepEqual(again, { ...first, replayed: true });
   assert.equal(await count(root, 'i.ours'), 1);
 
-  const several = { transaction: true, statements: [
-    { sql: 'INSERT INTO i.mine VALUES ($1, $2)', params: [1, 'a'] },
-    { sql: 'UPDATE i.mine SET id = id + 1 WHERE TRUE' }, { sql: 'SELECT * FROM i.mine' }] };
+  const several = {
+    transaction: true,
+    statements: [
+      { sql: 'INSERT INTO i.mine VALUES ($1, $2)', params: [1, 'a'] },
+      { sql: 'UPDATE i.mine SET id = id + 1 WHERE TRUE' },
+      { sql: 'SELECT * FROM i.mine' },
+    ],
+  };
   assert.deepEqual(await send(ann, 'k1', several), { ...(await send(ann, 'k1', several)), replayed: false });
   assert.deepEqual(await ann.rows('SELECT id, text FROM i.mine'), [[2, 'a']]);
 });
@@ -114,7 +120,11 @@ test('concurrent requests with the same key run once', async () => {
     await ann.all('DELETE FROM i.mine WHERE TRUE; DELETE FROM i.keyed WHERE TRUE');
     for (const [i, sql] of requests.entries()) {
       const replies = await Promise.all(Array.from({ length: 12 }, () => send(ann, `r${round}.${i}`, sql)));
-      assert.deepEqual(replies.map((r) => r.http), replies.map(() => 200), JSON.stringify(replies[0]));
+      assert.deepEqual(
+        replies.map((r) => r.http),
+        replies.map(() => 200),
+        JSON.stringify(replies[0]),
+      );
       assert.equal(replies.filter((r) => !r.replayed).length, 1, 'exactly one request ran');
       replies.forEach((r) => assert.deepEqual(r.results, replies[0].results));
     }
@@ -127,14 +137,19 @@ test('each request runs exactly once across kill -9', { timeout: 60_000 }, async
   for (let round = 0; round < scaled(2); round++) {
     const acked = new Map<number, unknown>();
     const sent = new Set<number>();
-    const request = (id: number) =>
-      ({ sql: 'INSERT INTO i.ours (text) VALUES ($1) RETURNING id', params: [`killed ${id}`] });
+    const request = (id: number) => ({
+      sql: 'INSERT INTO i.ours (text) VALUES ($1) RETURNING id',
+      params: [`killed ${id}`],
+    });
     let running = true;
     const writers = Array.from({ length: 8 }, async () => {
       while (running) {
         const id = n++;
         sent.add(id);
-        await send(root, `killed ${id}`, request(id)).then((r) => acked.set(id, r.results), () => (running = false));
+        await send(root, `killed ${id}`, request(id)).then(
+          (r) => acked.set(id, r.results),
+          () => (running = false),
+        );
       }
     });
     await eventually(() => assert.ok(acked.size > 30));
@@ -162,10 +177,16 @@ test('invalid keys and unsupported requests are rejected, and reads ignore the k
     ['k5', `${insert}; EXECUTE AS USER 'ann' (${insert})`, /can run as only one user/],
     ['k5', 'CREATE TABLE i.no (id INT)', /is not allowed in this transaction/],
     ['k5', 'INSERT INTO i.passing VALUES (1)', /^a request for a STREAM table cannot use an Idempotency-Key/],
-    ['k5', "INSERT INTO i.mine (text) SELECT repeat('x', 1000) FROM generate_series(1, 100) RETURNING text",
-      /Idempotency-Key exceeds the limit of 65536 bytes/],
-    ['k5', "INSERT INTO i.mine (text) SELECT repeat('x', 100) FROM generate_series(1, 50000) RETURNING text",
-      /Idempotency-Key exceeds the limit of 65536 bytes/],
+    [
+      'k5',
+      "INSERT INTO i.mine (text) SELECT repeat('x', 1000) FROM generate_series(1, 100) RETURNING text",
+      /Idempotency-Key exceeds the limit of 65536 bytes/,
+    ],
+    [
+      'k5',
+      "INSERT INTO i.mine (text) SELECT repeat('x', 100) FROM generate_series(1, 50000) RETURNING text",
+      /Idempotency-Key exceeds the limit of 65536 bytes/,
+    ],
   ];
   const definition = await send(root, 'k5', 'CREATE TABLE i.no (id INT)');
   assert.match(definition.error!.hint ?? '', /Send it without the key/);
@@ -185,8 +206,11 @@ test('invalid keys and unsupported requests are rejected, and reads ignore the k
 test('CORS allows the Idempotency-Key header', async () => {
   const reply = await fetch(`${server.url}/v1/api/sql`, {
     method: 'OPTIONS',
-    headers: { origin: 'https://app.example', 'access-control-request-method': 'POST',
-      'access-control-request-headers': 'idempotency-key' },
+    headers: {
+      origin: 'https://app.example',
+      'access-control-request-method': 'POST',
+      'access-control-request-headers': 'idempotency-key',
+    },
   });
   assert.match(reply.headers.get('access-control-allow-headers')!.toLowerCase(), /\bidempotency-key\b/);
 });
@@ -206,7 +230,12 @@ test("an erasure deletes the stored responses that contain the user's rows", asy
   await send(root, 'e1', `EXECUTE AS USER 'eve' (INSERT INTO i.mine (text) VALUES ('${word}') RETURNING text)`);
   assert.notDeepEqual(filesWithWord(), []);
   await root.ok("DROP USER 'eve' IMMEDIATELY");
-  await eventually(async () => assert.deepEqual(
-    await root.rows("SELECT status FROM system.jobs WHERE job_type = 'user_cleanup'"), [['completed']]), 30_000);
+  await eventually(
+    async () =>
+      assert.deepEqual(await root.rows("SELECT status FROM system.jobs WHERE job_type = 'user_cleanup'"), [
+        ['completed'],
+      ]),
+    30_000,
+  );
   assert.deepEqual(filesWithWord(), []);
 });

@@ -45,8 +45,10 @@ test('concurrent writers and subscribers lose no change during a long write', as
   assert.equal(expected.length, 2 * rows + 20);
   for (const copy of [early, ...late]) {
     const isUpdated = () => [...copy.rows.values()].every(({ id, v }) => Number(id) < 0 || Number(id) === v);
-    await eventually(() => assert.ok(isUpdated() && isDeepStrictEqual(copy.snapshot(), expected), 'the copy differs'),
-      30_000);
+    await eventually(
+      () => assert.ok(isUpdated() && isDeepStrictEqual(copy.snapshot(), expected), 'the copy differs'),
+      30_000,
+    );
     copy.disconnect();
   }
 });
@@ -122,7 +124,7 @@ test('a large transaction becomes visible atomically to key lookups and scans', 
     }
   };
   const keys = async () => {
-    for (let last = 0, i = 1; !done; i = i % rows + 1) {
+    for (let last = 0, i = 1; !done; i = (i % rows) + 1) {
       await pace();
       for (const table of ['x', 'y']) {
         const v = Number(await root.value(`SELECT v FROM w.${table} WHERE id = ${i}`));
@@ -147,8 +149,9 @@ const slow = "TEXT CHECK (repeat(v, 1000) !~ '(a|b)*c')";
 const fillSlowly = (table: string, n = 5000) =>
   `INSERT INTO w.${table} SELECT g, 'ab' FROM generate_series(1, ${n}) AS a(g)`;
 async function waitUntilRunning(root: Client, table: string): Promise<void> {
-  await eventually(async () => assert.notEqual(
-    await root.value(`SELECT COUNT(*) FROM system.queries WHERE sql LIKE '%INTO w.${table} %'`), '0'));
+  await eventually(async () =>
+    assert.notEqual(await root.value(`SELECT COUNT(*) FROM system.queries WHERE sql LIKE '%INTO w.${table} %'`), '0'),
+  );
   // The test cannot observe the move to the query pool. Too short a wait weakens the test but does not fail it.
   await sleep(400); // gives the statement time to move to the query pool
 }
@@ -157,18 +160,25 @@ test('a write to a STREAM table fails if its RETURNING expression takes too long
   const root = server.root();
   await root.message("CREATE TABLE w.ev (t TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 60)");
   const costly = "t ~ '(a|b)*c'";
-  await root.fail(`INSERT INTO w.ev (t) VALUES (repeat('ab', 200000)) RETURNING ${costly}`, undefined,
-    /write to a STREAM table is too expensive/);
+  await root.fail(
+    `INSERT INTO w.ev (t) VALUES (repeat('ab', 200000)) RETURNING ${costly}`,
+    undefined,
+    /write to a STREAM table is too expensive/,
+  );
   await root.ok("INSERT INTO w.ev (t) VALUES (repeat('ab', 200000))");
   await root.fail(
-    `DELETE FROM w.ev WHERE t <> '' RETURNING ${costly}`, undefined, /write to a STREAM table is too expensive/);
+    `DELETE FROM w.ev WHERE t <> '' RETURNING ${costly}`,
+    undefined,
+    /write to a STREAM table is too expensive/,
+  );
   assert.equal(await root.value('SELECT COUNT(*) FROM w.ev'), '1');
   assert.equal((await root.ok(`DELETE FROM w.ev WHERE ${costly}`)).row_count, 0);
   assert.equal((await root.ok(`DELETE FROM w.ev WHERE NOT ${costly}`)).row_count, 1);
 });
 
 test('a slow filter of a DELETE from a STREAM table sees only the rows that the user may delete', async () => {
-  const root = server.root(), [una, val] = [await server.createUser('una'), await server.createUser('val')];
+  const root = server.root(),
+    [una, val] = [await server.createUser('una'), await server.createUser('val')];
   await root.all(`CREATE TABLE w.private (id INT, who TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 600);
     CREATE TABLE w.common (id INT, who TEXT) WITH (TYPE = 'STREAM', SCOPE = 'SHARED', TTL_SECONDS = 600,
       MAX_BUFFER = 10000);
@@ -179,7 +189,10 @@ test('a slow filter of a DELETE from a STREAM table sees only the rows that the 
     await val.ok(`INSERT INTO ${table} VALUES (0, 'val'), (1, 'val')`);
     await una.ok(`INSERT INTO ${table} SELECT g, 'una' FROM generate_series(1, 5000) AS a(g)`);
     const deleted = await una.rows(`DELETE FROM ${table} WHERE 1 / id >= 0 AND (${terms}) RETURNING id`);
-    assert.deepEqual(deleted.flat(), Array.from({ length: 100 }, (_, i) => 2 * i + 1));
+    assert.deepEqual(
+      deleted.flat(),
+      Array.from({ length: 100 }, (_, i) => 2 * i + 1),
+    );
     const count = `SELECT count(*) FROM ${table}`;
     assert.deepEqual([await una.value(count), await val.value(count)], ['4900', '2']);
   }
@@ -187,18 +200,22 @@ test('a slow filter of a DELETE from a STREAM table sees only the rows that the 
 
 test('a write in progress for an erased user does not reach a new user with the same name', async () => {
   const root = server.root();
-  await root.all(['own', 'given']
-    .map((table) => `CREATE TABLE w.${table} (id BIGINT PRIMARY KEY, v ${slow}) WITH (TYPE = 'USER')`)
-    .join('; '));
+  await root.all(
+    ['own', 'given']
+      .map((table) => `CREATE TABLE w.${table} (id BIGINT PRIMARY KEY, v ${slow}) WITH (TYPE = 'USER')`)
+      .join('; '),
+  );
   const old = await server.createUser('heir');
   const lost = [
-    old.fail(fillSlowly('own')), root.fail(`EXECUTE AS USER 'heir' (${fillSlowly('given')})`, undefined, /was dropped/)
+    old.fail(fillSlowly('own')),
+    root.fail(`EXECUTE AS USER 'heir' (${fillSlowly('given')})`, undefined, /was dropped/),
   ];
   await waitUntilRunning(root, 'given');
   await root.message('DROP USER heir IMMEDIATELY');
   await eventually(
     async () => assert.ok((await root.objects("SELECT * FROM system.erasures WHERE user_id = 'heir'")).at(-1)?.done_at),
-    30_000);
+    30_000,
+  );
   const heir = await server.createUser('heir');
   await heir.ok("INSERT INTO w.own VALUES (1, 'b')");
   await Promise.all(lost);
@@ -225,8 +242,9 @@ test('a long write completes although one of its rows is updated continuously', 
     ended = true;
     await writer;
   }
-  assert.deepEqual(
-    await root.rows('SELECT SUM(v), SUM(n) FROM w.busy'), [[String((rows * (rows + 1)) / 2 + 100), String(n)]]);
+  assert.deepEqual(await root.rows('SELECT SUM(v), SUM(n) FROM w.busy'), [
+    [String((rows * (rows + 1)) / 2 + 100), String(n)],
+  ]);
 });
 
 test("one user's long write does not block other users", async () => {
@@ -239,11 +257,13 @@ test("one user's long write does not block other users", async () => {
   const long = root.sql(fillSlowly('slow', 100_000)).finally(() => (ended = true));
   await waitUntilRunning(root, 'slow');
   await Promise.all(
-    others.map((user) => user.ok('INSERT INTO w.plain SELECT i FROM generate_series(1, 3000) AS g(i)')));
+    others.map((user) => user.ok('INSERT INTO w.plain SELECT i FROM generate_series(1, 3000) AS g(i)')),
+  );
   assert.ok(!ended);
   await root.ok(
     `KILL QUERY '${await root.value("SELECT query_id FROM system.queries WHERE sql LIKE 'INSERT INTO w.slow %'")}` +
-    "'");
+      "'",
+  );
   await long;
 });
 
@@ -252,8 +272,9 @@ test('a transaction that spans several writer threads waits for a long write to 
   await root.all(`CREATE TABLE w.mine (id BIGINT PRIMARY KEY, v ${slow}) WITH (TYPE = 'USER')`);
   const long = root.ok(fillSlowly('mine', 2000));
   await waitUntilRunning(root, 'mine');
-  const others =
-    ['a', 'b', 'c', 'd', 'e'].map((user) => `EXECUTE AS USER '${user}' (INSERT INTO w.mine VALUES (-1, 'b'))`);
+  const others = ['a', 'b', 'c', 'd', 'e'].map(
+    (user) => `EXECUTE AS USER '${user}' (INSERT INTO w.mine VALUES (-1, 'b'))`,
+  );
   await root.all(`BEGIN; INSERT INTO w.mine VALUES (-1, 'b'); ${others.join('; ')}; COMMIT`);
   await long;
   assert.equal(await root.value('SELECT COUNT(*) FROM w.mine'), '2001');

@@ -37,9 +37,13 @@ test('a transaction spans requests, and is invisible to others until COMMIT', as
   const open = await OpenTransaction.begin(ann);
   await open.all('INSERT INTO t.own (id, v) VALUES ($1, $2), (2, 2)', [1, 1]);
   await open.all('UPDATE t.own SET v = v + 10 WHERE id = 1; INSERT INTO t.pool VALUES (1, 1)');
-  assert.deepEqual(await open.rows('SELECT id, v, _seq FROM t.own ORDER BY id'), [['1', '11', null], ['2', '2', null]]);
-  assert.deepEqual(await open.rows('SELECT o.v, count(*) FROM t.own o JOIN t.pool p USING (id) GROUP BY 1'),
-    [['11', '1']]);
+  assert.deepEqual(await open.rows('SELECT id, v, _seq FROM t.own ORDER BY id'), [
+    ['1', '11', null],
+    ['2', '2', null],
+  ]);
+  assert.deepEqual(await open.rows('SELECT o.v, count(*) FROM t.own o JOIN t.pool p USING (id) GROUP BY 1'), [
+    ['11', '1'],
+  ]);
   assert.deepEqual(await ann.rows('SELECT id FROM t.own'), []);
   const [shown] = await root.objects("SELECT * FROM system.transactions WHERE transaction_id = '" + open.id + "'");
   assert.deepEqual([shown!.state, shown!.owner_id, String(shown!.write_count)], ['open_write', 'ann', '4']);
@@ -47,11 +51,20 @@ test('a transaction spans requests, and is invisible to others until COMMIT', as
   const [done] = await open.all('COMMIT');
   assert.equal(done!.message, `Transaction committed (${id})`);
   assert.equal(open.id, undefined);
-  assert.deepEqual(await ann.rows('SELECT id, v FROM t.own ORDER BY id'), [['1', '11'], ['2', '2']]);
+  assert.deepEqual(await ann.rows('SELECT id, v FROM t.own ORDER BY id'), [
+    ['1', '11'],
+    ['2', '2'],
+  ]);
   const result = new Map<unknown, unknown>();
   const changes = (await socket.take(4, 'own')).slice(1) as Change[];
   changes.forEach((c) => c.rows!.forEach((r) => result.set(r.id, r.v)));
-  assert.deepEqual([...result], [['1', '11'], ['2', '2']]);
+  assert.deepEqual(
+    [...result],
+    [
+      ['1', '11'],
+      ['2', '2'],
+    ],
+  );
   await socket.close();
   await open.fails('COMMIT', '25P01');
   assert.equal((await post(ann, { sql: 'SELECT 1', transaction_id: id })).error!.sqlstate, '25P01');
@@ -75,9 +88,16 @@ test('a transaction is usable only by its owner, and by one request at a time', 
   const bob = await server.createUser('bob', 'service');
   const taken = await post(bob, { sql: 'ROLLBACK', keep_transaction: true, transaction_id: open.id });
   assert.equal(taken.error!.sqlstate, '25P01');
-  const both = await Promise.all([1, 2].map(async () =>
-    await post(ann, { sql: 'SELECT count(*) FROM generate_series(1, 3000000)', keep_transaction: true,
-      transaction_id: open.id })));
+  const both = await Promise.all(
+    [1, 2].map(
+      async () =>
+        await post(ann, {
+          sql: 'SELECT count(*) FROM generate_series(1, 3000000)',
+          keep_transaction: true,
+          transaction_id: open.id,
+        }),
+    ),
+  );
   for (const rejected of both.filter((a) => a.status === 'error')) {
     assert.deepEqual([rejected.http, rejected.error!.retryable], [503, true]);
   }
@@ -87,23 +107,30 @@ test('a transaction is usable only by its owner, and by one request at a time', 
 
 test('an error rolls back only its statement, and then only ROLLBACK or ROLLBACK TO is accepted', async () => {
   const open = await OpenTransaction.begin(ann);
-  await open.all('INSERT INTO t.own (id, u) VALUES (10, \'a\'); SAVEPOINT one; INSERT INTO t.own (id) VALUES (11)');
+  await open.all("INSERT INTO t.own (id, u) VALUES (10, 'a'); SAVEPOINT one; INSERT INTO t.own (id) VALUES (11)");
   await open.fails('INSERT INTO t.own (id) VALUES (12), (10)', '23505');
   await open.fails('SELECT 1', '25P02');
   await open.fails('SAVEPOINT two', '25P02');
   await open.all('ROLLBACK TO one');
   assert.deepEqual(await open.rows('SELECT id FROM t.own WHERE id >= 10'), [['10']]);
-  await open.all("INSERT INTO t.own (id, u) VALUES (13, 'b'); SAVEPOINT two; DELETE FROM t.own WHERE id = 10; " +
-    "INSERT INTO t.own (id, u) VALUES (14, 'a'); ROLLBACK TO SAVEPOINT two; RELEASE one; " +
-    'INSERT INTO t.own (id) VALUES (15)');
+  await open.all(
+    "INSERT INTO t.own (id, u) VALUES (13, 'b'); SAVEPOINT two; DELETE FROM t.own WHERE id = 10; " +
+      "INSERT INTO t.own (id, u) VALUES (14, 'a'); ROLLBACK TO SAVEPOINT two; RELEASE one; " +
+      'INSERT INTO t.own (id) VALUES (15)',
+  );
   await open.fails('ROLLBACK TO two', '3B001');
   await open.fails('COMMIT', '25P02');
   assert.equal(open.id, undefined);
   assert.deepEqual(await ann.rows('SELECT id FROM t.own WHERE id >= 10'), []);
   // Savepoints also work within a single request.
-  await ann.all("BEGIN; INSERT INTO t.own (id, u) VALUES (10, 'a'); SAVEPOINT s; DELETE FROM t.own WHERE id = 10; " +
-    "INSERT INTO t.own (id, u) VALUES (11, 'a'); ROLLBACK TO s; INSERT INTO t.own (id) VALUES (12); COMMIT");
-  assert.deepEqual(await ann.rows('SELECT id, u FROM t.own WHERE id >= 10 ORDER BY 1'), [['10', 'a'], ['12', null]]);
+  await ann.all(
+    "BEGIN; INSERT INTO t.own (id, u) VALUES (10, 'a'); SAVEPOINT s; DELETE FROM t.own WHERE id = 10; " +
+      "INSERT INTO t.own (id, u) VALUES (11, 'a'); ROLLBACK TO s; INSERT INTO t.own (id) VALUES (12); COMMIT",
+  );
+  assert.deepEqual(await ann.rows('SELECT id, u FROM t.own WHERE id >= 10 ORDER BY 1'), [
+    ['10', 'a'],
+    ['12', null],
+  ]);
   assert.equal((await ann.fail("INSERT INTO t.own (id, u) VALUES (13, 'a')")).sqlstate, '23505');
 });
 
@@ -112,8 +139,9 @@ test('ROLLBACK TO undoes all later savepoints in one step', async () => {
   const begun = performance.now();
   await open.all('INSERT INTO t.pool SELECT n, 0 FROM generate_series(1001, 60000) g(n)');
   const inserted = performance.now();
-  await open.all(Array.from({ length: 90 }, (_, i) => `SAVEPOINT s${i}; UPDATE t.pool SET v = v + 1 WHERE id = 1000`)
-    .join('; '));
+  await open.all(
+    Array.from({ length: 90 }, (_, i) => `SAVEPOINT s${i}; UPDATE t.pool SET v = v + 1 WHERE id = 1000`).join('; '),
+  );
   await open.all('INSERT INTO t.own (id) VALUES (1000); SAVEPOINT own; DELETE FROM t.own WHERE id = 1000');
   for (let i = 0; i < 8; i++) {
     await open.all(Array.from({ length: 100 }, () => 'SAVEPOINT again').join('; '));
@@ -149,15 +177,20 @@ test('a conflict with the read set is detected at the next statement or at COMMI
   await c.all('ROLLBACK');
   // USE, DESCRIBE and catalog queries are allowed within a transaction.
   const around = await OpenTransaction.begin(root, 'BEGIN; SET TRANSACTION ISOLATION LEVEL READ COMMITTED; USE t');
-  await around.all('USE t; INSERT INTO pool VALUES (70, 1); DESCRIBE pool; SELECT schema_name FROM ' +
-    'information_schema.schemata; SELECT v FROM pool WHERE id = 70; ROLLBACK');
+  await around.all(
+    'USE t; INSERT INTO pool VALUES (70, 1); DESCRIBE pool; SELECT schema_name FROM ' +
+      'information_schema.schemata; SELECT v FROM pool WHERE id = 70; ROLLBACK',
+  );
   // A schema change to a table that the transaction uses is a conflict.
   const d = await OpenTransaction.begin(ann, 'BEGIN; INSERT INTO t.pool VALUES (60, 1)');
   await root.message('ALTER TABLE t.pool ADD COLUMN w BIGINT');
   await d.fails('SELECT 1', '40001');
   await d.all('ROLLBACK; SELECT 1');
-  assert.deepEqual(await root.rows('SELECT id, v FROM t.pool WHERE id >= 50 ORDER BY 1'),
-    [['50', '2'], ['51', '7'], ['52', '0']]);
+  assert.deepEqual(await root.rows('SELECT id, v FROM t.pool WHERE id >= 50 ORDER BY 1'), [
+    ['50', '2'],
+    ['51', '7'],
+    ['52', '0'],
+  ]);
 });
 
 test('a transaction can replace rows that are archived while it is open', async () => {
@@ -188,7 +221,7 @@ test('random transactions of several clients are serializable', async () => {
       const sum = async () => {
         const reply = await open.send('SELECT sum(v) FROM t.sums');
         error ??= reply.error;
-        return Number(reply.results[0]?.rows![0]![0]);
+        return Number(reply.results[0]?.rows?.[0]?.[0]);
       };
       let error: TransactionReply['error'];
       const first = random.chance(0.3) ? await sum() : undefined;
@@ -196,7 +229,8 @@ test('random transactions of several clients are serializable', async () => {
         const id = random.range(1, accounts);
         const read = await open.send(`SAVEPOINT s; SELECT v FROM t.sums WHERE id = ${id}`);
         error = read.error;
-        if (!error) { // The client computes the new value itself, so a lost update would change the final totals.
+        if (!error) {
+          // The client computes the new value itself, so a lost update would change the final totals.
           const value = Number(read.results.at(-1)!.rows![0]![0]);
           const back = random.chance(0.2);
           const update = `UPDATE t.sums SET v = ${value + 1} WHERE id = ${id}`;
@@ -204,7 +238,8 @@ test('random transactions of several clients are serializable', async () => {
           added.set(id, (added.get(id) ?? 0) + (back ? 0 : 1));
         }
       }
-      if (first !== undefined && !error) { // A repeated read must differ only by the transaction's own changes.
+      if (first !== undefined && !error) {
+        // A repeated read must differ only by the transaction's own changes.
         const [last, own] = [await sum(), [...added.values()].reduce((a, b) => a + b, 0)];
         assert.ok(error || last === first + own, `${first} + ${own} is ${last}`);
       }
@@ -231,10 +266,13 @@ test('random transactions of several clients are serializable', async () => {
   stop = true;
   await plain;
   assert.ok(committed > 0 && lost > 0, `${committed} committed, ${lost} conflicts`);
-  assert.deepEqual((await root.rows('SELECT id, v FROM t.sums ORDER BY id')).map((r) => r.map(Number)), [...model]);
+  assert.deepEqual(
+    (await root.rows('SELECT id, v FROM t.sums ORDER BY id')).map((r) => r.map(Number)),
+    [...model],
+  );
 });
 
-test("a role change, an erasure or a crash rolls back the affected open transactions", async () => {
+test('a role change, an erasure or a crash rolls back the affected open transactions', async () => {
   await root.message("CREATE TABLE t.notes (id BIGINT PRIMARY KEY) WITH (TYPE = 'USER')");
   const eve = await server.createUser('eve', 'service');
   const own = await OpenTransaction.begin(eve, 'BEGIN; INSERT INTO t.notes VALUES (1)');
@@ -248,7 +286,8 @@ test("a role change, an erasure or a crash rolls back the affected open transact
   assert.ok(own.id);
   await root.message("DROP USER 'eve' IMMEDIATELY");
   await eventually(async () =>
-    assert.deepEqual(await root.rows('SELECT count(*) FROM system.erasures WHERE done_at IS NOT NULL'), [['1']]));
+    assert.deepEqual(await root.rows('SELECT count(*) FROM system.erasures WHERE done_at IS NOT NULL'), [['1']]),
+  );
   await acting.fails('COMMIT', '25P01');
   await unrelated.all('INSERT INTO t.notes VALUES (4)');
   await server.kill();
@@ -266,12 +305,13 @@ test('a COMMIT with an idempotency key reports the outcome of its transaction, e
   };
   await root.ok("CREATE TABLE t.once (id INT PRIMARY KEY) WITH (TYPE = 'SHARED')");
   const [done, lost, other, mixed] = await Promise.all(
-    [1, 2, 3, 4].map((id) => OpenTransaction.begin(root, `BEGIN; INSERT INTO t.once VALUES (${id})`)));
+    [1, 2, 3, 4].map((id) => OpenTransaction.begin(root, `BEGIN; INSERT INTO t.once VALUES (${id})`)),
+  );
   assert.deepEqual(await commit(done), [`Transaction committed (${done.id})`, false]);
   assert.deepEqual(await commit(done), [`Transaction committed (${done.id})`, true]);
   assert.equal(await commit(done, 'another key'), '25P01');
-  assert.equal(typeof await commit(other, done.id), 'string', 'the key of another transaction');
-  assert.equal(typeof await commit(mixed, mixed.id, 'INSERT INTO t.once VALUES (5); COMMIT'), 'string');
+  assert.equal(typeof (await commit(other, done.id)), 'string', 'the key of another transaction');
+  assert.equal(typeof (await commit(mixed, mixed.id, 'INSERT INTO t.once VALUES (5); COMMIT')), 'string');
   await server.kill();
   await server.start();
   assert.deepEqual(await commit(done), [`Transaction committed (${done.id})`, true]);
@@ -282,9 +322,13 @@ test('a COMMIT with an idempotency key reports the outcome of its transaction, e
 
 test('open transactions are limited in number per user and in idle time', async () => {
   const zoe = await server.createUser('zoe', 'service');
-  const many = await Promise.all(Array.from({ length: 41 }, async () =>
-    await post(zoe, { sql: 'BEGIN', keep_transaction: true })));
-  assert.deepEqual(many.filter((a) => a.error).map((a) => [a.http, a.error!.sqlstate]), [[429, '53400']]);
+  const many = await Promise.all(
+    Array.from({ length: 41 }, async () => await post(zoe, { sql: 'BEGIN', keep_transaction: true })),
+  );
+  assert.deepEqual(
+    many.filter((a) => a.error).map((a) => [a.http, a.error!.sqlstate]),
+    [[429, '53400']],
+  );
   const small = await Server.start({
     config: { 'execution.transaction_idle_ms': 200 },
   });
@@ -294,7 +338,8 @@ test('open transactions are limited in number per user and in idle time', async 
     const first = await OpenTransaction.begin(admin, 'BEGIN; INSERT INTO t.a VALUES (1)');
     const id = first.id;
     await eventually(async () =>
-      assert.deepEqual(await admin.rows("SELECT state FROM system.transactions WHERE origin = 'Session'"), []));
+      assert.deepEqual(await admin.rows("SELECT state FROM system.transactions WHERE origin = 'Session'"), []),
+    );
     await first.fails('COMMIT', '25P03');
     assert.equal(first.id, undefined);
     first.id = id;
@@ -320,7 +365,7 @@ test('a timed-out transaction of a connection does not raise the limit of its us
     // Check the number of open transactions instead of expecting an error for the second BEGIN, because the first
     // transaction may time out before the second one starts.
     await Promise.all([1, 2].map(async () => await post(zoe, { sql: 'BEGIN', keep_transaction: true })));
-    assert.ok(await countOpen() <= 1);
+    assert.ok((await countOpen()) <= 1);
     wire.close();
   } finally {
     await small.stop();

@@ -104,8 +104,13 @@ describe('a locking clause', () => {
   });
 
   test('is rejected where PostgreSQL rejects it', async () => {
-    for (const sql of ['SELECT count(*) FROM jobs', 'SELECT DISTINCT n FROM jobs', 'SELECT n FROM jobs GROUP BY n',
-      'SELECT rank() OVER (ORDER BY n) FROM jobs', 'SELECT n FROM jobs UNION SELECT 1']) {
+    for (const sql of [
+      'SELECT count(*) FROM jobs',
+      'SELECT DISTINCT n FROM jobs',
+      'SELECT n FROM jobs GROUP BY n',
+      'SELECT rank() OVER (ORDER BY n) FROM jobs',
+      'SELECT n FROM jobs UNION SELECT 1',
+    ]) {
       assert.deepEqual(await a.exec(`${sql} FOR UPDATE`), ['E 0A000', 'Z I'], sql);
     }
     assert.deepEqual(await a.exec('SELECT 1 FROM jobs j FOR SHARE OF jobs'), ['E 42P01', 'Z I']);
@@ -113,12 +118,20 @@ describe('a locking clause', () => {
 
   test('is rejected if the statement cannot lock rows', async () => {
     await a.rows("CREATE TABLE typing (id INT PRIMARY KEY) WITH (TYPE = 'STREAM', TTL_SECONDS = 30)");
-    const native = 'SELECT id FROM jobs FOR UPDATE', duck = 'SELECT id FROM jobs WHERE log2(id) = 1 FOR UPDATE';
-    for (const sql of [duck, `DELETE FROM jobs WHERE id IN (${duck} SKIP LOCKED)`, `SELECT log2(id) FROM (${native}) j`,
+    const native = 'SELECT id FROM jobs FOR UPDATE',
+      duck = 'SELECT id FROM jobs WHERE log2(id) = 1 FOR UPDATE';
+    for (const sql of [
+      duck,
+      `DELETE FROM jobs WHERE id IN (${duck} SKIP LOCKED)`,
+      `SELECT log2(id) FROM (${native}) j`,
       `WITH d AS (DELETE FROM jobs WHERE id IN (${duck}) RETURNING id) SELECT * FROM d`,
-      `CREATE TABLE copied AS ${native}`, `COPY (${native}) TO STORAGE 'local' 'jobs.csv'`,
-      `INSERT INTO typing ${native}`, 'SELECT id FROM typing FOR SHARE', 'SELECT 1 FROM system.tables FOR SHARE',
-      'SELECT id FROM jobs WHERE _deleted = TRUE FOR UPDATE']) {
+      `CREATE TABLE copied AS ${native}`,
+      `COPY (${native}) TO STORAGE 'local' 'jobs.csv'`,
+      `INSERT INTO typing ${native}`,
+      'SELECT id FROM typing FOR SHARE',
+      'SELECT 1 FROM system.tables FOR SHARE',
+      'SELECT id FROM jobs WHERE _deleted = TRUE FOR UPDATE',
+    ]) {
       await assert.rejects(a.rows(sql), /0A000.*FOR UPDATE/, sql);
     }
     assert.equal((await server.root().fail(`BEGIN READ ONLY; ${native}; COMMIT`)).sqlstate, '25006');
@@ -154,7 +167,8 @@ describe('a locking clause', () => {
   test('requires the right to write to the table', async () => {
     await a.rows(`CREATE TABLE prices (id INT PRIMARY KEY) WITH (ACCESS_LEVEL = 'PUBLIC');
       CREATE TABLE cart (id INT PRIMARY KEY) WITH (TYPE = 'USER'); INSERT INTO prices VALUES (1)`);
-    const alice = await connect('alice'), join = 'SELECT id FROM cart JOIN prices USING (id) FOR UPDATE';
+    const alice = await connect('alice'),
+      join = 'SELECT id FROM cart JOIN prices USING (id) FOR UPDATE';
     assert.equal(await column(alice, `INSERT INTO cart VALUES (1); ${join} OF cart`), '1');
     await assert.rejects(alice.rows(join), /42501/);
     await assert.rejects(alice.rows('SELECT id FROM prices FOR SHARE SKIP LOCKED'), /42501/);
@@ -180,7 +194,8 @@ describe('a locking clause', () => {
 
   test('applies to the writes of an agent', async () => {
     await a.rows("CREATE TABLE tasks (id INT PRIMARY KEY) WITH (TYPE = 'USER')");
-    const alice = await connect('alice'), agent = await Agent.create(await server.login('alice'));
+    const alice = await connect('alice'),
+      agent = await Agent.create(await server.login('alice'));
     await alice.rows('INSERT INTO tasks VALUES (1), (2)');
     await alice.rows('BEGIN; SELECT id FROM tasks WHERE id = 1 FOR UPDATE');
     const sql = 'DELETE FROM tasks WHERE id IN (SELECT id FROM tasks FOR UPDATE SKIP LOCKED)';
@@ -203,8 +218,8 @@ describe('a write', () => {
     'over HTTP': () => server.root().all(add),
     'with a subquery': () => b.rows('UPDATE jobs SET n = n + 1 WHERE id IN (SELECT min(id) FROM jobs)'),
     'in WITH': () => b.rows(`WITH u AS (${add} RETURNING id) SELECT id FROM u`),
-    'in an upsert': () => b.rows("INSERT INTO jobs (id, code) VALUES (9, 'c1') ON CONFLICT (code) " +
-      'DO UPDATE SET n = jobs.n + 1'),
+    'in an upsert': () =>
+      b.rows("INSERT INTO jobs (id, code) VALUES (9, 'c1') ON CONFLICT (code) " + 'DO UPDATE SET n = jobs.n + 1'),
     'in a transaction of one request': () => server.root().all(`BEGIN; ${add}; COMMIT`),
   };
   for (const [name, write] of Object.entries(writers)) {
@@ -327,9 +342,13 @@ test('a transaction that has lost a lock fails', async () => {
   assert.deepEqual([late, await other.value('SELECT n FROM t')], [['E 40001', 'Z I'], '6']);
 
   // The lock protects other rows, so its loss matters even if the locked row does not change.
-  const lock = 'SELECT n FROM t WHERE id = 2 FOR UPDATE', insert = 'INSERT INTO t VALUES (3, 0)';
-  for (const [first, last] of [[`BEGIN; ${lock}`, insert], [`BEGIN; ${lock}; ${insert}`, 'COMMIT'],
-    [`BEGIN ISOLATION LEVEL SERIALIZABLE; ${lock}`, 'COMMIT']]) {
+  const lock = 'SELECT n FROM t WHERE id = 2 FOR UPDATE',
+    insert = 'INSERT INTO t VALUES (3, 0)';
+  for (const [first, last] of [
+    [`BEGIN; ${lock}`, insert],
+    [`BEGIN; ${lock}; ${insert}`, 'COMMIT'],
+    [`BEGIN ISOLATION LEVEL SERIALIZABLE; ${lock}`, 'COMMIT'],
+  ]) {
     await idle.rows(first);
     await other.rows(lock);
     await assert.rejects(idle.rows(last), /40001.*row lock/, first);
@@ -343,12 +362,15 @@ test('a transaction that has lost a lock fails', async () => {
 });
 
 describe('with 12 connections at READ COMMITTED, no transaction fails', () => {
-  const CLIENTS = 12, ROUNDS = scaled(25);
+  const CLIENTS = 12,
+    ROUNDS = scaled(25);
   async function concurrently(work: (wire: Wire, client: number, round: number) => Promise<unknown>): Promise<void> {
-    await Promise.all(Array.from({ length: CLIENTS }, async (_, client) => {
-      const wire = await connect();
-      for (let round = 0; round < ROUNDS; round++) await work(wire, client, round);
-    }));
+    await Promise.all(
+      Array.from({ length: CLIENTS }, async (_, client) => {
+        const wire = await connect();
+        for (let round = 0; round < ROUNDS; round++) await work(wire, client, round);
+      }),
+    );
   }
 
   test('in a job queue, which hands out each job once', async () => {
@@ -359,23 +381,29 @@ describe('with 12 connections at READ COMMITTED, no transaction fails', () => {
       (wire: Wire) => wire.rows(`${finish} WHERE id = (${next})`),
       (wire: Wire) => wire.rows(`BEGIN; ${finish} WHERE id IN (${next}); COMMIT`),
       (wire: Wire) => wire.rows(`WITH j AS (${next}) ${finish} FROM j WHERE jobs.id = j.id`),
-      async (wire: Wire) => assert.equal(await wire.value(`WITH j AS (${next}),
-        u AS (${finish} FROM j WHERE jobs.id = j.id RETURNING jobs.id) SELECT j.id = u.id FROM j, u`), 't'),
+      async (wire: Wire) =>
+        assert.equal(
+          await wire.value(`WITH j AS (${next}),
+        u AS (${finish} FROM j WHERE jobs.id = j.id RETURNING jobs.id) SELECT j.id = u.id FROM j, u`),
+          't',
+        ),
     ];
     await a.rows("INSERT INTO jobs SELECT g, 'new', NULL, 0 FROM generate_series(6, 99) g");
     await concurrently(async (wire, client, round) => {
       await wire.rows(`INSERT INTO jobs VALUES (${100 + round * CLIENTS + client}, 'new', NULL, 0)`);
       await claims[client % claims.length](wire);
     });
-    assert.deepEqual(await a.rows('SELECT n, count(*) FROM jobs GROUP BY n ORDER BY n'),
-      [['0', '99'], ['1', `${CLIENTS * ROUNDS}`]]);
+    assert.deepEqual(await a.rows('SELECT n, count(*) FROM jobs GROUP BY n ORDER BY n'), [
+      ['0', '99'],
+      ['1', `${CLIENTS * ROUNDS}`],
+    ]);
   });
 
   test('while one statement updates all rows that they lock', async () => {
     await a.rows("INSERT INTO jobs SELECT g, 'new', NULL, 0 FROM generate_series(6, 3000) g");
     await concurrently(async (wire, client, round) => {
       if (client === 0) return round < 3 && wire.rows('UPDATE jobs SET n = n + 1');
-      await wire.rows(`BEGIN; UPDATE jobs SET n = n + 1 WHERE id = ${1 + (client * 263 + round * 97) % 3000}`);
+      await wire.rows(`BEGIN; UPDATE jobs SET n = n + 1 WHERE id = ${1 + ((client * 263 + round * 97) % 3000)}`);
       return wire.rows('COMMIT');
     });
     assert.equal(await a.value('SELECT sum(n) FROM jobs'), `${3 * 3000 + (CLIENTS - 1) * ROUNDS}`);
@@ -392,7 +420,10 @@ describe('with 12 connections at READ COMMITTED, no transaction fails', () => {
   });
 
   // A single transaction at a time makes the writer thread alternate between taking locks and omitting them.
-  for (const [table, row] of [['jobs', "code = 'c1'"], ['keyless', "name = 'x'"]]) {
+  for (const [table, row] of [
+    ['jobs', "code = 'c1'"],
+    ['keyless', "name = 'x'"],
+  ]) {
     for (const transactions of [1, CLIENTS / 2]) {
       test(`when ${transactions} of them read and then write a row of ${table} that the others update`, async () => {
         await concurrently(async (wire, client) => {

@@ -31,8 +31,12 @@ test('a transaction that only reads sees one snapshot, over both protocols', asy
     await wire.rows(`BEGIN ISOLATION LEVEL REPEATABLE READ ${mode}; ${total}`);
     await root.all(`${pay}; INSERT INTO other VALUES (${i})`);
     await wire.rows('LOCK TABLE accounts IN ACCESS SHARE MODE');
-    for (const sql of [total, 'SELECT n FROM accounts WHERE id = 1', 'SELECT count(*)::INT FROM other',
-      'SELECT sum(n)::INT FROM accounts FULL JOIN other USING (id)']) {
+    for (const sql of [
+      total,
+      'SELECT n FROM accounts WHERE id = 1',
+      'SELECT count(*)::INT FROM other',
+      'SELECT sum(n)::INT FROM accounts FULL JOIN other USING (id)',
+    ]) {
       assert.deepEqual(await open.rows(sql), [[i]], sql);
       assert.equal(await wire.value(sql), `${i}`, sql);
     }
@@ -102,7 +106,8 @@ test('an erasure ends all snapshots', async () => {
   const undeclared = await OpenTransaction.begin(root, `BEGIN; ${total}`);
   await root.message("DROP USER 'eve' IMMEDIATELY");
   await eventually(async () =>
-    assert.deepEqual(await root.rows('SELECT count(*) FROM system.erasures WHERE done_at IS NOT NULL'), [['1']]));
+    assert.deepEqual(await root.rows('SELECT count(*) FROM system.erasures WHERE done_at IS NOT NULL'), [['1']]),
+  );
   for (const open of [reading, unrelated]) {
     await open.fails(total, '72000');
     await open.all('ROLLBACK');

@@ -29,8 +29,15 @@ async function start(t: TestContext) {
   };
   const commits = async () =>
     Number(await root.value(`SELECT metric_value FROM system.stats WHERE metric_name = 'commits_total'`));
-  const untilCleaned = (count: number) => eventually(async () => assert.equal(await root.value(
-    `SELECT count(*)::int FROM system.jobs WHERE job_type = 'cleanup' AND status = 'completed'`), count), 30_000);
+  const untilCleaned = (count: number) =>
+    eventually(
+      async () =>
+        assert.equal(
+          await root.value(`SELECT count(*)::int FROM system.jobs WHERE job_type = 'cleanup' AND status = 'completed'`),
+          count,
+        ),
+      30_000,
+    );
   return { server, root, restart, crash, commits, untilCleaned };
 }
 
@@ -40,7 +47,7 @@ describe('jobs over all partitions', { concurrency: true, timeout: 120_000 }, ()
     const before = await commits();
     await root.all('CREATE INDEX ON m (v); DROP TABLE m');
     await untilCleaned(2);
-    assert.ok(await commits() - before < USERS / 3);
+    assert.ok((await commits()) - before < USERS / 3);
 
     await root.all('CREATE USER TABLE big (v INT); INSERT INTO big SELECT i FROM generate_series(1, 50000) g(i)');
     server.configure({ 'execution.statement_timeout_ms': 1 });

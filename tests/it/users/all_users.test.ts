@@ -8,8 +8,13 @@ import { makeStorageDir, Server } from '../lib/server.js';
 import { bind, execute, parse, PASSWORD, sync, Wire } from '../lib/wire.js';
 
 let server: Server, root: Client;
-const users = ['a', 'acme', 'acme-', 'acme.1', ...Array.from({ length: 36 },
-  (_, i) => `${['abc', 'acme', 'zeta'][i % 3]}-${i ** 2}`)];
+const users = [
+  'a',
+  'acme',
+  'acme-',
+  'acme.1',
+  ...Array.from({ length: 36 }, (_, i) => `${['abc', 'acme', 'zeta'][i % 3]}-${i ** 2}`),
+];
 const all = (sql: string) => `EXECUTE AS ALL USERS (${sql})`;
 const OWNERS = 'SELECT DISTINCT _user FROM app.messages ORDER BY 1';
 const COUNT = 'SELECT count(*) FROM app.messages';
@@ -18,7 +23,12 @@ const explain = async (sql: string) => (await root.rows(all(`EXPLAIN ANALYZE ${s
 
 /** Runs a statement as every nth user. */
 const asEvery = (n: number, sql: string) =>
-  root.all(users.filter((_, i) => i % n === 0).map((user) => `EXECUTE AS USER '${user}' (${sql})`).join(';'));
+  root.all(
+    users
+      .filter((_, i) => i % n === 0)
+      .map((user) => `EXECUTE AS USER '${user}' (${sql})`)
+      .join(';'),
+  );
 const insert = (from: number, to: number) => `INSERT INTO app.messages (id, chat, body)
   SELECT i, i % 3, current_user || i FROM generate_series(${from}, ${to}) AS g(i)`;
 async function flush(): Promise<void> {
@@ -48,9 +58,13 @@ before(async () => {
   await asEvery(3, insert(7, 9));
   await asEvery(6, 'UPDATE app.messages SET n = NULL WHERE id IN (2, 3, 8)');
   await asEvery(5, 'DELETE FROM app.messages WHERE id IN (4, 9)');
-  for (const [table, columns] of [['messages', 'id, chat, body, n'], ['chats', 'id, title']]) {
+  for (const [table, columns] of [
+    ['messages', 'id, chat, body, n'],
+    ['chats', 'id, title'],
+  ]) {
     const rows = (await asEvery(1, `SELECT ${columns}, current_user FROM app.${table} LIMIT 9999`))
-      .flatMap((result) => result.rows!).map((row) => `(${JSON.stringify(row).slice(1, -1).replaceAll('"', "'")})`);
+      .flatMap((result) => result.rows!)
+      .map((row) => `(${JSON.stringify(row).slice(1, -1).replaceAll('"', "'")})`);
     await root.ok(`INSERT INTO copied.${table} VALUES ${rows.join()}`);
   }
 });
@@ -84,24 +98,32 @@ test("a query over hot and archived rows equals the users' own results", async (
   ]) {
     assert.deepEqual(await root.rows(all(sql)), await expected(sql), sql);
   }
-  assert.deepEqual(Object.keys((await root.objects(all('SELECT * FROM app.log')))[0]),
-    ['line', '_user', '_seq', '_deleted']);
+  assert.deepEqual(Object.keys((await root.objects(all('SELECT * FROM app.log')))[0]), [
+    'line',
+    '_user',
+    '_seq',
+    '_deleted',
+  ]);
   await root.fail(all('SELECT title FROM app.chats GROUP BY id'), undefined, /GROUP BY/);
 });
 
 test('conditions narrow the scan, and DuckDB groups its rows', async () => {
   assert.match(await explain(`${COUNT} WHERE _user = 'acme-'`), /all users[^]*Rows read: 6\n[^]*files read: 1\n/);
   assert.match(await explain(`${COUNT} WHERE id = 2300`), /files read: 1\n/);
-  assert.match(await explain("SELECT chat FROM app.messages WHERE _user = 'acme-' GROUP BY 1"),
-    /DuckDB[^]*Rows read: 6\n/);
+  assert.match(
+    await explain("SELECT chat FROM app.messages WHERE _user = 'acme-' GROUP BY 1"),
+    /DuckDB[^]*Rows read: 6\n/,
+  );
 });
 
 test('COPY TO STORAGE exports the rows of all users', async () => {
   await root.ok(`CREATE STORAGE lake TYPE filesystem BASE_DIRECTORY '${makeStorageDir()}'`);
   for (const [i, source] of ['app.chats', '(SELECT * FROM app.chats)'].entries()) {
     await root.ok(all(`COPY ${source} TO STORAGE 'lake' '${i}.parquet'`));
-    assert.equal(await root.value(`SELECT count(DISTINCT _user) FROM read_parquet(STORAGE 'lake', '${i}.parquet')`),
-      String(users.length));
+    assert.equal(
+      await root.value(`SELECT count(DISTINCT _user) FROM read_parquet(STORAGE 'lake', '${i}.parquet')`),
+      String(users.length),
+    );
   }
 });
 
@@ -120,7 +142,8 @@ test('_user works in searches, whole rows, set operations and LATERAL', async ()
 
 test('a service account needs the permission, and reads only the users that it may act as', async () => {
   let reports = await server.createUser('acme-reports', 'service');
-  const dba = await server.createUser('acme-dba', 'dba'), user = await server.createUser('acme-gone');
+  const dba = await server.createUser('acme-dba', 'dba'),
+    user = await server.createUser('acme-gone');
   const denied = (client: Client) => client.fail(all(OWNERS), undefined, /may not read the rows of all users/);
   const owners = await expected(OWNERS);
   await denied(reports);
@@ -137,8 +160,10 @@ test('a service account needs the permission, and reads only the users that it m
   for (const pattern of ['acme-%', '%-16', 'a%6', 'a']) {
     await root.ok(`ALTER USER 'acme-reports' FOR '${pattern}'`);
     reports = await server.login('acme-reports');
-    assert.deepEqual(await reports.rows(all(OWNERS)),
-      await expected(OWNERS.replace('ORDER', `WHERE _user LIKE '${pattern}' ORDER`)));
+    assert.deepEqual(
+      await reports.rows(all(OWNERS)),
+      await expected(OWNERS.replace('ORDER', `WHERE _user LIKE '${pattern}' ORDER`)),
+    );
     assert.deepEqual(await reports.rows(all("SELECT id FROM app.chats WHERE _user = 'zeta-4'")), []);
   }
   await root.ok("ALTER USER 'acme-reports' ALL USERS NONE");
@@ -156,7 +181,10 @@ test('each statement has one audit entry, without its values', async () => {
   await root.all(`${sql}; ${sql}; BEGIN; ${sql}; COMMIT`);
   const entries = () => root.rows("SELECT action, details FROM system.audit_log WHERE details LIKE '%audited%'");
   await eventually(async () => assert.ok((await entries()).length >= 3));
-  assert.deepEqual((await entries()).map(([action]) => action), Array(3).fill('EXECUTE_AS_ALL_USERS'));
+  assert.deepEqual(
+    (await entries()).map(([action]) => action),
+    Array(3).fill('EXECUTE_AS_ALL_USERS'),
+  );
   assert.doesNotMatch((await entries()).join(), /private/);
 });
 
@@ -194,9 +222,15 @@ test('statements that cannot cover all users are rejected', async () => {
 });
 
 test('kalam.users applies to prepared statements and COPY, and plans are not shared between modes', async () => {
-  const wire = await connect(), total = String((await expected(COUNT))[0][0]);
+  const wire = await connect(),
+    total = String((await expected(COUNT))[0][0]);
   await wire.exec(parse(COUNT, 'count'), sync);
-  for (const [mode, count] of [['own', '0'], ['all', total], ['own', '0'], ['ALL', total]]) {
+  for (const [mode, count] of [
+    ['own', '0'],
+    ['all', total],
+    ['own', '0'],
+    ['ALL', total],
+  ]) {
     await wire.rows(`SET kalam.users = '${mode}'`);
     assert.equal(await wire.value(COUNT), count);
     assert.match((await wire.exec(bind([], 'count'), execute(), sync))[1], new RegExp(`\\b${count}\\b`));
@@ -212,7 +246,8 @@ test('kalam.users applies to prepared statements and COPY, and plans are not sha
 });
 
 test('a transaction reads its snapshot and its own changes', async () => {
-  const wire = await connect(), lines = all('SELECT count(*) FROM app.log');
+  const wire = await connect(),
+    lines = all('SELECT count(*) FROM app.log');
   const write = "EXECUTE AS USER 'a' (INSERT INTO app.log VALUES ('y'))";
   await wire.rows('BEGIN ISOLATION LEVEL REPEATABLE READ');
   assert.equal(await wire.value(lines), '14');
@@ -229,14 +264,17 @@ test('a transaction reads its snapshot and its own changes', async () => {
 });
 
 test("an administrator's empty result has a notice if other users have rows", async () => {
-  const notice = async (sql: string) => (await root.ok(sql) as { notice?: string }).notice;
+  const notice = async (sql: string) => ((await root.ok(sql)) as { notice?: string }).notice;
   for (const sql of ['SELECT * FROM app.log', 'SELECT chat FROM app.messages GROUP BY chat, ROLLUP (id)']) {
-    assert.match(await notice(sql) ?? '', /is a USER table.*EXECUTE AS ALL USERS/);
+    assert.match((await notice(sql)) ?? '', /is a USER table.*EXECUTE AS ALL USERS/);
   }
   await root.ok('CREATE USER TABLE app.unused (id INT PRIMARY KEY)');
   const none = 'SELECT * FROM app.messages WHERE n = 99';
   for (const sql of ['SELECT * FROM app.unused', all(none), `EXECUTE AS USER 'a' (${none})`]) {
     assert.equal(await notice(sql), undefined);
   }
-  assert.deepEqual((await (await connect()).exec(none)).map((message) => message[0]), ['T', 'N', 'C', 'Z']);
+  assert.deepEqual(
+    (await (await connect()).exec(none)).map((message) => message[0]),
+    ['T', 'N', 'C', 'Z'],
+  );
 });

@@ -9,22 +9,33 @@ import { Server } from '../lib/server.js';
 import { bind, execute, parse, sync, Wire } from '../lib/wire.js';
 import { Socket } from '../lib/ws.js';
 
-let server: Server, root: Client, tables = 0;
+let server: Server,
+  root: Client,
+  tables = 0;
 const users = Array.from({ length: 300 }, (_, i) => `u${100 + i}`); // more than one batch
-const few = users.slice(0, 3), last = users.at(-1)!;
+const few = users.slice(0, 3),
+  last = users.at(-1)!;
 const all = (sql: string) => `EXECUTE AS ALL USERS (${sql})`;
 const as = (user: string, sql: string) => `EXECUTE AS USER '${user}' (${sql})`;
 const connect = () => Wire.connect(server, { user: 'token', password: server.rootToken() });
 const count = async (from: string) => Number(await root.value(all(`SELECT count(*) FROM ${from}`)));
-const latestJob = async () => String(await root.value(
-  "SELECT job_id FROM system.jobs WHERE job_type = 'all_users' ORDER BY created_at DESC LIMIT 1"));
+const latestJob = async () =>
+  String(
+    await root.value("SELECT job_id FROM system.jobs WHERE job_type = 'all_users' ORDER BY created_at DESC LIMIT 1"),
+  );
 
 /** Creates a table with two rows for each owner. Row 1 is archived for `few`, and so is row 2 of the first of them. */
 async function notes(owners = few): Promise<string> {
   const t = `app.notes${tables++}`;
   const rows = [1, 2].flatMap((id) => owners.map((user) => `('${user}', ${id}, '${user}.${id}')`));
-  const insert = (archived: boolean) => root.ok(all(`INSERT INTO ${t} (_user, id, body) VALUES ${
-    rows.filter((row) => /u10[012]\.1|u100/.test(row) === archived).join()}`));
+  const insert = (archived: boolean) =>
+    root.ok(
+      all(
+        `INSERT INTO ${t} (_user, id, body) VALUES ${rows
+          .filter((row) => /u10[012]\.1|u100/.test(row) === archived)
+          .join()}`,
+      ),
+    );
   await root.ok(`CREATE USER TABLE ${t} (id INT PRIMARY KEY, body TEXT UNIQUE, n INT DEFAULT 0)
     WITH (HISTORY = '1 day')`);
   await insert(true);
@@ -39,13 +50,21 @@ async function lockLast(t: string): Promise<Wire> {
   await wire.rows(`BEGIN; ${as(last, `UPDATE ${t} SET n = n + 100 WHERE id = 1`)}`);
   return wire;
 }
-const firstBatch = (t: string) => eventually(async () => assert.ok(await count(`${t} WHERE n = 1`) > 0));
+const firstBatch = (t: string) => eventually(async () => assert.ok((await count(`${t} WHERE n = 1`)) > 0));
 
 async function useServer(next: Server): Promise<void> {
   server = next;
   root = server.root();
-  await Promise.all([0, 1, 2].map((i) =>
-    root.all(users.slice(i * 100, i * 100 + 100).map((user) => `CREATE USER '${user}'`).join(';'))));
+  await Promise.all(
+    [0, 1, 2].map((i) =>
+      root.all(
+        users
+          .slice(i * 100, i * 100 + 100)
+          .map((user) => `CREATE USER '${user}'`)
+          .join(';'),
+      ),
+    ),
+  );
 }
 
 before(async () => useServer(await Server.start()));
@@ -70,12 +89,15 @@ test('a write has the same effect as one statement for each user', async () => {
     for (const t of [job, atomic]) assert.deepEqual(await rows(t), await rows(expected), sql);
   }
   assert.equal(await root.message(all(`INSERT INTO ${job} (id) SELECT $1`), [50]), 'Inserted 301 row(s)');
-  assert.deepEqual(await root.objects(all(`DELETE FROM ${job} WHERE id = 50 AND _user < 'u101' RETURNING _user`)),
-    [{ _user: 'root' }, { _user: 'u100' }]);
+  assert.deepEqual(await root.objects(all(`DELETE FROM ${job} WHERE id = 50 AND _user < 'u101' RETURNING _user`)), [
+    { _user: 'root' },
+    { _user: 'u100' },
+  ]);
 });
 
 test('VALUES writes the named partitions, and a SHARED target is written once', async () => {
-  const t = await notes(), insert = (rows: string) => all(`INSERT INTO ${t} (id, _user) VALUES ${rows}`);
+  const t = await notes(),
+    insert = (rows: string) => all(`INSERT INTO ${t} (id, _user) VALUES ${rows}`);
   await root.ok(insert("(2 + 1, $1), (3, 'u200'::text), (4, $1)"), ['u201']);
   await root.ok(all(`INSERT INTO ${t} (id) VALUES (5)`));
   await root.fail(insert("(6, 'u200'), (1, 'u100')"), undefined, /for user "u100"/);
@@ -103,7 +125,8 @@ test('VALUES writes the named partitions, and a SHARED target is written once', 
 });
 
 test('_user can be part of a conflict target, and can be qualified with a namespace', async () => {
-  const t = await notes(), insert = `INSERT INTO ${t} (_user, id) VALUES ('u100', 1)`;
+  const t = await notes(),
+    insert = `INSERT INTO ${t} (_user, id) VALUES ('u100', 1)`;
   await root.ok(all(`${insert} ON CONFLICT (_user, id) DO UPDATE SET n = 7`));
   await root.fail(all(`${insert} ON CONFLICT (_user) DO NOTHING`));
   await root.fail(all(`DELETE FROM ${t} WHERE other${t}._user = 'u100'`));
@@ -111,7 +134,8 @@ test('_user can be part of a conflict target, and can be qualified with a namesp
 });
 
 test('triggers, indexes, history, topics and live queries see the writes, but USER_WRITES does not', async () => {
-  const ann = await server.createUser('ann'), t = await notes([...few, 'ann']);
+  const ann = await server.createUser('ann'),
+    t = await notes([...few, 'ann']);
   await root.all(`CREATE SHARED TABLE app.log (line TEXT);
     CREATE FUNCTION app.note() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET search_path = app AS
       $$ BEGIN INSERT INTO app.log VALUES (current_user || ' ' || OLD.body); RETURN NEW; END $$;
@@ -134,11 +158,13 @@ test('triggers, indexes, history, topics and live queries see the writes, but US
   assert.equal((await root.rows('CONSUME FROM app.fills FROM EARLIEST')).length, 8);
   assert.equal((await root.rows('CONSUME FROM app.edits FROM EARLIEST')).length, 0);
   await eventually(async () =>
-    assert.equal(await root.value("SELECT count(*) FROM system.audit_log WHERE details LIKE '%audited%'"), '1'));
+    assert.equal(await root.value("SELECT count(*) FROM system.audit_log WHERE details LIKE '%audited%'"), '1'),
+  );
 });
 
 test('triggers have the rights of the user', async () => {
-  const t = await notes(), update = `UPDATE ${t} SET n = n + 1 WHERE id = 1`;
+  const t = await notes(),
+    update = `UPDATE ${t} SET n = n + 1 WHERE id = 1`;
   const define = (name: string, body: string) =>
     `CREATE OR REPLACE FUNCTION app.${name}() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN ${body}; RETURN NEW; END $$`;
   await root.all(`CREATE SHARED TABLE app.secrets (owner TEXT PRIMARY KEY);
@@ -176,7 +202,8 @@ test('serial columns, views and foreign keys stay within each partition', async 
 
 test('a service account needs the permission, and is limited by its pattern, its role and policies', async () => {
   await server.createUser('loader', 'service');
-  const t = await notes([...few, 'root']), update = all(`UPDATE ${t} SET n = n + 1 WHERE TRUE`);
+  const t = await notes([...few, 'root']),
+    update = all(`UPDATE ${t} SET n = n + 1 WHERE TRUE`);
   await root.all(`CREATE POLICY first ON ${t} AS RESTRICTIVE FOR UPDATE USING (id = 1);
     ALTER TABLE ${t} SET (USER_WRITES = '1 per day'); ALTER USER loader ALL USERS READ`);
   let loader = await server.login('loader');
@@ -198,7 +225,8 @@ test('a migration in a transaction keeps the rows of every account, or fails', a
   await dba.fail(all(`DELETE FROM ${t} WHERE TRUE RETURNING body`), undefined, /"root": permission denied/);
   await dba.fail(all(`UPDATE ${t} SET n = body::INT WHERE _user = 'root'`), undefined, /only the role system/);
 
-  const add = `BEGIN; ALTER TABLE ${t} ADD COLUMN parts JSON`, drop = `ALTER TABLE ${t} DROP COLUMN body; COMMIT`;
+  const add = `BEGIN; ALTER TABLE ${t} ADD COLUMN parts JSON`,
+    drop = `ALTER TABLE ${t} DROP COLUMN body; COMMIT`;
   const fill = `UPDATE ${t} SET parts = json_build_array(body) WHERE parts IS NULL`;
   assert.match((await root.fail(`${add}; ${fill}; ${drop}`)).hint ?? '', /EXECUTE AS ALL USERS/);
   const wire = await connect();
@@ -231,18 +259,22 @@ test('an error names the user, and rolls back a transaction but not the earlier 
   assert.equal(await count(`${t} WHERE n = 0 AND ${rest}`), 600 - Number(committed));
 
   const slow = 'md5(repeat(body, 1000000))';
-  for (const sql of [all(`UPDATE ${t} SET body = ${slow} WHERE TRUE RETURNING id`),
-    `ALTER TABLE ${t} ALTER COLUMN body TYPE TEXT USING ${slow}`]) {
+  for (const sql of [
+    all(`UPDATE ${t} SET body = ${slow} WHERE TRUE RETURNING id`),
+    `ALTER TABLE ${t} ALTER COLUMN body TYPE TEXT USING ${slow}`,
+  ]) {
     assert.match((await root.sql(`SET statement_timeout = 50; ${sql}`)).error?.hint ?? '', /in batches/);
   }
   await root.ok(`DROP TABLE ${t}`);
 });
 
 test('a restore cannot undo the batches of a running job', async () => {
-  const t = await notes(users), restore = `RESTORE TABLE ${t} FOR USER 'u100' FROM 'backups/unfilled'`;
+  const t = await notes(users),
+    restore = `RESTORE TABLE ${t} FOR USER 'u100' FROM 'backups/unfilled'`;
   const run = async (sql: string) => awaitJob(root, jobOf(await root.message(sql))!);
   assert.equal((await run("BACKUP DATABASE TO 'backups/unfilled'")).status, 'completed');
-  const lock = await lockLast(t), fill = root.ok(all(`UPDATE ${t} SET n = 1 WHERE TRUE`));
+  const lock = await lockLast(t),
+    fill = root.ok(all(`UPDATE ${t} SET n = 1 WHERE TRUE`));
   await firstBatch(t);
   for (const sql of [restore, "RESTORE USER 'u100' FROM 'backups/unfilled'"]) {
     assert.match(JSON.stringify(await run(sql)), /cannot restore table .* unfinished write over all users/);
@@ -254,7 +286,9 @@ test('a restore cannot undo the batches of a running job', async () => {
 });
 
 test('KILL JOB stops a job, but a statement timeout only ends the wait', async () => {
-  const t = await notes(users), lock = await lockLast(t), update = all(`UPDATE ${t} SET n = n + 1 WHERE TRUE`);
+  const t = await notes(users),
+    lock = await lockLast(t),
+    update = all(`UPDATE ${t} SET n = n + 1 WHERE TRUE`);
   const killed = root.fail(update, undefined, /was stopped/);
   await firstBatch(t);
   await root.ok(`KILL JOB '${await latestJob()}'`);
@@ -268,13 +302,20 @@ test('KILL JOB stops a job, but a statement timeout only ends the wait', async (
 
 for (const end of ['kill', 'stop'] as const) {
   test(`a fill blocks DDL, and resumes after a ${end} of the server without repeating a user`, async () => {
-    const t = await notes(users), drop = `ALTER TABLE ${t} DROP COLUMN body`;
+    const t = await notes(users),
+      drop = `ALTER TABLE ${t} DROP COLUMN body`;
     await root.all(`ALTER TABLE ${t} ADD COLUMN copy TEXT; ALTER TABLE ${t} ADD COLUMN at TIMESTAMP`);
     await lockLast(t);
     const wire = await connect();
     await wire.rows("SET kalam.users = 'all'; SET search_path = app; SET my.mark = '?'");
-    const fill = wire.exec(parse(`UPDATE ${t.slice(4)}
-      SET n = n + $1, copy = body || $2 || current_setting('my.mark'), at = now()`), bind(['1', '!']), execute(), sync)
+    const fill = wire
+      .exec(
+        parse(`UPDATE ${t.slice(4)}
+      SET n = n + $1, copy = body || $2 || current_setting('my.mark'), at = now()`),
+        bind(['1', '!']),
+        execute(),
+        sync,
+      )
       .catch(() => {});
     await firstBatch(t);
     for (const sql of [drop, `BEGIN; ${drop}; COMMIT`, `DROP TABLE ${t}`, `ALTER TABLE ${t} RENAME body TO other`]) {

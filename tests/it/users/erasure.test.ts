@@ -17,7 +17,10 @@ const password = 'Long-Enough-7!';
 
 // A marker to search for in files: random bytes, which are still found in compressed data because they are
 // incompressible, and a random word for places that store text verbatim.
-interface Canary { bytes: Buffer; word: string }
+interface Canary {
+  bytes: Buffer;
+  word: string;
+}
 const canary = (): Canary => ({ bytes: randomBytes(96), word: `canary${randomBytes(12).toString('hex')}` });
 const literal = (c: Canary) => `X'${c.bytes.toString('hex')}'`;
 
@@ -62,14 +65,23 @@ async function fillWords(client: Client): Promise<Canary> {
 const receipts = (root: Client, user: string) =>
   root.objects(`SELECT * FROM system.erasures WHERE user_id = '${user}' ORDER BY requested_at`);
 async function waitForErasure(root: Client, user: string): Promise<void> {
-  await eventually(async () => assert.ok((await receipts(root, user)).at(-1)?.done_at, JSON.stringify([
-    await receipts(root, user), await root.rows("SELECT * FROM system.jobs WHERE job_type = 'user_cleanup'")
-  ])),
-    60_000);
+  await eventually(
+    async () =>
+      assert.ok(
+        (await receipts(root, user)).at(-1)?.done_at,
+        JSON.stringify([
+          await receipts(root, user),
+          await root.rows("SELECT * FROM system.jobs WHERE job_type = 'user_cleanup'"),
+        ]),
+      ),
+    60_000,
+  );
 }
 async function login(server: Server, user: string): Promise<number> {
   const reply = await fetch(`${server.url}/v1/api/auth/login`, {
-    method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify({ user, password }),
+    method: 'POST',
+    headers: { 'content-type': 'application/json' },
+    body: JSON.stringify({ user, password }),
   });
   return reply.status;
 }
@@ -87,7 +99,7 @@ describe('a dropped user', { concurrency: false }, () => {
     await setUp(root);
     ann = await server.createUser('ann');
     bob = await server.createUser('bob');
-    canaries = [...await fill(root, ann), await fillWords(ann)];
+    canaries = [...(await fill(root, ann)), await fillWords(ann)];
     bobs = await fill(root, bob);
   });
   after(async () => {
@@ -124,9 +136,14 @@ describe('a dropped user', { concurrency: false }, () => {
     for (const c of canaries) {
       assert.deepEqual(filesWithCanary(server.dataDir, c), []);
     }
-    assert.deepEqual(filesWith(server.dataDir, (f) => f.includes('canary-mail')), []);
     assert.deepEqual(
-      (readdirSync(server.dataDir, { recursive: true }) as string[]).filter((f) => f.split('/').includes('ann')), []);
+      filesWith(server.dataDir, (f) => f.includes('canary-mail')),
+      [],
+    );
+    assert.deepEqual(
+      (readdirSync(server.dataDir, { recursive: true }) as string[]).filter((f) => f.split('/').includes('ann')),
+      [],
+    );
     const [receipt] = await receipts(root, 'ann');
     assert.equal(receipt.job_id, id);
     assert.equal(receipt.files, '3'); // two segments and one export
@@ -167,8 +184,10 @@ describe('a dropped user', { concurrency: false }, () => {
     assert.deepEqual(
       await root.rows(
         "SELECT ip_address, details FROM system.audit_log WHERE actor_user_id = 'sam' AND (ip_address IS NOT NULL " +
-        "OR details IS NOT NULL)"),
-      []);
+          'OR details IS NOT NULL)',
+      ),
+      [],
+    );
   });
 });
 
@@ -189,7 +208,10 @@ describe('erasure in a non-default storage', { concurrency: false }, () => {
         assert.equal(await client.value("SELECT n FROM e.notes WHERE id = 'cold'"), 0);
       }
       const dirs = [base, join(server.dataDir, 'cache')];
-      assert.ok(dirs.every((dir) => filesWithCanary(dir, canaries[0][0]).length > 0), 'segment and cached copy exist');
+      assert.ok(
+        dirs.every((dir) => filesWithCanary(dir, canaries[0][0]).length > 0),
+        'segment and cached copy exist',
+      );
       writeFileSync(join(base, 'e/notes/ann/batch-77.parquet'), canaries[0][0].bytes);
       await root.ok("DROP USER 'ann' IMMEDIATELY");
       await waitForErasure(root, 'ann');
@@ -197,7 +219,10 @@ describe('erasure in a non-default storage', { concurrency: false }, () => {
         assert.deepEqual([filesWithCanary(base, c), filesWithCanary(server.dataDir, c)], [[], []]);
       }
       assert.deepEqual(readdirSync(join(base, 'e/notes')), ['bob']);
-      assert.ok(dirs.every((dir) => filesWithCanary(dir, canaries[1][0]).length > 0), "the other user's files remain");
+      assert.ok(
+        dirs.every((dir) => filesWithCanary(dir, canaries[1][0]).length > 0),
+        "the other user's files remain",
+      );
     } finally {
       await server.stop();
     }
@@ -213,13 +238,15 @@ describe('erasure with an unreachable storage', { concurrency: false }, () => {
     'storage.remote_timeouts.request_timeout_secs': 1,
     'storage.remote_timeouts.connect_timeout_secs': 1,
     'jobs.max_retries': 100,
-    'jobs.retry_backoff_ms': 50
+    'jobs.retry_backoff_ms': 50,
   };
   before(async () => {
     store = await startGcs();
     proxy = await FaultyStore.start(String(store.config.endpoint));
-    server = await Server.start(
-      { config, env: { KALAMDB_STORAGE_CREDENTIALS_SECRET: 'a-secret-of-at-least-32-bytes-for-tests' } });
+    server = await Server.start({
+      config,
+      env: { KALAMDB_STORAGE_CREDENTIALS_SECRET: 'a-secret-of-at-least-32-bytes-for-tests' },
+    });
     root = server.root();
     await setUp(root);
     await createStorage();
@@ -233,9 +260,11 @@ describe('erasure with an unreachable storage', { concurrency: false }, () => {
   async function createStorage(): Promise<void> {
     await root.ok(
       `CREATE STORAGE far TYPE gcs BUCKET '${store.bucket}' CREDENTIALS '${JSON.stringify(store.credentials)}` +
-      `' CONFIG '${JSON.stringify({ endpoint: proxy.endpoint })}'`);
+        `' CONFIG '${JSON.stringify({ endpoint: proxy.endpoint })}'`,
+    );
     await root.ok(
-      "CREATE TABLE e.away (id TEXT PRIMARY KEY, word TEXT, raw BYTES) WITH (TYPE = 'USER', STORAGE_ID = 'far')");
+      "CREATE TABLE e.away (id TEXT PRIMARY KEY, word TEXT, raw BYTES) WITH (TYPE = 'USER', STORAGE_ID = 'far')",
+    );
   }
 
   // Creates a user and erases it while the storage is unreachable. Asserts that all local data is deleted and that the
@@ -258,7 +287,8 @@ describe('erasure with an unreachable storage', { concurrency: false }, () => {
     assert.equal(store.gcs.objects.size, 2);
     await eventually(async () => {
       const [job] = await root.objects(
-        `SELECT status, max_retries, exception_trace FROM system.jobs WHERE job_id = '${String(receipt.job_id)}'`);
+        `SELECT status, max_retries, exception_trace FROM system.jobs WHERE job_id = '${String(receipt.job_id)}'`,
+      );
       assert.deepEqual([job.status, job.max_retries], ['retrying', 100]);
       assert.match(String(job.exception_trace), /storage "far"/);
     });
@@ -279,8 +309,10 @@ describe('erasure with an unreachable storage', { concurrency: false }, () => {
     await eraseDuringOutage('bob');
     await root.ok('DROP TABLE e.away');
     const rejected = await root.sql('DROP STORAGE far');
-    assert.match(rejected.error?.message ?? '',
-      /Cannot drop storage 'far': files of dropped tables or users cannot be removed from it: storage "far"/);
+    assert.match(
+      rejected.error?.message ?? '',
+      /Cannot drop storage 'far': files of dropped tables or users cannot be removed from it: storage "far"/,
+    );
     assert.match(rejected.error?.hint ?? '', /FORCE/);
     await root.ok('DROP STORAGE far FORCE');
     await waitForErasure(root, 'bob');
@@ -293,7 +325,8 @@ describe('erasure with an unreachable storage', { concurrency: false }, () => {
     await createStorage();
     await eraseDuringOutage('cid');
     const [name, object] = [...store.gcs.objects].find(([key]) => key.endsWith('.parquet'))!;
-    for (let i = 0; i < 100; i++) { // enough objects that deleting them cannot finish before DROP STORAGE
+    for (let i = 0; i < 100; i++) {
+      // enough objects that deleting them cannot finish before DROP STORAGE
       store.gcs.objects.set(name.replace(/\d+\.parquet$/, `${1000 + i}.parquet`), object);
     }
     await root.ok('DROP TABLE e.away');
@@ -342,7 +375,9 @@ describe('a burst of erasures', { concurrency: true, timeout: 120_000 }, () => {
   for (const fault of ['erasure.pass:2!', 'erasure.pass:1!', 'erasure.scrub:1!', 'erasure.finish:1!']) {
     const crashes = fault.endsWith(':1!');
     test(crashes ? `survives a crash at ${fault}` : 'shares one pass', async (t) => {
-      const env = { KALAMDB_FAULT: fault }, server = await Server.start({ env }), root = server.root();
+      const env = { KALAMDB_FAULT: fault },
+        server = await Server.start({ env }),
+        root = server.root();
       t.after(() => server.stop());
       await setUp(root);
       await root.all(`CREATE TOPIC e.log; ALTER TOPIC e.log ADD SOURCE e.notes ON INSERT WITH (payload = 'full');
@@ -350,7 +385,8 @@ describe('a burst of erasures', { concurrency: true, timeout: 120_000 }, () => {
         CREATE TABLE e.pins (author TEXT CHECK (author IS NOT NULL))
           WITH (TYPE = 'SHARED', OWNER_COLUMN = 'author', ON_ERASE = 'SET NULL');
         CREATE USER pinned; INSERT INTO e.posts VALUES ('stays'); INSERT INTO e.pins VALUES ('pinned')`);
-      const users = Array.from({ length: 10 }, (_, i) => `u${i}`), c = canary();
+      const users = Array.from({ length: 10 }, (_, i) => `u${i}`),
+        c = canary();
       for (const user of users) {
         await root.all(`CREATE USER ${user}; INSERT INTO e.posts VALUES ('${user}')`);
         await root.ok(`EXECUTE AS USER '${user}' (INSERT INTO e.notes VALUES ('${c.word}', '', ${literal(c)}, 0))`);

@@ -24,7 +24,9 @@ const openFiles = () => {
     .map((fd) => {
       try {
         return readlinkSync(join(at, fd));
-      } catch { return ''; }
+      } catch {
+        return '';
+      }
     })
     .filter((f) => f.includes('/exports/'));
 };
@@ -33,8 +35,9 @@ const get = (client: Client, at: string, headers: Record<string, string> = {}, m
 const body = async (reply: Response) => Buffer.from(await reply.arrayBuffer());
 async function runExport(client: Client): Promise<string> {
   const message = await client.message('EXPORT USER DATA');
-  const id = /^User data export started\. Job ID: (UE-[0-9a-f]{12})\. Use SHOW EXPORT to check status and /
-    .exec(message)?.[1];
+  const id = /^User data export started\. Job ID: (UE-[0-9a-f]{12})\. Use SHOW EXPORT to check status and /.exec(
+    message,
+  )?.[1];
   assert.match(message, / get the download link\.$/);
   assert.ok(id, message);
   const job = await awaitJob(root, id);
@@ -42,7 +45,12 @@ async function runExport(client: Client): Promise<string> {
   return id;
 }
 const lines = (files: Map<string, Buffer>, name: string) =>
-  files.get(name)!.toString().trimEnd().split('\n').map((l) => JSON.parse(l));
+  files
+    .get(name)!
+    .toString()
+    .trimEnd()
+    .split('\n')
+    .map((l) => JSON.parse(l));
 
 before(async () => {
   server = await Server.start();
@@ -62,18 +70,23 @@ after(async () => {
 describe('an export', { concurrency: false }, () => {
   test('is not listed by SHOW EXPORT before one is created', async () => {
     assert.deepEqual(await ann.rows('SHOW EXPORT'), []);
-    assert.deepEqual((await ann.ok('SHOW EXPORT')).schema!.map((c) => c.name),
-      ['job_id', 'status', 'created_at', 'message', 'download_url']);
+    assert.deepEqual(
+      (await ann.ok('SHOW EXPORT')).schema!.map((c) => c.name),
+      ['job_id', 'status', 'created_at', 'message', 'download_url'],
+    );
   });
   test('completes for a table with hot and archived rows', async () => {
     await ann.ok(
       "INSERT INTO x.notes SELECT i, 'note ' || i, '2026-01-02 03:04:05', '{\"n\": 1}', X'00FF', 1.50, true " +
-      "FROM generate_series(1, 3000) AS g(i)");
+        'FROM generate_series(1, 3000) AS g(i)',
+    );
     await bob.ok("INSERT INTO x.notes (id, body) VALUES (1, 'bobs secret')");
     await root.ok("INSERT INTO x.all_of_us VALUES (1, 'shared')");
     await flush(root, 'x.notes');
-    await ann.all("UPDATE x.notes SET body = 'a \"new\"\nbody' WHERE id = 1; DELETE FROM x.notes WHERE id = 2; " +
-      "INSERT INTO x.notes (id) VALUES (3001)");
+    await ann.all(
+      'UPDATE x.notes SET body = \'a "new"\nbody\' WHERE id = 1; DELETE FROM x.notes WHERE id = 2; ' +
+        'INSERT INTO x.notes (id) VALUES (3001)',
+    );
     const id = await runExport(ann);
     const [row] = await ann.objects('SHOW EXPORT');
     assert.equal(row.job_id, id);
@@ -92,17 +105,22 @@ describe('an export', { concurrency: false }, () => {
     assert.deepEqual([...files.keys()], ['x.notes.jsonl', 'x.notes.parquet', 'manifest.json']);
     const rows = lines(files, 'x.notes.jsonl');
     assert.equal(rows.length, 3000);
-    assert.deepEqual(rows.find((r) => r.id === '1'), {
-      id: '1',
-      body: 'a "new"\nbody',
-      at: '2026-01-02 03:04:05',
-      doc: { n: 1 },
-      raw: '\\x00ff',
-      price: '1.50',
-      done: true
-    });
-    assert.deepEqual(rows.find((r) => r.id === '3001'),
-      { id: '3001', body: null, at: null, doc: null, raw: null, price: null, done: null });
+    assert.deepEqual(
+      rows.find((r) => r.id === '1'),
+      {
+        id: '1',
+        body: 'a "new"\nbody',
+        at: '2026-01-02 03:04:05',
+        doc: { n: 1 },
+        raw: '\\x00ff',
+        price: '1.50',
+        done: true,
+      },
+    );
+    assert.deepEqual(
+      rows.find((r) => r.id === '3001'),
+      { id: '3001', body: null, at: null, doc: null, raw: null, price: null, done: null },
+    );
     assert.ok(!rows.some((r) => r.id === '2'));
     const manifest = JSON.parse(files.get('manifest.json')!.toString());
     assert.equal(manifest.user_id, 'ann');
@@ -118,17 +136,23 @@ describe('an export', { concurrency: false }, () => {
     const file = unzip(zip).get('x.notes.parquet')!;
     assert.deepEqual(
       await parquet(file, 'SELECT count(*) AS n, sum(id) AS ids, sum(price) AS price, count(doc) AS docs FROM file'),
-      ['n,ids,price,docs', `3000,${(3001 * 3002) / 2 - 2},4498.50,2999`]);
-    assert.deepEqual(
-      await parquet(file, 'SELECT body, "at" FROM file WHERE id = 77'), ['body,at', 'note 77,2026-01-02 03:04:05']);
+      ['n,ids,price,docs', `3000,${(3001 * 3002) / 2 - 2},4498.50,2999`],
+    );
+    assert.deepEqual(await parquet(file, 'SELECT body, "at" FROM file WHERE id = 77'), [
+      'body,at',
+      'note 77,2026-01-02 03:04:05',
+    ]);
   });
   test('supports range requests', async () => {
     const part = async (range: string) => {
       const reply = await get(ann, url, { range });
       return { status: reply.status, range: reply.headers.get('content-range'), body: await body(reply) };
     };
-    assert.deepEqual(
-      await part('bytes=10-19'), { status: 206, range: `bytes 10-19/${zip.length}`, body: zip.subarray(10, 20) });
+    assert.deepEqual(await part('bytes=10-19'), {
+      status: 206,
+      range: `bytes 10-19/${zip.length}`,
+      body: zip.subarray(10, 20),
+    });
     assert.deepEqual((await part('bytes=100-')).body, zip.subarray(100));
     assert.deepEqual((await part('bytes=-22')).body, zip.subarray(-22));
     assert.equal((await part(`bytes=${zip.length}-`)).status, 416);
@@ -158,8 +182,16 @@ describe('an export', { concurrency: false }, () => {
     assert.equal((await withCookie(`${server.url}/v1/api/sql`, ann.token, sql)).status, 401);
   });
   test('returns 404 for unknown or invalid paths', async () => {
-    for (const path of ['ann/export-ann-20200101-000000', 'ann/export-bob-20200101-000000', 'ann/x', 'ann/', 'ann',
-      '..%2F..%2Fserver.toml/x', 'ann/..%2F..%2Fkalamdb.lock', 'ann%00/x']) {
+    for (const path of [
+      'ann/export-ann-20200101-000000',
+      'ann/export-bob-20200101-000000',
+      'ann/x',
+      'ann/',
+      'ann',
+      '..%2F..%2Fserver.toml/x',
+      'ann/..%2F..%2Fkalamdb.lock',
+      'ann%00/x',
+    ]) {
       const reply = await get(root, `${server.url}/v1/exports/${path}`);
       assert.equal(reply.status, 404, path);
       assert.equal((await reply.json()).code, 'EXPORT_NOT_FOUND');
@@ -179,14 +211,17 @@ describe('an export', { concurrency: false }, () => {
 test('a large export downloads completely, and aborted downloads leak no file descriptors', async () => {
   const eve = await server.createUser('eve', 'user');
   await eve.ok(
-    "INSERT INTO x.notes (id, body) SELECT i, md5(i::text) || md5((-i)::text) || md5((2 * i)::text) || md5((3 * " +
-    "i)::text) FROM generate_series(1, 20000) AS g(i)");
+    'INSERT INTO x.notes (id, body) SELECT i, md5(i::text) || md5((-i)::text) || md5((2 * i)::text) || md5((3 * ' +
+      'i)::text) FROM generate_series(1, 20000) AS g(i)',
+  );
   await runExport(eve);
   const [row] = await eve.objects('SHOW EXPORT');
   for (let i = 0; i < 20; i++) {
     const controller = new AbortController();
-    const reply = await fetch(
-      String(row.download_url), { headers: { authorization: `Bearer ${eve.token}` }, signal: controller.signal });
+    const reply = await fetch(String(row.download_url), {
+      headers: { authorization: `Bearer ${eve.token}` },
+      signal: controller.signal,
+    });
     await reply.body!.getReader().read();
     controller.abort();
   }
@@ -204,5 +239,5 @@ test('an export works for a user name with characters that are special in paths'
   const files = unzip(await body(await get(odd, String(row.download_url))));
   assert.equal(lines(files, 'x.notes.jsonl')[0].body, 'odd');
   assert.equal(JSON.parse(files.get('manifest.json')!.toString()).user_id, '. a%2Fb+é"');
-  assert.ok((await root.rows("SELECT user_id FROM system.exports")).flat().includes('. a%2Fb+é"'));
+  assert.ok((await root.rows('SELECT user_id FROM system.exports')).flat().includes('. a%2Fb+é"'));
 });

@@ -43,7 +43,7 @@ async function createLimitedUser(name: string): Promise<Client> {
 }
 const bytes = async (client: Client, column = 'used_bytes') =>
   Number(await client.value(`SELECT ${column} FROM system.quotas WHERE table_name IS NULL`));
-const kb = async (...of: Parameters<typeof bytes>) => Math.floor(await bytes(...of) / 1000);
+const kb = async (...of: Parameters<typeof bytes>) => Math.floor((await bytes(...of)) / 1000);
 async function runJob(sql: string): Promise<void> {
   assert.equal((await awaitJob(root, jobOf(await root.message(sql))!)).status, 'completed');
 }
@@ -55,8 +55,16 @@ test('only self-registered accounts have a default limit, and only administrator
   await authOk(server, 'signup', { email: 'guest@example.org', password }, bearer(guest.access_token));
   assert.equal(await bytes(client, 'limit_bytes'), 1 << 30);
   await client.fail(
-    'ALTER USER CURRENT_USER SET STORAGE LIMIT NONE PASSWORD $1 OLD PASSWORD $1', 'PERMISSION_DENIED', /./, [password]);
-  for (const [limit, rows] of [["'2 MB'", [['2097152']]], ['NONE', []], ['DEFAULT', [['1073741824']]]] as const) {
+    'ALTER USER CURRENT_USER SET STORAGE LIMIT NONE PASSWORD $1 OLD PASSWORD $1',
+    'PERMISSION_DENIED',
+    /./,
+    [password],
+  );
+  for (const [limit, rows] of [
+    ["'2 MB'", [['2097152']]],
+    ['NONE', []],
+    ['DEFAULT', [['1073741824']]],
+  ] as const) {
     await root.ok(`ALTER USER $1 SET STORAGE LIMIT ${limit}`, [guest.user.id]);
     assert.deepEqual(await root.rows('SELECT limit_bytes FROM system.quotas'), rows);
   }
@@ -82,8 +90,11 @@ test('every kind of write is limited, and a rejected one writes nothing', async 
     await ann.fail(sql, QUOTA);
   }
   await root.fail(`EXECUTE AS USER 'ann' (${insert('notes', 2, 60)})`, QUOTA);
-  const copied = await fetch(`${server.url}/v1/api/copy?sql=COPY notes FROM STDIN`,
-    { method: 'POST', headers: bearer(ann.token), body: `2\t${'x'.repeat(60_000)}\n` });
+  const copied = await fetch(`${server.url}/v1/api/copy?sql=COPY notes FROM STDIN`, {
+    method: 'POST',
+    headers: bearer(ann.token),
+    body: `2\t${'x'.repeat(60_000)}\n`,
+  });
   assert.match(await copied.text(), /QUOTA_EXCEEDED/);
   for (const into of ['docs', 'gallery']) {
     await uploadFails(QUOTA, /quota/, ann, `INSERT INTO ${into} VALUES (1, FILE("f"))`, { f: Buffer.alloc(60_000) });
@@ -133,10 +144,15 @@ test('UNDO may exceed the limit, but a loop of DELETE and UNDO is bounded', asyn
 
 test('concurrent writes cannot exceed the limit together', async () => {
   const ben = await createLimitedUser('ben');
-  const replies = await Promise.all(Array.from({ length: 24 }, (_, i) => ben.sql(
-    i % 3 ? insert('notes', i, 19) : `INSERT INTO notes SELECT ${i}, repeat('x', 19000)`)));
-  assert.deepEqual(replies.map(({ error }) => error?.code ?? 'OK').sort(),
-    [...Array(5).fill('OK'), ...Array(19).fill(QUOTA)]);
+  const replies = await Promise.all(
+    Array.from({ length: 24 }, (_, i) =>
+      ben.sql(i % 3 ? insert('notes', i, 19) : `INSERT INTO notes SELECT ${i}, repeat('x', 19000)`),
+    ),
+  );
+  assert.deepEqual(replies.map(({ error }) => error?.code ?? 'OK').sort(), [
+    ...Array(5).fill('OK'),
+    ...Array(19).fill(QUOTA),
+  ]);
 });
 
 test('existing rows count once a limit is set, archived ones too, and deleting releases them', async () => {
@@ -174,8 +190,10 @@ test('inserting and deleting in a loop retains a bounded amount', async () => {
   }
   await flush(root, 'default.notes');
   assert.deepEqual([await bytes(dora), await kb(dora, 'deleted_bytes')], [0, 90]);
-  assert.deepEqual(await dora.rows('SELECT id, length(body) FROM notes WHERE _deleted = true AND id < 2 ORDER BY id'),
-    [[0, 90_000], [1, null]]);
+  assert.deepEqual(await dora.rows('SELECT id, length(body) FROM notes WHERE _deleted = true AND id < 2 ORDER BY id'), [
+    [0, 90_000],
+    [1, null],
+  ]);
 });
 
 test('deleted rows count although an UNDO has exceeded the limit', async () => {
@@ -184,9 +202,9 @@ test('deleted rows count although an UNDO has exceeded the limit', async () => {
   const change = await undine.value('SELECT max(change_id) FROM system.changes');
   await undine.ok(insert('notes', 1, 97));
   await undine.ok(`UNDO ${change}`);
-  assert.ok(await bytes(undine) > 100_000);
+  assert.ok((await bytes(undine)) > 100_000);
   await undine.ok('DELETE FROM notes WHERE TRUE');
-  assert.ok(await kb(undine, 'deleted_bytes') > 90);
+  assert.ok((await kb(undine, 'deleted_bytes')) > 90);
 });
 
 test('streams and files share the limit with rows', async () => {
@@ -195,12 +213,14 @@ test('streams and files share the limit with rows', async () => {
   await streams.create('log', 'x'.repeat(40_000));
   await uploadOk(eve, 'INSERT INTO docs VALUES (1, FILE("f"))', { f: Buffer.alloc(20_000) });
   await uploadOk(eve, 'INSERT INTO gallery VALUES (1, FILE("f"))', { f: Buffer.alloc(20_000) });
-  for (const into of ['docs', 'gallery']) { // each INSERT fails with a duplicate key, so its uploaded file is removed
+  for (const into of ['docs', 'gallery']) {
+    // each INSERT fails with a duplicate key, so its uploaded file is removed
     const reply = await upload(eve, `INSERT INTO ${into} VALUES (1, FILE("f"))`, { f: Buffer.alloc(10_000, 1) });
     assert.match(reply.error!.message, /duplicate key/);
   }
-  await eventually(async () => assert.deepEqual(
-    [await kb(eve, 'stream_bytes'), await kb(eve, 'file_bytes')], [40, 41]));
+  await eventually(async () =>
+    assert.deepEqual([await kb(eve, 'stream_bytes'), await kb(eve, 'file_bytes')], [40, 41]),
+  );
   await eve.fail(insert('notes', 1, 30), QUOTA);
   await streams.expect(413, 'POST', 'log', 'x'.repeat(30_000));
   await streams.append('log', undefined, CLOSE);
@@ -276,7 +296,8 @@ test('a new leader enforces the usage that the old one counted', async (t) => {
     ${table('rated', "TYPE = 'USER', USER_WRITES = '4 per day'")}`);
   const session = await authOk(leader, 'anonymous');
   const replies = await Promise.all(
-    Array.from({ length: 12 }, (_, i) => clientOf(nodes[i % 3], session).sql(insert('rated', i, 0))));
+    Array.from({ length: 12 }, (_, i) => clientOf(nodes[i % 3], session).sql(insert('rated', i, 0))),
+  );
   assert.equal(replies.filter((reply) => reply.error?.code === QUOTA).length, 8);
   const guest = clientOf(others[0], await authOk(leader, 'anonymous'));
   await guest.all(`${insert('notes', 1, 30)}; ${insert('board', 1, 30)}`);

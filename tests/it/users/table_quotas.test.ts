@@ -29,9 +29,15 @@ const create = (table: string, options = '', type = 'USER') =>
 /** Returns an INSERT of one row of about 1,000 bytes. */
 const insert = (table: string, id: number) => `INSERT INTO q.${table} VALUES (${id}, repeat('x', 930))`;
 /** Returns the usage of each of the table's quotas, in rows. */
-const used = async (client: Client, table: string) => (await client.rows(
-  'SELECT coalesce(used_writes, (used_bytes + 500) / 1000) FROM system.quotas WHERE table_name = $1', [table]))
-  .flat().map(Number);
+const used = async (client: Client, table: string) =>
+  (
+    await client.rows(
+      'SELECT coalesce(used_writes, (used_bytes + 500) / 1000) FROM system.quotas WHERE table_name = $1',
+      [table],
+    )
+  )
+    .flat()
+    .map(Number);
 const begin = async (client: Client, sql: string) => {
   const { transaction_id, error } = await post(client, { sql: `BEGIN; ${sql}`, keep_transaction: true });
   assert.ifError(error);
@@ -53,13 +59,17 @@ test('invalid options are rejected, and SHOW CREATE TABLE has the valid ones', a
   await assert.rejects(create('no', "TTL_SECONDS = 9, USER_WRITES = '1 per day'", 'STREAM'), /only supported/);
   await ann.fail("ALTER TABLE q.ddl SET (USER_BYTES = 'off')", 'PERMISSION_DENIED');
   await root.ok("ALTER TABLE q.ddl SET (USER_WRITES = ' 9  PER day,1 per second')");
-  assert.match(String(await root.rows('SHOW CREATE TABLE q.ddl')),
-    /SET \(USER_WRITES = '1 per second, 9 per day', USER_BYTES = '2 MB'\)/);
+  assert.match(
+    String(await root.rows('SHOW CREATE TABLE q.ddl')),
+    /SET \(USER_WRITES = '1 per second, 9 per day', USER_BYTES = '2 MB'\)/,
+  );
 });
 
 const CASES = [
-  ['writes', "USER_WRITES = '5 per day'", 'NONE'], ['bytes', "USER_BYTES = '5200'", 'NONE'],
-  ['writes_stored', "USER_WRITES = '5 per day'", "'1 GB'"], ['bytes_stored', "USER_BYTES = '5200'", "'1 GB'"],
+  ['writes', "USER_WRITES = '5 per day'", 'NONE'],
+  ['bytes', "USER_BYTES = '5200'", 'NONE'],
+  ['writes_stored', "USER_WRITES = '5 per day'", "'1 GB'"],
+  ['bytes_stored', "USER_BYTES = '5200'", "'1 GB'"],
 ];
 for (const [t, option, storage] of CASES) {
   test(`no kind of write exceeds ${option} with the storage limit ${storage}`, async () => {
@@ -176,14 +186,19 @@ test('each period resets by itself, and the error reports the longest wait', asy
   await create('rate', "USER_WRITES = '2 per hour, 4 per day'");
   const hoursToWait = async (sql: string) => {
     const response = await fetch(`${server.url}/v1/api/sql`, {
-      method: 'POST', headers: { ...bearer(ann.token), 'content-type': 'application/json' },
+      method: 'POST',
+      headers: { ...bearer(ann.token), 'content-type': 'application/json' },
       body: JSON.stringify({ sql }),
     });
     assert.match(await response.text(), /QUOTA_EXCEEDED/);
     return Math.round(Number(response.headers.get('retry-after') ?? NaN) / 3600);
   };
   assert.equal(await hoursToWait('INSERT INTO q.rate (id) VALUES (1), (2), (3)'), NaN);
-  for (const [hour, wait, usage] of [[0, 1, [2, 2]], [2, 22, [2, 4]], [25, 1, [2, 2]]] as const) {
+  for (const [hour, wait, usage] of [
+    [0, 1, [2, 2]],
+    [2, 22, [2, 4]],
+    [25, 1, [2, 2]],
+  ] as const) {
     clock.set(hour);
     ann = await server.login('ann');
     await ann.all(`${insert('rate', hour)}; ${insert('rate', hour + 1)}`);

@@ -25,8 +25,9 @@ const sessionId = ({ access_token: token }: Session) =>
   JSON.parse(Buffer.from(token.split('.')[1], 'base64url').toString()).sid;
 
 const statements = [
-  ...['users', 'sessions', 'tokens', 'quotas', 'erasures', 'user_stats', 'live', 'exports']
-    .map((table) => `SELECT * FROM system.${table} WHERE user_id = ':id'`),
+  ...['users', 'sessions', 'tokens', 'quotas', 'erasures', 'user_stats', 'live', 'exports'].map(
+    (table) => `SELECT * FROM system.${table} WHERE user_id = ':id'`,
+  ),
   "SELECT * FROM system.manifest WHERE scope = ':id'",
   "SELECT * FROM system.users WHERE user_id LIKE ':id%'",
   "SELECT * FROM system.users WHERE email = 'ann@example.org'",
@@ -39,12 +40,22 @@ const statements = [
   "DROP USER ':id'",
 ];
 const requests: Record<string, (session: Session) => Promise<unknown>> = {
-  ...Object.fromEntries(statements.map((sql) =>
-    [sql, (one: Session) => root.ok(sql.replace(':id', one.user.id).replace(':session', sessionId(one)))])),
-  'sessions of a page': (one) => root.ok(
-    'SELECT user_id, count(*) FROM system.sessions WHERE user_id = ANY($1) GROUP BY user_id', [[one.user.id, 'ann']]),
-  'sessions of subscribers': (one) => root.ok(`SELECT * FROM (VALUES ('x')) AS l(id)
-    LEFT JOIN (SELECT * FROM system.sessions WHERE user_id = ANY($1)) AS s ON s.session_id = l.id`, [[one.user.id]]),
+  ...Object.fromEntries(
+    statements.map((sql) => [
+      sql,
+      (one: Session) => root.ok(sql.replace(':id', one.user.id).replace(':session', sessionId(one))),
+    ]),
+  ),
+  'sessions of a page': (one) =>
+    root.ok('SELECT user_id, count(*) FROM system.sessions WHERE user_id = ANY($1) GROUP BY user_id', [
+      [one.user.id, 'ann'],
+    ]),
+  'sessions of subscribers': (one) =>
+    root.ok(
+      `SELECT * FROM (VALUES ('x')) AS l(id)
+    LEFT JOIN (SELECT * FROM system.sessions WHERE user_id = ANY($1)) AS s ON s.session_id = l.id`,
+      [[one.user.id]],
+    ),
   read: (one) => clientOf(server, one).ok('SELECT * FROM notes ORDER BY _seq DESC LIMIT 50'),
   insert: (one) => clientOf(server, one).ok('INSERT INTO notes VALUES (3)'),
   signup: () => authOk(server, 'anonymous'),
@@ -84,10 +95,14 @@ test("a logout does not check other users' connections", async () => {
   const sockets = await Promise.all(users.map((one) => Socket.open(clientOf(server, one))));
   const keys: number[] = [];
   for (const i of [0, 1]) {
-    keys.push((await workOf(server, async () => {
-      await requests.logout(users[i]);
-      assert.equal((await sockets[i].waitClosed()).code, 1008);
-    })).keys);
+    keys.push(
+      (
+        await workOf(server, async () => {
+          await requests.logout(users[i]);
+          assert.equal((await sockets[i].waitClosed()).code, 1008);
+        })
+      ).keys,
+    );
   }
   assert.ok(Math.min(...keys) < 150, `${keys} keys`);
   await Promise.all(sockets.map((socket) => socket.close()));
@@ -120,14 +135,19 @@ test('LIMIT ends the scans of partitions and roles', async () => {
   await addUsers(3000); // DuckDB reads up to two chunks of 2,048 rows
   const keys = async (sql: string) => (await workOf(server, () => root.ok(sql))).keys;
   const leastKeys = async (sql: string) => Math.min(await keys(sql), await keys(sql));
-  for (const select of ['SELECT * FROM system.user_stats #', 'SELECT * FROM system.manifest #',
+  for (const select of [
+    'SELECT * FROM system.user_stats #',
+    'SELECT * FROM system.manifest #',
     'SELECT rolname FROM pg_roles #',
-    'SELECT user_id, sum(rows) FROM (SELECT * FROM system.user_stats #) AS s GROUP BY 1 ORDER BY 2 DESC']) {
+    'SELECT user_id, sum(rows) FROM (SELECT * FROM system.user_stats #) AS s GROUP BY 1 ORDER BY 2 DESC',
+  ]) {
     const [some, all] = [await leastKeys(select.replace('#', 'LIMIT 2')), await leastKeys(select.replace('#', ''))];
     assert.ok(some < all * 0.75, `${select}: ${some} and ${all} keys`);
   }
   assert.equal(await root.value('SELECT count(*) FROM system.manifest'), '60');
   assert.equal(await root.value("SELECT count(*) FROM system.user_stats WHERE table_name = 'old' AND rows = 1"), '60');
-  assert.equal(await root.value('SELECT count(*) FROM pg_roles WHERE rolcanlogin AND pg_get_userbyid(oid) = rolname'),
-    await root.value('SELECT count(*) FROM system.users WHERE deleted_at IS NULL'));
+  assert.equal(
+    await root.value('SELECT count(*) FROM pg_roles WHERE rolcanlogin AND pg_get_userbyid(oid) = rolname'),
+    await root.value('SELECT count(*) FROM system.users WHERE deleted_at IS NULL'),
+  );
 });

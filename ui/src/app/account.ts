@@ -10,4 +10,4 @@ export interface Account {
 export const isGenerated = (id: string) => /^[\da-f-]{36}$|[:~]/.test(id);
 
 export const nameOfAccount = ({ user_id: id, email }: Account): string =>
-  (isGenerated(id) && email?.includes('@') ? email : id);
+  isGenerated(id) && email?.includes('@') ? email : id;

@@ -45,8 +45,9 @@ function nameOf(event: KeyboardEvent): string {
 
 function isTyping(event: KeyboardEvent): boolean {
   const target = event.composedPath()[0];
-  return target instanceof HTMLElement &&
-    (target.isContentEditable || /^(INPUT|TEXTAREA|SELECT)$/.test(target.tagName));
+  return (
+    target instanceof HTMLElement && (target.isContentEditable || /^(INPUT|TEXTAREA|SELECT)$/.test(target.tagName))
+  );
 }
 
 /** Returns true if a modal dialog is open, which disables the shortcuts of the page. */
@@ -89,8 +90,21 @@ export function useKeys(title: string, keys: Key[]): void {
 /** Returns the labels of a shortcut for the current platform, one per key press. */
 export function keyLabels(keys: string): string[] {
   const symbols: Record<string, string> = {
-    Ctrl: isMac ? '⌘' : 'Ctrl', Alt: isMac ? '⌥' : 'Alt', Shift: isMac ? '⇧' : 'Shift', Enter: '↵', Escape: 'Esc',
-    ArrowUp: '↑', ArrowDown: '↓', ArrowLeft: '←', ArrowRight: '→', ' ': 'Space',
+    Ctrl: isMac ? '⌘' : 'Ctrl',
+    Alt: isMac ? '⌥' : 'Alt',
+    Shift: isMac ? '⇧' : 'Shift',
+    Enter: '↵',
+    Escape: 'Esc',
+    ArrowUp: '↑',
+    ArrowDown: '↓',
+    ArrowLeft: '←',
+    ArrowRight: '→',
+    ' ': 'Space',
   };
-  return keys.split(' ').map((key) => key.split('+').map((part) => symbols[part] ?? part).join(isMac ? '' : ' '));
+  return keys.split(' ').map((key) =>
+    key
+      .split('+')
+      .map((part) => symbols[part] ?? part)
+      .join(isMac ? '' : ' '),
+  );
 }

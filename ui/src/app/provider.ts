@@ -10,7 +10,10 @@ const redirect_uri = `${base}/ui/`;
 export const canUseProviders = isSecureContext;
 
 const encode = (bytes: Uint8Array) =>
-  btoa(String.fromCharCode(...bytes)).replaceAll('+', '-').replaceAll('/', '_').replaceAll('=', '');
+  btoa(String.fromCharCode(...bytes))
+    .replaceAll('+', '-')
+    .replaceAll('/', '_')
+    .replaceAll('=', '');
 const random = () => encode(crypto.getRandomValues(new Uint8Array(32)));
 
 /** Saves the login state in sessionStorage and returns the request body for the `authorize` endpoint. */

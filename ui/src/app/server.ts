@@ -44,12 +44,13 @@ const READS = /^\s*(select|show|describe|explain|values|table)\b/i;
  * could apply it twice, so a warning is appended to the error message.
  */
 const withMonitor = <Call extends (...of: never[]) => Promise<unknown>>(call: Call) =>
-  ((...of) => monitor(call(...of)).catch((error: KalamError) => {
-    if (error.code === 'NETWORK' && !READS.test(String(of[0]))) {
-      error.message += '. The statement may have been applied. Check before you retry.';
-    }
-    throw error;
-  })) as Call;
+  ((...of) =>
+    monitor(call(...of)).catch((error: KalamError) => {
+      if (error.code === 'NETWORK' && !READS.test(String(of[0]))) {
+        error.message += '. The statement may have been applied. Check before you retry.';
+      }
+      throw error;
+    })) as Call;
 
 export function connect(authProvider: AuthProvider): void {
   const created = createClient({ url: base, authProvider, onDisconnect: () => void checkHealth() });
@@ -59,12 +60,15 @@ export function connect(authProvider: AuthProvider): void {
 const WAIT_MS = [500, 1000, 2000, 4000, 8000];
 let healthCheck: Promise<void> | undefined;
 
-const isReachable = () => fetch(`${base}/health`, { cache: 'no-store', signal: AbortSignal.timeout(HEALTH_TIMEOUT_MS) })
-  .then(({ status }) => status < 502, () => false);
+const isReachable = () =>
+  fetch(`${base}/health`, { cache: 'no-store', signal: AbortSignal.timeout(HEALTH_TIMEOUT_MS) }).then(
+    ({ status }) => status < 502,
+    () => false,
+  );
 
 /** Polls the health endpoint with backoff and resolves when the server responds. Sets `outage` in the meantime. */
 export function checkHealth(): Promise<void> {
-  return healthCheck ??= (async () => {
+  return (healthCheck ??= (async () => {
     for (let i = 0; !(await isReachable()); i++) {
       const wait = WAIT_MS[Math.min(i, WAIT_MS.length - 1)]!;
       outage.value = { since: outage.value?.since ?? Date.now(), next: Date.now() + wait };
@@ -74,5 +78,5 @@ export function checkHealth(): Promise<void> {
       outage.value = undefined;
       refreshes.value++;
     }
-  })().finally(() => (healthCheck = undefined));
+  })().finally(() => (healthCheck = undefined)));
 }

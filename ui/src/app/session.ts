@@ -2,7 +2,7 @@
 // with the HttpOnly refresh cookie. If the session itself expires, the page keeps its state, and pending requests
 // resume after the next login.
 import { signal } from '@preact/signals';
-import { Auth, KalamError, type AuthCredentials, type LoginResponse, type User } from '@kalamdb/client';
+import { Auth, type KalamError, type AuthCredentials, type LoginResponse, type User } from '@kalamdb/client';
 import { post } from '@kalamdb/client/http';
 import { createServers } from '@kalamdb/client/servers';
 import { nameOfAccount } from './account.js';
@@ -111,8 +111,12 @@ addEventListener('hashchange', () => codeInUrl() && location.reload());
 
 /** Loads the list of identity providers, and returns true if the server needs its initial setup. */
 async function fetchStatus(): Promise<boolean> {
-  const status: { needs_setup?: boolean; providers?: { name: string }[] } =
-    await fetch(`${base}/v1/api/auth/status`).then((r) => r.json(), () => ({}));
+  const status: { needs_setup?: boolean; providers?: { name: string }[] } = await fetch(
+    `${base}/v1/api/auth/status`,
+  ).then(
+    (r) => r.json(),
+    () => ({}),
+  );
   providers.value = status.providers?.map(({ name }) => name) ?? [];
   return Boolean(status.needs_setup);
 }

@@ -54,20 +54,22 @@ function toDefault(value: TableRow['columns'][number]['default_value']): string 
 
 export async function readCatalog(): Promise<void> {
   const found = await client.sql<TableRow>('SHOW TABLES');
-  const next = found.map(({ namespace_id, table_name, table_type, options, columns }): Table => ({
-    namespace: namespace_id,
-    name: table_name,
-    kind: table_type,
-    rowSecurity: options?.row_security,
-    historySeconds: options?.history_seconds || undefined,
-    columns: columns.map((column) => ({
-      name: column.column_name,
-      type: column.data_type,
-      key: column.is_primary_key,
-      nullable: column.is_nullable,
-      default: toDefault(column.default_value),
-    })),
-  }));
+  const next = found.map(
+    ({ namespace_id, table_name, table_type, options, columns }): Table => ({
+      namespace: namespace_id,
+      name: table_name,
+      kind: table_type,
+      rowSecurity: options?.row_security,
+      historySeconds: options?.history_seconds || undefined,
+      columns: columns.map((column) => ({
+        name: column.column_name,
+        type: column.data_type,
+        key: column.is_primary_key,
+        nullable: column.is_nullable,
+        default: toDefault(column.default_value),
+      })),
+    }),
+  );
   if (JSON.stringify(next) !== JSON.stringify(tables.peek())) {
     tables.value = next;
   }

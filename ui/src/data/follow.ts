@@ -35,7 +35,9 @@ export interface LiveHandle {
 
 /** Subscribes to a live query. Calls `onUpdate` at most once per animation frame, and `event` for every message. */
 export function follow(
-  query: LiveQuery, onUpdate: (now: LiveState) => void, event?: (event: LiveEvent) => void,
+  query: LiveQuery,
+  onUpdate: (now: LiveState) => void,
+  event?: (event: LiveEvent) => void,
 ): LiveHandle {
   const last = new Map<string, LiveRow>();
   const now: LiveState = { columns: [], rows: [], changes: 0, at: 0, state: 'loading' };
@@ -43,7 +45,7 @@ export function follow(
 
   const rows = createRows<LiveRow>((values, schema, key) => {
     const old = last.get(key);
-    const written = now.state === 'live' ? changeTimes(schema, values, old) : old?.written ?? {};
+    const written = now.state === 'live' ? changeTimes(schema, values, old) : (old?.written ?? {});
     const row = { key, values, written };
     last.set(key, row);
     return row;
@@ -72,7 +74,8 @@ export function follow(
     if (changed) {
       now.rows = rows.list();
       now.state = 'live';
-      if (last.size > 2 * now.rows.length + 1000) { // forgets the change times of rows that left the result
+      if (last.size > 2 * now.rows.length + 1000) {
+        // forgets the change times of rows that left the result
         const present = new Set(now.rows.map(({ key }) => key));
         last.forEach((_, key) => present.has(key) || last.delete(key));
       }

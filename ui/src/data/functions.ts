@@ -2,16 +2,42 @@
 
 /** Column types, with the most common first. */
 export const types = [
-  'TEXT', 'BIGINT', 'INT', 'SMALLINT', 'BOOLEAN', 'DOUBLE', 'FLOAT', 'DECIMAL(12, 2)', 'TIMESTAMP', 'DATETIME', 'DATE',
-  'TIME', 'JSON', 'UUID', 'INET', 'FILE', 'DOCUMENT', 'BYTES', 'ENCRYPTED', 'EMBEDDING(384)',
+  'TEXT',
+  'BIGINT',
+  'INT',
+  'SMALLINT',
+  'BOOLEAN',
+  'DOUBLE',
+  'FLOAT',
+  'DECIMAL(12, 2)',
+  'TIMESTAMP',
+  'DATETIME',
+  'DATE',
+  'TIME',
+  'JSON',
+  'UUID',
+  'INET',
+  'FILE',
+  'DOCUMENT',
+  'BYTES',
+  'ENCRYPTED',
+  'EMBEDDING(384)',
 ];
 
 /** Functions specific to KalamDB, each with the argument list that completion displays. */
 export const kalamFunctions: Record<string, string> = {
-  HYBRID: "(text @@ 'words', embedding <=> '[…]')", HIGHLIGHT: '(text)', RANK: '()', SNOWFLAKE_ID: '()', UUID_V7: '()',
-  ULID: '()', FILE: "('name')", FILE_URL: '(file)', vector_search: "('table', 'column', '[…]', 10)",
+  HYBRID: "(text @@ 'words', embedding <=> '[…]')",
+  HIGHLIGHT: '(text)',
+  RANK: '()',
+  SNOWFLAKE_ID: '()',
+  UUID_V7: '()',
+  ULID: '()',
+  FILE: "('name')",
+  FILE_URL: '(file)',
+  vector_search: "('table', 'column', '[…]', 10)",
 };
-export const functions = ('abs age array_agg avg bool_and bool_or cbrt ceil chr clock_timestamp coalesce concat ' +
+export const functions = (
+  'abs age array_agg avg bool_and bool_or cbrt ceil chr clock_timestamp coalesce concat ' +
   'concat_ws convert_from convert_to corr cosine_distance count cume_dist current_role date_bin date_part ' +
   'date_trunc decode degrees dense_rank div dot_product encode exp extract family first_value floor format gcd ' +
   'gen_random_uuid generate_series greatest host initcap inner_product json_agg json_array_elements ' +
@@ -24,4 +50,5 @@ export const functions = ('abs age array_agg avg bool_and bool_or cbrt ceil chr 
   'regexp_replace regexp_split_to_array regexp_split_to_table regexp_substr repeat replace reverse right round ' +
   'row_number row_to_json rpad rtrim sha256 sign split_part sqrt starts_with string_agg string_to_table strpos ' +
   'substr substring sum to_char to_date to_hex to_json to_timestamp to_tsquery to_tsvector translate trim trunc ' +
-  'ts_headline ts_rank unnest upper version websearch_to_tsquery width_bucket').split(' ');
+  'ts_headline ts_rank unnest upper version websearch_to_tsquery width_bucket'
+).split(' ');

@@ -14,20 +14,27 @@ const HOUR_MS = 3_600_000;
 
 export function useHistory(metrics: readonly string[]): Loaded<Sample[]> {
   const known = useRef<Sample[]>([]);
-  return useLoad(async (signal) => {
-    const since = known.current.at(-1)?.at ?? 0;
-    const rows = await client.sql<Record<string, unknown> & { sampled_at: Date }>(
-      `SELECT sampled_at, ${metrics.join(', ')} FROM system.stats_history WHERE sampled_at > $1 ORDER BY sampled_at`,
-      [new Date(since + 1)], { signal });
-    const number = (value: unknown) => (value === null ? null : Number(value)); // BIGINT arrives as a string
-    const added = rows.map(({ sampled_at: at, ...values }) => ({
-      ...Object.fromEntries(Object.entries(values).map(([name, value]) => [name, number(value)])),
-      at: at.getTime(),
-    }));
-    const now = added.at(-1)?.at ?? since;
-    return added.length === 0 ? known.current
-      : known.current = [...known.current.filter(({ at }) => at > now - HOUR_MS), ...added];
-  }, [metrics.join()], { live: true });
+  return useLoad(
+    async (signal) => {
+      const since = known.current.at(-1)?.at ?? 0;
+      const rows = await client.sql<Record<string, unknown> & { sampled_at: Date }>(
+        `SELECT sampled_at, ${metrics.join(', ')} FROM system.stats_history WHERE sampled_at > $1 ORDER BY sampled_at`,
+        [new Date(since + 1)],
+        { signal },
+      );
+      const number = (value: unknown) => (value === null ? null : Number(value)); // BIGINT arrives as a string
+      const added = rows.map(({ sampled_at: at, ...values }) => ({
+        ...Object.fromEntries(Object.entries(values).map(([name, value]) => [name, number(value)])),
+        at: at.getTime(),
+      }));
+      const now = added.at(-1)?.at ?? since;
+      return added.length === 0
+        ? known.current
+        : (known.current = [...known.current.filter(({ at }) => at > now - HOUR_MS), ...added]);
+    },
+    [metrics.join()],
+    { live: true },
+  );
 }
 
 export interface Point {
@@ -44,7 +51,7 @@ export function rates(samples: readonly Sample[], metric: string): Point[] {
   return samples.slice(1).map((sample, i) => {
     const before = samples[i]!;
     const increase = sample[metric]! - before[metric]!;
-    return { at: sample.at, value: increase < 0 ? null : increase * 1000 / (sample.at - before.at) };
+    return { at: sample.at, value: increase < 0 ? null : (increase * 1000) / (sample.at - before.at) };
   });
 }
 

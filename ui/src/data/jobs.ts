@@ -22,29 +22,40 @@ export interface Job {
 }
 
 const titles: Record<string, string> = {
-  flush: 'Flush', compact: 'Compact', cleanup: 'Clean up', backup: 'Back up', restore: 'Restore', user_export: 'Export',
-  user_cleanup: 'Erase', restore_table: 'Restore', backup_cleanup: 'Delete old backups of', encryption: 'Encrypt',
+  flush: 'Flush',
+  compact: 'Compact',
+  cleanup: 'Clean up',
+  backup: 'Back up',
+  restore: 'Restore',
+  user_export: 'Export',
+  user_cleanup: 'Erase',
+  restore_table: 'Restore',
+  backup_cleanup: 'Delete old backups of',
+  encryption: 'Encrypt',
 };
 
 /** Returns the title of a job, such as `Flush chat.messages`. */
 export function titleOf({ job_type: type, parameters }: Job): string {
   const { table_id: table, user_id: user, namespace, id, schedule } = parameters ?? {};
-  const target = table ?? (user ? userName(String(user)) : namespace) ??
-    (type === 'backup' || type === 'restore' ? 'everything' : id ?? schedule);
+  const target =
+    table ??
+    (user ? userName(String(user)) : namespace) ??
+    (type === 'backup' || type === 'restore' ? 'everything' : (id ?? schedule));
   return [titles[type] ?? type, target].filter(Boolean).join(' ');
 }
 
 export const isActive = ({ status }: Pick<Job, 'status'>) => /^(queued|running|retrying)$/.test(status);
 
 /** Shortens the job's status message to a summary such as `10,500 rows, 5 files`. */
-export const summaryOf = ({ message }: Pick<Job, 'message'>): string => (message ?? '')
-  .replace(/ \(\d+ %\)$/, '')
-  .replace(/^Backed up (.*) in \S.*$/, '$1')
-  .replace(/^(?:Flushed|Compaction completed:).*?\((.*)\)$/, '$1')
-  .replace(/(\d+) bytes/g, (_, n) => bytes(Number(n)))
-  .replace(/\d{4,}(?= (?:rows|files))/g, (n) => count(Number(n)))
-  .replaceAll('(s)', 's')
-  .replace(/\b1 (row|file|table|namespace)s\b/g, '1 $1');
+export const summaryOf = ({ message }: Pick<Job, 'message'>): string =>
+  (message ?? '')
+    .replace(/ \(\d+ %\)$/, '')
+    .replace(/^Backed up (.*) in \S.*$/, '$1')
+    .replace(/^(?:Flushed|Compaction completed:).*?\((.*)\)$/, '$1')
+    .replace(/(\d+) bytes/g, (_, n) => bytes(Number(n)))
+    .replace(/\d{4,}(?= (?:rows|files))/g, (n) => count(Number(n)))
+    .replaceAll('(s)', 's')
+    .replace(/\b1 (row|file|table|namespace)s\b/g, '1 $1');
 
 export interface Running {
   query_id: string;

@@ -34,7 +34,9 @@ export interface LoadOptions {
 
 /** Calls `load` on mount and whenever `deps` change. An outdated request is aborted, and its response is ignored. */
 export function useLoad<T>(
-  load: (signal: AbortSignal) => Promise<T>, deps: unknown[], options: LoadOptions = {},
+  load: (signal: AbortSignal) => Promise<T>,
+  deps: unknown[],
+  options: LoadOptions = {},
 ): Loaded<T> {
   const [state, setState] = useState<Omit<Loaded<T>, 'again'>>({ loading: true, at: 0 });
   const [count, setCount] = useState(0);

@@ -8,14 +8,14 @@ export function save(name: string, type: string, text: string): void {
 
 /** Formats a CSV field. NULL becomes an empty field, and an empty string becomes `""`. */
 const cell = (text: string | null) =>
-  (text !== null && /[",\r\n]|^$/.test(text) ? `"${text.replaceAll('"', '""')}"` : text ?? '');
+  text !== null && /[",\r\n]|^$/.test(text) ? `"${text.replaceAll('"', '""')}"` : (text ?? '');
 
 export const toCsv = (lines: readonly (string | null)[][]) =>
   lines.map((line) => `${line.map(cell).join()}\r\n`).join('');
 
 /** Prevents CSV injection. Prefixes a string with an apostrophe if a spreadsheet would interpret it as a formula. */
 export const escapeFormula = (text: string | null) =>
-  (text && /^[=+@\t\r-]/.test(text) && !/^[+-]?[\d.]+(e[+-]?\d+)?$/i.test(text) ? `'${text}` : text);
+  text && /^[=+@\t\r-]/.test(text) && !/^[+-]?[\d.]+(e[+-]?\d+)?$/i.test(text) ? `'${text}` : text;
 
 /** Downloads rows as a CSV file with a header line. */
 export function saveCsv<T extends object>(name: string, rows: readonly T[]): void {

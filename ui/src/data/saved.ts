@@ -20,7 +20,9 @@ export async function loadSaved(): Promise<void> {
     saved.value = localQueries.value;
   } else if (tables.value?.some(({ namespace, name }) => namespace === 'dba' && name === 'favorites')) {
     const [row] = await client.sql<{ payload: { queries: Saved[] } }>(
-      'SELECT payload FROM dba.favorites WHERE id = $1', [ROW]);
+      'SELECT payload FROM dba.favorites WHERE id = $1',
+      [ROW],
+    );
     saved.value = row?.payload.queries ?? [];
   }
 }
@@ -28,9 +30,13 @@ export async function loadSaved(): Promise<void> {
 async function store(next: Saved[]): Promise<void> {
   if (isAdmin()) {
     await client.query(
-      "CREATE TABLE IF NOT EXISTS dba.favorites (id TEXT PRIMARY KEY, payload JSON) WITH (TYPE = 'USER')");
-    await client.query('INSERT INTO dba.favorites (id, payload) VALUES ($1, $2) ' +
-      'ON CONFLICT (id) DO UPDATE SET payload = EXCLUDED.payload', [ROW, JSON.stringify({ queries: next })]);
+      "CREATE TABLE IF NOT EXISTS dba.favorites (id TEXT PRIMARY KEY, payload JSON) WITH (TYPE = 'USER')",
+    );
+    await client.query(
+      'INSERT INTO dba.favorites (id, payload) VALUES ($1, $2) ' +
+        'ON CONFLICT (id) DO UPDATE SET payload = EXCLUDED.payload',
+      [ROW, JSON.stringify({ queries: next })],
+    );
     void readCatalog().catch(() => undefined);
   } else {
     localQueries.value = next;

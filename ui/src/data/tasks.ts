@@ -14,8 +14,12 @@ export function jobSql(type: string, target: string, path = '', storage = '', ti
     default: {
       const source = `${storage && `STORAGE ${quoteText(storage)} `}${quoteText(path)}`;
       const [verb, of = 'database'] = type.split('_');
-      return `${verb} ${of} `.toUpperCase() + `${target && `${target} `}${type === 'backup' ? 'TO' : 'FROM'} ${source}${
-        time && ` TO TIMESTAMP ${quoteText(time)}`}`;
+      return (
+        `${verb} ${of} `.toUpperCase() +
+        `${target && `${target} `}${type === 'backup' ? 'TO' : 'FROM'} ${source}${
+          time && ` TO TIMESTAMP ${quoteText(time)}`
+        }`
+      );
     }
   }
 }

@@ -20,8 +20,9 @@ const wanted: string[] = [];
 
 /** Looks up all IDs requested during one render with a single query. On failure, the IDs are shown until a retry. */
 async function loadNames(): Promise<void> {
-  const found = await client.sql<Account>('SELECT user_id, email FROM system.users WHERE user_id = ANY($1)',
-    [wanted.splice(0)]).catch(() => []);
+  const found = await client
+    .sql<Account>('SELECT user_id, email FROM system.users WHERE user_id = ANY($1)', [wanted.splice(0)])
+    .catch(() => []);
   names.value = new Map([...names.peek(), ...found.map((one) => [one.user_id, nameOfAccount(one)] as const)]);
 }
 
@@ -52,9 +53,12 @@ export function targetName(target: string): string {
 }
 
 /** Returns the first 1,000 accounts for the dba and system roles, and the user's own account for other roles. */
-export const useUsers = (): Account[] => useSql<Account>(isAdmin()
-  ? 'SELECT user_id, email FROM system.users WHERE deleted_at IS NULL ORDER BY user_id LIMIT 1000'
-  : 'SELECT current_user() AS user_id').value ?? [];
+export const useUsers = (): Account[] =>
+  useSql<Account>(
+    isAdmin()
+      ? 'SELECT user_id, email FROM system.users WHERE deleted_at IS NULL ORDER BY user_id LIMIT 1000'
+      : 'SELECT current_user() AS user_id',
+  ).value ?? [];
 
 /** Escapes the wildcards of a LIKE pattern. */
 export const escapeLike = (text: string) => text.replace(/[\\%_]/g, '\\$&');
@@ -80,7 +84,9 @@ async function findUserId(name: string, signal: AbortSignal): Promise<string> {
 export function useUserId(typed: string): { id: string; error?: string } {
   const isAddress = typed.includes('@');
   const { value, error } = useLoad(
-    async (signal) => ({ typed, id: isAddress ? await findUserId(typed, signal) : typed }), [isAddress && typed]);
+    async (signal) => ({ typed, id: isAddress ? await findUserId(typed, signal) : typed }),
+    [isAddress && typed],
+  );
   if (!isAddress) {
     return { id: typed };
   }

@@ -9,7 +9,7 @@ const two = (n: number) => String(n).padStart(2, '0');
 
 /** Formats fractional seconds as `.123456`, as `.123` for whole milliseconds, or as an empty string for zero. */
 const fraction = (micros: number | bigint) =>
-  (Number(micros) > 0 ? `.${String(micros).padStart(6, '0').replace(/000$/, '')}` : '');
+  Number(micros) > 0 ? `.${String(micros).padStart(6, '0').replace(/000$/, '')}` : '';
 
 /** Formats microseconds since the epoch as `2026-01-31 10:00:00.123456`, in UTC or the browser's time zone. */
 export function timestamp(micros: number | bigint, local = localTime.value): string {
@@ -17,8 +17,10 @@ export function timestamp(micros: number | bigint, local = localTime.value): str
   const rest = ((value % 1_000_000n) + 1_000_000n) % 1_000_000n;
   const date = new Date(Number((value - rest) / 1000n));
   const [day, time] = local
-    ? [`${date.getFullYear()}-${two(date.getMonth() + 1)}-${two(date.getDate())}`,
-      `${two(date.getHours())}:${two(date.getMinutes())}:${two(date.getSeconds())}`]
+    ? [
+        `${date.getFullYear()}-${two(date.getMonth() + 1)}-${two(date.getDate())}`,
+        `${two(date.getHours())}:${two(date.getMinutes())}:${two(date.getSeconds())}`,
+      ]
     : date.toISOString().slice(0, 19).split('T');
   return `${day} ${time}${fraction(rest)}`;
 }
@@ -26,8 +28,7 @@ export function timestamp(micros: number | bigint, local = localTime.value): str
 function time(micros: number): string {
   const seconds = Math.floor(micros / 1e6);
   const rest = micros % 1e6;
-  return [seconds / 3600, (seconds / 60) % 60, seconds % 60].map((n) => two(Math.floor(n))).join(':') +
-    fraction(rest);
+  return [seconds / 3600, (seconds / 60) % 60, seconds % 60].map((n) => two(Math.floor(n))).join(':') + fraction(rest);
 }
 
 const date = (days: number) => {
@@ -64,22 +65,29 @@ const SHOWN_CHARS = 400;
 /** Returns the text for a grid cell: a single line, truncated to SHOWN_CHARS characters. */
 export function toCell(value: Cell, type: DataType): string {
   if (Array.isArray(value) && isEmbedding(type)) {
-    const first = value.slice(0, 4).map((n) => Number(n).toFixed(3)).join(' ');
+    const first = value
+      .slice(0, 4)
+      .map((n) => Number(n).toFixed(3))
+      .join(' ');
     return `[${value.length}] ${first}${value.length > 4 ? ' …' : ''}`;
   }
   const file = type === 'File' ? FileRef.from(value) : null;
   if (file) {
     return `${file.name} (${file.formatSize()})`;
   }
-  const text = toText(type === 'Bytes' ? (value as number[] | null)?.slice(0, SHOWN_CHARS / 2) ?? null : value, type,
-    localTime.value) ?? 'NULL';
+  const text =
+    toText(
+      type === 'Bytes' ? ((value as number[] | null)?.slice(0, SHOWN_CHARS / 2) ?? null) : value,
+      type,
+      localTime.value,
+    ) ?? 'NULL';
   const short = text.length > SHOWN_CHARS ? `${text.slice(0, SHOWN_CHARS)}…` : text;
   return /[\n\r\t]/.test(short) ? short.replace(/\r?\n/g, ' ↵ ').replace(/\t/g, ' ⇥ ') : short;
 }
 
 /** Returns true for numeric types, whose values are right-aligned. */
-export const isNumber = (type: DataType) => typeof type === 'object' ? !isEmbedding(type)
-  : /^(SmallInt|Int|BigInt|Float|Double)$/.test(type);
+export const isNumber = (type: DataType) =>
+  typeof type === 'object' ? !isEmbedding(type) : /^(SmallInt|Int|BigInt|Float|Double)$/.test(type);
 
 /** Returns the lowercase type name that is shown next to a column name, such as `bigint` or `decimal(10, 2)`. */
 export function typeName(type: DataType): string {

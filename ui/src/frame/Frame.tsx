@@ -26,25 +26,40 @@ const visible = () => pages.filter((page) => !page.admin || isAdmin());
 
 /** Loads the sidebar's badge counts (running jobs and active subscriptions), keyed by page path. */
 function useCounts(): Partial<Record<string, number>> {
-  const { value = [] } = useLoad(async (signal) => (isAdmin() ? client.sql<{ name: string; n: string }>(COUNTS_SQL, [],
-    { signal }) : []), [], { live: true });
+  const { value = [] } = useLoad(
+    async (signal) => (isAdmin() ? client.sql<{ name: string; n: string }>(COUNTS_SQL, [], { signal }) : []),
+    [],
+    { live: true },
+  );
   return Object.fromEntries(value.map(({ name, n }) => [name === 'jobs_running' ? 'jobs' : 'live', Number(n)]));
 }
-const COUNTS_SQL = 'SELECT metric_name AS name, metric_value AS n FROM system.stats ' +
+const COUNTS_SQL =
+  'SELECT metric_name AS name, metric_value AS n FROM system.stats ' +
   "WHERE metric_name IN ('active_subscriptions', 'jobs_running')";
 
 function Navigation({ current }: { current?: PageInfo }) {
   const counts = useCounts();
   return (
     <nav class="nav" aria-label="Pages" data-open={drawer.value}>
-      <a class="brand" href="#/"><Logo /><b>KalamDB</b></a>
+      <a class="brand" href="#/">
+        <Logo />
+        <b>KalamDB</b>
+      </a>
       {visible().map((page) => (
         <a
-          key={page.path} class={page.apart ? 'apart' : undefined} href={href(page.path)} title={page.title}
+          key={page.path}
+          class={page.apart ? 'apart' : undefined}
+          href={href(page.path)}
+          title={page.title}
           aria-current={page === current ? 'page' : undefined}
         >
-          <Icon name={page.icon} /><b>{page.title}</b>
-          {counts[page.path] ? <small class="num" aria-hidden="true">{count(counts[page.path]!)}</small> : null}
+          <Icon name={page.icon} />
+          <b>{page.title}</b>
+          {counts[page.path] ? (
+            <small class="num" aria-hidden="true">
+              {count(counts[page.path]!)}
+            </small>
+          ) : null}
         </a>
       ))}
       <span class="grow" />
@@ -68,11 +83,20 @@ function UserMenu() {
   const { user } = value;
   return (
     <div class="who">
-      <span class="face" aria-hidden="true">{userName(user.id)[0]?.toUpperCase()}</span>
-      <span class="name" title={`${user.id}, ${user.role}`}>{userName(user.id)}</span>
-      <Button bare icon={themes[theme.value].icon} onClick={nextTheme}>{themes[theme.value].title}</Button>
+      <span class="face" aria-hidden="true">
+        {userName(user.id)[0]?.toUpperCase()}
+      </span>
+      <span class="name" title={`${user.id}, ${user.role}`}>
+        {userName(user.id)}
+      </span>
+      <Button bare icon={themes[theme.value].icon} onClick={nextTheme}>
+        {themes[theme.value].title}
+      </Button>
       <Menu
-        title="More" icon="more" bare items={[
+        title="More"
+        icon="more"
+        bare
+        items={[
           { title: 'Shortcuts', icon: 'key', note: '?', run: showHelp },
           { title: 'Change password', icon: 'edit', run: openPassword },
           { title: 'Log out', icon: 'leave', run: () => void logOut() },
@@ -87,7 +111,9 @@ function UserMenu() {
  * registers the command itself.
  */
 const createCommands = [
-  { title: 'New table', at: 'data' }, { title: 'New user', at: 'users' }, { title: 'New topic', at: 'topics' },
+  { title: 'New table', at: 'data' },
+  { title: 'New user', at: 'users' },
+  { title: 'New topic', at: 'topics' },
 ];
 
 const loaded = new Map<PageInfo, ComponentType>();
@@ -104,17 +130,24 @@ function Loader({ page }: { page: PageInfo }) {
   const Page = loaded.get(page);
   const load = () => {
     setError(undefined);
-    monitor(page.load()).then(({ default: found }) => {
-      loaded.set(page, found);
-      shown((n) => n + 1);
-    }, (reason) => {
-      setError(reason);
-      void checkHealth();
-    });
+    monitor(page.load()).then(
+      ({ default: found }) => {
+        loaded.set(page, found);
+        shown((n) => n + 1);
+      },
+      (reason) => {
+        setError(reason);
+        void checkHealth();
+      },
+    );
   };
   useEffect(() => void (Page || load()), [page, refreshes.value]);
   if (renderError) {
-    return <main class="page"><ErrorState error={renderError as Error} again={resetError} /></main>;
+    return (
+      <main class="page">
+        <ErrorState error={renderError as Error} again={resetError} />
+      </main>
+    );
   }
   return Page ? <Page /> : <main class="page">{error ? <ErrorState error={error} again={load} /> : <Skeleton />}</main>;
 }
@@ -124,7 +157,9 @@ function NotFound({ path }: { path: string }) {
   return (
     <main class="page">
       <Empty title={isRestricted ? 'This page requires the dba or system role' : 'Page not found'}>
-        <p><a href="#/">Go to the home page</a></p>
+        <p>
+          <a href="#/">Go to the home page</a>
+        </p>
       </Empty>
     </main>
   );
@@ -146,9 +181,15 @@ export function Frame() {
     ...all.map(({ key, title, path: to }) => ({ keys: `g ${key}`, label: title, run: () => go(href(to)) })),
   ]);
   useCommands(() => [
-    ...all.map(({ title, icon, key, path: to }) =>
-      ({ title, icon, note: 'page', keys: `g ${key}`, run: () => go(href(to)) })),
-    ...createCommands.filter(({ at }) => all.some((one) => one.path === at && one !== page) && !isUser())
+    ...all.map(({ title, icon, key, path: to }) => ({
+      title,
+      icon,
+      note: 'page',
+      keys: `g ${key}`,
+      run: () => go(href(to)),
+    })),
+    ...createCommands
+      .filter(({ at }) => all.some((one) => one.path === at && one !== page) && !isUser())
       .map(({ title, at }) => ({ title, icon: 'plus' as const, run: () => go(`${href(at)}?new`) })),
     { title: 'Change password', icon: 'edit', run: openPassword },
     { title: 'Switch theme', icon: 'half', note: 'system, light, dark', run: nextTheme },

@@ -14,19 +14,24 @@ export function Help() {
   return (
     <Dialog title="Keyboard shortcuts" wide close={() => (open.value = false)}>
       <div class="help">
-        {keyGroups.value.filter(({ keys }) => keys.length > 0).map(({ title, keys }) => (
-          <section key={title}>
-            <h2>{title}</h2>
-            <dl>
-              {keys.map((key) => (
-                <div key={key.keys}>
-                  <dt>{key.label}</dt>
-                  <dd><span class="said">{key.keys}</span><Keys of={key.keys} /></dd>
-                </div>
-              ))}
-            </dl>
-          </section>
-        ))}
+        {keyGroups.value
+          .filter(({ keys }) => keys.length > 0)
+          .map(({ title, keys }) => (
+            <section key={title}>
+              <h2>{title}</h2>
+              <dl>
+                {keys.map((key) => (
+                  <div key={key.keys}>
+                    <dt>{key.label}</dt>
+                    <dd>
+                      <span class="said">{key.keys}</span>
+                      <Keys of={key.keys} />
+                    </dd>
+                  </div>
+                ))}
+              </dl>
+            </section>
+          ))}
       </div>
     </Dialog>
   );

@@ -9,17 +9,17 @@ import { Dialog } from '../parts/Dialog.js';
 import { useSubmit } from '../parts/Form.js';
 import { Logo } from '../parts/Icon.js';
 
-function Form({ send, action, children }: {
-  send: () => Promise<void>;
-  action: string;
-  children: ComponentChildren;
-}) {
+function Form({ send, action, children }: { send: () => Promise<void>; action: string; children: ComponentChildren }) {
   const { busy, error, onSubmit } = useSubmit(send);
   return (
     <form onSubmit={onSubmit}>
       {children}
-      <p class="bad" role="alert">{error?.message}</p>
-      <Button type="submit" main disabled={busy}>{action}</Button>
+      <p class="bad" role="alert">
+        {error?.message}
+      </p>
+      <Button type="submit" main disabled={busy}>
+        {action}
+      </Button>
     </form>
   );
 }
@@ -29,12 +29,15 @@ function LoginForm({ name }: { name: string }) {
   const [password, setPassword] = useState('');
   return (
     <Form action="Log in" send={() => logIn(user.trim(), password)}>
+      <Field label="Username" autocomplete="username" required autofocus={!name} value={user} set={setUser} />
       <Field
-        label="Username" autocomplete="username" required autofocus={!name} value={user} set={setUser}
-      />
-      <Field
-        label="Password" type="password" autocomplete="current-password" required autofocus={Boolean(name)}
-        value={password} set={setPassword}
+        label="Password"
+        type="password"
+        autocomplete="current-password"
+        required
+        autofocus={Boolean(name)}
+        value={password}
+        set={setPassword}
       />
     </Form>
   );
@@ -50,14 +53,19 @@ function Providers() {
       <p class="quiet">or</p>
       {providers.value.map((name) => (
         <Button
-          key={name} disabled={!canUseProviders}
+          key={name}
+          disabled={!canUseProviders}
           onClick={() => void logInAt(name).catch(({ message }: Error) => setProblem(message))}
         >
           Continue with {name[0]!.toUpperCase() + name.slice(1)}
         </Button>
       ))}
       {!canUseProviders && <p class="quiet">Single sign-on requires HTTPS.</p>}
-      {problem && <p class="bad" role="alert">{problem}</p>}
+      {problem && (
+        <p class="bad" role="alert">
+          {problem}
+        </p>
+      )}
     </div>
   );
 }
@@ -74,15 +82,25 @@ function SetupForm() {
 
   return (
     <Form action="Create account" send={send}>
+      <Field label="Username" autocomplete="username" required autofocus value={user} set={setUser} />
       <Field
-        label="Username" autocomplete="username" required autofocus value={user} set={setUser}
+        label="Password"
+        type="password"
+        autocomplete="new-password"
+        required
+        minLength={8}
+        value={password}
+        hint="At least 8 characters"
+        set={setPassword}
       />
       <Field
-        label="Password" type="password" autocomplete="new-password" required minLength={8} value={password}
-        hint="At least 8 characters" set={setPassword}
-      />
-      <Field
-        label="Root password" class="mono" copies required minLength={8} value={root} set={setRoot}
+        label="Root password"
+        class="mono"
+        copies
+        required
+        minLength={8}
+        value={root}
+        set={setRoot}
         hint="For emergency access. Store it safely, because it is not shown again."
       />
     </Form>
@@ -112,7 +130,7 @@ export function Login({ ended }: { ended?: boolean }) {
         <Logo />
         <h1>{isNew ? 'Welcome to KalamDB' : 'KalamDB'}</h1>
         <p class="quiet">
-          {isNew ? 'Create the first administrator account.' : value.state === 'out' && value.reason || location.host}
+          {isNew ? 'Create the first administrator account.' : (value.state === 'out' && value.reason) || location.host}
         </p>
         {isNew ? <SetupForm /> : <LoginForm name={lastUserName()} />}
         {isNew ? <Button onClick={() => setHasAccount(true)}>I have an account</Button> : <Providers />}

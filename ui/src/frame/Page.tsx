@@ -16,10 +16,21 @@ export const drawer = signal(false);
 /** Shows how long ago the data was loaded, while the Live switch is off. */
 function Age() {
   const at = useMemo(() => new Date(), [reloads.value, refreshes.value]);
-  return <span class="age quiet num">updated <Ago at={at} /></span>;
+  return (
+    <span class="age quiet num">
+      updated <Ago at={at} />
+    </span>
+  );
 }
 
-export function Page({ title, actions, tools, follows, fill, children }: {
+export function Page({
+  title,
+  actions,
+  tools,
+  follows,
+  fill,
+  children,
+}: {
   title: ComponentChildren;
   /** Buttons in the header, with the primary one last. */
   actions?: ComponentChildren;
@@ -38,20 +49,32 @@ export function Page({ title, actions, tools, follows, fill, children }: {
   return (
     <main class={fill ? 'page fill' : 'page'}>
       <header class="top">
-        <Button class="drawer" bare icon="menu" onClick={() => (drawer.value = true)}>Pages</Button>
+        <Button class="drawer" bare icon="menu" onClick={() => (drawer.value = true)}>
+          Pages
+        </Button>
         <h1>{title}</h1>
         <span class="grow" />
         <button type="button" class="find" onClick={openPalette}>
-          <Icon name="find" /><span>Go to…</span><Keys of="Ctrl+K" />
+          <Icon name="find" />
+          <span>Go to…</span>
+          <Keys of="Ctrl+K" />
         </button>
         {actions}
         {follows && !live.value && <Age />}
         {follows && (
-          <Switch on={live.value} set={(on) => (live.value = on)} title="Refresh automatically (.)">Live</Switch>
+          <Switch on={live.value} set={(on) => (live.value = on)} title="Refresh automatically (.)">
+            Live
+          </Switch>
         )}
       </header>
       {tools && <div class="toolbar">{tools}</div>}
-      {fill ? children : <div class="sheet" role="region" aria-label="Content" tabIndex={0}>{children}</div>}
+      {fill ? (
+        children
+      ) : (
+        <div class="sheet" role="region" aria-label="Content" tabIndex={0}>
+          {children}
+        </div>
+      )}
     </main>
   );
 }

@@ -27,22 +27,50 @@ function useObjectCommands(): Command[] {
     await (tables.peek() || readCatalog());
     await loadSaved();
   }, []);
-  const own = (tables.value ?? []).filter((table) => !isSystem(table)).map((table) =>
-    ({ ...table, path: `${table.namespace}.${table.name}` }));
+  const own = (tables.value ?? [])
+    .filter((table) => !isSystem(table))
+    .map((table) => ({ ...table, path: `${table.namespace}.${table.name}` }));
   const { value: jobs = [] } = useLoad(async (signal) => (isAdmin() ? client.sql<Job>(JOBS, [], { signal }) : []), []);
   return [
-    ...own.map(({ path }): Command =>
-      ({ title: path, icon: 'table', note: 'table', run: () => go(href('data', path)) })),
-    ...saved.value.map(({ name, sql }): Command =>
-      ({ title: name, icon: 'save', note: 'saved query', run: () => void openSql(sql, name) })),
-    ...(!isAdmin() ? [] : users.map((one): Command =>
-      ({ title: nameOfAccount(one), icon: 'users', note: 'user', run: () => go(href('users', one.user_id)) }))),
-    ...jobs.map((job): Command =>
-      ({ title: titleOf(job), icon: 'jobs', note: `job, ${job.status}`, run: () => go(href('jobs', job.job_id)) })),
-    ...own.filter(({ kind }) => isAdmin() && /user|shared/.test(kind)).map((table): Command => ({
-      title: `flush ${table.path}`, icon: 'sql', note: 'statement',
-      run: () => void openSql(`STORAGE FLUSH TABLE ${fullName(table)}`, `flush ${table.name}`),
-    })),
+    ...own.map(
+      ({ path }): Command => ({ title: path, icon: 'table', note: 'table', run: () => go(href('data', path)) }),
+    ),
+    ...saved.value.map(
+      ({ name, sql }): Command => ({
+        title: name,
+        icon: 'save',
+        note: 'saved query',
+        run: () => void openSql(sql, name),
+      }),
+    ),
+    ...(!isAdmin()
+      ? []
+      : users.map(
+          (one): Command => ({
+            title: nameOfAccount(one),
+            icon: 'users',
+            note: 'user',
+            run: () => go(href('users', one.user_id)),
+          }),
+        )),
+    ...jobs.map(
+      (job): Command => ({
+        title: titleOf(job),
+        icon: 'jobs',
+        note: `job, ${job.status}`,
+        run: () => go(href('jobs', job.job_id)),
+      }),
+    ),
+    ...own
+      .filter(({ kind }) => isAdmin() && /user|shared/.test(kind))
+      .map(
+        (table): Command => ({
+          title: `flush ${table.path}`,
+          icon: 'sql',
+          note: 'statement',
+          run: () => void openSql(`STORAGE FLUSH TABLE ${fullName(table)}`, `flush ${table.name}`),
+        }),
+      ),
   ];
 }
 
@@ -120,9 +148,16 @@ function Finder({ close }: { close: () => void }) {
   return (
     <div class="palette" onKeyDown={press}>
       <input
-        autofocus placeholder="Search" aria-label="Command palette" role="combobox" aria-expanded="true"
-        aria-controls="found" aria-activedescendant={found.length ? `found-${at}` : undefined} value={typed}
-        autocomplete="off" spellcheck={false}
+        autofocus
+        placeholder="Search"
+        aria-label="Command palette"
+        role="combobox"
+        aria-expanded="true"
+        aria-controls="found"
+        aria-activedescendant={found.length ? `found-${at}` : undefined}
+        value={typed}
+        autocomplete="off"
+        spellcheck={false}
         onInput={(event) => {
           setTyped(event.currentTarget.value);
           setAt(0);
@@ -131,11 +166,16 @@ function Finder({ close }: { close: () => void }) {
       <ul id="found" role="listbox" aria-label="Results" ref={list}>
         {found.map((command, i) => (
           <li
-            key={i} id={`found-${i}`} role="option" aria-selected={i === at}
-            onMouseMove={() => setAt(i)} onClick={() => run(command)}
+            key={i}
+            id={`found-${i}`}
+            role="option"
+            aria-selected={i === at}
+            onMouseMove={() => setAt(i)}
+            onClick={() => run(command)}
           >
             {command.icon && <Icon name={command.icon} />}
-            <span>{command.title}</span><small>{command.note}</small>
+            <span>{command.title}</span>
+            <small>{command.note}</small>
             {command.keys && <Keys of={command.keys} />}
           </li>
         ))}
@@ -147,5 +187,9 @@ function Finder({ close }: { close: () => void }) {
 
 export function Palette() {
   const close = () => (open.value = false);
-  return open.value ? <Dialog title="Command palette" plain close={close}><Finder close={close} /></Dialog> : null;
+  return open.value ? (
+    <Dialog title="Command palette" plain close={close}>
+      <Finder close={close} />
+    </Dialog>
+  ) : null;
 }

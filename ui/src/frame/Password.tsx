@@ -13,13 +13,26 @@ function Change({ close }: { close: () => void }) {
   const [next, setNext] = useState('');
   return (
     <Form
-      title="Change password" send={() => changePassword(old, next)} close={close} ready={old !== '' && next !== ''}
+      title="Change password"
+      send={() => changePassword(old, next)}
+      close={close}
+      ready={old !== '' && next !== ''}
     >
       <Field
-        label="Current password" type="password" autocomplete="current-password" required value={old} set={setOld}
+        label="Current password"
+        type="password"
+        autocomplete="current-password"
+        required
+        value={old}
+        set={setOld}
       />
       <Field
-        label="New password" type="password" autocomplete="new-password" required value={next} set={setNext}
+        label="New password"
+        type="password"
+        autocomplete="new-password"
+        required
+        value={next}
+        set={setNext}
         hint="Your other sessions will be logged out"
       />
     </Form>

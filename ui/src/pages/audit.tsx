@@ -25,7 +25,9 @@ interface Entry {
 const ROWS_MAX = 500;
 const kinds = { all: 'All', changes: 'Changes', logins: 'Logins', others: 'Impersonation' };
 const where: Record<keyof typeof kinds, string> = {
-  all: 'TRUE', changes: "action NOT LIKE 'LOG%' AND action NOT LIKE 'EXECUTE_AS%'", logins: "action LIKE 'LOG%'",
+  all: 'TRUE',
+  changes: "action NOT LIKE 'LOG%' AND action NOT LIKE 'EXECUTE_AS%'",
+  logins: "action LIKE 'LOG%'",
   others: "action LIKE 'EXECUTE_AS%'",
 };
 
@@ -82,43 +84,58 @@ export default function Audit() {
      WHERE (actor_user_id = $4 OR subject_user_id = $4 OR
          actor_user_id || ' ' || action || ' ' || target || ' ' || coalesce(details, '') ILIKE $1)
        AND ${where[kind]} AND timestamp BETWEEN $2 AND $3
-     ORDER BY timestamp DESC LIMIT ${ROWS_MAX}`, [`%${text}%`, from, to, userId], { live: true });
+     ORDER BY timestamp DESC LIMIT ${ROWS_MAX}`,
+    [`%${text}%`, from, to, userId],
+    { live: true },
+  );
   const [id] = route.value.rest;
   const open = entries.value?.find((entry) => entry.audit_id === id);
   const isFiltered = typed !== '' || kind !== 'all' || route.value.query.size > 0;
   return (
     <Page
-      title="Audit log" follows tools={(
+      title="Audit log"
+      follows
+      tools={
         <>
           <Filter label="Filter by user, action or target" value={typed} set={setTyped} />
           <Choice label="Type" of={kinds} value={kind} set={setKind} />
           <TimeRange />
         </>
-      )}
-      actions={(
+      }
+      actions={
         <Button icon="out" disabled={!entries.value?.length} onClick={() => saveCsv('audit', entries.value!)}>
           CSV
         </Button>
-      )}
+      }
     >
       <States
-        of={entries} empty={isFiltered ? <p class="quiet">No matching entries</p> : (
-          <Empty title="No entries yet">
-            <p>Created, changed and dropped objects, logins and impersonation appear here.</p>
-          </Empty>
-        )}
+        of={entries}
+        empty={
+          isFiltered ? (
+            <p class="quiet">No matching entries</p>
+          ) : (
+            <Empty title="No entries yet">
+              <p>Created, changed and dropped objects, logins and impersonation appear here.</p>
+            </Empty>
+          )
+        }
       >
         {(all) => (
           <>
             <Table
-              label="Audit log" rows={all} keyOf={(entry) => entry.audit_id} open={id}
+              label="Audit log"
+              rows={all}
+              keyOf={(entry) => entry.audit_id}
+              open={id}
               hrefOf={(entry) => keepSpan(href('audit', entry.audit_id))}
               columns={[
                 { title: 'Time', show: ({ timestamp }) => <Ago at={timestamp} /> },
                 { title: 'User', show: (entry) => userName(entry.actor_user_id) },
                 { title: 'Action', show: ({ action }) => words(action) },
                 {
-                  title: 'Target', wide: true, show: ({ action, target, details, actor_user_id: actor }) => (
+                  title: 'Target',
+                  wide: true,
+                  show: ({ action, target, details, actor_user_id: actor }) => (
                     <span title={details ?? ''}>
                       {!(action === 'LOGIN' && nameOf(target) === actor) && <code>{targetName(target)}</code>}{' '}
                       <span class="quiet">{details}</span>

@@ -36,8 +36,8 @@ interface Schedule {
 
 const PATH_SQL = "SELECT value FROM system.settings WHERE name = 'storage.backups_path'";
 const BACKUPS = "SELECT * FROM system.jobs WHERE job_type = 'backup' ORDER BY created_at DESC LIMIT 200";
-const RESTORES = "SELECT * FROM system.jobs WHERE job_type IN ('restore', 'restore_table') " +
-  'ORDER BY created_at DESC LIMIT 5';
+const RESTORES =
+  "SELECT * FROM system.jobs WHERE job_type IN ('restore', 'restore_table') " + 'ORDER BY created_at DESC LIMIT 5';
 const scopeOf = (namespace: string | null | undefined) => namespace ?? 'everything';
 const argsOf = ({ parameters }: Job) => (parameters ?? {}) as { path: string; namespace: string | null };
 /** Returns the parent directory of the latest local backup. It is a good default because it is known to be writable. */
@@ -50,8 +50,9 @@ const tailOf = (path: string) => path.split('/').slice(-2).join('/');
 
 /** Formats the frequency of a schedule. The server sends the interval in the form `7 days 12:30:00`. */
 function intervalOf({ every, at }: Schedule): string {
-  const [, days = 0, hours = 0, minutes = 0, seconds = 0] =
-    (/^(?:(\d+) days?)? ?(?:(\d+):(\d+):(\d+))?/.exec(every) ?? []).map((n) => Number(n) || 0);
+  const [, days = 0, hours = 0, minutes = 0, seconds = 0] = (
+    /^(?:(\d+) days?)? ?(?:(\d+):(\d+):(\d+))?/.exec(every) ?? []
+  ).map((n) => Number(n) || 0);
   return duration((((days * 24 + hours) * 60 + minutes) * 60 + seconds) * 1000) + (at ? `, at ${at.slice(0, 5)}` : '');
 }
 
@@ -62,20 +63,25 @@ const newSchedule = (namespaces: readonly string[], folder = 'backups', done: ()
     { name: 'name', label: 'Name', value: 'nightly' },
     { name: 'what', label: 'Scope', options: { '': 'Everything', ...named(namespaces) }, optional: true },
     {
-      name: 'path', label: 'Directory', value: folder,
+      name: 'path',
+      label: 'Directory',
+      value: folder,
       hint: 'An absolute path or a storage URL',
     },
     { name: 'every', label: 'Every', value: '1 day', proposals: ['1 hour', '6 hours', '1 day', '7 days'] },
     { name: 'at', label: 'Time (UTC)', value: '03:00', optional: true },
     {
-      name: 'log', label: 'Restore points', optional: true,
+      name: 'log',
+      label: 'Restore points',
+      optional: true,
       options: { '': 'Backups only', ' WITH LOG': 'Any point in time' },
     },
     { name: 'keep', label: 'Backups to keep', type: 'number', value: '7', optional: true, hint: 'Blank keeps all' },
   ],
   sql: ({ name, what, path, every, at, keep, log }) =>
-    `CREATE BACKUP SCHEDULE ${quoteName(name!)}${what && ` FOR DATABASE ${what}`} TO ${quoteText(path!)} EVERY ${
-      quoteText(every!)}${at && ` AT ${quoteText(at)}`}${keep && ` KEEP ${Number(keep)}`}${log ?? ''}`,
+    `CREATE BACKUP SCHEDULE ${quoteName(name!)}${what && ` FOR DATABASE ${what}`} TO ${quoteText(path!)} EVERY ${quoteText(
+      every!,
+    )}${at && ` AT ${quoteText(at)}`}${keep && ` KEEP ${Number(keep)}`}${log ?? ''}`,
   then: done,
 });
 
@@ -100,17 +106,27 @@ function Detail({ schedule, again }: { schedule: Schedule; again: () => void }) 
         }}
       />
       <div class="buttons">
-        <Button danger onClick={() => setAct('DROP')}>Drop</Button>
+        <Button danger onClick={() => setAct('DROP')}>
+          Drop
+        </Button>
         <Button onClick={() => setAct(status === 'paused' ? 'RESUME' : 'PAUSE')}>
           {status === 'paused' ? 'Resume' : 'Pause'}
         </Button>
-        <Button icon="backups" onClick={() => setAct('RUN')}>Run now</Button>
+        <Button icon="backups" onClick={() => setAct('RUN')}>
+          Run now
+        </Button>
       </div>
       {act && (
         <Action
-          title={titles[act]} danger={act === 'DROP'} done={again} close={() => setAct(undefined)}
-          sql={act === 'DROP' ? `DROP BACKUP SCHEDULE ${quoteName(name)}`
-            : `ALTER BACKUP SCHEDULE ${quoteName(name)} ${act}`}
+          title={titles[act]}
+          danger={act === 'DROP'}
+          done={again}
+          close={() => setAct(undefined)}
+          sql={
+            act === 'DROP'
+              ? `DROP BACKUP SCHEDULE ${quoteName(name)}`
+              : `ALTER BACKUP SCHEDULE ${quoteName(name)} ${act}`
+          }
         >
           {act === 'DROP' && <p>Existing backups are kept.</p>}
         </Action>
@@ -129,7 +145,11 @@ function State({ job }: { job: Job }) {
   if (isActive(job)) {
     return <span class="now">{job.status}</span>;
   }
-  return <span class="bad" title={job.exception_trace ?? ''}>{job.exception_trace ?? job.status}</span>;
+  return (
+    <span class="bad" title={job.exception_trace ?? ''}>
+      {job.exception_trace ?? job.status}
+    </span>
+  );
 }
 
 export default function Backups() {
@@ -144,29 +164,46 @@ export default function Backups() {
   const folder = directoryOf(jobs.value) ?? (configured?.value || undefined);
   useCatalog();
   const again = () => [jobs, restores, schedules].forEach((one) => one.again());
-  const namespaces = [...new Set((tables.value ?? []).filter(({ kind, namespace }) =>
-    /user|shared/.test(kind) && namespace !== 'dba').map(({ namespace }) => quoteName(namespace)))];
+  const namespaces = [
+    ...new Set(
+      (tables.value ?? [])
+        .filter(({ kind, namespace }) => /user|shared/.test(kind) && namespace !== 'dba')
+        .map(({ namespace }) => quoteName(namespace)),
+    ),
+  ];
 
   return (
     <Page
-      title="Backups" follows actions={<Button icon="backups" onClick={() => setAct('backup')}>Back up now</Button>}
+      title="Backups"
+      follows
+      actions={
+        <Button icon="backups" onClick={() => setAct('backup')}>
+          Back up now
+        </Button>
+      }
     >
       <div class="sections">
         <section>
           <States
-            of={schedules} empty={(
+            of={schedules}
+            empty={
               <Empty title="No backup schedules">
                 <p>
                   A schedule creates online backups and deletes old ones. You can restore a whole database, or one table
                   of one user.
                 </p>
-                <Button main icon="plus" onClick={() => setAct('schedule')}>New schedule</Button>
+                <Button main icon="plus" onClick={() => setAct('schedule')}>
+                  New schedule
+                </Button>
               </Empty>
-            )}
+            }
           >
             {(all) => (
               <Table
-                label="Schedules" rows={all} keyOf={(one) => one.name} open={name}
+                label="Schedules"
+                rows={all}
+                keyOf={(one) => one.name}
+                open={name}
                 hrefOf={(one) => href('backups', one.name)}
                 columns={[
                   { title: 'Schedule', show: (one) => one.name },
@@ -174,52 +211,79 @@ export default function Backups() {
                   { title: 'Every', show: intervalOf },
                   { title: 'Directory', wide: true, spare: true, show: (one) => <code>{one.path}</code> },
                   {
-                    title: 'Next run', show: (one) => (one.next_run_at && one.status === 'active'
-                      ? <>in <Until at={one.next_run_at} /></> : <span class="quiet">{one.status}</span>),
+                    title: 'Next run',
+                    show: (one) =>
+                      one.next_run_at && one.status === 'active' ? (
+                        <>
+                          in <Until at={one.next_run_at} />
+                        </>
+                      ) : (
+                        <span class="quiet">{one.status}</span>
+                      ),
                   },
                   {
-                    title: 'Last backup', show: (one) => (one.last_error
-                      ? <span class="bad" title={one.last_error}>failed</span> : <Ago at={one.last_success_at} />),
+                    title: 'Last backup',
+                    show: (one) =>
+                      one.last_error ? (
+                        <span class="bad" title={one.last_error}>
+                          failed
+                        </span>
+                      ) : (
+                        <Ago at={one.last_success_at} />
+                      ),
                   },
                 ]}
               />
             )}
           </States>
-          {schedules.value && schedules.value.length > 0 &&
-            <p><Button icon="plus" onClick={() => setAct('schedule')}>New schedule</Button></p>}
+          {schedules.value && schedules.value.length > 0 && (
+            <p>
+              <Button icon="plus" onClick={() => setAct('schedule')}>
+                New schedule
+              </Button>
+            </p>
+          )}
         </section>
-        {jobs.value?.length !== 0 && <section>
-          <h2>History</h2>
-          <States of={jobs}>
-            {(all) => (
-              <Table
-                label="Backups" rows={all} keyOf={(job) => job.job_id}
-                columns={[
-                  { title: 'Scope', show: (job) => scopeOf(argsOf(job).namespace) },
-                  { title: 'Path', show: (job) => <code title={argsOf(job).path}>{tailOf(argsOf(job).path)}</code> },
-                  { title: '', wide: true, spare: true, show: (job) => <State job={job} /> },
-                  { title: 'Created', show: (job) => <Ago at={job.finished_at ?? job.created_at} /> },
-                  {
-                    title: ' ', show: (job) => job.status === 'completed' &&
-                      <Button onClick={() => setAct(job)}>Restore</Button>,
-                  },
-                ]}
-              />
-            )}
-          </States>
-        </section>}
-        {restores.value && restores.value.length > 0 && <section>
-          <h2>Restores</h2>
-          <Table
-            label="Restores" rows={restores.value} keyOf={(job) => job.job_id}
-            hrefOf={(job) => href('jobs', job.job_id)}
-            columns={[
-              { title: 'Job', show: titleOf },
-              { title: '', wide: true, show: (job) => <State job={job} /> },
-              { title: 'Time', show: (job) => <Ago at={job.finished_at ?? job.created_at} /> },
-            ]}
-          />
-        </section>}
+        {jobs.value?.length !== 0 && (
+          <section>
+            <h2>History</h2>
+            <States of={jobs}>
+              {(all) => (
+                <Table
+                  label="Backups"
+                  rows={all}
+                  keyOf={(job) => job.job_id}
+                  columns={[
+                    { title: 'Scope', show: (job) => scopeOf(argsOf(job).namespace) },
+                    { title: 'Path', show: (job) => <code title={argsOf(job).path}>{tailOf(argsOf(job).path)}</code> },
+                    { title: '', wide: true, spare: true, show: (job) => <State job={job} /> },
+                    { title: 'Created', show: (job) => <Ago at={job.finished_at ?? job.created_at} /> },
+                    {
+                      title: ' ',
+                      show: (job) => job.status === 'completed' && <Button onClick={() => setAct(job)}>Restore</Button>,
+                    },
+                  ]}
+                />
+              )}
+            </States>
+          </section>
+        )}
+        {restores.value && restores.value.length > 0 && (
+          <section>
+            <h2>Restores</h2>
+            <Table
+              label="Restores"
+              rows={restores.value}
+              keyOf={(job) => job.job_id}
+              hrefOf={(job) => href('jobs', job.job_id)}
+              columns={[
+                { title: 'Job', show: titleOf },
+                { title: '', wide: true, show: (job) => <State job={job} /> },
+                { title: 'Time', show: (job) => <Ago at={job.finished_at ?? job.created_at} /> },
+              ]}
+            />
+          </section>
+        )}
       </div>
       {open && <Detail schedule={open} again={again} />}
       {act === 'backup' && <NewJob task="backup" folder={folder} done={again} close={close} />}

@@ -40,32 +40,49 @@ function NewWebhook({ close }: { close: () => void }) {
   const [isPrivate, setPrivate] = useState(false);
   const [secret, setSecret] = useState<string>();
   const created = useRef<string>(undefined);
-  const sql = name && source && url && `CREATE CONNECTOR ${quotePath(name)} FROM ${from} ${quotePath(source)}\n` +
-    `TO WEBHOOK ${quoteText(url)}${isPrivate ? ' WITH (private = true)' : ''}`;
+  const sql =
+    name &&
+    source &&
+    url &&
+    `CREATE CONNECTOR ${quotePath(name)} FROM ${from} ${quotePath(source)}\n` +
+      `TO WEBHOOK ${quoteText(url)}${isPrivate ? ' WITH (private = true)' : ''}`;
 
   if (secret) {
     return (
       <Dialog title="Webhook created" wide close={close}>
         <div class="act">
-          <p><strong>Copy the secret now.</strong> It is shown only once. The receiver verifies requests with it.</p>
+          <p>
+            <strong>Copy the secret now.</strong> It is shown only once. The receiver verifies requests with it.
+          </p>
           <CodeBlock text={secret} label="Secret" />
-          <div class="buttons"><Button main onClick={close}>Done</Button></div>
+          <div class="buttons">
+            <Button main onClick={close}>
+              Done
+            </Button>
+          </div>
         </div>
       </Dialog>
     );
   }
   return (
     <Action
-      title="Create webhook" sql={sql} close={() => (created.current ? setSecret(created.current) : close())}
+      title="Create webhook"
+      sql={sql}
+      close={() => (created.current ? setSecret(created.current) : close())}
       run={async () => void (created.current = (await client.sql<{ secret: string }>(sql))[0]!.secret)}
     >
       <Field label="Name" placeholder="shop.hook" value={name} set={setName} />
       <Select
-        label="Send" of={{ TABLE: 'Changes of a table', TOPIC: 'Messages of a topic' }} value={from} set={setFrom}
+        label="Send"
+        of={{ TABLE: 'Changes of a table', TOPIC: 'Messages of a topic' }}
+        value={from}
+        set={setFrom}
       />
       <Field label="Source" placeholder="shop.orders" value={source} set={setSource} />
       <Field label="URL" placeholder="https://" value={url} set={setUrl} />
-      <Switch on={isPrivate} set={setPrivate}>Allow HTTP and private addresses</Switch>
+      <Switch on={isPrivate} set={setPrivate}>
+        Allow HTTP and private addresses
+      </Switch>
     </Action>
   );
 }
@@ -89,16 +106,23 @@ function Detail({ connector, again }: { connector: Connector; again: () => void 
         }}
       />
       <div class="buttons">
-        <Button danger onClick={() => setAction('Drop')}>Drop</Button>
+        <Button danger onClick={() => setAction('Drop')}>
+          Drop
+        </Button>
         {state === 'failed' && connector.kind === 'kafka' && <Button onClick={() => setAction('Skip')}>Skip</Button>}
         <Button onClick={() => setAction(toggle)}>{toggle}</Button>
       </div>
       {action && (
         <Action
           title={action === 'Skip' ? 'Skip message' : `${action} connector`}
-          danger={action === 'Drop' || action === 'Skip'} done={again} close={() => setAction(undefined)}
-          sql={action === 'Drop' ? `DROP CONNECTOR ${quotePath(id)}`
-            : `ALTER CONNECTOR ${quotePath(id)} ${action.toUpperCase()}`}
+          danger={action === 'Drop' || action === 'Skip'}
+          done={again}
+          close={() => setAction(undefined)}
+          sql={
+            action === 'Drop'
+              ? `DROP CONNECTOR ${quotePath(id)}`
+              : `ALTER CONNECTOR ${quotePath(id)} ${action.toUpperCase()}`
+          }
         >
           {action === 'Drop' && <p>Waiting messages will not be sent.</p>}
         </Action>
@@ -114,15 +138,29 @@ export default function Connectors() {
   const open = connectors.value?.find((one) => one.id === id);
   return (
     <Page
-      title="Connectors" follows actions={<Button icon="plus" onClick={() => setCreating(true)}>New webhook</Button>}
+      title="Connectors"
+      follows
+      actions={
+        <Button icon="plus" onClick={() => setCreating(true)}>
+          New webhook
+        </Button>
+      }
     >
       <States
         of={connectors}
-        empty={<Empty title="No connectors"><p>A connector calls a webhook, or exchanges data with Kafka.</p></Empty>}
+        empty={
+          <Empty title="No connectors">
+            <p>A connector calls a webhook, or exchanges data with Kafka.</p>
+          </Empty>
+        }
       >
         {(all) => (
           <Table
-            label="Connectors" rows={all} keyOf={(one) => one.id} open={id} hrefOf={(one) => href('connectors', one.id)}
+            label="Connectors"
+            rows={all}
+            keyOf={(one) => one.id}
+            open={id}
+            hrefOf={(one) => href('connectors', one.id)}
             columns={[
               { title: 'Connector', show: (one) => one.id },
               { title: 'Source', spare: true, show: (one) => one.source },

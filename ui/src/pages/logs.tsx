@@ -24,7 +24,10 @@ interface Line {
 const ROWS_MAX = 1000;
 const levels = { all: 'All', warnings: 'Warnings', errors: 'Errors', slow: 'Slow statements' };
 const where: Record<keyof typeof levels, string> = {
-  all: 'TRUE', warnings: "level IN ('WARN', 'ERROR')", errors: "level = 'ERROR'", slow: "target = 'slow'",
+  all: 'TRUE',
+  warnings: "level IN ('WARN', 'ERROR')",
+  errors: "level = 'ERROR'",
+  slow: "target = 'slow'",
 };
 const colors: Record<string, string> = { ERROR: 'bad', WARN: 'now' };
 
@@ -38,7 +41,9 @@ function Detail({ line }: { line: Line }) {
       {slow && (
         <>
           <div class="buttons">
-            <Button icon="plan" onClick={() => openPlan(slow.sql)}>Explain</Button>
+            <Button icon="plan" onClick={() => openPlan(slow.sql)}>
+              Explain
+            </Button>
           </div>
           <p class="quiet">Values are logged as ?. You can enter them in the SQL editor.</p>
         </>
@@ -46,10 +51,14 @@ function Detail({ line }: { line: Line }) {
       <Properties
         of={{
           ...(slow && {
-            Duration: <b>{duration(slow.ms)}</b>, User: <a href={href('users', slow.user)}>{userName(slow.user)}</a>,
-            Rows: count(slow.rows), Result: slow.end,
+            Duration: <b>{duration(slow.ms)}</b>,
+            User: <a href={href('users', slow.user)}>{userName(slow.user)}</a>,
+            Rows: count(slow.rows),
+            Result: slow.end,
           }),
-          Time: <Timestamp at={new Date(timestamp)} />, Level: level.toLowerCase(), Component: target,
+          Time: <Timestamp at={new Date(timestamp)} />,
+          Level: level.toLowerCase(),
+          Component: target,
         }}
       />
     </Panel>
@@ -58,9 +67,13 @@ function Detail({ line }: { line: Line }) {
 
 function Message({ line }: { line: Line }) {
   const slow = parseSlowRun(line);
-  return slow
-    ? <><b class="num">{duration(slow.ms)}</b> <code title={slow.sql}>{slow.sql}</code></>
-    : <code title={line.message}>{line.message}</code>;
+  return slow ? (
+    <>
+      <b class="num">{duration(slow.ms)}</b> <code title={slow.sql}>{slow.sql}</code>
+    </>
+  ) : (
+    <code title={line.message}>{line.message}</code>
+  );
 }
 
 /** Shows a time such as `10:42:05`, preceded by the date unless it is today. */
@@ -82,36 +95,46 @@ export default function Logs() {
     `SELECT timestamp, level, target, message FROM system.server_logs
      WHERE ${where[shown]} AND coalesce(target, '') || ' ' || message ILIKE $1 AND timestamp BETWEEN $2 AND $3
      ORDER BY timestamp DESC LIMIT ${ROWS_MAX}`,
-    [`%${typed.trim().replace(/[\\%_]/g, '\\$&')}%`, from.toISOString(), to.toISOString()], { live: true });
+    [`%${typed.trim().replace(/[\\%_]/g, '\\$&')}%`, from.toISOString(), to.toISOString()],
+    { live: true },
+  );
   const open = lines.value?.find(({ timestamp }) => timestamp === route.value.rest[0]);
   return (
     <Page
-      title="Server log" follows tools={(
+      title="Server log"
+      follows
+      tools={
         <>
           <Filter label="Filter log" value={typed} set={setTyped} />
           <Choice label="Level" of={levels} value={shown} set={setShown} />
           <TimeRange />
         </>
-      )}
-      actions={(
-        <Button icon="out" disabled={!lines.value?.length} onClick={() => saveCsv('log', lines.value!)}>CSV</Button>
-      )}
+      }
+      actions={
+        <Button icon="out" disabled={!lines.value?.length} onClick={() => saveCsv('log', lines.value!)}>
+          CSV
+        </Button>
+      }
     >
       <States
-        of={lines} empty={(
+        of={lines}
+        empty={
           <Empty title="No log entries">
             <p>
-              {typed || shown !== 'all' || route.value.query.size ? 'No entries match the filter.'
+              {typed || shown !== 'all' || route.value.query.size
+                ? 'No entries match the filter.'
                 : 'The log is empty.'}
             </p>
           </Empty>
-        )}
+        }
       >
         {(all) => (
           <>
             <Table
-              label="Server log" rows={all.map((line, i) => ({ ...line, i: all.length - i }))}
-              keyOf={({ i }) => String(i)} open={open && String(all.length - all.indexOf(open))}
+              label="Server log"
+              rows={all.map((line, i) => ({ ...line, i: all.length - i }))}
+              keyOf={({ i }) => String(i)}
+              open={open && String(all.length - all.indexOf(open))}
               hrefOf={({ timestamp }) => keepSpan(href('logs', timestamp))}
               columns={[
                 { title: 'Time', show: ({ timestamp }) => <Time timestamp={timestamp} /> },

@@ -33,7 +33,8 @@ const ROWS_MAX = 500;
 const kinds = { all: 'All', failed: 'Failed', slow: 'Slow' };
 /** Filter conditions. Successful queries on system tables are hidden, because the console polls those constantly. */
 const where: Record<keyof typeof kinds, string> = {
-  all: "(status >= 400 OR sql NOT ILIKE '%FROM system.%')", failed: 'status >= 400',
+  all: "(status >= 400 OR sql NOT ILIKE '%FROM system.%')",
+  failed: 'status >= 400',
   slow: "duration_ms >= 1000 AND sql NOT ILIKE '%FROM system.%'",
 };
 
@@ -56,11 +57,14 @@ function Detail({ request }: { request: Request }) {
       )}
       <Properties
         of={{
-          Status: <span class="num">{request.status}</span>, Code: code && <code>{code}</code>,
+          Status: <span class="num">{request.status}</span>,
+          Code: code && <code>{code}</code>,
           Duration: <b>{duration(ms)}</b>,
           User: user && (isAdmin() ? <a href={href('users', user)}>{userName(user)}</a> : userName(user)),
           Client: request.client_addr && <code>{request.client_addr}</code>,
-          Path: <code>{request.path}</code>, Time: <Timestamp at={at} />, Request: <code>{request.request_id}</code>,
+          Path: <code>{request.path}</code>,
+          Time: <Timestamp at={at} />,
+          Request: <code>{request.request_id}</code>,
           Log: isAdmin() && <a href={href('logs') + around}>View server log</a>,
         }}
       />
@@ -79,50 +83,63 @@ export default function Requests() {
        AND (user_id = $4 OR
          coalesce(user_id, '') || ' ' || path || ' ' || coalesce(sql, '') || ' ' || coalesce(error, '') ILIKE $1)
      ORDER BY ended_at DESC LIMIT ${ROWS_MAX}`,
-    [`%${typed.trim().replace(/[\\%_]/g, '\\$&')}%`, from, to, userId], { live: true });
+    [`%${typed.trim().replace(/[\\%_]/g, '\\$&')}%`, from, to, userId],
+    { live: true },
+  );
   const [id] = route.value.rest;
   const open = requests.value?.find((request) => request.request_id === id);
   return (
     <Page
-      title="Requests" follows tools={(
+      title="Requests"
+      follows
+      tools={
         <>
           <Filter label="Filter by user or text" value={typed} set={setTyped} />
           <Choice label="Status" of={kinds} value={kind} set={setKind} />
           <TimeRange />
         </>
-      )}
-      actions={(
+      }
+      actions={
         <Button icon="out" disabled={!requests.value?.length} onClick={() => saveCsv('requests', requests.value!)}>
           CSV
         </Button>
-      )}
+      }
     >
       <States
-        of={requests} empty={(
+        of={requests}
+        empty={
           <Empty title={typed || kind !== 'all' ? 'No matching requests' : 'No requests yet'}>
             <p>Failed and slow requests are kept longest. The list is cleared when the server restarts.</p>
           </Empty>
-        )}
+        }
       >
         {(all) => (
           <>
             <Table
-              label="Requests" rows={all} keyOf={(request) => request.request_id} open={id}
+              label="Requests"
+              rows={all}
+              keyOf={(request) => request.request_id}
+              open={id}
               hrefOf={(request) => keepSpan(href('requests', request.request_id))}
               columns={[
                 { title: 'Time', show: (request) => <Ago at={request.ended_at} /> },
                 {
-                  title: 'User', spare: true,
+                  title: 'User',
+                  spare: true,
                   show: ({ user_id: user }) => (user === null ? <span class="quiet">none</span> : userName(user)),
                 },
                 {
-                  title: 'Status', show: ({ status }) => <span class={status < 400 ? 'quiet' : 'bad'}>{status}</span>,
+                  title: 'Status',
+                  show: ({ status }) => <span class={status < 400 ? 'quiet' : 'bad'}>{status}</span>,
                 },
                 { title: 'Duration', number: true, sort: (r) => r.duration_ms, show: (r) => duration(r.duration_ms) },
                 {
-                  title: 'Statement', wide: true, show: ({ sql, path, error }) => (
+                  title: 'Statement',
+                  wide: true,
+                  show: ({ sql, path, error }) => (
                     <span title={[error, sql ?? path].filter(Boolean).join('\n')}>
-                      {error && <>{error} </>}<code class={error ? 'quiet' : undefined}>{sql ?? path}</code>
+                      {error && <>{error} </>}
+                      <code class={error ? 'quiet' : undefined}>{sql ?? path}</code>
                     </span>
                   ),
                 },

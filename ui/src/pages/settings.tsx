@@ -37,14 +37,21 @@ function toToml({ name, value }: Setting): string {
 function Preferences() {
   return (
     <section class="yours" aria-label="Preferences">
-      <span>Theme <Choice label="Theme" value={theme.value} set={(to) => (theme.value = to)} of={themes} /></span>
       <span>
-        Time zone <Choice
-          label="Time zone" of={zones} value={localTime.value ? 'here' : 'utc'}
+        Theme <Choice label="Theme" value={theme.value} set={(to) => (theme.value = to)} of={themes} />
+      </span>
+      <span>
+        Time zone{' '}
+        <Choice
+          label="Time zone"
+          of={zones}
+          value={localTime.value ? 'here' : 'utc'}
           set={(to) => (localTime.value = to === 'here')}
         />
       </span>
-      <Button icon="edit" onClick={openPassword}>Change password</Button>
+      <Button icon="edit" onClick={openPassword}>
+        Change password
+      </Button>
     </section>
   );
 }
@@ -56,15 +63,14 @@ function Detail({ setting }: { setting: Setting }) {
       <p>{description}</p>
       <Properties
         of={{
-          Value: <code>{value || 'empty'}</code>, Default: <code>{initial || 'empty'}</code>,
+          Value: <code>{value || 'empty'}</code>,
+          Default: <code>{initial || 'empty'}</code>,
           Variable: variable && <code>{variable}</code>,
         }}
       />
       <section>
         <h2>How to change</h2>
-        <p class="quiet">
-          Edit the configuration file{variable && ' or set the variable'}, then restart the server.
-        </p>
+        <p class="quiet">Edit the configuration file{variable && ' or set the variable'}, then restart the server.</p>
         <CodeBlock text={toToml(setting)} label="Configuration" />
       </section>
     </Panel>
@@ -80,25 +86,45 @@ export default function Settings() {
   const chosen = settings.value?.find(({ name }) => name === open);
 
   return (
-    <Page title="Settings" tools={<><Filter label="Filter settings" value={typed} set={setTyped} /><Preferences /></>}>
+    <Page
+      title="Settings"
+      tools={
+        <>
+          <Filter label="Filter settings" value={typed} set={setTyped} />
+          <Preferences />
+        </>
+      }
+    >
       <States of={settings}>
         {(all) => {
           const changed = counted(all.filter(isChanged).length, 'setting');
           return (
             <Table
-              label="Server settings" rows={all.filter(matches)} keyOf={({ name }) => name} open={open}
+              label="Server settings"
+              rows={all.filter(matches)}
+              keyOf={({ name }) => name}
+              open={open}
               hrefOf={({ name }) => href('settings', name)}
               group={(one) => (isChanged(one) ? `Changed: ${changed}` : one.category)}
               columns={[
                 { title: 'Setting', show: ({ name }) => <code>{name}</code>, sort: ({ name }) => name },
                 {
                   title: 'Value',
-                  show: (one) =>
-                    <code class={isChanged(one) ? undefined : 'quiet'} title={one.value}>{one.value}</code>,
+                  show: (one) => (
+                    <code class={isChanged(one) ? undefined : 'quiet'} title={one.value}>
+                      {one.value}
+                    </code>
+                  ),
                 },
                 {
-                  title: 'Description', wide: true, spare: true,
-                  show: ({ description }) => <span class="quiet" title={description}>{description}</span>,
+                  title: 'Description',
+                  wide: true,
+                  spare: true,
+                  show: ({ description }) => (
+                    <span class="quiet" title={description}>
+                      {description}
+                    </span>
+                  ),
                 },
               ]}
             />

@@ -15,7 +15,8 @@ export function CodeBlock({ text, label = 'SQL' }: { text: string; label?: strin
   return (
     <div class="copied">
       <pre tabIndex={0} aria-label={label}>
-        {escapeBidi(text.slice(0, SHOWN_CHARS))}{rest > 0 && `… and ${rest.toLocaleString('en')} more characters`}
+        {escapeBidi(text.slice(0, SHOWN_CHARS))}
+        {rest > 0 && `… and ${rest.toLocaleString('en')} more characters`}
       </pre>
       <Copy text={text} />
     </div>
@@ -45,7 +46,11 @@ export function Action({ title, sql, params, run, danger, wide, name, done, clos
   const [typed, setTyped] = useState('');
   return (
     <Form
-      title={title} danger={danger} wide={wide} quick={!danger} close={close}
+      title={title}
+      danger={danger}
+      wide={wide}
+      quick={!danger}
+      close={close}
       ready={Boolean(sql) && (name === undefined || typed === name)}
       send={run ?? (() => client.query(sql!, params))}
       done={() => {

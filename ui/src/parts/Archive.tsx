@@ -61,17 +61,24 @@ function StatValue({ value, type }: { value: unknown; type: string }) {
 
 /** Shows the minimum and maximum of each column in a file, which queries use to skip the file. */
 function FileValues({ table, file, close }: { table: string; file: File; close: () => void }) {
-  const columns = useSql<Column>(`SELECT DISTINCT column_id, column_name, data_type FROM system.columns
-    WHERE namespace_id || '.' || table_name = $1 ORDER BY column_id`, [table]);
+  const columns = useSql<Column>(
+    `SELECT DISTINCT column_id, column_name, data_type FROM system.columns
+    WHERE namespace_id || '.' || table_name = $1 ORDER BY column_id`,
+    [table],
+  );
   const known = (file.columns ?? {}) as Record<string, Values>;
   return (
     <Dialog title={file.path} wide close={close}>
       <div>
-        <p class="quiet">{count(Number(file.rows))} rows, _seq {file.first} to {file.last}</p>
+        <p class="quiet">
+          {count(Number(file.rows))} rows, _seq {file.first} to {file.last}
+        </p>
         <States of={columns}>
           {(all) => (
             <Table
-              label="Values" rows={all.filter(({ column_id: id }) => known[id])} keyOf={({ column_name: name }) => name}
+              label="Values"
+              rows={all.filter(({ column_id: id }) => known[id])}
+              keyOf={({ column_name: name }) => name}
               columns={[
                 { title: 'Column', show: ({ column_name: name }) => name },
                 { title: 'Min', show: (one) => <StatValue value={known[one.column_id]!.min} type={one.data_type} /> },
@@ -94,9 +101,13 @@ export function Archive({ name }: { name: string }) {
   return (
     <section>
       <header class="with-acts">
-        <h2>Archived rows</h2><span class="grow" />
-        {(Object.keys(actions) as (keyof typeof actions)[]).map((one) =>
-          <Button key={one} onClick={() => setAct(one)}>{one}</Button>)}
+        <h2>Archived rows</h2>
+        <span class="grow" />
+        {(Object.keys(actions) as (keyof typeof actions)[]).map((one) => (
+          <Button key={one} onClick={() => setAct(one)}>
+            {one}
+          </Button>
+        ))}
       </header>
       <States of={found} empty={<p class="quiet">No archived rows. All rows are in the hot store.</p>}>
         {(all) => (
@@ -106,14 +117,18 @@ export function Archive({ name }: { name: string }) {
               {all.length === FILES_MAX && '; older files are not shown'}
             </p>
             <Table
-              label="Files" rows={all} keyOf={({ scope, path }) => `${scope}/${path}`}
+              label="Files"
+              rows={all}
+              keyOf={({ scope, path }) => `${scope}/${path}`}
               columns={[
                 { title: 'Created', show: (one) => <Ago at={new Date(Number(one.created))} /> },
                 ...(all[0]!.scope === 'shared' ? [] : [{ title: 'User', show: (one: File) => userName(one.scope) }]),
                 { title: 'Rows', number: true, show: ({ rows }) => count(+rows), sort: ({ rows }) => +rows },
                 { title: 'Size', number: true, show: (one) => bytes(+one.bytes), sort: (one) => +one.bytes },
                 {
-                  title: 'File', wide: true, spare: true,
+                  title: 'File',
+                  wide: true,
+                  spare: true,
                   show: (one) => (
                     <button type="button" class="text" title="Show column statistics" onClick={() => setFile(one)}>
                       <code>{one.path}</code>
@@ -129,7 +144,9 @@ export function Archive({ name }: { name: string }) {
       {file && <FileValues table={name} file={file} close={() => setFile(undefined)} />}
       {act && (
         <Action
-          title={`${act} table`} sql={`STORAGE ${actions[act].word} TABLE ${table}`} close={() => setAct(undefined)}
+          title={`${act} table`}
+          sql={`STORAGE ${actions[act].word} TABLE ${table}`}
+          close={() => setAct(undefined)}
         >
           <p>{actions[act].about}</p>
         </Action>

@@ -19,7 +19,8 @@ interface DialogProps {
  */
 export function Dialog({ title, close, plain, wide, children }: DialogProps) {
   const dialog = useRef<HTMLDialogElement>(null);
-  useLayoutEffect(() => { // a layout effect, so that the dialog has the focus before the next key press
+  useLayoutEffect(() => {
+    // a layout effect, so that the dialog has the focus before the next key press
     const element = dialog.current!;
     element.showModal();
     if (element.querySelector('header')?.contains(document.activeElement)) {
@@ -29,14 +30,24 @@ export function Dialog({ title, close, plain, wide, children }: DialogProps) {
   }, []);
   return (
     <dialog
-      ref={dialog} tabIndex={-1} aria-label={title} class={`dialog ${plain ? 'plain' : ''} ${wide ? 'wide' : ''}`}
+      ref={dialog}
+      tabIndex={-1}
+      aria-label={title}
+      class={`dialog ${plain ? 'plain' : ''} ${wide ? 'wide' : ''}`}
       onCancel={(event) => {
         event.preventDefault();
         close();
       }}
       onMouseDown={(event) => event.target === dialog.current && close()}
     >
-      {!plain && <header><h1>{title}</h1><Button icon="close" bare onClick={close}>Close</Button></header>}
+      {!plain && (
+        <header>
+          <h1>{title}</h1>
+          <Button icon="close" bare onClick={close}>
+            Close
+          </Button>
+        </header>
+      )}
       {children}
     </dialog>
   );
@@ -51,7 +62,12 @@ export interface MenuItem {
 }
 
 /** A button that opens a menu of actions. */
-export function Menu({ title, icon, bare, items }: {
+export function Menu({
+  title,
+  icon,
+  bare,
+  items,
+}: {
   title: string;
   icon?: IconName;
   bare?: boolean;
@@ -97,13 +113,18 @@ export function Menu({ title, icon, bare, items }: {
         <div role="menu" aria-label={title}>
           {items.map((item) => (
             <Button
-              key={item.title} role="menuitem" tabIndex={-1} icon={item.icon} danger={item.danger}
+              key={item.title}
+              role="menuitem"
+              tabIndex={-1}
+              icon={item.icon}
+              danger={item.danger}
               onClick={() => {
                 closeMenu();
                 item.run();
               }}
             >
-              {item.title}{item.note && <small>{item.note}</small>}
+              {item.title}
+              {item.note && <small>{item.note}</small>}
             </Button>
           ))}
         </div>

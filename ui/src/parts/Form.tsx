@@ -54,7 +54,9 @@ export function Form({ title, action = title, send, close, done, ready = true, c
         {error && <ErrorState error={error} />}
         <div class="buttons">
           <Button onClick={close}>Cancel</Button>
-          <Button type="submit" main danger={danger} autofocus={quick} disabled={busy || !ready}>{action}</Button>
+          <Button type="submit" main danger={danger} autofocus={quick} disabled={busy || !ready}>
+            {action}
+          </Button>
         </div>
       </form>
     </Dialog>

@@ -60,7 +60,11 @@ export type IconName = keyof typeof paths;
 
 /** A decorative icon, which is hidden from screen readers. */
 export function Icon({ name }: { name: IconName }) {
-  return <svg class="icon" viewBox="0 0 16 16" aria-hidden="true"><path d={paths[name]} /></svg>;
+  return (
+    <svg class="icon" viewBox="0 0 16 16" aria-hidden="true">
+      <path d={paths[name]} />
+    </svg>
+  );
 }
 
 export function Logo() {

@@ -36,7 +36,13 @@ const ALL_OF_USER = '*';
  * Renders the form. `from` is the backup to restore, which may cover a single namespace. `folder` is the default parent
  * directory for a new backup.
  */
-export function NewJob({ task, from, folder = 'backups', done, close }: {
+export function NewJob({
+  task,
+  from,
+  folder = 'backups',
+  done,
+  close,
+}: {
   task: Task;
   folder?: string;
   from?: { path: string; namespace: string | null };
@@ -44,8 +50,10 @@ export function NewJob({ task, from, folder = 'backups', done, close }: {
   close: () => void;
 }) {
   const [scope, setScope] = useState(from?.namespace ? quoteName(from.namespace) : '');
-  const [path, setPath] = useState(() => from?.path ?? (task === 'backup'
-    ? `${folder}/${new Date().toISOString().slice(0, 16).replace(/\W/g, '-')}` : ''));
+  const [path, setPath] = useState(
+    () =>
+      from?.path ?? (task === 'backup' ? `${folder}/${new Date().toISOString().slice(0, 16).replace(/\W/g, '-')}` : ''),
+  );
   const [storage, setStorage] = useState('');
   const [typed, setTyped] = useState('');
   const { id: user, error } = useUserId(typed);
@@ -75,15 +83,21 @@ export function NewJob({ task, from, folder = 'backups', done, close }: {
 
   return (
     <Action
-      title={title} danger={task === 'restore'} name={task === 'restore' ? replaced : undefined}
+      title={title}
+      danger={task === 'restore'}
+      name={task === 'restore' ? replaced : undefined}
       sql={ready ? jobSql(type, target, path.trim(), storage, time.trim()) : undefined}
-      done={done} close={close}
+      done={done}
+      close={close}
     >
       <p>{about}</p>
       {copies ? (
         <>
           <Select
-            label="Scope" value={scope} set={setScope} of={{
+            label="Scope"
+            value={scope}
+            set={setScope}
+            of={{
               '': 'Everything',
               ...(task === 'restore' && { [ALL_OF_USER]: 'All rows of one user' }),
               ...named(backedUp),
@@ -92,22 +106,30 @@ export function NewJob({ task, from, folder = 'backups', done, close }: {
           {needsUser && <Field label="User" value={typed} set={setTyped} hint={error} />}
           {storages.value && storages.value.length > 0 && (
             <Select
-              label="Storage" value={storage} set={setStorage}
+              label="Storage"
+              value={storage}
+              set={setStorage}
               of={{ '': 'Local disk', ...named(storages.value.map(({ storage_id: id }) => id)) }}
             />
           )}
           <Field
-            label="Directory" value={path} set={setPath}
+            label="Directory"
+            value={path}
+            set={setPath}
             hint={storage ? 'A path in the storage' : 'Absolute, or relative to the backup directory'}
           />
           {task === 'restore' && (
             <Field
-              label="Point in time (UTC)" value={time} set={setTime}
+              label="Point in time (UTC)"
+              value={time}
+              set={setTime}
               hint="Optional, such as 2026-01-31 11:59. Requires a schedule with point-in-time restore."
             />
           )}
         </>
-      ) : <Select label="Table" value={scope} set={setScope} of={{ '': 'Select a table', ...named(archived) }} />}
+      ) : (
+        <Select label="Table" value={scope} set={setScope} of={{ '': 'Select a table', ...named(archived) }} />
+      )}
     </Action>
   );
 }

@@ -19,7 +19,12 @@ export function Pulse({ count }: { count: number }) {
   }, []);
 
   const max = Math.max(1, ...beats);
-  const line = beats.map((n, i) =>
-    `${i ? 'L' : 'M'}${(i * 150 / (SECONDS - 1)).toFixed(1)} ${(18 - n / max * 15).toFixed(1)}`);
-  return <svg class="pulse" viewBox="0 0 150 20" aria-hidden="true"><path d={line.join('')} /></svg>;
+  const line = beats.map(
+    (n, i) => `${i ? 'L' : 'M'}${((i * 150) / (SECONDS - 1)).toFixed(1)} ${(18 - (n / max) * 15).toFixed(1)}`,
+  );
+  return (
+    <svg class="pulse" viewBox="0 0 150 20" aria-hidden="true">
+      <path d={line.join('')} />
+    </svg>
+  );
 }

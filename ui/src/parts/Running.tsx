@@ -20,8 +20,12 @@ export function Running({ of: statements }: { of: Loaded<Statement[]> }) {
               <li key={statement.query_id}>
                 <code title={statement.sql}>{statement.sql}</code>
                 {statement.progress !== null && <Progress percent={statement.progress} />}
-                <span class="quiet">{userName(statement.user_id)}, <Ago at={statement.started_at} /></span>
-                <Button bare icon="close" onClick={() => kill(statement)}>Kill</Button>
+                <span class="quiet">
+                  {userName(statement.user_id)}, <Ago at={statement.started_at} />
+                </span>
+                <Button bare icon="close" onClick={() => kill(statement)}>
+                  Kill
+                </Button>
               </li>
             ))}
           </ul>
@@ -29,7 +33,10 @@ export function Running({ of: statements }: { of: Loaded<Statement[]> }) {
       </States>
       {killing && (
         <Action
-          title="Kill statement" danger sql={`KILL QUERY '${killing.query_id}'`} done={statements.again}
+          title="Kill statement"
+          danger
+          sql={`KILL QUERY '${killing.query_id}'`}
+          done={statements.again}
           close={() => kill(undefined)}
         >
           <p>{userName(killing.user_id)} will receive a cancellation error.</p>

@@ -6,7 +6,11 @@ import { duration, formatTime } from '../data/format.js';
 const WIDTH = 1000;
 const HEIGHT = 100;
 
-export function Sparkline({ label, points, show }: {
+export function Sparkline({
+  label,
+  points,
+  show,
+}: {
   label: string;
   points: readonly Point[];
   show: (value: number) => string;
@@ -21,12 +25,15 @@ export function Sparkline({ label, points, show }: {
   const span = last.at - first;
   const max = Math.max(...known.map(({ value }) => value));
   const x = (at: number) => (at - first) / span;
-  const y = (value: number) => HEIGHT - 1 - (max ? value / max * (HEIGHT - 8) : 0);
-  const line = known.map(({ at, value }, i) => `${i ? 'L' : 'M'}${(x(at) * WIDTH).toFixed(1)} ${y(value).toFixed(1)}`)
+  const y = (value: number) => HEIGHT - 1 - (max ? (value / max) * (HEIGHT - 8) : 0);
+  const line = known
+    .map(({ at, value }, i) => `${i ? 'L' : 'M'}${(x(at) * WIDTH).toFixed(1)} ${y(value).toFixed(1)}`)
     .join('');
   const begin = (x(known[0]!.at) * WIDTH).toFixed(1);
-  const chosen = hoverX === undefined ? undefined
-    : known.reduce((best, point) => (Math.abs(x(point.at) - hoverX) < Math.abs(x(best.at) - hoverX) ? point : best));
+  const chosen =
+    hoverX === undefined
+      ? undefined
+      : known.reduce((best, point) => (Math.abs(x(point.at) - hoverX) < Math.abs(x(best.at) - hoverX) ? point : best));
 
   return (
     <figure
@@ -39,7 +46,9 @@ export function Sparkline({ label, points, show }: {
     >
       <div>
         <svg
-          viewBox={`0 0 ${WIDTH} ${HEIGHT}`} preserveAspectRatio="none" role="img"
+          viewBox={`0 0 ${WIDTH} ${HEIGHT}`}
+          preserveAspectRatio="none"
+          role="img"
           aria-label={`${label}, last ${duration(span)}: current ${show(last.value)}, maximum ${show(max)}`}
         >
           <path class="before" d={`M0 ${HEIGHT}H${begin}`} />
@@ -54,7 +63,10 @@ export function Sparkline({ label, points, show }: {
           </span>
         )}
       </div>
-      <figcaption aria-hidden="true"><span>{duration(span)} ago</span><span>now</span></figcaption>
+      <figcaption aria-hidden="true">
+        <span>{duration(span)} ago</span>
+        <span>now</span>
+      </figcaption>
     </figure>
   );
 }

@@ -1,6 +1,6 @@
 // The states that all lists and charts share: loading, empty, error and access denied. Data that was loaded before an
 // error stays visible.
-import { KalamError } from '@kalamdb/client';
+import type { KalamError } from '@kalamdb/client';
 import type { ComponentChildren } from 'preact';
 import { isAdmin } from '../app/session.js';
 import type { Loaded } from '../data/load.js';
@@ -8,7 +8,12 @@ import { Button } from './controls.js';
 
 /** An empty state, which explains what would appear here and how to create it. */
 export function Empty({ title, children }: { title: string; children?: ComponentChildren }) {
-  return <div class="empty"><h2>{title}</h2>{children}</div>;
+  return (
+    <div class="empty">
+      <h2>{title}</h2>
+      {children}
+    </div>
+  );
 }
 
 /** Shows an error's message and hint, with its code and request ID. */
@@ -17,18 +22,24 @@ export function ErrorState({ error, again }: { error: Error; again?: () => void 
   if (code === 'PERMISSION_DENIED' || sqlstate === '42501') {
     return (
       <Empty title="Access denied">
-        <p>{error.message}.{!isAdmin() && ' Contact a user with the dba role.'}</p>
+        <p>
+          {error.message}.{!isAdmin() && ' Contact a user with the dba role.'}
+        </p>
       </Empty>
     );
   }
   return (
     <div class="trouble" role="alert">
-      <p><strong>{error.message}</strong></p>
-      {hint && <p>{hint}</p>}
-      <p class="quiet">
-        {[sqlstate ?? code, requestId && `request ${requestId}`].filter(Boolean).join(' · ')}
+      <p>
+        <strong>{error.message}</strong>
       </p>
-      {again && <Button icon="again" onClick={again}>Try again</Button>}
+      {hint && <p>{hint}</p>}
+      <p class="quiet">{[sqlstate ?? code, requestId && `request ${requestId}`].filter(Boolean).join(' · ')}</p>
+      {again && (
+        <Button icon="again" onClick={again}>
+          Try again
+        </Button>
+      )}
     </div>
   );
 }
@@ -38,12 +49,18 @@ export function Skeleton({ rows = 6 }: { rows?: number }) {
   return (
     <div class="bars" role="status">
       <span class="said">Loading</span>
-      {Array.from({ length: rows }, (_, i) => <i key={i} />)}
+      {Array.from({ length: rows }, (_, i) => (
+        <i key={i} />
+      ))}
     </div>
   );
 }
 
-export function States<T>({ of: loaded, empty, children }: {
+export function States<T>({
+  of: loaded,
+  empty,
+  children,
+}: {
   of: Loaded<T>;
   /** Rendered if the loaded value is an empty array. */
   empty?: ComponentChildren;

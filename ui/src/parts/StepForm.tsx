@@ -36,25 +36,41 @@ export interface Step {
 
 export function StepForm({ step, close }: { step: Step; close: () => void }) {
   const { title, fields = [], sql, about, danger, name: typed, then } = step;
-  const [values, setValues] = useState<StepValues>(() => Object.fromEntries(fields.map(({ name, value, options }) =>
-    [name, value ?? (options ? Object.keys(options)[0]! : '')])));
+  const [values, setValues] = useState<StepValues>(() =>
+    Object.fromEntries(
+      fields.map(({ name, value, options }) => [name, value ?? (options ? Object.keys(options)[0]! : '')]),
+    ),
+  );
   const isReady = fields.every(({ name, optional }) => optional || values[name] !== '');
 
   return (
     <Action
-      title={title} danger={danger} name={typed} sql={isReady ? sql(values) : undefined}
-      done={() => then?.(values)} close={close}
+      title={title}
+      danger={danger}
+      name={typed}
+      sql={isReady ? sql(values) : undefined}
+      done={() => then?.(values)}
+      close={close}
     >
       {about && <p>{about}</p>}
       {fields.map(({ name, label, options, proposals, hint: about, type, copies }, i) => {
         const common = {
-          label, value: values[name]!, hint: typeof about === 'function' ? about(values) : about,
+          label,
+          value: values[name]!,
+          hint: typeof about === 'function' ? about(values) : about,
           set: (value: string) => setValues((old) => ({ ...old, [name]: value })),
         };
-        return options ? <Select key={name} of={options} {...common} /> : (
+        return options ? (
+          <Select key={name} of={options} {...common} />
+        ) : (
           <Field
-            key={name} type={type} autofocus={i === 0} proposals={proposals} copies={copies}
-            autocomplete={type === 'password' ? 'new-password' : 'off'} {...common}
+            key={name}
+            type={type}
+            autofocus={i === 0}
+            proposals={proposals}
+            copies={copies}
+            autocomplete={type === 'password' ? 'new-password' : 'off'}
+            {...common}
           />
         );
       })}

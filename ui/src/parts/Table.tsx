@@ -38,10 +38,12 @@ interface TableProps<T> {
 export function Table<T>({ label, columns, rows, keyOf, hrefOf, open, group, changedAt }: TableProps<T>) {
   const [order, setOrder] = useState<{ by: number; down: boolean }>();
   const sort = order && columns[order.by]?.sort;
-  const sorted = sort ? [...rows].sort((a, b) => {
-    const [x, y] = [sort(a), sort(b)];
-    return (x < y ? -1 : Number(x > y)) * (order.down ? -1 : 1);
-  }) : rows;
+  const sorted = sort
+    ? [...rows].sort((a, b) => {
+        const [x, y] = [sort(a), sort(b)];
+        return (x < y ? -1 : Number(x > y)) * (order.down ? -1 : 1);
+      })
+    : rows;
   const kind = ({ number, wide, spare }: TableColumn<T>) =>
     [number && 'number', wide && 'wide', spare && 'spare'].filter(Boolean).join(' ') || undefined;
 
@@ -54,10 +56,14 @@ export function Table<T>({ label, columns, rows, keyOf, hrefOf, open, group, cha
             const direction = down ? 'descending' : 'ascending';
             return (
               <th
-                key={column.title} scope="col" class={kind(column)}
+                key={column.title}
+                scope="col"
+                class={kind(column)}
                 aria-sort={down === undefined ? undefined : direction}
               >
-                {!column.sort ? column.title : (
+                {!column.sort ? (
+                  column.title
+                ) : (
                   <button type="button" onClick={() => setOrder({ by: i, down: !(down ?? !column.number) })}>
                     {column.title}
                   </button>
@@ -71,10 +77,15 @@ export function Table<T>({ label, columns, rows, keyOf, hrefOf, open, group, cha
         {sorted.map((row, i) => (
           <Fragment key={keyOf(row)}>
             {group && !sort && (i === 0 || group(row) !== group(sorted[i - 1]!)) && (
-              <tr class="group"><th scope="rowgroup" colSpan={columns.length}>{group(row)}</th></tr>
+              <tr class="group">
+                <th scope="rowgroup" colSpan={columns.length}>
+                  {group(row)}
+                </th>
+              </tr>
             )}
             <tr
-              class={changedAt?.(row) ? 'wet' : undefined} data-opens={Boolean(hrefOf)}
+              class={changedAt?.(row) ? 'wet' : undefined}
+              data-opens={Boolean(hrefOf)}
               aria-current={keyOf(row) === open ? 'true' : undefined}
               onClick={(event) => hrefOf && !(event.target as Element).closest('a, button') && go(hrefOf(row))}
             >
@@ -99,8 +110,12 @@ export function Panel({ title, back, children }: { title: string; back: string; 
   return (
     <aside class="panel" aria-label={title}>
       <header>
-        <h2 tabIndex={-1} ref={heading}>{title}</h2>
-        <Button icon="close" bare keys="Escape" onClick={() => go(back)}>Close</Button>
+        <h2 tabIndex={-1} ref={heading}>
+          {title}
+        </h2>
+        <Button icon="close" bare keys="Escape" onClick={() => go(back)}>
+          Close
+        </Button>
       </header>
       {children}
     </aside>
@@ -115,7 +130,12 @@ export function Filter({ label, value, set }: { label: string; value: string; se
     <span class="filter">
       <Icon name="find" />
       <input
-        ref={input} type="search" aria-label={label} placeholder={label} value={value} spellcheck={false}
+        ref={input}
+        type="search"
+        aria-label={label}
+        placeholder={label}
+        value={value}
+        spellcheck={false}
         onInput={(event) => set(event.currentTarget.value)}
         onKeyDown={(event) => {
           if (event.key === 'Escape') {
@@ -133,8 +153,14 @@ export function Filter({ label, value, set }: { label: string; value: string; se
 export function Properties({ of: entries }: { of: Record<string, ComponentChildren> }) {
   return (
     <dl class="facts">
-      {Object.entries(entries).filter(([, value]) => value !== undefined && value !== null).map(([name, value]) =>
-        <div key={name}><dt>{name}</dt><dd>{value}</dd></div>)}
+      {Object.entries(entries)
+        .filter(([, value]) => value !== undefined && value !== null)
+        .map(([name, value]) => (
+          <div key={name}>
+            <dt>{name}</dt>
+            <dd>{value}</dd>
+          </div>
+        ))}
     </dl>
   );
 }

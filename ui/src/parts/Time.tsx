@@ -39,7 +39,11 @@ export function Since({ at }: { at: Date }) {
 /** Shows the time that remains until `at`, such as `12 s`. */
 export function Until({ at }: { at: Date }) {
   const seconds = Math.max(0, Math.ceil((at.getTime() - useNow()) / SECOND_MS));
-  return <time class="num" dateTime={at.toISOString()}>{seconds ? duration(seconds * SECOND_MS) : 'a moment'}</time>;
+  return (
+    <time class="num" dateTime={at.toISOString()}>
+      {seconds ? duration(seconds * SECOND_MS) : 'a moment'}
+    </time>
+  );
 }
 
 export function Timestamp({ at }: { at: Date | null }) {
@@ -47,5 +51,9 @@ export function Timestamp({ at }: { at: Date | null }) {
     return <span class="quiet">never</span>;
   }
   const { text, other } = formatTime(at);
-  return <time class="num" dateTime={at.toISOString()} title={other}>{text}</time>;
+  return (
+    <time class="num" dateTime={at.toISOString()} title={other}>
+      {text}
+    </time>
+  );
 }

@@ -69,12 +69,20 @@ export function TimeRange() {
   return (
     <span class="when">
       <Menu
-        title={title} icon="jobs" items={[
-          since('Last 15 minutes', 15 * MINUTE_MS), since('Last hour', HOUR_MS), since('Last day', 24 * HOUR_MS),
+        title={title}
+        icon="jobs"
+        items={[
+          since('Last 15 minutes', 15 * MINUTE_MS),
+          since('Last hour', HOUR_MS),
+          since('Last day', 24 * HOUR_MS),
           { title: 'Custom range…', run: () => setCustom(true) },
         ]}
       />
-      {!any && <Button bare icon="close" onClick={() => choose({})}>Any time</Button>}
+      {!any && (
+        <Button bare icon="close" onClick={() => choose({})}>
+          Any time
+        </Button>
+      )}
       {isCustom && <CustomRange close={() => setCustom(false)} />}
     </span>
   );

@@ -57,12 +57,24 @@ export function Value({ column, text, note, href, close }: ValueProps) {
         </p>
         {file && href && file.mime.startsWith('image/') && <img src={href} alt={file.name} />}
         <pre tabIndex={0} class={text === null ? 'quiet' : undefined}>
-          {text !== null && isJson ? formatJson(text) : text ?? 'NULL'}
+          {text !== null && isJson ? formatJson(text) : (text ?? 'NULL')}
         </pre>
         <p class="acts">
-          {text !== null && <Button icon="copy" onClick={() => void copyText(text)}>Copy</Button>}
-          {href && <a class="button" href={href} target="_blank" rel="noreferrer">Open file</a>}
-          {href && <a class="button" href={href} download={file?.name}>Download</a>}
+          {text !== null && (
+            <Button icon="copy" onClick={() => void copyText(text)}>
+              Copy
+            </Button>
+          )}
+          {href && (
+            <a class="button" href={href} target="_blank" rel="noreferrer">
+              Open file
+            </a>
+          )}
+          {href && (
+            <a class="button" href={href} download={file?.name}>
+              Download
+            </a>
+          )}
         </p>
       </div>
     </Dialog>

@@ -19,8 +19,8 @@ interface ButtonProps extends Omit<ButtonHTMLAttributes<HTMLButtonElement>, 'ico
 
 export function Button({ icon, main, danger, bare, keys, children, class: more = '', ...rest }: ButtonProps) {
   const kinds = `button ${main ? 'main' : ''} ${danger ? 'danger' : ''} ${bare ? 'bare' : ''} ${more}`;
-  const tip = bare && typeof children === 'string' ? `${children}${keys ? ` (${keyLabels(keys).join(' ')})` : ''}`
-    : undefined;
+  const tip =
+    bare && typeof children === 'string' ? `${children}${keys ? ` (${keyLabels(keys).join(' ')})` : ''}` : undefined;
   return (
     <button type="button" title={tip} {...rest} class={kinds.replace(/\s+/g, ' ').trim()}>
       {icon && <Icon name={icon} />}
@@ -32,10 +32,21 @@ export function Button({ icon, main, danger, bare, keys, children, class: more =
 
 /** Displays a keyboard shortcut as key caps. It is hidden from screen readers. */
 export function Keys({ of: keys }: { of: string }) {
-  return <span class="keys" aria-hidden="true">{keyLabels(keys).map((key) => <kbd key={key}>{key}</kbd>)}</span>;
+  return (
+    <span class="keys" aria-hidden="true">
+      {keyLabels(keys).map((key) => (
+        <kbd key={key}>{key}</kbd>
+      ))}
+    </span>
+  );
 }
 
-export function Switch({ on, set, children, ...rest }: {
+export function Switch({
+  on,
+  set,
+  children,
+  ...rest
+}: {
   on: boolean;
   set: (on: boolean) => void;
   children: ComponentChildren;
@@ -44,7 +55,8 @@ export function Switch({ on, set, children, ...rest }: {
 }) {
   return (
     <button type="button" role="switch" aria-checked={on} class="switch" onClick={() => set(!on)} {...rest}>
-      <i /><span>{children}</span>
+      <i />
+      <span>{children}</span>
     </button>
   );
 }
@@ -67,7 +79,9 @@ export function Choice<T extends string>({ label, of: choices, value, set }: Cho
   return (
     <span class="choice" role="group" aria-label={label}>
       {entriesOf(choices).map(([one, words]) => (
-        <button key={one} type="button" aria-pressed={one === value} onClick={() => set(one)}>{words}</button>
+        <button key={one} type="button" aria-pressed={one === value} onClick={() => set(one)}>
+          {words}
+        </button>
       ))}
     </span>
   );
@@ -79,12 +93,22 @@ export function Select<T extends string>({ label, of: choices, value, set, hint 
     <div class="field">
       <label for={id}>{label}</label>
       <select
-        id={id} value={value} aria-describedby={hint && `${id}-about`}
+        id={id}
+        value={value}
+        aria-describedby={hint && `${id}-about`}
         onChange={(event) => set(event.currentTarget.value as T)}
       >
-        {entriesOf(choices).map(([one, words]) => <option key={one} value={one}>{words}</option>)}
+        {entriesOf(choices).map(([one, words]) => (
+          <option key={one} value={one}>
+            {words}
+          </option>
+        ))}
       </select>
-      {hint && <p id={`${id}-about`} class="quiet">{hint}</p>}
+      {hint && (
+        <p id={`${id}-about`} class="quiet">
+          {hint}
+        </p>
+      )}
     </div>
   );
 }
@@ -104,8 +128,13 @@ export function Input({ list, value, set, placeholder, ...rest }: InputProps) {
   const hidesValue = list && value && isUntouched;
   return (
     <input
-      autocomplete="off" spellcheck={false} {...(rest as object)} list={list} value={hidesValue ? '' : value}
-      placeholder={hidesValue ? String(value) : placeholder} onFocus={() => setUntouched(true)}
+      autocomplete="off"
+      spellcheck={false}
+      {...(rest as object)}
+      list={list}
+      value={hidesValue ? '' : value}
+      placeholder={hidesValue ? String(value) : placeholder}
+      onFocus={() => setUntouched(true)}
       onBlur={() => setUntouched(false)}
       onInput={(event) => {
         setUntouched(false);
@@ -121,7 +150,10 @@ export function Copy({ text }: { text: string }) {
   const isDone = copied === text;
   return (
     <Button
-      icon={isDone ? 'check' : 'copy'} bare class="copy" onClick={() => void copyText(text).then(() => setCopied(text))}
+      icon={isDone ? 'check' : 'copy'}
+      bare
+      class="copy"
+      onClick={() => void copyText(text).then(() => setCopied(text))}
     >
       {isDone ? 'Copied' : 'Copy'}
     </Button>
@@ -144,12 +176,20 @@ export function Field({ label, set, hint, proposals, copies, ...rest }: FieldPro
   return (
     <div class="field">
       <label for={id}>{label}</label>
-      <Input
-        id={id} {...rest} list={proposals && `${id}-list`} aria-describedby={hint && `${id}-about`} set={set}
-      />
+      <Input id={id} {...rest} list={proposals && `${id}-list`} aria-describedby={hint && `${id}-about`} set={set} />
       {copies && <Copy text={String(rest.value)} />}
-      {proposals && <datalist id={`${id}-list`}>{proposals.map((one) => <option key={one} value={one} />)}</datalist>}
-      {hint && <p id={`${id}-about`} class="quiet">{hint}</p>}
+      {proposals && (
+        <datalist id={`${id}-list`}>
+          {proposals.map((one) => (
+            <option key={one} value={one} />
+          ))}
+        </datalist>
+      )}
+      {hint && (
+        <p id={`${id}-about`} class="quiet">
+          {hint}
+        </p>
+      )}
     </div>
   );
 }

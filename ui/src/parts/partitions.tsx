@@ -17,5 +17,7 @@ export async function readPartitions<T>(sql: string, params: string[], signal: A
 }
 
 /** Warns that the result of readPartitions may be incomplete. */
-export const LimitNote = () => !isLimited.value ? null
-  : <p class="quiet">Users may be missing: at most {count(PARTITIONS_MAX)} partitions are examined.</p>;
+export const LimitNote = () =>
+  !isLimited.value ? null : (
+    <p class="quiet">Users may be missing: at most {count(PARTITIONS_MAX)} partitions are examined.</p>
+  );

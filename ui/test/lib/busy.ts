@@ -62,9 +62,12 @@ export async function busy(server: Server, { rate = 50, faults = true } = {}): P
   let stopped = false;
   async function write(): Promise<void> {
     for (let i = 0; !stopped; i++) {
-      const text = WORDS.slice(i % 7, i % 7 + 3 + i % 9).join(' ');
-      await root.sql('INSERT INTO chat.messages (conversation_id, role, content) VALUES ($1, $2, $3)',
-        [i % 3 ? 42 : 7 + i % 5, i % 2 ? 'user' : 'assistant', text]);
+      const text = WORDS.slice(i % 7, (i % 7) + 3 + (i % 9)).join(' ');
+      await root.sql('INSERT INTO chat.messages (conversation_id, role, content) VALUES ($1, $2, $3)', [
+        i % 3 ? 42 : 7 + (i % 5),
+        i % 2 ? 'user' : 'assistant',
+        text,
+      ]);
       const wave = 1 + 0.6 * Math.sin(Date.now() / 4000);
       await sleep(1000 / rate / wave);
     }

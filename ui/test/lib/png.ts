@@ -22,7 +22,7 @@ interface Pixels {
 /** Decodes a non-interlaced PNG with eight bits per channel, which is the format that browsers write. */
 function decode(png: Buffer): Pixels {
   const data: Buffer[] = [];
-  for (let at = SIGNATURE.length; at < png.length;) {
+  for (let at = SIGNATURE.length; at < png.length; ) {
     const length = png.readUInt32BE(at);
     if (png.toString('latin1', at + 4, at + 8) === 'IDAT') {
       data.push(png.subarray(at + 8, at + 8 + length));
@@ -73,8 +73,12 @@ export function shrink(png: Buffer): Buffer {
       }
     }
   }
-  const indexes = new Map([...counts.keys()].map((color) =>
-    [color, palette.reduce((best, one, i) => (diff(one, color) < diff(palette[best]!, color) ? i : best), 0)]));
+  const indexes = new Map(
+    [...counts.keys()].map((color) => [
+      color,
+      palette.reduce((best, one, i) => (diff(one, color) < diff(palette[best]!, color) ? i : best), 0),
+    ]),
+  );
 
   const lines = Buffer.alloc((width + 1) * height);
   colors.forEach((color, i) => (lines[i + Math.floor(i / width) + 1] = indexes.get(color)!));
@@ -84,7 +88,10 @@ export function shrink(png: Buffer): Buffer {
   head.set([8, 3], 8);
   const table = Buffer.from(palette.flatMap((color) => [color >> 16, (color >> 8) & 255, color & 255]));
   return Buffer.concat([
-    SIGNATURE, chunk('IHDR', head), chunk('PLTE', table), chunk('IDAT', deflateSync(lines, { level: 9 })),
+    SIGNATURE,
+    chunk('IHDR', head),
+    chunk('PLTE', table),
+    chunk('IDAT', deflateSync(lines, { level: 9 })),
     chunk('IEND', Buffer.alloc(0)),
   ]);
 }

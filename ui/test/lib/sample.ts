@@ -18,14 +18,26 @@ const cycle = (by: string, ...all: string[]) =>
 const first = cycle('n', 'Ada', 'Benoît', 'Chiara', 'Dmitri', 'Emeka', 'Freya', 'Guadalupe');
 const last = cycle('n / 7', 'Okafor', 'Lindqvist', "O'Brien", 'Nakamura', 'Moreau', 'Haddad', 'Silva', 'Novák');
 const city = cycle('n / 3', 'Lagos', 'Lyon', 'Osaka', 'Porto', 'Brno');
-const questions = cycle('n / 2', 'Where is my parcel?', 'Can I change the size of order 1184?',
-  'The blue one is sold out. When will you have it again?', 'I never got the receipt.',
-  'Is it true that the sale ends on Sunday?', 'How do I send something back?', 'Thank you, that was quick.');
-const answers = cycle('n / 2', 'It left Rotterdam this morning and should be with you on Thursday.',
-  'Done: it is a medium now.', 'On 4 May. Shall I tell you when it is here?',
+const questions = cycle(
+  'n / 2',
+  'Where is my parcel?',
+  'Can I change the size of order 1184?',
+  'The blue one is sold out. When will you have it again?',
+  'I never got the receipt.',
+  'Is it true that the sale ends on Sunday?',
+  'How do I send something back?',
+  'Thank you, that was quick.',
+);
+const answers = cycle(
+  'n / 2',
+  'It left Rotterdam this morning and should be with you on Thursday.',
+  'Done: it is a medium now.',
+  'On 4 May. Shall I tell you when it is here?',
   'I have sent it again, to ada@example.org.',
-  'It does, at midnight.', 'With the label in the box. If it is lost, I can send you a new one.',
-  'Glad to hear it. Have a good day!');
+  'It does, at midnight.',
+  'With the label in the box. If it is lost, I can send you a new one.',
+  'Glad to hear it. Have a good day!',
+);
 
 /** Creates the sample tables with 2,000 orders and 3,006 messages, of which six belong to conversation 42. */
 export async function loadSampleData(server: Server): Promise<void> {
@@ -47,12 +59,19 @@ export async function loadSampleData(server: Server): Promise<void> {
     INSERT INTO shop.orders SELECT n, ${first} || ' ' || ${last}, (n * 3701 % 90000) / 100.0,
       DATE '2026-03-01' + (n / 7), n % 9 > 0,
       '{"city":"' || ${city} || '","zip":"' || (10000 + n * 37) || '"}',
-      CASE WHEN n % 5 = 0 THEN ${cycle('n / 5', 'Leave at reception', 'A present: no receipt, please',
-        'Ring twice')} END
+      CASE WHEN n % 5 = 0 THEN ${cycle(
+        'n / 5',
+        'Leave at reception',
+        'A present: no receipt, please',
+        'Ring twice',
+      )} END
       FROM generate_series(1, 2000) AS g(n)`);
   assert.equal(error, undefined);
   for (const [role, content] of talk) {
-    await root.ok('INSERT INTO chat.messages (conversation_id, role, content, meta) VALUES (42, $1, $2, $3)',
-      [role, content, JSON.stringify(role === 'user' ? { lang: 'en' } : { model: 'm3', tokens: content.length >> 2 })]);
+    await root.ok('INSERT INTO chat.messages (conversation_id, role, content, meta) VALUES (42, $1, $2, $3)', [
+      role,
+      content,
+      JSON.stringify(role === 'user' ? { lang: 'en' } : { model: 'm3', tokens: content.length >> 2 }),
+    ]);
   }
 }

@@ -29,8 +29,13 @@ const press = (keys: string, name: string) => async (page: Page) => {
 };
 
 const talk = [
-  'Done. It is on its way.', 'Thanks! When will it be here?', 'On Friday, before noon.', 'And the one from April?',
-  'That one is open: 42.50, due on the 30th.', 'Then I pay it now.', 'It has just come in. You are all set.',
+  'Done. It is on its way.',
+  'Thanks! When will it be here?',
+  'On Friday, before noon.',
+  'And the one from April?',
+  'That one is open: 42.50, due on the 30th.',
+  'Then I pay it now.',
+  'It has just come in. You are all set.',
 ];
 let sent = 0;
 
@@ -38,8 +43,11 @@ export const scenes: Record<string, Scene> = {
   sql: {
     address: 'sql',
     async prepare(page) {
-      await type(page, 'SELECT role, content, created_at\nFROM chat.messages\nWHERE conversation_id = $1\n' +
-        'ORDER BY created_at DESC');
+      await type(
+        page,
+        'SELECT role, content, created_at\nFROM chat.messages\nWHERE conversation_id = $1\n' +
+          'ORDER BY created_at DESC',
+      );
       await page.getByLabel('$1').fill('42');
       await page.getByRole('switch', { name: 'Live' }).click();
       await cell(page, '2026-0317').waitFor();
@@ -47,8 +55,13 @@ export const scenes: Record<string, Scene> = {
     async each(page, server) {
       const role = sent % 2 ? 'user' : 'assistant';
       const text = talk[sent++ % talk.length]!;
-      await server.root().ok('INSERT INTO chat.messages (conversation_id, role, content, meta) VALUES (42, $1, $2, $3)',
-        [role, text, `{"tokens":${text.length >> 2}}`]);
+      await server
+        .root()
+        .ok('INSERT INTO chat.messages (conversation_id, role, content, meta) VALUES (42, $1, $2, $3)', [
+          role,
+          text,
+          `{"tokens":${text.length >> 2}}`,
+        ]);
       await page.locator('.wet', { hasText: text }).waitFor();
     },
   },
@@ -73,7 +86,10 @@ export const scenes: Record<string, Scene> = {
     async prepare(page) {
       await type(page, "DELETE FROM shop.orders WHERE placed < '2026-06-01'");
       await page.keyboard.press('Control+Enter');
-      await page.getByRole('dialog').getByText(/\d rows/).waitFor();
+      await page
+        .getByRole('dialog')
+        .getByText(/\d rows/)
+        .waitFor();
     },
   },
   data: { address: 'data/chat.messages', prepare: (page) => cell(page, 'assistant').waitFor() },
@@ -97,7 +113,8 @@ export const scenes: Record<string, Scene> = {
     prepare: (page) => page.locator('[aria-sort=descending]').waitFor(),
   },
   'data-structure': {
-    address: 'data/chat.messages/structure', prepare: (page) => page.getByText('CREATE TABLE').waitFor(),
+    address: 'data/chat.messages/structure',
+    prepare: (page) => page.getByText('CREATE TABLE').waitFor(),
   },
   'data-empty': { address: 'data/chat.unread', prepare: (page) => page.getByText('You have no rows here').waitFor() },
   'data-missing': { address: 'data/no.where', prepare: (page) => page.getByText('Table no.where not found').waitFor() },
@@ -131,7 +148,8 @@ export const busyScenes: Record<string, Scene> = {
   'overview-busy': { address: 'overview', prepare: (page) => page.getByText('Failed jobs').waitFor() },
   'live-one': { address: 'live', prepare: openFirst('Live queries', 'Open in SQL') },
   'topics-groups': {
-    address: 'topics/chat.events/groups/search', prepare: (page) => page.getByText('Last updated').waitFor(),
+    address: 'topics/chat.events/groups/search',
+    prepare: (page) => page.getByText('Last updated').waitFor(),
   },
   'topics-letter': { address: 'topics/chat.failed', prepare: openFirst('Messages', 'Republish') },
   'jobs-failed': { address: 'jobs?failed', prepare: (page) => page.getByText('museum').first().waitFor() },

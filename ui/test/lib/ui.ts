@@ -43,7 +43,7 @@ export async function stopAll(): Promise<void> {
 if (inTestFile) {
   // Close all pages after each test, because an open page keeps polling its server and would slow down the remaining
   // tests.
-  afterEach(async () => void await Promise.all((await browser)?.contexts().map((context) => context.close()) ?? []));
+  afterEach(async () => void (await Promise.all((await browser)?.contexts().map((context) => context.close()) ?? [])));
   after(stopAll);
 }
 
@@ -69,8 +69,13 @@ export async function open(server: Server, { expected, address = '', ...extra }:
   const record = (text: string) => expected?.test(text) || errors.push(text);
   page.on('console', (message) => message.type() === 'error' && record(message.text()));
   page.on('pageerror', (error) => record(String(error.stack)));
-  page.on('request', (request) => request.url().startsWith(server.url) || /^(data|blob):/.test(request.url()) ||
-    record(`requested ${request.url()}`));
+  page.on(
+    'request',
+    (request) =>
+      request.url().startsWith(server.url) ||
+      /^(data|blob):/.test(request.url()) ||
+      record(`requested ${request.url()}`),
+  );
   await page.goto(`${server.url}/ui/#/${address}`);
   return { page, check: () => assert.deepEqual(errors, []) };
 }
@@ -119,6 +124,7 @@ export async function assertAccessible(page: Page, label = ''): Promise<void> {
     return (await runner.run({ runOnly: { type: 'tag', values: tags } })).violations;
   });
   const messages = violations.flatMap(({ id, help, nodes }) =>
-    nodes.slice(0, 4).map((node) => `${label} ${id}: ${help}: ${node.html.slice(0, 160)} ${node.failureSummary}`));
+    nodes.slice(0, 4).map((node) => `${label} ${id}: ${help}: ${node.html.slice(0, 160)} ${node.failureSummary}`),
+  );
   assert.deepEqual(messages, []);
 }

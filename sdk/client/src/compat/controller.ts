@@ -66,8 +66,10 @@ export class LiveQueryController<T = RowData> {
     this.#show(this.#snapshot.rows.length > 0 ? 'reconnecting' : 'loading');
     const { subscriptionSql, projection, getKey, mapRow } = this.descriptor;
     try {
-      await this.client.live<T>(subscriptionSql,
-        (rows) => this.#show('live', { rows: projectLiveRows(rows, projection) }), {
+      await this.client.live<T>(
+        subscriptionSql,
+        (rows) => this.#show('live', { rows: projectLiveRows(rows, projection) }),
+        {
           ...this.options,
           getKey,
           mapRow,
@@ -81,7 +83,8 @@ export class LiveQueryController<T = RowData> {
             this.#show(this.#snapshot.status, { lastSeqId, lastVersionId });
             this.options.onCheckpoint?.(checkpoint);
           },
-        });
+        },
+      );
     } catch (error) {
       if (!signal.aborted) {
         this.#show('error', { error: error as Error });

@@ -27,10 +27,11 @@ export interface LiveQueryDescriptor<T = RowData> {
   getKey?: LiveGetKey<T>;
   mapRow?: (row: RowData) => T;
 }
-export type LiveQueryDescriptorInput<T = RowData> =
-  Omit<LiveQueryDescriptor<T>, 'subscriptionSql' | 'projection'> & Partial<LiveQueryDescriptor<T>>;
-export type RawSqlLiveDescriptorOptions<T = RowData> =
-  Pick<LiveQueryDescriptor<T>, 'name' | 'getKey' | 'mapRow'> & { limit?: number };
+export type LiveQueryDescriptorInput<T = RowData> = Omit<LiveQueryDescriptor<T>, 'subscriptionSql' | 'projection'> &
+  Partial<LiveQueryDescriptor<T>>;
+export type RawSqlLiveDescriptorOptions<T = RowData> = Pick<LiveQueryDescriptor<T>, 'name' | 'getKey' | 'mapRow'> & {
+  limit?: number;
+};
 export interface NormalizedLiveSql {
   sourceSql: string;
   subscriptionSql: string;
@@ -54,13 +55,17 @@ const COLUMN = /^(?:"?[\w$]+"?\.)*"?([\w$]+)"?(?:\s+(asc|desc))?$/i;
 
 /** Parses a sort order such as `created_at DESC, id`. Throws a `LiveQueryDescriptorError` if a term is not a column. */
 export function parseLiveOrderBy(orderBy: string): LiveProjectionOrder[] {
-  return orderBy.split(',').map((term) => term.trim()).filter(Boolean).map((term) => {
-    const [, column, direction = 'asc'] = COLUMN.exec(term) ?? [];
-    if (!column) {
-      throw new LiveQueryDescriptorError(`invalid sort column: ${term}`);
-    }
-    return { column, direction: direction.toLowerCase() as LiveProjectionDirection };
-  });
+  return orderBy
+    .split(',')
+    .map((term) => term.trim())
+    .filter(Boolean)
+    .map((term) => {
+      const [, column, direction = 'asc'] = COLUMN.exec(term) ?? [];
+      if (!column) {
+        throw new LiveQueryDescriptorError(`invalid sort column: ${term}`);
+      }
+      return { column, direction: direction.toLowerCase() as LiveProjectionDirection };
+    });
 }
 
 /**
@@ -77,7 +82,8 @@ export function normalizeLiveSql(sql: string, limit?: number): NormalizedLiveSql
 }
 
 export function createRawSqlLiveDescriptor<T = RowData>(
-  sql: string, { limit, ...options }: RawSqlLiveDescriptorOptions<T> = {},
+  sql: string,
+  { limit, ...options }: RawSqlLiveDescriptorOptions<T> = {},
 ): LiveQueryDescriptor<T> {
   return createLiveQueryDescriptor<T>({ mode: 'sql', ...options, ...normalizeLiveSql(sql, limit) });
 }
@@ -87,7 +93,7 @@ function valueOf(row: unknown, column: string): unknown {
   if (!(value instanceof KalamCellValue)) {
     return value;
   }
-  return value.type === 'Text' ? value.asString() : value.asBigInt() ?? value.asFloat() ?? value.asString();
+  return value.type === 'Text' ? value.asString() : (value.asBigInt() ?? value.asFloat() ?? value.asString());
 }
 
 /** Compares two values. NULL sorts after all other values, as in SQL. */
@@ -102,7 +108,8 @@ function compare(a: unknown, b: unknown): number {
 }
 
 export function projectLiveRows<T>(
-  rows: readonly T[], { orderBy = [], limit, projectRow }: LiveProjectionPlan<T> = {},
+  rows: readonly T[],
+  { orderBy = [], limit, projectRow }: LiveProjectionPlan<T> = {},
 ): T[] {
   const shown = projectRow ? rows.map(projectRow) : [...rows];
   if (orderBy.length > 0) {

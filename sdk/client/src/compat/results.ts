@@ -3,8 +3,18 @@ import type { QueryResponse } from '../queries.js';
 
 /** The columns of `system.tables` in display order, with the most informative first. */
 export const SYSTEM_TABLES_ORDER = [
-  'table_id', 'table_name', 'namespace', 'table_type', 'created_at', 'storage_location', 'storage_id',
-  'use_user_storage', 'flush_policy', 'schema_version', 'deleted_retention_hours', 'access_level',
+  'table_id',
+  'table_name',
+  'namespace',
+  'table_type',
+  'created_at',
+  'storage_location',
+  'storage_id',
+  'use_user_storage',
+  'flush_policy',
+  'schema_version',
+  'deleted_retention_hours',
+  'access_level',
 ];
 
 /** Returns `names` with the preferred ones first, in the order of `preferred`. The others retain their order. */
@@ -19,10 +29,12 @@ export function normalizeQueryResponse(response: QueryResponse, preferred: reado
     return response;
   }
   const { schema, rows = [] } = first;
-  const columns = sortColumns(schema.map(({ name }) => name), preferred)
-    .map((name) => schema.find((column) => column.name === name)!);
-  const cells = (row: unknown[] | Record<string, unknown>) => columns.map((column) =>
-    (Array.isArray(row) ? row[schema.indexOf(column)] : row[column.name]) ?? null);
+  const columns = sortColumns(
+    schema.map(({ name }) => name),
+    preferred,
+  ).map((name) => schema.find((column) => column.name === name)!);
+  const cells = (row: unknown[] | Record<string, unknown>) =>
+    columns.map((column) => (Array.isArray(row) ? row[schema.indexOf(column)] : row[column.name]) ?? null);
   const result = { ...first, schema: columns.map((column, index) => ({ ...column, index })), rows: rows.map(cells) };
   return { ...response, results: [result, ...others] };
 }

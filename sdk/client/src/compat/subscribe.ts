@@ -17,7 +17,10 @@ export class KalamChange<T extends object = Record<string, unknown>> {
   readonly rows: KalamRow<T>[];
   readonly oldValues: KalamRow<T>[];
 
-  constructor(readonly raw: SubscriptionEvent, wrap: (row: RowData) => KalamRow<T>) {
+  constructor(
+    readonly raw: SubscriptionEvent,
+    wrap: (row: RowData) => KalamRow<T>,
+  ) {
     this.type = raw.change_type ?? raw.type;
     this.rows = (raw.rows ?? []).map(wrap);
     this.oldValues = (raw.old_values ?? []).map(wrap);
@@ -32,7 +35,10 @@ export interface OlderLiveCalls {
   subscribe(table: string, callback: Listener, options?: LiveEventsOptions): Promise<Unsubscribe>;
   subscribeWithSql(sql: string, callback: Listener, options?: LiveEventsOptions): Promise<Unsubscribe>;
   subscribeRows<T extends object = Record<string, unknown>>(
-    table: string, callback: (change: KalamChange<T>) => void, options?: LiveEventsOptions): Promise<Unsubscribe>;
+    table: string,
+    callback: (change: KalamChange<T>) => void,
+    options?: LiveEventsOptions,
+  ): Promise<Unsubscribe>;
   unsubscribeAll(): Promise<void>;
   getSubscriptionCount(): number;
   isSubscribedTo(tableOrSql: string): boolean;
@@ -41,7 +47,9 @@ export interface OlderLiveCalls {
   /** Has no effect, because the server sends all batches automatically. */
   requestNextBatch(id: string): Promise<void>;
   createLiveQueryController<T = RowData>(
-    descriptor: LiveQueryDescriptor<T>, options?: LiveQueryControllerOptions): LiveQueryController<T>;
+    descriptor: LiveQueryDescriptor<T>,
+    options?: LiveQueryControllerOptions,
+  ): LiveQueryController<T>;
 }
 
 export function createOlderLiveCalls(calls: LiveCalls, wrapRow: QueryCalls['wrapRow']): OlderLiveCalls {
@@ -57,9 +65,15 @@ export function createOlderLiveCalls(calls: LiveCalls, wrapRow: QueryCalls['wrap
     subscribe: async (table, ...more) => calls.liveEvents(all(table), ...more),
     subscribeWithSql: calls.liveEvents,
     subscribeRows: async <T extends object>(
-      table: string, callback: (change: KalamChange<T>) => void, options?: LiveEventsOptions,
-    ) => calls.liveEvents(all(table),
-      (event) => callback(new KalamChange(event, (row) => wrapRow<T>(row, table))), options),
+      table: string,
+      callback: (change: KalamChange<T>) => void,
+      options?: LiveEventsOptions,
+    ) =>
+      calls.liveEvents(
+        all(table),
+        (event) => callback(new KalamChange(event, (row) => wrapRow<T>(row, table))),
+        options,
+      ),
     unsubscribeAll: async () => calls.getSubscriptions().forEach(({ id }) => void calls.unsubscribe(id)),
     getSubscriptionCount: () => calls.getSubscriptions().length,
     isSubscribedTo: (text) =>

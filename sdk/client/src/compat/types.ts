@@ -35,6 +35,7 @@ export type LiveRowsCallback<T> = LiveCallback<T>;
 export type LiveEventsCallback = (event: ServerMessage) => void;
 export type SubscriptionCallback = LiveEventsCallback;
 /** A callback for subscription events whose rows have the type `T`. */
-export type TypedLiveEventsCallback<T extends object> =
-  (event: Omit<ServerMessage, 'rows' | 'old_values'> & { rows?: T[]; old_values?: T[] }) => void;
+export type TypedLiveEventsCallback<T extends object> = (
+  event: Omit<ServerMessage, 'rows' | 'old_values'> & { rows?: T[]; old_values?: T[] },
+) => void;
 export type TypedSubscriptionCallback<T extends object> = TypedLiveEventsCallback<T>;

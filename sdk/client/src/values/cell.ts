@@ -38,7 +38,9 @@ export class KalamCellValue {
   }
   /** Makes console.log(row) print the raw values in Node. */
   [Symbol.for('nodejs.util.inspect.custom')](
-    _depth: number, options: unknown, inspect: (value: unknown, options: unknown) => string,
+    _depth: number,
+    options: unknown,
+    inspect: (value: unknown, options: unknown) => string,
   ): string {
     return inspect(this.value, options);
   }
@@ -155,5 +157,11 @@ export const wrapRowMap = (row: Record<string, unknown>): RowData => wrapper()(r
  * which holds JSON text, is replaced with its value.
  */
 export const toColumnValues = (row: object): Record<string, unknown> =>
-  Object.fromEntries(Object.entries(row).filter(([, value]) => value !== undefined).map(([name, value]) =>
-    [name, value instanceof KalamCellValue && value.type === 'Json' ? parsed(value.toJson()) : value]));
+  Object.fromEntries(
+    Object.entries(row)
+      .filter(([, value]) => value !== undefined)
+      .map(([name, value]) => [
+        name,
+        value instanceof KalamCellValue && value.type === 'Json' ? parsed(value.toJson()) : value,
+      ]),
+  );

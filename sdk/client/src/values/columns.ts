@@ -9,7 +9,8 @@ import type { Cell, Column, DataType, Row } from '../messages.js';
  * sorting are omitted. A cell that could not be decrypted is an error, which becomes the row's `$error`.
  */
 export function byColumn<V>(
-  schema: readonly Column[] = [], convert: (value: Cell, type?: DataType) => V,
+  schema: readonly Column[] = [],
+  convert: (value: Cell, type?: DataType) => V,
 ): (row: readonly Cell[] | Row) => Record<string, V> {
   const columns = new Map(schema.map((column) => [column.name, column]));
   return (row) => {

@@ -5,7 +5,7 @@ import type { DataType } from '../messages.js';
 
 const DAY_MS = 86_400_000;
 const isTimestamp = (type?: DataType) => type === 'Timestamp' || type === 'DateTime';
-const valid = (date: Date) => isNaN(+date) ? null : date;
+const valid = (date: Date) => (isNaN(+date) ? null : date);
 
 /**
  * Converts a number or a numeric string. The server sends NaN and the infinities as strings, because JSON cannot
@@ -13,6 +13,7 @@ const valid = (date: Date) => isNaN(+date) ? null : date;
  */
 export function toNumber(value: unknown): number | null {
   const n = typeof value === 'number' || (typeof value === 'string' && value.trim()) ? Number(value) : null;
+  // biome-ignore lint/suspicious/noSelfCompare: the shortest test for NaN
   return n !== n && value !== 'NaN' ? null : n;
 }
 
@@ -72,8 +73,10 @@ export function toTime(value: unknown): string | null {
     return null;
   }
   const rest = value % 1e6;
-  return [3600e6, 60e6, 1e6].map((unit) => String(Math.floor(value / unit) % 60).padStart(2, '0')).join(':') +
-    (rest ? `.${String(rest).padStart(6, '0')}` : '');
+  return (
+    [3600e6, 60e6, 1e6].map((unit) => String(Math.floor(value / unit) % 60).padStart(2, '0')).join(':') +
+    (rest ? `.${String(rest).padStart(6, '0')}` : '')
+  );
 }
 
 /** Converts an array of byte values or a base64 string to bytes. */
@@ -85,9 +88,7 @@ export function toBytes(value: unknown): Uint8Array | null {
       return null;
     }
   }
-  return Array.isArray(value) && value.every((n) => n === (n & 255))
-    ? Uint8Array.from(value as number[])
-    : null;
+  return Array.isArray(value) && value.every((n) => n === (n & 255)) ? Uint8Array.from(value as number[]) : null;
 }
 
 /** Parses a string as JSON, and returns undefined if it is invalid. Any other value is returned unchanged. */

@@ -47,8 +47,13 @@ export class FileRef {
   /** Returns the file's name in the server's storage, such as `7301-cat-photo.png`. */
   storedName(): string {
     const [, stem, extension] = /^(.*?)(?:\.([^.]*))?$/s.exec(this.name)!;
-    const slug = stem.toLowerCase().replace(/[\s_]/g, '-').replace(/[^\w-]/g, '').slice(0, 50)
-      .replace(/-+/g, '-').replace(/^-|-$/g, '');
+    const slug = stem
+      .toLowerCase()
+      .replace(/[\s_]/g, '-')
+      .replace(/[^\w-]/g, '')
+      .slice(0, 50)
+      .replace(/-+/g, '-')
+      .replace(/^-|-$/g, '');
     const end = /^[a-z\d]{1,10}$/i.test(extension ?? '') ? extension.toLowerCase() : 'bin';
     return `${this.id}${slug && '-'}${slug}.${end}`;
   }

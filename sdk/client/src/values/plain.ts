@@ -40,7 +40,8 @@ export function plainValue(value: Cell, type?: DataType, options: PlainOptions =
 
 /** Returns a function that converts a raw row with these columns to an object of plain values. */
 export function plain<T = Record<string, unknown>>(
-  schema: readonly Column[], options: PlainOptions = {},
+  schema: readonly Column[],
+  options: PlainOptions = {},
 ): (row: readonly Cell[] | Row) => T {
   return byColumn(schema, (value, type) => plainValue(value, type, options)) as (row: readonly Cell[] | Row) => T;
 }

@@ -33,7 +33,8 @@ export class KalamRow<T extends object = Record<string, unknown>> {
 }
 
 export function wrapRows<T extends object = Record<string, unknown>>(
-  rows: readonly (T | RowData)[], context: FileRefContext,
+  rows: readonly (T | RowData)[],
+  context: FileRefContext,
 ): KalamRow<T>[] {
   return rows.map((row) => new KalamRow<T>(row, context));
 }

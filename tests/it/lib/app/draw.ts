@@ -1,8 +1,16 @@
 // Generates the common parts of statements on a random schema: existing values, conditions and sort orders. Conditions
 // and orders are data structures, so that plain SQL and each ORM can express them in their own syntax.
 import type { Random } from '../random.js';
-import { columnOf, refsOf, type Column, type Relation, type Role, type Schema, type Table, type Value }
-  from './schema.js';
+import {
+  columnOf,
+  refsOf,
+  type Column,
+  type Relation,
+  type Role,
+  type Schema,
+  type Table,
+  type Value,
+} from './schema.js';
 
 export type Parameter = Value | null | Value[];
 export interface Statement {
@@ -49,7 +57,10 @@ export const likePattern = ({ op, values }: Condition) => `${op === 'begins' ? '
  * on the number of rows.
  */
 export class Draw {
-  constructor(readonly r: Random, readonly schema: Schema) {}
+  constructor(
+    readonly r: Random,
+    readonly schema: Schema,
+  ) {}
 
   /** Returns a random table, most often the largest one. */
   table(): Table {
@@ -76,7 +87,7 @@ export class Draw {
   }
   /** Returns the column's value in `row`, or in the next row in which it is not NULL. */
   valueAt(c: Column, row: number): Value {
-    for (;; row++) {
+    for (; ; row++) {
       const value = c.value(row);
       if (value !== null) {
         return value;
@@ -102,7 +113,7 @@ export class Draw {
     const width = Math.ceil(t.rows * this.r.pick([0.001, 0.01, 0.1, 0.9]));
     const op = this.r.pick(['<', '>=', '>=', 'between'] as const);
     const from = this.r.int(t.rows - width);
-    const rows = { '<': [width], '>=': [t.rows - width], 'between': [from, from + width] }[op];
+    const rows = { '<': [width], '>=': [t.rows - width], between: [from, from + width] }[op];
     const values = rows.map((row) => this.valueAt(column, row));
     return { column, op, values: values[0] > values[1] ? values.toReversed() : values };
   }
@@ -115,25 +126,38 @@ export class Draw {
   }
   /** Returns a selective condition, which matches the children of one or several parents, or individual rows. */
   anchor(t: Table): Condition {
-    const column = refsOf(t).length > 0 && this.r.chance(0.75) ? this.r.pick(refsOf(t)) :
-      this.column(t, 'key', 'key', 'label');
+    const column =
+      refsOf(t).length > 0 && this.r.chance(0.75) ? this.r.pick(refsOf(t)) : this.column(t, 'key', 'key', 'label');
     const many = this.r.chance(0.2);
     return { column, op: many ? 'in' : '=', values: this.values(t, column, many ? undefined : 1) };
   }
   /** Returns a condition that may match any fraction of the rows. */
   filter(t: Table): Condition {
     const r = this.r;
-    const column =
-      this.column(t, 'category', 'category', 'category', 'time', 'time', 'gone', 'flag', 'amount', 'price');
+    const column = this.column(
+      t,
+      'category',
+      'category',
+      'category',
+      'time',
+      'time',
+      'gone',
+      'flag',
+      'amount',
+      'price',
+    );
     switch (column.role) {
       case 'category': {
         const op = r.pick(['=', '=', '=', '<>', 'in'] as const);
         const rare = r.chance(0.1) ? ['void'] : undefined;
-        return { column, op, values: op === 'in' ? this.values(t, column, 3) : rare ?? [this.value(t, column)] };
+        return { column, op, values: op === 'in' ? this.values(t, column, 3) : (rare ?? [this.value(t, column)]) };
       }
-      case 'gone': return { column, op: r.pick(['null', 'null', 'not null'] as const), values: [] };
-      case 'flag': return { column, op: '=', values: [r.chance(0.5)] };
-      default: return r.chance(0.15) ? { column, op: '=', values: [this.value(t, column)] } : this.range(t, column);
+      case 'gone':
+        return { column, op: r.pick(['null', 'null', 'not null'] as const), values: [] };
+      case 'flag':
+        return { column, op: '=', values: [r.chance(0.5)] };
+      default:
+        return r.chance(0.15) ? { column, op: '=', values: [this.value(t, column)] } : this.range(t, column);
     }
   }
   filters(t: Table, most = 2): Condition[] {
@@ -150,11 +174,13 @@ export class Draw {
    */
   order(t: Table, columns?: Column[]): SortKey[] {
     const r = this.r;
-    columns ??= r.chance(0.25) ? r.pick([t.key, ...t.indexes]).slice(r.int(2), r.range(2, 3)) :
-      [this.column(t, 'time', 'time', 'time', 'time', 'key', 'key', 'amount', 'price', 'label', 'gone')];
+    columns ??= r.chance(0.25)
+      ? r.pick([t.key, ...t.indexes]).slice(r.int(2), r.range(2, 3))
+      : [this.column(t, 'time', 'time', 'time', 'time', 'key', 'key', 'amount', 'price', 'label', 'gone')];
     const all = [...new Set([...columns, ...t.key])];
     const [desc, mixed] = [r.chance(0.7), r.chance(0.15)];
-    return all.slice(0, all.findIndex((c) => c.unique) + 1 || all.length)
+    return all
+      .slice(0, all.findIndex((c) => c.unique) + 1 || all.length)
       .map((column, i) => ({ column, desc: desc !== (mixed && i > 0) }));
   }
   newest(t: Table): SortKey[] {

@@ -39,15 +39,23 @@ export interface Schema {
 }
 
 const themes = [
-  ['author', 'conversation', 'message', 'reaction', 'member'], ['customer', 'purchase', 'item', 'refund', 'follower'],
-  ['worker', 'project', 'task', 'remark', 'assignment'], ['owner', 'device', 'reading', 'alert', 'permit'],
-  ['reader', 'board', 'post', 'vote', 'moderator'], ['agent', 'account', 'ticket', 'answer', 'contact'],
+  ['author', 'conversation', 'message', 'reaction', 'member'],
+  ['customer', 'purchase', 'item', 'refund', 'follower'],
+  ['worker', 'project', 'task', 'remark', 'assignment'],
+  ['owner', 'device', 'reading', 'alert', 'permit'],
+  ['reader', 'board', 'post', 'vote', 'moderator'],
+  ['agent', 'account', 'ticket', 'answer', 'contact'],
 ];
 const names = {
-  category: ['status', 'kind', 'stage', 'channel'], time: ['created_at', 'sent_at', 'happened_at'],
-  gone: ['deleted_at', 'closed_at', 'seen_at'], flag: ['pinned', 'is_read', 'active'],
-  amount: ['score', 'quantity', 'priority'], price: ['price', 'total', 'weight'], label: ['slug', 'handle', 'code'],
-  body: ['body', 'title', 'note'], doc: ['meta', 'payload', 'settings'],
+  category: ['status', 'kind', 'stage', 'channel'],
+  time: ['created_at', 'sent_at', 'happened_at'],
+  gone: ['deleted_at', 'closed_at', 'seen_at'],
+  flag: ['pinned', 'is_read', 'active'],
+  amount: ['score', 'quantity', 'priority'],
+  price: ['price', 'total', 'weight'],
+  label: ['slug', 'handle', 'code'],
+  body: ['body', 'title', 'note'],
+  doc: ['meta', 'payload', 'settings'],
 };
 export const categories = ['open', 'done', 'new', 'held', 'sent', 'failed', 'draft', 'late', 'spam', 'lost', 'void'];
 const syllables = 'ka lo mi ren tu vas ne dor pi sha gu bel fo Zy ö qua'.split(' ');
@@ -73,7 +81,11 @@ function fractions(r: Random, skew = 1): (row: number) => number {
 function column(r: Random, name: string, role: Role, type: string, nulls: number, value: Column['value']): Column {
   const chance = fractions(r);
   return {
-    name, role, type, nullable: nulls > 0, unique: role === 'key' || role === 'label',
+    name,
+    role,
+    type,
+    nullable: nulls > 0,
+    unique: role === 'key' || role === 'label',
     value: nulls > 0 ? (row) => (chance(row) < nulls ? null : value(row)) : value,
   };
 }
@@ -94,7 +106,7 @@ function refColumn(r: Random, to: Table, rows: number, nulls: number, name = `${
   const spread = fractions(r, r.pick([1, 1, 2, 4]));
   // If true, the children of one parent are in nearby rows, as if written at about the same time.
   const inBursts = r.chance(0.3);
-  const target = (row: number) => (inBursts ? (0.98 * row / (rows + 1) + 0.02 * spread(row)) % 1 : spread(row));
+  const target = (row: number) => (inBursts ? ((0.98 * row) / (rows + 1) + 0.02 * spread(row)) % 1 : spread(row));
   const value = (row: number) => to.key[0].value(Math.floor(target(row) * to.rows));
   return { ...column(r, name, 'ref', to.key[0].type, nulls, value), to };
 }
@@ -135,8 +147,20 @@ function drawIndexes(r: Random, t: Table, extra: number): Column[][] {
   const plain = t.columns.filter((c) => c.role !== 'doc' && c.role !== 'body');
   const some = (p: number, ...forms: Column[][]) => (r.chance(p) ? [r.pick(forms)] : []);
   const all = [
-    ...refsOf(t).filter((ref) => ref !== t.key[0]).flatMap((ref) =>
-      some(0.9, [ref], [ref], [ref, time], [ref, time], [ref, ...t.key], [ref, time, ...t.key], [ref, category, time])),
+    ...refsOf(t)
+      .filter((ref) => ref !== t.key[0])
+      .flatMap((ref) =>
+        some(
+          0.9,
+          [ref],
+          [ref],
+          [ref, time],
+          [ref, time],
+          [ref, ...t.key],
+          [ref, time, ...t.key],
+          [ref, category, time],
+        ),
+      ),
     ...some(0.6, [time], [time, ...t.key]),
     ...some(0.5, [category], [category, time], [category, amount]),
     ...some(0.4, [columnOf(t, 'label')]),
@@ -163,7 +187,12 @@ export function drawSchema(seed: number, rows: number, odd = false): Schema {
     return t;
   };
   const entity = (name: string, size: number, ...to: Table[]) =>
-    table(name, size, [keyColumn(r)], to.map((parent) => refColumn(r, parent, size, nulls())));
+    table(
+      name,
+      size,
+      [keyColumn(r)],
+      to.map((parent) => refColumn(r, parent, size, nulls())),
+    );
   const people = entity(theme[0], share(20, 100, 1000));
   const parents = entity(theme[1], share(5, 20, 100, 250), people);
   const children = entity(theme[2], rows, parents, people);
@@ -175,7 +204,7 @@ export function drawSchema(seed: number, rows: number, odd = false): Schema {
   const [each, first] = [r.range(2, 5), fractions(r, r.pick([1, 2]))];
   const parentOf = (row: number) => Math.floor(row / each);
   const personOf = (row: number) =>
-    (Math.floor(first(parentOf(row)) * people.rows) + row % each) % Math.max(people.rows, each);
+    (Math.floor(first(parentOf(row)) * people.rows) + (row % each)) % Math.max(people.rows, each);
   const pair = [
     { ...refColumn(r, parents, 0, 0), value: (row: number) => parents.key[0].value(parentOf(row)) },
     { ...refColumn(r, people, 0, 0), value: (row: number) => people.key[0].value(personOf(row)) },
@@ -189,13 +218,17 @@ export function drawSchema(seed: number, rows: number, odd = false): Schema {
 
 const list = (columns: Column[]) => columns.map((c) => c.name).join(', ');
 
-export const createTable = (t: Table) => `CREATE TABLE ${t.name} (` +
+export const createTable = (t: Table) =>
+  `CREATE TABLE ${t.name} (` +
   `${t.columns.map((c) => `${c.name} ${c.type}${c.nullable ? '' : ' NOT NULL'}`).join(', ')}, ` +
   `PRIMARY KEY (${list(t.key)}))`;
 
-export const createIndexes = (t: Table) => t.indexes.map((columns, i) =>
-  `CREATE ${list(columns) === columnOf(t, 'label').name ? 'UNIQUE ' : ''}INDEX ${t.name}_${i} ON ${t.name} ` +
-  `(${list(columns)})`);
+export const createIndexes = (t: Table) =>
+  t.indexes.map(
+    (columns, i) =>
+      `CREATE ${list(columns) === columnOf(t, 'label').name ? 'UNIQUE ' : ''}INDEX ${t.name}_${i} ON ${t.name} ` +
+      `(${list(columns)})`,
+  );
 
 /**
  * Returns the statements that create two views: `live` contains the children that are not soft-deleted, and `summary`

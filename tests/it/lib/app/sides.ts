@@ -4,8 +4,16 @@ import { runQuery, type PgResult, type Pair } from '../pgpair.js';
 import type { Random } from '../random.js';
 import { WireError, copyData, copyDone, fieldsOf, query, type Wire } from '../wire.js';
 import { asLiteral, asText, withLiterals, type Statement } from './draw.js';
-import { columnOf, copyText, createIndexes, createTable, createViews, refTo, type Schema, type Table }
-  from './schema.js';
+import {
+  columnOf,
+  copyText,
+  createIndexes,
+  createTable,
+  createViews,
+  refTo,
+  type Schema,
+  type Table,
+} from './schema.js';
 
 const COPY_ROWS = 20_000;
 
@@ -21,8 +29,12 @@ export async function copy(wire: Wire, t: Table, text: string): Promise<void> {
  * Creates and populates the tables in the connections' current namespace. `typeOf` returns USER or SHARED, and `more`
  * are connections to additional KalamDB servers.
  */
-export async function load({ here, there }: Pair, schema: Schema, typeOf: (t: Table) => string, ...more: Wire[]):
-  Promise<void> {
+export async function load(
+  { here, there }: Pair,
+  schema: Schema,
+  typeOf: (t: Table) => string,
+  ...more: Wire[]
+): Promise<void> {
   for (const t of schema.tables) {
     await there.rows(createTable(t));
     for (const sql of [`${createTable(t)} WITH (TYPE = '${typeOf(t)}')`, ...createIndexes(t)]) {
@@ -45,15 +57,25 @@ export async function load({ here, there }: Pair, schema: Schema, typeOf: (t: Ta
  * Creates policies that restrict the role `reader` to the rows that are linked to one person, and to details that are
  * not soft-deleted. All tables must be SHARED.
  */
-export async function addPolicies({ here, there }: Pair, schema: Schema, namespace: string, r: Random, ...more: Wire[]):
-  Promise<void> {
+export async function addPolicies(
+  { here, there }: Pair,
+  schema: Schema,
+  namespace: string,
+  r: Random,
+  ...more: Wire[]
+): Promise<void> {
   const { people, parents, children, details, links } = schema;
   const me = asLiteral(links.key.find((c) => c.to === people)!.value(r.int(links.rows)));
   const mine = `SELECT m.${refTo(links, parents)} FROM ${links.name} m WHERE m.${refTo(links, people)} = ${me}`;
   const policies = new Map([
     [parents, r.pick([`id IN (${mine})`, `${refTo(parents, people)} = ${me} OR id IN (${mine})`])],
-    [children, r.pick([`${refTo(children, parents)} IN (${mine})`,
-      `EXISTS (${mine} AND m.${refTo(links, parents)} = ${children.name}.${refTo(children, parents)})`])],
+    [
+      children,
+      r.pick([
+        `${refTo(children, parents)} IN (${mine})`,
+        `EXISTS (${mine} AND m.${refTo(links, parents)} = ${children.name}.${refTo(children, parents)})`,
+      ]),
+    ],
     [details, `${columnOf(details, 'gone').name} IS NULL`],
   ]);
   await there.rows(`GRANT USAGE ON SCHEMA ${namespace} TO reader;
@@ -71,8 +93,10 @@ export const runStatement = (wire: Wire, s: Statement, literals: boolean) =>
 // Normalizes a value for comparison. Decimals differ in scale, and JSON differs in whitespace and key order; see
 // docs/reference/differences.md.
 function canonical(value: Buffer | null, oid: number): unknown {
-  const sortKeys = (_: string, v: unknown) => (v === null || typeof v !== 'object' || Array.isArray(v) ? v :
-    Object.fromEntries(Object.entries(v).sort(([a], [b]) => (a < b ? -1 : 1))));
+  const sortKeys = (_: string, v: unknown) =>
+    v === null || typeof v !== 'object' || Array.isArray(v)
+      ? v
+      : Object.fromEntries(Object.entries(v).sort(([a], [b]) => (a < b ? -1 : 1)));
   const text = value && value.toString();
   if (text === null) {
     return null;
@@ -103,8 +127,10 @@ export function difference(sql: string, ours: PgResult, theirs: PgResult): strin
     return undefined;
   }
   const from = Math.max(0, [...a[at]].findIndex((letter, i) => letter !== b[at][i]) - 60);
-  return `${['tag', 'columns'][at] ?? `row ${at - 1}`}: ${a[at].slice(from, from + 200)}; ` +
-    `PostgreSQL: ${b[at].slice(from, from + 200)}`;
+  return (
+    `${['tag', 'columns'][at] ?? `row ${at - 1}`}: ${a[at].slice(from, from + 200)}; ` +
+    `PostgreSQL: ${b[at].slice(from, from + 200)}`
+  );
 }
 
 export interface Work {
@@ -127,12 +153,17 @@ async function ourWork(wire: Wire, s: Statement, literals: boolean): Promise<Wor
  * EXPLAIN reports rounded averages per loop.
  */
 async function theirWork(wire: Wire, s: Statement, literals: boolean): Promise<Work> {
-  const counted = async () => Number(await wire.value('SELECT sum(pg_stat_get_xact_tuples_returned(oid)) ' +
-    'FROM pg_class WHERE relnamespace = current_schema()::regnamespace'));
+  const counted = async () =>
+    Number(
+      await wire.value(
+        'SELECT sum(pg_stat_get_xact_tuples_returned(oid)) ' +
+          'FROM pg_class WHERE relnamespace = current_schema()::regnamespace',
+      ),
+    );
   await wire.rows('BEGIN; SET LOCAL max_parallel_workers_per_gather = 0; SET LOCAL statement_timeout = 0');
   const before = await counted();
   const plan = await explain(wire, 'ANALYZE, COSTS OFF, TIMING OFF, SUMMARY OFF', s, literals);
-  const rows = await counted() - before;
+  const rows = (await counted()) - before;
   await wire.rows('COMMIT');
   return { plan, rows };
 }

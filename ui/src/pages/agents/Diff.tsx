@@ -49,13 +49,23 @@ function textOf(value: unknown = null): string | null {
 const hasWords = (text: string | null): text is string => /\p{L}{2}/u.test(text ?? '');
 
 function Changed({ before, after }: { before: string | null; after: string | null }) {
-  const { head, removed, added, tail } = hasWords(before) && hasWords(after) ? difference(before, after)
-    : { head: '', removed: before, added: after ?? 'NULL', tail: '' };
+  const { head, removed, added, tail } =
+    hasWords(before) && hasWords(after)
+      ? difference(before, after)
+      : { head: '', removed: before, added: after ?? 'NULL', tail: '' };
   return (
     <>
       <SafeText text={head.length > CONTEXT_CHARS ? `…${head.slice(-CONTEXT_CHARS)}` : head} />
-      {removed && <del><SafeText text={removed} /></del>}
-      {added && <ins><SafeText text={added} /></ins>}
+      {removed && (
+        <del>
+          <SafeText text={removed} />
+        </del>
+      )}
+      {added && (
+        <ins>
+          <SafeText text={added} />
+        </ins>
+      )}
       <SafeText text={tail.length > CONTEXT_CHARS ? `${tail.slice(0, CONTEXT_CHARS)}…` : tail} />
     </>
   );
@@ -63,18 +73,36 @@ function Changed({ before, after }: { before: string | null; after: string | nul
 
 const signs = { insert: ['+', 'added'], update: ['~', 'changed'], delete: ['−', 'deleted'] };
 
-function CellDiff({ operation, old, now }: {
+function CellDiff({
+  operation,
+  old,
+  now,
+}: {
   operation: ChangedRow['operation'];
   old: string | null;
   now: string | null;
 }) {
   if (operation === 'insert') {
-    return <ins><SafeText text={now!} /></ins>;
+    return (
+      <ins>
+        <SafeText text={now!} />
+      </ins>
+    );
   }
   if (operation === 'delete') {
-    return <del><SafeText text={old!} /></del>;
+    return (
+      <del>
+        <SafeText text={old!} />
+      </del>
+    );
   }
-  return old === now ? <span class="quiet"><SafeText text={now!} /></span> : <Changed before={old} after={now} />;
+  return old === now ? (
+    <span class="quiet">
+      <SafeText text={now!} />
+    </span>
+  ) : (
+    <Changed before={old} after={now} />
+  );
 }
 
 function Row({ row }: { row: ChangedRow }) {
@@ -89,8 +117,13 @@ function Row({ row }: { row: ChangedRow }) {
   const [sign, words] = signs[operation];
   return (
     <li data-operation={operation}>
-      <b title={words} aria-hidden="true">{sign}</b>
-      <p><span class="said">{words} </span><RowName row={row} /></p>
+      <b title={words} aria-hidden="true">
+        {sign}
+      </b>
+      <p>
+        <span class="said">{words} </span>
+        <RowName row={row} />
+      </p>
       <dl>
         {(title && !changed.includes(title) ? [title, ...changed] : changed).map(({ name, old, now }) => (
           <div key={name}>
@@ -113,7 +146,9 @@ export function Diff({ agents, changeId }: { agents: Agents; changeId: string })
       {(rows) => (
         <>
           <ul class="agent-diff" aria-label="Changed rows">
-            {rows.slice(0, limit).map((row, i) => <Row key={i} row={row} />)}
+            {rows.slice(0, limit).map((row, i) => (
+              <Row key={i} row={row} />
+            ))}
           </ul>
           {rows.length > limit && (
             <button type="button" class="agent-link" onClick={() => setLimit(limit + 10 * ROWS)}>

@@ -16,10 +16,14 @@ function snippetsFor(secret: string): Record<string, [string, string]> {
   const json = (name: string, kalam: object = { type: 'http', url, headers: { Authorization: header } }) =>
     JSON.stringify({ [name]: { kalam } }, null, 2);
   return {
-    'Claude Code': ['Run this in a terminal.',
-      `claude mcp add --transport http kalam ${url} --header "Authorization: ${header}"`],
-    'Claude Desktop': ['Add this to claude_desktop_config.json. Requires the kalam CLI.', json('mcpServers',
-      { command: 'kalam', args: ['mcp', '-u', base], env: { KALAMDB_TOKEN: secret } })],
+    'Claude Code': [
+      'Run this in a terminal.',
+      `claude mcp add --transport http kalam ${url} --header "Authorization: ${header}"`,
+    ],
+    'Claude Desktop': [
+      'Add this to claude_desktop_config.json. Requires the kalam CLI.',
+      json('mcpServers', { command: 'kalam', args: ['mcp', '-u', base], env: { KALAMDB_TOKEN: secret } }),
+    ],
     Cursor: ['Add this to ~/.cursor/mcp.json.', json('mcpServers')],
     'VS Code': ['Add this to your mcp.json.', json('servers')],
     Others: ['Configure your MCP client with this URL and header.', `${url}\nAuthorization: ${header}`],
@@ -33,14 +37,20 @@ function Secret({ secret, close }: { secret: string; close: () => void }) {
   return (
     <Dialog title="Token created" wide close={close}>
       <div class="act">
-        <p><strong>Copy the secret now.</strong> It is shown only once, because the server stores only its hash.</p>
+        <p>
+          <strong>Copy the secret now.</strong> It is shown only once, because the server stores only its hash.
+        </p>
         <CodeBlock text={secret} label="Secret" />
         <div class="agent-clients">
           <Choice label="Client" of={named(Object.keys(lines))} value={program} set={setProgram} />
         </div>
         <p class="quiet">{where}</p>
         <CodeBlock text={text} label={`Configuration for ${program}`} />
-        <div class="buttons"><Button main onClick={close}>Done</Button></div>
+        <div class="buttons">
+          <Button main onClick={close}>
+            Done
+          </Button>
+        </div>
       </div>
     </Dialog>
   );
@@ -60,20 +70,29 @@ export function NewToken({ user, close }: { user?: string; close: () => void }) 
   const isImplied = (one: Scope) => one === 'read' || (one === 'write' && chosen.includes('write:shared'));
   const has = (one: Scope) => isImplied(one) || chosen.includes(one);
   const options = [
-    `SCOPE = ${quoteText(offered.filter(has).join(', '))}`, `EXPIRES = '${expires}'`,
-    space && `NAMESPACE = ${quoteText(space)}`, budgetOptions(reads, writes),
+    `SCOPE = ${quoteText(offered.filter(has).join(', '))}`,
+    `EXPIRES = '${expires}'`,
+    space && `NAMESPACE = ${quoteText(space)}`,
+    budgetOptions(reads, writes),
   ].filter(Boolean);
   const sql = name && `CREATE TOKEN ${tokenName(name, user)}\nWITH (${options.join(', ')})`;
 
-  return secret ? <Secret secret={secret} close={close} /> : (
+  return secret ? (
+    <Secret secret={secret} close={close} />
+  ) : (
     <Action
-      title="Create token" wide sql={sql} close={() => (created.current ? setSecret(created.current) : close())}
+      title="Create token"
+      wide
+      sql={sql}
+      close={() => (created.current ? setSecret(created.current) : close())}
       run={async () => void (created.current = (await client.sql<{ secret: string }>(sql))[0]!.secret)}
     >
       <div class="agent-fields">
         <Field label="Name" autofocus placeholder="assistant" value={name} set={setName} />
         <Select
-          label="Expires after" value={expires} set={setExpires}
+          label="Expires after"
+          value={expires}
+          set={setExpires}
           of={named(['1 hour', '1 day', '7 days', '30 days', '90 days', '365 days'])}
         />
         <Field label="Namespace" value={space} set={setSpace} proposals={spaces} />
@@ -83,17 +102,25 @@ export function NewToken({ user, close }: { user?: string; close: () => void }) 
         {offered.map((one) => (
           <label key={one}>
             <input
-              type="checkbox" checked={has(one)} disabled={isImplied(one)}
+              type="checkbox"
+              checked={has(one)}
+              disabled={isImplied(one)}
               onChange={() => setChosen(chosen.includes(one) ? chosen.filter((it) => it !== one) : [...chosen, one])}
             />
-            <b>{scopes[one][0]}</b><span>{scopes[one][1]}</span>
+            <b>{scopes[one][0]}</b>
+            <span>{scopes[one][1]}</span>
           </label>
         ))}
       </fieldset>
       <div class="agent-fields">
         <Field label="Rows read per hour" type="number" min={1} placeholder="No limit" value={reads} set={setReads} />
         <Field
-          label="Rows changed per hour" type="number" min={1} placeholder="No limit" value={writes} set={setWrites}
+          label="Rows changed per hour"
+          type="number"
+          min={1}
+          placeholder="No limit"
+          value={writes}
+          set={setWrites}
         />
       </div>
     </Action>

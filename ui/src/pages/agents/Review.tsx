@@ -8,7 +8,12 @@ import { RowName, SafeText } from './Diff.js';
 
 const SKIPPED_MAX = 20;
 
-export function PendingChanges({ pending, busy, keep, undoAll }: {
+export function PendingChanges({
+  pending,
+  busy,
+  keep,
+  undoAll,
+}: {
   pending: readonly Pending[];
   busy?: boolean;
   keep: (seen: Pending) => void;
@@ -16,16 +21,28 @@ export function PendingChanges({ pending, busy, keep, undoAll }: {
 }) {
   return (
     <>
-      {pending.length === 0 && <section class="agent-waiting"><h2>No changes to review</h2></section>}
+      {pending.length === 0 && (
+        <section class="agent-waiting">
+          <h2>No changes to review</h2>
+        </section>
+      )}
       {pending.map(({ tokenId, tokenName, changes, rows, lastAt }, i) => (
         <section key={tokenId} class="agent-waiting" aria-label={`Changes by ${tokenName}`}>
           <div>
-            <h2>{counted(changes, 'change')} by <SafeText text={tokenName} /></h2>
-            <p class="quiet num">{counted(rows, 'row')} · last change <Ago at={lastAt} /></p>
+            <h2>
+              {counted(changes, 'change')} by <SafeText text={tokenName} />
+            </h2>
+            <p class="quiet num">
+              {counted(rows, 'row')} · last change <Ago at={lastAt} />
+            </p>
           </div>
           <div class="acts">
-            <Button icon="undo" disabled={busy} onClick={() => undoAll(tokenId)}>Undo all</Button>
-            <Button icon="check" main disabled={busy} onClick={() => keep(pending[i]!)}>Keep</Button>
+            <Button icon="undo" disabled={busy} onClick={() => undoAll(tokenId)}>
+              Undo all
+            </Button>
+            <Button icon="check" main disabled={busy} onClick={() => keep(pending[i]!)}>
+              Keep
+            </Button>
           </div>
         </section>
       ))}
@@ -33,7 +50,12 @@ export function PendingChanges({ pending, busy, keep, undoAll }: {
   );
 }
 
-export function UndoResult({ undone: { changeId, rows }, busy, undo, dismiss }: {
+export function UndoResult({
+  undone: { changeId, rows },
+  busy,
+  undo,
+  dismiss,
+}: {
   undone: Undone;
   busy?: boolean;
   undo: (changeId: string) => void;
@@ -50,15 +72,25 @@ export function UndoResult({ undone: { changeId, rows }, busy, undo, dismiss }: 
         <h2 tabIndex={-1} ref={heading}>
           {reverted === 0 ? 'Nothing was undone' : `${counted(reverted, 'row')} reverted`}
         </h2>
-        {changeId && <Button disabled={busy} onClick={() => undo(changeId)}>Redo</Button>}
-        <Button icon="close" bare onClick={dismiss}>Close</Button>
+        {changeId && (
+          <Button disabled={busy} onClick={() => undo(changeId)}>
+            Redo
+          </Button>
+        )}
+        <Button icon="close" bare onClick={dismiss}>
+          Close
+        </Button>
       </header>
       {skipped.length > 0 && (
         <>
-          <p>{counted(skipped.length, 'row')} {skipped.length === 1 ? 'was' : 'were'} skipped:</p>
+          <p>
+            {counted(skipped.length, 'row')} {skipped.length === 1 ? 'was' : 'were'} skipped:
+          </p>
           <ul class="plain">
             {skipped.slice(0, SKIPPED_MAX).map((row, i) => (
-              <li key={i}><RowName row={row} /> <SafeText text={row.detail ?? ''} /></li>
+              <li key={i}>
+                <RowName row={row} /> <SafeText text={row.detail ?? ''} />
+              </li>
             ))}
             {skipped.length > SKIPPED_MAX && <li class="quiet">and {count(skipped.length - SKIPPED_MAX)} more</li>}
           </ul>

@@ -20,8 +20,9 @@ const OPEN_ROWS = 100;
 
 export async function readEntries(agents: Agents, options: ListOptions, withCalls: boolean) {
   const [calls, changes] = await Promise.all([agents.calls(options), agents.changes({ ...options, byAgents: true })]);
-  const all = new Map(changes.map((change): [string, Entry] =>
-    [change.changeId, { id: change.changeId, at: change.changedAt, change }]));
+  const all = new Map(
+    changes.map((change): [string, Entry] => [change.changeId, { id: change.changeId, at: change.changedAt, change }]),
+  );
   for (const call of calls) {
     const entry = all.get(call.changeId ?? '');
     if (entry) {
@@ -44,7 +45,8 @@ function statementsOf({ arguments: text }: Call): string[] {
     const all = parsed.statements ?? [parsed];
     if (all.every(({ sql, params }) => typeof sql === 'string' && typeof params !== 'string')) {
       return all.map(({ sql, params }) =>
-        (Array.isArray(params) && params.length > 0 ? `${sql}  -- ${JSON.stringify(params)}` : `${sql}`));
+        Array.isArray(params) && params.length > 0 ? `${sql}  -- ${JSON.stringify(params)}` : `${sql}`,
+      );
     }
   } catch {
     // The call's arguments are truncated JSON or have no statements, so show them as they are.
@@ -81,7 +83,14 @@ interface Actions {
   undo: (changeId: string) => void;
 }
 
-function Item({ entry: { at, call, change }, opens, isNew, agents, busy, undo }: Actions & {
+function Item({
+  entry: { at, call, change },
+  opens,
+  isNew,
+  agents,
+  busy,
+  undo,
+}: Actions & {
   entry: Entry;
   /** If true, the entry's rows are expanded until the user collapses them. */
   opens: boolean;
@@ -103,18 +112,33 @@ function Item({ entry: { at, call, change }, opens, isNew, agents, busy, undo }:
   const statements = call && (hasSql || !change) ? statementsOf(call) : [];
   return (
     <li data-kind={kindOf(call, change)}>
-      <time class="quiet num" dateTime={at.toISOString()} title={other}>{time.slice(11)}</time>
-      <i><Icon name={call?.error ? 'warning' : icon} /></i>
+      <time class="quiet num" dateTime={at.toISOString()} title={other}>
+        {time.slice(11)}
+      </time>
+      <i>
+        <Icon name={call?.error ? 'warning' : icon} />
+      </i>
       <div>
         <header>
           <p class={isNew ? 'wet' : undefined}>
             {change && <strong>{reason ? <SafeText text={reason} /> : untitled}</strong>}
             <span class="quiet">
               <SafeText text={author} />
-              {change ? ` · ${rows.map(([words, n], i) => `${i ? count(n) : counted(n, 'row')} ${words}`).join(', ')}`
-                : <> <SafeText text={call!.error ? `failed to ${tried}` : did} /></>}
+              {change ? (
+                ` · ${rows.map(([words, n], i) => `${i ? count(n) : counted(n, 'row')} ${words}`).join(', ')}`
+              ) : (
+                <>
+                  {' '}
+                  <SafeText text={call!.error ? `failed to ${tried}` : did} />
+                </>
+              )}
               {!change && touched > 0 && ` · ${counted(touched, 'row')}`}
-              {!change && reason && <> · <SafeText text={reason} /></>}
+              {!change && reason && (
+                <>
+                  {' '}
+                  · <SafeText text={reason} />
+                </>
+              )}
               {change && call && (
                 <>
                   {' · '}
@@ -127,7 +151,9 @@ function Item({ entry: { at, call, change }, opens, isNew, agents, busy, undo }:
           </p>
           {change && (
             <>
-              {change.undoneBy ? <span class="quiet">undone</span> : (
+              {change.undoneBy ? (
+                <span class="quiet">undone</span>
+              ) : (
                 <Button icon={change.isUndo ? 'again' : 'undo'} disabled={busy} onClick={() => undo(change.changeId)}>
                   {change.isUndo ? 'Redo' : 'Undo'}
                 </Button>
@@ -138,9 +164,17 @@ function Item({ entry: { at, call, change }, opens, isNew, agents, busy, undo }:
             </>
           )}
         </header>
-        {statements.map((sql, i) => <code key={i}><SafeText text={sql} /></code>)}
+        {statements.map((sql, i) => (
+          <code key={i}>
+            <SafeText text={sql} />
+          </code>
+        ))}
         {change && isOpen && <Diff agents={agents} changeId={change.changeId} />}
-        {call?.error && <p class="bad"><SafeText text={call.error} /></p>}
+        {call?.error && (
+          <p class="bad">
+            <SafeText text={call.error} />
+          </p>
+        )}
       </div>
     </li>
   );
@@ -149,10 +183,19 @@ function Item({ entry: { at, call, change }, opens, isNew, agents, busy, undo }:
 export function Timeline({ entries, tokens, ...actions }: Actions & { entries: Entry[]; tokens: Token[] }) {
   /** Time of the newest entry at the first render. Entries that arrive later are highlighted. */
   const newest = useMemo(() => +(entries[0]?.at ?? 0), []);
-  const unreviewed = entries.filter(({ at, change }) => change && !change.undoneBy && !change.isUndo &&
-    change.inserted + change.updated + change.deleted <= OPEN_ROWS &&
-    tokens.some(({ tokenId, keptAt }) => tokenId === change.tokenId && +at > +(keptAt ?? 0))).slice(0, OPEN_CHANGES);
-  return entries.length === 0 ? <p class="quiet">No activity yet. Calls and changes will appear here.</p> : (
+  const unreviewed = entries
+    .filter(
+      ({ at, change }) =>
+        change &&
+        !change.undoneBy &&
+        !change.isUndo &&
+        change.inserted + change.updated + change.deleted <= OPEN_ROWS &&
+        tokens.some(({ tokenId, keptAt }) => tokenId === change.tokenId && +at > +(keptAt ?? 0)),
+    )
+    .slice(0, OPEN_CHANGES);
+  return entries.length === 0 ? (
+    <p class="quiet">No activity yet. Calls and changes will appear here.</p>
+  ) : (
     <ol class="agent-timeline" aria-label="Activity">
       {entries.map((entry, i) => (
         <Fragment key={entry.id}>

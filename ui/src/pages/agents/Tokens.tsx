@@ -20,12 +20,27 @@ export function Tokens({ tokens, hrefOf }: { tokens: Token[]; hrefOf: (id: strin
       {tokens.map(({ tokenId, name, scope, usedAt, expiresAt }) => (
         <a key={tokenId} href={hrefOf(tokenId)}>
           <Icon name="key" />
-          <b><SafeText text={name} /></b>
+          <b>
+            <SafeText text={name} />
+          </b>
           <span>{scope.map((one) => scopes[one]?.[0].toLowerCase() ?? one).join(', ')}</span>
-          {expiresAt && +expiresAt < now ? <span class="bad">expired</span> : (
+          {expiresAt && +expiresAt < now ? (
+            <span class="bad">expired</span>
+          ) : (
             <span>
-              {usedAt ? <>used <Ago at={usedAt} /></> : 'never used'}
-              {expiresAt && <> · expires in <Until at={expiresAt} /></>}
+              {usedAt ? (
+                <>
+                  used <Ago at={usedAt} />
+                </>
+              ) : (
+                'never used'
+              )}
+              {expiresAt && (
+                <>
+                  {' '}
+                  · expires in <Until at={expiresAt} />
+                </>
+              )}
             </span>
           )}
         </a>
@@ -49,26 +64,43 @@ export function Detail({ token, user, back }: { token: Token; user?: string; bac
     sql: ({ reads, writes }) => `ALTER TOKEN ${named} SET (${budgetOptions(reads!, writes!)})`,
   };
   const revoke: Step = {
-    title: 'Revoke token', danger: true, sql: () => `DROP TOKEN ${named}`, then: () => go(back),
+    title: 'Revoke token',
+    danger: true,
+    sql: () => `DROP TOKEN ${named}`,
+    then: () => go(back),
     about: 'The agent loses access immediately. Its activity stays listed, and its changes can still be undone.',
   };
   return (
     <Panel title={name} back={back}>
       <ul class="agent-scopes">
         {token.scope.map((one) => (
-          <li key={one}><Icon name="check" /><b>{scopes[one]?.[0] ?? one}</b><span>{scopes[one]?.[1]}</span></li>
+          <li key={one}>
+            <Icon name="check" />
+            <b>{scopes[one]?.[0] ?? one}</b>
+            <span>{scopes[one]?.[1]}</span>
+          </li>
         ))}
       </ul>
       <Properties
         of={{
-          Reads: budget(maxReads), Writes: budget(maxWrites), Namespace: <code>{token.namespaceId}</code>,
-          Created: <><Timestamp at={token.createdAt} /> by {token.createdBy}</>, 'Last used': <Ago at={token.usedAt} />,
-          Expires: <Timestamp at={token.expiresAt} />, ID: <code>{token.tokenId}</code>,
+          Reads: budget(maxReads),
+          Writes: budget(maxWrites),
+          Namespace: <code>{token.namespaceId}</code>,
+          Created: (
+            <>
+              <Timestamp at={token.createdAt} /> by {token.createdBy}
+            </>
+          ),
+          'Last used': <Ago at={token.usedAt} />,
+          Expires: <Timestamp at={token.expiresAt} />,
+          ID: <code>{token.tokenId}</code>,
         }}
       />
       <div class="acts">
         <Button onClick={() => setStep(change)}>Change budget…</Button>
-        <Button danger onClick={() => setStep(revoke)}>Revoke token…</Button>
+        <Button danger onClick={() => setStep(revoke)}>
+          Revoke token…
+        </Button>
       </div>
       {step && <StepForm step={step} close={() => setStep(undefined)} />}
     </Panel>

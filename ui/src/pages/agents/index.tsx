@@ -29,7 +29,10 @@ function ChooseUser({ close }: { close: () => void }) {
   const proposals = useUsers().map(nameOfAccount);
   return (
     <Form
-      title="View agents as user" action="Show agents" ready={id !== ''} close={close}
+      title="View agents as user"
+      action="Show agents"
+      ready={id !== ''}
+      close={close}
       send={() => go(`${href('agents')}?as=${encodeURIComponent(id)}`)}
     >
       <p>You will view and undo changes as this user. The access is recorded in the audit log.</p>
@@ -41,9 +44,15 @@ function ChooseUser({ close }: { close: () => void }) {
 /** Returns the keep and undo actions, which run one at a time. They need no confirmation because they lose no data. */
 function useActions(agents: Agents) {
   const [state, setState] = useState<{ busy?: boolean; undone?: Undone; error?: Error }>({});
+  // biome-ignore lint/suspicious/noConfusingVoidType: some tasks have no result
   async function act(task: Promise<Undone | void>): Promise<void> {
     setState((old) => ({ ...old, busy: true }));
-    setState(await monitor(task).then((undone) => ({ undone: undone ?? undefined }), (error: Error) => ({ error })));
+    setState(
+      await monitor(task).then(
+        (undone) => ({ undone: undone ?? undefined }),
+        (error: Error) => ({ error }),
+      ),
+    );
     refreshes.value++;
   }
   return {
@@ -64,13 +73,20 @@ function AgentsOf({ user }: { user?: string }) {
   const actions = useActions(agents);
   // Poll only the caller's own agents, because polling another user's would flood the audit log.
   const live = user === undefined;
-  const found = useLoad(async (signal) => {
-    const [tokens, pending, timeline] = await monitor(Promise.all([
-      agents.tokens({ signal }), agents.pending({ signal }),
-      readEntries(agents, { token: open, limit, signal }, shown === 'all'),
-    ]));
-    return { tokens, pending, ...timeline };
-  }, [open, shown, limit], { live });
+  const found = useLoad(
+    async (signal) => {
+      const [tokens, pending, timeline] = await monitor(
+        Promise.all([
+          agents.tokens({ signal }),
+          agents.pending({ signal }),
+          readEntries(agents, { token: open, limit, signal }, shown === 'all'),
+        ]),
+      );
+      return { tokens, pending, ...timeline };
+    },
+    [open, shown, limit],
+    { live },
+  );
   const hrefOf = (...token: string[]) => href('agents', ...token) + (live ? '' : `?as=${encodeURIComponent(user)}`);
   const create = () => setForm('token');
 
@@ -80,19 +96,33 @@ function AgentsOf({ user }: { user?: string }) {
 
   return (
     <Page
-      title={live ? 'Agents' : `Agents of ${userName(user)}`} follows={live}
-      actions={(
+      title={live ? 'Agents' : `Agents of ${userName(user)}`}
+      follows={live}
+      actions={
         <>
-          {!live ? <Button icon="leave" onClick={() => go(href('agents'))}>Back to my agents</Button>
-            : isAdmin() && <Button icon="users" onClick={() => setForm('user')}>As user…</Button>}
-          <Button icon="plus" onClick={create}>New token</Button>
+          {!live ? (
+            <Button icon="leave" onClick={() => go(href('agents'))}>
+              Back to my agents
+            </Button>
+          ) : (
+            isAdmin() && (
+              <Button icon="users" onClick={() => setForm('user')}>
+                As user…
+              </Button>
+            )
+          )}
+          <Button icon="plus" onClick={create}>
+            New token
+          </Button>
         </>
-      )}
+      }
     >
       <States of={found}>
         {({ tokens, pending, entries, more }) => {
           const token = tokens.find(({ tokenId }) => tokenId === open);
-          return tokens.length + entries.length === 0 ? <Welcome user={user} create={create} /> : (
+          return tokens.length + entries.length === 0 ? (
+            <Welcome user={user} create={create} />
+          ) : (
             <div class="agents" data-as={user}>
               <div>
                 <PendingChanges pending={pending} {...actions} />
@@ -101,7 +131,15 @@ function AgentsOf({ user }: { user?: string }) {
                   {actions.error && <ErrorState error={actions.error} />}
                 </div>
                 <header>
-                  <h2>{token ? <>Activity of <bdi>{token.name}</bdi></> : 'Activity'}</h2>
+                  <h2>
+                    {token ? (
+                      <>
+                        Activity of <bdi>{token.name}</bdi>
+                      </>
+                    ) : (
+                      'Activity'
+                    )}
+                  </h2>
                   <Choice label="Show" of={{ all: 'All', changes: 'Changes' }} value={shown} set={setShown} />
                 </header>
                 <Timeline entries={entries} agents={agents} tokens={tokens} {...actions} />
@@ -124,11 +162,19 @@ function Welcome({ user, create }: { user?: string; create: () => void }) {
     <div class="agent-welcome">
       <Empty title={user === undefined ? 'Let an agent work with your data' : `${userName(user)} has no agents`}>
         <ol>
-          <li><b>Create a token.</b> The agent can access the rows of one user only.</li>
-          <li><b>Monitor its activity.</b> Every call appears here, with its reason and the changed rows.</li>
-          <li><b>Keep or undo its changes.</b> Each change can be undone for seven days.</li>
+          <li>
+            <b>Create a token.</b> The agent can access the rows of one user only.
+          </li>
+          <li>
+            <b>Monitor its activity.</b> Every call appears here, with its reason and the changed rows.
+          </li>
+          <li>
+            <b>Keep or undo its changes.</b> Each change can be undone for seven days.
+          </li>
         </ol>
-        <Button main icon="plus" onClick={create}>Create your first token</Button>
+        <Button main icon="plus" onClick={create}>
+          Create your first token
+        </Button>
       </Empty>
     </div>
   );

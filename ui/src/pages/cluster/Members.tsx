@@ -18,14 +18,25 @@ function Offline({ member: { last_heard_at: lastSeen }, hasLeader }: { member: M
   return (
     <>
       <p class="bad">
-        <Icon name="warning" /> <strong>Not responding{lastSeen && <> for <Since at={lastSeen} /></>}</strong>
+        <Icon name="warning" />{' '}
+        <strong>
+          Not responding
+          {lastSeen && (
+            <>
+              {' '}
+              for <Since at={lastSeen} />
+            </>
+          )}
+        </strong>
       </p>
       {hasLeader ? (
         <p class="quiet">
           The cluster continues without this server. Restart it, and it catches up automatically. If its disk is lost,
           start it with an empty data directory and the same <code>node_id</code>.
         </p>
-      ) : <p class="quiet">Restart this server with its existing data.</p>}
+      ) : (
+        <p class="quiet">Restart this server with its existing data.</p>
+      )}
     </>
   );
 }
@@ -49,12 +60,24 @@ function Stats({ member, hasLeader }: { member: Member; hasLeader: boolean }) {
         Disk: member.disk_free_mb && <Disk free={Number(member.disk_free_mb)} total={Number(member.disk_total_mb)} />,
         Memory: member.memory_usage_mb && bytes(Number(member.memory_usage_mb) * MIB),
         CPU: member.cpu_usage_percent !== null && `${Math.round(member.cpu_usage_percent)} % of a core`,
-        Clock: Math.abs(offset) < OFFSET_MS ? 'in sync'
-          : <span class="bad">{duration(Math.abs(offset))} {offset > 0 ? 'ahead' : 'behind'}</span>,
+        Clock:
+          Math.abs(offset) < OFFSET_MS ? (
+            'in sync'
+          ) : (
+            <span class="bad">
+              {duration(Math.abs(offset))} {offset > 0 ? 'ahead' : 'behind'}
+            </span>
+          ),
         Uptime: duration(Number(member.uptime_seconds) * 1000),
         Version: member.version,
         Settings: member.settings_differ && <span class="bad">differ: {member.settings_differ}</span>,
-        'Safe to stop': member.keep_running ? <>no<div class="quiet">{member.keep_running}</div></> : 'yes',
+        'Safe to stop': member.keep_running ? (
+          <>
+            no<div class="quiet">{member.keep_running}</div>
+          </>
+        ) : (
+          'yes'
+        ),
       }}
     />
   );
@@ -86,7 +109,13 @@ function NodeCard({ member, hasLeader }: { member: Member; hasLeader: boolean })
       </header>
       <p class="quiet">
         {member.hostname && `${member.hostname} · `}
-        {isSelf || down ? <code>{address}</code> : <a href={`${address}/ui/#/cluster`}><code>{address}</code></a>}
+        {isSelf || down ? (
+          <code>{address}</code>
+        ) : (
+          <a href={`${address}/ui/#/cluster`}>
+            <code>{address}</code>
+          </a>
+        )}
         {isSelf && ' · this server'}
       </p>
       {down ? <Offline member={member} hasLeader={hasLeader} /> : <Stats member={member} hasLeader={hasLeader} />}
@@ -100,20 +129,22 @@ function NodeCard({ member, hasLeader }: { member: Member; hasLeader: boolean })
  */
 function Log({ groups }: { groups: readonly Group[] }) {
   const [first] = groups;
-  return first && (
-    <details class="log">
-      <summary>{count(groups.length)} shards in one log</summary>
-      <Properties
-        of={{
-          Term: first.current_term && count(Number(first.current_term)),
-          'Committed entries': first.committed && count(Number(first.committed)),
-          'Applied on this server': first.last_applied && count(Number(first.last_applied)),
-        }}
-      />
-      <p class="quiet">
-        A shard is a subset of the data. Every server currently stores all shards, and one log orders all changes.
-      </p>
-    </details>
+  return (
+    first && (
+      <details class="log">
+        <summary>{count(groups.length)} shards in one log</summary>
+        <Properties
+          of={{
+            Term: first.current_term && count(Number(first.current_term)),
+            'Committed entries': first.committed && count(Number(first.committed)),
+            'Applied on this server': first.last_applied && count(Number(first.last_applied)),
+          }}
+        />
+        <p class="quiet">
+          A shard is a subset of the data. Every server currently stores all shards, and one log orders all changes.
+        </p>
+      </details>
+    )
   );
 }
 
@@ -122,7 +153,11 @@ export function Members({ of: members, groups }: { of: readonly Member[]; groups
   const isHealthy = members.every(({ status }) => status === 'active') && hasLeader;
   return (
     <>
-      <div role="status"><h2 class="summary" data-well={isHealthy}>{summary(members)}</h2></div>
+      <div role="status">
+        <h2 class="summary" data-well={isHealthy}>
+          {summary(members)}
+        </h2>
+      </div>
       {lacksQuorum(members) && (
         <p class="advice">
           If they are permanently lost, stop all servers and run <code>kalamdb-server --cluster-recover</code> on the
@@ -130,8 +165,11 @@ export function Members({ of: members, groups }: { of: readonly Member[]; groups
         </p>
       )}
       <ul class="members" aria-label="Servers">
-        {[...members].sort((a, b) => Number(a.node_id) - Number(b.node_id)).map((member) =>
-          <NodeCard key={member.node_id} member={member} hasLeader={hasLeader} />)}
+        {[...members]
+          .sort((a, b) => Number(a.node_id) - Number(b.node_id))
+          .map((member) => (
+            <NodeCard key={member.node_id} member={member} hasLeader={hasLeader} />
+          ))}
       </ul>
       <Log groups={groups} />
     </>

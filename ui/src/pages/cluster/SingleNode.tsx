@@ -19,7 +19,9 @@ function Meter({ title, share, value, note }: { title: string; share: number; va
     <li>
       <span>{title}</span>
       <b>{value}</b>
-      <div data-full={share > 0.9}><i style={{ width: `${Math.min(100, share * 100)}%` }} /></div>
+      <div data-full={share > 0.9}>
+        <i style={{ width: `${Math.min(100, share * 100)}%` }} />
+      </div>
       <small>{note}</small>
     </li>
   );
@@ -34,13 +36,17 @@ function Machine({ node }: { node: Member }) {
   return (
     <ul class="meters">
       <Meter
-        title="CPU" share={busy} value={`${Math.round(busy * 100)} %`}
+        title="CPU"
+        share={busy}
+        value={`${Math.round(busy * 100)} %`}
         note={`of ${cores === 1 ? 'one core' : `${cores} cores`}, used by KalamDB`}
       />
       <Meter title="Memory" share={used / memory} value={bytes(used)} note={`of ${bytes(memory)}, used by KalamDB`} />
       {disk > 0 && (
         <Meter
-          title="Disk" share={1 - free / disk} value={bytes(disk - free)}
+          title="Disk"
+          share={1 - free / disk}
+          value={bytes(disk - free)}
           note={`of ${bytes(disk)}, used by all files`}
         />
       )}
@@ -55,12 +61,23 @@ function Shards({ of: groups }: { of: readonly Group[] }) {
       <thead>
         <tr>
           {Object.entries(kinds).map(([kind, { title, holds }]) => (
-            <th key={kind} scope="colgroup" colSpan={idsOf(kind).length || 1}>{title}<small>{holds}</small></th>
+            <th key={kind} scope="colgroup" colSpan={idsOf(kind).length || 1}>
+              {title}
+              <small>{holds}</small>
+            </th>
           ))}
         </tr>
       </thead>
       <tbody>
-        <tr>{Object.keys(kinds).flatMap(idsOf).map((id) => <td key={id}><i title={id} /></td>)}</tr>
+        <tr>
+          {Object.keys(kinds)
+            .flatMap(idsOf)
+            .map((id) => (
+              <td key={id}>
+                <i title={id} />
+              </td>
+            ))}
+        </tr>
       </tbody>
     </table>
   );
@@ -73,12 +90,14 @@ export function SingleNode({ node, groups }: { node: Member; groups: readonly Gr
         <header class="node">
           <h2>{nameOf(node)}</h2>
           <p class="quiet">
-            {node.status} · up {duration(Number(node.uptime_seconds) * 1000)} · {node.version} ·{' '}
-            {node.os} {node.arch} · <code>{node.api_addr}</code>
+            {node.status} · up {duration(Number(node.uptime_seconds) * 1000)} · {node.version} · {node.os} {node.arch} ·{' '}
+            <code>{node.api_addr}</code>
           </p>
         </header>
         <Machine node={node} />
-        <p><a href={href('metrics')}>Metrics</a> · <a href={href('storage')}>Disk usage</a></p>
+        <p>
+          <a href={href('metrics')}>Metrics</a> · <a href={href('storage')}>Disk usage</a>
+        </p>
       </section>
       {groups.length > 0 && (
         <section>

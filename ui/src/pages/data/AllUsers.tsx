@@ -15,8 +15,13 @@ import type { View } from './select.js';
 const ROWS_MAX = 1000;
 
 async function readAll({ table }: View, signal: AbortSignal) {
-  const { results: [result] } = await client.query(
-    `EXECUTE AS ALL USERS (SELECT * FROM ${fullName(table)} ORDER BY _seq DESC LIMIT ${ROWS_MAX})`, [], { signal });
+  const {
+    results: [result],
+  } = await client.query(
+    `EXECUTE AS ALL USERS (SELECT * FROM ${fullName(table)} ORDER BY _seq DESC LIMIT ${ROWS_MAX})`,
+    [],
+    { signal },
+  );
   const columns = result!.schema!.filter(({ name }) => !/^_(seq|deleted)$/.test(name));
   columns.unshift(columns.pop()!); // show _user first
   return { columns, rows: toRows(result!) };
@@ -26,15 +31,23 @@ export function AllUsers({ view, head }: { view: View; head: ComponentChildren }
   const found = useLoad((signal) => readAll(view, signal), [fullName(view.table)]);
   return (
     <>
-      <header class="data-head">{head}<Button icon="again" onClick={found.again}>Refresh</Button></header>
+      <header class="data-head">
+        {head}
+        <Button icon="again" onClick={found.again}>
+          Refresh
+        </Button>
+      </header>
       <States of={found}>
         {({ columns, rows }) => (
           <>
             {rows.length > 0 && (
               <Grid
-                label="Rows of all users" columns={columns} rows={rows.length}
+                label="Rows of all users"
+                columns={columns}
+                rows={rows.length}
                 cell={(row, column) =>
-                  (column === 0 ? userName(String(rows[row]!._user)) : rows[row]![columns[column]!.name] ?? null)}
+                  column === 0 ? userName(String(rows[row]!._user)) : (rows[row]![columns[column]!.name] ?? null)
+                }
               />
             )}
             <footer class="data-foot">

@@ -12,12 +12,12 @@ function Choose({ table, set, close }: { table: Table; set: (user: string) => vo
   const { id, error } = useUserId(typed);
   const proposals = useUsers().map(nameOfAccount);
   return (
-    <Form
-      title="View rows as user" action="Show rows" ready={id !== ''} send={() => set(id)} close={close}
-    >
+    <Form title="View rows as user" action="Show rows" ready={id !== ''} send={() => set(id)} close={close}>
       <p>You will read and write rows as this user. The access is recorded in the audit log.</p>
       <Field label="User" value={typed} set={setTyped} autofocus proposals={proposals} hint={error} />
-      <div onClick={(event) => (event.target as Element).closest('a') && close()}><Owners table={table} /></div>
+      <div onClick={(event) => (event.target as Element).closest('a') && close()}>
+        <Owners table={table} />
+      </div>
     </Form>
   );
 }
@@ -26,7 +26,11 @@ export function AsUser({ table, user, set }: { table: Table; user?: string; set:
   const [open, setOpen] = useState(false);
   return (
     <>
-      {user === undefined ? <Button icon="users" onClick={() => setOpen(true)}>As user…</Button> : (
+      {user === undefined ? (
+        <Button icon="users" onClick={() => setOpen(true)}>
+          As user…
+        </Button>
+      ) : (
         <>
           <strong>Rows of {userName(user)}</strong>
           <Button onClick={() => set(undefined)}>Back to my rows</Button>

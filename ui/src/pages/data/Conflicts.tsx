@@ -11,33 +11,51 @@ function Versions({ view, edit }: { view: View; edit: Edit }) {
   const { row, theirs, values, gone } = edit;
   const { columns } = view.table;
   const shown = (of: Edit['theirs'], name: string) =>
-    (of ? toText(of[name], columns.find((column) => column.name === name)!.type) ?? 'NULL' : '');
-  const differ = columns.map(({ name }) => name).filter((name) => !name.startsWith('_') &&
-    (name in values || (theirs && shown(theirs, name) !== shown(row.values, name))));
-  const yours = (name: string) => (name in values ? values[name] ?? 'NULL' : shown(theirs, name));
-  const key = keysOf(view.table).map((name) => `${name} ${String(row.values[name])}`).join(', ');
+    of ? (toText(of[name], columns.find((column) => column.name === name)!.type) ?? 'NULL') : '';
+  const differ = columns
+    .map(({ name }) => name)
+    .filter(
+      (name) =>
+        !name.startsWith('_') && (name in values || (theirs && shown(theirs, name) !== shown(row.values, name))),
+    );
+  const yours = (name: string) => (name in values ? (values[name] ?? 'NULL') : shown(theirs, name));
+  const key = keysOf(view.table)
+    .map((name) => `${name} ${String(row.values[name])}`)
+    .join(', ');
   return (
     <section class="versions" aria-label={key}>
       <h2>{key}</h2>
       {theirs ? (
         <table>
           <thead>
-            <tr>{['Column', 'Before', 'Theirs', 'Yours'].map((title) => <th key={title} scope="col">{title}</th>)}</tr>
+            <tr>
+              {['Column', 'Before', 'Theirs', 'Yours'].map((title) => (
+                <th key={title} scope="col">
+                  {title}
+                </th>
+              ))}
+            </tr>
           </thead>
           <tbody>
             {differ.map((name) => (
               <tr key={name}>
-                <th scope="row">{name}</th><td>{shown(row.values, name)}</td><td>{shown(theirs, name)}</td>
+                <th scope="row">{name}</th>
+                <td>{shown(row.values, name)}</td>
+                <td>{shown(theirs, name)}</td>
                 <td>{gone ? 'deleted' : yours(name)}</td>
               </tr>
             ))}
           </tbody>
         </table>
-      ) : <p>This row was deleted by another user.</p>}
+      ) : (
+        <p>This row was deleted by another user.</p>
+      )}
       <div class="buttons">
         <Button onClick={() => resolve(row.key, false)}>{theirs ? 'Keep theirs' : 'Discard my change'}</Button>
         {theirs && (
-          <Button main onClick={() => resolve(row.key, true)}>{gone ? 'Delete anyway' : 'Keep mine'}</Button>
+          <Button main onClick={() => resolve(row.key, true)}>
+            {gone ? 'Delete anyway' : 'Keep mine'}
+          </Button>
         )}
       </div>
     </section>
@@ -53,7 +71,11 @@ export function Conflicts({ view, edits }: { view: View; edits: readonly Edit[] 
       </Button>
       {open && (
         <Dialog title="Resolve conflicts" wide close={() => setOpen(false)}>
-          <div class="act">{edits.map((edit) => <Versions key={edit.row.key} view={view} edit={edit} />)}</div>
+          <div class="act">
+            {edits.map((edit) => (
+              <Versions key={edit.row.key} view={view} edit={edit} />
+            ))}
+          </div>
         </Dialog>
       )}
     </>

@@ -26,42 +26,65 @@ function FilterForm({ table, filter, draft, set, remove }: FilterFormProps) {
   }
   return (
     <form
-      class="filter-one" aria-label={`Filter by ${typed.column}`}
+      class="filter-one"
+      aria-label={`Filter by ${typed.column}`}
       onSubmit={(event) => {
         event.preventDefault();
         confirm();
       }}
     >
       <select
-        aria-label="Column" value={typed.column}
+        aria-label="Column"
+        value={typed.column}
         onChange={(event) => confirm({ ...typed, column: event.currentTarget.value })}
       >
         {table.columns.map(({ name }) => !name.startsWith('_') && <option key={name}>{name}</option>)}
       </select>
       <select
-        aria-label="Operator" value={typed.is}
+        aria-label="Operator"
+        value={typed.is}
         onChange={(event) => confirm({ ...typed, is: event.currentTarget.value as Operator })}
       >
-        {Object.entries(operators).map(([is, words]) => <option key={is} value={is}>{words}</option>)}
+        {Object.entries(operators).map(([is, words]) => (
+          <option key={is} value={is}>
+            {words}
+          </option>
+        ))}
       </select>
       {takesValue(typed.is) && (
         <input
-          ref={value} aria-label="Value" value={typed.value} spellcheck={false} autocomplete="off"
+          ref={value}
+          aria-label="Value"
+          value={typed.value}
+          spellcheck={false}
+          autocomplete="off"
           placeholder={typed.is === 'in' ? 'a, b, c' : 'value ↵'}
-          onInput={(event) => setTyped({ ...typed, value: event.currentTarget.value })} onBlur={() => confirm()}
+          onInput={(event) => setTyped({ ...typed, value: event.currentTarget.value })}
+          onBlur={() => confirm()}
           onKeyDown={(event) => event.key === 'Escape' && typed.value === '' && remove()}
         />
       )}
-      <Button icon="close" bare onClick={remove}>Remove filter</Button>
+      <Button icon="close" bare onClick={remove}>
+        Remove filter
+      </Button>
     </form>
   );
 }
 
 /** Returns an empty filter for the user to fill in. */
-export const emptyFilter = ({ columns }: Table): Filter =>
-  ({ column: columns.find(({ key }) => !key)?.name ?? columns[0]!.name, is: 'eq', value: '' });
+export const emptyFilter = ({ columns }: Table): Filter => ({
+  column: columns.find(({ key }) => !key)?.name ?? columns[0]!.name,
+  is: 'eq',
+  value: '',
+});
 
-export function Filters({ table, filters, draft, setDraft, set }: {
+export function Filters({
+  table,
+  filters,
+  draft,
+  setDraft,
+  set,
+}: {
   table: Table;
   filters: readonly Filter[];
   draft?: Filter;
@@ -72,13 +95,20 @@ export function Filters({ table, filters, draft, setDraft, set }: {
     <div class="filters">
       {filters.map((filter, i) => (
         <FilterForm
-          key={i} table={table} filter={filter} set={(next) => set(filters.with(i, next))}
+          key={i}
+          table={table}
+          filter={filter}
+          set={(next) => set(filters.with(i, next))}
           remove={() => set(filters.toSpliced(i, 1))}
         />
       ))}
       {draft && (
         <FilterForm
-          key="fresh" draft table={table} filter={draft} remove={() => setDraft(undefined)}
+          key="fresh"
+          draft
+          table={table}
+          filter={draft}
+          remove={() => setDraft(undefined)}
           set={(next) => {
             setDraft(undefined);
             set([...filters, next]);

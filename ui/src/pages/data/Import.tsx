@@ -34,8 +34,9 @@ function match({ columns }: Sample, table: Table): { names: string[]; unknown?: 
 function toSql(sample: Sample, name: string, kind: Kind, table?: Table) {
   const names = table ? match(sample, table).names : sample.columns.map((one) => plainName(one.name));
   const [space, ...rest] = name.split('.');
-  const lines = sample.columns.map(({ type }, i) =>
-    `  ${quoteName(names[i]!)} ${type}${names[i] === 'id' ? ' PRIMARY KEY' : ''}`);
+  const lines = sample.columns.map(
+    ({ type }, i) => `  ${quoteName(names[i]!)} ${type}${names[i] === 'id' ? ' PRIMARY KEY' : ''}`,
+  );
   // Adds a primary key, because without one an updated row moves to another position in the table.
   if (!names.includes('id')) {
     lines.unshift('  id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID()');
@@ -43,17 +44,26 @@ function toSql(sample: Sample, name: string, kind: Kind, table?: Table) {
   const isNewSpace = rest.length > 0 && !tables.value?.some(({ namespace }) => namespace === space);
   const { delimiter } = sample;
   return {
-    create: table ? '' : `${isNewSpace ? `CREATE NAMESPACE IF NOT EXISTS ${quoteName(space!)};\n` : ''}` +
-      `CREATE TABLE ${quotePath(name)} (\n${lines.join(',\n')}\n) WITH (${options[kind]})`,
-    copy: `COPY ${table ? fullName(table) : quotePath(name)} (${names.map(quoteName).join(', ')}) FROM STDIN ` +
+    create: table
+      ? ''
+      : `${isNewSpace ? `CREATE NAMESPACE IF NOT EXISTS ${quoteName(space!)};\n` : ''}` +
+        `CREATE TABLE ${quotePath(name)} (\n${lines.join(',\n')}\n) WITH (${options[kind]})`,
+    copy:
+      `COPY ${table ? fullName(table) : quotePath(name)} (${names.map(quoteName).join(', ')}) FROM STDIN ` +
       `(FORMAT csv, HEADER${delimiter === ',' ? '' : `, DELIMITER '${delimiter}'`}, ON_ERROR ignore)`,
   };
 }
 
 async function send(copy: string, { file, key }: Chosen): Promise<ImportResult> {
   const path = `/v1/api/copy?${new URLSearchParams({ sql: copy }).toString()}`;
-  const { results: [done, refused] } = await monitor(client[core].request<QueryResponse>(path, undefined,
-    { idempotencyKey: key, fetch: (url, init) => fetch(url, { ...init, body: file }) }));
+  const {
+    results: [done, refused],
+  } = await monitor(
+    client[core].request<QueryResponse>(path, undefined, {
+      idempotencyKey: key,
+      fetch: (url, init) => fetch(url, { ...init, body: file }),
+    }),
+  );
   return { rows: done!.row_count, refused: (refused?.rows ?? []) as string[][] };
 }
 
@@ -70,15 +80,20 @@ export function Import({ open, close }: { open?: Table; close: () => void }) {
   const ours = tables.value?.filter((one) => !isSystem(one) && /user|shared|stream/.test(one.kind)) ?? [];
   const table = ours.find((one) => nameOf(one).toLowerCase() === name.toLowerCase());
   const unknown = chosen && table && match(chosen, table).unknown;
-  const sql = chosen && /^[^.]+\.[^.]+$/.test(name) && unknown === undefined
-    ? toSql(chosen, name, kind, table) : undefined;
+  const sql =
+    chosen && /^[^.]+\.[^.]+$/.test(name) && unknown === undefined ? toSql(chosen, name, kind, table) : undefined;
 
   async function choose(file: File): Promise<void> {
     const sample = await sampleOf(file);
     setChosen({ ...sample, file, key: newId() });
     const fits = open && ours.includes(open) && match(sample, open).unknown === undefined;
-    setName(fits ? nameOf(open) : `${open && !isSystem(open) ? open.namespace : ours[0]?.namespace ?? 'app'}.${
-      plainName(file.name.replace(/\..*$/, ''))}`);
+    setName(
+      fits
+        ? nameOf(open)
+        : `${open && !isSystem(open) ? open.namespace : (ours[0]?.namespace ?? 'app')}.${plainName(
+            file.name.replace(/\..*$/, ''),
+          )}`,
+    );
   }
 
   async function run(): Promise<void> {
@@ -100,22 +115,35 @@ export function Import({ open, close }: { open?: Table; close: () => void }) {
         <div class="act">
           <p>{result.refused.length === 1 ? '1 row' : `${count(result.refused.length)} rows`} could not be imported:</p>
           <ul class="refused">
-            {result.refused.slice(0, 100).map(([row, line, reason]) => <li key={row}>Line {line}: {reason}</li>)}
+            {result.refused.slice(0, 100).map(([row, line, reason]) => (
+              <li key={row}>
+                Line {line}: {reason}
+              </li>
+            ))}
           </ul>
-          <div class="buttons"><Button main onClick={close}>Close</Button></div>
+          <div class="buttons">
+            <Button main onClick={close}>
+              Close
+            </Button>
+          </div>
         </div>
       </Dialog>
     );
   }
   return (
     <Action
-      title="Import" wide sql={sql && [sql.create, sql.copy].filter(Boolean).join(';\n')} run={run}
+      title="Import"
+      wide
+      sql={sql && [sql.create, sql.copy].filter(Boolean).join(';\n')}
+      run={run}
       close={() => staysOpen.current || close()}
     >
       <div class="field">
         <label for="import">File</label>
         <input
-          id="import" type="file" accept=".csv,.tsv,.txt"
+          id="import"
+          type="file"
+          accept=".csv,.tsv,.txt"
           onChange={({ currentTarget: { files } }) => void (files?.[0] && choose(files[0]))}
         />
         {!chosen && (
@@ -127,7 +155,9 @@ export function Import({ open, close }: { open?: Table; close: () => void }) {
       {chosen && <Field label="Table" value={name} set={setName} proposals={ours.map(nameOf)} />}
       {chosen && !table && <Select label="Table type" value={kind} set={setKind} of={kinds} />}
       {unknown !== undefined && (
-        <p class="quiet">{name} has no column “{unknown}”. Enter a new name to create a table.</p>
+        <p class="quiet">
+          {name} has no column “{unknown}”. Enter a new name to create a table.
+        </p>
       )}
     </Action>
   );

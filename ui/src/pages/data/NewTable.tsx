@@ -33,22 +33,36 @@ export const histories = ['1 hour', '1 day', '7 days', '30 days'];
 
 const words = { key: 'Primary key', needed: 'Not null' };
 
-const column = (overrides: Partial<NewColumn> = {}): NewColumn =>
-  ({ name: '', type: 'TEXT', key: false, needed: false, value: '', ...overrides });
+const column = (overrides: Partial<NewColumn> = {}): NewColumn => ({
+  name: '',
+  type: 'TEXT',
+  key: false,
+  needed: false,
+  value: '',
+  ...overrides,
+});
 
 function toSql(space: string, name: string, kind: Kind, history: string, columns: NewColumn[]): string {
   const keys = columns.filter(({ key }) => key).map((one) => quoteName(one.name));
-  const lines = columns.map(({ name: one, type, key, needed, value }) => [
-    `  ${quoteName(one)} ${type}`, key && keys.length === 1 && 'PRIMARY KEY', needed && !key && 'NOT NULL',
-    value && `DEFAULT ${value}`,
-  ].filter(Boolean).join(' '));
+  const lines = columns.map(({ name: one, type, key, needed, value }) =>
+    [
+      `  ${quoteName(one)} ${type}`,
+      key && keys.length === 1 && 'PRIMARY KEY',
+      needed && !key && 'NOT NULL',
+      value && `DEFAULT ${value}`,
+    ]
+      .filter(Boolean)
+      .join(' '),
+  );
   if (keys.length > 1) {
     lines.push(`  PRIMARY KEY (${keys.join(', ')})`);
   }
   const isNew = !tables.value?.some(({ namespace }) => namespace === space);
-  return `${isNew ? `CREATE NAMESPACE IF NOT EXISTS ${quoteName(space)};\n` : ''}` +
+  return (
+    `${isNew ? `CREATE NAMESPACE IF NOT EXISTS ${quoteName(space)};\n` : ''}` +
     `CREATE TABLE ${quoteName(space)}.${quoteName(name)} (\n${lines.join(',\n')}\n) WITH (` +
-    `${options[kind]}${history && kind !== 'stream' ? `, HISTORY = '${history}'` : ''})`;
+    `${options[kind]}${history && kind !== 'stream' ? `, HISTORY = '${history}'` : ''})`
+  );
 }
 
 /**
@@ -61,10 +75,12 @@ export function NewTable({ open, close }: { open?: Table; close: () => void }) {
   const [kind, setKind] = useState<Kind>('user');
   const [history, setHistory] = useState('');
   const [columns, setColumns] = useState([
-    column({ name: 'id', type: 'BIGINT', key: true, value: 'SNOWFLAKE_ID()' }), column(),
+    column({ name: 'id', type: 'BIGINT', key: true, value: 'SNOWFLAKE_ID()' }),
+    column(),
   ]);
   const list = useRef<HTMLTableElement>(null);
-  useLayoutEffect(() => { // focuses the name field of a newly added column
+  useLayoutEffect(() => {
+    // focuses the name field of a newly added column
     if (columns.length > 2) {
       list.current!.querySelector<HTMLElement>('tr:last-child input')!.focus();
     }
@@ -74,7 +90,9 @@ export function NewTable({ open, close }: { open?: Table; close: () => void }) {
 
   return (
     <Action
-      title="Create table" wide close={close}
+      title="Create table"
+      wide
+      close={close}
       sql={name && space && used.length ? toSql(space, name, kind, history, used) : undefined}
       done={() => void readCatalog().then(() => go(href('data', `${space}.${name}`)))}
     >
@@ -89,9 +107,14 @@ export function NewTable({ open, close }: { open?: Table; close: () => void }) {
       <table ref={list} class="new-columns" aria-label="Columns">
         <thead>
           <tr>
-            {['Column', 'Type', 'Default', words.key, words.needed].map((title) =>
-              <th key={title} scope="col">{title}</th>)}
-            <th scope="col"><span class="said">Remove</span></th>
+            {['Column', 'Type', 'Default', words.key, words.needed].map((title) => (
+              <th key={title} scope="col">
+                {title}
+              </th>
+            ))}
+            <th scope="col">
+              <span class="said">Remove</span>
+            </th>
           </tr>
         </thead>
         <tbody>
@@ -101,7 +124,8 @@ export function NewTable({ open, close }: { open?: Table; close: () => void }) {
                 <td key={field}>
                   <Input
                     aria-label={`${{ name: 'Name', type: 'Type', value: 'Default' }[field]} of column ${i + 1}`}
-                    value={one[field]} list={field === 'type' ? 'types' : undefined}
+                    value={one[field]}
+                    list={field === 'type' ? 'types' : undefined}
                     set={(text) => set(i, { [field]: text })}
                   />
                 </td>
@@ -109,7 +133,9 @@ export function NewTable({ open, close }: { open?: Table; close: () => void }) {
               {(['key', 'needed'] as const).map((field) => (
                 <td key={field}>
                   <input
-                    type="checkbox" aria-label={`${words[field]}: column ${i + 1}`} checked={one[field] || one.key}
+                    type="checkbox"
+                    aria-label={`${words[field]}: column ${i + 1}`}
+                    checked={one[field] || one.key}
                     disabled={field === 'needed' && one.key}
                     onChange={(event) => set(i, { [field]: event.currentTarget.checked })}
                   />
@@ -117,7 +143,10 @@ export function NewTable({ open, close }: { open?: Table; close: () => void }) {
               ))}
               <td>
                 <Button
-                  icon="close" bare disabled={columns.length === 1} onClick={() => setColumns(columns.toSpliced(i, 1))}
+                  icon="close"
+                  bare
+                  disabled={columns.length === 1}
+                  onClick={() => setColumns(columns.toSpliced(i, 1))}
                 >
                   {`Remove column ${i + 1}`}
                 </Button>
@@ -126,8 +155,16 @@ export function NewTable({ open, close }: { open?: Table; close: () => void }) {
           ))}
         </tbody>
       </table>
-      <datalist id="types">{types.map((one) => <option key={one} value={one} />)}</datalist>
-      <div><Button icon="plus" onClick={() => setColumns([...columns, column()])}>Add column</Button></div>
+      <datalist id="types">
+        {types.map((one) => (
+          <option key={one} value={one} />
+        ))}
+      </datalist>
+      <div>
+        <Button icon="plus" onClick={() => setColumns([...columns, column()])}>
+          Add column
+        </Button>
+      </div>
     </Action>
   );
 }

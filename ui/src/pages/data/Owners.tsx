@@ -25,21 +25,36 @@ export function Owners({ table }: { table: DataTable }) {
   const names = [table.namespace, table.name];
   const owners = useLoad((signal) => readPartitions<Owner>(OWNERS, names, signal), names);
   return !isAdmin() || route.value.rest.length !== 1 ? null : (
-    <States of={owners} empty={<><p class="quiet">No user has rows in this table.</p><LimitNote /></>}>
+    <States
+      of={owners}
+      empty={
+        <>
+          <p class="quiet">No user has rows in this table.</p>
+          <LimitNote />
+        </>
+      }
+    >
       {(all) => (
         <>
           <Table
-            label="Users with rows" rows={all} keyOf={(one) => one.user_id}
+            label="Users with rows"
+            rows={all}
+            keyOf={(one) => one.user_id}
             columns={[
               {
-                title: 'User', wide: true,
+                title: 'User',
+                wide: true,
                 show: ({ user_id: id }) => <a href={hrefOf(table, `as=${encodeURIComponent(id)}`)}>{userName(id)}</a>,
               },
               { title: 'Rows', number: true, show: ({ rows }) => count(Number(rows)) },
             ]}
           />
           <LimitNote />
-          <p><a class="button" href={hrefOf(table, 'everybody')}>Latest rows of all users</a></p>
+          <p>
+            <a class="button" href={hrefOf(table, 'everybody')}>
+              Latest rows of all users
+            </a>
+          </p>
         </>
       )}
     </States>

@@ -32,12 +32,14 @@ const newPolicy = (table: string): Step => ({
   fields: [
     { name: 'name', label: 'Name' },
     {
-      name: 'command', label: 'Command',
+      name: 'command',
+      label: 'Command',
       options: { SELECT: 'SELECT', INSERT: 'INSERT', UPDATE: 'UPDATE', DELETE: 'DELETE', ALL: 'ALL' },
     },
     { name: 'condition', label: 'Condition', hint: 'For example: author = CURRENT_USER()' },
   ],
-  sql: ({ name, command, condition }) => `CREATE POLICY ${quoteName(name!)} ON ${table} FOR ${command} ` +
+  sql: ({ name, command, condition }) =>
+    `CREATE POLICY ${quoteName(name!)} ON ${table} FOR ${command} ` +
     `${command === 'INSERT' ? 'WITH CHECK' : 'USING'} (${condition})`,
 });
 
@@ -45,24 +47,39 @@ const newPolicy = (table: string): Step => ({
 function Preview({ table, user, policies }: { table: DataTable; user?: string; policies: string }) {
   const name = fullName(table);
   const title = user === undefined ? 'All rows' : `As ${userName(user)}`;
-  const found = useLoad(async (signal) => {
-    const { results } = await client.query([`SELECT count(*) AS n FROM ${name}`,
-      `SELECT * FROM ${name} ORDER BY ${keysOf(table).map(quoteName).join(', ')} LIMIT ${LIMIT}`,
-    ].map((sql) => as(user, sql)).join(';\n'), [], { signal });
-    const [total, first] = results as [QueryResult, QueryResult];
-    const columns = first.schema!.filter((column) => !/^_(seq|deleted)$/.test(column.name));
-    return { total: Number(toRows(total)[0]!.n), columns, rows: toRows(first) };
-  }, [name, policies]);
+  const found = useLoad(
+    async (signal) => {
+      const { results } = await client.query(
+        [
+          `SELECT count(*) AS n FROM ${name}`,
+          `SELECT * FROM ${name} ORDER BY ${keysOf(table).map(quoteName).join(', ')} LIMIT ${LIMIT}`,
+        ]
+          .map((sql) => as(user, sql))
+          .join(';\n'),
+        [],
+        { signal },
+      );
+      const [total, first] = results as [QueryResult, QueryResult];
+      const columns = first.schema!.filter((column) => !/^_(seq|deleted)$/.test(column.name));
+      return { total: Number(toRows(total)[0]!.n), columns, rows: toRows(first) };
+    },
+    [name, policies],
+  );
   return (
     <div>
       <h3>{title}</h3>
       <States of={found}>
         {({ total, columns, rows }) => (
           <>
-            <p class="quiet num" role="status">{counted(total, 'row')}{total > LIMIT && `, first ${LIMIT} shown`}</p>
+            <p class="quiet num" role="status">
+              {counted(total, 'row')}
+              {total > LIMIT && `, first ${LIMIT} shown`}
+            </p>
             {rows.length > 0 && (
               <Grid
-                label={title} columns={columns} rows={rows.length}
+                label={title}
+                columns={columns}
+                rows={rows.length}
                 cell={(row, column) => rows[row]![columns[column]!.name] ?? null}
               />
             )}
@@ -82,15 +99,21 @@ export function Policies({ table }: { table: DataTable }) {
   const proposals = useUsers().map(nameOfAccount);
   const [user, setUser] = useState<string>();
   const state = JSON.stringify([policies.value, table.rowSecurity]);
-  const drop = ({ policyname: one }: Policy): Step =>
-    ({ title: 'Drop policy', danger: true, sql: () => `DROP POLICY ${quoteName(one)} ON ${name}` });
+  const drop = ({ policyname: one }: Policy): Step => ({
+    title: 'Drop policy',
+    danger: true,
+    sql: () => `DROP POLICY ${quoteName(one)} ON ${name}`,
+  });
 
   return (
     <div class="structure policies">
       <section>
         <header>
-          <h2>Policies</h2><span class="grow" />
-          <Button icon="plus" onClick={() => setStep(newPolicy(name))}>New policy</Button>
+          <h2>Policies</h2>
+          <span class="grow" />
+          <Button icon="plus" onClick={() => setStep(newPolicy(name))}>
+            New policy
+          </Button>
         </header>
         {table.rowSecurity === false && (
           <p>Row-level security is disabled, so users cannot access this table, regardless of its policies.</p>
@@ -98,7 +121,9 @@ export function Policies({ table }: { table: DataTable }) {
         <States of={policies} empty={<p class="quiet">No policies. A policy grants users access to specific rows.</p>}>
           {(all) => (
             <Table
-              label="Policies" rows={all} keyOf={(one) => one.policyname}
+              label="Policies"
+              rows={all}
+              keyOf={(one) => one.policyname}
               columns={[
                 { title: 'Policy', show: (one) => <code>{one.policyname}</code> },
                 {
@@ -107,14 +132,17 @@ export function Policies({ table }: { table: DataTable }) {
                 },
                 { title: 'Roles', spare: true, show: (one) => one.roles.slice(1, -1).replaceAll(',', ', ') },
                 {
-                  title: 'Condition', wide: true, show: ({ qual, with_check: check }) => (
+                  title: 'Condition',
+                  wide: true,
+                  show: ({ qual, with_check: check }) => (
                     <code class="quiet condition">
                       {[qual && `USING (${qual})`, check && `WITH CHECK (${check})`].filter(Boolean).join('\n')}
                     </code>
                   ),
                 },
                 {
-                  title: '', show: (one) => (
+                  title: '',
+                  show: (one) => (
                     <Button icon="bin" bare onClick={() => setStep(drop(one))}>{`Drop ${one.policyname}`}</Button>
                   ),
                 },
@@ -124,7 +152,9 @@ export function Policies({ table }: { table: DataTable }) {
         </States>
       </section>
       <section>
-        <header><h2>Test policies</h2></header>
+        <header>
+          <h2>Test policies</h2>
+        </header>
         <form
           onSubmit={(event) => {
             event.preventDefault();
@@ -132,13 +162,17 @@ export function Policies({ table }: { table: DataTable }) {
           }}
         >
           <Field label="User" value={typed} set={setTyped} proposals={proposals} hint={error} />
-          <Button type="submit" icon="users" disabled={typed !== '' && id === ''}>Show rows</Button>
+          <Button type="submit" icon="users" disabled={typed !== '' && id === ''}>
+            Show rows
+          </Button>
         </form>
         <div class="sides">
           <Preview table={table} policies="" />
-          {user === undefined
-            ? <p class="quiet">Rows are read as the selected user. The access is recorded in the audit log.</p>
-            : <Preview key={user} table={table} user={user} policies={state} />}
+          {user === undefined ? (
+            <p class="quiet">Rows are read as the selected user. The access is recorded in the audit log.</p>
+          ) : (
+            <Preview key={user} table={table} user={user} policies={state} />
+          )}
         </div>
       </section>
       {step && <StepForm step={step} close={() => setStep(undefined)} />}

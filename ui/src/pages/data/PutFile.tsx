@@ -18,7 +18,12 @@ export interface FileCell {
   added?: Added;
 }
 
-export function PutFile({ view, cell, done, close }: {
+export function PutFile({
+  view,
+  cell,
+  done,
+  close,
+}: {
   view: View;
   cell: FileCell;
   done: (row: Row) => void;
@@ -33,8 +38,9 @@ export function PutFile({ view, cell, done, close }: {
   });
 
   async function put(): Promise<void> {
-    const { results: [result] } = await client.queryWithFiles(change!.sql, { file: file! }, [],
-      ({ percent }) => setSent(percent));
+    const {
+      results: [result],
+    } = await client.queryWithFiles(change!.sql, { file: file! }, [], ({ percent }) => setSent(percent));
     const [key] = toRows(result!);
     if (!key) {
       throw new Error('the row was changed by another user; close this dialog, review the row and try again');
@@ -55,7 +61,8 @@ export function PutFile({ view, cell, done, close }: {
       {row && row.values[column] !== null && !file && (
         <div>
           <Button
-            icon="bin" onClick={() => {
+            icon="bin"
+            onClick={() => {
               stage(view, row, column, null);
               close();
             }}

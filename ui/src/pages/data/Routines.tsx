@@ -17,14 +17,20 @@ function Definitions({ title, empty, sql, params }: { title: string; empty: stri
   const objects = useSql<{ name: string; definition: string }>(sql, params);
   return (
     <section>
-      <header><h2>{title}</h2></header>
+      <header>
+        <h2>{title}</h2>
+      </header>
       <States of={objects} empty={<p class="quiet">{empty}</p>}>
-        {(all) => all.map(({ name, definition }) => (
-          <details key={name}>
-            <summary><code>{name}</code></summary>
-            <CodeBlock text={definition} label={name} />
-          </details>
-        ))}
+        {(all) =>
+          all.map(({ name, definition }) => (
+            <details key={name}>
+              <summary>
+                <code>{name}</code>
+              </summary>
+              <CodeBlock text={definition} label={name} />
+            </details>
+          ))
+        }
       </States>
     </section>
   );

@@ -41,7 +41,8 @@ function useRows(view: View): { now?: RowsState; open?: OpenRows } {
       follow: live.value && !view.asOf,
       reload: () => setTimes((n) => n + 1),
       onUpdate: (next) => {
-        if (next.rows.length > 0 || !next.loading) { // keeps the old rows until the new ones arrive
+        if (next.rows.length > 0 || !next.loading) {
+          // keeps the old rows until the new ones arrive
           setNow(next);
         }
         for (const [key, { row }] of edits.staged.peek().edits) {
@@ -92,17 +93,19 @@ export function Rows({ view, head }: { view: View; head: ComponentChildren }) {
         const { default: fallback, nullable } = table.columns.find((one) => one.name === name)!;
         const needed = !fallback && !nullable;
         return text === undefined
-          ? { kind: 'new unset', hint: needed ? 'required' : fallback ?? 'NULL', needed } : { kind: 'new', text };
+          ? { kind: 'new unset', hint: needed ? 'required' : (fallback ?? 'NULL'), needed }
+          : { kind: 'new', text };
       }
       const edit = staged.edits.get(rowAt(row)?.key ?? '');
       if (edit?.gone) {
         return { kind: edit.theirs === undefined ? 'gone' : 'gone clash' };
       }
       return edit && name in edit.values
-        ? { text: edit.values[name], kind: edit.theirs === undefined ? 'changed' : 'clash' } : undefined;
+        ? { text: edit.values[name], kind: edit.theirs === undefined ? 'changed' : 'clash' }
+        : undefined;
     },
-    can: (row, column) => columns[column]!.data_type !== 'File' &&
-      (Boolean(added[row]) || !columns[column]!.flags?.includes('pk')),
+    can: (row, column) =>
+      columns[column]!.data_type !== 'File' && (Boolean(added[row]) || !columns[column]!.flags?.includes('pk')),
     openCustom(row, column) {
       const { name, data_type: type } = columns[column]!;
       if (type === 'File') {
@@ -139,7 +142,7 @@ export function Rows({ view, head }: { view: View; head: ComponentChildren }) {
     const column = chosen && columns[chosen.at.column];
     if (row && column) {
       const value = toText(row.values[column.name], column.data_type);
-      const filter = value === null ? { is: 'null', value: '' } as const : { is: 'eq', value } as const;
+      const filter = value === null ? ({ is: 'null', value: '' } as const) : ({ is: 'eq', value } as const);
       show({ ...view, filters: [...filters, { column: column.name, ...filter }] });
     }
   }
@@ -148,18 +151,23 @@ export function Rows({ view, head }: { view: View; head: ComponentChildren }) {
    * Similarity search uses the focused cell if it holds an embedding, or else the first embedding in the focused row.
    */
   const at = chosen && rowAt(chosen.at.row);
-  const embedding = at && [columns[chosen.at.column]!, ...columns].find(({ name, data_type: type }) =>
-    isEmbedding(type) && at.values[name]);
+  const embedding =
+    at &&
+    [columns[chosen.at.column]!, ...columns].find(({ name, data_type: type }) => isEmbedding(type) && at.values[name]);
   function showSimilar(): void {
     const { name, data_type: type } = embedding!;
     const near = `${quoteName(name)} <=> $1`;
-    void openSql(as(asUser, `SELECT ${near} AS distance, * FROM ${fullName(table)}\nORDER BY ${near} LIMIT 20`),
-      `Similar in ${table.name}`, [toText(at!.values[name], type)!]);
+    void openSql(
+      as(asUser, `SELECT ${near} AS distance, * FROM ${fullName(table)}\nORDER BY ${near} LIMIT 20`),
+      `Similar in ${table.name}`,
+      [toText(at!.values[name], type)!],
+    );
   }
 
   function showOffscreen(): void {
-    const only = now!.columns.filter(({ name }) => keysOf(table).includes(name)).map(({ name, data_type }): Filter =>
-      ({ column: name, is: 'eq', value: toText(offscreen![name], data_type)! }));
+    const only = now!.columns
+      .filter(({ name }) => keysOf(table).includes(name))
+      .map(({ name, data_type }): Filter => ({ column: name, is: 'eq', value: toText(offscreen![name], data_type)! }));
     setOffscreen(undefined);
     show({ ...view, filters: only });
   }
@@ -195,12 +203,25 @@ export function Rows({ view, head }: { view: View; head: ComponentChildren }) {
             {`Delete ${counted(chosen.to - chosen.from + 1, 'selected row')}`}
           </Button>
         )}
-        {embedding && <Button title={`Nearest by ${embedding.name}`} onClick={showSimilar}>Find similar rows</Button>}
-        <Button icon="filter" onClick={() => setFilter(emptyFilter(table))}>Filter</Button>
-        {canWrite && <Button icon="plus" onClick={() => edits.add()}>New row</Button>}
+        {embedding && (
+          <Button title={`Nearest by ${embedding.name}`} onClick={showSimilar}>
+            Find similar rows
+          </Button>
+        )}
+        <Button icon="filter" onClick={() => setFilter(emptyFilter(table))}>
+          Filter
+        </Button>
+        {canWrite && (
+          <Button icon="plus" onClick={() => edits.add()}>
+            New row
+          </Button>
+        )}
         {(filters.length > 0 || filter) && (
           <Filters
-            table={table} filters={filters} draft={filter} setDraft={setFilter}
+            table={table}
+            filters={filters}
+            draft={filter}
+            setDraft={setFilter}
             set={(next) => show({ ...view, filters: next })}
           />
         )}
@@ -212,24 +233,35 @@ export function Rows({ view, head }: { view: View; head: ComponentChildren }) {
         <Empty title={empty.title}>
           <p class="quiet">{empty.hint}</p>
           {isMine && filters.length === 0 && table.kind === 'user' && <Owners table={table} />}
-          {filters.length > 0
-            ? <Button onClick={() => show({ ...view, filters: [] })}>Show all rows</Button>
-            : canWrite && <Button icon="plus" onClick={() => edits.add()}>Insert a row</Button>}
+          {filters.length > 0 ? (
+            <Button onClick={() => show({ ...view, filters: [] })}>Show all rows</Button>
+          ) : (
+            canWrite && (
+              <Button icon="plus" onClick={() => edits.add()}>
+                Insert a row
+              </Button>
+            )
+          )}
         </Empty>
       )}
       {now && !isEmpty && columns.length > 0 && (
         <Grid
-          label={`Rows of ${table.name}`} columns={columns} rows={rows}
+          label={`Rows of ${table.name}`}
+          columns={columns}
+          rows={rows}
           of={`${table.namespace}.${table.name} ${by} ${down}`}
           cell={(row, column) => rowAt(row)?.values[columns[column]!.name] ?? null}
           keyOf={(row) => added[row]?.key ?? rowAt(row)!.key}
           written={(row, column) => rowAt(row)?.written[columns[column]!.name]}
           order={{
-            by: by ?? orderOf(view)[0]?.column ?? '', down,
+            by: by ?? orderOf(view)[0]?.column ?? '',
+            down,
             set: (name) => show({ ...view, by: name, down: name === (by ?? orderOf(view)[0]?.column) && !down }),
           }}
           addressOf={(file) => file.getDownloadUrl(base, table.namespace, table.name) + userQuery}
-          reveal={added[0]?.key} edits={canWrite ? writing : undefined} onNearEnd={() => open?.more()}
+          reveal={added[0]?.key}
+          edits={canWrite ? writing : undefined}
+          onNearEnd={() => open?.more()}
           onSelect={(from, to, at) => setChosen({ from, to, at })}
         />
       )}
@@ -242,13 +274,17 @@ export function Rows({ view, head }: { view: View; head: ComponentChildren }) {
           <>
             <strong>{counted(waiting, 'row')} to save</strong>
             <Button onClick={edits.discard}>Discard</Button>
-            <Button main keys="Ctrl+S" onClick={() => setReviewing(true)}>Review</Button>
+            <Button main keys="Ctrl+S" onClick={() => setReviewing(true)}>
+              Review
+            </Button>
           </>
         )}
       </footer>
       {uploadCell && (
         <PutFile
-          view={view} cell={uploadCell} close={() => setUploadCell(undefined)}
+          view={view}
+          cell={uploadCell}
+          close={() => setUploadCell(undefined)}
           done={(row) => {
             open!.take([row]);
             setOffscreen(open!.has(row) ? undefined : row);
@@ -257,8 +293,11 @@ export function Rows({ view, head }: { view: View; head: ComponentChildren }) {
       )}
       {reviewing && (
         <Action
-          title={`Save ${counted(waiting, 'row')}`} wide sql={edits.toSql(view, edits.toChanges(view, staged))}
-          run={async () => setOffscreen((await save(view, open!))[0])} close={() => setReviewing(false)}
+          title={`Save ${counted(waiting, 'row')}`}
+          wide
+          sql={edits.toSql(view, edits.toChanges(view, staged))}
+          run={async () => setOffscreen((await save(view, open!))[0])}
+          close={() => setReviewing(false)}
         />
       )}
     </>
@@ -276,7 +315,12 @@ function RowCount({ now }: { now: RowsState }) {
   return (
     <p class="quiet num" role="status">
       {summary}
-      {at > 0 && <> · last change <Ago at={new Date(at)} /></>}
+      {at > 0 && (
+        <>
+          {' '}
+          · last change <Ago at={new Date(at)} />
+        </>
+      )}
       {loading && rows.length > 0 && ' · loading more'}
     </p>
   );

@@ -56,7 +56,8 @@ function columnSteps(table: string, column: ColumnInfo): Step[] {
   const alter = `ALTER TABLE ${table}`;
   return [
     {
-      title: 'Rename', fields: [{ name: 'to', label: 'New name', value: column.column_name }],
+      title: 'Rename',
+      fields: [{ name: 'to', label: 'New name', value: column.column_name }],
       sql: ({ to }) => `${alter} RENAME COLUMN ${name} TO ${quoteName(to!)}`,
     },
     {
@@ -66,10 +67,15 @@ function columnSteps(table: string, column: ColumnInfo): Step[] {
     },
     {
       title: 'Set default',
-      fields: [{
-        name: 'value', label: 'Default', value: column.column_default ?? '', optional: true,
-        hint: 'An expression, such as NOW() or \'new\'. Leave empty for no default.',
-      }],
+      fields: [
+        {
+          name: 'value',
+          label: 'Default',
+          value: column.column_default ?? '',
+          optional: true,
+          hint: "An expression, such as NOW() or 'new'. Leave empty for no default.",
+        },
+      ],
       sql: ({ value }) => `${alter} ALTER COLUMN ${name} ${value ? `SET DEFAULT ${value}` : 'DROP DEFAULT'}`,
     },
     column.is_nullable
@@ -81,7 +87,10 @@ function columnSteps(table: string, column: ColumnInfo): Step[] {
       sql: ({ text }) => `COMMENT ON COLUMN ${table}.${name} IS ${text ? quoteText(text) : 'NULL'}`,
     },
     {
-      title: 'Drop column', danger: true, name: column.column_name, about: 'All data in it is deleted.',
+      title: 'Drop column',
+      danger: true,
+      name: column.column_name,
+      about: 'All data in it is deleted.',
       sql: () => `${alter} DROP COLUMN ${name}`,
     },
   ];
@@ -106,30 +115,45 @@ export function Structure({ table }: { table: DataTable }) {
 
   const tableSteps: Step[] = [
     {
-      title: 'Rename table', fields: [{ name: 'to', label: 'New name', value: table.name }],
+      title: 'Rename table',
+      fields: [{ name: 'to', label: 'New name', value: table.name }],
       sql: ({ to }) => `ALTER TABLE ${name} RENAME TO ${quoteName(to!)}`,
       then: ({ to }) => leave({ ...table, name: to! }),
     },
     {
-      title: 'Comment on table', fields: [{ name: 'text', label: 'Comment', optional: true }],
+      title: 'Comment on table',
+      fields: [{ name: 'text', label: 'Comment', optional: true }],
       sql: ({ text }) => `COMMENT ON TABLE ${name} IS ${text ? quoteText(text) : 'NULL'}`,
     },
-    ...(table.kind !== 'shared' ? [] : [{
-      title: 'Change access level',
-      fields: [{
-        name: 'level', label: 'Readable by',
-        options: { PRIVATE: 'service, dba and system', PUBLIC: 'all users', DBA: 'dba and system' },
-      }],
-      sql: ({ level }: StepValues) => `ALTER TABLE ${name} SET ACCESS LEVEL ${level}`,
-    }]),
+    ...(table.kind !== 'shared'
+      ? []
+      : [
+          {
+            title: 'Change access level',
+            fields: [
+              {
+                name: 'level',
+                label: 'Readable by',
+                options: { PRIVATE: 'service, dba and system', PUBLIC: 'all users', DBA: 'dba and system' },
+              },
+            ],
+            sql: ({ level }: StepValues) => `ALTER TABLE ${name} SET ACCESS LEVEL ${level}`,
+          },
+        ]),
     {
-      title: 'Truncate table', danger: true, name: table.name,
+      title: 'Truncate table',
+      danger: true,
+      name: table.name,
       about: table.kind === 'shared' ? 'All rows are deleted.' : 'Only your own rows are deleted.',
       sql: () => `TRUNCATE TABLE ${name}`,
     },
     {
-      title: 'Drop table', danger: true, name: table.name, about: 'The rows of all users are deleted.',
-      sql: () => `DROP TABLE ${name}`, then: () => leave(),
+      title: 'Drop table',
+      danger: true,
+      name: table.name,
+      about: 'The rows of all users are deleted.',
+      sql: () => `DROP TABLE ${name}`,
+      then: () => leave(),
     },
   ];
 
@@ -137,10 +161,13 @@ export function Structure({ table }: { table: DataTable }) {
     <div class="structure">
       <section>
         <header>
-          <h2>Columns</h2><span class="grow" />
+          <h2>Columns</h2>
+          <span class="grow" />
           {isEditable && (
             <>
-              <Button icon="plus" onClick={() => setStep(addColumn(name))}>Add column</Button>
+              <Button icon="plus" onClick={() => setStep(addColumn(name))}>
+                Add column
+              </Button>
               <Menu title="Table" icon="more" items={tableSteps.map(toItem)} />
             </>
           )}
@@ -148,7 +175,8 @@ export function Structure({ table }: { table: DataTable }) {
         <States of={columns}>
           {(all) => (
             <Table
-              label="Columns" rows={all.filter(({ column_name: one }) => !/^(_seq|_deleted)$/.test(one))}
+              label="Columns"
+              rows={all.filter(({ column_name: one }) => !/^(_seq|_deleted)$/.test(one))}
               keyOf={({ column_name: one }) => one}
               columns={[
                 { title: 'Column', show: (one) => <code>{one.column_name}</code> },
@@ -159,16 +187,26 @@ export function Structure({ table }: { table: DataTable }) {
                 },
                 { title: 'Default', spare: true, show: (one) => <code class="quiet">{one.column_default}</code> },
                 {
-                  title: all.some((one) => one.column_comment) ? 'Comment' : '', wide: true, spare: true,
+                  title: all.some((one) => one.column_comment) ? 'Comment' : '',
+                  wide: true,
+                  spare: true,
                   show: (one) => one.column_comment,
                 },
-                ...(isEditable ? [{
-                  title: '', show: (one: ColumnInfo) => (
-                    <Menu
-                      title={`Change ${one.column_name}`} icon="more" bare items={columnSteps(name, one).map(toItem)}
-                    />
-                  ),
-                }] : []),
+                ...(isEditable
+                  ? [
+                      {
+                        title: '',
+                        show: (one: ColumnInfo) => (
+                          <Menu
+                            title={`Change ${one.column_name}`}
+                            icon="more"
+                            bare
+                            items={columnSteps(name, one).map(toItem)}
+                          />
+                        ),
+                      },
+                    ]
+                  : []),
               ]}
             />
           )}
@@ -185,19 +223,30 @@ function History({ table, start }: { table: DataTable; start: (step: Step) => vo
   const retention = table.historySeconds && duration(table.historySeconds * 1000);
   const change: Step = {
     title: 'Change history',
-    fields: [{
-      name: 'time', label: 'Retention period', value: '7 days', proposals: histories, optional: true,
-      hint: 'Leave empty to keep history only for changes by agents.',
-    }],
+    fields: [
+      {
+        name: 'time',
+        label: 'Retention period',
+        value: '7 days',
+        proposals: histories,
+        optional: true,
+        hint: 'Leave empty to keep history only for changes by agents.',
+      },
+    ],
     sql: ({ time }) => `ALTER TABLE ${fullName(table)} SET (HISTORY = ${quoteText(time || 'off')})`,
   };
   return (
     <section>
       <header>
-        <h2>History</h2><span class="grow" /><Button icon="history" onClick={() => start(change)}>Change</Button>
+        <h2>History</h2>
+        <span class="grow" />
+        <Button icon="history" onClick={() => start(change)}>
+          Change
+        </Button>
       </header>
       <p class="quiet">
-        {retention ? `Earlier row versions are kept for ${retention}. You can view them and undo changes.`
+        {retention
+          ? `Earlier row versions are kept for ${retention}. You can view them and undo changes.`
           : 'History is off. Only changes by agents can be undone.'}
       </p>
     </section>
@@ -217,16 +266,21 @@ const addColumn = (table: string): Step => ({
 
 /** Display names of the index types. */
 const kinds = {
-  btree: 'B-tree', unique: 'Unique B-tree', text: 'Full-text search', hnsw: 'Vector search (HNSW)',
+  btree: 'B-tree',
+  unique: 'Unique B-tree',
+  text: 'Full-text search',
+  hnsw: 'Vector search (HNSW)',
 };
 
 /** Shows the table's indexes, foreign keys, check constraints, schema versions and CREATE TABLE statement. */
 function Constraints({ table, start }: { table: DataTable; start: (step: Step) => void }) {
   const name = fullName(table);
   const indexes = useSql<Index>(`SHOW INDEXES FROM ${name}`);
-  const checks = useSql<{ constraint_name: string; check_clause: string }>('SELECT constraint_name, check_clause ' +
-    `FROM information_schema.check_constraints WHERE table_schema = $1 AND table_name = $2`,
-  [table.namespace, table.name]);
+  const checks = useSql<{ constraint_name: string; check_clause: string }>(
+    'SELECT constraint_name, check_clause ' +
+      `FROM information_schema.check_constraints WHERE table_schema = $1 AND table_name = $2`,
+    [table.namespace, table.name],
+  );
   const versions = useSql<Version>(`DESCRIBE TABLE ${name} HISTORY`);
   const statement = useSql<{ create_statement: string }>(`SHOW CREATE TABLE ${name}`);
   const columns = table.columns.filter((column) => !column.name.startsWith('_')).map((column) => column.name);
@@ -237,14 +291,21 @@ function Constraints({ table, start }: { table: DataTable; start: (step: Step) =
     fields: [
       { name: 'columns', label: 'Columns', proposals: columns, hint: 'Up to 8, separated by commas.' },
       {
-        name: 'kind', label: 'Type', optional: true,
+        name: 'kind',
+        label: 'Type',
+        optional: true,
         options: { '': kinds.btree, unique: kinds.unique, text: kinds.text, hnsw: kinds.hnsw },
       },
     ],
     sql: ({ columns: list, kind }) => {
       const method = /text|hnsw/.test(kind!) ? `USING ${kind} ` : '';
-      return `CREATE ${kind === 'unique' ? 'UNIQUE ' : ''}INDEX ON ${name} ${method}(` +
-        `${list!.split(',').map((one) => quoteName(one.trim())).join(', ')})`;
+      return (
+        `CREATE ${kind === 'unique' ? 'UNIQUE ' : ''}INDEX ON ${name} ${method}(` +
+        `${list!
+          .split(',')
+          .map((one) => quoteName(one.trim()))
+          .join(', ')})`
+      );
     },
   };
   const newCheck: Step = {
@@ -260,34 +321,50 @@ function Constraints({ table, start }: { table: DataTable; start: (step: Step) =
     <>
       <section>
         <header>
-          <h2>Keys and indexes</h2><span class="grow" />
-          <Button icon="plus" onClick={() => start(newIndex)}>New index</Button>
+          <h2>Keys and indexes</h2>
+          <span class="grow" />
+          <Button icon="plus" onClick={() => start(newIndex)}>
+            New index
+          </Button>
         </header>
         <States of={indexes} empty={<p class="quiet">No indexes. Every query scans the whole table.</p>}>
           {(all) => (
             <Table
-              label="Keys and indexes" rows={all} keyOf={(one) => one.index_name}
+              label="Keys and indexes"
+              rows={all}
+              keyOf={(one) => one.index_name}
               columns={[
                 { title: 'Index', show: (one) => <code>{one.index_name}</code> },
                 { title: 'Columns', show: (one) => <code class="quiet">{one.columns}</code> },
                 {
-                  title: 'Type', wide: true,
+                  title: 'Type',
+                  wide: true,
                   show: ({ is_primary: primary, is_unique: unique, method, state }) => {
                     const kind = unique ? kinds.unique : kinds[method];
                     return `${primary ? 'Primary key' : kind}${state === 'ready' ? '' : `, ${state}`}`;
                   },
                 },
                 {
-                  title: '', show: (one) => !one.is_primary && (
-                    <Button
-                      icon="bin" bare
-                      onClick={() => start(drop('index', one.index_name.endsWith('_key')
-                        ? `ALTER TABLE ${name} DROP CONSTRAINT ${quoteName(one.index_name)}`
-                        : `DROP INDEX ${fullName({ ...table, name: one.index_name })}`))}
-                    >
-                      {`Drop ${one.index_name}`}
-                    </Button>
-                  ),
+                  title: '',
+                  show: (one) =>
+                    !one.is_primary && (
+                      <Button
+                        icon="bin"
+                        bare
+                        onClick={() =>
+                          start(
+                            drop(
+                              'index',
+                              one.index_name.endsWith('_key')
+                                ? `ALTER TABLE ${name} DROP CONSTRAINT ${quoteName(one.index_name)}`
+                                : `DROP INDEX ${fullName({ ...table, name: one.index_name })}`,
+                            ),
+                          )
+                        }
+                      >
+                        {`Drop ${one.index_name}`}
+                      </Button>
+                    ),
                 },
               ]}
             />
@@ -297,20 +374,30 @@ function Constraints({ table, start }: { table: DataTable; start: (step: Step) =
       {/user|shared/.test(table.kind) && <ForeignKeys table={table} start={start} />}
       <section>
         <header>
-          <h2>Checks</h2><span class="grow" /><Button icon="plus" onClick={() => start(newCheck)}>New check</Button>
+          <h2>Checks</h2>
+          <span class="grow" />
+          <Button icon="plus" onClick={() => start(newCheck)}>
+            New check
+          </Button>
         </header>
         <States of={checks} empty={<p class="quiet">No check constraints.</p>}>
           {(all) => (
             <Table
-              label="Checks" rows={all} keyOf={(one) => one.constraint_name}
+              label="Checks"
+              rows={all}
+              keyOf={(one) => one.constraint_name}
               columns={[
                 { title: 'Check', show: (one) => <code>{one.constraint_name}</code> },
                 { title: 'Condition', wide: true, show: (one) => <code class="quiet">{one.check_clause}</code> },
                 {
-                  title: '', show: (one) => (
+                  title: '',
+                  show: (one) => (
                     <Button
-                      icon="bin" bare onClick={() => start(drop('check',
-                        `ALTER TABLE ${name} DROP CONSTRAINT ${quoteName(one.constraint_name)}`))}
+                      icon="bin"
+                      bare
+                      onClick={() =>
+                        start(drop('check', `ALTER TABLE ${name} DROP CONSTRAINT ${quoteName(one.constraint_name)}`))
+                      }
                     >
                       {`Drop ${one.constraint_name}`}
                     </Button>
@@ -323,11 +410,15 @@ function Constraints({ table, start }: { table: DataTable; start: (step: Step) =
       </section>
       {isAdmin() && <Routines table={table} />}
       <section>
-        <header><h2>Schema versions</h2></header>
+        <header>
+          <h2>Schema versions</h2>
+        </header>
         <States of={versions}>{(all) => <Versions of={all} />}</States>
       </section>
       <section>
-        <header><h2>Definition</h2></header>
+        <header>
+          <h2>Definition</h2>
+        </header>
         <States of={statement}>{([row]) => <CodeBlock text={row!.create_statement} label="CREATE TABLE" />}</States>
       </section>
     </>
@@ -355,31 +446,43 @@ function ForeignKeys({ table, start }: { table: DataTable; start: (step: Step) =
   const keys = useSql<ForeignKey>(FOREIGN_KEYS, [table.namespace, table.name]);
   const isOwn = (key: ForeignKey) => fullName(key) === fullName(table);
   const drop = (key: ForeignKey): Step => ({
-    title: 'Drop foreign key', danger: true,
+    title: 'Drop foreign key',
+    danger: true,
     sql: () => `ALTER TABLE ${fullName(key)} DROP CONSTRAINT ${quoteName(key.constraint_name)}`,
   });
   return (
     <section>
-      <header><h2>Foreign keys</h2></header>
+      <header>
+        <h2>Foreign keys</h2>
+      </header>
       <States of={keys} empty={<p class="quiet">No foreign keys from or to this table.</p>}>
         {(all) => (
           <Table
-            label="Foreign keys" rows={all} keyOf={(key) => `${fullName(key)} ${key.constraint_name}`}
+            label="Foreign keys"
+            rows={all}
+            keyOf={(key) => `${fullName(key)} ${key.constraint_name}`}
             columns={[
               { title: 'Foreign key', spare: true, show: (key) => <code>{key.constraint_name}</code> },
               {
                 title: 'Table',
                 show: (key) =>
-                  (isOwn(key) ? nameOf(key) : <a href={href('data', nameOf(key), 'structure')}>{nameOf(key)}</a>),
+                  isOwn(key) ? nameOf(key) : <a href={href('data', nameOf(key), 'structure')}>{nameOf(key)}</a>,
               },
               {
-                title: 'Definition', wide: true,
-                show: (key) => <code class="quiet" title={key.definition}>{key.definition}</code>,
-              },
-              {
-                title: '', show: (key) => isOwn(key) && (
-                  <Button icon="bin" bare onClick={() => start(drop(key))}>{`Drop ${key.constraint_name}`}</Button>
+                title: 'Definition',
+                wide: true,
+                show: (key) => (
+                  <code class="quiet" title={key.definition}>
+                    {key.definition}
+                  </code>
                 ),
+              },
+              {
+                title: '',
+                show: (key) =>
+                  isOwn(key) && (
+                    <Button icon="bin" bare onClick={() => start(drop(key))}>{`Drop ${key.constraint_name}`}</Button>
+                  ),
               },
             ]}
           />
@@ -406,7 +509,9 @@ function Versions({ of: all }: { of: Version[] }) {
   });
   return (
     <Table
-      label="Versions" rows={rows} keyOf={({ number }) => String(number)}
+      label="Versions"
+      rows={rows}
+      keyOf={({ number }) => String(number)}
       columns={[
         { title: 'Version', number: true, show: ({ number }) => number },
         { title: 'Created', show: ({ at }) => <Timestamp at={at} /> },

@@ -21,7 +21,9 @@ export function Tables({ open }: { open?: Table }) {
             </a>
           )}
         </TableTree>
-      ) : <Skeleton />}
+      ) : (
+        <Skeleton />
+      )}
     </nav>
   );
 }

@@ -103,7 +103,8 @@ export function add(values: Values = {}): void {
 }
 export function changeAdded(key: string, name: string, text: string | null): void {
   const added = staged.value.added.map((one) =>
-    (one.key === key ? { key, values: { ...one.values, [name]: text } } : one));
+    one.key === key ? { key, values: { ...one.values, [name]: text } } : one,
+  );
   stage({ ...staged.value, added });
 }
 export function removeAdded(keys: readonly string[]): void {
@@ -129,10 +130,12 @@ export function rebase(view: View, key: string, now: Row | null): boolean {
     return false;
   }
   const values = Object.fromEntries(left);
-  const names = edit.gone ? view.table.columns.map(({ name }) => name).filter((name) => !name.startsWith('_'))
+  const names = edit.gone
+    ? view.table.columns.map(({ name }) => name).filter((name) => !name.startsWith('_'))
     : Object.keys(values);
   const conflicts = !now || names.some((name) => text(edit.row.values, name) !== text(now, name));
-  const next = conflicts ? { ...edit, values, theirs: now }
+  const next = conflicts
+    ? { ...edit, values, theirs: now }
     : { ...edit, values, row: { ...edit.row, values: now }, theirs: undefined };
   staged.value = withEdit(key, next);
   return !conflicts;
@@ -142,8 +145,9 @@ export function rebase(view: View, key: string, now: Row | null): boolean {
 export function resolve(key: string, isOurs: boolean): void {
   const edit = staged.value.edits.get(key)!;
   const { theirs } = edit;
-  stage(withEdit(key, isOurs && theirs
-    ? { ...edit, row: { ...edit.row, values: theirs }, theirs: undefined } : undefined));
+  stage(
+    withEdit(key, isOurs && theirs ? { ...edit, row: { ...edit.row, values: theirs }, theirs: undefined } : undefined),
+  );
 }
 
 export interface Change {
@@ -171,26 +175,33 @@ export function toChanges(view: View, { edits, added }: Staged, params?: string[
     if (!params || !text || text.length < 10_000) {
       return literal(text, type);
     }
-    const sum = text.match(piece)!.map((one) => `$${params.push(one)}`).join(' || ');
+    const sum = text
+      .match(piece)!
+      .map((one) => `$${params.push(one)}`)
+      .join(' || ');
     return type === 'Bytes' ? `CAST(${sum} AS BYTES)` : sum;
   }
   const { table, asUser } = view;
   const name = fullName(table);
   const returning = `RETURNING ${keysOf(table).map(quoteName).join(', ')}`;
   const typeOf = (column: string) => table.columns.find((one) => one.name === column)?.type;
-  const changes = [...edits.values()].filter(({ theirs }) => theirs === undefined).map((edit): Change => {
-    const row = matchRow(table, edit.row.values, [...new Set([...keysOf(table), '_seq'])]);
-    const set = Object.entries(edit.values).map(([column, text]) =>
-      `${quoteName(column)} = ${write(text, typeOf(column))}`);
-    const sql = edit.gone ? `DELETE FROM ${name} WHERE ${row}`
-      : `UPDATE ${name} SET ${set.join(', ')} WHERE ${row} ${returning}`;
-    return { sql: as(asUser, sql), edit };
-  });
+  const changes = [...edits.values()]
+    .filter(({ theirs }) => theirs === undefined)
+    .map((edit): Change => {
+      const row = matchRow(table, edit.row.values, [...new Set([...keysOf(table), '_seq'])]);
+      const set = Object.entries(edit.values).map(
+        ([column, text]) => `${quoteName(column)} = ${write(text, typeOf(column))}`,
+      );
+      const sql = edit.gone
+        ? `DELETE FROM ${name} WHERE ${row}`
+        : `UPDATE ${name} SET ${set.join(', ')} WHERE ${row} ${returning}`;
+      return { sql: as(asUser, sql), edit };
+    });
   const inserts = [...added].reverse().map((one): Change => {
     const columns = Object.keys(one.values);
     const values = columns.map((column) => write(one.values[column]!, typeOf(column)));
-    const what = columns.length > 0 ? `(${columns.map(quoteName).join(', ')}) VALUES (${values.join(', ')})`
-      : 'DEFAULT VALUES';
+    const what =
+      columns.length > 0 ? `(${columns.map(quoteName).join(', ')}) VALUES (${values.join(', ')})` : 'DEFAULT VALUES';
     return { sql: as(asUser, `INSERT INTO ${name} ${what} ${returning}`), added: one };
   });
   return [...changes, ...inserts];

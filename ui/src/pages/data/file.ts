@@ -23,7 +23,7 @@ const types: [string, RegExp][] = [
 function* lines(text: string, delimiter: string): Generator<string[]> {
   const value = new RegExp(`(?:"((?:[^"]|"")*)"|([^${delimiter}\r\n]*))(${delimiter}|\r?\n|$)`, 'gy');
   let line: string[] = [];
-  for (let found; value.lastIndex < text.length && (found = value.exec(text));) {
+  for (let found; value.lastIndex < text.length && (found = value.exec(text)); ) {
     line.push(found[1]?.replaceAll('""', '"') ?? found[2]!);
     if (found[3] !== delimiter) {
       yield line;
@@ -52,4 +52,8 @@ export async function sampleOf(file: Blob): Promise<Sample> {
 
 /** Converts a header such as "Order Date" to a column name such as `order_date`. */
 export const plainName = (name: string) =>
-  name.trim().toLowerCase().replace(/[^\p{L}\d]+/gu, '_').replace(/^_+|_+$/g, '') || 'column';
+  name
+    .trim()
+    .toLowerCase()
+    .replace(/[^\p{L}\d]+/gu, '_')
+    .replace(/^_+|_+$/g, '') || 'column';

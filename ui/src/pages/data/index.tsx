@@ -37,17 +37,23 @@ function Head({ view, part = 'rows' }: { view: View; part?: string }) {
   const name = nameOf(table);
   return (
     <>
-      <a class="back" href={href('data')}>Tables</a>
-      <h2 title={name}>{name}</h2><small>{table.kind}</small>
+      <a class="back" href={href('data')}>
+        Tables
+      </a>
+      <h2 title={name}>{name}</h2>
+      <small>{table.kind}</small>
       <nav class="parts" aria-label="Table sections">
-        {Object.entries(parts).filter(([to]) => hasPart(table, to)).map(([to, words]) => (
-          <a
-            key={to} aria-current={to === part ? 'page' : undefined}
-            href={href('data', name, ...(to === 'rows' ? [] : [to]))}
-          >
-            {words}
-          </a>
-        ))}
+        {Object.entries(parts)
+          .filter(([to]) => hasPart(table, to))
+          .map(([to, words]) => (
+            <a
+              key={to}
+              aria-current={to === part ? 'page' : undefined}
+              href={href('data', name, ...(to === 'rows' ? [] : [to]))}
+            >
+              {words}
+            </a>
+          ))}
       </nav>
       <span class="grow" />
       {part === 'rows' && (table.historySeconds || view.asOf) && !route.value.query.has('everybody') && (
@@ -67,7 +73,11 @@ function Section({ part, name, table }: { part: string; name: string; table: Tab
   if (part === 'policies') {
     return <Policies key={name} table={table} />;
   }
-  return <div class="structure"><Archive name={name} /></div>;
+  return (
+    <div class="structure">
+      <Archive name={name} />
+    </div>
+  );
 }
 
 export default function Data() {
@@ -89,22 +99,34 @@ export default function Data() {
     }
   }, [name, all]);
 
-  useCommands(() => (canCreate ? [
-    { title: 'New table', icon: 'plus', run: () => setCreates(true) },
-    { title: 'Import a file', icon: 'into', run: () => setImports(true) },
-  ] : []));
+  useCommands(() =>
+    canCreate
+      ? [
+          { title: 'New table', icon: 'plus', run: () => setCreates(true) },
+          { title: 'Import a file', icon: 'into', run: () => setImports(true) },
+        ]
+      : [],
+  );
   const view = table && readView(table);
   const allUsers = part === 'rows' && table?.kind === 'user' && route.value.query.has('everybody');
 
   return (
     <Page
-      title="Data" follows={part === 'rows' && !view?.asOf} fill
-      actions={canCreate && (
-        <>
-          <Button icon="into" onClick={() => setImports(true)}>Import</Button>
-          <Button icon="plus" onClick={() => setCreates(true)}>New table</Button>
-        </>
-      )}
+      title="Data"
+      follows={part === 'rows' && !view?.asOf}
+      fill
+      actions={
+        canCreate && (
+          <>
+            <Button icon="into" onClick={() => setImports(true)}>
+              Import
+            </Button>
+            <Button icon="plus" onClick={() => setCreates(true)}>
+              New table
+            </Button>
+          </>
+        )
+      }
     >
       <div class="data split" data-open={Boolean(name)}>
         <Tables open={table} />
@@ -115,7 +137,9 @@ export default function Data() {
           )}
           {view && part !== 'rows' && (
             <>
-              <header class="data-head"><Head view={view} part={part} /></header>
+              <header class="data-head">
+                <Head view={view} part={part} />
+              </header>
               <Section part={part} name={name!} table={view.table} />
             </>
           )}
@@ -126,8 +150,12 @@ export default function Data() {
                 <>
                   <p class="quiet">A table has either private rows for each user, or rows that all users share.</p>
                   <p>
-                    <Button main icon="plus" onClick={() => setCreates(true)}>Create a table</Button>{' '}
-                    <Button icon="into" onClick={() => setImports(true)}>Import a CSV file</Button>
+                    <Button main icon="plus" onClick={() => setCreates(true)}>
+                      Create a table
+                    </Button>{' '}
+                    <Button icon="into" onClick={() => setImports(true)}>
+                      Import a CSV file
+                    </Button>
                   </p>
                 </>
               )}

@@ -67,8 +67,8 @@ const DELETED_MIN = 100;
 
 const versionOf = (row: Row) => BigInt(String(row._seq ?? 0));
 
-export const toRows = ({ schema, rows }: QueryResult): Row[] => rows!.map((cells) =>
-  Object.fromEntries(schema!.map(({ name }, i) => [name, cells[i]])) as Row);
+export const toRows = ({ schema, rows }: QueryResult): Row[] =>
+  rows!.map((cells) => Object.fromEntries(schema!.map(({ name }, i) => [name, cells[i]])) as Row);
 
 export interface OpenOptions {
   follow: boolean;
@@ -142,7 +142,7 @@ export function openRows(view: View, { follow, onUpdate, reload }: OpenOptions):
     if (isLive) {
       now.at = Date.now();
     }
-    const row = { key, values, written: isLive ? changeTimes(now.columns, values, old) : old?.written ?? {} };
+    const row = { key, values, written: isLive ? changeTimes(now.columns, values, old) : (old?.written ?? {}) };
     if (old && compare(old.values, values) === 0) {
       rows[positionOf(values)] = row;
       known.set(key, row);
@@ -175,7 +175,9 @@ export function openRows(view: View, { follow, onUpdate, reload }: OpenOptions):
   }
 
   async function read(sql: string): Promise<Row[]> {
-    const { results: [result] } = await client.query(sql, [], { signal: stopped.signal });
+    const {
+      results: [result],
+    } = await client.query(sql, [], { signal: stopped.signal });
     if (now.columns.length === 0) {
       now.columns = result!.schema!;
       compare = compareRows(orderOf(view), now.columns);
@@ -261,7 +263,7 @@ export function openRows(view: View, { follow, onUpdate, reload }: OpenOptions):
         reload();
       }
       acknowledged = columns;
-    // This batch has the changes that were missed while the connection was down.
+      // This batch has the changes that were missed while the connection was down.
     } else if (event.type === 'initial_data_batch') {
       if (hasKey) {
         event.rows.forEach((row) => put(row, true));
@@ -287,15 +289,20 @@ export function openRows(view: View, { follow, onUpdate, reload }: OpenOptions):
   }
 
   let acknowledged: string | undefined;
-  const subscription = follow && hasVersions(table)
-    ? client[core].live.subscribe({ sql: allSql(view), lastRows: 0 }, onEvent) : undefined;
+  const subscription =
+    follow && hasVersions(table) ? client[core].live.subscribe({ sql: allSql(view), lastRows: 0 }, onEvent) : undefined;
   const late = new Promise((done) => setTimeout(done, ACK_MS, 'late'));
-  void Promise.race([subscription?.ready, late]).catch(() => undefined).then((outcome) => {
-    if (outcome === 'late') {
-      subscription!.ready.then(() => stopped.signal.aborted || reload(), () => undefined);
-    }
-    return more();
-  });
+  void Promise.race([subscription?.ready, late])
+    .catch(() => undefined)
+    .then((outcome) => {
+      if (outcome === 'late') {
+        subscription!.ready.then(
+          () => stopped.signal.aborted || reload(),
+          () => undefined,
+        );
+      }
+      return more();
+    });
 
   return {
     more: () => void (now.error || more()),

@@ -58,7 +58,10 @@ export async function save(view: View, open: OpenRows): Promise<Row[]> {
     const done = changes.filter(isDone);
     const keysAt = (at: number) => ('rows' in results[at]! ? toRows(results[at]) : []);
     const read = (isAdded: boolean) =>
-      readRows(view, changes.flatMap((change, at) => (Boolean(change.added) === isAdded ? keysAt(at) : [])));
+      readRows(
+        view,
+        changes.flatMap((change, at) => (Boolean(change.added) === isAdded ? keysAt(at) : [])),
+      );
     const [changed, added] = await Promise.all([read(false), read(true)]).catch(() => {
       reloads.value++; // the write succeeded but reading it back failed, so reload all rows
       return [[], []];
@@ -71,14 +74,16 @@ export async function save(view: View, open: OpenRows): Promise<Row[]> {
     markSaved(done);
 
     const missed = changes.filter((change, at) => !isDone(change, at));
-    const retryable = await Promise.all(missed.map(async (change) => {
-      const { row, gone } = change.edit!;
-      const [now = null] = await readRows(view, [row.values]);
-      if (!now && gone) {
-        markSaved([change]); // another client deleted the row first
-      }
-      return rebase(view, row.key, now);
-    }));
+    const retryable = await Promise.all(
+      missed.map(async (change) => {
+        const { row, gone } = change.edit!;
+        const [now = null] = await readRows(view, [row.values]);
+        if (!now && gone) {
+          markSaved([change]); // another client deleted the row first
+        }
+        return rebase(view, row.key, now);
+      }),
+    );
     if (!retryable.includes(true)) {
       break;
     }

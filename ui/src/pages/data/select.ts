@@ -5,7 +5,14 @@ import { fullName, quoteName, quoteText, type Table } from '../../data/catalog.j
 import { isNumber, toText } from '../../data/values.js';
 
 export const operators = {
-  eq: '=', ne: '≠', lt: '<', gt: '>', has: 'contains', in: 'in', null: 'is null', some: 'is not null',
+  eq: '=',
+  ne: '≠',
+  lt: '<',
+  gt: '>',
+  has: 'contains',
+  in: 'in',
+  null: 'is null',
+  some: 'is not null',
 } as const;
 export type Operator = keyof typeof operators;
 export const takesValue = (is: Operator) => is !== 'null' && is !== 'some';
@@ -58,10 +65,14 @@ function condition(table: Table, { column, is, value }: Filter): string {
   const type = typeOf(table, column);
   switch (is) {
     case 'has':
-      return `${type === 'Text' ? name : `CAST(${name} AS TEXT)`} ILIKE ` +
-        literal(`%${value.replace(/[\\%_]/g, '\\$&')}%`);
+      return (
+        `${type === 'Text' ? name : `CAST(${name} AS TEXT)`} ILIKE ` + literal(`%${value.replace(/[\\%_]/g, '\\$&')}%`)
+      );
     case 'in':
-      return `${name} IN (${value.split(',').map((one) => literal(one.trim(), type)).join(', ')})`;
+      return `${name} IN (${value
+        .split(',')
+        .map((one) => literal(one.trim(), type))
+        .join(', ')})`;
     case 'null':
       return `${name} IS NULL`;
     case 'some':
@@ -80,8 +91,11 @@ const inView = ({ asUser, asOf }: View, sql: string) =>
   as(asUser, asOf ? `${sql} AS OF TIMESTAMP ${quoteText(asOf)}` : sql);
 
 /** Returns a SELECT of all rows that match the grid's filters, for a subscription or a count. */
-export const allSql = (view: View, list = '*') => inView(view,
-  `SELECT ${list} FROM ${fullName(view.table)}${where(view.filters.map((filter) => condition(view.table, filter)))}`);
+export const allSql = (view: View, list = '*') =>
+  inView(
+    view,
+    `SELECT ${list} FROM ${fullName(view.table)}${where(view.filters.map((filter) => condition(view.table, filter)))}`,
+  );
 
 /** Returns the sort keys for the grid's selected order. NULLs come last in both directions. */
 export function orderOf({ table, by, down }: View): OrderKey[] {
@@ -96,12 +110,14 @@ export interface Cursor {
   last?: Row;
 }
 
-export const canBeNull = ({ table, by }: View) => hasVersions(table) &&
-  table.columns.some(({ name, key, nullable }) => name === by && nullable && !key);
+export const canBeNull = ({ table, by }: View) =>
+  hasVersions(table) && table.columns.some(({ name, key, nullable }) => name === by && nullable && !key);
 
 export function pageSql(view: View, { nulls, last }: Cursor, limit: number): string {
   const { table, filters, by, down } = view;
-  const names = orderOf(view).map(({ column }) => column).filter((name) => !nulls || name !== by);
+  const names = orderOf(view)
+    .map(({ column }) => column)
+    .filter((name) => !nulls || name !== by);
   const parts = filters.map((filter) => condition(table, filter));
   if (canBeNull(view)) {
     parts.push(`${quoteName(by!)} IS ${nulls ? '' : 'NOT '}NULL`);
@@ -109,7 +125,8 @@ export function pageSql(view: View, { nulls, last }: Cursor, limit: number): str
   const after = ([name, ...rest]: string[]): string => {
     const [column, sign] = [quoteName(name!), down ? '<' : '>'];
     const value = valueOf(table, last!, name!);
-    return rest.length === 0 ? `${column} ${sign} ${value}`
+    return rest.length === 0
+      ? `${column} ${sign} ${value}`
       : `${column} ${sign}= ${value} AND (${column} ${sign} ${value} OR (${after(rest)}))`;
   };
   if (last) {

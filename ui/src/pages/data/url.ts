@@ -14,7 +14,8 @@ export function readView(table: Table): View {
   const filters = query.getAll('f').flatMap((text): Filter[] => {
     const [, column, is, value] = /^(.+?):(\w+):([^]*)$/.exec(text) ?? [];
     return is && is in operators && table.columns.some(({ name }) => name === column)
-      ? [{ column: column!, is: is as Operator, value: value! }] : [];
+      ? [{ column: column!, is: is as Operator, value: value! }]
+      : [];
   });
   const get = (name: string) => query.get(name) ?? undefined;
   const asOf = new Date(get('at') ?? NaN).toJSON() ?? undefined; // toJSON() returns null for an invalid date
@@ -23,7 +24,8 @@ export function readView(table: Table): View {
 
 export function show({ table, filters, by, down, asUser, asOf }: View): void {
   const query = new URLSearchParams(filters.map(({ column, is, value }) => ['f', `${column}:${is}:${value}`]));
-  Object.entries({ by, down: down ? '' : undefined, as: asUser, at: asOf })
-    .forEach(([name, value]) => value !== undefined && query.set(name, value));
+  Object.entries({ by, down: down ? '' : undefined, as: asUser, at: asOf }).forEach(
+    ([name, value]) => value !== undefined && query.set(name, value),
+  );
   go(`${href('data', nameOf(table))}${query.size > 0 ? `?${query}` : ''}`, { replace: true });
 }

@@ -26,12 +26,16 @@ interface Line {
 function Log({ job: { job_id: id, started_at: from, finished_at: to } }: { job: Job }) {
   const lines = useSql<Line>(
     `SELECT timestamp, level, message FROM system.server_logs WHERE strpos(message, $1) > 0
-     ORDER BY timestamp LIMIT 50`, [id]);
+     ORDER BY timestamp LIMIT 50`,
+    [id],
+  );
   const span = { from: new Date(+from! - AROUND_MS), to: to ? new Date(+to + AROUND_MS) : undefined };
   return (
     <section>
       <header class="with-acts">
-        <h2>Log</h2><span class="grow" /><a href={href('logs') + spanQuery(span)}>View server log</a>
+        <h2>Log</h2>
+        <span class="grow" />
+        <a href={href('logs') + spanQuery(span)}>View server log</a>
       </header>
       {lines.value?.length === 0 && <p class="quiet">No log entries</p>}
       <ul class="plain mono">
@@ -73,7 +77,11 @@ export function Detail({ job, again }: { job: Job; again: () => void }) {
           ...paramsOf(job),
           Status: job.status,
           Attempt: job.retry_count > 0 ? `${job.retry_count + 1} of ${job.max_retries + 1}` : undefined,
-          'Next attempt': job.next_try_at && <>in <Until at={job.next_try_at} /></>,
+          'Next attempt': job.next_try_at && (
+            <>
+              in <Until at={job.next_try_at} />
+            </>
+          ),
           Created: <Timestamp at={job.created_at} />,
           Started: from && <Timestamp at={from} />,
           Finished: to && <Timestamp at={to} />,
@@ -82,14 +90,20 @@ export function Detail({ job, again }: { job: Job; again: () => void }) {
         }}
       />
       <div class="buttons">
-        {isActive(job) && <Button danger onClick={() => setAct('kill')}>Kill</Button>}
-        {!isActive(job) && repeat && <Button icon="again" onClick={() => setAct('again')}>Run again</Button>}
+        {isActive(job) && (
+          <Button danger onClick={() => setAct('kill')}>
+            Kill
+          </Button>
+        )}
+        {!isActive(job) && repeat && (
+          <Button icon="again" onClick={() => setAct('again')}>
+            Run again
+          </Button>
+        )}
       </div>
       {from && <Log key={job.status} job={job} />}
       {act === 'kill' && (
-        <Action
-          title="Kill job" danger sql={`KILL JOB '${job.job_id}'`} done={again} close={() => setAct(undefined)}
-        >
+        <Action title="Kill job" danger sql={`KILL JOB '${job.job_id}'`} done={again} close={() => setAct(undefined)}>
           <p>The job stops immediately. Its unfinished work is not applied.</p>
         </Action>
       )}

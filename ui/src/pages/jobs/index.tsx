@@ -47,7 +47,12 @@ function State({ job }: { job: Job }) {
     return (
       <span class="now">
         attempt {job.retry_count + 1} of {job.max_retries + 1}
-        {job.next_try_at && <> in <Until at={job.next_try_at} /></>}
+        {job.next_try_at && (
+          <>
+            {' '}
+            in <Until at={job.next_try_at} />
+          </>
+        )}
       </span>
     );
   }
@@ -55,7 +60,8 @@ function State({ job }: { job: Job }) {
 }
 
 /** Returns the kind of job that a URL such as `#/jobs?new=backup` names, so that its form can be opened. */
-const tasksIn = (name: string | null): Task | undefined => (name !== null && name in tasks ? name as Task : undefined);
+const tasksIn = (name: string | null): Task | undefined =>
+  name !== null && name in tasks ? (name as Task) : undefined;
 
 export default function Jobs() {
   const jobs = useSql<Job>(`SELECT * FROM system.jobs ORDER BY created_at DESC LIMIT ${JOBS_MAX}`, [], { live: true });
@@ -66,48 +72,75 @@ export default function Jobs() {
   const [id] = route.value.rest;
   const open = jobs.value?.find((job) => job.job_id === id);
   const words = typed.toLowerCase();
-  const matches = (job: Job) => filters[shown](job) &&
+  const matches = (job: Job) =>
+    filters[shown](job) &&
     `${titleOf(job)} ${job.job_id} ${job.message} ${job.exception_trace}`.toLowerCase().includes(words);
-  const items = (Object.keys(tasks) as Task[]).map((one) =>
-    ({ title: `${tasks[one].title}…`, danger: one === 'restore', run: () => setTask(one) }));
+  const items = (Object.keys(tasks) as Task[]).map((one) => ({
+    title: `${tasks[one].title}…`,
+    danger: one === 'restore',
+    run: () => setTask(one),
+  }));
   useCommands(() => items.map((item) => ({ ...item, note: 'new job', icon: 'jobs' as const })));
 
   return (
     <Page
-      title="Jobs" follows actions={<Menu title="New job" icon="plus" items={items} />}
-      tools={jobs.value && jobs.value.length > 0 && (
-        <>
-          <Filter label="Filter jobs" value={typed} set={setTyped} />
-          <Choice
-            label="Status" value={shown} set={setShown} of={{ all: 'All', active: 'Active', failed: 'Failed' }}
-          />
-        </>
-      )}
+      title="Jobs"
+      follows
+      actions={<Menu title="New job" icon="plus" items={items} />}
+      tools={
+        jobs.value &&
+        jobs.value.length > 0 && (
+          <>
+            <Filter label="Filter jobs" value={typed} set={setTyped} />
+            <Choice
+              label="Status"
+              value={shown}
+              set={setShown}
+              of={{ all: 'All', active: 'Active', failed: 'Failed' }}
+            />
+          </>
+        )
+      }
     >
       {copies.value && copies.value.length > 0 && <Running of={copies} />}
       <States
-        of={jobs} empty={(
+        of={jobs}
+        empty={
           <Empty title="No jobs yet">
             <p>Jobs archive rows, create backups and clean up in the background.</p>
-            <Button main icon="backups" onClick={() => setTask('backup')}>Create a backup</Button>
+            <Button main icon="backups" onClick={() => setTask('backup')}>
+              Create a backup
+            </Button>
           </Empty>
-        )}
+        }
       >
         {(all) => {
           const rows = all.filter(matches).sort((a, b) => rankOf(a) - rankOf(b));
-          return rows.length === 0 ? <p class="quiet">No matching jobs</p> : (
+          return rows.length === 0 ? (
+            <p class="quiet">No matching jobs</p>
+          ) : (
             <Table
-              label="Jobs" rows={rows} keyOf={(job) => job.job_id} open={id}
+              label="Jobs"
+              rows={rows}
+              keyOf={(job) => job.job_id}
+              open={id}
               hrefOf={(job) => href('jobs', job.job_id)}
               group={(job) => (isActive(job) ? 'Active' : day(job.created_at))}
               columns={[
                 { title: 'Job', show: titleOf, sort: titleOf },
                 { title: 'Status', show: (job) => <State job={job} />, sort: rankOf },
                 {
-                  title: 'Details', wide: true, spare: true,
-                  show: (job) => (job.exception_trace && job.status !== 'completed'
-                    ? <span title={job.exception_trace}>{job.exception_trace}</span>
-                    : <span class="quiet" title={job.message ?? ''}>{summaryOf(job)}</span>),
+                  title: 'Details',
+                  wide: true,
+                  spare: true,
+                  show: (job) =>
+                    job.exception_trace && job.status !== 'completed' ? (
+                      <span title={job.exception_trace}>{job.exception_trace}</span>
+                    ) : (
+                      <span class="quiet" title={job.message ?? ''}>
+                        {summaryOf(job)}
+                      </span>
+                    ),
                 },
                 { title: 'Duration', number: true, spare: true, show: (job) => <Duration job={job} /> },
                 { title: 'Created', show: (job) => <Ago at={job.created_at} />, sort: (job) => +job.created_at },

@@ -21,7 +21,9 @@ const states: Record<string, string> = { active: 'active', loading: 'loading', c
  * root token has no session.
  */
 const Client = ({ of: { user_agent: agent, client_addr: address } }: { of: Subscription }) => (
-  <span class="quiet" title={`${agent ?? ''} ${address ?? ''}`}>{agent ? clientName(agent) : address}</span>
+  <span class="quiet" title={`${agent ?? ''} ${address ?? ''}`}>
+    {agent ? clientName(agent) : address}
+  </span>
 );
 
 export function Detail({ group, by, again }: { group: Group; by: By; again: () => void }) {
@@ -35,7 +37,8 @@ export function Detail({ group, by, again }: { group: Group; by: By; again: () =
         <>
           <CodeBlock text={first.query} />
           <p class="quiet">
-            {first.kind === 'rows' ? 'Each row change is evaluated individually.'
+            {first.kind === 'rows'
+              ? 'Each row change is evaluated individually.'
               : 'The query runs again whenever its tables change.'}
           </p>
           {options.length > 0 && (
@@ -46,8 +49,12 @@ export function Detail({ group, by, again }: { group: Group; by: By; again: () =
       <div class="buttons">
         {by !== 'user' && (
           <>
-            <Button icon="plan" onClick={() => void openSql(`EXPLAIN ${first.query}`, 'Plan')}>Plan</Button>
-            <Button icon="sql" onClick={() => void openSql(first.query, 'Live')}>Open in SQL</Button>
+            <Button icon="plan" onClick={() => void openSql(`EXPLAIN ${first.query}`, 'Plan')}>
+              Plan
+            </Button>
+            <Button icon="sql" onClick={() => void openSql(first.query, 'Live')}>
+              Open in SQL
+            </Button>
           </>
         )}
         <Button danger onClick={() => kill(members.slice(0, KILLED_MAX))}>
@@ -55,7 +62,9 @@ export function Detail({ group, by, again }: { group: Group; by: By; again: () =
         </Button>
       </div>
       <Table
-        label="Subscribers" rows={members.slice(0, SHOWN)} keyOf={({ live_id: id }) => id}
+        label="Subscribers"
+        rows={members.slice(0, SHOWN)}
+        keyOf={({ live_id: id }) => id}
         columns={[
           by === 'user'
             ? { title: 'Query', wide: true, show: ({ query }) => <code title={query}>{query}</code> }
@@ -64,24 +73,37 @@ export function Detail({ group, by, again }: { group: Group; by: By; again: () =
           { title: 'Started', show: ({ created_at: at }) => <Ago at={at} /> },
           { title: 'Changes', number: true, show: ({ changes }) => count(Number(changes)) },
           ...(members.some((one) => one.queued_bytes !== '0')
-            ? [{ title: 'Queued', number: true, show: (one: Subscription) => bytes(Number(one.queued_bytes)) }] : []),
+            ? [{ title: 'Queued', number: true, show: (one: Subscription) => bytes(Number(one.queued_bytes)) }]
+            : []),
           ...(members.some(({ status }) => status !== 'active')
-            ? [{ title: 'Status', show: ({ status }: Subscription) => states[status] ?? status }] : []),
+            ? [{ title: 'Status', show: ({ status }: Subscription) => states[status] ?? status }]
+            : []),
           {
-            title: '', show: (one) => <Button bare icon="close" onClick={() => kill([one])}>Kill</Button>,
+            title: '',
+            show: (one) => (
+              <Button bare icon="close" onClick={() => kill([one])}>
+                Kill
+              </Button>
+            ),
           },
         ]}
       />
-      {members.length > SHOWN && <p class="quiet">Showing the first {SHOWN} of {count(members.length)}</p>}
+      {members.length > SHOWN && (
+        <p class="quiet">
+          Showing the first {SHOWN} of {count(members.length)}
+        </p>
+      )}
       {killing && (
         <Action
-          title={killing.length === 1 ? 'Kill live query' : `Kill ${killing.length} live queries`} danger
+          title={killing.length === 1 ? 'Kill live query' : `Kill ${killing.length} live queries`}
+          danger
           sql={killing.map(({ live_id: id }) => `KILL LIVE QUERY ${quoteText(id)}`).join(';\n')}
-          done={again} close={() => kill(undefined)}
+          done={again}
+          close={() => kill(undefined)}
         >
           <p>
-            {killing.length === 1 ? userName(killing[0]!.user_id) : counted(killing.length, 'subscription')}
-            {' '}will receive an error. The client can subscribe again.
+            {killing.length === 1 ? userName(killing[0]!.user_id) : counted(killing.length, 'subscription')} will
+            receive an error. The client can subscribe again.
           </p>
         </Action>
       )}

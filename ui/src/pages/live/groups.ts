@@ -45,7 +45,7 @@ export interface Group {
 function hashOf(text: string): string {
   let hash = 5381n;
   for (let i = 0; i < text.length; i++) {
-    hash = BigInt.asUintN(64, hash * 33n ^ BigInt(text.charCodeAt(i)));
+    hash = BigInt.asUintN(64, (hash * 33n) ^ BigInt(text.charCodeAt(i)));
   }
   return hash.toString(36);
 }
@@ -60,8 +60,9 @@ const keys: Record<By, (one: Subscription) => string> = {
 export function group(all: readonly Subscription[], by: By): Group[] {
   const sum = (members: readonly Subscription[], of: (one: Subscription) => unknown) =>
     members.reduce((n, one) => n + Number(of(one)), 0);
-  const perConnection = (members: readonly Subscription[]) =>
-    [...new Map(members.map((one) => [one.connection_id, one])).values()];
+  const perConnection = (members: readonly Subscription[]) => [
+    ...new Map(members.map((one) => [one.connection_id, one])).values(),
+  ];
   const found = new Map<string, Subscription[]>();
   for (const one of all) {
     const key = keys[by](one);
@@ -72,17 +73,19 @@ export function group(all: readonly Subscription[], by: By): Group[] {
       found.set(key, [one]);
     }
   }
-  return [...found].map(([key, members]) => ({
-    key: by === 'query' ? hashOf(key) : key,
-    title: by === 'user' ? key : members[0]!.query,
-    members,
-    pace: sum(members, ({ pace }) => pace),
-    changes: sum(members, ({ changes }) => changes),
-    rows: sum(members, ({ rows }) => rows),
-    ran: sum(members, (one) => one.run_us) / 1000,
-    queued: sum(perConnection(members), (one) => one.queued_bytes),
-    last: members.reduce((last, { last_update: at }) => (at > last ? at : last), members[0]!.last_update),
-  })).sort((a, b) => b.pace - a.pace || b.members.length - a.members.length || (a.title < b.title ? -1 : 1));
+  return [...found]
+    .map(([key, members]) => ({
+      key: by === 'query' ? hashOf(key) : key,
+      title: by === 'user' ? key : members[0]!.query,
+      members,
+      pace: sum(members, ({ pace }) => pace),
+      changes: sum(members, ({ changes }) => changes),
+      rows: sum(members, ({ rows }) => rows),
+      ran: sum(members, (one) => one.run_us) / 1000,
+      queued: sum(perConnection(members), (one) => one.queued_bytes),
+      last: members.reduce((last, { last_update: at }) => (at > last ? at : last), members[0]!.last_update),
+    }))
+    .sort((a, b) => b.pace - a.pace || b.members.length - a.members.length || (a.title < b.title ? -1 : 1));
 }
 
 /** Returns a function that adds to each subscription its rate of changes since the previous call. */
@@ -94,7 +97,7 @@ export function useChangeRate(): (rows: Omit<Subscription, 'pace'>[]) => Subscri
     before.current = { at: now, changes: new Map(rows.map((row) => [row.live_id, Number(row.changes)])) };
     return rows.map((row) => {
       const known = changes.get(row.live_id);
-      return { ...row, pace: known === undefined ? 0 : (Number(row.changes) - known) * 1000 / (now - at) };
+      return { ...row, pace: known === undefined ? 0 : ((Number(row.changes) - known) * 1000) / (now - at) };
     });
   };
 }
@@ -109,7 +112,8 @@ export function useStableOrder<T extends { key: string }>(): {
   return {
     order(rows) {
       const rank = ({ key }: T) => ranks.current.get(key) ?? Infinity;
-      const ordered = held.current ? [...rows].sort((a, b) => (rank(a) < rank(b) ? -1 : Number(rank(a) > rank(b))))
+      const ordered = held.current
+        ? [...rows].sort((a, b) => (rank(a) < rank(b) ? -1 : Number(rank(a) > rank(b))))
         : rows;
       ranks.current = new Map(ordered.map(({ key }, i) => [key, i]));
       return ordered;

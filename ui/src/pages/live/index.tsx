@@ -38,10 +38,18 @@ function Totals({ samples, subscriptions }: { samples: Sample[]; subscriptions: 
     <p class="sum">
       <b>{count(subscriptions)}</b> {subscriptions === 1 ? 'subscription' : 'subscriptions'} from{' '}
       <b>{count(last.live_clients!)}</b> {last.live_clients === 1 ? 'client' : 'clients'}
-      <span><b>{rate(recentMean(rates(samples, 'live_messages_delivered')))}</b> events per second</span>
-      {latency !== undefined && <span><b>{duration(latency / 1000)}</b> delivery latency (p99)</span>}
+      <span>
+        <b>{rate(recentMean(rates(samples, 'live_messages_delivered')))}</b> events per second
+      </span>
+      {latency !== undefined && (
+        <span>
+          <b>{duration(latency / 1000)}</b> delivery latency (p99)
+        </span>
+      )}
       {stalled > 0 && (
-        <span class="bad"><b>{count(stalled)}</b> {stalled === 1 ? 'client is' : 'clients are'} lagging</span>
+        <span class="bad">
+          <b>{count(stalled)}</b> {stalled === 1 ? 'client is' : 'clients are'} lagging
+        </span>
       )}
     </p>
   );
@@ -53,86 +61,138 @@ const columnsOf = (by: By): TableColumn<Group>[] => [
   by === 'user'
     ? { title: 'User', wide: true, show: ({ title }) => userName(title), sort: ({ title }) => userName(title) }
     : {
-      title: 'Query', wide: true, show: ({ title }) => <code title={title}>{title}</code>, sort: ({ title }) => title,
-    },
+        title: 'Query',
+        wide: true,
+        show: ({ title }) => <code title={title}>{title}</code>,
+        sort: ({ title }) => title,
+      },
   by === 'each'
     ? { title: 'User', show: userOf, sort: userOf }
     : {
-      title: by === 'user' ? 'Queries' : 'Subscribers', number: true, show: ({ members }) => count(members.length),
-      sort: ({ members }) => members.length,
-    },
+        title: by === 'user' ? 'Queries' : 'Subscribers',
+        number: true,
+        show: ({ members }) => count(members.length),
+        sort: ({ members }) => members.length,
+      },
   {
-    title: 'Changes/s', number: true, sort: ({ pace }) => pace,
+    title: 'Changes/s',
+    number: true,
+    sort: ({ pace }) => pace,
     show: ({ pace }) => (pace ? <b class="now">{rate(pace)}</b> : '–'),
   },
   { title: 'Rows', number: true, spare: true, show: ({ rows }) => count(rows), sort: ({ rows }) => rows },
   {
-    title: 'Run time', number: true, spare: true, sort: ({ ran }) => ran,
+    title: 'Run time',
+    number: true,
+    spare: true,
+    sort: ({ ran }) => ran,
     show: ({ ran }) => (ran ? <span title="Time in query threads">{duration(ran)}</span> : '–'),
   },
   {
-    title: 'Queued', number: true, spare: true, sort: ({ queued }) => queued,
-    show: ({ queued }) => (queued ? <b class="bad" title="Not yet read by the clients">{bytes(queued)}</b> : '–'),
+    title: 'Queued',
+    number: true,
+    spare: true,
+    sort: ({ queued }) => queued,
+    show: ({ queued }) =>
+      queued ? (
+        <b class="bad" title="Not yet read by the clients">
+          {bytes(queued)}
+        </b>
+      ) : (
+        '–'
+      ),
   },
   {
-    title: 'Changes', number: true, spare: true, show: ({ changes }) => count(changes), sort: ({ changes }) => changes,
+    title: 'Changes',
+    number: true,
+    spare: true,
+    show: ({ changes }) => count(changes),
+    sort: ({ changes }) => changes,
   },
   {
-    title: 'Last change', spare: true, sort: ({ last }) => +last,
+    title: 'Last change',
+    spare: true,
+    sort: ({ last }) => +last,
     show: ({ changes, last }) => (changes ? <Ago at={last} /> : <span class="quiet">none yet</span>),
   },
 ];
 
 export default function LiveQueries() {
   const withRate = useChangeRate();
-  const all = useLoad(async (signal) => {
-    const users = await client.sql<{ user_id: string }>(USERS_SQL, [], { signal });
-    return withRate(await client.sql(LIST_SQL, [users.map((one) => one.user_id)], { signal }));
-  }, [], { live: true });
+  const all = useLoad(
+    async (signal) => {
+      const users = await client.sql<{ user_id: string }>(USERS_SQL, [], { signal });
+      return withRate(await client.sql(LIST_SQL, [users.map((one) => one.user_id)], { signal }));
+    },
+    [],
+    { live: true },
+  );
   const samples = useHistory(METRICS);
   const [typed, setTyped] = useState('');
   const [by = 'query', key] = route.value.rest as [By?, string?];
   const words = typed.toLowerCase();
   const { id } = useUserId(typed);
-  const groups = useMemo(() => group((all.value ?? []).filter(({ query, user_id: user }) =>
-    user === id || `${query} ${user}`.toLowerCase().includes(words)), by), [all.value, by, words, id]);
+  const groups = useMemo(
+    () =>
+      group(
+        (all.value ?? []).filter(
+          ({ query, user_id: user }) => user === id || `${query} ${user}`.toLowerCase().includes(words),
+        ),
+        by,
+      ),
+    [all.value, by, words, id],
+  );
   const { order, hold } = useStableOrder<Group>();
   const open = groups.find((one) => one.key === key);
 
   return (
     <Page
-      title="Live queries" follows tools={all.value && all.value.length > 0 && (
-        <>
-          <Filter label="Filter by query or user" value={typed} set={setTyped} />
-          <Choice
-            label="Group by" value={by} set={(to) => go(href('live', to), { replace: true })}
-            of={{ query: 'By query', user: 'By user', each: 'Ungrouped' }}
-          />
-          {samples.value && samples.value.length > 0 && (
-            <Totals samples={samples.value} subscriptions={all.value.length} />
-          )}
-        </>
-      )}
+      title="Live queries"
+      follows
+      tools={
+        all.value &&
+        all.value.length > 0 && (
+          <>
+            <Filter label="Filter by query or user" value={typed} set={setTyped} />
+            <Choice
+              label="Group by"
+              value={by}
+              set={(to) => go(href('live', to), { replace: true })}
+              of={{ query: 'By query', user: 'By user', each: 'Ungrouped' }}
+            />
+            {samples.value && samples.value.length > 0 && (
+              <Totals samples={samples.value} subscriptions={all.value.length} />
+            )}
+          </>
+        )
+      }
     >
       <States
-        of={all} empty={(
+        of={all}
+        empty={
           <Empty title="No live queries">
             <p>
-              A live query sends row changes to its client. In the <a href={href('sql')}>SQL editor</a>, turn on
-              Live for any SELECT. In an application, use:
+              A live query sends row changes to its client. In the <a href={href('sql')}>SQL editor</a>, turn on Live
+              for any SELECT. In an application, use:
             </p>
             <CodeBlock label="Example" text={EXAMPLE} />
           </Empty>
-        )}
+        }
       >
         {() => (
           <div {...hold}>
             <Table
-              label="Live queries" rows={order(groups).slice(0, SHOWN)} keyOf={(one) => one.key} open={key}
-              hrefOf={(one) => href('live', by, one.key)} columns={columnsOf(by)}
+              label="Live queries"
+              rows={order(groups).slice(0, SHOWN)}
+              keyOf={(one) => one.key}
+              open={key}
+              hrefOf={(one) => href('live', by, one.key)}
+              columns={columnsOf(by)}
             />
             {groups.length > SHOWN && (
-              <p class="quiet">Showing the {SHOWN} most active of {count(groups.length)}</p>
+              <p class="quiet">
+                Showing the {SHOWN} most active of {count(groups.length)}
+              </p>
             )}
             {groups.length === 0 && <p class="quiet">No results for “{typed}”</p>}
           </div>

@@ -58,47 +58,71 @@ const LABEL_SHARE = 0.05;
 function draw(element: HTMLElement, { lines, show, zoom, least = 0 }: ChartProps, beginning: () => number): uPlot {
   const color = (name: string) => resolve(element, name);
   const quiet = { stroke: color('--quiet'), font: '11px system-ui', ticks: { show: false } };
-  return new uPlot({
-    width: element.clientWidth,
-    height: HEIGHT,
-    padding: [8, 4, 0, 0],
-    legend: { show: false },
-    cursor: { sync: { key: 'metrics' }, y: false, points: { size: 5 }, drag: { x: true, y: false, setScale: false } },
-    scales: {
-      x: { time: true, range: (_, __, last) => [beginning() / 1000, last] },
-      y: { range: (_, __, most) => [0, Math.max(most * 1.1, least) || 1] },
-    },
-    axes: [
-      {
-        ...quiet, size: 24, grid: { show: false }, space: 64,
-        incrs: [5, 10, 30, MINUTE, 2 * MINUTE, 5 * MINUTE, 10 * MINUTE, 15 * MINUTE],
-        values: ({ scales: { x } }, all, __, ___, step) => all.map((at) => {
-          if (Math.min(x!.max! - at, at - x!.min!) < (x!.max! - x!.min!) * LABEL_SHARE) {
-            return '';
-          }
-          return formatTime(new Date(at * 1000)).text.slice(11, step < MINUTE ? 19 : 16);
-        }),
+  return new uPlot(
+    {
+      width: element.clientWidth,
+      height: HEIGHT,
+      padding: [8, 4, 0, 0],
+      legend: { show: false },
+      cursor: { sync: { key: 'metrics' }, y: false, points: { size: 5 }, drag: { x: true, y: false, setScale: false } },
+      scales: {
+        x: { time: true, range: (_, __, last) => [beginning() / 1000, last] },
+        y: { range: (_, __, most) => [0, Math.max(most * 1.1, least) || 1] },
       },
-      {
-        ...quiet, size: 58, space: 34, grid: { stroke: color('--line'), width: 1 }, values: (_, all) => all.map(show),
+      axes: [
+        {
+          ...quiet,
+          size: 24,
+          grid: { show: false },
+          space: 64,
+          incrs: [5, 10, 30, MINUTE, 2 * MINUTE, 5 * MINUTE, 10 * MINUTE, 15 * MINUTE],
+          values: ({ scales: { x } }, all, __, ___, step) =>
+            all.map((at) => {
+              if (Math.min(x!.max! - at, at - x!.min!) < (x!.max! - x!.min!) * LABEL_SHARE) {
+                return '';
+              }
+              return formatTime(new Date(at * 1000)).text.slice(11, step < MINUTE ? 19 : 16);
+            }),
+        },
+        {
+          ...quiet,
+          size: 58,
+          space: 34,
+          grid: { stroke: color('--line'), width: 1 },
+          values: (_, all) => all.map(show),
+        },
+      ],
+      series: [
+        {},
+        ...lines.flatMap((line, i) =>
+          !isDrawn(line)
+            ? []
+            : {
+                label: line.title,
+                stroke: color(colorOf(line, i)),
+                width: 1.5,
+                points: { show: false },
+              },
+        ),
+      ],
+      hooks: {
+        setCursor: [({ cursor: { idx } }) => (cursorIndex.value = idx ?? undefined)],
+        setSelect: [
+          (plot) => {
+            const { left, width } = plot.select;
+            // Zoom only for the chart that was dragged, not for the charts that mirror its selection.
+            if (width > DRAGGED_PX && plot.cursor.event) {
+              const at = (px: number) => new Date(plot.posToVal(px, 'x') * 1000);
+              zoom(at(left), at(left + width));
+            }
+            plot.setSelect({ left: 0, top: 0, width: 0, height: 0 }, false);
+          },
+        ],
       },
-    ],
-    series: [{}, ...lines.flatMap((line, i) => (!isDrawn(line) ? [] : {
-      label: line.title, stroke: color(colorOf(line, i)), width: 1.5, points: { show: false },
-    }))],
-    hooks: {
-      setCursor: [({ cursor: { idx } }) => (cursorIndex.value = idx ?? undefined)],
-      setSelect: [(plot) => {
-        const { left, width } = plot.select;
-        // Zoom only for the chart that was dragged, not for the charts that mirror its selection.
-        if (width > DRAGGED_PX && plot.cursor.event) {
-          const at = (px: number) => new Date(plot.posToVal(px, 'x') * 1000);
-          zoom(at(left), at(left + width));
-        }
-        plot.setSelect({ left: 0, top: 0, width: 0, height: 0 }, false);
-      }],
     },
-  }, dataOf(lines), element);
+    dataOf(lines),
+    element,
+  );
 }
 
 /** Moves the cursor of all charts between samples with the arrow, Home and End keys. */
@@ -122,7 +146,10 @@ function Values({ title, lines, show }: ChartProps) {
           const value = line.points[at]?.value;
           return (
             <tr key={line.title}>
-              <th scope="row"><i style={{ background: `var(${colorOf(line, i)})` }} />{line.title}</th>
+              <th scope="row">
+                <i style={{ background: `var(${colorOf(line, i)})` }} />
+                {line.title}
+              </th>
               <td>{value === null || value === undefined ? '–' : show(value)}</td>
             </tr>
           );
@@ -144,7 +171,10 @@ export function Chart(props: ChartProps) {
     const again = () => {
       plot.current?.destroy();
       plot.current = draw(element, latest.current, () => {
-        const { part, lines: [{ points }] } = latest.current as ChartProps & { lines: [Line] };
+        const {
+          part,
+          lines: [{ points }],
+        } = latest.current as ChartProps & { lines: [Line] };
         return part ? points[0]!.at : chartStart(points);
       });
     };
@@ -158,7 +188,13 @@ export function Chart(props: ChartProps) {
       plot.current!.destroy();
       plot.current = undefined;
     };
-  }, [theme.value, props.lines.filter(isDrawn).map(({ title }) => title).join()]);
+  }, [
+    theme.value,
+    props.lines
+      .filter(isDrawn)
+      .map(({ title }) => title)
+      .join(),
+  ]);
 
   useEffect(() => {
     plot.current!.setData(dataOf(props.lines));
@@ -169,10 +205,18 @@ export function Chart(props: ChartProps) {
   const index = Math.min(cursorIndex.value ?? last, last);
   return (
     <section class="chart">
-      <header><h3>{props.title}</h3><Values {...props} /></header>
+      <header>
+        <h3>{props.title}</h3>
+        <Values {...props} />
+      </header>
       <div
-        ref={host} role="slider" tabIndex={0} aria-label={`${props.title}, time`}
-        aria-valuemin={0} aria-valuemax={last} aria-valuenow={index}
+        ref={host}
+        role="slider"
+        tabIndex={0}
+        aria-label={`${props.title}, time`}
+        aria-valuemin={0}
+        aria-valuemax={last}
+        aria-valuenow={index}
         aria-valuetext={formatTime(new Date(points[index]!.at)).text.slice(11)}
         onKeyDown={(event) => move(event, plot.current!, last)}
       />

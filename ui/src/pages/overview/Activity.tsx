@@ -21,7 +21,9 @@ export function FailedJobs() {
             <a href={href('jobs', job.job_id)} title={job.exception_trace ?? ''}>
               {titleOf(job)}: <span class="quiet">{job.exception_trace}</span>
             </a>
-            <span class="quiet"><Ago at={job.finished_at ?? job.created_at} /></span>
+            <span class="quiet">
+              <Ago at={job.finished_at ?? job.created_at} />
+            </span>
           </li>
         ))}
       </ul>
@@ -38,15 +40,19 @@ function JobStatus({ job }: { job: Job }) {
 
 export function RunningNow() {
   const jobs = useSql<Job>(
-    "SELECT * FROM system.jobs WHERE status IN ('running', 'retrying', 'queued') ORDER BY created_at LIMIT 5", [],
-    { live: true });
+    "SELECT * FROM system.jobs WHERE status IN ('running', 'retrying', 'queued') ORDER BY created_at LIMIT 5",
+    [],
+    { live: true },
+  );
   const statements = useSql<Statement>(slowRunning, [], { live: true });
   const none = jobs.value?.length === 0 && statements.value?.length === 0;
 
   return (
     <section>
       <h2>Running now</h2>
-      {none ? <p class="quiet">No jobs or long-running statements</p> : (
+      {none ? (
+        <p class="quiet">No jobs or long-running statements</p>
+      ) : (
         <>
           <States of={jobs}>
             {(all) => (

@@ -15,7 +15,10 @@ interface Failure {
 export function Failures() {
   const failures = useSql<Failure>(
     `SELECT request_id, ended_at, error, sql, path FROM system.requests WHERE status >= 400
-     ORDER BY ended_at DESC LIMIT 8`, [], { live: true });
+     ORDER BY ended_at DESC LIMIT 8`,
+    [],
+    { live: true },
+  );
   return (
     <section>
       <h2>Failed requests</h2>
@@ -24,8 +27,12 @@ export function Failures() {
           <ul class="runs">
             {all.map(({ request_id: id, ended_at: at, error, sql, path }) => (
               <li key={id}>
-                <a href={href('requests', id)} title={sql ?? path}>{error}</a>
-                <span class="quiet"><Ago at={at} /></span>
+                <a href={href('requests', id)} title={sql ?? path}>
+                  {error}
+                </a>
+                <span class="quiet">
+                  <Ago at={at} />
+                </span>
               </li>
             ))}
           </ul>

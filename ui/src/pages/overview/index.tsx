@@ -18,8 +18,16 @@ import { Problems } from './Problems.js';
 import { Slow } from './Slow.js';
 
 const METRICS = [
-  'commits_total', 'commit_us_p99', 'live_messages_delivered', 'active_subscriptions', 'http_requests_total',
-  'http_4xx_total', 'http_5xx_total', 'http_request_us_p99', 'memory_rss_bytes', 'cpu_usage_percent',
+  'commits_total',
+  'commit_us_p99',
+  'live_messages_delivered',
+  'active_subscriptions',
+  'http_requests_total',
+  'http_4xx_total',
+  'http_5xx_total',
+  'http_request_us_p99',
+  'memory_rss_bytes',
+  'cpu_usage_percent',
   'store_disk_bytes',
 ];
 
@@ -32,7 +40,7 @@ interface Metric {
   note: string;
 }
 
-const p99Note = (us: number | undefined) => us === undefined ? '' : `p99 ${duration(us / 1000)}`;
+const p99Note = (us: number | undefined) => (us === undefined ? '' : `p99 ${duration(us / 1000)}`);
 const sum = (a: readonly Point[], b: readonly Point[]): Point[] =>
   a.map(({ at, value }, i) => ({ at, value: value === null ? null : value + (b[i]!.value ?? 0) }));
 
@@ -40,27 +48,43 @@ function metricsOf(samples: Sample[], free?: number): Metric[] {
   const last = samples.at(-1)!;
   return [
     {
-      title: 'Requests per second', points: rates(samples, 'http_requests_total'), show: rate, mean: true,
+      title: 'Requests per second',
+      points: rates(samples, 'http_requests_total'),
+      show: rate,
+      mean: true,
       note: p99Note(recentMax(levels(samples, 'http_request_us_p99'))),
     },
     {
-      title: 'Failed requests per second', show: rate, mean: true, note: 'client and server errors',
+      title: 'Failed requests per second',
+      show: rate,
+      mean: true,
+      note: 'client and server errors',
       points: sum(rates(samples, 'http_4xx_total'), rates(samples, 'http_5xx_total')),
     },
     {
-      title: 'Commits per second', points: rates(samples, 'commits_total'), show: rate, mean: true,
+      title: 'Commits per second',
+      points: rates(samples, 'commits_total'),
+      show: rate,
+      mean: true,
       note: p99Note(recentMax(levels(samples, 'commit_us_p99'))),
     },
     {
-      title: 'Live events per second', points: rates(samples, 'live_messages_delivered'), show: rate, mean: true,
+      title: 'Live events per second',
+      points: rates(samples, 'live_messages_delivered'),
+      show: rate,
+      mean: true,
       note: counted(last.active_subscriptions!, 'subscription'),
     },
     {
-      title: 'Memory', points: levels(samples, 'memory_rss_bytes'), show: bytes,
+      title: 'Memory',
+      points: levels(samples, 'memory_rss_bytes'),
+      show: bytes,
       note: `CPU ${Math.round(last.cpu_usage_percent!)} %`,
     },
     {
-      title: 'Hot store', points: levels(samples, 'store_disk_bytes'), show: bytes,
+      title: 'Hot store',
+      points: levels(samples, 'store_disk_bytes'),
+      show: bytes,
       note: free ? `${bytes(free)} free on disk` : '',
     },
   ];
@@ -72,7 +96,9 @@ function Metrics({ samples, free }: { samples: Sample[]; free?: number }) {
       {metricsOf(samples, free).map(({ title, points, show, mean, note }) => (
         <section key={title}>
           <h3>{title}</h3>
-          <p><b class="num">{show(mean ? recentMean(points) : points.at(-1)?.value ?? 0)}</b> <small>{note}</small></p>
+          <p>
+            <b class="num">{show(mean ? recentMean(points) : (points.at(-1)?.value ?? 0))}</b> <small>{note}</small>
+          </p>
           <Sparkline label={title} points={points} show={show} />
         </section>
       ))}
@@ -103,11 +129,11 @@ function GetStarted() {
   return (
     <section class="first">
       <h2>No tables yet</h2>
-      <p>
-        Start with a table that has private rows for each user, and a live query that shows their changes.
-      </p>
+      <p>Start with a table that has private rows for each user, and a live query that shows their changes.</p>
       <CodeBlock text={STARTER_SQL} />
-      <Button main icon="sql" onClick={() => void openSql(STARTER_SQL, 'First table')}>Open in SQL</Button>
+      <Button main icon="sql" onClick={() => void openSql(STARTER_SQL, 'First table')}>
+        Open in SQL
+      </Button>
     </section>
   );
 }
@@ -141,7 +167,14 @@ export default function Overview() {
         <States of={samples} empty={<p class="quiet">Collecting metrics…</p>}>
           {(all) => <Metrics samples={all} free={Number(stored?.free)} />}
         </States>
-        <div class="columns"><Failures /><Slow /><div><RunningNow /><FailedJobs /></div></div>
+        <div class="columns">
+          <Failures />
+          <Slow />
+          <div>
+            <RunningNow />
+            <FailedJobs />
+          </div>
+        </div>
       </div>
     </Page>
   );

@@ -10,8 +10,17 @@ export function Plan({ lines }: { lines: string[] }) {
     <pre class="plan" tabIndex={0} aria-label="Plan">
       {lines.map((line, at) => (
         <span key={at}>
-          {isUnusedPath(line) ? line : line.split(highlighted).map((part, i) =>
-            (i % 2 ? <mark key={i} class={isFast(part) ? 'quick' : 'slow'}>{part}</mark> : part))}
+          {isUnusedPath(line)
+            ? line
+            : line.split(highlighted).map((part, i) =>
+                i % 2 ? (
+                  <mark key={i} class={isFast(part) ? 'quick' : 'slow'}>
+                    {part}
+                  </mark>
+                ) : (
+                  part
+                ),
+              )}
           {'\n'}
         </span>
       ))}

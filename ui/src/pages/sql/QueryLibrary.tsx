@@ -25,7 +25,11 @@ export function QueryLibrary({ close }: { close: () => void }) {
     <Dialog title="Queries" wide close={close}>
       <div class="shelf">
         <input
-          type="search" autofocus aria-label="Search queries" placeholder="Search queries" value={typed}
+          type="search"
+          autofocus
+          aria-label="Search queries"
+          placeholder="Search queries"
+          value={typed}
           onInput={(event) => setTyped(event.currentTarget.value)}
         />
         {error && <ErrorState error={error} />}
@@ -34,7 +38,10 @@ export function QueryLibrary({ close }: { close: () => void }) {
         <ul>
           {matching.map(({ name, sql }) => (
             <li key={name}>
-              <button type="button" onClick={() => openQuery(sql, name)}><b>{name}</b><code>{sql}</code></button>
+              <button type="button" onClick={() => openQuery(sql, name)}>
+                <b>{name}</b>
+                <code>{sql}</code>
+              </button>
               <Button bare icon="bin" onClick={() => void removeSaved(name).catch(setError)}>{`Delete ${name}`}</Button>
             </li>
           ))}
@@ -45,7 +52,10 @@ export function QueryLibrary({ close }: { close: () => void }) {
           {past.map(({ sql, at }) => (
             <li key={sql}>
               <button type="button" onClick={() => openQuery(sql)}>
-                <code>{sql}</code><small><Ago at={new Date(at)} /></small>
+                <code>{sql}</code>
+                <small>
+                  <Ago at={new Date(at)} />
+                </small>
               </button>
             </li>
           ))}
@@ -65,7 +75,12 @@ export function Save({ close }: { close: () => void }) {
   return (
     <Form title="Save query" action="Save" send={send} close={close}>
       <Field
-        label="Name" autofocus required value={name} set={setName} onFocus={(event) => event.currentTarget.select()}
+        label="Name"
+        autofocus
+        required
+        value={name}
+        set={setName}
+        onFocus={(event) => event.currentTarget.select()}
       />
     </Form>
   );

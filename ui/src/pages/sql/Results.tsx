@@ -40,7 +40,10 @@ function Elapsed({ since }: { since: number }) {
 function Rows({ outcome }: { outcome: Outcome }) {
   const { sql, columns, places, rows, cut, took, asUser, message } = outcome;
   const result = {
-    sql, columns: columns!, rows: rows!.length, cell: (row: number, column: number) => rows![row]![places![column]!],
+    sql,
+    columns: columns!,
+    rows: rows!.length,
+    cell: (row: number, column: number) => rows![row]![places![column]!],
   };
   const { value } = session;
   const isOther = value.state === 'in' && asUser !== value.user.id;
@@ -49,16 +52,13 @@ function Rows({ outcome }: { outcome: Outcome }) {
   return (
     <>
       <div class="result-status" role="status">
-        <strong class="num">
-          {isPlan ? 'Plan' : rowCount}
-        </strong>
+        <strong class="num">{isPlan ? 'Plan' : rowCount}</strong>
         <span class="quiet num">{duration(took!)}</span>
         {message && <span class="quiet">{message}</span>}
         {cut && (
           <span class="quiet">
-            For more, add a LIMIT or <button
-              type="button" class="link" onClick={() => (studio.limited.value = false)}
-            >
+            For more, add a LIMIT or{' '}
+            <button type="button" class="link" onClick={() => (studio.limited.value = false)}>
               disable this limit
             </button>
           </span>
@@ -67,8 +67,11 @@ function Rows({ outcome }: { outcome: Outcome }) {
         {isOther && <span>as {asUser && userName(asUser)}</span>}
         {!isPlan && rows!.length > 0 && <Export {...result} />}
       </div>
-      {isPlan ? <Plan lines={rows!.map(([line]) => String(line))} />
-        : <Grid label="Result" {...result} addressOf={addressOf(sql)} />}
+      {isPlan ? (
+        <Plan lines={rows!.map(([line]) => String(line))} />
+      ) : (
+        <Grid label="Result" {...result} addressOf={addressOf(sql)} />
+      )}
     </>
   );
 }
@@ -84,8 +87,13 @@ function StatementResult({ outcome }: { outcome: Outcome }) {
     case 'stopped':
       return <p class="note quiet">Canceled</p>;
     case 'done':
-      return outcome.columns ? <Rows outcome={outcome} />
-        : <p class="note" role="status">{outcome.message} <span class="quiet num">{duration(outcome.took!)}</span></p>;
+      return outcome.columns ? (
+        <Rows outcome={outcome} />
+      ) : (
+        <p class="note" role="status">
+          {outcome.message} <span class="quiet num">{duration(outcome.took!)}</span>
+        </p>
+      );
   }
 }
 
@@ -96,7 +104,10 @@ function describe(event: LiveEvent): [string, string] {
     return [event.change_type, rows.map((row) => JSON.stringify(row)).join(' ')];
   }
   const names = {
-    subscription_ack: 'subscribed', initial_data_batch: 'rows', reconnecting: 'connection lost', error: 'error',
+    subscription_ack: 'subscribed',
+    initial_data_batch: 'rows',
+    reconnecting: 'connection lost',
+    error: 'error',
   };
   return [names[event.type], 'rows' in event ? counted(event.rows.length, 'row') : ''];
 }
@@ -135,7 +146,9 @@ function Live({ live }: { live: studio.LiveResult }) {
   const on = following !== undefined;
   const shown = shownColumns(columns, sql);
   const result = {
-    sql, columns: shown, rows: rows.length,
+    sql,
+    columns: shown,
+    rows: rows.length,
     cell: (row: number, column: number) => rows[row]!.values[shown[column]!.name],
   };
   const since = now - at;
@@ -143,24 +156,38 @@ function Live({ live }: { live: studio.LiveResult }) {
   return (
     <>
       <div class="result-status">
-        {on
-          ? <b class="now"><i key={changes} class="dot beat" />{state === 'away' ? 'Reconnecting' : 'Live'}</b>
-          : <b class="quiet">Stopped</b>}
+        {on ? (
+          <b class="now">
+            <i key={changes} class="dot beat" />
+            {state === 'away' ? 'Reconnecting' : 'Live'}
+          </b>
+        ) : (
+          <b class="quiet">Stopped</b>
+        )}
         <span class="num">{state === 'loading' ? 'Loading' : counted(rows.length, 'row')}</span>
-        <span class="quiet num">
-          {at ? lastChange : 'no changes yet'}
-        </span>
+        <span class="quiet num">{at ? lastChange : 'no changes yet'}</span>
         <span class="grow" />
-        {lastWrite?.message && <span class="quiet" role="status">{lastWrite.message}</span>}
+        {lastWrite?.message && (
+          <span class="quiet" role="status">
+            {lastWrite.message}
+          </span>
+        )}
         <Pulse count={changes} />
-        <Button aria-pressed={events} onClick={() => showEvents(!events)}>Events</Button>
+        <Button aria-pressed={events} onClick={() => showEvents(!events)}>
+          Events
+        </Button>
         <Export {...result} />
       </div>
       {lastWrite?.error && <ErrorState error={lastWrite.error} />}
-      {events ? <Events events={live.events} /> : (
+      {events ? (
+        <Events events={live.events} />
+      ) : (
         <Grid
-          label="Live result" {...result} keyOf={(row) => rows[row]!.key}
-          written={(row, column) => rows[row]!.written[shown[column]!.name]} addressOf={addressOf(sql)}
+          label="Live result"
+          {...result}
+          keyOf={(row) => rows[row]!.key}
+          written={(row, column) => rows[row]!.written[shown[column]!.name]}
+          addressOf={addressOf(sql)}
         />
       )}
     </>
@@ -176,7 +203,12 @@ export function Results() {
         <div class="chips" role="tablist" aria-label="Results">
           {outcomes.map(({ sql, state }, i) => (
             <button
-              key={i} type="button" role="tab" aria-selected={i === shown} data-state={state} title={sql}
+              key={i}
+              type="button"
+              role="tab"
+              aria-selected={i === shown}
+              data-state={state}
+              title={sql}
               onClick={() => studio.show(i)}
             >
               <span class="num">{i + 1}</span> <code>{sql.replace(/\s+/g, ' ').slice(0, 24)}</code>
@@ -184,13 +216,18 @@ export function Results() {
           ))}
         </div>
       )}
-      {running && !live && <p class="note" role="status">Running <Elapsed since={running.since} /></p>}
+      {running && !live && (
+        <p class="note" role="status">
+          Running <Elapsed since={running.since} />
+        </p>
+      )}
       {live && <Live live={live} />}
       {!live && outcome && <StatementResult outcome={outcome} />}
       {!live && !outcome && !running && (
         <Empty title="Results appear here">
           <p class="quiet">
-            {/\$\d/.test(studio.current.value.text) ? 'Enter the parameters above and run the query.'
+            {/\$\d/.test(studio.current.value.text)
+              ? 'Enter the parameters above and run the query.'
               : 'Run a query or select a table. Turn on Live to watch the result change.'}
           </p>
         </Empty>

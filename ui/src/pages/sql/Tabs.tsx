@@ -11,8 +11,13 @@ function Name({ tab, done }: { tab: studio.Tab; done: () => void }) {
   };
   return (
     <input
-      autofocus aria-label="Query name" value={tab.name} onBlur={end} size={Math.max(6, tab.name.length)}
-      onFocus={(event) => event.currentTarget.select()} onKeyDown={(event) => event.key === 'Enter' && end(event)}
+      autofocus
+      aria-label="Query name"
+      value={tab.name}
+      onBlur={end}
+      size={Math.max(6, tab.name.length)}
+      onFocus={(event) => event.currentTarget.select()}
+      onKeyDown={(event) => event.key === 'Enter' && end(event)}
     />
   );
 }
@@ -39,19 +44,36 @@ export function Tabs() {
   return (
     <div class="tabs">
       <div role="tablist" aria-label="Queries" onKeyDown={press}>
-        {all.map((tab) => tab.id === renamed ? <Name key={tab.id} tab={tab} done={() => setRenamed('')} /> : (
-          <button
-            key={tab.id} id={`tab-${tab.id}`} type="button" role="tab" aria-selected={tab.id === shown}
-            tabIndex={tab.id === shown ? 0 : -1} title="Double-click to rename, middle-click to close"
-            onClick={() => (studio.currentId.value = tab.id)} onDblClick={() => setRenamed(tab.id)}
-            onAuxClick={() => studio.close(tab.id)}
-          >
-            {studio.results.value[tab.id]?.following && <i class="dot" />}{tab.name}
-          </button>
-        ))}
+        {all.map((tab) =>
+          tab.id === renamed ? (
+            <Name key={tab.id} tab={tab} done={() => setRenamed('')} />
+          ) : (
+            <button
+              key={tab.id}
+              id={`tab-${tab.id}`}
+              type="button"
+              role="tab"
+              aria-selected={tab.id === shown}
+              tabIndex={tab.id === shown ? 0 : -1}
+              title="Double-click to rename, middle-click to close"
+              onClick={() => (studio.currentId.value = tab.id)}
+              onDblClick={() => setRenamed(tab.id)}
+              onAuxClick={() => studio.close(tab.id)}
+            >
+              {studio.results.value[tab.id]?.following && <i class="dot" />}
+              {tab.name}
+            </button>
+          ),
+        )}
       </div>
-      {all.length > 1 && <Button bare icon="close" onClick={() => studio.close(shown)}>Close query</Button>}
-      <Button bare icon="plus" onClick={() => studio.open()}>New query</Button>
+      {all.length > 1 && (
+        <Button bare icon="close" onClick={() => studio.close(shown)}>
+          Close query
+        </Button>
+      )}
+      <Button bare icon="plus" onClick={() => studio.open()}>
+        New query
+      </Button>
     </div>
   );
 }

@@ -31,13 +31,16 @@ function Branch({ table, insert, preview }: { table: Table } & TreeProps) {
       <Button bare icon="right" class="look" onClick={() => preview(table)}>{`Rows of ${fullName(table)}`}</Button>
       {open && (
         <ul>
-          {table.columns.filter(({ name }) => !/^_(seq|deleted)$/.test(name)).map(({ name, type, key }) => (
-            <li key={name}>
-              <button type="button" class="column" onClick={() => insert(quoteName(name))}>
-                <span title={name}>{name}</span><small>{key ? 'key' : typeName(type)}</small>
-              </button>
-            </li>
-          ))}
+          {table.columns
+            .filter(({ name }) => !/^_(seq|deleted)$/.test(name))
+            .map(({ name, type, key }) => (
+              <li key={name}>
+                <button type="button" class="column" onClick={() => insert(quoteName(name))}>
+                  <span title={name}>{name}</span>
+                  <small>{key ? 'key' : typeName(type)}</small>
+                </button>
+              </li>
+            ))}
         </ul>
       )}
     </>

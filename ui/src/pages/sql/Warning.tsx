@@ -11,7 +11,11 @@ import { changesRows, countSql, group, isDestructive, isRolledBack, type Stateme
 export const needConfirmation = (statements: Statement[]) =>
   group(statements).flatMap((together) => (isRolledBack(together) ? [] : together.filter(isDestructive)));
 
-function AffectedRows({ statement, params, allUsers }: {
+function AffectedRows({
+  statement,
+  params,
+  allUsers,
+}: {
   statement: Statement;
   params: readonly string[];
   allUsers?: boolean;
@@ -19,8 +23,11 @@ function AffectedRows({ statement, params, allUsers }: {
   const { sql } = statement;
   // A write runs once for each user, so a query with its condition could count other rows.
   const count = allUsers ? undefined : countSql(statement);
-  const { value, error } = useLoad(async (signal) =>
-    count && (await client.query(count, params.slice(0, statement.params), { signal })).results[0]!.rows![0]!, []);
+  const { value, error } = useLoad(
+    async (signal) =>
+      count && (await client.query(count, params.slice(0, statement.params), { signal })).results[0]!.rows![0]!,
+    [],
+  );
   const [rows, isEstimate] = value || [];
   const note = isEstimate ? ', estimated from a sample of users' : '';
   const affected = rows ? counted(Number(rows), 'row') + note : 'counting…';
@@ -33,7 +40,13 @@ function AffectedRows({ statement, params, allUsers }: {
   );
 }
 
-export function Warning({ statements, params, allUsers, run, close }: {
+export function Warning({
+  statements,
+  params,
+  allUsers,
+  run,
+  close,
+}: {
   statements: Statement[];
   params: readonly string[];
   allUsers?: boolean;
@@ -52,9 +65,12 @@ export function Warning({ statements, params, allUsers, run, close }: {
           <p class="quiet">UPDATE and DELETE are confirmed once per tab.</p>
         )}
         <div class="buttons">
-          <Button autofocus onClick={close}>Cancel</Button>
+          <Button autofocus onClick={close}>
+            Cancel
+          </Button>
           <Button
-            main danger
+            main
+            danger
             onClick={() => {
               close();
               run();

@@ -15,16 +15,21 @@ const name = /(?:\w+|"[^"]+")(?:\.(?:\w+|"[^"]+"))?/g;
 const afterTable = /\b(from|join|into|update|table|truncate|describe)\s+\w+$/i;
 
 export function completions(tables: readonly Table[]): CompletionSource {
-  const byName = tables.filter((table) => !isSystem(table)).map((table) =>
-    ({ label: fullName(table), type: 'type', detail: table.kind, boost: 2 }));
+  const byName = tables
+    .filter((table) => !isSystem(table))
+    .map((table) => ({ label: fullName(table), type: 'type', detail: table.kind, boost: 2 }));
 
   function columnsOf(sql: string): Completion[] {
     const named = new Set(sql.toLowerCase().match(name));
     const found = tables.filter((table) => named.has(fullName(table).toLowerCase()));
-    return found.flatMap(({ name: table, columns }) => columns.map(({ name: column, type }, i) => ({
-      label: quoteName(column), type: 'property', boost: column.startsWith('_') ? 0 : 40 - Math.min(i, 30),
-      detail: `${typeName(type)}${found.length > 1 ? `, ${table}` : ''}`,
-    })));
+    return found.flatMap(({ name: table, columns }) =>
+      columns.map(({ name: column, type }, i) => ({
+        label: quoteName(column),
+        type: 'property',
+        boost: column.startsWith('_') ? 0 : 40 - Math.min(i, 30),
+        detail: `${typeName(type)}${found.length > 1 ? `, ${table}` : ''}`,
+      })),
+    );
   }
 
   return ifNotIn(['String', 'QuotedIdentifier', 'LineComment', 'BlockComment', '.'], (context) => {

@@ -1,7 +1,12 @@
 // The SQL editor. CodeMirror runs in a shadow root, where its styles need no exception from the Content Security
 // Policy. Colors come from the design tokens, which the shadow root inherits.
 import {
-  acceptCompletion, autocompletion, closeBrackets, closeCompletion, completionKeymap, selectedCompletion,
+  acceptCompletion,
+  autocompletion,
+  closeBrackets,
+  closeCompletion,
+  completionKeymap,
+  selectedCompletion,
 } from '@codemirror/autocomplete';
 import { defaultKeymap, history, historyKeymap, indentWithTab, isolateHistory } from '@codemirror/commands';
 import { SQLDialect, sql, type SQLNamespace } from '@codemirror/lang-sql';
@@ -9,7 +14,14 @@ import { bracketMatching, HighlightStyle, indentOnInput, syntaxHighlighting } fr
 import { lintKeymap, setDiagnostics } from '@codemirror/lint';
 import { Compartment, EditorState, Prec, RangeSetBuilder, StateField, type Text } from '@codemirror/state';
 import {
-  Decoration, drawSelection, EditorView, highlightSpecialChars, keymap, lineNumbers, placeholder, ViewPlugin,
+  Decoration,
+  drawSelection,
+  EditorView,
+  highlightSpecialChars,
+  keymap,
+  lineNumbers,
+  placeholder,
+  ViewPlugin,
   type DecorationSet,
 } from '@codemirror/view';
 import { tags } from '@lezer/highlight';
@@ -21,7 +33,8 @@ import { split, statementAt, type Statement } from './statements.js';
 
 // The editor's keywords are limited to those that start a statement or clause. PostgreSQL has many more, but most of
 // them are common column names.
-const keywords = 'add all alter analyze and any as asc backup begin between by case change changes check column ' +
+const keywords =
+  'add all alter analyze and any as asc backup begin between by case change changes check column ' +
   'comment commit conflict constraint consume copy create cross current_date current_timestamp current_user default ' +
   'delete desc describe distinct do drop else end erase except execute exists explain export false fetch ' +
   'filter first flush for from full group having history if ilike in index inner insert intersect into is join keep ' +
@@ -31,12 +44,19 @@ const keywords = 'add all alter analyze and any as asc backup begin between by c
   'using values view when where window with';
 
 const otherTypes = 'bytea char integer interval jsonb numeric real timestamptz varchar vector';
-const types = `${columnTypes.join(' ').toLowerCase().replace(/\(.*?\)/g, '')} ${otherTypes}`;
+const types = `${columnTypes
+  .join(' ')
+  .toLowerCase()
+  .replace(/\(.*?\)/g, '')} ${otherTypes}`;
 
 // Defines a custom dialect, because CodeMirror's PostgreSQL dialect would add its keyword list to the bundle.
 const dialect = SQLDialect.define({
-  charSetCasts: true, doubleDollarQuotedStrings: true, operatorChars: '+-*/<>=~!@#%^&|`?', specialVar: '',
-  keywords, types,
+  charSetCasts: true,
+  doubleDollarQuotedStrings: true,
+  operatorChars: '+-*/<>=~!@#%^&|`?',
+  specialVar: '',
+  keywords,
+  types,
 });
 
 const colors = HighlightStyle.define([
@@ -58,16 +78,23 @@ const theme = EditorView.theme({
   '.cm-now': { boxShadow: 'inset 2px 0 var(--ink)' },
   '.cm-placeholder': { color: 'var(--quiet)' },
   '.cm-param': { color: 'var(--wet)' },
-  '&.cm-focused > .cm-scroller > .cm-selectionLayer .cm-selectionBackground, .cm-selectionBackground':
-    { backgroundColor: 'light-dark(#d9e0fb, #323d6d)' },
+  '&.cm-focused > .cm-scroller > .cm-selectionLayer .cm-selectionBackground, .cm-selectionBackground': {
+    backgroundColor: 'light-dark(#d9e0fb, #323d6d)',
+  },
   '&.cm-focused .cm-matchingBracket': { backgroundColor: 'var(--ink-soft)' },
   '.cm-lintRange-error': {
-    backgroundImage: 'none', textDecoration: 'underline wavy var(--bad)', textDecorationSkipInk: 'none',
+    backgroundImage: 'none',
+    textDecoration: 'underline wavy var(--bad)',
+    textDecorationSkipInk: 'none',
     textUnderlineOffset: '3px',
   },
   '.cm-tooltip': {
-    color: 'var(--text)', backgroundColor: 'var(--sheet)', border: '1px solid var(--line)', borderRadius: '8px',
-    boxShadow: 'var(--float)', overflow: 'hidden',
+    color: 'var(--text)',
+    backgroundColor: 'var(--sheet)',
+    border: '1px solid var(--line)',
+    borderRadius: '8px',
+    boxShadow: 'var(--float)',
+    overflow: 'hidden',
   },
   '.cm-tooltip.cm-tooltip-autocomplete > ul': { font: '12px/20px var(--mono)', padding: '4px' },
   '.cm-tooltip.cm-tooltip-autocomplete > ul > li': { padding: '2px 8px', borderRadius: '4px' },
@@ -92,7 +119,7 @@ function marks(view: EditorView): DecorationSet {
   const statements = view.state.field(statementsOf);
   const current = statements.length > 1 ? statementAt(statements, selection.main.head) : undefined;
   for (const { from, to } of view.visibleRanges) {
-    for (let at = from; at <= to;) {
+    for (let at = from; at <= to; ) {
       const line = doc.lineAt(at);
       if (current && line.to >= current.from && line.from <= current.to) {
         builder.add(line.from, line.from, currentLine);
@@ -105,14 +132,17 @@ function marks(view: EditorView): DecorationSet {
   }
   return builder.finish();
 }
-const marking = ViewPlugin.define((view) => ({
-  shown: marks(view),
-  update(update) {
-    if (update.docChanged || update.selectionSet || update.viewportChanged) {
-      this.shown = marks(update.view);
-    }
-  },
-}), { decorations: ({ shown }) => shown });
+const marking = ViewPlugin.define(
+  (view) => ({
+    shown: marks(view),
+    update(update) {
+      if (update.docChanged || update.selectionSet || update.viewportChanged) {
+        this.shown = marks(update.view);
+      }
+    },
+  }),
+  { decorations: ({ shown }) => shown },
+);
 
 /** Builds the schema that CodeMirror uses to complete columns after a table name or alias. */
 function namespaceOf(tables: readonly Table[]): SQLNamespace {
@@ -120,8 +150,12 @@ function namespaceOf(tables: readonly Table[]): SQLNamespace {
   for (const table of tables) {
     (found[table.namespace] ??= {})[table.name] = {
       self: { label: table.name, type: 'type', detail: table.kind, boost: isSystem(table) ? -1 : 1 },
-      children: table.columns.map(({ name, type }, i) =>
-        ({ label: name, type: 'property', detail: typeName(type), boost: name.startsWith('_') ? -99 : 50 - i })),
+      children: table.columns.map(({ name, type }, i) => ({
+        label: name,
+        type: 'property',
+        detail: typeName(type),
+        boost: name.startsWith('_') ? -99 : 50 - i,
+      })),
     };
   }
   return found;
@@ -195,25 +229,45 @@ export function createEditor(parent: HTMLElement, label: string, events: EditorE
   const savedStates = new Map<string, EditorState>();
   let shown = '';
 
-  const createState = (doc: string) => EditorState.create({
-    doc,
-    selection: { anchor: doc.trimEnd().length },
-    extensions: [
-      Prec.highest(keymap.of([{ key: 'Enter', run: endWord }])),
-      Prec.highest(keymap.of(Object.entries(events.keys).map(([key, run]) =>
-        ({ key, preventDefault: true, run: () => (run(), true) })))),
-      lineNumbers(), highlightSpecialChars(), history(), drawSelection(), indentOnInput(), bracketMatching(),
-      closeBrackets(),
-      autocompletion({ icons: false }), completing.of(language(tables)), syntaxHighlighting(colors), theme,
-      statementsOf, marking, typingOver, placeholder('SELECT …'), EditorView.lineWrapping,
-      keymap.of([
-        { key: 'Tab', run: acceptCompletion }, ...completionKeymap, ...defaultKeymap, ...historyKeymap, ...lintKeymap,
-        indentWithTab,
-      ]),
-      EditorView.contentAttributes.of({ 'aria-label': label, spellcheck: 'false' }),
-      EditorView.updateListener.of(({ docChanged, state }) => docChanged && events.change(state.doc.toString())),
-    ],
-  });
+  const createState = (doc: string) =>
+    EditorState.create({
+      doc,
+      selection: { anchor: doc.trimEnd().length },
+      extensions: [
+        Prec.highest(keymap.of([{ key: 'Enter', run: endWord }])),
+        Prec.highest(
+          keymap.of(
+            Object.entries(events.keys).map(([key, run]) => ({ key, preventDefault: true, run: () => (run(), true) })),
+          ),
+        ),
+        lineNumbers(),
+        highlightSpecialChars(),
+        history(),
+        drawSelection(),
+        indentOnInput(),
+        bracketMatching(),
+        closeBrackets(),
+        autocompletion({ icons: false }),
+        completing.of(language(tables)),
+        syntaxHighlighting(colors),
+        theme,
+        statementsOf,
+        marking,
+        typingOver,
+        placeholder('SELECT …'),
+        EditorView.lineWrapping,
+        keymap.of([
+          { key: 'Tab', run: acceptCompletion },
+          ...completionKeymap,
+          ...defaultKeymap,
+          ...historyKeymap,
+          ...lintKeymap,
+          indentWithTab,
+        ]),
+        EditorView.contentAttributes.of({ 'aria-label': label, spellcheck: 'false' }),
+        EditorView.updateListener.of(({ docChanged, state }) => docChanged && events.change(state.doc.toString())),
+      ],
+    });
   const view = new EditorView({ root, parent: root, state: createState('') });
 
   return {
@@ -237,7 +291,8 @@ export function createEditor(parent: HTMLElement, label: string, events: EditorE
     },
     replace(text) {
       view.dispatch({
-        changes: { from: 0, to: view.state.doc.length, insert: text }, selection: { anchor: text.length },
+        changes: { from: 0, to: view.state.doc.length, insert: text },
+        selection: { anchor: text.length },
         annotations: isolateHistory.of('full'),
       });
     },

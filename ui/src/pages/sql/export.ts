@@ -18,8 +18,10 @@ type Writer = (result: Exported) => string;
 /** Returns the name of the first table in a query's FROM clause. */
 export const tableOf = (sql: string) => /\bFROM\s+([\w."]+)/i.exec(sql)?.[1];
 
-const textsOf = ({ columns, rows, cell }: Exported) => Array.from({ length: rows }, (_, row) =>
-  columns.map(({ data_type }, column) => toText(cell(row, column), data_type)));
+const textsOf = ({ columns, rows, cell }: Exported) =>
+  Array.from({ length: rows }, (_, row) =>
+    columns.map(({ data_type }, column) => toText(cell(row, column), data_type)),
+  );
 
 const csv: Writer = (result) => toCsv([result.columns.map(({ name }) => name), ...textsOf(result)]);
 const sheet: Writer = (result) =>
@@ -35,8 +37,11 @@ const json: Writer = ({ columns, rows, cell }) => {
     }
     return JSON.stringify(/^(Timestamp|DateTime|Date|Time)$/.test(String(type)) ? toText(value, type) : value);
   };
-  const objects = Array.from({ length: rows }, (_, row) => columns.map(({ name, data_type: type }, column) =>
-    `${JSON.stringify(name)}:${part(cell(row, column), type)}`).join());
+  const objects = Array.from({ length: rows }, (_, row) =>
+    columns
+      .map(({ name, data_type: type }, column) => `${JSON.stringify(name)}:${part(cell(row, column), type)}`)
+      .join(),
+  );
   return `[\n  ${objects.map((one) => `{${one}}`).join(',\n  ')}\n]\n`;
 };
 
@@ -61,8 +66,9 @@ const insert: Writer = (result) => {
     return type === 'Boolean' ? text.toUpperCase() : quoteText(text);
   };
   const names = columns.map(({ name }) => quoteName(name)).join(', ');
-  return textsOf(result).map((texts) =>
-    `INSERT INTO ${table} (${names}) VALUES (${texts.map(literal).join(', ')});\n`).join('');
+  return textsOf(result)
+    .map((texts) => `INSERT INTO ${table} (${names}) VALUES (${texts.map(literal).join(', ')});\n`)
+    .join('');
 };
 
 export const formats = {
@@ -77,6 +83,6 @@ export const formats = {
 export function download(format: keyof typeof formats, result: Exported, query: string): void {
   const { write, end, type } = formats[format];
   const isSaved = saved.value.some(({ name }) => name === query);
-  const name = (isSaved ? query : tableOf(result.sql) ?? query).replace(/[\\/:*?"<>|\p{Cc}]+/gu, ' ').trim();
+  const name = (isSaved ? query : (tableOf(result.sql) ?? query)).replace(/[\\/:*?"<>|\p{Cc}]+/gu, ' ').trim();
   save(`${name || 'result'}.${end}`, type, write(result));
 }

@@ -27,15 +27,20 @@ const warned = new Set<string>();
 /** Renders an input field for each parameter (`$1`, `$2` and so on). */
 function Params({ count, run }: { count: number; run: () => void }) {
   const { params } = studio.current.value;
-  const set = (at: number, value: string) => studio.change({
-    params: Array.from({ length: Math.max(count, params.length) }, (_, i) => (i === at ? value : params[i] ?? '')),
-  });
+  const set = (at: number, value: string) =>
+    studio.change({
+      params: Array.from({ length: Math.max(count, params.length) }, (_, i) => (i === at ? value : (params[i] ?? ''))),
+    });
   return Array.from({ length: count }, (_, i) => (
     <label key={i} class="param">
       <span>${i + 1}</span>
       <input
-        aria-label={`$${i + 1}`} value={params[i] ?? ''} size={Math.max(4, params[i]?.length ?? 0)} spellcheck={false}
-        onInput={(event) => set(i, event.currentTarget.value)} onKeyDown={({ key }) => key === 'Enter' && run()}
+        aria-label={`$${i + 1}`}
+        value={params[i] ?? ''}
+        size={Math.max(4, params[i]?.length ?? 0)}
+        spellcheck={false}
+        onInput={(event) => set(i, event.currentTarget.value)}
+        onKeyDown={({ key }) => key === 'Enter' && run()}
       />
     </label>
   ));
@@ -50,7 +55,9 @@ function GetStarted() {
           This script creates a table with private rows for each user, inserts a row and starts a live query.
         </p>
         <CodeBlock text={STARTER_SQL} />
-        <Button main onClick={() => studio.open(STARTER_SQL, 'First table', true)}>Run script</Button>
+        <Button main onClick={() => studio.open(STARTER_SQL, 'First table', true)}>
+          Run script
+        </Button>
       </Empty>
     </section>
   );
@@ -89,7 +96,8 @@ export default function Studio() {
     past.current.at = -1;
     if (destructive.length) {
       setWarning({
-        statements: destructive, run: () => {
+        statements: destructive,
+        run: () => {
           if (destructive.some(changesRows)) {
             warned.add(tab.id);
           }
@@ -130,7 +138,10 @@ export default function Studio() {
     }
   }
   function preview(table: Table): void {
-    const order = table.columns.filter(({ key }) => key).map(({ name }) => name).join(', ');
+    const order = table.columns
+      .filter(({ key }) => key)
+      .map(({ name }) => name)
+      .join(', ');
     studio.open(`SELECT * FROM ${fullName(table)}${order && ` ORDER BY ${order}`}\nLIMIT 200`, table.name, true);
   }
 
@@ -166,7 +177,8 @@ export default function Studio() {
   }, [tab.id]);
   useEffect(() => {
     const { text } = studio.current.peek(); // `tab` may be stale if the user has typed since the render
-    if (editor.current!.text !== text) { // the tab was edited in another browser window
+    if (editor.current!.text !== text) {
+      // the tab was edited in another browser window
       editor.current!.open(tab.id, text);
     }
   }, [tab.text]);
@@ -186,8 +198,16 @@ export default function Studio() {
     { keys: 'Shift+ArrowDown', label: 'Extend selection' },
     { keys: 'Ctrl+C', label: 'Copy selection' },
   ]);
-  useCommands(() => (tables.value ?? []).filter((table) => !isSystem(table)).map((table) =>
-    ({ title: `SELECT from ${fullName(table)}`, note: 'preview rows', icon: 'sql', run: () => preview(table) })));
+  useCommands(() =>
+    (tables.value ?? [])
+      .filter((table) => !isSystem(table))
+      .map((table) => ({
+        title: `SELECT from ${fullName(table)}`,
+        note: 'preview rows',
+        icon: 'sql',
+        run: () => preview(table),
+      })),
+  );
 
   return (
     <Page title="SQL" fill>
@@ -197,23 +217,41 @@ export default function Studio() {
           <Tabs />
           <div class="editor" data-roomy={!isNew && !running && !live && outcomes.length === 0} ref={host} />
           <div class="tools">
-            {running
-              ? <Button main keys="Escape" onClick={studio.cancel}>Cancel</Button>
-              : <Button main keys="Ctrl+Enter" onClick={() => run()}>Run</Button>}
+            {running ? (
+              <Button main keys="Escape" onClick={studio.cancel}>
+                Cancel
+              </Button>
+            ) : (
+              <Button main keys="Ctrl+Enter" onClick={() => run()}>
+                Run
+              </Button>
+            )}
             {statements.length > 1 && !running && <Button onClick={runAll}>Run all</Button>}
-            <Switch on={following !== undefined} set={setLive} title="Keep the result up to date">Live</Switch>
+            <Switch on={following !== undefined} set={setLive} title="Keep the result up to date">
+              Live
+            </Switch>
             {(!isUser() || tab.allUsers) && (
-              <Switch on={tab.allUsers ?? false} set={(allUsers) => studio.change({ allUsers })}>All users</Switch>
+              <Switch on={tab.allUsers ?? false} set={(allUsers) => studio.change({ allUsers })}>
+                All users
+              </Switch>
             )}
             <Params count={params} run={() => run()} />
             <span class="grow" />
             {!studio.limited.value && (
-              <Button title="Restore the row limit" onClick={() => (studio.limited.value = true)}>No limit</Button>
+              <Button title="Restore the row limit" onClick={() => (studio.limited.value = true)}>
+                No limit
+              </Button>
             )}
-            <Button bare icon="save" keys="Ctrl+S" onClick={() => setDialog('save')}>Save query</Button>
-            <Button bare icon="history" onClick={() => setDialog('shelf')}>Saved queries and history</Button>
+            <Button bare icon="save" keys="Ctrl+S" onClick={() => setDialog('save')}>
+              Save query
+            </Button>
+            <Button bare icon="history" onClick={() => setDialog('shelf')}>
+              Saved queries and history
+            </Button>
             <Menu
-              title="Explain" icon="plan" items={[
+              title="Explain"
+              icon="plan"
+              items={[
                 { title: 'Explain', note: 'Ctrl Shift E', run: () => plan(false) },
                 { title: 'Explain analyze', note: 'runs the query', run: () => plan(true) },
               ]}

@@ -59,8 +59,15 @@ function toOutcome(sql: string, result: QueryResult, took: number, limited: bool
   const columns = shownColumns(schema, sql);
   const cut = limited && rows!.length > ROWS_MAX;
   return {
-    sql, state: 'done', columns, places: columns.map((column) => schema.indexOf(column)),
-    rows: cut ? rows!.slice(0, ROWS_MAX) : rows, asUser, took, cut, message: notice,
+    sql,
+    state: 'done',
+    columns,
+    places: columns.map((column) => schema.indexOf(column)),
+    rows: cut ? rows!.slice(0, ROWS_MAX) : rows,
+    asUser,
+    took,
+    cut,
+    message: notice,
   };
 }
 
@@ -85,8 +92,9 @@ export async function run(statements: Statement[], options: RunOptions): Promise
     set((one) => ({ sql: one.sql, state: 'running' }));
     try {
       const paramCount = Math.max(...batch.map((one) => one.params));
-      const { results, took } =
-        await client.query(allUsers ? asAllUsers(sql) : sql, params.slice(0, paramCount), { signal });
+      const { results, took } = await client.query(allUsers ? asAllUsers(sql) : sql, params.slice(0, paramCount), {
+        signal,
+      });
       set((one, i) => toOutcome(one.sql, results[i]!, took, limited));
     } catch (reason) {
       const error = reason as KalamError;
@@ -96,7 +104,8 @@ export async function run(statements: Statement[], options: RunOptions): Promise
       // The error is in the AS OF clause, which the inserted LIMIT has shifted.
       if (cut < written.length && place && place >= end + limit.length) {
         place -= limit.length;
-      } else if (limited && place && place > end) { // the error is in the added LIMIT
+      } else if (limited && place && place > end) {
+        // the error is in the added LIMIT
         error.message = 'syntax error at the end of the statement';
         place = end;
       }

@@ -19,24 +19,29 @@ export interface Statement {
   params: number;
 }
 
-const token = new RegExp([
-  /--[^\n\r]*/, // line comment
-  /\/\*/, // start of a block comment
-  /[eE]'(?:[^'\\]|\\[^]|'')*(?:'|$)/, // this pattern and the next two match strings and quoted identifiers
-  /'(?:[^']|'')*(?:'|$)/,
-  /"(?:[^"]|"")*(?:"|$)/,
-  /(\$(?:[^\x00-@[-^`{-\x7f][^\x00-/:-@[-^`{-\x7f]*)?\$)[^]*?(?:\1|$)/u, // dollar-quoted string; group 1 is its tag
-  /\$(\d+)/, // group 2: a parameter number
-  /([\p{L}_][\p{L}\p{N}_$]*)/u, // group 3: a word
-  /[^]/,
-].map(({ source }) => source).join('|'), 'gu');
+const token = new RegExp(
+  [
+    /--[^\n\r]*/, // line comment
+    /\/\*/, // start of a block comment
+    /[eE]'(?:[^'\\]|\\[^]|'')*(?:'|$)/, // this pattern and the next two match strings and quoted identifiers
+    /'(?:[^']|'')*(?:'|$)/,
+    /"(?:[^"]|"")*(?:"|$)/,
+    /(\$(?:[^\x00-@[-^`{-\x7f][^\x00-/:-@[-^`{-\x7f]*)?\$)[^]*?(?:\1|$)/u, // dollar-quoted string; group 1 is its tag
+    /\$(\d+)/, // group 2: a parameter number
+    /([\p{L}_][\p{L}\p{N}_$]*)/u, // group 3: a word
+    /[^]/,
+  ]
+    .map(({ source }) => source)
+    .join('|'),
+  'gu',
+);
 
 /** Returns the offset just after the block comment that starts at `from`. Block comments can be nested. */
 function endOfComment(script: string, from: number): number {
   const marks = /\/\*|\*\//g;
   marks.lastIndex = from;
   let depth = 0;
-  for (let mark; (mark = marks.exec(script));) {
+  for (let mark; (mark = marks.exec(script)); ) {
     depth += mark[0] === '/*' ? 1 : -1;
     if (depth === 0) {
       return marks.lastIndex;
@@ -48,7 +53,7 @@ function endOfComment(script: string, from: number): number {
 /** Yields the tokens of a script, skipping comments and whitespace. */
 function* tokensOf(script: string): Generator<RegExpExecArray> {
   const tokens = new RegExp(token);
-  for (let found; (found = tokens.exec(script));) {
+  for (let found; (found = tokens.exec(script)); ) {
     if (found[0] === '/*') {
       tokens.lastIndex = endOfComment(script, found.index);
     } else if (found[0].trim() && !found[0].startsWith('--')) {
@@ -118,7 +123,7 @@ export const isLimited = (statement: Statement) => has(statement, /^(LIMIT|FETCH
 /** Returns the offset at which a LIMIT can be inserted into a query: before its AS OF clause, or else at its end. */
 export const limitOffset = ({ sql, words }: Statement) =>
   words.findLast(({ text, at }) => text === 'AS' && /^AS\s+OF\s*('|\$|TIMESTAMP\b)/i.test(sql.slice(at)))?.at ??
-    sql.length;
+  sql.length;
 
 export const changesCatalog = (statement: Statement) => /^(CREATE|ALTER|DROP)$/.test(verb(statement));
 
@@ -126,7 +131,8 @@ export const changesRows = (statement: Statement) => /^(UPDATE|DELETE)$/.test(ve
 
 /** Returns true if the statement modifies or removes existing rows or objects. */
 export const isDestructive = (statement: Statement) =>
-  changesRows(statement) || /^(DROP|TRUNCATE)$/.test(verb(statement)) ||
+  changesRows(statement) ||
+  /^(DROP|TRUNCATE)$/.test(verb(statement)) ||
   (verb(statement) === 'ALTER' && has(statement, /^DROP$/));
 
 const isBegin = ({ words: [first, second] }: Statement) =>
@@ -162,8 +168,8 @@ function countDroppedSql(sql: string): string | undefined {
   const exists = '(?:IF\\s+EXISTS\\s+)?';
   const [, space] = new RegExp(`^DROP\\s+(?:NAMESPACE|SCHEMA)\\s+${exists}${name}`, 'i').exec(sql) ?? [];
   const [, of, table] = new RegExp(`^DROP\\s+TABLE\\s+${exists}${name}\\.${name}`, 'i').exec(sql) ?? [];
-  const rows = 'SELECT coalesce(sum(rows), 0), bool_or(is_estimate) FROM system.table_stats ' +
-    'WHERE lower(namespace_id) =';
+  const rows =
+    'SELECT coalesce(sum(rows), 0), bool_or(is_estimate) FROM system.table_stats ' + 'WHERE lower(namespace_id) =';
   if (space) {
     return `${rows} ${literal(space)}`;
   }

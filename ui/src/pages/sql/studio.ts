@@ -57,13 +57,15 @@ export const result = computed(() => results.value[current.value.id] ?? nothing)
 
 /** Updates the result of a tab. Results of closed tabs are discarded, including those that arrive after the close. */
 function setResult(id: string, change: Partial<Result>): void {
-  results.value = Object.fromEntries(tabs.value.flatMap((tab) => {
-    const old = results.value[tab.id];
-    if (tab.id === id) {
-      return [[id, { ...(old ?? nothing), ...change }]];
-    }
-    return old ? [[tab.id, old]] : [];
-  }));
+  results.value = Object.fromEntries(
+    tabs.value.flatMap((tab) => {
+      const old = results.value[tab.id];
+      if (tab.id === id) {
+        return [[id, { ...(old ?? nothing), ...change }]];
+      }
+      return old ? [[tab.id, old]] : [];
+    }),
+  );
 }
 export const show = (shown: number) => setResult(current.value.id, { shown });
 
@@ -141,11 +143,20 @@ export async function execute(statements: Statement[], offset: number): Promise<
     if ((results.value[id]?.running ?? running) !== running) {
       return; // a newer run has replaced this one
     }
-    const at = Math.max(0, outcomes.findLastIndex(({ state }) => state !== 'waiting'));
+    const at = Math.max(
+      0,
+      outcomes.findLastIndex(({ state }) => state !== 'waiting'),
+    );
     setResult(id, keepsLive ? { lastWrite: outcomes[at] } : { outcomes, shown: at });
   };
-  const outcomes = await run(statements,
-    { params, offset, allUsers, limited: limited.value, signal: control.signal, onUpdate });
+  const outcomes = await run(statements, {
+    params,
+    offset,
+    allUsers,
+    limited: limited.value,
+    signal: control.signal,
+    onUpdate,
+  });
   if (results.value[id]?.running === running) {
     setResult(id, { running: undefined });
   }
@@ -166,11 +177,15 @@ export function startLive(statement: Statement): void {
   const live: LiveResult = { sql, events, columns: [], rows: [], changes: 0, at: 0, state: 'loading' };
   setResult(id, { outcomes: [], lastWrite: undefined, live });
   const query = { sql: allUsers ? asAllUsers(sql) : sql, params: params.slice(0, statement.params), lastRows };
-  const following = follow(query, (now) => {
-    setResult(id, { live: { ...now, sql, events }, ...(now.error && { following: undefined }) });
-  }, (event) => {
-    events = [...events.slice(1 - EVENTS_MAX), { at: Date.now(), event }];
-  });
+  const following = follow(
+    query,
+    (now) => {
+      setResult(id, { live: { ...now, sql, events }, ...(now.error && { following: undefined }) });
+    },
+    (event) => {
+      events = [...events.slice(1 - EVENTS_MAX), { at: Date.now(), event }];
+    },
+  );
   setResult(id, { following });
   remember(statement.sql);
 }

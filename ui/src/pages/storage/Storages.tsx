@@ -34,36 +34,56 @@ export const newStorage: Step = {
   fields: [
     { name: 'id', label: 'Name', hint: 'Letters, digits, - and _' },
     {
-      name: 'type', label: 'Type', options: {
-        filesystem: 'Local directory', s3: 'S3-compatible (S3, MinIO, R2)', gcs: 'Google Cloud Storage',
+      name: 'type',
+      label: 'Type',
+      options: {
+        filesystem: 'Local directory',
+        s3: 'S3-compatible (S3, MinIO, R2)',
+        gcs: 'Google Cloud Storage',
         azure: 'Azure Blob Storage',
       },
     },
     {
-      name: 'place', label: 'Location',
+      name: 'place',
+      label: 'Location',
       hint: ({ type }) => (type === 'filesystem' ? 'An absolute path' : 'bucket or bucket/prefix'),
     },
     {
-      name: 'credentials', label: 'Credentials', optional: true, hint: ({ type }) => ({
-        filesystem: 'Not needed for a directory', s3: '{"access_key_id": "…", "secret_access_key": "…"}',
-        gcs: 'Service account JSON key', azure: '{"account_name": "…", "access_key": "…"}',
-      })[type!]!,
+      name: 'credentials',
+      label: 'Credentials',
+      optional: true,
+      hint: ({ type }) =>
+        ({
+          filesystem: 'Not needed for a directory',
+          s3: '{"access_key_id": "…", "secret_access_key": "…"}',
+          gcs: 'Service account JSON key',
+          azure: '{"account_name": "…", "access_key": "…"}',
+        })[type!]!,
     },
     {
-      name: 'config', label: 'Configuration', optional: true,
+      name: 'config',
+      label: 'Configuration',
+      optional: true,
       hint: ({ type }) => (type === 'filesystem' ? 'Not needed for a directory' : '{"region": "eu-central-1"}'),
     },
   ],
-  sql: ({ id, type, place, credentials, config }) => [
-    `CREATE STORAGE ${id} TYPE ${type} ${type === 'filesystem' ? 'BASE_DIRECTORY' : 'BUCKET'} ${text(place!)}`,
-    credentials && `CREDENTIALS ${text(credentials)}`, config && `CONFIG ${text(config)}`,
-  ].filter(Boolean).join('\n  '),
+  sql: ({ id, type, place, credentials, config }) =>
+    [
+      `CREATE STORAGE ${id} TYPE ${type} ${type === 'filesystem' ? 'BASE_DIRECTORY' : 'BUCKET'} ${text(place!)}`,
+      credentials && `CREDENTIALS ${text(credentials)}`,
+      config && `CONFIG ${text(config)}`,
+    ]
+      .filter(Boolean)
+      .join('\n  '),
 };
 
 /** Expands a path template with example values, to preview where files will be stored. */
-const example = (template: string, base: string) => `${base}/${template}`
-  .replace(/\{(namespace|namespace_id)\}/, 'chat').replace(/\{(tableName|table_name)\}/, 'messages')
-  .replace(/\{(userId|user_id)\}/, 'alice').replace(/\{shard\}/, '0');
+const example = (template: string, base: string) =>
+  `${base}/${template}`
+    .replace(/\{(namespace|namespace_id)\}/, 'chat')
+    .replace(/\{(tableName|table_name)\}/, 'messages')
+    .replace(/\{(userId|user_id)\}/, 'alice')
+    .replace(/\{shard\}/, '0');
 
 function actionsFor(storage: Storage): Step[] {
   const { storage_id: id, base_directory: base } = storage;
@@ -74,46 +94,69 @@ function actionsFor(storage: Storage): Step[] {
       sql: ({ text: words }) => `ALTER STORAGE ${id} SET DESCRIPTION ${text(words!)}`,
     },
     {
-      title: 'Change path templates', fields: [
+      title: 'Change path templates',
+      fields: [
         {
-          name: 'user', label: 'Path for USER tables', value: storage.user_tables_template,
+          name: 'user',
+          label: 'Path for USER tables',
+          value: storage.user_tables_template,
           hint: ({ user }) => example(user!, base),
         },
         {
-          name: 'shared', label: 'Path for SHARED tables', value: storage.shared_tables_template,
+          name: 'shared',
+          label: 'Path for SHARED tables',
+          value: storage.shared_tables_template,
           hint: ({ shared }) => example(shared!, base),
         },
       ],
-      sql: ({ user, shared }) => `ALTER STORAGE ${id} SET USER_TABLES_TEMPLATE ${text(user!)}` +
-        ` SET SHARED_TABLES_TEMPLATE ${text(shared!)}`,
+      sql: ({ user, shared }) =>
+        `ALTER STORAGE ${id} SET USER_TABLES_TEMPLATE ${text(user!)}` + ` SET SHARED_TABLES_TEMPLATE ${text(shared!)}`,
     },
-    ...(storage.storage_type === 'filesystem' ? [] : [{
-      title: 'Change credentials',
-      fields: [{ name: 'json', label: 'Credentials', hint: 'In JSON. They are not shown again.' }],
-      sql: ({ json }: StepValues) => `ALTER STORAGE ${id} SET CREDENTIALS ${text(json!)}`,
-    }]),
-    ...(id === 'local' ? [] : [{
-      title: 'Drop storage', danger: true, name: id, sql: () => `DROP STORAGE ${id}`,
-      about: 'A storage that contains archived rows cannot be dropped.',
-      then: () => go(href('storage'), { replace: true }),
-    }]),
+    ...(storage.storage_type === 'filesystem'
+      ? []
+      : [
+          {
+            title: 'Change credentials',
+            fields: [{ name: 'json', label: 'Credentials', hint: 'In JSON. They are not shown again.' }],
+            sql: ({ json }: StepValues) => `ALTER STORAGE ${id} SET CREDENTIALS ${text(json!)}`,
+          },
+        ]),
+    ...(id === 'local'
+      ? []
+      : [
+          {
+            title: 'Drop storage',
+            danger: true,
+            name: id,
+            sql: () => `DROP STORAGE ${id}`,
+            about: 'A storage that contains archived rows cannot be dropped.',
+            then: () => go(href('storage'), { replace: true }),
+          },
+        ]),
   ];
 }
 
 /** Runs STORAGE CHECK. Verifies first that the storage exists, because it may just have been dropped. */
-const useCheck = (id: string, mode = '') => useLoad(async (signal) => {
-  const found = await client.sql('SELECT 1 FROM system.storages WHERE storage_id = $1', [id], { signal });
-  return found.length > 0 ? (await client.sql<Check>(`STORAGE CHECK ${id}${mode}`, [], { signal }))[0] : undefined;
-}, [id]);
+const useCheck = (id: string, mode = '') =>
+  useLoad(
+    async (signal) => {
+      const found = await client.sql('SELECT 1 FROM system.storages WHERE storage_id = $1', [id], { signal });
+      return found.length > 0 ? (await client.sql<Check>(`STORAGE CHECK ${id}${mode}`, [], { signal }))[0] : undefined;
+    },
+    [id],
+  );
 
 function Health({ id }: { id: string }) {
   const { value: found, error } = useCheck(id);
   if (error) {
     return <span class="bad">{error.message}</span>;
   }
-  return !found ? <span class="quiet">…</span> : (
+  return !found ? (
+    <span class="quiet">…</span>
+  ) : (
     <span class={found.status === 'healthy' ? 'good' : 'bad'}>
-      {found.status}{found.status === 'healthy' ? `, ${duration(Number(found.latency_ms))}` : `: ${found.error}`}
+      {found.status}
+      {found.status === 'healthy' ? `, ${duration(Number(found.latency_ms))}` : `: ${found.error}`}
     </span>
   );
 }
@@ -126,7 +169,10 @@ export function Storages({ open }: { open?: string }) {
       <States of={storages}>
         {(found) => (
           <Table
-            label="Storages" rows={found} keyOf={(storage) => storage.storage_id} open={open}
+            label="Storages"
+            rows={found}
+            keyOf={(storage) => storage.storage_id}
+            open={open}
             hrefOf={(storage) => href('storage', 'place', storage.storage_id)}
             columns={[
               { title: 'Name', show: (storage) => storage.storage_id },
@@ -155,7 +201,8 @@ export function StorageDetail({ id, act }: { id: string; act: (step: Step) => vo
         <>
           <Properties
             of={{
-              Description: storage.description, Type: storage.storage_type,
+              Description: storage.description,
+              Type: storage.storage_type,
               Location: <code>{storage.base_directory}</code>,
               'USER tables': <code>{storage.user_tables_template}</code>,
               'SHARED tables': <code>{storage.shared_tables_template}</code>,
@@ -163,14 +210,20 @@ export function StorageDetail({ id, act }: { id: string; act: (step: Step) => vo
           />
           <div class="acts">
             {actionsFor(storage).map((one) => (
-              <Button key={one.title} danger={one.danger} onClick={() => act(one)}>{one.title}</Button>
+              <Button key={one.title} danger={one.danger} onClick={() => act(one)}>
+                {one.title}
+              </Button>
             ))}
           </div>
         </>
       )}
       <section>
         <header class="with-acts">
-          <h2>Health</h2><span class="grow" /><Button icon="again" onClick={check.again}>Check again</Button>
+          <h2>Health</h2>
+          <span class="grow" />
+          <Button icon="again" onClick={check.again}>
+            Check again
+          </Button>
         </header>
         {check.error && <ErrorState error={check.error} />}
         {!check.error && !found && <Skeleton rows={3} />}
@@ -178,8 +231,10 @@ export function StorageDetail({ id, act }: { id: string; act: (step: Step) => vo
           <Properties
             of={{
               Status: <span class={found.status === 'healthy' ? 'good' : 'bad'}>{found.status}</span>,
-              Error: found.error, Latency: duration(Number(found.latency_ms)),
-              Free: found.total_bytes &&
+              Error: found.error,
+              Latency: duration(Number(found.latency_ms)),
+              Free:
+                found.total_bytes &&
                 `${bytes(Number(found.total_bytes) - Number(found.used_bytes))} of ${bytes(Number(found.total_bytes))}`,
             }}
           />

@@ -44,11 +44,12 @@ const all = ({ hot, cold, uploads }: Usage) => Number(hot) + Number(cold) + Numb
 
 /** Renders a stacked bar of the hot, archived and uploaded bytes. */
 function Bar({ hot, cold, uploads, max }: { hot: number; cold: number; uploads: number; max: number }) {
-  const width = (n: number) => ({ width: `${max ? n / max * 100 : 0}%` });
+  const width = (n: number) => ({ width: `${max ? (n / max) * 100 : 0}%` });
   const words = `${bytes(hot)} hot, ${bytes(cold)} archived, ${bytes(uploads)} uploaded`;
   return (
     <span class="bar" role="img" aria-label={words}>
-      <i class="hot" style={width(hot)} /><i class="cold" style={width(cold)} />
+      <i class="hot" style={width(hot)} />
+      <i class="cold" style={width(cold)} />
       <i class="uploads" style={width(uploads)} />
     </span>
   );
@@ -73,9 +74,18 @@ function Totals() {
       </p>
       <Bar hot={hot} cold={cold} uploads={uploads} max={sum} />
       <ul>
-        <li><i class="hot" />Hot store <span class="quiet">{bytes(hot)}, including indexes, topics and logs</span></li>
-        <li><i class="cold" />Archived rows <span class="quiet">{bytes(cold)}</span></li>
-        <li><i class="uploads" />Uploaded files <span class="quiet">{bytes(uploads)}</span></li>
+        <li>
+          <i class="hot" />
+          Hot store <span class="quiet">{bytes(hot)}, including indexes, topics and logs</span>
+        </li>
+        <li>
+          <i class="cold" />
+          Archived rows <span class="quiet">{bytes(cold)}</span>
+        </li>
+        <li>
+          <i class="uploads" />
+          Uploaded files <span class="quiet">{bytes(uploads)}</span>
+        </li>
       </ul>
     </section>
   );
@@ -91,41 +101,62 @@ function Tables({ open }: { open?: string }) {
   return (
     <section>
       <header class="with-acts">
-        <h2>Usage</h2><Choice label="Usage" value={by} set={setBy} of={{ table: 'By table', user: 'By user' }} />
+        <h2>Usage</h2>
+        <Choice label="Usage" value={by} set={setBy} of={{ table: 'By table', user: 'By user' }} />
       </header>
       <States
-        key={by} of={found} empty={(
+        key={by}
+        of={found}
+        empty={
           <Empty title={isTable ? 'No tables yet' : 'No user data yet'}>
             <p class="quiet">{isTable ? 'Table sizes appear here.' : 'Rows in USER tables are counted here.'}</p>
           </Empty>
-        )}
+        }
       >
         {(rows) => (
           <Table
-            label={isTable ? 'Tables' : 'Users'} rows={rows} keyOf={({ name }) => name} open={open}
+            label={isTable ? 'Tables' : 'Users'}
+            rows={rows}
+            keyOf={({ name }) => name}
+            open={open}
             hrefOf={({ name }) => (isTable ? href('storage', 'table', name) : href('users', name))}
             columns={[
               { title: isTable ? 'Table' : 'User', show: shownName, sort: shownName },
               {
-                title: '', wide: true, spare: true,
-                show: ({ hot, cold, uploads }) =>
-                  <Bar hot={Number(hot)} cold={Number(cold)} uploads={Number(uploads)} max={max} />,
+                title: '',
+                wide: true,
+                spare: true,
+                show: ({ hot, cold, uploads }) => (
+                  <Bar hot={Number(hot)} cold={Number(cold)} uploads={Number(uploads)} max={max} />
+                ),
               },
               { title: 'Size', number: true, show: (one) => <b>{bytes(all(one))}</b>, sort: all },
               {
-                title: 'Archived', number: true, spare: true, sort: ({ cold }) => Number(cold),
+                title: 'Archived',
+                number: true,
+                spare: true,
+                sort: ({ cold }) => Number(cold),
                 show: ({ cold }) => (cold === '0' ? '' : bytes(Number(cold))),
               },
               {
-                title: 'Uploaded', number: true, spare: true, sort: ({ uploads }) => Number(uploads),
+                title: 'Uploaded',
+                number: true,
+                spare: true,
+                sort: ({ uploads }) => Number(uploads),
                 show: ({ uploads }) => (uploads === '0' ? '' : bytes(Number(uploads))),
               },
               {
-                title: 'Rows', number: true, show: ({ rows: n }) => count(Number(n)), sort: ({ rows: n }) => Number(n),
+                title: 'Rows',
+                number: true,
+                show: ({ rows: n }) => count(Number(n)),
+                sort: ({ rows: n }) => Number(n),
               },
               {
-                title: isTable ? 'Partitions' : 'Tables', number: true, spare: true,
-                show: ({ others }) => count(Number(others)), sort: ({ others }) => Number(others),
+                title: isTable ? 'Partitions' : 'Tables',
+                number: true,
+                spare: true,
+                show: ({ others }) => count(Number(others)),
+                sort: ({ others }) => Number(others),
               },
             ]}
           />
@@ -142,15 +173,24 @@ export default function Storage() {
   const [kind, name] = route.value.rest;
   return (
     <Page
-      title="Storage" follows
-      actions={<Button icon="plus" onClick={() => setStep(newStorage)}>New storage</Button>}
+      title="Storage"
+      follows
+      actions={
+        <Button icon="plus" onClick={() => setStep(newStorage)}>
+          New storage
+        </Button>
+      }
     >
       <div class="storage">
         <Totals />
         <Tables open={kind === 'table' ? name : undefined} />
         <Storages open={kind === 'place' ? name : undefined} />
       </div>
-      {kind === 'table' && name && <Panel title={name} back={href('storage')}><Archive name={name} /></Panel>}
+      {kind === 'table' && name && (
+        <Panel title={name} back={href('storage')}>
+          <Archive name={name} />
+        </Panel>
+      )}
       {kind === 'place' && name && <StorageDetail id={name} act={setStep} />}
       {step && <StepForm step={step} close={() => setStep(undefined)} />}
     </Page>

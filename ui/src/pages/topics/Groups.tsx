@@ -19,9 +19,14 @@ import { positionSql, type Group, type Partition, type Position, type Topic } fr
 async function countFrom(start: Position, at: string, partitions: readonly Partition[], signal: AbortSignal) {
   const counts = partitions.map(async (partition) => {
     const { topic_id: topic, partition_id: id, first_offset: first, next_offset: end } = partition;
-    const [found] = start !== 'time' ? [] : await client.sql<{ offset: string }>(
-      `CONSUME FROM ${quotePath(topic)} PARTITION ${id} FROM ${positionSql(start, at, { offset: '' })} LIMIT 1`, [],
-      { signal });
+    const [found] =
+      start !== 'time'
+        ? []
+        : await client.sql<{ offset: string }>(
+            `CONSUME FROM ${quotePath(topic)} PARTITION ${id} FROM ${positionSql(start, at, { offset: '' })} LIMIT 1`,
+            [],
+            { signal },
+          );
     const from = { latest: end, earliest: first, offset: at, time: found?.offset ?? end }[start];
     return Math.max(0, Number(end) - Math.max(Number(from), Number(first)));
   });
@@ -32,12 +37,18 @@ async function countFrom(start: Position, at: string, partitions: readonly Parti
 function GroupProgress({ done, all }: { done: number; all: number }) {
   return (
     <span class="reach" title={`${count(done)} of ${count(all)} messages processed`}>
-      <i style={{ width: `${all ? done / all * 100 : 100}%` }} />
+      <i style={{ width: `${all ? (done / all) * 100 : 100}%` }} />
     </span>
   );
 }
 
-function ResetOffset({ topic, group, partitions, done, close }: {
+function ResetOffset({
+  topic,
+  group,
+  partitions,
+  done,
+  close,
+}: {
   topic: Topic;
   group: Group;
   partitions: readonly Partition[];
@@ -49,27 +60,35 @@ function ResetOffset({ topic, group, partitions, done, close }: {
   const [partition, setPartition] = useState('');
   const where = positionSql(start, at, { offset: 'OFFSET ' });
   const chosen = partitions.filter(({ partition_id: id }) => !partition || String(id) === partition);
-  const messages = useLoad(async (signal) => (where ? await countFrom(start, at, chosen, signal) : undefined),
-    [where, partition]).value;
+  const messages = useLoad(
+    async (signal) => (where ? await countFrom(start, at, chosen, signal) : undefined),
+    [where, partition],
+  ).value;
   return (
     <Action
-      title="Reset offset" done={done} close={close}
-      sql={where && `ALTER TOPIC ${quotePath(topic.topic_id)} SET GROUP ${quoteText(group.id)} ${where}${
-        partition && ` PARTITION ${partition}`}`}
+      title="Reset offset"
+      done={done}
+      close={close}
+      sql={
+        where &&
+        `ALTER TOPIC ${quotePath(topic.topic_id)} SET GROUP ${quoteText(group.id)} ${where}${
+          partition && ` PARTITION ${partition}`
+        }`
+      }
     >
       <Select
-        label={`Resume ${group.id} from`} value={start} set={setStart}
+        label={`Resume ${group.id} from`}
+        value={start}
+        set={setStart}
         of={{ earliest: 'the first message', latest: 'the end (new only)', offset: 'an offset', time: 'a time' }}
       />
-      {start === 'offset' && (
-        <Field label="Offset" inputMode="numeric" value={at} set={setAt} />
-      )}
-      {start === 'time' && (
-        <Field label="Time (UTC)" type="datetime-local" step={1} value={at} set={setAt} />
-      )}
+      {start === 'offset' && <Field label="Offset" inputMode="numeric" value={at} set={setAt} />}
+      {start === 'time' && <Field label="Time (UTC)" type="datetime-local" step={1} value={at} set={setAt} />}
       {topic.partitions > 1 && (
         <Select
-          label="Partition" value={partition} set={setPartition}
+          label="Partition"
+          value={partition}
+          set={setPartition}
           of={{
             '': 'All partitions',
             ...Object.fromEntries(partitions.map(({ partition_id: id }) => [String(id), `Partition ${id}`])),
@@ -85,7 +104,13 @@ function ResetOffset({ topic, group, partitions, done, close }: {
   );
 }
 
-export function Groups({ topic, groups, partitions, open, again }: {
+export function Groups({
+  topic,
+  groups,
+  partitions,
+  open,
+  again,
+}: {
   topic: Topic;
   groups: readonly Group[];
   partitions: readonly Partition[];
@@ -107,19 +132,26 @@ export function Groups({ topic, groups, partitions, open, again }: {
   return (
     <>
       <Table
-        label="Groups" rows={groups} keyOf={({ id }) => id} open={open}
+        label="Groups"
+        rows={groups}
+        keyOf={({ id }) => id}
+        open={open}
         hrefOf={({ id }) => href('topics', topic.topic_id, 'groups', id)}
         columns={[
           { title: 'Group', show: ({ id }) => id, sort: ({ id }) => id },
           {
-            title: 'Progress', wide: true, spare: true,
+            title: 'Progress',
+            wide: true,
+            spare: true,
             show: ({ lag }) => <GroupProgress done={Math.max(0, all - lag)} all={all} />,
           },
           { title: 'Lag', number: true, show: ({ lag }) => <b>{count(lag)}</b>, sort: ({ lag }) => lag },
           { title: 'In flight', number: true, spare: true, show: ({ held }) => count(held), sort: ({ held }) => held },
           { title: 'Consumers', number: true, show: ({ consumers }) => consumers, sort: ({ consumers }) => consumers },
           {
-            title: 'Oldest pending', spare: true, sort: ({ oldest }) => -(oldest ?? 0),
+            title: 'Oldest pending',
+            spare: true,
+            sort: ({ oldest }) => -(oldest ?? 0),
             show: ({ oldest }) => (oldest ? <Since at={oldest} /> : <span class="quiet">none</span>),
           },
         ]}
@@ -127,33 +159,44 @@ export function Groups({ topic, groups, partitions, open, again }: {
       {chosen && (
         <Panel title={chosen.id} back={href('topics', topic.topic_id, 'groups')}>
           <Table
-            label="Partitions" rows={chosen.parts} keyOf={(part) => String(part.partition_id)}
+            label="Partitions"
+            rows={chosen.parts}
+            keyOf={(part) => String(part.partition_id)}
             columns={[
               { title: 'Partition', show: (part) => part.partition_id },
               {
-                title: 'Progress', wide: true,
+                title: 'Progress',
+                wide: true,
                 show: (part) => {
                   const total = Number(partitions.find(({ partition_id: id }) => id === part.partition_id)?.messages);
                   return <GroupProgress done={Math.max(0, total - Number(part.lag))} all={total} />;
                 },
               },
               {
-                title: 'Offset', number: true,
-                show: ({ partition_id: id, oldest_unacknowledged_offset: at }) => at &&
-                  <a href={href('topics', topic.topic_id, 'messages', `${id}-${at}`)}>{at}</a>,
+                title: 'Offset',
+                number: true,
+                show: ({ partition_id: id, oldest_unacknowledged_offset: at }) =>
+                  at && <a href={href('topics', topic.topic_id, 'messages', `${id}-${at}`)}>{at}</a>,
               },
               {
-                title: 'End offset', number: true,
+                title: 'End offset',
+                number: true,
                 show: (part) => partitions.find(({ partition_id: id }) => id === part.partition_id)?.next_offset,
               },
               { title: 'Lag', number: true, show: ({ lag }) => count(Number(lag)) },
               { title: 'In flight', number: true, show: (part) => count(Number(part.in_flight)) },
             ]}
           />
-          <p class="quiet">Last updated <Ago at={chosen.moved} /></p>
+          <p class="quiet">
+            Last updated <Ago at={chosen.moved} />
+          </p>
           <div class="buttons">
-            <Button danger onClick={() => setDropping(chosen)}>Drop</Button>
-            <Button icon="history" onClick={() => set(chosen)}>Reset offset</Button>
+            <Button danger onClick={() => setDropping(chosen)}>
+              Drop
+            </Button>
+            <Button icon="history" onClick={() => set(chosen)}>
+              Reset offset
+            </Button>
           </div>
         </Panel>
       )}
@@ -162,7 +205,9 @@ export function Groups({ topic, groups, partitions, open, again }: {
       )}
       {dropping && (
         <Action
-          title="Drop group" danger close={() => setDropping(undefined)}
+          title="Drop group"
+          danger
+          close={() => setDropping(undefined)}
           sql={`ALTER TOPIC ${quotePath(topic.topic_id)} DROP GROUP ${quoteText(dropping.id)}`}
           done={() => {
             go(href('topics', topic.topic_id, 'groups'), { replace: true });

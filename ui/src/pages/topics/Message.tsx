@@ -28,16 +28,32 @@ function rowOf(payload: string): string | undefined {
 }
 
 const letterDetails = ({
-  topic_id: topic, partition_id: partition, offset, group_id: group, deliveries, reason,
+  topic_id: topic,
+  partition_id: partition,
+  offset,
+  group_id: group,
+  deliveries,
+  reason,
 }: DeadLetter) => ({
   'Consumer group': group,
   Attempts: deliveries > 0 ? deliveries : undefined,
   Reason: reason,
-  Original: <a href={href('topics', topic, 'messages', `${partition}-${offset}`)}>message {offset} of {topic}</a>,
+  Original: (
+    <a href={href('topics', topic, 'messages', `${partition}-${offset}`)}>
+      message {offset} of {topic}
+    </a>
+  ),
 });
 
 /** Renders the panel. `id` is the partition and offset. The message is fetched unless it is passed as `known`. */
-export function Detail({ id, topic, groups, again, known, republish }: {
+export function Detail({
+  id,
+  topic,
+  groups,
+  again,
+  known,
+  republish,
+}: {
   id: string;
   topic: string;
   groups: readonly GroupPart[];
@@ -46,28 +62,56 @@ export function Detail({ id, topic, groups, again, known, republish }: {
   republish: (message: Message) => void;
 }) {
   const [partition, offset] = id.split('-') as [string, string];
-  const found = useLoad(async (signal) => known ? [known] : (await readMessages(
-    `CONSUME FROM ${quotePath(topic)} PARTITION ${Number(partition)} FROM ${BigInt(offset)} LIMIT 1`, signal))
-    .filter((message) => message.offset === offset), [id]);
+  const found = useLoad(
+    async (signal) =>
+      known
+        ? [known]
+        : (
+            await readMessages(
+              `CONSUME FROM ${quotePath(topic)} PARTITION ${Number(partition)} FROM ${BigInt(offset)} LIMIT 1`,
+              signal,
+            )
+          ).filter((message) => message.offset === offset),
+    [id],
+  );
   return (
     <Panel title={`Message ${offset}`} back={href('topics', topic)}>
       <BlockedGroups
-        again={again} groups={groups.filter((at) => at.deliveries && String(at.partition_id) === partition &&
-          at.oldest_unacknowledged_offset === offset)}
+        again={again}
+        groups={groups.filter(
+          (at) => at.deliveries && String(at.partition_id) === partition && at.oldest_unacknowledged_offset === offset,
+        )}
       />
-      <States of={found} empty={<Empty title="Message not found"><p>It was removed from the topic.</p></Empty>}>
+      <States
+        of={found}
+        empty={
+          <Empty title="Message not found">
+            <p>It was removed from the topic.</p>
+          </Empty>
+        }
+      >
         {([message]) => {
           const letter = letterOf(message!);
           const text = letter ? letter.payload : message!.payload;
           const row = text && rowOf(text);
           return (
             <div class="message">
-              {text === undefined ? <p class="quiet">The payload was too large to store.</p>
-                : <CodeBlock text={formatJson(text)} label="Payload" />}
+              {text === undefined ? (
+                <p class="quiet">The payload was too large to store.</p>
+              ) : (
+                <CodeBlock text={formatJson(text)} label="Payload" />
+              )}
               <div class="buttons">
-                {row && <Button icon="table" onClick={() => void openSql(row, 'Row')}>View current row</Button>}
-                {letter && text !== undefined &&
-                  <Button icon="again" onClick={() => republish(message!)}>Republish</Button>}
+                {row && (
+                  <Button icon="table" onClick={() => void openSql(row, 'Row')}>
+                    View current row
+                  </Button>
+                )}
+                {letter && text !== undefined && (
+                  <Button icon="again" onClick={() => republish(message!)}>
+                    Republish
+                  </Button>
+                )}
               </div>
               <Properties
                 of={{

@@ -22,8 +22,12 @@ interface Query {
 const SHOWN = 200;
 
 export function Queries({ topic }: { topic: string }) {
-  const found = useSql<Query>(`SELECT * FROM system.topic_queries WHERE topic = $1
-    ORDER BY error IS NULL, user_id NULLS FIRST, name LIMIT ${SHOWN}`, [topic], { live: true });
+  const found = useSql<Query>(
+    `SELECT * FROM system.topic_queries WHERE topic = $1
+    ORDER BY error IS NULL, user_id NULLS FIRST, name LIMIT ${SHOWN}`,
+    [topic],
+    { live: true },
+  );
   const [step, setStep] = useState<Step>();
   const alter = `ALTER TOPIC ${quotePath(topic)}`;
   const forUser = (user?: string | null) => (user ? ` FOR USER ${quoteText(user)}` : '');
@@ -37,33 +41,50 @@ export function Queries({ topic }: { topic: string }) {
     sql: ({ name, query, user }) => `${alter} ADD QUERY ${quoteName(name!)} (${query})${forUser(user)}`,
   };
   const drop = ({ name, user_id: user }: Query): Step => ({
-    title: 'Drop query', danger: true, about: 'Existing messages are kept.',
+    title: 'Drop query',
+    danger: true,
+    about: 'Existing messages are kept.',
     sql: () => `${alter} DROP QUERY ${quoteText(name)}${forUser(user)}`,
   });
   return (
     <section>
       <h2>Standing queries</h2>
       <States
-        of={found} empty={<p class="quiet">None. A standing query publishes a message when its result changes.</p>}
+        of={found}
+        empty={<p class="quiet">None. A standing query publishes a message when its result changes.</p>}
       >
         {(all) => (
           <>
             <Table
-              label="Standing queries" rows={all} keyOf={({ name, user_id: user }) => JSON.stringify([name, user])}
+              label="Standing queries"
+              rows={all}
+              keyOf={({ name, user_id: user }) => JSON.stringify([name, user])}
               columns={[
                 { title: 'Name', show: ({ name }) => escapeBidi(name) },
                 {
-                  title: 'User', spare: true,
+                  title: 'User',
+                  spare: true,
                   show: ({ user_id: id }) => (id === null ? <span class="quiet">all users</span> : userName(id)),
                 },
                 { title: 'Query', wide: true, show: ({ query }) => <code title={query}>{escapeBidi(query)}</code> },
                 {
                   title: 'Status',
-                  show: ({ state, error }) => (error ? <span class="bad" title={error}>{state}: {error}</span> : state),
+                  show: ({ state, error }) =>
+                    error ? (
+                      <span class="bad" title={error}>
+                        {state}: {error}
+                      </span>
+                    ) : (
+                      state
+                    ),
                 },
                 {
                   title: '',
-                  show: (one) => <Button bare icon="close" onClick={() => setStep(drop(one))}>Drop query</Button>,
+                  show: (one) => (
+                    <Button bare icon="close" onClick={() => setStep(drop(one))}>
+                      Drop query
+                    </Button>
+                  ),
                 },
               ]}
             />
@@ -71,7 +92,11 @@ export function Queries({ topic }: { topic: string }) {
           </>
         )}
       </States>
-      <p><Button icon="plus" onClick={() => setStep(add)}>Add query</Button></p>
+      <p>
+        <Button icon="plus" onClick={() => setStep(add)}>
+          Add query
+        </Button>
+      </p>
       {step && <StepForm step={step} close={() => setStep(undefined)} />}
     </section>
   );

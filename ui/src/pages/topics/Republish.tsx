@@ -9,14 +9,21 @@ export function Republish({ letters, close }: { letters: readonly Message[]; clo
   const topics = [...new Set(found.map(({ letter }) => letter.topic_id))];
   return (
     <Action
-      title="Republish" wide={letters.length > 1} close={close}
-      sql={found.map(({ key, letter }) =>
-        `PUBLISH TO ${quotePath(letter.topic_id)}${key === null ? '' : ` KEY ${quoteText(key)}`} VALUE ${
-          quoteText(letter.payload!)}`).join(';\n')}
+      title="Republish"
+      wide={letters.length > 1}
+      close={close}
+      sql={found
+        .map(
+          ({ key, letter }) =>
+            `PUBLISH TO ${quotePath(letter.topic_id)}${key === null ? '' : ` KEY ${quoteText(key)}`} VALUE ${quoteText(
+              letter.payload!,
+            )}`,
+        )
+        .join(';\n')}
     >
       <p>
-        {counted(letters.length, 'message')} will be appended to {topics.join(' and ')}, for all consumer groups.
-        The dead letters are kept.
+        {counted(letters.length, 'message')} will be appended to {topics.join(' and ')}, for all consumer groups. The
+        dead letters are kept.
       </p>
     </Action>
   );

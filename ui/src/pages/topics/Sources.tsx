@@ -10,8 +10,12 @@ import { Properties, Table } from '../../parts/Table.js';
 import { Queries } from './Queries.js';
 import type { Source, Topic } from './topics.js';
 
-export const payloads: Record<string, string> =
-  { full: 'full row', both: 'new and old row', diff: 'changed columns', key: 'key only' };
+export const payloads: Record<string, string> = {
+  full: 'full row',
+  both: 'new and old row',
+  diff: 'changed columns',
+  key: 'key only',
+};
 
 function AddSource({ topic, done, close }: { topic: Topic; done: () => void; close: () => void }) {
   const [table, setTable] = useState('');
@@ -22,13 +26,21 @@ function AddSource({ topic, done, close }: { topic: Topic; done: () => void; clo
   const own = (tables.value ?? []).filter((one) => !isSystem(one) && one.kind !== 'view').map(fullName);
   return (
     <Action
-      title="Add source" done={done} close={close}
-      sql={table && `ALTER TOPIC ${quotePath(topic.topic_id)} ADD SOURCE ${table} ON ${op}${
-        where.trim() && ` WHERE ${where.trim()}`}${payload === 'full' ? '' : ` WITH (payload = '${payload}')`}`}
+      title="Add source"
+      done={done}
+      close={close}
+      sql={
+        table &&
+        `ALTER TOPIC ${quotePath(topic.topic_id)} ADD SOURCE ${table} ON ${op}${
+          where.trim() && ` WHERE ${where.trim()}`
+        }${payload === 'full' ? '' : ` WITH (payload = '${payload}')`}`
+      }
     >
       <Select label="Table" value={table} set={setTable} of={{ '': 'Select a table', ...named(own) }} />
       <Select
-        label="When a row is" value={op} set={setOp}
+        label="When a row is"
+        value={op}
+        set={setOp}
         of={{ INSERT: 'inserted', UPDATE: 'updated', DELETE: 'deleted' }}
       />
       <Select label="Payload" value={payload} set={setPayload} of={payloads} />
@@ -64,20 +76,30 @@ function optionsOf({ topic_id: id, ...now }: Topic, topics: readonly string[]): 
       { name: 'held', label: 'Visibility timeout (seconds)', type: 'number', value: before.held },
       { name: 'tries', label: 'Maximum deliveries', type: 'number', value: before.tries, hint: '0 for no limit' },
       {
-        name: 'box', label: 'Dead-letter topic', value: before.box, optional: true, options: {
-          '': 'None (discard the message)', ...named(topics.filter((one) => one !== id)),
+        name: 'box',
+        label: 'Dead-letter topic',
+        value: before.box,
+        optional: true,
+        options: {
+          '': 'None (discard the message)',
+          ...named(topics.filter((one) => one !== id)),
         },
       },
     ],
     sql(values) {
       const changed = (Object.keys(before) as (keyof typeof before)[]).filter((one) => values[one] !== before[one]);
-      return changed.length === 0 ? ''
+      return changed.length === 0
+        ? ''
         : `ALTER TOPIC ${quotePath(id)} SET (${changed.map((one) => written[one](values[one]!)).join(', ')})`;
     },
   };
 }
 
-export function Sources({ topic, topics, again }: {
+export function Sources({
+  topic,
+  topics,
+  again,
+}: {
   topic: Topic;
   /** The names of all topics. */
   topics: readonly string[];
@@ -94,20 +116,34 @@ export function Sources({ topic, topics, again }: {
           <p class="quiet">No source tables. Messages come from PUBLISH or from standing queries.</p>
         ) : (
           <Table
-            label="Sources" rows={topic.routes} keyOf={({ table, op }) => `${table} ${op}`}
+            label="Sources"
+            rows={topic.routes}
+            keyOf={({ table, op }) => `${table} ${op}`}
             columns={[
               { title: 'Table', show: ({ table }) => <code>{table}</code> },
               { title: 'Event', show: ({ op }) => op },
               { title: 'Payload', show: ({ payload }) => payloads[payload] ?? payload },
               {
-                title: topic.routes.some(({ where }) => where) ? 'Condition' : '', wide: true,
+                title: topic.routes.some(({ where }) => where) ? 'Condition' : '',
+                wide: true,
                 show: ({ where }) => where && <code>{where}</code>,
               },
-              { title: '', show: (source) => <Button bare icon="close" onClick={() => setAct(source)}>Drop</Button> },
+              {
+                title: '',
+                show: (source) => (
+                  <Button bare icon="close" onClick={() => setAct(source)}>
+                    Drop
+                  </Button>
+                ),
+              },
             ]}
           />
         )}
-        <p><Button icon="plus" onClick={() => setAct('add')}>Add source</Button></p>
+        <p>
+          <Button icon="plus" onClick={() => setAct('add')}>
+            Add source
+          </Button>
+        </p>
       </section>
       <Queries topic={topic.topic_id} />
       <section>
@@ -116,19 +152,23 @@ export function Sources({ topic, topics, again }: {
           of={{
             Partitions: topic.partitions,
             Retention: topic.retention_seconds ? duration(Number(topic.retention_seconds) * 1000) : 'forever',
-            'Partition size': topic.retention_max_bytes ? `at most ${bytes(Number(topic.retention_max_bytes))}`
+            'Partition size': topic.retention_max_bytes
+              ? `at most ${bytes(Number(topic.retention_max_bytes))}`
               : 'no limit',
             'Visibility timeout': duration(topic.visibility_timeout_seconds * 1000),
             'Maximum deliveries': topic.max_deliveries ? count(topic.max_deliveries) : 'no limit',
-            'Dead-letter topic': topic.dead_letter
-              && <a href={href('topics', topic.dead_letter)}>{topic.dead_letter}</a>,
+            'Dead-letter topic': topic.dead_letter && (
+              <a href={href('topics', topic.dead_letter)}>{topic.dead_letter}</a>
+            ),
           }}
         />
       </section>
       <section class="acts">
         <Button onClick={() => setAct('options')}>Change options…</Button>
         <Button onClick={() => setAct('clear')}>Clear…</Button>
-        <Button danger onClick={() => setAct('drop')}>Drop…</Button>
+        <Button danger onClick={() => setAct('drop')}>
+          Drop…
+        </Button>
       </section>
       {act === 'add' && <AddSource topic={topic} done={again} close={close} />}
       {act === 'options' && <StepForm step={{ ...optionsOf(topic, topics), then: again }} close={close} />}
@@ -139,7 +179,11 @@ export function Sources({ topic, topics, again }: {
       )}
       {act === 'drop' && (
         <Action
-          title="Drop topic" danger name={topic.topic_id} sql={`DROP TOPIC ${name}`} close={close}
+          title="Drop topic"
+          danger
+          name={topic.topic_id}
+          sql={`DROP TOPIC ${name}`}
+          close={close}
           done={() => go(href('topics'))}
         >
           <p>This also deletes {messages} and all sources and groups.</p>
@@ -147,8 +191,11 @@ export function Sources({ topic, topics, again }: {
       )}
       {typeof act === 'object' && (
         <Action
-          title="Drop source" danger sql={`ALTER TOPIC ${name} DROP SOURCE ${quotePath(act.table)} ON ${
-            act.op.toUpperCase()}`} done={again} close={close}
+          title="Drop source"
+          danger
+          sql={`ALTER TOPIC ${name} DROP SOURCE ${quotePath(act.table)} ON ${act.op.toUpperCase()}`}
+          done={again}
+          close={close}
         >
           <p>Existing messages are kept.</p>
         </Action>

@@ -24,40 +24,66 @@ interface Parts {
 }
 
 /** Describes a topic's sources: its tables with their operations, and the topics that send dead letters to it. */
-const sourcesOf = ({ topic_id: id, routes }: Topic, all: readonly Topic[]) => [
-  ...[...new Set(routes.map(({ table }) => table))].map((table) =>
-    `${table} on ${routes.filter((route) => route.table === table).map(({ op }) => op).join(', ')}`),
-  ...all.filter((one) => one.dead_letter === id).map((one) => `dead letters of ${one.topic_id}`),
-].join('; ');
+const sourcesOf = ({ topic_id: id, routes }: Topic, all: readonly Topic[]) =>
+  [
+    ...[...new Set(routes.map(({ table }) => table))].map(
+      (table) =>
+        `${table} on ${routes
+          .filter((route) => route.table === table)
+          .map(({ op }) => op)
+          .join(', ')}`,
+    ),
+    ...all.filter((one) => one.dead_letter === id).map((one) => `dead letters of ${one.topic_id}`),
+  ].join('; ');
 
 function List({ topics, partitions, groups }: Parts & { topics: Topic[] }) {
   const mine = <T extends { topic_id: string }>(all: T[], { topic_id: id }: Topic) =>
     all.filter((one) => one.topic_id === id);
-  const last = (topic: Topic) => mine(partitions, topic).flatMap(({ last_at: at }) => at ?? [])
-    .sort((a, b) => +b - +a)[0] ?? null;
+  const last = (topic: Topic) =>
+    mine(partitions, topic)
+      .flatMap(({ last_at: at }) => at ?? [])
+      .sort((a, b) => +b - +a)[0] ?? null;
   const slowest = (topic: Topic): Group | undefined => groupsOf(mine(groups, topic)).sort((a, b) => b.lag - a.lag)[0];
   return (
     <Table
-      label="Topics" rows={topics} keyOf={({ topic_id: id }) => id} hrefOf={({ topic_id: id }) => href('topics', id)}
+      label="Topics"
+      rows={topics}
+      keyOf={({ topic_id: id }) => id}
+      hrefOf={({ topic_id: id }) => href('topics', id)}
       columns={[
         { title: 'Topic', show: ({ topic_id: id }) => id, sort: ({ topic_id: id }) => id },
         {
-          title: 'Sources', wide: true, spare: true, show: (one) => <span class="quiet">{sourcesOf(one, topics)}</span>,
+          title: 'Sources',
+          wide: true,
+          spare: true,
+          show: (one) => <span class="quiet">{sourcesOf(one, topics)}</span>,
         },
         { title: 'Messages', number: true, show: (one) => count(Number(one.messages)), sort: (one) => +one.messages },
         {
-          title: 'Size', number: true, spare: true, show: (one) => bytes(Number(one.bytes)), sort: (one) => +one.bytes,
+          title: 'Size',
+          number: true,
+          spare: true,
+          show: (one) => bytes(Number(one.bytes)),
+          sort: (one) => +one.bytes,
         },
         {
-          title: 'Highest lag', sort: (one) => slowest(one)?.lag ?? -1,
+          title: 'Highest lag',
+          sort: (one) => slowest(one)?.lag ?? -1,
           show: (one) => {
             const group = slowest(one);
-            return group ? <>{count(group.lag)} <span class="quiet">{group.id}</span></>
-              : <span class="quiet">no consumers</span>;
+            return group ? (
+              <>
+                {count(group.lag)} <span class="quiet">{group.id}</span>
+              </>
+            ) : (
+              <span class="quiet">no consumers</span>
+            );
           },
         },
         {
-          title: 'Last message', spare: true, sort: (one) => +(last(one) ?? 0),
+          title: 'Last message',
+          spare: true,
+          sort: (one) => +(last(one) ?? 0),
           show: (one) => (last(one) ? <Ago at={last(one)} /> : <span class="quiet">none yet</span>),
         },
       ]}
@@ -67,7 +93,13 @@ function List({ topics, partitions, groups }: Parts & { topics: Topic[] }) {
 
 type Tab = 'messages' | 'groups' | 'sources';
 
-function TopicDetail({ topic, topics, partitions, groups, again }: Parts & {
+function TopicDetail({
+  topic,
+  topics,
+  partitions,
+  groups,
+  again,
+}: Parts & {
   topic: Topic;
   topics: readonly Topic[];
   again: () => void;
@@ -80,7 +112,9 @@ function TopicDetail({ topic, topics, partitions, groups, again }: Parts & {
     <>
       <p class="topic-head">
         <Choice
-          label="Section" value={tab} set={(to) => go(href('topics', id, to))}
+          label="Section"
+          value={tab}
+          set={(to) => go(href('topics', id, to))}
           of={{ messages: 'Messages', groups: mine.length ? `Groups ${mine.length}` : 'Groups', sources: 'Sources' }}
         />
         <span class="quiet num">
@@ -89,7 +123,10 @@ function TopicDetail({ topic, topics, partitions, groups, again }: Parts & {
       </p>
       {tab === 'groups' && (
         <Groups
-          topic={topic} groups={mine} partitions={partitions.filter((part) => part.topic_id === id)} open={open}
+          topic={topic}
+          groups={mine}
+          partitions={partitions.filter((part) => part.topic_id === id)}
+          open={open}
           again={again}
         />
       )}
@@ -115,32 +152,67 @@ export default function Topics() {
   const again = () => all.forEach((one) => one.again());
   useCommands(() => [
     { title: 'New topic', note: 'create', icon: 'plus', run: () => setForm('create') },
-    ...(topics.value ?? []).map(({ topic_id: one }) =>
-      ({ title: one, note: 'topic', icon: 'topics' as const, run: () => go(href('topics', one)) })),
+    ...(topics.value ?? []).map(({ topic_id: one }) => ({
+      title: one,
+      note: 'topic',
+      icon: 'topics' as const,
+      run: () => go(href('topics', one)),
+    })),
   ]);
 
   return (
     <Page
-      title={id ? <><a class="up" href={href('topics')}>Topics</a> {id}</> : 'Topics'} follows
-      actions={id ? <Button icon="plus" onClick={() => setForm('publish')}>Publish</Button>
-        : <Button icon="plus" onClick={() => setForm('create')}>New topic</Button>}
+      title={
+        id ? (
+          <>
+            <a class="up" href={href('topics')}>
+              Topics
+            </a>{' '}
+            {id}
+          </>
+        ) : (
+          'Topics'
+        )
+      }
+      follows
+      actions={
+        id ? (
+          <Button icon="plus" onClick={() => setForm('publish')}>
+            Publish
+          </Button>
+        ) : (
+          <Button icon="plus" onClick={() => setForm('create')}>
+            New topic
+          </Button>
+        )
+      }
     >
       <States
-        of={topics} empty={(
+        of={topics}
+        empty={
           <Empty title="No topics yet">
             <p>A topic is a message log for consumers. Row changes can be published to it in the same commit:</p>
             <CodeBlock text={EXAMPLE} />
-            <Button main icon="sql" onClick={() => void openSql(EXAMPLE, 'First topic')}>Open in SQL</Button>
+            <Button main icon="sql" onClick={() => void openSql(EXAMPLE, 'First topic')}>
+              Open in SQL
+            </Button>
           </Empty>
-        )}
+        }
       >
         {(found) => {
           const topic = found.find(({ topic_id: one }) => one === id);
           if (!id) {
             return <List topics={found} {...parts} />;
           }
-          return topic ? <TopicDetail key={id} topic={topic} topics={found} {...parts} again={again} />
-            : <Empty title={`Topic ${id} not found`}><p><a href={href('topics')}>All topics</a></p></Empty>;
+          return topic ? (
+            <TopicDetail key={id} topic={topic} topics={found} {...parts} again={again} />
+          ) : (
+            <Empty title={`Topic ${id} not found`}>
+              <p>
+                <a href={href('topics')}>All topics</a>
+              </p>
+            </Empty>
+          );
         }}
       </States>
       {form === 'create' && <Create close={() => setForm(false)} />}

@@ -65,8 +65,12 @@ export function groupsOf(parts: readonly GroupPart[]): Group[] {
     const sum = (of: (part: GroupPart) => unknown) => mine.reduce((n, part) => n + Number(of(part)), 0);
     const oldest = mine.flatMap(({ oldest_unacknowledged_at: at }) => at ?? []).sort((a, b) => +a - +b);
     return {
-      id, parts: mine, lag: sum(({ lag }) => lag), held: sum((part) => part.in_flight),
-      consumers: Math.max(...mine.map(({ consumers }) => consumers)), oldest: oldest[0] ?? null,
+      id,
+      parts: mine,
+      lag: sum(({ lag }) => lag),
+      held: sum((part) => part.in_flight),
+      consumers: Math.max(...mine.map(({ consumers }) => consumers)),
+      oldest: oldest[0] ?? null,
       moved: mine.reduce((last, { updated_at: at }) => (at > last ? at : last), mine[0]!.updated_at),
     };
   });
@@ -123,7 +127,10 @@ export function letterOf({ payload: text }: Message): DeadLetter | undefined {
 /** The position at which reading starts or a consumer group resumes. */
 export type Position = 'latest' | 'earliest' | 'offset' | 'time';
 export const positions: Record<Position, string> = {
-  latest: 'Latest', earliest: 'Earliest', offset: 'Offset', time: 'Time',
+  latest: 'Latest',
+  earliest: 'Earliest',
+  offset: 'Offset',
+  time: 'Time',
 };
 
 /** Formats a position for CONSUME or SET GROUP. Returns undefined if `at` is not a valid offset or UTC time. */

@@ -44,19 +44,23 @@ export function Detail({ user, act }: { user: User; act: (step: Step) => void })
       <Properties
         of={{
           ID: name === id ? undefined : <code>{id}</code>,
-          Role: user.role, Email: user.email, Created: <Timestamp at={user.created_at} />,
+          Role: user.role,
+          Email: user.email,
+          Created: <Timestamp at={user.created_at} />,
           'Last login': <Timestamp at={user.last_login_at} />,
           Dropped: user.deleted_at && <Timestamp at={user.deleted_at} />,
           Storage: user.storage_id && <a href={href('storage', 'place', user.storage_id)}>{user.storage_id}</a>,
-          Agents: !user.deleted_at
-            ? <a href={`${href('agents')}?as=${encodeURIComponent(id)}`}>tokens and changes</a> : undefined,
-          'Live queries': user.follows === '0' ? undefined
-            : <a href={href('live', 'user', id)}>{user.follows}</a>,
+          Agents: !user.deleted_at ? (
+            <a href={`${href('agents')}?as=${encodeURIComponent(id)}`}>tokens and changes</a>
+          ) : undefined,
+          'Live queries': user.follows === '0' ? undefined : <a href={href('live', 'user', id)}>{user.follows}</a>,
         }}
       />
       <div class="acts">
         {actionsFor(user, days, storages).map((one) => (
-          <Button key={one.title} danger={one.danger} onClick={() => act(one)}>{one.title}</Button>
+          <Button key={one.title} danger={one.danger} onClick={() => act(one)}>
+            {one.title}
+          </Button>
         ))}
       </div>
       <Sessions id={id} />
@@ -68,18 +72,24 @@ export function Detail({ user, act }: { user: User; act: (step: Step) => void })
 }
 
 function Stored({ id }: { id: string }) {
-  const found = useSql<Usage>(`SELECT namespace_id || '.' || table_name AS name, rows,
-    hot_bytes + cold_bytes + upload_bytes AS bytes FROM system.user_stats WHERE user_id = $1 ORDER BY 3 DESC`, [id]);
+  const found = useSql<Usage>(
+    `SELECT namespace_id || '.' || table_name AS name, rows,
+    hot_bytes + cold_bytes + upload_bytes AS bytes FROM system.user_stats WHERE user_id = $1 ORDER BY 3 DESC`,
+    [id],
+  );
   return (
     <section>
       <h2>Storage usage</h2>
       <States of={found} empty={<p class="quiet">None</p>}>
         {(all) => (
           <Table
-            label="Storage usage" rows={all} keyOf={({ name }) => name}
+            label="Storage usage"
+            rows={all}
+            keyOf={({ name }) => name}
             columns={[
               {
-                title: 'Table', wide: true,
+                title: 'Table',
+                wide: true,
                 show: ({ name }) => <a href={`${href('data', name)}?as=${encodeURIComponent(id)}`}>{name}</a>,
               },
               { title: 'Rows', number: true, show: ({ rows }) => count(Number(rows)) },
@@ -102,7 +112,11 @@ function Exports({ id }: { id: string }) {
       <h2>Exports</h2>
       {found.value.map((one) => (
         <p key={one.job_id} class="with-acts">
-          <span class="grow"><Timestamp at={one.created_at} /><br /><span class="quiet">{one.message}</span></span>
+          <span class="grow">
+            <Timestamp at={one.created_at} />
+            <br />
+            <span class="quiet">{one.message}</span>
+          </span>
           {one.download_url && (
             <a class="button" href={base + new URL(one.download_url).pathname} download={`${id}.zip`}>
               <Icon name="out" /> Download
@@ -117,8 +131,11 @@ function Exports({ id }: { id: string }) {
 const ENTRIES = 20;
 
 function Entries({ id }: { id: string }) {
-  const found = useSql<Entry>(`SELECT audit_id, timestamp, action, target FROM system.audit_log
-    WHERE actor_user_id = $1 OR subject_user_id = $1 ORDER BY timestamp DESC LIMIT ${ENTRIES}`, [id]);
+  const found = useSql<Entry>(
+    `SELECT audit_id, timestamp, action, target FROM system.audit_log
+    WHERE actor_user_id = $1 OR subject_user_id = $1 ORDER BY timestamp DESC LIMIT ${ENTRIES}`,
+    [id],
+  );
   return (
     <section>
       <h2>Audit log</h2>
@@ -126,11 +143,14 @@ function Entries({ id }: { id: string }) {
         {(all) => (
           <>
             <Table
-              label="Audit log" rows={all} keyOf={(one) => one.audit_id}
+              label="Audit log"
+              rows={all}
+              keyOf={(one) => one.audit_id}
               columns={[
                 { title: 'Time', show: (one) => <Ago at={one.timestamp} /> },
                 {
-                  title: 'Action', wide: true,
+                  title: 'Action',
+                  wide: true,
                   show: ({ action, target }) => `${action.toLowerCase().replaceAll('_', ' ')} ${targetName(target)}`,
                 },
               ]}

@@ -9,10 +9,15 @@ import { named } from '../../parts/controls.js';
 import type { User } from './list.js';
 
 const roles = {
-  user: 'user: own rows only', service: 'service: writes shared tables, acts as users', dba: 'dba: full access',
+  user: 'user: own rows only',
+  service: 'service: writes shared tables, acts as users',
+  dba: 'dba: full access',
 };
 const password = (): StepField => ({
-  name: 'password', label: 'Password', value: newPassword(), copies: true,
+  name: 'password',
+  label: 'Password',
+  value: newPassword(),
+  copies: true,
   hint: 'Generated password. Copy it now, because it is not shown again.',
 });
 
@@ -20,7 +25,9 @@ export const newUser: Step = {
   title: 'Create user',
   get fields() {
     return [
-      { name: 'name', label: 'Name' }, password(), { name: 'role', label: 'Role', options: roles },
+      { name: 'name', label: 'Name' },
+      password(),
+      { name: 'role', label: 'Role', options: roles },
       { name: 'email', label: 'Email', optional: true },
     ];
   },
@@ -32,40 +39,63 @@ export const newUser: Step = {
 export function actionsFor(user: User, graceDays: string, storages: readonly string[]): Step[] {
   const name = text(user.user_id);
   const erase: Step = {
-    title: 'Erase now', danger: true, name: nameOfAccount(user),
-    about: 'This permanently deletes the account with its rows, archived files and exports. ' +
+    title: 'Erase now',
+    danger: true,
+    name: nameOfAccount(user),
+    about:
+      'This permanently deletes the account with its rows, archived files and exports. ' +
       'An erasure receipt and rows in shared tables are kept.',
     sql: () => `DROP USER ${name} IMMEDIATELY`,
   };
   if (user.deleted_at) {
-    return [{ title: 'Restore', about: 'The user can log in again, and all rows are restored.',
-      sql: () => `RESTORE USER ${name}` }, erase];
+    return [
+      {
+        title: 'Restore',
+        about: 'The user can log in again, and all rows are restored.',
+        sql: () => `RESTORE USER ${name}`,
+      },
+      erase,
+    ];
   }
   return [
     {
-      title: 'Change role', fields: [{ name: 'role', label: 'Role', options: roles, value: user.role }],
+      title: 'Change role',
+      fields: [{ name: 'role', label: 'Role', options: roles, value: user.role }],
       sql: ({ role }) => `ALTER USER ${name} SET ROLE '${role}'`,
     },
     {
-      title: 'Reset password', fields: [password()],
+      title: 'Reset password',
+      fields: [password()],
       sql: ({ password: secret }) => `ALTER USER ${name} SET PASSWORD ${text(secret!)}`,
     },
     {
-      title: 'Change email', fields: [{ name: 'email', label: 'Email', value: user.email ?? '' }],
+      title: 'Change email',
+      fields: [{ name: 'email', label: 'Email', value: user.email ?? '' }],
       sql: ({ email }) => `ALTER USER ${name} SET EMAIL ${text(email!)}`,
     },
-    ...(storages.length < 2 ? [] : [{
-      title: 'Change storage',
-      fields: [{
-        name: 'storage', label: 'Storage', value: user.storage_id ?? '', optional: true,
-        options: { '': 'Table default', ...named(storages) },
-        hint: 'Applies to rows archived from now on, in tables with USE_USER_STORAGE',
-      }],
-      sql: ({ storage }: StepValues) => `ALTER USER ${name} SET STORAGE ${storage ? text(storage) : 'DEFAULT'}`,
-    }]),
+    ...(storages.length < 2
+      ? []
+      : [
+          {
+            title: 'Change storage',
+            fields: [
+              {
+                name: 'storage',
+                label: 'Storage',
+                value: user.storage_id ?? '',
+                optional: true,
+                options: { '': 'Table default', ...named(storages) },
+                hint: 'Applies to rows archived from now on, in tables with USE_USER_STORAGE',
+              },
+            ],
+            sql: ({ storage }: StepValues) => `ALTER USER ${name} SET STORAGE ${storage ? text(storage) : 'DEFAULT'}`,
+          },
+        ]),
     {
-      title: 'Drop user', danger: true,
-      about: `The user is logged out immediately. The account can be restored for ${graceDays} days, ` +
+      title: 'Drop user',
+      danger: true,
+      about:
+        `The user is logged out immediately. The account can be restored for ${graceDays} days, ` +
         'after which it is erased.',
       sql: () => `DROP USER ${name}`,
     },
@@ -74,11 +104,13 @@ export function actionsFor(user: User, graceDays: string, storages: readonly str
 }
 
 export const useStorages = (): string[] =>
-  useSql<{ storage_id: string }>('SELECT storage_id FROM system.storages ORDER BY storage_id').value
-    ?.map(({ storage_id: id }) => id) ?? [];
+  useSql<{ storage_id: string }>('SELECT storage_id FROM system.storages ORDER BY storage_id').value?.map(
+    ({ storage_id: id }) => id,
+  ) ?? [];
 
 export function useGraceDays(): string {
   const found = useSql<{ value: string }>(
-    "SELECT value FROM system.settings WHERE name = 'user_management.deletion_grace_period_days'");
+    "SELECT value FROM system.settings WHERE name = 'user_management.deletion_grace_period_days'",
+  );
   return found.value?.[0]?.value ?? '30';
 }

@@ -25,16 +25,23 @@ export default function Users() {
   const [starts, setStarts] = useState<string[]>([]);
   const from = starts.at(-1) ?? '';
   const prefix = typed.trim();
-  const users = useLoad((signal) => (prefix ? search(prefix, signal) : loadPage(from, signal)), [prefix, from],
-    { live: true });
+  const users = useLoad((signal) => (prefix ? search(prefix, signal) : loadPage(from, signal)), [prefix, from], {
+    live: true,
+  });
   const { id } = useUserId(route.value.rest[0] ?? '');
   const open = useLoad((signal) => loadUser(id, signal), [id], { live: true }).value;
   const next = users.value?.[PAGE_ROWS]?.user_id;
 
   return (
     <Page
-      title="Users" follows actions={<Button icon="plus" onClick={() => setStep(newUser)}>New user</Button>}
-      tools={(
+      title="Users"
+      follows
+      actions={
+        <Button icon="plus" onClick={() => setStep(newUser)}>
+          New user
+        </Button>
+      }
+      tools={
         <>
           <Filter label="Start of name or email" value={typed} set={setTyped} />
           {prefix && next && <span class="quiet">Showing the first {count(PAGE_ROWS)} matches</span>}
@@ -42,39 +49,61 @@ export default function Users() {
             <>
               <span class="grow" />
               <span class="quiet">Page {count(starts.length + 1)}</span>
-              <Button disabled={!from} onClick={() => setStarts(starts.slice(0, -1))}>Previous</Button>
-              <Button disabled={!next} onClick={() => next !== from && setStarts([...starts, next!])}>Next</Button>
+              <Button disabled={!from} onClick={() => setStarts(starts.slice(0, -1))}>
+                Previous
+              </Button>
+              <Button disabled={!next} onClick={() => next !== from && setStarts([...starts, next!])}>
+                Next
+              </Button>
             </>
           )}
         </>
-      )}
+      }
     >
       <States of={users} empty={<Empty title="No matching users" />}>
         {(all) => (
           <Table
-            label="Users" rows={all.slice(0, PAGE_ROWS)} keyOf={(user) => user.user_id} open={id}
+            label="Users"
+            rows={all.slice(0, PAGE_ROWS)}
+            keyOf={(user) => user.user_id}
+            open={id}
             hrefOf={(user) => href('users', user.user_id)}
             columns={[
               { title: 'Name', show: nameOfAccount, sort: nameOfAccount },
               {
-                title: 'Role', sort: (user) => user.role,
-                show: (user) => (user.deleted_at ? <span class="bad">dropped <Ago at={user.deleted_at} /></span>
-                  : user.role),
+                title: 'Role',
+                sort: (user) => user.role,
+                show: (user) =>
+                  user.deleted_at ? (
+                    <span class="bad">
+                      dropped <Ago at={user.deleted_at} />
+                    </span>
+                  ) : (
+                    user.role
+                  ),
               },
               {
-                title: 'Last login', show: (user) => <Ago at={user.last_login_at} />,
+                title: 'Last login',
+                show: (user) => <Ago at={user.last_login_at} />,
                 sort: (user) => -(user.last_login_at ?? 0),
               },
               {
-                title: 'Sessions', number: true, spare: true, sort: (user) => Number(user.sessions),
+                title: 'Sessions',
+                number: true,
+                spare: true,
+                sort: (user) => Number(user.sessions),
                 show: (user) => (user.sessions === '0' ? '' : count(Number(user.sessions))),
               },
               {
-                title: 'Live queries', number: true, sort: (user) => Number(user.follows),
+                title: 'Live queries',
+                number: true,
+                sort: (user) => Number(user.follows),
                 show: (user) => (user.follows === '0' ? '' : count(Number(user.follows))),
               },
               {
-                title: all.some(otherEmail) ? 'Email' : '', wide: true, spare: true,
+                title: all.some(otherEmail) ? 'Email' : '',
+                wide: true,
+                spare: true,
                 show: (user) => <span class="quiet">{otherEmail(user)}</span>,
               },
             ]}

@@ -26,15 +26,20 @@ async function withActivity(accounts: Account[], signal: AbortSignal): Promise<U
   const countIn = async (table: string) => {
     const rows = await client.sql<{ user_id: string; n: string }>(
       `SELECT user_id, count(*) AS n FROM system.${table} WHERE user_id = ANY($1) GROUP BY user_id`,
-      [accounts.map((one) => one.user_id)], { signal });
+      [accounts.map((one) => one.user_id)],
+      { signal },
+    );
     return new Map(rows.map((row) => [row.user_id, row.n]));
   };
   if (accounts.length === 0) {
     return [];
   }
   const [sessions, live] = await Promise.all([countIn('sessions'), countIn('live')]);
-  return accounts.map((one) =>
-    ({ ...one, sessions: sessions.get(one.user_id) ?? '0', follows: live.get(one.user_id) ?? '0' }));
+  return accounts.map((one) => ({
+    ...one,
+    sessions: sessions.get(one.user_id) ?? '0',
+    follows: live.get(one.user_id) ?? '0',
+  }));
 }
 
 /** Returns a page of users, starting at the ID `from`, followed by the first user of the next page if there is one. */
@@ -45,8 +50,11 @@ export async function loadPage(from: string, signal: AbortSignal): Promise<User[
 
 /** Returns up to PAGE_ROWS + 1 users whose email address or ID starts with `prefix`. */
 export async function search(prefix: string, signal: AbortSignal): Promise<User[]> {
-  const found = await Promise.all(['email ILIKE $1', 'user_id LIKE $1 ORDER BY user_id'].map((condition) =>
-    client.sql<Account>(`${ACCOUNTS} WHERE ${condition} ${LIMIT}`, [`${escapeLike(prefix)}%`], { signal })));
+  const found = await Promise.all(
+    ['email ILIKE $1', 'user_id LIKE $1 ORDER BY user_id'].map((condition) =>
+      client.sql<Account>(`${ACCOUNTS} WHERE ${condition} ${LIMIT}`, [`${escapeLike(prefix)}%`], { signal }),
+    ),
+  );
   const exact = found.flat().filter((one) => one.user_id === prefix);
   const distinct = new Map([...exact, ...found.flat()].map((one) => [one.user_id, one]));
   return await withActivity([...distinct.values()].slice(0, PAGE_ROWS + 1), signal);

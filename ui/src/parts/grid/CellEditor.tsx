@@ -32,8 +32,11 @@ function applyEdit(text: string | null, now: string): string | null {
   while (suffix < limit - prefix && old.at(-1 - suffix) === now.at(-1 - suffix)) {
     suffix++;
   }
-  return chars.slice(0, prefix).join('') + now.slice(prefix, now.length - suffix) +
-    chars.slice(chars.length - suffix).join('');
+  return (
+    chars.slice(0, prefix).join('') +
+    now.slice(prefix, now.length - suffix) +
+    chars.slice(chars.length - suffix).join('')
+  );
 }
 
 export function CellEditor({ column, text, typed: first, input: onText, end }: CellEditorProps) {
@@ -50,7 +53,8 @@ export function CellEditor({ column, text, typed: first, input: onText, end }: C
   }
   const typed = () => applyEdit(text, input.current!.value);
 
-  useLayoutEffect(() => { // a layout effect, so that the input has the focus before the next key press
+  useLayoutEffect(() => {
+    // a layout effect, so that the input has the focus before the next key press
     input.current!.focus();
     if (first === undefined) {
       input.current!.select?.();
@@ -79,7 +83,9 @@ export function CellEditor({ column, text, typed: first, input: onText, end }: C
   const keepFocus = { type: 'button', onMouseDown: (event: Event) => event.preventDefault() } as const;
   const canBeNull = !column.flags?.includes('nn');
   const common = {
-    ref: input, 'aria-label': column.name, onBlur: () => input.current && leave(typed()),
+    ref: input,
+    'aria-label': column.name,
+    onBlur: () => input.current && leave(typed()),
     onInput: () => onText(input.current!.value),
   };
   return (
@@ -95,8 +101,16 @@ export function CellEditor({ column, text, typed: first, input: onText, end }: C
           {first ?? text ?? ''}
         </textarea>
       )}
-      {canBeNull && !isNull && <button {...keepFocus} onClick={() => leave(null)}>NULL</button>}
-      {isNull && column.data_type === 'Text' && <button {...keepFocus} onClick={() => leave('')}>Empty string</button>}
+      {canBeNull && !isNull && (
+        <button {...keepFocus} onClick={() => leave(null)}>
+          NULL
+        </button>
+      )}
+      {isNull && column.data_type === 'Text' && (
+        <button {...keepFocus} onClick={() => leave('')}>
+          Empty string
+        </button>
+      )}
     </div>
   );
 }

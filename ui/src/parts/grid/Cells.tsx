@@ -28,10 +28,19 @@ export interface CellsProps extends Pick<GridProps, 'columns' | 'cell' | 'writte
 /** Renders a cell's text or file link. The date of a timestamp is dimmed, because rows mostly differ in the time. */
 function draw(text: string, type: Column['data_type'], href?: string) {
   if (href) {
-    return <a href={href} target="_blank" rel="noreferrer" tabIndex={-1}>{text}</a>;
+    return (
+      <a href={href} target="_blank" rel="noreferrer" tabIndex={-1}>
+        {text}
+      </a>
+    );
   }
   if ((type === 'Timestamp' || type === 'DateTime') && text.length > 10) {
-    return <><i>{text.slice(0, 10)}</i>{text.slice(10)}</>;
+    return (
+      <>
+        <i>{text.slice(0, 10)}</i>
+        {text.slice(10)}
+      </>
+    );
   }
   return text;
 }
@@ -59,7 +68,8 @@ function drawCell(props: CellsProps, column: number) {
   const isNew = !open && now - time < HIGHLIGHT_MS;
   const chosen = props.isChosen(row, column);
   const isOffscreen = column < first || column >= last;
-  const position = isOffscreen ? { left: `${starts[column]}px`, width: `${starts[column + 1]! - starts[column]!}px` }
+  const position = isOffscreen
+    ? { left: `${starts[column]}px`, width: `${starts[column + 1]! - starts[column]!}px` }
     : undefined;
   const shownType = draft?.text === undefined ? type : 'Text';
   let kind = '';
@@ -69,25 +79,39 @@ function drawCell(props: CellsProps, column: number) {
     kind = 'number';
   }
   if (value === null || draft || isNew || chosen || open || isOffscreen) {
-    kind = [kind, value === null && 'null', draft?.kind, isNew && 'wet', chosen && 'chosen', open && 'open',
-      isOffscreen && 'away'].filter(Boolean).join(' ');
+    kind = [
+      kind,
+      value === null && 'null',
+      draft?.kind,
+      isNew && 'wet',
+      chosen && 'chosen',
+      open && 'open',
+      isOffscreen && 'away',
+    ]
+      .filter(Boolean)
+      .join(' ');
   }
   return (
     <div
-      key={isNew ? `${column} ${time}` : column} role="gridcell" class={kind || undefined}
-      id={row === at.row && column === at.column ? props.id : undefined} aria-colindex={column + 1}
+      key={isNew ? `${column} ${time}` : column}
+      role="gridcell"
+      class={kind || undefined}
+      id={row === at.row && column === at.column ? props.id : undefined}
+      aria-colindex={column + 1}
       aria-selected={chosen}
       style={isNew ? { '--age': now - time } : position}
     >
-      {open
-        ? (
-          <CellEditor
-            column={columns[column]!} text={textOf(row, column)} typed={editing.typed} end={props.end}
-            input={props.input}
-          />
-        )
-        : draft?.hint
-          ?? draw(toCell(value, shownType), type, props.hrefOf(row, column))}
+      {open ? (
+        <CellEditor
+          column={columns[column]!}
+          text={textOf(row, column)}
+          typed={editing.typed}
+          end={props.end}
+          input={props.input}
+        />
+      ) : (
+        (draft?.hint ?? draw(toCell(value, shownType), type, props.hrefOf(row, column)))
+      )}
     </div>
   );
 }

@@ -46,19 +46,26 @@ export function Grid(props: GridProps) {
   const names = columns.map(({ name }) => name).join('\n');
   const now = Date.now();
   const longest = useMemo(() => columns.map(() => 4), [names]);
-  const measured = useMemo(() => measure(props, viewWidth, longest),
-    [names, viewWidth, rows <= measuredRows(columns) ? cell : 0]);
+  const measured = useMemo(
+    () => measure(props, viewWidth, longest),
+    [names, viewWidth, rows <= measuredRows(columns) ? cell : 0],
+  );
   const id = useMemo(() => `grid-${Math.random().toString(36).slice(2)}`, []);
 
   const widths = columns.map(({ name }, i) => dragged[name] ?? measured.widths[i]!);
   const starts = [0];
   widths.forEach((width, i) => starts.push(starts[i]! + width));
   const { first, last } = visibleColumns(starts, scrolled, viewWidth);
-  const fixed = widths.slice(first, last).map((width) => `${width}px`).join(' ');
+  const fixed = widths
+    .slice(first, last)
+    .map((width) => `${width}px`)
+    .join(' ');
   // The last column takes the remaining width, unless it is numeric, because its right-aligned values would then be far
   // from the other columns.
-  const template = last < columns.length || isNumber(columns.at(-1)?.data_type ?? 'Text') ? fixed
-    : fixed.replace(/\S+$/, 'minmax($&, 1fr)');
+  const template =
+    last < columns.length || isNumber(columns.at(-1)?.data_type ?? 'Text')
+      ? fixed
+      : fixed.replace(/\S+$/, 'minmax($&, 1fr)');
   const [top, bottom] = [Math.min(at.row, corner.row), Math.max(at.row, corner.row)];
   const [left, right] = [Math.min(at.column, corner.column), Math.max(at.column, corner.column)];
   const isChosen = (row: number, column: number) => row >= top && row <= bottom && column >= left && column <= right;
@@ -75,7 +82,8 @@ export function Grid(props: GridProps) {
     }
   }, [used, top, bottom, at.row, at.column]);
 
-  useLayoutEffect(() => { // a layout effect, so that the row is revealed before the next key press is handled
+  useLayoutEffect(() => {
+    // a layout effect, so that the row is revealed before the next key press is handled
     const row = reveal === undefined ? undefined : find(reveal, 0);
     if (row !== undefined) {
       release();
@@ -98,7 +106,12 @@ export function Grid(props: GridProps) {
   }
 
   const { pointer, release } = useScrollAnchor({
-    root, rows, editing: editing?.row, of, find, hold: (row) => hold({ row, column: 0 }),
+    root,
+    rows,
+    editing: editing?.row,
+    of,
+    find,
+    hold: (row) => hold({ row, column: 0 }),
   });
 
   function move(pos: Position, extend = false): void {
@@ -118,23 +131,26 @@ export function Grid(props: GridProps) {
     const { row, column } = at;
     const far = event.ctrlKey || event.metaKey;
     const isLetter = event.key.length === 1 && !far && !event.altKey && event.target === root.current;
-    const to = ({
-      ArrowDown: { row: far ? rows : row + 1, column },
-      ArrowUp: { row: far ? 0 : row - 1, column },
-      ArrowRight: { row, column: far ? Infinity : column + 1 },
-      ArrowLeft: { row, column: far ? 0 : column - 1 },
-      PageDown: { row: row + page, column },
-      PageUp: { row: row - page, column },
-      Home: { row: far ? 0 : row, column: 0 },
-      End: { row: far ? rows : row, column: Infinity },
-    } as Record<string, Position>)[event.key];
+    const to = (
+      {
+        ArrowDown: { row: far ? rows : row + 1, column },
+        ArrowUp: { row: far ? 0 : row - 1, column },
+        ArrowRight: { row, column: far ? Infinity : column + 1 },
+        ArrowLeft: { row, column: far ? 0 : column - 1 },
+        PageDown: { row: row + page, column },
+        PageUp: { row: row - page, column },
+        Home: { row: far ? 0 : row, column: 0 },
+        End: { row: far ? rows : row, column: Infinity },
+      } as Record<string, Position>
+    )[event.key];
     if (to && rows > 0) {
       move(to, event.shiftKey);
     } else if (edits && isLetter && rows > 0 && (event.key !== ' ' || edits.isNew(row))) {
       if (edits.can(row, column)) {
         edit(at, event.key);
       }
-    } else if (edits && event.key === 'Escape') { // leaves the grid, so that letters are page shortcuts again
+    } else if (edits && event.key === 'Escape') {
+      // leaves the grid, so that letters are page shortcuts again
       root.current!.blur();
     } else if (event.key === ' ' && rows > 0) {
       showFullValue(at);
@@ -153,9 +169,14 @@ export function Grid(props: GridProps) {
     event.preventDefault();
   }
 
-  const showFullValue = (pos: Position | undefined) => setFullValue(pos && {
-    column: columns[pos.column]!, text: textOf(pos.row, pos.column), href: hrefOf(pos.row, pos.column),
-  });
+  const showFullValue = (pos: Position | undefined) =>
+    setFullValue(
+      pos && {
+        column: columns[pos.column]!,
+        text: textOf(pos.row, pos.column),
+        href: hrefOf(pos.row, pos.column),
+      },
+    );
   useLayoutEffect(() => {
     if (heldEditing && !editing) {
       // The edited row is gone. Close the editor, so that further typing cannot change another row.
@@ -186,7 +207,8 @@ export function Grid(props: GridProps) {
     if (to) {
       move({ row: editing!.row + Number(to === 'below'), column: editing!.column + Number(to === 'right') });
     }
-    if (root.current!.contains(document.activeElement)) { // focus the grid again, unless the user has clicked elsewhere
+    if (root.current!.contains(document.activeElement)) {
+      // focus the grid again, unless the user has clicked elsewhere
       root.current!.focus();
     }
   }
@@ -206,7 +228,12 @@ export function Grid(props: GridProps) {
     const quote = (text: string) => (/["\t\n\r]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text);
     const lines: string[] = [];
     for (let row = top; row <= Math.min(bottom, rows - 1); row++) {
-      lines.push(columns.slice(left, right + 1).map((_, i) => quote(textOf(row, left + i) ?? '')).join('\t'));
+      lines.push(
+        columns
+          .slice(left, right + 1)
+          .map((_, i) => quote(textOf(row, left + i) ?? ''))
+          .join('\t'),
+      );
     }
     event.clipboardData!.setData('text/plain', lines.join('\n'));
     event.preventDefault();
@@ -225,15 +252,15 @@ export function Grid(props: GridProps) {
 
   function positionOf(event: MouseEvent): Position | undefined {
     const cell = (event.target as HTMLElement).closest('[role=gridcell]');
-    return cell ? { row: Number(cell.parentElement!.ariaRowIndex) - 2, column: Number(cell.ariaColIndex) - 1 }
+    return cell
+      ? { row: Number(cell.parentElement!.ariaRowIndex) - 2, column: Number(cell.ariaColIndex) - 1 }
       : undefined;
   }
   function point(event: MouseEvent): void {
     const pos = positionOf(event);
     const pressed = event.type === 'mousedown';
     pointer.current = event.clientY;
-    if (pos && !editing && event.buttons === 1 &&
-      (pressed || pos.row !== at.row || pos.column !== at.column)) {
+    if (pos && !editing && event.buttons === 1 && (pressed || pos.row !== at.row || pos.column !== at.column)) {
       setAt(hold(pos));
       if (pressed && !event.shiftKey) {
         setCorner(hold(pos));
@@ -242,10 +269,19 @@ export function Grid(props: GridProps) {
   }
 
   function drawTitle({ name, data_type: type }: Column) {
-    const title = <><span>{name}</span><small>{typeName(type)}</small></>;
-    return order
-      ? <button type="button" tabIndex={-1} onClick={() => order.set(name)}>{title}</button>
-      : title;
+    const title = (
+      <>
+        <span>{name}</span>
+        <small>{typeName(type)}</small>
+      </>
+    );
+    return order ? (
+      <button type="button" tabIndex={-1} onClick={() => order.set(name)}>
+        {title}
+      </button>
+    ) : (
+      title
+    );
   }
   const direction = order?.down ? 'descending' : 'ascending';
   const sorts = (name: string) => (order?.by === name ? direction : undefined);
@@ -259,26 +295,60 @@ export function Grid(props: GridProps) {
   }
   const isVisible = at.row >= from && at.row < to && at.column >= first && at.column < last;
   const shared = {
-    columns, cell, written, edits, first, last, starts, now, at, id: `${id}-at`, isChosen, editing, textOf, hrefOf,
-    end: endEdit, input: (text: string) => (typing.current = text),
+    columns,
+    cell,
+    written,
+    edits,
+    first,
+    last,
+    starts,
+    now,
+    at,
+    id: `${id}-at`,
+    isChosen,
+    editing,
+    textOf,
+    hrefOf,
+    end: endEdit,
+    input: (text: string) => (typing.current = text),
   };
   // Caches the rendered rows, so that scrolling renders only the rows that come into view.
-  const cache = useMemo(() => ({ rows: new Map<number, VNode>() }),
-    [props, first, last, measured, dragged, heldAt, heldCorner, heldEditing]);
-  cache.rows = new Map(drawn.map((row) => [row, cache.rows.get(row) ?? (
-    <div key={keyOf(row)} role="row" aria-rowindex={row + 2} style={{ top: `${row * ROW_HEIGHT}px` }}>
-      <Cells row={row} {...shared} />
-    </div>
-  )]));
+  const cache = useMemo(
+    () => ({ rows: new Map<number, VNode>() }),
+    [props, first, last, measured, dragged, heldAt, heldCorner, heldEditing],
+  );
+  cache.rows = new Map(
+    drawn.map((row) => [
+      row,
+      cache.rows.get(row) ?? (
+        <div key={keyOf(row)} role="row" aria-rowindex={row + 2} style={{ top: `${row * ROW_HEIGHT}px` }}>
+          <Cells row={row} {...shared} />
+        </div>
+      ),
+    ]),
+  );
   return (
     <>
       <div
-        ref={root} class="grid" role="grid" tabIndex={0} aria-label={label} aria-rowcount={rows + 1}
-        aria-colcount={columns.length} aria-multiselectable="true" data-focused={focused} data-used={used}
+        ref={root}
+        class="grid"
+        role="grid"
+        tabIndex={0}
+        aria-label={label}
+        aria-rowcount={rows + 1}
+        aria-colcount={columns.length}
+        aria-multiselectable="true"
+        data-focused={focused}
+        data-used={used}
         data-typed={measured.typed}
         aria-activedescendant={rows > 0 && isVisible ? `${id}-at` : undefined}
-        onScroll={onScroll} onKeyDown={press} onCopy={copy} onMouseDown={point} onMouseOver={point}
-        onMouseMove={(event) => (pointer.current = event.clientY)} onMouseLeave={() => (pointer.current = undefined)}
+        onScroll={onScroll}
+        onKeyDown={press}
+        onCopy={copy}
+        onMouseDown={point}
+        onMouseOver={point}
+        onMouseMove={(event) => (pointer.current = event.clientY)}
+        onMouseLeave={() => (pointer.current = undefined)}
         onDblClick={(event) => editing || edit(positionOf(event))}
         onFocus={() => {
           setFocused(true);
@@ -291,8 +361,11 @@ export function Grid(props: GridProps) {
           <div role="row" aria-rowindex={1}>
             {columns.slice(first, last).map((column, i) => (
               <div
-                key={column.name + (first + i)} role="columnheader" aria-colindex={first + i + 1}
-                title={typeName(column.data_type)} aria-sort={sorts(column.name)}
+                key={column.name + (first + i)}
+                role="columnheader"
+                aria-colindex={first + i + 1}
+                title={typeName(column.data_type)}
+                aria-sort={sorts(column.name)}
                 class={isNumber(column.data_type) && !column.flags?.includes('pk') ? 'number' : undefined}
               >
                 {drawTitle(column)}

@@ -18,11 +18,16 @@ export function useViewport(rows: number) {
     const { scrollTop, scrollLeft, clientHeight, clientWidth } = root.current!;
     const step = MARGIN_WIDTH / 2;
     const next = {
-      top: scrollTop - scrollTop % ROW_HEIGHT, left: scrollLeft - scrollLeft % step, height: clientHeight,
+      top: scrollTop - (scrollTop % ROW_HEIGHT),
+      left: scrollLeft - (scrollLeft % step),
+      height: clientHeight,
       width: clientWidth,
     };
-    setView((old) => (old.top === next.top && old.left === next.left && old.height === next.height &&
-      old.width === next.width ? old : next));
+    setView((old) =>
+      old.top === next.top && old.left === next.left && old.height === next.height && old.width === next.width
+        ? old
+        : next,
+    );
   };
   useLayoutEffect(() => {
     const observer = new ResizeObserver(onScroll);
@@ -49,7 +54,14 @@ export function visibleColumns(starts: readonly number[], left: number, width: n
  * Adjusts the scroll position so that inserted and removed rows do not shift the view. The anchor is the edited row, or
  * else the row under the pointer, or else the first visible row.
  */
-export function useScrollAnchor({ root, rows, editing, of, find, hold }: {
+export function useScrollAnchor({
+  root,
+  rows,
+  editing,
+  of,
+  find,
+  hold,
+}: {
   root: RefObject<HTMLDivElement | null>;
   rows: number;
   editing?: number;
@@ -71,8 +83,10 @@ export function useScrollAnchor({ root, rows, editing, of, find, hold }: {
     if (row !== undefined && row !== old!.row) {
       view.scrollTop += (row - old!.row) * ROW_HEIGHT;
     }
-    const pointed = pointer.current === undefined ? undefined
-      : Math.floor((pointer.current - view.getBoundingClientRect().top - HEAD_HEIGHT + view.scrollTop) / ROW_HEIGHT);
+    const pointed =
+      pointer.current === undefined
+        ? undefined
+        : Math.floor((pointer.current - view.getBoundingClientRect().top - HEAD_HEIGHT + view.scrollTop) / ROW_HEIGHT);
     const first = view.scrollTop > 0 ? Math.ceil(view.scrollTop / ROW_HEIGHT) : undefined;
     const next = editing ?? pointed ?? first;
     anchor.current = next === undefined || next < 0 || next >= rows ? undefined : hold(next);

@@ -32,11 +32,12 @@ export function measure({ columns, rows, cell, order }: GridProps, available: nu
     }
     return longest[column]! * 7.25;
   });
-  const make = (typed: boolean) => columns.map(({ name, data_type: type }, i) => {
-    const wide = name.match(/[mw]/gi)?.length ?? 0;
-    const title = name.length * 7.7 + wide * 5 + (typed ? typeName(type).length * 6.4 + 6 : 0) + (order ? 18 : 0);
-    return Math.ceil(Math.min(Math.max(title, texts[i]!) + PADDING, WIDTH_MAX)) + (i === 0 ? INDENT : 0);
-  });
+  const make = (typed: boolean) =>
+    columns.map(({ name, data_type: type }, i) => {
+      const wide = name.match(/[mw]/gi)?.length ?? 0;
+      const title = name.length * 7.7 + wide * 5 + (typed ? typeName(type).length * 6.4 + 6 : 0) + (order ? 18 : 0);
+      return Math.ceil(Math.min(Math.max(title, texts[i]!) + PADDING, WIDTH_MAX)) + (i === 0 ? INDENT : 0);
+    });
 
   const full = make(true);
   const left = available - sum(full);
