@@ -25,15 +25,18 @@ function listed(file: string, pattern: RegExp): string[] {
   return (existsSync(file) && readFileSync(file, 'utf8').match(pattern)?.[1].trim().split(/\s+/)) || [];
 }
 
-// The layer of each directory, counted from the bottom. A directory ranks above all of its subdirectories.
+// The layer of each directory, counted from the bottom. A directory ranks above all of its subdirectories, except
+// for its state.h, which they share.
 const ranks = new Map<string, number>();
 for (const outer of listed('src/CMakeLists.txt', /foreach\(folder ([^)]*)\)/)) {
+  ranks.set(`src/${outer}/state.h`, ranks.size);
   for (const inner of listed(`src/${outer}/CMakeLists.txt`, /set\(folders ([^)]*)\)/))
     ranks.set(`src/${outer}/${inner}`, ranks.size);
   ranks.set(`src/${outer}`, ranks.size);
 }
-// Returns the layer of a file. More deeply nested directories have the layer of their second-level ancestor.
-const rankOf = (file: string) => ranks.get(dirname(file).split('/').slice(0, 3).join('/'));
+// Returns the layer of a file. A nested directory that is not listed has the layer of its parent.
+const rankOf = (path: string): number | undefined =>
+  path === 'src' ? undefined : (ranks.get(path) ?? rankOf(dirname(path)));
 
 function files(dir: string): string[] {
   return readdirSync(dir, { withFileTypes: true }).flatMap((e) => {
