@@ -7,6 +7,7 @@
  * matched by id, so renamed columns get their values, types are converted, and new columns read as they do in old rows.
  * If the table has been recreated since, or was restored and then altered differently, columns are matched by name. */
 #include "admin/backup/restore.h"
+#include "modules/durable/internal.h"
 #include "modules/users/erasure.h"
 #include "storage/history/internal.h"
 #include "storage/jobs/all_users_record.h"
@@ -182,6 +183,18 @@ static enum kl_rc disown_file(struct replace *r, struct kl_slice key, struct kl_
     return KL_OK;
 }
 
+/* Deletes the records of a document key by key, because a workspace has no range deletion. */
+static enum kl_rc clear_document(struct replace *r, const struct kl__document *d, struct kl_err *err) {
+    struct kl_key prefix;
+    kl_file_key_document(&prefix, d->scope, d->table, d->id);
+    const struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&prefix)};
+    struct kl_iter *it = kl_iter_new(r->run->engine->options.store, &o);
+    for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
+        kl_batch_del(r->shard->batch, KL_CF_IDX, kl_iter_key(it));
+    }
+    return kl_iter_end(it, KL_OK, err);
+}
+
 /* Copies a document that was loaded from the backup to the existing table, where it replaces any document with its
  * id. */
 static enum kl_rc copy_document(struct replace *r, struct kl_slice key, struct kl_slice record, struct kl_err *err) {
@@ -198,6 +211,7 @@ static enum kl_rc copy_document(struct replace *r, struct kl_slice key, struct k
     kl_file_key_due(&to, &scope, t->id, kl_clock_wall_ms() + kl_table_retention_ms(t), d.id);
     kl_batch_put(r->shard->batch, KL_CF_IDX, kl_key_view(&to), KL_SLICE_NONE);
 
+    KL_TRY(clear_document(r, &d, err));
     kl_file_key_document(&from, &scope, r->loaded->id, d.id);
     const struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&from)};
     struct kl_iter *it = kl_iter_new(r->run->engine->options.store, &o);
@@ -206,7 +220,15 @@ static enum kl_rc copy_document(struct replace *r, struct kl_slice key, struct k
         kl_key_append(&to, kl_slice_from(kl_iter_key(it), from.len));
         kl_batch_put(r->shard->batch, KL_CF_IDX, kl_key_view(&to), kl_iter_value(it));
     }
-    return kl_iter_end(it, KL_OK, err);
+    KL_TRY(kl_iter_end(it, KL_OK, err));
+
+    const struct kl__durable_scope in = {
+        .engine = r->run->engine, .scope = scope, .batch = r->shard->batch, .table = t->id, .document = d.id};
+    struct kl_durable_stream stream;
+    KL_TRY(kl__durable_get(&in, "", &stream, err));
+    stream.created_us = kl_clock_wall_us(); /* starts a new epoch, because later offsets will be reused */
+    kl__durable_put(&in, "", &stream);
+    return KL_OK;
 }
 
 /* Calls `visit` for each record of the loaded partition whose key is of the kind that `build_key` builds. */

@@ -4,10 +4,14 @@
  *
  *   (nothing)        -> stream record (record.c), whose `base` is the offset of the snapshot
  *   'a' number u64   -> an update, stored as an append
+ *   'o'              -> the owner of the last row that referenced this version (storage/quota/documents.h)
  *   's'              -> the snapshot, if there is one
  *
  * A snapshot does not modify a document. It creates a version with a new id, which receives the updates after the
  * snapshot at their old offsets. The previous version is removed like any file that no row references.
+ *
+ * If UNDO or a restore brings back an earlier state, offsets are reused. The record's `created_us` then differs, and
+ * with it the epoch that clients send with their offsets.
  *
  * In a page, the snapshot and each update are preceded by their length as u32 be. */
 #include "modules/durable/internal.h"
@@ -16,20 +20,13 @@
 #include "storage/shard/replicate.h"
 #include "store/key.h"
 
-#define RECORD_COST 256 /* overhead in bytes that is charged for a version */
 #define UPDATE_COST 32
 /* limits on the updates after a snapshot's offset, which the writer thread has to copy */
 #define COPIED_UPDATES_MAX 1024
 #define COPIED_BYTES_MAX (1u << 20)
-#define VERSION_MASK ((INT64_C(1) << (8 * KL_DOCUMENT_VERSION_BYTES)) - 1)
 
 uint64_t kl__document_hash(uint32_t table, int64_t id) {
     return ((uint64_t)id >> (8 * KL_DOCUMENT_VERSION_BYTES)) * 31 + table;
-}
-
-int64_t kl__document_new_id(int64_t previous) {
-    int64_t random = (int64_t)(kl_random_u64() >> 2);
-    return previous == 0 ? KL_DOCUMENT_ID_MIN | random : previous ^ (1 + random % VERSION_MASK);
 }
 
 static struct kl__durable_scope scope_of(struct kl_engine *e, const struct kl_document *d) {
@@ -166,8 +163,12 @@ static enum kl_rc write_snapshot(struct kl_durable_write *x, const struct kl__du
     }
     enum kl_rc rc = kl__durable_each_append(from, s, x->base, collect_update, &later, err);
 
+    struct kl_durable_stream replaced = *s;
+    replaced.created_us = kl_clock_wall_us(); /* starts a new epoch if UNDO returns to this version */
+    kl__durable_put(from, "", &replaced);
+
     s->tail = s->base = x->base;
-    s->cost = RECORD_COST + x->body.len;
+    s->cost = KL__DOCUMENT_EMPTY_BYTES + x->body.len;
     for (kl_reader_init(&r, kl_buf_view(&later)); rc == KL_OK && r.ptr != r.end;) {
         rc = add_update(to, s, kl_read_lstr(&r), err);
     }
@@ -194,7 +195,8 @@ enum kl_rc kl__document_apply(struct kl_durable_write *x, struct kl__writer *w, 
     enum kl_rc rc = kl__durable_get(&from, "", s, err);
     if (rc == KL_E_NOT_FOUND) {
         /* The first offset is random, so that the offsets of a deleted document are invalid in its successor. */
-        *s = (struct kl_durable_stream){.ttl_s = -1, .cost = RECORD_COST, .content_type = "application/octet-stream"};
+        *s = (struct kl_durable_stream){
+            .ttl_s = -1, .cost = KL__DOCUMENT_EMPTY_BYTES, .content_type = "application/octet-stream"};
         s->tail.appends = s->base.appends = 1 + (kl_random_u64() >> 16);
     } else {
         KL_TRY(rc);

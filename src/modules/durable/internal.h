@@ -138,8 +138,6 @@ enum kl_rc kl__durable_apply(
 /* ---- document.c ---- */
 /* Returns the hash that identifies all versions of a document to its waiting readers. */
 uint64_t kl__document_hash(uint32_t table, int64_t id);
-/* Returns a random id for the next version of the document `previous`, or for a new document if that is 0. */
-int64_t kl__document_new_id(int64_t previous);
 /* Implements kl_durable_read for x->document. */
 enum kl_rc kl__document_read(
     struct kl_engine *e, struct kl_durable_read *x, bool may_wait, struct kl_buf *out, struct kl_err *err);

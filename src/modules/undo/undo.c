@@ -11,7 +11,9 @@
  * revertible after it. A row is identified by its primary key, or without one by its origin_seq, which it keeps when it
  * is reinserted. */
 #include "auth/privilege.h"
+#include "file/file.h"
 #include "modules/undo/internal.h"
+#include "storage/quota/documents.h"
 #include "storage/quota/quota.h"
 #include "txn/dml/allowance.h"
 
@@ -290,6 +292,37 @@ static enum kl_rc check_privileges(struct kl__undo *u, struct kl__undo_row *r) {
     return KL_OK;
 }
 
+/* Fails if reverting the row would remove a document that has content, because edits do not change the row and are not
+ * among the changes to undo. Returning to an earlier version of the same document is allowed. */
+static enum kl_rc check_documents(struct kl__undo *u, struct kl__undo_row *r) {
+    struct kl__undo_table *t = r->undo_table;
+    bool updates = r->before.bytes.len > 0;
+    if (!t->table->has_files || r->current.bytes.len == 0) {
+        return KL_OK;
+    }
+    KL_TRY(kl__undo_open(u, t, r->current, t->a));
+    if (updates) {
+        KL_TRY(kl__undo_open(u, t, r->before, t->b));
+    }
+    for (size_t i = 0; i < t->table->n_cols; i++) {
+        const struct kl_column *c = &t->table->cols[i];
+        struct kl__document d = {t->dml.writer, t->dml.shard, &t->dml.scope, t->table->id, 0};
+        int64_t earlier, bytes;
+        if (c->type.id != KL_T_DOCUMENT || !kl_file_value_id(KL_T_DOCUMENT, &t->a[i], &d.id)) {
+            continue;
+        }
+        if (updates && kl_file_value_id(KL_T_DOCUMENT, &t->b[i], &earlier) &&
+            (earlier ^ d.id) >> (8 * KL_DOCUMENT_VERSION_BYTES) == 0) {
+            continue;
+        }
+        KL_TRY(kl__document_size(&d, &bytes, u->err));
+        if (bytes > KL__DOCUMENT_EMPTY_BYTES) {
+            return kl_fail(u->err, KL_E_CONSTRAINT, "the document in column \"%s\" has been edited", c->name);
+        }
+    }
+    return KL_OK;
+}
+
 /* Compares the row's current version with the versions before and after the changes to undo, and marks the row to be
  * reverted or skipped. A row that needs no change gets neither mark. */
 static enum kl_rc decide_row(struct kl__undo *u, struct kl__undo_row *r) {
@@ -310,6 +343,7 @@ static enum kl_rc decide_row(struct kl__undo *u, struct kl__undo_row *r) {
         if (has_policy) {
             KL_TRY(check_policies(u, r));
         }
+        KL_TRY(check_documents(u, r));
         r->is_written = true;
     } else if (!is_untouched || r->has_gap) {
         if (is_reverted && !r->has_gap) {

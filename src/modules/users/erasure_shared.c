@@ -16,6 +16,7 @@
 #include "modules/users/erasure.h"
 #include "storage/archive/archive.h"
 #include "storage/history/history.h"
+#include "storage/quota/documents.h"
 #include "storage/quota/file_records.h"
 #include "txn/state.h"
 #include "txn/txn.h"
@@ -331,8 +332,35 @@ static enum kl_rc erase_owned(struct erasing *x, const struct kl_table *t, struc
     return t->options.owner_column != 0 ? erase_rows(x, err) : KL_OK;
 }
 
+/* Deletes the retained documents that the users' rows had stopped referencing before the erasure. */
+static enum kl_rc erase_documents(struct erasing *x, const struct kl_table *t, struct kl_err *err) {
+    struct kl_map owners = {0};
+    struct kl_buf text = {0};
+    if (!find_owners(x, t)) {
+        return KL_OK;
+    }
+    for (size_t i = 0; i < x->owners.n && !text.failed; i++) {
+        kl_buf_clear(&text);
+        kl_val_to_text(&x->owners.all[i].value, &text);
+        const struct kl_slice name = kl_arena_dup(&x->arena, kl_buf_view(&text));
+        text.failed |= name.ptr == NULL;
+        if (!text.failed) {
+            kl_map_put(&owners, name, &x->owners.all[i]);
+        }
+    }
+    enum kl_rc rc =
+        text.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : kl__documents_erase(x->engine, t->id, &owners, err);
+    kl_buf_deinit(&text);
+    kl_map_deinit(&owners);
+    return rc;
+}
+
 static enum kl_rc erase_files(struct erasing *x, const struct kl_table *t, struct kl_err *err) {
-    return t->type == KL_TABLE_SHARED ? kl__files_disown(x->engine, t->id, x->users, err) : KL_OK;
+    if (t->type != KL_TABLE_SHARED) {
+        return KL_OK;
+    }
+    KL_TRY(kl__files_disown(x->engine, t->id, x->users, err));
+    return erase_documents(x, t, err);
 }
 
 /* Runs a step for every table, even if it fails for some. Returns `rc` if that is already an error, and otherwise the

@@ -11,7 +11,7 @@
     "Stream-Forked-From,Stream-Fork-Offset,Stream-Fork-Sub-Offset,Producer-Id,Producer-Epoch,Producer-Seq"
 #define STREAM_HEADERS_OUT                                                                                             \
     "ETag,Location,Stream-Next-Offset,Stream-Cursor,Stream-Up-To-Date,Stream-Closed,Stream-TTL,Stream-Expires-At,"     \
-    "Document-Restarted,Document-Snapshot-Offset,"                                                                     \
+    "Document-Id,Document-Epoch,Document-Restarted,Document-Snapshot-Offset,"                                          \
     "Stream-SSE-Data-Encoding,Producer-Epoch,Producer-Seq,Producer-Expected-Seq,Producer-Received-Seq"
 
 /* ---- headers ---- */

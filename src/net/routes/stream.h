@@ -60,5 +60,7 @@ void kl_net__stream_write(struct kl_net__request *r);
 void kl_net__document_write(struct kl_net__request *r);
 /* Handles GET and HEAD for an authenticated request. */
 void kl_net__stream_read(struct kl_net__request *r);
+/* Reads the parameter "epoch" of a request for a document. Leaves *ret unchanged if there is none. */
+enum kl_rc kl_net__document_epoch(const struct kl_net__request *r, uint64_t *ret, struct kl_err *err);
 
 #endif

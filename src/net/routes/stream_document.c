@@ -22,7 +22,16 @@ struct kl_net__document {
     struct kl_slice text;
     struct kl_document attempted; /* the version for which the last UPDATE ran */
     unsigned attempts;
+    uint64_t epoch; /* the epoch that a write requires, or 0 */
 };
+
+enum kl_rc kl_net__document_epoch(const struct kl_net__request *r, uint64_t *ret, struct kl_err *err) {
+    const struct kl_slice text = kl_query_get(r->query, "epoch");
+    if (text.ptr != NULL && (!kl_parse_u64(text, ret) || *ret == 0)) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "parameter \"epoch\" must be a value of the header Document-Epoch");
+    }
+    return KL_OK;
+}
 
 /* ---- finding the row ---- */
 
@@ -163,6 +172,7 @@ static void update_row(struct kl_net__request *r, const struct kl_document *foun
 
     struct kl_exec *x = &r->exec;
     d->attempted = *found;
+    d->row.epoch = d->epoch;
     kl_net__clear_exec(r);
     x->session = r->session;
     x->session.reason = d->write.has_base ? KL_S("A document was compacted") : KL_S("A document was written");
@@ -214,6 +224,7 @@ static enum kl_rc read_request(struct kl_net__document *d, struct kl_err *err) {
     }
     KL_TRY(kl_net__stream_body(r, x, err));
     KL_TRY(read_text(d, err));
+    KL_TRY(kl_net__document_epoch(r, &d->epoch, err));
 
     x->has_base = snapshot.ptr != NULL;
     if (x->has_base && (appends || !kl_durable_offset_parse(snapshot, &x->base))) {

@@ -13,7 +13,9 @@
  * An agent's request is one row of the call log. Each append counts as one row read, and a page is sent only after its
  * count has been committed. */
 #include "auth/changes.h"
+#include "file/file.h"
 #include "net/routes/stream.h"
+#include "query/request/stream_row.h"
 
 #include <stdio.h>
 
@@ -37,6 +39,7 @@ struct kl_net__stream_reader {
     bool has_logged_end;       /* the end of the call has been logged; later pages only increase its row count */
     bool is_page_logged;
     struct kl_document document; /* the version that read.document points to */
+    uint64_t epoch;              /* the document's epoch to which read.from belongs, or 0 if unknown */
     bool is_page_authorized;
 };
 
@@ -174,6 +177,8 @@ static void respond_page(struct kl_net__stream_reader *d) {
     if (x->document != NULL) {
         char offset[KL_DURABLE_OFFSET_BYTES];
         kl_net__add_header(r, "document-snapshot-offset", kl_slice_str(kl_durable_offset_text(x->stream.base, offset)));
+        kl_net__add_number(r, "document-id", (uint64_t)d->document.id >> (8 * KL_DOCUMENT_VERSION_BYTES));
+        kl_net__add_number(r, "document-epoch", d->epoch);
         kl_net__add_header(r, "document-restarted", x->restarted ? KL_S("true") : KL_S("false"));
     }
     if (d->mode == LONG_POLL) {
@@ -311,13 +316,18 @@ static bool log_page(struct kl_net__stream_reader *d, enum kl_rc rc) {
 }
 
 /* Continues with the page if it belongs to the row's current document. Otherwise, reads that document from the same
- * offset. */
+ * offset, or from the start if the offset belongs to another epoch. */
 static void on_document_found(struct kl_net__request *r, const struct kl_document *found) {
     struct kl_net__stream_reader *d = r->stream->reader;
     if (found->table == d->document.table && found->id == d->document.id) {
-        d->is_page_authorized = true;
-        on_page(r);
-        return;
+        const uint64_t expected = d->epoch;
+        d->epoch = d->rc == KL_OK ? kl_document_epoch(found, &d->read.stream) : expected;
+        if (expected == 0 || expected == d->epoch || d->read.restarted) {
+            d->is_page_authorized = true;
+            on_page(r);
+            return;
+        }
+        d->read.from = (struct kl_durable_offset){0};
     }
     d->document = *found;
     d->read.document = &d->document;
@@ -414,6 +424,9 @@ static enum kl_rc read_query(struct kl_net__stream_reader *d, struct kl_slice qu
     }
     if (d->mode == EVENTS && d->request->stream->document != NULL) {
         return kl_fail(err, KL_E_INVALID_INPUT, "parameter \"live\" must be \"long-poll\" for a document");
+    }
+    if (d->request->stream->document != NULL) {
+        KL_TRY(kl_net__document_epoch(d->request, &d->epoch, err));
     }
     bool is_known =
         d->read.from_tail || kl_slice_eq_str(offset, "-1") || kl_durable_offset_parse(offset, &d->read.from);

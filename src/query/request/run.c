@@ -4,6 +4,7 @@
  * engine/exec.c decides which statement runs next, and statements return to it through r->resume. */
 #include "modules/users/audit.h"
 #include "modules/users/users.h"
+#include "query/request/stream_row.h"
 #include "query/request/connector_hook.h"
 #include "query/request/function_call.h"
 #include "query/request/idempotency.h"
@@ -41,6 +42,11 @@ struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*
     r->timeout_is_explicit = x->sets_timeout;
     r->ctx = (struct kl__context){
         .session = &x->session, .charge = x->charge, .until.cancelled = &x->cancelled, .has_uploads = x->has_uploads};
+    const struct kl_document_row *row = kl_document_row_of(x);
+    if (row != NULL) {
+        r->ctx.document_id = row->new_id;
+        r->ctx.document_table = row->document.table;
+    }
     r->ctx.last_ids =
         x->session.connection != NULL ? (struct kl_last_ids *)&x->session.connection->last_ids : &r->last_ids;
     x->run = r;

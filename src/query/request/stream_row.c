@@ -11,6 +11,7 @@
 
 #include "auth/agent.h"
 #include "modules/durable/internal.h"
+#include "storage/quota/documents.h"
 
 #define REFUSE(x, ...) ((x)->refusal = KL_DURABLE_INVALID, kl_fail(&(x)->err, KL_E_DECLINED, __VA_ARGS__))
 
@@ -217,6 +218,10 @@ void kl_durable_row_committed(struct kl_engine *e, const struct kl_durable_row *
 
 /* ---- documents ---- */
 
+uint64_t kl_document_epoch(const struct kl_document *d, const struct kl_durable_stream *s) {
+    return kl__document_hash(d->table, d->id) + (uint64_t)s->created_us;
+}
+
 /* Writes the document as the commit hook of the UPDATE, which has checked the caller's privileges and policies. */
 static enum kl_rc write_document(
     struct kl_exec_commit_hook *hook, struct kl__writer *w, uint64_t matched, struct kl_err *err) {
@@ -224,12 +229,23 @@ static enum kl_rc write_document(
     struct kl_durable_write *x = row->write;
     if (matched > 0) {
         x->rc = kl__document_apply(x, w, &row->document, row->new_id, err);
+        if (x->rc == KL_OK && row->epoch != 0 && row->epoch != kl_document_epoch(&row->document, &x->stream)) {
+            x->refusal = KL_DURABLE_CONFLICT;
+            x->rc = kl_fail(err, KL_E_DECLINED, "the document was restored or replaced since it was read");
+        }
         if (x->rc != KL_E_DECLINED) {
             return x->rc;
         }
         x->err = *err;
     }
     return kl_fail(err, KL_E_UNCHANGED, "the document was not written");
+}
+
+const struct kl_document_row *kl_document_row_of(const struct kl_exec *x) {
+    if (x->commit_hook == NULL || x->commit_hook->apply != write_document) {
+        return NULL;
+    }
+    return KL_CONTAINER_OF(x->commit_hook, struct kl_document_row, commit_hook);
 }
 
 /* Implements kl_document_row_find for one catalog snapshot. */

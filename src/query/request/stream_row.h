@@ -37,12 +37,13 @@ void kl_durable_row_committed(struct kl_engine *e, const struct kl_durable_row *
 struct kl_document_row {
     struct kl_document document;
     struct kl_exec_part select, update;
+    int64_t new_id; /* the id that `update` assigns */
+    uint64_t epoch; /* if the caller sets this, the write is rejected unless the document has this epoch */
     struct kl_exec_commit_hook commit_hook;
     /* private fields */
     struct kl_durable_write *write;
     const char *table, *column, *key; /* quoted names */
-    int64_t new_id;
-    struct kl_val params[4]; /* the primary key, the old and the new id, and the text */
+    struct kl_val params[4];          /* the primary key, the old and the new id, and the text */
 };
 /* Resolves the table, column and primary key in x->path, and builds ret->select. Reports errors as kl_durable_row_find
  * does. */
@@ -52,6 +53,10 @@ enum kl_rc kl_document_row_find(
  * full. */
 bool kl_document_row_prepare(
     struct kl_document_row *row, const char *text_column, struct kl_slice text, struct kl_arena *arena);
+/* Returns the document that the request writes, or NULL. */
+const struct kl_document_row *kl_document_row_of(const struct kl_exec *x);
+/* Returns the epoch of a document whose record is `s`. An offset identifies the same content only within one epoch. */
+uint64_t kl_document_epoch(const struct kl_document *d, const struct kl_durable_stream *s);
 /* Wakes the document's readers. Called after row->update has committed. */
 void kl_document_row_committed(struct kl_engine *e, const struct kl_document_row *row);
 

@@ -6,6 +6,32 @@
 #include "storage/quota/quota.h"
 #include "store/key.h"
 
+#define VERSION_MASK ((INT64_C(1) << (8 * KL_DOCUMENT_VERSION_BYTES)) - 1)
+
+int64_t kl__document_new_id(int64_t previous) {
+    int64_t random = (int64_t)(kl_random_u64() >> 2);
+    return previous == 0 ? KL_DOCUMENT_ID_MIN | random : previous ^ (1 + random % VERSION_MASK);
+}
+
+void kl__document_owner_key(struct kl_key *k, const struct kl_scope *scope, uint32_t table, int64_t id) {
+    kl_file_key_document(k, scope, table, id);
+    kl_key_append(k, KL_S("o"));
+}
+
+enum kl_rc kl__document_size(const struct kl__document *d, int64_t *ret, struct kl_err *err) {
+    struct kl_slice record = KL_SLICE_NONE;
+    struct kl_key key;
+    *ret = 0;
+    kl_file_key_document_size(&key, d->scope, d->table, d->id);
+    enum kl_rc rc = kl_batch_get(d->shard->batch, KL_CF_IDX, kl_key_view(&key), &d->writer->idx, err);
+    if (rc != KL_E_NOT_FOUND) {
+        KL_TRY(rc);
+        record = kl_buf_view(&d->writer->idx);
+        KL_TRY(kl_file_decode_document_size(record, ret, err));
+    }
+    return kl__writer_track_read(d->writer, d->shard, KL_CF_IDX, kl_key_view(&key), record, err);
+}
+
 enum kl_rc kl__document_resize(const struct kl__document *d, struct kl_slice user, int64_t bytes, struct kl_err *err) {
     const uint64_t record = __builtin_bswap64((uint64_t)bytes);
     struct kl_key key;
@@ -29,7 +55,8 @@ enum kl_rc kl__document_forget(const struct kl__document *d, struct kl_err *err)
     struct kl_key from, to;
     kl_file_key_document(&from, d->scope, d->table, d->id);
     to = from;
-    kl_key_append(&to, KL_S("z"));
+    bool has_end = kl_key_next_prefix(&to);
+    KL_ASSERT(has_end);
     kl_batch_del_range(d->shard->batch, KL_CF_IDX, kl_key_view(&from), kl_key_view(&to));
     /* The stream's record is also deleted by key, because later commands in the batch do not see a range deletion. */
     kl_batch_del(d->shard->batch, KL_CF_IDX, kl_key_view(&from));

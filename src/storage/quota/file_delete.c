@@ -86,6 +86,7 @@ struct forget {
     const struct kl_scope *scope;
     uint32_t table;
     const struct kl_map *users; /* the users being erased, or NULL */
+    enum kl_rc (*apply)(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s); /* used by disown_below */
     size_t n;
     int64_t ids[FILES_PER_COMMIT];
 };
@@ -155,13 +156,13 @@ static enum kl_rc apply_disown(struct kl__cmd *c, struct kl__writer *w, struct k
 }
 
 static enum kl_rc commit_disown(struct kl_engine *e, struct forget *x, struct kl_err *err) {
-    kl__awaited_init(&x->awaited, e, x->scope->shard, apply_disown);
+    kl__awaited_init(&x->awaited, e, x->scope->shard, x->apply);
     enum kl_rc rc = kl__awaited_end(&x->awaited, kl__cmd_post(&x->awaited.cmd), err);
     x->n = 0;
     return rc;
 }
 
-/* Applies disown_file for the erased user to each file whose id ends a key with this prefix. If `records` is true, the
+/* Runs x->apply for each file whose id ends a key with this prefix. If `records` is true, the
  * values are file records, and files of other uploaders are skipped. */
 static enum kl_rc disown_below(
     struct kl_engine *e, struct forget *x, const struct kl_key *prefix, bool records, struct kl_err *err) {
@@ -182,10 +183,37 @@ static enum kl_rc disown_below(
 
 enum kl_rc kl__files_disown(struct kl_engine *e, uint32_t table, const struct kl_map *users, struct kl_err *err) {
     const struct kl_scope scope = {.shard = KL_SHARD_SHARED, .kind = KL_SCOPE_SHARED};
-    struct forget x = {.scope = &scope, .table = table, .users = users};
+    struct forget x = {.scope = &scope, .table = table, .users = users, .apply = apply_disown};
     struct kl_key k;
     kl_file_key_due(&k, &scope, table, KL__FILE_DUE_ERASED, -1);
     KL_TRY(disown_below(e, &x, &k, false, err));
     kl_file_key(&k, &scope, table, -1);
     return disown_below(e, &x, &k, true, err);
+}
+
+/* Deletes each collected document that is unreferenced and whose last owner is being erased. */
+static enum kl_rc apply_erase_documents(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    const struct forget *x = KL_CONTAINER_OF(c, struct forget, awaited.cmd);
+    for (size_t i = 0; i < x->n; i++) {
+        struct kl_key k;
+        kl__document_owner_key(&k, x->scope, x->table, x->ids[i]);
+        enum kl_rc rc = kl_batch_get(s->batch, KL_CF_IDX, kl_key_view(&k), &w->idx, &c->err);
+        if (rc == KL_E_NOT_FOUND) {
+            continue;
+        }
+        KL_TRY(rc);
+        if (kl_map_get(x->users, kl_buf_view(&w->idx)) != NULL &&
+            !kl__file_is_referenced(s, x->scope, x->table, x->ids[i])) {
+            KL_TRY(kl__file_forget(w, s, x->scope, x->table, x->ids[i], false, &c->err));
+        }
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__documents_erase(struct kl_engine *e, uint32_t table, const struct kl_map *owners, struct kl_err *err) {
+    const struct kl_scope scope = {.shard = KL_SHARD_SHARED, .kind = KL_SCOPE_SHARED};
+    struct forget x = {.scope = &scope, .table = table, .users = owners, .apply = apply_erase_documents};
+    struct kl_key k;
+    kl_file_key_due(&k, &scope, table, -1, -1); /* every unreferenced version has such an entry */
+    return disown_below(e, &x, &k, false, err);
 }

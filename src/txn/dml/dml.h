@@ -15,6 +15,9 @@ struct kl__context {
     int64_t begun_ns;     /* when the request was dispatched from its event loop */
     struct kl_deadline until;
     bool has_uploads; /* the request uploaded files or a document, which belong to the table as it was then */
+    /* the only document id that the statement may store, which the server has generated, and its table; or 0 */
+    int64_t document_id;
+    uint32_t document_table;
     /* the statement is part of an erasure: it records no history, and its files are due for deletion immediately */
     bool is_erasure;
     bool is_restore;              /* the statement inserts rows from a backup, which keep their documents */

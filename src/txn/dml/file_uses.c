@@ -7,11 +7,13 @@
  *
  * A user who cannot read all rows can reference only files that the user uploaded or that a visible row references.
  * Other files appear not to exist. */
+#include "storage/quota/documents.h"
 #include "storage/quota/file_records.h"
 #include "storage/scan/tiers.h"
 #include "txn/dml/dml.h"
 
 #define RECORD_BYTES ((size_t)64 << 10)
+#define OWNER_BYTES 1024 /* more than the length of any user id */
 
 /* Reads a file's record into the scratch arena, or returns KL_E_NOT_FOUND. */
 static enum kl_rc find_file(struct kl__dml *d, int64_t id, struct kl_file *ret) {
@@ -111,28 +113,38 @@ static enum kl_rc resolve_value(
     return copy.ptr != NULL ? KL_OK : kl_fail(d->err, KL_E_NOMEM, "out of memory");
 }
 
-/* Validates a new DOCUMENT value. The row's policies protect the content, so the id must be unused: a copy of another
- * row's id would give access to that row's document. Only a snapshot may replace one id with another, so that a client
- * which writes back an outdated row does not discard the content. */
-static enum kl_rc check_document(struct kl__dml *d, const struct kl_column *c, const struct kl_val *v, bool replaces) {
-    struct kl_key k;
-    int64_t id;
-    if (d->is_undo || d->cmd->ctx->is_restore) {
-        return KL_OK;
-    }
-    if (kl_document_id(kl_val_slice(v), &id) && (!replaces || d->cmd->ctx->has_uploads) &&
-        !kl__file_is_referenced(d->shard, &d->scope, d->table->id, id)) {
-        kl_file_key_document_size(&k, &d->scope, d->table->id, id);
-        enum kl_rc rc = kl_batch_get(d->shard->batch, KL_CF_IDX, kl_key_view(&k), &d->writer->idx, d->err);
-        if (rc == KL_E_NOT_FOUND) {
-            return kl__writer_track_read(d->writer, d->shard, KL_CF_IDX, kl_key_view(&k), KL_SLICE_NONE, d->err);
-        }
-        KL_TRY(rc);
-    }
+static enum kl_rc reject_document(struct kl__dml *d, const struct kl_column *c) {
     kl_fail(d->err, KL_E_CONSTRAINT, "cannot assign another document to column \"%s\" of table \"%s\"", c->name,
         d->table->qualified.ptr);
     kl_err_hint(d->err, KL_DOCUMENT_HINT);
     return KL_E_CONSTRAINT;
+}
+
+/* Validates a new DOCUMENT value. The row's policies protect the content, so no two rows may ever have the same id. An
+ * id from a client, as in a dump, is therefore replaced with a random one. It is rejected if the client evidently
+ * expects to copy or replace content. */
+static enum kl_rc resolve_document(struct kl__dml *d, const struct kl_column *c, struct kl_val *v, bool replaces) {
+    const struct kl__context *ctx = d->cmd->ctx;
+    int64_t id, bytes;
+    if (ctx->is_restore) {
+        return KL_OK;
+    }
+    if (!kl_document_id(kl_val_slice(v), &id) || kl__file_is_referenced(d->shard, &d->scope, d->table->id, id)) {
+        return reject_document(d, c);
+    }
+    if (d->is_undo) {
+        return KL_OK;
+    }
+    KL_TRY(kl__document_size(&(struct kl__document){d->writer, d->shard, &d->scope, d->table->id, id}, &bytes, d->err));
+    if (bytes == 0 && id == ctx->document_id && d->table->id == ctx->document_table) {
+        return KL_OK;
+    }
+    if (bytes > 0 || replaces) {
+        return reject_document(d, c);
+    }
+    const char *text = kl_arena_printf(&d->writer->scratch, "%lld", (long long)kl__document_new_id(0));
+    *v = kl_val_str(KL_T_DOCUMENT, kl_slice_str(text));
+    return text != NULL ? KL_OK : kl_fail(d->err, KL_E_NOMEM, "out of memory");
 }
 
 enum kl_rc kl__files_resolve(
@@ -147,7 +159,7 @@ enum kl_rc kl__files_resolve(
             continue;
         }
         if (c->type.id == KL_T_DOCUMENT) {
-            KL_TRY(check_document(d, c, &vals[i], replaces));
+            KL_TRY(resolve_document(d, c, &vals[i], replaces));
         } else {
             KL_TRY(resolve_value(d, c, &vals[i], is_visible));
         }
@@ -216,6 +228,10 @@ enum kl_rc kl__files_row_added(struct kl__dml *d, const struct kl_val *vals, int
             continue;
         }
         bool is_file = d->table->cols[i].type.id == KL_T_FILE;
+        if (!is_file && (d->is_undo || d->cmd->ctx->is_restore)) {
+            kl__document_owner_key(&k, &d->scope, d->table->id, id);
+            kl_batch_del(d->shard->batch, KL_CF_IDX, kl_key_view(&k));
+        }
         enum kl_rc rc = is_file ? find_file(d, id, &f) : KL_OK;
         if (rc == KL_OK) {
             kl_file_key_use(&k, &d->scope, d->table->id, id, d->table->cols[i].id, seq);
@@ -229,6 +245,22 @@ enum kl_rc kl__files_row_added(struct kl__dml *d, const struct kl_val *vals, int
     return KL_OK;
 }
 
+/* Records the owner of a row that no longer references a document, so that an erasure still finds the document. */
+static void record_owner(struct kl__dml *d, const struct kl_val *old_vals, int64_t id) {
+    char buffer[OWNER_BYTES];
+    struct kl_buf owner = kl_buf_on(buffer, sizeof(buffer));
+    struct kl_key k;
+    int col = kl_table_owner_col(d->table);
+    if (col < 0 || old_vals[col].null) {
+        return;
+    }
+    kl_val_to_text(&old_vals[col], &owner);
+    if (!owner.failed) {
+        kl__document_owner_key(&k, &d->scope, d->table->id, id);
+        kl_batch_put(d->shard->batch, KL_CF_IDX, kl_key_view(&k), kl_buf_view(&owner));
+    }
+}
+
 void kl__files_row_removed(
     struct kl__dml *d, const struct kl_val *old_vals, int64_t old_seq, const struct kl_val *vals) {
     struct kl_key k;
@@ -240,6 +272,9 @@ void kl__files_row_removed(
         kl_file_key_use(&k, &d->scope, d->table->id, id, d->table->cols[i].id, old_seq);
         kl_batch_del_seq(d->shard->batch, KL_CF_IDX, kl_key_view(&k));
         if (vals == NULL || vals[i].null || !kl_slice_eq(kl_val_slice(&vals[i]), kl_val_slice(&old_vals[i]))) {
+            if (id >= KL_DOCUMENT_ID_MIN && !d->cmd->ctx->is_erasure) {
+                record_owner(d, old_vals, id);
+            }
             int64_t due_ms =
                 d->cmd->ctx->is_erasure ? KL__FILE_DUE_ERASED : kl_clock_wall_ms() + kl_table_retention_ms(d->table);
             kl_file_key_due(&k, &d->scope, d->table->id, due_ms, id);

@@ -10,6 +10,7 @@ let server: Server;
 let ada: Client;
 let ben: Client;
 const root = (sql: string) => server.root().all(sql);
+const lastChange = async (user: Client) => (await user.rows('SELECT max(change_id) FROM system.changes'))[0][0];
 
 function frames(page: Buffer): string[] {
   const end = page.length > 0 ? 4 + page.readUInt32BE() : 0;
@@ -30,6 +31,7 @@ function open(user: Client, table: string, key = 1) {
   }
   return {
     status: async (method: string, query?: string, body?: string) => (await send(method, query, body)).status,
+    epoch: async () => (await send('HEAD')).headers.get('document-epoch'),
     append: (update: string) => write('POST', '', update),
     compact: (offset: string, snapshot: string) => write('PUT', `snapshot=${offset}`, snapshot),
     /** Returns the updates after the offset, or the status of an error. */
@@ -127,6 +129,57 @@ test('no acknowledged update is lost to a concurrent snapshot or a schema change
   assert.deepEqual(((await open(ben, 'd.renamed').read()) as string[]).sort(), ['A', ...updates]);
 });
 
+test('a client cannot choose an id, even with UNDO or an upload', async () => {
+  await root(
+    "CREATE TABLE d.ids (id INT PRIMARY KEY, content DOCUMENT, f FILE) WITH (TYPE = 'USER', HISTORY = '1 day')",
+  );
+  const chosen = String(5n * 10n ** 18n);
+  await ada.ok(`INSERT INTO d.ids (id, content) VALUES (1, '${chosen}'), (2, NULL)`);
+  const [[first]] = await ada.rows('DELETE FROM d.ids WHERE id = 1 RETURNING content');
+  const deletion = await lastChange(ada);
+  await ada.ok(`UPDATE d.ids SET content = '${first}' WHERE id = 2`);
+  await open(ada, 'd.ids', 2).append('secret');
+  await ada.ok(`UNDO ${deletion}`);
+  assert.equal(new Set([chosen, ...(await ada.rows('SELECT content FROM d.ids')).flat()]).size, 3);
+  assert.equal(await open(ada, 'd.ids', 1).read(), 409);
+
+  const body = new FormData();
+  body.set('sql', `UPDATE d.ids SET f = FILE('f'), content = '${chosen}' WHERE id = 2`);
+  body.set('file:f', new Blob(['x']), 'f.txt');
+  const headers = { authorization: `Bearer ${ada.token}` };
+  const response = await fetch(`${server.url}/v1/api/sql`, { method: 'POST', headers, body });
+  assert.match(await response.text(), /another document/);
+  assert.deepEqual(await open(ada, 'd.ids', 2).read(), ['secret']);
+});
+
+test('UNDO removes a document only if it is empty', async () => {
+  await ada.ok('INSERT INTO d.own (id) VALUES (7)');
+  const doc = open(ada, 'd.own', 7);
+  assert.equal(await doc.status('PUT'), 204);
+  await ada.ok(`UNDO ${await lastChange(ada)}`);
+  assert.equal(await doc.read(), 409);
+  assert.equal(await doc.status('PUT'), 204);
+  const creation = await lastChange(ada);
+  await doc.append('work');
+  assert.match(String(await ada.rows(`UNDO ${creation}`)), /skipped.*has been edited/);
+  assert.deepEqual(await doc.read(), ['work']);
+});
+
+test('erasure removes the documents that their owner had deleted, and no others', async () => {
+  const lee = await server.createUser('lee');
+  await root("INSERT INTO d.team (id, owner) VALUES (10, 'lee'), (11, 'lee'), (12, 'ada')");
+  await Promise.all([lee, lee, ada].map((user, i) => open(user, 'd.team', 10 + i).append('a')));
+  const ids = (await server.root().rows('SELECT content FROM d.team WHERE id >= 10 ORDER BY id')).flat();
+  await root('DELETE FROM d.team WHERE id IN (10, 12); UPDATE d.team SET content = NULL WHERE id = 11');
+  await lee.ok(`INSERT INTO d.team VALUES (13, 'lee', NULL, '${BigInt(ids[2] as string) ^ 1n}')`);
+  await runJob("DROP USER 'lee' IMMEDIATELY");
+  // An id is rejected as long as its content exists.
+  const insert = (i: number) => ben.ok(`INSERT INTO d.team VALUES (${20 + i}, 'ben', NULL, '${ids[i]}')`);
+  await eventually(() => insert(0), 30_000);
+  await insert(1);
+  await assert.rejects(insert(2), /another document/);
+});
+
 test('documents count toward quotas', async () => {
   await root("CREATE TABLE d.small (id INT PRIMARY KEY, content DOCUMENT) WITH (TYPE = 'USER', USER_BYTES = '10 kB')");
   const cy = await server.createUser('cy');
@@ -160,9 +213,13 @@ test('archiving, crashes, backups, exports and erasure cover documents', async (
   await server.start();
 
   await runJob("BACKUP DATABASE d TO 'backups/documents'");
-  await Promise.all(docs.map((doc) => doc.append('lost')));
+  const [lost] = await Promise.all(docs.map((doc) => doc.append('lost')));
+  const epoch = await docs[0].epoch();
   await runJob("RESTORE TABLE d.own FOR USER 'kim' FROM 'backups/documents'");
   assert.deepEqual(await docs[0].read(), ['A', 'b']);
+  assert.equal(await docs[0].status('POST', `epoch=${epoch}`, 'x'), 409);
+  assert.equal(await docs[0].append('same'), lost);
+  assert.deepEqual(await docs[0].read(`${lost}&epoch=${epoch}`), ['A', 'b', 'same']);
   await runJob("DROP NAMESPACE d CASCADE; RESTORE DATABASE d FROM 'backups/documents'");
   assert.deepEqual(await Promise.all(docs.map((doc) => doc.read())), [
     ['A', 'b'],
