@@ -29,8 +29,10 @@ const budgets: Record<string, number> = {
   // Renewing leases and waiting for an unavailable server account for 300 bytes.
   '* from @kalamdb/consumer': 4_300,
   '* from @kalamdb/orm': 5_000,
-  '* from @kalamdb/yjs': 3_400,
-  '* from @kalamdb/e2e': 6_000,
+  // Recovering from restores, deleted documents and rejected writes accounts for 450 bytes.
+  '* from @kalamdb/yjs': 3_850,
+  // Matching names and keys as the server does, and protecting the key from loss, account for 450 bytes.
+  '* from @kalamdb/e2e': 6_450,
   '* from @kalamdb/e2e/worker': 400,
   '* from @kalamdb/kysely': 1_100,
 };

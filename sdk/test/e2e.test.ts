@@ -14,12 +14,18 @@ import { bundle, openBrowser, Site } from './lib/browser.js';
 import { blocks } from './lib/documents.js';
 
 const schema = readFileSync(join(import.meta.dirname, '../e2e/schema.sql'), 'utf8');
-const tables = { 'talk.notes': { columns: ['body', 'tag'] } };
+const tables = {
+  'talk.notes': { columns: ['body', 'tag'] },
+  'talk.counted': { columns: ['Body'] },
+  'talk.days': { columns: ['body'], primaryKey: ['Day'] },
+};
 const clients: Client[] = [];
 let server: Server;
 before(async () => {
   server = await Server.start();
   await server.root().all(`${schema} CREATE NAMESPACE talk;
+    CREATE TABLE talk.counted (id BIGINT PRIMARY KEY DEFAULT 1, n INT, body ENCRYPTED) WITH (TYPE = 'USER');
+    CREATE TABLE talk.days (day TIMESTAMP PRIMARY KEY, body ENCRYPTED) WITH (TYPE = 'USER');
     CREATE TABLE talk.notes (id UUID PRIMARY KEY, n INT CHECK (n > 0), body ENCRYPTED, tag ENCRYPTED, title TEXT)
       WITH (TYPE = 'USER')`);
 });
@@ -128,8 +134,78 @@ test('setup succeeds once, pairing codes expire, and a reset invalidates the old
   await assert.rejects(first.unlock({ code: late }), { code: 'WRONG_SECRET' });
 
   await first.reset();
+  assert.equal(await second.status(), 'locked');
+  await assert.rejects(second.seal('talk.notes.body', { id: 1 }, 'x'), { code: 'LOCKED' });
   await assert.rejects(second.addPassphrase('outdated'), { code: 'LOCKED' });
   await assert.rejects(second.unlock({ code: recoveryCode }), { code: 'WRONG_SECRET' });
+});
+
+const bodies = async (client: Client, table = 'talk.notes') =>
+  (await client.sql(`SELECT * FROM ${table}`)).map((row) => row.$error ?? row.body);
+
+test('values survive a write from a locked device, and the loss of the slots', async () => {
+  const gus = await server.createUser('gus');
+  const [first, second] = [device(gus), device(gus)];
+  const id = crypto.randomUUID();
+  await first.keys.setUp();
+  await first.client.insert('talk.notes', { id, body: 'kept' });
+  const row = (await second.client.queryOne('SELECT id, n, body FROM talk.notes'))!;
+  await second.client.update('talk.notes', id, { ...row, n: 2 });
+  await assert.rejects(second.keys.seal('talk.notes.body', { id }, row.body), { code: 'INVALID_INPUT' });
+  assert.deepEqual(await bodies(first.client), ['kept']);
+
+  await assert.rejects(first.keys.setUp(), { code: 'KEY_EXISTS' });
+  await gus.ok('DELETE FROM e2e.slots WHERE true');
+  await second.keys.unlock({ code: (await first.keys.setUp()).recoveryCode });
+  assert.deepEqual(await bodies(second.client), ['kept']);
+});
+
+test('setup and reset survive lost responses', async (t) => {
+  const hal = await server.createUser('hal');
+  const send = fetch;
+  let losses = Infinity;
+  t.mock.method(globalThis, 'fetch', async (url: string, init: RequestInit) => {
+    const response = await send(url, init);
+    return String(init.body).includes('INSERT INTO e2e') && losses-- > 0
+      ? Promise.reject(new TypeError('lost'))
+      : response;
+  });
+  const { keys } = device(hal);
+  await assert.rejects(keys.setUp(), { code: 'NETWORK' });
+  for (const create of [keys.setUp, keys.reset]) {
+    losses = 1;
+    await device(hal).keys.unlock({ code: (await create()).recoveryCode });
+    assert.equal(await keys.status(), 'unlocked');
+  }
+});
+
+test('names and keys are matched as the server matches them', async () => {
+  const { keys, client } = device(await server.createUser('ida'));
+  await keys.setUp();
+  await client.insert('talk.counted', { n: 1 });
+  await client.insert('"TALK"."Counted"', { ID: '007', BODY: 'a' });
+  assert.deepEqual(await bodies(client, 'talk.counted ORDER BY id'), [null, 'a']);
+  for (const day of ['2026-01-01T02:00:00+02:00', '2026-01-02 10:00:00', '2026-01-03']) {
+    await client.insert('talk.days', { day, body: 'b' });
+  }
+  assert.deepEqual(await bodies(client, 'talk.days'), ['b', 'b', 'b']);
+  await client.sql`INSERT INTO talk.days SELECT day + INTERVAL '1 year', body FROM talk.days`;
+  assert.match(String(await bodies(client, 'talk.days ORDER BY day DESC LIMIT 1')), /different row/);
+});
+
+test('a value is serialized by the call, and encrypted once', async () => {
+  const { keys, client } = device(await server.createUser('jo'));
+  await keys.setUp();
+  const id = crypto.randomUUID();
+  const body = [5n, new Date(0), new Uint8Array([1])];
+  const inserting = client.insert('talk.notes', { id, body });
+  body.length = 0;
+  await inserting;
+  assert.deepEqual(await bodies(client), [['5', '1970-01-01T00:00:00.000Z', [1]]]);
+  const sealed = keys.seal('talk.notes.body', { id }, 'once');
+  await client.update('talk.notes', id, { body: sealed });
+  assert.deepEqual(await bodies(client), ['once']);
+  await assert.rejects(client.update('talk.notes', id, { tag: await sealed }), { code: 'INVALID_CELL' });
 });
 
 test('a different login and a logout delete the key', async () => {

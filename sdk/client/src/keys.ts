@@ -23,6 +23,8 @@ export interface KeyHooks {
   device(device: AttachedQueue): AttachedQueue;
   /** Returns the values to store when the application changes a queued write. */
   revise(write: RowWrite, changes: object): Promise<object>;
+  /** Returns true if the application has listed the column as encrypted. */
+  isEncrypted(table: string, column: string): boolean;
   /** Deletes a user's key from the device. The default is the current user. */
   clear(user?: string): Promise<void>;
 }

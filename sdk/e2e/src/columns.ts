@@ -4,7 +4,7 @@
 // Decryption never rejects. A cell that cannot be decrypted is replaced by its `KalamError`, which the client converts
 // to undefined and to the row's `$locked` and `$error`.
 import { KalamCellValue, KalamError, type Column, type KeysHost, type Row, type RowWrite } from '@kalamdb/client';
-import { decrypt, encrypt, invalidCell, random, toHex, type DataKey } from './cell.js';
+import { decrypt, encrypt, invalidCell, locked, random, toHex, type DataKey } from './cell.js';
 import type { Vault } from './vault.js';
 
 export interface EncryptedTable {
@@ -15,7 +15,7 @@ export interface EncryptedTable {
 }
 
 export interface Table extends Required<EncryptedTable> {
-  /** The normalized `namespace.table`. */
+  /** The `namespace.table`. This and the names of the columns are in lowercase. */
   name: string;
 }
 
@@ -25,6 +25,16 @@ export type Columns = ReturnType<typeof createColumns>;
 /** Matches the tokens of a statement: a comment, a string, a qualified name or keyword, or any other character. */
 const TOKEN = /--.*|\/\*[^]*?\*\/|'[^']*'|(?:"[^"]*"|[\p{L}\d_$.])+|\S/gu;
 const UUID = /^([\da-f]{8})([\da-f]{4})([\da-f]{4})([\da-f]{4})([\da-f]{12})$/;
+
+/** The server ignores the case of ASCII letters in names, even in quoted ones. */
+const fold = (name: string) => name.replace(/[A-Z]/g, (letter) => letter.toLowerCase());
+const foldNames = (row: Row): Row =>
+  Object.fromEntries(Object.entries(row).map(([name, value]) => [fold(name), value]));
+
+export const isEncrypted = (table: Table | undefined, column: string) => !!table?.columns.includes(fold(column));
+/** Returns the names of the row's encrypted columns that are not NULL. */
+const encryptedNames = (table: Table, row: Row) =>
+  Object.keys(row).filter((name) => isEncrypted(table, name) && row[name] != null);
 
 /** Returns the table of a statement's result, or undefined if the statement has several tables outside parentheses. */
 function onlyTable(sql: string): string | undefined {
@@ -55,6 +65,19 @@ function keyText(value: unknown): string {
   return UUID.exec(String(value).toLowerCase().replace(/[-{}]/g, ''))?.slice(1).join('-') ?? String(value);
 }
 
+/** Returns true if `stored` is the server's form of a key value that the client has written. */
+function isSameKey(written: string, stored: unknown, type?: Column['data_type']): boolean {
+  const isEqual = written === keyText(stored);
+  if (isEqual || type === 'Text') {
+    return isEqual;
+  }
+  if (/^\d{4}-\d\d-\d\d/.test(written)) {
+    const time = (value: unknown) => KalamCellValue.from(value, type).asDate()?.getTime() ?? NaN;
+    return time(written) === time(stored);
+  }
+  return /^\s*[+-]?\d+\s*$/.test(written) && String(BigInt(written)) === String(stored);
+}
+
 function uuidV7(): string {
   const bytes = random(10);
   bytes[0] = 0x70 | (bytes[0]! & 0x0f);
@@ -68,7 +91,7 @@ const unwrap = (value: unknown): unknown => (value instanceof KalamCellValue ? v
 function primaryKeyOf(table: Table, row: Row): Plaintext[1] {
   return Object.fromEntries(
     table.primaryKey.map((name) => {
-      const value = unwrap(row[name]);
+      const value = unwrap(foldNames(row)[name]);
       if (typeof value !== 'string' && typeof value !== 'bigint' && !Number.isSafeInteger(value)) {
         throw new KalamError(
           'INVALID_INPUT',
@@ -81,17 +104,24 @@ function primaryKeyOf(table: Table, row: Row): Plaintext[1] {
 }
 
 /** Decrypts a cell of the result column `name`. If the table is known, verifies the cell's column and row. */
-async function openCell(key: DataKey | undefined, cell: unknown, name: string, row: Row, table?: Table) {
+async function openCell(
+  key: DataKey | undefined,
+  cell: unknown,
+  name: string,
+  row: Row,
+  table?: Table,
+  schema?: readonly Column[],
+) {
   try {
     const [column, primaryKey, value] = await decrypt<Plaintext>(key, cell);
-    if (table?.columns.includes(name) && column !== `${table.name}.${name}`) {
+    const written = foldNames(primaryKey);
+    const differs = (part: string) =>
+      table!.primaryKey.includes(fold(part)) &&
+      !isSameKey(written[fold(part)] as string, row[part], schema?.find((one) => one.name === part)?.data_type);
+    if (table && isEncrypted(table, name) && fold(column) !== `${table.name}.${fold(name)}`) {
       return invalidCell(`in ${table.name}.${name} belongs to the column ${column}`);
     }
-    if (
-      table &&
-      column.startsWith(`${table.name}.`) &&
-      table.primaryKey.some((part) => part in row && keyText(row[part]) !== primaryKey[part])
-    ) {
+    if (table && fold(column).startsWith(`${table.name}.`) && Object.keys(row).some(differs)) {
       return invalidCell(`in ${column} belongs to a different row`);
     }
     return value;
@@ -101,13 +131,13 @@ async function openCell(key: DataKey | undefined, cell: unknown, name: string, r
 }
 
 export function createColumns(list: Record<string, EncryptedTable>, host: KeysHost, vault: Vault) {
-  const nameOf = (table: string) => [host.namespace ?? 'default', ...host.tableParts(table)].slice(-2).join('.');
+  const nameOf = (table: string) => fold([host.namespace ?? 'default', ...host.tableParts(table)].slice(-2).join('.'));
   const tables = new Map<string, Table>();
   for (const [table, { columns, primaryKey = ['id'], ...rest }] of Object.entries(list)) {
     if (!columns?.length || !primaryKey.length || Object.keys(rest).length > 0) {
       throw new TypeError(`createKeys accepts only non-empty \`columns\` and \`primaryKey\` for ${table}`);
     }
-    tables.set(nameOf(table), { name: nameOf(table), columns, primaryKey });
+    tables.set(nameOf(table), { name: nameOf(table), columns: columns.map(fold), primaryKey: primaryKey.map(fold) });
   }
 
   function find(name = ''): Table | undefined {
@@ -118,28 +148,45 @@ export function createColumns(list: Record<string, EncryptedTable>, host: KeysHo
     }
   }
 
-  /** Encrypts one value of `row`. NULL remains NULL. */
+  /** Encrypts one value of `row`. NULL, and a cell that was sealed for this column and row, remain unchanged. */
   async function seal(table: Table, column: string, row: Row, input: unknown): Promise<string | null> {
-    const [key, value] = await Promise.all([vault.current(), unwrap(input)]);
-    if (value === undefined || value instanceof Error) {
+    // The value is serialized before anything else is awaited, because the caller may modify it afterwards.
+    const given = typeof (input as PromiseLike<unknown>)?.then === 'function' ? await input : input;
+    const value = unwrap(given);
+    if (value === undefined || value instanceof Error || (given instanceof KalamCellValue && given.isUnreadable)) {
       throw new KalamError('INVALID_INPUT', `the value for ${table.name}.${column} is not a JSON value`);
     }
     if (value === null) {
       return null;
     }
-    return encrypt(key, host.encode([`${table.name}.${column}`, primaryKeyOf(table, row), value]));
+    const primaryKey = primaryKeyOf(table, row);
+    const json = host.encode([`${table.name}.${fold(column)}`, primaryKey, value]);
+    const key = await vault.current();
+    if (!key || key.isObsolete) {
+      throw locked();
+    }
+    if (typeof value !== 'string' || !value.startsWith(`\\x01${key.id}`)) {
+      return encrypt(key, json);
+    }
+    const opened = await openCell(key, value, column, primaryKey, table);
+    if (opened instanceof KalamError) {
+      throw opened;
+    }
+    return value;
   }
 
   return {
     find,
     seal,
 
-    /** Adds a generated primary key to an insert that has none. Throws if an update would change the primary key. */
+    /** Adds a generated primary key to an insert that needs one. Throws if an update would change the primary key. */
     withPrimaryKey(table: Table, write: RowWrite): RowWrite {
-      const { kind, values, keys } = write;
+      const { kind } = write;
+      const values = foldNames(write.values);
+      const keys = foldNames(write.keys);
       const [first, second] = table.primaryKey;
-      if (kind === 'insert' && !second && values[first!] === undefined) {
-        return { ...write, values: { ...values, [first!]: uuidV7() } };
+      if (kind === 'insert' && !second && values[first!] === undefined && encryptedNames(table, values).length > 0) {
+        return { ...write, values: { ...write.values, [first!]: uuidV7() } };
       }
       const changes = (name: string) => name in values && keyText(values[name]) !== keyText(keys[name]);
       if (kind === 'update' && table.primaryKey.some(changes)) {
@@ -151,7 +198,7 @@ export function createColumns(list: Record<string, EncryptedTable>, host: KeysHo
     /** Returns the values of a write, with the promise of a cell for each encrypted column. */
     sealValues(table: Table, { values, keys }: RowWrite): Row {
       const sealed = { ...values };
-      for (const column of table.columns.filter((name) => name in values)) {
+      for (const column of encryptedNames(table, values)) {
         const cell = seal(table, column, { ...values, ...keys }, values[column]);
         cell.catch(() => undefined); // the request reports the error, but may first wait for earlier requests
         sealed[column] = cell;
@@ -163,7 +210,7 @@ export function createColumns(list: Record<string, EncryptedTable>, host: KeysHo
     async openRow(table: Table, row: Row): Promise<Row> {
       const key = await vault.current();
       const opened = { ...row };
-      for (const name of table.columns.filter((column) => row[column] != null)) {
+      for (const name of encryptedNames(table, row)) {
         opened[name] = await openCell(key, row[name], name, row, table);
       }
       return opened;
@@ -176,7 +223,7 @@ export function createColumns(list: Record<string, EncryptedTable>, host: KeysHo
     reader(sql: string, schema: readonly Column[]) {
       const table = find(onlyTable(sql));
       const encrypted = [...schema.entries()].filter(
-        ([, { name, data_type }]) => data_type === 'Encrypted' || table?.columns.includes(name),
+        ([, { name, data_type }]) => data_type === 'Encrypted' || isEncrypted(table, name),
       );
       if (encrypted.length === 0) {
         return undefined;
@@ -191,7 +238,7 @@ export function createColumns(list: Record<string, EncryptedTable>, host: KeysHo
             for (const [i, { name }] of encrypted) {
               const at = isArray ? i : name;
               if (opened[at] != null) {
-                opened[at] = await openCell(key, opened[at], name, named, table);
+                opened[at] = await openCell(key, opened[at], name, named, table, schema);
               }
             }
             return opened as R;

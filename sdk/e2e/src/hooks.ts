@@ -10,7 +10,7 @@ import {
   type SqlResponse,
 } from '@kalamdb/client';
 import { decrypt, encrypt } from './cell.js';
-import type { Columns } from './columns.js';
+import { isEncrypted, type Columns } from './columns.js';
 import type { Vault } from './vault.js';
 
 interface Subscription {
@@ -189,7 +189,7 @@ const wrapDevice =
     },
   });
 
-export function createHooks(host: KeysHost, vault: Vault, columns: Columns): KeyHooks {
+export function createHooks(host: KeysHost, vault: Vault, columns: Columns): Omit<KeyHooks, 'clear'> {
   /** The writes whose values are plaintext. The queue stores a copy, which takes its values from the request. */
   const unsealed = new WeakSet<RowWrite>();
 
@@ -211,7 +211,7 @@ export function createHooks(host: KeysHost, vault: Vault, columns: Columns): Key
   return {
     socket: wrapSocket(host, vault, columns),
     device: wrapDevice(host, vault, columns, openWrite),
-    clear: vault.clear,
+    isEncrypted: (table, column) => isEncrypted(columns.find(table), column),
 
     // `run` is called synchronously, with promises as parameters, so that requests stay in the order of the calls.
     run: (run) => async (request, options) => {

@@ -2,10 +2,10 @@
 // each unlock method. The recovery slot always exists, and its `key_id` identifies the user's current key.
 import { KalamError, type KeyProvider, type KeysHost, type Row, type SqlStatement } from '@kalamdb/client';
 import { decrypt, locked, random, toHex } from './cell.js';
-import { createColumns, type Columns, type EncryptedTable, type Plaintext } from './columns.js';
+import { createColumns, isEncrypted, type Columns, type EncryptedTable, type Plaintext } from './columns.js';
 import { createHooks } from './hooks.js';
 import { runInWorker, runTask, type SlotTask } from './slot.js';
-import { createVault, fromBundle, toBundle, type Bundle, type Vault } from './vault.js';
+import { createVault, fromBundle, toBundle, type Bundle, type Unlocked, type Vault } from './vault.js';
 
 export interface KeysOptions {
   /** Starts a worker that calls `serveKeys`. Without this option, scrypt blocks the calling thread. */
@@ -18,9 +18,9 @@ export interface KeysOptions {
 export type KeyStatus = 'none' | 'locked' | 'unlocked';
 
 export interface Keys extends KeyProvider {
-  /** Compares this device's key with the server's slots. While offline, a device that has a key is `unlocked`. */
+  /** Compares this device's key with the server's slots. While offline, a key keeps its last known status. */
   status(): Promise<KeyStatus>;
-  /** Creates the user's key and unlocks this device. Rejects with `KEY_EXISTS` if the user has a key. */
+  /** Creates the user's key, or reuses this device's key. Rejects with `KEY_EXISTS` if the server has one. */
   setUp(): Promise<{ recoveryCode: string }>;
   /** Sets or replaces the passphrase. */
   addPassphrase(passphrase: string): Promise<void>;
@@ -66,17 +66,27 @@ async function beginOperation({ tokens, run }: KeysHost) {
       check();
       return user;
     },
-    /** Runs the statements atomically, and returns the rows of the last one. */
+    /** Runs the statements atomically, and returns the rows of the last one. An INSERT is retried idempotently. */
     async query(...statements: SqlStatement[]): Promise<unknown[][]> {
       await tokens.current();
       check();
-      const { results } = await run(statements.length > 1 ? { statements, transaction: true } : statements[0]!);
+      const idempotencyKey = statements.at(-1)!.sql.startsWith('INSERT') ? toHex(random(16)) : undefined;
+      const { results } = await run(statements.length > 1 ? { statements, transaction: true } : statements[0]!, {
+        idempotencyKey,
+      });
       const last = results.at(-1)!;
       return 'rows' in last ? last.rows : [];
     },
   };
 }
 type Operation = Awaited<ReturnType<typeof beginOperation>>;
+
+interface Recovery {
+  user: string;
+  key: Unlocked;
+  code: string;
+  slot?: Uint8Array;
+}
 
 /** Creates the `keys` option of one client. `tables` lists the encrypted columns of each table. */
 export function createKeys(tables: Record<string, EncryptedTable>, options: KeysOptions = {}): Keys {
@@ -94,17 +104,28 @@ export function createKeys(tables: Record<string, EncryptedTable>, options: Keys
   const begin = async () => beginOperation(client().host);
   const age = (task: SlotTask) => (worker ? runInWorker(worker(), task) : runTask(task));
 
-  /** Creates a key and its recovery slot, in one transaction with the statements `before`. */
-  async function create(operation: Operation, ...before: SqlStatement[]): Promise<string> {
-    const bundle: Bundle = { version: 1, key: toHex(random(32)) };
+  /** The latest recovery slot for which no response has arrived. The server may have stored it. */
+  let unconfirmed: Recovery | undefined;
+
+  /** Creates a recovery slot for an existing key, or for a new one. */
+  async function newRecovery(operation: Operation, existing?: Unlocked): Promise<Recovery> {
+    const bundle: Bundle = existing ? await toBundle(existing) : { version: 1, key: toHex(random(32)) };
     const key = await fromBundle(bundle);
     const code = newCode();
     const { slot } = await age({ secret: code, bundle: JSON.stringify(bundle), workFactor: CODE_WORK_FACTOR });
+    return { user: operation.user(), key, code, slot };
+  }
+
+  /** Stores a recovery slot in one transaction with the statements `before`, and unlocks this device. */
+  async function create(operation: Operation, recovery: Recovery, ...before: SqlStatement[]): Promise<string> {
+    const { key, code, slot } = recovery;
+    unconfirmed = recovery;
     const created = await operation.query(...before, {
       sql: `INSERT INTO e2e.slots (kind, key_id, data) VALUES ('recovery', $1, $2)
-        ON CONFLICT (kind) DO NOTHING RETURNING kind`,
+        ON CONFLICT (kind) DO UPDATE SET created_at = NOW() WHERE slots.data = excluded.data RETURNING kind`,
       params: [key.id, slot],
     });
+    unconfirmed = undefined;
     if (created.length === 0) {
       throw new KalamError('KEY_EXISTS', 'the user already has an encryption key', { hint: 'Call keys.unlock().' });
     }
@@ -139,26 +160,45 @@ export function createKeys(tables: Record<string, EncryptedTable>, options: Keys
       }
       const vault = createVault(host);
       attached = { host, vault, columns: createColumns(tables, host, vault) };
-      return createHooks(host, vault, attached.columns);
+      vault.onUnlock.add(() => (unconfirmed = undefined));
+      return {
+        ...createHooks(host, vault, attached.columns),
+        clear(user) {
+          unconfirmed = undefined;
+          return vault.clear(user);
+        },
+      };
     },
 
     async status() {
-      const key = await client().vault.current();
+      const { vault } = client();
+      const key = await vault.current();
       try {
-        const [slot] = await (await begin()).query({ sql: "SELECT key_id FROM e2e.slots WHERE kind = 'recovery'" });
+        const operation = await begin();
+        const [slot] = await operation.query({ sql: "SELECT key_id FROM e2e.slots WHERE kind = 'recovery'" });
         if (!slot) {
           return 'none';
         }
-        return slot[0] === key?.id ? 'unlocked' : 'locked';
+        const isObsolete = slot[0] !== key?.id;
+        if (key && isObsolete !== !!key.isObsolete && key === (await vault.current())) {
+          await vault.store(operation.user(), { ...key, isObsolete });
+        }
+        return isObsolete ? 'locked' : 'unlocked';
       } catch (error) {
         if (key && (error as KalamError).retryable) {
-          return 'unlocked';
+          return key.isObsolete ? 'locked' : 'unlocked';
         }
         throw error;
       }
     },
 
-    setUp: async () => ({ recoveryCode: await create(await begin()) }),
+    async setUp() {
+      const operation = await begin();
+      // If a restore has removed the slots, this device may have the last copy of the key.
+      const key = await client().vault.current();
+      const recovery = unconfirmed?.user === operation.user() ? unconfirmed : await newRecovery(operation, key);
+      return { recoveryCode: await create(operation, recovery) };
+    },
 
     async addPassphrase(passphrase) {
       if (!passphrase) {
@@ -214,7 +254,8 @@ export function createKeys(tables: Record<string, EncryptedTable>, options: Keys
         const [row] = await operation.query({ sql: `SELECT count(*) FROM ${table} WHERE ${hasValue}` });
         lost[table] = Number(row![0]);
       }
-      return { lost, recoveryCode: await create(operation, { sql: 'DELETE FROM e2e.slots WHERE true' }) };
+      const recovery = await newRecovery(operation);
+      return { lost, recoveryCode: await create(operation, recovery, { sql: 'DELETE FROM e2e.slots WHERE true' }) };
     },
 
     seal(path, primaryKey, value) {
@@ -222,7 +263,7 @@ export function createKeys(tables: Record<string, EncryptedTable>, options: Keys
       const dot = path.lastIndexOf('.');
       const table = columns.find(path.slice(0, dot));
       const column = path.slice(dot + 1);
-      if (!table?.columns.includes(column)) {
+      if (!table || !isEncrypted(table, column)) {
         throw new TypeError(`${path} is not one of the columns that were passed to createKeys`);
       }
       const cell = columns.seal(table, column, primaryKey, value);

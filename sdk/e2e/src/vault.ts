@@ -13,6 +13,8 @@ export interface Unlocked extends DataKey {
   /** The bundle, which is needed to add a slot, encrypted with `deviceKey`. */
   readonly bundle: string;
   readonly deviceKey: DataKey;
+  /** True if the server has a different key. This key then still decrypts, but must not encrypt cells. */
+  readonly isObsolete?: boolean;
 }
 
 export async function fromBundle(bundle: Bundle): Promise<Unlocked> {

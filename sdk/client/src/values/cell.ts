@@ -19,10 +19,14 @@ export class KalamCellValue {
     private readonly value: JsonValue,
     /** The column's type, if the server has reported it. */
     readonly type?: DataType,
+    /** True if the value could not be decrypted. The cell reads as NULL, but inserts and updates omit it. */
+    readonly isUnreadable?: boolean,
   ) {}
 
   static from(value: unknown, type?: DataType): KalamCellValue {
-    return value instanceof KalamCellValue ? value : new KalamCellValue(value ?? null, type);
+    return value instanceof KalamCellValue
+      ? value
+      : new KalamCellValue(value ?? null, type, value === undefined && type === 'Encrypted');
   }
 
   /** Returns the raw JSON value that the server sent. */
@@ -159,7 +163,7 @@ export const wrapRowMap = (row: Record<string, unknown>): RowData => wrapper()(r
 export const toColumnValues = (row: object): Record<string, unknown> =>
   Object.fromEntries(
     Object.entries(row)
-      .filter(([, value]) => value !== undefined)
+      .filter(([, value]) => value !== undefined && !(value instanceof KalamCellValue && value.isUnreadable))
       .map(([name, value]) => [
         name,
         value instanceof KalamCellValue && value.type === 'Json' ? parsed(value.toJson()) : value,
