@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { after, afterEach, before, beforeEach, test } from 'node:test';
 import { Auth, createClient, LogLevel, type Client } from '@kalamdb/client';
+import { createKeys } from '@kalamdb/e2e';
 import { KalamProvider, type ProviderOptions } from '@kalamdb/yjs';
 import * as Y from 'yjs';
 import { eventually, scaled, seeded, sleep } from '../../tests/it/lib/random.js';
@@ -28,9 +29,23 @@ const request = (init?: RequestInit) =>
     headers: { authorization: `Bearer ${users[0].token}` },
   });
 
+function type(provider: KalamProvider, text: string): Promise<void> {
+  provider.doc.getText().insert(provider.doc.getText().length, text);
+  return provider.synced();
+}
+async function storedText(): Promise<string> {
+  const reader = open(2);
+  await reader.synced();
+  reader.destroy();
+  return textOf(reader);
+}
+
 before(async () => {
   server = await Server.start();
   await server.root().all(blocks('docs/guides/documents.md', 'sql'));
+  await server
+    .root()
+    .all('ALTER TABLE app.docs ADD COLUMN short VARCHAR(3); ALTER TABLE app.docs ADD COLUMN other DOCUMENT');
   for (const name of ['u0', 'u1', 'u2']) {
     const { token } = await server.createUser(name);
     const network = await Chaos.start(server.port, random);
@@ -159,6 +174,83 @@ test('a removed member receives no more edits or cursors', async () => {
   await assert.rejects(removed.synced(), { status: 404 });
   writer.destroy();
   await eventually(() => assert.deepEqual(view(member), ['ab', undefined]));
+});
+
+test('an open editor loses no edits when a snapshot is undone', async () => {
+  const editor = open(0);
+  await type(editor, 'hello');
+  await eventually(async () => assert.ok(await editor.compact()));
+  await type(editor, '1');
+  await sleep(150); // lets the editor wait at the offset that will be reused
+  const [{ id }] = await users[0].client.sql`SELECT max(change_id) AS id FROM system.changes`;
+  await users[0].client.query(`UNDO ${id}`);
+  await type(editor, '2');
+  assert.equal(await storedText(), 'hello12');
+});
+
+test('an open editor does not write to the next document of its row', async () => {
+  const old = open(0);
+  await type(old, 'old');
+  await server
+    .root()
+    .all(`BEGIN; DELETE FROM app.docs WHERE id = '${key}'; INSERT INTO app.docs (id) VALUES ('${key}'); COMMIT`);
+  await type(open(1), 'new');
+  await assert.rejects(type(old, '!'), /document was deleted/);
+  assert.equal(await storedText(), 'new');
+});
+
+test('an exception in an observer is logged, and synchronization continues', async (t) => {
+  const log = t.mock.method(console, 'error', () => undefined);
+  const [writer, reader] = [open(0), open(1)];
+  reader.doc.getText().observe(() => assert.fail('observer'));
+  for (const text of 'ab') {
+    await type(writer, text);
+    await eventually(() => assert.equal(textOf(reader), textOf(writer)));
+  }
+  assert.equal(log.mock.callCount(), 2);
+});
+
+test('a rejected text is reported with its error, and does not prevent a snapshot', async () => {
+  const editor = open(0, new Y.Doc(), { text: { column: 'short', value: () => 'long' } });
+  await type(editor, 'a');
+  await eventually(async () => assert.ok(await editor.compact()));
+  assert.match(editor.getSnapshot().error!.message, /too long/);
+});
+
+test('the text is sent again after a network error, and never to an encrypted column', async (t) => {
+  const send = fetch;
+  let attempts = 0;
+  t.mock.method(globalThis, 'fetch', (url: string, init: RequestInit) =>
+    String(url).includes('text_column') && attempts++ === 0 ? Promise.reject(new TypeError('lost')) : send(url, init),
+  );
+  const text = { column: 'plain', value: () => 'copy' };
+  await type(open(0, new Y.Doc(), { text }), 'a');
+  const copy = () => server.root().rows(`SELECT plain FROM app.docs WHERE id = '${key}'`);
+  await eventually(async () => assert.deepEqual(await copy(), [['copy']]), 30_000);
+
+  const client = createClient({ url: server.url, keys: createKeys({ 'app.docs': { columns: ['Plain'] } }) });
+  const target = { table: 'app.docs', column: 'content', key };
+  assert.throws(() => new KalamProvider(client, target, new Y.Doc(), { text }), /is encrypted/);
+});
+
+test('saving resumes when an oversized paste is deleted', async () => {
+  const editor = open(0);
+  const history = new Y.UndoManager(editor.doc.getText());
+  await assert.rejects(type(editor, 'x'.repeat(4_300_000)), { status: 413 });
+  editor.doc.getText().delete(0, 4_300_000);
+  await type(editor, 'small');
+  assert.equal(await storedText(), 'small');
+  history.destroy();
+});
+
+test('documents with the same key have separate cursors', async () => {
+  const options = { presence: 'app.cursors' };
+  providers.push(new KalamProvider(users[0].client, { table: 'app.docs', column: 'other', key }, new Y.Doc(), options));
+  const cursors = () => server.root().rows(`SELECT client FROM app.cursors WHERE document = '${key}'`);
+  await eventually(async () => assert.equal((await cursors()).length, 1));
+  const [first, second] = [1, 2].map((user) => open(user, new Y.Doc(), options));
+  await eventually(() => assert.ok(first.awareness.getStates().has(second.doc.clientID)));
+  assert.equal(first.awareness.getStates().size, 2);
 });
 
 test('two users of the example editor see the edits and cursors of each other', async (t) => {

@@ -19,7 +19,7 @@ export interface ProviderOptions {
 }
 
 export interface ProviderState {
-  /** `error` is final: the row is not readable, or the provider was destroyed. */
+  /** `error` is final: the row is not readable, its document was deleted, or the provider was destroyed. */
   status: 'loading' | 'live' | 'reconnecting' | 'error';
   /** The number of local updates that the server has not acknowledged. */
   unsent: number;
@@ -32,7 +32,9 @@ const BATCH_MS = 40;
 const TEXT_DELAY_MS = 2000;
 const COMPACT_MIN_BYTES = 8192;
 const MERGED_UPDATES_MAX = 64;
+const MERGED_BYTES_MAX = 16_384;
 
+const deleted = () => new KalamError('NOT_FOUND', 'the document was deleted');
 const backoffMs = (failures: number) => Math.min(100 * 2 ** failures, 4000) * (0.5 + Math.random());
 
 function applyAll(doc: Y.Doc, updates: Uint8Array[], origin?: unknown): void {
@@ -52,16 +54,23 @@ function applyAll(doc: Y.Doc, updates: Uint8Array[], origin?: unknown): void {
   );
 }
 
-/** Merges updates of `doc`. Many are encoded from the document, which joins characters and omits deleted text. */
+/** Encodes the state after `since`. It uses a copy, because an undo manager retains deleted content in `doc`. */
+function encodeState(doc: Y.Doc, since?: Uint8Array): Uint8Array {
+  const copy = new Y.Doc({ gc: doc.gc, gcFilter: doc.gcFilter });
+  Y.applyUpdate(copy, Y.encodeStateAsUpdate(doc));
+  return Y.encodeStateAsUpdate(copy, since);
+}
+
+/** Merges updates. Many or large ones are encoded from `doc`, which joins characters and omits deleted text. */
 function merge(doc: Y.Doc, updates: Uint8Array[]): Uint8Array {
-  if (updates.length <= MERGED_UPDATES_MAX) {
+  if (updates.length <= MERGED_UPDATES_MAX && updates.every(({ length }) => length <= MERGED_BYTES_MAX)) {
     return Y.mergeUpdates(updates);
   }
   const before = Y.decodeStateVector(Y.encodeStateVector(doc));
   for (const update of updates) {
     Y.parseUpdateMeta(update).from.forEach((clock, id) => before.set(id, Math.min(clock, before.get(id) ?? 0)));
   }
-  return Y.encodeStateAsUpdate(doc, Y.encodeStateVector(before));
+  return encodeState(doc, Y.encodeStateVector(before));
 }
 
 export class KalamProvider {
@@ -72,9 +81,12 @@ export class KalamProvider {
   private readonly unsent: Uint8Array[] = [];
   private state: ProviderState = { status: 'loading', unsent: 0 };
   private offset = '-1';
+  private documentId?: string;
   /** The server's state, while the whole document is being read. */
   private stored?: Y.Doc;
   private snapshotBytes = 0;
+  /** Grows after a failed snapshot, so that the upload is not repeated for each edit. */
+  private compactMinBytes = COMPACT_MIN_BYTES;
   private isSending = false;
   private writeError?: KalamError;
   /** True if this client has edited since its last snapshot. Clients that only read never compact. */
@@ -88,6 +100,9 @@ export class KalamProvider {
     readonly doc: Y.Doc,
     private readonly options: ProviderOptions = {},
   ) {
+    if (options.text && client[core].keys?.isEncrypted(target.table, options.text.column)) {
+      throw new TypeError(`the text column ${options.text.column} is encrypted`);
+    }
     this.stream = new DocumentStream(client[core], target, this.stopped.signal);
     this.awareness = new Awareness(doc);
     doc.on('update', this.onUpdate);
@@ -130,14 +145,23 @@ export class KalamProvider {
     if (this.state.status !== 'live') {
       return false;
     }
-    const state = Y.encodeStateAsUpdate(this.doc);
+    const state = encodeState(this.doc);
+    const snapshot = { offset: this.offset, epoch: this.stream.epoch, state };
+    const { text } = this.options;
     this.snapshotBytes = state.length;
     this.hasEdited = this.unsent.length > 0;
     try {
-      await this.stream.put({ offset: this.offset, state }, this.options.text);
+      await this.stream.put(snapshot, text).catch(async (error: KalamError) => {
+        if (!text || error.retryable || error.code === 'CONFLICT') {
+          throw error;
+        }
+        await this.stream.put(snapshot); // a rejected text must not prevent compaction
+        this.report(error);
+      });
+      this.compactMinBytes = COMPACT_MIN_BYTES;
       return true;
     } catch (error) {
-      if ((error as KalamError).status === 409) {
+      if ((error as KalamError).code === 'CONFLICT') {
         return false;
       }
       throw error;
@@ -223,6 +247,10 @@ export class KalamProvider {
       } catch (cause) {
         const error = cause as KalamError;
         failures++;
+        if (error.code === 'CONFLICT') {
+          this.stream.interrupt(); // the epoch has changed, so the document must be read again
+          continue;
+        }
         this.writeError = error.retryable ? undefined : error;
         this.report(error);
       }
@@ -233,8 +261,10 @@ export class KalamProvider {
   private scheduleText(): void {
     const { text } = this.options;
     clearTimeout(this.textTimer);
-    if (text) {
-      this.textTimer = setTimeout(() => this.stream.put(undefined, text).catch(this.report), TEXT_DELAY_MS);
+    if (text && !this.stopped.signal.aborted) {
+      const onError = (error: KalamError) =>
+        error.retryable || error.code === 'CONFLICT' ? this.scheduleText() : this.report(error);
+      this.textTimer = setTimeout(() => this.stream.put(undefined, text).catch(onError), TEXT_DELAY_MS);
     }
   }
 
@@ -247,9 +277,12 @@ export class KalamProvider {
         if (
           this.hasEdited &&
           page.isLast &&
-          page.bytesSinceSnapshot > Math.max(COMPACT_MIN_BYTES, this.snapshotBytes / 2)
+          page.bytesSinceSnapshot > Math.max(this.compactMinBytes, this.snapshotBytes / 2)
         ) {
-          await this.compact().catch(this.report);
+          await this.compact().catch((error) => {
+            this.compactMinBytes = 2 * page.bytesSinceSnapshot;
+            this.report(error);
+          });
         }
         await this.pause(BATCH_MS);
       } catch (cause) {
@@ -257,7 +290,9 @@ export class KalamProvider {
         if (error.status !== 429) {
           this.offset = '-1'; // the server may be restored from a backup before it responds again
         }
-        if (error.status === 409) {
+        if (error.status === 409 && this.documentId) {
+          this.stop(deleted());
+        } else if (error.status === 409) {
           await this.create(failures++);
         } else if (error.retryable) {
           this.setState(this.state.status === 'live' && error.status !== 429 ? { status: 'reconnecting' } : {});
@@ -282,11 +317,22 @@ export class KalamProvider {
   }
 
   private receive(page: Page): void {
+    if ((this.documentId ??= page.id) !== page.id) {
+      throw deleted();
+    }
+    if (this.stream.epoch && this.stream.epoch !== page.epoch) {
+      this.setState({ status: 'reconnecting' }); // the server may lack edits that it has acknowledged
+    }
+    this.stream.epoch = page.epoch;
     if (page.isFirst) {
       this.stored = new Y.Doc();
       this.snapshotBytes = page.updates[0]?.length ?? 0;
     }
-    applyAll(this.doc, page.updates, this);
+    try {
+      applyAll(this.doc, page.updates, this);
+    } catch (thrown) {
+      console.error(thrown); // from an observer, which runs after the updates are applied
+    }
     this.offset = page.next;
     const { stored } = this;
     if (!stored) {
@@ -310,7 +356,7 @@ export class KalamProvider {
   private becomeLive(): void {
     const { presence } = this.options;
     if (presence && !this.stopped.signal.aborted) {
-      this.stopPresence ??= sharePresence(this.client, presence, String(this.target.key), this.awareness, this.report);
+      this.stopPresence ??= sharePresence(this.client, presence, this.target, this.awareness, this.report);
     }
     this.setState({ status: 'live' });
     void this.sendUpdates();

@@ -1,5 +1,8 @@
 // Shares Yjs awareness states through a STREAM table, with one row for each open editor. The table's policies decide
 // which users see a cursor, and its time to live removes the cursor of a client that has disappeared.
+//
+// The column `document` has the row's key, for the policies. Documents in different tables or columns can share a key,
+// so `state` starts with `table/column` and a NUL byte.
 import { core, type Client, type KalamError } from '@kalamdb/client';
 import {
   applyAwarenessUpdate,
@@ -7,24 +10,27 @@ import {
   removeAwarenessStates,
   type Awareness,
 } from 'y-protocols/awareness';
+import type { DocumentTarget } from './stream.js';
 
 const HEARTBEAT_MS = 4000;
 const THROTTLE_MS = 100;
 
 interface Cursor {
   client: string;
-  state: Uint8Array;
+  state: Uint8Array | null;
 }
 
-/** Starts sharing the states of the document `key`, and returns a function that removes the local state and stops. */
+/** Starts sharing the states of a document, and returns a function that removes the local state and stops. */
 export function sharePresence(
   client: Client,
   table: string,
-  key: string,
+  target: DocumentTarget,
   awareness: Awareness,
   onError: (error: KalamError) => void,
 ): () => void {
   const { request, tokens, namespace } = client[core];
+  const key = String(target.key);
+  const prefix = new TextEncoder().encode(`${target.table}/${target.column}\0`.toLowerCase());
   const user = tokens.me;
   const name = table
     .split('.')
@@ -40,7 +46,7 @@ export function sharePresence(
     if (tokens.me !== user) {
       return;
     }
-    const state = { type: 'Buffer', data: encodeAwarenessUpdate(awareness, [awareness.clientID]) };
+    const state = { type: 'Buffer', data: [...prefix, ...encodeAwarenessUpdate(awareness, [awareness.clientID])] };
     const keepalive = awareness.getLocalState() === null;
     request(
       '/v1/api/sql',
@@ -59,10 +65,11 @@ export function sharePresence(
     }
   }
 
-  function receive(rows: readonly Cursor[]): void {
+  function receive(all: readonly Cursor[]): void {
+    const rows = all.filter(({ state }) => prefix.every((byte, i) => state?.[i] === byte));
     for (const row of rows.filter((one) => !known.has(one))) {
       try {
-        applyAwarenessUpdate(awareness, row.state, table);
+        applyAwarenessUpdate(awareness, row.state!.slice(prefix.length), table);
       } catch {
         // A malformed state of one client must not hide the others.
       }

@@ -11,6 +11,10 @@ export interface DocumentTarget {
 }
 
 export interface Page {
+  /** Identifies the document across snapshots. */
+  id: string;
+  /** Changes when UNDO or a restore invalidates the offsets. */
+  epoch: string;
   updates: Uint8Array[];
   /** The offset after the page. */
   next: string;
@@ -24,6 +28,7 @@ export interface Page {
 const LENGTH_BYTES = 4;
 /** Ends a request on a connection that has failed silently. A long poll takes 20 seconds by default. */
 const TIMEOUT_MS = 60_000;
+const INTERRUPTED = 'interrupted';
 
 function position(offset: string): number {
   const [updates, bytes] = offset.split('_').map(Number);
@@ -34,13 +39,16 @@ function toError(status: number, body: ArrayBuffer): KalamError {
   const more = { status, retryable: status === 429 || status >= 500 };
   try {
     const { error, message } = JSON.parse(new TextDecoder().decode(body));
-    return new KalamError(error.toUpperCase(), message, more);
+    return new KalamError((error.code ?? error).toUpperCase(), error.message ?? message, more);
   } catch {
     return new KalamError('HTTP_ERROR', `the server responded with status ${status}`, more);
   }
 }
 
 export class DocumentStream {
+  /** The epoch of the content that has been received. The server rejects writes to any other. */
+  epoch?: string;
+  private poll?: AbortController;
   private readonly path: string;
   private user?: string;
 
@@ -63,6 +71,8 @@ export class DocumentStream {
     }
     const next = headers.get('stream-next-offset')!;
     return {
+      id: headers.get('document-id')!,
+      epoch: headers.get('document-epoch')!,
       updates,
       next,
       isFirst: headers.get('document-restarted') === 'true',
@@ -71,17 +81,26 @@ export class DocumentStream {
     };
   }
 
+  /** Fails the waiting read with a retryable error. */
+  interrupt(): void {
+    this.poll?.abort(INTERRUPTED);
+  }
+
   async append(update: Uint8Array): Promise<void> {
     await this.send('POST', {}, new Blob([update as BlobPart]));
   }
 
   /** Creates the document if necessary, and stores the snapshot and the text in one commit. */
-  async put(snapshot?: { offset: string; state: Uint8Array }, text?: { column: string; value(): string }) {
+  async put(
+    snapshot?: { offset: string; epoch?: string; state: Uint8Array },
+    text?: { column: string; value(): string },
+  ) {
     const suffix = new Blob([text?.value().replaceAll('\0', '') ?? '']);
     await this.send(
       'PUT',
       {
         ...(snapshot && { snapshot: snapshot.offset }),
+        ...(snapshot?.epoch && { epoch: snapshot.epoch }),
         ...(text && { text_column: text.column, text_bytes: String(suffix.size) }),
       },
       new Blob([(snapshot?.state ?? '') as BlobPart, suffix]),
@@ -96,6 +115,7 @@ export class DocumentStream {
     rejected?: string,
   ): Promise<{ headers: Headers; content: ArrayBuffer }> {
     const { servers, tokens } = this.core;
+    const params = { ...(this.epoch && { epoch: this.epoch }), ...query };
     const token = await (rejected ? tokens.renew(rejected) : tokens.current());
     if ((this.user ??= tokens.me) !== tokens.me) {
       throw new KalamError('PERMISSION_DENIED', 'the document was opened by another user');
@@ -103,6 +123,9 @@ export class DocumentStream {
 
     const { url } = servers;
     const request = new AbortController();
+    if (method === 'GET') {
+      this.poll = request;
+    }
     const abort = () => request.abort();
     const timer = setTimeout(abort, TIMEOUT_MS);
     let response: Response;
@@ -110,7 +133,7 @@ export class DocumentStream {
     this.signal.addEventListener('abort', abort);
     try {
       this.signal.throwIfAborted();
-      response = await fetch(`${url}${this.path}?${new URLSearchParams(query)}`, {
+      response = await fetch(`${url}${this.path}?${new URLSearchParams(params)}`, {
         method,
         body,
         headers: { authorization: `Bearer ${token}` },
@@ -120,7 +143,9 @@ export class DocumentStream {
       content = await response.arrayBuffer();
     } catch (cause) {
       this.signal.throwIfAborted();
-      servers.leave(url);
+      if (request.signal.reason !== INTERRUPTED) {
+        servers.leave(url);
+      }
       throw new KalamError('NETWORK', `cannot reach ${url}`, { cause, retryable: true });
     } finally {
       clearTimeout(timer);
@@ -128,7 +153,7 @@ export class DocumentStream {
     }
 
     if (response.status === 401 && !rejected) {
-      return this.send(method, query, body, token);
+      return this.send(method, params, body, token);
     }
     if (response.status >= 502) {
       servers.leave(url);
