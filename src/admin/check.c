@@ -4,16 +4,14 @@
  *   - the segments of a partition are in order, and their files exist and are intact
  *   - every live row has its primary key and index entries, and there are no other entries
  *   - the files of FILE columns exist and are intact
- *   - durable streams can be read to their ends (durable/check.c)
- *   - the changes in the history are in order and have all of their rows
+ *   - the records of each module pass its `check` callback
  *   - the next table id is not already in use
  *   - every file in the storage `local` is an upload or a segment, is scheduled for deletion, or is in a location
  *     where statements may write (COPY ... TO STORAGE) */
 #include "admin/check.h"
-#include "modules/durable/internal.h"
 #include "modules/users/erasure.h"
-#include "storage/history/list.h"
 #include "storage/scan/storages.h"
+#include "storage/shard/module.h"
 #include "storage/shard/owner_key.h"
 #include "txn/dml/dml.h"
 
@@ -363,20 +361,6 @@ static enum kl_rc check_files(struct check *c, struct kl_err *err) {
     return rc;
 }
 
-/* ---- history ---- */
-
-static enum kl_rc check_history(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
-    struct check *c = ctx;
-    struct kl_cat *cat = kl_catalog_acquire(c->engine.options.catalog);
-    if (kl__history_verify(&c->engine, cat, scope, err) != KL_OK) {
-        report_problem(
-            c, "history of %s%.*s: %s", scope->user.len > 0 ? "user " : "SHARED tables", KL_FMT(scope->user), err->msg);
-    }
-    kl_err_clear(err);
-    kl_cat_release(cat);
-    return KL_OK;
-}
-
 /* ---- the complete check ---- */
 
 static enum kl_rc record_erasure(void *ctx, const struct kl__erasure *x) {
@@ -408,7 +392,14 @@ static enum kl_rc check_tables(struct check *c, struct kl_err *err) {
     return rc;
 }
 
-static void report_stream(void *ctx, const char *problem) { report_problem(ctx, "%s", problem); }
+static void report_text(void *ctx, const char *problem) { report_problem(ctx, "%s", problem); }
+
+static enum kl_rc check_modules(struct check *c, struct kl_err *err) {
+    KL__EACH_MODULE (m, &c->engine, check) {
+        KL_TRY(m->check(&c->engine, report_text, c, err));
+    }
+    return KL_OK;
+}
 
 /* Verifies the table id counter, by testing whether startup would have to correct it. The correction is not
  * committed. */
@@ -430,8 +421,10 @@ static enum kl_rc check_counter(struct check *c, struct kl_err *err) {
     return rc;
 }
 
-enum kl_rc kl_engine_check(const struct kl_engine_options *o, struct kl_check_report *report, struct kl_err *err) {
+enum kl_rc kl__check_directory(const struct kl_engine_options *o, const struct kl__engine_registry *registry,
+    struct kl_check_report *report, struct kl_err *err) {
     struct check c = {.engine = {.options = *o, .user_shards = kl_catalog_user_shards(o->catalog)}, .report = report};
+    c.engine.registry = *registry;
     c.engine.n_shards = KL_SHARD_USER0 + c.engine.user_shards;
     kl_map_init(&c.files);
     kl_map_init(&c.erased);
@@ -448,13 +441,10 @@ enum kl_rc kl_engine_check(const struct kl_engine_options *o, struct kl_check_re
         rc = check_tables(&c, err);
     }
     if (rc == KL_OK) {
-        rc = kl__each_partition_in(&c.engine, KL_CF_DEAD, KL_CHANGES_ID, check_history, &c, err);
+        rc = check_modules(&c, err);
     }
     if (rc == KL_OK) {
         rc = check_files(&c, err);
-    }
-    if (rc == KL_OK) {
-        rc = kl__durable_check(&c.engine, report_stream, &c, err);
     }
     kl__cold_free(&c.engine);
     kl__partition_cache_free(c.engine.cache.partitions);

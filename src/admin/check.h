@@ -10,9 +10,9 @@ struct kl_check_report {
     void *ctx;
     uint64_t tables, partitions, rows, files, problems; /* output: numbers of objects checked and of problems found */
 };
-/* Verifies all stored data, reading everything once. No engine may be running on the data directory. Uses only the
- * store, the catalog and the directories from `o`, and allocates as much memory as the rows need. Inconsistencies are
- * recorded in `report`; an error result means that the check could not be completed. */
-enum kl_rc kl_engine_check(const struct kl_engine_options *o, struct kl_check_report *report, struct kl_err *err);
+struct kl__engine_registry;
+/* Implements kl_engine_check for a list of modules. */
+enum kl_rc kl__check_directory(const struct kl_engine_options *o, const struct kl__engine_registry *registry,
+    struct kl_check_report *report, struct kl_err *err);
 
 #endif

@@ -11,6 +11,7 @@
  * DELETE is a single command that occupies a writer thread. */
 #include "admin/dba_tables.h"
 #include "query/ddl/ddl.h"
+#include "storage/shard/module.h"
 #include "system/system_internal.h"
 
 #include <math.h>
@@ -18,6 +19,7 @@
 #include <stdlib.h>
 
 #define TARGET "dba"
+#define SAMPLE_MS (30 * 1000)
 /* time span that one DELETE of expired rows covers, which is 20 metrics samples */
 #define PRUNE_STEP_MS (10 * 60 * 1000)
 #define PRUNE_STEPS 50 /* maximum number of DELETE statements after each sample */
@@ -260,3 +262,17 @@ void kl__dba_sample(struct kl_engine *e) {
     kl_arena_deinit(&arena);
     kl_cat_release(cat);
 }
+
+static enum kl_rc start_sampling(struct kl_engine *e, struct kl_err *err) {
+    if (e->options.dba_stats) {
+        /* The first run follows the first sample of the metrics, which it stores. */
+        kl__timer_add(e, kl__dba_sample, KL__STARTED_MS + 1, SAMPLE_MS, KL__ON_LEADER);
+    }
+    return KL_OK;
+}
+
+const struct kl__module kl__dba_module = {
+    .name = "dba",
+    .start = start_sampling,
+    .resume = kl__dba_create_tables,
+};

@@ -1,26 +1,13 @@
 /* Starts, stops and frees the engine and its components. */
-#include "admin/backup/schedule.h"
 #include "admin/state.h"
-#include "engine/connector_session.h"
 #include "engine/engine.h"
-#include "engine/housekeeping.h"
-#include "modules/durable/internal.h"
-#include "modules/standing/standing.h"
+#include "engine/modules.h"
 #include "modules/state.h"
-#include "modules/topics/connectors.h"
-#include "modules/users/erasure.h"
-#include "modules/users/hashing.h"
-#include "modules/users/keyring.h"
-#include "modules/users/users.h"
-#include "query/ddl/ddl.h"
 #include "replica/follow.h"
-#include "replica/repair.h"
 #include "replica/state.h"
-#include "storage/archive/archive.h"
-#include "storage/index/text.h"
-#include "storage/index/vector.h"
-#include "storage/quota/quota.h"
-#include "storage/scan/storages.h"
+#include "storage/jobs/jobs.h"
+#include "storage/jobs/running.h"
+#include "storage/scan/load_cache.h"
 #include "storage/scan/tiers.h"
 #include "storage/shard/duck_pool.h"
 #include "storage/shard/due.h"
@@ -91,56 +78,23 @@ static enum kl_rc fix_id_counter(struct kl_engine *e, struct kl_err *err) {
     return rc;
 }
 
-/* Adds root's configured password to the initial records of a new cluster node. The first leader replicates its initial
- * records as the first log entry, so no node can serve a login before the password exists. */
-static enum kl_rc init_root_password(struct kl_engine *e, struct kl_err *err) {
-    struct kl__shard *s = &e->shards[KL_SHARD_META];
-    const struct kl_commit commit = {.shard = KL_SHARD_META, .batch = s->batch, .last_seq = s->last_seq};
-    struct kl_position applied;
-    enum kl_rc rc = kl_commit_log_applied(e->options.store, &applied, err);
-    if (rc != KL_OK || applied.index > 0) {
-        /* a store without an applied log position holds the data of a former standalone server */
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
-    }
-
-    char hash[KL_PASSWORD_HASH_MAX];
-    KL_TRY(kl_password_hash(e->options.passwords.bcrypt_cost, e->options.root_password, hash, err));
-
-    struct kl_arena arena;
-    struct kl_user root;
-    kl_arena_init(&arena, 0);
-    rc = kl_user_get(e->options.store, KL_S("root"), &arena, &root, err);
-    if (rc == KL_OK) {
-        root.password_hash = kl_slice_str(hash);
-        kl_user_put(s->batch, &root);
-        rc = kl_commit_log_apply(e->log, &applied, &commit, 1, err);
-    }
-    kl_batch_clear(s->batch);
-    kl_arena_deinit(&arena);
-    return rc;
-}
-
 /* Starts the components that need the store, in dependency order. */
 static enum kl_rc start_components(struct kl_engine *e, struct kl_err *err) {
+    KL_TRY(kl__kinds_verify(e, err));
     KL_TRY(kl__cold_start(e, err));
-    kl__topics_open(e);
-    kl__connectors_open(e, &kl__connector_session_ops);
     KL_TRY(create_shards(e, err));
     if (!e->follows) {
         KL_TRY(fix_id_counter(e, err));
-    } else if (e->options.root_password.len > 0) {
-        KL_TRY(init_root_password(e, err));
     }
     e->first_id = kl_snowflake_next(e->options.ids);
-    kl__admins_changed(e);
-    KL_TRY(kl__retention_load(e, err));
-    KL_TRY(kl__standing_start(e, err));
+    KL__EACH_MODULE (m, e, start) {
+        KL_TRY(m->start(e, err));
+    }
     KL_TRY(kl__writers_start(e, err));
     if (!e->follows) {
         return kl__resume_leader_work(e, err);
     }
-    KL_TRY(kl__jobs_start(e->jobs, false, err));
-    return kl__erasures_start(e, err);
+    return kl__jobs_start(e->jobs, false, err);
 }
 
 enum kl_rc kl_engine_start(const struct kl_engine_options *o, struct kl_engine **ret, struct kl_err *err) {
@@ -151,32 +105,24 @@ enum kl_rc kl_engine_start(const struct kl_engine_options *o, struct kl_engine *
     e->admin = kl_xcalloc(1, sizeof(*e->admin));
     e->replica = kl_xcalloc(1, sizeof(*e->replica));
     e->options = *o;
+    e->registry = kl__all_modules;
     e->follows = o->follows;
     e->options.plan_cache_entries = o->plan_cache_entries > 0 ? o->plan_cache_entries : 1000;
     e->options.deleted_retention_hours = o->deleted_retention_hours > 0 ? o->deleted_retention_hours : 168;
     e->user_shards = kl_catalog_user_shards(o->catalog);
     e->cache.partitions = kl__partition_cache_new(o->resident_bytes);
-    e->sweep_topics = kl__topics_sweep;
     e->cache.load = kl__load_cache;
-    e->indexes.text = kl__text_indexing_new();
-    e->indexes.vectors = kl__vectors_new(o->vector_index_bytes);
     e->cache.key_stamps = kl_xcalloc(1, sizeof(*e->cache.key_stamps));
     e->log = kl_commit_log_new(o->store, o->sync);
     pthread_mutex_init(&e->pause.lock, NULL);
     pthread_mutex_init(&e->watches.lock, NULL);
     pthread_cond_init(&e->pause.cond, NULL);
     pthread_mutex_init(&e->table_log.lock, NULL);
-    pthread_mutex_init(&e->archive.gc_horizons_lock, NULL);
-    pthread_mutex_init(&e->modules->admins_lock, NULL);
     pthread_mutex_init(&e->activity.loops_lock, NULL);
-    pthread_mutex_init(&e->system->logged_lock, NULL);
     e->jobs = kl__jobs_new(e);
     e->erased = kl__erased_new();
-    e->modules->erasure_queue = kl__erasure_queue_new();
-    e->modules->durable = kl__durable_new();
     e->channels = kl__channels_new();
     e->counters = kl__counters_new();
-    e->quotas = kl__quotas_new(kl__durable_bytes);
     e->txn->meters = kl__meters_new();
     e->activity.txns = kl__running_list_new();
     e->activity.queries = kl__running_list_new();
@@ -184,22 +130,9 @@ enum kl_rc kl_engine_start(const struct kl_engine_options *o, struct kl_engine *
     e->locks = kl__locks_new(o->row_lock_idle_ms);
     e->txn->open = kl__open_list_new();
     e->txn->long_writes = kl_budget_new(KL__LONG_WRITES_BYTES, KL__LONG_WRITES_BYTES);
-    e->modules->hashing = kl__hashing_new();
-    e->modules->login_throttle = kl_throttle_new();
-    e->system->stats_history = kl__stats_history_new();
-    struct kl_pool_options log_reader = {.name = "log-reader", .threads = 1, .capacity = KL__POOL_BOX};
-    e->admin->log_reader = kl_pool_new(&log_reader);
-    e->admin->log_readers = kl__log_readers_new(e);
-    e->modules->keyring = kl__keyring_new(e);
-    e->system->requests = kl__request_log_new();
-    e->archive.storage_health = kl__storage_health_new();
-    e->system->sizes = kl__size_cache_new();
-    e->system->digests = kl__digests_new();
-    kl_map_init(&e->archive.gc_horizons);
-    kl__flush_policy_init(e);
     kl_store_poll_disk(o->store); /* reserves disk space that the next startup may need */
     kl__pools_start(e);
-    kl__housekeeping_start(e);
+    kl__modules_init(e);
     enum kl_rc rc = start_components(e, err);
     if (rc != KL_OK) {
         kl_engine_stop(e);
@@ -214,32 +147,44 @@ struct kl_connectors *kl_engine_connectors(const struct kl_engine *e) {
     return e->connectors;
 }
 
+enum kl_rc kl_engine_check(const struct kl_engine_options *o, struct kl_check_report *report, struct kl_err *err) {
+    return kl__check_directory(o, &kl__all_modules, report, err);
+}
+
 /* ---- stop ---- */
 
 void kl_engine_stop(struct kl_engine *e) {
     e->stopping = true;
     kl__jobs_stop(e->jobs); /* jobs and the background thread wait for writer threads, so they stop first */
-    kl_connectors_stop(e->connectors);
-    kl__repair_stop(e->replica->repair);
+    KL__EACH_MODULE (m, e, stop_producers) {
+        m->stop_producers(e);
+    }
     kl_pool_stop(e->background.thread);
-    kl_pool_stop(e->admin->log_reader);
-    kl__keyring_stop(e->modules->keyring);
     kl_pool_stop(e->indexes.builder);
     kl_pool_stop(e->pool);
     kl_pool_stop(e->cache.loader);
-    kl__hashing_stop(e->modules->hashing);
+    for (size_t i = e->registry.n; i-- > 0;) {
+        if (e->registry.modules[i]->stop != NULL) {
+            e->registry.modules[i]->stop(e);
+        }
+    }
+
     if (e->cluster != NULL) {
         kl__peer_pools_stop(e->replication.peer_pools);
         kl__relay_in_stop(e->replication.relay_in);
         kl__relay_drain(e);
         /* back up the remaining commits while the other nodes are still reachable; the next leader backs up later
          * ones */
-        kl__log_readers_final_flush(e);
+        KL__EACH_MODULE (m, e, flush) {
+            m->flush(e);
+        }
         kl_cluster_stop(e->cluster);
     }
     kl__writers_stop(e);
     if (e->cluster == NULL) {
-        kl__log_readers_final_flush(e);
+        KL__EACH_MODULE (m, e, flush) {
+            m->flush(e);
+        }
     }
 }
 
@@ -248,13 +193,19 @@ void kl_engine_free(struct kl_engine *e) {
         return;
     }
     kl__writers_free(e);
-    kl__standing_free(e);
     kl_cluster_free(e->cluster);
-    kl__repair_free(e->replica->repair);
     kl__peer_pools_free(e->replication.peer_pools);
     kl__relay_in_free(e->replication.relay_in);
     kl__relay_out_free(e->replication.relay_out);
     kl__open_list_free(e->txn->open);
+
+    /* The modules are freed after the cluster and the open transactions, which use them. */
+    for (size_t i = e->registry.n; i-- > 0;) {
+        if (e->registry.modules[i]->deinit != NULL) {
+            e->registry.modules[i]->deinit(e);
+        }
+    }
+
     for (unsigned i = 0; e->shards != NULL && i < e->n_shards; i++) {
         kl_batch_free(e->shards[i].batch);
         free(e->shards[i].max_keys);
@@ -265,21 +216,12 @@ void kl_engine_free(struct kl_engine *e) {
         kl_table_unref(e->table_log.changes[i].table);
     }
     kl_pool_free(e->background.thread);
-    kl_pool_free(e->admin->log_reader);
-    kl__log_readers_free(e->admin->log_readers);
-    kl__keyring_free(e->modules->keyring);
     kl_pool_free(e->indexes.builder);
     kl_pool_free(e->pool);
     kl__duck_pool_free(e->duck_pool);
     kl_pool_free(e->cache.loader);
-    kl__retention_free(e);
-    kl__flush_policy_free(e);
-    kl_connectors_free(e->connectors);
     kl__due_free(e);
-    kl_topics_close(e->topics);
     kl_commit_log_free(e->log);
-    kl__text_indexing_free(e->indexes.text);
-    kl__vectors_free(e->indexes.vectors);
     kl__partition_cache_free(e->cache.partitions);
     kl__cold_free(e);
     kl__locks_free(e->locks);
@@ -291,30 +233,16 @@ void kl_engine_free(struct kl_engine *e) {
     pthread_mutex_destroy(&e->watches.lock);
     pthread_cond_destroy(&e->pause.cond);
     pthread_mutex_destroy(&e->table_log.lock);
-    pthread_mutex_destroy(&e->archive.gc_horizons_lock);
-    pthread_mutex_destroy(&e->modules->admins_lock);
     pthread_mutex_destroy(&e->activity.loops_lock);
-    pthread_mutex_destroy(&e->system->logged_lock);
-    kl_map_deinit(&e->system->logged);
     kl__jobs_free(e->jobs);
     kl__erased_free(e->erased);
-    kl__erasure_queue_free(e->modules->erasure_queue);
-    kl__durable_free(e->modules->durable);
     kl__channels_free(e->channels);
     kl__counters_free(e->counters);
-    kl__quotas_free(e->quotas);
     kl__meters_free(e->txn->meters);
     kl__running_list_free(e->activity.txns);
     kl__running_list_free(e->activity.queries);
     kl__connections_free(e->activity.connections);
     kl_budget_free(e->txn->long_writes);
-    kl__hashing_free(e->modules->hashing);
-    kl_throttle_free(e->modules->login_throttle);
-    kl__stats_history_free(e->system->stats_history);
-    kl__request_log_free(e->system->requests);
-    kl__storage_health_free(e->archive.storage_health);
-    kl__size_cache_free(e->system->sizes);
-    kl__digests_free(e);
     free(e->txn);
     free(e->modules);
     free(e->system);

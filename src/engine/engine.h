@@ -44,5 +44,9 @@ void kl_engine_stop(struct kl_engine *e);
 void kl_engine_free(struct kl_engine *e);
 /* Returns the engine's connectors (connector/connector.h). */
 struct kl_connectors *kl_engine_connectors(const struct kl_engine *e);
+/* Verifies all stored data, reading everything once. No engine may be running on the data directory. Uses only the
+ * store, the catalog and the directories from `o`, and allocates as much memory as the rows need. Inconsistencies are
+ * recorded in `report`; an error result means that the check could not be completed. */
+enum kl_rc kl_engine_check(const struct kl_engine_options *o, struct kl_check_report *report, struct kl_err *err);
 
 #endif

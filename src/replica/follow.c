@@ -5,34 +5,24 @@
  *
  *   rows              cached partitions and live queries are updated, as after a local commit
  *   primary keys      the stamps of cached rows are invalidated
- *   records           each kind is handled as log/kinds.def specifies
+ *   records           each kind is passed to the module that owns it (storage/shard/module.h)
  *   segments          clients are notified of the flush
  *   range deletions   all cached data of an erased user is dropped
  *   files             the files that segments and uploads reference are fetched in the background
- *   durable streams   waiting readers are woken
- *   standing queries  definitions and timer deadlines are reloaded
- *   topic messages    end offsets are advanced, and waiting consumers are woken
  *
  * Each entry is read in two passes. The first builds the batch and handles everything except rows. The second handles
  * rows, because they may need table definitions from the same entry. A change notification needs the row's old version,
  * which the commit removes, so old versions are read before the commit. */
-#include "auth/changes.h"
-#include "modules/durable/internal.h"
-#include "modules/standing/standing.h"
 #include "modules/users/erasure.h"
-#include "modules/users/users.h"
 #include "query/ddl/upgrade.h"
 #include "replica/follow.h"
 #include "replica/repair.h"
 #include "replica/replica.h"
 #include "replica/state.h"
-#include "storage/archive/archive.h"
-#include "storage/index/vector.h"
-#include "storage/quota/quota.h"
 #include "storage/scan/tiers.h"
+#include "storage/shard/module.h"
 #include "storage/shard/relay.h"
 #include "storage/shard/replicate.h"
-#include "system/system.h"
 
 #include <stdlib.h>
 
@@ -49,150 +39,63 @@ struct follow {
     unsigned format;       /* the cluster's new data format, or 0 if the entry does not change it */
     bool drafting;         /* true while this entry's catalog changes are in a draft that is not published yet */
     bool keys_deleted;     /* true if a range of primary keys was deleted, so any cached row may be stale */
-    struct kl_map touched; /* users whose cached authentication results are invalid after this entry */
-    /* true if an account became or ceased to be a usable administrator, which determines whether the server needs
-     * setup */
-    bool admins_changed;
     struct kl_map catalog; /* keys of the changed catalog records */
-    struct kl_map users;   /* users whose sessions must end */
     struct kl_map erased;  /* users whose data this entry erases */
     /* flushes of rows to segments, to report to clients: table u32 | user -> struct kl_flushed */
     struct kl_map flushes;
-    struct kl_map topics;     /* changed topic partitions, as topic u32 | partition u16, both big-endian */
-    struct kl_map streams;    /* hashes of the durable streams that changed */
-    struct kl_map queries;    /* keys of the changed standing query definitions */
     struct kl_map files;      /* records that may reference a file, for repair.c */
     struct kl_map rows;       /* maps the _seq of each row in this entry to 1 + its index in writer->changes */
     struct kl_deadline until; /* deadline for reading archived old versions; set at the first such read */
+
+    struct kl__replicated replicated;
+    struct kl__kind_iter owner;             /* the kind of the previous record */
+    struct kl_map pending[KL__MODULES_MAX]; /* the work of each module after the commit */
 };
 typedef enum kl_rc visit_op(struct follow *f, const struct kl_op *op, struct kl_err *err);
 
-/* ---- handlers for the record kinds in log/kinds.def; op->value.ptr is NULL for a deleted record ---- */
+/* ---- records of modules ---- */
 
-static enum kl_rc follow_nothing(struct follow *f, const struct kl_op *op, struct kl_err *err) {
-    (void)f;
-    (void)op;
-    (void)err;
-    return KL_OK;
-}
-
-static enum kl_rc follow_catalog(struct follow *f, const struct kl_op *op, struct kl_err *err) {
-    (void)err;
+static enum kl_rc apply_catalog(struct kl__replicated *r, const struct kl_op *op, struct kl_err *err) {
+    struct follow *f = KL_CONTAINER_OF(r, struct follow, replicated);
     kl_map_put(&f->catalog, op->key, f);
     return KL_OK;
 }
 
-/* Compares a user record with its previous version to decide whether sessions must end or be refreshed. A login also
- * rewrites the record, but requires no action. */
-static enum kl_rc follow_user(struct follow *f, const struct kl_op *op, struct kl_err *err) {
-    struct kl_slice id = kl_slice_from(op->key, 1);
-    struct kl_user old, now = {0};
-    enum kl_rc rc = kl_user_get(f->engine->options.store, id, &f->writer->scratch, &old, err);
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-        return rc;
-    }
-    if (op->value.ptr != NULL) {
-        KL_TRY(kl_user_decode(id, op->value, &now, err));
-    }
-    f->admins_changed |= (rc == KL_OK && kl__is_usable_admin(&old)) != kl__is_usable_admin(&now);
-    if (rc == KL_OK && (op->value.ptr == NULL || now.token_epoch != old.token_epoch)) {
-        kl_map_put(&f->users, id, f);
-        kl_map_put(&f->touched, id, f);
-    } else if (rc == KL_OK && (now.auth_type != old.auth_type || !kl_slice_eq(now.email, old.email) ||
-                                  kl__quota_limit(f->engine, &now) != kl__quota_limit(f->engine, &old))) {
-        kl_map_put(&f->touched, id, f);
-    }
-    return KL_OK;
+static enum kl_rc apply_format(struct kl__replicated *r, const struct kl_op *op, struct kl_err *err) {
+    return kl_format_decode(op->value, &KL_CONTAINER_OF(r, struct follow, replicated)->format, err);
 }
 
-/* Records the user of a deleted session, which may have been revoked. */
-static enum kl_rc follow_login(struct follow *f, const struct kl_op *op, struct kl_err *err) {
-    (void)err;
-    if (op->value.ptr == NULL) {
-        kl_map_put(&f->touched, kl_slice(op->key.ptr + 1, strnlen(op->key.ptr + 1, op->key.len - 1)), f);
-    }
-    return KL_OK;
-}
-
-static enum kl_rc follow_token(struct follow *f, const struct kl_op *op, struct kl_err *err) {
-    return kl_tokens_apply_replicated(f->engine->options.tokens, op->key, op->value, err);
-}
-
-static uint32_t id_in(struct kl_slice key) {
-    struct kl_reader r;
-    kl_reader_init(&r, kl_slice_from(key, 1));
-    return kl_read_be32(&r);
-}
-
-static enum kl_rc follow_dropped(struct follow *f, const struct kl_op *op, struct kl_err *err) {
-    (void)err;
-    if (op->value.ptr != NULL) {
-        kl__vector_drop(f->engine, id_in(op->key));
-    }
-    return KL_OK;
-}
-
-static enum kl_rc follow_horizon(struct follow *f, const struct kl_op *op, struct kl_err *err) {
-    return op->value.ptr != NULL ? kl__gc_horizon_read(f->engine, op->key, op->value, err) : KL_OK;
-}
-
-static enum kl_rc follow_job(struct follow *f, const struct kl_op *op, struct kl_err *err) {
-    return kl__job_follow(f->engine->jobs, op->key, op->value, err);
-}
-
-static enum kl_rc follow_archived(struct follow *f, const struct kl_op *op, struct kl_err *err) {
-    (void)err;
-    if (op->value.ptr != NULL) {
-        kl__cold_register_table(f->engine, id_in(op->key));
-    }
-    return KL_OK;
-}
-
-static enum kl_rc follow_erasure(struct follow *f, const struct kl_op *op, struct kl_err *err) {
-    return op->value.ptr != NULL ? kl__erasure_apply_replicated(f->engine, op->key, op->value, err) : KL_OK;
-}
-
-/* Takes the store snapshot from which system.digests is computed. This can happen before the commit, because the log
- * entry that requests the digest changes no data. */
-static enum kl_rc follow_digest(struct follow *f, const struct kl_op *op, struct kl_err *err) {
-    (void)err;
-    kl__digest_mark(f->engine, op->key);
-    return KL_OK;
-}
-
-static enum kl_rc follow_format(struct follow *f, const struct kl_op *op, struct kl_err *err) {
-    return kl_format_decode(op->value, &f->format, err);
-}
-
-#define TOPIC_PARTITION_BYTES 6
-
-static void record_topic(struct follow *f, struct kl_slice partition) {
-    /* Ignore a shorter key, which stands for an entire dropped topic instead of one partition. */
-    if (partition.len >= TOPIC_PARTITION_BYTES) {
-        kl_map_put(&f->topics, kl_slice(partition.ptr, TOPIC_PARTITION_BYTES), f);
-    }
-}
-
-static enum kl_rc follow_topic(struct follow *f, const struct kl_op *op, struct kl_err *err) {
-    (void)err;
-    record_topic(f, kl_slice_from(op->key, 1));
-    return KL_OK;
-}
-
-static visit_op *const records[] = {
-#define KL_KIND(name, number, memory) [number] = follow_##memory,
-#include "log/kinds.def"
-#undef KL_KIND
+/* This descriptor is defined here because the catalog and the format determine how the rest of an entry is applied. */
+const struct kl__module kl__catalog_module = {
+    .name = "catalog",
+    .records =
+        {
+            {.id = KL_META_IDENTITY},
+            {.id = KL_META_COUNTER},
+            {.id = KL_META_NAMESPACE, .apply = apply_catalog},
+            {.id = KL_META_TABLE, .apply = apply_catalog},
+            {.id = KL_META_STORAGE, .apply = apply_catalog},
+            {.id = KL_META_TOPIC, .apply = apply_catalog},
+            {.id = KL_META_FORMAT, .apply = apply_format},
+        },
 };
 
-/* Dispatches a metadata record to the handler for its kind. Fails if this version does not know the kind. */
-static enum kl_rc apply_record(struct follow *f, const struct kl_op *op, struct kl_err *err) {
-    uint8_t kind = op->key.len > 0 ? (uint8_t)op->key.ptr[0] : 0;
-    if (kind >= KL_LEN(records) || records[kind] == NULL) {
-        return kl_fail(err, KL_E_UNSUPPORTED,
-            "the log contains a record of unknown kind %u, which was written by a newer version of KalamDB", kind);
+/* Passes an operation to the module that owns the record kind `id`. Fails if this version does not know a meta kind. */
+static enum kl_rc apply_record(struct follow *f, uint32_t id, const struct kl_op *op, struct kl_err *err) {
+    /* Consecutive operations usually have the same kind. */
+    if (f->owner.kind == NULL || f->owner.kind->id != id) {
+        f->owner = kl__kind_find(f->engine, id);
     }
-    return records[kind](f, op, err);
+    const struct kl__record_kind *kind = f->owner.kind;
+    if (kind == NULL && op->cf == KL_CF_META) {
+        return kl_fail(err, KL_E_UNSUPPORTED,
+            "the log contains a record of unknown kind %u, which was written by a newer version of KalamDB", id);
+    }
+    if (kind == NULL || kind->apply == NULL) {
+        return KL_OK;
+    }
+    f->replicated = (struct kl__replicated){f->engine, &f->writer->scratch, &f->entry, &f->pending[f->owner.module]};
+    return kind->apply(&f->replicated, op, err);
 }
 
 /* ---- flushes ---- */
@@ -258,23 +161,6 @@ static void record_key(struct follow *f, const struct kl_op *op) {
     kl__key_changing(f->writer, kl_key_view(&key));
 }
 
-/* Records a changed durable stream, so that its readers are woken after the commit. */
-static void record_stream(struct follow *f, const struct kl_op *op) {
-    if (f->entry.id == KL_STREAMS_ID && kl__durable_is_stream_key(op->key)) {
-        uint64_t hash = kl__durable_hash(f->entry.scope.user, kl_slice_from(op->key, 1));
-        kl_map_put(&f->streams, kl_slice(&hash, sizeof(hash)), (void *)(uintptr_t)hash);
-    }
-}
-
-/* Records a changed document, so that its readers are woken after the commit. An index entry with a key of the same
- * form causes at most a spurious wake-up. */
-static void record_document(struct follow *f, const struct kl_op *op) {
-    if (op->key.len == 1 + sizeof(int64_t) && op->key.ptr[0] == 'D') {
-        uint64_t hash = kl__document_hash(f->entry.id, kl_file_key_last(op->key));
-        kl_map_put(&f->streams, kl_slice(&hash, sizeof(hash)), (void *)(uintptr_t)hash);
-    }
-}
-
 /* Adds an operation to the batch, and records the in-memory updates that it requires. */
 static enum kl_rc apply_op(struct follow *f, const struct kl_op *op, struct kl_err *err) {
     bool by_seq = op->kind == KL_OP_PUT && (op->cf == KL_CF_ROW || op->cf == KL_CF_SEG);
@@ -284,15 +170,11 @@ static enum kl_rc apply_op(struct follow *f, const struct kl_op *op, struct kl_e
     }
     KL_TRY(kl_entry_apply(&f->entry, op, f->batch, err));
     kl__repair_collect(&f->files, &f->entry, op);
-    if (op->cf == KL_CF_DEAD && f->entry.id == KL_QUERIES_ID) {
-        kl__standing_apply_replicated(f->engine, &f->entry.scope, op, &f->queries);
-    }
     switch (op->cf) {
     case KL_CF_META:
-        return apply_record(f, op, err);
+        return apply_record(f, op->key.len > 0 ? (uint8_t)op->key.ptr[0] : 0, op, err);
     case KL_CF_LOG:
-        record_topic(f, op->key);
-        return KL_OK;
+        return apply_record(f, KL__MESSAGES_ID, op, err);
     case KL_CF_PK:
         record_key(f, op);
         return KL_OK;
@@ -306,10 +188,15 @@ static enum kl_rc apply_op(struct follow *f, const struct kl_op *op, struct kl_e
     case KL_CF_SEG:
         return op->kind == KL_OP_PUT ? record_segment(f, op, err) : KL_OK;
     case KL_CF_IDX:
-        record_document(f, op);
+        /* An index entry with a key of the same form causes at most a spurious wake-up of a document's readers. */
+        if (op->key.len == 1 + sizeof(int64_t) && op->key.ptr[0] == 'D') {
+            return apply_record(f, KL__DOCUMENTS_ID, op, err);
+        }
         return KL_OK;
     case KL_CF_DEAD:
-        record_stream(f, op);
+        if (kl__is_reserved_id(f->entry.id)) {
+            return apply_record(f, f->entry.id, op, err);
+        }
         return KL_OK;
     default:
         return KL_OK;
@@ -446,33 +333,6 @@ static void notify_flushes_and_erasures(struct follow *f) {
     }
 }
 
-static void end_sessions(struct follow *f) {
-    const struct kl_engine_listener *l = &f->engine->options.listener;
-    const struct kl_map_entry *en;
-    for (size_t it = 0; (en = kl_map_next(&f->touched, &it)) != NULL;) {
-        kl_tokens_touch_user(f->engine->options.tokens, kl_slice(en->key, en->key_len));
-    }
-    for (size_t it = 0; (en = kl_map_next(&f->users, &it)) != NULL;) {
-        if (l->user_changed != NULL) {
-            l->user_changed(l->ctx, kl_slice(en->key, en->key_len));
-        }
-    }
-}
-
-static enum kl_rc read_topics(struct follow *f, struct kl_err *err) {
-    const struct kl_map_entry *en;
-    for (size_t it = 0; (en = kl_map_next(&f->queries, &it)) != NULL;) {
-        kl__standing_reread(f->engine, kl_slice(en->key, en->key_len), NULL);
-    }
-    for (size_t it = 0; (en = kl_map_next(&f->topics, &it)) != NULL;) {
-        struct kl_reader r;
-        kl_reader_init(&r, kl_slice(en->key, en->key_len));
-        uint32_t topic = kl_read_be32(&r);
-        KL_TRY(kl_topic_follow(f->engine->topics, topic, kl_read_be16(&r), err));
-    }
-    return KL_OK;
-}
-
 /* Ensures that the store has disk space before a catalog change is announced to other threads as pending. Threads that
  * need the catalog, including event loops, block from then until the new catalog is published, so the commit must not
  * wait for space in between. The test is a small commit that only rewrites the last applied position. */
@@ -542,21 +402,17 @@ static enum kl_rc apply_entry(
     KL_TRY(rc);
     kl__format_adopt(f->engine, f->format);
     kl__repair_enqueue(f->engine->replica->repair, &f->files);
-    if (f->admins_changed) {
-        kl__admins_changed(f->engine);
+    for (size_t i = 0; i < f->engine->registry.n; i++) {
+        if (f->pending[i].count > 0) {
+            KL_TRY(f->engine->registry.modules[i]->applied(f->engine, &f->pending[i], err));
+        }
     }
-    end_sessions(f);
-    const struct kl_map_entry *en;
-    for (size_t it = 0; (en = kl_map_next(&f->streams, &it)) != NULL;) {
-        kl__durable_wake(f->engine, (uintptr_t)en->value);
-    }
-    return read_topics(f, err);
+    return KL_OK;
 }
 
 enum kl_rc kl__follow(struct kl__writer *w, struct kl_slice entry, const struct kl_position *at, struct kl_err *err) {
     struct follow f = {.writer = w, .engine = w->engine, .batch = w->engine->shards[KL_SHARD_META].batch};
-    struct kl_map *const maps[] = {
-        &f.catalog, &f.users, &f.touched, &f.erased, &f.flushes, &f.topics, &f.streams, &f.queries, &f.files, &f.rows};
+    struct kl_map *const maps[] = {&f.catalog, &f.erased, &f.flushes, &f.files, &f.rows};
     KL_ASSERT(w->engine->n_writers == 1 && w->n_changes == 0 && kl_batch_count(f.batch) == 0);
     enum kl_rc rc = apply_entry(&f, entry, at, err);
     if (f.drafting) {
@@ -568,6 +424,9 @@ enum kl_rc kl__follow(struct kl__writer *w, struct kl_slice entry, const struct 
     kl_arena_reset(&w->scratch);
     for (size_t i = 0; i < KL_LEN(maps); i++) {
         kl_map_deinit(maps[i]);
+    }
+    for (size_t i = 0; i < w->engine->registry.n; i++) {
+        kl_map_deinit(&f.pending[i]);
     }
     return rc;
 }

@@ -13,11 +13,4 @@ enum kl_rc kl__follow(
  * unfinished (leadership.c). Called when this server starts to accept writes. Blocks on the writer thread. */
 enum kl_rc kl__resume_leader_work(struct kl_engine *e, struct kl_err *err);
 
-/* Retries a new leader's first commit if it was rejected, for example because disks were full. Runs on the background
- * thread. */
-void kl__retry_leadership(struct kl_engine *e);
-/* Reports to the cluster the log position that this node's store has written to disk, so that older log entries can be
- * discarded. Runs on the background thread. */
-void kl__report_durable(struct kl_engine *e);
-
 #endif

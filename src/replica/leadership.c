@@ -8,34 +8,20 @@
  * Each node initializes its store with its own records. The first leader replicates its records as the first log entry,
  * and they replace those of the other nodes. The data of a former standalone server is in no log entry, so the other
  * nodes receive it by snapshot transfer. */
-#include "admin/backup/peer.h"
-#include "admin/dba_tables.h"
 #include "cluster/history.h"
-#include "connector/connector.h"
-#include "modules/agents/call_log.h"
-#include "modules/durable/internal.h"
-#include "modules/encryption/encryption.h"
-#include "modules/standing/standing.h"
-#include "modules/topics/remote.h"
-#include "modules/users/audit.h"
-#include "modules/users/erasure.h"
-#include "modules/users/provision.h"
-#include "modules/users/users.h"
-#include "query/ddl/ddl.h"
 #include "query/ddl/upgrade.h"
 #include "replica/follow.h"
 #include "replica/repair.h"
 #include "replica/replica.h"
 #include "replica/state.h"
 #include "storage/archive/archive.h"
-#include "storage/index/text.h"
 #include "storage/scan/storages.h"
 #include "storage/shard/due.h"
-#include "storage/shard/owner_key.h"
+#include "storage/shard/module.h"
+#include "storage/shard/peer_requests.h"
 #include "storage/shard/relay.h"
 #include "storage/shard/replicate.h"
 #include "storage/shard/stream.h"
-#include "system/remote.h"
 #include "txn/open.h"
 
 #include <signal.h>
@@ -43,27 +29,16 @@
 #include <unistd.h>
 
 #define TARGET "cluster"
+#define POLL_MS 1000
 
 /* ---- work that only the leader or a standalone server does ---- */
 
-/* Assigns the keys of the database and of root. After a failure, such as a full disk, their first use does that. */
-static void assign_first_keys(struct kl_engine *e) {
-    struct kl_crypto_key key;
-    struct kl_err err;
-    if (kl__owner_key(e, KL_S(""), &key, &err) != KL_OK || kl__owner_key(e, KL_S("root"), &key, &err) != KL_OK) {
-        kl_log_warn("encryption", "could not create the database key: %s", err.msg);
-    }
-}
-
 enum kl_rc kl__resume_leader_work(struct kl_engine *e, struct kl_err *err) {
-    if (e->options.user_keys != NULL) {
-        assign_first_keys(e);
+    KL__EACH_MODULE (m, e, prepare) {
+        m->prepare(e);
     }
-    if (e->options.root_password.len > 0) {
-        kl_engine_set_root_password(e, e->options.root_password);
-    }
-    kl_connectors_refresh(e->connectors);
     kl__storages_mark(e);
+
     /* Take a snapshot before jobs resume, and read the cleanup records (pending deletions of table or index data) from
      * it. A resumed restore writes new cleanup records for the data that it is loading, and executing those would
      * delete that data. */
@@ -72,11 +47,10 @@ enum kl_rc kl__resume_leader_work(struct kl_engine *e, struct kl_err *err) {
     rc = rc == KL_OK ? kl__cleanup_resume(e, before, err) : rc;
     kl_snapshot_release(e->options.store, before);
     KL_TRY(rc);
-    KL_TRY(kl__erasures_start(e, err));
-    KL_TRY(kl__dba_create_tables(e, err));
-    kl__prepare_accounts(e);
-    kl__encryption_poll(e);
-    kl__index_resume(e);
+
+    KL__EACH_MODULE (m, e, resume) {
+        KL_TRY(m->resume(e, err));
+    }
     kl__due_scan(e);
     return KL_OK;
 }
@@ -171,7 +145,7 @@ static void run_resume(struct kl_task *t) {
 }
 
 /* Prepares the engine to accept writes after this node is elected, and schedules the resumption of unfinished work. If
- * the initial commits fail, the engine keeps rejecting writes until kl__retry_leadership succeeds. Runs on the writer
+ * the initial commits fail, the engine keeps rejecting writes until retry_leadership succeeds. Runs on the writer
  * thread. */
 static void become_leader(struct kl_engine *e) {
     struct kl_err err;
@@ -192,7 +166,9 @@ static void become_leader(struct kl_engine *e) {
         e->shards[i].max_keys = NULL;
     }
     e->first_id = kl_snowflake_next(e->options.ids);
-    kl__standing_become_leader(e);
+    KL__EACH_MODULE (m, e, become_leader) {
+        m->become_leader(e);
+    }
     e->follows = false;
     struct cluster_event *x = kl_xcalloc(1, sizeof(*x));
     x->engine = e;
@@ -211,7 +187,8 @@ static void run_retry(struct kl_task *t) {
     free(x);
 }
 
-void kl__retry_leadership(struct kl_engine *e) {
+/* Retries a new leader's first commit if it was rejected, for example because disks were full. */
+static void retry_leadership(struct kl_engine *e) {
     if (e->cluster != NULL && e->follows) {
         post_event(e, kl_xcalloc(1, sizeof(struct cluster_event)), run_retry);
     }
@@ -223,7 +200,9 @@ static void become_follower(struct kl_engine *e) {
     /* Retain the whole Raft log, so that if this node is elected again, no entry is discarded before it knows which
      * entries backups have yet to archive. */
     kl_cluster_retain_log(e->cluster, 0);
-    kl_topics_wake_all(e->topics); /* waiting consumers retry at the new leader */
+    KL__EACH_MODULE (m, e, become_follower) {
+        m->become_follower(e);
+    }
     kl__open_end_all(e);
     if (kl__jobs_start(e->jobs, false, &err) != KL_OK) {
         kl_log_error(TARGET, "could not reload jobs, so system.jobs may be stale: %s", err.msg);
@@ -296,7 +275,8 @@ static void run_clock(struct kl_task *t) {
 
 static void on_clock(void *ctx) { post_event(ctx, kl_xcalloc(1, sizeof(struct cluster_event)), run_clock); }
 
-void kl__report_durable(struct kl_engine *e) {
+/* Reports the log position that this node's store has written to disk, so that older entries can be discarded. */
+static void report_durable(struct kl_engine *e) {
     struct kl_position at;
     struct kl_err err;
     if (e->cluster != NULL && kl_commit_log_durable(e->options.store, &at, &err) == KL_OK) {
@@ -361,11 +341,13 @@ struct join_call {
 };
 
 static void serve_peer_requests(struct kl_engine *e) {
-    const struct kl_peer_source kinds[] = {kl__consumer_requests, kl__list_requests, kl__kill_requests,
-        kl__audit_peer_source, kl__durable_notifications, kl__login_peer_source, kl__provision_peer_source,
-        kl__text_extend_requests, kl__temporary_requests, kl__call_peer_source};
-    for (size_t i = 0; i < KL_LEN(kinds); i++) {
-        kl_peer_serve(e->cluster, &(struct kl_peer_source){.kind = kinds[i].kind, .handle = kinds[i].handle, .ctx = e});
+    for (size_t i = 0; i < e->registry.n; i++) {
+        const struct kl__module *m = e->registry.modules[i];
+        for (size_t k = 0; k < KL_LEN(m->services) && m->services[k] != NULL; k++) {
+            struct kl_peer_source source = *m->services[k];
+            source.ctx = e;
+            kl_peer_serve(e->cluster, &source);
+        }
     }
 }
 
@@ -392,9 +374,6 @@ static void run_join(struct kl_shard_call *call) {
     if (j->rc == KL_OK) {
         e->cluster = c;
         kl_cluster_retain_log(c, 0);
-        kl__backup_serve(e, c);
-        kl__digests_serve(e);
-        kl__ddl_cluster_serve(e);
         e->replica->repair = kl__repair_start(e);
         e->replication.peer_pools = kl__peer_pools_new(j->options.commit_timeout_ms);
         serve_peer_requests(e);
@@ -433,3 +412,25 @@ bool kl_engine_left_cluster(const struct kl_engine *e) { return e->replication.o
 struct kl_cluster *kl_engine_cluster(const struct kl_engine *e) {
     return e->cluster;
 }
+
+/* ---- the module descriptor ---- */
+
+static void stop_repair(struct kl_engine *e) { kl__repair_stop(e->replica->repair); }
+
+static void free_repair(struct kl_engine *e) { kl__repair_free(e->replica->repair); }
+
+const struct kl__module kl__replica_module = {
+    .name = "replica",
+    .records =
+        {
+            {.id = KL_META_SHARD},
+            {.id = KL_META_APPLIED},
+        },
+    .timers =
+        {
+            {report_durable, POLL_MS, POLL_MS, KL__ON_ALL_NODES},
+            {retry_leadership, POLL_MS, POLL_MS, KL__ON_ALL_NODES},
+        },
+    .stop_producers = stop_repair,
+    .deinit = free_repair,
+};

@@ -14,9 +14,7 @@
 #include "storage/shard/pool.h"
 
 #include "storage/archive/segment_writer.h"
-#include "modules/encryption/encryption.h"
 #include "storage/scan/replicas.h"
-#include "modules/users/erasure.h"
 #include "modules/users/export_files.h"
 
 #include <stdlib.h>
@@ -483,9 +481,6 @@ struct kl__repair *kl__repair_start(struct kl_engine *e) {
     pthread_condattr_destroy(&monotonic);
     kl__peers_serve(e);
     kl__replicas_serve(e);
-    kl__exports_serve(e);
-    kl__erasures_serve(e);
-    kl__encryption_serve(e);
     KL_ASSERT(kl_thread_start(&r->thread, run_repair, r) == 0);
     return r;
 }

@@ -161,9 +161,7 @@ static enum kl_rc handle_request(
     return marks ? commit_mark(e, id, response, err) : hash_mark(e, id, &until, response, err);
 }
 
-void kl__digests_serve(struct kl_engine *e) {
-    kl_peer_serve(e->cluster, &(struct kl_peer_source){.kind = "digest", .handle = handle_request, .ctx = e});
-}
+const struct kl_peer_source kl__digest_requests = {.kind = "digest", .handle = handle_request};
 
 /* ---- the table ---- */
 

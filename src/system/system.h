@@ -121,8 +121,8 @@ void kl__publish_node_report(struct kl_engine *e);
 struct kl__digests *kl__digests_new(void);
 /* Releases all snapshots in e->system->digests and frees it. */
 void kl__digests_free(struct kl_engine *e);
-/* Registers the handler for other nodes' requests to hash this node's store. Call it after e->cluster is set. */
-void kl__digests_serve(struct kl_engine *e);
+/* Handles other nodes' requests to hash this node's store. */
+extern const struct kl_peer_source kl__digest_requests;
 /* Releases the expired snapshots that were retained for system.digests. Called periodically. */
 void kl__digests_sweep(struct kl_engine *e);
 /* Takes the snapshot that system.digests will hash, identified by the key of a DIGEST record. Runs on the writer thread

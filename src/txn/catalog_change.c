@@ -1,11 +1,10 @@
 /* Applies the server-wide effects of a catalog change, whether it comes from a single statement (ddl/change.c) or from
  * a transaction that also commits rows (commit.c). The change is computed as the difference between two catalog
  * snapshots. */
-#include "connector/connector.h"
 #include "storage/archive/archive.h"
 #include "storage/history/history.h"
 #include "storage/shard/due.h"
-#include "storage/shard/pool.h"
+#include "storage/shard/module.h"
 #include "txn/txn.h"
 
 /* Calls `visit` with the ID of each dropped table and index, whose rows or entries must be cleaned up. Views are
@@ -53,11 +52,10 @@ void kl__catalog_publish(struct kl__writer *w, bool all, int64_t seq) {
     struct kl_cat *after = kl_catalog_acquire(e->options.catalog);
     kl__tables_changed(e, c.before, after, seq);
     each_removed(c.before, after, start_cleaning, &c);
-    if (kl_cat_n_topics(after) < kl_cat_n_topics(c.before)) {
-        kl__timer_run_now(e, e->sweep_topics);
+    KL__EACH_MODULE (m, e, catalog_changed) {
+        m->catalog_changed(e, c.before, after);
     }
     kl_cat_release(after);
-    kl_connectors_refresh(e->connectors);
     for (unsigned i = 0; i < (all ? e->n_writers : 1); i++) {
         kl__writer_refresh(&e->writers[i]);
     }

@@ -35,7 +35,7 @@ static void publish(struct kl__cmd *cmd, struct kl__writer *w, bool committed) {
     }
     kl_catalog_abort(w->engine->options.catalog);
     kl_publisher_refresh(w->publisher, w->cat);
-    w->engine->standing_ops->refresh(w->engine, NULL);
+    w->engine->registry.standing->refresh(w->engine, NULL);
 }
 
 /* Runs a command that changes the catalog, and arranges for the change to be published after the commit. */
@@ -51,7 +51,7 @@ static enum kl_rc run_with_ddl(struct kl__txn_command *c, struct kl__writer *w, 
     kl__catalog_record(w);
     /* Refresh the publisher, so that topics receive this commit's rows in the format of the new table definitions. */
     kl_publisher_refresh(w->publisher, kl_catalog_draft(catalog));
-    w->engine->standing_ops->refresh(w->engine, kl_catalog_draft(catalog));
+    w->engine->registry.standing->refresh(w->engine, kl_catalog_draft(catalog));
     c->cmd.committed = publish;
     return KL_OK;
 }

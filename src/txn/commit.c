@@ -180,7 +180,7 @@ static bool needs_row_changes(const struct kl__workspace *ws, const struct kl__w
         bool each = l->wants_each != NULL ? l->wants_each(l->ctx, p->table->id, p->scope.shard, p->scope.user)
                                           : l->committed != NULL;
         if (p->written && (each || kl_publisher_wants(w->publisher, p->table->id) ||
-                              ws->engine->standing_ops->wants(ws->engine, p->table->id, p->scope.user))) {
+                              ws->engine->registry.standing->wants(ws->engine, p->table->id, p->scope.user))) {
             return true;
         }
     }

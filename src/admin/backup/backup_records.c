@@ -1,7 +1,8 @@
-/* Writes history, agent calls and durable streams to the user records file of a backup. The records are copied
+/* Writes the modules' records that have a backup rule to the user records file of a backup. The records are copied
  * unchanged from the snapshot. backup.h describes the format. Runs on the job's thread. */
 #include "admin/backup/encrypt.h"
 #include "storage/history/format.h"
+#include "storage/shard/module.h"
 
 #define ARENA_BYTES ((size_t)64 << 20) /* memory limit for decoding one change record */
 
@@ -145,13 +146,13 @@ static enum kl_rc dump_all(struct dump *d, bool with_activity, struct kl_err *er
     const struct kl_scope times = {KL_SHARD_META, KL_SCOPE_SHARED, KL_S("")};
     d->id = KL_HISTORY_ID;
     KL_TRY(dump_scope(d, &times, err));
-    KL_TRY(dump_scopes(d, KL_HISTORY_ID, err));
-    KL_TRY(dump_scopes(d, KL_CHANGES_ID, err));
-    if (!with_activity) {
-        return KL_OK;
+
+    for (struct kl__kind_iter it = {0}; kl__kind_next(d->run->engine, &it);) {
+        if (it.kind->backup == KL__WITH_TABLES || (it.kind->backup == KL__WITH_USERS && with_activity)) {
+            KL_TRY(dump_scopes(d, it.kind->id, err));
+        }
     }
-    KL_TRY(dump_scopes(d, KL_CALLS_ID, err));
-    return dump_scopes(d, KL_STREAMS_ID, err);
+    return KL_OK;
 }
 
 enum kl_rc kl__backup_user_records(struct kl__backup_run *run, const struct kl_map *tables, bool with_activity,

@@ -7,6 +7,7 @@
 #include "modules/state.h"
 #include "modules/users/erasure.h"
 #include "modules/users/keyring.h"
+#include "storage/shard/module.h"
 
 #include <inttypes.h>
 #include <openssl/sha.h>
@@ -233,8 +234,7 @@ static enum kl_rc put_op(struct writing *w, struct kl_err *err) {
     if (op->cf == KL_CF_META) {
         return put_meta(w, err);
     }
-    bool is_user_record = id == KL_HISTORY_ID || id == KL_CHANGES_ID || id == KL_CALLS_ID || id == KL_STREAMS_ID;
-    if (op->cf == KL_CF_LOG || (id >= KL_IDEMPOTENCY_ID && !is_user_record)) {
+    if (op->cf == KL_CF_LOG || (kl__is_reserved_id(id) && kl__backup_rule_of(w->engine, id) == KL__NOT_IN_BACKUP)) {
         return KL_OK;
     }
 

@@ -23,8 +23,8 @@
 /* name prefix of temporary files that other nodes may fetch; 16 hexadecimal digits follow */
 #define KL__BACKUP_OUT "log-"
 
-/* Registers the handlers that serve the backup calls of other nodes (peer_serve.c). */
-void kl__backup_serve(struct kl_engine *e, struct kl_cluster *c);
+/* Serves the backup calls of other nodes (peer_serve.c). */
+extern const struct kl_peer_source kl__backup_requests;
 
 /* Queries all other nodes for a backup at `location`, and leaves the newest one in *ret. On entry, `local_rc`, *ret and
  * *err hold the result of the lookup on this node. Returns KL_E_NOT_FOUND if no reachable node has the backup. */

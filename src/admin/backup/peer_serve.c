@@ -149,6 +149,4 @@ static enum kl_rc serve_request(
     return rc;
 }
 
-void kl__backup_serve(struct kl_engine *e, struct kl_cluster *c) {
-    kl_peer_serve(c, &(struct kl_peer_source){.kind = "backup", .open = serve_file, .handle = serve_request, .ctx = e});
-}
+const struct kl_peer_source kl__backup_requests = {.kind = "backup", .open = serve_file, .handle = serve_request};

@@ -1,10 +1,10 @@
-/* Restores history, agent calls and durable streams (ADR 081). Runs on the job's thread.
+/* Restores history and the other records of modules (ADR 081). Runs on the job's thread.
  *
  * History entries are keyed by table, so they are loaded under the table's new id and become visible with the table.
  * The keys of the other records are in use, so those records are first loaded from the backup and its log into a
  * staging area:
  *
- *   scope | staging id u32 | lowest byte of KL_CHANGES_ID, KL_CALLS_ID or KL_STREAMS_ID | key suffix
+ *   scope | staging id u32 | lowest byte of the reserved id | key suffix
  *
  * The staging id has a cleanup record, so the area is removed however the job ends. Commands on the writer threads then
  * copy the records from the staging area:
@@ -13,15 +13,14 @@
  *             If this server already has a change record, the new tables are added to it, and a final pass
  *             removes the tables that are not in the catalog. For existing tables, see restore_history.c.
  *             A table whose history is not restored stays in the record with id 0, which UNDO reports.
- *   calls     are copied afterwards. They are added to the existing calls, because a restore must not erase
- *             what agents have done since the backup.
- *   streams   are copied in the same commit as the calls, and replace the user's existing streams. */
+ *   activity  consists of the kinds with the rule KL__WITH_USERS, such as calls and streams. It is passed to its
+ *             modules afterwards, in one commit for each user. */
 #include "admin/backup/restore.h"
 #include "base/fault.h"
-#include "modules/agents/call_log.h"
-#include "modules/durable/internal.h"
 #include "storage/history/internal.h"
+#include "storage/scan/user_records.h"
 #include "storage/shard/erased.h"
+#include "storage/shard/module.h"
 #include "storage/shard/pool.h"
 #include "store/key.h"
 
@@ -101,7 +100,7 @@ enum kl_rc kl__restore_record(
         kl__entries_key(&prefix, &scope, t->table->id);
         return load_under(out, scope.shard, &prefix, sizeof(uint32_t), x->op, err);
     }
-    bool is_activity = x->id == KL_CALLS_ID || x->id == KL_STREAMS_ID;
+    bool is_activity = kl__backup_rule_of(run->engine, x->id) == KL__WITH_USERS;
     if ((x->id == KL_CHANGES_ID && run->histories.count > 0) || (is_activity && has_activity(run))) {
         kl__restore_staged_key(&prefix, run, &scope, x->id);
         return load_under(out, scope.shard, &prefix, 0, x->op, err);
@@ -351,43 +350,49 @@ enum kl_rc kl__restore_changes(struct kl__restore_run *run, bool is_final, struc
     return rc;
 }
 
-/* ---- calls and streams ---- */
+/* ---- activity ---- */
 
 struct activity {
     struct kl__awaited awaited;
     const struct kl__restore_run *run;
-    struct kl__durable_scope streams;
+    struct kl_scope scope;
     size_t position; /* the position of the user in the backup */
 };
 
-/* Copies the records of agent calls (KL_CALLS_ID) or durable streams (KL_STREAMS_ID) from the staging area. */
-static enum kl_rc copy_staged(
-    const struct activity *a, uint32_t id, struct kl__writer *w, struct kl__shard *s, struct kl_err *err) {
-    const struct kl_scope *scope = &a->streams.scope;
+/* Passes the user's records of one kind from the staging area to their module. */
+static enum kl_rc copy_staged(const struct activity *a, const struct kl__record_kind *kind,
+    const struct kl__restored_user *to, struct kl_err *err) {
     struct kl_key prefix;
     enum kl_rc rc = KL_OK;
-    kl__restore_staged_key(&prefix, a->run, scope, id);
-    struct kl_iter *it = open_prefix(w->engine, &prefix);
+    kl__restore_staged_key(&prefix, a->run, &a->scope, kind->id);
+    struct kl_iter *it = open_prefix(a->run->engine, &prefix);
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         const struct kl_op record = {.key = kl_slice_from(kl_iter_key(it), prefix.len), .value = kl_iter_value(it)};
-        rc = id == KL_CALLS_ID ? kl__call_restore(scope->user, &record, w, s, err)
-                               : kl__durable_restore(&a->streams, &record, a->run->token, err);
+        rc = kind->restore(to, &record, err);
     }
     return kl_iter_end(it, rc, err);
 }
 
+/* Restores one user's activity, and records the progress in the same commit. */
 static enum kl_rc apply_activity(struct kl__cmd *cmd, struct kl__writer *w, struct kl__shard *s) {
     struct activity *a = KL_CONTAINER_OF(cmd, struct activity, awaited.cmd);
-    struct kl_slice user = a->streams.scope.user;
+    struct kl_slice user = a->scope.user;
     if (kl__is_erased(w->engine, user)) {
         return KL_OK;
     }
     KL_TRY(kl_fault_check("restore.activity", &cmd->err));
-    a->streams.batch = s->batch;
     kl__restore_mark_activity(a->run, s->batch, a->position + 1);
-    KL_TRY(kl__durable_erase_all(&a->streams, &cmd->err));
-    KL_TRY(copy_staged(a, KL_STREAMS_ID, w, s, &cmd->err));
-    return copy_staged(a, KL_CALLS_ID, w, s, &cmd->err);
+
+    const struct kl__restored_user to = {w, s, user, a->run->token};
+    KL__EACH_MODULE (m, w->engine, begin_restore) {
+        KL_TRY(m->begin_restore(&to, &cmd->err));
+    }
+    for (struct kl__kind_iter it = {0}; kl__kind_next(w->engine, &it);) {
+        if (it.kind->backup == KL__WITH_USERS) {
+            KL_TRY(copy_staged(a, it.kind, &to, &cmd->err));
+        }
+    }
+    return KL_OK;
 }
 
 enum kl_rc kl__restore_activity(
@@ -398,8 +403,8 @@ enum kl_rc kl__restore_activity(
     if (*run->stop) {
         return kl_fail(err, KL_E_CANCELLED, "the restore was stopped");
     }
-    struct activity a = {.run = run, .streams = kl__durable_scope(run->engine, user), .position = position};
-    kl__awaited_init(&a.awaited, run->engine, a.streams.scope.shard, apply_activity);
+    struct activity a = {.run = run, .scope = kl__user_scope(run->engine, user), .position = position};
+    kl__awaited_init(&a.awaited, run->engine, a.scope.shard, apply_activity);
     kl__cmd_post_always(&a.awaited.cmd);
     enum kl_rc rc = kl__awaited_end(&a.awaited, KL_OK, err);
     if (rc != KL_OK) {

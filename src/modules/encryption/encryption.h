@@ -23,8 +23,8 @@ enum kl_rc kl__encryption_rotate(
 /* Requests a conversion, which starts when no restore is running. A restore calls it before committing the record of a
  * plaintext file. Waits for a commit. Does nothing without a master key. */
 enum kl_rc kl__encryption_request(struct kl_engine *e, struct kl_err *err);
-/* Registers the handler for the leader's requests. Call it once, in a cluster. */
-void kl__encryption_serve(struct kl_engine *e);
+/* Handles the leader's requests to encrypt this node's files. */
+extern const struct kl_peer_source kl__encryption_requests;
 
 struct kl__encryption_status {
     bool is_incomplete;

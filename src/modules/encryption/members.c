@@ -128,9 +128,7 @@ static enum kl_rc handle_step(
     return rc;
 }
 
-void kl__encryption_serve(struct kl_engine *e) {
-    kl_peer_serve(e->cluster, &(struct kl_peer_source){.kind = "encryption", .handle = handle_step, .ctx = e});
-}
+const struct kl_peer_source kl__encryption_requests = {.kind = "encryption", .handle = handle_step};
 
 enum kl_rc kl__encrypt_members(
     struct kl_engine *e, enum kl__member_step step, uint64_t index, const _Atomic bool *stop, struct kl_err *err) {

@@ -134,9 +134,10 @@ static void refresh_queries(struct kl_engine *e, struct kl_cat *draft) {
     }
 }
 
+const struct kl__standing_ops kl__standing_commit_ops = {kl__standing_wants, kl__standing_feeds,
+    kl__standing_end_command, kl__standing_match, kl__standing_end_commit, refresh_queries, kl__standing_tick};
+
 enum kl_rc kl__standing_start(struct kl_engine *e, struct kl_err *err) {
-    static const struct kl__standing_ops ops = {kl__standing_wants, kl__standing_feeds, kl__standing_end_command,
-        kl__standing_match, kl__standing_end_commit, refresh_queries, kl__standing_tick};
     struct kl__standing *s = kl_xcalloc(1, sizeof(*s));
     s->engine = e;
     s->alarms = kl_xcalloc(e->n_shards, sizeof(*s->alarms));
@@ -147,7 +148,6 @@ enum kl_rc kl__standing_start(struct kl_engine *e, struct kl_err *err) {
     s->has_work = s->all_need_cleanup = true;
     pthread_rwlock_init(&s->lock, NULL);
     e->modules->standing = s;
-    e->standing_ops = &ops;
     KL_TRY(kl__standing_load(e, err));
     KL_TRY(kl__standing_markers_load(e, err));
     return kl__standing_timers_load(e, err);

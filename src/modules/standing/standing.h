@@ -103,6 +103,7 @@ enum kl_rc kl__standing_backfill(
     struct kl_engine *e, struct kl_slice key, const struct kl_deadline *until, struct kl_err *err);
 
 /* ---- standing.c ---- */
+extern const struct kl__standing_ops kl__standing_commit_ops;
 /* Creates the registry of standing queries, and loads their definitions, timers and markers of unfinished matching.
  * Must be called before the writer threads start. */
 enum kl_rc kl__standing_start(struct kl_engine *e, struct kl_err *err);

@@ -75,7 +75,8 @@ enum kl_rc kl__reject_connector_group(struct kl_engine *e, struct kl_slice group
     return KL_OK;
 }
 
-enum kl_rc kl__publish_erasure(struct kl__writer *w, struct kl_slice user, struct kl_err *err) {
+/* Adds a message about the user to KL__ERASURES_TOPIC in the current commit. */
+static enum kl_rc publish_erasure(struct kl__writer *w, struct kl_slice user, struct kl_err *err) {
     struct kl_topic *topic = kl_cat_topic_named(w->cat, KL__ERASURES_TOPIC);
     if (topic == NULL) {
         return KL_OK;
@@ -90,4 +91,28 @@ enum kl_rc kl__publish_erasure(struct kl__writer *w, struct kl_slice user, struc
     enum kl_rc rc = kl_publisher_add(w->publisher, &op, err);
     kl_buf_deinit(&value);
     return rc;
+}
+
+struct erasures_command {
+    struct kl__awaited awaited;
+    const struct kl_map *users;
+};
+
+static enum kl_rc apply_erasures(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    const struct kl_map *users = KL_CONTAINER_OF(c, struct erasures_command, awaited.cmd)->users;
+    const struct kl_map_entry *en;
+    for (size_t it = 0; (en = kl_map_next(users, &it)) != NULL;) {
+        KL_TRY(publish_erasure(w, kl_slice(en->key, en->key_len), &c->err));
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__connectors_erase_users(
+    struct kl_engine *e, const struct kl_map *users, const _Atomic bool *stop, struct kl_err *err) {
+    kl_connectors_discard_copies(e->connectors);
+    KL_TRY(kl_deadline_check(&(struct kl_deadline){.cancelled = stop}, err));
+
+    struct erasures_command command = {.users = users};
+    kl__awaited_init(&command.awaited, e, KL_SHARD_META, apply_erasures);
+    return kl__awaited_end(&command.awaited, kl__cmd_post(&command.awaited.cmd), err);
 }

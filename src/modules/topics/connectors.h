@@ -14,7 +14,9 @@ void kl__connectors_open(struct kl_engine *e, const struct kl_connector_session_
 enum kl_rc kl__connector_apply(struct kl__writer *w, const struct kl_connector_commit *commit, struct kl_err *err);
 /* Fails if the consumer group belongs to a connector, which would miss the messages that a client acknowledges. */
 enum kl_rc kl__reject_connector_group(struct kl_engine *e, struct kl_slice group, struct kl_err *err);
-/* Adds a message about the user to KL__ERASURES_TOPIC in the current commit, even if the disk is nearly full. */
-enum kl_rc kl__publish_erasure(struct kl__writer *w, struct kl_slice user, struct kl_err *err);
+/* Discards the connectors' copies of messages, and commits a message about each erased user to KL__ERASURES_TOPIC,
+ * even if the disk is nearly full. Blocks. */
+enum kl_rc kl__connectors_erase_users(
+    struct kl_engine *e, const struct kl_map *users, const _Atomic bool *stop, struct kl_err *err);
 
 #endif

@@ -312,7 +312,7 @@ static const struct kl_table *find_policy_source(
         }
         for (size_t k = 0; k < kl_cat_n_tables(cat); k++) {
             const struct kl_table *t = kl_cat_table_at(cat, k);
-            if (is_restricted(consumer, t) && e->standing_ops->feeds(e, t, from->id)) {
+            if (is_restricted(consumer, t) && e->registry.standing->feeds(e, t, from->id)) {
                 return t;
             }
         }

@@ -15,6 +15,7 @@
 #include "modules/users/audit.h"
 #include "modules/users/users.h"
 #include "sql/plan/standing.h"
+#include "storage/shard/module.h"
 #include "storage/shard/peer_requests.h"
 #include "storage/shard/pool.h"
 #include "storage/shard/ranges.h"
@@ -510,3 +511,16 @@ void kl__audit_sweep(struct kl_engine *e) {
         kl_log_error(TARGET, "could not remove old entries: %s", err.msg);
     }
 }
+
+static enum kl_rc erase_users(
+    struct kl_engine *e, const struct kl_map *users, const _Atomic bool *stop, struct kl_err *err) {
+    return kl__audit_redact_users(e, users, err);
+}
+
+const struct kl__module kl__audit_module = {
+    .name = "audit",
+    .records = {{.id = KL_META_AUDIT}},
+    .timers = {{kl__audit_sweep, KL__SWEEP_MS, KL__SWEEP_MS, KL__ON_LEADER}},
+    .services = {&kl__audit_peer_source},
+    .erase_users = erase_users,
+};

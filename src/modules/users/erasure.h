@@ -94,8 +94,8 @@ enum kl_rc kl__erasure_run_on_members(
  * drops their cached data. Blocks. */
 enum kl_rc kl__erasure_scrub(
     struct kl_engine *e, const struct kl_map *users, const _Atomic bool *stop, struct kl_err *err);
-/* Registers the handler that runs erasure steps requested by other nodes. Call it once. */
-void kl__erasures_serve(struct kl_engine *e);
+/* Runs the erasure steps that other nodes request. */
+extern const struct kl_peer_source kl__erasure_requests;
 /* Returns true if an item of kl__erasure.outstanding names a cluster node rather than a storage. */
 bool kl__erasure_is_server(struct kl_slice item);
 /* Returns true if the erasure waits only for nodes that are currently offline. */

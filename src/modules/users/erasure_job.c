@@ -25,15 +25,12 @@
  *   row <table id> <_seq>
  *   file <storage> <path> <bytes> <XXH3>
  *   export <name> <bytes> */
-#include "auth/agent.h"
-#include "modules/standing/standing.h"
 #include "modules/users/erasure_job.h"
 #include "modules/users/export_files.h"
-#include "storage/index/vector.h"
 #include "storage/jobs/running.h"
 #include "storage/quota/file_records.h"
-#include "storage/quota/quota.h"
 #include "storage/scan/storages.h"
+#include "storage/shard/module.h"
 #include "storage/shard/ranges.h"
 #include "storage/shard/stream_rows.h"
 #include "txn/dml/dml.h"
@@ -286,8 +283,15 @@ static enum kl_rc drop_uploads(struct kl__erase *x, uint32_t table, struct kl_er
     return kl__files_forget_all(x->engine, &x->scope, table, err);
 }
 
-static enum kl_rc apply_delete_usage(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
-    kl__quota_erase_shared(w, KL_CONTAINER_OF(c, struct step, awaited.cmd)->erase->scope.user);
+/* Deletes the records that the modules keep about the user in the shared shard or in the metadata shard. */
+static enum kl_rc apply_erase_records(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    struct kl_slice user = KL_CONTAINER_OF(c, struct step, awaited.cmd)->erase->scope.user;
+    for (struct kl__kind_iter it = {0}; kl__kind_next(w->engine, &it);) {
+        uint16_t shard = kl__is_reserved_id(it.kind->id) ? KL_SHARD_SHARED : KL_SHARD_META;
+        if (it.kind->erase != NULL && shard == s->id) {
+            KL_TRY(it.kind->erase(w, s, user, &c->err));
+        }
+    }
     return KL_OK;
 }
 
@@ -296,7 +300,7 @@ static enum kl_rc apply_delete_usage(struct kl__cmd *c, struct kl__writer *w, st
 static enum kl_rc remove_keys(struct kl__erase *x, struct kl_err *err) {
     KL_TRY(each_key(x, KL_CF_SEG, drop_segment, err));
     KL_TRY(each_indexed_table(x, drop_uploads, err));
-    KL_TRY(run_step(x, KL_SHARD_SHARED, apply_delete_usage, NULL, err));
+    KL_TRY(run_step(x, KL_SHARD_SHARED, apply_erase_records, NULL, err));
     KL_TRY(kl__remove_scope(x->engine, &x->scope, err));
     KL_TRY(run_step(x, x->scope.shard, apply_barrier, NULL, err));
     return kl__remove_scope(x->engine, &x->scope, err);
@@ -311,8 +315,9 @@ void kl__erasure_drop_caches(struct kl_engine *e, struct kl_slice user) {
         }
     }
     kl_cat_release(cat);
-    kl__vector_erase(e, user);
-    kl__standing_forget_user(e, user);
+    KL__EACH_MODULE (m, e, forget_user) {
+        m->forget_user(e, user);
+    }
     kl__keys_invalidate_all(e->cache.key_stamps);
 }
 
@@ -326,8 +331,8 @@ static enum kl_rc empty_store(struct kl__erase *x, struct kl_err *err) {
 
 /* ---- step 4: account ---- */
 
-/* Replaces the user's record with a minimal one without personal data, and deletes the user's email tokens, agent
- * tokens and sessions. Runs on the metadata writer thread. */
+/* Replaces the user's record with a minimal one without personal data, and deletes the user's other meta
+ * records, such as tokens and sessions. Runs on the metadata writer thread. */
 static enum kl_rc apply_strip_account(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct kl__erase *x = KL_CONTAINER_OF(c, struct step, awaited.cmd)->erase;
     struct kl_user old;
@@ -345,8 +350,7 @@ static enum kl_rc apply_strip_account(struct kl__cmd *c, struct kl__writer *w, s
         .storage_id = old.storage_id}; /* keep the storage id, because that storage may still have files of the user */
     kl_user_put(s->batch, &stripped);
     KL_TRY(kl_mail_tokens_sweep(x->engine->options.store, s->batch, &old, &c->err));
-    KL_TRY(kl_agent_tokens_erase(s->batch, old.id, &c->err));
-    return kl_logins_erase(x->engine->options.tokens, s->batch, old.id, &c->err);
+    return apply_erase_records(c, w, s);
 }
 
 /* ---- step 6: files ---- */

@@ -170,9 +170,7 @@ static enum kl_rc handle_step(
     return rc;
 }
 
-void kl__erasures_serve(struct kl_engine *e) {
-    kl_peer_serve(e->cluster, &(struct kl_peer_source){.kind = "erasure", .handle = handle_step, .ctx = e});
-}
+const struct kl_peer_source kl__erasure_requests = {.kind = "erasure", .handle = handle_step};
 
 /* ---- on the leader ---- */
 

@@ -7,11 +7,10 @@
  * of the leader, each job repeats its own steps, which have little left to do, and waits for a new pass. */
 #include "base/format.h"
 #include "modules/state.h"
-#include "modules/topics/connectors.h"
-#include "modules/users/audit.h"
 #include "modules/users/erasure_job.h"
 #include "modules/users/keyring.h"
 #include "storage/shard/due.h"
+#include "storage/shard/module.h"
 #include "storage/shard/peers.h"
 
 #include <inttypes.h>
@@ -78,29 +77,20 @@ static void erase_shared_rows(struct pass *p, struct kl__erase **some, size_t n)
     }
 }
 
-static enum kl_rc apply_publish(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
-    const struct pass *p = KL_CONTAINER_OF(c, struct pass, awaited.cmd);
-    for (size_t i = 0; i < p->n; i++) {
-        if (p->all[i]->record.state != KL__ERASURE_REMAINING) {
-            KL_TRY(kl__publish_erasure(w, p->all[i]->scope.user, &c->err));
-        }
-    }
-    return KL_OK;
-}
-
 static enum kl_rc apply_destroy_keys(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct pass *p = KL_CONTAINER_OF(c, struct pass, awaited.cmd);
     return kl_user_keys_destroy(p->engine->options.user_keys, s->batch, &p->new_users, &c->err);
 }
 
-/* Removes the users from the topics, the due list, the audit log and the key pages, and scrubs the store (step 5). */
+/* Removes the users from the modules' records, the due list and the key pages, and scrubs the store (step 5). */
 static enum kl_rc erase_records(struct pass *p, bool has_files, struct kl_err *err) {
     struct kl_engine *e = p->engine;
-    KL_TRY(kl_topics_erase_users(e->topics, e->options.catalog, &p->new_users, p->stop, err));
-    kl_connectors_discard_copies(e->connectors);
-    KL_TRY(run_command(p, apply_publish, err));
+    KL__EACH_MODULE (m, e, erase_users) {
+        KL_TRY(m->erase_users(e, &p->new_users, p->stop, err));
+    }
+
+    /* These steps come last, because the commits of the modules may schedule work and use the keys. */
     KL_TRY(kl__due_erase_users(e, &p->new_users, err));
-    KL_TRY(kl__audit_redact_users(e, &p->new_users, err));
     if (e->options.user_keys != NULL) {
         KL_TRY(run_command(p, apply_destroy_keys, err));
     }

@@ -53,8 +53,8 @@ enum kl_rc kl__export_install(
     struct kl_engine *e, struct kl_slice user, const char *name, const char *file, char **ret_path, struct kl_err *err);
 
 /* ---- in a cluster (export_replicas.c) ---- */
-/* Registers the handlers that let other nodes list, download and replicate exports. Call it once. */
-void kl__exports_serve(struct kl_engine *e);
+/* Lets other nodes list, download and replicate exports. */
+extern const struct kl_peer_source kl__export_requests;
 /* Has every reachable node copy a new export from this one. Returns KL_E_IO if the export does not reach a quorum.
  * Without a cluster, does nothing and returns KL_OK. */
 enum kl_rc kl__export_replicate(

@@ -168,6 +168,4 @@ static enum kl_rc open_export(void *ctx, const char *rest, int *ret_fd, struct k
     return KL_OK;
 }
 
-void kl__exports_serve(struct kl_engine *e) {
-    kl_peer_serve(e->cluster, &(struct kl_peer_source){"export", open_export, handle_request, e});
-}
+const struct kl_peer_source kl__export_requests = {.kind = "export", .open = open_export, .handle = handle_request};

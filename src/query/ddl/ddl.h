@@ -29,8 +29,8 @@ void kl__index_retry_builds(struct kl_engine *e);
 void kl__temporary_sweep(struct kl_engine *e);
 /* Handler for the cluster request that lists this node's connections with temporary tables. */
 extern const struct kl_peer_source kl__temporary_requests;
-/* Registers the handler for the requests that CLUSTER statements on other nodes send to this node. */
-void kl__ddl_cluster_serve(struct kl_engine *e);
+/* Handles the requests that CLUSTER statements on other nodes send to this node. */
+extern const struct kl_peer_source kl__cluster_requests;
 
 /* ---- catalog changes ---- */
 

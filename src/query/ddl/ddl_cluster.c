@@ -171,9 +171,7 @@ static size_t run_on_all_nodes(struct kl_engine *e, const char *action, struct o
     return s.n_members;
 }
 
-void kl__ddl_cluster_serve(struct kl_engine *e) {
-    kl_peer_serve(e->cluster, &(struct kl_peer_source){.kind = "cluster", .handle = serve_peer_request, .ctx = e});
-}
+const struct kl_peer_source kl__cluster_requests = {.kind = "cluster", .handle = serve_peer_request};
 
 /* ---- statements ---- */
 

@@ -24,6 +24,7 @@
  *          version 2, for a commit that recorded history: the same fields, followed by the change ID, i64 be */
 #include "query/request/function_call.h"
 #include "query/request/idempotency.h"
+#include "storage/shard/module.h"
 
 #include "storage/shard/writer.h"
 #include "storage/scan/user_records.h"
@@ -423,3 +424,9 @@ const struct kl__due_task kl__idempotency_task = {.action = "remove expired idem
     .cf = KL_CF_DEAD,
     .schedule = schedule_record,
     .run = expire_records};
+
+const struct kl__module kl__idempotency_module = {
+    .name = "idempotency",
+    .records = {{.id = KL_IDEMPOTENCY_ID}},
+    .due = {[KL__DUE_IDEMPOTENCY] = &kl__idempotency_task},
+};

@@ -1,6 +1,7 @@
 /* Encodes, writes and lists the keys of the due list; see due.h. */
 #include "storage/shard/due_internal.h"
 #include "storage/shard/erased.h"
+#include "storage/shard/module.h"
 
 #include <stdlib.h>
 
@@ -12,9 +13,15 @@ struct kl__due_recent {
     int64_t at_s;
 };
 
-void kl__due_init(struct kl_engine *e, const struct kl__due_task *const *tasks) {
+void kl__due_init(struct kl_engine *e) {
     e->background.due = kl_xcalloc(1, sizeof(*e->background.due));
-    e->background.due->tasks = tasks;
+    for (int kind = 1; kind < KL__DUE_KINDS; kind++) {
+        KL__EACH_MODULE (m, e, due[kind]) {
+            KL_ASSERT(e->background.due->tasks[kind] == NULL);
+            e->background.due->tasks[kind] = m->due[kind];
+        }
+        KL_ASSERT(e->background.due->tasks[kind] != NULL);
+    }
     e->background.due->shards = kl_xcalloc(KL_SHARD_USER0 + e->user_shards, sizeof(*e->background.due->shards));
     pthread_mutex_init(&e->background.due->lock, NULL);
 }

@@ -93,8 +93,8 @@ static inline void kl__due_again(struct kl__due_work *work, int64_t at_s) {
     }
 }
 
-/* Creates e->background.due. `tasks` is indexed by enum kl__due_kind, and must remain valid. */
-void kl__due_init(struct kl_engine *e, const struct kl__due_task *const *tasks);
+/* Creates e->background.due with the tasks of all modules. */
+void kl__due_init(struct kl_engine *e);
 /* Frees e->background.due. */
 void kl__due_free(struct kl_engine *e);
 

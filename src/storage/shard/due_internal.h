@@ -19,7 +19,7 @@ struct kl__due_shard {
     struct kl_key cursor;          /* the last key that was run, or empty; protected by kl__due.lock */
 };
 struct kl__due {
-    const struct kl__due_task *const *tasks;
+    const struct kl__due_task *tasks[KL__DUE_KINDS];
     struct kl__due_shard *shards;
     pthread_mutex_t lock; /* held by kl__due_run and kl__due_scan; protects the following fields */
     int64_t first_id;     /* identifies the leadership that the cursors are from */

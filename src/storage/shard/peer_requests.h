@@ -1,5 +1,5 @@
 /* Requests to the leader or to all other nodes of a cluster (cluster/bulk.h). Each request type is a kl_peer_source
- * whose handler receives the engine as its context. leadership.c registers the handlers. */
+ * whose handler receives the engine as its context. A module lists it in its descriptor (module.h). */
 #ifndef KL_STORAGE_SHARD_PEER_REQUESTS_H
 #define KL_STORAGE_SHARD_PEER_REQUESTS_H
 

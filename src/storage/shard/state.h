@@ -136,14 +136,19 @@ struct kl__engine_stats {
     struct kl_histogram flush_ns;            /* durations of flush jobs; written by any job thread */
 };
 
+/* The modules (module.h). Constant after startup. */
+struct kl__engine_registry {
+    const struct kl__module *const *modules;
+    size_t n;
+    const struct kl__standing_ops *standing; /* copied from its module, so that a commit does not search for it */
+};
+
 struct kl_engine {
     struct kl_engine_options options;
+    struct kl__engine_registry registry;
     struct kl_commit_log *log;
     struct kl_topics *topics;
-    void (*sweep_topics)(struct kl_engine *e); /* the timer that removes the messages of dropped topics */
     struct kl_connectors *connectors;
-    /* callbacks from the writer threads to standing queries (standing_ops.h) */
-    const struct kl__standing_ops *standing_ops;
     struct kl_pool *pool;
     unsigned n_shards, n_writers, user_shards;
     /* id generated when this server last started or became leader; lower ids were issued earlier */

@@ -92,7 +92,7 @@ static void run_cmd(struct kl_task *t) {
         w->bytes += kl_batch_bytes(s->batch) + kl_publisher_bytes(w->publisher) - bytes;
     }
     if (w->n_changes > changes) {
-        c->engine->standing_ops->end_command(w, c);
+        c->engine->registry.standing->end_command(w, c);
     }
     kl_arena_reset(&w->scratch);
     c->next = NULL;
@@ -186,7 +186,7 @@ enum kl_rc kl__writer_change(struct kl__writer *w, const struct kl_change *c, st
     if (w->kind == KL__ON_WRITER && w->engine->options.listener.committed == NULL &&
         w->engine->options.resident_bytes == 0 && w->engine->watches.n == 0 && w->journal == NULL &&
         !kl_publisher_wants(w->publisher, c->table->id) &&
-        !w->engine->standing_ops->wants(w->engine, c->table->id, c->user)) {
+        !w->engine->registry.standing->wants(w->engine, c->table->id, c->user)) {
         return KL_OK;
     }
     KL_GROW(w->changes, w->cap_changes, w->n_changes + 1);
@@ -330,7 +330,7 @@ static void count_commit(const struct kl__writer *w, int64_t ns) {
  * writer's first shard, so they are part of the same commit. */
 static enum kl_rc publish_changes(struct kl__writer *w, struct kl_err *err) {
     struct kl__shard *s = &w->engine->shards[w->index];
-    KL_TRY(w->engine->standing_ops->match(w, err));
+    KL_TRY(w->engine->registry.standing->match(w, err));
     size_t ops = kl_batch_count(s->batch);
     enum kl_rc rc = kl_publish(w->publisher, w->changes, w->no_messages ? 0 : w->n_changes, s->batch, err);
     s->dirty |= kl_batch_count(s->batch) != ops;
@@ -526,14 +526,14 @@ static void flush_batch(struct kl__writer *w, bool all) {
     }
     kl__cache_commit_end(w->engine->cache.partitions, &cached, rc == KL_OK);
     if (rc != KL_OK) {
-        /* Errors that go to the client unchanged are not logged; housekeeping.c logs a full disk once. */
+        /* Errors that go to the client unchanged are not logged; engine/housekeeping.c logs a full disk once. */
         if (!is_reportable(rc)) {
             kl_log_error(TARGET, "commit failed%s: %s",
                 kl_store_failed(w->engine->options.store) ? ", the server no longer accepts writes" : "", err.msg);
         }
         fail_durable(w, rc, &err);
     }
-    w->engine->standing_ops->end_commit(w, rc == KL_OK);
+    w->engine->registry.standing->end_commit(w, rc == KL_OK);
     if (w->first != NULL && w->first->committed != NULL) {
         w->first->committed(w->first, w, rc == KL_OK);
     }
@@ -625,7 +625,7 @@ void kl__writer_refresh(struct kl__writer *w) {
         kl_cat_release(w->cat);
         w->cat = kl_catalog_acquire(w->engine->options.catalog);
         kl_publisher_refresh(w->publisher, w->cat);
-        w->engine->standing_ops->refresh(w->engine, NULL);
+        w->engine->registry.standing->refresh(w->engine, NULL);
         report_table_changes(w);
     }
 }
@@ -720,7 +720,7 @@ static int64_t run_timers(struct kl__writer *w) {
         next = KL_MIN(next, due);
     }
     kl__writer_flush(w);
-    int64_t alarm = e->standing_ops->tick(w, now);
+    int64_t alarm = e->registry.standing->tick(w, now);
     next = KL_MIN(next, alarm);
     if (w->index == 0) {
         int64_t timer = kl__timers_tick(e, now);

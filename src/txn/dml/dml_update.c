@@ -100,7 +100,7 @@ static enum kl_rc collect_seqs(struct kl__dml *d, struct kl_source *src, struct 
 static bool has_listeners(const struct kl__dml *d) {
     const struct kl_engine_listener *l = &d->writer->engine->options.listener;
     return kl_publisher_wants(d->writer->publisher, d->table->id) ||
-           d->writer->engine->standing_ops->wants(d->writer->engine, d->table->id, d->scope.user) ||
+           d->writer->engine->registry.standing->wants(d->writer->engine, d->table->id, d->scope.user) ||
            (l->committed != NULL &&
                (l->listens == NULL || l->listens(l->ctx, d->table->id, d->shard->id, d->scope.user)));
 }

@@ -1,0 +1,37 @@
+/* The module descriptor of backups, restores and backup schedules. */
+#include "admin/backup/backup.h"
+#include "admin/backup/peer.h"
+#include "admin/backup/schedule.h"
+#include "admin/state.h"
+#include "storage/shard/module.h"
+
+#define POLL_MS 1000
+
+static void init(struct kl_engine *e) {
+    struct kl_pool_options log_reader = {.name = "log-reader", .threads = 1, .capacity = KL__POOL_BOX};
+    e->admin->log_reader = kl_pool_new(&log_reader);
+    e->admin->log_readers = kl__log_readers_new(e);
+}
+
+static void stop(struct kl_engine *e) { kl_pool_stop(e->admin->log_reader); }
+
+static void deinit(struct kl_engine *e) {
+    kl_pool_free(e->admin->log_reader);
+    kl__log_readers_free(e->admin->log_readers);
+}
+
+const struct kl__module kl__backups_module = {
+    .name = "backups",
+    .records = {{.id = KL_META_BACKUP_SCHEDULE}},
+    .jobs = {&kl__backup_kind, &kl__backup_cleanup_kind, &kl__restore_kind, &kl__restore_table_kind},
+    .timers =
+        {
+            {kl__schedules_poll, POLL_MS, POLL_MS, KL__ON_LEADER},
+            {kl__log_readers_poll, POLL_MS, POLL_MS, KL__ON_LEADER},
+        },
+    .services = {&kl__backup_requests},
+    .init = init,
+    .stop = stop,
+    .flush = kl__log_readers_final_flush,
+    .deinit = deinit,
+};

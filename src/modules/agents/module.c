@@ -1,0 +1,26 @@
+/* The module descriptor of agents' tokens and calls. */
+#include "auth/agent.h"
+#include "modules/agents/call_log.h"
+#include "storage/shard/module.h"
+
+extern const struct kl__due_task kl__calls_task;
+
+static enum kl_rc erase_tokens(struct kl__writer *w, struct kl__shard *s, struct kl_slice user, struct kl_err *err) {
+    return kl_agent_tokens_erase(s->batch, user, err);
+}
+
+/* Adds a call to the existing ones, because a restore must not erase what agents have done since the backup. */
+static enum kl_rc restore_call(const struct kl__restored_user *to, const struct kl_op *record, struct kl_err *err) {
+    return kl__call_restore(to->user, record, to->writer, to->shard, err);
+}
+
+const struct kl__module kl__agents_module = {
+    .name = "agents",
+    .records =
+        {
+            {.id = KL_META_AGENT_TOKEN, .erase = erase_tokens},
+            {.id = KL_CALLS_ID, .backup = KL__WITH_USERS, .restore = restore_call},
+        },
+    .due = {[KL__DUE_CALLS] = &kl__calls_task},
+    .services = {&kl__call_peer_source},
+};

@@ -1,0 +1,11 @@
+/* The module descriptor of uploaded files, whose records are stored with their tables. */
+#include "modules/files/files.h"
+#include "storage/shard/module.h"
+
+extern const struct kl__due_task kl__file_columns_task, kl__files_task;
+
+const struct kl__module kl__files_module = {
+    .name = "files",
+    .timers = {{kl__files_collect_garbage, KL__STARTED_MS, KL__SWEEP_MS, KL__ON_LEADER}},
+    .due = {[KL__DUE_FILE_COLUMNS] = &kl__file_columns_task, [KL__DUE_FILES] = &kl__files_task},
+};

@@ -1,0 +1,80 @@
+/* The module descriptor of archived rows, their storages, and the removal of old rows. */
+#include "storage/archive/archive.h"
+#include "storage/index/vector.h"
+#include "storage/scan/storages.h"
+#include "storage/scan/tiers.h"
+#include "storage/shard/module.h"
+
+/* interval of the storage check, which repeats because a storage's disk may be mounted after startup */
+#define STORAGES_MS (60 * 1000)
+#define HEALTH_MS (5 * 1000)
+
+extern const struct kl__due_task kl__flush_task, kl__tombstones_task;
+
+static void init(struct kl_engine *e) {
+    pthread_mutex_init(&e->archive.gc_horizons_lock, NULL);
+    kl_map_init(&e->archive.gc_horizons);
+    e->archive.storage_health = kl__storage_health_new();
+    kl__flush_policy_init(e);
+}
+
+static enum kl_rc start(struct kl_engine *e, struct kl_err *err) {
+    if (e->options.flush_check_ms > 0) {
+        kl__timer_add(e, kl__flush_check, e->options.flush_check_ms, e->options.flush_check_ms, KL__ON_LEADER);
+    }
+    return kl__retention_load(e, err);
+}
+
+static void deinit(struct kl_engine *e) {
+    kl__retention_free(e);
+    kl__flush_policy_free(e);
+    kl__storage_health_free(e->archive.storage_health);
+    pthread_mutex_destroy(&e->archive.gc_horizons_lock);
+}
+
+static uint32_t id_in(struct kl_slice key) {
+    struct kl_reader r;
+    kl_reader_init(&r, kl_slice_from(key, 1));
+    return kl_read_be32(&r);
+}
+
+static enum kl_rc apply_dropped(struct kl__replicated *r, const struct kl_op *op, struct kl_err *err) {
+    if (op->value.ptr != NULL) {
+        kl__vector_drop(r->engine, id_in(op->key));
+    }
+    return KL_OK;
+}
+
+static enum kl_rc apply_horizon(struct kl__replicated *r, const struct kl_op *op, struct kl_err *err) {
+    return op->value.ptr != NULL ? kl__gc_horizon_read(r->engine, op->key, op->value, err) : KL_OK;
+}
+
+static enum kl_rc apply_archived(struct kl__replicated *r, const struct kl_op *op, struct kl_err *err) {
+    if (op->value.ptr != NULL) {
+        kl__cold_register_table(r->engine, id_in(op->key));
+    }
+    return KL_OK;
+}
+
+const struct kl__module kl__archive_module = {
+    .name = "archive",
+    .records =
+        {
+            {.id = KL_META_CLEANUP, .apply = apply_dropped},
+            {.id = KL_META_GC_HORIZON, .apply = apply_horizon},
+            {.id = KL_META_COLD, .apply = apply_archived},
+            {.id = KL_META_GARBAGE},
+        },
+    .jobs = {&kl__cleanup_kind, &kl__flush_kind, &kl__compact_kind},
+    .timers =
+        {
+            {kl__retention_advance, KL__SWEEP_MS, KL__SWEEP_MS, KL__ON_LEADER},
+            {kl__garbage_tick, KL__SWEEP_MS, KL__SWEEP_MS, KL__ON_LEADER},
+            {kl__storages_mark, STORAGES_MS, STORAGES_MS, KL__ON_LEADER},
+            {kl__storage_health_check, KL__STARTED_MS, HEALTH_MS, KL__ON_ALL_NODES},
+        },
+    .due = {[KL__DUE_FLUSH] = &kl__flush_task, [KL__DUE_TOMBSTONES] = &kl__tombstones_task},
+    .init = init,
+    .start = start,
+    .deinit = deinit,
+};

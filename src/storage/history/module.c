@@ -1,0 +1,45 @@
+/* The module descriptor of the history of rows. */
+#include "storage/history/history.h"
+#include "storage/history/list.h"
+#include "storage/shard/module.h"
+
+extern const struct kl__due_task kl__history_task;
+
+struct check {
+    struct kl_engine *engine;
+    void (*report)(void *ctx, const char *problem);
+    void *ctx;
+};
+
+static enum kl_rc check_scope(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
+    const struct check *c = ctx;
+    struct kl_cat *cat = kl_catalog_acquire(c->engine->options.catalog);
+    if (kl__history_verify(c->engine, cat, scope, err) != KL_OK) {
+        kl_autofree char *problem = kl_xprintf(
+            "history of %s%.*s: %s", scope->user.len > 0 ? "user " : "SHARED tables", KL_FMT(scope->user), err->msg);
+        c->report(c->ctx, problem);
+    }
+    kl_err_clear(err);
+    kl_cat_release(cat);
+    return KL_OK;
+}
+
+/* Verifies that the changes of each scope are in order and have all of their rows. */
+static enum kl_rc check_history(
+    struct kl_engine *e, void (*report)(void *ctx, const char *problem), void *ctx, struct kl_err *err) {
+    return kl__each_partition_in(e, KL_CF_DEAD, KL_CHANGES_ID, check_scope, &(struct check){e, report, ctx}, err);
+}
+
+const struct kl__module kl__history_module = {
+    .name = "history",
+    .records =
+        {
+            {.id = KL_HISTORY_ID, .backup = KL__WITH_TABLES},
+            {.id = KL_CHANGES_ID, .backup = KL__WITH_TABLES},
+            {.id = KL_CHANGES_BY_USER_ID},
+            {.id = KL_ERASED_ROWS_ID},
+        },
+    .timers = {{kl__history_complete_index, KL__STARTED_MS, KL__SWEEP_MS, KL__ON_LEADER}},
+    .due = {[KL__DUE_HISTORY] = &kl__history_task},
+    .check = check_history,
+};

@@ -1,0 +1,46 @@
+/* The module descriptor of system tables and metrics. */
+#include "storage/shard/module.h"
+#include "system/remote.h"
+#include "system/state.h"
+#include "system/system.h"
+
+#define DIGESTS_MS (10 * 1000)
+#define REPORT_MS 1000
+
+static void init(struct kl_engine *e) {
+    pthread_mutex_init(&e->system->logged_lock, NULL);
+    e->system->stats_history = kl__stats_history_new();
+    e->system->requests = kl__request_log_new();
+    e->system->sizes = kl__size_cache_new();
+    e->system->digests = kl__digests_new();
+}
+
+static void deinit(struct kl_engine *e) {
+    pthread_mutex_destroy(&e->system->logged_lock);
+    kl_map_deinit(&e->system->logged);
+    kl__stats_history_free(e->system->stats_history);
+    kl__request_log_free(e->system->requests);
+    kl__size_cache_free(e->system->sizes);
+    kl__digests_free(e);
+}
+
+/* Takes the store snapshot from which system.digests is computed. This can happen before the commit, because the log
+ * entry that requests the digest changes no data. */
+static enum kl_rc apply_digest(struct kl__replicated *r, const struct kl_op *op, struct kl_err *err) {
+    kl__digest_mark(r->engine, op->key);
+    return KL_OK;
+}
+
+const struct kl__module kl__system_module = {
+    .name = "system",
+    .records = {{.id = KL_META_DIGEST, .apply = apply_digest}},
+    .timers =
+        {
+            {kl__stats_history_sample, KL__STARTED_MS, KL__STATS_HISTORY_MS, KL__ON_ALL_NODES},
+            {kl__digests_sweep, DIGESTS_MS, DIGESTS_MS, KL__ON_ALL_NODES},
+            {kl__publish_node_report, 1, REPORT_MS, KL__ON_ALL_NODES},
+        },
+    .services = {&kl__digest_requests, &kl__list_requests, &kl__kill_requests},
+    .init = init,
+    .deinit = deinit,
+};
