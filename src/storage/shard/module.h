@@ -1,4 +1,4 @@
-/* Module descriptors. A module is a feature with its own records, in-memory state or background work. Code that concerns
+/* Module descriptors. A module is a feature with its own records, in-memory state or background work. Code that serves
  * all features, such as startup, replication, erasure and backup, iterates over the descriptors (ADR 027).
  *
  * engine/modules.c lists the modules. Callbacks run in the order of that list unless noted, and all of them are

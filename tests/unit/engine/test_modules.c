@@ -22,6 +22,7 @@ static enum kl_rc verify_with(const struct kl__module *extra) {
     return kl__kinds_verify(&engine, &err);
 }
 
+/* Checks a kind with two owners, a kind that cannot be restored, and a kind without an owner. */
 static void test_invalid_descriptors_are_rejected(void **state) {
     static const struct kl__module empty = {.name = "x"};
     static const struct kl__module duplicate = {.name = "x", .records = {{.id = KL_CALLS_ID}}};
