@@ -202,7 +202,7 @@ enum kl_rc kl__log_files(
 
 /* Returns the path of a file's content in the log. Encrypted content is named after its salt, because a digest would
  * identify the plaintext, and equal plaintexts are stored as different bytes. */
-static char *path_of_content(const struct kl__log_dir *f, const struct kl_file *file) {
+static char *path_of_content(const char *prefix, const struct kl_file *file) {
     char name[2 * KL_FILE_SHA_BYTES + 1];
     struct kl_crypto_header header;
     const uint8_t *id = file->sha256;
@@ -213,7 +213,7 @@ static char *path_of_content(const struct kl__log_dir *f, const struct kl_file *
     for (size_t i = 0; i < KL_FILE_SHA_BYTES; i++) {
         snprintf(name + 2 * i, 3, "%02x", id[i]);
     }
-    return kl_xprintf("%sfiles/%s", f->prefix, name);
+    return kl_xprintf("%sfiles/%s", prefix, name);
 }
 
 struct object {
@@ -221,14 +221,28 @@ struct object {
     const char *path;
 };
 
-/* Copies an object between two blob stores through a local temporary file. */
-static enum kl_rc copy_object(
-    struct kl__log_dir *f, const struct object *from, const struct object *to, struct kl_err *err) {
+/* Compares a local copy of a file's content with the size and checksum in its record. */
+static enum kl_rc verify_content(const struct kl_file *file, const char *copy, struct kl_err *err) {
+    const struct kl_segment expected = {.path = copy, .bytes = kl_file_stored_size(file), .checksum = file->checksum};
+    enum kl_rc rc = kl_cold_verify(&expected, copy, err);
+    if (rc == KL_E_CORRUPT) {
+        kl_fail(
+            err, rc, "the backup is corrupt: file %lld in its log does not match its checksum", (long long)file->id);
+    }
+    return rc;
+}
+
+/* Copies an object between two blob stores through a local temporary file. Verifies it, unless `expected` is NULL. */
+static enum kl_rc copy_object(struct kl__log_dir *f, const struct object *from, const struct object *to,
+    const struct kl_file *expected, struct kl_err *err) {
     kl_autofree char *file = kl__log_temp_path(f->engine);
     KL_TRY(kl_blob_get_file(from->blob, from->path, NULL, file, &f->until, err));
-    enum kl_rc rc = f->peer.node != 0 && to->blob == f->blob
-                        ? kl__peer_put_log(&f->peer, to->path, file, err)
-                        : kl_blob_move_file(to->blob, to->path, file, &f->until, err);
+    enum kl_rc rc = expected != NULL ? verify_content(expected, file, err) : KL_OK;
+    if (rc == KL_OK && f->peer.node != 0 && to->blob == f->blob) {
+        rc = kl__peer_put_log(&f->peer, to->path, file, err);
+    } else if (rc == KL_OK) {
+        rc = kl_blob_move_file(to->blob, to->path, file, &f->until, err);
+    }
     unlink(file);
     return rc;
 }
@@ -236,7 +250,7 @@ static enum kl_rc copy_object(
 /* Copies a file's content from its storage to the log. If `to_storage` is set, copies it from the log to the storage
  * instead, and replicates it. */
 static enum kl_rc copy_content(struct kl__log_dir *f, const struct kl_file *file, bool to_storage, struct kl_err *err) {
-    kl_autofree char *log_path = path_of_content(f, file), *path = kl_xprintf("%.*s", KL_FMT(file->path));
+    kl_autofree char *log_path = path_of_content(f->prefix, file), *path = kl_xprintf("%.*s", KL_FMT(file->path));
     kl_autofree char *storage = kl_xprintf("%.*s", KL_FMT(file->storage_id));
     struct kl__open_storage *o;
     const struct kl__stored_file stored = {storage, path, kl_file_stored_size(file), file->checksum};
@@ -247,14 +261,15 @@ static enum kl_rc copy_content(struct kl__log_dir *f, const struct kl_file *file
     }
     KL_TRY(kl__archive_open(f->engine, storage, &o, err));
     const struct object in_log = {f->blob, log_path}, in_storage = {kl__archive_blob(o), path};
-    enum kl_rc rc = copy_object(f, to_storage ? &in_log : &in_storage, to_storage ? &in_storage : &in_log, err);
+    enum kl_rc rc =
+        to_storage ? copy_object(f, &in_log, &in_storage, file, err) : copy_object(f, &in_storage, &in_log, NULL, err);
     rc = rc == KL_OK && to_storage ? kl__replicate_file(f->engine, o, path, f->until.cancelled, err) : rc;
     kl__archive_close(f->engine, o);
     return rc;
 }
 
 enum kl_rc kl__log_save_file(struct kl__log_dir *f, const struct kl_file *file, struct kl_err *err) {
-    kl_autofree char *log_path = path_of_content(f, file);
+    kl_autofree char *log_path = path_of_content(f->prefix, file);
     uint64_t bytes;
     enum kl_rc rc = kl_blob_size(f->blob, log_path, &bytes, &f->until, err);
     rc = rc == KL_E_NOT_FOUND ? copy_content(f, file, false, err) : rc;
@@ -263,6 +278,13 @@ enum kl_rc kl__log_save_file(struct kl__log_dir *f, const struct kl_file *file, 
 
 enum kl_rc kl__log_restore_file(struct kl__log_dir *f, const struct kl_file *file, struct kl_err *err) {
     return copy_content(f, file, true, err);
+}
+
+enum kl_rc kl__log_verify_file(const char *backup, const struct kl_file *file, struct kl_err *err) {
+    kl_autofree char *prefix = kl_xprintf("%s/data/" KL_BACKUP__LOG "/", backup);
+    kl_autofree char *path = path_of_content(prefix, file);
+    enum kl_rc rc = verify_content(file, path, err);
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
 /* ---- records ---- */

@@ -53,6 +53,9 @@ enum kl_rc kl__log_save_file(struct kl__log_dir *f, const struct kl_file *file, 
 /* Copies a file's content from the log to the storage and path in `file`. Returns KL_E_NOT_FOUND if the content was
  * deleted before the log could copy it. */
 enum kl_rc kl__log_restore_file(struct kl__log_dir *f, const struct kl_file *file, struct kl_err *err);
+/* Verifies a file's content in the log of the local backup with this path. The content may be missing, because a file
+ * can be deleted before it is copied. */
+enum kl_rc kl__log_verify_file(const char *backup, const struct kl_file *file, struct kl_err *err);
 /* Appends a checksummed record for a log entry to `out`. `next` is the position of the following entry. */
 void kl__log_encode_record(struct kl_buf *out, uint64_t next, struct kl_slice entry);
 /* Callback that receives one log entry, which is valid only during the call. */

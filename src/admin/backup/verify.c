@@ -286,6 +286,11 @@ static enum kl_rc verify_commit(void *ctx, struct kl_slice entry, struct kl_err 
     KL_TRY(kl_entry_open(entry, &e, err));
     while ((rc = kl_entry_section(&e, err)) == KL_OK) {
         while ((rc = kl_entry_op(&e, &op, err)) == KL_OK) {
+            struct kl_file file;
+            if (op.cf == KL_CF_IDX && op.kind == KL_OP_PUT && kl_file_is_record(op.key) &&
+                kl_file_decode(op.value, kl_file_key_last(op.key), &file, NULL) == KL_OK && !file.is_new) {
+                KL_TRY(kl__log_verify_file(v->backup->path, &file, err));
+            }
         }
         if (rc != KL_E_END) {
             return rc;

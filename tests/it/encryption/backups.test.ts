@@ -281,6 +281,13 @@ test('a modified, relabeled or dropped block is an error', async () => {
   assert.match(tool('--verify-backup', copy, '--keyring', keys).text, /^1 [^]*is corrupt/);
 });
 
+test('a modified upload in the log is an error', async () => {
+  const copy = copyOf(backup);
+  filesBelow(join(copy, 'data/log/files')).forEach((file) => flipBit(file, 60));
+  assert.match(tool('--verify-backup', copy, '--keyring', keys).text, /^1 [^]*is corrupt/);
+  assert.match(await run(source, `RESTORE DATABASE FROM '${copy}' TO TIMESTAMP '${time}'`, 'failed'), /is corrupt/);
+});
+
 test('--unseal decrypts uploads, Parquet files and exports, except those of erased users', async () => {
   const unseal = (file: string) => tool('--unseal', file, '--keyring', keys);
   const uploads = filesBelow(join(backup, 'data/log/files'))
