@@ -631,6 +631,38 @@ enum kl_rc kl_key_page_export(struct kl_user_keys *k, uint64_t id, struct kl_sli
     return out->failed || current_keys.failed || other_keys.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
 }
 
+enum kl_rc kl_key_page_find_lost_user(
+    struct kl_user_keys *k, uint64_t id, struct kl_slice object, struct kl_buf *out, struct kl_err *err) {
+    kl_secret struct kl_buf stored = {0}, copy = {0};
+    struct kl_crypto_key root;
+    KL_TRY(kl_key_page_get(k, id, &stored, err));
+    KL_TRY(get_current_root(k, NULL, &root, err));
+    KL_TRY(decrypt_page(root, id, object, &copy, err));
+    bool is_lost[KL_KEY_PAGE_SLOTS];
+    for (size_t slot = 0; slot < KL_KEY_PAGE_SLOTS; slot++) {
+        size_t at = slot * KL_CRYPTO_KEY_BYTES;
+        is_lost[slot] = is_destroyed(copy.data + at) && !is_destroyed(stored.data + at);
+    }
+    if (memchr(is_lost, true, sizeof(is_lost)) == NULL) {
+        return KL_OK;
+    }
+
+    struct kl_key name;
+    const struct kl_iter_options o = {.cf = KL_CF_META, .prefix = name_of(OWNER, KL_S(""), &name)};
+    struct kl_iter *it = kl_iter_new(k->store, &o);
+    for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
+        struct kl_reader r;
+        for (kl_reader_init(&r, kl_iter_value(it)); r.ptr != r.end && !r.failed;) {
+            struct kl_crypto_key_id key = read_id(&r);
+            if (key.page == id && key.slot < KL_KEY_PAGE_SLOTS && is_lost[key.slot]) {
+                kl_buf_slice(out, kl_slice_from(kl_iter_key(it), o.prefix.len));
+                return kl_iter_end(it, KL_OK, err);
+            }
+        }
+    }
+    return kl_iter_end(it, KL_OK, err);
+}
+
 enum kl_rc kl_key_page_import(
     struct kl_user_keys *k, struct kl_batch *b, uint64_t id, struct kl_slice object, struct kl_err *err) {
     kl_secret struct kl_buf record = {0}, page = {0};

@@ -121,6 +121,10 @@ enum kl_rc kl_key_pages_list(struct kl_user_keys *k, struct kl_map *out, struct 
  * that are destroyed in the store, in `current` or in `other`. A copy that is empty or corrupt is ignored. */
 enum kl_rc kl_key_page_export(struct kl_user_keys *k, uint64_t id, struct kl_slice current, struct kl_slice other,
     struct kl_buf *out, struct kl_err *err);
+/* Appends the name of one user whose key exists in the store but is destroyed in this exported page, if there is such a
+ * user. Reads the key lists of all users if the pages differ in that way. */
+enum kl_rc kl_key_page_find_lost_user(
+    struct kl_user_keys *k, uint64_t id, struct kl_slice object, struct kl_buf *out, struct kl_err *err);
 /* Stores an exported page, unless the store has that page. Its unused keys are never assigned. Returns KL_E_CORRUPT if
  * no stored root key decrypts it. */
 enum kl_rc kl_key_page_import(

@@ -86,7 +86,8 @@ static const struct {
     [KL_PROBLEM_OLD_MASTER_KEY] = {"old_master_key", false,
         "Run ALTER ENCRYPTION ROTATE, and keep encryption.previous_master_key until its job has completed."},
     [KL_PROBLEM_KEYRING_FAILED] = {"keyring_failed", true,
-        "Make the keyring's location available, or move it with ALTER ENCRYPTION SET KEYRING."},
+        "Make the keyring's location available, or move it with ALTER ENCRYPTION SET KEYRING. If a user is "
+        "erased only there, erase that user again, or delete the named file to restore its keys."},
 };
 
 const char *kl_problem_name(enum kl_problem_kind k) { return kinds[k].name; }

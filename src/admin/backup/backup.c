@@ -11,6 +11,8 @@
 #include "base/format.h"
 #include "cluster/history.h"
 #include "connector/connector.h"
+#include "modules/state.h"
+#include "modules/users/keyring.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -300,6 +302,12 @@ static enum kl_rc write_all(struct job *j, struct kl_err *err) {
     kl__job_set_message(j->job, "Backed up %zu table(s) and view(s): %u files, %llu bytes in %s%s", j->tables,
         kl_backup_n_files(j->run.backup), (unsigned long long)kl_backup_bytes(j->run.backup), j->subject.path,
         node_suffix(j, 0, node));
+    if (j->run.encryption != NULL) {
+        const struct kl_err problem = kl__keyring_error(j->run.engine->modules->keyring);
+        if (problem.rc != KL_OK) {
+            kl__job_add_message(j->job, "warning: %s", problem.msg);
+        }
+    }
     return KL_OK;
 }
 

@@ -169,7 +169,7 @@ enum kl_rc kl__backup_encryption_end(struct kl__backup_run *run, struct kl_err *
     struct kl_backup_out *out = run->encryption->out;
     run->encryption->out = NULL;
     KL_TRY(kl_backup_out_end(out, err));
-    return kl__keyring_sync(run->engine->modules->keyring, run->stop, err);
+    return kl__keyring_verify(run->engine->modules->keyring, run->stop, err);
 }
 
 void kl__backup_encryption_free(struct kl__backup_run *run) {

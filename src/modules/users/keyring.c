@@ -33,6 +33,7 @@ struct kl__keyring {
     int64_t first_id;        /* identifies the leadership that the fields below are from */
     struct kl_map copied;    /* the pages in the keyring, in the form of kl_key_pages_list */
     uint64_t version;        /* kl_key_pages_version before the last sync */
+    struct kl_map lost;      /* page id -> owned name of a live user whose key is destroyed in the keyring */
     struct kl_err error;
     int64_t retry_ms;
 };
@@ -236,7 +237,7 @@ static enum kl_rc copy_pages(
 
     const struct kl_map_entry *en;
     for (size_t it = 0; (en = kl_map_next(&pages, &it)) != NULL;) {
-        kl_secret struct kl_buf current = {0}, previous = {0}, merged = {0};
+        kl_secret struct kl_buf current = {0}, previous = {0}, merged = {0}, lost = {0};
         uint64_t id = id_of(en);
         if (old != NULL) {
             KL_TRY(dir_get(old, id, ".keys", &previous, err));
@@ -249,8 +250,15 @@ static enum kl_rc copy_pages(
         if (merged.len > 0) {
             KL_TRY(dir_put(d, id, ".keys", kl_buf_view(&merged), err));
         }
+        KL_TRY(kl_key_page_find_lost_user(k->keys, id, kl_buf_view(merged.len > 0 ? &merged : &current), &lost, err));
+
         pthread_mutex_lock(&k->lock);
         kl_map_put(copied, key_of(&id), en->value);
+        free(kl_map_get(&k->lost, key_of(&id)));
+        kl_map_del(&k->lost, key_of(&id));
+        if (lost.len > 0) {
+            kl_map_put(&k->lost, key_of(&id), kl_xprintf("%.*s", KL_FMT(kl_buf_view(&lost))));
+        }
         pthread_mutex_unlock(&k->lock);
     }
     return KL_OK;
@@ -319,9 +327,23 @@ static enum kl_rc sync_locked(struct kl__keyring *k, const _Atomic bool *stop, s
     pthread_mutex_lock(&k->lock);
     k->version = version;
     k->error = result;
+    /* A rollback or a clone of the data directory causes this. It must not stop the backups of the other users. */
+    const struct kl_map_entry *lost = kl_map_next(&k->lost, &(size_t){0});
+    if (lost != NULL && result.rc == KL_OK) {
+        kl_fail(&k->error, KL_E_EXEC,
+            "user \"%s\" is erased in the keyring's file %016" PRIx64 ".keys, and cannot be restored with it",
+            (const char *)lost->value, id_of(lost));
+    }
     k->retry_ms = kl_clock_mono_ms() + RETRY_MS;
     pthread_mutex_unlock(&k->lock);
     return result.rc;
+}
+
+static enum kl_rc verify_locked(struct kl__keyring *k, const _Atomic bool *stop, struct kl_err *err) {
+    pthread_mutex_lock(&k->lock);
+    kl_map_clear(&k->copied);
+    pthread_mutex_unlock(&k->lock);
+    return sync_locked(k, stop, err);
 }
 
 /* Implements kl__keyring_set. A failure after the commit is only a warning, because the timer retries the copy. */
@@ -361,7 +383,7 @@ static enum kl_rc set_locked(struct kl__keyring *k, struct kl__keyring_change *c
     bool has_old = moves && dir_open(&old, k->engine, at.current, change->stop, &old_err) == KL_OK &&
                    check_root(&old, root, &old_err) == KL_OK;
     if (moves && !has_old) {
-        change->warning = old_err;
+        kl_fail(&change->warning, KL_E_IO, "%s; if that copy still exists, destroy it", old_err.msg);
     }
     KL_TRY(dir_put(&d, root, ".root", kl_buf_view(&wrapped), err));
 
@@ -413,10 +435,7 @@ enum kl_rc kl__keyring_replace_root(struct kl__keyring *k, struct kl_err *err) {
 static enum kl_rc delete_root_locked(struct kl__keyring *k, uint64_t id, const _Atomic bool *stop, struct kl_err *err) {
     struct kl_keyring_locations at;
     scoped_dir d = {0};
-    pthread_mutex_lock(&k->lock);
-    kl_map_clear(&k->copied);
-    pthread_mutex_unlock(&k->lock);
-    KL_TRY(sync_locked(k, stop, err));
+    KL_TRY(verify_locked(k, stop, err));
     KL_TRY(kl_keyring_locations_get(k->keys, &at, err));
     if (at.current[0] == '\0') {
         return KL_OK;
@@ -437,6 +456,13 @@ enum kl_rc kl__keyring_delete_root(struct kl__keyring *k, uint64_t id, const _At
 enum kl_rc kl__keyring_sync(struct kl__keyring *k, const _Atomic bool *stop, struct kl_err *err) {
     pthread_mutex_lock(&k->io_lock);
     enum kl_rc rc = sync_locked(k, stop, err);
+    pthread_mutex_unlock(&k->io_lock);
+    return rc;
+}
+
+enum kl_rc kl__keyring_verify(struct kl__keyring *k, const _Atomic bool *stop, struct kl_err *err) {
+    pthread_mutex_lock(&k->io_lock);
+    enum kl_rc rc = verify_locked(k, stop, err);
     pthread_mutex_unlock(&k->io_lock);
     return rc;
 }
@@ -550,6 +576,11 @@ void kl__keyring_stop(struct kl__keyring *k) {
 void kl__keyring_free(struct kl__keyring *k) {
     if (k != NULL) {
         kl_pool_free(k->thread);
+        const struct kl_map_entry *en;
+        for (size_t it = 0; (en = kl_map_next(&k->lost, &it)) != NULL;) {
+            free(en->value);
+        }
+        kl_map_deinit(&k->lost);
         kl_map_deinit(&k->copied);
         free(k);
     }

@@ -27,6 +27,8 @@ void kl__keyring_poll(struct kl_engine *e);
 /* Copies all pages that were committed before the call, imports those that only the keyring has, and deletes the
  * keyring at the previous location. Succeeds if no keyring is set. Blocks, and must not run on a writer thread. */
 enum kl_rc kl__keyring_sync(struct kl__keyring *k, const _Atomic bool *stop, struct kl_err *err);
+/* Works like kl__keyring_sync, but reads every page again, and so repairs a damaged or outdated one. */
+enum kl_rc kl__keyring_verify(struct kl__keyring *k, const _Atomic bool *stop, struct kl_err *err);
 /* Commits a new root key, which starts a rotation. The next sync adds it to the keyring. Blocks likewise. */
 enum kl_rc kl__keyring_replace_root(struct kl__keyring *k, struct kl_err *err);
 /* Verifies every page in the keyring, and then deletes the root key that a rotation has replaced. Blocks likewise. */
@@ -54,7 +56,7 @@ enum kl_rc kl__keyring_read(struct kl_engine *e, const char *location, const _At
 struct kl__keyring_status {
     struct kl_keyring_locations locations;
     int64_t pages_not_copied; /* -1 on a follower */
-    struct kl_err error;      /* result of the last kl__keyring_sync */
+    struct kl_err error;      /* result of the last kl__keyring_sync, or a live user whose key it found destroyed */
 };
 /* Gets the status without accessing the keyring. Reads the store. */
 enum kl_rc kl__keyring_status(struct kl__keyring *k, struct kl__keyring_status *ret, struct kl_err *err);

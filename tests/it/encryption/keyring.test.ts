@@ -135,6 +135,20 @@ describe('the keyring', { concurrency: true }, () => {
     assert.deepEqual([keysIn(`${dir}2`), keyringFiles(dir)], [before, []]);
     await root.ok("CREATE USER 'bob'");
     assert.ok(![ann, ...before.keys()].includes(await erase(root, `${dir}2`, 'bob')));
+
+    const { message } = await awaitJob(root, jobOf(await root.message("BACKUP DATABASE TO 'b'"))!, 90_000);
+    const [, file] = /warning: user "ann" is erased in the keyring's file (\w+\.keys)/.exec(String(message))!;
+    rmSync(join(`${dir}2`, file!));
+    await soon(async () => assert.equal(await root.value('SELECT last_error FROM system.encryption'), null));
+    assert.ok(keysIn(`${dir}2`).has(ann));
+  });
+
+  test('is repaired by a backup', async (t) => {
+    const { root, dir } = await start(t);
+    const before = keysIn(dir);
+    flipBit(filesBelow(dir).find((file) => file.endsWith('.keys'))!, 100);
+    await awaitJob(root, jobOf(await root.message("BACKUP DATABASE TO 'b'"))!, 90_000);
+    assert.deepEqual(keysIn(dir), before);
   });
 
   test('rejects unsafe locations, and can leave a broken one', async (t) => {
