@@ -185,6 +185,20 @@ static bool is_destroyed(const char *key) {
     return CRYPTO_memcmp(key, zeros, sizeof(zeros)) == 0;
 }
 
+bool kl_key_is_absent(const char *key) {
+    char absent[KL_CRYPTO_KEY_BYTES];
+    memset(absent, KL_KEY_ABSENT_BYTE, sizeof(absent));
+    return CRYPTO_memcmp(key, absent, sizeof(absent)) == 0;
+}
+
+static void fill_absent(char page[PAGE_BYTES], const char from[PAGE_BYTES]) {
+    for (size_t at = 0; at < PAGE_BYTES; at += KL_CRYPTO_KEY_BYTES) {
+        if (kl_key_is_absent(page + at)) {
+            memcpy(page + at, from + at, KL_CRYPTO_KEY_BYTES);
+        }
+    }
+}
+
 static enum kl_rc decrypt_page(
     struct kl_crypto_key root, uint64_t id, struct kl_slice object, struct kl_buf *out, struct kl_err *err) {
     root.id.page = id;
@@ -239,6 +253,9 @@ enum kl_rc kl_user_key_by_id(
     kl_secret struct kl_buf page = {0};
     KL_TRY(get_page(k, NULL, id, &page, &(struct kl_crypto_key){0}, err));
     const char *bytes = page.data + (size_t)id.slot * KL_CRYPTO_KEY_BYTES;
+    if (kl_key_is_absent(bytes)) {
+        return kl_fail(err, KL_E_CORRUPT, "key %016" PRIx64 "/%u is missing", id.page, id.slot);
+    }
     if (is_destroyed(bytes)) {
         return kl_fail(err, KL_E_NOT_FOUND, "key %016" PRIx64 "/%u was destroyed by an erasure", id.page, id.slot);
     }
@@ -421,6 +438,12 @@ enum kl_rc kl_key_page_add(
     struct kl_key name;
     struct next next;
     enum kl_rc rc = get(k, b, numbered(PAGE, id, &name), &record, err);
+    if (rc == KL_OK) {
+        kl_secret struct kl_buf page = {0};
+        KL_TRY(get_page(k, b, (struct kl_crypto_key_id){.page = id}, &page, &root, err));
+        fill_absent(page.data, keys);
+        put_page(b, root, id, page.data);
+    }
     if (rc != KL_E_NOT_FOUND) {
         return rc;
     }
@@ -617,6 +640,12 @@ enum kl_rc kl_key_page_export(struct kl_user_keys *k, uint64_t id, struct kl_sli
     bool has_current = has_same_root || decrypt_old_page(k, NULL, id, current, &current_keys);
     bool has_other = (other.len > 0 && decrypt_page(root, id, other, &other_keys, NULL) == KL_OK) ||
                      decrypt_old_page(k, NULL, id, other, &other_keys);
+    if (has_current) {
+        fill_absent(page.data, current_keys.data);
+    }
+    if (has_other) {
+        fill_absent(page.data, other_keys.data);
+    }
     for (size_t at = 0; at < PAGE_BYTES; at += KL_CRYPTO_KEY_BYTES) {
         if ((has_current && is_destroyed(current_keys.data + at)) ||
             (has_other && is_destroyed(other_keys.data + at))) {

@@ -16,6 +16,8 @@
  * A process assigns keys only from pages that it has generated. After a recovery of the cluster or a return to an older
  * copy of the data directory, lost commits may have assigned any slot of the other pages.
  *
+ * A key that a partial restore has not copied from another database is absent, and is 32 bytes of 0xff.
+ *
  * A destroyed key is 32 zero bytes, and its slot is never reused. Each lookup decrypts its page, which takes about 20
  * microseconds, so only root keys are kept in memory. Any thread that may block can read, and the metadata shard's
  * writer thread writes. */
@@ -70,7 +72,10 @@ enum kl_rc kl_user_keys_append(
     struct kl_user_keys *k, struct kl_batch *b, struct kl_slice user, struct kl_slice ids, struct kl_err *err);
 /* Decrypts a page into an empty buffer. Returns KL_E_NOT_FOUND if the store does not have it. */
 enum kl_rc kl_key_page_get(struct kl_user_keys *k, uint64_t id, struct kl_buf *out, struct kl_err *err);
-/* Stores a decrypted page of another database, unless the store has that page. Its unused keys are never assigned. */
+#define KL_KEY_ABSENT_BYTE 0xff
+/* Returns true if the slot of a page that starts at `key` is marked as absent. */
+bool kl_key_is_absent(const char *key);
+/* Stores those keys of another database's decrypted page that the store lacks. Unused ones are never assigned. */
 enum kl_rc kl_key_page_add(
     struct kl_user_keys *k, struct kl_batch *b, uint64_t id, const char *keys, struct kl_err *err);
 

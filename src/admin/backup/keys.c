@@ -112,8 +112,15 @@ enum kl_rc kl__backup_keys_get(
     if (is_destroyed(page, id.slot) || (copy != NULL && is_destroyed(copy, id.slot))) {
         return kl_fail(err, KL_E_NOT_FOUND, "key %016" PRIx64 "/%u was destroyed by an erasure", id.page, id.slot);
     }
+    size_t at = id.slot * sizeof(ret->bytes);
+    if (copy != NULL && kl_key_is_absent(page + at)) {
+        page = copy;
+    }
+    if (kl_key_is_absent(page + at)) {
+        return kl__backup_fail_page(id.page, err);
+    }
     ret->id = id;
-    memcpy(ret->bytes, page + id.slot * sizeof(ret->bytes), sizeof(ret->bytes));
+    memcpy(ret->bytes, page + at, sizeof(ret->bytes));
     return KL_OK;
 }
 

@@ -312,7 +312,7 @@ static enum kl_rc restore_database(struct kl__restore_run *run, struct kl_err *e
         j->ns = kl_slice_str(only);
     }
     run->with_activity = j->ns.len == 0;
-    run->all_storages = j->ns.len == 0 && !run->was_done;
+    run->is_whole = j->ns.len == 0 && !run->was_done;
     KL_TRY(kl__restore_find(run, is_wanted, add_definition, err));
     if (j->run.namespaces.n == 0) {
         return kl_fail(err, KL_E_NOT_FOUND, "the backup has no namespace \"%.*s\"", KL_FMT(j->ns));

@@ -53,7 +53,7 @@ struct kl__restore_run {
     int64_t restore_time_us; /* target time of a point-in-time restore; 0 restores the state in the backup */
     struct kl_slice user;    /* restore only this user's rows; if ptr is NULL, restore those of all users */
     bool is_pattern;         /* `user` is a pattern in which % matches any text */
-    bool all_storages;       /* restore all storages, not only those that the restored tables need */
+    bool is_whole;           /* restore the whole database, including storages and keys that no table needs */
     bool with_activity;      /* also restore agent calls and durable streams, if the backup has them */
     /* true if the job has more steps after committing its completion marker, so that it must run again even if that
      * marker exists */

@@ -1,7 +1,9 @@
 /* The keys of a restore from an encrypted backup. Runs on the job's thread.
  *
  * Segments and uploads are restored without decrypting them, so this database needs their keys. It copies the keyring's
- * pages, and appends each restored user's keys to that user's list, so that a later erasure destroys them too. */
+ * pages, and appends each restored user's keys to that user's list, so that a later erasure destroys them too. A
+ * restore of less than the whole database copies only the keys in those lists, because no erasure could destroy the
+ * others. */
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/encrypt.h"
 #include "admin/backup/restore.h"
@@ -111,9 +113,35 @@ enum kl_rc kl__restore_check_file_key(const struct kl__restore_run *run, struct 
 struct import {
     struct kl__awaited awaited;
     const struct kl__restore_run *run;
-    bool has_users; /* the restore includes accounts or USER tables */
+    bool has_users;       /* the restore includes accounts or USER tables */
+    struct kl_map needed; /* set of the encoded ids of the keys that a partial restore copies */
     size_t page_iterator, n_pages, n_users;
 };
+
+static bool needs_keys_of(const struct import *x, struct kl_slice user) {
+    return user.len == 0 || (x->has_users && kl__restore_has_user(x->run, user) &&
+                                !kl__restore_skips_account(x->run, user) && !kl__is_erased(x->run->engine, user));
+}
+
+/* Stores the needed keys of one of the keyring's pages. */
+static enum kl_rc import_page(
+    const struct import *x, struct kl_batch *batch, const struct kl_map_entry *page, struct kl_err *err) {
+    char keys[KL_KEY_PAGE_SLOTS * KL_CRYPTO_KEY_BYTES], name[KL_KEY_ID_BYTES + 1];
+    struct kl_crypto_key_id id;
+    bool has_keys = false;
+    memcpy(&id.page, page->key, sizeof(id.page));
+    memset(keys, KL_KEY_ABSENT_BYTE, sizeof(keys));
+    for (id.slot = 0; id.slot < KL_KEY_PAGE_SLOTS; id.slot++) {
+        size_t at = (size_t)id.slot * KL_CRYPTO_KEY_BYTES;
+        if (x->run->is_whole || kl_map_get(&x->needed, kl__key_id_encode(id, name)) != NULL) {
+            memcpy(keys + at, (const char *)page->value + at, KL_CRYPTO_KEY_BYTES);
+            has_keys = true;
+        }
+    }
+    enum kl_rc rc = has_keys ? kl_key_page_add(x->run->keys.store, batch, id.page, keys, err) : KL_OK;
+    explicit_bzero(keys, sizeof(keys));
+    return rc;
+}
 
 /* Stores the next pages or, after the last page, extends the lists of the next users. */
 static enum kl_rc apply_import(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
@@ -123,16 +151,11 @@ static enum kl_rc apply_import(struct kl__cmd *c, struct kl__writer *w, struct k
         if (i == PAGES_PER_COMMIT) {
             return KL_OK;
         }
-        const struct kl_map_entry *page = kl_map_next(&run->keys.keyring, &x->page_iterator);
-        uint64_t id;
-        memcpy(&id, page->key, sizeof(id));
-        KL_TRY(kl_key_page_add(run->keys.store, s->batch, id, page->value, &c->err));
+        KL_TRY(import_page(x, s->batch, kl_map_next(&run->keys.keyring, &x->page_iterator), &c->err));
     }
     for (size_t i = 0; i < USERS_PER_COMMIT && x->n_users < run->key_lists.n; i++) {
         const struct kl__restore_item *user = &run->key_lists.items[x->n_users++];
-        bool is_restored = x->has_users && kl__restore_has_user(run, user->name) &&
-                           !kl__restore_skips_account(run, user->name) && !kl__is_erased(w->engine, user->name);
-        if (user->name.len == 0 || is_restored) {
+        if (needs_keys_of(x, user->name)) {
             KL_TRY(kl_user_keys_append(run->keys.store, s->batch, user->name, user->record, &c->err));
         }
     }
@@ -144,15 +167,25 @@ enum kl_rc kl__restore_import_keys(const struct kl__restore_run *run, struct kl_
     for (size_t i = 0; i < run->n_tables; i++) {
         x.has_users |= run->tables[i].table->type == KL_TABLE_USER;
     }
-    while (x.n_pages < run->keys.keyring.count || x.n_users < run->key_lists.n) {
+    for (size_t i = 0; !run->is_whole && i < run->key_lists.n; i++) {
+        const struct kl__restore_item *user = &run->key_lists.items[i];
+        for (size_t at = 0; at < user->record.len && needs_keys_of(&x, user->name); at += KL_KEY_ID_BYTES) {
+            kl_map_put(&x.needed, kl_slice(user->record.ptr + at, KL_KEY_ID_BYTES), &x);
+        }
+    }
+
+    enum kl_rc rc = KL_OK;
+    while (rc == KL_OK && (x.n_pages < run->keys.keyring.count || x.n_users < run->key_lists.n)) {
         if (*run->stop) {
-            return kl_fail(err, KL_E_CANCELLED, "the restore was stopped");
+            rc = kl_fail(err, KL_E_CANCELLED, "the restore was stopped");
+            break;
         }
         kl__awaited_init(&x.awaited, run->engine, KL_SHARD_META, apply_import);
         kl__cmd_post_always(&x.awaited.cmd);
-        KL_TRY(kl__awaited_end(&x.awaited, KL_OK, err));
+        rc = kl__awaited_end(&x.awaited, KL_OK, err);
     }
-    return KL_OK;
+    kl_map_deinit(&x.needed);
+    return rc;
 }
 
 void kl__restore_report_keys(const struct kl__restore_run *run) {

@@ -165,7 +165,7 @@ enum kl_rc kl__restore_tokens(struct kl__restore_run *run, struct kl_batch *batc
 /* ---- begin, load ---- */
 
 static bool needs_storage(const struct kl__restore_run *run, struct kl_slice id) {
-    bool needed = run->all_storages;
+    bool needed = run->is_whole;
     for (size_t i = 0; !needed && i < run->n_tables; i++) {
         const struct kl_table_options *o = &run->tables[i].table->options;
         /* A table with use_user_storage needs every storage, because its users may choose any of them. */

@@ -205,6 +205,10 @@ test('a table or a tenant is restored only with the right keyring', async (t) =>
   assert.match(await run(server, `${restore} KEYRING 'none'`, 'failed'), /does not exist/);
   await run(server, `${restore} KEYRING '${keys}' INTO found`);
   assert.deepEqual(await root.rows('SELECT owner FROM found ORDER BY 1'), [[ANN], [null]]);
+  await run(server, "BACKUP DATABASE TO 'a'"); // waits for the keyring
+  const original = readKeyring(keys, MASTER);
+  const shared = [...readKeyring(own, MASTER).keys()].filter((id) => original.has(id));
+  assert.equal(shared.length, 1, 'only the database key is copied');
   await run(server, `RESTORE USER 'canary-%' FROM '${dir}/tenant' KEYRING '${keys}'`);
   assert.equal(await (await server.login(ANN)).value('SELECT count(v)::int FROM notes'), 4);
 

@@ -51,7 +51,7 @@ export function readKeyring(dir: string, master: string): Map<string, Buffer> {
     const page = decrypt(root, read(name));
     for (let slot = 0; slot < 1024; slot++) {
       const key = page.subarray(32 * slot, 32 * slot + 32);
-      if (key.some((byte) => byte !== 0)) keys.set(`${name.slice(0, 16)}/${slot}`, key);
+      if (key.some((byte) => byte !== 0 && byte !== 0xff)) keys.set(`${name.slice(0, 16)}/${slot}`, key);
     }
   }
   return keys;
