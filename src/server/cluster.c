@@ -1,11 +1,14 @@
 /* Cluster setup: parses cluster.peers, prepares the data directory, joins the cluster, and implements
  * --cluster-recover. */
 #include "cluster/members.h"
+#include "crypto/keyset.h"
 #include "server/server.h"
 
+#include <dirent.h>
 #include <openssl/sha.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <unistd.h>
 
 #define PEERS_MAX 8
 
@@ -197,6 +200,40 @@ static struct kl_cluster_setting digest_providers(const struct kl_config *c) {
     return s;
 }
 
+static bool has_log_segments(const char *raft_dir) {
+    DIR *dir = opendir(raft_dir);
+    if (dir == NULL) {
+        return false;
+    }
+    const struct dirent *entry;
+    while ((entry = readdir(dir)) != NULL && !kl_slice_starts_with(kl_slice_str(entry->d_name), KL_S("log-"))) {
+    }
+    bool found = entry != NULL;
+    closedir(dir);
+    return found;
+}
+
+/* Rejects a Raft log without keys if the store is already encrypted. Such a log would be accepted as plaintext, so
+ * write access to the disk would be enough to forge commits. */
+static enum kl_rc check_log_keys(const struct kl_server *s, const char *raft_dir, struct kl_err *err) {
+    kl_autofree char *store_dir = kl_xprintf("%s/rocksdb", s->config->storage_data_path);
+    kl_autofree char *store_keys = kl_xprintf("%s/" KL_KEYSET_FILE, store_dir);
+    kl_autofree char *log_keys = kl_xprintf("%s/" KL_KEYSET_FILE, raft_dir);
+    if (!kl_path_exists(store_keys) || access(log_keys, F_OK) == 0 || !has_log_segments(raft_dir)) {
+        return KL_OK;
+    }
+    struct kl_keyset *keys;
+    KL_TRY(kl_keyset_open(s->master_key, store_dir, NULL, &keys, err));
+    bool is_converting = kl_keyset_status(keys).accepts_plaintext;
+    kl_keyset_free(keys);
+    if (is_converting) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_CORRUPT, "%s is missing, but the database is encrypted", log_keys);
+    kl_err_hint(err, "Restore the file, or start this server with an empty data directory.");
+    return KL_E_CORRUPT;
+}
+
 enum kl_rc kl_server_join(struct kl_server *s, struct kl_err *err) {
     const struct kl_config *c = s->config;
     struct kl_cluster_peer peers[PEERS_MAX];
@@ -224,6 +261,7 @@ enum kl_rc kl_server_join(struct kl_server *s, struct kl_err *err) {
         .no_lease = !c->cluster_lease_reads,
         .replace_ms = c->cluster_replace_after_ms,
         .log_keep_bytes = (uint64_t)c->cluster_log_keep_bytes};
+    KL_TRY(check_log_keys(s, raft_dir, err));
     enum kl_rc rc = read_peers(c, &texts, peers, &o.n_peers, err);
     if (rc == KL_OK && o.n_peers == 1) {
         kl_log_warn(
@@ -286,6 +324,7 @@ enum kl_rc kl_server_recover_cluster(const struct kl_server *s, struct kl_err *e
             "cluster.peers is empty; use the configuration that the server normally runs with");
     }
     KL_TRY(kl_server_check_peers(c, err));
+    KL_TRY(check_log_keys(s, raft_dir, err));
     enum kl_rc rc = read_peers(c, &texts, peers, &o.n_peers, err);
     rc = rc == KL_OK ? kl_cluster_recover(&o, &r, err) : rc;
     if (rc == KL_OK) {

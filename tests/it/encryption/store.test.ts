@@ -119,6 +119,10 @@ describe('an encrypted store', { concurrency: true }, () => {
     await untilHealthy(nodes);
     assert.equal(await other.root().value('SELECT v FROM t'), CANARY);
 
+    await other.kill();
+    rmSync(join(other.dataDir, 'raft/KEYS'));
+    await assert.rejects(other.start(), /KEYS is missing, but the database is encrypted/);
+
     for (const [key, error] of [
       [masterKey('b'), /has master key \w{16}, but/],
       ['', /has no master key/],
