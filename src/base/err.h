@@ -40,11 +40,13 @@ struct kl_err {
     enum kl_rc rc;
     enum kl_sqlstate state;
     enum kl_err_mark mark;
-    int position;    /* 1-based byte offset in the statement text, 0 when unknown */
-    unsigned detail; /* KL_E_SCOPE: the missing enum kl_agent_scope; KL_E_QUOTA: seconds until the reset; or 0 */
-    char msg[480];   /* UTF-8, truncated at a character boundary */
-    char hint[224];  /* advice for the user; empty if there is none */
-    bool is_syntax;  /* the statement could not be parsed; see kl_err_mark_syntax */
+    int position; /* 1-based byte offset in the statement text, 0 when unknown */
+    /* KL_E_SCOPE: the missing enum kl_agent_scope; KL_E_QUOTA: seconds until the reset; KL_E_WRONG_GROUP: the group
+     * that owns the data; otherwise 0 */
+    unsigned detail;
+    char msg[480];  /* UTF-8, truncated at a character boundary */
+    char hint[224]; /* advice for the user; empty if there is none */
+    bool is_syntax; /* the statement could not be parsed; see kl_err_mark_syntax */
 };
 
 const char *kl_rc_wire(enum kl_rc rc); /* Returns the code that clients receive, such as "SQL_EXECUTION_ERROR". */

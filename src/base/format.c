@@ -7,12 +7,13 @@
  *   5   standalone sequences, functions and triggers
  *   6   every leader maintains the due list; used refresh tokens have their own key range; connectors and the
  *       topic payload 'both'
- *   7   quotas of tables; actors and causes of topic messages; policies on USER tables; privileges */
+ *   7   quotas of tables; actors and causes of topic messages; policies on USER tables; privileges
+ *   8   sharding */
 #include "base/format.h"
 
 #include <stdatomic.h>
 
-#define NEWEST KL_FORMAT_RULES
+#define NEWEST KL_FORMAT_SHARDING
 
 static _Atomic unsigned in_use = NEWEST;
 

@@ -420,6 +420,7 @@ bool kl_table_recast(const struct kl_table *t, const struct kl_table_version *v,
 #define KL_SHARD_META 0
 #define KL_SHARD_SHARED 1
 #define KL_SHARD_USER0 2
+#define KL_RAFT_GROUPS_MAX 256
 /* Returns the shard of a user, chosen by the XXH3 hash of the user ID. `user_shards` is the number of user shards. */
 uint16_t kl_shard_of_user(struct kl_slice user, unsigned user_shards);
 /* Returns the location (shard and owner) of the partition that holds the user's rows of the table. A shared table has

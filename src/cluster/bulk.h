@@ -50,6 +50,7 @@ struct kl_peer_request {
     const char *name;
     struct kl_slice body;
     const struct kl_deadline *until; /* must have a deadline, because nothing else detects a stuck handler */
+    const char *address;             /* host:port of a node in another Raft group; NULL for a node of this group */
 };
 /* Sends a request to another node and appends the response body to `response`. The handler may have run even if the
  * call fails. Returns KL_E_IO if the node is unreachable or has not responded for several seconds. The connection stays

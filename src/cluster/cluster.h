@@ -69,6 +69,7 @@ struct kl_cluster_setting {
 struct kl_cluster_options {
     const char *dir; /* directory of the Raft log and the member file (data/raft) */
     const char *cluster_id;
+    uint16_t group; /* this Raft group's number in a sharded cluster; otherwise 0 */
     struct kl_cluster_peer self;
     const struct kl_cluster_peer *peers; /* the other nodes, excluding this one */
     size_t n_peers;
@@ -119,7 +120,7 @@ enum kl_rc kl_cluster_commit(struct kl_cluster *c, struct kl_buf *entry, struct 
 bool kl_cluster_has_lease(const struct kl_cluster *c);
 /* Posts the task to `loop` once this node has applied everything that was committed at the time of the call. Sets
  * `*ret_ok` to false if the barrier fails, for example because there is no leader. With for_leader, the barrier also
- * fails if this node is not the leader or loses leadership. */
+ * fails if this node is not the leader or loses leadership. If `loop` is NULL, the task runs on the cluster thread. */
 void kl_cluster_read_barrier(
     struct kl_cluster *c, struct kl_loop *loop, struct kl_task *t, bool for_leader, bool *ret_ok);
 /* Returns an upper bound on the age of this node's state: it has applied everything that was committed that many

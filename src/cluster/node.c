@@ -364,6 +364,14 @@ static void on_read(struct kl_task *t) {
     kl__node_after_event(c);
 }
 
+static void post_read_result(struct kl_loop *loop, struct kl_task *t) {
+    if (loop != NULL) {
+        kl_loop_post(loop, t);
+    } else {
+        t->run(t);
+    }
+}
+
 void kl_cluster_read_barrier(
     struct kl_cluster *c, struct kl_loop *loop, struct kl_task *t, bool for_leader, bool *ret_ok) {
     struct read_call *r = kl_xmalloc(sizeof *r);
@@ -372,7 +380,7 @@ void kl_cluster_read_barrier(
     if (!kl__node_post(c, &r->task)) {
         free(r);
         *ret_ok = false;
-        kl_loop_post(loop, t);
+        post_read_result(loop, t);
     }
 }
 
@@ -401,7 +409,7 @@ static void send_heartbeats(void *ctx) {
     kl__core_send_heartbeats(c->core, kl__now_ms());
 }
 
-static const struct kl__reads_ops reads_ops = {request_read_index, send_read_index, send_heartbeats, kl_loop_post};
+static const struct kl__reads_ops reads_ops = {request_read_index, send_read_index, send_heartbeats, post_read_result};
 
 /* ---- startup ---- */
 

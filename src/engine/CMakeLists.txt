@@ -1,1 +1,1 @@
-kl_library(engine DEPS replica)
+kl_library(engine DEPS groups)

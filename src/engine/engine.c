@@ -2,6 +2,7 @@
 #include "admin/state.h"
 #include "engine/engine.h"
 #include "engine/modules.h"
+#include "groups/groups.h"
 #include "modules/state.h"
 #include "replica/follow.h"
 #include "replica/state.h"
@@ -83,6 +84,7 @@ static enum kl_rc start_components(struct kl_engine *e, struct kl_err *err) {
     KL_TRY(kl__kinds_verify(e, err));
     KL_TRY(kl__cold_start(e, err));
     KL_TRY(create_shards(e, err));
+    KL_TRY(kl__shard_map_load(e, err));
     if (!e->follows) {
         KL_TRY(fix_id_counter(e, err));
     }
@@ -98,6 +100,7 @@ static enum kl_rc start_components(struct kl_engine *e, struct kl_err *err) {
 }
 
 enum kl_rc kl_engine_start(const struct kl_engine_options *o, struct kl_engine **ret, struct kl_err *err) {
+    KL_TRY(kl__sharding_check_options(&o->sharding, err));
     struct kl_engine *e = kl_xcalloc(1, sizeof(*e));
     e->txn = kl_xcalloc(1, sizeof(*e->txn));
     e->modules = kl_xcalloc(1, sizeof(*e->modules));
@@ -243,6 +246,7 @@ void kl_engine_free(struct kl_engine *e) {
     kl__running_list_free(e->activity.queries);
     kl__connections_free(e->activity.connections);
     kl_budget_free(e->txn->long_writes);
+    kl__shard_map_free(e);
     free(e->txn);
     free(e->modules);
     free(e->system);

@@ -6,6 +6,7 @@
 #include "admin/backup/backup.h"
 #include "cluster/members.h"
 #include "engine/all_users_job.h"
+#include "groups/groups.h"
 #include "query/ddl/ddl.h"
 #include "query/request/copy.h"
 #include "query/request/describe.h"
@@ -251,6 +252,13 @@ static bool start_statement(struct kl__run *r, struct kl__stmt *s) {
     case KL_PLAN_ALTER_BACKUP_SCHEDULE:
     case KL_PLAN_DROP_BACKUP_SCHEDULE:
         kl__backup_schedule_start(r, s);
+        return false;
+    case KL_PLAN_CLUSTER:
+        if (s->bound.plan->cluster->action >= KL_CLUSTER_ENABLE_SHARDING) {
+            kl__groups_statement_start(r, s);
+        } else {
+            kl__ddl_start(r, s);
+        }
         return false;
     case KL_PLAN_ALTER_TOPIC:
         if (s->bound.plan->topic->change >= KL_TOPIC_SET_GROUP) {
@@ -646,7 +654,7 @@ static void after_read_barrier(struct kl__run *r) {
 static bool is_status_table(uint32_t relation) {
     static const uint32_t status_tables[] = {KL_SYS_CLUSTER, KL_SYS_CLUSTER_GROUPS, KL_SYS_PROBLEMS, KL_SYS_SERVER_LOGS,
         KL_SYS_STATS, KL_SYS_STATS_HISTORY, KL_SYS_REQUESTS, KL_SYS_QUERIES, KL_SYS_TRANSACTIONS, KL_SYS_LIVE,
-        KL_SYS_SETTINGS};
+        KL_SYS_SETTINGS, KL_SYS_SHARDS, KL_SYS_RAFT_GROUPS};
     for (size_t i = 0; i < KL_LEN(status_tables); i++) {
         if (status_tables[i] == relation) {
             return true;

@@ -20,7 +20,7 @@
 /* The first byte of every key in the meta column family, which determines the format of the rest of the key and of the
  * value. kinds.def lists the kinds. */
 enum kl_meta_kind {
-#define KL_KIND(name, number) KL_META_##name = number,
+#define KL_KIND(name, number, placement) KL_META_##name = number,
 #include "log/kinds.def"
 #undef KL_KIND
 };

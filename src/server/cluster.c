@@ -62,6 +62,9 @@ enum kl_rc kl_server_check_peers(const struct kl_config *c, struct kl_err *err) 
     struct kl_cluster_peer peers[PEERS_MAX];
     struct kl_buf texts = {0};
     size_t n;
+    if (c->cluster_group_id != 0) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "cluster.group_id is not supported yet");
+    }
     if (!kl_server_is_clustered(c)) {
         return KL_OK;
     }

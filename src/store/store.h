@@ -75,6 +75,7 @@ struct kl_keyset *kl_store_keys(const struct kl_store *s);
 enum kl_cf { KL_CF_META, KL_CF_ROW, KL_CF_PK, KL_CF_IDX, KL_CF_SEG, KL_CF_DEAD, KL_CF_LOG, KL_CF_COUNT };
 
 /* ---- keys ---- */
+/* The value 3 is reserved for the partitions of SHARED tables. */
 enum kl_scope_kind { KL_SCOPE_USER = 1, KL_SCOPE_SHARED = 2 };
 struct kl_scope {
     uint16_t shard;

@@ -1,5 +1,6 @@
-/* Generates system.cluster and system.cluster_groups, and the status report that this node sends to the other nodes
+/* Generates the tables that describe nodes, shards and groups, and the status report that this node sends to the other nodes
  * (cluster/report.c). A standalone server is shown as the only member of a cluster. */
+#include "storage/shard/shard_map.h"
 #include "system/system_internal.h"
 
 #include <stdio.h>
@@ -154,6 +155,7 @@ static void put_member(struct kl__sys *r, const struct kl_cluster_state *s, cons
     kl_cluster_explain_stop_risk(s, m, &stop_risk);
     kl__sys_optional(r, KL_T_TEXT, kl_buf_view(&stop_risk));
     kl_buf_deinit(&stop_risk);
+    kl__sys_i32(r, kl__own_group(r->engine));
 }
 
 void kl__sys_cluster(struct kl__sys *r) {
@@ -211,4 +213,48 @@ void kl__sys_cluster_groups(struct kl__sys *r) {
         put_known(r, s.leader != 0, s.leader);
         put_known(r, clustered, kl_cluster_quorum_silence_ms(&s));
     }
+}
+
+/* ---- system.shards and system.raft_groups ---- */
+
+static int64_t shard_bytes(struct kl_engine *e, uint16_t shard) {
+    const char from[] = {(char)(shard >> 8), (char)shard}, to[] = {(char)((shard + 1) >> 8), (char)(shard + 1)};
+    uint64_t bytes = 0;
+    for (enum kl_cf cf = KL_CF_ROW; cf <= KL_CF_DEAD; cf++) {
+        bytes += kl_store_range_bytes(e->options.store, cf, kl_slice(from, sizeof(from)), kl_slice(to, sizeof(to)));
+    }
+    return (int64_t)bytes;
+}
+
+void kl__sys_shards(struct kl__sys *r) {
+    struct kl_engine *e = r->engine;
+    for (unsigned i = 0; i < e->user_shards; i++) {
+        uint16_t shard = (uint16_t)(KL_SHARD_USER0 + i);
+        const struct kl__shard_placement p = kl__shard_placement(e, shard);
+        kl__sys_i32(r, i);
+        kl__sys_i32(r, p.owner);
+        if (p.move_id != 0) {
+            kl__sys_text(r, kl__move_stage(e, shard) == KL__MOVE_NONE ? "copying" : "frozen");
+            kl__sys_i32(r, p.target);
+        } else {
+            kl__sys_text(r, p.is_lost ? "lost" : "active");
+            kl__sys_null(r, KL_T_INT);
+        }
+        put_known(r, p.owner == kl__own_group(e), shard_bytes(e, shard));
+        put_known(r, p.epoch > 0, p.last_pause_ms);
+    }
+}
+
+void kl__sys_raft_groups(struct kl__sys *r) {
+    struct kl_cluster_state s;
+    struct kl_store_stats stats;
+    get_cluster_state(r->engine, &s);
+    kl_store_stats(r->engine->options.store, &stats);
+    kl__sys_i32(r, 0);
+    kl__sys_text(r, s.leader != 0 ? "active" : "offline");
+    put_known(r, s.leader != 0, s.leader);
+    kl__sys_i32(r, (int64_t)s.n_members);
+    kl__sys_i32(r, r->engine->user_shards);
+    put_known(r, s.leader != 0, (int64_t)(stats.disk_bytes + stats.memtable_bytes));
+    kl__sys_i64(r, 0);
 }

@@ -109,6 +109,10 @@ enum kl_rc kl__sys_stats_history(struct kl__sys *r);
 void kl__sys_cluster(struct kl__sys *r);
 /* Fills system.cluster_groups. */
 void kl__sys_cluster_groups(struct kl__sys *r);
+/* Fills system.shards. */
+void kl__sys_shards(struct kl__sys *r);
+/* Fills system.raft_groups. */
+void kl__sys_raft_groups(struct kl__sys *r);
 #define KL__STATS_HISTORY_COLUMNS 40
 /* Copies the newest sample into ret, indexed by the columns of system.stats_history, with NAN for missing values.
  * Returns false if no sample has been taken yet. */

@@ -34,6 +34,7 @@ static enum kl_rc user_row(struct kl__sys *r, const struct kl_user *u) {
     kl__sys_optional(r, KL_T_TEXT, u->acts_for);
     kl__sys_bool(r, u->create_role);
     kl__sys_text(r, kl_all_users_name(u->all_users));
+    kl__sys_i32(r, kl_shard_of_user(u->id, r->engine->user_shards) - KL_SHARD_USER0);
     return kl__sys_rc(r);
 }
 
@@ -283,6 +284,12 @@ enum kl_rc kl__sys_server(struct kl__sys *r, uint32_t relation, struct kl_err *e
                    : KL_OK;
     case KL_SYS_CLUSTER:
         kl__sys_cluster(r);
+        return KL_OK;
+    case KL_SYS_SHARDS:
+        kl__sys_shards(r);
+        return KL_OK;
+    case KL_SYS_RAFT_GROUPS:
+        kl__sys_raft_groups(r);
         return KL_OK;
     case KL_SYS_CLUSTER_GROUPS:
         kl__sys_cluster_groups(r);

@@ -266,8 +266,9 @@ static enum kl_rc run_action(struct kl__ddl *d, const struct kl_plan_cluster *p,
     case KL_CLUSTER_REBALANCE:
     case KL_CLUSTER_CLEAR:
         return run_cluster_wide(d, d->stmt->bound.plan, err);
+    default: /* the other actions run in groups/ */
+        KL_UNREACHABLE();
     }
-    KL_UNREACHABLE();
 }
 
 /* Writes the statement's audit log entry. A failure is only logged, because a full disk must not prevent replacing a

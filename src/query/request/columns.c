@@ -43,6 +43,9 @@ static const struct kl_sink_col change[] = {COLUMN("table_name", TEXT), COLUMN("
     COLUMN("before", JSON), COLUMN("after", JSON)};
 
 static struct kl__columns cluster_columns(enum kl_cluster_action action) {
+    if (action >= KL_CLUSTER_ENABLE_SHARDING) {
+        return (struct kl__columns){0};
+    }
     switch (action) {
     case KL_CLUSTER_UPGRADE:
         return (struct kl__columns){0};

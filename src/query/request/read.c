@@ -15,6 +15,7 @@
 #include "storage/scan/scan_users.h"
 #include "storage/shard/duck_pool.h"
 #include "storage/shard/pool.h"
+#include "storage/shard/shard_map.h"
 #include "system/pg_catalog/pg_catalog.h"
 #include "txn/txn.h"
 
@@ -127,9 +128,19 @@ static enum kl_rc open_rows(struct kl__run *r, struct kl_table *t, const struct 
     return kl__open_path(r->engine, scan, path, ev, r->rows, ret, err);
 }
 
+/* Works like open_rows, but also checks that this group serves the partition, and counts the rows for EXPLAIN. */
 static enum kl_rc open_counted(struct kl__run *r, struct kl_table *t, const struct kl_access_path *path,
     struct kl_scan *scan, struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
+    bool is_fenced = kl__is_sharded(r->engine) && !r->no_rows && t->id < KL_ROWS_TABLE_BASE && t->per_user == NULL;
+    if (is_fenced) {
+        KL_TRY(kl__fence_read(r->engine, t, r->ctx.session->user, r->view != NULL ? r->view->snap : r->snap, err));
+    }
     KL_TRY(open_rows(r, t, path, scan, ev, ret, err));
+    if (is_fenced && scan->snap == NULL && kl__fence_read(r->engine, t, r->ctx.session->user, NULL, err) != KL_OK) {
+        (*ret)->close(*ret); /* the shard left while its latest state was being read */
+        *ret = NULL;
+        return err->rc;
+    }
     if (r->scanned != NULL) {
         *ret = kl__count_rows(*ret, &r->scanned->rows);
     }

@@ -111,6 +111,8 @@ struct kl__run {
     /* data sources of the current statement */
     /* in a cluster, true if this node has applied everything that was committed when the request arrived */
     bool is_caught_up;
+    bool has_awaited_feed; /* with several Raft groups, true once the request has waited for global data */
+    int missing_group;     /* the group that did not respond during the last such wait, or -1 */
     struct kl__remote_rows *remote_rows; /* system table rows fetched from other cluster nodes; see remote_rows.h */
     void (*after_remote_rows)(struct kl__run *r);
     bool on_loop;                /* true while reading on the event loop, where nothing may block */

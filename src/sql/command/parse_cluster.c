@@ -3,6 +3,8 @@
  *   CLUSTER TRANSFER LEADER id | STEPDOWN | TRIGGER ELECTION
  *   CLUSTER JOIN id [RPC] host:port [API] url | REMOVE id
  *   CLUSTER SNAPSHOT | PURGE [UPTO] index | REBALANCE | CLEAR | UPGRADE
+ *   CLUSTER ENABLE SHARDING | REBALANCE SHARDS | STOP REBALANCE | MOVE SHARD n TO GROUP n
+ *   CLUSTER DRAIN GROUP n | RESUME GROUP n | REMOVE GROUP n [FORCE]
  *
  * The two keywords of an action may be joined with a hyphen. Addresses may be written without quotes. */
 #include "sql/command/parse.h"
@@ -10,6 +12,7 @@
 #include <ctype.h>
 
 #define ADDRESS_MAX 255
+#define SHARDS_MAX 256
 
 static const struct {
     const char *first, *second; /* the action's keywords; the second is NULL if there is only one */
@@ -20,18 +23,32 @@ static const struct {
     {"stepdown", NULL, KL_CLUSTER_STEPDOWN, "stepdown", "STEPDOWN"},
     {"trigger", "election", KL_CLUSTER_TRIGGER_ELECTION, "trigger-election", "TRIGGER ELECTION"},
     {"join", NULL, KL_CLUSTER_JOIN, "join", "JOIN 4 '10.0.0.4:9188' 'http://10.0.0.4:8080'"},
+    {"remove group", NULL, KL_CLUSTER_REMOVE_GROUP, "remove-group", "REMOVE GROUP 2"},
     {"remove", NULL, KL_CLUSTER_REMOVE, "remove", "REMOVE 2"},
     {"snapshot", NULL, KL_CLUSTER_SNAPSHOT, "snapshot", "SNAPSHOT"},
     {"purge", NULL, KL_CLUSTER_PURGE, "purge", "PURGE 1000"},
+    {"rebalance shards", NULL, KL_CLUSTER_REBALANCE_SHARDS, "rebalance-shards", "REBALANCE SHARDS"},
     {"rebalance", NULL, KL_CLUSTER_REBALANCE, "rebalance", "REBALANCE"},
     {"clear", NULL, KL_CLUSTER_CLEAR, "clear", "CLEAR"},
     {"upgrade", NULL, KL_CLUSTER_UPGRADE, "upgrade", "UPGRADE"},
+    {"enable", "sharding", KL_CLUSTER_ENABLE_SHARDING, "enable-sharding", "ENABLE SHARDING"},
+    {"stop", "rebalance", KL_CLUSTER_STOP_REBALANCE, "stop-rebalance", "STOP REBALANCE"},
+    {"move", "shard", KL_CLUSTER_MOVE_SHARD, "move-shard", "MOVE SHARD 17 TO GROUP 2"},
+    {"drain", "group", KL_CLUSTER_DRAIN_GROUP, "drain-group", "DRAIN GROUP 2"},
+    {"resume", "group", KL_CLUSTER_RESUME_GROUP, "resume-group", "RESUME GROUP 2"},
 };
 
 static enum kl_rc take_node(struct kl_parser *p, uint16_t *ret) {
     int64_t node;
     KL_TRY(kl_sql__take_count(p, "the node ID", 1, KL_SNOWFLAKE_MAX_NODE, &node));
     *ret = (uint16_t)node;
+    return KL_OK;
+}
+
+static enum kl_rc take_number(struct kl_parser *p, const char *what, int64_t count, uint16_t *ret) {
+    int64_t number;
+    KL_TRY(kl_sql__take_count(p, what, 0, count - 1, &number));
+    *ret = (uint16_t)number;
     return KL_OK;
 }
 
@@ -86,6 +103,17 @@ static enum kl_rc take_operands(struct kl_parser *p, struct kl_plan_cluster *c) 
         KL_TRY(kl_sql__take_count(p, "the index of the last log entry to purge", 0, INT64_MAX, &upto));
         c->upto = (uint64_t)upto;
         return KL_OK;
+    case KL_CLUSTER_MOVE_SHARD:
+        KL_TRY(take_number(p, "the shard ID", SHARDS_MAX, &c->shard));
+        KL_TRY(kl_sql__need(p, "to"));
+        KL_TRY(kl_sql__need(p, "group"));
+        return take_number(p, "the group ID", KL_RAFT_GROUPS_MAX, &c->group);
+    case KL_CLUSTER_DRAIN_GROUP:
+    case KL_CLUSTER_RESUME_GROUP:
+    case KL_CLUSTER_REMOVE_GROUP:
+        KL_TRY(take_number(p, "the group ID", KL_RAFT_GROUPS_MAX, &c->group));
+        c->force = c->action == KL_CLUSTER_REMOVE_GROUP && kl_sql__take(p, "force");
+        return KL_OK;
     default:
         return KL_OK;
     }
@@ -123,6 +151,9 @@ static enum kl_rc reject_action(struct kl_parser *p) {
     }
     enum kl_rc rc = kl_sql__syntax_error(p);
     for (size_t i = 0; i < KL_LEN(actions); i++) {
+        if (actions[i].action >= KL_CLUSTER_ENABLE_SHARDING) {
+            continue; /* these do not fit in a hint */
+        }
         kl_buf_printf(&all, "%s%.*s", i > 0 ? ", " : "", (int)strcspn(actions[i].form, "0123456789"), actions[i].form);
         all.len -= all.len > 0 && all.data[all.len - 1] == ' ';
     }

@@ -418,8 +418,17 @@ struct kl_plan_cluster {
         KL_CLUSTER_REBALANCE,
         KL_CLUSTER_CLEAR,
         KL_CLUSTER_UPGRADE,
+        KL_CLUSTER_ENABLE_SHARDING, /* this and the following actions run in groups/ */
+        KL_CLUSTER_REBALANCE_SHARDS,
+        KL_CLUSTER_STOP_REBALANCE,
+        KL_CLUSTER_MOVE_SHARD,
+        KL_CLUSTER_DRAIN_GROUP,
+        KL_CLUSTER_RESUME_GROUP,
+        KL_CLUSTER_REMOVE_GROUP,
     } action;
-    uint16_t node;
+    uint16_t node, group;
+    uint16_t shard; /* as in system.shards, so without KL_SHARD_USER0 */
+    bool force;
     uint64_t upto;
     const char *rpc_addr, *api_addr;
 };

@@ -1,5 +1,6 @@
 /* Reads the rows that a text or vector index has found. They are identified by _seq, and some may have been deleted. */
 #include "storage/scan/scan_internal.h"
+#include "storage/shard/shard_map.h"
 
 #include <stdlib.h>
 
@@ -89,6 +90,9 @@ enum kl_rc kl__scan_found(struct kl_engine *e, const struct kl_scan *scan, const
 enum kl_rc kl_engine_scan_seqs(struct kl_engine *e, const struct kl_scan *scan, const int64_t *seqs, size_t n,
     struct kl_source **ret, struct kl_err *err) {
     struct kl__finder *f;
+    if (kl__is_sharded(e)) {
+        KL_TRY(kl__fence_read(e, scan->table, scan->user, scan->snap, err));
+    }
     for (; n > 0 && seqs[0] <= scan->after_seq; n--) {
         seqs++;
     }

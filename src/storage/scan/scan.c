@@ -7,6 +7,7 @@
  *   scan_min_max.c    the first row of each of several paths, for MIN and MAX */
 #include "storage/scan/scan_internal.h"
 #include "storage/scan/tiers.h"
+#include "storage/shard/shard_map.h"
 #include "storage/shard/stream_cursor.h"
 
 #include <stdlib.h>
@@ -61,6 +62,9 @@ static struct kl_source *open_stream_scan(struct kl_engine *e, const struct kl_s
 /* ---- choosing the source ---- */
 
 enum kl_rc kl_engine_scan(struct kl_engine *e, const struct kl_scan *scan, struct kl_source **ret, struct kl_err *err) {
+    if (kl__is_sharded(e)) {
+        KL_TRY(kl__fence_read(e, scan->table, scan->user, scan->snap, err));
+    }
     switch (scan->table->type) {
     case KL_TABLE_USER:
     case KL_TABLE_SHARED:

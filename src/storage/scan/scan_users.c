@@ -9,6 +9,7 @@
 #include "storage/scan/scan_users.h"
 
 #include "storage/scan/scan_internal.h"
+#include "storage/shard/shard_map.h"
 #include "store/key.h"
 
 #include <stdlib.h>
@@ -96,7 +97,7 @@ static void close_range(struct users_scan *s) {
 }
 
 /* Opens the next shard, or the partition of the next listed user. Returns KL_E_END after the last one. */
-static enum kl_rc open_range(struct users_scan *s) {
+static enum kl_rc open_range(struct users_scan *s, struct kl_err *err) {
     const struct kl_range_values *users = &s->users;
     unsigned user_shards = s->partition.engine->user_shards;
     while (s->next_range < users->n_in && users->in[s->next_range].len > KL_USER_ID_MAX) {
@@ -109,6 +110,9 @@ static enum kl_rc open_range(struct users_scan *s) {
     struct kl_scope scope = {.shard = (uint16_t)(KL_SHARD_USER0 + s->next_range), .kind = KL_SCOPE_USER};
     if (users->n_in > 0) {
         scope = kl_table_scope(s->base.table, kl_val_slice(&users->in[s->next_range]), user_shards);
+    }
+    if (kl__is_sharded(s->partition.engine)) {
+        KL_TRY(kl__fence_shard(s->partition.engine, scope.shard, s->partition.snap, NULL, err));
     }
     kl_key_partition(&s->prefix, &scope, s->base.table->id);
     if (users->n_in == 0) {
@@ -178,7 +182,7 @@ static enum kl_rc next_partition(struct users_scan *s, struct kl_err *err) {
     for (;;) {
         KL_TRY(count_step(s, err));
         if (s->rows == NULL) {
-            KL_TRY(open_range(s));
+            KL_TRY(open_range(s, err));
         }
         KL_TRY(seek_table(s, s->rows, err));
         KL_TRY(seek_table(s, s->segments, err));

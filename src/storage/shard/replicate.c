@@ -3,6 +3,7 @@
 #include "auth/user_keys.h"
 #include "storage/shard/due.h"
 #include "storage/shard/replicate.h"
+#include "storage/shard/shard_map.h"
 #include "storage/shard/writer.h"
 
 #include <signal.h>
@@ -28,6 +29,9 @@ void kl__release_disk_reserve(struct kl_engine *e) {
 
 enum kl_rc kl__replicate(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err) {
     struct kl_buf entry;
+    for (size_t i = 0; kl__is_sharded(e) && i < n; i++) {
+        KL_TRY(kl__fence_batch(e, commits[i].batch, 0, err));
+    }
     for (size_t i = 0; e->options.user_keys != NULL && i < n; i++) {
         if (commits[i].shard == KL_SHARD_META) {
             KL_TRY(kl_user_keys_assign_written(e->options.user_keys, commits[i].batch, err));
@@ -66,7 +70,8 @@ enum kl_rc kl__apply_commits(struct kl_engine *e, const struct kl_commit *commit
     for (size_t i = 0; rc == KL_OK && i < n; i++) {
         e->replication.last_seq = KL_MAX(e->replication.last_seq, commits[i].last_seq);
     }
-    return rc;
+    KL_TRY(rc);
+    return kl__shard_map_update(e, commits, n, err);
 }
 
 /* Rows of STREAM tables are not in the Raft log, so their highest _seq is tracked separately. The cursor for such a
@@ -82,7 +87,7 @@ enum kl_rc kl__commit(struct kl_engine *e, const struct kl_commit *commits, size
     if (e->cluster == NULL) {
         KL_TRY(kl_commit_log_commit(e->log, commits, n, err));
         kl__due_after_commit(e, commits, n);
-        return KL_OK;
+        return kl__shard_map_update(e, commits, n, err);
     }
     enum kl_rc rc = kl_fault("cluster.store") ? kl_fail(err, KL_E_IO, "fault point cluster.store")
                                               : kl__apply_commits(e, commits, n, err);

@@ -105,6 +105,13 @@ struct kl_durable_options {
     uint32_t default_ttl_s; /* lifetime of streams that do not specify one; 0 means unlimited */
     uint32_t long_poll_s;   /* how long a long poll waits for data before it returns an empty response */
 };
+/* The settings of a sharded cluster (groups/). */
+struct kl_sharding_options {
+    uint16_t group;
+    bool enable, auto_rebalance;
+    uint64_t move_bytes_per_sec;
+    const char *local_url, *local_credentials, *local_config; /* NULL or empty if not set */
+};
 struct kl_engine_options {
     struct kl_store *store;
     struct kl_catalog *catalog;
@@ -160,6 +167,7 @@ struct kl_engine_options {
     struct kl_signup_options signup;
     struct kl_quota_options quotas;
     struct kl_durable_options durable;
+    struct kl_sharding_options sharding;
     /* Initial password of root, used only if root has none. If empty, no password is set. Must outlive the engine. */
     struct kl_slice root_password;
     struct kl_file_rules files; /* rules for uploaded files; their strings must outlive the engine */

@@ -166,6 +166,7 @@ struct kl_engine {
     struct kl__quotas *quotas;     /* storage quotas (quota/quota.h) */
     struct kl__locks *locks;
     struct kl__duck_pool *duck_pool;
+    struct kl__sharding *sharding; /* the shard map (shard_map.h); NULL in an offline check */
 
     struct kl__engine_cache cache;
     struct kl__engine_indexes indexes;

@@ -18,6 +18,7 @@
 #include "storage/shard/exclusive.h"
 #include "storage/shard/pool.h"
 #include "storage/shard/replicate.h"
+#include "storage/shard/shard_map.h"
 #include "storage/shard/standing_ops.h"
 #include "storage/shard/stream_rows.h"
 #include "storage/shard/watch.h"
@@ -60,6 +61,19 @@ static struct kl__writer *writer_of(struct kl_engine *e, uint16_t shard) { retur
 
 /* ---- commands ---- */
 
+/* Calls the command's `apply`. With sharding, fences the command here, so that it cannot fail the whole batch. */
+static enum kl_rc apply_cmd(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    if (!kl__is_sharded(c->engine)) {
+        return c->apply(c, w, s);
+    }
+    size_t first = kl_batch_count(s->batch);
+    if (s->id != KL_SHARD_META) {
+        KL_TRY(kl__fence_shard(c->engine, s->id, NULL, NULL, &c->err));
+    }
+    KL_TRY(c->apply(c, w, s));
+    return kl__fence_batch(c->engine, s->batch, first, &c->err);
+}
+
 /* Applies a command under a savepoint, and adds it to the current batch. Postpones the command if another transaction
  * has exclusive use of its partition. Flushes the batch if it exceeds BATCH_BYTES. */
 static void run_cmd(struct kl_task *t) {
@@ -76,7 +90,7 @@ static void run_cmd(struct kl_task *t) {
 
     w->earlier_changes = changes;
     kl_batch_save_point(s->batch);
-    c->rc = c->engine->follows ? kl__fail_not_leader(c->engine, &c->err) : c->apply(c, w, s);
+    c->rc = c->engine->follows ? kl__fail_not_leader(c->engine, &c->err) : apply_cmd(c, w, s);
     /* kl__journal_end must have run, or the rows would be committed without their undo history */
     KL_ASSERT(c->rc != KL_OK || w->journal == NULL);
     w->journal = NULL;
@@ -369,7 +383,8 @@ static enum kl_rc commit_gathered(struct kl__writer *w, size_t n, enum kl_rc rc,
 /* Returns true if a commit error can be passed to the client unchanged. These errors mean that nothing was written, or
  * that the outcome is decided by the cluster's log. */
 static bool is_reportable(enum kl_rc rc) {
-    return rc == KL_E_DISK_FULL || rc == KL_E_NOT_LEADER || rc == KL_E_COMMIT_UNKNOWN || rc == KL_E_TOO_LARGE;
+    return rc == KL_E_DISK_FULL || rc == KL_E_NOT_LEADER || rc == KL_E_COMMIT_UNKNOWN || rc == KL_E_TOO_LARGE ||
+           rc == KL_E_WRONG_GROUP;
 }
 
 /* Fails the commands of a batch whose commit failed. A command that changed nothing also fails if it read the batch

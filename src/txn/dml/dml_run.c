@@ -5,6 +5,7 @@
 #include "storage/scan/tiers.h"
 #include "storage/shard/erased.h"
 #include "storage/shard/replicate.h"
+#include "storage/shard/shard_map.h"
 #include "txn/dml/allowance.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/dml/trigger_queue.h"
@@ -106,6 +107,9 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     }
     if (kl_deadline_status(&x->ctx->until) == KL_E_CANCELLED) {
         return kl_deadline_fail(KL_E_CANCELLED, err);
+    }
+    if (kl__is_sharded(w->engine)) { /* a write also reads, and may change nothing that the commit could fence */
+        KL_TRY(kl__fence_shard(w->engine, s->id, NULL, w->kind == KL__PRIVATE ? s->batch : NULL, err));
     }
     if (plan->n_subqueries > 0 && t->type == KL_TABLE_USER && w->kind != KL__PRIVATE) {
         return KL_E_COSTLY; /* the policies read another shard, which only optimistic execution can validate */

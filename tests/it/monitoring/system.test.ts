@@ -24,7 +24,7 @@ const expected: Record<string, string> = {
   'system.users':
     'user_id* T!, password_hash T!, role T!, email T, auth_type T!, auth_data J, storage_mode T!, ' +
     'storage_id T, failed_login_attempts I!, locked_until TS, last_login_at TS, created_at TS!, ' +
-    'updated_at TS!, last_seen TS, deleted_at TS, acts_for T, create_role Bo!, all_users T!',
+    'updated_at TS!, last_seen TS, deleted_at TS, acts_for T, create_role Bo!, all_users T!, shard_id I!',
   'system.namespaces': 'namespace_id* T!, name T!, created_at TS!, options J, table_count I!',
   'system.schemas':
     'table_id* T!, table_name T!, namespace_id T!, table_type T!, created_at TS!, schema_version I!, ' +
@@ -82,7 +82,7 @@ const expected: Record<string, string> = {
     'snapshot_index B, catchup_progress_pct S, replication_lag B, hostname T, version T, memory_mb B, ' +
     'memory_usage_mb B, cpu_usage_percent F, uptime_seconds B, uptime_human T, os T, arch T, ' +
     'last_heard_at TS, disk_free_mb B, disk_total_mb B, clock_offset_ms B, files_missing B, settings_differ T, ' +
-    'keep_running T',
+    'keep_running T, group_id I!',
   'system.cluster_groups':
     'group_id B!, cluster_id T!, node_id B!, group_type T!, current_term B, vote J, last_log_index B, ' +
     'last_applied B, snapshot B, purged B, committed B, state T, current_leader B, millis_since_quorum_ack B',

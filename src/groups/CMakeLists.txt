@@ -1,0 +1,1 @@
+kl_library(groups DEPS replica)

@@ -1,0 +1,85 @@
+/* The CLUSTER statements that manage shards and groups. They run on the leader of group 0. */
+#include "groups/groups.h"
+#include "log/format_record.h"
+#include "query/ddl/ddl.h"
+
+/* Only the test servers define this symbol. */
+extern const bool kl_is_test_server __attribute__((weak));
+
+static enum kl_rc check_available(struct kl_err *err) {
+    if (&kl_is_test_server == NULL) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "sharding is not available yet");
+    }
+    return KL_OK;
+}
+
+static bool is_set(const char *setting) { return setting != NULL && setting[0] != '\0'; }
+
+enum kl_rc kl__sharding_check_options(const struct kl_sharding_options *o, struct kl_err *err) {
+    if (o->auto_rebalance) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "cluster.auto_rebalance is not supported yet");
+    }
+    if (is_set(o->local_url) || is_set(o->local_credentials) || is_set(o->local_config)) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "storage.local_url and its options are not supported yet");
+    }
+    return o->enable || o->group != 0 ? check_available(err) : KL_OK;
+}
+
+/* ---- ENABLE SHARDING ---- */
+
+static enum kl_rc enable_sharding(struct kl__ddl_change *c, struct kl_err *err) {
+    KL_TRY(check_available(err));
+    KL_TRY(kl_format_require(KL_FORMAT_SHARDING, "sharding", err));
+    if (kl__is_sharded(c->engine)) {
+        return KL_E_UNCHANGED;
+    }
+    KL_ASSERT(kl_batch_count(c->batch) == 0); /* see kl__shard_map_update */
+    kl__raft_group_put(c->batch, 0, &(struct kl__raft_group){.state = KL__GROUP_ACTIVE});
+    kl_format_put(c->batch, kl_format()); /* older versions must also reject the store of a single server */
+    return KL_OK;
+}
+
+static enum kl_rc run_enable_statement(struct kl__ddl *d, struct kl_err *err) {
+    kl__ddl_set_message(d, "Sharding is %senabled", kl__is_sharded(d->run->engine) ? "already " : "");
+    KL_TRY(enable_sharding(&d->change, err));
+    return kl__ddl_audit(d, "CLUSTER ENABLE SHARDING");
+}
+
+struct enable_call {
+    struct kl_shard_call call;
+    struct kl__wait wait;
+};
+
+static void run_enable_call(struct kl_shard_call *call) {
+    struct kl__ddl_change change = {.engine = kl__writer_current()->engine, .op = enable_sharding};
+    struct kl_err err = {0};
+    if (kl__ddl_change(&change, &err) != KL_OK) {
+        kl_log_warn("cluster", "could not enable sharding, will retry: %s", err.msg);
+    }
+    kl__wait_done(&KL_CONTAINER_OF(call, struct enable_call, call)->wait);
+}
+
+void kl__sharding_apply_setting(struct kl_engine *e) {
+    if (!e->options.sharding.enable || kl__is_sharded(e) || e->follows || kl_format() < KL_FORMAT_SHARDING) {
+        return;
+    }
+    struct enable_call x = {.call = {.shard = KL_SHARD_META, .run = run_enable_call}};
+    kl__wait_init(&x.wait);
+    kl_engine_call_always(e, &x.call);
+    kl__wait_for(&x.wait);
+    kl__wait_deinit(&x.wait);
+}
+
+/* ---- dispatch ---- */
+
+void kl__groups_statement_start(struct kl__run *r, struct kl__stmt *s) {
+    struct kl__ddl *d = kl__ddl_new(r, s);
+    if (d == NULL) {
+        return;
+    }
+    if (s->bound.plan->cluster->action == KL_CLUSTER_ENABLE_SHARDING) {
+        kl__ddl_to_writer(d, run_enable_statement);
+    } else {
+        kl__ddl_finish(d, kl_fail(r->err, KL_E_UNSUPPORTED, "moving shards and removing groups is not supported yet"));
+    }
+}

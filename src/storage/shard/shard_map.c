@@ -1,0 +1,286 @@
+/* The shard map and its fences; see shard_map.h. */
+#include "storage/shard/shard_map.h"
+#include "log/filter.h"
+
+#include <stdlib.h>
+
+#define VERSION 1
+#define KEY_BYTES 3
+#define VALUE_MAX 64
+
+_Static_assert(KL_PLACEMENT_USER0 == KL_SHARD_USER0, "log/ and catalog/ must number the shards equally");
+
+/* ---- records ---- */
+
+static struct kl_slice record_key(enum kl_meta_kind kind, uint16_t id, char key[KEY_BYTES]) {
+    key[0] = (char)kind;
+    key[1] = (char)(id >> 8);
+    key[2] = (char)id;
+    return kl_slice(key, KEY_BYTES);
+}
+
+void kl__raft_group_put(struct kl_batch *b, uint16_t group, const struct kl__raft_group *record) {
+    char key[KEY_BYTES], bytes[VALUE_MAX];
+    if (record->state == KL__GROUP_ABSENT) {
+        kl_batch_del(b, KL_CF_META, record_key(KL_META_GROUP, group, key));
+        return;
+    }
+    struct kl_buf value = kl_buf_on(bytes, sizeof(bytes));
+    kl_buf_u8(&value, VERSION);
+    kl_buf_u8(&value, (uint8_t)record->state);
+    kl_buf_le32(&value, record->identity);
+    kl_buf_u8(&value, record->n_nodes);
+    for (size_t i = 0; i < record->n_nodes; i++) {
+        kl_buf_le16(&value, record->nodes[i]);
+    }
+    kl_batch_put(b, KL_CF_META, record_key(KL_META_GROUP, group, key), kl_buf_view(&value));
+}
+
+void kl__shard_placement_put(struct kl_batch *b, uint16_t shard, const struct kl__shard_placement *record) {
+    char key[KEY_BYTES], bytes[VALUE_MAX];
+    struct kl_buf value = kl_buf_on(bytes, sizeof(bytes));
+    kl_buf_u8(&value, VERSION);
+    kl_buf_le16(&value, record->owner);
+    kl_buf_le32(&value, record->epoch);
+    kl_buf_le64(&value, record->move_id);
+    kl_buf_le16(&value, record->target);
+    kl_buf_u8(&value, record->is_lost);
+    kl_buf_le32(&value, record->last_pause_ms);
+    kl_batch_put(b, KL_CF_META, record_key(KL_META_PLACEMENT, shard, key), kl_buf_view(&value));
+}
+
+void kl__move_stage_put(struct kl_batch *b, uint16_t shard, enum kl__move_stage stage, uint64_t move_id) {
+    char key[KEY_BYTES], bytes[VALUE_MAX];
+    struct kl_buf value = kl_buf_on(bytes, sizeof(bytes));
+    kl_buf_u8(&value, VERSION);
+    kl_buf_u8(&value, (uint8_t)stage);
+    kl_buf_le64(&value, move_id);
+    kl_batch_put(b, KL_CF_META, record_key(KL_META_MOVE, shard, key), kl_buf_view(&value));
+}
+
+/* Starts reading a value after its version. The fields of a deleted record, whose value is empty, are read as 0. */
+static struct kl_reader open_value(struct kl_slice value) {
+    static const char deleted[VALUE_MAX] = {VERSION};
+    struct kl_reader r;
+    kl_reader_init(&r, value.len > 0 ? value : kl_slice(deleted, sizeof(deleted)));
+    if (kl_read_u8(&r) != VERSION) {
+        r.failed = true;
+    }
+    return r;
+}
+
+static bool decode_placement(struct kl_slice value, struct kl__shard_placement *ret) {
+    struct kl_reader r = open_value(value);
+    ret->owner = kl_read_le16(&r);
+    ret->epoch = kl_read_le32(&r);
+    ret->move_id = kl_read_le64(&r);
+    ret->target = kl_read_le16(&r);
+    ret->is_lost = kl_read_u8(&r) != 0;
+    ret->last_pause_ms = kl_read_le32(&r);
+    return !r.failed && ret->owner < KL_RAFT_GROUPS_MAX && ret->target < KL_RAFT_GROUPS_MAX;
+}
+
+/* ---- the map in memory ---- */
+
+/* Replaces a group in the map, whose lock the caller holds. Returns false if the value is malformed. */
+static bool set_group(struct kl__sharding *map, uint16_t id, struct kl_slice value) {
+    struct kl_reader r = open_value(value);
+    struct kl__raft_group group = {.state = kl_read_u8(&r)};
+    group.identity = kl_read_le32(&r);
+    group.n_nodes = kl_read_u8(&r);
+    for (size_t i = 0; i < group.n_nodes && i < KL__GROUP_NODES_MAX; i++) {
+        group.nodes[i] = kl_read_le16(&r);
+    }
+    if (r.failed || id >= KL_RAFT_GROUPS_MAX || group.state > KL__GROUP_DRAINING ||
+        group.n_nodes > KL__GROUP_NODES_MAX) {
+        return false;
+    }
+    map->n_groups = map->n_groups + (group.state != KL__GROUP_ABSENT) - (map->groups[id].state != KL__GROUP_ABSENT);
+    map->groups[id] = group;
+    map->is_enabled = true;
+    return true;
+}
+
+static enum kl__move_stage current_stage(const struct kl__mapped_shard *s) {
+    return s->placement.move_id != 0 && s->stage_move_id == s->placement.move_id ? s->stage : KL__MOVE_NONE;
+}
+
+static void update_served(const struct kl_engine *e, struct kl__mapped_shard *s) {
+    bool serves =
+        s->placement.owner == kl__own_group(e) && !s->placement.is_lost && current_stage(s) != KL__MOVE_FROZEN;
+    s->served_epoch = serves ? (int64_t)s->placement.epoch : -1;
+}
+
+/* Applies a record to the map, and ignores records of other kinds. `value` is empty for a deletion. */
+static enum kl_rc apply_record(struct kl_engine *e, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
+    struct kl__sharding *map = e->sharding;
+    struct kl_reader r;
+    kl_reader_init(&r, key);
+    uint8_t kind = kl_read_u8(&r);
+    if (kind != KL_META_GROUP && kind != KL_META_PLACEMENT && kind != KL_META_MOVE) {
+        return KL_OK;
+    }
+    uint16_t id = kl_read_be16(&r);
+    bool ok = !r.failed && (kind == KL_META_GROUP || (id >= KL_SHARD_USER0 && id < e->n_shards));
+
+    pthread_mutex_lock(&map->lock);
+    if (ok && kind == KL_META_GROUP) {
+        ok = set_group(map, id, value);
+    } else if (ok && kind == KL_META_PLACEMENT) {
+        struct kl__shard_placement placement;
+        ok = decode_placement(value, &placement);
+        map->shards[id].placement = ok ? placement : (struct kl__shard_placement){.is_lost = true};
+        update_served(e, &map->shards[id]);
+    } else if (ok) {
+        r = open_value(value);
+        map->shards[id].stage = kl_read_u8(&r);
+        map->shards[id].stage_move_id = kl_read_le64(&r);
+        ok = !r.failed && map->shards[id].stage <= KL__MOVE_READY;
+        update_served(e, &map->shards[id]);
+    }
+    pthread_mutex_unlock(&map->lock);
+    return ok ? KL_OK : kl_fail(err, KL_E_CORRUPT, "a record of the shard map is corrupt");
+}
+
+enum kl_rc kl__shard_map_load(struct kl_engine *e, struct kl_err *err) {
+    static const enum kl_meta_kind kinds[] = {KL_META_GROUP, KL_META_PLACEMENT, KL_META_MOVE};
+    struct kl__sharding *map = kl_xcalloc(1, sizeof(*map));
+    pthread_mutex_init(&map->lock, NULL);
+    map->is_enabled = kl__own_group(e) != 0;
+    map->shards = kl_xcalloc(e->n_shards, sizeof(*map->shards));
+    for (unsigned i = 0; i < e->n_shards; i++) {
+        update_served(e, &map->shards[i]);
+    }
+    e->sharding = map;
+
+    for (size_t i = 0; i < KL_LEN(kinds); i++) {
+        enum kl_rc rc = KL_OK;
+        struct kl_iter *it = kl_record_iter(e->options.store, kinds[i], NULL);
+        for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
+            rc = apply_record(e, kl_iter_key(it), kl_iter_value(it), err);
+        }
+        KL_TRY(kl_iter_end(it, rc, err));
+    }
+    return KL_OK;
+}
+
+void kl__shard_map_free(struct kl_engine *e) {
+    if (e->sharding != NULL) {
+        pthread_mutex_destroy(&e->sharding->lock);
+        free(e->sharding->shards);
+        free(e->sharding);
+    }
+}
+
+enum kl_rc kl__shard_map_update(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err) {
+    for (const struct kl_commit *c = commits; c < commits + n; c++) {
+        for (size_t i = 0; c->shard == KL_SHARD_META && i < kl_batch_count(c->batch); i++) {
+            struct kl_op op;
+            kl_batch_op(c->batch, i, &op);
+            if (!kl__is_sharded(e) && !kl_op_has_kind(&op, KL_META_GROUP)) {
+                return KL_OK;
+            }
+            if (op.cf == KL_CF_META && op.kind != KL_OP_RANGE) {
+                KL_TRY(apply_record(e, op.key, op.kind == KL_OP_PUT ? op.value : KL_SLICE_NONE, err));
+            }
+        }
+    }
+    return KL_OK;
+}
+
+struct kl__raft_group kl__raft_group(struct kl_engine *e, uint16_t group) {
+    KL_ASSERT(group < KL_RAFT_GROUPS_MAX);
+    pthread_mutex_lock(&e->sharding->lock);
+    const struct kl__raft_group found = e->sharding->groups[group];
+    pthread_mutex_unlock(&e->sharding->lock);
+    return found;
+}
+
+struct kl__shard_placement kl__shard_placement(struct kl_engine *e, uint16_t shard) {
+    KL_ASSERT(shard < e->n_shards);
+    pthread_mutex_lock(&e->sharding->lock);
+    const struct kl__shard_placement found = e->sharding->shards[shard].placement;
+    pthread_mutex_unlock(&e->sharding->lock);
+    return found;
+}
+
+enum kl__move_stage kl__move_stage(struct kl_engine *e, uint16_t shard) {
+    KL_ASSERT(shard < e->n_shards);
+    pthread_mutex_lock(&e->sharding->lock);
+    enum kl__move_stage stage = current_stage(&e->sharding->shards[shard]);
+    pthread_mutex_unlock(&e->sharding->lock);
+    return stage;
+}
+
+/* ---- fences ---- */
+
+/* Sets the error for a shard that this group does not serve. */
+static enum kl_rc fail_not_served(struct kl_engine *e, uint16_t shard, struct kl_err *err) {
+    const struct kl__shard_placement p = kl__shard_placement(e, shard);
+    int number = shard - KL_SHARD_USER0;
+    if (p.is_lost) {
+        return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "the data of shard %d was lost", number);
+    }
+    if (shard < KL_SHARD_USER0) {
+        kl_fail(
+            err, KL_E_WRONG_GROUP, "global data belongs to group 0, but this node is in group %u", kl__own_group(e));
+    } else if (p.owner == kl__own_group(e)) {
+        kl_fail(err, KL_E_WRONG_GROUP, "shard %d is being moved, try again", number);
+    } else {
+        kl_fail(err, KL_E_WRONG_GROUP, "shard %d belongs to group %u, but this node is in group %u", number, p.owner,
+            kl__own_group(e));
+    }
+    err->detail = p.owner;
+    return KL_E_WRONG_GROUP;
+}
+
+enum kl_rc kl__fence_shard(
+    struct kl_engine *e, uint16_t shard, struct kl_snapshot *snap, struct kl_batch *batch, struct kl_err *err) {
+    if (shard >= e->n_shards) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "shard %d does not exist", shard - KL_SHARD_USER0);
+    }
+    int64_t epoch = e->sharding->shards[shard].served_epoch;
+    if (epoch < 0) {
+        return fail_not_served(e, shard, err);
+    }
+    if (epoch == 0 || (snap == NULL && batch == NULL)) {
+        return KL_OK;
+    }
+
+    /* A snapshot from before the shard arrived has none or only a part of its data. */
+    char bytes[KEY_BYTES];
+    const struct kl_slice key = record_key(KL_META_PLACEMENT, shard, bytes);
+    struct kl__shard_placement then;
+    struct kl_pinned pinned = {0};
+    struct kl_buf copy = {0};
+    enum kl_rc rc = batch != NULL ? kl_batch_get(batch, KL_CF_META, key, &copy, err)
+                                  : kl_store_get(e->options.store, snap, KL_CF_META, key, &pinned, err);
+    bool is_current = rc == KL_OK && decode_placement(batch != NULL ? kl_buf_view(&copy) : pinned.value, &then) &&
+                      then.epoch == epoch;
+    kl_pinned_release(&pinned);
+    kl_buf_deinit(&copy);
+    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
+    return is_current ? KL_OK : fail_not_served(e, shard, err);
+}
+
+enum kl_rc kl__fence_read(
+    struct kl_engine *e, const struct kl_table *t, struct kl_slice user, struct kl_snapshot *snap, struct kl_err *err) {
+    if (t->type != KL_TABLE_USER && t->type != KL_TABLE_STREAM) {
+        return KL_OK;
+    }
+    return kl__fence_shard(e, kl_table_scope(t, user, e->user_shards).shard, snap, NULL, err);
+}
+
+enum kl_rc kl__fence_batch(struct kl_engine *e, const struct kl_batch *b, size_t first, struct kl_err *err) {
+    for (size_t i = first; i < kl_batch_count(b); i++) {
+        struct kl_op op;
+        kl_batch_op(b, i, &op);
+        const struct kl_placement p = kl_placement(op.cf, op.key);
+        if (p.kind != KL_PLACED_LOCAL) {
+            KL_TRY(kl__fence_shard(e, p.kind == KL_PLACED_SHARD ? p.shard : KL_SHARD_META, NULL, NULL, err));
+        }
+    }
+    return KL_OK;
+}

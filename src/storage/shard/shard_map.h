@@ -1,0 +1,100 @@
+/* The shard map, which assigns user shards to Raft groups, and the checks that fence a group off from other data.
+ *
+ *   KL_META_GROUP u8 | group u16 be       -> version u8 1 | state u8 | identity u32 | count u8 | node id u16, ...
+ *   KL_META_PLACEMENT u8 | shard u16 be   -> version u8 1 | owner u16 | epoch u32 | move id u64 | target u16 |
+ *                                            lost u8 | last pause in milliseconds u32
+ *   KL_META_MOVE u8 | shard u16 be        -> version u8 1 | stage u8 | move id u64
+ *
+ * Sharding is enabled if group 0 has a record. A shard without a record belongs to group 0, in epoch 0. Shards are
+ * numbered as in struct kl_scope. To change the map, commit records in the batch of KL_SHARD_META: every node updates its copy in memory right after
+ * it has stored the commit. Any thread. */
+#ifndef KL_STORAGE_SHARD_SHARD_MAP_H
+#define KL_STORAGE_SHARD_SHARD_MAP_H
+
+#include "log/placement.h"
+#include "storage/shard/state.h"
+
+#define KL__GROUP_NODES_MAX 9
+
+/* The values of these enums are stored on disk. */
+enum kl__group_state { KL__GROUP_ABSENT, KL__GROUP_JOINING, KL__GROUP_ACTIVE, KL__GROUP_DRAINING };
+enum kl__move_stage { KL__MOVE_NONE, KL__MOVE_FROZEN, KL__MOVE_READY };
+
+struct kl__raft_group {
+    enum kl__group_state state;
+    uint32_t identity; /* distinguishes the group from an empty one with the same number; 0 for group 0 */
+    uint8_t n_nodes;
+    uint16_t nodes[KL__GROUP_NODES_MAX];
+};
+struct kl__shard_placement {
+    uint16_t owner;
+    uint32_t epoch;   /* increases whenever the owner changes */
+    uint64_t move_id; /* the move in progress, or 0 */
+    uint16_t target;  /* the destination of that move */
+    bool is_lost;     /* the owner does not have the shard's data */
+    uint32_t last_pause_ms;
+};
+struct kl__mapped_shard {
+    struct kl__shard_placement placement;
+    enum kl__move_stage stage; /* applies only while stage_move_id is the move in progress */
+    uint64_t stage_move_id;
+    _Atomic int64_t served_epoch; /* the epoch if this group serves the shard, or -1; read without the lock */
+};
+struct kl__sharding {
+    _Atomic bool is_enabled;
+    _Atomic unsigned n_groups; /* includes joining groups; 0 if sharding is not enabled */
+    pthread_mutex_t lock;      /* protects the next two fields; no other lock is acquired under it */
+    struct kl__raft_group groups[KL_RAFT_GROUPS_MAX];
+    struct kl__mapped_shard *shards;
+};
+
+/* Returns true after CLUSTER ENABLE SHARDING, and always in groups other than 0. */
+static inline bool kl__is_sharded(const struct kl_engine *e) { return e->sharding != NULL && e->sharding->is_enabled; }
+/* Returns this node's group, which is 0 without sharding. */
+static inline uint16_t kl__own_group(const struct kl_engine *e) { return e->options.sharding.group; }
+/* Returns true if the cluster has more than one group. */
+static inline bool kl__has_other_groups(const struct kl_engine *e) {
+    return kl__is_sharded(e) && (kl__own_group(e) != 0 || e->sharding->n_groups > 1);
+}
+/* Returns true if this group owns the shard, and it is neither frozen nor lost. Group 0 owns the internal shards. */
+static inline bool kl__serves_shard(const struct kl_engine *e, uint16_t shard) {
+    return !kl__is_sharded(e) || (shard < e->n_shards && e->sharding->shards[shard].served_epoch >= 0);
+}
+
+/* Creates e->sharding from the stored records. Called at startup, once e->n_shards is set. */
+enum kl_rc kl__shard_map_load(struct kl_engine *e, struct kl_err *err);
+/* Frees e->sharding, which may be NULL. */
+void kl__shard_map_free(struct kl_engine *e);
+/* Updates the map from commits that were just stored. While sharding is off, it reads only the first operation, so the
+ * commit that enables sharding must start with the record of group 0. */
+enum kl_rc kl__shard_map_update(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err);
+
+/* Returns the record of a group, whose number must be less than KL_RAFT_GROUPS_MAX. */
+struct kl__raft_group kl__raft_group(struct kl_engine *e, uint16_t group);
+/* Returns the record of a shard. */
+struct kl__shard_placement kl__shard_placement(struct kl_engine *e, uint16_t shard);
+/* Returns this group's stage in the shard's current move. */
+enum kl__move_stage kl__move_stage(struct kl_engine *e, uint16_t shard);
+/* Adds a group's record to the batch, or its deletion if the state is KL__GROUP_ABSENT. */
+void kl__raft_group_put(struct kl_batch *b, uint16_t group, const struct kl__raft_group *record);
+/* Adds a shard's record to the batch. */
+void kl__shard_placement_put(struct kl_batch *b, uint16_t shard, const struct kl__shard_placement *record);
+/* Adds this group's stage in a move to the batch. The record has no effect once that move has ended. */
+void kl__move_stage_put(struct kl_batch *b, uint16_t shard, enum kl__move_stage stage, uint64_t move_id);
+
+/* ---- fences ----
+ *
+ * They return KL_E_WRONG_GROUP with the owner in err->detail. That is this node's own group if the shard is frozen. A
+ * lost shard causes KL_E_CLUSTER_UNAVAILABLE. Call them only if kl__is_sharded. */
+
+/* Checks that this group serves the shard. If `batch` or `snap` is set, also checks that the shard has not moved since
+ * the snapshot that it reads. */
+enum kl_rc kl__fence_shard(
+    struct kl_engine *e, uint16_t shard, struct kl_snapshot *snap, struct kl_batch *batch, struct kl_err *err);
+/* Works like kl__fence_shard for a read of a user's partition. Every group may read SHARED tables. */
+enum kl_rc kl__fence_read(
+    struct kl_engine *e, const struct kl_table *t, struct kl_slice user, struct kl_snapshot *snap, struct kl_err *err);
+/* Checks that this group may write the operations of the batch, starting at the one with the index `first`. */
+enum kl_rc kl__fence_batch(struct kl_engine *e, const struct kl_batch *b, size_t first, struct kl_err *err);
+
+#endif

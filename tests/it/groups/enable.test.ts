@@ -1,0 +1,52 @@
+// Tests CLUSTER ENABLE SHARDING and the shard map on a single server.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { releaseBinary, Server } from '../lib/server.js';
+
+const enable = async (server: Server) => JSON.stringify(await server.root().ok('CLUSTER ENABLE SHARDING'));
+
+test('sharding stays enabled, and group 0 owns all shards', async () => {
+  const server = await Server.start();
+  await server.root().ok('CREATE NAMESPACE a; CREATE USER TABLE a.t (id INT PRIMARY KEY); INSERT INTO a.t VALUES (1)');
+  assert.match(await enable(server), /Sharding is enabled/);
+  assert.match(await enable(server), /already enabled/);
+  await server.restart();
+  assert.match(await enable(server), /already enabled/);
+
+  const root = server.root();
+  await root.ok('INSERT INTO a.t VALUES (2)');
+  assert.deepEqual(await root.rows('SELECT id FROM a.t ORDER BY id'), [[1], [2]]);
+  assert.deepEqual(await root.rows('SELECT group_id, status, nodes, shards FROM system.raft_groups'), [
+    [0, 'active', 1, 8],
+  ]);
+  assert.deepEqual(
+    await root.rows(
+      "SELECT group_id, state FROM system.shards JOIN system.users USING (shard_id) WHERE user_id = 'root'",
+    ),
+    [[0, 'active']],
+  );
+  for (const action of [
+    'REBALANCE SHARDS',
+    'STOP REBALANCE',
+    'MOVE SHARD 1 TO GROUP 2',
+    'DRAIN GROUP 1',
+    'RESUME GROUP 1',
+    'REMOVE GROUP 1 FORCE',
+  ]) {
+    await assert.rejects(root.ok(`CLUSTER ${action}`), /not supported yet/);
+  }
+  await assert.rejects(root.ok('CLUSTER DRAIN GROUP 256'), /the group ID/);
+  await server.stop();
+});
+
+test('cluster.sharding enables sharding at startup', async () => {
+  const server = await Server.start({ config: { 'cluster.sharding': true } });
+  assert.match(await enable(server), /already enabled/);
+  await server.stop();
+});
+
+test('the released server rejects sharding', async () => {
+  const server = await Server.start({ binary: releaseBinary });
+  await assert.rejects(enable(server), /sharding is not available yet/);
+  await server.stop();
+});
