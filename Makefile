@@ -23,7 +23,7 @@ run: build ## build, then serve on LISTEN (127.0.0.1:8080) with the data in DATA
 	@exec build/release/kalamdb-server --data $(DATA) --listen $(LISTEN)
 
 cluster: build ## build, then run a cluster of three servers on ports 8080 to 8082, with the data in data/cluster
-	@exec scripts/cluster.sh
+	@RAFT_GROUPS=$(GROUPS) exec scripts/cluster.sh
 
 debug: ## build without optimization, then load the test server into gdb; accepts DATA and LISTEN
 	@scripts/setup.sh debug

@@ -12,6 +12,7 @@
 #include "admin/dba_tables.h"
 #include "query/ddl/ddl.h"
 #include "storage/shard/module.h"
+#include "storage/shard/shard_map.h"
 #include "system/system_internal.h"
 
 #include <math.h>
@@ -100,6 +101,9 @@ static void run_creation(struct kl_shard_call *call) {
 }
 
 enum kl_rc kl__dba_create_tables(struct kl_engine *e, struct kl_err *err) {
+    if (!kl__owns_global_data(e)) {
+        return KL_OK;
+    }
     char key[16];
     struct kl_pinned found = {0};
     enum kl_rc rc = kl_store_get(e->options.store, NULL, KL_CF_META, mark_key(key), &found, err);
@@ -243,6 +247,9 @@ static enum kl_rc prune_samples(
 /* ---- the periodic task ---- */
 
 void kl__dba_sample(struct kl_engine *e) {
+    if (!kl__owns_global_data(e)) {
+        return;
+    }
     struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     struct kl_table *t = kl_cat_table(cat, KL_S("dba"), KL_S("stats"));
     struct kl_arena arena;

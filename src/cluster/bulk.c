@@ -245,9 +245,9 @@ void kl__bulk_accept(void *ctx, uint16_t from, int fd, SSL *ssl) {
 
 /* ---- outgoing calls ---- */
 
-/* Opens a channel to `node` at its current address. The caller must close `ch`, even on failure. */
-static enum kl_rc dial(
-    struct kl__bulk *b, uint16_t node, const struct kl_deadline *until, struct kl__channel *ch, struct kl_err *err) {
+/* Opens a channel to `node`, at `other_address` if it is in another group. The caller always closes `ch`. */
+static enum kl_rc dial(struct kl__bulk *b, uint16_t node, const char *other_address, const struct kl_deadline *until,
+    struct kl__channel *ch, struct kl_err *err) {
     struct kl_cluster *c = b->cluster;
     struct kl__hello self;
     char address[KL__ADDRESS_MAX + 1] = "";
@@ -260,6 +260,9 @@ static enum kl_rc dial(
     }
     pthread_mutex_unlock(&c->lock);
     *ch = (struct kl__channel){.fd = -1, .timeout_ms = TIMEOUT_MS, .until = until, .stopped = &b->stopped};
+    if (other_address != NULL) {
+        snprintf(address, sizeof address, "%s", other_address);
+    }
     if (!address[0]) {
         return kl_fail(err, KL_E_NOT_FOUND, "node %u is not in the cluster", node);
     }
@@ -320,6 +323,7 @@ static enum kl_rc add_node_to_error(enum kl_rc rc, bool is_final, uint16_t node,
 struct call_target {
     struct kl_cluster *cluster;
     uint16_t node;
+    bool is_in_other_group; /* there is no Raft connection to observe, so only the deadline applies */
 };
 
 static bool is_linked(struct kl_cluster *c, uint16_t node) {
@@ -331,7 +335,7 @@ static bool is_linked(struct kl_cluster *c, uint16_t node) {
 
 static bool is_target_alive(void *ctx) {
     const struct call_target *a = ctx;
-    return is_linked(a->cluster, a->node);
+    return a->is_in_other_group || is_linked(a->cluster, a->node);
 }
 
 /* Takes an idle connection to `node` from the cache, and closes expired ones. An idle connection that is readable was
@@ -372,7 +376,7 @@ enum kl_rc kl_peer_call(
     struct kl__channel ch;
     struct kl_buf request, in;
     struct kl_slice text;
-    struct call_target call_target = {c, q->node};
+    struct call_target call_target = {c, q->node, q->address != NULL};
     bool is_final = false;
     kl_buf_init(&request, HEAD_MAX + KL_PEER_BODY_MAX);
     kl_buf_init(&in, HEAD_MAX + KL_PEER_BODY_MAX);
@@ -382,7 +386,7 @@ enum kl_rc kl_peer_call(
     if (request.failed) {
         rc = kl_fail(err, KL_E_TOO_LARGE, "the request is too large");
     } else if (!take_idle(c->bulk, q->node, &ch)) {
-        rc = dial(c->bulk, q->node, q->until, &ch, err);
+        rc = dial(c->bulk, q->node, q->address, q->until, &ch, err);
     }
     if (rc == KL_OK) {
         ch.until = q->until;
@@ -468,7 +472,7 @@ static enum kl_rc pause_download(struct fetch *x, int64_t ms, struct kl_err *err
 
 /* Downloads chunks over one new connection, until the file is complete or an error occurs. */
 static enum kl_rc fetch_chunks(struct fetch *x, struct kl_err *err) {
-    enum kl_rc rc = dial(x->bulk, x->fetch->node, x->fetch->until, &x->channel, err);
+    enum kl_rc rc = dial(x->bulk, x->fetch->node, NULL, x->fetch->until, &x->channel, err);
     while (rc == KL_OK) {
         int64_t since_ms = kl__now_ms();
         rc = fetch_chunk(x, err);

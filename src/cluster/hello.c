@@ -12,7 +12,8 @@
  * value. Inside TLS, both nodes send a hello:
  *
  *     node u16 | Raft id u64 | incarnation: number u32, random u64 | s rpc address | s api address |
- *     has data u8 | newest format u16 | with encryption: fingerprints of the current and previous master key, u64
+ *     has data u8 | newest format u16 | with encryption: fingerprints of the current and previous master key, u64 |
+ *     in a Raft group other than 0: without encryption 0 u64, and then group u16
  *
  * Integers are little-endian, and s is a LEB128 length followed by bytes. Later protocol versions may append fields.
  * The greeting, hello and rejection are identical in every data format (base/format.h), so that an old binary can
@@ -208,6 +209,11 @@ void kl__hello_encode(struct kl_buf *b, const struct kl__hello *h) {
     if (h->master_key != 0) {
         kl_buf_le64(b, h->master_key);
         kl_buf_le64(b, h->previous_master_key);
+    } else if (h->group != 0) {
+        kl_buf_le64(b, 0);
+    }
+    if (h->group != 0) {
+        kl_buf_le16(b, h->group);
     }
 }
 
@@ -231,6 +237,7 @@ enum kl_rc kl__hello_decode(struct kl_slice body, struct kl__hello *ret, struct 
     }
     h.master_key = kl_read_le64(&r);
     h.previous_master_key = h.master_key != 0 ? kl_read_le64(&r) : 0;
+    h.group = kl_read_le16(&r);
     *ret = h;
     return KL_OK;
 }

@@ -13,6 +13,13 @@ int64_t kl_cluster_log_id(struct kl_cluster *c) {
     return (int64_t)(XXH3_64bits_withSeed(&i.random, sizeof i.random, i.number) >> 12) + 1;
 }
 
+uint32_t kl_cluster_identity(struct kl_cluster *c) {
+    pthread_mutex_lock(&c->lock);
+    uint32_t identity = kl__cluster_of(&c->published_hello.incarnation);
+    pthread_mutex_unlock(&c->lock);
+    return identity;
+}
+
 void kl_cluster_retain_log(struct kl_cluster *c, uint64_t index) { atomic_store(&c->first_wanted, index); }
 
 /* Reading the log without involving the Raft core is safe, because an applied entry is on the local disk and is never

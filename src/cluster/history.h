@@ -8,6 +8,9 @@
  * a cluster is bootstrapped or recovered. It reveals nothing else about the cluster. Any thread. */
 int64_t kl_cluster_log_id(struct kl_cluster *c);
 
+/* Returns a random number that identifies the Raft group from its bootstrap on, even after a recovery. Any thread. */
+uint32_t kl_cluster_identity(struct kl_cluster *c);
+
 /* Makes all nodes retain the entries from `index` on while this node is the leader, limited to the newest
  * log_keep_bytes. An index of 0 retains that whole amount. UINT64_MAX, the initial value, means that no backup needs
  * the log. Any thread. */

@@ -184,6 +184,10 @@ static enum kl_rc check_hello(
     struct kl__conn *c, const struct kl__hello *h, struct kl__peer **ret, struct kl_err *err) {
     struct kl__links *l = c->links;
     const struct kl__hello *self = l->options.self;
+    if (h->group != self->group) {
+        return kl_fail(err, KL_E_PERMISSION_DENIED, "node %u has cluster.group_id %u, but its peer %u has %u", h->node,
+            h->group, self->node, self->group);
+    }
     if (h->node == self->node) {
         return kl_fail(err, KL_E_PERMISSION_DENIED, "duplicate node id %u: used by the servers at %.*s and %.*s",
             h->node, KL_FMT(h->rpc_addr), KL_FMT(self->rpc_addr));
@@ -217,7 +221,9 @@ static enum kl_rc on_hello(struct kl__conn *c, const struct kl__frame *f, struct
             err, KL_E_INVALID_INPUT, "the peer sent a frame of type %u instead of a handshake message", f->type);
     }
     KL_TRY(kl__hello_decode(f->body, &h, err));
-    if (check_hello(c, &h, &p, err) != KL_OK) {
+    /* A node of another Raft group has proved that it knows the secret, and may send requests without being a peer. */
+    bool is_group_call = f->type == KL__FRAME_CHANNEL && h.group != c->links->options.self->group;
+    if (!is_group_call && check_hello(c, &h, &p, err) != KL_OK) {
         refuse(c, err);
         return KL_OK;
     }

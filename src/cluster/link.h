@@ -63,6 +63,7 @@ struct kl__hello {
     bool has_data;          /* true if the node has a standalone server's data and has not joined a cluster yet */
     uint16_t newest_format; /* newest data format that the node's binary supports */
     uint64_t master_key, previous_master_key; /* fingerprints, or 0 */
+    uint16_t group;
 };
 /* Appends the body of a hello frame, with which a node identifies itself after the TLS handshake, to `b`. */
 void kl__hello_encode(struct kl_buf *b, const struct kl__hello *h);

@@ -153,6 +153,7 @@ static enum kl_rc open_links(struct kl_cluster *c, const struct kl_cluster_optio
     }
     kl__keys_init(&c->keys, o->cluster_id, o->secret, o->previous_secret);
     c->hello = (struct kl__hello){.node = c->self.node,
+        .group = o->group,
         .id = c->identity.id,
         .incarnation = c->identity.incarnation,
         .rpc_addr = kl_slice_str(c->self.rpc_addr),

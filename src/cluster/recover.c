@@ -132,6 +132,7 @@ struct recovery {
 static enum kl_rc check_all_stopped(const struct recovery *r, struct kl_err *err) {
     const struct kl_cluster_options *o = r->options;
     const struct kl__hello self = {.node = o->self.node,
+        .group = o->group,
         .id = r->identity.id,
         .incarnation = r->identity.incarnation,
         .rpc_addr = kl_slice_str(o->self.rpc_addr),

@@ -505,6 +505,12 @@ static void run_statements(struct kl__run *r) {
     kl__run_end(r, KL_OK);
 }
 
+static void end_and_continue(struct kl__run *r) {
+    if (end_statement(r)) {
+        run_statements(r);
+    }
+}
+
 /* Continues the request on its event loop after an asynchronous statement has completed. Binds and retries the
  * statement if its plan was stale. */
 static void next_statement(struct kl__run *r) {
@@ -516,6 +522,7 @@ static void next_statement(struct kl__run *r) {
     if (r->defined.own != NULL && r->rc == KL_OK && kl__index_build_committed(r)) {
         return;
     }
+    bool has_committed_ddl = r->defined.own != NULL;
     kl_catalog_state_release(&r->defined);
     if (r->rc == KL_E_STALE_PLAN && r->retries < KL__STALE_RETRIES) {
         r->retries++;
@@ -531,8 +538,8 @@ static void next_statement(struct kl__run *r) {
             return;
         }
     }
-    if (end_statement(r)) {
-        run_statements(r);
+    if (!kl__has_other_groups(r->engine) || !kl__run_await_groups(r, has_committed_ddl, end_and_continue)) {
+        end_and_continue(r);
     }
 }
 
@@ -554,6 +561,10 @@ static void run_bound(struct kl__run *r) {
     run_statements(r);
 }
 
+static void fetch_and_run(struct kl__run *r) { kl__run_fetch_remote_rows(r, run_bound); }
+
+static void prepare_request(struct kl__run *r);
+
 /* Continues after the request has been prepared. If preparing any statement failed, no statement runs. */
 static void begin_statements(struct kl__run *r) {
     if (r->request->describe != NULL) {
@@ -561,7 +572,9 @@ static void begin_statements(struct kl__run *r) {
         return;
     }
     r->rc = r->rc == KL_OK ? kl__run_check_audit(r) : r->rc;
-    kl__run_fetch_remote_rows(r, run_bound);
+    if (!kl__has_other_groups(r->engine) || !kl__run_await_feed(r, fetch_and_run, prepare_request)) {
+        fetch_and_run(r);
+    }
 }
 
 static enum kl_rc prepare(struct kl__run *r, struct kl_plan_cache *cache) {
@@ -610,6 +623,13 @@ static void begin_request(struct kl__run *r) {
     r->rc = r->engine->stopping ? kl_fail(r->err, KL_E_SHUTTING_DOWN, "the server is shutting down")
                                 : kl__run_acquire_open(r);
     r->rc = r->rc == KL_OK ? kl__run_check_limits(r) : r->rc;
+    if (r->rc == KL_OK && kl__is_joining(r->engine)) {
+        r->rc = kl_fail(r->err, KL_E_CLUSTER_UNAVAILABLE, "this node's group is still joining the cluster");
+    }
+    prepare_request(r);
+}
+
+static void prepare_request(struct kl__run *r) {
     if (r->rc == KL_OK && (kl__must_bind_in_pool(r) || !prepare_on_loop(r))) {
         set_binding_deadline(r);
         if (!start_in_pool(r, prepare_in_pool)) {

@@ -1,10 +1,130 @@
-/* The descriptor of the module. */
-#include "groups/groups.h"
+/* The module's descriptor and threads, and the dispatch of other groups' calls (calls.c). */
+#include "groups/internal.h"
 #include "storage/shard/module.h"
+
+#include <stdlib.h>
+
+#define POLL_MS 1000
+
+/* ---- calls ---- */
+
+static const struct {
+    const char *name;
+    kl__groups_handler *handle;
+} handlers[] = {
+    {"report", kl__serve_report},
+    {"feed", kl__serve_feed},
+    {"position", kl__serve_position},
+    {"keys", kl__serve_global_keys},
+    {"catalog", kl__serve_catalog},
+    {"probe", kl__serve_probe},
+};
+
+/* Checks the envelope of a request, and passes its body to the handler. */
+static enum kl_rc serve(
+    void *ctx, uint16_t from, const char *name, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
+    struct kl_engine *e = ctx;
+    struct kl__groups_call call = {.engine = e, .response = response};
+    if (e->follows || !e->sharding->layer->is_open) {
+        return kl__fail_not_leader(e, err);
+    }
+    if (name[0] == '\0') { /* the sender is a follower in this group */
+        return kl__serve_directory(&call, err);
+    }
+
+    kl_reader_init(&call.body, request);
+    call.group = kl_read_le16(&call.body);
+    call.identity = kl_read_le32(&call.body);
+    uint16_t receiver = kl_read_le16(&call.body);
+    if (call.body.failed || call.group >= KL_RAFT_GROUPS_MAX || call.group == receiver) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "malformed request");
+    }
+    if (receiver != kl__own_group(e)) {
+        return kl_fail(err, KL_E_NOT_LEADER, "the node at this address is in group %u", kl__own_group(e));
+    }
+    const struct kl__raft_group sender = kl__raft_group(e, call.group);
+    bool is_member = call.group == 0 || (sender.state != KL__GROUP_ABSENT && sender.identity == call.identity);
+    if (!is_member && strcmp(name, "report") != 0) {
+        return kl_fail(err, KL_E_PERMISSION_DENIED, "group %u is not registered", call.group);
+    }
+    kl__groups_read_clock(e, &call.body);
+    kl_buf_le64(response, (uint64_t)e->replication.last_seq);
+
+    for (size_t i = 0; i < KL_LEN(handlers); i++) {
+        if (strcmp(handlers[i].name, name) == 0) {
+            return handlers[i].handle(&call, err);
+        }
+    }
+    return kl_fail(err, KL_E_UNSUPPORTED, "request \"groups/%s\" requires a newer version of KalamDB", name);
+}
+
+/* ---- threads ---- */
+
+void kl__groups_start_threads(struct kl_engine *e) {
+    /* Group 0 needs only the first two. */
+    static kl__groups_thread *const mains[] = {kl__directory_main, kl__waiters_main, kl__feed_main, kl__position_main};
+    struct kl__groups_layer *g = e->sharding->layer;
+    if (!kl__has_other_groups(e) || !g->is_open) {
+        return;
+    }
+    pthread_mutex_lock(&e->sharding->lock);
+    for (; !e->stopping && g->n_threads < (kl__owns_global_data(e) ? 2 : KL_LEN(mains)); g->n_threads++) {
+        KL_ASSERT(kl_thread_start(&g->threads[g->n_threads], mains[g->n_threads], e) == 0);
+    }
+    pthread_mutex_unlock(&e->sharding->lock);
+}
+
+void kl_groups_start(struct kl_engine *e, const struct kl_cluster_peer *seeds, size_t n_seeds) {
+    for (size_t i = 0; i < n_seeds; i++) {
+        kl__group_add_seed(e, 0, &seeds[i]);
+    }
+    kl__directory_load(e);
+    e->sharding->layer->is_open = true;
+    kl__groups_start_threads(e);
+}
+
+/* ---- the module ---- */
+
+static enum kl_rc start(struct kl_engine *e, struct kl_err *err) {
+    e->sharding->layer = kl_xcalloc(1, sizeof(*e->sharding->layer));
+    if (e->options.sharding.enable) {
+        kl__timer_add(e, kl__sharding_apply_setting, POLL_MS, POLL_MS, KL__ON_LEADER);
+    }
+    if (e->options.follows) {
+        kl__timer_add(e, kl__groups_start_threads, POLL_MS, POLL_MS, KL__ON_ALL_NODES);
+    }
+    return KL_OK;
+}
+
+static void stop_threads(struct kl_engine *e) {
+    if (e->sharding == NULL || e->sharding->layer == NULL) {
+        return;
+    }
+    pthread_mutex_lock(&e->sharding->lock);
+    size_t n = e->sharding->layer->n_threads;
+    e->sharding->layer->n_threads = 0;
+    pthread_cond_broadcast(&e->sharding->changed);
+    pthread_mutex_unlock(&e->sharding->lock);
+    for (size_t i = 0; i < n; i++) {
+        pthread_join(e->sharding->layer->threads[i], NULL);
+    }
+}
+
+static void deinit(struct kl_engine *e) {
+    if (e->sharding != NULL) {
+        free(e->sharding->layer);
+    }
+}
+
+static const struct kl_peer_source service = {.kind = "groups", .handle = serve};
 
 const struct kl__module kl__groups_module = {
     .name = "groups",
     .records = {{.id = KL_META_GROUP}, {.id = KL_META_PLACEMENT}, {.id = KL_META_MOVE}, {.id = KL_META_FEED},
         {.id = KL_META_FEED_POSITION}},
+    .services = {&service, &kl__group_readers_service},
+    .start = start,
+    .stop_producers = stop_threads,
+    .deinit = deinit,
     .prepare = kl__sharding_apply_setting,
 };

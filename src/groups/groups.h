@@ -13,4 +13,39 @@ void kl__sharding_apply_setting(struct kl_engine *e);
  * event loop. */
 void kl__groups_statement_start(struct kl__run *r, struct kl__stmt *s);
 
+/* Starts the communication with other groups, after kl_engine_join. `seeds` are the configured nodes of group 0. */
+void kl_groups_start(struct kl_engine *e, const struct kl_cluster_peer *seeds, size_t n_seeds);
+
+/* ---- waiting for the feed (wait.c) ---- */
+
+enum kl_feed_condition {
+    KL_FEED_CURRENT, /* this node has all global data that was committed before the call */
+    /* the same, but the wait fails after one second, and immediately if group 0 is known to be unavailable */
+    KL_FEED_CATCH_UP,
+    KL_FEED_POSITION,  /* this node has applied the feed up to `position` */
+    KL_FEED_CONFIRMED, /* on the leader of group 0: all groups have the global data from before the call */
+};
+struct kl_feed_wait {
+    enum kl_feed_condition condition;
+    uint64_t position;
+    struct kl_loop *loop;
+    struct kl_task *then;
+    int *ret_missing; /* if not NULL, receives -1 on success, and otherwise the group that did not respond */
+};
+/* Posts a task once the condition holds, or after cluster.replication_timeout_ms. Requires kl__has_other_groups. The
+ * first two conditions are for groups other than 0. Copies *w. Any thread. */
+void kl_feed_await(struct kl_engine *e, const struct kl_feed_wait *w);
+
+/* ---- requests (request.c) ----
+ *
+ * These functions run on the event loop if kl__has_other_groups. If one returns true, it has taken over the run, and
+ * calls a continuation later. */
+
+/* Waits for current global data if the prepared request reads SHARED tables, and then calls `then` with r->rc set. If
+ * preparing failed because of an unknown object, catches up and calls `prepare_again` instead, but only once. */
+bool kl__run_await_feed(struct kl__run *r, void (*then)(struct kl__run *r), void (*prepare_again)(struct kl__run *r));
+/* If the current statement has committed DDL or an account change, waits for all groups, and then calls `then`. Adds a
+ * warning to the result if a group does not confirm the change. */
+bool kl__run_await_groups(struct kl__run *r, bool has_committed_ddl, void (*then)(struct kl__run *r));
+
 #endif

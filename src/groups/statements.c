@@ -19,8 +19,9 @@ enum kl_rc kl__sharding_check_options(const struct kl_sharding_options *o, struc
     if (o->auto_rebalance) {
         return kl_fail(err, KL_E_UNSUPPORTED, "cluster.auto_rebalance is not supported yet");
     }
-    if (is_set(o->local_url) || is_set(o->local_credentials) || is_set(o->local_config)) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "storage.local_url and its options are not supported yet");
+    if ((is_set(o->local_url) && o->local_url[0] != '/') || is_set(o->local_credentials) || is_set(o->local_config)) {
+        return kl_fail(err, KL_E_UNSUPPORTED,
+            "storage.local_url must be an absolute path, because buckets and their options are not supported yet");
     }
     return o->enable || o->group != 0 ? check_available(err) : KL_OK;
 }

@@ -28,6 +28,7 @@ struct kl_live__sync {
     struct kl_live *live;
     unsigned n_calls;
     int64_t id, seq;
+    int64_t shared_seq; /* with several Raft groups, SHARED tables have a separate cursor */
     /* _seq that subscriptions to STREAM tables must reach; in a cluster, their rows have a separate cursor */
     int64_t stream_seq;
     int64_t replied_ns; /* time at which `replied` was set; every earlier change is visible from then on */
@@ -46,6 +47,9 @@ static bool has_sent(const struct kl_live__sub *s, const struct kl_live__sync *y
                (kl_live__rerun_began_ns(g) > y->replied_ns || kl_live__rerun_is_current(g));
     }
     int64_t seq = kl_table_is_stored(g->query->plan->table) ? y->seq : y->stream_seq;
+    if (g->query->plan->table->type == KL_TABLE_SHARED) {
+        seq = y->shared_seq;
+    }
     return s->state == KL_LIVE__LIVE || (s->remainder == NULL && s->cursor >= seq);
 }
 
@@ -178,6 +182,7 @@ void kl_live_client_sync(struct kl_live_client *c, int64_t id) {
     y->loop = c->hub->loop;
     y->id = id;
     y->seq = kl_engine_cursor(l->engine, KL_TABLE_USER);
+    y->shared_seq = kl_engine_cursor(l->engine, KL_TABLE_SHARED);
     y->live = l;
     y->n_calls = n;
     y->n_pending = n + 1;

@@ -9,6 +9,10 @@
 enum kl_rc kl__follow(
     struct kl__writer *w, struct kl_slice entry, const struct kl_position *at, struct kl_err *err) KL_MUST_CHECK;
 
+/* Commits an entry with another group's data to this group's log, and applies it as a follower does. It is not fenced,
+ * and causes no topic messages or due keys. Runs on the leader's writer thread, in a kl_shard_call. */
+enum kl_rc kl__commit_entry(struct kl_engine *e, struct kl_slice entry, struct kl_err *err);
+
 /* Resumes the jobs, cleanups of dropped tables, erasures and index builds that a previous leader or process left
  * unfinished (leadership.c). Called when this server starts to accept writes. Blocks on the writer thread. */
 enum kl_rc kl__resume_leader_work(struct kl_engine *e, struct kl_err *err);

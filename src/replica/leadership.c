@@ -17,6 +17,7 @@
 #include "storage/archive/archive.h"
 #include "storage/scan/storages.h"
 #include "storage/shard/due.h"
+#include "storage/shard/feed.h"
 #include "storage/shard/module.h"
 #include "storage/shard/peer_requests.h"
 #include "storage/shard/relay.h"
@@ -74,6 +75,26 @@ static void post_event(struct kl_engine *e, struct cluster_event *x, void (*run)
 
 static void on_failed(void *ctx, const struct kl_err *err) { kl__leave_cluster(ctx, err); }
 
+/* Stores an entry of a group that is copying the global data, without updating the engine's memory. After the last such
+ * entry, the node applies no more, and restarts to load the copy. */
+static enum kl_rc store_copied_entry(struct kl_engine *e, const struct kl_log_entry *x, struct kl_err *err) {
+    struct kl_commit commit = {KL_SHARD_META, e->shards[KL_SHARD_META].batch, 0};
+    enum kl_rc rc = kl__entry_to_batch(x->bytes, commit.batch, &commit.last_seq, err);
+    if (rc == KL_OK) {
+        e->replication.applied = x->at;
+        rc = kl__apply_commits(e, &commit, 1, err);
+    }
+    kl_batch_clear(commit.batch);
+    KL_TRY(rc);
+    if (e->sharding->has_feed) {
+        KL_TRY(kl_store_flush(e->options.store, KL_CF_META, err));
+        kl_log_info(TARGET, "restarting because group %u has copied the global data", kl__own_group(e));
+        e->replication.broken = true;
+        kill(getpid(), KL_ENGINE_RESTART);
+    }
+    return KL_OK;
+}
+
 /* Applies a committed entry unless it has already been applied, and leaves the cluster if that fails. A no-op (barrier)
  * entry is empty, and may arrive after a later entry that this node committed itself. */
 static void apply_entry(struct kl_engine *e, const struct kl_log_entry *x) {
@@ -82,13 +103,41 @@ static void apply_entry(struct kl_engine *e, const struct kl_log_entry *x) {
         return;
     }
     kl_err_clear(&err);
-    if (x->bytes.len > 0 && kl__follow(&e->writers[0], x->bytes, &x->at, &err) != KL_OK) {
+    enum kl_rc rc = KL_OK;
+    if (x->bytes.len > 0) {
+        rc = kl__is_joining(e) ? store_copied_entry(e, x, &err) : kl__follow(&e->writers[0], x->bytes, &x->at, &err);
+    }
+    if (rc != KL_OK) {
+        e->follows = true;
         e->replication.broken = true;
         kl__leave_cluster(e, &err);
         return;
     }
     e->replication.applied = x->at; /* empty entries advance the applied position too */
     kl_cluster_applied(e->cluster, x->at);
+}
+
+enum kl_rc kl__commit_entry(struct kl_engine *e, struct kl_slice entry, struct kl_err *err) {
+    if (!e->replication.leads || e->replication.broken || (e->follows && !kl__is_joining(e))) {
+        return kl__fail_not_leader(e, err);
+    }
+    KL_TRY(kl_cluster_check_disk_space(e->cluster, KL_SPACE_LOW, err));
+    struct kl_log_entry committed = {.bytes = entry};
+    struct kl_buf copy;
+    kl_buf_init(&copy, entry.len + 1);
+    kl_buf_slice(&copy, entry);
+    enum kl_rc rc = copy.failed ? kl_fail(err, KL_E_NOMEM, "out of memory")
+                                : kl_cluster_commit(e->cluster, &copy, &committed.at, err);
+    kl_buf_deinit(&copy);
+    if (rc == KL_E_COMMIT_UNKNOWN) {
+        e->follows = true; /* as in kl__replicate */
+    }
+    KL_TRY(rc);
+    apply_entry(e, &committed);
+    if (e->replication.out_of_cluster) {
+        return kl_fail(err, KL_E_COMMIT_UNKNOWN, "the cluster committed the entry, but this node could not store it");
+    }
+    return KL_OK;
 }
 
 static void run_committed(struct kl_task *t) {
@@ -148,6 +197,9 @@ static void run_resume(struct kl_task *t) {
  * the initial commits fail, the engine keeps rejecting writes until retry_leadership succeeds. Runs on the writer
  * thread. */
 static void become_leader(struct kl_engine *e) {
+    if (kl__is_joining(e)) {
+        return; /* the group creates no records of its own; see groups/join.c */
+    }
     struct kl_err err;
     kl_err_clear(&err);
     enum kl_rc rc = bootstrap_cluster(e, &err);

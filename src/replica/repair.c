@@ -16,6 +16,7 @@
 #include "storage/archive/segment_writer.h"
 #include "storage/scan/replicas.h"
 #include "modules/users/export_files.h"
+#include "storage/shard/shard_map.h"
 
 #include <stdlib.h>
 #include <sys/stat.h>
@@ -62,6 +63,10 @@ static struct kl_slice list_key(enum kl_cf cf, struct kl_slice key, char storage
 /* Queues a record for an immediate attempt, or resets its retry delay if it is already queued. The caller holds the
  * lock. */
 static void enqueue_record(struct kl__repair *r, struct kl_slice key) {
+    if (kl__has_other_groups(r->engine) &&
+        !kl__serves_shard(r->engine, kl_placement((enum kl_cf)key.ptr[0], kl_slice_from(key, 1)).shard)) {
+        return; /* the owner maintains the file and its manifest */
+    }
     struct pending_record *w = kl_map_get(&r->pending, key);
     if (w != NULL) {
         *w = (struct pending_record){0};
@@ -370,7 +375,8 @@ static enum kl_rc scan_store(struct full_scan *s, struct kl_blob *local, struct 
     rc = rc == KL_OK ? scan_uploads(s, err) : rc;
     rc = rc == KL_OK ? kl__garbage_each_at(e, s->snap, mark_referenced, s, err) : rc;
     kl_snapshot_release(e->options.store, s->snap);
-    if (rc == KL_OK && !e->stopping) {
+    /* With several groups, a file that this store does not reference usually belongs to another group. */
+    if (rc == KL_OK && !e->stopping && !kl__has_other_groups(e)) {
         remove_orphans(s, local);
     }
     return rc;

@@ -2,6 +2,7 @@
  * --cluster-recover. */
 #include "cluster/members.h"
 #include "crypto/keyset.h"
+#include "groups/groups.h"
 #include "server/server.h"
 
 #include <dirent.h>
@@ -29,29 +30,30 @@ static bool read_peer(char *text, struct kl_cluster_peer *ret) {
     return ok && rpc[0] != '\0' && api[0] != '\0';
 }
 
-/* Parses cluster.peers into `peers`, omitting this node. A list item can contain several peers separated by semicolons,
- * as in the environment variable. The addresses in `peers` point into `texts`. */
-static enum kl_rc read_peers(
-    const struct kl_config *c, struct kl_buf *texts, struct kl_cluster_peer *peers, size_t *ret_n, struct kl_err *err) {
+/* Parses cluster.peers, omitting this node, or cluster.group0_peers. A list item can contain several peers
+ * separated by semicolons, as in the environment variable. The addresses in `peers` point into `texts`. */
+static enum kl_rc read_peers(const struct kl_config *c, const struct kl_config_list *list, struct kl_buf *texts,
+    struct kl_cluster_peer *peers, size_t *ret_n, struct kl_err *err) {
+    const char *setting = list == &c->cluster_peers ? "cluster.peers" : "cluster.group0_peers";
     *ret_n = 0;
-    for (size_t i = 0; i < c->cluster_peers.count; i++) {
+    for (size_t i = 0; i < list->count; i++) {
         kl_buf_puts(texts, i > 0 ? ";" : "");
-        kl_buf_puts(texts, c->cluster_peers.items[i]);
+        kl_buf_puts(texts, list->items[i]);
     }
     kl_buf_putc(texts, '\0');
     for (char *save, *item = strtok_r(texts->data, ";", &save); item != NULL; item = strtok_r(NULL, ";", &save)) {
         kl_autofree char *entry = kl_xstrdup(item);
         if (*ret_n == PEERS_MAX) {
-            return kl_fail(err, KL_E_INVALID_INPUT, "cluster.peers lists more than %d servers", PEERS_MAX);
+            return kl_fail(err, KL_E_INVALID_INPUT, "%s lists more than %d servers", setting, PEERS_MAX);
         }
         if (!read_peer(item, &peers[*ret_n])) {
             return kl_fail(err, KL_E_INVALID_INPUT,
-                "cluster.peers: invalid entry \"%s\": expected id@host:port@url, such as "
+                "%s: invalid entry \"%s\": expected id@host:port@url, such as "
                 "2@10.0.0.2:9188@http://10.0.0.2:8080",
-                entry);
+                setting, entry);
         }
         /* Skip this node's entry; config_shared.c has already taken its addresses from it. */
-        *ret_n += peers[*ret_n].node != c->cluster_node_id;
+        *ret_n += list != &c->cluster_peers || peers[*ret_n].node != c->cluster_node_id;
     }
     return KL_OK;
 }
@@ -62,13 +64,15 @@ enum kl_rc kl_server_check_peers(const struct kl_config *c, struct kl_err *err) 
     struct kl_cluster_peer peers[PEERS_MAX];
     struct kl_buf texts = {0};
     size_t n;
-    if (c->cluster_group_id != 0) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "cluster.group_id is not supported yet");
+    if (c->cluster_group_id != 0 && (!kl_server_is_clustered(c) || c->cluster_group0_peers.count == 0)) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "cluster.group_id requires cluster.peers and cluster.group0_peers");
     }
     if (!kl_server_is_clustered(c)) {
         return KL_OK;
     }
-    enum kl_rc rc = read_peers(c, &texts, peers, &n, err);
+    enum kl_rc rc = read_peers(c, &c->cluster_peers, &texts, peers, &n, err);
+    kl_buf_clear(&texts);
+    rc = rc == KL_OK ? read_peers(c, &c->cluster_group0_peers, &texts, peers, &n, err) : rc;
     kl_buf_deinit(&texts);
     KL_TRY(rc);
     if (c->auth_jwt_secret[0] == '\0') {
@@ -116,8 +120,30 @@ static enum kl_rc recover_standalone_store(struct kl_store_options o, struct kl_
     return KL_OK;
 }
 
+/* Records cluster.group_id in a new data directory, and rejects a later change. Group 0 needs no file. */
+static enum kl_rc check_group(const struct kl_config *c, struct kl_err *err) {
+    kl_autofree char *path = kl_xprintf("%s/group", c->storage_data_path);
+    kl_autofree char *configured = kl_xprintf("%d", (int)c->cluster_group_id);
+    struct kl_buf stored = {0};
+    enum kl_rc rc = KL_OK;
+    if (kl_path_exists(path)) {
+        rc = kl_file_read(path, 16, &stored, err);
+    } else if (c->cluster_group_id != 0 && !data_dir_has(c, "rocksdb") && !data_dir_has(c, "raft")) {
+        return kl_file_write_atomic(path, kl_slice_str(configured), 0600, err);
+    } else {
+        kl_buf_puts(&stored, "0");
+    }
+    if (rc == KL_OK && !kl_slice_eq_str(kl_buf_view(&stored), configured)) {
+        rc = kl_fail(err, KL_E_INVALID_INPUT, "cluster.group_id is %s, but the data directory %s belongs to group %.*s",
+            configured, c->storage_data_path, KL_FMT(kl_buf_view(&stored)));
+    }
+    kl_buf_deinit(&stored);
+    return rc;
+}
+
 enum kl_rc kl_server_prepare_store(const struct kl_config *c, const struct kl_store_options *o, struct kl_err *err) {
     kl_autofree char *raft_dir = kl_xprintf("%s/raft", c->storage_data_path);
+    KL_TRY(check_group(c, err));
     if (kl_cluster_has_pending_snapshot(raft_dir)) {
         KL_TRY(remove_derived(c, err));
         return kl_cluster_install_snapshot(raft_dir, o->path, o->master_key, err);
@@ -252,6 +278,7 @@ enum kl_rc kl_server_join(struct kl_server *s, struct kl_err *err) {
     struct kl_cluster_options o = {.dir = raft_dir,
         .cluster_id = c->cluster_cluster_id,
         .self = {(uint16_t)c->cluster_node_id, c->cluster_rpc_addr, address},
+        .group = (uint16_t)c->cluster_group_id,
         .peers = peers,
         .master_key = s->master_key,
         .settings = settings,
@@ -265,12 +292,17 @@ enum kl_rc kl_server_join(struct kl_server *s, struct kl_err *err) {
         .replace_ms = c->cluster_replace_after_ms,
         .log_keep_bytes = (uint64_t)c->cluster_log_keep_bytes};
     KL_TRY(check_log_keys(s, raft_dir, err));
-    enum kl_rc rc = read_peers(c, &texts, peers, &o.n_peers, err);
+    enum kl_rc rc = read_peers(c, &c->cluster_peers, &texts, peers, &o.n_peers, err);
     if (rc == KL_OK && o.n_peers == 1) {
         kl_log_warn(
             "cluster", "cluster.peers defines a cluster of two servers, which stops if either one fails; use three");
     }
     rc = rc == KL_OK ? kl_engine_join(s->engine, &o, err) : rc;
+    kl_buf_clear(&texts);
+    rc = rc == KL_OK ? read_peers(c, &c->cluster_group0_peers, &texts, peers, &o.n_peers, err) : rc;
+    if (rc == KL_OK) {
+        kl_groups_start(s->engine, peers, o.n_peers);
+    }
     kl_buf_deinit(&texts);
     return rc;
 }
@@ -318,6 +350,7 @@ enum kl_rc kl_server_recover_cluster(const struct kl_server *s, struct kl_err *e
     struct kl_cluster_options o = {.dir = raft_dir,
         .cluster_id = c->cluster_cluster_id,
         .self = {(uint16_t)c->cluster_node_id, c->cluster_rpc_addr, c->cluster_api_addr},
+        .group = (uint16_t)c->cluster_group_id,
         .peers = peers,
         .master_key = s->master_key,
         .secret = kl_slice_str(c->auth_jwt_secret),
@@ -328,7 +361,7 @@ enum kl_rc kl_server_recover_cluster(const struct kl_server *s, struct kl_err *e
     }
     KL_TRY(kl_server_check_peers(c, err));
     KL_TRY(check_log_keys(s, raft_dir, err));
-    enum kl_rc rc = read_peers(c, &texts, peers, &o.n_peers, err);
+    enum kl_rc rc = read_peers(c, &c->cluster_peers, &texts, peers, &o.n_peers, err);
     rc = rc == KL_OK ? kl_cluster_recover(&o, &r, err) : rc;
     if (rc == KL_OK) {
         print_recovered(c, &r);

@@ -14,6 +14,7 @@
 #include "auth/user_keys.h"
 #include "log/format_record.h"
 #include "oidc/oidc.h"
+#include "server/local_storage.h"
 
 #include <errno.h>
 #include <stdio.h>
@@ -293,7 +294,7 @@ static enum kl_rc start_engine(struct kl_server *s, struct kl_err *err) {
             .local_url = c->storage_local_url,
             .local_credentials = c->storage_local_credentials,
             .local_config = c->storage_local_config},
-        .root_password = kl_slice_str(c->auth_root_password),
+        .root_password = kl_slice_str(c->cluster_group_id == 0 ? c->auth_root_password : ""),
         .stream_max_rows = (uint32_t)c->stream_default_max_buffer,
         .stream_max_bytes = (size_t)c->stream_max_memory_bytes,
         .plan_cache_entries = (size_t)c->execution_sql_plan_cache_max_entries,
@@ -457,6 +458,7 @@ static enum kl_rc start(struct kl_server *s, struct kl_err *err) {
     KL_TRY(open_data_dir(s, err));
     KL_TRY(open_store(s, err));
     KL_TRY(kl_server_check_store(s, err));
+    KL_TRY(kl_server_locate_storage(s, true, err));
     KL_TRY(open_tokens(s, err));
     KL_TRY(start_oidc(s, err));
     s->trimmer = kl_memory_trimmer_new();
@@ -522,6 +524,7 @@ static enum kl_rc check(struct kl_server *s, struct kl_err *err) {
     KL_TRY(require_database(s->config->storage_data_path, err));
     KL_TRY(open_data_dir(s, err));
     KL_TRY(open_store(s, err));
+    KL_TRY(kl_server_locate_storage(s, false, err));
     const struct kl_engine_options o = {.store = s->store,
         .catalog = s->catalog,
         .temp_dir = s->temp_dir,

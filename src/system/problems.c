@@ -12,6 +12,7 @@
 #include "modules/users/keyring.h"
 #include "storage/jobs/jobs.h"
 #include "storage/scan/storages.h"
+#include "storage/shard/group_requests.h"
 #include "system/system_internal.h"
 #include "topic/topic.h"
 
@@ -558,6 +559,25 @@ static void check_encryption(struct checker *l) {
     }
 }
 
+/* Reports the other Raft groups that are offline. */
+static void check_raft_groups(struct checker *l) {
+    for (uint16_t group = 0; kl__has_other_groups(l->engine) && group < KL_RAFT_GROUPS_MAX; group++) {
+        struct kl__group_status s;
+        if (group == kl__own_group(l->engine) || kl__raft_group(l->engine, group).state == KL__GROUP_ABSENT) {
+            continue;
+        }
+        kl__group_status(l->engine, group, &s);
+        if (kl_clock_mono_ms() - s.reported_ms >= KL__GROUP_SILENT_MS) {
+            char subject[16];
+            snprintf(subject, sizeof(subject), "group %u", group);
+            kl_buf_printf(&l->message, "Raft group %u is not responding", group);
+            kl_buf_puts(&l->sql, "SELECT * FROM system.raft_groups");
+            kl_buf_puts(&l->page, "cluster");
+            report(l, KL_PROBLEM_SERVER_UNREACHABLE, kl_slice_str(subject), 0);
+        }
+    }
+}
+
 /* ---- clients ---- */
 
 static enum kl_rc read_stalled_count(void *ctx, const char *name, const char *value) {
@@ -594,6 +614,7 @@ void kl_engine_problems(struct kl_engine *e, kl_visit_problem *visit, void *ctx)
     check_backups(&l, check_jobs(&l));
     check_majority(&l);
     check_servers(&l);
+    check_raft_groups(&l);
     check_encryption(&l);
     check_clients(&l);
     kl_cat_release(l.cat);

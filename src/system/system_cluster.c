@@ -1,6 +1,6 @@
-/* Generates the tables that describe nodes, shards and groups, and the status report that this node sends to the other nodes
- * (cluster/report.c). A standalone server is shown as the only member of a cluster. */
-#include "storage/shard/shard_map.h"
+/* Generates the tables that describe nodes, shards and groups, and the status report that this node sends to the other
+ * nodes (cluster/report.c). A standalone server is shown as the only member of a cluster. */
+#include "storage/shard/group_requests.h"
 #include "system/system_internal.h"
 
 #include <stdio.h>
@@ -111,6 +111,15 @@ static void put_differing_settings(struct kl__sys *r, const struct kl_cluster_me
     kl_buf_deinit(&names);
 }
 
+/* Returns the number of shards that a group owns, including the internal ones. */
+static unsigned count_shards(struct kl_engine *e, uint16_t group) {
+    unsigned n = 0;
+    for (unsigned i = 0; i < e->n_shards; i++) {
+        n += kl__shard_placement(e, (uint16_t)i).owner == group;
+    }
+    return n;
+}
+
 /* Appends the row of system.cluster for one node. */
 static void put_member(struct kl__sys *r, const struct kl_cluster_state *s, const struct kl_cluster_member *m) {
     const char *status = kl_cluster_status(s, m);
@@ -128,7 +137,7 @@ static void put_member(struct kl__sys *r, const struct kl_cluster_state *s, cons
     kl__sys_copy(r, KL_T_TEXT, kl_slice_str(m->api_addr));
     kl__sys_bool(r, self);
     kl__sys_bool(r, m->is_leader);
-    kl__sys_i32(r, m->is_leader ? r->engine->n_shards : 0);
+    kl__sys_i32(r, m->is_leader ? count_shards(r->engine, kl__own_group(r->engine)) : 0);
     kl__sys_i32(r, r->engine->n_shards);
     put_known(r, clustered, (int64_t)s->term);
     put_known(r, clustered, m->report.applied_index);
@@ -158,11 +167,41 @@ static void put_member(struct kl__sys *r, const struct kl_cluster_state *s, cons
     kl__sys_i32(r, kl__own_group(r->engine));
 }
 
+/* Appends the rows for the nodes of another group. Only their roles and addresses are known. */
+static void put_other_group(struct kl__sys *r, uint16_t group) {
+    const struct kl_table *t = kl_cat_table_by_id(r->cat, KL_SYS_CLUSTER);
+    struct kl__group_status s;
+    kl__group_status(r->engine, group, &s);
+    for (const struct kl__group_node *node = s.nodes; node < s.nodes + s.n_nodes; node++) {
+        bool is_leader = node->id == s.leader && kl__group_is_online(&s);
+        const char *role = node->is_voter ? "follower" : "learner";
+        kl__sys_text(r, cluster_id(r->engine));
+        kl__sys_i64(r, node->id);
+        kl__sys_text(r, is_leader ? "leader" : role);
+        kl__sys_text(r, node->is_online && kl__group_is_online(&s) ? "active" : "offline");
+        kl__sys_copy(r, KL_T_TEXT, kl_slice_str(node->rpc_addr));
+        kl__sys_copy(r, KL_T_TEXT, kl_slice_str(node->api_addr));
+        kl__sys_bool(r, false);
+        kl__sys_bool(r, is_leader);
+        kl__sys_i32(r, is_leader ? count_shards(r->engine, group) : 0);
+        kl__sys_i32(r, r->engine->n_shards);
+        for (size_t column = r->at; column < r->width - 1; column++) {
+            kl__sys_null(r, t->cols[column].type.id);
+        }
+        kl__sys_i32(r, group);
+    }
+}
+
 void kl__sys_cluster(struct kl__sys *r) {
     struct kl_cluster_state s;
     get_cluster_state(r->engine, &s);
     for (size_t i = 0; i < s.n_members; i++) {
         put_member(r, &s, &s.members[i]);
+    }
+    for (uint16_t group = 0; kl__has_other_groups(r->engine) && group < KL_RAFT_GROUPS_MAX; group++) {
+        if (group != kl__own_group(r->engine) && kl__raft_group(r->engine, group).state != KL__GROUP_ABSENT) {
+            put_other_group(r, group);
+        }
     }
 }
 
@@ -246,15 +285,32 @@ void kl__sys_shards(struct kl__sys *r) {
 }
 
 void kl__sys_raft_groups(struct kl__sys *r) {
-    struct kl_cluster_state s;
-    struct kl_store_stats stats;
-    get_cluster_state(r->engine, &s);
-    kl_store_stats(r->engine->options.store, &stats);
-    kl__sys_i32(r, 0);
-    kl__sys_text(r, s.leader != 0 ? "active" : "offline");
-    put_known(r, s.leader != 0, s.leader);
-    kl__sys_i32(r, (int64_t)s.n_members);
-    kl__sys_i32(r, r->engine->user_shards);
-    put_known(r, s.leader != 0, (int64_t)(stats.disk_bytes + stats.memtable_bytes));
-    kl__sys_i64(r, 0);
+    static const char *const states[] = {[KL__GROUP_ABSENT] = "active", /* group 0 without sharding */
+        [KL__GROUP_JOINING] = "joining",
+        [KL__GROUP_ACTIVE] = "active",
+        [KL__GROUP_DRAINING] = "draining"};
+    struct kl_engine *e = r->engine;
+    unsigned shards[KL_RAFT_GROUPS_MAX] = {0};
+    for (unsigned i = KL_SHARD_USER0; i < e->n_shards; i++) {
+        shards[kl__shard_placement(e, (uint16_t)i).owner]++;
+    }
+
+    uint64_t newest = 0;
+    for (uint16_t group = 0; group < KL_RAFT_GROUPS_MAX; group++) {
+        const struct kl__raft_group record = kl__raft_group(e, group);
+        struct kl__group_status s;
+        if (group != 0 && record.state == KL__GROUP_ABSENT) {
+            continue;
+        }
+        kl__group_status(e, group, &s);
+        newest = KL_MAX(newest, s.feed_position);
+        bool is_online = kl__group_is_online(&s);
+        kl__sys_i32(r, group);
+        kl__sys_text(r, is_online ? states[record.state] : "offline");
+        put_known(r, is_online, s.leader);
+        kl__sys_i32(r, s.n_nodes > 0 ? (int64_t)s.n_nodes : record.n_nodes);
+        kl__sys_i32(r, shards[group]);
+        put_known(r, is_online, (int64_t)s.hot_bytes);
+        put_known(r, s.leader != 0, (int64_t)(newest - s.feed_position));
+    }
 }

@@ -8,6 +8,7 @@
 #include "storage/scan/scan.h"
 #include "storage/shard/erased.h"
 #include "storage/shard/replicate.h"
+#include "storage/shard/shard_map.h"
 
 #include <stdlib.h>
 
@@ -159,6 +160,9 @@ int64_t kl__standing_tick(struct kl__writer *w, int64_t now_ns) {
     }
     int64_t now_us = kl_clock_wall_us(), wait_us = POLL_US;
     for (unsigned i = w->index; i < e->n_shards; i += e->n_writers) {
+        if (!kl__serves_shard(e, (uint16_t)i)) {
+            continue;
+        }
         struct kl__standing_alarms *a = &e->modules->standing->alarms[i];
         if (a->n == 0 || a->is_firing) {
             continue;

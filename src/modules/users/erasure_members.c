@@ -18,6 +18,7 @@
 #include "storage/scan/user_records.h"
 #include "storage/shard/erased.h"
 #include "storage/shard/peers.h"
+#include "storage/shard/shard_map.h"
 #include "txn/open.h"
 
 #include <stdio.h>
@@ -252,6 +253,9 @@ static enum kl_rc find_waiting(void *ctx, const struct kl__job_view *job) {
 /* Erasures that wait for offline nodes are retried here only when all nodes are online. While some are still offline,
  * the sweep that runs every ten minutes handles the nodes that have reconnected. */
 void kl__erasures_retry_waiting(struct kl_engine *e) {
+    if (!kl__owns_global_data(e)) {
+        return;
+    }
     struct kl__peers p;
     struct kl_err ignored;
     if (e->cluster == NULL || kl__jobs_each(e->jobs, find_waiting, NULL) != KL_E_END) {

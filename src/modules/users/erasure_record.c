@@ -11,6 +11,7 @@
 #include "storage/shard/due.h"
 #include "storage/shard/erased.h"
 #include "storage/shard/relay.h"
+#include "storage/shard/shard_map.h"
 #include "storage/shard/stream_rows.h"
 
 #include <inttypes.h>
@@ -251,7 +252,7 @@ static enum kl_rc resume_erasure(void *ctx, const struct kl__erasure *x) {
     struct kl_engine *e = ctx;
     if (x->state != KL__ERASURE_DONE) {
         kl__erased_set(e, x->user, true);
-        if (!e->follows) {
+        if (!e->follows && kl__owns_global_data(e)) {
             kl__erasure_queue_job(e, x);
         }
     }
@@ -321,6 +322,9 @@ const struct kl__due_task kl__dropped_user_task = {
     .action = "start erasing a dropped user", .cf = KL_CF_META, .schedule = schedule_user, .run = end_grace_period};
 
 void kl__erasures_retry(struct kl_engine *e) {
+    if (!kl__owns_global_data(e)) {
+        return;
+    }
     struct kl_err err = {0};
     /* discard the erasures that finished before the oldest running request began */
     kl__erased_forget(e, kl__running_oldest(e->activity.queries));

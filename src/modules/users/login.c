@@ -11,6 +11,7 @@
 #include "storage/shard/peer_requests.h"
 #include "storage/shard/pool.h"
 #include "storage/shard/replicate.h"
+#include "storage/shard/shard_map.h"
 #include "storage/shard/writer.h"
 
 #include <stdio.h>
@@ -498,6 +499,9 @@ static enum kl_rc commit_swept(void *ctx, struct kl_slice changes, struct kl_err
 }
 
 void kl__logins_save(struct kl_engine *e) {
+    if (!kl__owns_global_data(e)) {
+        return;
+    }
     struct swept x = {.engine = e};
     struct kl_err err = {0};
     if (kl_logins_save(e->options.tokens, commit_swept, &x, &err) != KL_OK) {
@@ -519,7 +523,7 @@ const struct kl_peer_source kl__login_peer_source = {.kind = "logins", .handle =
 
 void kl__logins_report_used(struct kl_engine *e) {
     struct kl_buf used = {0};
-    if (e->follows) {
+    if (e->follows && kl__owns_global_data(e)) { /* groups/directory.c reports for the other groups */
         kl_logins_encode_used(e->options.tokens, &used);
     }
     if (used.len > 0) {
@@ -551,7 +555,7 @@ void kl__admins_changed(struct kl_engine *e) {
 
 bool kl_engine_needs_setup(struct kl_engine *e) { return kl_engine_is_ready(e) && e->modules->lacks_admin; }
 
-bool kl_engine_is_ready(struct kl_engine *e) { return kl__hashing_is_open(e->modules->hashing); }
+bool kl_engine_is_ready(struct kl_engine *e) { return kl__hashing_is_open(e->modules->hashing) && !kl__is_joining(e); }
 
 struct root_password {
     struct kl__hash_job job;

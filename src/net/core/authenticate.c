@@ -7,6 +7,7 @@
  *
  * An agent token is accepted only by endpoints that explicitly allow it. It is checked against the store on every
  * request, in a cluster after a read barrier, so DROP TOKEN takes effect on all nodes at once. */
+#include "net/core/feed_wait.h"
 #include "net/core/oauth.h"
 #include "net/core/page.h"
 
@@ -241,6 +242,16 @@ static void basic(struct kl_net__request *r, struct kl_slice text) {
     kl_engine_auth(l->engine, &r->auth);
 }
 
+static void authenticate_after_feed(struct kl_net__request *r) {
+    struct kl_net__identity identity = {0};
+    enum kl_rc rc = kl_net__check_token(r->loop, r->token, r->local, &r->arena, &identity, &r->exec.err);
+    if (rc == KL_OK) {
+        accept_session(r, &identity);
+    } else {
+        kl_net__respond_failure(r, rc, &r->exec.err);
+    }
+}
+
 /* Authenticates the request with r->token. A rejected token may belong to a user that this node does not know yet, so
  * the request is retried after fetching the OIDC provider's keys and creating the account, at the leader, or after a
  * read barrier. */
@@ -258,6 +269,8 @@ static void authenticate_token(struct kl_net__request *r) {
         kl_net__forward(r);
     } else if (!kl_net__is_caught_up(r)) {
         kl_net__when_caught_up(r, authenticate_token);
+    } else if (r->token.ptr && !kl__owns_global_data(r->loop->net->options.engine)) {
+        kl_net__after_feed(r, KL_FEED_CATCH_UP, authenticate_after_feed);
     } else {
         kl_net__respond_failure(r, rc, err);
     }

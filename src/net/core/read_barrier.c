@@ -2,7 +2,7 @@
  * when the request arrived, such as the creation of the token's user. A single server and a leader that holds its lease
  * need no barrier. Statements wait in the engine, which knows which of them need to; WebSocket messages wait in
  * ws_messages.c. */
-#include "net/core/internal.h"
+#include "net/core/feed_wait.h"
 
 static struct kl_cluster *cluster_of(const struct kl_net__loop *l) { return kl_engine_cluster(l->net->options.engine); }
 
@@ -36,4 +36,24 @@ void kl_net__when_caught_up(struct kl_net__request *r, void (*next)(struct kl_ne
         kl_net__request_hold(r);
         kl_cluster_read_barrier(cluster_of(r->loop), r->loop->loop, &r->barrier_task, r->forwarded, &r->caught_up);
     }
+}
+
+static void on_feed_done(struct kl_task *t) {
+    struct kl_net__request *r = KL_CONTAINER_OF(t, struct kl_net__request, barrier_task);
+    if (kl_net__request_release(r)) {
+        r->on_caught_up(r);
+    }
+}
+
+void kl_net__after_feed(
+    struct kl_net__request *r, enum kl_feed_condition condition, void (*next)(struct kl_net__request *r)) {
+    struct kl_engine *e = r->loop->net->options.engine;
+    if (!kl__has_other_groups(e) || (condition == KL_FEED_CONFIRMED && !kl__owns_global_data(e))) {
+        next(r);
+        return;
+    }
+    r->on_caught_up = next;
+    r->barrier_task.run = on_feed_done;
+    kl_net__request_hold(r);
+    kl_feed_await(e, &(struct kl_feed_wait){.condition = condition, .loop = r->loop->loop, .then = &r->barrier_task});
 }

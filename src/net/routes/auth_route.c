@@ -2,6 +2,7 @@
  *
  * Operations on passwords, revocations and users run through kl_engine_auth and complete on this event loop. The
  * request is held in the meantime. */
+#include "net/core/feed_wait.h"
 #include "net/routes/routes.h"
 
 #include <openssl/crypto.h>
@@ -84,6 +85,8 @@ static void respond_tokens(struct kl_net__request *r, const struct kl_auth_op *o
     kl_net__respond_json(r, 200);
 }
 
+static void respond_success(struct kl_net__request *r) { kl_net__respond_json(r, 200); }
+
 /* Completes an authentication operation: wipes its passwords from memory and sends the response for its kind. */
 static void on_done(struct kl_auth_op *op) {
     struct kl_net__request *r = op->ctx;
@@ -111,7 +114,8 @@ static void on_done(struct kl_auth_op *op) {
         set_cookie(r, "kalamdb_refresh", KL_SLICE_NONE, 0);
         kl_msg_put_message_response(
             &r->out, &(struct kl_msg_message_response){.message = KL_S("Logged out successfully")});
-        break;
+        kl_net__after_feed(r, KL_FEED_CONFIRMED, respond_success);
+        return;
     case KL_AUTH_SETUP: {
         const struct kl_msg_user user = user_of(&op->record);
         kl_msg_put_setup_response(&r->out,

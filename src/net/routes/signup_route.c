@@ -3,6 +3,7 @@
  * kl_engine_signup changes the account. If the operation establishes that the caller is the account's user, a login
  * follows. */
 #include "modules/users/signup.h"
+#include "net/core/feed_wait.h"
 #include "net/routes/routes.h"
 
 #include <openssl/crypto.h>
@@ -27,6 +28,12 @@ static void respond_session(struct kl_auth_op *login) {
     kl_net__respond_json(r, 200);
 }
 
+static void log_in(struct kl_net__request *r) {
+    if (kl_net__check_serving(r)) {
+        kl_net__submit_auth(r);
+    }
+}
+
 /* Completes a sign-up operation. Logs the user in if the operation returned one, and otherwise responds that an email
  * is being sent. */
 static void on_signup_done(struct kl_signup_op *op) {
@@ -46,8 +53,10 @@ static void on_signup_done(struct kl_signup_op *op) {
             .user = op->user,
             .proof = "by sign-up or an email link",
             .done = op->kind == KL_SIGNUP_EMAIL ? respond_session : NULL};
-        if (kl_net__check_serving(r)) {
-            kl_net__submit_auth(r);
+        if (op->kind == KL_SIGNUP_RESET) { /* a reset revokes the earlier tokens */
+            kl_net__after_feed(r, KL_FEED_CONFIRMED, log_in);
+        } else {
+            log_in(r);
         }
         return;
     }

@@ -6,6 +6,7 @@
  *
  * The live client exists while the login is valid. It is closed when the user's role or password changes, and the
  * connection then waits for a new token of the same user. */
+#include "groups/groups.h"
 #include "net/ws/ws.h"
 
 #include <stdlib.h>
@@ -517,11 +518,32 @@ struct kl_net__ws_queue {
 
 static void on_barrier_done(struct kl_task *t);
 
+static bool can_skip_barrier(const struct kl_net__loop *l) {
+    return kl_net__loop_is_caught_up(l) && kl__owns_global_data(l->net->options.engine);
+}
+
+static void start_read_barrier(struct kl_task *t) {
+    struct kl_net__ws_queue *q = KL_CONTAINER_OF(t, struct kl_net__ws_queue, barrier);
+    if (!q->ws) {
+        on_barrier_done(t);
+        return;
+    }
+    struct kl_net__loop *l = q->ws->transport.loop;
+    q->barrier.run = on_barrier_done;
+    kl_cluster_read_barrier(kl_engine_cluster(l->net->options.engine), l->loop, &q->barrier, false, &q->caught_up);
+}
+
+/* Starts the barrier. In a Raft group other than 0, first catches up with the global data, if group 0 is available. */
 static void start_barrier(struct kl_net__ws_queue *q) {
     struct kl_net__loop *l = q->ws->transport.loop;
     q->covered_len = q->texts.len;
-    q->barrier.run = on_barrier_done;
-    kl_cluster_read_barrier(kl_engine_cluster(l->net->options.engine), l->loop, &q->barrier, false, &q->caught_up);
+    if (kl__owns_global_data(l->net->options.engine)) {
+        start_read_barrier(&q->barrier);
+        return;
+    }
+    q->barrier.run = start_read_barrier;
+    kl_feed_await(l->net->options.engine,
+        &(struct kl_feed_wait){.condition = KL_FEED_CATCH_UP, .loop = l->loop, .then = &q->barrier});
 }
 
 static void retry_barrier(struct kl_task *t) {
@@ -586,7 +608,7 @@ static void on_resolved(struct kl_net__oidc_task *in) {
     }
     q->resolving = false;
     q->caught_up = true;
-    q->covered_len = kl_net__loop_is_caught_up(in->loop) ? q->texts.len : 0;
+    q->covered_len = can_skip_barrier(in->loop) ? q->texts.len : 0;
     on_barrier_done(&q->barrier);
 }
 
@@ -604,7 +626,7 @@ static void await_resolution(struct kl_net__ws *ws, struct kl_slice token) {
 
 void kl_net__ws_handle_message(struct kl_net__ws *ws, struct kl_slice text, size_t limit) {
     struct kl_net__ws_queue *q = ws->queue;
-    if (!q && kl_net__loop_is_caught_up(ws->transport.loop)) {
+    if (!q && can_skip_barrier(ws->transport.loop)) {
         handle_message(ws, text);
     } else if (!q) {
         q = ws->queue = kl_xcalloc(1, sizeof *q);

@@ -4,6 +4,7 @@
 #include "query/ddl/ddl_connector.h"
 #include "sql/plan/connector.h"
 #include "storage/shard/replicate.h"
+#include "storage/shard/shard_map.h"
 
 #define TABLE_PARTITIONS 8
 #define NAME_BYTES_MAX (KL_GROUP_NAME_MAX - strlen(KL_CONNECTOR_GROUP_PREFIX))
@@ -131,6 +132,9 @@ static enum kl_rc check_dead_letter(struct kl__ddl *d, const struct kl_connector
 
 /* Stores a new connector. The writers are paused, so it receives every change that commits later. */
 static enum kl_rc create_connector(struct kl__ddl *d, struct kl_err *err) {
+    if (kl__has_other_groups(d->run->engine)) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "a cluster with several groups does not support connectors yet");
+    }
     const struct kl_plan *plan = d->stmt->bound.plan;
     struct kl_connector_change *change = d->ctx;
     struct kl_connector *c = &change->connector, existing;

@@ -17,6 +17,7 @@
 #include "storage/index/vector.h"
 #include "storage/scan/tiers.h"
 #include "storage/scan/walk_rows.h"
+#include "storage/shard/shard_map.h"
 
 #include <stdlib.h>
 
@@ -416,6 +417,9 @@ bool kl__index_build_committed(struct kl__run *r) {
 }
 
 void kl__index_resume(struct kl_engine *e) {
+    if (!kl__owns_global_data(e)) {
+        return;
+    }
     struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);

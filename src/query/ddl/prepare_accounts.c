@@ -4,6 +4,7 @@
 #include "auth/directory.h"
 #include "modules/topics/topics.h"
 #include "query/ddl/ddl.h"
+#include "storage/shard/shard_map.h"
 
 #define MAILS_RETENTION_S 86400 /* kept short because the messages contain email addresses and tokens */
 #define MAILS_RETENTION_BYTES (UINT64_C(1) << 30)
@@ -64,6 +65,9 @@ static void run_preparation(struct kl_shard_call *call) {
 }
 
 void kl__prepare_accounts(struct kl_engine *e) {
+    if (!kl__owns_global_data(e)) {
+        return;
+    }
     struct kl_err err = {0};
     struct preparation x = {.call = {.shard = KL_SHARD_META, .run = run_preparation}, .engine = e, .err = &err};
     kl__wait_init(&x.wait);

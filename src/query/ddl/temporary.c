@@ -5,6 +5,7 @@
 #include "storage/jobs/connections.h"
 #include "storage/shard/peer_requests.h"
 #include "storage/shard/peers.h"
+#include "storage/shard/shard_map.h"
 
 #include <stdlib.h>
 
@@ -124,6 +125,9 @@ static void run_sweep(struct kl_shard_call *call) {
 }
 
 void kl__temporary_sweep(struct kl_engine *e) {
+    if (!kl__owns_global_data(e)) {
+        return;
+    }
     struct sweep *s = kl_xmalloc(sizeof(*s));
     *s = (struct sweep){.call = {.shard = KL_SHARD_META, .run = run_sweep},
         .change = {.engine = e, .op = drop_orphans, .pause = true},

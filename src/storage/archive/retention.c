@@ -3,7 +3,7 @@
  * Each table has a garbage-collection horizon: a _seq at or below which tombstones may have been removed. It is stored
  * together with the _seq up to which its tombstones have expired:
  *
- *   key     KL_META_GC_HORIZON u8 | table id u32 be
+ *   key     KL_META_GC_HORIZON u8 | table id u32 be | 0 u8 if a Raft group other than 0 wrote it for itself
  *   value   version u8 (2) | horizon i64 le | swept i64 le       version 1 has one number for both
  *
  * Both values are raised to the current time minus the retention period, and committed. Only then does the due list
@@ -13,12 +13,14 @@
 #include "storage/archive/archive.h"
 #include "storage/scan/scan.h"
 #include "storage/shard/due.h"
+#include "storage/shard/shard_map.h"
 #include "storage/shard/stream_rows.h"
 
 #include <stdlib.h>
 
 #define TARGET "retention"
 #define KEYS_PER_COMMAND 500
+#define KEY_BYTES (KL_TABLE_KEY_BYTES + 1)
 #define VALUE_BYTES 17
 
 struct horizon {
@@ -74,10 +76,16 @@ static struct kl_slice horizon_value(struct horizon h, char value[VALUE_BYTES]) 
     return kl_slice(value, VALUE_BYTES);
 }
 
+static struct kl_slice horizon_key(const struct kl_engine *e, uint32_t table, char key[KEY_BYTES]) {
+    kl_table_key(KL_META_GC_HORIZON, table, key);
+    key[KL_TABLE_KEY_BYTES] = 0;
+    return kl_slice(key, kl__owns_global_data(e) ? KL_TABLE_KEY_BYTES : KEY_BYTES);
+}
+
 void kl__gc_horizon_raise(struct kl_engine *e, struct kl_batch *b, uint32_t table, int64_t seq) {
-    char key[KL_TABLE_KEY_BYTES], value[VALUE_BYTES];
+    char key[KEY_BYTES], value[VALUE_BYTES];
     struct horizon h = {KL_MAX(seq, kl__gc_horizon(e, table)), kl__gc_swept(e, table)};
-    kl_batch_put(b, KL_CF_META, kl_table_key(KL_META_GC_HORIZON, table, key), horizon_value(h, value));
+    kl_batch_put(b, KL_CF_META, horizon_key(e, table, key), horizon_value(h, value));
     raise_horizon(e, table, h);
 }
 
@@ -139,9 +147,9 @@ static enum kl_rc advance_table(struct kl_engine *e, const struct kl_table *t, s
     if (upto <= kl__gc_swept(e, t->id)) {
         return KL_OK;
     }
-    char key[KL_TABLE_KEY_BYTES], value[VALUE_BYTES];
+    char key[KEY_BYTES], value[VALUE_BYTES];
     struct horizon h = {KL_MAX(upto, kl__gc_horizon(e, t->id)), upto};
-    struct step raise = {.put_key = kl_table_key(KL_META_GC_HORIZON, t->id, key), .put_value = horizon_value(h, value)};
+    struct step raise = {.put_key = horizon_key(e, t->id, key), .put_value = horizon_value(h, value)};
     KL_TRY(run_step(e, KL_SHARD_META, &raise, err));
     raise_horizon(e, t->id, h);
     return KL_OK;
@@ -220,7 +228,7 @@ void kl__retention_advance(struct kl_engine *e) {
     kl_err_clear(&err);
     for (size_t i = 0; rc == KL_OK && i < kl_cat_n_tables(cat) && !e->stopping; i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
-        if (kl_table_is_stored(t)) {
+        if (kl_table_is_stored(t) && (t->type == KL_TABLE_USER || kl__owns_global_data(e))) {
             rc = advance_table(e, t, &err);
         }
     }

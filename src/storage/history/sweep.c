@@ -7,6 +7,7 @@
 #include "storage/history/internal.h"
 #include "storage/scan/user_records.h"
 #include "storage/shard/due.h"
+#include "storage/shard/shard_map.h"
 #include "store/key.h"
 
 #include <stdlib.h>
@@ -330,6 +331,9 @@ const struct kl__due_task kl__history_task = {
     .action = "remove expired changes", .cf = KL_CF_DEAD, .schedule = schedule_history, .run = expire_history};
 
 void kl__history_complete_index(struct kl_engine *e) {
+    if (!kl__owns_global_data(e)) {
+        return;
+    }
     struct kl_err err = {0};
     if (kl__by_user_backfill(e, &err) != KL_OK && !e->stopping) {
         kl_log_warn(TARGET, "could not index changes by user: %s", err.msg);

@@ -10,6 +10,8 @@
  *   Key:    KL_META_GARBAGE u8 | shard u16 be | hash of the value u64
  *   Value:  version u8 (1) | storage id, 0 | path, 0 */
 #include "storage/scan/replicas.h"
+#include "storage/shard/feed.h"
+#include "storage/shard/group_requests.h"
 #include "storage/shard/replicate.h"
 
 #include <time.h>
@@ -197,6 +199,9 @@ static enum kl_rc list_files(struct sweep *s, struct kl_arena *arena, struct fil
             (s->storage_id != NULL && strcmp(s->storage_id, seen.storage_id) != 0)) {
             continue;
         }
+        if (!kl__serves_shard(s->engine, kl_placement(KL_CF_META, kl_iter_key(it)).shard)) {
+            continue;
+        }
         if (waits_for_offline_node(s, kl_iter_key(it))) {
             s->incomplete = true;
             continue;
@@ -332,6 +337,22 @@ static struct file *select_unreadable(struct kl_engine *e, struct file *files, u
     return unreadable;
 }
 
+/* If any of the files belongs to a SHARED table, waits until the other groups no longer read it. */
+static enum kl_rc wait_for_groups(
+    struct kl_engine *e, const struct file *files, int64_t timeout_ms, struct kl_err *err) {
+    while (files != NULL && kl_placement(KL_CF_META, files->key).kind == KL_PLACED_SHARD) {
+        files = files->next;
+    }
+    struct kl__feed_position at;
+    KL_TRY(kl__feed_position_at(e, NULL, &at, err));
+    for (uint16_t group = 1; files != NULL && group < KL_RAFT_GROUPS_MAX; group++) {
+        if (kl__raft_group(e, group).state > KL__GROUP_JOINING) {
+            KL_TRY(kl__group_wait_for_readers(e, group, at.position, timeout_ms, err));
+        }
+    }
+    return KL_OK;
+}
+
 /* Lists the garbage files of one storage, or of all if storage_id is NULL. Then waits until no node has a snapshot that
  * could read them, and removes them. */
 static enum kl_rc clear_garbage(
@@ -360,6 +381,9 @@ static enum kl_rc clear_garbage(
         rc = kl_fail(err, KL_E_TIMEOUT, "timed out waiting for queries that still read obsolete files");
     }
     rc = rc == KL_OK && files != NULL ? kl__replicas_wait_for_readers(e, index, timeout_ms, err) : rc;
+    if (rc == KL_OK && kl__has_other_groups(e)) {
+        rc = wait_for_groups(e, files, timeout_ms, err);
+    }
     rc = rc == KL_OK ? remove_files(&s, files, err) : rc;
     if (rc == KL_OK && s.incomplete) {
         rc = kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "another node has not yet removed its obsolete files");

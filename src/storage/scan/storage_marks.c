@@ -10,6 +10,7 @@
  *   Key:    KL_META_MARK u8 | "storage " | id
  *   Value:  version u8 (1) */
 #include "storage/scan/storages.h"
+#include "storage/shard/shard_map.h"
 
 #include <stdio.h>
 
@@ -124,6 +125,9 @@ static bool was_marked(struct kl_engine *e, const char *id) {
 }
 
 void kl__storages_mark(struct kl_engine *e) {
+    if (!kl__owns_global_data(e)) {
+        return;
+    }
     struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     for (size_t i = 0; i < kl_cat_n_storages(cat) && !e->stopping; i++) {
         const struct kl_storage *s = kl_cat_storage_at(cat, i);

@@ -2,6 +2,7 @@
  * that it sees (its stamp), and accumulates the cost of uncached reads. When that cost is high enough, it posts a task
  * for load_cache.c. */
 #include "storage/scan/load_cache.h"
+#include "storage/shard/feed.h"
 
 #include <stdlib.h>
 
@@ -10,6 +11,12 @@
 bool kl__last_seq_at(const struct kl__partition *p, int64_t *ret) {
     const struct kl_engine *e = p->engine;
     struct kl_err err;
+    if (p->scope.shard == KL_SHARD_SHARED && !kl__owns_global_data(e)) {
+        struct kl__feed_position at = {0};
+        bool found = kl__feed_position_at(e, p->snap, &at, &err) == KL_OK;
+        *ret = at.seq;
+        return found;
+    }
     return (e->cluster != NULL || e->options.follows
                    ? kl_commit_log_applied_seq(e->options.store, p->snap, ret, &err)
                    : kl_commit_log_last_seq(e->options.store, p->snap, p->scope.shard, ret, &err)) == KL_OK;

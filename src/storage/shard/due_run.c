@@ -8,6 +8,7 @@
 #include "storage/shard/due_internal.h"
 #include "storage/shard/pool.h"
 #include "storage/shard/replicate.h"
+#include "storage/shard/shard_map.h"
 
 #include <stdlib.h>
 
@@ -192,6 +193,10 @@ static void run_until(struct kl_engine *e, int64_t until_ms) {
     for (unsigned finished = 0; finished < e->n_shards && !e->stopping && !e->follows;) {
         struct kl_err err = {0};
         g->shard = (uint16_t)(due->next_shard++ % e->n_shards);
+        if (!kl__serves_shard(e, g->shard)) {
+            finished++;
+            continue;
+        }
         if (run_group(g, &err) != KL_OK) {
             g->failed_action = "process the due list";
             g->failure = err;

@@ -12,6 +12,7 @@
 #include "storage/shard/due_internal.h"
 #include "storage/shard/erased.h"
 #include "storage/shard/pool.h"
+#include "storage/shard/shard_map.h"
 
 #define STEP_RECORDS 4096
 
@@ -162,6 +163,9 @@ static enum kl_rc apply_end(struct kl__cmd *c, struct kl__writer *w, struct kl__
 static void collect_key(struct kl__due_deriver *d, const struct kl__due_key *key) {
     struct step *step = KL_CONTAINER_OF(d, struct step, deriver);
     struct kl_key bytes;
+    if (!kl__owns_shard(d->record.engine, key->shard)) {
+        return;
+    }
     uint64_t hash = kl__due_hash(key);
     if (step->last[key->kind].hash != hash || step->last[key->kind].at_s > key->at_s) {
         step->last[key->kind].hash = hash;

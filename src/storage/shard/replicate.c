@@ -2,6 +2,7 @@
  * write-ahead log of its own. Runs on the writer thread; a cluster node has only one. */
 #include "auth/user_keys.h"
 #include "storage/shard/due.h"
+#include "storage/shard/feed.h"
 #include "storage/shard/replicate.h"
 #include "storage/shard/shard_map.h"
 #include "storage/shard/writer.h"
@@ -42,7 +43,8 @@ enum kl_rc kl__replicate(struct kl_engine *e, const struct kl_commit *commits, s
         return KL_OK;
     }
     KL_TRY(kl_cluster_check_disk_space(e->cluster, KL_SPACE_LOW, err));
-    kl_buf_init(&entry, ENTRY_MAX);
+    /* Other groups add their feed position to the entry. */
+    kl_buf_init(&entry, kl__has_other_groups(e) ? ENTRY_MAX - SMALL_ENTRY : ENTRY_MAX);
     enum kl_rc rc = kl_commit_log_entry(commits, n, &entry, err);
     if (rc == KL_E_TOO_LARGE) {
         kl_fail(err, rc, "commit exceeds the cluster's limit of %zu MiB", ENTRY_MAX >> 20);
@@ -62,6 +64,9 @@ enum kl_rc kl__replicate(struct kl_engine *e, const struct kl_commit *commits, s
 /* An entry that the cluster has committed must reach the store, so this retries while the disk is full. */
 enum kl_rc kl__apply_commits(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err) {
     enum kl_rc rc;
+    if (kl__has_other_groups(e) && kl__owns_global_data(e)) {
+        KL_TRY(kl__feed_record(e, commits, n, err));
+    }
     while ((rc = kl_commit_log_apply(e->log, &e->replication.applied, commits, n, err)) == KL_E_DISK_FULL &&
            !e->stopping) {
         kl__release_disk_reserve(e); /* called here because timers cannot fire while this thread is blocked */
@@ -79,6 +84,9 @@ enum kl_rc kl__apply_commits(struct kl_engine *e, const struct kl_commit *commit
 int64_t kl_engine_cursor(struct kl_engine *e, enum kl_table_type type) {
     if (e->cluster == NULL) {
         return kl_snowflake_next(e->options.ids);
+    }
+    if (type == KL_TABLE_SHARED && kl__has_other_groups(e)) {
+        return e->sharding->feed_seq; /* this group's own _seq may exceed that of rows that have yet to arrive */
     }
     return type == KL_TABLE_STREAM ? KL_MAX((int64_t)e->streams.seq, 1) : e->replication.last_seq;
 }

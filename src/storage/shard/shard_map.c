@@ -1,8 +1,10 @@
 /* The shard map and its fences; see shard_map.h. */
 #include "storage/shard/shard_map.h"
 #include "log/filter.h"
+#include "storage/shard/feed.h"
 
 #include <stdlib.h>
+#include <time.h>
 
 #define VERSION 1
 #define KEY_BYTES 3
@@ -111,12 +113,28 @@ static void update_served(const struct kl_engine *e, struct kl__mapped_shard *s)
     s->served_epoch = serves ? (int64_t)s->placement.epoch : -1;
 }
 
+static enum kl_rc set_feed_position(struct kl__sharding *map, struct kl_slice value, struct kl_err *err) {
+    struct kl__feed_position at;
+    KL_TRY(kl__feed_position_decode(value, &at, err));
+    pthread_mutex_lock(&map->lock);
+    map->previous_feed_seq = map->feed_seq;
+    map->feed_seq = at.seq;
+    map->feed_position = at.position;
+    map->has_feed = true;
+    pthread_cond_broadcast(&map->changed);
+    pthread_mutex_unlock(&map->lock);
+    return KL_OK;
+}
+
 /* Applies a record to the map, and ignores records of other kinds. `value` is empty for a deletion. */
 static enum kl_rc apply_record(struct kl_engine *e, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
     struct kl__sharding *map = e->sharding;
     struct kl_reader r;
     kl_reader_init(&r, key);
     uint8_t kind = kl_read_u8(&r);
+    if (kind == KL_META_FEED_POSITION) {
+        return set_feed_position(map, value, err);
+    }
     if (kind != KL_META_GROUP && kind != KL_META_PLACEMENT && kind != KL_META_MOVE) {
         return KL_OK;
     }
@@ -138,13 +156,19 @@ static enum kl_rc apply_record(struct kl_engine *e, struct kl_slice key, struct 
         ok = !r.failed && map->shards[id].stage <= KL__MOVE_READY;
         update_served(e, &map->shards[id]);
     }
+    pthread_cond_broadcast(&map->changed);
     pthread_mutex_unlock(&map->lock);
     return ok ? KL_OK : kl_fail(err, KL_E_CORRUPT, "a record of the shard map is corrupt");
 }
 
 enum kl_rc kl__shard_map_load(struct kl_engine *e, struct kl_err *err) {
-    static const enum kl_meta_kind kinds[] = {KL_META_GROUP, KL_META_PLACEMENT, KL_META_MOVE};
+    static const enum kl_meta_kind kinds[] = {KL_META_GROUP, KL_META_PLACEMENT, KL_META_MOVE, KL_META_FEED_POSITION};
     struct kl__sharding *map = kl_xcalloc(1, sizeof(*map));
+    pthread_condattr_t monotonic;
+    pthread_condattr_init(&monotonic);
+    pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC);
+    pthread_cond_init(&map->changed, &monotonic);
+    pthread_condattr_destroy(&monotonic);
     pthread_mutex_init(&map->lock, NULL);
     map->is_enabled = kl__own_group(e) != 0;
     map->shards = kl_xcalloc(e->n_shards, sizeof(*map->shards));
@@ -161,11 +185,19 @@ enum kl_rc kl__shard_map_load(struct kl_engine *e, struct kl_err *err) {
         }
         KL_TRY(kl_iter_end(it, rc, err));
     }
+    map->is_joining = !kl__owns_global_data(e) && !map->has_feed;
+    if (kl__has_other_groups(e) && e->options.master_key != NULL) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "a cluster with several groups does not support a master key yet");
+    }
     return KL_OK;
 }
 
 void kl__shard_map_free(struct kl_engine *e) {
     if (e->sharding != NULL) {
+        for (size_t i = 0; i < KL_RAFT_GROUPS_MAX; i++) {
+            free(e->sharding->routes[i]);
+        }
+        pthread_cond_destroy(&e->sharding->changed);
         pthread_mutex_destroy(&e->sharding->lock);
         free(e->sharding->shards);
         free(e->sharding);
@@ -174,7 +206,7 @@ void kl__shard_map_free(struct kl_engine *e) {
 
 enum kl_rc kl__shard_map_update(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err) {
     for (const struct kl_commit *c = commits; c < commits + n; c++) {
-        for (size_t i = 0; c->shard == KL_SHARD_META && i < kl_batch_count(c->batch); i++) {
+        for (size_t i = 0; i < kl_batch_count(c->batch); i++) {
             struct kl_op op;
             kl_batch_op(c->batch, i, &op);
             if (!kl__is_sharded(e) && !kl_op_has_kind(&op, KL_META_GROUP)) {
@@ -186,6 +218,15 @@ enum kl_rc kl__shard_map_update(struct kl_engine *e, const struct kl_commit *com
         }
     }
     return KL_OK;
+}
+
+void kl__shard_map_wait(struct kl_engine *e, int64_t ms) {
+    struct timespec at;
+    clock_gettime(CLOCK_MONOTONIC, &at);
+    int64_t ns = at.tv_nsec + KL_MAX(ms, (int64_t)0) * 1000000;
+    at.tv_sec += ns / 1000000000;
+    at.tv_nsec = ns % 1000000000;
+    pthread_cond_timedwait(&e->sharding->changed, &e->sharding->lock, &at);
 }
 
 struct kl__raft_group kl__raft_group(struct kl_engine *e, uint16_t group) {

@@ -6,7 +6,7 @@
  *   KL_META_MOVE u8 | shard u16 be        -> version u8 1 | stage u8 | move id u64
  *
  * Sharding is enabled if group 0 has a record. A shard without a record belongs to group 0, in epoch 0. Shards are
- * numbered as in struct kl_scope. To change the map, commit records in the batch of KL_SHARD_META: every node updates its copy in memory right after
+ * numbered as in struct kl_scope. To change the map, commit records: every node updates its copy in memory right after
  * it has stored the commit. Any thread. */
 #ifndef KL_STORAGE_SHARD_SHARD_MAP_H
 #define KL_STORAGE_SHARD_SHARD_MAP_H
@@ -43,15 +43,29 @@ struct kl__mapped_shard {
 struct kl__sharding {
     _Atomic bool is_enabled;
     _Atomic unsigned n_groups; /* includes joining groups; 0 if sharding is not enabled */
-    pthread_mutex_t lock;      /* protects the next two fields; no other lock is acquired under it */
+    /* The store had no copy of the global data at startup. The node serves nothing, and restarts when it has one. */
+    bool is_joining;
+    _Atomic bool has_feed;          /* the next two fields are valid; see feed.h */
+    _Atomic uint64_t feed_position; /* the last feed entry in the store */
+    _Atomic int64_t feed_seq;       /* the highest _seq of that entry */
+    int64_t previous_feed_seq;      /* feed_seq before the last commit that changed it; writer thread only */
+    struct kl__groups_layer *layer; /* the state of groups/ */
+
+    pthread_mutex_t lock;   /* protects the following fields; only a mailbox's lock is acquired under it */
+    pthread_cond_t changed; /* signaled when feed_position or a record of the map changes */
     struct kl__raft_group groups[KL_RAFT_GROUPS_MAX];
     struct kl__mapped_shard *shards;
+    struct kl__group_route *routes[KL_RAFT_GROUPS_MAX]; /* see group_requests.c; NULL for unknown groups */
 };
 
 /* Returns true after CLUSTER ENABLE SHARDING, and always in groups other than 0. */
 static inline bool kl__is_sharded(const struct kl_engine *e) { return e->sharding != NULL && e->sharding->is_enabled; }
 /* Returns this node's group, which is 0 without sharding. */
 static inline uint16_t kl__own_group(const struct kl_engine *e) { return e->options.sharding.group; }
+/* Returns true if this group writes the catalog, the accounts and SHARED tables, and runs their background work. */
+static inline bool kl__owns_global_data(const struct kl_engine *e) { return kl__own_group(e) == 0; }
+/* Returns true while this node waits for its first copy of the global data. */
+static inline bool kl__is_joining(const struct kl_engine *e) { return e->sharding != NULL && e->sharding->is_joining; }
 /* Returns true if the cluster has more than one group. */
 static inline bool kl__has_other_groups(const struct kl_engine *e) {
     return kl__is_sharded(e) && (kl__own_group(e) != 0 || e->sharding->n_groups > 1);
@@ -69,10 +83,17 @@ void kl__shard_map_free(struct kl_engine *e);
  * commit that enables sharding must start with the record of group 0. */
 enum kl_rc kl__shard_map_update(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err);
 
+/* Waits for e->sharding->changed, for at most `ms`. The caller holds e->sharding->lock. */
+void kl__shard_map_wait(struct kl_engine *e, int64_t ms);
+
 /* Returns the record of a group, whose number must be less than KL_RAFT_GROUPS_MAX. */
 struct kl__raft_group kl__raft_group(struct kl_engine *e, uint16_t group);
 /* Returns the record of a shard. */
 struct kl__shard_placement kl__shard_placement(struct kl_engine *e, uint16_t shard);
+/* Returns true if this group owns the shard, even if it is frozen. Work that must not miss a shard uses this test. */
+static inline bool kl__owns_shard(struct kl_engine *e, uint16_t shard) {
+    return kl__serves_shard(e, shard) || kl__shard_placement(e, shard).owner == kl__own_group(e);
+}
 /* Returns this group's stage in the shard's current move. */
 enum kl__move_stage kl__move_stage(struct kl_engine *e, uint16_t shard);
 /* Adds a group's record to the batch, or its deletion if the state is KL__GROUP_ABSENT. */

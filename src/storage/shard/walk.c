@@ -1,4 +1,5 @@
 /* Resumable work on all partitions; see walk.h. */
+#include "storage/shard/shard_map.h"
 #include "storage/shard/walk.h"
 #include "store/key.h"
 
@@ -236,7 +237,8 @@ static enum kl_rc run_step(struct kl__walk *walk, struct kl_err *err) {
     if (walk->shard == 0) {
         KL_TRY(load_position(walk, err));
     }
-    uint16_t shard = walk->shard;
+    bool is_owned = kl__owns_shard(walk->engine, walk->shard);
+    uint16_t shard = is_owned ? walk->shard : KL_SHARD_META;
     if (walk->phase == walk->n_phases) {
         if (walk->is_saved) {
             KL_TRY(kl_fault_check("walk.finish", err));
@@ -246,7 +248,11 @@ static enum kl_rc run_step(struct kl__walk *walk, struct kl_err *err) {
         return KL_E_END;
     }
 
-    KL_TRY(read_step(walk, &walk->phases[walk->phase], err));
+    if (is_owned) {
+        KL_TRY(read_step(walk, &walk->phases[walk->phase], err));
+    } else {
+        walk->cursor.len = 0;
+    }
     if (walk->cursor.len == 0 && ++walk->shard == walk->engine->n_shards) {
         walk->shard = KL_SHARD_SHARED;
         walk->phase++;

@@ -580,7 +580,9 @@ void kl__tables_changed(struct kl_engine *e, const struct kl_cat *before, const 
     for (struct kl_cat_diff d = {0}; kl_cat_diff(before, after, &d);) {
         if (d.old_table != NULL && (d.new_table == NULL || d.new_table->version != d.old_table->version)) {
             KL_GROW(e->table_log.changes, e->table_log.cap, e->table_log.n + 1);
-            e->table_log.changes[e->table_log.n++] = (struct kl__table_change){d.old_table->id, d.new_table, seq};
+            bool is_fed = d.old_table->type == KL_TABLE_SHARED && kl__has_other_groups(e);
+            e->table_log.changes[e->table_log.n++] =
+                (struct kl__table_change){d.old_table->id, d.new_table, is_fed ? e->sharding->previous_feed_seq : seq};
             if (d.new_table != NULL) {
                 kl_table_ref(d.new_table);
             }

@@ -1,13 +1,15 @@
 // Tests CLUSTER ENABLE SHARDING and the shard map on a single server.
 import assert from 'node:assert/strict';
+import { existsSync } from 'node:fs';
 import { test } from 'node:test';
-import { releaseBinary, Server } from '../lib/server.js';
+import { awaitJob, jobOf } from '../lib/cold.js';
+import { makeStorageDir, releaseBinary, Server } from '../lib/server.js';
 
 const enable = async (server: Server) => JSON.stringify(await server.root().ok('CLUSTER ENABLE SHARDING'));
 
 test('sharding stays enabled, and group 0 owns all shards', async () => {
   const server = await Server.start();
-  await server.root().ok('CREATE NAMESPACE a; CREATE USER TABLE a.t (id INT PRIMARY KEY); INSERT INTO a.t VALUES (1)');
+  await server.root().all('CREATE NAMESPACE a; CREATE USER TABLE a.t (id INT PRIMARY KEY); INSERT INTO a.t VALUES (1)');
   assert.match(await enable(server), /Sharding is enabled/);
   assert.match(await enable(server), /already enabled/);
   await server.restart();
@@ -48,5 +50,19 @@ test('cluster.sharding enables sharding at startup', async () => {
 test('the released server rejects sharding', async () => {
   const server = await Server.start({ binary: releaseBinary });
   await assert.rejects(enable(server), /sharding is not available yet/);
+  await server.stop();
+});
+
+test('storage.local_url takes over the files of the data directory', async () => {
+  const server = await Server.start();
+  const root = server.root();
+  await root.all('CREATE NAMESPACE a; CREATE SHARED TABLE a.t (id INT PRIMARY KEY); INSERT INTO a.t VALUES (1)');
+  await awaitJob(root, jobOf(await root.message('STORAGE FLUSH TABLE a.t'))!);
+  server.configure({ 'storage.local_url': makeStorageDir() });
+  await server.restart();
+  await root.ok('INSERT INTO a.t VALUES (2)');
+  await awaitJob(root, jobOf(await root.message('STORAGE FLUSH TABLE a.t'))!);
+  assert.deepEqual(await root.rows('SELECT id FROM a.t ORDER BY id'), [[1], [2]]);
+  assert.equal(existsSync(`${server.dataDir}/storage`), false);
   await server.stop();
 });

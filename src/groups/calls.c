@@ -1,0 +1,98 @@
+/* Blocking calls to other groups and to the writer thread. A call to another group has this envelope:
+ *
+ *     request    sender's group u16 | sender's identity u32 | receiver's group u16 | highest _seq i64 | body
+ *     response   highest _seq i64 | body */
+#include "cluster/history.h"
+#include "groups/internal.h"
+#include "replica/follow.h"
+
+#include <unistd.h>
+
+#define SLEEP_STEP_MS 50
+#define ENTRY_MAX ((size_t)1 << 30)
+
+void kl__groups_read_clock(struct kl_engine *e, struct kl_reader *r) {
+    int64_t seq = (int64_t)kl_read_le64(r);
+    if (seq > 0 && kl_snowflake_ms(seq) < kl_clock_wall_ms() + KL_CLUSTER_CLOCK_WRONG_MS) {
+        kl_snowflake_observe(e->options.ids, seq);
+    }
+}
+
+enum kl_rc kl__groups_call(
+    struct kl_engine *e, struct kl__group_request q, struct kl_buf *buffer, struct kl_reader *ret, struct kl_err *err) {
+    struct kl_buf request = {0};
+    kl_buf_le16(&request, kl__own_group(e));
+    kl_buf_le32(&request, kl_cluster_identity(e->cluster));
+    kl_buf_le16(&request, q.group);
+    kl_buf_le64(&request, (uint64_t)e->replication.last_seq);
+    kl_buf_slice(&request, q.body);
+    q.body = kl_buf_view(&request);
+    enum kl_rc rc = kl__request_from_group(e, &q, buffer, err);
+    kl_buf_deinit(&request);
+    KL_TRY(rc);
+    kl_reader_init(ret, kl_buf_view(buffer));
+    kl__groups_read_clock(e, ret);
+    return kl__check_read(ret, err);
+}
+
+/* ---- committing another group's operations ---- */
+
+struct import_call {
+    struct kl_shard_call call;
+    struct kl__wait wait;
+    const struct kl__import *import;
+    struct kl_buf entry;
+    enum kl_rc rc;
+    struct kl_err *err;
+};
+
+static void run_import(struct kl_shard_call *call) {
+    struct import_call *x = KL_CONTAINER_OF(call, struct import_call, call);
+    struct kl_engine *e = kl__writer_current()->engine;
+    x->rc = x->import->check(e, x->import->ctx, x->err);
+    if (x->rc == KL_OK) {
+        x->rc = kl__commit_entry(e, kl_buf_view(&x->entry), x->err);
+    }
+    kl__wait_done(&x->wait);
+}
+
+enum kl_rc kl__groups_import(struct kl_engine *e, const struct kl__import *import, struct kl_err *err) {
+    struct import_call x = {.call = {.shard = KL_SHARD_META, .run = run_import}, .import = import, .err = err};
+    kl_buf_init(&x.entry, ENTRY_MAX);
+    x.rc = kl__entry_from_batch(import->batch, import->seq, &x.entry, err);
+    kl_batch_clear(import->batch);
+    if (x.rc == KL_OK) {
+        kl__wait_init(&x.wait);
+        kl_engine_call_always(e, &x.call);
+        kl__wait_for(&x.wait);
+        kl__wait_deinit(&x.wait);
+    }
+    kl_buf_deinit(&x.entry);
+    return x.rc;
+}
+
+/* ---- helpers for threads ---- */
+
+void kl__groups_sleep(struct kl_engine *e, int64_t ms) {
+    for (; ms > 0 && !e->stopping; ms -= SLEEP_STEP_MS) {
+        usleep((useconds_t)KL_MIN(ms, (int64_t)SLEEP_STEP_MS) * 1000);
+    }
+}
+
+bool kl__groups_is_leader(struct kl_engine *e) {
+    struct kl_cluster_state s;
+    if (!kl__is_joining(e)) {
+        return !e->follows;
+    }
+    kl_cluster_state(e->cluster, &s);
+    return s.role == KL_ROLE_LEADER;
+}
+
+void kl__groups_log_failure(struct kl_engine *e, const char *action, const struct kl_err *err, struct kl_err *last) {
+    /* The message about an unavailable group varies with the node that was tried last. */
+    bool repeats = err->rc == last->rc && (err->rc == KL_E_CLUSTER_UNAVAILABLE || strcmp(err->msg, last->msg) == 0);
+    if (!repeats && err->rc != KL_OK && err->rc != KL_E_NOT_LEADER && !e->stopping) {
+        kl_log_warn("groups", "could not %s, will retry: %s", action, err->msg);
+    }
+    *last = *err;
+}

@@ -1,0 +1,335 @@
+/* The registration of groups, and the exchange of their addresses.
+ *
+ * Every second, each leader reports its group's status to group 0 and receives the directory, which has the status of
+ * all groups. Followers fetch the directory from their leader. Every node saves the addresses in a file, so that groups
+ * find each other after a restart even if group 0 is unavailable.
+ *
+ *     report      stage u8 | newest format u16 | status
+ *     directory   group u16 | status, ...
+ *     status      age in milliseconds u64 | leader u16 | feed position u64 | hot bytes u64 | count u8 | node, ...
+ *     node        id u16 | is voter u8 | is online u8 | RPC address | API address      (both with a length prefix) */
+#include "base/format.h"
+#include "groups/internal.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+
+#define REPORT_MS 1000
+#define RETRY_MS 100
+#define TIMEOUT_MS 2000
+#define FILE_MAX ((size_t)4 << 20)
+
+/* The progress of a group's join. */
+enum stage { COPYING, COPIED, READY };
+
+/* ---- encoding ---- */
+
+/* Appends a status. With only_addresses, the fields that change frequently are 0. */
+static void put_status(const struct kl__group_status *s, bool only_addresses, struct kl_buf *out) {
+    kl_buf_le64(out, only_addresses ? 0 : (uint64_t)(kl_clock_mono_ms() - s->reported_ms));
+    kl_buf_le16(out, only_addresses ? 0 : s->leader);
+    kl_buf_le64(out, only_addresses ? 0 : s->feed_position);
+    kl_buf_le64(out, only_addresses ? 0 : s->hot_bytes);
+    kl_buf_u8(out, (uint8_t)s->n_nodes);
+    for (const struct kl__group_node *node = s->nodes; node < s->nodes + s->n_nodes; node++) {
+        kl_buf_le16(out, node->id);
+        kl_buf_u8(out, node->is_voter);
+        kl_buf_u8(out, node->is_online && !only_addresses);
+        kl_buf_lstr(out, kl_slice_str(node->rpc_addr));
+        kl_buf_lstr(out, kl_slice_str(node->api_addr));
+    }
+}
+
+/* Reads a status that put_status wrote. */
+static enum kl_rc read_status(struct kl_reader *r, struct kl__group_status *ret, struct kl_err *err) {
+    uint64_t age_ms = kl_read_le64(r);
+    *ret = (struct kl__group_status){.reported_ms = kl_clock_mono_ms() - (int64_t)KL_MIN(age_ms, (uint64_t)INT32_MAX)};
+    ret->leader = kl_read_le16(r);
+    ret->feed_position = kl_read_le64(r);
+    ret->hot_bytes = kl_read_le64(r);
+    ret->n_nodes = kl_read_u8(r);
+    r->failed |= ret->n_nodes > KL__GROUP_NODES_MAX;
+    for (size_t i = 0; !r->failed && i < ret->n_nodes; i++) {
+        struct kl__group_node *node = &ret->nodes[i];
+        node->id = kl_read_le16(r);
+        node->is_voter = kl_read_u8(r) != 0;
+        node->is_online = kl_read_u8(r) != 0;
+        const struct kl_slice rpc = kl_read_lstr(r), api = kl_read_lstr(r);
+        snprintf(node->rpc_addr, sizeof(node->rpc_addr), "%.*s", KL_FMT(rpc));
+        snprintf(node->api_addr, sizeof(node->api_addr), "%.*s", KL_FMT(api));
+    }
+    return kl__check_read(r, err);
+}
+
+static void put_directory(struct kl_engine *e, bool only_addresses, struct kl_buf *out) {
+    for (uint16_t group = 0; group < KL_RAFT_GROUPS_MAX; group++) {
+        if (kl__raft_group(e, group).state != KL__GROUP_ABSENT) {
+            struct kl__group_status s;
+            kl__group_status(e, group, &s);
+            kl_buf_le16(out, group);
+            put_status(&s, only_addresses, out);
+        }
+    }
+}
+
+static enum kl_rc read_directory(struct kl_engine *e, struct kl_reader *r, struct kl_err *err) {
+    while (r->ptr != r->end) {
+        struct kl__group_status s;
+        uint16_t group = kl_read_le16(r);
+        KL_TRY(read_status(r, &s, err));
+        if (group < KL_RAFT_GROUPS_MAX && group != kl__own_group(e) && s.n_nodes > 0) {
+            kl__group_status_set(e, group, &s);
+        }
+    }
+    return KL_OK;
+}
+
+/* ---- the file ---- */
+
+static char *file_path(const struct kl_engine *e) { return kl_xprintf("%s/group-addresses", e->options.data_dir); }
+
+void kl__directory_load(struct kl_engine *e) {
+    kl_autofree char *path = file_path(e);
+    struct kl_buf text = {0};
+    struct kl_reader r;
+    struct kl_err err;
+    if (kl_file_read(path, FILE_MAX, &text, &err) == KL_OK) {
+        kl_reader_init(&r, kl_buf_view(&text));
+        (void)read_directory(e, &r, &err); /* the next exchange replaces a corrupt file */
+    }
+    kl_buf_deinit(&text);
+}
+
+static void save_if_changed(struct kl_engine *e, uint64_t *saved_hash) {
+    kl_autofree char *path = file_path(e);
+    struct kl_buf text = {0};
+    struct kl_err err;
+    put_directory(e, true, &text);
+    uint64_t hash = kl_slice_hash(kl_buf_view(&text));
+    if (hash != *saved_hash && kl_file_write_atomic(path, kl_buf_view(&text), 0600, &err) == KL_OK) {
+        *saved_hash = hash;
+    }
+    kl_buf_deinit(&text);
+}
+
+/* ---- registration, on the leader of group 0 ---- */
+
+struct registration {
+    struct kl_shard_call call;
+    struct kl__wait wait;
+    uint16_t group;
+    struct kl__raft_group record;
+    enum stage stage;
+    unsigned newest_format;
+    enum kl_rc rc;
+    struct kl_err *err;
+};
+
+static bool has_node(const struct kl__raft_group *g, uint16_t node) {
+    for (size_t i = 0; i < g->n_nodes; i++) {
+        if (g->nodes[i] == node) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static struct kl__raft_group nodes_of(const struct kl__group_status *s) {
+    struct kl__raft_group record = {.n_nodes = (uint8_t)s->n_nodes};
+    for (size_t i = 0; i < s->n_nodes; i++) {
+        record.nodes[i] = s->nodes[i].id;
+    }
+    return record;
+}
+
+/* Checks that no other group uses the same node ids, because generated ids would then not be unique. */
+static enum kl_rc check_node_ids(struct kl_engine *e, const struct registration *x, struct kl_err *err) {
+    struct kl__group_status own;
+    kl__group_status(e, 0, &own);
+    for (uint16_t group = 0; group < KL_RAFT_GROUPS_MAX; group++) {
+        const struct kl__raft_group other = group == 0 ? nodes_of(&own) : kl__raft_group(e, group);
+        for (size_t i = 0; group != x->group && i < other.n_nodes; i++) {
+            if (has_node(&x->record, other.nodes[i])) {
+                return kl_fail(err, KL_E_EXISTS, "node id %u is already used in group %u", other.nodes[i], group);
+            }
+        }
+    }
+    return KL_OK;
+}
+
+/* Checks that a group that is not registered under its identity may join. */
+static enum kl_rc check_new_group(struct kl_engine *e, const struct registration *x, struct kl_err *err) {
+    static const char connectors[] = {KL_META_CONNECTOR};
+    if (!kl__is_sharded(e)) {
+        return kl_fail(err, KL_E_EXEC, "a group can join only after CLUSTER ENABLE SHARDING");
+    }
+    if (kl__raft_group(e, x->group).state > KL__GROUP_JOINING) {
+        return kl_fail(err, KL_E_EXISTS, "group %u already exists, and these servers do not have its data", x->group);
+    }
+    if (x->stage != COPYING) {
+        return kl_fail(err, KL_E_NOT_FOUND, "group %u was removed, or has the data of another cluster", x->group);
+    }
+    if (x->newest_format < kl_format()) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "group %u does not support data format %u", x->group, kl_format());
+    }
+    if (e->options.master_key != NULL) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "a cluster with several groups does not support a master key yet");
+    }
+    enum kl_rc rc =
+        kl_store_has(e->options.store, &(struct kl_iter_options){.cf = KL_CF_META, .prefix = {connectors, 1}}, err);
+    if (rc == KL_OK) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "a cluster with several groups does not support connectors yet");
+    }
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
+/* Commits the group's record. Runs alone on the writer thread, so the shard map is current. */
+static enum kl_rc commit_registration(struct kl_engine *e, struct registration *x, struct kl_err *err) {
+    const struct kl__raft_group old = kl__raft_group(e, x->group);
+    if (e->follows) {
+        return kl__fail_not_leader(e, err);
+    }
+    if (old.state == KL__GROUP_ABSENT || old.identity != x->record.identity) {
+        KL_TRY(check_new_group(e, x, err));
+        x->record.state = KL__GROUP_JOINING;
+    } else {
+        x->record.state = old.state == KL__GROUP_JOINING && x->stage == READY ? KL__GROUP_ACTIVE : old.state;
+    }
+    KL_TRY(check_node_ids(e, x, err));
+
+    struct kl__shard *meta = kl__shard(e, KL_SHARD_META);
+    meta->last_seq = kl_snowflake_next(e->options.ids);
+    const struct kl_commit commit = {KL_SHARD_META, meta->batch, meta->last_seq};
+    if (!kl__has_other_groups(e)) { /* the feed starts after this commit */
+        kl__feed_position_put(meta->batch, (struct kl__feed_position){e->sharding->feed_position + 1, meta->last_seq});
+    }
+    kl__raft_group_put(meta->batch, x->group, &x->record);
+    enum kl_rc rc = kl__replicate(e, &commit, 1, err);
+    rc = rc == KL_OK ? kl__commit(e, &commit, 1, err) : rc;
+    kl_batch_clear(meta->batch);
+    return rc;
+}
+
+static void run_registration(struct kl_shard_call *call) {
+    struct registration *x = KL_CONTAINER_OF(call, struct registration, call);
+    x->rc = commit_registration(kl__writer_current()->engine, x, x->err);
+    kl__wait_done(&x->wait);
+}
+
+static bool is_registered(struct kl_engine *e, const struct registration *x) {
+    const struct kl__raft_group old = kl__raft_group(e, x->group);
+    bool is_same = old.state != KL__GROUP_ABSENT && old.identity == x->record.identity &&
+                   old.n_nodes == x->record.n_nodes && (old.state != KL__GROUP_JOINING || x->stage != READY);
+    for (size_t i = 0; is_same && i < old.n_nodes; i++) {
+        is_same = has_node(&x->record, old.nodes[i]);
+    }
+    return is_same;
+}
+
+enum kl_rc kl__serve_report(struct kl__groups_call *call, struct kl_err *err) {
+    struct kl_engine *e = call->engine;
+    struct registration x = {
+        .call = {.shard = KL_SHARD_META, .run = run_registration}, .group = call->group, .err = err};
+    struct kl__group_status status;
+    x.stage = kl_read_u8(&call->body);
+    x.newest_format = kl_read_le16(&call->body);
+    KL_TRY(read_status(&call->body, &status, err));
+    x.record = nodes_of(&status);
+    x.record.identity = call->identity;
+
+    if (!is_registered(e, &x)) {
+        kl__wait_init(&x.wait);
+        kl_engine_call_always(e, &x.call);
+        kl__wait_for(&x.wait);
+        kl__wait_deinit(&x.wait);
+        KL_TRY(x.rc);
+    }
+    kl__group_status_set(e, call->group, &status);
+    return kl__serve_directory(call, err);
+}
+
+enum kl_rc kl__serve_directory(struct kl__groups_call *call, struct kl_err *err) {
+    put_directory(call->engine, false, call->response);
+    return KL_OK;
+}
+
+/* ---- the thread ---- */
+
+/* Reports this group's status to group 0, and stores the directory from the response. */
+static enum kl_rc send_report(struct kl_engine *e, enum stage stage, struct kl_buf *response, struct kl_err *err) {
+    struct kl__group_status own;
+    struct kl_buf body = {0};
+    struct kl_reader r;
+    kl__group_status(e, kl__own_group(e), &own);
+    kl_buf_u8(&body, (uint8_t)stage);
+    kl_buf_le16(&body, (uint16_t)kl_format_newest());
+    put_status(&own, false, &body);
+    const struct kl__group_request q = {.name = "groups/report", .body = kl_buf_view(&body), .timeout_ms = TIMEOUT_MS};
+    enum kl_rc rc = kl__groups_call(e, q, response, &r, err);
+    kl_buf_deinit(&body);
+    KL_TRY(rc);
+    e->sharding->layer->is_registered = true;
+    return read_directory(e, &r, err);
+}
+
+/* Does one round of the exchange, as this node's role requires. */
+static enum kl_rc exchange(struct kl_engine *e, struct kl_buf *response, struct kl_err *err) {
+    if (!kl__groups_is_leader(e)) {
+        struct kl_cluster_state s;
+        struct kl_reader r;
+        kl_cluster_state(e->cluster, &s);
+        const struct kl_deadline until = {kl_clock_mono_ns() + TIMEOUT_MS * INT64_C(1000000), &e->stopping};
+        const struct kl_peer_request q = {.node = s.leader, .name = "groups/", .until = &until};
+        if (kl_peer_call(e->cluster, &q, response, err) != KL_OK) {
+            return kl__fail_not_leader(e, err); /* the cluster code logs the problems within a group */
+        }
+        kl_reader_init(&r, kl_buf_view(response));
+        return read_directory(e, &r, err);
+    }
+    if (kl__owns_global_data(e)) {
+        kl__feed_trim(e);
+        return KL_OK;
+    }
+    if (kl__is_joining(e)) {
+        return send_report(e, COPYING, response, err);
+    }
+    if (kl__raft_group(e, kl__own_group(e)).state == KL__GROUP_JOINING) {
+        KL_TRY(send_report(e, COPIED, response, err));
+        KL_TRY(kl__probe_storages(e, err));
+    }
+    return send_report(e, READY, response, err);
+}
+
+/* Sends the times at which sessions were used on this node to group 0, which stores the sessions. */
+static void report_used_sessions(struct kl_engine *e, struct kl_buf *response) {
+    struct kl_buf used = {0};
+    struct kl_err err;
+    kl_logins_encode_used(e->options.tokens, &used);
+    if (used.len > 0) {
+        const struct kl__group_request q = {.name = "logins/", .body = kl_buf_view(&used), .timeout_ms = TIMEOUT_MS};
+        (void)kl__request_from_group(e, &q, response, &err);
+    }
+    kl_buf_deinit(&used);
+}
+
+void *kl__directory_main(void *engine) {
+    struct kl_engine *e = engine;
+    struct kl_err last = {0};
+    uint64_t saved_hash = 0;
+    kl_thread_name("groups");
+    while (!e->stopping) {
+        struct kl_buf response = {0};
+        struct kl_err err = {0};
+        err.rc = exchange(e, &response, &err);
+        kl__groups_log_failure(e, "register with group 0", &err, &last);
+        if (err.rc == KL_OK) {
+            save_if_changed(e, &saved_hash);
+        }
+        if (err.rc == KL_OK && !kl__owns_global_data(e)) {
+            report_used_sessions(e, &response);
+        }
+        kl_buf_deinit(&response);
+        kl__groups_sleep(e, err.rc == KL_E_NOT_LEADER ? RETRY_MS : REPORT_MS);
+    }
+    return NULL;
+}

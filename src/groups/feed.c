@@ -1,0 +1,221 @@
+/* Transfers the feed (storage/shard/feed.h). The leader of each other group long-polls the leader of group 0, and
+ * commits the entries to its own log together with their position.
+ *
+ *     groups/feed   position u64 | piece u32  ->  the stored pieces from there on, each with a length prefix
+ *
+ * A request confirms the entries before its position. */
+#include "groups/internal.h"
+#include "log/filter.h"
+
+#define POLL_MS 1000
+#define IDLE_MS 50
+#define RETRY_MS 250
+#define ENTRIES_MAX 128
+#define ENTRY_MAX ((size_t)1 << 30)
+#define TRIM_MAX 100000 /* pieces that one commit deletes */
+
+/* ---- in group 0 ---- */
+
+enum kl_rc kl__serve_feed(struct kl__groups_call *call, struct kl_err *err) {
+    struct kl_engine *e = call->engine;
+    struct kl__sharding *map = e->sharding;
+    uint64_t position = kl_read_le64(&call->body);
+    uint32_t piece = kl_read_le32(&call->body);
+    KL_TRY(kl__check_read(&call->body, err));
+    if (position - 1 > map->feed_position) {
+        return kl_fail(err, KL_E_NOT_LEADER, "group %u has newer global data than this node", call->group);
+    }
+
+    int64_t until_ms = kl_clock_mono_ms() + POLL_MS;
+    pthread_mutex_lock(&map->lock);
+    map->layer->confirmed[call->group] = position - 1;
+    if (map->layer->waiters != NULL) {
+        pthread_cond_broadcast(&map->changed);
+    }
+    while (map->feed_position < position && !e->stopping && !e->follows && kl_clock_mono_ms() < until_ms) {
+        kl__shard_map_wait(e, IDLE_MS);
+    }
+    pthread_mutex_unlock(&map->lock);
+    uint64_t last = KL_MIN((uint64_t)map->feed_position, position + ENTRIES_MAX);
+
+    struct kl_key key;
+    enum kl_rc rc = KL_OK;
+    struct kl_iter *it = kl_record_iter(e->options.store, KL_META_FEED, NULL);
+    kl_iter_seek(it, kl__feed_key(position, piece, &key));
+    for (; position <= last && call->response->len < KL__GROUPS_PAGE_BYTES; kl_iter_next(it)) {
+        if (!kl_iter_valid(it) || !kl_slice_eq(kl_iter_key(it), kl__feed_key(position, piece++, &key))) {
+            rc = kl_fail(err, KL_E_NOT_FOUND, "group 0 no longer has feed entry %llu", (unsigned long long)position);
+            break;
+        }
+        kl_buf_lstr(call->response, kl_iter_value(it));
+        if (kl_slice_starts_with(kl_iter_value(it), KL_S("\1"))) {
+            position++;
+            piece = 0;
+        }
+    }
+    return kl_iter_end(it, rc, err);
+}
+
+struct trim {
+    struct kl__awaited awaited;
+    struct kl_batch *deletions;
+};
+
+static enum kl_rc apply_trim(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    const struct trim *x = KL_CONTAINER_OF(c, struct trim, awaited.cmd);
+    kl_batch_append(s->batch, x->deletions, &(struct kl_snowflake_block){0});
+    return KL_OK;
+}
+
+/* Deletes single keys, because a range deletion every second would slow down all reads of records. */
+void kl__feed_trim(struct kl_engine *e) {
+    struct kl__sharding *map = e->sharding;
+    uint64_t last = map->feed_position;
+    pthread_mutex_lock(&map->lock);
+    for (size_t group = 1; group < KL_RAFT_GROUPS_MAX; group++) {
+        if (map->groups[group].state != KL__GROUP_ABSENT) {
+            last = KL_MIN(last, map->layer->confirmed[group]);
+        }
+    }
+    pthread_mutex_unlock(&map->lock);
+    if (last <= map->layer->trimmed) {
+        return;
+    }
+
+    struct trim x = {.deletions = kl_batch_new(e->options.store)};
+    struct kl_key from, to;
+    struct kl_err err;
+    struct kl_iter *it = kl_record_iter(e->options.store, KL_META_FEED, NULL);
+    kl_iter_narrow(it, kl__feed_key(map->layer->trimmed + 1, 0, &from), kl__feed_key(last + 1, 0, &to));
+    for (kl_iter_seek(it, kl_key_view(&from)); kl_iter_valid(it) && kl_batch_count(x.deletions) < TRIM_MAX;
+         kl_iter_next(it)) {
+        kl_batch_del(x.deletions, KL_CF_META, kl_iter_key(it));
+    }
+    if (kl_iter_end(it, KL_OK, &err) == KL_OK) {
+        kl__awaited_init(&x.awaited, e, KL_SHARD_META, apply_trim);
+        if (kl__awaited_end(&x.awaited, kl__cmd_post(&x.awaited.cmd), &err) == KL_OK &&
+            kl_batch_count(x.deletions) < TRIM_MAX) {
+            map->layer->trimmed = last;
+        }
+    }
+    kl_batch_free(x.deletions);
+}
+
+/* ---- in the other groups ---- */
+
+struct fetch {
+    struct kl_engine *engine;
+    struct kl_buf response, entry;
+    struct kl_reader pieces;
+};
+
+/* Assembles the entry at a position in f->entry. Returns KL_E_END if it does not exist yet, or if it is not in the last
+ * response and may_request is false. */
+static enum kl_rc next_entry(struct fetch *f, uint64_t position, bool may_request, struct kl_err *err) {
+    kl_buf_clear(&f->entry);
+    for (uint32_t piece = 0;; piece++) {
+        if (f->pieces.ptr == f->pieces.end && may_request) {
+            char bytes[16];
+            struct kl_buf body = kl_buf_on(bytes, sizeof(bytes));
+            kl_buf_le64(&body, position);
+            kl_buf_le32(&body, piece);
+            const struct kl__group_request q = {0, "groups/feed", kl_buf_view(&body), 3 * POLL_MS};
+            KL_TRY(kl__groups_call(f->engine, q, &f->response, &f->pieces, err));
+        }
+        if (f->pieces.ptr == f->pieces.end) {
+            return KL_E_END;
+        }
+        const struct kl_slice value = kl_read_lstr(&f->pieces);
+        if (value.len < 2) {
+            return kl_fail(err, KL_E_CORRUPT, "a feed entry is corrupt");
+        }
+        kl_buf_slice(&f->entry, kl_slice_from(value, 1));
+        if (f->entry.failed) {
+            return kl_fail(err, KL_E_NOMEM, "out of memory");
+        }
+        if (value.ptr[0] != 0) {
+            return KL_OK;
+        }
+    }
+}
+
+/* Returns true if the operations from `first` on change only rows and their due keys. The code that applies a log entry
+ * compares other records with their state before the entry, so two commits that change them must not be merged. */
+static bool can_merge(const struct kl_batch *b, size_t first) {
+    for (size_t i = first; i < kl_batch_count(b); i++) {
+        struct kl_op op;
+        kl_batch_op(b, i, &op);
+        if (op.kind == KL_OP_RANGE || op.cf == KL_CF_SEG ||
+            (op.cf == KL_CF_META && !kl_op_has_kind(&op, KL_META_MARK))) {
+            return false;
+        }
+    }
+    return true;
+}
+
+enum kl_rc kl__feed_fetch(
+    struct kl_engine *e, struct kl__feed_position *at, uint64_t last, struct kl_batch *out, struct kl_err *err) {
+    struct fetch f = {.engine = e};
+    enum kl_rc rc = KL_OK;
+    kl_buf_init(&f.entry, ENTRY_MAX);
+    /* Only the first entry may send requests, because a request confirms all earlier entries. */
+    for (bool is_first = true; at->position < last && kl_batch_bytes(out) < KL__GROUPS_PAGE_BYTES; is_first = false) {
+        size_t first = kl_batch_count(out);
+        int64_t seq = at->seq;
+        kl_batch_save_point(out);
+        rc = next_entry(&f, at->position + 1, is_first, err);
+        rc = rc == KL_OK ? kl__entry_to_batch(kl_buf_view(&f.entry), out, &seq, err) : rc;
+        bool is_alone = !kl__is_joining(e) && !can_merge(out, first);
+        if (rc != KL_OK || (is_alone && !is_first)) {
+            kl_batch_rollback(out);
+            break;
+        }
+        kl_batch_release_save_point(out);
+        *at = (struct kl__feed_position){at->position + 1, seq};
+        if (is_alone) {
+            break;
+        }
+    }
+    kl_buf_deinit(&f.response);
+    kl_buf_deinit(&f.entry);
+    return rc == KL_E_END ? KL_OK : rc;
+}
+
+/* Fails if another leader has applied feed entries since these were requested. */
+static enum kl_rc check_position(struct kl_engine *e, void *ctx, struct kl_err *err) {
+    return e->sharding->feed_position == *(const uint64_t *)ctx ? KL_OK : kl__fail_not_leader(e, err);
+}
+
+/* Fetches the next feed entries, and commits them as one log entry. */
+static enum kl_rc apply_next(struct kl_engine *e, struct kl_err *err) {
+    uint64_t before = e->sharding->feed_position;
+    struct kl__feed_position at = {.position = before};
+    struct kl__import import = {.batch = kl_batch_new(e->options.store), .check = check_position, .ctx = &before};
+    enum kl_rc rc = kl__feed_fetch(e, &at, UINT64_MAX, import.batch, err);
+    if (rc == KL_OK && at.position > before && (rc = kl_fault_check("groups.feed", err)) == KL_OK) {
+        kl__feed_position_put(import.batch, at);
+        import.seq = at.seq;
+        rc = kl__groups_import(e, &import, err);
+    }
+    kl_batch_free(import.batch);
+    return rc;
+}
+
+void *kl__feed_main(void *engine) {
+    struct kl_engine *e = engine;
+    struct kl_err last = {0};
+    kl_thread_name("feed");
+    while (!e->stopping) {
+        struct kl_err err = {0};
+        if (!kl__groups_is_leader(e) || (kl__is_joining(e) && !e->sharding->layer->is_registered)) {
+            kl__groups_sleep(e, IDLE_MS);
+            continue;
+        }
+        err.rc = kl__is_joining(e) ? kl__groups_join(e, &err) : apply_next(e, &err);
+        kl__groups_log_failure(e, "copy global data from group 0", &err, &last);
+        if (err.rc != KL_OK) {
+            kl__groups_sleep(e, RETRY_MS);
+        }
+    }
+    return NULL;
+}

@@ -1,0 +1,107 @@
+/* The state and functions that the files of groups/ share. */
+#ifndef KL_GROUPS_INTERNAL_H
+#define KL_GROUPS_INTERNAL_H
+
+#include "groups/groups.h"
+#include "storage/shard/feed.h"
+#include "storage/shard/group_requests.h"
+#include "storage/shard/peer_requests.h"
+#include "storage/shard/replicate.h"
+
+#define KL__GROUPS_PAGE_BYTES ((size_t)2 << 20) /* size at which a response with keys or feed entries ends */
+
+struct kl__groups_layer {
+    _Atomic bool is_open;           /* kl_groups_start has run */
+    _Atomic bool is_registered;     /* group 0 has accepted a report from this node */
+    _Atomic int64_t current_ms;     /* the node has all global data from before this monotonic time; 0 if unknown */
+    _Atomic bool is_group0_missing; /* the last request for group 0's position failed */
+    uint64_t trimmed;               /* the feed entries up to this position are deleted; directory thread only */
+
+    /* The following fields are protected by e->sharding->lock. Waiting threads use e->sharding->changed. */
+    pthread_t threads[4];
+    size_t n_threads;
+    struct kl__feed_waiter *waiters;
+    uint64_t round; /* number of requests for group 0's position so far */
+    bool needs_round;
+    /* on the leader of group 0, the feed position that each group has committed; 0 until its first request */
+    uint64_t confirmed[KL_RAFT_GROUPS_MAX];
+};
+
+/* ---- threads and calls (groups.c, calls.c) ---- */
+
+/* Starts the threads, unless they are running or there is only one group. Any thread. */
+void kl__groups_start_threads(struct kl_engine *e);
+/* Sleeps, but returns soon after the engine begins to stop. */
+void kl__groups_sleep(struct kl_engine *e, int64_t ms);
+/* Returns true if this node is its group's Raft leader. Unlike e->follows, this also works while the group joins. */
+bool kl__groups_is_leader(struct kl_engine *e);
+/* Logs a failure unless it repeats *last, which it then replaces. */
+void kl__groups_log_failure(struct kl_engine *e, const char *action, const struct kl_err *err, struct kl_err *last);
+
+/* Reads a sender's _seq and raises this node's next one above it, unless the sender's clock is wrong. */
+void kl__groups_read_clock(struct kl_engine *e, struct kl_reader *r);
+/* A request that another group has sent with kl__groups_call. */
+struct kl__groups_call {
+    struct kl_engine *engine;
+    uint16_t group;
+    uint32_t identity;
+    struct kl_reader body;
+    struct kl_buf *response;
+};
+typedef enum kl_rc kl__groups_handler(struct kl__groups_call *call, struct kl_err *err);
+/* Works like kl__request_from_group for a handler in groups.c, which runs on the leader and verifies the sender's
+ * identity. The two nodes also exchange their clocks. *ret reads the handler's response in `buffer`. */
+enum kl_rc kl__groups_call(
+    struct kl_engine *e, struct kl__group_request q, struct kl_buf *buffer, struct kl_reader *ret, struct kl_err *err);
+
+/* Another group's operations, which the leader commits with kl__commit_entry. */
+struct kl__import {
+    struct kl_batch *batch;
+    int64_t seq; /* highest _seq of the operations */
+    /* Runs on the writer thread just before the commit, which an error prevents. */
+    enum kl_rc (*check)(struct kl_engine *e, void *ctx, struct kl_err *err);
+    void *ctx;
+};
+/* Commits the operations as one entry, and clears the batch in any case. Blocks. */
+enum kl_rc kl__groups_import(struct kl_engine *e, const struct kl__import *import, struct kl_err *err);
+
+/* ---- keys by placement (pull.c) ---- */
+
+/* The position in a scan of all keys that have one placement. Only `placement` is set at the start. */
+struct kl__pull {
+    struct kl_placement placement; /* KL_PLACED_GLOBAL or KL_PLACED_SHARD */
+    uint8_t cf;                    /* KL_CF_COUNT after the last key */
+    struct kl_key from;
+};
+/* Adds the next KL__GROUPS_PAGE_BYTES of this node's keys to the batch, and advances the position. */
+enum kl_rc kl__pull_read(
+    struct kl_engine *e, struct kl_snapshot *snap, struct kl__pull *pull, struct kl_batch *out, struct kl_err *err);
+/* Appends the position to a message. */
+void kl__pull_encode(const struct kl__pull *pull, struct kl_buf *out);
+/* Reads a position from a message. */
+enum kl_rc kl__pull_decode(struct kl_reader *r, struct kl__pull *ret, struct kl_err *err);
+
+/* ---- the feed (feed.c) ---- */
+
+/* Fetches the feed entries after at->position and up to `last`, which confirms the earlier ones. Adds some of them to
+ * the batch and advances *at, or adds none if there were none for a second. */
+enum kl_rc kl__feed_fetch(
+    struct kl_engine *e, struct kl__feed_position *at, uint64_t last, struct kl_batch *out, struct kl_err *err);
+/* Deletes the feed entries that all groups have confirmed. Runs on the leader of group 0. */
+void kl__feed_trim(struct kl_engine *e);
+
+/* Copies the global data into this group, whose nodes then restart (join.c). Runs on the leader. */
+enum kl_rc kl__groups_join(struct kl_engine *e, struct kl_err *err);
+/* Checks that each storage has the same location in this group and in group 0 (files.c). Blocks. */
+enum kl_rc kl__probe_storages(struct kl_engine *e, struct kl_err *err);
+/* Loads the addresses that were known before the restart (directory.c). */
+void kl__directory_load(struct kl_engine *e);
+
+kl__groups_handler kl__serve_report, kl__serve_directory, kl__serve_feed, kl__serve_position, kl__serve_global_keys,
+    kl__serve_catalog, kl__serve_probe;
+extern const struct kl_peer_source kl__group_readers_service;
+/* The main function of a thread, whose argument is the engine. */
+typedef void *kl__groups_thread(void *engine);
+kl__groups_thread kl__directory_main, kl__feed_main, kl__waiters_main, kl__position_main;
+
+#endif

@@ -1,0 +1,181 @@
+/* Copies the global data into a new group. Its leader commits the following steps to the group's own log:
+ *
+ *   1. Delete the global keys, which are the store's initial records or a part of an earlier attempt.
+ *   2. Pull group 0's global keys. Each page is from another snapshot.
+ *   3. Fetch the catalog, and apply the feed from the first page's position to the catalog's. Operations are physical,
+ *      so applying one that a page already included is harmless.
+ *   4. Replace the catalog and write the feed position. Each node restarts when it applies this entry.
+ *
+ * Only the last step changes the catalog, so a node can start at any time. A new leader begins again at step 1.
+ *
+ *     groups/keys      pull position  ->  feed position u64 | next pull position | log entry
+ *     groups/catalog                  ->  feed position u64 | log entry */
+#include "groups/internal.h"
+#include "log/filter.h"
+
+static const enum kl_meta_kind catalog_kinds[] = {KL_META_IDENTITY, KL_META_NAMESPACE, KL_META_TABLE, KL_META_COUNTER,
+    KL_META_STORAGE, KL_META_TOPIC, KL_META_FORMAT};
+
+static bool is_catalog_op(const struct kl_op *op) {
+    for (size_t i = 0; i < KL_LEN(catalog_kinds); i++) {
+        if (kl_op_has_kind(op, catalog_kinds[i])) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* ---- in group 0 ---- */
+
+static enum kl_rc read_catalog(
+    struct kl_engine *e, struct kl_snapshot *snap, struct kl_batch *out, struct kl_err *err) {
+    for (size_t i = 0; i < KL_LEN(catalog_kinds); i++) {
+        struct kl_iter *it = kl_record_iter(e->options.store, catalog_kinds[i], snap);
+        for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
+            kl_batch_put(out, KL_CF_META, kl_iter_key(it), kl_iter_value(it));
+        }
+        KL_TRY(kl_iter_end(it, KL_OK, err));
+    }
+    return KL_OK;
+}
+
+/* Responds with the next page of a pull, or with the catalog if `pull` is NULL. */
+static enum kl_rc serve_page(struct kl__groups_call *call, struct kl__pull *pull, struct kl_err *err) {
+    struct kl_engine *e = call->engine;
+    struct kl__feed_position at;
+    struct kl_batch *batch = kl_batch_new(e->options.store);
+    struct kl_snapshot *snap = kl_snapshot_take(e->options.store);
+    enum kl_rc rc = kl__feed_position_at(e, snap, &at, err);
+    if (rc == KL_OK) {
+        rc = pull != NULL ? kl__pull_read(e, snap, pull, batch, err) : read_catalog(e, snap, batch, err);
+    }
+    kl_snapshot_release(e->options.store, snap);
+    if (rc == KL_OK) {
+        kl_buf_le64(call->response, at.position);
+        if (pull != NULL) {
+            kl__pull_encode(pull, call->response);
+        }
+        rc = kl__entry_from_batch(batch, at.seq, call->response, err);
+    }
+    kl_batch_free(batch);
+    return rc;
+}
+
+enum kl_rc kl__serve_global_keys(struct kl__groups_call *call, struct kl_err *err) {
+    struct kl__pull pull;
+    KL_TRY(kl__pull_decode(&call->body, &pull, err));
+    return serve_page(call, &pull, err);
+}
+
+enum kl_rc kl__serve_catalog(struct kl__groups_call *call, struct kl_err *err) { return serve_page(call, NULL, err); }
+
+/* ---- in the new group ---- */
+
+struct join {
+    struct kl_engine *engine;
+    struct kl__import import;
+    struct kl_batch *page;
+    struct kl_buf request, response;
+    uint64_t term; /* the term in which this attempt runs */
+};
+
+/* Fails if another leader may have started its own attempt since this one began. */
+static enum kl_rc check_term(struct kl_engine *e, void *ctx, struct kl_err *err) {
+    struct kl_cluster_state s;
+    kl_cluster_state(e->cluster, &s);
+    uint64_t term = ((const struct join *)ctx)->term;
+    return s.term == term && e->replication.applied.term <= term ? KL_OK : kl__fail_not_leader(e, err);
+}
+
+/* Commits the page without its catalog records. With `deletes`, commits the deletion of its keys instead. */
+static enum kl_rc commit_page(struct join *j, bool deletes, struct kl_err *err) {
+    for (size_t i = 0; i < kl_batch_count(j->page); i++) {
+        struct kl_op op;
+        kl_batch_op(j->page, i, &op);
+        if (is_catalog_op(&op)) {
+            continue;
+        }
+        if (deletes || op.kind == KL_OP_DELETE) {
+            kl_batch_del(j->import.batch, op.cf, op.key);
+        } else if (op.kind == KL_OP_PUT) {
+            kl_batch_put(j->import.batch, op.cf, op.key, op.value);
+        } else {
+            kl_batch_del_range(j->import.batch, op.cf, op.key, op.value);
+        }
+    }
+    kl_batch_clear(j->page);
+    return kl__groups_import(j->engine, &j->import, err);
+}
+
+static struct kl_slice rest_of(const struct kl_reader *r) { return kl_slice(r->ptr, (size_t)(r->end - r->ptr)); }
+
+/* Copies the global keys, and gets the lowest and highest feed positions of the pages. */
+static enum kl_rc copy_keys(struct join *j, uint64_t *ret_first, uint64_t *ret_last, struct kl_err *err) {
+    struct kl_engine *e = j->engine;
+    *ret_first = UINT64_MAX;
+    *ret_last = 0;
+    for (struct kl__pull pull = {.placement.kind = KL_PLACED_GLOBAL}; pull.cf < KL_CF_COUNT;) {
+        struct kl_reader r;
+        kl_buf_clear(&j->request);
+        kl__pull_encode(&pull, &j->request);
+        const struct kl__group_request q = {.name = "groups/keys", .body = kl_buf_view(&j->request)};
+        KL_TRY(kl__groups_call(e, q, &j->response, &r, err));
+        uint64_t position = kl_read_le64(&r);
+        *ret_first = KL_MIN(*ret_first, position);
+        *ret_last = KL_MAX(*ret_last, position);
+        KL_TRY(kl__pull_decode(&r, &pull, err));
+        KL_TRY(kl__entry_to_batch(rest_of(&r), j->page, &j->import.seq, err));
+        KL_TRY(commit_page(j, false, err));
+        KL_TRY(kl_fault_check("groups.copy", err));
+        kl__groups_sleep(e, (int64_t)(j->response.len * 1000 / e->options.sharding.move_bytes_per_sec));
+    }
+    return KL_OK;
+}
+
+/* Runs the steps in the file comment. */
+static enum kl_rc run_steps(struct join *j, struct kl_err *err) {
+    struct kl_engine *e = j->engine;
+    KL_TRY(commit_page(j, true, err)); /* after this empty commit, the store has all entries of earlier attempts */
+    for (struct kl__pull own = {.placement.kind = KL_PLACED_GLOBAL}; own.cf < KL_CF_COUNT;) {
+        KL_TRY(kl__pull_read(e, NULL, &own, j->page, err));
+        KL_TRY(commit_page(j, true, err));
+    }
+
+    struct kl__feed_position at = {0};
+    uint64_t last_page;
+    KL_TRY(copy_keys(j, &at.position, &last_page, err));
+
+    struct kl_reader catalog;
+    KL_TRY(kl__groups_call(e, (struct kl__group_request){.name = "groups/catalog"}, &j->response, &catalog, err));
+    uint64_t last = kl_read_le64(&catalog);
+    if (last < last_page) {
+        return kl_fail(err, KL_E_AGAIN, "the leader of group 0 changed");
+    }
+    while (at.position < last) {
+        KL_TRY(kl__feed_fetch(e, &at, last, j->page, err));
+        KL_TRY(commit_page(j, false, err));
+    }
+
+    for (size_t i = 0; i < KL_LEN(catalog_kinds); i++) {
+        const char from = (char)catalog_kinds[i], to = (char)(from + 1);
+        kl_batch_del_range(j->import.batch, KL_CF_META, kl_slice(&from, 1), kl_slice(&to, 1));
+    }
+    KL_TRY(kl__entry_to_batch(rest_of(&catalog), j->import.batch, &j->import.seq, err));
+    kl__feed_position_put(j->import.batch, (struct kl__feed_position){last, j->import.seq});
+    return kl__groups_import(e, &j->import, err);
+}
+
+enum kl_rc kl__groups_join(struct kl_engine *e, struct kl_err *err) {
+    struct kl_cluster_state s;
+    kl_cluster_state(e->cluster, &s);
+    struct join j = {.engine = e,
+        .import = {.batch = kl_batch_new(e->options.store), .check = check_term, .ctx = &j},
+        .page = kl_batch_new(e->options.store),
+        .term = s.term};
+    enum kl_rc rc = run_steps(&j, err);
+    kl_batch_free(j.import.batch);
+    kl_batch_free(j.page);
+    kl_buf_deinit(&j.request);
+    kl_buf_deinit(&j.response);
+    return rc;
+}

@@ -1,0 +1,136 @@
+/* The waits of a request for the feed: before it reads SHARED tables, and after it has changed definitions or accounts.
+ * Runs on the request's event loop. */
+#include "groups/internal.h"
+#include "query/request/function_call.h"
+
+static void await(struct kl__run *r, enum kl_feed_condition condition, void (*done)(struct kl_task *t),
+    void (*then)(struct kl__run *r)) {
+    r->step = then;
+    r->task.run = done;
+    kl__run_enter(r);
+    kl_feed_await(r->engine,
+        &(struct kl_feed_wait){
+            .condition = condition, .loop = r->engine_loop->loop, .then = &r->task, .ret_missing = &r->missing_group});
+}
+
+/* ---- before the first statement ---- */
+
+/* Returns true if the plan reads a SHARED table, or runs statements that are not bound yet. */
+static bool may_read_shared(const struct kl_plan *p) {
+    if (p->kind == KL_PLAN_DO || p->n_subqueries > 0) {
+        return true;
+    }
+    if (kl__is_dml(p) && (p->write->after_insert || p->write->after_update || p->write->after_delete)) {
+        return true;
+    }
+    const struct kl_table *t;
+    for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
+        if (t->type == KL_TABLE_SHARED && t->id < KL_ROWS_TABLE_BASE) {
+            return true;
+        }
+    }
+    return p->query != NULL && may_read_shared(p->query);
+}
+
+static bool needs_current_data(const struct kl__run *r) {
+    int64_t allowed_ms = r->request->max_staleness_ms, current_ms = r->engine->sharding->layer->current_ms;
+    if (allowed_ms < 0 || (current_ms != 0 && kl_clock_mono_ms() - current_ms < allowed_ms)) {
+        return false;
+    }
+    for (const struct kl__stmt *s = r->stmts; s < r->stmts + r->n_stmts; s++) {
+        if (!s->is_bound || kl__is_function_call(s) || may_read_shared(s->bound.plan)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void after_current(struct kl_task *t) {
+    struct kl__run *r = KL_CONTAINER_OF(t, struct kl__run, task);
+    if (r->missing_group >= 0) {
+        r->rc = kl_fail(r->err, KL_E_CLUSTER_UNAVAILABLE, "cannot get the current rows of SHARED tables from group 0");
+        kl_err_hint(r->err, "Try again, or set max_staleness_ms to read an older state.");
+    }
+    r->step(r);
+}
+
+static void after_catch_up(struct kl_task *t) {
+    struct kl__run *r = KL_CONTAINER_OF(t, struct kl__run, task);
+    kl__run_release_statements(r);
+    r->n_stmts = 0;
+    r->request->failed_sql = KL_SLICE_NONE;
+    r->binding = (struct kl_sql_budget){.cpu_ns = KL__TURN_NS};
+    r->rc = KL_OK;
+    kl_err_clear(r->err);
+    r->step(r);
+}
+
+static bool is_unknown_object(const struct kl__run *r) {
+    const char *state = kl_err_sqlstate(r->err, r->rc);
+    return strcmp(state, "42P01") == 0 || strcmp(state, "42703") == 0 || strcmp(state, "42704") == 0 ||
+           strcmp(state, "3F000") == 0;
+}
+
+bool kl__run_await_feed(struct kl__run *r, void (*then)(struct kl__run *r), void (*prepare_again)(struct kl__run *r)) {
+    if (kl__owns_global_data(r->engine)) {
+        return false;
+    }
+    if (r->rc == KL_OK && needs_current_data(r)) {
+        await(r, KL_FEED_CURRENT, after_current, then);
+        return true;
+    }
+    if (r->rc != KL_OK && !r->has_awaited_feed && is_unknown_object(r)) {
+        r->has_awaited_feed = true;
+        await(r, KL_FEED_CATCH_UP, after_catch_up, prepare_again);
+        return true;
+    }
+    return false;
+}
+
+/* ---- after a statement ---- */
+
+static void after_confirmation(struct kl_task *t) {
+    struct kl__run *r = KL_CONTAINER_OF(t, struct kl__run, task);
+    if (r->missing_group >= 0) {
+        kl_log_warn("groups", "group %d has not confirmed a change of definitions or accounts", r->missing_group);
+        const char *text = kl_arena_printf(r->request->arena, "%.*s. Warning: group %d has not applied the change yet",
+            KL_FMT(r->message), r->missing_group);
+        if (text != NULL && r->message.len > 0) { /* otherwise, the result has already been sent */
+            r->message = kl_slice_str(text);
+        }
+    }
+    r->step(r);
+}
+
+/* Returns true for a write that changes more than rows or messages. */
+static bool changes_definitions(const struct kl_plan *p) {
+    switch (p->kind) {
+    case KL_PLAN_COPY:
+    case KL_PLAN_UNDO:
+    case KL_PLAN_CONSUME:
+    case KL_PLAN_ACK:
+    case KL_PLAN_NACK:
+    case KL_PLAN_PUBLISH:
+    case KL_PLAN_DO:
+    case KL_PLAN_SELECT:
+    case KL_PLAN_DUCK:
+        return false;
+    case KL_PLAN_KILL_SESSION:
+        return true;
+    default:
+        return kl_plan_is_write(p) && !kl__is_dml(p);
+    }
+}
+
+bool kl__run_await_groups(struct kl__run *r, bool has_committed_ddl, void (*then)(struct kl__run *r)) {
+    const struct kl__stmt *s = &r->stmts[r->current];
+    if (r->rc != KL_OK || !kl__owns_global_data(r->engine)) {
+        return false;
+    }
+    if (!has_committed_ddl &&
+        (r->open != NULL || !s->is_bound || kl__is_function_call(s) || !changes_definitions(s->bound.plan))) {
+        return false;
+    }
+    await(r, KL_FEED_CONFIRMED, after_confirmation, then);
+    return true;
+}

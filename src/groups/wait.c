@@ -1,0 +1,172 @@
+/* Waits for the feed; see kl_feed_await. One thread completes the waiters. Another requests the current position from
+ * the leader of group 0, with one request for all waiters that arrived before it was sent.
+ *
+ *     groups/position   ->  feed position u64 */
+#include "groups/internal.h"
+
+#include <stdlib.h>
+#include <unistd.h>
+
+#define UNKNOWN UINT64_MAX
+#define CATCH_UP_MS 1000
+#define IDLE_MS 1000
+#define RETRY_MS 100
+#define PACE_US 150 /* per group of three nodes; limits group 0 to 20,000 requests per second */
+
+struct kl__feed_waiter {
+    struct kl__feed_waiter *next;
+    struct kl_feed_wait wait;
+    int64_t arrived_ms, deadline_ms;
+    uint64_t round; /* the number of position requests that had been sent when the waiter arrived */
+};
+
+static bool needs_position(const struct kl_feed_wait *w) {
+    return w->condition == KL_FEED_CURRENT || w->condition == KL_FEED_CATCH_UP;
+}
+
+static void complete(struct kl__feed_waiter *w, int missing) {
+    if (w->wait.ret_missing != NULL) {
+        *w->wait.ret_missing = missing;
+    }
+    kl_loop_post(w->wait.loop, w->wait.then);
+    free(w);
+}
+
+/* Returns the group that the waiter still needs, or -1. The caller holds the lock. */
+static int find_missing(const struct kl__sharding *map, const struct kl_feed_wait *w) {
+    if (w->condition != KL_FEED_CONFIRMED) {
+        return map->feed_position >= w->position ? -1 : 0;
+    }
+    for (int group = 1; group < KL_RAFT_GROUPS_MAX; group++) {
+        if (map->groups[group].state > KL__GROUP_JOINING && map->layer->confirmed[group] < w->position) {
+            return group;
+        }
+    }
+    return -1;
+}
+
+void kl_feed_await(struct kl_engine *e, const struct kl_feed_wait *w) {
+    struct kl__groups_layer *g = e->sharding->layer;
+    struct kl__feed_waiter *x = kl_xcalloc(1, sizeof(*x));
+    x->wait = *w;
+    x->arrived_ms = kl_clock_mono_ms();
+    x->deadline_ms = x->arrived_ms + e->replication.peer_pools->leader_ms;
+    if (needs_position(w)) {
+        KL_ASSERT(!kl__owns_global_data(e));
+        x->wait.position = UNKNOWN;
+    } else if (w->condition == KL_FEED_CONFIRMED) {
+        x->wait.position = e->sharding->feed_position;
+    }
+    if (w->condition == KL_FEED_CATCH_UP) {
+        x->deadline_ms = x->arrived_ms + (g->is_group0_missing ? 0 : CATCH_UP_MS);
+    }
+
+    kl__groups_start_threads(e);
+    pthread_mutex_lock(&e->sharding->lock);
+    int missing = find_missing(e->sharding, &x->wait);
+    if (missing < 0 || e->stopping) {
+        complete(x, missing);
+    } else {
+        x->round = g->round;
+        x->next = g->waiters;
+        g->waiters = x;
+        g->needs_round |= needs_position(w);
+        pthread_cond_broadcast(&e->sharding->changed);
+    }
+    pthread_mutex_unlock(&e->sharding->lock);
+}
+
+void *kl__waiters_main(void *engine) {
+    struct kl_engine *e = engine;
+    struct kl__groups_layer *g = e->sharding->layer;
+    kl_thread_name("feed-waiters");
+    pthread_mutex_lock(&e->sharding->lock);
+    while (!e->stopping || g->waiters != NULL) {
+        int64_t now_ms = kl_clock_mono_ms(), next_ms = now_ms + IDLE_MS;
+        for (struct kl__feed_waiter **at = &g->waiters, *w; (w = *at) != NULL;) {
+            int missing = find_missing(e->sharding, &w->wait);
+            if (missing >= 0 && now_ms < w->deadline_ms && !e->stopping) {
+                next_ms = KL_MIN(next_ms, w->deadline_ms);
+                at = &w->next;
+                continue;
+            }
+            if (missing < 0 && needs_position(&w->wait) && w->arrived_ms > g->current_ms) {
+                g->current_ms = w->arrived_ms;
+            }
+            *at = w->next;
+            complete(w, missing);
+        }
+        kl__shard_map_wait(e, e->stopping ? 0 : next_ms - now_ms);
+    }
+    pthread_mutex_unlock(&e->sharding->lock);
+    return NULL;
+}
+
+/* ---- the current position ---- */
+
+struct barrier {
+    struct kl_task task;
+    struct kl__wait wait;
+};
+
+static void end_barrier(struct kl_task *t) { kl__wait_done(&KL_CONTAINER_OF(t, struct barrier, task)->wait); }
+
+enum kl_rc kl__serve_position(struct kl__groups_call *call, struct kl_err *err) {
+    struct kl_engine *e = call->engine;
+    bool is_current = kl_cluster_has_lease(e->cluster);
+    if (!is_current) {
+        struct barrier b = {.task.run = end_barrier};
+        kl__wait_init(&b.wait);
+        kl_cluster_read_barrier(e->cluster, NULL, &b.task, true, &is_current);
+        kl__wait_for(&b.wait);
+        kl__wait_deinit(&b.wait);
+    }
+    if (!is_current) {
+        return kl__fail_not_leader(e, err);
+    }
+    kl_buf_le64(call->response, e->sharding->feed_position);
+    return KL_OK;
+}
+
+static uint64_t request_position(struct kl_engine *e) {
+    const struct kl__group_request q = {.name = "groups/position", .timeout_ms = CATCH_UP_MS};
+    struct kl_buf response = {0};
+    struct kl_reader r;
+    struct kl_err err;
+    uint64_t position = UNKNOWN;
+    if (kl__groups_call(e, q, &response, &r, &err) == KL_OK && r.end - r.ptr >= (ptrdiff_t)sizeof(position)) {
+        position = kl_read_le64(&r);
+    }
+    kl_buf_deinit(&response);
+    return position;
+}
+
+void *kl__position_main(void *engine) {
+    struct kl_engine *e = engine;
+    struct kl__groups_layer *g = e->sharding->layer;
+    kl_thread_name("feed-position");
+    while (!e->stopping) {
+        pthread_mutex_lock(&e->sharding->lock);
+        while (!g->needs_round && !g->is_group0_missing && !e->stopping) {
+            kl__shard_map_wait(e, IDLE_MS);
+        }
+        g->needs_round = false;
+        g->round++;
+        pthread_mutex_unlock(&e->sharding->lock);
+
+        uint64_t position = request_position(e);
+        g->is_group0_missing = position == UNKNOWN;
+
+        pthread_mutex_lock(&e->sharding->lock);
+        for (struct kl__feed_waiter *w = g->waiters; w != NULL; w = w->next) {
+            if (w->round < g->round && needs_position(&w->wait)) {
+                w->wait.position = KL_MIN(w->wait.position, position);
+            }
+        }
+        pthread_cond_broadcast(&e->sharding->changed);
+        pthread_mutex_unlock(&e->sharding->lock);
+        usleep(PACE_US * e->sharding->n_groups);
+        kl__groups_sleep(e, position == UNKNOWN ? RETRY_MS : 0);
+    }
+    return NULL;
+}

@@ -1,0 +1,83 @@
+/* Applies storage.local_url at startup. The old directory is removed only after all of its files have been copied, so
+ * the next startup continues after a crash. */
+#include "server/local_storage.h"
+
+#include <stdlib.h>
+#include <sys/stat.h>
+
+struct move {
+    const char *from;
+    struct kl_blob *to;
+};
+
+static enum kl_rc copy_file(void *ctx, const struct kl_blob_item *item, struct kl_err *err) {
+    const struct move *m = ctx;
+    kl_autofree char *file = kl_xprintf("%s/%s", m->from, item->path);
+    uint64_t bytes;
+    enum kl_rc rc = kl_blob_size(m->to, item->path, &bytes, NULL, err);
+    if (rc == KL_OK && bytes != item->bytes && strstr(item->path, "manifest.json") == NULL) {
+        return kl_fail(err, KL_E_EXISTS, "storage.local_url already has a different file \"%s\"", item->path);
+    }
+    return rc == KL_E_NOT_FOUND ? kl_blob_put_file(m->to, item->path, file, NULL, err) : rc;
+}
+
+static enum kl_rc open_directory(const char *path, struct kl_blob **ret, struct kl_err *err) {
+    const struct kl_blob_definition definition = {.id = "local", .type = "filesystem", .base = path};
+    struct kl_blob_config config;
+    struct kl_arena arena;
+    kl_arena_init(&arena, 0);
+    enum kl_rc rc = kl_blob_read_config(&definition, &arena, &config, err);
+    rc = rc == KL_OK ? kl_blob_open(&config, ret, err) : rc;
+    kl_arena_deinit(&arena);
+    return rc;
+}
+
+/* Copies the files that `to` does not have yet, and removes the directory `from`. */
+static enum kl_rc move_files(const char *from, const char *to, struct kl_err *err) {
+    struct move m = {.from = from};
+    struct kl_blob *old = NULL;
+    enum kl_rc rc = open_directory(from, &old, err);
+    rc = rc == KL_OK ? open_directory(to, &m.to, err) : rc;
+    rc = rc == KL_OK ? kl_blob_create_marker(m.to, "local", err) : rc;
+    rc = rc == KL_OK ? kl_blob_list(old, "", &(struct kl_blob_visitor){copy_file, &m}, NULL, err) : rc;
+    kl_blob_close(old);
+    kl_blob_close(m.to);
+    KL_TRY(rc);
+    if (kl_dir_remove(from) != KL_OK) {
+        return kl_fail(err, KL_E_IO, "cannot remove %s, whose files were copied to storage.local_url", from);
+    }
+    return KL_OK;
+}
+
+/* Returns true if `path` is the directory `dir` or is inside it, even through a link or another mount. */
+static bool is_within(const char *path, const char *dir) {
+    struct stat outer, st;
+    kl_autofree char *parent = realpath(path, NULL);
+    for (char *slash; parent != NULL && stat(dir, &outer) == 0 && (slash = strrchr(parent, '/')) != NULL;
+         *slash = '\0') {
+        if (stat(parent, &st) == 0 && st.st_dev == outer.st_dev && st.st_ino == outer.st_ino) {
+            return true;
+        }
+    }
+    return false;
+}
+
+enum kl_rc kl_server_locate_storage(struct kl_server *s, bool may_move, struct kl_err *err) {
+    const char *url = s->config->storage_local_url;
+    if (url[0] != '/' || (!may_move && kl_path_exists(s->storage_dir))) {
+        return KL_OK;
+    }
+    kl_autofree char *dir = realpath(url, NULL);
+    if (dir == NULL) {
+        return kl_fail(err, KL_E_NOT_FOUND, "storage.local_url: the directory %s does not exist", url);
+    }
+    if (is_within(dir, s->storage_dir) || is_within(s->config->storage_data_path, dir)) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "storage.local_url must be separate from the data directory");
+    }
+    if (kl_path_exists(s->storage_dir)) {
+        KL_TRY(move_files(s->storage_dir, dir, err));
+    }
+    free(s->storage_dir);
+    s->storage_dir = kl_xstrdup(dir);
+    return KL_OK;
+}

@@ -1,0 +1,11 @@
+/* The location of the storage named `local`. */
+#ifndef KL_SERVER_LOCAL_STORAGE_H
+#define KL_SERVER_LOCAL_STORAGE_H
+
+#include "server/server.h"
+
+/* If storage.local_url is a directory, makes it s->storage_dir. First moves the files that remain in the data directory
+ * there, unless `may_move` is false, in which case those files stay in use. */
+enum kl_rc kl_server_locate_storage(struct kl_server *s, bool may_move, struct kl_err *err);
+
+#endif

@@ -1,0 +1,145 @@
+/* Requests to other Raft groups; see group_requests.h. */
+#include "storage/shard/group_requests.h"
+#include "storage/shard/peer_requests.h"
+
+#include <stdio.h>
+#include <unistd.h>
+
+#define RETRY_MS 20
+#define UNRESPONSIVE_MS 60000
+#define ROUND_TRIP_MS 1000
+
+struct kl__group_route {
+    struct kl__group_status status;
+    struct kl__group_node seeds[KL__GROUP_NODES_MAX];
+    size_t n_seeds;
+    size_t turn; /* selects the node for the next attempt, from the reported nodes followed by the seeds */
+};
+
+/* Locks the shard map, and returns the group's route. */
+static struct kl__group_route *lock_route(struct kl_engine *e, uint16_t group) {
+    KL_ASSERT(group < KL_RAFT_GROUPS_MAX);
+    pthread_mutex_lock(&e->sharding->lock);
+    if (e->sharding->routes[group] == NULL) {
+        e->sharding->routes[group] = kl_xcalloc(1, sizeof(struct kl__group_route));
+        e->sharding->routes[group]->status.reported_ms = kl_clock_mono_ms();
+    }
+    return e->sharding->routes[group];
+}
+
+/* Describes this node's group. A single server is its only member. */
+static void describe_own_group(struct kl_engine *e, struct kl__group_status *ret) {
+    uint16_t self = (uint16_t)KL_MAX(e->options.server_info.node_id, 1);
+    struct kl_cluster_state s = {.leader = self, .n_members = 1, .members[0] = {.node = self, .is_voter = true}};
+    struct kl_store_stats stats;
+    if (e->cluster != NULL) {
+        kl_cluster_state(e->cluster, &s);
+    }
+    kl_store_stats(e->options.store, &stats);
+    *ret = (struct kl__group_status){.reported_ms = kl_clock_mono_ms(),
+        .leader = s.leader,
+        .feed_position = e->sharding->feed_position,
+        .hot_bytes = stats.disk_bytes + stats.memtable_bytes,
+        .n_nodes = s.n_members};
+    for (size_t i = 0; i < s.n_members; i++) {
+        struct kl__group_node *node = &ret->nodes[i];
+        node->id = s.members[i].node;
+        node->is_voter = s.members[i].is_voter;
+        node->is_online = strcmp(kl_cluster_status(&s, &s.members[i]), "offline") != 0;
+        memcpy(node->rpc_addr, s.members[i].rpc_addr, sizeof(node->rpc_addr));
+        memcpy(node->api_addr, s.members[i].api_addr, sizeof(node->api_addr));
+    }
+}
+
+void kl__group_status(struct kl_engine *e, uint16_t group, struct kl__group_status *ret) {
+    if (group == kl__own_group(e)) {
+        describe_own_group(e, ret);
+        return;
+    }
+    *ret = lock_route(e, group)->status;
+    pthread_mutex_unlock(&e->sharding->lock);
+}
+
+void kl__group_status_set(struct kl_engine *e, uint16_t group, const struct kl__group_status *status) {
+    struct kl__group_route *route = lock_route(e, group);
+    for (size_t i = 0; i < status->n_nodes && status->leader != route->status.leader; i++) {
+        if (status->nodes[i].id == status->leader) {
+            route->turn = i;
+        }
+    }
+    route->status = *status;
+    pthread_mutex_unlock(&e->sharding->lock);
+}
+
+void kl__group_add_seed(struct kl_engine *e, uint16_t group, const struct kl_cluster_peer *peer) {
+    struct kl__group_route *route = lock_route(e, group);
+    KL_ASSERT(route->n_seeds < KL_LEN(route->seeds));
+    struct kl__group_node *node = &route->seeds[route->n_seeds++];
+    node->id = peer->node;
+    snprintf(node->rpc_addr, sizeof(node->rpc_addr), "%s", peer->rpc_addr);
+    pthread_mutex_unlock(&e->sharding->lock);
+}
+
+/* Sends the request to one node. Returns KL_E_AGAIN if another node should be tried. */
+static enum kl_rc try_node(struct kl_engine *e, const struct kl__group_request *q, const struct kl_deadline *until,
+    struct kl_buf *response, struct kl_err *err) {
+    struct kl__group_route *route = lock_route(e, q->group);
+    size_t turn = route->turn, n = route->status.n_nodes + route->n_seeds, i = turn % KL_MAX(n, (size_t)1);
+    const struct kl__group_node node =
+        i < route->status.n_nodes ? route->status.nodes[i] : route->seeds[i - route->status.n_nodes];
+    pthread_mutex_unlock(&e->sharding->lock);
+    if (n == 0) {
+        return kl_fail(err, KL_E_AGAIN, "its addresses are not known");
+    }
+
+    const struct kl_peer_request request = {
+        .node = node.id, .address = node.rpc_addr, .name = q->name, .body = q->body, .until = until};
+    kl_buf_clear(response);
+    enum kl_rc rc = node.rpc_addr[0] != '\0' ? kl_peer_call(e->cluster, &request, response, err) : KL_E_IO;
+    if (rc != KL_E_NOT_LEADER && rc != KL_E_COMMIT_UNKNOWN && rc != KL_E_IO && rc != KL_E_TIMEOUT &&
+        rc != KL_E_SHUTTING_DOWN) {
+        return rc;
+    }
+    route = lock_route(e, q->group);
+    route->turn += route->turn == turn; /* concurrent failures at one node advance it only once */
+    pthread_mutex_unlock(&e->sharding->lock);
+    return KL_E_AGAIN;
+}
+
+enum kl_rc kl__request_from_group(
+    struct kl_engine *e, const struct kl__group_request *q, struct kl_buf *response, struct kl_err *err) {
+    KL_ASSERT(q->group != kl__own_group(e));
+    int64_t timeout_ms = q->timeout_ms > 0 ? q->timeout_ms : e->replication.peer_pools->leader_ms;
+    const struct kl_deadline until = {kl_clock_mono_ns() + timeout_ms * 1000000, &e->stopping};
+    struct kl_err cause = {0};
+    while (kl_deadline_status(&until) == KL_OK) {
+        enum kl_rc rc = try_node(e, q, &until, response, &cause);
+        if (rc != KL_E_AGAIN) {
+            if (rc != KL_OK) {
+                *err = cause;
+            }
+            return rc;
+        }
+        kl_pool_wait_begin();
+        usleep(RETRY_MS * 1000);
+        kl_pool_wait_end();
+    }
+    return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "group %u is unavailable: %s", q->group, cause.msg);
+}
+
+enum kl_rc kl__group_wait_for_readers(
+    struct kl_engine *e, uint16_t group, uint64_t position, int64_t timeout_ms, struct kl_err *err) {
+    struct kl__group_status status;
+    kl__group_status(e, group, &status);
+    if (kl_clock_mono_ms() - status.reported_ms >= UNRESPONSIVE_MS) {
+        return KL_OK;
+    }
+    char bytes[16];
+    struct kl_buf body = kl_buf_on(bytes, sizeof(bytes)), response = {0};
+    kl_buf_le64(&body, position);
+    kl_buf_le32(&body, (uint32_t)timeout_ms);
+    const struct kl__group_request q = {group, "group-readers/", kl_buf_view(&body), timeout_ms + ROUND_TRIP_MS};
+    enum kl_rc rc = kl__request_from_group(e, &q, &response, err);
+    kl_buf_deinit(&response);
+    return rc;
+}

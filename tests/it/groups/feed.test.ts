@@ -1,0 +1,156 @@
+// Tests how groups join a sharded cluster, receive its global data, and reject the data of other groups.
+import assert from 'node:assert/strict';
+import { after, before, describe, test } from 'node:test';
+import { assertSameData, findLeader } from '../lib/cluster.js';
+import { awaitJob, jobOf } from '../lib/cold.js';
+import { addGroup, launchGroup, type Sharded, startGroups, stopGroups, untilActive } from '../lib/groups.js';
+import { Client } from '../lib/http.js';
+import { eventually, sleep } from '../lib/random.js';
+import type { Server } from '../lib/server.js';
+import { Socket } from '../lib/ws.js';
+
+const SCHEMA = `CREATE NAMESPACE a; CREATE SHARED TABLE a.s (id INT PRIMARY KEY, body TEXT);
+  CREATE USER TABLE a.u (id INT PRIMARY KEY); INSERT INTO a.u VALUES (1)`;
+const contents = (node: Server) => node.root().rows('SELECT id, length(body), _seq FROM a.s ORDER BY id');
+const untilLogged = (node: Server, text: RegExp) => eventually(() => assert.match(node.log(), text), 60_000);
+
+describe('groups of one node', { concurrency: false }, () => {
+  let cluster: Sharded, first: Server, second: Server;
+  before(async () => {
+    cluster = await startGroups([1], { 'cluster.replication_timeout_ms': 3000 });
+    [first] = cluster.groups[0];
+    await first.root().all(SCHEMA);
+    for (let id = 1; id <= 6; id++) {
+      await first.root().ok(`INSERT INTO a.s VALUES (-${id}, repeat('x', 900000))`);
+    }
+  });
+  after(() => stopGroups(cluster));
+
+  test('a group joins during writes, and starts again after a failed copy', async () => {
+    let done = false;
+    const writer = (async () => {
+      for (let id = 1000; !done; id++) {
+        await first.root().all(`INSERT INTO a.s VALUES (${id}, ''); DELETE FROM a.s WHERE id = ${id - 5}`);
+        await sleep(20); // keeps the load light
+      }
+    })();
+    try {
+      [second] = await addGroup(cluster, 1, { env: { KALAMDB_FAULT: 'groups.copy:2,groups.feed:3' } });
+    } finally {
+      done = true;
+      await writer;
+    }
+    assert.match(second.log(), /fault point groups.copy/);
+    assert.deepEqual(await contents(second), await contents(first));
+    for (const node of [first, second]) {
+      assert.deepEqual(await node.root().rows('SELECT group_id, shards FROM system.raft_groups'), [
+        [0, 256],
+        [1, 0],
+      ]);
+      assert.deepEqual(await node.root().rows('SELECT node_id, group_id FROM system.cluster ORDER BY 1'), [
+        ['1', 0],
+        ['5', 1],
+      ]);
+    }
+  });
+
+  test('reads of SHARED tables are current, also after a large commit and a flush', async () => {
+    for (let id = 1; id <= 20; id++) {
+      await first.root().ok(`INSERT INTO a.s VALUES (${id}, 'new')`);
+      assert.deepEqual(await second.root().rows(`SELECT body FROM a.s WHERE id = ${id}`), [['new']]);
+    }
+    await first.root().ok("UPDATE a.s SET body = body || 'y' WHERE id < 0");
+    assert.deepEqual(await contents(second), await contents(first));
+    await awaitJob(first.root(), jobOf(await first.root().message('STORAGE FLUSH TABLE a.s'))!);
+    assert.deepEqual(await contents(second), await contents(first));
+  });
+
+  test('live queries receive the feed', async () => {
+    const socket = await Socket.open(second.root());
+    socket.subscribe('s', 'SELECT id, body FROM a.s WHERE id = 50');
+    await socket.take(1, 's');
+    await first.root().ok("INSERT INTO a.s VALUES (50, 'through the feed')");
+    await socket.find((m) => m.type === 'change' && JSON.stringify(m).includes('through the feed'));
+    await socket.close();
+  });
+
+  test('a group neither reads nor writes the data of another', async () => {
+    for (const sql of [
+      'SELECT * FROM a.u',
+      'SELECT * FROM a.u WHERE id = 1',
+      'SELECT count(*) FROM a.u JOIN a.s USING (id)',
+      'EXECUTE AS ALL USERS (SELECT count(*) FROM a.u)',
+      'INSERT INTO a.u VALUES (2)',
+      'BEGIN; DELETE FROM a.u WHERE TRUE; COMMIT',
+      "INSERT INTO a.s VALUES (99, '')",
+      'CREATE NAMESPACE b',
+      "CREATE USER 'eve' WITH PASSWORD 'Long-Enough-7!' ROLE 'user'",
+    ]) {
+      const response = await second.root().post('/v1/api/sql', { sql });
+      assert.match(await response.text(), /WRONG_GROUP.*belongs to group 0/, sql);
+    }
+  });
+
+  test('DDL and a logout have reached all groups when they return', async () => {
+    await first.root().ok('CREATE NAMESPACE c');
+    assert.equal(await second.root().value("SELECT count(*) FROM system.namespaces WHERE namespace_id = 'c'"), '1');
+    const ann = await first.createUser('ann');
+    const remote = new Client(
+      () => second.url,
+      () => ann.token,
+      'ann',
+    );
+    await remote.ok('SELECT 1');
+    assert.equal((await ann.post('/v1/api/auth/logout', {})).status, 200);
+    assert.equal((await remote.post('/v1/api/sql', { sql: 'SELECT 1' })).status, 401);
+  });
+
+  test('an offline group is reported, cannot be replaced by an empty one, and catches up', async () => {
+    await second.kill();
+    const [empty] = await launchGroup(cluster, 1, 1);
+    assert.match(await first.root().message('ALTER TABLE a.s ADD COLUMN n INT'), /Warning: group 1 has not applied/);
+    await first.root().ok("INSERT INTO a.s VALUES (60, '', 7)");
+    await untilLogged(empty, /group 1 already exists/);
+    await empty.root().fail5xx('SELECT 1', /still joining/);
+    await empty.stop();
+    await eventually(async () => {
+      assert.equal(await first.root().value('SELECT status FROM system.raft_groups WHERE group_id = 1'), 'offline');
+    }, 30_000);
+    await second.start();
+    await eventually(async () => assert.equal(await second.root().value('SELECT n FROM a.s WHERE id = 60'), 7), 30_000);
+  });
+
+  test('a group with its own storage does not become active, and cannot change its number', async () => {
+    const [node] = await launchGroup(cluster, 2, 1, { config: { 'storage.local_url': '' } });
+    await untilLogged(node, /do not share the location of storage .*local/);
+    assert.equal(await first.root().value('SELECT status FROM system.raft_groups WHERE group_id = 2'), 'joining');
+    await node.stop();
+    node.configure({ 'cluster.group_id': 0 });
+    await assert.rejects(node.start(), /belongs to group 2/);
+  });
+
+  test('without group 0, only stale reads of SHARED tables succeed', async () => {
+    await first.stop();
+    await second.root().ok('SELECT 1');
+    await second.root().fail5xx('SELECT id FROM a.s', /from group 0/);
+    const stale = await second.root().post('/v1/api/sql', { sql: 'SELECT id FROM a.s', max_staleness_ms: 600_000 });
+    assert.equal(stale.status, 200);
+  });
+});
+
+test('the feed continues after both leaders are killed', async () => {
+  const cluster = await startGroups([3, 3], { 'cluster.lease_reads': false });
+  const [writers, readers] = cluster.groups;
+  await writers[0].root().all(`${SCHEMA}; INSERT INTO a.s VALUES (1, 'before')`);
+  for (const nodes of cluster.groups) {
+    await assertSameData(nodes);
+    await (await findLeader(nodes)).kill();
+  }
+  const leader = await findLeader(writers);
+  await eventually(() => leader.root().ok("INSERT INTO a.s VALUES (2, 'after') ON CONFLICT DO NOTHING"), 30_000);
+  for (const node of readers.filter((n) => n.alive())) {
+    assert.deepEqual(await eventually(() => contents(node), 30_000), await contents(leader));
+  }
+  await untilActive([leader], 1);
+  await stopGroups(cluster);
+});

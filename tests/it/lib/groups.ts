@@ -1,0 +1,77 @@
+// Helpers that start a sharded cluster. Group N has the node ids from 4 * N + 1 on.
+import assert from 'node:assert/strict';
+import { SECRET } from './cluster.js';
+import { freePort } from './ports.js';
+import { eventually } from './random.js';
+import { type Config, makeStorageDir, Server, type StartOptions } from './server.js';
+
+export interface Sharded {
+  /** The nodes of each group. */
+  groups: Server[][];
+  /** The settings that all nodes share. */
+  config: Config;
+}
+
+/** Starts the nodes of a group, without waiting until it has joined and without adding it to `cluster.groups`. */
+export async function launchGroup(
+  cluster: Sharded,
+  group: number,
+  size: number,
+  options: StartOptions = {},
+): Promise<Server[]> {
+  const members = [];
+  for (let i = 1; i <= size; i++) {
+    members.push({ id: 4 * group + i, port: await freePort(), rpc: await freePort() });
+  }
+  const peers = members.map(({ id, port, rpc }) => `${id}@127.0.0.1:${rpc}@http://127.0.0.1:${port}`);
+  cluster.config['cluster.group0_peers'] ??= peers;
+  const config = { ...cluster.config, 'cluster.group_id': group, 'cluster.peers': peers, ...options.config };
+  return await Promise.all(
+    members.map(
+      async ({ id, port }) => await Server.start({ ...options, port, config: { 'cluster.node_id': id, ...config } }),
+    ),
+  );
+}
+
+/** Waits until each of the nodes reports the group as active. */
+export async function untilActive(nodes: Server[], group: number): Promise<void> {
+  for (const node of nodes) {
+    await eventually(async () => {
+      const rows = await node.root().rows(`SELECT status FROM system.raft_groups WHERE group_id = ${group}`);
+      assert.deepEqual(rows, [['active']], node.log());
+    }, 60_000);
+  }
+}
+
+/** Starts the next group with `size` nodes, and waits until it is active. */
+export async function addGroup(cluster: Sharded, size = 1, options: StartOptions = {}): Promise<Server[]> {
+  const group = cluster.groups.length;
+  const nodes = await launchGroup(cluster, group, size, options);
+  cluster.groups.push(nodes);
+  await untilActive(nodes, group);
+  return nodes;
+}
+
+/** Starts one group for each element of `sizes`, which is its number of nodes. Group 0 owns all shards. */
+export async function startGroups(sizes: number[], config: Config = {}): Promise<Sharded> {
+  const cluster: Sharded = {
+    groups: [],
+    config: { 'auth.jwt_secret': SECRET, 'storage.local_url': makeStorageDir(), ...config },
+  };
+  const [first] = await addGroup(cluster, sizes[0]);
+  await eventually(() => first.root().ok('CLUSTER ENABLE SHARDING'), 30_000);
+  for (const size of sizes.slice(1)) {
+    await addGroup(cluster, size);
+  }
+  return cluster;
+}
+
+/** Stops all nodes that are running. */
+export async function stopGroups({ groups }: Sharded): Promise<void> {
+  await Promise.all(
+    groups
+      .flat()
+      .filter((node) => node.alive())
+      .map((node) => node.stop()),
+  );
+}
