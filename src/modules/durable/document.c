@@ -18,6 +18,7 @@
 #include "storage/quota/documents.h"
 #include "storage/quota/file_records.h"
 #include "storage/shard/replicate.h"
+#include "storage/shard/shard_map.h"
 #include "store/key.h"
 
 #define UPDATE_COST 32
@@ -120,7 +121,11 @@ enum kl_rc kl__document_read(
     x->stamp = kl__durable_stamp(e, x->hash);
     x->restarted = false;
     in.snap = kl_snapshot_take(e->options.store);
-    enum kl_rc rc = read_page(&in, x, may_wait, &p, err);
+    enum kl_rc rc = KL_OK;
+    if (kl__is_sharded(e) && in.scope.kind == KL_SCOPE_USER) {
+        rc = kl__fence_shard(e, in.scope.shard, in.snap, NULL, err);
+    }
+    rc = rc == KL_OK ? read_page(&in, x, may_wait, &p, err) : rc;
     kl_snapshot_release(e->options.store, in.snap);
     x->next = p.next;
     return rc;

@@ -1,6 +1,7 @@
 /* Reads a durable stream, one page of whole appends at a time, from a single snapshot. A read runs on the event loop if
  * it starts close to the tail, as is the case for a reader that keeps up, and in the query pool otherwise. */
 #include "modules/durable/internal.h"
+#include "storage/shard/shard_map.h"
 
 #define LOOP_BYTES (32u << 10)
 #define LOOP_APPENDS 256
@@ -103,7 +104,11 @@ enum kl_rc kl_durable_read(
     x->hash = kl__durable_hash(in.scope.user, kl_slice_str(x->path));
     x->stamp = kl__durable_stamp(e, x->hash);
     in.snap = kl_snapshot_take(e->options.store);
-    enum kl_rc rc = read_page(&in, x, may_wait, out, err);
+    enum kl_rc rc = KL_OK;
+    if (kl__is_sharded(e) && in.scope.kind == KL_SCOPE_USER) {
+        rc = kl__fence_shard(e, in.scope.shard, in.snap, NULL, err);
+    }
+    rc = rc == KL_OK ? read_page(&in, x, may_wait, out, err) : rc;
     kl_snapshot_release(e->options.store, in.snap);
     return rc;
 }

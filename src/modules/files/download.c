@@ -4,6 +4,7 @@
 #include "auth/privilege.h"
 #include "modules/files/files.h"
 
+#include "storage/shard/shard_map.h"
 #include "txn/dml/dml.h"
 #include "storage/history/files.h"
 #include "storage/scan/encrypted_upload.h"
@@ -148,6 +149,9 @@ static enum kl_rc check_policy_access(const struct search *s, int64_t id, struct
 static enum kl_rc find_referenced(const struct search *s, int64_t id, struct kl_file *ret, struct kl_err *err) {
     const struct kl_scope scope = kl_table_scope(s->table, s->session.user, s->engine->user_shards);
     struct kl_key k;
+    if (kl__is_sharded(s->engine)) {
+        KL_TRY(kl__fence_read(s->engine, s->table, s->session.user, NULL, err));
+    }
     KL_TRY(read_record(s->engine, &scope, s->table->id, id, s->arena, ret, err));
     kl_file_key_uses(&k, &scope, s->table->id, id);
     const struct kl_iter_options uses = {.cf = KL_CF_IDX, .prefix = kl_key_view(&k)};

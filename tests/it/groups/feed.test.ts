@@ -77,6 +77,8 @@ describe('groups of one node', { concurrency: false }, () => {
   test('a group neither reads nor writes the data of another', async () => {
     for (const sql of [
       'SELECT * FROM a.u',
+      'SELECT * FROM system.streams',
+      'SELECT * FROM system.sessions',
       'SELECT * FROM a.u WHERE id = 1',
       'SELECT count(*) FROM a.u JOIN a.s USING (id)',
       'EXECUTE AS ALL USERS (SELECT count(*) FROM a.u)',
@@ -89,6 +91,9 @@ describe('groups of one node', { concurrency: false }, () => {
       const response = await second.root().post('/v1/api/sql', { sql });
       assert.match(await response.text(), /WRONG_GROUP.*belongs to group 0/, sql);
     }
+    const headers = { authorization: `Bearer ${second.rootToken()}` };
+    assert.match(await (await fetch(`${second.url}/v1/streams/notes`, { headers })).text(), /belongs to group 0/);
+    assert.doesNotMatch(second.log(), /belongs to group/, 'background work must skip the data of other groups');
   });
 
   test('DDL and a logout have reached all groups when they return', async () => {

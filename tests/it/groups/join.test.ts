@@ -1,0 +1,47 @@
+// Tests the conditions under which a group may join a sharded cluster.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { SECRET } from '../lib/cluster.js';
+import { addGroup, launchGroup, type Sharded, startGroups, stopGroups, untilActive } from '../lib/groups.js';
+import { eventually } from '../lib/random.js';
+import { makeStorageDir, Server } from '../lib/server.js';
+
+const untilLogged = (node: Server, text: RegExp) => eventually(() => assert.match(node.log(), text), 60_000);
+
+test('a former single server accepts a group once it has sharding and no connectors', async () => {
+  const config = { 'storage.credentials_secret': SECRET };
+  const connector = "CREATE CONNECTOR a.hook FROM TABLE a.s TO WEBHOOK 'https://hook.invalid/'";
+  const single = await Server.start({ config });
+  await single
+    .root()
+    .all('CREATE NAMESPACE a; CREATE SHARED TABLE a.s (id INT PRIMARY KEY); INSERT INTO a.s VALUES (1)');
+  await single.root().ok(connector);
+  await single.stop();
+
+  const cluster: Sharded = {
+    groups: [],
+    config: { ...config, 'auth.jwt_secret': SECRET, 'storage.local_url': makeStorageDir() },
+  };
+  const [first] = await addGroup(cluster, 1, { dataDir: single.dataDir });
+  const [second] = await launchGroup(cluster, 1, 1);
+  cluster.groups.push([second]);
+  await untilLogged(second, /only after CLUSTER ENABLE SHARDING/);
+  await first.root().ok('CLUSTER ENABLE SHARDING');
+  await untilLogged(second, /does not support connectors/);
+  await first.root().ok('DROP CONNECTOR a.hook');
+  await untilActive([second], 1);
+
+  assert.deepEqual(await second.root().rows('SELECT id FROM a.s'), [[1]]);
+  assert.equal(await second.root().value('SELECT count(*) FROM system.shards'), '8');
+  await assert.rejects(first.root().ok(connector), /does not support connectors/);
+  await stopGroups(cluster);
+});
+
+test('a group cannot join under a master key', async () => {
+  const cluster = await startGroups([1], { 'encryption.master_key': `hex:${'ab'.repeat(32)}` });
+  await assert.rejects(launchGroup(cluster, 1, 1), /does not support a master key/);
+  const [plain] = await launchGroup(cluster, 1, 1, { config: { 'encryption.master_key': '' } });
+  await untilLogged(plain, /does not support a master key/);
+  await plain.stop();
+  await stopGroups(cluster);
+});
