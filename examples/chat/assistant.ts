@@ -12,12 +12,7 @@ async function* think(question: string) {
 
 const client = createConsumerClient({ url: process.env.KALAMDB_URL!, auth: Auth.basic('assistant', 'Change-Me-7!') });
 await runConsumer<{ room: string; body: string }>({
-  client,
-  name: 'assistant',
-  topic: 'team.questions',
-  groupId: 'assistant',
-  start: 'earliest',
-  concurrency: 10,
+  client, name: 'assistant', topic: 'team.questions', groupId: 'assistant', start: 'earliest', concurrency: 10,
   async onChange(ctx, { data: { room, body } }) {
     let draft = '';
     for await (const word of think(body.replace('@assistant ', ''))) {

@@ -14,32 +14,25 @@ type Message = { id: string; room: string; sender: string; sent_at: Date; body: 
 const client = createClient({ url: SERVER, storage: sessionStorage, queue: createQueue() }); // one login per tab
 addEventListener('unhandledrejection', ({ reason }) => alert(reason.message));
 
-const Field = ({ label, on, onInput }: { label: string; on(text: string): unknown; onInput?(): void }) => (
+const Field = ({ label, on, onInput }: { label: string; on(text: string): unknown; onInput?(): void }) =>
   <form action={(form) => void on(form.get('text') as string)}>
     <input name="text" placeholder={label} aria-label={label} autoComplete="off" required onInput={onInput} />
-  </form>
-);
+  </form>;
 
 function Login() {
   const account = (form: FormData) => Object.fromEntries(form) as { email: string; password: string };
-  return (
-    <form className="login">
-      <input name="email" type="email" placeholder="Email" required />
-      <input name="password" type="password" placeholder="Password" required />
-      <button formAction={(form) => void client.login(account(form))}>Log in</button>
-      <button formAction={(form) => void client.signUp(account(form))}>Sign up</button>
-    </form>
-  );
+  return <form className="login">
+    <input name="email" type="email" placeholder="Email" required />
+    <input name="password" type="password" placeholder="Password" required />
+    <button formAction={(form) => void client.login(account(form))}>Log in</button>
+    <button formAction={(form) => void client.signUp(account(form))}>Sign up</button>
+  </form>;
 }
 
 function Photo({ id }: { id: string }) {
   const [url, setUrl] = useState<string>();
-  useEffect(
-    () =>
-      void client.sql<{ path: string }>`SELECT FILE_URL(photo, 600) AS path FROM team.messages
-    WHERE id = ${id}`.then(([row]) => setUrl(row && SERVER + row.path), console.error),
-    [id],
-  );
+  useEffect(() => void client.sql<{ path: string }>`SELECT FILE_URL(photo, 600) AS path FROM team.messages
+    WHERE id = ${id}`.then(([row]) => setUrl(row && SERVER + row.path), console.error), [id]);
   return <img src={url} alt="A photo" />;
 }
 
@@ -55,15 +48,8 @@ function Talk({ room: { id: room, name, owner }, me, people }: { room: Room; me:
   const typing = useLiveQuery<{ sender: string; draft?: string }>('team.typing', { where: { room } }).rows;
   const nameOf = (id: string) => people.find((person) => person.id === id)?.name;
   const last = messages.rows.findLast((message) => !message.$pending);
-  useEffect(
-    () =>
-      void (
-        last &&
-        client.sql`UPDATE team.members SET seen = ${last._seq}
-    WHERE room = ${room} AND user_id = ${me}`
-      ),
-    [last],
-  );
+  useEffect(() => void (last && client.sql`UPDATE team.members SET seen = ${last._seq}
+    WHERE room = ${room} AND user_id = ${me}`), [last]);
 
   const typedAt = useRef(0);
   function type() {
@@ -76,52 +62,27 @@ function Talk({ room: { id: room, name, owner }, me, people }: { room: Room; me:
   const send = (photo: File) =>
     client.queryWithFiles(`INSERT INTO team.messages (room, photo) VALUES ($1, FILE('photo'))`, { photo }, [room]);
 
-  return (
-    <main>
-      <header>
-        <h2>{name}</h2>
-        {members.rows.map((member) => (
-          <button
-            key={member.$key}
-            disabled={owner !== me || member.user_id === me}
-            onClick={() => members.remove(member)}
-          >
-            {nameOf(member.user_id)}
-          </button>
-        ))}
-        {owner === me && (
-          <Field label="Invite" on={(guest) => invite(people.find((person) => person.name === guest))} />
-        )}
-      </header>
-      <section>
-        <ol>
-          {messages.rows.map(({ $key, $pending, id, sender, sent_at, body, photo }) => (
-            <li key={$key} className={sender === me ? 'mine' : ''} aria-busy={$pending}>
-              <b>{nameOf(sender)}</b>
-              {photo && <Photo id={id} />}
-              <p>{body}</p>
-              <time>{sent_at.toLocaleTimeString([], { timeStyle: 'short' })}</time>
-            </li>
-          ))}
-          {typing
-            .filter(({ sender, draft }) => sender !== me && !(draft && draft === last?.body))
-            .map((sign) => (
-              <li key={sign.$key} className="typing">
-                <b>{nameOf(sign.sender)}</b>
-                <p>{sign.draft}</p>
-              </li>
-            ))}
-        </ol>
-      </section>
-      <footer>
-        <label>
-          Photo
-          <input type="file" accept="image/*" value="" onChange={(e) => send(e.target.files![0]!)} />
-        </label>
-        <Field label="Message, or ask @assistant …" on={(body) => messages.insert({ room, body })} onInput={type} />
-      </footer>
-    </main>
-  );
+  return <main>
+    <header>
+      <h2>{name}</h2>
+      {members.rows.map((member) => <button key={member.$key} disabled={owner !== me || member.user_id === me}
+        onClick={() => members.remove(member)}>{nameOf(member.user_id)}</button>)}
+      {owner === me && <Field label="Invite" on={(guest) => invite(people.find((person) => person.name === guest))} />}
+    </header>
+    <section><ol>
+      {messages.rows.map(({ $key, $pending, id, sender, sent_at, body, photo }) =>
+        <li key={$key} className={sender === me ? 'mine' : ''} aria-busy={$pending}>
+          <b>{nameOf(sender)}</b>{photo && <Photo id={id} />}<p>{body}</p>
+          <time>{sent_at.toLocaleTimeString([], { timeStyle: 'short' })}</time>
+        </li>)}
+      {typing.filter(({ sender, draft }) => sender !== me && !(draft && draft === last?.body)).map((sign) =>
+        <li key={sign.$key} className="typing"><b>{nameOf(sign.sender)}</b><p>{sign.draft}</p></li>)}
+    </ol></section>
+    <footer>
+      <label>Photo<input type="file" accept="image/*" value="" onChange={(e) => send(e.target.files![0]!)} /></label>
+      <Field label="Message, or ask @assistant …" on={(body) => messages.insert({ room, body })} onInput={type} />
+    </footer>
+  </main>;
 }
 
 function Chat({ me }: { me: string }) {
@@ -130,46 +91,29 @@ function Chat({ me }: { me: string }) {
   const [chosen, choose] = useState<string>();
   const open = rooms.find(({ id }) => id === chosen);
   const myself = people.rows.find(({ id }) => id === me);
-  const createRoom = (name: string) =>
-    client
-      .transaction(async (tx) => {
-        const [{ id }] = await tx.sql<Room>`INSERT INTO team.rooms (name) VALUES (${name}) RETURNING id`;
-        await tx.insert('team.members', { room: id, user_id: me });
-        return id;
-      })
-      .then(choose);
+  const createRoom = (name: string) => client.transaction(async (tx) => {
+    const [{ id }] = await tx.sql<Room>`INSERT INTO team.rooms (name) VALUES (${name}) RETURNING id`;
+    await tx.insert('team.members', { room: id, user_id: me });
+    return id;
+  }).then(choose);
 
   if (!myself) {
     return people.status === 'live' && <Field label="Your name" on={(name) => people.insert({ id: me, name })} />;
   }
-  return (
-    <>
-      <nav>
-        <h1>
-          {myself.name}
-          <button onClick={() => client.logout()}>Log out</button>
-        </h1>
-        {rooms.map(({ id, name }) => (
-          <button key={id} aria-current={id === chosen} onClick={() => choose(id)}>
-            {name}
-            {id !== chosen && <Unread room={id} me={me} />}
-          </button>
-        ))}
-        <Field label="New room" on={createRoom} />
-      </nav>
-      {open && <Talk key={open.id} room={open} me={me} people={people.rows} />}
-    </>
-  );
+  return <>
+    <nav>
+      <h1>{myself.name}<button onClick={() => client.logout()}>Log out</button></h1>
+      {rooms.map(({ id, name }) => <button key={id} aria-current={id === chosen} onClick={() => choose(id)}>
+        {name}{id !== chosen && <Unread room={id} me={me} />}
+      </button>)}
+      <Field label="New room" on={createRoom} />
+    </nav>
+    {open && <Talk key={open.id} room={open} me={me} people={people.rows} />}
+  </>;
 }
 
 function App() {
   const user = useSyncExternalStore(client.onUser, client.currentUser);
-  return user ? (
-    <KalamProvider client={client}>
-      <Chat me={user.id} />
-    </KalamProvider>
-  ) : (
-    <Login />
-  );
+  return user ? <KalamProvider client={client}><Chat me={user.id} /></KalamProvider> : <Login />;
 }
 createRoot(document.querySelector('#app')!).render(<App />);
