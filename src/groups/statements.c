@@ -2,6 +2,7 @@
 #include "groups/groups.h"
 #include "log/format_record.h"
 #include "query/ddl/ddl.h"
+#include "txn/footprint.h"
 
 /* Only the test servers define this symbol. */
 extern const bool kl_is_test_server __attribute__((weak));
@@ -42,6 +43,12 @@ static enum kl_rc enable_sharding(struct kl__ddl_change *c, struct kl_err *err) 
 
 static enum kl_rc run_enable_statement(struct kl__ddl *d, struct kl_err *err) {
     kl__ddl_set_message(d, "Sharding is %senabled", kl__is_sharded(d->run->engine) ? "already " : "");
+    uint64_t n_rejected = kl_engine_cross_shard_transactions(d->run->engine);
+    if (n_rejected > 0 && !kl__is_sharded(d->run->engine)) {
+        kl__ddl_set_message(d,
+            "Sharding is enabled. Warning: %llu transaction(s) since startup would now fail with CROSS_SHARD",
+            (unsigned long long)n_rejected);
+    }
     KL_TRY(enable_sharding(&d->change, err));
     return kl__ddl_audit(d, "CLUSTER ENABLE SHARDING");
 }

@@ -1,6 +1,7 @@
 /* Runs a writer command that changes one or more shards, which may belong to different writer threads. */
 #include "storage/shard/exclusive.h"
 #include "storage/shard/replicate.h"
+#include "storage/shard/shard_map.h"
 #include "storage/shard/standing_ops.h"
 #include "txn/txn.h"
 
@@ -69,6 +70,9 @@ static enum kl_rc run_command(struct kl__txn_command *c, struct kl__writer *w) {
     } else {
         rc = c->run(c, w, &c->cmd.err);
     }
+    for (size_t i = 0; rc == KL_OK && kl__is_sharded(w->engine) && i < c->n_shards; i++) {
+        rc = kl__fence_batch(w->engine, c->shards[i].shard->batch, c->shards[i].ops, &c->cmd.err);
+    }
     end_shards(c, rc == KL_OK);
     /* `run` must call kl__journal_end, or its rows would be committed without their undo history. */
     KL_ASSERT(rc != KL_OK || w->journal == NULL);
@@ -132,6 +136,9 @@ static void run_alone(struct kl_shard_call *call) {
 enum kl_rc kl__txn_command_post(struct kl__txn_command *c) {
     struct kl_engine *e = c->cmd.engine;
     uint16_t first = c->n_shards > 0 ? c->shards[0].shard->id : KL_SHARD_META;
+    if (first == KL_SHARD_SHARED && !kl__owns_global_data(e)) {
+        first = KL_SHARD_META; /* the command may only read SHARED tables, and a cluster has a single writer */
+    }
     c->pauses_writers = c->changes_catalog;
     for (size_t i = 1; i < c->n_shards; i++) {
         c->pauses_writers |= kl_engine_writer_of(e, c->shards[i].shard->id) != kl_engine_writer_of(e, first);

@@ -6,6 +6,7 @@
 #include "storage/scan/tiers.h"
 #include "storage/shard/watch.h"
 #include "txn/dml/foreign_keys.h"
+#include "txn/footprint.h"
 #include "txn/txn.h"
 
 /* A partition that a transaction reads or writes. */
@@ -86,6 +87,7 @@ struct kl__workspace {
      * no shard has such files */
     struct kl_bulk **bulks;
     struct kl_snowflake_block ahead; /* _seq values that were reserved in advance for the rows in `bulks` */
+    struct kl__footprint footprint;
     struct kl_task freeing;
 };
 

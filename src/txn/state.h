@@ -9,6 +9,9 @@ struct kl__txn_layer {
     struct kl__meters *meters;
     struct kl__open_list *open;    /* transactions that span several requests (txn/open.h) */
     struct kl_budget *long_writes; /* memory budget shared by all optimistic writes */
+    /* transactions that sharding would reject, and the monotonic time from which the next one is logged */
+    _Atomic uint64_t n_cross_shard;
+    _Atomic int64_t cross_shard_log_ms;
 };
 
 #endif

@@ -151,7 +151,21 @@ static enum kl_rc gather_row(void *ctx, const struct kl__change_row *row, struct
     return KL_OK;
 }
 
+/* Records that the scope has a change, and returns true if this pass undoes it. The user's scope is visited first. */
+static bool is_in_pass(struct kl__undo_pass *pass, const struct kl_scope *scope) {
+    if (scope->kind == KL_SCOPE_SHARED) {
+        pass->has_shared = true;
+        return !pass->has_own;
+    }
+    pass->has_own = !pass->skips_own;
+    return pass->has_own;
+}
+
+/* Adds the rows of one change, and counts those in tables that cannot be undone. */
 static enum kl_rc gather_change(struct kl__undo *u, struct kl__history_reader *h, const struct kl__change_record *c) {
+    if (u->call->pass != NULL && !is_in_pass(u->call->pass, &h->scope)) {
+        return KL_OK;
+    }
     u->change = KL_ARENA_NEW(&u->arena, struct kl__undo_change);
     if (u->change == NULL) {
         return kl__undo_out_of_memory(u);

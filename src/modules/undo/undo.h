@@ -8,6 +8,11 @@
 #include "sql/plan/undo.h"
 #include "txn/txn.h"
 
+/* Limits an UNDO to one scope: the user's own if it has changes to undo, and otherwise the shared scope. */
+struct kl__undo_pass {
+    bool skips_own;           /* an earlier pass has handled the user's own scope */
+    bool has_own, has_shared; /* outputs: the scopes that have changes to undo */
+};
 struct kl__undo_call {
     struct kl_engine *engine;
     struct kl__context *ctx;
@@ -15,6 +20,7 @@ struct kl__undo_call {
     struct kl_snapshot *snap;
     /* receives the result rows and the end of the result; the caller has already called its `begin` */
     struct kl_sink *to;
+    struct kl__undo_pass *pass; /* NULL to undo both scopes in one transaction */
 };
 /* Runs an UNDO in the transaction `ws`, which must have no changes yet. `w` is the writer that kl__workspace_enter
  * returned. Sends result rows with the columns table_name, key, outcome and detail. Does not commit. */

@@ -32,6 +32,7 @@
 #include "storage/scan/storages.h"
 #include "storage/shard/module.h"
 #include "storage/shard/ranges.h"
+#include "storage/shard/shard_map.h"
 #include "storage/shard/stream_rows.h"
 #include "txn/dml/dml.h"
 #include "txn/open.h"
@@ -301,6 +302,9 @@ static enum kl_rc remove_keys(struct kl__erase *x, struct kl_err *err) {
     KL_TRY(each_key(x, KL_CF_SEG, drop_segment, err));
     KL_TRY(each_indexed_table(x, drop_uploads, err));
     KL_TRY(run_step(x, KL_SHARD_SHARED, apply_erase_records, NULL, err));
+    if (kl__is_sharded(x->engine)) { /* the stored responses of the user's writes to SHARED tables */
+        KL_TRY(kl__remove_scope(x->engine, &(struct kl_scope){KL_SHARD_META, KL_SCOPE_USER, x->scope.user}, err));
+    }
     KL_TRY(kl__remove_scope(x->engine, &x->scope, err));
     KL_TRY(run_step(x, x->scope.shard, apply_barrier, NULL, err));
     return kl__remove_scope(x->engine, &x->scope, err);

@@ -9,6 +9,7 @@
 #include "connector/connector.h"
 #include "duck/duck.h"
 #include "net/routes/routes.h"
+#include "txn/footprint.h"
 
 #include <inttypes.h>
 #include <malloc.h>
@@ -83,6 +84,10 @@ static void put_errors(struct kl_buf *b, const char *name, const struct scrape *
         snprintf(labels, sizeof labels, "{code=\"%s\",reason=\"%s\"}", kl_rc_wire(rc), kl_rc_name(rc));
         put_value(b, name, labels, f->net.errors[rc]);
     }
+}
+
+static void put_cross_shard(struct kl_buf *b, const char *name, const struct scrape *f) {
+    put_value(b, name, "", kl_engine_cross_shard_transactions(f->server->options.engine));
 }
 
 static void put_writer_queues(struct kl_buf *b, const char *name, const struct scrape *f) {
@@ -291,6 +296,8 @@ static const struct metric metrics[] = {
     {"stream_bytes", GAUGE, "Memory used by the rows of STREAM tables.", AT(engine.stream_bytes)},
 
     {"writes_total", COUNTER, "INSERT, UPDATE and DELETE statements run.", AT(engine.writes)},
+    {"cross_shard_transactions_total", COUNTER, "Transactions that would fail if sharding were enabled.",
+        BY(put_cross_shard)},
     {"commit_duration_seconds", DURATIONS, "Time that a writer took to make a batch of statements durable.",
         AT(engine.commit_ns)},
     {"commit_commands", SIZES, "Statements and transactions that one commit made durable.", AT(engine.commit_commands)},

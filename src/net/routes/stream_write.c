@@ -270,7 +270,10 @@ static void write_row(struct kl_net__stream_write *w, const struct kl_exec_part 
 static void on_row_written(struct kl_exec *x) {
     struct kl_net__stream_write *w = ((struct kl_net__request *)x->ctx)->stream->write;
     bool inserted = x->parts != &w->row.update;
-    if (x->rc == KL_OK) {
+    if (w->row.needs_close && (x->rc == KL_OK || x->rc == KL_E_UNCHANGED)) {
+        w->call.change = x->change;
+        kl_durable_row_close(w->request->loop->engine, &w->row);
+    } else if (x->rc == KL_OK) {
         kl_durable_row_committed(w->request->loop->net->options.engine, &w->row);
         w->call.change = x->change;
         end_write(w, KL_OK);

@@ -2,6 +2,7 @@
  * prepare their change in the query pool first. */
 #include "query/ddl/ddl_connector.h"
 #include "query/ddl/ddl_internal.h"
+#include "query/request/cross_shard.h"
 #include "query/request/migration.h"
 #include "txn/open.h"
 #include "txn/validate.h"
@@ -109,6 +110,7 @@ static enum kl_rc change_in_transaction(struct kl__run *r, struct kl__workspace 
     if (!kl__plan_is_valid(cat, p) || (p->query != NULL && !kl__plan_is_valid(cat, p->query))) {
         return KL_E_STALE_PLAN;
     }
+    KL_TRY(kl__footprint_add_ddl(r, p, err));
     if (kind == KL_PLAN_LOCK) {
         KL_TRY(kl__workspace_open(ws, p->table, d->stmt->session.user, err));
         kl__workspace_reads(ws, p->table, d->stmt->session.user);

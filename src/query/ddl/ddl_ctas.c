@@ -10,6 +10,7 @@
  * Other sessions may briefly see the empty table, but never a subset of the rows. The query's `_seq` and `_deleted`
  * columns are omitted, because the new table has its own. Memory use is limited by KL__ROWS_MAX_BYTES. */
 #include "query/ddl/ddl_internal.h"
+#include "query/request/cross_shard.h"
 #include "query/request/migration.h"
 #include "query/request/txn.h"
 #include "storage/shard/pool.h"
@@ -245,7 +246,10 @@ static enum kl_rc insert_in_transaction(struct kl__ctas *c, struct kl_err *err) 
     kl__write_init(d->run, &c->insert, &c->write);
     c->write.input_rows = c->rows;
     c->rows = NULL;
-    enum kl_rc rc = kl__workspace_open(d->ws, t, d->stmt->session.user, err);
+    enum kl_rc rc = kl__footprint_add_write(d->run, t, err);
+    if (rc == KL_OK) {
+        rc = kl__workspace_open(d->ws, t, d->stmt->session.user, err);
+    }
     if (rc == KL_OK) {
         uint16_t shard = kl_table_scope(t, d->stmt->session.user, d->run->engine->user_shards).shard;
         rc = kl__dml_run(&c->write, w, kl__writer_shard(w, shard), err);
@@ -327,6 +331,9 @@ void kl__ddl_ctas_start(struct kl__ddl *d) {
     d->then = table_created;
     d->end = end_statement;
     enum kl_rc rc = kl__migration_check(r, d->stmt, r->err);
+    if (rc == KL_OK) {
+        rc = kl__footprint_add_ddl(r, p, r->err);
+    }
     if (rc == KL_OK) {
         rc = p->with_data ? run_query(c, r->err) : kl__ddl_query_columns(d, r->err);
     }

@@ -4,6 +4,7 @@
  * A trigger runs to its end within the statement that fired it, in the same workspace, with the same user and deadline.
  * Its writes therefore commit, roll back and restart with that statement. Each statement of a trigger has its own queue
  * of events (dml/trigger_queue.h), which fire before the trigger continues. */
+#include "query/request/cross_shard.h"
 #include "query/request/txn.h"
 #include "sql/bind/routine_call.h"
 #include "sql/statement/statement.h"
@@ -170,6 +171,7 @@ static enum kl_rc run_statement(
         return ret->first_row != NULL ? call_function(f, b, ret->first_row, err) : fail_too_large(err);
     }
     KL_TRY(check_tables(f, b->plan, err));
+    KL_TRY(kl__footprint_add_plan(r, b->plan, err));
     KL_TRY(kl__txn_open_plan(f->txn->ws, r->ctx.session->user, b->plan, err));
     r->row_locker = kl__plan_locks_rows(b->plan) ? &f->txn->row_locker : NULL;
     if (!kl__is_dml(b->plan)) {
@@ -279,6 +281,9 @@ static enum kl_rc call_function(
     if (rc == KL_OK) {
         rc = run_frame(&f, call->search_path, call->is_definer, err);
     }
+    if (rc == KL_E_CROSS_SHARD) {
+        kl_err_prefix(err, "in function %s", call->func.name);
+    }
     if (rc == KL_OK && !kl_val_dup(&caller->arena, &f.frame.values[call->statements->result], ret)) {
         rc = fail_too_large(err);
     }
@@ -352,6 +357,9 @@ static enum kl_rc fire_queue(
 
 enum kl_rc kl__txn_fire_triggers(struct kl__txn *x, struct kl_err *err) {
     enum kl_rc rc = fire_queue(x, x->triggers, 1, err);
+    if (rc == KL_E_CROSS_SHARD) {
+        kl_err_prefix(err, "in a trigger");
+    }
     kl__trigger_queue_clear(x->triggers);
     return rc;
 }

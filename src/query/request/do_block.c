@@ -169,6 +169,9 @@ static void finish(struct kl__run *r) {
     if (r->rc == KL_E_STALE_PLAN) { /* the block must not run again, because it may have written rows */
         r->rc = kl_fail(r->err, KL_E_CONFLICT, "the schema of the table keeps changing; try again");
     }
+    if (r->rc == KL_E_CROSS_SHARD && block->call != NULL) {
+        kl_err_prefix(r->err, "in function %s", kl_sql_statement_call(block->call->plan)->func.name);
+    }
     if (r->rc == KL_OK && block->call != NULL) {
         r->rc = send_return_value(block, r->request->sink, r->err);
     } else if (r->rc == KL_OK) {

@@ -3,6 +3,7 @@
  * One plan runs in a different session for each user, so its scans cannot leave that user's partitions. Accounts are
  * visited in the order of their ids. Unlike a query over all users, a write includes dropped users, who can still be
  * restored, and an administrator's write includes every role, because a later ALTER TABLE affects all of those rows. */
+#include "query/request/cross_shard.h"
 #include "query/request/each_user.h"
 #include "storage/shard/erased.h"
 
@@ -50,6 +51,10 @@ static enum kl_rc run_write(struct each_user *x, struct kl__write *write, struct
     struct kl__run *r = x->run;
     struct kl__writer *w = r->writer;
     struct kl_slice user = r->ctx.session->user;
+    if (x->batch != NULL) { /* a job is atomic only for each user */
+        x->txn->footprint = (struct kl__footprint){0};
+    }
+    KL_TRY(kl__footprint_add_plan(r, x->plan, err));
     KL_TRY(kl__txn_open_plan(x->txn->ws, user, x->plan, err));
     if (x->plan->write->query != NULL) {
         KL_TRY(kl__write_query(r, write, kl_pool_thread_state(), &x->arena, err));

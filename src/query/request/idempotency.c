@@ -19,13 +19,20 @@
  * import stores its own record with its rows (import_position.c), and always has a claim, which covers the whole
  * request.
  *
+ * With sharding, the record must be in the group that commits the transaction, and there is no claim in the caller's
+ * scope. If the transaction accesses no user's tables, the record is in the user's scope in the metadata shard. A
+ * repeated COMMIT does not name the user whose tables were written. If that user is not the caller, the record is
+ * therefore in the scope KL__NO_OWNER of the user's shard, and a lookup tries each shard.
+ *
  *   Key, in KL_CF_DEAD: scope | KL_IDEMPOTENCY_ID u32 | first 16 bytes of the SHA-256 of the caller and Idempotency-Key
  *   Value: version u8 (1) | commit time in microseconds, i64 le | SHA-256 of the request | response
  *          version 2, for a commit that recorded history: the same fields, followed by the change ID, i64 be */
 #include "query/request/function_call.h"
 #include "query/request/idempotency.h"
+#include "query/request/write_reach.h"
 #include "storage/shard/module.h"
 
+#include "storage/shard/shard_map.h"
 #include "storage/shard/writer.h"
 #include "storage/scan/user_records.h"
 #include "storage/shard/due.h"
@@ -53,6 +60,9 @@ struct kl__idempotency {
     struct record claim;
     /* True if the statements run as another user, so a second record (`claim`) is stored in the caller's scope. */
     bool has_claim;
+    bool is_commit;
+    struct kl_slice user;           /* the user as whom the statements run */
+    uint8_t name[KL__DIGEST_BYTES]; /* digest of the caller and the key */
 };
 
 /* ---- digests ---- */
@@ -128,6 +138,11 @@ bool kl__idempotency_decode(struct kl_slice rec, struct kl_slice *ret_digest, st
     return !v.failed && (format == FORMAT || format == FORMAT_CHANGE) && tail <= rest && age < KEEP_US;
 }
 
+static void set_record_key(struct kl_scope scope, const uint8_t name[KL__DIGEST_BYTES], struct record *ret) {
+    ret->shard = scope.shard;
+    kl_key_pk(&ret->key, &scope, KL_IDEMPOTENCY_ID, kl_slice((const char *)name, KL__KEY_DIGEST_BYTES));
+}
+
 /* ---- looking up records ---- */
 
 /* Reads a record from its shard's batch or from the store. Sets *ret_response to the stored response, or to a NULL
@@ -173,18 +188,43 @@ static enum kl_rc replay_response(struct kl__run *r, bool in_batch, struct kl_bu
     return KL_E_END;
 }
 
-static enum kl_rc replay_from_store(struct kl__run *r, struct kl_err *err) {
+static enum kl_rc replay_from_scope(struct kl__run *r, struct kl_scope scope, struct kl_err *err) {
     struct kl_buf tmp = {0};
+    set_record_key(scope, r->idempotency->name, &r->idempotency->response);
     enum kl_rc rc = replay_response(r, false, &tmp, err);
     kl_buf_deinit(&tmp);
     return rc;
+}
+
+/* Looks for a committed record in every scope that kl__idempotency_place may have chosen. */
+static enum kl_rc replay_from_store(struct kl__run *r, struct kl_err *err) {
+    const struct kl__idempotency *o = r->idempotency;
+    KL_TRY(replay_from_scope(r, kl__user_scope(r->engine, o->user), err));
+    if (!kl__is_sharded(r->engine)) {
+        return KL_OK;
+    }
+    KL_TRY(replay_from_scope(r, (struct kl_scope){KL_SHARD_META, KL_SCOPE_USER, o->user}, err));
+    bool may_be_elsewhere = o->is_commit && r->request->session.role >= KL_ROLE_SERVICE;
+    for (unsigned shard = KL_SHARD_USER0; may_be_elsewhere && shard < r->engine->n_shards; shard++) {
+        KL_TRY(replay_from_scope(r, (struct kl_scope){(uint16_t)shard, KL_SCOPE_USER, KL__NO_OWNER}, err));
+    }
+    return KL_OK;
 }
 
 enum kl_rc kl__idempotency_recheck(struct kl__run *r, struct kl__writer *w, struct kl_err *err) {
     return replay_response(r, true, &w->value, err);
 }
 
-size_t kl__idempotency_shards(const struct kl__run *r, struct kl__shard *ret[KL__IDEMPOTENCY_SHARDS]) {
+size_t kl__idempotency_place(
+    struct kl__run *r, const struct kl__footprint *f, struct kl__shard *ret[KL__IDEMPOTENCY_SHARDS]) {
+    struct kl__idempotency *o = r->idempotency;
+    if (kl__is_sharded(r->engine)) {
+        struct kl_scope scope = kl__footprint_scope(r->engine, f, o->user);
+        if (!kl_slice_eq(scope.user, o->user)) {
+            scope.user = KL__NO_OWNER;
+        }
+        set_record_key(scope, o->name, &o->response);
+    }
     ret[0] = kl__shard(r->engine, r->idempotency->response.shard);
     ret[1] = kl__shard(r->engine, r->idempotency->claim.shard);
     return r->idempotency->has_claim ? 2 : 1;
@@ -202,9 +242,15 @@ static bool only_reads(const struct kl__run *r) {
     return i == r->n_stmts;
 }
 
+/* Rejects the statements that a request with a key cannot contain. */
 static enum kl_rc check_statements(const struct kl__run *r) {
     for (size_t i = 0; i < r->n_stmts; i++) {
         const struct kl__stmt *s = &r->stmts[i];
+        if (kl__is_sharded(r->engine) && s->is_bound && kl__write_reach(s) == KL__REACH_NAMED) {
+            kl_fail(r->err, KL_E_CROSS_SHARD, "a request with an Idempotency-Key cannot insert rows for named users");
+            kl_err_hint(r->err, "Use EXECUTE AS USER.");
+            return KL_E_CROSS_SHARD;
+        }
         if (s->is_bound && s->bound.plan->kind == KL_PLAN_BEGIN) {
             kl_fail(r->err, KL_E_INVALID_INPUT,
                 "a request with an Idempotency-Key runs as a single transaction and cannot contain BEGIN");
@@ -218,27 +264,20 @@ static enum kl_rc check_statements(const struct kl__run *r) {
     return KL_OK;
 }
 
-static void set_record_key(
-    const struct kl__run *r, struct kl_slice user, const uint8_t name[KL__DIGEST_BYTES], struct record *ret) {
-    const struct kl_scope scope = kl__user_scope(r->engine, user);
-    ret->shard = scope.shard;
-    kl_key_pk(&ret->key, &scope, KL_IDEMPOTENCY_ID, kl_slice((const char *)name, KL__KEY_DIGEST_BYTES));
-}
-
 /* Initializes r->idempotency for statements that run as `user`, and looks the key up in the store. Returns KL_E_END if
  * a stored response was found. */
 static enum kl_rc first_lookup(struct kl__run *r, struct kl_slice user) {
     struct kl__idempotency *o = KL_ARENA_NEW(r->request->arena, struct kl__idempotency);
     struct kl_slice caller = r->request->session.user;
     struct kl_err err;
-    uint8_t name[KL__DIGEST_BYTES];
     if (o == NULL || !kl__idempotency_request_digest(r->request, o->response.digest) ||
-        !kl__idempotency_key_digest(r->request, name) || !digest_texts(&user, 1, o->claim.digest)) {
+        !kl__idempotency_key_digest(r->request, o->name) || !digest_texts(&user, 1, o->claim.digest)) {
         return kl_fail(r->err, KL_E_NOMEM, "out of memory");
     }
-    set_record_key(r, user, name, &o->response);
-    set_record_key(r, caller, name, &o->claim);
-    o->has_claim = !kl_slice_eq(caller, user);
+    set_record_key(kl__user_scope(r->engine, caller), o->name, &o->claim);
+    o->user = user;
+    o->is_commit = r->request->transaction_id.len > 0;
+    o->has_claim = !kl_slice_eq(caller, user) && !kl__is_sharded(r->engine);
     r->idempotency = o;
     kl_err_clear(&err);
     enum kl_rc rc = replay_from_store(r, &err);
@@ -339,7 +378,12 @@ enum kl_rc kl__idempotency_claim(const struct kl__run *r, struct kl_slice user, 
         !digest_texts(digest, KL_LEN(digest), c.record.digest)) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
-    set_record_key(r, r->request->session.user, name, &c.record);
+    bool is_sharded = kl__is_sharded(r->engine);
+    struct kl_scope scope = kl__user_scope(r->engine, is_sharded ? user : r->request->session.user);
+    if (is_sharded && kl_table_is_shared(r->stmts[r->current].bound.plan->table)) {
+        scope.shard = KL_SHARD_META;
+    }
+    set_record_key(scope, name, &c.record);
     kl__awaited_init(&c.awaited, r->engine, c.record.shard, apply_claim);
     return kl__awaited_end(&c.awaited, kl__cmd_post(&c.awaited.cmd), err);
 }

@@ -4,6 +4,7 @@
 
 #include "query/request/results.h"
 #include "query/request/run.h"
+#include "txn/footprint.h"
 
 /* Looks up the request's Idempotency-Key. Returns KL_E_END if the request was executed before and has been given the
  * stored response. Called on the event loop after binding, even if binding failed. */
@@ -14,9 +15,10 @@ enum kl_rc kl__idempotency_begin(struct kl__run *r);
 enum kl_rc kl__idempotency_begin_commit(struct kl__run *r);
 /* Maximum number of shards that receive idempotency records (stored responses and key reservations) for one request. */
 #define KL__IDEMPOTENCY_SHARDS 2
-/* Stores in `ret` the shards that receive the request's idempotency records, and returns their number. The transaction
- * must include these shards. */
-size_t kl__idempotency_shards(const struct kl__run *r, struct kl__shard *ret[KL__IDEMPOTENCY_SHARDS]);
+/* Chooses the shards that receive the request's idempotency records, stores them in `ret`, and returns their number.
+ * The transaction must include these shards. */
+size_t kl__idempotency_place(
+    struct kl__run *r, const struct kl__footprint *f, struct kl__shard *ret[KL__IDEMPOTENCY_SHARDS]);
 /* Looks up the key again on the writer thread, before the transaction changes anything. Returns KL_E_END if a duplicate
  * of the request was executed in the meantime. */
 enum kl_rc kl__idempotency_recheck(struct kl__run *r, struct kl__writer *w, struct kl_err *err);

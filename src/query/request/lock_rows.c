@@ -1,6 +1,7 @@
 /* Locks the rows that a query with FOR UPDATE or FOR SHARE returns. The executor calls this code for each row, after
  * sorting and before LIMIT counts the row. */
 #include "auth/agent.h"
+#include "query/request/cross_shard.h"
 #include "query/request/txn.h"
 #include "storage/scan/tiers.h"
 
@@ -135,6 +136,7 @@ enum kl_rc kl__txn_lock_row(struct kl_row_locker *locker, const struct kl_row_lo
         .engine = r->engine, .table = clause->table, .scope = l.scope, .snap = r->snap, .until = &r->ctx.until};
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);
     KL_TRY(check_privilege(r->ctx.session, clause, err));
+    KL_TRY(kl__footprint_add_write(x->run, clause->table, err));
     if (seq < KL_PROVISIONAL_SEQ) {
         KL_TRY(kl__visit_row_at(&at, seq, lock_stored_row, &l, err));
     } else {

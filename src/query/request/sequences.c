@@ -6,6 +6,7 @@
 #include "auth/agent.h"
 #include "auth/privilege.h"
 #include "catalog/sequence.h"
+#include "query/request/cross_shard.h"
 #include "query/request/run.h"
 #include "storage/shard/sequence.h"
 #include "txn/open.h"
@@ -145,6 +146,7 @@ static enum kl_rc change_counter(struct kl__run *r, struct kl_table *t, const st
         }
         held = &kl__writer_current()->counters; /* commit the position together with the rows that contain its values */
     }
+    KL_TRY(kl__footprint_add_write(r, t, err));
     if (c->op == KL_SETVAL) {
         KL_TRY(kl__counter_set(r->engine, ref, own, held, c->value, c->is_called, err));
     } else {

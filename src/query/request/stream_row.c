@@ -5,15 +5,80 @@
  * stream is closed by their transaction's commit hook. The content is read beforehand, outside the writer thread. The
  * hook fails if the stream has grown or been closed since, so the row receives the final content exactly once.
  *
+ * With sharding, a SHARED row is written first, and a second commit closes the stream. The row's commit includes an
+ * idempotency record with the stream's id as its name, the digest of the final append, and the number of earlier
+ * appends as its response.
+ *
  * UPDATE and INSERT are separate attempts, because INSERT .. ON CONFLICT would need values for the other NOT NULL
  * columns even if the row exists. */
 #include "query/request/stream_row.h"
 
 #include "auth/agent.h"
 #include "modules/durable/internal.h"
+#include "query/request/idempotency.h"
 #include "storage/quota/documents.h"
+#include "storage/shard/shard_map.h"
+#include "store/key.h"
+
+#include <openssl/sha.h>
 
 #define REFUSE(x, ...) ((x)->refusal = KL_DURABLE_INVALID, kl_fail(&(x)->err, KL_E_DECLINED, __VA_ARGS__))
+
+/* Records which content the SHARED row has received. Rejects older or competing content, because another request may
+ * already have closed the stream. */
+static enum kl_rc record_content(struct kl_durable_row *row, struct kl__writer *w, struct kl_err *err) {
+    const struct kl_scope scope = {KL_SHARD_META, KL_SCOPE_USER, row->write->session->user};
+    struct kl_batch *batch = kl__shard(w->engine, KL_SHARD_META)->batch;
+    struct kl_key key, id = {.len = 0}, appends = {.len = 0};
+    struct kl_slice stored_digest, stored_appends;
+    uint8_t digest[KL__DIGEST_BYTES];
+    kl_key_append_be64(&id, row->read.id);
+    kl_key_append_be64(&appends, row->read.tail.appends);
+    kl_key_pk(&key, &scope, KL_IDEMPOTENCY_ID, kl_key_view(&id));
+    SHA256((const unsigned char *)row->write->body.ptr, row->write->body.len, digest);
+
+    enum kl_rc rc = kl_batch_get(batch, KL_CF_DEAD, kl_key_view(&key), &w->value, err);
+    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
+    if (rc == KL_OK && kl__idempotency_decode(kl_buf_view(&w->value), &stored_digest, &stored_appends) &&
+        kl_slice_cmp(stored_appends, kl_key_view(&appends)) >= 0) {
+        /* A record in the pending batch is not proof, because that commit may still fail. */
+        row->needs_close = kl_slice_eq(stored_appends, kl_key_view(&appends)) &&
+                           kl_slice_eq(stored_digest, kl_slice(digest, sizeof(digest))) &&
+                           !kl_batch_has(batch, KL_CF_DEAD, kl_key_view(&key));
+        return kl_fail(err, KL_E_UNCHANGED, "another request has written the stream's content to its row");
+    }
+    kl_buf_clear(&w->value);
+    kl__idempotency_encode(digest, kl_key_view(&appends), &w->value);
+    kl_batch_put(batch, KL_CF_DEAD, kl_key_view(&key), kl_buf_view(&w->value));
+    row->needs_close = true;
+    return KL_OK;
+}
+
+static enum kl_rc apply_close(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    struct kl_durable_row *row = KL_CONTAINER_OF(c, struct kl_durable_row, close);
+    KL_TRY(kl_fault_check("stream.close", &c->err));
+    return kl__durable_apply(row->write, w, &row->read, &c->err);
+}
+
+static void finish_close(struct kl_task *t) {
+    struct kl_durable_row *row = KL_CONTAINER_OF(t, struct kl_durable_row, close.task);
+    row->write->rc = row->close.rc;
+    row->write->err = row->close.err;
+    kl_durable_row_committed(row->close.engine, row);
+    row->write->done(row->write);
+}
+
+void kl_durable_row_close(struct kl_engine_loop *l, struct kl_durable_row *row) {
+    row->close = (struct kl__cmd){.engine = l->engine,
+        .loop = l->loop,
+        .shard = kl_shard_of_user(row->write->session->user, l->engine->user_shards),
+        .apply = apply_close,
+        .finish = finish_close,
+        .reads_batch = true};
+    kl__cmd_post_always(&row->close);
+}
 
 /* Closes the stream as the commit hook of the row's transaction, unless the row is missing or the stream has changed.
  * Called on the writer thread after the statement. */
@@ -22,6 +87,10 @@ static enum kl_rc close_stream(
     struct kl_durable_row *row = KL_CONTAINER_OF(hook, struct kl_durable_row, commit_hook);
     row->is_missing = matched == 0;
     row->is_stale = false;
+    if (row->is_split && !row->is_missing) {
+        row->needs_close = row->write->kind == KL_DURABLE_CREATE; /* a stream that does not exist yet has no id */
+        return row->needs_close ? KL_OK : record_content(row, w, err);
+    }
     enum kl_rc rc = row->is_missing ? KL_OK : kl__durable_apply(row->write, w, &row->read, err);
     row->is_stale = !row->is_missing && (rc == KL_E_DECLINED || (rc == KL_OK && row->write->repeated));
     return row->is_missing || row->is_stale
@@ -132,6 +201,7 @@ static enum kl_rc find_target(
             c->name);
     }
     row->params[1] = cell.key;
+    row->is_split = row->is_split && kl_table_is_shared(cell.table);
     if (!copy_column(c, arena, &row->column) || !write_statements(cell.table, c, arena, row)) {
         return kl_fail(&x->err, KL_E_NOMEM, "out of memory");
     }
@@ -141,7 +211,7 @@ static enum kl_rc find_target(
 
 enum kl_rc kl_durable_row_find(
     struct kl_engine *e, struct kl_durable_write *x, struct kl_arena *arena, struct kl_durable_row *ret) {
-    *ret = (struct kl_durable_row){.commit_hook.apply = close_stream, .write = x};
+    *ret = (struct kl_durable_row){.commit_hook.apply = close_stream, .write = x, .is_split = kl__is_sharded(e)};
     KL_TRY(kl_agent_require_scope(x->session, KL_AGENT_WRITE, "Writing to a stream", &x->err));
     if (x->source != NULL) {
         return REFUSE(x, "a stream whose path starts with \"into/\" cannot be a fork");

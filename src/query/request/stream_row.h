@@ -5,6 +5,7 @@
 
 #include "modules/durable/durable.h"
 #include "query/request/request.h"
+#include "storage/shard/writer.h"
 
 /* The statements that write a stream's content to its row. The caller runs `update` as a transaction with
  * `commit_hook`, which applies the stream write. The hook fails with KL_E_UNCHANGED if the row does not exist, in which
@@ -15,11 +16,16 @@ struct kl_durable_row {
     struct kl_exec_part upsert;
     struct kl_exec_commit_hook commit_hook;
     bool is_missing, is_stale; /* output: the reason why the commit hook failed */
+    /* output: the row has the content, and the caller must call kl_durable_row_close if the transaction succeeded or
+     * returned KL_E_UNCHANGED */
+    bool needs_close;
     /* private fields */
     struct kl_durable_write *write;
     struct kl_val params[2];       /* the stream's content and the row's primary key */
     struct kl_column column;       /* copy of the target column's name, type and declaration, allocated in the arena */
     struct kl_durable_stream read; /* state of the stream when its content was read */
+    bool is_split;                 /* the row and the stream may be in different Raft groups */
+    struct kl__cmd close;
 };
 /* Resolves the table, column and primary key in the stream's path, and points x->column into *ret. Returns
  * KL_E_DECLINED, with the reason stored in x, if the target is invalid. */
@@ -28,6 +34,8 @@ enum kl_rc kl_durable_row_find(
 /* Reads the stream's content and appends the content of the pending write. Reports errors as kl_durable_row_find does.
  * Called in the query pool. */
 enum kl_rc kl_durable_row_load(struct kl_engine *e, struct kl_durable_row *row, struct kl_arena *arena);
+/* Closes the stream in a commit of its own, and calls the write's `done`. Called on the event loop. */
+void kl_durable_row_close(struct kl_engine_loop *l, struct kl_durable_row *row);
 /* Wakes the stream's readers. Called after the row's transaction has committed. */
 void kl_durable_row_committed(struct kl_engine *e, const struct kl_durable_row *row);
 

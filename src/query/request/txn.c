@@ -27,6 +27,7 @@
 #include "storage/quota/quota.h"
 #include "storage/shard/exclusive.h"
 #include "storage/shard/pool.h"
+#include "txn/dml/allowance.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/open.h"
 
@@ -76,7 +77,8 @@ static enum kl_rc run_on_writer(struct kl__txn *x, struct kl__writer *w, struct 
     for (size_t i = 0; i < x->n_shards; i++) {
         x->entry.seq = KL_MAX(x->entry.seq, x->shards[i].shard->last_seq);
     }
-    enum kl_rc rc = r->idempotency != NULL ? kl__idempotency_recheck(r, w, err) : KL_OK;
+    bool has_record = r->idempotency != NULL && !x->has_next_pass;
+    enum kl_rc rc = has_record ? kl__idempotency_recheck(r, w, err) : KL_OK;
     if (rc == KL_E_END) {
         cmd->durable = true;
         return KL_OK;
@@ -96,7 +98,7 @@ static enum kl_rc run_on_writer(struct kl__txn *x, struct kl__writer *w, struct 
     if (r->request->commit_hook != NULL) {
         KL_TRY(r->request->commit_hook->apply(r->request->commit_hook, w, x->matched, err));
     }
-    if (r->idempotency == NULL) {
+    if (!has_record) {
         return KL_OK;
     }
     send_end_message(x, false);
@@ -172,14 +174,33 @@ static enum kl_rc write_optimistic(
          * that it changes. */
         kl__txn_add_shard(x, kl__shard(r->engine, shard));
     }
+    kl__txn_add_record_shards(x);
     x->optimistic.n_shards = x->n_shards;
     return rc;
 }
 
 /* ---- stage transitions ---- */
 
+/* Ends the transaction, or starts the second pass of an UNDO. */
 static void optimistic_done(struct kl__run *r) {
+    struct kl__txn *x = r->txn;
     kl__optimistic_copy_result(r);
+    if (r->rc == KL_OK && x->has_next_pass) {
+        kl__allowance_commit(r->request->session.allowance);
+        kl__optimistic_end(r);
+        r->request->change = x->change;
+        x->ws = NULL;
+        x->undo_pass++;
+        x->n_shards = 0;
+        kl__optimistic_start(r, &x->optimistic);
+        return;
+    }
+    if (r->rc != KL_OK && x->undo_pass > 0) {
+        kl_err_prefix(r->err, "the changes to USER tables were undone, but not those to SHARED tables");
+    }
+    for (size_t i = 0; i < KL_LEN(x->undo_rows); i++) {
+        kl__rows_free(x->undo_rows[i]);
+    }
     end_transaction(r);
 }
 
@@ -225,6 +246,7 @@ static void command_done(struct kl_task *t) {
 }
 
 static enum kl_rc post_short(struct kl__txn *x) {
+    kl__txn_add_record_shards(x);
     x->command = (struct kl__txn_command){
         .cmd = {.engine = x->run->engine, .loop = x->run->engine_loop->loop, .finish = command_done},
         .shards = x->shards,
@@ -482,9 +504,8 @@ void kl__txn_commit_open(struct kl__run *r, struct kl__workspace *ws, const char
     for (uint16_t shard; kl__workspace_shard(ws, x->n_shards, &shard);) {
         x->shards[x->n_shards++].shard = kl__shard(r->engine, shard);
     }
-    if (r->idempotency != NULL) {
-        kl__txn_add_record_shards(x);
-    }
+    x->footprint = *kl__workspace_footprint(ws);
+    kl__txn_add_record_shards(x);
     enter_stage(x, KL__STAGE_OPTIMISTIC);
     if (!kl__workspace_has_deferred_checks(ws) && kl__workspace_try_fast_prepare(ws)) {
         post_open(r, KL_OK);

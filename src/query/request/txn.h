@@ -9,6 +9,7 @@
 #include "query/request/results.h"
 #include "query/request/run.h"
 #include "storage/jobs/running.h"
+#include "txn/footprint.h"
 #include "txn/txn.h"
 
 #define KL__TXN_READ_NS 5000000 /* total time that a transaction's reads may take on a writer thread */
@@ -39,6 +40,12 @@ struct kl__txn {
     /* true if the transaction depends only on the rows that it writes or locks, and not on those that it reads */
     bool read_committed;
     struct kl_row_locker row_locker; /* locks the rows of queries with FOR UPDATE */
+    struct kl__footprint footprint;  /* an open transaction keeps it in its workspace until COMMIT */
+    /* With sharding, an UNDO of both a user's and shared changes commits twice. These are the result rows of each pass,
+     * the current pass, and whether another one follows. */
+    struct kl__rows *undo_rows[2];
+    size_t undo_pass;
+    bool has_next_pass;
     char id[40];
     struct kl__txn_shard *shards;
     size_t n_shards;
@@ -59,7 +66,8 @@ struct kl__txn {
 enum kl_rc kl__txn_check(struct kl__txn *x);
 /* Adds a shard to the transaction's list of shards, unless it is already there. */
 void kl__txn_add_shard(struct kl__txn *x, struct kl__shard *shard);
-void kl__txn_add_record_shards(struct kl__txn *x); /* Adds the shards that store the request's idempotency records. */
+/* Adds the shards that the request's idempotency records and commit hook write, once the footprint is complete. */
+void kl__txn_add_record_shards(struct kl__txn *x);
 /* Runs all statements of the transaction. w is a writer thread's writer, the workspace's private writer, or NULL for a
  * read-only transaction. Returns KL_E_END for ROLLBACK, and KL_E_COSTLY or KL_E_ARCHIVED if the work would block the
  * writer thread for too long. */

@@ -1,11 +1,13 @@
 /* Checks which statements and tables a transaction may contain, and collects its shards. Runs on the event loop before
  * the transaction begins. */
 #include "query/request/connector_hook.h"
+#include "query/request/cross_shard.h"
 #include "query/request/function_call.h"
 #include "query/request/idempotency.h"
 #include "query/request/txn.h"
 #include "query/request/write_reach.h"
 #include "storage/shard/replicate.h"
+#include "storage/shard/shard_map.h"
 
 struct kl__txn_table {
     uint32_t id;
@@ -62,10 +64,19 @@ void kl__txn_add_shard(struct kl__txn *x, struct kl__shard *shard) {
 }
 
 void kl__txn_add_record_shards(struct kl__txn *x) {
+    struct kl__run *r = x->run;
     struct kl__shard *shards[KL__IDEMPOTENCY_SHARDS];
-    for (size_t i = 0, n = kl__idempotency_shards(x->run, shards); i < n; i++) {
+    size_t n = r->idempotency != NULL ? kl__idempotency_place(r, &x->footprint, shards) : 0;
+    for (size_t i = 0; i < n; i++) {
         kl__txn_add_shard(x, shards[i]);
     }
+    if (r->request->commit_hook == NULL) {
+        return;
+    }
+    bool is_global = kl__is_connector_request(r->request) || kl__user_batch_of(r->request) != NULL ||
+                     (kl__is_sharded(r->engine) && x->footprint.user_len == 0);
+    uint16_t shard = is_global ? KL_SHARD_META : kl_shard_of_user(r->request->session.user, r->engine->user_shards);
+    kl__txn_add_shard(x, kl__shard(r->engine, shard));
 }
 
 static enum kl_rc add_table(struct kl__txn *x, const struct kl_table *t, const struct kl__stmt *s, struct kl_err *err) {
@@ -202,6 +213,7 @@ static enum kl_rc bind_and_check(struct kl__txn *x, struct kl__stmt *s) {
     struct kl__run *r = x->run;
     KL_TRY(kl__run_bind_if_stale(r, s, r->engine_loop->cache));
     KL_TRY(check_statement(x, s, r->err));
+    KL_TRY(kl__footprint_add_statement(x, s, r->err));
     if (s->bound.plan->kind == KL_PLAN_USE) {
         r->request->session.ns = kl_arena_dup(r->request->arena, s->bound.plan->name);
     }
@@ -225,13 +237,6 @@ enum kl_rc kl__txn_check(struct kl__txn *x) {
     }
     if (r->idempotency != NULL && rc != KL_OK && r->err->hint[0] == '\0') {
         kl_err_hint(r->err, "A request with an Idempotency-Key runs as a single transaction.");
-    } else if (r->idempotency != NULL && x->writes) {
-        kl__txn_add_record_shards(x);
-    }
-    if (kl__is_connector_request(r->request) || kl__user_batch_of(r->request) != NULL) {
-        kl__txn_add_shard(x, kl__shard(r->engine, KL_SHARD_META));
-    } else if (r->request->commit_hook != NULL) {
-        kl__txn_add_shard(x, kl__shard(r->engine, kl_shard_of_user(r->request->session.user, r->engine->user_shards)));
     }
     return rc;
 }

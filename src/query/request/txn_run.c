@@ -6,6 +6,7 @@
 #include "query/request/migration.h"
 #include "query/request/txn.h"
 #include "storage/shard/pool.h"
+#include "storage/shard/shard_map.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/dml/trigger_queue.h"
 #include "txn/open.h"
@@ -102,9 +103,44 @@ static enum kl_rc run_read(struct kl__txn *x, struct kl__stmt *s, struct kl__wor
     return rc;
 }
 
+/* Runs an UNDO for one scope. The last pass sends the rows of both passes as one result. */
+static enum kl_rc run_undo_pass(
+    struct kl__txn *x, struct kl__undo_call call, struct kl__writer *w, struct kl_err *err) {
+    struct kl__run *r = x->run;
+    struct kl_sink *to = call.to;
+    struct kl__undo_pass pass = {.skips_own = x->undo_pass > 0};
+    kl__rows_free(x->undo_rows[x->undo_pass]);
+    x->undo_rows[x->undo_pass] = kl__rows_new(r->ctx.charge);
+    call.to = &x->undo_rows[x->undo_pass]->sink;
+    call.pass = &pass;
+    KL_TRY(kl__begin_fixed_result(r, call.to, err));
+    KL_TRY(kl__undo(&call, x->ws, w, err));
+
+    x->footprint = (struct kl__footprint){.user_len = pass.has_own ? r->ctx.session->user.len : 0};
+    memcpy(x->footprint.user, r->ctx.session->user.ptr, x->footprint.user_len);
+    x->has_next_pass = pass.has_own && pass.has_shared;
+    if (x->has_next_pass) {
+        return KL_OK;
+    }
+
+    uint64_t n = 0;
+    KL_TRY(kl__begin_fixed_result(r, to, err));
+    for (size_t i = 0; i <= x->undo_pass; i++) {
+        struct kl__rows_pos position = {0};
+        for (const struct kl_val *row; (row = kl__rows_next(x->undo_rows[i], &position)) != NULL; n++) {
+            KL_TRY(to->row(to, row, err));
+        }
+    }
+    to->end(to, n);
+    return KL_OK;
+}
+
 static enum kl_rc run_undo(struct kl__txn *x, const struct kl_plan *p, struct kl__writer *w, struct kl_err *err) {
     struct kl__run *r = x->run;
-    const struct kl__undo_call call = {r->engine, &r->ctx, p->undo, r->snap, r->request->sink};
+    const struct kl__undo_call call = {r->engine, &r->ctx, p->undo, r->snap, r->request->sink, NULL};
+    if (p->kind == KL_PLAN_UNDO && kl__is_sharded(r->engine)) {
+        return run_undo_pass(x, call, w, err);
+    }
     KL_TRY(kl__begin_fixed_result(r, call.to, err));
     return p->kind == KL_PLAN_UNDO ? kl__undo(&call, x->ws, w, err) : kl__show_change(&call, err);
 }

@@ -1,4 +1,5 @@
 /* Prepares an INSERT, UPDATE or DELETE, and computes its input rows in the query pool. */
+#include "query/request/cross_shard.h"
 #include "query/request/run.h"
 #include "storage/shard/pool.h"
 
@@ -23,6 +24,7 @@ enum kl_rc kl__check_stored_seqs(const struct kl_plan *query, const struct kl__r
 enum kl_rc kl__write_query(
     struct kl__run *r, struct kl__write *x, struct kl__worker *w, struct kl_arena *arena, struct kl_err *err) {
     struct kl_bound q;
+    KL_TRY(kl__footprint_add_plan(r, x->bound->plan, err));
     if (x->input_rows == NULL) {
         x->input_rows = kl__rows_new(r->ctx.charge);
     }

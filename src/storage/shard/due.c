@@ -68,7 +68,7 @@ struct kl_iter *kl__due_iter(struct kl_engine *e, uint16_t shard) {
 }
 
 struct kl_scope kl__due_scope(const struct kl__due_key *key) {
-    return (struct kl_scope){key->shard, key->shard < KL_SHARD_USER0 ? KL_SCOPE_SHARED : KL_SCOPE_USER, key->subject};
+    return (struct kl_scope){key->shard, key->shard == KL_SHARD_SHARED ? KL_SCOPE_SHARED : KL_SCOPE_USER, key->subject};
 }
 
 struct kl_slice kl__due_user(const struct kl__due_key *key) {
@@ -91,8 +91,8 @@ void kl__due_derive(struct kl__due_deriver *d, enum kl_cf cf, struct kl_slice ke
     if (cf == KL_CF_META) {
         r->id = (uint8_t)key.ptr[0];
         r->rest = kl_slice_from(key, 1);
-    } else if (kl_key_parse(key, &scope, &r->id, &r->rest) != KL_OK || scope.shard == KL_SHARD_META ||
-               scope.shard >= r->engine->n_shards) {
+    } else if (kl_key_parse(key, &scope, &r->id, &r->rest) != KL_OK ||
+               (scope.shard == KL_SHARD_META && r->id != KL_IDEMPOTENCY_ID) || scope.shard >= r->engine->n_shards) {
         return;
     }
     r->key = key;

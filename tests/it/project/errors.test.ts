@@ -529,7 +529,7 @@ const catalog: Record<string, Trigger> = {
   },
   NOT_LEADER: { never: 'a single server has no followers' },
   WRONG_GROUP: { never: 'needs a second Raft group; tested in groups/feed.test.ts' },
-  CROSS_SHARD: { never: 'transactions that span shards are not rejected yet' },
+  CROSS_SHARD: { never: 'needs sharding; tested in groups/cross_shard.test.ts' },
   CLUSTER_UNAVAILABLE: { never: 'a single server needs no quorum' },
   COMMIT_UNKNOWN: { never: 'a single server always knows the outcome of a commit' },
   FORWARD_FAILED: { never: 'a single server forwards no requests' },
