@@ -16,6 +16,8 @@
 #define RECONNECT_MS 1000        /* delay before reconnecting */
 #define POLL_MS 200              /* minimum polling interval when long polling is not possible */
 #define POLL_PER_PARTITION_MS 20 /* polling interval per partition, used if the total exceeds POLL_MS */
+#define SHARD_PARTITION0 1024    /* with sharding, each user shard has a partition from this one on */
+#define SHARDS_MAX 256
 
 struct feed {
     struct kl_cli *cli;
@@ -25,6 +27,8 @@ struct feed {
     bool was_connected; /* true after the first successful response; only then is a lost connection retried */
     uint64_t *next;     /* next offset to read in each partition; used only without a group */
     int n_partitions;   /* number of partitions; 0 when consuming with a group */
+    int n_declared;     /* the partitions after the first n_declared belong to user shards */
+    int status;         /* HTTP status of the last response */
     struct kl_buf out;
 };
 
@@ -126,6 +130,7 @@ static enum kl_rc post(struct feed *f, const char *path, struct kl_buf *body, js
     enum kl_rc rc = kl_client_post(f->cli->client, path, kl_buf_view(body), &response, err);
     kl_buf_deinit(body);
     KL_TRY(rc);
+    f->status = response.status;
     json_t *root = json_loadb(response.body.ptr ? response.body.ptr : "", response.body.len, 0, NULL);
     if (response.status != 200 || root == NULL) {
         rc = response_error(root, response.status, err);
@@ -217,12 +222,36 @@ static bool find_topic(struct feed *f, char **ret_name) {
     if (ok) {
         const json_t *result = json_array_get(reply.results, 0);
         const char *name = json_string_value(kl_cli__cell(result, "topic_id"));
-        f->n_partitions = (int)json_integer_value(kl_cli__cell(result, "partitions"));
+        f->n_partitions = f->n_declared = (int)json_integer_value(kl_cli__cell(result, "partitions"));
         f->topic = *ret_name = kl_xstrdup(name ? name : f->topic);
     }
     kl_reply_deinit(&reply);
     free(sql);
     return ok;
+}
+
+static int partition_at(const struct feed *f, int index) {
+    return index < f->n_declared ? index : SHARD_PARTITION0 + index - f->n_declared;
+}
+
+/* Counts the partitions of user shards by binary search. Without sharding, that takes one request. */
+static enum kl_rc add_shard_partitions(struct feed *f, struct kl_err *err) {
+    int low = 0, high = SHARDS_MAX;
+    for (int shard = 0; low < high; shard = (low + high) / 2) {
+        json_t *result = NULL;
+        f->status = 0;
+        enum kl_rc rc = consume(f, SHARD_PARTITION0 + shard, "\"Latest\"", 1, 0, &result, err);
+        json_decref(result);
+        if (rc == KL_OK) {
+            low = shard + 1;
+        } else if (f->status == 404) {
+            high = shard;
+        } else {
+            return rc;
+        }
+    }
+    f->n_partitions += low;
+    return KL_OK;
 }
 
 /* Sets the first offset to read in a partition, from --from or else a few messages before the end. */
@@ -237,7 +266,7 @@ static enum kl_rc find_start(struct feed *f, int partition, struct kl_err *err) 
     if (f->from != NULL && strcmp(f->from, "\"Earliest\"") == 0) {
         return KL_OK;
     }
-    KL_TRY(consume(f, partition, "\"Latest\"", 1, 0, &result, err));
+    KL_TRY(consume(f, partition_at(f, partition), "\"Latest\"", 1, 0, &result, err));
     uint64_t end = (uint64_t)json_integer_value(json_object_get(result, "next_offset"));
     uint64_t before = f->from != NULL ? 0 : (uint64_t)KL_MAX(TAIL_MESSAGES / f->n_partitions, 1);
     f->next[partition] = end > before ? end - before : 0;
@@ -250,7 +279,7 @@ static enum kl_rc poll_partitions(struct feed *f, struct kl_err *err) {
         char start[48];
         json_t *result = NULL;
         snprintf(start, sizeof(start), "{\"Offset\":%llu}", (unsigned long long)f->next[i]);
-        KL_TRY(consume(f, i, start, batch_limit(f), wait_seconds(f), &result, err));
+        KL_TRY(consume(f, partition_at(f, i), start, batch_limit(f), wait_seconds(f), &result, err));
         show_messages(f, result);
         f->next[i] = (uint64_t)json_integer_value(json_object_get(result, "next_offset"));
         json_decref(result);
@@ -263,7 +292,7 @@ static enum kl_rc poll_partitions(struct feed *f, struct kl_err *err) {
 /* Fetches and prints messages until a limit is reached or an error occurs, and reconnects after a lost connection.
  * Returns KL_E_CANCELLED on Ctrl+C. */
 static enum kl_rc follow(struct feed *f, struct kl_err *err) {
-    enum kl_rc rc = KL_OK;
+    enum kl_rc rc = f->group == NULL ? add_shard_partitions(f, err) : KL_OK;
     for (int i = 0; rc == KL_OK && i < f->n_partitions; i++) {
         rc = find_start(f, i, err);
     }
@@ -295,7 +324,7 @@ static bool run_feed(struct feed *f) {
     if (f->group == NULL && !find_topic(f, &name)) {
         return false;
     }
-    f->next = kl_xcalloc((size_t)f->n_partitions + 1, sizeof(*f->next));
+    f->next = kl_xcalloc((size_t)f->n_partitions + SHARDS_MAX, sizeof(*f->next));
     enum kl_rc rc = follow(f, &err);
     if (rc == KL_E_CANCELLED) { /* Ctrl+C is the normal way to stop, so it is not an error */
         kl_cli__interrupt_clear();

@@ -9,6 +9,7 @@
  * The next message with the same key becomes ready only when the acknowledgment is durable. After a crash, a receiver
  * may thus get a row's latest message again, but never an earlier one. */
 #include "connector/internal.h"
+#include "topic/shards.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -31,7 +32,8 @@ struct kl_connector__feed {
     struct kl_topic *topic; /* holds a reference */
     char group[KL_GROUP_NAME_MAX + 1];
     struct kl_topic_cursor *cursors; /* one for each partition */
-    uint32_t partition;              /* partition that was read last */
+    uint32_t n_cursors;
+    uint32_t turn; /* index of the cursor that was read last */
     bool orders_by_key;
     struct kl_topic_waiter waiter;
     _Atomic bool has_more; /* a cursor may be able to advance; writer threads set it */
@@ -64,6 +66,11 @@ static struct kl_connector__delivery *pop(struct queue *q) {
 
 static struct kl_slice key_of(const struct kl_connector__delivery *d) { return kl_slice(&d->key, sizeof(d->key)); }
 
+static const struct kl_topic_cursor *cursor_of(
+    const struct kl_connector__feed *feed, const struct kl_connector__delivery *d) {
+    return &feed->cursors[kl_topic_index_of(feed->topic, d->partition)];
+}
+
 static void add_op(struct kl_connector__feed *feed, struct kl_topic_op op) {
     struct kl_connector_commit *pending = &feed->run->pending;
     kl_topic_ref(op.topic);
@@ -74,7 +81,7 @@ static void add_op(struct kl_connector__feed *feed, struct kl_topic_op op) {
 /* ---- outcomes ---- */
 
 static void acknowledge(struct kl_connector__feed *feed, struct kl_connector__delivery *d) {
-    const struct kl_topic_cursor *cursor = &feed->cursors[d->partition];
+    const struct kl_topic_cursor *cursor = cursor_of(feed, d);
     add_op(feed, (struct kl_topic_op){.kind = KL_TOPIC_ACK_CURSOR,
                      .topic = feed->topic,
                      .group = cursor->group,
@@ -101,8 +108,7 @@ static enum kl_rc read_event(struct kl_connector__feed *feed, const struct kl_co
     struct kl_topic_event *ret, struct kl_err *err) {
     kl_arena_reset(&feed->scratch);
     *ret = (struct kl_topic_event){0};
-    return kl_topic_read_event(
-        feed->run->host->topics, &feed->cursors[d->partition], d->offset, &feed->scratch, ret, err);
+    return kl_topic_read_event(feed->run->host->topics, cursor_of(feed, d), d->offset, &feed->scratch, ret, err);
 }
 
 /* Adds a dead letter and the message's acknowledgment to the next commit. */
@@ -125,10 +131,10 @@ static void move_to_dead_letters(struct kl_connector__feed *feed, struct kl_conn
 
     struct kl_buf json;
     kl_buf_init(&json, KL_MESSAGE_MAX);
-    kl_connector__dead_letter_json(&feed->cursors[d->partition], d, failure, rc == KL_OK ? &event : NULL, &json);
+    kl_connector__dead_letter_json(cursor_of(feed, d), d, failure, rc == KL_OK ? &event : NULL, &json);
     if (json.failed) {
         kl_buf_clear(&json);
-        kl_connector__dead_letter_json(&feed->cursors[d->partition], d, failure, NULL, &json);
+        kl_connector__dead_letter_json(cursor_of(feed, d), d, failure, NULL, &json);
     }
     const struct kl_topic_op op = {.kind = KL_TOPIC_PUBLISH,
         .topic = to,
@@ -225,9 +231,9 @@ static struct kl_connector__delivery *take_new(struct kl_connector__feed *feed) 
     /* Register first, so that no commit is missed. */
     kl_topic_unwait(run->host->topics, &feed->waiter);
     kl_topic_wait(run->host->topics, feed->topic, &feed->waiter);
-    for (uint32_t i = 0; i < feed->topic->options.partitions; i++) {
-        feed->partition = (feed->partition + 1) % feed->topic->options.partitions;
-        struct kl_topic_cursor *cursor = &feed->cursors[feed->partition];
+    for (uint32_t i = 0; i < feed->n_cursors; i++) {
+        feed->turn = (feed->turn + 1) % feed->n_cursors;
+        struct kl_topic_cursor *cursor = &feed->cursors[feed->turn];
         if (!peek(feed, cursor)) {
             continue;
         }
@@ -305,7 +311,9 @@ int64_t kl_connector__feed_tick(struct kl_connector__feed *feed, int64_t now_ns)
     kl_arena_reset(&feed->scratch);
     if (now_ns >= feed->poll_ns) {
         feed->poll_ns = now_ns + KL_CONNECTOR__SECOND_NS;
-        for (uint32_t i = 0; i < feed->topic->options.partitions; i++) {
+        /* Enabling sharding adds partitions. */
+        feed->run->must_restart |= feed->n_cursors != kl_topic_n_partitions(feed->run->host->topics, feed->topic);
+        for (uint32_t i = 0; i < feed->n_cursors; i++) {
             if (peek(feed, &feed->cursors[i])) {
                 feed->has_more = true;
             }
@@ -346,17 +354,20 @@ enum kl_rc kl_connector__feed_open(struct kl_connector__run *run, bool orders_by
             run->connector.topic);
     }
 
+    uint32_t n_cursors = kl_topic_n_partitions(run->host->topics, topic);
     struct kl_connector__feed *feed = kl_xmalloc(sizeof(*feed));
     *feed = (struct kl_connector__feed){.run = run,
         .topic = topic,
-        .cursors = kl_xcalloc(topic->options.partitions, sizeof(*feed->cursors)),
+        .cursors = kl_xcalloc(n_cursors, sizeof(*feed->cursors)),
+        .n_cursors = n_cursors,
         .orders_by_key = orders_by_key,
         .waiter = {.wake = on_published, .partition = -1},
         .has_more = true};
     kl_arena_init(&feed->scratch, SCRATCH_BYTES);
     struct kl_slice group = kl_connector_group(&run->connector, feed->group);
-    for (uint32_t i = 0; i < topic->options.partitions; i++) {
-        feed->cursors[i] = (struct kl_topic_cursor){.topic = topic, .group = group, .partition = i};
+    for (uint32_t i = 0; i < n_cursors; i++) {
+        feed->cursors[i] =
+            (struct kl_topic_cursor){.topic = topic, .group = group, .partition = kl_topic_partition_at(topic, i)};
     }
     run->feed = feed;
     return KL_OK;

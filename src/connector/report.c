@@ -1,6 +1,7 @@
 /* Describes the state of connectors for system.connectors, system.problems and the metrics. It is derived from
  * replicated records only, so every node reports the same. Any thread that may block. */
 #include "connector/internal.h"
+#include "topic/shards.h"
 
 struct reporter {
     const struct kl_connector_host *host;
@@ -13,7 +14,7 @@ struct reporter {
 static void add_backlog(struct kl_topics *topics, struct kl_topic *topic, struct kl_connector_report *report) {
     char name[KL_GROUP_NAME_MAX + 1];
     int64_t now_ms = kl_clock_wall_ms();
-    for (uint32_t i = 0; i < topic->options.partitions; i++) {
+    for (uint32_t i = 0; kl_topic_next_partition(topics, topic, &i); i++) {
         struct kl_topic_group group = {.name = kl_connector_group(report->connector, name), .partition = i};
         struct kl_err ignored;
         if (kl_topic_measure_group(topics, topic, &group, &ignored) != KL_OK) {

@@ -2,6 +2,7 @@
 #include "groups/groups.h"
 #include "log/format_record.h"
 #include "query/ddl/ddl.h"
+#include "topic/shards.h"
 #include "txn/footprint.h"
 
 /* Only the test servers define this symbol. */
@@ -29,7 +30,8 @@ enum kl_rc kl__sharding_check_options(const struct kl_sharding_options *o, struc
 
 /* ---- ENABLE SHARDING ---- */
 
-static enum kl_rc enable_sharding(struct kl__ddl_change *c, struct kl_err *err) {
+/* Adds the records that enable sharding. Sets *ret_lags if a consumer group has unacknowledged messages. */
+static enum kl_rc put_sharding(struct kl__ddl_change *c, bool *ret_lags, struct kl_err *err) {
     KL_TRY(check_available(err));
     KL_TRY(kl_format_require(KL_FORMAT_SHARDING, "sharding", err));
     if (kl__is_sharded(c->engine)) {
@@ -38,18 +40,31 @@ static enum kl_rc enable_sharding(struct kl__ddl_change *c, struct kl_err *err) 
     KL_ASSERT(kl_batch_count(c->batch) == 0); /* see kl__shard_map_update */
     kl__raft_group_put(c->batch, 0, &(struct kl__raft_group){.state = KL__GROUP_ACTIVE});
     kl_format_put(c->batch, kl_format()); /* older versions must also reject the store of a single server */
+
+    struct kl_cat *cat = kl__writer_current()->cat;
+    size_t n_lagging = 0;
+    for (size_t i = 0; i < kl_cat_n_topics(cat); i++) {
+        KL_TRY(kl_topic_extend_groups(
+            c->engine->topics, kl_cat_topic_at(cat, i), c->engine->user_shards, c->batch, &n_lagging, err));
+    }
+    *ret_lags = n_lagging > 0;
     return KL_OK;
 }
 
+static enum kl_rc enable_sharding(struct kl__ddl_change *c, struct kl_err *err) {
+    bool lags;
+    return put_sharding(c, &lags, err);
+}
+
 static enum kl_rc run_enable_statement(struct kl__ddl *d, struct kl_err *err) {
-    kl__ddl_set_message(d, "Sharding is %senabled", kl__is_sharded(d->run->engine) ? "already " : "");
-    uint64_t n_rejected = kl_engine_cross_shard_transactions(d->run->engine);
-    if (n_rejected > 0 && !kl__is_sharded(d->run->engine)) {
-        kl__ddl_set_message(d,
-            "Sharding is enabled. Warning: %llu transaction(s) since startup would now fail with CROSS_SHARD",
-            (unsigned long long)n_rejected);
-    }
-    KL_TRY(enable_sharding(&d->change, err));
+    bool lags;
+    kl__ddl_set_message(d, "Sharding is already enabled");
+    KL_TRY(put_sharding(&d->change, &lags, err));
+    unsigned long long n_rejected = kl_engine_cross_shard_transactions(d->run->engine);
+    kl_autofree char *rejected =
+        kl_xprintf(". Warning: %llu transaction(s) since startup would now fail with CROSS_SHARD", n_rejected);
+    kl__ddl_set_message(d, "Sharding is enabled%s%s", n_rejected > 0 ? rejected : "",
+        lags ? ". Warning: lagging consumer groups may receive a user's new messages before the older ones" : "");
     return kl__ddl_audit(d, "CLUSTER ENABLE SHARDING");
 }
 

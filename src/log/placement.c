@@ -29,7 +29,7 @@ static struct kl_placement read_topic_partition(struct kl_reader *r) {
     if (r->failed) {
         return placed(KL_PLACED_LOCAL);
     }
-    if (partition < KL_SHARD_PARTITION0) {
+    if (partition < KL_SHARD_PARTITION0 || partition == UINT16_MAX) { /* the latter holds those partitions' schemas */
         return placed(KL_PLACED_GROUP0);
     }
     return (struct kl_placement){KL_PLACED_SHARD, (uint16_t)(partition - KL_SHARD_PARTITION0 + KL_PLACEMENT_USER0)};

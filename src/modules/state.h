@@ -13,6 +13,8 @@ struct kl__modules_layer {
     pthread_mutex_t admins_lock;             /* held while lacks_admin is recomputed from the store */
     _Atomic bool lacks_admin;    /* no administrator can log in with a password; see kl_engine_needs_setup */
     struct kl__keyring *keyring; /* NULL without a master key (users/keyring.h) */
+    /* hashes of consumer groups that are known to exist in all Raft groups (topics/route.c) */
+    _Atomic uint64_t consumer_groups[256];
 };
 
 #endif

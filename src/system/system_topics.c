@@ -2,6 +2,7 @@
  * rows, and is open to the roles that may consume. */
 #include "modules/standing/standing.h"
 #include "system/system_internal.h"
+#include "topic/shards.h"
 #include "topic/topic.h"
 
 /* ---- topics ---- */
@@ -73,10 +74,13 @@ static enum kl_rc measure(
 
 /* Appends one row of system.topic_partitions for each partition of a topic. */
 static enum kl_rc put_partitions(struct kl__sys *r, struct kl_topic *t, struct kl_err *err) {
-    for (uint32_t i = 0; i < t->options.partitions; i++) {
+    for (uint32_t i = 0; kl_topic_next_partition(r->engine->topics, t, &i); i++) {
         struct partition p;
         int64_t last_ms;
         KL_TRY(measure(r->engine, t, i, &p, err));
+        if (i >= KL_SHARD_PARTITION0 && p.at.end == 0) {
+            continue;
+        }
         KL_TRY(kl_topic_last_ms(r->engine->topics, t, i, &last_ms, err));
         kl__sys_copy(r, KL_T_TEXT, t->qualified);
         kl__sys_i32(r, i);
@@ -114,7 +118,7 @@ static enum kl_rc put_lag(struct kl__sys *r, struct kl_topic *t, struct kl_err *
 static enum kl_rc put_topic(struct kl__sys *r, struct kl_topic *t, struct kl_err *err) {
     const struct kl_topic_options *o = &t->options;
     uint64_t messages = 0, bytes = 0;
-    for (uint32_t i = 0; i < o->partitions; i++) {
+    for (uint32_t i = 0; kl_topic_next_partition(r->engine->topics, t, &i); i++) {
         struct partition p;
         KL_TRY(measure(r->engine, t, i, &p, err));
         messages += p.at.end - p.at.begin;
@@ -216,7 +220,7 @@ uint64_t kl_engine_topic_lags(struct kl_engine *e, kl_visit_lag *visit, void *ct
         struct kl_topic *t = kl_cat_topic_at(cat, i);
         struct kl_map lags = {0};
         struct kl_map_entry *group;
-        for (uint32_t k = 0; k < t->options.partitions; k++) {
+        for (uint32_t k = 0; kl_topic_next_partition(e->topics, t, &k); k++) {
             bytes += kl_topic_size(e->topics, t, k, &size, &err) == KL_OK ? size : 0;
         }
         (void)kl_topic_groups(e->topics, t, add_lag, &lags, &err);

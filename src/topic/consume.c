@@ -65,14 +65,14 @@ static enum kl_rc find_message(
 }
 
 /* Sets r->table to the schema with which a row was written. This is usually the schema of the previous message. */
-static enum kl_rc find_schema(struct reader *r, uint32_t id, uint32_t version, struct kl_err *err) {
-    if (r->table != NULL && r->table->id == id && r->table->version == version) {
+static enum kl_rc find_schema(struct reader *r, struct kl_topic__schema_id id, struct kl_err *err) {
+    if (r->table != NULL && r->table->id == id.table && r->table->version == id.version) {
         return KL_OK;
     }
     kl_table_unref(r->table);
     r->table = NULL;
     pthread_mutex_lock(&r->ts->state_lock);
-    enum kl_rc rc = kl_topic__schema(r->ts, r->state, id, version, &r->table, err);
+    enum kl_rc rc = kl_topic__schema(r->ts, r->state, id, &r->table, err);
     pthread_mutex_unlock(&r->ts->state_lock);
     return rc;
 }
@@ -85,7 +85,7 @@ static enum kl_rc decode_message(struct reader *r, struct kl_slice record, struc
         return kl_fail(err, KL_E_CORRUPT, "message %llu is corrupt", (unsigned long long)m->offset);
     }
     if (kl_topic__schema_of(&head, rest, &id, &version)) {
-        KL_TRY(find_schema(r, id, version, err));
+        KL_TRY(find_schema(r, (struct kl_topic__schema_id){m->partition, id, version}, err));
     }
     kl_arena_reset(&r->arena);
     kl_buf_clear(&r->text);
@@ -157,11 +157,12 @@ static enum kl_rc visit_messages(struct kl_topics *ts, struct kl_topic__state *s
 /* ---- consuming with a group ---- */
 
 /* Returns how many messages the consumer may receive, given its limit and the leases that it already holds. */
-static size_t find_credit(const struct kl_topic__state *s, const struct kl_consume *c, int64_t now) {
+static size_t find_credit(
+    const struct kl_topics *ts, const struct kl_topic__state *s, const struct kl_consume *c, int64_t now) {
     uint64_t held = 0;
-    for (uint32_t i = 0; c->max_held > 0 && i < s->n_logs; i++) {
-        const struct kl_progress *p = kl_topic__cached_group(s, i, c->group);
-        held += p != NULL ? kl_progress_held_by(p, c->consumer, now) : 0;
+    for (uint32_t i = 0; c->max_held > 0 && i < kl_topic__count(s); i++) {
+        const struct kl_progress *p = kl_topic__cached_group(s, kl_topic__at(s, i), c->group);
+        held += p != NULL && kl_topic__serves(ts, s, kl_topic__at(s, i)) ? kl_progress_held_by(p, c->consumer, now) : 0;
     }
     return c->max_held == 0 ? c->limit : KL_MIN(c->limit, c->max_held - KL_MIN(held, c->max_held));
 }
@@ -171,23 +172,27 @@ static size_t find_credit(const struct kl_topic__state *s, const struct kl_consu
 static enum kl_rc lease_messages(struct kl_topics *ts, struct kl_topic__state *s, struct kl_consume *c,
     struct selected *ret, size_t *ret_n, struct kl_err *err) {
     int64_t now = kl_clock_mono_ns(), until = now + c->topic->options.visibility_seconds * 1000000000ll;
-    uint32_t first = c->partition >= 0 ? (uint32_t)c->partition : (uint32_t)(c->consumer % s->n_logs);
-    uint32_t n_logs = c->partition >= 0 ? 1 : s->n_logs;
+    uint32_t n_logs = c->partition >= 0 ? 1 : kl_topic__count(s);
+    /* Shard partitions outnumber the consumers, so a fixed start would let one busy shard delay all later ones. */
+    uint32_t first = (uint32_t)((s->n_shards > 0 ? kl_random_u64() : c->consumer) % n_logs);
     struct kl_lease leases[KL_CONSUME_MAX];
-    size_t n = 0, limit = find_credit(s, c, now);
+    size_t n = 0, limit = find_credit(ts, s, c, now);
     c->full = limit == 0;
     /* a consumer that has reached its lease limit should retry at the time `until`, by which its current leases have
      * expired */
     c->next_due_ns = c->full ? until : INT64_MAX;
     for (uint32_t i = 0; i < n_logs; i++) {
         /* visit every partition, so that a new group is created in all of them at once */
-        uint32_t partition = (first + i) % s->n_logs;
+        uint32_t partition = c->partition >= 0 ? (uint32_t)c->partition : kl_topic__at(s, (first + i) % n_logs);
         struct kl_progress *p;
+        if (!kl_topic__serves(ts, s, partition)) {
+            continue;
+        }
         KL_TRY(kl_topic__find_or_create_group(ts, s, partition, c, &p, err));
         if (n > 0 && n == limit) {
             continue;
         }
-        size_t got = kl_progress_take(p, c->consumer, s->logs[partition].end, now, until, leases, limit - n);
+        size_t got = kl_progress_take(p, c->consumer, kl_topic__log(s, partition)->end, now, until, leases, limit - n);
         for (size_t k = 0; k < got; k++) {
             ret[n++] = (struct selected){partition, leases[k]};
         }
@@ -232,7 +237,7 @@ size_t kl_topic_find_exhausted(
         if (kl_progress_has_exhausted(e->value, t->options.max_deliveries, now)) {
             kl_topic__read_group_id(kl_slice(e->key, e->key_len), &ret[n].partition, &ret[n].name);
             ret[n].name = kl_arena_dup(names, ret[n].name);
-            n++;
+            n += kl_topic__serves(ts, s, ret[n].partition);
         }
     }
     pthread_mutex_unlock(&ts->state_lock);
@@ -263,10 +268,10 @@ static void untake(struct kl_topics *ts, struct kl_topic__state *s, const struct
 /* Removes a new group from memory in the partitions where its start position was not persisted. */
 static void forget_unstored_group(struct kl_topics *ts, struct kl_topic__state *s, const struct kl_consume *c) {
     pthread_mutex_lock(&ts->state_lock);
-    for (uint32_t i = 0; i < s->n_logs; i++) {
-        const struct kl_progress *p = kl_topic__cached_group(s, i, c->group);
-        if (p != NULL && !p->stored && (c->partition < 0 || i == (uint32_t)c->partition)) {
-            kl_topic__forget_group(s, i, c->group);
+    for (uint32_t i = 0; i < kl_topic__count(s); i++) {
+        const struct kl_progress *p = kl_topic__cached_group(s, kl_topic__at(s, i), c->group);
+        if (p != NULL && !p->stored && (c->partition < 0 || kl_topic__at(s, i) == (uint32_t)c->partition)) {
+            kl_topic__forget_group(s, kl_topic__at(s, i), c->group);
         }
     }
     kl_topic__wake(s, -1);
@@ -307,6 +312,7 @@ static enum kl_rc take_for_group(struct kl_topics *ts, struct kl_topic__state *s
 
 /* The range of offsets that remain to be read in one partition. */
 struct span {
+    uint32_t partition;
     uint64_t from, to;
     int64_t at_ms; /* timestamp of the partition's next message */
     bool read;     /* true if at_ms has been read and is valid */
@@ -315,21 +321,27 @@ struct merge_scan {
     struct kl_topics *ts;
     struct kl_topic__state *state;
     struct span *spans;
-    uint32_t first, n; /* first partition, and number of partitions */
+    uint32_t n; /* number of partitions */
     bool backward;
     size_t skipped;
 };
 
+/* Finds the offsets to read in each partition. The span of a partition in another Raft group is empty. */
 static enum kl_rc begin_spans(struct merge_scan *l, const struct kl_consume *c, struct kl_err *err) {
     l->spans = kl_xcalloc(l->n, sizeof(*l->spans));
     pthread_mutex_lock(&l->ts->state_lock);
     for (uint32_t i = 0; i < l->n; i++) {
-        const struct kl_topic__log *log = &l->state->logs[l->first + i];
-        l->spans[i] = (struct span){.from = kl_topic__starting_offset(c, log), .to = log->end};
+        uint32_t partition = c->partition >= 0 ? (uint32_t)c->partition : kl_topic__at(l->state, i);
+        const struct kl_topic__log *log = kl_topic__log(l->state, partition);
+        l->spans[i] = (struct span){.partition = partition,
+            .from = kl_topic__starting_offset(c, log),
+            .to = kl_topic__serves(l->ts, l->state, partition) ? log->end : 0};
     }
     pthread_mutex_unlock(&l->ts->state_lock);
     for (uint32_t i = 0; c->start == KL_START_TIME && i < l->n; i++) {
-        KL_TRY(kl_topic_offset_at(l->ts, c->topic, l->first + i, c->time_ms, &l->spans[i].from, err));
+        if (l->spans[i].to > 0) {
+            KL_TRY(kl_topic_offset_at(l->ts, c->topic, l->spans[i].partition, c->time_ms, &l->spans[i].from, err));
+        }
     }
     return KL_OK;
 }
@@ -340,7 +352,7 @@ static enum kl_rc read_ahead(struct merge_scan *l, uint32_t i, struct kl_err *er
     while (!s->read && s->from < s->to) {
         struct kl_topic__head head = {0};
         uint64_t offset = l->backward ? s->to - 1 : s->from;
-        enum kl_rc rc = kl_topic__read_head(l->ts, l->state->id, l->first + i, offset, &head, err);
+        enum kl_rc rc = kl_topic__read_head(l->ts, l->state->id, s->partition, offset, &head, err);
         if (rc != KL_OK && rc != KL_E_NOT_FOUND && rc != KL_E_CORRUPT) {
             return rc;
         }
@@ -381,7 +393,7 @@ static enum kl_rc choose_messages(
     for (int i; n < c->limit && (i = choose_span(l)) >= 0;) {
         struct span *s = &l->spans[i];
         uint64_t offset = l->backward ? --s->to : s->from++;
-        ret[n++] = (struct selected){l->first + (uint32_t)i, {.offset = offset, .deliveries = 1}};
+        ret[n++] = (struct selected){s->partition, {.offset = offset, .deliveries = 1}};
         s->read = false;
         KL_TRY(read_ahead(l, (uint32_t)i, err));
     }
@@ -398,16 +410,13 @@ static enum kl_rc choose_messages(
 static enum kl_rc read_without_group(struct kl_topics *ts, struct kl_topic__state *s, struct kl_consume *c,
     kl_visit_message *visit, void *ctx, struct kl_err *err) {
     struct selected selected[KL_CONSUME_MAX];
-    struct merge_scan l = {.ts = ts,
-        .state = s,
-        .first = (uint32_t)KL_MAX(c->partition, 0),
-        .n = c->partition >= 0 ? 1 : s->n_logs,
-        .backward = c->start == KL_START_NEWEST};
+    struct merge_scan l = {
+        .ts = ts, .state = s, .n = c->partition >= 0 ? 1 : kl_topic__count(s), .backward = c->start == KL_START_NEWEST};
     size_t n = 0, visited = 0;
     enum kl_rc rc = begin_spans(&l, c, err);
     rc = rc == KL_OK ? choose_messages(&l, c, selected, &n, err) : rc;
     rc = rc == KL_OK && n > 0 ? visit_messages(ts, s, c, selected, n, visit, ctx, &visited, err) : rc;
-    c->next_partition = visited > 0 ? selected[visited - 1].partition : l.first;
+    c->next_partition = visited > 0 ? selected[visited - 1].partition : l.spans[0].partition;
     c->next_offset = visited > 0 ? selected[visited - 1].lease.offset + 1 : l.spans[0].from;
     c->count = visited;
     c->next_due_ns = INT64_MAX;
@@ -421,7 +430,7 @@ enum kl_rc kl_topic_take(
     struct kl_topics *ts, struct kl_consume *c, kl_visit_message *visit, void *ctx, struct kl_err *err) {
     struct kl_topic__state *s;
     KL_ASSERT(c->limit > 0 && c->limit <= KL_CONSUME_MAX && c->consumer != 0);
-    KL_TRY(kl_topic__check_partition(c->topic, c->partition, err));
+    KL_TRY(kl_topic__check_partition(ts, c->topic, c->partition, err));
     KL_TRY(kl_topic__check_group(c->group, err));
     pthread_mutex_lock(&ts->state_lock);
     enum kl_rc rc = kl_topic__state_get(ts, c->topic->id, c->topic->options.partitions, &s, err);

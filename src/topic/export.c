@@ -17,7 +17,7 @@ enum kl_rc kl_topic_peek(
     }
     cursor->trimmed += p->trimmed;
     p->trimmed = 0;
-    p->untracked_end = s->logs[cursor->partition].end; /* lets SET GROUP .. SKIP acknowledge these messages */
+    p->untracked_end = kl_topic__log(s, cursor->partition)->end; /* lets SET GROUP .. SKIP acknowledge these messages */
 
     uint64_t end = KL_MIN(p->untracked_end, p->floor + KL_PROGRESS_WINDOW_MAX);
     cursor->offset = KL_MAX(cursor->offset, p->floor);
@@ -170,13 +170,13 @@ static enum kl_rc export_change(const struct kl_topic__head *head, struct kl_sli
     return export_row(head->op == KL_CHANGE_DELETE && before.exists ? &before : &now, false, arena, text, &ret->row);
 }
 
-static enum kl_rc find_schema(struct kl_topics *ts, const struct kl_topic *topic, uint32_t id, uint32_t version,
+static enum kl_rc find_schema(struct kl_topics *ts, const struct kl_topic *topic, struct kl_topic__schema_id id,
     struct kl_table **ret, struct kl_err *err) {
     struct kl_topic__state *s;
     pthread_mutex_lock(&ts->state_lock);
     enum kl_rc rc = kl_topic__state_get(ts, topic->id, topic->options.partitions, &s, err);
     if (rc == KL_OK) {
-        rc = kl_topic__schema(ts, s, id, version, ret, err);
+        rc = kl_topic__schema(ts, s, id, ret, err);
     }
     pthread_mutex_unlock(&ts->state_lock);
     return rc;
@@ -214,7 +214,8 @@ enum kl_rc kl_topic_read_event(struct kl_topics *ts, const struct kl_topic_curso
     kl_buf_init(&text, KL_PAYLOAD_MAX);
     if (kl_topic__schema_of(&head, rest, &id, &version)) {
         struct kl_table *table;
-        KL_TRY(find_schema(ts, cursor->topic, id, version, &table, err));
+        KL_TRY(
+            find_schema(ts, cursor->topic, (struct kl_topic__schema_id){cursor->partition, id, version}, &table, err));
         rc = export_change(&head, rest, table, arena, &text, ret);
         kl_table_unref(table);
     } else {

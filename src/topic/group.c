@@ -4,6 +4,8 @@
  *
  *     format u8 (1) | time of the last change in microseconds, u64 little-endian | output of kl_progress_encode
  *
+ * Format 2, which only sharding uses, has the generation, a u64, after the time.
+ *
  * A commit writes the record for each acknowledgment, and in two other cases. It is written when a group is created, so
  * that a group that starts at the latest offset misses nothing after a restart. It is also written when a message is
  * redelivered, so that a message that always fails eventually reaches max_deliveries.
@@ -17,17 +19,10 @@
 #include <stdlib.h>
 
 #define FORMAT 1
+#define FORMAT_GENERATION 2
 #define COMMIT_NS (30ll * 1000000000) /* lease extension that gives a transaction time to commit its acknowledgment */
 
 /* ---- argument validation ---- */
-
-enum kl_rc kl_topic__check_partition(const struct kl_topic *t, int64_t partition, struct kl_err *err) {
-    if (partition >= (int64_t)t->options.partitions) {
-        return kl_fail(err, KL_E_NOT_FOUND, "topic \"%.*s\" has no partition %lld: its partitions are 0 to %u",
-            KL_FMT(t->qualified), (long long)partition, t->options.partitions - 1);
-    }
-    return KL_OK;
-}
 
 enum kl_rc kl_topic__check_group(struct kl_slice group, struct kl_err *err) {
     if (group.len > KL_GROUP_NAME_MAX || (group.len > 0 && memchr(group.ptr, 0, group.len) != NULL)) {
@@ -38,6 +33,18 @@ enum kl_rc kl_topic__check_group(struct kl_slice group, struct kl_err *err) {
 }
 
 /* ---- positions ---- */
+
+/* A consumer group in one partition. Other files use and free it through its first member. */
+struct group {
+    struct kl_progress progress;
+    uint64_t generation; /* see kl_topic_generation; 0 without sharding */
+};
+
+static struct group *group_of(struct kl_progress *p) { return KL_CONTAINER_OF(p, struct group, progress); }
+
+static void start_generation(const struct kl_topic__state *s, struct kl_progress *p) {
+    group_of(p)->generation = s->n_shards > 0 ? kl_random_u64() | 1 : 0;
+}
 
 struct group_id {
     uint32_t partition;
@@ -76,31 +83,39 @@ static struct kl_slice read_group_key(struct kl_slice key, uint32_t *ret_partiti
 /* Decodes a group's stored record into a new struct kl_progress, which is marked as corrupt on failure. `end` is the
  * end offset of the partition. */
 static struct kl_progress *read_record(struct kl_slice record, uint64_t end) {
-    struct kl_progress *p = kl_xcalloc(1, sizeof(*p));
+    struct group *group = kl_xcalloc(1, sizeof(*group));
+    struct kl_progress *p = &group->progress;
     struct kl_reader r;
     struct kl_err err;
     kl_reader_init(&r, record);
     uint8_t format = kl_read_u8(&r);
     kl_read_le64(&r);
-    p->corrupt =
-        r.failed || format != FORMAT || kl_progress_decode(p, kl_slice(r.ptr, (size_t)(r.end - r.ptr)), &err) != KL_OK;
+    group->generation = format == FORMAT_GENERATION ? kl_read_le64(&r) : 0;
+    p->corrupt = r.failed || (format != FORMAT && format != FORMAT_GENERATION) ||
+                 kl_progress_decode(p, kl_slice(r.ptr, (size_t)(r.end - r.ptr)), &err) != KL_OK;
     p->stored = true;
     p->untracked_end = end;
     return p;
 }
 
-enum kl_rc kl_topic__read_groups(struct kl_topics *ts, struct kl_topic__state *s, struct kl_err *err) {
-    struct kl_buf prefix = {0};
-    if (s->has_groups) {
-        return KL_OK;
-    }
+/* Loads the stored groups of the partitions from `first` to `last`, which must have none in memory. */
+static enum kl_rc load_groups(
+    struct kl_topics *ts, struct kl_topic__state *s, uint32_t first, uint32_t last, struct kl_err *err) {
+    struct kl_buf prefix = {0}, start = kl_buf_on((char[16]){0}, 16);
     struct kl_iter *it = iterate_groups(ts, s->id, &prefix);
+    if (first > 0) {
+        kl_topic__meta_key(&start, KL_META_TOPIC_GROUP, s->id, first, KL_SLICE_NONE);
+        kl_iter_seek(it, kl_buf_view(&start));
+    }
     for (; kl_iter_valid(it); kl_iter_next(it)) {
         struct group_id id;
         uint32_t partition;
         struct kl_slice name = read_group_key(kl_slice_from(kl_iter_key(it), prefix.len), &partition);
-        if (partition < s->n_logs && name.len <= KL_GROUP_NAME_MAX) {
-            struct kl_progress *p = read_record(kl_iter_value(it), s->logs[partition].end);
+        if (partition > last) {
+            break;
+        }
+        if (kl_topic__has_log(s, partition) && name.len <= KL_GROUP_NAME_MAX) {
+            struct kl_progress *p = read_record(kl_iter_value(it), kl_topic__log(s, partition)->end);
             kl_map_put(&s->groups, make_group_id(&id, partition, name), p);
             kl_topic__restore_leases(ts, s->id, partition, name, p);
             if (p->corrupt) {
@@ -118,6 +133,32 @@ enum kl_rc kl_topic__read_groups(struct kl_topics *ts, struct kl_topic__state *s
     return rc;
 }
 
+/* Replaces the groups of one partition with the stored ones. Those of the others may have uncommitted changes. */
+static enum kl_rc reload_groups(
+    struct kl_topics *ts, struct kl_topic__state *s, uint32_t partition, struct kl_err *err) {
+    struct kl_map_entry *e;
+    for (size_t it = 0; (e = kl_map_next(&s->groups, &it));) {
+        uint32_t found;
+        struct kl_slice name;
+        kl_topic__read_group_id(kl_slice(e->key, e->key_len), &found, &name);
+        if (found == partition) {
+            kl_topic__forget_group(s, partition, name);
+        }
+    }
+    return s->has_groups ? load_groups(ts, s, partition, partition, err) : KL_OK;
+}
+
+enum kl_rc kl_topic__read_groups(struct kl_topics *ts, struct kl_topic__state *s, struct kl_err *err) {
+    for (uint32_t i = 0; s->has_acquired && i < s->n_shards; i++) {
+        if (s->shard_logs[i].is_acquired) {
+            KL_TRY(reload_groups(ts, s, KL_SHARD_PARTITION0 + i, err));
+        }
+        s->shard_logs[i].is_acquired = false;
+    }
+    s->has_acquired = false;
+    return s->has_groups ? KL_OK : load_groups(ts, s, 0, UINT16_MAX, err);
+}
+
 enum kl_rc kl_topic__find_group(struct kl_topics *ts, struct kl_topic__state *s, uint32_t partition,
     struct kl_slice name, struct kl_progress **ret, struct kl_err *err) {
     KL_TRY(kl_topic__read_groups(ts, s, err));
@@ -131,7 +172,7 @@ enum kl_rc kl_topic__find_group(struct kl_topics *ts, struct kl_topic__state *s,
             "GROUP",
             KL_FMT(name), partition);
     }
-    kl_progress_trim(p, s->logs[partition].begin);
+    kl_progress_trim(p, kl_topic__log(s, partition)->begin);
     *ret = p;
     return KL_OK;
 }
@@ -165,8 +206,10 @@ uint64_t kl_topic__starting_offset(const struct kl_consume *c, const struct kl_t
 static struct kl_progress *create_group(
     struct kl_topic__state *s, uint32_t partition, struct kl_slice name, uint64_t offset) {
     struct group_id id;
-    struct kl_progress *p = kl_xcalloc(1, sizeof(*p));
+    struct group *group = kl_xcalloc(1, sizeof(*group));
+    struct kl_progress *p = &group->progress;
     kl_progress_init(p, offset);
+    start_generation(s, p);
     kl_map_put(&s->groups, make_group_id(&id, partition, name), p);
     return p;
 }
@@ -186,7 +229,7 @@ enum kl_rc kl_topic__find_or_create_group(struct kl_topics *ts, struct kl_topic_
     enum kl_rc rc = kl_topic__find_group(ts, s, partition, c->group, ret, err);
     if (rc == KL_E_NOT_FOUND) {
         KL_TRY(check_group_limit(s, err));
-        *ret = create_group(s, partition, c->group, kl_topic__starting_offset(c, &s->logs[partition]));
+        *ret = create_group(s, partition, c->group, kl_topic__starting_offset(c, kl_topic__log(s, partition)));
         rc = KL_OK;
     }
     c->began |= rc == KL_OK && !(*ret)->stored;
@@ -197,7 +240,7 @@ enum kl_rc kl_topic__find_or_create_group(struct kl_topics *ts, struct kl_topic_
 
 enum kl_rc kl_topic__lock_group(struct kl_topics *ts, const struct kl_topic_op *op, struct kl_topic__state **ret_s,
     struct kl_progress **ret, struct kl_err *err) {
-    KL_TRY(kl_topic__check_partition(op->topic, op->partition, err));
+    KL_TRY(kl_topic__check_partition(ts, op->topic, op->partition, err));
     KL_TRY(kl_topic__check_group(op->group, err));
     pthread_mutex_lock(&ts->state_lock);
     enum kl_rc rc = kl_topic__state_get(ts, op->topic->id, op->topic->options.partitions, ret_s, err);
@@ -220,7 +263,7 @@ enum kl_rc kl_topic_check(struct kl_topics *ts, const struct kl_topic_op *op, st
         return KL_OK;
     }
     if (op->kind != KL_TOPIC_ACK && op->kind != KL_TOPIC_ACK_UPTO) {
-        KL_TRY(kl_topic__check_partition(op->topic, op->partition, err));
+        KL_TRY(kl_topic__check_partition(ts, op->topic, op->partition, err));
         return kl_topic__check_group(op->group, err);
     }
     KL_TRY(kl_topic__lock_group(ts, op, &s, &p, err));
@@ -277,8 +320,8 @@ enum kl_rc kl_topic_nack(struct kl_topics *ts, const struct kl_topic_op *op, int
 static void replicate_leases(struct kl_topics *ts, const struct kl_topic *t, struct kl_slice group) {
     pthread_mutex_lock(&ts->state_lock);
     struct kl_topic__state *s = kl_map_get(&ts->states, kl_slice((const char *)&t->id, sizeof(t->id)));
-    for (uint32_t i = 0; s != NULL && s->has_groups && group.len <= KL_GROUP_NAME_MAX && i < s->n_logs; i++) {
-        kl_topic__replicate_leases(ts, s, i, group);
+    for (uint32_t i = 0; s != NULL && s->has_groups && group.len <= KL_GROUP_NAME_MAX && i < kl_topic__count(s); i++) {
+        kl_topic__replicate_leases(ts, s, kl_topic__at(s, i), group);
     }
     pthread_mutex_unlock(&ts->state_lock);
 }
@@ -305,11 +348,11 @@ enum kl_rc kl_topic_renew(struct kl_topics *ts, struct kl_topic *t, struct kl_sl
 void kl_topic_release(struct kl_topics *ts, struct kl_topic *t, struct kl_slice group, uint64_t consumer) {
     pthread_mutex_lock(&ts->state_lock);
     struct kl_topic__state *s = kl_map_get(&ts->states, kl_slice((const char *)&t->id, sizeof(t->id)));
-    for (uint32_t i = 0; s != NULL && i < s->n_logs; i++) {
-        struct kl_progress *p = kl_topic__cached_group(s, i, group);
+    for (uint32_t i = 0; s != NULL && i < kl_topic__count(s); i++) {
+        struct kl_progress *p = kl_topic__cached_group(s, kl_topic__at(s, i), group);
         if (p != NULL && kl_progress_release(p, consumer) > 0) {
-            kl_topic__replicate_leases(ts, s, i, group);
-            kl_topic__wake(s, (int)i);
+            kl_topic__replicate_leases(ts, s, kl_topic__at(s, i), group);
+            kl_topic__wake(s, (int)kl_topic__at(s, i));
         }
     }
     pthread_mutex_unlock(&ts->state_lock);
@@ -358,8 +401,12 @@ static bool writes_same_record(const struct kl_topic_op *a, const struct kl_topi
 
 static void put_record(struct kl_progress *p, struct kl_slice key, struct kl_batch *batch) {
     struct kl_buf record = {0};
-    kl_buf_u8(&record, FORMAT);
+    uint64_t generation = group_of(p)->generation;
+    kl_buf_u8(&record, generation != 0 ? FORMAT_GENERATION : FORMAT);
     kl_buf_le64(&record, (uint64_t)kl_clock_wall_us());
+    if (generation != 0) {
+        kl_buf_le64(&record, generation);
+    }
     kl_progress_encode(p, &record);
     kl_batch_put(batch, KL_CF_META, key, kl_buf_view(&record));
     kl_buf_deinit(&record);
@@ -391,6 +438,7 @@ enum kl_rc kl_topic__put_ack(struct kl_topics *ts, struct kl_topic__state *s, co
             op->result->offset += n;
         }
         if (op->kind == KL_TOPIC_SEEK) {
+            start_generation(s, p);
             kl_topic__wake(s, (int)op->partition);
         }
         if (!writes_same_record(op, next)) {
@@ -409,13 +457,13 @@ enum kl_rc kl_topic_position(struct kl_topics *ts, struct kl_topic *t, uint32_t 
     struct kl_topic_position *ret, struct kl_err *err) {
     struct kl_topic__state *s;
     struct kl_progress *p = NULL;
-    KL_TRY(kl_topic__check_partition(t, partition, err));
+    KL_TRY(kl_topic__check_partition(ts, t, partition, err));
     KL_TRY(kl_topic__check_group(group, err));
     pthread_mutex_lock(&ts->state_lock);
     enum kl_rc rc = kl_topic__state_get(ts, t->id, t->options.partitions, &s, err);
     rc = rc == KL_OK && group.len > 0 ? kl_topic__find_group(ts, s, partition, group, &p, err) : rc;
     if (rc == KL_OK) {
-        const struct kl_topic__log *l = &s->logs[partition];
+        const struct kl_topic__log *l = kl_topic__log(s, partition);
         *ret = (struct kl_topic_position){.begin = l->begin, .end = l->end, .bytes = l->end_bytes};
         if (p != NULL) {
             ret->acknowledged = p->floor;
@@ -431,14 +479,14 @@ static enum kl_rc measure_group(
     struct kl_topics *ts, const struct kl_topic *t, struct kl_topic_group *g, struct kl_err *err) {
     struct kl_topic__state *s;
     struct kl_progress *p;
-    KL_TRY(kl_topic__check_partition(t, g->partition, err));
+    KL_TRY(kl_topic__check_partition(ts, t, g->partition, err));
     KL_TRY(kl_topic__check_group(g->name, err));
     pthread_mutex_lock(&ts->state_lock);
     enum kl_rc rc = kl_topic__state_get(ts, t->id, t->options.partitions, &s, err);
     rc = rc == KL_OK ? kl_topic__find_group(ts, s, g->partition, g->name, &p, err) : rc;
     if (rc == KL_OK) {
         struct kl_progress_count n = kl_progress_count(p, kl_clock_mono_ns());
-        uint64_t end = s->logs[g->partition].end;
+        uint64_t end = kl_topic__log(s, g->partition)->end;
         g->acknowledged = p->floor;
         g->next = p->next;
         g->lag = n.open + (end > p->next ? end - p->next : 0);
@@ -469,7 +517,8 @@ enum kl_rc kl_topic_measure_group(
     return find_oldest(ts, t->id, g, err);
 }
 
-/* Groups that were dropped concurrently, or whose record is corrupt, are skipped. */
+/* Groups that were dropped concurrently, or whose record is corrupt, are skipped. So are the partitions of other Raft
+ * groups, and shard partitions that never had a message. */
 enum kl_rc kl_topic_groups(struct kl_topics *ts, struct kl_topic *t,
     void (*visit)(void *ctx, const struct kl_topic_group *g), void *ctx, struct kl_err *err) {
     struct kl_buf prefix = {0};
@@ -483,7 +532,8 @@ enum kl_rc kl_topic_groups(struct kl_topics *ts, struct kl_topic *t,
         kl_read_u8(&record);
         g.changed_us = (int64_t)kl_read_le64(&record);
         rc = kl_topic_measure_group(ts, t, &g, err);
-        if (rc == KL_E_NOT_FOUND || rc == KL_E_CORRUPT) {
+        bool is_unused = rc == KL_OK && g.partition >= KL_SHARD_PARTITION0 && g.next == 0 && g.lag == 0;
+        if (rc == KL_E_NOT_FOUND || rc == KL_E_CORRUPT || rc == KL_E_WRONG_GROUP || is_unused) {
             rc = KL_OK;
             continue;
         }
@@ -494,4 +544,85 @@ enum kl_rc kl_topic_groups(struct kl_topics *ts, struct kl_topic *t,
     rc = kl_iter_end(it, rc, err);
     kl_buf_deinit(&prefix);
     return rc;
+}
+
+/* ---- sharding ---- */
+
+/* Acquires state_lock, which remains held even after an error, and loads the topic with its groups. */
+static enum kl_rc lock_groups(
+    struct kl_topics *ts, const struct kl_topic *t, struct kl_topic__state **ret, struct kl_err *err) {
+    pthread_mutex_lock(&ts->state_lock);
+    KL_TRY(kl_topic__state_get(ts, t->id, t->options.partitions, ret, err));
+    return kl_topic__read_groups(ts, *ret, err);
+}
+
+enum kl_rc kl_topic_extend_groups(struct kl_topics *ts, const struct kl_topic *t, uint32_t n_shards,
+    struct kl_batch *batch, size_t *n_lagging, struct kl_err *err) {
+    struct kl_topic__state *s;
+    struct kl_map names = {0};
+    struct kl_map_entry *e;
+    struct kl_buf key = {0};
+    struct group start = {0};
+    kl_progress_init(&start.progress, 0);
+    enum kl_rc rc = lock_groups(ts, t, &s, err);
+    for (size_t it = 0; rc == KL_OK && (e = kl_map_next(&s->groups, &it));) {
+        uint32_t partition;
+        struct kl_slice name;
+        kl_topic__read_group_id(kl_slice(e->key, e->key_len), &partition, &name);
+        *n_lagging += ((const struct kl_progress *)e->value)->floor < kl_topic__log(s, partition)->end;
+        bool is_new = kl_map_put(&names, name, s) == NULL;
+        for (uint32_t i = 0; is_new && i < n_shards; i++) {
+            kl_topic__meta_key(&key, KL_META_TOPIC_GROUP, t->id, KL_SHARD_PARTITION0 + i, name);
+            put_record(&start.progress, kl_buf_view(&key), batch);
+        }
+        if (s->groups.count + names.count * n_shards > KL_GROUP_PARTITIONS_MAX) {
+            rc = kl_fail(err, KL_E_TOO_LARGE,
+                "topic \"%.*s\" would have too many consumer groups (at most %d, counting each once per shard)",
+                KL_FMT(t->qualified), KL_GROUP_PARTITIONS_MAX);
+        }
+    }
+    pthread_mutex_unlock(&ts->state_lock);
+    kl_map_deinit(&names);
+    kl_buf_deinit(&key);
+    return rc;
+}
+
+enum kl_rc kl_topic_has_group(struct kl_topics *ts, const struct kl_consume *c, bool *ret, struct kl_err *err) {
+    struct kl_topic__state *s;
+    KL_TRY(kl_topic__check_group(c->group, err));
+    enum kl_rc rc = lock_groups(ts, c->topic, &s, err);
+    *ret = true;
+    for (uint32_t i = 0; rc == KL_OK && *ret && i < kl_topic__count(s); i++) {
+        uint32_t partition = kl_topic__at(s, i);
+        if ((c->partition < 0 || partition == (uint32_t)c->partition) && kl_topic__serves(ts, s, partition)) {
+            const struct kl_progress *p = kl_topic__cached_group(s, partition, c->group);
+            *ret = p != NULL && p->stored;
+        }
+    }
+    pthread_mutex_unlock(&ts->state_lock);
+    return rc;
+}
+
+enum kl_rc kl_topic_create_group(struct kl_topics *ts, struct kl_consume *c, struct kl_err *err) {
+    struct kl_topic__state *s;
+    struct kl_progress *p;
+    KL_TRY(kl_topic__check_partition(ts, c->topic, c->partition, err));
+    KL_TRY(kl_topic__check_group(c->group, err));
+    enum kl_rc rc = lock_groups(ts, c->topic, &s, err);
+    if (rc == KL_OK) {
+        rc = kl_topic__find_or_create_group(ts, s, (uint32_t)c->partition, c, &p, err);
+    }
+    pthread_mutex_unlock(&ts->state_lock);
+    return rc;
+}
+
+enum kl_rc kl_topic_generation(
+    struct kl_topics *ts, const struct kl_topic_op *op, uint64_t *ret, bool *ret_is_done, struct kl_err *err) {
+    struct kl_topic__state *s;
+    struct kl_progress *p;
+    KL_TRY(kl_topic__lock_group(ts, op, &s, &p, err));
+    *ret = group_of(p)->generation;
+    *ret_is_done = kl_progress_is_done(p, op->offset);
+    pthread_mutex_unlock(&ts->state_lock);
+    return KL_OK;
 }

@@ -2,7 +2,7 @@
 #ifndef KL_TOPIC_INTERNAL_H
 #define KL_TOPIC_INTERNAL_H
 
-#include "topic/topic.h"
+#include "topic/shards.h"
 
 #include <pthread.h>
 
@@ -13,6 +13,8 @@ struct kl_topic__log {
     uint64_t begin, end, end_bytes;
     /* offsets after the commit in progress, and total bytes of all messages ever written; protected by publish_lock */
     uint64_t first, next, bytes;
+    int64_t epoch;    /* for a shard partition, the epoch in which it was loaded, or -1; protected by state_lock */
+    bool is_acquired; /* the groups in memory are from before that epoch; protected by state_lock */
 };
 /* The in-memory state of a topic, which exists from its first use until the topic is dropped. */
 struct kl_topic__state {
@@ -21,14 +23,18 @@ struct kl_topic__state {
      * state_lock */
     unsigned refs;
     struct kl_topic__log *logs;
+    struct kl_topic__log *shard_logs; /* NULL until the first use with sharding; set under state_lock */
+    _Atomic uint32_t n_shards;        /* number of elements in shard_logs */
+    bool has_acquired;                /* one of them has is_acquired set; protected by state_lock */
     struct kl_map groups;  /* maps (u32 partition, group name) to struct kl_progress; protected by state_lock */
     bool has_groups;       /* all stored consumer groups have been loaded into `groups`; protected by state_lock */
-    struct kl_map schemas; /* table id u32, version u32 -> reference to a struct kl_table; protected by state_lock */
+    struct kl_map schemas; /* schema key -> reference to a struct kl_table; protected by state_lock */
     struct kl_topic_waiter *waiters; /* list of consumers that wait for messages; protected by state_lock */
 };
 struct kl_topics {
     struct kl_store *store;
     struct kl_topic_commits commits;
+    struct kl_topic_sharding sharding;
     pthread_mutex_t publish_lock; /* held from kl_publish until kl_publish_end */
     pthread_mutex_t state_lock;   /* held only briefly; acquired after publish_lock */
     struct kl_map states;         /* topic id u32 -> struct kl_topic__state; protected by state_lock */
@@ -38,9 +44,43 @@ struct kl_topics {
     _Atomic uint64_t published, consumed, acknowledged; /* message counts since startup */
 };
 
+/* ---- shards.c ---- */
+/* Returns the number of shard partitions in each topic, which is 0 without sharding. */
+static inline uint32_t kl_topic__n_shards(const struct kl_topics *ts) {
+    return ts->sharding.n_shards != NULL ? ts->sharding.n_shards(ts->commits.ctx) : 0;
+}
+/* Returns the epoch of a partition's shard, or -1 if this Raft group does not serve it. Requires sharding. */
+static inline int64_t kl_topic__epoch(const struct kl_topics *ts, uint32_t partition) {
+    return ts->sharding.epoch(ts->commits.ctx, kl_topic_shard_of(partition));
+}
+/* Returns the number of a topic's logs. */
+static inline uint32_t kl_topic__count(const struct kl_topic__state *s) { return s->n_logs + s->n_shards; }
+/* Returns the partition at an index below kl_topic__count. */
+static inline uint32_t kl_topic__at(const struct kl_topic__state *s, uint32_t index) {
+    return index < s->n_logs ? index : index - s->n_logs + KL_SHARD_PARTITION0;
+}
+/* Returns true if the topic has a log for the partition. */
+static inline bool kl_topic__has_log(const struct kl_topic__state *s, uint32_t partition) {
+    return partition < s->n_logs || (partition >= KL_SHARD_PARTITION0 && partition - KL_SHARD_PARTITION0 < s->n_shards);
+}
+/* Returns the log of a partition, which must exist. */
+static inline struct kl_topic__log *kl_topic__log(const struct kl_topic__state *s, uint32_t partition) {
+    KL_ASSERT(kl_topic__has_log(s, partition));
+    return partition < s->n_logs ? &s->logs[partition] : &s->shard_logs[partition - KL_SHARD_PARTITION0];
+}
+/* Returns true if this Raft group serves the partition, and its log is current. Requires state_lock. */
+static inline bool kl_topic__serves(const struct kl_topics *ts, const struct kl_topic__state *s, uint32_t partition) {
+    int64_t loaded = kl_topic__log(s, partition)->epoch;
+    return s->n_shards == 0 || (loaded >= 0 && loaded == kl_topic__epoch(ts, partition));
+}
+/* Returns KL_E_NOT_FOUND if the topic has no such partition, or KL_E_WRONG_GROUP if this Raft group does not serve it.
+ * Accepts -1, which means any partition. */
+enum kl_rc kl_topic__check_partition(
+    const struct kl_topics *ts, const struct kl_topic *t, int64_t partition, struct kl_err *err);
+
 /* ---- log.c ---- */
 struct kl_topic__key {
-    char data[14];
+    char data[16];
     size_t len;
 };
 /* Builds the key of a message in the log column family: topic id u32 | partition u16 | offset u64. */
@@ -62,21 +102,23 @@ void kl_topic__forget_dropped(struct kl_topics *ts, struct kl_catalog *catalog);
  * batch. Requires publish_lock. */
 void kl_topic__put_log(
     struct kl_topics *ts, struct kl_topic__state *s, uint32_t partition, uint64_t first, struct kl_batch *batch);
+/* Identifies the stored schema of a message. */
+struct kl_topic__schema_id {
+    uint32_t partition, table, version;
+};
 /* Returns a new reference to the table schema with which a row was written. Returns KL_E_CORRUPT if the schema record
  * is missing. Requires state_lock. */
-enum kl_rc kl_topic__schema(struct kl_topics *ts, struct kl_topic__state *s, uint32_t table, uint32_t version,
+enum kl_rc kl_topic__schema(struct kl_topics *ts, struct kl_topic__state *s, struct kl_topic__schema_id id,
     struct kl_table **ret, struct kl_err *err);
 /* Adds the table's schema record to the batch, unless an earlier commit is known to have written it. */
-enum kl_rc kl_topic__put_schema(struct kl_topics *ts, struct kl_topic__state *s, const struct kl_table *t,
-    struct kl_batch *batch, struct kl_err *err);
+enum kl_rc kl_topic__put_schema(struct kl_topics *ts, struct kl_topic__state *s, uint32_t partition,
+    const struct kl_table *t, struct kl_batch *batch, struct kl_err *err);
 /* Clears the schema cache, so that schemas are read and written again. Requires state_lock. */
 void kl_topic__forget_schemas(struct kl_topic__state *s);
 /* Discards the in-memory consumer groups, so that they are reloaded from the store. Requires state_lock. */
 void kl_topic__forget_groups(struct kl_topic__state *s);
 
 /* ---- group.c ---- */
-/* Returns KL_E_NOT_FOUND if the topic has no such partition. Accepts -1, which means any partition. */
-enum kl_rc kl_topic__check_partition(const struct kl_topic *t, int64_t partition, struct kl_err *err);
 /* Returns KL_E_INVALID_INPUT if a group name is too long or contains a NUL byte. */
 enum kl_rc kl_topic__check_group(struct kl_slice group, struct kl_err *err);
 /* Loads all consumer groups of the topic from the store, unless they are already in memory. Requires state_lock. */

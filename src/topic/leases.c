@@ -124,7 +124,7 @@ enum kl_rc kl_topics_follow_leases(struct kl_topics *ts, struct kl_slice record,
     pthread_mutex_lock(&ts->state_lock);
     store_leases(ts, key, kl_slice(r.ptr, (size_t)(r.end - r.ptr)), (int64_t)created_ns, (int64_t)last_ns);
     struct kl_topic__state *s = kl_map_get(&ts->states, kl_slice((const char *)&topic, sizeof(topic)));
-    if (s != NULL && partition < s->n_logs) {
+    if (s != NULL && kl_topic__has_log(s, partition)) {
         kl_topic__forget_groups(s);
         kl_topic__wake(s, (int)partition); /* messages may have become due for redelivery */
     }

@@ -7,15 +7,16 @@
  * `next` and `bytes` are the values at that time, and are needed only if no message remains.
  *
  * Messages and schemas are stored in the log column family. A schema has the key topic id | 0xffff | table id u32 |
- * version u32. */
+ * version u32. A shard partition has its own schemas, under topic id | partition | 0xff | table id | version. */
 #include "topic/internal.h"
 
 #include <stdlib.h>
 
 #define SCHEMA_PARTITION 0xffff
+#define MESSAGES_PREFIX_BYTES 7 /* includes the highest byte of the offset, which is 0 */
 
 void kl_topic__message_key(struct kl_topic__key *k, uint32_t topic, uint32_t partition, uint64_t offset) {
-    struct kl_buf b = kl_buf_on(k->data, sizeof(k->data) + 1);
+    struct kl_buf b = kl_buf_on(k->data, sizeof(k->data));
     kl_buf_be32(&b, topic);
     kl_buf_be16(&b, (uint16_t)partition);
     kl_buf_be64(&b, offset);
@@ -66,6 +67,7 @@ void kl_topic__state_unref(struct kl_topic__state *s) {
     kl_map_deinit(&s->groups);
     kl_map_deinit(&s->schemas);
     free(s->logs);
+    free(s->shard_logs);
     free(s);
 }
 
@@ -103,8 +105,8 @@ static enum kl_rc open_log(
     struct kl_slice rest;
     KL_TRY(read_log_record(ts, topic, partition, l, err));
     kl_topic__message_key(&prefix, topic, partition, 0);
-    struct kl_iter *it =
-        kl_iter_new(ts->store, &(struct kl_iter_options){.cf = KL_CF_LOG, .prefix = kl_slice(prefix.data, 6)});
+    struct kl_iter *it = kl_iter_new(
+        ts->store, &(struct kl_iter_options){.cf = KL_CF_LOG, .prefix = kl_slice(prefix.data, MESSAGES_PREFIX_BYTES)});
     kl_iter_seek_last(it);
     enum kl_rc rc = kl_iter_status(it, err);
     if (rc == KL_OK && kl_iter_valid(it)) {
@@ -129,6 +131,31 @@ static enum kl_rc open_log(
     return rc;
 }
 
+/* Loads the shard partitions that this Raft group has acquired. No commit in progress can have written to them, because
+ * it would have loaded them first. */
+static enum kl_rc acquire_shards(
+    struct kl_topics *ts, struct kl_topic__state *s, uint32_t n_shards, struct kl_err *err) {
+    if (s->shard_logs == NULL) {
+        s->shard_logs = kl_xcalloc(n_shards, sizeof(*s->shard_logs));
+        for (uint32_t i = 0; i < n_shards; i++) {
+            s->shard_logs[i].epoch = -1;
+        }
+        s->n_shards = n_shards;
+    }
+    for (uint32_t i = 0; i < n_shards; i++) {
+        int64_t epoch = kl_topic__epoch(ts, KL_SHARD_PARTITION0 + i);
+        if (epoch < 0 || epoch == s->shard_logs[i].epoch) {
+            continue;
+        }
+        s->shard_logs[i] = (struct kl_topic__log){.epoch = -1};
+        KL_TRY(open_log(ts, s->id, KL_SHARD_PARTITION0 + i, &s->shard_logs[i], err));
+        s->shard_logs[i].is_acquired = s->has_acquired = true;
+        kl_topic__forget_schemas(s);
+        s->shard_logs[i].epoch = epoch;
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl_topic__state_get(
     struct kl_topics *ts, uint32_t topic, uint32_t n_logs, struct kl_topic__state **ret, struct kl_err *err) {
     struct kl_slice id = kl_slice((const char *)&topic, sizeof(topic));
@@ -147,7 +174,8 @@ enum kl_rc kl_topic__state_get(
         kl_map_put(&ts->states, id, s);
     }
     *ret = s;
-    return KL_OK;
+    uint32_t n_shards = kl_topic__n_shards(ts);
+    return n_shards > 0 ? acquire_shards(ts, s, n_shards, err) : KL_OK;
 }
 
 /* Returns the state of a dropped topic that has no waiting consumers, or NULL. Consumers that still wait have been
@@ -177,7 +205,7 @@ void kl_topic__forget_dropped(struct kl_topics *ts, struct kl_catalog *catalog) 
 
 void kl_topic__put_log(
     struct kl_topics *ts, struct kl_topic__state *s, uint32_t partition, uint64_t first, struct kl_batch *batch) {
-    struct kl_topic__log *l = &s->logs[partition];
+    struct kl_topic__log *l = kl_topic__log(s, partition);
     struct kl_buf key = {0}, record = {0};
     pthread_mutex_lock(&ts->state_lock);
     l->first = KL_MAX(l->first, KL_MIN(first, l->end));
@@ -197,17 +225,20 @@ enum kl_rc kl_topic_follow(struct kl_topics *ts, uint32_t topic, uint32_t partit
     pthread_mutex_lock(&ts->publish_lock);
     pthread_mutex_lock(&ts->state_lock);
     struct kl_topic__state *s = kl_map_get(&ts->states, kl_slice((const char *)&topic, sizeof(topic)));
-    if (s != NULL && partition < s->n_logs) {
-        /* skip a topic that is not loaded yet, and the pseudo-partition that holds schemas */
+    if (s != NULL && kl_topic__has_log(s, partition) && kl_topic__serves(ts, s, partition)) {
+        /* skip a topic that is not loaded yet, the pseudo-partition that holds schemas, and a shard that is moving */
+        now.epoch = kl_topic__log(s, partition)->epoch;
         rc = open_log(ts, topic, partition, &now, err);
         if (rc == KL_OK) {
-            bool more = now.end > s->logs[partition].end;
-            s->logs[partition] = now;
+            bool more = now.end > kl_topic__log(s, partition)->end;
+            *kl_topic__log(s, partition) = now;
             kl_topic__forget_groups(s);
             if (more) {
                 kl_topic__wake(s, (int)partition);
             }
         }
+    } else if (s != NULL && partition >= KL_SHARD_PARTITION0 && kl_topic__has_log(s, partition)) {
+        kl_topic__log(s, partition)->epoch = -1; /* an aborted move does not change the shard's epoch */
     }
     pthread_mutex_unlock(&ts->state_lock);
     pthread_mutex_unlock(&ts->publish_lock);
@@ -248,33 +279,37 @@ struct kl_topics_counts kl_topics_counts(const struct kl_topics *ts) {
 
 /* ---- schemas ---- */
 
-struct schema_id {
-    uint32_t table, version;
-};
-static struct kl_slice schema_slice(const struct schema_id *id) { return kl_slice((const char *)id, sizeof(*id)); }
-
-static void make_schema_key(struct kl_topic__key *k, uint32_t topic, uint32_t table, uint32_t version) {
-    kl_topic__message_key(k, topic, SCHEMA_PARTITION, (uint64_t)table << 32 | version);
+static void make_schema_key(struct kl_topic__key *k, uint32_t topic, struct kl_topic__schema_id id) {
+    struct kl_buf b = kl_buf_on(k->data, sizeof(k->data));
+    kl_buf_be32(&b, topic);
+    if (id.partition < KL_SHARD_PARTITION0) {
+        kl_buf_be16(&b, SCHEMA_PARTITION);
+    } else {
+        kl_buf_be16(&b, (uint16_t)id.partition);
+        kl_buf_u8(&b, 0xff);
+    }
+    kl_buf_be32(&b, id.table);
+    kl_buf_be32(&b, id.version);
+    k->len = b.len;
 }
 
-enum kl_rc kl_topic__schema(struct kl_topics *ts, struct kl_topic__state *s, uint32_t table, uint32_t version,
+enum kl_rc kl_topic__schema(struct kl_topics *ts, struct kl_topic__state *s, struct kl_topic__schema_id id,
     struct kl_table **ret, struct kl_err *err) {
-    const struct schema_id id = {table, version};
-    struct kl_table *t = kl_map_get(&s->schemas, schema_slice(&id));
+    struct kl_topic__key key;
+    make_schema_key(&key, s->id, id);
+    struct kl_table *t = kl_map_get(&s->schemas, key_slice(&key));
     if (t == NULL) {
-        struct kl_topic__key key;
         struct kl_pinned p;
-        make_schema_key(&key, s->id, table, version);
         enum kl_rc rc = kl_store_get(ts->store, NULL, KL_CF_LOG, key_slice(&key), &p, err);
         if (rc != KL_OK) {
             return rc == KL_E_NOT_FOUND ? kl_fail(err, KL_E_CORRUPT,
                                               "the stored table schema for a message in topic %u is missing", s->id)
                                         : rc;
         }
-        rc = kl_table_decode(table, p.value, &t, err);
+        rc = kl_table_decode(id.table, p.value, &t, err);
         kl_pinned_release(&p);
         KL_TRY(rc);
-        kl_map_put(&s->schemas, schema_slice(&id), t);
+        kl_map_put(&s->schemas, key_slice(&key), t);
     }
     kl_table_ref(t);
     *ret = t;
@@ -283,24 +318,23 @@ enum kl_rc kl_topic__schema(struct kl_topics *ts, struct kl_topic__state *s, uin
 
 /* The schema is stored with the first message of each table version, so that messages stay readable after the table is
  * dropped. */
-enum kl_rc kl_topic__put_schema(struct kl_topics *ts, struct kl_topic__state *s, const struct kl_table *t,
-    struct kl_batch *batch, struct kl_err *err) {
-    const struct schema_id id = {t->id, t->version};
+enum kl_rc kl_topic__put_schema(struct kl_topics *ts, struct kl_topic__state *s, uint32_t partition,
+    const struct kl_table *t, struct kl_batch *batch, struct kl_err *err) {
+    struct kl_topic__key key;
+    make_schema_key(&key, s->id, (struct kl_topic__schema_id){partition, t->id, t->version});
     pthread_mutex_lock(&ts->state_lock);
-    bool known = kl_map_get(&s->schemas, schema_slice(&id)) != NULL;
+    bool known = kl_map_get(&s->schemas, key_slice(&key)) != NULL;
     if (!known) {
         kl_table_ref((struct kl_table *)t);
-        kl_map_put(&s->schemas, schema_slice(&id), (void *)t);
+        kl_map_put(&s->schemas, key_slice(&key), (void *)t);
     }
     pthread_mutex_unlock(&ts->state_lock);
     if (known) {
         return KL_OK;
     }
-    struct kl_topic__key key;
     struct kl_buf record = {0};
     enum kl_rc rc = kl_table_encode(t, &record, err);
     if (rc == KL_OK) {
-        make_schema_key(&key, s->id, t->id, t->version);
         kl_batch_put(batch, KL_CF_LOG, key_slice(&key), kl_buf_view(&record));
     }
     kl_buf_deinit(&record);

@@ -40,7 +40,8 @@ struct kl_publisher {
     struct kl_topic__state **touched; /* topics that the current commit modifies */
     size_t n_touched, cap_touched;
     struct kl_buf record, key;
-    uint32_t spread; /* round-robin counter that selects the partition for messages without a key */
+    uint32_t spread;   /* round-robin counter that selects the partition for messages without a key */
+    uint32_t n_shards; /* fixed for the current commit, because another writer may enable sharding */
     bool publishing;
 };
 
@@ -256,6 +257,7 @@ static enum kl_rc touch(
     if (!p->publishing) {
         pthread_mutex_lock(&p->ts->publish_lock);
         p->publishing = true;
+        p->n_shards = kl_topic__n_shards(p->ts);
     }
     for (size_t i = 0; i < p->n_touched; i++) {
         if (p->touched[i]->id == t->id) {
@@ -277,7 +279,7 @@ static enum kl_rc touch(
 
 static void append(struct kl_publisher *p, struct kl_topic__state *s, uint32_t partition, struct kl_batch *batch) {
     struct kl_topic__key key;
-    struct kl_topic__log *l = &s->logs[partition];
+    struct kl_topic__log *l = kl_topic__log(s, partition);
     KL_ASSERT(!p->record.failed);
     kl_topic__message_key(&key, s->id, partition, l->next);
     kl_batch_put(batch, KL_CF_LOG, kl_slice(key.data, key.len), kl_buf_view(&p->record));
@@ -290,10 +292,14 @@ static enum kl_rc publish_row(struct kl_publisher *p, const struct route *r, con
     struct kl_batch *batch, struct kl_err *err) {
     struct kl_topic__state *s;
     KL_TRY(touch(p, r->topic, &s, err));
-    uint32_t partition = choose_partition(p, r->topic, c);
+    bool is_in_shard = p->n_shards > 0 && c->shard >= KL_SHARD_USER0;
+    uint32_t partition = is_in_shard ? kl_topic_partition_of(c->shard) : choose_partition(p, r->topic, c);
+    if (p->n_shards > 0 && c->table->type == KL_TABLE_STREAM && kl_topic__epoch(p->ts, partition) < 0) {
+        return KL_OK; /* a row has expired in a shard that is frozen or has moved */
+    }
     struct kl_topic__head head = {.op = (uint8_t)c->op,
         .payload = (uint8_t)r->source->payload,
-        .at = s->logs[partition].bytes,
+        .at = kl_topic__log(s, partition)->bytes,
         .timestamp_ms = now_ms,
         .user = c->user,
         .has_cause = kl_format() >= KL_FORMAT_RULES,
@@ -301,7 +307,7 @@ static enum kl_rc publish_row(struct kl_publisher *p, const struct route *r, con
         .actor = c->actor};
     kl_buf_clear(&p->record);
     KL_TRY(kl_topic__encode_row(&p->record, &head, c, err));
-    KL_TRY(kl_topic__put_schema(p->ts, s, c->table, batch, err));
+    KL_TRY(kl_topic__put_schema(p->ts, s, partition, c->table, batch, err));
     append(p, s, partition, batch);
     return KL_OK;
 }
@@ -312,11 +318,15 @@ static void publish_text(
     struct kl_publisher *p, struct kl_topic__state *s, struct kl_topic_op *op, int64_t now_ms, struct kl_batch *batch) {
     bool is_result = op->kind == KL_TOPIC_RESULT;
     struct kl_slice by = is_result && op->user.len > 0 ? op->user : op->key;
-    op->partition = by.ptr ? partition_of(op->topic, by) : p->spread++ % op->topic->options.partitions;
-    op->offset = s->logs[op->partition].next;
+    if (is_result && op->user.len > 0 && p->n_shards > 0) {
+        op->partition = kl_topic_partition_of(kl_shard_of_user(op->user, p->n_shards));
+    } else if (op->partition < KL_SHARD_PARTITION0) { /* otherwise, the caller has chosen a shard partition */
+        op->partition = by.ptr ? partition_of(op->topic, by) : p->spread++ % op->topic->options.partitions;
+    }
+    op->offset = kl_topic__log(s, op->partition)->next;
     struct kl_topic__head head = {.op = is_result ? (uint8_t)op->change : KL_TOPIC__PUBLISHED,
         .payload = is_result ? KL_PAYLOAD_KEY : KL_PAYLOAD_FULL,
-        .at = s->logs[op->partition].bytes,
+        .at = kl_topic__log(s, op->partition)->bytes,
         .timestamp_ms = now_ms,
         .user = op->user};
     kl_buf_clear(&p->record);
@@ -391,10 +401,11 @@ enum kl_rc kl_publish(
 /* Rolls back a topic's state after a failed commit, so that its offsets are reused. Consumer groups are reloaded to
  * undo their acknowledgments, and the table schemas that the commit contained will be written again. */
 static void roll_back(struct kl_topic__state *s) {
-    for (uint32_t i = 0; i < s->n_logs; i++) {
-        s->logs[i].first = s->logs[i].begin;
-        s->logs[i].next = s->logs[i].end;
-        s->logs[i].bytes = s->logs[i].end_bytes;
+    for (uint32_t i = 0; i < kl_topic__count(s); i++) {
+        struct kl_topic__log *l = kl_topic__log(s, kl_topic__at(s, i));
+        l->first = l->begin;
+        l->next = l->end;
+        l->bytes = l->end_bytes;
     }
     kl_topic__forget_groups(s);
     kl_topic__forget_schemas(s);
@@ -403,14 +414,14 @@ static void roll_back(struct kl_topic__state *s) {
 /* Makes a commit's messages visible to readers and wakes the waiters. Returns the number of new messages. */
 static uint64_t make_visible(struct kl_topic__state *s) {
     uint64_t all = 0;
-    for (uint32_t i = 0; i < s->n_logs; i++) {
-        struct kl_topic__log *l = &s->logs[i];
+    for (uint32_t i = 0; i < kl_topic__count(s); i++) {
+        struct kl_topic__log *l = kl_topic__log(s, kl_topic__at(s, i));
         uint64_t more = l->next - l->end;
         l->begin = l->first;
         l->end = l->next;
         l->end_bytes = l->bytes;
         if (more > 0) {
-            kl_topic__wake(s, (int)i);
+            kl_topic__wake(s, (int)kl_topic__at(s, i));
         }
         all += more;
     }

@@ -118,12 +118,45 @@ enum kl_rc kl_topic_trim(
     return delete_range(ts, KL_CF_LOG, kl_slice(from.data, from.len), kl_slice(to.data, to.len), err);
 }
 
+static int compare_sizes(const void *a, const void *b) {
+    uint64_t x = *(const uint64_t *)a, y = *(const uint64_t *)b;
+    return (x > y) - (x < y);
+}
+
+/* Computes the size limit of one shard partition, or 0 for none. The shard partitions of a Raft group share the space
+ * of all declared partitions. Only the largest ones are trimmed, so that a busy shard cannot displace a quiet one. */
+static enum kl_rc find_shard_limit(struct kl_topics *ts, struct kl_topic *t, uint64_t *ret, struct kl_err *err) {
+    uint64_t space;
+    uint32_t n = 0, n_shards = kl_topic__n_shards(ts);
+    *ret = 0;
+    if (n_shards == 0 || __builtin_mul_overflow(t->options.retention_bytes, t->options.partitions, &space) ||
+        space == 0) {
+        return KL_OK;
+    }
+    kl_autofree uint64_t *sizes = kl_xcalloc(n_shards, sizeof(*sizes));
+    for (uint32_t i = KL_SHARD_PARTITION0; kl_topic_next_partition(ts, t, &i); i++) {
+        KL_TRY(kl_topic_size(ts, t, i, &sizes[n++], err));
+    }
+    qsort(sizes, n, sizeof(*sizes), compare_sizes);
+    for (uint32_t i = 0; i < n; space -= sizes[i++]) {
+        if (sizes[i] > space / (n - i)) {
+            *ret = KL_MAX(space / (n - i), (uint64_t)1);
+            break;
+        }
+    }
+    return KL_OK;
+}
+
+/* Applies the retention limits to the partitions that this Raft group serves. */
 static enum kl_rc sweep_topic(struct kl_topics *ts, struct kl_topic *t, int64_t now_ms, struct kl_err *err) {
-    for (uint32_t i = 0; i < t->options.partitions; i++) {
+    struct kl_topic_options of_shards = t->options;
+    KL_TRY(find_shard_limit(ts, t, &of_shards.retention_bytes, err));
+    for (uint32_t i = 0; kl_topic_next_partition(ts, t, &i); i++) {
+        const struct kl_topic_options *o = i < KL_SHARD_PARTITION0 ? &t->options : &of_shards;
         struct kl_topic_position at;
         uint64_t keep;
         KL_TRY(kl_topic_position(ts, t, i, KL_SLICE_NONE, &at, err));
-        KL_TRY(find_first(ts, t, i, &at, retention_bounds(&t->options, at.bytes, now_ms), &keep, err));
+        KL_TRY(find_first(ts, t, i, &at, retention_bounds(o, at.bytes, now_ms), &keep, err));
         if (keep > at.begin) {
             KL_TRY(kl_topic_trim(ts, t, i, keep, err));
         }

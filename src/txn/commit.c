@@ -229,9 +229,7 @@ enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, 
             KL_TRY(commit_partition(ws, p, kl__shard(ws->engine, p->scope.shard), err));
         }
     }
-    for (size_t i = 0; i < kl_publisher_count(own->publisher); i++) {
-        KL_TRY(kl__topic_add(w, kl_publisher_op(own->publisher, i), err));
-    }
+    KL_TRY(kl__workspace_commit_topic_ops(ws, w, err));
     KL_TRY(kl__notifications_commit(w, own, err));
     const struct kl_cat *cat = kl__workspace_has_ddl(ws) ? kl_catalog_draft(ws->engine->options.catalog) : w->cat;
     KL_TRY(kl__quota_apply(w, &own->quota, cat, err));

@@ -2,6 +2,7 @@
 #include "auth/agent.h"
 #include "auth/privilege.h"
 #include "modules/topics/connectors.h"
+#include "modules/topics/route.h"
 #include "storage/shard/pool.h"
 #include "storage/shard/ranges.h"
 #include "storage/shard/relay.h"
@@ -140,9 +141,26 @@ enum kl_rc kl__topic_commit_wait(struct kl_engine *e, const struct kl_topic_op *
     return commit_ops(e, op, 1, err);
 }
 
+enum kl_rc kl__topic_commit_all(struct kl_engine *e, const struct kl_topic_op *ops, size_t n, struct kl_err *err) {
+    return commit_ops(e, ops, n, err);
+}
+
+uint32_t kl_engine_shard_partitions(const struct kl_engine *e) { return kl__is_sharded(e) ? e->user_shards : 0; }
+
+static uint32_t count_shards(void *engine) { return kl_engine_shard_partitions(engine); }
+
+static int64_t shard_epoch(void *engine, uint16_t shard) {
+    return ((const struct kl_engine *)engine)->sharding->shards[shard].served_epoch;
+}
+
+static enum kl_rc fence_shard(void *engine, uint16_t shard, struct kl_err *err) {
+    return kl__fence_shard(engine, shard, NULL, NULL, err);
+}
+
 void kl__topics_open(struct kl_engine *e) {
     e->topics = kl_topics_open(e->options.store,
         &(struct kl_topic_commits){e, commit_ops, delete_range, e->options.follows ? relay_leases : NULL});
+    kl_topics_set_sharding(e->topics, &(struct kl_topic_sharding){count_shards, shard_epoch, fence_shard});
 }
 
 void kl__topics_sweep(struct kl_engine *e) {
@@ -241,6 +259,7 @@ static enum kl_rc handle_message(void *ctx, const struct kl_message *m, struct k
         }
         add_op(f, (struct kl_topic_op){.kind = KL_TOPIC_PUBLISH,
                       .topic = f->dead_letter,
+                      .partition = m->partition >= KL_SHARD_PARTITION0 ? m->partition : 0,
                       .key = m->key.ptr ? kl_arena_dup(&f->texts, m->key) : KL_SLICE_NONE,
                       .value = value,
                       .user = kl_arena_dup(&f->texts, m->user)});
@@ -269,7 +288,7 @@ static struct kl_topic *find_dead_letter(struct kl_engine *e, const struct kl_to
 static enum kl_rc commit_follow_up(void *ctx, struct kl_err *err) {
     struct follow_up *f = ctx;
     const struct kl_consume *c = f->consume;
-    for (uint32_t i = 0; c->began && i < c->topic->options.partitions; i++) {
+    for (uint32_t i = 0; c->began && kl_topic_next_partition(f->engine->topics, c->topic, &i); i++) {
         if (c->partition < 0 || i == (uint32_t)c->partition) {
             add_op(f, op_of(c, KL_TOPIC_KEEP, i));
         }
@@ -381,8 +400,7 @@ static enum kl_rc find_upstream_policy_source(struct kl_engine *e, const struct 
     return rc;
 }
 
-/* Rejects a consumer to whom the policies of a source table apply, because messages are not filtered by policies. */
-static enum kl_rc check_sources(
+enum kl_rc kl__topic_check_sources(
     struct kl_engine *e, const struct kl_topic *topic, struct kl__consumer by, struct kl_err *err) {
     if (kl_role_is_admin(by.role)) {
         return KL_OK;
@@ -407,7 +425,7 @@ static enum kl_rc check_sources(
 
 enum kl_rc kl__consume(struct kl_engine *e, struct kl_consume *c, struct kl__consumer by, kl_visit_message *visit,
     void *ctx, struct kl_err *err) {
-    KL_TRY(check_sources(e, c->topic, by, err));
+    KL_TRY(kl__topic_check_sources(e, c->topic, by, err));
     struct follow_up f = {.engine = e,
         .consume = c,
         .acts_for = by.acts_for,
@@ -468,8 +486,7 @@ void kl__topics_dead_letter_exhausted(struct kl_engine *e) {
 
 /* ---- moving and dropping groups ---- */
 
-/* Computes the offset in one partition that a seek moves the group to. */
-static enum kl_rc find_seek_offset(
+enum kl_rc kl__topic_seek_offset(
     struct kl_engine *e, const struct kl__seek *s, uint32_t partition, uint64_t *ret, struct kl_err *err) {
     struct kl_topic_position at;
     KL_TRY(kl_topic_position(e->topics, s->topic, partition, KL_SLICE_NONE, &at, err));
@@ -513,7 +530,7 @@ enum kl_rc kl__topic_seek(struct kl_engine *e, const struct kl__seek *s, struct 
     for (uint32_t i = 0; rc == KL_OK && i < s->topic->options.partitions; i++) {
         if (s->partition < 0 || i == (uint32_t)s->partition) {
             struct kl_topic_op op = op_of(&c, KL_TOPIC_SEEK, i);
-            rc = find_seek_offset(e, s, i, &op.offset, err);
+            rc = kl__topic_seek_offset(e, s, i, &op.offset, err);
             add_op(&f, op);
         }
     }

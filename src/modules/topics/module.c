@@ -1,5 +1,6 @@
 /* The module descriptor of topics, whose definitions are part of the catalog. */
 #include "modules/topics/remote.h"
+#include "modules/topics/route_call.h"
 #include "modules/topics/topics.h"
 #include "storage/shard/module.h"
 
@@ -66,7 +67,7 @@ const struct kl__module kl__topics_module = {
             {kl__topics_sweep, EXPIRY_MS, EXPIRY_MS, KL__ON_LEADER},
             {kl__topics_dead_letter_exhausted, DEAD_LETTER_MS, DEAD_LETTER_MS, KL__ON_LEADER},
         },
-    .services = {&kl__consumer_requests},
+    .services = {&kl__consumer_requests, &kl__partition_requests},
     .init = kl__topics_open,
     .deinit = deinit,
     .become_follower = wake_consumers,

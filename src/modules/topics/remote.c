@@ -5,19 +5,16 @@
  *     request      action u8 (RELEASE: the consumer has disconnected) | session | s topic | s group | s consumer |
  *                  s value | partition i32 | start u8 | upto u8 |
  *                  offset, limit, max_held, max_bytes, delay_ms: varints | deliveries
- *     response     any number of: 1 | message, or since KL_FORMAT_RULES: 2 | message | s cause | s actor
- *                  0 | full u8 | ns until the next retry, ret_partition, ret_offset, count, lease_s: varints |
+ *     response     list of messages (message_codec.h) |
+ *                  full u8 | ns until the next retry, ret_partition, ret_offset, count, lease_s: varints |
  *                  deliveries
  *
- *     deliveries   n varint | n times: partition varint | offset varint
- *     message      partition, delivery count, offset, time: varints | s op | s user | has key u8 | s key |
- *                  s payload | s types */
-#include "base/format.h"
+ *     deliveries   n varint | n times: partition varint | offset varint */
+#include "modules/topics/message_codec.h"
 #include "modules/topics/remote.h"
 #include "modules/topics/topics.h"
 #include "storage/shard/replicate.h"
 
-enum { TAG_MESSAGE = 1, TAG_WITH_CAUSE = 2 };
 #define RELEASE 255
 /* maximum time between retries, because a wakeup can be lost when the leader changes */
 #define RETRY_MAX_NS 2000000000
@@ -67,28 +64,6 @@ static uint8_t read_request(struct kl_reader *r, struct kl_topic_request *x, str
     return action;
 }
 
-/* Appends a message to the response in the buffer `ctx`. */
-static enum kl_rc put_message(void *ctx, const struct kl_message *m, struct kl_err *err) {
-    struct kl_buf *b = ctx;
-    bool has_cause = m->cause.len > 0 && kl_format() >= KL_FORMAT_RULES;
-    kl_buf_u8(b, has_cause ? TAG_WITH_CAUSE : TAG_MESSAGE);
-    kl_buf_varint(b, m->partition);
-    kl_buf_varint(b, m->deliveries);
-    kl_buf_varint(b, m->offset);
-    kl_buf_varint(b, (uint64_t)m->timestamp_ms);
-    kl_buf_lstr(b, kl_slice_str(m->op));
-    kl_buf_lstr(b, m->user);
-    kl_buf_u8(b, m->key.ptr != NULL);
-    kl_buf_lstr(b, m->key);
-    kl_buf_lstr(b, m->payload);
-    kl_buf_lstr(b, m->types);
-    if (has_cause) {
-        kl_buf_lstr(b, m->cause);
-        kl_buf_lstr(b, m->actor);
-    }
-    return b->failed ? kl_fail(err, KL_E_TOO_LARGE, "the messages are too large for one response") : KL_OK;
-}
-
 static void put_outcome(struct kl_buf *b, const struct kl_topic_request *x, const struct kl__topic_wait *wait) {
     int64_t now_ns = kl_clock_mono_ns();
     kl_buf_u8(b, 0);
@@ -106,7 +81,7 @@ static enum kl_rc serve_consumer(
     void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
     struct kl_engine *e = ctx;
     struct kl_delivery held[KL_CONSUME_MAX];
-    struct kl_topic_request x = {.held = held, .visit = put_message, .ctx = response};
+    struct kl_topic_request x = {.held = held, .visit = kl__delivery_encode, .ctx = response};
     struct kl__topic_wait wait = {0};
     struct kl_session session;
     struct kl_reader r;
@@ -150,39 +125,15 @@ static void put_request(struct kl_buf *b, uint8_t action, const struct kl_topic_
     put_deliveries(b, x->held, x->n_held);
 }
 
-/* Decodes one message of a response and passes it to x->visit. */
-static enum kl_rc read_message(struct kl_reader *r, bool has_cause, struct kl_topic_request *x) {
-    char op[16];
-    struct kl_buf name = kl_buf_on(op, sizeof(op));
-    struct kl_message m = {.op = op};
-    m.partition = (uint32_t)kl_read_varint(r);
-    m.deliveries = (uint32_t)kl_read_varint(r);
-    m.offset = kl_read_varint(r);
-    m.timestamp_ms = (int64_t)kl_read_varint(r);
-    kl_buf_slice(&name, kl_read_lstr(r));
-    op[name.len] = 0;
-    m.user = kl_read_lstr(r);
-    bool has_key = kl_read_u8(r);
-    m.key = kl_read_lstr(r);
-    m.key = has_key ? m.key : KL_SLICE_NONE;
-    m.payload = kl_read_lstr(r);
-    m.types = kl_read_lstr(r);
-    if (has_cause) {
-        m.cause = kl_read_lstr(r);
-        m.actor = kl_read_lstr(r);
-    }
-    r->failed = r->failed || name.failed || name.len == 0;
-    KL_TRY(kl__check_read(r, &x->err));
-    return x->visit(x->ctx, &m, &x->err);
-}
-
 /* Decodes the leader's response, visiting its messages and filling in the outputs of x and *ret. */
 static enum kl_rc read_response(struct kl_slice response, struct kl_topic_request *x, struct kl__topic_wait *ret) {
     struct kl_reader r;
     kl_reader_init(&r, response);
-    for (size_t n = 0, tag; (tag = kl_read_u8(&r)) == TAG_MESSAGE || tag == TAG_WITH_CAUSE; n++) {
+    struct kl__decoded_message m;
+    for (size_t n = 0; kl__delivery_decode(&r, &m); n++) {
         r.failed = r.failed || x->action != KL_TOPIC_DO_CONSUME || n == x->limit;
-        KL_TRY(read_message(&r, tag == TAG_WITH_CAUSE, x));
+        KL_TRY(kl__check_read(&r, &x->err));
+        KL_TRY(x->visit(x->ctx, &m.message, &x->err));
     }
     ret->full = kl_read_u8(&r);
     uint64_t retry_ns = kl_read_varint(&r);

@@ -5,8 +5,10 @@
  *     TAKING   fetching in the query pool; the waiter is registered first, so that no commit is missed
  *     ASLEEP   waiting for the waiter's task or the timer, both of which run on the event loop
  *
- * In a cluster, every request that involves a group runs on the leader (remote.c). */
+ * In a cluster, every request that involves a group runs on the leader (remote.c). With sharding, it runs on the
+ * leaders of the Raft groups that own the partitions (route.h). */
 #include "modules/topics/remote.h"
+#include "modules/topics/route.h"
 #include "modules/topics/topic_request.h"
 #include "modules/topics/topics.h"
 #include "storage/shard/pool.h"
@@ -57,7 +59,7 @@ static void post_end(struct topic_run *r) {
 
 static bool is_for_leader(const struct topic_run *r) {
     return r->engine->follows && r->engine->replication.peer_pools != NULL && r->request->group.len > 0 &&
-           r->request->action != KL_TOPIC_DO_PUBLISH;
+           r->request->action != KL_TOPIC_DO_PUBLISH && !kl__is_sharded(r->engine);
 }
 
 /* ---- CONSUME ---- */
@@ -193,7 +195,8 @@ static enum kl_rc take_messages(struct topic_run *r, struct kl_arena *arena) {
         .limit = x->limit,
         .max_held = x->max_held,
         .max_bytes = x->max_bytes};
-    KL_TRY(kl__consume(r->engine, &c, (struct kl__consumer){x->session->role, acts_for}, x->visit, x->ctx, &x->err));
+    KL_TRY(kl__consume_anywhere(
+        r->engine, &c, (struct kl__consumer){x->session->role, acts_for}, x->visit, x->ctx, &x->err));
     x->count = c.count;
     x->ret_partition = c.next_partition;
     x->ret_offset = c.next_offset;
@@ -289,9 +292,40 @@ static void on_commit(struct kl_task *t) {
     finish(r);
 }
 
+/* Runs an ACK, NACK or RENEW in the Raft groups that own its partitions. Blocks. */
+static enum kl_rc route_op(struct topic_run *r) {
+    struct kl_topic_request *x = r->request;
+    kl__scoped_topic_call call = kl__topic_call_of(x->upto ? KL__TOPIC_ACK_UPTO : KL__TOPIC_ACK, &r->op);
+    if (x->action == KL_TOPIC_DO_NACK) {
+        call.verb = KL__TOPIC_NACK;
+        call.reason = x->value;
+        call.delay_ns = x->delay_ms * 1000000;
+    } else if (x->action == KL_TOPIC_DO_RENEW) {
+        call.verb = KL__TOPIC_RENEW;
+        kl__topic_call_list(&call, x->held, x->n_held);
+    }
+    KL_TRY(kl__topic_route(r->engine, &call, &x->err));
+
+    x->lease_s = r->topic->options.visibility_seconds;
+    x->count = 0;
+    for (const struct kl__topic_item *item = call.items; item < call.items + call.n_items; item++) {
+        if (x->action == KL_TOPIC_DO_RENEW && !item->is_found) {
+            x->held[x->count++] = item->at;
+        }
+        if (item == call.items || item->acknowledged > x->ret_offset + 1) {
+            x->ret_partition = item->at.partition;
+            x->ret_offset = item->acknowledged - 1;
+        }
+    }
+    return KL_OK;
+}
+
 /* Runs a RENEW, a NACK, or an ACK that another node has forwarded. Blocks. */
 static enum kl_rc run_op(struct topic_run *r) {
     struct kl_topic_request *x = r->request;
+    if (kl__is_sharded(r->engine)) {
+        return route_op(r);
+    }
     if (x->action == KL_TOPIC_DO_RENEW) {
         x->lease_s = r->topic->options.visibility_seconds;
         return kl_topic_renew(
@@ -347,7 +381,8 @@ static enum kl_rc start_op(struct topic_run *r) {
         return forward_to_leader(r);
     }
     build_op(r);
-    if (x->action == KL_TOPIC_DO_NACK || x->action == KL_TOPIC_DO_RENEW) {
+    if (x->action == KL_TOPIC_DO_NACK || x->action == KL_TOPIC_DO_RENEW ||
+        (x->action == KL_TOPIC_DO_ACK && kl__is_sharded(r->engine))) {
         r->task.run = op_in_pool;
         return kl_pool_post(r->engine->pool, &r->task);
     }
@@ -401,13 +436,15 @@ void kl_engine_topic_return(
     struct kl_err err;
     if (find_by_name(l->engine, x->topic, &t, &err) == KL_OK) {
         /* if the topic was dropped, there is nothing to release */
-        kl_topic_return(l->engine->topics, t, x->group, kl__consumer_id(x->consumer, x->session), deliveries, n);
+        const struct kl_topic_op holder = {
+            .topic = t, .group = x->group, .consumer = kl__consumer_id(x->consumer, x->session)};
+        kl__topic_give_back(l->engine, &holder, deliveries, n);
         kl_topic_unref(t);
     }
 }
 
 void kl_engine_topic_release(struct kl_engine_loop *l, const struct kl_topic_request *x) {
-    if (l->engine->follows) {
+    if (l->engine->follows && !kl__is_sharded(l->engine)) {
         kl__topic_release_remote(l->engine, x);
     } else {
         kl__topic_release_local(l->engine, x);
@@ -421,7 +458,9 @@ void kl__topic_release_local(struct kl_engine *e, const struct kl_topic_request 
     struct kl_err err;
     if (x->group.len <= KL_GROUP_NAME_MAX && find_by_name(e, x->topic, &t, &err) == KL_OK) {
         /* with an invalid group name or an unknown topic, the consumer cannot hold any messages */
-        kl_topic_release(e->topics, t, x->group, kl__consumer_id(x->consumer, x->session));
+        const struct kl_topic_op holder = {
+            .topic = t, .group = x->group, .consumer = kl__consumer_id(x->consumer, x->session)};
+        kl__topic_give_back(e, &holder, NULL, 0);
         kl_topic_unref(t);
     }
 }

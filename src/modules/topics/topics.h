@@ -41,6 +41,9 @@ struct kl__consumer {
     /* Pattern that matches the users on whose behalf the account acts; messages of other users are skipped. */
     struct kl_slice acts_for;
 };
+/* Rejects a consumer to whom the policies of a source table apply, because messages are not filtered by policies. */
+enum kl_rc kl__topic_check_sources(
+    struct kl_engine *e, const struct kl_topic *topic, struct kl__consumer by, struct kl_err *err);
 /* Delivers messages like kl_topic_take, and commits the resulting state: the position of a new group, and messages for
  * the dead-letter topic. Blocks, so call it in the query pool. */
 enum kl_rc kl__consume(struct kl_engine *e, struct kl_consume *c, struct kl__consumer by, kl_visit_message *visit,
@@ -48,6 +51,8 @@ enum kl_rc kl__consume(struct kl_engine *e, struct kl_consume *c, struct kl__con
 
 /* Commits a single topic operation and waits for the commit. */
 enum kl_rc kl__topic_commit_wait(struct kl_engine *e, const struct kl_topic_op *op, struct kl_err *err);
+/* Commits topic operations atomically and waits for the commit. */
+enum kl_rc kl__topic_commit_all(struct kl_engine *e, const struct kl_topic_op *ops, size_t n, struct kl_err *err);
 /* A request to move a group's position in one partition, or in all if partition is -1. A new group starts at that
  * position. KL_FROM_SKIP instead acknowledges one message in one partition, regardless of which consumer holds it. */
 struct kl__seek {
@@ -58,6 +63,9 @@ struct kl__seek {
     uint64_t offset;
     int64_t time_us;
 };
+/* Computes the offset in one partition that a seek moves the group to. */
+enum kl_rc kl__topic_seek_offset(
+    struct kl_engine *e, const struct kl__seek *s, uint32_t partition, uint64_t *ret, struct kl_err *err);
 /* Moves a group's position and waits for the commit. */
 enum kl_rc kl__topic_seek(struct kl_engine *e, const struct kl__seek *s, struct kl_err *err);
 

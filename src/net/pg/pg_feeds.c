@@ -4,6 +4,7 @@
  * A topic is read from its end, without a consumer group. Each partition has one consume request, which is renewed as
  * long as the queue has space. A slow client therefore misses only the messages that the topic's retention removes in
  * the meantime. */
+#include "modules/topics/route.h"
 #include "net/pg/pg.h"
 
 #include <stdlib.h>
@@ -28,7 +29,7 @@ struct listener {
     char *channel, *topic, *user; /* `channel` is the topic name as the client wrote it */
     struct kl_session session;
     _Atomic bool cancelled;
-    size_t n, n_in_progress, n_begun;
+    size_t n, n_shards, n_in_progress, n_begun;
     struct partition partitions[];
 };
 
@@ -109,6 +110,9 @@ static void on_messages(struct kl_topic_request *x) {
     struct listener *l = p->listener;
     struct kl_net__loop *loop = l->loop;
     p->in_progress = false;
+    if (l->n_shards != kl_engine_shard_partitions(loop->net->options.engine)) {
+        x->rc = kl_fail(&x->err, KL_E_NOT_FOUND, "the topic has new partitions, because sharding was enabled");
+    }
     if (l->connection != NULL && x->rc == KL_OK) {
         if (!p->has_begun && ++l->n_begun == l->n) {
             queue_message(l->connection, kl_slice_str(l->channel), "subscription_ack", KL_S(""));
@@ -166,7 +170,8 @@ static struct kl_topic *find_topic(const struct kl_net__pg *c, struct kl_slice n
 
 /* Creates a listener with one consume request per partition of the topic, and starts the requests. */
 static void add_listener(struct kl_net__pg *c, struct kl_slice channel, const struct kl_topic *topic) {
-    size_t n = topic->options.partitions;
+    size_t n_shards = kl_engine_shard_partitions(c->loop->net->options.engine),
+           n = topic->options.partitions + n_shards;
     struct listener *l = kl_xcalloc(1, sizeof *l + n * sizeof l->partitions[0]);
     l->next = c->feeds->listeners;
     l->connection = c;
@@ -177,12 +182,13 @@ static void add_listener(struct kl_net__pg *c, struct kl_slice channel, const st
     l->session.user = l->session.actor = kl_slice_str(l->user);
     l->session.role = l->session.actor_role = (enum kl_role)c->login->grant.role;
     l->n = n;
+    l->n_shards = n_shards;
     for (size_t i = 0; i < n; i++) {
         l->partitions[i].listener = l;
         l->partitions[i].request = (struct kl_topic_request){.action = KL_TOPIC_DO_CONSUME,
             .session = &l->session,
             .topic = kl_slice_str(l->topic),
-            .partition = (int)i,
+            .partition = (int)kl_topic_partition_at(topic, (uint32_t)i),
             .start = KL_START_LATEST,
             .limit = BATCH_MESSAGES,
             .max_bytes = BATCH_BYTES,
@@ -274,10 +280,11 @@ void kl_net__pg_subscribe(void *ctx, enum kl_pg_feed feed, const struct kl_pg_su
     struct kl_net__pg *c = ctx;
     struct kl_live_client *client = client_of(c, feed);
     struct kl_topic *topic = find_topic(c, u->topic);
+    size_t n_shards = kl_engine_shard_partitions(c->loop->net->options.engine);
     if (feed == KL_PG_NOTIFICATIONS) {
         add_channel(c, u->id);
     }
-    if (topic != NULL && c->feeds->n_partitions + topic->options.partitions > PARTITIONS_MAX) {
+    if (topic != NULL && c->feeds->n_partitions + topic->options.partitions + n_shards > PARTITIONS_MAX) {
         kl_live_client_error(
             client, u->id, "SUBSCRIPTION_LIMIT_EXCEEDED", KL_S("a connection can listen on at most 1024 partitions"));
     } else if (topic != NULL) {

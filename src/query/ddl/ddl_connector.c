@@ -5,6 +5,7 @@
 #include "sql/plan/connector.h"
 #include "storage/shard/replicate.h"
 #include "storage/shard/shard_map.h"
+#include "topic/shards.h"
 
 #define TABLE_PARTITIONS 8
 #define NAME_BYTES_MAX (KL_GROUP_NAME_MAX - strlen(KL_CONNECTOR_GROUP_PREFIX))
@@ -20,7 +21,7 @@ static enum kl_rc change_group(
     char group[KL_GROUP_NAME_MAX + 1];
     struct kl_topic_op op = {
         .kind = how == FORGET ? KL_TOPIC_FORGET : KL_TOPIC_SEEK, .topic = topic, .group = kl_connector_group(c, group)};
-    for (; op.partition < topic->options.partitions; op.partition++) {
+    for (; kl_topic_next_partition(w->engine->topics, topic, &op.partition); op.partition++) {
         struct kl_topic_position at;
         KL_TRY(kl_topic_position(w->engine->topics, topic, op.partition, KL_SLICE_NONE, &at, err));
         op.offset = how == START_EARLIEST ? at.begin : at.end;

@@ -1,4 +1,5 @@
 /* CREATE, ALTER, DROP and CLEAR TOPIC. */
+#include "modules/topics/route.h"
 #include "modules/topics/topics.h"
 #include "query/ddl/ddl_connector.h"
 #include "query/ddl/ddl_internal.h"
@@ -121,7 +122,12 @@ void kl__ddl_clear_topic(struct kl__ddl *d) {
     enum kl_rc rc = topic != NULL ? KL_OK
                                   : kl_fail(err, KL_E_NOT_FOUND, "Topic '%.*s.%.*s' does not exist", KL_FMT(p->ns),
                                         KL_FMT(p->name));
-    for (uint32_t i = 0; rc == KL_OK && i < topic->options.partitions; i++) {
+    bool is_sharded = kl__is_sharded(e);
+    if (rc == KL_OK && is_sharded) {
+        kl__scoped_topic_call call = {.verb = KL__TOPIC_CLEAR, .on = {.topic = topic, .partition = -1}};
+        rc = kl__topic_route(e, &call, err);
+    }
+    for (uint32_t i = 0; rc == KL_OK && !is_sharded && i < topic->options.partitions; i++) {
         rc = kl_topic_trim(e->topics, topic, i, UINT64_MAX, err);
     }
     kl__timer_run_now(e, kl__topics_sweep);

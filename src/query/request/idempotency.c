@@ -127,6 +127,12 @@ void kl__idempotency_encode(const uint8_t digest[KL__DIGEST_BYTES], struct kl_sl
     kl_buf_slice(out, response);
 }
 
+void kl__idempotency_encode_marker(int64_t keep_us, struct kl_buf *out) {
+    kl_buf_u8(out, FORMAT);
+    kl_buf_le64(out, (uint64_t)(kl_clock_wall_us() + keep_us));
+    kl_buf_append(out, (const char[KL__DIGEST_BYTES]){0}, KL__DIGEST_BYTES);
+}
+
 bool kl__idempotency_decode(struct kl_slice rec, struct kl_slice *ret_digest, struct kl_slice *ret_response) {
     struct kl_reader v;
     kl_reader_init(&v, rec);

@@ -40,6 +40,8 @@ bool kl__idempotency_request_digest(const struct kl_exec *x, uint8_t ret[KL__DIG
 bool kl__idempotency_key_digest(const struct kl_exec *x, uint8_t ret[KL__DIGEST_BYTES]);
 /* Appends to `out` a record that holds the current time, the request digest and the response. */
 void kl__idempotency_encode(const uint8_t digest[KL__DIGEST_BYTES], struct kl_slice response, struct kl_buf *out);
+/* Appends a record without a digest or a response, which is kept for keep_us longer than other records. */
+void kl__idempotency_encode_marker(int64_t keep_us, struct kl_buf *out);
 /* Decodes a record into its request digest and response, which point into `rec`. Returns false if the record is
  * malformed or has expired. */
 bool kl__idempotency_decode(struct kl_slice rec, struct kl_slice *ret_digest, struct kl_slice *ret_response);

@@ -1,6 +1,9 @@
 /* Runs the topic statements CONSUME, ACK, NACK, PUBLISH, and ALTER TOPIC .. SET GROUP or DROP GROUP. */
 #include "auth/agent.h"
+#include "modules/topics/connectors.h"
+#include "modules/topics/route.h"
 #include "modules/topics/topics.h"
+#include "query/request/inbox.h"
 #include "query/request/run.h"
 #include "storage/shard/channels.h"
 #include "storage/shard/pool.h"
@@ -93,7 +96,8 @@ void kl_engine_exec_undelivered(struct kl_engine_loop *l, struct kl_exec *x) {
         struct kl_err err;
         if (a->n > 0 && kl__topic_find(l->engine->options.catalog, a->ns, a->topic, &t, &err) == KL_OK) {
             /* if the topic was dropped, there is nothing to release */
-            kl_topic_return(l->engine->topics, t, a->group, a->consumer, a->messages, a->n);
+            const struct kl_topic_op holder = {.topic = t, .group = a->group, .consumer = a->consumer};
+            kl__topic_give_back(l->engine, &holder, a->messages, a->n);
             kl_topic_unref(t);
         }
     }
@@ -119,7 +123,7 @@ static enum kl_rc consume(struct kl__run *r, const struct kl_plan_topic *p, stru
     a.rows = kl__rows_new(r->ctx.charge);
     enum kl_rc rc = kl__begin_fixed_result(r, &a.rows->sink, err);
     const struct kl__consumer by = {r->ctx.session->role, acts_for};
-    rc = rc == KL_OK ? kl__consume(r->engine, &c, by, add_message, &a, err) : rc;
+    rc = rc == KL_OK ? kl__consume_anywhere(r->engine, &c, by, add_message, &a, err) : rc;
     rc = rc == KL_OK ? kl__rows_send(a.rows, r->request->sink, err) : rc;
     kl__rows_free(a.rows);
     return rc;
@@ -147,14 +151,14 @@ struct kl__topic_stmt {
 
 /* Sends the group's position as one row per partition. If there are several partitions, those in which the group has
  * acknowledged nothing are omitted. */
-static enum kl_rc send_positions(const struct kl__run *r, const struct kl_topic_op *op, uint32_t first,
-    const struct kl_topic_position *at, uint32_t n, struct kl_err *err) {
+static enum kl_rc send_positions(const struct kl__run *r, const struct kl_topic_op *op, const struct kl__topic_item *at,
+    size_t n, struct kl_err *err) {
     uint32_t n_rows = 0;
     struct kl_sink *to = r->request->sink;
     KL_TRY(kl__begin_fixed_result(r, to, err));
     for (uint32_t i = 0; i < n; i++) {
         const struct kl_val vals[] = {kl_val_text(op->topic->qualified), kl_val_text(op->group),
-            kl_val_int(KL_T_INT, first + i), kl_val_i64((int64_t)at[i].acknowledged - 1)};
+            kl_val_int(KL_T_INT, at[i].at.partition), kl_val_i64((int64_t)at[i].acknowledged - 1)};
         if (n == 1 || at[i].acknowledged > 0) {
             KL_TRY(to->row(to, vals, err));
             n_rows++;
@@ -167,19 +171,10 @@ static enum kl_rc send_positions(const struct kl__run *r, const struct kl_topic_
 /* Sends the result of ACK, which is the group's position. If the ACK matched no message, sends a notice instead, unless
  * all messages up to the offset are already acknowledged. In that case the statement is a retry, and gets the same
  * result as the first time. */
-static enum kl_rc send_ack_result(
-    struct kl__run *r, const struct kl_topic_op *op, uint64_t n_messages, struct kl_err *err) {
-    bool all = op->partition == KL_TOPIC_ALL_PARTITIONS, is_open = false;
-    uint32_t first = all ? 0 : op->partition, n = all ? op->topic->options.partitions : 1;
-    struct kl_topic_position *at = KL_ARENA_ARRAY(r->request->arena, struct kl_topic_position, n);
-    if (at == NULL) {
-        return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
-    }
-    for (uint32_t i = 0; i < n; i++) {
-        enum kl_rc rc = kl_topic_position(r->engine->topics, op->topic, first + i, op->group, &at[i], err);
-        if (rc != KL_OK && !(all && rc == KL_E_NOT_FOUND)) {
-            return rc;
-        }
+static enum kl_rc send_ack_result(struct kl__run *r, const struct kl_topic_op *op, uint64_t n_messages,
+    const struct kl__topic_item *at, size_t n, struct kl_err *err) {
+    bool is_open = false;
+    for (size_t i = 0; i < n; i++) {
         is_open |= at[i].acknowledged < at[i].next && at[i].acknowledged <= op->offset;
     }
     if (op->kind == KL_TOPIC_ACK_UPTO && n_messages == 0 && is_open) {
@@ -187,7 +182,27 @@ static enum kl_rc send_ack_result(
             (unsigned long long)op->offset);
         return KL_OK;
     }
-    return send_positions(r, op, first, at, n, err);
+    return send_positions(r, op, at, n, err);
+}
+
+/* Reads the group's positions on this node, and sends them as the result of ACK. */
+static enum kl_rc send_local_ack_result(
+    struct kl__run *r, const struct kl_topic_op *op, uint64_t n_messages, struct kl_err *err) {
+    bool all = op->partition == KL_TOPIC_ALL_PARTITIONS;
+    uint32_t first = all ? 0 : op->partition, n = all ? op->topic->options.partitions : 1;
+    struct kl__topic_item *items = KL_ARENA_ARRAY(r->request->arena, struct kl__topic_item, n);
+    if (items == NULL) {
+        return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+    }
+    for (uint32_t i = 0; i < n; i++) {
+        struct kl_topic_position at = {0};
+        enum kl_rc rc = kl_topic_position(r->engine->topics, op->topic, first + i, op->group, &at, err);
+        if (rc != KL_OK && !(all && rc == KL_E_NOT_FOUND)) {
+            return rc;
+        }
+        items[i] = (struct kl__topic_item){.at.partition = first + i, .acknowledged = at.acknowledged, .next = at.next};
+    }
+    return send_ack_result(r, op, n_messages, items, n, err);
 }
 
 static enum kl_rc send_publish_result(struct kl__run *r, const struct kl_topic_op *result, struct kl_err *err) {
@@ -208,7 +223,7 @@ static void finish(struct kl_task *t) {
     } else if (x->op.kind == KL_TOPIC_PUBLISH) {
         r->rc = send_publish_result(r, &x->result, r->err);
     } else {
-        r->rc = send_ack_result(r, &x->op, x->result.offset, r->err);
+        r->rc = send_local_ack_result(r, &x->op, x->result.offset, r->err);
     }
     kl_topic_unref(x->topic);
     r->resume(r);
@@ -230,9 +245,41 @@ static struct kl_topic_op make_op(const struct kl_plan *plan, const struct kl_se
     return op;
 }
 
+static enum kl_rc route_ack(struct kl__run *r, const struct kl_plan *plan, struct kl_topic *t) {
+    const struct kl_topic_op op = make_op(plan, r->ctx.session, t);
+    kl__scoped_topic_call call = kl__topic_call_of(plan->topic->upto ? KL__TOPIC_ACK_UPTO : KL__TOPIC_ACK, &op);
+    KL_TRY(kl__topic_route(r->engine, &call, r->err));
+    return send_ack_result(r, &op, call.n_acknowledged, call.items, call.n_items, r->err);
+}
+
+/* Runs SET GROUP or DROP GROUP in the Raft groups that own the partitions. */
+static enum kl_rc route_group_change(struct kl__run *r, const struct kl_plan_topic *p, struct kl_topic *t) {
+    kl__scoped_topic_call call = {.verb = KL__TOPIC_SEEK,
+        .from = p->from,
+        .on = {.topic = t,
+            .group = p->group,
+            .partition = p->partition,
+            .offset = p->offset,
+            .time_ms = p->time_us / 1000}};
+    if (p->change == KL_TOPIC_DROP_GROUP) {
+        KL_TRY(kl__reject_connector_group(r->engine, p->group, r->err));
+        call.verb = KL__TOPIC_FORGET;
+    } else if (p->from == KL_FROM_SKIP) {
+        call.verb = KL__TOPIC_ACK;
+    } else if (p->from == KL_FROM_OFFSET && p->offset > 0 && p->partition < 0) {
+        return kl_fail(
+            r->err, KL_E_INVALID_INPUT, "SET GROUP with an offset requires PARTITION if sharding is enabled");
+    }
+    return kl__topic_route(r->engine, &call, r->err);
+}
+
 static enum kl_rc nack_message(struct kl__run *r, const struct kl_plan *plan, struct kl_topic *t) {
     struct kl_topic_op op = make_op(plan, r->ctx.session, t);
-    KL_TRY(kl_topic_nack(r->engine->topics, &op, plan->topic->delay_s * 1000000000ll, r->err));
+    kl__scoped_topic_call call = kl__topic_call_of(KL__TOPIC_NACK, &op);
+    call.reason = op.value;
+    call.delay_ns = plan->topic->delay_s * 1000000000ll;
+    KL_TRY(kl__is_sharded(r->engine) ? kl__topic_route(r->engine, &call, r->err)
+                                     : kl_topic_nack(r->engine->topics, &op, call.delay_ns, r->err));
     kl__run_message(
         r, 0, "Message %llu of partition %u will be delivered again", (unsigned long long)op.offset, op.partition);
     return KL_OK;
@@ -245,24 +292,27 @@ static enum kl_rc seek(struct kl__run *r, const struct kl_plan_topic *p, struct 
         .from = p->from,
         .offset = p->offset,
         .time_us = p->time_us};
-    KL_TRY(kl__topic_seek(r->engine, &s, r->err));
+    KL_TRY(kl__is_sharded(r->engine) ? route_group_change(r, p, t) : kl__topic_seek(r->engine, &s, r->err));
     kl__run_message(r, 0, "Group '%.*s' of topic '%.*s' was moved", KL_FMT(p->group), KL_FMT(t->qualified));
     return KL_OK;
 }
 
 static enum kl_rc drop_group(struct kl__run *r, const struct kl_plan_topic *p, struct kl_topic *t) {
-    KL_TRY(kl__topic_drop_group(r->engine, t, p->group, r->err));
+    KL_TRY(
+        kl__is_sharded(r->engine) ? route_group_change(r, p, t) : kl__topic_drop_group(r->engine, t, p->group, r->err));
     kl__run_message(r, 0, "Dropped group '%.*s' of topic '%.*s'", KL_FMT(p->group), KL_FMT(t->qualified));
     return KL_OK;
 }
 
-/* Runs NACK, or ALTER TOPIC .. SET GROUP or DROP GROUP, in the query pool, and then resumes the request. */
+/* Runs NACK, SET GROUP, DROP GROUP, or ACK with sharding, in the query pool, and then resumes the request. */
 static void change_group_in_pool(struct kl__run *r) {
     const struct kl_plan *plan = r->stmts[r->current].bound.plan;
     struct kl_topic *t;
     r->rc = kl__topic_find(kl__run_catalog(r), plan->topic->ns, plan->topic->name, &t, r->err);
     if (r->rc == KL_OK) {
-        if (plan->kind == KL_PLAN_NACK) {
+        if (plan->kind == KL_PLAN_ACK) {
+            r->rc = route_ack(r, plan, t);
+        } else if (plan->kind == KL_PLAN_NACK) {
             r->rc = nack_message(r, plan, t);
         } else if (plan->topic->change == KL_TOPIC_DROP_GROUP) {
             r->rc = drop_group(r, plan->topic, t);
@@ -300,7 +350,7 @@ static enum kl_rc start(struct kl__run *r, const struct kl_plan *plan) {
         return kl__fail_not_leader(r->engine, r->err);
     }
     KL_TRY(check_group(r, plan, &acts_for, r->err));
-    if (plan->kind == KL_PLAN_ACK || plan->kind == KL_PLAN_PUBLISH) {
+    if ((plan->kind == KL_PLAN_ACK && !kl__is_sharded(r->engine)) || plan->kind == KL_PLAN_PUBLISH) {
         return post_commit(r, plan);
     }
     if (plan->kind == KL_PLAN_CONSUME) {
@@ -327,7 +377,7 @@ enum kl_rc kl__topic_in_transaction(
     /* Fail the commit if the message is already acknowledged, so that the transaction that processes the message takes
      * effect only once. */
     op.exclusive = op.kind == KL_TOPIC_ACK;
-    enum kl_rc rc = kl__topic_add(w, &op, err);
+    enum kl_rc rc = kl__is_sharded(r->engine) ? kl__inbox_add_op(w, op, err) : kl__topic_add(w, &op, err);
     kl_topic_unref(t);
     KL_TRY(rc);
     kl__run_message(r, 1, plan->kind == KL_PLAN_ACK ? "Acknowledged offset %llu" : "Published 1 message",

@@ -22,11 +22,13 @@
  * A failing statement rolls all shards back to the command's savepoints. ROLLBACK does the same without an error. */
 #include "query/request/function_call.h"
 #include "query/request/idempotency.h"
+#include "query/request/inbox.h"
 #include "query/request/txn.h"
 #include "storage/history/history.h"
 #include "storage/quota/quota.h"
 #include "storage/shard/exclusive.h"
 #include "storage/shard/pool.h"
+#include "storage/shard/shard_map.h"
 #include "txn/dml/allowance.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/open.h"
@@ -88,6 +90,7 @@ static enum kl_rc run_on_writer(struct kl__txn *x, struct kl__writer *w, struct 
         KL_TRY(kl__workspace_lock(x->ws, w, r->ctx.locker, err));
     }
     if (x->stage == KL__STAGE_OPTIMISTIC) {
+        KL_TRY(kl__inbox_store(x->ws, w, err));
         KL_TRY(kl__workspace_commit(x->ws, w, err));
         x->change = kl__workspace_change(x->ws);
     } else {
@@ -174,12 +177,26 @@ static enum kl_rc write_optimistic(
          * that it changes. */
         kl__txn_add_shard(x, kl__shard(r->engine, shard));
     }
+    *kl__workspace_footprint(ws) = x->footprint;
     kl__txn_add_record_shards(x);
     x->optimistic.n_shards = x->n_shards;
     return rc;
 }
 
 /* ---- stage transitions ---- */
+
+static void settle_in_pool(struct kl__run *r) {
+    r->rc = kl__inbox_settle(r->engine, r->txn->ws, r->rc, r->err);
+    kl__run_to_loop(r, end_transaction);
+}
+
+/* Sends the ACKs that the commit could not include, and ends the transaction. If the pool is full, their messages are
+ * delivered again. */
+static void settle_and_end(struct kl__run *r) {
+    if (!kl__inbox_is_used(r->txn->ws) || kl__run_to_pool(r, settle_in_pool) != KL_OK) {
+        end_transaction(r);
+    }
+}
 
 /* Ends the transaction, or starts the second pass of an UNDO. */
 static void optimistic_done(struct kl__run *r) {
@@ -201,7 +218,8 @@ static void optimistic_done(struct kl__run *r) {
     for (size_t i = 0; i < KL_LEN(x->undo_rows); i++) {
         kl__rows_free(x->undo_rows[i]);
     }
-    end_transaction(r);
+    x->ws = x->optimistic.ws;
+    settle_and_end(r);
 }
 
 static void start_optimistic(struct kl__txn *x) {
@@ -242,7 +260,7 @@ static void command_done(struct kl_task *t) {
     if (r->rc != KL_OK) {
         *r->err = c->cmd.err;
     }
-    end_transaction(r);
+    settle_and_end(r);
 }
 
 static enum kl_rc post_short(struct kl__txn *x) {
@@ -320,6 +338,9 @@ static bool may_be_short(const struct kl__txn *x) {
     for (size_t i = x->from; i < x->to; i++) {
         const struct kl_plan *p = x->run->stmts[i].bound.plan;
         bool joins = p->kind == KL_PLAN_DUCK || (p->kind == KL_PLAN_SELECT && (p->n_steps > 0 || p->query != NULL));
+        if ((p->kind == KL_PLAN_ACK || p->kind == KL_PLAN_PUBLISH) && kl__is_sharded(x->run->engine)) {
+            return false;
+        }
         if (x->run->stmts[i].step != NULL || joins || p->kind == KL_PLAN_SET_CONSTRAINTS || p->kind == KL_PLAN_UNDO ||
             p->kind == KL_PLAN_SHOW_CHANGE || (kl__is_dml(p) && p->write->query != NULL) || kl__plan_locks_rows(p) ||
             p->uses & KL_USES_NOTIFY || x->run->stmts[i].all_users || kl__is_function_call(&x->run->stmts[i])) {

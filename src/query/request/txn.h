@@ -66,7 +66,7 @@ struct kl__txn {
 enum kl_rc kl__txn_check(struct kl__txn *x);
 /* Adds a shard to the transaction's list of shards, unless it is already there. */
 void kl__txn_add_shard(struct kl__txn *x, struct kl__shard *shard);
-/* Adds the shards that the request's idempotency records and commit hook write, once the footprint is complete. */
+/* Adds the shards that idempotency records, inbox records and the commit hook need, once the footprint is complete. */
 void kl__txn_add_record_shards(struct kl__txn *x);
 /* Runs all statements of the transaction. w is a writer thread's writer, the workspace's private writer, or NULL for a
  * read-only transaction. Returns KL_E_END for ROLLBACK, and KL_E_COSTLY or KL_E_ARCHIVED if the work would block the

@@ -4,6 +4,7 @@
 #include "query/request/cross_shard.h"
 #include "query/request/function_call.h"
 #include "query/request/idempotency.h"
+#include "query/request/inbox.h"
 #include "query/request/txn.h"
 #include "query/request/write_reach.h"
 #include "storage/shard/replicate.h"
@@ -69,6 +70,9 @@ void kl__txn_add_record_shards(struct kl__txn *x) {
     size_t n = r->idempotency != NULL ? kl__idempotency_place(r, &x->footprint, shards) : 0;
     for (size_t i = 0; i < n; i++) {
         kl__txn_add_shard(x, shards[i]);
+    }
+    if (kl__inbox_is_used(x->ws)) {
+        kl__txn_add_shard(x, kl__shard(r->engine, kl__footprint_scope(r->engine, &x->footprint, KL__NO_OWNER).shard));
     }
     if (r->request->commit_hook == NULL) {
         return;

@@ -12,6 +12,7 @@
  *
  * An error rolls back only the statement that failed. The transaction then accepts only ROLLBACK TO a savepoint, or a
  * statement that ends it. */
+#include "query/request/inbox.h"
 #include "query/request/migration.h"
 #include "query/request/txn.h"
 #include "storage/shard/replicate.h"
@@ -202,6 +203,9 @@ static void run_in_pool(struct kl__run *r) {
     if (r->rc == KL_E_LOCKED) {
         kl__run_wait_for_lock(r, run_after_wait);
     } else {
+        if (r->rc != KL_OK && kl__inbox_is_used(r->open->ws)) {
+            r->rc = kl__inbox_settle(r->engine, r->open->ws, r->rc, r->err);
+        }
         kl__locks_end_statement(&r->open->locker);
         kl__run_to_loop(r, statement_done);
     }

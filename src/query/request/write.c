@@ -10,6 +10,7 @@
  * Rows of STREAM tables are stored in the writer thread's own memory, so no other thread can write them. For such a
  * table, the nested query runs in the query pool and its rows are passed to the writer. Policy subqueries that the
  * writer cannot evaluate immediately, and the slow filter of a DELETE, are also evaluated in the pool. */
+#include "query/request/cross_shard.h"
 #include "query/request/migration.h"
 #include "query/request/txn.h"
 #include "sql/expr/node.h"
@@ -104,6 +105,7 @@ enum kl_rc kl__write_in_workspace(
     struct kl__run *r, struct kl__workspace *ws, struct kl__write *x, struct kl_err *err) {
     struct kl_slice user = x->ctx->session->user;
     KL_TRY(kl__workspace_open(ws, x->bound->plan->table, user, err));
+    KL_TRY(kl__footprint_add_write(r, x->bound->plan->table, err)); /* selects the partition for pg_notify() */
     struct kl__writer *w = kl__workspace_enter(ws);
     struct kl__trigger_queue triggers;
     struct kl__txn txn = {

@@ -18,6 +18,8 @@
 #include "sql/command/parse.h"
 #include "sql/plan/standing.h"
 
+#define PARTITION_MAX (KL_TOPIC_PARTITIONS_MAX + 255) /* the partition of the last user shard */
+
 #define DEFAULT_LIMIT 100
 #define MAX_LIMIT 1000
 #define MAX_DELAY_S 604800
@@ -332,7 +334,7 @@ static enum kl_rc set_group(struct kl_parser *p) {
     t->from = skip ? KL_FROM_SKIP : t->from;
     t->partition = skip ? 0 : t->partition;
     if (kl_sql__take(p, "partition")) {
-        KL_TRY(kl_sql__take_count(p, "PARTITION", 0, KL_TOPIC_PARTITIONS_MAX, &partition));
+        KL_TRY(kl_sql__take_count(p, "PARTITION", 0, PARTITION_MAX, &partition));
         t->partition = (int)partition;
     }
     return KL_OK;
@@ -448,7 +450,7 @@ static enum kl_rc take_consumer_clause(struct kl_parser *p, bool *ret_any) {
         return kl_sql__take_text(p, &t->consumer);
     }
     if (kl_sql__take(p, "partition")) {
-        KL_TRY(kl_sql__take_count(p, "PARTITION", 0, KL_TOPIC_PARTITIONS_MAX, &n));
+        KL_TRY(kl_sql__take_count(p, "PARTITION", 0, PARTITION_MAX, &n));
         t->partition = (int)n;
         return KL_OK;
     }

@@ -14,6 +14,7 @@ static void keys_have_their_placement(void **state) {
         {KL_CF_DEAD, KL_S("\0\0\2\0"), {KL_PLACED_GLOBAL, 0}},
         {KL_CF_DEAD, KL_S("\0\0\1\1u"), {KL_PLACED_GROUP0, 0}},
         {KL_CF_LOG, KL_S("\0\0\0\7\3\377"), {KL_PLACED_GROUP0, 0}},
+        {KL_CF_LOG, KL_S("\0\0\0\7\377\377"), {KL_PLACED_GROUP0, 0}},
         {KL_CF_LOG, KL_S("\0\0\0\7\4\3"), {KL_PLACED_SHARD, 5}},
         {KL_CF_LOG, KL_S("\0\0\0\7"), {KL_PLACED_LOCAL, 0}},
         {KL_CF_META, KL_S("\24\0\0\0\7\4\0workers"), {KL_PLACED_SHARD, 2}},

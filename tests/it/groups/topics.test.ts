@@ -1,0 +1,157 @@
+// Tests the topic partitions of user shards, inbox records, and consumers on a node of another group.
+import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
+import { after, before, describe, test } from 'node:test';
+import { startGroups, stopGroups } from '../lib/groups.js';
+import type { Client, Row } from '../lib/http.js';
+import { eventually } from '../lib/random.js';
+import { cleanEnv, cliBinary, makeTempDir, Server } from '../lib/server.js';
+import { Socket } from '../lib/ws.js';
+
+const SCHEMA = `CREATE NAMESPACE a;
+  CREATE USER TABLE a.own (id INT PRIMARY KEY); CREATE SHARED TABLE a.common (id INT PRIMARY KEY);
+  CREATE USER TABLE a.effects (id INT); CREATE SHARED TABLE a.totals (id INT PRIMARY KEY);
+  CREATE TOPIC a.t; ALTER TOPIC a.t ADD SOURCE a.own ON INSERT; ALTER TOPIC a.t ADD SOURCE a.common ON INSERT`;
+
+const partitionOf = async (root: Client, user: string) =>
+  1024 + Number(await root.value('SELECT shard_id FROM system.users WHERE user_id = $1', [user]));
+const positions = (messages: Row[]) => messages.map((m) => `${m.partition_id}:${m.offset}`).sort();
+const consume = async (client: Client, rest: string) => positions(await client.objects(`CONSUME FROM ${rest}`));
+
+describe('one server', () => {
+  let server: Server;
+  let root: Client;
+  let own: number;
+  const lag = async (group: string) =>
+    Number(await root.value('SELECT sum(lag) FROM system.topic_groups WHERE group_id = $1', [group]));
+
+  before(async () => {
+    server = await Server.start({ env: { KALAMDB_FAULT: 'inbox.ack:1' } });
+    root = server.root();
+    own = await partitionOf(root, 'root');
+    await root.all(SCHEMA);
+  });
+  after(() => server.stop());
+
+  test("an existing consumer group receives the messages of a user's new partition", async () => {
+    await root.all("CONSUME FROM a.t GROUP 'g'; INSERT INTO a.own VALUES (1)");
+    assert.match(await root.message('CLUSTER ENABLE SHARDING'), /lagging consumer groups/);
+    await root.all('INSERT INTO a.own VALUES (2); INSERT INTO a.common VALUES (1)');
+    assert.deepEqual(await consume(root, "a.t GROUP 'g'"), ['0:0', '0:1', `${own}:0`]);
+    assert.deepEqual(await consume(root, "a.t GROUP 'late'"), []);
+
+    const args = [
+      '--url',
+      server.url,
+      '--token',
+      root.token,
+      '--json',
+      '--consume',
+      'a.t',
+      '--from',
+      'earliest',
+      '--consume-limit',
+      '3',
+    ];
+    const output = execFileSync(cliBinary, args, { env: cleanEnv(makeTempDir()), timeout: 30_000 });
+    assert.match(output.toString(), new RegExp(`"partition_id": ?${own}`));
+  });
+
+  test('a transaction in another shard takes effect once, even if its ACK is lost', async () => {
+    const handle = "BEGIN; ACK a.t GROUP 'g' PARTITION 0 OFFSET 0; INSERT INTO a.effects VALUES (1); COMMIT";
+    await root.all(handle);
+    assert.equal(await lag('g'), 3);
+    await root.fail(handle, undefined, /acknowledged already/);
+    assert.equal(await lag('g'), 2);
+    await root.fail(handle, undefined, /acknowledged already/);
+    await root.all(`ALTER TOPIC a.t SET GROUP 'g' EARLIEST; CONSUME FROM a.t GROUP 'g'; ${handle}`);
+    assert.equal((await root.rows('SELECT * FROM a.effects')).length, 2);
+
+    await server.restart();
+    const total = `BEGIN; SAVEPOINT s; ACK a.t GROUP 'g' PARTITION ${own} OFFSET 0; INSERT INTO a.totals VALUES (1); COMMIT`;
+    await root.all(`CONSUME FROM a.t GROUP 'g'; ${total}`);
+    assert.equal(await lag('g'), 2);
+    await root.fail(total, undefined, /acknowledged already/);
+    assert.equal(await lag('g'), 1);
+  });
+
+  test("ACK, PUBLISH, standing queries and dead letters stay in the user's shard", async () => {
+    await server.restart();
+    await root.all(`CREATE TOPIC a.dead; CREATE TOPIC a.jobs WITH (max_deliveries = 1, dead_letter = 'a.dead');
+      CREATE TOPIC a.large FROM QUERY (SELECT id FROM a.own WHERE id > 2);
+      BEGIN; PUBLISH TO a.jobs VALUE 'x'; PUBLISH TO a.jobs VALUE 'y'; INSERT INTO a.own VALUES (3); COMMIT;
+      CONSUME FROM a.jobs GROUP 'j' FROM EARLIEST;
+      BEGIN; ACK a.jobs GROUP 'j' PARTITION ${own} OFFSET 0; INSERT INTO a.effects VALUES (1); COMMIT;
+      NACK a.jobs GROUP 'j' PARTITION ${own} OFFSET 1; CONSUME FROM a.jobs GROUP 'j'`);
+    assert.equal(await lag('j'), 0);
+    assert.deepEqual(await consume(root, 'a.dead'), [`${own}:0`]);
+    await eventually(async () => assert.deepEqual(await consume(root, 'a.large'), [`${own}:0`]), 30_000);
+    assert.deepEqual(await consume(root, `a.t PARTITION ${own}`), [`${own}:0`, `${own}:1`]);
+  });
+
+  test('shard partitions share the size limit, and an empty partition 0 is rejected', async () => {
+    await root.all(`CREATE TOPIC a.small WITH (retention_bytes = 2000); ALTER TOPIC a.small ADD SOURCE a.effects ON INSERT;
+      INSERT INTO a.effects SELECT * FROM generate_series(1, 500)`);
+    const alice = await server.createUser('alice');
+    await alice.ok('INSERT INTO a.effects SELECT * FROM generate_series(1, 10)');
+    await root.ok('CLEAR TOPIC a.dead'); // also applies the retention limits of all topics
+    await eventually(async () => {
+      const bytes = Number(
+        await root.value("SELECT sum(bytes) FROM system.topic_partitions WHERE topic_id = 'a.small'"),
+      );
+      assert.ok(bytes > 1800 && bytes <= 2000, `${bytes}`);
+    }, 30_000);
+    assert.equal((await consume(root, `a.small PARTITION ${await partitionOf(root, 'alice')}`)).length, 10);
+    await root.fail("CONSUME FROM a.small GROUP 'g' PARTITION 0", 'INVALID_INPUT', /partitions from 1024 on/);
+  });
+});
+
+test('consumers use the partitions of all groups through any node', async (t) => {
+  const cluster = await startGroups([1, 1]);
+  t.after(() => stopGroups(cluster));
+  const [first, second] = cluster.groups.map(([node]) => node.root());
+  await first.all(SCHEMA);
+  const own = await partitionOf(first, 'root');
+  const home = first;
+
+  for (const [i, client] of [second, first].entries()) {
+    const post = async (action: string, body: object) =>
+      JSON.parse(
+        await (await client.post(`/v1/api/topics/${action}`, { topic_id: 'a.t', group_id: 'g', ...body })).text(),
+      );
+    const both = [`0:${i}`, `${own}:${i}`];
+    assert.deepEqual(await consume(client, "a.t GROUP 'g'"), []);
+    const waiting = post('consume', { timeout_seconds: 20 });
+    await home.ok(`INSERT INTO a.own VALUES (${i})`);
+    assert.deepEqual(positions((await waiting).messages), [both[1]]);
+    await first.ok(`INSERT INTO a.common VALUES (${i})`);
+    assert.deepEqual(await consume(client, "a.t GROUP 'g'"), [both[0]]);
+    assert.deepEqual(await consume(client, 'a.t'), both);
+    assert.equal((await consume(client, 'a.t LIMIT 1')).length, 1);
+
+    const messages = [0, own].map((partition_id) => ({ partition_id, offset: i }));
+    await client.ok(`NACK a.t GROUP 'g' PARTITION ${own} OFFSET ${i}`);
+    assert.deepEqual((await post('renew', { messages })).lost, [messages[1]]);
+    assert.equal((await post('nack', messages[0])).success, true);
+
+    const socket = await Socket.open(client);
+    socket.send({ type: 'consume', consume: { id: 'w', topic_id: 'a.t', group_id: 'g', max_in_flight: 10 } });
+    const pushed = await socket.find((m) => m.type === 'topic_messages');
+    assert.deepEqual(positions((pushed as unknown as { messages: Row[] }).messages), both);
+    socket.send({ type: 'ack', id: 'w', ...messages[1] });
+    await socket.find((m) => m.type === 'ack_done');
+    await socket.close();
+    await eventually(async () => assert.deepEqual(await consume(client, "a.t GROUP 'g'"), [both[0]]), 30_000);
+    const handle = `BEGIN; ACK a.t GROUP 'g' OFFSET ${i}; INSERT INTO a.effects VALUES (1); COMMIT`;
+    await home.all(handle);
+    await home.fail(handle, undefined, /acknowledged already/);
+
+    await client.ok("ALTER TOPIC a.t SET GROUP 'g' EARLIEST");
+    assert.deepEqual(await consume(client, "a.t GROUP 'g'"), both);
+    assert.equal((await client.rows(`ACK a.t GROUP 'g' UPTO OFFSET ${i}`)).length, 2);
+    await client.ok("ALTER TOPIC a.t DROP GROUP 'g'");
+    await client.fail("ALTER TOPIC a.t DROP GROUP 'g'", undefined, /has not consumed/);
+    await first.ok('CLEAR TOPIC a.t');
+    assert.deepEqual(await consume(client, 'a.t'), []);
+  }
+});
