@@ -13,6 +13,7 @@
 #include "query/request/do_block.h"
 #include "query/request/empty_result.h"
 #include "query/request/function_call.h"
+#include "query/request/home.h"
 #include "query/request/idempotency.h"
 #include "query/request/remote_rows.h"
 #include "storage/shard/pool.h"
@@ -427,6 +428,15 @@ static void end_after_counters(struct kl__run *r) {
     }
 }
 
+static void continue_after_counters(struct kl__run *r) {
+    if (r->rc == KL_OK) {
+        run_statements(r);
+    } else {
+        r->n_final = r->rc == KL_E_WRONG_GROUP ? r->n_stmts : r->n_final; /* values have already been returned */
+        kl__run_fail(r, r->rc);
+    }
+}
+
 /* Returns false for the statements that may read the rows of all users without keeping a transaction open. */
 static bool has_default_timeout(const struct kl__run *r, const struct kl_plan *p) {
     if (p->kind == KL_PLAN_CREATE_INDEX || p->kind == KL_PLAN_ALTER_TABLE) {
@@ -446,11 +456,20 @@ static void run_statements(struct kl__run *r) {
             kl__run_to_loop(r, run_statements);
             return;
         }
+        if (r->counters.n > 0 && r->open == NULL && kl__has_other_groups(r->engine)) {
+            kl__run_enter(r); /* another group may run the rest of the request */
+            kl__run_store_counters(r, continue_after_counters);
+            return;
+        }
         enum kl_rc rc = r->request->cancelled ? KL_E_CANCELLED : kl__run_bind_if_stale(r, s, r->engine_loop->cache);
         if (rc == KL_E_COSTLY) {
             r->bind_until = r->current + 1;
             start_binding_ahead(r);
             return;
+        }
+        if (rc == KL_OK && kl__has_other_groups(r->engine)) {
+            rc = kl__groups_check_statement(s, r->err);
+            rc = rc == KL_OK ? kl__run_check_home(r) : rc;
         }
         rc = rc == KL_OK ? kl__block_enter(r, s) : rc;
         rc = rc == KL_OK ? begin_pieces(r, s) : rc;
@@ -570,6 +589,9 @@ static void begin_statements(struct kl__run *r) {
     if (r->request->describe != NULL) {
         kl__describe_start(r);
         return;
+    }
+    if (r->rc == KL_OK && r->n_stmts > 0 && r->open == NULL && kl__has_other_groups(r->engine)) {
+        r->rc = kl__run_check_home(r);
     }
     r->rc = r->rc == KL_OK ? kl__run_check_audit(r) : r->rc;
     if (!kl__has_other_groups(r->engine) || !kl__run_await_feed(r, fetch_and_run, prepare_request)) {
@@ -720,6 +742,11 @@ static bool can_skip_read_barrier(struct kl_cluster *c, const struct kl_exec *x)
 }
 
 void kl_engine_exec(struct kl_engine_loop *l, struct kl_exec *x) {
+    x->statement = 0;
+    kl_engine_resume(l, x);
+}
+
+void kl_engine_resume(struct kl_engine_loop *l, struct kl_exec *x) {
     struct kl__run *r = kl__run_new(l, x, next_statement);
     if (r == NULL) {
         x->rc = kl_fail(&x->err, KL_E_TOO_LARGE, "request exceeds its memory limit");

@@ -17,7 +17,7 @@ static void await(struct kl__run *r, enum kl_feed_condition condition, void (*do
 
 /* Returns true if the plan reads a SHARED table, or runs statements that are not bound yet. */
 static bool may_read_shared(const struct kl_plan *p) {
-    if (p->kind == KL_PLAN_DO || p->n_subqueries > 0) {
+    if (p->kind == KL_PLAN_DO || p->kind == KL_PLAN_UNDO || p->kind == KL_PLAN_SHOW_CHANGE || p->n_subqueries > 0) {
         return true;
     }
     if (kl__is_dml(p) && (p->write->after_insert || p->write->after_update || p->write->after_delete)) {
@@ -115,6 +115,8 @@ static bool changes_definitions(const struct kl_plan *p) {
     case KL_PLAN_SELECT:
     case KL_PLAN_DUCK:
         return false;
+    case KL_PLAN_CLUSTER:
+        return p->cluster->action == KL_CLUSTER_MOVE_SHARD;
     case KL_PLAN_KILL_SESSION:
         return true;
     default:

@@ -1,6 +1,7 @@
 /* Handles subscribe and unsubscribe requests, including the checks before a subscription starts. Everything here runs
  * on the client's event loop. */
 #include "live/internal.h"
+#include "query/request/home.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -125,6 +126,12 @@ static struct kl_live__sub *bind_sub(
     kl_arena_init(&arena, 2 * KL_LIVE__QUERY_MAX);
     enum kl_rc rc = kl_live__act_as(c, req, &arena, &session, &as, &sql, &err);
     rc = rc != KL_OK ? rc : kl_live__query_bind(c->hub, &session, sql, &req->params, ret, &in_text, &err);
+    if (rc == KL_OK && kl__has_other_groups(c->hub->live->engine)) {
+        rc = kl_engine_check_subscription(c->hub->live->engine, (*ret)->plan, session.user, &err);
+        if (rc != KL_OK) {
+            kl_live__query_free(*ret);
+        }
+    }
     if (rc != KL_OK) {
         kl_log_if_internal("live", "subscribe", rc, &err);
         kl_live_client_error(c, req->id, kl_live__error_code(rc), kl_slice_str(err.msg));

@@ -9,6 +9,7 @@
  * A tool's statements run with a copy of the token that has only that tool's scopes. The engine checks the scopes
  * against the plan, so `query` cannot write regardless of its SQL text. */
 #include "mcp/internal.h"
+#include "query/request/home.h"
 
 #include "base/text.h"
 
@@ -17,7 +18,7 @@
 /* Returns whether the endpoint reports this error at the HTTP level, because the client must authenticate, retry, or
  * use another node. */
 static bool is_http_error(enum kl_rc rc) {
-    return kl_rc_http_status(rc) == 401 || rc == KL_E_NOT_LEADER || rc == KL_E_SHUTTING_DOWN;
+    return kl_rc_http_status(rc) == 401 || rc == KL_E_NOT_LEADER || rc == KL_E_WRONG_GROUP || rc == KL_E_SHUTTING_DOWN;
 }
 
 /* Returns advice for the model on how to handle the call's error, for errors without a hint. The string may be
@@ -148,6 +149,9 @@ static void on_call_ended(struct kl_agent_call *logged) {
     if (logged->rc != KL_OK && c->rc == KL_OK && (!logged->writes || logged->rows_read > 0)) {
         c->rc = logged->rc;
         c->err = logged->err;
+        if (c->rc == KL_E_WRONG_GROUP && logged->writes) { /* the call must not be sent again */
+            c->rc = kl_fail(&c->err, KL_E_COMMIT_UNKNOWN, "the user's shard was moved during the call");
+        }
     }
     if (c->rc == KL_OK && c->run_method != NULL) {
         c->run_method(c);
@@ -244,12 +248,18 @@ static enum kl_rc check_caller(struct kl_exec *x) {
     return c->request->ops->check_caller(c->request, &x->err);
 }
 
+/* Continues the tool after its statements, or finishes the call with their error. */
 static void on_executed(struct kl_exec *x) {
     struct kl_mcp__call *c = x->ctx;
     bool was_stopped = x->rc == KL_E_TOO_LARGE && c->result.has_more && c->sink.row == on_row;
     c->rc = was_stopped ? KL_OK : x->rc;
     c->err = x->err;
     kl_mcp__end_table(&c->result);
+    struct kl_engine *e = c->request->engine->engine;
+    if (c->rc == KL_E_WRONG_GROUP && c->err.detail != kl__own_group(e) &&
+        kl__group_of_user(e, c->session.user) == kl__own_group(e)) {
+        c->rc = kl__fail_two_groups(e, &c->err);
+    }
     if (c->rc == KL_E_SCOPE) {
         suggest_tool(c);
     }

@@ -6,6 +6,7 @@
  * Shutdown has these steps: stop closes the listeners and WebSockets and disables keep-alive; the engine completes the
  * accepted requests and their responses are sent; finish closes idle connections and ends each loop when it has no
  * connections left or the timeout expires; free releases the memory. */
+#include "net/core/routing.h"
 #include "net/pg/pg.h"
 #include "net/routes/routes.h"
 #include "net/ws/ws.h"
@@ -288,6 +289,7 @@ static const struct kl_net__handlers handlers = {.accept_long_body = kl_net__acc
     .route = kl_net__route,
     .reject = kl_net__respond_error,
     .reject_body_size = kl_net__respond_body_too_large,
+    .redirect = kl_net__redirect,
     .postgres = kl_net__pg_open};
 
 /* Creates event loop `i` with its caches and timers. */

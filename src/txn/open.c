@@ -1,4 +1,5 @@
 /* The list of open transactions, with their limits and savepoints. See open.h. */
+#include "storage/shard/routing.h"
 #include "txn/open.h"
 #include "txn/state.h"
 
@@ -150,6 +151,7 @@ enum kl_rc kl__open_begin(
     memcpy(t->actor, actor.ptr, actor.len);
     kl_uuid_v7(e->options.ids, uuid);
     memcpy(uuid + MARK_AT, &(uint32_t){mark_of(e)}, sizeof(uint32_t));
+    uuid[KL__TRANSACTION_GROUP_AT] = (uint8_t)kl__own_group(e);
     kl_uuid_format(uuid, t->id);
     kl_charge_begin(&t->charge, e->txn->long_writes, kl_slice_str(t->actor));
     t->ws = kl__workspace_new(e, &t->charge);

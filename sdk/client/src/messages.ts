@@ -159,6 +159,8 @@ export interface SqlError {
   retryable?: boolean;
   /** True if the request failed because a STREAM table does not accept an `Idempotency-Key`. */
   key_unsupported?: boolean;
+  /** In a sharded cluster, the Raft group in which the request or its transaction must be retried. */
+  group?: number;
 }
 
 /** The error response of all endpoints other than those that run SQL. */
@@ -807,6 +809,8 @@ export interface AuthSuccess {
   protocol: Protocol;
   /** The server's cluster. Absent on a standalone server. */
   cluster?: Cluster;
+  /** The Raft group that stores the user's data. Absent unless sharding is enabled. */
+  group?: number;
 }
 
 /** Reports that the token was rejected. The server then closes the connection. */

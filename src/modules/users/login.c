@@ -244,7 +244,7 @@ static void op_applied(struct kl_task *t) {
  * arrives at a follower. */
 static enum kl_rc submit_to_writer(struct op_run *r) {
     struct kl__audit_entry e;
-    if (r->op->verify_only && r->engine->follows) {
+    if (r->op->verify_only && (r->engine->follows || !kl__owns_global_data(r->engine))) {
         if (audit_of_login(r->op, &r->op->record, r->op->arena, &e)) {
             kl__audit_post(r->engine, &e);
         }

@@ -8,6 +8,7 @@
 #include "modules/users/audit.h"
 #include "modules/users/erasure.h"
 #include "modules/users/provision.h"
+#include "storage/shard/routing.h"
 #include "storage/shard/peer_requests.h"
 #include "storage/shard/replicate.h"
 
@@ -75,6 +76,9 @@ static enum kl_rc handle_provision(
         /* Invalidate cached sessions, because their claims include the old email address. */
         kl_tokens_touch_user(e->options.tokens, p.user.id);
     }
+    if (kl__has_other_groups(e)) {
+        kl_buf_le64(response, e->sharding->feed_position);
+    }
     return KL_OK;
 }
 
@@ -89,6 +93,15 @@ static bool has_account(struct kl_engine *e, struct kl_slice id) {
     return has;
 }
 
+/* Sends the request to group 0, and waits until the account has arrived through the feed. */
+static enum kl_rc provision_in_group0(
+    struct kl_engine *e, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
+    struct kl_reader r;
+    KL_TRY(kl__request_from_group(e, &(struct kl__group_request){.name = "accounts/", .body = request}, response, err));
+    kl_reader_init(&r, kl_buf_view(response));
+    return kl__wait_for_feed(e, kl_read_le64(&r), err);
+}
+
 enum kl_rc kl_engine_provision(struct kl_engine *e, const struct kl_user *u, struct kl_err *err) {
     struct kl_buf request = {0}, response = {0};
     if (kl__was_erased(e, u->id) && !has_account(e, u->id)) {
@@ -101,9 +114,14 @@ enum kl_rc kl_engine_provision(struct kl_engine *e, const struct kl_user *u, str
     if (kl_format() >= KL_FORMAT_LIMITS) {
         kl_buf_le64(&request, (uint64_t)u->updated_us);
     }
-    enum kl_rc rc = e->cluster
-                        ? kl__request_from_leader(e, &kl__provision_peer_source, kl_buf_view(&request), &response, err)
-                        : handle_provision(e, 0, "", kl_buf_view(&request), &response, err);
+    enum kl_rc rc;
+    if (!kl__owns_global_data(e)) {
+        rc = provision_in_group0(e, kl_buf_view(&request), &response, err);
+    } else if (e->cluster != NULL) {
+        rc = kl__request_from_leader(e, &kl__provision_peer_source, kl_buf_view(&request), &response, err);
+    } else {
+        rc = handle_provision(e, 0, "", kl_buf_view(&request), &response, err);
+    }
     kl_buf_deinit(&request);
     kl_buf_deinit(&response);
     return rc;

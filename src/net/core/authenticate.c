@@ -138,6 +138,11 @@ static void accept_session(struct kl_net__request *r, const struct kl_net__ident
     kl_net__body_begin(r);
 }
 
+/* A long body can be forwarded only once, so with several Raft groups it stays here until its group is known. */
+static bool leader_authenticates(struct kl_net__request *r) {
+    return !(r->body.has_more && kl__has_other_groups(r->loop->net->options.engine)) && kl_net__may_forward(r);
+}
+
 /* ---- Basic ---- */
 
 static void basic_digest(const struct kl_net *n, struct kl_slice credentials, uint8_t out[32]) {
@@ -224,7 +229,7 @@ static void basic(struct kl_net__request *r, struct kl_slice text) {
         }
         return;
     }
-    if (kl_net__may_forward(r)) { /* only the leader counts failed password attempts */
+    if (leader_authenticates(r)) { /* only the leader counts failed password attempts */
         kl_net__forward(r);
         return;
     }
@@ -265,7 +270,7 @@ static void authenticate_token(struct kl_net__request *r) {
     }
     if (rc == KL_OK) {
         accept_session(r, &identity);
-    } else if (kl_net__may_forward(r)) {
+    } else if (leader_authenticates(r)) {
         kl_net__forward(r);
     } else if (!kl_net__is_caught_up(r)) {
         kl_net__when_caught_up(r, authenticate_token);

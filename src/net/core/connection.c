@@ -217,6 +217,7 @@ static void read_piece(struct kl_net__request *r, struct kl_slice *in) {
 void kl_net__body_next(
     struct kl_net__request *r, struct kl_buf *out, void (*next)(struct kl_net__request *r, enum kl_rc rc)) {
     KL_ASSERT(r->body.has_more && r->body.out == NULL);
+    r->body.is_consumed = true;
     r->body.out = out;
     r->body.next = next;
     r->body.piece_start = out->len;

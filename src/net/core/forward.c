@@ -9,13 +9,16 @@
  * was no longer the leader. Requests with an Idempotency-Key or a Producer-Id are retried even if their outcome is
  * unknown. So are the requests of topic consumers, which may safely arrive twice.
  *
+ * With several Raft groups, the target is the leader of the request's group (routing.h). Responses other than those of
+ * SQL requests are then relayed in parts, because downloads and event streams may be of any length.
+ *
  * X-Kalam-Node selects the node that should respond. That node forwards to the leader whatever it cannot run itself.
  *
  * Connections to a machine that has failed stay open for a long time. A request therefore stops waiting for a target
  * that is no longer the leader and has stopped responding. */
 #include "base/json.h"
 #include "cluster/members.h"
-#include "net/core/internal.h"
+#include "net/core/routing.h"
 
 #include <openssl/crypto.h>
 #include <openssl/evp.h>
@@ -24,6 +27,7 @@
 #include <stdlib.h>
 
 #define RETRY_MS 50
+#define REDIRECT_STEP_MS 10 /* each redirect delays the next attempt by this much more, up to RETRY_MS */
 #define WATCH_MS 250
 #define CLOCK_SKEW_S 60
 #define CHUNK_HEAD 10 /* length of a chunk header such as "0003ffff\r\n" */
@@ -39,6 +43,10 @@ struct kl_net__forward {
     bool failed;     /* an earlier attempt has failed */
     bool begun;      /* part of a streamed body has been consumed, so the request cannot be retried */
     bool cancelled;
+    bool is_sharded; /* the cluster has several groups */
+    uint16_t group;
+    unsigned n_redirects;
+    struct kl_buf results; /* results of the statements that other attempts have executed */
 };
 
 static struct kl_cluster *cluster_of(const struct kl_net__request *r) {
@@ -140,7 +148,7 @@ bool kl_net__verify_forwarded(struct kl_net__request *r) {
 static bool is_forwarded_header(struct kl_slice name) {
     static const char *const own[] = {"connection", "keep-alive", "content-length", "transfer-encoding", "expect", "te",
         "trailer", "upgrade", "accept-encoding", "forwarded", "x-forwarded-for", "x-forwarded-proto", "x-real-ip",
-        "x-request-id", "x-kalam-forwarded", "host"};
+        "x-request-id", "x-kalam-forwarded", "x-kalam-route", "x-kalam-node-group", "host"};
     for (size_t i = 0; i < KL_LEN(own); i++) {
         if (kl_slice_ieq_str(name, own[i])) {
             return false;
@@ -149,15 +157,28 @@ static bool is_forwarded_header(struct kl_slice name) {
     return true;
 }
 
+void kl_net__put_forwarded_head(const struct kl_net__request *r, uint16_t group, struct kl_buf *out) {
+    bool is_sharded = kl__has_other_groups(kl_net__engine(r));
+    const struct kl_slice method = is_sharded ? r->head.method : forwarded_method(r);
+    kl_buf_printf(out, "%.*s %.*s HTTP/1.1\r\nhost: %.*s\r\nx-request-id: %s\r\nx-kalam-forwarded: ", KL_FMT(method),
+        KL_FMT(r->head.target), KL_FMT(r->head.host), r->id);
+    put_claim(r, out);
+    if (is_sharded) {
+        kl_buf_puts(out, "\r\nx-kalam-route: ");
+        kl_net__progress_encode(r, group, out);
+    }
+}
+
 /* Writes the request line and headers into f->head. Content-Encoding is omitted if this node has already decompressed
  * the body. */
 static void put_head(struct kl_net__forward *f) {
     const struct kl_net__request *r = f->request;
     kl_buf_clear(&f->head);
-    kl_buf_printf(&f->head,
-        "%.*s %.*s HTTP/1.1\r\nhost: %.*s\r\nx-request-id: %s\r\nx-kalam-forwarded: ", KL_FMT(forwarded_method(r)),
-        KL_FMT(r->head.target), KL_FMT(r->head.host), r->id);
-    put_claim(r, &f->head);
+    kl_net__put_forwarded_head(r, f->group, &f->head);
+    f->call.is_head = kl_slice_starts_with(kl_buf_view(&f->head), KL_S("HEAD"));
+    /* A streamed body cannot be sent twice, so the target must first accept the request. */
+    f->call.expects_continue = f->is_sharded && f->call.more != NULL;
+    kl_buf_puts(&f->head, f->call.expects_continue ? "\r\nexpect: 100-continue" : "");
     for (size_t i = 0; i < r->head.n_headers; i++) {
         struct kl_slice name = r->head.headers[i].name;
         bool left_out = (r->forward_body.ptr && kl_slice_ieq_str(name, "content-encoding")) ||
@@ -180,16 +201,28 @@ static bool end(struct kl_net__forward *f) {
     kl_net__body_stop(r);
     kl_buf_deinit(&f->head);
     kl_buf_deinit(&f->piece);
+    kl_buf_deinit(&f->results);
     kl_loop_cancel(r->loop->loop, &f->again);
     r->forward = NULL;
     r->on_cancel = NULL;
     return kl_net__request_release(r);
 }
 
+/* Ends the request with an error, which is not retryable if some of its statements have been executed. */
 static void fail_forward(struct kl_net__forward *f, enum kl_rc rc, const struct kl_err *err) {
     struct kl_net__request *r = f->request;
     kl_count(&r->loop->counts.forward_failures, 1);
-    if (end(f)) {
+    if (!end(f)) {
+        return;
+    }
+    if (r->has_sent_head) {
+        kl_net__conn_abort(r->conn);
+    } else if (r->progress.statement > 0 && (kl_rc_retryable(rc) || rc == KL_E_CANCELLED)) {
+        struct kl_err partial;
+        kl_fail(&partial, KL_E_COMMIT_UNKNOWN, "the request stopped after statement %zu had been executed: %s",
+            r->progress.statement, err->msg);
+        kl_net__respond_failure(r, KL_E_COMMIT_UNKNOWN, &partial);
+    } else {
         kl_net__respond_failure(r, rc, err);
     }
 }
@@ -252,6 +285,17 @@ static bool is_gone(const struct kl_cluster_state *s, uint16_t node) {
     return !m || (!m->is_leader && m->silent_ms >= KL_CLUSTER_SILENT_MS);
 }
 
+static bool is_for_other_group(const struct kl_net__forward *f) {
+    return f->group != kl__own_group(kl_net__engine(f->request));
+}
+
+/* Works like is_gone for a target in another group, as the leader of that group reports it. */
+static bool is_gone_from_group(const struct kl_net__forward *f) {
+    struct kl__group_node node = {0};
+    kl__group_of_node(kl_net__engine(f->request), f->target, &node);
+    return !node.is_online;
+}
+
 /* Periodically abandons the forwarding attempts whose target node is gone (see is_gone). They complete through the
  * f->again timer, because the list of held requests must not change during the iteration. */
 static void watch(struct kl_task *t) {
@@ -265,7 +309,7 @@ static void watch(struct kl_task *t) {
             continue;
         }
         l->watches_forwards = true;
-        if (is_gone(&s, f->target)) {
+        if (is_for_other_group(f) ? is_gone_from_group(f) : is_gone(&s, f->target)) {
             kl_net__body_stop(f->request);
             kl_net__call_cancel(&f->call);
             kl_loop_cancel(l->loop, &f->again);
@@ -285,8 +329,44 @@ static void start_watch(struct kl_net__loop *l) {
     }
 }
 
+static void send_to_node(struct kl_net__forward *f, uint16_t node, const char *address) {
+    struct kl_err err = {0};
+    if (kl_url_parse(kl_slice_str(address), &f->call.url, &err) != KL_OK) {
+        fail_forward(f, KL_E_INTERNAL, &err);
+        return;
+    }
+    put_head(f);
+    f->call.head = kl_buf_view(&f->head);
+    f->target = node;
+    start_watch(f->request->loop);
+    kl_net__call(&f->call);
+}
+
+/* Works like send_to_leader for another group. */
+static void send_to_other_group(struct kl_net__forward *f) {
+    struct kl__group_node node = {0};
+    struct kl_err err;
+    if (f->named) {
+        kl__group_of_node(kl_net__engine(f->request), f->named, &node);
+    } else {
+        kl__group_leader(kl_net__engine(f->request), f->group, &node);
+    }
+    if (node.id != 0) {
+        send_to_node(f, node.id, node.api_addr);
+    } else if (kl_clock_mono_ms() < f->until_ms) {
+        kl_loop_post_later(f->request->loop->loop, &f->again, RETRY_MS);
+    } else {
+        fail_forward(
+            f, kl_fail(&err, KL_E_CLUSTER_UNAVAILABLE, "the addresses of group %u are not known", f->group), &err);
+    }
+}
+
 /* Sends the request to the leader or to the named node. Retries later if no leader is known. */
 static void send_to_leader(struct kl_net__forward *f) {
+    if (is_for_other_group(f)) {
+        send_to_other_group(f);
+        return;
+    }
     struct kl_cluster_state s;
     struct kl_err err = {0};
     kl_cluster_state(cluster_of(f->request), &s);
@@ -306,16 +386,7 @@ static void send_to_leader(struct kl_net__forward *f) {
         }
         return;
     }
-    enum kl_rc rc = kl_url_parse(kl_slice_str(leader->api_addr), &f->call.url, &err);
-    if (rc != KL_OK) {
-        fail_forward(f, KL_E_INTERNAL, &err);
-        return;
-    }
-    put_head(f);
-    f->call.head = kl_buf_view(&f->head);
-    f->target = leader->node;
-    start_watch(f->request->loop);
-    kl_net__call(&f->call);
+    send_to_node(f, leader->node, leader->api_addr);
 }
 
 /* ---- the response ---- */
@@ -341,26 +412,104 @@ static char *lower_name(struct kl_net__request *r, struct kl_slice name) {
     return text ? text : "x-kalam-lost";
 }
 
-/* Sends the other node's response to the client. Headers that every response has are generated by this node instead of
- * being copied. */
-static void relay(struct kl_net__forward *f, const struct kl_http *response) {
-    struct kl_net__request *r = f->request;
-    kl_count(&r->loop->counts.forwarded, 1);
-    if (!end(f)) {
-        return;
-    }
+/* Starts the client's response with the other node's status and headers. Headers that every response has are generated
+ * by this node instead of being copied. */
+static void relay_head(struct kl_net__request *r, const struct kl_http *response, size_t length) {
     struct kl_slice type = kl_http_header(response, "content-type"), name, value;
     for (struct kl_slice rest = kl_buf_view(&response->head); kl_http_next_header(&rest, &name, &value);) {
         bool own = kl_slice_ieq_str(name, "content-type") || kl_slice_ieq_str(name, "date") ||
                    kl_slice_ieq_str(name, "server") || kl_slice_ieq_str(name, "vary") ||
-                   kl_slice_starts_with(name, KL_S("access-control-"));
+                   kl_slice_starts_with(name, KL_S("access-control-")) ||
+                   (r->session.actor.len > 0 && kl_slice_ieq_str(name, "x-kalam-group"));
         if (is_forwarded_header(name) && !own) {
             kl_net__add_header(r, lower_name(r, name), value);
         }
     }
+    kl_net__start_response(
+        r, response->status, type.len > 0 ? kl_arena_printf(&r->arena, "%.*s", KL_FMT(type)) : NULL, length);
+}
+
+static size_t declared_length(const struct kl_http *response) {
+    uint64_t length;
+    return kl_parse_u64(kl_http_header(response, "content-length"), &length) ? length : KL_NET__UNKNOWN_LENGTH;
+}
+
+static void on_part_sent(struct kl_net__request *r) {
+    if (r->forward != NULL && r->forward->call.upstream != NULL) {
+        kl_net__call_resume(&r->forward->call);
+    }
+}
+
+/* Sends a part of the response to the client. The next part is read once this one has been written. */
+static void relay_part(struct kl_net__call *c) {
+    struct kl_net__forward *f = KL_CONTAINER_OF(c, struct kl_net__forward, call);
+    struct kl_net__request *r = f->request;
+    f->begun = true;
+    if (!r->has_sent_head) {
+        r->waited = declared_length(c->response) == KL_NET__UNKNOWN_LENGTH;
+        r->on_sent = on_part_sent;
+        relay_head(r, c->response, declared_length(c->response));
+    }
     kl_buf_clear(&r->out);
-    kl_buf_slice(&r->out, kl_buf_view(&response->body));
-    kl_net__respond(r, response->status, type.len > 0 ? kl_arena_printf(&r->arena, "%.*s", KL_FMT(type)) : NULL);
+    kl_buf_slice(&r->out, kl_buf_view(&c->response->body));
+    if (r->out.failed) {
+        kl_net__conn_abort(r->conn);
+    } else {
+        kl_net__send(r, kl_buf_view(&r->out), false);
+    }
+}
+
+/* Sends the response, or its last part, to the client. Inserts the results of earlier attempts before its own. */
+static void relay(struct kl_net__forward *f, const struct kl_http *response) {
+    struct kl_net__request *r = f->request;
+    struct kl_slice body = kl_buf_view(&response->body);
+    kl_buf_clear(&r->out);
+    if (r->progress.statement > 0 && response->status == 200) {
+        kl_msg_put_sql_response(&r->out, NULL);
+        body = kl_slice_from(body, KL_MIN(r->out.len, body.len));
+        kl_buf_slice(&r->out, kl_buf_view(&f->results));
+    }
+    kl_buf_slice(&r->out, body);
+    if (r->out.failed || f->results.failed) {
+        struct kl_err err;
+        fail_forward(
+            f, kl_fail(&err, KL_E_TOO_LARGE, "the response exceeds limits.max_result_bytes or the memory limit"), &err);
+        return;
+    }
+
+    kl_count(&r->loop->counts.forwarded, 1);
+    if (!end(f)) {
+        return;
+    }
+    if (!r->has_sent_head) {
+        relay_head(r, response, f->call.is_head ? declared_length(response) : r->out.len);
+    }
+    kl_net__send(r, kl_buf_view(&r->out), true);
+}
+
+/* Sends the rest of the request to the group that a redirect names. That is the same group while a shard is frozen. */
+static void follow_redirect(struct kl_net__forward *f, const struct kl_http *response) {
+    struct kl_net__request *r = f->request;
+    size_t before = r->progress.statement;
+    struct kl_err err;
+    f->target = f->named = 0;
+    if (!kl_net__progress_decode(r, kl_http_header(response, "x-kalam-route"), &f->group)) {
+        fail_forward(f, kl_fail(&err, KL_E_FORWARD_FAILED, "invalid redirect from another node"), &err);
+        return;
+    }
+    kl_buf_slice(&f->results, kl_buf_view(&response->body));
+    if (r->progress.statement > before || f->n_redirects == 0) {
+        f->n_redirects = 0;
+        f->until_ms = kl_clock_mono_ms() + r->loop->net->options.leader_timeout_ms;
+    }
+
+    if (f->begun || kl_clock_mono_ms() >= f->until_ms) {
+        kl_fail(&err, KL_E_CLUSTER_UNAVAILABLE, "the shard is being moved from or to group %u; try again", f->group);
+        fail_forward(f, KL_E_CLUSTER_UNAVAILABLE, &err);
+        return;
+    }
+    kl_loop_post_later(r->loop->loop, &f->again, KL_MIN((int64_t)f->n_redirects * REDIRECT_STEP_MS, (int64_t)RETRY_MS));
+    f->n_redirects++;
 }
 
 /* Returns true if the request cannot have committed anything, because it runs in an open transaction and contains no
@@ -388,9 +537,17 @@ static bool is_idempotent(const struct kl_net__request *r) {
  * failure. */
 static void on_done(struct kl_net__call *c, enum kl_rc rc, const struct kl_err *problem) {
     struct kl_net__forward *f = KL_CONTAINER_OF(c, struct kl_net__forward, call);
+    if (rc == KL_OK && c->response->status == 503 && kl_http_header(c->response, "x-kalam-route").ptr != NULL) {
+        follow_redirect(f, c->response);
+        return;
+    }
     bool consumer = kl_slice_starts_with(f->request->path, KL_S("/v1/api/topics/")) &&
                     !kl_slice_eq_str(f->request->path, "/v1/api/topics/publish");
     bool refused = rc == KL_OK && (is_error(c->response, KL_E_NOT_LEADER) || (consumer && c->response->status == 503));
+    refused |= rc == KL_OK && f->is_sharded && kl_http_header(c->response, "x-kalam-not-leader").ptr != NULL;
+    if (is_for_other_group(f) && (refused || rc != KL_OK)) {
+        kl__group_skip_node(kl_net__engine(f->request), f->group, f->target);
+    }
     bool unknown = rc == KL_OK ? is_error(c->response, KL_E_COMMIT_UNKNOWN) : c->sent;
     if (consumer && !f->failed) {
         /* restart the retry deadline on the first failure, because a topic consumer may have spent a long time waiting
@@ -409,6 +566,13 @@ static void on_done(struct kl_net__call *c, enum kl_rc rc, const struct kl_err *
     } else if (unknown && cannot_have_committed(f->request)) {
         kl_fail(&err, KL_E_CONFLICT, KL_TRANSACTION_LOST);
         fail_forward(f, KL_E_CONFLICT, &err);
+    } else if (rc == KL_OK && f->request->progress.statement > 0 &&
+               (c->response->status == 503 || c->response->status == 429)) {
+        fail_forward(
+            f, kl_fail(&err, KL_E_CLUSTER_UNAVAILABLE, "group %u is unavailable or overloaded", f->group), &err);
+    } else if (rc != KL_OK && !unknown && is_for_other_group(f)) {
+        fail_forward(
+            f, kl_fail(&err, KL_E_CLUSTER_UNAVAILABLE, "group %u is unavailable: %s", f->group, problem->msg), &err);
     } else if (rc == KL_OK) {
         relay(f, c->response);
     } else if (unknown) {
@@ -462,8 +626,8 @@ static void on_cancel(struct kl_net__request *r) {
     }
 }
 
-/* Holds the request and forwards it to the node `named`, or to the leader if `named` is 0. */
-static void forward_to(struct kl_net__request *r, uint16_t named) {
+/* Holds the request and forwards it to the node `named`, or to the group's leader if `named` is 0. */
+static void forward_to(struct kl_net__request *r, uint16_t group, uint16_t named) {
     struct kl_net__forward *f = KL_ARENA_NEW(&r->arena, struct kl_net__forward);
     struct kl_err err = {0};
     if (!f) {
@@ -473,12 +637,21 @@ static void forward_to(struct kl_net__request *r, uint16_t named) {
     }
     *f = (struct kl_net__forward){.request = r,
         .named = named,
+        .group = group,
+        .is_sharded = kl__has_other_groups(kl_net__engine(r)),
+        .results = {.limit = r->out.limit, .charge = r->out.charge},
         .again.task.run = on_again,
         .until_ms = kl_clock_mono_ms() + r->loop->net->options.leader_timeout_ms,
         .call = {.loop = r->loop,
             .body = r->forward_body.ptr ? r->forward_body : kl_buf_view(&r->short_body),
             .more = r->body.has_more ? send_more : NULL,
             .done = on_done}};
+    if (r->progress.statement > 0) {
+        kl_buf_slice(&f->results, kl_buf_view(&r->out));
+    }
+    if (f->is_sharded && (kl_net__is_read_method(r) || kl_slice_starts_with(r->path, KL_S("/mcp")))) {
+        f->call.part = relay_part;
+    }
     r->forward = f;
     r->on_cancel = on_cancel;
     r->waited = kl_slice_eq_str(r->path, "/v1/api/topics/consume");
@@ -486,7 +659,9 @@ static void forward_to(struct kl_net__request *r, uint16_t named) {
     send_to_leader(f);
 }
 
-void kl_net__forward(struct kl_net__request *r) { forward_to(r, 0); }
+void kl_net__forward(struct kl_net__request *r) { forward_to(r, kl__own_group(kl_net__engine(r)), 0); }
+
+void kl_net__forward_to_group(struct kl_net__request *r, uint16_t group) { forward_to(r, group, 0); }
 
 /* Returns the node id in X-Kalam-Node: 0 if the header is absent, and UINT16_MAX if its value is invalid. */
 static uint16_t named_node(const struct kl_net__request *r) {
@@ -511,7 +686,7 @@ bool kl_net__forward_if_named(struct kl_net__request *r) {
         kl_fail(&err, KL_E_INVALID_INPUT, "X-Kalam-Node must be a node_id of system.cluster");
         kl_net__respond_failure(r, KL_E_INVALID_INPUT, &err);
     } else if (node != 0 && node != own_node(r)) {
-        forward_to(r, node);
+        forward_to(r, kl__group_of_node(kl_net__engine(r), node, NULL), node);
     }
     return node != 0 && node != own_node(r);
 }

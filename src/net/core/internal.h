@@ -88,6 +88,8 @@ struct kl_net__handlers {
     void (*route)(struct kl_net__request *r); /* handles a request whose body is either complete or long */
     void (*reject)(struct kl_net__request *r, int status, const char *code, const char *message);
     void (*reject_body_size)(struct kl_net__request *r, size_t max_bytes);
+    /* sends a request that failed with KL_E_WRONG_GROUP to its home; otherwise returns false, and may change *err */
+    bool (*redirect)(struct kl_net__request *r, struct kl_err *err);
     /* takes over a connection that begins with the PostgreSQL protocol */
     void (*postgres)(struct kl_net__conn *c, struct kl_slice input);
 };
@@ -134,6 +136,7 @@ struct kl_net__loop {
     struct kl_net__transports *transports; /* epoll state of all connections (transport.c) */
     struct kl_net__wheel *wheel;           /* timer wheel that holds every WebSocket (ws_timer.c) */
     struct kl_map consumers;               /* maps a WebSocket to its first topic consumer (ws_consume.c) */
+    struct kl_map proxies;                 /* maps a WebSocket to its connection to another group (ws_proxy.c) */
     uv_timer_t watch;                      /* timer that detects disconnected and stalled clients (waiting.c) */
     bool watching;
     int64_t stopping_ns;             /* monotonic time at which the shutdown began */
@@ -258,10 +261,19 @@ struct kl_net__body {
     bool has_more; /* part of the body has not been read yet */
     bool whole;    /* the endpoint needs the complete body in memory */
     bool canceled;
+    bool is_consumed;   /* kl_net__body_next has been called */
     uint64_t left;      /* bytes still to be read; 0 for a chunked body */
     struct kl_buf *out; /* destination of the pending kl_net__body_next, or NULL */
     size_t piece_start; /* length of `out` before the current piece */
     void (*next)(struct kl_net__request *r, enum kl_rc rc);
+};
+/* The state that accompanies a request from one Raft group to the next (routing.h). */
+struct kl_net__progress {
+    uint64_t feed_position; /* the receiver first applies the global data up to this position */
+    size_t statement;       /* number of SQL statements that have been executed; the next fields are their effects */
+    int64_t timeout_ms;     /* statement timeout, or -1 for the default */
+    int64_t change;
+    struct kl_slice ns;
 };
 /* An HTTP request. It lives until its connection has released it and no asynchronous operation holds it. */
 struct kl_net__request {
@@ -347,6 +359,12 @@ struct kl_net__request {
     struct kl_slice forward_body; /* unmodified copy of the body for forwarding to another node; may be absent */
     uint64_t term;    /* Raft term seen by kl_net__may_forward; 0 if this node is the leader or there is no cluster */
     unsigned retry_s; /* value of Retry-After in a rejection, in seconds; 0 means one second */
+    /* The following fields are used only with sharding. */
+    struct kl_net__progress progress;
+    bool has_prefix; /* the URL began with /g/N, which `path` omits */
+    uint8_t prefix_group;
+    bool needs_callers_group; /* the request cannot run in a group other than its caller's */
+    bool is_body_mapped;      /* forward_body is a memory mapping that the request owns */
 };
 /* Returns an empty request object for the connection, which releases it with kl_net__request_detach. */
 struct kl_net__request *kl_net__request_new(struct kl_net__conn *c);
@@ -637,6 +655,13 @@ struct kl_net__call {
     /* Completion callback; never called from within kl_net__call. On KL_OK, `response` is valid until the callback
      * returns. */
     void (*done)(struct kl_net__call *c, enum kl_rc rc, const struct kl_err *err);
+    /* If not NULL, receives each part of a successful response's body except the last, which `done` receives. The call
+     * then pauses until kl_net__call_resume. */
+    void (*part)(struct kl_net__call *c);
+    /* If not NULL, takes over the transport after status 101, instead of `done`. `input` follows the response. */
+    void (*upgraded)(struct kl_net__call *c, struct kl_net__transport *from, struct kl_slice input);
+    bool is_head;          /* the method is HEAD, so the response has no body */
+    bool expects_continue; /* `more` is not called before the other node has sent status 100 */
     const struct kl_http *response;
     bool sent, body_sent;              /* `sent` means that the other node may have received part of the request */
     struct kl_net__upstream *upstream; /* connection in use while the call is in progress */
@@ -646,6 +671,8 @@ struct kl_net__call {
 void kl_net__call(struct kl_net__call *c);
 /* Sends another piece of the body. `bytes` must stay valid until `more` or `done` is called. */
 void kl_net__call_send(struct kl_net__call *c, struct kl_slice bytes, bool last);
+/* Continues to read the response after `part`. */
+void kl_net__call_resume(struct kl_net__call *c);
 /* Cancels the call, so that `done` will not be called. Safe to call after the call has completed. */
 void kl_net__call_cancel(struct kl_net__call *c);
 /* Closes the idle connections at shutdown. A stopping loop does not keep connections for reuse. */

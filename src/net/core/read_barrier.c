@@ -34,7 +34,8 @@ void kl_net__when_caught_up(struct kl_net__request *r, void (*next)(struct kl_ne
         r->on_caught_up = next;
         r->barrier_task.run = on_barrier_done;
         kl_net__request_hold(r);
-        kl_cluster_read_barrier(cluster_of(r->loop), r->loop->loop, &r->barrier_task, r->forwarded, &r->caught_up);
+        bool needs_leader = r->forwarded && !r->head.upgrade; /* any node serves a proxied WebSocket */
+        kl_cluster_read_barrier(cluster_of(r->loop), r->loop->loop, &r->barrier_task, needs_leader, &r->caught_up);
     }
 }
 

@@ -3,10 +3,11 @@
  * Both the connection and an asynchronous operation can hold the object. The connection releases it when the response
  * has been sent or has failed. From then on `conn` is NULL, and a later response is dropped. When neither holds the
  * object, it returns to the loop's free list. */
-#include "net/core/internal.h"
+#include "net/core/routing.h"
 
 #include <openssl/crypto.h>
 #include <stdlib.h>
+#include <sys/mman.h>
 
 #define IDLE_MAX 256
 #define KEEP_OUT_BYTES (64u << 10)
@@ -42,6 +43,9 @@ void kl_net__recycle(struct kl_net__request *r) {
         kl_count(&l->counts.ended, 1);
     }
 
+    if (r->is_body_mapped) {
+        munmap((void *)r->forward_body.ptr, r->forward_body.len);
+    }
     kl_http_parser_reset(r->parser);
     kl_arena_reset(&r->arena);
     kl_buf_deinit(&r->whole);
@@ -238,6 +242,21 @@ struct kl_net__request *kl_net__request_new(struct kl_net__conn *c) {
     return r;
 }
 
+/* Removes /g/N from the path. The authentication endpoints have no such alias, because cookies depend on the path. */
+static void read_group_prefix(struct kl_net__request *r) {
+    const struct kl_slice rest = kl_slice_from(r->path, strlen("/g/"));
+    const char *slash = memchr(rest.ptr, '/', rest.len);
+    size_t digits = slash != NULL ? (size_t)(slash - rest.ptr) : 0;
+    const struct kl_slice path = kl_slice_from(rest, digits);
+    uint64_t group;
+    if (kl_parse_u64(kl_slice(rest.ptr, digits), &group) && group < KL_RAFT_GROUPS_MAX &&
+        !kl_slice_starts_with(path, KL_S("/v1/api/auth/")) && !kl_slice_starts_with(path, KL_S("/oauth/"))) {
+        r->path = path;
+        r->has_prefix = true;
+        r->prefix_group = (uint8_t)group;
+    }
+}
+
 void kl_net__request_read_head(struct kl_net__request *r) {
     struct kl_slice target = r->head.target;
     const char *mark = memchr(target.ptr, '?', target.len);
@@ -246,6 +265,9 @@ void kl_net__request_read_head(struct kl_net__request *r) {
         r->query = kl_slice_from(r->head.target, target.len + 1);
     }
     r->path = kl_slice_from(target, skip_origin(target));
+    if (kl_slice_starts_with(r->path, KL_S("/g/")) && kl__is_sharded(kl_net__engine(r))) {
+        read_group_prefix(r);
+    }
     find_headers(r);
 }
 

@@ -1,6 +1,6 @@
 /* HTTP responses: headers, CORS, bodies and errors. The response body stays in the request's `out` buffer until it has
  * been sent, and is not copied. */
-#include "net/core/internal.h"
+#include "net/core/routing.h"
 
 #include <stdio.h>
 #include <time.h>
@@ -69,6 +69,18 @@ static void add_cors(struct kl_net__request *r) {
     }
     if (kl_slice_starts_with(r->path, KL_NET__STREAMS)) {
         add_header_str(r, "access-control-expose-headers", STREAM_HEADERS_OUT);
+    }
+}
+
+/* Adds the Raft groups of this node and of the caller, from which a client learns the direct route. */
+static void add_groups(struct kl_net__request *r) {
+    struct kl_engine *e = kl_net__engine(r);
+    kl_buf_printf(&r->response_headers, "x-kalam-node-group: %u\r\n", kl__own_group(e));
+    if (r->session.actor.len > 0) {
+        kl_buf_printf(&r->response_headers, "x-kalam-group: %u\r\n", kl__group_of_user(e, r->session.actor));
+    }
+    if (r->headers.origin.len > 0) {
+        add_header_str(r, "access-control-expose-headers", "X-Kalam-Group,X-Kalam-Node-Group");
     }
 }
 
@@ -171,6 +183,9 @@ void kl_net__start_response(struct kl_net__request *r, int status, const char *c
         add_header_str(r, "content-type", content_type);
     }
     add_header_str(r, "x-request-id", r->id);
+    if (kl__is_sharded(kl_net__engine(r))) {
+        add_groups(r);
+    }
     add_cors(r);
     kl_buf_slice(head, kl_buf_view(&r->response_headers));
     kl_buf_slice(head, KL_S("\r\n"));
@@ -273,13 +288,16 @@ int64_t kl_net__stop_clock(struct kl_net__request *r, int64_t now_ns) {
     return reported_ns(r, now_ns) / 1000;
 }
 
+/* Writes the error to r->out as a sql_failure. */
 static void put_failure(struct kl_net__request *r, enum kl_rc rc, const struct kl_err *err) {
+    int group = kl_engine_error_group(rc, err);
     const struct kl_msg_sql_error error = {.code = kl_slice_str(kl_rc_wire(rc)),
         .sqlstate = kl_slice_str(kl_err_sqlstate(err, rc)),
         .message = kl_slice_str(err->msg),
         .details = kl_role_is_admin(r->session.actor_role) ? r->exec.failed_sql : KL_SLICE_NONE,
         .position = err->position,
         .hint = kl_slice_str(err->hint),
+        .group = group >= 0 ? kl_slice_str(kl_arena_printf(&r->arena, "%d", group)) : KL_SLICE_NONE,
         .retryable = kl_rc_retryable(rc),
         .key_unsupported = err->mark == KL_MARK_KEY_UNSUPPORTED};
     kl_msg_put_sql_failure(&r->out, &(struct kl_msg_sql_failure){.results = KL_S("[]"),
@@ -300,6 +318,16 @@ void kl_net__hide_internals(struct kl_net__request *r, enum kl_rc rc, struct kl_
 
 void kl_net__respond_failure(struct kl_net__request *r, enum kl_rc rc, const struct kl_err *original) {
     struct kl_err err = *original;
+    if (rc == KL_E_WRONG_GROUP) {
+        err.rc = rc;
+        if (r->loop->handlers->redirect(r, &err)) {
+            return;
+        }
+        rc = err.rc;
+    }
+    if (rc == KL_E_NOT_LEADER && r->forwarded && kl__has_other_groups(kl_net__engine(r))) {
+        add_header_str(r, "x-kalam-not-leader", "true"); /* not every response has a body with the error code */
+    }
     if (rc == KL_E_NOMEM && r->charge.refused > 0) {
         rc = kl_charge_error(&r->charge, &err);
     }

@@ -16,6 +16,7 @@
 #define IDLE_MS 10000 /* shorter than the keepalive timeout of any server */
 #define CONNECT_MS 3000
 #define CONNECTING_MAX 16
+#define STREAMED_BYTES ((size_t)1 << 46) /* limit of a response that is relayed in parts */
 
 struct kl_net__upstream {
     struct kl_net__link link; /* entry in loop->upstreams while idle */
@@ -115,17 +116,37 @@ static void finish(struct kl_net__upstream *u, bool is_reusable) {
 static void on_input(struct kl_net__transport *w, const char *bytes, size_t n) {
     struct kl_net__upstream *u = upstream_of(w);
     struct kl_err err = {0};
+    struct kl_net__call *c = u->call;
     size_t used = 0;
-    if (!u->call) {
+    if (!c) {
         destroy(u);
         return;
     }
     enum kl_rc rc = kl_http_feed(&u->http, kl_slice(bytes, n), &used, &err);
     if (rc != KL_OK) {
         fail(u, rc, &err);
-    } else if (u->http.state == KL_HTTP_DONE) {
+    } else if (u->http.state == KL_HTTP_HEAD) {
+        if (c->expects_continue && u->http.head.len == 0) { /* the parser has skipped status 100 */
+            c->expects_continue = false;
+            kl_net__transport_wait(w, true);
+        }
+    } else if (u->http.status == 101 && c->upgraded != NULL) {
+        c->upstream = NULL;
+        u->is_open = false;
+        c->upgraded(c, w, kl_slice(bytes + used, n - used));
+        destroy(u);
+    } else if (u->http.state == KL_HTTP_DONE || c->is_head) {
         finish(u, used == n);
+    } else if (c->part != NULL && u->http.status < 300) {
+        kl_net__transport_read(w, false);
+        c->response = &u->http;
+        c->part(c);
     }
+}
+
+void kl_net__call_resume(struct kl_net__call *c) {
+    kl_buf_clear(&c->upstream->http.body);
+    kl_net__transport_read(&c->upstream->transport, true);
 }
 
 /* ---- the request ---- */
@@ -134,7 +155,7 @@ static void on_input(struct kl_net__transport *w, const char *bytes, size_t n) {
  * next read reports it, after any response that has already arrived. */
 static void flush(struct kl_net__upstream *u) {
     ssize_t left = kl_net__transport_drain(&u->transport, u->unsent, KL_LEN(u->unsent));
-    kl_net__transport_wait(&u->transport, left > 0 || (left == 0 && !u->call->body_sent));
+    kl_net__transport_wait(&u->transport, left > 0 || (left == 0 && !u->call->body_sent && !u->call->expects_continue));
 }
 
 static void write_to(struct kl_net__upstream *u, struct kl_slice head, struct kl_slice body) {
@@ -151,6 +172,7 @@ void kl_net__call_send(struct kl_net__call *c, struct kl_slice bytes, bool last)
 static void begin(struct kl_net__upstream *u) {
     struct kl_net__call *c = u->call;
     kl_http_reset(&u->http);
+    u->http.body.limit = c->part != NULL ? STREAMED_BYTES : u->loop->net->options.max_result_bytes;
     c->sent = true;
     c->body_sent = c->more == NULL;
     write_to(u, c->head, c->body);
@@ -219,7 +241,7 @@ static void on_gone(struct kl_net__transport *w) {
 /* Starts to connect to the host's next address, or fails the call if none is left. */
 static void connect_next(struct kl_net__upstream *u) {
     static const struct kl_net__transport_ops ops = {
-        .input = on_input, .writable = on_writable, .gone = on_gone, .request_response = true};
+        .input = on_input, .writable = on_writable, .gone = on_gone, .request_response = true, .half_close = true};
     for (; u->next && !u->is_open; u->next = u->next->ai_next) {
         u->transport = (struct kl_net__transport){.loop = u->loop, .ops = &ops};
         u->is_open = kl_net__transport_connect(&u->transport, u->next, kl_net__tls_connect(u->loop->net, &u->url));

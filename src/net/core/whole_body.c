@@ -1,7 +1,7 @@
 /* Long bodies that an endpoint needs in full. They are read only after authentication, and are charged to the user's
  * memory budget. They are decompressed and parsed in the query pool, because 10 KB may expand to 10 MB and would block
  * the event loop. */
-#include "net/core/internal.h"
+#include "net/core/routing.h"
 
 /* ---- work on long bodies ---- */
 
@@ -28,6 +28,15 @@ void kl_net__in_pool(
     kl_engine_pool_post_for(r->loop->net->options.engine, &r->turn, r->session.user);
 }
 
+/* Calls r->authenticated. Keeps a copy of the body if another Raft group may need it, because parsing modifies it. */
+static void run_endpoint(struct kl_net__request *r) {
+    if (r->whole.data != NULL && !r->forwarded && kl__has_other_groups(kl_net__engine(r))) {
+        r->body.is_consumed = true;
+        r->forward_body = kl_arena_dup(&r->arena, kl_buf_view(&r->whole));
+    }
+    r->authenticated(r);
+}
+
 /* ---- compressed bodies ---- */
 
 static void decompress(struct kl_net__request *r) {
@@ -43,7 +52,7 @@ static void on_decompressed(struct kl_net__request *r) {
     if (r->gunzip_rc == KL_OK) {
         r->headers.content_encoding = KL_SLICE_NONE;
         r->whole.data[r->whole.len] = '\0';
-        r->authenticated(r);
+        run_endpoint(r);
     } else {
         kl_net__respond_failure(r, kl_net__gunzip_error(r->gunzip_rc, r->whole.limit, &err), &err);
     }
@@ -53,7 +62,7 @@ static void on_decompressed(struct kl_net__request *r) {
  * r->authenticated. */
 static void begin(struct kl_net__request *r) {
     if (!kl_net__is_gzipped(r)) {
-        r->authenticated(r);
+        run_endpoint(r);
         return;
     }
     kl_net__charge(r);

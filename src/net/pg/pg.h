@@ -5,8 +5,10 @@
 #ifndef KL_NET_PG_PG_H
 #define KL_NET_PG_PG_H
 
+#include "cluster/bulk.h"
 #include "net/core/internal.h"
 #include "pg/pg.h"
+#include "query/request/home.h"
 
 /* ==== state of a PostgreSQL connection ==== */
 struct kl_net__pg {
@@ -45,6 +47,11 @@ struct kl_net__pg {
     int64_t locked_ms;          /* time at which the statement began to wait for a row lock, or 0 */
     struct kl_fair_task relaying;
     uint16_t relayed_to; /* node to which the statement is being forwarded, or 0 */
+    /* With sharding, the Raft group of the current attempt, and the feed position that the group must have applied. */
+    uint16_t group;
+    uint64_t feed_position;
+    bool must_restart; /* the last transaction began in the wrong group, and the next one begins in restart_group */
+    uint16_t restart_group;
 };
 
 /* ==== pg_relay.c: forwarding statements within a cluster ==== */
@@ -52,8 +59,11 @@ struct kl_net__pg {
 void kl_net__pg_relay_start(struct kl_net *n);
 /* Stops the forwarding thread pools and frees their state. Does nothing without a cluster. */
 void kl_net__pg_relay_free(struct kl_net *n);
-/* Returns the node id of the leader, or 0 if this node is the leader or no leader is responding. */
-uint16_t kl_net__pg_relay_target(const struct kl_net *n);
+/* Returns the node id of a group's leader, or 0 if this node is that leader or none is responding. */
+uint16_t kl_net__pg_relay_target(const struct kl_net *n, uint16_t group);
+/* Sends a request to a node of any group, and blocks for at most `ms`. */
+enum kl_rc kl_net__pg_call_peer(
+    const struct kl_net *n, struct kl_peer_request q, int64_t ms, struct kl_buf *response, struct kl_err *err);
 /* Forwards the current statement to `leader`. Used instead of kl_engine_exec, and completes through the same
  * callback. */
 void kl_net__pg_relay_send(struct kl_net__pg *c, uint16_t leader);

@@ -4,12 +4,14 @@
  *
  *     the user exceeds the query rate limit     until the limit admits the statement
  *     a row is locked at the leader             until the lock is released, or statement_timeout or lock_timeout
- *     this node is not the leader               at the leader (pg_relay.c), waiting a limited time for an election */
+ *     this node is not the leader               at the leader (pg_relay.c), waiting a limited time for an election
+ *     another Raft group has the data           at the leader of that group, waiting as long for a frozen shard */
 #include "net/pg/pg.h"
 
 #define RATE_WAIT_MS 10
 #define LOCK_WAIT_MS 8 /* maximum delay before retrying a forwarded statement that is waiting for a row lock */
 #define LEADER_WAIT_MS 50
+#define GROUP_WAIT_MS 10
 
 /* Passes the statement's result to the session. The connection may be freed during the call. */
 static void finish(struct kl_net__pg *c) {
@@ -77,7 +79,11 @@ static void wait_for_leader(struct kl_net__pg *c) {
     c->leader_deadline_ms = is_first ? now_ms + c->loop->net->options.leader_timeout_ms : c->leader_deadline_ms;
     x->transaction_id = kl_slice_str(c->transaction);
     if (now_ms <= c->leader_deadline_ms) {
-        try_again(c, is_first ? 0 : LEADER_WAIT_MS);
+        int64_t delay_ms = x->rc == KL_E_WRONG_GROUP ? GROUP_WAIT_MS : LEADER_WAIT_MS;
+        try_again(c, is_first ? 0 : delay_ms);
+    } else if (kl__has_other_groups(c->loop->net->options.engine)) {
+        fail(c, kl_fail(&x->err, KL_E_CLUSTER_UNAVAILABLE, "group %u has no leader, or is moving the shard; try again",
+                    c->group));
     } else {
         fail(c, kl_fail(&x->err, KL_E_CLUSTER_UNAVAILABLE, "the cluster has no leader; try again"));
     }
@@ -90,8 +96,18 @@ static void on_done(struct kl_exec *x) {
     if (x->rc != KL_OK && x->deliveries != NULL) {
         kl_engine_exec_undelivered(c->loop->engine, x);
     }
+    int group = kl_engine_error_group(x->rc, &x->err);
+    if (x->rc == KL_E_CONFLICT && group >= 0) {
+        c->must_restart = true;
+        c->restart_group = (uint16_t)group;
+    } else if (c->transaction[0] == '\0' && x->transaction_id.len > 0) {
+        c->must_restart = false;
+    }
     if (x->rc == KL_E_DECLINED) {
         wait_for_lock(c);
+    } else if (x->rc == KL_E_WRONG_GROUP) {
+        c->group = (uint16_t)group;
+        wait_for_leader(c);
     } else if (x->rc == KL_E_NOT_LEADER) {
         wait_for_leader(c);
     } else if (x->rc == KL_E_NOT_FOUND && c->request->commits && x->transaction_id.len == 0) {
@@ -134,7 +150,8 @@ static bool is_for_leader(const struct kl_net__pg *c) {
     struct kl_slice verb = kl_slice_head(r->part.sql, 6);
     bool writes =
         kl_slice_ieq_str(verb, "insert") || kl_slice_ieq_str(verb, "update") || kl_slice_ieq_str(verb, "delete");
-    return c->leader_deadline_ms != 0 || c->transaction[0] != '\0' || (writes && r->request.describe == NULL);
+    return c->group != kl__own_group(c->loop->net->options.engine) || c->leader_deadline_ms != 0 ||
+           c->transaction[0] != '\0' || (writes && r->request.describe == NULL);
 }
 
 /* Makes one attempt to run the current statement. Checks the login, the advisory locks and the rate limit, then submits
@@ -151,7 +168,8 @@ static void start(struct kl_task *t) {
          * its session busy */
         kl_pg_end_if_evicted(c->session);
     }
-    uint16_t leader = n->relay != NULL && r->request.feed == NULL && is_for_leader(c) ? kl_net__pg_relay_target(n) : 0;
+    uint16_t leader =
+        n->relay != NULL && r->request.feed == NULL && is_for_leader(c) ? kl_net__pg_relay_target(n, c->group) : 0;
     if (!r->rolls_back && (!kl_net__pg_check_login(c) || !kl_net__pg_check_locks(c) || r->request.cancelled)) {
         fail(c, kl_deadline_fail(KL_E_CANCELLED, &r->request.err));
     } else if (!is_within_rate(c)) {
@@ -161,6 +179,22 @@ static void start(struct kl_task *t) {
     } else {
         kl_engine_exec(c->loop->engine, &r->request);
     }
+}
+
+/* Returns the Raft group for the first attempt. A transaction opens there unless its statement has another home. */
+static uint16_t first_group(const struct kl_net__pg *c) {
+    struct kl_engine *e = c->loop->net->options.engine;
+    const struct kl_exec *x = &c->request->request;
+    if (!kl__has_other_groups(e)) {
+        return 0;
+    }
+    if (x->transaction_id.len > 0) {
+        return kl_engine_transaction_group(e, x->transaction_id);
+    }
+    if (!x->block.begun || x->block.implicit || x->describe != NULL) {
+        return kl__own_group(e);
+    }
+    return c->must_restart ? c->restart_group : kl__group_of_user(e, x->role.len > 0 ? x->role : x->session.user);
 }
 
 void kl_net__pg_exec(void *ctx, struct kl_pg_request *r) {
@@ -176,6 +210,7 @@ void kl_net__pg_exec(void *ctx, struct kl_pg_request *r) {
     r->request.check_caller = check_caller;
     r->request.ctx = c;
     save_transaction_id(c);
+    c->group = first_group(c);
     kl_net__loop_hold(c->loop);
     start(&c->later.task);
 }

@@ -1,5 +1,6 @@
 /* Sends the advisory lock claims of PostgreSQL connections to the lock table (pg/advisory.h). A single server uses its
- * own table, and a cluster uses the leader's. A connection has at most one claim in progress. The peer request is:
+ * own table, and a cluster uses that of group 0's leader. A connection has at most one claim in progress. The peer
+ * request is:
  *
  *     advisory/claim   a claim encoded by pg/advisory.c; the response is one byte, an enum kl_advisory_result */
 #include "cluster/bulk.h"
@@ -70,27 +71,19 @@ static void send_to_leader(struct kl_task *t) {
     struct kl_buf text = {0}, response = {0};
     struct kl_err ignored;
     kl_advisory_claim_encode(&k->claim, &text);
-    const struct kl_deadline until = {.deadline_ns = (k->sent_ms + CLAIM_TIMEOUT_MS) * 1000000};
-    const struct kl_peer_request q = {k->leader, "advisory/claim", kl_buf_view(&text), &until};
-    if (kl_peer_call(kl_engine_cluster(l->net->options.engine), &q, &response, &ignored) == KL_OK &&
+    const struct kl_peer_request q = {.node = k->leader, .name = "advisory/claim", .body = kl_buf_view(&text)};
+    if (kl_net__pg_call_peer(l->net, q, k->sent_ms + CLAIM_TIMEOUT_MS - kl_clock_mono_ms(), &response, &ignored) ==
+            KL_OK &&
         response.len == 1 && (uint8_t)response.data[0] <= KL_ADVISORY_RECOVERING) {
         k->result = (enum kl_advisory_result)response.data[0];
+    }
+    if (k->result == KL_ADVISORY_NOT_APPLIED && !kl__owns_global_data(l->net->options.engine)) {
+        kl__group_skip_node(l->net->options.engine, 0, k->leader);
     }
     kl_buf_deinit(&text);
     kl_buf_deinit(&response);
     t->run = on_result;
     kl_loop_post(l->loop, t);
-}
-
-/* Returns the node id of the leader, or 0 if this node is the leader or no leader is responding. */
-static uint16_t other_leader(const struct kl_net *n) {
-    struct kl_cluster_state s;
-    if (n->advisory->pool == NULL) {
-        return 0;
-    }
-    kl_cluster_state(kl_engine_cluster(n->options.engine), &s);
-    const struct kl_cluster_member *leader = kl_cluster_leader(&s);
-    return leader != NULL && leader != &s.members[0] && kl_cluster_is_responsive(leader) ? leader->node : 0;
 }
 
 /* Sends the lock table a claim, which lists the locks that the session holds and the one that it wants. Without a
@@ -108,8 +101,9 @@ static void send_claim(struct kl_net__pg_locks *k) {
     k->claim.sequence++;
     k->is_renewal = r == NULL;
     k->sent_ms = kl_clock_mono_ms();
-    k->leader = other_leader(n);
-    k->result = k->leader == 0 ? decide(n, &k->claim) : KL_ADVISORY_NOT_APPLIED;
+    k->leader = kl_net__pg_relay_target(n, 0);
+    k->result =
+        k->leader == 0 && kl__owns_global_data(n->options.engine) ? decide(n, &k->claim) : KL_ADVISORY_NOT_APPLIED;
     k->turn = (struct kl_fair_task){.task.run = send_to_leader, .owner = kl_slice_hash(k->claim.scope)};
     if (k->leader == 0 || kl_pool_post_fair(n->advisory->pool, &k->turn) != KL_OK) {
         handle_result(k);

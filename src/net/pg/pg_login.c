@@ -6,6 +6,7 @@
  *     all other names                 SCRAM; a name without a password gets a mock verifier that never matches
  *
  * Cleartext authentication is requested only over TLS or the loopback interface. */
+#include "groups/groups.h"
 #include "net/pg/pg.h"
 
 #include <stdlib.h>
@@ -110,6 +111,13 @@ static void choose_challenge(struct kl_task *t) {
     challenge(c, by_token || (!has_verifier && has_other && is_private) ? NULL : &verifier);
 }
 
+static void start_read_barrier(struct kl_task *t) {
+    struct kl_net__pg_login *in = KL_CONTAINER_OF(t, struct kl_net__pg_login, task);
+    struct kl_net__loop *l = in->connection->loop;
+    t->run = choose_challenge;
+    kl_cluster_read_barrier(kl_engine_cluster(l->net->options.engine), l->loop, t, false, &in->caught_up);
+}
+
 void kl_net__pg_find_account(void *ctx, struct kl_slice user) {
     struct kl_net__pg *c = ctx;
     const struct kl_net_options *o = &c->loop->net->options;
@@ -118,16 +126,19 @@ void kl_net__pg_find_account(void *ctx, struct kl_slice user) {
     kl_arena_init(&in->arena, ARENA_BYTES);
     in->connection = c;
     in->credentials.user = user;
-    in->task.run = choose_challenge;
     kl_net__loop_hold(c->loop);
     if ((o->require_tls || o->postgres.require_tls) && c->transport.tls == NULL && !c->local) {
         reject(c, kl_fail(&err, KL_E_REMOTE_ACCESS_DENIED, "this server requires TLS: use sslmode=require"), &err);
     } else if (!kl_engine_is_ready(o->engine)) {
         reject(c, kl_fail(&err, KL_E_CLUSTER_UNAVAILABLE, "the database system is starting up"), &err);
+    } else if (!kl__owns_global_data(o->engine)) { /* the account may be new, and arrives through the feed */
+        in->task.run = start_read_barrier;
+        kl_feed_await(
+            o->engine, &(struct kl_feed_wait){.condition = KL_FEED_CATCH_UP, .loop = c->loop->loop, .then = &in->task});
     } else if ((in->caught_up = kl_net__loop_is_caught_up(c->loop))) {
         choose_challenge(&in->task);
     } else {
-        kl_cluster_read_barrier(kl_engine_cluster(o->engine), c->loop->loop, &in->task, false, &in->caught_up);
+        start_read_barrier(&in->task);
     }
 }
 

@@ -7,6 +7,8 @@
  *     loop ─> pool "pg-relay" ════> a thread of the leader ─> one of its loops ─> its engine
  *
  *     postgres/run      u8 checks | the grant: 16 session, u32 epoch | a request encoded by pg/relay.c
+ *     postgres/route    u64 feed position | as postgres/run; used instead of it with several Raft groups. The response
+ *                       ends with u32 detail of the error | u64 feed position
  *     postgres/stop     u32 connection: cancels the connection's statement at the leader
  *     postgres/cancel   u32 connection | u32 key: a client's cancel request that arrived at another node */
 #include "cluster/bulk.h"
@@ -31,9 +33,14 @@ struct kl_net__pg_relay {
 
 static struct kl_cluster *cluster_of(const struct kl_net *n) { return kl_engine_cluster(n->options.engine); }
 
-static enum kl_rc call_peer(
+enum kl_rc kl_net__pg_call_peer(
     const struct kl_net *n, struct kl_peer_request q, int64_t ms, struct kl_buf *response, struct kl_err *err) {
     q.until = &(struct kl_deadline){.deadline_ns = kl_clock_mono_ns() + ms * 1000000};
+    struct kl_engine *e = n->options.engine;
+    struct kl__group_node node;
+    if (kl__has_other_groups(e) && kl__group_of_node(e, q.node, &node) != kl__own_group(e)) {
+        q.address = node.rpc_addr;
+    }
     return kl_peer_call(cluster_of(n), &q, response, err);
 }
 
@@ -94,7 +101,11 @@ static void run_on_loop(struct kl_net *n, struct kl_pg_relayed *p) {
 
 /* Decodes and runs a forwarded statement, and encodes its result. The login is checked again, because the forwarding
  * node may not know yet that it was revoked. */
-static enum kl_rc serve_run(struct kl_net *n, struct kl_reader *r, struct kl_buf *response, struct kl_err *err) {
+static enum kl_rc serve_run(
+    struct kl_net *n, struct kl_reader *r, bool is_routed, struct kl_buf *response, struct kl_err *err) {
+    if (is_routed) { /* as for HTTP, the statement runs even if the wait fails */
+        (void)kl__wait_for_feed(n->options.engine, kl_read_le64(r), err);
+    }
     bool checks = kl_read_u8(r) != 0;
     struct kl_slice session = kl_read_bytes(r, 16);
     struct kl_grant grant = {.epoch = kl_read_le32(r)};
@@ -113,6 +124,10 @@ static enum kl_rc serve_run(struct kl_net *n, struct kl_reader *r, struct kl_buf
         run_on_loop(n, p);
     }
     kl_pg_response_encode(&p->request, response);
+    if (is_routed) {
+        kl_buf_le32(response, x->err.detail);
+        kl_buf_le64(response, n->options.engine->sharding->feed_position);
+    }
     kl_pg_relayed_free(p);
     return KL_OK;
 }
@@ -123,8 +138,8 @@ static enum kl_rc serve_request(
     struct kl_net *n = ctx;
     struct kl_reader r;
     kl_reader_init(&r, payload);
-    if (strcmp(rest, "run") == 0) {
-        return serve_run(n, &r, response, err);
+    if (strcmp(rest, "run") == 0 || strcmp(rest, "route") == 0) {
+        return serve_run(n, &r, strcmp(rest, "route") == 0, response, err);
     }
     int32_t id = (int32_t)kl_read_le32(&r);
     if (strcmp(rest, "cancel") == 0) {
@@ -154,7 +169,7 @@ static void send_note(struct kl_task *t) {
     struct note *note = KL_CONTAINER_OF(t, struct note, task);
     struct kl_buf response = {0};
     struct kl_err err;
-    (void)call_peer(note->net,
+    (void)kl_net__pg_call_peer(note->net,
         (struct kl_peer_request){.node = note->node, .name = note->name, .body = kl_slice(note->text, 8)}, NOTE_MS,
         &response, &err);
     kl_buf_deinit(&response);
@@ -179,8 +194,8 @@ void kl_net__pg_relay_cancel(const struct kl_net *n, int32_t id, uint32_t key) {
     }
     kl_cluster_state(cluster_of(n), &s);
     const struct kl_cluster_member *m = kl_cluster_find(&s, kl_connection_node(id));
-    if (m != NULL && m != &s.members[0] && m->reachable) {
-        post_note(n, m->node, "postgres/cancel", id, key);
+    if (m != NULL ? m != &s.members[0] && m->reachable : kl__has_other_groups(n->options.engine)) {
+        post_note(n, kl_connection_node(id), "postgres/cancel", id, key);
     }
 }
 
@@ -217,6 +232,24 @@ static void on_forwarded(struct kl_task *t) {
     c->request->request.done(&c->request->request);
 }
 
+static bool decode_routed(struct kl_net__pg *c, struct kl_slice response) {
+    const size_t trailer = sizeof(uint32_t) + sizeof(uint64_t);
+    if (response.len < trailer || !kl_pg_response_decode(c->request, kl_slice_head(response, response.len - trailer))) {
+        return false;
+    }
+    struct kl_reader r;
+    kl_reader_init(&r, kl_slice_from(response, response.len - trailer));
+    c->request->request.err.detail = kl_read_le32(&r);
+    c->feed_position = kl_read_le64(&r);
+    return kl_engine_error_group(c->request->request.rc, &c->request->request.err) < KL_RAFT_GROUPS_MAX;
+}
+
+static void skip_target(const struct kl_net__pg *c) {
+    if (c->group != kl__own_group(c->loop->net->options.engine)) {
+        kl__group_skip_node(c->loop->net->options.engine, c->group, c->relayed_to);
+    }
+}
+
 /* Sends the statement to the leader and waits for the result. Runs in the forwarding pool, which owns the request in
  * the meantime, as the engine would. */
 static void forward_statement(struct kl_task *t) {
@@ -224,20 +257,32 @@ static void forward_statement(struct kl_task *t) {
     struct kl_pg_request *r = c->request;
     struct kl_buf payload = {0}, response = {0};
     struct kl_err problem = {0};
+    struct kl_engine *e = c->loop->net->options.engine;
+    bool is_routed = kl__has_other_groups(e);
+    if (is_routed) {
+        uint64_t own_position = e->sharding->feed_position;
+        kl_buf_le64(&payload, KL_MAX(c->feed_position, own_position));
+    }
     kl_buf_u8(&payload, !r->rolls_back && c->login->expires_s != INT64_MAX);
     kl_buf_append(&payload, c->login->grant.session, sizeof c->login->grant.session);
     kl_buf_le32(&payload, c->login->grant.epoch);
     kl_pg_request_encode(r, &payload);
-    const struct kl_peer_request q = {.node = c->relayed_to, .name = "postgres/run", .body = kl_buf_view(&payload)};
+    const struct kl_peer_request q = {
+        .node = c->relayed_to, .name = is_routed ? "postgres/route" : "postgres/run", .body = kl_buf_view(&payload)};
     if (payload.failed) {
         r->request.rc =
             kl_fail(&r->request.err, KL_E_TOO_LARGE, "the statement is too large to be forwarded to the leader");
-    } else if (call_peer(c->loop->net, q, r->request.timeout_ms > 0 ? r->request.timeout_ms + MARGIN_MS : UNLIMITED_MS,
-                   &response, &problem) != KL_OK) {
+    } else if (kl_net__pg_call_peer(c->loop->net, q,
+                   r->request.timeout_ms > 0 ? r->request.timeout_ms + MARGIN_MS : UNLIMITED_MS, &response,
+                   &problem) != KL_OK) {
         fail_without_response(r, &problem);
-    } else if (!kl_pg_response_decode(r, kl_buf_view(&response))) {
+        skip_target(c);
+    } else if (is_routed ? !decode_routed(c, kl_buf_view(&response))
+                         : !kl_pg_response_decode(r, kl_buf_view(&response))) {
         kl_fail(&problem, KL_E_TOO_LARGE, "the response is invalid or too large for this server's memory");
         fail_without_response(r, &problem);
+    } else if (r->request.rc == KL_E_NOT_LEADER) {
+        skip_target(c);
     }
     kl_buf_deinit(&payload);
     kl_buf_deinit(&response);
@@ -245,7 +290,12 @@ static void forward_statement(struct kl_task *t) {
     kl_loop_post(c->loop->loop, t);
 }
 
-uint16_t kl_net__pg_relay_target(const struct kl_net *n) {
+uint16_t kl_net__pg_relay_target(const struct kl_net *n, uint16_t group) {
+    if (group != kl__own_group(n->options.engine)) {
+        struct kl__group_node node;
+        kl__group_leader(n->options.engine, group, &node);
+        return node.id;
+    }
     struct kl_cluster_state s;
     if (n->relay == NULL || kl_cluster_has_lease(cluster_of(n))) {
         return 0;

@@ -1,5 +1,6 @@
 /* GET /v1/exports/{user}/{export}: downloads the archive of a user's export. */
 #include "crypto/file.h"
+#include "net/core/routing.h"
 #include "net/routes/routes.h"
 
 #include <stdio.h>
@@ -87,7 +88,7 @@ static void start(struct kl_net__request *r) {
         fail(r, KL_E_PERMISSION_DENIED, "You can only download your own exports");
         return;
     }
-    if (kl_net__check_serving(r)) {
+    if (kl_net__check_serving(r) && kl_net__check_user_group(r, x->user)) {
         kl_net__download(r, &x->download, &source);
     }
 }

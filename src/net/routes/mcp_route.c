@@ -3,6 +3,7 @@
  *
  * The request is held from kl_mcp_start until `done`. */
 #include "net/core/oauth.h"
+#include "net/core/routing.h"
 #include "net/routes/routes.h"
 
 #include "auth/agent.h"
@@ -138,6 +139,9 @@ static void handle_request(struct kl_net__request *r) {
     struct kl_err *err = &r->exec.err;
     struct kl_slice body;
     if (!kl_net__check_serving(r) || !kl_net__recheck_agent(r) || !kl_net__check_query_rate(r)) {
+        return;
+    }
+    if (!kl_net__check_user_group(r, r->session.user)) {
         return;
     }
     enum kl_rc rc = kl_media_type_is(r->headers.content_type, "application/json")

@@ -1,6 +1,8 @@
 /* Maps paths to endpoints. One function serves every path, because the table is short and all paths need the same
  * checks in the same order: limits, preflight, method. */
+#include "net/core/feed_wait.h"
 #include "net/core/oauth.h"
+#include "net/core/routing.h"
 #include "net/routes/routes.h"
 #include "net/ws/ws.h"
 
@@ -24,8 +26,10 @@ struct route {
  *     LONG_BODY       the body may exceed KL_NET__SHORT_BODY, and is then read after authentication
  *     STREAMS_BODY    the endpoint reads an uncompressed long body in pieces
  *     STREAMS_FORM    the endpoint reads an uncompressed long body in pieces if it is multipart/form-data
+ *     GLOBAL_DATA     a Raft group other than 0 first catches up with the feed, if group 0 is available
  *
- * LEADER and STORE_HERE routes also wait for the read barrier. */
+ * LEADER and STORE_HERE routes also wait for the read barrier. LEADER routes with AUTH_ENVELOPE change accounts or
+ * sessions, so they run in Raft group 0. */
 enum {
     AUTH_ENVELOPE = 1,
     UNLIMITED = 2,
@@ -37,6 +41,7 @@ enum {
     LONG_BODY = 128,
     STREAMS_BODY = 256,
     STREAMS_FORM = 512,
+    GLOBAL_DATA = 1024,
 };
 
 static const struct route routes[] = {
@@ -50,11 +55,11 @@ static const struct route routes[] = {
     {"/v1/api/copy", POST, kl_net__copy, LEADER | LONG_BODY | STREAMS_BODY},
     {"/mcp", POST, kl_net__mcp, LONG_BODY},
     {"/mcp/", POST, kl_net__mcp, EXACT | LONG_BODY},
-    {"/v1/ws", GET, kl_net__ws_upgrade, STORE_HERE},
-    {"/ws", GET, kl_net__ws_upgrade, STORE_HERE},
+    {"/v1/ws", GET, kl_net__ws_upgrade, STORE_HERE | GLOBAL_DATA},
+    {"/ws", GET, kl_net__ws_upgrade, STORE_HERE | GLOBAL_DATA},
     {"/v1/exports/", GET, kl_net__export, STORE_HERE},
-    {"/v1/files/", GET, kl_net__file, STORE_HERE},
-    {"/api/v1/files/", GET, kl_net__file, STORE_HERE},
+    {"/v1/files/", GET, kl_net__file, STORE_HERE | GLOBAL_DATA},
+    {"/api/v1/files/", GET, kl_net__file, STORE_HERE | GLOBAL_DATA},
     {"/v1/api/topics/consume", POST, kl_net__topic_consume, LEADER | LONG_BODY},
     {"/v1/api/topics/ack", POST, kl_net__topic_ack, LEADER | LONG_BODY},
     {"/v1/api/topics/nack", POST, kl_net__topic_nack, LEADER | LONG_BODY},
@@ -124,17 +129,24 @@ static void respond_not_found(struct kl_net__request *r) {
 
 static void run_again(struct kl_net__request *r);
 
+/* Runs the endpoint, unless the request must first wait for the read barrier or be forwarded. */
 static void run_route(const struct route *route, struct kl_net__request *r) {
     struct kl_err err = {0};
     bool lacks_store = route->flags & (STORE | STORE_HERE) && kl_net__awaits_snapshot(r->loop->net);
+    /* A stream's long body is read here first, because more than one Raft group may need to receive it. */
+    bool keeps_body = route->run == kl_net__stream && r->body.has_more && kl__has_other_groups(kl_net__engine(r));
     if (lacks_store && (route->flags & STORE_HERE || r->forwarded)) {
         kl_fail(
             &err, KL_E_CLUSTER_UNAVAILABLE, "this server is still receiving the cluster's data; use another server");
         kl_net__respond_failure(r, KL_E_CLUSTER_UNAVAILABLE, &err);
-    } else if (lacks_store || (route->flags & LEADER && kl_net__may_forward(r))) {
+    } else if (route->flags & LEADER && route->flags & AUTH_ENVELOPE && !kl__owns_global_data(kl_net__engine(r))) {
+        kl_net__respond_failure(r, kl__fence_shard(kl_net__engine(r), KL_SHARD_META, NULL, NULL, &err), &err);
+    } else if (lacks_store || (route->flags & LEADER && !keeps_body && kl_net__may_forward(r))) {
         kl_net__forward(r);
     } else if (route->flags & (LEADER | STORE_HERE) && !kl_net__is_caught_up(r)) {
         kl_net__when_caught_up(r, run_again);
+    } else if (route->flags & GLOBAL_DATA && !kl__owns_global_data(kl_net__engine(r))) {
+        kl_net__after_feed(r, KL_FEED_CATCH_UP, route->run);
     } else {
         route->run(r);
     }
@@ -192,7 +204,9 @@ void kl_net__route(struct kl_net__request *r) {
         kl_net__respond_error(r, 405, "method_not_allowed", "method is not allowed for this path");
     } else if (!kl_net__reject_if_outdated(r)) {
         r->auth_envelope = route->flags & AUTH_ENVELOPE;
-        if (!(route->flags & NODE_HEADER && kl_net__forward_if_named(r))) {
+        if (r->forwarded && kl__is_sharded(kl_net__engine(r))) {
+            kl_net__receive_routed(r, run_again);
+        } else if (!(route->flags & NODE_HEADER && kl_net__forward_if_named(r))) {
             run_route(route, r);
         }
     }

@@ -2,6 +2,7 @@
  *
  * The request takes ownership of the body first, because the engine's threads read the SQL and the parameters from it
  * even after the connection has closed. */
+#include "net/core/routing.h"
 #include "net/routes/routes.h"
 
 #include <stdlib.h>
@@ -23,6 +24,9 @@ static void return_messages(struct kl_net__request *r) { kl_engine_exec_undelive
 /* Returns true if the request can be forwarded, which requires its original body. Parsing modifies a long body in
  * place, and only a follower keeps a copy. */
 static bool can_forward(const struct kl_net__request *r) {
+    if (r->upload != NULL && !r->forwarded && kl__has_other_groups(kl_net__engine(r))) {
+        return r->forward_body.ptr != NULL || !r->body.is_consumed;
+    }
     return !r->forwarded && (r->sql.sql.ptr || r->sql.n_statements > 0) && (r->forward_body.ptr || !r->whole.data);
 }
 
@@ -184,6 +188,14 @@ enum kl_rc kl_net__sql_prepare(struct kl_net__request *r, const struct kl_msg_sq
     kl_net__charge(r);
     x->session = r->session;
     x->session.reason = body->reason;
+    if (r->progress.statement > 0) {
+        x->statement = r->progress.statement;
+        x->session.ns = r->progress.ns;
+        x->sets_timeout = r->progress.timeout_ms >= 0;
+        x->timeout_ms = r->progress.timeout_ms;
+        x->change = r->progress.change;
+        x->transaction_id = KL_SLICE_NONE; /* the executed statements have ended that transaction */
+    }
     x->forwarded = kl_net__is_for_leader(r);
     x->charge = &r->charge;
     x->sink = &r->sink;
@@ -208,11 +220,30 @@ static bool is_for_leader(const struct kl_msg_sql_request *body) {
     return found;
 }
 
+/* Returns the Raft group that receives the request first. It runs the statements that any group could run. */
+static uint16_t first_group(struct kl_net__request *r) {
+    struct kl_engine *e = kl_net__engine(r);
+    if (r->sql.transaction_id.len > 0) {
+        return kl_engine_transaction_group(e, r->sql.transaction_id);
+    }
+    if (r->has_prefix && kl__group_is_active(e, r->prefix_group)) {
+        return r->prefix_group;
+    }
+    return r->sql.keep_transaction ? kl__group_of_user(e, r->session.user) : kl__own_group(e);
+}
+
 /* Runs the parsed request in the engine, or forwards it if this node is a follower and the request needs the leader. */
 static void execute(struct kl_net__request *r) {
     struct kl_exec *x = &r->exec;
     enum kl_rc rc = x->rc;
-    if (rc == KL_OK && r->term > 0 && is_for_leader(&r->sql)) {
+    struct kl_engine *e = kl_net__engine(r);
+    if (rc == KL_OK && kl__has_other_groups(e) && can_forward(r)) {
+        uint16_t group = first_group(r);
+        if (group != kl__own_group(e)) {
+            kl_net__forward_to_group(r, group);
+            return;
+        }
+    } else if (rc == KL_OK && r->term > 0 && is_for_leader(&r->sql)) {
         kl_net__forward(r);
         return;
     }
@@ -223,7 +254,7 @@ static void execute(struct kl_net__request *r) {
         return;
     }
     kl_net__request_hold(r);
-    kl_engine_exec(r->loop->engine, x);
+    kl_engine_resume(r->loop->engine, x);
 }
 
 /* Handles an authenticated request: applies the rate limit, parses the JSON or multipart body and executes it. */
@@ -235,7 +266,8 @@ static void run(struct kl_net__request *r) {
         return;
     }
     enum kl_rc rc = kl_net__body(r, r->loop->net->options.max_body_bytes, &body, &x->err);
-    bool is_follower = kl_net__may_forward(r);
+    /* With several Raft groups, the statements must be bound to find their leader. */
+    bool is_follower = !kl__has_other_groups(kl_net__engine(r)) && kl_net__may_forward(r);
     if (rc == KL_OK && kl_media_type_is(r->headers.content_type, "multipart/form-data")) {
         if (is_follower) {
             kl_net__forward(r);

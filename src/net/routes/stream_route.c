@@ -3,6 +3,7 @@
  *
  * In a cluster, routes.c has already forwarded writes to the leader and made reads wait for the read barrier. */
 #include "net/core/oauth.h"
+#include "net/core/routing.h"
 #include "net/routes/routes.h"
 #include "net/routes/stream.h"
 
@@ -21,10 +22,17 @@ static void run_method(struct kl_net__request *r) {
     if (rc == KL_OK && kl_slice_starts_with(kl_slice_str(r->stream->path), KL_S(KL_DURABLE_DOCUMENTS))) {
         rc = kl_net__document_new(r, err);
     }
+    /* The statements on a document's row determine its group. */
+    r->needs_callers_group = r->stream->document == NULL;
+    if (rc == KL_OK && r->needs_callers_group) {
+        rc = kl__fence_user(kl_net__engine(r), r->session.user, err);
+    }
     if (rc != KL_OK) {
         kl_net__stream_fail(r, rc, KL_DURABLE_INVALID, err);
     } else if (kl_net__is_read_method(r)) {
         kl_net__stream_read(r);
+    } else if (r->forward_body.ptr != NULL && kl_net__may_forward(r)) {
+        kl_net__forward(r);
     } else if (r->stream->document != NULL) {
         kl_net__document_write(r);
     } else {

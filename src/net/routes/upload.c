@@ -8,9 +8,14 @@
  *   loop  respond
  *
  * The request is held throughout, so its memory stays valid if the client disconnects. */
+#include "net/core/routing.h"
 #include "net/routes/routes.h"
 
+#include <fcntl.h>
+#include <stdio.h>
 #include <stdlib.h>
+#include <sys/mman.h>
+#include <unistd.h>
 
 #define PARTS_MAX 64
 #define PIECE_MAX ((size_t)1 << 20)
@@ -21,6 +26,9 @@ struct kl_net__upload {
     struct kl_buf piece; /* chunk of the request body that is being parsed */
     bool last;           /* `piece` is the last chunk of the request body */
     struct kl_multipart parser;
+    bool needs_spool;
+    uint64_t file_bytes;
+    FILE *spool; /* unlinked copy of the request body, or NULL */
     /* State of the multipart part that is being parsed. */
     struct kl_slice name;
     struct kl_staged *file;  /* file being staged; NULL if the current part is a text field */
@@ -110,6 +118,7 @@ static enum kl_rc add_bytes(void *ctx, struct kl_slice bytes, struct kl_err *err
     if (u->file) {
         KL_TRY(kl_deadline_status(&(struct kl_deadline){.cancelled = &u->http_request->exec.cancelled}));
         KL_TRY(check_disk(u, bytes.len, err));
+        u->file_bytes += bytes.len;
         return kl_staged_write(u->file, bytes, err);
     }
     if (!u->target) {
@@ -147,6 +156,42 @@ static enum kl_rc end_part(void *ctx, struct kl_err *err) {
     }
     *u->target = copy;
     return KL_OK;
+}
+
+/* ---- the copy for another Raft group, in the pool ----
+ *
+ * The statement determines the group, but may follow the files, and a shard may move during the upload. */
+
+/* Appends the current piece to the copy of the body. */
+static enum kl_rc spool_piece(struct kl_net__upload *u, struct kl_err *err) {
+    const struct kl_file_rules *rules = kl_engine_file_rules(engine_of(u));
+    if (u->spool == NULL) {
+        kl_autofree char *path = kl_xprintf("%s/body-XXXXXX", rules->staging_dir);
+        int fd = mkostemp(path, O_CLOEXEC);
+        if (fd >= 0 && (unlink(path) != 0 || (u->spool = fdopen(fd, "w+")) == NULL)) {
+            close(fd);
+        }
+    }
+    if (u->spool == NULL || fwrite(u->piece.data, 1, u->piece.len, u->spool) != u->piece.len || fflush(u->spool) != 0) {
+        return kl_fail(err, KL_E_IO, "could not write the request body to the staging directory");
+    }
+    if ((uint64_t)ftell(u->spool) > u->file_bytes + 2 * u->piece.limit) {
+        return kl_fail(
+            err, KL_E_INVALID_INPUT, "the parts other than files exceed the limit of %zu bytes", 2 * u->piece.limit);
+    }
+    return KL_OK;
+}
+
+/* Closes the copy, and makes it the request's forward_body if another node must run the request. */
+static void end_spool(struct kl_net__upload *u) {
+    struct kl_net__request *r = u->http_request;
+    if (r->exec.rc == KL_E_WRONG_GROUP || r->exec.rc == KL_E_NOT_LEADER) {
+        size_t size = (size_t)ftell(u->spool);
+        const char *body = mmap(NULL, size, PROT_READ, MAP_SHARED | MAP_POPULATE, fileno(u->spool), 0);
+        r->is_body_mapped = body != MAP_FAILED;
+        r->forward_body = r->is_body_mapped ? kl_slice(body, size) : KL_SLICE_NONE;
+    }
+    fclose(u->spool);
 }
 
 /* ---- the complete request, in the pool ---- */
@@ -189,6 +234,9 @@ static enum kl_rc read_texts(struct kl_net__upload *u, struct kl_err *err) {
 
 static enum kl_rc process_piece(struct kl_net__upload *u, struct kl_err *err) {
     KL_TRY(kl_multipart_feed(&u->parser, kl_buf_view(&u->piece), err));
+    if (u->needs_spool) {
+        KL_TRY(spool_piece(u, err));
+    }
     if (!u->last) {
         return KL_OK;
     }
@@ -217,11 +265,15 @@ static void on_cleaned_up(struct kl_task *t) {
     kl_net__sql_done(&u->http_request->exec);
 }
 
+/* Removes the unreferenced files and frees the upload. Runs in the query pool. */
 static void clean_up(struct kl_task *t) {
     struct kl_net__upload *u = KL_CONTAINER_OF(t, struct kl_net__upload, turn.task);
     kl_engine_upload_end(engine_of(u), &u->stored);
     for (size_t i = 0; i < u->n_files; i++) {
         kl_staged_free(u->files[i].content);
+    }
+    if (u->spool != NULL) {
+        end_spool(u);
     }
     kl_staged_free(u->file);
     kl_charge_end(&u->staged);
@@ -249,7 +301,7 @@ static void run_statement(struct kl_net__upload *u) {
         return;
     }
     x->done = on_executed;
-    kl_engine_exec(u->http_request->loop->engine, x);
+    kl_engine_resume(u->http_request->loop->engine, x);
 }
 
 static void on_piece(struct kl_net__request *r, enum kl_rc rc);
@@ -313,6 +365,7 @@ void kl_net__multipart(struct kl_net__request *r, struct kl_slice body) {
     }
     u->http_request = r;
     r->upload = u;
+    u->needs_spool = r->body.has_more && !r->forwarded && kl__has_other_groups(engine_of(u));
     kl_net__charge(r);
     x->ctx = r;
     x->rc = begin(u, body, &x->err);

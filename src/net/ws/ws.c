@@ -50,8 +50,12 @@ bool kl_net__ws_is_evicted(struct kl_net__ws *ws) {
     return ws->parser && kl_charge_is_evicted(&KL_CONTAINER_OF(ws->parser, struct partial_message, parser)->charge);
 }
 
+/* Closes the connection and frees it. */
 static void destroy(struct kl_net__ws *ws) {
     struct kl_net__loop *l = ws->transport.loop;
+    if (ws->has_proxy) {
+        kl_net__ws_proxy_stop(ws);
+    }
     kl_net__ws_drop_client(ws);
     kl_net__ws_drop_output(ws);
     kl_net__ws_drop_queue(ws);
@@ -68,6 +72,11 @@ static void destroy(struct kl_net__ws *ws) {
 void kl_net__ws_finish_event(struct kl_net__ws *ws) {
     kl_net__ws_flush(ws);
     kl_net__ws_feed_consumers(ws);
+    if (ws->has_proxy && ws->closing) {
+        kl_net__ws_proxy_stop(ws);
+    } else if (ws->has_proxy) {
+        kl_net__ws_proxy_pace(ws);
+    }
     bool is_finished = ws->closing && ws->peer_closed && !ws->out && !ws->transport.waiting;
     if (is_finished && !ws->ended && !ws->dead) {
         /* Only shut down the output, because closing the socket could reset the connection and lose the last frame. */
@@ -274,6 +283,9 @@ static struct kl_net__ws *ws_new(const struct kl_net__request *r) {
     ws->transport.ops = &transport_ops;
     ws->ip = r->ip;
     ws->local = r->local;
+    ws->forwarded = r->forwarded;
+    ws->is_pinned = r->has_prefix;
+    ws->group = r->prefix_group;
     ws->gzip = kl_slice_eq_str(compress, "true") || kl_slice_eq_str(compression, "gzip");
     ws->no_gzip = kl_slice_eq_str(compress, "false") || kl_slice_eq_str(compression, "none");
     ws->proxied = r->headers.forwarded_for.len || r->headers.real_ip.len || r->headers.forwarded.len;
@@ -347,7 +359,7 @@ void kl_net__ws_upgrade(struct kl_net__request *r) {
         kl_net__respond_error(r, 503, "shutting_down", "Server shutting down");
         return;
     }
-    if (!origin_ok(r)) {
+    if (!r->forwarded && !origin_ok(r)) {
         kl_net__respond_error(r, 403, "forbidden", "Origin not allowed");
         return;
     }

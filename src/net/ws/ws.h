@@ -27,11 +27,17 @@ struct kl_net__ws {
     bool peer_closed : 1; /* further input from the peer is ignored */
     bool ended : 1;       /* all output has been sent; waiting for the peer to disconnect */
     bool dead : 1;
-    bool consumes : 1; /* the connection has an entry in loop->consumers */
-    bool moves : 1;    /* the client can reconnect to another server when requested; counted in net->n_moving */
+    bool consumes : 1;  /* the connection has an entry in loop->consumers */
+    bool moves : 1;     /* the client can reconnect to another server when requested; counted in net->n_moving */
+    bool has_proxy : 1; /* another Raft group serves the connection, which has an entry in loop->proxies */
+    bool forwarded : 1; /* the peer is another node's proxy */
+    bool is_pinned : 1; /* `group` serves the connection, regardless of its user */
+    uint8_t group;
 };
 /* Queues a WebSocket frame ahead of the queued live query messages. It is sent by the next flush. */
 void kl_net__ws_put(struct kl_net__ws *ws, enum kl_ws_opcode opcode, struct kl_slice payload);
+/* Works like kl_net__ws_put for a message of any size. The caller limits the output. */
+void kl_net__ws_put_relayed(struct kl_net__ws *ws, enum kl_ws_opcode opcode, struct kl_slice payload);
 /* Queues a close frame with the given code and reason. */
 void kl_net__ws_put_close(struct kl_net__ws *ws, uint16_t code, const char *reason);
 /* Sends one batch of frames unless the socket is full. May mark the connection as dead. */
@@ -68,6 +74,22 @@ void kl_net__ws_replace_login(struct kl_net__ws *ws, struct kl_net__login *login
 void kl_net__ws_schedule(struct kl_net__ws *ws);
 /* Calls `visit` for every WebSocket of the loop. `visit` may destroy the connection. */
 void kl_net__ws_each(struct kl_net__loop *l, void (*visit)(struct kl_net__ws *ws));
+
+/* ==== ws_proxy.c: WebSockets that another Raft group serves ==== */
+/* The functions of ws.c that a proxy calls. */
+struct kl_net__proxy_ops {
+    void (*close)(struct kl_net__ws *ws, uint16_t code, const char *reason);
+    void (*finish_event)(struct kl_net__ws *ws);
+};
+/* Connects to a node of the group, which authenticates the token again and then handles all messages. */
+void kl_net__ws_proxy_start(
+    struct kl_net__ws *ws, uint16_t group, struct kl_slice token, const struct kl_net__proxy_ops *ops);
+/* Relays a message from the client. Like the next two functions, it requires ws->has_proxy. */
+void kl_net__ws_proxy_send(struct kl_net__ws *ws, struct kl_slice text);
+/* Pauses or resumes the other node's messages, depending on whether the client has unsent output. */
+void kl_net__ws_proxy_pace(struct kl_net__ws *ws);
+/* Closes the connection to the other node. */
+void kl_net__ws_proxy_stop(struct kl_net__ws *ws);
 
 /* ==== ws_messages.c: handling of incoming WebSocket messages ==== */
 /* Handles a text message, or queues it until this node has caught up with the cluster. `limit` is the maximum message

@@ -7,6 +7,7 @@
  * The live client exists while the login is valid. It is closed when the user's role or password changes, and the
  * connection then waits for a new token of the same user. */
 #include "groups/groups.h"
+#include "net/core/routing.h"
 #include "net/ws/ws.h"
 
 #include <stdlib.h>
@@ -67,9 +68,16 @@ static void send_auth_success(struct kl_net__ws *ws) {
     if (clustered) {
         kl_net__describe_cluster(ws->transport.loop->net, &cluster);
     }
+    struct kl_engine *e = ws->transport.loop->net->options.engine;
+    char digits[24];
+    struct kl_buf group = kl_buf_on(digits, sizeof digits);
+    if (kl__is_sharded(e)) {
+        kl_buf_u64(&group, kl__group_of_user(e, kl_net__login_user(ws->login)));
+    }
     kl_msg_put_auth_success(&b, &(struct kl_msg_auth_success){.user = kl_net__login_user(ws->login),
                                     .role = kl_role_name((enum kl_role)ws->login->grant.role),
                                     .protocol = &protocol,
+                                    .group = group.len > 0 ? kl_buf_view(&group) : KL_SLICE_NONE,
                                     .cluster = clustered ? &cluster.message : NULL});
     kl_net__ws_put(ws, KL_WS_TEXT, kl_buf_view(&b));
     kl_buf_deinit(&b);
@@ -120,6 +128,25 @@ static void reject_token(struct kl_net__ws *ws, struct kl_slice token, enum kl_r
     }
 }
 
+/* Takes ownership of the first login, and serves the connection here or through a proxy to its Raft group. */
+static void route_login(struct kl_net__ws *ws, struct kl_net__login *login, struct kl_slice token) {
+    struct kl_engine *e = ws->transport.loop->net->options.engine;
+    ws->is_pinned = ws->is_pinned && kl__group_is_active(e, ws->group);
+    uint16_t group = ws->is_pinned ? ws->group : kl__group_of_user(e, kl_net__login_user(login));
+    if (group == kl__own_group(e)) {
+        set_login(ws, login);
+        return;
+    }
+    kl_net__ws_replace_login(ws, login);
+    if (ws->forwarded) {
+        kl_net__ws_close(ws, 1001, "the user's shard has moved");
+    } else {
+        static const struct kl_net__proxy_ops ops = {kl_net__ws_close, kl_net__ws_finish_event};
+        kl_net__ws_proxy_start(ws, group, token, &ops);
+    }
+}
+
+/* Verifies a token and applies its login. `resolved` is true if its identity provider has already been contacted. */
 static void log_in_with_token(struct kl_net__ws *ws, struct kl_slice token, bool resolved) {
     struct kl_net__login *login;
     struct kl_err err = {0};
@@ -131,6 +158,8 @@ static void log_in_with_token(struct kl_net__ws *ws, struct kl_slice token, bool
     } else if (ws->login && !kl_slice_eq(kl_net__login_user(ws->login), kl_net__login_user(login))) {
         free(login);
         reject_auth(ws, "Invalid credentials");
+    } else if (!ws->login && kl__has_other_groups(ws->transport.loop->net->options.engine)) {
+        route_login(ws, login, token);
     } else {
         set_login(ws, login);
     }
@@ -482,7 +511,12 @@ static bool over_rate(struct kl_net__ws *ws) {
     return limit && ++ws->rate_n > limit;
 }
 
+/* Validates and dispatches a message, or relays it to the group that serves the connection. */
 static void handle_message(struct kl_net__ws *ws, struct kl_slice text) {
+    if (ws->has_proxy) {
+        kl_net__ws_proxy_send(ws, text);
+        return;
+    }
     if (over_rate(ws)) {
         kl_net__ws_error(ws, KL_S("rate_limit"), "RATE_LIMIT_EXCEEDED", "too many messages per second");
         return;
@@ -626,7 +660,7 @@ static void await_resolution(struct kl_net__ws *ws, struct kl_slice token) {
 
 void kl_net__ws_handle_message(struct kl_net__ws *ws, struct kl_slice text, size_t limit) {
     struct kl_net__ws_queue *q = ws->queue;
-    if (!q && can_skip_barrier(ws->transport.loop)) {
+    if (!q && (ws->has_proxy || can_skip_barrier(ws->transport.loop))) {
         handle_message(ws, text);
     } else if (!q) {
         q = ws->queue = kl_xcalloc(1, sizeof *q);

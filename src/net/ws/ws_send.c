@@ -71,6 +71,16 @@ void kl_net__ws_put(struct kl_net__ws *ws, enum kl_ws_opcode opcode, struct kl_s
     ws->dead = ws->dead || own->failed;
 }
 
+void kl_net__ws_put_relayed(struct kl_net__ws *ws, enum kl_ws_opcode opcode, struct kl_slice payload) {
+    uint8_t head[10];
+    struct kl_buf *own = &out_of(ws)->own;
+    size_t n = kl_ws_header(head, opcode, payload.len);
+    own->limit += n + payload.len;
+    kl_buf_append(own, head, n);
+    kl_buf_slice(own, payload);
+    ws->dead = ws->dead || own->failed;
+}
+
 void kl_net__ws_put_close(struct kl_net__ws *ws, uint16_t code, const char *reason) {
     kl_ws_put_close(&out_of(ws)->own, code, kl_slice_str(reason));
 }

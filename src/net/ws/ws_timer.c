@@ -63,7 +63,7 @@ static uint32_t due_s(const struct kl_net__ws *ws) {
     if (heartbeat) {
         due = KL_MIN(ws->received_s + o->ws_client_timeout_s, KL_MAX(ws->received_s, ws->pinged_s) + heartbeat);
     }
-    return ws->client ? due : KL_MIN(due, ws->since_s + o->ws_auth_timeout_s + 1);
+    return ws->client || ws->has_proxy ? due : KL_MIN(due, ws->since_s + o->ws_auth_timeout_s + 1);
 }
 
 void kl_net__ws_schedule(struct kl_net__ws *ws) {
@@ -90,7 +90,7 @@ static void check_open(struct kl_net__ws *ws, uint32_t now) {
     if (ws->closing) {
         return;
     }
-    if (!ws->client && now - ws->since_s > o->ws_auth_timeout_s) {
+    if (!ws->client && !ws->has_proxy && now - ws->since_s > o->ws_auth_timeout_s) {
         kl_net__ws_reject_auth(ws, KL_S("Authentication timeout"), "Authentication timeout");
     } else if (heartbeat && now - ws->received_s >= o->ws_client_timeout_s) {
         kl_net__ws_close(ws, 1000, "Heartbeat timeout");

@@ -450,6 +450,11 @@ enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
     bool ddl_before = false, altered_before = false, defers_all = false,
          in_transaction = r->open != NULL || r->request->transaction;
     KL_TRY(kl__run_split(r, r->request->parts, r->request->n_parts));
+    while (r->n_stmts > 0 && r->stmts->number <= r->request->statement) { /* see kl_engine_resume */
+        r->stmts++;
+        r->n_stmts--;
+        r->cap_stmts--;
+    }
     for (size_t i = 0; i < r->request->n_parts && r->request->session.connection == NULL; i++) {
         /* On a PostgreSQL connection, the Bind message has already checked the number of parameters. */
         KL_TRY(kl_sql_check_params(r->request->parts[i].sql, r->request->parts[i].n_params, r->err));

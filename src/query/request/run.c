@@ -4,6 +4,7 @@
  * engine/exec.c decides which statement runs next, and statements return to it through r->resume. */
 #include "modules/users/audit.h"
 #include "modules/users/users.h"
+#include "query/request/home.h"
 #include "query/request/stream_row.h"
 #include "query/request/connector_hook.h"
 #include "query/request/function_call.h"
@@ -137,6 +138,9 @@ void kl__run_fail(struct kl__run *r, enum kl_rc rc) {
         kl_deadline_fail(rc, r->err);
     }
     rc = prefer_memory_error(r, rc);
+    if (kl__has_other_groups(r->engine)) {
+        rc = kl__run_redirect(r, rc);
+    }
     if (rc == KL_E_NOT_LEADER && has_changed_something(r)) {
         /* Earlier statements have already made changes, so do not return KL_E_NOT_LEADER, which would cause the whole
          * request to be sent again. */

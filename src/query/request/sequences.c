@@ -9,6 +9,7 @@
 #include "query/request/cross_shard.h"
 #include "query/request/run.h"
 #include "storage/shard/sequence.h"
+#include "storage/shard/shard_map.h"
 #include "txn/open.h"
 
 /* ---- sequence functions ---- */
@@ -176,6 +177,9 @@ static enum kl_rc call(struct kl__run *r, const struct kl_cat *cat, struct kl_se
         return KL_E_NOT_FOUND;
     }
     const struct kl__counter_ref ref = {t, column, kl_table_scope(t, c->session->user, r->engine->user_shards)};
+    if (kl__has_other_groups(r->engine)) {
+        KL_TRY(kl__fence_shard(r->engine, ref.scope.shard, NULL, NULL, err));
+    }
     struct kl_table *owner;
     if (c->op != KL_CURRVAL && kl_table_is_sequence(t) && kl_cat_sequence_owner(cat, t, &owner) != NULL) {
         KL_TRY(may_change_counter(c->session, owner, err));

@@ -1,4 +1,5 @@
 /* Attaches an open transaction (txn/open.h) to a request, and detaches it when the request ends. */
+#include "query/request/home.h"
 #include "query/request/idempotency.h"
 #include "txn/open.h"
 
@@ -44,8 +45,18 @@ bool kl_engine_may_commit(struct kl_slice sql) {
  * Idempotency-Key rules that out. */
 static enum kl_rc explain_missing(const struct kl__run *r) {
     const struct kl_exec *x = r->request;
-    bool may_be_done = false;
-    for (size_t i = 0; i < x->n_parts && r->idempotency == NULL; i++) {
+    bool may_be_done = false, has_checked_key = r->idempotency != NULL;
+    if (kl__has_other_groups(r->engine)) {
+        uint16_t group = kl_engine_transaction_group(r->engine, x->transaction_id);
+        if (group != kl__own_group(r->engine)) {
+            kl_fail(r->err, KL_E_WRONG_GROUP, "the transaction runs in group %u", group);
+            r->err->detail = group;
+            return KL_E_WRONG_GROUP;
+        }
+        /* The key's record may have moved to another group with the rows. */
+        has_checked_key &= x->session.role <= KL_ROLE_USER && kl__group_of_user(r->engine, x->session.user) == group;
+    }
+    for (size_t i = 0; i < x->n_parts && !has_checked_key; i++) {
         may_be_done = may_be_done || kl_engine_may_commit(x->parts[i].sql);
     }
     if (r->engine->follows) {

@@ -13,6 +13,7 @@
  * An error rolls back only the statement that failed. The transaction then accepts only ROLLBACK TO a savepoint, or a
  * statement that ends it. */
 #include "query/request/inbox.h"
+#include "query/request/home.h"
 #include "query/request/migration.h"
 #include "query/request/txn.h"
 #include "storage/shard/replicate.h"
@@ -273,6 +274,8 @@ void kl__open_committed(struct kl__run *r) {
     if (r->rc == KL_E_OVERLOADED) {
         r->rc =
             kl_fail(r->err, KL_E_CONFLICT, "the server is too busy to commit the transaction; retry the transaction");
+    } else if (r->rc == KL_E_WRONG_GROUP) {
+        r->rc = r->open->idle_since_ns != 0 ? kl__fail_restart(r->err) : r->rc;
     } else if (r->rc == KL_E_NOT_LEADER ||
                (r->idempotency != NULL && r->rc != KL_E_CONFLICT && kl_rc_retryable(r->rc))) {
         kl_err_prefix(r->err, "the transaction was not committed and must be retried");

@@ -1,6 +1,7 @@
 /* Requests to other Raft groups; see group_requests.h. */
 #include "storage/shard/group_requests.h"
 #include "storage/shard/peer_requests.h"
+#include "storage/shard/routing.h"
 
 #include <stdio.h>
 #include <unistd.h>
@@ -13,7 +14,8 @@ struct kl__group_route {
     struct kl__group_status status;
     struct kl__group_node seeds[KL__GROUP_NODES_MAX];
     size_t n_seeds;
-    size_t turn; /* selects the node for the next attempt, from the reported nodes followed by the seeds */
+    size_t turn;        /* selects the node for the next attempt, from the reported nodes followed by the seeds */
+    size_t client_turn; /* the same for the requests of clients, which use only the reported nodes */
 };
 
 /* Locks the shard map, and returns the group's route. */
@@ -64,7 +66,7 @@ void kl__group_status_set(struct kl_engine *e, uint16_t group, const struct kl__
     struct kl__group_route *route = lock_route(e, group);
     for (size_t i = 0; i < status->n_nodes && status->leader != route->status.leader; i++) {
         if (status->nodes[i].id == status->leader) {
-            route->turn = i;
+            route->turn = route->client_turn = i;
         }
     }
     route->status = *status;
@@ -78,6 +80,55 @@ void kl__group_add_seed(struct kl_engine *e, uint16_t group, const struct kl_clu
     node->id = peer->node;
     snprintf(node->rpc_addr, sizeof(node->rpc_addr), "%s", peer->rpc_addr);
     pthread_mutex_unlock(&e->sharding->lock);
+}
+
+uint16_t kl__group_of_node(struct kl_engine *e, uint16_t node, struct kl__group_node *ret) {
+    uint16_t found = kl__own_group(e);
+    pthread_mutex_lock(&e->sharding->lock);
+    for (uint16_t group = 0; group < KL_RAFT_GROUPS_MAX; group++) {
+        const struct kl__group_route *route = e->sharding->routes[group];
+        bool is_other =
+            route != NULL && group != kl__own_group(e) && e->sharding->groups[group].state != KL__GROUP_ABSENT;
+        for (size_t i = 0; is_other && i < route->status.n_nodes; i++) {
+            if (route->status.nodes[i].id != node) {
+                continue;
+            }
+            found = group;
+            if (ret != NULL) {
+                *ret = route->status.nodes[i];
+            }
+        }
+    }
+    pthread_mutex_unlock(&e->sharding->lock);
+    return found;
+}
+
+void kl__group_leader(struct kl_engine *e, uint16_t group, struct kl__group_node *ret) {
+    const struct kl__group_route *route = lock_route(e, group);
+    size_t n = route->status.n_nodes;
+    *ret = n > 0 ? route->status.nodes[route->client_turn % n] : (struct kl__group_node){0};
+    pthread_mutex_unlock(&e->sharding->lock);
+}
+
+void kl__group_skip_node(struct kl_engine *e, uint16_t group, uint16_t node) {
+    struct kl__group_route *route = lock_route(e, group);
+    size_t n = route->status.n_nodes;
+    route->client_turn += n > 0 && route->status.nodes[route->client_turn % n].id == node;
+    pthread_mutex_unlock(&e->sharding->lock);
+}
+
+enum kl_rc kl__wait_for_feed(struct kl_engine *e, uint64_t position, struct kl_err *err) {
+    int64_t until_ms = kl_clock_mono_ms() + e->replication.peer_pools->leader_ms;
+    pthread_mutex_lock(&e->sharding->lock);
+    while (e->sharding->feed_position < position && kl_clock_mono_ms() < until_ms && !e->stopping) {
+        kl__shard_map_wait(e, RETRY_MS);
+    }
+    pthread_mutex_unlock(&e->sharding->lock);
+    if (e->sharding->feed_position < position) {
+        return kl_fail(
+            err, KL_E_CLUSTER_UNAVAILABLE, "group %u has not received the latest global data", kl__own_group(e));
+    }
+    return KL_OK;
 }
 
 /* Sends the request to one node. Returns KL_E_AGAIN if another node should be tried. */

@@ -1,4 +1,5 @@
 /* The shard map and its fences; see shard_map.h. */
+#include "storage/shard/routing.h"
 #include "storage/shard/shard_map.h"
 #include "log/filter.h"
 #include "storage/shard/feed.h"
@@ -308,11 +309,9 @@ enum kl_rc kl__fence_shard(
 
 enum kl_rc kl__fence_read(
     struct kl_engine *e, const struct kl_table *t, struct kl_slice user, struct kl_snapshot *snap, struct kl_err *err) {
-    if (t->id == KL_SYS_STREAMS || t->id == KL_SYS_CHANGES || t->id == KL_SYS_CALLS) {
-        return kl__fence_shard(e, kl_shard_of_user(user, e->user_shards), NULL, NULL, err);
-    }
-    if (t->id == KL_SYS_SESSIONS || t->id == KL_SYS_BACKUP_SCHEDULES) { /* only group 0 has their records */
-        return kl__fence_shard(e, KL_SHARD_META, NULL, NULL, err);
+    int home = kl__system_home(e, t->id, user);
+    if (home >= 0) {
+        return kl__fence_shard(e, (uint16_t)home, NULL, NULL, err);
     }
     if (t->type != KL_TABLE_USER && t->type != KL_TABLE_STREAM) {
         return KL_OK;

@@ -1,7 +1,8 @@
 // Tests how groups join a sharded cluster, receive its global data, and reject the data of other groups.
 import assert from 'node:assert/strict';
+import { createHmac } from 'node:crypto';
 import { after, before, describe, test } from 'node:test';
-import { assertSameData, findLeader } from '../lib/cluster.js';
+import { assertSameData, findLeader, SECRET } from '../lib/cluster.js';
 import { awaitJob, jobOf } from '../lib/cold.js';
 import { addGroup, launchGroup, type Sharded, startGroups, stopGroups, untilActive } from '../lib/groups.js';
 import { Client } from '../lib/http.js';
@@ -75,6 +76,15 @@ describe('groups of one node', { concurrency: false }, () => {
   });
 
   test('a group neither reads nor writes the data of another', async () => {
+    /** Sends a request as root, as another node would. The receiver must redirect it to group 0. */
+    const expectRedirect = async (method: string, path: string, body?: string) => {
+      const key = createHmac('sha256', SECRET).update('kalamdb requests between members\0').digest();
+      const claim = `${Math.floor(Date.now() / 1000)} -lr 127.0.0.1`;
+      const signature = createHmac('sha256', key).update(`${claim}\n${method} ${path}\n\n`).digest('hex');
+      const headers = { 'content-type': 'application/json', 'x-kalam-forwarded': `${claim} ${signature}` };
+      const response = await fetch(second.url + path, { method, headers, body });
+      assert.match(`${response.status} ${response.headers.get('x-kalam-route')}`, /^503 0 /, body);
+    };
     for (const sql of [
       'SELECT * FROM a.u',
       'SELECT * FROM system.streams',
@@ -88,11 +98,9 @@ describe('groups of one node', { concurrency: false }, () => {
       'CREATE NAMESPACE b',
       "CREATE USER 'eve' WITH PASSWORD 'Long-Enough-7!' ROLE 'user'",
     ]) {
-      const response = await second.root().post('/v1/api/sql', { sql });
-      assert.match(await response.text(), /WRONG_GROUP.*belongs to group 0/, sql);
+      await expectRedirect('POST', '/v1/api/sql', JSON.stringify({ sql }));
     }
-    const headers = { authorization: `Bearer ${second.rootToken()}` };
-    assert.match(await (await fetch(`${second.url}/v1/streams/notes`, { headers })).text(), /belongs to group 0/);
+    await expectRedirect('GET', '/v1/streams/notes');
     assert.doesNotMatch(second.log(), /belongs to group/, 'background work must skip the data of other groups');
   });
 

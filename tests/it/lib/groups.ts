@@ -1,6 +1,7 @@
 // Helpers that start a sharded cluster. Group N has the node ids from 4 * N + 1 on.
 import assert from 'node:assert/strict';
 import { SECRET } from './cluster.js';
+import { Client } from './http.js';
 import { freePort } from './ports.js';
 import { eventually } from './random.js';
 import { type Config, makeStorageDir, Server, type StartOptions } from './server.js';
@@ -75,3 +76,11 @@ export async function stopGroups({ groups }: Sharded): Promise<void> {
       .map((node) => node.stop()),
   );
 }
+
+/** Returns a client that sends the same login to another node. */
+export const through = (node: Server, client: Client) =>
+  new Client(
+    () => node.url,
+    () => client.token,
+    client.user,
+  );

@@ -1,0 +1,63 @@
+/* The progress of a request whose statements run in several Raft groups; see routing.h. */
+#include "net/core/routing.h"
+
+void kl_net__progress_encode(const struct kl_net__request *r, uint16_t group, struct kl_buf *out) {
+    const struct kl_net__progress *p = &r->progress;
+    uint64_t own_position = kl_net__engine(r)->sharding->feed_position;
+    kl_buf_printf(out, "%u %llu %zu %lld %lld ", group, (unsigned long long)KL_MAX(p->feed_position, own_position),
+        p->statement, (long long)p->timeout_ms, (long long)p->change);
+    kl_percent_encode(out, p->statement > 0 ? p->ns : KL_S("-"), "");
+}
+
+bool kl_net__progress_decode(struct kl_net__request *r, struct kl_slice text, uint16_t *ret_group) {
+    int64_t numbers[5];
+    struct kl_slice ns;
+    for (size_t i = 0; i < KL_LEN(numbers); i++) {
+        const char *space = text.len > 0 ? memchr(text.ptr, ' ', text.len) : NULL;
+        if (space == NULL || !kl_parse_i64(kl_slice(text.ptr, (size_t)(space - text.ptr)), &numbers[i])) {
+            return false;
+        }
+        text = kl_slice_from(text, (size_t)(space - text.ptr) + 1);
+    }
+    if ((uint64_t)numbers[0] >= KL_RAFT_GROUPS_MAX || !kl_net__path_part(r, &text, &ns)) {
+        return false;
+    }
+    *ret_group = (uint16_t)numbers[0];
+    r->progress = (struct kl_net__progress){(uint64_t)numbers[1], (size_t)numbers[2], numbers[3], numbers[4], ns};
+    return true;
+}
+
+/* Returns the length of the first n objects in a list of JSON objects, whose remainder may be incomplete. */
+static size_t length_of_objects(struct kl_slice list, size_t n) {
+    size_t depth = 0, length = 0;
+    bool in_string = false;
+    for (size_t i = 0; i < list.len && n > 0; i++) {
+        char c = list.ptr[i];
+        if (c == '"') {
+            in_string = !in_string;
+        } else if (in_string) {
+            i += c == '\\';
+        } else if (c == '{') {
+            depth++;
+        } else if (c == '}' && --depth == 0) {
+            length = i + 1;
+            n--;
+        }
+    }
+    return length;
+}
+
+void kl_net__progress_advance(struct kl_net__request *r) {
+    const struct kl_exec *x = &r->exec;
+    struct kl_net__progress *p = &r->progress;
+    if (x->sink != &r->sink || x->statement <= p->statement) {
+        kl_buf_clear(&r->out);
+        return;
+    }
+    const struct kl_slice results = kl_slice_from(kl_buf_view(&r->out), r->results_at);
+    r->out.len = length_of_objects(results, x->statement - p->statement);
+    memmove(r->out.data, results.ptr, r->out.len);
+    kl_buf_putc(&r->out, ',');
+    *p = (struct kl_net__progress){
+        p->feed_position, x->statement, x->sets_timeout ? x->timeout_ms : -1, x->change, x->session.ns};
+}

@@ -1,0 +1,184 @@
+/* Implements home.h. A home is represented by a shard, where KL_SHARD_META stands for group 0. */
+#include "query/request/home.h"
+#include "sql/plan/standing.h"
+#include "sql/plan/undo.h"
+#include "txn/footprint.h"
+#include "txn/open.h"
+
+#define ANYWHERE (-1)
+
+/* ---- the home of a plan ---- */
+
+/* Returns the shard that a read of the table needs. Every group has the rows of SHARED tables. */
+static int home_of_table(const struct kl_engine *e, const struct kl_table *t, struct kl_slice user) {
+    if (t->id >= KL_ROWS_TABLE_BASE || t->per_user != NULL) {
+        return ANYWHERE;
+    }
+    if (t->type == KL_TABLE_SYSTEM) {
+        return kl__system_home(e, t->id, user);
+    }
+    return t->type == KL_TABLE_USER || t->type == KL_TABLE_STREAM ? kl_table_scope(t, user, e->user_shards).shard
+                                                                  : ANYWHERE;
+}
+
+static int home_of_query(const struct kl_engine *e, const struct kl_plan *p, struct kl_slice user) {
+    const struct kl_table *t;
+    for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
+        int home = home_of_table(e, t, user);
+        if (home != ANYWHERE) {
+            return home;
+        }
+    }
+    if (p->query != NULL) {
+        return home_of_query(e, p->query, user);
+    }
+    return p->uses & KL_USES_LOCKS ? KL_SHARD_META : ANYWHERE;
+}
+
+/* Returns the shard whose group must run the statement, or ANYWHERE if the plan does not determine one. */
+static int home_of(const struct kl_engine *e, const struct kl__stmt *s) {
+    if (!s->is_bound) {
+        return ANYWHERE;
+    }
+    const struct kl_plan *p = s->bound.plan;
+    const struct kl_slice user = s->session.user;
+    switch (p->kind) {
+    case KL_PLAN_SELECT:
+    case KL_PLAN_DUCK:
+    case KL_PLAN_COPY_TO:
+    case KL_PLAN_SHOW_STATS:
+        return home_of_query(e, p, user);
+    case KL_PLAN_INSERT:
+    case KL_PLAN_UPDATE:
+    case KL_PLAN_DELETE:
+    case KL_PLAN_COPY:
+    case KL_PLAN_LOCK:
+        return s->all_users ? ANYWHERE : kl_table_scope(p->table, user, e->user_shards).shard;
+    case KL_PLAN_EXPORT:
+        return kl_shard_of_user(user, e->user_shards);
+    case KL_PLAN_UNDO:
+        return p->undo->change == 0 ? kl_shard_of_user(user, e->user_shards) : ANYWHERE;
+    case KL_PLAN_STANDING:
+        return p->standing->user.len > 0 ? kl_shard_of_user(p->standing->user, e->user_shards) : KL_SHARD_META;
+    case KL_PLAN_CLUSTER:
+        return p->cluster->action >= KL_CLUSTER_UPGRADE ? KL_SHARD_META : ANYWHERE;
+    case KL_PLAN_FLUSH:
+    case KL_PLAN_COMPACT:
+        return KL_SHARD_META;
+    case KL_PLAN_DO:
+    case KL_PLAN_CONSUME:
+    case KL_PLAN_ACK:
+    case KL_PLAN_NACK:
+    case KL_PLAN_PUBLISH:
+        return ANYWHERE;
+    default:
+        return kl_plan_is_write(p) ? KL_SHARD_META : ANYWHERE;
+    }
+}
+
+enum kl_rc kl_engine_check_subscription(
+    struct kl_engine *e, const struct kl_plan *p, struct kl_slice user, struct kl_err *err) {
+    int home = home_of_query(e, p, user);
+    return home == ANYWHERE || kl__owns_shard(e, (uint16_t)home) ? KL_OK
+                                                                 : kl__fence_shard(e, (uint16_t)home, NULL, NULL, err);
+}
+
+/* ---- before a statement ---- */
+
+static bool has_kind(const struct kl__stmt *s, enum kl_plan_kind kind) {
+    return s->is_bound && s->bound.plan->kind == kind;
+}
+
+/* Redirects a CLUSTER statement that names a node of another group. */
+static enum kl_rc check_named_node(struct kl_engine *e, const struct kl_plan_cluster *c, struct kl_err *err) {
+    bool names_member = c->action == KL_CLUSTER_TRANSFER_LEADER || c->action == KL_CLUSTER_REMOVE;
+    uint16_t group = names_member ? kl__group_of_node(e, c->node, NULL) : kl__own_group(e);
+    if (group == kl__own_group(e)) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_WRONG_GROUP, "node %u is in group %u", c->node, group);
+    err->detail = group;
+    return KL_E_WRONG_GROUP;
+}
+
+enum kl_rc kl__run_check_home(struct kl__run *r) {
+    const struct kl__stmt *s = &r->stmts[r->current], *end = s + 1;
+    if (r->open != NULL) {
+        /* The transaction can no longer change its home, so the rules for transactions and the fences decide. */
+        if (r->open->state != KL__OPEN || kl__workspace_writes(r->open->ws) ||
+            kl__workspace_footprint(r->open->ws)->user_table != 0) {
+            return KL_OK;
+        }
+    } else if (has_kind(s, KL_PLAN_CLUSTER)) {
+        KL_TRY(check_named_node(r->engine, s->bound.plan->cluster, r->err));
+    } else if (r->request->transaction || has_kind(s, KL_PLAN_BEGIN)) {
+        end = r->stmts + r->n_stmts;
+    } else if (s->step != NULL) {
+        end = s + s->n_steps - s->step_index;
+    }
+
+    for (; s < end && !has_kind(s, KL_PLAN_COMMIT) && !has_kind(s, KL_PLAN_ROLLBACK); s++) {
+        int home = home_of(r->engine, s);
+        if (home != ANYWHERE) {
+            return kl__fence_shard(r->engine, (uint16_t)home, NULL, NULL, r->err);
+        }
+    }
+    return KL_OK;
+}
+
+/* ---- after a failure ---- */
+
+/* The detail of the conflict is the group plus one, because that of any other conflict is 0. */
+enum kl_rc kl__fail_restart(struct kl_err *err) {
+    unsigned group = err->detail;
+    kl_fail(err, KL_E_CONFLICT, "the transaction must be restarted in group %u, which has its data", group);
+    kl_err_hint(err, "Retry the transaction. Over HTTP, send BEGIN to /g/%u/v1/api/sql.", group);
+    err->detail = group + 1;
+    return KL_E_CONFLICT;
+}
+
+int kl_engine_error_group(enum kl_rc rc, const struct kl_err *err) {
+    if (rc == KL_E_CONFLICT) {
+        return (int)err->detail - 1;
+    }
+    return rc == KL_E_WRONG_GROUP ? (int)err->detail : -1;
+}
+
+enum kl_rc kl__run_redirect(struct kl__run *r, enum kl_rc rc) {
+    struct kl_engine *e = r->engine;
+    struct kl_exec *x = r->request;
+    const struct kl__stmt *s = &r->stmts[r->current];
+    if (rc == KL_E_NOT_FOUND && (has_kind(s, KL_PLAN_UNDO) || has_kind(s, KL_PLAN_SHOW_CHANGE))) {
+        /* The change is not in the history of SHARED tables, but may be in the user's. */
+        enum kl_rc fenced = kl__fence_user(e, s->session.user, r->err);
+        rc = fenced != KL_OK ? fenced : rc;
+    }
+    if (rc != KL_E_WRONG_GROUP) {
+        return rc;
+    }
+
+    int home = home_of(e, s);
+    if (home != ANYWHERE && r->err->detail != kl__own_group(e) && kl__serves_shard(e, (uint16_t)home)) {
+        return kl__fail_two_groups(e, r->err);
+    }
+    if (r->open != NULL && r->open->idle_since_ns != 0) { /* the transaction began in an earlier request */
+        return kl__fail_restart(r->err);
+    }
+    if (x->feed != NULL || r->n_final == r->n_stmts) {
+        return kl_fail(r->err, KL_E_COMMIT_UNKNOWN, "the shard was moved while the statement was running");
+    }
+
+    if (r->open != NULL) {
+        kl__run_end_open(r);
+    }
+    x->statement = r->stmts[r->n_final].number - 1;
+    x->sets_timeout = r->timeout_is_explicit;
+    x->timeout_ms = r->timeout_ms;
+    return rc;
+}
+
+uint16_t kl_engine_transaction_group(struct kl_engine *e, struct kl_slice id) {
+    uint8_t uuid[16];
+    bool is_known = kl_uuid_parse(id, uuid) && kl__group_is_active(e, uuid[KL__TRANSACTION_GROUP_AT]);
+    return is_known ? uuid[KL__TRANSACTION_GROUP_AT] : kl__own_group(e);
+}

@@ -1,0 +1,31 @@
+/* The home of a statement is the Raft group that must run it. The engine never forwards a request. It fails with
+ * KL_E_WRONG_GROUP and the home in err->detail, and the protocol sends the statements from x->statement on to that
+ * group. The earlier statements are final, and the others have had no effect.
+ *
+ * A plan does not show the home of a function call, a DO block, a sequence function or UNDO. Such a statement starts
+ * where it is, and is rolled back if it reaches a fence (storage/shard/shard_map.h).
+ *
+ * Call these functions only if kl__has_other_groups. Those that take a run are called on its event loop. */
+#ifndef KL_QUERY_REQUEST_HOME_H
+#define KL_QUERY_REQUEST_HOME_H
+
+#include "query/request/run.h"
+#include "storage/shard/routing.h"
+
+/* Works like kl_engine_exec, but skips the first x->statement statements. */
+void kl_engine_resume(struct kl_engine_loop *l, struct kl_exec *x);
+/* Checks that this group is the home of statement r->current, or of the transaction that it begins. */
+enum kl_rc kl__run_check_home(struct kl__run *r);
+/* Returns the final error of a failed statement. It is KL_E_WRONG_GROUP only if the request can be resumed. */
+enum kl_rc kl__run_redirect(struct kl__run *r, enum kl_rc rc);
+/* Converts KL_E_WRONG_GROUP to the KL_E_CONFLICT of a transaction that the client must restart in that group. */
+enum kl_rc kl__fail_restart(struct kl_err *err);
+/* Returns the group that an error names for the next attempt, or -1. */
+int kl_engine_error_group(enum kl_rc rc, const struct kl_err *err);
+/* Returns the group in which a transaction began, or this node's group if the id is invalid. */
+uint16_t kl_engine_transaction_group(struct kl_engine *e, struct kl_slice id);
+/* Checks that this group owns the partitions that a subscription reads for the user. */
+enum kl_rc kl_engine_check_subscription(
+    struct kl_engine *e, const struct kl_plan *p, struct kl_slice user, struct kl_err *err);
+
+#endif

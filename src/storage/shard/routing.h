@@ -1,0 +1,49 @@
+/* Finds the Raft group and the node to which a request should be sent. The results are hints, which the receiver's
+ * fences verify. Any thread. */
+#ifndef KL_STORAGE_SHARD_ROUTING_H
+#define KL_STORAGE_SHARD_ROUTING_H
+
+#include "storage/shard/group_requests.h"
+
+#define KL__TRANSACTION_GROUP_AT 11 /* offset of the group's number in the UUID of an open transaction */
+
+/* Returns true if the group exists and has finished joining. */
+static inline bool kl__group_is_active(struct kl_engine *e, uint16_t group) {
+    return kl__raft_group(e, group).state > KL__GROUP_JOINING;
+}
+/* Returns the group that owns a user's shard. */
+static inline uint16_t kl__group_of_user(struct kl_engine *e, struct kl_slice user) {
+    return kl__shard_placement(e, kl_shard_of_user(user, e->user_shards)).owner;
+}
+/* Works like kl__fence_shard for a user's shard. Succeeds if there is only one group. */
+static inline enum kl_rc kl__fence_user(struct kl_engine *e, struct kl_slice user, struct kl_err *err) {
+    return kl__has_other_groups(e) ? kl__fence_shard(e, kl_shard_of_user(user, e->user_shards), NULL, NULL, err)
+                                   : KL_OK;
+}
+/* Replaces KL_E_WRONG_GROUP for an operation that also needs this group, so that no group can run it. */
+static inline enum kl_rc kl__fail_two_groups(const struct kl_engine *e, struct kl_err *err) {
+    return kl_fail(err, KL_E_UNSUPPORTED, "this operation needs both group %u and group %u, which is not supported yet",
+        kl__own_group(e), err->detail);
+}
+
+/* Returns the shard whose group has all rows that the user reads from a system table, or -1 if any group can serve the
+ * table. */
+static inline int kl__system_home(const struct kl_engine *e, uint32_t relation, struct kl_slice user) {
+    if (relation == KL_SYS_STREAMS || relation == KL_SYS_CHANGES || relation == KL_SYS_CALLS) {
+        return kl_shard_of_user(user, e->user_shards);
+    }
+    return relation == KL_SYS_SESSIONS || relation == KL_SYS_BACKUP_SCHEDULES ? KL_SHARD_META : -1;
+}
+
+/* Returns the group of a node, or this node's group if no other group has it. Describes a node of another group in
+ * *ret, which may be NULL. */
+uint16_t kl__group_of_node(struct kl_engine *e, uint16_t node, struct kl__group_node *ret);
+/* Gets the presumed leader of another group. Its id is 0 if no address is known. */
+void kl__group_leader(struct kl_engine *e, uint16_t group, struct kl__group_node *ret);
+/* Records that a node of another group is unreachable or not the leader, so that the next attempt tries another. */
+void kl__group_skip_node(struct kl_engine *e, uint16_t group, uint16_t node);
+/* Blocks until this node has applied the feed up to a position that another node has seen. Returns
+ * KL_E_CLUSTER_UNAVAILABLE after cluster.replication_timeout_ms. */
+enum kl_rc kl__wait_for_feed(struct kl_engine *e, uint64_t position, struct kl_err *err);
+
+#endif

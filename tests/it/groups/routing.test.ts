@@ -1,0 +1,225 @@
+// Tests that each protocol works through a node of a group that does not have the data. Ann's shard is in group 1, and
+// all other shards are in group 0.
+import assert from 'node:assert/strict';
+import { randomBytes } from 'node:crypto';
+import { after, before, describe, test } from 'node:test';
+import { findLeader } from '../lib/cluster.js';
+import { CLOSE, Streams } from '../lib/durable.js';
+import { download, reference, sha256, uploadOk } from '../lib/files.js';
+import { type Sharded, startGroups, stopGroups, through } from '../lib/groups.js';
+import type { Client, Reply } from '../lib/http.js';
+import { Agent } from '../lib/mcp.js';
+import { eventually } from '../lib/random.js';
+import type { Server } from '../lib/server.js';
+import { PASSWORD, run, sync, Wire } from '../lib/wire.js';
+import { Socket } from '../lib/ws.js';
+
+const SCHEMA = `CREATE NAMESPACE a;
+  CREATE USER TABLE a.u (id INT PRIMARY KEY, body TEXT, f FILE, doc DOCUMENT);
+  CREATE SHARED TABLE a.s (id INT PRIMARY KEY, body TEXT, f FILE, doc DOCUMENT) WITH (ACCESS_LEVEL = 'PUBLIC')`;
+
+async function send(client: Client, body: object, prefix = '', headers = {}) {
+  const response = await client.post(`${prefix}/v1/api/sql`, body, headers);
+  return (await response.json()) as Reply & { transaction_id?: string; error?: { group?: number } };
+}
+
+describe('routing between groups', { concurrency: false }, () => {
+  let cluster: Sharded, zero: Server, leader: Server, follower: Server;
+  /** Both users connect to the group that does not store their data. */
+  let ann: Client, bob: Client;
+  before(async () => {
+    cluster = await startGroups([1, 3], { 'auth.allow_anonymous': true });
+    [zero] = cluster.groups[0];
+    leader = await findLeader(cluster.groups[1]);
+    follower = cluster.groups[1].find((node) => node !== leader)!;
+    await follower.root().all(SCHEMA);
+    ann = through(zero, await follower.createUser('ann', 'service'));
+    bob = await follower.createUser('bob', 'service');
+    const shard = await zero.root().value("SELECT shard_id FROM system.users WHERE user_id = 'ann'");
+    await leader.root().ok(`CLUSTER MOVE SHARD ${shard} TO GROUP 1`);
+  });
+  after(() => stopGroups(cluster));
+
+  test('statements run at their home, and responses name the groups', async () => {
+    for (const user of [ann, bob]) {
+      await user.ok('INSERT INTO a.u (id, body) VALUES (1, CURRENT_USER()), (2, $1)', ['"'.repeat(100_000)]);
+    }
+    for (const node of [zero, leader, follower]) {
+      assert.equal(await through(node, ann).value('SELECT body FROM a.u WHERE id = 1'), 'ann');
+      assert.equal(await node.root().value("EXECUTE AS USER 'bob' (SELECT body FROM a.u WHERE id = 1)"), 'bob');
+    }
+    for (const prefix of ['', '/g/0', '/g/1', '/g/9']) {
+      const { status, headers } = await ann.post(`${prefix}/v1/api/sql`, { sql: 'SELECT id FROM a.u' });
+      assert.deepEqual([status, headers.get('x-kalam-group'), headers.get('x-kalam-node-group')], [200, '1', '0']);
+    }
+    assert.equal((await ann.post('/g/0/v1/api/auth/logout', {})).status, 404);
+    const forged = await send(ann, { sql: 'SELECT id FROM a.u; SELECT 2' }, '', { 'x-kalam-route': '1 0 1 -1 0 a' });
+    assert.equal(forged.results.length, 2);
+  });
+
+  test('a batch continues in each home without repeating a statement', async () => {
+    for (const [i, node] of [zero, leader, follower].entries()) {
+      const results = await through(node, ann).all(
+        `SELECT '}"{'; USE a; INSERT INTO s (id) VALUES ($1); BEGIN; INSERT INTO u (id) VALUES ($1); COMMIT;
+         DO $$ BEGIN UPDATE s SET body = 'seen' WHERE TRUE; END $$; SELECT s.body FROM u JOIN s USING (id) WHERE id = $1`,
+        [10 + i],
+      );
+      assert.deepEqual([results.length, results[0].rows, results[7].rows], [8, [['}"{']], [['seen']]]);
+    }
+    await ann.fail(
+      'INSERT INTO a.s (id) VALUES (19); INSERT INTO a.u (id) VALUES (1)',
+      undefined,
+      /^Statement 2 failed/,
+    );
+  });
+
+  test('an idempotency key applies through every node', async () => {
+    for (const node of [zero, leader, follower]) {
+      const sql = 'INSERT INTO a.u (id) VALUES (20)';
+      assert.equal((await send(through(node, ann), { sql }, '', { 'idempotency-key': 'k' })).error, undefined);
+    }
+  });
+
+  test('a transaction stays in its group, or names the group in which to restart', async () => {
+    const attempt = async (table: string, prefix: string) => {
+      const { transaction_id } = await send(ann, { sql: 'BEGIN', keep_transaction: true }, prefix);
+      const sql = `INSERT INTO ${table} (id) VALUES (30)`;
+      const { error } = await send(through(follower, ann), { sql, transaction_id, keep_transaction: true });
+      assert.equal((await send(ann, { sql: error ? 'ROLLBACK' : 'COMMIT', transaction_id })).error, undefined);
+      return error && [error.sqlstate, error.group];
+    };
+    assert.equal(await attempt('a.u', ''), undefined);
+    assert.deepEqual(await attempt('a.s', ''), ['40001', 0]);
+    assert.equal(await attempt('a.s', '/g/0'), undefined);
+    assert.equal(await ann.value('SELECT id FROM a.u JOIN a.s USING (id) WHERE id = 30'), 30);
+  });
+
+  test('sign-up and Basic authentication work outside group 0', async () => {
+    const headers = { 'content-type': 'application/json' };
+    const created = await fetch(`${leader.url}/v1/api/auth/anonymous`, { method: 'POST', headers, body: '{}' });
+    const { access_token } = await created.json();
+    for (const authorization of [`Bearer ${access_token}`, `Basic ${btoa(`ann:${PASSWORD}`)}`]) {
+      assert.equal((await send(bob, { sql: 'SELECT id FROM a.u' }, '', { authorization })).error, undefined);
+    }
+  });
+
+  test('long bodies of COPY, uploads and downloads reach their home', async () => {
+    const content = randomBytes(3 << 20);
+    const body = Array.from({ length: 200 }, (_, i) => `${1000 + i}\t${'x'.repeat(1000)}\n`).join('');
+    for (const [user, table] of [
+      [ann, 'a.u'],
+      [bob, 'a.u'],
+      [through(leader, ann), 'a.s'],
+    ] as const) {
+      const copied = await fetch(`${user.url}/v1/api/copy?sql=COPY ${table} (id, body) FROM STDIN`, {
+        method: 'POST',
+        headers: { authorization: `Bearer ${user.token}` },
+        body,
+      });
+      assert.match(await copied.text(), /"row_count":200/);
+      await uploadOk(user, `INSERT INTO ${table} (id, f) VALUES (40, FILE("f"))`, { f: content });
+      await uploadOk(user, `INSERT INTO ${table} (id, f) VALUES (41, FILE("f"))`, { f: 'short' });
+      const { sub, id } = await reference(user, `SELECT f FROM ${table} WHERE id = 40`);
+      const head = await download(user, user.url, table, { sub, at: id }, { method: 'HEAD' });
+      assert.equal(head.headers.get('content-length'), `${content.length}`);
+      const file = await download(user, user.url, table, { sub, at: id });
+      assert.equal(sha256(Buffer.from(await file.arrayBuffer())), sha256(content));
+    }
+  });
+
+  test('durable streams and documents', async () => {
+    for (const user of [ann, bob]) {
+      const streams = new Streams(user, user.token);
+      await streams.create('log', 'a');
+      await (await streams.follow('log')).cancel();
+      const reader = await streams.follow('log');
+      await streams.append('log', 'b');
+      await eventually(() => assert.equal(reader.text, 'ab'), 30_000);
+      await streams.append('log', 'c'.repeat(100_000), CLOSE);
+      await reader.ended;
+      assert.deepEqual([reader.text.length, reader.closed], [100_002, true]);
+      for (const path of ['_documents/a.u/doc/1', '_documents/a.s/doc/10']) {
+        await streams.append(path, user.url, { 'content-type': 'application/octet-stream' });
+        assert.ok((await streams.read(path)).includes(user.url));
+      }
+    }
+  });
+
+  test('a WebSocket is served by the group of its user or of its prefix', async () => {
+    for (const [group, user] of [bob, ann].entries()) {
+      const socket = await Socket.open(user, { header: false });
+      socket.send({ type: 'authenticate', method: 'jwt', token: user.token });
+      socket.subscribe('u', 'SELECT id, body FROM a.u WHERE id = 50');
+      assert.equal((await socket.find((m) => m.type === 'auth_success')).group, group);
+      await socket.take(1, 'u');
+      const body = randomBytes(200_000).toString('hex');
+      await user.ok('INSERT INTO a.u (id, body) VALUES (50, $1)', [body]);
+      await socket.find((m) => m.type === 'change' && JSON.stringify(m).includes(body));
+      socket.send({ type: 'authenticate', method: 'jwt', token: 'wrong' });
+      await eventually(() => assert.deepEqual(socket.closed, { code: 1008, reason: 'Authentication failed' }), 30_000);
+    }
+    for (const [path, expected] of [
+      ['/v1/ws', 'WRONG_GROUP'],
+      ['/g/1/v1/ws', 'subscription_ack'],
+    ]) {
+      const socket = await Socket.open(zero.root(), { path });
+      socket.subscribe('u', "EXECUTE AS USER 'ann' (SELECT id FROM a.u)");
+      const [first] = await socket.take(1, 'u');
+      assert.equal(first.code ?? first.type, expected);
+      await socket.close();
+    }
+  });
+
+  test('PostgreSQL statements, transactions and advisory locks', async () => {
+    for (const [i, node] of [zero, leader, follower].entries()) {
+      const wire = await Wire.connect(node, { user: 'ann', password: PASSWORD });
+      assert.ok((await wire.exec(run('SELECT body FROM a.u WHERE id = $1', '1'), sync)).includes('D ann'));
+      for (const table of ['a.u', 'a.s']) {
+        await wire.rows(`BEGIN; SELECT 1; INSERT INTO ${table} (id) VALUES (${60 + i})`);
+        assert.equal(await wire.value(`SELECT count(*) FROM ${table} WHERE id = ${60 + i}`), '1');
+        await wire.rows('COMMIT');
+      }
+      const remove = `BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT count(*) FROM a.s; DELETE FROM a.s WHERE id = ${60 + i}`;
+      assert.ok((await wire.exec(remove)).includes('E 40001'));
+      await wire.rows('ROLLBACK');
+      assert.ok((await wire.exec(`${remove}; COMMIT`)).includes('C DELETE 1'));
+      assert.equal(await wire.value('SELECT pg_try_advisory_lock(1)'), i === 0 ? 't' : 'f');
+    }
+  });
+
+  test('MCP calls run in the group of their user, where UNDO finds their changes', async () => {
+    for (const user of [ann, bob]) {
+      const agent = await Agent.create(user);
+      const { change_id } = await agent.write('INSERT INTO a.u (id) VALUES (70)');
+      assert.deepEqual(await agent.rows('SELECT id FROM a.u WHERE id = 70'), [[70]]);
+      assert.equal(await user.value('SELECT count(*) FROM system.calls'), '2');
+      await user.ok(`UNDO ${change_id}`);
+      assert.deepEqual(await user.rows('SELECT id FROM a.u WHERE id = 70'), []);
+    }
+  });
+
+  test('statements that need every group are rejected', async () => {
+    for (const sql of [
+      'CREATE INDEX ON a.u (body)',
+      'ALTER TABLE a.u ADD CHECK (id > 0)',
+      'ALTER TABLE a.u ADD COLUMN n INT NOT NULL',
+      'DROP TABLE a.u',
+      'DROP NAMESPACE a CASCADE',
+      'STORAGE FLUSH TABLE a.u',
+      "DROP USER 'ann' IMMEDIATELY",
+      "BACKUP DATABASE TO 'all'",
+      'EXECUTE AS ALL USERS (DELETE FROM a.u WHERE TRUE)',
+    ]) {
+      await leader.root().fail(sql, undefined, /several groups does not support/);
+    }
+  });
+
+  test("requests find a group's new leader, and a batch that stops is not retryable", async () => {
+    await leader.kill();
+    await findLeader(cluster.groups[1]);
+    assert.equal(await ann.value('SELECT body FROM a.u WHERE id = 1'), 'ann');
+    await Promise.all(cluster.groups[1].filter((node) => node.alive()).map((node) => node.kill()));
+    const { error } = await send(ann, { sql: 'INSERT INTO a.s (id) VALUES (90); SELECT id FROM a.u' });
+    assert.match(`${error?.code} ${error?.message}`, /COMMIT_UNKNOWN .* after statement 1 .* group 1 is unavailable/);
+  });
+});
