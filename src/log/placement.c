@@ -52,6 +52,9 @@ static struct kl_placement place_mark(struct kl_slice name) {
 struct kl_placement kl_placement(enum kl_cf cf, struct kl_slice key) {
     struct kl_reader r;
     kl_reader_init(&r, key);
+    if (cf == KL_CF_COUNT) { /* the store's marker for a large commit, which only a single server writes */
+        return placed(KL_PLACED_LOCAL);
+    }
     if (cf == KL_CF_LOG) {
         return read_topic_partition(&r);
     }

@@ -80,6 +80,10 @@ test("a transaction may read SHARED tables with one user's tables, or write them
   assert.equal((await root.ok('EXECUTE AS ALL USERS (UPDATE a.other SET n = 1 WHERE TRUE)')).row_count, 2);
 });
 
+test('a commit that is ingested as files passes the fence', async () => {
+  assert.equal((await root.ok('INSERT INTO a.other (id) SELECT * FROM generate_series(1, 12000)')).row_count, 12000);
+});
+
 test('an Idempotency-Key applies per actor and user', async () => {
   const requests = [
     ['shared', 'INSERT INTO a.common VALUES (10)'],
