@@ -116,7 +116,8 @@ static enum kl_rc run_undo_pass(
     KL_TRY(kl__begin_fixed_result(r, call.to, err));
     KL_TRY(kl__undo(&call, x->ws, w, err));
 
-    x->footprint = (struct kl__footprint){.user_len = pass.has_own ? r->ctx.session->user.len : 0};
+    bool is_shared = pass.has_shared && !pass.has_own;
+    x->footprint = (struct kl__footprint){.user_len = is_shared ? 0 : r->ctx.session->user.len};
     memcpy(x->footprint.user, r->ctx.session->user.ptr, x->footprint.user_len);
     x->has_next_pass = pass.has_own && pass.has_shared;
     if (x->has_next_pass) {

@@ -1,10 +1,14 @@
 // Tests the transactions that sharding rejects, and the implicit writes that it splits or relocates, on one server.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
+import { setTimeout } from 'node:timers/promises';
+import { adjustableClock } from '../lib/clock.js';
 import type { Client, Reply } from '../lib/http.js';
 import { Agent } from '../lib/mcp.js';
+import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 
+const clock = adjustableClock();
 let server: Server;
 let root: Client;
 let alice: Client;
@@ -36,7 +40,7 @@ async function send(client: Client, body: object, key?: string): Promise<Reply &
 }
 
 before(async () => {
-  server = await Server.start({ env: { KALAMDB_FAULT: 'stream.close:1' } });
+  server = await Server.start({ env: { ...clock.env, KALAMDB_FAULT: 'stream.close:1' } });
   root = server.root();
   alice = await server.createUser('alice', 'service');
   await server.createUser('bob');
@@ -137,4 +141,21 @@ test('a stream writes its SHARED row once, even if closing it has to be repeated
   assert.equal(await write('POST', 'two', true), 204);
   assert.equal(await write('POST', 'three', false), 409);
   assert.equal(await root.value('SELECT body FROM a.common WHERE id = 30'), 'edited');
+});
+
+test('the stored response of a write to a SHARED table is erased with its user, and expires', async () => {
+  const insert = async (client: Client) => (await send(client, { sql: 'INSERT INTO a.common VALUES (40)' }, 'k')).error;
+  assert.equal(await insert(await server.createUser('carol')), undefined);
+  await root.ok("DROP USER 'carol' IMMEDIATELY");
+  await eventually(() => server.createUser('carol'), 60_000);
+  assert.match(JSON.stringify(await insert(await server.login('carol'))), /23505/);
+
+  await root.ok('DELETE FROM a.common WHERE id = 40');
+  assert.equal(await insert(root), undefined);
+  await eventually(async () => {
+    clock.set(30);
+    await setTimeout(1200);
+    clock.set(0); // a record that has not been deleted is valid again
+    assert.match(JSON.stringify((await insert(root)) ?? 'replayed'), /23505/);
+  }, 30_000);
 });
