@@ -21,6 +21,7 @@
  *
  * A failing statement rolls all shards back to the command's savepoints. ROLLBACK does the same without an error. */
 #include "query/request/function_call.h"
+#include "query/request/home.h"
 #include "query/request/idempotency.h"
 #include "query/request/inbox.h"
 #include "query/request/txn.h"
@@ -213,6 +214,9 @@ static void optimistic_done(struct kl__run *r) {
         return;
     }
     if (r->rc != KL_OK && x->undo_pass > 0) {
+        if (r->rc == KL_E_WRONG_GROUP) { /* the statement has had an effect, so it must not be redirected */
+            r->rc = kl__fail_two_groups(r->engine, r->err);
+        }
         kl_err_prefix(r->err, "the changes to USER tables were undone, but not those to SHARED tables");
     }
     for (size_t i = 0; i < KL_LEN(x->undo_rows); i++) {
