@@ -56,9 +56,6 @@ static const char *find_unsupported(const struct kl__stmt *s) {
         return p->user->immediately ? "erasing a user" : NULL;
     case KL_PLAN_CLUSTER:
         return p->cluster->action == KL_CLUSTER_UPGRADE ? "CLUSTER UPGRADE" : NULL;
-    case KL_PLAN_DROP_TOPIC:
-    case KL_PLAN_CLEAR_TOPIC:
-        return "dropping or clearing a topic";
     case KL_PLAN_DROP_STORAGE:
         return "dropping a storage";
     case KL_PLAN_BACKUP:

@@ -112,6 +112,8 @@ static void on_done(struct kl_topic_request *x) {
     }
     if (x->rc == KL_OK) {
         respond(r, x);
+    } else if (x->rc == KL_E_WRONG_GROUP) { /* forwards a PUBLISH to group 0 */
+        kl_net__respond_failure(r, x->rc, &x->err);
     } else if (x->rc == KL_E_CANCELLED && !r->stopped) {
         /* a consumer that disconnects while it waits is not counted as an error */
         kl_buf_clear(&r->out);

@@ -112,7 +112,7 @@ test('consumers use the partitions of all groups through any node', async (t) =>
   const [first, second] = cluster.groups.map(([node]) => node.root());
   await first.all(SCHEMA);
   const own = await partitionOf(first, 'root');
-  const home = first;
+  await first.ok(`CLUSTER MOVE SHARD ${own - 1024} TO GROUP 1`);
 
   for (const [i, client] of [second, first].entries()) {
     const post = async (action: string, body: object) =>
@@ -122,7 +122,7 @@ test('consumers use the partitions of all groups through any node', async (t) =>
     const both = [`0:${i}`, `${own}:${i}`];
     assert.deepEqual(await consume(client, "a.t GROUP 'g'"), []);
     const waiting = post('consume', { timeout_seconds: 20 });
-    await home.ok(`INSERT INTO a.own VALUES (${i})`);
+    await client.ok(`INSERT INTO a.own VALUES (${i})`);
     assert.deepEqual(positions((await waiting).messages), [both[1]]);
     await first.ok(`INSERT INTO a.common VALUES (${i})`);
     assert.deepEqual(await consume(client, "a.t GROUP 'g'"), [both[0]]);
@@ -143,15 +143,34 @@ test('consumers use the partitions of all groups through any node', async (t) =>
     await socket.close();
     await eventually(async () => assert.deepEqual(await consume(client, "a.t GROUP 'g'"), [both[0]]), 30_000);
     const handle = `BEGIN; ACK a.t GROUP 'g' OFFSET ${i}; INSERT INTO a.effects VALUES (1); COMMIT`;
-    await home.all(handle);
-    await home.fail(handle, undefined, /acknowledged already/);
+    await client.all(handle);
+    await client.fail(handle, undefined, /acknowledged already/);
 
     await client.ok("ALTER TOPIC a.t SET GROUP 'g' EARLIEST");
     assert.deepEqual(await consume(client, "a.t GROUP 'g'"), both);
     assert.equal((await client.rows(`ACK a.t GROUP 'g' UPTO OFFSET ${i}`)).length, 2);
     await client.ok("ALTER TOPIC a.t DROP GROUP 'g'");
     await client.fail("ALTER TOPIC a.t DROP GROUP 'g'", undefined, /has not consumed/);
-    await first.ok('CLEAR TOPIC a.t');
+    await client.ok('CLEAR TOPIC a.t');
     assert.deepEqual(await consume(client, 'a.t'), []);
   }
+
+  await second.ok("PUBLISH TO a.t VALUE 'x'");
+  assert.equal((await second.post('/v1/api/topics/publish', { topic_id: 'a.t', value: 'y' })).status, 200);
+  await first.all("BEGIN; PUBLISH TO a.t VALUE 'z'; INSERT INTO a.effects VALUES (1); COMMIT");
+  assert.deepEqual(await consume(second, "a.t GROUP 'g' FROM EARLIEST"), ['0:2', '0:3', `${own}:2`]);
+  for (const rest of ['OFFSET 2', `PARTITION ${own} OFFSET 2; INSERT INTO a.totals VALUES (1)`]) {
+    await second.all(`BEGIN; ACK a.t GROUP 'g' ${rest}; COMMIT`);
+    await second.fail(`BEGIN; ACK a.t GROUP 'g' ${rest}; COMMIT`, undefined, /acknowledged already/);
+  }
+
+  await second.all('DROP TOPIC a.t; CREATE TOPIC a.t');
+  assert.deepEqual(await consume(first, "a.t GROUP 'g' FROM EARLIEST"), []);
+  await cluster.groups[1][0].kill();
+  await eventually(async () => {
+    assert.equal(await first.value('SELECT status FROM system.raft_groups WHERE group_id = 1'), 'offline');
+  }, 60_000);
+  await first.ok("PUBLISH TO a.t VALUE 'x'");
+  assert.deepEqual(await consume(first, "a.t GROUP 'g'"), ['0:0']);
+  await first.fail5xx("CONSUME FROM a.t GROUP 'g'", /group 1 is unavailable/);
 });
