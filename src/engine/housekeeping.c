@@ -1,9 +1,13 @@
 /* The module descriptor of the background work of the writer threads and of transactions. */
 #include "engine/all_users_job.h"
+#include "storage/cache/shard_cache.h"
 #include "storage/shard/module.h"
 #include "storage/shard/replicate.h"
 #include "storage/shard/sequence.h"
+#include "storage/shard/stream_rows.h"
 #include "txn/open.h"
+
+#include <stdlib.h>
 
 #define POLL_MS 1000
 
@@ -21,6 +25,24 @@ static void check_disk(struct kl_engine *e) {
     e->background.disk_is_full = full;
 }
 
+static void drop_caches(struct kl_engine *e, uint16_t shard) {
+    kl__partition_cache_drop_shard(e->cache.partitions, shard, e->user_shards);
+    kl__keys_invalidate_all(e->cache.key_stamps);
+    free(e->shards[shard].max_keys);
+    e->shards[shard].max_keys = NULL;
+}
+
+/* Counters, the due list and transactions detect the move themselves, with kl__shard_arrived_since. */
+static enum kl_rc acquire_shard(struct kl_engine *e, uint16_t shard, struct kl_err *err) {
+    drop_caches(e, shard);
+    return KL_OK;
+}
+
+static void release_shard(struct kl_engine *e, uint16_t shard, bool was_owner) {
+    drop_caches(e, shard);
+    kl__streams_drop_table(e->shards[shard].streams, 0); /* all tables */
+}
+
 const struct kl__module kl__housekeeping_module = {
     .name = "housekeeping",
     .records = {{.id = KL_META_MARK}},
@@ -33,4 +55,6 @@ const struct kl__module kl__housekeeping_module = {
             {check_disk, POLL_MS, POLL_MS, KL__ON_ALL_NODES},
             {kl__open_sweep, POLL_MS, POLL_MS, KL__ON_ALL_NODES},
         },
+    .acquire_shard = acquire_shard,
+    .release_shard = release_shard,
 };

@@ -1,1 +1,1 @@
-kl_library(groups DEPS replica)
+kl_library(groups DEPS replica LIBS xxhash)

@@ -71,6 +71,42 @@ enum kl_rc kl__groups_import(struct kl_engine *e, const struct kl__import *impor
     return x.rc;
 }
 
+/* ---- committing this group's records ---- */
+
+struct change_call {
+    struct kl_shard_call call;
+    struct kl__wait wait;
+    kl__groups_builder *build;
+    void *ctx;
+    enum kl_rc rc;
+    struct kl_err *err;
+};
+
+static void run_change(struct kl_shard_call *call) {
+    struct change_call *x = KL_CONTAINER_OF(call, struct change_call, call);
+    struct kl_engine *e = kl__writer_current()->engine;
+    struct kl__shard *meta = kl__shard(e, KL_SHARD_META);
+    x->rc = e->follows ? kl__fail_not_leader(e, x->err) : x->build(e, meta->batch, x->ctx, x->err);
+    if (x->rc == KL_OK && kl_batch_count(meta->batch) > 0) {
+        meta->last_seq = kl_snowflake_next(e->options.ids);
+        const struct kl_commit commit = {KL_SHARD_META, meta->batch, meta->last_seq};
+        x->rc = kl__replicate(e, &commit, 1, x->err);
+        x->rc = x->rc == KL_OK ? kl__commit(e, &commit, 1, x->err) : x->rc;
+    }
+    kl_batch_clear(meta->batch);
+    kl__wait_done(&x->wait);
+}
+
+enum kl_rc kl__groups_change(struct kl_engine *e, kl__groups_builder *build, void *ctx, struct kl_err *err) {
+    struct change_call x = {
+        .call = {.shard = KL_SHARD_META, .run = run_change}, .build = build, .ctx = ctx, .err = err};
+    kl__wait_init(&x.wait);
+    kl_engine_call_always(e, &x.call);
+    kl__wait_for(&x.wait);
+    kl__wait_deinit(&x.wait);
+    return x.rc;
+}
+
 /* ---- helpers for threads ---- */
 
 void kl__groups_sleep(struct kl_engine *e, int64_t ms) {

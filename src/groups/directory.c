@@ -9,10 +9,12 @@
  *     status      age in milliseconds u64 | leader u16 | feed position u64 | hot bytes u64 | count u8 | node, ...
  *     node        id u16 | is voter u8 | is online u8 | RPC address | API address      (both with a length prefix) */
 #include "base/format.h"
-#include "groups/internal.h"
+#include "groups/move_internal.h"
 
+#include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <unistd.h>
 
 #define REPORT_MS 1000
 #define RETRY_MS 100
@@ -115,14 +117,10 @@ static void save_if_changed(struct kl_engine *e, uint64_t *saved_hash) {
 /* ---- registration, on the leader of group 0 ---- */
 
 struct registration {
-    struct kl_shard_call call;
-    struct kl__wait wait;
     uint16_t group;
     struct kl__raft_group record;
     enum stage stage;
     unsigned newest_format;
-    enum kl_rc rc;
-    struct kl_err *err;
 };
 
 static bool has_node(const struct kl__raft_group *g, uint16_t node) {
@@ -183,12 +181,10 @@ static enum kl_rc check_new_group(struct kl_engine *e, const struct registration
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
-/* Commits the group's record. Runs alone on the writer thread, so the shard map is current. */
-static enum kl_rc commit_registration(struct kl_engine *e, struct registration *x, struct kl_err *err) {
+/* Adds the group's record to the batch. */
+static enum kl_rc register_group(struct kl_engine *e, struct kl_batch *b, void *ctx, struct kl_err *err) {
+    struct registration *x = ctx;
     const struct kl__raft_group old = kl__raft_group(e, x->group);
-    if (e->follows) {
-        return kl__fail_not_leader(e, err);
-    }
     if (old.state == KL__GROUP_ABSENT || old.identity != x->record.identity) {
         KL_TRY(check_new_group(e, x, err));
         x->record.state = KL__GROUP_JOINING;
@@ -197,23 +193,15 @@ static enum kl_rc commit_registration(struct kl_engine *e, struct registration *
     }
     KL_TRY(check_node_ids(e, x, err));
 
-    struct kl__shard *meta = kl__shard(e, KL_SHARD_META);
-    meta->last_seq = kl_snowflake_next(e->options.ids);
-    const struct kl_commit commit = {KL_SHARD_META, meta->batch, meta->last_seq};
     if (!kl__has_other_groups(e)) { /* the feed starts after this commit */
-        kl__feed_position_put(meta->batch, (struct kl__feed_position){e->sharding->feed_position + 1, meta->last_seq});
+        kl__feed_position_put(
+            b, (struct kl__feed_position){e->sharding->feed_position + 1, kl_snowflake_next(e->options.ids)});
     }
-    kl__raft_group_put(meta->batch, x->group, &x->record);
-    enum kl_rc rc = kl__replicate(e, &commit, 1, err);
-    rc = rc == KL_OK ? kl__commit(e, &commit, 1, err) : rc;
-    kl_batch_clear(meta->batch);
-    return rc;
-}
-
-static void run_registration(struct kl_shard_call *call) {
-    struct registration *x = KL_CONTAINER_OF(call, struct registration, call);
-    x->rc = commit_registration(kl__writer_current()->engine, x, x->err);
-    kl__wait_done(&x->wait);
+    kl__raft_group_put(b, x->group, &x->record);
+    if (old.state == KL__GROUP_JOINING && x->record.state == KL__GROUP_ACTIVE && e->options.sharding.auto_rebalance) {
+        kl__goal_put(e, b, KL__GOAL_BALANCE);
+    }
+    return KL_OK;
 }
 
 static bool is_registered(struct kl_engine *e, const struct registration *x) {
@@ -228,8 +216,7 @@ static bool is_registered(struct kl_engine *e, const struct registration *x) {
 
 enum kl_rc kl__serve_report(struct kl__groups_call *call, struct kl_err *err) {
     struct kl_engine *e = call->engine;
-    struct registration x = {
-        .call = {.shard = KL_SHARD_META, .run = run_registration}, .group = call->group, .err = err};
+    struct registration x = {.group = call->group};
     struct kl__group_status status;
     x.stage = kl_read_u8(&call->body);
     x.newest_format = kl_read_le16(&call->body);
@@ -238,11 +225,7 @@ enum kl_rc kl__serve_report(struct kl__groups_call *call, struct kl_err *err) {
     x.record.identity = call->identity;
 
     if (!is_registered(e, &x)) {
-        kl__wait_init(&x.wait);
-        kl_engine_call_always(e, &x.call);
-        kl__wait_for(&x.wait);
-        kl__wait_deinit(&x.wait);
-        KL_TRY(x.rc);
+        KL_TRY(kl__groups_change(e, register_group, &x, err));
     }
     kl__group_status_set(e, call->group, &status);
     return kl__serve_directory(call, err);
@@ -272,6 +255,25 @@ static enum kl_rc send_report(struct kl_engine *e, enum stage stage, struct kl_b
     return read_directory(e, &r, err);
 }
 
+/* Fails if this group has shards, because group 0 then belongs to another cluster. Keeps the report's error. */
+static enum kl_rc check_no_shards(struct kl_engine *e, void *ctx, struct kl_err *err) {
+    for (unsigned shard = KL_SHARD_USER0; shard < e->n_shards; shard++) {
+        if (kl__serves_shard(e, (uint16_t)shard)) {
+            return KL_E_NOT_FOUND;
+        }
+    }
+    return KL_OK;
+}
+
+/* Deletes this group's record after group 0 has removed it, because a removed group no longer receives the feed. */
+static enum kl_rc record_removal(struct kl_engine *e, struct kl_err *err) {
+    const struct kl__import import = {.batch = kl_batch_new(e->options.store), .check = check_no_shards};
+    kl__raft_group_put(import.batch, kl__own_group(e), &(struct kl__raft_group){.state = KL__GROUP_ABSENT});
+    enum kl_rc rc = kl__groups_import(e, &import, err);
+    kl_batch_free(import.batch);
+    return rc;
+}
+
 /* Does one round of the exchange, as this node's role requires. */
 static enum kl_rc exchange(struct kl_engine *e, struct kl_buf *response, struct kl_err *err) {
     if (!kl__groups_is_leader(e)) {
@@ -297,7 +299,8 @@ static enum kl_rc exchange(struct kl_engine *e, struct kl_buf *response, struct 
         KL_TRY(send_report(e, COPIED, response, err));
         KL_TRY(kl__probe_storages(e, err));
     }
-    return send_report(e, READY, response, err);
+    enum kl_rc rc = send_report(e, READY, response, err);
+    return rc == KL_E_NOT_FOUND ? record_removal(e, err) : rc;
 }
 
 /* Sends the times at which sessions were used on this node to group 0, which stores the sessions. */
@@ -318,6 +321,14 @@ void *kl__directory_main(void *engine) {
     uint64_t saved_hash = 0;
     kl_thread_name("groups");
     while (!e->stopping) {
+        if (!kl__is_joining(e) && kl__raft_group(e, kl__own_group(e)).state == KL__GROUP_ABSENT) {
+            kl_log_warn("groups", "shutting down because group %u was removed from the cluster", kl__own_group(e));
+            kl__groups_sleep(e, REPORT_MS); /* lets the followers receive the commit */
+            if (!e->stopping) {
+                kill(getpid(), SIGTERM);
+            }
+            break;
+        }
         struct kl_buf response = {0};
         struct kl_err err = {0};
         err.rc = exchange(e, &response, &err);

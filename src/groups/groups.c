@@ -1,5 +1,5 @@
 /* The module's descriptor and threads, and the dispatch of other groups' calls (calls.c). */
-#include "groups/internal.h"
+#include "groups/move_internal.h"
 #include "storage/shard/module.h"
 
 #include <stdlib.h>
@@ -18,6 +18,10 @@ static const struct {
     {"keys", kl__serve_global_keys},
     {"catalog", kl__serve_catalog},
     {"probe", kl__serve_probe},
+    {"move", kl__serve_move_event},
+    {"pull", kl__serve_pull},
+    {"freeze", kl__serve_freeze},
+    {"digest", kl__serve_digest},
 };
 
 /* Checks the envelope of a request, and passes its body to the handler. */
@@ -61,14 +65,17 @@ static enum kl_rc serve(
 /* ---- threads ---- */
 
 void kl__groups_start_threads(struct kl_engine *e) {
-    /* Group 0 needs only the first two. */
-    static kl__groups_thread *const mains[] = {kl__directory_main, kl__waiters_main, kl__feed_main, kl__position_main};
+    static kl__groups_thread *const in_group0[] = {
+        kl__directory_main, kl__waiters_main, kl__mover_main, kl__planner_main, NULL};
+    static kl__groups_thread *const in_others[] = {
+        kl__directory_main, kl__waiters_main, kl__mover_main, kl__feed_main, kl__position_main, NULL};
+    kl__groups_thread *const *mains = kl__owns_global_data(e) ? in_group0 : in_others;
     struct kl__groups_layer *g = e->sharding->layer;
     if (!kl__has_other_groups(e) || !g->is_open) {
         return;
     }
     pthread_mutex_lock(&e->sharding->lock);
-    for (; !e->stopping && g->n_threads < (kl__owns_global_data(e) ? 2 : KL_LEN(mains)); g->n_threads++) {
+    for (; !e->stopping && mains[g->n_threads] != NULL; g->n_threads++) {
         KL_ASSERT(kl_thread_start(&g->threads[g->n_threads], mains[g->n_threads], e) == 0);
     }
     pthread_mutex_unlock(&e->sharding->lock);
@@ -104,6 +111,7 @@ static void stop_threads(struct kl_engine *e) {
     size_t n = e->sharding->layer->n_threads;
     e->sharding->layer->n_threads = 0;
     pthread_cond_broadcast(&e->sharding->changed);
+    pthread_cond_broadcast(&e->sharding->new_version);
     pthread_mutex_unlock(&e->sharding->lock);
     for (size_t i = 0; i < n; i++) {
         pthread_join(e->sharding->layer->threads[i], NULL);
@@ -113,6 +121,13 @@ static void stop_threads(struct kl_engine *e) {
 static void deinit(struct kl_engine *e) {
     if (e->sharding != NULL) {
         free(e->sharding->layer);
+    }
+}
+
+static void release_shard(struct kl_engine *e, uint16_t shard, bool was_owner) {
+    void (*released)(void *listener, uint16_t shard) = e->sharding->layer->moves.released;
+    if (was_owner && released != NULL) {
+        released(e->sharding->layer->moves.listener, shard);
     }
 }
 
@@ -127,4 +142,5 @@ const struct kl__module kl__groups_module = {
     .stop_producers = stop_threads,
     .deinit = deinit,
     .prepare = kl__sharding_apply_setting,
+    .release_shard = release_shard,
 };

@@ -10,15 +10,27 @@
 
 #define KL__GROUPS_PAGE_BYTES ((size_t)2 << 20) /* size at which a response with keys or feed entries ends */
 
+/* The state of shard moves (move_internal.h). Only the listener is used outside the leader of group 0. */
+struct kl__moves {
+    void *listener; /* set before `released` */
+    void (*_Atomic released)(void *listener, uint16_t shard);
+    _Atomic int64_t progress_ms[KL_RAFT_GROUPS_MAX]; /* monotonic time of each target's last report */
+    _Atomic int64_t aborted_ms;
+    _Atomic unsigned n_statements; /* running MOVE SHARD statements */
+    _Atomic uint64_t n_stops, n_completed, n_aborted;
+    struct kl_histogram pause_ns;
+};
+
 struct kl__groups_layer {
     _Atomic bool is_open;           /* kl_groups_start has run */
     _Atomic bool is_registered;     /* group 0 has accepted a report from this node */
     _Atomic int64_t current_ms;     /* the node has all global data from before this monotonic time; 0 if unknown */
     _Atomic bool is_group0_missing; /* the last request for group 0's position failed */
     uint64_t trimmed;               /* the feed entries up to this position are deleted; directory thread only */
+    struct kl__moves moves;
 
     /* The following fields are protected by e->sharding->lock. Waiting threads use e->sharding->changed. */
-    pthread_t threads[4];
+    pthread_t threads[8];
     size_t n_threads;
     struct kl__feed_waiter *waiters;
     uint64_t round; /* number of requests for group 0's position so far */
@@ -64,6 +76,11 @@ struct kl__import {
 };
 /* Commits the operations as one entry, and clears the batch in any case. Blocks. */
 enum kl_rc kl__groups_import(struct kl_engine *e, const struct kl__import *import, struct kl_err *err);
+
+/* Adds this group's own records to a batch. Runs on the writer thread with no pending commits. */
+typedef enum kl_rc kl__groups_builder(struct kl_engine *e, struct kl_batch *b, void *ctx, struct kl_err *err);
+/* Commits the records that `build` adds, unless it fails. Blocks. */
+enum kl_rc kl__groups_change(struct kl_engine *e, kl__groups_builder *build, void *ctx, struct kl_err *err);
 
 /* ---- keys by placement (pull.c) ---- */
 

@@ -1,31 +1,19 @@
 /* Reads all keys that have one placement, a page at a time. The position is a part of each request, so the group that
  * serves the pages holds no snapshot or other state between them. */
 #include "groups/internal.h"
+#include "storage/shard/handover.h"
 #include "store/key.h"
 
 #define KEYS_MAX 100000 /* keys that one page examines, including those with another placement */
 
 /* Returns the next key that may have the placement, given a key that does not, or an empty slice to step instead. */
 static struct kl_slice skip_to(const struct kl__pull *pull, struct kl_slice key, struct kl_key *out) {
-    size_t n = 0; /* all keys that share this many bytes with `key` have the same placement */
-    if (pull->cf == KL_CF_LOG) {
-        n = sizeof(uint32_t) + sizeof(uint16_t);
-    } else if (pull->cf != KL_CF_META) {
-        n = sizeof(uint16_t) + 1;
-    } else if (key.len > 0 && kl_record_placement((uint8_t)key.ptr[0]) != KL_PLACED_BY_KEY) {
-        n = 1;
-    } else if (key.len > 0 && key.ptr[0] == KL_META_MARK) {
-        if (kl_slice_starts_with(kl_slice_from(key, 1), KL_S("due "))) {
-            n = 1 + strlen("due ") + sizeof(uint16_t);
-        } else if (kl_slice_starts_with(kl_slice_from(key, 1), KL_S("used "))) {
-            n = 1 + strlen("used ");
-        }
-    }
-    if (n == 0 || n > key.len) {
+    const struct kl_slice prefix = kl__placement_prefix(pull->cf, key);
+    if (prefix.len == 0) {
         return KL_SLICE_NONE;
     }
     out->len = 0;
-    kl_key_append(out, kl_slice_head(key, n));
+    kl_key_append(out, prefix);
     return kl_key_next_prefix(out) ? kl_key_view(out) : KL_SLICE_NONE;
 }
 

@@ -1,5 +1,5 @@
 /* The CLUSTER statements that manage shards and groups. They run on the leader of group 0. */
-#include "groups/internal.h"
+#include "groups/move_internal.h"
 #include "log/format_record.h"
 #include "query/ddl/ddl.h"
 #include "topic/shards.h"
@@ -18,14 +18,11 @@ static enum kl_rc check_available(struct kl_err *err) {
 static bool is_set(const char *setting) { return setting != NULL && setting[0] != '\0'; }
 
 enum kl_rc kl__sharding_check_options(const struct kl_sharding_options *o, struct kl_err *err) {
-    if (o->auto_rebalance) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "cluster.auto_rebalance is not supported yet");
-    }
     if ((is_set(o->local_url) && o->local_url[0] != '/') || is_set(o->local_credentials) || is_set(o->local_config)) {
         return kl_fail(err, KL_E_UNSUPPORTED,
             "storage.local_url must be an absolute path, because buckets and their options are not supported yet");
     }
-    return o->enable || o->group != 0 ? check_available(err) : KL_OK;
+    return o->enable || o->auto_rebalance || o->group != 0 ? check_available(err) : KL_OK;
 }
 
 /* ---- ENABLE SHARDING ---- */
@@ -93,28 +90,6 @@ void kl__sharding_apply_setting(struct kl_engine *e) {
     kl__wait_deinit(&x.wait);
 }
 
-/* ---- MOVE SHARD ---- */
-
-/* Assigns a shard that group 0 owns, and that has no keys, to another group. Nothing needs to be copied. */
-static enum kl_rc assign_empty_shard(struct kl__ddl *d, struct kl_err *err) {
-    struct kl_engine *e = d->run->engine;
-    const struct kl_plan_cluster *c = d->stmt->bound.plan->cluster;
-    const uint16_t shard = KL_SHARD_USER0 + c->shard;
-    if (!kl__serves_shard(e, shard) || kl__raft_group(e, c->group).state != KL__GROUP_ACTIVE) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "a shard can be moved only from group 0 to an active group");
-    }
-    struct kl__pull pull = {.placement = {.kind = KL_PLACED_SHARD, .shard = shard}};
-    while (pull.cf < KL_CF_COUNT) {
-        KL_TRY(kl__pull_read(e, NULL, &pull, d->change.batch, err));
-        if (kl_batch_count(d->change.batch) > 0) {
-            return kl_fail(err, KL_E_UNSUPPORTED, "moving a shard that has data is not supported yet");
-        }
-    }
-    kl__shard_placement_put(d->change.batch, shard, &(struct kl__shard_placement){.owner = c->group, .epoch = 1});
-    kl__ddl_set_message(d, "Shard %u was moved to group %u", c->shard, c->group);
-    return kl__ddl_audit(d, "CLUSTER MOVE SHARD");
-}
-
 /* ---- dispatch ---- */
 
 void kl__groups_statement_start(struct kl__run *r, struct kl__stmt *s) {
@@ -124,9 +99,7 @@ void kl__groups_statement_start(struct kl__run *r, struct kl__stmt *s) {
     }
     if (s->bound.plan->cluster->action == KL_CLUSTER_ENABLE_SHARDING) {
         kl__ddl_to_writer(d, run_enable_statement);
-    } else if (s->bound.plan->cluster->action == KL_CLUSTER_MOVE_SHARD && kl__has_other_groups(r->engine)) {
-        kl__ddl_to_writer(d, assign_empty_shard);
     } else {
-        kl__ddl_finish(d, kl_fail(r->err, KL_E_UNSUPPORTED, "moving shards and removing groups is not supported yet"));
+        kl__ddl_to_pool(d, kl__move_statement_run);
     }
 }

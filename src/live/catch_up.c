@@ -38,6 +38,26 @@ static void on_slot(struct kl_live__sub *s) {
     kl_live__sub_release(s);
 }
 
+struct pause {
+    struct kl_delayed timer;
+    struct kl_live__sub *sub;
+};
+
+static void end_pause(struct kl_task *t) {
+    struct pause *p = KL_CONTAINER_OF(t, struct pause, timer.task);
+    on_slot(p->sub);
+    free(p);
+}
+
+/* Requests another sync point after a delay, without holding a load slot in the meantime. */
+static void pause_sub(struct kl_live__sub *s) {
+    struct pause *p = kl_xmalloc(sizeof(*p));
+    *p = (struct pause){.timer.task.run = end_pause, .sub = s};
+    s->flags |= KL_LIVE__SUB_SYNCING;
+    s->tasks++;
+    kl_loop_post_later(s->client->hub->loop, &p->timer, KL_LIVE__FROZEN_POLL_MS);
+}
+
 static void request_sync_point(struct kl_live__sub *s) {
     if (s->flags & KL_LIVE__SUB_SYNCING) {
         return;
@@ -383,7 +403,11 @@ static void handle_sync_point(struct kl_live__sub *s, struct kl_live__sync_point
         return;
     }
     kl_live__hub_free_slot(p->hub, p->sub);
-    if (!altered && ++s->tries > TRIES_MAX) {
+    if (p->rc == KL_E_WRONG_GROUP) {
+        if (kl_live__sub_await_shard(s)) {
+            pause_sub(s);
+        }
+    } else if (!altered && ++s->tries > TRIES_MAX) {
         kl_live__sub_end(s, "SUBSCRIPTION_FAILED",
             KL_S("Subscription registration failed: the table's schema keeps changing; try again"));
     } else if (altered || rebind_query(s)) {

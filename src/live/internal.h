@@ -299,9 +299,10 @@ struct kl_live_client {
     uint16_t user_len;
     uint8_t role;
     bool acts_for_all, by_agent;
-    bool to_wake; /* the client is listed in hub->to_wake */
-    bool stalled; /* a subscription or its storage read is waiting for space in the output queue */
-    bool overrun; /* a message was dropped, so the connection must be closed */
+    bool to_wake;   /* the client is listed in hub->to_wake */
+    bool stalled;   /* a subscription or its storage read is waiting for space in the output queue */
+    bool overrun;   /* a message was dropped, so the connection must be closed */
+    bool has_moved; /* `overrun` is set because of a shard move */
     bool closed;
     char user[];
 };
@@ -325,6 +326,8 @@ bool kl_live__output_is_full(const struct kl_live_client *c, size_t more);
 bool kl_live__output_has_space(const struct kl_live_client *c);
 /* Records that a subscription or its storage read is waiting for space in the output queue. */
 void kl_live__output_stall(struct kl_live_client *c);
+/* Makes the connection close, so that the client resumes in the group that serves its shard. */
+void kl_live__output_set_moved(struct kl_live_client *c);
 /* Discards all queued frames of a client that is closing. */
 void kl_live__output_clear(struct kl_live_client *c);
 
@@ -789,5 +792,14 @@ enum kl_rc kl_live__live_kill(void *ctx, struct kl_slice live_id, struct kl_err 
 /* Ends the subscriptions of a user who was changed or dropped, and checks those that act as that user again. Runs on
  * any thread, and takes effect asynchronously. */
 void kl_live__user_changed(void *ctx, struct kl_slice user);
+
+/* ---- shard moves (moves.c) ---- */
+#define KL_LIVE__FROZEN_POLL_MS 20
+/* Returns the user shard that a subscription reads, or 0 if it reads only shared data. */
+uint16_t kl_live__sub_user_shard(const struct kl_live__sub *s);
+/* Returns true if this group may serve the subscription's shard when its move ends. Otherwise ends the subscription. */
+bool kl_live__sub_await_shard(struct kl_live__sub *s);
+/* Disconnects the subscribers of a shard that this group has lost. Runs on the writer thread. */
+void kl_live__shard_released(void *ctx, uint16_t shard);
 
 #endif

@@ -1,4 +1,5 @@
 /* Creates the live query service, connects it to the engine, collects its statistics and frees it. */
+#include "groups/moves.h"
 #include "live/registry.h"
 
 struct kl_live *kl_live_new(const struct kl_live_options *o) {
@@ -41,6 +42,7 @@ struct kl_engine_listener kl_live_listener(struct kl_live *l) {
 void kl_live_attach(struct kl_live *l, struct kl_engine *e) {
     l->engine = e;
     l->store = kl_engine_store(e);
+    kl_moves_listen(e, kl_live__shard_released, l);
     /* Each node of a cluster numbers its connections in a separate range, so that a live_id is unique across the
      * cluster. */
     l->next_client = (KL_MAX(kl_engine_ids(e)->node >> 12, (uint64_t)1) - 1) * UINT64_C(1000000000000);

@@ -116,4 +116,9 @@ void kl_live_client_error(
     kl_buf_deinit(&b);
 }
 
+void kl_live__output_set_moved(struct kl_live_client *c) {
+    c->has_moved = true;
+    kl_live__output_append(c, NULL, true);
+}
+
 bool kl_live_client_overrun(struct kl_live_client *c) { return c->overrun; }

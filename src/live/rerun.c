@@ -523,6 +523,10 @@ static void on_run_done(struct kl_task *t) {
         set_clock(r);
     } else if (r->rc == KL_E_STALE_PLAN) {
         rebind_query(r);
+    } else if (r->rc == KL_E_WRONG_GROUP) {
+        for (uint32_t i = r->group->n_subs; i > 0; i--) {
+            r->dirty |= kl_live__sub_await_shard(kl_live__group_sub(r->group, i - 1));
+        }
     } else {
         kl_log_if_internal("live", "rerun", r->rc, &r->err);
         end_subscribers(r, kl_live__error_code(r->rc), r->err.msg);

@@ -195,6 +195,9 @@ void kl_live__sub_end(struct kl_live__sub *s, const char *code, struct kl_slice 
 }
 
 void kl_live__sub_fail(struct kl_live__sub *s, const struct kl_err *err) {
+    if (err->rc == KL_E_WRONG_GROUP && s->as_len == 0) {
+        kl_live__output_set_moved(s->client);
+    }
     kl_log_if_internal("live", "subscription", err->rc, err);
     kl_live__sub_end(s, kl_live__error_code(err->rc), kl_slice_str(err->msg));
 }

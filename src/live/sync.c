@@ -12,6 +12,7 @@
 #include "live/internal.h"
 
 #include "messages/messages.h"
+#include "storage/shard/shard_map.h"
 
 #include <stdlib.h>
 
@@ -36,6 +37,7 @@ struct kl_live__sync {
     /* number of writer threads that have not replied, plus one until all calls have been posted */
     _Atomic unsigned n_pending;
     struct kl_task reply;
+    struct kl_delayed retry;
     struct writer_call calls[]; /* one call for each writer thread */
 };
 
@@ -87,10 +89,33 @@ void kl_live__syncs_drop(struct kl_live_client *c) {
 
 /* ---- calling the writer threads ---- */
 
+/* Returns true if the client reads a shard that this group does not serve, because its next owner may have commits. */
+static bool reads_frozen_shard(const struct kl_live_client *c) {
+    const struct kl_engine *e = c->hub->live->engine;
+    for (struct kl_live__map_link *s = NULL; kl__has_other_groups(e) && (s = kl_live__map_next(&c->subs, s)) != NULL;) {
+        uint16_t shard = kl_live__sub_user_shard(kl_live__sub_of(s));
+        if (shard != 0 && !kl__serves_shard(e, shard)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void retry_reply(struct kl_task *t) {
+    struct kl_live__sync *y = KL_CONTAINER_OF(t, struct kl_live__sync, retry.task);
+    kl_loop_post(y->loop, &y->reply);
+}
+
+/* Records that all writer threads have replied, once none of the client's shards is frozen. */
 static void run_reply(struct kl_task *t) {
     struct kl_live__sync *y = KL_CONTAINER_OF(t, struct kl_live__sync, reply);
     if (y->client == NULL) {
         free(y);
+        return;
+    }
+    if (reads_frozen_shard(y->client)) {
+        y->retry.task.run = retry_reply;
+        kl_loop_post_later(y->loop, &y->retry, KL_LIVE__FROZEN_POLL_MS);
         return;
     }
     y->replied = true;

@@ -9,6 +9,7 @@
  * The writer thread counts the members of a group. When the last hold on the event loop is released, the loop reports
  * how many members have left. It frees the group once the writer thread confirms that no new member is in transit. */
 #include "live/registry.h"
+#include "storage/shard/shard_map.h"
 
 #include <stdlib.h>
 
@@ -105,6 +106,8 @@ static void run_sync_point(struct kl_shard_call *call) {
     const struct kl_table *t = g->query->plan->table;
     if (is_stale(l, p)) {
         p->rc = KL_E_STALE_PLAN;
+    } else if (call->shard >= KL_SHARD_USER0 && !kl__serves_shard(l->engine, call->shard)) {
+        p->rc = KL_E_WRONG_GROUP; /* a cursor from here could skip the commits of the shard's next owner */
     } else {
         if (p->join) {
             g = p->joined = kl_live__registry_add(kl_live__registry_of(l, call->shard), g);

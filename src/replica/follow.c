@@ -23,6 +23,7 @@
 #include "storage/shard/module.h"
 #include "storage/shard/relay.h"
 #include "storage/shard/replicate.h"
+#include "storage/shard/shard_map.h"
 
 #include <stdlib.h>
 
@@ -52,6 +53,11 @@ struct follow {
     struct kl_map pending[KL__MODULES_MAX]; /* the work of each module after the commit */
 };
 typedef enum kl_rc visit_op(struct follow *f, const struct kl_op *op, struct kl_err *err);
+
+/* Returns true if the current section is a part of a shard that is being copied here, and therefore has no readers. */
+static bool is_copy(const struct follow *f) {
+    return f->entry.shard >= KL_SHARD_USER0 && !kl__serves_shard(f->engine, f->entry.shard);
+}
 
 /* ---- records of modules ---- */
 
@@ -186,7 +192,7 @@ static enum kl_rc apply_op(struct follow *f, const struct kl_op *op, struct kl_e
         }
         return KL_OK;
     case KL_CF_SEG:
-        return op->kind == KL_OP_PUT ? record_segment(f, op, err) : KL_OK;
+        return op->kind == KL_OP_PUT && !is_copy(f) ? record_segment(f, op, err) : KL_OK;
     case KL_CF_IDX:
         /* An index entry with a key of the same form causes at most a spurious wake-up of a document's readers. */
         if (op->key.len == 1 + sizeof(int64_t) && op->key.ptr[0] == 'D') {
@@ -253,7 +259,7 @@ static enum kl_rc record_row(struct follow *f, const struct kl_op *op, struct kl
     const struct kl_entry *e = &f->entry;
     struct kl_change c = {.shard = e->shard, .user = e->scope.user, .new_row = op->value};
     struct kl_row_head head;
-    if (op->cf != KL_CF_ROW || op->kind != KL_OP_PUT) {
+    if (op->cf != KL_CF_ROW || op->kind != KL_OP_PUT || is_copy(f)) {
         return KL_OK;
     }
     c.table = kl_cat_table_by_id(f->cat, e->id);

@@ -16,6 +16,7 @@
 #include "storage/shard/due.h"
 #include "storage/shard/erased.h"
 #include "storage/shard/sequence.h"
+#include "storage/shard/shard_map.h"
 #include "storage/shard/standing_ops.h"
 #include "txn/internal.h"
 #include "txn/topic_ops.h"
@@ -203,11 +204,17 @@ static void add_partition_changes(const struct kl__workspace *ws, struct kl__wri
 }
 
 /* Fails if leadership has changed since the transaction began. Another leader may have reused the IDs of its new
- * tables, or reported the transaction to its client as lost. */
+ * tables, or reported the transaction to its client as lost. Also fails if one of its shards has moved. */
 static enum kl_rc check_leadership(const struct kl__workspace *ws, struct kl_err *err) {
     if (ws->first_id != ws->engine->first_id) {
         return kl_fail(err, KL_E_CONFLICT,
             "could not serialize access: the cluster's leader changed during the transaction; retry the transaction");
+    }
+    for (const struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
+        if (kl__shard_arrived_since(ws->engine, p->scope.shard, ws->begun_ns)) {
+            return kl_fail(err, KL_E_CONFLICT,
+                "could not serialize access: the shard was moved during the transaction; retry the transaction");
+        }
     }
     return KL_OK;
 }

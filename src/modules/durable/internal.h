@@ -108,6 +108,8 @@ uint64_t kl__durable_hash(struct kl_slice user, struct kl_slice path);
 uint64_t kl__durable_stamp(struct kl_engine *e, uint64_t hash);
 /* Wakes the readers that wait for a stream. Call it after the commit that changed the stream. */
 void kl__durable_wake(struct kl_engine *e, uint64_t hash);
+/* Wakes all readers, so that those of the shard fail and reconnect to its new group. */
+void kl__durable_release_shard(struct kl_engine *e, uint16_t shard, bool was_owner);
 
 /* ---- read.c ---- */
 /* Returns true if so little follows the offset that an event loop may read it. */

@@ -62,4 +62,5 @@ const struct kl__module kl__durable_module = {
     .quota_bytes = kl__durable_bytes,
     .begin_restore = delete_streams,
     .check = kl__durable_check,
+    .release_shard = kl__durable_release_shard,
 };

@@ -111,14 +111,32 @@ void kl_durable_interrupt(struct kl_engine *e, struct kl_durable_waiter *w) {
     pthread_mutex_unlock(&d->lock);
 }
 
-void kl__durable_wake(struct kl_engine *e, uint64_t hash) {
-    struct kl__durable *d = e->modules->durable;
-    pthread_mutex_lock(&d->lock);
-    d->stamps[hash % STAMPS]++;
-    for (struct kl_durable_waiter *w = kl_map_del(&d->waiters, key_of(&hash)), *next; w != NULL; w = next) {
+static void wake_list(struct kl_durable_waiter *w) {
+    for (struct kl_durable_waiter *next; w != NULL; w = next) {
         next = w->next;
         w->waits = false;
         kl_loop_post(w->loop, &w->task);
     }
+}
+
+void kl__durable_wake(struct kl_engine *e, uint64_t hash) {
+    struct kl__durable *d = e->modules->durable;
+    pthread_mutex_lock(&d->lock);
+    d->stamps[hash % STAMPS]++;
+    wake_list(kl_map_del(&d->waiters, key_of(&hash)));
+    pthread_mutex_unlock(&d->lock);
+}
+
+void kl__durable_release_shard(struct kl_engine *e, uint16_t shard, bool was_owner) {
+    struct kl__durable *d = e->modules->durable;
+    const struct kl_map_entry *en;
+    pthread_mutex_lock(&d->lock);
+    for (size_t i = 0; i < STAMPS; i++) {
+        d->stamps[i]++;
+    }
+    for (size_t it = 0; (en = kl_map_next(&d->waiters, &it)) != NULL;) {
+        wake_list(en->value);
+    }
+    kl_map_clear(&d->waiters);
     pthread_mutex_unlock(&d->lock);
 }

@@ -1,4 +1,5 @@
 /* The module descriptor of standing queries. A backup has only their definitions, with their topics. */
+#include "modules/standing/shards.h"
 #include "modules/standing/standing.h"
 #include "storage/shard/module.h"
 
@@ -30,4 +31,6 @@ const struct kl__module kl__standing_module = {
     .applied = reload_definitions,
     .commit = &kl__standing_commit_ops,
     .forget_user = kl__standing_forget_user,
+    .acquire_shard = kl__standing_acquire_shard,
+    .release_shard = kl__standing_release_shard,
 };

@@ -6,6 +6,7 @@
  * be bound is broken until its table changes again. Its entries are kept, so that the eventual backfill publishes only
  * the changes made in the meantime. */
 #include "modules/standing/internal.h"
+#include "modules/standing/shards.h"
 #include "modules/state.h"
 
 #include <stdio.h>
@@ -516,6 +517,38 @@ void kl__standing_become_leader(struct kl_engine *e) {
     kl__standing_recover(s);
     s->has_work = s->all_need_cleanup = true;
     pthread_rwlock_unlock(&s->lock);
+}
+
+enum kl_rc kl__standing_acquire_shard(struct kl_engine *e, uint16_t shard, struct kl_err *err) {
+    struct kl__standing *s = e->modules->standing;
+    if (!e->follows) {
+        pthread_rwlock_wrlock(&s->lock);
+        kl__standing_recover(s);
+        s->has_work = s->all_need_cleanup = true;
+        pthread_rwlock_unlock(&s->lock);
+    }
+    return KL_OK;
+}
+
+void kl__standing_release_shard(struct kl_engine *e, uint16_t shard, bool was_owner) {
+    struct kl__standing *s = e->modules->standing;
+    const struct kl_map_entry *en;
+    pthread_rwlock_wrlock(&s->lock);
+    for (size_t it = 0; (en = kl_map_next(&s->by_id, &it)) != NULL;) {
+        struct kl__standing_query *q = en->value;
+        if (kl_placement(KL_CF_DEAD, q->key).shard == shard) {
+            remove_query(s, q);
+        }
+    }
+    for (size_t it = 0; (en = kl_map_next(&s->abandoned, &it)) != NULL;) {
+        if (kl_placement(KL_CF_DEAD, kl_slice(en->key, en->key_len)).shard == shard) {
+            kl_map_del(&s->abandoned, kl_slice(en->key, en->key_len));
+        }
+    }
+    pthread_rwlock_unlock(&s->lock);
+    for (struct kl__standing_alarm *a; (a = kl__standing_alarm_take(s, shard, INT64_MAX)) != NULL;) {
+        kl__standing_alarm_free(a);
+    }
 }
 
 void kl__standing_registry_deinit(struct kl__standing *s) {

@@ -6,6 +6,7 @@
 #include "modules/state.h"
 #include "storage/scan/scan.h"
 #include "storage/shard/pool.h"
+#include "storage/shard/shard_map.h"
 #include "storage/shard/standing_ops.h"
 
 #include <stdlib.h>
@@ -34,7 +35,9 @@ static void maintain_queries(struct kl__standing *s) {
     for (size_t i = 0; i < list.n && !s->engine->stopping && !s->engine->follows; i++) {
         struct kl__standing_query *q = list.at[i];
         struct kl_err err = {0};
-        if (q->is_removed || q->n_backfills > 0) {
+        bool is_moving =
+            q->definition.user.len > 0 && !kl__serves_shard(s->engine, kl_placement(KL_CF_DEAD, q->key).shard);
+        if (q->is_removed || q->n_backfills > 0 || is_moving) {
             s->has_work = true;
         } else if (needs_record_update(q)) {
             kl__standing_store(s->engine, q);
@@ -50,7 +53,7 @@ static void maintain_queries(struct kl__standing *s) {
 }
 
 static enum kl_rc clean_scope(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
-    return kl__standing_clean(ctx, scope, err);
+    return kl__owns_shard(ctx, scope->shard) ? kl__standing_clean(ctx, scope, err) : KL_OK;
 }
 
 /* Removes the stored result entries of dropped queries from the scopes (users' or shared data) that are marked for
@@ -69,7 +72,7 @@ static void clean_scopes(struct kl__standing *s) {
     enum kl_rc rc = all ? kl__standing_each_scope(e, NULL, kl_format() < KL_FORMAT_DUE, clean_scope, e, &err) : KL_OK;
     for (size_t it = 0; !all && rc == KL_OK && (en = kl_map_next(&users, &it)) != NULL;) {
         const struct kl_scope scope = kl__standing_scope(e, kl_slice(en->key, en->key_len));
-        rc = kl__standing_clean(e, &scope, &err);
+        rc = clean_scope(e, &scope, &err);
     }
     kl_map_deinit(&users);
     if (rc != KL_OK) {

@@ -4,6 +4,7 @@
  * A topic is read from its end, without a consumer group. Each partition has one consume request, which is renewed as
  * long as the queue has space. A slow client therefore misses only the messages that the topic's retention removes in
  * the meantime. */
+#include "live/moves.h"
 #include "modules/topics/route.h"
 #include "net/pg/pg.h"
 
@@ -333,6 +334,10 @@ struct kl_slice kl_net__pg_next_message(void *ctx, enum kl_pg_feed feed) {
     struct kl_net__pg *c = ctx;
     struct kl_net__pg_feeds *f = c->feeds;
     release_frame(f, feed);
+    if (kl_live_client_has_moved(f->clients[feed])) {
+        kl_pg_end(c->session, "57P01", "terminating connection because the user's shard is moving to another group");
+        return KL_SLICE_NONE;
+    }
     if (kl_live_client_overrun(f->clients[feed])) {
         kl_pg_end(c->session, "53200", "terminating connection: could not queue a live query message");
         return KL_SLICE_NONE;

@@ -8,6 +8,7 @@
  * so metrics stay available when the server is overloaded, which is when they are needed most. */
 #include "connector/connector.h"
 #include "duck/duck.h"
+#include "groups/moves.h"
 #include "net/routes/routes.h"
 #include "txn/footprint.h"
 
@@ -36,6 +37,7 @@ struct scrape {
     struct kl_cluster_state cluster;
     struct kl_cluster_stats cluster_stats;
     uint64_t leads;
+    struct kl_move_stats moves;
 };
 
 enum kind { GAUGE, COUNTER, DURATIONS, SIZES };
@@ -53,6 +55,11 @@ struct metric {
 
 static void put_value(struct kl_buf *b, const char *name, const char *labels, uint64_t value) {
     kl_buf_printf(b, "kalamdb_%s%s %" PRIu64 "\n", name, labels, value);
+}
+
+static void put_moves(struct kl_buf *b, const char *name, const struct scrape *f) {
+    put_value(b, name, "{result=\"completed\"}", f->moves.completed);
+    put_value(b, name, "{result=\"aborted\"}", f->moves.aborted);
 }
 
 static void put_build(struct kl_buf *b, const char *name, const struct scrape *f) {
@@ -361,6 +368,9 @@ static const struct metric metrics[] = {
     {"cluster_peer_rtt_seconds", GAUGE, "Round-trip time to the peer.", BY(put_round_trips)},
     {"cluster_clock_offset_seconds", GAUGE, "How far the peer's clock is ahead of this node's clock.",
         BY(put_clock_offsets)},
+    {"cluster_shards", GAUGE, "User shards that this node's group owns.", AT(moves.shards)},
+    {"cluster_moves_total", COUNTER, "Shard moves that this node ended as the leader of group 0.", BY(put_moves)},
+    {"cluster_move_pause_seconds", DURATIONS, "Time from the freeze of a shard until its switch.", AT(moves.pause_ns)},
     {"cluster_commit_seconds", DURATIONS, "Time until a quorum had a log entry on disk.", AT(cluster_stats.commit_ns)},
     {"cluster_read_wait_seconds", DURATIONS, "Time that reads waited for the read barrier.", AT(cluster_stats.read_ns)},
     {"cluster_log_sync_seconds", DURATIONS, "Time until log entries were on this node's disk.",
@@ -461,6 +471,7 @@ static void collect_metrics(struct kl_net *n, struct scrape *ret) {
         ret->clustered = true;
         kl_cluster_state(c, &ret->cluster);
         kl_cluster_stats(c, &ret->cluster_stats);
+        kl_move_stats(n->options.engine, &ret->moves);
         ret->leads = ret->cluster.role == KL_ROLE_LEADER;
     }
     kl_net_stats(n, &ret->net);

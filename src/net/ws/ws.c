@@ -11,6 +11,7 @@
  *
  * All code runs in an event loop callback that ends with kl_net__ws_finish_event(), which sends the queued output and
  * destroys a dead connection. Other functions only set `closing` or `dead` and return. */
+#include "live/moves.h"
 #include "net/ws/ws.h"
 
 #include <stdlib.h>
@@ -212,7 +213,9 @@ static const struct kl_net__transport_ops transport_ops = {.input = on_input, .w
 
 static void on_frames_ready(void *ctx) {
     struct kl_net__ws *ws = ctx;
-    if (ws->client && kl_live_client_overrun(ws->client)) {
+    if (ws->client && kl_live_client_has_moved(ws->client)) {
+        kl_net__ws_close(ws, 1001, "the user's shard is moving to another group");
+    } else if (ws->client && kl_live_client_overrun(ws->client)) {
         kl_net__ws_close(ws, 1008, "the client is not reading the data that it requested");
     }
     kl_net__ws_finish_event(ws);

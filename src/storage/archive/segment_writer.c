@@ -2,6 +2,7 @@
 #include "storage/archive/segment_writer.h"
 #include "storage/scan/replicas.h"
 #include "storage/shard/owner_key.h"
+#include "storage/shard/shard_map.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -15,6 +16,7 @@ enum kl_rc kl__segment_build_init(
     struct kl__segment_build *m, struct kl_engine *e, uint32_t table, const _Atomic bool *stop) {
     *m = (struct kl__segment_build){
         .engine = e, .stop = stop, .until = {.cancelled = stop}, .table = kl_catalog_table(e->options.catalog, table)};
+    m->begun_ns = kl_clock_mono_ns();
     kl_arena_init(&m->arena, ARENA_BYTES);
     return m->table != NULL ? KL_OK : KL_E_NOT_FOUND;
 }
@@ -83,6 +85,9 @@ enum kl_rc kl__segment_build_may_commit(
     if (m->segment.path != NULL && m->first_id != m->engine->first_id) {
         /* Another leader may have removed the uncommitted segment file as garbage in the meantime. */
         return kl_fail(err, KL_E_IO, "the cluster's leader changed while the segment was being written");
+    }
+    if (kl__shard_arrived_since(m->engine, m->scope.shard, m->begun_ns)) { /* and so may another group */
+        return kl_fail(err, KL_E_IO, "the shard was moved while the segment was being written");
     }
     bool known = m->segment.path == NULL || kl_cat_storage(w->cat, kl_slice_str(m->segment.storage_id)) != NULL;
     return known ? KL_OK

@@ -20,6 +20,7 @@ struct kl__segment_build {
     /* engine->first_id before the segment's file was stored; a different value at commit means that leadership has
      * changed */
     int64_t first_id;
+    int64_t begun_ns;
     int64_t covers_from, covers_to; /* _seq range that the segment covers; 0 means the range of its rows */
     /* Command that adds the segment to the partition by calling kl__segment_build_put. Runs on the shard's writer
      * thread. KL__SEGMENT_BUILD_OF(c) returns this struct. */

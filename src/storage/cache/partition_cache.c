@@ -9,6 +9,7 @@
  * owner. One user therefore cannot monopolize the cache, and if the working set does not fit, part of it stays cached
  * instead of thrashing. */
 #include "storage/cache/internal.h"
+#include "storage/cache/shard_cache.h"
 
 #include <stdlib.h>
 
@@ -212,6 +213,18 @@ void kl__partition_cache_drop(struct kl__partition_cache *r, uint32_t table, con
     for (struct kl__cached_partition *next; p != NULL; p = next) {
         next = user != NULL ? NULL : p->newer;
         if (p->table == table) {
+            remove_partition(r, p, &evicted);
+        }
+    }
+    unlock_cache(r, evicted);
+}
+
+void kl__partition_cache_drop_shard(struct kl__partition_cache *r, uint16_t shard, unsigned user_shards) {
+    struct kl__cached_partition *evicted = NULL;
+    pthread_mutex_lock(&r->lock);
+    for (struct kl__cached_partition *p = r->oldest, *next; p != NULL; p = next) {
+        next = p->newer;
+        if (p->user.len > 0 && kl_shard_of_user(p->user, user_shards) == shard) {
             remove_partition(r, p, &evicted);
         }
     }

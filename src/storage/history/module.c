@@ -30,6 +30,14 @@ static enum kl_rc check_history(
     return kl__each_partition_in(e, KL_CF_DEAD, KL_CHANGES_ID, check_scope, &(struct check){e, report, ctx}, err);
 }
 
+/* Keeps the timestamps of the shard's changes increasing, even if the previous owner's clock was ahead. */
+static enum kl_rc acquire_shard(struct kl_engine *e, uint16_t shard, struct kl_err *err) {
+    int64_t floor_us = (kl_snowflake_ms(e->replication.last_seq) + 1) * 1000, last_us = e->last_change_us;
+    while (last_us < floor_us && !atomic_compare_exchange_weak(&e->last_change_us, &last_us, floor_us)) {
+    }
+    return KL_OK;
+}
+
 const struct kl__module kl__history_module = {
     .name = "history",
     .records =
@@ -42,4 +50,5 @@ const struct kl__module kl__history_module = {
     .timers = {{kl__history_complete_index, KL__STARTED_MS, KL__SWEEP_MS, KL__ON_LEADER}},
     .due = {[KL__DUE_HISTORY] = &kl__history_task},
     .check = check_history,
+    .acquire_shard = acquire_shard,
 };

@@ -1,6 +1,6 @@
 /* The module descriptor of text and vector indexes, whose entries are stored with their tables. */
 #include "storage/index/text.h"
-#include "storage/index/vector.h"
+#include "storage/index/vector_internal.h"
 #include "storage/shard/module.h"
 
 static void init(struct kl_engine *e) {
@@ -19,4 +19,5 @@ const struct kl__module kl__search_module = {
     .init = init,
     .deinit = deinit,
     .forget_user = kl__vector_erase,
+    .release_shard = kl__vector_release_shard,
 };

@@ -74,4 +74,7 @@ void kl__vector_files_drop(struct kl_engine *e, uint32_t index);
 /* Deletes the graph files of a user for all indexes. */
 void kl__vector_files_erase(struct kl_engine *e, struct kl_slice user);
 
+/* Removes a shard's graphs from memory. Their files stay valid if the shard returns, because a move keeps each _seq. */
+void kl__vector_release_shard(struct kl_engine *e, uint16_t shard, bool was_owner);
+
 #endif

@@ -530,6 +530,20 @@ void kl__vector_erase(struct kl_engine *e, struct kl_slice user) {
     }
 }
 
+void kl__vector_release_shard(struct kl_engine *e, uint16_t shard, bool was_owner) {
+    struct kl__vectors *x = e->indexes.vectors;
+    const struct kl_map_entry *en;
+    pthread_mutex_lock(&x->lock);
+    for (size_t it = 0; (en = kl_map_next(&x->parts, &it)) != NULL;) {
+        struct kl__vector_part *p = en->value;
+        if (p->scope.shard == shard) {
+            drop_part(x, p);
+            it = 0;
+        }
+    }
+    pthread_mutex_unlock(&x->lock);
+}
+
 void kl__vectors_free(struct kl__vectors *x) {
     if (x == NULL) {
         return;

@@ -155,6 +155,7 @@ enum kl_rc kl__garbage_each(struct kl_engine *e, kl__visit_file *visit, void *ct
 
 struct sweep {
     struct kl_engine *engine;
+    int64_t begun_ns;
     const char *storage_id; /* storage to sweep, or NULL for all storages */
     bool wait;              /* wait for a path that another thread is writing or removing, instead of skipping it */
     struct kl__peers peers; /* the other nodes; empty outside a cluster */
@@ -249,6 +250,10 @@ static enum kl_rc remove_claimed(struct sweep *s, const struct file *f, struct k
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
     kl_pinned_release(&record);
+    uint16_t shard = kl_placement(KL_CF_META, f->key).shard;
+    if (!kl__serves_shard(e, shard) || kl__shard_arrived_since(e, shard, s->begun_ns)) {
+        return KL_OK; /* the record may be from an incomplete copy, or another group may read the file */
+    }
     if (kl_store_failed(
             e->options.store)) { /* the outcome of the last commit is unknown, and it may reference the file */
         return kl_fail(err, KL_E_IO, "the database is read-only");
@@ -337,19 +342,32 @@ static struct file *select_unreadable(struct kl_engine *e, struct file *files, u
     return unreadable;
 }
 
-/* If any of the files belongs to a SHARED table, waits until the other groups no longer read it. */
+/* Returns true if another group may read the file, because it belongs to a SHARED table or to a moved shard. */
+static bool has_remote_readers(struct kl_engine *e, const struct file *f) {
+    const struct kl_placement p = kl_placement(KL_CF_META, f->key);
+    return p.kind != KL_PLACED_SHARD ||
+           (kl__shard_placement(e, p.shard).epoch > 0 &&
+               e->sharding->shards[p.shard].acquired_ns >= e->sharding->readers_checked_ns);
+}
+
+/* Waits until the other groups no longer read the files. Any of them may be a former owner of a shard. */
 static enum kl_rc wait_for_groups(
     struct kl_engine *e, const struct file *files, int64_t timeout_ms, struct kl_err *err) {
-    while (files != NULL && kl_placement(KL_CF_META, files->key).kind == KL_PLACED_SHARD) {
+    while (files != NULL && !has_remote_readers(e, files)) {
         files = files->next;
     }
+    if (files == NULL) {
+        return KL_OK;
+    }
+    int64_t now_ns = kl_clock_mono_ns();
     struct kl__feed_position at;
     KL_TRY(kl__feed_position_at(e, NULL, &at, err));
-    for (uint16_t group = 1; files != NULL && group < KL_RAFT_GROUPS_MAX; group++) {
-        if (kl__raft_group(e, group).state > KL__GROUP_JOINING) {
+    for (uint16_t group = 0; group < KL_RAFT_GROUPS_MAX; group++) {
+        if (group != kl__own_group(e) && kl__raft_group(e, group).state > KL__GROUP_JOINING) {
             KL_TRY(kl__group_wait_for_readers(e, group, at.position, timeout_ms, err));
         }
     }
+    e->sharding->readers_checked_ns = now_ns;
     return KL_OK;
 }
 
@@ -359,7 +377,8 @@ static enum kl_rc clear_garbage(
     struct kl_engine *e, const char *storage_id, int64_t timeout_ms, bool wait, struct kl_err *err) {
     struct kl_arena arena;
     struct file *files;
-    struct sweep s = {.engine = e, .storage_id = storage_id, .wait = wait, .peers.all_present = true};
+    struct sweep s = {
+        .engine = e, .begun_ns = kl_clock_mono_ns(), .storage_id = storage_id, .wait = wait, .peers.all_present = true};
     if (e->cluster != NULL) {
         kl__peers_status(e, &s.peers);
     }

@@ -2,6 +2,7 @@
 #include "storage/shard/due_internal.h"
 #include "storage/shard/erased.h"
 #include "storage/shard/module.h"
+#include "storage/shard/shard_map.h"
 
 #include <stdlib.h>
 
@@ -164,7 +165,9 @@ void kl__due_before_commit(struct kl_engine *e, const struct kl_commit *commits,
     for (const struct kl_commit *c = commits; c < commits + n; c++) {
         struct kl__due_shard *shard = &e->background.due->shards[c->shard];
         d.record.cat = e->writers[c->shard % e->n_writers].cat; /* that writer is this thread, or is paused */
-        if (shard->is_recent_stale || shard->first_id != e->first_id) {
+        if (shard->is_recent_stale || shard->first_id != e->first_id ||
+            kl__shard_arrived_since(e, c->shard, shard->recent_ns)) {
+            shard->recent_ns = kl_clock_mono_ns();
             free(shard->recent);
             shard->recent = NULL;
             shard->first_id = e->first_id;

@@ -12,10 +12,12 @@ struct kl__due_shard {
     /* The timer may be running the keys up to this time, so new keys get a later one. They can then neither be deleted
      * by that run nor precede `cursor`. Written only by the shard's writer thread. */
     _Atomic int64_t claimed_s;
-    /* The next three fields belong to the shard's writer thread. */
+    /* The next four fields belong to the shard's writer thread. */
     struct kl__due_recent *recent; /* hash table of recently written keys, or NULL */
     bool is_recent_stale;          /* `recent` may have keys that the store does not have */
     int64_t first_id;              /* the engine's first_id, which identifies the leadership that `recent` is from */
+    int64_t recent_ns;             /* monotonic time at which `recent` was last cleared */
+    int64_t run_ns;                /* monotonic time at which the last run began; protected by kl__due.lock */
     struct kl_key cursor;          /* the last key that was run, or empty; protected by kl__due.lock */
 };
 struct kl__due {

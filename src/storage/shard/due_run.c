@@ -125,6 +125,9 @@ static enum kl_rc apply_finish(struct kl__cmd *c, struct kl__writer *w, struct k
     if (w->engine->first_id != w->engine->background.due->first_id) {
         return kl__fail_not_leader(w->engine, &c->err); /* another leader may have written the same keys again */
     }
+    if (kl__shard_arrived_since(w->engine, s->id, w->engine->background.due->shards[s->id].run_ns)) {
+        return KL_OK; /* so may another group, and the next run starts over */
+    }
     for (size_t i = 0; i < g->n; i++) {
         struct kl__due_work *work = &g->work[i];
         const struct kl__due_task *task = w->engine->background.due->tasks[work->key.kind];
@@ -146,6 +149,11 @@ static enum kl_rc apply_finish(struct kl__cmd *c, struct kl__writer *w, struct k
 /* Runs the shard's next group of keys, and sets g->n to their number. */
 static enum kl_rc run_group(struct group *g, struct kl_err *err) {
     struct kl__due_shard *shard = &g->engine->background.due->shards[g->shard];
+    int64_t previous_ns = shard->run_ns;
+    shard->run_ns = kl_clock_mono_ns();
+    if (kl__shard_arrived_since(g->engine, g->shard, previous_ns)) {
+        shard->cursor.len = 0;
+    }
     g->now_s = kl_clock_wall_ms() / 1000;
     if (g->now_s < shard->claimed_s) {
         shard->cursor.len = 0; /* the clock was set back, so the claim must be lowered even if no key is due */
@@ -210,7 +218,7 @@ static void run_until(struct kl_engine *e, int64_t until_ms) {
     }
     pthread_mutex_unlock(&due->lock);
 
-    if (g->failed_action != NULL && !e->stopping && !e->follows) {
+    if (g->failed_action != NULL && g->failure.rc != KL_E_WRONG_GROUP && !e->stopping && !e->follows) {
         kl_log_warn(TARGET, "could not %s; will retry later: %s", g->failed_action, g->failure.msg);
     }
     free(g);

@@ -96,6 +96,12 @@ struct kl__module {
     /* Runs on a follower's writer thread after an entry is committed, if `apply` has added to `pending`. */
     enum kl_rc (*applied)(struct kl_engine *e, const struct kl_map *pending, struct kl_err *err);
 
+    /* The end of a move, on the writer thread of every node (handover.h). A catalog change may be pending, so they
+     * must not acquire the catalog. `acquire_shard` runs just before the group serves a shard, whose records have
+     * already been passed to `apply`. `release_shard` runs after a shard or an aborted copy has been deleted. */
+    enum kl_rc (*acquire_shard)(struct kl_engine *e, uint16_t shard, struct kl_err *err);
+    void (*release_shard)(struct kl_engine *e, uint16_t shard, bool was_owner);
+
     /* Runs on the leader's writer thread after a catalog is published. */
     void (*catalog_changed)(struct kl_engine *e, const struct kl_cat *before, const struct kl_cat *after);
     const struct kl__standing_ops *commit; /* the callbacks on the commit path, which exactly one module has */

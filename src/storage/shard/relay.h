@@ -102,5 +102,8 @@ void kl__streams_copy(struct kl__streams *s, int64_t known_seq, struct kl_buf *o
 /* Applies a record on a follower. The resulting changes borrow from the record until kl__writer_end_batch. After an
  * error, the caller must start a new session. */
 enum kl_rc kl__streams_apply_record(struct kl__writer *w, const struct kl__relay_record *r, struct kl_err *err);
+/* Replaces a shard's rows with the result of kl__streams_copy in another Raft group, and relays them to the followers.
+ * Uses only the body and the clock of the record. Runs on the leader. */
+enum kl_rc kl__streams_import(struct kl__writer *w, const struct kl__relay_record *r, struct kl_err *err);
 
 #endif

@@ -3,11 +3,13 @@
 #include "auth/user_keys.h"
 #include "storage/shard/due.h"
 #include "storage/shard/feed.h"
+#include "storage/shard/handover.h"
 #include "storage/shard/replicate.h"
 #include "storage/shard/shard_map.h"
 #include "storage/shard/writer.h"
 
 #include <signal.h>
+#include <stdlib.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -62,7 +64,7 @@ enum kl_rc kl__replicate(struct kl_engine *e, const struct kl_commit *commits, s
 }
 
 /* An entry that the cluster has committed must reach the store, so this retries while the disk is full. */
-enum kl_rc kl__apply_commits(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err) {
+static enum kl_rc store_commits(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err) {
     enum kl_rc rc;
     if (kl__has_other_groups(e) && kl__owns_global_data(e)) {
         KL_TRY(kl__feed_record(e, commits, n, err));
@@ -75,8 +77,20 @@ enum kl_rc kl__apply_commits(struct kl_engine *e, const struct kl_commit *commit
     for (size_t i = 0; rc == KL_OK && i < n; i++) {
         e->replication.last_seq = KL_MAX(e->replication.last_seq, commits[i].last_seq);
     }
-    KL_TRY(rc);
-    return kl__shard_map_update(e, commits, n, err);
+    return rc;
+}
+
+enum kl_rc kl__apply_commits(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err) {
+    if (!kl__has_other_groups(e) || kl__is_joining(e)) {
+        KL_TRY(store_commits(e, commits, n, err));
+        return kl__shard_map_update(e, commits, n, err);
+    }
+    struct kl__handovers handovers = {0};
+    enum kl_rc rc = kl__handovers_begin(e, commits, n, &handovers, err);
+    rc = rc == KL_OK ? store_commits(e, commits, n, err) : rc;
+    rc = rc == KL_OK ? kl__handovers_end(e, commits, n, &handovers, err) : rc;
+    free(handovers.all);
+    return rc;
 }
 
 /* Rows of STREAM tables are not in the Raft log, so their highest _seq is tracked separately. The cursor for such a

@@ -1,6 +1,7 @@
 /* Counters for SERIAL and identity columns. See sequence.h. */
 #include "storage/shard/replicate.h"
 #include "storage/shard/sequence.h"
+#include "storage/shard/shard_map.h"
 
 #include <stdlib.h>
 
@@ -15,11 +16,11 @@ struct position {
 
 struct kl__counter {
     _Atomic unsigned holders;
-    /* The next three fields are protected by the registry's lock. */
+    /* The next four fields are protected by the registry's lock. */
     struct position at;
     /* engine->first_id when the counter was loaded; it changes with each new leadership, which forces a reload */
     int64_t first_id;
-    int64_t used_ns;
+    int64_t loaded_ns, used_ns;
     /* The remaining fields are immutable. */
     uint16_t shard;
     uint32_t table, column;
@@ -115,6 +116,10 @@ static bool read_own(const struct kl__counter *c, struct kl_batch *own, struct p
     return has;
 }
 
+static bool is_loaded(const struct kl_engine *e, const struct kl__counter *c) {
+    return c->first_id == e->first_id && !kl__shard_arrived_since(e, c->shard, c->loaded_ns);
+}
+
 static enum kl_rc load(struct kl_engine *e, struct kl__counter *c, const struct kl_sequence *s, struct kl_err *err) {
     struct kl_pinned record;
     int64_t first_id = e->first_id;
@@ -171,10 +176,12 @@ static enum kl_rc open_counter(struct kl_engine *e, const struct kl__counter_ref
         memcpy(c->key, k.data, k.len);
         kl_map_put(&e->counters->map, name, c);
     }
-    if (c->first_id != e->first_id) {
+    int64_t now_ns = kl_clock_mono_ns();
+    if (!is_loaded(e, c)) {
         KL_TRY(load(e, c, s, err));
+        c->loaded_ns = now_ns;
     }
-    c->used_ns = kl_clock_mono_ns();
+    c->used_ns = now_ns;
     hold(held, c);
     *ret = c;
     return KL_OK;
@@ -287,7 +294,7 @@ void kl__counter_store(
     pthread_mutex_lock(&e->counters->lock);
     read_own(c, own, &c->at);
     struct position at = c->at;
-    bool is_current = c->first_id == e->first_id;
+    bool is_current = is_loaded(e, c);
     c->used_ns = kl_clock_mono_ns();
     pthread_mutex_unlock(&e->counters->lock);
     if (is_current && is_defined(c, cat)) {

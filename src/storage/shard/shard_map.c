@@ -72,7 +72,7 @@ static struct kl_reader open_value(struct kl_slice value) {
     return r;
 }
 
-static bool decode_placement(struct kl_slice value, struct kl__shard_placement *ret) {
+bool kl__shard_placement_decode(struct kl_slice value, struct kl__shard_placement *ret) {
     struct kl_reader r = open_value(value);
     ret->owner = kl_read_le16(&r);
     ret->epoch = kl_read_le32(&r);
@@ -147,7 +147,7 @@ static enum kl_rc apply_record(struct kl_engine *e, struct kl_slice key, struct 
         ok = set_group(map, id, value);
     } else if (ok && kind == KL_META_PLACEMENT) {
         struct kl__shard_placement placement;
-        ok = decode_placement(value, &placement);
+        ok = kl__shard_placement_decode(value, &placement);
         map->shards[id].placement = ok ? placement : (struct kl__shard_placement){.is_lost = true};
         update_served(e, &map->shards[id]);
     } else if (ok) {
@@ -157,6 +157,8 @@ static enum kl_rc apply_record(struct kl_engine *e, struct kl_slice key, struct 
         ok = !r.failed && map->shards[id].stage <= KL__MOVE_READY;
         update_served(e, &map->shards[id]);
     }
+    map->version++;
+    pthread_cond_broadcast(&map->new_version);
     pthread_cond_broadcast(&map->changed);
     pthread_mutex_unlock(&map->lock);
     return ok ? KL_OK : kl_fail(err, KL_E_CORRUPT, "a record of the shard map is corrupt");
@@ -169,6 +171,7 @@ enum kl_rc kl__shard_map_load(struct kl_engine *e, struct kl_err *err) {
     pthread_condattr_init(&monotonic);
     pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC);
     pthread_cond_init(&map->changed, &monotonic);
+    pthread_cond_init(&map->new_version, &monotonic);
     pthread_condattr_destroy(&monotonic);
     pthread_mutex_init(&map->lock, NULL);
     map->is_enabled = kl__own_group(e) != 0;
@@ -199,6 +202,7 @@ void kl__shard_map_free(struct kl_engine *e) {
             free(e->sharding->routes[i]);
         }
         pthread_cond_destroy(&e->sharding->changed);
+        pthread_cond_destroy(&e->sharding->new_version);
         pthread_mutex_destroy(&e->sharding->lock);
         free(e->sharding->shards);
         free(e->sharding);
@@ -297,7 +301,8 @@ enum kl_rc kl__fence_shard(
     struct kl_buf copy = {0};
     enum kl_rc rc = batch != NULL ? kl_batch_get(batch, KL_CF_META, key, &copy, err)
                                   : kl_store_get(e->options.store, snap, KL_CF_META, key, &pinned, err);
-    bool is_current = rc == KL_OK && decode_placement(batch != NULL ? kl_buf_view(&copy) : pinned.value, &then) &&
+    bool is_current = rc == KL_OK &&
+                      kl__shard_placement_decode(batch != NULL ? kl_buf_view(&copy) : pinned.value, &then) &&
                       then.epoch == epoch;
     kl_pinned_release(&pinned);
     kl_buf_deinit(&copy);

@@ -39,6 +39,7 @@ struct kl__mapped_shard {
     enum kl__move_stage stage; /* applies only while stage_move_id is the move in progress */
     uint64_t stage_move_id;
     _Atomic int64_t served_epoch; /* the epoch if this group serves the shard, or -1; read without the lock */
+    _Atomic int64_t acquired_ns;  /* monotonic time at which this node saw its group gain the shard, or 0 */
 };
 struct kl__sharding {
     _Atomic bool is_enabled;
@@ -50,9 +51,13 @@ struct kl__sharding {
     _Atomic int64_t feed_seq;       /* the highest _seq of that entry */
     int64_t previous_feed_seq;      /* feed_seq before the last commit that changed it; writer thread only */
     struct kl__groups_layer *layer; /* the state of groups/ */
+    /* Former owners no longer read the files of the shards that were acquired before this monotonic time. */
+    _Atomic int64_t readers_checked_ns;
 
     pthread_mutex_t lock;   /* protects the following fields; only a mailbox's lock is acquired under it */
     pthread_cond_t changed; /* signaled when feed_position or a record of the map changes */
+    uint64_t version;       /* increases when a record of the map changes */
+    pthread_cond_t new_version;
     struct kl__raft_group groups[KL_RAFT_GROUPS_MAX];
     struct kl__mapped_shard *shards;
     struct kl__group_route *routes[KL_RAFT_GROUPS_MAX]; /* see group_requests.c; NULL for unknown groups */
@@ -73,6 +78,11 @@ static inline bool kl__has_other_groups(const struct kl_engine *e) {
 /* Returns true if this group owns the shard, and it is neither frozen nor lost. Group 0 owns the internal shards. */
 static inline bool kl__serves_shard(const struct kl_engine *e, uint16_t shard) {
     return !kl__is_sharded(e) || (shard < e->n_shards && e->sharding->shards[shard].served_epoch >= 0);
+}
+/* Returns true if this group has gained the shard after a monotonic time. Another group may then have changed the shard
+ * since that time, so state from before it is stale. */
+static inline bool kl__shard_arrived_since(const struct kl_engine *e, uint16_t shard, int64_t since_ns) {
+    return kl__is_sharded(e) && e->sharding->shards[shard].acquired_ns > since_ns;
 }
 
 /* Creates e->sharding from the stored records. Called at startup, once e->n_shards is set. */
@@ -100,6 +110,8 @@ enum kl__move_stage kl__move_stage(struct kl_engine *e, uint16_t shard);
 void kl__raft_group_put(struct kl_batch *b, uint16_t group, const struct kl__raft_group *record);
 /* Adds a shard's record to the batch. */
 void kl__shard_placement_put(struct kl_batch *b, uint16_t shard, const struct kl__shard_placement *record);
+/* Decodes the value of a shard's record. Returns false if it is malformed. */
+bool kl__shard_placement_decode(struct kl_slice value, struct kl__shard_placement *ret);
 /* Adds this group's stage in a move to the batch. The record has no effect once that move has ended. */
 void kl__move_stage_put(struct kl_batch *b, uint16_t shard, enum kl__move_stage stage, uint64_t move_id);
 

@@ -18,6 +18,7 @@
  *
  * In a cluster, only the leader expires and evicts rows, and the followers apply its changes (stream_relay.c). */
 #include "base/format.h"
+#include "storage/shard/shard_map.h"
 #include "storage/shard/stream_cursor.h"
 #include "storage/shard/stream_rows.h"
 
@@ -625,7 +626,7 @@ int64_t kl__stream_gc_horizon(struct kl__streams *s, uint32_t table, struct kl_s
 }
 
 int64_t kl__streams_expire(struct kl__streams *s, struct kl__writer *w, int64_t now_ns) {
-    if (s->n_heap == 0 || s->engine->follows) {
+    if (s->n_heap == 0 || s->engine->follows || !kl__serves_shard(s->engine, s->shard)) {
         return INT64_MAX;
     }
     size_t left = KL__STREAM_STEP_ROWS;

@@ -4,6 +4,7 @@
  * The oldest rows of the user who holds the most memory are evicted as if they had expired. They may belong to another
  * writer thread, so each round of eviction is a call to that user's shard. Only one round runs at a time, and it posts
  * the next if necessary. */
+#include "storage/shard/shard_map.h"
 #include "storage/shard/stream.h"
 
 #include <stdlib.h>
@@ -24,7 +25,7 @@ static void run_round(struct kl_shard_call *call) {
     struct kl__writer *w = kl__writer_current();
     struct kl_engine *e = w->engine;
     uint64_t limit = e->options.stream_max_bytes;
-    if (!e->follows) {
+    if (!e->follows && kl__serves_shard(e, call->shard)) {
         kl__streams_evict(kl__shard(e, call->shard)->streams, w, r->largest * 3 / 4, limit - limit / SPARE_PARTS);
         kl__writer_flush(w);
     }

@@ -113,6 +113,7 @@ struct reading {
     struct kl_engine *engine;
     struct kl_reader reader;
     int64_t clock_ns;
+    bool is_import; /* the record is from another Raft group, whose _seq may be lower than this node's */
     /* Identifies the partition whose rows are being read; its `table` is NULL if the table was dropped. */
     struct kl_change of;
     struct kl__stream_row *rows;
@@ -249,7 +250,8 @@ static void apply_shard(struct reading *x) {
     struct kl_change change = {.op = KL_CHANGE_MANY, .shard = kl_read_le16(&x->reader)};
     change.prev_seq = kl_engine_cursor(x->engine, KL_TABLE_STREAM);
     struct kl_map named = {0};
-    change.seq = read_seq(x, change.prev_seq);
+    change.seq = read_seq(x, x->is_import ? 0 : change.prev_seq);
+    change.seq = KL_MAX(change.seq, change.prev_seq + 1);
     if (x->reader.failed || change.shard >= x->engine->n_shards) {
         x->reader.failed = true;
         return;
@@ -267,6 +269,7 @@ static void apply_shard(struct reading *x) {
     if (!x->reader.failed) {
         drop_others(x, &change, &named);
     }
+    x->of.shard = change.shard;
     kl_map_deinit(&named);
     kl__writer_end_batch(x->writer);
 }
@@ -291,4 +294,18 @@ enum kl_rc kl__streams_apply_record(struct kl__writer *w, const struct kl__relay
     } /* unknown record kinds come from a newer version and can be ignored safely */
     free(x.rows);
     return x.reader.failed ? kl_fail(err, KL_E_CORRUPT, "malformed relay record of kind %u", r->kind) : rc;
+}
+
+enum kl_rc kl__streams_import(struct kl__writer *w, const struct kl__relay_record *r, struct kl_err *err) {
+    struct reading x = {.writer = w, .engine = w->engine, .clock_ns = r->clock_ns, .is_import = true};
+    kl_reader_init(&x.reader, r->body);
+    apply_shard(&x);
+    free(x.rows);
+    if (x.reader.failed) {
+        return kl_fail(err, KL_E_CORRUPT, "malformed copy of the STREAM rows of a shard");
+    }
+    struct kl_buf body = {.limit = SIZE_MAX / 2};
+    kl__streams_copy(streams_of(&x), 0, &body);
+    send_record(streams_of(&x), KL__RELAY_SHARD, &body, 0);
+    return KL_OK;
 }

@@ -27,15 +27,16 @@ test('sharding stays enabled, and group 0 owns all shards', async () => {
     ),
     [[0, 'active']],
   );
-  for (const action of [
-    'REBALANCE SHARDS',
-    'STOP REBALANCE',
-    'MOVE SHARD 1 TO GROUP 2',
-    'DRAIN GROUP 1',
-    'RESUME GROUP 1',
-    'REMOVE GROUP 1 FORCE',
-  ]) {
-    await assert.rejects(root.ok(`CLUSTER ${action}`), /not supported yet/);
+  await root.all('CLUSTER REBALANCE SHARDS; CLUSTER STOP REBALANCE; CLUSTER MOVE SHARD 1 TO GROUP 0');
+  for (const [action, message] of [
+    ['MOVE SHARD 1 TO GROUP 2', /group 2 does not exist/],
+    ['MOVE SHARD 8 TO GROUP 0', /shard 8 does not exist/],
+    ['DRAIN GROUP 0', /only active group/],
+    ['RESUME GROUP 1', /group 1 does not exist/],
+    ['REMOVE GROUP 0', /cannot be removed/],
+    ['REMOVE GROUP 1 FORCE', /not supported yet/],
+  ] as const) {
+    await assert.rejects(root.ok(`CLUSTER ${action}`), message);
   }
   await assert.rejects(root.ok('CLUSTER DRAIN GROUP 256'), /the group ID/);
   await server.stop();

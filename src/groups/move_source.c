@@ -1,0 +1,155 @@
+/* The source of a shard move (move_internal.h). It keeps no state between requests, so a new leader can continue.
+ *
+ *     groups/pull     log id i64 | log index u64 | pull position      (id and index are 0 in the first request)
+ *                  -> log id i64 | log index u64 | is caught up u8 | feed position u64 | pull position | log entry
+ *     groups/freeze -> log index u64 | _seq i64 | horizons | monotonic clock in ns i64 | copy of the STREAM rows
+ *     groups/digest -> hash u64
+ *     horizons        count u32 | (table u32 | GC horizon i64), ...
+ *
+ * A pull returns the shard's operations in the log after the index, followed by the next page of keys. The page may be
+ * newer than those operations. Operations are physical, so the copy converges once it has all of them. */
+#include "cluster/history.h"
+#include "groups/move_internal.h"
+#include "storage/archive/archive.h"
+#include "storage/shard/peers.h"
+#include "storage/shard/relay.h"
+
+#define LOG_BYTES ((size_t)64 << 20) /* log entries that one pull examines, including those of other shards */
+
+/* Adds the operations of a log entry that belong to the shard. */
+static enum kl_rc filter_entry(struct kl_slice bytes, uint16_t shard, struct kl_batch *out, struct kl_err *err) {
+    struct kl_entry entry;
+    struct kl_op op;
+    enum kl_rc rc;
+    KL_TRY(kl_entry_open(bytes, &entry, err));
+    while ((rc = kl_entry_section(&entry, err)) == KL_OK) {
+        while ((rc = kl_entry_op(&entry, &op, err)) == KL_OK) {
+            bool has_scope = op.cf != KL_CF_META && op.cf != KL_CF_LOG;
+            if ((has_scope ? entry.scope.shard : kl_placement(op.cf, op.key).shard) == shard) {
+                KL_TRY(kl_entry_apply(&entry, &op, out, err));
+            }
+        }
+        if (rc != KL_E_END) {
+            return rc;
+        }
+    }
+    return rc == KL_E_END ? KL_OK : rc;
+}
+
+/* Adds the shard's operations after *index, and advances it. Stops at `last`, or when the response is full. */
+static enum kl_rc read_log(
+    struct kl_engine *e, uint16_t shard, uint64_t *index, uint64_t last, struct kl_batch *out, struct kl_err *err) {
+    enum kl_rc rc = KL_OK;
+    for (size_t bytes = 0; rc == KL_OK && *index < last;) {
+        struct kl_log_entry *entries[KL_CLUSTER_READ_MAX];
+        size_t n = 0;
+        rc = kl_cluster_read(e->cluster, *index + 1, entries, &n, err);
+        for (size_t i = 0; i < n; i++) {
+            if (rc == KL_OK && (*index == last || bytes >= LOG_BYTES || kl_batch_bytes(out) >= KL__GROUPS_PAGE_BYTES)) {
+                rc = KL_E_END;
+            }
+            if (rc == KL_OK) {
+                rc = entries[i]->bytes.len > 0 ? filter_entry(entries[i]->bytes, shard, out, err) : KL_OK;
+                bytes += entries[i]->bytes.len;
+                ++*index;
+            }
+            kl_log_entry_unref(entries[i]);
+        }
+    }
+    return rc == KL_E_END ? KL_OK : rc;
+}
+
+enum kl_rc kl__serve_pull(struct kl__groups_call *call, struct kl_err *err) {
+    struct kl_engine *e = call->engine;
+    struct kl__move move;
+    struct kl__pull pull;
+    KL_TRY(kl__move_read_request(call, &move, err));
+    int64_t log_id = (int64_t)kl_read_le64(&call->body);
+    uint64_t index = kl_read_le64(&call->body);
+    KL_TRY(kl__pull_decode(&call->body, &pull, err));
+    KL_TRY(kl_fault_check("move.pull", err));
+
+    struct kl_cluster_state state;
+    kl_cluster_state(e->cluster, &state);
+    uint64_t stored = kl__stored_index(e), last = KL_MAX(stored, state.applied_index);
+    if (log_id == 0) {
+        log_id = kl_cluster_log_id(e->cluster);
+        index = last;
+    } else if (log_id != kl_cluster_log_id(e->cluster)) {
+        return kl_fail(err, KL_E_NOT_FOUND, "group %u was recovered during the move", kl__own_group(e));
+    } else if (index > last) {
+        return kl__fail_not_leader(e, err); /* a page from this node would overwrite newer operations */
+    }
+
+    struct kl__feed_position feed;
+    struct kl_batch *batch = kl_batch_new(e->options.store);
+    enum kl_rc rc = read_log(e, move.shard, &index, last, batch, err);
+    rc = rc == KL_OK ? kl__pull_read(e, NULL, &pull, batch, err) : rc;
+    rc = rc == KL_OK ? kl__feed_position_at(e, NULL, &feed, err) : rc;
+    if (rc == KL_OK) {
+        kl_buf_le64(call->response, (uint64_t)log_id);
+        kl_buf_le64(call->response, index);
+        kl_buf_u8(call->response, index == last);
+        kl_buf_le64(call->response, feed.position);
+        kl__pull_encode(&pull, call->response);
+        rc = kl__entry_from_batch(batch, e->replication.last_seq, call->response, err);
+    }
+    kl_batch_free(batch);
+    return rc;
+}
+
+struct freeze {
+    struct kl__move move;
+    struct kl_buf state; /* the response after the _seq */
+};
+
+/* Freezes the shard, and encodes the state that is not among its keys. No command can change it in between. */
+static enum kl_rc freeze_shard(struct kl_engine *e, struct kl_batch *b, void *ctx, struct kl_err *err) {
+    struct freeze *x = ctx;
+    const struct kl_cat *cat = kl__writer_current()->cat;
+    KL_TRY(kl__move_check(e, x->move, err));
+    kl_buf_le32(&x->state, (uint32_t)kl_cat_n_tables(cat));
+    for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(cat, i);
+        kl_buf_le32(&x->state, t->id);
+        kl_buf_le64(&x->state, t->type == KL_TABLE_USER ? (uint64_t)kl__gc_horizon(e, t->id) : 0);
+    }
+    kl_buf_le64(&x->state, (uint64_t)kl_clock_mono_ns());
+    kl__streams_copy(kl__shard(e, x->move.shard)->streams, 0, &x->state);
+    if (x->state.failed) {
+        return kl_fail(err, KL_E_TOO_LARGE, "the STREAM rows of shard %d exceed the limit of %zu MiB for a move",
+            x->move.shard - KL_SHARD_USER0, x->state.limit >> 20);
+    }
+    kl__move_stage_put(b, x->move.shard, KL__MOVE_FROZEN, x->move.id);
+    return KL_OK;
+}
+
+enum kl_rc kl__serve_freeze(struct kl__groups_call *call, struct kl_err *err) {
+    struct kl_engine *e = call->engine;
+    struct freeze x;
+    KL_TRY(kl__move_read_request(call, &x.move, err));
+    KL_TRY(kl_fault_check("move.freeze", err));
+    kl_buf_init(&x.state, KL_PEER_BODY_MAX - KL__GROUPS_PAGE_BYTES);
+    enum kl_rc rc = kl__groups_change(e, freeze_shard, &x, err);
+    uint64_t index = kl__stored_index(e);
+    if (rc == KL_OK && index == 0) {
+        rc = kl_fail(err, KL_E_IO, "could not read the position of the store");
+    }
+    if (rc == KL_OK) {
+        kl_buf_le64(call->response, index);
+        kl_buf_le64(call->response, (uint64_t)kl_snowflake_next(e->options.ids));
+        kl_buf_slice(call->response, kl_buf_view(&x.state));
+        rc = kl_fault_check("move.frozen", err);
+    }
+    kl_buf_deinit(&x.state);
+    return rc;
+}
+
+enum kl_rc kl__serve_digest(struct kl__groups_call *call, struct kl_err *err) {
+    struct kl__move move;
+    uint64_t digest;
+    KL_TRY(kl__move_read_request(call, &move, err));
+    KL_TRY(kl__move_digest(call->engine, move.shard, &digest, err));
+    kl_buf_le64(call->response, digest);
+    return kl__move_check(call->engine, move, err);
+}

@@ -1,0 +1,244 @@
+/* Starts and ends shard moves (move_internal.h), on the leader of group 0. The planner stores only its goal and derives
+ * each move from the current shard map, so a new leader simply continues.
+ *
+ *     groups/move                     event u8 | pause in milliseconds u32
+ *     KL_META_MARK u8 | "rebalance"   -> enum kl__goal u8 */
+#include "groups/move_internal.h"
+
+#define BACKOFF_MS 1000 /* time after an abort in which the planner starts no move */
+
+static const char goal_key[] = {KL_META_MARK, 'r', 'e', 'b', 'a', 'l', 'a', 'n', 'c', 'e'};
+
+/* ---- records ---- */
+
+static enum kl__goal read_goal(struct kl_engine *e) {
+    struct kl_pinned record = {0};
+    enum kl_rc rc =
+        kl_store_get(e->options.store, NULL, KL_CF_META, kl_slice(goal_key, sizeof(goal_key)), &record, NULL);
+    enum kl__goal goal = rc == KL_OK && record.value.len == 1 ? (enum kl__goal)record.value.ptr[0] : KL__GOAL_NONE;
+    kl_pinned_release(&record);
+    return goal;
+}
+
+void kl__goal_put(struct kl_engine *e, struct kl_batch *b, enum kl__goal goal) {
+    const char value = (char)goal;
+    if (goal != KL__GOAL_DRAIN || read_goal(e) != KL__GOAL_BALANCE) {
+        kl_batch_put(b, KL_CF_META, kl_slice(goal_key, sizeof(goal_key)), kl_slice(&value, 1));
+    }
+}
+
+bool kl__group_is_moving(struct kl_engine *e, uint16_t group) {
+    for (unsigned shard = KL_SHARD_USER0; shard < e->n_shards; shard++) {
+        const struct kl__shard_placement p = kl__shard_placement(e, (uint16_t)shard);
+        if (p.move_id != 0 && (p.owner == group || p.target == group)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+uint64_t kl__move_start(struct kl_engine *e, struct kl_batch *b, uint16_t shard, uint16_t target) {
+    struct kl__shard_placement p = kl__shard_placement(e, shard);
+    KL_ASSERT(p.move_id == 0 && p.owner != target);
+    p.move_id = (uint64_t)kl_snowflake_next(e->options.ids);
+    p.target = target;
+    kl__shard_placement_put(b, shard, &p);
+    e->sharding->layer->moves.progress_ms[target] = kl_clock_mono_ms();
+    return p.move_id;
+}
+
+bool kl__move_abort(struct kl_engine *e, struct kl_batch *b, uint16_t shard) {
+    struct kl__shard_placement p = kl__shard_placement(e, shard);
+    if (p.move_id == 0) {
+        return false;
+    }
+    p.move_id = p.target = 0;
+    kl__shard_placement_put(b, shard, &p);
+    e->sharding->layer->moves.n_aborted++;
+    e->sharding->layer->moves.aborted_ms = kl_clock_mono_ms();
+    return true;
+}
+
+/* ---- events of the participants ---- */
+
+struct event {
+    struct kl__move move;
+    enum kl__move_event kind;
+    uint32_t pause_ms;
+};
+
+static enum kl_rc end_move(struct kl_engine *e, struct kl_batch *b, void *ctx, struct kl_err *err) {
+    const struct event *x = ctx;
+    KL_TRY(kl__move_check(e, x->move, err));
+    if (x->kind == KL__MOVE_ABORT) {
+        kl__move_abort(e, b, x->move.shard);
+        return kl_fault_check("move.abort", err);
+    }
+    const struct kl__shard_placement p = kl__shard_placement(e, x->move.shard);
+    kl__shard_placement_put(b, x->move.shard,
+        &(struct kl__shard_placement){.owner = p.target, .epoch = p.epoch + 1, .last_pause_ms = x->pause_ms});
+    return kl_fault_check("move.switch", err);
+}
+
+/* Records the progress of a move, or commits its outcome. */
+static enum kl_rc handle_event(struct kl_engine *e, struct event x, struct kl_err *err) {
+    struct kl__moves *moves = &e->sharding->layer->moves;
+    if (x.kind == KL__MOVE_PROGRESS) {
+        KL_TRY(kl__move_check(e, x.move, err));
+        moves->progress_ms[kl__shard_placement(e, x.move.shard).target] = kl_clock_mono_ms();
+        return KL_OK;
+    }
+    KL_TRY(kl__groups_change(e, end_move, &x, err));
+    if (x.kind == KL__MOVE_ABORT) {
+        return KL_OK;
+    }
+    moves->n_completed++;
+    kl_histogram_ns_shared(&moves->pause_ns, (int64_t)x.pause_ms * 1000000);
+    return kl_fault_check("move.switched", err);
+}
+
+enum kl_rc kl__serve_move_event(struct kl__groups_call *call, struct kl_err *err) {
+    struct event x;
+    KL_TRY(kl__move_read_request(call, &x.move, err));
+    x.kind = kl_read_u8(&call->body);
+    x.pause_ms = kl_read_le32(&call->body);
+    call->body.failed |= x.kind > KL__MOVE_ABORT;
+    KL_TRY(kl__check_read(&call->body, err));
+    return handle_event(call->engine, x, err);
+}
+
+enum kl_rc kl__move_report(
+    struct kl_engine *e, struct kl__move move, enum kl__move_event event, uint32_t pause_ms, struct kl_err *err) {
+    if (kl__owns_global_data(e)) {
+        return handle_event(e, (struct event){move, event, pause_ms}, err);
+    }
+    struct kl_buf body = {0}, response = {0};
+    struct kl_reader r;
+    kl__move_begin_request(e, move, &body);
+    kl_buf_u8(&body, (uint8_t)event);
+    kl_buf_le32(&body, pause_ms);
+    const struct kl__group_request q = {.name = "groups/move", .body = kl_buf_view(&body)};
+    enum kl_rc rc = kl__groups_call(e, q, &response, &r, err);
+    kl_buf_deinit(&body);
+    kl_buf_deinit(&response);
+    return rc;
+}
+
+/* ---- planning ---- */
+
+struct share {
+    bool is_active, is_available; /* an available group is online, and takes part in no move */
+    bool has_quota;
+    int shards; /* the number of shards after the current moves */
+    int excess; /* how far that is above the group's quota */
+};
+
+/* Computes each group's excess. The remainder of the division stays with the largest groups, which saves moves. Returns
+ * true if a move is in progress. */
+static bool compute_shares(struct kl_engine *e, struct share shares[KL_RAFT_GROUPS_MAX]) {
+    int n_active = 0, n_shards = 0;
+    bool is_moving = false;
+    for (uint16_t group = 0; group < KL_RAFT_GROUPS_MAX; group++) {
+        enum kl__group_state state = kl__raft_group(e, group).state;
+        shares[group] = (struct share){.is_active = state == KL__GROUP_ACTIVE, .is_available = group == 0};
+        n_active += shares[group].is_active;
+        if (group != 0 && state > KL__GROUP_JOINING) {
+            struct kl__group_status status;
+            kl__group_status(e, group, &status);
+            shares[group].is_available = kl__group_is_online(&status);
+        }
+    }
+    for (unsigned shard = KL_SHARD_USER0; shard < e->n_shards; shard++) {
+        const struct kl__shard_placement p = kl__shard_placement(e, (uint16_t)shard);
+        struct share *holder = &shares[p.move_id != 0 ? p.target : p.owner];
+        holder->excess = holder->shards += !p.is_lost;
+        n_shards += !p.is_lost;
+        if (p.move_id != 0) {
+            shares[p.owner].is_available = shares[p.target].is_available = false;
+            is_moving = true;
+        }
+    }
+    for (int rank = 0; rank < n_active; rank++) {
+        struct share *largest = NULL;
+        for (struct share *s = shares; s < shares + KL_RAFT_GROUPS_MAX; s++) {
+            if (s->is_active && !s->has_quota && (largest == NULL || s->shards > largest->shards)) {
+                largest = s;
+            }
+        }
+        KL_ASSERT(largest != NULL);
+        largest->has_quota = true;
+        largest->excess -= n_shards / n_active + (rank < n_shards % n_active);
+    }
+    return is_moving;
+}
+
+/* Starts one move toward the goal, or clears the goal if it has been reached. */
+static enum kl_rc plan_move(struct kl_engine *e, struct kl_batch *b, void *ctx, struct kl_err *err) {
+    struct share shares[KL_RAFT_GROUPS_MAX];
+    enum kl__goal goal = read_goal(e);
+    if (goal == KL__GOAL_NONE) {
+        return KL_OK;
+    }
+    bool has_work = compute_shares(e, shares);
+    int source = -1, target = -1;
+    for (int group = 0; group < KL_RAFT_GROUPS_MAX; group++) {
+        const struct share *s = &shares[group];
+        bool gives = s->excess > 0 && (goal == KL__GOAL_BALANCE || !s->is_active);
+        has_work |= gives;
+        if (s->is_available && gives && (source < 0 || s->excess > shares[source].excess)) {
+            source = group;
+        } else if (s->is_available && s->excess < (target < 0 ? 0 : shares[target].excess)) {
+            target = group;
+        }
+    }
+    if (!has_work) {
+        kl__goal_put(e, b, KL__GOAL_NONE);
+    }
+    /* The search starts at a random shard, so that one that cannot be moved does not block the others. */
+    unsigned first = (unsigned)kl_random_below(e->user_shards);
+    for (unsigned i = 0; source >= 0 && target >= 0 && i < e->user_shards; i++) {
+        uint16_t shard = (uint16_t)(KL_SHARD_USER0 + (first + i) % e->user_shards);
+        const struct kl__shard_placement p = kl__shard_placement(e, shard);
+        if (p.owner == source && !p.is_lost) {
+            kl__move_start(e, b, shard, (uint16_t)target);
+            break;
+        }
+    }
+    return KL_OK;
+}
+
+/* Aborts the moves whose target has stopped reporting. `elected_ms` is when this node became the leader. */
+static enum kl_rc abort_stalled(struct kl_engine *e, int64_t elected_ms, struct kl_err *err) {
+    for (unsigned shard = KL_SHARD_USER0; shard < e->n_shards; shard++) {
+        const struct kl__shard_placement p = kl__shard_placement(e, (uint16_t)shard);
+        int64_t progress_ms = e->sharding->layer->moves.progress_ms[p.target];
+        if (p.move_id != 0 && kl_clock_mono_ms() - KL_MAX(progress_ms, elected_ms) > KL__MOVE_STALL_MS) {
+            KL_TRY(kl__move_report(e, (struct kl__move){(uint16_t)shard, p.move_id}, KL__MOVE_ABORT, 0, err));
+            kl_log_warn("groups", "aborted the move of shard %u, because group %u made no progress",
+                shard - KL_SHARD_USER0, p.target);
+        }
+    }
+    return KL_OK;
+}
+
+void *kl__planner_main(void *engine) {
+    struct kl_engine *e = engine;
+    const struct kl__moves *moves = &e->sharding->layer->moves;
+    struct kl_err last = {0};
+    int64_t elected_ms = kl_clock_mono_ms();
+    kl_thread_name("planner");
+    for (uint64_t version = 0; !e->stopping; kl__move_wait_for_map(e, &version)) {
+        if (e->follows) {
+            elected_ms = kl_clock_mono_ms();
+            continue;
+        }
+        struct kl_err err = {0};
+        err.rc = abort_stalled(e, elected_ms, &err);
+        if (err.rc == KL_OK && moves->n_statements == 0 && kl_clock_mono_ms() - moves->aborted_ms >= BACKOFF_MS &&
+            read_goal(e) != KL__GOAL_NONE) {
+            err.rc = kl__groups_change(e, plan_move, NULL, &err);
+        }
+        kl__groups_log_failure(e, "plan shard moves", &err, &last);
+    }
+    return NULL;
+}

@@ -1,0 +1,149 @@
+// Tests that the state of each feature moves with its shard, and the statements that control moves.
+import assert from 'node:assert/strict';
+import { after, before, describe, test } from 'node:test';
+import { flush } from '../lib/cold.js';
+import { Streams } from '../lib/durable.js';
+import { addGroup, type Sharded, stopGroups, through } from '../lib/groups.js';
+import type { Client, Reply } from '../lib/http.js';
+import { shardOf, startEightShards, verifying } from '../lib/moves.js';
+import { eventually } from '../lib/random.js';
+import type { Server } from '../lib/server.js';
+import { Socket } from '../lib/ws.js';
+
+describe('shard moves', { concurrency: false }, () => {
+  const [firstEnv, env] = [verifying(), verifying()];
+  let cluster: Sharded, first: Server, second: Server, root: Client, ann: Client, shard: number;
+  const move = (group: number) => root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP ${group}`);
+  const untilState = (state: string) =>
+    eventually(async () => {
+      assert.equal(await root.value(`SELECT state FROM system.shards WHERE shard_id = ${shard}`), state);
+    }, 30_000);
+  const restartSecond = async (fault: string) => {
+    env.KALAMDB_FAULT = `${verifying().KALAMDB_FAULT},${fault}`;
+    await second.restart();
+  };
+
+  before(async () => {
+    cluster = await startEightShards({}, firstEnv);
+    [first] = cluster.groups[0];
+    root = first.root();
+    ann = await first.createUser('ann', 'dba');
+    shard = await shardOf(root, 'ann');
+    await ann.all(`CREATE NAMESPACE a; CREATE USER TABLE a.t (id SERIAL PRIMARY KEY, body TEXT);
+      CREATE USER TABLE a.large (id INT PRIMARY KEY, body TEXT); CREATE INDEX ON a.t (body);
+      CREATE STREAM TABLE a.typing (id INT PRIMARY KEY) WITH (TTL_SECONDS = 600); CREATE TOPIC a.alerts;
+      INSERT INTO a.t (body) VALUES ('archived'), ('old')`);
+    await flush(root, 'a.t');
+    [second] = await addGroup(cluster, 1, { env });
+  });
+  after(() => stopGroups(cluster));
+
+  test('rows, counters, STREAM rows and standing queries move away and back', async () => {
+    await ann.ok("ALTER TOPIC a.alerts ADD QUERY q (SELECT id FROM a.t WHERE body = 'new') FOR USER 'ann'");
+    await ann.ok("INSERT INTO a.large SELECT i, repeat('x', 500000) FROM generate_series(1, 6) i");
+    let body = 'old';
+    for (const [i, group] of [1, 0, 1, 0].entries()) {
+      await ann.all(`DELETE FROM a.typing WHERE TRUE; INSERT INTO a.typing VALUES (${i})`);
+      await move(group);
+      assert.deepEqual(await ann.rows('SELECT id FROM a.typing'), [[i]]);
+      assert.equal(await ann.value("SELECT id FROM a.t WHERE body = 'archived'"), 1);
+      assert.equal(await ann.value("INSERT INTO a.t (body) VALUES ('new') RETURNING id"), 3 + i);
+      assert.equal((await root.rows('CONSUME FROM a.alerts FROM EARLIEST')).length, i + 1);
+      assert.equal(await ann.value('SELECT body FROM a.t WHERE id = 2'), body);
+      assert.equal(await ann.value('SELECT count(*) FROM a.large'), `${6 - i}`);
+      body = `version ${i}`;
+      await ann.all(`UPDATE a.t SET body = '${body}' WHERE id = 2; DELETE FROM a.large WHERE id = ${6 - i}`);
+      for (let read = 0; read < 5; read++) {
+        assert.equal(await ann.value('SELECT body FROM a.t WHERE id = 2'), body); // fills the caches
+      }
+    }
+  });
+
+  test('an open transaction fails, even if its shard has returned', async () => {
+    const send = async (body: object) =>
+      (await (await ann.post('/v1/api/sql', body)).json()) as Reply & { transaction_id: string };
+    for (const groups of [[1], [0, 1], [0]]) {
+      const { transaction_id } = await send({ sql: "BEGIN; INSERT INTO a.t VALUES (99, '')", keep_transaction: true });
+      for (const group of groups) {
+        await move(group);
+      }
+      assert.equal((await send({ sql: 'COMMIT', transaction_id })).error?.sqlstate, '40001');
+    }
+    assert.deepEqual(await ann.rows('SELECT id FROM a.t WHERE id = 99'), []);
+  });
+
+  test('subscribers and readers of durable streams are disconnected', async () => {
+    const streams = new Streams(ann, ann.token);
+    await streams.create('log', 'a');
+    const reader = await streams.follow('log');
+    const [own, delegated] = [await Socket.open(ann), await Socket.open(root)];
+    own.subscribe('s', 'SELECT id FROM a.t');
+    delegated.subscribe('s', "EXECUTE AS USER 'ann' (SELECT count(*) FROM a.t)");
+    await Promise.all([own.take(1, 's'), delegated.take(1, 's')]);
+    await move(1);
+    assert.equal((await own.waitClosed()).code, 1001);
+    await delegated.find((m) => m.code === 'WRONG_GROUP');
+    await delegated.close();
+    await reader.ended;
+    await streams.append('log', 'b');
+    assert.equal(await streams.read('log'), 'ab');
+    await move(0);
+  });
+
+  test('MOVE SHARD fails after three aborts, which leave no copy behind', async () => {
+    await restartSecond('move.ready:1+');
+    await assert.rejects(move(1), /aborted 3 times/);
+    await ann.ok('DELETE FROM a.large WHERE id = 1');
+    await restartSecond('move.caught_up:2!');
+    await move(1);
+    assert.deepEqual(await ann.rows('SELECT id FROM a.large'), [[2]]);
+    await move(0);
+  });
+
+  test('subscriptions wait while a shard is frozen, and continue after STOP REBALANCE', async () => {
+    firstEnv.KALAMDB_FAULT += ',move.abort:1+'; // disables the timeout
+    await first.restart();
+    const socket = await Socket.open(ann);
+    const stopped = assert.rejects(move(1), /aborted by CLUSTER STOP REBALANCE/);
+    await second.wait();
+    socket.subscribe('rows', 'SELECT id FROM a.t');
+    socket.subscribe('result', 'SELECT count(*) FROM a.t');
+    socket.send({ type: 'sync', id: 1 });
+    await untilState('frozen');
+    assert.deepEqual(
+      socket.messages.filter((m) => m.type !== 'auth_success'),
+      [],
+    );
+    await root.ok('CLUSTER STOP REBALANCE');
+    await stopped;
+    await socket.find((m) => m.type === 'synced');
+    await ann.ok("INSERT INTO a.t (body) VALUES ('')");
+    for (const id of ['rows', 'result']) {
+      await socket.find((m) => m.type === 'change' && m.subscription_id === id);
+    }
+    await socket.close();
+    Object.assign(env, verifying());
+    await second.start();
+  });
+
+  test('a draining group accepts no shards, and the last other group can be removed', async () => {
+    const untilShards = (n: number) =>
+      eventually(async () => {
+        assert.equal(await root.value('SELECT shards FROM system.raft_groups WHERE group_id = 1'), n);
+      }, 60_000);
+    await root.ok('CLUSTER DRAIN GROUP 0');
+    await untilShards(8);
+    await assert.rejects(move(0), /group 0 is draining/);
+    await root.fail('CLUSTER DRAIN GROUP 1', undefined, /only active group/);
+    await through(second, ann).all('CLUSTER RESUME GROUP 0; CLUSTER REBALANCE SHARDS');
+    await untilShards(4);
+    await root.ok('CLUSTER DRAIN GROUP 1');
+    await untilShards(0);
+    await eventually(() => second.root().ok('CREATE NAMESPACE IF NOT EXISTS b'), 30_000); // waits for the feed
+    await second.stop();
+    await root.ok('CLUSTER REMOVE GROUP 1');
+    await second.start();
+    assert.equal((await second.wait()).code, 0);
+    assert.equal(await ann.value('SELECT count(*) FROM a.t'), '7');
+  });
+});
