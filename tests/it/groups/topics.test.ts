@@ -174,3 +174,48 @@ test('consumers use the partitions of all groups through any node', async (t) =>
   assert.deepEqual(await consume(first, "a.t GROUP 'g'"), ['0:0']);
   await first.fail5xx("CONSUME FROM a.t GROUP 'g'", /group 1 is unavailable/);
 });
+
+test('each message takes effect once while its partition moves back and forth', async (t) => {
+  const cluster = await startGroups([1, 1]);
+  t.after(() => stopGroups(cluster));
+  const [first, second] = cluster.groups.map(([node]) => node.root());
+  await first.all(`${SCHEMA}; CREATE SHARED TABLE a.seen (id INT);
+    ALTER TOPIC a.t SET (visibility_timeout_seconds = 1); CONSUME FROM a.t GROUP 'g'`);
+  const own = await partitionOf(first, 'root');
+  let written = 0;
+  let isMoving = true;
+
+  const handle = async () => {
+    for (const { offset } of await second.objects("CONSUME FROM a.t GROUP 'g'")) {
+      const table = Number(offset) % 2 === 0 ? 'a.effects' : 'a.seen'; // an atomic ACK, or an inbox record
+      const { error } = await second.sql(
+        `BEGIN; ACK a.t GROUP 'g' PARTITION ${own} OFFSET ${offset}; INSERT INTO ${table} VALUES (${offset}); COMMIT`,
+      );
+      assert.match(error?.sqlstate ?? 'none', /none|55000|40001/, error?.message);
+    }
+  };
+  const repeat = async (step: () => Promise<unknown>) => {
+    while (isMoving) {
+      await step();
+    }
+  };
+  const move = async () => {
+    for (const group of [1, 0, 1, 0]) {
+      const target = written + 20;
+      await eventually(() => assert.ok(written >= target), 60_000);
+      await first.ok(`CLUSTER MOVE SHARD ${own - 1024} TO GROUP ${group}`);
+    }
+  };
+  await Promise.all([
+    repeat(() => first.ok(`INSERT INTO a.own VALUES (${written++})`)),
+    repeat(handle),
+    move().finally(() => {
+      isMoving = false;
+    }),
+  ]);
+  await eventually(async () => {
+    await handle();
+    const ids = await first.rows('SELECT id FROM a.effects UNION ALL SELECT id FROM a.seen ORDER BY 1');
+    assert.deepEqual(ids.flat(), [...Array(written).keys()]);
+  }, 60_000);
+});
