@@ -154,8 +154,8 @@ const char *kl__archive_id(const struct kl__open_storage *s) { return s->id; }
 bool kl__archive_is_filesystem(const struct kl__open_storage *s) { return s->is_filesystem; }
 
 void kl__archive_close(struct kl_engine *e, struct kl__open_storage *s) {
-    struct kl__archive *a = e->archive.cold->archive;
     if (s != NULL) {
+        struct kl__archive *a = e->archive.cold->archive;
         pthread_mutex_lock(&a->lock);
         release_storage(a, s);
         pthread_mutex_unlock(&a->lock);
