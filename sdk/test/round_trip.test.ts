@@ -58,7 +58,7 @@ const generators: Record<string, () => unknown> = {
   JSON: json,
   BYTES: () => bytes(random.int(20)),
   ENCRYPTED: () => `\\x01${hex(76)}`,
-  DOCUMENT: () => `5${digits(18)}`,
+  DOCUMENT: () => null, // the server chooses the id, so no other value is stored as written
   'EMBEDDING(3)': () => list(3, float),
   FILE: () =>
     new FileRef({
