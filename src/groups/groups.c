@@ -1,6 +1,9 @@
 /* The module's descriptor and threads, and the dispatch of other groups' calls (calls.c). */
 #include "groups/move_internal.h"
+#include "storage/scan/scan_users.h"
 #include "storage/shard/module.h"
+#include "storage/shard/routing.h"
+#include "system/gather.h"
 
 #include <stdlib.h>
 
@@ -137,7 +140,8 @@ const struct kl__module kl__groups_module = {
     .name = "groups",
     .records = {{.id = KL_META_GROUP}, {.id = KL_META_PLACEMENT}, {.id = KL_META_MOVE}, {.id = KL_META_FEED},
         {.id = KL_META_FEED_POSITION}},
-    .services = {&service, &kl__group_readers_service},
+    .services = {&service, &kl__group_readers_service, &kl__user_rows_service, &kl__notify_service,
+        &kl__gather_service},
     .start = start,
     .stop_producers = stop_threads,
     .deinit = deinit,

@@ -3,6 +3,7 @@
  *
  *     groups/position   ->  feed position u64 */
 #include "groups/internal.h"
+#include "storage/shard/routing.h"
 
 #include <stdlib.h>
 #include <unistd.h>
@@ -104,26 +105,9 @@ void *kl__waiters_main(void *engine) {
 
 /* ---- the current position ---- */
 
-struct barrier {
-    struct kl_task task;
-    struct kl__wait wait;
-};
-
-static void end_barrier(struct kl_task *t) { kl__wait_done(&KL_CONTAINER_OF(t, struct barrier, task)->wait); }
-
 enum kl_rc kl__serve_position(struct kl__groups_call *call, struct kl_err *err) {
     struct kl_engine *e = call->engine;
-    bool is_current = kl_cluster_has_lease(e->cluster);
-    if (!is_current) {
-        struct barrier b = {.task.run = end_barrier};
-        kl__wait_init(&b.wait);
-        kl_cluster_read_barrier(e->cluster, NULL, &b.task, true, &is_current);
-        kl__wait_for(&b.wait);
-        kl__wait_deinit(&b.wait);
-    }
-    if (!is_current) {
-        return kl__fail_not_leader(e, err);
-    }
+    KL_TRY(kl__wait_until_current(e, true, err));
     kl_buf_le64(call->response, e->sharding->feed_position);
     return KL_OK;
 }

@@ -9,7 +9,6 @@
  * A tool's statements run with a copy of the token that has only that tool's scopes. The engine checks the scopes
  * against the plan, so `query` cannot write regardless of its SQL text. */
 #include "mcp/internal.h"
-#include "query/request/home.h"
 
 #include "base/text.h"
 
@@ -149,9 +148,6 @@ static void on_call_ended(struct kl_agent_call *logged) {
     if (logged->rc != KL_OK && c->rc == KL_OK && (!logged->writes || logged->rows_read > 0)) {
         c->rc = logged->rc;
         c->err = logged->err;
-        if (c->rc == KL_E_WRONG_GROUP && logged->writes) { /* the call must not be sent again */
-            c->rc = kl_fail(&c->err, KL_E_COMMIT_UNKNOWN, "the user's shard was moved during the call");
-        }
     }
     if (c->rc == KL_OK && c->run_method != NULL) {
         c->run_method(c);
@@ -255,11 +251,6 @@ static void on_executed(struct kl_exec *x) {
     c->rc = was_stopped ? KL_OK : x->rc;
     c->err = x->err;
     kl_mcp__end_table(&c->result);
-    struct kl_engine *e = c->request->engine->engine;
-    if (c->rc == KL_E_WRONG_GROUP && c->err.detail != kl__own_group(e) &&
-        kl__group_of_user(e, c->session.user) == kl__own_group(e)) {
-        c->rc = kl__fail_two_groups(e, &c->err);
-    }
     if (c->rc == KL_E_SCOPE) {
         suggest_tool(c);
     }

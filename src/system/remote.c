@@ -8,9 +8,12 @@
  * The listed tables contain only strings and values that are represented as integers. The rows of a node whose version
  * has different columns are omitted. */
 #include "storage/jobs/running.h"
+#include "storage/shard/routing.h"
+#include "system/gather.h"
 #include "system/remote.h"
 #include "system/system_internal.h"
 
+#define NODE_TIMEOUT_NS 1000000000
 #define ROWS_BYTES ((size_t)256 << 20)
 
 struct kl__remote_rows {
@@ -26,11 +29,40 @@ bool kl__system_is_cluster_wide(uint32_t relation) {
 
 static bool is_text(uint8_t type) { return type == KL_T_TEXT || type == KL_T_JSON; }
 
+/* Works like kl__request_from_peers, but includes the online nodes of the other Raft groups. Returns the last group
+ * in which no node responded, or -1. */
+static int request_from_all(struct kl_engine *e, const struct kl_peer_source *kind, struct kl_slice text,
+    bool (*on_response)(void *ctx, struct kl_slice response), void *ctx) {
+    int missing = -1;
+    kl__request_from_peers(e, kind, text, on_response, ctx);
+    for (uint16_t group = 0; kl__has_other_groups(e) && group < KL_RAFT_GROUPS_MAX; group++) {
+        if (group == kl__own_group(e) || !kl__group_is_active(e, group)) {
+            continue;
+        }
+        kl_autofree char *name = kl_xprintf("%s/", kind->kind);
+        struct kl__group_status status;
+        bool has_responded = false;
+        kl__group_status(e, group, &status);
+        for (const struct kl__group_node *node = status.nodes; node < status.nodes + status.n_nodes; node++) {
+            const struct kl_deadline until = {kl_clock_mono_ns() + NODE_TIMEOUT_NS, &e->stopping};
+            const struct kl_peer_request q = {node->id, name, text, &until, node->rpc_addr};
+            struct kl_buf response = {0};
+            struct kl_err err;
+            if (node->is_online && kl_peer_call(e->cluster, &q, &response, &err) == KL_OK) {
+                has_responded = true;
+                on_response(ctx, kl_buf_view(&response));
+            }
+            kl_buf_deinit(&response);
+        }
+        missing = has_responded ? missing : group;
+    }
+    return missing;
+}
+
 /* ---- listing rows ---- */
 
-static void put_rows(const struct kl__sys *r, struct kl_buf *out) {
-    kl_buf_varint(out, r->width);
-    for (const struct kl_val *v = r->vals; r->n > 0 && v < r->vals + r->n * r->width; v++) {
+void kl__sys_encode_values(const struct kl_val *vals, size_t n, struct kl_buf *out) {
+    for (const struct kl_val *v = vals; n > 0 && v < vals + n; v++) {
         kl_buf_u8(out, v->type);
         kl_buf_u8(out, v->null);
         if (!v->null) {
@@ -60,7 +92,8 @@ static enum kl_rc handle_list(
     r.width = kl_cat_table_by_id(r.cat, relation)->n_cols;
     enum kl_rc rc = kl__sys_server(&r, relation, err);
     if (rc == KL_OK) {
-        put_rows(&r, response);
+        kl_buf_varint(response, r.width);
+        kl__sys_encode_values(r.vals, r.n * r.width, response);
     }
     kl_cat_release(r.cat);
     kl_arena_deinit(&arena);
@@ -80,7 +113,7 @@ static bool collect_rows(void *ctx, struct kl_slice response) {
     struct kl__remote_rows *x = KL_ARENA_NEW(g->arena, struct kl__remote_rows);
     g->one.next = *g->list;
     g->one.rows = kl_arena_dup(g->arena, response);
-    g->failed = x == NULL || g->one.rows.ptr == NULL;
+    g->failed |= x == NULL || g->one.rows.ptr == NULL;
     if (!g->failed) {
         *x = g->one;
         *g->list = x;
@@ -104,15 +137,15 @@ enum kl_rc kl__system_fetch_remote(struct kl_engine *e, const struct kl_session 
     }
     kl_buf_le32(&text, relation);
     kl__put_session(&text, s);
-    kl__request_from_peers(e, &kl__list_requests, kl_buf_view(&text), collect_rows, &g);
+    int missing = request_from_all(e, &kl__list_requests, kl_buf_view(&text), collect_rows, &g);
     kl_buf_deinit(&text);
     if (g.failed) {
         return kl_fail(err, KL_E_TOO_LARGE, "the rows of all nodes exceed the memory limit of the request");
     }
-    return KL_OK;
+    return missing < 0 ? KL_OK : kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "group %d is unavailable", missing);
 }
 
-static struct kl_val read_value(struct kl_reader *in, const struct kl_column *c) {
+struct kl_val kl__sys_decode_value(struct kl_reader *in, const struct kl_column *c) {
     uint8_t type = kl_read_u8(in);
     if (kl_read_u8(in)) {
         return kl_val_null(c->type.id);
@@ -129,7 +162,7 @@ static void add_rows(struct kl__sys *r, const struct kl_table *t, struct kl_slic
     in.failed = kl_read_varint(&in) != t->n_cols;
     while (in.ptr < in.end && !in.failed) {
         for (size_t i = 0; i < t->n_cols; i++) {
-            kl__sys_put(r, read_value(&in, &t->cols[i]));
+            kl__sys_put(r, kl__sys_decode_value(&in, &t->cols[i]));
         }
     }
     r->n = in.failed ? before : r->n;
@@ -180,7 +213,7 @@ bool kl__kill_remote(struct kl_engine *e, bool live, struct kl_slice id, const s
     kl_buf_u8(&text, live);
     kl__put_session(&text, s);
     kl_buf_lstr(&text, id);
-    kl__request_from_peers(e, &kl__kill_requests, kl_buf_view(&text), note_found, &found);
+    request_from_all(e, &kl__kill_requests, kl_buf_view(&text), note_found, &found);
     kl_buf_deinit(&text);
     return found;
 }

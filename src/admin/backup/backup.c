@@ -13,6 +13,7 @@
 #include "connector/connector.h"
 #include "modules/state.h"
 #include "modules/users/keyring.h"
+#include "storage/shard/shard_map.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -261,6 +262,9 @@ static const char *node_suffix(const struct job *j, uint16_t node, char ret[AT_N
 
 /* Writes the contents of the backup from the snapshot, releases the snapshot, and completes the backup. */
 static enum kl_rc write_all(struct job *j, struct kl_err *err) {
+    if (kl__has_other_groups(j->run.engine)) { /* a schedule may be older than the second group */
+        return kl_fail(err, KL_E_UNSUPPORTED, "a cluster with several groups does not support backups yet");
+    }
     struct kl_backup_info info = {.server_version = KL_VERSION,
         .taken_us = j->taken_us,
         .has_user_records = kl_format() >= KL_FORMAT_LIMITS,

@@ -20,6 +20,7 @@
 #include "admin/state.h"
 #include "cluster/history.h"
 #include "log/log.h"
+#include "storage/shard/shard_map.h"
 #include "store/scrub.h"
 #include "system/state.h"
 
@@ -392,6 +393,9 @@ static enum kl_rc load_rules(struct pass *p, struct kl_err *err) {
 static enum kl_rc advance_log(
     struct pass *p, struct reader *r, const struct kl_backup_schedule *s, struct kl_err *err) {
     char location[KL_BACKUP_PATH_MAX];
+    if (kl__has_other_groups(p->engine)) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "a cluster with several groups does not support backups yet");
+    }
     KL_TRY(load_rules(p, err));
     KL_TRY(kl__schedule_path(p->engine, p->rules, s, s->success_us, location, err));
     enum kl_rc rc = strcmp(location, r->location) != 0 ? reader_start(p, r, location, err) : KL_OK;

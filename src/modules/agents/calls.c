@@ -7,6 +7,7 @@
  *   response   start of the token's hour, rows read, rows written: varints | s rejection message */
 #include "modules/agents/calls.h"
 #include "storage/shard/pool.h"
+#include "storage/shard/routing.h"
 #include "txn/state.h"
 
 #include "modules/agents/call_log.h"
@@ -111,8 +112,8 @@ static void forward_to_leader(struct kl_task *t) {
     kl_buf_varint(&request, n->max_reads);
     kl_buf_varint(&request, (uint64_t)(kl_clock_mono_ns() - n->begun_ns));
     kl__call_encode(&n->call, &request);
-    enum kl_rc rc =
-        kl__request_from_leader(p->cmd.engine, &kl__call_peer_source, kl_buf_view(&request), &response, &p->cmd.err);
+    enum kl_rc rc = kl__request_from_owner(
+        p->cmd.engine, p->cmd.shard, &kl__call_peer_source, kl_buf_view(&request), &response, &p->cmd.err);
     kl_reader_init(&r, kl_buf_view(&response));
     n->usage.since_us = (int64_t)kl_read_varint(&r);
     n->usage.reads = kl_read_varint(&r);
@@ -135,7 +136,8 @@ static enum kl_rc apply_posted(struct kl__cmd *c, struct kl__writer *w, struct k
 static void finish_posted(struct kl_task *t) {
     struct posted *p = KL_CONTAINER_OF(t, struct posted, cmd.task);
     const struct kl__peer_pools *pools = p->cmd.engine->replication.peer_pools;
-    if (pools == NULL || (p->cmd.rc != KL_E_NOT_LEADER && p->cmd.rc != KL_E_COMMIT_UNKNOWN)) {
+    if (pools == NULL ||
+        (p->cmd.rc != KL_E_NOT_LEADER && p->cmd.rc != KL_E_COMMIT_UNKNOWN && p->cmd.rc != KL_E_WRONG_GROUP)) {
         finish_event(t);
         return;
     }

@@ -455,6 +455,9 @@ static enum kl_rc stop_writes(struct kl__erase *x, struct kl_err *err) {
 }
 
 enum kl_rc kl__erase_own_data(struct kl__erase *x, struct kl_err *err) {
+    if (kl__has_other_groups(x->engine)) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "a cluster with several groups does not support erasing a user yet");
+    }
     KL_TRY(stop_writes(x, err));
     enum kl_rc rc = count_all(x, err);
     EVP_MD_CTX_free(x->digest);

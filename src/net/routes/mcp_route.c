@@ -118,8 +118,14 @@ static void on_cancel(struct kl_net__request *r) { kl_mcp_cancel(&r->mcp->reques
 
 static void read_message(struct kl_net__request *r) { r->mcp->need = kl_mcp_read(&r->mcp->request); }
 
+/* Starts the call in its user's Raft group. If a tool turns out to write global data, group 0 runs the call again, and
+ * logs it in the user's group. */
 static void start_message(struct kl_net__request *r) {
     struct kl_net__mcp *d = r->mcp;
+    bool may_be_global = d->need == KL_MCP_WRITES && r->forwarded && kl__owns_global_data(kl_net__engine(r));
+    if (d->need != KL_MCP_COMPLETE && !may_be_global && !kl_net__check_user_group(r, r->session.user)) {
+        return;
+    }
     if (d->need == KL_MCP_COMPLETE) {
         respond(r);
     } else if (d->need == KL_MCP_WRITES && kl_net__may_forward(r)) {
@@ -139,9 +145,6 @@ static void handle_request(struct kl_net__request *r) {
     struct kl_err *err = &r->exec.err;
     struct kl_slice body;
     if (!kl_net__check_serving(r) || !kl_net__recheck_agent(r) || !kl_net__check_query_rate(r)) {
-        return;
-    }
-    if (!kl_net__check_user_group(r, r->session.user)) {
         return;
     }
     enum kl_rc rc = kl_media_type_is(r->headers.content_type, "application/json")

@@ -16,6 +16,7 @@
 #include "storage/shard/duck_pool.h"
 #include "storage/shard/pool.h"
 #include "storage/shard/shard_map.h"
+#include "system/gather.h"
 #include "system/pg_catalog/pg_catalog.h"
 #include "txn/txn.h"
 
@@ -89,6 +90,10 @@ static enum kl_rc open_rows(struct kl__run *r, struct kl_table *t, const struct 
     scan->table = t;
     scan->until = &r->ctx.until;
     if (t->type == KL_TABLE_SYSTEM) {
+        if (kl__system_is_gathered(r->engine, t->id) &&
+            (r->on_loop || (r->writer != NULL && !kl__writer_may_wait(r->writer)))) {
+            return KL_E_COSTLY;
+        }
         scan->filter_ranges = kl__path_ranges(r->engine, t, path, ev, NULL);
         return kl__system_scan(
             &(struct kl__system_reader){r->engine, kl__run_catalog(r), r->ctx.session, r->remote_rows}, scan, path, ev,

@@ -5,21 +5,31 @@
  * scope | table | _seq and only move forward, so the scan is a merge and its memory does not depend on the number of
  * users. A partition's segments are read first, because the last one determines which hot rows are leftover copies.
  *
- * The scan adds nothing to the caches, where it would evict the data of active users. */
+ * The scan adds nothing to the caches, where it would evict the data of active users.
+ *
+ * A range of another Raft group is fetched from its leader in pages. A page has whole partitions from one snapshot, and
+ * the leader keeps no state, so a scan continues at the new owner if the shard moves. `s` is a length-prefixed string.
+ *
+ *     user-rows   feed position u64 | table u32 | schema version u32 | s account | role u8 | s FOR pattern |
+ *                 shard u16 | s user, or empty for the whole shard | s first key
+ *     response    for each row: s user | _seq u64 | s row; then an empty s | s first key of the next page, or empty */
 #include "storage/scan/scan_users.h"
 
 #include "storage/scan/scan_internal.h"
-#include "storage/shard/shard_map.h"
+#include "storage/shard/peer_requests.h"
+#include "storage/shard/routing.h"
 #include "store/key.h"
 
 #include <stdlib.h>
 
 #define RECORD_BYTES ((size_t)4 << 20)
+#define PAGE_BYTES ((size_t)2 << 20)
+#define PARTITION_BYTES (KL_PEER_BODY_MAX - 2 * PAGE_BYTES)
 #define SHARD_BYTES 2
 #define SCOPE_HEAD_BYTES 4 /* shard, kind, and length of the user id */
 #define STEPS_PER_CHECK 256
 
-enum phase { BETWEEN_PARTITIONS, ARCHIVED_ROWS, HOT_ROWS };
+enum phase { BETWEEN_PARTITIONS, ARCHIVED_ROWS, HOT_ROWS, REMOTE_ROWS };
 
 struct users_scan {
     struct kl__row_source base;
@@ -39,6 +49,11 @@ struct users_scan {
     struct kl_segment segment;      /* the segment that was read last, or zero */
     size_t next_group, next_row;
     struct kl_block *block;
+
+    bool has_one_range;     /* the scan reads a page for another node */
+    struct kl_scope remote; /* the range that is being fetched; its user is empty for a whole shard */
+    struct kl_buf page;
+    struct kl_reader unread; /* the rest of the page */
 
     /* The slots for the row decoder, in which KL_COL_SEQ replaces _user, followed by the requested slots. */
     int16_t slots[];
@@ -96,14 +111,65 @@ static void close_range(struct users_scan *s) {
     s->rows = s->segments = s->marks = NULL;
 }
 
+/* ---- ranges ---- */
+
+/* Fetches the page of s->remote that starts at `from`, which may point into the previous page. */
+static enum kl_rc fetch_page(struct users_scan *s, struct kl_slice from, struct kl_err *err) {
+    struct kl_engine *e = s->partition.engine;
+    struct kl_buf body = {0};
+    KL_TRY(kl_deadline_check(s->partition.until, err));
+    kl_buf_le64(&body, e->sharding->feed_position);
+    kl_buf_le32(&body, s->base.table->id);
+    kl_buf_le32(&body, s->base.table->version);
+    kl_buf_lstr(&body, s->reader.account);
+    kl_buf_u8(&body, (uint8_t)s->reader.role);
+    kl_buf_lstr(&body, s->reader.acts_for);
+    kl_buf_le16(&body, s->remote.shard);
+    kl_buf_lstr(&body, s->remote.user);
+    kl_buf_lstr(&body, from);
+
+    enum kl_rc rc =
+        kl__request_from_owner(e, s->remote.shard, &kl__user_rows_service, kl_buf_view(&body), &s->page, err);
+    kl_buf_deinit(&body);
+    kl_reader_init(&s->unread, kl_buf_view(&s->page));
+    return rc;
+}
+
+/* Returns the next row of s->remote, or KL_E_END. */
+static enum kl_rc next_remote(struct users_scan *s, struct kl_slice *ret, int64_t *ret_seq, struct kl_err *err) {
+    while ((s->partition.scope.user = kl_read_lstr(&s->unread)).len == 0) {
+        const struct kl_slice from = kl_read_lstr(&s->unread);
+        KL_TRY(kl__check_read(&s->unread, err));
+        KL_TRY(from.len > 0 ? fetch_page(s, from, err) : KL_E_END);
+    }
+    *ret_seq = (int64_t)kl_read_le64(&s->unread);
+    *ret = kl_read_lstr(&s->unread);
+    return kl__check_read(&s->unread, err);
+}
+
+static enum kl_rc open_local_range(struct users_scan *s, const struct kl_scope *scope, struct kl_err *err) {
+    if (kl__is_sharded(s->partition.engine)) {
+        KL_TRY(kl__fence_shard(s->partition.engine, scope->shard, s->partition.snap, NULL, err));
+    }
+    kl_key_partition(&s->prefix, scope, s->base.table->id);
+    if (scope->user.len == 0) {
+        s->prefix.len = SHARD_BYTES;
+    }
+    s->rows = open_iterator(s, scope->shard, KL_CF_ROW);
+    s->segments = open_iterator(s, scope->shard, KL_CF_SEG);
+    s->marks = open_iterator(s, scope->shard, KL_CF_DEAD);
+    return KL_OK;
+}
+
 /* Opens the next shard, or the partition of the next listed user. Returns KL_E_END after the last one. */
 static enum kl_rc open_range(struct users_scan *s, struct kl_err *err) {
     const struct kl_range_values *users = &s->users;
     unsigned user_shards = s->partition.engine->user_shards;
-    while (s->next_range < users->n_in && users->in[s->next_range].len > KL_USER_ID_MAX) {
+    while (s->next_range < users->n_in &&
+           (users->in[s->next_range].len == 0 || users->in[s->next_range].len > KL_USER_ID_MAX)) {
         s->next_range++;
     }
-    if (users->none || s->next_range == (users->n_in > 0 ? users->n_in : user_shards)) {
+    if (s->has_one_range || users->none || s->next_range == (users->n_in > 0 ? users->n_in : user_shards)) {
         return KL_E_END;
     }
 
@@ -111,18 +177,15 @@ static enum kl_rc open_range(struct users_scan *s, struct kl_err *err) {
     if (users->n_in > 0) {
         scope = kl_table_scope(s->base.table, kl_val_slice(&users->in[s->next_range]), user_shards);
     }
-    if (kl__is_sharded(s->partition.engine)) {
-        KL_TRY(kl__fence_shard(s->partition.engine, scope.shard, s->partition.snap, NULL, err));
-    }
-    kl_key_partition(&s->prefix, &scope, s->base.table->id);
-    if (users->n_in == 0) {
-        s->prefix.len = SHARD_BYTES;
-    }
-    s->rows = open_iterator(s, scope.shard, KL_CF_ROW);
-    s->segments = open_iterator(s, scope.shard, KL_CF_SEG);
-    s->marks = open_iterator(s, scope.shard, KL_CF_DEAD);
     s->next_range++;
-    return KL_OK;
+    enum kl_rc rc = open_local_range(s, &scope, err);
+    if (rc != KL_E_WRONG_GROUP) {
+        return rc;
+    }
+    kl_err_clear(err);
+    s->phase = REMOTE_ROWS;
+    s->remote = scope;
+    return fetch_page(s, KL_S(""), err);
 }
 
 /* ---- finding partitions ---- */
@@ -184,6 +247,9 @@ static enum kl_rc next_partition(struct users_scan *s, struct kl_err *err) {
         if (s->rows == NULL) {
             KL_TRY(open_range(s, err));
         }
+        if (s->phase == REMOTE_ROWS) {
+            return KL_OK;
+        }
         KL_TRY(seek_table(s, s->rows, err));
         KL_TRY(seek_table(s, s->segments, err));
         struct kl_iter *first = s->rows;
@@ -207,6 +273,7 @@ static enum kl_rc next_partition(struct users_scan *s, struct kl_err *err) {
         if (is_included) {
             s->segment = (struct kl_segment){0};
             s->next_group = 0;
+            s->phase = ARCHIVED_ROWS;
             return KL_OK;
         }
         kl_key_next_prefix(&s->prefix);
@@ -269,7 +336,6 @@ static enum kl_rc next_encoded(struct users_scan *s, struct kl_slice *ret, int64
     for (;;) {
         if (s->phase == BETWEEN_PARTITIONS) {
             KL_TRY(next_partition(s, err));
-            s->phase = ARCHIVED_ROWS;
         }
         if (s->phase == ARCHIVED_ROWS) {
             enum kl_rc rc = next_archived(s, ret, ret_seq, err);
@@ -281,7 +347,7 @@ static enum kl_rc next_encoded(struct users_scan *s, struct kl_slice *ret, int64
             advance(s->rows, &first_hot);
             s->phase = HOT_ROWS;
         }
-        enum kl_rc rc = next_hot(s, ret, ret_seq, err);
+        enum kl_rc rc = s->phase == REMOTE_ROWS ? next_remote(s, ret, ret_seq, err) : next_hot(s, ret, ret_seq, err);
         if (rc != KL_E_END) {
             return rc;
         }
@@ -325,13 +391,13 @@ static void users_close(struct kl_source *source) {
     close_range(s);
     kl_block_release(s->block);
     kl_arena_deinit(&s->record);
+    kl_buf_deinit(&s->page);
     free(s);
 }
 
-struct kl_source *kl__scan_users(struct kl_engine *e, const struct kl_scan *scan, const struct kl__users_reader *reader,
-    const struct kl_access_path *path, struct kl_eval *ev) {
-    struct kl_table *stored = scan->table->per_user;
-    KL_ASSERT(stored != NULL && scan->snap != NULL && !scan->tombstones && kl_access_reads_all(path));
+/* Creates a scan of all users in the table `stored`. */
+static struct users_scan *scan_new(
+    struct kl_engine *e, const struct kl_scan *scan, struct kl_table *stored, const struct kl__users_reader *reader) {
     int16_t user_column = (int16_t)stored->n_cols;
     struct users_scan *s = kl_xcalloc(1, sizeof(*s) + 2 * scan->n_slots * sizeof(int16_t));
     kl__row_source_init(&s->base, scan, stored, s->slots);
@@ -357,15 +423,23 @@ struct kl_source *kl__scan_users(struct kl_engine *e, const struct kl_scan *scan
         .scanned = scan->scanned,
         .reads_once = true};
     kl_arena_init(&s->record, RECORD_BYTES);
+    s->users.lo = s->users.hi = kl_val_null(KL_T_TEXT);
+    return s;
+}
+
+struct kl_source *kl__scan_users(struct kl_engine *e, const struct kl_scan *scan, const struct kl__users_reader *reader,
+    const struct kl_access_path *path, struct kl_eval *ev) {
+    struct kl_table *stored = scan->table->per_user;
+    KL_ASSERT(stored != NULL && scan->snap != NULL && !scan->tombstones && kl_access_reads_all(path));
+    struct users_scan *s = scan_new(e, scan, stored, reader);
 
     /* A range that cannot be evaluated is left out, because the statement applies its filter to every row anyway. */
-    s->users.lo = s->users.hi = kl_val_null(KL_T_TEXT);
     for (size_t i = 0; i < path->n_filter_ranges; i++) {
         struct kl_range_values *range = KL_ARENA_NEW(ev->arena, struct kl_range_values);
         if (range == NULL || kl_sql_eval_range(&path->filter_ranges[i], scan->table, ev, range, NULL) != KL_OK) {
             continue;
         }
-        if (range->col == user_column) {
+        if (range->col == (int16_t)stored->n_cols) {
             s->users = *range;
         } else {
             range->next = s->partition.filter_ranges;
@@ -374,3 +448,80 @@ struct kl_source *kl__scan_users(struct kl_engine *e, const struct kl_scan *scan
     }
     return &s->base.source;
 }
+
+/* ---- pages for other nodes ---- */
+
+/* Encodes the partitions of the open range, until the page is full. */
+static enum kl_rc put_page(struct users_scan *s, struct kl_buf *out, struct kl_err *err) {
+    struct kl_key partition = {.len = 0};
+    struct kl_slice row = KL_SLICE_NONE;
+    int64_t seq = 0;
+    enum kl_rc rc;
+    while ((rc = next_encoded(s, &row, &seq, err)) == KL_OK) {
+        KL_TRY(count_step(s, err));
+        if (!kl_slice_eq(kl_key_view(&partition), kl_key_view(&s->prefix))) {
+            if (out->len >= PAGE_BYTES) {
+                break;
+            }
+            partition = s->prefix;
+        }
+        kl_buf_lstr(out, s->partition.scope.user);
+        kl_buf_le64(out, (uint64_t)seq);
+        kl_buf_lstr(out, row);
+        if (out->failed || out->len > PAGE_BYTES + PARTITION_BYTES) {
+            return kl_fail(err, KL_E_TOO_LARGE,
+                "one user's rows in %s exceed the limit of %zu bytes for a query across groups",
+                s->base.table->qualified.ptr, PARTITION_BYTES);
+        }
+    }
+    kl_buf_lstr(out, KL_S(""));
+    kl_buf_lstr(out, rc == KL_OK ? kl_key_view(&s->prefix) : KL_S(""));
+    return rc == KL_E_END ? KL_OK : rc;
+}
+
+/* Handles the request "user-rows" on the leader. */
+static enum kl_rc serve_page(
+    void *ctx, uint16_t node, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
+    struct kl_engine *e = ctx;
+    struct kl_reader in;
+    kl_reader_init(&in, request);
+    uint64_t position = kl_read_le64(&in);
+    uint32_t table = kl_read_le32(&in), version = kl_read_le32(&in);
+    struct kl__users_reader reader = {.account = kl_read_lstr(&in)};
+    reader.role = (enum kl_role)kl_read_u8(&in);
+    reader.acts_for = kl_read_lstr(&in);
+    struct kl_scope scope = {.shard = kl_read_le16(&in), .kind = KL_SCOPE_USER};
+    scope.user = kl_read_lstr(&in);
+    const struct kl_slice first = kl_read_lstr(&in);
+    struct kl_key from = {.len = 0};
+    in.failed |= reader.role > KL_ROLE_SYSTEM || scope.user.len > KL_USER_ID_MAX || first.len > sizeof(from.data);
+    KL_TRY(kl__check_read(&in, err));
+    kl_key_append(&from, first);
+    KL_TRY(kl__wait_until_current(e, true, err));
+    KL_TRY(kl__wait_for_feed(e, position, err));
+
+    const struct kl_deadline until = {
+        kl_clock_mono_ns() + e->replication.peer_pools->leader_ms * 1000000, &e->stopping};
+    struct kl_scan scan = {.snap = kl_snapshot_take(e->options.store), .until = &until, .bypass_policies = true};
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
+    struct kl_table *t = kl_cat_table_by_id(cat, table);
+    enum kl_rc rc;
+    if (t == NULL || t->type != KL_TABLE_USER || t->version != version) {
+        rc = kl_fail(err, KL_E_CONFLICT, "a table was altered during the query; try again");
+    } else {
+        struct users_scan *s = scan_new(e, &scan, t, &reader);
+        s->has_one_range = true;
+        rc = open_local_range(s, &scope, err);
+        if (rc == KL_OK) {
+            advance(s->rows, &from);
+            advance(s->segments, &from);
+            rc = put_page(s, response, err);
+        }
+        users_close(&s->base.source);
+    }
+    kl_cat_release(cat);
+    kl_snapshot_release(e->options.store, scan.snap);
+    return rc;
+}
+
+const struct kl_peer_source kl__user_rows_service = {.kind = "user-rows", .handle = serve_page};

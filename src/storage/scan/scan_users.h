@@ -16,5 +16,7 @@ struct kl__users_reader {
  * path are used. The source borrows the strings of `reader` and memory in ev->arena. The caller closes it. */
 struct kl_source *kl__scan_users(struct kl_engine *e, const struct kl_scan *scan, const struct kl__users_reader *reader,
     const struct kl_access_path *path, struct kl_eval *ev);
+/* Serves the ranges that a scan in another Raft group needs. */
+extern const struct kl_peer_source kl__user_rows_service;
 
 #endif

@@ -1,6 +1,7 @@
 /* Requests to other Raft groups; see group_requests.h. */
 #include "storage/shard/group_requests.h"
 #include "storage/shard/peer_requests.h"
+#include "storage/shard/replicate.h"
 #include "storage/shard/routing.h"
 
 #include <stdio.h>
@@ -131,6 +132,40 @@ enum kl_rc kl__wait_for_feed(struct kl_engine *e, uint64_t position, struct kl_e
     return KL_OK;
 }
 
+struct barrier {
+    struct kl_task task;
+    struct kl__wait wait;
+};
+
+static void end_barrier(struct kl_task *t) { kl__wait_done(&KL_CONTAINER_OF(t, struct barrier, task)->wait); }
+
+enum kl_rc kl__wait_until_current(struct kl_engine *e, bool needs_leader, struct kl_err *err) {
+    bool is_current = kl_cluster_has_lease(e->cluster);
+    if (!is_current) {
+        struct barrier b = {.task.run = end_barrier};
+        kl__wait_init(&b.wait);
+        kl_cluster_read_barrier(e->cluster, NULL, &b.task, needs_leader, &is_current);
+        kl__wait_for(&b.wait);
+        kl__wait_deinit(&b.wait);
+    }
+    if (!is_current) {
+        return kl__fail_not_leader(e, err);
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__wait_for_move(struct kl_engine *e, int64_t *since_ms, struct kl_err *err) {
+    *since_ms = *since_ms != 0 ? *since_ms : kl_clock_mono_ms();
+    if (e->stopping || kl_clock_mono_ms() - *since_ms >= e->replication.peer_pools->leader_ms) {
+        return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "timed out waiting for a shard that is being moved; try again");
+    }
+    kl_err_clear(err);
+    kl_pool_wait_begin();
+    usleep(RETRY_MS * 1000);
+    kl_pool_wait_end();
+    return KL_OK;
+}
+
 /* Sends the request to one node. Returns KL_E_AGAIN if another node should be tried. */
 static enum kl_rc try_node(struct kl_engine *e, const struct kl__group_request *q, const struct kl_deadline *until,
     struct kl_buf *response, struct kl_err *err) {
@@ -176,6 +211,21 @@ enum kl_rc kl__request_from_group(
         kl_pool_wait_end();
     }
     return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "group %u is unavailable: %s", q->group, cause.msg);
+}
+
+enum kl_rc kl__request_from_owner(struct kl_engine *e, uint16_t shard, const struct kl_peer_source *kind,
+    struct kl_slice body, struct kl_buf *response, struct kl_err *err) {
+    char name[64];
+    snprintf(name, sizeof(name), "%s/", kind->kind);
+    for (int64_t since_ms = 0;;) {
+        const struct kl__group_request q = {.group = kl__shard_placement(e, shard).owner, .name = name, .body = body};
+        enum kl_rc rc = q.group == kl__own_group(e) ? kl__request_from_leader(e, kind, body, response, err)
+                                                    : kl__request_from_group(e, &q, response, err);
+        if (rc != KL_E_WRONG_GROUP) {
+            return rc;
+        }
+        KL_TRY(kl__wait_for_move(e, &since_ms, err));
+    }
 }
 
 enum kl_rc kl__group_wait_for_readers(

@@ -8,7 +8,10 @@
  *
  * The writer thread and topic consumers add records, and the cluster's threads remove them. The lock is a leaf lock. */
 #include "cluster/bulk.h"
+#include "storage/shard/channels.h"
 #include "storage/shard/relay.h"
+#include "storage/shard/replicate.h"
+#include "storage/shard/routing.h"
 
 #include <stdlib.h>
 #include <time.h>
@@ -351,7 +354,25 @@ void kl__relay_drain(struct kl_engine *e) {
 
 static void send_notifications(struct kl_engine *e, const struct kl_buf *batches) {
     kl__relay_send(e, KL__RELAY_NOTIFY, KL_SHARD_META, batches);
+    if (kl__has_other_groups(e)) {
+        kl__notify_groups(e, kl_buf_view(batches));
+    }
 }
+
+/* Delivers another Raft group's notifications on all nodes of this one. */
+static enum kl_rc receive_notifications(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice batches, struct kl_buf *response, struct kl_err *err) {
+    struct kl_engine *e = ctx;
+    if (e->follows) {
+        return kl__fail_not_leader(e, err);
+    }
+    kl__notifications_deliver(e, batches);
+    kl__relay_send(
+        e, KL__RELAY_NOTIFY, KL_SHARD_META, &(struct kl_buf){.data = (char *)batches.ptr, .len = batches.len});
+    return KL_OK;
+}
+
+const struct kl_peer_source kl__notify_service = {.kind = "notify", .handle = receive_notifications};
 
 struct kl__relay_out *kl__relay_out_new(struct kl_engine *e, struct kl_cluster *c) {
     kl__channels_set_relay(e, send_notifications);

@@ -3,6 +3,7 @@
 #ifndef KL_STORAGE_SHARD_ROUTING_H
 #define KL_STORAGE_SHARD_ROUTING_H
 
+#include "cluster/bulk.h"
 #include "storage/shard/group_requests.h"
 
 #define KL__TRANSACTION_GROUP_AT 11 /* offset of the group's number in the UUID of an open transaction */
@@ -45,5 +46,18 @@ void kl__group_skip_node(struct kl_engine *e, uint16_t group, uint16_t node);
 /* Blocks until this node has applied the feed up to a position that another node has seen. Returns
  * KL_E_CLUSTER_UNAVAILABLE after cluster.replication_timeout_ms. */
 enum kl_rc kl__wait_for_feed(struct kl_engine *e, uint64_t position, struct kl_err *err);
+/* Blocks until this node has everything that its group has committed. Returns KL_E_NOT_LEADER if that fails, or if
+ * `needs_leader` is set on a follower. */
+enum kl_rc kl__wait_until_current(struct kl_engine *e, bool needs_leader, struct kl_err *err);
+/* Pauses after KL_E_WRONG_GROUP. Returns KL_E_CLUSTER_UNAVAILABLE once cluster.replication_timeout_ms has passed since
+ * the first call, before which *since_ms must be 0. */
+enum kl_rc kl__wait_for_move(struct kl_engine *e, int64_t *since_ms, struct kl_err *err);
+/* Works like kl__request_from_leader for the group that owns a shard, and follows the shard if it moves. */
+enum kl_rc kl__request_from_owner(struct kl_engine *e, uint16_t shard, const struct kl_peer_source *kind,
+    struct kl_slice body, struct kl_buf *response, struct kl_err *err);
+
+/* Copies batches of committed notifications, and sends them to the other groups in the background. */
+void kl__notify_groups(struct kl_engine *e, struct kl_slice batches);
+extern const struct kl_peer_source kl__notify_service;
 
 #endif

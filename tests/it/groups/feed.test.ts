@@ -91,7 +91,6 @@ describe('groups of one node', { concurrency: false }, () => {
       'SELECT * FROM system.sessions',
       'SELECT * FROM a.u WHERE id = 1',
       'SELECT count(*) FROM a.u JOIN a.s USING (id)',
-      'EXECUTE AS ALL USERS (SELECT count(*) FROM a.u)',
       'INSERT INTO a.u VALUES (2)',
       'BEGIN; DELETE FROM a.u WHERE TRUE; COMMIT',
       "INSERT INTO a.s VALUES (99, '')",
@@ -100,6 +99,7 @@ describe('groups of one node', { concurrency: false }, () => {
     ]) {
       await expectRedirect('POST', '/v1/api/sql', JSON.stringify({ sql }));
     }
+    assert.equal(await second.root().value('EXECUTE AS ALL USERS (SELECT count(*) FROM a.u)'), '1');
     await expectRedirect('GET', '/v1/streams/notes');
     assert.doesNotMatch(second.log(), /belongs to group/, 'background work must skip the data of other groups');
   });

@@ -11,7 +11,7 @@ import type { Client, Reply } from '../lib/http.js';
 import { Agent } from '../lib/mcp.js';
 import { eventually } from '../lib/random.js';
 import type { Server } from '../lib/server.js';
-import { PASSWORD, run, sync, Wire } from '../lib/wire.js';
+import { brief, PASSWORD, run, sync, Wire } from '../lib/wire.js';
 import { Socket } from '../lib/ws.js';
 
 const SCHEMA = `CREATE NAMESPACE a;
@@ -198,6 +198,96 @@ describe('routing between groups', { concurrency: false }, () => {
     }
   });
 
+  test("an agent's write to a SHARED table runs in group 0, within the token's budget", async () => {
+    await zero.root().ok('CREATE POLICY everyone ON a.s USING (true) WITH CHECK (true)');
+    const agent = await Agent.create(ann, 'sharer', "SCOPE = 'read, write, write:shared', MAX_WRITES = 2");
+    await agent.write('INSERT INTO a.u (id) VALUES (71)');
+    await agent.at(follower).write('INSERT INTO a.s (id) VALUES (71)');
+    await assert.rejects(agent.write('INSERT INTO a.s (id) VALUES (72)'), /0 are left/);
+    assert.deepEqual(await ann.rows('SELECT id FROM a.s WHERE id IN (71, 72)'), [[71]]);
+  });
+
+  test('a query over all users reads each partition once', async () => {
+    // Two large partitions in one shard need two pages.
+    await zero
+      .root()
+      .all(
+        Array.from({ length: 60 }, (_, i) => `CREATE USER 'p${i}' WITH PASSWORD '${PASSWORD}' ROLE 'user'`).join(';'),
+      );
+    const [pair] = await zero
+      .root()
+      .rows(`SELECT a.user_id, b.user_id FROM system.users a JOIN system.users b USING (shard_id)
+      WHERE a.user_id < b.user_id AND a.user_id LIKE 'p%' AND b.user_id LIKE 'p%'`);
+    await zero.root().ok('CREATE USER TABLE a.large (id INT PRIMARY KEY, body TEXT)');
+    const users = ['ann', ...pair];
+    for (const user of users) {
+      for (const id of [1, 2, 3]) {
+        await zero.root().ok(`EXECUTE AS USER '${user}' (INSERT INTO a.large VALUES (${id}, repeat('x', 800000)))`);
+      }
+    }
+    for (const node of [zero, follower]) {
+      const count = (filter: string) =>
+        node
+          .root()
+          .rows(`EXECUTE AS ALL USERS (SELECT _user, count(body) FROM a.large ${filter} GROUP BY 1 ORDER BY 1)`);
+      assert.deepEqual(
+        await count(''),
+        users.map((user) => [user, '3']),
+      );
+      assert.deepEqual(await count(`WHERE _user IN ('', 'ann', '${pair[1]}') AND id > 1`), [
+        ['ann', '2'],
+        [pair[1], '2'],
+      ]);
+    }
+  });
+
+  test('system tables cover all groups', async () => {
+    await zero.root().all('CREATE TOPIC a.t; ALTER TOPIC a.t ADD SOURCE a.u ON INSERT');
+    await ann.ok('INSERT INTO a.u (id) VALUES (80)');
+    await bob.ok('INSERT INTO a.u (id) VALUES (80)');
+    await zero.root().all("ALTER USER 'ann' SET STORAGE LIMIT '1GB'; ALTER USER 'bob' SET STORAGE LIMIT '1GB'");
+    const socket = await Socket.open(ann);
+    socket.subscribe('listed', 'SELECT id FROM a.u');
+    await socket.take(1, 'listed');
+    for (const root of [zero.root(), follower.root()]) {
+      for (const [sql, expected] of [
+        ["user_id FROM system.user_stats WHERE table_name = 'u' ORDER BY 1", ['ann', 'bob']],
+        ["user_id FROM system.quotas WHERE user_id IN ('ann', 'bob') ORDER BY 1", ['ann', 'bob']],
+        ["partitions FROM system.table_stats WHERE table_name IN ('s', 'u') ORDER BY table_name", ['1', '2']],
+        ["messages FROM system.topics WHERE name = 'a.t'", ['2']],
+        ["messages FROM system.topic_partitions WHERE topic_id = 'a.t' ORDER BY 1", ['0', '1', '1']],
+        ["count(*) FROM system.audit_log WHERE action = 'CREATE_TOPIC'", ['1']],
+        ["user_id FROM system.live WHERE subscription_id = 'listed'", ['ann']],
+      ] as const) {
+        assert.deepEqual((await root.rows(`SELECT ${sql}`)).flat(), expected, sql);
+      }
+    }
+    assert.deepEqual(await ann.rows('SELECT DISTINCT user_id FROM system.user_stats'), [['ann']]);
+    await ann.ok('EXPORT USER DATA');
+    await eventually(async () => {
+      const { pathname } = new URL((await ann.objects('SHOW EXPORT'))[0].download_url as string, ann.url);
+      const zip = await fetch(ann.url + pathname, { headers: { authorization: `Bearer ${ann.token}` } });
+      assert.match(await zip.text(), /^PK/);
+    }, 30_000);
+    for (const table of ['jobs', 'job_nodes', 'exports']) {
+      assert.notEqual(await zero.root().value(`SELECT count(*) FROM system.${table}`), '0');
+    }
+    await socket.close();
+  });
+
+  test('notifications reach the listeners of every group', async () => {
+    const wires = await Promise.all(
+      [zero, follower].map((node) => Wire.connect(node, { user: 'ann', password: PASSWORD })),
+    );
+    await Promise.all(wires.map((wire) => wire.rows('LISTEN news')));
+    for (const prefix of ['/g/0', '/g/1']) {
+      await send(ann, { sql: `SELECT pg_notify('news', '${prefix}')` }, prefix);
+      for (const wire of wires) {
+        assert.deepEqual((await wire.until('A')).map(brief), [`A news ${prefix}`]);
+      }
+    }
+  });
+
   test('statements that need every group are rejected', async () => {
     for (const sql of [
       'CREATE INDEX ON a.u (body)',
@@ -221,5 +311,6 @@ describe('routing between groups', { concurrency: false }, () => {
     await Promise.all(cluster.groups[1].filter((node) => node.alive()).map((node) => node.kill()));
     const { error } = await send(ann, { sql: 'INSERT INTO a.s (id) VALUES (90); SELECT id FROM a.u' });
     assert.match(`${error?.code} ${error?.message}`, /COMMIT_UNKNOWN .* after statement 1 .* group 1 is unavailable/);
+    await zero.root().fail5xx('SELECT * FROM system.queries', /group 1 is unavailable/);
   });
 });

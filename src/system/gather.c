@@ -1,0 +1,253 @@
+/* Implements gather.h. The leader of each other group returns the rows for the shards that it owns. The results are
+ * combined only if all groups had the same shard map, so that a move neither omits nor repeats a user.
+ *
+ *     gather     relation u32 | column count u16 | session | is list u8 | count u32 | the listed users
+ *     response   version of the shard map u64 | values, row by row, as in remote.c */
+#include "storage/scan/scan.h"
+#include "storage/shard/peer_requests.h"
+#include "storage/shard/routing.h"
+#include "system/gather.h"
+
+#include <stdlib.h>
+
+#define COLUMNS_MAX 32
+#define ROWS_BYTES (KL_PEER_BODY_MAX / 2)
+
+static const struct gathered {
+    uint32_t relation;
+    const char *user; /* the column whose user determines the group of a row; without one, each group has other rows */
+    size_t n_keys;    /* if not 0, rows that agree in this many leading columns are merged */
+    const char *sums[8];
+} tables[] = {
+    {.relation = KL_SYS_AUDIT_LOG},
+    {.relation = KL_SYS_JOBS},
+    {.relation = KL_SYS_JOB_NODES},
+    {.relation = KL_SYS_EXPORTS},
+    {.relation = KL_SYS_TOPIC_OFFSETS},
+    {.relation = KL_SYS_TOPIC_GROUPS},
+    {.relation = KL_SYS_TOPIC_PARTITIONS},
+    {.relation = KL_SYS_TOPIC_QUERIES, .user = "user_id"},
+    {.relation = KL_SYS_USER_STATS, .user = "user_id"},
+    {.relation = KL_SYS_QUOTAS, .user = "user_id"},
+    {.relation = KL_SYS_MANIFEST, .user = "scope"},
+    {.relation = KL_SYS_TOPICS, .n_keys = 1, .sums = {"messages", "bytes", "lag"}},
+    {.relation = KL_SYS_TABLE_STATS,
+        .n_keys = 2,
+        .sums = {"partitions", "rows", "hot_bytes", "cold_bytes", "cold_files", "uploads", "upload_bytes"}},
+};
+
+static const struct gathered *find_table(uint32_t relation) {
+    for (size_t i = 0; i < KL_LEN(tables); i++) {
+        if (tables[i].relation == relation) {
+            return &tables[i];
+        }
+    }
+    return NULL;
+}
+
+bool kl__system_is_gathered(const struct kl_engine *e, uint32_t relation) {
+    return kl__has_other_groups(e) && find_table(relation) != NULL;
+}
+
+static size_t column_of(const struct kl_table *t, const char *name) {
+    size_t i = 0;
+    while (strcmp(t->cols[i].name, name) != 0) {
+        i++;
+        KL_ASSERT(i < t->n_cols);
+    }
+    return i;
+}
+
+/* Returns a number that increases whenever a shard changes its owner. */
+static uint64_t map_version(struct kl_engine *e) {
+    uint64_t sum = 0;
+    for (unsigned shard = KL_SHARD_USER0; shard < e->n_shards; shard++) {
+        sum += kl__shard_placement(e, (uint16_t)shard).epoch;
+    }
+    return sum;
+}
+
+/* ---- the rows of one group ---- */
+
+/* Returns true if this group reports the row. Group 0 reports the global data, of which every group has a copy. */
+static bool is_own_row(
+    struct kl_engine *e, const struct kl_cat *cat, const struct kl_table *t, const struct kl_val *row) {
+    if (t->id == KL_SYS_TABLE_STATS || t->id == KL_SYS_MANIFEST) {
+        const struct kl_table *described = kl_cat_table(
+            cat, kl_val_slice(&row[column_of(t, "namespace_id")]), kl_val_slice(&row[column_of(t, "table_name")]));
+        if (described == NULL || kl_table_is_shared(described)) {
+            return kl__owns_global_data(e);
+        }
+    }
+    const char *column = find_table(t->id)->user;
+    if (column == NULL) {
+        return true;
+    }
+    const struct kl_val *user = &row[column_of(t, column)];
+    return kl__own_group(e) == (user->null ? 0 : kl__group_of_user(e, kl_val_slice(user)));
+}
+
+/* Writes the response for this group. `query` supplies the engine, the session, the deadline and the users. */
+static enum kl_rc put_own_rows(struct kl__sys query, uint32_t relation, struct kl_buf *out, struct kl_err *err) {
+    struct kl_engine *e = query.engine;
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
+    struct kl_table *t = kl_cat_table_by_id(cat, relation);
+    struct kl_arena arena;
+    int16_t slots[COLUMNS_MAX];
+    struct kl_val row[COLUMNS_MAX];
+    KL_ASSERT(t->n_cols <= COLUMNS_MAX);
+    for (size_t i = 0; i < t->n_cols; i++) {
+        slots[i] = (int16_t)i;
+    }
+    kl_arena_init(&arena, e->options.query_memory_bytes);
+    const struct kl_scan scan = {
+        .table = t, .until = query.until, .slots = slots, .n_slots = t->n_cols, .arena = &arena};
+    const struct kl__system_reader reader = {.engine = e, .catalog = e->options.catalog, .session = query.session};
+    struct kl__sys r = {.engine = e,
+        .session = query.session,
+        .until = query.until,
+        .users = query.users,
+        .arena = &arena,
+        .width = t->n_cols};
+
+    uint64_t version = map_version(e);
+    struct kl_source *source = NULL;
+    kl_buf_le64(out, version);
+    enum kl_rc rc = query.width == t->n_cols ? kl__sys_open_local(&r, &reader, &scan, &source, err)
+                                             : kl_fail(err, KL_E_UNSUPPORTED, "%s has other columns in group %u",
+                                                   t->qualified.ptr, kl__own_group(e));
+    while (rc == KL_OK && (rc = source->next(source, row, err)) == KL_OK) {
+        kl__sys_encode_values(row, is_own_row(e, cat, t, row) ? t->n_cols : 0, out);
+        if (out->failed || out->len > ROWS_BYTES) {
+            rc = kl_fail(err, KL_E_TOO_LARGE, "%s exceeds the limit of %zu bytes in group %u", t->qualified.ptr,
+                ROWS_BYTES, kl__own_group(e));
+        }
+    }
+    if (source != NULL) {
+        source->close(source);
+    }
+    kl_arena_deinit(&arena);
+    kl_cat_release(cat);
+    if (rc != KL_E_END) {
+        return rc;
+    }
+    return map_version(e) == version ? KL_OK : kl_fail(err, KL_E_WRONG_GROUP, "a shard has moved");
+}
+
+/* Handles the request "gather" on the leader. */
+static enum kl_rc serve(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
+    struct kl_engine *e = ctx;
+    const struct kl_deadline until = {
+        kl_clock_mono_ns() + e->replication.peer_pools->leader_ms * 1000000, &e->stopping};
+    struct kl_reader in;
+    kl_reader_init(&in, request);
+    uint32_t relation = kl_read_le32(&in);
+    struct kl__sys query = {.engine = e, .until = &until, .width = kl_read_le16(&in)};
+    const struct kl_session session = kl__read_session(&in);
+    query.session = &session;
+    query.users.is_list = kl_read_u8(&in) != 0;
+    query.users.n = kl_read_le32(&in);
+    in.failed |= find_table(relation) == NULL || query.users.n > request.len;
+    KL_TRY(kl__check_read(&in, err));
+
+    kl_autofree struct kl_slice *list = kl_xcalloc(query.users.n + 1, sizeof(*list));
+    for (size_t i = 0; i < query.users.n; i++) {
+        list[i] = kl_read_lstr(&in);
+    }
+    query.users.list = list;
+    KL_TRY(kl__check_read(&in, err));
+    KL_TRY(kl__wait_until_current(e, true, err));
+    return put_own_rows(query, relation, response, err);
+}
+
+const struct kl_peer_source kl__gather_service = {.kind = "gather", .handle = serve};
+
+/* ---- combining the groups ---- */
+
+/* Appends the encoded rows. `merged` maps each key to the number of its row, starting at 1. */
+static enum kl_rc add_rows(
+    struct kl__sys *r, const struct kl_table *t, struct kl_reader *in, struct kl_map *merged, struct kl_err *err) {
+    const struct gathered *g = find_table(t->id);
+    while (in->ptr < in->end && !r->failed) {
+        struct kl_slice key = kl_slice(in->ptr, 0);
+        for (size_t i = 0; i < t->n_cols; i++) {
+            kl__sys_put(r, kl__sys_decode_value(in, &t->cols[i]));
+            key.len = i < g->n_keys ? (size_t)(in->ptr - key.ptr) : key.len;
+        }
+        KL_TRY(kl__check_read(in, err));
+        if (g->n_keys == 0 || r->failed) {
+            continue;
+        }
+        uintptr_t first = (uintptr_t)kl_map_get(merged, key);
+        if (first == 0) {
+            kl_map_put(merged, key, (void *)(uintptr_t)r->n);
+            continue;
+        }
+        r->n--;
+        for (const char *const *name = g->sums; *name != NULL; name++) {
+            size_t i = column_of(t, *name);
+            r->vals[(first - 1) * r->width + i].i += r->vals[r->n * r->width + i].i;
+        }
+    }
+    return KL_OK;
+}
+
+/* Replaces the rows of `r` with those of all groups. Returns KL_E_WRONG_GROUP if their shard maps differ. */
+static enum kl_rc gather_once(
+    struct kl__sys *r, const struct kl_table *t, struct kl_slice request, struct kl_err *err) {
+    struct kl_engine *e = r->engine;
+    const uint64_t version = map_version(e);
+    bool is_private =
+        find_table(t->id)->user != NULL && t->id != KL_SYS_MANIFEST && !kl_role_is_admin(r->session->role);
+    const uint16_t home = kl__group_of_user(e, r->session->user);
+    struct kl_buf response = {0};
+    struct kl_map merged = {0};
+    enum kl_rc rc = kl_deadline_check(r->until, err);
+    r->n = 0;
+    for (uint16_t group = 0; group < KL_RAFT_GROUPS_MAX && rc == KL_OK && !r->failed; group++) {
+        if (is_private ? group != home : !kl__group_is_active(e, group)) {
+            continue;
+        }
+        const struct kl__group_request q = {.group = group, .name = "gather/", .body = request};
+        kl_buf_clear(&response);
+        rc = group == kl__own_group(e) ? put_own_rows(*r, t->id, &response, err)
+                                       : kl__request_from_group(e, &q, &response, err);
+        const struct kl_slice rows = kl_arena_dup(r->arena, kl_buf_view(&response));
+        r->failed |= rows.ptr == NULL;
+        if (rc == KL_OK && !r->failed) {
+            struct kl_reader in;
+            kl_reader_init(&in, rows);
+            rc = kl_read_le64(&in) == version ? add_rows(r, t, &in, &merged, err) : KL_E_WRONG_GROUP;
+        }
+    }
+    kl_map_deinit(&merged);
+    kl_buf_deinit(&response);
+    return rc;
+}
+
+static int by_first_column(const void *a, const void *b) { return kl_slice_cmp(kl_val_slice(a), kl_val_slice(b)); }
+
+enum kl_rc kl__sys_gather(struct kl__sys *r, const struct kl_table *t, struct kl_err *err) {
+    struct kl_buf request = {0};
+    size_t n_users = r->users.is_list ? r->users.n : 0;
+    kl_buf_le32(&request, t->id);
+    kl_buf_le16(&request, (uint16_t)t->n_cols);
+    kl__put_session(&request, r->session);
+    kl_buf_u8(&request, r->users.is_list);
+    kl_buf_le32(&request, (uint32_t)n_users);
+    for (size_t i = 0; i < n_users; i++) {
+        kl_buf_lstr(&request, r->users.list[i]);
+    }
+
+    int64_t since_ms = 0;
+    enum kl_rc rc = KL_OK;
+    while (rc == KL_OK && (rc = gather_once(r, t, kl_buf_view(&request), err)) == KL_E_WRONG_GROUP) {
+        rc = kl__wait_for_move(r->engine, &since_ms, err);
+    }
+    kl_buf_deinit(&request);
+    if (rc == KL_OK && !r->failed && r->n > 0 && t->id == KL_SYS_QUOTAS) { /* plans rely on its order by user_id */
+        qsort(r->vals, r->n, r->width * sizeof(*r->vals), by_first_column);
+    }
+    return r->failed ? kl_fail(err, KL_E_TOO_LARGE, "%s exceeds the memory limit of a query", t->qualified.ptr) : rc;
+}

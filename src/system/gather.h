@@ -1,0 +1,21 @@
+/* System tables whose rows are spread over the Raft groups of a sharded cluster. */
+#ifndef KL_SYSTEM_GATHER_H
+#define KL_SYSTEM_GATHER_H
+
+#include "system/system_internal.h"
+
+/* Returns true if a scan of the table contacts other groups, and therefore blocks. */
+bool kl__system_is_gathered(const struct kl_engine *e, uint32_t relation);
+/* Appends the rows of all groups to `r`. Fails, and names the group, if one is unavailable. */
+enum kl_rc kl__sys_gather(struct kl__sys *r, const struct kl_table *t, struct kl_err *err);
+extern const struct kl_peer_source kl__gather_service;
+
+/* Opens a source over the rows that this group has (system.c). */
+enum kl_rc kl__sys_open_local(struct kl__sys *r, const struct kl__system_reader *reader, const struct kl_scan *scan,
+    struct kl_source **ret, struct kl_err *err);
+/* Encodes values for another node (remote.c). */
+void kl__sys_encode_values(const struct kl_val *vals, size_t n, struct kl_buf *out);
+/* Decodes one such value, which borrows from the input. */
+struct kl_val kl__sys_decode_value(struct kl_reader *in, const struct kl_column *c);
+
+#endif
