@@ -189,6 +189,10 @@ void kl_pg_challenge(struct kl_pg *s, const struct kl_scram *verifier, struct kl
 /* Accepts the login. `caller` supplies user, role, claims, client_ip and acts_for_all; its strings must stay valid
  * until the session is freed. The session's activity must already have its connection id and cancel key. */
 void kl_pg_accept(struct kl_pg *s, const struct kl_session *caller);
+/* Completes a valid login by ending the session, because another server takes over the connection. Appends the bytes
+ * that the client must receive first, and the StartupMessage and further input for that server. Its owner may accept
+ * the login without a challenge. */
+void kl_pg_hand_over(struct kl_pg *s, struct kl_buf *to_client, struct kl_buf *to_server);
 /* Rejects the login, and ends the session with `err` as a FATAL error. */
 void kl_pg_reject(struct kl_pg *s, enum kl_rc rc, const struct kl_err *err);
 /* Returns the session's activity record. The owner sets its user and client_ip, and passes it to kl_engine_connect. */

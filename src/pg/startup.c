@@ -361,16 +361,46 @@ static void apply_startup_settings(struct kl_pg *s) {
     }
 }
 
-/* Completes a successful login. Sends the final SCRAM message if needed, then AuthenticationOk, the reported settings,
- * BackendKeyData and ReadyForQuery. */
-static void finish_login(struct kl_pg *s) {
-    if (s->startup->login.password.ptr == NULL) {
+static void finish_scram(struct kl_pg *s) {
+    if (s->startup->login.proof_is_valid) {
         char storage[64];
         struct kl_buf final = kl_buf_on(storage, sizeof storage);
         kl_buf_puts(&final, "v=");
         kl_base64_encode(&final, kl_slice(s->startup->signature, sizeof s->startup->signature), false);
         put_authentication(s, AUTH_SASL_FINAL, kl_buf_view(&final));
     }
+}
+
+void kl_pg_hand_over(struct kl_pg *s, struct kl_buf *to_client, struct kl_buf *to_server) {
+    wipe_password(s);
+    finish_scram(s);
+    kl_buf_slice(to_client, kl_pg_output(s));
+
+    struct kl_buf parameters = {0};
+    struct kl_reader r;
+    struct kl_slice name, value;
+    for (kl_reader_init(&r, s->startup->message); next_parameter(&r, &name, &value);) {
+        if (!is_extension(name)) { /* this server has already declined them */
+            kl_wire__put_string(&parameters, name);
+            kl_wire__put_string(&parameters, value);
+        }
+    }
+    kl_buf_putc(&parameters, '\0');
+    kl_buf_be32(to_server, (uint32_t)(2 * sizeof(uint32_t) + parameters.len));
+    kl_buf_be32(to_server, 3 << 16);
+    kl_buf_slice(to_server, kl_buf_view(&parameters));
+    kl_buf_slice(to_server, kl_slice_from(kl_buf_view(&s->in), s->in_at));
+    to_server->failed |= parameters.failed || s->phase >= KL_WIRE__ENDING;
+    kl_buf_deinit(&parameters);
+
+    kl_pg_end(s, NULL, NULL);
+    kl_wire__resume(s);
+}
+
+/* Completes a successful login. Sends the final SCRAM message if needed, then AuthenticationOk, the reported settings,
+ * BackendKeyData and ReadyForQuery. */
+static void finish_login(struct kl_pg *s) {
+    finish_scram(s);
     put_authentication(s, AUTH_OK, KL_SLICE_NONE);
     apply_startup_settings(s);
     kl_wire__report_settings(s);

@@ -72,6 +72,14 @@ void kl_net__pg_relay_stop(struct kl_net__pg *c);
 /* Forwards a client's cancel request to the node that has the connection `id`. Does not wait for the result. */
 void kl_net__pg_relay_cancel(const struct kl_net *n, int32_t id, uint32_t key);
 
+/* ==== pg_proxy.c: connections that another Raft group serves ==== */
+#define KL_NET__PG_PROXY_PATH "/v1/internal/postgres"
+/* Hands a connection whose login is valid over to the group, and releases its hold on the loop. Calls `serve_here`
+ * instead if the group cannot be reached. */
+void kl_net__pg_proxy_start(struct kl_net__pg *c, uint16_t group, void (*serve_here)(struct kl_net__pg *c));
+/* Returns the login in another node's handshake, or NULL for any other request. The caller frees it. */
+struct kl_net__login *kl_net__pg_proxy_login(const struct kl_net__request *r);
+
 /* ==== pg_login.c ==== */
 /* Looks up the user's account and selects the authentication method. Implements kl_pg_ops.find_account; `ctx` is the
  * connection. */
@@ -127,6 +135,8 @@ void kl_net__pg_cancel(void *ctx, int32_t id, uint32_t key);
 /* ==== pg_connection.c: accepting and closing connections ==== */
 /* Takes over a connection as a PostgreSQL session whose first bytes are `input`, and frees `from`. */
 void kl_net__pg_open(struct kl_net__conn *from, struct kl_slice input);
+/* Handles the handshake of a proxy, and takes over the connection as a session that has logged in. */
+void kl_net__pg_upgrade(struct kl_net__request *r);
 /* Runs the periodic checks of the loop's sessions, and ends those that have timed out or must close for shutdown. */
 void kl_net__pg_check_all(struct kl_net__loop *l);
 /* Closes all PostgreSQL connections of a loop that has stopped, and frees those that have no operation pending. */

@@ -221,7 +221,8 @@ static struct kl_pg *new_session(struct kl_net__pg *c) {
         .statement_timeout_ms = o->postgres.statement_timeout_ms});
 }
 
-void kl_net__pg_open(struct kl_net__conn *from, struct kl_slice input) {
+/* Creates a connection with a new session, and frees `from`. */
+static struct kl_net__pg *take_over(struct kl_net__conn *from) {
     static const struct kl_net__transport_ops ops = {
         .input = on_input, .writable = on_writable, .gone = on_gone, .request_response = true};
     struct kl_net__loop *l = from->loop;
@@ -245,6 +246,32 @@ void kl_net__pg_open(struct kl_net__conn *from, struct kl_slice input) {
         l->pg_tick.task.run = tick;
         kl_loop_post_later(l->loop, &l->pg_tick, TICK_MS);
     }
+    return c;
+}
+
+/* Starts the session of a proxied client. The proxy sends nothing before it has received the response. */
+static void on_upgraded(struct kl_net__request *r) {
+    struct kl_net__login *login = kl_net__pg_proxy_login(r);
+    r->conn->ip = r->ip;
+    r->conn->loopback = r->local;
+    memcpy(r->conn->ip_text, r->ip_text, sizeof r->ip_text);
+    take_over(r->conn)->login = login;
+}
+
+void kl_net__pg_upgrade(struct kl_net__request *r) {
+    kl_autofree struct kl_net__login *login = kl_net__pg_proxy_login(r);
+    if (login == NULL) {
+        kl_net__respond_error(r, 403, "forbidden", "this path is reserved for the nodes of a sharded cluster");
+    } else if (kl_net__check_serving(r)) {
+        r->on_sent = on_upgraded;
+        kl_net__start_response(r, 101, NULL, 0);
+        kl_net__send(r, KL_SLICE_NONE, false);
+    }
+}
+
+void kl_net__pg_open(struct kl_net__conn *from, struct kl_slice input) {
+    struct kl_net__pg *c = take_over(from);
+    const struct kl_net *n = c->loop->net;
     if (n->options.connection_protection && !c->local &&
         !kl_limiter_take(n->requests, kl_ip_limit_key(&c->ip), kl_clock_mono_ns())) {
         kl_pg_end(c->session, "53300", "too many new connections from this address; try again");

@@ -73,6 +73,17 @@ static void admit(struct kl_net__pg *c) {
     kl_net__loop_release(l);
 }
 
+/* Starts the session here, or in the Raft group of its user. */
+static void route_session(struct kl_net__pg *c) {
+    struct kl_engine *e = c->loop->net->options.engine;
+    uint16_t group = kl__has_other_groups(e) ? kl__group_of_user(e, kl_net__login_user(c->login)) : 0;
+    if (group == kl__own_group(e)) {
+        admit(c);
+    } else {
+        kl_net__pg_proxy_start(c, group, admit);
+    }
+}
+
 static void reject_password(struct kl_net__pg_login *in) {
     struct kl_err err;
     kl_fail(&err, KL_E_INVALID_CREDENTIALS, "password authentication failed for user \"%.*s\"",
@@ -127,7 +138,9 @@ void kl_net__pg_find_account(void *ctx, struct kl_slice user) {
     in->connection = c;
     in->credentials.user = user;
     kl_net__loop_hold(c->loop);
-    if ((o->require_tls || o->postgres.require_tls) && c->transport.tls == NULL && !c->local) {
+    if (c->login != NULL) { /* a proxy has checked the client */
+        admit(c);
+    } else if ((o->require_tls || o->postgres.require_tls) && c->transport.tls == NULL && !c->local) {
         reject(c, kl_fail(&err, KL_E_REMOTE_ACCESS_DENIED, "this server requires TLS: use sslmode=require"), &err);
     } else if (!kl_engine_is_ready(o->engine)) {
         reject(c, kl_fail(&err, KL_E_CLUSTER_UNAVAILABLE, "the database system is starting up"), &err);
@@ -159,7 +172,7 @@ static void on_checked(struct kl_auth_op *op) {
         rc = kl_net__login_check(c->loop, c->login) == KL_GRANT_VALID ? KL_OK : KL_E_INVALID_CREDENTIALS;
     }
     if (rc == KL_OK) {
-        admit(c);
+        route_session(c);
     } else if (rc == KL_E_INVALID_CREDENTIALS) {
         reject_password(in);
     } else {
@@ -226,7 +239,7 @@ static void log_in_with_token(struct kl_net__pg_login *in) {
         kl_net__oidc_resolve(c->loop, in->credentials.password, on_resolved, in);
     } else if (rc == KL_OK && (kl_slice_eq_str(in->credentials.user, TOKEN_USER) ||
                                   kl_slice_eq(in->credentials.user, kl_net__login_user(c->login)))) {
-        admit(c);
+        route_session(c);
     } else if (rc == KL_OK || rc == KL_E_INVALID_CREDENTIALS) {
         reject_password(in);
     } else {

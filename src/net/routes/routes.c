@@ -3,6 +3,7 @@
 #include "net/core/feed_wait.h"
 #include "net/core/oauth.h"
 #include "net/core/routing.h"
+#include "net/pg/pg.h"
 #include "net/routes/routes.h"
 #include "net/ws/ws.h"
 
@@ -57,6 +58,7 @@ static const struct route routes[] = {
     {"/mcp/", POST, kl_net__mcp, EXACT | LONG_BODY},
     {"/v1/ws", GET, kl_net__ws_upgrade, STORE_HERE | GLOBAL_DATA},
     {"/ws", GET, kl_net__ws_upgrade, STORE_HERE | GLOBAL_DATA},
+    {KL_NET__PG_PROXY_PATH, GET, kl_net__pg_upgrade, STORE_HERE},
     {"/v1/exports/", GET, kl_net__export, STORE_HERE},
     {"/v1/files/", GET, kl_net__file, STORE_HERE | GLOBAL_DATA},
     {"/api/v1/files/", GET, kl_net__file, STORE_HERE | GLOBAL_DATA},

@@ -11,7 +11,7 @@ import type { Client, Reply } from '../lib/http.js';
 import { Agent } from '../lib/mcp.js';
 import { eventually } from '../lib/random.js';
 import type { Server } from '../lib/server.js';
-import { brief, PASSWORD, run, sync, Wire } from '../lib/wire.js';
+import { brief, PASSWORD, query, run, sync, Wire } from '../lib/wire.js';
 import { Socket } from '../lib/ws.js';
 
 const SCHEMA = `CREATE NAMESPACE a;
@@ -187,6 +187,24 @@ describe('routing between groups', { concurrency: false }, () => {
     }
   });
 
+  test("a PostgreSQL connection subscribes in its user's group, and can be canceled", async () => {
+    for (const [node, user, login] of [
+      [zero, ann, { user: 'ann', password: PASSWORD }],
+      [follower, bob, { user: 'token', password: bob.token }],
+    ] as const) {
+      const wire = await Wire.connect(node, { ...login, parameters: { application_name: 'proxied' } });
+      assert.equal(await wire.value('SHOW application_name'), 'proxied');
+      assert.equal((await wire.rows("SELECT repeat('x', 40000) FROM a.u WHERE id >= 1000")).length, 200);
+      wire.send(query('SUBSCRIBE TO a.u WHERE id = 65'));
+      await wire.until('D');
+      await user.ok('INSERT INTO a.u (id) VALUES (65)');
+      assert.match(brief((await wire.next())!), /^D insert/);
+      await wire.cancel(node);
+      assert.ok((await wire.until()).map(brief).includes('E 57014'));
+    }
+    assert.equal((await fetch(`${zero.url}/g/1/v1/internal/postgres`)).status, 403);
+  });
+
   test('MCP calls run in the group of their user, where UNDO finds their changes', async () => {
     for (const user of [ann, bob]) {
       const agent = await Agent.create(user);
@@ -311,6 +329,7 @@ describe('routing between groups', { concurrency: false }, () => {
     await Promise.all(cluster.groups[1].filter((node) => node.alive()).map((node) => node.kill()));
     const { error } = await send(ann, { sql: 'INSERT INTO a.s (id) VALUES (90); SELECT id FROM a.u' });
     assert.match(`${error?.code} ${error?.message}`, /COMMIT_UNKNOWN .* after statement 1 .* group 1 is unavailable/);
+    assert.equal(await (await Wire.connect(zero, { user: 'ann', password: PASSWORD })).value('SELECT 1'), '1');
     await zero.root().fail5xx('SELECT * FROM system.queries', /group 1 is unavailable/);
   });
 });

@@ -1,0 +1,192 @@
+/* Relays a PostgreSQL connection to a node of its user's Raft group, where its subscriptions can run. The first node
+ * terminates TLS and checks the login. It then upgrades a forwarded HTTP request, and copies bytes in both directions.
+ * One side is read only while the other has no unsent output. Runs on the connection's event loop.
+ *
+ * The request's Authorization header, which the signature covers, is the login in base64:
+ *
+ *     s user | s claims | 16 session | epoch u32 | role u8 | acts for all u8 | expiry i64 */
+#include "net/core/routing.h"
+#include "net/pg/pg.h"
+
+#include <stdlib.h>
+
+#define HANDSHAKE_MS 3000
+#define POLL_MS 500
+
+struct side {
+    struct kl_net__transport transport;
+    struct proxy *proxy;
+    struct side *other;
+    struct kl_buf unsent;
+};
+
+struct proxy {
+    struct side client, server;
+    struct kl_delayed timer;
+    /* The handshake. The connection's session waits for it, so the connection cannot be freed. */
+    struct kl_net__pg *connection;
+    void (*serve_here)(struct kl_net__pg *c);
+    struct kl_net__call call;
+    struct kl_buf head;
+};
+
+/* ---- copying bytes ---- */
+
+static void destroy(struct proxy *p) {
+    struct kl_net__loop *l = p->call.loop;
+    kl_loop_cancel(l->loop, &p->timer);
+    kl_net__transport_close(&p->client.transport);
+    kl_net__transport_close(&p->server.transport);
+    kl_buf_deinit(&p->client.unsent);
+    kl_buf_deinit(&p->server.unsent);
+    free(p);
+    kl_net__loop_release(l);
+}
+
+/* Sends what the socket accepts. Returns false, after freeing the proxy, if the connection is broken. */
+static bool flush(struct side *s) {
+    struct iovec rest = {s->unsent.data, s->unsent.len};
+    if (s->unsent.failed || (rest.iov_len > 0 && kl_net__transport_drain(&s->transport, &rest, 1) < 0)) {
+        destroy(s->proxy);
+        return false;
+    }
+    if (rest.iov_len > 0) {
+        memmove(s->unsent.data, rest.iov_base, rest.iov_len);
+    }
+    s->unsent.len = rest.iov_len;
+    kl_net__transport_wait(&s->transport, rest.iov_len > 0);
+    kl_net__transport_read(&s->other->transport, rest.iov_len == 0);
+    return true;
+}
+
+static struct side *side_of(struct kl_net__transport *w) { return KL_CONTAINER_OF(w, struct side, transport); }
+
+static void on_input(struct kl_net__transport *w, const char *bytes, size_t n) {
+    kl_buf_append(&side_of(w)->other->unsent, bytes, n);
+    flush(side_of(w)->other);
+}
+
+static void on_writable(struct kl_net__transport *w) { flush(side_of(w)); }
+
+static void on_gone(struct kl_net__transport *w) { destroy(side_of(w)->proxy); }
+
+static void poll_shutdown(struct kl_task *t) {
+    struct proxy *p = KL_CONTAINER_OF(t, struct proxy, timer.task);
+    if (p->call.loop->phase == KL_NET_SERVING) {
+        kl_loop_post_later(p->call.loop->loop, &p->timer, POLL_MS);
+    } else {
+        destroy(p);
+    }
+}
+
+/* ---- the handshake ---- */
+
+static void abandon(struct kl_task *t) {
+    struct proxy *p = KL_CONTAINER_OF(t, struct proxy, timer.task);
+    kl_net__call_cancel(&p->call);
+    kl_buf_deinit(&p->head);
+    p->serve_here(p->connection);
+    free(p);
+}
+
+static void on_rejected(struct kl_net__call *call, enum kl_rc rc, const struct kl_err *err) {
+    struct proxy *p = KL_CONTAINER_OF(call, struct proxy, call);
+    kl_loop_cancel(call->loop->loop, &p->timer);
+    kl_loop_post_later(call->loop->loop, &p->timer, 0);
+}
+
+/* Takes over both transports, and ends the local session. */
+static void on_upgraded(struct kl_net__call *call, struct kl_net__transport *from, struct kl_slice input) {
+    static const struct kl_net__transport_ops ops = {
+        .input = on_input, .writable = on_writable, .gone = on_gone, .request_response = true, .half_close = true};
+    struct proxy *p = KL_CONTAINER_OF(call, struct proxy, call);
+    struct kl_net__pg *c = p->connection;
+    if (c->closed) {
+        kl_net__transport_close(from);
+        on_rejected(call, KL_E_CANCELLED, NULL);
+        return;
+    }
+
+    p->client = (struct side){.transport = {.loop = c->loop, .ops = &ops}, .proxy = p, .other = &p->server};
+    p->server = (struct side){.transport = {.loop = c->loop, .ops = &ops}, .proxy = p, .other = &p->client};
+    kl_net__transport_move(&p->client.transport, &c->transport);
+    kl_net__transport_move(&p->server.transport, from);
+    c->closed = true;
+    p->connection = NULL;
+    kl_pg_hand_over(c->session, &p->client.unsent, &p->server.unsent);
+    kl_buf_slice(&p->client.unsent, input);
+
+    kl_buf_deinit(&p->head);
+    kl_loop_cancel(call->loop->loop, &p->timer);
+    p->timer.task.run = poll_shutdown;
+    if (flush(&p->client) && flush(&p->server)) {
+        poll_shutdown(&p->timer.task);
+    }
+}
+
+/* Writes the upgrade request with the connection's login. */
+static void put_handshake(const struct kl_net__pg *c, uint16_t group, struct kl_buf *out) {
+    struct kl_buf login = {0}, text = {0};
+    kl_buf_lstr(&login, kl_net__login_user(c->login));
+    kl_buf_lstr(&login, kl_net__login_claims(c->login));
+    kl_buf_append(&login, c->login->grant.session, sizeof c->login->grant.session);
+    kl_buf_le32(&login, c->login->grant.epoch);
+    kl_buf_u8(&login, c->login->grant.role);
+    kl_buf_u8(&login, c->login->grant.acts_for_all);
+    kl_buf_le64(&login, (uint64_t)c->login->expires_s);
+    kl_base64_encode(&text, kl_buf_view(&login), false);
+
+    struct kl_net__request r = {.loop = c->loop,
+        .head = {.method = KL_S("GET"), .target = KL_S(KL_NET__PG_PROXY_PATH), .host = KL_S("kalamdb")},
+        .headers.authorization = kl_buf_view(&text),
+        .local = c->local};
+    kl_ip_format(&c->ip, r.ip_text);
+    kl_net__put_forwarded_head(&r, group, out);
+    kl_buf_printf(out, "\r\nauthorization: %.*s\r\nconnection: upgrade\r\nupgrade: postgres\r\n\r\n",
+        KL_FMT(r.headers.authorization));
+    kl_buf_deinit(&login);
+    kl_buf_deinit(&text);
+}
+
+/* A client cannot make a node sign such a request, because forward.c never forwards the Upgrade header. */
+struct kl_net__login *kl_net__pg_proxy_login(const struct kl_net__request *r) {
+    struct kl_buf bytes = {0};
+    struct kl_reader in;
+    bool is_valid = r->forwarded && kl_slice_eq_str(kl_net__header(r, "upgrade"), "postgres") &&
+                    kl_base64_decode(&bytes, r->headers.authorization, false);
+    kl_reader_init(&in, kl_buf_view(&bytes));
+    struct kl_net__identity identity = {.user = kl_read_lstr(&in)};
+    identity.claims = kl_read_lstr(&in);
+    const struct kl_slice session = kl_read_bytes(&in, sizeof identity.grant.session);
+    identity.grant.epoch = kl_read_le32(&in);
+    identity.grant.role = kl_read_u8(&in);
+    identity.grant.acts_for_all = kl_read_u8(&in) != 0;
+    identity.expires_s = (int64_t)kl_read_le64(&in);
+
+    struct kl_net__login *login = NULL;
+    if (is_valid && !in.failed && identity.grant.role <= KL_ROLE_SYSTEM && identity.claims.len <= KL_CLAIMS_MAX &&
+        kl_user_id_check(identity.user, NULL) == KL_OK) {
+        memcpy(identity.grant.session, session.ptr, session.len);
+        login = kl_net__login_of(&identity, 0);
+    }
+    kl_buf_deinit(&bytes);
+    return login;
+}
+
+void kl_net__pg_proxy_start(struct kl_net__pg *c, uint16_t group, void (*serve_here)(struct kl_net__pg *c)) {
+    struct proxy *p = kl_xmalloc(sizeof *p);
+    struct kl__group_node node;
+    *p = (struct proxy){.timer.task.run = abandon,
+        .connection = c,
+        .serve_here = serve_here,
+        .call = {.loop = c->loop, .done = on_rejected, .upgraded = on_upgraded}};
+    put_handshake(c, group, &p->head);
+    p->call.head = kl_buf_view(&p->head);
+    kl__group_leader(c->loop->net->options.engine, group, &node);
+    if (node.id == 0 || p->head.failed || kl_url_parse(kl_slice_str(node.api_addr), &p->call.url, NULL) != KL_OK) {
+        abandon(&p->timer.task);
+        return;
+    }
+    kl_loop_post_later(c->loop->loop, &p->timer, HANDSHAKE_MS);
+    kl_net__call(&p->call);
+}
