@@ -171,6 +171,10 @@ enum kl_rc kl__run_redirect(struct kl__run *r, enum kl_rc rc) {
     if (r->open != NULL) {
         kl__run_end_open(r);
     }
+    x->session.ns = kl_arena_dup(x->arena, r->stmts[r->n_final].session.ns); /* a later USE will run again */
+    if (x->session.ns.ptr == NULL) {
+        return kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+    }
     x->statement = r->stmts[r->n_final].number - 1;
     x->sets_timeout = r->timeout_is_explicit;
     x->timeout_ms = r->timeout_ms;
