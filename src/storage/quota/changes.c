@@ -7,6 +7,7 @@
 #include "storage/history/history.h"
 #include "storage/quota/ledger.h"
 #include "storage/shard/erased.h"
+#include "storage/shard/shard_map.h"
 
 /* number of recent usage deltas searched for one of the same table; cascades alternate between a few tables */
 #define MERGE_WINDOW 8
@@ -96,10 +97,12 @@ enum kl_rc kl__quota_begin(struct kl__writer *w, const struct kl_session *s, enu
         q->is_undo = kind == KL__QUOTA_UNDO;
         q->is_enforced = adds && !(q->is_undo && has_undo_allowance(&usage, a.limit));
         q->tombstone_space = is_limited ? (int64_t)a.limit - (int64_t)usage.deleted : INT64_MAX;
-        if (!q->is_tracked) {
+        /* If another Raft group has the user's shard, only the usage in SHARED tables is known here. */
+        bool has_ledger = kl__owns_shard(w->engine, kl_shard_of_user(s->user, w->engine->user_shards));
+        if (!q->is_tracked && has_ledger) {
             *slot = stamp;
         }
-        if (adds && kl__ledger_is_incomplete(&a.own, a.limit)) {
+        if (adds && has_ledger && kl__ledger_is_incomplete(&a.own, a.limit)) {
             rc = kl__writer_may_wait(w) ? kl__quota_prepare(w->engine, s->user, cancelled, err) : KL_E_COSTLY;
         }
     }

@@ -8,6 +8,7 @@
 #include "storage/quota/ledger.h"
 #include "storage/scan/user_records.h"
 #include "storage/shard/erased.h"
+#include "storage/shard/shard_map.h"
 
 #include <stdlib.h>
 
@@ -347,6 +348,9 @@ static enum kl_rc apply_measurement(struct kl__cmd *c, struct kl__writer *w, str
  * write again. */
 enum kl_rc kl__quota_prepare(
     struct kl_engine *e, struct kl_slice user, const _Atomic bool *cancelled, struct kl_err *err) {
+    if (!kl__owns_shard(e, kl_shard_of_user(user, e->user_shards))) {
+        return KL_OK;
+    }
     struct measurement m;
     enum kl_rc rc = measurement_init(&m, e, user, &(struct kl_deadline){.cancelled = cancelled}, err);
     if (rc == KL_OK && (m.found.measured_for > 0 || m.found.n > 0)) {

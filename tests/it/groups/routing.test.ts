@@ -66,11 +66,29 @@ describe('routing between groups', { concurrency: false }, () => {
       );
       assert.deepEqual([results.length, results[0].rows, results[7].rows], [8, [['}"{']], [['seen']]]);
     }
+    const restarted = `INSERT INTO a.s (id) VALUES (18); USE a; BEGIN; SELECT id FROM s WHERE id = 18; USE system;
+      DO $$ BEGIN INSERT INTO a.u (id) VALUES (18); END $$; COMMIT`;
+    assert.deepEqual(
+      (await ann.all(restarted)).flatMap((result) => result.rows ?? []),
+      [[18]],
+    );
     await ann.fail(
       'INSERT INTO a.s (id) VALUES (19); INSERT INTO a.u (id) VALUES (1)',
       undefined,
       /^Statement 2 failed/,
     );
+  });
+
+  test('a sequence advances in its own group, and SET ROLE selects the group of that user', async () => {
+    await zero.root().ok('CREATE SEQUENCE a.n');
+    const sql = "SELECT nextval('a.n'); EXECUTE AS USER 'ann' (SELECT id FROM a.u WHERE id = 1); SELECT nextval('a.n')";
+    assert.deepEqual(
+      (await leader.root().all(sql)).flatMap((result) => result.rows),
+      [['1'], [1], ['2']],
+    );
+    const wire = await Wire.connect(follower, { user: 'root', password: follower.rootToken() });
+    await wire.rows('SET ROLE ann');
+    assert.equal(await wire.value('SELECT body FROM a.u WHERE id = 1'), 'ann');
   });
 
   test('an idempotency key applies through every node', async () => {
@@ -264,6 +282,7 @@ describe('routing between groups', { concurrency: false }, () => {
     await ann.ok('INSERT INTO a.u (id) VALUES (80)');
     await bob.ok('INSERT INTO a.u (id) VALUES (80)');
     await zero.root().all("ALTER USER 'ann' SET STORAGE LIMIT '1GB'; ALTER USER 'bob' SET STORAGE LIMIT '1GB'");
+    await uploadOk(ann, 'INSERT INTO a.s (id, f) VALUES (80, FILE("f"))', { f: 'within the limit' });
     const socket = await Socket.open(ann);
     socket.subscribe('listed', 'SELECT id FROM a.u');
     await socket.take(1, 'listed');
@@ -312,6 +331,7 @@ describe('routing between groups', { concurrency: false }, () => {
       'ALTER TABLE a.u ADD CHECK (id > 0)',
       'ALTER TABLE a.u ADD COLUMN n INT NOT NULL',
       'DROP TABLE a.u',
+      'CREATE USER TABLE a.copy AS SELECT 1 AS id',
       'DROP NAMESPACE a CASCADE',
       'STORAGE FLUSH TABLE a.u',
       "DROP USER 'ann' IMMEDIATELY",
@@ -320,6 +340,11 @@ describe('routing between groups', { concurrency: false }, () => {
     ]) {
       await leader.root().fail(sql, undefined, /several groups does not support/);
     }
+    const wire = await Wire.connect(zero, { user: 'root', password: zero.rootToken() });
+    await assert.rejects(
+      wire.rows('CREATE TEMPORARY TABLE scratch (id INT PRIMARY KEY)'),
+      /does not support temporary/,
+    );
   });
 
   test("requests find a group's new leader, and a batch that stops is not retryable", async () => {
