@@ -4,8 +4,11 @@
 
 extern const struct kl__due_task kl__file_columns_task, kl__files_task;
 
+extern const struct kl_peer_source kl__file_usage_service;
+
 const struct kl__module kl__files_module = {
     .name = "files",
+    .services = {&kl__file_usage_service},
     .timers = {{kl__files_collect_garbage, KL__STARTED_MS, KL__SWEEP_MS, KL__ON_LEADER}},
     .due = {[KL__DUE_FILE_COLUMNS] = &kl__file_columns_task, [KL__DUE_FILES] = &kl__files_task},
 };

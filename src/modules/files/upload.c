@@ -5,7 +5,9 @@
 #include "modules/files/files.h"
 #include "storage/quota/file_records.h"
 #include "storage/shard/erased.h"
+#include "storage/shard/peer_requests.h"
 #include "storage/shard/pool.h"
+#include "storage/shard/routing.h"
 
 #include "txn/dml/dml.h"
 #include "storage/quota/quota.h"
@@ -237,6 +239,42 @@ static enum kl_rc apply_read_usage(struct kl__cmd *c, struct kl__writer *w, stru
     return kl__files_bytes(w, s, r->upload->user, &r->used_elsewhere, &c->err);
 }
 
+static enum kl_rc read_usage(struct kl_engine *e, struct reserve *r, uint16_t shard, struct kl_err *err) {
+    kl__awaited_init(&r->awaited, e, shard, apply_read_usage);
+    return kl__awaited_end(&r->awaited, kl__cmd_post(&r->awaited.cmd), err);
+}
+
+/* Runs read_usage for another Raft group: shard u16 | user -> bytes u64. */
+static enum kl_rc serve_usage(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
+    struct kl_engine *e = ctx;
+    struct kl_reader in;
+    kl_reader_init(&in, request);
+    uint16_t shard = kl_read_le16(&in);
+    struct reserve r = {.upload = &(struct kl_upload){.user = kl_read_lstr(&in)}};
+    in.failed |= shard >= e->n_shards || r.upload->user.len > KL_USER_ID_MAX;
+    KL_TRY(kl__check_read(&in, err));
+    KL_TRY(read_usage(e, &r, shard, err));
+    kl_buf_le64(response, r.used_elsewhere);
+    return KL_OK;
+}
+
+const struct kl_peer_source kl__file_usage_service = {.kind = "file-usage", .handle = serve_usage};
+
+static enum kl_rc request_usage(struct kl_engine *e, struct reserve *r, uint16_t shard, struct kl_err *err) {
+    struct kl_buf request = {0}, response = {0};
+    struct kl_reader in;
+    KL_TRY(kl__fence_shard(e, r->upload->scope.shard, NULL, NULL, err));
+    kl_buf_le16(&request, shard);
+    kl_buf_lstr(&request, r->upload->user);
+    enum kl_rc rc = kl__request_from_owner(e, shard, &kl__file_usage_service, kl_buf_view(&request), &response, err);
+    kl_reader_init(&in, kl_buf_view(&response));
+    r->used_elsewhere = kl_read_le64(&in);
+    kl_buf_deinit(&request);
+    kl_buf_deinit(&response);
+    return rc == KL_OK ? kl__check_read(&in, err) : rc;
+}
+
 static enum kl_rc read_other_shard_usage(
     struct kl_engine *e, struct reserve *r, const struct kl_cat *cat, struct kl_err *err) {
     const struct kl_upload *x = r->upload;
@@ -244,8 +282,7 @@ static enum kl_rc read_other_shard_usage(
         const struct kl_table *t = kl_cat_table_at(cat, i);
         uint16_t shard = kl__files_may_count(t) ? kl_table_scope(t, x->user, e->user_shards).shard : x->scope.shard;
         if (shard != x->scope.shard) {
-            kl__awaited_init(&r->awaited, e, shard, apply_read_usage);
-            return kl__awaited_end(&r->awaited, kl__cmd_post(&r->awaited.cmd), err);
+            return kl__serves_shard(e, shard) ? read_usage(e, r, shard, err) : request_usage(e, r, shard, err);
         }
     }
     return KL_OK;
