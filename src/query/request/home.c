@@ -158,7 +158,8 @@ enum kl_rc kl__run_redirect(struct kl__run *r, enum kl_rc rc) {
     }
 
     int home = home_of(e, s);
-    if (home != ANYWHERE && r->err->detail != kl__own_group(e) && kl__serves_shard(e, (uint16_t)home)) {
+    if (home != ANYWHERE && r->err->detail != kl__own_group(e) && kl__serves_shard(e, (uint16_t)home) &&
+        !kl__shard_arrived_since(e, (uint16_t)home, r->started_ns)) {
         return kl__fail_two_groups(e, r->err);
     }
     if (r->open != NULL && r->open->idle_since_ns != 0) { /* the transaction began in an earlier request */

@@ -325,6 +325,53 @@ describe('routing between groups', { concurrency: false }, () => {
     }
   });
 
+  test('requests of every protocol take effect once while their shard moves', async () => {
+    await zero.root().ok('CREATE USER TABLE a.counts (id INT PRIMARY KEY, n INT)');
+    await ann.ok('INSERT INTO a.counts VALUES (0, 0), (1, 0), (2, 0), (3, 0)');
+    const add = (id: number) => `UPDATE a.counts SET n = n + 1 WHERE id = ${id}`;
+    const wire = await Wire.connect(zero, { user: 'ann', password: PASSWORD });
+    const agent = await Agent.create(ann, 'counter', "SCOPE = 'read, write', MAX_WRITES = 1000000");
+    const streams = new Streams(follower, ann.token);
+    await streams.create('counted');
+    const requests = [
+      (n: number) => through(follower, ann).all(`INSERT INTO a.s (id) VALUES (${5000 + n}); BEGIN; ${add(0)}; COMMIT`),
+      async () => {
+        // A DO block is an open transaction, which a move may abort.
+        for (let reply; (reply = await send(ann, { sql: `DO $$ BEGIN ${add(1)}; END $$` })).error; ) {
+          assert.equal(reply.error.sqlstate, '40001');
+        }
+      },
+      () => wire.rows(add(2)),
+      () => agent.write(add(3)),
+      () => streams.append('counted', 'x'),
+      (n: number) =>
+        uploadOk(ann, `INSERT INTO a.u (id, f) VALUES (${5000 + n}, FILE("f"))`, { f: randomBytes(70_000) }),
+      async () => assert.equal(await zero.root().value('EXECUTE AS ALL USERS (SELECT count(*) FROM a.counts)'), '4'),
+    ];
+    let isMoving = true;
+    const move = async () => {
+      const shard = await zero.root().value("SELECT shard_id FROM system.users WHERE user_id = 'ann'");
+      for (const group of [0, 1, 0, 1]) {
+        await zero.root().ok(`CLUSTER MOVE SHARD ${shard} TO GROUP ${group}`);
+      }
+    };
+    const repeat = async (request: (n: number) => Promise<unknown>) => {
+      let n = 0;
+      while (isMoving) {
+        await request(n++);
+      }
+      return n;
+    };
+    const [, ...sent] = await Promise.all([
+      move().finally(() => {
+        isMoving = false;
+      }),
+      ...requests.map(repeat),
+    ]);
+    const counts = (await ann.rows('SELECT n FROM a.counts ORDER BY id')).flat();
+    assert.deepEqual([...counts, (await streams.read('counted')).length], sent.slice(0, 5));
+  });
+
   test('statements that need every group are rejected', async () => {
     for (const sql of [
       'CREATE INDEX ON a.u (body)',
