@@ -48,8 +48,8 @@ export async function untilActive(nodes: Server[], group: number): Promise<void>
 export async function addGroup(cluster: Sharded, size = 1, options: StartOptions = {}): Promise<Server[]> {
   const group = cluster.groups.length;
   const nodes = await launchGroup(cluster, group, size, options);
-  cluster.groups.push(nodes);
   await untilActive(nodes, group);
+  cluster.groups.push(nodes);
   return nodes;
 }
 
