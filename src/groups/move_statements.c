@@ -68,6 +68,10 @@ static enum kl_rc run_attempts(struct kl_engine *e, struct request *x, struct kl
             kl_err_hint(err, "Check system.raft_groups, and the log of the target group's leader.");
             return KL_E_EXEC;
         }
+        uint16_t other = kl__group_is_silent(e, p.owner) ? p.owner : x->target;
+        if (n_attempts > 0 && kl__group_is_silent(e, other)) {
+            return kl_fail(err, KL_E_EXEC, "the move was aborted, and group %u is offline", other);
+        }
         x->move.id = 0;
         KL_TRY(kl__groups_change(e, start_attempt, x, err));
         KL_TRY(kl_fault_check("move.start", err));

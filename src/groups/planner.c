@@ -37,6 +37,12 @@ bool kl__group_is_moving(struct kl_engine *e, uint16_t group) {
     return false;
 }
 
+bool kl__group_is_silent(struct kl_engine *e, uint16_t group) {
+    struct kl__group_status status;
+    kl__group_status(e, group, &status);
+    return kl_clock_mono_ms() - status.reported_ms >= KL__GROUP_SILENT_MS;
+}
+
 uint64_t kl__move_start(struct kl_engine *e, struct kl_batch *b, uint16_t shard, uint16_t target) {
     struct kl__shard_placement p = kl__shard_placement(e, shard);
     KL_ASSERT(p.move_id == 0 && p.owner != target);
@@ -212,7 +218,8 @@ static enum kl_rc abort_stalled(struct kl_engine *e, int64_t elected_ms, struct 
     for (unsigned shard = KL_SHARD_USER0; shard < e->n_shards; shard++) {
         const struct kl__shard_placement p = kl__shard_placement(e, (uint16_t)shard);
         int64_t progress_ms = e->sharding->layer->moves.progress_ms[p.target];
-        if (p.move_id != 0 && kl_clock_mono_ms() - KL_MAX(progress_ms, elected_ms) > KL__MOVE_STALL_MS) {
+        int64_t idle_ms = p.move_id != 0 ? kl_clock_mono_ms() - KL_MAX(progress_ms, elected_ms) : 0;
+        if (idle_ms > KL__MOVE_STALL_MS || (idle_ms > KL__GROUP_SILENT_MS && kl__group_is_silent(e, p.target))) {
             KL_TRY(kl__move_report(e, (struct kl__move){(uint16_t)shard, p.move_id}, KL__MOVE_ABORT, 0, err));
             kl_log_warn("groups", "aborted the move of shard %u, because group %u made no progress",
                 shard - KL_SHARD_USER0, p.target);
