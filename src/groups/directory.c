@@ -74,6 +74,7 @@ static void put_directory(struct kl_engine *e, bool only_addresses, struct kl_bu
     }
 }
 
+/* Stores the status of the other groups from a directory. */
 static enum kl_rc read_directory(struct kl_engine *e, struct kl_reader *r, struct kl_err *err) {
     while (r->ptr != r->end) {
         struct kl__group_status s;
@@ -81,6 +82,10 @@ static enum kl_rc read_directory(struct kl_engine *e, struct kl_reader *r, struc
         KL_TRY(read_status(r, &s, err));
         if (group < KL_RAFT_GROUPS_MAX && group != kl__own_group(e) && s.n_nodes > 0) {
             kl__group_status_set(e, group, &s);
+            if (group == 0 && e->sharding->feed_position >= e->sharding->layer->awaited_position) {
+                e->sharding->layer->awaited_ms = s.reported_ms;
+                e->sharding->layer->awaited_position = s.feed_position;
+            }
         }
     }
     return KL_OK;
@@ -315,6 +320,20 @@ static void report_used_sessions(struct kl_engine *e, struct kl_buf *response) {
     kl_buf_deinit(&used);
 }
 
+/* Returns true if a new group's addresses are not known yet. Requests need them as soon as it receives a shard. */
+static bool lacks_addresses(struct kl_engine *e) {
+    for (uint16_t group = 0; group < KL_RAFT_GROUPS_MAX; group++) {
+        if (group != kl__own_group(e) && kl__raft_group(e, group).state != KL__GROUP_ABSENT) {
+            struct kl__group_status status;
+            kl__group_status(e, group, &status);
+            if (status.n_nodes == 0) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
 void *kl__directory_main(void *engine) {
     struct kl_engine *e = engine;
     struct kl_err last = {0};
@@ -340,7 +359,13 @@ void *kl__directory_main(void *engine) {
             report_used_sessions(e, &response);
         }
         kl_buf_deinit(&response);
-        kl__groups_sleep(e, err.rc == KL_E_NOT_LEADER ? RETRY_MS : REPORT_MS);
+        kl__groups_sleep(e, RETRY_MS);
+        for (int ms = RETRY_MS; ms < REPORT_MS && err.rc != KL_E_NOT_LEADER; ms += RETRY_MS) {
+            if (err.rc == KL_OK && lacks_addresses(e)) {
+                break;
+            }
+            kl__groups_sleep(e, RETRY_MS);
+        }
     }
     return NULL;
 }

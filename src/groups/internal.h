@@ -28,6 +28,9 @@ struct kl__groups_layer {
     _Atomic bool is_group0_missing; /* the last request for group 0's position failed */
     uint64_t trimmed;               /* the feed entries up to this position are deleted; directory thread only */
     struct kl__moves moves;
+    /* A feed position that group 0 has reported, and when. It is replaced once this node has reached it. */
+    _Atomic uint64_t awaited_position;
+    _Atomic int64_t awaited_ms;
 
     /* The following fields are protected by e->sharding->lock. Waiting threads use e->sharding->changed. */
     pthread_t threads[8];

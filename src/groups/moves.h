@@ -11,6 +11,7 @@ void kl_moves_listen(struct kl_engine *e, void (*released)(void *ctx, uint16_t s
 struct kl_move_stats {
     uint64_t shards; /* user shards that this group owns */
     uint64_t completed, aborted;
+    int64_t feed_lag_ms; /* how long this node has lacked global data that group 0 has reported */
     struct kl_histogram_sum pause_ns;
 };
 /* Gets the metrics since startup. */

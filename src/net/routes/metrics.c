@@ -57,6 +57,10 @@ static void put_value(struct kl_buf *b, const char *name, const char *labels, ui
     kl_buf_printf(b, "kalamdb_%s%s %" PRIu64 "\n", name, labels, value);
 }
 
+static void put_feed_lag(struct kl_buf *b, const char *name, const struct scrape *f) {
+    kl_buf_printf(b, "kalamdb_%s %.3f\n", name, (double)f->moves.feed_lag_ms / 1000);
+}
+
 static void put_moves(struct kl_buf *b, const char *name, const struct scrape *f) {
     put_value(b, name, "{result=\"completed\"}", f->moves.completed);
     put_value(b, name, "{result=\"aborted\"}", f->moves.aborted);
@@ -368,6 +372,7 @@ static const struct metric metrics[] = {
     {"cluster_peer_rtt_seconds", GAUGE, "Round-trip time to the peer.", BY(put_round_trips)},
     {"cluster_clock_offset_seconds", GAUGE, "How far the peer's clock is ahead of this node's clock.",
         BY(put_clock_offsets)},
+    {"cluster_feed_lag_seconds", GAUGE, "How far this node's global data is behind group 0.", BY(put_feed_lag)},
     {"cluster_shards", GAUGE, "User shards that this node's group owns.", AT(moves.shards)},
     {"cluster_moves_total", COUNTER, "Shard moves that this node ended as the leader of group 0.", BY(put_moves)},
     {"cluster_move_pause_seconds", DURATIONS, "Time from the freeze of a shard until its switch.", AT(moves.pause_ns)},
