@@ -1,13 +1,18 @@
 // Tests that the state of each feature moves with its shard, and the statements that control moves.
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
+import { adjustableClock } from '../lib/clock.js';
 import { flush } from '../lib/cold.js';
 import { Streams } from '../lib/durable.js';
+import { filesWith, upload } from '../lib/files.js';
 import { addGroup, type Sharded, stopGroups, through } from '../lib/groups.js';
 import type { Client, Reply } from '../lib/http.js';
+import { longTest } from '../lib/long.js';
+import { scrape } from '../lib/metrics.js';
 import { shardOf, startEightShards, verifying } from '../lib/moves.js';
-import { eventually } from '../lib/random.js';
+import { eventually, sleep } from '../lib/random.js';
 import type { Server } from '../lib/server.js';
+import { fieldsOf, PASSWORD, Wire } from '../lib/wire.js';
 import { Socket } from '../lib/ws.js';
 
 describe('shard moves', { concurrency: false }, () => {
@@ -24,7 +29,7 @@ describe('shard moves', { concurrency: false }, () => {
   };
 
   before(async () => {
-    cluster = await startEightShards({}, firstEnv);
+    cluster = await startEightShards({ 'flush.check_interval_seconds': 1 }, firstEnv);
     [first] = cluster.groups[0];
     root = first.root();
     ann = await first.createUser('ann', 'dba');
@@ -32,6 +37,9 @@ describe('shard moves', { concurrency: false }, () => {
     await ann.all(`CREATE NAMESPACE a; CREATE USER TABLE a.t (id SERIAL PRIMARY KEY, body TEXT);
       CREATE USER TABLE a.large (id INT PRIMARY KEY, body TEXT); CREATE INDEX ON a.t (body);
       CREATE STREAM TABLE a.typing (id INT PRIMARY KEY) WITH (TTL_SECONDS = 600); CREATE TOPIC a.alerts;
+      CREATE USER TABLE a.notes (id INT PRIMARY KEY, body TEXT, v EMBEDDING(2)) WITH (USER_WRITES = '3 per day');
+      CREATE INDEX ON a.notes USING text (body); CREATE INDEX ON a.notes USING HNSW (v vector_l2_ops);
+      CREATE USER TABLE a.files (id INT PRIMARY KEY CHECK (id > 0), f FILE);
       INSERT INTO a.t (body) VALUES ('archived'), ('old')`);
     await flush(root, 'a.t');
     [second] = await addGroup(cluster, 1, { env });
@@ -59,6 +67,32 @@ describe('shard moves', { concurrency: false }, () => {
     }
   });
 
+  test('searches and quotas continue in the new group', async () => {
+    const bob = await first.createUser('bob');
+    const insert = (id: number) => bob.ok(`INSERT INTO a.notes VALUES (${id}, 'tea', '[${id}, 0]')`);
+    await insert(1);
+    for (const [i, group] of [1, 0].entries()) {
+      await root.ok(`CLUSTER MOVE SHARD ${await shardOf(root, 'bob')} TO GROUP ${group}`);
+      await insert(2 + i);
+      assert.equal(await bob.value("SELECT count(*) FROM a.notes WHERE body @@ 'tea'"), `${2 + i}`);
+      assert.equal(await bob.value("SELECT id FROM a.notes ORDER BY v <-> '[9, 0]' LIMIT 1"), 2 + i);
+    }
+    await assert.rejects(insert(4), /QUOTA/);
+  });
+
+  longTest("the new owner deletes no file until the old one's snapshots are released", async () => {
+    const stored = () => filesWith(`${cluster.config['storage.local_url']}`, (bytes) => bytes.includes('unused'));
+    const wire = await Wire.connect(first, { user: 'ann', password: PASSWORD });
+    await wire.rows('BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SELECT count(*) FROM a.t');
+    await move(1);
+    await upload(ann, 'INSERT INTO a.files VALUES (0, FILE("f"))', { f: 'unused' });
+    await sleep(3000); // covers several sweeps
+    assert.equal(stored().length, 1);
+    wire.close();
+    await eventually(() => assert.deepEqual(stored(), []), 30_000);
+    await move(0);
+  });
+
   test('an open transaction fails, even if its shard has returned', async () => {
     const send = async (body: object) =>
       (await (await ann.post('/v1/api/sql', body)).json()) as Reply & { transaction_id: string };
@@ -80,14 +114,28 @@ describe('shard moves', { concurrency: false }, () => {
     own.subscribe('s', 'SELECT id FROM a.t');
     delegated.subscribe('s', "EXECUTE AS USER 'ann' (SELECT count(*) FROM a.t)");
     await Promise.all([own.take(1, 's'), delegated.take(1, 's')]);
+    const listener = await Wire.connect(first, { user: 'ann', password: PASSWORD });
+    await listener.rows('LISTEN news');
     await move(1);
     assert.equal((await own.waitClosed()).code, 1001);
+    assert.equal(fieldsOf((await listener.until('E')).at(-1)!).C, '57P01');
     await delegated.find((m) => m.code === 'WRONG_GROUP');
     await delegated.close();
     await reader.ended;
     await streams.append('log', 'b');
     assert.equal(await streams.read('log'), 'ab');
     await move(0);
+  });
+
+  longTest('a move to an offline group fails, and a group without the feed reports its lag', async () => {
+    const lag = async () =>
+      (await scrape(second.url, { authorization: `Bearer ${ann.token}` })).get('cluster_feed_lag_seconds');
+    await eventually(async () => assert.equal(await lag(), 0), 30_000);
+    await restartSecond('groups.feed:1+');
+    await second.stop();
+    await assert.rejects(move(1), /group 1 is offline/);
+    await second.start();
+    await eventually(async () => assert.ok((await lag()) > 1), 30_000);
   });
 
   test('MOVE SHARD fails after three aborts, which leave no copy behind', async () => {
@@ -126,7 +174,7 @@ describe('shard moves', { concurrency: false }, () => {
     await second.start();
   });
 
-  test('a draining group accepts no shards, and the last other group can be removed', async () => {
+  test('a draining group accepts no shards', async () => {
     const untilShards = (n: number) =>
       eventually(async () => {
         assert.equal(await root.value('SELECT shards FROM system.raft_groups WHERE group_id = 1'), n);
@@ -139,6 +187,9 @@ describe('shard moves', { concurrency: false }, () => {
     await untilShards(4);
     await root.ok('CLUSTER DRAIN GROUP 1');
     await untilShards(0);
+  });
+
+  longTest('a group that was removed while it was offline exits', async () => {
     await eventually(() => second.root().ok('CREATE NAMESPACE IF NOT EXISTS b'), 30_000); // waits for the feed
     await second.stop();
     await root.ok('CLUSTER REMOVE GROUP 1');
@@ -146,4 +197,34 @@ describe('shard moves', { concurrency: false }, () => {
     assert.equal((await second.wait()).code, 0);
     assert.equal(await ann.value('SELECT count(*) FROM a.t'), '7');
   });
+});
+
+longTest('cursors from an owner whose clock is ahead stay valid, unless it has purged a deletion', async (t) => {
+  const clock = adjustableClock();
+  const cluster = await startEightShards();
+  t.after(() => stopGroups(cluster));
+  let owner = (await addGroup(cluster, 1, { env: clock.env }))[0].root();
+  const root = cluster.groups[0][0].root();
+  const move = `CLUSTER MOVE SHARD ${await shardOf(root, 'root')} TO GROUP`;
+  const resyncs = async (from: string) => {
+    const socket = await Socket.open(owner);
+    socket.subscribe('s', 'SELECT id FROM t', { from });
+    const [ack] = await socket.take(1, 's');
+    await socket.close();
+    return ack.resync === true;
+  };
+  const insert = async (id: number) => {
+    await owner.ok(`INSERT INTO t VALUES (${id})`);
+    return String(await owner.value(`SELECT _seq FROM t WHERE id = ${id}`));
+  };
+  await root.all(`CREATE USER TABLE t (id INT PRIMARY KEY) WITH (DELETED_RETENTION_HOURS = 1); ${move} 1`);
+  const old = await insert(1);
+  await root.ok('DELETE FROM t WHERE id = 1');
+  clock.set(2);
+  await eventually(async () => assert.ok(await resyncs(old)), 30_000);
+  const recent = await insert(2);
+  await root.ok(`${move} 0`);
+  owner = root;
+  assert.deepEqual([await resyncs(old), await resyncs(recent)], [true, false]);
+  assert.ok(BigInt(await insert(3)) > BigInt(recent));
 });

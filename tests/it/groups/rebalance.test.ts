@@ -1,4 +1,5 @@
 // Tests that a cluster grows and shrinks under load, and that moves survive a crash at each of their steps.
+// Runs alone: it measures how long a write waits for a move.
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
 import { assertSameData, findLeader } from '../lib/cluster.js';
@@ -92,7 +93,7 @@ async function crashAt(t: TestContext, points: (keyof typeof POINTS)[]): Promise
   await load.verify();
 }
 
-test('a move survives a crash of either group while the shard is frozen', (t) => crashAt(t, ['frozen', 'ready']));
+test('a move survives a crash of its source while the shard is frozen', (t) => crashAt(t, ['frozen']));
 longTest('a move survives a crash at each fault point', (t) =>
   crashAt(t, Object.keys(POINTS) as (keyof typeof POINTS)[]),
 );
@@ -104,6 +105,12 @@ longTest('groups of three nodes rebalance 256 shards while their leaders are kil
   await load.start(8);
   await addGroup(cluster, 3, { env: verifying() });
   const root = cluster.groups[0][0].root();
+  await root.all('CREATE STREAM TABLE w.typing (id INT) WITH (TTL_SECONDS = 600); INSERT INTO w.typing VALUES (1)');
+  await root.ok(`CLUSTER MOVE SHARD ${await shardOf(root, 'root')} TO GROUP 1`);
+  for (const node of cluster.groups.flat()) {
+    assert.deepEqual(await node.root().rows('SELECT id FROM w.typing'), [[1]]);
+  }
+
   for (const [statement, shares] of [
     ['REBALANCE SHARDS', [128, 128]],
     ['DRAIN GROUP 1', [256, 0]],

@@ -168,7 +168,15 @@ export class MoveLoad {
         assert.equal(this.consumed.get(position) ?? content, content);
         this.consumed.set(position, content);
       }
-      for (const [partition_id, upto_offset] of new Map(messages.map((m) => [m.partition_id, m.offset]))) {
+      // An ACK up to the last offset would include the messages of a response that was lost in a crash.
+      for (const partition_id of new Set(messages.map((m) => m.partition_id))) {
+        let upto_offset = acknowledged.get(partition_id) ?? -1;
+        while (this.consumed.has(`${partition_id}:${upto_offset + 1}`)) {
+          upto_offset++;
+        }
+        if (upto_offset < 0) {
+          continue;
+        }
         const ack = await this.send<Row>(worker, 'topics/ack', { ...group, partition_id, upto_offset });
         acknowledged.set(partition_id, Number(ack.acknowledged_offset));
       }
