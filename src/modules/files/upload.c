@@ -407,6 +407,9 @@ static enum kl_rc check_record(struct kl_engine *e, const struct kl_upload *x, i
     if (rc == KL_OK) {
         kl_pinned_release(&record);
     }
+    if (rc == KL_E_NOT_FOUND && kl__is_sharded(e)) { /* a move also removes the record from this group */
+        KL_TRY(kl__fence_shard(e, x->scope.shard, NULL, NULL, err));
+    }
     return rc == KL_E_NOT_FOUND ? kl_fail(err, rc, "the table was dropped") : rc;
 }
 
