@@ -107,7 +107,7 @@ source "$here/suite/cold_parts.sh"
 
 bench_cluster() {
     local name line
-    TMPDIR=$work "$root/node_modules/.bin/tsx" "$here/suite/cluster.ts" "$seconds" "$rounds" "$kills" "$cuts" |
+    TMPDIR=$work "$root/node_modules/.bin/tsx" "$here/features/cluster.ts" "$seconds" "$rounds" "$kills" "$cuts" |
         while read -r name line; do
             run "$name" echo "$line"
         done

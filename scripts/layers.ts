@@ -3,9 +3,9 @@
 //     tsx scripts/layers.ts [--build build/release] [--all] [--allow VIOLATIONS,CYCLES]
 //
 // The layer order is that of `foreach(folder ..)` in src/CMakeLists.txt, and within a directory that of `set(folders
-// ..)` in its own CMakeLists.txt. Files directly in such a directory rank above its subdirectories. Calls are read from
-// the object files, so build first. Calling a function that is restricted to another directory also counts as a
-// violation.
+// ..)` in its own CMakeLists.txt. Files directly in such a directory rank above its subdirectories, except for state.h.
+// Calls are read from the object files, so build first. Calling a function that is restricted to another directory
+// also counts as a violation.
 //
 // The script prints the first 40 violations and the first 40 large cycles, or all of them with --all. It exits with
 // status 1 if there are any, or more than --allow permits.

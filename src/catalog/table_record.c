@@ -765,8 +765,8 @@ static bool decode_rest(struct decoder *d) {
     return !d->reader.failed && !d->full && (d->reader.ptr == d->reader.end || decode_policies(d));
 }
 
-/* Decodes a complete record into d->t, and computes the derived fields. Returns false on failure, with d->full set if
- * the arena is exhausted. */
+/* Decodes a complete record into d->table, and computes the derived fields. Returns false on failure, with d->full set
+ * if the arena is exhausted. */
 static bool decode_table(struct decoder *d) {
     struct kl_table *t = d->table;
     if (!decode_head(d)) {

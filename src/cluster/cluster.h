@@ -161,8 +161,8 @@ void kl_cluster_scrub_begin(struct kl_cluster *c, uint64_t index);
 enum kl_rc kl_cluster_scrub(struct kl_cluster *c, uint64_t index, const struct kl_deadline *until, struct kl_err *err);
 
 /* Metrics that each node reports to the others; -1 means unknown. `room` is an enum kl_disk_space. Add a new metric at
- * the end of this list, and set its value in engine/report.c. The order must not change, because nodes of different
- * versions exchange reports and skip trailing metrics that they do not know. */
+ * the end of this list, and set its value in system/system_cluster.c. The order must not change, because nodes of
+ * different versions exchange reports and skip trailing metrics that they do not know. */
 #define KL_CLUSTER_METRICS(F)                                                                                          \
     F(applied_index)                                                                                                   \
     F(lag_entries)                                                                                                     \

@@ -212,7 +212,7 @@ static void read_vote_result(struct raft_request_vote_result *v, struct kl_reade
     v->capacity = kl_read_le16(r);
 }
 
-/* Decodes a Raft message of the given type into a->m. Sets r->failed if the type is unknown or the message is
+/* Decodes a Raft message of the given type into a->message. Sets r->failed if the type is unknown or the message is
  * malformed. */
 static void read_message(struct kl__arrival *a, unsigned type, struct kl_reader *r) {
     struct raft_message *m = &a->message.raft;

@@ -32,7 +32,7 @@
  *     act_as, system_live, sync
  *     catch_up
  *     rerun, flush_events, sets                match_changes, table_changed
- *     rerun_watches, rerun_turns
+ *     rerun_watches, rerun_scheduler
  *     sync_point
  *     subscription                             policies, watch
  *     load, load_rows, load_sets, reader       change_batch, registry, versions

@@ -8,7 +8,7 @@
  * Whole partitions are watched until the first run has ended. After each run, the read set is sent to the writer
  * threads if it has changed (rerun_watches.c), and the next run waits for their replies.
  *
- *     IDLE --invalidated--> DELAYED (too soon) --> QUEUED (rerun_turns) ---> RUNNING in the query pool
+ *     IDLE --invalidated--> DELAYED (too soon) --> QUEUED (rerun_scheduler) --> RUNNING in the query pool
  *       ^                                                                       |
  *       +------ differences to LIVE subscribers, the whole result to others <---+
  *

@@ -167,7 +167,7 @@ struct kl_pg {
         struct kl_stmt_text *list;
         size_t n, i;
     } query;
-    enum kl_rc rc;         /* result of the last operation; the error details are in request.x.err */
+    enum kl_rc rc;         /* result of the last operation; the error details are in request.request.err */
     const char *sqlstate;  /* SQLSTATE of the current error; NULL to derive it from the error itself */
     struct kl_arena arena; /* memory of the current engine request */
     struct kl_pg_request request;

@@ -35,8 +35,8 @@ struct kl_pg_result {
 struct kl_pg_request {
     struct kl_exec request;
     struct kl_exec_part part;
-    struct kl_description description; /* receives the statement's description if x.describe is set */
-    struct kl_pg_result *result;       /* receives the statement's result if x.describe is not set */
+    struct kl_description description; /* receives the statement's description if request.describe is set */
+    struct kl_pg_result *result;       /* receives the statement's result if request.describe is not set */
     /* Set if the request only commits or rolls back a transaction. A rollback runs even if the login is no longer
      * valid. */
     bool commits, rolls_back;

@@ -22,7 +22,7 @@
  *   dead   scope | KL_QUERIES_ID u32 | ...                    -> standing queries (modules/standing/record.c)
  *   dead   scope | KL_USAGE_ID u32 | ...                      -> storage quota usage (storage/quota/ledger.c)
  *   log    topic id u32 | partition u16 | offset u64          -> a topic message (topic/message.c)
- *   meta   object kind u8 | id bytes                          -> a record of that kind (catalog/, auth/, engine/)
+ *   meta   object kind u8 | id bytes                          -> a record of that kind (catalog/, auth/, the engine)
  *
  * Indexes and tables share one id space.
  *

@@ -11,7 +11,7 @@ export interface Counts {
 }
 
 export interface Job {
-  /** The job's name, such as `it/backup`. The arguments of scripts/test.sh select jobs by this name. */
+  /** The job's name, such as `it/backup/basics`. The arguments of scripts/test.sh select jobs by this name. */
   name: string;
   command: string[];
   /** The TypeScript program that must be compiled first. */

@@ -289,7 +289,7 @@ enum kl_rc kl__standing_work_end(struct kl__standing_work *x, enum kl_rc rc);
 
 /* ---- match.c: runs on the writer thread of the changed rows ---- */
 /* State of matching one transaction's changes against the queries. The matching can be continued in a later command,
- * with different work.w and work.err. */
+ * with different work.writer and work.err. */
 struct kl__standing_matching {
     struct kl__standing_work work;
     struct kl__standing *standing;

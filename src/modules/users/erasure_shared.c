@@ -12,7 +12,7 @@
  *   3  history      The versions that the user owned, all earlier versions of the rows changed in step 1 (including
  *                   changes through foreign keys, with their tombstones), and the user's name are removed from the
  *                   history (history/sweep.c). Step 1 itself records no history.
- *   4  files        See dml/file_delete.c. */
+ *   4  files        See storage/quota/file_delete.c. */
 #include "modules/users/erasure.h"
 #include "storage/archive/archive.h"
 #include "storage/history/history.h"

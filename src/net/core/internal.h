@@ -1,6 +1,6 @@
-/* Declarations shared within net/: the server, its event loops, HTTP requests and WebSockets. Functions are grouped by
+/* Declarations shared within net/: the server, its event loops and HTTP requests. Functions are grouped by
  * file, lowest layer first, and a file calls only the files above it. (request.c, waiting.c and connection.c call each
- * other, and so do ws.c, ws_messages.c and ws_timer.c.)
+ * other.)
  *
  * Everything here belongs to one event loop's thread unless a field is documented otherwise. */
 #ifndef KL_NET_CORE_INTERNAL_H
@@ -190,7 +190,7 @@ void kl_net__ui_deinit(struct kl_net__ui *ui);
 
 struct kl_net {
     struct kl_net_options options;
-    struct kl_cidr *proxies; /* parsed ranges of trusted proxies; o.n_trusted_proxies entries */
+    struct kl_cidr *proxies; /* parsed ranges of trusted proxies; options.n_trusted_proxies entries */
     struct kl_net__loop *loops;
     unsigned n_loops;
     const char *_Atomic host; /* like `port`, the address of kl_net_listen */

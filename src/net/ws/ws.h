@@ -1,4 +1,4 @@
-/* WebSocket connections. */
+/* WebSocket connections. ws.c, ws_messages.c and ws_timer.c call each other. */
 #ifndef KL_NET_WS_WS_H
 #define KL_NET_WS_WS_H
 

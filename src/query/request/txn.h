@@ -61,8 +61,8 @@ struct kl__txn {
     /* evaluation steps spent on the expressions of INSERT statements while running on the writer thread */
     uint64_t insert_steps;
 };
-/* Binds the transaction's statements and rejects those that are not allowed in it. On an error, run->i is the statement
- * that failed. */
+/* Binds the transaction's statements and rejects those that are not allowed in it. On an error, run->current is the
+ * statement that failed. */
 enum kl_rc kl__txn_check(struct kl__txn *x);
 /* Adds a shard to the transaction's list of shards, unless it is already there. */
 void kl__txn_add_shard(struct kl__txn *x, struct kl__shard *shard);

@@ -46,7 +46,7 @@ struct search {
     struct kl_slice text;
     size_t at;
     bool done;
-    size_t n; /* number of spans used in `m`: the whole match plus the capture groups */
+    size_t n; /* number of spans used in `span`: the whole match plus the capture groups */
     struct kl_regex_span span[GROUPS];
 };
 

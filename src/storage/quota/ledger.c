@@ -227,7 +227,7 @@ struct kl_batch *kl__owned_batch(const struct kl__writer *w, uint16_t shard) {
     if (w == NULL || w->kind != KL__ON_WRITER) {
         return NULL;
     }
-    /* Writer 0 owns all shards while the other writers are paused. Only writer 0 changes pause_wanted, so it can read
+    /* Writer 0 owns all shards while the other writers are paused. Only writer 0 changes pause.wanted, so it can read
      * the flag without a lock. */
     bool owns_all = w->index == 0 && w->engine->pause.wanted;
     return owns_all || kl_engine_writer_of(w->engine, shard) == w->index ? kl__shard(w->engine, shard)->batch : NULL;

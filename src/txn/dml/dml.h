@@ -110,7 +110,7 @@ struct kl__dml {
     size_t plan_bytes; /* size of the plan, as an estimate of the cost of evaluating its expressions per row */
     /* foreign key state (foreign_keys.c); NULL if the table has no foreign keys and is not referenced */
     struct kl__keys *keys;
-    const struct kl_bound_trigger *after_insert, *after_update, *after_delete; /* AFTER triggers of `t`, or NULL */
+    const struct kl_bound_trigger *after_insert, *after_update, *after_delete; /* triggers of `table`, or NULL */
     bool hides_values; /* omit values from errors, because a foreign key led to rows that the caller may not read */
     struct kl_err *err;
 };
