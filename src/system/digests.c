@@ -182,7 +182,7 @@ static enum kl_rc call_member(struct digest_request *a, const char *name) {
     struct kl_buf text = kl_buf_on(storage, sizeof storage);
     kl_buf_le64(&text, a->id);
     kl_buf_le64(&text, (uint64_t)KL_MAX((a->until.deadline_ns - kl_clock_mono_ns()) / 1000000, 0));
-    const struct kl_peer_request q = {a->node, name, kl_buf_view(&text), &a->until};
+    const struct kl_peer_request q = {a->node, name, kl_buf_view(&text), &a->until, NULL};
     return kl_peer_call(a->engine->cluster, &q, &a->response, &a->err);
 }
 

@@ -40,7 +40,7 @@ static enum kl_rc call_node(const struct kl__peer_backup *p, const char *name, c
     for (; args != NULL && *args != NULL; args++) {
         kl_buf_lstr(&text, kl_slice_str(*args));
     }
-    const struct kl_peer_request q = {p->node, name, kl_buf_view(&text), &until};
+    const struct kl_peer_request q = {p->node, name, kl_buf_view(&text), &until, NULL};
     enum kl_rc rc = kl_peer_call(p->engine->cluster, &q, response, err);
     kl_buf_deinit(&text);
     return rc;

@@ -103,7 +103,7 @@ static enum kl_rc fetch_listed(struct kl_engine *e, uint16_t node, struct kl_sli
     struct kl_buf list;
     struct kl_reader r;
     kl_buf_init(&list, KL_PEER_BODY_MAX);
-    enum kl_rc rc = kl_peer_call(e->cluster, &(struct kl_peer_request){node, KIND, user, &until}, &list, err);
+    enum kl_rc rc = kl_peer_call(e->cluster, &(struct kl_peer_request){node, KIND, user, &until, NULL}, &list, err);
     for (kl_reader_init(&r, kl_buf_view(&list)); rc == KL_OK && !r.failed && r.ptr != r.end;) {
         struct kl_slice one = kl_read_lstr(&r);
         kl_autofree char *rest = kl_xprintf("%.*s", (int)KL_MIN(one.len, KL_PEER_NAME_MAX - sizeof(KIND)), one.ptr);

@@ -40,7 +40,7 @@ enum kl_rc kl__peer_call(struct kl_engine *e, uint16_t node, const char *name, s
     const _Atomic bool *stop, struct kl_err *err) {
     const struct kl_deadline until = {kl__deadline_in(RESPONSE_MS), stop != NULL ? stop : &e->stopping};
     struct kl_buf response = {0};
-    enum kl_rc rc = kl_peer_call(e->cluster, &(struct kl_peer_request){node, name, text, &until}, &response, err);
+    enum kl_rc rc = kl_peer_call(e->cluster, &(struct kl_peer_request){node, name, text, &until, NULL}, &response, err);
     kl_buf_deinit(&response);
     return rc;
 }

@@ -211,7 +211,7 @@ static enum kl_rc poll_leader(struct session *s, struct kl_buf *response) {
     kl_buf_u8(&text, stage);
     kl_buf_le64(&text, (uint64_t)s->in->engine->streams.seq);
     const struct kl_deadline until = {kl_clock_mono_ns() + RESPONSE_MS * INT64_C(1000000), &s->in->stopped};
-    const struct kl_peer_request q = {s->leader, KL__RELAY_NAME "/", kl_buf_view(&text), &until};
+    const struct kl_peer_request q = {s->leader, KL__RELAY_NAME "/", kl_buf_view(&text), &until, NULL};
     KL_TRY(kl_fault_check("relay.receive", &s->err));
     kl_buf_clear(response);
     KL_TRY(kl_peer_call(s->in->cluster, &q, response, &s->err));
