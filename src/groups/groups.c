@@ -17,6 +17,7 @@ static const struct {
 } handlers[] = {
     {"report", kl__serve_report},
     {"feed", kl__serve_feed},
+    {"streams", kl__serve_streams},
     {"position", kl__serve_position},
     {"keys", kl__serve_global_keys},
     {"catalog", kl__serve_catalog},
@@ -71,7 +72,7 @@ void kl__groups_start_threads(struct kl_engine *e) {
     static kl__groups_thread *const in_group0[] = {
         kl__directory_main, kl__waiters_main, kl__mover_main, kl__planner_main, NULL};
     static kl__groups_thread *const in_others[] = {
-        kl__directory_main, kl__waiters_main, kl__mover_main, kl__feed_main, kl__position_main, NULL};
+        kl__directory_main, kl__waiters_main, kl__mover_main, kl__feed_main, kl__position_main, kl__streams_main, NULL};
     kl__groups_thread *const *mains = kl__owns_global_data(e) ? in_group0 : in_others;
     struct kl__groups_layer *g = e->sharding->layer;
     if (!kl__has_other_groups(e) || !g->is_open) {

@@ -110,6 +110,8 @@ enum kl_rc kl__feed_fetch(
 /* Deletes the feed entries that all groups have confirmed. Runs on the leader of group 0. */
 void kl__feed_trim(struct kl_engine *e);
 
+/* Works like kl_feed_await, which waits for the rows of shared STREAM tables only with KL_FEED_CATCH_UP (wait.c). */
+void kl__feed_await(struct kl_engine *e, const struct kl_feed_wait *w, bool with_streams);
 /* Copies the global data into this group, whose nodes then restart (join.c). Runs on the leader. */
 enum kl_rc kl__groups_join(struct kl_engine *e, struct kl_err *err);
 /* Checks that each storage has the same location in this group and in group 0 (files.c). Blocks. */
@@ -118,10 +120,10 @@ enum kl_rc kl__probe_storages(struct kl_engine *e, struct kl_err *err);
 void kl__directory_load(struct kl_engine *e);
 
 kl__groups_handler kl__serve_report, kl__serve_directory, kl__serve_feed, kl__serve_position, kl__serve_global_keys,
-    kl__serve_catalog, kl__serve_probe;
+    kl__serve_catalog, kl__serve_probe, kl__serve_streams;
 extern const struct kl_peer_source kl__group_readers_service;
 /* The main function of a thread, whose argument is the engine. */
 typedef void *kl__groups_thread(void *engine);
-kl__groups_thread kl__directory_main, kl__feed_main, kl__waiters_main, kl__position_main;
+kl__groups_thread kl__directory_main, kl__feed_main, kl__waiters_main, kl__position_main, kl__streams_main;
 
 #endif

@@ -3,21 +3,24 @@
 #include "groups/internal.h"
 #include "query/request/function_call.h"
 
-static void await(struct kl__run *r, enum kl_feed_condition condition, void (*done)(struct kl_task *t),
-    void (*then)(struct kl__run *r)) {
+static void await(struct kl__run *r, enum kl_feed_condition condition, bool with_streams,
+    void (*done)(struct kl_task *t), void (*then)(struct kl__run *r)) {
     r->step = then;
     r->task.run = done;
     kl__run_enter(r);
-    kl_feed_await(r->engine,
+    kl__feed_await(r->engine,
         &(struct kl_feed_wait){
-            .condition = condition, .loop = r->engine_loop->loop, .then = &r->task, .ret_missing = &r->missing_group});
+            .condition = condition, .loop = r->engine_loop->loop, .then = &r->task, .ret_missing = &r->missing_group},
+        with_streams);
 }
 
 /* ---- before the first statement ---- */
 
-/* Returns true if the plan reads a SHARED table, or runs statements that are not bound yet. */
-static bool may_read_shared(const struct kl_plan *p) {
-    if (p->kind == KL_PLAN_DO || p->kind == KL_PLAN_UNDO || p->kind == KL_PLAN_SHOW_CHANGE || p->n_subqueries > 0) {
+/* Returns true if the plan reads a shared table of this type, or runs statements that are not bound yet. */
+static bool may_read_shared(const struct kl_plan *p, enum kl_table_type type) {
+    if (p->kind == KL_PLAN_DO ||
+        (type == KL_TABLE_SHARED &&
+            (p->kind == KL_PLAN_UNDO || p->kind == KL_PLAN_SHOW_CHANGE || p->n_subqueries > 0))) {
         return true;
     }
     if (kl__is_dml(p) && (p->write->after_insert || p->write->after_update || p->write->after_delete)) {
@@ -25,20 +28,21 @@ static bool may_read_shared(const struct kl_plan *p) {
     }
     const struct kl_table *t;
     for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
-        if (t->type == KL_TABLE_SHARED && t->id < KL_ROWS_TABLE_BASE) {
+        if (t->type == type && kl_table_is_shared(t) && t->id < KL_ROWS_TABLE_BASE) {
             return true;
         }
     }
-    return p->query != NULL && may_read_shared(p->query);
+    return p->query != NULL && may_read_shared(p->query, type);
 }
 
-static bool needs_current_data(const struct kl__run *r) {
+static bool needs_current_data(const struct kl__run *r, enum kl_table_type type) {
     int64_t allowed_ms = r->request->max_staleness_ms, current_ms = r->engine->sharding->layer->current_ms;
-    if (allowed_ms < 0 || (current_ms != 0 && kl_clock_mono_ms() - current_ms < allowed_ms)) {
+    if (allowed_ms < 0 ||
+        (type == KL_TABLE_SHARED && current_ms != 0 && kl_clock_mono_ms() - current_ms < allowed_ms)) {
         return false;
     }
     for (const struct kl__stmt *s = r->stmts; s < r->stmts + r->n_stmts; s++) {
-        if (!s->is_bound || kl__is_function_call(s) || may_read_shared(s->bound.plan)) {
+        if (!s->is_bound || kl__is_function_call(s) || may_read_shared(s->bound.plan, type)) {
             return true;
         }
     }
@@ -75,13 +79,14 @@ bool kl__run_await_feed(struct kl__run *r, void (*then)(struct kl__run *r), void
     if (kl__owns_global_data(r->engine)) {
         return false;
     }
-    if (r->rc == KL_OK && needs_current_data(r)) {
-        await(r, KL_FEED_CURRENT, after_current, then);
+    bool with_streams = r->rc == KL_OK && needs_current_data(r, KL_TABLE_STREAM);
+    if (with_streams || (r->rc == KL_OK && needs_current_data(r, KL_TABLE_SHARED))) {
+        await(r, KL_FEED_CURRENT, with_streams, after_current, then);
         return true;
     }
     if (r->rc != KL_OK && !r->has_awaited_feed && is_unknown_object(r)) {
         r->has_awaited_feed = true;
-        await(r, KL_FEED_CATCH_UP, after_catch_up, prepare_again);
+        await(r, KL_FEED_CATCH_UP, false, after_catch_up, prepare_again);
         return true;
     }
     return false;
@@ -133,6 +138,6 @@ bool kl__run_await_groups(struct kl__run *r, bool has_committed_ddl, void (*then
         (r->open != NULL || !s->is_bound || kl__is_function_call(s) || !changes_definitions(s->bound.plan))) {
         return false;
     }
-    await(r, KL_FEED_CONFIRMED, after_confirmation, then);
+    await(r, KL_FEED_CONFIRMED, false, after_confirmation, then);
     return true;
 }

@@ -1,9 +1,10 @@
 /* Waits for the feed; see kl_feed_await. One thread completes the waiters. Another requests the current position from
  * the leader of group 0, with one request for all waiters that arrived before it was sent.
  *
- *     groups/position   ->  feed position u64 */
+ *     groups/position   ->  feed position u64 | _seq of shared STREAM tables i64 */
 #include "groups/internal.h"
 #include "storage/shard/routing.h"
+#include "storage/shard/shared_streams.h"
 
 #include <stdlib.h>
 #include <unistd.h>
@@ -18,7 +19,8 @@ struct kl__feed_waiter {
     struct kl__feed_waiter *next;
     struct kl_feed_wait wait;
     int64_t arrived_ms, deadline_ms;
-    uint64_t round; /* the number of position requests that had been sent when the waiter arrived */
+    int64_t stream_seq; /* the _seq that shared STREAM tables must reach */
+    uint64_t round;     /* the number of position requests that had been sent when the waiter arrived */
 };
 
 static bool needs_position(const struct kl_feed_wait *w) {
@@ -34,9 +36,11 @@ static void complete(struct kl__feed_waiter *w, int missing) {
 }
 
 /* Returns the group that the waiter still needs, or -1. The caller holds the lock. */
-static int find_missing(const struct kl__sharding *map, const struct kl_feed_wait *w) {
+static int find_missing(const struct kl_engine *e, const struct kl__feed_waiter *x) {
+    const struct kl__sharding *map = e->sharding;
+    const struct kl_feed_wait *w = &x->wait;
     if (w->condition != KL_FEED_CONFIRMED) {
-        return map->feed_position >= w->position ? -1 : 0;
+        return map->feed_position >= w->position && kl__shared_streams_seq(e) >= x->stream_seq ? -1 : 0;
     }
     for (int group = 1; group < KL_RAFT_GROUPS_MAX; group++) {
         if (map->groups[group].state > KL__GROUP_JOINING && map->layer->confirmed[group] < w->position) {
@@ -47,6 +51,10 @@ static int find_missing(const struct kl__sharding *map, const struct kl_feed_wai
 }
 
 void kl_feed_await(struct kl_engine *e, const struct kl_feed_wait *w) {
+    kl__feed_await(e, w, w->condition == KL_FEED_CATCH_UP);
+}
+
+void kl__feed_await(struct kl_engine *e, const struct kl_feed_wait *w, bool with_streams) {
     struct kl__groups_layer *g = e->sharding->layer;
     struct kl__feed_waiter *x = kl_xcalloc(1, sizeof(*x));
     x->wait = *w;
@@ -55,6 +63,7 @@ void kl_feed_await(struct kl_engine *e, const struct kl_feed_wait *w) {
     if (needs_position(w)) {
         KL_ASSERT(!kl__owns_global_data(e));
         x->wait.position = UNKNOWN;
+        x->stream_seq = with_streams ? INT64_MAX : 0;
     } else if (w->condition == KL_FEED_CONFIRMED) {
         x->wait.position = e->sharding->feed_position;
     }
@@ -64,7 +73,7 @@ void kl_feed_await(struct kl_engine *e, const struct kl_feed_wait *w) {
 
     kl__groups_start_threads(e);
     pthread_mutex_lock(&e->sharding->lock);
-    int missing = find_missing(e->sharding, &x->wait);
+    int missing = find_missing(e, x);
     if (missing < 0 || e->stopping) {
         complete(x, missing);
     } else {
@@ -85,7 +94,7 @@ void *kl__waiters_main(void *engine) {
     while (!e->stopping || g->waiters != NULL) {
         int64_t now_ms = kl_clock_mono_ms(), next_ms = now_ms + IDLE_MS;
         for (struct kl__feed_waiter **at = &g->waiters, *w; (w = *at) != NULL;) {
-            int missing = find_missing(e->sharding, &w->wait);
+            int missing = find_missing(e, w);
             if (missing >= 0 && now_ms < w->deadline_ms && !e->stopping) {
                 next_ms = KL_MIN(next_ms, w->deadline_ms);
                 at = &w->next;
@@ -109,17 +118,19 @@ enum kl_rc kl__serve_position(struct kl__groups_call *call, struct kl_err *err) 
     struct kl_engine *e = call->engine;
     KL_TRY(kl__wait_until_current(e, true, err));
     kl_buf_le64(call->response, e->sharding->feed_position);
+    kl_buf_le64(call->response, (uint64_t)kl__shared_streams_seq(e));
     return KL_OK;
 }
 
-static uint64_t request_position(struct kl_engine *e) {
+static uint64_t request_position(struct kl_engine *e, int64_t *ret_stream_seq) {
     const struct kl__group_request q = {.name = "groups/position", .timeout_ms = CATCH_UP_MS};
     struct kl_buf response = {0};
     struct kl_reader r;
     struct kl_err err;
     uint64_t position = UNKNOWN;
-    if (kl__groups_call(e, q, &response, &r, &err) == KL_OK && r.end - r.ptr >= (ptrdiff_t)sizeof(position)) {
+    if (kl__groups_call(e, q, &response, &r, &err) == KL_OK && r.end - r.ptr >= 2 * (ptrdiff_t)sizeof(position)) {
         position = kl_read_le64(&r);
+        *ret_stream_seq = (int64_t)kl_read_le64(&r);
     }
     kl_buf_deinit(&response);
     return position;
@@ -138,13 +149,15 @@ void *kl__position_main(void *engine) {
         g->round++;
         pthread_mutex_unlock(&e->sharding->lock);
 
-        uint64_t position = request_position(e);
+        int64_t stream_seq = INT64_MAX;
+        uint64_t position = request_position(e, &stream_seq);
         g->is_group0_missing = position == UNKNOWN;
 
         pthread_mutex_lock(&e->sharding->lock);
         for (struct kl__feed_waiter *w = g->waiters; w != NULL; w = w->next) {
             if (w->round < g->round && needs_position(&w->wait)) {
                 w->wait.position = KL_MIN(w->wait.position, position);
+                w->stream_seq = KL_MIN(w->stream_seq, stream_seq);
             }
         }
         pthread_cond_broadcast(&e->sharding->changed);

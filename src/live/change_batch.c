@@ -6,6 +6,7 @@
  * KL_LIVE__LOST event instead, and its subscriptions catch up from storage. The same happens to the groups of a
  * partition that a very large commit has changed. */
 #include "live/registry.h"
+#include "storage/shard/shared_streams.h"
 
 /* Appends an event to the batch for its group's event loop, creating or growing the batch as needed. */
 static void add_event(struct kl_live__registry *r, const struct kl_live__event *e) {
@@ -65,9 +66,9 @@ void kl_live__batch_invalidate(struct kl_live__registry *r, struct kl_live__grou
 }
 
 void kl_live__batch_table_altered(struct kl_live__registry *r, struct kl_live__group *g, int64_t seq) {
-    enum kl_table_type type = g->query->plan->table->type;
+    const struct kl_table *t = g->query->plan->table;
     /* for a STREAM table, use the engine's stream cursor, because commits do not assign the _seq values of its rows */
-    seq = type == KL_TABLE_STREAM ? kl_engine_cursor(r->live->engine, type) : seq;
+    seq = t->type == KL_TABLE_STREAM ? kl_engine_table_cursor(r->live->engine, t) : seq;
     kl_live__registry_remove(r, g);
     add_event(r, &(struct kl_live__event){.kind = KL_LIVE__ALTERED, .group = g, .seq = seq});
 }

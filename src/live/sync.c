@@ -13,6 +13,7 @@
 
 #include "messages/messages.h"
 #include "storage/shard/shard_map.h"
+#include "storage/shard/shared_streams.h"
 
 #include <stdlib.h>
 
@@ -31,7 +32,7 @@ struct kl_live__sync {
     int64_t id, seq;
     int64_t shared_seq; /* with several Raft groups, SHARED tables have a separate cursor */
     /* _seq that subscriptions to STREAM tables must reach; in a cluster, their rows have a separate cursor */
-    int64_t stream_seq;
+    int64_t stream_seq, shared_stream_seq;
     int64_t replied_ns; /* time at which `replied` was set; every earlier change is visible from then on */
     bool replied;       /* all writer threads have replied */
     /* number of writer threads that have not replied, plus one until all calls have been posted */
@@ -51,6 +52,8 @@ static bool has_sent(const struct kl_live__sub *s, const struct kl_live__sync *y
     int64_t seq = kl_table_is_stored(g->query->plan->table) ? y->seq : y->stream_seq;
     if (g->query->plan->table->type == KL_TABLE_SHARED) {
         seq = y->shared_seq;
+    } else if (kl_table_is_shared(g->query->plan->table)) {
+        seq = y->shared_stream_seq;
     }
     return s->state == KL_LIVE__LIVE || (s->remainder == NULL && s->cursor >= seq);
 }
@@ -134,7 +137,9 @@ static void run_writer_call(struct kl_shard_call *call) {
 }
 
 static void call_writers(struct kl_live__sync *y) {
-    y->stream_seq = kl_engine_cursor(y->live->engine, KL_TABLE_STREAM);
+    struct kl_engine *e = y->live->engine;
+    y->stream_seq = kl_engine_cursor(e, KL_TABLE_STREAM);
+    y->shared_stream_seq = kl__owns_global_data(e) ? y->stream_seq : kl__shared_streams_seq(e);
     y->reply.run = run_reply;
     for (unsigned i = 0; i < y->n_calls; i++) {
         struct writer_call *q = &y->calls[i];

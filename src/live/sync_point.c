@@ -10,6 +10,7 @@
  * how many members have left. It frees the group once the writer thread confirms that no new member is in transit. */
 #include "live/registry.h"
 #include "storage/shard/shard_map.h"
+#include "storage/shard/shared_streams.h"
 
 #include <stdlib.h>
 
@@ -117,7 +118,7 @@ static void run_sync_point(struct kl_shard_call *call) {
         if (g->query->plan->policy_filter != NULL) {
             kl_live__policies_sync(kl_live__registry_of(l, call->shard), g, p);
         }
-        p->upto = kl_engine_cursor(l->engine, t->type);
+        p->upto = kl_engine_table_cursor(l->engine, t);
         bool reads_sets = g->policy_sets != NULL && p->sets == NULL;
         p->snap = reads_sets || (p->snapshot && t->type != KL_TABLE_STREAM) ? kl_snapshot_take(l->store) : NULL;
     }

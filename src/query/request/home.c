@@ -17,8 +17,8 @@ static int home_of_table(const struct kl_engine *e, const struct kl_table *t, st
     if (t->type == KL_TABLE_SYSTEM) {
         return kl__system_home(e, t->id, user);
     }
-    return t->type == KL_TABLE_USER || t->type == KL_TABLE_STREAM ? kl_table_scope(t, user, e->user_shards).shard
-                                                                  : ANYWHERE;
+    bool is_private = t->type == KL_TABLE_USER || (t->type == KL_TABLE_STREAM && !kl_table_is_shared(t));
+    return is_private ? kl_table_scope(t, user, e->user_shards).shard : ANYWHERE;
 }
 
 static int home_of_query(const struct kl_engine *e, const struct kl_plan *p, struct kl_slice user) {

@@ -318,7 +318,7 @@ enum kl_rc kl__fence_read(
     if (home >= 0) {
         return kl__fence_shard(e, (uint16_t)home, NULL, NULL, err);
     }
-    if (t->type != KL_TABLE_USER && t->type != KL_TABLE_STREAM) {
+    if (kl_table_is_shared(t) || (t->type != KL_TABLE_USER && t->type != KL_TABLE_STREAM)) {
         return KL_OK;
     }
     return kl__fence_shard(e, kl_table_scope(t, user, e->user_shards).shard, snap, NULL, err);

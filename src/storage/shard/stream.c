@@ -63,6 +63,7 @@ void kl__streams_free(struct kl__streams *s) {
     }
     kl_map_deinit(&s->holders);
     kl_map_deinit(&s->parts);
+    kl_buf_deinit(&s->recent);
     free(s->heap);
     pthread_rwlock_destroy(&s->lock);
     pthread_mutex_destroy(&s->cursors_lock);

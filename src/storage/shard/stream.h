@@ -73,6 +73,11 @@ struct kl__streams {
     size_t n_heap, cap_heap;
     /* highest _seq that may have been removed from partitions that no longer exist; protected by lock */
     int64_t gc_horizon;
+
+    /* Only the shared shard uses the following fields; see shared_streams.h. */
+    _Atomic int64_t shared_seq;
+    struct kl_buf recent;   /* the last bytes of the records for other groups; writer thread only */
+    uint64_t recent_offset; /* offset of the first of those bytes; starts at a random value in each term */
 };
 
 /* Returns entry i of the ring, counting from the oldest. */

@@ -42,7 +42,7 @@ static void find_largest(struct kl_engine *e, struct round *r) {
         pthread_rwlock_rdlock(&s->lock);
         for (size_t it = 0; (en = kl_map_next(&s->holders, &it)) != NULL;) {
             const struct kl__stream_holder *h = en->value;
-            if (h->bytes > r->largest) {
+            if (h->bytes > r->largest && kl__serves_shard(e, i)) {
                 r->largest = h->bytes;
                 r->call.shard = i;
             }
@@ -59,7 +59,7 @@ void kl__streams_start_eviction(struct kl_engine *e) {
     struct round *r = kl_xcalloc(1, sizeof(*r));
     r->call.run = run_round;
     find_largest(e, r);
-    if (kl_engine_call(e, &r->call) != KL_OK) { /* if the eviction round cannot be posted, the next write tries again */
+    if (r->largest == 0 || kl_engine_call(e, &r->call) != KL_OK) { /* the next write tries again */
         free(r);
         e->streams.evicting = false;
     }

@@ -16,12 +16,40 @@
  * receive all rows again.
  *
  * The Raft log may be ahead of the records, so rows of a dropped table are skipped. */
+#include "storage/shard/shard_map.h"
+#include "storage/shard/shared_streams.h"
 #include "storage/shard/stream.h"
 #include "storage/shard/stream_rows.h"
 
 #include <stdlib.h>
 
 #define ROW_MIN_BYTES 18
+#define RECENT_BYTES ((size_t)2 << 20) /* records that group 0 retains for the other groups */
+
+/* ---- cursors ---- */
+
+/* Returns true if the shard's rows are a copy of those in group 0. */
+static bool is_mirror(const struct kl_engine *e, uint16_t shard) {
+    return shard == KL_SHARD_SHARED && !kl__owns_global_data(e);
+}
+
+int64_t kl__shared_streams_seq(const struct kl_engine *e) { return e->shards[KL_SHARD_SHARED].streams->shared_seq; }
+
+static void set_shared_seq(struct kl_engine *e, int64_t seq) {
+    pthread_mutex_lock(&e->sharding->lock);
+    e->shards[KL_SHARD_SHARED].streams->shared_seq = seq;
+    pthread_cond_broadcast(&e->sharding->changed);
+    pthread_mutex_unlock(&e->sharding->lock);
+}
+
+static int64_t cursor_of(struct kl_engine *e, uint16_t shard) {
+    return is_mirror(e, shard) ? KL_MAX(kl__shared_streams_seq(e), 1) : kl_engine_cursor(e, KL_TABLE_STREAM);
+}
+
+int64_t kl_engine_table_cursor(struct kl_engine *e, const struct kl_table *t) {
+    return t->type == KL_TABLE_STREAM && kl_table_is_shared(t) ? cursor_of(e, KL_SHARD_SHARED)
+                                                               : kl_engine_cursor(e, t->type);
+}
 
 /* ---- on the leader ---- */
 
@@ -40,8 +68,35 @@ static void put_row(struct kl_buf *b, const struct kl__stream_row *r) {
     }
 }
 
+/* Invalidates the offsets of all other groups. */
+static void reset_recent(struct kl__streams *s) {
+    kl_buf_deinit(&s->recent);
+    kl_buf_init(&s->recent, 4 * RECENT_BYTES);
+    s->recent_offset = kl_random_u64() / 2 + 1;
+}
+
+/* Retains a record for the other groups. Trimming may split a record, because no reader has an offset inside one. */
+static void retain_record(struct kl__streams *s, enum kl__relay_kind kind, const struct kl_buf *body) {
+    kl_buf_u8(&s->recent, (uint8_t)kind);
+    kl_buf_lstr(&s->recent, kl_buf_view(body));
+    if (s->recent.failed || body->failed) {
+        reset_recent(s);
+    } else if (s->recent.len > 2 * RECENT_BYTES) {
+        size_t excess = s->recent.len - RECENT_BYTES;
+        memmove(s->recent.data, s->recent.data + excess, RECENT_BYTES);
+        s->recent.len = RECENT_BYTES;
+        s->recent_offset += excess;
+    }
+}
+
 static void send_record(struct kl__streams *s, enum kl__relay_kind kind, struct kl_buf *body, int64_t seq) {
-    s->engine->streams.seq = KL_MAX((int64_t)s->engine->streams.seq, seq);
+    if (!is_mirror(s->engine, s->shard)) {
+        s->engine->streams.seq = KL_MAX((int64_t)s->engine->streams.seq, seq);
+        if (s->shard == KL_SHARD_SHARED && seq != 0 && kl__has_other_groups(s->engine)) {
+            retain_record(s, kind, body);
+            set_shared_seq(s->engine, seq);
+        }
+    }
     kl__relay_send(s->engine, kind, s->shard, body);
     kl_buf_deinit(body);
 }
@@ -81,17 +136,23 @@ static void send_cleared(struct kl__streams *s, const struct kl_change *many) {
 void kl__streams_set_leader(struct kl_engine *e, bool leads) {
     static const struct kl__stream_listener relay = {send_rows, send_removed, send_user, send_cleared};
     for (unsigned i = 0; i < e->n_shards; i++) {
-        e->shards[i].streams->listener = leads ? &relay : NULL;
+        e->shards[i].streams->listener = leads && !is_mirror(e, (uint16_t)i) ? &relay : NULL;
+    }
+    if (kl__owns_global_data(e)) {
+        reset_recent(e->shards[KL_SHARD_SHARED].streams);
+        e->shards[KL_SHARD_SHARED].streams->shared_seq = cursor_of(e, KL_SHARD_SHARED) + 1; /* requires a new copy */
     }
 }
 
 void kl__streams_copy(struct kl__streams *s, int64_t known_seq, struct kl_buf *out) {
     struct kl_engine *e = s->engine;
     const struct kl_map_entry *en;
-    e->streams.seq = KL_MAX(kl_engine_cursor(e, KL_TABLE_STREAM), known_seq) + 1;
-    kl_snowflake_observe(e->options.ids, e->streams.seq);
+    if (!is_mirror(e, s->shard)) {
+        e->streams.seq = KL_MAX(kl_engine_cursor(e, KL_TABLE_STREAM), known_seq) + 1;
+        kl_snowflake_observe(e->options.ids, e->streams.seq);
+    }
     kl_buf_le16(out, s->shard);
-    kl_buf_le64(out, (uint64_t)e->streams.seq);
+    kl_buf_le64(out, (uint64_t)cursor_of(e, s->shard));
     for (size_t it = 0; (en = kl_map_next(&s->parts, &it)) != NULL;) {
         const struct kl__ring *p = en->value;
         put_partition(out, p->table_id, kl_slice(p->user, p->user_len));
@@ -116,6 +177,7 @@ struct reading {
     bool is_import; /* the record is from another Raft group, whose _seq may be lower than this node's */
     /* Identifies the partition whose rows are being read; its `table` is NULL if the table was dropped. */
     struct kl_change of;
+    int64_t mirror_seq; /* the new cursor of the shared shard, which is published after its rows; 0 if unchanged */
     struct kl__stream_row *rows;
     size_t n, cap;
 };
@@ -166,14 +228,22 @@ static int64_t read_rows(struct reading *x, int64_t seq) {
     return seq;
 }
 
+static int64_t last_seq(const struct reading *x) {
+    return is_mirror(x->engine, x->of.shard) ? kl__shared_streams_seq(x->engine) : x->engine->streams.seq;
+}
+
 static void advance_seq(struct reading *x, int64_t seq) {
-    x->engine->streams.seq = seq;
+    if (is_mirror(x->engine, x->of.shard)) {
+        x->mirror_seq = seq;
+    } else {
+        x->engine->streams.seq = seq;
+    }
     kl_snowflake_observe(x->engine->options.ids, seq);
 }
 
 static enum kl_rc apply_rows(struct reading *x, struct kl_err *err) {
     read_partition(x);
-    int64_t seq = read_rows(x, x->engine->streams.seq);
+    int64_t seq = read_rows(x, last_seq(x));
     if (x->reader.failed) {
         return KL_OK;
     }
@@ -184,7 +254,7 @@ static enum kl_rc apply_rows(struct reading *x, struct kl_err *err) {
 static void apply_removed(struct reading *x) {
     read_partition(x);
     x->of.prev_seq = read_seq(x, 0);
-    x->of.seq = read_seq(x, KL_MAX((int64_t)x->engine->streams.seq, x->of.prev_seq));
+    x->of.seq = read_seq(x, KL_MAX(last_seq(x), x->of.prev_seq));
     if (!x->reader.failed) {
         advance_seq(x, x->of.seq);
     }
@@ -196,7 +266,7 @@ static void apply_removed(struct reading *x) {
 static void apply_clear(struct reading *x) {
     read_partition(x);
     x->of.op = KL_CHANGE_MANY;
-    x->of.prev_seq = x->of.seq = read_seq(x, x->engine->streams.seq);
+    x->of.prev_seq = x->of.seq = read_seq(x, last_seq(x));
     if (!x->reader.failed) {
         advance_seq(x, x->of.seq);
     }
@@ -248,10 +318,16 @@ static void drop_others(struct reading *x, const struct kl_change *change, const
 /* Applies a SHARD record, replacing the contents of all of the shard's partitions. */
 static void apply_shard(struct reading *x) {
     struct kl_change change = {.op = KL_CHANGE_MANY, .shard = kl_read_le16(&x->reader)};
-    change.prev_seq = kl_engine_cursor(x->engine, KL_TABLE_STREAM);
+    bool mirrors = is_mirror(x->engine, change.shard);
+    x->of.shard = change.shard;
+    change.prev_seq = cursor_of(x->engine, change.shard);
     struct kl_map named = {0};
-    change.seq = read_seq(x, x->is_import ? 0 : change.prev_seq);
-    change.seq = KL_MAX(change.seq, change.prev_seq + 1);
+    change.seq = read_seq(x, x->is_import || mirrors ? 0 : change.prev_seq);
+    if (mirrors && change.seq <= change.prev_seq) {
+        return; /* this node has the same rows as its leader, or newer ones */
+    }
+    change.prev_seq++; /* the first _seq that the change covers, which no subscription has reached */
+    change.seq = KL_MAX(change.seq, change.prev_seq);
     if (x->reader.failed || change.shard >= x->engine->n_shards) {
         x->reader.failed = true;
         return;
@@ -259,7 +335,8 @@ static void apply_shard(struct reading *x) {
     advance_seq(x, change.seq);
     while (x->reader.ptr < x->reader.end && !x->reader.failed) {
         read_partition(x);
-        x->reader.failed = read_rows(x, 0) >= change.seq || x->reader.failed || x->of.shard != change.shard;
+        /* A copy of a mirror has no _seq of its own, so it may have that of its last row. */
+        x->reader.failed = read_rows(x, 0) >= change.seq + mirrors || x->reader.failed || x->of.shard != change.shard;
         if (!x->reader.failed && x->of.table != NULL) {
             replace_rows(x, change);
             const struct kl__ring *p = kl__ring_find(streams_of(x), x->of.table->id, x->of.user);
@@ -272,6 +349,25 @@ static void apply_shard(struct reading *x) {
     x->of.shard = change.shard;
     kl_map_deinit(&named);
     kl__writer_end_batch(x->writer);
+}
+
+static void send_copy(struct kl__streams *s) {
+    struct kl_buf body = {.limit = SIZE_MAX / 2};
+    kl__streams_copy(s, 0, &body);
+    send_record(s, KL__RELAY_SHARD, &body, 0);
+}
+
+/* Relays an applied record of group 0 to the followers. Rows are encoded again, with deadlines on this node's clock. */
+static void forward_record(const struct reading *x, const struct kl__relay_record *r) {
+    if (r->kind == KL__RELAY_REMOVED || r->kind == KL__RELAY_CLEAR) {
+        struct kl_buf body = {0};
+        kl_buf_slice(&body, r->body);
+        send_record(streams_of(x), r->kind, &body, 0);
+    } else if (r->kind == KL__RELAY_ROWS && x->of.table != NULL && x->n > 0) {
+        send_rows(streams_of(x), &x->of, x->rows, x->n);
+    } else {
+        send_copy(streams_of(x));
+    }
 }
 
 enum kl_rc kl__streams_apply_record(struct kl__writer *w, const struct kl__relay_record *r, struct kl_err *err) {
@@ -292,6 +388,12 @@ enum kl_rc kl__streams_apply_record(struct kl__writer *w, const struct kl__relay
             kl__streams_drop_user(streams_of(&x), x.of.user);
         }
     } /* unknown record kinds come from a newer version and can be ignored safely */
+    if (x.mirror_seq != 0 && rc == KL_OK && !x.reader.failed) {
+        set_shared_seq(x.engine, x.mirror_seq);
+        if (!x.engine->follows) {
+            forward_record(&x, r);
+        }
+    }
     free(x.rows);
     return x.reader.failed ? kl_fail(err, KL_E_CORRUPT, "malformed relay record of kind %u", r->kind) : rc;
 }
@@ -304,8 +406,38 @@ enum kl_rc kl__streams_import(struct kl__writer *w, const struct kl__relay_recor
     if (x.reader.failed) {
         return kl_fail(err, KL_E_CORRUPT, "malformed copy of the STREAM rows of a shard");
     }
-    struct kl_buf body = {.limit = SIZE_MAX / 2};
-    kl__streams_copy(streams_of(&x), 0, &body);
-    send_record(streams_of(&x), KL__RELAY_SHARD, &body, 0);
+    send_copy(streams_of(&x));
     return KL_OK;
+}
+
+/* ---- shared streams in other groups ---- */
+
+uint64_t kl__shared_streams_read(struct kl_engine *e, uint64_t offset, int64_t known_seq, struct kl_buf *out) {
+    struct kl__streams *s = e->shards[KL_SHARD_SHARED].streams;
+    uint64_t end = s->recent_offset + s->recent.len;
+    if (offset < s->recent_offset || offset > end) {
+        struct kl_buf copy = {.limit = out->limit};
+        int64_t now_seq = kl_snowflake_next(e->options.ids); /* the receiver's followers may be ahead of known_seq */
+        kl__streams_copy(s, KL_MAX(known_seq, now_seq), &copy);
+        kl_buf_u8(out, KL__RELAY_SHARD);
+        kl_buf_lstr(out, kl_buf_view(&copy));
+        out->failed |= copy.failed;
+        kl_buf_deinit(&copy);
+    } else if (offset < end) {
+        kl_buf_slice(out, kl_slice_from(kl_buf_view(&s->recent), offset - s->recent_offset));
+    }
+    return end;
+}
+
+enum kl_rc kl__shared_streams_apply(
+    struct kl__writer *w, struct kl_reader records, int64_t clock_ns, struct kl_err *err) {
+    enum kl_rc rc = KL_OK;
+    while (rc == KL_OK && records.ptr < records.end) {
+        struct kl__relay_record r = {.kind = kl_read_u8(&records), .clock_ns = clock_ns};
+        r.body = kl_read_lstr(&records);
+        rc = records.failed ? kl_fail(err, KL_E_CORRUPT, "truncated relay record")
+                            : kl__streams_apply_record(w, &r, err);
+    }
+    kl__writer_end_batch(w);
+    return rc;
 }

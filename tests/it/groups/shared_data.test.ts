@@ -1,0 +1,74 @@
+// Tests the features that combine global data with the data of a user in another group. Ann's shard is in group 1.
+import assert from 'node:assert/strict';
+import { after, before, test } from 'node:test';
+import { findLeader } from '../lib/cluster.js';
+import { type Sharded, startGroups, stopGroups, through } from '../lib/groups.js';
+import type { Client } from '../lib/http.js';
+import { eventually } from '../lib/random.js';
+import type { Server } from '../lib/server.js';
+import { Socket } from '../lib/ws.js';
+
+let cluster: Sharded, zero: Server, root: Client, ann: Client;
+const receive = (socket: Socket, text: RegExp) => socket.find((m) => text.test(JSON.stringify(m)), 0, 30_000);
+
+async function subscribe(client: Client, sql: string, options = {}): Promise<Socket> {
+  const socket = await Socket.open(client);
+  socket.subscribe('s', sql, options);
+  await receive(socket, /subscription_ack/);
+  return socket;
+}
+
+before(async () => {
+  cluster = await startGroups([1, 3]);
+  [zero] = cluster.groups[0];
+  root = zero.root();
+  await root.all(`CREATE NAMESPACE a; CREATE USER TABLE a.u (id INT PRIMARY KEY);
+    CREATE SHARED TABLE a.s (id INT PRIMARY KEY) WITH (ACCESS_LEVEL = 'PUBLIC');
+    CREATE STREAM TABLE a.own (id INT) WITH (TTL_SECONDS = 600);
+    CREATE STREAM TABLE a.typing (id INT PRIMARY KEY, body TEXT) WITH (TTL_SECONDS = 600, SCOPE = 'SHARED');
+    CREATE POLICY see ON a.typing FOR SELECT USING (id IN (SELECT -id FROM a.s)); INSERT INTO a.s VALUES (-1)`);
+  ann = through(cluster.groups[1][0], await zero.createUser('ann'));
+  const shard = await root.value("SELECT shard_id FROM system.users WHERE user_id = 'ann'");
+  await root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP 1`);
+  await ann.ok('INSERT INTO a.u VALUES (1)');
+});
+after(() => stopGroups(cluster));
+
+test('every node has the current rows of a shared STREAM table', async () => {
+  const clients = cluster.groups[1].map((node) => through(node, ann));
+  const sockets = await Promise.all(clients.map((client) => subscribe(client, 'SELECT id, body FROM a.typing')));
+  const write = async (body: string) => {
+    await Promise.all([
+      root.ok('INSERT INTO a.typing (id, body) VALUES (1, $1)', [body]),
+      ann.ok('INSERT INTO a.own VALUES (1)'),
+    ]);
+    const expected = await root.rows('SELECT body, _seq FROM a.typing WHERE id = 1');
+    for (const [i, client] of clients.entries()) {
+      assert.deepEqual(await client.rows('SELECT body, t._seq FROM a.typing t JOIN a.u USING (id)'), expected);
+      await receive(sockets[i], new RegExp(body));
+    }
+  };
+  for (let i = 0; i < 5; i++) {
+    await write(`key ${i}`);
+  }
+  await root.ok('DELETE FROM a.typing WHERE id = 1');
+  await Promise.all(sockets.map((socket) => receive(socket, /"delete"/)));
+  await root.ok('ALTER TABLE a.typing ADD COLUMN n INT');
+  await write('altered');
+  await (await findLeader(cluster.groups[1])).root().ok('CLUSTER STEPDOWN');
+  await findLeader(cluster.groups[1]);
+  await write('new leader');
+  await zero.restart();
+  await eventually(async () => assert.deepEqual(await ann.rows('SELECT id FROM a.typing'), []), 30_000);
+  root = zero.root();
+  await write('restarted');
+  await Promise.all(sockets.map((socket) => socket.close()));
+});
+
+test("a user's standing query follows DDL from the feed, and cannot read SHARED tables", async () => {
+  await root.all("CREATE TOPIC a.t; ALTER TOPIC a.t ADD QUERY q (SELECT * FROM a.u) FOR USER 'ann'");
+  await root.fail("ALTER TOPIC a.t ADD QUERY r (SELECT * FROM a.s) FOR USER 'ann'", undefined, /cannot read SHARED/);
+  await root.ok('ALTER TABLE a.u ADD COLUMN extra INT');
+  await ann.ok('INSERT INTO a.u VALUES (2, 7)');
+  await eventually(async () => assert.equal((await root.rows('CONSUME FROM a.t')).length, 3), 30_000);
+});
