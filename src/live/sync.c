@@ -11,6 +11,7 @@
  * pending requests before it notifies the connection. */
 #include "live/internal.h"
 
+#include "groups/groups.h"
 #include "messages/messages.h"
 #include "storage/shard/shard_map.h"
 #include "storage/shard/shared_streams.h"
@@ -29,6 +30,7 @@ struct kl_live__sync {
     struct kl_loop *loop;          /* the client's event loop; like `live` and `n_calls`, never modified */
     struct kl_live *live;
     unsigned n_calls;
+    int missing_group; /* 0 if this node could not catch up with group 0, and otherwise -1 */
     int64_t id, seq;
     int64_t shared_seq; /* with several Raft groups, SHARED tables have a separate cursor */
     /* _seq that subscriptions to STREAM tables must reach; in a cluster, their rows have a separate cursor */
@@ -72,6 +74,10 @@ void kl_live__syncs_respond(struct kl_live_client *c) {
         struct kl_live__sync *y = c->syncs;
         struct kl_buf *text = &c->hub->text;
         c->syncs = y->next;
+        if (y->missing_group >= 0) { /* the request still completes, because the client would otherwise reconnect */
+            kl_live_client_error(c, KL_S("protocol"), "CLUSTER_UNAVAILABLE",
+                KL_S("the rows of SHARED tables may be stale, because group 0 is not responding"));
+        }
         kl_buf_clear(text);
         kl_msg_put_synced(text, &(struct kl_msg_synced){.id = y->id});
         kl_live__output_append(c, kl_live__frame_of(text), true);
@@ -136,6 +142,7 @@ static void run_writer_call(struct kl_shard_call *call) {
     count_reply(KL_CONTAINER_OF(call, struct writer_call, call)->sync);
 }
 
+/* Takes the cursors of STREAM tables, and posts a call to each writer thread. */
 static void call_writers(struct kl_live__sync *y) {
     struct kl_engine *e = y->live->engine;
     y->stream_seq = kl_engine_cursor(e, KL_TABLE_STREAM);
@@ -153,13 +160,21 @@ static void call_writers(struct kl_live__sync *y) {
     count_reply(y);
 }
 
-static bool reads_stream(const struct kl_live_client *c) {
+static bool is_stream(const struct kl_table *t) { return t->type == KL_TABLE_STREAM; }
+
+/* Returns true if a subscription of the client, or one of its policies, reads a table that passes the test. */
+static bool reads_table(const struct kl_live_client *c, bool (*test)(const struct kl_table *t)) {
     struct kl_partition read[KL_QUERY_PARTITIONS_MAX];
     for (struct kl_live__map_link *s = NULL; (s = kl_live__map_next(&c->subs, s)) != NULL;) {
         const struct kl_plan *p = kl_live__sub_of(s)->group->query->plan;
         p = p->live != NULL ? p : p->query;
+        for (size_t i = 0; i < p->n_subqueries; i++) {
+            if (test(p->subqueries[i]->table)) {
+                return true;
+            }
+        }
         for (size_t n = kl_engine_query_reads(c->hub->live->engine, p, kl_live__client_user(c), read); n-- > 0;) {
-            if (read[n].table->type == KL_TABLE_STREAM) {
+            if (test(read[n].table)) {
                 return true;
             }
         }
@@ -189,8 +204,9 @@ static void start(struct kl_task *t) {
         free(y);
         return;
     }
+    y->shared_seq = kl_engine_cursor(e, KL_TABLE_SHARED);
     t->run = wait_for_streams;
-    if (kl_engine_has_streams(e) || !reads_stream(y->client) || kl_engine_pool_post(e, t) != KL_OK) {
+    if (kl_engine_has_streams(e) || !reads_table(y->client, is_stream) || kl_engine_pool_post(e, t) != KL_OK) {
         call_writers(y);
     }
 }
@@ -212,9 +228,16 @@ void kl_live_client_sync(struct kl_live_client *c, int64_t id) {
     y->loop = c->hub->loop;
     y->id = id;
     y->seq = kl_engine_cursor(l->engine, KL_TABLE_USER);
-    y->shared_seq = kl_engine_cursor(l->engine, KL_TABLE_SHARED);
+    y->missing_group = -1;
     y->live = l;
     y->n_calls = n;
     y->n_pending = n + 1;
-    start(&y->reply);
+    if (kl__owns_global_data(l->engine) || !reads_table(c, kl_table_is_shared)) {
+        start(&y->reply);
+        return;
+    }
+    y->reply.run = start;
+    kl_feed_await(l->engine,
+        &(struct kl_feed_wait){
+            .condition = KL_FEED_CATCH_UP, .loop = y->loop, .then = &y->reply, .ret_missing = &y->missing_group});
 }

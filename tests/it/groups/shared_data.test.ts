@@ -72,3 +72,36 @@ test("a user's standing query follows DDL from the feed, and cannot read SHARED 
   await ann.ok('INSERT INTO a.u VALUES (2, 7)');
   await eventually(async () => assert.equal((await root.rows('CONSUME FROM a.t')).length, 3), 30_000);
 });
+
+test('a join with a SHARED table follows the feed, and resumes with all rows', async () => {
+  await root.all('CREATE USER TABLE a.p (id INT PRIMARY KEY, body TEXT); INSERT INTO a.s VALUES (1), (2)');
+  // A subscription with such a policy would need a second cursor.
+  const policy = 'CREATE POLICY listed ON a.p AS RESTRICTIVE USING (id IN (SELECT id FROM a.s))';
+  await root.fail(policy, undefined, /cannot read other tables/);
+  const sql = 'SELECT p.id, body FROM a.p p JOIN a.s s ON s.id = p.id';
+  const socket = await subscribe(ann, sql);
+  await ann.ok("INSERT INTO a.p VALUES (1, 'kept'), (2, 'hidden')");
+  await receive(socket, /"hidden"[,}\]]/);
+  await root.ok('DELETE FROM a.s WHERE id = 2');
+  await receive(socket, /"delete"/);
+  await ann.ok("UPDATE a.p SET body = 'again' WHERE id = 1");
+  const resumed = await subscribe(ann, sql, { from: await ann.value('SELECT max(_seq) FROM a.p') });
+  await receive(resumed, /again/);
+  await Promise.all([socket.close(), resumed.close()]);
+});
+
+test('sync reports stale SHARED tables while group 0 is unavailable', async () => {
+  const [shared, own] = [await subscribe(ann, 'SELECT * FROM a.s'), await subscribe(ann, 'SELECT * FROM a.u')];
+  const sync = (socket: Socket, id: number) => {
+    socket.send({ type: 'sync', id });
+    return receive(socket, new RegExp(`"synced","id":${id}`));
+  };
+  assert.deepEqual(await sync(shared, 1), { type: 'synced', id: 1 });
+  await zero.stop();
+  assert.deepEqual(await sync(shared, 2), { type: 'synced', id: 2 });
+  assert.equal(shared.messages.filter((m) => m.type === 'error').length, 1);
+  await receive(shared, /SHARED tables may be stale/);
+  assert.deepEqual(await sync(own, 3), { type: 'synced', id: 3 });
+  assert.equal(own.messages.filter((m) => m.type === 'error').length, 0);
+  await Promise.all([shared.close(), own.close()]);
+});
