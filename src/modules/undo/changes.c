@@ -4,6 +4,7 @@
 #include "modules/undo/internal.h"
 #include "sql/func/func.h"
 #include "storage/scan/user_records.h"
+#include "storage/shard/shard_map.h"
 
 #define STOP_EVERY 256
 
@@ -124,7 +125,16 @@ enum kl_rc kl__undo_each_change(struct kl__undo *u, kl__undo_visit *visit) {
     const struct kl__undo_call *call = u->call;
     const struct kl_scope scopes[] = {kl__user_scope(call->engine, call->ctx->session->user), KL__SHARED_SCOPE};
     bool found = false;
-    for (size_t i = 0; i < KL_LEN(scopes); i++) {
+    /* A group may have a partial or outdated copy of a shard that it does not serve, so it must not search there. */
+    struct kl_err fence = {0};
+    if (kl__is_sharded(call->engine)) {
+        fence.rc = kl__fence_shard(call->engine, scopes[0].shard, call->snap, NULL, &fence);
+    }
+    if (fence.rc != KL_OK && call->plan->change == 0) {
+        *u->err = fence;
+        return fence.rc;
+    }
+    for (size_t i = fence.rc == KL_OK ? 0 : 1; i < KL_LEN(scopes); i++) {
         struct kl__history_reader h = {.engine = call->engine,
             .cat = u->cat,
             .scope = scopes[i],
@@ -138,6 +148,10 @@ enum kl_rc kl__undo_each_change(struct kl__undo *u, kl__undo_visit *visit) {
         }
         kl__history_reader_deinit(&h);
         KL_TRY(rc);
+    }
+    if (!found && fence.rc != KL_OK) {
+        *u->err = fence;
+        return fence.rc;
     }
     if (!found && call->plan->change == 0) {
         return check_token_exists(u);

@@ -148,11 +148,6 @@ enum kl_rc kl__run_redirect(struct kl__run *r, enum kl_rc rc) {
     struct kl_engine *e = r->engine;
     struct kl_exec *x = r->request;
     const struct kl__stmt *s = &r->stmts[r->current];
-    if (rc == KL_E_NOT_FOUND && (has_kind(s, KL_PLAN_UNDO) || has_kind(s, KL_PLAN_SHOW_CHANGE))) {
-        /* The change is not in the history of SHARED tables, but may be in the user's. */
-        enum kl_rc fenced = kl__fence_user(e, s->session.user, r->err);
-        rc = fenced != KL_OK ? fenced : rc;
-    }
     if (rc != KL_E_WRONG_GROUP) {
         return rc;
     }

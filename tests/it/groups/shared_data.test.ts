@@ -4,6 +4,7 @@ import { after, before, test } from 'node:test';
 import { findLeader } from '../lib/cluster.js';
 import { type Sharded, startGroups, stopGroups, through } from '../lib/groups.js';
 import type { Client } from '../lib/http.js';
+import { Agent } from '../lib/mcp.js';
 import { eventually } from '../lib/random.js';
 import type { Server } from '../lib/server.js';
 import { Socket } from '../lib/ws.js';
@@ -88,6 +89,15 @@ test('a join with a SHARED table follows the feed, and resumes with all rows', a
   const resumed = await subscribe(ann, sql, { from: await ann.value('SELECT max(_seq) FROM a.p') });
   await receive(resumed, /again/);
   await Promise.all([socket.close(), resumed.close()]);
+});
+
+test("SHOW CHANGE and UNDO read only the history in the user's group", async () => {
+  const remote = through(zero, ann);
+  const { change_id } = await (await Agent.create(remote)).write('INSERT INTO a.u (id) VALUES (70)');
+  assert.equal((await remote.rows(`SHOW CHANGE ${change_id}`)).length, 1);
+  await remote.fail('SHOW CHANGE 5', undefined, /change 5 not found/);
+  await remote.ok(`UNDO ${change_id}`);
+  assert.deepEqual(await ann.rows('SELECT id FROM a.u WHERE id = 70'), []);
 });
 
 test('sync reports stale SHARED tables while group 0 is unavailable', async () => {
