@@ -14,6 +14,7 @@
  * rows, because they may need table definitions from the same entry. A change notification needs the row's old version,
  * which the commit removes, so old versions are read before the commit. */
 #include "modules/users/erasure.h"
+#include "query/ddl/storage_probe.h"
 #include "query/ddl/upgrade.h"
 #include "replica/follow.h"
 #include "replica/repair.h"
@@ -74,6 +75,7 @@ static enum kl_rc apply_format(struct kl__replicated *r, const struct kl_op *op,
 /* This descriptor is defined here because the catalog and the format determine how the rest of an entry is applied. */
 const struct kl__module kl__catalog_module = {
     .name = "catalog",
+    .services = {&kl__storage_probe_service},
     .records =
         {
             {.id = KL_META_IDENTITY},

@@ -12,14 +12,17 @@
 #include "modules/state.h"
 #include "modules/users/keyring.h"
 #include "query/ddl/ddl_internal.h"
+#include "query/ddl/storage_probe.h"
 #include "storage/scan/storages.h"
 #include "storage/shard/erased.h"
+#include "storage/shard/group_requests.h"
 #include "storage/shard/pool.h"
 
 #include <stdio.h>
 #include <time.h>
 
 #define PROBE_TIMEOUT_MS 30000
+#define GROUP_PROBE_MS 5000
 #define PROBE_ATTEMPTS 3
 #define POLL_MS 20
 #define SEGMENTS_BYTES ((size_t)64 << 20) /* memory limit for the segment records of one partition */
@@ -69,6 +72,79 @@ static struct kl_deadline probe_deadline(const struct kl__ddl *d) {
         .cancelled = &d->run->request->cancelled};
 }
 
+/* Opens the storage that a request of group 0 describes, and checks that it has the probe file. */
+static enum kl_rc find_probe_file(
+    struct kl_engine *e, struct kl_slice request, struct kl_arena *arena, struct kl_err *err) {
+    struct kl_blob_definition s = {0};
+    const char *path = NULL;
+    const char **fields[] = {&s.id, &s.type, &s.base, &s.credentials, &s.config, &path};
+    struct kl_reader r;
+    kl_reader_init(&r, request);
+    for (size_t i = 0; i < KL_LEN(fields); i++) {
+        const struct kl_slice text = kl_read_lstr(&r);
+        *fields[i] = text.len > 0 ? kl_arena_printf(arena, "%.*s", KL_FMT(text)) : NULL;
+    }
+    if (r.failed || s.id == NULL || s.type == NULL || s.base == NULL || path == NULL) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "malformed request");
+    }
+    const struct kl_storage storage = {.type = s.type};
+    if (s.credentials != NULL && is_remote(&storage)) {
+        struct kl_slice secret;
+        KL_TRY(find_secret(e, &storage, &secret, err));
+        KL_TRY(kl_blob_unseal(secret, s.id, s.credentials, arena, &s.credentials, err));
+    }
+
+    const struct kl_deadline until = {kl_clock_mono_ns() + GROUP_PROBE_MS * 1000000LL, &e->stopping};
+    struct kl_blob_config config;
+    struct kl_blob *b;
+    uint64_t bytes;
+    KL_TRY(kl_blob_read_config(&s, arena, &config, err));
+    KL_TRY(kl_blob_open(&config, &b, err));
+    enum kl_rc rc = kl_blob_size(b, path, &bytes, &until, err);
+    kl_blob_close(b);
+    return rc;
+}
+
+static enum kl_rc serve_probe(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
+    struct kl_arena arena;
+    kl_arena_init(&arena, 0); /* the size of a request is limited */
+    enum kl_rc rc = find_probe_file(ctx, request, &arena, err);
+    kl_arena_deinit(&arena);
+    return rc;
+}
+
+const struct kl_peer_source kl__storage_probe_service = {.kind = "storage-probe", .handle = serve_probe};
+
+/* Writes a file to the storage, checks that every other Raft group sees it, and deletes it. */
+static enum kl_rc probe_groups(struct kl__ddl *d, struct kl_storage s, struct kl_blob *b, struct kl_err *err) {
+    struct kl_engine *e = d->run->engine;
+    struct kl_deadline until = probe_deadline(d);
+    char path[48];
+    snprintf(path, sizeof(path), "group-probe-%lld", (long long)kl_snowflake_next(e->options.ids));
+    KL_TRY(convert_credentials(d, &s, true, err));
+    KL_TRY(kl_blob_put(b, path, KL_S("probe"), &until, err));
+
+    const char *fields[] = {s.id, s.type, kl__storage_base(e, &s), s.credentials, s.config, path};
+    struct kl_buf body = {0}, response = {0};
+    for (size_t i = 0; i < KL_LEN(fields); i++) {
+        kl_buf_lstr(&body, kl_slice_str(fields[i] != NULL ? fields[i] : ""));
+    }
+    enum kl_rc rc = KL_OK;
+    for (uint16_t group = 1; rc == KL_OK && group < KL_RAFT_GROUPS_MAX; group++) {
+        const struct kl__group_request q = {group, "storage-probe/", kl_buf_view(&body), 2 * GROUP_PROBE_MS};
+        if (kl__raft_group(e, group).state > KL__GROUP_JOINING &&
+            (rc = kl__request_from_group(e, &q, &response, err)) != KL_OK) {
+            kl_err_prefix(err, "group %u cannot read a file that group 0 wrote to storage \"%s\"", group, s.id);
+        }
+    }
+    kl_buf_deinit(&body);
+    kl_buf_deinit(&response);
+    until = (struct kl_deadline){.deadline_ns = kl_clock_mono_ns() + GROUP_PROBE_MS * 1000000LL};
+    (void)kl_blob_delete(b, path, &until, &(struct kl_err){0});
+    return rc;
+}
+
 /* Probes a storage whose credentials are in plaintext. An invalid configuration is returned as an error, while the
  * results of accessing the storage, including failures, are stored in *ret. */
 static enum kl_rc probe_storage(
@@ -98,7 +174,8 @@ static enum kl_rc probe_storage(
     KL_TRY(rc);
     kl_blob_run_probe(b, &until, ret);
     if (c.marker == NULL && ret->error[0] == '\0') {
-        rc = kl_blob_create_marker(b, s->id, err);
+        rc = kl__has_other_groups(e) ? probe_groups(d, *s, b, err) : KL_OK;
+        rc = rc == KL_OK ? kl_blob_create_marker(b, s->id, err) : rc;
     }
     kl_blob_close(b);
     return rc;

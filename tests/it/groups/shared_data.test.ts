@@ -6,7 +6,7 @@ import { type Sharded, startGroups, stopGroups, through } from '../lib/groups.js
 import type { Client } from '../lib/http.js';
 import { Agent } from '../lib/mcp.js';
 import { eventually } from '../lib/random.js';
-import type { Server } from '../lib/server.js';
+import { makeStorageDir, type Server } from '../lib/server.js';
 import { Socket } from '../lib/ws.js';
 
 let cluster: Sharded, zero: Server, root: Client, ann: Client;
@@ -114,4 +114,13 @@ test('sync reports stale SHARED tables while group 0 is unavailable', async () =
   assert.deepEqual(await sync(own, 3), { type: 'synced', id: 3 });
   assert.equal(own.messages.filter((m) => m.type === 'error').length, 0);
   await Promise.all([shared.close(), own.close()]);
+});
+
+test('CREATE STORAGE requires every group to see the location', async () => {
+  const create = (id: string, path: string) => `CREATE STORAGE ${id} TYPE filesystem BASE_DIRECTORY '${path}'`;
+  await zero.start();
+  await eventually(() => zero.root().ok(create('common', makeStorageDir())), 30_000);
+  // This path is a different directory for each server.
+  await zero.root().fail(create('private', '/proc/self/cwd/private'), undefined, /group 1 cannot read a file/);
+  await zero.root().fail('CLUSTER UPGRADE', undefined, /several groups/);
 });
