@@ -10,6 +10,7 @@
  * offline. With an even number of clocks, it is the middle value that is closer to the current process time.
  *
  * Runs on the cluster thread. Any thread may read the process clock. */
+#include "cluster/clock.h"
 #include "cluster/node.h"
 
 #include <stdlib.h>
@@ -33,7 +34,24 @@ void kl__node_start_clock(struct kl_cluster *c) {
     }
 }
 
+static _Atomic int64_t reference_base_us; /* 0 if there is no reference */
+static _Atomic bool uses_reference;
+
+void kl_cluster_set_reference_time(int64_t wall_us) { reference_base_us = wall_us - kl__boot_us(); }
+
+/* Returns the base of group 0 if `base_us` is too far from it, and otherwise `base_us`. */
+static int64_t check_reference(int64_t base_us) {
+    int64_t reference_us = reference_base_us;
+    bool is_wrong = reference_us != 0 && llabs(base_us - reference_us) > KL_CLUSTER_CLOCK_WRONG_MS * 1000;
+    if (!atomic_exchange(&uses_reference, is_wrong) && is_wrong) {
+        kl_log_warn(
+            "cluster", "the clocks of this group are wrong, so it uses the time of group 0: synchronize them with NTP");
+    }
+    return is_wrong ? reference_us : base_us;
+}
+
 static void set_time(struct kl_cluster *c, int64_t base_us) {
+    base_us = check_reference(base_us);
     int64_t step_us = base_us - c->time_base_us;
     if (llabs(step_us) < STEP_US || !c->ops->clock_went_back) {
         return;

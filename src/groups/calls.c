@@ -2,6 +2,7 @@
  *
  *     request    sender's group u16 | sender's identity u32 | receiver's group u16 | highest _seq i64 | body
  *     response   highest _seq i64 | body */
+#include "cluster/clock.h"
 #include "cluster/history.h"
 #include "groups/internal.h"
 #include "replica/follow.h"
@@ -9,6 +10,7 @@
 #include <unistd.h>
 
 #define SLEEP_STEP_MS 50
+#define TIME_MS 500 /* limits the round trip, and thus the error, of a measurement of group 0's time */
 #define ENTRY_MAX ((size_t)1 << 30)
 
 void kl__groups_read_clock(struct kl_engine *e, struct kl_reader *r) {
@@ -33,6 +35,27 @@ enum kl_rc kl__groups_call(
     kl_reader_init(ret, kl_buf_view(buffer));
     kl__groups_read_clock(e, ret);
     return kl__check_read(ret, err);
+}
+
+/* ---- the time of group 0 ---- */
+
+enum kl_rc kl__serve_time(struct kl__groups_call *call, struct kl_err *err) {
+    kl_buf_le64(call->response, (uint64_t)kl_clock_wall_us());
+    return KL_OK;
+}
+
+void kl__groups_measure_time(struct kl_engine *e) {
+    const struct kl__group_request q = {.name = "groups/time", .timeout_ms = TIME_MS};
+    struct kl_buf response = {0};
+    struct kl_reader r;
+    int64_t sent_ms = kl_clock_mono_ms();
+    if (kl__groups_call(e, q, &response, &r, &(struct kl_err){0}) == KL_OK) {
+        int64_t wall_us = (int64_t)kl_read_le64(&r);
+        if (!r.failed && wall_us > 0 && kl_clock_mono_ms() - sent_ms <= TIME_MS) {
+            kl_cluster_set_reference_time(wall_us);
+        }
+    }
+    kl_buf_deinit(&response);
 }
 
 /* ---- committing another group's operations ---- */

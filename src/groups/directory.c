@@ -356,6 +356,7 @@ void *kl__directory_main(void *engine) {
             save_if_changed(e, &saved_hash);
         }
         if (err.rc == KL_OK && !kl__owns_global_data(e)) {
+            kl__groups_measure_time(e);
             report_used_sessions(e, &response);
         }
         kl_buf_deinit(&response);

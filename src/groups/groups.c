@@ -19,6 +19,7 @@ static const struct {
     {"feed", kl__serve_feed},
     {"streams", kl__serve_streams},
     {"position", kl__serve_position},
+    {"time", kl__serve_time},
     {"keys", kl__serve_global_keys},
     {"catalog", kl__serve_catalog},
     {"probe", kl__serve_probe},

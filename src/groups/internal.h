@@ -55,6 +55,8 @@ void kl__groups_log_failure(struct kl_engine *e, const char *action, const struc
 
 /* Reads a sender's _seq and raises this node's next one above it, unless the sender's clock is wrong. */
 void kl__groups_read_clock(struct kl_engine *e, struct kl_reader *r);
+/* Requests the time of group 0, which replaces that of this group if they differ too much. Blocks. */
+void kl__groups_measure_time(struct kl_engine *e);
 /* A request that another group has sent with kl__groups_call. */
 struct kl__groups_call {
     struct kl_engine *engine;
@@ -120,7 +122,7 @@ enum kl_rc kl__probe_storages(struct kl_engine *e, struct kl_err *err);
 void kl__directory_load(struct kl_engine *e);
 
 kl__groups_handler kl__serve_report, kl__serve_directory, kl__serve_feed, kl__serve_position, kl__serve_global_keys,
-    kl__serve_catalog, kl__serve_probe, kl__serve_streams;
+    kl__serve_catalog, kl__serve_probe, kl__serve_streams, kl__serve_time;
 extern const struct kl_peer_source kl__group_readers_service;
 /* The main function of a thread, whose argument is the engine. */
 typedef void *kl__groups_thread(void *engine);

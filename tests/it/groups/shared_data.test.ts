@@ -1,8 +1,9 @@
 // Tests the features that combine global data with the data of a user in another group. Ann's shard is in group 1.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
+import { adjustableClock } from '../lib/clock.js';
 import { findLeader } from '../lib/cluster.js';
-import { type Sharded, startGroups, stopGroups, through } from '../lib/groups.js';
+import { addGroup, type Sharded, startGroups, stopGroups, through } from '../lib/groups.js';
 import type { Client } from '../lib/http.js';
 import { Agent } from '../lib/mcp.js';
 import { eventually } from '../lib/random.js';
@@ -123,4 +124,13 @@ test('CREATE STORAGE requires every group to see the location', async () => {
   // This path is a different directory for each server.
   await zero.root().fail(create('private', '/proc/self/cwd/private'), undefined, /group 1 cannot read a file/);
   await zero.root().fail('CLUSTER UPGRADE', undefined, /several groups/);
+});
+
+test('a group with a wrong clock uses the time of group 0', async () => {
+  const clock = adjustableClock();
+  const [node] = await addGroup(cluster, 1, { env: clock.env });
+  clock.set(-24);
+  await eventually(() => assert.match(node.log(), /uses the time of group 0/), 30_000);
+  const seconds = Number(await node.root().value('SELECT extract(epoch FROM now())'));
+  assert.ok(Math.abs(seconds - Date.now() / 1000) < 600, `${seconds}`);
 });
