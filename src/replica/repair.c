@@ -375,8 +375,10 @@ static enum kl_rc scan_store(struct full_scan *s, struct kl_blob *local, struct 
     rc = rc == KL_OK ? scan_uploads(s, err) : rc;
     rc = rc == KL_OK ? kl__garbage_each_at(e, s->snap, mark_referenced, s, err) : rc;
     kl_snapshot_release(e->options.store, s->snap);
-    /* With several groups, a file that this store does not reference usually belongs to another group. */
-    if (rc == KL_OK && !e->stopping && !kl__has_other_groups(e)) {
+    /* In a shared directory, a file that this store does not reference may belong to another group or database. */
+    const char *url = e->options.sharding.local_url;
+    bool is_private = (url == NULL || url[0] == '\0') && !kl__has_other_groups(e);
+    if (rc == KL_OK && !e->stopping && is_private) {
         remove_orphans(s, local);
     }
     return rc;

@@ -2,8 +2,11 @@
  * the next startup continues after a crash. */
 #include "server/local_storage.h"
 
+#include <ftw.h>
 #include <stdlib.h>
 #include <sys/stat.h>
+
+#define OPEN_DIRS_MAX 16
 
 struct move {
     const char *from;
@@ -32,8 +35,16 @@ static enum kl_rc open_directory(const char *path, struct kl_blob **ret, struct 
     return rc;
 }
 
+static int is_link(const char *path, const struct stat *st, int type, struct FTW *at) { return type == FTW_SL; }
+
 /* Copies the files that `to` does not have yet, and removes the directory `from`. */
 static enum kl_rc move_files(const char *from, const char *to, struct kl_err *err) {
+    if (nftw(from, is_link, OPEN_DIRS_MAX, FTW_PHYS) != 0) {
+        kl_fail(err, KL_E_INVALID_INPUT, "cannot move %s, which has a symbolic link or is unreadable", from);
+        kl_err_hint(err, "Move its files to storage.local_url yourself, and remove it.");
+        return KL_E_INVALID_INPUT;
+    }
+
     struct move m = {.from = from};
     struct kl_blob *old = NULL;
     enum kl_rc rc = open_directory(from, &old, err);
@@ -71,7 +82,8 @@ enum kl_rc kl_server_locate_storage(struct kl_server *s, bool may_move, struct k
     if (dir == NULL) {
         return kl_fail(err, KL_E_NOT_FOUND, "storage.local_url: the directory %s does not exist", url);
     }
-    if (is_within(dir, s->storage_dir) || is_within(s->config->storage_data_path, dir)) {
+    const char *data = s->config->storage_data_path;
+    if (is_within(dir, s->storage_dir) || is_within(dir, data) || is_within(data, dir)) {
         return kl_fail(err, KL_E_INVALID_INPUT, "storage.local_url must be separate from the data directory");
     }
     if (kl_path_exists(s->storage_dir)) {

@@ -1,6 +1,6 @@
 // Tests CLUSTER ENABLE SHARDING and the shard map on a single server.
 import assert from 'node:assert/strict';
-import { existsSync } from 'node:fs';
+import { existsSync, rmSync, symlinkSync } from 'node:fs';
 import { test } from 'node:test';
 import { awaitJob, jobOf } from '../lib/cold.js';
 import { makeStorageDir, releaseBinary, Server } from '../lib/server.js';
@@ -59,8 +59,13 @@ test('storage.local_url takes over the files of the data directory', async () =>
   const root = server.root();
   await root.all('CREATE NAMESPACE a; CREATE SHARED TABLE a.t (id INT PRIMARY KEY); INSERT INTO a.t VALUES (1)');
   await awaitJob(root, jobOf(await root.message('STORAGE FLUSH TABLE a.t'))!);
+  server.configure({ 'storage.local_url': `${server.dataDir}/tmp` });
+  await assert.rejects(server.restart(), /must be separate from the data directory/);
   server.configure({ 'storage.local_url': makeStorageDir() });
-  await server.restart();
+  symlinkSync(makeStorageDir(), `${server.dataDir}/storage/link`);
+  await assert.rejects(server.start(), /has a symbolic link/);
+  rmSync(`${server.dataDir}/storage/link`);
+  await server.start();
   await root.ok('INSERT INTO a.t VALUES (2)');
   await awaitJob(root, jobOf(await root.message('STORAGE FLUSH TABLE a.t'))!);
   assert.deepEqual(await root.rows('SELECT id FROM a.t ORDER BY id'), [[1], [2]]);
