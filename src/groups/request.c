@@ -23,8 +23,12 @@ static bool may_read_shared(const struct kl_plan *p, enum kl_table_type type) {
             (p->kind == KL_PLAN_UNDO || p->kind == KL_PLAN_SHOW_CHANGE || p->n_subqueries > 0))) {
         return true;
     }
-    if (kl__is_dml(p) && (p->write->after_insert || p->write->after_update || p->write->after_delete)) {
-        return true;
+    if (kl__is_dml(p)) {
+        const struct kl_plan_write *write = p->write;
+        if (write->after_insert || write->after_update || write->after_delete ||
+            (write->query != NULL && may_read_shared(write->query, type))) {
+            return true;
+        }
     }
     const struct kl_table *t;
     for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {

@@ -570,6 +570,9 @@ static void on_done(struct kl_net__call *c, enum kl_rc rc, const struct kl_err *
                (c->response->status == 503 || c->response->status == 429)) {
         fail_forward(
             f, kl_fail(&err, KL_E_CLUSTER_UNAVAILABLE, "group %u is unavailable or overloaded", f->group), &err);
+    } else if (rc == KL_OK && f->request->progress.statement > 0 && c->response->status == 401) {
+        /* after a 401, a client would renew its token and repeat the executed statements */
+        fail_forward(f, kl_fail(&err, KL_E_CANCELLED, "the login is no longer valid"), &err);
     } else if (rc != KL_OK && !unknown && is_for_other_group(f)) {
         fail_forward(
             f, kl_fail(&err, KL_E_CLUSTER_UNAVAILABLE, "group %u is unavailable: %s", f->group, problem->msg), &err);

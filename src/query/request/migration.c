@@ -20,6 +20,7 @@
 #include "query/request/migration.h"
 #include "query/request/write_reach.h"
 #include "storage/scan/scan.h"
+#include "storage/shard/shard_map.h"
 #include "txn/open.h"
 
 #include <stdlib.h>
@@ -49,8 +50,10 @@ static enum kl_rc check_other_users(
         bool is_atomic = c->run->open != NULL && !c->spans_transactions;
         return is_atomic ? kl__workspace_watch(c->run->open->ws, t->id, true, c->err) : KL_OK;
     }
-    bool found = false;
-    KL_TRY(kl__table_has_other_users(c->run->engine, t, kl_slice_str(use->user), &found, c->err));
+    bool found = kl__has_other_groups(c->run->engine); /* their rows can be neither searched nor watched */
+    if (!found) {
+        KL_TRY(kl__table_has_other_users(c->run->engine, t, kl_slice_str(use->user), &found, c->err));
+    }
     if (!found && c->run->open != NULL) {
         /* check again, because another user's row may have arrived before the transaction began to watch the table */
         KL_TRY(kl__workspace_watch(c->run->open->ws, t->id, true, c->err));
@@ -222,13 +225,22 @@ static const struct kl__stmt *previous_write(const struct kl__run *r, const stru
     return NULL;
 }
 
+/* Returns true if another Raft group has run the request's first statements, which this node has not bound. */
+static bool is_continued(const struct kl__run *r) { return kl__has_other_groups(r->engine) && r->stmts->number > 1; }
+
 bool kl__migration_spans_request(const struct kl__run *r, const struct kl__stmt *s) {
-    return drops_data(s->bound.plan) && previous_write(r, s) != NULL;
+    return drops_data(s->bound.plan) && (is_continued(r) || previous_write(r, s) != NULL);
 }
 
 /* Checks `s` against the committed writes that precede it in the request. */
 static enum kl_rc check_request(
     struct kl__run *r, const struct kl_cat *cat, const struct kl__stmt *s, struct kl_err *err) {
+    if (is_continued(r) && committed_user_table(cat, s->bound.plan->table) != NULL) {
+        kl_fail(err, KL_E_UNSUPPORTED, "cannot drop other users' data in a request that began in another group");
+        kl_err_hint(err, "The earlier statements are committed. Send this statement in its own request.");
+        return KL_E_UNSUPPORTED;
+    }
+
     struct kl__table_uses uses = {0};
     enum kl_rc rc = KL_OK;
     for (const struct kl__stmt *x = s; rc == KL_OK && x != NULL; x = previous_write(r, x)) {

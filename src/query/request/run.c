@@ -140,6 +140,10 @@ void kl__run_fail(struct kl__run *r, enum kl_rc rc) {
     rc = prefer_memory_error(r, rc);
     if (kl__has_other_groups(r->engine)) {
         rc = kl__run_redirect(r, rc);
+        if (rc == KL_E_CLUSTER_UNAVAILABLE && has_changed_something(r)) { /* a client would send the request again */
+            const struct kl_err cause = *r->err;
+            rc = kl_fail(r->err, KL_E_COMMIT_UNKNOWN, "%s; the statements before this one were executed", cause.msg);
+        }
     }
     if (rc == KL_E_NOT_LEADER && has_changed_something(r)) {
         /* Earlier statements have already made changes, so do not return KL_E_NOT_LEADER, which would cause the whole

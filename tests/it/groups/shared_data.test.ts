@@ -10,7 +10,7 @@ import { eventually } from '../lib/random.js';
 import { makeStorageDir, type Server } from '../lib/server.js';
 import { Socket } from '../lib/ws.js';
 
-let cluster: Sharded, zero: Server, root: Client, ann: Client;
+let cluster: Sharded, zero: Server, root: Client, ann: Client, admin: Client;
 const receive = (socket: Socket, text: RegExp) => socket.find((m) => text.test(JSON.stringify(m)), 0, 30_000);
 
 async function subscribe(client: Client, sql: string, options = {}): Promise<Socket> {
@@ -30,8 +30,10 @@ before(async () => {
     CREATE STREAM TABLE a.typing (id INT PRIMARY KEY, body TEXT) WITH (TTL_SECONDS = 600, SCOPE = 'SHARED');
     CREATE POLICY see ON a.typing FOR SELECT USING (id IN (SELECT -id FROM a.s)); INSERT INTO a.s VALUES (-1)`);
   ann = through(cluster.groups[1][0], await zero.createUser('ann'));
-  const shard = await root.value("SELECT shard_id FROM system.users WHERE user_id = 'ann'");
-  await root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP 1`);
+  admin = through(cluster.groups[1][0], await zero.createUser('dan', 'dba'));
+  for (const [shard] of await root.rows("SELECT shard_id FROM system.users WHERE user_id IN ('ann', 'dan')")) {
+    await root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP 1`);
+  }
   await ann.ok('INSERT INTO a.u VALUES (1)');
 });
 after(() => stopGroups(cluster));
@@ -101,6 +103,15 @@ test("SHOW CHANGE and UNDO read only the history in the user's group", async () 
   assert.deepEqual(await ann.rows('SELECT id FROM a.u WHERE id = 70'), []);
 });
 
+test("a migration does not drop a column that has another group's values", async () => {
+  await root.ok('CREATE USER TABLE a.m (id INT PRIMARY KEY, old TEXT, new TEXT)');
+  await ann.ok("INSERT INTO a.m (id, old) VALUES (1, 'kept')");
+  for (const client of [root, admin]) {
+    await client.fail('UPDATE a.m SET new = old WHERE TRUE; ALTER TABLE a.m DROP COLUMN old', undefined, /other users/);
+  }
+  assert.equal(await ann.value('SELECT old FROM a.m'), 'kept');
+});
+
 test('sync reports stale SHARED tables while group 0 is unavailable', async () => {
   const [shared, own] = [await subscribe(ann, 'SELECT * FROM a.s'), await subscribe(ann, 'SELECT * FROM a.u')];
   const sync = (socket: Socket, id: number) => {
@@ -115,6 +126,18 @@ test('sync reports stale SHARED tables while group 0 is unavailable', async () =
   assert.deepEqual(await sync(own, 3), { type: 'synced', id: 3 });
   assert.equal(own.messages.filter((m) => m.type === 'error').length, 0);
   await Promise.all([shared.close(), own.close()]);
+});
+
+test('while group 0 is unavailable, a write reads no stale rows, and a partial batch is not retryable', async () => {
+  const replies = await Promise.all([
+    ann.sql('DELETE FROM a.m WHERE id NOT IN (SELECT id FROM a.s)'),
+    admin.sql('INSERT INTO a.m (id) VALUES (80); SELECT count(*) FROM system.jobs'),
+  ]);
+  assert.deepEqual(
+    replies.map((reply) => reply.error?.code),
+    ['CLUSTER_UNAVAILABLE', 'COMMIT_UNKNOWN'],
+    JSON.stringify(replies),
+  );
 });
 
 test('CREATE STORAGE requires every group to see the location', async () => {
