@@ -72,9 +72,9 @@ END
 }
 
 if [ $# -eq 0 ]; then
-    # The cluster pages need three servers, so tests/it/cluster/docs.test.ts runs them.
+    # The cluster pages need several servers, so tests in tests/it/cluster and tests/it/groups run them.
     for page in docs/operating/*.md; do
-        [[ $page = docs/operating/cluster-* ]] || set -- "$@" "$page"
+        [[ $page = docs/operating/cluster-* || $page = */scale-out.md ]] || set -- "$@" "$page"
     done
 fi
 failed=0

@@ -1,34 +1,16 @@
-// Runs the examples of the cluster pages in docs/operating against three real nodes. Each ```sql block runs in kalam
-// and each ```sh block in a shell, as scripts/test-pages.sh does for other pages. A block must succeed, and must print
-// the contents of the ```text block that follows it, if there is one.
+// Runs the examples of the cluster pages in docs/operating against three real nodes.
 //
 // A new section needs no change here, unless it assumes failed or new nodes. In that case, add it to `scenes`.
 import assert from 'node:assert/strict';
-import { spawnSync } from 'node:child_process';
-import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { startExtraNode, startCluster } from '../lib/cluster.js';
+import { readPage, runBlock, sectionsOf } from '../lib/pages.js';
 import { eventually } from '../lib/random.js';
-import { build, cleanEnv, type Server } from '../lib/server.js';
+import type { Server } from '../lib/server.js';
 
-interface Block {
-  kind: string;
-  text: string;
-  prints?: string;
-}
-
-function blocksOf(section: string): Block[] {
-  const block = /^(<!-- not tried.*\n)?```(sql|sh)\n([^]*?)^```\n(?:\n?```text\n([^]*?)^```)?/gm;
-  return [...section.matchAll(block)]
-    .filter(([, notTried]) => !notTried)
-    .map(([, , kind, text, prints]) => ({ kind, text, prints }));
-}
-
-const page = ['setup', 'behavior', 'maintenance', 'recovery']
-  .map((name) => readFileSync(new URL(`../../../docs/operating/cluster-${name}.md`, import.meta.url), 'utf8'))
-  .join('\n');
-const sections = page.split(/^## /m).map((text) => ({ heading: text.split('\n')[0], blocks: blocksOf(text) }));
+const page = ['setup', 'behavior', 'maintenance', 'recovery'].map((name) => readPage(`cluster-${name}`)).join('\n');
+const sections = sectionsOf(page);
 
 let nodes: Server[];
 /** Maps addresses and paths in the page to their values in this test. */
@@ -54,22 +36,6 @@ async function waitUntilHealthy(): Promise<void> {
   }
 }
 
-function run({ kind, text, prints }: Block): void {
-  const [home] = nodes;
-  const input = [...substitutions].reduce((result, [theirs, ours]) => result.replaceAll(theirs, ours), text);
-  const env = cleanEnv(home.dir, { PATH: `${build}:${process.env.PATH}`, KALAMDB_URL: home.url });
-  const [command, ...args] = kind === 'sql' ? ['kalam'] : ['bash', '-eo', 'pipefail'];
-  const { status, stdout, stderr } = spawnSync(command, args, { input, env, cwd: home.dir, encoding: 'utf8' });
-  assert.equal(status, 0, `${input}${stdout}${stderr}`);
-  if (prints) {
-    const pattern = prints
-      .trim()
-      .replace(/[\\^$.*+?()[\]{}|]/g, '\\$&')
-      .replaceAll('…', '[^]*');
-    assert.match(stdout.trim(), new RegExp(`^${pattern}$`));
-  }
-}
-
 describe('the cluster pages', { concurrency: false }, () => {
   before(async () => {
     nodes = await startCluster({ config: { 'cluster.election_timeout_ms': 1500 } });
@@ -89,7 +55,7 @@ describe('the cluster pages', { concurrency: false }, () => {
       await scenes[heading]?.();
       // Blocks are not retried, so wait until there is a leader.
       await eventually(async () => nodes[0].alive() && (await nodes[0].root().ok('CLUSTER REBALANCE')), 30_000);
-      blocks.forEach(run);
+      blocks.forEach((block) => runBlock(nodes[0], block, substitutions));
     });
   }
 
