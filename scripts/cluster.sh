@@ -2,7 +2,7 @@
 # cluster.sh: runs a cluster of three servers on this machine, on ports 8080 to 8082. Ctrl-C stops them. Their data is
 # kept in DATA (./data/cluster), and is used again at the next start.
 # cluster.sh 2: starts only server 2, for example after it was killed.
-# With RAFT_GROUPS=2, runs a sharded cluster of two groups with three servers each. This requires the test server.
+# With RAFT_GROUPS=2, runs a sharded cluster of two groups with three servers each.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 data=${DATA:-./data/cluster}
@@ -35,8 +35,6 @@ run() {
     exec "$server" "${options[@]}" --data "$data/$id" --listen "127.0.0.1:$(port "$id")"
 }
 if [ "$count" -gt 3 ]; then
-    server=build/release/tests/kalamdb-server
-    scripts/build.sh release test-server
     mkdir -p "$data/files"
     printf '[cluster]\nsharding = true\n' >"$data/sharding.toml"
 fi

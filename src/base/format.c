@@ -8,7 +8,8 @@
  *   6   every leader maintains the due list; used refresh tokens have their own key range; connectors and the
  *       topic payload 'both'
  *   7   quotas of tables; actors and causes of topic messages; policies on USER tables; privileges
- *   8   sharding */
+ *   8   no new encodings; its servers cannot run a sharded cluster
+ *   9   sharding */
 #include "base/format.h"
 
 #include <stdatomic.h>

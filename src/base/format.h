@@ -16,7 +16,7 @@
 #define KL_FORMAT_ROUTINES 5
 #define KL_FORMAT_DUE 6
 #define KL_FORMAT_RULES 7
-#define KL_FORMAT_SHARDING 8
+#define KL_FORMAT_SHARDING 9
 
 unsigned kl_format_newest(void); /* Returns the newest format version that this binary supports. */
 /* Returns the format version that this process writes. It can increase while the server runs. */

@@ -5,16 +5,6 @@
 #include "topic/shards.h"
 #include "txn/footprint.h"
 
-/* Only the test servers define this symbol. */
-extern const bool kl_is_test_server __attribute__((weak));
-
-static enum kl_rc check_available(struct kl_err *err) {
-    if (&kl_is_test_server == NULL) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "sharding is not available yet");
-    }
-    return KL_OK;
-}
-
 static bool is_set(const char *setting) { return setting != NULL && setting[0] != '\0'; }
 
 enum kl_rc kl__sharding_check_options(const struct kl_sharding_options *o, struct kl_err *err) {
@@ -22,14 +12,13 @@ enum kl_rc kl__sharding_check_options(const struct kl_sharding_options *o, struc
         return kl_fail(err, KL_E_UNSUPPORTED,
             "storage.local_url must be an absolute path, because buckets and their options are not supported yet");
     }
-    return o->enable || o->auto_rebalance || o->group != 0 ? check_available(err) : KL_OK;
+    return KL_OK;
 }
 
 /* ---- ENABLE SHARDING ---- */
 
 /* Adds the records that enable sharding. Sets *ret_lags if a consumer group has unacknowledged messages. */
 static enum kl_rc put_sharding(struct kl__ddl_change *c, bool *ret_lags, struct kl_err *err) {
-    KL_TRY(check_available(err));
     KL_TRY(kl_format_require(KL_FORMAT_SHARDING, "sharding", err));
     if (kl__is_sharded(c->engine)) {
         return KL_E_UNCHANGED;

@@ -5,6 +5,3 @@
 #include <stdlib.h>
 
 __attribute__((constructor)) static void arm_faults(void) { kl_fault_set(getenv("KALAMDB_FAULT")); }
-
-/* Enables the features that the released server does not offer yet. */
-const bool kl_is_test_server = true;

@@ -43,14 +43,8 @@ test('sharding stays enabled, and group 0 owns all shards', async () => {
 });
 
 test('cluster.sharding enables sharding at startup', async () => {
-  const server = await Server.start({ config: { 'cluster.sharding': true } });
+  const server = await Server.start({ binary: releaseBinary, config: { 'cluster.sharding': true } });
   assert.match(await enable(server), /already enabled/);
-  await server.stop();
-});
-
-test('the released server rejects sharding', async () => {
-  const server = await Server.start({ binary: releaseBinary });
-  await assert.rejects(enable(server), /sharding is not available yet/);
   await server.stop();
 });
 
