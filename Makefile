@@ -8,7 +8,7 @@ export FUZZ_SECONDS
 export PATH := $(CURDIR)/build/deps/bin:$(PATH)
 
 .PHONY: help setup build run cluster debug check test test-long test-sanitize sdk generate docs docs-serve bench \
-    bench-page fuzz fmt package test-packages install clean
+    bench-page fuzz fmt package test-packages test-chart install clean
 
 help: ## list the targets
 	@sed -nE 's/^([a-z-]+):.*## (.*)/\1              \2/p' $(firstword $(MAKEFILE_LIST)) | sed -E 's/^(.{14}) */  make \1 /'
@@ -88,6 +88,11 @@ package: build ## build a .deb, a tarball and a container image in build/package
 test-packages: package ## test the packages and the commands in docs/operating on new Debian 12 machines; needs root
 	@scripts/test-packages.sh
 	@scripts/test-pages.sh
+
+test-chart: ## test the Helm chart against a Kubernetes control plane; needs root and micromamba
+	@scripts/setup.sh test
+	@scripts/build.sh release
+	@scripts/test-chart.sh
 
 install: build ## install into PREFIX (/usr/local), under DESTDIR if that is set
 	@DESTDIR=$(DESTDIR) cmake --install build/release --prefix $(PREFIX)

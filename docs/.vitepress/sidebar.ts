@@ -80,6 +80,7 @@ const sections: [string, string, string[]][] = [
       'cluster-behavior',
       'cluster-maintenance',
       'cluster-recovery',
+      'cluster-kubernetes',
       'scale-out',
     ],
   ],

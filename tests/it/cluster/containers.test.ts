@@ -1,6 +1,5 @@
-// Runs the clusters that docker/compose.cluster.yml and docker/kubernetes.yml describe as local processes, so no
-// container engine is needed. The servers get the same environment variables, except for addresses and directories, and
-// the same health checks.
+// Runs the cluster that docker/compose.cluster.yml describes as local processes, so no container engine is needed. The
+// servers get the same environment variables, except for addresses and directories, and the same health checks.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { mkdirSync, readFileSync } from 'node:fs';
@@ -101,74 +100,4 @@ test('docker/compose.cluster.yml starts a working cluster', { timeout: 60_000 },
     30_000,
   );
   await Promise.all(nodes.map((node) => node.stop()));
-});
-
-interface Affinity {
-  podAntiAffinity: { requiredDuringSchedulingIgnoredDuringExecution: object[] };
-}
-
-interface Manifest {
-  kind: string;
-  metadata: { name: string };
-  spec: {
-    clusterIP?: string;
-    publishNotReadyAddresses?: boolean;
-    selector: object;
-    serviceName: string;
-    replicas: number;
-    ordinals: { start: number };
-    template: {
-      metadata: { labels: object };
-      spec: {
-        affinity: Affinity;
-        containers: [
-          {
-            resources: { requests: Record<string, string>; limits: Record<string, string> };
-            env: { name: string; value?: string }[];
-            livenessProbe: { httpGet: { path: string } };
-            readinessProbe: { httpGet: { path: string } };
-          },
-        ];
-      };
-    };
-  };
-}
-
-test('docker/kubernetes.yml starts a working cluster', { timeout: 60_000 }, async () => {
-  const manifests = read<Manifest>('kubernetes.yml');
-  const { spec } = manifests.find(({ kind }) => kind === 'StatefulSet')!;
-  const members = manifests.find(({ kind, metadata }) => kind === 'Service' && metadata.name === spec.serviceName)!;
-  const { labels } = spec.template.metadata;
-  assert.deepEqual([members.spec.clusterIP, members.spec.publishNotReadyAddresses], ['None', true]);
-  for (const {
-    kind,
-    spec: { selector },
-  } of manifests) {
-    assert.deepEqual(kind === 'Service' ? selector : (selector as { matchLabels: object }).matchLabels, labels);
-  }
-  const [container] = spec.template.spec.containers;
-  assert.deepEqual(spec.template.spec.affinity.podAntiAffinity.requiredDuringSchedulingIgnoredDuringExecution, [
-    { topologyKey: 'kubernetes.io/hostname', labelSelector: { matchLabels: labels } },
-  ]);
-  assert.deepEqual(container.resources, { requests: { cpu: '1', memory: '2Gi' }, limits: { memory: '2Gi' } });
-  const baseEnv = Object.fromEntries(container.env.map(({ name, value }) => [name, value ?? '']));
-  const nodes = await start(
-    Array.from({ length: spec.replicas }, (_, i) => {
-      const index = String(spec.ordinals.start + i);
-      return {
-        name: `kalamdb-${index}.${spec.serviceName}`,
-        env: { ...baseEnv, KALAMDB_NODE_ID: index, KALAMDB_JWT_SECRET: '0123456789abcdef'.repeat(4) },
-      };
-    }),
-  );
-  await assertClusterWorks(nodes);
-  const proxies = "SELECT value FROM system.settings WHERE name = 'security.trusted_proxy_ranges'";
-  assert.match(String(await nodes[0]!.root().value(proxies)), /10\.0\.0\.0\/8/);
-  const probe = async (node: Server, { httpGet: { path } }: { httpGet: { path: string } }) =>
-    (await fetch(node.url + path)).status;
-  assert.equal(await probe(nodes[0]!, container.readinessProbe), 200);
-  await Promise.all([nodes[1]!.kill(), nodes[2]!.kill()]);
-  await eventually(async () => assert.equal(await probe(nodes[0]!, container.readinessProbe), 503), 10_000);
-  assert.equal(await probe(nodes[0]!, container.livenessProbe), 200);
-  await nodes[0]!.stop();
 });
