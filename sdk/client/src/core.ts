@@ -54,6 +54,8 @@ export interface CoreOptions extends SocketOptions {
    * default is true if there are several URLs.
    */
   repeatWrites?: boolean;
+  /** In a sharded cluster, prefers the URLs and the path prefix of the user's group. The default is true. */
+  directRouting?: boolean;
   /** The default namespace for unqualified table names. */
   namespace?: string;
   /**
@@ -103,7 +105,7 @@ export function createCore(options: CoreOptions, account?: Credentials): Core {
   if (!options.url?.length || !provider) {
     throw new TypeError(`createClient needs ${options.url?.length ? '`authProvider` or `auth`' : '`url`'}`);
   }
-  const servers = createServers(options.url);
+  const servers = createServers(options.url, options.directRouting);
   const tokens = createTokens(servers, provider, {
     maxAttempts: options.authProviderMaxAttempts,
     initialBackoffMs: options.authProviderInitialBackoffMs,

@@ -19,6 +19,8 @@ export class KalamError extends Error {
   declare readonly retryAfterMs?: number;
   /** The id of the request in the server's log. */
   declare readonly requestId?: string;
+  /** In a sharded cluster, the group in which the request or its transaction must be retried. */
+  declare readonly group?: number;
 
   constructor(
     /**

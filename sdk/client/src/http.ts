@@ -134,9 +134,11 @@ const isUnsent = ({ cause }: KalamError): boolean =>
  */
 export async function post<T>(servers: Servers, path: string, body: unknown, options: PostOptions = {}): Promise<T> {
   for (let repeat = 0; ; repeat++) {
-    const { url, others } = servers;
+    const { url, others, prefix } = servers;
+    const isRouted = path === '/v1/api/sql';
+    const learn = (headers: Headers) => isRouted && servers.learn(prefix, headers);
     try {
-      return await send<T>(url + path + servers.query, body, options);
+      return await send<T>(url + (isRouted ? prefix : '') + path + servers.query, body, options, learn);
     } catch (cause) {
       const error = cause as KalamError;
       const { retryable, retryAfterMs = 250 * 2 ** repeat * (1 + Math.random()) } = error;
@@ -155,7 +157,12 @@ export async function post<T>(servers: Servers, path: string, body: unknown, opt
   }
 }
 
-async function send<T>(url: string, body: unknown, options: PostOptions): Promise<T> {
+async function send<T>(
+  url: string,
+  body: unknown,
+  options: PostOptions,
+  onSuccess: (headers: Headers) => void,
+): Promise<T> {
   const { signal, token, idempotencyKey, fetch = globalThis.fetch } = options;
   const isForm = body instanceof FormData;
   const headers = {
@@ -186,6 +193,7 @@ async function send<T>(url: string, body: unknown, options: PostOptions): Promis
   if (!response.ok || (result as ErrorResponse).error) {
     throw toError(response, result as SqlFailure | ErrorResponse);
   }
+  onSuccess(response.headers);
   return result as T;
 }
 

@@ -1,4 +1,7 @@
 // The URLs of a database. The client uses one until it fails and then switches to the next, in a cycle.
+//
+// In a sharded cluster, the client also looks for a direct route to its user's group: a URL of that group, or the path
+// prefix with which a load balancer selects it. Both are only hints, because every server forwards requests.
 
 export interface Servers {
   /** The URL that is currently in use. */
@@ -14,21 +17,71 @@ export interface Servers {
   query: string;
   /** Reports that `url` has failed, and switches to the next URL unless another request has already done so. */
   leave(url: string): void;
+  /** The path prefix for statements and the WebSocket, such as `/g/1`, or an empty string. */
+  prefix: string;
+  /** Updates the route from the headers of a successful response to a request that had the prefix `used`. */
+  learn(used: string, headers: Headers): void;
 }
 
-export function createServers(urls: string | readonly string[]): Servers {
+/** The minimum interval between two searches for a direct route to the same group. */
+const SEARCH_MS = 60_000;
+
+const nodeGroup = (headers: Headers) => headers.get('x-kalam-node-group');
+
+export function createServers(urls: string | readonly string[], directRouting = true): Servers {
   const [name = '', ...others] = [urls].flat().map((url) => new URL(url).href.replace(/\/+$/, ''));
   // Each client shuffles the fallback URLs, so that the clients of a failed server spread over the remaining ones.
   const all = [name, ...others.sort(() => Math.random() - 0.5)];
-  let failures = 0;
-  const inUse = () => all[failures % all.length]!;
-  return {
+  let position = 0;
+  let searchedGroup = '';
+  let searchedAt = 0;
+
+  /** Switches to the first URL at which a ready server of the group responds. */
+  function search(group: string): void {
+    const before = position;
+    all.forEach((url, i) =>
+      fetch(`${url}/health/ready`).then(
+        ({ ok, headers }) => {
+          if (ok && position === before && nodeGroup(headers) === group) {
+            position = i;
+          }
+        },
+        () => undefined,
+      ),
+    );
+  }
+
+  const servers: Servers = {
     name,
     others: others.length,
     query: '',
+    prefix: '',
     get url() {
-      return inUse();
+      return all[position % all.length]!;
     },
-    leave: (url) => void (failures += Number(url === inUse())),
+    leave(url) {
+      position += Number(url === servers.url);
+      servers.prefix = '';
+    },
+    learn(used, headers) {
+      const group = directRouting && headers.get('x-kalam-group');
+      if (!group) {
+        return;
+      }
+      if (group === nodeGroup(headers)) {
+        servers.prefix = `/g/${group}`;
+      } else if (group !== searchedGroup || Date.now() - searchedAt > SEARCH_MS) {
+        servers.prefix = `/g/${group}`;
+        searchedGroup = group;
+        searchedAt = Date.now();
+        if (servers.others) {
+          search(group);
+        }
+      } else if (used === servers.prefix) {
+        // This URL does not route by path, so the prefix would only add a hop to statements on SHARED tables.
+        servers.prefix = '';
+      }
+    },
   };
+  return servers;
 }

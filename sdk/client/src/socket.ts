@@ -64,6 +64,8 @@ export interface SocketOptions extends LogOptions {
   maxReconnectAttempts?: number;
   /** Pass `tabs` from `@kalamdb/client/tabs` to share one connection among all tabs. */
   share?: (create: SocketFactory) => SocketFactory;
+  /** A path prefix that pins the connection to one group of a sharded cluster. @internal */
+  prefix?: string;
 }
 
 export interface SocketEvents {
@@ -149,7 +151,8 @@ export function createSocket(servers: Servers, options: SocketOptions, tokens: T
   }
 
   function dial(to: string): Wire {
-    const created = openWire(`${to.replace(/^http/, 'ws')}/v1/ws${servers.query || '?'}`, !options.disableCompression, {
+    const base = to.replace(/^http/, 'ws') + (options.prefix ?? servers.prefix);
+    const created = openWire(`${base}/v1/ws${servers.query || '?'}`, !options.disableCompression, {
       opened: () => authenticate(created),
       message(text) {
         if (created === next) {

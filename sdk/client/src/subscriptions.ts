@@ -1,9 +1,11 @@
 // Multiplexes live queries over one socket. Identical queries share a subscription on the server. After a reconnect,
 // each subscription resumes from the highest `_seq` that it has received. A listener that joins a running subscription
 // first receives the current rows.
+//
+// In a sharded cluster, a subscription whose data is in another group moves to an additional socket for that group.
 import type { Tokens } from './auth.js';
 import { KalamError, notify } from './errors.js';
-import { encode } from './http.js';
+import { encode, pause } from './http.js';
 import type { LiveEvent, LiveQuery, LiveSource, LiveSubscription } from './live.js';
 import type { Change, InitialDataBatch, Row, ServerMessage, SubscriptionAck } from './messages.js';
 import { compareDigits } from './order.js';
@@ -34,7 +36,16 @@ interface Shared {
   rows?: Rows<Row>;
   /** True after the subscription was requested again. Messages are ignored until the next acknowledgement. */
   isRestarting?: boolean;
+  /** The socket that carries the subscription. It is undefined during a redirect. */
+  socket?: Socket;
+  /** The user for which `lastSeq` and `rows` were received. */
+  user?: string;
+  /** The number of `WRONG_GROUP` errors since the last acknowledgement. */
+  redirects: number;
 }
+
+const REDIRECT_MS = 100;
+const MAX_REDIRECTS = 100;
 
 type DataEvent = SubscriptionAck | InitialDataBatch | Change;
 
@@ -69,31 +80,90 @@ export function createConnection(
   wrap = (create: SocketFactory) => create,
 ): Connection {
   const all = new Map<string, Shared>();
-  const syncs = new Map<number, { done(): void; fail(error: KalamError): void }>();
+  const syncs = new Map<number, { socket: Socket; done(): void; fail(error: KalamError): void }>();
   let count = 0;
-  let lastUser = '';
+  /** The user of each socket's latest connection. */
+  const users = new Map<Socket | undefined, string>();
+  const groupSockets: Record<string, Socket> = {};
+  /** Resolves when the latest redirected subscription has a socket again. */
+  let redirecting: Promise<void> | undefined;
 
-  const socket = wrap(options.share?.(createSocket) ?? createSocket)(servers, options, tokens, {
-    opened(user) {
-      if (user !== lastUser) {
-        // the previous user's rows and resume positions must not be reused
-        all.forEach(forget);
-      }
-      lastUser = user;
-      all.forEach(start);
-      syncs.forEach((_, id) => socket.send({ type: 'sync', id }));
-    },
-    message: receive,
-    lost: () => all.forEach((shared) => notifyAll(shared, { type: 'reconnecting' })),
-    failed: (error) => (error.code === 'NOT_LOGGED_IN' ? failSyncs : endAll)(error),
-  });
+  // Returns a copy, because listeners may subscribe during an iteration.
+  const carriedBy = (socket: Socket) => [...all.values()].filter((shared) => shared.socket === socket);
+
+  function addSocket(create: SocketFactory, options: SocketOptions): Socket {
+    const socket: Socket = wrap(create)(servers, options, tokens, {
+      opened(user) {
+        if (socket === main && user !== users.get(main)) {
+          all.forEach(moveToMain); // the sockets of other groups still have the previous user's login
+        }
+        users.set(socket, user);
+        carriedBy(socket).forEach(start);
+        syncs.forEach((sync, id) => sync.socket === socket && socket.send({ type: 'sync', id }));
+      },
+      message: (message) => receive(socket, message),
+      lost: () => carriedBy(socket).forEach((shared) => notifyAll(shared, { type: 'reconnecting' })),
+      failed(error) {
+        endSyncs(socket, error);
+        if (error.code !== 'NOT_LOGGED_IN') {
+          carriedBy(socket).forEach((shared) => end(shared, error));
+        }
+      },
+    });
+    return socket;
+  }
+  const main = addSocket(options.share?.(createSocket) ?? createSocket, options);
+
+  function attach(shared: Shared, socket: Socket): void {
+    shared.socket = socket;
+    if (socket.state === 'open') {
+      start(shared);
+    } else {
+      socket.open();
+    }
+  }
+
+  /** Removes a subscription from its socket, and closes the socket of a group if it is now unused. */
+  function detach(shared: Shared): void {
+    const { socket } = shared;
+    shared.socket = undefined;
+    if (socket && socket !== main && carriedBy(socket).length === 0) {
+      socket.close();
+      endSyncs(socket);
+    }
+  }
+
+  function moveToMain(shared: Shared): void {
+    detach(shared);
+    shared.socket = main;
+  }
+
+  /** Resumes a subscription in another group. The delay gives that group time to apply the move of the shard. */
+  async function redirect(shared: Shared, group?: string): Promise<void> {
+    const pinned = { ...options, prefix: `/g/${group}`, onConnect: undefined, onDisconnect: undefined };
+    const socket = group ? (groupSockets[group] ??= addSocket(createSocket, pinned)) : main;
+    detach(shared);
+    if (shared.ack) {
+      notifyAll(shared, { type: 'reconnecting' });
+    }
+    await pause(REDIRECT_MS);
+    if (all.has(shared.id) && !shared.socket) {
+      attach(shared, socket);
+    }
+  }
 
   function forget(shared: Shared): void {
     shared.lastSeq = undefined;
     shared.rows &&= createRows();
   }
 
-  function start({ id, query, ack, lastSeq }: Shared): void {
+  function start(shared: Shared): void {
+    const user = users.get(shared.socket);
+    if (user !== shared.user) {
+      forget(shared); // the previous user's rows and resume position must not be reused
+    }
+    shared.user = user;
+    const { id, query, ack, lastSeq, socket } = shared;
     const { sql, params, lastRows, batchSize } = query;
     // Resume from the last position received. The `from` option of the query applies only until the server first
     // acknowledges the subscription.
@@ -101,19 +171,22 @@ export function createConnection(
     // The server must send all `lastRows` rows in a single batch.
     const batch_size = lastRows && lastRows > (batchSize ?? 1000) ? lastRows : batchSize;
     const options = { from, last_rows: from ? undefined : lastRows, batch_size };
-    socket.send({ type: 'subscribe', subscription: { id, sql, params: params?.slice(), options } });
+    socket!.send({ type: 'subscribe', subscription: { id, sql, params: params?.slice(), options } });
   }
 
-  function receive(message: ServerMessage): void {
+  function receive(socket: Socket, message: ServerMessage): void {
     if (message.type === 'synced') {
       syncs.get(message.id)?.done();
       syncs.delete(message.id);
     }
     const shared = 'subscription_id' in message && all.get(message.subscription_id);
-    if (!shared) {
+    if (!shared || shared.socket !== socket) {
       return;
     }
-    if (message.type === 'error') {
+    if (message.type === 'error' && message.code === 'WRONG_GROUP' && shared.redirects++ < MAX_REDIRECTS) {
+      // The error has no field for the group. Its text names the owner first, unless the shard is still moving.
+      redirecting = redirect(shared, /group (\d+)/.exec(message.message)?.[1]);
+    } else if (message.type === 'error') {
       end(shared, new KalamError(message.code, message.message, { sqlstate: message.sqlstate }));
     } else if (message.type === 'subscription_ack') {
       acknowledge(shared, message);
@@ -126,6 +199,7 @@ export function createConnection(
     // If there was no position to resume from, the server sends all rows again.
     const resync = message.resync || (shared.ack && !shared.lastSeq);
     shared.ack = message;
+    shared.redirects = 0;
     if (resync) {
       shared.lastSeq = undefined;
     }
@@ -156,8 +230,8 @@ export function createConnection(
   }
 
   /** Sends the acknowledgement and the current rows to the listeners that joined later. */
-  function catchUp({ listeners, ack, rows, lastSeq }: Shared): void {
-    for (const listener of socket.state === 'open' && rows?.complete !== false ? listeners : []) {
+  function catchUp({ listeners, ack, rows, lastSeq, socket }: Shared): void {
+    for (const listener of socket?.state === 'open' && rows?.complete !== false ? listeners : []) {
       if (listener.isBehind) {
         listener.isBehind = false;
         notifyOne(listener, ack!);
@@ -175,6 +249,7 @@ export function createConnection(
 
   function end(shared: Shared, error: KalamError): void {
     all.delete(shared.id);
+    detach(shared);
     for (const listener of shared.listeners) {
       listener.refused(error);
       notify(listener.emit, { type: 'error', error });
@@ -182,24 +257,19 @@ export function createConnection(
     shared.listeners.clear();
   }
 
-  function failSyncs(error: KalamError): void {
-    syncs.forEach(({ fail }) => fail(error));
-    syncs.clear();
-  }
-
-  function endAll(error: KalamError): void {
-    failSyncs(error);
-    [...all.values()].forEach((shared) => end(shared, error)); // iterate over a copy, because listeners may subscribe
+  /** Rejects the pending `sync` requests of a socket, or resolves them if there is no error. */
+  function endSyncs(socket: Socket, error?: KalamError): void {
+    syncs.forEach((sync, id) => sync.socket === socket && syncs.delete(id) && (error ? sync.fail(error) : sync.done()));
   }
 
   /**
    * Sends a `sync` message and resolves when the server responds. If the connection is lost, the message is sent again
    * on the next one.
    */
-  function requestSync(): Promise<void> {
+  function requestSync(socket: Socket): Promise<void> {
     return new Promise((done, fail) => {
       const id = ++count;
-      syncs.set(id, { done, fail });
+      syncs.set(id, { socket, done, fail });
       if (socket.state === 'open') {
         socket.send({ type: 'sync', id });
       } else {
@@ -208,15 +278,21 @@ export function createConnection(
     });
   }
 
+  /** Waits for every socket that has subscriptions, and again if a subscription has changed its socket meanwhile. */
+  async function sync(): Promise<void> {
+    const before = redirecting;
+    const sockets = new Set([...all.values()].map(({ socket }) => socket));
+    await Promise.all([...sockets].map((socket) => (socket ? requestSync(socket) : before)));
+    if (sockets.has(undefined) || redirecting !== before) {
+      await sync();
+    }
+  }
+
   function begin(id: string, key: string, query: LiveQuery): Shared {
     const rows = query.from || query.lastRows === 0 ? undefined : createRows();
-    const shared: Shared = { id, key, query, listeners: new Set(), rows };
+    const shared: Shared = { id, key, query, listeners: new Set(), rows, redirects: 0 };
     all.set(id, shared);
-    if (socket.state === 'open') {
-      start(shared);
-    } else {
-      socket.open();
-    }
+    attach(shared, main);
     return shared;
   }
 
@@ -247,23 +323,25 @@ export function createConnection(
         listener.refused(new KalamError('ABORTED', 'subscription was stopped'));
         if (shared.listeners.delete(listener) && shared.listeners.size === 0) {
           all.delete(shared.id);
-          if (socket.state === 'open') {
-            socket.send({ type: 'unsubscribe', subscription_id: shared.id });
+          if (shared.socket?.state === 'open') {
+            shared.socket.send({ type: 'unsubscribe', subscription_id: shared.id });
           }
+          detach(shared);
         }
       },
     };
   }
 
   return {
-    socket,
+    socket: main,
     subscribe,
-    connect: requestSync,
-    sync: async () => void (all.size > 0 && (await requestSync())),
+    connect: () => requestSync(main),
+    sync,
     restart(isOther, isLoggedIn) {
-      socket.close();
+      main.close();
       const before = [...all.values()]; // a copy, because listeners may subscribe
       for (const shared of before) {
+        moveToMain(shared);
         forget(shared);
         shared.query = { ...shared.query, from: undefined };
         if (isOther && shared.ack) {
@@ -273,7 +351,7 @@ export function createConnection(
         notifyAll(shared, { type: 'reconnecting' });
       }
       if (syncs.size > 0 || (isLoggedIn && all.size > 0)) {
-        socket.open();
+        main.open();
       }
     },
     reload(id) {
@@ -281,14 +359,16 @@ export function createConnection(
       if (shared) {
         forget(shared);
         shared.isRestarting = true;
-        if (socket.state === 'open') {
+        if (shared.socket?.state === 'open') {
           start(shared);
         }
       }
     },
     close() {
-      socket.close();
-      endAll(new KalamError('DISCONNECTED', 'the client was disconnected'));
+      const error = new KalamError('DISCONNECTED', 'the client was disconnected');
+      main.close();
+      syncs.forEach(({ socket }) => endSyncs(socket, error));
+      [...all.values()].forEach((shared) => end(shared, error));
     },
   };
 }

@@ -26,7 +26,12 @@ class Retry {
  * Runs one attempt of a transaction. Statements are sent one at a time in the order of the calls to `run`, followed by
  * COMMIT or ROLLBACK.
  */
-async function attempt<T>(server: Server, work: (run: Run) => T, options?: TransactionOptions): Promise<Awaited<T>> {
+async function attempt<T>(
+  server: Server,
+  path: string,
+  work: (run: Run) => T,
+  options?: TransactionOptions,
+): Promise<Awaited<T>> {
   let id: string | undefined;
   let last: Promise<unknown> | undefined;
   // Set if a statement fails with a retryable error. It is recorded separately, because `work` may catch that error.
@@ -42,7 +47,7 @@ async function attempt<T>(server: Server, work: (run: Run) => T, options?: Trans
       await before;
       const { row: _, ...rest } = { ...options, ...more };
       return server.request<SqlResponse>(
-        '/v1/api/sql',
+        path,
         {
           namespace_id: server.namespace,
           ...(await withParams(statements)),
@@ -84,12 +89,17 @@ async function attempt<T>(server: Server, work: (run: Run) => T, options?: Trans
 }
 
 export async function inTransaction<T>(server: Server, work: (run: Run) => T, options?: TransactionOptions) {
+  let path = '/v1/api/sql';
   for (let n = 1; ; n++) {
     try {
-      return await attempt(server, work, options);
+      return await attempt(server, path, work, options);
     } catch (error) {
       if (!(error instanceof Retry) || n === ATTEMPTS) {
         throw error instanceof Retry ? error.error : error;
+      }
+      const { group } = error.error;
+      if (group !== undefined) {
+        path = `/g/${group}/v1/api/sql`; // another group of a sharded cluster has the transaction's data
       }
       await pause(Math.random() * 10 * 2 ** n, options?.signal);
     }

@@ -53,7 +53,13 @@ const withMonitor = <Call extends (...of: never[]) => Promise<unknown>>(call: Ca
     })) as Call;
 
 export function connect(authProvider: AuthProvider): void {
-  const created = createClient({ url: base, authProvider, onDisconnect: () => void checkHealth() });
+  // Direct routing is disabled, because the console shows the metrics and logs of the server that it was loaded from.
+  const created = createClient({
+    url: base,
+    authProvider,
+    directRouting: false,
+    onDisconnect: () => void checkHealth(),
+  });
   client = { ...created, query: withMonitor(created.query), sql: withMonitor(created.sql) };
 }
 
