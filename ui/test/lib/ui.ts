@@ -19,7 +19,8 @@ export const PASSWORD = 'Long-Enough-7!';
 let browser: Promise<Browser> | undefined;
 const servers: Server[] = [];
 
-const withFiles = ({ config, ...options }: StartOptions): StartOptions => {
+/** Adds the setting that makes a server use the files in KALAMDB_UI. */
+export const withFiles = ({ config, ...options }: StartOptions): StartOptions => {
   const files = process.env.KALAMDB_UI && { 'server.ui_path': resolve(root, process.env.KALAMDB_UI) };
   return { ...options, config: { ...config, ...files } };
 };

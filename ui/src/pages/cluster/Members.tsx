@@ -7,7 +7,7 @@ import { Icon } from '../../parts/Icon.js';
 import { Progress } from '../../parts/Progress.js';
 import { Properties } from '../../parts/Table.js';
 import { Since } from '../../parts/Time.js';
-import { roleLabel, lacksQuorum, replicationState, summary, type Group, type Member } from './members.js';
+import { isHealthy, roleLabel, lacksQuorum, replicationState, summary, type Group, type Member } from './members.js';
 
 const MIB = 1024 * 1024;
 const LOW_SHARE = 0.1;
@@ -97,7 +97,7 @@ function MakeLeader({ id }: { id: string }) {
   );
 }
 
-function NodeCard({ member, hasLeader }: { member: Member; hasLeader: boolean }) {
+function NodeCard({ member, hasLeader, hasStats }: { member: Member; hasLeader: boolean; hasStats: boolean }) {
   const { node_id: id, status, is_leader: isLeader, is_self: isSelf, api_addr: address } = member;
   const down = status === 'offline';
   return (
@@ -118,7 +118,8 @@ function NodeCard({ member, hasLeader }: { member: Member; hasLeader: boolean })
         )}
         {isSelf && ' · this server'}
       </p>
-      {down ? <Offline member={member} hasLeader={hasLeader} /> : <Stats member={member} hasLeader={hasLeader} />}
+      {down && <Offline member={member} hasLeader={hasLeader} />}
+      {!down && hasStats && <Stats member={member} hasLeader={hasLeader} />}
     </li>
   );
 }
@@ -148,29 +149,42 @@ function Log({ groups }: { groups: readonly Group[] }) {
   );
 }
 
+export function Summary({ isWell, text }: { isWell: boolean; text: string }) {
+  return (
+    <div role="status">
+      <h2 class="summary" data-well={isWell}>
+        {text}
+      </h2>
+    </div>
+  );
+}
+
+/** Shows the nodes of one Raft group. Their statistics are known only if this server is in that group. */
+export function Cards({ of: members }: { of: readonly Member[] }) {
+  const hasLeader = members.some((member) => member.is_leader);
+  const hasStats = members.some((member) => member.is_self);
+  return (
+    <ul class="members" aria-label="Servers">
+      {[...members]
+        .sort((a, b) => Number(a.node_id) - Number(b.node_id))
+        .map((member) => (
+          <NodeCard key={member.node_id} member={member} hasLeader={hasLeader} hasStats={hasStats} />
+        ))}
+    </ul>
+  );
+}
+
 export function Members({ of: members, groups }: { of: readonly Member[]; groups: readonly Group[] }) {
-  const hasLeader = members.some(({ is_leader: isLeader }) => isLeader);
-  const isHealthy = members.every(({ status }) => status === 'active') && hasLeader;
   return (
     <>
-      <div role="status">
-        <h2 class="summary" data-well={isHealthy}>
-          {summary(members)}
-        </h2>
-      </div>
+      <Summary isWell={isHealthy(members)} text={summary(members)} />
       {lacksQuorum(members) && (
         <p class="advice">
           If they are permanently lost, stop all servers and run <code>kalamdb-server --cluster-recover</code> on the
           most up-to-date one; each server logs its position. Changes that only the lost servers had are lost.
         </p>
       )}
-      <ul class="members" aria-label="Servers">
-        {[...members]
-          .sort((a, b) => Number(a.node_id) - Number(b.node_id))
-          .map((member) => (
-            <NodeCard key={member.node_id} member={member} hasLeader={hasLeader} />
-          ))}
-      </ul>
+      <Cards of={members} />
       <Log groups={groups} />
     </>
   );

@@ -5,10 +5,22 @@ import { States } from '../../parts/States.js';
 import './cluster.css';
 import { Members } from './Members.js';
 import type { Group, Member } from './members.js';
+import { Sharded } from './Sharded.js';
 import { SingleNode } from './SingleNode.js';
 
 const GROUPS = `SELECT group_id, group_type, current_term, committed, last_applied FROM system.cluster_groups
   ORDER BY group_id`;
+
+function Nodes({ members, groups }: { members: readonly Member[]; groups: readonly Group[] }) {
+  if (members.some((member) => member.group_id > 0)) {
+    return <Sharded members={members} />;
+  }
+  return members.length === 1 ? (
+    <SingleNode node={members[0]!} groups={groups} />
+  ) : (
+    <Members of={members} groups={groups} />
+  );
+}
 
 export default function Cluster() {
   const members = useSql<Member>('SELECT * FROM system.cluster', [], { live: true, everyMs: 1000 });
@@ -18,7 +30,7 @@ export default function Cluster() {
       <States of={members}>
         {(all) => (
           <div class="cluster">
-            {all.length === 1 ? <SingleNode node={all[0]!} groups={groups} /> : <Members of={all} groups={groups} />}
+            <Nodes members={all} groups={groups} />
           </div>
         )}
       </States>

@@ -3,6 +3,7 @@ import { count, counted } from '../../data/format.js';
 
 export interface Member {
   node_id: string;
+  group_id: number;
   role: 'leader' | 'follower' | 'learner';
   status: 'active' | 'catching_up' | 'joining' | 'offline';
   api_addr: string;
@@ -37,6 +38,10 @@ export interface Group {
 }
 
 export const nameOf = ({ hostname, node_id: id }: Member): string => hostname ?? `Server ${id}`;
+
+/** Returns true if the nodes of one Raft group are all active and have a leader. */
+export const isHealthy = (members: readonly Member[]): boolean =>
+  members.every(({ status }) => status === 'active') && members.some((member) => member.is_leader);
 
 export function lacksQuorum(members: readonly Member[]): boolean {
   const voters = members.filter(({ role }) => role !== 'learner');

@@ -1,0 +1,86 @@
+// The Cluster page for several Raft groups: each group's share of the shards, the current moves, and the servers.
+import { bytes, count, counted } from '../../data/format.js';
+import { useSql } from '../../data/load.js';
+import { Progress } from '../../parts/Progress.js';
+import { States } from '../../parts/States.js';
+import { Table } from '../../parts/Table.js';
+import { Cards, Summary } from './Members.js';
+import { isHealthy, type Member, summary } from './members.js';
+
+interface RaftGroup {
+  group_id: number;
+  status: string;
+  shards: number;
+  hot_bytes: string | null;
+  feed_lag: string | null;
+}
+interface Move {
+  shard_id: number;
+  group_id: number;
+  target_group_id: number;
+  state: string;
+}
+
+const POLL = { live: true, everyMs: 1000 };
+const MOVES = 'SELECT shard_id, group_id, target_group_id, state FROM system.shards WHERE target_group_id IS NOT NULL';
+
+function Shares({ groups }: { groups: readonly RaftGroup[] }) {
+  const total = groups.reduce((sum, { shards }) => sum + shards, 0);
+  return (
+    <Table
+      label="Groups"
+      rows={groups}
+      keyOf={(group) => `${group.group_id}`}
+      columns={[
+        { title: 'Group', show: (group) => group.group_id },
+        { title: 'Status', show: ({ status }) => <span class={status === 'offline' ? 'bad' : ''}>{status}</span> },
+        { title: 'Shards', number: true, show: ({ shards }) => count(shards) },
+        {
+          title: 'Share',
+          wide: true,
+          show: ({ shards }) => <Progress label="Share" percent={Math.round((100 * shards) / total)} />,
+        },
+        { title: 'Hot data', number: true, spare: true, show: ({ hot_bytes: size }) => size && bytes(Number(size)) },
+        {
+          title: 'Behind group 0',
+          number: true,
+          spare: true,
+          show: ({ feed_lag: lag }) => lag && counted(Number(lag), 'commit'),
+        },
+      ]}
+    />
+  );
+}
+
+export function Sharded({ members }: { members: readonly Member[] }) {
+  const groups = useSql<RaftGroup>('SELECT * FROM system.raft_groups ORDER BY group_id', [], POLL);
+  const moves = useSql<Move>(MOVES, [], POLL).value;
+  const ids = [...new Set(members.map((member) => member.group_id))].sort((a, b) => a - b);
+  const membersOf = (id: number) => members.filter((member) => member.group_id === id);
+  const problems = ids
+    .filter((id) => !isHealthy(membersOf(id)))
+    .map((id) => `${summary(membersOf(id))} in group ${id}`);
+  return (
+    <>
+      <Summary isWell={problems.length === 0} text={problems.join('. ') || summary(members)} />
+      <section>
+        <States of={groups}>{(all) => <Shares groups={all} />}</States>
+      </section>
+      <section>
+        <h2>Shard moves</h2>
+        {moves?.length === 0 && <p class="quiet">No shard is moving.</p>}
+        {moves?.map((move) => (
+          <p key={move.shard_id}>
+            Shard {move.shard_id} from group {move.group_id} to group {move.target_group_id}: {move.state}
+          </p>
+        ))}
+      </section>
+      {ids.map((id) => (
+        <section key={id}>
+          <h2>Group {id}</h2>
+          <Cards of={membersOf(id)} />
+        </section>
+      ))}
+    </>
+  );
+}
