@@ -29,6 +29,15 @@ static bool find_cached(struct kl_net__loop *l, struct kl_slice key, struct kl_c
            kl_tokens_changed_at(l->net->options.tokens, ret->user) <= ret->generation;
 }
 
+/* Works like find_cached, and records the use of the token's session. */
+static bool use_cached_token(struct kl_net__loop *l, struct kl_slice token, struct kl_cached_session *ret) {
+    bool found = find_cached(l, token, ret);
+    if (found && ret->first_in_minute) {
+        kl_login_used(l->net->options.tokens, ret->user, &ret->grant);
+    }
+    return found;
+}
+
 static enum kl_rc from_cached(
     const struct kl_cached_session *s, struct kl_arena *arena, struct kl_net__identity *ret, struct kl_err *err) {
     struct kl_slice user = kl_arena_dup(arena, s->user), claims = kl_arena_dup(arena, s->claims);
@@ -109,13 +118,25 @@ enum kl_rc kl_net__check_token(struct kl_net__loop *l, struct kl_slice token, bo
     }
     /* read the generation before verifying, so that a concurrent revocation invalidates the cache entry */
     uint64_t generation = kl_tokens_generation(l->net->options.tokens);
-    if (find_cached(l, token, &cached)) {
-        if (cached.first_in_minute) {
-            kl_login_used(l->net->options.tokens, cached.user, &cached.grant);
-        }
+    if (use_cached_token(l, token, &cached)) {
         return from_cached(&cached, arena, ret, err);
     }
     return verify_token(l, token, generation, arena, ret, err);
+}
+
+bool kl_net__is_known_service(const struct kl_net__request *r) {
+    const struct kl_slice token = kl_auth_scheme(r->headers.authorization, "Bearer");
+    struct kl_cached_session cached;
+    return token.len > 0 && use_cached_token(r->loop, token, &cached) && cached.grant.role == KL_ROLE_SERVICE;
+}
+
+void kl_net__cache_token(struct kl_net__request *r) {
+    const struct kl_slice token = kl_auth_scheme(r->headers.authorization, "Bearer");
+    struct kl_net__identity identity;
+    struct kl_err ignored = {0};
+    if (token.len > 0 && !r->local && !kl_net__awaits_snapshot(r->loop->net)) {
+        (void)!kl_net__check_token(r->loop, token, false, &r->arena, &identity, &ignored);
+    }
 }
 
 static void fail(struct kl_net__request *r, enum kl_rc rc, const char *message) {

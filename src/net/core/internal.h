@@ -246,7 +246,7 @@ void kl_net__uncount_address(_Atomic uint32_t *same_address);
 /* ==== request.c: request objects, and access to their headers and bodies ==== */
 /* Headers that most requests need, collected in one pass. `ptr` is NULL for an absent header. */
 struct kl_net__headers {
-    struct kl_slice authorization, content_type, content_encoding, origin, request_id, idempotency_key;
+    struct kl_slice authorization, content_type, content_encoding, origin, request_id, idempotency_key, traceparent;
     struct kl_slice forwarded, forwarded_for, forwarded_proto, real_ip;
     struct kl_slice kalam_forwarded; /* X-Kalam-Forwarded header (forward.c) */
 };
@@ -582,6 +582,10 @@ struct kl_net__identity {
     int64_t expires_s;  /* expiry in seconds since 1970; INT64_MAX means never */
     bool has_new_email; /* an identity provider has changed the user's email address; kl_net__oidc_resolve stores it */
 };
+/* Returns true if the loop has already verified the request's bearer token as that of a service account. */
+bool kl_net__is_known_service(const struct kl_net__request *r);
+/* Verifies the bearer token of a request that another node will authenticate, for kl_net__is_known_service. */
+void kl_net__cache_token(struct kl_net__request *r);
 /* Verifies a user's bearer token, using the loop's session cache, and stores the identity in *ret. The root token is
  * accepted only if `local` is true. Agent tokens are rejected. */
 enum kl_rc kl_net__check_token(struct kl_net__loop *l, struct kl_slice token, bool local, struct kl_arena *arena,

@@ -144,6 +144,7 @@ static void run_route(const struct route *route, struct kl_net__request *r) {
     } else if (route->flags & LEADER && route->flags & AUTH_ENVELOPE && !kl__owns_global_data(kl_net__engine(r))) {
         kl_net__respond_failure(r, kl__fence_shard(kl_net__engine(r), KL_SHARD_META, NULL, NULL, &err), &err);
     } else if (lacks_store || (route->flags & LEADER && !keeps_body && kl_net__may_forward(r))) {
+        kl_net__cache_token(r);
         kl_net__forward(r);
     } else if (route->flags & (LEADER | STORE_HERE) && !kl_net__is_caught_up(r)) {
         kl_net__when_caught_up(r, run_again);
@@ -182,7 +183,7 @@ void kl_net__route(struct kl_net__request *r) {
     }
     const struct route *route = find_route(r->path);
     bool is_probe = route && route->flags & UNLIMITED;
-    if (!is_probe && !kl_net__admit(r)) {
+    if (!is_probe && !kl_net__is_known_service(r) && !kl_net__admit(r)) {
         return;
     }
     if (!is_probe && lacks_tls(r)) {

@@ -183,6 +183,16 @@ describe('client addresses', () => {
       assert.equal((await get('/health')).status, 200);
       await new Promise((later) => setTimeout(later, 1000)); // the delay given in Retry-After
       assert.equal((await get('/v1/api/auth/status')).status, 200);
+
+      for (const role of ['service', 'user']) {
+        const headers = { authorization: `Bearer ${(await s.createUser(`a_${role}`, role)).token}` };
+        const select = () => call('POST', '/v1/api/sql', { sql: 'SELECT 1' }, headers, '127.0.0.3', s.url);
+        const burst = await Promise.all(Array.from({ length: 200 }, select));
+        assert.equal(
+          burst.every((r) => r.status === 200),
+          role === 'service',
+        );
+      }
     } finally {
       await s.stop();
     }
