@@ -43,6 +43,7 @@ void kl__stats_history_sample(struct kl_engine *e);
 struct kl_request_end {
     struct kl_slice id, user, address, path; /* `user` is empty if there was no authentication or login attempt */
     struct kl_slice sql;                     /* SQL as the client sent it; empty if the request has none */
+    struct kl_slice traceparent;             /* the W3C Trace Context header, not yet validated; may be empty */
     struct kl_slice code, error;             /* error code and message; empty on success */
     int status;                              /* HTTP status code */
     int64_t took_ns;

@@ -11,6 +11,7 @@
 #include "system/state.h"
 #include "system/system_internal.h"
 
+#include <ctype.h>
 #include <stdlib.h>
 
 #define RING_ENTRIES 2048 /* capacity of each ring buffer, in entries */
@@ -20,7 +21,7 @@
 #define SQL_BYTES 1000
 #define PATH_BYTES 200
 
-enum text { ID, USER, PATH, SQL, CODE, ERROR, ADDRESS, TEXTS };
+enum text { ID, USER, PATH, SQL, CODE, ERROR, ADDRESS, TRACEPARENT, TEXTS };
 
 struct entry {
     int64_t ended_us, took_ns, reported_ns;
@@ -66,6 +67,16 @@ static struct kl_slice text_of(const struct entry *e, enum text t) {
     return kl_slice(e->bytes + start, e->ends[t] - start);
 }
 
+/* Returns true if the text has the form version-traceid-parentid-flags of W3C Trace Context. */
+static bool is_traceparent(struct kl_slice text) {
+    static const char form[] = "00-00000000000000000000000000000000-0000000000000000-00";
+    bool matches = text.len == strlen(form);
+    for (size_t i = 0; matches && i < text.len; i++) {
+        matches = form[i] == '-' ? text.ptr[i] == '-' : isxdigit((unsigned char)text.ptr[i]);
+    }
+    return matches;
+}
+
 /* Allocates an entry for a request, with its SQL and error message redacted. Returns NULL if memory runs out. */
 static struct entry *entry_new(const struct kl_request_end *r) {
     struct kl_buf bytes = {0}, sql = {0};
@@ -76,7 +87,8 @@ static struct entry *entry_new(const struct kl_request_end *r) {
         [PATH] = kl_slice_head(r->path, PATH_BYTES),
         [SQL] = kl_buf_view(&sql),
         [CODE] = r->code,
-        [ADDRESS] = r->address};
+        [ADDRESS] = r->address,
+        [TRACEPARENT] = is_traceparent(r->traceparent) ? r->traceparent : KL_SLICE_NONE};
     for (size_t i = 0; i < TEXTS; i++) {
         if (i == ERROR) {
             kl_sql_redact_message(r->error, r->sql, texts[SQL], &bytes);
@@ -110,6 +122,7 @@ static void log_entry(const struct entry *e) {
     double ms = (double)e->took_ns / 1e6;
     kl_buf_printf(&members, ",\"status\":%d,\"duration_ms\":%.3f", e->status, ms);
     put_member(&members, "request_id", text_of(e, ID));
+    put_member(&members, "traceparent", text_of(e, TRACEPARENT));
     put_member(&members, "user_id", text_of(e, USER));
     put_member(&members, "client_addr", text_of(e, ADDRESS));
     put_member(&members, "path", text_of(e, PATH));
@@ -170,6 +183,7 @@ static void put_entry(struct kl__sys *r, const struct entry *e) {
     kl__sys_optional(r, KL_T_TEXT, text_of(e, CODE));
     kl__sys_optional(r, KL_T_TEXT, text_of(e, ERROR));
     kl__sys_optional(r, KL_T_TEXT, text_of(e, ADDRESS));
+    kl__sys_optional(r, KL_T_TEXT, text_of(e, TRACEPARENT));
 }
 
 /* Returns the i-th newest entry, counting from 0, or NULL if the ring buffer has no such entry. */

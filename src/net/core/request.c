@@ -117,6 +117,8 @@ static struct kl_slice *header_field(struct kl_net__headers *h, struct kl_slice 
             return &h->forwarded;
         }
         return kl_slice_eq(name, KL_S("x-real-ip")) ? &h->real_ip : NULL;
+    case 11:
+        return kl_slice_eq(name, KL_S("traceparent")) ? &h->traceparent : NULL;
     case 12:
         if (kl_slice_eq(name, KL_S("content-type"))) {
             return &h->content_type;

@@ -8,10 +8,11 @@
 /* The Durable Streams protocol needs these CORS headers, regardless of the security.cors settings. */
 #define STREAM_HEADERS_IN                                                                                              \
     "Authorization,Content-Type,If-None-Match,Last-Event-ID,Stream-Seq,Stream-TTL,Stream-Expires-At,Stream-Closed,"    \
-    "Stream-Forked-From,Stream-Fork-Offset,Stream-Fork-Sub-Offset,Producer-Id,Producer-Epoch,Producer-Seq"
+    "Stream-Forked-From,Stream-Fork-Offset,Stream-Fork-Sub-Offset,Producer-Id,Producer-Epoch,Producer-Seq,"            \
+    "Stream-Id,traceparent"
 #define STREAM_HEADERS_OUT                                                                                             \
     "ETag,Location,Stream-Next-Offset,Stream-Cursor,Stream-Up-To-Date,Stream-Closed,Stream-TTL,Stream-Expires-At,"     \
-    "Document-Id,Document-Epoch,Document-Restarted,Document-Snapshot-Offset,"                                          \
+    "Stream-Id,Document-Id,Document-Epoch,Document-Restarted,Document-Snapshot-Offset,"                                \
     "Stream-SSE-Data-Encoding,Producer-Epoch,Producer-Seq,Producer-Expected-Seq,Producer-Received-Seq"
 
 /* ---- headers ---- */
@@ -264,6 +265,7 @@ void kl_net__log_request(struct kl_net__request *r, int status, const char *code
                                           .user = r->session.actor.len > 0 ? r->session.actor : r->auth.user,
                                           .address = kl_slice_str(r->ip_text),
                                           .path = r->path,
+                                          .traceparent = r->headers.traceparent,
                                           .sql = sql,
                                           .code = kl_slice_str(code),
                                           .error = kl_slice_str(message),
