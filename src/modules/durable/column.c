@@ -87,7 +87,7 @@ static enum kl_rc check_text(
 enum kl_rc kl__durable_check_append(
     const struct kl_column *c, struct kl_durable_stream *s, struct kl_slice append, struct kl_err *err) {
     struct kl_durable_progress *p = &s->progress;
-    bool is_first = s->tail.appends == 0;
+    bool is_first = s->tail.bytes == 0;
     if (c->type.id != KL_T_BYTES && memchr(append.ptr, '\0', append.len) != NULL) {
         return kl_fail(err, KL_E_DECLINED, "column \"%s\" cannot store a zero byte", c->name);
     }

@@ -59,9 +59,12 @@ struct kl_durable_stream {
     /* the client specified the time to live when creating the stream; otherwise ttl_s is set by the server */
     bool ttl_is_explicit;
     bool closed;
-    bool deleted; /* the stream was deleted, and its record is kept only because it has forks */
+    bool deleted;      /* the stream was deleted, and its record is kept only because it has forks */
+    bool is_delegated; /* an account that acted for the user created this stream under into/ */
+    bool is_shared;    /* other users can read the stream if they can see its row */
     struct kl_durable_offset tail;
-    /* offset at which a fork starts; earlier appends are read from the stream that it was forked from */
+    /* Offset at which a fork starts; earlier appends are read from the stream that it was forked from. A restarted
+     * stream starts after all offsets of its predecessor, so that those can be recognized. */
     struct kl_durable_offset base;
     /* For a fork, the number of bytes or JSON messages copied from the source stream's append at offset `base`. */
     uint64_t sub_offset;
@@ -76,6 +79,10 @@ struct kl_durable_stream {
     char agent[KL_AGENT_ID_BYTES + 1];
     struct kl_durable_progress progress;
 };
+/* Returns the offset before the stream's first append. */
+static inline struct kl_durable_offset kl_durable_start(const struct kl_durable_stream *s) {
+    return s->depth == 0 ? s->base : (struct kl_durable_offset){0};
+}
 /* Returns true if the content type is application/json. Each append to such a stream is an array of messages. */
 bool kl_durable_is_json(const char *content_type);
 /* Returns true if the content type is JSON or starts with "text/". */
@@ -92,6 +99,7 @@ enum kl_durable_refusal {
     KL_DURABLE_GONE, /* the stream was deleted or has expired, but is kept for its forks */
     KL_DURABLE_CONFLICT,
     KL_DURABLE_CLOSED,
+    KL_DURABLE_RESTARTED, /* the offset or the stream ID belongs to content that a restart has discarded */
     KL_DURABLE_STALE_EPOCH,
     KL_DURABLE_SEQ_GAP,
     KL_DURABLE_TOO_LARGE,
@@ -121,11 +129,14 @@ struct kl_durable_write {
     /* for a stream under into/, the type and declaration of the target column; otherwise NULL */
     const struct kl_column *column;
     bool close;
-    /* the Stream-Seq value, or empty if there is none; this field and `producer` are used only by APPEND */
+    /* the Stream-Seq value, or empty if there is none; this field, `producer` and `id` are used only by APPEND */
     struct kl_slice seq;
     struct kl_durable_producer producer;
+    uint64_t id; /* ID of the expected stream, or 0 for whichever stream is at the path */
     /* The fields from here to sub_offset are used only by CREATE. If not specified, ttl_s is -1 and expires_us is 0. */
     int64_t ttl_s, expires_us;
+    bool restart;       /* replace an existing stream */
+    bool is_shared;     /* the target is an existing row of a SHARED table */
     const char *source; /* path of the stream to fork, or NULL */
     bool has_base;      /* the fork starts at `base`; otherwise it starts at the source's tail */
     struct kl_durable_offset base;
@@ -156,6 +167,8 @@ struct kl_durable_read {
     const char *path;
     /* the document to read instead of `path`, or NULL; the caller must check that the session can read its row */
     const struct kl_document *document;
+    /* the user whose shared stream is read, or empty; the caller must check that the session can read its row */
+    struct kl_slice writer;
     uint64_t id; /* ID of the expected stream, or 0 for whichever stream is at the path */
     struct kl_durable_offset from;
     bool from_tail;     /* start at the tail and ignore `from` */

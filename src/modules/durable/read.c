@@ -6,6 +6,8 @@
 #define LOOP_BYTES (32u << 10)
 #define LOOP_APPENDS 256
 #define PAGE_APPENDS 65536
+/* Time for other users to finish reading a closed stream. It is short because the row may be edited or replaced. */
+#define SHARED_LINGER_US (30 * KL_US_PER_SEC)
 
 static struct kl_slice without_brackets(struct kl_slice array) { return kl_slice(array.ptr + 1, array.len - 2); }
 
@@ -68,15 +70,35 @@ bool kl__durable_is_near_tail(const struct kl_durable_stream *s, struct kl_durab
     return from.bytes + LOOP_BYTES >= s->tail.bytes && from.appends + LOOP_APPENDS >= s->tail.appends;
 }
 
+/* Loads x->stream, and checks that it is accessible and is the stream that the reader has followed so far. */
+static enum kl_rc find_stream(const struct kl__durable_scope *in, struct kl_durable_read *x, struct kl_err *err) {
+    const struct kl_durable_stream *s = &x->stream;
+    KL_TRY(kl__durable_find(in, x->path, &x->stream, &x->refusal, err));
+    x->refusal = KL_DURABLE_MISSING;
+    if (x->writer.len > 0 && (!s->is_shared || (s->closed && kl_clock_wall_us() - s->used_us > SHARED_LINGER_US))) {
+        return kl_fail(err, KL_E_DECLINED, "stream \"%s\" does not exist", x->path);
+    }
+
+    const struct kl_durable_offset start = kl_durable_start(s);
+    if (x->id == 0 && kl_durable_offset_eq(x->from, (struct kl_durable_offset){0})) {
+        x->from = start;
+    }
+    if (x->from.appends < start.appends) {
+        x->refusal = KL_DURABLE_RESTARTED;
+        return kl_fail(
+            err, KL_E_DECLINED, "stream \"%s\" was restarted; discard its content and read from offset -1", x->path);
+    }
+    if (x->id != 0 && x->id != s->id) {
+        return kl_fail(err, KL_E_DECLINED, "stream \"%s\" was deleted", x->path);
+    }
+    return KL_OK;
+}
+
 /* Implements kl_durable_read for the snapshot in `in`. */
 static enum kl_rc read_page(const struct kl__durable_scope *in, struct kl_durable_read *x, bool may_wait,
     struct kl_buf *out, struct kl_err *err) {
     const struct kl_durable_stream *s = &x->stream;
-    KL_TRY(kl__durable_find(in, x->path, &x->stream, &x->refusal, err));
-    if (x->id != 0 && x->id != s->id) {
-        x->refusal = KL_DURABLE_MISSING;
-        return kl_fail(err, KL_E_DECLINED, "stream \"%s\" was deleted", x->path);
-    }
+    KL_TRY(find_stream(in, x, err));
     x->next = x->from = x->from_tail ? s->tail : x->from;
     if (!may_wait && !kl__durable_is_near_tail(s, x->from)) {
         return KL_E_COSTLY;
@@ -89,7 +111,7 @@ static enum kl_rc read_page(const struct kl__durable_scope *in, struct kl_durabl
     KL_TRY(kl__durable_each_append(in, s, x->from, add_to_page, &p, err));
     out->len = p.whole;
     kl_buf_puts(out, p.is_json ? "]" : "");
-    if (x->refreshes_ttl) {
+    if (x->refreshes_ttl && x->writer.len == 0) {
         kl__durable_record_use(in, x->path, s);
     }
     return out->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
@@ -97,7 +119,7 @@ static enum kl_rc read_page(const struct kl__durable_scope *in, struct kl_durabl
 
 enum kl_rc kl_durable_read(
     struct kl_engine *e, struct kl_durable_read *x, bool may_wait, struct kl_buf *out, struct kl_err *err) {
-    struct kl__durable_scope in = kl__durable_scope(e, x->session->user);
+    struct kl__durable_scope in = kl__durable_scope(e, x->writer.len > 0 ? x->writer : x->session->user);
     if (x->document != NULL) {
         return kl__document_read(e, x, may_wait, out, err);
     }
@@ -132,7 +154,7 @@ static enum kl_rc take_messages(void *ctx, struct kl_slice array, struct kl_err 
 
 enum kl_rc kl__durable_content(const struct kl__durable_scope *in, const struct kl_durable_stream *s,
     kl__visit_append *take, void *ctx, struct kl_err *err) {
-    const struct kl_durable_offset start = {0};
+    const struct kl_durable_offset start = kl_durable_start(s);
     if (!kl_durable_is_json(s->content_type)) {
         return kl__durable_each_append(in, s, start, take, ctx, err);
     }

@@ -7,7 +7,8 @@
  *
  * Stream record, version 1, where `s` is a LEB128 length followed by that many bytes:
  *
- *   u8 1 | u8 flags: 1 closed, 2 deleted, 4 explicit TTL | u64 le: id, created, used, TTL, expires
+ *   u8 1 | u8 flags: 1 closed, 2 deleted, 4 explicit TTL, 8 delegated, 16 shared
+ *   u64 le: id, created, used, TTL, expires
  *   varint: tail (two), base (two), sub-offset, depth, forks, producers, cost
  *   s: content type, source, last Stream-Seq, token
  *   optional, the progress of a stream under into/: varint type | varint characters | s context
@@ -34,7 +35,7 @@
  * all later reads */
 #define ERASED_BY_KEY 256
 
-enum { CLOSED = 1, DELETED = 2, TTL_EXPLICIT = 4 };
+enum { CLOSED = 1, DELETED = 2, TTL_EXPLICIT = 4, DELEGATED = 8, SHARED = 16 };
 
 /* ---- offsets and types ---- */
 
@@ -109,7 +110,8 @@ void kl__durable_encode(const struct kl_durable_stream *s, struct kl_buf *out) {
         s->forks, s->producers, s->cost};
     const char *const texts[] = {s->content_type, s->source, s->last_seq, s->agent};
     kl_buf_u8(out, VERSION);
-    kl_buf_u8(out, (s->closed ? CLOSED : 0) | (s->deleted ? DELETED : 0) | (s->ttl_is_explicit ? TTL_EXPLICIT : 0));
+    kl_buf_u8(out, (s->closed ? CLOSED : 0) | (s->deleted ? DELETED : 0) | (s->ttl_is_explicit ? TTL_EXPLICIT : 0) |
+                       (s->is_delegated ? DELEGATED : 0) | (s->is_shared ? SHARED : 0));
     for (size_t i = 0; i < KL_LEN(fixed); i++) {
         kl_buf_le64(out, (uint64_t)fixed[i]);
     }
@@ -155,6 +157,8 @@ bool kl__durable_decode(struct kl_slice record, struct kl_durable_stream *ret) {
     ret->closed = flags & CLOSED;
     ret->deleted = flags & DELETED;
     ret->ttl_is_explicit = flags & TTL_EXPLICIT;
+    ret->is_delegated = flags & DELEGATED;
+    ret->is_shared = flags & SHARED;
     ret->id = kl_read_le64(&r);
     for (size_t i = 0; i < KL_LEN(times); i++) {
         *times[i] = (int64_t)kl_read_le64(&r);

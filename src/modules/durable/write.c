@@ -51,6 +51,35 @@ static bool is_same_type(const char *a, const char *b) {
     return kl_slice_ieq(kl_slice(a, strcspn(a, "; \t")), kl_slice(b, strcspn(b, "; \t")));
 }
 
+static bool is_own(const struct kl_session *session, const struct kl_durable_stream *s) {
+    return session->agent != NULL && strcmp(session->agent->id, s->agent) == 0;
+}
+
+static bool is_delegated(const struct kl_durable_write *x) {
+    return kl_session_delegate(x->session).len > 0 && kl_durable_is_into(x->path);
+}
+
+/* Rejects mixing the content of a user and a backend, because policies check only the caller that closes a stream. */
+static enum kl_rc check_delegation(const struct write_state *w) {
+    if (w->stream->is_delegated == is_delegated(w->write)) {
+        return KL_OK;
+    }
+    return kl_fail(w->err, KL_E_PERMISSION_DENIED,
+        "stream \"%s\" was created %s user_id and accepts only such writes; restart it to replace it", w->write->path,
+        w->stream->is_delegated ? "with" : "without");
+}
+
+/* Deletes w->stream. This cannot be undone, so an agent may delete only a stream that it has created and written by
+ * itself. */
+static enum kl_rc delete_stream(struct write_state *w) {
+    const struct kl_durable_write *x = w->write;
+    if (x->session->agent != NULL && !is_own(x->session, w->stream)) {
+        return kl_fail(w->err, KL_E_PERMISSION_DENIED,
+            "an agent can only delete streams that its token created and that no other client has appended to");
+    }
+    return kl__durable_remove(&w->in, x->path, w->stream, w->err);
+}
+
 /* ---- helpers for creating and appending ---- */
 
 /* Stores an append if it is within the size limit and, for a stream under into/, valid for the column. */
@@ -183,6 +212,9 @@ static enum kl_rc begin_fork(struct write_state *w) {
     if (x->content_type[0] != '\0' && !is_same_type(x->content_type, source.content_type)) {
         return REFUSE(w, CONFLICT, "a fork must have the Content-Type of its source, %s", source.content_type);
     }
+    if (kl_durable_start(&source).appends > 0) {
+        return REFUSE(w, CONFLICT, "cannot fork stream \"%s\", because it was restarted", x->source);
+    }
     if (source.depth == KL__DURABLE_DEPTH_MAX) {
         return REFUSE(w, INVALID, "forks can be nested at most %d levels deep", KL__DURABLE_DEPTH_MAX);
     }
@@ -240,7 +272,7 @@ static const char *find_difference(const struct kl_durable_write *x, const struc
 }
 
 /* Creates the stream, replacing a deleted or expired one at the same path if that has no forks. Succeeds without a
- * change if a matching stream already exists. */
+ * change if a matching stream already exists, unless x->restart is set. */
 static enum kl_rc create_stream(struct write_state *w) {
     struct kl_durable_write *x = w->write;
     struct kl_durable_stream *s = w->stream;
@@ -248,21 +280,31 @@ static enum kl_rc create_stream(struct write_state *w) {
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         return rc;
     }
-    if (rc == KL_OK && !kl__durable_has_ended(s, w->now_us)) {
+    bool is_live = rc == KL_OK && !kl__durable_has_ended(s, w->now_us);
+    if (is_live && !x->restart) {
+        KL_TRY(check_delegation(w));
         const char *difference = find_difference(x, s);
         x->repeated = true;
         return difference == NULL ? KL_OK
                                   : REFUSE(w, CONFLICT, "stream \"%s\" already exists with %s", x->path, difference);
+    }
+    if (is_live && s->forks > 0) {
+        return REFUSE(w, CONFLICT, "cannot restart stream \"%s\", because it has forks", x->path);
     }
     if (rc == KL_OK && s->forks > 0) {
         return REFUSE(w, CONFLICT,
             "stream \"%s\" was deleted or has expired, and its path is reserved while it has forks", x->path);
     }
     if (rc == KL_OK) {
-        KL_TRY(kl__durable_remove(&w->in, x->path, s, w->err));
+        KL_TRY(is_live ? delete_stream(w) : kl__durable_remove(&w->in, x->path, s, w->err));
     }
+    const struct kl_durable_offset start = {.appends = is_live ? s->tail.appends + 1 : 0};
     bool by_default = x->ttl_s < 0 && x->expires_us == 0 && w->limits->default_ttl_s > 0;
     *s = (struct kl_durable_stream){.id = kl_random_u64() | 1,
+        .base = start,
+        .tail = start,
+        .is_delegated = is_delegated(x),
+        .is_shared = x->is_shared,
         .created_us = w->now_us,
         .ttl_s = by_default ? (int64_t)w->limits->default_ttl_s : x->ttl_s,
         .ttl_is_explicit = x->ttl_s >= 0,
@@ -319,10 +361,6 @@ static enum kl_rc advance_producer(struct write_state *w, bool is_new) {
     return KL_OK;
 }
 
-static bool is_own(const struct kl_session *session, const struct kl_durable_stream *s) {
-    return session->agent != NULL && strcmp(session->agent->id, s->agent) == 0;
-}
-
 /* Appends the body to a stream and closes the stream if requested. A duplicate write, or closing a closed stream,
  * succeeds without a change and sets x->repeated. */
 static enum kl_rc append_to_stream(struct write_state *w) {
@@ -330,6 +368,10 @@ static enum kl_rc append_to_stream(struct write_state *w) {
     struct kl_durable_stream *s = w->stream;
     bool has_producer = x->producer.id.len > 0, is_new = false;
     KL_TRY(kl__durable_find(&w->in, x->path, s, &x->refusal, w->err));
+    if (x->id != 0 && x->id != s->id) {
+        return REFUSE(w, RESTARTED, "stream \"%s\" was restarted by another writer", x->path);
+    }
+    KL_TRY(check_delegation(w));
     uint64_t old_cost = s->cost;
     if (w->in_row != NULL && (w->in_row->id != s->id || !kl_durable_offset_eq(w->in_row->tail, s->tail))) {
         return REFUSE(w, NEEDS_ROW, "the stream has changed since its content was read");
@@ -363,20 +405,6 @@ static enum kl_rc append_to_stream(struct write_state *w) {
     return store_stream(w, old_cost);
 }
 
-/* ---- deleting ---- */
-
-/* Deletes a stream. This cannot be undone, so an agent may delete only a stream that it has created and written by
- * itself. */
-static enum kl_rc delete_stream(struct write_state *w) {
-    struct kl_durable_write *x = w->write;
-    KL_TRY(kl__durable_find(&w->in, x->path, w->stream, &x->refusal, w->err));
-    if (x->session->agent != NULL && !is_own(x->session, w->stream)) {
-        return kl_fail(w->err, KL_E_PERMISSION_DENIED,
-            "an agent can only delete streams that its token created and that no other client has appended to");
-    }
-    return kl__durable_remove(&w->in, x->path, w->stream, w->err);
-}
-
 /* ---- the command ---- */
 
 enum kl_rc kl__durable_apply(
@@ -396,6 +424,7 @@ enum kl_rc kl__durable_apply(
         return kl_fail(err, KL_E_INVALID_CREDENTIALS, "user \"%.*s\" was dropped", KL_FMT(x->session->user));
     }
     if (x->kind == KL_DURABLE_DELETE) {
+        KL_TRY(kl__durable_find(&write_state.in, x->path, &x->stream, &x->refusal, err));
         return delete_stream(&write_state);
     }
     KL_TRY(kl__check_disk_space(e, err));
@@ -436,6 +465,9 @@ static enum kl_rc post_command(struct kl_engine_loop *l, struct kl_durable_write
     }
     KL_TRY(kl_agent_require_scope(x->session, KL_AGENT_WRITE, "Writing to a stream", &x->err));
     KL_TRY(kl_format_require(KL_FORMAT_AGENTS, "a durable stream", &x->err));
+    if (x->restart || is_delegated(x)) {
+        KL_TRY(kl_format_require(KL_FORMAT_SHARDING, "a stream with restart or user_id", &x->err));
+    }
     *c = (struct command){.write = x,
         .hash = kl__durable_hash(scope.user, kl_slice_str(x->path)),
         .cmd = {.engine = e,

@@ -5,6 +5,7 @@
  *   stream_write.c   PUT, POST, DELETE
  *   stream_read.c    GET and HEAD: single pages, long polling and server-sent events
  *   stream_document.c  authorization and writes of documents
+ *   stream_shared.c  access to the row of a stream into a SHARED table
  *   stream_text.c    paths, headers and errors */
 #ifndef KL_NET_ROUTES_STREAM_H
 #define KL_NET_ROUTES_STREAM_H
@@ -19,6 +20,7 @@ struct kl_net__stream {
     const char *path;                  /* decoded path, relative to KL_NET__STREAMS */
     uint64_t generation;               /* value of kl_tokens_generation when the caller's token was last found valid */
     struct kl_net__document *document; /* NULL unless the path names a document */
+    struct kl_slice writer;            /* the other user whose shared stream is read, or empty */
     struct kl_net__stream_write *write;
     struct kl_net__stream_reader *reader;
 };
@@ -27,6 +29,10 @@ struct kl_net__stream {
 /* Decodes and validates a stream path, which may start with KL_NET__STREAMS. *ret is allocated in the request's arena.
  * Returns KL_E_INVALID_INPUT for an invalid path. */
 enum kl_rc kl_net__stream_path(struct kl_net__request *r, struct kl_slice text, const char **ret, struct kl_err *err);
+/* Parses a Boolean query parameter, whose default is false. */
+enum kl_rc kl_net__stream_flag(const struct kl_net__request *r, const char *name, bool *ret, struct kl_err *err);
+/* Returns a sink that passes rows to `row`, and discards the rest of a statement's result. */
+struct kl_sink kl_net__stream_sink(enum kl_rc (*row)(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err));
 /* Adds a response header whose value is a decimal number. */
 void kl_net__add_number(struct kl_net__request *r, const char *lower_name, uint64_t n);
 /* Adds the Stream-Next-Offset header, and Stream-Closed if `at` is the end of a closed stream. */
@@ -48,6 +54,12 @@ enum kl_rc kl_net__document_new(struct kl_net__request *r, struct kl_err *err);
  * visible, responds with an error instead. The request must not be held. */
 void kl_net__document_find(
     struct kl_net__request *r, void (*then)(struct kl_net__request *r, const struct kl_document *found));
+
+/* ---- stream_shared.c ---- */
+/* Checks that the stream's target is a cell of a SHARED table that the caller can read. Calls `then`, possibly before
+ * returning, with KL_OK, with KL_E_DECLINED if it is not, or with another error. The caller must hold the request. */
+void kl_net__stream_find_row(
+    struct kl_net__request *r, void (*then)(struct kl_net__request *r, enum kl_rc rc, const struct kl_err *err));
 
 /* ---- stream_write.c ---- */
 /* Sets x->body to the request's body, which must not exceed the limit of an append. */

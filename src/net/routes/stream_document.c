@@ -35,11 +35,6 @@ enum kl_rc kl_net__document_epoch(const struct kl_net__request *r, uint64_t *ret
 
 /* ---- finding the row ---- */
 
-static enum kl_rc ignore_columns(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
-    (void)s, (void)cols, (void)n, (void)err;
-    return KL_OK;
-}
-
 static enum kl_rc receive_id(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
     struct kl_net__document *d = KL_CONTAINER_OF(s, struct kl_net__document, sink);
     (void)err;
@@ -48,11 +43,10 @@ static enum kl_rc receive_id(struct kl_sink *s, const struct kl_val *vals, struc
     return KL_OK;
 }
 
-static void ignore_end(struct kl_sink *s, uint64_t rows) { (void)s, (void)rows; }
-
-static void ignore_message(struct kl_sink *s, uint64_t rows, struct kl_slice text) { (void)s, (void)rows, (void)text; }
-
 enum kl_rc kl_net__document_new(struct kl_net__request *r, struct kl_err *err) {
+    if (kl_session_delegate(&r->session).len > 0) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "parameter \"user_id\" is not supported for a document");
+    }
     struct kl_net__document *d = r->stream->document = KL_ARENA_NEW(&r->arena, struct kl_net__document);
     if (d == NULL) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
@@ -60,7 +54,7 @@ enum kl_rc kl_net__document_new(struct kl_net__request *r, struct kl_err *err) {
     d->request = r;
     d->write.session = &r->session;
     d->write.path = r->stream->path;
-    d->sink = (struct kl_sink){ignore_columns, receive_id, ignore_end, ignore_message};
+    d->sink = kl_net__stream_sink(receive_id);
     return KL_OK;
 }
 

@@ -8,7 +8,7 @@
  * A reader is in one of these steps at a time, and its request is held while it waits or the pool reads. The next page
  * is read only after the previous one has been sent, so a slow client holds one page in memory and a waiting client
  * holds none. The caller's token is checked after each read, before anything is sent. So is the caller's access to the
- * row of a document.
+ * row of a document or of another user's stream.
  *
  * An agent's request is one row of the call log. Each append counts as one row read, and a page is sent only after its
  * count has been committed. */
@@ -23,6 +23,7 @@
 #define EVENT_BYTES ((size_t)64 << 10)
 #define CURSOR_EPOCH_S 1728432000 /* 2024-10-09; the Durable Streams protocol defines this epoch and CURSOR_STEP_S */
 #define CURSOR_STEP_S 20
+#define START_OFFSET "0000000000000000_0000000000000000"
 #define NS_PER_SEC INT64_C(1000000000)
 
 struct kl_net__stream_reader {
@@ -41,6 +42,7 @@ struct kl_net__stream_reader {
     struct kl_document document; /* the version that read.document points to */
     uint64_t epoch;              /* the document's epoch to which read.from belongs, or 0 if unknown */
     bool is_page_authorized;
+    bool awaits_creation; /* a missing stream is not an error */
 };
 
 static void read_page(struct kl_net__stream_reader *d);
@@ -89,6 +91,10 @@ static enum kl_rc check_token(struct kl_net__request *r) {
     if (!r->token.ptr && r->waited) {
         return kl_fail(&r->exec.err, KL_E_OVERLOADED,
             "user accounts have changed, so the password must be checked again; repeat the request");
+    }
+    if (r->waited && kl_session_delegate(&r->session).len > 0) {
+        return kl_fail(&r->exec.err, KL_E_OVERLOADED,
+            "user accounts have changed, so user_id must be checked again; repeat the request");
     }
     const struct kl_arena_mark mark = kl_arena_mark(&r->arena);
     r->stream->generation = generation;
@@ -256,7 +262,14 @@ static void begin_events(struct kl_net__stream_reader *d) {
 static void end_events(struct kl_net__request *r) { kl_net__send(r, KL_SLICE_NONE, true); }
 
 static void fail_reader(struct kl_net__stream_reader *d, enum kl_rc rc) {
-    if (d->has_begun) {
+    bool is_resumed = d->mode == EVENTS && (d->has_begun || kl_net__header(d->request, "last-event-id").len > 0);
+    if (is_resumed && rc == KL_E_DECLINED && d->read.refusal == KL_DURABLE_RESTARTED) {
+        /* The response ends, so that a client which ignores this event reconnects with its old offset and fails. */
+        if (!d->has_begun) {
+            begin_events(d);
+        }
+        kl_net__send(d->request, KL_S("event: restart\ndata:{}\nid:" START_OFFSET "\n\n"), true);
+    } else if (d->has_begun) {
         end_events(d->request);
     } else {
         kl_net__stream_fail(d->request, rc, d->read.refusal, &d->request->exec.err);
@@ -308,7 +321,7 @@ static bool log_page(struct kl_net__stream_reader *d, enum kl_rc rc) {
     } else if (rc != KL_OK) {
         d->call.error = kl_slice_str(err->msg[0] ? err->msg : kl_rc_name(rc));
     }
-    d->rc = rc;
+    d->rc = rc == KL_OK ? d->rc : rc;
     d->call.done = on_page_logged;
     kl_net__request_hold(d->request);
     kl_engine_call_end(d->request->loop->engine, &d->call);
@@ -335,6 +348,34 @@ static void on_document_found(struct kl_net__request *r, const struct kl_documen
     read_page(d);
 }
 
+/* Continues with the page of another user's stream if the caller can see its row. */
+static void on_shared_row(struct kl_net__request *r, enum kl_rc rc, const struct kl_err *err) {
+    if (!kl_net__request_release(r)) {
+        return;
+    }
+    if (rc != KL_OK) {
+        kl_buf_clear(&r->out);
+        kl_net__stream_fail(r, rc, KL_DURABLE_MISSING, err);
+        return;
+    }
+    r->stream->reader->is_page_authorized = true;
+    on_page(r);
+}
+
+/* Waits for the stream to be created. After the timeout, sends an empty response, so that the client tries again. */
+static void await_creation(struct kl_net__stream_reader *d, bool is_late) {
+    struct kl_net__request *r = d->request;
+    d->read.stream = (struct kl_durable_stream){0}; /* it may describe an expired or inaccessible stream */
+    if (!is_late && !must_end(r)) {
+        wait_for_data(d);
+    } else if (d->mode == EVENTS) {
+        begin_events(d);
+        end_events(r);
+    } else {
+        respond_page(d);
+    }
+}
+
 /* Continues after a page has been read: checks the token, logs an agent's read, and then sends the page, waits for data
  * or ends the response. */
 static void on_page(struct kl_net__request *r) {
@@ -344,8 +385,16 @@ static void on_page(struct kl_net__request *r) {
         kl_net__document_find(r, on_document_found);
         return;
     }
+    if (x->writer.len > 0 && !d->is_page_authorized) {
+        if (kl_net__check_serving(r)) {
+            kl_net__request_hold(r);
+            kl_net__stream_find_row(r, on_shared_row);
+        }
+        return;
+    }
+    bool is_missing = d->awaits_creation && x->id == 0 && d->rc == KL_E_DECLINED && x->refusal == KL_DURABLE_MISSING;
     enum kl_rc rc = check_token(r);
-    rc = rc == KL_OK ? d->rc : rc;
+    rc = rc == KL_OK && !is_missing ? d->rc : rc;
     if (log_page(d, rc)) {
         return;
     }
@@ -355,7 +404,9 @@ static void on_page(struct kl_net__request *r) {
     }
     bool is_late = kl_clock_mono_ns() >= d->quiet_until_ns;
     bool has_response = has_new_data(x) || x->stream.closed || is_late || must_end(r);
-    if (d->has_begun && (must_end(r) || (is_late && is_disconnected(r)))) {
+    if (is_missing) {
+        await_creation(d, is_late);
+    } else if (d->has_begun && (must_end(r) || (is_late && is_disconnected(r)))) {
         end_events(r);
     } else if (d->mode == EVENTS && (has_response || !d->has_begun)) {
         send_events(d);
@@ -422,8 +473,9 @@ static enum kl_rc read_query(struct kl_net__stream_reader *d, struct kl_slice qu
     if (live.ptr && d->mode == IMMEDIATE) {
         return kl_fail(err, KL_E_INVALID_INPUT, "parameter \"live\" must be \"long-poll\" or \"sse\"");
     }
-    if (d->mode == EVENTS && d->request->stream->document != NULL) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "parameter \"live\" must be \"long-poll\" for a document");
+    if (d->mode == EVENTS && (d->request->stream->document != NULL || d->read.writer.len > 0)) {
+        return kl_fail(
+            err, KL_E_INVALID_INPUT, "parameter \"live\" must be \"long-poll\" for a document or with \"writer\"");
     }
     if (d->request->stream->document != NULL) {
         KL_TRY(kl_net__document_epoch(d->request, &d->epoch, err));
@@ -443,6 +495,11 @@ static enum kl_rc read_query(struct kl_net__stream_reader *d, struct kl_slice qu
             return kl_fail(err, KL_E_INVALID_INPUT, "header Last-Event-ID is not the id of an event of this stream");
         }
     }
+    KL_TRY(kl_net__stream_flag(d->request, "wait", &d->awaits_creation, err));
+    if (d->awaits_creation && (d->mode == IMMEDIATE || d->request->stream->document != NULL)) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "parameter \"wait\" requires a live read of a stream");
+    }
+    d->awaits_creation = d->awaits_creation && kl_durable_offset_eq(d->read.from, (struct kl_durable_offset){0});
     uint64_t cursor;
     d->cursor = kl_parse_u64(kl_query_get(query, "cursor"), &cursor) && cursor < UINT32_MAX ? cursor + 1 : 0;
     return KL_OK;
@@ -486,7 +543,8 @@ void kl_net__stream_read(struct kl_net__request *r) {
     }
     d->request = r;
     d->waiter.loop = r->loop->loop;
-    d->read = (struct kl_durable_read){.session = &r->session, .path = r->stream->path, .from_tail = is_head};
+    d->read = (struct kl_durable_read){
+        .session = &r->session, .path = r->stream->path, .writer = r->stream->writer, .from_tail = is_head};
     enum kl_rc rc = is_head ? KL_OK : read_query(d, r->query, &r->exec.err);
     rc = rc == KL_OK && d->mode != IMMEDIATE ? count_reader(r, &r->exec.err) : rc;
     if (rc != KL_OK) {

@@ -33,6 +33,28 @@ enum kl_rc kl_net__stream_path(struct kl_net__request *r, struct kl_slice text, 
     return *ret ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
 }
 
+enum kl_rc kl_net__stream_flag(const struct kl_net__request *r, const char *name, bool *ret, struct kl_err *err) {
+    const struct kl_slice text = kl_query_get(r->query, name);
+    *ret = kl_slice_eq_str(text, "true");
+    if (text.ptr != NULL && !*ret && !kl_slice_eq_str(text, "false")) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "parameter \"%s\" must be true or false", name);
+    }
+    return KL_OK;
+}
+
+static enum kl_rc ignore_columns(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
+    return KL_OK;
+}
+
+static void ignore_end(struct kl_sink *s, uint64_t rows) {}
+
+static void ignore_message(struct kl_sink *s, uint64_t rows, struct kl_slice text) {}
+
+struct kl_sink kl_net__stream_sink(
+    enum kl_rc (*row)(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err)) {
+    return (struct kl_sink){ignore_columns, row, ignore_end, ignore_message};
+}
+
 void kl_net__add_number(struct kl_net__request *r, const char *lower_name, uint64_t n) {
     char text[24];
     snprintf(text, sizeof text, "%llu", (unsigned long long)n);
@@ -82,6 +104,7 @@ void kl_net__stream_fail(
         [KL_DURABLE_GONE] = {410, "gone"},
         [KL_DURABLE_CONFLICT] = {409, "conflict"},
         [KL_DURABLE_CLOSED] = {409, "stream_closed"},
+        [KL_DURABLE_RESTARTED] = {409, "stream_restarted"},
         [KL_DURABLE_STALE_EPOCH] = {403, "stale_epoch"},
         [KL_DURABLE_SEQ_GAP] = {409, "sequence_gap"},
         [KL_DURABLE_TOO_LARGE] = {413, "too_large"},

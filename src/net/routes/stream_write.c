@@ -9,6 +9,7 @@
  *
  * An agent's log records a call for creating, closing and deleting a stream, but not for an append. The stream itself
  * shows the append, and two more commits for every few words would triple its cost. */
+#include "modules/users/users.h"
 #include "net/core/page.h"
 #include "net/routes/stream.h"
 #include "query/request/stream_row.h"
@@ -105,6 +106,7 @@ static enum kl_rc read_fork(struct kl_net__request *r, struct kl_durable_write *
 static enum kl_rc read_append(struct kl_net__request *r, struct kl_durable_write *x, struct kl_err *err) {
     struct kl_durable_producer *p = &x->producer;
     p->epoch = p->seq = UINT64_MAX;
+    KL_TRY(read_number(r, "stream-id", UINT64_MAX, &x->id, err));
     KL_TRY(read_text(r, "stream-seq", KL_DURABLE_NAME_MAX, &x->seq, err));
     KL_TRY(read_text(r, "producer-id", KL_DURABLE_NAME_MAX, &p->id, err));
     KL_TRY(read_number(r, "producer-epoch", PRODUCER_NUMBER_MAX, &p->epoch, err));
@@ -142,6 +144,10 @@ enum kl_rc kl_net__stream_body(struct kl_net__request *r, struct kl_durable_writ
 /* Reads the body and the headers of a write into `x`, according to x->kind. */
 static enum kl_rc read_request(struct kl_net__request *r, struct kl_durable_write *x, struct kl_err *err) {
     struct kl_slice type;
+    KL_TRY(kl_net__stream_flag(r, "restart", &x->restart, err));
+    if (x->restart && (x->kind != KL_DURABLE_CREATE || kl_net__header(r, "stream-forked-from").ptr != NULL)) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "parameter \"restart\" requires a PUT that does not create a fork");
+    }
     if (x->kind == KL_DURABLE_DELETE) {
         return KL_OK;
     }
@@ -202,6 +208,7 @@ static void respond_write(struct kl_net__stream_write *w) {
     }
     int status = 204;
     if (creates) {
+        kl_net__add_number(r, "stream-id", x->stream.id);
         status = x->repeated ? 200 : 201;
     } else if (has_producer && !x->repeated && x->body.len > 0) {
         status = 200;
@@ -213,8 +220,17 @@ static void respond_write(struct kl_net__stream_write *w) {
 /* Responds with the outcome of the write, even if the end of the agent's call could not be logged. */
 static void on_call_ended(struct kl_agent_call *c) { respond_write(c->ctx); }
 
+/* Records the outcome in the audit log or the agent's call log, if either applies, and responds. */
 static void end_write(struct kl_net__stream_write *w, enum kl_rc rc) {
+    static const enum kl_plan_kind audited_as[] = {[KL_DURABLE_CREATE] = KL_PLAN_INSERT,
+        [KL_DURABLE_APPEND] = KL_PLAN_UPDATE,
+        [KL_DURABLE_DELETE] = KL_PLAN_DELETE};
+    struct kl_net__request *r = w->request;
     w->write.rc = rc;
+    if (rc == KL_OK && kl_session_delegate(&r->session).len > 0 &&
+        (w->write.kind != KL_DURABLE_APPEND || w->write.close)) {
+        kl_engine_audit_act_as(r->loop->net->options.engine, &r->session, audited_as[w->write.kind], &r->arena);
+    }
     if (!w->call.session) {
         respond_write(w);
         return;
@@ -234,16 +250,19 @@ static void submit_write(struct kl_net__stream_write *w) {
     kl_durable_write(w->request->loop->engine, &w->write, &w->request->arena);
 }
 
-static void ignore_message(struct kl_sink *s, uint64_t rows, struct kl_slice text) { (void)s, (void)rows, (void)text; }
-
 /* Prepares r->exec to run one statement as the caller and to discard its result. Returns &r->exec. */
 static struct kl_exec *prepare_exec(
     struct kl_net__stream_write *w, const struct kl_exec_part *part, void (*done)(struct kl_exec *x)) {
     struct kl_net__request *r = w->request;
     struct kl_exec *x = &r->exec;
     kl_net__clear_exec(r);
-    w->sink.message = ignore_message;
+    w->sink = kl_net__stream_sink(NULL);
     x->session = r->session;
+    if (kl_session_delegate(&r->session).len > 0) {
+        x->role = r->session.user;
+        x->session.user = r->session.actor;
+        x->session.role = r->session.actor_role;
+    }
     x->parts = part;
     x->n_parts = 1;
     x->forwarded = r->forwarded;
@@ -330,8 +349,24 @@ static void on_written(struct kl_durable_write *x) {
     kl_engine_pool_post_for(r->loop->net->options.engine, &r->turn, r->session.user);
 }
 
+static void on_shared_row(struct kl_net__request *r, enum kl_rc rc, const struct kl_err *err) {
+    struct kl_net__stream_write *w = r->stream->write;
+    w->write.is_shared = rc == KL_OK;
+    if (rc == KL_OK || rc == KL_E_DECLINED) {
+        submit_write(w);
+        return;
+    }
+    w->write.err = *err;
+    end_write(w, rc);
+}
+
 static void on_described(struct kl_exec *x) {
     struct kl_net__stream_write *w = ((struct kl_net__request *)x->ctx)->stream->write;
+    /* An agent's text must pass its budget and the policies before other users see it. */
+    if (x->rc == KL_OK && x->session.agent == NULL && w->row.select.sql.len > 0) {
+        kl_net__stream_find_row(w->request, on_shared_row);
+        return;
+    }
     if (x->rc == KL_OK) {
         submit_write(w);
         return;

@@ -135,6 +135,13 @@ static bool write_statements(
         kl_slice_str(kl_arena_printf(arena, "INSERT INTO %s.%s (%s, %s) VALUES ($1, $2)", ns, table, column, key));
     row->upsert.sql = kl_slice_str(kl_arena_printf(
         arena, "%.*s ON CONFLICT (%s) DO UPDATE SET %s = excluded.%s", KL_FMT(row->insert.sql), key, column, column));
+    if (kl_table_is_shared(t)) {
+        const char *sql = kl_arena_printf(arena, "SELECT %s IS NULL FROM %s.%s WHERE %s = $1", column, ns, table, key);
+        row->select = (struct kl_exec_part){kl_slice_str(sql), &row->params[1], 1};
+        if (sql == NULL) {
+            return false;
+        }
+    }
     return row->update.sql.ptr != NULL && row->insert.sql.ptr != NULL && row->upsert.sql.ptr != NULL;
 }
 
@@ -246,7 +253,7 @@ static enum kl_rc read_content(const struct kl__durable_scope *in, struct kl_dur
         kl_buf_slice(out, x->body);
     } else if (x->messages.len > 0) {
         out->len--; /* remove the closing bracket of the JSON array */
-        kl__durable_join(out, x->messages, true, s.tail.appends == 0);
+        kl__durable_join(out, x->messages, true, s.tail.bytes == 0);
         kl_buf_putc(out, ']');
     }
     return KL_OK;

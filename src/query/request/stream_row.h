@@ -14,6 +14,8 @@ struct kl_durable_row {
     struct kl_exec_part update, insert;
     /* Runs if the row exists although `update` skipped it. It fails with the name of the responsible policy. */
     struct kl_exec_part upsert;
+    /* Returns one row if the caller can read the target cell. Its SQL is empty unless the table is SHARED. */
+    struct kl_exec_part select;
     struct kl_exec_commit_hook commit_hook;
     bool is_missing, is_stale; /* output: the reason why the commit hook failed */
     /* output: the row has the content, and the caller must call kl_durable_row_close if the transaction succeeded or

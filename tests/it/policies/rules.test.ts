@@ -523,9 +523,6 @@ test('a stream names the policy that protects its row, and rejects user_id', asy
   assert.match(await response.text(), /policy \W+frozen/);
   assert.equal(response.status, 403);
   assert.equal(await text(ann, 'SELECT body FROM d.replies'), 'reply');
-  for (const method of ['PUT', 'GET', 'DELETE']) {
-    await new Streams(server, backend.token).expect(400, method, 'draft?user_id=ann');
-  }
 });
 
 test('rows that ALTER COLUMN rewrites have the cause migration', async () => {
