@@ -4,7 +4,7 @@ import { after, test } from 'node:test';
 import { Auth, createClient, sql, type Client } from '@kalamdb/client';
 import { createAgents, type Pending, type PendingSnapshot } from '@kalamdb/client/agents';
 import { watchPending } from '@kalamdb/client/pending';
-import { streamOptions } from '@kalamdb/client/streams';
+import { readStream, streamOptions } from '@kalamdb/client/streams';
 import { Agent } from '../../tests/it/lib/mcp.js';
 import { eventually } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
@@ -166,4 +166,23 @@ test('streamOptions() uses the token of the client, and rejects paths that reach
   assert.equal((await client.sql`SELECT path FROM system.streams`).length, 1);
   assert.throws(() => streamOptions(client, '../api/sql'), TypeError);
   assert.throws(() => streamOptions(client, { table: 'app.notes', column: 'body', key: '..' }), TypeError);
+});
+
+test('readStream() waits for the stream, and starts again after a restart', async () => {
+  const client = await newUser('fay');
+  const { url, headers } = streamOptions(client, 'answer');
+  const authorization = await headers.authorization();
+  const write = (method: string, query: string, body: string, more = {}) =>
+    fetch(url + query, { method, body, headers: { authorization, 'content-type': 'text/plain', ...more } });
+  const texts = readStream(client, 'answer');
+  const first = texts.next();
+  await write('PUT', '', 'Hel');
+  assert.equal((await first).value, 'Hel');
+  await write('PUT', '?restart=true', 'Goo');
+  assert.equal((await texts.next()).value, '');
+  assert.equal((await texts.next()).value, 'Goo');
+  await write('POST', '', 'd day', { 'stream-closed': 'true' });
+  assert.equal((await texts.next()).value, 'Good day');
+  assert.ok((await texts.next()).done);
+  await assert.rejects(readStream(client, 'none', { signal: AbortSignal.timeout(50) }).next(), { code: 'ABORTED' });
 });

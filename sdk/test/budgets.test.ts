@@ -23,7 +23,7 @@ const budgets: Record<string, number> = {
   '* from @kalamdb/client/wasm': 500,
   // This is the size in isolation. It includes the value conversion code, which the client also contains.
   '* from @kalamdb/client/agents': 3_750,
-  '* from @kalamdb/client/streams': 500,
+  '* from @kalamdb/client/streams': 1_100,
   '* from @kalamdb/react': 3_000,
   '* from @kalamdb/react/agents': 600,
   // Renewing leases and waiting for an unavailable server account for 300 bytes.
