@@ -214,3 +214,12 @@ test('an aborted call rejects, and the server cancels the query', async () => {
   await assert.rejects(call, { name: 'AbortError', code: 'ABORTED' });
   await eventually(async () => assert.equal(Number(await running()), 0));
 });
+
+test('accessToken() replaces a token that is about to expire, and reuses a valid one', async () => {
+  const [expiring, valid] = [token('ann', 30), token('ann', 3600)];
+  const supply = [expiring, valid];
+  const client = createClient({ url: server.url, authProvider: () => Auth.jwt(supply.shift()!) });
+  for (const expected of [expiring, valid, valid]) {
+    assert.equal(await client.accessToken(), expected);
+  }
+});

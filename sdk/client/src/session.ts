@@ -9,6 +9,8 @@ import type { LogLevel, LogListener } from './log.js';
 type Hook<Name extends keyof SocketOptions> = (callback: SocketOptions[Name]) => void;
 
 export interface SessionCalls {
+  /** Returns a current access token, with which the application's own backend can authenticate the user. */
+  accessToken(): Promise<string>;
   /** Exchanges a refresh token for new tokens, which later requests use. */
   refreshToken(token: string): Promise<LoginResponse>;
   /** Returns the type of the credentials, or null if none have been needed yet. */
@@ -68,6 +70,7 @@ export function createSessionCalls({ tokens, live, ...core }: Core, options: Ses
       void (options[name] = value);
   const disconnect = async () => core.disconnect();
   return {
+    accessToken: tokens.current,
     refreshToken: tokens.refresh,
     getAuthType: () => tokens.type,
 
