@@ -49,9 +49,10 @@ test-sanitize: ## run the unit tests and a rotating share of the others under AS
 	@scripts/setup.sh test
 	@scripts/test-sanitize.sh $(ONLY)
 
-sdk: ## build the SDK's npm packages in build/sdk, ready for npm pack
+sdk: ## build the SDK's npm packages and its Python wheel in build/sdk
 	@scripts/setup.sh sdk
 	@node_modules/.bin/tsx sdk/build.ts
+	@build/deps/bin/node sdk/python/wheel.mjs build/sdk
 
 generate: ## regenerate the SDK's types, the OpenAPI description, the reference pages and the benchmarks page
 	@scripts/setup.sh test

@@ -18,7 +18,8 @@ from_npm() {
 }
 from_pypi() {
     python3 -m venv .
-    bin/pip install --quiet --disable-pip-version-check --only-binary :all: --no-deps --requirement requirements.txt
+    bin/pip install --quiet --disable-pip-version-check --only-binary :all: --no-deps --no-compile \
+        --requirement requirements.txt
 }
 from_go() {
     go build github.com/jackc/pgx/v5
@@ -59,11 +60,11 @@ install_set() {
 }
 
 [ $# -gt 0 ] || set -- node python mcp mcp-python mcp-python1 durable-streams prisma prisma6 dbt pgx sqlx jdbc \
-    psql17 kafka flink tink aws
+    psql17 kafka flink tink aws python-sdk
 for name in "$@"; do
     case "$name" in
     node | mcp | durable-streams | prisma | prisma6) install_set "$name" npm from_npm ;;
-    python | dbt | mcp-python | mcp-python1 | tink | aws) install_set "$name" python3 from_pypi ;;
+    python | python-sdk | dbt | mcp-python | mcp-python1 | tink | aws) install_set "$name" python3 from_pypi ;;
     pgx) install_set pgx go from_go ;;
     sqlx) install_set sqlx cargo from_crates ;;
     jdbc) install_set jdbc mvn from_maven ;;

@@ -40,6 +40,7 @@ const sections: [string, string, string[]][] = [
       'files',
       'text-search',
       'topics',
+      'python',
       'webhooks',
       'kafka',
       'standing-queries',
@@ -103,6 +104,7 @@ const sections: [string, string, string[]][] = [
     ],
   ],
   ['TypeScript SDK', 'reference', ['sdk', 'sdk-live', 'sdk-queries', 'sdk-frameworks', 'sdk-agents', 'sdk-workers']],
+  ['Python SDK', 'reference', ['python']],
   [
     'HTTP and WebSocket',
     'reference',

@@ -1,0 +1,59 @@
+"""The exception class, and its construction from the server's responses."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+import msgspec
+
+
+@dataclass(eq=False)
+class KalamError(Exception):
+    """An error from the server, the network or the client. Programs should test `code` or `sqlstate`."""
+
+    code: str
+    """A server code such as `NOT_FOUND`, or `NETWORK` (no response arrived) or `UNREADABLE` (a conversion failed)."""
+    message: str
+    sqlstate: str | None = None
+    """PostgreSQL's five-character code, such as `23505`."""
+    hint: str | None = None
+    position: int | None = None
+    """The position of the error in the statement, in bytes starting at 1."""
+    status: int = 0
+    """The HTTP status, or 0 if there was no HTTP response."""
+    retryable: bool = False
+    """True if the same request may succeed later."""
+    retry_after: float | None = None
+    """The seconds to wait before a retry, if the server specified them."""
+    request_id: str | None = None
+    group: int | None = None
+    """In a sharded cluster, the Raft group in which the transaction must restart."""
+    key_unsupported: bool = False
+    """True if the statement does not accept an idempotency key."""
+
+    def __str__(self) -> str:
+        return f"{self.code}: {self.message}" + (f"\nHint: {self.hint}" if self.hint else "")
+
+    @property
+    def unavailable(self) -> bool:
+        """True if the server is unreachable or temporarily unavailable."""
+        return self.code == "NETWORK" or self.status in (502, 503, 504)
+
+
+def from_response(status: int, headers: Mapping[str, str], content: bytes) -> KalamError:
+    """Converts any of the server's error formats, or the error page of a proxy."""
+    try:
+        body = msgspec.json.decode(content)
+        found = body["error"]
+        if isinstance(found, dict):
+            fields = {name: value for name, value in found.items() if name in KalamError.__annotations__}
+            error = KalamError(fields.pop("code"), fields.pop("message"), **fields)
+        else:
+            error = KalamError(body.get("code") or str(found).upper(), body.get("message", found))
+    except (msgspec.DecodeError, ValueError, KeyError, TypeError):
+        error = KalamError("HTTP_ERROR", f"status {status} {content[:200].decode(errors='replace')}")
+    error.status = status
+    error.retryable |= status == 429 or error.unavailable
+    error.request_id = headers.get("X-Request-ID")
+    if (delay := headers.get("Retry-After", "")).isdecimal():
+        error.retry_after = float(delay)
+    return error

@@ -1,0 +1,204 @@
+"""HTTP requests: connection pools, failover between servers, retries and access tokens."""
+
+import asyncio
+import inspect
+import logging
+import random
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from ssl import SSLContext
+from typing import NamedTuple, TypeVar
+
+import aiohttp
+import msgspec
+from yarl import URL
+
+from ._errors import KalamError, from_response
+from ._tracing import current_traceparent
+from ._values import Json
+
+T = TypeVar("T")
+TokenProvider = Callable[[], str | Awaitable[str]]
+NETWORK_ERRORS = (aiohttp.ClientError, asyncio.TimeoutError, ConnectionError)
+log = logging.getLogger("kalamdb")
+
+_UNSENT_ERRORS = (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError)
+_RETRIES = 3
+_MAX_WAIT_SECONDS = 30
+_OUTAGE_SECONDS = 600
+
+
+def backoff(failures: int) -> float:
+    """Returns the seconds to wait after a number of consecutive failures, with jitter. The maximum is 5."""
+    return min(5, 0.125 * 2.0 ** min(failures, 6)) * random.uniform(0.5, 1)
+
+
+def network_error(url: str, cause: object) -> KalamError:
+    return KalamError("NETWORK", f"cannot reach {url}: {str(cause) or 'timed out'}", retryable=True)
+
+
+async def through_outage(request: Callable[[], Awaitable[T]]) -> T:
+    """Repeats an idempotent request for up to ten minutes while the server is unavailable, as during a restart."""
+    clock = asyncio.get_running_loop().time
+    deadline = clock() + _OUTAGE_SECONDS
+    while True:
+        try:
+            return await request()
+        except KalamError as error:
+            if not error.unavailable or clock() > deadline:
+                raise
+        await asyncio.sleep(backoff(3))
+
+
+@dataclass(slots=True)
+class Request:
+    method: str
+    path: str
+    """The percent-encoded path and query."""
+    body: bytes | Callable[[], aiohttp.FormData] | None = None
+    """A form is created for each attempt, because sending consumes it."""
+    headers: dict[str, str] = field(default_factory=dict)
+    repeatable: bool = False
+    """True if the request may be sent again even though it may already have run."""
+    waits: float = 0
+    """The seconds for which the server may delay its response on purpose."""
+
+
+class Response(NamedTuple):
+    status: int
+    headers: Mapping[str, str]
+    body: bytes
+
+    def json(self) -> Json:
+        try:
+            return msgspec.json.decode(self.body, type=dict)
+        except msgspec.DecodeError:
+            raise from_response(*self) from None
+
+
+def json_request(path: str, body: Json, *, repeatable: bool = False, key: str | None = None) -> Request:
+    """Builds a POST request. An idempotency key makes it repeatable."""
+    headers = {"Content-Type": "application/json"}
+    if key:
+        headers["Idempotency-Key"] = key
+    return Request("POST", path, msgspec.json.encode(body), headers, repeatable or bool(key))
+
+
+class Servers:
+    """The addresses of one database. One is used until it fails. Clients of different users share this object."""
+
+    def __init__(self, urls: Sequence[str], timeout: float, ssl: SSLContext | None, repeat_writes: bool) -> None:
+        if not urls or not all(url.startswith(("http://", "https://")) for url in urls):
+            raise ValueError("each URL must start with http:// or https://")
+        first, *others = dict.fromkeys(url.rstrip("/") for url in urls)
+        random.shuffle(others)  # The clients of a failed server spread over the remaining ones.
+        self.urls = [first, *others]
+        self.repeat_writes = repeat_writes
+        # After a cluster recovery, this query string makes servers with older data reject a request.
+        self.query = ""
+        self._timeout = timeout
+        self._ssl = ssl
+        self._pools: dict[asyncio.AbstractEventLoop, aiohttp.ClientSession] = {}
+
+    def pool(self) -> aiohttp.ClientSession:
+        """Returns the connection pool of the running event loop."""
+        loop = asyncio.get_running_loop()
+        if loop not in self._pools:
+            self._pools = {other: pool for other, pool in self._pools.items() if not other.is_closed()}
+            self._pools[loop] = aiohttp.ClientSession(
+                # With a limit, waiting readers would block other requests.
+                connector=aiohttp.TCPConnector(limit=0, ssl=self._ssl or True),
+                # A stored login cookie would authenticate the requests of other users.
+                cookie_jar=aiohttp.DummyCookieJar(),
+                timeout=aiohttp.ClientTimeout(total=15, sock_connect=3),  # for WebSocket handshakes
+            )
+        return self._pools[loop]
+
+    async def close(self) -> None:
+        if pool := self._pools.pop(asyncio.get_running_loop(), None):
+            await pool.close()
+
+    def leave(self, url: str) -> None:
+        """Switches to the next server, unless another request has already left `url`."""
+        if self.urls[0] == url:
+            self.urls = [*self.urls[1:], url]
+
+    def locate(self, url: str, path: str) -> URL:
+        query = self.query and ("&" if "?" in path else "?") + self.query
+        return URL(url + path + query, encoded=True)
+
+    async def send(self, request: Request) -> Response:
+        """Returns a successful response. Retries only if the request is repeatable or was never sent."""
+        if traceparent := current_traceparent():
+            request.headers["traceparent"] = traceparent
+        failures = 0
+        while True:
+            url = self.urls[0]
+            try:
+                return await self._send_to(url, request)
+            except KalamError as error:
+                failures += 1
+                if error.unavailable:
+                    self.leave(url)
+                has_next = error.unavailable and failures < len(self.urls)
+                delay = 0 if has_next else error.retry_after or backoff(failures)
+                is_safe = request.repeatable or isinstance(error.__cause__, _UNSENT_ERRORS)
+                is_last = failures >= _RETRIES + len(self.urls) or delay > _MAX_WAIT_SECONDS
+                # After a serialization failure, the whole transaction must restart.
+                if not error.retryable or not is_safe or is_last or error.sqlstate == "40001":
+                    raise
+            await asyncio.sleep(delay)
+
+    async def _send_to(self, url: str, request: Request) -> Response:
+        try:
+            async with self.pool().request(
+                request.method,
+                self.locate(url, request.path),
+                data=request.body() if callable(request.body) else request.body,
+                headers=request.headers,
+                allow_redirects=False,
+                timeout=aiohttp.ClientTimeout(total=self._timeout + request.waits, sock_connect=3),
+            ) as received:
+                response = Response(received.status, received.headers, await received.read())
+        except NETWORK_ERRORS as cause:
+            raise network_error(url, cause) from cause
+        if response.status >= 300:
+            raise from_response(*response)
+        return response
+
+
+class Login:
+    """Sends requests with one account's token, and replaces the token when the server rejects it."""
+
+    def __init__(self, servers: Servers, provider: TokenProvider) -> None:
+        self.servers = servers
+        self._provider = provider
+        self._token: str | None = None
+        self._renewal: asyncio.Task[str] | None = None
+
+    async def token(self, rejected: str | None = None) -> str:
+        """Returns the current token, or obtains one if it is `rejected`. Concurrent callers share one renewal."""
+        if self._token is not None and self._token != rejected:
+            return self._token
+        if self._renewal is None or self._renewal.done():
+            self._renewal = asyncio.create_task(self._renew())
+        return await asyncio.shield(self._renewal)
+
+    async def _renew(self) -> str:
+        token = self._provider()
+        self._token = await token if inspect.isawaitable(token) else token
+        return self._token
+
+    async def send(self, request: Request) -> Response:
+        token = await self.token()
+        request.headers["Authorization"] = f"Bearer {token}"
+        try:
+            return await self.servers.send(request)
+        except KalamError as error:
+            if error.status != 401 or (renewed := await self.token(token)) == token:
+                raise
+        request.headers["Authorization"] = f"Bearer {renewed}"
+        return await self.servers.send(request)
+
+    async def post(self, path: str, body: Json, *, repeatable: bool = False, key: str | None = None) -> Json:
+        return (await self.send(json_request(path, body, repeatable=repeatable, key=key))).json()

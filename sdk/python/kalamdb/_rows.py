@@ -1,0 +1,124 @@
+"""Maintains the result of a live query from the messages that docs/reference/websocket.md describes.
+
+A row is identified by its primary key, or else by a unique `_seq`, or else by all of its values, in which case equal
+rows are interchangeable. Sorting and conversion happen only when the application requests the result.
+"""
+
+import itertools
+from dataclasses import dataclass
+from decimal import Decimal
+from functools import partial
+from ipaddress import ip_interface
+from typing import Any, Generic
+
+import msgspec
+
+from ._values import Decoder, Json, Model, Row, decode, decoders, to_model, type_name
+
+
+def _float_key(value: float | str) -> tuple[bool, float]:
+    return (True, 0) if value == "NaN" else (False, float(value))
+
+
+def _inet_key(text: str) -> tuple[int, ...]:
+    address = ip_interface(text)
+    return address.version, int(address.network.network_address), address.network.prefixlen, int(address)
+
+
+# The JSON values of the other types already compare as they do on the server.
+_SORT_KEYS: dict[str, Decoder] = {
+    "BigInt": int,
+    "Timestamp": int,
+    "DateTime": int,
+    "Decimal": Decimal,
+    "Float": _float_key,
+    "Double": _float_key,
+    "Inet": _inet_key,
+}
+
+
+@dataclass
+class _Entry(Generic[Model]):
+    row: Row
+    rank: int  # the order of arrival, which breaks ties
+    converted: Model | None = None
+
+
+class Rows(Generic[Model]):
+    def __init__(self, model: type[Model] | None) -> None:
+        self.position: int | None = None  # the `_seq` from which to resume
+        self._model = model
+        self._entries: dict[bytes, list[_Entry[Model]]] = {}
+        self._ranks = itertools.count()
+        self._loaded = False
+
+    def apply(self, message: Json) -> bool:
+        """Applies a message, and returns True if the rows are now a consistent result."""
+        if message["type"] == "subscription_ack":
+            self._begin(message)
+            return False
+        rows, old_values = message.get("rows", ()), message.get("old_values", ())
+        for values, old in itertools.zip_longest(rows, old_values):
+            previous = self._take({"_seq": old.get("_prev_seq")} if self._by_version else old) if old else None
+            if values is not None:
+                self._add(values, previous)
+        control = message.get("batch_control", {})
+        for seq in (control.get("last_seq_id"), *(row.get("_seq") for row in (*rows, *old_values))):
+            if seq is not None:
+                self.position = max(self.position or 0, int(seq))
+        if control:
+            self._loaded = not control["has_more"]
+        return self._loaded and not message.get("has_more")
+
+    def _begin(self, ack: Json) -> None:
+        flags = {column["name"]: column.get("flags", ()) for column in ack["schema"]}
+        primary = [name for name in flags if "pk" in flags[name]]
+        self._by_version = not primary and "uq" in flags.get("_seq", ())
+        self._is_unique = bool(primary) or self._by_version
+        self._keys = primary or (["_seq"] if self._by_version else list(flags))
+        self._types = {column["name"]: column["data_type"] for column in ack["schema"]}
+        self._visible = [column["name"] for column in ack["schema"] if not column.get("hidden")]
+        self._order = ack.get("order", ())
+        self._loaded = False
+        if ack.get("resync") or self.position is None or not self._is_unique:
+            self._entries.clear()
+            self.position = None
+
+    def _identify(self, values: Row) -> bytes:
+        return msgspec.json.encode([values.get(name) for name in self._keys])
+
+    def _take(self, values: Row) -> _Entry[Model] | None:
+        key = self._identify(values)
+        if key not in self._entries:
+            return None
+        entry = self._entries[key].pop()
+        if not self._entries[key]:
+            del self._entries[key]
+        return entry
+
+    def _add(self, values: Row, previous: _Entry[Model] | None) -> None:
+        if previous is None and self._is_unique:
+            previous = self._take(values)
+        row, rank = (previous.row | values, previous.rank) if previous else (values, next(self._ranks))
+        self._entries.setdefault(self._identify(row), []).append(_Entry(row, rank))
+
+    def _sort_key(self, term: Json, entry: _Entry[Model]) -> tuple[int, Any]:
+        value = entry.row.get(term["column"])
+        if value is None:
+            return (1 if term["nulls_first"] == term["desc"] else -1), 0
+        convert = _SORT_KEYS.get(type_name(self._types[term["column"]]))
+        return 0, convert(value) if convert else value
+
+    def result(self) -> list[Model]:
+        """Returns a new, sorted list. A row that has not changed is the same object as in the previous list."""
+        entries = sorted(itertools.chain.from_iterable(self._entries.values()), key=lambda entry: entry.rank)
+        for term in reversed(self._order):
+            entries.sort(key=partial(self._sort_key, term), reverse=term["desc"])
+        columns = decoders(self._types)
+        result = []
+        for entry in entries:
+            if entry.converted is None:
+                row = decode({name: entry.row.get(name) for name in self._visible}, columns)
+                entry.converted = to_model(row, self._model)
+            result.append(entry.converted)
+        return result

@@ -1,0 +1,132 @@
+"""Access to the database as one user."""
+
+import mimetypes
+import re
+import secrets
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from urllib.parse import quote
+
+import aiohttp
+import msgspec
+
+from ._errors import KalamError
+from ._http import Login, Request, T
+from ._live import AsyncWatch, open_watch
+from ._sql import SQL_PATH, AsyncBatch, AsyncQueries, AsyncTransaction, Attempt, Statements, name_parts, statement
+from ._streams import AsyncStreamWriter, open_writer, read_text, stream_url
+from ._values import FileRef, Json, Model, read_rows
+
+# A single read-only statement. `SELECT f(...)` and `SELECT * FROM f(...)` can write, and do not match.
+_READS = re.compile(r"\s*(select|show|describe|values)\b(?!\W*(from\s*)?\S*\s*\([^*])[^;]*(;\s*)?", re.IGNORECASE)
+_WRITES = re.compile(r"\s*(insert|update|delete)\b[^;]*(;\s*)?", re.IGNORECASE)
+
+
+@dataclass(frozen=True)
+class File:
+    """A file to upload from memory. By default, `mime` is derived from the name."""
+
+    name: str
+    content: bytes
+    mime: str | None = None
+
+
+class AsyncSession(AsyncQueries):
+    """Access to the database as one user. It shares the connections of its client, and need not be closed."""
+
+    def __init__(self, login: Login, user: str | None = None) -> None:
+        self._login = login
+        self._user = user
+
+    async def _run(self, sql: str, params: Sequence[object]) -> Json:
+        body = {**statement(sql, params, self._user), "json_strings": True}
+        if self._login.servers.repeat_writes and _WRITES.fullmatch(sql):
+            try:
+                return await self._login.post(SQL_PATH, body, key=secrets.token_hex(16))
+            except KalamError as error:
+                # STREAM tables and large responses do not support a key. A rejected request has written nothing.
+                mentions_key = error.key_unsupported or "Idempotency-Key" in str(error)
+                if error.unavailable or not mentions_key:
+                    raise
+        return await self._login.post(SQL_PATH, body, repeatable=bool(_READS.fullmatch(sql)))
+
+    def transaction(self) -> AbstractAsyncContextManager[AsyncTransaction]:
+        """Commits when the block ends, or rolls back if it raises. A conflict raises SQLSTATE 40001."""
+        return Attempt(self._login, self._user).open()
+
+    async def transact(self, work: Callable[[AsyncTransaction], Awaitable[T]]) -> T:
+        """Runs `work` in a transaction and returns its result.
+
+        After a conflict or a server failure, `work` runs again, up to five times in total, so it must have no other
+        side effects.
+        """
+        attempt = Attempt(self._login, self._user)
+        while True:
+            try:
+                async with attempt.open() as transaction:
+                    return await work(transaction)
+            except Exception as error:
+                attempt = await attempt.retry(error)
+
+    @asynccontextmanager
+    async def batch(self, *, idempotency_key: str | None = None) -> AsyncIterator[AsyncBatch]:
+        """Commits the block's statements in one request. With a key, a repetition within a day has no effect."""
+        statements = Statements()
+        yield AsyncBatch(statements, self._user)
+        body = statements.end()
+        if body["statements"]:
+            await self._login.post(SQL_PATH, body, key=idempotency_key)
+
+    def watch(
+        self, sql: str, /, *params: object, model: type[Model] | None = None
+    ) -> AbstractAsyncContextManager[AsyncWatch[Model]]:
+        """Runs a live query until the block ends. Entering the block waits for the first result."""
+        return open_watch(self._login, statement(sql, params, self._user), model)
+
+    async def upload(
+        self, sql: str, /, *params: object, files: Mapping[str, File | Path], model: type[Model] | None = None
+    ) -> list[Model]:
+        """Runs an INSERT or UPDATE in which `FILE('name')` refers to `files`, and returns its RETURNING rows."""
+        query = statement(sql, params, self._user)
+
+        def create_form() -> aiohttp.FormData:
+            form = aiohttp.FormData(quote_fields=False, default_to_multipart=True)
+            form.add_field("sql", query["sql"])
+            form.add_field("params", msgspec.json.encode(query["params"]).decode())
+            for name, file in files.items():
+                # aiohttp streams an open file, and closes it.
+                content, mime = (file.open("rb"), None) if isinstance(file, Path) else (file.content, file.mime)
+                mime = mime or mimetypes.guess_type(file.name)[0]
+                form.add_field(f"file:{name}", content, filename=file.name, content_type=mime)
+            return form
+
+        response = await self._login.send(Request("POST", SQL_PATH, create_form))
+        return read_rows(response.json()["results"][-1], model)
+
+    async def download(self, table: str, file: FileRef) -> bytes:
+        """Returns the content of a file that a row of `table` refers to."""
+        names = ["default", *name_parts(table)][-2:]
+        path = "/v1/files/" + "/".join(quote(part, safe="") for part in (*names, file.sub, file.id))
+        if self._user is not None:
+            path += f"?user_id={quote(self._user, safe='')}"
+        return (await self._login.send(Request("GET", path, repeatable=True))).body
+
+    def stream(self, path: str, *, restart: bool = False) -> AbstractAsyncContextManager[AsyncStreamWriter]:
+        """Writes text to a durable stream, and closes it when the block ends. If the block raises, it stays open.
+
+        With `restart`, existing content is discarded, and its writer fails with the code `STREAM_RESTARTED`.
+        """
+        return open_writer(self._login, path, self._user, restart)
+
+    def read_stream(self, path: str, *, writer: str | None = None) -> AsyncIterator[str]:
+        """Yields the whole text of a stream after each change, until it is closed. Waits for a missing stream.
+
+        `writer` selects another account's stream into a SHARED row.
+        """
+        return read_text(self._login, path, self._user, writer)
+
+    async def delete_stream(self, path: str) -> None:
+        """Deletes a stream. Raises KalamError with status 404 if it does not exist."""
+        await self._login.send(Request("DELETE", stream_url(path, user_id=self._user)))

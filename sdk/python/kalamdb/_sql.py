@@ -1,0 +1,242 @@
+"""Statements: the methods that run them, interactive transactions, and batches that commit in one request."""
+
+import asyncio
+import random
+import re
+from abc import ABC, abstractmethod
+from collections.abc import AsyncIterator, Iterable, Sequence
+from contextlib import asynccontextmanager, suppress
+from functools import lru_cache
+from typing import Any
+
+from ._errors import KalamError
+from ._http import Login
+from ._values import Json, Model, read_rows, to_param
+
+SQL_PATH = "/v1/api/sql"
+_ATTEMPTS = 5
+_NAME = r'("(?:[^"]|"")+"|[\w$]+)'
+_QUALIFIED_NAME = re.compile(rf"(?:{_NAME}\.)?{_NAME}")
+
+
+def quote(name: str) -> str:
+    return '"' + name.replace('"', '""') + '"'
+
+
+def name_parts(name: str) -> list[str]:
+    """Splits `name` or `namespace.name` by SQL's rules. Raises ValueError for anything else."""
+    match = _QUALIFIED_NAME.fullmatch(name)
+    if not match:
+        raise ValueError(f"invalid name: {name!r}")
+    return [part[1:-1].replace('""', '"') if part[0] == '"' else part.lower() for part in match.groups() if part]
+
+
+@lru_cache(256)
+def _qualified(name: str) -> str:
+    return ".".join(map(quote, name_parts(name)))
+
+
+def _insert_sql(table: str, columns: Iterable[str]) -> str:
+    names = [quote(column) for column in columns]
+    if not names:
+        return f"INSERT INTO {_qualified(table)} DEFAULT VALUES"
+    markers = ", ".join(f"${i + 1}" for i in range(len(names)))
+    return f"INSERT INTO {_qualified(table)} ({', '.join(names)}) VALUES ({markers})"
+
+
+def statement(sql: str, params: Sequence[object], user: str | None) -> Json:
+    """Returns a statement in the format of the HTTP API, which runs as `user` unless that is None."""
+    values = [to_param(value) for value in params]
+    if user is not None:
+        values.append(user)
+        sql = f"EXECUTE AS USER ${len(values)} ({sql}\n)"  # The newline ends a trailing comment.
+    return {"sql": sql, "params": values}
+
+
+class AsyncQueries(ABC):
+    """The methods that run statements. `params` are the values of $1, $2 and so on. Failures raise KalamError."""
+
+    @abstractmethod
+    async def _run(self, sql: str, params: Sequence[object]) -> Json:
+        """Returns the server's response."""
+
+    async def _result(self, sql: str, params: Sequence[object]) -> Json:
+        result: Json = (await self._run(sql, params))["results"][-1]
+        return result
+
+    async def sql(self, sql: str, /, *params: object, model: type[Model] | None = None) -> list[Model]:
+        """Returns the rows of the last statement, as dicts or as instances of `model`."""
+        return read_rows(await self._result(sql, params), model)
+
+    async def first(self, sql: str, /, *params: object, model: type[Model] | None = None) -> Model | None:
+        """Returns the first row, or None if there are no rows."""
+        return next(iter(await self.sql(sql, *params, model=model)), None)
+
+    async def value(self, sql: str, /, *params: object) -> Any:
+        """Returns the first column of the first row, or None if there are no rows."""
+        row = await self.first(sql, *params)
+        return next(iter(row.values())) if row else None
+
+    async def execute(self, sql: str, /, *params: object) -> int:
+        """Returns the number of rows that the last statement changed or returned."""
+        return int((await self._result(sql, params))["row_count"])
+
+    async def insert(self, table: str, /, **values: object) -> None:
+        """Inserts one row. Omitted columns get their defaults."""
+        await self._run(_insert_sql(table, values), list(values.values()))
+
+    async def call(self, function: str, /, **arguments: object) -> Any:
+        """Calls an SQL function with named arguments, and returns its result."""
+        named = ", ".join(f"{quote(name)} => ${i + 1}" for i, name in enumerate(arguments))
+        return await self.value(f"SELECT {_qualified(function)}({named})", *arguments.values())
+
+
+class Attempt:
+    """One attempt at an interactive transaction. It begins with its first statement, and runs one at a time."""
+
+    def __init__(self, login: Login, user: str | None, number: int = 1, group: int | None = None) -> None:
+        self._login = login
+        self._user = user
+        self._number = number
+        self._group = group
+        self._id: str | None = None
+        self._lock = asyncio.Lock()
+        self._ended = False
+        # An error after which nothing can have committed. It is recorded because the application may catch it.
+        self._failure: KalamError | None = None
+
+    async def _send(self, body: Json, *, repeatable: bool = False, key: str | None = None) -> Json:
+        path = SQL_PATH if self._group is None else f"/g/{self._group}{SQL_PATH}"
+        body = {**body, "keep_transaction": True, "json_strings": True}
+        if self._id:
+            body["transaction_id"] = self._id
+        return await self._login.post(path, body, repeatable=repeatable, key=key)
+
+    async def _begin(self, body: Json) -> Json:
+        self._id = (await self._send({"sql": "BEGIN"}, repeatable=True))["transaction_id"]
+        return await self._send(body)
+
+    async def _run_first(self, body: Json) -> Json:
+        """Runs the first statement. The application has seen no result yet, so a restart elsewhere is invisible."""
+        try:
+            return await self._begin(body)
+        except KalamError as error:
+            if error.sqlstate != "40001" or error.group is None:
+                raise
+            await self._roll_back()
+            self._group = error.group
+        return await self._begin(body)
+
+    async def _roll_back(self) -> None:
+        if self._id:
+            with suppress(KalamError):  # The server also rolls back an idle transaction.
+                await self._send({"sql": "ROLLBACK"}, repeatable=True)
+            self._id = None
+
+    async def run(self, body: Json) -> Json:
+        async with self._lock:
+            if self._ended:
+                raise RuntimeError("the transaction has ended")
+            if self._failure:
+                raise self._failure
+            try:
+                return await (self._send(body) if self._id else self._run_first(body))
+            except KalamError as error:
+                if error.sqlstate == "40001" or error.unavailable:
+                    self._failure = error
+                raise
+
+    async def _commit(self) -> None:
+        async with self._lock:
+            self._ended = True
+            if self._failure:
+                raise self._failure
+            try:
+                if self._id:
+                    await self._send({"sql": "COMMIT"}, key=self._id)
+            except KalamError as error:
+                if error.sqlstate == "40001":
+                    self._failure = error
+                raise
+            self._id = None
+
+    @asynccontextmanager
+    async def open(self) -> AsyncIterator["AsyncTransaction"]:
+        try:
+            yield AsyncTransaction(self, self._user)
+            await self._commit()
+        finally:
+            self._ended = True
+            await self._roll_back()
+
+    async def retry(self, error: Exception) -> "Attempt":
+        """Returns the next attempt after a delay, or raises `error` if the transaction must not run again."""
+        if self._failure is None or self._number == _ATTEMPTS:
+            raise error
+        await asyncio.sleep(random.uniform(0, 0.01 * 2**self._number))
+        group = self._group if self._failure.group is None else self._failure.group
+        return Attempt(self._login, self._user, self._number + 1, group)
+
+
+class AsyncTransaction(AsyncQueries):
+    """Runs statements in an open transaction."""
+
+    def __init__(self, attempt: Attempt, user: str | None) -> None:
+        self._attempt = attempt
+        self._user = user
+
+    async def _run(self, sql: str, params: Sequence[object]) -> Json:
+        return await self._attempt.run(statement(sql, params, self._user))
+
+    def as_user(self, user: str) -> "AsyncTransaction":
+        """Returns a view of the same transaction whose statements run as `user`."""
+        return AsyncTransaction(self._attempt, check_user(user))
+
+
+def check_user(user: str) -> str:
+    """Rejects a missing user id, with which statements would silently run as the service account."""
+    if not user:
+        raise ValueError("the user id is empty")
+    return user
+
+
+class Statements:
+    """The statements of a batch, which all of its views share."""
+
+    def __init__(self) -> None:
+        self._list: list[Json] = []
+        self._ended = False
+
+    def add(self, sql: str, params: Sequence[object], user: str | None) -> None:
+        if self._ended:
+            raise RuntimeError("the batch has ended")
+        self._list.append(statement(sql, params, user))
+
+    def end(self) -> Json:
+        """Returns the body of the request."""
+        self._ended = True
+        return {"transaction": True, "json_strings": True, "statements": self._list}
+
+
+class AsyncBatch:
+    """Collects statements that are sent as one transaction when the block ends, so they return no results."""
+
+    def __init__(self, statements: Statements, user: str | None) -> None:
+        self._statements = statements
+        self._user = user
+
+    async def execute(self, sql: str, /, *params: object) -> None:
+        """Adds a statement."""
+        self._statements.add(sql, params, self._user)
+
+    async def insert(self, table: str, /, **values: object) -> None:
+        """Adds an INSERT of one row."""
+        await self.execute(_insert_sql(table, values), *values.values())
+
+    def as_user(self, user: str) -> "AsyncBatch":
+        """Returns a view of the same batch whose statements run as `user`."""
+        return AsyncBatch(self._statements, check_user(user))
+
+    def as_service(self) -> "AsyncBatch":
+        """Returns a view of the same batch whose statements run as the account that logged in."""
+        return AsyncBatch(self._statements, None)

@@ -1,0 +1,147 @@
+"""Conversion between Python values and the JSON of the HTTP API, which docs/reference/types.md describes."""
+
+import dataclasses
+import json
+import math
+from collections.abc import Callable, Mapping
+from datetime import date, datetime, time, timedelta, timezone
+from decimal import Decimal
+from enum import Enum
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
+from typing import Any, cast
+from uuid import UUID
+
+import msgspec
+from typing_extensions import TypeVar
+
+from ._errors import KalamError
+
+Row = dict[str, Any]
+"""A row, keyed by column name."""
+Json = dict[str, Any]
+Model = TypeVar("Model", default=Row)
+Decoder = Callable[[Any], Any]
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+
+
+@dataclasses.dataclass(frozen=True)
+class FileRef:
+    """The value of a FILE column. `size` is in bytes, and `name` is the name that was uploaded."""
+
+    id: str
+    sub: str
+    name: str
+    size: int
+    mime: str
+    sha256: str
+    shard: int | None = None
+
+
+def _simplify(value: Any) -> object:
+    """Converts one level of a value for which JSON has no type. Raises TypeError if there is no conversion."""
+    if isinstance(value, datetime):
+        if value.utcoffset() is None:
+            raise ValueError(f"datetime {value} has no time zone; set tzinfo, for example to timezone.utc")
+        return value.astimezone(timezone.utc).isoformat()
+    if isinstance(value, date | time | UUID | IPv4Address | IPv6Address | IPv4Network | IPv6Network):
+        return str(value)
+    if isinstance(value, Decimal):
+        return format(value, "f")
+    if isinstance(value, Enum):
+        return value.value
+    if isinstance(value, FileRef):
+        return json.dumps({name: field for name, field in vars(value).items() if field is not None})
+    if dataclasses.is_dataclass(value) and not isinstance(value, type):
+        return dataclasses.asdict(value)
+    if hasattr(value, "model_dump"):  # Pydantic
+        return value.model_dump(mode="json")
+    if hasattr(value, "tolist"):  # NumPy
+        return value.tolist()
+    raise TypeError(f"cannot send a value of type {type(value).__name__}")
+
+
+# msgspec is not used for containers, because it silently writes NaN as null.
+to_json = json.JSONEncoder(default=_simplify, allow_nan=False, ensure_ascii=False, separators=(",", ":")).encode
+
+
+def to_param(value: object) -> object:
+    """Returns an immutable copy of a parameter that msgspec can encode."""
+    if value is None or type(value) in (str, int, bool):
+        return value
+    if isinstance(value, float):
+        return float(value) if math.isfinite(value) else json.dumps(value)
+    if isinstance(value, bytes | bytearray | memoryview):
+        return msgspec.Raw(msgspec.json.encode({"type": "Buffer", "data": list(bytes(value))}))
+    if isinstance(value, dict | list | tuple | str | int):
+        return msgspec.Raw(to_json(value))
+    return to_param(_simplify(value))
+
+
+def _timestamp(microseconds: int | str) -> datetime:
+    return _EPOCH + timedelta(microseconds=int(microseconds))
+
+
+def _time(microseconds: int) -> time:
+    seconds, fraction = divmod(microseconds, 1_000_000)
+    return time(seconds // 3600, seconds // 60 % 60, seconds % 60, fraction)
+
+
+_DECODERS: dict[str, Decoder] = {
+    "BigInt": int,
+    "Float": float,
+    "Double": float,
+    "Decimal": Decimal,
+    "Timestamp": _timestamp,
+    "DateTime": _timestamp,
+    "Date": lambda days: _EPOCH.date() + timedelta(days=days),
+    "Time": _time,
+    "Uuid": UUID,
+    "Json": json.loads,
+    "Bytes": bytes,
+    "Encrypted": lambda text: bytes.fromhex(text[2:]),
+    "Embedding": lambda numbers: list(map(float, numbers)),
+    "File": msgspec.json.Decoder(FileRef).decode,
+}
+
+
+def type_name(data_type: str | Json) -> str:
+    """Returns the name of a type without its arguments, such as `Decimal`."""
+    return data_type if isinstance(data_type, str) else next(iter(data_type))
+
+
+def decoders(types: Mapping[str, str | Json]) -> dict[str, Decoder]:
+    """Returns a decoder for each column whose JSON value is not already its Python value."""
+    return {name: decoder for name, kind in types.items() if (decoder := _DECODERS.get(type_name(kind)))}
+
+
+def decode(row: Row, columns: Mapping[str, Decoder]) -> Row:
+    """Converts the values of a row in place, and returns the row."""
+    for name, decoder in columns.items():
+        if (value := row.get(name)) is not None:
+            try:
+                row[name] = decoder(value)
+            except (ValueError, OverflowError) as error:
+                message = f'Python cannot represent the value of column "{name}": {error}'
+                raise KalamError("UNREADABLE", message, hint="Cast the column to TEXT.") from error
+    return row
+
+
+def to_model(row: object, model: type[Model] | None) -> Model:
+    """Validates a row against a Pydantic model, or against any type that msgspec supports."""
+    if model is None:
+        return cast(Model, row)
+    try:
+        if validate := getattr(model, "model_validate", None):
+            return cast(Model, validate(row))
+        return msgspec.convert(row, model, strict=False)
+    except (ValueError, msgspec.ValidationError) as error:
+        raise KalamError("UNREADABLE", f"row does not match {model.__name__}: {error}") from error
+
+
+def read_rows(result: Json, model: type[Model] | None) -> list[Model]:
+    """Returns the rows of one statement's result."""
+    schema = result.get("schema", ())
+    names = [column["name"] for column in schema]
+    columns = decoders({column["name"]: column["data_type"] for column in schema})
+    return [to_model(decode(dict(zip(names, row, strict=True)), columns), model) for row in result.get("rows", ())]

@@ -1,0 +1,153 @@
+"""Errors, logins, failover, transactions, tracing and FastAPI."""
+
+import inspect
+import json
+import os
+import pickle
+from typing import Any
+
+import pytest
+from conftest import DEAD_SERVER, Proxy
+from fastapi import FastAPI
+from opentelemetry import trace as telemetry
+
+import kalamdb
+from kalamdb import AsyncKalam, AsyncTransaction, Kalam, KalamError, Transaction
+from kalamdb.fastapi import CurrentUser, lifespan
+
+pytestmark = pytest.mark.anyio
+
+
+@pytest.mark.parametrize("name", [name for name in kalamdb.__all__ if f"Async{name}" in kalamdb.__all__])
+def test_both_apis_have_the_same_methods(name: str) -> None:
+    def members(name: str) -> dict[str, object]:
+        return {
+            key: callable(value) and [(p.name, p.kind, p.default) for p in inspect.signature(value).parameters.values()]
+            for key, value in inspect.getmembers(getattr(kalamdb, name))
+            if not key.startswith("_")
+        }
+
+    assert members(name) == members(f"Async{name}")
+
+
+async def test_errors(db: AsyncKalam, table: str) -> None:
+    with pytest.raises(KalamError) as raised:
+        await db.sql(f"SELECT bodyy FROM {table}")
+    error = pickle.loads(pickle.dumps(raised.value))
+    assert (error.sqlstate, error.status, error.position, error.retryable) == ("42703", 400, 8, False)
+    assert "body" in error.hint
+    with pytest.raises(ValueError, match="invalid name"):
+        await db.insert(f"{table}; SELECT 1", id=1)
+
+
+def test_credentials() -> None:
+    with Kalam(token=iter(["expired", os.environ["ANN_TOKEN"]]).__next__) as db:
+        assert db.value("SELECT CURRENT_USER()") == "ann"
+    for db in (Kalam(token=""), Kalam(user="bob", password="wrong")):
+        with db, pytest.raises(KalamError) as raised:
+            db.value("SELECT 1")
+        assert raised.value.status == 401
+
+
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_fork(admin: Kalam) -> None:
+    assert admin.value("SELECT 1") == 1
+    if (child := os.fork()) == 0:
+        try:
+            os._exit(admin.value("SELECT 7"))
+        finally:
+            os._exit(1)
+    assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 7
+    assert admin.value("SELECT 1") == 1
+
+
+async def test_a_lost_response_never_repeats_a_write(proxy: Proxy, table: str, admin: Kalam) -> None:
+    async with AsyncKalam(proxy.url) as single, AsyncKalam([DEAD_SERVER, proxy.url]) as db:
+        proxy.lose_response_to = b"INSERT"
+        with pytest.raises(KalamError, match="NETWORK"):
+            await single.insert(table, body="a")
+        proxy.lose_response_to = b"INSERT"
+        await db.as_user("ann").insert(table, body="b")
+        proxy.lose_response_to = b"COMMIT"
+        await db.transact(lambda tx: tx.insert(table, body="c"))
+        assert proxy.sent.count(b"COMMIT") == 2
+        assert await db.sql(f"SELECT body FROM {table} ORDER BY body") == [{"body": "a"}, {"body": "c"}]
+        assert await db.as_user("ann").sql(f"SELECT body FROM {table}") == [{"body": "b"}]
+        admin.execute(f"CREATE STREAM TABLE {table}_s (id INT PRIMARY KEY) WITH (TTL_SECONDS = 60)")
+        assert await db.execute(f"INSERT INTO {table}_s VALUES (1)") == 1
+
+
+async def test_a_conflict_runs_the_transaction_again(db: AsyncKalam, table: str) -> None:
+    await db.insert(table, body="a")
+
+    async def append(tx: AsyncTransaction) -> object:
+        body = await tx.value(f"SELECT body FROM {table}")
+        if body == "a":
+            await db.execute(f"UPDATE {table} SET body = 'b' WHERE TRUE")
+        return await tx.value(f"UPDATE {table} SET body = $1 WHERE TRUE RETURNING body", body + "!")
+
+    assert await db.transact(append) == await db.value(f"SELECT body FROM {table}") == "b!"
+
+
+def test_rollback(admin: Kalam, table: str) -> None:
+    with pytest.raises(KeyboardInterrupt), admin.transaction() as tx:
+        tx.insert(table)
+        raise KeyboardInterrupt
+    with pytest.raises(RuntimeError, match="has ended"):
+        tx.insert(table)
+
+    def ignore_error(tx: Transaction) -> None:
+        tx.insert(table, id=1)
+        with pytest.raises(KalamError):
+            tx.insert(table, id=1)
+
+    with pytest.raises(KalamError):
+        admin.transact(ignore_error)
+    assert admin.first(f"SELECT id FROM {table}") is None
+
+
+def test_batches_and_functions(admin: Kalam, table: str) -> None:
+    for _ in range(2):
+        with admin.batch(idempotency_key=table) as batch:
+            batch.insert(table)
+            batch.insert(table)
+    admin.execute(
+        f"CREATE FUNCTION {table}_f(n BIGINT) RETURNS BIGINT LANGUAGE sql AS 'SELECT n + count(*) FROM {table}'"
+    )
+    assert admin.call(f"{table}_f", n=10) == 12
+
+
+async def test_opentelemetry(proxy: Proxy) -> None:
+    async with AsyncKalam(proxy.url) as db:
+        with telemetry.use_span(telemetry.NonRecordingSpan(telemetry.SpanContext(1, 2, False))):
+            await db.value("SELECT 1")
+    assert f"traceparent: 00-{1:032}-{2:016}-00\r\n".encode() in proxy.sent
+
+
+async def test_fastapi(proxy: Proxy) -> None:
+    db = AsyncKalam(proxy.url)
+    app = FastAPI(lifespan=lifespan(db))
+
+    @app.get("/")
+    async def identify(user: CurrentUser) -> list[Any]:
+        return [user.id, await user.sql("SELECT CURRENT_USER() AS name, auth.actor() AS actor")]
+
+    async def get(**headers: str) -> tuple[int, Any]:
+        events: list[Any] = []
+
+        async def receive() -> Any:
+            return {"type": "http.request"}
+
+        async def send(event: Any) -> None:
+            events.append(event)
+
+        raw = [(name.encode(), value.encode()) for name, value in headers.items()]
+        await app({"type": "http", "method": "GET", "path": "/", "query_string": b"", "headers": raw}, receive, send)
+        return events[0]["status"], json.loads(events[1]["body"])
+
+    async with app.router.lifespan_context(app):
+        await db.value("SELECT 1")  # The service account's login must not authenticate other callers.
+        assert (await get())[0] == (await get(authorization="Bearer forged"))[0] == 401
+        response = await get(authorization=f"Bearer {os.environ['ANN_TOKEN']}", traceparent=f"00-{3:032}-{4:016}-01")
+        assert response == (200, ["ann", [{"name": "ann", "actor": None}]])
+        assert proxy.sent.count(f"traceparent: 00-{3:032}-".encode()) == 2

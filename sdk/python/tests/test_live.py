@@ -1,0 +1,65 @@
+"""Live queries, including the cases that the TypeScript client also runs."""
+
+import asyncio
+import json
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+import pytest
+from conftest import DEAD_SERVER, Proxy
+
+from kalamdb import AsyncKalam, AsyncWatch, Kalam, KalamError, Row
+
+pytestmark = pytest.mark.anyio
+CASES = json.loads((Path(__file__).parents[2] / "test/lib/live_cases.json").read_text())
+
+
+def comparable(rows: list[Row]) -> str:
+    return repr([{name: value for name, value in row.items() if name != "_seq"} for row in rows])
+
+
+async def reach(live: AsyncWatch, expected: list[Row]) -> None:
+    while (found := comparable(await asyncio.wait_for(anext(live), 30))) != comparable(expected):
+        print(f"waiting for {expected}, found {found}")
+
+
+@pytest.mark.parametrize("disconnects", [False, True])
+async def test_shared_cases(admin: Kalam, proxy: Proxy, disconnects: bool) -> None:
+    admin.execute(CASES["schema"])
+    ann = admin.as_user("ann")
+    async with AsyncKalam(proxy.url) as db, AsyncExitStack() as stack:
+        watches = {sql: await stack.enter_async_context(db.as_user("ann").watch(sql)) for sql in CASES["queries"]}
+        for writes in CASES["steps"]:
+            if disconnects:
+                proxy.disconnect()
+            for write in writes:
+                ann.execute(write)
+            proxy.offline = False
+            for sql, live in watches.items():
+                await reach(live, ann.sql(sql))
+
+
+async def test_a_resume_transfers_only_changes(db: AsyncKalam, proxy: Proxy, table: str) -> None:
+    await db.execute(f"INSERT INTO {table} (id, body) SELECT i, 'old' FROM generate_series(1, 1500) g(i)")
+    async with AsyncKalam([DEAD_SERVER, proxy.url]) as other, other.watch(f"SELECT id, body FROM {table}") as live:
+        assert len(await anext(live)) == 1500
+        proxy.disconnect()
+        await db.insert(table, body="new")
+        proxy.offline = False
+        assert len(await anext(live)) == 1501
+    assert proxy.received.count(b'"old"') == 1500
+    assert await anext(live, None) is None
+
+
+def test_schema_changes_and_errors(admin: Kalam, table: str) -> None:
+    admin.insert(table)
+    with admin.watch(f"SELECT * FROM {table}") as live:
+        admin.execute(f"ALTER TABLE {table} ADD COLUMN n INT DEFAULT 7")
+        assert [row["n"] for row in next(rows for rows in live if "n" in rows[0])] == [7]
+        admin.execute(f"DROP TABLE {table}")
+        with pytest.raises(KalamError):
+            list(live)
+    with pytest.raises(KalamError, match="NOT_FOUND"), admin.watch(f"SELECT * FROM {table}"):
+        pass
+    with Kalam(token="forged") as db, pytest.raises(KalamError, match="INVALID_CREDENTIALS"), db.watch("SELECT 1"):
+        pass

@@ -1,0 +1,59 @@
+"""Durable streams."""
+
+import asyncio
+
+import pytest
+from conftest import Proxy, crash_server, eventually
+
+from kalamdb import AsyncKalam, Kalam, KalamError
+
+pytestmark = pytest.mark.anyio
+
+
+async def test_pieces_are_batched_and_never_repeated(proxy: Proxy) -> None:
+    async with AsyncKalam(proxy.url) as db, AsyncKalam(user="ann") as ann:
+        proxy.lose_response_to = b"Producer-Seq"
+        async with db.as_user("ann").stream("answers/a b?") as out:
+            for n in range(100):
+                await out.write(f"{n} ")
+            await out.flush()
+            assert proxy.sent.count(b"Producer-Seq") == 2
+            proxy.lose_response_to = b"Stream-Closed"
+        assert [text async for text in ann.read_stream("answers/a b?")] == [out.text]
+
+
+async def test_a_restart_resets_readers_and_fences_the_old_writer(db: AsyncKalam) -> None:
+    ann = db.as_user("ann")
+    seen: list[str] = []
+
+    async def read() -> None:
+        async for text in ann.read_stream("answers/2"):
+            seen.append(text)
+
+    reading = asyncio.create_task(read())
+    with pytest.raises(KalamError, match="STREAM_RESTARTED"):
+        async with ann.stream("answers/2", restart=True) as old:
+            await old.write("old")
+            await eventually(lambda: seen)
+            async with ann.stream("answers/2", restart=True) as new:
+                await old.write(" late")
+                await new.write("new")
+                await eventually(lambda: "new" in seen)
+                await asyncio.gather(crash_server(), new.write(" text"))
+    await reading
+    assert seen == ["old", "", "new", "new text"]
+
+
+def test_only_a_complete_stream_becomes_a_row(admin: Kalam, table: str) -> None:
+    ann, path = admin.as_user("ann"), f"into/{table}/body/1"
+    with pytest.raises(EOFError), ann.stream(path) as out:
+        out.write("half")
+        out.flush()
+        raise EOFError
+    assert ann.sql(f"SELECT body FROM {table}") == []
+    with ann.stream(path, restart=True) as out:
+        out.write("€" * 100_000)  # The first append ends inside a character.
+    assert ann.value(f"SELECT body FROM {table}") == list(ann.read_stream(path))[-1] == "€" * 100_000
+    ann.delete_stream(path)
+    with pytest.raises(KalamError, match="NOT_FOUND"):
+        ann.delete_stream(path)

@@ -1,0 +1,154 @@
+"""Round trips of every column type, through queries, live queries and topics."""
+
+import dataclasses
+import os
+from datetime import date, datetime, time, timedelta, timezone
+from decimal import Decimal
+from pathlib import Path
+from typing import Any
+from uuid import UUID
+
+import numpy
+import pydantic
+import pytest
+from hypothesis import HealthCheck, given, settings
+from hypothesis import strategies as st
+from typing_extensions import assert_type
+
+from kalamdb import File, FileRef, Job, Kalam, KalamError, Row
+
+SCALE = int(os.environ.get("KL_IT_SCALE", "1"))
+examples = settings(
+    max_examples=15 * SCALE,
+    derandomize=SCALE == 1,
+    database=None,
+    deadline=None,
+    suppress_health_check=[HealthCheck.too_slow],
+)
+
+
+def integers(bits: int) -> st.SearchStrategy[int]:
+    low, high = -(1 << bits - 1), (1 << bits - 1) - 1
+    return st.integers(low, high) | st.sampled_from([low, high])
+
+
+# Hypothesis needs seconds to build its Unicode tables, so strings are made from code points.
+texts = st.lists(st.integers(1, 127) | st.integers(128, 0xD7FF) | st.integers(0xE000, 0x10FFFF)).map(
+    lambda points: "".join(map(chr, points))
+)
+finite = st.floats(allow_nan=False, allow_infinity=False)
+documents = st.recursive(
+    st.none() | st.booleans() | integers(100) | finite | texts,
+    lambda inner: st.lists(inner) | st.dictionaries(texts, inner),
+    max_leaves=6,
+)
+instants = st.datetimes(timezones=st.just(timezone.utc))
+TYPES: dict[str, tuple[Any, st.SearchStrategy[Any]]] = {
+    "BOOLEAN": (bool, st.booleans()),
+    "SMALLINT": (int, integers(16)),
+    "INT": (int, integers(32)),
+    "BIGINT": (int, integers(64)),
+    "FLOAT": (float, st.floats(width=32)),
+    "DOUBLE": (float, st.floats()),
+    "DECIMAL(38, 10)": (Decimal, integers(127).map(lambda n: Decimal(f"{n}e-10"))),
+    "TEXT": (str, texts),
+    "TIMESTAMP": (datetime, instants),
+    "DATETIME": (datetime, instants),
+    "DATE": (date, st.dates()),
+    "TIME": (time, st.times()),
+    "UUID": (UUID, st.uuids()),
+    "INET": (str, (st.ip_addresses(v=4) | st.ip_addresses(network="2000::/3")).map(str)),
+    "JSON": (Any, documents),
+    "BYTES": (bytes, st.binary()),
+    "EMBEDDING(3)": (list[float], st.lists(st.floats(-65536, 65536, width=32), min_size=3, max_size=3)),
+    "ENCRYPTED": (Any, st.binary(min_size=76, max_size=76).map(lambda rest: b"\x01" + rest)),
+    "app.mood": (str, st.sampled_from(["sad", "glad"])),
+}
+
+
+def assert_same(kind: str, found: Any, sent: Any) -> None:
+    if kind != "JSON":
+        assert type(found) is type(sent)
+    if sent is not None and kind in ("FLOAT", "EMBEDDING(3)"):  # The server sends the shortest text of a 32-bit float.
+        found = numpy.float32(found).tolist()
+    assert found == sent or (found != found and sent != sent)
+
+
+@pytest.mark.parametrize("kind", TYPES)
+def test_round_trip(admin: Kalam, table: str, kind: str) -> None:
+    python_type, values = TYPES[kind]
+    admin.execute(f"ALTER TABLE {table} ADD COLUMN v {kind}")
+    admin.execute(f"CREATE TOPIC {table}_topic; ALTER TOPIC {table}_topic ADD SOURCE {table} ON INSERT")
+    sent: list[Any] = []
+
+    @examples
+    @given(st.none() | values)
+    def check(value: Any) -> None:
+        sent.append(value)
+        admin.insert(table, id=len(sent), v=value)
+        assert_same(kind, admin.value(f"SELECT v FROM {table} WHERE id = $1", len(sent)), value)
+
+    check()
+    model: Any = dataclasses.make_dataclass("Typed", [("v", python_type if python_type is Any else python_type | None)])
+    with admin.watch(f"SELECT v FROM {table} ORDER BY id", model=model) as live:
+        watched = next(live)
+    consumed = []
+    with Kalam() as db:
+
+        @db.worker(f"{table}_topic", group="g", start="earliest", model=model)
+        def collect(job: Job[Any]) -> None:
+            consumed.append(job)
+            if len(consumed) == len(sent):
+                db.stop()
+
+        db.run()
+    for value, row, job in zip(sent, watched, consumed, strict=True):
+        assert_same(kind, row.v, value)
+        assert_same(kind, job.row.v, f"\\x{value.hex()}" if value and kind == "ENCRYPTED" else value)
+
+
+def test_file_round_trip(admin: Kalam, table: str, tmp_path: Path) -> None:
+    @dataclasses.dataclass
+    class Scan:
+        id: int
+        scan: FileRef
+
+    ann = admin.as_user("ann")
+    insert = f"INSERT INTO {table} (body, scan) VALUES ($1, FILE('f')) RETURNING id, scan"
+
+    @examples
+    @given(st.binary(), st.sampled_from(["a.bin", "grüße 1.bin"]), st.booleans())
+    def check(content: bytes, name: str, from_disk: bool) -> None:
+        (tmp_path / name).write_bytes(content)
+        [row] = ann.upload(insert, "x", files={"f": tmp_path / name if from_disk else File(name, content)}, model=Scan)
+        assert (row.scan.name, row.scan.size) == (name, len(content))
+        assert ann.value(f"UPDATE {table} SET scan = $1 WHERE id = $2 RETURNING scan", row.scan, row.id) == row.scan
+        assert ann.download(table, row.scan) == content
+        with pytest.raises(KalamError, match="FILE_NOT_FOUND"):
+            admin.as_user("bob").download(table, row.scan)
+
+    check()
+
+
+def test_other_parameters(admin: Kalam) -> None:
+    assert admin.value("SELECT $1::VECTOR(2)", numpy.array([1, 0.5], numpy.float32)) == [1, 0.5]
+    assert admin.value("SELECT $1 + $2", numpy.int64(1), numpy.float64(0.5)) == 1.5
+    assert admin.value("SELECT $1::UUID = ANY($2)", UUID(int=1), [UUID(int=1)]) is True
+    noon = datetime(2026, 1, 1, 12, tzinfo=timezone(timedelta(hours=2)))
+    assert admin.value("SELECT $1::TIMESTAMP", noon) == noon
+    for invalid in (noon.replace(tzinfo=None), [float("nan")], object(), {1}):
+        with pytest.raises((TypeError, ValueError)):
+            admin.value("SELECT $1", invalid)
+    with pytest.raises(KalamError, match='column "late"'):
+        admin.value("SELECT TIME '24:00:00' AS late")
+
+
+def test_models(admin: Kalam) -> None:
+    class Note(pydantic.BaseModel):
+        id: int
+
+    assert assert_type(admin.sql("SELECT 1 AS id"), list[Row]) == [{"id": 1}]
+    assert assert_type(admin.sql("SELECT 1 AS id, 2 AS other", model=Note), list[Note]) == [Note(id=1)]
+    assert admin.value("SELECT $1::JSON", Note(id=1)) == {"id": 1}
+    with pytest.raises(KalamError, match="does not match Note"):
+        admin.first("SELECT 'x' AS id", model=Note)

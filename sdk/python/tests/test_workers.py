@@ -1,0 +1,168 @@
+"""Workers: order, retries, leases, crashes and shutdown."""
+
+import asyncio
+import os
+import signal
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+import pytest
+from conftest import Proxy, crash_server, eventually
+
+from kalamdb import AsyncJob, AsyncKalam, Job, Kalam, KalamError
+
+pytestmark = pytest.mark.anyio
+
+
+@pytest.fixture
+def topic(admin: Kalam, table: str) -> str:
+    admin.execute(f"CREATE TOPIC {table}_q; ALTER TOPIC {table}_q ADD SOURCE {table} ON INSERT WHERE body = 'question'")
+    return f"{table}_q"
+
+
+@asynccontextmanager
+async def running(db: AsyncKalam, grace: float = 30) -> AsyncIterator[None]:
+    task = asyncio.create_task(db.run(grace=grace, signals=False))
+    try:
+        yield
+    finally:
+        db.stop()
+        await task
+
+
+def available(admin: Kalam, topic: str) -> list[int]:
+    """Returns the offsets that another member of the group receives."""
+    return [row["offset"] for row in admin.sql(f"CONSUME FROM {topic} GROUP 'g'")]
+
+
+async def test_keys_stay_in_order_through_retries(db: AsyncKalam, topic: str) -> None:
+    for n in range(30):
+        await db.publish(topic, n, key=str(n % 3))
+    done: list[int] = []
+
+    @db.worker(topic, group="g", model=int, start="earliest", concurrency=20)
+    async def handle(job: AsyncJob[int]) -> None:
+        if job.row == 0 and job.attempt == 1:
+            await eventually(lambda: len(done) == 20)
+            raise ValueError
+        done.append(job.row)
+
+    async with running(db):
+        await eventually(lambda: len(done) == 30)
+    assert sorted(done, key=lambda n: n % 3) == sorted(range(30), key=lambda n: n % 3)
+
+
+async def test_a_bad_message_is_released_with_its_reason(db: AsyncKalam, admin: Kalam, topic: str) -> None:
+    await db.publish(topic, "text")
+    await db.publish(topic, 1)
+    calls = []
+
+    @db.worker(topic, group="g", model=int, start="earliest", attempts=2)
+    async def handle(job: AsyncJob[int]) -> None:
+        calls.append((job.offset, job.attempt))
+        if job.row == 1:
+            db.stop()
+
+    await db.run()
+    assert calls == [(0, 1), (0, 2), (1, 1)]
+    assert "does not match int" in str(admin.sql("SELECT * FROM system.topic_groups WHERE topic_id = $1", topic))
+
+
+async def test_once_survives_a_lost_response(proxy: Proxy, admin: Kalam, table: str, topic: str) -> None:
+    admin.as_user("ann").insert(table, id=1, body="question")
+    outcomes = []
+    async with AsyncKalam(proxy.url) as db:
+
+        @db.worker(topic, group="g", start="earliest")
+        async def handle(job: AsyncJob) -> None:
+            db.stop()
+            with pytest.raises(KalamError, match="Statement 1 failed"):
+                async with job.once() as tx:
+                    await tx.as_service().execute("DO $$ BEGIN RAISE EXCEPTION 'no' USING ERRCODE = '55000'; END $$")
+            proxy.lose_response_to = b"ACK"
+            async with job.once() as tx:
+                await tx.insert(table, body="answer")
+            outcomes.append(await job.as_user.value(f"SELECT count(*) FROM {table} WHERE body = 'answer'"))
+
+        await db.run()
+    assert (outcomes, proxy.sent.count(b"ACK "), available(admin, topic)) == ([1], 3, [])
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+async def test_acknowledgments_share_a_request(
+    proxy: Proxy, admin: Kalam, topic: str, is_lost: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    for n in range(5):
+        admin.publish(topic, n)
+    proxy.lose_response_to = b"ACK" if is_lost else None
+    async with AsyncKalam(proxy.url) as db:
+
+        @db.worker(topic, group="g", start="earliest", concurrency=5)
+        async def handle(job: AsyncJob) -> None:
+            db.stop()
+
+        await db.run()
+    assert (proxy.sent.count(b"/api/sql"), proxy.sent.count(b"/topics/ack"), caplog.text) == (1, 5 * is_lost, "")
+    assert admin.value("SELECT lag FROM system.topic_groups WHERE topic_id = $1", topic) == 0
+
+
+async def test_a_server_crash_repeats_nothing(db: AsyncKalam, table: str, topic: str) -> None:
+    ann = db.as_user("ann")
+    await ann.execute(f"INSERT INTO {table} (id, body) SELECT i, 'question' FROM generate_series(1, 40) g(i)")
+    crashed = asyncio.Event()
+
+    @db.worker(topic, group="g", start="earliest", concurrency=5)
+    async def handle(job: AsyncJob) -> None:
+        if job.offset == 10 and not crashed.is_set():
+            crashed.set()
+            await crash_server()
+        async with job.once() as tx:
+            await tx.insert(table, body=job.key)
+
+    answers = f"SELECT id, body FROM {table} WHERE body <> 'question'"
+    async with ann.watch(answers) as live, running(db):
+        while len(rows := await anext(live)) < 40:
+            pass
+    for found in (rows, await ann.sql(answers)):
+        assert sorted(int(row["body"]) for row in found) == list(range(1, 41))
+
+
+async def test_leases_are_renewed_until_the_grace_period_ends(proxy: Proxy, admin: Kalam, table: str) -> None:
+    topic = f"{table}_q"
+    admin.execute(f"CREATE TOPIC {topic} WITH (visibility_timeout_seconds = 1)")
+    admin.publish(topic, {})
+    async with AsyncKalam(proxy.url) as db:
+
+        @db.worker(topic, group="g", start="earliest")
+        async def handle(job: AsyncJob) -> None:
+            await asyncio.Event().wait()
+
+        async with running(db, grace=0):
+            await eventually(lambda: proxy.received.count(b'"lost":[]') >= 4)
+            assert available(admin, topic) == []
+    assert available(admin, topic) == [0]
+
+
+def test_sigterm_finishes_running_handlers_and_releases_the_rest(admin: Kalam, topic: str) -> None:
+    for _ in range(3):
+        admin.publish(topic, {}, key="same")
+    released: list[int] = []
+    with Kalam() as db:
+
+        @db.worker(topic, group="g", start="earliest", concurrency=3)
+        def handle(job: Job) -> None:
+            os.kill(os.getpid(), signal.SIGTERM)
+            while len(released) < 2:
+                released.extend(available(admin, topic))
+
+        db.run()
+    assert sorted(released) == [1, 2]
+    assert admin.value("SELECT lag FROM system.topic_groups WHERE topic_id = $1", topic) == 2
+    assert signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
+
+
+def test_a_missing_topic_stops_all_workers(topic: str) -> None:
+    with Kalam() as db, pytest.raises(KalamError, match="NOT_FOUND"):
+        for name in (topic, "app.missing"):
+            db.worker(name, group="g")(print)
+        db.run()

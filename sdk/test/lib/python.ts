@@ -1,0 +1,29 @@
+// Runs Python with the SDK's sources and its pinned dependencies.
+import { execFile, execFileSync } from 'node:child_process';
+import { join, resolve } from 'node:path';
+import { promisify } from 'node:util';
+
+const root = resolve(import.meta.dirname, '../../..');
+export const sources = join(root, 'sdk/python');
+
+execFileSync(join(root, 'scripts/setup-clients.sh'), ['python-sdk']); // does nothing after `setup.sh test`
+
+/** Returns the standard output, or rejects with all output. By default, a client logs in as `backend`. */
+export async function python(args: string[], env: Record<string, string> = {}): Promise<string> {
+  const { stdout } = await promisify(execFile)(join(root, 'build/deps/clients/python-sdk/bin/python'), args, {
+    cwd: sources,
+    timeout: 280_000,
+    killSignal: 'SIGKILL',
+    env: {
+      KL_IT_SCALE: process.env.KL_IT_SCALE,
+      HYPOTHESIS_STORAGE_DIRECTORY: join(root, 'build/python/hypothesis'),
+      PYTHONPATH: sources,
+      KALAMDB_USER: 'backend',
+      KALAMDB_PASSWORD: 'Long-Enough-7!',
+      ...env,
+    },
+  }).catch((error: Error & { stdout: string }) => {
+    throw new Error(`${error.message}\n${error.stdout}`);
+  });
+  return stdout;
+}
