@@ -1,7 +1,8 @@
 /* The module's descriptor and threads, and the dispatch of other groups' calls (calls.c). */
-#include "groups/move_internal.h"
+#include "groups/tasks_internal.h"
 #include "storage/scan/scan_users.h"
 #include "storage/shard/module.h"
+#include "storage/shard/relay.h"
 #include "storage/shard/routing.h"
 #include "system/gather.h"
 
@@ -24,6 +25,7 @@ static const struct {
     {"catalog", kl__serve_catalog},
     {"probe", kl__serve_probe},
     {"move", kl__serve_move_event},
+    {"task", kl__serve_task},
     {"pull", kl__serve_pull},
     {"freeze", kl__serve_freeze},
     {"digest", kl__serve_digest},
@@ -71,9 +73,9 @@ static enum kl_rc serve(
 
 void kl__groups_start_threads(struct kl_engine *e) {
     static kl__groups_thread *const in_group0[] = {
-        kl__directory_main, kl__waiters_main, kl__mover_main, kl__planner_main, NULL};
-    static kl__groups_thread *const in_others[] = {
-        kl__directory_main, kl__waiters_main, kl__mover_main, kl__feed_main, kl__position_main, kl__streams_main, NULL};
+        kl__directory_main, kl__waiters_main, kl__mover_main, kl__planner_main, kl__tasks_main, NULL};
+    static kl__groups_thread *const in_others[] = {kl__directory_main, kl__waiters_main, kl__mover_main, kl__feed_main,
+        kl__position_main, kl__streams_main, kl__tasks_main, NULL};
     kl__groups_thread *const *mains = kl__owns_global_data(e) ? in_group0 : in_others;
     struct kl__groups_layer *g = e->sharding->layer;
     if (!kl__has_other_groups(e) || !g->is_open) {
@@ -99,6 +101,9 @@ void kl_groups_start(struct kl_engine *e, const struct kl_cluster_peer *seeds, s
 
 static enum kl_rc start(struct kl_engine *e, struct kl_err *err) {
     e->sharding->layer = kl_xcalloc(1, sizeof(*e->sharding->layer));
+    e->sharding->tasks = &kl__group_tasks;
+    pthread_mutex_init(&e->sharding->layer->tasks.lock, NULL);
+    kl__relay_cond_init(&e->sharding->layer->tasks.done);
     if (e->options.sharding.enable) {
         kl__timer_add(e, kl__sharding_apply_setting, POLL_MS, POLL_MS, KL__ON_LEADER);
     }
@@ -121,6 +126,7 @@ static void stop_threads(struct kl_engine *e) {
     for (size_t i = 0; i < n; i++) {
         pthread_join(e->sharding->layer->threads[i], NULL);
     }
+    kl__task_work_stop(e, NULL);
 }
 
 static void deinit(struct kl_engine *e) {
@@ -136,12 +142,17 @@ static void release_shard(struct kl_engine *e, uint16_t shard, bool was_owner) {
     }
 }
 
+static enum kl_rc apply_task(struct kl__replicated *r, const struct kl_op *op, struct kl_err *err) {
+    r->engine->sharding->has_read_tasks = false;
+    return KL_OK;
+}
+
 static const struct kl_peer_source service = {.kind = "groups", .handle = serve};
 
 const struct kl__module kl__groups_module = {
     .name = "groups",
     .records = {{.id = KL_META_GROUP}, {.id = KL_META_PLACEMENT}, {.id = KL_META_MOVE}, {.id = KL_META_FEED},
-        {.id = KL_META_FEED_POSITION}},
+        {.id = KL_META_FEED_POSITION}, {.id = KL_META_TASK, .apply = apply_task}, {.id = KL_META_TASK_STATE}},
     .services = {&service, &kl__group_readers_service, &kl__user_rows_service, &kl__notify_service,
         &kl__gather_service},
     .start = start,

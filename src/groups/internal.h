@@ -21,6 +21,13 @@ struct kl__moves {
     struct kl_histogram pause_ns;
 };
 
+/* This node's work on tasks (task_work.c). */
+struct kl__tasks {
+    pthread_mutex_t lock; /* a leaf lock */
+    pthread_cond_t done;
+    struct kl__task_work *first;
+};
+
 struct kl__groups_layer {
     _Atomic bool is_open;           /* kl_groups_start has run */
     _Atomic bool is_registered;     /* group 0 has accepted a report from this node */
@@ -28,6 +35,7 @@ struct kl__groups_layer {
     _Atomic bool is_group0_missing; /* the last request for group 0's position failed */
     uint64_t trimmed;               /* the feed entries up to this position are deleted; directory thread only */
     struct kl__moves moves;
+    struct kl__tasks tasks;
     /* A feed position that group 0 has reported, and when. It is replaced once this node has reached it. */
     _Atomic uint64_t awaited_position;
     _Atomic int64_t awaited_ms;

@@ -1,6 +1,6 @@
 /* The CLUSTER statements that move shards and change the state of groups. They block in the query pool of group 0's
  * leader, and validate each change on the writer thread. */
-#include "groups/move_internal.h"
+#include "groups/tasks_internal.h"
 #include "modules/users/audit.h"
 #include "query/ddl/ddl.h"
 
@@ -28,7 +28,7 @@ struct request {
     uint64_t n_stops; /* the number of STOP REBALANCE statements before this one */
 };
 
-/* Starts an attempt, unless the shard has arrived or one of the two groups takes part in another move. */
+/* Starts an attempt, unless the shard has arrived or is pinned, or one of the two groups takes part in another move. */
 static enum kl_rc start_attempt(struct kl_engine *e, struct kl_batch *b, void *ctx, struct kl_err *err) {
     struct request *x = ctx;
     const struct kl__shard_placement p = kl__shard_placement(e, x->move.shard);
@@ -44,7 +44,8 @@ static enum kl_rc start_attempt(struct kl_engine *e, struct kl_batch *b, void *c
     if (e->sharding->layer->moves.n_stops != x->n_stops) {
         return kl_fail(err, KL_E_EXEC, "the move was aborted by CLUSTER STOP REBALANCE");
     }
-    if (p.owner != x->target && !kl__group_is_moving(e, p.owner) && !kl__group_is_moving(e, x->target)) {
+    if (p.owner != x->target && !kl__group_is_moving(e, p.owner) && !kl__group_is_moving(e, x->target) &&
+        !kl__shard_is_pinned(e, x->move.shard)) {
         x->source = p.owner;
         x->move.id = kl__move_start(e, b, x->move.shard, x->target);
     }

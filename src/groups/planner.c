@@ -3,7 +3,7 @@
  *
  *     groups/move                     event u8 | pause in milliseconds u32
  *     KL_META_MARK u8 | "rebalance"   -> enum kl__goal u8 */
-#include "groups/move_internal.h"
+#include "groups/tasks_internal.h"
 
 #define BACKOFF_MS 1000 /* time after an abort in which the planner starts no move */
 
@@ -205,7 +205,7 @@ static enum kl_rc plan_move(struct kl_engine *e, struct kl_batch *b, void *ctx, 
     for (unsigned i = 0; source >= 0 && target >= 0 && i < e->user_shards; i++) {
         uint16_t shard = (uint16_t)(KL_SHARD_USER0 + (first + i) % e->user_shards);
         const struct kl__shard_placement p = kl__shard_placement(e, shard);
-        if (p.owner == source && !p.is_lost) {
+        if (p.owner == source && !p.is_lost && !kl__shard_is_pinned(e, shard)) {
             kl__move_start(e, b, shard, (uint16_t)target);
             break;
         }

@@ -41,17 +41,9 @@ static const char *find_unsupported(const struct kl__stmt *s) {
     case KL_PLAN_ALTER_TABLE:
         return is_private && alter_needs_rows(p) ? "an ALTER TABLE that reads the rows of all users" : NULL;
     case KL_PLAN_CREATE_INDEX:
-    case KL_PLAN_DROP_INDEX:
-        return is_private ? "creating or dropping an index of a USER table" : NULL;
-    case KL_PLAN_DROP_TABLE:
-        return is_private && kl_table_is_stored(p->table) ? "dropping a USER table" : NULL;
-    case KL_PLAN_FLUSH:
-    case KL_PLAN_COMPACT:
-        return is_private || p->table == NULL ? "flushing or compacting USER tables on request" : NULL;
+        return is_private ? "creating an index of a USER table" : NULL;
     case KL_PLAN_STANDING:
         return p->standing->user.len == 0 ? "standing queries for all users" : NULL;
-    case KL_PLAN_DROP_NAMESPACE:
-        return p->only_empty ? NULL : "dropping a namespace with its contents";
     case KL_PLAN_DROP_USER:
         return p->user->immediately ? "erasing a user" : NULL;
     case KL_PLAN_CLUSTER:

@@ -13,6 +13,7 @@
  * Each entry is read in two passes. The first builds the batch and handles everything except rows. The second handles
  * rows, because they may need table definitions from the same entry. A change notification needs the row's old version,
  * which the commit removes, so old versions are read before the commit. */
+#include "storage/index/vector.h"
 #include "modules/users/erasure.h"
 #include "query/ddl/storage_probe.h"
 #include "query/ddl/upgrade.h"
@@ -321,6 +322,12 @@ static void publish_catalog(struct follow *f, int64_t seq) {
             /* Restart the relay, which replicates STREAM rows outside the log, because rows in transit from the leader
              * may not match the new table definition. */
             kl__relay_restart(e);
+        }
+        /* Only group 0 has the cleanup records, from which its followers learn this. */
+        for (size_t i = 0; !kl__owns_global_data(e) && d.old_table != NULL && i < d.old_table->n_indexes; i++) {
+            if (d.new_table == NULL || kl_table_index(d.new_table, d.old_table->indexes[i].id) == NULL) {
+                kl__vector_drop(e, d.old_table->indexes[i].id);
+            }
         }
     }
     kl__tables_changed(e, f->writer->cat, f->cat, seq);

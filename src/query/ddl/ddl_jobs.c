@@ -2,6 +2,7 @@
  *
  * They run in the query pool because they block: they read the store to find out whether a table has rows to flush, and
  * they wait for the commit that queues the job. */
+#include "storage/shard/shard_map.h"
 #include "modules/users/export_files.h"
 #include "query/ddl/ddl_internal.h"
 
@@ -27,7 +28,7 @@ static enum kl_rc found_one(void *ctx, const struct kl_scope *scope, struct kl_e
  * delete may be in cold storage. */
 static enum kl_rc has_work(
     struct kl_engine *e, const struct job_type *w, const struct kl_table *t, bool *ret, struct kl_err *err) {
-    *ret = !w->only_hot;
+    *ret = !w->only_hot || (t->type == KL_TABLE_USER && kl__has_other_groups(e));
     enum kl_rc rc = *ret ? KL_OK : kl__each_partition_in(e, KL_CF_ROW, t->id, found_one, ret, err);
     return rc == KL_E_END ? KL_OK : rc;
 }

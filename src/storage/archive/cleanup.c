@@ -5,6 +5,7 @@
  * after a crash. Ids are never reused, so leftover rows are invisible and only waste space.
  *
  * The job is a walk (shard/walk.h). Storage usage needs no update, because ledgers ignore dropped tables. */
+#include "storage/jobs/tasks.h"
 #include "storage/archive/archive.h"
 #include "storage/history/history.h"
 #include "storage/index/vector.h"
@@ -19,6 +20,7 @@
 
 #define TARGET "cleanup"
 #define INDEX_SUBJECT "index"             /* subject of a job whose id is known to be an index */
+#define SHARED_SUBJECT "shared"           /* subject of a job whose id is known to be a shared table */
 #define FILE_OPERATIONS 8                 /* estimated cost of marking a file as garbage */
 #define SEGMENTS_BYTES ((size_t)64 << 20) /* memory limit for the segment records of one partition */
 
@@ -79,6 +81,9 @@ static enum kl_rc forget_segments(
 /* Releases uploaded files and segments, and schedules the removal of the change records of deleted history. */
 static enum kl_rc apply_items(struct kl__walk *walk, struct kl__writer *w, struct kl__shard *s, struct kl_err *err) {
     struct kl_reader r;
+    if (!kl__owns_global_data(w->engine)) { /* forget_cleanup runs only in group 0 */
+        kl__walk_forget(s->batch, KL__WALK_INDEX, walk->number);
+    }
     for (kl_reader_init(&r, kl_buf_view(&walk->items)); r.ptr != r.end; kl_arena_reset(&w->scratch)) {
         enum kl_cf cf = kl_read_u8(&r);
         struct kl_slice key = kl_read_lstr(&r), rest;
@@ -143,14 +148,18 @@ static enum kl_rc remove_keys(struct kl_engine *e, struct removal *r, struct kl_
 static enum kl_rc run_cleanup(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
     struct removal r = {.job = job, .table = kl__job_table(job)};
     char key[KL_TABLE_KEY_BYTES];
-    struct kl_pinned record;
-    enum kl_rc rc =
-        kl_store_get(e->options.store, NULL, KL_CF_META, kl_table_key(KL_META_CLEANUP, r.table, key), &record, err);
+    struct kl_pinned record = {0};
+    enum kl_rc rc = kl__job_is_part(job) ? KL_OK
+                                         : kl_store_get(e->options.store, NULL, KL_CF_META,
+                                               kl_table_key(KL_META_CLEANUP, r.table, key), &record, err);
     if (rc == KL_E_NOT_FOUND) {
         return KL_E_UNCHANGED;
     }
     KL_TRY(rc);
     kl_pinned_release(&record);
+    if (kl__job_needs_groups(e, job) && strcmp(kl__job_subject(job), SHARED_SUBJECT) != 0) {
+        return kl__task_run_job(e, job, err);
+    }
     kl__vector_drop(e, r.table);
     KL_TRY(remove_keys(e, &r, err));
     kl__garbage_sweep(e, 1000);
@@ -189,6 +198,9 @@ void kl__cleanup_start(struct kl_engine *e, uint32_t table, const struct kl_cat 
     kl__cleanup_job_id(table, id);
     struct kl__job_request r = {
         .kind = "cleanup", .table = table, .parameters = kl_slice_str(parameters), .key = kl_slice_str(key)};
+    if (t != NULL && kl_table_is_shared(t)) {
+        r.subject = KL_S(SHARED_SUBJECT);
+    }
     for (size_t i = 0; t == NULL && before != NULL && i < kl_cat_n_tables(before); i++) {
         if (kl_table_index(kl_cat_table_at(before, i), table) != NULL) {
             r.subject = KL_S(INDEX_SUBJECT);

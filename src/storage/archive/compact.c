@@ -8,6 +8,7 @@
  * The new segment covers exactly the _seq range of the old ones, even where rows were removed, so the partition's
  * watermark does not change. Tombstones are dropped once their retention period has passed. Old files are kept as long
  * as a snapshot may read them (garbage.c). */
+#include "storage/jobs/tasks.h"
 #include "storage/archive/archive.h"
 #include "storage/archive/segment_writer.h"
 
@@ -282,6 +283,9 @@ static enum kl_rc compact_scope(void *ctx, const struct kl_scope *scope, struct 
 
 /* Runs a compaction job, which thoroughly compacts every partition of its table. */
 static enum kl_rc run_compaction(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
+    if (kl__job_needs_groups(e, job)) {
+        return kl__task_run_job(e, job, err);
+    }
     struct compaction c = {0};
     enum kl_rc rc = kl__segment_build_init(&c.build, e, kl__job_table(job), kl__job_stop(job));
     if (rc == KL_OK) {

@@ -13,6 +13,7 @@
  *
  * Each step ends with a sync. Several threads flush partitions concurrently, so that they share disk syncs and commits.
  * Flushing thousands of users with a few rows each therefore takes only seconds. */
+#include "storage/jobs/tasks.h"
 #include "storage/archive/archive.h"
 #include "storage/archive/segment_writer.h"
 
@@ -396,13 +397,16 @@ static enum kl_rc flush_partitions(struct flushes *all, struct kl_err *err) {
 static enum kl_rc run_flush(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
     struct flushes all = {.job = job, .lock = PTHREAD_MUTEX_INITIALIZER};
     int64_t start_ns = kl_clock_mono_ns();
+    all.only_due = kl_slice_eq(kl_slice_str(kl__job_subject(job)), KL__FLUSH_DUE);
+    if (!all.only_due && kl__job_needs_groups(e, job)) {
+        return kl__task_run_job(e, job, err);
+    }
     if (kl__segment_build_init(&all.build, e, kl__job_table(job), kl__job_stop(job)) != KL_OK) {
         enum kl_rc rc = kl__segment_build_ended(&all.build, KL_OK, err);
         kl__segment_build_deinit(&all.build);
         return rc;
     }
     const struct kl_table *t = all.build.table;
-    all.only_due = kl_slice_eq(kl_slice_str(kl__job_subject(job)), KL__FLUSH_DUE);
     kl__cold_register_table(e, t->id);
     kl__job_set_message(job, "Moving rows of %s", t->qualified.ptr);
     enum kl_rc rc = flush_partitions(&all, err);

@@ -110,6 +110,7 @@ static enum kl_rc run_kind(struct kl__jobs *j, const struct kl__job_kind *k, str
             ? k->run(j->engine, job, err)
             : kl_fail(err, KL_E_INTERNAL,
                   "aborted because the server crashed %u times in a row while the job was running", job->crashes);
+    rc = rc == KL_E_END && job->is_deferred ? KL_OK : rc;
     if (rc != KL_OK && rc != KL_E_UNCHANGED && rc != KL_E_CANCELLED && !job->stop) {
         if (err->msg[0] == '\0') {
             kl_fail(err, rc, "%s", kl_rc_name(rc));

@@ -6,6 +6,7 @@
  *
  * jobs.lock is a leaf lock, except for the writer's mailbox. It is not held while a job runs or while waiting for a
  * commit. A thread that uses a job without the lock sets the job's `busy` flag, so that it is not freed. */
+#include "storage/jobs/tasks.h"
 #include "duck/duck.h"
 #include "storage/jobs/jobs_internal.h"
 #include "storage/shard/peers.h"
@@ -208,11 +209,19 @@ bool kl__job_is_active(struct kl_engine *e, struct kl_slice key) {
     return found;
 }
 
+static struct kl__job *add_new_job(struct kl__jobs *j, const char *prefix, const struct kl__job_request *r) {
+    char id[KL__JOB_ID_BYTES];
+    do {
+        snprintf(id, sizeof(id), "%s-%012llx", prefix, (unsigned long long)(kl_random_u64() & 0xffffffffffffull));
+    } while (find_job(j, kl_slice_str(id)) != NULL);
+    add_job(j, kl__job_new(id, r));
+    return j->newest;
+}
+
 /* Creates a job for the request and adds it to the list. The caller holds the lock. */
 static enum kl_rc create_job(
     struct kl__jobs *j, const struct kl__job_request *r, struct kl__job **ret, struct kl_err *err) {
     const struct kl__known_kind *k = kind_of(j, r->kind);
-    char id[KL__JOB_ID_BYTES];
     KL_ASSERT(k != NULL && k->kind->forget == NULL);
     if (j->stopping) {
         return kl_fail(err, KL_E_SHUTTING_DOWN, "the server is shutting down");
@@ -225,12 +234,7 @@ static enum kl_rc create_job(
     if (same != NULL) {
         return kl_fail(err, KL_E_EXISTS, "Job with idempotency key '%s' is already running or queued", same->key);
     }
-    do {
-        snprintf(
-            id, sizeof(id), "%s-%012llx", k->kind->prefix, (unsigned long long)(kl_random_u64() & 0xffffffffffffull));
-    } while (find_job(j, kl_slice_str(id)) != NULL);
-    *ret = kl__job_new(id, r);
-    add_job(j, *ret);
+    *ret = add_new_job(j, k->kind->prefix, r);
     return KL_OK;
 }
 
@@ -314,6 +318,51 @@ enum kl_rc kl__job_cancel(struct kl_engine *e, struct kl_slice id, struct kl_err
     }
     pthread_mutex_unlock(&j->lock);
     return rc;
+}
+
+/* ---- jobs of tasks ---- */
+
+struct kl__job *kl__job_begin_transient(struct kl_engine *e, const struct kl__job_request *r) {
+    struct kl__job *job = NULL;
+    pthread_mutex_lock(&e->jobs->lock);
+    if (r->key.len == 0 || find_active(e->jobs, r->key, r->kind, r->table) == NULL) {
+        job = add_new_job(e->jobs, "TA", r);
+        job->is_transient = job->busy = true;
+        job->status = KL__JOB_RUNNING;
+        job->started_us = job->created_us;
+        job->node = (uint16_t)e->options.server_info.node_id;
+    }
+    pthread_mutex_unlock(&e->jobs->lock);
+    return job;
+}
+
+void kl__job_end_transient(struct kl__job *job) {
+    struct kl__jobs *j = job->jobs;
+    pthread_mutex_lock(&j->lock);
+    job->busy = false;
+    job->finished_us = kl_clock_wall_us();
+    if (job->status != KL__JOB_CANCELLED) { /* KILL JOB has stored a record, which must expire */
+        drop_job(j, job);
+    }
+    pthread_mutex_unlock(&j->lock);
+}
+
+bool kl__job_has_ended(struct kl__jobs *j, struct kl_slice id, bool if_absent) {
+    pthread_mutex_lock(&j->lock);
+    const struct kl__job *job = find_job(j, id);
+    bool ended = j->started && (job != NULL ? has_ended(job) && job->index != UINT64_MAX : if_absent);
+    pthread_mutex_unlock(&j->lock);
+    return ended;
+}
+
+bool kl__job_is_part(const struct kl__job *job) { return job->is_part; }
+
+bool kl__job_needs_groups(struct kl_engine *e, const struct kl__job *job) {
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
+    const struct kl_table *t = kl_cat_table_by_id(cat, job->table);
+    bool is_shared = t != NULL && kl_table_is_shared(t);
+    kl_cat_release(cat);
+    return !is_shared && !job->is_part && kl__has_other_groups(e) && kl__owns_global_data(e);
 }
 
 /* ---- start and stop ---- */

@@ -14,6 +14,7 @@ struct kl__job {
     uint32_t table;
     char *type, *subject, *parameters, *key; /* owned by the job */
     int64_t created_us;
+    bool is_transient, is_part; /* see tasks.h */
     /* Fields that any thread may access. */
     _Atomic bool stop;
     bool last_step;            /* the job has begun its final step and can no longer be cancelled */
@@ -58,6 +59,11 @@ struct kl__jobs {
     unsigned n_started;             /* number of runners that have been started */
     bool loaded, started, stopping; /* loaded: the job records have been read; started: jobs run on this node */
 };
+
+/* Ends a job of kl__job_begin_transient, which must not be used afterwards. */
+void kl__job_end_transient(struct kl__job *job);
+/* Returns true if jobs run on this node and this one has finished. `if_absent` is the result for an unknown job. */
+bool kl__job_has_ended(struct kl__jobs *j, struct kl_slice id, bool if_absent);
 
 /* ---- jobs.c; the caller holds the lock ---- */
 /* Returns the job's kind, or NULL if the kind is not registered. */

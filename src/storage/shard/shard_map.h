@@ -51,6 +51,10 @@ struct kl__sharding {
     _Atomic int64_t feed_seq;       /* the highest _seq of that entry */
     int64_t previous_feed_seq;      /* feed_seq before the last commit that changed it; writer thread only */
     struct kl__groups_layer *layer; /* the state of groups/ */
+    const struct kl__task_ops *tasks;
+    /* The constraints that tasks are validating, and whether they are current; writer thread only. */
+    struct kl__proposal *proposals;
+    bool has_read_tasks;
     /* Former owners no longer read the files of the shards that were acquired before this monotonic time. */
     _Atomic int64_t readers_checked_ns;
 
