@@ -3,6 +3,7 @@
  * Threads: any thread may read. Changes run on the metadata shard's writer, between kl_catalog_begin and publish or
  * abort. */
 #include "catalog/internal.h"
+#include "catalog/reference.h"
 
 const char *kl_key_action_name(enum kl_key_action a) {
     static const char *const names[] = {"NO ACTION", "RESTRICT", "CASCADE", "SET NULL", "SET DEFAULT"};
@@ -86,7 +87,7 @@ static bool find_unique(struct kl_reference *r) {
 }
 
 /* Resolves a foreign key against its two tables. Returns false if a column or the parent's unique key is missing. */
-static bool link_tables(
+bool kl_reference_link(
     struct kl_table *child, struct kl_table *parent, const struct kl_foreign_key *key, struct kl_reference *ret) {
     *ret = (struct kl_reference){.key = key, .child = child, .parent = parent};
     return find_column_positions(child, key->column_ids, key->n_cols, ret->cols) &&
@@ -96,7 +97,7 @@ static bool link_tables(
 enum kl_rc kl_cat_reference(const struct kl_cat *cat, struct kl_table *child, const struct kl_foreign_key *key,
     struct kl_reference *ret, struct kl_err *err) {
     struct kl_table *parent = is_named(child, key->parent) ? child : find_table(cat, key->parent);
-    if (parent && parent->type == child->type && link_tables(child, parent, key, ret)) {
+    if (parent && parent->type == child->type && kl_reference_link(child, parent, key, ret)) {
         return KL_OK;
     }
     return kl_fail(err, KL_E_CORRUPT, "foreign key \"%s\" of table %s references a missing table or key", key->name,
@@ -199,7 +200,7 @@ enum kl_rc kl_cat_resolve_foreign_key(const struct kl_cat *cat, struct kl_table 
         ret->parent_column_ids[i] = parent->cols[parent->pk[i]].id;
     }
     KL_TRY(name_key(cat, child, def, arena, &ret->name, err));
-    if (!link_tables(child, parent, ret, &r)) {
+    if (!kl_reference_link(child, parent, ret, &r)) {
         return kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_INVALID_FOREIGN_KEY,
             "there is no unique constraint matching given keys for referenced table \"%s\"", parent->name);
     }
@@ -266,7 +267,7 @@ enum kl_rc kl_catalog__reject_if_in_foreign_key(
 static enum kl_rc check_link(
     struct kl_table *child, struct kl_table *parent, const struct kl_foreign_key *key, struct kl_err *err) {
     struct kl_reference r;
-    if (link_tables(child, parent, key, &r)) {
+    if (kl_reference_link(child, parent, key, &r)) {
         return check_types(&r, err);
     }
     kl_fail_state(err, KL_E_EXEC, KL_STATE_DEPENDENT_OBJECTS_STILL_EXIST,

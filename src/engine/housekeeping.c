@@ -43,10 +43,13 @@ static void release_shard(struct kl_engine *e, uint16_t shard, bool was_owner) {
     kl__streams_drop_table(e->shards[shard].streams, 0); /* all tables */
 }
 
+extern const struct kl__task_kind kl__fill_task;
+
 const struct kl__module kl__housekeeping_module = {
     .name = "housekeeping",
     .records = {{.id = KL_META_MARK}},
     .jobs = {&kl__all_users_kind},
+    .tasks = {&kl__fill_task},
     .timers =
         {
             {kl__counters_sweep, KL__SWEEP_MS, KL__SWEEP_MS, KL__ON_ALL_NODES},

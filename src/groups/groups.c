@@ -5,6 +5,7 @@
 #include "storage/shard/relay.h"
 #include "storage/shard/routing.h"
 #include "system/gather.h"
+#include "txn/dml/proposal.h"
 
 #include <stdlib.h>
 
@@ -131,6 +132,7 @@ static void stop_threads(struct kl_engine *e) {
 
 static void deinit(struct kl_engine *e) {
     if (e->sharding != NULL) {
+        kl__proposals_free(e->sharding->proposals);
         free(e->sharding->layer);
     }
 }

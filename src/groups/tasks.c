@@ -83,6 +83,7 @@ struct run {
     struct kl_engine *engine;
     const struct kl__task_request *request;
     uint64_t number;
+    int64_t first_id; /* identifies the term in which the task began */
     bool has_reported[KL_RAFT_GROUPS_MAX];
     struct kl_buf response;
 };
@@ -196,7 +197,7 @@ static enum kl_rc check_stop(const struct run *x, struct kl_err *err) {
     if (x->engine->stopping) {
         return kl_fail(err, KL_E_SHUTTING_DOWN, "the server is shutting down");
     }
-    if (x->engine->follows) {
+    if (x->engine->follows || x->engine->first_id != x->first_id) {
         return kl__fail_not_leader(x->engine, err);
     }
     if (x->request->job->stop) {
@@ -245,14 +246,14 @@ static enum kl_rc await_groups(struct run *x, struct kl_err *err) {
 
 /* Implements kl__task_run. */
 static enum kl_rc run_task(struct kl_engine *e, const struct kl__task_request *q, struct kl_err *err) {
-    if (!kl__has_other_groups(e) && q->kind != NULL) {
+    if (!kl__has_other_groups(e) && q->kind != NULL && q->kind->run != NULL) {
         struct kl__task t = {.engine = e, .job = q->job, .input = q->input};
         enum kl_rc rc = q->kind->run(&t, err);
         rc = rc == KL_OK && q->collect != NULL ? q->collect(q->ctx, 0, kl_buf_view(&t.result), err) : rc;
         kl_buf_deinit(&t.result);
         return rc;
     }
-    struct run x = {.engine = e, .request = q};
+    struct run x = {.engine = e, .request = q, .first_id = e->first_id};
     KL_TRY(kl__groups_change(e, put_record, &x, err));
     kl_pool_wait_begin();
     enum kl_rc rc = await_groups(&x, err);

@@ -13,7 +13,6 @@
  * Each entry is read in two passes. The first builds the batch and handles everything except rows. The second handles
  * rows, because they may need table definitions from the same entry. A change notification needs the row's old version,
  * which the commit removes, so old versions are read before the commit. */
-#include "storage/index/vector.h"
 #include "modules/users/erasure.h"
 #include "query/ddl/storage_probe.h"
 #include "query/ddl/upgrade.h"
@@ -21,6 +20,7 @@
 #include "replica/repair.h"
 #include "replica/replica.h"
 #include "replica/state.h"
+#include "storage/index/vector.h"
 #include "storage/scan/tiers.h"
 #include "storage/shard/module.h"
 #include "storage/shard/relay.h"

@@ -18,6 +18,7 @@
 #include "storage/shard/sequence.h"
 #include "storage/shard/shard_map.h"
 #include "storage/shard/standing_ops.h"
+#include "txn/dml/proposal.h"
 #include "txn/internal.h"
 #include "txn/topic_ops.h"
 
@@ -226,6 +227,10 @@ enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, 
     KL_TRY(check_leadership(ws, err));
     KL_TRY(kl__txn_validate(ws, NULL, &n, err));
     KL_TRY(kl__txn_validate_watched(ws, &n, err));
+    for (size_t i = 0; !kl__owns_global_data(ws->engine) && i < own->n_changes; i++) {
+        const struct kl_change *c = &own->changes[i];
+        KL_TRY(kl__proposals_check_write(w, c, kl__writer_shard(own, c->shard)->batch, err));
+    }
     if (kl__workspace_has_ddl(ws)) {
         KL_TRY(kl__txn_validate_migration(ws, err));
         KL_TRY(kl_catalog_merge(ws->engine->options.catalog, ws->own, err));

@@ -7,6 +7,7 @@
  *
  * Other changes to a parent are not conflicts, so children can be added while their parent is being updated. */
 #include "storage/shard/watch.h"
+#include "txn/dml/proposal.h"
 #include "txn/internal.h"
 
 #define UNIQUE_ON_WRITER 2000 /* maximum number of unique index entries that the final validation may read again */
@@ -131,13 +132,7 @@ enum kl_rc kl__txn_validate_unique_parents(
 static bool is_new_key(const struct kl__workspace *ws, const struct kl_table *child, const struct kl_foreign_key *key) {
     const struct kl_table *committed =
         ws->own != NULL ? kl_cat_table_by_id(kl_catalog_base(ws->own), child->id) : child;
-    const struct kl_foreign_key *known =
-        committed != NULL ? kl_table_foreign_key(committed, kl_slice_str(key->name)) : NULL;
-    return !key->rules.not_valid &&
-           (known == NULL || known->n_cols != key->n_cols || strcmp(known->parent.name, key->parent.name) != 0 ||
-               strcmp(known->parent.ns, key->parent.ns) != 0 ||
-               memcmp(known->column_ids, key->column_ids, sizeof(key->column_ids)) != 0 ||
-               memcmp(known->parent_column_ids, key->parent_column_ids, sizeof(key->column_ids)) != 0);
+    return !key->rules.not_valid && !kl__key_is_enforced(committed, key);
 }
 
 bool kl__txn_has_parents(const struct kl__workspace *ws, struct kl_table *t, const struct kl_scope *scope,

@@ -170,4 +170,7 @@ void kl__txn_mark_archived(
 /* Discards the files to which a large transaction's changes were written before its commit, if there are any. */
 void kl__txn_drop_bulks(struct kl__workspace *ws);
 
+/* Returns true if the transaction's DDL depends on the rows of the table (watched_tables.c). */
+bool kl__workspace_watches(const struct kl__workspace *ws, uint32_t table);
+
 #endif

@@ -5,6 +5,7 @@
  * its NOT NULL, CHECK and foreign key constraints. A row that does not is a conflict: the transaction restarts, and its
  * DDL statement then reports the violation. */
 #include "storage/shard/watch.h"
+#include "txn/dml/proposal.h"
 #include "txn/internal.h"
 
 #include <stdlib.h>
@@ -64,6 +65,14 @@ enum kl_rc kl__workspace_watch(struct kl__workspace *ws, uint32_t table, bool no
     return rc;
 }
 
+bool kl__workspace_watches(const struct kl__workspace *ws, uint32_t table) {
+    const struct kl__txn_watch *x = ws->watches;
+    while (x != NULL && x->watch.table != table) {
+        x = x->next;
+    }
+    return x != NULL;
+}
+
 void kl__txn_end_watches(struct kl__workspace *ws) {
     for (struct kl__txn_watch *x = ws->watches, *next; x != NULL; x = next) {
         next = x->next;
@@ -78,8 +87,7 @@ struct row_check {
     const struct kl__workspace *ws;
     struct kl_table *table;
     struct kl_expr **checks;
-    struct kl_session session; /* session of the user who owns the row */
-    struct kl_steps steps;
+    struct kl_slice user; /* the owner of the row */
     struct kl_arena arena;
 };
 
@@ -95,24 +103,10 @@ static enum kl_rc fail_violation(const struct kl_table *t, struct kl_err *err) {
 static bool row_is_valid(struct row_check *f, struct kl_slice bytes, int64_t seq) {
     const struct kl_table *t = f->table;
     struct kl_row_view view;
-    struct kl_val *vals = KL_ARENA_ARRAY(&f->arena, struct kl_val, t->n_cols + 1), ok;
-    struct kl_err ignored;
-    bool good = vals != NULL && kl_table_open_row(t, bytes, seq, &view) == KL_OK;
-    for (size_t i = 0; good && i < t->n_cols; i++) {
-        good = kl_table_get(t, &view, (unsigned)i, &f->arena, &vals[i]) == KL_OK &&
-               (t->cols[i].nullable || !vals[i].null) && kl_declared_fit(&t->cols[i].declared, &vals[i], NULL) == KL_OK;
-    }
-    const struct kl_scope scope = kl_table_scope(t, f->session.user, f->ws->engine->user_shards);
-    if (!good || !kl__txn_has_parents(f->ws, f->table, &scope, &view, &f->arena)) {
-        return false;
-    }
-    vals[t->n_cols] = kl_val_i64(seq);
-    struct kl_eval ev = {.row = vals, .session = &f->session, .arena = &f->arena, .steps = &f->steps};
-    for (size_t i = 0; good && i < t->n_checks; i++) {
-        kl_err_clear(&ignored);
-        good = kl_expr_eval(f->checks[i], &ev, &ok, &ignored) == KL_OK && (ok.null || ok.b);
-    }
-    return good;
+    const struct kl_scope scope = kl_table_scope(t, f->user, f->ws->engine->user_shards);
+    return kl_table_open_row(t, bytes, seq, &view) == KL_OK &&
+           kl__check_definition(t, f->checks, &view, f->user, &f->arena, NULL) == KL_OK &&
+           kl__txn_has_parents(f->ws, f->table, &scope, &view, &f->arena);
 }
 
 static enum kl_rc validate_row(void *ctx, struct kl_slice bytes, int64_t seq, struct kl_err *err) {
@@ -140,9 +134,7 @@ static enum kl_rc bind_checks(struct row_check *f, struct kl_err *err) {
 /* Validates the rows written to one watched table since the last call, and adds their number to *n. Returns
  * KL_E_CONFLICT on a violation. */
 static enum kl_rc validate_table(struct kl__workspace *ws, struct kl__txn_watch *x, size_t *n, struct kl_err *err) {
-    struct row_check f = {.ws = ws,
-        .table = kl_cat_table_by_id(ws->cat, x->watch.table),
-        .steps = kl_steps_with_deadline((struct kl_deadline){0})};
+    struct row_check f = {.ws = ws, .table = kl_cat_table_by_id(ws->cat, x->watch.table)};
     struct kl__watched w = kl__watch_take(ws->engine, &x->watch);
     enum kl_rc rc = f.table != NULL ? kl__txn_validate_watched_parent(ws, f.table, &w, err) : KL_OK;
     if (rc == KL_OK && f.table == NULL && x->none && w.n > 0) {
@@ -162,7 +154,7 @@ static enum kl_rc validate_table(struct kl__workspace *ws, struct kl__txn_watch 
         const struct kl__partition partition = {.engine = ws->engine,
             .table = f.table,
             .scope = kl_table_scope(f.table, w.rows[i].user, ws->engine->user_shards)};
-        f.session = (struct kl_session){.user = w.rows[i].user, .role = KL_ROLE_USER};
+        f.user = w.rows[i].user;
         rc = kl__visit_row_at(&partition, w.rows[i].seq, validate_row, &f, err);
     }
     kl_arena_deinit(&f.arena);

@@ -9,6 +9,7 @@
  *
  * Every step is idempotent, so an interrupted backfill simply starts over. */
 #include "modules/standing/internal.h"
+#include "modules/standing/shards.h"
 #include "modules/state.h"
 #include "storage/scan/scan.h"
 #include "storage/shard/replicate.h"
@@ -264,6 +265,9 @@ static enum kl_rc apply_entries(struct kl__cmd *c, struct kl__writer *w, struct 
 
 static enum kl_rc sweep_scope(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct backfill *f = ctx;
+    if (!kl__owns_shard(f->engine, scope->shard)) {
+        return KL_OK;
+    }
     f->scope = *scope;
     kl__standing_state_key(&f->from, scope, f->id, 0, KL_SLICE_NONE);
     const struct kl_iter_options o = {.cf = KL_CF_DEAD, .prefix = kl__standing_key_view(&f->from)};
@@ -288,12 +292,40 @@ static enum kl_rc sweep_user(void *ctx, const struct kl_scope *scope, struct kl_
     return scope->user.len > 0 ? sweep_scope(ctx, scope, err) : KL_OK;
 }
 
+static enum kl_rc sweep_users(struct backfill *f, struct kl_err *err) {
+    KL_TRY(wait_for_writers(f, err));
+    return kl__standing_each_scope(f->engine, NULL, true, sweep_user, f, err);
+}
+
+static enum kl_rc run_cleanup_task(struct kl__task *t, struct kl_err *err) {
+    const struct kl_deadline until = {.cancelled = kl__job_stop(t->job)};
+    struct kl_reader r;
+    kl_reader_init(&r, t->input);
+    return sweep_users(&(struct backfill){.engine = t->engine, .id = (int64_t)kl_read_le64(&r), .until = &until}, err);
+}
+
+const struct kl__task_kind kl__standing_cleanup_task = {"query_cleanup", run_cleanup_task};
+
+/* Runs a task on the query in all Raft groups. The caller always ends *ret with kl__task_end. */
+static enum kl_rc run_in_groups(
+    const struct backfill *f, const struct kl__task_kind *kind, struct kl__job **ret, struct kl_err *err) {
+    char bytes[KL__GENERATION_BYTES];
+    const struct kl_slice input = kl__standing_generation_encode(f->id, f->query != NULL ? f->query->stamp : 0, bytes);
+    *ret = kl__job_begin_transient(f->engine, &(struct kl__job_request){.kind = kind->name, .parameters = KL_S("{}")});
+    return kl__task_run(
+        f->engine, &(struct kl__task_request){.kind = kind, .job = *ret, .input = input, .until = f->until}, err);
+}
+
 /* Removes a dropped query's entries. A query of the shared scope may have entries for every user. Those are removed
  * first, so that the records in the shared scope restart an interrupted cleanup. */
 static enum kl_rc sweep_dropped(struct backfill *f, const struct kl_scope *scope, struct kl_err *err) {
-    if (scope->user.len == 0) {
-        KL_TRY(wait_for_writers(f, err));
-        KL_TRY(kl__standing_each_scope(f->engine, NULL, true, sweep_user, f, err));
+    if (scope->user.len == 0 && kl__has_other_groups(f->engine)) {
+        struct kl__job *job;
+        enum kl_rc rc = run_in_groups(f, &kl__standing_cleanup_task, &job, err);
+        kl__task_end(f->engine, job);
+        KL_TRY(rc);
+    } else if (scope->user.len == 0) {
+        KL_TRY(sweep_users(f, err));
     }
     return sweep_scope(f, scope, err);
 }
@@ -339,6 +371,10 @@ static enum kl_rc apply_record_update(struct kl__cmd *c, struct kl__writer *w, s
     enum kl_rc rc = q->is_removed ? KL_E_NOT_FOUND : kl__standing_definition_get(w, q, &d, &c->err);
     if (rc == KL_OK && q->topic == NULL) {
         kl__standing_definition_delete(w->engine, s->batch, &d);
+    } else if (rc == KL_OK && (q->is_behind || q->needs_restart) && kl__standing_is_global(w->engine, q)) {
+        d.stamp = kl_random_u64() | 1; /* the next stamp is derived from this one, and must be new */
+        d.table_version = 0;
+        kl__standing_definition_put(w->engine, s->batch, &d);
     } else if (rc == KL_OK && q->is_behind && d.stamp != 0) {
         d.stamp = 0;
         kl__standing_definition_put(w->engine, s->batch, &d);
@@ -412,16 +448,40 @@ static enum kl_rc run_backfill(struct backfill *f, struct kl_err *err) {
                       : sweep_scope(f, &scope, err);
 }
 
+static enum kl_rc run_backfill_task(struct kl__task *t, struct kl_err *err) {
+    const struct kl_deadline until = {.cancelled = kl__job_stop(t->job)};
+    struct kl__standing_query *q = kl__standing_by_generation(t->engine, t->input);
+    if (q == NULL) {
+        return kl_fail(err, KL_E_CANCELLED, "the standing query was changed or dropped before its initial scan");
+    }
+    struct backfill f = {.engine = t->engine, .query = q, .id = q->definition.id, .until = &until};
+    enum kl_rc rc = run_backfill(&f, err);
+    kl_buf_deinit(&f.chunk);
+    kl__standing_unref(q);
+    return rc;
+}
+
+const struct kl__task_kind kl__standing_backfill_task = {"query_backfill", run_backfill_task};
+
 enum kl_rc kl__standing_backfill_query(
     struct kl_engine *e, struct kl__standing_query *q, const struct kl_deadline *until, struct kl_err *err) {
     struct backfill f = {.engine = e, .query = q, .id = q->definition.id, .until = until};
     int64_t leader_first_id = e->first_id;
+    struct kl__job *job = NULL;
+    bool needs_groups = kl__has_other_groups(e) && kl__standing_is_global(e, q) &&
+                        (q->bound.plan == NULL || q->bound.plan->table->type == KL_TABLE_USER);
     q->n_backfills++;
-    enum kl_rc rc = run_backfill(&f, err);
+    enum kl_rc rc = needs_groups ? run_in_groups(&f, &kl__standing_backfill_task, &job, err) : run_backfill(&f, err);
+    if (needs_groups && q->stamp != kl__standing_shared_stamp(q)) { /* the stamp is older than sharding */
+        q->needs_restart = true;
+    }
     rc = rc == KL_OK && (e->follows || e->first_id != leader_first_id) ? kl__fail_not_leader(e, err) : rc;
     if (rc == KL_OK) {
         q->is_current = true;
         kl__standing_store(e, q);
+    }
+    if (job != NULL) {
+        kl__task_end(e, job);
     }
     q->n_backfills--;
     e->modules->standing->has_work |= rc != KL_OK;

@@ -2,6 +2,7 @@
 #ifndef KL_MODULES_STANDING_INTERNAL_H
 #define KL_MODULES_STANDING_INTERNAL_H
 
+#include "storage/shard/shard_map.h"
 #include "modules/standing/standing.h"
 
 #define KL__STANDING_TARGET "standing"
@@ -34,6 +35,7 @@ struct kl__standing_query {
     _Atomic bool is_current; /* the topic has received the query's complete result */
     /* the query has missed changes; commits skip it and mark its record as needing a backfill */
     _Atomic bool is_behind;
+    _Atomic bool needs_restart;      /* a Raft group needs a new backfill, but commits still match the query */
     _Atomic bool has_failed;         /* evaluating the query has failed for at least one row */
     _Atomic bool is_removed;         /* the query was dropped, or this object was replaced */
     _Atomic bool has_logged_failure; /* a failed backfill has already been logged */
@@ -109,6 +111,21 @@ struct kl__standing_writer {
     unsigned n_posted;                         /* number of backlogs for which a matching command has been posted */
     int64_t steps;                             /* CPU budget that remains for those posted matching commands */
 };
+
+/* ---- groups.c ---- */
+#define KL__GENERATION_BYTES 24
+/* Returns true if the query's stamp must be the same in all Raft groups. */
+static inline bool kl__standing_is_global(const struct kl_engine *e, const struct kl__standing_query *q) {
+    return q->definition.user.len == 0 && kl__is_sharded(e);
+}
+/* Returns the stamp for the backfill of such a query. */
+uint64_t kl__standing_shared_stamp(const struct kl__standing_query *q);
+/* Encodes a query's id and stamp for another group. */
+struct kl_slice kl__standing_generation_encode(int64_t id, uint64_t stamp, char out[KL__GENERATION_BYTES]);
+/* Returns a reference to the query with the encoded id and stamp, or NULL. */
+struct kl__standing_query *kl__standing_by_generation(struct kl_engine *e, struct kl_slice generation);
+/* Requests a new stamp and a backfill from group 0. Blocks. */
+void kl__standing_request_restart(struct kl_engine *e, const struct kl__standing_query *q);
 
 /* ---- record.c ---- */
 enum kl__standing_kind { /* these values are stored on disk as key bytes */

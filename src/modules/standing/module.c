@@ -25,6 +25,8 @@ const struct kl__module kl__standing_module = {
     .records = {{.id = KL_QUERIES_ID, .apply = apply_record}},
     .timers = {{kl__standing_schedule_maintenance, MAINTENANCE_MS, MAINTENANCE_MS, KL__ON_LEADER}},
     .due = {[KL__DUE_STANDING] = &kl__standing_task},
+    .tasks = {&kl__standing_backfill_task, &kl__standing_cleanup_task},
+    .services = {&kl__standing_restart_service},
     .start = kl__standing_start,
     .deinit = kl__standing_free,
     .become_leader = kl__standing_become_leader,

@@ -196,7 +196,10 @@ static struct kl__standing_query *new_query(struct kl__standing *s, struct kl_sl
         bind_query(s, q, cat, prebound);
     }
     q->is_counted = q->is_current = q->topic != NULL && is_backfilled(q, cat);
-    q->stamp = q->is_current ? q->definition.stamp : kl_random_u64() | 1;
+    q->stamp = q->definition.stamp;
+    if (!q->is_current) {
+        q->stamp = kl__standing_is_global(s->engine, q) ? kl__standing_shared_stamp(q) : kl_random_u64() | 1;
+    }
     q->stamped = q->is_current ? 0 : ++s->stamps;
     q->has_failed = q->definition.has_failed;
     q->needs_barrier = !is_only_writer(s->engine, q);
@@ -292,7 +295,15 @@ static void apply_record(struct kl__standing *s, struct kl_slice key, struct kl_
     if (old != NULL && q != NULL && q->definition.id == old->definition.id) {
         q->has_failed |= old->has_failed;
         q->stamped = q->stamp == old->stamp ? old->stamped : q->stamped;
-        if (old->is_behind && q->definition.stamp != 0 && !s->engine->follows) {
+        bool is_global = kl__standing_is_global(s->engine, q);
+        bool has_restarted = is_global ? q->stamp != old->stamp : q->definition.stamp == 0;
+        /* If an earlier leader ran this group's backfill, this one has not published the changes of aggregates. */
+        bool has_withheld =
+            q->is_grouped && q->is_current && !old->is_counted && q->bound.plan->table->type == KL_TABLE_USER;
+        if (is_global && !has_restarted && (old->needs_restart || has_withheld) && !s->engine->follows) {
+            q->needs_restart = s->has_work = true;
+        }
+        if (old->is_behind && !has_restarted && !s->engine->follows) {
             /* the stored record does not show the need for a backfill yet, so the query stays flagged as having missed
              * changes */
             q->is_behind = s->has_work = true;
@@ -319,6 +330,7 @@ static void rebind_queries(struct kl__standing *s, struct kl__standing_list *lis
         struct kl__standing_query *q = new_query(s, old->key, old->record, cat, &prebound);
         q->stamped = q->stamp == old->stamp ? old->stamped : q->stamped;
         q->is_behind = old->is_behind;
+        q->needs_restart = old->needs_restart;
         q->has_failed = old->has_failed;
         if (q->error != NULL && old->error == NULL && n_broken++ == 0) {
             kl_log_warn(KL__STANDING_TARGET, "standing queries of topic %s are broken (see system.topic_queries): %s",

@@ -14,7 +14,7 @@
 /* ---- background maintenance ---- */
 
 static bool needs_record_update(const struct kl__standing_query *q) {
-    return q->topic == NULL || q->is_behind ||
+    return q->topic == NULL || q->is_behind || q->needs_restart ||
            (q->is_current && (q->stamp != q->definition.stamp || q->has_failed != q->definition.has_failed));
 }
 
@@ -39,6 +39,10 @@ static void maintain_queries(struct kl__standing *s) {
             q->definition.user.len > 0 && !kl__serves_shard(s->engine, kl_placement(KL_CF_DEAD, q->key).shard);
         if (q->is_removed || q->n_backfills > 0 || is_moving) {
             s->has_work = true;
+        } else if (q->definition.user.len == 0 && !kl__owns_global_data(s->engine)) {
+            if (q->is_behind || q->needs_restart) {
+                kl__standing_request_restart(s->engine, q);
+            }
         } else if (needs_record_update(q)) {
             kl__standing_store(s->engine, q);
         } else if (!q->is_current && kl__standing_backfill_query(s->engine, q, &until, &err) != KL_OK &&

@@ -6,6 +6,7 @@
  * A failure before the commit leaves no record and no new catalog snapshot. */
 #include "modules/users/audit.h"
 #include "query/ddl/ddl.h"
+#include "query/ddl/ddl_groups.h"
 #include "storage/jobs/all_users_record.h"
 #include "storage/shard/replicate.h"
 
@@ -120,7 +121,11 @@ void kl__ddl_finish(struct kl__ddl *d, enum kl_rc rc) {
          * r->message itself. */
         r->message = kl_slice_str(d->message);
     }
-    kl__run_resume(r);
+    if (d->validation != NULL) {
+        kl__validation_end(&d->validation, r->resume);
+    } else {
+        kl__run_resume(r);
+    }
 }
 
 static void run_ddl(struct kl_shard_call *call) {

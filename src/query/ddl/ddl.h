@@ -90,6 +90,7 @@ struct kl__ddl {
     enum kl_rc (*end)(struct kl__ddl *d, enum kl_rc rc);
     void *ctx; /* private state of the statement's callbacks */
     struct kl__ddl_change change;
+    struct kl__validation *validation; /* see ddl_groups.h; kl__ddl_finish ends it */
     char message[700];
     struct kl_table_def def;   /* CREATE VIEW and CREATE TABLE AS: the definition, including the query's columns */
     struct kl_storage storage; /* CREATE and ALTER STORAGE: the storage as it will be stored in the catalog */

@@ -6,6 +6,7 @@
  *   metadata writer   with the other writers paused, checks the remaining rows and publishes the new version
  *
  * This way no row escapes the check, and the writers are normally paused only while a few rows are checked. */
+#include "query/ddl/ddl_groups.h"
 #include "query/ddl/ddl_internal.h"
 #include "storage/scan/tiers.h"
 #include "storage/scan/walk_rows.h"
@@ -378,6 +379,55 @@ static void begin_watch(struct kl_shard_call *call) {
     kl__ddl_to_pool(d, check_in_pool);
 }
 
+static const struct kl_index *named_unique(const struct kl_table *t, const struct kl_alter *a) {
+    for (size_t i = 0; a->op == KL_ALTER_DROP_CHECK && i < t->n_indexes; i++) {
+        if (t->indexes[i].constraint && kl_slice_ieq_str(a->column, t->indexes[i].name)) {
+            return &t->indexes[i];
+        }
+    }
+    return NULL;
+}
+
+/* Returns true if IF EXISTS or IF NOT EXISTS on the column, constraint or policy makes the statement a no-op. */
+static bool nothing_to_do(const struct kl_plan *p, const struct kl_table *t, const struct kl_alter *a) {
+    switch (a->op) {
+    case KL_ALTER_ADD:
+        return p->if_not_exists && kl_table_col(t, a->add.name) >= 0;
+    case KL_ALTER_DROP:
+        return p->if_exists && kl_table_col(t, a->column) < 0;
+    case KL_ALTER_DROP_CHECK:
+        for (size_t i = 0; i < t->n_checks; i++) {
+            if (kl_slice_ieq_str(a->column, t->checks[i].name)) {
+                return false;
+            }
+        }
+        return p->if_exists && named_unique(t, a) == NULL && kl_table_foreign_key(t, a->column) == NULL;
+    case KL_ALTER_POLICY:
+        return p->if_exists ? kl_table_policy(t, a->old_policy) == NULL
+                            : p->if_not_exists && kl_table_policy(t, a->policy->name) != NULL;
+    default:
+        return false;
+    }
+}
+
+/* Has the other Raft groups check their rows. A transaction does so when it commits. */
+static enum kl_rc check_other_groups(const struct row_check *p, struct kl_err *err) {
+    struct kl__ddl *d = p->ddl;
+    if (!kl__has_other_groups(d->run->engine) || d->ws != NULL || p->table == NULL || kl_table_is_shared(p->table) ||
+        (p->check_row == NULL && !needs_empty_table(p->alter)) ||
+        nothing_to_do(d->stmt->bound.plan, p->table, p->alter)) {
+        return KL_OK;
+    }
+    if (p->table->type == KL_TABLE_STREAM) {
+        kl_fail(err, KL_E_UNSUPPORTED,
+            "a cluster with several groups does not support validating the rows of STREAM table %s",
+            p->table->qualified.ptr);
+        kl_err_hint(err, "Drop the table and create it again.");
+        return KL_E_UNSUPPORTED;
+    }
+    return kl__validate_alter(d, err);
+}
+
 void kl__ddl_alter_start(struct kl__ddl *d) {
     struct kl__run *r = d->run;
     struct row_check *p = KL_ARENA_NEW(r->request->arena, struct row_check);
@@ -390,6 +440,7 @@ void kl__ddl_alter_start(struct kl__ddl *d) {
     d->ctx = p;
     d->end = end_watch;
     enum kl_rc rc = p->table != NULL ? choose_row_check(p, r->err) : KL_OK;
+    rc = rc == KL_OK ? check_other_groups(p, r->err) : rc;
     if (rc == KL_OK && d->ws != NULL) {
         rc = check_in_transaction(p, r->err);
         if (rc != KL_OK) {
@@ -427,15 +478,6 @@ static enum kl_rc drop_unique(
         d, "Table %s altered successfully: DROP CONSTRAINT %s (version %u)", t->qualified.ptr, x->name, t->version);
     KL_TRY(kl__ddl_audit(d, "DROP CONSTRAINT"));
     return kl_cat_drop_index(d->catalog, t->id, x->id, err);
-}
-
-static const struct kl_index *named_unique(const struct kl_table *t, const struct kl_alter *a) {
-    for (size_t i = 0; a->op == KL_ALTER_DROP_CHECK && i < t->n_indexes; i++) {
-        if (t->indexes[i].constraint && kl_slice_ieq_str(a->column, t->indexes[i].name)) {
-            return &t->indexes[i];
-        }
-    }
-    return NULL;
 }
 
 /* Binds the table's CHECK conditions and DEFAULT expressions again before the change is committed. They are stored as
@@ -516,28 +558,6 @@ static enum kl_rc change_table(
     return rc;
 }
 
-/* Returns true if IF EXISTS or IF NOT EXISTS on the column, constraint or policy makes the statement a no-op. */
-static bool nothing_to_do(const struct kl_plan *p, const struct kl_table *t, const struct kl_alter *a) {
-    switch (a->op) {
-    case KL_ALTER_ADD:
-        return p->if_not_exists && kl_table_col(t, a->add.name) >= 0;
-    case KL_ALTER_DROP:
-        return p->if_exists && kl_table_col(t, a->column) < 0;
-    case KL_ALTER_DROP_CHECK:
-        for (size_t i = 0; i < t->n_checks; i++) {
-            if (kl_slice_ieq_str(a->column, t->checks[i].name)) {
-                return false;
-            }
-        }
-        return p->if_exists && named_unique(t, a) == NULL && kl_table_foreign_key(t, a->column) == NULL;
-    case KL_ALTER_POLICY:
-        return p->if_exists ? kl_table_policy(t, a->old_policy) == NULL
-                            : p->if_not_exists && kl_table_policy(t, a->policy->name) != NULL;
-    default:
-        return false;
-    }
-}
-
 enum kl_rc kl__ddl_alter_table(struct kl__ddl *d, struct kl_err *err) {
     struct kl_table *t;
     if (d->stmt->bound.plan->table == NULL) {
@@ -545,6 +565,7 @@ enum kl_rc kl__ddl_alter_table(struct kl__ddl *d, struct kl_err *err) {
         return KL_E_UNCHANGED;
     }
     KL_TRY(find_table(d, &t));
+    KL_TRY(kl__validation_check(d->validation, err));
     struct kl_alter a = *d->stmt->bound.plan->alter;
     if (a.op == KL_ALTER_POLICY && d->stmt->bound.plan->catalog_version != kl_cat_version(kl__writer_current()->cat)) {
         /* the policy's conditions were also bound against other tables, which may have changed */

@@ -9,10 +9,13 @@
  *
  * Other sessions may briefly see the empty table, but never a subset of the rows. The query's `_seq` and `_deleted`
  * columns are omitted, because the new table has its own. Memory use is limited by KL__ROWS_MAX_BYTES. */
+#include "query/ddl/ddl_groups.h"
 #include "query/ddl/ddl_internal.h"
 #include "query/request/cross_shard.h"
 #include "query/request/migration.h"
 #include "query/request/txn.h"
+#include "sql/settings/settings.h"
+#include "storage/shard/peer_requests.h"
 #include "storage/shard/pool.h"
 
 #include <stdlib.h>
@@ -26,7 +29,8 @@ struct kl__ctas {
     struct kl_sink_col *cols; /* columns that are copied to the table */
     struct kl_val *vals;
     size_t n_query_cols, n_table_cols;
-    bool dropping; /* the table is being dropped again because the insert failed with `rc` and `err` */
+    bool is_remote; /* another Raft group has the user's shard, and runs the query after the table is created */
+    bool dropping;  /* the table is being dropped again because the insert failed with `rc` and `err` */
     enum kl_rc rc;
     struct kl_err err;
     struct kl_bound insert;
@@ -145,6 +149,14 @@ static void stream_done(struct kl_task *t) {
     end_insert(c, cmd->rc, &cmd->err);
 }
 
+static void put_target(const struct kl__ddl *d, struct kl_buf *sql) {
+    kl_buf_printf(sql, "INSERT INTO \"%.*s\".\"%.*s\" (", KL_FMT(d->def.ns), KL_FMT(d->def.name));
+    for (size_t i = 0; i < d->def.n_cols; i++) {
+        kl_buf_printf(sql, "%s\"%.*s\"", i ? ", " : "", KL_FMT(d->def.cols[i].name));
+    }
+    kl_buf_puts(sql, ") ");
+}
+
 /* Binds INSERT INTO table (columns) SELECT with NULL placeholders of the column types. The resulting plan is used to
  * insert the buffered rows. */
 static enum kl_rc bind_insert(struct kl__ctas *c, struct kl_err *err) {
@@ -152,11 +164,8 @@ static enum kl_rc bind_insert(struct kl__ctas *c, struct kl_err *err) {
     struct kl__run *r = d->run;
     struct kl_buf sql;
     kl_buf_init(&sql, (size_t)1 << 20);
-    kl_buf_printf(&sql, "INSERT INTO \"%.*s\".\"%.*s\" (", KL_FMT(d->def.ns), KL_FMT(d->def.name));
-    for (size_t i = 0; i < d->def.n_cols; i++) {
-        kl_buf_printf(&sql, "%s\"%.*s\"", i ? ", " : "", KL_FMT(d->def.cols[i].name));
-    }
-    kl_buf_puts(&sql, ") SELECT ");
+    put_target(d, &sql);
+    kl_buf_puts(&sql, "SELECT ");
     for (size_t i = 0; i < d->def.n_cols; i++) {
         kl_buf_puts(&sql, i ? ", CAST(NULL AS " : "CAST(NULL AS ");
         kl_type_sql_name(d->def.cols[i].type, &sql);
@@ -208,13 +217,69 @@ static void insert_rows(struct kl__run *r) {
     kl__optimistic_start(r, &c->optimistic);
 }
 
+/* Appends the input of the task that engine/fill_task.c describes. */
+static enum kl_rc encode_insert(const struct kl__ddl *d, struct kl_buf *out, struct kl_err *err) {
+    const struct kl__stmt *s = d->stmt;
+    struct kl_buf sql = {0};
+    put_target(d, &sql);
+    kl_buf_slice(&sql, s->bound.plan->text);
+    kl__put_session(out, &s->session);
+    kl_buf_lstr(out, s->session.ns);
+    kl_buf_lstr(out, s->session.claims);
+    kl_buf_lstr(out, kl_buf_view(&sql));
+    if (s->session.connection != NULL) {
+        kl_buf_le64(out, s->session.connection->temporary);
+        kl_buf_lstr(out, s->session.connection->database);
+        kl_settings_encode(s->session.connection->settings, out);
+    }
+    out->failed |= sql.failed;
+    kl_buf_deinit(&sql);
+    return out->failed ? no_memory(err) : KL_OK;
+}
+
+static enum kl_rc read_count(void *ctx, uint16_t group, struct kl_slice result, struct kl_err *err) {
+    struct kl_reader r;
+    kl_reader_init(&r, result);
+    ((struct kl__ctas *)ctx)->write.affected = kl_read_le64(&r);
+    return KL_OK;
+}
+
+static void remote_done(struct kl__run *r) {
+    struct kl__ctas *c = r->ddl->ctx;
+    kl__rows_free(c->rows);
+    end_insert(c, c->optimistic.rc, &c->optimistic.err);
+}
+
+/* Has the user's Raft group run the query and insert its rows. Runs in the query pool. */
+static void insert_remotely(struct kl__run *r) {
+    static const struct kl__task_kind kind = {.name = KL__FILL_TASK};
+    struct kl__ctas *c = r->ddl->ctx;
+    struct kl_err *err = &c->optimistic.err;
+    struct kl_buf input = {0};
+    c->optimistic.rc = encode_insert(c->ddl, &input, err);
+    if (c->optimistic.rc == KL_OK) {
+        const struct kl__job_request job = {.kind = kind.name, .parameters = KL_S("{}")};
+        const struct kl__task_request q = {.kind = &kind,
+            .job = kl__job_begin_transient(r->engine, &job),
+            .input = kl_buf_view(&input),
+            .shard = kl_shard_of_user(c->ddl->stmt->session.user, r->engine->user_shards),
+            .until = &r->ctx.until,
+            .collect = read_count,
+            .ctx = c};
+        c->optimistic.rc = kl__task_run(r->engine, &q, err);
+        kl__task_end(r->engine, q.job);
+    }
+    kl_buf_deinit(&input);
+    kl__run_to_loop(r, remote_done);
+}
+
 static void table_created(struct kl__ddl *d) {
     struct kl__ctas *c = d->ctx;
-    if (c->dropping || !d->change.changed || c->rows->n == 0) {
+    if (c->dropping || !d->change.changed || (c->rows->n == 0 && !c->is_remote)) {
         kl__ddl_finish(d, KL_OK);
         return;
     }
-    enum kl_rc rc = kl__run_to_pool(d->run, insert_rows);
+    enum kl_rc rc = kl__run_to_pool(d->run, c->is_remote ? insert_remotely : insert_rows);
     if (rc != KL_OK) {
         struct kl_err err;
         kl_err_clear(&err);
@@ -334,8 +399,10 @@ void kl__ddl_ctas_start(struct kl__ddl *d) {
     if (rc == KL_OK) {
         rc = kl__footprint_add_ddl(r, p, r->err);
     }
+    c->is_remote = p->with_data && p->create->type != KL_TABLE_SHARED && !p->create->options.shared_scope &&
+                   !kl__serves_shard(r->engine, kl_shard_of_user(d->stmt->session.user, r->engine->user_shards));
     if (rc == KL_OK) {
-        rc = p->with_data ? run_query(c, r->err) : kl__ddl_query_columns(d, r->err);
+        rc = p->with_data && !c->is_remote ? run_query(c, r->err) : kl__ddl_query_columns(d, r->err);
     }
     if (rc != KL_OK) {
         kl__ddl_finish(d, rc);

@@ -2,9 +2,9 @@
  *
  * They run in the query pool because they block: they read the store to find out whether a table has rows to flush, and
  * they wait for the commit that queues the job. */
-#include "storage/shard/shard_map.h"
 #include "modules/users/export_files.h"
 #include "query/ddl/ddl_internal.h"
+#include "storage/shard/shard_map.h"
 
 #include <stdio.h>
 
@@ -129,7 +129,11 @@ static enum kl_rc start_for_namespace(struct kl__ddl *d, const struct job_type *
 
 static enum kl_rc kill_job(struct kl__ddl *d, struct kl_err *err) {
     struct kl_slice id = d->stmt->bound.plan->name;
-    KL_TRY(kl__job_cancel(d->run->engine, id, err));
+    enum kl_rc rc = kl__job_cancel(d->run->engine, id, err);
+    if (rc == KL_E_NOT_FOUND && !kl__owns_global_data(d->run->engine)) { /* the jobs of tasks are in group 0 */
+        return kl__fence_shard(d->run->engine, KL_SHARD_META, NULL, NULL, err);
+    }
+    KL_TRY(rc);
     kl__ddl_set_message(d, "Job %.*s killed: cancelled", KL_FMT(id));
     return KL_OK;
 }

@@ -13,6 +13,7 @@
  *
  * An index that a transaction has already committed is not dropped because of a transient error, such as a full disk.
  * It stays in state BUILDING, the COMMIT succeeds, and a timer restarts the build. */
+#include "query/ddl/ddl_groups.h"
 #include "query/ddl/ddl_internal.h"
 #include "storage/index/vector.h"
 #include "storage/scan/tiers.h"
@@ -40,6 +41,8 @@ struct build {
     /* request that waits for the build after its COMMIT, or NULL; it resumes whether or not the build succeeds */
     struct kl__run *waiting_run;
     uint32_t table, index;
+    const struct kl_deadline *until; /* may be NULL */
+    bool is_proposed; /* `t` is not in the catalog, and its table is closed to writes (txn/dml/proposal.h) */
     bool retry_later; /* the index stays in state BUILDING when this build ends, and the build is retried later */
     enum kl_rc rc;
     struct kl_err err;
@@ -181,7 +184,7 @@ static enum kl_rc apply_entries(struct kl__walk *walk, struct kl__writer *w, str
     struct build *b = KL_CONTAINER_OF(walk, struct build, rows.walk);
     struct kl_table *t = kl_cat_table_by_id(w->cat, b->table);
     struct kl_reader r;
-    if (t == NULL || kl_table_index(t, b->index) == NULL) {
+    if (t == NULL || (kl_table_index(t, b->index) == NULL && !b->is_proposed)) {
         return kl_fail(err, KL_E_NOT_FOUND, "the index or its table was dropped while the index was being built");
     }
     mark_live_entries(walk, s);
@@ -243,7 +246,8 @@ static enum kl_rc refresh_table(struct build *b) {
 }
 
 static enum kl_rc enter_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
-    return refresh_table(ctx);
+    struct build *b = ctx;
+    return b->is_proposed ? KL_OK : refresh_table(b);
 }
 
 /* Runs a step of the walk while preventing the table's rows from being archived. */
@@ -264,7 +268,7 @@ static enum kl_rc build_entries(struct build *b) {
     b->rows.walk = (struct kl__walk){.engine = b->engine,
         .kind = KL__WALK_INDEX,
         .number = b->index,
-        .until = b->ddl != NULL ? &b->ddl->run->ctx.until : NULL,
+        .until = b->until,
         .step = step_with_lock,
         .apply = apply_entries};
     enum kl_rc rc = kl__walk_rows(&b->rows, &b->err);
@@ -281,7 +285,61 @@ static enum kl_rc build_graph(void *ctx, const struct kl_scope *scope, struct kl
     struct build *b = ctx;
     (void)err; /* errors are stored in b->err */
     KL_TRY(refresh_table(b));
-    return kl__vector_build(b->engine, b->t, b->ix, scope, b->ddl != NULL ? &b->ddl->run->ctx.until : NULL, &b->err);
+    return kl__vector_build(b->engine, b->t, b->ix, scope, b->until, &b->err);
+}
+
+/* Indexes the partitions of this Raft group. A text index is skipped, because searches populate it on demand. */
+static enum kl_rc fill(struct build *b) {
+    if (b->ix->method == KL_INDEX_HNSW) {
+        KL_TRY(kl__vector_available(&b->err));
+        return kl__each_partition(b->engine, b->table, build_graph, b, &b->err);
+    }
+    KL_TRY(kl_fault_check("index.fill", &b->err));
+    if (b->ix->method != KL_INDEX_TEXT) {
+        KL_TRY(build_entries(b));
+    }
+    return b->n_entries >= FILE_ENTRIES ? kl_store_flush(b->engine->options.store, KL_CF_IDX, &b->err) : KL_OK;
+}
+
+/* Also serves kl__index_task, for which `t` is NULL, so that the definition is read from the catalog. */
+enum kl_rc kl__index_build_proposed(struct kl__task *task, struct kl_table *t, uint32_t index, struct kl_err *err) {
+    const struct kl_deadline until = {.cancelled = kl__job_stop(task->job)};
+    struct build *b = build_new(task->engine);
+    b->table = t != NULL ? t->id : kl__job_table(task->job);
+    b->index = index;
+    b->until = &until;
+    if (t != NULL) {
+        kl_table_ref(t);
+        b->t = t;
+        b->ix = kl_table_index(t, index);
+        b->is_proposed = true;
+    }
+    enum kl_rc rc = t != NULL ? KL_OK : refresh_table(b);
+    rc = rc == KL_OK ? fill(b) : rc;
+    *err = b->err;
+    build_free(b);
+    return rc;
+}
+
+static enum kl_rc run_index_task(struct kl__task *t, struct kl_err *err) {
+    struct kl_reader r;
+    kl_reader_init(&r, t->input);
+    return kl__index_build_proposed(t, NULL, kl_read_le32(&r), err);
+}
+
+const struct kl__task_kind kl__index_task = {"create_index", run_index_task};
+
+static enum kl_rc fill_in_groups(struct build *b) {
+    char bytes[8];
+    struct kl_buf input = kl_buf_on(bytes, sizeof(bytes));
+    kl_buf_le32(&input, b->index);
+    const struct kl__task_request q = {.kind = &kl__index_task,
+        .job = kl__ddl_begin_job(b->engine, &kl__index_task, b->t),
+        .input = kl_buf_view(&input),
+        .until = b->until};
+    enum kl_rc rc = kl__task_run(b->engine, &q, &b->err);
+    kl__task_end(b->engine, q.job);
+    return rc;
 }
 
 static enum kl_rc op_ready(struct kl__ddl_change *c, struct kl_err *err) {
@@ -332,16 +390,7 @@ static void run_build(struct kl_task *t) {
         b->rc = kl_fail(&b->err, KL_E_NOT_FOUND, "the table was dropped before the index was built");
     } else {
         kl_table_ref(b->t);
-        b->rc = b->ix->method == KL_INDEX_HNSW ? kl__vector_available(&b->err) : kl_fault_check("index.fill", &b->err);
-        /* Skip a text index, because searches populate it on demand. */
-        if (b->rc == KL_OK && b->ix->method == KL_INDEX_HNSW) {
-            b->rc = kl__each_partition(b->engine, b->table, build_graph, b, &b->err);
-        } else if (b->rc == KL_OK && b->ix->method != KL_INDEX_TEXT) {
-            b->rc = build_entries(b);
-        }
-    }
-    if (b->rc == KL_OK && b->n_entries >= FILE_ENTRIES) {
-        b->rc = kl_store_flush(b->engine->options.store, KL_CF_IDX, &b->err);
+        b->rc = b->t->type == KL_TABLE_USER && kl__has_other_groups(b->engine) ? fill_in_groups(b) : fill(b);
     }
     kl_cat_release(cat);
     b->retry_later = b->ddl == NULL && b->rc != KL_E_SHUTTING_DOWN && is_transient(b->rc);
@@ -376,6 +425,7 @@ static bool start_build(struct build *b, uint32_t table, uint32_t index) {
 void kl__index_build(struct kl__ddl *d, uint32_t table, uint32_t index) {
     struct build *b = build_new(d->run->engine);
     b->ddl = d;
+    b->until = &d->run->ctx.until;
     if (!start_build(b, table, index)) {
         b->rc = fail_stopping(&b->err);
         end_build(b);

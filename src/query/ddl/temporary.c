@@ -3,6 +3,7 @@
  * way. */
 #include "query/ddl/ddl_internal.h"
 #include "storage/jobs/connections.h"
+#include "storage/shard/group_requests.h"
 #include "storage/shard/peer_requests.h"
 #include "storage/shard/peers.h"
 #include "storage/shard/shard_map.h"
@@ -10,6 +11,7 @@
 #include <stdlib.h>
 
 #define TABLES_MAX 100        /* maximum number of temporary tables per connection */
+#define GROUP_MS 2000         /* timeout of a request to another Raft group */
 #define NODE_TIMEOUT_MS 60000 /* a node that has not responded for this long is assumed to have no connections */
 
 enum kl_rc kl__ddl_ensure_temporary_namespace(struct kl__ddl *d, struct kl_slice name, struct kl_err *err) {
@@ -32,13 +34,6 @@ static enum kl_rc put_number(void *out, const struct kl_activity *a) {
     }
     return KL_OK;
 }
-
-static enum kl_rc serve_numbers(
-    void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
-    return kl_engine_each_connection(ctx, put_number, response);
-}
-
-const struct kl_peer_source kl__temporary_requests = {.kind = "temporary", .handle = serve_numbers};
 
 struct owners {
     struct kl_buf numbers;
@@ -63,6 +58,40 @@ static bool query_other_nodes(struct kl_engine *e, struct owners *o) {
     }
     kl__request_from_peers(e, &kl__temporary_requests, KL_SLICE_NONE, collect_numbers, o);
     return o->n_responses >= n_expected;
+}
+
+/* Responds with the numbers of this node or, for "temporary/group", with those of the whole Raft group. */
+static enum kl_rc serve_numbers(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
+    struct kl_engine *e = ctx;
+    struct owners others = {0};
+    bool is_complete = rest[0] == '\0' || (!e->follows && query_other_nodes(e, &others) && !others.numbers.failed);
+    kl_buf_slice(response, kl_buf_view(&others.numbers));
+    kl_buf_deinit(&others.numbers);
+    if (!is_complete) {
+        return kl_fail(err, e->follows ? KL_E_NOT_LEADER : KL_E_CLUSTER_UNAVAILABLE, "cannot list all connections");
+    }
+    return kl_engine_each_connection(e, put_number, response);
+}
+
+const struct kl_peer_source kl__temporary_requests = {.kind = "temporary", .handle = serve_numbers};
+
+/* Collects the numbers in use in the other Raft groups. Returns false if one did not respond. */
+static bool query_other_groups(struct kl_engine *e, struct owners *o) {
+    struct kl_buf response = {0};
+    bool is_complete = true;
+    for (uint16_t group = 1; is_complete && kl__has_other_groups(e) && group < KL_RAFT_GROUPS_MAX; group++) {
+        if (kl__raft_group(e, group).state > KL__GROUP_JOINING) {
+            const struct kl__group_request q = {.group = group, .name = "temporary/group", .timeout_ms = GROUP_MS};
+            struct kl__group_status status;
+            kl__group_status(e, group, &status);
+            is_complete =
+                kl__group_is_online(&status) && kl__request_from_group(e, &q, &response, &(struct kl_err){0}) == KL_OK;
+            kl_buf_slice(&o->numbers, kl_buf_view(&response));
+        }
+    }
+    kl_buf_deinit(&response);
+    return is_complete;
 }
 
 static bool has_number(const struct kl_buf *numbers, uint64_t number) {
@@ -133,7 +162,8 @@ void kl__temporary_sweep(struct kl_engine *e) {
         .change = {.engine = e, .op = drop_orphans, .pause = true},
         .cat = kl_catalog_acquire(e->options.catalog)};
     bool any = !e->follows && kl_engine_each_connection(e, put_number, &s->owners.numbers) == KL_OK && has_orphans(s);
-    any = any && (e->cluster == NULL || (query_other_nodes(e, &s->owners) && has_orphans(s)));
+    any = any && (e->cluster == NULL ||
+                     (query_other_nodes(e, &s->owners) && query_other_groups(e, &s->owners) && has_orphans(s)));
     if (!any || kl_engine_call(e, &s->call) != KL_OK) {
         free_sweep(s);
     }

@@ -25,6 +25,7 @@
 #include "query/request/idempotency.h"
 #include "query/request/inbox.h"
 #include "query/request/txn.h"
+#include "query/request/validation.h"
 #include "storage/history/history.h"
 #include "storage/quota/quota.h"
 #include "storage/shard/exclusive.h"
@@ -310,6 +311,10 @@ static void release_transaction(struct kl__run *r) {
  * next statement. */
 static void end_transaction(struct kl__run *r) {
     struct kl__txn *x = r->txn;
+    if (x->validation != NULL) {
+        kl__validation_end(&x->validation, end_transaction);
+        return;
+    }
     bool rolled_back = r->rc == KL_E_END;
     enter_stage(x, KL__STAGE_ENDED);
     if (r->open != NULL) {
@@ -511,6 +516,7 @@ static void commit_open(struct kl__run *r) {
     enum kl_rc rc = kl__workspace_has_deferred_checks(x->ws) ? check_deferred(r, x->ws) : KL_OK;
     bool drops = r->open->n_dropped > 0 && kl__workspace_has_ddl(x->ws);
     rc = rc == KL_OK && drops ? kl__open_step(r, drop_temporary, r->err) : rc;
+    rc = rc == KL_OK ? kl__validate_commit(r, x->ws, &x->validation, r->err) : rc;
     post_open(r, rc == KL_OK ? kl__workspace_prepare(x->ws, r->err) : rc);
 }
 

@@ -46,6 +46,7 @@ struct kl__txn {
     struct kl__rows *undo_rows[2];
     size_t undo_pass;
     bool has_next_pass;
+    struct kl__validation *validation; /* see validation.h */
     char id[40];
     struct kl__txn_shard *shards;
     size_t n_shards;

@@ -5,10 +5,10 @@
  * after a crash. Ids are never reused, so leftover rows are invisible and only waste space.
  *
  * The job is a walk (shard/walk.h). Storage usage needs no update, because ledgers ignore dropped tables. */
-#include "storage/jobs/tasks.h"
 #include "storage/archive/archive.h"
 #include "storage/history/history.h"
 #include "storage/index/vector.h"
+#include "storage/jobs/tasks.h"
 #include "storage/quota/file_records.h"
 #include "storage/scan/tiers.h"
 #include "storage/shard/due.h"

@@ -8,9 +8,9 @@
  * The new segment covers exactly the _seq range of the old ones, even where rows were removed, so the partition's
  * watermark does not change. Tombstones are dropped once their retention period has passed. Old files are kept as long
  * as a snapshot may read them (garbage.c). */
-#include "storage/jobs/tasks.h"
 #include "storage/archive/archive.h"
 #include "storage/archive/segment_writer.h"
+#include "storage/jobs/tasks.h"
 
 #include <stdlib.h>
 

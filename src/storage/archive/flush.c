@@ -13,9 +13,9 @@
  *
  * Each step ends with a sync. Several threads flush partitions concurrently, so that they share disk syncs and commits.
  * Flushing thousands of users with a few rows each therefore takes only seconds. */
-#include "storage/jobs/tasks.h"
 #include "storage/archive/archive.h"
 #include "storage/archive/segment_writer.h"
+#include "storage/jobs/tasks.h"
 
 #include <stdlib.h>
 

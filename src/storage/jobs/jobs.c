@@ -6,9 +6,9 @@
  *
  * jobs.lock is a leaf lock, except for the writer's mailbox. It is not held while a job runs or while waiting for a
  * commit. A thread that uses a job without the lock sets the job's `busy` flag, so that it is not freed. */
-#include "storage/jobs/tasks.h"
 #include "duck/duck.h"
 #include "storage/jobs/jobs_internal.h"
+#include "storage/jobs/tasks.h"
 #include "storage/shard/peers.h"
 
 #include <stdio.h>

@@ -12,6 +12,7 @@
 #include "storage/quota/quota.h"
 #include "storage/scan/tiers.h"
 #include "txn/dml/foreign_keys.h"
+#include "txn/dml/proposal.h"
 #include "txn/dml/trigger_queue.h"
 #include "txn/dml/work_limit.h"
 
@@ -54,6 +55,9 @@ enum kl_rc kl__dml_record_change(struct kl__dml *d, enum kl_change_op op, int64_
     };
     if (kl__keeps_history(d->table, session) && !d->cmd->ctx->is_erasure) {
         KL_TRY(kl__journal_begin(d->writer, session, d->err));
+    }
+    if (d->writer->kind == KL__ON_WRITER && !kl__owns_global_data(d->writer->engine)) {
+        KL_TRY(kl__proposals_check_write(d->writer, &c, NULL, d->err));
     }
     KL_TRY(count_quota(d, &c));
     if (d->writer->kind == KL__PRIVATE) {

@@ -374,21 +374,13 @@ describe('routing between groups', { concurrency: false }, () => {
 
   test('statements that need every group are rejected', async () => {
     for (const sql of [
-      'CREATE INDEX ON a.u (body)',
-      'ALTER TABLE a.u ADD CHECK (id > 0)',
-      'ALTER TABLE a.u ADD COLUMN n INT NOT NULL',
-      'CREATE USER TABLE a.copy AS SELECT 1 AS id',
+      'ALTER TABLE a.u ALTER body TYPE INT USING length(body)',
       "DROP USER 'ann' IMMEDIATELY",
       "BACKUP DATABASE TO 'all'",
       'EXECUTE AS ALL USERS (DELETE FROM a.u WHERE TRUE)',
     ]) {
       await leader.root().fail(sql, undefined, /several groups does not support/);
     }
-    const wire = await Wire.connect(zero, { user: 'root', password: zero.rootToken() });
-    await assert.rejects(
-      wire.rows('CREATE TEMPORARY TABLE scratch (id INT PRIMARY KEY)'),
-      /does not support temporary/,
-    );
   });
 
   test("requests find a group's new leader, and a batch that stops is not retryable", async () => {

@@ -2,10 +2,12 @@
 import assert from 'node:assert/strict';
 import { readdirSync } from 'node:fs';
 import { after, before, describe, test } from 'node:test';
-import { type Sharded, startGroups, stopGroups } from '../lib/groups.js';
+import { addGroup, type Sharded, startGroups, stopGroups } from '../lib/groups.js';
 import type { Client } from '../lib/http.js';
+import { longTest } from '../lib/long.js';
 import { eventually } from '../lib/random.js';
 import type { Server } from '../lib/server.js';
+import { PASSWORD, Wire } from '../lib/wire.js';
 
 describe('tasks across groups', { concurrency: false }, () => {
   let cluster: Sharded, zero: Server, one: Server, root: Client, ann: Client, bob: Client, shard: unknown;
@@ -51,5 +53,119 @@ describe('tasks across groups', { concurrency: false }, () => {
     assert.equal(await ann.value('SELECT count(*) FROM a.cold'), '3');
     await root.ok('DROP TABLE a.cold');
     await eventually(() => assert.equal(countFiles(), 0), 30_000);
+  });
+
+  test('an index covers the rows of every group', async () => {
+    await create('a.indexed');
+    await root.fail('CREATE UNIQUE INDEX ON a.indexed (n)', undefined, /could not create unique index/);
+    await one.root().ok('CREATE INDEX by_n ON a.indexed (n)');
+    const query = 'SELECT id FROM a.indexed WHERE n = -3';
+    assert.match(String(await ann.rows(`EXPLAIN ${query}`)), /by_n/);
+    assert.deepEqual(await ann.rows(query), [[3]]);
+    await root.ok('DROP INDEX a.by_n');
+  });
+
+  test('constraints are validated in every group, with and without a transaction', async () => {
+    await create('a.checked');
+    await root.all("CREATE USER TABLE a.parent (id INT PRIMARY KEY); CREATE TYPE a.digit AS ENUM ('1')");
+    await Promise.all([ann, bob].map((user) => user.ok('INSERT INTO a.parent VALUES (1)')));
+    const changes = [
+      ['ADD CHECK (n > 0)', /is violated by some row/],
+      ['ALTER body SET NOT NULL', /contains NULL values/],
+      ['ALTER body TYPE VARCHAR(2)', /a value does not fit/],
+      ['ALTER body TYPE a.digit', /a value does not fit/],
+      ['ALTER body TYPE INT', /a value does not fit/],
+      ['ADD FOREIGN KEY (n) REFERENCES a.parent', /violates foreign key/],
+      ['ADD UNIQUE (n)', /could not create unique index/],
+    ] as const;
+    for (const [change, error] of changes) {
+      await root.fail(`ALTER TABLE a.checked ${change}`, undefined, error);
+      await root.fail(`BEGIN; ALTER TABLE a.checked ${change}; COMMIT`, undefined, error);
+      await ann.ok('UPDATE a.checked SET n = n - 1 WHERE id = 3');
+    }
+    await ann.ok('DELETE FROM a.checked WHERE id > 1');
+    await root.ok(`ALTER TABLE a.checked ${changes[0][0]}`);
+    await root.ok(`ALTER TABLE a.checked ${changes.slice(4).map(([change]) => change)}`);
+    await ann.fail('INSERT INTO a.checked VALUES (2, 1, 1)', undefined, /duplicate|unique/i);
+    await ann.fail('DELETE FROM a.parent WHERE id = 1', undefined, /foreign key/);
+    await bob.ok('DELETE FROM a.checked WHERE TRUE');
+    await root.fail('ALTER TABLE a.checked ADD COLUMN required INT NOT NULL', undefined, /NOT NULL/);
+  });
+
+  test('a transaction indexes the table that it creates', async () => {
+    await ann.all(`BEGIN; CREATE USER TABLE a.fresh (id INT NOT NULL, n INT); ALTER TABLE a.fresh ADD PRIMARY KEY (id);
+      CREATE UNIQUE INDEX ON a.fresh (n); COMMIT`);
+    await ann.fail('INSERT INTO a.fresh VALUES (1, 1), (2, 1)', undefined, /duplicate|unique/i);
+  });
+
+  test("CREATE TABLE AS inserts its rows in the user's group, and TRUNCATE deletes them", async () => {
+    await root.ok('CREATE SHARED TABLE a.source AS SELECT * FROM (VALUES (1, 1), (2, 1), (3, 3)) AS v(id, n)');
+    assert.equal((await ann.ok('CREATE USER TABLE a.copy AS SELECT * FROM a.source WHERE n = 1')).row_count, 2);
+    assert.deepEqual(await ann.rows('SELECT id FROM a.copy ORDER BY id'), [['1'], ['2']]);
+    await ann.fail('CREATE USER TABLE a.ranks AS SELECT 1 / (n - 1) AS r FROM a.source', undefined, /by zero/);
+    await ann.ok('CREATE USER TABLE a.ranks AS SELECT rank() OVER (ORDER BY n) AS r FROM a.source');
+    assert.equal(await ann.value('SELECT count(*) FROM a.ranks'), '3');
+    await ann.ok('TRUNCATE a.copy');
+    assert.deepEqual(await ann.rows('SELECT id FROM a.copy'), []);
+  });
+
+  test('a standing query over all users continues after a move', async () => {
+    await create('a.watched');
+    await root.ok('CREATE TOPIC a.sums FROM QUERY (SELECT n, sum(id) AS total FROM a.watched WHERE n = 1 GROUP BY n)');
+    const totals: string[] = [];
+    const until = (expected: string[]) =>
+      eventually(async () => {
+        const rows = await root.objects("CONSUME FROM a.sums GROUP 'g' FROM EARLIEST");
+        totals.push(...rows.map((row) => String(JSON.parse(row.payload as string).total)));
+        assert.deepEqual([...new Set(totals)].sort(), expected);
+      });
+    await until(['1', '3']);
+    await root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP 0`);
+    await ann.ok('INSERT INTO a.watched (id, n) VALUES (4, 1)');
+    await until(['1', '3', '7']);
+    await root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP 1`);
+    await root.ok('DROP TOPIC a.sums');
+  });
+
+  longTest('a temporary table lasts as long as its connection to another group', async () => {
+    const [kept, closed] = await Promise.all([0, 1].map(() => Wire.connect(one, { user: 'ann', password: PASSWORD })));
+    for (const wire of [kept, closed]) {
+      await wire.rows('CREATE TEMPORARY TABLE scratch (id INT PRIMARY KEY)');
+      await wire.rows('INSERT INTO scratch VALUES (1)');
+    }
+    await closed.close();
+    const cleanups = "SELECT status FROM system.jobs WHERE parameters LIKE '%scratch%'";
+    await eventually(async () => assert.deepEqual(await root.rows(cleanups), [['completed']]), 30_000);
+    assert.deepEqual(await kept.rows('SELECT id FROM scratch'), [['1']]);
+  });
+
+  longTest('a task waits for an offline group, enforces its constraint, and survives restarts', async () => {
+    await create('a.late');
+    const [two] = await addGroup(cluster);
+    await two.kill();
+    const altering = root.ok('ALTER TABLE a.late ADD CHECK (n < 10)');
+    const flush = await startJob('STORAGE FLUSH TABLE a.late');
+    const violation = 'INSERT INTO a.late (id, n) VALUES (9, 10)';
+    await eventually(() =>
+      ann.fail(`BEGIN; ${violation}; DELETE FROM a.late WHERE id = 9; COMMIT`, undefined, /is violated/),
+    );
+    await one.restart();
+    await eventually(() => ann.fail(violation, undefined, /is violated/), 30_000);
+    await ann.fail(`BEGIN; SAVEPOINT s; ${violation}; COMMIT`, undefined, /is violated/);
+    await two.start();
+    await altering;
+    await untilJob(flush, /^completed/);
+
+    await two.kill();
+    const [compact, killed] = [
+      await startJob('STORAGE COMPACT TABLE a.late'),
+      await startJob('STORAGE FLUSH TABLE a.late'),
+    ];
+    await one.root().ok(`KILL JOB '${killed}'`);
+    await zero.restart();
+    await two.start();
+    await untilJob(compact, /^completed.*in group 2/);
+    await untilJob(killed, /^cancelled/);
+    await root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP 2`);
   });
 });

@@ -1,0 +1,67 @@
+/* Inserts the rows of CREATE TABLE AS in the Raft group of its user. query/ddl/ddl_ctas.c starts the task.
+ *
+ *     input    session | namespace | claims | INSERT | for a connection: temporary namespace u64 | database | settings
+ *     result   number of rows u64, which is committed with the rows so that a new leader does not insert them again */
+#include "engine/request_runner.h"
+#include "query/ddl/ddl_groups.h"
+#include "sql/settings/settings.h"
+#include "storage/shard/peer_requests.h"
+
+struct fill {
+    struct kl_exec_commit_hook hook;
+    struct kl__task *task;
+    uint16_t shard;
+    struct kl_key key;
+};
+
+static enum kl_rc put_result(struct kl_exec_commit_hook *hook, struct kl__writer *w, uint64_t n, struct kl_err *err) {
+    struct fill *f = KL_CONTAINER_OF(hook, struct fill, hook);
+    kl_buf_clear(&f->task->result);
+    kl_buf_le64(&f->task->result, n);
+    kl_batch_put(
+        kl__shard(w->engine, f->shard)->batch, KL_CF_META, kl_key_view(&f->key), kl_buf_view(&f->task->result));
+    return KL_OK;
+}
+
+/* Runs the INSERT, unless it has been committed. */
+static enum kl_rc run_fill(struct kl__task *t, struct kl_err *err) {
+    struct fill f = {.hook.apply = put_result, .task = t};
+    struct kl_pinned stored;
+    enum kl_rc rc =
+        kl_store_get(t->engine->options.store, NULL, KL_CF_META, kl__task_state_key(t->job, &f.key), &stored, err);
+    if (rc == KL_OK) {
+        kl_buf_slice(&t->result, stored.value);
+        kl_pinned_release(&stored);
+    }
+    if (rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
+
+    struct kl_reader r;
+    struct kl_connection connection = {.settings = kl_settings_new()};
+    struct kl_exec_part part = {0};
+    kl_reader_init(&r, t->input);
+    struct kl_exec x = {.session = kl__read_session(&r), .parts = &part, .n_parts = 1, .commit_hook = &f.hook};
+    x.session.ns = kl_read_lstr(&r);
+    x.session.claims = kl_read_lstr(&r);
+    part.sql = kl_read_lstr(&r);
+    if (r.ptr != r.end) {
+        x.session.connection = &connection;
+        connection.temporary = kl_read_le64(&r);
+        connection.database = kl_read_lstr(&r);
+        bool is_valid = kl_settings_decode(connection.settings, kl_read_bytes(&r, (size_t)(r.end - r.ptr)));
+        r.failed |= !is_valid;
+    }
+    f.shard = kl_shard_of_user(x.session.user, t->engine->user_shards);
+
+    struct kl__request_runner runner;
+    rc = kl__request_runner_init(&runner, t->engine, kl__job_stop(t->job))
+             ? kl__check_read(&r, err)
+             : kl_fail(err, KL_E_OVERLOADED, "could not start a thread; try again");
+    rc = rc == KL_OK ? kl__request_runner_commit(&runner, &x, err) : rc;
+    kl__request_runner_deinit(&runner);
+    kl_settings_free(connection.settings);
+    return rc;
+}
+
+const struct kl__task_kind kl__fill_task = {KL__FILL_TASK, run_fill};

@@ -1,0 +1,17 @@
+/* DDL that depends on the rows of other Raft groups. */
+#ifndef KL_QUERY_DDL_DDL_GROUPS_H
+#define KL_QUERY_DDL_DDL_GROUPS_H
+
+#include "query/ddl/ddl.h"
+#include "query/request/validation.h"
+
+#define KL__FILL_TASK "create_table_as" /* see engine/fill_task.c */
+extern const struct kl__task_kind kl__validate_task, kl__index_task;
+
+/* Validates an ALTER TABLE outside a transaction, and may set d->validation. */
+enum kl_rc kl__validate_alter(struct kl__ddl *d, struct kl_err *err);
+
+/* Writes this group's entries of an index of a proposed table definition (index_build.c). */
+enum kl_rc kl__index_build_proposed(struct kl__task *task, struct kl_table *t, uint32_t index, struct kl_err *err);
+
+#endif
