@@ -31,7 +31,7 @@
 #define DISCONNECTED_TIMEOUT_MS 1000
 #define RETRY_MS 200
 #define PAUSE_MAX_MS 2000
-#define SOURCES_MAX 32
+#define SOURCES_MAX 64
 #define CALLS_MAX 256 /* maximum number of incoming calls that wait for a thread */
 #define IDLE_MAX 12   /* maximum number of idle connections kept for reuse; each occupies a thread on the peer */
 #define IDLE_MS (TIMEOUT_MS / 2)

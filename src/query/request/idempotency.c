@@ -24,6 +24,10 @@
  * repeated COMMIT does not name the user whose tables were written. If that user is not the caller, the record is
  * therefore in the scope KL__NO_OWNER of the user's shard, and a lookup tries each shard.
  *
+ * A function may write the user's tables in one attempt and SHARED tables in the next, so the user's shard decides
+ * between them. Before a call commits in the metadata shard, it stores a reservation, which is a record without a
+ * response, under its key in the user's shard. No attempt commits there while the reservation exists.
+ *
  *   Key, in KL_CF_DEAD: scope | KL_IDEMPOTENCY_ID u32 | first 16 bytes of the SHA-256 of the caller and Idempotency-Key
  *   Value: version u8 (1) | commit time in microseconds, i64 le | SHA-256 of the request | response
  *          version 2, for a commit that recorded history: the same fields, followed by the change ID, i64 be */
@@ -32,7 +36,8 @@
 #include "query/request/write_reach.h"
 #include "storage/shard/module.h"
 
-#include "storage/shard/shard_map.h"
+#include "storage/shard/peer_requests.h"
+#include "storage/shard/routing.h"
 #include "storage/shard/writer.h"
 #include "storage/scan/user_records.h"
 #include "storage/shard/due.h"
@@ -61,6 +66,9 @@ struct kl__idempotency {
     /* True if the statements run as another user, so a second record (`claim`) is stored in the caller's scope. */
     bool has_claim;
     bool is_commit;
+    bool needs_arbitration;         /* with sharding, the request calls a function */
+    bool is_reserved;               /* a lookup has found a reservation */
+    struct kl_slice fetched;        /* the record of an earlier execution, which kl__idempotency_arbitrate has found */
     struct kl_slice user;           /* the user as whom the statements run */
     uint8_t name[KL__DIGEST_BYTES]; /* digest of the caller and the key */
 };
@@ -178,6 +186,12 @@ static enum kl_rc find_record(struct kl__run *r, const struct record *of, bool i
     return KL_OK;
 }
 
+static void give_response(struct kl__run *r, struct kl_slice record, struct kl_slice response) {
+    r->request->repeated = true;
+    r->request->change = record.ptr[0] == FORMAT_CHANGE ? kl_key_row_seq(record) : 0;
+    r->request->set_response(r->request, response);
+}
+
 /* Looks up the request's records. If a response is stored, gives it to the request and returns KL_E_END. */
 static enum kl_rc replay_response(struct kl__run *r, bool in_batch, struct kl_buf *tmp, struct kl_err *err) {
     struct kl_slice response;
@@ -188,9 +202,11 @@ static enum kl_rc replay_response(struct kl__run *r, bool in_batch, struct kl_bu
     if (response.ptr == NULL) {
         return KL_OK;
     }
-    r->request->repeated = true;
-    r->request->change = tmp->data[0] == FORMAT_CHANGE ? kl_key_row_seq(kl_buf_view(tmp)) : 0;
-    r->request->set_response(r->request, response);
+    if (response.len == 0) {
+        r->idempotency->is_reserved = true;
+        return in_batch ? kl_fail(err, KL_E_CONFLICT, "another attempt has reserved this Idempotency-Key") : KL_OK;
+    }
+    give_response(r, kl_buf_view(tmp), response);
     return KL_E_END;
 }
 
@@ -234,6 +250,131 @@ size_t kl__idempotency_place(
     ret[0] = kl__shard(r->engine, r->idempotency->response.shard);
     ret[1] = kl__shard(r->engine, r->idempotency->claim.shard);
     return r->idempotency->has_claim ? 2 : 1;
+}
+
+/* ---- arbitration between the user's shard and the metadata shard ----
+ *
+ *     idempotency   shard u16 | reserves u8 | digest of the key | digest of the request | s user
+ *     response      the record from before the request, or nothing */
+
+struct fetch {
+    struct kl__awaited awaited;
+    struct record record;
+    bool reserves;
+    struct kl_buf *out;
+};
+
+/* Copies the record on the writer thread. If requested, stores a reservation unless there is a response. */
+static enum kl_rc apply_fetch(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    const struct fetch *f = KL_CONTAINER_OF(c, struct fetch, awaited.cmd);
+    struct kl_slice key = kl_key_view(&f->record.key), digest, response;
+    KL_TRY(kl__fence_shard(c->engine, f->record.shard, NULL, NULL, &c->err));
+    enum kl_rc rc = kl_batch_get(s->batch, KL_CF_DEAD, key, &w->value, &c->err);
+    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
+
+    bool exists = rc == KL_OK && kl__idempotency_decode(kl_buf_view(&w->value), &digest, &response);
+    if (exists && !kl_slice_eq(digest, kl_slice(f->record.digest, KL__DIGEST_BYTES))) {
+        return kl_fail(&c->err, KL_E_KEY_REUSED, REUSED);
+    }
+    if (exists) {
+        kl_buf_slice(f->out, kl_buf_view(&w->value));
+    }
+    if (f->reserves && (!exists || response.len == 0)) {
+        kl_buf_clear(&w->value);
+        kl__idempotency_encode(f->record.digest, KL_SLICE_NONE, &w->value);
+        kl_batch_put(s->batch, KL_CF_DEAD, key, kl_buf_view(&w->value));
+    }
+    return KL_OK;
+}
+
+/* Handles the request "idempotency" on the leader of the shard's group. Blocks. */
+static enum kl_rc serve_fetch(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
+    struct kl_engine *e = ctx;
+    struct kl_reader in;
+    kl_reader_init(&in, request);
+    struct kl_scope scope = {.shard = kl_read_le16(&in), .kind = KL_SCOPE_USER};
+    struct fetch f = {.reserves = kl_read_u8(&in) != 0, .out = response};
+    const struct kl_slice name = kl_read_bytes(&in, KL__DIGEST_BYTES), digest = kl_read_bytes(&in, KL__DIGEST_BYTES);
+    scope.user = kl_read_lstr(&in);
+    in.failed |= scope.shard >= e->n_shards || scope.user.len == 0 || scope.user.len > KL_USER_ID_MAX;
+    KL_TRY(kl__check_read(&in, err));
+
+    if (e->cluster != NULL) {
+        KL_TRY(kl__wait_until_current(e, true, err));
+    }
+    memcpy(f.record.digest, digest.ptr, digest.len);
+    set_record_key(scope, (const uint8_t *)name.ptr, &f.record);
+    kl__awaited_init(&f.awaited, e, scope.shard, apply_fetch);
+    f.awaited.cmd.reads_batch = true;
+    return kl__awaited_end(&f.awaited, kl__cmd_post(&f.awaited.cmd), err);
+}
+
+static const struct kl_peer_source fetch_service = {.kind = "idempotency", .handle = serve_fetch};
+
+/* Reads the request's record from the owner of a shard. Returns KL_E_UNCHANGED if the record has a response. */
+static enum kl_rc fetch_record(struct kl__run *r, uint16_t shard, bool reserves, struct kl_err *err) {
+    struct kl__idempotency *o = r->idempotency;
+    struct kl_buf request = {0}, record = {0};
+    struct kl_slice digest, response;
+    kl_buf_le16(&request, shard);
+    kl_buf_u8(&request, reserves);
+    kl_buf_append(&request, o->name, sizeof(o->name));
+    kl_buf_append(&request, o->response.digest, sizeof(o->response.digest));
+    kl_buf_lstr(&request, o->user);
+    enum kl_rc rc = r->engine->cluster == NULL
+                        ? serve_fetch(r->engine, 0, "", kl_buf_view(&request), &record, err)
+                        : kl__request_from_owner(r->engine, shard, &fetch_service, kl_buf_view(&request), &record, err);
+
+    bool exists = rc == KL_OK && record.len > 0 && kl__idempotency_decode(kl_buf_view(&record), &digest, &response);
+    if (exists && response.len > 0) {
+        o->fetched = kl_arena_dup(r->request->arena, kl_buf_view(&record));
+        rc = kl_fail(err, o->fetched.ptr != NULL ? KL_E_UNCHANGED : KL_E_NOMEM, "the request was already executed");
+    }
+    o->is_reserved |= exists;
+    kl_buf_deinit(&request);
+    kl_buf_deinit(&record);
+    return rc;
+}
+
+/* Works like kl__idempotency_arbitrate, but returns KL_OK if the attempt's own result is valid. */
+static enum kl_rc arbitrate(struct kl__run *r, bool commits, struct kl_err *err) {
+    const struct kl__idempotency *o = r->idempotency;
+    const uint16_t user_shard = kl__user_scope(r->engine, o->user).shard;
+    if (commits && o->response.shard == KL_SHARD_META) {
+        KL_TRY(kl__fence_shard(r->engine, KL_SHARD_META, NULL, NULL, err));
+        KL_TRY(fetch_record(r, user_shard, true, err));
+        return kl_fault_check("idempotency.reserved", err);
+    }
+    if (!commits) {
+        KL_TRY(fetch_record(r, user_shard, false, err));
+    }
+    if (o->is_reserved) {
+        KL_TRY(fetch_record(r, KL_SHARD_META, false, err));
+    }
+    if (o->is_reserved && commits) {
+        kl_fail(err, KL_E_KEY_REUSED,
+            "this Idempotency-Key is reserved by an earlier attempt that did not use the user's tables");
+        kl_err_hint(err, "That attempt has failed or is still running. Check its outcome, and then use a new key.");
+        return KL_E_KEY_REUSED;
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__idempotency_arbitrate(struct kl__run *r, enum kl_rc rc, struct kl_err *err) {
+    bool runs_again = rc == KL_E_LOCKED || rc == KL_E_CONFLICT || rc == KL_E_STALE_PLAN || rc == KL_E_WRONG_GROUP;
+    if (r->idempotency == NULL || !r->idempotency->needs_arbitration || runs_again) {
+        return rc;
+    }
+    struct kl_err verdict = {0};
+    verdict.rc = arbitrate(r, rc == KL_OK, &verdict);
+    if (verdict.rc == KL_OK) {
+        return rc;
+    }
+    *err = verdict;
+    return verdict.rc;
 }
 
 /* ---- processing a request ---- */
@@ -310,6 +451,9 @@ enum kl_rc kl__idempotency_begin(struct kl__run *r) {
     KL_TRY(first_lookup(r, user.len > 0 ? user : r->request->session.user));
     KL_TRY(r->rc);
     r->request->transaction = true;
+    for (size_t i = 0; kl__is_sharded(r->engine) && i < r->n_stmts; i++) {
+        r->idempotency->needs_arbitration |= r->stmts[i].is_bound && kl__is_function_call(&r->stmts[i]);
+    }
     return check_statements(r);
 }
 
@@ -346,6 +490,12 @@ enum kl_rc kl__idempotency_store(struct kl__run *r, const struct kl__results *a,
 
 enum kl_rc kl__idempotency_after_failure(struct kl__run *r, enum kl_rc rc) {
     struct kl_err ignored;
+    struct kl_slice fetched = r->idempotency->fetched, digest, response;
+    if (fetched.ptr != NULL) {
+        (void)kl__idempotency_decode(fetched, &digest, &response); /* it was valid when it was fetched */
+        give_response(r, fetched, response);
+        return KL_OK;
+    }
     return rc != KL_E_KEY_REUSED && replay_from_store(r, &ignored) == KL_E_END ? KL_OK : rc;
 }
 
@@ -478,5 +628,6 @@ const struct kl__due_task kl__idempotency_task = {.action = "remove expired idem
 const struct kl__module kl__idempotency_module = {
     .name = "idempotency",
     .records = {{.id = KL_IDEMPOTENCY_ID}},
+    .services = {&fetch_service},
     .due = {[KL__DUE_IDEMPOTENCY] = &kl__idempotency_task},
 };

@@ -19,6 +19,10 @@ enum kl_rc kl__idempotency_begin_commit(struct kl__run *r);
  * The transaction must include these shards. */
 size_t kl__idempotency_place(
     struct kl__run *r, const struct kl__footprint *f, struct kl__shard *ret[KL__IDEMPOTENCY_SHARDS]);
+/* With sharding, prevents a function call from committing in one shard if an earlier attempt chose another. `rc` is the
+ * result of this attempt, which is returned unless the attempt must be discarded. Accepts a request without a key.
+ * Called in the query pool after kl__idempotency_place; blocks. */
+enum kl_rc kl__idempotency_arbitrate(struct kl__run *r, enum kl_rc rc, struct kl_err *err);
 /* Looks up the key again on the writer thread, before the transaction changes anything. Returns KL_E_END if a duplicate
  * of the request was executed in the meantime. */
 enum kl_rc kl__idempotency_recheck(struct kl__run *r, struct kl__writer *w, struct kl_err *err);

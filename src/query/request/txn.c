@@ -182,7 +182,7 @@ static enum kl_rc write_optimistic(
     *kl__workspace_footprint(ws) = x->footprint;
     kl__txn_add_record_shards(x);
     x->optimistic.n_shards = x->n_shards;
-    return rc;
+    return kl__idempotency_arbitrate(r, rc, err);
 }
 
 /* ---- stage transitions ---- */
