@@ -35,6 +35,14 @@ static enum kl_rc may_search(const struct search *s, struct kl_err *err) {
                : kl_auth_may_read(kl_auth_role_for_table(&s->session, s->table), s->table, err);
 }
 
+/* Rejects a SHARED table whose rows, which determine the access to its files, may be stale. */
+static enum kl_rc check_current(const struct kl_file_address *a, const struct kl_table *t, struct kl_err *err) {
+    if (a->lacks_global_data && t->type == KL_TABLE_SHARED) {
+        return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "cannot check the access to this file with group 0; try again");
+    }
+    return KL_OK;
+}
+
 /* Resolves the table of the address, switches the session to the file's owner if that is another user, and checks read
  * permission. */
 static enum kl_rc choose_table(struct search *s, const struct kl_file_address *a, struct kl_err *err) {
@@ -51,6 +59,7 @@ static enum kl_rc choose_table(struct search *s, const struct kl_file_address *a
     if (a->user.len > 0 && !kl_slice_eq(a->user, s->session.user)) {
         KL_TRY(kl_engine_act_as(s->engine, &s->session, a->user, s->arena, err));
     }
+    KL_TRY(check_current(a, t, err));
     return may_search(s, err);
 }
 
@@ -191,6 +200,7 @@ static enum kl_rc find_linked(struct kl_engine *e, const struct kl_file_address 
             rc = find_referenced(&s, id, ret, err);
         }
     }
+    rc = rc == KL_OK ? check_current(a, s.table, err) : rc;
     kl_cat_release(s.cat);
     return rc == KL_E_FILE_NOT_FOUND ? no_file(err) : rc;
 }

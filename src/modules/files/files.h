@@ -49,6 +49,7 @@ struct kl_file_address {
      * link. */
     struct kl_slice signature; /* signature of the link, or empty if the address is not a link */
     int64_t expires_s;
+    bool lacks_global_data; /* the node may be behind Raft group 0, so files of SHARED tables are unavailable */
 };
 struct kl__open_storage;
 struct kl_open_file {

@@ -5,7 +5,8 @@
 #include "groups/groups.h"
 #include "net/core/internal.h"
 
-/* Calls `next` when the condition holds or the wait has timed out, or immediately if there is only one group. */
+/* Calls `next` when the condition holds or the wait has timed out, or immediately if there is only one group.
+ * Sets r->missing_group. */
 void kl_net__after_feed(
     struct kl_net__request *r, enum kl_feed_condition condition, void (*next)(struct kl_net__request *r));
 

@@ -49,6 +49,7 @@ static void on_feed_done(struct kl_task *t) {
 void kl_net__after_feed(
     struct kl_net__request *r, enum kl_feed_condition condition, void (*next)(struct kl_net__request *r)) {
     struct kl_engine *e = r->loop->net->options.engine;
+    r->missing_group = -1;
     if (!kl__has_other_groups(e) || (condition == KL_FEED_CONFIRMED && !kl__owns_global_data(e))) {
         next(r);
         return;
@@ -56,5 +57,7 @@ void kl_net__after_feed(
     r->on_caught_up = next;
     r->barrier_task.run = on_feed_done;
     kl_net__request_hold(r);
-    kl_feed_await(e, &(struct kl_feed_wait){.condition = condition, .loop = r->loop->loop, .then = &r->barrier_task});
+    kl_feed_await(e,
+        &(struct kl_feed_wait){
+            .condition = condition, .loop = r->loop->loop, .then = &r->barrier_task, .ret_missing = &r->missing_group});
 }

@@ -4,6 +4,7 @@
  *
  * Users supply the content, so browsers must not execute it in this server's origin. The content type is derived from
  * the content, MIME sniffing is disabled, and types that could be executed are served only as attachments. */
+#include "net/core/routing.h"
 #include "net/routes/routes.h"
 
 #include <stdio.h>
@@ -149,6 +150,7 @@ static void open_address(
     } else if (!read(r, &f->address)) {
         kl_net__respond_failure(r, kl_fail(&err, KL_E_INVALID_INPUT, "Invalid file path"), &err);
     } else if (kl_net__check_serving(r)) {
+        f->address.lacks_global_data = !kl__owns_global_data(kl_net__engine(r)) && r->missing_group >= 0;
         f->if_none_match = kl_net__header(r, "if-none-match");
         f->if_range = kl_net__header(r, "if-range");
         /* the memory for a download through a signed link is charged to the user who created the link */
