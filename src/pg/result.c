@@ -84,6 +84,9 @@ static bool needs_notice(const char *tag, struct kl_slice message) {
     if (kl_slice_eq_str(verb, "UPDATE") || kl_slice_eq_str(verb, "DELETE") || kl_slice_eq_str(verb, "TRUNCATE")) {
         return contains(message, " Notice: ");
     }
+    if (contains(message, " Warning: group ")) {
+        return true;
+    }
     if (kl_slice_eq_str(verb, "DO")) {
         return !kl_slice_eq(message, verb);
     }

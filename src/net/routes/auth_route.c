@@ -85,7 +85,16 @@ static void respond_tokens(struct kl_net__request *r, const struct kl_auth_op *o
     kl_net__respond_json(r, 200);
 }
 
-static void respond_success(struct kl_net__request *r) { kl_net__respond_json(r, 200); }
+static void respond_logged_out(struct kl_net__request *r) {
+    char storage[128];
+    struct kl_buf text = kl_buf_on(storage, sizeof(storage));
+    kl_buf_puts(&text, "Logged out successfully");
+    if (r->missing_group >= 0) {
+        kl_buf_printf(&text, ". " KL_UNCONFIRMED_WARNING, r->missing_group);
+    }
+    kl_msg_put_message_response(&r->out, &(struct kl_msg_message_response){.message = kl_buf_view(&text)});
+    kl_net__respond_json(r, 200);
+}
 
 /* Completes an authentication operation: wipes its passwords from memory and sends the response for its kind. */
 static void on_done(struct kl_auth_op *op) {
@@ -112,9 +121,7 @@ static void on_done(struct kl_auth_op *op) {
     case KL_AUTH_LOGOUT:
         set_cookie(r, "kalamdb_auth", KL_SLICE_NONE, 0);
         set_cookie(r, "kalamdb_refresh", KL_SLICE_NONE, 0);
-        kl_msg_put_message_response(
-            &r->out, &(struct kl_msg_message_response){.message = KL_S("Logged out successfully")});
-        kl_net__after_feed(r, KL_FEED_CONFIRMED, respond_success);
+        kl_net__after_feed(r, KL_FEED_CONFIRMED, respond_logged_out);
         return;
     case KL_AUTH_SETUP: {
         const struct kl_msg_user user = user_of(&op->record);

@@ -7,6 +7,8 @@
 #include "query/ddl/ddl.h"
 #include "sql/plan/token.h"
 
+#include <stdio.h>
+
 /* Maximum lifetime of a token created by an ordinary user, so that a stolen login cannot be turned into permanent
  * access. Services and administrators are exempt. */
 #define USERS_MAX_DAYS 366
@@ -21,6 +23,7 @@ struct token_stmt {
     uint32_t actor_epoch;
     int64_t now_us;
     struct kl_agent_token token;
+    char message[256];
     char secret[KL_AGENT_SECRET_BYTES + 1];
     /* Results of scanning the user's existing tokens: */
     size_t count;
@@ -226,7 +229,9 @@ static void token_done(struct kl_task *t) {
     } else if (plan->token->keep_changes) {
         kl__run_message(r, 0, "Changes of token '%s' kept", name);
     } else {
-        kl__run_message(r, 0, "Token '%s' %s", name, plan->kind == KL_PLAN_DROP_TOKEN ? "dropped" : "updated");
+        snprintf(x->message, sizeof(x->message), "Token '%s' %s", name,
+            plan->kind == KL_PLAN_DROP_TOKEN ? "dropped" : "updated");
+        r->message = kl_slice_str(x->message);
     }
     explicit_bzero(x->secret, sizeof(x->secret));
     r->resume(r);

@@ -387,7 +387,7 @@ static void user_done(struct kl_task *t) {
                 "the network",
                 r->engine->options.passwords.min_len);
         }
-        r->request->sink->message(r->request->sink, 0, kl_slice_str(u->message));
+        r->message = kl_slice_str(u->message);
     }
     r->resume(r);
 }

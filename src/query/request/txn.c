@@ -53,9 +53,17 @@ static void end_transaction(struct kl__run *r);
 
 /* Sends the result message of an explicit transaction's COMMIT or ROLLBACK. */
 static void send_end_message(const struct kl__txn *x, bool rolled_back) {
-    if (!x->implicit) {
-        kl__run_begin_statement(x->run, x->to);
-        kl__run_message(x->run, 0, "Transaction %s (%s)", rolled_back ? "rolled back" : "committed", x->id);
+    struct kl__run *r = x->run;
+    if (x->implicit) {
+        return;
+    }
+    kl__run_begin_statement(r, x->to);
+    bool awaits_groups = r->defined.own != NULL && r->idempotency == NULL && kl__has_other_groups(r->engine);
+    const char *text = awaits_groups ? kl_arena_printf(r->request->arena, "Transaction committed (%s)", x->id) : NULL;
+    if (text != NULL) {
+        r->message = kl_slice_str(text); /* sent after that wait, which may add a warning */
+    } else {
+        kl__run_message(r, 0, "Transaction %s (%s)", rolled_back ? "rolled back" : "committed", x->id);
     }
 }
 
