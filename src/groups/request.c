@@ -2,6 +2,7 @@
  * Runs on the request's event loop. */
 #include "groups/internal.h"
 #include "query/request/function_call.h"
+#include "query/request/home.h"
 
 static void await(struct kl__run *r, enum kl_feed_condition condition, bool with_streams,
     void (*done)(struct kl_task *t), void (*then)(struct kl__run *r)) {
@@ -16,49 +17,60 @@ static void await(struct kl__run *r, enum kl_feed_condition condition, bool with
 
 /* ---- before the first statement ---- */
 
-/* Returns true if the plan reads a shared table of this type, or runs statements that are not bound yet. */
-static bool may_read_shared(const struct kl_plan *p, enum kl_table_type type) {
-    if (p->kind == KL_PLAN_DO ||
-        (type == KL_TABLE_SHARED &&
-            (p->kind == KL_PLAN_UNDO || p->kind == KL_PLAN_SHOW_CHANGE || p->n_subqueries > 0))) {
-        return true;
-    }
-    if (kl__is_dml(p)) {
-        const struct kl_plan_write *write = p->write;
-        if (write->after_insert || write->after_update || write->after_delete ||
-            (write->query != NULL && may_read_shared(write->query, type))) {
-            return true;
-        }
-    }
-    const struct kl_table *t;
-    for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
-        if (t->type == type && kl_table_is_shared(t) && t->id < KL_ROWS_TABLE_BASE) {
-            return true;
-        }
-    }
-    return p->query != NULL && may_read_shared(p->query, type);
+static bool accepts_stale_data(const struct kl__run *r, enum kl_table_type type) {
+    int64_t allowed_ms = r->request->max_staleness_ms, current_ms = r->engine->sharding->layer->current_ms;
+    return allowed_ms < 0 ||
+           (type == KL_TABLE_SHARED && current_ms != 0 && kl_clock_mono_ms() - current_ms < allowed_ms);
 }
 
 static bool needs_current_data(const struct kl__run *r, enum kl_table_type type) {
-    int64_t allowed_ms = r->request->max_staleness_ms, current_ms = r->engine->sharding->layer->current_ms;
-    if (allowed_ms < 0 ||
-        (type == KL_TABLE_SHARED && current_ms != 0 && kl_clock_mono_ms() - current_ms < allowed_ms)) {
-        return false;
-    }
     for (const struct kl__stmt *s = r->stmts; s < r->stmts + r->n_stmts; s++) {
-        if (!s->is_bound || kl__is_function_call(s) || may_read_shared(s->bound.plan, type)) {
+        if (!s->is_bound || kl__is_function_call(s) || kl__plan_may_read_shared(s->bound.plan, type)) {
+            return !accepts_stale_data(r, type);
+        }
+    }
+    return false;
+}
+
+static bool has_after_trigger(const struct kl_table *t) {
+    for (size_t i = 0; i < t->n_triggers; i++) {
+        if (!(t->triggers[i].type & KL_TRIGGER_BEFORE)) {
             return true;
         }
     }
     return false;
 }
 
+/* Returns false if neither the statement nor its foreign key actions can fire an AFTER trigger. */
+static bool may_fire_triggers(struct kl_engine *e, const struct kl_plan *p) {
+    if (!kl__is_dml(p)) {
+        return p->kind == KL_PLAN_COPY && has_after_trigger(p->table);
+    }
+    bool fires = p->write->after_insert != NULL || p->write->after_update != NULL || p->write->after_delete != NULL;
+    if (fires || (p->kind == KL_PLAN_INSERT && p->insert->conflict == NULL)) {
+        return fires;
+    }
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
+    bool is_referenced = kl_cat_next_referencing(cat, p->table, &(struct kl_referencing){0});
+    for (size_t i = 0; is_referenced && !fires && i < kl_cat_n_tables(cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(cat, i);
+        fires = t->type == p->table->type && t->n_foreign_keys > 0 && has_after_trigger(t);
+    }
+    kl_cat_release(cat);
+    return fires;
+}
+
+/* Continues even without group 0. The request then fails only if a trigger reads a SHARED table. */
+static void after_wait_for_triggers(struct kl_task *t) {
+    struct kl__run *r = KL_CONTAINER_OF(t, struct kl__run, task);
+    r->has_global_data = r->missing_group < 0;
+    r->step(r);
+}
+
 static void after_current(struct kl_task *t) {
     struct kl__run *r = KL_CONTAINER_OF(t, struct kl__run, task);
-    if (r->missing_group >= 0) {
-        r->rc = kl_fail(r->err, KL_E_CLUSTER_UNAVAILABLE, "cannot get the current rows of SHARED tables from group 0");
-        kl_err_hint(r->err, "Try again, or set max_staleness_ms to read an older state.");
-    }
+    r->has_global_data = r->missing_group < 0;
+    r->rc = kl__run_check_global_data(r, r->err);
     r->step(r);
 }
 
@@ -87,6 +99,13 @@ bool kl__run_await_feed(struct kl__run *r, void (*then)(struct kl__run *r), void
     if (with_streams || (r->rc == KL_OK && needs_current_data(r, KL_TABLE_SHARED))) {
         await(r, KL_FEED_CURRENT, with_streams, after_current, then);
         return true;
+    }
+    r->has_global_data = accepts_stale_data(r, KL_TABLE_SHARED);
+    for (size_t i = 0; r->rc == KL_OK && !r->has_global_data && i < r->n_stmts; i++) {
+        if (!r->stmts[i].is_bound || may_fire_triggers(r->engine, r->stmts[i].bound.plan)) {
+            await(r, KL_FEED_CATCH_UP, false, after_wait_for_triggers, then);
+            return true;
+        }
     }
     if (r->rc != KL_OK && !r->has_awaited_feed && is_unknown_object(r)) {
         r->has_awaited_feed = true;

@@ -5,6 +5,7 @@
  * Its writes therefore commit, roll back and restart with that statement. Each statement of a trigger has its own queue
  * of events (dml/trigger_queue.h), which fire before the trigger continues. */
 #include "query/request/cross_shard.h"
+#include "query/request/home.h"
 #include "query/request/txn.h"
 #include "sql/bind/routine_call.h"
 #include "sql/statement/statement.h"
@@ -172,6 +173,9 @@ static enum kl_rc run_statement(
     }
     KL_TRY(check_tables(f, b->plan, err));
     KL_TRY(kl__footprint_add_plan(r, b->plan, err));
+    if (!kl__owns_global_data(r->engine) && kl__plan_may_read_shared(b->plan, KL_TABLE_SHARED)) {
+        KL_TRY(kl__run_check_global_data(r, err));
+    }
     KL_TRY(kl__txn_open_plan(f->txn->ws, r->ctx.session->user, b->plan, err));
     r->row_locker = kl__plan_locks_rows(b->plan) ? &f->txn->row_locker : NULL;
     if (!kl__is_dml(b->plan)) {

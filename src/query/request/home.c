@@ -83,6 +83,35 @@ enum kl_rc kl_engine_check_subscription(
                                                                  : kl__fence_shard(e, (uint16_t)home, NULL, NULL, err);
 }
 
+/* ---- reads of global data ---- */
+
+bool kl__plan_may_read_shared(const struct kl_plan *p, enum kl_table_type type) {
+    if (p->kind == KL_PLAN_DO ||
+        (type == KL_TABLE_SHARED &&
+            (p->kind == KL_PLAN_UNDO || p->kind == KL_PLAN_SHOW_CHANGE || p->n_subqueries > 0))) {
+        return true;
+    }
+    if (kl__is_dml(p) && p->write->query != NULL && kl__plan_may_read_shared(p->write->query, type)) {
+        return true;
+    }
+    const struct kl_table *t;
+    for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
+        if (t->type == type && kl_table_is_shared(t) && t->id < KL_ROWS_TABLE_BASE) {
+            return true;
+        }
+    }
+    return p->query != NULL && kl__plan_may_read_shared(p->query, type);
+}
+
+enum kl_rc kl__run_check_global_data(const struct kl__run *r, struct kl_err *err) {
+    if (r->has_global_data) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "cannot get the current rows of SHARED tables from group 0");
+    kl_err_hint(err, "Try again, or set max_staleness_ms to read an older state.");
+    return KL_E_CLUSTER_UNAVAILABLE;
+}
+
 /* ---- before a statement ---- */
 
 static bool has_kind(const struct kl__stmt *s, enum kl_plan_kind kind) {

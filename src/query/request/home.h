@@ -16,6 +16,11 @@
 void kl_engine_resume(struct kl_engine_loop *l, struct kl_exec *x);
 /* Checks that this group is the home of statement r->current, or of the transaction that it begins. */
 enum kl_rc kl__run_check_home(struct kl__run *r);
+/* Returns true if the plan reads a shared table of this type, or runs statements that are not bound yet. Ignores
+ * triggers. Any thread. */
+bool kl__plan_may_read_shared(const struct kl_plan *p, enum kl_table_type type);
+/* Outside group 0, returns KL_E_CLUSTER_UNAVAILABLE unless the request may read SHARED tables. Any thread. */
+enum kl_rc kl__run_check_global_data(const struct kl__run *r, struct kl_err *err);
 /* Returns the final error of a failed statement. It is KL_E_WRONG_GROUP only if the request can be resumed. */
 enum kl_rc kl__run_redirect(struct kl__run *r, enum kl_rc rc);
 /* Converts KL_E_WRONG_GROUP to the KL_E_CONFLICT of a transaction that the client must restart in that group. */

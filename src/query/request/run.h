@@ -112,6 +112,7 @@ struct kl__run {
     /* in a cluster, true if this node has applied everything that was committed when the request arrived */
     bool is_caught_up;
     bool has_awaited_feed; /* with several Raft groups, true once the request has waited for global data */
+    bool has_global_data;  /* outside group 0, true if SHARED tables are current enough for the request */
     int missing_group;     /* the group that did not respond during the last such wait, or -1 */
     struct kl__remote_rows *remote_rows; /* system table rows fetched from other cluster nodes; see remote_rows.h */
     void (*after_remote_rows)(struct kl__run *r);
