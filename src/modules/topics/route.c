@@ -2,6 +2,7 @@
 #include "modules/state.h"
 #include "modules/topics/message_codec.h"
 #include "modules/topics/route_call.h"
+#include "storage/shard/group_requests.h"
 
 #include <stdlib.h>
 #include <unistd.h>
@@ -201,12 +202,28 @@ static enum kl_rc poll_groups(
     }
 
     enum kl_rc failure = KL_OK;
+    /* A call to group 0 while it is offline would delay the other groups' messages until its timeout. */
+    struct kl__group_status status;
+    bool postpones_group0 = false;
+    if (!kl__owns_global_data(e)) {
+        kl__group_status(e, 0, &status);
+        postpones_group0 = !kl__group_is_online(&status);
+    }
     size_t first = kl_random_u64() % n;
+    if (postpones_group0) {
+        size_t last = (first + n - 1) % n;
+        groups[0] = groups[last];
+        groups[last] = 0;
+    }
+
     c->count = 0;
     c->full = true;
     c->began = false;
     c->next_due_ns = INT64_MAX;
     for (size_t i = 0; i < n && c->count < c->limit && messages->len < SMALL_BYTES; i++) {
+        if (postpones_group0 && i == n - 1 && c->count > 0) {
+            break;
+        }
         struct kl__topic_call call = {.verb = KL__TOPIC_TAKE, .on = *c, .by = by};
         struct kl_err cause = {0};
         call.on.limit -= c->count;
