@@ -24,6 +24,7 @@ static const struct {
     {"time", kl__serve_time},
     {"keys", kl__serve_global_keys},
     {"catalog", kl__serve_catalog},
+    {"audit", kl__serve_audit},
     {"probe", kl__serve_probe},
     {"move", kl__serve_move_event},
     {"task", kl__serve_task},

@@ -126,6 +126,9 @@ void kl__feed_await(struct kl_engine *e, const struct kl_feed_wait *w, bool with
 enum kl_rc kl__groups_join(struct kl_engine *e, struct kl_err *err);
 /* Checks that each storage has the same location in this group and in group 0 (files.c). Blocks. */
 enum kl_rc kl__probe_storages(struct kl_engine *e, struct kl_err *err);
+/* Copies another group's audit log into this group (audit.c). Runs on the leader of group 0, and blocks. */
+enum kl_rc kl__copy_audit_log(struct kl_engine *e, uint16_t group, struct kl_err *err);
+kl__groups_handler kl__serve_audit;
 /* Loads the addresses that were known before the restart (directory.c). */
 void kl__directory_load(struct kl_engine *e);
 

@@ -146,21 +146,23 @@ static enum kl_rc check_other_is_active(struct kl_engine *e, uint16_t group, str
     return kl_fail(err, KL_E_EXEC, "group %u is the only active group", group);
 }
 
+static enum kl_rc check_drained(struct kl_engine *e, uint16_t group, struct kl_err *err) {
+    if (count_shards(e, group) > 0 || kl__group_is_moving(e, group)) {
+        kl_fail(err, KL_E_EXEC, "group %u still has shards", group);
+        kl_err_hint(err, "Run CLUSTER DRAIN GROUP, and wait until system.raft_groups shows no shards.");
+        return KL_E_EXEC;
+    }
+    return KL_OK;
+}
+
 /* Deletes the record of a group that has no shards. Its servers then exit (directory.c). */
 static enum kl_rc remove_group(
     struct kl_engine *e, struct kl_batch *b, const struct kl_plan_cluster *p, struct kl_err *err) {
-    if (p->force) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "CLUSTER REMOVE GROUP with FORCE is not supported yet");
-    }
     if (p->group == 0) {
         return kl_fail(err, KL_E_EXEC, "group 0 cannot be removed, because it writes the global data");
     }
     KL_TRY(find_group(e, p->group, &(struct kl__raft_group){0}, err));
-    if (count_shards(e, p->group) > 0 || kl__group_is_moving(e, p->group)) {
-        kl_fail(err, KL_E_EXEC, "group %u still has shards", p->group);
-        kl_err_hint(err, "Run CLUSTER DRAIN GROUP, and wait until system.raft_groups shows no shards.");
-        return KL_E_EXEC;
-    }
+    KL_TRY(check_drained(e, p->group, err));
     KL_TRY(check_other_is_active(e, p->group, err));
     kl__raft_group_put(b, p->group, &(struct kl__raft_group){.state = KL__GROUP_ABSENT});
     return KL_OK;
@@ -196,6 +198,29 @@ static enum kl_rc change_groups(struct kl_engine *e, struct kl_batch *b, void *c
     }
 }
 
+/* Saves the audit log of a group that is about to be removed. FORCE accepts the loss of an unavailable group's log. */
+static enum kl_rc save_audit_log(struct kl_engine *e, const struct kl_plan_cluster *p, struct kl_err *err) {
+    bool has_log = p->group != 0 && kl__raft_group(e, p->group).state > KL__GROUP_JOINING;
+    if (!has_log) {
+        return KL_OK;
+    }
+    if (!p->force) {
+        KL_TRY(check_drained(e, p->group, err));
+    }
+    enum kl_rc rc = kl__copy_audit_log(e, p->group, err);
+    if (rc != KL_E_CLUSTER_UNAVAILABLE) {
+        return rc;
+    }
+    if (p->force) {
+        kl_log_warn("groups", "removing group %u without its audit log: %s", p->group, err->msg);
+        kl_err_clear(err);
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_EXEC, "cannot copy the audit log of group %u, which is unavailable", p->group);
+    kl_err_hint(err, "Start the group's servers, or add FORCE to discard its audit log.");
+    return KL_E_EXEC;
+}
+
 /* Writes the audit log entry and runs the statement. As in ddl_cluster.c, the entry comes first, because a move may
  * outlast this leader. */
 static enum kl_rc run_statement(struct kl__ddl *d, struct kl_err *err) {
@@ -211,6 +236,9 @@ static enum kl_rc run_statement(struct kl__ddl *d, struct kl_err *err) {
     if (kl__audit_of(d->stmt->bound.plan, &d->stmt->session, d->run->request->arena, &entry)) {
         entry.details = d->stmt->inner;
         KL_TRY(kl__audit_sync(e, &entry, err));
+    }
+    if (p->action == KL_CLUSTER_REMOVE_GROUP) {
+        KL_TRY(save_audit_log(e, p, err));
     }
     return p->action == KL_CLUSTER_MOVE_SHARD ? move_shard(d, p, err) : kl__groups_change(e, change_groups, d, err);
 }

@@ -34,7 +34,7 @@ test('sharding stays enabled, and group 0 owns all shards', async () => {
     ['DRAIN GROUP 0', /only active group/],
     ['RESUME GROUP 1', /group 1 does not exist/],
     ['REMOVE GROUP 0', /cannot be removed/],
-    ['REMOVE GROUP 1 FORCE', /not supported yet/],
+    ['REMOVE GROUP 1 FORCE', /group 1 does not exist/],
   ] as const) {
     await assert.rejects(root.ok(`CLUSTER ${action}`), message);
   }

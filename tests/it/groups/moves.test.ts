@@ -192,7 +192,8 @@ describe('shard moves', { concurrency: false }, () => {
   longTest('a group that was removed while it was offline exits', async () => {
     await eventually(() => second.root().ok('CREATE NAMESPACE IF NOT EXISTS b'), 30_000); // waits for the feed
     await second.stop();
-    await root.ok('CLUSTER REMOVE GROUP 1');
+    await root.fail('CLUSTER REMOVE GROUP 1', undefined, /cannot copy the audit log of group 1/);
+    await root.ok('CLUSTER REMOVE GROUP 1 FORCE');
     await second.start();
     assert.equal((await second.wait()).code, 0);
     assert.equal(await ann.value('SELECT count(*) FROM a.t'), '7');
