@@ -49,6 +49,7 @@ struct kl__bulk {
     SSL_CTX *tls;
     struct kl_pool *pool;
     _Atomic bool stopped;
+    const _Atomic bool *_Atomic is_sharded; /* NULL before kl_peer_serve_groups */
     pthread_mutex_t lock;
     struct kl_peer_source sources[SOURCES_MAX]; /* protected by lock */
     size_t n_sources;                           /* protected by lock */
@@ -92,6 +93,8 @@ void kl_peer_serve(struct kl_cluster *c, const struct kl_peer_source *s) {
     pthread_mutex_unlock(&b->lock);
 }
 
+void kl_peer_serve_groups(struct kl_cluster *c, const _Atomic bool *is_sharded) { c->bulk->is_sharded = is_sharded; }
+
 /* Finds the callbacks registered for the KIND of a name KIND/REST, and points *ret_rest at REST. */
 static enum kl_rc find_source(
     struct kl__bulk *b, const char *name, struct kl_peer_source *ret, const char **ret_rest, struct kl_err *err) {
@@ -116,6 +119,7 @@ struct call {
     struct kl__bulk *bulk;
     struct kl__channel channel;
     uint16_t from;
+    bool is_group_call;
     char name[KL_PEER_NAME_MAX + 1]; /* name of the currently open file */
     int file;                        /* descriptor of the open file, or -1 */
 };
@@ -179,6 +183,21 @@ static enum kl_rc put_response(
     return out->failed ? kl_fail(err, KL_E_TOO_LARGE, "the response is too large") : KL_OK;
 }
 
+/* Rejects another group's request unless sharding is enabled. Only a leader's rejection is final, because any other
+ * node may be behind. */
+static enum kl_rc check_sharded(struct kl__bulk *b, struct kl_err *err) {
+    const _Atomic bool *is_sharded = b->is_sharded;
+    if (is_sharded != NULL && *is_sharded) {
+        return KL_OK;
+    }
+    struct kl_cluster_state s;
+    kl_cluster_state(b->cluster, &s);
+    if (is_sharded == NULL || s.role != KL_ROLE_LEADER) {
+        return kl_fail(err, KL_E_NOT_LEADER, "this node does not serve other groups yet");
+    }
+    return kl_fail(err, KL_E_EXEC, "requests of other groups are accepted only after CLUSTER ENABLE SHARDING");
+}
+
 /* Parses one request and writes the success response to `out`. */
 static enum kl_rc handle_request(struct call *x, struct kl_slice request, struct kl_buf *out, struct kl_err *err) {
     char name[KL_PEER_NAME_MAX + 1];
@@ -190,6 +209,9 @@ static enum kl_rc handle_request(struct call *x, struct kl_slice request, struct
         return kl_fail(err, KL_E_INVALID_INPUT, "malformed request");
     }
     snprintf(name, sizeof name, "%.*s", KL_FMT(text));
+    if (x->is_group_call) {
+        KL_TRY(check_sharded(x->bulk, err));
+    }
     if (kind == REQUEST_FILE_CHUNK) {
         return put_chunk(x, name, kl_read_le64(&r), out, err);
     }
@@ -232,10 +254,10 @@ static void run_call(struct kl_task *t) {
     free(x);
 }
 
-void kl__bulk_accept(void *ctx, uint16_t from, int fd, SSL *ssl) {
+void kl__bulk_accept(void *ctx, uint16_t from, bool is_group_call, int fd, SSL *ssl) {
     struct kl__bulk *b = ((struct kl_cluster *)ctx)->bulk;
     struct call *x = kl_xcalloc(1, sizeof *x);
-    *x = (struct call){.task.run = run_call, .bulk = b, .from = from, .file = -1};
+    *x = (struct call){.task.run = run_call, .bulk = b, .from = from, .is_group_call = is_group_call, .file = -1};
     x->channel = (struct kl__channel){.fd = fd, .ssl = ssl, .timeout_ms = TIMEOUT_MS, .stopped = &b->stopped};
     if (kl_pool_post(b->pool, &x->task) != KL_OK) { /* the pool is full or stopping; the peer will retry */
         kl__channel_close(&x->channel);

@@ -30,6 +30,9 @@ struct kl_peer_source {
 /* Registers the callbacks that serve the names KIND/REST with one KIND. Call this once for each kind, soon after
  * kl_cluster_open; until then, requests for that kind fail with KL_E_NOT_FOUND. Makes a shallow copy of `s`. */
 void kl_peer_serve(struct kl_cluster *c, const struct kl_peer_source *s);
+/* Also serves the nodes of other Raft groups while *is_sharded is true. The flag must stay valid until
+ * kl_cluster_stop. */
+void kl_peer_serve_groups(struct kl_cluster *c, const _Atomic bool *is_sharded);
 
 /* Arguments for downloading a file from another node. */
 struct kl_peer_fetch {

@@ -20,6 +20,7 @@ struct kl__conn {
     struct kl__arrival arrival; /* partially received AppendEntries message */
     /* id of the node that opened this connection for blocking calls (channel.h); 0 for a normal connection */
     uint16_t channel_node;
+    bool is_group_call; /* that node is in another Raft group */
 
     /* Fields set by conn.c and read by link.c. After the TLS handshake, link.c sets `state`. */
     enum kl__conn_state state;

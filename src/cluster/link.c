@@ -128,7 +128,7 @@ static void log_problem(struct kl__links *l, struct kl__peer *p, const char *add
 static void on_closed(uv_handle_t *h) {
     struct kl__conn *c = h->data;
     if (c->channel_node) {
-        c->links->options.ops->channel(c->links->options.ctx, c->channel_node, c->fd, c->ssl);
+        c->links->options.ops->channel(c->links->options.ctx, c->channel_node, c->is_group_call, c->fd, c->ssl);
         c->fd = -1;
         c->ssl = NULL;
     }
@@ -230,6 +230,7 @@ static enum kl_rc on_hello(struct kl__conn *c, const struct kl__frame *f, struct
     /* Close the connection here; on_closed hands over its socket as a channel once the event loop has released it. */
     if (f->type == KL__FRAME_CHANNEL) {
         c->channel_node = h.node;
+        c->is_group_call = is_group_call;
         return kl_fail(err, KL_E_END, "the connection was handed over to a bulk transfer channel");
     }
     if (p->open) {

@@ -142,7 +142,7 @@ struct kl__links_ops {
     /* a frame of type KL__FRAME_NODE or higher has arrived */
     void (*frame)(void *ctx, uint64_t from, const struct kl__frame *f);
     /* passes ownership of an accepted connection for blocking calls; see channel.h */
-    void (*channel)(void *ctx, uint16_t from, int fd, SSL *ssl);
+    void (*channel)(void *ctx, uint16_t from, bool is_group_call, int fd, SSL *ssl);
 };
 
 struct kl__link_peer {

@@ -373,7 +373,7 @@ void kl__bulk_stop(struct kl__bulk *b);
 void kl__bulk_free(struct kl__bulk *b);
 /* Takes ownership of an accepted connection for blocking calls, and serves it on the thread pool. Implements
  * kl__links_ops.channel. */
-void kl__bulk_accept(void *ctx, uint16_t from, int fd, SSL *ssl);
+void kl__bulk_accept(void *ctx, uint16_t from, bool is_group_call, int fd, SSL *ssl);
 
 /* ---- bootstrap.c: bootstrapping the cluster and admitting peers ---- */
 

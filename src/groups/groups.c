@@ -96,6 +96,7 @@ void kl_groups_start(struct kl_engine *e, const struct kl_cluster_peer *seeds, s
     }
     kl__directory_load(e);
     e->sharding->layer->is_open = true;
+    kl_peer_serve_groups(e->cluster, &e->sharding->is_enabled);
     kl__groups_start_threads(e);
 }
 

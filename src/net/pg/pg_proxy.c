@@ -152,7 +152,8 @@ static void put_handshake(const struct kl_net__pg *c, uint16_t group, struct kl_
 struct kl_net__login *kl_net__pg_proxy_login(const struct kl_net__request *r) {
     struct kl_buf bytes = {0};
     struct kl_reader in;
-    bool is_valid = r->forwarded && kl_slice_eq_str(kl_net__header(r, "upgrade"), "postgres") &&
+    bool is_valid = r->forwarded && kl__is_sharded(kl_net__engine(r)) &&
+                    kl_slice_eq_str(kl_net__header(r, "upgrade"), "postgres") &&
                     kl_base64_decode(&bytes, r->headers.authorization, false);
     kl_reader_init(&in, kl_buf_view(&bytes));
     struct kl_net__identity identity = {.user = kl_read_lstr(&in)};
