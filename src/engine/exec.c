@@ -743,15 +743,18 @@ static bool can_skip_read_barrier(struct kl_cluster *c, const struct kl_exec *x)
 
 void kl_engine_exec(struct kl_engine_loop *l, struct kl_exec *x) {
     x->statement = 0;
-    kl_engine_resume(l, x);
+    kl_engine_resume(l, x, NULL);
 }
 
-void kl_engine_resume(struct kl_engine_loop *l, struct kl_exec *x) {
+void kl_engine_resume(struct kl_engine_loop *l, struct kl_exec *x, const struct kl_last_ids *last_ids) {
     struct kl__run *r = kl__run_new(l, x, next_statement);
     if (r == NULL) {
         x->rc = kl_fail(&x->err, KL_E_TOO_LARGE, "request exceeds its memory limit");
         x->done(x);
         return;
+    }
+    if (last_ids != NULL) {
+        r->last_ids = *last_ids;
     }
     r->sequences.call = kl__sequence_call;
     r->sequences.notify = kl__notify;

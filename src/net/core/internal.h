@@ -274,6 +274,7 @@ struct kl_net__progress {
     int64_t timeout_ms;     /* statement timeout, or -1 for the default */
     int64_t change;
     struct kl_slice ns;
+    const struct kl_last_ids *last_ids; /* in the request's arena; may be NULL */
 };
 /* An HTTP request. It lives until its connection has released it and no asynchronous operation holds it. */
 struct kl_net__request {

@@ -7,6 +7,26 @@ void kl_net__progress_encode(const struct kl_net__request *r, uint16_t group, st
     kl_buf_printf(out, "%u %llu %zu %lld %lld ", group, (unsigned long long)KL_MAX(p->feed_position, own_position),
         p->statement, (long long)p->timeout_ms, (long long)p->change);
     kl_percent_encode(out, p->statement > 0 ? p->ns : KL_S("-"), "");
+    for (size_t i = 0; p->last_ids != NULL && i < KL_LEN(p->last_ids->of) && p->last_ids->of[i].table != 0; i++) {
+        const struct kl_last_id *id = &p->last_ids->of[i];
+        kl_buf_printf(out, "/%u/%u/%lld", id->table, id->column, (long long)id->value);
+    }
+}
+
+/* Reads the values of sequences into the request's arena. Returns NULL if they are invalid. */
+static const struct kl_last_ids *decode_last_ids(struct kl_net__request *r, struct kl_slice text) {
+    struct kl_last_ids *ids = KL_ARENA_NEW(&r->arena, struct kl_last_ids);
+    for (size_t i = 0; ids != NULL && text.len > 0 && i < KL_LEN(ids->of); i++) {
+        int64_t numbers[3];
+        for (size_t k = 0; k < KL_LEN(numbers); k++) {
+            struct kl_slice part;
+            if (!kl_net__path_part(r, &text, &part) || !kl_parse_i64(part, &numbers[k])) {
+                return NULL;
+            }
+        }
+        ids->of[i] = (struct kl_last_id){(uint32_t)numbers[0], (uint32_t)numbers[1], numbers[2]};
+    }
+    return ids;
 }
 
 bool kl_net__progress_decode(struct kl_net__request *r, struct kl_slice text, uint16_t *ret_group) {
@@ -22,8 +42,12 @@ bool kl_net__progress_decode(struct kl_net__request *r, struct kl_slice text, ui
     if ((uint64_t)numbers[0] >= KL_RAFT_GROUPS_MAX || !kl_net__path_part(r, &text, &ns)) {
         return false;
     }
+    const struct kl_last_ids *ids = NULL;
+    if (text.len > 0 && (ids = decode_last_ids(r, text)) == NULL) {
+        return false;
+    }
     *ret_group = (uint16_t)numbers[0];
-    r->progress = (struct kl_net__progress){(uint64_t)numbers[1], (size_t)numbers[2], numbers[3], numbers[4], ns};
+    r->progress = (struct kl_net__progress){(uint64_t)numbers[1], (size_t)numbers[2], numbers[3], numbers[4], ns, ids};
     return true;
 }
 
@@ -58,6 +82,6 @@ void kl_net__progress_advance(struct kl_net__request *r) {
     r->out.len = length_of_objects(results, x->statement - p->statement);
     memmove(r->out.data, results.ptr, r->out.len);
     kl_buf_putc(&r->out, ',');
-    *p = (struct kl_net__progress){
-        p->feed_position, x->statement, x->sets_timeout ? x->timeout_ms : -1, x->change, x->session.ns};
+    *p = (struct kl_net__progress){p->feed_position, x->statement, x->sets_timeout ? x->timeout_ms : -1, x->change,
+        x->session.ns, kl_engine_last_ids(x)};
 }

@@ -6,6 +6,7 @@
  *
  *     X-Kalam-Route: <group> <feed position> <executed statements> <timeout> <change id> <namespace>
  *
+ * For currval() and lastval(), "/<table>/<column>/<value>" follows the namespace for each sequence that was used.
  * A redirect has status 503, and its body has the results of the statements that the receiver has executed. */
 #ifndef KL_NET_CORE_ROUTING_H
 #define KL_NET_CORE_ROUTING_H

@@ -254,7 +254,7 @@ static void execute(struct kl_net__request *r) {
         return;
     }
     kl_net__request_hold(r);
-    kl_engine_resume(r->loop->engine, x);
+    kl_engine_resume(r->loop->engine, x, r->progress.last_ids);
 }
 
 /* Handles an authenticated request: applies the rate limit, parses the JSON or multipart body and executes it. */

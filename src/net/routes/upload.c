@@ -301,7 +301,7 @@ static void run_statement(struct kl_net__upload *u) {
         return;
     }
     x->done = on_executed;
-    kl_engine_resume(u->http_request->loop->engine, x);
+    kl_engine_resume(u->http_request->loop->engine, x, u->http_request->progress.last_ids);
 }
 
 static void on_piece(struct kl_net__request *r, enum kl_rc rc);

@@ -12,8 +12,13 @@
 #include "query/request/run.h"
 #include "storage/shard/routing.h"
 
-/* Works like kl_engine_exec, but skips the first x->statement statements. */
-void kl_engine_resume(struct kl_engine_loop *l, struct kl_exec *x);
+/* Works like kl_engine_exec, but skips the first x->statement statements. Copies `last_ids`, the values that they
+ * drew from sequences, unless it is NULL. */
+void kl_engine_resume(struct kl_engine_loop *l, struct kl_exec *x, const struct kl_last_ids *last_ids);
+/* Returns the values that a redirected request has drawn from sequences. They are in its arena. */
+static inline const struct kl_last_ids *kl_engine_last_ids(const struct kl_exec *x) {
+    return &((const struct kl__run *)x->run)->last_ids;
+}
 /* Checks that this group is the home of statement r->current, or of the transaction that it begins. */
 enum kl_rc kl__run_check_home(struct kl__run *r);
 /* Returns true if the plan reads a shared table of this type, or runs statements that are not bound yet. Ignores

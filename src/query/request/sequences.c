@@ -177,7 +177,7 @@ static enum kl_rc call(struct kl__run *r, const struct kl_cat *cat, struct kl_se
         return KL_E_NOT_FOUND;
     }
     const struct kl__counter_ref ref = {t, column, kl_table_scope(t, c->session->user, r->engine->user_shards)};
-    if (kl__has_other_groups(r->engine)) {
+    if (kl__has_other_groups(r->engine) && c->op != KL_CURRVAL) {
         KL_TRY(kl__fence_shard(r->engine, ref.scope.shard, NULL, NULL, err));
     }
     struct kl_table *owner;
