@@ -165,6 +165,7 @@ void kl_mcp__finish(struct kl_mcp__call *c, enum kl_rc rc) {
     }
     c->logged.rows_read = rc == KL_OK && !c->is_metadata ? c->result.n_rows : 0;
     c->logged.change = c->exec.change;
+    c->logged.is_redirected = rc == KL_E_WRONG_GROUP;
     c->logged.error = KL_SLICE_NONE;
     if (rc != KL_OK) {
         c->logged.error = kl_slice_str(c->err.msg[0] != '\0' ? c->err.msg : kl_rc_name(rc));

@@ -76,7 +76,7 @@ enum kl_rc kl__call_decode(struct kl_slice record, int64_t id, struct kl__logged
     ret->rows_written = kl_read_varint(&r);
     ret->change = (int64_t)kl_read_varint(&r);
     ret->dropped = kl_read_varint(&r);
-    bool good = !r.failed && format == FORMAT && ret->state >= KL__CALL_BEGUN && ret->state <= KL__CALL_REJECTED &&
+    bool good = !r.failed && format == FORMAT && ret->state >= KL__CALL_BEGUN && ret->state <= KL__CALL_WITHDRAWN &&
                 ret->token_id.len <= KL_AGENT_ID_BYTES && ret->token_name.len <= KL_AGENT_NAME_MAX;
     return good ? KL_OK : kl_fail(err, KL_E_CORRUPT, "a record in the call log is corrupt");
 }
@@ -274,6 +274,11 @@ enum kl_rc kl__call_put(struct kl__call_event *n, struct kl__writer *w, struct k
         }
     } else {
         return rc == KL_E_NOT_FOUND ? kl_fail(err, rc, "the user's call log was erased during the call") : rc;
+    }
+    if (c.state == KL__CALL_WITHDRAWN) {
+        kl_batch_del(s->batch, KL_CF_DEAD, kl_key_view(&k));
+        close_log(&l);
+        return KL_OK;
     }
     check_reads(n, &c, stored_call.rows_read);
     n->usage.reads += c.rows_read - stored_call.rows_read;

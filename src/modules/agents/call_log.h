@@ -7,7 +7,12 @@
 #include "txn/dml/allowance.h"
 
 /* States of a logged call. The numeric values are stored on disk. */
-enum kl__call_state { KL__CALL_BEGUN = 1, KL__CALL_ENDED = 2, KL__CALL_REJECTED = 3 };
+enum kl__call_state {
+    KL__CALL_BEGUN = 1,
+    KL__CALL_ENDED = 2,
+    KL__CALL_REJECTED = 3,
+    KL__CALL_WITHDRAWN = 4, /* only in events, where it deletes the call's record */
+};
 struct kl__logged_call {
     int64_t id; /* snowflake id, which also encodes the time of the call */
     enum kl__call_state state;

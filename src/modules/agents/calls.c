@@ -191,7 +191,8 @@ enum kl_rc kl_engine_call_count(struct kl_agent_call *c, uint64_t rows, struct k
 }
 
 void kl_engine_call_end(struct kl_engine_loop *l, struct kl_agent_call *c) {
-    struct posted *p = new_event(l, c, KL__CALL_ENDED);
+    bool withdraws = c->is_redirected && c->allowance.committed == 0 && c->change == 0;
+    struct posted *p = new_event(l, c, withdraws ? KL__CALL_WITHDRAWN : KL__CALL_ENDED);
     if (c->writes && c->error.len > 0) {
         kl__allowance_reserve(&c->allowance, 0, NULL);
     }

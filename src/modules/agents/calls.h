@@ -28,6 +28,7 @@ struct kl_agent_call {
     uint64_t rows_read;    /* number of rows in the response */
     int64_t change;        /* id of the change that the call has made, from kl_exec.change */
     struct kl_slice error; /* error message; empty if the call has succeeded */
+    bool is_redirected;    /* the call has had no effect, and another Raft group will run and log it */
     /* The following fields are results, which are valid in the `done` callback. */
     /* rows left in the read budget, or UINT64_MAX if unlimited; a call that writes must keep its response within this
      * limit */

@@ -241,6 +241,7 @@ describe('routing between groups', { concurrency: false }, () => {
     await agent.at(follower).write('INSERT INTO a.s (id) VALUES (71)');
     await assert.rejects(agent.write('INSERT INTO a.s (id) VALUES (72)'), /0 are left/);
     assert.deepEqual(await ann.rows('SELECT id FROM a.s WHERE id IN (71, 72)'), [[71]]);
+    assert.equal(await ann.value('SELECT count(*) FROM system.calls'), '5', 'a redirected call is logged once');
   });
 
   test('a query over all users reads each partition once', async () => {
