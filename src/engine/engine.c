@@ -100,7 +100,6 @@ static enum kl_rc start_components(struct kl_engine *e, struct kl_err *err) {
 }
 
 enum kl_rc kl_engine_start(const struct kl_engine_options *o, struct kl_engine **ret, struct kl_err *err) {
-    KL_TRY(kl__sharding_check_options(&o->sharding, err));
     struct kl_engine *e = kl_xcalloc(1, sizeof(*e));
     e->txn = kl_xcalloc(1, sizeof(*e->txn));
     e->modules = kl_xcalloc(1, sizeof(*e->modules));

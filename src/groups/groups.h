@@ -5,8 +5,6 @@
 #include "query/request/run.h"
 #include "storage/shard/shard_map.h"
 
-/* Rejects the settings for sharding that this server does not support. Called at startup. */
-enum kl_rc kl__sharding_check_options(const struct kl_sharding_options *o, struct kl_err *err);
 /* Enables sharding if cluster.sharding is set and this node is the leader. Blocks on the writer thread. */
 void kl__sharding_apply_setting(struct kl_engine *e);
 /* Starts a CLUSTER statement that manages shards or groups, and calls r->resume when it has finished. Called on the

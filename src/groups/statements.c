@@ -5,16 +5,6 @@
 #include "topic/shards.h"
 #include "txn/footprint.h"
 
-static bool is_set(const char *setting) { return setting != NULL && setting[0] != '\0'; }
-
-enum kl_rc kl__sharding_check_options(const struct kl_sharding_options *o, struct kl_err *err) {
-    if ((is_set(o->local_url) && o->local_url[0] != '/') || is_set(o->local_credentials) || is_set(o->local_config)) {
-        return kl_fail(err, KL_E_UNSUPPORTED,
-            "storage.local_url must be an absolute path, because buckets and their options are not supported yet");
-    }
-    return KL_OK;
-}
-
 /* ---- ENABLE SHARDING ---- */
 
 /* Adds the records that enable sharding. Sets *ret_lags if a consumer group has unacknowledged messages. */

@@ -73,18 +73,32 @@ static bool is_within(const char *path, const char *dir) {
     return false;
 }
 
+enum kl_rc kl_server_check_storage(const struct kl_server *s, struct kl_err *err) {
+    const struct kl_config *c = s->config;
+    const char *url = c->storage_local_url, *data = c->storage_data_path;
+    if ((url[0] != '\0' && url[0] != '/') || c->storage_local_credentials[0] != '\0' ||
+        c->storage_local_config[0] != '\0') {
+        return kl_fail(err, KL_E_UNSUPPORTED,
+            "storage.local_url must be an absolute path, because buckets and their options are not supported yet");
+    }
+    if (url[0] != '\0' && !kl_path_exists(url)) {
+        return kl_fail(err, KL_E_NOT_FOUND, "storage.local_url: the directory %s does not exist", url);
+    }
+    if (is_within(url, s->storage_dir) || is_within(url, data) || is_within(data, url)) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "storage.local_url must be separate from the data directory");
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl_server_locate_storage(struct kl_server *s, bool may_move, struct kl_err *err) {
     const char *url = s->config->storage_local_url;
     if (url[0] != '/' || (!may_move && kl_path_exists(s->storage_dir))) {
         return KL_OK;
     }
+    KL_TRY(kl_server_check_storage(s, err));
     kl_autofree char *dir = realpath(url, NULL);
     if (dir == NULL) {
-        return kl_fail(err, KL_E_NOT_FOUND, "storage.local_url: the directory %s does not exist", url);
-    }
-    const char *data = s->config->storage_data_path;
-    if (is_within(dir, s->storage_dir) || is_within(dir, data) || is_within(data, dir)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "storage.local_url must be separate from the data directory");
+        return kl_fail(err, KL_E_IO, "storage.local_url: cannot resolve the path %s", url);
     }
     if (kl_path_exists(s->storage_dir)) {
         KL_TRY(move_files(s->storage_dir, dir, err));

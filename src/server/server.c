@@ -456,6 +456,7 @@ static enum kl_rc start(struct kl_server *s, struct kl_err *err) {
     }
     KL_TRY(kl_server_check_peers(c, err));
     KL_TRY(open_data_dir(s, err));
+    KL_TRY(kl_server_check_storage(s, err)); /* a new store records its group, so this check comes first */
     KL_TRY(open_store(s, err));
     KL_TRY(kl_server_check_store(s, err));
     KL_TRY(kl_server_locate_storage(s, true, err));
