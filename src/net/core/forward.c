@@ -208,10 +208,18 @@ static bool end(struct kl_net__forward *f) {
     return kl_net__request_release(r);
 }
 
+void kl_net__count_forward(struct kl_net__loop *l, uint16_t group, bool has_response) {
+    if (group == kl__own_group(l->net->options.engine)) {
+        kl_count(has_response ? &l->counts.forwarded : &l->counts.forward_failures, 1);
+    } else {
+        kl_count(has_response ? &l->counts.group_forwarded : &l->counts.group_forward_failures, 1);
+    }
+}
+
 /* Ends the request with an error, which is not retryable if some of its statements have been executed. */
 static void fail_forward(struct kl_net__forward *f, enum kl_rc rc, const struct kl_err *err) {
     struct kl_net__request *r = f->request;
-    kl_count(&r->loop->counts.forward_failures, 1);
+    kl_net__count_forward(r->loop, f->group, false);
     if (!end(f)) {
         return;
     }
@@ -477,7 +485,7 @@ static void relay(struct kl_net__forward *f, const struct kl_http *response) {
         return;
     }
 
-    kl_count(&r->loop->counts.forwarded, 1);
+    kl_net__count_forward(r->loop, f->group, true);
     if (!end(f)) {
         return;
     }

@@ -99,6 +99,7 @@ struct kl_net__counts {
     _Atomic uint64_t accepted, refused; /* connections accepted and rejected */
     _Atomic uint64_t requests, ended;   /* requests received, and requests that got a response or lost their client */
     _Atomic uint64_t forwarded, forward_failures, moved;
+    _Atomic uint64_t group_forwarded, group_forward_failures, piped;
     _Atomic uint64_t pg_statements, pg_errors, pg_refused, pg_refused_cancels;
     _Atomic uint64_t responses[KL_NET_CLASSES];
     _Atomic uint64_t errors[KL_E_COUNT_];

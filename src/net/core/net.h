@@ -99,6 +99,8 @@ struct kl_net_stats {
     uint64_t requests, in_progress, overloads;
     /* forwarded requests that got a response from the leader, and those that did not */
     uint64_t forwarded, forward_failures;
+    uint64_t group_forwarded, group_forward_failures; /* the same for requests to other Raft groups */
+    uint64_t piped;                                   /* open connections that are relayed to another Raft group */
     uint64_t moved;    /* number of times that a client was asked to move to another server */
     uint64_t postgres; /* open PostgreSQL connections; also included in `connections` */
     uint64_t pg_statements, pg_errors, pg_refused, pg_refused_cancels; /* pg_refused counts rejected logins */

@@ -29,6 +29,8 @@ void kl_net__progress_advance(struct kl_net__request *r);
 /* ==== forward.c ==== */
 /* Works like kl_net__forward for the leader of any group. If r->progress has advanced, r->out has the results. */
 void kl_net__forward_to_group(struct kl_net__request *r, uint16_t group);
+/* Counts a request or a PostgreSQL statement that was forwarded to a group, which may be this node's own. */
+void kl_net__count_forward(struct kl_net__loop *l, uint16_t group, bool has_response);
 /* Appends the request line and the headers that identify the client to another node, without the last line break. */
 void kl_net__put_forwarded_head(const struct kl_net__request *r, uint16_t group, struct kl_buf *out);
 

@@ -27,6 +27,9 @@ static void add_loop(const struct kl_net__counts *c, struct kl_net_stats *ret) {
     ret->accepted += atomic_load(&c->accepted);
     ret->forwarded += atomic_load(&c->forwarded);
     ret->forward_failures += atomic_load(&c->forward_failures);
+    ret->group_forwarded += atomic_load(&c->group_forwarded);
+    ret->group_forward_failures += atomic_load(&c->group_forward_failures);
+    ret->piped += atomic_load(&c->piped);
     ret->pg_statements += atomic_load(&c->pg_statements);
     ret->pg_errors += atomic_load(&c->pg_errors);
     ret->pg_refused += atomic_load(&c->pg_refused);

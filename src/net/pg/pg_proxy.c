@@ -40,6 +40,7 @@ static void destroy(struct proxy *p) {
     kl_buf_deinit(&p->client.unsent);
     kl_buf_deinit(&p->server.unsent);
     free(p);
+    l->counts.piped--;
     kl_net__loop_release(l);
 }
 
@@ -111,6 +112,7 @@ static void on_upgraded(struct kl_net__call *call, struct kl_net__transport *fro
     p->server = (struct side){.transport = {.loop = c->loop, .ops = &ops}, .proxy = p, .other = &p->client};
     kl_net__transport_move(&p->client.transport, &c->transport);
     kl_net__transport_move(&p->server.transport, from);
+    c->loop->counts.piped++;
     c->closed = true;
     p->connection = NULL;
     kl_pg_hand_over(c->session, &p->client.unsent, &p->server.unsent);

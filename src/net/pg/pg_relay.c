@@ -13,6 +13,7 @@
  *     postgres/cancel   u32 connection | u32 key: a client's cancel request that arrived at another node */
 #include "cluster/bulk.h"
 #include "cluster/members.h"
+#include "net/core/routing.h"
 #include "net/pg/pg.h"
 
 #include <semaphore.h>
@@ -225,9 +226,7 @@ static void fail_without_response(struct kl_pg_request *r, const struct kl_err *
 
 static void on_forwarded(struct kl_task *t) {
     struct kl_net__pg *c = KL_CONTAINER_OF(t, struct kl_net__pg, relaying.task);
-    kl_count(
-        c->request->request.rc == KL_E_FORWARD_FAILED ? &c->loop->counts.forward_failures : &c->loop->counts.forwarded,
-        1);
+    kl_net__count_forward(c->loop, c->group, c->request->request.rc != KL_E_FORWARD_FAILED);
     c->relayed_to = 0;
     c->request->request.done(&c->request->request);
 }

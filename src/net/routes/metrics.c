@@ -250,6 +250,8 @@ static bool clock_offset(const struct scrape *f, const struct kl_cluster_member 
 static void put_forwarded(struct kl_buf *b, const char *name, const struct scrape *f) {
     put_value(b, name, "{result=\"answered\"}", f->net.forwarded);
     put_value(b, name, "{result=\"failed\"}", f->net.forward_failures);
+    put_value(b, name, "{result=\"answered\",to=\"group\"}", f->net.group_forwarded);
+    put_value(b, name, "{result=\"failed\",to=\"group\"}", f->net.group_forward_failures);
 }
 
 static void put_clock_offsets(struct kl_buf *b, const char *name, const struct scrape *f) {
@@ -381,7 +383,8 @@ static const struct metric metrics[] = {
     {"cluster_log_sync_seconds", DURATIONS, "Time until log entries were on this node's disk.",
         AT(cluster_stats.log_sync_ns)},
     {"cluster_log_bytes", GAUGE, "Size of the entries in this node's log.", AT(cluster_stats.log_bytes)},
-    {"cluster_forwarded_total", COUNTER, "Requests forwarded to the leader.", BY(put_forwarded)},
+    {"cluster_forwarded_total", COUNTER, "Requests forwarded to the leader or to another group.", BY(put_forwarded)},
+    {"cluster_piped_connections", GAUGE, "Connections that are relayed to another group.", AT(net.piped)},
     {"cluster_moved_clients_total", COUNTER, "Times that a client was asked to move to another server.", AT(net.moved)},
     {"cluster_commit_unknown_total", COUNTER, "Writes whose outcome was unknown.", AT(cluster_stats.unknown_commits)},
 

@@ -109,6 +109,7 @@ static void on_upgraded(struct kl_net__call *c, struct kl_net__transport *from, 
     p->transport = (struct kl_net__transport){.loop = c->loop, .ops = &ops};
     kl_net__transport_move(&p->transport, from);
     p->is_open = true;
+    c->loop->counts.piped++;
     kl_buf_deinit(&p->head);
     flush(p);
     on_input(&p->transport, input.ptr, input.len);
@@ -197,6 +198,7 @@ void kl_net__ws_proxy_stop(struct kl_net__ws *ws) {
     kl_net__call_cancel(&p->call);
     if (p->is_open) {
         kl_net__transport_close(&p->transport);
+        l->counts.piped--;
     }
     kl_ws_parser_deinit(&p->parser);
     kl_buf_deinit(&p->head);
