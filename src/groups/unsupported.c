@@ -21,8 +21,6 @@ static const char *find_unsupported(const struct kl__stmt *s) {
         return p->create->type == KL_TABLE_STREAM ? "CREATE TABLE AS for a STREAM table" : NULL;
     case KL_PLAN_DROP_USER:
         return p->user->immediately ? "erasing a user" : NULL;
-    case KL_PLAN_CLUSTER:
-        return p->cluster->action == KL_CLUSTER_UPGRADE ? "CLUSTER UPGRADE" : NULL;
     case KL_PLAN_DROP_STORAGE:
         return "dropping a storage";
     case KL_PLAN_BACKUP:

@@ -103,6 +103,7 @@ static enum kl_rc run_locally(struct kl_engine *e, const char *action, struct ou
 /* ---- requests between nodes ----
  *
  *     cluster/remove   removes the sending node from the cluster
+ *     cluster/upgrade  format u16; fails unless all nodes of this Raft group support the format
  *     cluster/ACTION   response: index u64 | directory (length-prefixed string) | directory exists u8 |
  *                                found u64 | found bytes u64 | cleared u64 | cleared bytes u64 */
 
@@ -134,6 +135,11 @@ static enum kl_rc serve_peer_request(void *ctx, uint16_t from, const char *actio
     struct outcome o = {0};
     if (strcmp(action, "remove") == 0) {
         return kl_cluster_remove(e->cluster, from, err);
+    }
+    if (strcmp(action, "upgrade") == 0) {
+        struct kl_reader r;
+        kl_reader_init(&r, request);
+        return kl__format_check_members(e, kl_read_le16(&r), err);
     }
     KL_TRY(run_locally(e, action, &o, err));
     kl_buf_le64(response, o.index);

@@ -2,9 +2,10 @@
  *
  * The log entry that raises the version is the last one written in the old format. A member that was downgraded to an
  * older server version at the same time can therefore still read the entry, and exits with a message that explains the
- * problem. */
+ * problem. Other Raft groups receive the format record through the feed. */
 #include "query/ddl/upgrade.h"
 #include "storage/shard/replicate.h"
+#include "storage/shard/routing.h"
 
 #define TARGET "cluster"
 
@@ -41,8 +42,7 @@ enum kl_rc kl__format_begin(struct kl_engine *e, struct kl_err *err) {
 }
 
 /* Appends a description of each member that prevents the upgrade, because it is offline or runs an older version. */
-static void describe_blockers(const struct kl_cluster_state *s, struct kl_buf *out) {
-    unsigned newest = 0;
+static void describe_blockers(const struct kl_cluster_state *s, unsigned newest, struct kl_buf *out) {
     for (size_t i = 0; i < s->n_members; i++) {
         newest = KL_MAX(newest, s->members[i].newest_format);
     }
@@ -58,8 +58,7 @@ static void describe_blockers(const struct kl_cluster_state *s, struct kl_buf *o
     }
 }
 
-/* Raises the cluster's data format. Fails on a follower, or if any node prevents the upgrade. */
-static enum kl_rc raise_format(struct kl_engine *e, struct kl_err *err) {
+enum kl_rc kl__format_check_members(struct kl_engine *e, unsigned format, struct kl_err *err) {
     struct kl_cluster_state s;
     struct kl_buf blockers = {0};
     enum kl_rc rc = KL_OK;
@@ -67,7 +66,7 @@ static enum kl_rc raise_format(struct kl_engine *e, struct kl_err *err) {
         return kl__fail_not_leader(e, err);
     }
     kl_cluster_state(e->cluster, &s);
-    describe_blockers(&s, &blockers);
+    describe_blockers(&s, format, &blockers);
     if (blockers.len > 0) {
         rc = kl_fail(err, KL_E_EXEC, "cannot upgrade the cluster from format %u: %.*s", kl_format(),
             KL_FMT(kl_buf_view(&blockers)));
@@ -75,7 +74,30 @@ static enum kl_rc raise_format(struct kl_engine *e, struct kl_err *err) {
                          "permanently offline.");
     }
     kl_buf_deinit(&blockers);
-    return rc == KL_OK && kl_format() < kl_format_newest() ? commit_format(e, kl_format_newest(), err) : rc;
+    return rc;
+}
+
+/* Has the leader of each other Raft group check its members. Blocks. */
+static enum kl_rc check_other_groups(struct kl_engine *e, struct kl_err *err) {
+    const char format[] = {(char)kl_format_newest(), (char)(kl_format_newest() >> 8)};
+    struct kl_buf response = {0};
+    enum kl_rc rc = KL_OK;
+    for (uint16_t group = 1; rc == KL_OK && kl__has_other_groups(e) && group < KL_RAFT_GROUPS_MAX; group++) {
+        const struct kl__group_request q = {
+            .group = group, .name = "cluster/upgrade", .body = {format, sizeof(format)}};
+        if (kl__raft_group(e, group).state == KL__GROUP_JOINING) {
+            rc = kl_fail(err, KL_E_EXEC, "cannot upgrade the cluster while group %u is joining", group);
+        } else if (kl__group_is_active(e, group)) {
+            rc = kl__request_from_group(e, &q, &response, err);
+        }
+    }
+    kl_buf_deinit(&response);
+    return rc;
+}
+
+static enum kl_rc raise_format(struct kl_engine *e, struct kl_err *err) {
+    KL_TRY(kl__format_check_members(e, kl_format_newest(), err));
+    return kl_format() < kl_format_newest() ? commit_format(e, kl_format_newest(), err) : KL_OK;
 }
 
 struct upgrade {
@@ -94,6 +116,7 @@ static void run_upgrade(struct kl_shard_call *call) {
 enum kl_rc kl__format_upgrade(struct kl__ddl *d, struct kl_err *err) {
     struct upgrade u = {.call = {.shard = KL_SHARD_META, .run = run_upgrade}, .err = err};
     unsigned before = kl_format();
+    KL_TRY(check_other_groups(d->run->engine, err));
     kl__wait_init(&u.wait);
     kl_engine_call_always(d->run->engine, &u.call);
     kl__wait_for(&u.wait);
