@@ -1,8 +1,10 @@
 // Tests CLUSTER ENABLE SHARDING and the shard map on a single server.
 import assert from 'node:assert/strict';
-import { existsSync, rmSync, symlinkSync } from 'node:fs';
+import { existsSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { awaitJob, jobOf } from '../lib/cold.js';
+import { startGroups, untilActive } from '../lib/groups.js';
+import { eventually } from '../lib/random.js';
 import { makeStorageDir, releaseBinary, Server } from '../lib/server.js';
 
 const enable = async (server: Server) => JSON.stringify(await server.root().ok('CLUSTER ENABLE SHARDING'));
@@ -64,5 +66,57 @@ test('storage.local_url takes over the files of the data directory', async () =>
   await awaitJob(root, jobOf(await root.message('STORAGE FLUSH TABLE a.t'))!);
   assert.deepEqual(await root.rows('SELECT id FROM a.t ORDER BY id'), [[1], [2]]);
   assert.equal(existsSync(`${server.dataDir}/storage`), false);
+  await server.stop();
+});
+
+test("a cluster does not delete another database's files in storage.local_url", async () => {
+  const {
+    groups: [[node]],
+    config,
+  } = await startGroups([1]);
+  const foreign = `${config['storage.local_url']}/batch-7.parquet`;
+  writeFileSync(foreign, 'x');
+  await node.restart();
+  // The count is NULL until the scan that deletes unreferenced files has ended.
+  await eventually(
+    async () => assert.equal(await node.root().value('SELECT files_missing FROM system.cluster'), '0'),
+    30_000,
+  );
+  assert.ok(existsSync(foreign));
+  await node.stop();
+});
+
+test('a rejected first start does not tie the data directory to its group', async () => {
+  const {
+    groups: [[node]],
+    config,
+  } = await startGroups([1]);
+  await node.stop();
+  rmSync(node.dataDir, { recursive: true });
+  for (const url of ['relative', `${makeStorageDir()}/missing`]) {
+    node.configure({ 'cluster.group_id': 1, 'storage.local_url': url });
+    await assert.rejects(node.start(), /storage.local_url/);
+  }
+  node.configure({ ...config, 'cluster.group_id': 0 });
+  await node.start();
+  await untilActive([node], 0);
+  await node.stop();
+});
+
+test("a key that a failed write to SHARED tables has reserved cannot write the user's tables", async () => {
+  const server = await Server.start({
+    config: { 'cluster.sharding': true },
+    env: { KALAMDB_FAULT: 'idempotency.reserved:1' },
+  });
+  const root = server.root();
+  await root.all(`CREATE SHARED TABLE s (id INT PRIMARY KEY); CREATE USER TABLE u (id INT PRIMARY KEY);
+    CREATE FUNCTION f() RETURNS void LANGUAGE plpgsql AS $$ BEGIN
+      IF EXISTS (SELECT 1 FROM s) THEN INSERT INTO u VALUES (1); ELSE INSERT INTO s VALUES (1); END IF; END $$`);
+  const call = async () => (await root.post('/v1/api/sql', { sql: 'SELECT f()' }, { 'idempotency-key': 'k' })).status;
+  assert.equal(await call(), 500);
+  await root.ok('INSERT INTO s VALUES (1)');
+  assert.equal(await call(), 422);
+  await root.ok('DELETE FROM s WHERE TRUE');
+  assert.deepEqual([await call(), await call(), await root.rows('SELECT id FROM u')], [200, 200, []]);
   await server.stop();
 });

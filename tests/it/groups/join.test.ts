@@ -25,7 +25,7 @@ test('a former single server accepts a group once it has sharding and no connect
   const [first] = await addGroup(cluster, 1, { dataDir: single.dataDir });
   const [second] = await launchGroup(cluster, 1, 1);
   cluster.groups.push([second]);
-  await untilLogged(second, /only after CLUSTER ENABLE SHARDING/);
+  await untilLogged(second, /requests of other groups are accepted only after CLUSTER ENABLE SHARDING/);
   await first.root().ok('CLUSTER ENABLE SHARDING');
   await untilLogged(second, /does not support connectors/);
   await first.root().ok('DROP CONNECTOR a.hook');

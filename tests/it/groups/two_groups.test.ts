@@ -1,0 +1,182 @@
+// Tests the operations that involve both group 0 and a user's group, also while one of them is unavailable. Ann's shard
+// is in group 1.
+import assert from 'node:assert/strict';
+import { join } from 'node:path';
+import { after, before, describe, test } from 'node:test';
+import { download, reference, uploadOk } from '../lib/files.js';
+import { type Sharded, startGroups, stopGroups, through, untilActive } from '../lib/groups.js';
+import type { Client, Reply } from '../lib/http.js';
+import { longTest } from '../lib/long.js';
+import { scrape } from '../lib/metrics.js';
+import { eventually } from '../lib/random.js';
+import { build, type Server } from '../lib/server.js';
+import { PASSWORD, query, Wire } from '../lib/wire.js';
+import { Socket } from '../lib/ws.js';
+
+const SCHEMA = `CREATE NAMESPACE a;
+  CREATE USER TABLE a.u (id SERIAL PRIMARY KEY, body TEXT, f FILE);
+  CREATE SHARED TABLE a.s (id SERIAL PRIMARY KEY, body TEXT, f FILE) WITH (ACCESS_LEVEL = 'PUBLIC');
+  CREATE FUNCTION a.store(n INT) RETURNS TEXT LANGUAGE plpgsql AS $$ BEGIN
+    IF EXISTS (SELECT 1 FROM a.s WHERE id = n) THEN INSERT INTO a.u (id) VALUES (n); RETURN 'own'; END IF;
+    INSERT INTO a.s (id) VALUES (n); RETURN 'shared'; END $$;
+  CREATE USER TABLE a.parent (id INT PRIMARY KEY);
+  CREATE USER TABLE a.child (id INT PRIMARY KEY REFERENCES a.parent ON DELETE CASCADE);
+  CREATE FUNCTION a.note() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+    IF OLD.id > 1 THEN PERFORM count(*) FROM a.s; END IF; INSERT INTO a.u (id) VALUES (-OLD.id); RETURN NULL; END $$;
+  CREATE TRIGGER note AFTER DELETE ON a.child FOR EACH ROW EXECUTE FUNCTION a.note()`;
+
+async function store(client: Client, n: number) {
+  const response = await client.post('/v1/api/sql', { sql: `SELECT a.store(${n})` }, { 'idempotency-key': `${n}` });
+  const reply = (await response.json()) as Reply;
+  return reply.error?.code ?? reply.results[0].rows?.[0][0];
+}
+
+describe('two groups', { concurrency: false }, () => {
+  let cluster: Sharded, zero: Server, one: Server, ann: Client, shard: unknown;
+  const untilReady = async () => {
+    await untilActive([zero], 1);
+    await untilActive([one], 0);
+    await eventually(() => ann.ok('SELECT id FROM a.s'), 30_000);
+  };
+  before(async () => {
+    cluster = await startGroups([1, 1], { 'cluster.replication_timeout_ms': 3000 });
+    [[zero], [one]] = cluster.groups;
+    await zero.root().all(SCHEMA);
+    ann = await one.createUser('ann', 'service');
+    shard = await zero.root().value("SELECT shard_id FROM system.users WHERE user_id = 'ann'");
+    await zero.root().ok(`CLUSTER MOVE SHARD ${shard} TO GROUP 1`);
+  });
+  after(() => stopGroups(cluster));
+
+  test('lastval() and currval() follow a request', async () => {
+    const results = await through(zero, ann).all(`SELECT setval('a.s_id_seq', 7); INSERT INTO a.s (body) VALUES ('');
+      INSERT INTO a.u (body) VALUES (currval('a.s_id_seq')::text) RETURNING body;
+      INSERT INTO a.s (id) VALUES (lastval() + 50) RETURNING id`);
+    assert.deepEqual([results[2].rows, results[3].rows], [[['8']], [[51]]]);
+  });
+
+  test('a repeated function call does not commit again in the other group', async () => {
+    const clients = [ann, through(zero, ann)];
+    for (const client of [...clients, ...clients]) {
+      assert.equal(await store(client, 100), 'shared');
+    }
+    await ann.ok('INSERT INTO a.u (id) VALUES (100)');
+    assert.equal(await store(ann, 100), 'shared', 'an attempt that fails also returns the stored response');
+
+    await ann.ok('INSERT INTO a.s (id) VALUES (101)');
+    for (const client of clients) {
+      assert.equal(await store(client, 101), 'own');
+      assert.equal((await ann.ok('DELETE FROM a.s WHERE id = 101')).row_count, client === ann ? 1 : 0);
+    }
+
+    const concurrent = await Promise.all([...clients, ...clients].map((client) => store(client, 102)));
+    assert.deepEqual(concurrent, Array(4).fill('shared'));
+    assert.deepEqual(await ann.rows('SELECT id FROM a.u WHERE id = 102'), []);
+  });
+
+  test('metrics count the requests and connections for other groups', async () => {
+    const metric = async (name: string) =>
+      (await scrape(zero.url, { authorization: `Bearer ${zero.rootToken()}` })).get(`cluster_${name}`)!;
+    const forwarded = 'forwarded_total{result="answered",to="group"}';
+    const earlier = await metric(forwarded);
+    await through(zero, ann).ok('SELECT id FROM a.u');
+    assert.equal(await metric(forwarded), earlier + 1);
+    const socket = await Socket.open(through(zero, ann));
+    const wire = await Wire.connect(zero, { user: 'ann', password: PASSWORD });
+    await eventually(async () => assert.equal(await metric('piped_connections'), 2), 30_000);
+    await socket.close();
+    wire.close();
+    await eventually(async () => assert.equal(await metric('piped_connections'), 0), 30_000);
+  });
+
+  test('without group 0, triggers and downloads fail only if they need SHARED rows', async () => {
+    await ann.all('INSERT INTO a.parent VALUES (1), (2); INSERT INTO a.child VALUES (1), (2)');
+    const downloads: (() => Promise<Response>)[] = [];
+    for (const table of ['a.u', 'a.s']) {
+      await uploadOk(ann, `INSERT INTO ${table} (id, f) VALUES (200, FILE("f"))`, { f: 'text' });
+      const { sub, id } = await reference(ann, `SELECT f FROM ${table} WHERE id = 200`);
+      const link = new URL(
+        (await ann.value(`SELECT FILE_URL(f, 600) FROM ${table} WHERE id = 200`)) as string,
+        one.url,
+      );
+      downloads.push(
+        () => download(ann, one.url, table, { sub, at: id }),
+        () => fetch(one.url + link.pathname + link.search),
+      );
+    }
+    const statuses = () => Promise.all(downloads.map(async (get) => (await get()).status));
+
+    await zero.stop();
+    assert.deepEqual(await statuses(), [200, 200, 503, 503]);
+    await ann.ok('DELETE FROM a.child WHERE id = 1');
+    await ann.fail5xx('DELETE FROM a.parent WHERE id = 2', /from group 0/);
+    await zero.start();
+    await untilReady();
+    assert.deepEqual(await statuses(), [200, 200, 200, 200]);
+    await ann.ok('DELETE FROM a.parent WHERE id = 2');
+    assert.deepEqual(await ann.rows('SELECT id FROM a.u WHERE id < 0 ORDER BY id'), [[-2], [-1]]);
+  });
+
+  longTest('an existing consumer group receives messages without group 0', async () => {
+    await zero.root().all('CREATE TOPIC a.t; ALTER TOPIC a.t ADD SOURCE a.parent ON INSERT');
+    await one.root().ok("CONSUME FROM a.t GROUP 'g'");
+    await zero.stop();
+    let id = 10;
+    await eventually(async () => {
+      await ann.ok(`INSERT INTO a.parent VALUES (${id++})`);
+      const start = performance.now();
+      assert.equal((await one.root().rows("CONSUME FROM a.t GROUP 'g' LIMIT 100")).length, 1);
+      assert.ok(performance.now() - start < 2000, 'the poll must not wait for group 0');
+    }, 30_000);
+    await zero.start();
+    await untilReady();
+  });
+
+  longTest('a revocation warns about a group that has not confirmed it', async () => {
+    const root = zero.root();
+    const bob = await zero.createUser('bob');
+    await zero.createUser('eve');
+    await root.ok("CREATE TOKEN 'old' FOR USER 'bob'");
+    const wire = await Wire.connect(zero, { user: 'root', password: zero.rootToken() });
+    await one.stop();
+    const warns = async (result: Promise<unknown>) =>
+      assert.match(JSON.stringify(await result), /Warning: group 1 has not applied/);
+    await Promise.all([
+      warns(bob.post('/v1/api/auth/logout', {}).then((response) => response.json())),
+      warns(root.all("DROP TOKEN 'old' FOR USER 'bob'")),
+      warns(root.all("DROP USER 'eve'")),
+      warns(root.all('REVOKE UPDATE ON a.parent, a.child FROM PUBLIC')),
+    ]);
+    await warns(root.all('BEGIN; REVOKE DELETE ON a.child FROM PUBLIC; COMMIT'));
+    wire.send(query('REVOKE INSERT ON a.child FROM PUBLIC'));
+    assert.ok((await wire.until()).some((m) => m.body.includes('Warning: group 1')));
+    await one.start();
+    await untilReady();
+  });
+
+  longTest('CLUSTER UPGRADE requires and upgrades all groups', async () => {
+    for (const node of [zero, one]) {
+      node.binary = join(build, 'tests/kalamdb-server-next');
+      node.configure({ 'logging.level': 'info' });
+      await node.restart();
+      await untilReady();
+      if (node === zero) {
+        await one.root().fail('CLUSTER UPGRADE', undefined, /node 5 runs an older version/);
+      }
+    }
+    const [, format] = /upgraded from format \d+ to (\d+)/.exec(await one.root().message('CLUSTER UPGRADE'))!;
+    await eventually(() => assert.ok(one.log().includes(`now uses format ${format}`)), 30_000);
+    await ann.all('INSERT INTO a.s (id) VALUES (300); INSERT INTO a.u (id) SELECT id FROM a.s WHERE id = 300');
+    assert.equal(await ann.value('SELECT id FROM a.u WHERE id = 300'), 300);
+  });
+
+  test('the audit log of a removed group is kept', async () => {
+    const entries = () => zero.root().rows("SELECT * FROM system.audit_log WHERE action = 'EXECUTE_AS_USER'");
+    await one.root().ok("EXECUTE AS USER 'ann' (SELECT id FROM a.u)");
+    await eventually(async () => assert.equal((await entries()).length, 1), 30_000);
+    const earlier = await entries();
+    await zero.root().all(`CLUSTER MOVE SHARD ${shard} TO GROUP 0; CLUSTER REMOVE GROUP 1`);
+    assert.deepEqual(await entries(), earlier);
+    await one.wait();
+  });
+});
