@@ -1,4 +1,5 @@
 /* The module descriptor of the background work of the writer threads and of transactions. */
+#include "engine/request_runner.h"
 #include "engine/all_users_job.h"
 #include "storage/cache/shard_cache.h"
 #include "storage/shard/module.h"
@@ -47,6 +48,7 @@ extern const struct kl__task_kind kl__fill_task;
 
 const struct kl__module kl__housekeeping_module = {
     .name = "housekeeping",
+    .services = {&kl__shared_write_service},
     .records = {{.id = KL_META_MARK}},
     .jobs = {&kl__all_users_kind},
     .tasks = {&kl__fill_task},

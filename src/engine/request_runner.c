@@ -1,5 +1,6 @@
-/* Implements request_runner.h. The static functions run on the runner's event loop. */
+/* Implements request_runner.h. The callbacks of a request run on the runner's event loop. */
 #include "engine/request_runner.h"
+#include "query/request/shared_write.h"
 
 #define REQUEST_BYTES ((size_t)256 << 20)
 #define POLL_MS 100
@@ -53,7 +54,7 @@ enum kl_rc kl__request_runner_commit(struct kl__request_runner *runner, struct k
     kl_arena_init(&arena, REQUEST_BYTES);
     x->transaction = true;
     x->max_staleness_ms = -1;
-    x->sink = &sink;
+    x->sink = x->sink != NULL ? x->sink : &sink;
     x->arena = &arena;
     x->done = finish_request;
     x->ctx = runner;
@@ -68,3 +69,21 @@ enum kl_rc kl__request_runner_commit(struct kl__request_runner *runner, struct k
     *err = x->err;
     return x->rc;
 }
+
+/* ---- the writes of other Raft groups ---- */
+
+static enum kl_rc run_blocking(struct kl_engine *e, struct kl_exec *x, struct kl_err *err) {
+    struct kl__request_runner runner;
+    enum kl_rc rc = kl__request_runner_init(&runner, e, &e->stopping)
+                        ? kl__request_runner_commit(&runner, x, err)
+                        : kl_fail(err, KL_E_OVERLOADED, "the server is overloaded; try again");
+    kl__request_runner_deinit(&runner);
+    return rc;
+}
+
+static enum kl_rc serve_shared_write(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
+    return kl__shared_write_serve(ctx, run_blocking, request, response, err);
+}
+
+const struct kl_peer_source kl__shared_write_service = {.kind = "shared-write", .handle = serve_shared_write};

@@ -2,6 +2,7 @@
 #ifndef KL_ENGINE_REQUEST_RUNNER_H
 #define KL_ENGINE_REQUEST_RUNNER_H
 
+#include "cluster/bulk.h"
 #include "query/request/request.h"
 #include "storage/shard/writer.h"
 
@@ -19,7 +20,10 @@ struct kl__request_runner {
 bool kl__request_runner_init(struct kl__request_runner *runner, struct kl_engine *e, const _Atomic bool *stop);
 /* Stops the event loop. */
 void kl__request_runner_deinit(struct kl__request_runner *runner);
-/* Runs the statements of x, which must not return rows, as one transaction. Provides its sink, arena and callback. */
+/* Runs the statements of x as one transaction. Provides its arena and callback. Only rows require a sink. */
 enum kl_rc kl__request_runner_commit(struct kl__request_runner *runner, struct kl_exec *x, struct kl_err *err);
+
+/* Runs the writes to SHARED tables that other Raft groups send (query/request/shared_write.h). */
+extern const struct kl_peer_source kl__shared_write_service;
 
 #endif

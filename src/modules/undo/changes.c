@@ -127,14 +127,15 @@ enum kl_rc kl__undo_each_change(struct kl__undo *u, kl__undo_visit *visit) {
     bool found = false;
     /* A group may have a partial or outdated copy of a shard that it does not serve, so it must not search there. */
     struct kl_err fence = {0};
-    if (kl__is_sharded(call->engine)) {
+    bool skips_own = call->pass != NULL && call->pass->skips_own;
+    if (kl__is_sharded(call->engine) && !skips_own) {
         fence.rc = kl__fence_shard(call->engine, scopes[0].shard, call->snap, NULL, &fence);
     }
     if (fence.rc != KL_OK && call->plan->change == 0) {
         *u->err = fence;
         return fence.rc;
     }
-    for (size_t i = fence.rc == KL_OK ? 0 : 1; i < KL_LEN(scopes); i++) {
+    for (size_t i = fence.rc == KL_OK && !skips_own ? 0 : 1; i < KL_LEN(scopes); i++) {
         struct kl__history_reader h = {.engine = call->engine,
             .cat = u->cat,
             .scope = scopes[i],

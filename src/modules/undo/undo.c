@@ -155,7 +155,7 @@ static enum kl_rc gather_row(void *ctx, const struct kl__change_row *row, struct
 static bool is_in_pass(struct kl__undo_pass *pass, const struct kl_scope *scope) {
     if (scope->kind == KL_SCOPE_SHARED) {
         pass->has_shared = true;
-        return !pass->has_own;
+        return !pass->has_own && !pass->skips_shared;
     }
     pass->has_own = !pass->skips_own;
     return pass->has_own;

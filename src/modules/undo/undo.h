@@ -11,6 +11,7 @@
 /* Limits an UNDO to one scope: the user's own if it has changes to undo, and otherwise the shared scope. */
 struct kl__undo_pass {
     bool skips_own;           /* an earlier pass has handled the user's own scope */
+    bool skips_shared;        /* another Raft group will handle the shared scope */
     bool has_own, has_shared; /* outputs: the scopes that have changes to undo */
 };
 struct kl__undo_call {

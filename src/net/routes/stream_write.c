@@ -11,7 +11,9 @@
  * shows the append, and two more commits for every few words would triple its cost. */
 #include "modules/users/users.h"
 #include "net/core/page.h"
+#include "net/core/routing.h"
 #include "net/routes/stream.h"
+#include "query/request/shared_write.h"
 #include "query/request/stream_row.h"
 
 #define PRODUCER_NUMBER_MAX ((UINT64_C(1) << 53) - 1) /* limit defined by the durable streams protocol */
@@ -276,12 +278,30 @@ static struct kl_exec *prepare_exec(
 
 static void on_row_written(struct kl_exec *x);
 
+static void on_row_sent(struct kl_task *t) {
+    on_row_written(&KL_CONTAINER_OF(t, struct kl_net__request, turn.task)->exec);
+}
+
+/* Has Raft group 0 write the row. Runs in the query pool. */
+static void send_row(struct kl_task *t) {
+    struct kl_net__request *r = KL_CONTAINER_OF(t, struct kl_net__request, turn.task);
+    kl_durable_row_send(kl_net__engine(r), &r->stream->write->row, &r->exec);
+    t->run = on_row_sent;
+    kl_loop_post(r->loop->loop, t);
+}
+
 static void write_row(struct kl_net__stream_write *w, const struct kl_exec_part *statement) {
     struct kl_exec *x = prepare_exec(w, statement, on_row_written);
     x->transaction = true;
     x->commit_hook = &w->row.commit_hook;
     x->session.reason = KL_S("A stream was closed into the row");
-    kl_engine_exec(w->request->loop->engine, x);
+    struct kl_net__request *r = w->request;
+    if (w->row.is_split && !kl__owns_global_data(kl_net__engine(r))) {
+        r->turn = (struct kl_fair_task){.task.run = send_row};
+        kl_engine_pool_post_for(kl_net__engine(r), &r->turn, r->session.user);
+    } else {
+        kl_engine_exec(r->loop->engine, x);
+    }
 }
 
 /* Handles the result of writing a closing stream's content to its table row. Falls back to INSERT if the row is

@@ -1,5 +1,6 @@
 /* Implements home.h. A home is represented by a shard, where KL_SHARD_META stands for group 0. */
 #include "query/request/home.h"
+#include "query/request/shared_write.h"
 #include "sql/plan/standing.h"
 #include "sql/plan/undo.h"
 #include "txn/footprint.h"
@@ -132,6 +133,9 @@ static enum kl_rc check_named_node(struct kl_engine *e, const struct kl_plan_clu
 
 enum kl_rc kl__run_check_home(struct kl__run *r) {
     const struct kl__stmt *s = &r->stmts[r->current], *end = s + 1;
+    if (kl__shared_undo_of(r->request) != NULL) {
+        return KL_OK;
+    }
     if (r->open != NULL) {
         /* The transaction can no longer change its home, so the rules for transactions and the fences decide. */
         if (r->open->state != KL__OPEN || kl__workspace_writes(r->open->ws) ||

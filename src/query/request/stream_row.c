@@ -272,6 +272,12 @@ enum kl_rc kl_durable_row_load(struct kl_engine *e, struct kl_durable_row *row, 
     if (content.ptr == NULL) {
         return kl_fail(&x->err, KL_E_NOMEM, "out of memory");
     }
+    return kl__durable_row_set_content(row, content, arena);
+}
+
+enum kl_rc kl__durable_row_set_content(struct kl_durable_row *row, struct kl_slice content, struct kl_arena *arena) {
+    struct kl_durable_write *x = row->write;
+    row->content = content;
     if (row->column.type.id == KL_T_BYTES) {
         row->params[0] = kl_val_str(KL_T_BYTES, content);
         return KL_OK;

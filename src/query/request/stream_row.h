@@ -21,12 +21,13 @@ struct kl_durable_row {
     /* output: the row has the content, and the caller must call kl_durable_row_close if the transaction succeeded or
      * returned KL_E_UNCHANGED */
     bool needs_close;
+    bool is_split; /* output: the row is SHARED, so Raft groups other than 0 must use kl_durable_row_send */
     /* private fields */
     struct kl_durable_write *write;
     struct kl_val params[2];       /* the stream's content and the row's primary key */
     struct kl_column column;       /* copy of the target column's name, type and declaration, allocated in the arena */
     struct kl_durable_stream read; /* state of the stream when its content was read */
-    bool is_split;                 /* the row and the stream may be in different Raft groups */
+    struct kl_slice content;       /* the content before its conversion to the column's type */
     struct kl__cmd close;
 };
 /* Resolves the table, column and primary key in the stream's path, and points x->column into *ret. Returns
@@ -36,6 +37,8 @@ enum kl_rc kl_durable_row_find(
 /* Reads the stream's content and appends the content of the pending write. Reports errors as kl_durable_row_find does.
  * Called in the query pool. */
 enum kl_rc kl_durable_row_load(struct kl_engine *e, struct kl_durable_row *row, struct kl_arena *arena);
+/* Sets the borrowed content as the statements' parameter. Reports errors as kl_durable_row_find does. */
+enum kl_rc kl__durable_row_set_content(struct kl_durable_row *row, struct kl_slice content, struct kl_arena *arena);
 /* Closes the stream in a commit of its own, and calls the write's `done`. Called on the event loop. */
 void kl_durable_row_close(struct kl_engine_loop *l, struct kl_durable_row *row);
 /* Wakes the stream's readers. Called after the row's transaction has committed. */

@@ -224,9 +224,12 @@ static void optimistic_done(struct kl__run *r) {
     }
     if (r->rc != KL_OK && x->undo_pass > 0) {
         if (r->rc == KL_E_WRONG_GROUP) { /* the statement has had an effect, so it must not be redirected */
-            r->rc = kl__fail_two_groups(r->engine, r->err);
+            r->rc = kl_fail(r->err, KL_E_COMMIT_UNKNOWN, "group %u must complete the statement", r->err->detail);
+            kl_err_hint(r->err, "Run it again.");
         }
-        kl_err_prefix(r->err, "the changes to USER tables were undone, but not those to SHARED tables");
+        bool is_unknown = r->rc == KL_E_COMMIT_UNKNOWN || r->rc == KL_E_CLUSTER_UNAVAILABLE;
+        kl_err_prefix(r->err, "the changes to USER tables were undone, but %s",
+            is_unknown ? "possibly not those to SHARED tables" : "not those to SHARED tables");
     }
     for (size_t i = 0; i < KL_LEN(x->undo_rows); i++) {
         kl__rows_free(x->undo_rows[i]);

@@ -4,6 +4,7 @@
 #include "query/request/each_user.h"
 #include "query/request/function_call.h"
 #include "query/request/migration.h"
+#include "query/request/shared_write.h"
 #include "query/request/txn.h"
 #include "storage/shard/pool.h"
 #include "storage/shard/shard_map.h"
@@ -108,18 +109,22 @@ static enum kl_rc run_undo_pass(
     struct kl__txn *x, struct kl__undo_call call, struct kl__writer *w, struct kl_err *err) {
     struct kl__run *r = x->run;
     struct kl_sink *to = call.to;
-    struct kl__undo_pass pass = {.skips_own = x->undo_pass > 0};
+    const struct kl_plan_undo *received = kl__shared_undo_of(r->request);
+    call.plan = received != NULL ? received : call.plan;
+    struct kl__undo_pass pass = {.skips_own = x->undo_pass > 0 || received != NULL,
+        .skips_shared = call.plan->change == 0 && !kl__owns_global_data(r->engine)};
     kl__rows_free(x->undo_rows[x->undo_pass]);
     x->undo_rows[x->undo_pass] = kl__rows_new(r->ctx.charge);
     call.to = &x->undo_rows[x->undo_pass]->sink;
     call.pass = &pass;
     KL_TRY(kl__begin_fixed_result(r, call.to, err));
-    KL_TRY(kl__undo(&call, x->ws, w, err));
+    KL_TRY(pass.skips_own && pass.skips_shared ? kl__shared_undo_send(r, call.plan, call.to, err)
+                                               : kl__undo(&call, x->ws, w, err));
 
-    bool is_shared = pass.has_shared && !pass.has_own;
+    x->has_next_pass = pass.has_shared && (pass.has_own || pass.skips_shared);
+    bool is_shared = received != NULL || (pass.has_shared && !x->has_next_pass);
     x->footprint = (struct kl__footprint){.user_len = is_shared ? 0 : r->ctx.session->user.len};
     memcpy(x->footprint.user, r->ctx.session->user.ptr, x->footprint.user_len);
-    x->has_next_pass = pass.has_own && pass.has_shared;
     if (x->has_next_pass) {
         return KL_OK;
     }

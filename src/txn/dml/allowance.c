@@ -92,6 +92,25 @@ void kl__allowance_commit(struct kl_allowance *a) {
     a->pending = 0;
 }
 
+struct kl_agent_usage kl__allowance_usage(const struct kl_allowance *a) {
+    struct kl_agent_usage usage = {0};
+    if (a != NULL) {
+        pthread_mutex_lock(&a->meter->all->lock);
+        usage = a->meter->usage;
+        pthread_mutex_unlock(&a->meter->all->lock);
+    }
+    return usage;
+}
+
+void kl__allowance_add(struct kl_allowance *a, uint64_t rows) {
+    if (a != NULL) {
+        pthread_mutex_lock(&a->meter->all->lock);
+        a->meter->usage.writes += rows;
+        pthread_mutex_unlock(&a->meter->all->lock);
+        a->committed += rows;
+    }
+}
+
 void kl__allowance_deinit(struct kl_allowance *a) {
     struct kl__meter *m = a->meter;
     if (m == NULL) {

@@ -34,6 +34,10 @@ void kl__allowance_grant(struct kl_allowance *a, const struct kl_agent_usage *lo
 enum kl_rc kl__allowance_reserve(struct kl_allowance *a, uint64_t rows, struct kl_err *err);
 /* Counts the reserved rows as committed. Accepts NULL. */
 void kl__allowance_commit(struct kl_allowance *a);
+/* Returns the token's usage, which is zero for NULL. */
+struct kl_agent_usage kl__allowance_usage(const struct kl_allowance *a);
+/* Counts rows that another Raft group has committed for the call. Accepts NULL. */
+void kl__allowance_add(struct kl_allowance *a, uint64_t rows);
 /* Detaches the call from its token's write counter. Call this after the call log has recorded the call's rows.
  * Idempotent. */
 void kl__allowance_deinit(struct kl_allowance *a);

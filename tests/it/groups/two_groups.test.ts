@@ -3,10 +3,12 @@
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
+import { CLOSE, Streams } from '../lib/durable.js';
 import { download, reference, uploadOk } from '../lib/files.js';
 import { type Sharded, startGroups, stopGroups, through, untilActive } from '../lib/groups.js';
 import type { Client, Reply } from '../lib/http.js';
 import { longTest } from '../lib/long.js';
+import { Agent } from '../lib/mcp.js';
 import { scrape } from '../lib/metrics.js';
 import { eventually } from '../lib/random.js';
 import { build, type Server } from '../lib/server.js';
@@ -72,6 +74,46 @@ describe('two groups', { concurrency: false }, () => {
     const concurrent = await Promise.all([...clients, ...clients].map((client) => store(client, 102)));
     assert.deepEqual(concurrent, Array(4).fill('shared'));
     assert.deepEqual(await ann.rows('SELECT id FROM a.u WHERE id = 102'), []);
+  });
+
+  test('a stream closes into a SHARED row, and UNDO ALL covers both groups', async () => {
+    await zero
+      .root()
+      .all(`CREATE SHARED TABLE a.posts (id INT PRIMARY KEY, body TEXT) WITH (ACCESS_LEVEL = 'PUBLIC', HISTORY = '1 day');
+      CREATE POLICY small ON a.posts USING (true) WITH CHECK (id < 10); INSERT INTO a.posts VALUES (1, 'old')`);
+    const posts = async () => (await ann.rows('SELECT body FROM a.posts ORDER BY id')).flat();
+    const agent = await Agent.create(ann, 'writer', "SCOPE = 'read, write, write:shared', MAX_WRITES = 3");
+    const streams = new Streams(one, agent.secret);
+    const stream = async (id: number) => {
+      await streams.create(`into/a.posts/body/${id}`, 'post ');
+      await streams.append(`into/a.posts/body/${id}`, `${id}`, CLOSE);
+    };
+    await agent.write('INSERT INTO a.u (id) VALUES (150)');
+    await assert.rejects(stream(10), /policy/);
+    await stream(1);
+    await stream(2);
+    await assert.rejects(stream(3), /0 are left/);
+    assert.deepEqual(await posts(), ['post 1', 'post 2']);
+
+    const undone = await through(zero, ann).rows("UNDO ALL BY TOKEN 'writer'");
+    assert.deepEqual(
+      undone.map((row) => row[0]),
+      ['a.u', 'a.posts', 'a.posts'],
+    );
+    assert.deepEqual([await posts(), await ann.rows('SELECT id FROM a.u WHERE id = 150')], [['old'], []]);
+
+    await ann.ok("ALTER TOKEN 'writer' SET (MAX_WRITES = 10)");
+    await stream(4);
+    assert.equal((await one.root().rows("EXECUTE AS USER 'ann' (UNDO ALL BY TOKEN 'writer')")).length, 1);
+    assert.deepEqual(await posts(), ['old']);
+  });
+
+  test("a backend closes a user's stream into a SHARED row as that user", async () => {
+    await zero.root().ok('ALTER TABLE a.posts ADD COLUMN author TEXT DEFAULT CURRENT_USER()');
+    const streams = new Streams(one, one.rootToken());
+    await streams.create('into/a.posts/body/5?user_id=ann', 'post ');
+    await streams.append('into/a.posts/body/5?user_id=ann', '5', CLOSE);
+    assert.deepEqual(await ann.rows('SELECT body, author FROM a.posts WHERE id = 5'), [['post 5', 'ann']]);
   });
 
   test('metrics count the requests and connections for other groups', async () => {
@@ -171,7 +213,8 @@ describe('two groups', { concurrency: false }, () => {
   });
 
   test('the audit log of a removed group is kept', async () => {
-    const entries = () => zero.root().rows("SELECT * FROM system.audit_log WHERE action = 'EXECUTE_AS_USER'");
+    const entries = () =>
+      zero.root().rows("SELECT * FROM system.audit_log WHERE action = 'EXECUTE_AS_USER' AND details ILIKE '%select%'");
     await one.root().ok("EXECUTE AS USER 'ann' (SELECT id FROM a.u)");
     await eventually(async () => assert.equal((await entries()).length, 1), 30_000);
     const earlier = await entries();
