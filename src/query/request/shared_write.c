@@ -5,7 +5,8 @@
  *     agent      s id | s name | scopes | max writes | user's role | acts for all | start of its hour | rows written
  *     row        s user, if not the caller | s path | creates | stream id | appends | s final append | s content
  *     undo       s user | s token | since
- *     response   change id | rows that the agent wrote | is unchanged | is missing | needs close, or the rows of an undo */
+ *     response   change id | rows that the agent wrote | result
+ *     result     is unchanged | is missing | needs close; or the rows of an undo */
 #include "query/request/shared_write.h"
 #include "storage/shard/peer_requests.h"
 #include "storage/shard/routing.h"
