@@ -14,6 +14,7 @@
 #include "storage/shard/shard_map.h"
 #include "storage/shard/writer.h"
 
+#include <openssl/hmac.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -245,7 +246,7 @@ static void op_applied(struct kl_task *t) {
 static enum kl_rc submit_to_writer(struct op_run *r) {
     struct kl__audit_entry e;
     if (r->op->verify_only && (r->engine->follows || !kl__owns_global_data(r->engine))) {
-        if (audit_of_login(r->op, &r->op->record, r->op->arena, &e)) {
+        if (!r->op->prepares && audit_of_login(r->op, &r->op->record, r->op->arena, &e)) {
             kl__audit_post(r->engine, &e);
         }
         return KL_E_END;
@@ -294,6 +295,31 @@ enum kl_rc kl__password_verify(
     return KL_OK;
 }
 
+/* Returns the nonzero value of kl_auth_op.password_digest. The salt makes it specific to one password of one user. */
+static uint64_t digest_password(struct kl_slice hash, struct kl_slice password) {
+    uint8_t mac[EVP_MAX_MD_SIZE];
+    struct kl_reader r;
+    KL_ASSERT(
+        HMAC(EVP_sha256(), hash.ptr, (int)hash.len, (const uint8_t *)password.ptr, password.len, mac, NULL) != NULL);
+    kl_reader_init(&r, kl_slice(mac, sizeof(uint64_t)));
+    return kl_read_le64(&r) | 1;
+}
+
+/* Works like kl__password_verify, but trusts another node that has checked the same password against the same hash. */
+static enum kl_rc verify_login(struct op_run *r, struct kl_slice hash, struct kl_err *err) {
+    struct kl_auth_op *op = r->op;
+    const struct kl__attempt a = {.address = op->address, .account = op->user, .password = op->password};
+    if (op->password_digest != 0 && hash.len > 0 && op->password_digest == digest_password(hash, op->password)) {
+        KL_TRY(check_throttle(r->engine, &a, &op->retry_s, err));
+        kl_throttle_record_success(r->engine->modules->login_throttle, a.address, a.account);
+        return KL_OK;
+    }
+    KL_TRY(kl_fault_check("login.hash", err));
+    KL_TRY(kl__password_verify(r->engine, &a, hash, &op->retry_s, err));
+    op->password_digest = op->prepares ? digest_password(hash, op->password) : 0;
+    return KL_OK;
+}
+
 /* Verifies the password of a login. Returns KL_OK if it is correct and the login should be recorded; otherwise sets the
  * operation's error. */
 static enum kl_rc check_login(struct op_run *r) {
@@ -311,8 +337,7 @@ static enum kl_rc check_login(struct op_run *r) {
     if (needs_setup && op->password.len == 0) {
         return reject_login(op, KL_E_SETUP_REQUIRED, "setup_required", NOT_SET_UP);
     }
-    struct kl__attempt a = {.address = op->address, .account = op->user, .password = op->password};
-    rc = kl__password_verify(r->engine, &a, exists ? u->password_hash : KL_SLICE_NONE, &op->retry_s, &err);
+    rc = verify_login(r, exists ? u->password_hash : KL_SLICE_NONE, &err);
     if (rc == KL_OK && !kl_scram_of(u->password_hash, &(struct kl_scram){0})) {
         snprintf(r->hash, sizeof(r->hash), "%.*s", KL_FMT(u->password_hash));
         kl_scram_add(op->password, r->hash);

@@ -17,6 +17,10 @@ struct kl_auth_op {
     /* for LOGOUT, the verified claims of `token` if an identity provider signed it */
     const struct kl_token_claims *verified;
     bool verify_only; /* for LOGIN, only check the password, without issuing tokens or creating a session */
+    /* For LOGIN, only compute `password_digest` for the node that will run the login. Requires verify_only. */
+    bool prepares;
+    /* A digest of the stored hash and the matching password, or 0. If it is valid, LOGIN does not hash the password. */
+    uint64_t password_digest;
     bool loopback;
     struct kl_slice client_ip; /* client IP address for the audit log and system.sessions; empty if unknown */
     struct kl_slice agent;     /* the client's user agent string, for system.sessions; empty if unknown */

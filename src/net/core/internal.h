@@ -363,8 +363,9 @@ struct kl_net__request {
     unsigned retry_s; /* value of Retry-After in a rejection, in seconds; 0 means one second */
     /* The following fields are used only with sharding. */
     struct kl_net__progress progress;
-    int missing_group; /* after kl_net__after_feed, the group that did not respond, or -1 */
-    bool has_prefix;   /* the URL began with /g/N, which `path` omits */
+    uint64_t password_digest; /* of a login that is forwarded to group 0 (see struct kl_auth_op), or 0 */
+    int missing_group;        /* after kl_net__after_feed, the group that did not respond, or -1 */
+    bool has_prefix;          /* the URL began with /g/N, which `path` omits */
     uint8_t prefix_group;
     bool needs_callers_group; /* the request cannot run in a group other than its caller's */
     bool is_body_mapped;      /* forward_body is a memory mapping that the request owns */

@@ -3,6 +3,7 @@
  * Operations on passwords, revocations and users run through kl_engine_auth and complete on this event loop. The
  * request is held in the meantime. */
 #include "net/core/feed_wait.h"
+#include "net/core/routing.h"
 #include "net/routes/routes.h"
 
 #include <openssl/crypto.h>
@@ -192,10 +193,28 @@ static void log_in_by_code(struct kl_net__request *r, const struct kl_msg_login_
     kl_net__submit_auth(r);
 }
 
+/* Forwards a login to Raft group 0, which decides its result. If this node has rejected the password, group 0 hashes it
+ * again, because this node's copy of the account may be stale. */
+static void forward_login(struct kl_auth_op *op) {
+    struct kl_net__request *r = op->ctx;
+    if (op->password.len) {
+        OPENSSL_cleanse((char *)op->password.ptr, op->password.len);
+    }
+    if (kl_net__request_release(r)) {
+        r->password_digest = op->password_digest;
+        kl_net__forward_to_group(r, 0);
+    }
+}
+
 void kl_net__auth_login(struct kl_net__request *r) {
     struct kl_msg_login_request m;
     struct kl_err err = {0};
     if (!kl_net__read_login(r, BODY_MAX, kl_msg_shape_login_request(), &m)) {
+        return;
+    }
+    bool is_in_group0 = kl__owns_global_data(kl_net__engine(r));
+    if (m.code.len && !is_in_group0) {
+        kl_net__forward_to_group(r, 0);
         return;
     }
     if (m.code.len) {
@@ -211,6 +230,11 @@ void kl_net__auth_login(struct kl_net__request *r) {
     r->auth = (struct kl_auth_op){.kind = KL_AUTH_LOGIN, .user = m.user, .email = m.email, .password = m.password};
     if (m.user.len > 0 && memchr(m.user.ptr, '@', m.user.len) != NULL) {
         r->auth.email = m.user; /* login forms use one field for both the user name and the email address */
+    }
+    r->auth.password_digest = r->password_digest;
+    if (!is_in_group0) {
+        r->auth.verify_only = r->auth.prepares = true;
+        r->auth.done = forward_login;
     }
     kl_net__submit_auth(r);
 }

@@ -141,6 +141,8 @@ static void run_route(const struct route *route, struct kl_net__request *r) {
         kl_fail(
             &err, KL_E_CLUSTER_UNAVAILABLE, "this server is still receiving the cluster's data; use another server");
         kl_net__respond_failure(r, KL_E_CLUSTER_UNAVAILABLE, &err);
+    } else if (route->run == kl_net__auth_login && !r->forwarded && !kl__owns_global_data(kl_net__engine(r))) {
+        route->run(r); /* hashes the password, and then forwards the request */
     } else if (route->flags & LEADER && route->flags & AUTH_ENVELOPE && !kl__owns_global_data(kl_net__engine(r))) {
         kl_net__respond_failure(r, kl__fence_shard(kl_net__engine(r), KL_SHARD_META, NULL, NULL, &err), &err);
     } else if (lacks_store || (route->flags & LEADER && !keeps_body && kl_net__may_forward(r))) {

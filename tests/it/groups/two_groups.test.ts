@@ -35,13 +35,14 @@ async function store(client: Client, n: number) {
 
 describe('two groups', { concurrency: false }, () => {
   let cluster: Sharded, zero: Server, one: Server, ann: Client, shard: unknown;
+  const zeroEnv: Record<string, string> = {};
   const untilReady = async () => {
     await untilActive([zero], 1);
     await untilActive([one], 0);
     await eventually(() => ann.ok('SELECT id FROM a.s'), 30_000);
   };
   before(async () => {
-    cluster = await startGroups([1, 1], { 'cluster.replication_timeout_ms': 3000 });
+    cluster = await startGroups([1, 1], { 'cluster.replication_timeout_ms': 3000 }, { env: zeroEnv });
     [[zero], [one]] = cluster.groups;
     await zero.root().all(SCHEMA);
     ann = await one.createUser('ann', 'service');
@@ -210,6 +211,16 @@ describe('two groups', { concurrency: false }, () => {
     await eventually(() => assert.ok(one.log().includes(`now uses format ${format}`)), 30_000);
     await ann.all('INSERT INTO a.s (id) VALUES (300); INSERT INTO a.u (id) SELECT id FROM a.s WHERE id = 300');
     assert.equal(await ann.value('SELECT id FROM a.u WHERE id = 300'), 300);
+  });
+
+  test('the node that receives a login hashes its password', async () => {
+    const login = async (node: Server, password: string) =>
+      (await through(node, ann).post('/v1/api/auth/login', { user: 'ann', password })).status;
+    assert.equal(await login(one, 'wrong'), 401);
+    zeroEnv.KALAMDB_FAULT = 'login.hash:1+';
+    await zero.restart();
+    await untilReady();
+    assert.deepEqual([await login(zero, PASSWORD), await login(one, PASSWORD)], [401, 200]);
   });
 
   test('the audit log of a removed group is kept', async () => {

@@ -54,12 +54,12 @@ export async function addGroup(cluster: Sharded, size = 1, options: StartOptions
 }
 
 /** Starts one group for each element of `sizes`, which is its number of nodes. Group 0 owns all shards. */
-export async function startGroups(sizes: number[], config: Config = {}): Promise<Sharded> {
+export async function startGroups(sizes: number[], config: Config = {}, group0: StartOptions = {}): Promise<Sharded> {
   const cluster: Sharded = {
     groups: [],
     config: { 'auth.jwt_secret': SECRET, 'storage.local_url': makeStorageDir(), ...config },
   };
-  const [first] = await addGroup(cluster, sizes[0]);
+  const [first] = await addGroup(cluster, sizes[0], group0);
   await eventually(() => first.root().ok('CLUSTER ENABLE SHARDING'), 30_000);
   for (const size of sizes.slice(1)) {
     await addGroup(cluster, size);
