@@ -11,6 +11,13 @@ import { exits, type Pod, readSecret, startNodes } from './nodes.js';
 
 const PASSWORD = 'Long-Enough-7!';
 const RELEASE = 'kalamdb deploy/helm/kalamdb';
+const SETTINGS = {
+  'auth.bcrypt_cost': 4,
+  'rate_limit.max_auth_requests_per_ip_per_sec': 0,
+  // Rows are archived throughout, so the files must survive the switch to the shared volume and the moves.
+  'flush.default_row_limit': 40,
+  'flush.check_interval_seconds': 2,
+};
 
 const connect = (user: string, password: string) =>
   createClient({ url: 'http://kalamdb:8080', auth: Auth.basic(user, password), repeatWrites: true });
@@ -37,7 +44,7 @@ class Writer {
   private async run(): Promise<void> {
     for (let id = 0; !this.isStopped; id++) {
       const began = Date.now();
-      await this.client.query(`INSERT INTO ${this.table} VALUES ($1)`, [id]).then(
+      await this.client.query(`INSERT INTO ${this.table} VALUES ($1, $1)`, [id]).then(
         () => this.acknowledged.push(id),
         (error: KalamError) => this.errors.push(String(error)),
       );
@@ -54,7 +61,7 @@ class Writer {
   async verify(): Promise<void> {
     this.isStopped = true;
     await this.done;
-    const stored = new Set(await column(this.client, `SELECT id FROM ${this.table} LIMIT 100000`));
+    const stored = new Set(await column(this.client, `SELECT n FROM ${this.table} LIMIT 100000`));
     const lost = this.acknowledged.filter((id) => !stored.has(id));
     assert.deepEqual(lost, []);
   }
@@ -79,16 +86,19 @@ test('the chart installs, scales and restarts a cluster without losing a write',
     spec: { accessModes: ['ReadWriteMany'], resources: { requests: { storage: '1Gi' } } },
   });
   await sh(`helm install ${RELEASE} --set ingress.host=db.example.com,ingress.tlsSecret=tls \
-    --set-json 'settings={"auth.bcrypt_cost": 4, "rate_limit.max_auth_requests_per_ip_per_sec": 0}'`);
+    --set-json 'settings=${JSON.stringify(SETTINGS)}'`);
   await untilRolledOut();
   const root = connect('root', await readSecret('kalamdb', 'root-password'));
-  const untilShares = (...shares: number[]) =>
+  const until = (sql: string, expected: unknown[]) =>
     eventually(async () => {
       await sleep(500); // stays below the rate limit
-      assert.deepEqual(await column(root, 'SELECT shards FROM system.raft_groups ORDER BY group_id'), shares);
+      assert.deepEqual(await column(root, sql), expected);
     }, 300_000);
+  const untilShares = (...shares: number[]) => until('SELECT shards FROM system.raft_groups ORDER BY group_id', shares);
   await untilShares(256);
-  await root.query('CREATE USER TABLE u (id INT PRIMARY KEY); CREATE SHARED TABLE s (id INT PRIMARY KEY)');
+  await root.query(
+    'CREATE USER TABLE u (id INT PRIMARY KEY, n INT); CREATE SHARED TABLE s (id INT PRIMARY KEY, n INT)',
+  );
   writers.push(new Writer(root, 's'));
   for (let i = 0; i < 6; i++) {
     await root.query(`CREATE USER 'writer${i}' WITH PASSWORD '${PASSWORD}' ROLE 'user'`);
@@ -96,6 +106,9 @@ test('the chart installs, scales and restarts a cluster without losing a write',
   }
   await assert.rejects(upgrade('groups=2'), /requires sharding=true/);
   await assert.rejects(upgrade('replicas=1'), /cannot be changed from 3/);
+  const archived =
+    "SELECT table_name FROM system.table_stats WHERE cold_files > 0 AND table_name IN ('s', 'u') ORDER BY 1";
+  await until(archived, ['s', 'u']);
   await report('installed');
 
   await upgrade('sharding=true,sharedClaim=files');

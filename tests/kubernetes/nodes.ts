@@ -1,6 +1,6 @@
 // Simulates three Kubernetes nodes by polling the API server. It replaces the kubelet, the volume provisioner, DNS and
 // kube-proxy. Each pod is a local process with a new address. A process that exits is not restarted.
-import { mkdirSync, writeFileSync } from 'node:fs';
+import { closeSync, mkdirSync, openSync, writeFileSync } from 'node:fs';
 import { connect, createServer } from 'node:net';
 import { join, resolve } from 'node:path';
 import { pipeline } from 'node:stream';
@@ -67,7 +67,7 @@ async function startContainer(pod: Pod, address: string) {
     mounts.push(`${source}:${mountPath}`);
   }
   const env: NodeJS.ProcessEnv = {
-    PATH: `${build}/tests:${build}:${process.env.PATH}`,
+    PATH: `${build}:${process.env.PATH}`,
     HOME: home,
     XDG_RUNTIME_DIR: home,
     // docker/Dockerfile sets these two variables.
@@ -99,8 +99,13 @@ async function runPod(pod: Pod): Promise<void> {
       ({ ok }) => ok,
       () => false,
     );
+  // An open descriptor keeps the pod's address until its deletion, so that connections are refused after an exit.
+  let network: number | undefined;
   for (let reported = ''; !(await api<Pod>(path)).metadata.deletionTimestamp; await sleep(2 * POLL_MS)) {
     const status = (await passes(livenessProbe)) && (await passes(readinessProbe)) ? 'True' : 'False';
+    if (status === 'True') {
+      network ??= openSync(`/proc/${child.pid}/ns/net`, 'r');
+    }
     if (status !== reported) {
       const conditions = [{ type: 'Ready', status, lastTransitionTime: new Date() }];
       await report({ phase: 'Running', podIP: ip, podIPs: [{ ip }], conditions });
@@ -111,6 +116,7 @@ async function runPod(pod: Pod): Promise<void> {
   child.kill('SIGTERM');
   exits.push(await exit);
   await api(path, 'DELETE', { gracePeriodSeconds: 0 });
+  closeSync(network!);
 }
 
 const provision = ({ metadata: { name, uid }, spec }: Claim) =>
