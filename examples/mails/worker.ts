@@ -36,6 +36,10 @@ const templates = {
     subject: 'Choose a new password',
     text: `You have asked for a new password at ${app}. To choose one, open\n\n${app}#reset=${token}\n\n${ignore}\n`,
   }),
+  change: (token: string) => ({
+    subject: 'Confirm your new address',
+    text: `To use this address at ${app}, log in and open\n\n${app}#change=${token}\n\n${ignore}\n`,
+  }),
   exists: (token: string) => ({
     subject: 'You already have an account',
     text:

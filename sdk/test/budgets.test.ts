@@ -13,9 +13,9 @@ const budgets: Record<string, number> = {
   // The target for the full client is 14,000 bytes. The excess is due to: rejecting values that JSON would turn into
   // NULL (350), preserving digits that JSON would round (150), interactive transactions (400), sorting IP addresses
   // (200), failover with retries (650), optimistic rows in every watch and rows cached in the browser (1,400), and
-  // sign-up, login and logout (1,200). The hooks for encrypted columns add about 300, and sharded clusters 750.
-  '{ createClient } from @kalamdb/client': 21_450,
-  '* from @kalamdb/client': 22_650,
+  // sign-up, login and logout (1,300). The hooks for encrypted columns add about 300, and sharded clusters 750.
+  '{ createClient } from @kalamdb/client': 21_550,
+  '* from @kalamdb/client': 22_700,
   '* from @kalamdb/client/small': 11_500,
   // Half of this size is for storing rejected writes and for caching rows for offline reads.
   '* from @kalamdb/client/offline': 6_900,

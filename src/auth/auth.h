@@ -186,7 +186,8 @@ enum kl_rc kl_email_index_build(struct kl_store *s, struct kl_batch *b, size_t *
 
 /* ---- tokens sent by email (mail_token.c) ---- */
 #define KL_MAIL_PAUSE_S 60 /* minimum time between two emails with the same address, purpose and account */
-enum kl_mail_purpose { KL_MAIL_CONFIRM = 1, KL_MAIL_RESET = 2 }; /* the values are stored on disk */
+/* The values are stored on disk. */
+enum kl_mail_purpose { KL_MAIL_CONFIRM = 1, KL_MAIL_RESET = 2, KL_MAIL_CHANGE = 3 };
 struct kl_mail_token {
     enum kl_mail_purpose purpose;
     struct kl_slice email;
@@ -196,7 +197,7 @@ struct kl_mail_token {
     /* for KL_MAIL_CONFIRM: true if `user` is an existing anonymous account; otherwise the confirmation creates the
      * account */
     bool user_exists;
-    uint32_t token_epoch; /* for KL_MAIL_RESET: the user's token_epoch when the token was created */
+    uint32_t token_epoch; /* except for KL_MAIL_CONFIRM: the user's token_epoch when the token was created */
     int64_t sent_us, expires_us;
     /* SHA-256 of the token's secret; set by kl_mail_token_check for use by kl_mail_token_remove */
     unsigned char secret_hash[32];

@@ -54,6 +54,12 @@ export interface AccountCalls {
   resetPassword(token: string, password: string): Promise<LoginResponse>;
   /** Changes the password of the logged-in user, and ends the user's other sessions. */
   changePassword(old: string, password: string): Promise<LoginResponse>;
+  /** Requests a token for `confirmEmailChange` at a new address. `password` is required if the account has one. */
+  changeEmail(email: string, password?: string): Promise<void>;
+  /** Changes the address of the logged-in user, who must be the one that requested the token. */
+  confirmEmailChange(token: string): Promise<void>;
+  /** Deletes the account of the logged-in user, and logs out. `password` is required if the account has one. */
+  deleteAccount(password?: string): Promise<void>;
 }
 
 export interface Account {
@@ -174,6 +180,23 @@ export function createAccount(
     return next;
   }
 
+  async function logout(): Promise<void> {
+    const before = current();
+    persist(null);
+    await (before &&
+      Promise.all([
+        device?.clear(before.user.id),
+        keys?.clear(before.user.id),
+        postAuth('logout', undefined, { token: before.refresh_token, repeatable: true }),
+      ]));
+  }
+
+  /** Changes the account, and reloads the user. */
+  async function change(route: string, body: object): Promise<void> {
+    await request(`/v1/api/auth/${route}`, body);
+    await (session && refresh(session));
+  }
+
   return {
     credentials,
     calls: {
@@ -211,17 +234,11 @@ export function createAccount(
       resetPassword: async (token, password) => enter(await postAuth('reset', { token, password })),
       changePassword: async (old_password, new_password) =>
         enter(await request('/v1/api/auth/password', { old_password, new_password })),
+      changeEmail: (email, password) => change('email', { email, password }),
+      confirmEmailChange: (token) => change('email/confirm', { token }),
+      deleteAccount: (password) => request('/v1/api/auth/delete', { password }).then(logout),
       refreshToken: async (token) => enter(await postAuth('refresh', undefined, { token })),
-      async logout() {
-        const before = current();
-        persist(null);
-        await (before &&
-          Promise.all([
-            device?.clear(before.user.id),
-            keys?.clear(before.user.id),
-            postAuth('logout', undefined, { token: before.refresh_token, repeatable: true }),
-          ]));
-      },
+      logout,
     },
   };
 }
@@ -241,4 +258,7 @@ export const withoutAccount = ({ tokens }: Core): AccountCalls => ({
   forgotPassword: reject,
   resetPassword: reject,
   changePassword: reject,
+  changeEmail: reject,
+  confirmEmailChange: reject,
+  deleteAccount: reject,
 });

@@ -304,6 +304,26 @@ export interface ResetRequest {
   password: string;
 }
 
+/** A request for a new email address. */
+export interface ChangeEmailRequest {
+  /** The new address. */
+  email: string;
+  /** The current password, if the account has one. */
+  password?: string;
+}
+
+/** Confirms a new address with the token from an email of type `change`. */
+export interface ConfirmChangeRequest {
+  /** The token from the email. */
+  token: string;
+}
+
+/** A request to delete the caller's account. */
+export interface DeleteAccountRequest {
+  /** The current password, if the account has one. */
+  password?: string;
+}
+
 /** A request for messages from a topic. */
 export interface ConsumeRequest {
   /** The topic, as `namespace.topic`. */
@@ -1032,6 +1052,12 @@ export interface Endpoints {
   'POST /v1/api/auth/recover': { request: RecoverRequest; answer: MessageResponse; error: ErrorResponse };
   /** Sets a new password with the token from a reset email, revokes all earlier tokens, and logs in. */
   'POST /v1/api/auth/reset': { request: ResetRequest; answer: LoginResponse; error: ErrorResponse };
+  /** Requests a new email address for the caller. */
+  'POST /v1/api/auth/email': { request: ChangeEmailRequest; answer: MessageResponse; error: ErrorResponse };
+  /** Changes the caller's address with the token that was sent to it. */
+  'POST /v1/api/auth/email/confirm': { request: ConfirmChangeRequest; answer: MessageResponse; error: ErrorResponse };
+  /** Deletes the caller's account, like DROP USER. */
+  'POST /v1/api/auth/delete': { request: DeleteAccountRequest; answer: MessageResponse; error: ErrorResponse };
   /** Returns the authenticated user. */
   'GET /v1/api/auth/me': { request: undefined; answer: MeResponse; error: ErrorResponse };
   /** Sets the password of `root` on a new server, and creates the first administrator. */

@@ -229,6 +229,20 @@ static enum kl_rc apply_recover(struct signup *x, struct kl__writer *w, struct k
     return send_reset(x, w, s, "reset", rc == KL_OK ? &holder : NULL);
 }
 
+static enum kl_rc audit_change(
+    struct signup *x, struct kl__writer *w, struct kl__shard *s, const char *action, struct kl_slice user) {
+    const char *target = kl_arena_printf(&w->scratch, "user:%.*s", KL_FMT(user));
+    if (target == NULL) {
+        return kl_fail(&x->cmd.err, KL_E_NOMEM, "out of memory");
+    }
+    kl__audit(s->batch, &(struct kl__audit_entry){.actor = user,
+                            .action = kl_slice_str(action),
+                            .target = kl_slice_str(target),
+                            .ip = x->op->client_ip,
+                            .subject = user});
+    return KL_OK;
+}
+
 /* Sets a new password with a reset token, and invalidates the user's other tokens. The reset token is rejected if the
  * account's address, password or role has changed since it was sent. */
 static enum kl_rc apply_reset(struct signup *x, struct kl__writer *w, struct kl__shard *s) {
@@ -243,18 +257,53 @@ static enum kl_rc apply_reset(struct signup *x, struct kl__writer *w, struct kl_
     if (!kl_slice_eq(u.id, t.user) || u.token_epoch != t.token_epoch || !may_reset(&u)) {
         return reject_token(x);
     }
-    const char *target = kl_arena_printf(&w->scratch, "user:%.*s", KL_FMT(u.id));
-    if (target == NULL) {
-        return kl_fail(&x->cmd.err, KL_E_NOMEM, "out of memory");
-    }
-    kl__audit(s->batch, &(struct kl__audit_entry){.actor = u.id,
-                            .action = KL_S("RESET_PASSWORD"),
-                            .target = kl_slice_str(target),
-                            .ip = x->op->client_ip,
-                            .subject = u.id});
+    KL_TRY(audit_change(x, w, s, "RESET_PASSWORD", u.id));
     kl_mail_token_remove(s->batch, &t);
     u.password_hash = kl_slice_str(x->hash);
     u.token_epoch++;
+    x->changes_user = true;
+    return save_user(x, w, s, &u);
+}
+
+/* Requests the email that confirms a new address. If an account has the address, stores a token that grants nothing. */
+static enum kl_rc send_change(struct signup *x, struct kl__writer *w, struct kl__shard *s, const struct kl_user *u) {
+    struct kl_user holder;
+    enum kl_rc rc = kl_user_by_email(NULL, s->batch, x->op->email, &w->scratch, &holder, &x->cmd.err);
+    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
+    struct kl_mail_token t = {.purpose = KL_MAIL_CHANGE,
+        .email = x->op->email,
+        .user = rc == KL_OK ? KL_SLICE_NONE : u->id,
+        .user_exists = true,
+        .token_epoch = u->token_epoch};
+    return send_mail(x, w, s, "change", &t);
+}
+
+/* Applies a request for a new address, or its confirmation. The change invalidates the user's other email tokens. */
+static enum kl_rc apply_change(struct signup *x, struct kl__writer *w, struct kl__shard *s) {
+    struct kl_mail_token t = {.purpose = KL_MAIL_CHANGE, .email = x->op->email};
+    struct kl_user u;
+    KL_TRY(kl_user_get_in_batch(s->batch, x->op->user, &w->scratch, &u, &x->cmd.err));
+    if (!may_reset(&u) || u.deleted_us != 0) {
+        return reject_signup(x, KL_E_PERMISSION_DENIED, "forbidden",
+            u.auth_type == KL_AUTH_ANONYMOUS
+                ? "an anonymous account has no address to change; sign up instead"
+                : "this account's address is managed by its identity provider or an administrator");
+    }
+    if (x->op->kind == KL_SIGNUP_CONFIRM_CHANGE) {
+        enum kl_rc rc = kl_mail_token_check(NULL, s->batch, x->op->token, &w->scratch, &t, &x->cmd.err);
+        if (rc == KL_E_NOT_FOUND || (rc == KL_OK && (!kl_slice_eq(t.user, u.id) || t.token_epoch != u.token_epoch))) {
+            return reject_token(x);
+        }
+        KL_TRY(rc);
+    } else if (w->engine->options.signup.confirm_email) {
+        return send_change(x, w, s, &u);
+    }
+
+    KL_TRY(kl_mail_tokens_sweep(w->engine->options.store, s->batch, &u, &x->cmd.err));
+    KL_TRY(audit_change(x, w, s, "CHANGE_EMAIL", u.id));
+    u.email = t.email;
     x->changes_user = true;
     return save_user(x, w, s, &u);
 }
@@ -274,6 +323,9 @@ static enum kl_rc apply_signup(struct kl__cmd *c, struct kl__writer *w, struct k
         return apply_recover(x, w, s);
     case KL_SIGNUP_RESET:
         return apply_reset(x, w, s);
+    case KL_SIGNUP_CHANGE_EMAIL:
+    case KL_SIGNUP_CONFIRM_CHANGE:
+        return apply_change(x, w, s);
     }
     return KL_OK;
 }
@@ -343,7 +395,7 @@ static enum kl_rc check_signup(struct signup *x) {
     if ((op->kind == KL_SIGNUP_EMAIL || op->kind == KL_SIGNUP_CONFIRM) && !o->signup.allow_signup) {
         return reject_signup(x, KL_E_PERMISSION_DENIED, "forbidden", "sign-up is disabled: auth.allow_signup is off");
     }
-    if (op->kind == KL_SIGNUP_EMAIL || op->kind == KL_SIGNUP_RECOVER) {
+    if (op->kind == KL_SIGNUP_EMAIL || op->kind == KL_SIGNUP_RECOVER || op->kind == KL_SIGNUP_CHANGE_EMAIL) {
         if (kl_email_check(op->email, &err) != KL_OK) {
             return reject_signup(x, KL_E_INVALID_INPUT, "invalid_email", err.msg);
         }
@@ -378,7 +430,8 @@ static enum kl_rc start_signup(struct signup *x) {
     struct kl_err err;
     KL_TRY(check_signup(x));
     bool defers_password = op->kind == KL_SIGNUP_EMAIL && e->options.signup.confirm_email && op->password.ptr == NULL;
-    if (op->kind == KL_SIGNUP_ANONYMOUS || op->kind == KL_SIGNUP_RECOVER || defers_password) {
+    bool has_password = op->kind == KL_SIGNUP_EMAIL || op->kind == KL_SIGNUP_CONFIRM || op->kind == KL_SIGNUP_RESET;
+    if (!has_password || defers_password) {
         return kl__cmd_post(&x->cmd);
     }
     if (kl_password_check(&e->options.passwords, op->password, &err) != KL_OK) {

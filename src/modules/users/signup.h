@@ -12,6 +12,9 @@ enum kl_signup_kind {
     KL_SIGNUP_CONFIRM, /* confirms an address with `token`, the account's `password` and optionally `user` */
     KL_SIGNUP_RECOVER, /* requests a password reset email for `email` */
     KL_SIGNUP_RESET,   /* sets a new `password` with the `token` from a reset email */
+    /* These two require an authenticated `user`, and return it only if the address has changed. */
+    KL_SIGNUP_CHANGE_EMAIL,   /* requests the address `email`; the caller must have verified the user's password */
+    KL_SIGNUP_CONFIRM_CHANGE, /* completes that request with `token` */
 };
 struct kl_signup_op {
     enum kl_signup_kind kind;

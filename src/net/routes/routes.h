@@ -60,6 +60,12 @@ void kl_net__respond_auth_error(struct kl_net__request *r, enum kl_rc rc, const 
 void kl_net__auth_signup(struct kl_net__request *r);
 /* Handles POST /v1/api/auth/anonymous: creates an anonymous account and logs it in. */
 void kl_net__auth_anonymous(struct kl_net__request *r);
+/* Handles POST /v1/api/auth/email: requests a new email address for the caller. */
+void kl_net__auth_change_email(struct kl_net__request *r);
+/* Handles POST /v1/api/auth/email/confirm: changes the caller's address with the token that was sent to it. */
+void kl_net__auth_confirm_change(struct kl_net__request *r);
+/* Handles POST /v1/api/auth/delete: deletes the caller's account, like DROP USER. */
+void kl_net__auth_delete_account(struct kl_net__request *r);
 /* Handles POST /v1/api/auth/confirm: completes a sign-up with the token from the confirmation email. */
 void kl_net__auth_confirm(struct kl_net__request *r);
 /* Handles POST /v1/api/auth/recover: sends a password reset email. */

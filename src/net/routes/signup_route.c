@@ -1,4 +1,4 @@
-/* Endpoints under /v1/api/auth for creating and recovering accounts: signup, anonymous, confirm, recover and reset.
+/* Endpoints under /v1/api/auth with which users create, recover, change and delete their accounts.
  *
  * kl_engine_signup changes the account. If the operation establishes that the caller is the account's user, a login
  * follows. */
@@ -28,6 +28,12 @@ static void respond_session(struct kl_auth_op *login) {
     kl_net__respond_json(r, 200);
 }
 
+static void respond_message(struct kl_net__request *r, const char *message) {
+    kl_buf_clear(&r->out);
+    kl_msg_put_message_response(&r->out, &(struct kl_msg_message_response){.message = kl_slice_str(message)});
+    kl_net__respond_json(r, 200);
+}
+
 static void log_in(struct kl_net__request *r) {
     if (kl_net__check_serving(r)) {
         kl_net__submit_auth(r);
@@ -48,6 +54,11 @@ static void on_signup_done(struct kl_signup_op *op) {
         kl_net__respond_auth_error(r, op->rc, op->code, &op->err);
         return;
     }
+    if (op->kind == KL_SIGNUP_CHANGE_EMAIL || op->kind == KL_SIGNUP_CONFIRM_CHANGE) {
+        respond_message(r, op->user.len > 0 ? "Your address has changed."
+                                            : "If the address is available, a confirmation email is being sent.");
+        return;
+    }
     if (op->user.len > 0) {
         r->auth = (struct kl_auth_op){.kind = KL_AUTH_LOGIN,
             .user = op->user,
@@ -64,12 +75,10 @@ static void on_signup_done(struct kl_signup_op *op) {
         kl_msg_put_signup_response(
             &r->out, &(struct kl_msg_signup_response){
                          .message = KL_S("A confirmation email is being sent. Open its link to finish signing up.")});
+        kl_net__respond_json(r, 200);
     } else {
-        kl_msg_put_message_response(&r->out,
-            &(struct kl_msg_message_response){
-                .message = KL_S("If an account exists for this address, a password reset email is being sent.")});
+        respond_message(r, "If an account exists for this address, a password reset email is being sent.");
     }
-    kl_net__respond_json(r, 200);
 }
 
 /* ---- requests ---- */
@@ -164,5 +173,151 @@ void kl_net__auth_reset(struct kl_net__request *r) {
     struct kl_msg_reset_request m;
     if (kl_net__read_login(r, BODY_MAX, kl_msg_shape_reset_request(), &m)) {
         submit_signup(r, &(struct kl_signup_op){.kind = KL_SIGNUP_RESET, .token = m.token, .password = m.password});
+    }
+}
+
+/* ---- changes to the caller's own account ---- */
+
+static void on_dropped(struct kl_exec *x) {
+    struct kl_net__request *r = x->ctx;
+    if (!kl_net__request_release(r)) {
+        return;
+    }
+    if (x->rc == KL_OK) {
+        respond_message(r, "Your account has been deleted.");
+    } else {
+        kl_net__respond_failure(r, x->rc, &x->err);
+    }
+}
+
+/* A request that waits for the verification of the caller's password. Allocated in the request's arena. */
+struct account_change {
+    struct kl_auth_op login;
+    bool deletes;
+    struct kl_slice email; /* the new address, unless the account is deleted */
+    struct kl_exec_part drop;
+    struct kl_val user;
+};
+
+/* Performs the change. DROP USER runs in the caller's name, with the role that the statement requires. */
+static void apply_change(struct kl_net__request *r, struct account_change *c) {
+    if (!c->deletes) {
+        submit_signup(
+            r, &(struct kl_signup_op){.kind = KL_SIGNUP_CHANGE_EMAIL, .email = c->email, .user = r->session.user});
+        return;
+    }
+    c->user = kl_val_text(r->session.user);
+    c->drop = (struct kl_exec_part){KL_S("DROP USER $1"), &c->user, 1};
+    kl_net__clear_exec(r);
+    kl_net__sink_init(r);
+    r->exec.session = r->session;
+    r->exec.session.role = KL_ROLE_DBA;
+    r->exec.parts = &c->drop;
+    r->exec.n_parts = 1;
+    r->exec.sink = &r->sink;
+    r->exec.arena = &r->arena;
+    r->exec.done = on_dropped;
+    r->exec.ctx = r;
+    kl_net__request_hold(r);
+    kl_engine_exec(r->loop->engine, &r->exec);
+}
+
+/* Continues if the password is correct. A wrong one is not status 401, to which clients respond with a new token. */
+static void on_password_verified(struct kl_auth_op *login) {
+    struct kl_net__request *r = login->ctx;
+    if (login->password.len > 0) {
+        OPENSSL_cleanse((char *)login->password.ptr, login->password.len);
+    }
+    if (!kl_net__request_release(r) || !kl_net__check_serving(r)) {
+        return;
+    }
+    if (login->rc == KL_OK) {
+        apply_change(r, KL_CONTAINER_OF(login, struct account_change, login));
+    } else if (login->rc == KL_E_INVALID_CREDENTIALS) {
+        kl_net__respond_error(r, 403, "wrong_password", "the current password is wrong or missing");
+    } else {
+        r->retry_s = login->retry_s;
+        kl_net__respond_auth_error(r, login->rc, login->code, &login->err);
+    }
+}
+
+/* Checks the caller's role, and the password if the account has one, before apply_change. */
+static void begin_change(struct kl_net__request *r, struct kl_slice password, const struct account_change *change) {
+    struct account_change *c = KL_ARENA_NEW(&r->arena, struct account_change);
+    struct kl_err *err = &r->exec.err;
+    struct kl_user u;
+    if (c == NULL) {
+        kl_net__respond_failure(r, kl_fail(err, KL_E_NOMEM, "out of memory"), err);
+        return;
+    }
+    *c = *change;
+    enum kl_rc rc = kl_user_get(r->loop->net->options.store, r->session.user, &r->arena, &u, err);
+    if (rc != KL_OK) {
+        kl_net__respond_failure(r, rc, err);
+    } else if (u.role != KL_ROLE_USER) {
+        kl_net__respond_error(r, 403, "forbidden", "this request requires the role user; use ALTER USER or DROP USER");
+    } else if (u.password_hash.len == 0) {
+        apply_change(r, c);
+    } else {
+        c->login = (struct kl_auth_op){.kind = KL_AUTH_LOGIN,
+            .verify_only = true,
+            .user = u.id,
+            .password = password.ptr != NULL ? password : KL_S(""),
+            .address = kl_ip_limit_key(&r->ip),
+            .cancelled = &r->exec.cancelled,
+            .arena = &r->arena,
+            .done = on_password_verified,
+            .ctx = r};
+        kl_net__request_hold(r);
+        kl_engine_auth(r->loop->engine, &c->login);
+    }
+}
+
+/* Parses the body of an authenticated request. Responds and returns false if it is invalid. */
+static bool read_body(struct kl_net__request *r, const struct kl_msg_shape *shape, void *ret) {
+    enum kl_rc rc = kl_net__read_json(r, BODY_MAX, shape, ret, &r->exec.err);
+    if (rc != KL_OK) {
+        kl_net__respond_failure(r, rc, &r->exec.err);
+    }
+    return rc == KL_OK;
+}
+
+static void change_email(struct kl_net__request *r) {
+    struct kl_msg_change_email_request m;
+    if (read_body(r, kl_msg_shape_change_email_request(), &m)) {
+        begin_change(r, m.password, &(struct account_change){.email = m.email});
+    }
+}
+
+void kl_net__auth_change_email(struct kl_net__request *r) {
+    if (kl_net__admit_login(r)) {
+        kl_net__authenticate(r, change_email);
+    }
+}
+
+static void confirm_change(struct kl_net__request *r) {
+    struct kl_msg_confirm_change_request m;
+    if (read_body(r, kl_msg_shape_confirm_change_request(), &m)) {
+        submit_signup(
+            r, &(struct kl_signup_op){.kind = KL_SIGNUP_CONFIRM_CHANGE, .token = m.token, .user = r->session.user});
+    }
+}
+
+void kl_net__auth_confirm_change(struct kl_net__request *r) {
+    if (kl_net__admit_login(r)) {
+        kl_net__authenticate(r, confirm_change);
+    }
+}
+
+static void delete_account(struct kl_net__request *r) {
+    struct kl_msg_delete_account_request m;
+    if (read_body(r, kl_msg_shape_delete_account_request(), &m)) {
+        begin_change(r, m.password, &(struct account_change){.deletes = true});
+    }
+}
+
+void kl_net__auth_delete_account(struct kl_net__request *r) {
+    if (kl_net__admit_login(r)) {
+        kl_net__authenticate(r, delete_account);
     }
 }
