@@ -1,15 +1,17 @@
-/* Performs one HTTP request with libcurl.
+/* Performs one HTTP request or SMTP submission with libcurl.
  *
  * Idle connections are pooled with their libcurl handles, so that consecutive requests reuse a connection and two
  * threads never share one. The transfer runs in the calling thread, which checks every 100 ms for the deadline, for
  * cancellation and for the stall timeout. */
 #include "fetch/internal.h"
+#include "fetch/mail.h"
 
 #include <pthread.h>
 #include <stdlib.h>
 
 #define POLL_MS 100
 #define IDLE_CONNECTIONS_MAX 8
+#define SET(option, value) kl_curl.easy_setopt(e, CURLOPT_##option, value)
 
 struct connection {
     struct connection *next;
@@ -168,7 +170,6 @@ struct curl_slist *kl_fetch__headers(const struct kl_fetch_header *headers, size
 
 /* Sets the libcurl options for a request: its URL, method, headers, connect timeout and callbacks. */
 static void set_up(CURL *e, struct exchange *x, struct curl_slist *headers) {
-#define SET(option, value) kl_curl.easy_setopt(e, CURLOPT_##option, value)
     const struct kl_fetch_request *r = x->request;
     SET(URL, r->url);
     SET(PATH_AS_IS, 1L);
@@ -201,7 +202,6 @@ static void set_up(CURL *e, struct exchange *x, struct curl_slist *headers) {
         SET(CUSTOMREQUEST, r->method);
     }
     SET(BUFFERSIZE, 256L << 10);
-#undef SET
 }
 
 /* Returns an error if the transfer was canceled, has passed its deadline, or has stalled. */
@@ -296,4 +296,66 @@ enum kl_rc kl_fetch_send(struct kl_fetch *w, const struct kl_fetch_request *r, i
     }
     *ret_status = x.status;
     return rc;
+}
+
+/* ---- SMTP ---- */
+
+static enum kl_rc read_message(void *ctx, void *to, size_t n, uint64_t at, size_t *ret_n, struct kl_err *err) {
+    const struct kl_slice part = kl_slice_head(kl_slice_from(*(const struct kl_slice *)ctx, at), n);
+    memcpy(to, part.ptr, part.len);
+    *ret_n = part.len;
+    return KL_OK;
+}
+
+/* Sets the libcurl options for an email. libcurl needs its own timeouts, because it blocks for the last responses. */
+static void set_up_mail(CURL *e, struct exchange *x, const struct kl_fetch_mail *m, struct curl_slist *recipients) {
+    kl_autofree char *as_http = kl_xprintf("http%s", m->url + strlen("smtp"));
+    SET(URL, m->url);
+    SET(PROTOCOLS_STR, "smtp,smtps");
+    SET(USE_SSL, (long)(kl_fetch_is_loopback(kl_slice_str(as_http)) ? CURLUSESSL_NONE : CURLUSESSL_ALL));
+    if (m->ca_file[0] != '\0') {
+        SET(CAINFO, m->ca_file);
+    }
+    if (m->user[0] != '\0') {
+        SET(USERNAME, m->user);
+        SET(PASSWORD, m->password);
+    }
+    SET(NOSIGNAL, 1L);
+    SET(NOPROXY, "*");
+    SET(FORBID_REUSE, 1L);
+    SET(TIMEOUT_MS, (long)m->timeout_ms);
+    SET(SERVER_RESPONSE_TIMEOUT, (long)(m->timeout_ms / 1000));
+    SET(ERRORBUFFER, x->error_text);
+    SET(MAIL_FROM, m->from);
+    SET(MAIL_RCPT, recipients);
+    SET(UPLOAD, 1L);
+    SET(READFUNCTION, on_read);
+    SET(READDATA, x);
+}
+
+enum kl_rc kl_fetch_send_mail(struct kl_fetch *w, const struct kl_fetch_mail *m, struct kl_err *err) {
+    KL_TRY(kl_fetch__load_curl(err));
+    struct kl_slice message = m->message;
+    const struct kl_deadline until = {.cancelled = m->cancelled};
+    const struct kl_fetch_request request = {
+        .url = m->url, .stall_timeout_ms = m->timeout_ms, .until = &until, .read = read_message, .ctx = &message};
+    struct exchange x = {.request = &request, .last_activity_ns = kl_clock_mono_ns(), .err = err};
+    struct curl_slist *recipients = kl_curl.slist_append(NULL, m->to);
+    struct connection *l = recipients != NULL ? acquire_connection(w) : NULL;
+    CURLcode code = CURLE_OUT_OF_MEMORY;
+    enum kl_rc rc = KL_OK;
+    if (l != NULL) {
+        set_up_mail(l->easy, &x, m, recipients);
+        rc = transfer(l, &x, &code, err);
+        kl_curl.easy_reset(l->easy);
+        release_connection(w, l);
+    }
+    kl_curl.slist_free_all(recipients);
+    KL_TRY(rc);
+
+    /* Only libcurl's message identifies the command that failed. */
+    if (code == CURLE_SEND_ERROR && strcmp(x.error_text, "RCPT failed: 550") == 0) {
+        return kl_fail(err, KL_E_DECLINED, "the relay rejected the recipient with status 550");
+    }
+    return convert_error(&x, code, err);
 }

@@ -9,6 +9,7 @@ struct kl__modules_layer {
     struct kl__erasure_queue *erasure_queue; /* used only by the running user_cleanup job */
     struct kl__durable *durable;             /* readers of durable streams: durable/readers.c */
     struct kl__hashing *hashing;             /* threads that hash passwords */
+    struct kl__mailer *mailer;               /* NULL unless the thread that sends emails has started */
     struct kl_throttle *login_throttle;      /* failed login attempts, by address and account */
     pthread_mutex_t admins_lock;             /* held while lacks_admin is recomputed from the store */
     _Atomic bool lacks_admin;    /* no administrator can log in with a password; see kl_engine_needs_setup */

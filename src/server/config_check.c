@@ -1,6 +1,7 @@
 /* Validates rules that involve several keys or the syntax of a string value: addresses, origins, and the requirement
  * that a server reachable from other machines has a strong secret. The checks run on the loading thread, after all
  * layers have been applied. */
+#include "auth/auth.h"
 #include "server/config_internal.h"
 #include <arpa/inet.h>
 #include <stdio.h>
@@ -8,6 +9,7 @@
 #define KEY(field) (&kl_config_keys(&(size_t){0})[KL_CONFIG_AT_##field])
 #define FAIL(l, field, value, ...)                                                                                     \
     kl_config__fail(l, KEY(field), value, &(l)->origins[KL_CONFIG_AT_##field], __VA_ARGS__)
+#define MAX_APP_URL 800 /* a line of an email has at most 998 bytes */
 #define MIN_SECRET 32
 #define MAX_CONNECTIONS 10000000
 
@@ -217,7 +219,42 @@ static enum kl_rc check_numbers(struct kl_config_loader *l) {
     return KL_OK;
 }
 
+/* Returns true if the text is an ASCII URL without a fragment, whose scheme is `scheme` or its variant for TLS. */
+static bool is_plain_url(const char *url, const char *scheme) {
+    for (const char *c = url; *c != '\0'; c++) {
+        if (*c <= ' ' || *c > '~' || *c == '#') {
+            return false;
+        }
+    }
+    if (strncmp(url, scheme, strlen(scheme)) != 0) {
+        return false;
+    }
+    const char *rest = url + strlen(scheme);
+    return strncmp(rest + (*rest == 's'), "://", 3) == 0;
+}
+
+/* Checks that the [mail] section is either unused or complete. */
+static enum kl_rc check_mail(struct kl_config_loader *l) {
+    const struct kl_config *c = l->config;
+    if (c->mail_smtp_url[0] == '\0') {
+        return KL_OK;
+    }
+    if (!is_plain_url(c->mail_smtp_url, "smtp") || strchr(c->mail_smtp_url, '@') != NULL) {
+        return FAIL(l, mail_smtp_url, NULL,
+            "must be smtp://host:port or smtps://host:port; credentials belong in mail.user and mail.password");
+    }
+    if (kl_email_check(kl_slice_str(c->mail_from), NULL) != KL_OK) {
+        return FAIL(l, mail_from, NULL, "must be an address such as accounts@example.org");
+    }
+    if (!is_plain_url(c->mail_app_url, "http") || strlen(c->mail_app_url) > MAX_APP_URL) {
+        return FAIL(l, mail_app_url, NULL,
+            "must be an http:// or https:// URL of at most %d ASCII characters, without a fragment", MAX_APP_URL);
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl_config__check(struct kl_config_loader *l) {
+    KL_TRY(check_mail(l));
     KL_TRY(check_host(l));
     if (l->config->storage_data_path[0] == '\0') {
         return FAIL(l, storage_data_path, NULL, "must name a directory");

@@ -47,7 +47,7 @@ static enum kl_rc create_topic(struct kl__ddl_change *c, struct kl_err *err) {
 
 static enum kl_rc prepare_accounts(struct kl_engine *e, struct kl_err *err) {
     KL_TRY(kl__ddl_change(&(struct kl__ddl_change){.engine = e, .op = build_email_index}, err));
-    if (e->options.signup.allow_signup) {
+    if (e->options.signup.allow_signup || kl_slice_str(e->options.signup.smtp_url).len > 0) {
         KL_TRY(kl__ddl_change(&(struct kl__ddl_change){.engine = e, .op = create_namespace}, err));
         KL_TRY(kl__ddl_change(&(struct kl__ddl_change){.engine = e, .op = create_topic}, err));
     }

@@ -1,17 +1,18 @@
-// Tests examples/mails, the worker that sends account emails, against an SMTP server that rejects some attempts.
+// Tests the server's sender of account emails, and examples/mails, against an SMTP server that rejects some attempts.
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
-import type { AddressInfo, Socket } from 'node:net';
+import { createServer as createTcpServer, type AddressInfo, type Socket } from 'node:net';
 import { join, resolve } from 'node:path';
 import { createInterface } from 'node:readline';
 import { test } from 'node:test';
-import { createServer } from 'node:tls';
+import { createServer, TLSSocket } from 'node:tls';
 import { createCertificate } from '../lib/certificate.js';
+import { adjustableClock } from '../lib/clock.js';
 import { eventually } from '../lib/random.js';
 import { Server, cleanEnv } from '../lib/server.js';
-import { authOk } from '../lib/signup.js';
+import { authOk, bearer } from '../lib/signup.js';
 
 const root = resolve(import.meta.dirname, '../../..');
 const password = 'Long-Enough-7!';
@@ -22,25 +23,32 @@ let connections = 0;
  * Serves one SMTP connection, and accepts email after authentication. Rejects the first connection as busy, and rejects
  * all recipients at nowhere.example.
  */
-function serveSmtp(socket: Socket): void {
+function serveSmtp(socket: Socket, greets = true): void {
   const reply = (text: string) => void socket.write(`${text}\r\n`);
-  let [to, loggedIn] = ['', false];
+  let [to, loggedIn, isChallenged] = ['', false, false];
   let data: string[] | undefined;
-  reply(++connections === 1 ? '421 busy' : '220 ready');
+  if (greets) {
+    reply(++connections === 1 ? '421 busy' : '220 ready');
+  }
   createInterface({ input: socket })
     .on('error', () => undefined)
     .on('line', (line) => {
       if (data && line !== '.') {
         data.push(line);
       } else if (data) {
-        const [head, body] = data.join('\n').split('\n\n');
-        received.push({ to, head, text: Buffer.from(body, 'base64').toString() });
+        const [head, ...paragraphs] = data.join('\n').split('\n\n');
+        const body = paragraphs.join('\n\n');
+        received.push({ to, head, text: head.includes('base64') ? Buffer.from(body, 'base64').toString() : body });
         data = undefined;
         reply('250 taken');
       } else if (line.startsWith('EHLO')) {
         reply('250-hello\r\n250 AUTH PLAIN');
-      } else if (line.startsWith('AUTH')) {
-        loggedIn = line === `AUTH PLAIN ${Buffer.from('\0app\0p@ss').toString('base64')}`;
+      } else if (line === 'AUTH PLAIN') {
+        isChallenged = true;
+        reply('334 ');
+      } else if (isChallenged || line.startsWith('AUTH')) {
+        isChallenged = false;
+        loggedIn = line.replace('AUTH PLAIN ', '') === Buffer.from('\0app\0p@ss').toString('base64');
         reply(loggedIn ? '235 welcome' : '535 wrong');
       } else if (line.startsWith('RCPT')) {
         to = /<(.*)>/.exec(line)![1];
@@ -102,4 +110,68 @@ test('the links in emails confirm an address and reset a password', async (t) =>
     [email, email, email],
   );
   assert.equal(connections, 5); // three delivered emails, one busy response and one rejected recipient
+});
+
+test('the server sends emails only over verified STARTTLS, and reports a relay that keeps failing', async (t) => {
+  const host = 'relay.localhost';
+  const trusted = createCertificate(host);
+  let certificate: typeof trusted | undefined;
+  let plaintext = '';
+  const relay = createTcpServer((socket) => {
+    socket.on('error', () => undefined).write('220 ready\r\n');
+    socket.on('data', (line) => {
+      plaintext += line;
+      if (String(line).startsWith('STARTTLS')) {
+        socket.removeAllListeners('data').write('220 go ahead\r\n');
+        const keys = { key: readFileSync(certificate!.key), cert: readFileSync(certificate!.cert) };
+        serveSmtp(
+          new TLSSocket(socket, { isServer: true, ...keys }).on('error', () => undefined),
+          false,
+        );
+      } else {
+        socket.write(`250-hello\r\n250 ${certificate ? 'STARTTLS' : 'AUTH PLAIN'}\r\n`);
+      }
+    });
+  }).listen(0, '127.0.0.1');
+  t.after(() => void relay.close());
+  await once(relay, 'listening');
+  const clock = adjustableClock();
+  const server = await Server.start({
+    env: { ...clock.env, KALAMDB_MAIL_PASSWORD: 'p@ss' },
+    config: {
+      'auth.allow_signup': true,
+      'mail.smtp_url': `smtp://${host}:${(relay.address() as AddressInfo).port}`,
+      'mail.user': 'app',
+      'mail.from': 'app@example.org',
+      'mail.app_url': 'https://example.org/',
+      'mail.ca_file': trusted.cert,
+    },
+  });
+  t.after(() => server.stop());
+  received.length = 0;
+  const problem = (cause: RegExp) =>
+    eventually(async () => cause.test(String(await server.root().rows('SELECT message FROM system.problems'))), 30_000);
+  const tokenOf = (mail: number, kind: string) =>
+    eventually(() => new RegExp(`^https://example.org/#${kind}=(\\w+)$`, 'm').exec(received[mail].text)![1], 30_000);
+
+  await authOk(server, 'signup', { email: 'ann@example.org' });
+  clock.set(0.25);
+  await problem(/STARTTLS not supported/);
+  certificate = createCertificate(host);
+  await problem(/is not trusted/);
+  certificate = trusted;
+  const ann = bearer((await authOk(server, 'confirm', { token: await tokenOf(0, 'confirm'), password })).access_token);
+  assert.match(received[0].head, /^From: app@example.org\nTo: ann@example.org\nSubject: .*\nDate: /);
+
+  await server.root().ok(`PUBLISH TO auth.mails VALUE '{"type":"reset","email":"a@b.c\\r\\nBcc: d@e.f"}'`);
+  await authOk(server, 'signup', { email: 'nobody@nowhere.example' });
+  await authOk(server, 'email', { email: 'new@example.org', password }, ann);
+  await authOk(server, 'email/confirm', { token: await tokenOf(1, 'change') }, ann);
+  await authOk(server, 'delete', { password }, ann);
+  await eventually(async () => Number(await server.root().value('SELECT sum(lag) FROM system.topic_groups')) === 0);
+  assert.deepEqual(
+    received.map(({ to }) => to),
+    ['ann@example.org', 'new@example.org'],
+  );
+  assert.doesNotMatch(plaintext, /AUTH|MAIL/);
 });
