@@ -146,7 +146,7 @@ test('CREATE STORAGE requires every group to see the location', async () => {
   await eventually(() => zero.root().ok(create('common', makeStorageDir())), 30_000);
   // This path is a different directory for each server.
   await zero.root().fail(create('private', '/proc/self/cwd/private'), undefined, /group 1 cannot read a file/);
-  await zero.root().fail('CLUSTER UPGRADE', undefined, /several groups/);
+  assert.match(await zero.root().message('CLUSTER UPGRADE'), /already uses format/);
 });
 
 test('a group with a wrong clock uses the time of group 0', async () => {
