@@ -60,10 +60,10 @@ install_set() {
 }
 
 [ $# -gt 0 ] || set -- node python mcp mcp-python mcp-python1 durable-streams prisma prisma6 dbt pgx sqlx jdbc \
-    psql17 kafka flink tink aws python-sdk
+    psql17 kafka flink tink aws python-sdk assistant-web
 for name in "$@"; do
     case "$name" in
-    node | mcp | durable-streams | prisma | prisma6) install_set "$name" npm from_npm ;;
+    node | mcp | durable-streams | prisma | prisma6 | assistant-web) install_set "$name" npm from_npm ;;
     python | python-sdk | dbt | mcp-python | mcp-python1 | tink | aws) install_set "$name" python3 from_pypi ;;
     pgx) install_set pgx go from_go ;;
     sqlx) install_set sqlx cargo from_crates ;;

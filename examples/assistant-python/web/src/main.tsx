@@ -1,0 +1,64 @@
+// Selects the page from the URL's fragment: #chat=ID, #memory, #settings, or the link in an account email.
+import { KalamProvider } from '@kalamdb/react';
+import { Menu } from 'lucide-react';
+import { StrictMode, useState, useSyncExternalStore } from 'react';
+import { createRoot } from 'react-dom/client';
+import { ChoosePassword, ConfirmAddress, Login, Settings } from './Account';
+import { Chat } from './Chat';
+import { client } from './client';
+import { Memory } from './Memory';
+import { Sidebar } from './Sidebar';
+
+function onHashChange(listener: () => void) {
+  addEventListener('hashchange', listener);
+  return () => removeEventListener('hashchange', listener);
+}
+
+function App() {
+  const user = useSyncExternalStore(client.onUser, client.currentUser);
+  const route = useSyncExternalStore(onHashChange, () => location.hash.slice(1));
+  const [[page, value] = ['', '']] = new URLSearchParams(route);
+  const [menuOpen, setMenuOpen] = useState(false);
+
+  if (page === 'confirm' || page === 'reset') {
+    return <ChoosePassword kind={page} token={value} />;
+  }
+  if (!user) {
+    return <Login />;
+  }
+  if (page === 'change') {
+    return <ConfirmAddress token={value} />;
+  }
+  const email = user.email ?? user.id;
+  const chat = page === 'chat' ? value : undefined;
+  return (
+    <div className="app" key={user.id}>
+      <aside data-open={menuOpen} onClick={() => setMenuOpen(false)}>
+        <Sidebar route={route} email={email} />
+      </aside>
+      <main>
+        <header>
+          <button className="icon" aria-label="Menu" onClick={() => setMenuOpen(true)}>
+            <Menu />
+          </button>
+          Assistant
+        </header>
+        {page === 'memory' ? (
+          <Memory />
+        ) : page === 'settings' ? (
+          <Settings email={email} />
+        ) : (
+          <Chat key={chat} id={chat} />
+        )}
+      </main>
+    </div>
+  );
+}
+
+createRoot(document.getElementById('root')!).render(
+  <StrictMode>
+    <KalamProvider client={client}>
+      <App />
+    </KalamProvider>
+  </StrictMode>,
+);

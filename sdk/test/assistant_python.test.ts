@@ -1,0 +1,386 @@
+// Tests the template examples/assistant-python. The long test runs the commands of [dev.run] in a copy of it, with the
+// dependencies that scripts/clients pins. If SCREENSHOTS names a directory, the test saves pictures of the pages there.
+import assert from 'node:assert/strict';
+import { execFileSync, spawn, spawnSync } from 'node:child_process';
+import { once } from 'node:events';
+import { cpSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import { join, resolve } from 'node:path';
+import { test, type TestContext } from 'node:test';
+import { Auth, createClient } from '@kalamdb/client';
+import { createConsumerClient } from '@kalamdb/consumer';
+import type { Page } from 'playwright-core';
+import { longTest } from '../../tests/it/lib/long.js';
+import { freePort } from '../../tests/it/lib/ports.js';
+import { eventually } from '../../tests/it/lib/random.js';
+import { cleanEnv, cliBinary, makeTempDir, Server } from '../../tests/it/lib/server.js';
+import { buildPackages } from '../build.js';
+import { openBrowser } from './lib/browser.js';
+import { startModel } from './lib/openai.js';
+import { python, sources } from './lib/python.js';
+
+const root = resolve(import.meta.dirname, '../..');
+const template = join(root, 'examples/assistant-python');
+const read = (path: string) => readFileSync(resolve(template, path), 'utf8');
+const password = 'Long-Enough-7!';
+const WAIT_MS = 120_000;
+
+const PLAN = `Here is a relaxed plan, with **vegetarian** food on both days.
+
+| Day | Morning | Afternoon | Dinner |
+|---|---|---|---|
+| Saturday | Alfama and the castle | Tram 28 to Estrela | Petiscos in Graça |
+| Sunday | Jerónimos Monastery | A walk by the river | Goan curry in Mouraria |
+
+### Before you go
+
+- Book the monastery online to skip the line.
+- Wear shoes with a good grip, because the hills are steep.`;
+
+async function startServer(t: TestContext): Promise<Server> {
+  const server = await Server.start({ config: { 'auth.allow_signup': true, 'auth.confirm_email': false } });
+  t.after(() => server.stop());
+  await server.createUser('backend', 'service');
+  await server.root().all(`BEGIN; ${read('migrations/0001_start.sql')} COMMIT`);
+  return server;
+}
+
+/** Copies the template, and provides the packages that [dev.setup] would download. Returns the directory. */
+async function createProject(): Promise<string> {
+  const project = makeTempDir();
+  execFileSync(join(root, 'scripts/setup-clients.sh'), ['assistant-web']);
+  cpSync(template, project, { recursive: true });
+  symlinkSync(join(root, 'build/deps/clients/python-sdk'), join(project, '.venv'));
+  symlinkSync(join(root, 'build/deps/clients/assistant-web/node_modules'), join(project, 'node_modules'));
+  await buildPackages(join(project, 'web/node_modules/@kalamdb'));
+  return project;
+}
+
+/** Starts a command of [dev.run]. Returns a function that kills it and its children with SIGKILL. */
+function run(t: TestContext, project: string, name: string, env: Record<string, string>, args = '') {
+  const command = new RegExp(`\\[dev.run\\][^]*?^${name} = "(.*)"`, 'm').exec(read('kalam.toml'))![1];
+  const child = spawn(`${command} ${args}`, {
+    cwd: project,
+    env: cleanEnv(project, env),
+    shell: true,
+    detached: true,
+    stdio: ['ignore', 2, 2],
+  });
+  async function kill() {
+    if (child.exitCode === null && child.signalCode === null) {
+      process.kill(-child.pid!, 'SIGKILL');
+      await once(child, 'exit');
+    }
+  }
+  t.after(kill);
+  return kill;
+}
+
+async function screenshot(page: Page, name: string): Promise<void> {
+  if (process.env.SCREENSHOTS) {
+    await page.screenshot({ path: join(process.env.SCREENSHOTS, `${name}.png`) });
+  }
+}
+
+test('the tests pin the versions that the template installs', () => {
+  const pins = (dir: string) => JSON.parse(read(join(root, dir, 'package.json'))).dependencies;
+  const { dependencies, devDependencies } = JSON.parse(read('web/package.json'));
+  assert.deepEqual(
+    { ...dependencies, ...devDependencies },
+    {
+      ...pins('scripts/clients/assistant-web'),
+      typescript: pins('.').typescript,
+      '@kalamdb/client': 'file:../vendor/client.tgz',
+      '@kalamdb/react': 'file:../vendor/react.tgz',
+    },
+  );
+  const pinned = read(join(root, 'scripts/clients/python-sdk/requirements.txt')).split('\n');
+  assert.deepEqual(
+    read('backend/requirements.txt')
+      .match(/^\w.*/gm)!
+      .filter((line) => !pinned.includes(line)),
+    [],
+  );
+});
+
+test('the generated types are current', async (t) => {
+  const server = await startServer(t);
+  const types = execFileSync(cliBinary, ['-p', String(server.port), 'types'], { env: cleanEnv(server.dir) });
+  assert.equal(read('web/src/kalam.ts'), String(types));
+});
+
+test('a user cannot write as the assistant or exceed the quota', async (t) => {
+  const server = await startServer(t);
+  const client = createClient({ url: server.url });
+  await client.signUp({ email: 'eve@example.org', password });
+  const ask = () => client.call('app.ask', { chat: crypto.randomUUID(), question: 'Why?' });
+  const insertReply = `INSERT INTO app.replies (question, body) VALUES (${await ask()}, 'Because')`;
+  await assert.rejects(client.query(insertReply), { sqlstate: '42501' });
+  await assert.rejects(client.sql`UPDATE app.questions SET body = 'How?' WHERE true`, { sqlstate: '42501' });
+
+  await Promise.all(Array.from({ length: 9 }, ask));
+  await assert.rejects(ask(), { code: 'QUOTA_EXCEEDED' });
+  assert.equal((await client.sql`SELECT id FROM app.conversations`).length, 10);
+
+  await (await server.login('backend')).ok(`EXECUTE AS USER '${client.currentUser()!.id}' (${insertReply})`);
+  await client.sql`UPDATE app.replies SET body = 'Forged' WHERE true`;
+  await client.sql`DELETE FROM app.replies WHERE true`;
+  assert.deepEqual([...(await client.sql`SELECT body FROM app.replies`)], [{ body: 'Because' }]);
+});
+
+longTest('the template passes its static checks, and its build has no secrets', async () => {
+  const project = await createProject();
+  const PATH = `${process.env.PATH}:${join(root, 'node_modules/.bin')}`;
+  const env = cleanEnv(project, { PATH, KALAMDB_URL: 'https://db.example.com', KALAMDB_PASSWORD: password });
+  execFileSync('npm', ['run', 'build'], { cwd: join(project, 'web'), env, stdio: ['ignore', 2, 2] });
+  const contains = (text: string) => spawnSync('grep', ['-rqF', text, join(project, 'web/dist')]).status === 0;
+  assert.deepEqual([contains('db.example.com'), contains(password)], [true, false]);
+  const backend = join(template, 'backend');
+  await python(['-m', 'ruff', 'format', '--check', '--config', 'pyproject.toml', backend]);
+  await python(['-m', 'mypy', backend]);
+});
+
+longTest('the application works in Chromium', async (t) => {
+  const project = await createProject();
+  const model = await startModel();
+  t.after(model.stop);
+  const browser = await openBrowser();
+  t.after(() => browser.close());
+  const server = await startServer(t);
+  const env = {
+    KALAMDB_URL: server.url,
+    KALAMDB_USER: 'backend',
+    KALAMDB_PASSWORD: password,
+    UVICORN_PORT: String(await freePort()),
+    PYTHONPATH: sources,
+  };
+  let killBackend = run(t, project, 'backend', env);
+  async function restartBackend() {
+    await killBackend();
+    killBackend = run(t, project, 'backend', env);
+  }
+  const port = await freePort();
+  const site = `http://127.0.0.1:${port}/`;
+  run(t, project, 'web', env, `-- --host 127.0.0.1 --port ${port} --strictPort`);
+  await eventually(() => fetch(site), WAIT_MS);
+
+  const page = await browser.newPage({ viewport: { width: 1120, height: 660 } });
+  const errors: Error[] = [];
+  page.setDefaultTimeout(WAIT_MS);
+  page.on('pageerror', (error) => errors.push(error));
+  page.on('dialog', (dialog) => dialog.accept());
+  const button = (name: string) => page.getByRole('button', { name, exact: true });
+  const open = (name: string) => page.getByRole('link', { name }).click();
+  const sees = (text: string) => page.getByText(text).waitFor();
+  const shows = (selector: string, ...texts: string[]) =>
+    eventually(async () => assert.deepEqual(await page.locator(selector).allTextContents(), texts), WAIT_MS);
+  async function submit(name: string, fields: Record<string, string>) {
+    for (const [label, value] of Object.entries(fields)) {
+      await page
+        .locator('form', { has: button(name) })
+        .getByLabel(label, { exact: true })
+        .fill(value);
+    }
+    await button(name).click();
+  }
+  async function ask(question: string) {
+    await page.getByLabel('Message', { exact: true }).fill(question);
+    await button('Send').click();
+    return await model.next();
+  }
+  async function startChat(question: string) {
+    await open('New chat');
+    await sees('How can I help?');
+    return await ask(question);
+  }
+  const asAllUsers = (sql: string) => server.root().value(`EXECUTE AS ALL USERS (${sql})`);
+  /** Waits until the only reply to the newest question is `text`, on the page and in the table. */
+  async function stored(text: string) {
+    await shows('article[aria-busy=false]', text);
+    const newest = await asAllUsers('SELECT max(id) FROM app.questions');
+    assert.equal(await asAllUsers(`SELECT string_agg(body, '|') FROM app.replies WHERE question = ${newest}`), text);
+  }
+  /** Runs a step that depends on the previous ones, so a failure ends the test. */
+  async function step(name: string, body: () => Promise<void>) {
+    console.log(name);
+    await body().catch(async (cause) => {
+      throw new Error(`failed: ${name}\n${errors.join('\n')}\n${await page.innerText('body')}`, { cause });
+    });
+  }
+
+  await step('a new user gets a reply that explains how to configure a model', async () => {
+    await page.goto(site);
+    await button('Create an account').click();
+    await screenshot(page, 'signup');
+    await submit('Sign up', { Email: 'ada@example.org', Password: password });
+    await sees('0 of 100 daily messages');
+    await screenshot(page, 'empty');
+    await button('Explain database indexes').click();
+    await page.locator('article[aria-busy=false] pre', { hasText: 'OPENAI_MODEL' }).waitFor();
+    await sees('1 of 100 daily messages');
+    await screenshot(page, 'unconfigured');
+  });
+
+  await step("a search finds only the caller's memories", async () => {
+    await (await server.createUser('bob')).ok("INSERT INTO app.memories (body) VALUES ('Bob is a vegetarian')");
+    await open('Memory');
+    await submit('Remember', { 'New memory': 'I am a vegetarian' });
+    await button('Remember').click({ trial: true });
+    await submit('Remember', { 'New memory': 'I live in Oslo' });
+    await button('Remember').click({ trial: true });
+    await screenshot(page, 'memory');
+    const response = page.waitForResponse(/api\/memories/);
+    await page.getByLabel('Search memories').fill('food for vegetarians');
+    assert.equal((await (await response).json()).length, 1);
+    await shows('.memory', 'I am a vegetarian');
+    assert.equal((await fetch(`${site}api/memories?q=vegetarian`)).status, 401);
+  });
+
+  await step('a reply starts again after kill -9 of the worker', async () => {
+    writeFileSync(join(project, '.env'), `OPENAI_BASE_URL=${model.url}\nOPENAI_API_KEY=sk-test\nOPENAI_MODEL=small\n`);
+    await restartBackend();
+    (await startChat('Name my sourdough starter')).write('How about');
+    await shows('article', 'How about');
+    await restartBackend();
+    const second = await model.next();
+    second.write('Call it');
+    await shows('article', 'Call it');
+    second.end(' Doughlores.');
+    await stored('Call it Doughlores.');
+  });
+
+  await step('a reply continues after a reload, and after kill -9 of the server', async () => {
+    const call = await startChat('Count to four in French');
+    call.write('Un,');
+    await shows('article', 'Un,');
+    await page.reload();
+    await shows('article', 'Un,');
+    call.write(' deux,');
+    await server.kill();
+    call.write(' trois,');
+    await sees('Reconnecting');
+    await server.start();
+    await shows('article', 'Un, deux, trois,');
+    call.end(' quatre.');
+    await stored('Un, deux, trois, quatre.');
+  });
+
+  await step('the prompt has the memories, and the reply is Markdown', async () => {
+    const call = await startChat('Plan a weekend in Lisbon');
+    assert.deepEqual([call.body.model, call.response.req.headers.authorization], ['small', 'Bearer sk-test']);
+    assert.deepEqual(call.body.messages[0].content.match(/(?<=noted: ).*/g), ['I am a vegetarian', 'I live in Oslo']);
+    call.end(PLAN);
+    await shows('article[aria-busy=false] th', 'Day', 'Morning', 'Afternoon', 'Dinner');
+    await screenshot(page, 'chat');
+  });
+
+  await step('model errors are visible, and stay out of the history', async () => {
+    await page.emulateMedia({ colorScheme: 'dark' });
+    const question = '東京 and Lisbon? '.repeat(300).trim(); // more words than a search accepts
+    (await ask(question)).fail(401, 'Incorrect key sk-test');
+    await shows('[role=alert]', 'The model provider rejected the API key (HTTP 401).');
+    const broken = await ask('???');
+    broken.write('Half a reply');
+    await sees('Half a reply');
+    broken.response.destroy();
+    await sees('The connection to the model failed.');
+    await screenshot(page, 'errors');
+    await button('Try again').click();
+    const call = await model.next();
+    assert.deepEqual(
+      call.body.messages.slice(1).map(({ content }) => content),
+      ['Plan a weekend in Lisbon', PLAN, '???'],
+    );
+    call.end('Done ![](/leak) <img src="/leak">');
+    await sees('Done');
+    assert.equal(await page.locator('img').count(), 0);
+  });
+
+  await step('deleting a conversation during a reply leaves no data', async () => {
+    const call = await ask('And Porto?');
+    await page.getByRole('link', { name: 'Lisbon' }).hover();
+    await button('Delete Plan a weekend in Lisbon').click();
+    await sees('How can I help?');
+    const ada = await server.root().value("SELECT user_id FROM system.users WHERE email = 'ada@example.org'");
+    const streams = async () =>
+      Number(await server.root().value(`EXECUTE AS USER '${ada}' (SELECT count(*) FROM system.streams)`));
+    assert.equal(await streams(), 1);
+    call.end('Too late');
+    await eventually(async () => assert.equal(await streams(), 0), WAIT_MS);
+    assert.equal(Number(await asAllUsers('SELECT count(*) FROM app.replies')), 3);
+  });
+
+  await step('a question that fails three times gets an error instead of another call to the model', async () => {
+    await killBackend();
+    await button('What do you know about me?').click();
+    const worker = createConsumerClient({ url: server.url, auth: Auth.basic('backend', password) });
+    await server.root().ok('ALTER TOPIC app.unanswered SET (visibility_timeout_seconds = 1)');
+    await eventually(async () => {
+      const { messages } = await worker.consumeBatch({ topic: 'app.unanswered', group_id: 'replies' });
+      assert.ok(messages.some((message) => message.delivery_count >= 3));
+    }, WAIT_MS);
+    await restartBackend();
+    await shows('[role=alert]', 'The assistant could not reply.');
+  });
+
+  await step('on a phone, a message over the quota is rejected and kept', async () => {
+    await server.root().ok("ALTER TABLE app.questions SET (USER_WRITES = '9 per day')");
+    await page.setViewportSize({ width: 375, height: 660 });
+    await button('Menu').click();
+    await screenshot(page, 'phone-menu');
+    await open('Explain database indexes');
+    await sees('OPENAI_MODEL');
+    await page.getByRole('textbox').fill('One more');
+    await page.keyboard.press('Enter');
+    await shows('[role=alert]', 'You have reached your message limit. Try again in 24 h.');
+    assert.equal(await page.getByRole('textbox').inputValue(), 'One more');
+    await screenshot(page, 'phone');
+    await page.setViewportSize({ width: 1120, height: 660 });
+  });
+
+  await step('a user changes the address and the password, and deletes the account', async () => {
+    await open('ada@example.org');
+    await screenshot(page, 'settings');
+    await submit('Change email', { 'New email': 'lovelace@example.org', Password: password });
+    await sees('Your address was changed.');
+    await submit('Change password', { Password: password, 'New password': 'analytical engine' });
+    await sees('Your password was changed');
+    await button('Log out').click();
+    const account = { Email: 'lovelace@example.org', Password: 'analytical engine' };
+    await submit('Log in', account);
+    await open(account.Email);
+    await submit('Delete account', { Password: account.Password });
+    await submit('Log in', account);
+    await page.getByRole('alert').waitFor();
+  });
+
+  await step('the links in account emails work', async () => {
+    server.configure({ 'auth.confirm_email': true });
+    await server.restart();
+    const mailer = createConsumerClient({ url: server.url, auth: Auth.basic('backend', password) });
+    async function followLink(type: string) {
+      await sees('Check your inbox');
+      const { messages } = await mailer.consumeBatch<{ type: string; token: string }>({
+        topic: 'auth.mails',
+        group_id: type,
+        start: 'earliest',
+      });
+      await page.goto(`${site}#${type}=${messages.findLast(({ payload }) => payload.type === type)!.payload.token}`);
+    }
+    await button('Create an account').click();
+    await submit('Sign up', { Email: 'grace@example.org', Password: password });
+    await followLink('confirm');
+    await submit('Continue', { 'New password': password });
+    await sees('No conversations yet');
+    await open('grace@example.org');
+    await submit('Change email', { 'New email': 'hopper@example.org', Password: password });
+    await followLink('change');
+    await button('Confirm').click();
+    await button('Log out').click();
+    await button('Forgot your password?').click();
+    await submit('Send link', { Email: 'hopper@example.org' });
+    await followLink('reset');
+    await submit('Continue', { 'New password': 'first compiler' });
+    await open('hopper@example.org');
+  });
+  assert.deepEqual(errors, []);
+});
