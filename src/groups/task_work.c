@@ -191,6 +191,7 @@ enum kl_rc kl__serve_task(struct kl__groups_call *call, struct kl_err *err) {
     uint16_t wait_ms = kl_read_le16(&call->body);
     KL_TRY(kl__check_read(&call->body, err));
     KL_TRY(kl__wait_for_feed(e, position, err));
+    kl__task_work_sweep(e); /* signals the tasks that have ended before a later one starts */
 
     char job[KL__JOB_ID_BYTES] = "";
     struct kl_pinned pin;

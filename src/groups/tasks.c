@@ -213,7 +213,8 @@ static enum kl_rc await_groups(struct run *x, struct kl_err *err) {
     int64_t available_ms = kl_clock_mono_ms();
     for (uint16_t wait_ms = 0; list_awaited(x); wait_ms = WAIT_MS) {
         struct kl_err outage = {0};
-        for (uint16_t group = 0; group < KL_RAFT_GROUPS_MAX; group++) {
+        for (unsigned i = 1; i <= KL_RAFT_GROUPS_MAX; i++) {
+            uint16_t group = i % KL_RAFT_GROUPS_MAX; /* group 0 is last, because its `collect` may take long */
             struct kl_reader r;
             if (!is_awaited(x, group)) {
                 continue;
@@ -276,7 +277,16 @@ static enum kl_rc add_message(void *ctx, uint16_t group, struct kl_slice result,
     return KL_OK;
 }
 
+static enum kl_rc stop_at_first(void *ctx, struct kl_slice input, struct kl_err *err) { return KL_E_END; }
+
+/* Implements kl__task_run_job. */
 static enum kl_rc run_job(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
+    /* After a restore has failed or restarted in group 0, other groups may still be using the tables that it loaded. */
+    if (strcmp(job->type, "cleanup") == 0 && each_input(e, "restore", stop_at_first, NULL, err) != KL_OK) {
+        kl__job_defer(job, DEFER_MS);
+        return KL_E_END;
+    }
+
     struct kl_buf text = {0};
     const struct kl__task_request q = {.job = job, .may_defer = true, .collect = add_message, .ctx = &text};
     enum kl_rc rc = run_task(e, &q, err);

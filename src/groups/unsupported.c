@@ -23,11 +23,6 @@ static const char *find_unsupported(const struct kl__stmt *s) {
         return p->user->immediately ? "erasing a user" : NULL;
     case KL_PLAN_DROP_STORAGE:
         return "dropping a storage";
-    case KL_PLAN_BACKUP:
-    case KL_PLAN_RESTORE:
-    case KL_PLAN_RESTORE_TABLE:
-    case KL_PLAN_CREATE_BACKUP_SCHEDULE:
-        return "backups and restores";
     default:
         return NULL;
     }

@@ -611,7 +611,10 @@ void kl_engine_problems(struct kl_engine *e, kl_visit_problem *visit, void *ctx)
     kl__storage_failures_each(e, report_storage, &l);
     check_topics(&l);
     (void)kl_connectors_report(e->connectors, check_connector, &l, &(struct kl_err){0});
-    check_backups(&l, check_jobs(&l));
+    int64_t backup_us = check_jobs(&l);
+    if (kl__owns_global_data(e)) {
+        check_backups(&l, backup_us);
+    }
     check_majority(&l);
     check_servers(&l);
     check_raft_groups(&l);

@@ -3,20 +3,28 @@
  * partitions of USER tables.
  *
  * While the job runs, its snapshot protects the data that it reads, including rows that are replaced and segment files
- * that are merged or dropped in the meantime (garbage.c). */
+ * that are merged or dropped in the meantime (garbage.c).
+ *
+ * Other Raft groups write their parts (parts.h) with the same code, in a task:
+ *
+ *     input    snapshot id u64 | group u16 of each part
+ *     result   files u32 | bytes u64 | s digest of the part's manifest */
 #include "admin/backup/backup_queries.h"
 #include "admin/backup/bucket_reuse.h"
 #include "admin/backup/encrypt.h"
 #include "admin/backup/schedule.h"
 #include "base/format.h"
-#include "cluster/history.h"
+#include "admin/state.h"
+#include "admin/backup/parts.h"
+#include "admin/backup/directory_internal.h"
 #include "connector/connector.h"
 #include "modules/state.h"
 #include "modules/users/keyring.h"
-#include "storage/shard/shard_map.h"
+#include "storage/shard/peer_requests.h"
 
 #include <stdio.h>
 #include <stdlib.h>
+#include <unistd.h>
 
 #define TEXT_BYTES ((size_t)64 << 20)
 
@@ -25,7 +33,9 @@ struct job {
     struct kl__job *job;
     struct kl__backup_subject subject;
     const struct kl_backup_rules *rules;
-    struct kl_cat *cat;    /* the catalog as of the snapshot */
+    char path[KL_BACKUP_PATH_MAX]; /* location of the backup or part that this node writes */
+    struct kl__backup_snapshot at;
+    struct kl_backup_info info;
     uint32_t *files;       /* number of each table's row file, indexed by the table's position in the catalog */
     uint32_t records_file; /* number of the user records file; 0 if there is none */
     struct kl_map stored;  /* set of the ids of the tables whose rows have been written */
@@ -33,17 +43,16 @@ struct job {
     struct kl_buf record;
     struct kl_arena arena;
     size_t tables;
-    int64_t taken_us;
-    uint64_t position; /* position in the store's or the cluster's log, read before the snapshot was taken */
-    int64_t log_id;    /* id of the cluster's log; 0 on a single server */
-    uint32_t *ids;     /* ids of the tables and topics, in the order of their definitions */
+    uint32_t n_part_files;
+    uint64_t part_bytes;
+    uint32_t *ids; /* ids of the tables and topics, in the order of their definitions */
 };
 
 static bool is_full_backup(const struct job *j) { return j->subject.ns.len == 0 && j->subject.users.len == 0; }
 
 static bool is_table_wanted(const struct job *j, const struct kl_table *t) {
-    if (j->subject.users.len > 0) {
-        return t->type == KL_TABLE_USER;
+    if ((j->subject.users.len > 0 || j->run.is_part) && t->type != KL_TABLE_USER) {
+        return false;
     }
     return t->type != KL_TABLE_SYSTEM && kl__backup_has_namespace(j->subject.ns, t->ns);
 }
@@ -75,8 +84,8 @@ static enum kl_rc put_meta_record(
 
 static bool uses_storage(const struct job *j, const char *id) {
     bool used = is_full_backup(j);
-    for (size_t i = 0; !used && i < kl_cat_n_tables(j->cat); i++) {
-        const struct kl_table *t = kl_cat_table_at(j->cat, i);
+    for (size_t i = 0; !used && i < kl_cat_n_tables(j->at.cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(j->at.cat, i);
         /* A table with use_user_storage counts as using every storage, because its users may choose any of them. */
         used = is_table_wanted(j, t) &&
                (t->options.use_user_storage || kl_slice_eq_str(kl_slice_str(id), t->options.storage_id));
@@ -85,8 +94,8 @@ static bool uses_storage(const struct job *j, const char *id) {
 }
 
 static enum kl_rc write_storages(struct job *j, struct kl_err *err) {
-    for (size_t i = 0; i < kl_cat_n_storages(j->cat); i++) {
-        const struct kl_storage *s = kl_cat_storage_at(j->cat, i);
+    for (size_t i = 0; i < kl_cat_n_storages(j->at.cat); i++) {
+        const struct kl_storage *s = kl_cat_storage_at(j->at.cat, i);
         if (uses_storage(j, s->id)) {
             begin_record(j, KL__BACKUP_STORAGE, s->id);
             kl_storage_encode(s, &j->record);
@@ -98,12 +107,12 @@ static enum kl_rc write_storages(struct job *j, struct kl_err *err) {
 
 /* Writes the included namespaces and lists their names in `info`. Fails if there are none. */
 static enum kl_rc write_namespaces(struct job *j, struct kl_backup_info *info, struct kl_err *err) {
-    const char **names = KL_ARENA_ARRAY(&j->arena, const char *, kl_cat_n_namespaces(j->cat) + 1);
+    const char **names = KL_ARENA_ARRAY(&j->arena, const char *, kl_cat_n_namespaces(j->at.cat) + 1);
     if (names == NULL) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
-    for (size_t i = 0; i < kl_cat_n_namespaces(j->cat); i++) {
-        const struct kl_namespace *ns = kl_cat_namespace_at(j->cat, i);
+    for (size_t i = 0; i < kl_cat_n_namespaces(j->at.cat); i++) {
+        const struct kl_namespace *ns = kl_cat_namespace_at(j->at.cat, i);
         if (!kl_namespace_is_system(kl_slice_str(ns->name)) && kl__backup_has_namespace(j->subject.ns, ns->name)) {
             names[info->n_namespaces++] = ns->name;
             begin_record(j, KL__BACKUP_NAMESPACE, ns->name);
@@ -119,8 +128,8 @@ static enum kl_rc write_namespaces(struct job *j, struct kl_backup_info *info, s
 }
 
 static enum kl_rc write_tables(struct job *j, struct kl_backup_info *info, struct kl_err *err) {
-    for (size_t i = 0; i < kl_cat_n_tables(j->cat); i++) {
-        const struct kl_table *t = kl_cat_table_at(j->cat, i);
+    for (size_t i = 0; i < kl_cat_n_tables(j->at.cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(j->at.cat, i);
         if (is_table_wanted(j, t)) {
             j->ids[info->n_ids++] = t->id;
             kl_buf_u8(&j->record, KL__BACKUP_TABLE);
@@ -133,12 +142,12 @@ static enum kl_rc write_tables(struct job *j, struct kl_backup_info *info, struc
 }
 
 static enum kl_rc write_topics(struct job *j, struct kl_backup_info *info, struct kl_err *err) {
-    for (size_t i = 0; i < kl_cat_n_topics(j->cat); i++) {
-        const struct kl_topic *t = kl_cat_topic_at(j->cat, i);
+    for (size_t i = 0; i < kl_cat_n_topics(j->at.cat); i++) {
+        const struct kl_topic *t = kl_cat_topic_at(j->at.cat, i);
         if (kl__backup_has_namespace(j->subject.ns, t->ns)) {
             j->ids[info->n_ids++] = t->id;
             begin_record(j, KL__BACKUP_TOPIC, t->ns);
-            kl_topic_encode(j->cat, t, &j->record);
+            kl_topic_encode(j->at.cat, t, &j->record);
             KL_TRY(put_record(j, err));
         }
     }
@@ -207,9 +216,13 @@ static enum kl_rc write_connector(void *ctx, const struct kl_connector *c, struc
 static enum kl_rc write_definitions(struct job *j, struct kl_backup_info *info, struct kl_err *err) {
     uint32_t file;
     KL_TRY(kl_backup_out_new(j->run.backup, &j->out, &file, err));
-    KL_TRY(write_namespaces(j, info, err));
-    KL_TRY(write_storages(j, err));
-    info->ids = j->ids = KL_ARENA_ARRAY(&j->arena, uint32_t, kl_cat_n_tables(j->cat) + kl_cat_n_topics(j->cat) + 1);
+    bool is_main = !j->run.is_part;
+    if (is_main) {
+        KL_TRY(write_namespaces(j, info, err));
+        KL_TRY(write_storages(j, err));
+    }
+    info->ids = j->ids =
+        KL_ARENA_ARRAY(&j->arena, uint32_t, kl_cat_n_tables(j->at.cat) + kl_cat_n_topics(j->at.cat) + 1);
     if (j->ids == NULL) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
@@ -219,18 +232,20 @@ static enum kl_rc write_definitions(struct job *j, struct kl_backup_info *info, 
         kl_buf_le32(&j->record, j->records_file);
         KL_TRY(put_record(j, err));
     }
-    if (j->subject.users.len == 0) {
+    if (is_main && j->subject.users.len == 0) {
         KL_TRY(write_topics(j, info, err));
         KL_TRY(kl_connectors_each(j->run.engine->options.store, j->run.snap, write_connector, j, err));
-        KL_TRY(kl__backup_queries(&j->run, j->cat, j->subject.ns, j->out, err));
     }
-    if (j->subject.ns.len == 0) {
+    if (j->subject.users.len == 0) {
+        KL_TRY(kl__backup_queries(&j->run, j->at.cat, j->subject.ns, j->out, err));
+    }
+    if (is_main && j->subject.ns.len == 0) {
         KL_TRY(write_users(j, err));
     }
-    if (j->subject.ns.len == 0 && info->has_user_records) {
+    if (is_main && j->subject.ns.len == 0 && info->has_user_records) {
         KL_TRY(write_tokens(j, err));
     }
-    if (is_full_backup(j)) {
+    if (is_main && is_full_backup(j)) {
         KL_TRY(kl_backup_schedules_each(j->run.engine->options.store, j->run.snap, &j->arena, write_schedule, j, err));
     }
     struct kl_backup_out *out = j->out;
@@ -243,7 +258,7 @@ static enum kl_rc write_definitions(struct job *j, struct kl_backup_info *info, 
 static enum kl_rc publish_backup(struct job *j, const struct kl_backup_info *info, struct kl_err *err) {
     if (kl__backup_is_remote(j->subject.path)) {
         KL_TRY(kl_backup_finish(j->run.backup, info, err));
-        return kl__backup_upload(j->run.engine, j->job, j->run.backup, j->subject.path, err);
+        return kl__backup_upload(j->run.engine, j->job, j->run.backup, j->path, err);
     }
     if (!kl__job_last_step(j->job)) {
         return kl_fail(err, KL_E_CANCELLED, "the backup was stopped");
@@ -252,35 +267,35 @@ static enum kl_rc publish_backup(struct job *j, const struct kl_backup_info *inf
 }
 
 #define AT_NODE_BYTES 16
-/* Returns the message suffix " at node N" for a backup in a node's directory, or "" for a remote backup or a single
+/* Returns the message suffix " at node N" for a backup in a node's directory, or "" for a shared location or a single
  * server. Node 0 means this node. */
 static const char *node_suffix(const struct job *j, uint16_t node, char ret[AT_NODE_BYTES]) {
     const struct kl_engine *e = j->run.engine;
     snprintf(ret, AT_NODE_BYTES, " at node %u", node != 0 ? node : (uint16_t)e->options.server_info.node_id);
-    return e->cluster != NULL && !kl__backup_is_remote(j->subject.path) ? ret : "";
+    return e->cluster != NULL && j->at.n_parts == 0 && !kl__backup_is_remote(j->subject.path) ? ret : "";
 }
 
-/* Writes the contents of the backup from the snapshot, releases the snapshot, and completes the backup. */
-static enum kl_rc write_all(struct job *j, struct kl_err *err) {
-    if (kl__has_other_groups(j->run.engine)) { /* a schedule may be older than the second group */
-        return kl_fail(err, KL_E_UNSUPPORTED, "a cluster with several groups does not support backups yet");
-    }
-    struct kl_backup_info info = {.server_version = KL_VERSION,
-        .taken_us = j->taken_us,
+/* Writes this group's files from the snapshot, and releases the snapshot. */
+static enum kl_rc write_files(void *ctx, struct kl_err *err) {
+    struct job *j = ctx;
+    j->info = (struct kl_backup_info){.server_version = KL_VERSION,
+        .taken_us = j->at.taken_us,
+        .only_namespace = j->subject.ns.len > 0 ? kl_arena_dup(&j->arena, j->subject.ns).ptr : NULL,
+        .users = j->subject.users.len > 0 ? kl_arena_dup(&j->arena, j->subject.users).ptr : NULL,
         .has_user_records = kl_format() >= KL_FORMAT_LIMITS,
         .job = kl__job_id(j->job),
-        .position = j->position,
-        .log_id = j->log_id};
-    struct kl_slice only = kl_arena_dup(&j->arena, j->subject.ns);
-    info.only_namespace = only.len > 0 ? only.ptr : NULL;
-    info.users = j->subject.users.len > 0 ? kl_arena_dup(&j->arena, j->subject.users).ptr : NULL;
+        .position = j->at.position,
+        .log_id = j->at.log_id,
+        .group = kl__own_group(j->run.engine),
+        .parts = j->at.parts,
+        .n_parts = j->at.n_parts,
+        .begun_us = j->at.begun_us};
+    j->run.snap = j->at.snap;
     KL_TRY(kl__backup_encryption_begin(&j->run, err));
-    KL_TRY(kl_catalog_at(j->run.engine->options.catalog, j->run.snap, &j->cat, err));
-    j->cat = kl_cat_without_temporary(j->cat, 0);
-    size_t n = kl_cat_n_tables(j->cat);
+    size_t n = kl_cat_n_tables(j->at.cat);
     j->files = kl_xcalloc(n + 1, sizeof(*j->files));
     for (size_t i = 0; i < n; i++) {
-        struct kl_table *t = kl_cat_table_at(j->cat, i);
+        struct kl_table *t = kl_cat_table_at(j->at.cat, i);
         if (*j->run.stop) {
             return kl_fail(err, KL_E_CANCELLED, "the backup was stopped");
         }
@@ -293,19 +308,59 @@ static enum kl_rc write_all(struct job *j, struct kl_err *err) {
         j->tables += is_table_wanted(j, t);
         kl__job_progress(j->job, (double)(i + 1) / (double)(n + 1));
     }
-    if (info.has_user_records) {
-        KL_TRY(kl__backup_user_records(&j->run, &j->stored, info.only_namespace == NULL, &j->records_file, err));
+    if (j->info.has_user_records) {
+        KL_TRY(kl__backup_user_records(&j->run, &j->stored, j->info.only_namespace == NULL, &j->records_file, err));
     }
-    KL_TRY(write_definitions(j, &info, err));
+    KL_TRY(write_definitions(j, &j->info, err));
     kl_snapshot_release(j->run.engine->options.store, j->run.snap);
-    j->run.snap = NULL;
-    KL_TRY(kl__backup_encryption_end(&j->run, err));
+    j->run.snap = j->at.snap = NULL;
+    return kl__backup_encryption_end(&j->run, err);
+}
+
+/* Records the result of a group that has written a part, and checks that this node sees the same part. */
+static enum kl_rc collect_part(void *ctx, uint16_t group, struct kl_slice result, struct kl_err *err) {
+    struct job *j = ctx;
+    for (struct kl_backup_part *part = j->at.parts; part < j->at.parts + j->at.n_parts; part++) {
+        if (part->group != group) {
+            continue;
+        }
+        struct kl_reader r;
+        kl_reader_init(&r, result);
+        j->n_part_files += kl_read_le32(&r);
+        j->part_bytes += kl_read_le64(&r);
+        const struct kl_slice digest = kl_read_lstr(&r);
+        KL_TRY(kl__check_read(&r, err));
+        snprintf(part->digest, sizeof(part->digest), "%.*s", KL_FMT(digest));
+
+        struct kl__open_part opened;
+        enum kl_rc rc = kl__part_open(j->run.engine, j->path, part, &opened, err);
+        kl__part_close(&opened);
+        return rc;
+    }
+    return KL_OK;
+}
+
+/* Writes the files of all groups in parallel. */
+static enum kl_rc write_in_groups(struct job *j, struct kl_err *err) {
+    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf input = {0};
+    kl_buf_le64(&input, j->at.id);
+    for (size_t i = 0; i < j->at.n_parts; i++) {
+        kl_buf_le16(&input, j->at.parts[i].group);
+    }
+    const struct kl__task_request q = {
+        .kind = &kl__backup_part_task, .job = j->job, .input = kl_buf_view(&input), .collect = collect_part, .ctx = j};
+    return kl__backup_run_task(j->run.engine, &q, write_files, err);
+}
+
+/* Writes the contents of the backup or part, and completes it. */
+static enum kl_rc write_all(struct job *j, struct kl_err *err) {
+    KL_TRY(j->at.id != 0 && !j->run.is_part ? write_in_groups(j, err) : write_files(j, err));
     kl__log_readers_flush(j->run.engine); /* the previous backup's commit log must extend to the time of this backup */
-    KL_TRY(publish_backup(j, &info, err));
+    KL_TRY(publish_backup(j, &j->info, err));
     char node[AT_NODE_BYTES];
     kl__job_set_message(j->job, "Backed up %zu table(s) and view(s): %u files, %llu bytes in %s%s", j->tables,
-        kl_backup_n_files(j->run.backup), (unsigned long long)kl_backup_bytes(j->run.backup), j->subject.path,
-        node_suffix(j, 0, node));
+        kl_backup_n_files(j->run.backup) + j->n_part_files,
+        (unsigned long long)kl_backup_bytes(j->run.backup) + j->part_bytes, j->subject.path, node_suffix(j, 0, node));
     if (j->run.encryption != NULL) {
         const struct kl_err problem = kl__keyring_error(j->run.engine->modules->keyring);
         if (problem.rc != KL_OK) {
@@ -329,78 +384,135 @@ static bool was_completed(const struct job *j, const struct kl_backup_rules *rul
     return true;
 }
 
-static enum kl_rc find_position(struct job *j, struct kl_err *err) {
-    struct kl_engine *e = j->run.engine;
-    struct kl_position applied;
-    if (e->cluster == NULL) {
-        j->position = kl_store_next_position(e->options.store);
-        return KL_OK;
-    }
-    KL_TRY(kl_commit_log_applied(e->options.store, &applied, err));
-    j->position = applied.index + 1;
-    j->log_id = kl_cluster_log_id(e->cluster);
-    return KL_OK;
-}
-
 /* If the job is the schedule's current run, lets it reuse the files of the last successful run and returns KL_E_END. */
 static enum kl_rc find_previous(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
     const struct job *j = ctx;
-    char path[KL_BACKUP_PATH_MAX];
+    char path[KL_BACKUP_PATH_MAX], previous[KL_BACKUP_PATH_MAX];
     if (s->run_us == 0 || kl__schedule_path(j->run.engine, j->rules, s, s->run_us, path, err) != KL_OK ||
         strcmp(path, j->subject.path) != 0) {
         return KL_OK;
     }
-    bool exists =
-        s->success_us != 0 && kl__schedule_path(j->run.engine, j->rules, s, s->success_us, path, err) == KL_OK;
+    bool exists = s->success_us != 0 &&
+                  kl__schedule_path(j->run.engine, j->rules, s, s->success_us, path, err) == KL_OK &&
+                  kl__part_location(path, kl__own_group(j->run.engine), previous, err) == KL_OK;
     bool remote = kl__backup_is_remote(j->subject.path);
-    kl_backup_set_previous(j->run.backup, j->rules, exists && !remote ? path : NULL);
+    kl_backup_set_previous(j->run.backup, j->rules, exists && !remote ? previous : NULL);
     if (exists && remote) {
-        KL_TRY(kl__backup_reuse_begin(j->run.engine, j->job, j->run.backup, j->subject.path, path, err));
+        KL_TRY(kl__backup_reuse_begin(j->run.engine, j->job, j->run.backup, j->path, previous, err));
     }
     return KL_E_END;
 }
 
-/* Runs a backup job. A backup to a remote location is written to a staging directory first, and then uploaded. */
-static enum kl_rc run_backup(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
-    struct job j = {.run = {.engine = e, .stop = kl__job_stop(job)}, .job = job, .subject = kl__backup_subject(job)};
-    struct kl__backup_location *location = kl_xcalloc(1, sizeof(*location));
-    j.run.users = j.subject.users;
-    kl_buf_init(&j.record, KL_BACKUP_RECORD_MAX);
-    kl_arena_init(&j.arena, TEXT_BYTES);
+/* Creates the directory. A backup to a remote location is written to a staging directory first, and then uploaded. */
+static enum kl_rc create_backup(struct job *j, struct kl_err *err) {
+    struct kl_engine *e = j->run.engine;
+    KL_TRY(kl__part_location(j->subject.path, kl__own_group(e), j->path, err));
+    if (!kl__backup_is_remote(j->path)) {
+        KL_TRY(kl_backup_create(j->rules, j->path, &j->run.backup, err));
+    } else {
+        char stage[KL_BACKUP_PATH_MAX];
+        const struct kl_backup_rules staged = kl__backup_stage(e, kl__job_id(j->job), stage);
+        kl_dir_remove(stage); /* remove leftovers of a run that a shutdown interrupted */
+        KL_TRY(kl_backup_create(&staged, stage, &j->run.backup, err));
+        if (j->at.n_parts > 0) {
+            KL_TRY(kl__backup_upload_begin(e, j->job, j->run.backup, j->path, err));
+        }
+    }
+    struct kl_err ignored = {0}; /* without a previous backup, all files are copied */
+    kl_backup_schedules_each(e->options.store, NULL, &j->arena, find_previous, j, &ignored);
+    return KL_OK;
+}
+
+static void job_init(struct job *j, struct kl_engine *e, struct kl__job *job, const struct kl_backup_rules *rules) {
+    *j = (struct job){.job = job, .subject = kl__backup_subject(job), .rules = rules};
+    j->run = (struct kl__backup_run){
+        .engine = e, .stop = kl__job_stop(job), .users = j->subject.users, .is_part = !kl__owns_global_data(e)};
+    kl_buf_init(&j->record, KL_BACKUP_RECORD_MAX);
+    kl_arena_init(&j->arena, TEXT_BYTES);
+}
+
+/* Frees the job's state, and removes the backup unless it is complete. */
+static void job_deinit(struct job *j) {
     char stage[KL_BACKUP_PATH_MAX];
-    const struct kl_backup_rules staged = kl__backup_stage(e, kl__job_id(job), stage);
-    bool remote = kl__backup_is_remote(j.subject.path);
-    kl_dir_remove(stage); /* remove leftovers of a run that a shutdown interrupted */
-    enum kl_rc rc = kl__backup_location(e, location, err);
-    bool completed = rc == KL_OK && was_completed(&j, &location->rules);
-    if (rc == KL_OK && !completed) {
-        rc = kl_backup_create(remote ? &staged : &location->rules, remote ? stage : j.subject.path, &j.run.backup, err);
-        rc = rc == KL_OK ? find_position(&j, err) : rc;
-    }
-    if (rc == KL_OK && !completed) {
-        struct kl_err ignored = {0}; /* without a previous backup, all files are copied */
-        j.rules = &location->rules;
-        kl_backup_schedules_each(e->options.store, NULL, &j.arena, find_previous, &j, &ignored);
-    }
-    if (rc == KL_OK && !completed) {
-        j.run.snap = kl_snapshot_take(e->options.store);
-        j.taken_us = kl_clock_wall_us();
-        kl__job_set_message(job, "Writing"); /* the BACKUP statement waits for this first status message */
-        rc = write_all(&j, err);
-        kl_snapshot_release(e->options.store, j.run.snap);
-    }
-    kl_backup_out_abort(j.out);
-    kl__backup_encryption_free(&j.run);
-    kl__backup_reuse_end(j.run.backup);
-    kl_backup_close(j.run.backup);
+    kl__backup_stage(j->run.engine, kl__job_id(j->job), stage);
+    kl_backup_out_abort(j->out);
+    kl__backup_encryption_free(&j->run);
+    kl__backup_snapshot_deinit(j->run.engine, &j->at);
+    kl__backup_reuse_end(j->run.backup);
+    kl_backup_close(j->run.backup);
     kl_dir_remove(stage);
-    kl_cat_release(j.cat);
-    kl_buf_deinit(&j.record);
-    kl_arena_deinit(&j.arena);
-    kl_map_deinit(&j.stored);
-    free(j.files);
-    free(location);
-    return rc;
+    kl_buf_deinit(&j->record);
+    kl_arena_deinit(&j->arena);
+    kl_map_deinit(&j->stored);
+    free(j->files);
+}
+
+/* Runs a backup job. */
+static enum kl_rc run_backup(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
+    struct kl__backup_location location;
+    __attribute__((cleanup(job_deinit))) struct job j;
+    job_init(&j, e, job, &location.rules);
+    KL_TRY(kl__backup_location(e, &location, err));
+    if (was_completed(&j, j.rules)) {
+        return KL_OK;
+    }
+
+    e->admin->is_starting_backup = true;
+    enum kl_rc rc = kl__backup_snapshot_take(e, job, &j.at, err);
+    rc = rc == KL_OK ? create_backup(&j, err) : rc;
+    e->admin->is_starting_backup = false;
+    KL_TRY(rc);
+    kl__job_set_message(job, "Writing"); /* the BACKUP statement waits for this status message */
+    return write_all(&j, err);
 }
 
 const struct kl__job_kind kl__backup_kind = {"backup", "BK", 1, false, run_backup, NULL};
+
+/* ---- the part of another group ---- */
+
+/* Fails unless this node sees the directory that group 0 has created. */
+static enum kl_rc check_shared(const struct job *j, struct kl_err *err) {
+    kl_autofree char *data = kl_xprintf("%s/" KL_BACKUP__DATA, j->subject.path);
+    char absolute[KL_BACKUP_PATH_MAX];
+    int fd;
+    KL_TRY(kl_backup__absolute(j->rules, data, absolute, err));
+    enum kl_rc rc = kl_backup__open_dir(j->rules, absolute, false, &fd, err);
+    if (rc == KL_OK) {
+        close(fd);
+    }
+    return rc == KL_E_NOT_FOUND ? kl__backup_fail_unshared(j->run.engine, j->subject.path, err) : rc;
+}
+
+/* Writes this group's part from the snapshot that it holds. A group without a part only releases the snapshot. */
+static enum kl_rc run_part(struct kl__task *t, struct kl_err *err) {
+    if (kl__owns_global_data(t->engine)) {
+        return KL_OK;
+    }
+    struct kl__backup_location location;
+    __attribute__((cleanup(job_deinit))) struct job j;
+    struct kl_reader input;
+    bool has_part = false;
+    job_init(&j, t->engine, t->job, &location.rules);
+    kl_reader_init(&input, t->input);
+    enum kl_rc rc = kl__backup_snapshot_claim(t->engine, kl_read_le64(&input), &j.at, err);
+    while (input.ptr != input.end && !input.failed) {
+        has_part |= kl_read_le16(&input) == kl__own_group(t->engine);
+    }
+    if (!has_part) {
+        return KL_OK;
+    }
+    KL_TRY(rc);
+
+    KL_TRY(kl__backup_location(t->engine, &location, err));
+    if (!kl__backup_is_remote(j.subject.path)) {
+        KL_TRY(check_shared(&j, err));
+    }
+    KL_TRY(create_backup(&j, err));
+    KL_TRY(write_all(&j, err));
+    kl_buf_le32(&t->result, kl_backup_n_files(j.run.backup));
+    kl_buf_le64(&t->result, kl_backup_bytes(j.run.backup));
+    kl_buf_lstr(&t->result, kl_slice_str(j.run.backup->digest));
+    return KL_OK;
+}
+
+const struct kl__task_kind kl__backup_part_task = {.name = "backup_part", .run = run_part};

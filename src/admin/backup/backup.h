@@ -31,7 +31,7 @@
  *   'p'  user, empty for the shared scope
  *   'x'  u32 id, such as KL_CALLS_ID | s key suffix | value
  *
- * encrypt.h describes the additional file of an encrypted backup.
+ * encrypt.h describes the additional file of an encrypted backup, and parts.h a backup of several Raft groups.
  *
  * Clients that subscribed to a table before it was restored receive all of its rows again. */
 #ifndef KL_ADMIN_BACKUP_BACKUP_H
@@ -213,11 +213,15 @@ struct kl__backup_run {
     struct kl_snapshot *snap;
     const _Atomic bool *stop;
     struct kl_slice users; /* user pattern of BACKUP USER; empty means all users and the shared scope */
+    bool is_part;          /* omit the shared scope, which the main backup has */
     struct kl__backup_encryption *encryption; /* NULL without a master key; see encrypt.h */
 };
 /* Returns true if the backup includes the user, or the shared scope if the name is empty. */
 static inline bool kl__backup_has_user(const struct kl__backup_run *run, struct kl_slice user) {
-    return run->users.len == 0 || (user.len > 0 && kl_acts_for_user(run->users, user));
+    if (user.len == 0) {
+        return run->users.len == 0 && !run->is_part;
+    }
+    return run->users.len == 0 || kl_acts_for_user(run->users, user);
 }
 /* Writes the included partitions of a USER or SHARED table to a new row file. Sets *ret_file to the file's number, or
  * to 0 if there are no rows. */

@@ -1,10 +1,13 @@
 /* Backup and restore of standing queries. A backup contains only their definitions. A restore recreates the queries of
  * the topics that it creates, and their results are then published again in full. A topic that already exists keeps its
  * current queries. */
+#include "storage/shard/erased.h"
 #include "admin/backup/backup_queries.h"
 #include "admin/backup/encrypt.h"
 #include "base/format.h"
 #include "modules/standing/standing.h"
+
+#include <stdlib.h>
 
 struct writing {
     const struct kl__backup_run *run;
@@ -21,7 +24,7 @@ static enum kl_rc write_query(void *ctx, struct kl_slice key, struct kl_slice re
     struct kl__standing_definition d;
     KL_TRY(kl__standing_definition_decode(key, record, &d, err));
     w->topic = w->topic != NULL && w->topic->id == d.topic ? w->topic : kl_cat_topic_by_id(w->cat, d.topic);
-    if (w->topic == NULL || !kl__backup_has_namespace(w->ns, w->topic->ns)) {
+    if (w->topic == NULL || !kl__backup_has_namespace(w->ns, w->topic->ns) || !kl__backup_has_user(w->run, d.user)) {
         return KL_OK;
     }
     kl_buf_clear(&w->record);
@@ -56,20 +59,16 @@ enum kl_rc kl__verify_query(struct kl_slice record, struct kl_err *err) {
     return read_query(record, &topic, &d, err);
 }
 
-enum kl_rc kl__restore_query(
-    struct kl__restore_run *run, const struct kl__restore_item *x, struct kl__restore_list *keys, struct kl_err *err) {
-    struct kl__standing_definition d;
+static bool is_restorable(const struct kl__restore_run *run, const struct kl__standing_definition *d) {
+    bool is_erased = d->user.len > 0 && kl__restore_erased_us(run, d->user) >= d->created_us;
+    return !is_erased && kl__restore_loads_user(run, d->user);
+}
+
+/* Adds a new query with this definition to its shard's batch, and its key to `keys`. Writer thread only. */
+static enum kl_rc put_query(
+    struct kl__restore_run *run, struct kl__standing_definition d, struct kl__restore_list *keys, struct kl_err *err) {
     struct kl__standing_key key;
-    struct kl_slice name;
-    KL_TRY(read_query(x->record, &name, &d, err));
-    const struct kl_topic *t = kl_cat_topic(kl_catalog_draft(run->engine->options.catalog), x->name, name);
-    const struct kl_topic *before = kl_cat_topic(kl__writer_current()->cat, x->name, name);
-    bool is_erased = d.user.len > 0 && kl__restore_erased_us(run, d.user) >= d.created_us;
-    if (t == NULL || (before != NULL && before->id == t->id) || is_erased) {
-        return KL_OK;
-    }
     KL_TRY(kl_format_require(KL_FORMAT_AGENTS, "A standing query", err));
-    d.topic = t->id;
     d.id = kl_snowflake_next(run->engine->options.ids);
     d.stamp = d.table_id = d.table_version = 0;
     d.has_failed = false;
@@ -77,6 +76,20 @@ enum kl_rc kl__restore_query(
         run->engine, kl__shard(run->engine, kl__standing_scope(run->engine, d.user).shard)->batch, &d);
     kl__standing_definition_key(run->engine, &d, &key);
     return kl__restore_list_add(run, keys, kl__standing_key_view(&key), KL_S(""), err);
+}
+
+enum kl_rc kl__restore_query(
+    struct kl__restore_run *run, const struct kl__restore_item *x, struct kl__restore_list *keys, struct kl_err *err) {
+    struct kl__standing_definition d;
+    struct kl_slice name;
+    KL_TRY(read_query(x->record, &name, &d, err));
+    const struct kl_topic *t = kl_cat_topic(kl_catalog_draft(run->engine->options.catalog), x->name, name);
+    const struct kl_topic *before = kl_cat_topic(kl__writer_current()->cat, x->name, name);
+    if (t == NULL || (before != NULL && before->id == t->id) || !is_restorable(run, &d)) {
+        return KL_OK;
+    }
+    d.topic = t->id;
+    return put_query(run, d, keys, err);
 }
 
 struct reading {
@@ -100,4 +113,49 @@ void kl__restored_queries(struct kl_engine *e, const struct kl__restore_list *ke
     kl_engine_call_always(e, &r.call);
     kl__wait_for(&r.wait);
     kl__wait_deinit(&r.wait);
+}
+
+/* ---- in a group other than 0 ---- */
+
+struct own_query {
+    struct kl__awaited awaited;
+    struct kl__restore_run *run;
+    const struct kl_map *topics;
+    struct kl_slice ns, topic;
+    struct kl__standing_definition definition;
+    struct kl__restore_list keys;
+};
+
+/* Creates the query, unless its topic is not new or it exists. */
+static enum kl_rc apply_own_query(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    struct own_query *q = KL_CONTAINER_OF(c, struct own_query, awaited.cmd);
+    const struct kl_topic *t = kl_cat_topic(w->cat, q->ns, q->topic);
+    struct kl__standing_key key;
+    if (t == NULL || kl_map_get(q->topics, kl_slice(&t->id, sizeof(t->id))) == NULL ||
+        kl__is_erased(w->engine, q->definition.user)) {
+        return KL_OK;
+    }
+    q->definition.topic = t->id;
+    kl__standing_definition_key(w->engine, &q->definition, &key);
+    enum kl_rc rc = kl_batch_get(s->batch, KL_CF_DEAD, kl__standing_key_view(&key), &w->value, &c->err);
+    return rc == KL_E_NOT_FOUND ? put_query(q->run, q->definition, &q->keys, &c->err) : rc;
+}
+
+enum kl_rc kl__restore_own_queries(struct kl__restore_run *run, const struct kl_map *topics, struct kl_err *err) {
+    struct own_query q = {.run = run, .topics = topics};
+    enum kl_rc rc = KL_OK;
+    for (size_t i = 0; rc == KL_OK && i < run->queries.n; i++) {
+        q.ns = run->queries.items[i].name;
+        rc = *run->stop ? kl_fail(err, KL_E_CANCELLED, "the restore was stopped")
+                        : read_query(run->queries.items[i].record, &q.topic, &q.definition, err);
+        if (rc == KL_OK && is_restorable(run, &q.definition)) {
+            uint16_t shard = kl__standing_scope(run->engine, q.definition.user).shard;
+            kl__awaited_init(&q.awaited, run->engine, shard, apply_own_query);
+            kl__cmd_post_always(&q.awaited.cmd);
+            rc = kl__awaited_end(&q.awaited, KL_OK, err);
+        }
+    }
+    kl__restored_queries(run->engine, &q.keys);
+    free(q.keys.items);
+    return rc;
 }

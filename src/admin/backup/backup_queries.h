@@ -10,11 +10,14 @@ enum kl_rc kl__backup_queries(const struct kl__backup_run *run, const struct kl_
 /* Checks that the backup record of a standing query can be decoded, and returns the decoding error if not. */
 enum kl_rc kl__verify_query(struct kl_slice record, struct kl_err *err);
 /* Restores one standing query, and adds its key to `keys` for kl__restored_queries. Skips the query if this restore did
- * not create its topic, or if its user was erased. Call in the last step of a restore, after the topics have been
- * restored and while the other writer threads are paused. */
+ * not create its topic, or if its user was erased or is in another Raft group. Call in the last step of a restore,
+ * after the topics have been restored and while the other writer threads are paused. */
 enum kl_rc kl__restore_query(
     struct kl__restore_run *run, const struct kl__restore_item *x, struct kl__restore_list *keys, struct kl_err *err);
 /* Loads the restored standing queries into memory. Call after the commit. Waits for the metadata writer thread. */
 void kl__restored_queries(struct kl_engine *e, const struct kl__restore_list *keys);
+/* Restores those of run->queries that belong to this group's users and to the topics whose ids are the keys of
+ * `topics`. For a group other than 0, after the last step. Is idempotent, and waits for the writer thread. */
+enum kl_rc kl__restore_own_queries(struct kl__restore_run *run, const struct kl_map *topics, struct kl_err *err);
 
 #endif

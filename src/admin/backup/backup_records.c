@@ -145,7 +145,9 @@ static enum kl_rc dump_all(struct dump *d, bool with_activity, struct kl_err *er
     /* The start time of each table's history is stored in the shared scope of the metadata shard. */
     const struct kl_scope times = {KL_SHARD_META, KL_SCOPE_SHARED, KL_S("")};
     d->id = KL_HISTORY_ID;
-    KL_TRY(dump_scope(d, &times, err));
+    if (!d->run->is_part) {
+        KL_TRY(dump_scope(d, &times, err));
+    }
 
     for (struct kl__kind_iter it = {0}; kl__kind_next(d->run->engine, &it);) {
         if (it.kind->backup == KL__WITH_TABLES || (it.kind->backup == KL__WITH_USERS && with_activity)) {

@@ -377,30 +377,39 @@ static bool copy_previous(struct kl_backup *b, uint32_t from, uint32_t to, uint6
     return kl_blob_copy(r->blob, source, target, bytes, &r->until, &ignored) == KL_OK;
 }
 
-enum kl_rc kl__backup_reuse_begin(struct kl_engine *e, struct kl__job *job, struct kl_backup *b, const char *location,
-    const char *previous, struct kl_err *err) {
+enum kl_rc kl__backup_upload_begin(
+    struct kl_engine *e, struct kl__job *job, struct kl_backup *b, const char *location, struct kl_err *err) {
     struct remote r;
     KL_TRY(open_remote(e, location, kl__job_stop(job), &r, err));
-    size_t storage_len = (size_t)(r.path - location);
-    kl_autofree char *stage = kl_xprintf("%s/backup-%s-previous", e->options.temp_dir, kl__job_id(job));
-    struct remote old = r;
-    enum kl_rc rc;
-    if (strncmp(location, previous, storage_len) == 0) {
-        old.path = previous + storage_len;
-        rc = download_manifest(&old, previous, stage, err);
-    } else {
-        rc = kl_fail(err, KL_E_NOT_FOUND, "the previous backup is in another storage");
-    }
-    rc = rc == KL_OK ? check_empty(&r, location, err) : rc;
+    enum kl_rc rc = check_empty(&r, location, err);
     rc = rc == KL_OK ? begin_upload(&r, err) : rc;
+    if (rc != KL_OK) {
+        kl__archive_close(e, r.storage);
+        return rc;
+    }
+    b->bucket = kl_xmalloc(sizeof(*b->bucket));
+    *b->bucket = (struct kl_backup__bucket){.remote = r, .needs_cleanup = true};
+    return KL_OK;
+}
 
+enum kl_rc kl__backup_reuse_begin(struct kl_engine *e, struct kl__job *job, struct kl_backup *b, const char *location,
+    const char *previous, struct kl_err *err) {
+    if (b->bucket == NULL) {
+        KL_TRY(kl__backup_upload_begin(e, job, b, location, err));
+    }
+    struct remote old = b->bucket->remote;
+    size_t storage_len = (size_t)(old.path - location);
+    if (strncmp(location, previous, storage_len) != 0) {
+        return kl_fail(err, KL_E_NOT_FOUND, "the previous backup is in another storage");
+    }
+
+    kl_autofree char *stage = kl_xprintf("%s/backup-%s-previous", e->options.temp_dir, kl__job_id(job));
+    old.path = previous + storage_len;
+    enum kl_rc rc = download_manifest(&old, previous, stage, err);
     if (rc == KL_OK) {
         kl_backup_set_previous(b, &unrestricted, stage);
         b->copy = copy_previous;
-        b->bucket = kl_xmalloc(sizeof(*b->bucket));
-        *b->bucket = (struct kl_backup__bucket){r, kl_xprintf("%s", old.path), true};
-    } else {
-        kl__archive_close(e, r.storage);
+        b->bucket->previous = kl_xstrdup(old.path);
     }
     kl_dir_remove(stage);
     return rc;

@@ -1,5 +1,7 @@
 /* The BACKUP and RESTORE statements. They run quick checks of the path in the query pool, and submit a job that does
  * the work. */
+#include "admin/backup/parts.h"
+#include "admin/state.h"
 #include "admin/backup/backup.h"
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/encrypt.h"
@@ -145,6 +147,7 @@ static enum kl_rc check_source(struct kl_engine *e, const struct kl_backup_rules
     }
     listing_begin(e, &l);
     enum kl_rc rc = kl__backup_open(e, rules, path, l.stage, &l.backup, err);
+    rc = rc == KL_OK ? kl__backup_require_whole(l.backup, err) : rc;
     rc = rc == KL_OK ? require_namespace(l.backup, path, ns, err) : rc;
     rc = rc == KL_OK ? kl__restore_check_encryption(e, l.backup, has_keyring, err) : rc;
     listing_end(&l);
@@ -242,6 +245,7 @@ enum kl_rc kl__backup_submit(
 /* ---- waiting for the backup's snapshot ---- */
 
 struct start_check {
+    const struct kl_engine *engine;
     const char *id;
     bool started;
 };
@@ -251,16 +255,15 @@ static enum kl_rc check_job_started(void *ctx, const struct kl__job_view *job) {
     if (strcmp(job->id, b->id) != 0) {
         return KL_OK;
     }
-    /* A status message shows that the backup job has taken its snapshot, because the job sets its first message after
-     * that. */
-    b->started = job->finished_us != 0 || job->message[0] != '\0';
+    /* The job sets a message after it has taken its snapshot. Earlier messages list the groups that it waits for. */
+    b->started = job->finished_us != 0 || (job->message[0] != '\0' && !b->engine->admin->is_starting_backup);
     return KL_E_END;
 }
 
 /* Waits until the backup job has taken its snapshot, so that writes after the statement are not in the backup. Cancels
  * the job if it does not start within BEGIN_NS. */
 static enum kl_rc await_snapshot(struct kl__ddl *d, const char *id, struct kl_err *err) {
-    struct start_check b = {.id = id};
+    struct start_check b = {.engine = d->run->engine, .id = id};
     struct kl_err ignored;
     int64_t until = kl_clock_mono_ns() + BEGIN_NS;
     while (!d->run->request->cancelled && !d->run->engine->stopping && kl_clock_mono_ns() < until) {

@@ -11,6 +11,7 @@
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <openssl/sha.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -67,16 +68,18 @@ enum kl_rc kl_backup__check_empty(int dir_fd, const char *path, struct kl_err *e
 
 static bool remove_name(void *ctx, const char *name) { return unlinkat(*(int *)ctx, name, 0) == 0; }
 
-static bool remove_log(int data) {
+static bool remove_subdirectory(int data, const char *name) {
     char path[64];
-    snprintf(path, sizeof(path), "/proc/self/fd/%d/" KL_BACKUP__LOG, data);
+    snprintf(path, sizeof(path), "/proc/self/fd/%d/%s", data, name);
     return kl_dir_remove(path) == KL_OK;
 }
 
 /* Removes the data subdirectory and its contents. The backup's directory must contain backup.json.partial. */
 static enum kl_rc remove_data_dir(int dir_fd, const char *path, struct kl_err *err) {
     int data = openat(dir_fd, KL_BACKUP__DATA, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC);
-    bool removed = data < 0 ? errno == ENOENT : remove_log(data) && each_name(data, remove_name, &data);
+    bool removed = data < 0 ? errno == ENOENT
+                            : remove_subdirectory(data, KL_BACKUP__LOG) &&
+                                  remove_subdirectory(data, KL_BACKUP__GROUPS) && each_name(data, remove_name, &data);
     int code = errno;
     if (data >= 0) {
         close(data);
@@ -138,8 +141,16 @@ enum kl_rc kl_backup_create(
     return KL_OK;
 }
 
+static void set_digest(struct kl_backup *b, struct kl_slice manifest) {
+    unsigned char sha[SHA256_DIGEST_LENGTH];
+    struct kl_buf hex = kl_buf_on(b->digest, sizeof(b->digest));
+    SHA256((const unsigned char *)manifest.ptr, manifest.len, sha);
+    kl_hex_encode(&hex, kl_slice(sha, sizeof(sha)));
+}
+
 /* Writes the manifest to backup.json.partial, syncs it and the data subdirectory, and renames it to backup.json. */
 static enum kl_rc write_manifest(struct kl_backup *b, struct kl_slice text, struct kl_err *err) {
+    set_digest(b, text);
     if (ftruncate(b->partial_fd, 0) != 0) {
         return kl_backup__io_error("write to", b->path, errno, err);
     }
@@ -234,6 +245,7 @@ static enum kl_rc load_backup(struct kl_backup *b, struct kl_err *err) {
     kl_buf_init(&text, KL_BACKUP__MANIFEST_MAX);
     enum kl_rc rc = read_manifest(b, &text, err);
     if (rc == KL_OK) {
+        set_digest(b, kl_buf_view(&text));
         rc = kl_backup__manifest_decode(b, kl_buf_view(&text), err);
     }
     kl_buf_deinit(&text);
@@ -272,8 +284,9 @@ void kl_backup_close(struct kl_backup *b) {
         return;
     }
     if (b->partial_fd >= 0) {
-        remove_data_dir(b->dir_fd, b->path, NULL);
-        unlinkat(b->dir_fd, KL_BACKUP__PARTIAL, 0);
+        if (remove_data_dir(b->dir_fd, b->path, NULL) == KL_OK) { /* another group may still be writing */
+            unlinkat(b->dir_fd, KL_BACKUP__PARTIAL, 0);
+        }
         close(b->partial_fd);
     }
     if (b->data_fd >= 0) {

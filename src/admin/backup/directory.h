@@ -3,6 +3,7 @@
  *   backup.json            manifest: describes the backup, and lists each file's size and XXH3 checksum
  *   backup.json.partial    exists instead of the manifest while the backup is being written
  *   data/000001 ...        the files
+ *   data/groups/1 ...      the parts that other Raft groups wrote, each with this same layout (parts.h)
  *
  * A directory with a manifest is therefore always a complete backup, even after a crash. The caller defines the
  * contents of the files. Each is either a sequence of length-prefixed records or a copy of another file.
@@ -41,6 +42,14 @@ enum kl_rc kl_backup_path(
 enum kl_rc kl_backup_check_create(const struct kl_backup_rules *r, const char *path, struct kl_err *err);
 
 /* ---- backups ---- */
+#define KL_BACKUP_SHARDS_MAX 256
+#define KL_BACKUP_DIGEST_LEN 64
+/* The entry of a part in the main manifest. */
+struct kl_backup_part {
+    uint16_t group;
+    char shards[KL_BACKUP_SHARDS_MAX + 1]; /* for each user shard, '1' if the part contains it, and otherwise '0' */
+    char digest[KL_BACKUP_DIGEST_LEN + 1]; /* SHA-256 of the part's manifest, in hexadecimal */
+};
 struct kl_backup_info {
     const char *server_version;
     int64_t taken_us;           /* time of the snapshot that the backup contains */
@@ -58,6 +67,10 @@ struct kl_backup_info {
     int64_t log_id;
     const uint32_t *ids; /* ids of the tables and topics, in the order of their definitions */
     size_t n_ids;
+    uint16_t group; /* if this is a part of a backup, the group that wrote it; otherwise 0 */
+    const struct kl_backup_part *parts;
+    size_t n_parts;
+    int64_t begun_us; /* no part's snapshot is older; equals taken_us in an opened backup without parts */
 };
 struct kl_backup;
 /* Starts a new backup in an empty directory, which is created with its parents if necessary. Leftovers of an

@@ -8,7 +8,8 @@
 #define KL_BACKUP__MANIFEST "backup.json"
 #define KL_BACKUP__PARTIAL "backup.json.partial"
 #define KL_BACKUP__DATA "data"
-#define KL_BACKUP__LOG "log" /* subdirectory of KL_BACKUP__DATA that contains the log; see log_dir.h */
+#define KL_BACKUP__LOG "log"       /* subdirectory of KL_BACKUP__DATA that contains the log; see log_dir.h */
+#define KL_BACKUP__GROUPS "groups" /* subdirectory of KL_BACKUP__DATA that contains the parts; see parts.h */
 #define KL_BACKUP__NAME_BYTES 16
 #define KL_BACKUP__MANIFEST_MAX ((size_t)1 << 30)
 
@@ -33,8 +34,9 @@ struct kl_backup {
     bool (*copy)(struct kl_backup *b, uint32_t from, uint32_t to, uint64_t bytes);
     struct kl_backup__bucket *bucket; /* state of `copy`; NULL unless the upload has begun early */
     bool is_encrypted;
-    struct kl_crypto_key key;     /* the database key; an opened backup has only its id until it is unlocked */
-    struct kl__backup_keys *keys; /* set by kl_backup_unlock */
+    struct kl_crypto_key key;              /* the database key; an opened backup has only its id until it is unlocked */
+    struct kl__backup_keys *keys;          /* set by kl_backup_unlock */
+    char digest[KL_BACKUP_DIGEST_LEN + 1]; /* of backup.json, once the backup is finished or opened */
     struct kl_backup_info info;
     struct kl_arena arena; /* owns the strings and arrays in `info` */
 };

@@ -15,6 +15,9 @@
  * Version 4 is that of encrypted backups. It adds "key": "<page in hex>/<slot>", the id of the database key, the number
  * "user_records" (0 or 1), and a "sha256" for each file. Only the copy in the seal has the real value of "users".
  *
+ * Version 5 is that of several Raft groups. It has the additions of version 4 only if it is encrypted. A part has the
+ * number "group". The main manifest has "begun_us" and "parts": [ {"group": 1, "shards": "0110", "sha256": ".."} ].
+ *
  * The text from the last member on has a fixed length, so that the checksum can be located from the end of the file. */
 #include "admin/backup/directory_internal.h"
 #include "base/json.h"
@@ -26,7 +29,8 @@
 #include <string.h>
 #include <xxhash.h>
 
-#define FORMAT 4
+#define FORMAT 5
+#define ENCRYPTED 4
 #define PLAINTEXT 3
 #define WITHOUT_USER_RECORDS 2
 #define OLDEST 1      /* oldest readable format, which has neither user records nor backup schedules */
@@ -40,11 +44,27 @@ static void encode_tail(struct kl_slice before, char ret[TAIL_BYTES + 1]) {
     KL_ASSERT(n == TAIL_BYTES);
 }
 
+static void encode_parts(const struct kl_backup_info *info, struct kl_buf *out) {
+    if (info->group != 0) {
+        kl_buf_printf(out, "\"group\": %u,\n", info->group);
+        return;
+    }
+    kl_buf_printf(out, "\"begun_us\": %" PRId64 ",\n\"parts\": [", info->begun_us);
+    for (size_t i = 0; i < info->n_parts; i++) {
+        kl_buf_printf(out, "%s\n{\"group\": %u, \"shards\": \"%s\", \"sha256\": \"%s\"}", i > 0 ? "," : "",
+            info->parts[i].group, info->parts[i].shards, info->parts[i].digest);
+    }
+    kl_buf_puts(out, "\n],\n");
+}
+
 void kl_backup__manifest_encode(const struct kl_backup *b, const struct kl_backup_info *info, struct kl_buf *out) {
     char tail[TAIL_BYTES + 1];
+    bool has_groups = info->group != 0 || info->n_parts > 0;
     if (b->is_encrypted) {
-        kl_buf_printf(out, "{\n\"format\": %d,\n\"key\": \"%016" PRIx64 "/%u\",\n\"user_records\": %d", FORMAT,
-            b->key.id.page, b->key.id.slot, info->has_user_records);
+        kl_buf_printf(out, "{\n\"format\": %d,\n\"key\": \"%016" PRIx64 "/%u\",\n\"user_records\": %d",
+            has_groups ? FORMAT : ENCRYPTED, b->key.id.page, b->key.id.slot, info->has_user_records);
+    } else if (has_groups) {
+        kl_buf_printf(out, "{\n\"format\": %d", FORMAT);
     } else {
         kl_buf_printf(out, "{\n\"format\": %d", info->has_user_records ? PLAINTEXT : WITHOUT_USER_RECORDS);
     }
@@ -80,6 +100,9 @@ void kl_backup__manifest_encode(const struct kl_backup *b, const struct kl_backu
     kl_buf_puts(out, "],\n");
     if (info->log_id != 0) {
         kl_buf_printf(out, "\"log\": %" PRId64 ",\n", info->log_id);
+    }
+    if (has_groups) {
+        encode_parts(info, out);
     }
     kl_buf_puts(out, "\"files\": [");
     for (size_t i = 0; i < b->n_files; i++) {
@@ -185,6 +208,35 @@ static bool read_info(struct kl_backup *b, struct kl_slice manifest) {
     return true;
 }
 
+/* Parses the members that version 5 adds. Returns false if they are invalid. */
+static bool read_parts(struct kl_backup *b, struct kl_slice manifest) {
+    struct kl_slice all = kl_json_member(manifest, KL_S("parts")), key, item;
+    struct kl_json_walk w;
+    int64_t n = kl_json_length(all), group;
+    if (kl_json_int(manifest, "group", &group)) {
+        b->info.group = (uint16_t)group;
+        return b->info.group != 0;
+    }
+    if (n <= 0 || n > KL_BACKUP_SHARDS_MAX || !kl_json_walk(&w, all, false)) {
+        return false;
+    }
+
+    struct kl_backup_part *parts = KL_ARENA_ARRAY(&b->arena, struct kl_backup_part, (size_t)n);
+    for (size_t i = 0; kl_json_next(&w, &key, &item); i++) {
+        struct kl_slice shards = kl_json_text(item, "shards", &b->arena), sha = kl_json_text(item, "sha256", &b->arena);
+        if (parts == NULL || !kl_json_int(item, "group", &group) || group <= 0 || group > UINT16_MAX ||
+            shards.len == 0 || shards.len > KL_BACKUP_SHARDS_MAX || sha.len != KL_BACKUP_DIGEST_LEN) {
+            return false;
+        }
+        parts[i] = (struct kl_backup_part){.group = (uint16_t)group};
+        memcpy(parts[i].shards, shards.ptr, shards.len);
+        memcpy(parts[i].digest, sha.ptr, sha.len);
+    }
+    b->info.parts = parts;
+    b->info.n_parts = (size_t)n;
+    return kl_json_int(manifest, "begun_us", &b->info.begun_us);
+}
+
 static bool read_encryption(struct kl_backup *b, struct kl_slice manifest) {
     struct kl_slice key = kl_json_text(manifest, "key", &b->arena);
     int64_t has_records;
@@ -202,8 +254,9 @@ enum kl_rc kl_backup__manifest_decode(struct kl_backup *b, struct kl_slice text,
            (format > FORMAT ||
                (format >= OLDEST && read_files(b, kl_json_member(text, KL_S("files"))) && read_info(b, text)));
     b->info.has_user_records = format > WITHOUT_USER_RECORDS;
-    b->is_encrypted = format == FORMAT;
-    if (!good || (b->is_encrypted && !read_encryption(b, text))) {
+    b->info.begun_us = b->info.taken_us;
+    b->is_encrypted = format == ENCRYPTED || (format == FORMAT && kl_json_member(text, KL_S("key")).len > 0);
+    if (!good || (b->is_encrypted && !read_encryption(b, text)) || (format == FORMAT && !read_parts(b, text))) {
         return kl_fail(err, KL_E_CORRUPT, "the backup in %s is corrupt: %s has changed since it was written", b->path,
             KL_BACKUP__MANIFEST);
     }

@@ -1,11 +1,12 @@
 /* The module descriptor of backups, restores and backup schedules. */
-#include "admin/backup/backup.h"
+#include "admin/backup/restore_groups.h"
 #include "admin/backup/peer.h"
 #include "admin/backup/schedule.h"
 #include "admin/state.h"
 #include "storage/shard/module.h"
 
 #define POLL_MS 1000
+#define EXPIRE_MS 60000
 
 static void init(struct kl_engine *e) {
     struct kl_pool_options log_reader = {.name = "log-reader", .threads = 1, .capacity = KL__POOL_BOX};
@@ -16,6 +17,7 @@ static void init(struct kl_engine *e) {
 static void stop(struct kl_engine *e) { kl_pool_stop(e->admin->log_reader); }
 
 static void deinit(struct kl_engine *e) {
+    kl__backup_snapshot_expire(e);
     kl_pool_free(e->admin->log_reader);
     kl__log_readers_free(e->admin->log_readers);
 }
@@ -24,10 +26,12 @@ const struct kl__module kl__backups_module = {
     .name = "backups",
     .records = {{.id = KL_META_BACKUP_SCHEDULE}},
     .jobs = {&kl__backup_kind, &kl__backup_cleanup_kind, &kl__restore_kind, &kl__restore_table_kind},
+    .tasks = {&kl__backup_snapshot_task, &kl__backup_part_task, &kl__restore_task},
     .timers =
         {
             {kl__schedules_poll, POLL_MS, POLL_MS, KL__ON_LEADER},
             {kl__log_readers_poll, POLL_MS, POLL_MS, KL__ON_LEADER},
+            {kl__backup_snapshot_expire, EXPIRE_MS, EXPIRE_MS, KL__ON_ALL_NODES},
         },
     .services = {&kl__backup_requests},
     .init = init,

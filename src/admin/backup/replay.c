@@ -28,6 +28,7 @@ struct target {
 };
 struct kl__replay {
     struct kl__restore_run *run;
+    struct kl__restore_source source;
     struct kl__log_dir *log_dir;
     struct kl__log_file *files;
     size_t n_files;
@@ -124,7 +125,7 @@ static enum kl_rc record_definition(struct kl__replay *r, const struct kl_op *op
 /* Collects changed definitions and erasures in the first pass over the log. A range deletion of all of a user's rows
  * identifies an erasure, because nothing else does that. */
 static enum kl_rc scan_op(struct kl__replay *r, const struct kl_entry *e, const struct kl_op *op, struct kl_err *err) {
-    if (r->run->backup->is_encrypted && kl_op_has_kind(op, KL_META_KEYS) && op->key.len > 2) {
+    if (r->source.backup->is_encrypted && kl_op_has_kind(op, KL_META_KEYS) && op->key.len > 2) {
         return kl__restore_key_record(r->run, (uint8_t)op->key.ptr[1], kl_slice_from(op->key, 2), op->value, err);
     }
     if (op->cf == KL_CF_META) {
@@ -241,13 +242,15 @@ static enum kl_rc walk_entry(void *ctx, struct kl_slice bytes, struct kl_err *er
         if (e.time_us > w->replay->run->restore_time_us) {
             return KL_E_END;
         }
+        /* In the log of a part, the internal shards have only feed entries and the group's own records. */
+        bool is_skipped = w->replay->source.backup->info.group != 0 && e.shard < KL_SHARD_USER0;
         uint64_t last = w->replay->numbers[e.shard];
         w->replay->numbers[e.shard] = e.number;
-        if (last != 0 && e.number != last + 1) {
+        if (!is_skipped && last != 0 && e.number != last + 1) {
             return kl_fail(err, KL_E_CORRUPT, "commits are missing from the backup's log");
         }
         while ((rc = kl_entry_op(&e, &op, err)) == KL_OK) {
-            KL_TRY(w->visit(w->replay, &e, &op, err));
+            KL_TRY(is_skipped ? KL_OK : w->visit(w->replay, &e, &op, err));
         }
         if (rc != KL_E_END) {
             return rc;
@@ -261,7 +264,7 @@ static enum kl_rc walk_log(struct kl__replay *r, visit_op *visit, struct kl_err 
     enum kl_rc rc = KL_OK;
     memset(r->numbers, 0, sizeof(r->numbers));
     for (size_t i = 0; rc == KL_OK && i < r->n_files; i++) {
-        rc = kl__log_each(r->log_dir, r->run->backup, &r->files[i], walk_entry, &w, err);
+        rc = kl__log_each(r->log_dir, r->source.backup, &r->files[i], walk_entry, &w, err);
     }
     return rc == KL_E_END ? KL_OK : rc;
 }
@@ -367,9 +370,15 @@ static enum kl_rc put_file(struct kl__replay *r, const struct target *x, const s
     struct kl_pinned known;
     const char *dir, *path;
     KL_TRY(kl_file_decode(op->value, kl_file_key_last(op->key), &f, err));
+    kl_autofree char *name =
+        kl_xprintf("files/%016llx-%016llx", (unsigned long long)r->source.token, (unsigned long long)f.id);
     kl_file_key(&key, scope, x->id, f.id);
     enum kl_rc rc = kl_store_get(r->run->engine->options.store, NULL, KL_CF_IDX, kl_key_view(&key), &known, err);
     if (rc == KL_OK) {
+        /* A former leader of this group may have replayed the record without copying the content. */
+        bool was_replayed =
+            r->run->task != NULL && memmem(known.value.ptr, known.value.len, name, strlen(name)) != NULL;
+        rc = was_replayed ? KL_E_NOT_FOUND : KL_OK;
         kl_pinned_release(&known);
     }
     if (rc != KL_E_NOT_FOUND || f.is_new) {
@@ -385,8 +394,7 @@ static enum kl_rc put_file(struct kl__replay *r, const struct target *x, const s
     }
     KL_TRY(kl__restore_check_file_key(r->run, f.header, err));
     KL_TRY(kl__restore_partition_dir(r->run, x->table, scope, f.storage_id.ptr, &r->due, &dir, err));
-    path = kl_arena_printf(
-        &r->due, "%sfiles/%016llx-%016llx", dir, (unsigned long long)r->run->token, (unsigned long long)f.id);
+    path = kl_arena_printf(&r->due, "%s%s", dir, name);
     if (path == NULL) {
         return no_memory(err);
     }
@@ -427,7 +435,7 @@ static enum kl_rc replay_op(
             kl__restore_record(r->run, r->out, &(struct kl__user_record){e->scope.user, e->id, e->time_us, *op}, err));
         return kl__restore_out_is_full(r->out) ? commit_all(r, err) : KL_OK;
     }
-    bool wanted = x != NULL && kl__restore_has_user(r->run, e->scope.user);
+    bool wanted = x != NULL && kl__restore_loads_user(r->run, e->scope.user);
     if (!wanted || e->time_us <= kl__restore_erased_us(r->run, e->scope.user)) {
         return KL_OK;
     }
@@ -480,8 +488,9 @@ static enum kl_rc fail_with_time(const char *message, int64_t us, struct kl_err 
     return KL_E_EXEC;
 }
 
+/* Fails unless the log covers the target time. */
 static enum kl_rc check_restore_time(const struct kl__replay *r, struct kl_err *err) {
-    int64_t taken_us = kl_backup_info(r->run->backup)->taken_us;
+    int64_t taken_us = kl_backup_info(r->source.backup)->taken_us;
     if (r->run->restore_time_us < taken_us) {
         fail_with_time("TO TIMESTAMP is before the backup, which was taken at", taken_us, err);
         kl_err_hint(err, "Restore to that time or a later one, or use an earlier backup.");
@@ -500,11 +509,12 @@ enum kl_rc kl__replay_open(
     struct kl__restore_run *run, const struct kl_backup_rules *rules, struct kl__replay **ret, struct kl_err *err) {
     struct kl__replay *r = kl_xcalloc(1, sizeof(*r));
     const struct kl_deadline until = {.cancelled = run->stop};
-    uint64_t position = kl_backup_info(run->backup)->position;
+    uint64_t position = kl_backup_info(run->source.backup)->position;
     r->run = run;
+    r->source = run->source;
     kl_arena_init(&r->arena, TEXT_BYTES);
     kl_arena_init(&r->due, FILES_BYTES);
-    const struct kl__log_location source = {rules, run->location, run->backup->node};
+    const struct kl__log_location source = {rules, run->source.location, run->source.backup->node};
     enum kl_rc rc = kl__log_dir_open(run->engine, &source, until, &r->log_dir, err);
     rc = rc == KL_OK ? kl__log_files(r->log_dir, position, &r->files, &r->n_files, err) : rc;
     rc = rc == KL_OK ? check_restore_time(r, err) : rc;

@@ -15,8 +15,8 @@
 #include "admin/backup/log_dir.h"
 #include "admin/backup/restore.h"
 
-/* Opens the backup's log and scans it up to run->restore_time_us. Returns KL_E_EXEC if the log does not cover that
- * time. The caller frees *ret with kl__replay_free. */
+/* Opens the log of run->source and scans it up to run->restore_time_us. Returns KL_E_EXEC if the log does not cover
+ * that time. The caller frees *ret with kl__replay_free. */
 enum kl_rc kl__replay_open(
     struct kl__restore_run *run, const struct kl_backup_rules *rules, struct kl__replay **ret, struct kl_err *err);
 void kl__replay_free(struct kl__replay *r); /* Closes the log and frees the replay state. Accepts NULL. */

@@ -3,7 +3,7 @@
  * queries, and backup schedules. Durable streams and agent calls are then restored user by user. If the server stops
  * during that phase, the next run of the job repeats only that phase. */
 #include "admin/backup/backup_queries.h"
-#include "admin/backup/restore.h"
+#include "admin/backup/restore_groups.h"
 #include "admin/backup/schedule.h"
 #include "modules/users/users.h"
 #include "query/ddl/ddl_connector.h"
@@ -13,7 +13,7 @@
 struct job {
     struct kl__restore_run run;
     struct kl_slice ns; /* namespace to restore; empty means the whole database */
-    struct kl__restore_list topics, queries, schedules, connectors;
+    struct kl__restore_list topics, schedules, connectors;
     struct kl__restore_list query_keys; /* keys of the standing queries that were restored */
     struct kl__restore_list changed;    /* users who must log in again because their role or credentials changed */
     struct kl__restore_list displaced;  /* users whose email address was given to a restored account */
@@ -44,7 +44,7 @@ static enum kl_rc add_definition(void *ctx, const struct kl__backup_definition *
         list = &j->topics;
         break;
     case KL__BACKUP_QUERY:
-        list = &j->queries;
+        list = &j->run.queries;
         break;
     case KL__BACKUP_USER:
         list = &j->run.users;
@@ -222,6 +222,17 @@ static enum kl_rc put_schedules(struct job *j, struct kl_batch *batch, struct kl
     return KL_OK;
 }
 
+/* Records the topics that the restore creates, for which the other groups later restore their standing queries. */
+static void mark_new_topics(const struct job *j, const struct kl_cat *draft, struct kl_batch *batch) {
+    for (size_t i = 0; j->run.task != NULL && i < kl_cat_n_topics(draft); i++) {
+        char part[KL__TOPIC_PART_BYTES];
+        uint32_t id = kl_cat_topic_at(draft, i)->id;
+        if (kl_cat_topic_by_id(kl__writer_current()->cat, id) == NULL) {
+            kl__restore_mark(&j->run, batch, kl__restore_topic_part(id, part), false);
+        }
+    }
+}
+
 /* Replaces the existing definitions with those of the backup and writes the completion marker, in one catalog
  * change. */
 static enum kl_rc op_switch(struct kl__ddl_change *c, struct kl_err *err) {
@@ -246,8 +257,9 @@ static enum kl_rc op_switch(struct kl__ddl_change *c, struct kl_err *err) {
             return rc;
         }
     }
-    for (size_t i = 0; i < j->queries.n; i++) {
-        KL_TRY(kl__restore_query(&j->run, &j->queries.items[i], &j->query_keys, err));
+    mark_new_topics(j, kl_catalog_draft(catalog), c->batch);
+    for (size_t i = 0; i < j->run.queries.n; i++) {
+        KL_TRY(kl__restore_query(&j->run, &j->run.queries.items[i], &j->query_keys, err));
     }
     KL_TRY(kl__connectors_handle_orphans(c, err));
     for (size_t i = 0; i < j->connectors.n; i++) {
@@ -325,9 +337,7 @@ static enum kl_rc restore_database(struct kl__restore_run *run, struct kl_err *e
         KL_TRY(switch_tables(j, err));
     }
     KL_TRY(kl__restore_repeat_erasures(run, is_in_namespace, err));
-    for (size_t i = 0; i < run->users.n; i++) {
-        KL_TRY(kl__restore_activity(run, run->users.items[i].name, i, err));
-    }
+    KL_TRY(kl__restore_in_groups(run, KL__RESTORE_FINISH, err));
     if (run->was_done) {
         kl__job_set_message(run->job, "Restore completed before the server stopped");
     } else {
@@ -341,14 +351,17 @@ static enum kl_rc restore_database(struct kl__restore_run *run, struct kl_err *e
     return KL_OK;
 }
 
+/* Runs the job of RESTORE DATABASE. */
 static enum kl_rc run_restore(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
     const struct kl__backup_subject subject = kl__backup_subject(job);
-    struct job j = {.run = {.location = subject.path, .restore_time_us = subject.restore_time_us, .continues = true},
+    struct job j = {.run = {.location = subject.path,
+                        .restore_time_us = subject.restore_time_us,
+                        .continues = true,
+                        .task = &kl__restore_task},
         .ns = subject.ns};
     kl__backup_split_subject(job, &j.run.keyring);
     enum kl_rc rc = kl__restore_job(e, job, &j.run, restore_database, err);
     free(j.topics.items);
-    free(j.queries.items);
     free(j.query_keys.items);
     free(j.schedules.items);
     free(j.connectors.items);

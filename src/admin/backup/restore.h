@@ -14,7 +14,8 @@
  *
  * RESTORE DATABASE (restore.c) replaces the existing tables. RESTORE TABLE and RESTORE USER .. FROM (restore_table.c)
  * add one table, or write its rows into the existing table (restore_in_place.c). restore_users.c does both for the
- * users of one tenant. restore_records.c adds history, agent calls and durable streams. */
+ * users of one tenant. restore_records.c adds history, agent calls and durable streams. restore_groups.h
+ * describes how several Raft groups share the work. */
 #ifndef KL_ADMIN_BACKUP_RESTORE_H
 #define KL_ADMIN_BACKUP_RESTORE_H
 
@@ -36,6 +37,7 @@ struct kl__restore_table {
     /* the rows are copied into an existing table, so this one is not added to the catalog; set before the load */
     bool in_place;
     uint32_t target_id; /* id of that existing table */
+    bool is_kept;       /* an earlier run of the job created that table, so its rows are not replaced */
     /* start of the table's history and time of its last rewrite (history/history.h); 0 if not set */
     int64_t history_start_us, rewritten_us;
 };
@@ -45,6 +47,12 @@ struct kl__restore_list {
         size_t position; /* the item's original index, in the order in which the backup was read */
     } * items;
     size_t n, cap;
+};
+/* The main backup or the part (parts.h) whose files are being read. */
+struct kl__restore_source {
+    const char *location;
+    struct kl_backup *backup;
+    uint64_t token; /* makes the names of restored files unique; differs between restores, parts and loading groups */
 };
 struct kl__replay;
 struct kl__restore_run {
@@ -58,18 +66,24 @@ struct kl__restore_run {
     /* true if the job has more steps after committing its completion marker, so that it must run again even if that
      * marker exists */
     bool continues;
+    bool is_by_table; /* the existing tables of `user` are replaced in separate commits; set before the last step */
+    /* One byte for each shard, as numbered in struct kl_scope. The data of a shard whose byte is 0 is not restored. If
+     * empty, all shards are restored. */
+    struct kl_slice shards;
+    const struct kl__task_kind *task; /* kl__restore_task, which kl__restore_job resets if there is only one group */
     /* The remaining fields are set while kl__restore_job runs. */
     struct kl_engine *engine;
     struct kl__job *job;
     const _Atomic bool *stop;
     struct kl_backup *backup;
+    struct kl__restore_source source;
     struct kl__replay *replay; /* state of the log replay; NULL unless this is a point-in-time restore */
     struct kl__restore_table *tables;
     size_t n_tables, cap_tables;
     struct kl__restore_list storages;
     struct kl__restore_list dropped; /* USER tables of the backup that are skipped because they no longer exist */
     /* definitions collected by the `visit` callback of kl__restore_find */
-    struct kl__restore_list namespaces, users, tokens;
+    struct kl__restore_list namespaces, users, tokens, queries;
     /* Accounts that the restore creates; maps each user to its token_epoch in the backup plus 1. */
     struct kl_map new_accounts;
     uint32_t records_file; /* number of the user records file; 0 if there is none */
@@ -78,9 +92,10 @@ struct kl__restore_run {
     struct kl_map histories; /* tables whose history is restored: old table id -> struct kl__restore_table */
     struct kl_arena arena;   /* owns the names and records in the lists */
     struct kl_map erased;    /* erased users: user -> time up to which that user's rows are not restored */
-    uint64_t token;          /* random number that makes the names of restored files unique */
+    uint64_t token;          /* random number that identifies this run of the job */
     uint64_t files;          /* number of segment files restored so far */
     uint64_t partitions;     /* number of partitions loaded so far */
+    uint64_t rows;           /* number of rows written into existing tables */
     uint64_t lost_versions;  /* number of history entries that could not be copied into an existing table */
     struct kl__backup_keys keys;
     struct kl__restore_list key_lists; /* users and their key ids, if this database's lists lack one of them */
@@ -100,6 +115,10 @@ static inline bool kl__restore_has_user(const struct kl__restore_run *run, struc
     }
     return run->is_pattern ? user.len > 0 && kl_acts_for_user(run->user, user) : kl_slice_eq(run->user, user);
 }
+/* Returns true if this Raft group restores the shard's data. */
+bool kl__restore_loads_shard(const struct kl__restore_run *run, uint16_t shard);
+/* Returns true if the restore includes the user or the shared scope, and this Raft group restores that data. */
+bool kl__restore_loads_user(const struct kl__restore_run *run, struct kl_slice user);
 
 /* ---- common steps (restore_steps.c) ---- */
 /* Runs a restore job: opens the backup, calls `steps`, and removes any data that was loaded but not made visible. If an
@@ -107,6 +126,12 @@ static inline bool kl__restore_has_user(const struct kl__restore_run *run, struc
  * of *run. */
 enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__restore_run *run,
     enum kl_rc (*steps)(struct kl__restore_run *run, struct kl_err *err), struct kl_err *err);
+/* Prepares a run whose parameters are set, and reads its completion markers. Always call kl__restore_deinit later. */
+enum kl_rc kl__restore_init(struct kl_engine *e, struct kl__job *job, struct kl__restore_run *run, struct kl_err *err);
+/* Opens the backup, and its log for a point-in-time restore. */
+enum kl_rc kl__restore_open(struct kl__restore_run *run, struct kl_err *err);
+/* Finishes restoring the history, starts the cleanup of data that was not made visible, and frees the run's state. */
+void kl__restore_deinit(struct kl__restore_run *run);
 /* Reads the backup's definitions into `run`: the tables that `wants` accepts, and the storages. Also finds the users
  * who were erased since the backup. `visit` receives all other definitions, with `run` as its context, and may be
  * NULL. */
@@ -169,7 +194,12 @@ enum kl_rc kl__restore_was_done(
 /* Adds a marker to the batch which records that the durable streams and agent calls of the users before this position
  * in the backup have been restored. */
 void kl__restore_mark_activity(const struct kl__restore_run *run, struct kl_batch *batch, size_t position);
-/* Downloads a file of the backup if necessary, and verifies its checksum. Returns KL_E_CORRUPT if it does not match. */
+/* Sets run->activity_done from the progress marker of an earlier run of the job, if there is one. */
+enum kl_rc kl__restore_read_activity_mark(struct kl__restore_run *run, struct kl_err *err);
+#define KL__TOPIC_PART_BYTES 24
+/* Builds and returns the suffix of the marker which records, for other Raft groups, that the job created a topic. */
+struct kl_slice kl__restore_topic_part(uint32_t topic, char ret[KL__TOPIC_PART_BYTES]);
+/* Downloads a file of run->source if necessary, and verifies its checksum. Returns KL_E_CORRUPT on a mismatch. */
 enum kl_rc kl__restore_prepare_file(const struct kl__restore_run *run, uint32_t number, struct kl_err *err);
 
 /* ---- encryption (restore_keys.c) ---- */
@@ -217,8 +247,10 @@ enum kl_rc kl__restore_out_commit(struct kl__restore_out *o, struct kl_err *err)
 /* Returns true if the restore needs history, agent calls or durable streams, and the backup or its log may have
  * some. */
 bool kl__restore_needs_records(const struct kl__restore_run *run);
-/* Loads the backup's history, agent calls and durable streams. run->staging_id must have been allocated. */
-enum kl_rc kl__restore_records(struct kl__restore_run *run, struct kl_err *err);
+/* Fills run->histories, if run->staging_id has been allocated. */
+void kl__restore_find_histories(struct kl__restore_run *run);
+/* Loads history, agent calls and durable streams from a file of run->source, if there is one and they are needed. */
+enum kl_rc kl__restore_records(struct kl__restore_run *run, uint32_t file, struct kl_err *err);
 /* An operation on a record of history, agent calls or durable streams in KL_CF_DEAD, read from the backup or its
  * log. */
 struct kl__user_record {

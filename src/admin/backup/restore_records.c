@@ -52,7 +52,8 @@ bool kl__restore_needs_records(const struct kl__restore_run *run) {
     for (size_t i = 0; i < run->n_tables; i++) {
         wanted |= run->tables[i].with_history;
     }
-    return wanted && kl_backup_info(run->backup)->has_user_records && (run->records_file != 0 || run->replay != NULL);
+    const struct kl_backup_info *info = kl_backup_info(run->backup);
+    return wanted && info->has_user_records && (run->records_file != 0 || info->n_parts > 0 || run->replay != NULL);
 }
 
 /* Buffers an operation after replacing the first `skip` bytes of its keys with `prefix`. */
@@ -93,7 +94,7 @@ enum kl_rc kl__restore_record(
         return record_time(t, &x->op, err);
     }
     int64_t erased_us = kl__restore_erased_us(run, x->user);
-    if (!kl__restore_has_user(run, x->user) || (erased_us > 0 && x->time_us <= erased_us)) {
+    if (!kl__restore_loads_user(run, x->user) || (erased_us > 0 && x->time_us <= erased_us)) {
         return KL_OK;
     }
     if (t != NULL) {
@@ -123,19 +124,22 @@ static enum kl_rc load_record(void *ctx, struct kl_slice user, const struct kl__
     return kl__restore_out_is_full(l->out) ? kl__restore_out_commit(l->out, err) : KL_OK;
 }
 
-enum kl_rc kl__restore_records(struct kl__restore_run *run, struct kl_err *err) {
+void kl__restore_find_histories(struct kl__restore_run *run) {
     for (struct kl__restore_table *t = run->tables; t < run->tables + run->n_tables; t++) {
-        if (t->with_history && t->old_id != 0 && kl_table_is_stored(t->table)) {
+        if (run->staging_id != 0 && t->with_history && t->old_id != 0 && kl_table_is_stored(t->table)) {
             kl_map_put(&run->histories, kl_slice(&t->old_id, sizeof(t->old_id)), t);
         }
     }
-    if (run->records_file == 0) {
+}
+
+enum kl_rc kl__restore_records(struct kl__restore_run *run, uint32_t file, struct kl_err *err) {
+    if (file == 0 || run->staging_id == 0) {
         return KL_OK;
     }
     kl__job_set_message(run->job, "Loading history, calls and streams");
-    KL_TRY(kl__restore_prepare_file(run, run->records_file, err));
+    KL_TRY(kl__restore_prepare_file(run, file, err));
     struct loading l = {run, kl__restore_out_new(run->engine)};
-    enum kl_rc rc = kl__backup_each_user_record(run->backup, run->records_file, load_record, &l, err);
+    enum kl_rc rc = kl__backup_each_user_record(run->source.backup, file, load_record, &l, err);
     rc = rc == KL_OK ? kl__restore_out_commit(l.out, err) : rc;
     kl__restore_out_free(l.out);
     return rc;
@@ -322,8 +326,12 @@ static enum kl_rc apply_merge(struct kl__cmd *cmd, struct kl__writer *w, struct 
     return kl_iter_end(it, rc, &cmd->err);
 }
 
+/* Merges all staged change records of a scope that this group restores. */
 static enum kl_rc merge_scope(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct merge *m = ctx;
+    if (!kl__restore_loads_shard(m->run, scope->shard)) {
+        return KL_OK;
+    }
     m->scope = scope;
     for (m->next_id = 1; m->next_id != 0;) {
         if (!m->is_final && *m->run->stop) {

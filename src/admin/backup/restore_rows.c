@@ -46,7 +46,7 @@ static enum kl_rc put_file(struct load *l, const struct file *f, struct kl_err *
     int fd;
     KL_TRY(kl__restore_prepare_file(l->run, f->number, err));
     KL_TRY(kl__archive_open(l->run->engine, f->storage_id, &o, err));
-    enum kl_rc rc = kl_backup_open_file(l->run->backup, f->number, &fd, err);
+    enum kl_rc rc = kl_backup_open_file(l->run->source.backup, f->number, &fd, err);
     if (rc == KL_OK) {
         snprintf(path, sizeof(path), "/proc/self/fd/%d", fd);
         rc = kl_blob_put_file(kl__archive_blob(o), f->path, path, &until, err);
@@ -109,7 +109,7 @@ static enum kl_rc enter_partition(struct load *l, struct kl_slice user, struct k
     }
     l->scope = kl_table_scope(t, kl_slice(l->user, user.len), l->run->engine->user_shards);
     l->in_partition = true;
-    l->skipped = !kl__restore_has_user(l->run, user) || kl__restore_erased_us(l->run, user) > 0;
+    l->skipped = !kl__restore_loads_user(l->run, user) || kl__restore_erased_us(l->run, user) > 0;
     l->run->partitions += !l->skipped;
     return KL_OK;
 }
@@ -147,7 +147,7 @@ static enum kl_rc add_segment(struct load *l, int64_t last, uint32_t file, struc
         KL_TRY(commit_all(l, err));
     }
     struct kl_slice copy = kl_arena_dup(&l->arena, record); /* the decoded segment's strings point into this copy */
-    if (file > kl_backup_n_files(l->run->backup) || copy.ptr == NULL ||
+    if (file > kl_backup_n_files(l->run->source.backup) || copy.ptr == NULL ||
         kl_segment_decode(copy, last, &l->arena, &s) != KL_OK) {
         return fail_corrupt(l, err);
     }
@@ -155,7 +155,7 @@ static enum kl_rc add_segment(struct load *l, int64_t last, uint32_t file, struc
     KL_TRY(kl__restore_check_file_key(l->run, s.header, err));
     KL_TRY(kl__restore_partition_dir(l->run, l->to->table, &l->scope, s.storage_id, &l->arena, &dir, err));
     s.path = kl_arena_printf(&l->arena, "%sbatch-%llu-%016llx-%llu.parquet", dir, (unsigned long long)s.number,
-        (unsigned long long)l->run->token, (unsigned long long)l->run->files++);
+        (unsigned long long)l->run->source.token, (unsigned long long)l->run->files++);
     if (s.path == NULL) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
@@ -181,14 +181,15 @@ static enum kl_rc add_file(struct load *l, int64_t id, uint32_t file, struct kl_
         KL_TRY(commit_all(l, err));
     }
     struct kl_slice copy = kl_arena_dup(&l->arena, record);
-    if (file == 0 || file > kl_backup_n_files(l->run->backup) || copy.ptr == NULL ||
+    if (file == 0 || file > kl_backup_n_files(l->run->source.backup) || copy.ptr == NULL ||
         kl_file_decode(copy, id, &f, err) != KL_OK) {
         return fail_corrupt(l, err);
     }
     const char *storage_id = kl_arena_dup(&l->arena, f.storage_id).ptr;
     KL_TRY(kl__restore_check_file_key(l->run, f.header, err));
     KL_TRY(kl__restore_partition_dir(l->run, l->to->table, &l->scope, storage_id, &l->arena, &dir, err));
-    const char *path = kl_arena_printf(&l->arena, "%sfiles/%016llx-%u", dir, (unsigned long long)l->run->token, file);
+    const char *path =
+        kl_arena_printf(&l->arena, "%sfiles/%016llx-%u", dir, (unsigned long long)l->run->source.token, file);
     if (path == NULL) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
@@ -263,7 +264,7 @@ static enum kl_rc load_record(struct load *l, struct kl_slice record, struct kl_
 static enum kl_rc load_all(struct load *l, struct kl_err *err) {
     struct kl_backup_in *in;
     struct kl_slice record;
-    KL_TRY(kl_backup_in_new(l->run->backup, l->to->file, &in, err));
+    KL_TRY(kl_backup_in_new(l->run->source.backup, l->to->file, &in, err));
     enum kl_rc rc;
     while ((rc = kl_backup_next(in, &record, err)) == KL_OK && (rc = load_record(l, record, err)) == KL_OK) {
     }

@@ -1,7 +1,15 @@
 /* Helpers that the steps of a restore share, for lists, for users who were erased after the backup and for access to
  * the backup's files. Runs on the job's thread. */
+#include "storage/shard/shard_map.h"
 #include "admin/backup/restore.h"
 #include "modules/encryption/encryption.h"
+
+#include <stdio.h>
+
+#define MARK_BYTES 256
+/* suffix of the marker that records progress in restoring durable streams and agent calls; it cannot collide with a
+ * user or table name */
+#define ACTIVITY_PART KL_S("/activity")
 
 enum kl_rc kl__restore_list_add(struct kl__restore_run *run, struct kl__restore_list *l, struct kl_slice name,
     struct kl_slice record, struct kl_err *err) {
@@ -13,6 +21,17 @@ enum kl_rc kl__restore_list_add(struct kl__restore_run *run, struct kl__restore_
     KL_GROW(l->items, l->cap, l->n + 1);
     l->items[l->n++] = x;
     return KL_OK;
+}
+
+bool kl__restore_loads_shard(const struct kl__restore_run *run, uint16_t shard) {
+    bool is_included = run->shards.len == 0 || (shard < run->shards.len && run->shards.ptr[shard] != 0);
+    /* Without a task, a shard that moves to a new group must make the restore fail instead of being skipped. */
+    return is_included && (run->task == NULL || kl__owns_shard(run->engine, shard));
+}
+
+bool kl__restore_loads_user(const struct kl__restore_run *run, struct kl_slice user) {
+    uint16_t shard = user.len > 0 ? kl_shard_of_user(user, run->engine->user_shards) : KL_SHARD_SHARED;
+    return kl__restore_has_user(run, user) && kl__restore_loads_shard(run, shard);
 }
 
 int64_t kl__restore_erased_us(const struct kl__restore_run *run, struct kl_slice user) {
@@ -37,8 +56,62 @@ enum kl_rc kl__restore_note_header(struct kl__restore_run *run, struct kl_slice 
 }
 
 enum kl_rc kl__restore_prepare_file(const struct kl__restore_run *run, uint32_t number, struct kl_err *err) {
-    if (number > 0 && number <= kl_backup_n_files(run->backup)) { /* kl_backup_verify reports an invalid number */
-        KL_TRY(kl__backup_fetch(run->engine, run->location, run->backup, number, run->stop, err));
+    if (number > 0 &&
+        number <= kl_backup_n_files(run->source.backup)) { /* kl_backup_verify reports an invalid number */
+        KL_TRY(kl__backup_fetch(run->engine, run->source.location, run->source.backup, number, run->stop, err));
     }
-    return kl_backup_verify(run->backup, number, run->stop, err);
+    return kl_backup_verify(run->source.backup, number, run->stop, err);
+}
+
+/* ---- completion markers ---- */
+
+static struct kl_slice mark_key(const struct kl__job *job, struct kl_slice table, char key[MARK_BYTES]) {
+    int n = snprintf(key, MARK_BYTES, "%.*s%s%s%.*s", KL_FMT(KL__RESTORED_KEY), kl__job_id(job),
+        table.len > 0 ? "." : "", KL_FMT(table));
+    return kl_slice(key, (size_t)n);
+}
+
+void kl__restore_mark(
+    const struct kl__restore_run *run, struct kl_batch *batch, struct kl_slice table, bool with_files) {
+    char key[MARK_BYTES];
+    kl_batch_put(batch, KL_CF_META, mark_key(run->job, table, key), with_files ? KL__RESTORED_FILES : KL_S("\x01"));
+}
+
+enum kl_rc kl__restore_was_done(
+    const struct kl__restore_run *run, struct kl_slice table, bool *ret, struct kl_err *err) {
+    struct kl_pinned found;
+    char key[MARK_BYTES];
+    enum kl_rc rc =
+        kl_store_get(run->engine->options.store, NULL, KL_CF_META, mark_key(run->job, table, key), &found, err);
+    *ret = rc == KL_OK;
+    if (rc == KL_OK) {
+        kl_pinned_release(&found);
+        kl__job_set_message(run->job, "Restore completed before the server stopped");
+    }
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
+void kl__restore_mark_activity(const struct kl__restore_run *run, struct kl_batch *batch, size_t position) {
+    char key[MARK_BYTES], bytes[sizeof(uint64_t) + 1];
+    struct kl_buf value = kl_buf_on(bytes, sizeof(bytes));
+    kl_buf_le64(&value, position);
+    kl_batch_put(batch, KL_CF_META, mark_key(run->job, ACTIVITY_PART, key), kl_buf_view(&value));
+}
+
+enum kl_rc kl__restore_read_activity_mark(struct kl__restore_run *run, struct kl_err *err) {
+    struct kl_pinned found;
+    struct kl_reader r;
+    char key[MARK_BYTES];
+    enum kl_rc rc =
+        kl_store_get(run->engine->options.store, NULL, KL_CF_META, mark_key(run->job, ACTIVITY_PART, key), &found, err);
+    if (rc == KL_OK) {
+        kl_reader_init(&r, found.value);
+        run->activity_done = kl_read_le64(&r);
+        kl_pinned_release(&found);
+    }
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
+struct kl_slice kl__restore_topic_part(uint32_t topic, char ret[KL__TOPIC_PART_BYTES]) {
+    return kl_slice(ret, (size_t)snprintf(ret, KL__TOPIC_PART_BYTES, "/topic %u", topic));
 }

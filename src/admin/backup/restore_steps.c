@@ -1,4 +1,5 @@
 /* The steps that all kinds of restore share. See restore.h. */
+#include "admin/backup/restore_groups.h"
 #include "admin/backup/replay.h"
 #include "admin/backup/schedule.h"
 #include "base/fault.h"
@@ -8,7 +9,6 @@
 #include "storage/archive/archive.h"
 #include "storage/history/history.h"
 #include "storage/jobs/all_users_record.h"
-#include "storage/quota/quota.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -17,10 +17,6 @@
 #define POLL_MS 20
 #define RETRY_MS 500
 #define HOLDER_NS (60 * INT64_C(1000000000))
-#define MARK_BYTES 256
-/* suffix of the marker that records progress in restoring durable streams and agent calls; it cannot collide with a
- * user or table name */
-#define ACTIVITY_PART KL_S("/activity")
 
 /* ---- synchronous catalog changes ---- */
 
@@ -108,7 +104,7 @@ enum kl_rc kl__restore_find(struct kl__restore_run *run,
 
 static enum kl_rc add_erased(void *ctx, const struct kl__erasure *x) {
     struct kl__restore_run *run = ctx;
-    if (x->done_us == 0 || x->done_us >= kl_backup_info(run->backup)->taken_us) {
+    if (x->done_us == 0 || x->done_us >= kl_backup_info(run->backup)->begun_us) {
         kl__restore_record_erasure(run, x->user, x->done_us == 0 ? INT64_MAX : x->done_us);
     }
     return KL_OK;
@@ -212,64 +208,11 @@ enum kl_rc kl__restore_load(struct kl__restore_run *run, struct kl_err *err) {
     KL_TRY(change_catalog(run, op_begin, false, err));
     kl__storages_mark(run->engine);
     run->begun = true;
-    for (size_t i = 0; i < run->n_tables; i++) {
-        const struct kl__restore_table *t = &run->tables[i];
-        if (kl_table_is_stored(t->table) && t->file != 0) {
-            kl__job_set_message(run->job, "Loading %s", t->table->qualified.ptr);
-            KL_TRY(kl__restore_prepare_file(run, t->file, err));
-            KL_TRY(kl__restore_rows(run, t, err));
-        }
-        kl__job_progress(run->job, (double)(i + 1) / (double)(run->n_tables + 1));
-    }
-    if (run->staging_id != 0) {
-        KL_TRY(kl__restore_records(run, err));
-    }
-    if (run->replay != NULL) {
-        kl__job_set_message(run->job, "Loading the log");
-        KL_TRY(kl__replay_rows(run->replay, err));
-    }
-    return kl__restore_changes(run, false, err);
+    kl__restore_find_histories(run);
+    return kl__restore_in_groups(run, KL__RESTORE_LOAD, err);
 }
 
 /* ---- publish ---- */
-
-struct usage_reset {
-    const struct kl__restore_run *run;
-    struct kl__restore_out *out;
-};
-
-static enum kl_rc delete_ledger(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
-    const struct usage_reset *r = ctx;
-    struct kl_key key;
-    if (scope->kind != KL_SCOPE_USER || !kl__restore_has_user(r->run, scope->user)) {
-        return KL_OK;
-    }
-    kl__quota_ledger_key(scope, &key);
-    const struct kl_op op = {.kind = KL_OP_DELETE, .cf = KL_CF_DEAD, .key = kl_key_view(&key)};
-    KL_TRY(kl__restore_out_add(r->out, scope->shard, &op, err));
-    return kl__restore_out_is_full(r->out) ? kl__restore_out_commit(r->out, err) : KL_OK;
-}
-
-/* Makes storage quotas measure the restored users again, because loading a table does not update their usage. An error
- * is only logged, because the tables are visible already. */
-static void reset_usage(const struct kl__restore_run *run) {
-    struct usage_reset r = {run, kl__restore_out_new(run->engine)};
-    struct kl_err err = {0};
-    if (kl__each_partition_in(run->engine, KL_CF_DEAD, KL_USAGE_ID, delete_ledger, &r, &err) != KL_OK ||
-        kl__restore_out_commit(r.out, &err) != KL_OK) {
-        kl_log_warn("backup", "storage quotas may not count the restored data: %s", err.msg);
-    }
-    kl__restore_out_free(r.out);
-}
-
-static bool publishes_user_table(const struct kl__restore_run *run) {
-    for (size_t i = 0; i < run->n_tables; i++) {
-        if (run->tables[i].table->type == KL_TABLE_USER && !run->tables[i].in_place) {
-            return true;
-        }
-    }
-    return false;
-}
 
 enum kl_rc kl__restore_publish(struct kl__restore_run *run,
     enum kl_rc (*op)(struct kl__ddl_change *c, struct kl_err *err), bool pause, struct kl_err *err) {
@@ -278,9 +221,6 @@ enum kl_rc kl__restore_publish(struct kl__restore_run *run,
     }
     KL_TRY(change_catalog(run, op, pause, err));
     run->published = true;
-    if (publishes_user_table(run)) {
-        reset_usage(run);
-    }
     return KL_OK;
 }
 
@@ -300,54 +240,6 @@ enum kl_rc kl__restore_add_table(
     return KL_OK;
 }
 
-static struct kl_slice mark_key(const struct kl__job *job, struct kl_slice table, char key[MARK_BYTES]) {
-    int n = snprintf(key, MARK_BYTES, "%.*s%s%s%.*s", KL_FMT(KL__RESTORED_KEY), kl__job_id(job),
-        table.len > 0 ? "." : "", KL_FMT(table));
-    return kl_slice(key, (size_t)n);
-}
-
-void kl__restore_mark(
-    const struct kl__restore_run *run, struct kl_batch *batch, struct kl_slice table, bool with_files) {
-    char key[MARK_BYTES];
-    kl_batch_put(batch, KL_CF_META, mark_key(run->job, table, key), with_files ? KL__RESTORED_FILES : KL_S("\x01"));
-}
-
-enum kl_rc kl__restore_was_done(
-    const struct kl__restore_run *run, struct kl_slice table, bool *ret, struct kl_err *err) {
-    struct kl_pinned found;
-    char key[MARK_BYTES];
-    enum kl_rc rc =
-        kl_store_get(run->engine->options.store, NULL, KL_CF_META, mark_key(run->job, table, key), &found, err);
-    *ret = rc == KL_OK;
-    if (rc == KL_OK) {
-        kl_pinned_release(&found);
-        kl__job_set_message(run->job, "Restore completed before the server stopped");
-    }
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
-}
-
-void kl__restore_mark_activity(const struct kl__restore_run *run, struct kl_batch *batch, size_t position) {
-    char key[MARK_BYTES], bytes[sizeof(uint64_t) + 1];
-    struct kl_buf value = kl_buf_on(bytes, sizeof(bytes));
-    kl_buf_le64(&value, position);
-    kl_batch_put(batch, KL_CF_META, mark_key(run->job, ACTIVITY_PART, key), kl_buf_view(&value));
-}
-
-/* Sets run->activity_done from the progress marker of an earlier run of the job, if there is one. */
-static enum kl_rc read_activity_mark(struct kl__restore_run *run, struct kl_err *err) {
-    struct kl_pinned found;
-    struct kl_reader r;
-    char key[MARK_BYTES];
-    enum kl_rc rc =
-        kl_store_get(run->engine->options.store, NULL, KL_CF_META, mark_key(run->job, ACTIVITY_PART, key), &found, err);
-    if (rc == KL_OK) {
-        kl_reader_init(&r, found.value);
-        run->activity_done = kl_read_le64(&r);
-        kl_pinned_release(&found);
-    }
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
-}
-
 /* ---- the job ---- */
 
 /* Waits up to HOLDER_NS while the backup is not found and a node is unreachable. The job may have moved to this node
@@ -364,10 +256,11 @@ static void await_holder(const struct kl__restore_run *run, const struct kl_back
     }
 }
 
-/* Opens the backup, and its log for a point-in-time restore. First waits for an unfinished backup job at the same
- * location. That cannot deadlock, because jobs start in submission order, so the backup is already running on another
- * thread. */
-static enum kl_rc open_backup(struct kl__restore_run *run, const char *stage, struct kl_err *err) {
+/* First waits for an unfinished backup job at the same location. That cannot deadlock, because jobs start in submission
+ * order, so the backup is already running on another thread. */
+enum kl_rc kl__restore_open(struct kl__restore_run *run, struct kl_err *err) {
+    char stage[KL_BACKUP_PATH_MAX];
+    kl__backup_stage(run->engine, kl__job_id(run->job), stage);
     struct kl__backup_location *location = kl_xcalloc(1, sizeof(*location));
     while (!*run->stop && kl__backup_in_progress(run->engine, run->location)) {
         nanosleep(&(struct timespec){.tv_nsec = POLL_MS * 1000000}, NULL);
@@ -377,6 +270,7 @@ static enum kl_rc open_backup(struct kl__restore_run *run, const char *stage, st
         await_holder(run, &location->rules);
     }
     rc = rc == KL_OK ? kl__backup_open(run->engine, &location->rules, run->location, stage, &run->backup, err) : rc;
+    run->source = (struct kl__restore_source){run->location, run->backup, run->token + kl__own_group(run->engine)};
     rc = rc == KL_OK ? kl__restore_unlock(run, &location->rules, err) : rc;
     if (rc == KL_OK && run->restore_time_us != 0) {
         /* flush recent commits to the backup's log, so that it covers a very recent target time */
@@ -387,9 +281,7 @@ static enum kl_rc open_backup(struct kl__restore_run *run, const char *stage, st
     return rc;
 }
 
-/* Finishes restoring the history, starts the cleanup of loaded data that was not made visible, and frees the contents
- * of *run. */
-static void run_deinit(struct kl__restore_run *run) {
+void kl__restore_deinit(struct kl__restore_run *run) {
     /* If this node has become a follower, the next leader does the cleanup. */
     bool cleans = run->begun && !run->engine->follows;
     struct kl_err err = {0};
@@ -416,6 +308,7 @@ static void run_deinit(struct kl__restore_run *run) {
     free(run->namespaces.items);
     free(run->users.items);
     free(run->tokens.items);
+    free(run->queries.items);
     free(run->key_lists.items);
     kl__backup_keys_deinit(&run->keys);
     kl_map_deinit(&run->key_list_bytes);
@@ -424,6 +317,10 @@ static void run_deinit(struct kl__restore_run *run) {
     kl_map_deinit(&run->histories);
     kl_map_deinit(&run->erased);
     kl_arena_deinit(&run->arena);
+
+    char stage[KL_BACKUP_PATH_MAX];
+    kl__backup_stage(run->engine, kl__job_id(run->job), stage);
+    kl_dir_remove(stage);
 }
 
 enum kl_rc kl__restore_repeat_erasures(struct kl__restore_run *run,
@@ -471,23 +368,26 @@ static void report_dropped(const struct kl__restore_run *run) {
         run->dropped.n > 1 ? more : "");
 }
 
-enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__restore_run *run,
-    enum kl_rc (*steps)(struct kl__restore_run *run, struct kl_err *err), struct kl_err *err) {
-    char stage[KL_BACKUP_PATH_MAX];
+enum kl_rc kl__restore_init(struct kl_engine *e, struct kl__job *job, struct kl__restore_run *run, struct kl_err *err) {
     run->engine = e;
     run->job = job;
     run->stop = kl__job_stop(job);
-    run->token = kl_random_u64();
     kl_arena_init(&run->arena, KL__RESTORE_TEXT_BYTES);
-    kl__backup_stage(e, kl__job_id(job), stage);
-    enum kl_rc rc = kl__restore_was_done(run, KL_SLICE_NONE, &run->was_done, err);
+    KL_TRY(kl__restore_was_done(run, KL_SLICE_NONE, &run->was_done, err));
+    return kl__restore_read_activity_mark(run, err);
+}
+
+enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__restore_run *run,
+    enum kl_rc (*steps)(struct kl__restore_run *run, struct kl_err *err), struct kl_err *err) {
+    run->token = kl_random_u64();
+    run->task = kl__has_other_groups(e) ? run->task : NULL;
+    enum kl_rc rc = kl__restore_init(e, job, run, err);
     if (run->was_done) {
         /* an earlier run of the job may have stopped after its commit but before resetting the quota usage */
-        reset_usage(run);
+        kl__restore_reset_usage(run);
     }
     if (rc == KL_OK && (!run->was_done || run->continues)) {
-        rc = read_activity_mark(run, err);
-        rc = rc == KL_OK ? open_backup(run, stage, err) : rc;
+        rc = kl__restore_open(run, err);
         rc = rc == KL_OK ? steps(run, err) : rc;
     }
     if (rc == KL_OK) {
@@ -501,7 +401,6 @@ enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__
     if (rc == KL_OK && run->dropped.n > 0) {
         report_dropped(run);
     }
-    run_deinit(run);
-    kl_dir_remove(stage);
+    kl__restore_deinit(run);
     return rc;
 }

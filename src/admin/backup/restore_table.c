@@ -16,7 +16,7 @@
  *   the new table, or empty
  *   the user, or empty
  *   the backup's location */
-#include "admin/backup/restore.h"
+#include "admin/backup/restore_groups.h"
 #include "catalog/privilege.h"
 #include "query/ddl/ddl.h"
 
@@ -162,6 +162,7 @@ static enum kl_rc op_new_table(struct kl__ddl_change *c, struct kl_err *err) {
 static enum kl_rc put_new_table(struct job *j, struct kl_err *err) {
     bool renamed = j->into_name.len > 0;
     KL_TRY(kl__restore_publish(&j->run, op_new_table, false, err));
+    KL_TRY(kl__restore_in_groups(&j->run, KL__RESTORE_FINISH, err));
     const char *closed = j->is_closed ? "; users have no access until ALTER TABLE .. ENABLE ROW LEVEL SECURITY" : "";
     const char *revoked = j->is_revoked ? "; all privileges of users are revoked until you GRANT them" : "";
     if (renamed) {
@@ -190,52 +191,10 @@ static enum kl_rc find_targets(struct job *j, struct kl_err *err) {
     return KL_OK;
 }
 
-static bool has_foreign_keys_now(const struct job *j, const struct kl__restore_table *loaded) {
-    struct kl_cat *cat = kl_catalog_acquire(j->run.engine->options.catalog);
-    const struct kl_table *t = kl_cat_table_by_id(cat, loaded->target_id);
-    bool has = t != NULL && (t->n_foreign_keys > 0 || t->n_children > 0);
-    kl_cat_release(cat);
-    return has;
-}
-
-/* Replaces the rows of the existing tables, one table per commit, with one final commit for all tables that have
- * foreign keys. Skips tables that an earlier run has completed. Then restores the user's streams and calls if
- * requested. */
 static enum kl_rc put_in_place(struct job *j, struct kl_err *err) {
-    unsigned long long rows = 0;
-    const struct kl__restore_table **related =
-        KL_ARENA_ARRAY(&j->run.arena, const struct kl__restore_table *, j->run.n_tables);
-    size_t n_related = 0;
-    uint64_t n = 0;
-    struct kl__in_place request = {.user = j->run.user, .mark = j->name.len == 0 ? KL__MARK_TABLES : KL__MARK_JOB};
-    if (related == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
-    for (size_t i = 0; i < j->run.n_tables; i++) {
-        const struct kl__restore_table *t = &j->run.tables[i];
-        struct kl_slice part = j->name.len == 0 ? t->table->qualified : KL_SLICE_NONE;
-        bool done = false;
-        if (part.len > 0) {
-            KL_TRY(kl__restore_was_done(&j->run, part, &done, err));
-        }
-        if (!done && has_foreign_keys_now(j, t)) {
-            related[n_related++] = t;
-        } else if (!done) {
-            kl__job_set_message(j->run.job, "Replacing the rows of %s", t->table->qualified.ptr);
-            request.loaded = &t;
-            request.n = 1;
-            KL_TRY(kl__restore_in_place(&j->run, &request, &n, err));
-            rows += n;
-        }
-    }
-    if (n_related > 0) {
-        kl__job_set_message(j->run.job, "Replacing the rows of %zu table(s) with foreign keys", n_related);
-        request.loaded = related;
-        request.n = n_related;
-        KL_TRY(kl__restore_in_place(&j->run, &request, &n, err));
-        rows += n;
-    }
-    KL_TRY(kl__restore_activity(&j->run, j->run.user, 0, err));
+    j->run.is_by_table = true;
+    KL_TRY(kl__restore_in_groups(&j->run, KL__RESTORE_FINISH, err));
+    unsigned long long rows = j->run.rows;
     if (j->name.len > 0) {
         kl__job_set_message(j->run.job, "Restored %llu row(s) of %s", rows, j->run.tables[0].table->qualified.ptr);
     } else {
@@ -267,6 +226,7 @@ static enum kl_rc restore_table(struct kl__restore_run *run, struct kl_err *err)
     struct job *j = KL_CONTAINER_OF(run, struct job, run);
     if (run->was_done) {
         KL_TRY(kl__restore_find_erased(run, err));
+        KL_TRY(kl__restore_in_groups(run, KL__RESTORE_FINISH, err));
         return kl__restore_repeat_erasures(run, is_target, err);
     }
     if (j->name.len == 0) {
@@ -293,7 +253,7 @@ static enum kl_rc restore_table(struct kl__restore_run *run, struct kl_err *err)
 }
 
 static enum kl_rc run_restore_table(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
-    struct job j = {0};
+    struct job j = {.run.task = &kl__restore_task};
     read_subject(&j, kl__backup_split_subject(job, &j.run.keyring));
     /* If the statement names no user, the table may be SHARED. The job then continues after its commit, to repeat the
      * erasures in the restored table. */

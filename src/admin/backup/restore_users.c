@@ -3,7 +3,7 @@
  *
  * In existing tables, each user's rows are replaced in one commit. If the backup was made by BACKUP USER, missing
  * accounts and tables are created first, so that a tenant can move to another server. */
-#include "admin/backup/restore.h"
+#include "admin/backup/restore_groups.h"
 #include "modules/users/erasure.h"
 #include "modules/users/users.h"
 #include "query/ddl/ddl.h"
@@ -114,56 +114,28 @@ static enum kl_rc choose_users(struct kl__restore_run *run, struct kl_err *err) 
     return KL_OK;
 }
 
-/* Restores the rows of request->user in the existing tables, and then the user's durable streams and agent calls. */
-static enum kl_rc restore_user(
-    struct kl__restore_run *run, const struct kl__in_place *request, size_t position, struct kl_err *err) {
-    uint64_t rows;
-    bool done;
-    KL_TRY(kl__restore_was_done(run, request->user, &done, err));
-    kl__job_set_message(run->job, "Restoring user '%.*s'", KL_FMT(request->user));
-    if (!done && request->n > 0) {
-        KL_TRY(kl__restore_in_place(run, request, &rows, err));
-    }
-    return kl__restore_activity(run, request->user, position, err);
-}
-
 enum kl_rc kl__restore_users(struct kl__restore_run *run, struct kl_err *err) {
-    struct kl__in_place request = {.mark = KL__MARK_USER};
     size_t n_dropped = 0;
     run->with_activity = true;
     KL_TRY(kl__restore_find(run, is_wanted, add_definition, err));
     KL_TRY(choose_users(run, err));
     KL_TRY(kl__restore_match_tables(run, creates_missing(run), err));
-    const struct kl__restore_table **existing =
-        KL_ARENA_ARRAY(&run->arena, const struct kl__restore_table *, run->n_tables + 1);
-    if (existing == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
     for (struct kl__restore_table *t = run->tables; t < run->tables + run->n_tables; t++) {
         char part[PART_BYTES];
         /* Do not replace the rows of a table that an earlier run of the job created, because users may have written to
          * it since. */
-        bool was_created;
-        KL_TRY(kl__restore_was_done(run, created_part(t->table, part), &was_created, err));
+        KL_TRY(kl__restore_was_done(run, created_part(t->table, part), &t->is_kept, err));
         t->with_history = true;
-        if (t->in_place && !was_created) {
-            existing[request.n++] = t;
-        }
     }
-    request.loaded = existing;
     KL_TRY(kl__restore_load(run, err));
     if (creates_missing(run)) {
         KL_TRY(kl__restore_publish(run, op_create, true, err));
         kl_tokens_touch(run->engine->options.tokens);
         kl__admins_changed(run->engine);
     }
-    for (size_t i = 0; i < run->users.n; i++) {
-        request.user = run->users.items[i].name;
-        if (run->is_pattern && kl__is_dropped(run->engine, request.user)) {
-            n_dropped++;
-        } else {
-            KL_TRY(restore_user(run, &request, run->users.items[i].position, err));
-        }
+    KL_TRY(kl__restore_in_groups(run, KL__RESTORE_FINISH, err));
+    for (size_t i = 0; run->is_pattern && i < run->users.n; i++) {
+        n_dropped += kl__is_dropped(run->engine, run->users.items[i].name);
     }
     kl_autofree char *skipped = kl_xprintf(", and skipped %zu dropped or missing user(s)", n_dropped);
     kl__job_set_message(run->job, "Restored %zu user(s) in %zu table(s)%s", run->users.n - n_dropped, run->n_tables,

@@ -1,6 +1,6 @@
 /* Implements kalamdb-server --verify-backup. It checks every file against its checksum, and then decodes every record
  * as a restore would. It writes nothing and needs no running server. */
-#include "admin/backup/backup.h"
+#include "admin/backup/parts.h"
 #include "admin/backup/backup_queries.h"
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/log_dir.h"
@@ -226,7 +226,7 @@ static enum kl_rc verify_table(struct verify *v, const struct kl__backup_definit
     kl_map_init(&v->users);
     v->rows = v->archived = v->dead = 0;
     v->in_partition = false;
-    v->tables++;
+    v->tables += v->backup->info.group == 0;
     enum kl_rc rc = d->file != 0 ? verify_rows(v, d->file, err) : KL_OK;
     if (rc == KL_OK) {
         describe_table(v);
@@ -351,6 +351,25 @@ static void describe_backup(const struct verify *v) {
     kl_buf_deinit(&timestamp);
 }
 
+/* Verifies the part of another group, and adds its size to the totals. */
+static enum kl_rc verify_part(struct verify *v, const struct kl_backup_part *part, uint32_t *n_files,
+    unsigned long long *bytes, struct kl_err *err) {
+    __attribute__((cleanup(kl__part_close))) struct kl__open_part opened;
+    struct kl_backup *whole = v->backup;
+    KL_TRY(kl__part_open(NULL, whole->path, part, &opened, err));
+    *n_files += kl_backup_n_files(opened.backup);
+    *bytes += kl_backup_bytes(opened.backup);
+    report(v, "Part of group %u", part->group);
+
+    v->backup = opened.backup;
+    v->commits = 0;
+    enum kl_rc rc = verify_files(v, err);
+    rc = rc == KL_OK ? kl__backup_definitions(v->backup, verify_definition, v, err) : rc;
+    rc = rc == KL_OK ? verify_log(v, err) : rc;
+    v->backup = whole;
+    return rc;
+}
+
 /* Verifies the checksums, records and log of the backup, and reports the totals. */
 static enum kl_rc verify_all(struct verify *v, const struct kl_offline_keyring *keyring, struct kl_err *err) {
     uint32_t n_files = kl_backup_n_files(v->backup);
@@ -365,6 +384,7 @@ static enum kl_rc verify_all(struct verify *v, const struct kl_offline_keyring *
         KL_TRY(kl_backup_unlock(v->backup, &keys, err));
     }
 
+    KL_TRY(kl__backup_require_whole(v->backup, err));
     describe_backup(v);
     KL_TRY(verify_files(v, err));
     if (keyring == NULL && v->backup->is_encrypted) {
@@ -376,6 +396,9 @@ static enum kl_rc verify_all(struct verify *v, const struct kl_offline_keyring *
 
     KL_TRY(kl__backup_definitions(v->backup, verify_definition, v, err));
     KL_TRY(verify_log(v, err));
+    for (size_t i = 0; i < v->backup->info.n_parts; i++) {
+        KL_TRY(verify_part(v, &v->backup->info.parts[i], &n_files, &bytes, err));
+    }
     v->to->progress(v->to->ctx, 1);
     if (keys.destroyed.count > 0) {
         report(v, "%zu erased user(s) cannot be decrypted", keys.destroyed.count);

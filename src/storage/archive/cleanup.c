@@ -234,7 +234,7 @@ static enum kl_rc resume_cleanup(void *ctx, uint32_t id, struct kl_err *err) {
 }
 
 enum kl_rc kl__cleanup_resume(struct kl_engine *e, struct kl_snapshot *snap, struct kl_err *err) {
-    return each_record(e, snap, resume_cleanup, e, err);
+    return kl__owns_global_data(e) ? each_record(e, snap, resume_cleanup, e, err) : KL_OK;
 }
 
 /* ---- listing files that are awaiting cleanup ---- */

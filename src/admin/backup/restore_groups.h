@@ -1,0 +1,47 @@
+/* The phases of a restore that each Raft group performs on the shards that it owns. A single server owns all shards.
+ *
+ * The job runs in group 0, which makes all decisions and catalog changes. For each phase, it sends a *plan* to the
+ * other groups in a task. They open the backup themselves, and keep nothing in memory between the phases. The cleanup
+ * records of the loaded ids protect that data from sweeps in every group. Only group 0 starts cleanups, so a restart of
+ * another group does not discard what it has loaded.
+ *
+ *     plan     phase u8 | s location | s keyring | s user | s shards | s digest of the manifest | target time i64 |
+ *              token u64 | staging id u32 | flags u8 | count u32 | id u32 of each new topic | tables
+ *     table    s qualified name | id u32 | target id u32 | flags u8 | history start i64 | last rewrite i64
+ *     result   segment files u64 | partitions u64 | rows u64 | lost versions u64
+ *
+ * All functions block. */
+#ifndef KL_ADMIN_BACKUP_RESTORE_GROUPS_H
+#define KL_ADMIN_BACKUP_RESTORE_GROUPS_H
+
+#include "admin/backup/parts.h"
+#include "admin/backup/restore.h"
+
+enum kl__restore_phase {
+    KL__RESTORE_LOAD,   /* loads the backup, its parts and their logs under the invisible ids */
+    KL__RESTORE_FINISH, /* after any publication: replaces the rows of existing tables, streams and agent calls */
+};
+enum { KL__PLAN_PATTERN = 1, KL__PLAN_ACTIVITY = 2, KL__PLAN_BY_TABLE = 4, KL__PLAN_PUBLISHED = 8, KL__PLAN_DONE = 16 };
+enum { KL__PLAN_HISTORY = 1, KL__PLAN_IN_PLACE = 2, KL__PLAN_KEPT = 4 };
+
+/* Returns true for RESTORE TABLE of a SHARED table, which needs neither other groups nor the backup's parts. */
+static inline bool kl__restore_is_shared_table(const struct kl__restore_run *run) {
+    return run->namespaces.n == 0 && run->n_tables == 1 && run->tables[0].table->type == KL_TABLE_SHARED;
+}
+/* Runs a phase in all groups that it concerns, and adds their counters to *run (restore_groups.c). */
+enum kl_rc kl__restore_in_groups(struct kl__restore_run *run, enum kl__restore_phase phase, struct kl_err *err);
+/* The work of the groups other than 0 (restore_task.c). */
+extern const struct kl__task_kind kl__restore_task;
+
+/* ---- one group's work (restore_shards.c) ---- */
+/* Performs KL__RESTORE_LOAD, and adds the standing queries of the parts to run->queries. */
+enum kl_rc kl__restore_load_shards(struct kl__restore_run *run, struct kl_err *err);
+/* Adds the standing queries of the parts to run->queries, without loading any data. */
+enum kl_rc kl__restore_find_queries(struct kl__restore_run *run, struct kl_err *err);
+/* Performs KL__RESTORE_FINISH. Skips what an earlier run of the job has completed. */
+enum kl_rc kl__restore_finish_shards(struct kl__restore_run *run, struct kl_err *err);
+/* Makes storage quotas measure the restored users again, because loading a table does not update their usage. An error
+ * is only logged, because the tables are visible already. */
+void kl__restore_reset_usage(const struct kl__restore_run *run);
+
+#endif
