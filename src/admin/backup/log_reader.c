@@ -12,15 +12,16 @@
  * writes all commits, but for at most DRAIN_NS.
  *
  * In a cluster, the leader reads the cluster's log, which all nodes retain. A new leader resumes like a server after a
- * restart, even if the backup is on another node (peer.h). If that node stays unreachable, a new backup is started. */
+ * restart, even if the backup is on another node (peer.h). If that node stays unreachable, a new backup is started.
+ * log_groups.h describes the differences with several Raft groups. */
+#include "admin/backup/log_groups.h"
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/log_blocks.h"
 #include "admin/backup/restore.h"
 #include "admin/backup/schedule.h"
 #include "admin/state.h"
 #include "cluster/history.h"
-#include "log/log.h"
-#include "storage/shard/shard_map.h"
+#include "log/filter.h"
 #include "store/scrub.h"
 #include "system/state.h"
 
@@ -57,6 +58,8 @@ struct reader {
     /* start time of the last backup whose log could not be continued; prevents requesting a new backup more than once
      * for the same backup */
     int64_t abandoned_us;
+    bool has_ended; /* the log at `location` cannot continue, for the reason in read_err */
+    struct kl__move_watch moves;
     bool is_due; /* write the next file without waiting for FILE_NS to pass */
     bool seen;
     struct kl__log_encryption encryption; /* used if there is a master key */
@@ -92,6 +95,7 @@ static void reader_stop(struct reader *r) {
     kl_tail_free(r->tail);
     r->tail = NULL;
     r->index = 0;
+    r->records_end = 0;
     r->read_rc = KL_OK;
     kl_buf_deinit(&r->records);
     kl_buf_init(&r->records, 0);
@@ -137,7 +141,6 @@ static enum kl_rc reader_start(struct pass *p, struct reader *r, const char *loc
     struct kl__backup_summary summary;
     struct kl_cluster *cluster = p->engine->cluster;
     size_t n;
-    reader_stop(r);
     KL_TRY(kl__backup_read_summary(p->engine, p->rules, location, &summary, err));
     if (summary.log_id != (cluster != NULL ? kl_cluster_log_id(cluster) : 0)) {
         return kl_fail(err, KL_E_END, "the cluster was created or recovered since the last backup");
@@ -200,7 +203,7 @@ static enum kl_rc save_file(struct pass *p, const struct reader *r, const struct
 }
 
 /* Buffers a log entry for the next log file, and saves the contents of the FILE columns that it references. `next` is
- * the position after the entry. Returns KL_E_NOT_FOUND if the entry is a restore after which the log cannot
+ * the position after the entry. Returns KL_E_NOT_FOUND if the entry is a restore or a move after which the log cannot
  * continue. */
 static enum kl_rc append_entry(
     struct pass *p, struct reader *r, struct kl_slice bytes, uint64_t next, struct kl_err *err) {
@@ -208,15 +211,26 @@ static enum kl_rc append_entry(
     struct kl_op op;
     enum kl_rc rc;
     int64_t read_us = r->read_us;
+    /* A part needs only its users' commits. A new table definition marks the point where a replay to an earlier time
+     * must stop, even if this group's clock is behind. */
+    bool is_main = kl__owns_global_data(p->engine), is_needed = is_main;
     KL_TRY(kl_entry_open(bytes, &e, err));
     while ((rc = kl_entry_section(&e, err)) == KL_OK) {
         read_us = KL_MAX(read_us, e.time_us);
+        is_needed |= e.shard >= KL_SHARD_USER0;
         while ((rc = kl_entry_op(&e, &op, err)) == KL_OK) {
             r->is_due |= p->engine->cluster != NULL && is_erasure(&op);
             if (ends_log(&op)) {
                 return kl_fail(err, KL_E_NOT_FOUND, "the database was restored since the last backup");
             }
-            KL_TRY(save_file(p, r, &op, err));
+            if (kl_op_has_kind(&op, KL_META_PLACEMENT)) {
+                r->read_us = read_us;
+                return kl_fail(err, KL_E_NOT_FOUND, "a shard was moved since the last backup");
+            }
+            is_needed |= kl_op_has_kind(&op, KL_META_TABLE);
+            if (is_main || e.shard >= KL_SHARD_USER0) {
+                KL_TRY(save_file(p, r, &op, err));
+            }
         }
         if (rc != KL_E_END) {
             return rc;
@@ -225,7 +239,9 @@ static enum kl_rc append_entry(
     if (rc != KL_E_END) {
         return rc;
     }
-    kl__log_encode_record(&r->records, next, bytes);
+    if (is_needed) {
+        kl__log_encode_record(&r->records, next, bytes);
+    }
     r->records_end = next;
     r->read_us = read_us;
     return r->records.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
@@ -278,7 +294,7 @@ static enum kl_rc read_file(struct pass *p, struct reader *r, struct kl_err *err
 /* Writes the buffered records as a log file, and starts the next file. */
 static enum kl_rc put_file(struct pass *p, struct reader *r, int64_t until_us, struct kl_err *err) {
     /* After an error, the cursor may be past a commit that is not buffered. */
-    uint64_t next = r->read_rc == KL_OK ? position_of(r) : r->records_end;
+    uint64_t next = r->read_rc == KL_OK ? position_of(r) : KL_MAX(r->records_end, r->first);
     const struct kl__log_file file = {.first = r->first, .next = next, .until_us = until_us};
     KL_TRY(open_log_dir(p, r, err));
     if (p->engine->options.user_keys == NULL) {
@@ -296,14 +312,18 @@ static enum kl_rc put_file(struct pass *p, struct reader *r, int64_t until_us, s
     return KL_OK;
 }
 
-static bool has_records(const struct reader *r) { return r->records.len > 0 && !r->records.failed; }
+/* Returns true if a log file would add information. With several groups, even an empty one does, because a restore
+ * needs every log to reach its target time. */
+static bool needs_file(const struct pass *p, const struct reader *r) {
+    return (r->records.len > 0 || (has_log(r) && kl__has_other_groups(p->engine))) && !r->records.failed;
+}
 
 /* Writes the commits that were read before the error r->read_rc, stops the reader, and returns that error. A failed
  * write is retried in later passes, but only for UNREACHABLE_NS, because it delays the next backup. */
 static enum kl_rc stop_after_error(struct pass *p, struct reader *r, struct kl_err *err) {
     enum kl_rc rc = r->read_rc;
     bool can_read_again = p->engine->cluster != NULL && rc != KL_E_NOT_FOUND;
-    if (has_records(r) && !can_read_again) {
+    if (needs_file(p, r) && !can_read_again) {
         if (put_file(p, r, r->read_us, err) == KL_OK) {
             set_logged_until(p->engine, r, r->read_us);
         } else if (r->failing_ns == 0 || kl_clock_mono_ns() - r->failing_ns < UNREACHABLE_NS) {
@@ -336,7 +356,7 @@ static enum kl_rc catch_up(struct pass *p, struct reader *r, struct kl_err *err)
             r->read_err = *err;
             break;
         }
-        if (full || p->flush || (old && r->records.len > 0)) {
+        if (full || p->flush || (old && needs_file(p, r))) {
             rc = put_file(p, r, now_us, err);
             if (rc != KL_OK) {
                 /* KL_E_NOT_FOUND here means that the backup's directory is missing. Return KL_E_IO instead, because
@@ -369,16 +389,18 @@ static struct reader *find_reader(struct kl__log_readers *all, const struct kl_b
     return all->all = r;
 }
 
+/* Requests a backup that replaces the newest one, unless that was done or must wait. On entry, *err has the reason. */
 static enum kl_rc request_new_backup(
     struct pass *p, struct reader *r, const struct kl_backup_schedule *s, struct kl_err *err) {
-    if (r->abandoned_us == s->success_us) {
-        return KL_OK;
+    const struct kl_err reason = *err;
+    enum kl_rc rc =
+        r->abandoned_us == s->success_us ? KL_E_AGAIN : kl__log_request_backup(p->engine, s, &r->moves, err);
+    if (rc == KL_OK) {
+        kl_log_warn(TARGET, "backup schedule %s: starting a new backup because the backup log cannot be continued: %s",
+            r->schedule, reason.msg);
+        r->abandoned_us = s->success_us;
     }
-    kl_log_warn(TARGET, "backup schedule %s: starting a new backup because the backup log cannot be continued: %s",
-        r->schedule, err->msg);
-    KL_TRY(kl__schedule_run_now(p->engine, s, err));
-    r->abandoned_us = s->success_us;
-    return KL_OK;
+    return rc == KL_E_AGAIN ? KL_OK : rc;
 }
 
 static enum kl_rc load_rules(struct pass *p, struct kl_err *err) {
@@ -392,13 +414,25 @@ static enum kl_rc load_rules(struct pass *p, struct kl_err *err) {
 /* Copies new commits to the log of the schedule's newest backup. Requests a new backup if that log cannot continue. */
 static enum kl_rc advance_log(
     struct pass *p, struct reader *r, const struct kl_backup_schedule *s, struct kl_err *err) {
-    char location[KL_BACKUP_PATH_MAX];
-    if (kl__has_other_groups(p->engine)) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "a cluster with several groups does not support backups yet");
-    }
+    char whole[KL_BACKUP_PATH_MAX], location[KL_BACKUP_PATH_MAX];
     KL_TRY(load_rules(p, err));
-    KL_TRY(kl__schedule_path(p->engine, p->rules, s, s->success_us, location, err));
-    enum kl_rc rc = strcmp(location, r->location) != 0 ? reader_start(p, r, location, err) : KL_OK;
+    KL_TRY(kl__schedule_path(p->engine, p->rules, s, s->success_us, whole, err));
+    KL_TRY(kl__part_location(whole, kl__own_group(p->engine), location, err));
+    enum kl_rc rc = KL_OK;
+    if (strcmp(location, r->location) != 0) {
+        bool has_part = true;
+        reader_stop(r);
+        r->has_ended = false;
+        if (!kl__owns_global_data(p->engine)) {
+            KL_TRY(kl__log_has_part(p->engine, p->rules, whole, &has_part, err));
+        }
+        if (has_part) {
+            rc = reader_start(p, r, location, err);
+        } else {
+            snprintf(r->location, sizeof(r->location), "%s", location);
+        }
+    }
+
     if (rc == KL_E_END) {
         rc = KL_E_NOT_FOUND;
     } else if (rc != KL_OK) {
@@ -408,13 +442,17 @@ static enum kl_rc advance_log(
     }
     kl__log_dir_close(p->dir);
     p->dir = NULL;
-    if (rc != KL_E_NOT_FOUND) {
+    if (rc == KL_E_NOT_FOUND) {
+        /* Remember the backup's location, so that the log reader does not start on this backup again. */
+        snprintf(r->location, sizeof(r->location), "%s", location);
+        r->has_ended = true;
+        r->read_err = *err;
+    }
+    if (!r->has_ended) {
         return rc;
     }
-    KL_TRY(request_new_backup(p, r, s, err));
-    /* Remember the backup's location, so that the log reader does not start on this backup again. */
-    snprintf(r->location, sizeof(r->location), "%s", location);
-    return KL_OK;
+    *err = r->read_err;
+    return request_new_backup(p, r, s, err);
 }
 
 /* Returns the first log position that the reader still needs, or UINT64_MAX if it needs none. A cluster does not retain
@@ -466,7 +504,7 @@ static enum kl_rc poll_schedule(void *ctx, const struct kl_backup_schedule *s, s
 /* Makes one attempt to write the buffered commits of the schedules that were paused or dropped. */
 static void flush_unseen(struct pass *p) {
     for (struct reader *r = p->engine->admin->log_readers->all; r != NULL; r = r->next) {
-        if (r->seen || !has_records(r) || p->engine->follows) {
+        if (r->seen || !needs_file(p, r) || p->engine->follows) {
             continue;
         }
         struct kl_err err;

@@ -1,4 +1,5 @@
 /* The module descriptor of backups, restores and backup schedules. */
+#include "admin/backup/log_groups.h"
 #include "admin/backup/restore_groups.h"
 #include "admin/backup/peer.h"
 #include "admin/backup/schedule.h"
@@ -33,7 +34,7 @@ const struct kl__module kl__backups_module = {
             {kl__log_readers_poll, POLL_MS, POLL_MS, KL__ON_LEADER},
             {kl__backup_snapshot_expire, EXPIRE_MS, EXPIRE_MS, KL__ON_ALL_NODES},
         },
-    .services = {&kl__backup_requests},
+    .services = {&kl__backup_requests, &kl__backup_log_service},
     .init = init,
     .stop = stop,
     .flush = kl__log_readers_final_flush,

@@ -502,7 +502,13 @@ static enum kl_rc check_restore_time(const struct kl__replay *r, struct kl_err *
         return KL_E_EXEC;
     }
     int64_t until_us = r->files[r->n_files - 1].until_us;
-    return r->run->restore_time_us <= until_us ? KL_OK : fail_with_time("the backup's log ends at", until_us, err);
+    if (r->run->restore_time_us <= until_us) {
+        return KL_OK;
+    }
+    bool has_groups = kl_backup_info(r->run->backup)->n_parts > 0 || r->run->task != NULL;
+    return fail_with_time(has_groups ? "the backup's log, which does not continue across a shard move, ends at"
+                                     : "the backup's log ends at",
+        until_us, err);
 }
 
 enum kl_rc kl__replay_open(

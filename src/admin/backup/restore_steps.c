@@ -1,4 +1,5 @@
 /* The steps that all kinds of restore share. See restore.h. */
+#include "admin/backup/log_groups.h"
 #include "admin/backup/restore_groups.h"
 #include "admin/backup/replay.h"
 #include "admin/backup/schedule.h"
@@ -275,6 +276,9 @@ enum kl_rc kl__restore_open(struct kl__restore_run *run, struct kl_err *err) {
     if (rc == KL_OK && run->restore_time_us != 0) {
         /* flush recent commits to the backup's log, so that it covers a very recent target time */
         kl__log_readers_flush(run->engine);
+        if (run->task != NULL && kl__owns_global_data(run->engine)) {
+            kl__log_flush_groups(run->engine);
+        }
         rc = kl__replay_open(run, &location->rules, &run->replay, err);
     }
     free(location);
