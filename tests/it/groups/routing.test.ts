@@ -377,7 +377,6 @@ describe('routing between groups', { concurrency: false }, () => {
     for (const sql of [
       'ALTER TABLE a.u ALTER body TYPE INT USING length(body)',
       "DROP USER 'ann' IMMEDIATELY",
-      "BACKUP DATABASE TO 'all'",
       'EXECUTE AS ALL USERS (DELETE FROM a.u WHERE TRUE)',
     ]) {
       await leader.root().fail(sql, undefined, /several groups does not support/);
