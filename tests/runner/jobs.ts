@@ -88,6 +88,17 @@ function nodeJobs(bundles: string, suite: string, directory: string, long: boole
   });
 }
 
+/** Returns jobs such as `sharded/joins`, which repeat the SQL tests with two Raft groups. */
+function shardedJobs(bundles: string): Job[] {
+  return sqlJobs(bundles)
+    .filter((job) => job.command.at(-1)!.endsWith('.slt'))
+    .map((job) => ({
+      ...job,
+      name: job.name.replace('sql/', 'sharded/'),
+      command: [...job.command.slice(0, -1), '--groups', ...job.command.slice(-1)],
+    }));
+}
+
 /** Returns jobs such as `encrypted/backup/verify`, which repeat the crash and backup tests with a master key. */
 function encryptedJobs(bundles: string, long: boolean): Job[] {
   const repeated = long
@@ -106,6 +117,7 @@ export function findJobs(build: string, bundles: string, long: boolean): Job[] {
     { name: 'check', command: ['node_modules/.bin/tsx', 'scripts/check.ts'], count: countSummaryLine },
     ...nativeJobs(build),
     ...sqlJobs(bundles),
+    ...(long ? shardedJobs(bundles) : []),
     ...encryptedJobs(bundles, long),
     ...Object.entries({ ...suites, ...longSuites }).flatMap(([suite, path]) => nodeJobs(bundles, suite, path, long)),
   ];

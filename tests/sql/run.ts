@@ -1,6 +1,7 @@
 // Runs sqllogictest files over HTTP and ends with "N passed, N failed". README.md describes the format.
 //
 //   tsx tests/sql/run.ts FILE...       runs these files
+//   tsx tests/sql/run.ts --groups FILE...   runs them once, through a Raft group that owns no user shard
 //   tsx tests/sql/run.ts --self-test   runs the tests of the runner itself
 //
 // Each file runs as root on a new server, three times: with the executor that the server chooses, with every SELECT in
@@ -8,6 +9,7 @@
 // combinations. KL_SQL_FAILURES (20) limits the failures that are shown for each file.
 import { readFileSync } from 'node:fs';
 import { basename } from 'node:path';
+import { startGroups } from '../it/lib/groups.js';
 import type { Client, Reply } from '../it/lib/http.js';
 import { Random, seeded } from '../it/lib/random.js';
 import { Server } from '../it/lib/server.js';
@@ -128,6 +130,7 @@ export async function runSteps(steps: Step[], target: Target): Promise<Outcome> 
 interface Variant {
   executor: string;
   tier: Tier;
+  hasGroups?: boolean;
 }
 const defaultVariants: Variant[] = [
   { executor: 'auto', tier: 'hot' },
@@ -151,18 +154,35 @@ function selectedVariants(): Variant[] {
   );
 }
 
+/** Starts the servers of a run. The first one receives the statements. */
+async function startServers(variant: Variant): Promise<Server[]> {
+  const config = { 'execution.executor': variant.executor };
+  const single = await Server.start({ config });
+  if (!variant.hasGroups) {
+    return [single];
+  }
+  await single.stop(); // a former single server has 8 shards to move instead of 256
+  const servers = (await startGroups([1, 1], config, { dataDir: single.dataDir })).groups.flat();
+  const root = servers[0].root();
+  for (const [shard] of await root.rows('SELECT shard_id FROM system.shards')) {
+    await root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP 1`);
+  }
+  return servers;
+}
+
 async function runFile(file: string, variant: Variant, random: Random): Promise<Outcome> {
   // The names for skipif and onlyif: the server, the SQL dialect that it follows, the executor and the tier.
   const names = ['kalamdb', 'postgresql', `kalamdb-${variant.executor}`, `kalamdb-${variant.tier}`];
-  const steps = parse(readFileSync(file, 'utf8'), names);
-  const server = await Server.start({ config: { 'execution.executor': variant.executor } });
+  const steps = parse(readFileSync(file, 'utf8'), variant.hasGroups ? [...names, 'kalamdb-groups'] : names);
+  const servers = await startServers(variant);
+  const [server] = servers;
   try {
     const archiver = new Archiver(server.root(), variant.tier, random);
     const outcome = await runSteps(steps, new ServerTarget(server, archiver));
-    await server.stop();
+    await Promise.all(servers.map((node) => node.stop()));
     return outcome;
   } catch (e) {
-    await server.kill().catch(() => undefined);
+    await Promise.allSettled(servers.map((node) => node.kill()));
     throw e;
   }
 }
@@ -185,8 +205,9 @@ if (args[0] === '--self-test') {
   report('the runner', await selfTests());
 } else {
   const { seed } = seeded('archived rows');
-  for (const variant of selectedVariants()) {
-    for (const file of args) {
+  const hasGroups = args[0] === '--groups';
+  for (const variant of hasGroups ? [{ ...defaultVariants[0], hasGroups }] : selectedVariants()) {
+    for (const file of args.slice(hasGroups ? 1 : 0)) {
       const outcome = await runFile(file, variant, new Random(seed)).catch((e: Error) => ({
         passed: 0,
         failures: [{ line: 0, text: e.message }],
