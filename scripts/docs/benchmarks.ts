@@ -3,6 +3,7 @@ import { existsSync, readFileSync } from 'node:fs';
 import { dirname, join, relative } from 'node:path';
 import { type Bar, barChart } from './bar_chart.js';
 import { DATA_FILE, type Published, type Run, valueOf } from './benchmark_data.js';
+import { GROUPS_FILE, type GroupResults, groupsSection } from './benchmark_groups.js';
 import { SCALE_FILE, type Scale, scaleSection } from './benchmark_users.js';
 import { COSTS, KALAMDB, type Metric, SECTIONS, type System, type Workload } from './benchmark_workloads.js';
 import { slugify } from './markdown.js';
@@ -185,11 +186,16 @@ function page(data: Published, comparisons: Comparison[], scale: string[]): stri
 }
 
 /** Returns the page, followed by its charts, with paths relative to the repository. Throws if a value is missing. */
-export function renderBenchmarks(data: Published, scale?: Scale): { path: string; text: string }[] {
+export function renderBenchmarks(
+  data: Published,
+  scale?: Scale,
+  groups?: GroupResults,
+): { path: string; text: string }[] {
   const comparisons = Object.values(SECTIONS)
     .flat()
     .flatMap((workload) => compare(data, workload));
   const { paragraphs = [], charts = [] } = scale ? scaleSection(scale) : {};
+  if (groups) paragraphs.push(...groupsSection(groups));
   return [
     { path: PAGE, text: `${page(data, comparisons, paragraphs).join('\n\n')}\n` },
     ...comparisons.map((c) => ({ path: chartPath(c), text: barChart(captionOf(c.metric), barsOf(c)) })),
@@ -200,7 +206,8 @@ export function renderBenchmarks(data: Published, scale?: Scale): { path: string
 /** Returns the path and the content of each generated file. `root` is the repository's directory. */
 export function benchmarkFiles(root: string): { path: string; text: string }[] {
   if (!existsSync(join(root, DATA_FILE))) throw new Error(`${DATA_FILE} does not exist: run make bench-page`);
-  const data = JSON.parse(readFileSync(join(root, DATA_FILE), 'utf8')) as Published;
-  const scale = JSON.parse(readFileSync(join(root, SCALE_FILE), 'utf8')) as Scale;
-  return renderBenchmarks(data, scale).map(({ path, text }) => ({ path: join(root, path), text }));
+  const read = <T>(file: string) => JSON.parse(readFileSync(join(root, file), 'utf8')) as T;
+  const groups = existsSync(join(root, GROUPS_FILE)) ? read<GroupResults>(GROUPS_FILE) : undefined;
+  const files = renderBenchmarks(read<Published>(DATA_FILE), read<Scale>(SCALE_FILE), groups);
+  return files.map(({ path, text }) => ({ path: join(root, path), text }));
 }

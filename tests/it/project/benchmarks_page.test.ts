@@ -67,6 +67,26 @@ test('the page follows the prose rules', () => {
   assert.deepEqual(checkFile(path, text, new Set()), []);
 });
 
+test('the section on groups appears only with results, and marks a missed target', () => {
+  assert.doesNotMatch(render({})[0]!.text, /number of groups/);
+  const { path, text } = renderBenchmarks(importResults(outputs()), undefined, {
+    date: '2026-01-02',
+    cores: 2,
+    users: 100,
+    rows: 1000,
+    rate: 500,
+    stages: [
+      { groups: 1, cpu_us: 100, store_mb: 20 },
+      { groups: 4, cpu_us: 110, store_mb: 30 },
+    ],
+    idle: { alone_percent: 0.5, others_busy_percent: 1 },
+    moves: { count: 10, longest_ms: 40, p99_before_ms: 2, p99_during_ms: 3 },
+  })[0]!;
+  assert.ok(text.includes('| 1.1× | 1.25× | Yes |'));
+  assert.ok(text.includes('| 1.5× | 1.35× | No |'));
+  assert.deepEqual(checkFile(path, text, new Set()), []);
+});
+
 test('a missing or zero value is rejected', () => {
   assert.throws(() => render({ 'live.redis-stream': { p50_us: 1 } }), /live\.redis-stream has no value for p99_us/);
   assert.throws(() => render({ 'select1.postgresql': { p50_us: 0 } }), /select1\.postgresql has the invalid value 0/);
