@@ -80,7 +80,8 @@ void kl__groups_start_threads(struct kl_engine *e) {
         kl__position_main, kl__streams_main, kl__tasks_main, NULL};
     kl__groups_thread *const *mains = kl__owns_global_data(e) ? in_group0 : in_others;
     struct kl__groups_layer *g = e->sharding->layer;
-    if (!kl__has_other_groups(e) || !g->is_open) {
+    /* Feed entries may remain to be trimmed after the last other group was removed. */
+    if ((!kl__has_other_groups(e) && !e->sharding->has_feed) || !g->is_open) {
         return;
     }
     pthread_mutex_lock(&e->sharding->lock);

@@ -177,9 +177,10 @@ static bool ends_log(const struct kl_op *op) {
 }
 
 /* Returns true if the operation changes an erasure record. An erasure waits until the user's rows have left the
- * cluster's log, which requires the buffered commits to be written to the backup first. */
+ * cluster's log, which requires the buffered commits to be written to the backup first. Groups other than 0
+ * signal this with kl__commit_filler. */
 static bool is_erasure(const struct kl_op *op) {
-    return op->cf == KL_CF_META && op->key.len > 0 && op->key.ptr[0] == KL_META_ERASURE;
+    return kl_op_has_kind(op, KL_META_ERASURE) || (op->kind == KL_OP_DELETE && kl_op_has_kind(op, KL_META_TASK_STATE));
 }
 
 static enum kl_rc open_log_dir(struct pass *p, const struct reader *r, struct kl_err *err) {

@@ -1,6 +1,7 @@
 /* Implements connectors.h. A connector's commits are commands for the metadata writer. */
 #include "modules/topics/connectors.h"
 #include "storage/shard/erased.h"
+#include "storage/shard/shard_map.h"
 #include "txn/topic_ops.h"
 
 #include <stdlib.h>
@@ -78,7 +79,7 @@ enum kl_rc kl__reject_connector_group(struct kl_engine *e, struct kl_slice group
 /* Adds a message about the user to KL__ERASURES_TOPIC in the current commit. */
 static enum kl_rc publish_erasure(struct kl__writer *w, struct kl_slice user, struct kl_err *err) {
     struct kl_topic *topic = kl_cat_topic_named(w->cat, KL__ERASURES_TOPIC);
-    if (topic == NULL) {
+    if (topic == NULL || !kl__owns_global_data(w->engine)) {
         return KL_OK;
     }
     struct kl_buf value = {0};

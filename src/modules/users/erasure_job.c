@@ -20,6 +20,9 @@
  *                    (erasure_members.c).
  *   8  keyring       The pages that had the user's encryption keys are replaced in the keyring (keyring.h).
  *
+ * With several Raft groups, the job runs in group 0. The owner of the user's shard performs steps 1 to 3 in a task, and
+ * every group performs steps 5 to 7 on its own data (erasure_groups.c).
+ *
  * The digest is the SHA-256 of one line per item, in key order:
  *
  *   row <table id> <_seq>
@@ -30,7 +33,9 @@
 #include "storage/jobs/running.h"
 #include "storage/quota/file_records.h"
 #include "storage/scan/storages.h"
+#include "storage/scan/user_records.h"
 #include "storage/shard/module.h"
+#include "storage/shard/peer_requests.h"
 #include "storage/shard/ranges.h"
 #include "storage/shard/shard_map.h"
 #include "storage/shard/stream_rows.h"
@@ -242,12 +247,8 @@ static enum kl_rc apply_record(struct kl__cmd *c, struct kl__writer *w, struct k
     return KL_OK;
 }
 
-/* Counts the user's rows, files and exports, and commits the totals and their digest to the erasure record. Does
- * nothing if an earlier run has already counted them. */
+/* Counts the user's rows, files and exports in x->record. The caller frees x->digest. */
 static enum kl_rc count_all(struct kl__erase *x, struct kl_err *err) {
-    if (x->record.state != KL__ERASURE_REQUESTED) {
-        return KL_OK;
-    }
     x->digest = EVP_MD_CTX_new();
     if (x->digest == NULL || EVP_DigestInit_ex(x->digest, EVP_sha256(), NULL) != 1) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
@@ -257,8 +258,7 @@ static enum kl_rc count_all(struct kl__erase *x, struct kl_err *err) {
     KL_TRY(each_indexed_table(x, count_uploads, err));
     KL_TRY(kl__exports_each(x->engine, x->scope.user, count_export, x));
     EVP_DigestFinal_ex(x->digest, x->record.digest, NULL);
-    x->record.state = KL__ERASURE_COUNTED;
-    return run_step(x, KL_SHARD_META, apply_record, NULL, err);
+    return KL_OK;
 }
 
 /* ---- step 3: hot store ---- */
@@ -301,10 +301,6 @@ static enum kl_rc apply_erase_records(struct kl__cmd *c, struct kl__writer *w, s
 static enum kl_rc remove_keys(struct kl__erase *x, struct kl_err *err) {
     KL_TRY(each_key(x, KL_CF_SEG, drop_segment, err));
     KL_TRY(each_indexed_table(x, drop_uploads, err));
-    KL_TRY(run_step(x, KL_SHARD_SHARED, apply_erase_records, NULL, err));
-    if (kl__is_sharded(x->engine)) { /* the stored responses of the user's writes to SHARED tables */
-        KL_TRY(kl__remove_scope(x->engine, &(struct kl_scope){KL_SHARD_META, KL_SCOPE_USER, x->scope.user}, err));
-    }
     KL_TRY(kl__remove_scope(x->engine, &x->scope, err));
     KL_TRY(run_step(x, x->scope.shard, apply_barrier, NULL, err));
     return kl__remove_scope(x->engine, &x->scope, err);
@@ -439,13 +435,18 @@ enum kl_rc kl__erase_files(struct kl__erase *x, struct kl_err *err) {
     return rc;
 }
 
+void kl__erase_check_garbage(struct kl__erase *x) {
+    if (x->rc == KL_OK && x->garbage_remains) {
+        x->rc = kl_fail(&x->err, KL_E_IO, "a node was offline while files were being removed");
+    }
+}
+
 /* ---- steps 1 to 4 ---- */
 
-static enum kl_rc stop_writes(struct kl__erase *x, struct kl_err *err) {
+static enum kl_rc stop_writes(struct kl__erase *x, uint16_t shard, struct kl_err *err) {
     kl__query_kill_user(x->engine->activity.queries, x->scope.user);
     kl__open_end_user(x->engine, x->scope.user, true);
-    KL_TRY(run_step(x, x->scope.shard, apply_barrier, NULL, err));
-    KL_TRY(run_step(x, KL_SHARD_SHARED, apply_barrier, NULL, err));
+    KL_TRY(run_step(x, shard, apply_barrier, NULL, err));
     /* Wait for the user's running export, which checks periodically whether its user is being erased. */
     while (kl__jobs_each(x->engine->jobs, find_export, x) == KL_E_END) {
         KL_TRY(check_stop(x, err));
@@ -454,16 +455,81 @@ static enum kl_rc stop_writes(struct kl__erase *x, struct kl_err *err) {
     return KL_OK;
 }
 
-enum kl_rc kl__erase_own_data(struct kl__erase *x, struct kl_err *err) {
-    if (kl__has_other_groups(x->engine)) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "a cluster with several groups does not support erasing a user yet");
+/* The task of the shard's owner:
+ *
+ *     input             step u8 | s user
+ *     result of COUNT   rows u64 | files u64 | bytes u64 | digest | s outstanding storages */
+enum owner_step { COUNT = 1, REMOVE = 2 };
+
+/* Runs step 1, and then step 2 or 3. */
+static enum kl_rc run_as_owner(struct kl__task *t, struct kl_err *err) {
+    struct kl_reader r;
+    kl_reader_init(&r, t->input);
+    enum owner_step step = kl_read_u8(&r);
+    const struct kl_slice user = kl_read_lstr(&r);
+    KL_TRY(kl__check_read(&r, err));
+    KL_TRY(kl__erasure_check_in_progress(t->engine, user, err));
+    struct kl__erase x = {.engine = t->engine, .stop = kl__job_stop(t->job), .scope = kl__user_scope(t->engine, user)};
+    KL_TRY(stop_writes(&x, x.scope.shard, err));
+    if (step == REMOVE) {
+        KL_TRY(empty_store(&x, err));
+        return kl__exports_remove(t->engine, user, err);
     }
-    KL_TRY(stop_writes(x, err));
-    enum kl_rc rc = count_all(x, err);
-    EVP_MD_CTX_free(x->digest);
-    x->digest = NULL;
-    KL_TRY(rc);
-    KL_TRY(empty_store(x, err));
-    KL_TRY(kl__exports_remove(x->engine, x->scope.user, err));
+
+    kl_arena_init(&x.arena, SEGMENT_BYTES);
+    enum kl_rc rc = count_all(&x, err);
+    kl_buf_le64(&t->result, x.record.rows);
+    kl_buf_le64(&t->result, x.record.files);
+    kl_buf_le64(&t->result, x.record.bytes);
+    kl_buf_append(&t->result, x.record.digest, sizeof(x.record.digest));
+    kl_buf_lstr(&t->result, x.record.outstanding);
+    EVP_MD_CTX_free(x.digest);
+    kl_arena_deinit(&x.arena);
+    return rc;
+}
+
+const struct kl__task_kind kl__erasure_owner_task = {.name = "erasure_owner", .run = run_as_owner};
+
+/* Commits the owner's totals to the erasure record. */
+static enum kl_rc store_totals(void *ctx, uint16_t group, struct kl_slice result, struct kl_err *err) {
+    struct kl__erase *x = ctx;
+    struct kl_reader r;
+    kl_reader_init(&r, kl_arena_dup(&x->arena, result));
+    x->record.rows = kl_read_le64(&r);
+    x->record.files = kl_read_le64(&r);
+    x->record.bytes = kl_read_le64(&r);
+    const struct kl_slice digest = kl_read_bytes(&r, sizeof(x->record.digest));
+    x->record.outstanding = kl_read_lstr(&r);
+    KL_TRY(kl__check_read(&r, err));
+    memcpy(x->record.digest, digest.ptr, digest.len);
+    x->record.state = KL__ERASURE_COUNTED;
+    return run_step(x, KL_SHARD_META, apply_record, NULL, err);
+}
+
+static enum kl_rc call_owner(struct kl__erase *x, struct kl__job *job, enum owner_step step, struct kl_err *err) {
+    char bytes[8 + KL_USER_ID_MAX];
+    struct kl_buf input = kl_buf_on(bytes, sizeof(bytes));
+    kl_buf_u8(&input, (uint8_t)step);
+    kl_buf_lstr(&input, x->scope.user);
+    const struct kl__task_request q = {.kind = &kl__erasure_owner_task,
+        .job = job,
+        .input = kl_buf_view(&input),
+        .shard = x->scope.shard,
+        .may_defer = true,
+        .collect = step == COUNT ? store_totals : NULL,
+        .ctx = x};
+    return kl__task_run(x->engine, &q, err);
+}
+
+enum kl_rc kl__erase_own_data(struct kl__erase *x, struct kl__job *job, struct kl_err *err) {
+    KL_TRY(stop_writes(x, KL_SHARD_SHARED, err));
+    if (x->record.state == KL__ERASURE_REQUESTED) {
+        KL_TRY(call_owner(x, job, COUNT, err));
+    }
+    KL_TRY(call_owner(x, job, REMOVE, err));
+    KL_TRY(run_step(x, KL_SHARD_SHARED, apply_erase_records, NULL, err));
+    if (kl__is_sharded(x->engine)) { /* the stored responses of the user's writes to SHARED tables */
+        KL_TRY(kl__remove_scope(x->engine, &(struct kl_scope){KL_SHARD_META, KL_SCOPE_USER, x->scope.user}, err));
+    }
     return run_step(x, KL_SHARD_META, apply_strip_account, NULL, err);
 }

@@ -11,9 +11,11 @@
  *   request "erasure/"   step u8 | last entry with the user's data u64 le | entry to wait for u64 le | users
  *
  * The users are separated by NUL bytes. Before KL_FORMAT_DUE, a request has only one. */
-#include "modules/users/erasure.h"
+#include "modules/users/erasure_job.h"
 #include "modules/users/export_files.h"
+#include "modules/users/scrub_groups.h"
 #include "storage/jobs/running.h"
+#include "storage/scan/file_cache.h"
 #include "storage/scan/storages.h"
 #include "storage/scan/user_records.h"
 #include "storage/shard/erased.h"
@@ -31,14 +33,14 @@
 
 /* ---- on every node ---- */
 
-/* Returns KL_E_NOT_FOUND unless all users are being erased. A request from a deposed leader may name a user id
- * that has since been reused. */
+enum kl_rc kl__erasure_check_in_progress(struct kl_engine *e, struct kl_slice user, struct kl_err *err) {
+    return kl__is_erased(e, user) ? KL_OK : kl_fail(err, KL_E_NOT_FOUND, "no erasure of this user is in progress");
+}
+
 static enum kl_rc check_in_progress(struct kl_engine *e, const struct kl__erasure_step *q, struct kl_err *err) {
     const struct kl_map_entry *en;
     for (size_t it = 0; (en = kl_map_next(q->users, &it)) != NULL;) {
-        if (!kl__is_erased(e, kl_slice(en->key, en->key_len))) {
-            return kl_fail(err, KL_E_NOT_FOUND, "no erasure of this user is in progress");
-        }
+        KL_TRY(kl__erasure_check_in_progress(e, kl_slice(en->key, en->key_len), err));
     }
     return KL_OK;
 }
@@ -69,15 +71,19 @@ static enum kl_rc empty_local_storages(
 
 enum kl_rc kl__erasure_scrub(
     struct kl_engine *e, const struct kl_map *users, const _Atomic bool *stop, struct kl_err *err) {
-    struct kl_key *keys = kl_xcalloc(users->count, sizeof(*keys));
-    struct kl_slice *prefixes = kl_xcalloc(users->count, sizeof(*prefixes));
+    struct kl_key *keys = kl_xcalloc(2 * users->count, sizeof(*keys));
+    struct kl_slice *prefixes = kl_xcalloc(2 * users->count, sizeof(*prefixes));
     size_t n = 0;
     const struct kl_map_entry *en;
     for (size_t it = 0; (en = kl_map_next(users, &it)) != NULL;) {
         const struct kl_scope scope = kl__user_scope(e, kl_slice(en->key, en->key_len));
-        kl_key_scope(&keys[n], &scope);
-        prefixes[n] = kl_key_view(&keys[n]);
-        n++;
+        kl_key_scope(&keys[n++], &scope);
+        if (kl__is_sharded(e) && kl__owns_global_data(e)) { /* the stored responses of writes to SHARED tables */
+            kl_key_scope(&keys[n++], &(struct kl_scope){KL_SHARD_META, KL_SCOPE_USER, scope.user});
+        }
+    }
+    for (size_t i = 0; i < n; i++) {
+        prefixes[i] = kl_key_view(&keys[i]);
     }
     enum kl_rc rc = kl_store_scrub(e->options.store, prefixes, n, stop, err);
     free(prefixes);
@@ -104,6 +110,9 @@ static enum kl_rc erase_store(struct kl_engine *e, const struct kl__erasure_step
     }
     KL_TRY(kl__erasure_scrub(e, q->users, q->stop, err));
     KL_TRY(kl__garbage_each(e, drop_copy, e, err));
+    if (kl__is_sharded(e)) {
+        KL_TRY(kl__file_cache_prune(e, err));
+    }
     kl_cluster_scrub_begin(e->cluster, q->index);
     KL_TRY(check_in_progress(e, q, err));
 
@@ -175,7 +184,9 @@ const struct kl_peer_source kl__erasure_requests = {.kind = "erasure", .handle =
 
 /* ---- on the leader ---- */
 
-bool kl__erasure_is_server(struct kl_slice item) { return kl_slice_starts_with(item, KL_S(SERVER)); }
+bool kl__erasure_is_server(struct kl_slice item) {
+    return kl_slice_starts_with(item, KL_S(SERVER)) || kl_slice_starts_with(item, KL_S(KL__ERASURE_GROUP));
+}
 
 enum kl_rc kl__erasure_fail_waiting(struct kl_slice outstanding, struct kl_err *err) {
     return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, WAITING_PREFIX "%.*s to reconnect or be removed from the cluster",
@@ -233,6 +244,11 @@ bool kl__erasure_is_waiting(struct kl_engine *e, const struct kl__erasure *x) {
     while (waits && rest.len > 0) {
         struct kl_slice item = kl__erasure_next_item(&rest);
         waits = false;
+        for (uint16_t group = 1; !waits && group < KL_RAFT_GROUPS_MAX; group++) {
+            char name[32];
+            snprintf(name, sizeof(name), KL__ERASURE_GROUP "%u", group);
+            waits = kl_slice_eq_str(item, name) && kl__group_blocks_scrub(e, group);
+        }
         for (size_t i = 0; i < p.n; i++) {
             char name[32];
             snprintf(name, sizeof(name), SERVER "%u", p.list[i].node);
@@ -262,7 +278,7 @@ void kl__erasures_retry_waiting(struct kl_engine *e) {
         return;
     }
     kl__peers_status(e, &p);
-    if (p.all_present) {
+    if (p.all_present && !kl__any_group_blocks_scrub(e)) {
         (void)kl__erasures_start(e, &ignored);
     }
 }

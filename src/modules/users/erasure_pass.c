@@ -9,6 +9,7 @@
 #include "modules/state.h"
 #include "modules/users/erasure_job.h"
 #include "modules/users/keyring.h"
+#include "modules/users/scrub_groups.h"
 #include "storage/shard/due.h"
 #include "storage/shard/module.h"
 #include "storage/shard/peers.h"
@@ -23,7 +24,6 @@
 #define CHEAP_MS 2000  /* a shorter pass needs no pause */
 #define WAIT_MAX_MS (3600 * 1000)
 #define RECORD_BYTES ((size_t)1 << 20)
-#define LOG_TRIES 4
 
 struct kl__erasure_queue {
     int64_t first_id;       /* identifies the leadership that the attempts are from */
@@ -41,6 +41,7 @@ struct pass {
     struct kl_map new_users; /* the users whose data no earlier pass has removed from the store */
     struct kl_buf nodes;     /* list of the nodes that have not finished */
     int64_t work_ms;         /* duration of the scans and scrubs, without the time spent waiting for storages */
+    struct kl__erase_groups groups;
 };
 
 /* ---- the pass ---- */
@@ -82,15 +83,21 @@ static enum kl_rc apply_destroy_keys(struct kl__cmd *c, struct kl__writer *w, st
     return kl_user_keys_destroy(p->engine->options.user_keys, s->batch, &p->new_users, &c->err);
 }
 
+enum kl_rc kl__erase_mentions(
+    struct kl_engine *e, const struct kl_map *users, const _Atomic bool *stop, struct kl_err *err) {
+    KL__EACH_MODULE (m, e, erase_users) {
+        KL_TRY(m->erase_users(e, users, stop, err));
+    }
+    return kl__due_erase_users(e, users, err); /* last, because the commits of the modules may schedule work */
+}
+
 /* Removes the users from the modules' records, the due list and the key pages, and scrubs the store (step 5). */
 static enum kl_rc erase_records(struct pass *p, bool has_files, struct kl_err *err) {
     struct kl_engine *e = p->engine;
-    KL__EACH_MODULE (m, e, erase_users) {
-        KL_TRY(m->erase_users(e, &p->new_users, p->stop, err));
-    }
+    KL_TRY(kl__erase_in_groups(e, &p->groups, KL__PHASE_RECORDS, &p->new_users, err));
+    KL_TRY(kl__erase_mentions(e, &p->new_users, p->stop, err));
 
-    /* These steps come last, because the commits of the modules may schedule work and use the keys. */
-    KL_TRY(kl__due_erase_users(e, &p->new_users, err));
+    /* The keys come last, because the commits of the modules may use them. */
     if (e->options.user_keys != NULL) {
         KL_TRY(run_command(p, apply_destroy_keys, err));
     }
@@ -108,6 +115,7 @@ static enum kl_rc apply_outstanding(struct kl__cmd *c, struct kl__writer *w, str
         kl_buf_slice(&list, kl_buf_view(&p->all[i]->left));
         kl_buf_puts(&list, list.len > 0 && p->nodes.len > 0 ? KL__ERASURE_SEPARATOR : "");
         kl_buf_slice(&list, kl_buf_view(&p->nodes));
+        kl__erase_list_groups(&p->groups, &list);
         if (p->engine->cluster != NULL || !kl_slice_eq(kl_buf_view(&list), record.outstanding)) {
             record.state = KL__ERASURE_REMAINING;
             record.outstanding = kl_buf_view(&list);
@@ -132,12 +140,35 @@ static enum kl_rc erase_members(struct pass *p, struct kl_err *err) {
 
     enum kl_rc rc = KL_E_TIMEOUT;
     q.kind = KL__ERASE_LOG;
-    for (int i = 0; rc == KL_E_TIMEOUT && i < LOG_TRIES; i++) {
+    for (int i = 0; rc == KL_E_TIMEOUT && i < KL__ERASE_LOG_TRIES; i++) {
         KL_TRY(run_command(p, apply_outstanding, err));
         kl_buf_clear(&p->nodes);
         rc = kl__erasure_run_on_members(p->engine, &q, &p->nodes, err);
     }
     return rc;
+}
+
+/* Runs steps 6 and 7 in the other groups, and then step 7 in this one. Group 0 is last, because it stores the users'
+ * accounts and old key pages in the feed until all groups have confirmed them. */
+static enum kl_rc erase_cluster(struct pass *p, struct kl_err *err) {
+    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf missing = {0};
+    uint64_t position = p->engine->sharding->feed_position;
+    KL_TRY(kl__erase_in_groups(p->engine, &p->groups, KL__PHASE_DISKS, &p->users, err));
+    kl__erase_list_groups(&p->groups, &missing);
+    if (missing.len == 0) {
+        KL_TRY(kl__wait_for_feed_trim(p->engine, position, p->stop, err));
+    }
+    KL_TRY(erase_members(p, err));
+    if (missing.len == 0) {
+        return KL_OK;
+    }
+
+    /* A group also fails if it cannot delete files because another group is offline. */
+    if (p->groups.failure.rc == KL_OK || kl__any_group_blocks_scrub(p->engine)) {
+        return kl__erasure_fail_waiting(kl_buf_view(&missing), err);
+    }
+    *err = p->groups.failure;
+    return err->rc;
 }
 
 /* Runs steps 5 to 8. Returns an error that affects all users, and stores other errors in their attempts. */
@@ -160,7 +191,7 @@ static enum kl_rc run_steps(struct pass *p, struct kl_err *err) {
         set_result(p->all[i], rc, err);
         removed_files |= rc == KL_OK && p->all[i]->record.files > 0;
     }
-    enum kl_rc rc = e->cluster != NULL ? erase_members(p, err) : KL_OK;
+    enum kl_rc rc = e->cluster != NULL ? erase_cluster(p, err) : KL_OK;
     if (rc == KL_OK && e->modules->keyring != NULL) {
         rc = kl__keyring_sync(e->modules->keyring, p->stop, err);
     }
@@ -170,9 +201,7 @@ static enum kl_rc run_steps(struct pass *p, struct kl_err *err) {
         if (rc == KL_OK && e->modules->keyring != NULL && x->record.keys_destroyed_us == 0) {
             x->record.keys_destroyed_us = kl_clock_wall_us();
         }
-        if (x->rc == KL_OK && x->garbage_remains) {
-            x->rc = kl_fail(&x->err, KL_E_IO, "a node was offline while files were being removed");
-        }
+        kl__erase_check_garbage(x);
     }
     KL_TRY(run_command(p, apply_outstanding, err));
 
@@ -190,8 +219,8 @@ static void attempt_free(struct kl__erase *x) {
 }
 
 /* Runs the pass for all waiting attempts, and marks them as finished. */
-static void run_pass(struct kl_engine *e, struct kl__erasure_queue *queue, const _Atomic bool *stop) {
-    struct pass p = {.engine = e, .stop = stop};
+static void run_pass(struct kl_engine *e, struct kl__erasure_queue *queue, struct kl__job *job) {
+    struct pass p = {.engine = e, .stop = kl__job_stop(job), .groups.job = job};
     struct kl_err err = {0};
     const struct kl_map_entry *en;
     for (size_t it = 0; (en = kl_map_next(&queue->attempts, &it)) != NULL;) {
@@ -201,9 +230,10 @@ static void run_pass(struct kl_engine *e, struct kl__erasure_queue *queue, const
         }
         KL_ASSERT(p.n < KL_LEN(p.all));
         p.all[p.n++] = x;
-        x->stop = stop;
+        x->stop = p.stop;
         kl_map_put(&p.users, x->scope.user, x);
-        if (x->record.state != KL__ERASURE_REMAINING) {
+        /* A group that missed the earlier pass may since have passed its shards or audit log to any other. */
+        if (x->record.state != KL__ERASURE_REMAINING || kl__is_sharded(e)) {
             kl_map_put(&p.new_users, x->scope.user, x);
         }
     }
@@ -255,9 +285,9 @@ void kl__erasure_queue_free(struct kl__erasure_queue *queue) {
 
 /* Reads the erasure's record, removes the user's own data, and counts the attempt as waiting for the pass. */
 static enum kl_rc begin_attempt(
-    struct kl__erasure_queue *queue, struct kl__erase *x, struct kl_slice subject, struct kl_err *err) {
+    struct kl__erasure_queue *queue, struct kl__erase *x, struct kl__job *job, struct kl_err *err) {
     struct kl_engine *e = x->engine;
-    const char *copy = kl_arena_dup(&x->arena, subject).ptr;
+    const char *copy = kl_arena_dup(&x->arena, kl_slice_str(kl__job_subject(job))).ptr;
     if (copy == NULL) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
@@ -271,7 +301,7 @@ static enum kl_rc begin_attempt(
         return kl__erasure_fail_waiting(x->record.outstanding, err);
     }
     if (x->record.state != KL__ERASURE_REMAINING) {
-        KL_TRY(kl__erase_own_data(x, err));
+        KL_TRY(kl__erase_own_data(x, job, err));
     }
 
     struct kl__erasure_times *t = &queue->times;
@@ -305,8 +335,12 @@ static enum kl_rc run_erasure(struct kl_engine *e, struct kl__job *job, struct k
         *x = (struct kl__erase){.engine = e, .stop = kl__job_stop(job)};
         kl_arena_init(&x->arena, RECORD_BYTES);
         kl_map_put(&queue->attempts, subject, x);
-        x->rc = begin_attempt(queue, x, subject, &x->err);
+        x->rc = begin_attempt(queue, x, job, &x->err);
         x->is_finished |= x->rc != KL_OK;
+        if (x->rc == KL_E_END) { /* the job was deferred, and starts over */
+            attempt_free(kl_map_del(&queue->attempts, subject));
+            return KL_E_END;
+        }
     }
 
     if (!x->is_finished) {
@@ -320,7 +354,7 @@ static enum kl_rc run_erasure(struct kl_engine *e, struct kl__job *job, struct k
             return KL_OK;
         }
         kl__job_set_message(job, "Scrubbing the store for %zu users", queue->n_waiting);
-        run_pass(e, queue, kl__job_stop(job));
+        run_pass(e, queue, job);
         kl__job_wake_deferred(job);
         if (*kl__job_stop(job)) {
             clear_attempts(queue); /* canceling this job must not fail the others */

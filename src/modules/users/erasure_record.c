@@ -322,13 +322,10 @@ const struct kl__due_task kl__dropped_user_task = {
     .action = "start erasing a dropped user", .cf = KL_CF_META, .schedule = schedule_user, .run = end_grace_period};
 
 void kl__erasures_retry(struct kl_engine *e) {
-    if (!kl__owns_global_data(e)) {
-        return;
-    }
     struct kl_err err = {0};
     /* discard the erasures that finished before the oldest running request began */
     kl__erased_forget(e, kl__running_oldest(e->activity.queries));
-    if (kl__erasures_start(e, &err) != KL_OK) {
+    if (kl__owns_global_data(e) && kl__erasures_start(e, &err) != KL_OK) {
         kl_log_error(TARGET, "could not resume unfinished erasures: %s", err.msg);
     }
 }

@@ -1,7 +1,7 @@
 /* The module descriptor of accounts and sessions, and of their export and erasure. */
 #include "auth/changes.h"
 #include "modules/state.h"
-#include "modules/users/erasure.h"
+#include "modules/users/erasure_job.h"
 #include "modules/users/export_files.h"
 #include "modules/users/hashing.h"
 #include "modules/users/provision.h"
@@ -174,6 +174,7 @@ const struct kl__module kl__users_module = {
             {.id = KL_META_DIRECTORY},
         },
     .jobs = {&kl__export_kind, &kl__erasure_kind},
+    .tasks = {&kl__erasure_owner_task, &kl__erasure_pass_task},
     .timers =
         {
             {kl__erasures_retry, KL__SWEEP_MS, KL__SWEEP_MS, KL__ON_LEADER},

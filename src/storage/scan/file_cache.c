@@ -9,7 +9,9 @@
  * The directory holds at most storage.cache_bytes, or less if the disk would become too full for the hot store. The
  * least recently used files are evicted first, but never a file that is in use. Any thread that may block can call
  * these functions. */
+#include "storage/scan/file_cache.h"
 #include "storage/scan/replicas.h"
+#include "store/key.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -26,7 +28,8 @@
 #define TOUCH_S 60           /* minimum interval between updates of a file's last-use time */
 #define POLL_MS 50           /* interval for checking the deadline while another thread downloads the file */
 #define VERIFIED_MAX 100000
-#define DISK_FREE 10 /* evict files to keep one tenth of the disk free, as far as possible */
+#define RECORD_BYTES ((size_t)16 << 20) /* memory limit for decoding a segment record */
+#define DISK_FREE 10                    /* evict files to keep one tenth of the disk free, as far as possible */
 
 struct copy {
     struct copy *next; /* this and all following fields are protected by the file cache's lock */
@@ -350,6 +353,57 @@ void kl__archive_drop_copy(struct kl_engine *e, const char *storage_id, const ch
         closedir(dir);
     }
     pthread_mutex_unlock(&c->lock);
+}
+
+/* Removes the names of all segments' copies from the set. */
+static enum kl_rc exclude_referenced(struct kl_engine *e, struct kl_map *names, struct kl_err *err) {
+    struct kl_arena arena;
+    kl_arena_init(&arena, RECORD_BYTES);
+    struct kl_iter *it = kl_iter_new(e->options.store, &(struct kl_iter_options){.cf = KL_CF_SEG, .reads_once = true});
+    for (kl_iter_seek_first(it); names->count > 0 && kl_iter_valid(it); kl_iter_next(it)) {
+        struct kl_segment s;
+        char name[NAME_BYTES];
+        if (kl_segment_decode(kl_iter_value(it), kl_key_row_seq(kl_iter_key(it)), &arena, &s) == KL_OK) {
+            name_of(&s, name);
+            kl_map_del(names, kl_slice_str(name));
+        }
+        kl_arena_reset(&arena);
+    }
+    kl_arena_deinit(&arena);
+    return kl_iter_end(it, KL_OK, err);
+}
+
+enum kl_rc kl__file_cache_prune(struct kl_engine *e, struct kl_err *err) {
+    struct kl__file_cache *c = e->archive.cold->file_cache;
+    if (c->dir == NULL || !kl_path_exists(c->dir)) {
+        return KL_OK;
+    }
+    DIR *dir = opendir(c->dir);
+    if (dir == NULL) {
+        return kl_fail(err, KL_E_IO, "could not open \"%s\": %s", c->dir, strerror(errno));
+    }
+    struct file *files = NULL;
+    struct kl_map names = {0};
+    pthread_mutex_lock(&c->lock);
+    size_t n = list_files(c, dir, &files, &(uint64_t){0});
+    pthread_mutex_unlock(&c->lock);
+    for (size_t i = 0; i < n; i++) {
+        kl_map_put(&names, kl_slice_str(files[i].name), c);
+    }
+
+    enum kl_rc rc = exclude_referenced(e, &names, err);
+    for (size_t i = 0; rc == KL_OK && i < n; i++) {
+        pthread_mutex_lock(&c->lock);
+        if (kl_map_get(&names, kl_slice_str(files[i].name)) != NULL && find_copy(c, files[i].name) == NULL &&
+            unlinkat(dirfd(dir), files[i].name, 0) == 0) {
+            c->bytes -= KL_MIN(c->bytes, files[i].bytes);
+        }
+        pthread_mutex_unlock(&c->lock);
+    }
+    kl_map_deinit(&names);
+    free(files);
+    closedir(dir);
+    return rc;
 }
 
 enum kl_rc kl__segment_file(struct kl_engine *e, const struct kl_segment *s, const struct kl_deadline *until,

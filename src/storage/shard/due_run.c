@@ -269,7 +269,9 @@ static enum kl_rc erase_in_shard(struct kl_engine *e, uint16_t shard, const stru
 
 enum kl_rc kl__due_erase_users(struct kl_engine *e, const struct kl_map *users, struct kl_err *err) {
     for (unsigned shard = 0; shard < e->n_shards; shard++) {
-        KL_TRY(erase_in_shard(e, (uint16_t)shard, users, err));
+        if (kl__owns_shard(e, (uint16_t)shard)) {
+            KL_TRY(erase_in_shard(e, (uint16_t)shard, users, err));
+        }
     }
     return KL_OK;
 }

@@ -376,7 +376,6 @@ describe('routing between groups', { concurrency: false }, () => {
   test('statements that need every group are rejected', async () => {
     for (const sql of [
       'ALTER TABLE a.u ALTER body TYPE INT USING length(body)',
-      "DROP USER 'ann' IMMEDIATELY",
       'EXECUTE AS ALL USERS (DELETE FROM a.u WHERE TRUE)',
     ]) {
       await leader.root().fail(sql, undefined, /several groups does not support/);
