@@ -87,6 +87,8 @@ enum kl_rc kl_connector_get(
 void kl_connector_put(struct kl_batch *batch, const struct kl_connector *c);
 /* Adds the deletion of the definition and of its status to the batch. */
 void kl_connector_delete(struct kl_batch *batch, const struct kl_connector *c);
+/* Adds the deletion of this Raft group's status of the connector to the batch. */
+void kl_connector_delete_status(struct kl_batch *batch, const struct kl_connector *c);
 typedef enum kl_rc kl_visit_connector(void *ctx, const struct kl_connector *c, struct kl_err *err);
 /* Calls `visit` for each definition in name order, until it fails. The definition is valid during the call. `snap` may
  * be NULL. */
@@ -123,6 +125,11 @@ struct kl_connector_host {
     /* Starts a commit without blocking. The host adds the commit's operations, calls kl_connector_commit_apply on the
      * metadata writer, and always calls kl_connector_commit_done. */
     void (*commit)(void *ctx, struct kl_connector_commit *commit);
+    /* Returns true if this Raft group currently delivers the messages of a partition. Does not block. */
+    bool (*delivers)(void *ctx, uint32_t partition);
+    /* Set only in the Raft groups that cannot write definitions. Makes one blocking attempt to have group 0 store the
+     * state and the error of an encoded definition. */
+    void (*request_stop)(void *ctx, struct kl_slice name, struct kl_slice record);
 };
 /* Creates the runtime, without starting its thread. */
 struct kl_connectors *kl_connectors_new(const struct kl_connector_host *host);
@@ -145,7 +152,12 @@ struct kl_connector_commit {
     struct kl_connector_status status;
     enum kl_connector_state state;        /* unless it is RUNNING, the connector stops because of status.error */
     const char *position, *skip_position; /* new values for an incoming connector, or NULL */
+    bool lacks_group;      /* the host must create the consumer group in the shard partitions that do not have it */
+    bool keeps_definition; /* `state` is not stored, because the host has request_stop */
 };
+/* Stores c->state and c->error, unless the connector has another version by now. Fails if it was dropped. */
+enum kl_rc kl_connector_put_stopped(
+    struct kl_batch *batch, const struct kl_connector *c, struct kl_arena *scratch, struct kl_err *err);
 /* Adds the connector's status, state and position to the batch. Fails if the connector was dropped, or if an incoming
  * connector has another version or position than commit->connector. */
 enum kl_rc kl_connector_commit_apply(

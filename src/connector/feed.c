@@ -7,7 +7,10 @@
  * and the message of a user who was erased in the meantime is not sent.
  *
  * The next message with the same key becomes ready only when the acknowledgment is durable. After a crash, a receiver
- * may thus get a row's latest message again, but never an earlier one. */
+ * may thus get a row's latest message again, but never an earlier one.
+ *
+ * With sharding, the feed skips the partitions of other Raft groups. If a partition with unfinished deliveries is frozen
+ * or leaves, the run ends, which aborts them. */
 #include "connector/internal.h"
 #include "topic/shards.h"
 
@@ -32,6 +35,7 @@ struct kl_connector__feed {
     struct kl_topic *topic; /* holds a reference */
     char group[KL_GROUP_NAME_MAX + 1];
     struct kl_topic_cursor *cursors; /* one for each partition */
+    size_t *n_unfinished;            /* for each cursor, the deliveries whose acknowledgment is not committed */
     uint32_t n_cursors;
     uint32_t turn; /* index of the cursor that was read last */
     bool orders_by_key;
@@ -69,6 +73,10 @@ static struct kl_slice key_of(const struct kl_connector__delivery *d) { return k
 static const struct kl_topic_cursor *cursor_of(
     const struct kl_connector__feed *feed, const struct kl_connector__delivery *d) {
     return &feed->cursors[kl_topic_index_of(feed->topic, d->partition)];
+}
+
+static bool delivers(const struct kl_connector__feed *feed, uint32_t partition) {
+    return feed->run->host->delivers(feed->run->host->ctx, partition);
 }
 
 static void add_op(struct kl_connector__feed *feed, struct kl_topic_op op) {
@@ -138,6 +146,7 @@ static void move_to_dead_letters(struct kl_connector__feed *feed, struct kl_conn
     }
     const struct kl_topic_op op = {.kind = KL_TOPIC_PUBLISH,
         .topic = to,
+        .partition = d->partition >= KL_SHARD_PARTITION0 ? d->partition : 0,
         .key = event.key.ptr != NULL ? kl_arena_dup(&pending->texts, event.key) : KL_SLICE_NONE,
         .user = kl_arena_dup(&pending->texts, kl_connector__dead_letter_user(event.user, event.row.ptr != NULL)),
         .value = kl_arena_dup(&pending->texts, kl_buf_view(&json))};
@@ -188,6 +197,7 @@ void kl_connector__feed_committed(struct kl_connector__feed *feed, const struct 
         }
         push(&feed->unused, d);
         feed->n_deliveries--;
+        feed->n_unfinished[kl_topic_index_of(feed->topic, d->partition)]--;
     }
     feed->has_more = true; /* the group's window may have advanced */
 }
@@ -199,7 +209,18 @@ static bool peek(struct kl_connector__feed *feed, struct kl_topic_cursor *cursor
     struct kl_connector__run *run = feed->run;
     enum kl_topic_peek found;
     struct kl_err err;
-    if (kl_topic_peek(run->host->topics, cursor, &found, &err) != KL_OK) {
+    enum kl_rc rc =
+        delivers(feed, cursor->partition) ? kl_topic_peek(run->host->topics, cursor, &found, &err) : KL_E_WRONG_GROUP;
+    if (rc == KL_E_WRONG_GROUP || rc == KL_E_CLUSTER_UNAVAILABLE) {
+        run->must_restart |= feed->n_unfinished[cursor - feed->cursors] > 0;
+        cursor->epoch = cursor->offset = 0;
+        return false;
+    }
+    if (rc == KL_E_NOT_FOUND && cursor->partition >= KL_SHARD_PARTITION0) {
+        run->pending.lacks_group = run->is_dirty = true;
+        return false;
+    }
+    if (rc != KL_OK) {
         kl_connector__halt(run, KL_CONNECTOR_FAILED, err.msg);
         return false;
     }
@@ -248,6 +269,7 @@ static struct kl_connector__delivery *take_new(struct kl_connector__feed *feed) 
         if (d != NULL) {
             *d = (struct kl_connector__delivery){.partition = cursor->partition, .offset = cursor->offset++};
             feed->n_deliveries++;
+            feed->n_unfinished[feed->turn]++;
         }
         return d;
     }
@@ -291,7 +313,9 @@ struct kl_connector__delivery *kl_connector__next(struct kl_connector__feed *fee
 
         struct kl_err err;
         enum kl_rc rc = read_event(feed, d, ret, &err);
-        if (rc == KL_E_NOT_FOUND) {
+        if (rc == KL_E_WRONG_GROUP || run->must_restart || !delivers(feed, d->partition)) {
+            run->must_restart = true;
+        } else if (rc == KL_E_NOT_FOUND) {
             acknowledge(feed, d);
         } else if (rc == KL_E_CORRUPT || rc == KL_E_TOO_LARGE) {
             kl_connector__give_up(feed, d, &(struct kl_connector__failure){.reason = err.msg});
@@ -333,7 +357,7 @@ int64_t kl_connector__feed_tick(struct kl_connector__feed *feed, int64_t now_ns)
         }
         feed->scan_ns = KL_MAX(feed->scan_ns, now_ns + SCAN_INTERVAL_NS);
     }
-    return feed->scan_ns;
+    return KL_MIN(feed->scan_ns, feed->poll_ns);
 }
 
 bool kl_connector__feed_is_retrying(const struct kl_connector__feed *feed) { return feed->n_retrying > 0; }
@@ -359,6 +383,7 @@ enum kl_rc kl_connector__feed_open(struct kl_connector__run *run, bool orders_by
     *feed = (struct kl_connector__feed){.run = run,
         .topic = topic,
         .cursors = kl_xcalloc(n_cursors, sizeof(*feed->cursors)),
+        .n_unfinished = kl_xcalloc(n_cursors, sizeof(*feed->n_unfinished)),
         .n_cursors = n_cursors,
         .orders_by_key = orders_by_key,
         .waiter = {.wake = on_published, .partition = -1},
@@ -382,5 +407,6 @@ void kl_connector__feed_close(struct kl_connector__feed *feed) {
     kl_map_deinit(&feed->last_of_key);
     kl_arena_deinit(&feed->scratch);
     free(feed->cursors);
+    free(feed->n_unfinished);
     free(feed);
 }

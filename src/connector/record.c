@@ -181,6 +181,11 @@ void kl_connector_put(struct kl_batch *batch, const struct kl_connector *c) {
 void kl_connector_delete(struct kl_batch *batch, const struct kl_connector *c) {
     char key[KEY_BYTES];
     kl_batch_del(batch, KL_CF_META, key_of(KL_META_CONNECTOR, kl_slice_str(c->name), key));
+    kl_connector_delete_status(batch, c);
+}
+
+void kl_connector_delete_status(struct kl_batch *batch, const struct kl_connector *c) {
+    char key[KEY_BYTES];
     kl_batch_del(batch, KL_CF_META, key_of(KL_META_CONNECTOR_STATUS, kl_slice_str(c->name), key));
 }
 
@@ -269,6 +274,25 @@ static enum kl_rc read_for_commit(const struct kl_connector *c, struct kl_batch 
     return KL_OK;
 }
 
+/* Stops the connector as `c` specifies, unless it was altered, because the reason may then no longer apply. */
+static void put_stopped(struct kl_batch *batch, struct kl_connector stored, const struct kl_connector *c) {
+    if (stored.version == c->version) {
+        stored.state = c->state;
+        stored.error = c->error;
+        stored.skip_position = c->skip_position;
+        stored.version++;
+        kl_connector_put(batch, &stored);
+    }
+}
+
+enum kl_rc kl_connector_put_stopped(
+    struct kl_batch *batch, const struct kl_connector *c, struct kl_arena *scratch, struct kl_err *err) {
+    struct kl_connector stored;
+    KL_TRY(read_for_commit(c, batch, scratch, &stored, err));
+    put_stopped(batch, stored, c);
+    return KL_OK;
+}
+
 enum kl_rc kl_connector_commit_apply(
     const struct kl_connector_commit *commit, struct kl_batch *batch, struct kl_arena *scratch, struct kl_err *err) {
     const struct kl_connector_status *status = &commit->status;
@@ -278,13 +302,12 @@ enum kl_rc kl_connector_commit_apply(
         stored.position = commit->position;
         kl_connector_put(batch, &stored);
     }
-    /* If the connector was altered in the meantime, the reason to stop may no longer apply. */
-    if (commit->state != KL_CONNECTOR_RUNNING && stored.version == commit->connector->version) {
-        stored.state = commit->state;
-        stored.error = status->error;
-        stored.skip_position = commit->skip_position;
-        stored.version++;
-        kl_connector_put(batch, &stored);
+    if (commit->state != KL_CONNECTOR_RUNNING && !commit->keeps_definition) {
+        put_stopped(batch, stored,
+            &(struct kl_connector){.version = commit->connector->version,
+                .state = commit->state,
+                .error = status->error,
+                .skip_position = commit->skip_position});
     }
 
     struct kl_buf record = {0};

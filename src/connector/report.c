@@ -1,5 +1,5 @@
 /* Describes the state of connectors for system.connectors, system.problems and the metrics. It is derived from
- * replicated records only, so every node reports the same. Any thread that may block. */
+ * replicated records only, so every node of a Raft group reports the same. Any thread that may block. */
 #include "connector/internal.h"
 #include "topic/shards.h"
 

@@ -19,6 +19,7 @@
 #define TARGET "connector"
 /* Acknowledgments are collected for this long, because their syncs would otherwise delay the clients' commits. */
 #define COMMIT_INTERVAL_NS (KL_CONNECTOR__SECOND_NS / 50)
+#define STOP_RETRY_NS (2 * KL_CONNECTOR__SECOND_NS)
 #define ARENA_BYTES ((size_t)64 << 20)
 
 struct runner {
@@ -29,6 +30,7 @@ struct runner {
     bool is_current;    /* the latest reload found the same definition */
     int64_t restart_ns; /* after a failed commit, the time at which to start over; otherwise 0 */
     int64_t next_commit_ns;
+    int64_t next_stop_ns; /* when to repeat the request that group 0 stop the connector */
     bool is_committing;
     struct kl_connector_commit commit;
     _Atomic bool is_commit_done; /* set under kl_connectors.lock */
@@ -84,6 +86,7 @@ static void begin_commit(struct runner *r) {
         return;
     }
     r->commit = run->pending;
+    r->commit.keeps_definition = run->host->request_stop != NULL;
     run->pending = (struct kl_connector_commit){
         .connector = &run->connector, .status = r->commit.status, .state = r->commit.state};
     kl_arena_init(&run->pending.texts, ARENA_BYTES);
@@ -123,15 +126,59 @@ static void end_commit(struct runner *r) {
     pthread_mutex_unlock(&all->lock);
 
     if (r->commit_rc != KL_OK) {
-        r->restart_ns = kl_clock_mono_ns() + KL_CONNECTOR__SECOND_NS;
+        r->restart_ns = kl_clock_mono_ns() + (r->commit_rc == KL_E_WRONG_GROUP ? 0 : KL_CONNECTOR__SECOND_NS);
     } else if (r->commit.state != KL_CONNECTOR_RUNNING && !r->run.must_restart) {
         kl_log_warn(TARGET, "connector \"%s\" has stopped: %s", r->run.connector.name, r->commit.status.error);
-        r->run.must_restart = true;
+        r->run.must_restart = !r->commit.keeps_definition;
     } else if (r->run.feed != NULL) {
         kl_connector__feed_committed(r->run.feed, &r->commit);
     }
     commit_deinit(&r->commit);
     r->is_committing = false;
+}
+
+/* ---- stopping a connector from another Raft group ---- */
+
+struct stop_request {
+    struct kl_task task;
+    const struct kl_connector_host *host;
+    char *name;
+    struct kl_buf record;
+};
+
+static void stop_request_free(struct stop_request *x) {
+    kl_buf_deinit(&x->record);
+    free(x->name);
+    free(x);
+}
+
+static void send_stop_request(struct kl_task *task) {
+    struct stop_request *x = KL_CONTAINER_OF(task, struct stop_request, task);
+    x->host->request_stop(x->host->ctx, kl_slice_str(x->name), kl_buf_view(&x->record));
+    stop_request_free(x);
+}
+
+/* Has group 0 store the state of a halted runner, which stays idle until the new definition arrives. */
+static void request_stop(struct runner *r) {
+    struct kl_connector__run *run = &r->run;
+    if (run->peer != NULL) {
+        r->kind->close(run);
+        run->peer = NULL;
+    }
+    const struct kl_connector stopped = {.id = run->connector.id,
+        .version = run->connector.version,
+        .state = run->pending.state,
+        .error = run->pending.status.error,
+        .topic = "",
+        .kind = "",
+        .address = ""};
+    struct stop_request *x = kl_xmalloc(sizeof(*x));
+    *x = (struct stop_request){
+        .task.run = send_stop_request, .host = run->host, .name = kl_xstrdup(run->connector.name)};
+    kl_connector_encode(&stopped, &x->record);
+    if (kl_pool_post(run->all->cleanup, &x->task) != KL_OK) {
+        stop_request_free(x);
+    }
 }
 
 /* ---- runners ---- */
@@ -220,6 +267,10 @@ static int64_t step_runner(struct runner *r, int64_t now_ns) {
         if (now_ns < r->next_commit_ns && !run->is_dirty && !kl_connector__feed_needs_commit(run->feed)) {
             return KL_MIN(due_ns, r->next_commit_ns);
         }
+    }
+    if (run->pending.state != KL_CONNECTOR_RUNNING && run->host->request_stop != NULL && now_ns >= r->next_stop_ns) {
+        r->next_stop_ns = now_ns + STOP_RETRY_NS;
+        request_stop(r);
     }
     begin_commit(r);
     return due_ns;

@@ -10,6 +10,7 @@
  *     node        id u16 | is voter u8 | is online u8 | RPC address | API address      (both with a length prefix) */
 #include "base/format.h"
 #include "groups/move_internal.h"
+#include "modules/topics/connector_groups.h"
 
 #include <signal.h>
 #include <stdio.h>
@@ -162,7 +163,6 @@ static enum kl_rc check_node_ids(struct kl_engine *e, const struct registration 
 
 /* Checks that a group that is not registered under its identity may join. */
 static enum kl_rc check_new_group(struct kl_engine *e, const struct registration *x, struct kl_err *err) {
-    static const char connectors[] = {KL_META_CONNECTOR};
     if (!kl__is_sharded(e)) {
         return kl_fail(err, KL_E_EXEC, "a group can join only after CLUSTER ENABLE SHARDING");
     }
@@ -178,12 +178,7 @@ static enum kl_rc check_new_group(struct kl_engine *e, const struct registration
     if (e->options.master_key != NULL) {
         return kl_fail(err, KL_E_UNSUPPORTED, "a cluster with several groups does not support a master key yet");
     }
-    enum kl_rc rc =
-        kl_store_has(e->options.store, &(struct kl_iter_options){.cf = KL_CF_META, .prefix = {connectors, 1}}, err);
-    if (rc == KL_OK) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "a cluster with several groups does not support connectors yet");
-    }
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return kl_connectors_each(e->options.store, NULL, kl__reject_incoming_connector, NULL, err);
 }
 
 /* Adds the group's record to the batch. */

@@ -31,6 +31,7 @@ static const struct gathered {
     {.relation = KL_SYS_QUOTAS, .user = "user_id"},
     {.relation = KL_SYS_MANIFEST, .user = "scope"},
     {.relation = KL_SYS_TOPICS, .n_keys = 1, .sums = {"messages", "bytes", "lag"}},
+    {.relation = KL_SYS_CONNECTORS, .n_keys = 2, .sums = {"lag", "done", "given_up", "lost"}},
     {.relation = KL_SYS_TABLE_STATS,
         .n_keys = 2,
         .sums = {"partitions", "rows", "hot_bytes", "cold_bytes", "cold_files", "uploads", "upload_bytes"}},
@@ -165,6 +166,19 @@ const struct kl_peer_source kl__gather_service = {.kind = "gather", .handle = se
 
 /* ---- combining the groups ---- */
 
+/* Merges the columns of system.connectors that are not sums. The row with the worse state supplies the error. */
+static void merge_connector(const struct kl_table *t, struct kl_val *row, const struct kl_val *other) {
+    size_t state = column_of(t, "state"), error = column_of(t, "last_error"), age = column_of(t, "lag_seconds");
+    row[age].i = KL_MAX(row[age].i, other[age].i);
+    if (kl_slice_eq_str(kl_val_slice(&row[state]), "running") &&
+        kl_slice_eq_str(kl_val_slice(&other[state]), "retrying")) {
+        row[state] = other[state];
+        row[error] = other[error];
+    } else if (row[error].null) {
+        row[error] = other[error];
+    }
+}
+
 /* Appends the encoded rows. `merged` maps each key to the number of its row, starting at 1. */
 static enum kl_rc add_rows(
     struct kl__sys *r, const struct kl_table *t, struct kl_reader *in, struct kl_map *merged, struct kl_err *err) {
@@ -185,6 +199,9 @@ static enum kl_rc add_rows(
             continue;
         }
         r->n--;
+        if (t->id == KL_SYS_CONNECTORS) {
+            merge_connector(t, &r->vals[(first - 1) * r->width], &r->vals[r->n * r->width]);
+        }
         for (const char *const *name = g->sums; *name != NULL; name++) {
             size_t i = column_of(t, *name);
             r->vals[(first - 1) * r->width + i].i += r->vals[r->n * r->width + i].i;

@@ -1,5 +1,5 @@
 /* Implements connectors.h. A connector's commits are commands for the metadata writer. */
-#include "modules/topics/connectors.h"
+#include "modules/topics/connector_groups.h"
 #include "storage/shard/erased.h"
 #include "storage/shard/shard_map.h"
 #include "txn/topic_ops.h"
@@ -20,7 +20,7 @@ enum kl_rc kl__connector_apply(struct kl__writer *w, const struct kl_connector_c
             KL_TRY(kl__topic_add(w, &commit->ops[i], err));
         }
     }
-    return KL_OK;
+    return commit->lacks_group ? kl__connector_complete_group(w, commit->connector, err) : KL_OK;
 }
 
 static enum kl_rc apply_progress(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
@@ -56,7 +56,9 @@ void kl__connectors_open(struct kl_engine *e, const struct kl_connector_session_
         .sessions = sessions,
         .ctx = e,
         .term = current_term,
-        .commit = commit_progress};
+        .commit = commit_progress,
+        .delivers = kl__connector_delivers,
+        .request_stop = kl__owns_global_data(e) ? NULL : kl__connector_request_stop};
     e->connectors = kl_connectors_new(&host);
 }
 

@@ -1,6 +1,7 @@
 /* Implements ddl_connector.h. A statement validates its options in the query pool, where it may block. The metadata
  * writer then commits the record, the consumer group and any new topic together. */
 #include "base/format.h"
+#include "modules/topics/connector_groups.h"
 #include "query/ddl/ddl_connector.h"
 #include "sql/plan/connector.h"
 #include "storage/shard/replicate.h"
@@ -31,6 +32,10 @@ static enum kl_rc change_group(
 }
 
 /* ---- CREATE ---- */
+
+static enum kl_rc check_direction(const struct kl__ddl *d, const struct kl_connector *c, struct kl_err *err) {
+    return kl__has_other_groups(d->run->engine) ? kl__reject_incoming_connector(NULL, c, err) : KL_OK;
+}
 
 struct counts {
     size_t all, threaded;
@@ -133,9 +138,6 @@ static enum kl_rc check_dead_letter(struct kl__ddl *d, const struct kl_connector
 
 /* Stores a new connector. The writers are paused, so it receives every change that commits later. */
 static enum kl_rc create_connector(struct kl__ddl *d, struct kl_err *err) {
-    if (kl__has_other_groups(d->run->engine)) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "a cluster with several groups does not support connectors yet");
-    }
     const struct kl_plan *plan = d->stmt->bound.plan;
     struct kl_connector_change *change = d->ctx;
     struct kl_connector *c = &change->connector, existing;
@@ -150,6 +152,7 @@ static enum kl_rc create_connector(struct kl__ddl *d, struct kl_err *err) {
         return rc;
     }
     kl_err_clear(err);
+    KL_TRY(check_direction(d, c, err)); /* a group may have joined in the meantime */
     struct counts counts = {0};
     KL_TRY(count_connector(&counts, c, err));
     KL_TRY(kl_connectors_each(d->run->engine->options.store, NULL, count_connector, &counts, err));
@@ -258,6 +261,7 @@ static enum kl_rc alter_connector(struct kl__ddl *d, struct kl_err *err) {
         c.state = KL_CONNECTOR_PAUSED;
         c.error = "";
     } else {
+        KL_TRY(check_direction(d, &c, err)); /* a restore creates paused connectors */
         c.state = KL_CONNECTOR_RUNNING;
         c.error = c.skip_position = "";
     }
@@ -372,6 +376,7 @@ static enum kl_rc configure(struct kl__ddl *d, struct kl_err *err) {
     } else {
         KL_TRY(kl_connector_get(e->options.store, plan->name, arena, &change->connector, err));
     }
+    KL_TRY(check_direction(d, &change->connector, err));
     return kl_connector_configure(e->connectors, change, err);
 }
 

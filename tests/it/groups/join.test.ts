@@ -3,19 +3,24 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SECRET } from '../lib/cluster.js';
 import { addGroup, launchGroup, type Sharded, startGroups, stopGroups, untilActive } from '../lib/groups.js';
+import { MockKafka } from '../lib/kafka.js';
 import { eventually } from '../lib/random.js';
 import { makeStorageDir, Server } from '../lib/server.js';
 
 const untilLogged = (node: Server, text: RegExp) => eventually(() => assert.match(node.log(), text), 60_000);
 
-test('a former single server accepts a group once it has sharding and no connectors', async () => {
+test('a former single server accepts a group once it has sharding and no incoming connectors', async (t) => {
+  const kafka = await MockKafka.start();
+  t.after(() => kafka.stop());
+  await kafka.call('topic_create', 't', 1, 1);
   const config = { 'storage.credentials_secret': SECRET };
-  const connector = "CREATE CONNECTOR a.hook FROM TABLE a.s TO WEBHOOK 'https://hook.invalid/'";
+  const connector = `CREATE CONNECTOR a.source FROM KAFKA '${kafka.address}' TO TABLE a.s WITH (topic = 't')`;
   const single = await Server.start({ config });
   await single
     .root()
     .all('CREATE NAMESPACE a; CREATE SHARED TABLE a.s (id INT PRIMARY KEY); INSERT INTO a.s VALUES (1)');
   await single.root().ok(connector);
+  await single.root().ok("CREATE CONNECTOR a.hook FROM TABLE a.s TO WEBHOOK 'https://hook.invalid/'");
   await single.stop();
 
   const cluster: Sharded = {
@@ -27,13 +32,13 @@ test('a former single server accepts a group once it has sharding and no connect
   cluster.groups.push([second]);
   await untilLogged(second, /requests of other groups are accepted only after CLUSTER ENABLE SHARDING/);
   await first.root().ok('CLUSTER ENABLE SHARDING');
-  await untilLogged(second, /does not support connectors/);
-  await first.root().ok('DROP CONNECTOR a.hook');
+  await untilLogged(second, /does not support incoming connectors/);
+  await first.root().ok('DROP CONNECTOR a.source');
   await untilActive([second], 1);
 
   assert.deepEqual(await second.root().rows('SELECT id FROM a.s'), [[1]]);
   assert.equal(await second.root().value('SELECT count(*) FROM system.shards'), '8');
-  await assert.rejects(first.root().ok(connector), /does not support connectors/);
+  await assert.rejects(first.root().ok(connector), /does not support incoming connectors/);
   await stopGroups(cluster);
 });
 
