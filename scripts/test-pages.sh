@@ -74,7 +74,7 @@ END
 if [ $# -eq 0 ]; then
     # The cluster pages need several servers, so tests in tests/it/cluster and tests/it/groups run them.
     for page in docs/operating/*.md; do
-        [[ $page = docs/operating/cluster-* || $page = */scale-out.md ]] || set -- "$@" "$page"
+        [[ $page = docs/operating/cluster-* || $page = */scale-out* ]] || set -- "$@" "$page"
     done
 fi
 failed=0

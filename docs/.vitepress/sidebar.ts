@@ -83,6 +83,7 @@ const sections: [string, string, string[]][] = [
       'cluster-recovery',
       'cluster-kubernetes',
       'scale-out',
+      'scale-out-recovery',
     ],
   ],
   ['SQL statements', 'reference/sql', ['README', ...statements]],

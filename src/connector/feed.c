@@ -9,8 +9,8 @@
  * The next message with the same key becomes ready only when the acknowledgment is durable. After a crash, a receiver
  * may thus get a row's latest message again, but never an earlier one.
  *
- * With sharding, the feed skips the partitions of other Raft groups. If a partition with unfinished deliveries is frozen
- * or leaves, the run ends, which aborts them. */
+ * With sharding, the feed skips the partitions of other Raft groups. If a partition with unfinished deliveries is
+ * frozen or leaves, the run ends, which aborts them. */
 #include "connector/internal.h"
 #include "topic/shards.h"
 

@@ -469,7 +469,9 @@ static void run_statements(struct kl__run *r) {
         }
         if (rc == KL_OK && kl__has_other_groups(r->engine)) {
             rc = kl__groups_check_statement(s, r->err);
-            rc = rc == KL_OK ? kl__run_check_home(r) : rc;
+        }
+        if (rc == KL_OK && kl__may_lack_shards(r->engine)) {
+            rc = kl__run_check_home(r);
         }
         rc = rc == KL_OK ? kl__block_enter(r, s) : rc;
         rc = rc == KL_OK ? begin_pieces(r, s) : rc;
@@ -645,6 +647,7 @@ static void begin_request(struct kl__run *r) {
     r->rc = r->engine->stopping ? kl_fail(r->err, KL_E_SHUTTING_DOWN, "the server is shutting down")
                                 : kl__run_acquire_open(r);
     r->rc = r->rc == KL_OK ? kl__run_check_limits(r) : r->rc;
+    r->rc = r->rc == KL_OK ? kl__check_suspension(r->engine, r->err) : r->rc;
     if (r->rc == KL_OK && kl__is_joining(r->engine)) {
         r->rc = kl_fail(r->err, KL_E_CLUSTER_UNAVAILABLE, "this node's group is still joining the cluster");
     }

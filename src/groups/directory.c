@@ -4,7 +4,7 @@
  * all groups. Followers fetch the directory from their leader. Every node saves the addresses in a file, so that groups
  * find each other after a restart even if group 0 is unavailable.
  *
- *     report      stage u8 | newest format u16 | status
+ *     report      stage u8 | newest format u16 | status | recoveries u32
  *     directory   group u16 | status, ...
  *     status      age in milliseconds u64 | leader u16 | feed position u64 | hot bytes u64 | count u8 | node, ...
  *     node        id u16 | is voter u8 | is online u8 | RPC address | API address      (both with a length prefix) */
@@ -166,8 +166,11 @@ static enum kl_rc check_new_group(struct kl_engine *e, const struct registration
     if (!kl__is_sharded(e)) {
         return kl_fail(err, KL_E_EXEC, "a group can join only after CLUSTER ENABLE SHARDING");
     }
-    if (kl__raft_group(e, x->group).state > KL__GROUP_JOINING) {
-        return kl_fail(err, KL_E_EXISTS, "group %u already exists, and these servers do not have its data", x->group);
+    if (x->stage == COPYING && kl__raft_group(e, x->group).state > KL__GROUP_JOINING) {
+        return kl_fail(err, KL_E_EXISTS,
+            "group %u already exists, and these servers do not have its data; if that is lost, run CLUSTER REMOVE "
+            "GROUP %u FORCE",
+            x->group, x->group);
     }
     if (x->stage != COPYING) {
         return kl_fail(err, KL_E_NOT_FOUND, "group %u was removed, or has the data of another cluster", x->group);
@@ -189,11 +192,15 @@ static enum kl_rc register_group(struct kl_engine *e, struct kl_batch *b, void *
         KL_TRY(check_new_group(e, x, err));
         x->record.state = KL__GROUP_JOINING;
     } else {
+        x->record.n_recoveries = old.n_recoveries;
         x->record.state = old.state == KL__GROUP_JOINING && x->stage == READY ? KL__GROUP_ACTIVE : old.state;
     }
     KL_TRY(check_node_ids(e, x, err));
 
     if (!kl__has_other_groups(e)) { /* the feed starts after this commit */
+        struct kl__raft_group own = kl__raft_group(e, 0);
+        own.n_recoveries = kl__count_recoveries(e);
+        kl__raft_group_put(b, 0, &own);
         kl__feed_position_put(
             b, (struct kl__feed_position){e->sharding->feed_position + 1, kl_snowflake_next(e->options.ids)});
     }
@@ -224,7 +231,15 @@ enum kl_rc kl__serve_report(struct kl__groups_call *call, struct kl_err *err) {
     x.record = nodes_of(&status);
     x.record.identity = call->identity;
 
-    if (!is_registered(e, &x)) {
+    const struct kl__raft_group old = kl__raft_group(e, x.group);
+    bool is_known = old.state != KL__GROUP_ABSENT && old.identity == call->identity;
+    if (is_known && kl_read_le32(&call->body) < old.n_recoveries) {
+        return kl_fail(err, KL_E_NOT_FOUND, "these servers have data from before the recovery of group %u", x.group);
+    }
+    if (e->sharding->suspension != KL__NOT_SUSPENDED) {
+        KL_TRY(is_known ? KL_OK : kl__check_suspension(e, err));
+        kl__recovery_compare(e, x.group, status.feed_position);
+    } else if (!is_registered(e, &x)) {
         KL_TRY(kl__groups_change(e, register_group, &x, err));
     }
     kl__group_status_set(e, call->group, &status);
@@ -247,6 +262,7 @@ static enum kl_rc send_report(struct kl_engine *e, enum stage stage, struct kl_b
     kl_buf_u8(&body, (uint8_t)stage);
     kl_buf_le16(&body, (uint16_t)kl_format_newest());
     put_status(&own, false, &body);
+    kl_buf_le32(&body, kl__count_recoveries(e));
     const struct kl__group_request q = {.name = "groups/report", .body = kl_buf_view(&body), .timeout_ms = TIMEOUT_MS};
     enum kl_rc rc = kl__groups_call(e, q, response, &r, err);
     kl_buf_deinit(&body);
@@ -255,10 +271,12 @@ static enum kl_rc send_report(struct kl_engine *e, enum stage stage, struct kl_b
     return read_directory(e, &r, err);
 }
 
-/* Fails if this group has shards, because group 0 then belongs to another cluster. Keeps the report's error. */
+/* Suspends a group that has shards instead of removing it, because group 0 may belong to another cluster. Keeps the
+ * report's error. */
 static enum kl_rc check_no_shards(struct kl_engine *e, void *ctx, struct kl_err *err) {
     for (unsigned shard = KL_SHARD_USER0; shard < e->n_shards; shard++) {
-        if (kl__serves_shard(e, (uint16_t)shard)) {
+        if (kl__owns_shard(e, (uint16_t)shard)) {
+            kl__groups_suspend(e, KL__EXPELLED);
             return KL_E_NOT_FOUND;
         }
     }
@@ -282,7 +300,11 @@ static enum kl_rc exchange(struct kl_engine *e, struct kl_buf *response, struct 
         kl_cluster_state(e->cluster, &s);
         const struct kl_deadline until = {kl_clock_mono_ns() + TIMEOUT_MS * INT64_C(1000000), &e->stopping};
         const struct kl_peer_request q = {.node = s.leader, .name = "groups/", .until = &until};
-        if (kl_peer_call(e->cluster, &q, response, err) != KL_OK) {
+        enum kl_rc rc = kl_peer_call(e->cluster, &q, response, err);
+        if (rc == KL_E_CONFLICT && !kl__owns_global_data(e)) {
+            kl__groups_suspend(e, KL__EXPELLED);
+        }
+        if (rc != KL_OK) {
             return kl__fail_not_leader(e, err); /* the cluster code logs the problems within a group */
         }
         kl_reader_init(&r, kl_buf_view(response));
@@ -331,7 +353,7 @@ static bool lacks_addresses(struct kl_engine *e) {
 
 void *kl__directory_main(void *engine) {
     struct kl_engine *e = engine;
-    struct kl_err last = {0};
+    struct kl_err last = {0}, last_recovery = {0};
     uint64_t saved_hash = 0;
     kl_thread_name("groups");
     while (!e->stopping) {
@@ -355,6 +377,10 @@ void *kl__directory_main(void *engine) {
             report_used_sessions(e, &response);
         }
         kl_buf_deinit(&response);
+
+        struct kl_err recovery = {0};
+        recovery.rc = kl__recovery_step(e, err.rc, &recovery);
+        kl__groups_log_failure(e, "complete the recovery", &recovery, &last_recovery);
         kl__groups_sleep(e, RETRY_MS);
         for (int ms = RETRY_MS; ms < REPORT_MS && err.rc != KL_E_NOT_LEADER; ms += RETRY_MS) {
             if (err.rc == KL_OK && lacks_addresses(e)) {

@@ -192,7 +192,11 @@ static enum kl_rc apply_next(struct kl_engine *e, struct kl_err *err) {
     struct kl__feed_position at = {.position = before};
     struct kl__import import = {.batch = kl_batch_new(e->options.store), .check = check_position, .ctx = &before};
     enum kl_rc rc = kl__feed_fetch(e, &at, UINT64_MAX, import.batch, err);
+    if (rc == KL_E_NOT_FOUND && e->sharding->suspension == KL__RECOVERING) {
+        kl__groups_suspend(e, KL__BEHIND_FEED);
+    }
     if (rc == KL_OK && at.position > before && (rc = kl_fault_check("groups.feed", err)) == KL_OK) {
+        kl__recovery_mark_lost(e, import.batch);
         kl__feed_position_put(import.batch, at);
         import.seq = at.seq;
         rc = kl__groups_import(e, &import, err);

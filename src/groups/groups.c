@@ -18,6 +18,7 @@ static const struct {
     kl__groups_handler *handle;
 } handlers[] = {
     {"report", kl__serve_report},
+    {"recovered", kl__serve_recovered},
     {"feed", kl__serve_feed},
     {"streams", kl__serve_streams},
     {"position", kl__serve_position},
@@ -42,7 +43,8 @@ static enum kl_rc serve(
         return kl__fail_not_leader(e, err);
     }
     if (name[0] == '\0') { /* the sender is a follower in this group */
-        return kl__serve_directory(&call, err);
+        return e->sharding->suspension == KL__EXPELLED ? kl_fail(err, KL_E_CONFLICT, "group 0 has rejected this group")
+                                                       : kl__serve_directory(&call, err);
     }
 
     kl_reader_init(&call.body, request);
@@ -59,6 +61,9 @@ static enum kl_rc serve(
     bool is_member = call.group == 0 || (sender.state != KL__GROUP_ABSENT && sender.identity == call.identity);
     if (!is_member && strcmp(name, "report") != 0) {
         return kl_fail(err, KL_E_PERMISSION_DENIED, "group %u is not registered", call.group);
+    }
+    if (strcmp(name, "report") != 0) {
+        KL_TRY(kl__check_suspension(e, err));
     }
     kl__groups_read_clock(e, &call.body);
     kl_buf_le64(response, (uint64_t)e->replication.last_seq);
@@ -96,6 +101,7 @@ void kl_groups_start(struct kl_engine *e, const struct kl_cluster_peer *seeds, s
         kl__group_add_seed(e, 0, &seeds[i]);
     }
     kl__directory_load(e);
+    kl__recovery_check(e);
     e->sharding->layer->is_open = true;
     kl_peer_serve_groups(e->cluster, &e->sharding->is_enabled);
     kl__groups_start_threads(e);
@@ -163,6 +169,7 @@ const struct kl__module kl__groups_module = {
     .start = start,
     .stop_producers = stop_threads,
     .deinit = deinit,
+    .become_leader = kl__recovery_check,
     .prepare = kl__sharding_apply_setting,
     .release_shard = release_shard,
 };

@@ -35,6 +35,8 @@ struct kl__groups_layer {
     _Atomic bool is_group0_missing; /* the last request for group 0's position failed */
     uint64_t trimmed;               /* the feed entries up to this position are deleted; directory thread only */
     struct kl__moves moves;
+    /* on the leader of a recovered group 0, the groups that have reported a feed position that it also has */
+    _Atomic bool is_verified[KL_RAFT_GROUPS_MAX];
     struct kl__tasks tasks;
     /* A feed position that group 0 has reported, and when. It is replaced once this node has reached it. */
     _Atomic uint64_t awaited_position;
@@ -94,6 +96,23 @@ enum kl_rc kl__groups_import(struct kl_engine *e, const struct kl__import *impor
 typedef enum kl_rc kl__groups_builder(struct kl_engine *e, struct kl_batch *b, void *ctx, struct kl_err *err);
 /* Commits the records that `build` adds, unless it fails. Blocks. */
 enum kl_rc kl__groups_change(struct kl_engine *e, kl__groups_builder *build, void *ctx, struct kl_err *err);
+
+/* ---- recovery (recovery.c) ---- */
+
+/* Returns how often this node's group was recovered with --cluster-recover. */
+uint32_t kl__count_recoveries(struct kl_engine *e);
+/* Suspends this node, and logs the reason if it is new. Any thread. */
+void kl__groups_suspend(struct kl_engine *e, enum kl__suspension reason);
+/* Suspends this node if its group's last recovery is not reconciled. Any thread. */
+void kl__recovery_check(struct kl_engine *e);
+/* Advances a recovery and restarts the node at its end. `exchanged` is the result of the last exchange of the
+ * directory. Blocks. */
+enum kl_rc kl__recovery_step(struct kl_engine *e, enum kl_rc exchanged, struct kl_err *err);
+/* Compares a group's feed position with that of a suspended group 0. */
+void kl__recovery_compare(struct kl_engine *e, uint16_t group, uint64_t position);
+/* Adds records to a feed entry that mark a shard as lost if a recovered group would gain it without its data. */
+void kl__recovery_mark_lost(struct kl_engine *e, struct kl_batch *entry);
+kl__groups_handler kl__serve_recovered;
 
 /* ---- keys by placement (pull.c) ---- */
 

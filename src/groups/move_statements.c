@@ -1,5 +1,7 @@
 /* The CLUSTER statements that move shards and change the state of groups. They block in the query pool of group 0's
  * leader, and validate each change on the writer thread. */
+#include "admin/backup/lost_shards.h"
+#include "cluster/members.h"
 #include "groups/tasks_internal.h"
 #include "modules/users/audit.h"
 #include "query/ddl/ddl.h"
@@ -155,15 +157,43 @@ static enum kl_rc check_drained(struct kl_engine *e, uint16_t group, struct kl_e
     return KL_OK;
 }
 
-/* Deletes the record of a group that has no shards. Its servers then exit (directory.c). */
+/* Aborts the moves of an offline group, and assigns its shards to the other active groups in turn, as lost shards. */
+static enum kl_rc abandon_shards(struct kl_engine *e, struct kl_batch *b, uint16_t group, struct kl_err *err) {
+    int64_t elected_ms = kl_cluster_leader_since_ms(e->cluster); /* a new leader has received no reports yet */
+    if (!kl__group_is_silent(e, group) || kl_clock_mono_ms() - elected_ms < KL__GROUP_SILENT_MS) {
+        kl_fail(err, KL_E_EXEC, "group %u still has shards, and may be online", group);
+        kl_err_hint(err, "Drain the group. To discard its data instead, stop its servers and wait %d seconds.",
+            KL__GROUP_SILENT_MS / 1000);
+        return KL_E_EXEC;
+    }
+    uint16_t owner = group;
+    for (unsigned shard = KL_SHARD_USER0; shard < e->n_shards; shard++) {
+        const struct kl__shard_placement p = kl__shard_placement(e, (uint16_t)shard);
+        if (p.owner == group) {
+            do {
+                owner = (owner + 1) % KL_RAFT_GROUPS_MAX;
+            } while (owner == group || kl__raft_group(e, owner).state != KL__GROUP_ACTIVE);
+            kl__shard_placement_put(b, (uint16_t)shard,
+                &(struct kl__shard_placement){.owner = owner, .epoch = p.epoch + 1, .is_lost = true});
+        } else if (p.target == group) {
+            kl__move_abort(e, b, (uint16_t)shard);
+        }
+    }
+    return KL_OK;
+}
+
+/* Deletes the record of a group. Its servers then exit (directory.c). */
 static enum kl_rc remove_group(
     struct kl_engine *e, struct kl_batch *b, const struct kl_plan_cluster *p, struct kl_err *err) {
     if (p->group == 0) {
         return kl_fail(err, KL_E_EXEC, "group 0 cannot be removed, because it writes the global data");
     }
     KL_TRY(find_group(e, p->group, &(struct kl__raft_group){0}, err));
-    KL_TRY(check_drained(e, p->group, err));
     KL_TRY(check_other_is_active(e, p->group, err));
+    if (check_drained(e, p->group, err) != KL_OK) {
+        KL_TRY(p->force ? abandon_shards(e, b, p->group, err) : err->rc);
+        kl_err_clear(err);
+    }
     kl__raft_group_put(b, p->group, &(struct kl__raft_group){.state = KL__GROUP_ABSENT});
     return KL_OK;
 }
@@ -192,7 +222,14 @@ static enum kl_rc change_groups(struct kl_engine *e, struct kl_batch *b, void *c
         return set_state(d, b, KL__GROUP_ACTIVE, err);
     case KL_CLUSTER_REMOVE_GROUP:
         kl__ddl_set_message(d, "Group %u was removed", p->group);
+        if (count_shards(e, p->group) > 0) {
+            kl__ddl_set_message(d, "Group %u was removed, and %u shard(s) are lost. Run RESTORE SHARDS FROM a backup",
+                p->group, count_shards(e, p->group));
+        }
         return remove_group(e, b, p, err);
+    case KL_CLUSTER_RESET_SHARD:
+        kl__ddl_set_message(d, "Shard %u was reset", p->shard);
+        return kl__reset_lost_shard(e, b, KL_SHARD_USER0 + p->shard, err);
     default:
         KL_UNREACHABLE();
     }

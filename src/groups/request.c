@@ -145,7 +145,8 @@ static bool changes_definitions(const struct kl_plan *p) {
     case KL_PLAN_DUCK:
         return false;
     case KL_PLAN_CLUSTER:
-        return p->cluster->action == KL_CLUSTER_MOVE_SHARD || p->cluster->action == KL_CLUSTER_UPGRADE;
+        return p->cluster->action == KL_CLUSTER_MOVE_SHARD || p->cluster->action == KL_CLUSTER_RESET_SHARD ||
+               p->cluster->action == KL_CLUSTER_UPGRADE;
     case KL_PLAN_KILL_SESSION:
         return true;
     default:

@@ -126,7 +126,7 @@ static struct kl_live__sub *bind_sub(
     kl_arena_init(&arena, 2 * KL_LIVE__QUERY_MAX);
     enum kl_rc rc = kl_live__act_as(c, req, &arena, &session, &as, &sql, &err);
     rc = rc != KL_OK ? rc : kl_live__query_bind(c->hub, &session, sql, &req->params, ret, &in_text, &err);
-    if (rc == KL_OK && kl__has_other_groups(c->hub->live->engine)) {
+    if (rc == KL_OK && kl__may_lack_shards(c->hub->live->engine)) {
         rc = kl_engine_check_subscription(c->hub->live->engine, (*ret)->plan, session.user, &err);
         if (rc != KL_OK) {
             kl_live__query_free(*ret);

@@ -186,7 +186,8 @@ static void run_resume(struct kl_task *t) {
     struct cluster_event *x = KL_CONTAINER_OF(t, struct cluster_event, task);
     struct kl_err err;
     kl_err_clear(&err);
-    if (kl__resume_leader_work(x->engine, &err) != KL_OK && !x->engine->follows) {
+    if (x->engine->sharding->suspension == KL__NOT_SUSPENDED && kl__resume_leader_work(x->engine, &err) != KL_OK &&
+        !x->engine->follows) {
         kl_log_error(TARGET,
             "could not resume the previous leader's unfinished work, which is left for the next leader: %s", err.msg);
     }

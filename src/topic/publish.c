@@ -320,6 +320,9 @@ static void publish_text(
     struct kl_slice by = is_result && op->user.len > 0 ? op->user : op->key;
     if (is_result && op->user.len > 0 && p->n_shards > 0) {
         op->partition = kl_topic_partition_of(kl_shard_of_user(op->user, p->n_shards));
+        if (kl_topic__epoch(p->ts, op->partition) < 0) {
+            return; /* a lost shard is being restored, and its offsets are not loaded */
+        }
     } else if (op->partition < KL_SHARD_PARTITION0) { /* otherwise, the caller has chosen a shard partition */
         op->partition = by.ptr ? partition_of(op->topic, by) : p->spread++ % op->topic->options.partitions;
     }

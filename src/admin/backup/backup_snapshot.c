@@ -179,6 +179,9 @@ static enum kl_rc take_all(
 
 enum kl_rc kl__backup_snapshot_take(
     struct kl_engine *e, struct kl__job *job, struct kl__backup_snapshot *s, struct kl_err *err) {
+    if (kl__is_sharded(e) && e->sharding->n_lost > 0) {
+        return kl_fail(err, KL_E_EXEC, "cannot back up shards that are lost; restore or reset them first");
+    }
     if (!kl__has_other_groups(e)) {
         return take_own(e, s, err);
     }

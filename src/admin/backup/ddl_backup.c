@@ -8,6 +8,7 @@
 #include "admin/backup/peer.h"
 #include "base/format.h"
 #include "query/ddl/ddl.h"
+#include "storage/shard/shard_map.h"
 
 #include <errno.h>
 #include <stdio.h>
@@ -345,15 +346,22 @@ static enum kl_rc submit_table_job(struct kl_engine *e, const struct kl_plan *p,
     return rc;
 }
 
+/* Checks the source of RESTORE TABLE, USER or SHARDS, submits the job, and sets the result message. */
 static enum kl_rc start_table_job(struct kl__ddl *d, const struct kl__backup_location *location, struct kl_err *err) {
     const struct kl_plan_restore_table *t = d->stmt->bound.plan->restore_table;
+    const char *what = t->name.len > 0 ? "Table" : "User";
+    if (t->name.len == 0 && t->user.len == 0) {
+        if (d->run->engine->sharding->n_lost == 0) {
+            return kl_fail(err, KL_E_EXEC, "there are no lost shards to restore");
+        }
+        what = "Shard";
+    }
     char path[KL_BACKUP_PATH_MAX], keyring[KL_BACKUP_PATH_MAX], id[KL__JOB_ID_BYTES];
     KL_TRY(find_keyring(d, &location->rules, keyring, err));
     KL_TRY(kl__backup_find_location(d->run->engine, &location->rules, d->stmt->bound.plan->text, path, err));
     KL_TRY(check_source(d->run->engine, &location->rules, path, t->ns, keyring[0] != '\0', err));
     KL_TRY(submit_table_job(d->run->engine, d->stmt->bound.plan, path, keyring, id, err));
-    kl__ddl_set_message(
-        d, "%s restore started from '%.400s'. Job ID: %s", t->name.len > 0 ? "Table" : "User", path, id);
+    kl__ddl_set_message(d, "%s restore started from '%.400s'. Job ID: %s", what, path, id);
     return KL_OK;
 }
 

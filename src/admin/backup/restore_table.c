@@ -14,8 +14,9 @@
  *
  *   the table (empty for all of the user's tables), '@', and the target time (0 for the state in the backup)
  *   the new table, or empty
- *   the user, or empty
+ *   the user, or empty; without a table and a user, the statement is RESTORE SHARDS (lost_shards.c)
  *   the backup's location */
+#include "admin/backup/lost_shards.h"
 #include "admin/backup/restore_groups.h"
 #include "catalog/privilege.h"
 #include "query/ddl/ddl.h"
@@ -255,6 +256,9 @@ static enum kl_rc restore_table(struct kl__restore_run *run, struct kl_err *err)
 static enum kl_rc run_restore_table(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
     struct job j = {.run.task = &kl__restore_task};
     read_subject(&j, kl__backup_split_subject(job, &j.run.keyring));
+    if (j.name.len == 0 && j.run.user.len == 0) {
+        return kl__restore_job(e, job, &j.run, kl__restore_lost_shards, err);
+    }
     /* If the statement names no user, the table may be SHARED. The job then continues after its commit, to repeat the
      * erasures in the restored table. */
     j.run.continues = j.run.user.ptr == NULL;

@@ -350,6 +350,9 @@ static struct kl_slice target_of(const struct kl_plan *p, struct kl_arena *arena
     case KL_PLAN_COPY_TO:
         return print_target(arena, "storage:", print_path(arena, p->file));
     case KL_PLAN_RESTORE_TABLE:
+        if (p->restore_table->name.len == 0 && p->restore_table->user.len == 0) {
+            return print_target(arena, "lost shards from path:", p->text);
+        }
         return p->restore_table->name.len == 0 ? print_target(arena, "user:", p->restore_table->user)
                                                : print_qualified(arena, p->restore_table->ns, p->restore_table->name);
     case KL_PLAN_CREATE_BACKUP_SCHEDULE:

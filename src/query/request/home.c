@@ -80,8 +80,11 @@ static int home_of(const struct kl_engine *e, const struct kl__stmt *s) {
 enum kl_rc kl_engine_check_subscription(
     struct kl_engine *e, const struct kl_plan *p, struct kl_slice user, struct kl_err *err) {
     int home = home_of_query(e, p, user);
-    return home == ANYWHERE || kl__owns_shard(e, (uint16_t)home) ? KL_OK
-                                                                 : kl__fence_shard(e, (uint16_t)home, NULL, NULL, err);
+    KL_TRY(kl__check_suspension(e, err));
+    if (home == ANYWHERE || (kl__owns_shard(e, (uint16_t)home) && !kl__holds_lost_shard(e, (uint16_t)home))) {
+        return KL_OK;
+    }
+    return kl__fence_shard(e, (uint16_t)home, NULL, NULL, err);
 }
 
 /* ---- reads of global data ---- */

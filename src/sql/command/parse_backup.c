@@ -3,6 +3,7 @@
  *   RESTORE DATABASE [ns] FROM location [TO TIMESTAMP '...'] [KEYRING location]
  *   RESTORE TABLE t [FOR USER 'x'] FROM location [TO TIMESTAMP '...'] [KEYRING location] [INTO t2]
  *   RESTORE USER 'x' FROM location [TO TIMESTAMP '...'] [KEYRING location]
+ *   RESTORE SHARDS FROM location [TO TIMESTAMP '...'] [KEYRING location]
  *
  * It also parses ALTER ENCRYPTION SET KEYRING TO location [REPLACE].
  *
@@ -100,6 +101,10 @@ enum kl_rc kl_sql__parse_backup(struct kl_parser *p) {
 
 enum kl_rc kl_sql__parse_restore(struct kl_parser *p) {
     KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_RESTORE, p->err));
+    if (kl_sql__take(p, "shards")) {
+        KL_TRY(kl_sql__need(p, "from"));
+        return kl_sql__parse_restore_rows(p, KL_S(""));
+    }
     kl_sql__start_plan(p, KL_PLAN_RESTORE);
     KL_TRY(kl_sql__need(p, "database"));
     return parse_database(p, "from");

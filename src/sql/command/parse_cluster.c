@@ -36,6 +36,7 @@ static const struct {
     {"move", "shard", KL_CLUSTER_MOVE_SHARD, "move-shard", "MOVE SHARD 17 TO GROUP 2"},
     {"drain", "group", KL_CLUSTER_DRAIN_GROUP, "drain-group", "DRAIN GROUP 2"},
     {"resume", "group", KL_CLUSTER_RESUME_GROUP, "resume-group", "RESUME GROUP 2"},
+    {"reset", "shard", KL_CLUSTER_RESET_SHARD, "reset-shard", "RESET SHARD 17"},
 };
 
 static enum kl_rc take_node(struct kl_parser *p, uint16_t *ret) {
@@ -108,6 +109,8 @@ static enum kl_rc take_operands(struct kl_parser *p, struct kl_plan_cluster *c) 
         KL_TRY(kl_sql__need(p, "to"));
         KL_TRY(kl_sql__need(p, "group"));
         return take_number(p, "the group ID", KL_RAFT_GROUPS_MAX, &c->group);
+    case KL_CLUSTER_RESET_SHARD:
+        return take_number(p, "the shard ID", SHARDS_MAX, &c->shard);
     case KL_CLUSTER_DRAIN_GROUP:
     case KL_CLUSTER_RESUME_GROUP:
     case KL_CLUSTER_REMOVE_GROUP:

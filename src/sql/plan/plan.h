@@ -397,7 +397,7 @@ struct kl_plan_copy {
     bool skips_existing;
     unsigned max_rejected; /* number of invalid rows that may be skipped before the COPY fails */
 };
-/* The arguments of RESTORE TABLE. */
+/* The arguments of RESTORE TABLE. All of them are empty for RESTORE SHARDS. */
 struct kl_plan_restore_table {
     struct kl_slice ns, name;           /* table to restore; empty for all of the user's data */
     struct kl_slice user;               /* user whose rows are restored; empty if not specified */
@@ -425,6 +425,7 @@ struct kl_plan_cluster {
         KL_CLUSTER_DRAIN_GROUP,
         KL_CLUSTER_RESUME_GROUP,
         KL_CLUSTER_REMOVE_GROUP,
+        KL_CLUSTER_RESET_SHARD,
     } action;
     uint16_t node, group;
     uint16_t shard; /* as in system.shards, so without KL_SHARD_USER0 */

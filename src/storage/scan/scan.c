@@ -62,7 +62,8 @@ static struct kl_source *open_stream_scan(struct kl_engine *e, const struct kl_s
 /* ---- choosing the source ---- */
 
 enum kl_rc kl_engine_scan(struct kl_engine *e, const struct kl_scan *scan, struct kl_source **ret, struct kl_err *err) {
-    if (kl__is_sharded(e)) {
+    /* Restores and maintenance scan lost shards. A client's request was rejected before it got here. */
+    if (kl__is_sharded(e) && !kl__holds_lost_shard(e, kl_shard_of_user(scan->user, e->user_shards))) {
         KL_TRY(kl__fence_read(e, scan->table, scan->user, scan->snap, err));
     }
     switch (scan->table->type) {

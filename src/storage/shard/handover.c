@@ -62,7 +62,7 @@ static void compare_placement(struct kl_engine *e, const struct kl_op *op, struc
         return;
     }
     const struct kl__shard_placement old = kl__shard_placement(e, shard);
-    bool was_owner = old.owner == self, is_owner = now.owner == self;
+    bool was_owner = old.owner == self && !old.is_lost, is_owner = now.owner == self && !now.is_lost;
     bool ends_copy = old.move_id != 0 && old.target == self && now.move_id != old.move_id;
     if (was_owner != is_owner || ends_copy) {
         KL_GROW(h->all, h->cap, h->n + 1);

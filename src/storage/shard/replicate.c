@@ -81,7 +81,7 @@ static enum kl_rc store_commits(struct kl_engine *e, const struct kl_commit *com
 }
 
 enum kl_rc kl__apply_commits(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err) {
-    if (!kl__has_other_groups(e) || kl__is_joining(e)) {
+    if (!kl__may_lack_shards(e) || kl__is_joining(e)) {
         KL_TRY(store_commits(e, commits, n, err));
         return kl__shard_map_update(e, commits, n, err);
     }

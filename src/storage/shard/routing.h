@@ -16,10 +16,9 @@ static inline bool kl__group_is_active(struct kl_engine *e, uint16_t group) {
 static inline uint16_t kl__group_of_user(struct kl_engine *e, struct kl_slice user) {
     return kl__shard_placement(e, kl_shard_of_user(user, e->user_shards)).owner;
 }
-/* Works like kl__fence_shard for a user's shard. Succeeds if there is only one group. */
+/* Works like kl__fence_shard for a user's shard. Also works without sharding. */
 static inline enum kl_rc kl__fence_user(struct kl_engine *e, struct kl_slice user, struct kl_err *err) {
-    return kl__has_other_groups(e) ? kl__fence_shard(e, kl_shard_of_user(user, e->user_shards), NULL, NULL, err)
-                                   : KL_OK;
+    return kl__may_lack_shards(e) ? kl__fence_shard(e, kl_shard_of_user(user, e->user_shards), NULL, NULL, err) : KL_OK;
 }
 /* Replaces KL_E_WRONG_GROUP for an operation that also needs this group, so that no group can run it. */
 static inline enum kl_rc kl__fail_two_groups(const struct kl_engine *e, struct kl_err *err) {

@@ -36,6 +36,9 @@ void kl__raft_group_put(struct kl_batch *b, uint16_t group, const struct kl__raf
     for (size_t i = 0; i < record->n_nodes; i++) {
         kl_buf_le16(&value, record->nodes[i]);
     }
+    if (record->n_recoveries > 0) {
+        kl_buf_le32(&value, record->n_recoveries);
+    }
     kl_batch_put(b, KL_CF_META, record_key(KL_META_GROUP, group, key), kl_buf_view(&value));
 }
 
@@ -94,6 +97,7 @@ static bool set_group(struct kl__sharding *map, uint16_t id, struct kl_slice val
     for (size_t i = 0; i < group.n_nodes && i < KL__GROUP_NODES_MAX; i++) {
         group.nodes[i] = kl_read_le16(&r);
     }
+    group.n_recoveries = r.ptr != r.end ? kl_read_le32(&r) : 0;
     if (r.failed || id >= KL_RAFT_GROUPS_MAX || group.state > KL__GROUP_DRAINING ||
         group.n_nodes > KL__GROUP_NODES_MAX) {
         return false;
@@ -111,7 +115,7 @@ static enum kl__move_stage current_stage(const struct kl__mapped_shard *s) {
 static void update_served(const struct kl_engine *e, struct kl__mapped_shard *s) {
     bool serves =
         s->placement.owner == kl__own_group(e) && !s->placement.is_lost && current_stage(s) != KL__MOVE_FROZEN;
-    s->served_epoch = serves ? (int64_t)s->placement.epoch : -1;
+    s->served_epoch = serves && e->sharding->suspension == KL__NOT_SUSPENDED ? (int64_t)s->placement.epoch : -1;
 }
 
 static enum kl_rc set_feed_position(struct kl__sharding *map, struct kl_slice value, struct kl_err *err) {
@@ -148,6 +152,7 @@ static enum kl_rc apply_record(struct kl_engine *e, struct kl_slice key, struct 
     } else if (ok && kind == KL_META_PLACEMENT) {
         struct kl__shard_placement placement;
         ok = kl__shard_placement_decode(value, &placement);
+        map->n_lost = map->n_lost + (!ok || placement.is_lost) - map->shards[id].placement.is_lost;
         map->shards[id].placement = ok ? placement : (struct kl__shard_placement){.is_lost = true};
         update_served(e, &map->shards[id]);
     } else if (ok) {
@@ -176,10 +181,10 @@ enum kl_rc kl__shard_map_load(struct kl_engine *e, struct kl_err *err) {
     pthread_mutex_init(&map->lock, NULL);
     map->is_enabled = kl__own_group(e) != 0;
     map->shards = kl_xcalloc(e->n_shards, sizeof(*map->shards));
+    e->sharding = map;
     for (unsigned i = 0; i < e->n_shards; i++) {
         update_served(e, &map->shards[i]);
     }
-    e->sharding = map;
 
     for (size_t i = 0; i < KL_LEN(kinds); i++) {
         enum kl_rc rc = KL_OK;
@@ -225,6 +230,15 @@ enum kl_rc kl__shard_map_update(struct kl_engine *e, const struct kl_commit *com
     return KL_OK;
 }
 
+void kl__shard_map_suspend(struct kl_engine *e, enum kl__suspension reason) {
+    pthread_mutex_lock(&e->sharding->lock);
+    e->sharding->suspension = reason;
+    for (unsigned i = 0; i < e->n_shards; i++) {
+        update_served(e, &e->sharding->shards[i]);
+    }
+    pthread_mutex_unlock(&e->sharding->lock);
+}
+
 void kl__shard_map_wait(struct kl_engine *e, int64_t ms) {
     struct timespec at;
     clock_gettime(CLOCK_MONOTONIC, &at);
@@ -260,12 +274,37 @@ enum kl__move_stage kl__move_stage(struct kl_engine *e, uint16_t shard) {
 
 /* ---- fences ---- */
 
+enum kl_rc kl__check_suspension(const struct kl_engine *e, struct kl_err *err) {
+    static const char *const reasons[] = {[KL__RECOVERING] = "it was recovered, and is waiting for the other groups",
+        [KL__BEHIND_FEED] = "its recovery lost changes of global data that group 0 can no longer send",
+        [KL__DIVERGED] = "its recovery lost commits that other groups have applied",
+        [KL__EXPELLED] = "it was removed from the cluster, or replaced by a recovery"};
+    if (!kl__is_sharded(e) || e->sharding->suspension == KL__NOT_SUSPENDED) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "group %u is suspended, because %s", kl__own_group(e),
+        reasons[e->sharding->suspension]);
+    kl_err_hint(err, "See docs/operating/scale-out-recovery.md.");
+    return KL_E_CLUSTER_UNAVAILABLE;
+}
+
+bool kl__holds_lost_shard(struct kl_engine *e, uint16_t shard) {
+    if (e->sharding->n_lost == 0 || e->sharding->suspension != KL__NOT_SUSPENDED || shard >= e->n_shards) {
+        return false;
+    }
+    const struct kl__shard_placement p = kl__shard_placement(e, shard);
+    return p.is_lost && p.owner == kl__own_group(e);
+}
+
 /* Sets the error for a shard that this group does not serve. */
 static enum kl_rc fail_not_served(struct kl_engine *e, uint16_t shard, struct kl_err *err) {
     const struct kl__shard_placement p = kl__shard_placement(e, shard);
     int number = shard - KL_SHARD_USER0;
+    KL_TRY(kl__check_suspension(e, err));
     if (p.is_lost) {
-        return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "the data of shard %d was lost", number);
+        kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "the data of shard %d was lost", number);
+        kl_err_hint(err, "An administrator must run RESTORE SHARDS or CLUSTER RESET SHARD.");
+        return KL_E_CLUSTER_UNAVAILABLE;
     }
     if (shard < KL_SHARD_USER0) {
         kl_fail(
@@ -329,7 +368,7 @@ enum kl_rc kl__fence_batch(struct kl_engine *e, const struct kl_batch *b, size_t
         struct kl_op op;
         kl_batch_op(b, i, &op);
         const struct kl_placement p = kl_placement(op.cf, op.key);
-        if (p.kind != KL_PLACED_LOCAL) {
+        if (p.kind != KL_PLACED_LOCAL && !kl__holds_lost_shard(e, p.shard)) {
             KL_TRY(kl__fence_shard(e, p.kind == KL_PLACED_SHARD ? p.shard : KL_SHARD_META, NULL, NULL, err));
         }
     }

@@ -1,6 +1,7 @@
 /* The shard map, which assigns user shards to Raft groups, and the checks that fence a group off from other data.
  *
- *   KL_META_GROUP u8 | group u16 be       -> version u8 1 | state u8 | identity u32 | count u8 | node id u16, ...
+ *   KL_META_GROUP u8 | group u16 be       -> version u8 1 | state u8 | identity u32 | count u8 | node id u16, ... |
+ *                                            recoveries u32, if there were any
  *   KL_META_PLACEMENT u8 | shard u16 be   -> version u8 1 | owner u16 | epoch u32 | move id u64 | target u16 |
  *                                            lost u8 | last pause in milliseconds u32
  *   KL_META_MOVE u8 | shard u16 be        -> version u8 1 | stage u8 | move id u64
@@ -19,12 +20,15 @@
 /* The values of these enums are stored on disk. */
 enum kl__group_state { KL__GROUP_ABSENT, KL__GROUP_JOINING, KL__GROUP_ACTIVE, KL__GROUP_DRAINING };
 enum kl__move_stage { KL__MOVE_NONE, KL__MOVE_FROZEN, KL__MOVE_READY };
+/* The reason why a node serves nothing until it restarts; see groups/recovery.c. */
+enum kl__suspension { KL__NOT_SUSPENDED, KL__RECOVERING, KL__BEHIND_FEED, KL__DIVERGED, KL__EXPELLED };
 
 struct kl__raft_group {
     enum kl__group_state state;
     uint32_t identity; /* distinguishes the group from an empty one with the same number; 0 for group 0 */
     uint8_t n_nodes;
     uint16_t nodes[KL__GROUP_NODES_MAX];
+    uint32_t n_recoveries; /* runs of --cluster-recover that group 0 has reconciled */
 };
 struct kl__shard_placement {
     uint16_t owner;
@@ -46,6 +50,8 @@ struct kl__sharding {
     _Atomic unsigned n_groups; /* includes joining groups; 0 if sharding is not enabled */
     /* The store had no copy of the global data at startup. The node serves nothing, and restarts when it has one. */
     bool is_joining;
+    _Atomic enum kl__suspension suspension;
+    _Atomic unsigned n_lost;        /* number of lost shards */
     _Atomic bool has_feed;          /* the next two fields are valid; see feed.h */
     _Atomic uint64_t feed_position; /* the last feed entry in the store */
     _Atomic int64_t feed_seq;       /* the highest _seq of that entry */
@@ -79,6 +85,10 @@ static inline bool kl__is_joining(const struct kl_engine *e) { return e->shardin
 static inline bool kl__has_other_groups(const struct kl_engine *e) {
     return kl__is_sharded(e) && (kl__own_group(e) != 0 || e->sharding->n_groups > 1);
 }
+/* Returns true if a client's request may concern a shard that this group does not serve. */
+static inline bool kl__may_lack_shards(const struct kl_engine *e) {
+    return kl__has_other_groups(e) || (kl__is_sharded(e) && e->sharding->n_lost > 0);
+}
 /* Returns true if this group owns the shard, and it is neither frozen nor lost. Group 0 owns the internal shards. */
 static inline bool kl__serves_shard(const struct kl_engine *e, uint16_t shard) {
     return !kl__is_sharded(e) || (shard < e->n_shards && e->sharding->shards[shard].served_epoch >= 0);
@@ -96,6 +106,13 @@ void kl__shard_map_free(struct kl_engine *e);
 /* Updates the map from commits that were just stored. While sharding is off, it reads only the first operation, so the
  * commit that enables sharding must start with the record of group 0. */
 enum kl_rc kl__shard_map_update(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err);
+
+/* Stops serving all shards, including the internal ones. */
+void kl__shard_map_suspend(struct kl_engine *e, enum kl__suspension reason);
+/* Returns KL_E_CLUSTER_UNAVAILABLE with the reason if this node is suspended. */
+enum kl_rc kl__check_suspension(const struct kl_engine *e, struct kl_err *err);
+/* Returns true if this group owns a lost shard. Restores and maintenance may use such a shard, but clients may not. */
+bool kl__holds_lost_shard(struct kl_engine *e, uint16_t shard);
 
 /* Waits for e->sharding->changed, for at most `ms`. The caller holds e->sharding->lock. */
 void kl__shard_map_wait(struct kl_engine *e, int64_t ms);

@@ -67,7 +67,7 @@ static enum kl_rc apply_cmd(struct kl__cmd *c, struct kl__writer *w, struct kl__
         return c->apply(c, w, s);
     }
     size_t first = kl_batch_count(s->batch);
-    if (s->id != KL_SHARD_META) {
+    if (s->id != KL_SHARD_META && !kl__holds_lost_shard(c->engine, s->id)) {
         KL_TRY(kl__fence_shard(c->engine, s->id, NULL, NULL, &c->err));
     }
     KL_TRY(c->apply(c, w, s));

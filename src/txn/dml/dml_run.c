@@ -108,7 +108,8 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     if (kl_deadline_status(&x->ctx->until) == KL_E_CANCELLED) {
         return kl_deadline_fail(KL_E_CANCELLED, err);
     }
-    if (kl__is_sharded(w->engine)) { /* a write also reads, and may change nothing that the commit could fence */
+    /* A write also reads, and may change nothing that the commit could fence. */
+    if (kl__is_sharded(w->engine) && !(x->ctx->is_restore && kl__holds_lost_shard(w->engine, s->id))) {
         KL_TRY(kl__fence_shard(w->engine, s->id, NULL, w->kind == KL__PRIVATE ? s->batch : NULL, err));
     }
     if (plan->n_subqueries > 0 && t->type == KL_TABLE_USER && w->kind != KL__PRIVATE) {

@@ -127,3 +127,11 @@ longTest('webhooks and Kafka receive every change in order across moves and a cr
     assert.equal(values.at(-1), n);
   }
 });
+
+longTest('the erasure of a user in another group is forwarded once', async (t) => {
+  const receiver = await Receiver.start(t);
+  await root.ok(`CREATE CONNECTOR a.gone FROM TOPIC auth.erasures TO WEBHOOK '${receiver.url}' WITH (private = true)`);
+  await root.ok("DROP USER 'ann' IMMEDIATELY");
+  await untilConnector(root, 'a.gone', { done: 1, lag: 0 });
+  assert.equal((await receiver.until(1))[0].data.user, 'ann');
+});

@@ -1,0 +1,171 @@
+/* Reconciles a group with the others after --cluster-recover, which may have lost the end of its log.
+ *
+ * A node is suspended if its group has had more recoveries than the group's record counts. Group 0 updates the record
+ * in a commit that also aborts the group's moves. A node that has this commit therefore has the current shard map. It
+ * then restarts, because it has skipped the background work for its shards.
+ *
+ * A recovered group 0 commits no global data until every group has reported a feed position that it also has. If one
+ * is ahead, group 0 stays suspended, because new entries would reuse positions, and its shard map may be outdated.
+ *
+ *     groups/recovered   recoveries u32 | for each user shard: epoch u32 | is lost u8 */
+#include "cluster/members.h"
+#include "groups/move_internal.h"
+#include "log/filter.h"
+#include "replica/replica.h"
+
+#include <signal.h>
+#include <unistd.h>
+
+uint32_t kl__count_recoveries(struct kl_engine *e) {
+    uint32_t incarnation = e->cluster != NULL ? kl_cluster_incarnation(e->cluster).number : 0;
+    return incarnation > 0 ? incarnation - 1 : 0;
+}
+
+static bool is_reconciled(struct kl_engine *e) {
+    return !kl__has_other_groups(e) || kl__is_joining(e) ||
+           kl__raft_group(e, kl__own_group(e)).n_recoveries >= kl__count_recoveries(e);
+}
+
+void kl__groups_suspend(struct kl_engine *e, enum kl__suspension reason) {
+    struct kl_err err = {0};
+    if (e->sharding->suspension != reason) {
+        kl__shard_map_suspend(e, reason);
+        (void)kl__check_suspension(e, &err);
+        kl_log_warn("groups", "%s. %s", err.msg, err.hint);
+    }
+}
+
+void kl__recovery_check(struct kl_engine *e) {
+    if (e->sharding->suspension == KL__NOT_SUSPENDED && !is_reconciled(e)) {
+        kl__groups_suspend(e, KL__RECOVERING);
+    }
+}
+
+/* ---- another group was recovered ---- */
+
+void kl__recovery_mark_lost(struct kl_engine *e, struct kl_batch *entry) {
+    for (size_t i = 0, n = is_reconciled(e) ? 0 : kl_batch_count(entry); i < n; i++) {
+        struct kl__shard_placement now;
+        struct kl_reader key;
+        struct kl_op op;
+        kl_batch_op(entry, i, &op);
+        if (op.kind != KL_OP_PUT || !kl_op_has_kind(&op, KL_META_PLACEMENT) ||
+            !kl__shard_placement_decode(op.value, &now)) {
+            continue;
+        }
+        kl_reader_init(&key, kl_slice_from(op.key, 1));
+        uint16_t shard = kl_read_be16(&key);
+        if (shard >= e->n_shards || now.owner != kl__own_group(e)) {
+            continue;
+        }
+        /* The lost commits may include the end of a copy, or a part of a restore. */
+        const struct kl__shard_placement old = kl__shard_placement(e, shard);
+        if (old.is_lost || (old.owner != now.owner && kl__move_stage(e, shard) != KL__MOVE_READY)) {
+            now.is_lost = true;
+            kl__shard_placement_put(entry, shard, &now);
+        }
+    }
+}
+
+/* Encodes the shard map. It runs on the writer thread, because the map must not have only a part of an entry. */
+static enum kl_rc put_shards(struct kl_engine *e, struct kl_batch *b, void *body, struct kl_err *err) {
+    kl_buf_le32(body, kl__count_recoveries(e));
+    for (unsigned shard = KL_SHARD_USER0; shard < e->n_shards; shard++) {
+        const struct kl__shard_placement p = kl__shard_placement(e, (uint16_t)shard);
+        kl_buf_le32(body, p.epoch);
+        kl_buf_u8(body, p.is_lost);
+    }
+    return KL_OK;
+}
+
+static enum kl_rc send_shards(struct kl_engine *e, struct kl_err *err) {
+    struct kl_buf body = {0}, response = {0};
+    struct kl_reader r;
+    KL_TRY(kl__groups_change(e, put_shards, &body, err));
+    const struct kl__group_request q = {.name = "groups/recovered", .body = kl_buf_view(&body)};
+    enum kl_rc rc = kl__groups_call(e, q, &response, &r, err);
+    kl_buf_deinit(&body);
+    kl_buf_deinit(&response);
+    return rc;
+}
+
+/* Adds the records that end a group's recovery. Fails until the group knows about all shards that it has gained. */
+static enum kl_rc admit_group(struct kl_engine *e, struct kl_batch *b, void *ctx, struct kl_err *err) {
+    struct kl__groups_call *call = ctx;
+    struct kl__raft_group record = kl__raft_group(e, call->group);
+    uint32_t n_recoveries = kl_read_le32(&call->body);
+    if (record.state == KL__GROUP_ABSENT || n_recoveries <= record.n_recoveries) {
+        return KL_OK;
+    }
+    for (unsigned shard = KL_SHARD_USER0; shard < e->n_shards; shard++) {
+        const struct kl__shard_placement p = kl__shard_placement(e, (uint16_t)shard);
+        uint32_t epoch = kl_read_le32(&call->body);
+        bool is_lost = kl_read_u8(&call->body) != 0;
+        if (p.owner == call->group && epoch != p.epoch) {
+            return kl_fail(err, KL_E_CONFLICT, "group %u does not have the current shard map yet", call->group);
+        }
+        if (p.owner == call->group && is_lost) {
+            kl__shard_placement_put(b, (uint16_t)shard,
+                &(struct kl__shard_placement){.owner = p.owner, .epoch = p.epoch + 1, .is_lost = true});
+        } else if (p.owner == call->group || p.target == call->group) {
+            kl__move_abort(e, b, (uint16_t)shard);
+        }
+    }
+    record.n_recoveries = n_recoveries;
+    kl__raft_group_put(b, call->group, &record);
+    return kl__check_read(&call->body, err);
+}
+
+enum kl_rc kl__serve_recovered(struct kl__groups_call *call, struct kl_err *err) {
+    return kl__groups_change(call->engine, admit_group, call, err);
+}
+
+/* ---- group 0 was recovered ---- */
+
+void kl__recovery_compare(struct kl_engine *e, uint16_t group, uint64_t position) {
+    e->sharding->layer->is_verified[group] = position <= e->sharding->feed_position;
+    if (position > e->sharding->feed_position) {
+        kl__groups_suspend(e, KL__DIVERGED);
+    }
+}
+
+static enum kl_rc check_verified(struct kl_engine *e, void *ctx, struct kl_err *err) {
+    for (uint16_t group = 1; group < KL_RAFT_GROUPS_MAX; group++) {
+        if (kl__raft_group(e, group).state != KL__GROUP_ABSENT && !e->sharding->layer->is_verified[group]) {
+            return kl_fail(err, KL_E_AGAIN, "group %u has not reported yet", group);
+        }
+    }
+    return e->sharding->suspension == KL__RECOVERING && !is_reconciled(e) ? KL_OK : kl__check_suspension(e, err);
+}
+
+/* Ends the recovery of group 0. It uses an import, because the fences reject all other commits of global data. */
+static enum kl_rc admit_group0(struct kl_engine *e, struct kl_err *err) {
+    KL_TRY(check_verified(e, NULL, err));
+    const struct kl__import import = {
+        .batch = kl_batch_new(e->options.store), .seq = kl_snowflake_next(e->options.ids), .check = check_verified};
+    struct kl__raft_group record = kl__raft_group(e, 0);
+    record.n_recoveries = kl__count_recoveries(e);
+    kl__raft_group_put(import.batch, 0, &record);
+    for (unsigned shard = KL_SHARD_USER0; shard < e->n_shards; shard++) {
+        kl__move_abort(e, import.batch, (uint16_t)shard);
+    }
+    enum kl_rc rc = kl__groups_import(e, &import, err);
+    kl_batch_free(import.batch);
+    return rc;
+}
+
+enum kl_rc kl__recovery_step(struct kl_engine *e, enum kl_rc exchanged, struct kl_err *err) {
+    kl__recovery_check(e);
+    enum kl__suspension reason = e->sharding->suspension;
+    if (reason == KL__RECOVERING && !is_reconciled(e) && !e->follows) {
+        return kl__owns_global_data(e) ? admit_group0(e, err) : send_shards(e, err);
+    }
+    bool is_accepted_again = reason == KL__EXPELLED && exchanged == KL_OK;
+    if (is_accepted_again || (reason == KL__RECOVERING && is_reconciled(e))) {
+        KL_TRY(kl_store_flush(e->options.store, KL_CF_META, err));
+        kl_log_info("groups", "restarting because group %u is no longer suspended", kl__own_group(e));
+        kill(getpid(), KL_ENGINE_RESTART);
+        kl__groups_sleep(e, INT64_MAX);
+    }
+    return KL_OK;
+}

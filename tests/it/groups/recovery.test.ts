@@ -1,0 +1,195 @@
+// Tests the procedures of docs/operating/scale-out-recovery.md. An old copy of the data directory of a group's only node
+// represents a survivor that has fallen behind.
+import assert from 'node:assert/strict';
+import { cpSync, rmSync } from 'node:fs';
+import { type TestContext, test } from 'node:test';
+import { recover } from '../lib/cluster.js';
+import { awaitJob, flush, jobOf } from '../lib/cold.js';
+import { Streams } from '../lib/durable.js';
+import { addGroup, launchGroup, stopGroups, through, untilActive } from '../lib/groups.js';
+import type { Client } from '../lib/http.js';
+import { longTest } from '../lib/long.js';
+import { shardOf, startEightShards } from '../lib/moves.js';
+import { readPage, runBlock, sectionsOf } from '../lib/pages.js';
+import { makeTempDir, type Server } from '../lib/server.js';
+import { Receiver, soon } from '../lib/webhooks.js';
+import { Socket } from '../lib/ws.js';
+
+const LOST = /the data of shard \d was lost/;
+const READ = 'SELECT id FROM a.t ORDER BY id';
+const untilIds = (user: Client, ids: number[]) =>
+  soon(async () => assert.deepEqual((await user.rows(READ)).flat(), ids));
+const runJob = async (root: Client, sql: string) => await awaitJob(root, jobOf(await root.message(sql))!, 60_000);
+
+/** Starts two groups. Ann has one row, and is still in group 0. */
+async function start(t: TestContext, size = 1, fault = '') {
+  const config = {
+    'cluster.replication_timeout_ms': 3000,
+    'storage.credentials_secret': 'secret of this test'.repeat(2),
+  };
+  const cluster = await startEightShards(config, { KALAMDB_FAULT: fault });
+  t.after(() => stopGroups(cluster));
+  const [[zero]] = cluster.groups;
+  const root = zero.root();
+  await root.all(
+    "CREATE NAMESPACE a; CREATE TABLE a.t (id SERIAL PRIMARY KEY, n INT UNIQUE) WITH (TYPE = 'USER', HISTORY = '1 day')",
+  );
+  const ann = await zero.createUser('ann');
+  await ann.ok('INSERT INTO a.t (n) VALUES (1)');
+  const [one] = await addGroup(cluster, size);
+  const shard = await shardOf(root, 'ann');
+  const move = (group: number) => soon(() => root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP ${group}`));
+  return { cluster, zero, one, root, ann, shard, move };
+}
+
+async function recoverNode(node: Server): Promise<void> {
+  const { status, text } = recover(node);
+  assert.equal(status, 0, text);
+  await node.start();
+}
+
+/** Copies a node's data, and returns a function that recovers the node from that copy. */
+async function saveCopy(node: Server): Promise<() => Promise<void>> {
+  const copy = makeTempDir();
+  await node.stop();
+  cpSync(node.dataDir, copy, { recursive: true });
+  await node.start();
+  return async () => {
+    await node.kill();
+    rmSync(node.dataDir, { recursive: true });
+    cpSync(copy, node.dataDir, { recursive: true });
+    await recoverNode(node);
+  };
+}
+
+function runSection(node: Server, heading: string, substitutions: Record<string, string> = {}): void {
+  const [block] = sectionsOf(readPage('scale-out-recovery')).find((section) => section.heading === heading)!.blocks;
+  runBlock(node, block, new Map(Object.entries(substitutions)));
+}
+
+test('recovered groups serve nothing until they have reached each other', async (t) => {
+  const { zero, one, root, ann, move } = await start(t);
+  await move(1);
+  await root.fail("RESTORE SHARDS FROM 'x'", undefined, /no lost shards/);
+  await root.fail('CLUSTER RESET SHARD 1', undefined, /shard 1 is not lost/);
+  await root.fail('CLUSTER REMOVE GROUP 1 FORCE', undefined, /may be online/);
+  await Promise.all([zero.kill(), one.kill()]);
+
+  await recoverNode(one);
+  await through(one, ann).fail5xx(READ, /group 1 is suspended, because it was recovered/);
+  await one.kill();
+  await recoverNode(zero);
+  await root.fail5xx('CREATE NAMESPACE b', /group 0 is suspended, because it was recovered/);
+
+  await one.start();
+  await untilIds(ann, [1]);
+  await move(0);
+  await untilIds(through(one, ann), [1]);
+});
+
+longTest('a group of three is recovered, and receives new members', async (t) => {
+  const { cluster, one, ann, move } = await start(t, 3);
+  await move(1);
+  await soon(() => through(one, ann).ok(READ));
+  const [, ...lost] = cluster.groups[1];
+  await Promise.all(cluster.groups[1].map((node) => node.kill()));
+  await recoverNode(one);
+  for (const node of lost) {
+    rmSync(node.dataDir, { recursive: true });
+    await node.start();
+    await untilIds(through(node, ann), [1]);
+  }
+});
+
+longTest('a shard is lost if the recovery has lost its copy', async (t) => {
+  const { cluster, zero, one, root, ann, shard, move } = await start(t);
+  const [two] = await addGroup(cluster);
+  await two.stop(); // group 0 now retains the feed
+  const rollBack = await saveCopy(one);
+  await move(1);
+  await rollBack();
+  await soon(() => ann.fail5xx(READ, LOST));
+  assert.deepEqual(await root.rows("SELECT shard_id FROM system.shards WHERE state = 'lost'"), [[shard]]);
+  runSection(zero, 'Reset a lost shard', { 7: String(shard) });
+  await untilIds(ann, []);
+  await ann.ok('INSERT INTO a.t (n) VALUES (1)');
+});
+
+longTest('a recovered group does not serve a shard that it has given away', async (t) => {
+  const { one, root, ann, move } = await start(t);
+  await move(1);
+  const rollBack = await saveCopy(one);
+  await move(0);
+  const applied = () => root.value('SELECT max(last_applied_log) FROM system.cluster WHERE node_id = 1');
+  const beforeTrim = await applied();
+  await root.ok('CREATE NAMESPACE b');
+  await soon(async () => assert.ok(Number(await applied()) > Number(beforeTrim) + 1));
+  await rollBack();
+  await soon(() => through(one, ann).fail5xx(READ, /that group 0 can no longer send/));
+  await untilIds(ann, [1]);
+});
+
+longTest('group 0 stays suspended if another group is ahead of it', async (t) => {
+  const { zero, one, root, ann, move } = await start(t);
+  const rollBack = await saveCopy(zero);
+  await move(1);
+  await rollBack();
+  await ann.fail5xx(READ, /group 0 is suspended/);
+  await soon(() => root.fail5xx('CREATE NAMESPACE b', /lost commits that other groups have applied/));
+  await through(one, ann).ok('INSERT INTO a.t VALUES (2, 2)');
+  await untilIds(through(one, ann), [1, 2]);
+});
+
+for (const heir of [0, 2]) {
+  longTest(`group ${heir} restores the shards of a lost group`, async (t) => {
+    const { cluster, zero, one, root, ann, shard, move } = await start(t, 1, 'restore.activate:1');
+    const home = heir === 0 ? zero : (await addGroup(cluster))[0];
+    const streams = new Streams(zero, ann.token!);
+    const bob = await zero.createUser('bob');
+    const receiver = await Receiver.start(t);
+    const backup = `${makeTempDir()}/all`;
+    await streams.create('answer', 'text');
+    await flush(root, 'a.t');
+    await root.all(`CREATE USER TABLE a.child (id INT PRIMARY KEY REFERENCES a.t); CREATE TOPIC a.wake;
+      ALTER TOPIC a.wake ADD QUERY q (SELECT id FROM a.t)`);
+    await move(1);
+    await ann.all('INSERT INTO a.t VALUES (2, 2); INSERT INTO a.child VALUES (1)');
+    assert.equal((await runJob(root, `BACKUP DATABASE TO '${backup}'`)).status, 'completed');
+    await bob.ok('INSERT INTO a.t VALUES (9, 9)');
+    await root.ok(`CREATE CONNECTOR a.hook FROM TABLE a.t TO WEBHOOK '${receiver.url}' WITH (private = true)`);
+
+    await one.kill();
+    await soon(() => runSection(zero, 'Remove a lost group'));
+    assert.deepEqual(await root.rows("SELECT shard_id, group_id FROM system.shards WHERE state = 'lost'"), [
+      [shard, heir],
+    ]);
+    await one.start();
+    await soon(() => through(one, ann).fail5xx(READ, /suspended, because it was removed/));
+    await one.stop();
+
+    assert.match(JSON.stringify(await runJob(root, `RESTORE SHARDS FROM '${backup}'`)), /restore\.activate/);
+    for (const sql of [READ, 'INSERT INTO a.t VALUES (5, 5)', 'SELECT count(*) FROM a.t']) {
+      await through(home, ann).fail5xx(sql, LOST);
+    }
+    await root.fail5xx('EXECUTE AS ALL USERS (SELECT id FROM a.t)', LOST);
+    const socket = await Socket.open(through(home, ann));
+    socket.send({ type: 'subscribe', subscription: { id: 's', sql: 'SELECT * FROM a.t' } });
+    await socket.find((message) => LOST.test(JSON.stringify(message)));
+    await socket.close();
+    await assert.rejects(streams.create('other', 'text'));
+    assert.match(JSON.stringify(await runJob(root, `BACKUP DATABASE TO '${backup}2'`)), /cannot back up shard/);
+
+    runSection(zero, 'Restore lost shards', { '/mnt/backups/monday': backup });
+    await untilIds(ann, [1, 2]);
+    await untilIds(bob, [9]);
+    assert.deepEqual(await ann.rows('SELECT id FROM a.child JOIN a.t USING (id) WHERE n = 1'), [[1]]);
+    assert.equal(await streams.read('answer'), 'text');
+    await ann.ok('INSERT INTO a.t VALUES (3, 3)');
+    assert.equal((await receiver.until(1))[0].data.row.id, 3);
+
+    cluster.groups[1] = await launchGroup(cluster, 1, 1);
+    await untilActive(cluster.groups[1], 1);
+    await move(1);
+    await untilIds(ann, [1, 2, 3]);
+  });
+}
