@@ -10,7 +10,7 @@
 #   build/deps/clients   the Python SDK's dependencies and test tools, if LIST includes "test"
 #   ui/node_modules      the console's build tools; a link into build/deps
 #   docs/node_modules    the generator of the documentation site, if LIST includes "docs"; a link into build/deps
-#   node_modules         the npm packages of the tests, if LIST includes "test"; a link into build/deps
+#   node_modules         the SDK's build tools, and the tests' packages if LIST includes "test"; a link into build/deps
 #
 # `setup.sh sdk` installs only Node and the part of node_modules that builds the SDK and runs the examples.
 #
@@ -141,6 +141,14 @@ install_root_packages() {
     mark_done "$1" package-lock.json
 }
 
+install_sdk_packages() {
+    if [ -e "$deps/stamp-npm" ]; then # Do not remove the packages of the tests.
+        install_root_packages npm
+    else
+        install_root_packages npm-sdk --omit=dev
+    fi
+}
+
 install_ui_packages() {
     is_done ui ui/package-lock.json && [ -e ui/node_modules/vite ] && return
     npm_install ui "$deps/ui"
@@ -158,11 +166,7 @@ install_docs_packages() {
 if [ "$*" = sdk ]; then
     install_node
     export PATH=$PWD/$deps/bin:$PATH
-    if [ -e "$deps/stamp-npm" ]; then # Do not remove the packages of the tests.
-        install_root_packages npm
-    else
-        install_root_packages npm-sdk --omit=dev
-    fi
+    install_sdk_packages
     exit
 fi
 
@@ -173,6 +177,6 @@ install_duckdb
 install_usearch
 install_static_libraries
 install_ui_packages
-case " $* " in *" test "*) install_root_packages npm ;; esac
+case " $* " in *" test "*) install_root_packages npm ;; *) install_sdk_packages ;; esac
 case " $* " in *" test "*) scripts/setup-clients.sh python-sdk ;; esac
 case " $* " in *" docs "*) install_docs_packages ;; esac

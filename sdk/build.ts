@@ -7,7 +7,7 @@
 // readable; the application's bundler minifies them. ES modules go to esm/ and CommonJS to cjs/, each with its type
 // declarations.
 import { execFileSync } from 'node:child_process';
-import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { build as compile } from 'esbuild';
@@ -116,6 +116,7 @@ function declare(dirs: string[], to: string): void {
     extends: join(root, 'tsconfig.json'),
     compilerOptions: {
       noEmit: false,
+      noCheck: true, // `make check` checks the types
       incremental: false,
       declaration: true,
       emitDeclarationOnly: true,
@@ -181,10 +182,9 @@ if (process.argv[1] === fileURLToPath(import.meta.url)) {
   const out = resolve(process.argv[2] ?? join(root, 'build/sdk'));
   for (const { name, path } of await buildPackages(out)) {
     // npm would install a directory as a symbolic link, from which the peer dependencies cannot be resolved, so each
-    // package is packed.
-    const pack = ['pack', '--silent', '--pack-destination', out];
-    const archive = execFileSync('npm', pack, { cwd: path, encoding: 'utf8' });
-    renameSync(join(out, archive.trim()), `${path}.tgz`);
+    // package is packed. Every build of the server does this, and tar is much faster than `npm pack`.
+    const reproducible = ['--sort=name', '--mtime=@499162500', '--owner=0', '--group=0', '--mode=u=rwX,go=rX'];
+    execFileSync('tar', ['-czf', `${path}.tgz`, ...reproducible, '--transform=s/^./package/', '-C', path, '.']);
     console.log(`${name.padEnd(20)} ${path}.tgz`);
   }
 }

@@ -48,6 +48,7 @@ enum {
 static const struct route routes[] = {
     {"/", GET, kl_net__welcome, 0},
     {"/openapi.json", GET, kl_net__openapi, 0},
+    {"/sdk/", GET, kl_net__sdk, 0},
     {"/ui", GET, kl_net__ui, 0},
     {"/ui/", GET, kl_net__ui, 0},
     {"/v1/api/sql", POST, kl_net__sql, NODE_HEADER | LONG_BODY | STREAMS_FORM},

@@ -105,6 +105,7 @@ void kl_net__topic_renew(struct kl_net__request *r);
 void kl_net__topic_publish(struct kl_net__request *r);
 void kl_net__welcome(struct kl_net__request *r); /* Handles GET / (welcome.c). */
 void kl_net__openapi(struct kl_net__request *r); /* Handles GET /openapi.json (openapi.c). */
+void kl_net__sdk(struct kl_net__request *r);     /* Handles GET /sdk/... (sdk.c). */
 void kl_net__ui(struct kl_net__request *r);      /* Handles GET /ui/... (ui.c). */
 
 /* ==== routes.c: mapping of paths to endpoints ==== */

@@ -344,7 +344,7 @@ const PROBES: Record<string, Probe[]> = {
 // Routes that this test does not request: pages, health checks, logins (which have their own tests) and aliases. Agents
 // send all their statements to /mcp, and subscriptions use /v1/ws.
 const ROUTES_WITHOUT_PROBE = new RegExp(
-  '^/($|openapi|ui|health|oauth/|\\.well-known/|mcp/?$|(v1/)?ws$|api/' +
+  '^/($|openapi|ui|sdk/|health|oauth/|\\.well-known/|mcp/?$|(v1/)?ws$|api/' +
     '|v1/api/(auth/|healthcheck$|cluster/health$))',
 );
 
