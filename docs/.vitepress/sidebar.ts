@@ -30,6 +30,7 @@ const sections: [string, string, string[]][] = [
     'Build applications',
     'guides',
     [
+      'projects',
       'accounts',
       'identity-providers',
       'sharing',
@@ -51,6 +52,7 @@ const sections: [string, string, string[]][] = [
       'all-users',
       'multi-tenancy',
       'schema-changes',
+      'migrations',
       'testing',
       'query-performance',
       'console',

@@ -104,8 +104,10 @@ test('the tests pin the versions that the template installs', () => {
 
 test('the generated types are current', async (t) => {
   const server = await startServer(t);
-  const types = execFileSync(cliBinary, ['-p', String(server.port), 'types'], { env: cleanEnv(server.dir) });
-  assert.equal(read('web/src/kalam.ts'), String(types));
+  for (const [format, path] of Object.entries({ ts: 'web/src/kalam.ts', python: 'backend/models.py' })) {
+    const args = ['-p', String(server.port), 'types', '--format', format];
+    assert.equal(read(path), String(execFileSync(cliBinary, args, { env: cleanEnv(server.dir) })));
+  }
 });
 
 test('a user cannot write as the assistant or exceed the quota', async (t) => {

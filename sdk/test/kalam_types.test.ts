@@ -205,7 +205,7 @@ test('invalid queries and options are reported with an exit status and a message
     fail('types', '--queries', 'src/wrong.ts'),
     /^1 .*src\/wrong\.ts:2: .*column "nonsense" does not exist/s,
   );
-  assert.match(fail('types', '--format', 'java'), /^2 .*ts, drizzle or json-schema/);
+  assert.match(fail('types', '--format', 'java'), /^2 .*ts, python, drizzle or json-schema/);
   assert.match(fail('types', '--bigint', 'int'), /^2 .*string, bigint or number/);
   assert.match(fail('types', '--watch'), /^2 .*--watch requires --output/);
   assert.match(fail('--namespace', 'shop'), /^2 .*are options of kalam types/);

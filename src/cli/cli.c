@@ -64,19 +64,29 @@ static const char **user_option(struct kl_cli_options *o) {
     return NULL;
 }
 
+static int exit_code(bool ok) {
+    if (kl_cli__interrupted()) {
+        return EXIT_INTERRUPTED;
+    }
+    return ok ? 0 : 1;
+}
+
 /* Connects, runs the command, and returns the exit code. */
 static int run(struct kl_cli *cli) {
     struct kl_err err = {0};
     kl_autofree char *user_id = NULL;
+    if (cli->options.project.command != KL_PROJECT_NOTHING) {
+        return exit_code(kl_cli__project(cli));
+    }
     if (kl_cli__connect(cli, &err) != KL_OK) {
         kl_cli__report_error(cli, &err);
-        return kl_cli__interrupted() ? EXIT_INTERRUPTED : 1;
+        return exit_code(false);
     }
     const char **user = user_option(&cli->options);
     if (user != NULL) {
         *user = user_id = kl_cli__user_id(cli, *user);
         if (user_id == NULL) {
-            return kl_cli__interrupted() ? EXIT_INTERRUPTED : 1;
+            return exit_code(false);
         }
     }
     bool ok;
@@ -114,11 +124,7 @@ static int run(struct kl_cli *cli) {
         kl_cli__end_transaction(cli);
         return code;
     }
-    ok = kl_cli__end_transaction(cli) && ok;
-    if (kl_cli__interrupted()) {
-        return EXIT_INTERRUPTED;
-    }
-    return ok ? 0 : 1;
+    return exit_code(kl_cli__end_transaction(cli) && ok);
 }
 
 int kl_cli_main(int argc, char **argv) {

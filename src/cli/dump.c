@@ -253,8 +253,10 @@ static enum kl_rc put_tables(struct kl_dump *d, bool views, struct kl_err *err) 
     KL_DUMP_EACH_ROW(&d->tables, i, row) {
         const char *space = kl_dump__text(&d->tables, row, "namespace_id"),
                    *kind = kl_dump__text(&d->tables, row, "table_type");
-        if (kl_dump__includes(d, space) && (strcmp(kind, "view") == 0) == views) {
-            KL_TRY(put_table(d, space, kl_dump__text(&d->tables, row, "table_name"), kind, err));
+        const char *name = kl_dump__text(&d->tables, row, "table_name");
+        bool is_ledger = d->only_namespace == NULL && strcmp(space, "dba") == 0 && strcmp(name, "migrations") == 0;
+        if ((is_ledger || kl_dump__includes(d, space)) && (strcmp(kind, "view") == 0) == views) {
+            KL_TRY(put_table(d, space, name, kind, err));
         }
     }
     return KL_OK;

@@ -14,7 +14,7 @@
 enum kl_cli_format { KL_CLI_TABLE, KL_CLI_JSON, KL_CLI_JSONL, KL_CLI_CSV };
 
 /* Options of `kalam types`. */
-enum kl_types_format { KL_TYPES_TS, KL_TYPES_DRIZZLE, KL_TYPES_JSON_SCHEMA };
+enum kl_types_format { KL_TYPES_TS, KL_TYPES_DRIZZLE, KL_TYPES_JSON_SCHEMA, KL_TYPES_PYTHON };
 struct kl_types_options {
     bool wanted, watch;
     enum kl_types_format format;
@@ -65,6 +65,16 @@ struct kl_users_options {
     bool immediately;
 };
 
+/* Options of `kalam init`, `kalam dev` and `kalam migrate`. */
+enum kl_project_command { KL_PROJECT_NOTHING, KL_PROJECT_INIT, KL_PROJECT_DEV, KL_PROJECT_MIGRATE };
+struct kl_project_options {
+    enum kl_project_command command;
+    const char *words[2]; /* the arguments after the command */
+    size_t n_words;
+    const char *template_name; /* NULL for the default */
+    bool reset, test, check;
+};
+
 struct kl_cli_options {
     const char *url, *host;
     int port; /* server port; 0 for the default */
@@ -92,12 +102,15 @@ struct kl_cli_options {
     struct kl_copy_options copy;
     struct kl_token_options agent;
     struct kl_users_options users;
+    struct kl_project_options project;
 };
 /* Parses and validates the command line. The strings in *ret point into argv. Returns KL_E_INVALID_INPUT on a usage
  * error. */
 enum kl_rc kl_cli__options_parse(int argc, char **argv, struct kl_cli_options *ret, struct kl_err *err);
 /* Parses the name of an output format. Returns false if the name is unknown. */
 bool kl_cli__format_parse(const char *name, enum kl_cli_format *ret);
+/* Parses the name of a format of `kalam types`. Returns false if the name is unknown. */
+bool kl_cli__types_format(const char *name, enum kl_types_format *ret);
 /* Determines a file format from a format name, or from the extension of a file name or URL. A trailing .gz or .rejected
  * is ignored. Returns false if the format is unknown. */
 bool kl_cli__copy_format(const char *name, enum kl_copy_format *ret);
@@ -141,6 +154,8 @@ struct kl_split_part {
 void kl_cli__split_next(struct kl_slice all, size_t *pos, struct kl_split_part *ret);
 /* Returns true if the text starts with BEGIN or START TRANSACTION. */
 bool kl_cli__begins_transaction(struct kl_slice text);
+/* Returns true if the text starts with a statement that commits or rolls back a whole transaction. */
+bool kl_cli__ends_transaction(struct kl_slice text);
 /* Returns the offset of statement `number`, counting from 1 at offset `from`, or SIZE_MAX if there is no such
  * statement. */
 size_t kl_cli__statement_at(struct kl_slice all, size_t from, size_t number);
@@ -291,6 +306,9 @@ const json_t *kl_cli__cell(const json_t *result, const char *name);
 bool kl_cli__is_hidden(const json_t *column, struct kl_slice sql);
 /* Removes the columns for which kl_cli__is_hidden is true from every result of the reply. */
 void kl_cli__hide_columns(const struct kl_reply *reply, struct kl_slice sql);
+/* Removes the prefix "Statement N failed: " from *message and returns N, or returns 0 if there is no such prefix. The
+ * server counts from the start of the request; the caller shows the failing statement instead of its number. */
+size_t kl_cli__strip_statement_number(const char **message);
 /* Prints the error that the server returned for a statement. `offset` is the statement's byte offset in `source`. */
 void kl_cli__show_server_error(
     struct kl_cli *cli, const struct kl_reply *reply, const struct kl_cli_source *source, size_t offset);
@@ -370,6 +388,10 @@ bool kl_cli__consume(
 /* ---- types.c: generation of type definitions ---- */
 /* Runs `kalam types`. Returns false after reporting an error. */
 bool kl_cli__types(struct kl_cli *cli);
+
+/* ---- project.c: project commands ---- */
+/* Runs `kalam init`, `dev` or `migrate`, and connects if necessary. Returns false after reporting an error. */
+bool kl_cli__project(struct kl_cli *cli);
 
 /* ---- import.c: importing files ---- */
 /* Imports a file into a table. Returns false if the import failed or any row was rejected. */
@@ -457,6 +479,8 @@ size_t kl_words__match(const struct kl_words *words, struct kl_slice word, char 
 /* ---- signal.c: Ctrl+C handling ---- */
 /* Installs the Ctrl+C handler and ignores SIGPIPE. Returns kl_cli__interrupt_fd, or -1 on failure. */
 int kl_cli__signals_init(void);
+/* Calls kl_cli__signals_init, and also handles SIGTERM and SIGHUP like Ctrl+C. */
+void kl_cli__catch_termination(void);
 int kl_cli__interrupt_fd(void); /* Returns a descriptor that becomes readable when Ctrl+C is pressed. */
 /* Returns true if Ctrl+C has been pressed since the last kl_cli__interrupt_clear. */
 bool kl_cli__interrupted(void);

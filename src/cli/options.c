@@ -7,6 +7,9 @@
 const char kl_cli__usage[] = "kalam is the command-line client of KalamDB, for SQL and live queries.\n"
                              "\n"
                              "Usage: kalam [OPTION]...\n"
+                             "       kalam init [--template NAME] [DIRECTORY]\n"
+                             "       kalam dev [OPTION]...\n"
+                             "       kalam migrate [OPTION]... [new NAME|resolve done|resolve retry]\n"
                              "       kalam import [OPTION]... FILE TABLE\n"
                              "       kalam export [OPTION]... TABLE|QUERY FILE\n"
                              "       kalam dump [OPTION]... [NAMESPACE]\n"
@@ -63,6 +66,19 @@ const char kl_cli__usage[] = "kalam is the command-line client of KalamDB, for S
                              "      --csv              print CSV with a header line\n"
                              "      --no-color         disable colors (or set NO_COLOR)\n"
                              "\n"
+                             "kalam init: create a project, with the SDK packages in vendor/\n"
+                             "      --template NAME    template to copy (default assistant-python)\n"
+                             "\n"
+                             "kalam dev: run the server and the programs of the project in kalam.toml\n"
+                             "      --reset            delete the development database first\n"
+                             "      --test             run only a temporary, migrated server until standard\n"
+                             "                         input ends, and print its credentials as JSON\n"
+                             "\n"
+                             "kalam migrate: apply the new files in migrations/\n"
+                             "      --check            use a temporary server, and report breaking changes\n"
+                             "      new NAME           create the next file\n"
+                             "      resolve done|retry skip or repeat an interrupted statement, and continue\n"
+                             "\n"
                              "kalam import: load a file or URL into a table; - is standard input\n"
                              "      --format FORMAT    csv, tsv, json, jsonl, parquet or text (PostgreSQL's\n"
                              "                         COPY format); the default depends on the extension\n"
@@ -87,7 +103,7 @@ const char kl_cli__usage[] = "kalam is the command-line client of KalamDB, for S
                              "      --postgres         write a script for PostgreSQL, to be run with psql\n"
                              "\n"
                              "kalam types: generate type definitions for tables and queries\n"
-                             "      --format FORMAT    ts, drizzle or json-schema (default ts)\n"
+                             "      --format FORMAT    ts, python, drizzle or json-schema (default ts)\n"
                              "  -o, --output FILE      write to FILE, but only if its contents would change\n"
                              "      --namespace NAME   include only the tables of this namespace\n"
                              "      --bigint TYPE      map BIGINT to string (default), bigint or number\n"
@@ -166,6 +182,10 @@ enum {
     OPT_MAX_READS,
     OPT_MAX_WRITES,
     OPT_IMMEDIATELY,
+    OPT_TEMPLATE,
+    OPT_RESET,
+    OPT_TEST,
+    OPT_CHECK,
     OPT_HELP
 };
 
@@ -213,6 +233,10 @@ static const struct option long_options[] = {
     {"max-reads", required_argument, NULL, OPT_MAX_READS},
     {"max-writes", required_argument, NULL, OPT_MAX_WRITES},
     {"immediately", no_argument, NULL, OPT_IMMEDIATELY},
+    {"template", required_argument, NULL, OPT_TEMPLATE},
+    {"reset", no_argument, NULL, OPT_RESET},
+    {"test", no_argument, NULL, OPT_TEST},
+    {"check", no_argument, NULL, OPT_CHECK},
     {"version", no_argument, NULL, 'v'},
     {"help", no_argument, NULL, OPT_HELP},
     {0},
@@ -286,6 +310,16 @@ static bool find_name(const char *const *names, const char *name, int *ret) {
     }
     *ret = i;
     return names[i] != NULL;
+}
+
+bool kl_cli__types_format(const char *name, enum kl_types_format *ret) {
+    static const char *const names[] = {"ts", "drizzle", "json-schema", "python", NULL};
+    int at;
+    if (!find_name(names, name, &at)) {
+        return false;
+    }
+    *ret = (enum kl_types_format)at;
+    return true;
 }
 
 bool kl_cli__copy_format(const char *name, enum kl_copy_format *ret) {
@@ -390,9 +424,7 @@ static const char *fixed_format_command(const struct kl_cli_options *o) {
 /* Applies --format, --json, --jsonl or --csv. Called after all arguments have been read, because the meaning of these
  * options depends on the subcommand, which may follow them. */
 static enum kl_rc apply_format(struct kl_cli_options *o, struct kl_err *err) {
-    static const char *const types[] = {"ts", "drizzle", "json-schema", NULL};
     const char *name = o->format_name, *fixed = fixed_format_command(o);
-    int at = 0;
     if (name == NULL) {
         return KL_OK;
     }
@@ -407,10 +439,9 @@ static enum kl_rc apply_format(struct kl_cli_options *o, struct kl_err *err) {
         return parse_copy_format(&o->copy, name, err);
     }
     if (o->types.wanted) {
-        bool known = find_name(types, name, &at);
-        o->types.format = (enum kl_types_format)at;
-        if (!known) {
-            return kl_fail(err, KL_E_INVALID_INPUT, "--format must be ts, drizzle or json-schema, not \"%s\"", name);
+        if (!kl_cli__types_format(name, &o->types.format)) {
+            return kl_fail(
+                err, KL_E_INVALID_INPUT, "--format must be ts, python, drizzle or json-schema, not \"%s\"", name);
         }
         return KL_OK;
     }
@@ -518,6 +549,18 @@ static enum kl_rc apply_option(struct kl_cli_options *o, int which, struct kl_er
     case OPT_IMMEDIATELY:
         o->users.immediately = true;
         return KL_OK;
+    case OPT_TEMPLATE:
+        o->project.template_name = optarg;
+        return KL_OK;
+    case OPT_RESET:
+        o->project.reset = true;
+        return KL_OK;
+    case OPT_TEST:
+        o->project.test = true;
+        return KL_OK;
+    case OPT_CHECK:
+        o->project.check = true;
+        return KL_OK;
     case OPT_HELP:
         o->help = true;
         return KL_OK;
@@ -561,6 +604,8 @@ static enum kl_rc check_conflicts(const struct kl_cli_options *o, struct kl_err 
         text = "--postgres is an option of kalam dump";
     } else if (t->wanted && t->format != KL_TYPES_TS && t->n_queries > 0) {
         text = "--queries requires --format ts";
+    } else if (t->format == KL_TYPES_PYTHON && t->bigint) {
+        text = "--bigint cannot be combined with --format python";
     } else if (t->wanted && t->watch && !t->output) {
         text = "--watch requires --output";
     } else if (o->url && (o->host || o->port)) {
@@ -614,6 +659,38 @@ static enum kl_rc check_users(const struct kl_cli_options *o, struct kl_err *err
         return kl_fail(err, KL_E_INVALID_INPUT, "--immediately requires delete-user");
     }
     return KL_OK;
+}
+
+static bool is_migrate_subcommand(const struct kl_project_options *p) {
+    if (p->n_words != 2 || p->check) {
+        return false;
+    }
+    bool is_outcome = strcmp(p->words[1], "done") == 0 || strcmp(p->words[1], "retry") == 0;
+    return strcmp(p->words[0], "new") == 0 || (strcmp(p->words[0], "resolve") == 0 && is_outcome);
+}
+
+/* Validates the options and arguments of init, dev and migrate. */
+static enum kl_rc check_project(const struct kl_cli_options *o, struct kl_err *err) {
+    const struct kl_project_options *p = &o->project;
+    bool is_local = p->command == KL_PROJECT_INIT || p->command == KL_PROJECT_DEV || p->check;
+    bool accepts_port = p->command == KL_PROJECT_DEV && !p->test;
+    const char *text = NULL;
+    if (p->command != KL_PROJECT_NOTHING && (o->n_runs > 0 || o->subscribe || o->consume || o->format_name)) {
+        text = "init, dev and migrate do not accept statements or output formats";
+    } else if (p->template_name && p->command != KL_PROJECT_INIT) {
+        text = "--template is an option of kalam init";
+    } else if ((p->reset || p->test) && p->command != KL_PROJECT_DEV) {
+        text = "--reset and --test are options of kalam dev";
+    } else if (p->reset && p->test) {
+        text = "--reset cannot be combined with --test";
+    } else if (p->check && p->command != KL_PROJECT_MIGRATE) {
+        text = "--check is an option of kalam migrate";
+    } else if (is_local && (o->url || o->host || o->user || o->token || o->provider || (o->port && !accepts_port))) {
+        text = "init, dev and migrate --check do not connect to an existing server";
+    } else if (p->command == KL_PROJECT_MIGRATE && p->n_words > 0 && !is_migrate_subcommand(p)) {
+        text = "migrate accepts one of --check, new NAME, resolve done and resolve retry";
+    }
+    return text ? kl_fail(err, KL_E_INVALID_INPUT, "%s", text) : KL_OK;
 }
 
 /* Validates the options and arguments of import and export. If --format is absent, derives the format from the file
@@ -697,6 +774,22 @@ static bool parse_users_argument(struct kl_users_options *u, const char *word) {
     return false;
 }
 
+/* Parses the subcommand init, dev or migrate, or one of its arguments. Returns false for any other word. */
+static bool parse_project_argument(struct kl_project_options *p, const char *word) {
+    static const char *const commands[] = {"init", "dev", "migrate", NULL};
+    static const size_t words_max[] = {[KL_PROJECT_INIT] = 1, [KL_PROJECT_MIGRATE] = 2};
+    int at;
+    if (p->command == KL_PROJECT_NOTHING && find_name(commands, word, &at)) {
+        p->command = (enum kl_project_command)(KL_PROJECT_INIT + at);
+        return true;
+    }
+    if (p->n_words == words_max[p->command] || word[0] == '\0') {
+        return false;
+    }
+    p->words[p->n_words++] = word;
+    return true;
+}
+
 /* Handles a positional argument, which is a subcommand or one of its operands. Returns false if the argument is
  * unexpected, or if it is NULL, which marks the end of argv. */
 static bool parse_positional(struct kl_cli_options *o, const char *word) {
@@ -719,6 +812,9 @@ static bool parse_positional(struct kl_cli_options *o, const char *word) {
     if (o->users.command != KL_USERS_NOTHING) {
         return parse_users_argument(&o->users, word);
     }
+    if (o->project.command != KL_PROJECT_NOTHING) {
+        return parse_project_argument(&o->project, word);
+    }
     if (o->n_cluster > 0 || (o->pending_argument == NULL && strcmp(word, "cluster") == 0)) {
         bool fits = o->n_cluster < KL_LEN(o->cluster);
         if (fits) {
@@ -726,7 +822,7 @@ static bool parse_positional(struct kl_cli_options *o, const char *word) {
         }
         return fits;
     }
-    if (parse_alias(o, word) || parse_users_argument(&o->users, word)) {
+    if (parse_alias(o, word) || parse_users_argument(&o->users, word) || parse_project_argument(&o->project, word)) {
         return true;
     }
     o->types.wanted = strcmp(word, "types") == 0;
@@ -781,6 +877,7 @@ enum kl_rc kl_cli__options_parse(int argc, char **argv, struct kl_cli_options *r
         KL_TRY(check_conflicts(&o, err));
         KL_TRY(check_agent(&o, err));
         KL_TRY(check_users(&o, err));
+        KL_TRY(check_project(&o, err));
         KL_TRY(check_copy(&o.copy, err));
     }
     *ret = o;

@@ -162,9 +162,7 @@ void kl_cli__hide_columns(const struct kl_reply *reply, struct kl_slice sql) {
 
 /* ---- errors ---- */
 
-/* Removes the prefix "Statement N failed: " from *message and returns N, or returns 0 if there is no such prefix. The
- * server counts from the start of the request; the caller shows the failing statement instead of its number. */
-static size_t strip_statement_number(const char **message) {
+size_t kl_cli__strip_statement_number(const char **message) {
     static const char prefix[] = "Statement ", suffix[] = " failed: ";
     char *end = NULL;
     unsigned long long number =
@@ -190,7 +188,7 @@ void kl_cli__show_server_error(
         }
     }
     if (source->all.len > 0) {
-        size_t number = strip_statement_number(&failure.message);
+        size_t number = kl_cli__strip_statement_number(&failure.message);
         failure.source = source->all;
         if (reply->position > 0) {
             failure.offset = offset + (size_t)reply->position - 1;

@@ -29,6 +29,14 @@ int kl_cli__signals_init(void) {
     return wake_pipe[0];
 }
 
+void kl_cli__catch_termination(void) {
+    struct sigaction action;
+    kl_cli__signals_init();
+    sigaction(SIGINT, NULL, &action);
+    sigaction(SIGTERM, &action, NULL);
+    sigaction(SIGHUP, &action, NULL);
+}
+
 int kl_cli__interrupt_fd(void) { return wake_pipe[0]; }
 
 bool kl_cli__interrupted(void) { return interrupted != 0; }

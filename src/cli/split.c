@@ -185,7 +185,7 @@ bool kl_cli__begins_transaction(struct kl_slice text) {
            (kl_slice_ieq_str(first, "start") && kl_slice_ieq_str(next_word(&s), "transaction"));
 }
 
-static bool ends_transaction(struct kl_slice text) {
+bool kl_cli__ends_transaction(struct kl_slice text) {
     struct scan s = {text.ptr, text.ptr + text.len, 0};
     struct kl_slice first = next_word(&s);
     if (kl_slice_ieq_str(first, "rollback")) {
@@ -205,7 +205,7 @@ static void skip_transaction(struct scan *s) {
             return;
         }
         skip_statement(&t);
-        if (t.open == 0 && ends_transaction(kl_slice(start, (size_t)(t.p - start)))) {
+        if (t.open == 0 && kl_cli__ends_transaction(kl_slice(start, (size_t)(t.p - start)))) {
             *s = t;
             return;
         }

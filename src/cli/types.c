@@ -330,6 +330,7 @@ static enum kl_rc write_file(const char *path, struct kl_slice text, struct kl_e
     return rc;
 }
 
+/* Appends the definitions in the selected format. */
 static void print_types(const struct kl_cli *cli, const struct kl_types *t, struct kl_buf *out) {
     switch (cli->options.types.format) {
     case KL_TYPES_TS:
@@ -337,6 +338,9 @@ static void print_types(const struct kl_cli *cli, const struct kl_types *t, stru
         break;
     case KL_TYPES_DRIZZLE:
         kl_types__drizzle(t, out);
+        break;
+    case KL_TYPES_PYTHON:
+        kl_types__python(t, out);
         break;
     case KL_TYPES_JSON_SCHEMA:
         kl_types__json_schema(t, out);
@@ -348,7 +352,7 @@ static void print_types(const struct kl_cli *cli, const struct kl_types *t, stru
  * not change. Updates *seen. */
 static bool is_unchanged(const struct work *w, uint64_t *seen) {
     struct kl_buf out = {0};
-    kl_types__typescript(&w->types, &out);
+    print_types(w->cli, &w->types, &out);
     uint64_t now = kl_slice_hash(kl_buf_view(&out)), last = *seen;
     kl_buf_deinit(&out);
     *seen = now;

@@ -5,7 +5,7 @@
 
 #include "cli/internal.h"
 
-/* ---- code generation (types_print.c, types_schema.c, types_drizzle.c); no I/O ---- */
+/* ---- code generation (types_print.c, types_schema.c, types_drizzle.c, types_python.c); no I/O ---- */
 struct kl_types_table {
     char *qualified; /* qualified table name, such as chat.messages */
     char *variable;  /* unique identifier for the table, such as chat_messages */
@@ -39,6 +39,8 @@ void kl_types__typescript(const struct kl_types *t, struct kl_buf *out);
 void kl_types__json_schema(const struct kl_types *t, struct kl_buf *out);
 /* Appends a Drizzle schema module for the tables. */
 void kl_types__drizzle(const struct kl_types *t, struct kl_buf *out);
+/* Appends a Python module with one model per table. */
+void kl_types__python(const struct kl_types *t, struct kl_buf *out);
 /* Converts a qualified table name to an identifier, for example chat.messages to chat_messages. The caller frees the
  * result. */
 char *kl_types__variable(const char *qualified);

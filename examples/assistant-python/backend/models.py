@@ -1,4 +1,4 @@
-# The rows of the tables in migrations/.
+# Written by `kalam types`; do not edit.
 
 from dataclasses import dataclass
 from datetime import datetime

@@ -1,0 +1,176 @@
+// Tests `kalam init`, `kalam dev`, the Python types, GET /sdk/ and the test fixtures.
+import assert from 'node:assert/strict';
+import { readdirSync, readFileSync } from 'node:fs';
+import { join, resolve } from 'node:path';
+import { test, type TestContext } from 'node:test';
+import { createClient } from '@kalamdb/client';
+import { longTest } from '../../tests/it/lib/long.js';
+import { freePort } from '../../tests/it/lib/ports.js';
+import { createProject } from '../../tests/it/lib/project.js';
+import { eventually, long } from '../../tests/it/lib/random.js';
+import { Server } from '../../tests/it/lib/server.js';
+import { openBrowser } from './lib/browser.js';
+import { blocks } from './lib/documents.js';
+import { startModel } from './lib/openai.js';
+import { python } from './lib/python.js';
+
+const root = resolve(import.meta.dirname, '../..');
+const GUIDE = 'docs/guides/projects.md';
+const password = 'Long-Enough-7!';
+
+async function initialized(t: TestContext) {
+  const project = createProject(t);
+  await project.run('kalam init');
+  return project;
+}
+
+test('init writes the template and the packages that the server serves, and replaces no file', async (t) => {
+  const p = await initialized(t);
+  await p.run(`diff -r -x vendor -x __pycache__ . ${root}/examples/assistant-python`);
+  assert.match(await p.run('rm kalam.toml; kalam init', 1), /already exists/);
+  assert.throws(() => p.read('kalam.toml'));
+  assert.match(await p.run('kalam init --template other new', 1), /template "other" does not exist/);
+
+  const server = await Server.start();
+  t.after(() => server.stop());
+  const get = (name: string) => fetch(`${server.url}/sdk/${name}`);
+  const names = (await (await get('')).text()).match(/(?<=href=")[^"]+/g)!;
+  assert.deepEqual(names.sort(), readdirSync(join(p.dir, 'vendor')).sort());
+  for (const name of names) {
+    assert.ok(
+      readFileSync(join(p.dir, 'vendor', name)).equals(Buffer.from(await (await get(name)).arrayBuffer())),
+      name,
+    );
+  }
+  assert.equal((await get('other.tgz')).status, 404);
+  const wheel = names.find((name) => name.endsWith('.whl'));
+  assert.ok(blocks('docs/reference/python.md', 'sh').includes(`/sdk/${wheel}`));
+});
+
+test('dev prepares the database, runs the programs, and stops them', async (t) => {
+  const port = await freePort();
+  const p = createProject(
+    t,
+    {
+      'migrations/1_start.sql': 'CREATE SHARED TABLE app.t (id SERIAL PRIMARY KEY);',
+      'seed.sql': 'INSERT INTO app.t DEFAULT VALUES;',
+      'worker.sh': `kalam --user $KALAMDB_USER --jsonl -c 'SELECT CURRENT_USER() AS me, count(*)::INT AS n FROM app.t'
+      flock running sh -c 'echo ready; sleep 600'`,
+      'kalam.toml': `types.python = "models.py"
+      [dev]
+      services = ["other", "worker"]
+      seed = "seed.sql"
+      app_url = "http://app/"
+      setup.copy = "cp worker.sh installed.sh"
+      run.worker = "sh installed.sh"
+      [server.auth]
+      allow_signup = true`,
+    },
+    { KALAMDB_URL: 'https://production.invalid' },
+  );
+  async function start(options: string, rows: number) {
+    const dev = p.start(`cd migrations; KALAMDB_TOKEN=production exec kalam dev -p ${port} ${options}`);
+    await dev.prints(/worker +ready/);
+    assert.match(dev.output, new RegExp(`{"me":"worker","n":${rows}}`));
+    return dev;
+  }
+
+  const dev = await start('', 1);
+  assert.match(await p.run('kalam dev --reset', 1), /already running/);
+  const client = createClient({ url: `http://127.0.0.1:${port}` });
+  await client.signUp({ email: 'ada@example.org' });
+  const [, token] = await dev.prints(/mail +confirm ada@example.org: http:\/\/app\/#confirm=(.+)\n/);
+  await client.confirmEmail(token, password);
+  await assert.rejects(client.query('SELECT * FROM app.missing'));
+  await dev.prints(/app.missing/);
+  p.write('migrations/2_more.sql', 'ALTER TABLE app.t ADD price DECIMAL(8, 2);');
+  await p.run(`kalam migrate -p ${port} && kalam -p ${port} -f seed.sql`);
+  await eventually(() => assert.match(p.read('models.py'), /price: Decimal \| None/));
+  assert.equal(await dev.stop('SIGINT'), 130);
+  await p.run('flock -w 30 running true');
+
+  await (await start('', 2)).stop();
+  await (await start('--reset', 1)).stop();
+  p.write('worker.sh', 'printf broken; exit 3');
+  assert.match(await p.run(`kalam dev -p ${port} 2>&1`, 1), /worker +broken\n.*"worker" exited with status 3/);
+  p.write('kalam.toml', '[dev]\nsede = "x"');
+  assert.match(await p.run('kalam dev', 1), /line 2: key "dev.sede"/);
+});
+
+test('the pytest fixture runs the example of the guide, and generated models accept their rows', async (t) => {
+  const p = await initialized(t);
+  p.write('conftest.py', 'pytest_plugins = ["kalamdb.testing"]');
+  p.write(
+    'migrations/0002_types.sql',
+    `CREATE SHARED TABLE app.odd (id INT PRIMARY KEY, "from" TEXT, "a b" FILE);
+     INSERT INTO app.odd (id) VALUES (1);
+     CREATE SHARED TABLE app.wide (id BIGINT PRIMARY KEY, a BOOLEAN, b DOUBLE, c DECIMAL(4, 1), d TIMESTAMP, date DATE,
+       e DATE, f TIME, g UUID, h JSON, i BYTES, j EMBEDDING(2), k INET);
+     INSERT INTO app.wide VALUES (1, true, 1.5, 2.5, now(), '2020-01-01', '2020-01-02', '10:00', gen_random_uuid(),
+       '{"a":1}', 'ab', '[1,2]', '::1');`,
+  );
+  p.write(
+    'test_app.py',
+    `${blocks(GUIDE, 'python')}
+def test_models(kalam):
+    import subprocess
+    subprocess.check_call(["kalam", "-u", kalam.url, "types", "--format", "python", "-o", "${p.dir}/models.py"])
+    from models import AppOdd, AppWide
+    db = kalam.user("backend")
+    assert db.first("SELECT * FROM app.odd", model=AppOdd) == {"id": 1, "from": None, "a b": None}
+    row = db.first("SELECT * FROM app.wide")
+    assert vars(db.first("SELECT * FROM app.wide", model=AppWide)) == {k: row[k] for k in row if k[0] != "_"}
+`,
+  );
+  assert.match(await python(['-m', 'pytest', '-W', 'error', p.dir], p.env), /2 passed/);
+  if (long) {
+    await python(['-m', 'mypy', join(p.dir, 'models.py')]);
+  }
+  assert.deepEqual(readdirSync(p.env.TMPDIR), []);
+});
+
+longTest('the Vitest fixture runs the example of the guide', async (t) => {
+  const p = createProject(t, { 'app.test.js': blocks(GUIDE, 'js'), 'package.json': '{"type":"module"}' }, process.env);
+  await p.run(`${root}/scripts/setup-clients.sh durable-streams`); // these pinned packages include Vitest
+  await p.run('kalam init && npm install --offline ./vendor/client.tgz');
+  await p.run(`ln -s ${root}/build/deps/clients/durable-streams/node_modules/vitest node_modules/`);
+  assert.match(await p.run('NO_COLOR=1 node node_modules/vitest/vitest.mjs run'), /Tests +1 passed/);
+});
+
+longTest("the README's three commands lead to a streamed reply in Chromium", { timeout: 900_000 }, async (t) => {
+  const model = await startModel();
+  t.after(model.stop);
+  const env = { OPENAI_BASE_URL: model.url, OPENAI_API_KEY: 'sk-test', OPENAI_MODEL: 'small' };
+  const p = createProject(t, {}, { ...process.env, ...env, UVICORN_PORT: String(await freePort()) });
+  const [, init, enter, start] = /^(kalam init.*)\n(.*)\n(kalam dev)/m.exec(blocks('README.md', 'sh'))!;
+  const dev = p.start(`${init}\n${enter}\nexec ${start} --port ${await freePort()}`);
+  const [, site] = await dev.prints(/Local: +(\S+)/, 600_000);
+  const { packages } = JSON.parse(p.read('my-app/web/package-lock.json'));
+  const ours = Object.keys(packages).filter((name) => name.includes('kalam'));
+  assert.deepEqual(
+    ours.map((name) => packages[name].resolved),
+    ['file:../vendor/client.tgz', 'file:../vendor/react.tgz'],
+  );
+
+  const browser = await openBrowser();
+  t.after(() => browser.close());
+  const page = await browser.newPage();
+  const click = (name: string) => page.getByRole('button', { name, exact: true }).click();
+  page.setDefaultTimeout(120_000);
+  await page.goto(site);
+  await click('Create an account');
+  await page.getByLabel('Email').fill('ada@example.org');
+  await page.getByLabel('Password', { exact: true }).fill(password);
+  await click('Sign up');
+  await click('Explain database indexes');
+  const call = await model.next();
+  call.write('An index is');
+  await page.locator('article[aria-busy=true]', { hasText: 'An index is' }).waitFor();
+  call.end(' sorted.');
+  await page.locator('article[aria-busy=false]', { hasText: 'An index is sorted.' }).waitFor();
+
+  await dev.stop('SIGINT');
+  console.log(dev.output);
+  await assert.rejects(fetch(site));
+  await p.run('cd my-app/web && npx tsc'); // checks the declarations in the embedded packages
+});

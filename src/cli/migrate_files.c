@@ -1,0 +1,180 @@
+/* Lists, validates and creates the files in migrations/. It does not contact a server. */
+#include "cli/project.h"
+
+#include <errno.h>
+#include <glob.h>
+#include <inttypes.h>
+#include <openssl/sha.h>
+#include <stdlib.h>
+
+#define DIRECTORY "migrations"
+#define FILE_MAX_BYTES ((size_t)16 << 20)
+#define DIGITS_MAX 18
+#define NAME_CHARACTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-."
+
+bool kl_migrate__fail_at(
+    struct kl_cli *cli, const struct kl_migration *m, size_t offset, const char *message, const char *hint) {
+    struct kl_cli_failure failure = {
+        .message = message, .hint = hint, .source = kl_buf_view(&m->text), .offset = offset, .name = m->path};
+    kl_cli__print_failure(cli, &failure);
+    return false;
+}
+
+char *kl_migrate__checksum(const struct kl_migration *m, size_t n_steps) {
+    struct kl_buf text = {0};
+    unsigned char digest[SHA256_DIGEST_LENGTH];
+    for (size_t i = 0; i < KL_MIN(n_steps, m->n_steps); i++) {
+        struct kl_slice step = kl_slice_trim(m->steps[i].text);
+        for (size_t k = 0; k < step.len; k++) {
+            if (step.ptr[k] != '\r') {
+                kl_buf_putc(&text, step.ptr[k]);
+            }
+        }
+    }
+    SHA256((const unsigned char *)text.data, text.len, digest);
+    kl_buf_clear(&text);
+    kl_hex_encode(&text, kl_slice(digest, sizeof(digest)));
+    char *checksum = kl_xprintf("%.*s", (int)text.len, text.data);
+    kl_buf_deinit(&text);
+    return checksum;
+}
+
+static int by_version(const void *a, const void *b) {
+    const struct kl_migration *x = a, *y = b;
+    return x->version != y->version ? (x->version > y->version) - (x->version < y->version) : strcmp(x->name, y->name);
+}
+
+/* Lists the files in the order of their numbers, without reading them. A missing directory has no files. */
+static bool list_files(struct kl_migrations *list, struct kl_cli *cli) {
+    glob_t found = {0};
+    bool ok = true;
+    if (glob(DIRECTORY "/*.[sS][qQ][lL]", GLOB_ERR, NULL, &found) == GLOB_ABORTED && errno != ENOENT) {
+        ok = kl_project__fail(cli, NULL, "cannot read " DIRECTORY ": %s", strerror(errno));
+    }
+    list->files = kl_xcalloc(found.gl_pathc + 1, sizeof(*list->files));
+    for (size_t i = 0; ok && i < found.gl_pathc; i++) {
+        struct kl_migration *m = &list->files[list->n++];
+        m->path = kl_xstrdup(found.gl_pathv[i]);
+        m->name = m->path + strlen(DIRECTORY "/");
+        m->version = strtoll(m->name, NULL, 10);
+        size_t digits = strspn(m->name, "0123456789");
+        if (digits == 0 || digits > DIGITS_MAX || m->name[digits] != '_' || m->name[strspn(m->name, NAME_CHARACTERS)]) {
+            const char *hint = "Use a name such as 0001_add_notes.sql.";
+            ok = kl_project__fail(cli, hint, "invalid file name %s", m->path);
+        }
+    }
+    globfree(&found);
+
+    qsort(list->files, list->n, sizeof(*list->files), by_version);
+    for (size_t i = 1; ok && i < list->n; i++) {
+        if (list->files[i - 1].version == list->files[i].version) {
+            const char *hint = "Renumber the file that has not been applied.";
+            ok = kl_project__fail(
+                cli, hint, "%s and %s have the same number", list->files[i - 1].name, list->files[i].name);
+        }
+    }
+    return ok;
+}
+
+/* Reads the directives in the comments before the first statement. */
+static bool read_directives(struct kl_cli *cli, struct kl_migration *m) {
+    const struct kl_slice marker = KL_S("-- kalam:");
+    const char *at = m->text.data, *end = m->steps[0].text.ptr;
+    while ((at = memmem(at, (size_t)(end - at), marker.ptr, marker.len)) != NULL) {
+        at += marker.len;
+        const char *newline = memchr(at, '\n', (size_t)(end - at));
+        struct kl_slice word = kl_slice_trim(kl_slice(at, (size_t)((newline != NULL ? newline : end) - at)));
+        if (kl_slice_eq_str(word, "no-transaction")) {
+            m->no_transaction = true;
+        } else if (kl_slice_eq_str(word, "allow-breaking")) {
+            m->allow_breaking = true;
+        } else {
+            return kl_migrate__fail_at(cli, m, (size_t)(word.ptr - m->text.data), "unknown directive",
+                "The directives are no-transaction and allow-breaking, each on its own line.");
+        }
+    }
+    return true;
+}
+
+/* Rejects a step that would end the migration's transaction, or whose effect would not reach the later steps. */
+static bool check_step(struct kl_cli *cli, const struct kl_migration *m, const struct kl_split_part *step) {
+    size_t pos = 0;
+    struct kl_slice first = kl_cli__next_token(step->text, &pos), second = kl_cli__next_token(step->text, &pos);
+    bool begins = kl_cli__begins_transaction(step->text);
+    bool is_block = begins && kl_cli__statement_at(step->text, 0, 2) != SIZE_MAX;
+    bool sets = kl_slice_ieq_str(first, "set") && !kl_slice_ieq_str(second, "constraints");
+    const char *message = NULL, *hint = NULL;
+    if (step->kind == KL_SPLIT_OPEN && step->open != ';') {
+        message = "unterminated string, comment or parenthesis";
+    } else if (step->kind == KL_SPLIT_COMMAND || kl_slice_ieq_str(first, "use") || sets) {
+        message = "a migration cannot contain USE, SET or backslash commands";
+        hint = "Qualify each name with its namespace.";
+    } else if (!m->no_transaction && (begins || kl_cli__ends_transaction(step->text))) {
+        message = "a migration cannot begin or end a transaction";
+        hint = "The file already runs in one. To control transactions, start it with \"-- kalam: no-transaction\".";
+    } else if (begins && !is_block) {
+        message = "the transaction does not end with \"COMMIT;\"";
+    }
+    return message == NULL || kl_migrate__fail_at(cli, m, step->offset, message, hint);
+}
+
+/* Reads a file, and splits it into validated steps. */
+static bool read_file(struct kl_cli *cli, struct kl_migration *m) {
+    struct kl_err err = {0};
+    if (!kl_project__ok(cli, kl_file_read(m->path, FILE_MAX_BYTES, &m->text, &err), &err)) {
+        return false;
+    }
+    if (kl_slice_starts_with(kl_buf_view(&m->text), KL_S("\xef\xbb\xbf"))) {
+        memset(m->text.data, ' ', 3); /* byte order mark */
+    }
+    for (size_t pos = 0; pos < m->text.len;) {
+        m->steps = kl_xrealloc(m->steps, (m->n_steps + 1) * sizeof(*m->steps));
+        kl_cli__split_next(kl_buf_view(&m->text), &pos, &m->steps[m->n_steps]);
+        m->n_steps += m->steps[m->n_steps].kind != KL_SPLIT_NONE;
+    }
+    if (m->n_steps == 0) {
+        const char *hint = "Write the migration, or delete the file.";
+        return kl_project__fail(cli, hint, "%s has no statements", m->path);
+    }
+
+    bool ok = read_directives(cli, m);
+    for (size_t i = 0; ok && i < m->n_steps; i++) {
+        ok = check_step(cli, m, &m->steps[i]);
+    }
+    return ok;
+}
+
+bool kl_migrations_init(struct kl_migrations *list, struct kl_cli *cli) {
+    bool ok = list_files(list, cli);
+    for (size_t i = 0; ok && i < list->n; i++) {
+        ok = read_file(cli, &list->files[i]);
+    }
+    return ok;
+}
+
+void kl_migrations_deinit(struct kl_migrations *list) {
+    for (size_t i = 0; i < list->n; i++) {
+        free(list->files[i].path);
+        free(list->files[i].steps);
+        kl_buf_deinit(&list->files[i].text);
+    }
+    free(list->files);
+}
+
+bool kl_migrate__new(struct kl_cli *cli, const char *name) {
+    struct kl_migrations list = {0};
+    struct kl_err err = {0};
+    if (name[strspn(name, NAME_CHARACTERS)] != '\0') {
+        const char *hint = "Use letters, digits and underscores.";
+        return kl_project__fail(cli, hint, "invalid migration name \"%s\"", name);
+    }
+    bool ok = list_files(&list, cli);
+    if (ok) {
+        int64_t version = list.n > 0 ? list.files[list.n - 1].version + 1 : 1;
+        kl_autofree char *path = kl_xprintf(DIRECTORY "/%04" PRId64 "_%s.sql", version, name);
+        ok = kl_project__ok(cli, kl_dir_create(DIRECTORY, 0755, &err), &err) &&
+             kl_project__ok(cli, kl_file_write_atomic(path, KL_S(""), 0644, &err), &err) && puts(path) >= 0;
+    }
+    kl_migrations_deinit(&list);
+    return ok;
+}

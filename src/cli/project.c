@@ -1,0 +1,147 @@
+/* Finds and reads kalam.toml, and runs a project command. */
+#include "cli/project.h"
+#include "server/toml.h"
+
+#include <stdlib.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#define PROJECT_FILE "kalam.toml"
+
+struct loader {
+    struct kl_project *project;
+    struct kl_err *err;
+};
+
+static const char *after_prefix(const char *text, const char *prefix) {
+    return strncmp(text, prefix, strlen(prefix)) == 0 ? text + strlen(prefix) : NULL;
+}
+
+/* Appends a setting to the server's configuration. It keeps its line number, so that the server's errors match
+ * kalam.toml. */
+static void put_setting(struct kl_buf *out, const char *key, const struct kl_toml *value) {
+    int line = 1;
+    for (size_t i = 0; i < out->len; i++) {
+        line += out->data[i] == '\n';
+    }
+    for (; line < value->line; line++) {
+        kl_buf_putc(out, '\n');
+    }
+
+    kl_buf_printf(out, "%s = ", key);
+    if (value->type == KL_TOML_STRING) {
+        kl_json_str(out, value->text);
+    } else if (value->type == KL_TOML_INTEGER) {
+        kl_buf_i64(out, value->integer);
+    } else if (value->type == KL_TOML_BOOLEAN) {
+        kl_buf_puts(out, value->boolean ? "true" : "false");
+    } else {
+        kl_buf_putc(out, '[');
+        for (size_t i = 0; i < value->n_items; i++) {
+            kl_buf_puts(out, i > 0 ? ", " : "");
+            kl_json_str(out, value->items[i]);
+        }
+        kl_buf_putc(out, ']');
+    }
+    kl_buf_putc(out, '\n');
+}
+
+/* Stores a key whose value is a string. Returns false if there is no such key. */
+static bool set_string(struct kl_project *p, const char *path, struct kl_slice text) {
+    const char *format = after_prefix(path, "types.");
+    const char *setup = after_prefix(path, "dev.setup."), *run = after_prefix(path, "dev.run.");
+    enum kl_types_format ignored;
+    if (format != NULL && kl_cli__types_format(format, &ignored)) {
+        json_object_set_new(p->types, format, json_sprintf("%.*s", KL_FMT(text)));
+    } else if (setup != NULL) {
+        json_object_set_new(p->setup, setup, json_sprintf("%.*s", KL_FMT(text)));
+    } else if (run != NULL) {
+        json_object_set_new(p->run, run, json_sprintf("%.*s", KL_FMT(text)));
+    } else if (strcmp(path, "dev.seed") == 0 && p->seed == NULL) {
+        p->seed = kl_xprintf("%.*s", KL_FMT(text));
+    } else if (strcmp(path, "dev.app_url") == 0 && p->app_url == NULL) {
+        p->app_url = kl_xprintf("%.*s", KL_FMT(text));
+    } else {
+        return false;
+    }
+    return true;
+}
+
+/* Stores one key of kalam.toml in the project. */
+static enum kl_rc visit_key(void *ctx, const char *path, const struct kl_toml *value) {
+    struct loader *l = ctx;
+    struct kl_project *p = l->project;
+    const char *setting = after_prefix(path, "server.");
+    if (value->type == KL_TOML_TABLE) {
+        return KL_OK;
+    }
+    if (setting != NULL && value->type != KL_TOML_FLOAT && value->type != KL_TOML_TABLES) {
+        put_setting(&p->server, setting, value);
+    } else if (strcmp(path, "dev.services") == 0 && value->type == KL_TOML_ARRAY) {
+        for (size_t i = 0; i < value->n_items; i++) {
+            json_array_append_new(p->services, json_sprintf("%.*s", KL_FMT(value->items[i])));
+        }
+    } else if (value->type != KL_TOML_STRING || !set_string(p, path, value->text)) {
+        return kl_fail(l->err, KL_E_INVALID_INPUT, "line %d: key \"%s\" is unknown, or cannot be %s", value->line, path,
+            kl_toml_type_name(value->type));
+    }
+    if (KL_MAX(json_object_size(p->setup), json_object_size(p->run)) > KL_PROJECT_COMMANDS_MAX) {
+        return kl_fail(
+            l->err, KL_E_TOO_LARGE, "line %d: too many commands (maximum %d)", value->line, KL_PROJECT_COMMANDS_MAX);
+    }
+    return KL_OK;
+}
+
+/* Changes to the nearest directory that has a kalam.toml, and returns false if there is none. The search skips the
+ * parents' files that belong to other users, because they could contain any command. */
+static bool enter_project(void) {
+    kl_autofree char *dir = getcwd(NULL, 0);
+    if (kl_path_exists(PROJECT_FILE)) {
+        return true;
+    }
+    for (char *slash; dir != NULL && (slash = strrchr(dir, '/')) != NULL;) {
+        *slash = '\0';
+        kl_autofree char *path = kl_xprintf("%s/" PROJECT_FILE, dir);
+        struct stat file;
+        if (lstat(path, &file) == 0 && file.st_uid == geteuid()) {
+            return chdir(dir) == 0;
+        }
+    }
+    return false;
+}
+
+static bool load(struct kl_cli *cli, struct kl_project *project) {
+    struct kl_buf text = {0};
+    struct kl_err err = {0};
+    bool ok = kl_file_read(PROJECT_FILE, KL_TOML_MAX_BYTES, &text, &err) == KL_OK &&
+              kl_toml_parse(kl_buf_view(&text), visit_key, &(struct loader){project, &err}, &err) == KL_OK;
+    kl_buf_deinit(&text);
+    return ok || kl_project__fail(cli, NULL, PROJECT_FILE ": %s", err.msg);
+}
+
+bool kl_cli__project(struct kl_cli *cli) {
+    enum kl_project_command command = cli->options.project.command;
+    if (command == KL_PROJECT_INIT) {
+        return kl_project__init(cli);
+    }
+    bool found = enter_project();
+    if (!found && command == KL_PROJECT_DEV) {
+        const char *hint = "Create a project with \"kalam init\".";
+        return kl_project__fail(cli, hint, "no " PROJECT_FILE " in this directory or its parents");
+    }
+
+    struct kl_project p = {
+        .types = json_object(), .setup = json_object(), .run = json_object(), .services = json_array()};
+    bool ok = !found || load(cli, &p);
+    if (ok) {
+        ok = command == KL_PROJECT_DEV ? kl_project__dev(cli, &p) : kl_project__migrate(cli, &p);
+    }
+    json_decref(p.types);
+    json_decref(p.setup);
+    json_decref(p.run);
+    json_decref(p.services);
+    free(p.seed);
+    free(p.app_url);
+    kl_buf_deinit(&p.server);
+    return ok;
+}

@@ -1,0 +1,111 @@
+/* Internal interfaces of `kalam init`, `kalam dev` and `kalam migrate`. Paths are relative to the project's directory,
+ * which is the current directory after kl_cli__project has found it. */
+#ifndef KL_CLI_PROJECT_H
+#define KL_CLI_PROJECT_H
+
+#include "cli/internal.h"
+#include "os/os.h"
+
+#include <sys/types.h>
+
+/* ---- project.c ---- */
+#define KL_PROJECT_COMMANDS_MAX 16 /* maximum number of entries in [dev.setup], and in [dev.run] */
+
+/* The contents of kalam.toml. The JSON values are never NULL. */
+struct kl_project {
+    json_t *types;        /* maps a format of `kalam types` to a path */
+    json_t *setup, *run;  /* map a name to a shell command */
+    json_t *services;     /* array of account names */
+    char *seed, *app_url; /* NULL if not set */
+    struct kl_buf server; /* the [server] tables, as a configuration file for the server */
+};
+
+/* ---- project_session.c ---- */
+/* Reports an error with a hint, which may be NULL, and returns false. */
+bool kl_project__fail(struct kl_cli *cli, const char *hint, const char *format, ...) KL_PRINTF(3, 4);
+/* Returns true if `rc` is KL_OK, and otherwise reports `err`. */
+bool kl_project__ok(struct kl_cli *cli, enum kl_rc rc, const struct kl_err *err);
+/* Prints one sanitized line with a label to standard output. Prints nothing with --test. */
+void kl_project__log(struct kl_cli *cli, const char *label, const char *format, ...) KL_PRINTF(3, 4);
+/* Runs a formatted statement and returns its row count, or -1 after reporting an error. */
+int64_t kl_project__execute(struct kl_cli *cli, const char *format, ...) KL_PRINTF(2, 3);
+/* Runs a query and returns its rows as an array of objects, which the caller owns, or NULL after reporting an error. */
+json_t *kl_project__rows(struct kl_cli *cli, const char *sql);
+/* Returns a string member of an object, or "" if there is none. */
+const char *kl_project__text(const json_t *object, const char *key);
+
+/* ---- project_server.c ---- */
+/* A child process that leads its own process group. */
+struct kl_child {
+    pid_t pid;  /* 0 if it was never started, or has been stopped */
+    int output; /* read end of a pipe from its standard output */
+};
+/* Starts a program without standard input. Its standard error goes to the pipe if `capture_errors` is set. Returns
+ * false after reporting an error. A program that cannot be executed exits with status 127. */
+bool kl_child_start(struct kl_cli *cli, const char *const *argv, bool capture_errors, struct kl_child *ret);
+/* Returns the exit status, 128 plus a signal's number, or -1 if the child is still running. */
+int kl_child_status(const struct kl_child *child);
+/* Sends SIGTERM to the process group, waits up to 10 seconds for it to close its output, and kills what remains. */
+void kl_child_stop(struct kl_child *child);
+
+struct kl_local_server {
+    struct kl_child child;
+    char *temporary; /* directory to delete when the server stops, or NULL */
+    char url[64];
+    char password[48]; /* password of the service accounts, which changes at every start */
+};
+/* Starts a server with the project's settings, connects `cli` as root and creates the service accounts. If `dir` is
+ * NULL, the server has a temporary directory and a free port. Returns false after reporting an error. `server` must be
+ * zeroed, and the caller stops it in either case. */
+bool kl_local_server_start(
+    struct kl_local_server *server, struct kl_cli *cli, const struct kl_project *project, const char *dir);
+/* Stops the server, and deletes its directory if that is temporary. */
+void kl_local_server_stop(struct kl_local_server *server);
+
+/* ---- migrate_files.c; these functions return false after reporting an error ---- */
+struct kl_migration {
+    int64_t version;
+    char *path;
+    const char *name; /* points into `path`; needs no escaping in an SQL string */
+    struct kl_buf text;
+    struct kl_split_part *steps; /* the statements; a block from BEGIN to COMMIT is one step */
+    size_t n_steps;
+    bool no_transaction, allow_breaking;
+};
+struct kl_migrations {
+    struct kl_migration *files; /* sorted by version */
+    size_t n;
+};
+/* Reads and validates all migration files into a zeroed list. The caller deinitializes it in either case. */
+bool kl_migrations_init(struct kl_migrations *list, struct kl_cli *cli);
+/* Frees the files. */
+void kl_migrations_deinit(struct kl_migrations *list);
+/* Returns the SHA-256 of the first `n_steps` steps in hexadecimal, ignoring carriage returns. The caller frees it. */
+char *kl_migrate__checksum(const struct kl_migration *m, size_t n_steps);
+/* Reports an error at a byte offset of a migration. */
+bool kl_migrate__fail_at(
+    struct kl_cli *cli, const struct kl_migration *m, size_t offset, const char *message, const char *hint);
+/* Runs `kalam migrate new`. */
+bool kl_migrate__new(struct kl_cli *cli, const char *name);
+
+/* ---- migrate_check.c ---- */
+/* Returns an object that maps each qualified table or function name to {"kind", "columns": {name: definition}}. The
+ * caller owns it. Returns NULL after reporting an error. */
+json_t *kl_migrate__schema(struct kl_cli *cli);
+/* Reports an error and returns false if `sql`, a part of `m`, would change or copy only the caller's rows of an
+ * existing USER table. */
+bool kl_migrate__check_partitions(struct kl_cli *cli, const struct kl_migration *m, struct kl_slice sql);
+/* Prints the differences between two schemas that can break existing clients, and returns their number. */
+size_t kl_migrate__compare(struct kl_cli *cli, json_t *before, json_t *after);
+
+/* ---- the commands; they return false after reporting an error ---- */
+/* Applies the pending migrations to the connected server. With --check, also reports breaking changes. */
+bool kl_migrate__apply(struct kl_cli *cli);
+/* Runs `kalam migrate` and its subcommands. */
+bool kl_project__migrate(struct kl_cli *cli, const struct kl_project *project);
+/* Runs `kalam init`. */
+bool kl_project__init(struct kl_cli *cli);
+/* Runs `kalam dev` until a signal arrives or a program fails. */
+bool kl_project__dev(struct kl_cli *cli, const struct kl_project *project);
+
+#endif

@@ -1,0 +1,241 @@
+/* Implements `kalam dev`, which runs a project's server and programs, and prints their output with labels.
+ *
+ * Types and account emails come from further kalam processes (`types --watch` and `--consume`), so the main loop only
+ * copies lines and never waits for the server. */
+#include "cli/project.h"
+
+#include <poll.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+#define STATE_DIR ".kalam"
+#define SEEDED STATE_DIR "/seeded" /* exists after the seed script has succeeded */
+#define SELF "/proc/self/exe"
+#define PROGRAMS_MAX (KL_PROJECT_COMMANDS_MAX + 8) /* includes one program per type format, and one for emails */
+#define POLL_MS 200
+
+struct program {
+    struct kl_child child;
+    const char *name;
+    bool prints_mails;
+    bool at_end;     /* true after the end of its output */
+    char line[4096]; /* the incomplete line; a longer line is split */
+    size_t len;
+};
+
+struct dev {
+    struct kl_cli *cli;
+    const struct kl_project *project;
+    struct kl_local_server server;
+    struct program programs[PROGRAMS_MAX];
+    size_t n_programs;
+};
+
+/* ---- programs ---- */
+
+static bool start_program(struct dev *d, const char *name, const char *const *argv, bool prints_mails) {
+    KL_ASSERT(d->n_programs < PROGRAMS_MAX);
+    struct program *p = &d->programs[d->n_programs++];
+    *p = (struct program){.name = name, .prints_mails = prints_mails};
+    return kl_child_start(d->cli, argv, true, &p->child);
+}
+
+/* Starts shell commands. Each gets the service account that has its name, or else the first one. */
+static bool start_commands(struct dev *d, json_t *commands) {
+    const char *name;
+    json_t *command, *service;
+    json_object_foreach(commands, name, command) {
+        size_t i;
+        json_array_foreach(d->project->services, i, service) {
+            if (i == 0 || strcmp(json_string_value(service), name) == 0) {
+                setenv("KALAMDB_USER", json_string_value(service), true);
+                setenv("KALAMDB_PASSWORD", d->server.password, true);
+            }
+        }
+        kl_project__log(d->cli, name, "$ %s", json_string_value(command));
+        if (!start_program(d, name, (const char *[]){"sh", "-c", json_string_value(command), NULL}, false)) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* Prints and clears the buffered line. An account email is printed as its link. */
+static void print_line(struct dev *d, struct program *p) {
+    json_t *message = p->prints_mails ? json_loadb(p->line, p->len, 0, NULL) : NULL;
+    const json_t *mail = json_object_get(message, "payload");
+    if (mail != NULL) {
+        const char *type = kl_project__text(mail, "type");
+        kl_project__log(d->cli, p->name, "%s %s: %s#%s=%s", type, kl_project__text(mail, "email"),
+            d->project->app_url != NULL ? d->project->app_url : "", strcmp(type, "exists") == 0 ? "reset" : type,
+            kl_project__text(mail, "token"));
+    } else if (p->len > 0) {
+        kl_project__log(d->cli, p->name, "%.*s", (int)p->len, p->line);
+    }
+    json_decref(message);
+    p->len = 0;
+}
+
+/* Prints the complete lines that a program has written. It does not wait, and its buffer holds a whole pipe. */
+static void copy_output(struct dev *d, struct program *p) {
+    char bytes[64 * 1024];
+    if (poll(&(struct pollfd){.fd = p->child.output, .events = POLLIN}, 1, 0) <= 0) {
+        return;
+    }
+    ssize_t n = read(p->child.output, bytes, sizeof(bytes));
+    p->at_end = n == 0;
+    for (ssize_t i = 0; i < n; i++) {
+        bool ends_line = bytes[i] == '\n' || bytes[i] == '\r';
+        if (!ends_line) {
+            p->line[p->len++] = bytes[i] == '\t' ? ' ' : bytes[i];
+        }
+        if (ends_line || p->len == sizeof(p->line)) {
+            print_line(d, p);
+        }
+    }
+}
+
+/* Prints the programs' output. Returns false if a signal arrives, a program fails or the server exits. With
+ * `until_done`, returns true when all programs have succeeded. */
+static bool supervise(struct dev *d, bool until_done) {
+    while (!kl_cli__interrupted() && !d->cli->out_failed) {
+        struct pollfd fds[PROGRAMS_MAX];
+        nfds_t running = 0;
+        int status = kl_child_status(&d->server.child);
+        if (status >= 0) {
+            return kl_project__fail(d->cli, NULL, "the server exited with status %d", status);
+        }
+        for (struct program *p = d->programs; p < d->programs + d->n_programs; p++) {
+            if (p->child.pid == 0) {
+                continue;
+            }
+            status = kl_child_status(&p->child);
+            copy_output(d, p);
+            if (status < 0) {
+                fds[running++] = (struct pollfd){.fd = p->at_end ? -1 : p->child.output, .events = POLLIN};
+                continue;
+            }
+            print_line(d, p);
+            kl_child_stop(&p->child);
+            if (status != 0) {
+                return kl_project__fail(d->cli, NULL, "command \"%s\" exited with status %d", p->name, status);
+            }
+        }
+        if (running == 0 && until_done) {
+            d->n_programs = 0;
+            return true;
+        }
+        poll(fds, running, POLL_MS);
+    }
+    return false;
+}
+
+/* ---- startup ---- */
+
+/* Locks the state directory, and deletes the database if --reset was specified. */
+static enum kl_rc open_state(bool reset, int *ret_lock, struct kl_err *err) {
+    KL_TRY(kl_dir_create(STATE_DIR, 0700, err));
+    enum kl_rc rc = kl_file_lock(STATE_DIR "/lock", ret_lock, err);
+    if (rc == KL_E_EXISTS) {
+        return kl_fail(err, rc, "kalam dev is already running in this project");
+    }
+    KL_TRY(rc);
+    if (reset && kl_path_exists(STATE_DIR "/data") && kl_dir_remove(STATE_DIR "/data") != KL_OK) {
+        return kl_fail(err, KL_E_IO, "cannot delete " STATE_DIR "/data");
+    }
+    if (!kl_path_exists(STATE_DIR "/data")) {
+        unlink(SEEDED);
+    }
+    return kl_file_write_atomic(STATE_DIR "/.gitignore", KL_S("*\n"), 0644, err);
+}
+
+static bool seed(struct dev *d) {
+    struct kl_err err = {0};
+    if (d->project->seed == NULL || kl_path_exists(SEEDED)) {
+        return true;
+    }
+    return start_program(d, "seed", (const char *[]){SELF, "--file", d->project->seed, NULL}, false) &&
+           supervise(d, true) && kl_project__ok(d->cli, kl_file_write_atomic(SEEDED, KL_S(""), 0644, &err), &err);
+}
+
+/* Starts `kalam types` for each file of [types]. */
+static bool start_types(struct dev *d, bool watch) {
+    const char *format;
+    json_t *path;
+    json_object_foreach(d->project->types, format, path) {
+        const char *argv[] = {
+            SELF, "types", "--format", format, "--output", json_string_value(path), watch ? "--watch" : NULL, NULL};
+        if (!watch) {
+            kl_project__log(d->cli, "types", "%s", json_string_value(path));
+        }
+        if (!start_program(d, "types", argv, false)) {
+            return false;
+        }
+    }
+    return true;
+}
+
+static bool start_mails(struct dev *d) {
+    const char *argv[] = {
+        SELF, "--consume", "auth.mails", "--group", "kalam_dev", "--from", "earliest", "--jsonl", NULL};
+    int64_t topics = kl_project__execute(d->cli, "SELECT 1 FROM system.topics WHERE name = 'auth.mails'");
+    return topics == 0 || (topics > 0 && start_program(d, "mail", argv, true));
+}
+
+/* Prepares the database and the project, and runs the programs until one fails or a signal arrives. */
+static bool develop(struct dev *d) {
+    kl_project__log(d->cli, "server", "%s (\"kalam ui -p %d\" opens the console)", d->server.url,
+        kl_client_url(d->cli->client)->port);
+    setenv("KALAMDB_URL", d->server.url, true);
+    setenv("PYTHONUNBUFFERED", "1", false); /* otherwise Python delays its output to a pipe */
+    setenv("NO_COLOR", "1", true);          /* escape sequences would be printed literally */
+    if (!kl_migrate__apply(d->cli) || !seed(d)) {
+        return false;
+    }
+    if (!start_types(d, false) || !supervise(d, true)) {
+        return false;
+    }
+    if (!start_commands(d, d->project->setup) || !supervise(d, true)) {
+        return false;
+    }
+    return start_types(d, true) && start_mails(d) && start_commands(d, d->project->run) && supervise(d, false);
+}
+
+/* Prints the credentials for a test fixture, and waits for the end of standard input. That also happens if the test
+ * runner is killed. */
+static bool serve_test(struct dev *d) {
+    struct kl_buf out = {0};
+    json_t *info = json_pack("{sssssssO}", "url", d->server.url, "token", d->cli->local_secret, "password",
+        d->server.password, "services", d->project->services);
+    kl_cli__json(info, &out);
+    kl_buf_putc(&out, '\n');
+    kl_cli__print(d->cli, &out);
+    kl_buf_deinit(&out);
+    json_decref(info);
+
+    char discarded[256];
+    struct pollfd fds[] = {{STDIN_FILENO, POLLIN, 0}, {kl_cli__interrupt_fd(), POLLIN, 0}};
+    while (
+        poll(fds, KL_LEN(fds), -1) > 0 && fds[1].revents == 0 && read(STDIN_FILENO, discarded, sizeof(discarded)) > 0) {
+    }
+    return !d->cli->out_failed;
+}
+
+bool kl_project__dev(struct kl_cli *cli, const struct kl_project *project) {
+    struct dev d = {.cli = cli, .project = project};
+    struct kl_err err = {0};
+    int lock = -1;
+    bool ok;
+    if (cli->options.project.test) {
+        ok = kl_local_server_start(&d.server, cli, project, NULL) && kl_migrate__apply(cli) && serve_test(&d);
+    } else {
+        ok = kl_project__ok(cli, open_state(cli->options.project.reset, &lock, &err), &err) &&
+             kl_local_server_start(&d.server, cli, project, STATE_DIR) && develop(&d);
+    }
+    while (d.n_programs > 0) {
+        kl_child_stop(&d.programs[--d.n_programs].child);
+    }
+    kl_local_server_stop(&d.server);
+    kl_file_unlock(lock);
+    return ok;
+}

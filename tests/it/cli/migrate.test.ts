@@ -1,0 +1,158 @@
+// Tests `kalam migrate`.
+import assert from 'node:assert/strict';
+import { readdirSync, readFileSync } from 'node:fs';
+import { test, type TestContext } from 'node:test';
+import { startGroups, stopGroups } from '../lib/groups.js';
+import { longTest } from '../lib/long.js';
+import { createProject } from '../lib/project.js';
+import { Server } from '../lib/server.js';
+
+const STEPWISE = '-- kalam: no-transaction\n';
+const COUNT = 'UPDATE app.counter SET n = n + 1 WHERE id = 1;\n';
+const START = `CREATE NAMESPACE app;
+CREATE USER TABLE app.notes (id INT PRIMARY KEY, body TEXT);
+CREATE SHARED TABLE app.counter (id INT PRIMARY KEY, n INT);
+INSERT INTO app.counter VALUES (1, 0) -- without a semicolon`;
+
+async function setup(t: TestContext, existing?: Server) {
+  const server = existing ?? (await Server.start());
+  t.after(() => existing ?? server.stop());
+  const root = server.root();
+  const env = { KALAMDB_URL: server.url, KALAMDB_TOKEN: server.rootToken() };
+  const count = () => root.value('SELECT n FROM app.counter');
+  return { ...createProject(t, { 'migrations/1_start.sql': START }, env), server, root, count };
+}
+
+async function race(t: TestContext, server?: Server) {
+  const p = await setup(t, server);
+  for (let i = 2; i <= 11; i++) {
+    p.write(`migrations/${i}_add.sql`, `${i % 2 ? STEPWISE : ''}${COUNT}ALTER TABLE app.notes ADD c${i} INT;${COUNT}`);
+  }
+  const outputs = await Promise.all([1, 2, 3].map(() => p.run('kalam migrate')));
+  assert.equal(outputs.join('').match(/^migrate .*sql$/gm)!.length, 11);
+  assert.equal(await p.count(), 20);
+  assert.equal(await p.run('kalam migrate'), 'migrate  up to date\n');
+  return p;
+}
+
+test('concurrent runs apply each file once', async (t) => {
+  await race(t);
+});
+
+longTest('concurrent runs apply each file once on a sharded cluster', async (t) => {
+  const cluster = await startGroups([1, 1]);
+  t.after(() => stopGroups(cluster));
+  const p = await race(t, cluster.groups[1][0]);
+  await p.root.ok("CREATE USER 'ann'");
+  const shard = await p.root.value("SELECT shard_id FROM system.users WHERE user_id = 'ann'");
+  await p.root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP 1`);
+  await p.root.ok("EXECUTE AS USER 'ann' (INSERT INTO app.notes (id) VALUES (1))");
+  const constrain = `${COUNT}ALTER TABLE app.notes ALTER body SET NOT NULL;`;
+  p.write('migrations/12_required.sql', constrain);
+  assert.match(await p.run('kalam migrate', 1), /rolled back/);
+  const fill = "EXECUTE AS USER 'ann' (UPDATE app.notes SET body = '' WHERE id = 1);";
+  p.write('migrations/12_required.sql', STEPWISE + fill + constrain);
+  await p.run('kalam migrate');
+  assert.equal(await p.count(), 21);
+});
+
+test('a failing file changes nothing, and applied files cannot change', async (t) => {
+  const p = await setup(t);
+  await p.run('kalam migrate');
+  assert.equal(await p.run('kalam migrate new tags'), 'migrations/0002_tags.sql\n');
+  const valid = `${COUNT}CREATE TABLE app.tags (id INT PRIMARY KEY);\n`;
+  for (const [text, error] of [
+    ['', /has no statements/],
+    [`${valid}INSERT INTO app.tags VALUES (1), (1);`, /0002_tags.sql:3[^]*rolled back/],
+    [`${valid}\nSELEC 1;`, /0002_tags.sql:4/],
+    [`${valid}COMMIT; SELECT 1 / 0;`, /cannot begin or end/],
+    [`${valid}/* open`, /unterminated/],
+    [`${valid}DELETE FROM "app".Notes WHERE true;`, /only your own rows/],
+    [`${STEPWISE}BEGIN; DELETE FROM app.notes WHERE true; COMMIT;`, /only your own rows/],
+    [`${STEPWISE}BEGIN; ${valid}`, /does not end/],
+    [`${STEPWISE}USE app;`, /cannot contain USE/],
+    [`-- kalam: no-transactions\n${valid}`, /unknown directive/],
+  ] as const) {
+    p.write('migrations/0002_tags.sql', text);
+    assert.match(await p.run('kalam migrate', 1), error);
+  }
+  p.write('migrations/0002_tags.sql', valid);
+  await p.run('kalam migrate');
+  assert.equal(await p.count(), 1);
+
+  p.write('migrations/1_start.sql', `-- A new comment\n${START}`.replaceAll('\n', '\r\n'));
+  await p.run('kalam migrate');
+  p.write('migrations/0002_tags.sql', valid + COUNT);
+  assert.match(await p.run('kalam migrate', 1), /0002_tags.sql was modified/);
+  assert.match(await p.run('mv migrations/{0002,0}_tags.sql; kalam migrate', 1), /precedes/);
+  assert.match(await p.run('mv migrations/{0,1}_tags.sql; kalam migrate', 1), /same number/);
+  assert.match(await p.run('mv migrations/{1,3}_tags.sql; kalam migrate', 1), /file is missing/);
+  assert.match(await p.run('rm migrations/3_tags.sql; kalam migrate'), /database is newer/);
+
+  const { token } = await p.server.createUser('backend', 'service');
+  assert.match(await p.run(`kalam migrate --token ${token}`, 1), /PERMISSION_DENIED/);
+});
+
+test('a no-transaction file continues after a failure, and never repeats an interrupted statement itself', async (t) => {
+  const p = await setup(t);
+  const write = (rest: string) => p.write('migrations/2_steps.sql', `${STEPWISE}CREATE USER 'ann';${COUNT}${rest}`);
+  const interrupt = () => p.root.ok('UPDATE dba.migrations SET running_since = now() WHERE version = 2');
+  write('SELECT 1 / 0;');
+  await p.run('kalam migrate', 1);
+  assert.match(await p.run('kalam migrate resolve done', 1), /no statement/);
+  assert.match(await p.run('sed -i s/ann/bob/ migrations/2*; kalam migrate', 1), /was modified/);
+
+  write(`${COUNT}SELECT 1 / 0;${COUNT}`);
+  await interrupt();
+  const waiting = p.start('kalam migrate');
+  await waiting.prints(/another run has started statement 3/);
+  await waiting.stop();
+  assert.equal(await p.count(), 1);
+  assert.match(await p.run('kalam migrate resolve retry', 1), /division by zero/i);
+  await interrupt();
+  await p.run('kalam migrate resolve done');
+  assert.equal(await p.count(), 3);
+});
+
+test("the guide's files migrate the rows of all users, and a dump keeps the history", async (t) => {
+  const p = await setup(t);
+  const ann = await p.server.createUser('ann');
+  const guide = readFileSync(new URL('../../../docs/guides/migrations.md', import.meta.url), 'utf8');
+  await p.run('rm migrations/*');
+  for (const [text, path] of guide.matchAll(/^-- (migrations\/.*)[^`]*/gm)) {
+    p.write(path, text);
+    await p.run('kalam migrate');
+    if (path.includes('0001')) {
+      await ann.ok("INSERT INTO app.notes VALUES (1, 'Milk')");
+    }
+  }
+  assert.equal(await ann.value('SELECT title FROM app.notes'), 'Milk');
+
+  const copy = await setup(t);
+  copy.write('dump.sql', await p.run('kalam dump 2>/dev/null'));
+  assert.match(await copy.run(`kalam -f dump.sql && cd ${p.dir} && kalam migrate`), /up to date/);
+});
+
+test('--check reports breaking changes on a temporary server', async (t) => {
+  const changes = `DROP TABLE app.counter; DROP FUNCTION app.f; ALTER TABLE app.notes RENAME a TO z;
+    ALTER TABLE app.notes ALTER b TYPE BIGINT; ALTER TABLE app.notes ALTER body SET NOT NULL;
+    ALTER TABLE app.notes ADD c INT NOT NULL;`;
+  const p = createProject(t, {
+    'migrations/1_start.sql': START,
+    'migrations/2_safe.sql': `ALTER TABLE app.notes ADD a INT; ALTER TABLE app.notes ADD b INT NOT NULL DEFAULT 0;
+      CREATE FUNCTION app.f() RETURNS INT LANGUAGE sql AS 'SELECT 1'`,
+    'migrations/3_unsafe.sql': changes,
+  });
+  assert.deepEqual((await p.run('kalam migrate --check', 1)).match(/(?<=^breaking ).*/gm)?.sort(), [
+    'app.counter was dropped or renamed',
+    'app.f() was dropped or renamed',
+    'column app.notes.a was dropped or renamed',
+    'column app.notes.b has another type',
+    'column app.notes.body became NOT NULL',
+    'column app.notes.c is NOT NULL and has no default',
+  ]);
+  p.write('migrations/3_unsafe.sql', `-- kalam: allow-breaking\n${changes}`);
+  await p.run('kalam migrate --check');
+  assert.deepEqual(readdirSync(p.env.TMPDIR), []);
+  await p.run('kalam migrate --check --url db.example.com', 2);
+});
