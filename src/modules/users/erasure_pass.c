@@ -94,7 +94,9 @@ enum kl_rc kl__erase_mentions(
 /* Removes the users from the modules' records, the due list and the key pages, and scrubs the store (step 5). */
 static enum kl_rc erase_records(struct pass *p, bool has_files, struct kl_err *err) {
     struct kl_engine *e = p->engine;
+    int64_t start_ms = kl_clock_mono_ms();
     KL_TRY(kl__erase_in_groups(e, &p->groups, KL__PHASE_RECORDS, &p->new_users, err));
+    p->work_ms -= kl_clock_mono_ms() - start_ms; /* waiting for an offline group must not delay the next pass */
     KL_TRY(kl__erase_mentions(e, &p->new_users, p->stop, err));
 
     /* The keys come last, because the commits of the modules may use them. */
@@ -184,7 +186,7 @@ static enum kl_rc run_steps(struct pass *p, struct kl_err *err) {
     if (p->new_users.count > 0) {
         KL_TRY(erase_records(p, has_files, err));
     }
-    p->work_ms = kl_clock_mono_ms() - start_ms;
+    p->work_ms += kl_clock_mono_ms() - start_ms;
 
     for (size_t i = 0; i < p->n; i++) {
         enum kl_rc rc = kl__erase_files(p->all[i], err);
