@@ -153,23 +153,6 @@ static enum kl_rc check_data(const struct kl__hello *a, const struct kl__hello *
     return KL_OK;
 }
 
-/* Accepts a previous key as a match, so that the nodes can be restarted with a new key one at a time. */
-static enum kl_rc check_master_keys(const struct kl__hello *a, const struct kl__hello *b, struct kl_err *err) {
-    if ((a->master_key == 0) != (b->master_key == 0)) {
-        return kl_fail(err, KL_E_PERMISSION_DENIED,
-            "node %u has no master key: set the same encryption.master_key on all nodes, and restart them together",
-            a->master_key == 0 ? a->node : b->node);
-    }
-    if (a->master_key != b->master_key && a->master_key != b->previous_master_key &&
-        b->master_key != a->previous_master_key) {
-        return kl_fail(err, KL_E_PERMISSION_DENIED,
-            "node %u has master key %016" PRIx64 ", but node %u has %016" PRIx64
-            ": set the same encryption.master_key on all nodes",
-            a->node, a->master_key, b->node, b->master_key);
-    }
-    return KL_OK;
-}
-
 enum kl_rc kl__node_hello(void *ctx, const struct kl__hello *peer, struct kl_err *err) {
     struct kl_cluster *c = ctx;
     if (peer->newest_format < kl_format()) {
@@ -178,7 +161,7 @@ enum kl_rc kl__node_hello(void *ctx, const struct kl__hello *peer, struct kl_err
             "version of KalamDB on that node",
             kl_format(), peer->node, peer->newest_format);
     }
-    KL_TRY(check_master_keys(peer, &c->hello, err));
+    KL_TRY(kl__hello_check_master_keys(peer, &c->hello, err));
     KL_TRY(kl__node_check_incarnation(c, peer, err));
     KL_TRY(check_data(&c->hello, peer, err));
     KL_TRY(check_data(peer, &c->hello, err));

@@ -20,6 +20,7 @@
  * report why it was rejected. */
 #include "cluster/link.h"
 
+#include <inttypes.h>
 #include <openssl/crypto.h>
 #include <openssl/err.h>
 #include <openssl/hmac.h>
@@ -239,5 +240,21 @@ enum kl_rc kl__hello_decode(struct kl_slice body, struct kl__hello *ret, struct 
     h.previous_master_key = h.master_key != 0 ? kl_read_le64(&r) : 0;
     h.group = kl_read_le16(&r);
     *ret = h;
+    return KL_OK;
+}
+
+enum kl_rc kl__hello_check_master_keys(const struct kl__hello *a, const struct kl__hello *b, struct kl_err *err) {
+    if ((a->master_key == 0) != (b->master_key == 0)) {
+        return kl_fail(err, KL_E_PERMISSION_DENIED,
+            "node %u has no master key: set the same encryption.master_key on all nodes, and restart them together",
+            a->master_key == 0 ? a->node : b->node);
+    }
+    if (a->master_key != b->master_key && a->master_key != b->previous_master_key &&
+        b->master_key != a->previous_master_key) {
+        return kl_fail(err, KL_E_PERMISSION_DENIED,
+            "node %u has master key %016" PRIx64 ", but node %u has %016" PRIx64
+            ": set the same encryption.master_key on all nodes",
+            a->node, a->master_key, b->node, b->master_key);
+    }
     return KL_OK;
 }

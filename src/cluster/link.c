@@ -223,7 +223,9 @@ static enum kl_rc on_hello(struct kl__conn *c, const struct kl__frame *f, struct
     KL_TRY(kl__hello_decode(f->body, &h, err));
     /* A node of another Raft group has proved that it knows the secret, and may send requests without being a peer. */
     bool is_group_call = f->type == KL__FRAME_CHANNEL && h.group != c->links->options.self->group;
-    if (!is_group_call && check_hello(c, &h, &p, err) != KL_OK) {
+    enum kl_rc rc =
+        is_group_call ? kl__hello_check_master_keys(&h, c->links->options.self, err) : check_hello(c, &h, &p, err);
+    if (rc != KL_OK) {
         refuse(c, err);
         return KL_OK;
     }

@@ -69,6 +69,9 @@ struct kl__hello {
 void kl__hello_encode(struct kl_buf *b, const struct kl__hello *h);
 /* Parses and validates the body of a hello frame. The addresses in `ret` point into `body`. */
 enum kl_rc kl__hello_decode(struct kl_slice body, struct kl__hello *ret, struct kl_err *err);
+/* Fails unless two nodes have the same master key, or none. A previous key also matches, so that the nodes can be
+ * restarted with a new key one at a time. */
+enum kl_rc kl__hello_check_master_keys(const struct kl__hello *a, const struct kl__hello *b, struct kl_err *err);
 
 /* ---- frame.c ---- */
 

@@ -178,9 +178,6 @@ static enum kl_rc check_new_group(struct kl_engine *e, const struct registration
     if (x->newest_format < kl_format()) {
         return kl_fail(err, KL_E_UNSUPPORTED, "group %u does not support data format %u", x->group, kl_format());
     }
-    if (e->options.master_key != NULL) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "a cluster with several groups does not support a master key yet");
-    }
     return kl_connectors_each(e->options.store, NULL, kl__reject_incoming_connector, NULL, err);
 }
 

@@ -16,6 +16,10 @@
 static const enum kl_meta_kind catalog_kinds[] = {KL_META_IDENTITY, KL_META_NAMESPACE, KL_META_TABLE, KL_META_COUNTER,
     KL_META_STORAGE, KL_META_TOPIC, KL_META_FORMAT};
 
+/* A node that has this record loads the root keys at startup (auth/user_keys.h), so it arrives with the catalog. */
+static const char next_key_record[] = {KL_META_KEYS, 'n'};
+#define NEXT_KEY_RECORD kl_slice(next_key_record, sizeof(next_key_record))
+
 static bool is_catalog_op(const struct kl_op *op) {
     for (size_t i = 0; i < KL_LEN(catalog_kinds); i++) {
         if (kl_op_has_kind(op, catalog_kinds[i])) {
@@ -27,6 +31,7 @@ static bool is_catalog_op(const struct kl_op *op) {
 
 /* ---- in group 0 ---- */
 
+/* Adds the records that the last step of a join commits to the batch. */
 static enum kl_rc read_catalog(
     struct kl_engine *e, struct kl_snapshot *snap, struct kl_batch *out, struct kl_err *err) {
     for (size_t i = 0; i < KL_LEN(catalog_kinds); i++) {
@@ -36,7 +41,14 @@ static enum kl_rc read_catalog(
         }
         KL_TRY(kl_iter_end(it, KL_OK, err));
     }
-    return KL_OK;
+
+    struct kl_pinned next;
+    enum kl_rc rc = kl_store_get(e->options.store, snap, KL_CF_META, NEXT_KEY_RECORD, &next, err);
+    if (rc == KL_OK) {
+        kl_batch_put(out, KL_CF_META, NEXT_KEY_RECORD, next.value);
+        kl_pinned_release(&next);
+    }
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
 /* Responds with the next page of a pull, or with the catalog if `pull` is NULL. */
@@ -92,7 +104,7 @@ static enum kl_rc commit_page(struct join *j, bool deletes, struct kl_err *err) 
     for (size_t i = 0; i < kl_batch_count(j->page); i++) {
         struct kl_op op;
         kl_batch_op(j->page, i, &op);
-        if (is_catalog_op(&op)) {
+        if (is_catalog_op(&op) || (!deletes && op.cf == KL_CF_META && kl_slice_eq(op.key, NEXT_KEY_RECORD))) {
             continue;
         }
         if (deletes || op.kind == KL_OP_DELETE) {

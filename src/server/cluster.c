@@ -143,9 +143,6 @@ static enum kl_rc check_group(const struct kl_config *c, struct kl_err *err) {
 
 enum kl_rc kl_server_prepare_store(const struct kl_config *c, const struct kl_store_options *o, struct kl_err *err) {
     kl_autofree char *raft_dir = kl_xprintf("%s/raft", c->storage_data_path);
-    if (c->cluster_group_id != 0 && o->master_key != NULL) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "a cluster with several groups does not support a master key yet");
-    }
     KL_TRY(check_group(c, err));
     if (kl_cluster_has_pending_snapshot(raft_dir)) {
         KL_TRY(remove_derived(c, err));

@@ -8,6 +8,7 @@
 #include "modules/users/erasure.h"
 #include "modules/users/keyring.h"
 #include "storage/shard/module.h"
+#include "storage/shard/shard_map.h"
 
 #include <inttypes.h>
 #include <openssl/sha.h>
@@ -329,7 +330,7 @@ enum kl_rc kl__log_encrypt(struct kl__log_encryption *x, struct kl_engine *e, co
     if (status.pages_not_copied == 0) {
         return KL_OK;
     }
-    if (e->stopping) {
+    if (e->stopping && kl__owns_global_data(e)) {
         return kl_fail(err, KL_E_IO, "the keyring is not up to date");
     }
     return kl__keyring_sync(e->modules->keyring, &e->stopping, err);

@@ -34,10 +34,14 @@ enum kl_rc kl__part_open(struct kl_engine *e, const char *location, const struct
         return kl_fail(err, KL_E_CORRUPT, "the backup in %s is corrupt: the part of group %u %s", location, part->group,
             rc == KL_OK ? "belongs to another backup" : "is missing");
     }
-    if (rc == KL_OK && ret->backup->is_encrypted) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "encrypted backups of several groups are not supported yet");
-    }
     return rc;
+}
+
+enum kl_rc kl__part_unlock(struct kl_backup *part, const struct kl_backup *whole, struct kl_err *err) {
+    if (part->is_encrypted != whole->is_encrypted) {
+        return kl_fail(err, KL_E_CORRUPT, "the backup is corrupt: only some of its parts are encrypted");
+    }
+    return part->is_encrypted ? kl_backup_unlock(part, whole->keys, err) : KL_OK;
 }
 
 void kl__part_close(struct kl__open_part *p) {

@@ -19,6 +19,8 @@ struct kl__open_part {
  * NULL in an offline tool. The caller must call kl__part_close, also after a failure. */
 enum kl_rc kl__part_open(struct kl_engine *e, const char *location, const struct kl_backup_part *part,
     struct kl__open_part *ret, struct kl_err *err);
+/* Unlocks an encrypted part with the keys of the unlocked main backup. The part's last file must be available. */
+enum kl_rc kl__part_unlock(struct kl_backup *part, const struct kl_backup *whole, struct kl_err *err);
 /* Closes the part, and removes its downloaded files. */
 void kl__part_close(struct kl__open_part *p);
 /* Fails if `b` is only a part of a backup. */

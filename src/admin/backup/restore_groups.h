@@ -32,12 +32,16 @@ static inline bool kl__restore_is_shared_table(const struct kl__restore_run *run
 enum kl_rc kl__restore_in_groups(struct kl__restore_run *run, enum kl__restore_phase phase, struct kl_err *err);
 /* The work of the groups other than 0 (restore_task.c). */
 extern const struct kl__task_kind kl__restore_task;
+/* Passes the first file of run->source, which is encrypted, to kl__restore_key_record (restore_keys.c). */
+enum kl_rc kl__restore_read_keys(struct kl__restore_run *run, struct kl_err *err);
 
 /* ---- one group's work (restore_shards.c) ---- */
 /* Performs KL__RESTORE_LOAD, and adds the standing queries of the parts to run->queries. */
 enum kl_rc kl__restore_load_shards(struct kl__restore_run *run, struct kl_err *err);
 /* Adds the standing queries of the parts to run->queries, without loading any data. */
 enum kl_rc kl__restore_find_queries(struct kl__restore_run *run, struct kl_err *err);
+/* Reads the key records of all parts and their logs, because group 0 imports the keys for all groups. */
+enum kl_rc kl__restore_find_part_keys(struct kl__restore_run *run, struct kl_err *err);
 /* Performs KL__RESTORE_FINISH. Skips what an earlier run of the job has completed. */
 enum kl_rc kl__restore_finish_shards(struct kl__restore_run *run, struct kl_err *err);
 /* Makes storage quotas measure the restored users again, because loading a table does not update their usage. An error

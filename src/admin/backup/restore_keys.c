@@ -6,7 +6,7 @@
  * others. */
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/encrypt.h"
-#include "admin/backup/restore.h"
+#include "admin/backup/restore_groups.h"
 #include "storage/shard/erased.h"
 #include "storage/shard/owner_key.h"
 
@@ -83,12 +83,15 @@ enum kl_rc kl__restore_unlock(struct kl__restore_run *run, const struct kl_backu
     }
     KL_TRY(kl__restore_prepare_file(run, kl_backup_n_files(run->backup), err));
     KL_TRY(kl_backup_unlock(run->backup, &run->keys, err));
+    return kl__restore_read_keys(run, err);
+}
 
+enum kl_rc kl__restore_read_keys(struct kl__restore_run *run, struct kl_err *err) {
     struct kl_backup_in *in;
     struct kl_slice record;
     enum kl_rc rc = KL_OK;
     KL_TRY(kl__restore_prepare_file(run, KL__BACKUP_KEYS_FILE, err));
-    KL_TRY(kl_backup_in_new(run->backup, KL__BACKUP_KEYS_FILE, &in, err));
+    KL_TRY(kl_backup_in_new(run->source.backup, KL__BACKUP_KEYS_FILE, &in, err));
     while (rc == KL_OK && (rc = kl_backup_next(in, &record, err)) == KL_OK) {
         struct kl_reader r;
         kl_reader_init(&r, record);

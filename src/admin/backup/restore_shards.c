@@ -33,14 +33,20 @@ static enum kl_rc load_definition(void *ctx, const struct kl__backup_definition 
     return d->kind == KL__BACKUP_USER_RECORDS ? kl__restore_records(run, d->file, err) : add_query(run, d, err);
 }
 
-/* Loads the part in run->source, and then its log. A user's data is in only one part, so their order is irrelevant. */
-static enum kl_rc load_part(struct kl__restore_run *run, struct kl_err *err) {
-    struct kl__replay *replay = NULL;
+/* Opens and scans the log of run->source if the restore has a target time. */
+static enum kl_rc open_part_log(struct kl__restore_run *run, struct kl__replay **ret, struct kl_err *err) {
     if (run->replay != NULL) {
         struct kl__backup_location location;
         KL_TRY(kl__backup_location(run->engine, &location, err));
-        KL_TRY(kl__replay_open(run, &location.rules, &replay, err));
+        KL_TRY(kl__replay_open(run, &location.rules, ret, err));
     }
+    return KL_OK;
+}
+
+/* Loads the part in run->source, and then its log. A user's data is in only one part, so their order is irrelevant. */
+static enum kl_rc load_part(struct kl__restore_run *run, struct kl_err *err) {
+    struct kl__replay *replay = NULL;
+    KL_TRY(open_part_log(run, &replay, err));
     enum kl_rc rc = kl__backup_definitions(run->source.backup, load_definition, run, err);
     if (rc == KL_OK && replay != NULL) {
         rc = kl__replay_rows(replay, err);
@@ -63,13 +69,15 @@ static bool needs_part(const struct kl__restore_run *run, const struct kl_backup
     return is_needed;
 }
 
-/* Calls `visit` with run->source set to each part that this group needs. */
-static enum kl_rc each_part(struct kl__restore_run *run,
+enum parts { NEEDED_PARTS, ALL_PARTS };
+
+/* Calls `visit` with run->source set to each part. */
+static enum kl_rc each_part(struct kl__restore_run *run, enum parts which,
     enum kl_rc (*visit)(struct kl__restore_run *run, struct kl_err *err), struct kl_err *err) {
     const struct kl_backup_info *info = kl_backup_info(run->backup);
     const struct kl__restore_source whole = run->source;
     for (size_t i = 0; i < info->n_parts; i++) {
-        if (!needs_part(run, &info->parts[i])) {
+        if (which == NEEDED_PARTS && !needs_part(run, &info->parts[i])) {
             continue;
         }
         __attribute__((cleanup(kl__part_close))) struct kl__open_part part;
@@ -77,6 +85,7 @@ static enum kl_rc each_part(struct kl__restore_run *run,
         run->source =
             (struct kl__restore_source){part.location, part.backup, whole.token + (i + 1) * KL_RAFT_GROUPS_MAX};
         enum kl_rc rc = kl__restore_prepare_file(run, kl_backup_n_files(part.backup), err);
+        rc = rc == KL_OK ? kl__part_unlock(part.backup, run->backup, err) : rc;
         rc = rc == KL_OK ? visit(run, err) : rc;
         run->source = whole;
         if (rc != KL_OK) {
@@ -98,7 +107,7 @@ enum kl_rc kl__restore_load_shards(struct kl__restore_run *run, struct kl_err *e
         KL_TRY(kl__replay_rows(run->replay, err));
     }
     if (!kl__restore_is_shared_table(run)) {
-        KL_TRY(each_part(run, load_part, err));
+        KL_TRY(each_part(run, NEEDED_PARTS, load_part, err));
     }
     return kl__restore_changes(run, false, err);
 }
@@ -108,7 +117,20 @@ static enum kl_rc find_queries(struct kl__restore_run *run, struct kl_err *err) 
 }
 
 enum kl_rc kl__restore_find_queries(struct kl__restore_run *run, struct kl_err *err) {
-    return each_part(run, find_queries, err);
+    return each_part(run, NEEDED_PARTS, find_queries, err);
+}
+
+static enum kl_rc find_keys(struct kl__restore_run *run, struct kl_err *err) {
+    struct kl__replay *replay = NULL;
+    KL_TRY(kl__restore_read_keys(run, err));
+    KL_TRY(open_part_log(run, &replay, err));
+    kl__replay_free(replay);
+    return KL_OK;
+}
+
+enum kl_rc kl__restore_find_part_keys(struct kl__restore_run *run, struct kl_err *err) {
+    return run->keys.store != NULL && !kl__restore_is_shared_table(run) ? each_part(run, ALL_PARTS, find_keys, err)
+                                                                        : KL_OK;
 }
 
 /* ---- storage quotas ---- */

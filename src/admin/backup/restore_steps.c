@@ -205,6 +205,7 @@ enum kl_rc kl__restore_load(struct kl__restore_run *run, struct kl_err *err) {
             KL_TRY(kl__all_users_check_restore(run->engine, t->target_id, t->table->qualified.ptr, err));
         }
     }
+    KL_TRY(kl__restore_find_part_keys(run, err));
     KL_TRY(kl__restore_import_keys(run, err));
     KL_TRY(change_catalog(run, op_begin, false, err));
     kl__storages_mark(run->engine);

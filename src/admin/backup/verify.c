@@ -361,11 +361,19 @@ static enum kl_rc verify_part(struct verify *v, const struct kl_backup_part *par
     *bytes += kl_backup_bytes(opened.backup);
     report(v, "Part of group %u", part->group);
 
+    bool is_readable = !whole->is_encrypted || whole->keys != NULL;
+    if (is_readable) {
+        KL_TRY(kl_backup_verify(opened.backup, kl_backup_n_files(opened.backup), NULL, err));
+        KL_TRY(kl__part_unlock(opened.backup, whole, err));
+    }
+
     v->backup = opened.backup;
     v->commits = 0;
     enum kl_rc rc = verify_files(v, err);
-    rc = rc == KL_OK ? kl__backup_definitions(v->backup, verify_definition, v, err) : rc;
-    rc = rc == KL_OK ? verify_log(v, err) : rc;
+    if (rc == KL_OK && is_readable) {
+        rc = kl__backup_definitions(v->backup, verify_definition, v, err);
+        rc = rc == KL_OK ? verify_log(v, err) : rc;
+    }
     v->backup = whole;
     return rc;
 }
@@ -387,18 +395,21 @@ static enum kl_rc verify_all(struct verify *v, const struct kl_offline_keyring *
     KL_TRY(kl__backup_require_whole(v->backup, err));
     describe_backup(v);
     KL_TRY(verify_files(v, err));
-    if (keyring == NULL && v->backup->is_encrypted) {
+    bool is_readable = keyring != NULL || !v->backup->is_encrypted;
+    if (is_readable) {
+        KL_TRY(kl__backup_definitions(v->backup, verify_definition, v, err));
+        KL_TRY(verify_log(v, err));
+    }
+    for (size_t i = 0; i < v->backup->info.n_parts; i++) {
+        KL_TRY(verify_part(v, &v->backup->info.parts[i], &n_files, &bytes, err));
+    }
+    if (!is_readable) {
         report(v,
             "%u encrypted file(s), %llu bytes: the checksums match; use --keyring to verify the contents and the log",
             n_files, bytes);
         return KL_OK;
     }
 
-    KL_TRY(kl__backup_definitions(v->backup, verify_definition, v, err));
-    KL_TRY(verify_log(v, err));
-    for (size_t i = 0; i < v->backup->info.n_parts; i++) {
-        KL_TRY(verify_part(v, &v->backup->info.parts[i], &n_files, &bytes, err));
-    }
     v->to->progress(v->to->ctx, 1);
     if (keys.destroyed.count > 0) {
         report(v, "%zu erased user(s) cannot be decrypted", keys.destroyed.count);

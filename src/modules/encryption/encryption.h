@@ -7,6 +7,8 @@
  *   5  keyring   Rotation: the old root key is deleted from the keyring.
  *   6  files     Conversion: segments and uploads are replaced with encrypted copies (files.c).
  *
+ * With several Raft groups, the job runs in group 0, and the others perform steps 1, 4 and 6 in tasks.
+ *
  * The pending work is recorded in struct kl_encryption_state (auth/user_keys.h). Each step skips what is already done,
  * so the job starts over after a crash or a change of the leader. */
 #ifndef KL_MODULES_ENCRYPTION_ENCRYPTION_H

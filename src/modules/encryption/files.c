@@ -119,7 +119,8 @@ static enum kl_rc collect_items(struct batch *b, struct kl_err *err) {
             return kl_iter_end(it, KL_OK, err);
         }
 
-        const struct kl_table *table = kl_cat_table_by_id(b->cat, id);
+        const struct kl_table *table =
+            kl__owns_shard(pass->engine, scope.shard) ? kl_cat_table_by_id(b->cat, id) : NULL;
         kl_file_key(&pass->from, &scope, id, -1);
         if (table != NULL && (b->family == KL_CF_SEG || kl_file_is_record(rest))) {
             rc = kl_slice_eq(kl_iter_value(it), KL__NO_SEGMENT) ? KL_OK : add_item(b, table, it, err);

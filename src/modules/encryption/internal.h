@@ -4,8 +4,12 @@
 
 #include "crypto/keyset.h"
 #include "modules/encryption/encryption.h"
+#include "storage/jobs/tasks.h"
 #include "storage/shard/owner_key.h"
 #include "storage/shard/peers.h"
+
+/* The work of the Raft groups other than 0 (job.c). */
+extern const struct kl__task_kind kl__encryption_task;
 
 /* ---- members.c ---- */
 
@@ -14,6 +18,7 @@ enum kl__member_step {        /* these values are sent to other nodes */
     KL__MEMBER_STORE = 2,     /* adds the keys of a rotation, and replaces the exports and the store's files */
     KL__MEMBER_SEAL_LOG = 3,  /* starts a new segment of the Raft log */
     KL__MEMBER_SCRUB_LOG = 4, /* removes the older segments, and retires their keys; may return KL_E_TIMEOUT */
+    KL__MEMBER_CACHE = 5,     /* removes the cached copies of files that another Raft group has replaced */
 };
 /* Runs a step on each member in turn, or on a standalone server. For the log's steps, `index` is an entry that was
  * committed after KL__MEMBER_STORE. */

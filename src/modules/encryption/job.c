@@ -1,11 +1,17 @@
-/* Implements encryption.h. The job runs on the leader. */
+/* Implements encryption.h. The job runs on the leader. The task of the other Raft groups has this form:
+ *
+ *     input    step u8 | fingerprint of the master key u64 | random u64, so that no earlier result is reused
+ *     result   nothing, or a description of what a conversion has to wait for */
 #include "modules/encryption/internal.h"
 #include "modules/state.h"
 #include "modules/users/keyring.h"
+#include "modules/users/scrub_groups.h"
 #include "storage/scan/tiers.h"
 #include "storage/shard/erased.h"
+#include "storage/shard/peer_requests.h"
 
 #include <inttypes.h>
+#include <stdio.h>
 
 #define KIND "encryption"
 #define ROTATE "rotate" /* subject of a job that starts a rotation */
@@ -15,6 +21,8 @@
 #define READERS_MS 60000
 #define LOG_TRIES 40 /* a backup schedule can hold the log for a minute */
 #define RESUBMIT_US (600 * KL_US_PER_SEC)
+
+enum group_step { CHECK_GROUP = 1, REWRITE_GROUP = 2, CONVERT_GROUP = 3 }; /* stored on disk */
 
 struct run {
     struct kl__awaited awaited;
@@ -26,6 +34,7 @@ struct run {
     struct kl_encryption_state state; /* as of the start of the run or the rotation */
     struct kl_map items;              /* the users or pages of the next commit */
     uint64_t plain_files;
+    char obstacle[96]; /* the reason for which another group has not finished, or empty */
     enum change { REQUEST, COUNT, END_CONVERSION, DELETE_ROOT, END_ROTATION } change;
 };
 
@@ -71,8 +80,44 @@ static enum kl_rc apply_change(struct kl__cmd *c, struct kl__writer *w, struct k
 }
 
 static enum kl_rc change_state(struct run *run, enum change change) {
+    if (!kl__owns_global_data(run->engine)) { /* only group 0 writes the state, but callers depend on a new log entry */
+        KL_ASSERT(change == COUNT);
+        return kl__commit_filler(run->engine, run->job, run->err);
+    }
     run->change = change;
     return run_commit(run, apply_change);
+}
+
+/* ---- other Raft groups ---- */
+
+static enum kl_rc collect_obstacle(void *ctx, uint16_t group, struct kl_slice result, struct kl_err *err) {
+    struct run *run = ctx;
+    if (result.len > 0) {
+        snprintf(run->obstacle, sizeof(run->obstacle), "%.*s in group %u", KL_FMT(result), group);
+    }
+    return KL_OK;
+}
+
+/* Runs a step in the other groups. Defers the job and returns KL_E_END if one is unavailable or still joining. */
+static enum kl_rc run_in_groups(struct run *run, enum group_step step) {
+    if (kl__any_group_blocks_scrub(run->engine)) {
+        kl__job_set_message(run->job, "Waiting for all servers of all groups to be online");
+        kl__job_defer(run->job, WAIT_MS);
+        return KL_E_END;
+    }
+    char bytes[32];
+    struct kl_buf input = kl_buf_on(bytes, sizeof(bytes));
+    kl_buf_u8(&input, (uint8_t)step);
+    kl_buf_le64(&input, kl_master_key_fingerprint(run->engine->options.master_key, false));
+    kl_buf_le64(&input, kl_random_u64());
+    const struct kl__task_request q = {.kind = &kl__encryption_task,
+        .job = run->job,
+        .input = kl_buf_view(&input),
+        .shard = run->state.conversions > 0 ? KL__TASK_ALL_SHARDS : KL__TASK_NO_SHARD,
+        .may_defer = true,
+        .collect = collect_obstacle,
+        .ctx = run};
+    return kl__task_run(run->engine, &q, run->err);
 }
 
 /* ---- keys ---- */
@@ -167,6 +212,11 @@ static enum kl_rc rotate_keys(struct run *run) {
     }
     KL_TRY(kl_fault_check("encryption.pages", run->err));
     KL_TRY(rewrap_pages(run));
+
+    /* Group 0 is last, because its feed has the old pages until all groups have confirmed them. */
+    uint64_t position = e->sharding->feed_position;
+    KL_TRY(run_in_groups(run, REWRITE_GROUP));
+    KL_TRY(kl__wait_for_feed_trim(e, position, run->stop, run->err));
     KL_TRY(rewrite_members(run));
     KL_TRY(kl_fault_check("encryption.keyring", run->err));
     KL_TRY(kl__keyring_delete_root(e->modules->keyring, run->state.old_root, run->stop, run->err));
@@ -269,16 +319,31 @@ static enum kl_rc run_rotation(struct run *run) {
     return KL_OK;
 }
 
-/* Runs a job that encrypts the plaintext files. */
-static enum kl_rc run_conversion(struct run *run) {
+/* Encrypts this group's disks and files, or sets *ret_obstacle like find_obstacle. */
+static enum kl_rc convert_group(struct run *run, const char **ret_obstacle) {
     KL_TRY(count_files(run));
     KL_TRY(rewrite_members(run));
     KL_TRY(convert_files(run));
-    const char *obstacle = run->plain_files > 0 ? "files that are in use" : find_obstacle(run);
+    *ret_obstacle = run->plain_files > 0 ? "files that are in use" : find_obstacle(run);
+    if (*ret_obstacle != NULL) {
+        return KL_OK;
+    }
+    KL_TRY(delete_garbage(run));
+    return kl__is_sharded(run->engine) ? kl__encrypt_members(run->engine, KL__MEMBER_CACHE, 0, run->stop, run->err)
+                                       : KL_OK;
+}
+
+/* Runs a job that encrypts the plaintext files. Group 0 is first, because the others cache its SHARED segments. */
+static enum kl_rc run_conversion(struct run *run) {
+    const char *obstacle = NULL;
+    KL_TRY(convert_group(run, &obstacle));
     if (obstacle != NULL) {
         return wait_for(run, obstacle);
     }
-    KL_TRY(delete_garbage(run));
+    KL_TRY(run_in_groups(run, CONVERT_GROUP));
+    if (run->obstacle[0] != '\0') {
+        return wait_for(run, run->obstacle);
+    }
     KL_TRY(change_state(run, END_CONVERSION));
     kl__job_set_message(run->job, "Encrypted the database. Older backups and freed disk blocks remain plaintext");
     return KL_OK;
@@ -295,6 +360,7 @@ static enum kl_rc run_steps(struct run *run) {
         return wait_for(run, obstacle);
     }
     KL_TRY(kl__encrypt_members(e, KL__MEMBER_CHECK, 0, run->stop, run->err));
+    KL_TRY(run_in_groups(run, CHECK_GROUP));
 
     if (run->state.conversions > 0) {
         kl__job_set_message(run->job, "Assigning keys to accounts");
@@ -316,6 +382,40 @@ static enum kl_rc run_job(struct kl_engine *e, struct kl__job *job, struct kl_er
 }
 
 const struct kl__job_kind kl__encryption_kind = {KIND, "EN", 1, true, run_job, NULL};
+
+/* Runs a step in a group other than 0. */
+static enum kl_rc run_task(struct kl__task *t, struct kl_err *err) {
+    struct kl_engine *e = t->engine;
+    if (kl__owns_global_data(e)) {
+        return KL_OK;
+    }
+    struct kl_reader r;
+    kl_reader_init(&r, t->input);
+    enum group_step step = kl_read_u8(&r);
+    uint64_t expected = kl_read_le64(&r), own = kl_master_key_fingerprint(e->options.master_key, false);
+    KL_TRY(kl__check_read(&r, err));
+    if (own == 0 || own != expected) {
+        return kl_fail(err, KL_E_EXEC,
+            "encryption.master_key is %016" PRIx64 " in group %u, but %016" PRIx64 " in group 0", own, kl__own_group(e),
+            expected);
+    }
+
+    struct run run = {
+        .engine = e, .keys = e->options.user_keys, .job = t->job, .stop = kl__job_stop(t->job), .err = err};
+    KL_TRY(kl_encryption_state_get(run.keys, NULL, &run.state, err));
+    if (step == CHECK_GROUP) {
+        return kl__encrypt_members(e, KL__MEMBER_CHECK, 0, run.stop, err);
+    }
+    if (step == REWRITE_GROUP) {
+        return rewrite_members(&run);
+    }
+    const char *obstacle = NULL;
+    KL_TRY(convert_group(&run, &obstacle));
+    kl_buf_puts(&t->result, obstacle != NULL ? obstacle : "");
+    return KL_OK;
+}
+
+const struct kl__task_kind kl__encryption_task = {.name = KIND, .run = run_task};
 
 /* ---- starting the job ---- */
 
@@ -347,6 +447,14 @@ void kl__encryption_poll(struct kl_engine *e) {
         kl__encryption_status(e, &status, &ignored) != KL_OK || !status.is_incomplete) {
         return;
     }
+    if (!kl__owns_global_data(e)) { /* group 0 does not know about this node's old files */
+        struct kl_encryption_state state;
+        if (kl_encryption_state_get(e->options.user_keys, NULL, &state, &ignored) == KL_OK && state.conversions == 0 &&
+            state.old_root == 0) {
+            (void)kl__encryption_request(e, &ignored);
+        }
+        return;
+    }
     (void)kl__jobs_each(e->jobs, find_failure, &failed_us);
     bool has_restarted = failed_us / 1000 < kl_snowflake_ms(e->first_id);
     if (has_restarted || kl_clock_wall_us() - failed_us >= RESUBMIT_US) {
@@ -371,7 +479,10 @@ enum kl_rc kl__encryption_rotate(
 
 enum kl_rc kl__encryption_request(struct kl_engine *e, struct kl_err *err) {
     struct run run = {.engine = e, .keys = e->options.user_keys, .stop = &e->stopping, .err = err};
-    return run.keys != NULL ? change_state(&run, REQUEST) : KL_OK;
+    if (run.keys == NULL) {
+        return KL_OK;
+    }
+    return kl__owns_global_data(e) ? change_state(&run, REQUEST) : kl__keys_request(e, "keys/convert", KL_S(""), err);
 }
 
 enum kl_rc kl__encryption_status(struct kl_engine *e, struct kl__encryption_status *ret, struct kl_err *err) {

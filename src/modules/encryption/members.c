@@ -5,6 +5,7 @@
  * A rotation gives the new keys of the store and the log the id of the new root key, so a repeated step adds no key. */
 #include "modules/encryption/internal.h"
 #include "modules/users/export_files.h"
+#include "storage/scan/file_cache.h"
 #include "store/rewrite.h"
 
 #include <inttypes.h>
@@ -81,6 +82,8 @@ static enum kl_rc run_locked(
         return KL_OK;
     case KL__MEMBER_SCRUB_LOG:
         return scrub_log(e, request, stop, err);
+    case KL__MEMBER_CACHE:
+        return kl__file_cache_prune(e, err);
     default:
         return kl_fail(err, KL_E_INVALID_INPUT, "malformed encryption request");
     }

@@ -6,6 +6,7 @@
 #include "storage/shard/owner_key.h"
 #include "storage/shard/peers.h"
 #include "storage/shard/replicate.h"
+#include "storage/shard/shard_map.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -306,6 +307,12 @@ static enum kl_rc sync_files(struct kl__keyring *k, const _Atomic bool *stop, st
     return run_commit(k, &(struct commit){.locations = &at}, err);
 }
 
+/* Has group 0 update the keyring, unless no page has changed since it last did that for this node. */
+static enum kl_rc sync_in_group0(struct kl__keyring *k, uint64_t version, struct kl_err *err) {
+    bool is_current = version != 0 && version == k->version && k->error.rc == KL_OK;
+    return is_current ? KL_OK : kl__keys_request(k->engine, "keys/sync", KL_S(""), err);
+}
+
 /* Runs sync_files and records its result. Reports every failure as KL_E_IO, so that jobs are retried. */
 static enum kl_rc sync_locked(struct kl__keyring *k, const _Atomic bool *stop, struct kl_err *err) {
     struct kl_err cause = {0}, result = {0};
@@ -317,7 +324,8 @@ static enum kl_rc sync_locked(struct kl__keyring *k, const _Atomic bool *stop, s
     }
     pthread_mutex_unlock(&k->lock);
 
-    if (sync_files(k, stop, &cause) != KL_OK) {
+    enum kl_rc rc = kl__owns_global_data(k->engine) ? sync_files(k, stop, &cause) : sync_in_group0(k, version, &cause);
+    if (rc != KL_OK) {
         kl_fail(&result, KL_E_IO, "could not update the keyring: %s", cause.msg);
         *err = result;
         if (k->error.rc == KL_OK && !*stop) {
@@ -507,7 +515,7 @@ enum kl_rc kl__keyring_status(struct kl__keyring *k, struct kl__keyring_status *
     scoped_map pages = {0};
     *ret = (struct kl__keyring_status){.pages_not_copied = -1};
     KL_TRY(kl_keyring_locations_get(k->keys, &ret->locations, err));
-    if (k->engine->follows) {
+    if (k->engine->follows || !kl__owns_global_data(k->engine)) {
         return KL_OK;
     }
     KL_TRY(kl_key_pages_list(k->keys, &pages, err));
@@ -528,7 +536,7 @@ enum kl_rc kl__keyring_status(struct kl__keyring *k, struct kl__keyring_status *
 struct kl_err kl__keyring_error(struct kl__keyring *k) {
     struct kl_err error = {0};
     pthread_mutex_lock(&k->lock);
-    if (!k->engine->follows && k->first_id == k->engine->first_id) {
+    if (!k->engine->follows && kl__owns_global_data(k->engine) && k->first_id == k->engine->first_id) {
         error = k->error;
     }
     pthread_mutex_unlock(&k->lock);

@@ -8,7 +8,9 @@
  *
  * Only the leader writes them. A key that is destroyed in the keyring stays destroyed, even if the store has it. The
  * root key's file identifies the database, and only ALTER ENCRYPTION creates it. An unmounted disk is therefore an
- * error, and cannot lead to a second copy that later erasures would miss. */
+ * error, and cannot lead to a second copy that later erasures would miss.
+ *
+ * Raft groups other than 0 send kl__keyring_sync and kl__keyring_verify to group 0. */
 #ifndef KL_MODULES_USERS_KEYRING_H
 #define KL_MODULES_USERS_KEYRING_H
 
@@ -55,7 +57,7 @@ enum kl_rc kl__keyring_read(struct kl_engine *e, const char *location, const _At
 
 struct kl__keyring_status {
     struct kl_keyring_locations locations;
-    int64_t pages_not_copied; /* -1 on a follower */
+    int64_t pages_not_copied; /* -1 except on the leader of group 0 */
     struct kl_err error;      /* result of the last kl__keyring_sync, or a live user whose key it found destroyed */
 };
 /* Gets the status without accessing the keyring. Reads the store. */

@@ -3,13 +3,14 @@
 #include "modules/users/keyring.h"
 #include "storage/shard/module.h"
 #include "storage/shard/owner_key.h"
+#include "storage/shard/shard_map.h"
 
 #define POLL_MS 1000
 
 static void init(struct kl_engine *e) { e->modules->keyring = kl__keyring_new(e); }
 
 static enum kl_rc start(struct kl_engine *e, struct kl_err *err) {
-    if (e->options.user_keys != NULL) {
+    if (e->options.user_keys != NULL && kl__owns_global_data(e)) {
         kl__timer_add(e, kl__keyring_poll, POLL_MS, POLL_MS, KL__ON_LEADER);
     }
     return KL_OK;
@@ -23,7 +24,7 @@ static void deinit(struct kl_engine *e) { kl__keyring_free(e->modules->keyring);
 static void assign_first_keys(struct kl_engine *e) {
     struct kl_crypto_key key;
     struct kl_err err;
-    if (e->options.user_keys == NULL) {
+    if (e->options.user_keys == NULL || !kl__owns_global_data(e)) {
         return;
     }
     if (kl__owner_key(e, KL_S(""), &key, &err) != KL_OK || kl__owner_key(e, KL_S("root"), &key, &err) != KL_OK) {

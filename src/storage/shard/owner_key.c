@@ -1,6 +1,7 @@
 /* Implements owner_key.h. */
 #include "storage/shard/erased.h"
 #include "storage/shard/owner_key.h"
+#include "storage/shard/routing.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -18,6 +19,14 @@ static enum kl_rc apply_assignment(struct kl__cmd *c, struct kl__writer *w, stru
     return kl_user_key_assign(w->engine->options.user_keys, s->batch, user, &c->err);
 }
 
+enum kl_rc kl__keys_request(struct kl_engine *e, const char *name, struct kl_slice body, struct kl_err *err) {
+    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf response = {0};
+    struct kl_reader r;
+    KL_TRY(kl__request_from_group(e, &(struct kl__group_request){.name = name, .body = body}, &response, err));
+    kl_reader_init(&r, kl_buf_view(&response));
+    return kl__wait_for_feed(e, kl_read_le64(&r), err);
+}
+
 enum kl_rc kl__owner_key(struct kl_engine *e, struct kl_slice user, struct kl_crypto_key *ret, struct kl_err *err) {
     enum kl_rc rc = kl_user_key_get(e->options.user_keys, user, ret, err);
     if (rc != KL_E_NOT_FOUND) {
@@ -25,8 +34,12 @@ enum kl_rc kl__owner_key(struct kl_engine *e, struct kl_slice user, struct kl_cr
     }
     struct assignment a = {.user = user};
     kl_err_clear(err);
-    kl__awaited_init(&a.awaited, e, KL_SHARD_META, apply_assignment);
-    KL_TRY(kl__awaited_end(&a.awaited, kl__cmd_post(&a.awaited.cmd), err));
+    if (kl__owns_global_data(e)) {
+        kl__awaited_init(&a.awaited, e, KL_SHARD_META, apply_assignment);
+        KL_TRY(kl__awaited_end(&a.awaited, kl__cmd_post(&a.awaited.cmd), err));
+    } else {
+        KL_TRY(kl__keys_request(e, "keys/assign", user, err));
+    }
     return kl_user_key_get(e->options.user_keys, user, ret, err);
 }
 

@@ -11,6 +11,9 @@
 enum kl_rc kl__owner_key(struct kl_engine *e, struct kl_slice user, struct kl_crypto_key *ret, struct kl_err *err);
 /* Gets the key that the header of an encrypted file names. */
 enum kl_rc kl__header_key(struct kl_engine *e, struct kl_slice header, struct kl_crypto_key *ret, struct kl_err *err);
+/* Sends a request that modules/encryption/module.c lists from another group to group 0, which alone changes keys.
+ * Blocks until this node has received the changes. */
+enum kl_rc kl__keys_request(struct kl_engine *e, const char *name, struct kl_slice body, struct kl_err *err);
 
 #define KL__OWNER_ALIAS_BYTES 24
 /* Gets the name that replaces the user's id in paths, "<page>..<slot>" of the user's first key. No user can have that

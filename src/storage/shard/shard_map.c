@@ -195,9 +195,6 @@ enum kl_rc kl__shard_map_load(struct kl_engine *e, struct kl_err *err) {
         KL_TRY(kl_iter_end(it, rc, err));
     }
     map->is_joining = !kl__owns_global_data(e) && !map->has_feed;
-    if (kl__has_other_groups(e) && e->options.master_key != NULL) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "a cluster with several groups does not support a master key yet");
-    }
     return KL_OK;
 }
 

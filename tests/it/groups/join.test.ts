@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SECRET } from '../lib/cluster.js';
+import { masterKey } from '../lib/encryption.js';
 import { addGroup, launchGroup, type Sharded, startGroups, stopGroups, untilActive } from '../lib/groups.js';
 import { MockKafka } from '../lib/kafka.js';
 import { eventually } from '../lib/random.js';
@@ -42,11 +43,13 @@ test('a former single server accepts a group once it has sharding and no incomin
   await stopGroups(cluster);
 });
 
-test('a group cannot join under a master key', async () => {
-  const cluster = await startGroups([1], { 'encryption.master_key': `hex:${'ab'.repeat(32)}` });
-  await assert.rejects(launchGroup(cluster, 1, 1), /does not support a master key/);
-  const [plain] = await launchGroup(cluster, 1, 1, { config: { 'encryption.master_key': '' } });
-  await untilLogged(plain, /does not support a master key/);
-  await plain.stop();
+test('a group cannot join without the same master key', async () => {
+  const cluster = await startGroups([1], { 'encryption.master_key': masterKey('a') });
+  for (const key of ['', masterKey('b')]) {
+    const [node] = await launchGroup(cluster, 1, 1, { config: { 'encryption.master_key': key } });
+    await untilLogged(node, /set the same encryption.master_key/);
+    await node.stop();
+  }
+  assert.deepEqual(await cluster.groups[0][0].root().rows('SELECT group_id::int FROM system.raft_groups'), [[0]]);
   await stopGroups(cluster);
 });
