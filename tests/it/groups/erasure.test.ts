@@ -46,6 +46,7 @@ async function plant(id: string) {
   await move(id, 1);
   await root.ok(`EXECUTE AS USER '${id}' (INSERT INTO e.notes (id) VALUES ('${word}'))`);
   await user.ok(`INSERT INTO e.posts VALUES ('${id}')`);
+  await user.ok(`INSERT INTO e.typing VALUES ('${id}')`);
   return { user, word };
 }
 
@@ -60,6 +61,8 @@ before(async () => {
     CREATE TABLE e.posts (owner TEXT PRIMARY KEY)
       WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'public', OWNER_COLUMN = 'owner', ON_ERASE = 'DELETE');
     CREATE POLICY anyone ON e.posts USING (true);
+    CREATE STREAM TABLE e.typing (id TEXT PRIMARY KEY) WITH (TTL_SECONDS = 600, SCOPE = 'SHARED');
+    CREATE POLICY anyone ON e.typing USING (true);
     CREATE TOPIC e.log; ALTER TOPIC e.log ADD SOURCE e.notes ON INSERT WITH (payload = 'full')`);
 });
 after(() => stopGroups(cluster));
@@ -86,6 +89,7 @@ test('an export has the rows of both groups, and an erasure reaches the owner an
   assert.deepEqual(findAll(ann.word), []);
   assert.match(await jobs(), /Erased 3 rows and 3 files .* 1 rows in SHARED tables/);
   assert.deepEqual(await bob.user.rows('SELECT id, owner FROM e.notes, e.posts'), [[bob.word, 'bob']]);
+  assert.deepEqual(await bob.user.rows('SELECT id FROM e.typing'), [['bob']]);
 
   const successor = await one.createUser('ann');
   await successor.ok("INSERT INTO e.notes (id) VALUES ('new')");
