@@ -82,11 +82,12 @@ test('dev prepares the database, runs the programs, and stops them', async (t) =
   const [, token] = await dev.prints(/mail +confirm ada@example.org: http:\/\/app\/#confirm=(.+)\n/);
   await client.confirmEmail(token, password);
   await assert.rejects(client.query('SELECT * FROM app.missing'));
-  await dev.prints(/app.missing/);
+  await dev.prints(/^server .*app.missing/m);
   p.write('migrations/2_more.sql', 'ALTER TABLE app.t ADD price DECIMAL(8, 2);');
   await p.run(`kalam migrate -p ${port} && kalam -p ${port} -f seed.sql`);
   await eventually(() => assert.match(p.read('models.py'), /price: Decimal \| None/));
   assert.equal(await dev.stop('SIGINT'), 130);
+  assert.doesNotMatch(dev.output, /shutting down/);
   await p.run('flock -w 30 running true');
 
   await (await start('', 2)).stop();

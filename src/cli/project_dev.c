@@ -27,6 +27,7 @@ struct dev {
     struct kl_cli *cli;
     const struct kl_project *project;
     struct kl_local_server server;
+    struct program log; /* reads the output of `server`, which owns the process */
     struct program programs[PROGRAMS_MAX];
     size_t n_programs;
 };
@@ -76,7 +77,7 @@ static void print_line(struct dev *d, struct program *p) {
     p->len = 0;
 }
 
-/* Prints the complete lines that a program has written. It does not wait, and its buffer holds a whole pipe. */
+/* Prints the complete lines that a program has written. It does not wait, and reads at most the default size of a pipe. */
 static void copy_output(struct dev *d, struct program *p) {
     char bytes[64 * 1024];
     if (poll(&(struct pollfd){.fd = p->child.output, .events = POLLIN}, 1, 0) <= 0) {
@@ -102,6 +103,7 @@ static bool supervise(struct dev *d, bool until_done) {
         struct pollfd fds[PROGRAMS_MAX];
         nfds_t running = 0;
         int status = kl_child_status(&d->server.child);
+        copy_output(d, &d->log);
         if (status >= 0) {
             return kl_project__fail(d->cli, NULL, "the server exited with status %d", status);
         }
@@ -184,8 +186,9 @@ static bool start_mails(struct dev *d) {
 
 /* Prepares the database and the project, and runs the programs until one fails or a signal arrives. */
 static bool develop(struct dev *d) {
-    kl_project__log(d->cli, "server", "%s (\"kalam ui -p %d\" opens the console)", d->server.url,
-        kl_client_url(d->cli->client)->port);
+    d->log = (struct program){.child = d->server.child, .name = "server"};
+    kl_project__log(d->cli, "server", "%s", d->server.url);
+    copy_output(d, &d->log);
     setenv("KALAMDB_URL", d->server.url, true);
     setenv("PYTHONUNBUFFERED", "1", false); /* otherwise Python delays its output to a pipe */
     setenv("NO_COLOR", "1", true);          /* escape sequences would be printed literally */

@@ -81,12 +81,24 @@ static char *server_program(void) {
     return kl_xstrdup(sibling != NULL && kl_path_exists(sibling) ? sibling : "kalamdb-server");
 }
 
-/* Waits until the server prints its URL. Returns false if it exits first, or if a signal arrives. */
-static bool read_url(struct kl_local_server *server) {
-    char banner[256] = {0};
+/* Prints the server's output until it announces its URL. Returns false if it exits first, or if a signal arrives. */
+static bool read_url(struct kl_local_server *server, struct kl_cli *cli) {
+    char line[1024], c;
+    size_t len = 0;
     struct pollfd fds[] = {{server->child.output, POLLIN, 0}, {kl_cli__interrupt_fd(), POLLIN, 0}};
-    return poll(fds, KL_LEN(fds), -1) > 0 && fds[0].revents != 0 && read(fds[0].fd, banner, sizeof(banner) - 1) > 0 &&
-           sscanf(banner, "listening on %63s", server->url) == 1;
+    while (poll(fds, KL_LEN(fds), -1) > 0 && fds[1].revents == 0 && read(fds[0].fd, &c, 1) == 1) {
+        if (c == '\n') {
+            line[len] = '\0';
+            len = 0;
+            if (sscanf(line, "listening on %63s", server->url) == 1) {
+                return true;
+            }
+            kl_project__log(cli, "server", "%s", line);
+        } else if (len + 1 < sizeof(line)) {
+            line[len++] = c;
+        }
+    }
+    return false;
 }
 
 /* Creates the service accounts, or sets the password of those that exist. */
@@ -142,10 +154,11 @@ bool kl_local_server_start(
     kl_autofree char *address = kl_xprintf("127.0.0.1:%d", port);
     const char *argv[] = {program, "--config", config, "--data", data, "--listen", address, NULL};
     if (!kl_project__ok(cli, kl_file_write_atomic(config, kl_buf_view(&project->server), 0600, &err), &err) ||
-        !kl_child_start(cli, argv, false, &server->child)) {
+        !kl_child_start(cli, argv, server->temporary == NULL, &server->child)) {
         return false;
     }
-    if (!read_url(server)) {
+    fcntl(server->child.output, F_SETPIPE_SZ, 1 << 20); /* the log is not read while migrations run */
+    if (!read_url(server, cli)) {
         const char *hint = "Its settings are the [server] tables of kalam.toml, and --port selects its port.";
         return kl_project__fail(cli, port != 0 ? hint : NULL, "the server did not start");
     }
