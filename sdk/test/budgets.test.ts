@@ -68,7 +68,10 @@ async function measure(spec: string, from: Package): Promise<number> {
 
 test('every entry point is within its budget', async () => {
   const over: string[] = [];
-  const entries = packages.filter((p) => p.name !== 'kalam-link').flatMap((p) => p.entries);
+  const entries = packages
+    .filter((p) => p.name !== 'kalam-link')
+    .flatMap((p) => p.entries)
+    .filter((entry) => entry !== '@kalamdb/client/testing'); // It runs only in Node, so no page includes it.
   for (const spec of ['{ createClient } from @kalamdb/client', ...entries.map((entry) => `* from ${entry}`)]) {
     const from = packages.find((p) => p.entries.includes(spec.split(' from ')[1]!))!;
     const [size, budget] = [await measure(spec, from), budgets[spec] ?? 0];
