@@ -90,9 +90,8 @@ test('the documented HTTP examples match the responses of the server', async () 
     if (request) {
       assertDescribed(JSON.parse(body!), request);
     }
-    const sent = body!.startsWith('{"token":"…"')
-      ? body!.replace('…', await lastToken(server, 'ada@example.org'))
-      : body!;
+    const recipient = endpoint.endsWith('/email/confirm') ? 'lovelace@example.org' : 'ada@example.org';
+    const sent = body!.startsWith('{"token":"…"') ? body!.replace('…', await lastToken(server, recipient)) : body!;
     const reply = await fetch(server.url + path, { method, headers, ...(sent.trim() && { body: sent }) });
     const real = (await reply.json()) as typeof tokens;
     assert.equal(reply.status, Number(status), `${block}\n${JSON.stringify(real)}`);
