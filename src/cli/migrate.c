@@ -97,6 +97,10 @@ static void show_failure(
     } else {
         fprintf(stderr, "%s was rolled back.\n", m->name);
     }
+    if (has_state(reply, "42000") || strcmp(reply->code, "CROSS_SHARD") == 0) {
+        fputs("If a statement must run outside a transaction, start the file with \"-- kalam: no-transaction\".\n",
+            stderr);
+    }
 }
 
 /* Applies the next file in one transaction. Also succeeds if another runner applies it first. */

@@ -65,6 +65,7 @@ test('a failing file changes nothing, and applied files cannot change', async (t
     ['', /has no statements/],
     [`${valid}INSERT INTO app.tags VALUES (1), (1);`, /0002_tags.sql:3[^]*rolled back/],
     [`${valid}\nSELEC 1;`, /0002_tags.sql:4/],
+    [`${valid}CREATE USER 'ann';`, /no-transaction/],
     [`${valid}COMMIT; SELECT 1 / 0;`, /cannot begin or end/],
     [`${valid}/* open`, /unterminated/],
     [`${valid}DELETE FROM "app".Notes WHERE true;`, /only your own rows/],
