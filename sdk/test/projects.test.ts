@@ -64,6 +64,7 @@ test('dev prepares the database, runs the programs, and stops them', async (t) =
       setup.copy = "cp worker.sh installed.sh"
       run.worker = "sh installed.sh"
       [server.auth]
+      bcrypt_cost = 4
       allow_signup = true`,
     },
     { KALAMDB_URL: 'https://production.invalid' },

@@ -123,6 +123,27 @@ static bool create_services(struct kl_local_server *server, struct kl_cli *cli, 
     return count >= 0;
 }
 
+static void put_default(struct kl_buf *config, const char *key, const char *value) {
+    if (config->len == 0 || memmem(config->data, config->len, key, strlen(key)) == NULL) {
+        kl_buf_printf(config, "%s = %s\n", key, value);
+    }
+}
+
+/* Writes the project's settings, followed by defaults for development or for a temporary server. */
+static enum kl_rc write_config(const char *path, const struct kl_project *project, bool temporary, struct kl_err *err) {
+    struct kl_buf config = {0};
+    kl_buf_slice(&config, kl_buf_view(&project->server));
+    put_default(&config, "logging.level", "'warn'");
+    if (temporary) {
+        put_default(&config, "auth.bcrypt_cost", "4"); /* hashing would take most of a test's time */
+    } else {
+        put_default(&config, "logging.requests", "'failed'");
+    }
+    enum kl_rc rc = kl_file_write_atomic(path, kl_buf_view(&config), 0600, err);
+    kl_buf_deinit(&config);
+    return rc;
+}
+
 bool kl_local_server_start(
     struct kl_local_server *server, struct kl_cli *cli, const struct kl_project *project, const char *dir) {
     int port = cli->options.port != 0 ? cli->options.port : DEFAULT_PORT;
@@ -142,10 +163,6 @@ bool kl_local_server_start(
     for (size_t i = 0; i < KL_LEN(connection); i++) {
         unsetenv(connection[i]);
     }
-    if (project->server.len == 0 || !memmem(project->server.data, project->server.len, "logging.", 8)) {
-        setenv("KALAMDB_LOG_LEVEL", "warn", false);
-        setenv("KALAMDB_LOG_REQUESTS", server->temporary != NULL ? "none" : "failed", false);
-    }
 
     struct kl_err err = {0};
     kl_autofree char *program = server_program();
@@ -153,7 +170,7 @@ bool kl_local_server_start(
     kl_autofree char *data = kl_xprintf("%s/data", dir);
     kl_autofree char *address = kl_xprintf("127.0.0.1:%d", port);
     const char *argv[] = {program, "--config", config, "--data", data, "--listen", address, NULL};
-    if (!kl_project__ok(cli, kl_file_write_atomic(config, kl_buf_view(&project->server), 0600, &err), &err) ||
+    if (!kl_project__ok(cli, write_config(config, project, server->temporary != NULL, &err), &err) ||
         !kl_child_start(cli, argv, server->temporary == NULL, &server->child)) {
         return false;
     }
