@@ -55,8 +55,8 @@ struct kl_local_server {
     char password[48]; /* password of the service accounts, which changes at every start */
 };
 /* Starts a server with the project's settings, connects `cli` as root and creates the service accounts. If `dir` is
- * NULL, the server has a temporary directory and a free port; otherwise the caller reads its log from child.output. Returns false after reporting an error. `server` must be
- * zeroed, and the caller stops it in either case. */
+ * NULL, the server has a temporary directory and a free port; otherwise the caller reads its log from child.output.
+ * Returns false after reporting an error. `server` must be zeroed, and the caller stops it in either case. */
 bool kl_local_server_start(
     struct kl_local_server *server, struct kl_cli *cli, const struct kl_project *project, const char *dir);
 /* Stops the server, and deletes its directory if that is temporary. */

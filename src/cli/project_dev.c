@@ -77,7 +77,7 @@ static void print_line(struct dev *d, struct program *p) {
     p->len = 0;
 }
 
-/* Prints the complete lines that a program has written. It does not wait, and reads at most the default size of a pipe. */
+/* Prints the complete lines that a program has written. It does not wait, and reads at most 64 KiB. */
 static void copy_output(struct dev *d, struct program *p) {
     char bytes[64 * 1024];
     if (poll(&(struct pollfd){.fd = p->child.output, .events = POLLIN}, 1, 0) <= 0) {
