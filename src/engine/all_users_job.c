@@ -4,6 +4,9 @@
  * hook (request/each_user.h) limits it to the next users and stores the position. The client's request waits on its
  * event loop, and the job does not depend on it.
  *
+ * With several Raft groups, each group runs the batches of its own users as a task. It keeps its position in a progress
+ * record with the negated number. The task's input is: table u32 le | starting position | the statement's record.
+ *
  * The statement's record (jobs/all_users_record.h), in which strings have a length prefix:
  *
  *   format u8 1 | now() i64 le | account | namespace | reason | SQL | number of parameters u16 le | parameters |
@@ -129,34 +132,26 @@ static enum kl_rc run_batch(
 /* Returns true if the error is caused by the state of the server, so that the job must continue later. */
 static bool is_interruption(enum kl_rc rc) {
     return rc == KL_E_SHUTTING_DOWN || rc == KL_E_NOT_LEADER || rc == KL_E_COMMIT_UNKNOWN ||
-           rc == KL_E_CLUSTER_UNAVAILABLE || rc == KL_E_OVERLOADED || rc == KL_E_DISK_FULL;
+           rc == KL_E_CLUSTER_UNAVAILABLE || rc == KL_E_OVERLOADED || rc == KL_E_DISK_FULL || rc == KL_E_WRONG_GROUP;
 }
 
-/* Stores the error for the waiting client. The job's own message omits the text, which may quote a user's values. */
-static enum kl_rc fail_job(struct kl_engine *e, struct kl__user_batch *batch, enum kl_rc rc, struct kl_err *err) {
-    batch->from.error = *err;
-    batch->from.error.rc = rc;
-    KL_TRY(kl__all_users_save(e, batch->job_number, &batch->from, KL_SLICE_NONE, err));
-    return kl_fail(err, rc, "error %s at user \"%s\"; the users with _user > '%s' are unchanged", kl_rc_name(rc),
-        batch->to.last_user, batch->from.last_user);
-}
-
-/* Runs batches from the stored position to the last user. */
-static enum kl_rc run_batches(struct kl__request_runner *runner, struct kl__job *job, int64_t number,
+/* Runs batches from the stored position to the last user. An error of the statement itself is returned only in
+ * batch->from.error. */
+static enum kl_rc run_batches(struct kl__request_runner *runner, struct kl__job *job, struct kl__user_batch *batch,
     const struct statement *s, struct kl_err *err) {
     struct kl_engine *e = runner->engine_loop->engine;
-    struct kl__user_batch batch = kl__user_batch(number, BATCH_USERS);
     for (unsigned failures = 0;;) {
-        KL_TRY(kl__all_users_load_progress(e, number, &batch.from, err));
-        kl__job_set_message(
-            job, "Wrote %llu row(s), up to user \"%s\"", (unsigned long long)batch.from.affected, batch.from.last_user);
-        if (batch.from.is_complete) {
+        KL_TRY(kl__all_users_load_progress(e, batch->job_number, &batch->from, err));
+        kl_err_clear(&batch->from.error);
+        kl__job_set_message(job, "Wrote %llu row(s), up to user \"%s\"", (unsigned long long)batch->from.affected,
+            batch->from.last_user);
+        if (batch->from.is_complete) {
             return KL_OK;
         }
-        enum kl_rc rc = run_batch(runner, s, &batch, err);
+        enum kl_rc rc = run_batch(runner, s, batch, err);
         if (rc == KL_OK) {
             failures = 0;
-            batch.max_users = KL_MIN(2 * batch.max_users, (size_t)BATCH_USERS);
+            batch->max_users = KL_MIN(2 * batch->max_users, (size_t)BATCH_USERS);
             continue;
         }
         if (rc == KL_E_CANCELLED || is_interruption(rc)) {
@@ -165,35 +160,140 @@ static enum kl_rc run_batches(struct kl__request_runner *runner, struct kl__job 
 
         /* KL_E_NOT_FOUND can mean that a user was erased during the batch. */
         bool exceeds_limit = rc == KL_E_TOO_LARGE || rc == KL_E_TIMEOUT;
-        bool may_succeed = rc == KL_E_CONFLICT || rc == KL_E_NOT_FOUND || (exceeds_limit && batch.max_users > 1);
+        bool may_succeed = rc == KL_E_CONFLICT || rc == KL_E_NOT_FOUND || (exceeds_limit && batch->max_users > 1);
         if (!may_succeed || ++failures == FAILURES_MAX) {
-            return fail_job(e, &batch, rc, err);
+            batch->from.error = *err;
+            batch->from.error.rc = rc;
+            return KL_OK;
         }
-        batch.max_users = 1;
+        batch->max_users = 1;
     }
 }
 
-/* Implements kl__job_kind.run. The job's subject is the number of its records. */
-static enum kl_rc run_job(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
-    int64_t number;
-    struct kl_pinned record;
-    if (!kl_parse_i64(kl_slice_str(kl__job_subject(job)), &number)) {
-        return kl_fail(err, KL_E_CORRUPT, "the job's record is corrupt");
-    }
-    KL_TRY(kl__all_users_load_statement(e, number, &record, err));
-
+/* Decodes the statement's record, and calls run_batches. */
+static enum kl_rc run_statement(struct kl_engine *e, struct kl__job *job, struct kl_slice record,
+    struct kl__user_batch *batch, struct kl_err *err) {
     struct statement s = {.session.request_id = kl_slice_str(kl__job_id(job))};
     struct kl__request_runner runner;
     enum kl_rc rc = KL_E_OVERLOADED;
     if (kl__request_runner_init(&runner, e, kl__job_stop(job))) {
-        rc = decode_statement(record.value, &s, err);
+        rc = decode_statement(record, &s, err);
     }
     if (rc == KL_OK) {
-        rc = run_batches(&runner, job, number, &s, err);
+        rc = run_batches(&runner, job, batch, &s, err);
     }
     kl__request_runner_deinit(&runner);
     kl_settings_free(s.connection.settings);
     free(s.params);
+    return rc;
+}
+
+/* Runs the job with a single group. An error is stored for the waiting client. The job's own message omits its text,
+ * which may quote a user's values. */
+static enum kl_rc run_locally(
+    struct kl_engine *e, struct kl__job *job, int64_t number, struct kl_slice record, struct kl_err *err) {
+    struct kl__user_batch batch = kl__user_batch(number, BATCH_USERS);
+    KL_TRY(run_statement(e, job, record, &batch, err));
+    if (batch.from.is_complete) {
+        return KL_OK;
+    }
+    KL_TRY(kl__all_users_save(e, number, &batch.from, KL_SLICE_NONE, err));
+    return kl_fail(err, batch.from.error.rc, "error %s at user \"%s\"; the users with _user > '%s' are unchanged",
+        kl_rc_name(batch.from.error.rc), batch.to.last_user, batch.from.last_user);
+}
+
+/* Reads the job's subject, which is the number of its records. */
+static enum kl_rc read_number(const struct kl__job *job, int64_t *ret, struct kl_err *err) {
+    bool is_valid = kl_parse_i64(kl_slice_str(kl__job_subject(job)), ret) && *ret > 0;
+    return is_valid ? KL_OK : kl_fail(err, KL_E_CORRUPT, "the job's record is corrupt");
+}
+
+/* Runs the statement for this group's users. The result is the group's final progress. */
+static enum kl_rc run_task(struct kl__task *t, struct kl_err *err) {
+    int64_t number;
+    struct kl_reader r;
+    KL_TRY(read_number(t->job, &number, err));
+    kl_reader_init(&r, t->input);
+    struct kl__all_users_progress start = {.n_tables = 1, .tables = {kl_read_le32(&r)}};
+    const struct kl_slice position = kl_read_lstr(&r);
+    snprintf(start.last_user, sizeof(start.last_user), "%.*s", KL_FMT(position));
+
+    struct kl__user_batch batch = kl__user_batch(-number, BATCH_USERS);
+    batch.skips_other_groups = true;
+    KL_TRY(kl__all_users_save(t->engine, batch.job_number, &start, KL_SLICE_NONE, err));
+    KL_TRY(run_statement(t->engine, t->job, kl_read_lstr(&r), &batch, err));
+    kl__all_users_encode_progress(&batch.from, &t->result);
+    return KL_OK;
+}
+
+const struct kl__task_kind kl__all_users_task = {KL__ALL_USERS_TASK, run_task};
+
+struct totals {
+    struct kl__all_users_progress progress;
+    struct kl_buf positions; /* describes where groups have failed */
+};
+
+/* Adds a group's result to the totals. */
+static enum kl_rc add_group(void *ctx, uint16_t group, struct kl_slice result, struct kl_err *err) {
+    struct totals *all = ctx;
+    struct kl__all_users_progress part;
+    KL_TRY(kl__all_users_decode_progress(result, &part, err));
+    all->progress.affected += part.affected;
+    all->progress.unchanged += part.unchanged;
+    all->progress.skipped += part.skipped;
+    if (!part.is_complete) {
+        all->progress.error = part.error;
+        kl_buf_printf(
+            &all->positions, "%s_user > '%s' in group %u", all->positions.len > 0 ? ", " : "", part.last_user, group);
+    }
+    return KL_OK;
+}
+
+/* Runs the job as a task, and stores the totals. An error in one group does not stop the others. */
+static enum kl_rc run_in_groups(
+    struct kl_engine *e, struct kl__job *job, int64_t number, struct kl_slice record, struct kl_err *err) {
+    struct totals all = {0};
+    KL_TRY(kl__all_users_load_progress(e, number, &all.progress, err));
+    if (all.progress.is_complete) {
+        return KL_OK;
+    }
+    kl_err_clear(&all.progress.error);
+
+    struct kl_buf input = {0};
+    kl_buf_le32(&input, all.progress.tables[0]);
+    kl_buf_lstr(&input, kl_slice_str(all.progress.last_user));
+    kl_buf_lstr(&input, record);
+    const struct kl__task_request request = {.kind = &kl__all_users_task,
+        .job = job,
+        .input = kl_buf_view(&input),
+        .may_defer = true,
+        .collect = add_group,
+        .ctx = &all};
+    enum kl_rc rc = kl__task_run(e, &request, err);
+    if (rc == KL_OK) {
+        all.progress.is_complete = all.progress.error.rc == KL_OK;
+        kl__job_set_message(job, "Wrote %llu row(s)", (unsigned long long)all.progress.affected);
+        rc = kl__all_users_save(e, number, &all.progress, KL_SLICE_NONE, err);
+    }
+    if (rc == KL_OK && !all.progress.is_complete) {
+        rc = kl_fail(err, all.progress.error.rc, "error %s; these users are unchanged: %.*s",
+            kl_rc_name(all.progress.error.rc), KL_FMT(kl_buf_view(&all.positions)));
+    }
+    kl_buf_deinit(&input);
+    kl_buf_deinit(&all.positions);
+    return rc;
+}
+
+/* Implements kl__job_kind.run. */
+static enum kl_rc run_job(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
+    int64_t number;
+    struct kl_pinned record;
+    struct kl__all_users_progress part;
+    KL_TRY(read_number(job, &number, err));
+    KL_TRY(kl__all_users_load_statement(e, number, &record, err));
+    /* A task that has begun must continue as one, even if the other groups have been removed. */
+    bool is_task = kl__has_other_groups(e) || kl__all_users_load_progress(e, -number, &part, err) != KL_E_NOT_FOUND;
+    enum kl_rc rc = (is_task ? run_in_groups : run_locally)(e, job, number, record.value, err);
     kl_pinned_release(&record);
 
     if (is_interruption(rc)) {
@@ -236,8 +336,12 @@ static void finish_statement(struct kl_task *task) {
         } else if (kl_rc_retryable(r->rc) || r->rc == KL_E_TOO_LARGE || r->rc == KL_E_TIMEOUT) {
             r->rc = kl_fail(r->err, KL_E_EXEC, "%s", progress.error.msg);
         }
-        kl_err_hint(r->err, "%llu row(s) were committed. The users with _user > '%s' are unchanged.",
-            (unsigned long long)progress.affected, progress.last_user);
+        if (kl__has_other_groups(r->engine)) {
+            kl_err_hint(r->err, "Some users may have been changed. See job %s in system.jobs.", w->id);
+        } else {
+            kl_err_hint(r->err, "%llu row(s) were committed. The users with _user > '%s' are unchanged.",
+                (unsigned long long)progress.affected, progress.last_user);
+        }
     }
     struct kl_err ignored; /* the sweep deletes the records otherwise */
     (void)kl__all_users_save(r->engine, w->number, NULL, KL_SLICE_NONE, &ignored);
@@ -280,6 +384,12 @@ static enum kl_rc submit_job(struct waiter *w, struct kl_err *err) {
     struct kl__all_users_progress progress = {0};
     KL_TRY(kl_deadline_check(&r->ctx.until, err));
     KL_TRY(kl_format_require(KL_FORMAT_RULES, "a write over all users", err));
+    if (kl__is_sharded(r->engine)) { /* group 0 runs the job */
+        KL_TRY(kl__fence_shard(r->engine, KL_SHARD_META, NULL, NULL, err));
+        if (r->engine->sharding->n_lost > 0) {
+            return kl_fail(err, KL_E_EXEC, "cannot write for all users until the lost shards are restored or reset");
+        }
+    }
     KL_TRY(list_tables(plan, &progress, err));
 
     struct kl_buf record = {0};

@@ -3,8 +3,10 @@
 #define KL_ENGINE_ALL_USERS_JOB_H
 
 #include "query/request/each_user.h"
+#include "storage/jobs/tasks.h"
 
 extern const struct kl__job_kind kl__all_users_kind;
+extern const struct kl__task_kind kl__all_users_task;
 
 /* Submits the job for the current statement, and calls r->resume when it has ended. Called in the query pool. */
 void kl__all_users_job_start(struct kl__run *r);

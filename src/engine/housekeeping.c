@@ -51,7 +51,7 @@ const struct kl__module kl__housekeeping_module = {
     .services = {&kl__shared_write_service},
     .records = {{.id = KL_META_MARK}},
     .jobs = {&kl__all_users_kind},
-    .tasks = {&kl__fill_task},
+    .tasks = {&kl__fill_task, &kl__all_users_task},
     .timers =
         {
             {kl__counters_sweep, KL__SWEEP_MS, KL__SWEEP_MS, KL__ON_ALL_NODES},

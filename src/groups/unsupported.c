@@ -2,14 +2,10 @@
  * The result does not depend on where the shards currently are. Any thread. */
 #include "groups/groups.h"
 #include "query/ddl/ddl.h"
-#include "query/request/write_reach.h"
 
 /* Returns a description of the statement if it needs every group, and otherwise NULL. */
 static const char *find_unsupported(const struct kl__stmt *s) {
     const struct kl_plan *p = s->bound.plan;
-    if (kl__write_reach(s) == KL__REACH_ALL) {
-        return "a write over all users";
-    }
     switch (p->kind) {
     case KL_PLAN_CREATE_TABLE_AS:
         if (!p->with_data || p->create->type == KL_TABLE_SHARED || p->create->options.shared_scope) {

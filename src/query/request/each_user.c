@@ -6,6 +6,7 @@
 #include "query/request/cross_shard.h"
 #include "query/request/each_user.h"
 #include "storage/shard/erased.h"
+#include "storage/shard/shard_map.h"
 
 #include "txn/dml/foreign_keys.h"
 #include "query/request/txn.h"
@@ -147,6 +148,13 @@ static enum kl_rc visit_account(struct each_user *x, struct kl_iter *it, struct 
     snprintf(x->progress.last_user, sizeof(x->progress.last_user), "%.*s", KL_FMT(user.id));
     if (!kl_acts_for_user(x->stmt->acts_for, user.id) || kl__is_erased(x->run->engine, user.id)) {
         return KL_OK;
+    }
+    if (kl__is_sharded(x->run->engine)) {
+        uint16_t shard = kl_shard_of_user(user.id, x->run->engine->user_shards);
+        if (x->batch != NULL && x->batch->skips_other_groups && !kl__owns_shard(x->run->engine, shard)) {
+            return KL_OK;
+        }
+        KL_TRY(kl__fence_shard(x->run->engine, shard, x->run->snap, NULL, err));
     }
 
     bool may_act = kl_auth_may_act_as(caller->user, caller->role, x->stmt->acts_for, user.id, user.role, NULL) == KL_OK;

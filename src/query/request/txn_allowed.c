@@ -89,6 +89,10 @@ static enum kl_rc add_table(struct kl__txn *x, const struct kl_table *t, const s
         return KL_OK;
     }
     KL_TRY(count_table(x, t->id, err));
+    if (kl__user_batch_of(x->run->request) != NULL) {
+        /* The commit runs on its first shard, and the caller's own may be in another Raft group. */
+        kl__txn_add_shard(x, kl__shard(x->run->engine, KL_SHARD_META));
+    }
     kl__txn_add_shard(
         x, kl__shard(x->run->engine, kl_table_scope(t, s->session.user, x->run->engine->user_shards).shard));
     return KL_OK;

@@ -20,6 +20,7 @@ struct kl__user_batch {
     struct kl_exec_commit_hook hook;
     int64_t job_number;
     size_t max_users;
+    bool skips_other_groups; /* each Raft group runs the statement for its own users, while no shard can move */
     struct kl__all_users_progress from, to;
 };
 /* Returns a batch without a position. */

@@ -1,7 +1,7 @@
 /* Implements all_users_record.h. */
 #include "storage/jobs/all_users_record.h"
 
-#include "store/key.h"
+#include "storage/jobs/tasks.h"
 
 #include <stdio.h>
 
@@ -29,29 +29,32 @@ bool kl__all_users_job_is_active(struct kl_engine *e, int64_t number) {
     return !kl__jobs_are_loaded(e->jobs) || kl__job_is_active(e, kl__all_users_job_key(number, key));
 }
 
-/* Adds the progress record to the batch, with the current time. */
+void kl__all_users_encode_progress(const struct kl__all_users_progress *p, struct kl_buf *out) {
+    kl_buf_u8(out, FORMAT);
+    kl_buf_varint(out, (uint64_t)kl_clock_wall_us());
+    kl_buf_varint(out, p->n_tables);
+    for (size_t i = 0; i < p->n_tables; i++) {
+        kl_buf_varint(out, p->tables[i]);
+    }
+    kl_buf_lstr(out, kl_slice_str(p->last_user));
+    const uint64_t numbers[] = {p->affected, p->unchanged, p->skipped, p->is_complete, p->error.rc, p->error.state};
+    for (size_t i = 0; i < KL_LEN(numbers); i++) {
+        kl_buf_varint(out, numbers[i]);
+    }
+    kl_buf_lstr(out, kl_slice_str(p->error.msg));
+}
+
 static void put_progress(struct kl_batch *batch, int64_t number, const struct kl__all_users_progress *p) {
     struct kl_buf out = {0};
     struct kl_key key;
-    kl_buf_u8(&out, FORMAT);
-    kl_buf_varint(&out, (uint64_t)kl_clock_wall_us());
-    kl_buf_varint(&out, p->n_tables);
-    for (size_t i = 0; i < p->n_tables; i++) {
-        kl_buf_varint(&out, p->tables[i]);
-    }
-    kl_buf_lstr(&out, kl_slice_str(p->last_user));
-    const uint64_t numbers[] = {p->affected, p->unchanged, p->skipped, p->is_complete, p->error.rc, p->error.state};
-    for (size_t i = 0; i < KL_LEN(numbers); i++) {
-        kl_buf_varint(&out, numbers[i]);
-    }
-    kl_buf_lstr(&out, kl_slice_str(p->error.msg));
+    kl__all_users_encode_progress(p, &out);
     KL_ASSERT(!out.failed);
     kl_batch_put(batch, KL_CF_META, record_key(PROGRESS, number, &key), kl_buf_view(&out));
     kl_buf_deinit(&out);
 }
 
-/* Decodes a progress record, or returns KL_E_CORRUPT. */
-static enum kl_rc decode_progress(struct kl_slice record, struct kl__all_users_progress *ret, struct kl_err *err) {
+enum kl_rc kl__all_users_decode_progress(
+    struct kl_slice record, struct kl__all_users_progress *ret, struct kl_err *err) {
     struct kl_reader r;
     kl_reader_init(&r, record);
     uint8_t format = kl_read_u8(&r);
@@ -91,6 +94,13 @@ static enum kl_rc apply_saving(struct kl__cmd *c, struct kl__writer *w, struct k
         kl_batch_del(shard->batch, KL_CF_META, record_key(PROGRESS, x->number, &key));
         return KL_OK;
     }
+    if (x->number < 0) {
+        enum kl_rc rc =
+            kl_batch_get(shard->batch, KL_CF_META, record_key(PROGRESS, x->number, &key), &w->value, &c->err);
+        if (rc != KL_E_NOT_FOUND) {
+            return rc;
+        }
+    }
     if (x->statement.len > 0) {
         kl_batch_put(shard->batch, KL_CF_META, record_key(STATEMENT, x->number, &key), x->statement);
     }
@@ -116,7 +126,7 @@ enum kl_rc kl__all_users_load_progress(
     struct kl_key key;
     struct kl_pinned record;
     KL_TRY(kl_store_get(e->options.store, NULL, KL_CF_META, record_key(PROGRESS, number, &key), &record, err));
-    enum kl_rc rc = decode_progress(record.value, ret, err);
+    enum kl_rc rc = kl__all_users_decode_progress(record.value, ret, err);
     kl_pinned_release(&record);
     return rc;
 }
@@ -127,7 +137,7 @@ enum kl_rc kl__all_users_advance(struct kl__writer *w, int64_t number, const str
     struct kl__all_users_progress stored;
     struct kl_key key;
     KL_TRY(kl_batch_get(batch, KL_CF_META, record_key(PROGRESS, number, &key), &w->value, err));
-    KL_TRY(decode_progress(kl_buf_view(&w->value), &stored, err));
+    KL_TRY(kl__all_users_decode_progress(kl_buf_view(&w->value), &stored, err));
     if (stored.is_complete || strcmp(stored.last_user, from->last_user) != 0) {
         return KL_E_CONFLICT;
     }
@@ -158,7 +168,7 @@ static enum kl_rc check_tables(
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         struct kl__all_users_progress progress = {0};
         if (kl__all_users_job_is_active(e, number_at(it))) {
-            rc = decode_progress(kl_iter_value(it), &progress, err);
+            rc = kl__all_users_decode_progress(kl_iter_value(it), &progress, err);
         }
         for (size_t i = 0; rc == KL_OK && i < progress.n_tables && !progress.is_complete; i++) {
             rc = check(ctx, progress.tables[i], err);
@@ -203,6 +213,8 @@ enum kl_rc kl__all_users_check_restore(struct kl_engine *e, uint32_t table, cons
     return check_tables(e, check_not_restored, &(struct restore_target){table, name}, err);
 }
 
+static enum kl_rc stop_at_task(void *ctx, struct kl_slice input, struct kl_err *err) { return KL_E_END; }
+
 /* Errors are ignored, because the next sweep tries again. */
 void kl__all_users_sweep(struct kl_engine *e) {
     struct kl_key prefix;
@@ -212,6 +224,7 @@ void kl__all_users_sweep(struct kl_engine *e) {
         struct kl_err ignored;
         int64_t number = number_at(it);
         if (!kl__all_users_job_is_active(e, number) &&
+            (number > 0 || e->sharding->tasks->each(e, KL__ALL_USERS_TASK, stop_at_task, NULL, &ignored) == KL_OK) &&
             kl__all_users_load_progress(e, number, &progress, &ignored) == KL_OK &&
             progress.saved_us < kl_clock_wall_us() - KEEP_US) {
             (void)kl__all_users_save(e, number, NULL, KL_SLICE_NONE, &ignored);

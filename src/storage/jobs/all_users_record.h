@@ -11,6 +11,7 @@
 #include "storage/jobs/jobs.h"
 
 #define KL__ALL_USERS_TABLES_MAX 64
+#define KL__ALL_USERS_TASK "all_users"
 #define KL__ALL_USERS_KEY_BYTES 32
 
 struct kl__all_users_progress {
@@ -24,11 +25,17 @@ struct kl__all_users_progress {
     struct kl_err error; /* rc, state and msg of a failure; only the process that wrote the codes interprets them */
 };
 
+/* Appends a progress record with the current time. */
+void kl__all_users_encode_progress(const struct kl__all_users_progress *p, struct kl_buf *out);
+/* Decodes a progress record, or returns KL_E_CORRUPT. */
+enum kl_rc kl__all_users_decode_progress(
+    struct kl_slice record, struct kl__all_users_progress *ret, struct kl_err *err);
 /* Formats the key under which the job is submitted. */
 struct kl_slice kl__all_users_job_key(int64_t number, char out[KL__ALL_USERS_KEY_BYTES]);
 /* Returns true if the job is queued or running. May be called on an event loop. */
 bool kl__all_users_job_is_active(struct kl_engine *e, int64_t number);
-/* Commits the progress and, unless it is empty, the statement. Deletes both records if `progress` is NULL. */
+/* Commits the progress and, unless it is empty, the statement. Deletes both records if `progress` is NULL.
+ * Does not overwrite the progress of a Raft group's task, which has a negative number. */
 enum kl_rc kl__all_users_save(struct kl_engine *e, int64_t number, const struct kl__all_users_progress *progress,
     struct kl_slice statement, struct kl_err *err);
 /* Reads the statement, which the caller releases. */

@@ -374,12 +374,8 @@ describe('routing between groups', { concurrency: false }, () => {
   });
 
   test('statements that need every group are rejected', async () => {
-    for (const sql of [
-      'ALTER TABLE a.u ALTER body TYPE INT USING length(body)',
-      'EXECUTE AS ALL USERS (DELETE FROM a.u WHERE TRUE)',
-    ]) {
-      await leader.root().fail(sql, undefined, /several groups does not support/);
-    }
+    const sql = 'ALTER TABLE a.u ALTER body TYPE INT USING length(body)';
+    await leader.root().fail(sql, undefined, /several groups does not support/);
   });
 
   test("requests find a group's new leader, and a batch that stops is not retryable", async () => {

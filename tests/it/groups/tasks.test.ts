@@ -44,6 +44,33 @@ describe('tasks across groups', { concurrency: false }, () => {
       String(name).endsWith('.parquet'),
     ).length;
 
+  test('a write for all users runs once in each group, and reports where a group has failed', async () => {
+    await create('a.filled');
+    const update = (value: string) => `EXECUTE AS ALL USERS (UPDATE a.filled SET n = ${value} WHERE TRUE)`;
+    const values = async () =>
+      String(await root.rows('EXECUTE AS ALL USERS (SELECT n FROM a.filled ORDER BY _user, id)'));
+    assert.match((await ann.ok(update('n + 10'))).message!, /Updated 4 row/);
+    assert.equal(await values(), '11,11,7,11');
+    await root.fail(update('body::int'), undefined, /for user "ann"/);
+    assert.equal(await values(), '11,11,7,1');
+    const jobs = "SELECT message FROM system.jobs WHERE job_type = 'all_users' AND status = 'failed'";
+    assert.match(String(await root.value(jobs)), /unchanged: _user > '' in group 1$/);
+    await root.ok('EXECUTE AS ALL USERS (INSERT INTO a.filled (id) SELECT 9)');
+    assert.equal(Number(await ann.value('SELECT count(*) FROM a.filled WHERE id = 9')), 1);
+  });
+
+  longTest('a write for all users is not repeated after both groups have crashed', async () => {
+    await create('a.resumed');
+    await one.kill();
+    const sent = root.sql('EXECUTE AS ALL USERS (UPDATE a.resumed SET n = n + 1 WHERE id = 1)').catch(() => undefined);
+    await eventually(async () => (await bob.value('SELECT n FROM a.resumed')) === 2, 30_000);
+    await zero.kill();
+    await Promise.all([sent, zero.restart(), one.restart()]);
+    const job = "SELECT message FROM system.jobs WHERE status = 'completed' AND parameters::text LIKE '%a.resumed%'";
+    await eventually(async () => (await root.value(job)) === 'Wrote 2 row(s)', 30_000);
+    assert.deepEqual(await root.rows('EXECUTE AS ALL USERS (SELECT n FROM a.resumed WHERE id = 1)'), [[2], [2]]);
+  });
+
   test('FLUSH, COMPACT and DROP TABLE reach every group', async () => {
     await create('a.cold');
     await untilJob(await startJob('STORAGE FLUSH TABLE a.cold'), /^completed.*\(3 rows, 1 files\) in group 1/);
