@@ -55,4 +55,7 @@ enum kl_rc kl__history_partition_start(struct kl_engine *e, struct kl_snapshot *
 void kl__history_hold_files(struct kl_batch *b, const struct kl_scope *scope, const struct kl_change *before,
     int64_t seq, struct kl_arena *scratch);
 
+/* Advances the start of every table's history in group 0, so that other groups can remove expired entries. */
+void kl__history_raise_starts(struct kl_engine *e);
+
 #endif

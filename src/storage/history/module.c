@@ -1,7 +1,9 @@
 /* The module descriptor of the history of rows. */
-#include "storage/history/history.h"
+#include "storage/history/internal.h"
 #include "storage/history/list.h"
 #include "storage/shard/module.h"
+
+#define RAISE_MS 10000
 
 extern const struct kl__due_task kl__history_task;
 
@@ -47,7 +49,8 @@ const struct kl__module kl__history_module = {
             {.id = KL_CHANGES_BY_USER_ID},
             {.id = KL_ERASED_ROWS_ID},
         },
-    .timers = {{kl__history_complete_index, KL__STARTED_MS, KL__SWEEP_MS, KL__ON_LEADER}},
+    .timers = {{kl__history_complete_index, KL__STARTED_MS, KL__SWEEP_MS, KL__ON_LEADER},
+        {kl__history_raise_starts, KL__STARTED_MS, RAISE_MS, KL__ON_LEADER}},
     .due = {[KL__DUE_HISTORY] = &kl__history_task},
     .check = check_history,
     .acquire_shard = acquire_shard,

@@ -145,11 +145,24 @@ static enum kl_rc raise_start(struct sweep *s, const struct kl_table *t, struct 
     struct raising r = {.table = t->id, .start_us = s->now_us - kl__history_keep_us(t, false)};
     int64_t start_us;
     enum kl_rc rc = kl__history_start(s->engine, NULL, t->id, &start_us, err);
-    if (rc != KL_OK || start_us >= r.start_us) {
+    if (rc != KL_OK || start_us >= r.start_us || !kl__owns_global_data(s->engine)) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
     kl__awaited_init(&r.awaited, s->engine, KL_SHARD_META, apply_raise);
     return kl__awaited_end(&r.awaited, kl__cmd_post(&r.awaited.cmd), err);
+}
+
+void kl__history_raise_starts(struct kl_engine *e) {
+    if (!kl__has_other_groups(e) || !kl__owns_global_data(e)) {
+        return;
+    }
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
+    for (size_t i = 0; i < kl_cat_n_tables(cat) && !e->stopping; i++) {
+        struct sweep s = {.engine = e, .now_us = kl_clock_wall_us()};
+        s.now_us -= s.now_us % (STEP_MAX_S * KL_US_PER_SEC);                 /* limits the number of commits */
+        (void)raise_start(&s, kl_cat_table_at(cat, i), &(struct kl_err){0}); /* the next call tries again */
+    }
+    kl_cat_release(cat);
 }
 
 static bool has_table(const struct kl__change_record *c, uint32_t table) {
@@ -165,7 +178,10 @@ static bool has_table(const struct kl__change_record *c, uint32_t table) {
 static enum kl_rc find_expired(struct sweep *s, struct kl__history_reader *h, const struct kl_table *t, int64_t first,
     int64_t *ret_upto, struct kl_err *err) {
     struct kl__change_record c;
-    int64_t id;
+    int64_t id, start_us;
+    /* Only group 0 can advance the start of the history, so the other groups retain what follows it. */
+    bool obeys_start =
+        !kl__owns_global_data(s->engine) && kl__history_start(s->engine, NULL, t->id, &start_us, err) == KL_OK;
     enum kl_rc rc = kl__record_before(h, first + 1, &id, err);
     /* Treat a history entry without a change record as expired. This happens if an erasure rewrote the entry while the
      * sweep was removing the record. */
@@ -177,6 +193,9 @@ static enum kl_rc find_expired(struct sweep *s, struct kl__history_reader *h, co
         int64_t keep_us = kl__history_keep_us(t, has_entries && c.covers_all_tables);
         if (c.at_us > s->now_us - keep_us) {
             s->table_next_s = expiry_s(c.at_us / 1000, keep_us);
+            break;
+        }
+        if (obeys_start && c.at_us > start_us) {
             break;
         }
         *ret_upto = has_entries ? c.last_seq : *ret_upto;

@@ -5,7 +5,7 @@ import { adjustableClock } from '../lib/clock.js';
 import { flush } from '../lib/cold.js';
 import { Streams } from '../lib/durable.js';
 import { filesWith, upload } from '../lib/files.js';
-import { addGroup, type Sharded, stopGroups, through } from '../lib/groups.js';
+import { addGroup, type Sharded, startGroups, stopGroups, through } from '../lib/groups.js';
 import type { Client, Reply } from '../lib/http.js';
 import { longTest } from '../lib/long.js';
 import { scrape } from '../lib/metrics.js';
@@ -201,8 +201,8 @@ describe('shard moves', { concurrency: false }, () => {
 });
 
 longTest('cursors from an owner whose clock is ahead stay valid, unless it has purged a deletion', async (t) => {
-  const clock = adjustableClock();
-  const cluster = await startEightShards();
+  const [clock, reference] = [adjustableClock(), adjustableClock()];
+  const cluster = await startGroups([1], {}, { env: reference.env });
   t.after(() => stopGroups(cluster));
   let owner = (await addGroup(cluster, 1, { env: clock.env }))[0].root();
   const root = cluster.groups[0][0].root();
@@ -221,11 +221,29 @@ longTest('cursors from an owner whose clock is ahead stay valid, unless it has p
   await root.all(`CREATE USER TABLE t (id INT PRIMARY KEY) WITH (DELETED_RETENTION_HOURS = 1); ${move} 1`);
   const old = await insert(1);
   await root.ok('DELETE FROM t WHERE id = 1');
-  clock.set(2);
+  reference.set(2);
+  clock.set(2 + 4 / 3600); // a group corrects a difference of 5 seconds or more
   await eventually(async () => assert.ok(await resyncs(old)), 30_000);
   const recent = await insert(2);
   await root.ok(`${move} 0`);
   owner = root;
   assert.deepEqual([await resyncs(old), await resyncs(recent)], [true, false]);
   assert.ok(BigInt(await insert(3)) > BigInt(recent));
+});
+
+longTest('history expires in a group other than 0', async (t) => {
+  const clock = adjustableClock();
+  const cluster = await startGroups([1], {}, { env: clock.env });
+  t.after(() => stopGroups(cluster));
+  await addGroup(cluster, 1, { env: clock.env });
+  const root = cluster.groups[0][0].root();
+  await root.ok(`CLUSTER MOVE SHARD ${await shardOf(root, 'root')} TO GROUP 1`);
+  await root.all("CREATE USER TABLE t (id INT PRIMARY KEY) WITH (HISTORY = '1 hour'); INSERT INTO t VALUES (1)");
+  const changes = async () => Number(await root.value('SELECT count(*) FROM system.changes'));
+  assert.equal(await changes(), 1);
+  let hours = 2;
+  await eventually(async () => {
+    clock.set((hours += 0.02));
+    assert.equal(await changes(), 0);
+  }, 60_000);
 });
