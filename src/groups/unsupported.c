@@ -15,8 +15,6 @@ static const char *find_unsupported(const struct kl__stmt *s) {
             return "CREATE TABLE AS with an agent token";
         }
         return p->create->type == KL_TABLE_STREAM ? "CREATE TABLE AS for a STREAM table" : NULL;
-    case KL_PLAN_DROP_STORAGE:
-        return "dropping a storage";
     default:
         return NULL;
     }

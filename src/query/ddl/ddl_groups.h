@@ -6,7 +6,7 @@
 #include "query/request/validation.h"
 
 #define KL__FILL_TASK "create_table_as" /* see engine/fill_task.c */
-extern const struct kl__task_kind kl__validate_task, kl__index_task;
+extern const struct kl__task_kind kl__validate_task, kl__index_task, kl__release_storage_task;
 
 /* Validates an ALTER TABLE outside a transaction, and may set d->validation. */
 enum kl_rc kl__validate_alter(struct kl__ddl *d, struct kl_err *err);

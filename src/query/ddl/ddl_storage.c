@@ -11,8 +11,10 @@
  * directory. */
 #include "modules/state.h"
 #include "modules/users/keyring.h"
+#include "query/ddl/ddl_groups.h"
 #include "query/ddl/ddl_internal.h"
 #include "query/ddl/storage_probe.h"
+#include "query/request/validation.h"
 #include "storage/scan/storages.h"
 #include "storage/shard/erased.h"
 #include "storage/shard/group_requests.h"
@@ -24,6 +26,7 @@
 #define PROBE_TIMEOUT_MS 30000
 #define GROUP_PROBE_MS 5000
 #define PROBE_ATTEMPTS 3
+#define RELEASE_NS INT64_C(15000000000) /* time for which a Raft group waits for the removal of files */
 #define POLL_MS 20
 #define SEGMENTS_BYTES ((size_t)64 << 20) /* memory limit for the segment records of one partition */
 
@@ -326,9 +329,7 @@ static enum kl_rc check_no_files_left(struct kl_engine *e, struct kl_slice id, s
 
 /* Removes the storage's garbage files until none are left or the deadline passes. Polling is necessary because a
  * running table cleanup keeps turning segments into more files to remove. */
-static enum kl_rc wait_until_empty(struct kl__ddl *d, const char *id, struct kl_err *err) {
-    struct kl_engine *e = d->run->engine;
-    const struct kl_deadline until = probe_deadline(d);
+static enum kl_rc wait_until_empty(struct kl_engine *e, const char *id, struct kl_deadline until, struct kl_err *err) {
     enum kl_rc rc;
     while ((rc = check_no_files_left(e, kl_slice_str(id), err)) == KL_E_EXEC &&
            kl_clock_mono_ns() < until.deadline_ns && !*until.cancelled && !e->stopping) {
@@ -347,19 +348,6 @@ static enum kl_rc wait_until_empty(struct kl__ddl *d, const char *id, struct kl_
     if (rc != KL_OK) {
         kl_err_hint(err, "Use DROP STORAGE ... FORCE to leave the files in place.");
     }
-    return rc;
-}
-
-static enum kl_rc prepare_drop(
-    struct kl__ddl *d, const struct kl_cat *cat, const struct kl_storage *old, struct kl_err *err) {
-    if (old == NULL || d->stmt->bound.plan->force || kl_cat_storage_tables(cat, kl_slice_str(old->id)) > 0) {
-        /* No need to wait for the storage's files to be removed; if the drop is invalid, the catalog change reports
-         * that. */
-        return KL_OK;
-    }
-    kl_pool_wait_begin();
-    enum kl_rc rc = wait_until_empty(d, old->id, err);
-    kl_pool_wait_end();
     return rc;
 }
 
@@ -415,6 +403,37 @@ static enum kl_rc check_unused(struct kl_engine *e, const struct kl_cat *cat, st
         KL_TRY(rc);
     }
     return KL_OK;
+}
+
+/* Performs the checks of DROP STORAGE in one Raft group. The subject is the storage, and the input is empty unless the
+ * statement has FORCE. */
+static enum kl_rc release_storage(struct kl__task *t, struct kl_err *err) {
+    const char *id = kl__job_subject(t->job);
+    struct kl_cat *cat = kl_catalog_acquire(t->engine->options.catalog);
+    enum kl_rc rc = check_unused(t->engine, cat, kl_slice_str(id), err);
+    kl_cat_release(cat);
+    const struct kl_deadline until = {kl_clock_mono_ns() + RELEASE_NS, kl__job_stop(t->job)};
+    return rc == KL_OK && t->input.len == 0 ? wait_until_empty(t->engine, id, until, err) : rc;
+}
+
+const struct kl__task_kind kl__release_storage_task = {"release_storage", release_storage};
+
+/* Waits for the removal of the storage's files. If the drop is invalid, the catalog change reports that. */
+static enum kl_rc prepare_drop(
+    struct kl__ddl *d, const struct kl_cat *cat, const struct kl_storage *old, struct kl_err *err) {
+    struct kl_engine *e = d->run->engine;
+    bool force = d->stmt->bound.plan->force;
+    if (old == NULL || kl_cat_storage_tables(cat, kl_slice_str(old->id)) > 0) {
+        return KL_OK;
+    }
+    if (kl__has_other_groups(e)) {
+        return kl__run_task(
+            d->run, &kl__release_storage_task, kl_slice_str(old->id), force ? KL_S("force") : KL_S(""), err);
+    }
+    kl_pool_wait_begin();
+    enum kl_rc rc = force ? KL_OK : wait_until_empty(e, old->id, probe_deadline(d), err);
+    kl_pool_wait_end();
+    return rc;
 }
 
 /* ---- catalog changes ---- */

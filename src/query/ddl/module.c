@@ -1,6 +1,7 @@
 /* The module descriptor of index builds, temporary tables and CLUSTER statements. */
 #include "query/ddl/ddl.h"
 #include "query/ddl/ddl_groups.h"
+#include "query/request/migration.h"
 #include "storage/shard/module.h"
 
 #define TEMPORARY_MS 2000
@@ -14,7 +15,7 @@ static enum kl_rc resume(struct kl_engine *e, struct kl_err *err) {
 
 const struct kl__module kl__ddl_module = {
     .name = "ddl",
-    .tasks = {&kl__validate_task, &kl__index_task},
+    .tasks = {&kl__validate_task, &kl__index_task, &kl__release_storage_task, &kl__other_users_task},
     .timers =
         {
             {kl__temporary_sweep, TEMPORARY_MS, TEMPORARY_MS, KL__ON_LEADER},

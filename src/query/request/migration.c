@@ -18,6 +18,7 @@
  * One request can also contain several transactions. Across them, only the statement that would drop the data is
  * rejected. */
 #include "query/request/migration.h"
+#include "query/request/validation.h"
 #include "query/request/write_reach.h"
 #include "storage/scan/scan.h"
 #include "storage/shard/shard_map.h"
@@ -42,6 +43,20 @@ struct check {
     struct kl_err *err;
 };
 
+/* Returns KL_E_EXISTS if a user other than the task's subject has rows in the table whose id is the input. */
+static enum kl_rc find_other_users(struct kl__task *task, struct kl_err *err) {
+    struct kl_reader r;
+    kl_reader_init(&r, task->input);
+    struct kl_table *t = kl_catalog_table(task->engine->options.catalog, kl_read_le32(&r));
+    const struct kl_slice user = kl_slice_str(kl__job_subject(task->job));
+    bool found = false;
+    enum kl_rc rc = t != NULL ? kl__table_has_other_users(task->engine, t, user, &found, err) : KL_OK;
+    kl_table_unref(t);
+    return found ? KL_E_EXISTS : rc;
+}
+
+const struct kl__task_kind kl__other_users_task = {"other_users", find_other_users};
+
 /* Fails if a user other than use->user has rows in the table. `use` updates the table's rows or copies them; `ddl`
  * names the DDL statement that it is combined with. */
 static enum kl_rc check_other_users(
@@ -50,8 +65,17 @@ static enum kl_rc check_other_users(
         bool is_atomic = c->run->open != NULL && !c->spans_transactions;
         return is_atomic ? kl__workspace_watch(c->run->open->ws, t->id, true, c->err) : KL_OK;
     }
-    bool found = kl__has_other_groups(c->run->engine); /* their rows can be neither searched nor watched */
-    if (!found) {
+    bool found = kl__has_other_groups(c->run->engine); /* a transaction cannot watch their rows */
+    if (found && c->run->open == NULL && !c->spans_transactions) {
+        char bytes[8];
+        struct kl_buf table = kl_buf_on(bytes, sizeof(bytes));
+        kl_buf_le32(&table, t->id);
+        enum kl_rc rc =
+            kl__run_task(c->run, &kl__other_users_task, kl_slice_str(use->user), kl_buf_view(&table), c->err);
+        if (rc != KL_E_EXISTS) {
+            return rc;
+        }
+    } else if (!found) {
         KL_TRY(kl__table_has_other_users(c->run->engine, t, kl_slice_str(use->user), &found, c->err));
     }
     if (!found && c->run->open != NULL) {

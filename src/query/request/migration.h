@@ -19,4 +19,6 @@ bool kl__write_may_need_notice(const struct kl__write *x);
  * accepts. Called in the query pool, because it reads storage. */
 void kl__write_find_notice(struct kl_engine *e, struct kl__write *x);
 
+extern const struct kl__task_kind kl__other_users_task; /* searches a Raft group for the rows of other users */
+
 #endif

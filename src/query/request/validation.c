@@ -29,6 +29,16 @@ struct kl__job *kl__ddl_begin_job(struct kl_engine *e, const struct kl__task_kin
         e, &(struct kl__job_request){.kind = kind->name, .table = t->id, .parameters = kl_slice_str(parameters)});
 }
 
+enum kl_rc kl__run_task(struct kl__run *r, const struct kl__task_kind *kind, struct kl_slice subject,
+    struct kl_slice input, struct kl_err *err) {
+    const struct kl__job_request job = {.kind = kind->name, .subject = subject, .parameters = KL_S("{}")};
+    const struct kl__task_request q = {
+        .kind = kind, .job = kl__job_begin_transient(r->engine, &job), .input = input, .until = &r->ctx.until};
+    enum kl_rc rc = kl__task_run(r->engine, &q, err);
+    kl__task_end(r->engine, q.job);
+    return rc;
+}
+
 enum kl_rc kl__validation_add(struct kl__run *r, const struct kl_table *committed, const struct kl_cat *draft,
     struct kl__validation **v, struct kl_err *err) {
     if (*v == NULL) {

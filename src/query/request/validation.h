@@ -24,4 +24,8 @@ enum kl_rc kl__validation_check(const struct kl__validation *v, struct kl_err *e
 /* Ends and frees *v, sets it to NULL, and then calls `then` on the request's event loop. Any thread. */
 void kl__validation_end(struct kl__validation **v, void (*then)(struct kl__run *r));
 
+/* Runs a task of the current statement in all groups, and waits for it. Called in group 0's query pool. */
+enum kl_rc kl__run_task(struct kl__run *r, const struct kl__task_kind *kind, struct kl_slice subject,
+    struct kl_slice input, struct kl_err *err);
+
 #endif

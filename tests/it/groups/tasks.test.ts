@@ -71,6 +71,15 @@ describe('tasks across groups', { concurrency: false }, () => {
     assert.deepEqual(await root.rows('EXECUTE AS ALL USERS (SELECT n FROM a.resumed WHERE id = 1)'), [[2], [2]]);
   });
 
+  test("CREATE TABLE AS copies a USER table only if no group has another user's rows", async () => {
+    await create('a.original');
+    const copy = 'CREATE TABLE a.duplicate AS SELECT id FROM a.original';
+    await bob.fail(copy, undefined, /other users have rows/);
+    await bob.ok('DELETE FROM a.original WHERE TRUE');
+    await ann.ok(copy);
+    assert.equal(Number(await ann.value('SELECT count(*) FROM a.duplicate')), 3);
+  });
+
   test('FLUSH, COMPACT and DROP TABLE reach every group', async () => {
     await create('a.cold');
     await untilJob(await startJob('STORAGE FLUSH TABLE a.cold'), /^completed.*\(3 rows, 1 files\) in group 1/);
