@@ -72,6 +72,7 @@ struct kl_session {
     enum kl_role actor_role;
     struct kl_slice ns; /* default namespace for unqualified names */
     struct kl_slice request_id, client_ip;
+    int64_t arrived_us; /* time at which the request began in another Raft group, or 0 if it did not */
     /* the effective user's claims as a JSON object, which auth.jwt() returns; empty if unknown */
     struct kl_slice claims;
     bool acts_for_all; /* true for a service account that may act as any user; false if restricted or unknown */

@@ -274,6 +274,7 @@ struct kl_net__progress {
     size_t statement;       /* number of SQL statements that have been executed; the next fields are their effects */
     int64_t timeout_ms;     /* statement timeout, or -1 for the default */
     int64_t change;
+    int64_t arrived_us; /* time at which the group of the first statement received the request */
     struct kl_slice ns;
     const struct kl_last_ids *last_ids; /* in the request's arena; may be NULL */
 };
