@@ -467,9 +467,6 @@ static void run_statements(struct kl__run *r) {
             start_binding_ahead(r);
             return;
         }
-        if (rc == KL_OK && kl__has_other_groups(r->engine)) {
-            rc = kl__groups_check_statement(s, r->err);
-        }
         if (rc == KL_OK && kl__may_lack_shards(r->engine)) {
             rc = kl__run_check_home(r);
         }

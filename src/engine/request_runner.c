@@ -52,7 +52,7 @@ enum kl_rc kl__request_runner_commit(struct kl__request_runner *runner, struct k
     struct kl_sink sink = {.message = ignore_message};
     struct kl_arena arena;
     kl_arena_init(&arena, REQUEST_BYTES);
-    x->transaction = true;
+    x->transaction = x->commit_hook != NULL;
     x->max_staleness_ms = -1;
     x->sink = x->sink != NULL ? x->sink : &sink;
     x->arena = &arena;

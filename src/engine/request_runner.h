@@ -20,7 +20,8 @@ struct kl__request_runner {
 bool kl__request_runner_init(struct kl__request_runner *runner, struct kl_engine *e, const _Atomic bool *stop);
 /* Stops the event loop. */
 void kl__request_runner_deinit(struct kl__request_runner *runner);
-/* Runs the statements of x as one transaction. Provides its arena and callback. Only rows require a sink. */
+/* Runs the statements of x as one transaction if it has a commit hook.
+ * Provides its arena and callback. Only rows require a sink. */
 enum kl_rc kl__request_runner_commit(struct kl__request_runner *runner, struct kl_exec *x, struct kl_err *err);
 
 /* Runs the writes to SHARED tables that other Raft groups send (query/request/shared_write.h). */

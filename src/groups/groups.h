@@ -11,9 +11,6 @@ void kl__sharding_apply_setting(struct kl_engine *e);
  * event loop. */
 void kl__groups_statement_start(struct kl__run *r, struct kl__stmt *s);
 
-/* Rejects a statement that needs work in every group (unsupported.c). Requires kl__has_other_groups. */
-enum kl_rc kl__groups_check_statement(const struct kl__stmt *s, struct kl_err *err);
-
 /* Starts the communication with other groups, after kl_engine_join. `seeds` are the configured nodes of group 0. */
 void kl_groups_start(struct kl_engine *e, const struct kl_cluster_peer *seeds, size_t n_seeds);
 

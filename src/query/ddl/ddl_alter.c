@@ -159,19 +159,6 @@ static enum kl_rc visit_partition(void *ctx, const struct kl_scope *scope, struc
     return kl__each_row(p->ddl->run->engine, &at, visit_row, p, err);
 }
 
-/* Fails unless the STREAM table is empty. Its rows expire, so the user only has to wait briefly and retry. */
-static enum kl_rc check_stream_is_empty(struct row_check *p, struct kl_err *err) {
-    bool any = false;
-    KL_TRY(kl__table_any_row(p->ddl->run->engine, p->table, &any, err));
-    if (any) {
-        kl_fail(err, KL_E_CONSTRAINT, "cannot make this change because STREAM table \"%s\" is not empty",
-            p->table->qualified.ptr);
-        kl_err_hint(err, "Its rows expire after %u seconds.", p->table->options.ttl_seconds);
-        return KL_E_CONSTRAINT;
-    }
-    return KL_OK;
-}
-
 static void begin_check(struct row_check *p) {
     kl_arena_init(&p->arena, (size_t)64 << 20);
     kl__eval_init(p->ddl->run, &p->ddl->stmt->bound, &p->arena, &p->ev);
@@ -418,13 +405,6 @@ static enum kl_rc check_other_groups(const struct row_check *p, struct kl_err *e
         nothing_to_do(d->stmt->bound.plan, p->table, p->alter)) {
         return KL_OK;
     }
-    if (p->table->type == KL_TABLE_STREAM) {
-        kl_fail(err, KL_E_UNSUPPORTED,
-            "a cluster with several groups does not support validating the rows of STREAM table %s",
-            p->table->qualified.ptr);
-        kl_err_hint(err, "Drop the table and create it again.");
-        return KL_E_UNSUPPORTED;
-    }
     return kl__validate_alter(d, err);
 }
 
@@ -591,7 +571,7 @@ enum kl_rc kl__ddl_alter_table(struct kl__ddl *d, struct kl_err *err) {
         }
         KL_TRY(check_new_rows(p, &n, err));
     } else if (p->check_row != NULL && d->ws == NULL && t->type == KL_TABLE_STREAM) {
-        KL_TRY(check_stream_is_empty(p, err));
+        KL_TRY(kl__check_stream_is_empty(d->run->engine, p->table, err));
     }
     if (a.op == KL_ALTER_ADD) {
         KL_TRY(check_new_column(p, &a, err));

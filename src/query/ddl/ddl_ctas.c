@@ -223,6 +223,7 @@ static enum kl_rc encode_insert(const struct kl__ddl *d, struct kl_buf *out, str
     struct kl_buf sql = {0};
     put_target(d, &sql);
     kl_buf_slice(&sql, s->bound.plan->text);
+    kl_buf_u8(out, d->def.type == KL_TABLE_STREAM);
     kl__put_session(out, &s->session);
     kl_buf_lstr(out, s->session.ns);
     kl_buf_lstr(out, s->session.claims);
@@ -399,7 +400,12 @@ void kl__ddl_ctas_start(struct kl__ddl *d) {
     if (rc == KL_OK) {
         rc = kl__footprint_add_ddl(r, p, r->err);
     }
-    c->is_remote = p->with_data && p->create->type != KL_TABLE_SHARED && !p->create->options.shared_scope &&
+    bool fills_user_table = p->with_data && p->create->type != KL_TABLE_SHARED && !p->create->options.shared_scope;
+    if (rc == KL_OK && fills_user_table && d->stmt->session.agent != NULL && kl__has_other_groups(r->engine)) {
+        rc = kl_fail(r->err, KL_E_UNSUPPORTED,
+            "a cluster with several groups does not support CREATE TABLE AS with an agent token");
+    }
+    c->is_remote = fills_user_table &&
                    !kl__serves_shard(r->engine, kl_shard_of_user(d->stmt->session.user, r->engine->user_shards));
     if (rc == KL_OK) {
         rc = p->with_data && !c->is_remote ? run_query(c, r->err) : kl__ddl_query_columns(d, r->err);

@@ -1,7 +1,20 @@
 /* The task that checks a Raft group's rows against proposed table definitions (request/validation.h). */
 #include "query/ddl/ddl_groups.h"
+#include "storage/scan/scan.h"
 #include "storage/scan/walk_rows.h"
 #include "txn/dml/proposal.h"
+
+enum kl_rc kl__check_stream_is_empty(struct kl_engine *e, struct kl_table *t, struct kl_err *err) {
+    bool any = false;
+    KL_TRY(kl__table_any_row(e, t, &any, err));
+    if (any) {
+        kl_fail(
+            err, KL_E_CONSTRAINT, "cannot make this change because STREAM table \"%s\" is not empty", t->qualified.ptr);
+        kl_err_hint(err, "Its rows expire after %u seconds.", t->options.ttl_seconds);
+        return KL_E_CONSTRAINT;
+    }
+    return KL_OK;
+}
 
 /* ---- in the other groups ---- */
 
@@ -22,6 +35,9 @@ static enum kl_rc check_row(void *ctx, struct kl_slice bytes, int64_t seq, struc
 static enum kl_rc check_proposals(struct kl__task *t, struct kl__proposal *list, struct kl_err *err) {
     const struct kl_deadline until = {.cancelled = kl__job_stop(t->job)};
     for (struct kl__proposal *p = list; p != NULL; p = p->next) {
+        if (p->table->type == KL_TABLE_STREAM) {
+            KL_TRY(kl__check_stream_is_empty(t->engine, p->committed, err));
+        }
         for (size_t i = 0; i < p->table->n_indexes; i++) {
             if (kl__index_is_proposed(p->committed, &p->table->indexes[i])) {
                 KL_TRY(kl__index_build_proposed(t, p->table, p->table->indexes[i].id, err));

@@ -13,5 +13,7 @@ enum kl_rc kl__validate_alter(struct kl__ddl *d, struct kl_err *err);
 
 /* Writes this group's entries of an index of a proposed table definition (index_build.c). */
 enum kl_rc kl__index_build_proposed(struct kl__task *task, struct kl_table *t, uint32_t index, struct kl_err *err);
+/* Fails unless the STREAM table is empty. Its rows expire, so the user only has to wait briefly and retry. */
+enum kl_rc kl__check_stream_is_empty(struct kl_engine *e, struct kl_table *t, struct kl_err *err);
 
 #endif

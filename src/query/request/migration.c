@@ -249,8 +249,20 @@ static const struct kl__stmt *previous_write(const struct kl__run *r, const stru
     return NULL;
 }
 
-/* Returns true if another Raft group has run the request's first statements, which this node has not bound. */
-static bool is_continued(const struct kl__run *r) { return kl__has_other_groups(r->engine) && r->stmts->number > 1; }
+/* Returns true if another Raft group may have run a write of this request. The statements that it has run precede
+ * r->stmts, and are not bound. */
+static bool is_continued(const struct kl__run *r) {
+    if (!kl__has_other_groups(r->engine)) {
+        return false;
+    }
+    for (const struct kl__stmt *s = r->stmts; s->number > 1; s--) {
+        if (r->do_block != NULL || s[-1].step != NULL ||
+            !kl_slice_ieq_str(kl_slice_head(kl_slice_trim(s[-1].text.text), 7), "SELECT ")) {
+            return true;
+        }
+    }
+    return false;
+}
 
 bool kl__migration_spans_request(const struct kl__run *r, const struct kl__stmt *s) {
     return drops_data(s->bound.plan) && (is_continued(r) || previous_write(r, s) != NULL);

@@ -86,6 +86,7 @@ struct saving {
     struct kl_slice statement;
 };
 
+/* Implements kl__all_users_save on the writer thread. */
 static enum kl_rc apply_saving(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *shard) {
     const struct saving *x = KL_CONTAINER_OF(c, struct saving, wait.cmd);
     struct kl_key key;

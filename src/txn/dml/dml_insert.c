@@ -3,6 +3,7 @@
 #include "sql/plan/insert_owners.h"
 #include "storage/history/history.h"
 #include "storage/shard/stream_rows.h"
+#include "txn/dml/proposal.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/dml/trigger_queue.h"
 
@@ -179,6 +180,15 @@ static enum kl_rc insert_stream_row(struct inserting *in) {
     struct kl_slice bytes = kl_arena_dup(&d->writer->drain, kl_buf_view(&d->writer->row));
     if (bytes.ptr == NULL || (d->table->n_pk > 0 && key.ptr == NULL)) {
         return kl_fail(d->err, KL_E_TOO_LARGE, "the inserted rows exceed the memory limit of a single write");
+    }
+    if (!kl__owns_global_data(d->writer->engine)) {
+        const struct kl_change change = {.op = KL_CHANGE_INSERT,
+            .table = d->table,
+            .shard = d->shard->id,
+            .user = d->scope.user,
+            .seq = seq,
+            .new_row = bytes};
+        KL_TRY(kl__proposals_check_write(d->writer, &change, NULL, d->err));
     }
     struct kl_slice author = kl_table_is_shared(d->table) ? d->cmd->ctx->session->user : KL_SLICE_NONE;
     in->stream[in->n_stream++] = (struct kl__stream_row){seq, in->deadline_ns, bytes, key, author};

@@ -53,7 +53,7 @@ describe('tasks across groups', { concurrency: false }, () => {
     assert.equal(await values(), '11,11,7,11');
     await root.fail(update('body::int'), undefined, /for user "ann"/);
     assert.equal(await values(), '11,11,7,1');
-    const jobs = "SELECT message FROM system.jobs WHERE job_type = 'all_users' AND status = 'failed'";
+    const jobs = "SELECT exception_trace FROM system.jobs WHERE job_type = 'all_users' AND status = 'failed'";
     assert.match(String(await root.value(jobs)), /unchanged: _user > '' in group 1$/);
     await root.ok('EXECUTE AS ALL USERS (INSERT INTO a.filled (id) SELECT 9)');
     assert.equal(Number(await ann.value('SELECT count(*) FROM a.filled WHERE id = 9')), 1);
@@ -66,14 +66,17 @@ describe('tasks across groups', { concurrency: false }, () => {
     await eventually(async () => (await bob.value('SELECT n FROM a.resumed')) === 2, 30_000);
     await zero.kill();
     await Promise.all([sent, zero.restart(), one.restart()]);
-    const job = "SELECT message FROM system.jobs WHERE status = 'completed' AND parameters::text LIKE '%a.resumed%'";
-    await eventually(async () => (await root.value(job)) === 'Wrote 2 row(s)', 30_000);
+    const job = "SELECT status, message, exception_trace FROM system.jobs WHERE parameters::text LIKE '%a.resumed%'";
+    await eventually(
+      async () => assert.deepEqual(await root.rows(job), [['completed', 'Wrote 2 row(s)', null]]),
+      30_000,
+    );
     assert.deepEqual(await root.rows('EXECUTE AS ALL USERS (SELECT n FROM a.resumed WHERE id = 1)'), [[2], [2]]);
   });
 
   test("CREATE TABLE AS copies a USER table only if no group has another user's rows", async () => {
     await create('a.original');
-    const copy = 'CREATE TABLE a.duplicate AS SELECT id FROM a.original';
+    const copy = 'CREATE USER TABLE a.duplicate AS SELECT id FROM a.original';
     await bob.fail(copy, undefined, /other users have rows/);
     await bob.ok('DELETE FROM a.original WHERE TRUE');
     await ann.ok(copy);
