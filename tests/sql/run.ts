@@ -37,6 +37,7 @@ class ServerTarget implements Target {
   constructor(
     private readonly server: Server,
     private readonly archiver: Archiver,
+    private readonly otherGroups: Server[],
   ) {
     this.client = server.root();
   }
@@ -56,7 +57,9 @@ class ServerTarget implements Target {
     this.currentUser = { name, role };
   }
   async restart(): Promise<void> {
-    await this.server.restart();
+    for (const server of [this.server, ...this.otherGroups]) {
+      await server.restart();
+    }
     this.clients.clear();
     await this.become(this.currentUser.name, this.currentUser.role);
   }
@@ -178,7 +181,7 @@ async function runFile(file: string, variant: Variant, random: Random): Promise<
   const [server] = servers;
   try {
     const archiver = new Archiver(server.root(), variant.tier, random);
-    const outcome = await runSteps(steps, new ServerTarget(server, archiver));
+    const outcome = await runSteps(steps, new ServerTarget(server, archiver, servers.slice(1)));
     await Promise.all(servers.map((node) => node.stop()));
     return outcome;
   } catch (e) {
