@@ -150,7 +150,10 @@ test('the server sends emails only over verified STARTTLS, and reports a relay t
   t.after(() => server.stop());
   received.length = 0;
   const problem = (cause: RegExp) =>
-    eventually(async () => cause.test(String(await server.root().rows('SELECT message FROM system.problems'))), 30_000);
+    eventually(
+      async () => assert.match(String(await server.root().rows('SELECT message FROM system.problems')), cause),
+      30_000,
+    );
   const tokenOf = (mail: number, kind: string) =>
     eventually(() => new RegExp(`^https://example.org/#${kind}=(\\w+)$`, 'm').exec(received[mail].text)![1], 30_000);
 
@@ -168,7 +171,9 @@ test('the server sends emails only over verified STARTTLS, and reports a relay t
   await authOk(server, 'email', { email: 'new@example.org', password }, ann);
   await authOk(server, 'email/confirm', { token: await tokenOf(1, 'change') }, ann);
   await authOk(server, 'delete', { password }, ann);
-  await eventually(async () => Number(await server.root().value('SELECT sum(lag) FROM system.topic_groups')) === 0);
+  await eventually(async () =>
+    assert.equal(String(await server.root().value('SELECT sum(lag) FROM system.topic_groups')), '0'),
+  );
   assert.deepEqual(
     received.map(({ to }) => to),
     ['ann@example.org', 'new@example.org'],

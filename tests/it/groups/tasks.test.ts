@@ -63,7 +63,7 @@ describe('tasks across groups', { concurrency: false }, () => {
     await create('a.resumed');
     await one.kill();
     const sent = root.sql('EXECUTE AS ALL USERS (UPDATE a.resumed SET n = n + 1 WHERE id = 1)').catch(() => undefined);
-    await eventually(async () => (await bob.value('SELECT n FROM a.resumed')) === 2, 30_000);
+    await eventually(async () => assert.equal(await bob.value('SELECT n FROM a.resumed'), 2), 30_000);
     await zero.kill();
     await Promise.all([sent, zero.restart(), one.restart()]);
     const job = "SELECT status, message, exception_trace FROM system.jobs WHERE parameters::text LIKE '%a.resumed%'";

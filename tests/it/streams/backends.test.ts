@@ -47,7 +47,7 @@ test("a service account writes a user's stream, and other users and agents canno
   }
   await agent.expect(403, 'PUT', 'draft?restart=true');
   const audit = "SELECT target FROM system.audit_log WHERE action = 'EXECUTE_AS_USER' AND actor_user_id = 'backend'";
-  await eventually(async () => (await root.rows(audit)).join() === 'user:ann');
+  await eventually(async () => assert.deepEqual(await root.rows(audit), [['user:ann']]));
 });
 
 test('a user cannot add text to a row that only the backend may write', async () => {
@@ -94,7 +94,7 @@ test('a reader can wait for a stream that does not exist yet', async () => {
     ann.expect(200, 'GET', `${path}sse`),
   ]);
   assert.equal(events.text, '');
-  const reader = eventually(async () => (await (await ann.fetch('GET', `${path}long-poll`)).text()) === 'here');
+  const reader = eventually(async () => assert.equal((await ann.expect(200, 'GET', `${path}long-poll`)).text, 'here'));
   await ann.expect(400, 'GET', 'late?wait=true');
   await ann.create('late', 'here');
   await reader;
