@@ -59,9 +59,9 @@ struct kl_durable_stream {
     /* the client specified the time to live when creating the stream; otherwise ttl_s is set by the server */
     bool ttl_is_explicit;
     bool closed;
-    bool deleted;      /* the stream was deleted, and its record is kept only because it has forks */
-    bool is_delegated; /* an account that acted for the user created this stream under into/ */
-    bool is_shared;    /* other users can read the stream if they can see its row */
+    bool deleted;       /* the stream was deleted, and its record is kept only because it has forks */
+    bool is_delegated;  /* an account that acted for the user created this stream under into/ */
+    int64_t shared_seq; /* _seq of the target row at creation if its readers can read the stream; otherwise 0 */
     struct kl_durable_offset tail;
     /* Offset at which a fork starts; earlier appends are read from the stream that it was forked from. A restarted
      * stream starts after all offsets of its predecessor, so that those can be recognized. */
@@ -136,7 +136,7 @@ struct kl_durable_write {
     /* The fields from here to sub_offset are used only by CREATE. If not specified, ttl_s is -1 and expires_us is 0. */
     int64_t ttl_s, expires_us;
     bool restart;       /* replace an existing stream */
-    bool is_shared;     /* the target is an existing row of a SHARED table */
+    int64_t shared_seq; /* _seq of the target if that is an existing row of a SHARED table; otherwise 0 */
     const char *source; /* path of the stream to fork, or NULL */
     bool has_base;      /* the fork starts at `base`; otherwise it starts at the source's tail */
     struct kl_durable_offset base;

@@ -91,7 +91,7 @@ static enum kl_rc apply_use(struct kl__cmd *c, struct kl__writer *w, struct kl__
     in.batch = shard->batch;
     KL_TRY(kl__durable_get(&in, u->path, &s, &c->err));
     if (is_use_due(&s, now_us) && !kl__is_erased(w->engine, in.scope.user)) {
-        s.is_shared = s.is_shared && !s.closed; /* other users have access only just after the close */
+        s.shared_seq = s.closed ? 0 : s.shared_seq; /* other users have access only just after the close */
         s.used_us = now_us;
         kl__durable_put(&in, u->path, &s);
     }

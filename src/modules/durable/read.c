@@ -75,7 +75,8 @@ static enum kl_rc find_stream(const struct kl__durable_scope *in, struct kl_dura
     const struct kl_durable_stream *s = &x->stream;
     KL_TRY(kl__durable_find(in, x->path, &x->stream, &x->refusal, err));
     x->refusal = KL_DURABLE_MISSING;
-    if (x->writer.len > 0 && (!s->is_shared || (s->closed && kl_clock_wall_us() - s->used_us > SHARED_LINGER_US))) {
+    if (x->writer.len > 0 &&
+        (s->shared_seq == 0 || (s->closed && kl_clock_wall_us() - s->used_us > SHARED_LINGER_US))) {
         return kl_fail(err, KL_E_DECLINED, "stream \"%s\" does not exist", x->path);
     }
 

@@ -9,7 +9,7 @@
  *
  *   u8 1 | u8 flags: 1 closed, 2 deleted, 4 explicit TTL, 8 delegated, 16 shared
  *   u64 le: id, created, used, TTL, expires
- *   varint: tail (two), base (two), sub-offset, depth, forks, producers, cost
+ *   varint: tail (two), base (two), sub-offset (if shared, the row's _seq), depth, forks, producers, cost
  *   s: content type, source, last Stream-Seq, token
  *   optional, the progress of a stream under into/: varint type | varint characters | s context
  *
@@ -106,12 +106,12 @@ static void data_key(const struct kl__durable_scope *in, uint64_t stream, const 
 
 void kl__durable_encode(const struct kl_durable_stream *s, struct kl_buf *out) {
     const int64_t fixed[] = {(int64_t)s->id, s->created_us, s->used_us, s->ttl_s, s->expires_us};
-    const uint64_t counts[] = {s->tail.appends, s->tail.bytes, s->base.appends, s->base.bytes, s->sub_offset, s->depth,
-        s->forks, s->producers, s->cost};
+    const uint64_t counts[] = {s->tail.appends, s->tail.bytes, s->base.appends, s->base.bytes,
+        s->shared_seq != 0 ? (uint64_t)s->shared_seq : s->sub_offset, s->depth, s->forks, s->producers, s->cost};
     const char *const texts[] = {s->content_type, s->source, s->last_seq, s->agent};
     kl_buf_u8(out, VERSION);
     kl_buf_u8(out, (s->closed ? CLOSED : 0) | (s->deleted ? DELETED : 0) | (s->ttl_is_explicit ? TTL_EXPLICIT : 0) |
-                       (s->is_delegated ? DELEGATED : 0) | (s->is_shared ? SHARED : 0));
+                       (s->is_delegated ? DELEGATED : 0) | (s->shared_seq != 0 ? SHARED : 0));
     for (size_t i = 0; i < KL_LEN(fixed); i++) {
         kl_buf_le64(out, (uint64_t)fixed[i]);
     }
@@ -158,7 +158,6 @@ bool kl__durable_decode(struct kl_slice record, struct kl_durable_stream *ret) {
     ret->deleted = flags & DELETED;
     ret->ttl_is_explicit = flags & TTL_EXPLICIT;
     ret->is_delegated = flags & DELEGATED;
-    ret->is_shared = flags & SHARED;
     ret->id = kl_read_le64(&r);
     for (size_t i = 0; i < KL_LEN(times); i++) {
         *times[i] = (int64_t)kl_read_le64(&r);
@@ -166,6 +165,8 @@ bool kl__durable_decode(struct kl_slice record, struct kl_durable_stream *ret) {
     for (size_t i = 0; i < KL_LEN(counts); i++) {
         *counts[i] = kl_read_varint(&r);
     }
+    ret->shared_seq = flags & SHARED ? (int64_t)ret->sub_offset : 0;
+    ret->sub_offset = flags & SHARED ? 0 : ret->sub_offset;
     return copy_text(kl_read_lstr(&r), ret->content_type, sizeof(ret->content_type)) &&
            copy_text(kl_read_lstr(&r), ret->source, sizeof(ret->source)) &&
            copy_text(kl_read_lstr(&r), ret->last_seq, sizeof(ret->last_seq)) &&

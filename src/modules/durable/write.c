@@ -304,7 +304,7 @@ static enum kl_rc create_stream(struct write_state *w) {
         .base = start,
         .tail = start,
         .is_delegated = is_delegated(x),
-        .is_shared = x->is_shared,
+        .shared_seq = x->shared_seq,
         .created_us = w->now_us,
         .ttl_s = by_default ? (int64_t)w->limits->default_ttl_s : x->ttl_s,
         .ttl_is_explicit = x->ttl_s >= 0,

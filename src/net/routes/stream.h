@@ -21,6 +21,7 @@ struct kl_net__stream {
     uint64_t generation;               /* value of kl_tokens_generation when the caller's token was last found valid */
     struct kl_net__document *document; /* NULL unless the path names a document */
     struct kl_slice writer;            /* the other user whose shared stream is read, or empty */
+    int64_t row_seq;                   /* _seq of the row that kl_net__stream_find_row has found, or 0 */
     struct kl_net__stream_write *write;
     struct kl_net__stream_reader *reader;
 };
@@ -57,9 +58,10 @@ void kl_net__document_find(
 
 /* ---- stream_shared.c ---- */
 /* Checks that the stream's target is a cell of a SHARED table that the caller can read. Calls `then`, possibly before
- * returning, with KL_OK, with KL_E_DECLINED if it is not, or with another error. The caller must hold the request. */
-void kl_net__stream_find_row(
-    struct kl_net__request *r, void (*then)(struct kl_net__request *r, enum kl_rc rc, const struct kl_err *err));
+ * returning, with KL_OK, with KL_E_DECLINED if it is not, or with another error. The caller must hold the request.
+ * Unless `existed_at` is 0, a row that was inserted after that _seq counts as missing. */
+void kl_net__stream_find_row(struct kl_net__request *r, int64_t existed_at,
+    void (*then)(struct kl_net__request *r, enum kl_rc rc, const struct kl_err *err));
 
 /* ---- stream_write.c ---- */
 /* Sets x->body to the request's body, which must not exceed the limit of an append. */

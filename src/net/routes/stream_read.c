@@ -388,7 +388,7 @@ static void on_page(struct kl_net__request *r) {
     if (x->writer.len > 0 && !d->is_page_authorized) {
         if (kl_net__check_serving(r)) {
             kl_net__request_hold(r);
-            kl_net__stream_find_row(r, on_shared_row);
+            kl_net__stream_find_row(r, d->rc == KL_OK ? x->stream.shared_seq : 0, on_shared_row);
         }
         return;
     }

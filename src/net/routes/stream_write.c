@@ -371,7 +371,7 @@ static void on_written(struct kl_durable_write *x) {
 
 static void on_shared_row(struct kl_net__request *r, enum kl_rc rc, const struct kl_err *err) {
     struct kl_net__stream_write *w = r->stream->write;
-    w->write.is_shared = rc == KL_OK;
+    w->write.shared_seq = rc == KL_OK ? r->stream->row_seq : 0;
     if (rc == KL_OK || rc == KL_E_DECLINED) {
         submit_write(w);
         return;
@@ -384,7 +384,7 @@ static void on_described(struct kl_exec *x) {
     struct kl_net__stream_write *w = ((struct kl_net__request *)x->ctx)->stream->write;
     /* An agent's text must pass its budget and the policies before other users see it. */
     if (x->rc == KL_OK && x->session.agent == NULL && w->row.select.sql.len > 0) {
-        kl_net__stream_find_row(w->request, on_shared_row);
+        kl_net__stream_find_row(w->request, 0, on_shared_row);
         return;
     }
     if (x->rc == KL_OK) {

@@ -17,6 +17,7 @@
 #include "modules/durable/internal.h"
 #include "query/request/idempotency.h"
 #include "storage/quota/documents.h"
+#include "storage/scan/scan.h"
 #include "storage/shard/shard_map.h"
 #include "store/key.h"
 
@@ -136,7 +137,8 @@ static bool write_statements(
     row->upsert.sql = kl_slice_str(kl_arena_printf(
         arena, "%.*s ON CONFLICT (%s) DO UPDATE SET %s = excluded.%s", KL_FMT(row->insert.sql), key, column, column));
     if (kl_table_is_shared(t)) {
-        const char *sql = kl_arena_printf(arena, "SELECT %s IS NULL FROM %s.%s WHERE %s = $1", column, ns, table, key);
+        const char *sql =
+            kl_arena_printf(arena, "SELECT _seq, %s IS NULL FROM %s.%s WHERE %s = $1", column, ns, table, key);
         row->select = (struct kl_exec_part){kl_slice_str(sql), &row->params[1], 1};
         if (sql == NULL) {
             return false;
@@ -208,6 +210,7 @@ static enum kl_rc find_target(
             c->name);
     }
     row->params[1] = cell.key;
+    row->table = cell.table->id;
     row->is_split = row->is_split && kl_table_is_shared(cell.table);
     if (!copy_column(c, arena, &row->column) || !write_statements(cell.table, c, arena, row)) {
         return kl_fail(&x->err, KL_E_NOMEM, "out of memory");
@@ -227,6 +230,29 @@ enum kl_rc kl_durable_row_find(
     enum kl_rc rc = find_target(cat, x, arena, ret);
     kl_cat_release(cat);
     return rc;
+}
+
+bool kl_durable_row_existed_at(
+    struct kl_engine *e, const struct kl_durable_row *row, int64_t seq, struct kl_arena *arena) {
+    static const int16_t slots[] = {KL_COL_ORIGIN};
+    const struct kl_scan scan = {.table = kl_catalog_table(e->options.catalog, row->table),
+        .slots = slots,
+        .n_slots = KL_LEN(slots),
+        .arena = arena,
+        .nonblocking = true,
+        .bypass_policies = true};
+    struct kl_source *source;
+    struct kl_err ignored = {0};
+    struct kl_val origin;
+    bool existed = false;
+    bool has_key = scan.table != NULL && scan.table->n_pk == 1 &&
+                   scan.table->cols[scan.table->pk[0]].type.id == row->params[1].type;
+    if (has_key && kl__scan_point(e, &scan, &row->params[1], NULL, &source, &ignored) == KL_OK) {
+        existed = source->next(source, &origin, &ignored) == KL_OK && origin.i <= seq;
+        source->close(source);
+    }
+    kl_table_unref(scan.table);
+    return existed;
 }
 
 /* ---- reading the content ---- */

@@ -14,7 +14,7 @@ struct kl_durable_row {
     struct kl_exec_part update, insert;
     /* Runs if the row exists although `update` skipped it. It fails with the name of the responsible policy. */
     struct kl_exec_part upsert;
-    /* Returns one row if the caller can read the target cell. Its SQL is empty unless the table is SHARED. */
+    /* Returns the _seq if the caller can read the target cell. Its SQL is empty unless the table is SHARED. */
     struct kl_exec_part select;
     struct kl_exec_commit_hook commit_hook;
     bool is_missing, is_stale; /* output: the reason why the commit hook failed */
@@ -24,6 +24,7 @@ struct kl_durable_row {
     bool is_split; /* output: the row is SHARED, so Raft groups other than 0 must use kl_durable_row_send */
     /* private fields */
     struct kl_durable_write *write;
+    uint32_t table;
     struct kl_val params[2];       /* the stream's content and the row's primary key */
     struct kl_column column;       /* copy of the target column's name, type and declaration, allocated in the arena */
     struct kl_durable_stream read; /* state of the stream when its content was read */
@@ -34,6 +35,10 @@ struct kl_durable_row {
  * KL_E_DECLINED, with the reason stored in x, if the target is invalid. */
 enum kl_rc kl_durable_row_find(
     struct kl_engine *e, struct kl_durable_write *x, struct kl_arena *arena, struct kl_durable_row *ret);
+/* Returns true if the target, a SHARED row, was inserted at or before `seq`. Does not block, and may therefore return
+ * false for an archived row. */
+bool kl_durable_row_existed_at(
+    struct kl_engine *e, const struct kl_durable_row *row, int64_t seq, struct kl_arena *arena);
 /* Reads the stream's content and appends the content of the pending write. Reports errors as kl_durable_row_find does.
  * Called in the query pool. */
 enum kl_rc kl_durable_row_load(struct kl_engine *e, struct kl_durable_row *row, struct kl_arena *arena);

@@ -122,6 +122,11 @@ test('the users who can see a SHARED row can read its stream', async () => {
   await annSql.ok("INSERT INTO app.wall VALUES (2, 'ann', NULL)");
   await ann.expect(404, 'GET', 'into/app.wall/body/2?writer=backend');
 
+  await backend.create('into/app.wall/body/2?restart=true', 'for ann');
+  await ann.expect(200, 'GET', 'into/app.wall/body/2?writer=backend');
+  await root.all("DELETE FROM app.wall WHERE id = 2; INSERT INTO app.wall VALUES (2, 'bob', NULL)");
+  await bob.expect(404, 'GET', 'into/app.wall/body/2?writer=backend');
+
   const poll = ann.fetch('GET', `${path}?writer=backend&offset=now&live=long-poll`);
   await root.ok("UPDATE app.wall SET reader = 'bob' WHERE id = 1");
   await backend.append(path, ' for bob', CLOSE);
