@@ -98,6 +98,7 @@ void kl_fetch_free(struct kl_fetch *w) {
 struct exchange {
     const struct kl_fetch_request *request;
     int status;
+    bool is_bad_recipient; /* SMTP only */
     uint64_t sent;
     int64_t last_activity_ns; /* monotonic time at which data was last sent or received */
     enum kl_rc failed;        /* the error returned by the request's `read` or `write` callback, or KL_OK */
@@ -307,6 +308,15 @@ static enum kl_rc read_message(void *ctx, void *to, size_t n, uint64_t at, size_
     return KL_OK;
 }
 
+/* Detects the status codes 5.1.1 to 5.1.3 (RFC 3463) in a reply. Status 550 alone can also mean a misconfiguration. */
+static size_t on_reply(char *line, size_t size, size_t n, void *ctx) {
+    struct exchange *x = ctx;
+    const struct kl_slice code = size * n >= 10 && line[0] == '5' ? kl_slice(line + 4, 6) : KL_S("");
+    x->is_bad_recipient |=
+        kl_slice_eq_str(code, "5.1.1 ") || kl_slice_eq_str(code, "5.1.2 ") || kl_slice_eq_str(code, "5.1.3 ");
+    return size * n;
+}
+
 /* Sets the libcurl options for an email. libcurl needs its own timeouts, because it blocks for the last responses. */
 static void set_up_mail(CURL *e, struct exchange *x, const struct kl_fetch_mail *m, struct curl_slist *recipients) {
     kl_autofree char *as_http = kl_xprintf("http%s", m->url + strlen("smtp"));
@@ -326,6 +336,8 @@ static void set_up_mail(CURL *e, struct exchange *x, const struct kl_fetch_mail 
     SET(TIMEOUT_MS, (long)m->timeout_ms);
     SET(SERVER_RESPONSE_TIMEOUT, (long)(m->timeout_ms / 1000));
     SET(ERRORBUFFER, x->error_text);
+    SET(HEADERFUNCTION, on_reply);
+    SET(HEADERDATA, x);
     SET(MAIL_FROM, m->from);
     SET(MAIL_RCPT, recipients);
     SET(UPLOAD, 1L);
@@ -352,10 +364,8 @@ enum kl_rc kl_fetch_send_mail(struct kl_fetch *w, const struct kl_fetch_mail *m,
     }
     kl_curl.slist_free_all(recipients);
     KL_TRY(rc);
-
-    /* Only libcurl's message identifies the command that failed. */
-    if (code == CURLE_SEND_ERROR && strcmp(x.error_text, "RCPT failed: 550") == 0) {
-        return kl_fail(err, KL_E_DECLINED, "the relay rejected the recipient with status 550");
+    if (code != CURLE_OK && x.is_bad_recipient) {
+        return kl_fail(err, KL_E_DECLINED, "the relay reported that the recipient does not exist");
     }
     return convert_error(&x, code, err);
 }

@@ -236,7 +236,8 @@ static bool is_plain_url(const char *url, const char *scheme) {
 /* Checks that the [mail] section is either unused or complete. */
 static enum kl_rc check_mail(struct kl_config_loader *l) {
     const struct kl_config *c = l->config;
-    if (c->mail_smtp_url[0] == '\0') {
+    if (c->mail_smtp_url[0] == '\0' && c->mail_from[0] == '\0' && c->mail_app_url[0] == '\0' &&
+        c->mail_user[0] == '\0') {
         return KL_OK;
     }
     if (!is_plain_url(c->mail_smtp_url, "smtp") || strchr(c->mail_smtp_url, '@') != NULL) {

@@ -55,7 +55,7 @@ function serveSmtp(socket: Socket, greets = true): void {
         if (!loggedIn) {
           reply('530 log in first');
         } else {
-          reply(to.endsWith('@nowhere.example') ? '550 no such user' : '250 ok');
+          reply(to.endsWith('@nowhere.example') ? '550 5.1.1 no such user' : '250 ok');
         }
       } else {
         data = line === 'DATA' ? [] : undefined;
