@@ -209,8 +209,10 @@ struct kl_live__ack {
 };
 /* Appends a subscription_ack message for subscription `id`. */
 void kl_live__encode_ack(struct kl_buf *out, struct kl_slice id, const struct kl_live__ack *ack);
-/* Appends an error message for subscription `id`, including the SQLSTATE that corresponds to `code`. */
-void kl_live__encode_error(struct kl_buf *out, struct kl_slice id, const char *code, struct kl_slice message);
+/* Appends an error message for subscription `id`, including the SQLSTATE that corresponds to `code`.
+ * `group` is -1 unless the code is WRONG_GROUP. */
+void kl_live__encode_error(
+    struct kl_buf *out, struct kl_slice id, const char *code, struct kl_slice message, int group);
 /* Appends the selected columns of a row as a JSON object. */
 void kl_live__encode_row(struct kl_buf *out, const struct kl_plan *p, const struct kl_live__row *row);
 struct kl_live__batch {
@@ -326,6 +328,8 @@ bool kl_live__output_is_full(const struct kl_live_client *c, size_t more);
 bool kl_live__output_has_space(const struct kl_live_client *c);
 /* Records that a subscription or its storage read is waiting for space in the output queue. */
 void kl_live__output_stall(struct kl_live_client *c);
+/* Queues the error message for `err`. */
+void kl_live__output_failure(struct kl_live_client *c, struct kl_slice subscription_id, const struct kl_err *err);
 /* Makes the connection close, so that the client resumes in the group that serves its shard. */
 void kl_live__output_set_moved(struct kl_live_client *c);
 /* Discards all queued frames of a client that is closing. */

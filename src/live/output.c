@@ -107,13 +107,23 @@ void kl_live_client_send(struct kl_live_client *c, struct kl_slice json) {
 
 bool kl_live_client_has_space(const struct kl_live_client *c) { return kl_live__output_has_space(c); }
 
-void kl_live_client_error(
-    struct kl_live_client *c, struct kl_slice subscription_id, const char *code, struct kl_slice message) {
+static void queue_error(
+    struct kl_live_client *c, struct kl_slice subscription_id, const char *code, struct kl_slice message, int group) {
     struct kl_buf b;
     kl_buf_init(&b, 0);
-    kl_live__encode_error(&b, subscription_id, code, message);
+    kl_live__encode_error(&b, subscription_id, code, message, group);
     kl_live__output_append(c, kl_live__frame_of(&b), true);
     kl_buf_deinit(&b);
+}
+
+void kl_live_client_error(
+    struct kl_live_client *c, struct kl_slice subscription_id, const char *code, struct kl_slice message) {
+    queue_error(c, subscription_id, code, message, -1);
+}
+
+void kl_live__output_failure(struct kl_live_client *c, struct kl_slice subscription_id, const struct kl_err *err) {
+    int group = err->rc == KL_E_WRONG_GROUP ? (int)err->detail : -1;
+    queue_error(c, subscription_id, kl_live__error_code(err->rc), kl_slice_str(err->msg), group);
 }
 
 void kl_live__output_set_moved(struct kl_live_client *c) {

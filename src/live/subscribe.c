@@ -134,7 +134,8 @@ static struct kl_live__sub *bind_sub(
     }
     if (rc != KL_OK) {
         kl_log_if_internal("live", "subscribe", rc, &err);
-        kl_live_client_error(c, req->id, kl_live__error_code(rc), kl_slice_str(err.msg));
+        err.rc = rc;
+        kl_live__output_failure(c, req->id, &err);
         kl_engine_request_ended(c->hub->live->engine, &(struct kl_request_end){.user = kl_live__client_user(c),
                                                           .address = req->client_ip,
                                                           .path = KL_S("/v1/ws"),

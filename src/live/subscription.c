@@ -199,7 +199,8 @@ void kl_live__sub_fail(struct kl_live__sub *s, const struct kl_err *err) {
         kl_live__output_set_moved(s->client);
     }
     kl_log_if_internal("live", "subscription", err->rc, err);
-    kl_live__sub_end(s, kl_live__error_code(err->rc), kl_slice_str(err->msg));
+    kl_live__output_failure(s->client, kl_live__sub_id(s), err);
+    kl_live__sub_end(s, NULL, KL_SLICE_NONE);
 }
 
 struct kl_live__sub *kl_live__sub_find(const struct kl_live_client *c, struct kl_slice id) {

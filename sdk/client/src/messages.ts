@@ -983,6 +983,8 @@ export interface LiveError {
   sqlstate: string;
   /** A human-readable description of the error. */
   message: string;
+  /** With the code `WRONG_GROUP`, the Raft group that owns the data. Subscribe again at `/g/N/v1/ws`. */
+  group?: number;
 }
 
 /** Confirms that all changes committed before the `sync` arrived have been sent. */

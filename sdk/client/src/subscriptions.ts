@@ -139,9 +139,9 @@ export function createConnection(
   }
 
   /** Resumes a subscription in another group. The delay gives that group time to apply the move of the shard. */
-  async function redirect(shared: Shared, group?: string): Promise<void> {
+  async function redirect(shared: Shared, group?: number): Promise<void> {
     const pinned = { ...options, prefix: `/g/${group}`, onConnect: undefined, onDisconnect: undefined };
-    const socket = group ? (groupSockets[group] ??= addSocket(createSocket, pinned)) : main;
+    const socket = group === undefined ? main : (groupSockets[group] ??= addSocket(createSocket, pinned));
     detach(shared);
     if (shared.ack) {
       notifyAll(shared, { type: 'reconnecting' });
@@ -184,8 +184,7 @@ export function createConnection(
       return;
     }
     if (message.type === 'error' && message.code === 'WRONG_GROUP' && shared.redirects++ < MAX_REDIRECTS) {
-      // The error has no field for the group. Its text names the owner first, unless the shard is still moving.
-      redirecting = redirect(shared, /group (\d+)/.exec(message.message)?.[1]);
+      redirecting = redirect(shared, message.group);
     } else if (message.type === 'error') {
       end(shared, new KalamError(message.code, message.message, { sqlstate: message.sqlstate }));
     } else if (message.type === 'subscription_ack') {

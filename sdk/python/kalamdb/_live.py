@@ -6,7 +6,6 @@ application, so a slow application skips intermediate results, and no queue grow
 
 import asyncio
 import random
-import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Generic
@@ -119,9 +118,8 @@ class AsyncWatch(Generic[Model]):
             raise KalamError("INVALID_CREDENTIALS", message["message"], status=401)
         if message["type"] == "error":
             has_moved = message["code"] == "WRONG_GROUP"
-            # Only the text of this error names the group.
-            if has_moved and (owner := re.search(r"belongs to group (\d+)", message["message"])):
-                self._prefix = f"/g/{owner[1]}"
+            if "group" in message:
+                self._prefix = f"/g/{message['group']}"
             raise KalamError(message["code"], message["message"], message.get("sqlstate"), retryable=has_moved)
         if message["type"] in ("subscription_ack", "initial_data_batch", "change"):
             if self._rows.apply(message):

@@ -119,7 +119,7 @@ describe('shard moves', { concurrency: false }, () => {
     await move(1);
     assert.equal((await own.waitClosed()).code, 1001);
     assert.equal(fieldsOf((await listener.until('E')).at(-1)!).C, '57P01');
-    await delegated.find((m) => m.code === 'WRONG_GROUP');
+    await delegated.find((m) => m.code === 'WRONG_GROUP' && m.group !== undefined);
     await delegated.close();
     await reader.ended;
     await streams.append('log', 'b');

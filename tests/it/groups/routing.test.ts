@@ -184,6 +184,7 @@ describe('routing between groups', { concurrency: false }, () => {
       socket.subscribe('u', "EXECUTE AS USER 'ann' (SELECT id FROM a.u)");
       const [first] = await socket.take(1, 'u');
       assert.equal(first.code ?? first.type, expected);
+      assert.equal(first.group, expected === 'WRONG_GROUP' ? 1 : undefined);
       await socket.close();
     }
   });
