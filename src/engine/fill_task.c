@@ -87,4 +87,4 @@ static enum kl_rc run_fill(struct kl__task *t, struct kl_err *err) {
     return rc;
 }
 
-const struct kl__task_kind kl__fill_task = {KL__FILL_TASK, run_fill};
+const struct kl__task_kind kl__fill_task = {.name = KL__FILL_TASK, .run = run_fill, .is_barrier = true};

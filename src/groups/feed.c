@@ -3,7 +3,8 @@
  *
  *     groups/feed   position u64 | piece u32  ->  the stored pieces from there on, each with a length prefix
  *
- * A request confirms the entries before its position. */
+ * A request confirms the entries before its position. Group 0 retains the newest confirmed entries, because
+ * --cluster-recover can move a group back. The limit is a size, because an outage can last for any time. */
 #include "groups/internal.h"
 #include "log/filter.h"
 
@@ -12,6 +13,7 @@
 #define RETRY_MS 250
 #define ENTRIES_MAX 128
 #define ENTRY_MAX ((size_t)1 << 30)
+#define RETAINED_BYTES ((int64_t)64 << 20)
 #define TRIM_MAX 100000 /* pieces that one commit deletes */
 
 /* ---- in group 0 ---- */
@@ -67,6 +69,42 @@ static enum kl_rc apply_trim(struct kl__cmd *c, struct kl__writer *w, struct kl_
     return KL_OK;
 }
 
+static int64_t piece_bytes(struct kl_iter *it) { return (int64_t)(kl_iter_key(it).len + kl_iter_value(it).len); }
+
+/* Adds the deletions of the oldest entries up to `confirmed` to the batch, and updates *r as if it were committed. */
+static enum kl_rc plan_trim(
+    struct kl_engine *e, uint64_t confirmed, struct kl__retained_feed *r, struct kl_batch *b, struct kl_err *err) {
+    /* The entry after a barrier is included, because a group's work on a task follows the barrier in its log. */
+    uint64_t barrier = kl__has_other_groups(e) ? e->sharding->feed_barrier : confirmed;
+    uint64_t expired = barrier <= confirmed ? KL_MIN(barrier + 1, confirmed) : 0;
+    if (confirmed <= r->trimmed || (confirmed <= r->counted && expired <= r->trimmed && r->bytes <= RETAINED_BYTES)) {
+        return KL_OK;
+    }
+
+    struct kl_key from, to, uncounted;
+    struct kl_iter *it = kl_record_iter(e->options.store, KL_META_FEED, NULL);
+    kl_iter_narrow(it, kl__feed_key(r->trimmed + 1, 0, &from), kl__feed_key(confirmed + 1, 0, &to));
+    if (r->counted < confirmed) {
+        for (kl_iter_seek(it, kl__feed_key(r->counted + 1, 0, &uncounted)); kl_iter_valid(it); kl_iter_next(it)) {
+            r->bytes += piece_bytes(it);
+        }
+        r->counted = confirmed;
+    }
+    r->trimmed = confirmed;
+    for (kl_iter_seek(it, kl_key_view(&from)); kl_iter_valid(it); kl_iter_next(it)) {
+        struct kl_reader key;
+        kl_reader_init(&key, kl_slice_from(kl_iter_key(it), 1));
+        uint64_t position = kl_read_be64(&key);
+        if (kl_batch_count(b) == TRIM_MAX || (position > expired && r->bytes <= RETAINED_BYTES)) {
+            r->trimmed = position - 1;
+            break;
+        }
+        r->bytes -= piece_bytes(it);
+        kl_batch_del(b, KL_CF_META, kl_iter_key(it));
+    }
+    return kl_iter_end(it, KL_OK, err);
+}
+
 /* Deletes single keys, because a range deletion every second would slow down all reads of records. */
 void kl__feed_trim(struct kl_engine *e) {
     struct kl__sharding *map = e->sharding;
@@ -78,26 +116,21 @@ void kl__feed_trim(struct kl_engine *e) {
         }
     }
     pthread_mutex_unlock(&map->lock);
-    if (last <= map->layer->trimmed) {
-        return;
-    }
 
+    struct kl__retained_feed retained = map->layer->retained;
+    if (retained.first_id != e->first_id) {
+        retained = (struct kl__retained_feed){.first_id = e->first_id};
+    }
     struct trim x = {.deletions = kl_batch_new(e->options.store)};
-    struct kl_key from, to;
     struct kl_err err;
-    struct kl_iter *it = kl_record_iter(e->options.store, KL_META_FEED, NULL);
-    kl_iter_narrow(it, kl__feed_key(map->layer->trimmed + 1, 0, &from), kl__feed_key(last + 1, 0, &to));
-    for (kl_iter_seek(it, kl_key_view(&from)); kl_iter_valid(it) && kl_batch_count(x.deletions) < TRIM_MAX;
-         kl_iter_next(it)) {
-        kl_batch_del(x.deletions, KL_CF_META, kl_iter_key(it));
-    }
-    if (kl_iter_end(it, KL_OK, &err) == KL_OK) {
+    enum kl_rc rc = plan_trim(e, last, &retained, x.deletions, &err);
+    while (rc == KL_OK && kl_batch_count(x.deletions) > 0) {
         kl__awaited_init(&x.awaited, e, KL_SHARD_META, apply_trim);
-        if (kl__awaited_end(&x.awaited, kl__cmd_post(&x.awaited.cmd), &err) == KL_OK &&
-            kl_batch_count(x.deletions) < TRIM_MAX) {
-            map->layer->trimmed = last;
-        }
+        rc = kl__awaited_end(&x.awaited, kl__cmd_post(&x.awaited.cmd), &err);
+        kl_batch_clear(x.deletions);
+        rc = rc == KL_OK ? plan_trim(e, last, &retained, x.deletions, &err) : rc;
     }
+    map->layer->retained = rc == KL_OK ? retained : (struct kl__retained_feed){0};
     kl_batch_free(x.deletions);
 }
 
@@ -197,6 +230,7 @@ static enum kl_rc apply_next(struct kl_engine *e, struct kl_err *err) {
     }
     if (rc == KL_OK && at.position > before && (rc = kl_fault_check("groups.feed", err)) == KL_OK) {
         kl__recovery_mark_lost(e, import.batch);
+        kl__recovery_mark_tables(e, import.batch);
         kl__feed_position_put(import.batch, at);
         import.seq = at.seq;
         rc = kl__groups_import(e, &import, err);

@@ -28,12 +28,20 @@ struct kl__tasks {
     struct kl__task_work *first;
 };
 
+/* The confirmed feed entries that the leader of group 0 has not deleted yet (feed.c); directory thread only. */
+struct kl__retained_feed {
+    int64_t first_id; /* identifies the term in which the other fields are valid */
+    uint64_t trimmed; /* the entries up to this position are deleted */
+    uint64_t counted; /* `bytes` is the size of the remaining entries up to this position */
+    int64_t bytes;
+};
+
 struct kl__groups_layer {
     _Atomic bool is_open;           /* kl_groups_start has run */
     _Atomic bool is_registered;     /* group 0 has accepted a report from this node */
     _Atomic int64_t current_ms;     /* the node has all global data from before this monotonic time; 0 if unknown */
     _Atomic bool is_group0_missing; /* the last request for group 0's position failed */
-    uint64_t trimmed;               /* the feed entries up to this position are deleted; directory thread only */
+    struct kl__retained_feed retained;
     struct kl__moves moves;
     /* on the leader of a recovered group 0, the groups that have reported a feed position that it also has */
     _Atomic bool is_verified[KL_RAFT_GROUPS_MAX];
@@ -112,6 +120,8 @@ enum kl_rc kl__recovery_step(struct kl_engine *e, enum kl_rc exchanged, struct k
 void kl__recovery_compare(struct kl_engine *e, uint16_t group, uint64_t position);
 /* Adds records to a feed entry that mark a shard as lost if a recovered group would gain it without its data. */
 void kl__recovery_mark_lost(struct kl_engine *e, struct kl_batch *entry);
+/* Adds a repair record to a feed entry for each table that it defines, if a recovered group has missed the entry. */
+void kl__recovery_mark_tables(struct kl_engine *e, struct kl_batch *entry);
 kl__groups_handler kl__serve_recovered;
 
 /* ---- keys by placement (pull.c) ---- */
@@ -136,7 +146,7 @@ enum kl_rc kl__pull_decode(struct kl_reader *r, struct kl__pull *ret, struct kl_
  * the batch and advances *at, or adds none if there were none for a second. */
 enum kl_rc kl__feed_fetch(
     struct kl_engine *e, struct kl__feed_position *at, uint64_t last, struct kl_batch *out, struct kl_err *err);
-/* Deletes the feed entries that all groups have confirmed. Runs on the leader of group 0. */
+/* Deletes the feed entries that all groups have confirmed, except the newest. Runs on the leader of group 0. */
 void kl__feed_trim(struct kl_engine *e);
 
 /* Works like kl_feed_await, which waits for the rows of shared STREAM tables only with KL_FEED_CATCH_UP (wait.c). */

@@ -4,17 +4,24 @@
  * in a commit that also aborts the group's moves. A node that has this commit therefore has the current shard map. It
  * then restarts, because it has skipped the background work for its shards.
  *
+ * The lost commits may include the entries of an index that the feed then declares ready. The group therefore stores a
+ * repair record for each table whose definition it has missed, and stays suspended until it has rebuilt their indexes.
+ *
  * A recovered group 0 commits no global data until every group has reported a feed position that it also has. If one
  * is ahead, group 0 stays suspended, because new entries would reuse positions, and its shard map may be outdated.
  *
- *     groups/recovered   recoveries u32 | for each user shard: epoch u32 | is lost u8 */
+ *     groups/recovered   recoveries u32 | for each user shard: epoch u32 | is lost u8
+ *     repair record      KL_META_TASK_STATE u8 | 0 u8 | table u32 be  ->  nothing */
 #include "cluster/members.h"
 #include "groups/move_internal.h"
 #include "log/filter.h"
+#include "query/ddl/ddl_groups.h"
 #include "replica/replica.h"
 
 #include <signal.h>
 #include <unistd.h>
+
+static const char repair_prefix[] = {KL_META_TASK_STATE, 0};
 
 uint32_t kl__count_recoveries(struct kl_engine *e) {
     uint32_t incarnation = e->cluster != NULL ? kl_cluster_incarnation(e->cluster).number : 0;
@@ -24,6 +31,24 @@ uint32_t kl__count_recoveries(struct kl_engine *e) {
 static bool is_reconciled(struct kl_engine *e) {
     return !kl__has_other_groups(e) || kl__is_joining(e) ||
            kl__raft_group(e, kl__own_group(e)).n_recoveries >= kl__count_recoveries(e);
+}
+
+/* Reads the key of the first repair record. Returns KL_E_END if there is none. */
+static enum kl_rc find_repair(struct kl_engine *e, struct kl_key *ret, struct kl_err *err) {
+    struct kl_iter *it = kl_record_iter(e->options.store, KL_META_TASK_STATE, NULL);
+    kl_iter_seek_first(it);
+    ret->len = 0;
+    if (kl_iter_valid(it) && kl_slice_starts_with(kl_iter_key(it), kl_slice(repair_prefix, sizeof(repair_prefix)))) {
+        kl_key_append(ret, kl_iter_key(it));
+    }
+    KL_TRY(kl_iter_end(it, KL_OK, err));
+    return ret->len > 0 ? KL_OK : KL_E_END;
+}
+
+static bool is_recovering(struct kl_engine *e) {
+    struct kl_key key;
+    struct kl_err err;
+    return !is_reconciled(e) || (kl__count_recoveries(e) > 0 && find_repair(e, &key, &err) != KL_E_END);
 }
 
 void kl__groups_suspend(struct kl_engine *e, enum kl__suspension reason) {
@@ -36,7 +61,7 @@ void kl__groups_suspend(struct kl_engine *e, enum kl__suspension reason) {
 }
 
 void kl__recovery_check(struct kl_engine *e) {
-    if (e->sharding->suspension == KL__NOT_SUSPENDED && !is_reconciled(e)) {
+    if (e->sharding->suspension == KL__NOT_SUSPENDED && is_recovering(e)) {
         kl__groups_suspend(e, KL__RECOVERING);
     }
 }
@@ -65,6 +90,40 @@ void kl__recovery_mark_lost(struct kl_engine *e, struct kl_batch *entry) {
             kl__shard_placement_put(entry, shard, &now);
         }
     }
+}
+
+void kl__recovery_mark_tables(struct kl_engine *e, struct kl_batch *entry) {
+    for (size_t i = 0, n = is_reconciled(e) ? 0 : kl_batch_count(entry); i < n; i++) {
+        struct kl_op op;
+        kl_batch_op(entry, i, &op);
+        if (op.kind == KL_OP_PUT && kl_op_has_kind(&op, KL_META_TABLE) && op.key.len > sizeof(uint32_t)) {
+            struct kl_key key = {0};
+            kl_key_append(&key, kl_slice(repair_prefix, sizeof(repair_prefix)));
+            kl_key_append(&key, kl_slice(op.key.ptr + 1, sizeof(uint32_t)));
+            kl_batch_put(entry, KL_CF_META, kl_key_view(&key), KL_S(""));
+        }
+    }
+}
+
+static enum kl_rc delete_repair(struct kl_engine *e, struct kl_batch *b, void *key, struct kl_err *err) {
+    kl_batch_del(b, KL_CF_META, kl_key_view(key));
+    return KL_OK;
+}
+
+/* Rebuilds the indexes of each table that has a repair record, and deletes the record. */
+static enum kl_rc repair_tables(struct kl_engine *e, struct kl_err *err) {
+    struct kl_key key;
+    enum kl_rc rc;
+    while ((rc = find_repair(e, &key, err)) == KL_OK) {
+        struct kl_reader r;
+        kl_reader_init(&r, kl_slice_from(kl_key_view(&key), sizeof(repair_prefix)));
+        e->sharding->is_repairing = true;
+        rc = kl__index_rebuild(e, kl_read_be32(&r), err);
+        e->sharding->is_repairing = false;
+        KL_TRY(rc);
+        KL_TRY(kl__groups_change(e, delete_repair, &key, err));
+    }
+    return rc == KL_E_END ? KL_OK : rc;
 }
 
 /* Encodes the shard map. It runs on the writer thread, because the map must not have only a part of an entry. */
@@ -160,8 +219,11 @@ enum kl_rc kl__recovery_step(struct kl_engine *e, enum kl_rc exchanged, struct k
     if (reason == KL__RECOVERING && !is_reconciled(e) && !e->follows) {
         return kl__owns_global_data(e) ? admit_group0(e, err) : send_shards(e, err);
     }
+    if (reason == KL__RECOVERING && is_reconciled(e) && !e->follows) {
+        KL_TRY(repair_tables(e, err));
+    }
     bool is_accepted_again = reason == KL__EXPELLED && exchanged == KL_OK;
-    if (is_accepted_again || (reason == KL__RECOVERING && is_reconciled(e))) {
+    if (is_accepted_again || (reason == KL__RECOVERING && !is_recovering(e))) {
         KL_TRY(kl_store_flush(e->options.store, KL_CF_META, err));
         kl_log_info("groups", "restarting because group %u is no longer suspended", kl__own_group(e));
         kill(getpid(), KL_ENGINE_RESTART);

@@ -49,7 +49,7 @@ static enum kl_rc run_job(struct kl__task *t, struct kl_err *err) {
 }
 
 static const struct kl__task_kind *find_kind(const struct kl_engine *e, struct kl_slice name) {
-    static const struct kl__task_kind whole_job = {"", run_job};
+    static const struct kl__task_kind whole_job = {.name = "", .run = run_job};
     for (size_t i = 0; i < e->registry.n; i++) {
         const struct kl__module *m = e->registry.modules[i];
         for (size_t k = 0; k < KL_LEN(m->tasks) && m->tasks[k] != NULL; k++) {

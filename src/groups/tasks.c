@@ -85,6 +85,7 @@ struct run {
     uint64_t number;
     int64_t first_id; /* identifies the term in which the task began */
     bool has_reported[KL_RAFT_GROUPS_MAX];
+    uint32_t n_recoveries[KL_RAFT_GROUPS_MAX]; /* of each group when it reported */
     struct kl_buf response;
 };
 
@@ -227,6 +228,7 @@ static enum kl_rc await_groups(struct run *x, struct kl_err *err) {
                 return rc;
             } else if (r.ptr != r.end) {
                 x->has_reported[group] = true;
+                x->n_recoveries[group] = kl__raft_group(x->engine, group).n_recoveries;
                 KL_TRY(read_result(x, group, &r, err));
             }
         }
@@ -245,6 +247,16 @@ static enum kl_rc await_groups(struct run *x, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Fails if a group may have lost its work since it reported. */
+static enum kl_rc check_not_recovered(const struct run *x, struct kl_err *err) {
+    for (uint16_t group = 1; group < KL_RAFT_GROUPS_MAX; group++) {
+        if (x->has_reported[group] && kl__raft_group(x->engine, group).n_recoveries > x->n_recoveries[group]) {
+            return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "group %u was recovered while the job was running", group);
+        }
+    }
+    return KL_OK;
+}
+
 /* Implements kl__task_run. */
 static enum kl_rc run_task(struct kl_engine *e, const struct kl__task_request *q, struct kl_err *err) {
     if (!kl__has_other_groups(e) && q->kind != NULL && q->kind->run != NULL) {
@@ -258,6 +270,10 @@ static enum kl_rc run_task(struct kl_engine *e, const struct kl__task_request *q
     KL_TRY(kl__groups_change(e, put_record, &x, err));
     kl_pool_wait_begin();
     enum kl_rc rc = await_groups(&x, err);
+    rc = rc == KL_OK ? check_not_recovered(&x, err) : rc;
+    if (rc == KL_OK && q->kind != NULL && q->kind->is_barrier) {
+        e->sharding->feed_barrier = e->sharding->feed_position;
+    }
     if (!x.has_reported[0]) {
         kl__task_work_stop(e, q->job->id);
     }
@@ -349,7 +365,7 @@ void *kl__tasks_main(void *engine) {
     kl_thread_name("tasks");
     for (; !e->stopping; kl__groups_sleep(e, SWEEP_MS)) {
         kl__task_work_sweep(e);
-        if (e->follows) {
+        if (e->follows || e->sharding->suspension != KL__NOT_SUSPENDED) { /* keeps the repair records of recovery.c */
             continue;
         }
         struct kl_err err = {0};

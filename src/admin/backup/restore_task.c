@@ -164,4 +164,4 @@ static enum kl_rc run_task(struct kl__task *t, struct kl_err *err) {
     return rc;
 }
 
-const struct kl__task_kind kl__restore_task = {.name = "restore", .run = run_task};
+const struct kl__task_kind kl__restore_task = {.name = "restore", .run = run_task, .is_barrier = true};

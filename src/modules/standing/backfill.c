@@ -304,7 +304,7 @@ static enum kl_rc run_cleanup_task(struct kl__task *t, struct kl_err *err) {
     return sweep_users(&(struct backfill){.engine = t->engine, .id = (int64_t)kl_read_le64(&r), .until = &until}, err);
 }
 
-const struct kl__task_kind kl__standing_cleanup_task = {"query_cleanup", run_cleanup_task};
+const struct kl__task_kind kl__standing_cleanup_task = {.name = "query_cleanup", .run = run_cleanup_task};
 
 /* Runs a task on the query in all Raft groups. The caller always ends *ret with kl__task_end. */
 static enum kl_rc run_in_groups(
@@ -461,7 +461,7 @@ static enum kl_rc run_backfill_task(struct kl__task *t, struct kl_err *err) {
     return rc;
 }
 
-const struct kl__task_kind kl__standing_backfill_task = {"query_backfill", run_backfill_task};
+const struct kl__task_kind kl__standing_backfill_task = {.name = "query_backfill", .run = run_backfill_task};
 
 enum kl_rc kl__standing_backfill_query(
     struct kl_engine *e, struct kl__standing_query *q, const struct kl_deadline *until, struct kl_err *err) {

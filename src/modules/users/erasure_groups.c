@@ -82,7 +82,7 @@ static enum kl_rc run_phase(struct kl__task *t, struct kl_err *err) {
     return KL_OK;
 }
 
-const struct kl__task_kind kl__erasure_pass_task = {.name = "erasure_pass", .run = run_phase};
+const struct kl__task_kind kl__erasure_pass_task = {.name = "erasure_pass", .run = run_phase, .is_barrier = true};
 
 /* ---- in group 0 ---- */
 

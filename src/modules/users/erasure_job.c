@@ -488,7 +488,7 @@ static enum kl_rc run_as_owner(struct kl__task *t, struct kl_err *err) {
     return rc;
 }
 
-const struct kl__task_kind kl__erasure_owner_task = {.name = "erasure_owner", .run = run_as_owner};
+const struct kl__task_kind kl__erasure_owner_task = {.name = "erasure_owner", .run = run_as_owner, .is_barrier = true};
 
 /* Commits the owner's totals to the erasure record. */
 static enum kl_rc store_totals(void *ctx, uint16_t group, struct kl_slice result, struct kl_err *err) {

@@ -35,6 +35,7 @@ enum kl_rc kl__wait_for_feed_trim(
     struct kl_key end;
     kl__feed_key(position + 1, 0, &end);
     for (int64_t until_ms = kl_clock_mono_ms() + TRIM_MS; kl_clock_mono_ms() < until_ms; usleep(POLL_MS * 1000)) {
+        e->sharding->feed_barrier = KL_MAX((uint64_t)e->sharding->feed_barrier, position);
         struct kl_iter *it = kl_record_iter(e->options.store, KL_META_FEED, NULL);
         kl_iter_seek_first(it);
         bool remains = kl_iter_valid(it) && kl_slice_cmp(kl_iter_key(it), kl_key_view(&end)) < 0;

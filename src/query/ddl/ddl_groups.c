@@ -68,7 +68,7 @@ static enum kl_rc run_validation(struct kl__task *t, struct kl_err *err) {
     return rc;
 }
 
-const struct kl__task_kind kl__validate_task = {KL__VALIDATE_TASK, run_validation};
+const struct kl__task_kind kl__validate_task = {.name = KL__VALIDATE_TASK, .run = run_validation};
 
 /* ---- in group 0 ---- */
 

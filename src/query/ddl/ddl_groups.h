@@ -16,4 +16,8 @@ enum kl_rc kl__index_build_proposed(struct kl__task *task, struct kl_table *t, u
 /* Fails unless the STREAM table is empty. Its rows expire, so the user only has to wait briefly and retry. */
 enum kl_rc kl__check_stream_is_empty(struct kl_engine *e, struct kl_table *t, struct kl_err *err);
 
+/* Writes any missing entries of a USER table's ready B-tree indexes in this group. Ignores other tables. Blocks, and
+ * returns KL_E_CONSTRAINT if the rows violate a unique index. */
+enum kl_rc kl__index_rebuild(struct kl_engine *e, uint32_t table, struct kl_err *err);
+
 #endif

@@ -321,13 +321,33 @@ enum kl_rc kl__index_build_proposed(struct kl__task *task, struct kl_table *t, u
     return rc;
 }
 
+enum kl_rc kl__index_rebuild(struct kl_engine *e, uint32_t table, struct kl_err *err) {
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
+    const struct kl_table *t = kl_cat_table_by_id(cat, table);
+    enum kl_rc rc = KL_OK;
+    for (size_t i = 0; rc == KL_OK && t != NULL && t->type == KL_TABLE_USER && i < t->n_indexes; i++) {
+        if (t->indexes[i].state == KL_INDEX_BUILDING || t->indexes[i].method == KL_INDEX_HNSW) {
+            continue;
+        }
+        struct build *b = build_new(e);
+        b->table = table;
+        b->index = t->indexes[i].id;
+        rc = refresh_table(b);
+        rc = rc == KL_OK ? fill(b) : rc;
+        *err = b->err;
+        build_free(b);
+    }
+    kl_cat_release(cat);
+    return rc;
+}
+
 static enum kl_rc run_index_task(struct kl__task *t, struct kl_err *err) {
     struct kl_reader r;
     kl_reader_init(&r, t->input);
     return kl__index_build_proposed(t, NULL, kl_read_le32(&r), err);
 }
 
-const struct kl__task_kind kl__index_task = {"create_index", run_index_task};
+const struct kl__task_kind kl__index_task = {.name = "create_index", .run = run_index_task};
 
 static enum kl_rc fill_in_groups(struct build *b) {
     char bytes[8];

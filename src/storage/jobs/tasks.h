@@ -30,6 +30,7 @@ struct kl__task_kind {
      * before kl__task_run. Must be idempotent, and return soon after *kl__job_stop(t->job) becomes true. An error that
      * a leader change causes starts the work again; any other error fails the task. */
     enum kl_rc (*run)(struct kl__task *t, struct kl_err *err);
+    bool is_barrier; /* a group that has lost the work must not recover, so the feed is not retained */
 };
 
 #define KL__TASK_ALL_SHARDS 0

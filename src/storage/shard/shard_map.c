@@ -272,7 +272,8 @@ enum kl__move_stage kl__move_stage(struct kl_engine *e, uint16_t shard) {
 /* ---- fences ---- */
 
 enum kl_rc kl__check_suspension(const struct kl_engine *e, struct kl_err *err) {
-    static const char *const reasons[] = {[KL__RECOVERING] = "it was recovered, and is waiting for the other groups",
+    static const char *const reasons[] = {
+        [KL__RECOVERING] = "it was recovered, and is waiting for the other groups or rebuilding indexes",
         [KL__BEHIND_FEED] = "its recovery lost changes of global data that group 0 can no longer send",
         [KL__DIVERGED] = "its recovery lost commits that other groups have applied",
         [KL__EXPELLED] = "it was removed from the cluster, or replaced by a recovery"};
@@ -286,11 +287,12 @@ enum kl_rc kl__check_suspension(const struct kl_engine *e, struct kl_err *err) {
 }
 
 bool kl__holds_lost_shard(struct kl_engine *e, uint16_t shard) {
-    if (e->sharding->n_lost == 0 || e->sharding->suspension != KL__NOT_SUSPENDED || shard >= e->n_shards) {
+    bool has_lost = e->sharding->n_lost > 0 && e->sharding->suspension == KL__NOT_SUSPENDED;
+    if ((!has_lost && !e->sharding->is_repairing) || shard >= e->n_shards) {
         return false;
     }
     const struct kl__shard_placement p = kl__shard_placement(e, shard);
-    return p.is_lost && p.owner == kl__own_group(e);
+    return (p.is_lost || e->sharding->is_repairing) && p.owner == kl__own_group(e);
 }
 
 /* Sets the error for a shard that this group does not serve. */

@@ -51,10 +51,12 @@ struct kl__sharding {
     /* The store had no copy of the global data at startup. The node serves nothing, and restarts when it has one. */
     bool is_joining;
     _Atomic enum kl__suspension suspension;
+    _Atomic bool is_repairing;      /* the suspended leader is rebuilding indexes */
     _Atomic unsigned n_lost;        /* number of lost shards */
     _Atomic bool has_feed;          /* the next two fields are valid; see feed.h */
     _Atomic uint64_t feed_position; /* the last feed entry in the store */
     _Atomic int64_t feed_seq;       /* the highest _seq of that entry */
+    _Atomic uint64_t feed_barrier;  /* once all groups confirm this entry, it and the earlier ones are not retained */
     int64_t previous_feed_seq;      /* feed_seq before the last commit that changed it; writer thread only */
     struct kl__groups_layer *layer; /* the state of groups/ */
     const struct kl__task_ops *tasks;
@@ -111,7 +113,7 @@ enum kl_rc kl__shard_map_update(struct kl_engine *e, const struct kl_commit *com
 void kl__shard_map_suspend(struct kl_engine *e, enum kl__suspension reason);
 /* Returns KL_E_CLUSTER_UNAVAILABLE with the reason if this node is suspended. */
 enum kl_rc kl__check_suspension(const struct kl_engine *e, struct kl_err *err);
-/* Returns true if this group owns a lost shard. Restores and maintenance may use such a shard, but clients may not. */
+/* Returns true if this group owns a shard that is lost or under repair. Maintenance may use it, but clients may not. */
 bool kl__holds_lost_shard(struct kl_engine *e, uint16_t shard);
 
 /* Waits for e->sharding->changed, for at most `ms`. The caller holds e->sharding->lock. */

@@ -102,9 +102,7 @@ longTest('a group of three is recovered, and receives new members', async (t) =>
 });
 
 longTest('a shard is lost if the recovery has lost its copy', async (t) => {
-  const { cluster, zero, one, root, ann, shard, move } = await start(t);
-  const [two] = await addGroup(cluster);
-  await two.stop(); // group 0 now retains the feed
+  const { zero, one, root, ann, shard, move } = await start(t);
   const rollBack = await saveCopy(one);
   await move(1);
   await rollBack();
@@ -120,13 +118,55 @@ longTest('a recovered group does not serve a shard that it has given away', asyn
   await move(1);
   const rollBack = await saveCopy(one);
   await move(0);
-  const applied = () => root.value('SELECT max(last_applied_log) FROM system.cluster WHERE node_id = 1');
-  const beforeTrim = await applied();
+  await ann.ok('INSERT INTO a.t VALUES (2, 2)');
+  await rollBack();
+  assert.deepEqual(await soon(() => through(one, ann).rows(READ)), [[1], [2]]);
+  await ann.ok('DELETE FROM a.t WHERE id = 1');
   await root.ok('CREATE NAMESPACE b');
+  await move(1);
+  await untilIds(through(one, ann), [2]);
+});
+
+longTest('a recovered group rebuilds the indexes that it has lost', async (t) => {
+  const { one, root, ann, move } = await start(t);
+  await root.ok('CREATE USER TABLE a.u (id INT PRIMARY KEY, x INT, y INT, z INT)');
+  await move(1);
+  await ann.ok('INSERT INTO a.u VALUES (1, 1, 1, 0)');
+  await flush(root, 'a.u');
+  await ann.ok('INSERT INTO a.u VALUES (2, 2, 2, 0)');
+  const rollBack = await saveCopy(one);
+  await soon(() => ann.ok('UPDATE a.u SET z = 2 WHERE id = 2'));
+  await root.ok('CREATE UNIQUE INDEX by_z ON a.u (z)');
+  await root.ok('CREATE INDEX by_x ON a.u (x)');
+  await root.all('BEGIN; CREATE UNIQUE INDEX by_y ON a.u (y); COMMIT');
+  await rollBack();
+
+  await soon(() => assert.match(one.log(), /could not create unique index.*by_z/));
+  await one.restart();
+  await through(one, ann).fail5xx(READ, /group 1 is suspended/);
+  await root.ok('DROP INDEX a.by_z');
+  await untilIds(ann, [1]);
+  for (const id of [1, 2]) {
+    assert.deepEqual(await ann.rows(`SELECT id FROM a.u WHERE x = ${id}`), [[id]]);
+    await ann.fail(`INSERT INTO a.u VALUES (3, 3, ${id}, 3)`, undefined, /by_y/);
+  }
+});
+
+longTest('a group stays suspended if it has missed more than the retained feed', async (t) => {
+  const { one, root, ann, move } = await start(t);
+  await root.ok('CREATE SHARED TABLE a.s (id INT PRIMARY KEY, body TEXT)');
+  await move(1);
+  const rollBack = await saveCopy(one);
+  for (let id = 0; id < 140; id++) {
+    await root.ok(`INSERT INTO a.s VALUES (${id}, repeat('x', 500000))`);
+  }
+  const applied = () => root.value('SELECT max(last_applied_log) FROM system.cluster WHERE node_id = 1');
+  await soon(() => one.root().ok('SELECT count(*) FROM a.s'));
+  const beforeTrim = await applied();
+  await root.ok("INSERT INTO a.s VALUES (-1, repeat('x', 600000))");
   await soon(async () => assert.ok(Number(await applied()) > Number(beforeTrim) + 1));
   await rollBack();
   await soon(() => through(one, ann).fail5xx(READ, /that group 0 can no longer send/));
-  await untilIds(ann, [1]);
 });
 
 longTest('group 0 stays suspended if another group is ahead of it', async (t) => {
