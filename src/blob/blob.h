@@ -138,6 +138,8 @@ void kl_blob_run_probe(struct kl_blob *b, const struct kl_deadline *until, struc
 struct kl_blob_definition {
     const char *id, *type, *base, *credentials, *config;
 };
+/* Returns the storage type for a URL that starts with s3://, gs:// or az://, or NULL. `url` may be NULL. */
+const char *kl_blob_type_of_url(const char *url);
 /* Parses a storage definition into a configuration, whose strings point into `arena` or the definition. The limits are
  * left at 0. Returns KL_E_INVALID_INPUT if the definition is invalid. */
 enum kl_rc kl_blob_read_config(

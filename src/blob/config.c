@@ -57,11 +57,11 @@ static enum kl_rc check_names(
     return KL_OK;
 }
 
-/* Reads the listed members from a JSON object; NULL text counts as an empty object. Other keys are an error unless
+/* Reads the listed members from a JSON object; NULL or "" counts as an empty object. Other keys are an error unless
  * `allow_unknown` is set. */
 static enum kl_rc read_object(const char *text, const char *label, const struct member *members, size_t n,
     bool allow_unknown, struct kl_arena *arena, struct kl_err *err) {
-    struct kl_slice object = kl_slice_str(text ? text : "{}");
+    struct kl_slice object = kl_slice_str(text && text[0] ? text : "{}");
     if (!kl_json_is_document(object)) {
         return kl_fail(err, KL_E_INVALID_INPUT, "%s must be a JSON object", label);
     }
@@ -102,6 +102,16 @@ static enum kl_rc read_options(const char *text, struct kl_arena *arena, struct 
     const struct member all[] = {{"endpoint", &c->endpoint, NULL, false}, {"allow_http", NULL, &c->allow_http, false},
         {"region", &c->region, NULL, false}, {"virtual_hosted_style", NULL, &c->virtual_host, false}};
     return read_object(text, "CONFIG", all, c->type == KL_BLOB_S3 ? 4 : 2, false, arena, err);
+}
+
+const char *kl_blob_type_of_url(const char *url) {
+    static const char *const schemes[][2] = {{"s3://", "s3"}, {"gs://", "gcs"}, {"az://", "azure"}};
+    for (size_t i = 0; url != NULL && i < KL_LEN(schemes); i++) {
+        if (strncmp(url, schemes[i][0], strlen(schemes[i][0])) == 0) {
+            return schemes[i][1];
+        }
+    }
+    return NULL;
 }
 
 enum kl_rc kl_blob_read_config(

@@ -367,8 +367,10 @@ static void remove_orphans(struct full_scan *s, struct kl_blob *local) {
 static enum kl_rc scan_store(struct full_scan *s, struct kl_blob *local, struct kl_err *err) {
     struct kl_engine *e = s->repair->engine;
     struct kl_err ignored;
-    (void)kl_blob_list(
-        local, "", &(struct kl_blob_visitor){add_candidate, s}, &(struct kl_deadline){0, &e->stopping}, &ignored);
+    if (kl__is_local_directory(e, "local")) {
+        (void)kl_blob_list(
+            local, "", &(struct kl_blob_visitor){add_candidate, s}, &(struct kl_deadline){0, &e->stopping}, &ignored);
+    }
     KL_TRY(kl__wait_current(e, err));
     s->snap = kl_snapshot_take(e->options.store);
     enum kl_rc rc = scan_segments(s, err);

@@ -24,8 +24,13 @@ static enum kl_rc copy_file(void *ctx, const struct kl_blob_item *item, struct k
     return rc == KL_E_NOT_FOUND ? kl_blob_put_file(m->to, item->path, file, NULL, err) : rc;
 }
 
-static enum kl_rc open_directory(const char *path, struct kl_blob **ret, struct kl_err *err) {
-    const struct kl_blob_definition definition = {.id = "local", .type = "filesystem", .base = path};
+/* Opens a directory, or a bucket with the configured options. */
+static enum kl_rc open_location(const struct kl_config *c, const char *url, struct kl_blob **ret, struct kl_err *err) {
+    const struct kl_blob_definition definition = {.id = "local",
+        .type = url[0] == '/' ? "filesystem" : kl_blob_type_of_url(url),
+        .base = url,
+        .credentials = c->storage_local_credentials,
+        .config = c->storage_local_config};
     struct kl_blob_config config;
     struct kl_arena arena;
     kl_arena_init(&arena, 0);
@@ -38,7 +43,7 @@ static enum kl_rc open_directory(const char *path, struct kl_blob **ret, struct 
 static int is_link(const char *path, const struct stat *st, int type, struct FTW *at) { return type == FTW_SL; }
 
 /* Copies the files that `to` does not have yet, and removes the directory `from`. */
-static enum kl_rc move_files(const char *from, const char *to, struct kl_err *err) {
+static enum kl_rc move_files(const struct kl_config *c, const char *from, const char *to, struct kl_err *err) {
     if (nftw(from, is_link, OPEN_DIRS_MAX, FTW_PHYS) != 0) {
         kl_fail(err, KL_E_INVALID_INPUT, "cannot move %s, which has a symbolic link or is unreadable", from);
         kl_err_hint(err, "Move its files to storage.local_url yourself, and remove it.");
@@ -47,8 +52,8 @@ static enum kl_rc move_files(const char *from, const char *to, struct kl_err *er
 
     struct move m = {.from = from};
     struct kl_blob *old = NULL;
-    enum kl_rc rc = open_directory(from, &old, err);
-    rc = rc == KL_OK ? open_directory(to, &m.to, err) : rc;
+    enum kl_rc rc = open_location(c, from, &old, err);
+    rc = rc == KL_OK ? open_location(c, to, &m.to, err) : rc;
     rc = rc == KL_OK ? kl_blob_create_marker(m.to, "local", err) : rc;
     rc = rc == KL_OK ? kl_blob_list(old, "", &(struct kl_blob_visitor){copy_file, &m}, NULL, err) : rc;
     kl_blob_close(old);
@@ -76,10 +81,22 @@ static bool is_within(const char *path, const char *dir) {
 enum kl_rc kl_server_check_storage(const struct kl_server *s, struct kl_err *err) {
     const struct kl_config *c = s->config;
     const char *url = c->storage_local_url, *data = c->storage_data_path;
-    if ((url[0] != '\0' && url[0] != '/') || c->storage_local_credentials[0] != '\0' ||
-        c->storage_local_config[0] != '\0') {
-        return kl_fail(err, KL_E_UNSUPPORTED,
-            "storage.local_url must be an absolute path, because buckets and their options are not supported yet");
+    if (kl_blob_type_of_url(url) != NULL) {
+        struct kl_blob *bucket = NULL;
+        enum kl_rc rc = open_location(c, url, &bucket, err);
+        kl_blob_close(bucket);
+        if (rc != KL_OK) {
+            kl_err_prefix(err, "storage.local_url");
+        }
+        return rc;
+    }
+    if (url[0] != '\0' && url[0] != '/') {
+        return kl_fail(
+            err, KL_E_INVALID_INPUT, "storage.local_url must be an absolute path, or start with s3://, gs:// or az://");
+    }
+    if (c->storage_local_credentials[0] != '\0' || c->storage_local_config[0] != '\0') {
+        return kl_fail(err, KL_E_INVALID_INPUT,
+            "storage.local_credentials and storage.local_config require a bucket in storage.local_url");
     }
     if (url[0] != '\0' && !kl_path_exists(url)) {
         return kl_fail(err, KL_E_NOT_FOUND, "storage.local_url: the directory %s does not exist", url);
@@ -92,18 +109,19 @@ enum kl_rc kl_server_check_storage(const struct kl_server *s, struct kl_err *err
 
 enum kl_rc kl_server_locate_storage(struct kl_server *s, bool may_move, struct kl_err *err) {
     const char *url = s->config->storage_local_url;
-    if (url[0] != '/' || (!may_move && kl_path_exists(s->storage_dir))) {
+    if (url[0] == '\0' || (!may_move && kl_path_exists(s->storage_dir))) {
         return KL_OK;
     }
     KL_TRY(kl_server_check_storage(s, err));
-    kl_autofree char *dir = realpath(url, NULL);
-    if (dir == NULL) {
+    bool is_bucket = url[0] != '/';
+    kl_autofree char *dir = is_bucket ? NULL : realpath(url, NULL);
+    if (dir == NULL && !is_bucket) {
         return kl_fail(err, KL_E_IO, "storage.local_url: cannot resolve the path %s", url);
     }
     if (kl_path_exists(s->storage_dir)) {
-        KL_TRY(move_files(s->storage_dir, dir, err));
+        KL_TRY(move_files(s->config, s->storage_dir, is_bucket ? url : dir, err));
     }
     free(s->storage_dir);
-    s->storage_dir = kl_xstrdup(dir);
+    s->storage_dir = is_bucket ? NULL : kl_xstrdup(dir);
     return KL_OK;
 }

@@ -540,6 +540,9 @@ static enum kl_rc check(struct kl_server *s, struct kl_err *err) {
         .cache_dir_bytes = (uint64_t)s->config->storage_cache_bytes,
         .master_key = s->master_key,
         .user_keys = s->user_keys,
+        .sharding = {.local_url = s->config->storage_local_url,
+            .local_credentials = s->config->storage_local_credentials,
+            .local_config = s->config->storage_local_config},
         .credentials_secret = s->config->storage_credentials_secret};
     KL_TRY(kl_engine_check(&o, &r, err));
     KL_TRY(print_digest(s->store, err));

@@ -5,6 +5,7 @@
 #include "catalog/sequence.h"
 #include "sql/bind/routine.h"
 #include "storage/archive/archive.h"
+#include "storage/scan/storages.h"
 #include "system/system_internal.h"
 
 /* Counts the tables of a namespace that the session may query. */
@@ -340,12 +341,13 @@ static void put_json_or_null(struct kl__sys *r, const char *json) {
 static void put_storages(struct kl__sys *r) {
     for (size_t i = 0; i < kl_cat_n_storages(r->cat); i++) {
         const struct kl_storage *s = kl_cat_storage_at(r->cat, i);
+        const struct kl_blob_definition d = kl__storage_definition(r->engine, s);
         bool admin = r->session->role >= KL_ROLE_DBA;
         kl__sys_copy(r, KL_T_TEXT, kl_slice_str(s->id));
         kl__sys_copy(r, KL_T_TEXT, kl_slice_str(s->name));
         kl__sys_optional(r, KL_T_TEXT, kl_slice_str(s->description));
-        kl__sys_copy(r, KL_T_TEXT, kl_slice_str(s->type));
-        kl__sys_copy(r, KL_T_TEXT, kl_slice_str(s->base_directory[0] != '\0' ? s->base_directory : "storage"));
+        kl__sys_copy(r, KL_T_TEXT, kl_slice_str(d.type));
+        kl__sys_copy(r, KL_T_TEXT, kl_slice_str(kl__is_local_directory(r->engine, s->id) ? "storage" : d.base));
         put_json_or_null(r, s->credentials != NULL ? "\"***\"" : NULL); /* credentials are always masked */
         put_json_or_null(r, admin ? s->config : NULL);
         kl__sys_copy(r, KL_T_TEXT, kl_slice_str(s->shared_template));

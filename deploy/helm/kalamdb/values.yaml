@@ -1,6 +1,6 @@
 # docs/operating/cluster-kubernetes.md describes how to install and scale the cluster.
 
-# The number of Raft groups. More than one requires `sharding` and `sharedClaim`.
+# The number of Raft groups. More than one requires `sharding`, and `sharedClaim` or `localUrl`.
 groups: 1
 # The number of servers in each group: 3, or 1 without fault tolerance. It cannot be changed later.
 replicas: 3
@@ -8,6 +8,9 @@ replicas: 3
 sharding: false
 # An existing ReadWriteMany PersistentVolumeClaim for archived rows and uploaded files (storage.local_url).
 sharedClaim: ""
+# A bucket instead of that claim, such as s3://bucket/prefix. It can be set only at installation. Pass its credentials as
+# KALAMDB_STORAGE_LOCAL_CREDENTIALS in `env`, and its region or endpoint as storage.local_config in `settings`.
+localUrl: ""
 
 image: kalamdb:latest
 imagePullPolicy: IfNotPresent

@@ -73,7 +73,7 @@ static enum kl_rc location_in_storage(const struct kl_engine *e, const struct kl
     if (path.len == 0) {
         return kl_fail(err, KL_E_INVALID_INPUT, "a backup in storage \"%s\" requires a non-empty path", s->id);
     }
-    if (strcmp(s->type, "filesystem") == 0) {
+    if (kl__storage_is_directory(e, s)) {
         dir = kl_xprintf("%s/%.*s", kl__storage_base(e, s), KL_FMT(path));
         enum kl_rc rc = kl_backup_path(rules, kl_slice_str(dir), ret, err);
         free(dir);

@@ -240,8 +240,9 @@ static enum kl_rc open_link(struct kl_engine *e, const struct kl_file_address *a
 
 /* ---- storages ---- */
 
-enum kl_rc kl__translate_storage_error(const char *storage_id, enum kl_rc rc, struct kl_err *err) {
-    bool is_unavailable = (rc == KL_E_IO || rc == KL_E_TIMEOUT) && strcmp(storage_id, "local") != 0;
+enum kl_rc kl__translate_storage_error(const struct kl__open_storage *storage, enum kl_rc rc, struct kl_err *err) {
+    bool is_local = kl__archive_is_filesystem(storage) && strcmp(kl__archive_id(storage), "local") == 0;
+    bool is_unavailable = (rc == KL_E_IO || rc == KL_E_TIMEOUT) && !is_local;
     if (rc == KL_E_PERMISSION_DENIED || rc == KL_E_INVALID_CREDENTIALS) {
         /* Report an I/O error, because the storage rejected the server's credentials, not the user's. */
         return err->rc = KL_E_IO;
@@ -313,7 +314,7 @@ enum kl_rc kl_engine_file_read(struct kl_open_file *f, uint64_t offset, size_t l
     if (f->reader != NULL) {
         enum kl_rc rc = kl__upload_read(f->reader, (struct kl_crypto_range){offset, length}, out, until, err);
         kl_pool_wait_end();
-        return kl__translate_storage_error(f->about.storage_id.ptr, rc, err);
+        return kl__translate_storage_error(f->storage, rc, err);
     }
     enum kl_rc rc = kl_blob_get(kl__archive_blob(f->storage), f->about.path.ptr, &range, out, until, err);
     kl_pool_wait_end();
@@ -322,7 +323,7 @@ enum kl_rc kl_engine_file_read(struct kl_open_file *f, uint64_t offset, size_t l
             f->about.storage_id.ptr);
     }
     return rc == KL_OK ? check_content(f, offset, kl_slice(out->data + before, length), err)
-                       : kl__translate_storage_error(f->about.storage_id.ptr, rc, err);
+                       : kl__translate_storage_error(f->storage, rc, err);
 }
 
 void kl_engine_file_close(struct kl_engine *e, struct kl_open_file *f) {

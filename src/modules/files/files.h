@@ -76,8 +76,8 @@ void kl_engine_file_close(struct kl_engine *e, struct kl_open_file *f);
 void kl__files_collect_garbage(struct kl_engine *e);
 
 /* Translates a storage error for the client and returns the new code. An I/O error or timeout of any storage other than
- * `local` is logged in detail and becomes the retryable KL_E_OVERLOADED. Rejected storage credentials become KL_E_IO.
- * For use within this directory. */
-enum kl_rc kl__translate_storage_error(const char *storage_id, enum kl_rc rc, struct kl_err *err);
+ * a `local` directory is logged in detail and becomes the retryable KL_E_OVERLOADED. Rejected storage credentials
+ * become KL_E_IO. For use within this directory. */
+enum kl_rc kl__translate_storage_error(const struct kl__open_storage *storage, enum kl_rc rc, struct kl_err *err);
 
 #endif

@@ -424,7 +424,7 @@ static enum kl_rc put_content(
     KL_TRY(check_record(e, x, f->id, err));
     KL_TRY(kl__archive_open(e, f->storage_id.ptr, &o, err));
     enum kl_rc rc = kl_blob_move_file(kl__archive_blob(o), f->path.ptr, from, &until, err);
-    rc = kl__translate_storage_error(f->storage_id.ptr, rc, err);
+    rc = kl__translate_storage_error(o, rc, err);
     rc = rc == KL_OK ? kl__replicate_file(e, o, f->path.ptr, x->cancelled, err) : rc;
     if (rc == KL_OK && x->user.len > 0 && kl__is_erased_since(e, x->user, x->begun_ns)) {
         kl_blob_delete(kl__archive_blob(o), f->path.ptr, NULL, &ignored);

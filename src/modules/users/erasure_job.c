@@ -411,7 +411,8 @@ static enum kl_rc empty_storages(
             const struct kl_storage *s = kl_cat_storage_at(cat, i);
             struct kl_err storage_err;
             kl_err_clear(&storage_err);
-            enum kl_rc one = (strcmp(s->type, "filesystem") != 0) == remote ? empty_storage(x, s, &storage_err) : KL_OK;
+            enum kl_rc one =
+                kl__storage_is_directory(x->engine, s) != remote ? empty_storage(x, s, &storage_err) : KL_OK;
             if (one != KL_OK) {
                 append_storage(left, kl_slice_str(s->id));
             }

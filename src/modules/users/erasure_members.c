@@ -59,7 +59,7 @@ static enum kl_rc empty_local_storages(
     for (size_t i = 0; i < kl_cat_n_storages(cat); i++) {
         const struct kl_storage *s = kl_cat_storage_at(cat, i);
         struct kl_err later;
-        if (strcmp(s->type, "filesystem") != 0) {
+        if (!kl__storage_is_directory(e, s)) {
             continue;
         }
         enum kl_rc one = kl__archive_remove_user(e, s, user, &until, rc == KL_OK ? err : &later);

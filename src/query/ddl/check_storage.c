@@ -41,7 +41,7 @@ static enum kl_rc compare_file(const struct file_check *l, const struct kl_segme
         return kl_fail(err, KL_E_CORRUPT, "segment %s: the file has %llu bytes, not %llu", s->path,
             (unsigned long long)(size - 1), (unsigned long long)s->bytes);
     }
-    if (strcmp(l->storage->type, "filesystem") != 0) {
+    if (!kl__storage_is_directory(l->engine, l->storage)) {
         return KL_OK;
     }
     snprintf(path, sizeof(path), "%s/%s", kl__storage_base(l->engine, l->storage), s->path);

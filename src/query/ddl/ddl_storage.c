@@ -153,11 +153,7 @@ static enum kl_rc probe_groups(struct kl__ddl *d, struct kl_storage s, struct kl
 static enum kl_rc probe_storage(
     struct kl__ddl *d, const struct kl_storage *s, struct kl_blob_probe *ret, struct kl_err *err) {
     const struct kl_engine *e = d->run->engine;
-    const struct kl_blob_definition texts = {.id = s->id,
-        .type = s->type,
-        .base = kl__storage_base(e, s),
-        .credentials = s->credentials,
-        .config = s->config};
+    const struct kl_blob_definition texts = kl__storage_definition(e, s);
     const struct kl_deadline until = probe_deadline(d);
     struct kl_blob_config c;
     struct kl_blob *b;
@@ -215,6 +211,11 @@ static enum kl_rc prepare_altered(struct kl__ddl *d, const struct kl_storage *ol
     struct kl_storage *s = &d->storage, merged;
     if (old == NULL) {
         return kl_fail(err, KL_E_NOT_FOUND, "Storage '%s' not found", s->id);
+    }
+    if (!is_remote(old) && !kl__storage_is_directory(d->run->engine, old) &&
+        (s->credentials != NULL || s->config != NULL)) {
+        return kl_fail(err, KL_E_UNSUPPORTED,
+            "storage \"local\" uses the settings storage.local_credentials and storage.local_config");
     }
     s->type = old->type;
     merged = *old;

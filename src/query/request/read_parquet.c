@@ -16,6 +16,7 @@
 
 #include "crypto/object.h"
 #include "storage/index/vector.h"
+#include "storage/scan/storages.h"
 #include "storage/shard/owner_key.h"
 
 #include <stdio.h>
@@ -256,7 +257,7 @@ static enum kl_rc choose_segments(struct rewrite *w, const struct kl__partition 
             return KL_OK;
         }
         rows += list[i].rows;
-        copied += strcmp(list[i].storage_id, "local") != 0 ? list[i].bytes : 0;
+        copied += kl__is_local_directory(p->engine, list[i].storage_id) ? 0 : list[i].bytes;
         list[n_chosen++] = list[i];
     }
     *ret = rows >= KL__DIRECT_ROWS && copied <= p->engine->options.cache_dir_bytes ? list : NULL;

@@ -341,7 +341,7 @@ void kl__archive_drop_copy(struct kl_engine *e, const char *storage_id, const ch
     struct stat st;
     hash_location(storage_id, path, location_hash);
     pthread_mutex_lock(&c->lock);
-    DIR *dir = c->dir != NULL && strcmp(storage_id, "local") != 0 ? opendir(c->dir) : NULL;
+    DIR *dir = c->dir != NULL && !kl__is_local_directory(e, storage_id) ? opendir(c->dir) : NULL;
     while (dir != NULL && (en = readdir(dir)) != NULL) {
         if (strncmp(en->d_name, location_hash, LOCATION_HASH_LEN) == 0 &&
             fstatat(dirfd(dir), en->d_name, &st, AT_SYMLINK_NOFOLLOW) == 0 &&
@@ -408,7 +408,7 @@ enum kl_rc kl__file_cache_prune(struct kl_engine *e, struct kl_err *err) {
 
 enum kl_rc kl__segment_file(struct kl_engine *e, const struct kl_segment *s, const struct kl_deadline *until,
     char path[KL__SEGMENT_PATH_BYTES], struct kl_err *err) {
-    if (strcmp(s->storage_id, "local") == 0) {
+    if (kl__is_local_directory(e, s->storage_id)) {
         snprintf(path, KL__SEGMENT_PATH_BYTES, "%s/%s", e->options.storage_dir, s->path);
         const struct kl__stored_file file = kl__file_of_segment(s);
         return e->cluster == NULL || kl_path_exists(path) ? KL_OK : kl__replica_ensure(e, &file, until, err);
@@ -453,7 +453,7 @@ void kl__segment_file_done(struct kl_engine *e, const char *path) {
 enum kl_rc kl__segment_file_verified(struct kl_engine *e, const struct kl_segment *s, const struct kl_deadline *until,
     char path[KL__SEGMENT_PATH_BYTES], struct kl_err *err) {
     KL_TRY(kl__segment_file(e, s, until, path, err));
-    if (strcmp(s->storage_id, "local") != 0) {
+    if (!kl__is_local_directory(e, s->storage_id)) {
         return KL_OK; /* cached copies have already been verified */
     }
     struct kl__file_cache *c = e->archive.cold->file_cache;

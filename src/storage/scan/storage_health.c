@@ -71,7 +71,7 @@ static enum kl_rc probe_storage(
         .deadline_ns = kl_clock_mono_ns() + PROBE_TIMEOUT_MS * 1000000LL, .cancelled = &e->stopping};
     struct kl__open_storage *open;
     uint64_t bytes;
-    if (strcmp(s->type, "filesystem") == 0) {
+    if (kl__storage_is_directory(e, s)) {
         char inside[PATH_MAX];
         const char *base = kl__storage_base(e, s);
         snprintf(inside, sizeof(inside), "%s/.", base); /* "/." makes the check fail for a regular file */
@@ -116,7 +116,7 @@ void kl__storage_health_check(struct kl_engine *e) {
     bool all = h->rounds++ % REMOTE_ROUNDS == 0;
     for (size_t i = 0; i < kl_cat_n_storages(cat) && !e->stopping; i++) {
         const struct kl_storage *s = kl_cat_storage_at(cat, i);
-        bool due = all || strcmp(s->type, "filesystem") == 0 || find_failing(h, s->id) != NULL;
+        bool due = all || kl__storage_is_directory(e, s) || find_failing(h, s->id) != NULL;
         struct kl_err err;
         kl_err_clear(&err);
         if (due && probe_storage(e, cat, s, &err) != KL_OK) {

@@ -132,7 +132,7 @@ void kl__storages_mark(struct kl_engine *e) {
     for (size_t i = 0; i < kl_cat_n_storages(cat) && !e->stopping; i++) {
         const struct kl_storage *s = kl_cat_storage_at(cat, i);
         struct kl_err err;
-        bool is_filesystem = strcmp(s->type, "filesystem") == 0 && kl__storage_base(e, s) != NULL;
+        bool is_filesystem = kl__storage_is_directory(e, s) && kl__storage_base(e, s) != NULL;
         kl_err_clear(&err);
         if (is_filesystem && !was_marked(e, s->id) && mark_storage(e, s->id, &err) != KL_OK && !e->stopping) {
             kl_log_warn(TARGET, "storage \"%s\" cannot be used yet: %s", s->id, err.msg);

@@ -81,7 +81,7 @@ static char *address_of(const struct kl_engine *e, const struct kl_storage *s) {
     if (base == NULL) {
         return NULL;
     }
-    if (strcmp(s->type, "filesystem") == 0) {
+    if (kl__storage_is_directory(e, s)) {
         char *dir = realpath(base, NULL);
         if (dir != NULL && strcmp(dir, "/") == 0) {
             dir[0] = '\0'; /* paths below the root add their own leading slash */
@@ -89,7 +89,7 @@ static char *address_of(const struct kl_engine *e, const struct kl_storage *s) {
         return dir;
     }
     const char *scheme = strstr(base, "://");
-    char *address = kl_xprintf("%s:%s", s->type, scheme != NULL ? scheme + 3 : base);
+    char *address = kl_xprintf("%s:%s", kl__storage_definition(e, s).type, scheme != NULL ? scheme + 3 : base);
     for (size_t n = strlen(address); n > 0 && address[n - 1] == '/'; n--) {
         address[n - 1] = '\0';
     }
@@ -139,7 +139,7 @@ bool kl__storage_path_is_reserved(
     }
     char *address = kl_xprintf("%s/%s", base, path);
     bool reserved = is_reserved_name(path) || storages_cover(e, cat, address) ||
-                    (strcmp(s->type, "filesystem") == 0 && is_protected(e, address));
+                    (kl__storage_is_directory(e, s) && is_protected(e, address));
     free(address);
     free(base);
     return reserved;

@@ -30,18 +30,34 @@ struct kl__archive {
 
 /* ---- opening storages ---- */
 
+bool kl__is_local_directory(const struct kl_engine *e, const char *id) {
+    return strcmp(id, "local") == 0 && (e->options.storage_dir != NULL || e->options.sharding.local_url == NULL);
+}
+
+struct kl_blob_definition kl__storage_definition(const struct kl_engine *e, const struct kl_storage *s) {
+    struct kl_blob_definition d = {s->id, s->type, s->base_directory, s->credentials, s->config};
+    if (kl__is_local_directory(e, s->id)) {
+        d.base = d.base == NULL || d.base[0] == '\0' ? e->options.storage_dir : d.base;
+    } else if (strcmp(s->id, "local") == 0) {
+        d.base = e->options.sharding.local_url;
+        d.type = kl_blob_type_of_url(d.base);
+        d.credentials = e->options.sharding.local_credentials;
+        d.config = e->options.sharding.local_config;
+    }
+    return d;
+}
+
+bool kl__storage_is_directory(const struct kl_engine *e, const struct kl_storage *s) {
+    return strcmp(kl__storage_definition(e, s).type, "filesystem") == 0;
+}
+
 const char *kl__storage_base(const struct kl_engine *e, const struct kl_storage *s) {
-    bool local = strcmp(s->id, "local") == 0 && (s->base_directory == NULL || s->base_directory[0] == '\0');
-    return local ? e->options.storage_dir : s->base_directory;
+    return kl__storage_definition(e, s).base;
 }
 
 /* Decrypts the storage's credentials, parses its configuration, and opens an object store client for it. */
 static enum kl_rc open_blob(struct kl_engine *e, const struct kl_storage *s, struct kl_blob **ret, struct kl_err *err) {
-    struct kl_blob_definition definition = {.id = s->id,
-        .type = s->type,
-        .base = kl__storage_base(e, s),
-        .credentials = s->credentials,
-        .config = s->config};
+    struct kl_blob_definition definition = kl__storage_definition(e, s);
     struct kl_blob_config c;
     struct kl_arena arena;
     enum kl_rc rc = KL_OK;
@@ -133,7 +149,7 @@ enum kl_rc kl__archive_open(struct kl_engine *e, const char *id, struct kl__open
         if (rc == KL_OK) {
             o = kl_xcalloc(1, sizeof(*o));
             *o = (struct kl__open_storage){
-                a->open, kl_xstrdup(id), s->updated_us, 2, true, blob, strcmp(s->type, "filesystem") == 0, false};
+                a->open, kl_xstrdup(id), s->updated_us, 2, true, blob, kl__storage_is_directory(e, s), false};
             a->open = o;
         }
     }

@@ -72,6 +72,12 @@ void kl__file_cache_free(struct kl__file_cache *c);
 bool kl__storage_path_is_reserved(
     const struct kl_engine *e, const struct kl_cat *cat, const struct kl_storage *s, const char *path);
 
+/* Returns the location and options of a storage. If `local` is a bucket, they come from the server's settings. */
+struct kl_blob_definition kl__storage_definition(const struct kl_engine *e, const struct kl_storage *s);
+/* Returns true if the storage is a directory. The catalog's type does not show this for `local`. */
+bool kl__storage_is_directory(const struct kl_engine *e, const struct kl_storage *s);
+/* Returns true if the id is `local` and that storage is not a bucket. Its files are then read without the cache. */
+bool kl__is_local_directory(const struct kl_engine *e, const char *id);
 /* Returns the storage's base directory or URL. For `local`, this defaults to the server's storage directory. */
 const char *kl__storage_base(const struct kl_engine *e, const struct kl_storage *s);
 /* Sets *ret to the id of the storage that receives a partition's new files. This is the user's storage if the table

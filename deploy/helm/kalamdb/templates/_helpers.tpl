@@ -27,6 +27,8 @@ cluster.sharding = {{ .Values.sharding }}
 {{- $defaults := dict "cluster.auto_rebalance" .Values.sharding }}
 {{- if .Values.sharedClaim }}
 storage.local_url = "/shared"
+{{- else if .Values.localUrl }}
+storage.local_url = {{ quote .Values.localUrl }}
 {{- end }}
 {{- range $name, $value := mergeOverwrite $defaults .Values.settings }}
 {{ $name }} = {{ toRawJson $value }}

@@ -6,12 +6,18 @@
 {{- if not (has (int .Values.replicas) (list 1 3)) }}
   {{- fail "replicas must be 1 or 3" }}
 {{- end }}
-{{- if and (gt $groups 1) (not (and .Values.sharding .Values.sharedClaim)) }}
-  {{- fail "more than one group requires sharding=true and sharedClaim" }}
+{{- if and (gt $groups 1) (not (and .Values.sharding (or .Values.sharedClaim .Values.localUrl))) }}
+  {{- fail "more than one group requires sharding=true and sharedClaim or localUrl" }}
+{{- end }}
+{{- if and .Values.localUrl (or .Values.sharedClaim (not (regexMatch "^(s3|gs|az)://" .Values.localUrl))) }}
+  {{- fail "localUrl must start with s3://, gs:// or az://, and cannot be combined with sharedClaim" }}
 {{- end }}
 {{- with (lookup "v1" "ConfigMap" .Release.Namespace .Release.Name).data }}
   {{- if ne (int .replicas) (int $.Values.replicas) }}
     {{- fail (printf "replicas cannot be changed from %s" .replicas) }}
+  {{- end }}
+  {{- if ne (.localUrl | default "") ($.Values.localUrl | default "") }}
+    {{- fail "localUrl cannot be changed after the installation" }}
   {{- end }}
   {{- if and .sharedClaim (not $.Values.sharedClaim) }}
     {{- fail (printf "sharedClaim cannot be removed, because %s has the database's files" .sharedClaim) }}

@@ -7,6 +7,7 @@ data:
   # checks.yaml compares the next upgrade with these values.
   replicas: {{ quote .Values.replicas }}
   sharedClaim: {{ quote .Values.sharedClaim }}
+  localUrl: {{ .Values.localUrl | default "" | quote }}
 {{- if not .Values.existingSecret }}
 {{- $old := (lookup "v1" "Secret" .Release.Namespace .Release.Name).data | default dict }}
 ---
