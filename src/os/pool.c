@@ -13,7 +13,7 @@
  * A pool with spare threads also has a monitor thread, which checks the workers every few milliseconds while they are
  * busy. It ends time slices, starts spare threads, and lowers the priority of workers with long-running tasks. A thread
  * cannot raise its priority again, so such a worker exits after its task and the monitor replaces it. The monitor
- * sleeps while no worker is busy. It is woken when a task starts, a worker exits, or a new task finds no idle worker.
+ * sleeps while no worker is busy. It is woken when a task starts, a worker exits, or a new task cannot start.
  *
  * A pool must not be freed by one of its own tasks. */
 #include "os/internal.h"
@@ -26,7 +26,8 @@
 #include <unistd.h>
 
 #define CHECK_INTERVAL_NS 5000000
-#define IDLE_CHECKS 50 /* number of idle checks after which the monitor sleeps until it is woken */
+#define SLOW_INTERVAL_NS 100000000 /* used if only old tasks run, such as those that hold a connection */
+#define IDLE_CHECKS 50             /* number of checks without a new or queued task after which the monitor sleeps */
 #define SLICE_NS 10000000
 #define LONG_NS 100000000 /* CPU time after which a task's thread gets a lower priority */
 #define LONG_NICE 5
@@ -58,6 +59,7 @@ struct kl_pool {
     pthread_t monitor;
     pthread_cond_t monitor_wakeup; /* wakes the monitor */
     bool has_monitor, sleeping;
+    int checks_left; /* until the monitor sleeps */
 };
 
 static _Thread_local void *thread_state;
@@ -133,6 +135,7 @@ static void run_task(struct worker *w, struct kl_task *t, struct kl_os__lane *la
     w->running = true;
     w->since_ns = now_ns();
     w->cpu_ns = 0;
+    p->checks_left = IDLE_CHECKS;
     wake_monitor(p);
     if (p->tasks.count > 0 && p->slots_used < p->options.threads) {
         wake_worker(p);
@@ -157,6 +160,9 @@ static void work(struct worker *w) {
         if (t) {
             run_task(w, t, lane);
         } else {
+            if (p->tasks.count > 0) {
+                wake_monitor(p); /* it must end a time slice */
+            }
             w->idle = true;
             pthread_cond_wait(&w->wakeup, &p->lock);
             w->idle = false;
@@ -266,20 +272,19 @@ static void check_workers(struct kl_pool *p) {
 /* Runs the monitor thread until the pool is closed and has finished all tasks. */
 static void *monitor_main(void *arg) {
     struct kl_pool *p = arg;
-    int checks_left = 0;
     kl_thread_name(p->name);
     pthread_mutex_lock(&p->lock);
     while (!p->closed || p->tasks.count > 0 || p->busy > 0) {
-        checks_left = p->busy > 0 || p->tasks.count > 0 ? IDLE_CHECKS : checks_left - 1;
-        if (checks_left > 0) {
-            int64_t at = now_ns() + CHECK_INTERVAL_NS;
+        p->checks_left = p->tasks.count > 0 ? IDLE_CHECKS : KL_MAX(p->checks_left - 1, 0);
+        p->sleeping = p->checks_left == 0;
+        if (!p->sleeping || p->busy > 0) {
+            int64_t at = now_ns() + (p->sleeping ? SLOW_INTERVAL_NS : CHECK_INTERVAL_NS);
             struct timespec until = {.tv_sec = at / 1000000000, .tv_nsec = at % 1000000000};
             pthread_cond_timedwait(&p->monitor_wakeup, &p->lock, &until);
         } else {
-            p->sleeping = true;
             pthread_cond_wait(&p->monitor_wakeup, &p->lock);
-            p->sleeping = false;
         }
+        p->sleeping = false;
         check_workers(p);
     }
     pthread_mutex_unlock(&p->lock);
@@ -365,11 +370,10 @@ static bool ensure_threads(struct kl_pool *p) {
     return p->started > 0;
 }
 
-/* Wakes a worker for a new task. If the pool is at its concurrency limit, the monitor thread's next check handles the
- * task. If no worker is idle, one may be about to exit or may have failed to restart, so this wakes the monitor, which
- * may be asleep. The caller holds the lock. */
+/* Wakes a worker for a new task. If the pool is at its concurrency limit or no worker is idle, wakes the monitor, which
+ * ends time slices and starts workers. The caller holds the lock. */
 static void wake_for_task(struct kl_pool *p) {
-    if (p->slots_used < p->options.threads && !wake_worker(p)) {
+    if (p->slots_used >= p->options.threads || !wake_worker(p)) {
         wake_monitor(p);
     }
 }
