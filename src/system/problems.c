@@ -89,6 +89,8 @@ static const struct {
     [KL_PROBLEM_KEYRING_FAILED] = {"keyring_failed", true,
         "Make the keyring's location available, or move it with ALTER ENCRYPTION SET KEYRING. If a user is "
         "erased only there, erase that user again, or delete the named file to restore its keys."},
+    [KL_PROBLEM_SHARDS_LOST] = {"shards_lost", true,
+        "Run RESTORE SHARDS, or discard their data with CLUSTER RESET SHARD."},
 };
 
 const char *kl_problem_name(enum kl_problem_kind k) { return kinds[k].name; }
@@ -503,6 +505,16 @@ static void check_servers(struct checker *l) {
     }
 }
 
+static void check_lost_shards(struct checker *l) {
+    unsigned n = kl__is_sharded(l->engine) ? l->engine->sharding->n_lost : 0;
+    if (n > 0) {
+        kl_buf_printf(&l->message, "%u shard(s) are lost, and their users cannot be served", n);
+        kl_buf_puts(&l->sql, "SELECT * FROM system.shards WHERE state = 'lost'");
+        kl_buf_puts(&l->page, "cluster");
+        report(l, KL_PROBLEM_SHARDS_LOST, KL_S("shards"), 0);
+    }
+}
+
 /* ---- connectors ---- */
 
 static void report_connector(struct checker *l, enum kl_problem_kind kind, const char *name, int64_t since_us) {
@@ -618,6 +630,7 @@ void kl_engine_problems(struct kl_engine *e, kl_visit_problem *visit, void *ctx)
     check_majority(&l);
     check_servers(&l);
     check_raft_groups(&l);
+    check_lost_shards(&l);
     check_encryption(&l);
     check_clients(&l);
     kl_cat_release(l.cat);

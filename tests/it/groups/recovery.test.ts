@@ -108,6 +108,7 @@ longTest('a shard is lost if the recovery has lost its copy', async (t) => {
   await rollBack();
   await soon(() => ann.fail5xx(READ, LOST));
   assert.deepEqual(await root.rows("SELECT shard_id FROM system.shards WHERE state = 'lost'"), [[shard]]);
+  assert.match(String(await root.rows('SELECT * FROM system.problems')), /shards_lost/);
   runSection(zero, 'Reset a lost shard', { 7: String(shard) });
   await untilIds(ann, []);
   await ann.ok('INSERT INTO a.t (n) VALUES (1)');
