@@ -2,12 +2,14 @@
 # cluster.sh: runs a cluster of three servers on this machine, on ports 8080 to 8082. Ctrl-C stops them. Their data is
 # kept in DATA (./data/cluster), and is used again at the next start.
 # cluster.sh 2: starts only server 2, for example after it was killed.
-# With RAFT_GROUPS=2, runs a sharded cluster of two groups with three servers each.
+# With RAFT_GROUPS=2, runs a sharded cluster of two groups with three servers each. Later runs remember the number.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 data=${DATA:-./data/cluster}
 mkdir -p "$data"
-count=$((3 * ${RAFT_GROUPS:-1}))
+groups=${RAFT_GROUPS:-$(cat "$data/groups" 2>/dev/null || echo 1)}
+echo "$groups" >"$data/groups"
+count=$((3 * groups))
 server=build/release/kalamdb-server
 if [ ! -s "$data/secret" ]; then
     (umask 077 && od -An -N32 -tx1 /dev/urandom | tr -d ' \n' >"$data/secret")
@@ -65,9 +67,9 @@ A cluster of $count servers is starting. To connect, run this in another termina
 
 Every server accepts reads and writes. To try a failover, kill the leader, repeat the query, and restart that server:
 
-  kill -9 ${pids[0]}    # server 1, port 8080    scripts/cluster.sh 1
-  kill -9 ${pids[1]}    # server 2, port 8081    scripts/cluster.sh 2
-  kill -9 ${pids[2]}    # server 3, port 8082    scripts/cluster.sh 3
+$(for id in $(seq "$count"); do
+    echo "  kill -9 ${pids[id - 1]}    # server $id, port $(port "$id")    scripts/cluster.sh $id"
+done)
 
 Press Ctrl-C to stop all servers.
 

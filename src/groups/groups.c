@@ -109,11 +109,15 @@ void kl_groups_start(struct kl_engine *e, const struct kl_cluster_peer *seeds, s
 
 /* ---- the module ---- */
 
+/* Creates the layer. Rejects a node that would write files which the other groups cannot read. */
 static enum kl_rc start(struct kl_engine *e, struct kl_err *err) {
     e->sharding->layer = kl_xcalloc(1, sizeof(*e->sharding->layer));
     e->sharding->tasks = &kl__group_tasks;
     pthread_mutex_init(&e->sharding->layer->tasks.lock, NULL);
     kl__relay_cond_init(&e->sharding->layer->tasks.done);
+    if (kl__has_other_groups(e) && kl_slice_str(e->options.sharding.local_url).len == 0) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "storage.local_url must be set in a cluster with several groups");
+    }
     if (e->options.sharding.enable) {
         kl__timer_add(e, kl__sharding_apply_setting, POLL_MS, POLL_MS, KL__ON_LEADER);
     }

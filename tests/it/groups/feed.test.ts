@@ -7,7 +7,7 @@ import { awaitJob, jobOf } from '../lib/cold.js';
 import { addGroup, launchGroup, type Sharded, startGroups, stopGroups, untilActive } from '../lib/groups.js';
 import { Client } from '../lib/http.js';
 import { eventually, sleep } from '../lib/random.js';
-import type { Server } from '../lib/server.js';
+import { makeStorageDir, type Server } from '../lib/server.js';
 import { Socket } from '../lib/ws.js';
 
 const SCHEMA = `CREATE NAMESPACE a; CREATE SHARED TABLE a.s (id INT PRIMARY KEY, body TEXT);
@@ -134,7 +134,7 @@ describe('groups of one node', { concurrency: false }, () => {
   });
 
   test('a group with its own storage does not become active, and cannot change its number', async () => {
-    const [node] = await launchGroup(cluster, 2, 1, { config: { 'storage.local_url': '' } });
+    const [node] = await launchGroup(cluster, 2, 1, { config: { 'storage.local_url': makeStorageDir() } });
     await untilLogged(node, /do not share the location of storage .*local/);
     assert.equal(await first.root().value('SELECT status FROM system.raft_groups WHERE group_id = 2'), 'joining');
     await node.stop();

@@ -53,3 +53,13 @@ test('a group cannot join without the same master key', async () => {
   assert.deepEqual(await cluster.groups[0][0].root().rows('SELECT group_id::int FROM system.raft_groups'), [[0]]);
   await stopGroups(cluster);
 });
+
+test('a node of a cluster with several groups does not start without storage.local_url', async (t) => {
+  const cluster = await startGroups([1, 1]);
+  t.after(() => stopGroups(cluster));
+  const [[zero]] = cluster.groups;
+  zero.configure({ 'storage.local_url': '' });
+  await assert.rejects(zero.restart(), /storage.local_url must be set/);
+  zero.configure(cluster.config);
+  await zero.start();
+});
