@@ -449,7 +449,7 @@ static void job_deinit(struct job *j) {
 
 /* Runs a backup job. */
 static enum kl_rc run_backup(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
-    struct kl__backup_location location;
+    struct kl__backup_location location = {0};
     __attribute__((cleanup(job_deinit))) struct job j;
     job_init(&j, e, job, &location.rules);
     KL_TRY(kl__backup_location(e, &location, err));
@@ -488,7 +488,7 @@ static enum kl_rc run_part(struct kl__task *t, struct kl_err *err) {
     if (kl__owns_global_data(t->engine)) {
         return KL_OK;
     }
-    struct kl__backup_location location;
+    struct kl__backup_location location = {0};
     __attribute__((cleanup(job_deinit))) struct job j;
     struct kl_reader input;
     bool has_part = false;
