@@ -97,6 +97,7 @@ enum kl_rc kl_sql_execute_as(struct kl_slice stmt, struct kl_params params, stru
             err, KL_E_INVALID_INPUT, kl_sql__here(&p), "EXECUTE AS must be followed by USER or ALL USERS");
     }
     KL_TRY(parse_user(&p, &user));
+    (void)kl_sql__take(&p, "strict"); /* it takes effect in kl_sql_split */
     KL_TRY(parse_body(&p, AS_USER, &inner));
     *ret_user = user;
     *ret_inner = inner;

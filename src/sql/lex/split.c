@@ -2,10 +2,12 @@
  *
  * A statement extends from its first token to its last. Comments and white space around it are dropped, and those
  * inside it are kept. A semicolon inside the parentheses of EXECUTE AS USER does not end the statement, so that the
- * parser for that statement can report a specific error. Neither does one in the BEGIN ATOMIC body of a function. */
+ * parser for that statement can report a specific error. Neither does one in the BEGIN ATOMIC body of a function.
+ * EXECUTE AS USER name STRICT extends to the end of the text, so the wrapped SQL cannot start another statement. */
 #include "sql/lex/lex.h"
 
 #define MAX_BYTES 1048576
+#define STRICT_POSITION 5 /* in the tokens of EXECUTE AS USER name STRICT */
 
 struct splitter {
     struct kl_lexer scan;
@@ -71,8 +73,8 @@ static void skip_atomic_body(struct kl_lexer *scan) {
 static enum kl_rc split(struct splitter *s, struct kl_err *err) {
     struct kl_tok t;
     const char *first = NULL, *last = NULL;
-    bool wrapper = false;
-    size_t depth = 0;
+    bool wrapper = false, strict = false;
+    size_t depth = 0, n_tokens = 0;
     for (;;) {
         kl_sql__scan(&s->scan, &t);
         if (t.kind == KL_TOK_BAD && (t.flags & (KL_TOK_OPEN_COMMENT | KL_TOK_OPEN_QUOTE))) {
@@ -82,7 +84,7 @@ static enum kl_rc split(struct splitter *s, struct kl_err *err) {
             }
             return kl_fail_at(err, KL_E_BATCH_PARSE, at, "Unterminated quoted string in SQL batch");
         }
-        if (t.kind == KL_TOK_END || (t.punct == ';' && !(wrapper && depth > 0))) {
+        if (t.kind == KL_TOK_END || (t.punct == ';' && !strict && !(wrapper && depth > 0))) {
             if (first) {
                 KL_TRY(push(s, first, last, err));
             }
@@ -90,7 +92,7 @@ static enum kl_rc split(struct splitter *s, struct kl_err *err) {
                 return KL_OK;
             }
             first = NULL;
-            depth = 0;
+            depth = n_tokens = 0;
             continue;
         }
         if (!first) {
@@ -105,6 +107,8 @@ static enum kl_rc split(struct splitter *s, struct kl_err *err) {
         last = t.text.ptr + t.text.len;
         if (!wrapper) {
             last = kl_sql__scan_plain(&s->scan, last);
+        } else if (++n_tokens == STRICT_POSITION && depth == 0) {
+            strict = kl_slice_ieq_str(t.text, "strict");
         }
     }
 }
