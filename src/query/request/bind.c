@@ -10,6 +10,7 @@
 #include "query/request/all_users.h"
 #include "query/request/connector_hook.h"
 #include "query/request/function_call.h"
+#include "query/request/migration.h"
 #include "query/request/run.h"
 #include "sql/plan/plan_cache.h"
 #include "sql/settings/settings.h"
@@ -263,6 +264,9 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
     rc = kl__check_locking_clause(s, r->err);
     if (rc == KL_OK && users != KL_USERS_OWN) {
         rc = kl__all_users_check(r, s, r->err);
+    }
+    if (rc == KL_OK && (rc = kl__migration_check_marked(r, s, r->err)) != KL_OK) {
+        shift_position(r, s);
     }
     if (rc == KL_OK && policy_table != NULL) {
         rc = check_row_security(&s->session, s->bound.plan, policy_table, r->request->arena, r->err);

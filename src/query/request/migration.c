@@ -300,6 +300,46 @@ enum kl_rc kl__migration_check(struct kl__run *r, const struct kl__stmt *s, stru
     return rc;
 }
 
+/* ---- requests that are marked as migrations ---- */
+
+/* `kalam migrate` ends its requests with this comment. It is part of the text, so that it is forwarded with them. */
+#define MARKER KL_S("/* kalam: migration */")
+
+/* Returns a permanent USER table of the plan or of a query inside it, or NULL. `p` may be NULL. */
+static const struct kl_table *find_user_table(const struct kl_plan *p) {
+    const struct kl_table *t;
+    if (p == NULL) {
+        return NULL;
+    }
+    for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
+        if (t->type == KL_TABLE_USER && kl_table_has_owners(t) && t->per_user == NULL) {
+            return t;
+        }
+    }
+    return find_user_table(kl__is_dml(p) ? p->write->query : p->query);
+}
+
+enum kl_rc kl__migration_check_marked(const struct kl__run *r, const struct kl__stmt *s, struct kl_err *err) {
+    const struct kl_slice sql = r->request->n_parts > 0 ? r->request->parts[0].sql : KL_SLICE_NONE;
+    if (sql.len < MARKER.len || !kl_slice_eq(kl_slice_from(sql, sql.len - MARKER.len), MARKER)) {
+        return KL_OK;
+    }
+    const struct kl_plan *p = s->bound.plan;
+    bool uses_rows = kl__is_dml(p) || p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_DUCK || p->kind == KL_PLAN_COPY ||
+                     p->kind == KL_PLAN_COPY_TO || (p->kind == KL_PLAN_CREATE_TABLE_AS && p->with_data);
+    bool names_users = s->all_users || s->inner.ptr != s->text.text.ptr;
+    const struct kl_table *t = uses_rows && !names_users ? find_user_table(p) : NULL;
+    if (t == NULL) {
+        return KL_OK;
+    }
+    kl_fail_at(
+        err, KL_E_UNSUPPORTED, 1, "the migration would use only your own rows of USER table %s", t->qualified.ptr);
+    kl_err_hint(err,
+        "Wrap the statement in EXECUTE AS ALL USERS (...), or in EXECUTE AS USER for one user, outside any "
+        "DO block or function.");
+    return KL_E_UNSUPPORTED;
+}
+
 /* ---- the notice that other users' rows were not affected ---- */
 
 bool kl__write_may_need_notice(const struct kl__write *x) {

@@ -12,6 +12,10 @@ enum kl_rc kl__migration_check(struct kl__run *r, const struct kl__stmt *s, stru
  * kl__migration_check even though no transaction is open. */
 bool kl__migration_spans_request(const struct kl__run *r, const struct kl__stmt *s);
 
+/* Returns KL_E_UNSUPPORTED if the request is marked as a migration, and the plan of `s` uses the rows of a USER table
+ * without EXECUTE AS. Called on any thread that binds the statement. */
+enum kl_rc kl__migration_check_marked(const struct kl__run *r, const struct kl__stmt *s, struct kl_err *err);
+
 /* Returns true if x is an administrator's UPDATE or DELETE that has matched no row of a USER table, so its result may
  * need a notice that other users' rows were not affected. */
 bool kl__write_may_need_notice(const struct kl__write *x);
