@@ -12,6 +12,8 @@
 #define WAIT_MS 60000    /* default time to wait for another runner's step */
 #define POLL_MS 200
 
+/* Ends each request, so that the server rejects statements that skip other users' rows (query/request/migration.c). */
+#define MARKER "\n/* kalam: migration */"
 #define CREATE_LEDGER                                                                                                  \
     "CREATE SHARED TABLE IF NOT EXISTS dba.migrations (version BIGINT PRIMARY KEY, name TEXT NOT NULL, "               \
     "checksum TEXT NOT NULL, steps INT NOT NULL, running_since TIMESTAMP, applied_at TIMESTAMP, "                      \
@@ -111,9 +113,9 @@ static bool apply_transaction(struct runner *r, const struct kl_migration *m) {
         m->n_steps);
     size_t prefix = sql.len, position = r->applied;
     kl_buf_slice(&sql, kl_buf_view(&m->text));
-    kl_buf_puts(&sql, "\n;COMMIT");
+    kl_buf_puts(&sql, "\n;COMMIT" MARKER);
 
-    bool ok = kl_migrate__check_partitions(r->cli, m, kl_buf_view(&m->text));
+    bool ok = true;
     for (int attempt = 1; ok && r->applied == position; attempt++) {
         struct kl_reply reply = {0};
         struct kl_err err = {0};
@@ -156,8 +158,7 @@ static bool finish_step(struct runner *r, const struct kl_migration *m, bool don
 static bool apply_step(struct runner *r, const struct kl_migration *m) {
     const struct kl_split_part *step = &m->steps[r->steps];
     kl_autofree char *checksum = kl_migrate__checksum(m, 0);
-    if (!kl_migrate__check_partitions(r->cli, m, step->text) ||
-        kl_project__execute(r->cli, INSERT_ROW "(%" PRId64 ", '%s', '%s', 0, NULL) ON CONFLICT DO NOTHING", m->version,
+    if (kl_project__execute(r->cli, INSERT_ROW "(%" PRId64 ", '%s', '%s', 0, NULL) ON CONFLICT DO NOTHING", m->version,
             m->name, checksum) < 0) {
         return false;
     }
@@ -170,7 +171,11 @@ static bool apply_step(struct runner *r, const struct kl_migration *m) {
 
     struct kl_reply reply = {0};
     struct kl_err err = {0};
-    bool replied = kl_project__ok(r->cli, kl_cli__query(r->cli, step->text, &reply, &err), &err);
+    struct kl_buf sql = {0};
+    kl_buf_slice(&sql, step->text);
+    kl_buf_puts(&sql, MARKER);
+    bool replied = kl_project__ok(r->cli, kl_cli__query(r->cli, kl_buf_view(&sql), &reply, &err), &err);
+    kl_buf_deinit(&sql);
     bool done = replied && !reply.failed;
     /* After a timeout or a cancellation, the statement's job may continue. */
     bool unknown = !replied || reply.http_status >= 500 || has_state(&reply, "40003") || has_state(&reply, "57014");
@@ -266,7 +271,6 @@ static bool resolve(struct kl_cli *cli, bool done) {
 
 bool kl_project__migrate(struct kl_cli *cli, const struct kl_project *project) {
     const struct kl_project_options *o = &cli->options.project;
-    struct kl_err err = {0};
     if (o->n_words > 0 && strcmp(o->words[0], "new") == 0) {
         return kl_migrate__new(cli, o->words[1]);
     }
@@ -280,6 +284,6 @@ bool kl_project__migrate(struct kl_cli *cli, const struct kl_project *project) {
         kl_local_server_stop(&server);
         return ok;
     }
-    return kl_project__ok(cli, kl_cli__connect(cli, &err), &err) &&
-           (o->n_words == 0 || resolve(cli, strcmp(o->words[1], "done") == 0)) && kl_migrate__apply(cli);
+    return kl_project__connect(cli) && (o->n_words == 0 || resolve(cli, strcmp(o->words[1], "done") == 0)) &&
+           kl_migrate__apply(cli);
 }

@@ -1,11 +1,11 @@
-/* Detects two mistakes in migrations: statements that skip other users' rows, and changes that break older clients. */
+/* Compares the schemas before and after a migration, to detect changes that break older clients. */
 #include "cli/project.h"
 #include "cli/types.h"
 
 #include <stdlib.h>
 
-static void add_object(json_t *schema, char *name, const char *kind, json_t *columns) {
-    json_object_set_new(schema, name, json_pack("{ssso}", "kind", kind, "columns", columns));
+static void add_object(json_t *schema, char *name, json_t *columns) {
+    json_object_set_new(schema, name, columns);
     free(name);
 }
 
@@ -22,85 +22,16 @@ json_t *kl_migrate__schema(struct kl_cli *cli) {
         }
         json_decref(list);
         char *name = kl_xprintf("%s.%s", kl_project__text(row, "namespace_id"), kl_project__text(row, "table_name"));
-        add_object(schema, name, kl_project__text(row, "table_type"), columns);
+        add_object(schema, name, columns);
     }
     json_array_foreach(functions, i, row) {
         char *name = kl_xprintf("%s.%s()", kl_project__text(row, "namespace_id"), kl_project__text(row, "name"));
-        add_object(schema, name, "function", json_object());
+        add_object(schema, name, json_object());
     }
     json_decref(tables);
     json_decref(functions);
     return schema;
 }
-
-/* ---- statements on USER tables ---- */
-
-static bool is_one_of(struct kl_slice token, const char *const *words) {
-    while (*words != NULL && !kl_slice_ieq_str(token, *words)) {
-        words++;
-    }
-    return *words != NULL;
-}
-
-static struct kl_slice unquote(struct kl_slice name) {
-    return name.len >= 2 && name.ptr[0] == '"' ? kl_slice(name.ptr + 1, name.len - 2) : name;
-}
-
-static bool is_user_table(json_t *schema, struct kl_slice ns, struct kl_slice table) {
-    ns = kl_slice_ieq_str(unquote(ns), "public") ? KL_S("default") : unquote(ns);
-    kl_autofree char *wanted = kl_xprintf("%.*s.%.*s", KL_FMT(ns), KL_FMT(unquote(table)));
-    const char *name;
-    json_t *object;
-    json_object_foreach(schema, name, object) {
-        if (strcasecmp(name, wanted) == 0) {
-            return strcmp(kl_project__text(object, "kind"), "user") == 0;
-        }
-    }
-    return false;
-}
-
-/* Returns the first name of a USER table in the statement that `sql` starts with, or NULL if there is none. */
-static const char *find_user_table(json_t *schema, struct kl_slice sql) {
-    static const char *const before_table[] = {"from", "join", "into", "update", "truncate", "table", "using", NULL};
-    size_t pos = 0;
-    struct kl_slice previous = KL_SLICE_NONE, token = kl_cli__next_token(sql, &pos);
-    while (token.len > 0 && !kl_slice_eq_str(token, ";")) {
-        struct kl_slice next = kl_cli__next_token(sql, &pos);
-        if (kl_slice_eq_str(token, ".") && is_user_table(schema, previous, next)) {
-            return previous.ptr;
-        }
-        if (is_one_of(previous, before_table) && !kl_slice_eq_str(next, ".") &&
-            is_user_table(schema, KL_S("default"), token)) {
-            return token.ptr;
-        }
-        previous = token;
-        token = next;
-    }
-    return NULL;
-}
-
-bool kl_migrate__check_partitions(struct kl_cli *cli, const struct kl_migration *m, struct kl_slice sql) {
-    static const char *const writes[] = {"insert", "update", "delete", "truncate", "with", NULL};
-    json_t *schema = NULL;
-    const char *table = NULL;
-    size_t start = kl_cli__statement_at(sql, 0, 1);
-    for (; start != SIZE_MAX && table == NULL; start = kl_cli__statement_at(sql, start, 2)) {
-        size_t pos = start;
-        if (is_one_of(kl_cli__next_token(sql, &pos), writes)) {
-            schema = schema != NULL ? schema : kl_migrate__schema(cli);
-            if (schema == NULL) {
-                return false;
-            }
-            table = find_user_table(schema, kl_slice_from(sql, start));
-        }
-    }
-    json_decref(schema);
-    return table == NULL || kl_migrate__fail_at(cli, m, (size_t)(table - m->text.data),
-                                "the statement would use only your own rows of a USER table",
-                                "Wrap it in EXECUTE AS ALL USERS (...), or in EXECUTE AS USER for one user.");
-}
-
-/* ---- breaking changes ---- */
 
 static bool is_nullable(const json_t *column) { return json_is_true(json_object_get(column, "is_nullable")); }
 
@@ -125,10 +56,9 @@ static const char *column_change(const json_t *old, const json_t *now) {
 size_t kl_migrate__compare(struct kl_cli *cli, json_t *before, json_t *after) {
     size_t count = 0;
     const char *name, *column;
-    json_t *object, *definition;
-    json_object_foreach(before, name, object) {
-        json_t *old = json_object_get(object, "columns");
-        json_t *now = json_object_get(json_object_get(after, name), "columns");
+    json_t *old, *definition;
+    json_object_foreach(before, name, old) {
+        json_t *now = json_object_get(after, name);
         if (now == NULL) {
             kl_project__log(cli, "breaking", "%s was dropped or renamed", name);
             count++;

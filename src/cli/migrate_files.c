@@ -64,6 +64,11 @@ static bool list_files(struct kl_migrations *list, struct kl_cli *cli) {
         }
     }
     globfree(&found);
+    if (ok && glob(DIRECTORY "/[0-9]*/*.[sS][qQ][lL]", 0, NULL, &found) == 0) {
+        const char *hint = "Move it to a file such as " DIRECTORY "/0001_add_notes.sql.";
+        ok = kl_project__fail(cli, hint, "migration %s is in a subdirectory", found.gl_pathv[0]);
+        globfree(&found);
+    }
 
     qsort(list->files, list->n, sizeof(*list->files), by_version);
     for (size_t i = 1; ok && i < list->n; i++) {
@@ -78,12 +83,17 @@ static bool list_files(struct kl_migrations *list, struct kl_cli *cli) {
 
 /* Reads the directives in the comments before the first statement. */
 static bool read_directives(struct kl_cli *cli, struct kl_migration *m) {
-    const struct kl_slice marker = KL_S("-- kalam:");
     const char *at = m->text.data, *end = m->steps[0].text.ptr;
-    while ((at = memmem(at, (size_t)(end - at), marker.ptr, marker.len)) != NULL) {
-        at += marker.len;
+    while ((at = memmem(at, (size_t)(end - at), "--", 2)) != NULL) {
+        at += 2;
         const char *newline = memchr(at, '\n', (size_t)(end - at));
-        struct kl_slice word = kl_slice_trim(kl_slice(at, (size_t)((newline != NULL ? newline : end) - at)));
+        struct kl_slice line = kl_slice_trim(kl_slice(at, (size_t)((newline != NULL ? newline : end) - at)));
+        const char *colon = memchr(line.ptr, ':', line.len);
+        size_t n = colon != NULL ? (size_t)(colon - line.ptr) : 0;
+        if (!kl_slice_ieq_str(kl_slice_trim(kl_slice_head(line, n)), "kalam")) {
+            continue;
+        }
+        struct kl_slice word = kl_slice_trim(kl_slice_from(line, n + 1));
         if (kl_slice_eq_str(word, "no-transaction")) {
             m->no_transaction = true;
         } else if (kl_slice_eq_str(word, "allow-breaking")) {

@@ -89,12 +89,9 @@ bool kl_migrate__fail_at(
 bool kl_migrate__new(struct kl_cli *cli, const char *name);
 
 /* ---- migrate_check.c ---- */
-/* Returns an object that maps each qualified table or function name to {"kind", "columns": {name: definition}}. The
+/* Returns an object that maps each qualified table or function name to its column definitions by name. The
  * caller owns it. Returns NULL after reporting an error. */
 json_t *kl_migrate__schema(struct kl_cli *cli);
-/* Reports an error and returns false if `sql`, a part of `m`, would change or copy only the caller's rows of an
- * existing USER table. */
-bool kl_migrate__check_partitions(struct kl_cli *cli, const struct kl_migration *m, struct kl_slice sql);
 /* Prints the differences between two schemas that can break existing clients, and returns their number. */
 size_t kl_migrate__compare(struct kl_cli *cli, json_t *before, json_t *after);
 
@@ -103,6 +100,9 @@ size_t kl_migrate__compare(struct kl_cli *cli, json_t *before, json_t *after);
 bool kl_migrate__apply(struct kl_cli *cli);
 /* Runs `kalam migrate` and its subcommands. */
 bool kl_project__migrate(struct kl_cli *cli, const struct kl_project *project);
+/* Connects to the server that the options name, or else to that of a running `kalam dev`, or else to KALAMDB_URL. The
+ * default address is used only if `kalam dev` has never run in the project. Prints the address. */
+bool kl_project__connect(struct kl_cli *cli);
 /* Runs `kalam init`. */
 bool kl_project__init(struct kl_cli *cli);
 /* Runs `kalam dev` until a signal arrives or a program fails. */

@@ -10,6 +10,8 @@
 
 #define STATE_DIR ".kalam"
 #define SEEDED STATE_DIR "/seeded" /* exists after the seed script has succeeded */
+#define LOCK STATE_DIR "/lock"
+#define URL STATE_DIR "/url" /* address of the server; valid only while LOCK is held */
 #define SELF "/proc/self/exe"
 #define PROGRAMS_MAX (KL_PROJECT_COMMANDS_MAX + 8) /* includes one program per type format, and one for emails */
 #define POLL_MS 200
@@ -137,11 +139,12 @@ static bool supervise(struct dev *d, bool until_done) {
 /* Locks the state directory, and deletes the database if --reset was specified. */
 static enum kl_rc open_state(bool reset, int *ret_lock, struct kl_err *err) {
     KL_TRY(kl_dir_create(STATE_DIR, 0700, err));
-    enum kl_rc rc = kl_file_lock(STATE_DIR "/lock", ret_lock, err);
+    enum kl_rc rc = kl_file_lock(LOCK, ret_lock, err);
     if (rc == KL_E_EXISTS) {
         return kl_fail(err, rc, "kalam dev is already running in this project");
     }
     KL_TRY(rc);
+    unlink(URL);
     if (reset && kl_path_exists(STATE_DIR "/data") && kl_dir_remove(STATE_DIR "/data") != KL_OK) {
         return kl_fail(err, KL_E_IO, "cannot delete " STATE_DIR "/data");
     }
@@ -192,7 +195,9 @@ static bool develop(struct dev *d) {
     setenv("KALAMDB_URL", d->server.url, true);
     setenv("PYTHONUNBUFFERED", "1", false); /* otherwise Python delays its output to a pipe */
     setenv("NO_COLOR", "1", true);          /* escape sequences would be printed literally */
-    if (!kl_migrate__apply(d->cli) || !seed(d)) {
+    struct kl_err err = {0};
+    if (!kl_project__ok(d->cli, kl_file_write_atomic(URL, kl_slice_str(d->server.url), 0644, &err), &err) ||
+        !kl_migrate__apply(d->cli) || !seed(d)) {
         return false;
     }
     if (!start_types(d, false) || !supervise(d, true)) {
@@ -241,4 +246,44 @@ bool kl_project__dev(struct kl_cli *cli, const struct kl_project *project) {
     kl_local_server_stop(&d.server);
     kl_file_unlock(lock);
     return ok;
+}
+
+static bool is_running(void) {
+    struct kl_err ignored = {0};
+    int lock = -1;
+    bool is_locked = kl_file_lock(LOCK, &lock, &ignored) == KL_E_EXISTS;
+    kl_file_unlock(lock);
+    return is_locked;
+}
+
+bool kl_project__connect(struct kl_cli *cli) {
+    struct kl_err err = {0};
+    struct kl_buf url = {0};
+    const char *option = cli->options.url, *variable = getenv("KALAMDB_URL");
+    bool prefers_dev = option == NULL && cli->options.host == NULL && cli->options.port == 0 && kl_path_exists(LOCK);
+    bool uses_dev = prefers_dev && is_running();
+    if (prefers_dev && !uses_dev && (variable == NULL || variable[0] == '\0')) {
+        /* The server on the default port may belong to another project. */
+        const char *hint = "Start it, which also applies the migrations, or specify a server with --url.";
+        return kl_project__fail(cli, hint, "kalam dev is not running in this project");
+    }
+    if (uses_dev) {
+        if (kl_file_read(URL, 256, &url, &err) != KL_OK) {
+            kl_buf_deinit(&url);
+            const char *hint = "Try again in a moment.";
+            return kl_project__fail(cli, hint, "kalam dev has not started its server yet");
+        }
+        kl_buf_putc(&url, '\0');
+        cli->options.url = url.data;
+        unsetenv("KALAMDB_TOKEN"); /* it belongs to the server of KALAMDB_URL */
+    }
+    enum kl_rc rc = kl_cli__connect(cli, &err);
+    cli->options.url = option;
+    kl_buf_deinit(&url);
+    if (rc == KL_OK) {
+        const struct kl_url *at = kl_client_url(cli->client);
+        kl_project__log(
+            cli, "server", "%s://%s%s", at->tls ? "https" : "http", at->authority, uses_dev ? " (kalam dev)" : "");
+    }
+    return kl_project__ok(cli, rc, &err);
 }

@@ -17,6 +17,30 @@
 #define STOP_MS 10000
 #define DEFAULT_PORT 8080
 
+/* Forks, and returns only in the new process. The calling process exits with its status, and terminates the whole
+ * process group if kalam is killed. A parent-death signal alone would reach a shell, but not the shell's children. */
+static void fork_under_guard(void) {
+    sigset_t all, original;
+    sigfillset(&all);
+    sigprocmask(SIG_SETMASK, &all, &original);
+    prctl(PR_SET_PDEATHSIG, SIGUSR1);
+    pid_t parent = getppid(), pid = fork();
+    if (pid == 0) {
+        signal(SIGTERM, SIG_DFL);
+        sigprocmask(SIG_SETMASK, &original, NULL);
+        return;
+    }
+    while (pid > 0 && getppid() == parent) {
+        int status;
+        if (waitpid(pid, &status, WNOHANG) == pid) {
+            _exit(WIFEXITED(status) ? WEXITSTATUS(status) : 128 + WTERMSIG(status));
+        }
+        sigwaitinfo(&all, NULL);
+    }
+    kill(0, SIGTERM);
+    _exit(127);
+}
+
 bool kl_child_start(struct kl_cli *cli, const char *const *argv, bool capture_errors, struct kl_child *ret) {
     int ends[2];
     if (pipe2(ends, O_CLOEXEC) != 0) {
@@ -25,6 +49,7 @@ bool kl_child_start(struct kl_cli *cli, const char *const *argv, bool capture_er
     pid_t pid = fork();
     if (pid == 0) {
         setsid();
+        fork_under_guard();
         prctl(PR_SET_PDEATHSIG, SIGTERM);
         signal(SIGPIPE, SIG_DFL);
         dup2(open("/dev/null", O_RDONLY | O_CLOEXEC), STDIN_FILENO);

@@ -31,7 +31,7 @@ async function race(t: TestContext, server?: Server) {
   const outputs = await Promise.all([1, 2, 3].map(() => p.run('kalam migrate')));
   assert.equal(outputs.join('').match(/^migrate .*sql$/gm)!.length, 11);
   assert.equal(await p.count(), 20);
-  assert.equal(await p.run('kalam migrate'), 'migrate  up to date\n');
+  assert.equal(await p.run('kalam migrate'), `server   ${p.server.url}\nmigrate  up to date\n`);
   return p;
 }
 
@@ -50,7 +50,9 @@ longTest('concurrent runs apply each file once on a sharded cluster', async (t) 
   const constrain = `${COUNT}ALTER TABLE app.notes ALTER body SET NOT NULL;`;
   p.write('migrations/12_required.sql', constrain);
   assert.match(await p.run('kalam migrate', 1), /rolled back/);
-  const fill = "EXECUTE AS USER 'ann' (UPDATE app.notes SET body = '' WHERE id = 1);";
+  const fill = "EXECUTE AS ALL USERS (UPDATE app.notes SET body = '' WHERE id = 1);";
+  p.write('migrations/12_required.sql', `${STEPWISE}DELETE FROM app.notes WHERE true;`);
+  assert.match(await p.run('kalam migrate', 1), /only your own rows/);
   p.write('migrations/12_required.sql', STEPWISE + fill + constrain);
   await p.run('kalam migrate');
   assert.equal(await p.count(), 21);
@@ -71,8 +73,10 @@ test('a failing file changes nothing, and applied files cannot change', async (t
     [`${valid}DELETE FROM "app".Notes WHERE true;`, /only your own rows/],
     [`${STEPWISE}BEGIN; DELETE FROM app.notes WHERE true; COMMIT;`, /only your own rows/],
     [`${STEPWISE}BEGIN; ${valid}`, /does not end/],
+    [`${STEPWISE}DO $$ BEGIN UPDATE app.notes SET body = '' WHERE true; END $$`, /only your own rows/],
     [`${STEPWISE}USE app;`, /cannot contain USE/],
     [`-- kalam: no-transactions\n${valid}`, /unknown directive/],
+    [`--kalam :no-transaction\nBEGIN; ${valid}`, /does not end/],
   ] as const) {
     p.write('migrations/0002_tags.sql', text);
     assert.match(await p.run('kalam migrate', 1), error);
@@ -92,6 +96,45 @@ test('a failing file changes nothing, and applied files cannot change', async (t
 
   const { token } = await p.server.createUser('backend', 'service');
   assert.match(await p.run(`kalam migrate --token ${token}`, 1), /PERMISSION_DENIED/);
+  p.write('migrations/4_prisma/migration.sql', COUNT);
+  assert.match(await p.run('kalam migrate', 1), /is in a subdirectory/);
+});
+
+test("a statement that would skip other users' rows is rejected in any form", async (t) => {
+  const p = await setup(t);
+  p.write(
+    'migrations/2_objects.sql',
+    `CREATE USER TABLE notes (id INT PRIMARY KEY, body TEXT);
+    CREATE VIEW ids AS SELECT id FROM notes;
+    CREATE FUNCTION clear() RETURNS INT LANGUAGE plpgsql AS $$ BEGIN DELETE FROM notes WHERE true; RETURN 1; END $$;`,
+  );
+  for (const sql of [
+    'CREATE USER TABLE app.m (id INT PRIMARY KEY); ' +
+      'EXECUTE AS ALL USERS (INSERT INTO app.m SELECT id FROM notes); DELETE FROM app.m WHERE true',
+    'ALTER TABLE notes RENAME TO old; TRUNCATE old',
+    "UPDATE ONLY notes SET body = '' WHERE true",
+    'INSERT INTO app.counter SELECT x.id, 0 FROM app.counter c, notes x',
+    'DELETE FROM app.counter WHERE id NOT IN (SELECT id FROM ids)',
+    'UPDATE app.counter SET n = (SELECT count(*) FROM notes) WHERE id = 1',
+    'WITH d AS (DELETE FROM notes WHERE true RETURNING id) SELECT * FROM d',
+    'CREATE SHARED TABLE app.copy AS SELECT id FROM notes',
+    "DO $$ BEGIN UPDATE notes SET body = '' WHERE true; END $$",
+    'DO $$ BEGIN IF NOT EXISTS (SELECT 1 FROM app.notes) THEN DROP TABLE app.notes; END IF; END $$',
+    'SELECT clear()',
+  ]) {
+    p.write('migrations/3_fill.sql', COUNT + sql);
+    const output = await p.run('kalam migrate', 1);
+    assert.match(output, /only your own rows/, sql + output);
+    assert.match(output, /3_fill.sql:2/, sql + output);
+  }
+  p.write(
+    'migrations/3_fill.sql',
+    `EXECUTE AS USER 'root' (INSERT INTO notes VALUES (1, ''));
+    DROP TABLE app.notes; CREATE SHARED TABLE app.notes (id INT PRIMARY KEY); INSERT INTO app.notes VALUES (1);
+    WITH d AS (DELETE FROM app.notes WHERE true RETURNING id) UPDATE app.counter SET n = n + 1 FROM d WHERE d.id = 1`,
+  );
+  await p.run('kalam migrate');
+  assert.equal(await p.count(), 1);
 });
 
 test('a no-transaction file continues after a failure, and never repeats an interrupted statement itself', async (t) => {
