@@ -231,6 +231,40 @@ test('messages are processed concurrently, but in order for each key', async () 
   }
 });
 
+test('asUser() adds no parameter, and allows no second statement', async () => {
+  await root.all("CREATE TOPIC work.strict; SELECT pg_notify('work.strict', '{}')");
+  const errors: unknown[] = [];
+  await workUntil(() => assert.equal(errors.length, 2), {
+    topic: 'work.strict',
+    async onChange({ asUser }) {
+      for (const text of ['SELECT $1', 'SELECT 1); SELECT (current_user']) {
+        errors.push(await asUser('ann').sql(text).catch(String));
+      }
+    },
+  });
+  assert.match(errors.join(), /parameter[^]*after the closing/i);
+});
+
+test('a handler that times out for ten minutes releases its message', async (t) => {
+  await root.all("CREATE TOPIC work.timeouts; SELECT pg_notify('work.timeouts', '{}')");
+  const now = Date.now;
+  let calls = 0;
+  const released = async () => assert.match(String(await root.rows('SELECT * FROM system.topic_groups')), /too slow/);
+  await workUntil(released, {
+    topic: 'work.timeouts',
+    retry: { maxAttempts: 1, initialBackoffMs: 1 },
+    onRetry() {},
+    onError: () => t.mock.restoreAll(),
+    onChange() {
+      if (++calls === 3) {
+        t.mock.method(Date, 'now', () => now() + 601_000);
+      }
+      throw Object.assign(new Error('too slow'), { name: 'KalamError', code: 'NETWORK' });
+    },
+  });
+  assert.equal(calls, 3);
+});
+
 test('once() applies its writes exactly once, despite a killed worker and a server restart', async () => {
   await createTopic('work.once', 'WITH (visibility_timeout_seconds = 1)');
   await add([200, 'a'], [201, 'a'], [202, 'a'], [203, 'a']);

@@ -272,6 +272,13 @@ test('executeAsUser runs a Drizzle query as another user', async () => {
     await executeAsUser(client, text, 'ann');
     await client.executeAsUser(text, 'ann');
   }
+  for (const [text, error] of [
+    ['SELECT 1); SELECT (current_user', /after the closing/],
+    ['SELECT $1', /parameter/i],
+  ] as const) {
+    await assert.rejects(executeAsUser(client, text, 'ann'), error);
+    await assert.rejects(client.executeAsUser(text, 'ann'), error);
+  }
   const {
     results: [result],
   } = await executeAsUser(client, db.select().from(notes).orderBy(desc(notes.id)), 'ann');

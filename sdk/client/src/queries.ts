@@ -203,7 +203,7 @@ export function createQueryCalls<S extends Tables<S>>(
       if (!/[^;\s]/.test(sql) || !user.trim()) {
         throw new TypeError('executeAsUser needs a statement and a user');
       }
-      return query(`EXECUTE AS USER '${user.trim().replaceAll("'", "''")}' (${sql}\n)`, params, more);
+      return query(`EXECUTE AS USER '${user.trim().replaceAll("'", "''")}' STRICT (${sql}\n)`, params, more);
     },
 
     async call(name, args, more) {

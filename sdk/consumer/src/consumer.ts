@@ -16,7 +16,7 @@ import {
   type ConsumeResponse,
 } from './messages.js';
 import { withRetries } from './retry.js';
-import { createTransaction, type Transaction } from './sql.js';
+import { createTransaction, quote, type Transaction } from './sql.js';
 
 export interface ConsumerRequest<T = Record<string, unknown>> extends ConsumeRequest {
   /**
@@ -93,8 +93,6 @@ export async function consumeBatch<T>(
   return { messages: messages.map((message) => readMessage<T>(group_id, message)), next_offset, has_more };
 }
 
-const quoteName = (text: string) => `"${text.replaceAll('"', '""')}"`;
-const quote = (text: string) => `'${text.replaceAll("'", "''")}'`;
 const ACKNOWLEDGED = '55000';
 
 // Adjusts `Statement N failed` in an error, so that N counts only the statements that `work` added and not the ACK
@@ -146,13 +144,9 @@ function hold<T>({ client, consumer, alone, stopped, settled }: Holder, message:
     async once(work) {
       // The ACK is the first statement. If a response is lost and the transaction is sent again, the ACK fails, which
       // shows that the first attempt has committed.
-      const statements: SqlStatement[] = [
-        {
-          sql: `ACK ${topic.split('.').map(quoteName).join('.')} GROUP $1 CONSUMER ${quote(consumer)}
-          PARTITION ${partition_id} OFFSET ${offset}`,
-          params: [group_id],
-        },
-      ];
+      const name = `"${topic.replaceAll('"', '""').replaceAll('.', '"."')}"`;
+      const sql = `ACK ${name} GROUP $1 CONSUMER ${quote(consumer)} PARTITION ${partition_id} OFFSET ${offset}`;
+      const statements: SqlStatement[] = [{ sql, params: [group_id] }];
       await work(createTransaction(statements));
       await withRetries(() => client.transaction(statements), stopped).catch((error: KalamError) => {
         if (error.sqlstate !== ACKNOWLEDGED) {

@@ -2,7 +2,7 @@
 import type { KalamError } from '@kalamdb/client';
 
 export interface RetryPolicy {
-  /** The total number of attempts, including the first. */
+  /** The total number of attempts, including the first. Outages use none, but end a delivery after ten minutes. */
   maxAttempts?: number;
   /**
    * The delay after the first attempt in milliseconds; the default is 300. Each later delay is `multiplier` (default 2)

@@ -296,6 +296,7 @@ function createWork<T>(options: RunConsumerOptions<T>): (held: ConsumeContext<T>
 
     async function attempts(data: T, change: Change<T>): Promise<void> {
       let attempt = 1;
+      const outageEnd = Date.now() + 600_000; // ten minutes
       for (let tries = 1; !stopSignal?.aborted || tries === 1; tries++) {
         const context: RunContext = {
           ...queries,
@@ -316,10 +317,11 @@ function createWork<T>(options: RunConsumerOptions<T>): (held: ConsumeContext<T>
         try {
           await handle(context, change, message);
         } catch (error) {
-          if (settled || isLost(error)) {
+          const isOutage = isUnavailable(error); // an outage does not count as a failed attempt
+          // A statement that always times out must eventually reach the topic's max_deliveries.
+          if (settled || isLost(error) || (isOutage && Date.now() > outageEnd)) {
             throw error;
           }
-          const isOutage = isUnavailable(error); // an outage does not count as a failed attempt
           if ((attempt >= maxAttempts && !isOutage) || !shouldRetry(error, attempt)) {
             if (!onFailed) {
               throw error;

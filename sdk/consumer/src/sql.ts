@@ -28,16 +28,14 @@ export interface Transaction {
 
 type Text = string | TemplateStringsArray;
 
+export const quote = (text: string) => `'${text.replaceAll("'", "''")}'`;
+
 export function statement(text: Text, values: unknown[], user?: string): SqlStatement {
   const plain = typeof text === 'string';
   const params = plain ? [...((values[0] as unknown[] | undefined) ?? [])] : values;
   const sql = plain ? text : text.reduce((all, part, i) => `${all}$${i}${part}`);
-  return user === undefined
-    ? { sql, params }
-    : {
-        sql: `EXECUTE AS USER $${params.length + 1} (${sql}\n)`, // the newline ends a trailing -- comment
-        params: [...params, user],
-      };
+  // The id is a literal, because as a parameter it would replace a missing one. The newline ends a trailing comment.
+  return { sql: user === undefined ? sql : `EXECUTE AS USER ${quote(user)} STRICT (${sql}\n)`, params };
 }
 
 export function createSql(query: (sql: string, params?: unknown[]) => Promise<QueryResponse>, user?: string): Sql {

@@ -120,5 +120,5 @@ export function executeAsUser(
   user: string,
 ): Promise<{ results: SqlResult[] }> {
   const { sql, params } = typeof query === 'string' ? { sql: query, params: [] } : query.toSQL();
-  return client.query(`EXECUTE AS USER $${params.length + 1} (${splitNames(sql)}\n)`, [...params, user]);
+  return client.query(`EXECUTE AS USER '${user.replaceAll("'", "''")}' STRICT (${splitNames(sql)}\n)`, params);
 }
