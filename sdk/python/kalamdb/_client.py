@@ -16,7 +16,7 @@ from ._http import Login, Request, Servers, TokenProvider, json_request
 from ._session import AsyncSession
 from ._sql import check_user
 from ._values import Json, Model, to_json
-from ._worker import Handler, Worker, WorkerOptions
+from ._worker import Handler, Worker, WorkerOptions, reject_generator
 
 
 class ClientOptions(TypedDict, total=False):
@@ -138,6 +138,7 @@ class AsyncKalam(AsyncSession):
         """Returns a decorator that registers a handler for the messages of a topic. `run` starts it."""
 
         def register(handler: Handler[Model]) -> Handler[Model]:
+            reject_generator(handler)
             if self._is_running:
                 raise RuntimeError("workers must be registered before run()")
             self._workers.append(lambda: Worker(self._login, topic, group, model, handler, options))

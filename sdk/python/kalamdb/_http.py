@@ -25,7 +25,7 @@ log = logging.getLogger("kalamdb")
 _UNSENT_ERRORS = (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError)
 _RETRIES = 3
 _MAX_WAIT_SECONDS = 30
-_OUTAGE_SECONDS = 600
+OUTAGE_SECONDS = 600
 
 
 def backoff(failures: int) -> float:
@@ -40,7 +40,7 @@ def network_error(url: str, cause: object) -> KalamError:
 async def through_outage(request: Callable[[], Awaitable[T]]) -> T:
     """Repeats an idempotent request for up to ten minutes while the server is unavailable, as during a restart."""
     clock = asyncio.get_running_loop().time
-    deadline = clock() + _OUTAGE_SECONDS
+    deadline = clock() + OUTAGE_SECONDS
     while True:
         try:
             return await request()

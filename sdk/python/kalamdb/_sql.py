@@ -11,7 +11,7 @@ from typing import Any
 
 from ._errors import KalamError
 from ._http import Login
-from ._values import Json, Model, read_rows, to_param
+from ._values import Json, Model, read_rows, read_value, to_param
 
 SQL_PATH = "/v1/api/sql"
 _ATTEMPTS = 5
@@ -48,8 +48,8 @@ def statement(sql: str, params: Sequence[object], user: str | None) -> Json:
     """Returns a statement in the format of the HTTP API, which runs as `user` unless that is None."""
     values = [to_param(value) for value in params]
     if user is not None:
-        values.append(user)
-        sql = f"EXECUTE AS USER ${len(values)} ({sql}\n)"  # The newline ends a trailing comment.
+        literal = user.replace("'", "''")  # As a parameter, the id would replace one that the caller has omitted.
+        sql = f"EXECUTE AS USER '{literal}' STRICT ({sql}\n)"  # The newline ends a trailing comment.
     return {"sql": sql, "params": values}
 
 
@@ -74,8 +74,7 @@ class AsyncQueries(ABC):
 
     async def value(self, sql: str, /, *params: object) -> Any:
         """Returns the first column of the first row, or None if there are no rows."""
-        row = await self.first(sql, *params)
-        return next(iter(row.values())) if row else None
+        return read_value(await self._result(sql, params))
 
     async def execute(self, sql: str, /, *params: object) -> int:
         """Returns the number of rows that the last statement changed or returned."""

@@ -95,8 +95,8 @@ async def open_writer(login: Login, path: str, user: str | None, restart: bool) 
 async def read_text(login: Login, path: str, user: str | None, writer: str | None) -> AsyncIterator[str]:
     decoder = codecs.getincrementaldecoder("utf-8")("replace")  # A page can end inside a character.
     text, offset, closed = "", "-1", False
+    reported: str | None = None
     while not closed:
-        before = text
         url = stream_url(path, user_id=user, writer=writer, offset=offset, live="long-poll", wait="true")
         try:
             page = await _send(login, Request("GET", url, waits=_POLL_SECONDS))
@@ -108,5 +108,6 @@ async def read_text(login: Login, path: str, user: str | None, writer: str | Non
         else:
             offset, closed = page.headers["Stream-Next-Offset"], page.headers.get("Stream-Closed") == "true"
             text += decoder.decode(page.body, closed)
-        if text != before:
+        if text != (reported or "") or (closed and reported is None):
+            reported = text
             yield text

@@ -21,7 +21,7 @@ from ._session import AsyncSession
 from ._sql import AsyncBatch, AsyncQueries, AsyncTransaction, Attempt
 from ._streams import AsyncStreamWriter
 from ._values import Model
-from ._worker import AsyncJob, Message, WorkerOptions
+from ._worker import AsyncJob, Message, WorkerOptions, reject_generator
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -54,19 +54,33 @@ def _wait(work: Awaitable[T]) -> T:
         future.cancel()
 
 
-def _blocking(method: Callable[Concatenate[Any, P], Awaitable[T]]) -> Callable[Concatenate[Any, P], T]:
+def _inline(work: Awaitable[T]) -> T:
+    """Runs a coroutine that never waits in the calling thread, which is much cheaper than a switch to the loop."""
+    try:
+        next(work.__await__())
+    except StopIteration as end:
+        result: T = end.value
+        return result
+    raise AssertionError("the coroutine needs an event loop")
+
+
+def _blocking(
+    method: Callable[Concatenate[Any, P], Awaitable[T]], wait: Callable[[Awaitable[T]], T] = _wait
+) -> Callable[Concatenate[Any, P], T]:
     """Returns a blocking method with the signature and documentation of an asynchronous one."""
 
     @functools.wraps(method)
     def call(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return _wait(method(self._inner, *args, **kwargs))
+        return wait(method(self._inner, *args, **kwargs))
 
     return call
 
 
 @contextmanager
-def _entered(manager: AbstractAsyncContextManager[T], wrap: Callable[[T], U]) -> Iterator[U]:
-    value = _wait(manager.__aenter__())
+def _entered(
+    manager: AbstractAsyncContextManager[T], wrap: Callable[[T], U], enter: Callable[[Awaitable[T]], T] = _wait
+) -> Iterator[U]:
+    value = enter(manager.__aenter__())
     try:
         yield wrap(value)
     except BaseException:
@@ -108,8 +122,8 @@ class Batch:
     def __init__(self, inner: AsyncBatch) -> None:
         self._inner = inner
 
-    execute = _blocking(AsyncBatch.execute)
-    insert = _blocking(AsyncBatch.insert)
+    execute = _blocking(AsyncBatch.execute, _inline)
+    insert = _blocking(AsyncBatch.insert, _inline)
 
     def as_user(self, user: str) -> "Batch":
         return Batch(self._inner.as_user(user))
@@ -190,7 +204,7 @@ class Job(Message[Model]):
         return Session(self._inner.as_user)
 
     def once(self) -> AbstractContextManager[Batch]:
-        return _entered(self._inner.once(), Batch)
+        return _entered(self._inner.once(), Batch, _inline)
 
 
 Handler = Callable[[Job[Model]], None]
@@ -232,6 +246,7 @@ class Kalam(Session):
         """Returns a decorator that registers a handler, which runs in a pool of `concurrency` threads."""
 
         def register(handler: Handler[Model]) -> Handler[Model]:
+            reject_generator(handler)
             # The coroutine would never run, but its message would be acknowledged.
             if inspect.iscoroutinefunction(handler):
                 raise TypeError("an async handler needs AsyncKalam")

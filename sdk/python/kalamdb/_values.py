@@ -139,9 +139,27 @@ def to_model(row: object, model: type[Model] | None) -> Model:
         raise KalamError("UNREADABLE", f"row does not match {model.__name__}: {error}") from error
 
 
+def read_value(result: Json) -> Any:
+    """Returns the first column of the first row of one statement's result, or None if there is none."""
+    if not result.get("rows") or not result["schema"]:
+        return None
+    name, kind = result["schema"][0]["name"], result["schema"][0]["data_type"]
+    return decode({name: result["rows"][0][0]}, decoders({name: kind}))[name]
+
+
+def _check_names(names: list[str]) -> None:
+    """Raises KalamError if a dict would lose a column. System columns may repeat, as in `SELECT *` of a join."""
+    if len(set(names)) < len(names):
+        for name in names:
+            if name not in ("_seq", "_deleted") and names.count(name) > 1:
+                message = f'the result has more than one column named "{name}"'
+                raise KalamError("UNREADABLE", message, hint="Give each column its own name with AS.")
+
+
 def read_rows(result: Json, model: type[Model] | None) -> list[Model]:
     """Returns the rows of one statement's result."""
     schema = result.get("schema", ())
     names = [column["name"] for column in schema]
+    _check_names(names)
     columns = decoders({column["name"]: column["data_type"] for column in schema})
     return [to_model(decode(dict(zip(names, row, strict=True)), columns), model) for row in result.get("rows", ())]

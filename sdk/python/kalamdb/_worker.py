@@ -6,6 +6,7 @@ message and no handler can end a worker; only a permanent error in its first req
 
 import asyncio
 import base64
+import inspect
 import json
 import re
 import secrets
@@ -17,7 +18,7 @@ from functools import cached_property
 from typing import Any, Generic, Literal, TypedDict
 
 from ._errors import KalamError
-from ._http import Login, backoff, json_request, log, through_outage
+from ._http import OUTAGE_SECONDS, Login, backoff, json_request, log, through_outage
 from ._session import AsyncSession
 from ._sql import SQL_PATH, AsyncBatch, Statements, quote
 from ._values import Json, Model, decode, decoders, to_model
@@ -137,6 +138,12 @@ class AsyncJob(Message[Model]):
 
 
 Handler = Callable[[AsyncJob[Model]], Awaitable[None]]
+
+
+def reject_generator(handler: object) -> None:
+    """Raises TypeError for a handler with `yield`, because calling it would not run its body."""
+    if inspect.isgeneratorfunction(handler) or inspect.isasyncgenfunction(handler):
+        raise TypeError("a handler cannot use yield; write its output to a stream instead")
 
 
 class Worker(Generic[Model]):
@@ -289,6 +296,7 @@ class Worker(Generic[Model]):
     async def _handle(self, job: AsyncJob[Model]) -> None:
         """Calls the handler until it succeeds, and acknowledges the message. An outage is not a failed attempt."""
         failures = 0
+        outage_end = None
         while True:
             try:
                 await self._handler(job)
@@ -297,6 +305,10 @@ class Worker(Generic[Model]):
                 is_outage = isinstance(error, KalamError) and (error.unavailable or error.status == 507)
                 if job._settled or self._stopping or (job.attempt >= self._attempts and not is_outage):
                     raise
+                if is_outage:
+                    outage_end = outage_end or time.monotonic() + OUTAGE_SECONDS
+                    if time.monotonic() > outage_end:
+                        raise  # A statement that always times out must eventually reach the topic's max_deliveries.
                 log.warning("message %d:%d of %s failed, retrying: %s", job.partition, job.offset, job.topic, error)
             failures += 1
             job.attempt += not is_outage

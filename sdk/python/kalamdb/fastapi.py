@@ -1,6 +1,7 @@
 """FastAPI integration: a lifespan that runs the client, and a dependency that authenticates the caller."""
 
 import asyncio
+import signal
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import Annotated
@@ -15,13 +16,17 @@ __all__ = ["CurrentUser", "current_user", "lifespan"]
 
 
 def lifespan(db: AsyncKalam) -> Callable[[FastAPI], AbstractAsyncContextManager[None]]:
-    """Returns a lifespan that sets `app.state.kalam`, runs the client's workers, and closes the client at the end."""
+    """Returns a lifespan that sets `app.state.kalam`, runs the client's workers, and closes the client at the end.
+
+    If the workers cannot start, the process receives SIGTERM, so that it does not appear healthy without them.
+    """
 
     async def run_workers() -> None:
         try:
             await db.run(signals=False)
         except Exception:
-            log.exception("the workers have stopped")
+            log.exception("the workers have stopped, so the application shuts down")
+            signal.raise_signal(signal.SIGTERM)
 
     @asynccontextmanager
     async def run(app: FastAPI) -> AsyncIterator[None]:

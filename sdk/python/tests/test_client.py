@@ -40,6 +40,28 @@ async def test_errors(db: AsyncKalam, table: str) -> None:
         await db.insert(f"{table}; SELECT 1", id=1)
 
 
+async def test_as_user_adds_no_parameter_and_allows_no_second_statement(db: AsyncKalam, table: str) -> None:
+    ann = db.as_user("ann")
+    with pytest.raises(KalamError, match=r"(?i)parameter"):
+        await ann.execute(f"INSERT INTO {table} (id, body) VALUES ($1, $2)", 1)
+    for sql in ("SELECT 1); SELECT (current_user", "SELECT 1); EXECUTE AS USER 'bob' (SELECT 1"):
+        with pytest.raises(KalamError, match="after the closing"):
+            await ann.sql(sql)
+        with pytest.raises(KalamError, match="after the closing"):
+            async with ann.batch() as batch:
+                await batch.execute(sql)
+    with pytest.raises(KalamError):
+        await db.as_user("ann' (SELECT 1); SELECT (1 --").sql("SELECT 1")
+    assert await ann.value("SELECT ');' || current_user; -- );") == ");ann"
+
+
+async def test_duplicate_column_names(db: AsyncKalam, table: str) -> None:
+    await db.insert(table, id=1)
+    assert await db.value(f"SELECT count(*), count(body) FROM {table}") == 1
+    with pytest.raises(KalamError, match='more than one column named "id"'):
+        await db.sql(f"SELECT x.id, y.id FROM {table} x, {table} y")
+
+
 def test_credentials() -> None:
     with Kalam(token=iter(["expired", os.environ["ANN_TOKEN"]]).__next__) as db:
         assert db.value("SELECT CURRENT_USER()") == "ann"

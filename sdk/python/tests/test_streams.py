@@ -57,3 +57,9 @@ def test_only_a_complete_stream_becomes_a_row(admin: Kalam, table: str) -> None:
     ann.delete_stream(path)
     with pytest.raises(KalamError, match="NOT_FOUND"):
         ann.delete_stream(path)
+
+
+async def test_an_empty_stream_yields_its_final_text(db: AsyncKalam) -> None:
+    async with db.stream("answers/empty"):
+        pass
+    assert [text async for text in db.read_stream("answers/empty")] == [""]

@@ -5,11 +5,14 @@ import os
 import signal
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from typing import Any
 
 import pytest
 from conftest import Proxy, crash_server, eventually
+from fastapi import FastAPI
 
 from kalamdb import AsyncJob, AsyncKalam, Job, Kalam, KalamError
+from kalamdb.fastapi import lifespan
 
 pytestmark = pytest.mark.anyio
 
@@ -166,3 +169,42 @@ def test_a_missing_topic_stops_all_workers(topic: str) -> None:
         for name in (topic, "app.missing"):
             db.worker(name, group="g")(print)
         db.run()
+
+
+async def test_failed_workers_stop_a_fastapi_application(db: AsyncKalam, monkeypatch: pytest.MonkeyPatch) -> None:
+    signals: list[int] = []
+    monkeypatch.setattr(signal, "raise_signal", signals.append)
+
+    @db.worker("app.missing", group="g")
+    async def handle(job: AsyncJob) -> None: ...
+
+    async with lifespan(db)(FastAPI()):
+        await eventually(lambda: signals == [signal.SIGTERM])
+
+
+async def test_endless_timeouts_release_the_message(
+    db: AsyncKalam, admin: Kalam, topic: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("kalamdb._worker.OUTAGE_SECONDS", 0.05)
+    await db.publish(topic, {})
+
+    @db.worker(topic, group="g", start="earliest")
+    async def handle(job: AsyncJob) -> None:
+        raise KalamError("NETWORK", "timed out")
+
+    group = "SELECT * FROM system.topic_groups WHERE topic_id = $1"
+    async with running(db):
+        await eventually(lambda: "timed out" in str(admin.sql(group, topic)))
+
+
+async def test_generators_are_rejected(db: AsyncKalam, admin: Kalam) -> None:
+    def blocking(job: object) -> Any:
+        yield
+
+    async def asynchronous(job: object) -> Any:
+        yield
+
+    for client in (db, admin):
+        for handler in (blocking, asynchronous):
+            with pytest.raises(TypeError, match="yield"):
+                client.worker("app.any", group="g")(handler)
