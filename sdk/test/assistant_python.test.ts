@@ -129,6 +129,16 @@ test('a user cannot write as the assistant or exceed the quota', async (t) => {
   assert.deepEqual([...(await client.sql`SELECT body FROM app.replies`)], [{ body: 'Because' }]);
 });
 
+longTest('the worker discards the question of a deleted account', async (t) => {
+  const server = await startServer(t);
+  await (await server.createUser('ann')).ok(`SELECT app.ask('${crypto.randomUUID()}', 'Why?')`);
+  await server.root().ok("DROP USER 'ann'");
+  const login = { KALAMDB_URL: server.url, KALAMDB_USER: 'backend', KALAMDB_PASSWORD: password };
+  run(t, await createProject(), 'backend', { ...login, UVICORN_PORT: String(await freePort()), PYTHONPATH: sources });
+  const lag = () => server.root().value("SELECT sum(lag) FROM system.topic_groups WHERE topic_id = 'app.unanswered'");
+  await eventually(async () => assert.equal(String(await lag()), '0'), WAIT_MS);
+});
+
 longTest('the template passes its static checks, and its build has no secrets', async () => {
   const project = await createProject();
   const PATH = `${process.env.PATH}:${join(root, 'node_modules/.bin')}`;

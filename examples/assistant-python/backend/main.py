@@ -3,7 +3,7 @@
 import re
 
 from fastapi import FastAPI
-from kalamdb import AsyncJob, AsyncKalam, AsyncSession
+from kalamdb import AsyncJob, AsyncKalam, AsyncSession, KalamError
 from kalamdb.fastapi import CurrentUser, lifespan
 
 from llm import ModelError, Prompt, complete
@@ -17,6 +17,8 @@ app = FastAPI(lifespan=lifespan(db))  # also runs the worker
 
 @db.worker("app.unanswered", group="replies", model=AppQuestions, start="earliest", concurrency=20, attempts=1)
 async def reply(job: AsyncJob[AppQuestions]) -> None:
+    if await is_deleted(job.as_user):
+        return
     if job.delivery_count > 3:  # limits the cost of a question that fails repeatedly
         await store(job, "", "The assistant could not reply.")
         return
@@ -35,6 +37,17 @@ async def reply(job: AsyncJob[AppQuestions]) -> None:
             error = str(failure)
     await store(job, out.text, error)
     await user.delete_stream(path)
+
+
+async def is_deleted(user: AsyncSession) -> bool:
+    """Returns True if the account was deleted after it asked the question."""
+    try:
+        await user.execute("SELECT 1")
+    except KalamError as error:
+        if error.sqlstate == "42704":  # undefined_object
+            return True
+        raise
+    return False
 
 
 async def store(job: AsyncJob[AppQuestions], body: str, error: str | None) -> None:
