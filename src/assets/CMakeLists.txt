@@ -13,9 +13,13 @@ add_custom_command(OUTPUT ${out}/sdk.c
     DEPENDS ${sdk} ${root}/scripts/embed.sh ${root}/package-lock.json
     WORKING_DIRECTORY ${root} COMMENT "Building the SDK packages" VERBATIM)
 
-# The filter omits the files that running a template in place creates, which can contain secrets.
-file(GLOB_RECURSE templates CONFIGURE_DEPENDS RELATIVE ${root}/examples ${root}/examples/assistant-python/*)
-list(FILTER templates EXCLUDE REGEX "/(\\.env$|(\\.kalam|\\.venv|__pycache__|node_modules|dist|vendor)/)")
+# The files are listed, because a template that has been run in place also has untracked files with secrets.
+set(templates
+    .env.example .gitignore README.md backend/llm.py backend/main.py backend/models.py backend/requirements.txt
+    kalam.toml migrations/0001_start.sql screenshot.png web/index.html web/package.json web/src/Account.tsx
+    web/src/Chat.tsx web/src/Memory.tsx web/src/Sidebar.tsx web/src/client.ts web/src/kalam.ts web/src/main.tsx
+    web/src/style.css web/src/ui.tsx web/tsconfig.json web/vite.config.ts)
+list(TRANSFORM templates PREPEND assistant-python/)
 list(TRANSFORM templates PREPEND ${root}/examples/ OUTPUT_VARIABLE template_paths)
 add_custom_command(OUTPUT ${out}/templates.c
     COMMAND ${root}/scripts/embed.sh kl_assets_templates ${out}/templates.c ${templates}
