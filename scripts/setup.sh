@@ -7,7 +7,7 @@
 #   build/deps/usearch   the vector index library, compiled from the source that scripts/usearch pins
 #   build/deps/raft      libraft, a static library from the release that scripts/debian.sources names
 #   build/deps/llhttp    llhttp, a static library from the same release
-#   build/deps/clients   the Python SDK's dependencies and test tools, if LIST includes "test"
+#   build/deps/clients   the packages that test the Python SDK and the project template, if LIST includes "test"
 #   ui/node_modules      the console's build tools; a link into build/deps
 #   docs/node_modules    the generator of the documentation site, if LIST includes "docs"; a link into build/deps
 #   node_modules         the SDK's build tools, and the tests' packages if LIST includes "test"; a link into build/deps
@@ -178,5 +178,5 @@ install_usearch
 install_static_libraries
 install_ui_packages
 case " $* " in *" test "*) install_root_packages npm ;; *) install_sdk_packages ;; esac
-case " $* " in *" test "*) scripts/setup-clients.sh python-sdk ;; esac
+case " $* " in *" test "*) scripts/setup-clients.sh python-sdk assistant-web ;; esac
 case " $* " in *" docs "*) install_docs_packages ;; esac
