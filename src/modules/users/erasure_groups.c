@@ -56,9 +56,9 @@ static enum kl_rc scrub_group(struct kl__task *t, const struct kl_map *users, st
     return files_rc;
 }
 
-/* Runs one phase. The job itself does the work of group 0. */
+/* Runs one phase. In group 0, it only removes recovered keys, and the job itself does the rest. */
 static enum kl_rc run_phase(struct kl__task *t, struct kl_err *err) {
-    if (kl__owns_global_data(t->engine)) {
+    if (!kl__is_sharded(t->engine)) {
         return KL_OK;
     }
     __attribute__((cleanup(kl_map_deinit))) struct kl_map users = {0};
@@ -70,7 +70,11 @@ static enum kl_rc run_phase(struct kl__task *t, struct kl_err *err) {
         const struct kl_slice user = kl_read_lstr(&r);
         KL_TRY(kl__check_read(&r, err));
         KL_TRY(kl__erasure_check_in_progress(t->engine, user, err));
+        KL_TRY(kl__erase_recovered_keys(t, user, err));
         kl_map_put(&users, user, &users);
+    }
+    if (kl__owns_global_data(t->engine)) {
+        return KL_OK;
     }
 
     enum kl_rc rc = phase == KL__PHASE_RECORDS ? kl__erase_mentions(t->engine, &users, kl__job_stop(t->job), err)

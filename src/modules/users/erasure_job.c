@@ -329,6 +329,22 @@ static enum kl_rc empty_store(struct kl__erase *x, struct kl_err *err) {
     return rc;
 }
 
+static enum kl_rc stop_at_key(struct kl__erase *x, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
+    return KL_E_EXISTS;
+}
+
+enum kl_rc kl__erase_recovered_keys(struct kl__task *t, struct kl_slice user, struct kl_err *err) {
+    struct kl__erase x = {.engine = t->engine, .stop = kl__job_stop(t->job), .scope = kl__user_scope(t->engine, user)};
+    if (!kl__owns_shard(x.engine, x.scope.shard)) {
+        return KL_OK;
+    }
+    enum kl_rc rc = run_step(&x, x.scope.shard, apply_barrier, NULL, err);
+    for (enum kl_cf cf = KL_CF_ROW; rc == KL_OK && cf <= KL_CF_DEAD; cf++) {
+        rc = each_key(&x, cf, stop_at_key, err);
+    }
+    return rc == KL_E_EXISTS ? empty_store(&x, err) : rc;
+}
+
 /* ---- step 4: account ---- */
 
 /* Replaces the user's record with a minimal one without personal data, and deletes the user's other meta

@@ -28,6 +28,8 @@ struct kl__erase {
 /* Stops the user's writes, and counts and deletes the user's own keys, exports and personal data (steps 1 to 4).
  * Defers the job and returns KL_E_END if the group that owns the user's shard is unavailable. */
 enum kl_rc kl__erase_own_data(struct kl__erase *x, struct kl__job *job, struct kl_err *err);
+/* Repeats step 3 if this group owns the user's shard and has keys of the user, which a recovery can bring back. */
+enum kl_rc kl__erase_recovered_keys(struct kl__task *t, struct kl_slice user, struct kl_err *err);
 /* Removes the user's files from every storage (step 6), sets x->left, and returns the first error. */
 enum kl_rc kl__erase_files(struct kl__erase *x, struct kl_err *err);
 /* Sets the attempt's error, unless it has one, if another node has yet to remove files. */
