@@ -270,6 +270,12 @@ static enum kl_rc run_in_groups(
         .collect = add_group,
         .ctx = &all};
     enum kl_rc rc = kl__task_run(e, &request, err);
+    if (rc == KL_OK && e->sharding->n_lost > 0) { /* there were none when the job was submitted */
+        if (all.progress.error.rc == KL_OK) {
+            kl_fail(&all.progress.error, KL_E_EXEC, "shards were lost, so only the users of other shards were changed");
+        }
+        kl_buf_printf(&all.positions, "%sthe users of lost shards", all.positions.len > 0 ? ", " : "");
+    }
     if (rc == KL_OK) {
         all.progress.is_complete = all.progress.error.rc == KL_OK;
         kl__job_set_message(job, "Wrote %llu row(s)", (unsigned long long)all.progress.affected);
@@ -292,7 +298,7 @@ static enum kl_rc run_job(struct kl_engine *e, struct kl__job *job, struct kl_er
     KL_TRY(read_number(job, &number, err));
     KL_TRY(kl__all_users_load_statement(e, number, &record, err));
     /* A task that has begun must continue as one, even if the other groups have been removed. */
-    bool is_task = kl__has_other_groups(e) || kl__all_users_load_progress(e, -number, &part, err) != KL_E_NOT_FOUND;
+    bool is_task = kl__may_lack_shards(e) || kl__all_users_load_progress(e, -number, &part, err) != KL_E_NOT_FOUND;
     enum kl_rc rc = (is_task ? run_in_groups : run_locally)(e, job, number, record.value, err);
     kl_pinned_release(&record);
 
@@ -336,7 +342,7 @@ static void finish_statement(struct kl_task *task) {
         } else if (kl_rc_retryable(r->rc) || r->rc == KL_E_TOO_LARGE || r->rc == KL_E_TIMEOUT) {
             r->rc = kl_fail(r->err, KL_E_EXEC, "%s", progress.error.msg);
         }
-        if (kl__has_other_groups(r->engine)) {
+        if (kl__may_lack_shards(r->engine)) {
             kl_err_hint(r->err, "Some users may have been changed. See job %s in system.jobs.", w->id);
         } else {
             kl_err_hint(r->err, "%llu row(s) were committed. The users with _user > '%s' are unchanged.",

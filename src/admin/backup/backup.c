@@ -349,7 +349,13 @@ static enum kl_rc write_in_groups(struct job *j, struct kl_err *err) {
     }
     const struct kl__task_request q = {
         .kind = &kl__backup_part_task, .job = j->job, .input = kl_buf_view(&input), .collect = collect_part, .ctx = j};
-    return kl__backup_run_task(j->run.engine, &q, write_files, err);
+    KL_TRY(kl__backup_run_task(j->run.engine, &q, write_files, err));
+    for (size_t i = 0; i < j->at.n_parts; i++) {
+        if (j->at.parts[i].digest[0] == '\0') {
+            return kl_fail(err, KL_E_EXEC, "group %u was removed during the backup", j->at.parts[i].group);
+        }
+    }
+    return KL_OK;
 }
 
 /* Writes the contents of the backup or part, and completes it. */

@@ -20,6 +20,14 @@ static int64_t invalidate_cursors(struct kl_engine *e, struct kl_batch *b) {
     return seq;
 }
 
+/* Fails for a job that writes for all users, which would not notice the loss of a shard that has been reset. */
+static enum kl_rc reject_all_users_job(void *err, const struct kl__job_view *job) {
+    if (job->status < KL__JOB_COMPLETED && strcmp(job->type, "all_users") == 0) {
+        return kl_fail(err, KL_E_EXEC, "cannot reset a shard while job %s is writing for all users", job->id);
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl__reset_lost_shard(struct kl_engine *e, struct kl_batch *b, uint16_t shard, struct kl_err *err) {
     if (shard >= e->n_shards || !kl__shard_placement(e, shard).is_lost) {
         return kl_fail(err, KL_E_EXEC, "shard %d is not lost", shard - KL_SHARD_USER0);
@@ -27,6 +35,7 @@ enum kl_rc kl__reset_lost_shard(struct kl_engine *e, struct kl_batch *b, uint16_
     if (kl__job_is_active(e, KL__RESTORE_KEY)) {
         return kl_fail(err, KL_E_EXEC, "cannot reset a shard while a restore is running");
     }
+    KL_TRY(kl__jobs_each(e->jobs, reject_all_users_job, err));
     put_active(e, b, shard);
     invalidate_cursors(e, b);
     return KL_OK;
@@ -86,6 +95,6 @@ enum kl_rc kl__restore_lost_shards(struct kl__restore_run *run, struct kl_err *e
     kl__awaited_init(&x.awaited, e, KL_SHARD_META, activate);
     kl__cmd_post_always(&x.awaited.cmd);
     KL_TRY(kl__awaited_end(&x.awaited, KL_OK, err));
-    kl__job_set_message(run->job, "Restored %u shard(s) in %zu table(s)", n_lost, run->n_tables);
+    kl__job_add_message(run->job, "activated %u shard(s)", n_lost);
     return KL_OK;
 }

@@ -93,6 +93,7 @@ struct kl__restore_run {
     struct kl_arena arena;   /* owns the names and records in the lists */
     struct kl_map erased;    /* erased users: user -> time up to which that user's rows are not restored */
     uint64_t token;          /* random number that identifies this run of the job */
+    uint64_t losses;         /* identifies the shards that were lost when the load began; see restore_groups.c */
     uint64_t files;          /* number of segment files restored so far */
     uint64_t partitions;     /* number of partitions loaded so far */
     uint64_t rows;           /* number of rows written into existing tables */

@@ -78,6 +78,18 @@ static enum kl_rc add_counters(void *ctx, uint16_t group, struct kl_slice result
     return kl__check_read(&r, err);
 }
 
+/* Returns a number that increases whenever a shard of the task is lost. No shard is reset during a restore. */
+static uint64_t count_losses(const struct kl__restore_run *run, uint16_t task_shard) {
+    uint64_t sum = 0;
+    for (unsigned shard = KL_SHARD_USER0; shard < run->engine->n_shards; shard++) {
+        const struct kl__shard_placement p = kl__shard_placement(run->engine, (uint16_t)shard);
+        bool is_restored = run->shards.len > 0 ? run->shards.ptr[shard] != 0
+                                               : task_shard == KL__TASK_ALL_SHARDS || task_shard == shard;
+        sum += p.is_lost && is_restored ? p.epoch : 0;
+    }
+    return sum;
+}
+
 enum kl_rc kl__restore_in_groups(struct kl__restore_run *run, enum kl__restore_phase phase, struct kl_err *err) {
     struct phase p = {run, phase};
     if (run->task == NULL || kl__restore_is_shared_table(run)) {
@@ -98,5 +110,13 @@ enum kl_rc kl__restore_in_groups(struct kl__restore_run *run, enum kl__restore_p
         .shard = is_one_user ? kl_shard_of_user(run->user, run->engine->user_shards) : KL__TASK_ALL_SHARDS,
         .collect = add_counters,
         .ctx = &p};
-    return kl__backup_run_task(run->engine, &q, run_own_shards, err);
+    if (phase == KL__RESTORE_LOAD) {
+        run->losses = count_losses(run, q.shard);
+    }
+    KL_TRY(kl__backup_run_task(run->engine, &q, run_own_shards, err));
+    if (count_losses(run, q.shard) != run->losses) {
+        return kl_fail(err, KL_E_EXEC, "a shard was lost during the restore, so %s",
+            phase == KL__RESTORE_LOAD ? "nothing was restored" : "its users were not restored");
+    }
+    return KL_OK;
 }

@@ -406,6 +406,9 @@ static enum kl_rc run_in_workspace(struct replace *r, struct kl_err *err) {
         r->source = r->request->loaded[i];
         r->loaded = r->source->table;
         rc = replace_table(r, err);
+        if (rc != KL_OK && r->run->shards.len > 0) {
+            kl_err_prefix(err, "table %s of user \"%.*s\"", r->loaded->qualified.ptr, KL_FMT(r->request->user));
+        }
     }
     rc = rc == KL_OK ? kl__keys_check_deferred(r->writer, &r->ctx, true, err) : rc;
     kl__workspace_leave(r->ws);

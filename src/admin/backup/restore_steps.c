@@ -406,6 +406,9 @@ enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__
     if (rc == KL_OK && run->dropped.n > 0) {
         report_dropped(run);
     }
+    if (rc == KL_OK && e->sharding->n_lost > 0) {
+        kl__job_add_message(job, "%u shard(s) are still lost, and require RESTORE SHARDS", e->sharding->n_lost);
+    }
     kl__restore_deinit(run);
     return rc;
 }

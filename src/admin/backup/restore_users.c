@@ -115,7 +115,7 @@ static enum kl_rc choose_users(struct kl__restore_run *run, struct kl_err *err) 
 }
 
 enum kl_rc kl__restore_users(struct kl__restore_run *run, struct kl_err *err) {
-    size_t n_dropped = 0;
+    size_t n_users = 0, n_dropped = 0;
     run->with_activity = true;
     KL_TRY(kl__restore_find(run, is_wanted, add_definition, err));
     KL_TRY(choose_users(run, err));
@@ -134,11 +134,15 @@ enum kl_rc kl__restore_users(struct kl__restore_run *run, struct kl_err *err) {
         kl__admins_changed(run->engine);
     }
     KL_TRY(kl__restore_in_groups(run, KL__RESTORE_FINISH, err));
-    for (size_t i = 0; run->is_pattern && i < run->users.n; i++) {
-        n_dropped += kl__is_dropped(run->engine, run->users.items[i].name);
+    for (size_t i = 0; i < run->users.n; i++) {
+        const struct kl_slice user = run->users.items[i].name;
+        if (run->shards.len == 0 || run->shards.ptr[kl_shard_of_user(user, run->engine->user_shards)] != 0) {
+            n_users++;
+            n_dropped += run->is_pattern && kl__is_dropped(run->engine, user);
+        }
     }
     kl_autofree char *skipped = kl_xprintf(", and skipped %zu dropped or missing user(s)", n_dropped);
-    kl__job_set_message(run->job, "Restored %zu user(s) in %zu table(s)%s", run->users.n - n_dropped, run->n_tables,
+    kl__job_set_message(run->job, "Restored %zu user(s) in %zu table(s)%s", n_users - n_dropped, run->n_tables,
         n_dropped > 0 ? skipped : "");
     return KL_OK;
 }

@@ -151,7 +151,8 @@ static enum kl_rc visit_account(struct each_user *x, struct kl_iter *it, struct 
     }
     if (kl__is_sharded(x->run->engine)) {
         uint16_t shard = kl_shard_of_user(user.id, x->run->engine->user_shards);
-        if (x->batch != NULL && x->batch->skips_other_groups && !kl__owns_shard(x->run->engine, shard)) {
+        if (x->batch != NULL && x->batch->skips_other_groups &&
+            (!kl__owns_shard(x->run->engine, shard) || kl__holds_lost_shard(x->run->engine, shard))) {
             return KL_OK;
         }
         KL_TRY(kl__fence_shard(x->run->engine, shard, x->run->snap, NULL, err));
