@@ -251,7 +251,7 @@ enum kl_rc kl__shared_write_serve(
     kl_buf_varint(response, v.allowance.committed);
     kl_buf_slice(response, kl_buf_view(&v.result));
     if (v.result.failed) {
-        rc = kl_fail(err, KL_E_COMMIT_UNKNOWN, "the result exceeds the limit of %zu bytes", RESULT_BYTES);
+        rc = kl_fail(err, KL_E_EXEC, "the shared changes were undone, but their list exceeds %zu bytes", RESULT_BYTES);
     }
     kl__allowance_reserve(v.exec.session.allowance, 0, NULL);
     kl__allowance_deinit(&v.allowance);
