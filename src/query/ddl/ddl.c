@@ -4,6 +4,7 @@
 #include "query/ddl/ddl_internal.h"
 #include "query/request/cross_shard.h"
 #include "query/request/migration.h"
+#include "query/request/validation.h"
 #include "storage/shard/shard_map.h"
 #include "txn/open.h"
 #include "txn/validate.h"
@@ -119,6 +120,9 @@ static enum kl_rc change_in_transaction(struct kl__run *r, struct kl__workspace 
             p->table->qualified.ptr);
         kl_err_hint(err, "Add a new column or table, and fill it with EXECUTE AS ALL USERS.");
         return KL_E_UNSUPPORTED;
+    }
+    if (kl__ddl_alters_each_row(p) && !kl__workspace_created_table(ws, p->table->id)) {
+        KL_TRY(kl__check_no_lost_rows(r->engine, p->table, err));
     }
     if (kind == KL_PLAN_LOCK) {
         KL_TRY(kl__workspace_open(ws, p->table, d->stmt->session.user, err));

@@ -400,12 +400,13 @@ static bool nothing_to_do(const struct kl_plan *p, const struct kl_table *t, con
 /* Has the other Raft groups check their rows. A transaction does so when it commits. */
 static enum kl_rc check_other_groups(const struct row_check *p, struct kl_err *err) {
     struct kl__ddl *d = p->ddl;
-    if (!kl__has_other_groups(d->run->engine) || d->ws != NULL || p->table == NULL || kl_table_is_shared(p->table) ||
+    if (!kl__may_lack_shards(d->run->engine) || d->ws != NULL || p->table == NULL || kl_table_is_shared(p->table) ||
         (p->check_row == NULL && !needs_empty_table(p->alter)) ||
         nothing_to_do(d->stmt->bound.plan, p->table, p->alter)) {
         return KL_OK;
     }
-    return kl__validate_alter(d, err);
+    KL_TRY(kl__check_no_lost_rows(d->run->engine, p->table, err));
+    return kl__has_other_groups(d->run->engine) ? kl__validate_alter(d, err) : KL_OK;
 }
 
 void kl__ddl_alter_start(struct kl__ddl *d) {

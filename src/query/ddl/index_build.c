@@ -411,6 +411,10 @@ static void run_build(struct kl_task *t) {
     } else {
         kl_table_ref(b->t);
         b->rc = b->t->type == KL_TABLE_USER && kl__has_other_groups(b->engine) ? fill_in_groups(b) : fill(b);
+        if (b->rc == KL_OK && b->ix->unique &&
+            b->ddl != NULL) { /* last, because a shard can be lost during the build */
+            b->rc = kl__check_no_lost_rows(b->engine, b->t, &b->err);
+        }
     }
     kl_cat_release(cat);
     b->retry_later = b->ddl == NULL && b->rc != KL_E_SHUTTING_DOWN && is_transient(b->rc);

@@ -61,6 +61,7 @@ const struct kl__task_kind kl__other_users_task = {"other_users", find_other_use
  * names the DDL statement that it is combined with. */
 static enum kl_rc check_other_users(
     const struct check *c, struct kl_table *t, const struct kl__table_use *use, const char *ddl) {
+    KL_TRY(kl__check_no_lost_rows(c->run->engine, t, c->err));
     if (use->user[0] == '\0') {
         bool is_atomic = c->run->open != NULL && !c->spans_transactions;
         return is_atomic ? kl__workspace_watch(c->run->open->ws, t->id, true, c->err) : KL_OK;
@@ -73,7 +74,7 @@ static enum kl_rc check_other_users(
         enum kl_rc rc =
             kl__run_task(c->run, &kl__other_users_task, kl_slice_str(use->user), kl_buf_view(&table), c->err);
         if (rc != KL_E_EXISTS) {
-            return rc;
+            return rc == KL_OK ? kl__check_no_lost_rows(c->run->engine, t, c->err) : rc;
         }
     } else if (!found) {
         KL_TRY(kl__table_has_other_users(c->run->engine, t, kl_slice_str(use->user), &found, c->err));

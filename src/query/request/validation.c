@@ -39,6 +39,17 @@ enum kl_rc kl__run_task(struct kl__run *r, const struct kl__task_kind *kind, str
     return rc;
 }
 
+enum kl_rc kl__check_no_lost_rows(struct kl_engine *e, const struct kl_table *t, struct kl_err *err) {
+    if (!kl__is_sharded(e) || e->sharding->n_lost == 0 || t->type != KL_TABLE_USER ||
+        kl_temporary_number(kl_slice_str(t->ns)) != 0) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_EXEC, "cannot make this change to table %s, because lost shards may have rows in it",
+        t->qualified.ptr);
+    kl_err_hint(err, "Run RESTORE SHARDS or CLUSTER RESET SHARD first.");
+    return KL_E_EXEC;
+}
+
 enum kl_rc kl__validation_add(struct kl__run *r, const struct kl_table *committed, const struct kl_cat *draft,
     struct kl__validation **v, struct kl_err *err) {
     if (*v == NULL) {
@@ -52,7 +63,11 @@ enum kl_rc kl__validation_add(struct kl__run *r, const struct kl_table *committe
 enum kl_rc kl__validation_run(const struct kl__validation *v, struct kl_err *err) {
     const struct kl__task_request q = {
         .kind = &validate_task, .job = v->job, .input = kl_buf_view(&v->proposals), .until = &v->run->ctx.until};
+    unsigned n_lost = v->run->engine->sharding->n_lost;
     KL_TRY(kl__task_run(v->run->engine, &q, err));
+    if (v->run->engine->sharding->n_lost > n_lost) {
+        return kl_fail(err, KL_E_EXEC, "a shard was lost while its rows were being checked");
+    }
     return kl__job_last_step(v->job) ? KL_OK : kl_fail(err, KL_E_EXEC, "job %s was cancelled", kl__job_id(v->job));
 }
 
@@ -77,12 +92,16 @@ static enum kl_rc reserve_indexes(struct kl__cmd *c, struct kl__writer *w, struc
 
 enum kl_rc kl__validate_commit(
     struct kl__run *r, struct kl__workspace *ws, struct kl__validation **ret, struct kl_err *err) {
-    if (!kl__has_other_groups(r->engine) || !kl__workspace_has_ddl(ws)) {
+    if (!kl__may_lack_shards(r->engine) || !kl__workspace_has_ddl(ws)) {
         return KL_OK;
     }
     for (struct kl_cat_diff d = {0}; kl_cat_diff(kl_catalog_base(ws->own), ws->cat, &d);) {
         const struct kl_table *t = d.new_table;
         if (d.old_table == NULL || t == NULL || t->type != KL_TABLE_USER || !kl__workspace_watches(ws, t->id)) {
+            continue;
+        }
+        KL_TRY(kl__check_no_lost_rows(r->engine, t, err));
+        if (!kl__has_other_groups(r->engine)) {
             continue;
         }
         KL_TRY(kl__validation_add(r, d.old_table, ws->cat, ret, err));

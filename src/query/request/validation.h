@@ -11,6 +11,9 @@ struct kl__validation;
 /* Lists a job for a statement's task on a table. End it with kl__task_end. */
 struct kl__job *kl__ddl_begin_job(struct kl_engine *e, const struct kl__task_kind *kind, const struct kl_table *t);
 
+/* Fails if lost shards may have rows of the table, because DDL cannot check or convert them. Any thread. */
+enum kl_rc kl__check_no_lost_rows(struct kl_engine *e, const struct kl_table *t, struct kl_err *err);
+
 /* Adds a table's definition in `draft` to *v, which is created if it is NULL. */
 enum kl_rc kl__validation_add(struct kl__run *r, const struct kl_table *committed, const struct kl_cat *draft,
     struct kl__validation **v, struct kl_err *err);
