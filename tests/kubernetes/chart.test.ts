@@ -114,6 +114,7 @@ test('the chart installs, scales and restarts a cluster without losing a write',
   await upgrade('sharding=true,sharedClaim=files');
   await untilRolledOut();
   await assert.rejects(upgrade('sharedClaim='), /cannot be removed/);
+  await assert.rejects(upgrade('sharedClaim=other'), /cannot be removed or changed/);
   await report('enabled sharding');
 
   const first = await podIds();

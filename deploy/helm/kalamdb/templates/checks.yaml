@@ -19,8 +19,8 @@
   {{- if ne (.localUrl | default "") ($.Values.localUrl | default "") }}
     {{- fail "localUrl cannot be changed after the installation" }}
   {{- end }}
-  {{- if and .sharedClaim (not $.Values.sharedClaim) }}
-    {{- fail (printf "sharedClaim cannot be removed, because %s has the database's files" .sharedClaim) }}
+  {{- if and .sharedClaim (ne .sharedClaim ($.Values.sharedClaim | default "")) }}
+    {{- fail (printf "sharedClaim cannot be removed or changed, because %s has the database's files" .sharedClaim) }}
   {{- end }}
 {{- end }}
 
