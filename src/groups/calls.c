@@ -1,9 +1,11 @@
 /* Blocking calls to other groups and to the writer thread. A call to another group has this envelope:
  *
- *     request    sender's group u16 | sender's identity u32 | receiver's group u16 | highest _seq i64 | body
+ *     request    sender's group u16 | sender's identity u32 | receiver's group u16 | recoveries of group 0 u32 |
+ *                highest _seq i64 | body
  *     response   highest _seq i64 | body */
 #include "cluster/clock.h"
 #include "cluster/history.h"
+#include "cluster/members.h"
 #include "groups/internal.h"
 #include "replica/follow.h"
 
@@ -20,12 +22,23 @@ void kl__groups_read_clock(struct kl_engine *e, struct kl_reader *r) {
     }
 }
 
+uint32_t kl__count_recoveries(struct kl_engine *e) {
+    uint32_t incarnation = e->cluster != NULL ? kl_cluster_incarnation(e->cluster).number : 0;
+    return incarnation > 0 ? incarnation - 1 : 0;
+}
+
+uint32_t kl__count_group0_recoveries(struct kl_engine *e) {
+    uint32_t recorded = kl__raft_group(e, 0).n_recoveries, own = kl__owns_global_data(e) ? kl__count_recoveries(e) : 0;
+    return KL_MAX(recorded, own);
+}
+
 enum kl_rc kl__groups_call(
     struct kl_engine *e, struct kl__group_request q, struct kl_buf *buffer, struct kl_reader *ret, struct kl_err *err) {
     struct kl_buf request = {0};
     kl_buf_le16(&request, kl__own_group(e));
     kl_buf_le32(&request, kl_cluster_identity(e->cluster));
     kl_buf_le16(&request, q.group);
+    kl_buf_le32(&request, kl__count_group0_recoveries(e));
     kl_buf_le64(&request, (uint64_t)e->replication.last_seq);
     kl_buf_slice(&request, q.body);
     q.body = kl_buf_view(&request);

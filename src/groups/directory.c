@@ -7,6 +7,7 @@
  *     report      stage u8 | newest format u16 | status | recoveries u32
  *     directory   group u16 | status, ...
  *     status      age in milliseconds u64 | leader u16 | feed position u64 | hot bytes u64 | count u8 | node, ...
+ *                (the count includes the flag SUSPENDED)
  *     node        id u16 | is voter u8 | is online u8 | RPC address | API address      (both with a length prefix) */
 #include "base/format.h"
 #include "groups/move_internal.h"
@@ -20,6 +21,7 @@
 #define REPORT_MS 1000
 #define RETRY_MS 100
 #define TIMEOUT_MS 2000
+#define SUSPENDED 0x80
 #define FILE_MAX ((size_t)4 << 20)
 
 /* The progress of a group's join. */
@@ -33,7 +35,7 @@ static void put_status(const struct kl__group_status *s, bool only_addresses, st
     kl_buf_le16(out, only_addresses ? 0 : s->leader);
     kl_buf_le64(out, only_addresses ? 0 : s->feed_position);
     kl_buf_le64(out, only_addresses ? 0 : s->hot_bytes);
-    kl_buf_u8(out, (uint8_t)s->n_nodes);
+    kl_buf_u8(out, (uint8_t)(s->n_nodes | (s->is_suspended && !only_addresses ? SUSPENDED : 0)));
     for (const struct kl__group_node *node = s->nodes; node < s->nodes + s->n_nodes; node++) {
         kl_buf_le16(out, node->id);
         kl_buf_u8(out, node->is_voter);
@@ -50,7 +52,9 @@ static enum kl_rc read_status(struct kl_reader *r, struct kl__group_status *ret,
     ret->leader = kl_read_le16(r);
     ret->feed_position = kl_read_le64(r);
     ret->hot_bytes = kl_read_le64(r);
-    ret->n_nodes = kl_read_u8(r);
+    uint8_t count = kl_read_u8(r);
+    ret->is_suspended = (count & SUSPENDED) != 0;
+    ret->n_nodes = (size_t)(count & ~SUSPENDED);
     r->failed |= ret->n_nodes > KL__GROUP_NODES_MAX;
     for (size_t i = 0; !r->failed && i < ret->n_nodes; i++) {
         struct kl__group_node *node = &ret->nodes[i];
@@ -298,7 +302,7 @@ static enum kl_rc exchange(struct kl_engine *e, struct kl_buf *response, struct 
         const struct kl_deadline until = {kl_clock_mono_ns() + TIMEOUT_MS * INT64_C(1000000), &e->stopping};
         const struct kl_peer_request q = {.node = s.leader, .name = "groups/", .until = &until};
         enum kl_rc rc = kl_peer_call(e->cluster, &q, response, err);
-        if (rc == KL_E_CONFLICT && !kl__owns_global_data(e)) {
+        if (rc == KL_E_CONFLICT) {
             kl__groups_suspend(e, KL__EXPELLED);
         }
         if (rc != KL_OK) {

@@ -34,6 +34,20 @@ static const struct {
     {"digest", kl__serve_digest},
 };
 
+/* Rejects a call to or from servers of group 0 that a recovery has replaced. `known` is the sender's count of group 0's
+ * recoveries. KL_E_NOT_LEADER makes the sender try the other addresses, which include the survivor's. */
+static enum kl_rc check_group0(const struct kl__groups_call *call, uint32_t known, bool is_member, struct kl_err *err) {
+    uint32_t own = kl__count_group0_recoveries(call->engine);
+    bool is_replaced = kl__owns_global_data(call->engine) && own < known;
+    if (is_replaced && is_member) {
+        kl__groups_suspend(call->engine, KL__EXPELLED);
+    }
+    if (is_replaced || (call->group == 0 && known < own)) {
+        return kl_fail(err, KL_E_NOT_LEADER, "a server of group 0 has data from before the group's recovery");
+    }
+    return KL_OK;
+}
+
 /* Checks the envelope of a request, and passes its body to the handler. */
 static enum kl_rc serve(
     void *ctx, uint16_t from, const char *name, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
@@ -43,14 +57,16 @@ static enum kl_rc serve(
         return kl__fail_not_leader(e, err);
     }
     if (name[0] == '\0') { /* the sender is a follower in this group */
-        return e->sharding->suspension == KL__EXPELLED ? kl_fail(err, KL_E_CONFLICT, "group 0 has rejected this group")
-                                                       : kl__serve_directory(&call, err);
+        return e->sharding->suspension == KL__EXPELLED
+                   ? kl_fail(err, KL_E_CONFLICT, "this group was removed or replaced")
+                   : kl__serve_directory(&call, err);
     }
 
     kl_reader_init(&call.body, request);
     call.group = kl_read_le16(&call.body);
     call.identity = kl_read_le32(&call.body);
     uint16_t receiver = kl_read_le16(&call.body);
+    uint32_t n_recoveries = kl_read_le32(&call.body);
     if (call.body.failed || call.group >= KL_RAFT_GROUPS_MAX || call.group == receiver) {
         return kl_fail(err, KL_E_INVALID_INPUT, "malformed request");
     }
@@ -59,6 +75,7 @@ static enum kl_rc serve(
     }
     const struct kl__raft_group sender = kl__raft_group(e, call.group);
     bool is_member = call.group == 0 || (sender.state != KL__GROUP_ABSENT && sender.identity == call.identity);
+    KL_TRY(check_group0(&call, n_recoveries, is_member, err));
     if (!is_member && strcmp(name, "report") != 0) {
         return kl_fail(err, KL_E_PERMISSION_DENIED, "group %u is not registered", call.group);
     }

@@ -75,6 +75,10 @@ void kl__groups_log_failure(struct kl_engine *e, const char *action, const struc
 void kl__groups_read_clock(struct kl_engine *e, struct kl_reader *r);
 /* Requests the time of group 0, which replaces that of this group if they differ too much. Blocks. */
 void kl__groups_measure_time(struct kl_engine *e);
+/* Returns how often this node's group was recovered with --cluster-recover. */
+uint32_t kl__count_recoveries(struct kl_engine *e);
+/* Returns how often group 0 was recovered, according to this node's data. */
+uint32_t kl__count_group0_recoveries(struct kl_engine *e);
 /* A request that another group has sent with kl__groups_call. */
 struct kl__groups_call {
     struct kl_engine *engine;
@@ -107,8 +111,6 @@ enum kl_rc kl__groups_change(struct kl_engine *e, kl__groups_builder *build, voi
 
 /* ---- recovery (recovery.c) ---- */
 
-/* Returns how often this node's group was recovered with --cluster-recover. */
-uint32_t kl__count_recoveries(struct kl_engine *e);
 /* Suspends this node, and logs the reason if it is new. Any thread. */
 void kl__groups_suspend(struct kl_engine *e, enum kl__suspension reason);
 /* Suspends this node if its group's last recovery is not reconciled. Any thread. */

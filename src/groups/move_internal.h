@@ -42,8 +42,6 @@ enum kl__goal { KL__GOAL_NONE, KL__GOAL_DRAIN, KL__GOAL_BALANCE };
 /* Reports an event to group 0, from the leader of any group. Returns after its commit, if it needs one. */
 enum kl_rc kl__move_report(
     struct kl_engine *e, struct kl__move move, enum kl__move_event event, uint32_t pause_ms, struct kl_err *err);
-/* Returns true if a group has not reported its status for KL__GROUP_SILENT_MS. */
-bool kl__group_is_silent(struct kl_engine *e, uint16_t group);
 
 /* The following functions run on the writer thread, with no pending commits. */
 

@@ -27,7 +27,8 @@ static enum kl_rc find_group(struct kl_engine *e, uint16_t group, struct kl__raf
 struct request {
     struct kl__move move; /* the id is 0 if no attempt has started */
     uint16_t source, target;
-    uint64_t n_stops; /* the number of STOP REBALANCE statements before this one */
+    uint64_t n_stops;           /* the number of STOP REBALANCE statements before this one */
+    char job[KL__JOB_ID_BYTES]; /* the job that has prevented the last attempt, or empty */
 };
 
 /* Starts an attempt, unless the shard has arrived or is pinned, or one of the two groups takes part in another move. */
@@ -47,15 +48,17 @@ static enum kl_rc start_attempt(struct kl_engine *e, struct kl_batch *b, void *c
         return kl_fail(err, KL_E_EXEC, "the move was aborted by CLUSTER STOP REBALANCE");
     }
     if (p.owner != x->target && !kl__group_is_moving(e, p.owner) && !kl__group_is_moving(e, x->target) &&
-        !kl__shard_is_pinned(e, x->move.shard)) {
+        !kl__shard_is_pinned(e, x->move.shard, x->job)) {
         x->source = p.owner;
         x->move.id = kl__move_start(e, b, x->move.shard, x->target);
     }
     return KL_OK;
 }
 
-/* Blocks until the target owns the shard, or ATTEMPTS moves have been aborted. */
-static enum kl_rc run_attempts(struct kl_engine *e, struct request *x, struct kl_err *err) {
+/* Blocks until the target owns the shard, or ATTEMPTS moves have been aborted. The deadline applies only
+ * while no attempt can start. */
+static enum kl_rc run_attempts(
+    struct kl_engine *e, struct request *x, const struct kl_deadline *until, struct kl_err *err) {
     int n_attempts = 0;
     for (uint64_t version = 0; !e->stopping && !e->follows; kl__move_wait_for_map(e, &version)) {
         const struct kl__shard_placement p = kl__shard_placement(e, x->move.shard);
@@ -76,8 +79,15 @@ static enum kl_rc run_attempts(struct kl_engine *e, struct request *x, struct kl
             return kl_fail(err, KL_E_EXEC, "the move was aborted, and group %u is offline", other);
         }
         x->move.id = 0;
+        x->job[0] = '\0';
         KL_TRY(kl__groups_change(e, start_attempt, x, err));
         KL_TRY(kl_fault_check("move.start", err));
+        if (x->move.id == 0 && kl_deadline_check(until, err) != KL_OK) {
+            if (x->job[0] != '\0') {
+                kl_err_hint(err, "The shard cannot move until job %s has ended. See system.jobs.", x->job);
+            }
+            return err->rc;
+        }
         n_attempts += x->move.id != 0;
     }
     return kl__fail_not_leader(e, err);
@@ -109,7 +119,7 @@ static enum kl_rc move_shard(struct kl__ddl *d, const struct kl_plan_cluster *p,
     }
     kl_pool_wait_begin();
     moves->n_statements++;
-    enum kl_rc rc = run_attempts(e, &x, err);
+    enum kl_rc rc = run_attempts(e, &x, &d->run->ctx.until, err);
     moves->n_statements--;
     if (rc == KL_OK && kl__has_other_groups(e)) {
         wait_for_groups(e, &x);

@@ -37,12 +37,6 @@ bool kl__group_is_moving(struct kl_engine *e, uint16_t group) {
     return false;
 }
 
-bool kl__group_is_silent(struct kl_engine *e, uint16_t group) {
-    struct kl__group_status status;
-    kl__group_status(e, group, &status);
-    return kl_clock_mono_ms() - status.reported_ms >= KL__GROUP_SILENT_MS;
-}
-
 uint64_t kl__move_start(struct kl_engine *e, struct kl_batch *b, uint16_t shard, uint16_t target) {
     struct kl__shard_placement p = kl__shard_placement(e, shard);
     KL_ASSERT(p.move_id == 0 && p.owner != target);
@@ -151,7 +145,7 @@ static bool compute_shares(struct kl_engine *e, struct share shares[KL_RAFT_GROU
         if (group != 0 && state > KL__GROUP_JOINING) {
             struct kl__group_status status;
             kl__group_status(e, group, &status);
-            shares[group].is_available = kl__group_is_online(&status);
+            shares[group].is_available = kl__group_is_online(&status) && !status.is_suspended;
         }
     }
     for (unsigned shard = KL_SHARD_USER0; shard < e->n_shards; shard++) {
@@ -205,7 +199,7 @@ static enum kl_rc plan_move(struct kl_engine *e, struct kl_batch *b, void *ctx, 
     for (unsigned i = 0; source >= 0 && target >= 0 && i < e->user_shards; i++) {
         uint16_t shard = (uint16_t)(KL_SHARD_USER0 + (first + i) % e->user_shards);
         const struct kl__shard_placement p = kl__shard_placement(e, shard);
-        if (p.owner == source && !p.is_lost && !kl__shard_is_pinned(e, shard)) {
+        if (p.owner == source && !p.is_lost && !kl__shard_is_pinned(e, shard, NULL)) {
             kl__move_start(e, b, shard, (uint16_t)target);
             break;
         }

@@ -12,7 +12,6 @@
  *
  *     groups/recovered   recoveries u32 | for each user shard: epoch u32 | is lost u8
  *     repair record      KL_META_TASK_STATE u8 | 0 u8 | table u32 be  ->  nothing */
-#include "cluster/members.h"
 #include "groups/move_internal.h"
 #include "log/filter.h"
 #include "query/ddl/ddl_groups.h"
@@ -22,11 +21,6 @@
 #include <unistd.h>
 
 static const char repair_prefix[] = {KL_META_TASK_STATE, 0};
-
-uint32_t kl__count_recoveries(struct kl_engine *e) {
-    uint32_t incarnation = e->cluster != NULL ? kl_cluster_incarnation(e->cluster).number : 0;
-    return incarnation > 0 ? incarnation - 1 : 0;
-}
 
 static bool is_reconciled(struct kl_engine *e) {
     return !kl__has_other_groups(e) || kl__is_joining(e) ||
@@ -222,7 +216,7 @@ enum kl_rc kl__recovery_step(struct kl_engine *e, enum kl_rc exchanged, struct k
     if (reason == KL__RECOVERING && is_reconciled(e) && !e->follows) {
         KL_TRY(repair_tables(e, err));
     }
-    bool is_accepted_again = reason == KL__EXPELLED && exchanged == KL_OK;
+    bool is_accepted_again = reason == KL__EXPELLED && exchanged == KL_OK && !kl__owns_global_data(e);
     if (is_accepted_again || (reason == KL__RECOVERING && !is_recovering(e))) {
         KL_TRY(kl_store_flush(e->options.store, KL_CF_META, err));
         kl_log_info("groups", "restarting because group %u is no longer suspended", kl__own_group(e));

@@ -1,6 +1,8 @@
 /* Creates and removes the records of tasks, and collects their results in group 0; see tasks_internal.h. */
 #include "groups/tasks_internal.h"
 
+#include <stdio.h>
+
 #define WAIT_MS 100     /* time for which a request waits for the result */
 #define CALL_MS 3000    /* timeout of a request */
 #define DEFER_MS 1000   /* delay of a job that waits for an unavailable group */
@@ -67,12 +69,15 @@ static bool has_unbuilt_index(const struct kl_cat *cat) {
     return false;
 }
 
-bool kl__shard_is_pinned(struct kl_engine *e, uint16_t shard) {
+bool kl__shard_is_pinned(struct kl_engine *e, uint16_t shard, char *ret_job) {
     bool is_pinned = e->watches.n > 0 || has_unbuilt_index(kl__writer_current()->cat);
     struct kl_iter *it = kl_record_iter(e->options.store, KL_META_TASK, NULL);
     for (kl_iter_seek_first(it); !is_pinned && kl_iter_valid(it); kl_iter_next(it)) {
         struct kl__task_record t;
         is_pinned = decode(kl_iter_value(it), &t, NULL) != KL_OK || t.shard == KL__TASK_ALL_SHARDS || t.shard == shard;
+        if (is_pinned && ret_job != NULL) {
+            snprintf(ret_job, KL__JOB_ID_BYTES, "%.*s", KL_FMT(kl_slice_from(kl_iter_key(it), 1)));
+        }
     }
     return kl_iter_end(it, KL_OK, &(struct kl_err){0}) != KL_OK || is_pinned;
 }

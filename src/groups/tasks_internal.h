@@ -24,8 +24,9 @@ struct kl__task_record {
 /* Reads the record of a job's task, which borrows from *pin. The caller always releases *pin. */
 enum kl_rc kl__task_read(
     struct kl_engine *e, struct kl_slice job, struct kl_pinned *pin, struct kl__task_record *ret, struct kl_err *err);
-/* Returns true if a task or a statement needs the shard to stay in its group. Runs on group 0's writer thread. */
-bool kl__shard_is_pinned(struct kl_engine *e, uint16_t shard);
+/* Returns true if a task or a statement needs the shard to stay in its group. Runs on group 0's writer thread.
+ * If a task does, and ret_job is not NULL, it receives the job's id in KL__JOB_ID_BYTES. */
+bool kl__shard_is_pinned(struct kl_engine *e, uint16_t shard, char *ret_job);
 
 /* Handles the body of a groups/task request. */
 kl__groups_handler kl__serve_task;

@@ -18,10 +18,11 @@ static const struct gathered {
     const char *user; /* the column whose user determines the group of a row; without one, each group has other rows */
     size_t n_keys;    /* if not 0, rows that agree in this many leading columns are merged */
     const char *sums[8];
+    bool is_partial; /* omits unavailable groups other than 0, and does not depend on the shard map */
 } tables[] = {
     {.relation = KL_SYS_AUDIT_LOG},
-    {.relation = KL_SYS_JOBS},
-    {.relation = KL_SYS_JOB_NODES},
+    {.relation = KL_SYS_JOBS, .is_partial = true},
+    {.relation = KL_SYS_JOB_NODES, .is_partial = true},
     {.relation = KL_SYS_EXPORTS},
     {.relation = KL_SYS_TOPIC_OFFSETS},
     {.relation = KL_SYS_TOPIC_GROUPS},
@@ -217,6 +218,7 @@ static enum kl_rc gather_once(
     const uint64_t version = map_version(e);
     bool is_private =
         find_table(t->id)->user != NULL && t->id != KL_SYS_MANIFEST && !kl_role_is_admin(r->session->role);
+    bool is_partial = find_table(t->id)->is_partial;
     const uint16_t home = kl__group_of_user(e, r->session->user);
     struct kl_buf response = {0};
     struct kl_map merged = {0};
@@ -226,16 +228,25 @@ static enum kl_rc gather_once(
         if (is_private ? group != home : !kl__group_is_active(e, group)) {
             continue;
         }
+        bool is_optional = is_partial && group != 0 && group != kl__own_group(e);
+        if (is_optional && kl__group_is_silent(e, group)) {
+            continue;
+        }
         const struct kl__group_request q = {.group = group, .name = "gather/", .body = request};
         kl_buf_clear(&response);
         rc = group == kl__own_group(e) ? put_own_rows(*r, t->id, &response, err)
                                        : kl__request_from_group(e, &q, &response, err);
+        if (is_optional && rc == KL_E_CLUSTER_UNAVAILABLE) {
+            kl_err_clear(err);
+            rc = KL_OK;
+            continue;
+        }
         const struct kl_slice rows = kl_arena_dup(r->arena, kl_buf_view(&response));
         r->failed |= rows.ptr == NULL;
         if (rc == KL_OK && !r->failed) {
             struct kl_reader in;
             kl_reader_init(&in, rows);
-            rc = kl_read_le64(&in) == version ? add_rows(r, t, &in, &merged, err) : KL_E_WRONG_GROUP;
+            rc = kl_read_le64(&in) == version || is_partial ? add_rows(r, t, &in, &merged, err) : KL_E_WRONG_GROUP;
         }
     }
     kl_map_deinit(&merged);

@@ -571,7 +571,7 @@ static void check_encryption(struct checker *l) {
     }
 }
 
-/* Reports the other Raft groups that are offline. */
+/* Reports the other Raft groups that are offline or suspended. */
 static void check_raft_groups(struct checker *l) {
     for (uint16_t group = 0; kl__has_other_groups(l->engine) && group < KL_RAFT_GROUPS_MAX; group++) {
         struct kl__group_status s;
@@ -579,10 +579,11 @@ static void check_raft_groups(struct checker *l) {
             continue;
         }
         kl__group_status(l->engine, group, &s);
-        if (kl_clock_mono_ms() - s.reported_ms >= KL__GROUP_SILENT_MS) {
+        bool is_silent = kl_clock_mono_ms() - s.reported_ms >= KL__GROUP_SILENT_MS;
+        if (is_silent || s.is_suspended) {
             char subject[16];
             snprintf(subject, sizeof(subject), "group %u", group);
-            kl_buf_printf(&l->message, "Raft group %u is not responding", group);
+            kl_buf_printf(&l->message, "Raft group %u is %s", group, is_silent ? "not responding" : "suspended");
             kl_buf_puts(&l->sql, "SELECT * FROM system.raft_groups");
             kl_buf_puts(&l->page, "cluster");
             report(l, KL_PROBLEM_SERVER_UNREACHABLE, kl_slice_str(subject), 0);

@@ -305,8 +305,9 @@ void kl__sys_raft_groups(struct kl__sys *r) {
         kl__group_status(e, group, &s);
         newest = KL_MAX(newest, s.feed_position);
         bool is_online = kl__group_is_online(&s);
+        const char *state = s.is_suspended ? "suspended" : states[record.state];
         kl__sys_i32(r, group);
-        kl__sys_text(r, is_online ? states[record.state] : "offline");
+        kl__sys_text(r, is_online ? state : "offline");
         put_known(r, is_online, s.leader);
         kl__sys_i32(r, s.n_nodes > 0 ? (int64_t)s.n_nodes : record.n_nodes);
         kl__sys_i32(r, shards[group]);

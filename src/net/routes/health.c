@@ -1,6 +1,7 @@
 /* Health endpoints for probes, operators and the CLI. They need no authentication, but process metrics are shown only
  * to local callers. */
 #include "net/routes/routes.h"
+#include "storage/shard/shard_map.h"
 
 #include <stdio.h>
 #include <unistd.h>
@@ -17,11 +18,15 @@ static struct kl_cluster_state state_of(const struct kl_net__request *r) {
     return s;
 }
 
+static bool is_suspended(const struct kl_net__request *r) {
+    return kl__check_suspension(r->loop->net->options.engine, &(struct kl_err){0}) != KL_OK;
+}
+
 /* Returns true if the server is running and can accept writes, which in a cluster requires a leader. */
 static bool healthy(const struct kl_net__request *r) {
     const struct kl_net_options *o = &r->loop->net->options;
     return r->loop->phase == KL_NET_SERVING && kl_engine_is_ready(o->engine) && kl_store_is_writable(o->store) &&
-           state_of(r).leader != 0;
+           state_of(r).leader != 0 && !is_suspended(r);
 }
 
 void kl_net__health(struct kl_net__request *r) {
@@ -44,6 +49,9 @@ void kl_net__health_live(struct kl_net__request *r) { respond_probe(r, NULL, "li
 static const char *not_serving_reason(const struct kl_net__request *r) {
     if (r->loop->phase != KL_NET_SERVING) {
         return "stopping";
+    }
+    if (is_suspended(r)) {
+        return "suspended";
     }
     return kl_engine_is_ready(r->loop->net->options.engine) ? NULL : "starting";
 }

@@ -41,6 +41,7 @@ static void describe_own_group(struct kl_engine *e, struct kl__group_status *ret
     kl_store_stats(e->options.store, &stats);
     *ret = (struct kl__group_status){.reported_ms = kl_clock_mono_ms(),
         .leader = s.leader,
+        .is_suspended = e->sharding->suspension != KL__NOT_SUSPENDED,
         .feed_position = e->sharding->feed_position,
         .hot_bytes = stats.disk_bytes + stats.memtable_bytes,
         .n_nodes = s.n_members};
@@ -61,6 +62,12 @@ void kl__group_status(struct kl_engine *e, uint16_t group, struct kl__group_stat
     }
     *ret = lock_route(e, group)->status;
     pthread_mutex_unlock(&e->sharding->lock);
+}
+
+bool kl__group_is_silent(struct kl_engine *e, uint16_t group) {
+    struct kl__group_status status;
+    kl__group_status(e, group, &status);
+    return kl_clock_mono_ms() - status.reported_ms >= KL__GROUP_SILENT_MS;
 }
 
 void kl__group_status_set(struct kl_engine *e, uint16_t group, const struct kl__group_status *status) {

@@ -15,12 +15,15 @@ struct kl__group_node {
 struct kl__group_status {
     int64_t reported_ms; /* time of the leader's report, on this node's monotonic clock */
     uint16_t leader;     /* 0 if unknown */
+    bool is_suspended;
     uint64_t feed_position, hot_bytes;
     size_t n_nodes;
     struct kl__group_node nodes[KL__GROUP_NODES_MAX];
 };
 /* Gets the status of any group, including this node's own. n_nodes is 0 if nothing is known about the group. */
 void kl__group_status(struct kl_engine *e, uint16_t group, struct kl__group_status *ret);
+/* Returns true if a group has not reported its status for KL__GROUP_SILENT_MS. */
+bool kl__group_is_silent(struct kl_engine *e, uint16_t group);
 /* Replaces the status of another group. */
 void kl__group_status_set(struct kl_engine *e, uint16_t group, const struct kl__group_status *status);
 /* Adds a configured node of a group, which requests try in addition to the reported nodes. */

@@ -70,7 +70,7 @@ async function restart(cluster: Sharded, nodes: Server[], config: Config) {
   await stopGroups({ ...cluster, groups: [nodes] });
   for (const node of nodes) node.configure(config);
   await Promise.all(nodes.map((node) => node.start()));
-  await soon(() => cluster.groups[0][0].root().ok('SELECT * FROM system.jobs'));
+  await soon(() => cluster.groups[0][0].root().ok('SELECT * FROM system.exports'));
 }
 
 test('a group joins with the master key, and its files stay readable after a move and a restore', async (t) => {
