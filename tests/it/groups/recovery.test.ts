@@ -22,7 +22,7 @@ const untilIds = (user: Client, ids: number[]) =>
 const runJob = async (root: Client, sql: string) => await awaitJob(root, jobOf(await root.message(sql))!, 60_000);
 
 /** Starts two groups. Ann has one row, and is still in group 0. */
-async function start(t: TestContext, size = 1, fault = '') {
+async function start(t: TestContext, size = 1, fault = '', faultInOne = '') {
   const config = {
     'cluster.replication_timeout_ms': 3000,
     'storage.credentials_secret': 'secret of this test'.repeat(2),
@@ -36,7 +36,7 @@ async function start(t: TestContext, size = 1, fault = '') {
   );
   const ann = await zero.createUser('ann');
   await ann.ok('INSERT INTO a.t (n) VALUES (1)');
-  const [one] = await addGroup(cluster, size);
+  const [one] = await addGroup(cluster, size, { env: { KALAMDB_FAULT: faultInOne } });
   const shard = await shardOf(root, 'ann');
   const move = (group: number) => soon(() => root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP ${group}`));
   return { cluster, zero, one, root, ann, shard, move };
@@ -48,8 +48,8 @@ async function recoverNode(node: Server): Promise<void> {
   await node.start();
 }
 
-/** Copies a node's data, and returns a function that recovers the node from that copy. */
-async function saveCopy(node: Server): Promise<() => Promise<void>> {
+/** Copies a node's data, and returns a function that recovers (or only starts) the node from that copy. */
+async function saveCopy(node: Server, resume = recoverNode): Promise<() => Promise<void>> {
   const copy = makeTempDir();
   await node.stop();
   cpSync(node.dataDir, copy, { recursive: true });
@@ -58,7 +58,7 @@ async function saveCopy(node: Server): Promise<() => Promise<void>> {
     await node.kill();
     rmSync(node.dataDir, { recursive: true });
     cpSync(copy, node.dataDir, { recursive: true });
-    await recoverNode(node);
+    await resume(node);
   };
 }
 
@@ -77,6 +77,10 @@ test('recovered groups serve nothing until they have reached each other', async 
 
   await recoverNode(one);
   await through(one, ann).fail5xx(READ, /group 1 is suspended, because it was recovered/);
+  for (const probe of ['ready', 'leader']) {
+    const response = await fetch(`${one.url}/health/${probe}`);
+    assert.deepEqual([response.status, await response.json()], [503, { status: 'suspended' }]);
+  }
   await one.kill();
   await recoverNode(zero);
   await root.fail5xx('CREATE NAMESPACE b', /group 0 is suspended, because it was recovered/);
@@ -145,6 +149,10 @@ longTest('a recovered group rebuilds the indexes that it has lost', async (t) =>
   await soon(() => assert.match(one.log(), /could not create unique index.*by_z/));
   await one.restart();
   await through(one, ann).fail5xx(READ, /group 1 is suspended/);
+  await soon(async () => {
+    assert.equal(await root.value('SELECT status FROM system.raft_groups WHERE group_id = 1'), 'suspended');
+    assert.match(String(await root.rows('SELECT * FROM system.problems')), /group 1 is suspended/);
+  });
   await root.ok('DROP INDEX a.by_z');
   await untilIds(ann, [1]);
   for (const id of [1, 2]) {
@@ -179,6 +187,100 @@ longTest('group 0 stays suspended if another group is ahead of it', async (t) =>
   await soon(() => root.fail5xx('CREATE NAMESPACE b', /lost commits that other groups have applied/));
   await through(one, ann).ok('INSERT INTO a.t VALUES (2, 2)');
   await untilIds(through(one, ann), [1, 2]);
+});
+
+longTest('an erasure removes the rows that a recovery has brought back', async (t) => {
+  const { cluster, zero, one, root, move } = await start(t);
+  await move(1);
+  runSection(zero, 'Recover a group');
+  const [two] = await addGroup(cluster);
+  await two.stop();
+  const rollBack = await saveCopy(one);
+  await root.ok("DROP USER 'ann' IMMEDIATELY");
+  await soon(async () => assert.equal(await root.value('SELECT outstanding FROM system.erasures'), 'group 2'));
+  await rollBack();
+  await untilActive([one], 1);
+  await two.start();
+  await zero.restart(); // skips the pause between passes
+  await soon(async () => assert.ok(await root.value('SELECT done_at FROM system.erasures')));
+  assert.deepEqual(await (await zero.createUser('ann')).rows(READ), []);
+});
+
+longTest('a group 0 from before its recovery is suspended', async (t) => {
+  const { zero, one, root, ann, move } = await start(t);
+  await move(1);
+  const startOldData = await saveCopy(zero, async (node) => void (await node.start()));
+  await zero.kill();
+  await recoverNode(zero);
+  await soon(() => root.ok('CREATE NAMESPACE IF NOT EXISTS b'));
+  const namespaces = () => through(one, ann).rows("SELECT nspname FROM pg_namespace WHERE nspname ~ '^[bc]'");
+  await soon(async () => assert.deepEqual(await namespaces(), [['b']]));
+  await startOldData();
+  await soon(() => root.fail5xx('CREATE NAMESPACE c', /group 0 is suspended.*replaced by a recovery/));
+  assert.deepEqual(await namespaces(), [['b']]);
+  await untilIds(through(one, ann), [1]);
+});
+
+// Group 1 crashes at the start of a task. A backup and a restore have two tasks each.
+for (const [sql, task, error] of [
+  ["BACKUP DATABASE TO '$2'", 4, /group 1 was removed during the backup/],
+  ["RESTORE DATABASE FROM '$'", 3, /lost during the restore, so nothing was restored/],
+  ["RESTORE USER 'ann' FROM '$'", 4, /lost during the restore, so its users were not restored/],
+] as const) {
+  longTest(`${sql} fails if its group is removed`, async (t) => {
+    const { one, root, ann, move } = await start(t, 1, '', `task.run:${task}!`);
+    const backup = `${makeTempDir()}/all`;
+    await move(1);
+    await runJob(root, `BACKUP DATABASE TO '${backup}'`);
+    const id = jobOf(await root.message(sql.replace('$', backup)))!;
+    await soon(() => assert.ok(!one.alive()));
+    await soon(() => root.ok('CLUSTER REMOVE GROUP 1 FORCE'));
+    const job = await awaitJob(root, id, 60_000);
+    assert.equal(job.status, 'failed');
+    assert.match(JSON.stringify(job), error);
+    await runJob(root, `RESTORE SHARDS FROM '${backup}'`);
+    await untilIds(ann, [1]);
+  });
+}
+
+longTest('writes for all users and DDL do not treat lost shards as empty', async (t) => {
+  const { zero, one, root, ann, move } = await start(t);
+  const backup = `${makeTempDir()}/all`;
+  const bob = await zero.createUser('bob');
+  await bob.ok('INSERT INTO a.t VALUES (1, 1)');
+  await ann.ok('INSERT INTO a.t VALUES (2, NULL)');
+  await move(1);
+  await runJob(root, `BACKUP DATABASE TO '${backup}'`);
+  await ann.ok('DELETE FROM a.t WHERE id = 2');
+  await root.ok('ALTER TABLE a.t ALTER n SET NOT NULL');
+  await one.kill();
+
+  const write = root.sql('EXECUTE AS ALL USERS (UPDATE a.t SET n = n + 1 WHERE true)');
+  const id = await soon(() => root.value("SELECT job_id FROM system.jobs WHERE message = 'Waiting for group 1'"));
+  const pinned = await root.sql(
+    `SET statement_timeout = 300; CLUSTER MOVE SHARD ${await shardOf(root, 'bob')} TO GROUP 1`,
+  );
+  assert.match(JSON.stringify(pinned.error), new RegExp(`until job ${id} has ended`));
+  await soon(() => root.ok('CLUSTER REMOVE GROUP 1 FORCE'));
+  assert.match(String((await write).error?.message), /only the users of other shards were changed/);
+  assert.deepEqual(await bob.rows('DELETE FROM a.t WHERE true RETURNING n'), [[2]]);
+
+  for (const sql of [
+    'ALTER TABLE a.t ADD CHECK (n > 5)',
+    'BEGIN; ALTER TABLE a.t ADD CHECK (n > 5); COMMIT',
+    'CREATE UNIQUE INDEX u ON a.t (n, id)',
+    'ALTER TABLE a.t ALTER n TYPE INT USING n * 2',
+    'CREATE USER TABLE a.u (id INT PRIMARY KEY); INSERT INTO a.u SELECT id FROM a.t; DROP TABLE a.t',
+  ]) {
+    assert.match(String((await root.sql(sql)).error?.message), /lost shards may have rows/, sql);
+  }
+  const restore = async () => JSON.stringify(await runJob(root, `RESTORE SHARDS FROM '${backup}'`));
+  assert.match(await restore(), /table a\.t of user ..ann.*cannot be NULL/);
+  await root.all("ALTER TABLE a.t ALTER n DROP NOT NULL; DROP USER 'ann'");
+  assert.match(await restore(), /skipped 1 dropped.*activated 1 shard/);
+  await root.ok("RESTORE USER 'ann'");
+  await runJob(root, `RESTORE USER 'ann' FROM '${backup}'`);
+  await untilIds(await zero.login('ann'), [1, 2]);
 });
 
 for (const heir of [0, 2]) {
