@@ -107,7 +107,7 @@ const expected: Record<string, string> = {
     'query_id T!, user_id T!, sql T!, started_at TS!, age_ms B!, state T!, rows B!, ' + 'progress S, node_id B!',
   'system.requests':
     'request_id T!, ended_at TS!, user_id T, path T!, sql T, status S!, duration_ms D!, ' +
-    'error_code T, error T, client_addr T',
+    'error_code T, error T, client_addr T, traceparent T',
   'system.problems': 'severity T!, problem T!, subject T, message T!, since TS, what_to_do T!, look_at T!, page T!',
   'system.digests': 'node_id* B!, log_index B, digest T, error T',
   'system.indexes':
