@@ -226,7 +226,7 @@ static enum kl_rc run_task(struct kl__task *t, struct kl_err *err) {
     return KL_OK;
 }
 
-const struct kl__task_kind kl__all_users_task = {KL__ALL_USERS_TASK, run_task};
+const struct kl__task_kind kl__all_users_task = {.name = KL__ALL_USERS_TASK, .run = run_task};
 
 struct totals {
     struct kl__all_users_progress progress;

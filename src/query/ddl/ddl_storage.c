@@ -417,7 +417,7 @@ static enum kl_rc release_storage(struct kl__task *t, struct kl_err *err) {
     return rc == KL_OK && t->input.len == 0 ? wait_until_empty(t->engine, id, until, err) : rc;
 }
 
-const struct kl__task_kind kl__release_storage_task = {"release_storage", release_storage};
+const struct kl__task_kind kl__release_storage_task = {.name = "release_storage", .run = release_storage};
 
 /* Waits for the removal of the storage's files. If the drop is invalid, the catalog change reports that. */
 static enum kl_rc prepare_drop(
