@@ -229,6 +229,7 @@ enum kl_rc kl_cluster_open(const struct kl_cluster_options *o, struct kl_cluster
     rc = rc == KL_OK ? open_links(c, o, err) : rc;
     rc = rc == KL_OK ? kl__node_open_log(c, o->master_key, err) : rc;
     if (rc == KL_OK) {
+        c->published_hello = c->hello; /* other threads need the incarnation before the first tick */
         kl_loop_post(c->loop, &c->start);
         rc = kl_loop_start(c->loop) == KL_OK ? KL_OK : kl_fail(err, KL_E_NOMEM, "cannot start the cluster thread");
     }
