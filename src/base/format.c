@@ -9,12 +9,13 @@
  *       topic payload 'both'
  *   7   quotas of tables; actors and causes of topic messages; policies on USER tables; privileges
  *   8   no new encodings; its servers cannot run a sharded cluster
- *   9   sharding */
+ *   9   sharding
+ *  10   more kinds of indexes and columns; default table types of namespaces */
 #include "base/format.h"
 
 #include <stdatomic.h>
 
-#define NEWEST KL_FORMAT_SHARDING
+#define NEWEST KL_FORMAT_POSTGRES_SCHEMAS
 
 static _Atomic unsigned in_use = NEWEST;
 
