@@ -3,14 +3,18 @@ import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { test } from 'node:test';
 import { assertSameData, findLeader, untilHealthy } from '../lib/cluster.js';
-import { mib, startOnSmallDisks, withoutSmallDisks } from '../lib/disks.js';
+import { mib, type SmallDisk, startOnSmallDisks, withoutSmallDisks } from '../lib/disks.js';
 import { eventually } from '../lib/random.js';
 import type { Server } from '../lib/server.js';
 
 const skip = withoutSmallDisks();
 
-/** Makes a follower's compaction fail, frees its disk, calls `intervene`, and checks that the follower catches up. */
-async function checkRecovery(intervene?: (node: Server) => Promise<void>): Promise<void> {
+/**
+ * Starts a cluster, and makes a follower flush while its compaction runs out of space. RocksDB deletes the failed
+ * compaction's output and clears the error within milliseconds, so every flush can miss that moment. In that case, this
+ * function stops the cluster and throws.
+ */
+async function flushDuringFailedCompaction(): Promise<{ nodes: Server[]; node: Server; disk: SmallDisk }> {
   const { nodes, disks } = await startOnSmallDisks(256);
   const leader = await findLeader(nodes);
   const follower = nodes.findIndex((node) => node !== leader);
@@ -30,17 +34,27 @@ async function checkRecovery(intervene?: (node: Server) => Promise<void>): Promi
   await run('DROP TABLE IF EXISTS default.dropped');
 
   const write = () => run("UPDATE default.kept SET v = 'changed' WHERE id = 9");
-  await eventually(async () => {
-    await write();
-    assert.match(JSON.stringify(await leader.root().sql('CLUSTER SNAPSHOT')), /No space left on device/);
-  }, 60_000);
+  try {
+    await eventually(async () => {
+      await write();
+      assert.match(JSON.stringify(await leader.root().sql('CLUSTER SNAPSHOT')), /No space left on device/);
+    }, 15_000);
+  } catch (error) {
+    await Promise.all(nodes.map((node) => node.stop()));
+    throw error;
+  }
   await write();
+  return { nodes, node: nodes[follower], disk: disks[follower] };
+}
 
-  disks[follower].removeFiller();
-  await intervene?.(nodes[follower]);
+/** Frees the disk of a follower whose compaction has failed, calls `intervene`, and checks that it catches up. */
+async function checkRecovery(intervene?: (node: Server) => Promise<void>): Promise<void> {
+  const { nodes, node, disk } = await eventually(flushDuringFailedCompaction, 90_000);
+  disk.removeFiller();
+  await intervene?.(node);
   await assertSameData(nodes);
   await untilHealthy(nodes);
-  assert.equal(await nodes[follower].root().value('SELECT count(*) FROM default.kept'), '63');
+  assert.equal(await node.root().value('SELECT count(*) FROM default.kept'), '63');
   await Promise.all(nodes.map((node) => node.stop()));
 }
 
