@@ -62,7 +62,11 @@ const sections: [string, string, string[]][] = [
     ],
   ],
   ['Build with AI', 'guides', ['agents', 'mcp', 'history', 'durable-streams', 'vector-search', 'memory']],
-  ['PostgreSQL clients', 'guides', ['postgres', 'drivers', 'drivers-javascript', 'drivers-python', 'drivers-other']],
+  [
+    'PostgreSQL clients',
+    'guides',
+    ['postgres', 'drivers', 'drivers-javascript', 'drivers-python', 'drivers-other', 'private-partitions'],
+  ],
   [
     'Operating',
     'operating',

@@ -76,7 +76,9 @@ enum kl_rc kl_dump__namespaces(struct kl_dump *d, struct kl_err *err) {
     struct kl_reply reply = {0};
     size_t i, n = 0;
     json_t *row;
-    enum kl_rc rc = kl_dump__query(d->cli, "SELECT name FROM system.namespaces ORDER BY name", &reply, err);
+    enum kl_rc rc = kl_dump__query(d->cli,
+        "SELECT name, options ->> 'default_table_type' AS table_type FROM system.namespaces ORDER BY name", &reply,
+        err);
     KL_DUMP_EACH_ROW(&reply, i, row) {
         const char *name = kl_dump__text(&reply, row, "name");
         if (!kl_dump__includes(d, name)) {
@@ -88,6 +90,14 @@ enum kl_rc kl_dump__namespaces(struct kl_dump *d, struct kl_err *err) {
                 d->cli->options.copy.postgres ? "CREATE SCHEMA IF NOT EXISTS " : "CREATE NAMESPACE IF NOT EXISTS ");
             kl_name_to_sql(kl_slice_str(name), &d->out);
             kl_buf_puts(&d->out, ";\n");
+        }
+        const struct kl_slice table_type = kl_slice_str(kl_dump__text(&reply, row, "table_type"));
+        if (table_type.len > 0 && !d->cli->options.copy.postgres) {
+            kl_buf_puts(&d->out, "ALTER NAMESPACE ");
+            kl_name_to_sql(kl_slice_str(name), &d->out);
+            kl_buf_puts(&d->out, " SET OPTIONS (default_table_type = ");
+            kl_text_to_sql(table_type, &d->out);
+            kl_buf_puts(&d->out, ");\n");
         }
     }
     kl_reply_deinit(&reply);

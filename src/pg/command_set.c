@@ -124,8 +124,7 @@ static void apply(struct kl_pg *s, struct kl_slice name, struct kl_slice value, 
         t->read_committed != c->read_committed) {
         kl_wire__fail(s, "25001", "SET TRANSACTION ISOLATION LEVEL must be called before any query");
     } else if (s->rc == KL_OK && kl_slice_ieq_str(name, "role") && c->role.len > 0) {
-        /* run a trivial statement, which checks the role, so that an invalid role is reported immediately */
-        kl_wire__exec_helper(s, KL_S("SELECT 1"));
+        kl_wire__check_role(s);
     }
 }
 

@@ -91,7 +91,7 @@ struct kl_wire__current {
     uint64_t names;       /* hash of role and search_path, used to detect that either has changed */
     struct kl_slice *path;
     size_t n_path;
-    bool read_committed, read_only, notices, warnings;
+    bool read_committed, read_only, notices, warnings, creates_users;
     int64_t statement_timeout_ms, lock_timeout_ms, idle_ms, idle_in_transaction_ms;
 };
 
@@ -270,6 +270,8 @@ void kl_wire__describe(struct kl_pg *s, struct kl_wire__statement *st);
 bool kl_wire__is_stale(struct kl_pg *s, const struct kl_wire__statement *st);
 /* Executes a copy of `sql` in a new helper portal, s->helper. */
 void kl_wire__exec_helper(struct kl_pg *s, struct kl_slice sql);
+/* Checks that the session may act as its current role. With kalam.create_users, creates that user if necessary. */
+void kl_wire__check_role(struct kl_pg *s);
 void kl_wire__end_engine_transaction(
     struct kl_pg *s, bool commit); /* Commits or rolls back the engine's transaction. */
 

@@ -124,6 +124,47 @@ void kl_wire__exec_helper(struct kl_pg *s, struct kl_slice sql) {
     submit(s, &p->result);
 }
 
+/* Runs a trivial statement, for which the engine checks the role. */
+static void try_role(struct kl_pg *s) {
+    if (s->rc == KL_OK) {
+        kl_wire__exec_helper(s, KL_S("SELECT 1"));
+    }
+}
+
+static void create_missing_user(struct kl_pg *s) {
+    if (s->rc != KL_E_NOT_FOUND) {
+        return;
+    }
+    s->rc = KL_OK;
+    kl_err_clear(kl_wire__err(s));
+
+    struct kl_wire__portal *p = new_helper(s);
+    char storage[2 * KL_USER_ID_MAX + 40];
+    struct kl_buf text = kl_buf_on(storage, sizeof storage);
+    kl_buf_puts(&text, "CREATE USER IF NOT EXISTS ");
+    kl_text_to_sql(kl_wire__current(s)->role, &text);
+    struct kl_slice sql = kl_arena_dup(&p->arena, kl_buf_view(&text));
+    if (sql.ptr == NULL) {
+        kl_wire__no_memory(s);
+        return;
+    }
+
+    struct kl_exec *x = &new_request(s, sql)->request;
+    x->role = KL_SLICE_NONE;
+    x->block = (struct kl_exec_block){0};
+    kl_wire__push_step(s, try_role);
+    submit(s, &p->result);
+}
+
+void kl_wire__check_role(struct kl_pg *s) {
+    const struct kl_wire__current *c = kl_wire__current(s);
+    /* CREATE USER cannot run once the engine has opened the transaction. */
+    if (c->creates_users && s->transaction.id[0] == '\0' && kl_user_id_check(c->role, NULL) == KL_OK) {
+        kl_wire__push_step(s, create_missing_user);
+    }
+    try_role(s);
+}
+
 void kl_wire__end_engine_transaction(struct kl_pg *s, bool commit) {
     struct kl_pg_request *r = new_request(s, commit ? KL_S("COMMIT") : KL_S("ROLLBACK"));
     r->request.role = KL_SLICE_NONE;

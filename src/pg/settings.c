@@ -53,6 +53,7 @@ const struct kl_wire__current *kl_wire__current(struct kl_pg *s) {
     read_path(c, path);
     c->read_committed = kl_slice_starts_with(level, KL_S("read "));
     c->read_only = kl_slice_eq_str(value_of(s, "transaction_read_only"), "on");
+    c->creates_users = kl_slice_eq_str(value_of(s, "kalam.create_users"), "on");
     c->warnings = !kl_slice_eq_str(messages, "error");
     c->notices = c->warnings && !kl_slice_eq_str(messages, "warning");
     c->statement_timeout_ms = allowed_timeout_ms(s, kl_setting_ms(value_of(s, "statement_timeout")));

@@ -397,6 +397,15 @@ void kl_pg_hand_over(struct kl_pg *s, struct kl_buf *to_client, struct kl_buf *t
     kl_wire__resume(s);
 }
 
+static void ready_unless_failed(struct kl_pg *s) {
+    if (s->rc == KL_OK) {
+        kl_wire__ready(s);
+    } else {
+        const struct kl_err err = *kl_wire__err(s);
+        kl_pg_end(s, kl_err_sqlstate(&err, s->rc), err.msg);
+    }
+}
+
 /* Completes a successful login. Sends the final SCRAM message if needed, then AuthenticationOk, the reported settings,
  * BackendKeyData and ReadyForQuery. */
 static void finish_login(struct kl_pg *s) {
@@ -408,7 +417,14 @@ static void finish_login(struct kl_pg *s) {
     kl_buf_be32(&s->out, (uint32_t)s->connection.id);
     kl_buf_be32(&s->out, s->activity.cancel_key);
     kl_wire__end_message(&s->out, at);
-    kl_wire__ready(s);
+
+    const struct kl_wire__current *c = kl_wire__current(s);
+    if (c->creates_users && c->role.len > 0) {
+        kl_wire__push_step(s, ready_unless_failed);
+        kl_wire__check_role(s);
+    } else {
+        kl_wire__ready(s);
+    }
 }
 
 void kl_pg_accept(struct kl_pg *s, const struct kl_session *caller) {

@@ -21,8 +21,16 @@ export function missing(set: string): string | undefined {
   return existsSync(installed(set, 'stamp')) ? undefined : `${set} is not installed: scripts/setup-clients.sh ${set}`;
 }
 
-function blocksOf(section: string): { kind: string; text: string }[] {
-  const text = ['drivers', 'drivers-javascript', 'drivers-python', 'drivers-other', 'postgres', 'mcp']
+export function blocksOf(section: string): { kind: string; text: string }[] {
+  const text = [
+    'drivers',
+    'drivers-javascript',
+    'drivers-python',
+    'drivers-other',
+    'postgres',
+    'private-partitions',
+    'mcp',
+  ]
     .flatMap((page) => readFileSync(join(root, `docs/guides/${page}.md`), 'utf8').split(/^## /m))
     .find((s) => s.startsWith(`${section}\n`));
   assert.ok(text, `there is no section ${section}`);

@@ -1,5 +1,5 @@
 // Tests PostgreSQL drivers and a query builder from npm.
-import { missing, testExample } from './example.js';
+import { blocksOf, missing, testExample } from './example.js';
 
 for (const section of ['node-postgres', 'postgres.js', 'Kysely']) {
   testExample(section, { skip: missing('node') }, async (example) => {
@@ -12,5 +12,15 @@ for (const section of ['node-postgres', 'postgres.js', 'Kysely']) {
 testExample('postgres.js', { name: 'postgres.js 3', skip: missing('node') }, async (example) => {
   example.usePackages('node');
   example.write('books.mjs', example.read('books.mjs').replace("from 'postgres'", "from 'postgres3'"));
+  await example.run();
+});
+
+const kalamOnly = process.env.KL_CLIENTS_POSTGRES ? 'PostgreSQL has no USER tables' : undefined;
+testExample('Switch users in a connection pool', { skip: kalamOnly ?? missing('node') }, async (example) => {
+  example.usePackages('node');
+  for (const { text } of blocksOf('Create the tables')) {
+    example.write('setup.sql', text);
+    await example.shell('psql -v ON_ERROR_STOP=1 -f setup.sql');
+  }
   await example.run();
 });

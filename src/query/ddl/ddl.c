@@ -177,7 +177,12 @@ static void run_in_transaction(struct kl__ddl *d) {
     if (rc == KL_OK && parent != 0 && !kl__workspace_created_table(ws, parent)) {
         rc = kl__workspace_watch(ws, parent, false, d->run->err);
     }
-    kl__ddl_finish(d, rc == KL_OK ? kl__open_step(d->run, change_in_transaction, d->run->err) : rc);
+    bool had_ddl = kl__workspace_has_ddl(ws);
+    rc = rc == KL_OK ? kl__open_step(d->run, change_in_transaction, d->run->err) : rc;
+    if (rc == KL_OK && !had_ddl && kl__workspace_has_ddl(ws)) {
+        kl__migration_add_notice(d->run, d->message, sizeof(d->message));
+    }
+    kl__ddl_finish(d, rc);
 }
 
 /* ---- entry point ---- */

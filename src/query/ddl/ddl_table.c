@@ -20,6 +20,9 @@ enum kl_rc kl__ddl_create_namespace(struct kl__ddl *d, struct kl_err *err) {
         return KL_E_UNCHANGED;
     }
     KL_TRY(rc);
+    if (p->text.len > 0) {
+        KL_TRY(kl_cat_set_namespace_options(d->catalog, p->name, p->text, err));
+    }
     kl__ddl_set_message(d, "Namespace '%.*s' created successfully", KL_FMT(p->name));
     return kl__ddl_audit(d, "");
 }

@@ -22,7 +22,10 @@
 /* Sends the result of a write, or keeps its RETURNING rows if it is a named step of a data-modifying WITH. */
 static enum kl_rc send_write_result(
     struct kl__txn *x, struct kl__stmt *s, struct kl__write *write, struct kl_err *err) {
-    if (kl__write_may_need_notice(write)) {
+    const struct kl_plan *p = s->bound.plan;
+    bool is_migration = x->ws != NULL && kl__workspace_has_ddl(x->ws) && p->kind != KL_PLAN_INSERT &&
+                        p->table->type == KL_TABLE_USER && s->session.role > KL_ROLE_USER;
+    if (is_migration || kl__write_may_need_notice(write)) {
         if (!kl__writer_may_wait(x->run->writer)) {
             return KL_E_COSTLY;
         }

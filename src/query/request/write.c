@@ -34,10 +34,11 @@ enum kl_rc kl__write_send_result(
     /* PostgreSQL clients expect the number of matched rows, including unchanged ones. */
     uint64_t n = x->affected + (r->request->session.connection != NULL ? x->unchanged : 0);
     if (x->skipped_other_users) {
-        kl__run_message(r, 0,
-            "%s 0 row(s). Notice: %s is a USER table, so the statement did not apply to the rows of other users. Use "
+        kl__run_message(r, n,
+            "%s %llu row(s). Notice: %s is a USER table, so the statement did not apply to the rows of other users. "
+            "Use "
             "EXECUTE AS USER for one user's rows, or EXECUTE AS ALL USERS for all rows",
-            verb, p->table->qualified.ptr);
+            verb, (unsigned long long)n, p->table->qualified.ptr);
         return KL_OK;
     }
     kl__run_message(r, n, "%s %llu row(s)", verb, (unsigned long long)n);

@@ -1,21 +1,12 @@
 /* Parses CREATE, ALTER and DROP NAMESPACE, as well as USE and SET NAMESPACE. */
+#include "base/format.h"
+#include "base/json.h"
 #include "sql/command/parse.h"
+
+#define TABLE_TYPE_OPTION "default_table_type"
 
 static enum kl_rc check_role(struct kl_parser *p) {
     return kl_auth_may(p->ctx->session->role, KL_MAY_NAMESPACE_DDL, p->err);
-}
-
-enum kl_rc kl_sql__parse_create_namespace(struct kl_parser *p) {
-    KL_TRY(check_role(p));
-    kl_sql__start_plan(p, KL_PLAN_CREATE_NAMESPACE);
-    p->plan->if_not_exists = kl_sql__take(p, "if not exists");
-    if (!kl_sql__at_word(p, "user")) {
-        KL_TRY(kl_sql__reject_keyword(p));
-    }
-    KL_TRY(kl_sql__take_spelled_name(p, &p->plan->name));
-    KL_TRY(kl_sql__need_end(p));
-    return kl_name_check(
-        "namespace", kl_temporary_number(p->plan->name) != 0 ? KL_S("pg_temp") : p->plan->name, p->err);
 }
 
 /* Parses DROP NAMESPACE or DROP SCHEMA. If neither CASCADE nor RESTRICT is given, `only_empty` decides whether the
@@ -67,27 +58,82 @@ static enum kl_rc option_value(struct kl_parser *p, struct kl_buf *out) {
     return KL_OK;
 }
 
+/* Consumes the value of default_table_type, and appends the option to `out` as a JSON member. */
+static enum kl_rc table_type_option(struct kl_parser *p, struct kl_buf *out) {
+    int at = kl_sql__here(p);
+    struct kl_slice type;
+    KL_TRY(kl_sql__take_text(p, &type));
+    bool is_user = kl_slice_ieq_str(type, "USER");
+    if (!is_user && !kl_slice_ieq_str(type, "SHARED")) {
+        return kl_fail_at(p->err, KL_E_INVALID_INPUT, at, "default_table_type must be 'USER' or 'SHARED'");
+    }
+    kl_buf_printf(out, "\"" TABLE_TYPE_OPTION "\":\"%s\"", is_user ? "USER" : "SHARED");
+    return kl_format_require(KL_FORMAT_POSTGRES_SCHEMAS, TABLE_TYPE_OPTION, p->err);
+}
+
+enum kl_table_type kl_sql__default_table_type(const struct kl_parser *p, struct kl_slice ns) {
+    const struct kl_namespace *space = kl_cat_namespace(p->ctx->cat, ns);
+    if (space != NULL && space->options_json != NULL) {
+        struct kl_slice type = kl_json_member(kl_slice_str(space->options_json), KL_S(TABLE_TYPE_OPTION));
+        if (type.ptr != NULL) {
+            return kl_slice_eq_str(type, "\"USER\"") ? KL_TABLE_USER : KL_TABLE_SHARED;
+        }
+    }
+    const struct kl_session *s = p->ctx->session;
+    return s->role == KL_ROLE_SERVICE && kl_slice_eq(s->user, ns) ? KL_TABLE_USER : KL_TABLE_SHARED;
+}
+
 /* Consumes (key = value, ..) and the end of the statement, and stores the options in plan->text as a JSON object. `out`
  * is a scratch buffer. */
 static enum kl_rc take_options(struct kl_parser *p, struct kl_buf *out) {
     KL_TRY(kl_sql__need_punct(p, '('));
     kl_buf_putc(out, '{');
     do {
+        int at = kl_sql__here(p);
         struct kl_slice key;
         KL_TRY(kl_sql__take_text(p, &key));
         KL_TRY(kl_sql__need_op(p, "="));
         if (out->len > 1) {
             kl_buf_putc(out, ',');
         }
-        kl_json_str(out, key);
-        kl_buf_putc(out, ':');
-        KL_TRY(option_value(p, out));
+        if (kl_slice_ieq_str(key, TABLE_TYPE_OPTION)) {
+            KL_TRY(table_type_option(p, out));
+        } else if (p->plan->kind == KL_PLAN_CREATE_NAMESPACE) {
+            /* A misspelled option would make the users' rows shared. */
+            return kl_fail_at(
+                p->err, KL_E_INVALID_INPUT, at, "CREATE NAMESPACE has only the option default_table_type");
+        } else {
+            kl_json_str(out, key);
+            kl_buf_putc(out, ':');
+            KL_TRY(option_value(p, out));
+        }
     } while (kl_sql__take_punct(p, ','));
     kl_buf_putc(out, '}');
     KL_TRY(kl_sql__need_punct(p, ')'));
     KL_TRY(kl_sql__need_end(p));
     return out->failed ? kl_sql__no_memory(p->err)
                        : kl_sql__plan_dup(p->plan, kl_buf_view(out), &p->plan->text, p->err);
+}
+
+static enum kl_rc parse_options(struct kl_parser *p) {
+    struct kl_buf json;
+    kl_buf_init(&json, 1 << 20);
+    enum kl_rc rc = take_options(p, &json);
+    kl_buf_deinit(&json);
+    return rc;
+}
+
+enum kl_rc kl_sql__parse_create_namespace(struct kl_parser *p) {
+    KL_TRY(check_role(p));
+    kl_sql__start_plan(p, KL_PLAN_CREATE_NAMESPACE);
+    p->plan->if_not_exists = kl_sql__take(p, "if not exists");
+    if (!kl_sql__at_word(p, "user")) {
+        KL_TRY(kl_sql__reject_keyword(p));
+    }
+    KL_TRY(kl_sql__take_spelled_name(p, &p->plan->name));
+    KL_TRY(kl_sql__take(p, "with") ? parse_options(p) : kl_sql__need_end(p));
+    return kl_name_check(
+        "namespace", kl_temporary_number(p->plan->name) != 0 ? KL_S("pg_temp") : p->plan->name, p->err);
 }
 
 enum kl_rc kl_sql__parse_alter_namespace(struct kl_parser *p) {
@@ -97,11 +143,7 @@ enum kl_rc kl_sql__parse_alter_namespace(struct kl_parser *p) {
     if (!kl_sql__take(p, "set options")) {
         return kl_fail_at(p->err, KL_E_INVALID_SQL, kl_sql__here(p), "Expected SET OPTIONS clause");
     }
-    struct kl_buf json;
-    kl_buf_init(&json, 1 << 20);
-    enum kl_rc rc = take_options(p, &json);
-    kl_buf_deinit(&json);
-    return rc;
+    return parse_options(p);
 }
 
 enum kl_rc kl_sql__parse_use(struct kl_parser *p) {

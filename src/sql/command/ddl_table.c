@@ -300,10 +300,7 @@ static enum kl_rc check_clauses(struct kl_parser *p, const struct kl_table_claus
 
 static void apply_default_options(struct kl_parser *p, const struct kl_table_name *name, struct kl_table_clauses *c) {
     if (c->type == 0) {
-        /* The default type is SHARED, except that it is USER when a service account creates a table in the namespace
-         * that has the account's name. */
-        const struct kl_session *s = p->ctx->session;
-        c->type = s->role == KL_ROLE_SERVICE && kl_slice_eq(s->user, name->ns) ? KL_TABLE_USER : KL_TABLE_SHARED;
+        c->type = kl_sql__default_table_type(p, name->ns);
     }
     if (c->type == KL_TABLE_SHARED && !c->has_access) {
         c->options.access = KL_ACCESS_PRIVATE;

@@ -108,6 +108,9 @@ void kl_sql__take_cascade(struct kl_parser *p); /* Consumes an optional CASCADE 
  * kl_sql_split_compound splits all others. */
 enum kl_rc kl_sql__take_drop_target(
     struct kl_parser *p, enum kl_plan_kind kind, const char *list_feature, struct kl_table_name *ret);
+/* Returns the type of a new table in namespace `ns` whose statement names none. Without the option default_table_type,
+ * that is USER if the caller is a service account with the name of the namespace, and otherwise SHARED. */
+enum kl_table_type kl_sql__default_table_type(const struct kl_parser *p, struct kl_slice ns);
 /* Parses CREATE NAMESPACE or CREATE SCHEMA. */
 enum kl_rc kl_sql__parse_create_namespace(struct kl_parser *p);
 /* Parses ALTER NAMESPACE .. SET OPTIONS. The options are stored in plan->text as a JSON object. */

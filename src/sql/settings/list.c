@@ -43,6 +43,7 @@ const struct kl_setting_def kl_setting_list[] = {
     {"IntervalStyle", "postgres", ENUM, REPORTED, "postgres", "The display format for intervals."},
     {"is_superuser", "off", BOOL, REPORTED | FIXED, NULL, "Whether the user has the role dba or system."},
     {"jit", "off", BOOL, 0, NULL, NO_EFFECT},
+    {"kalam.create_users", "off", BOOL, 0, NULL, "Whether SET ROLE creates a missing user. Requires CREATEROLE."},
     {"kalam.users", "own", ENUM, 0, "own|all", "If all, statements use USER tables as in EXECUTE AS ALL USERS."},
     {"lc_collate", "C", TEXT, FIXED, NULL, "The collation. Strings are sorted by their bytes."},
     {"lc_ctype", "C.UTF-8", TEXT, FIXED, NULL, "The locale for character classification and case conversion."},
