@@ -43,7 +43,7 @@ void kl_live__forget_history(struct kl_live__registry *r, uint32_t table) {
 }
 
 /* Returns the latest _seq at which one of the given columns may have changed in any row, and starts to track the
- * table's column changes if necessary. Primary key columns never change. */
+ * table's column changes if necessary. A new primary key arrives as a deletion and an insertion. */
 static int64_t last_change(struct kl_live__registry *r, const struct kl_table *t, const int16_t *cols, size_t n) {
     struct history *h = find_history(r, t->id);
     int64_t last = 0;

@@ -180,8 +180,7 @@ enum kl_rc kl_sql_conflict_row(const struct kl_bound *b, struct kl_eval *ev, str
 enum kl_rc kl_sql_update_query_row(const struct kl_bound *b, const struct kl_val *input, struct kl_eval *ev,
     struct kl_val *vals, bool *ret_changed, struct kl_err *err);
 /* Applies the assignments of an UPDATE to a row that matched the filter. ev->row holds the row before the update, and
- * vals must start as a copy of the old columns. Sets *ret_changed to whether any value differs. Changing a primary key
- * column is an error. */
+ * vals must start as a copy of the old columns. Sets *ret_changed to whether any value differs. */
 enum kl_rc kl_sql_update_row(
     const struct kl_bound *b, struct kl_eval *ev, struct kl_val *vals, bool *ret_changed, struct kl_err *err);
 /* Evaluates a column's default value. expr is the bound expression of a KL_DEFAULT_EXPR default, and is ignored for

@@ -218,11 +218,7 @@ enum kl_rc kl_sql_assign(const struct kl_column *c, struct kl_eval *ev, struct k
     KL_TRY(to_column(c, ev, &v, err));
     KL_TRY(check_not_null(c, &v, 0, err));
     KL_TRY(fit_declared(c, &v, err));
-    bool same = kl_val_same(val, &v);
-    if (c->pk_pos > 0 && !same) { /* Assigning an unchanged key is allowed, because ORMs write back whole rows. */
-        return kl_fail(err, KL_E_EXEC, "UPDATE cannot modify primary key column '%s'", c->name);
-    }
-    *changed |= !same;
+    *changed |= !kl_val_same(val, &v);
     *val = v;
     return KL_OK;
 }

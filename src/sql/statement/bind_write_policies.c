@@ -13,6 +13,20 @@ static enum kl_rc bind_with_select(struct kl_binder *b, struct kl_policy_use use
     return kl_sql__bind_policy_filter(b->ctx, b->plan, b->table, use, ret, err);
 }
 
+/* Binds a filter that no row passes. */
+static enum kl_rc bind_false_filter(
+    struct kl_binder *b, enum kl_policy_command command, const struct kl_policy_filter **ret, struct kl_err *err) {
+    struct kl_expr *never;
+    struct kl_policy_filter *filter = KL_ARENA_NEW(&b->plan->arena, struct kl_policy_filter);
+    if (filter == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    KL_TRY(kl_expr_const(&b->eb, kl_val_bool(false), &never, err));
+    *filter = (struct kl_policy_filter){.table = b->table, .command = command, .test = never};
+    *ret = filter;
+    return KL_OK;
+}
+
 /* Binds the filter for the rows whose files the statement may reference. These are the rows that the caller can read,
  * even in a SECURITY DEFINER function, because the caller can put any file ID in an argument. */
 static enum kl_rc bind_file_filter(struct kl_binder *b, const struct kl_policy_filter **ret, struct kl_err *err) {
@@ -24,16 +38,7 @@ static enum kl_rc bind_file_filter(struct kl_binder *b, const struct kl_policy_f
         kl_auth_has_privilege(&caller, b->table, KL_PRIVILEGE_SELECT, KL_WHOLE_TABLE)) {
         return kl_sql__bind_policy_filter(&ctx, b->plan, b->table, KL_POLICY_USE_READ, ret, err);
     }
-
-    struct kl_expr *never;
-    struct kl_policy_filter *filter = KL_ARENA_NEW(&b->plan->arena, struct kl_policy_filter);
-    if (filter == NULL) {
-        return kl_sql__no_memory(err);
-    }
-    KL_TRY(kl_expr_const(&b->eb, kl_val_bool(false), &never, err));
-    *filter = (struct kl_policy_filter){.table = b->table, .command = KL_POLICY_SELECT, .test = never};
-    *ret = filter;
-    return KL_OK;
+    return bind_false_filter(b, KL_POLICY_SELECT, ret, err);
 }
 
 static enum kl_rc check_columns(
@@ -65,6 +70,25 @@ static enum kl_rc check_privileges(const struct kl_binder *b, bool reads, struct
     return KL_OK;
 }
 
+/* Binds the INSERT policies for an UPDATE that assigns to the primary key. They apply only to rows whose key changes,
+ * because ORMs write back whole rows. For the same reason, a missing INSERT privilege is not yet an error. */
+static enum kl_rc bind_key_filter(struct kl_binder *b, struct kl_err *err) {
+    const struct kl_policy_filter **filter = &b->plan->write->insert_policy_filter;
+    bool assigns_key = false;
+    for (size_t i = 0; i < b->plan->dml->n_set; i++) {
+        uint16_t col = b->plan->dml->set_cols[i];
+        if (b->table->cols[col].pk_pos == 0) {
+            continue;
+        }
+        if (!kl_auth_has_privilege(b->ctx->session, b->table, KL_PRIVILEGE_INSERT, col)) {
+            return bind_false_filter(b, KL_POLICY_INSERT, filter, err);
+        }
+        assigns_key = true;
+    }
+    return assigns_key ? bind_with_select(b, (struct kl_policy_use){KL_POLICY_INSERT, true}, false, filter, err)
+                       : KL_OK;
+}
+
 enum kl_rc kl_sql__bind_write_policies(struct kl_binder *b, struct kl_err *err) {
     struct kl_plan *p = b->plan;
     const struct kl_plan_conflict *conflict = p->kind == KL_PLAN_INSERT ? p->insert->conflict : NULL;
@@ -77,6 +101,8 @@ enum kl_rc kl_sql__bind_write_policies(struct kl_binder *b, struct kl_err *err) 
     if (p->kind == KL_PLAN_INSERT) {
         KL_TRY(bind_with_select(
             b, (struct kl_policy_use){KL_POLICY_INSERT, true}, reads, &p->write->insert_policy_filter, err));
+    } else if (p->kind == KL_PLAN_UPDATE) {
+        KL_TRY(bind_key_filter(b, err));
     }
     if (p->kind == KL_PLAN_DELETE) {
         return bind_with_select(b, (struct kl_policy_use){KL_POLICY_DELETE, false}, reads, &p->policy_filter, err);

@@ -17,6 +17,7 @@
 #include "txn/dml/work_limit.h"
 
 #define PK_VALUE_BYTES 9
+#define TOMBSTONE_VALUE_BYTES 256 /* longer values become NULL when a tombstone is shortened */
 #define MAX_BATCH_BYTES ((size_t)1 << 30)
 
 static enum kl_rc count_bytes(struct kl__dml *d, size_t bytes) {
@@ -97,7 +98,7 @@ static void put_key(struct kl__dml *d, struct kl_slice key, int64_t seq, bool is
     kl__key_put(d->shard->batch, key, seq);
 }
 
-enum kl_rc kl__dml_drop_key(struct kl__dml *d, const struct kl_val *vals) {
+static enum kl_rc drop_key(struct kl__dml *d, const struct kl_val *vals) {
     struct kl_key k;
     KL_TRY(kl__dml_key(d, vals, &k));
     kl__key_changing(d->writer, kl_key_view(&k));
@@ -304,6 +305,104 @@ enum kl_rc kl__dml_put_row(
     return KL_OK;
 }
 
+/* Re-encodes the tombstone in w->row into w->value, with NULL in place of long values. Deleted rows do not count toward
+ * a quota in full, so a user could otherwise fill the disk by inserting and deleting. */
+static enum kl_rc shorten_tombstone(struct kl__dml *d, const struct kl_val *row, int64_t seq) {
+    struct kl_val *values = KL_ARENA_ARRAY(&d->writer->scratch, struct kl_val, d->table->n_cols);
+    struct kl_row_head head;
+    if (values == NULL) {
+        return kl_fail(d->err, KL_E_NOMEM, "out of memory");
+    }
+    KL_TRY(kl_row_head(kl_buf_view(&d->writer->row), seq, &head));
+    head.schema_version = d->table->version;
+    for (size_t i = 0; i < d->table->n_cols; i++) {
+        bool is_long = !row[i].null && row[i].len > TOMBSTONE_VALUE_BYTES && d->table->cols[i].pk_pos == 0;
+        values[i] = is_long ? kl_val_null(d->table->cols[i].type.id) : row[i];
+    }
+    kl_buf_clear(&d->writer->value);
+    return kl_row_encode(d->table->layout, &head, values, &d->writer->value, d->err);
+}
+
+enum kl_rc kl__dml_put_tombstone(struct kl__dml *d, const struct kl_val *row, int64_t old_seq, int64_t seq) {
+    struct kl_slice tombstone = kl_buf_view(&d->writer->row);
+    struct kl_key k;
+    KL_TRY(kl__dml_remove_version(d, old_seq));
+    if (!kl__quota_keeps_tombstone(d->writer, tombstone)) {
+        KL_TRY(shorten_tombstone(d, row, seq));
+        tombstone = kl_buf_view(&d->writer->value);
+    }
+    KL_TRY(kl__quota_count_tombstone(d->writer, d->user, d->table, tombstone, d->err));
+    kl_key_row(&k, &d->scope, d->table->id, seq);
+    kl_batch_put_seq(d->shard->batch, KL_CF_ROW, kl_key_view(&k), tombstone, KL_SEQ_IN_KEY | KL_SEQ_IN_ROW);
+    if (d->table->n_pk > 0) {
+        KL_TRY(drop_key(d, row));
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__dml_fail_duplicate_key(struct kl__dml *d, const struct kl_key *key, const struct kl_val *vals) {
+    KL_TRY(kl__dml_lock(d, d->table, KL_CF_PK, key, KL_LOCK_KEY_SHARE)); /* waits for a pending deletion */
+    enum kl_rc violation = kl__dml_fail_unique(d, d->table->pk_name, d->table->pk, d->table->n_pk, vals);
+    kl_err_prefix(d->err, "Primary key violation"); /* clients recognize the error by this prefix */
+    return violation;
+}
+
+/* ---- updates ---- */
+
+static bool changes_key(const struct kl_table *t, const struct kl_val *old_vals, const struct kl_val *vals) {
+    for (size_t i = 0; i < t->n_pk; i++) {
+        if (!kl_val_same(&old_vals[t->pk[i]], &vals[t->pk[i]])) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Checks that a row may get another primary key. Policies often grant access by the key, as in a table of members, so
+ * the caller must be allowed to insert the new row. */
+static enum kl_rc check_key_change(struct kl__dml *d, const struct kl_val *old_vals, const struct kl_val *vals) {
+    struct kl_eval ev = d->ev;
+    ev.row = vals;
+    enum kl_rc rc = kl_policy_filter_check(d->cmd->bound->plan->write->insert_policy_filter, false, &ev, d->err);
+    if (rc == KL_E_PERMISSION_DENIED) {
+        kl_err_hint(d->err, "Changing a primary key requires the right to insert the new row.");
+    }
+    KL_TRY(rc);
+    for (size_t i = 0; i < d->table->n_cols; i++) {
+        const struct kl_column *c = &d->table->cols[i];
+        if (c->type.id == KL_T_ENCRYPTED && !vals[i].null && kl_val_same(&old_vals[i], &vals[i])) {
+            kl_fail(
+                d->err, KL_E_CONSTRAINT, "the value of column \"%s\" is encrypted for the old primary key", c->name);
+            kl_err_hint(d->err, "Insert a row with the new key, and delete the old row.");
+            return KL_E_CONSTRAINT;
+        }
+    }
+    return KL_OK;
+}
+
+/* Deletes the old version of a row whose primary key changes to `key`, and checks that no other row has that key.
+ * Leaves the row's index and file entries for the caller to move. */
+static enum kl_rc delete_for_new_key(struct kl__dml *d, struct kl_slice old_bytes, const struct kl_row_view *old,
+    const struct kl_val *old_vals, const struct kl_key *key, const struct kl_val *vals) {
+    KL_TRY(kl__dml_lock_row(d, &old->head, old_vals, KL_LOCK_UPDATE));
+    int64_t old_seq = old_vals[d->table->n_cols].i, seq = kl__writer_seq(d->writer, d->shard), owner;
+    kl_buf_clear(&d->writer->row);
+    KL_TRY(kl_row_to_tombstone(old_bytes, &old->head, seq, &d->writer->row));
+    KL_TRY(kl__dml_put_tombstone(d, old_vals, old_seq, seq));
+    KL_TRY(kl__dml_record_change(d, KL_CHANGE_DELETE, seq, old_seq, kl_buf_view(&d->writer->row), old_bytes));
+
+    if (d->max_key == NULL) { /* only an INSERT raises the cached bound */
+        struct kl_key partition;
+        kl_key_partition(&partition, &d->scope, d->table->id);
+        kl__max_key_forget(d->shard, kl_key_view(&partition));
+    }
+    enum kl_rc rc = kl__dml_find_key(d, key, &owner);
+    if (rc == KL_OK) {
+        return kl__dml_fail_duplicate_key(d, key, vals);
+    }
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
 enum kl_rc kl__dml_replace(struct kl__dml *d, struct kl_slice old_bytes, const struct kl_row_view *old,
     const struct kl_val *old_vals, struct kl_val *vals) {
     struct kl_key k;
@@ -311,14 +410,25 @@ enum kl_rc kl__dml_replace(struct kl__dml *d, struct kl_slice old_bytes, const s
     int64_t old_seq = old_vals[seq_slot].i;
     KL_TRY(kl__dml_check_row(d, d->cmd->bound->plan->write->update_policy_filter, vals));
     KL_TRY(kl__dml_check_files(d, old_vals, vals));
-    KL_TRY(kl__dml_remove_version(d, old_seq));
     if (d->table->n_pk > 0) {
         KL_TRY(kl__dml_key(d, vals, &k));
     }
-    KL_TRY(kl__dml_put_row(d, &k, vals, old->head.origin_seq, old_seq));
+    bool moves = changes_key(d->table, old_vals, vals);
+    if (moves) {
+        KL_TRY(check_key_change(d, old_vals, vals));
+        KL_TRY(delete_for_new_key(d, old_bytes, old, old_vals, &k, vals));
+        KL_TRY(kl__dml_put_row(d, &k, vals, 0, 0));
+    } else {
+        KL_TRY(kl__dml_remove_version(d, old_seq));
+        KL_TRY(kl__dml_put_row(d, &k, vals, old->head.origin_seq, old_seq));
+    }
     KL_TRY(kl__index_row_changed(d, old_vals, old_seq, vals, vals[seq_slot].i));
-    KL_TRY(
-        kl__dml_record_change(d, KL_CHANGE_UPDATE, vals[seq_slot].i, old_seq, kl_buf_view(&d->writer->row), old_bytes));
+    struct kl_slice row = kl_buf_view(&d->writer->row);
+    if (moves) {
+        KL_TRY(kl__dml_record_change(d, KL_CHANGE_INSERT, vals[seq_slot].i, 0, row, KL_SLICE_NONE));
+    } else {
+        KL_TRY(kl__dml_record_change(d, KL_CHANGE_UPDATE, vals[seq_slot].i, old_seq, row, old_bytes));
+    }
     KL_TRY(kl__triggers_queue_row(d, old_vals, vals));
     d->cmd->affected++;
     return d->keys != NULL ? kl__keys_row(d, old_vals, vals) : KL_OK;

@@ -122,8 +122,10 @@ enum kl_rc kl__dml_check_stop(struct kl__dml *d, size_t i);
 enum kl_rc kl__dml_key(struct kl__dml *d, const struct kl_val *vals, struct kl_key *ret);
 /* Returns the _seq of the live row with this primary key, or KL_E_NOT_FOUND. */
 enum kl_rc kl__dml_find_key(struct kl__dml *d, const struct kl_key *key, int64_t *ret_seq);
-/* Removes the primary key entry of a row that is being deleted. */
-enum kl_rc kl__dml_drop_key(struct kl__dml *d, const struct kl_val *vals);
+/* Fails with a unique violation for the primary key of `vals`, or with KL_E_LOCKED if its row is being deleted. */
+enum kl_rc kl__dml_fail_duplicate_key(struct kl__dml *d, const struct kl_key *key, const struct kl_val *vals);
+/* Replaces the version old_seq by the tombstone in the writer's buffer `row`, and removes its primary key entry. */
+enum kl_rc kl__dml_put_tombstone(struct kl__dml *d, const struct kl_val *row, int64_t old_seq, int64_t seq);
 /* Returns the bytes of a stored row, valid until the writer's buffer `old` is next used. Returns KL_E_NOT_FOUND if the
  * row was replaced or deleted. Returns KL_E_ARCHIVED if reading it from a file would block the writer thread. */
 enum kl_rc kl__dml_get_row(struct kl__dml *d, int64_t seq, struct kl_slice *ret);
@@ -152,7 +154,8 @@ enum kl_rc kl__dml_return(struct kl__dml *d, const struct kl_val *vals);
 enum kl_rc kl__dml_put_row(
     struct kl__dml *d, const struct kl_key *key, struct kl_val *vals, int64_t origin, int64_t prev);
 /* Replaces a stored row with vals. Runs the checks, writes the row with its key and index entries, and records the
- * change. old_bytes and old_vals describe the previous version, which the caller has locked. */
+ * change. old_bytes and old_vals describe the previous version, which the caller has locked. A new primary key is
+ * recorded as a deletion and an insertion, but triggers and foreign keys see an update. */
 enum kl_rc kl__dml_replace(struct kl__dml *d, struct kl_slice old_bytes, const struct kl_row_view *old,
     const struct kl_val *old_vals, struct kl_val *vals);
 

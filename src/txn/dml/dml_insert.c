@@ -210,10 +210,7 @@ static enum kl_rc insert_stored_row(struct inserting *in) {
         return rc == KL_OK && c->update ? update_on_conflict(in, seq) : rc;
     }
     if (by_key != 0) {
-        KL_TRY(kl__dml_lock(d, d->table, KL_CF_PK, in->key, KL_LOCK_KEY_SHARE)); /* waits for a pending deletion */
-        enum kl_rc violation = kl__dml_fail_unique(d, d->table->pk_name, d->table->pk, d->table->n_pk, in->vals);
-        kl_err_prefix(d->err, "Primary key violation"); /* clients recognize the error by this prefix */
-        return violation;
+        return kl__dml_fail_duplicate_key(d, in->key, in->vals);
     }
     KL_TRY(kl__dml_check_files(d, NULL, in->vals));
     const struct kl_row_head *restored = d->cmd->restored_heads != NULL ? &d->cmd->restored_heads[in->row] : NULL;

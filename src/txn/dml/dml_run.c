@@ -84,8 +84,9 @@ static enum kl_rc write_with_policies(struct kl__dml *d) {
     } else {
         is_single_row = p->access.pk != NULL;
     }
-    enum kl_rc rc =
-        p->write->update_policy_filter != NULL && !is_single_row ? kl_subqueries_read(&d->ev, d->table, d->err) : KL_OK;
+    bool checks_updates =
+        p->write->update_policy_filter != NULL || (p->kind == KL_PLAN_UPDATE && p->write->insert_policy_filter != NULL);
+    enum kl_rc rc = checks_updates && !is_single_row ? kl_subqueries_read(&d->ev, d->table, d->err) : KL_OK;
     rc = rc == KL_OK ? write_rows(d) : rc;
     kl_policy_state_deinit(&g);
     return rc;

@@ -18,8 +18,6 @@
 
 #include <stdlib.h>
 
-#define TOMBSTONE_VALUE_BYTES 256 /* longer values become NULL when a tombstone is shortened */
-
 struct match {
     struct match *next;
     int64_t seq;
@@ -302,39 +300,9 @@ static enum kl_rc update_one(struct kl__dml *d, const struct match *x, struct kl
     return kl__dml_return(d, vals);
 }
 
-/* Re-encodes the tombstone in w->row into w->value, with NULL in place of long values. Deleted rows do not count toward
- * a quota in full, so a user could otherwise fill the disk by inserting and deleting. */
-static enum kl_rc shorten_tombstone(struct kl__dml *d, const struct kl_val *row, int64_t seq) {
-    struct kl_val *values = KL_ARENA_ARRAY(&d->writer->scratch, struct kl_val, d->table->n_cols);
-    struct kl_row_head head;
-    if (values == NULL) {
-        return fail_too_large(d);
-    }
-    KL_TRY(kl_row_head(kl_buf_view(&d->writer->row), seq, &head));
-    head.schema_version = d->table->version;
-    for (size_t i = 0; i < d->table->n_cols; i++) {
-        bool is_long = !row[i].null && row[i].len > TOMBSTONE_VALUE_BYTES && d->table->cols[i].pk_pos == 0;
-        values[i] = is_long ? kl_val_null(d->table->cols[i].type.id) : row[i];
-    }
-    kl_buf_clear(&d->writer->value);
-    return kl_row_encode(d->table->layout, &head, values, &d->writer->value, d->err);
-}
-
 /* Replaces a stored row by the tombstone in the writer's buffer `row`, and removes its key and index entries. */
 static enum kl_rc delete_stored(struct kl__dml *d, const struct match *x, const struct kl_val *row, int64_t seq) {
-    struct kl_slice tombstone = kl_buf_view(&d->writer->row);
-    struct kl_key k;
-    KL_TRY(kl__dml_remove_version(d, x->seq));
-    if (!kl__quota_keeps_tombstone(d->writer, tombstone)) {
-        KL_TRY(shorten_tombstone(d, row, seq));
-        tombstone = kl_buf_view(&d->writer->value);
-    }
-    KL_TRY(kl__quota_count_tombstone(d->writer, d->user, d->table, tombstone, d->err));
-    kl_key_row(&k, &d->scope, d->table->id, seq);
-    kl_batch_put_seq(d->shard->batch, KL_CF_ROW, kl_key_view(&k), tombstone, KL_SEQ_IN_KEY | KL_SEQ_IN_ROW);
-    if (d->table->n_pk > 0) {
-        KL_TRY(kl__dml_drop_key(d, row));
-    }
+    KL_TRY(kl__dml_put_tombstone(d, row, x->seq, seq));
     if (d->keys != NULL) {
         KL_TRY(kl__keys_row(d, row, NULL));
     }

@@ -344,8 +344,7 @@ static enum kl_rc bind_expressions(struct acting *a) {
     return KL_OK;
 }
 
-/* Sets the foreign key columns in vals to the parent's new values, NULL or their defaults, depending on the action.
- * Fails if that would change the primary key. */
+/* Sets the foreign key columns in vals to the parent's new values, NULL or their defaults, depending on the action. */
 static enum kl_rc set_columns(
     struct acting *a, enum kl_key_action action, const struct kl__key_value *value, struct kl_val *vals) {
     struct kl__dml *d = &a->child;
@@ -357,11 +356,6 @@ static enum kl_rc set_columns(
             KL_TRY(kl_sql_eval_default(c, a->defaults[i], &d->ev, &v, d->err));
         }
         KL_TRY(kl_sql_assign(c, &d->ev, v, &vals[a->reference->cols[i]], &changed, d->err));
-        if (changed && c->pk_pos != 0) {
-            return kl_fail(d->err, KL_E_EXEC,
-                "foreign key \"%s\" cannot modify primary key column \"%s\" of table \"%s\"", a->reference->key->name,
-                c->name, d->table->qualified.ptr);
-        }
     }
     return KL_OK;
 }

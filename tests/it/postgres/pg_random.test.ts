@@ -6,11 +6,13 @@
 // KL_IT_SEED reproduces a run, and KL_IT_SCALE sets its length. The tests are skipped if PostgreSQL is not installed.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
+import { flushAll } from '../lib/cold.js';
+import { Copy, canonical } from '../lib/copy.js';
 import { Postgres, type PgReply } from '../lib/pg.js';
 import { ServerPair, runQuery, type PgResult, type PgRequest, type Pair } from '../lib/pgpair.js';
 import { asReply, compare } from '../lib/pgcompare.js';
 import { Generator, forKalam, type Statement, type Table } from '../lib/pgrandom.js';
-import { scaled, seeded, type Random } from '../lib/random.js';
+import { eventually, scaled, seeded, type Random } from '../lib/random.js';
 
 const skip = Postgres.missing();
 const total = scaled(300);
@@ -212,4 +214,44 @@ test('random transactions have the same states, tags and errors as in PostgreSQL
     history.push(`${simple ? 'Query' : 'Execute'} ${sql}: ${there}`);
     assert.equal(here, there, `${here} at the last of\n${history.slice(-12).join('\n')}`);
   }
+});
+
+test('random updates of primary keys match PostgreSQL on hot and archived rows', options, async () => {
+  const pair = await servers.connect('moves');
+  const root = servers.server.root();
+  const r = seeded('pg_keys', 2026);
+  const id = () => r.range(1, 9);
+  await pair.ok(`CREATE TABLE p (id int PRIMARY KEY, u int UNIQUE);
+    CREATE TABLE c (p int REFERENCES p ON UPDATE CASCADE ON DELETE CASCADE, n int, PRIMARY KEY (p, n));
+    CREATE TABLE g (p int, n int, FOREIGN KEY (p, n) REFERENCES c ON UPDATE SET NULL ON DELETE CASCADE);
+    CREATE INDEX ON c (n)`);
+  const copy = new Copy(root, 'moves', 'SELECT * FROM moves.p');
+  await copy.connect();
+  const statements = [
+    () => `INSERT INTO p VALUES (${id()}, ${id()})`,
+    () => `INSERT INTO p VALUES (${id()}, ${id()}) ON CONFLICT (u) DO UPDATE SET id = EXCLUDED.id RETURNING *`,
+    () => `INSERT INTO c SELECT id, ${r.int(3)} FROM p ON CONFLICT DO NOTHING`,
+    () => `INSERT INTO g SELECT * FROM c WHERE p = ${id()}`,
+    () => `UPDATE p SET id = ${id()} WHERE ${r.pick(['id', 'u'])} = ${id()} RETURNING *`,
+    () => `UPDATE p SET id = -id WHERE id > ${id()}; UPDATE p SET id = ${r.pick(['-id', '10 + id'])} WHERE id < 0`,
+    () => `UPDATE c SET p = ${id()} WHERE p = ${id()} AND n = ${r.int(3)}`,
+    () => `UPDATE c SET n = ${r.int(5)} FROM p WHERE p.id = c.p AND u = ${id()} AND n = ${r.int(3)}`,
+    () => `DELETE FROM p WHERE id = ${id()}`,
+  ];
+  const contents = `SELECT * FROM p ORDER BY id; SELECT * FROM c ORDER BY p, n; SELECT * FROM g ORDER BY p, n;
+    SELECT p FROM c WHERE n = 1 ORDER BY p`;
+  for (let i = 0; i < total / 2; i++) {
+    const change = Array.from({ length: r.range(1, 2) }, () => r.pick(statements)()).join('; ');
+    for (const sql of [change, contents]) {
+      const [here, there] = (await pair.runQuery({ sql, simple: true })).map((a) =>
+        JSON.stringify([a.rows.map(String), a.tags, a.error?.C]),
+      );
+      assert.equal(here, there, `${change}\n${here}\n${there}`);
+    }
+    if (r.chance(0.06)) {
+      await flushAll(root, ['moves.p', 'moves.c', 'moves.g']);
+    }
+  }
+  await eventually(async () => assert.deepEqual(copy.snapshot(), canonical(await root.objects(copy.sql))));
+  assert.deepEqual(copy.anomalies, []);
 });

@@ -294,7 +294,6 @@ const catalog: Record<string, Trigger> = {
       sql: 'ALTER TABLE e.t ALTER COLUMN v TYPE INT',
       message: /column "v" of table "e\.t" cannot be converted to INT: the value 'x' does not fit/,
     },
-    { sql: 'UPDATE e.t SET id = 2 WHERE id = 1', message: /UPDATE cannot modify primary key column 'id'$/ },
   ],
   TYPE: [
     {

@@ -144,7 +144,7 @@ describe('primary keys', { concurrency: false }, () => {
     assert.deepEqual(await root.rows("SELECT v FROM k.multi WHERE a = 'x' AND b = 2"), [[2]]);
     assert.deepEqual(await root.rows("SELECT v FROM k.multi WHERE a = 'x' ORDER BY v"), [[1], [2]]);
     assert.equal(await root.message("UPDATE k.multi SET v = 5 WHERE b = 1 AND a = 'y'"), 'Updated 1 row(s)');
-    await root.fail("UPDATE k.multi SET b = 5 WHERE a = 'y'", undefined, /primary key/i);
+    await root.fail("UPDATE k.multi SET a = 'x' WHERE a = 'y'", undefined, /primary key/i);
     assert.equal(await root.message("DELETE FROM k.multi WHERE a = 'x'"), 'Deleted 2 row(s)');
     await root.ok("INSERT INTO k.multi VALUES ('x', 2, 6)");
     const copy = new Copy(root, 'm', 'SELECT * FROM k.multi');
@@ -258,4 +258,36 @@ describe('primary keys', { concurrency: false }, () => {
       }
     });
   }
+});
+
+describe('updates of primary keys', () => {
+  test('a key above all bulk-inserted keys stays unique, and UNDO moves the row back', async () => {
+    await root.ok("CREATE TABLE k.moved (id INT PRIMARY KEY, u INT UNIQUE) WITH (TYPE='USER', HISTORY='1 day')");
+    await root.ok(`INSERT INTO k.moved VALUES ${Array.from({ length: 40 }, (_, i) => `(${i}, ${i})`).join()}`);
+    assert.equal(await root.message('UPDATE k.moved SET id = 100 WHERE id = 1'), 'Updated 1 row(s)');
+    await root.fail('INSERT INTO k.moved VALUES (100, 100)', 'SQL_EXECUTION_ERROR', /Primary key violation/);
+    await root.ok(`UNDO ${String(await root.value('SELECT max(change_id) FROM system.changes'))}`);
+    assert.deepEqual(await root.rows('SELECT id FROM k.moved WHERE u = 1 OR id = 100'), [[1]]);
+  });
+
+  test('a new key requires the right to insert the row', async () => {
+    const ann = await server.createUser('ann');
+    await root.all(`CREATE TABLE k.members (room INT, who TEXT, seen INT, PRIMARY KEY (who, room));
+      INSERT INTO k.members VALUES (1, 'ann', 0);
+      CREATE POLICY mark ON k.members FOR UPDATE USING (who = CURRENT_USER());
+      CREATE POLICY enter ON k.members FOR INSERT WITH CHECK (room IN (2, 3))`);
+    const move = async (room: number) =>
+      (await ann.sql(`UPDATE k.members SET room = ${room}, seen = 1 WHERE TRUE`)).error?.sqlstate;
+    assert.deepEqual([await move(1), await move(9), await move(2)], [undefined, '42501', undefined]);
+    await root.ok('REVOKE INSERT ON k.members FROM PUBLIC');
+    assert.deepEqual([await move(2), await move(3)], [undefined, '42501']);
+    assert.deepEqual(await root.rows('SELECT room, seen FROM k.members'), [[2, 1]]);
+  });
+
+  test('an encrypted value cannot move to another key', async () => {
+    await root.all(`CREATE TABLE k.secret (id INT PRIMARY KEY, body ENCRYPTED) WITH (TYPE='USER');
+      INSERT INTO k.secret VALUES (1, decode('01' || repeat('00', 108), 'hex'))`);
+    await root.fail('UPDATE k.secret SET id = 2 WHERE id = 1', 'SQL_EXECUTION_ERROR', /for the old primary key/);
+    await root.ok('UPDATE k.secret SET id = 2, body = NULL WHERE id = 1');
+  });
 });

@@ -213,7 +213,7 @@ describe('errors of /v1/api/sql', () => {
     await root.fail('DELETE FROM n.u', undefined, /DELETE requires a WHERE clause/);
     await root.message('DELETE FROM n.u WHERE TRUE');
     await root.message("INSERT INTO n.u VALUES (1, 'a')");
-    await root.fail('UPDATE n.u SET id = 2 WHERE id = 1', undefined, /primary key/i);
+    await root.fail('UPDATE n.u SET id = NULL WHERE id = 1', undefined, /cannot be NULL/);
     await root.message('DELETE FROM n.u WHERE id = 1');
     await root.fail('CREATE NAMESPACE n', 'SQL_EXECUTION_ERROR', /already exists/);
     await root.fail('DROP NAMESPACE none', 'SQL_EXECUTION_ERROR', /not found/);

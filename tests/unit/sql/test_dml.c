@@ -59,7 +59,6 @@ static void update_and_delete(void **state) {
     GIVES("DELETE FROM chat.messages WHERE _deleted = false AND id = 3", "1");
     FAILS("UPDATE chat.messages SET role_id = NULL WHERE id = 2", KL_E_CONSTRAINT,
         "NOT NULL constraint violation: column 'role_id' cannot be NULL");
-    FAILS("UPDATE chat.messages SET id = 9 WHERE id = 2", KL_E_EXEC, "UPDATE cannot modify primary key column 'id'");
     FAILS("UPDATE chat.messages SET content = 'x'", KL_E_INVALID_SQL, "UPDATE requires a WHERE clause");
     FAILS("DELETE FROM chat.messages", KL_E_INVALID_SQL, "DELETE requires a WHERE clause");
     FAILS("UPDATE chat.messages SET _seq = 1 WHERE id = 2", KL_E_INVALID_SQL, "_seq");

@@ -398,11 +398,6 @@ static void conflicts(void **state) {
     WRITES("INSERT INTO app.kv (k, v) VALUES ('b', 5) ON CONFLICT (k) DO UPDATE SET (v, k) = "
            "(EXCLUDED.v, EXCLUDED.k) RETURNING k, v",
         "b|5");
-    REJECTED("INSERT INTO app.kv (k, note) VALUES ('q', 'zz') ON CONFLICT (note) DO UPDATE SET k = "
-             "EXCLUDED.k",
-        KL_E_EXEC, "UPDATE cannot modify primary key column 'k'");
-    REJECTED("INSERT INTO app.kv (k) VALUES ('b') ON CONFLICT (k) DO UPDATE SET k = kv.note", KL_E_EXEC,
-        "UPDATE cannot modify primary key column 'k'");
     REJECTED("INSERT INTO app.kv (k) VALUES ('a') ON CONFLICT (v) DO NOTHING", KL_E_INVALID_SQL,
         "there is no unique or exclusion constraint matching the ON CONFLICT specification");
     REJECTED("INSERT INTO app.kv (k) VALUES ('a') ON CONFLICT (k, note) DO NOTHING", KL_E_INVALID_SQL,
@@ -411,8 +406,6 @@ static void conflicts(void **state) {
         "column \"nope\" does not exist");
     REJECTED("INSERT INTO app.kv (k) VALUES ('a') ON CONFLICT ON CONSTRAINT nope DO NOTHING", KL_E_NOT_FOUND,
         "constraint \"nope\" for table \"kv\" does not exist");
-    REJECTED("INSERT INTO app.kv (k) VALUES ('a') ON CONFLICT (k) DO UPDATE SET k = 'b'", KL_E_EXEC,
-        "UPDATE cannot modify primary key column 'k'");
     REJECTED("INSERT INTO app.kv (k) VALUES ('a') ON CONFLICT (k) DO UPDATE SET v = v + 1", KL_E_EXEC,
         "column reference \"v\" is ambiguous");
     REJECTED("INSERT INTO app.kv (k) VALUES ('a') ON CONFLICT (k) DO UPDATE SET v = excluded.nope", KL_E_EXEC,
