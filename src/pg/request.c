@@ -131,6 +131,7 @@ static void try_role(struct kl_pg *s) {
     }
 }
 
+/* Runs after try_role. If the user does not exist, creates it as the account that logged in, and tries again. */
 static void create_missing_user(struct kl_pg *s) {
     if (s->rc != KL_E_NOT_FOUND) {
         return;
