@@ -195,6 +195,20 @@ static enum kl_rc check_row_security(const struct kl_session *s, const struct kl
     return KL_E_PERMISSION_DENIED;
 }
 
+/* Returns the statement's action of ALTER TABLE, or NULL. For an inline constraint, records whether its ADD COLUMN IF
+ * NOT EXISTS has found the column. */
+static const struct kl_sql_piece *prepare_action(const struct kl__stmt *s) {
+    const struct kl__stmt *column = s;
+    while (column->action != NULL && column->action->constraint != NULL) {
+        column--;
+    }
+    if (column != s) {
+        const struct kl_plan *p = column->is_bound ? column->bound.plan : NULL;
+        s->action->column_existed = p != NULL && p->if_not_exists && kl_table_col(p->table, p->alter->add.name) >= 0;
+    }
+    return s->action;
+}
+
 enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_cache *cache) {
     struct kl_slice target = KL_SLICE_NONE, inner;
     struct kl_catalog *catalog = kl__run_catalog(r);
@@ -239,6 +253,7 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
         .cat = keeps ? newest_catalog(r->engine_loop) : kl_catalog_acquire(catalog),
         .session = &s->session,
         .executor = r->executor,
+        .action = prepare_action(s),
         .users = users,
         .inferred = r->inferred,
         .budget = cache == r->engine_loop->cache ? &r->binding : &in_pool,
@@ -372,10 +387,11 @@ static enum kl_rc add_statement(struct kl__run *r, const struct kl__stmt *s) {
 }
 
 static enum kl_rc add_pieces(struct kl__run *r, struct kl__stmt s) {
-    struct kl_slice *pieces;
+    struct kl_sql_piece *pieces;
     KL_TRY(kl_sql_split_compound(s.text.text, r->request->arena, &pieces, &s.n_pieces, r->err));
     for (s.piece = 0; s.piece < s.n_pieces; s.piece++) {
-        s.text.text = pieces[s.piece];
+        s.text.text = pieces[s.piece].text;
+        s.action = pieces[s.piece].action != NULL ? &pieces[s.piece] : NULL;
         KL_TRY(add_statement(r, &s));
     }
     return s.n_pieces == 0 ? add_statement(r, &s) : KL_OK;

@@ -34,6 +34,7 @@ struct kl__stmt {
     /* If a statement with several actions, such as DROP TABLE a, b, was split into one statement per action
      * (sql/command/compound.c), the index of this one and their total number; otherwise both are 0. */
     size_t piece, n_pieces;
+    struct kl_sql_piece *action; /* for a piece of ALTER TABLE, its action; otherwise NULL */
     /* table definition through which later steps of a data-modifying WITH read this step's RETURNING rows; holds a
      * reference, or is NULL */
     struct kl_table *result_table;

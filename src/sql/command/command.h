@@ -13,11 +13,18 @@ enum kl_rc kl_sql__bind_command(const struct kl_sql_ctx *ctx, struct kl_slice st
 
 /* Maximum number of single-operation statements that one statement may be split into. */
 #define KL_SQL_PIECES_MAX 1000
+/* One part of a compound statement. For ALTER TABLE, `text` is the whole statement, and the pointers refer to it. */
+struct kl_sql_piece {
+    struct kl_slice text;
+    const char *action;     /* start of the action of ALTER TABLE, or NULL for other statements */
+    const char *constraint; /* start of the inline constraint of ADD COLUMN that this piece adds, or NULL */
+    bool column_existed;    /* set before binding if IF NOT EXISTS has skipped the constraint's column */
+};
 /* Splits a compound statement into statements that must run in one transaction: one for each operation of ALTER TABLE,
  * and one for each name of DROP, TRUNCATE or LOCK. The array and the strings are allocated in `arena`. Sets *ret_n to 0
  * if the statement needs no splitting; its errors are then reported when it is bound. */
 enum kl_rc kl_sql_split_compound(
-    struct kl_slice stmt, struct kl_arena *arena, struct kl_slice **ret, size_t *ret_n, struct kl_err *err);
+    struct kl_slice stmt, struct kl_arena *arena, struct kl_sql_piece **ret, size_t *ret_n, struct kl_err *err);
 
 /* The text of a subscription, separated into its SELECT and its OPTIONS. */
 struct kl_live_text {

@@ -1,5 +1,5 @@
-/* Parses ALTER TABLE and ALTER VIEW .. RENAME TO. A statement has only one operation here, because compound.c has split
- * those that have several.
+/* Parses ALTER TABLE and ALTER VIEW .. RENAME TO. A plan has one action. If the statement has several, compound.c has
+ * listed them, and ctx->action selects one.
  *
  * The catalog repeats the name checks against the latest schema when it applies the change. IF EXISTS and IF NOT EXISTS
  * are stored in the plan, because only execution can determine whether there is anything to do. */
@@ -46,35 +46,19 @@ static enum kl_rc missing_value(
     return kl_val_dup(p->arena, &v, ret) ? KL_OK : kl_sql__no_memory(p->err);
 }
 
-/* Returns true if a table constraint is next. Because COLUMN is optional in ADD COLUMN, a word such as UNIQUE could
- * also be a column name, so it must be followed by a parenthesis or USING. */
-static bool at_constraint(const struct kl_parser *p) {
-    static const char *const words[] = {
-        "unique", "check", "primary key", "foreign key", "exclude", "unique nulls not distinct"};
-    if (kl_sql__at_word(p, "constraint")) {
-        return true;
-    }
-    for (size_t i = 0; i < KL_LEN(words); i++) {
-        struct kl_parser ahead = *p;
-        if (kl_sql__take(&ahead, words[i]) && (ahead.tok.punct == '(' || kl_sql__at_word(&ahead, "using"))) {
-            return true;
-        }
-    }
-    return false;
-}
-
 static enum kl_rc need_stored(struct kl_parser *p, const struct kl_table *t) {
     return kl_table_is_stored(t) ? KL_OK : kl_sql__unavailable(p->err, "changing the PRIMARY KEY of a STREAM table");
 }
 
-/* Parses the column list of ADD PRIMARY KEY into `a`, and checks that each column can be indexed. */
-static enum kl_rc add_key(struct kl_parser *p, const struct kl_table *t, struct kl_alter *a) {
+/* Plans ADD PRIMARY KEY, and checks that each column can be indexed. */
+static enum kl_rc add_key(
+    struct kl_parser *p, const struct kl_table *t, struct kl_key_columns columns, struct kl_alter *a) {
     struct kl_key_columns *key = KL_ARENA_NEW(p->arena, struct kl_key_columns);
     if (!key) {
         return kl_sql__no_memory(p->err);
     }
     KL_TRY(need_stored(p, t));
-    KL_TRY(kl_sql__take_key(p, "PRIMARY KEY", key));
+    *key = columns;
     for (size_t i = 0; i < key->n; i++) {
         int col = kl_table_col(t, key->names[i]);
         if (col < 0) {
@@ -88,8 +72,11 @@ static enum kl_rc add_key(struct kl_parser *p, const struct kl_table *t, struct 
     return kl_sql__constraint_tail(p);
 }
 
-/* Parses the table constraint after ADD: an optional name, and then CHECK, UNIQUE, PRIMARY KEY or FOREIGN KEY. */
-static enum kl_rc add_constraint(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
+/* Parses a constraint: an optional name, and then CHECK, UNIQUE, PRIMARY KEY or a foreign key. `columns` holds the
+ * column of an inline constraint, and is empty for a table constraint. */
+static enum kl_rc add_constraint(
+    struct kl_parser *p, struct kl_table *t, struct kl_key_columns columns, struct kl_alter *a) {
+    bool is_inline = columns.n > 0;
     if (kl_sql__take(p, "constraint")) {
         KL_TRY(kl_sql__take_spelled_name(p, &a->new_name));
         KL_TRY(kl_name_check("constraint", a->new_name, p->err));
@@ -102,25 +89,55 @@ static enum kl_rc add_constraint(struct kl_parser *p, struct kl_table *t, struct
         return kl_sql__validate_check(p, t, a->check, at);
     }
     if (kl_sql__take(p, "unique")) {
-        return kl_sql__add_unique(p, t, a->new_name);
+        const struct kl_index_def def = {.name = a->new_name, .unique = true, .constraint = true};
+        return is_inline ? kl_sql__plan_index(p, t, &columns, def) : kl_sql__add_unique(p, t, a->new_name);
     }
     if (kl_sql__take(p, "primary key")) {
-        return add_key(p, t, a);
+        if (!is_inline) {
+            KL_TRY(kl_sql__take_key(p, "PRIMARY KEY", &columns));
+        }
+        return add_key(p, t, columns, a);
     }
-    if (kl_sql__take(p, "foreign key")) {
+    if (kl_sql__take(p, is_inline ? "references" : "foreign key")) {
         struct kl_foreign_key_def *key = KL_ARENA_NEW(p->arena, struct kl_foreign_key_def);
         a->op = KL_ALTER_ADD_FOREIGN_KEY;
         a->foreign_key = key;
-        return key ? kl_sql__take_foreign_key(p, a->new_name, key) : kl_sql__no_memory(p->err);
+        if (!key) {
+            return kl_sql__no_memory(p->err);
+        }
+        if (!is_inline) {
+            return kl_sql__take_foreign_key(p, a->new_name, key);
+        }
+        *key = (struct kl_foreign_key_def){.name = a->new_name, .n_cols = 1, .cols = {columns.names[0]}};
+        return kl_sql__take_references(p, key);
     }
     return kl_sql__at_word(p, "exclude") ? kl_sql__unsupported_here(p, "EXCLUDE", NULL) : kl_sql__syntax_error(p);
 }
 
-/* Parses the column or table constraint after ADD. Inline constraints of a column are rejected, because compound.c has
- * already moved the supported ones into statements of their own. */
+/* Continues parsing at the token that starts at `position`. */
+static void seek(struct kl_parser *p, const char *position) {
+    KL_ASSERT(position >= p->scan.start && position <= p->scan.end);
+    p->scan.cur = position;
+    kl_sql__advance(p);
+}
+
+/* Plans the inline constraint that ctx->action selects, after an earlier action has added its column. */
+static enum kl_rc add_inline_constraint(
+    struct kl_parser p, struct kl_table *t, struct kl_slice column, struct kl_alter *a) {
+    p.plan->if_not_exists = false;
+    if (p.ctx->action->column_existed) {
+        kl_sql__plan_no_op(&p, "ADD CONSTRAINT", "the column already exists, so its constraint is skipped");
+        return KL_OK;
+    }
+    seek(&p, p.ctx->action->constraint);
+    return add_constraint(
+        &p, t, (struct kl_key_columns){.names = {column}, .positions = {kl_sql__here(&p)}, .n = 1}, a);
+}
+
+/* Parses the column or table constraint after ADD. */
 static enum kl_rc parse_add(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
-    if (!kl_sql__take(p, "column") && at_constraint(p)) {
-        return add_constraint(p, t, a);
+    if (!kl_sql__take(p, "column") && kl_sql__at_table_constraint(p)) {
+        return add_constraint(p, t, (struct kl_key_columns){0}, a);
     }
     struct kl_parsed_column c;
     p->plan->if_not_exists = kl_sql__take(p, "if not exists");
@@ -129,7 +146,11 @@ static enum kl_rc parse_add(struct kl_parser *p, struct kl_table *t, struct kl_a
     if (p->tok.punct == ')') {
         return kl_sql__syntax_error(p);
     }
+    if (p->ctx->action != NULL && p->ctx->action->constraint != NULL) {
+        return add_inline_constraint(*p, t, c.def.name, a);
+    }
     a->add = c.def;
+    a->add.pk_pos = 0;
     if (t->type == KL_TABLE_STREAM) {
         kl_sql__replace_sequence(p, &a->add);
     }
@@ -137,21 +158,10 @@ static enum kl_rc parse_add(struct kl_parser *p, struct kl_table *t, struct kl_a
         return kl_fail_at(
             p->err, KL_E_INVALID_SQL, at, "Cannot add column '%.*s': reserved system column name", KL_FMT(a->add.name));
     }
-    if (a->add.pk_pos > 0) {
-        return kl_sql__unavailable(p->err, "ADD COLUMN ... PRIMARY KEY");
-    }
-    if (c.unique || c.n_checks > 0 || c.references.n_cols > 0) {
-        const char *feature = "FOREIGN KEY";
-        if (c.unique) {
-            feature = "UNIQUE";
-        } else if (c.n_checks > 0) {
-            feature = "CHECK";
-        }
-        enum kl_rc rc = kl_fail_at(
-            p->err, KL_E_UNSUPPORTED, at, "ADD COLUMN IF NOT EXISTS with %s is not available in this version", feature);
-        kl_err_hint(
-            p->err, "Add the column first, and then run ALTER TABLE %.*s ADD %s (...).", KL_FMT(t->qualified), feature);
-        return rc;
+    if (p->ctx->action == NULL && (c.def.pk_pos > 0 || c.unique || c.n_checks > 0 || c.references.n_cols > 0)) {
+        kl_fail_at(p->err, KL_E_UNSUPPORTED, at, "ADD COLUMN cannot have a constraint in this form of ALTER TABLE");
+        kl_err_hint(p->err, "Add the column first, and then the constraint.");
+        return KL_E_UNSUPPORTED;
     }
     KL_TRY(kl_name_check("column", a->add.name, p->err));
     a->op = KL_ALTER_ADD;
@@ -509,7 +519,10 @@ static enum kl_rc parse_operation(struct kl_parser *p, struct kl_table *t, struc
     return rc == KL_E_DECLINED ? reject_operation(p) : rc;
 }
 
-static enum kl_rc need_single_operation(struct kl_parser *p) {
+static enum kl_rc need_action_end(struct kl_parser *p) {
+    if (p->tok.punct == ',' && p->ctx->action != NULL) {
+        return KL_OK;
+    }
     if (p->tok.punct == ',') {
         return kl_fail_at(p->err, KL_E_UNSUPPORTED, kl_sql__here(p),
             "ALTER TABLE accepts only one operation when it is nested in another statement");
@@ -544,6 +557,9 @@ enum kl_rc kl_sql__parse_alter_table(struct kl_parser *p) {
         return KL_OK; /* the rest of the statement cannot be validated without the table */
     }
     KL_TRY(kl_sql__lookup_table(p, &name, &t));
+    if (p->ctx->action != NULL) {
+        seek(p, p->ctx->action->action);
+    }
     struct kl_parser ahead = *p;
     if (t->type == KL_TABLE_VIEW && kl_sql__take(&ahead, "rename to")) {
         KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_CREATE_VIEW, p->err));
@@ -552,7 +568,7 @@ enum kl_rc kl_sql__parse_alter_table(struct kl_parser *p) {
         KL_TRY(kl_sql__need_table(p, t, name.position));
     }
     KL_TRY(parse_operation(p, t, a));
-    KL_TRY(need_single_operation(p));
+    KL_TRY(need_action_end(p));
     kl_sql__plan_set_table(p->plan, t);
     if (p->plan->kind == KL_PLAN_ALTER_TABLE) {
         /* the kind may differ, because some ALTER TABLE operations are planned as CREATE_INDEX or DROP_INDEX */

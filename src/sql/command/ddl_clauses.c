@@ -51,3 +51,18 @@ enum kl_rc kl_sql__take_drop_target(
     KL_TRY(kl_sql__need_end(p));
     return kl_sql__table_label(p, ret, &p->plan->name);
 }
+
+bool kl_sql__at_table_constraint(const struct kl_parser *p) {
+    static const char *const words[] = {
+        "unique", "check", "primary key", "foreign key", "exclude", "unique nulls not distinct"};
+    if (kl_sql__at_word(p, "constraint")) {
+        return true;
+    }
+    for (size_t i = 0; i < KL_LEN(words); i++) {
+        struct kl_parser ahead = *p;
+        if (kl_sql__take(&ahead, words[i]) && (ahead.tok.punct == '(' || kl_sql__at_word(&ahead, "using"))) {
+            return true;
+        }
+    }
+    return false;
+}

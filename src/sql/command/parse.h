@@ -98,7 +98,7 @@ enum kl_rc kl_sql__parse_create_table(
     struct kl_parser *p, enum kl_table_type prefix /* 0 if no table type was written */);
 /* Parses CREATE TEMPORARY TABLE, which requires a connection over PostgreSQL's protocol. */
 enum kl_rc kl_sql__parse_create_temporary(struct kl_parser *p);
-/* Parses ALTER TABLE with a single operation, or ALTER VIEW .. RENAME TO. */
+/* Parses one action of ALTER TABLE, or ALTER VIEW .. RENAME TO. */
 enum kl_rc kl_sql__parse_alter_table(struct kl_parser *p);
 /* Parses DROP TABLE with a single table. */
 enum kl_rc kl_sql__parse_drop_table(struct kl_parser *p);
@@ -278,6 +278,9 @@ enum kl_rc kl_sql__take_type(
 /* Consumes the expression after DEFAULT and checks that it suits `type`. `column` is used in error messages. */
 enum kl_rc kl_sql__take_default(
     struct kl_parser *p, struct kl_slice column, struct kl_type type, struct kl_default *ret);
+/* Returns true if a table constraint is next. Because COLUMN is optional in ADD COLUMN, a word such as UNIQUE could
+ * also be a column name, so it must be followed by a parenthesis or USING. */
+bool kl_sql__at_table_constraint(const struct kl_parser *p);
 /* Consumes the attributes after a constraint. Accepts NOT DEFERRABLE and INITIALLY IMMEDIATE, which are always in
  * effect, and fails with KL_E_UNSUPPORTED for others, such as DEFERRABLE or NOT VALID. */
 enum kl_rc kl_sql__constraint_tail(struct kl_parser *p);
@@ -339,6 +342,8 @@ enum kl_rc kl_sql__parse_drop_sequence(struct kl_parser *p);   /* Parses the res
 enum kl_rc kl_sql__parse_alter_sequence(struct kl_parser *p);
 
 /* ---- PostgreSQL statements that have little or no effect in KalamDB (parse_maintenance.c) ---- */
+/* Makes the plan return only a notice. Both strings must outlive the plan. */
+void kl_sql__plan_no_op(struct kl_parser *p, const char *statement, const char *notice);
 /* Parses VACUUM, which only returns a notice. */
 enum kl_rc kl_sql__parse_vacuum(struct kl_parser *p);
 /* Parses ANALYZE, which only returns a notice. */

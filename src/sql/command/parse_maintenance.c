@@ -2,10 +2,14 @@
  * return a notice that explains why. */
 #include "sql/command/parse.h"
 
-static enum kl_rc plan_no_op(struct kl_parser *p, const char *statement, const char *notice) {
+void kl_sql__plan_no_op(struct kl_parser *p, const char *statement, const char *notice) {
     kl_sql__start_plan(p, KL_PLAN_NO_OP);
     p->plan->name = kl_slice_str(statement);
     p->plan->notice = notice;
+}
+
+static enum kl_rc plan_no_op(struct kl_parser *p, const char *statement, const char *notice) {
+    kl_sql__plan_no_op(p, statement, notice);
     return kl_sql__need_end(p);
 }
 

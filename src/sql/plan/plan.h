@@ -586,8 +586,9 @@ enum kl_users_mode {
 struct kl_sql_ctx {
     const struct kl_cte_result *cte_results;
     size_t n_cte_results;
-    const struct kl_sql_step *step; /* the part of a data-modifying WITH to bind, or NULL for a whole statement */
-    struct kl_plan_cache *cache;    /* plan cache, or NULL; must be NULL if there are cte_results */
+    const struct kl_sql_step *step;    /* the part of a data-modifying WITH to bind, or NULL for a whole statement */
+    const struct kl_sql_piece *action; /* the action of ALTER TABLE to bind, or NULL if there is only one */
+    struct kl_plan_cache *cache;       /* plan cache, or NULL; must be NULL if there are cte_results */
     struct kl_cat *cat;
     const struct kl_session *session;
     /* With NATIVE, a statement that needs DuckDB fails with KL_E_UNSUPPORTED. With DUCKDB, every SELECT runs in
