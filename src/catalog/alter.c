@@ -153,11 +153,21 @@ static enum kl_rc drop_dependents(struct next_version *n, const struct kl_column
     return KL_OK;
 }
 
+static enum kl_rc drop_key(struct next_version *n, struct kl_err *err) {
+    for (size_t i = 0; i < n->n_cols; i++) {
+        n->cols[i].pk_pos = 0;
+    }
+    n->changed = true;
+    return kl_catalog__set_pk_name(&n->spec, KL_SLICE_NONE, n->arena, err);
+}
+
 /* Drops a column together with the indexes, CHECK constraints and foreign keys that use it. */
 static enum kl_rc drop_column(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
     int i;
     KL_TRY(find_user_column(n, "drop", alter->column, &i, err));
-    if (n->cols[i].pk_pos) {
+    if (alter->changes_keys) {
+        KL_TRY(drop_key(n, err));
+    } else if (n->cols[i].pk_pos) {
         return kl_fail(err, KL_E_EXEC, "column \"%s\" is a PRIMARY KEY and cannot be dropped", n->cols[i].name);
     }
     if (n->n_cols == 1) {
@@ -275,10 +285,27 @@ static enum kl_rc make_nullable(struct next_version *n, struct kl_column *c, boo
     return KL_OK;
 }
 
+static bool is_timestamp(struct kl_type t) { return t.id == KL_T_TIMESTAMP || t.id == KL_T_DATETIME; }
+
+bool kl_table_type_needs_rebuild(const struct kl_table *t, const struct kl_column *c, struct kl_type type) {
+    bool same_keys = is_timestamp(c->type) && is_timestamp(type); /* these types have the same values and encoding */
+    bool needs = c->pk_pos > 0 && !same_keys;
+    for (size_t i = 0; i < t->n_indexes; i++) {
+        needs |= !same_keys && index_uses(&t->indexes[i], c->id);
+    }
+    for (size_t i = 0; i < t->n_checks; i++) {
+        needs |= !same_keys && kl_catalog__expr_uses_column(t->checks[i].expr, kl_slice_str(c->name));
+    }
+    return needs && !same_type(c->type, type);
+}
+
 /* Changes a column's base type. Casts its default to the new type, and also `missing`, the value for rows that predate
  * the column. */
-static enum kl_rc cast_column(struct next_version *n, struct kl_column *c, struct kl_type type, struct kl_err *err) {
-    if (c->pk_pos) {
+static enum kl_rc cast_column(
+    struct next_version *n, struct kl_column *c, const struct kl_alter *alter, struct kl_err *err) {
+    const struct kl_type type = alter->type;
+    bool needs_rebuild = kl_table_type_needs_rebuild(&n->spec, c, type);
+    if (c->pk_pos && needs_rebuild && !alter->changes_keys) {
         return kl_fail(err, KL_E_EXEC, "column \"%s\" is a PRIMARY KEY and its type cannot change", c->name);
     }
     if (c->type.id == KL_T_DOCUMENT || type.id == KL_T_DOCUMENT) {
@@ -291,7 +318,11 @@ static enum kl_rc cast_column(struct next_version *n, struct kl_column *c, struc
         kl_err_hint(err, "Add another column, and populate it with UPDATE.");
         return KL_E_EXEC;
     }
-    KL_TRY(reject_if_used(n, c, "change its type", err));
+    struct next_version affected = *n;
+    if (!needs_rebuild) {
+        affected.spec.n_indexes = affected.spec.n_checks = 0;
+    }
+    KL_TRY(reject_if_used(&affected, c, "change its type", err));
     struct kl_val missing = c->missing;
     struct kl_default def = c->def;
     enum kl_rc rc = kl_val_cast(&missing, type, KL_CAST_EXPLICIT, n->arena, &c->missing, err);
@@ -315,7 +346,7 @@ static enum kl_rc change_type(struct next_version *n, const struct kl_alter *alt
                   c->declared.modifier != d->modifier || !kl_catalog__same_enum(c->declared.enum_type, d->enum_type);
     c->declared = *d;
     if (!same_type(c->type, alter->type)) {
-        KL_TRY(cast_column(n, c, alter->type, err));
+        KL_TRY(cast_column(n, c, alter, err));
     } else if (d->enum_type) {
         struct kl_default def = c->def;
         KL_TRY(fit_default(n, c, c->type, &def, err));
@@ -441,6 +472,18 @@ static enum kl_rc drop_check(struct next_version *n, const struct kl_alter *alte
         "constraint \"%.*s\" of relation \"%s\" does not exist", KL_FMT(alter->column), t->name);
 }
 
+/* Finds the index of USING INDEX for modification. It may be gone, because DROP INDEX adds no schema version. */
+static enum kl_rc find_used_index(
+    struct next_version *n, struct kl_slice name, struct kl_index **ret, struct kl_err *err) {
+    KL_TRY(kl_catalog__reserve(&n->spec, 0, 0, n->arena, err));
+    for (*ret = n->spec.indexes; *ret < n->spec.indexes + n->spec.n_indexes; ++*ret) {
+        if (kl_slice_ieq_str(name, (*ret)->name) && (*ret)->unique) {
+            return KL_OK;
+        }
+    }
+    return KL_E_STALE_PLAN;
+}
+
 /* Adds a primary key, and makes its columns NOT NULL. Fails if the table already has one. */
 static enum kl_rc add_key(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
     for (size_t i = 0; i < n->n_cols; i++) {
@@ -448,6 +491,12 @@ static enum kl_rc add_key(struct next_version *n, const struct kl_alter *alter, 
             return kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_TABLE_DEFINITION,
                 "multiple primary keys for table \"%s\" are not allowed", n->spec.name);
         }
+    }
+    if (alter->column.len > 0) {
+        struct kl_index *x;
+        KL_TRY(find_used_index(n, alter->column, &x, err));
+        n->spec.n_indexes--;
+        memmove(x, x + 1, (size_t)(n->spec.indexes + n->spec.n_indexes - x) * sizeof(*x));
     }
     for (size_t k = 0; k < alter->n_key; k++) {
         int i;
@@ -457,14 +506,6 @@ static enum kl_rc add_key(struct next_version *n, const struct kl_alter *alter, 
     }
     n->changed = true;
     return kl_catalog__set_pk_name(&n->spec, alter->new_name, n->arena, err);
-}
-
-static enum kl_rc drop_key(struct next_version *n, struct kl_err *err) {
-    for (size_t i = 0; i < n->n_cols; i++) {
-        n->cols[i].pk_pos = 0;
-    }
-    n->changed = true;
-    return kl_catalog__set_pk_name(&n->spec, KL_SLICE_NONE, n->arena, err);
 }
 
 /* Returns a pointer to the name field of the index, CHECK constraint or foreign key with this name, or NULL. */
@@ -503,6 +544,13 @@ static enum kl_rc rename_constraint(struct next_version *n, const struct kl_alte
     }
     *at = kl_catalog__text(n->arena, name);
     return *at ? KL_OK : kl_catalog__too_large(err);
+}
+
+static enum kl_rc use_index(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
+    struct kl_index *x;
+    KL_TRY(find_used_index(n, alter->column, &x, err));
+    x->constraint = true;
+    return rename_constraint(n, alter, err);
 }
 
 /* Sets or removes the comment on the table or on one column, without adding a schema version. */
@@ -606,6 +654,11 @@ static enum kl_rc apply(struct next_version *n, const struct kl_alter *alter, st
         return add_key(n, alter, err);
     case KL_ALTER_DROP_KEY:
         return drop_key(n, err);
+    case KL_ALTER_DROP_DEPENDENTS:
+        n->changed = true;
+        return drop_dependents(n, &n->cols[find_column(n, alter->column)], err);
+    case KL_ALTER_USE_INDEX:
+        return use_index(n, alter, err);
     case KL_ALTER_RENAME_CONSTRAINT:
         return rename_constraint(n, alter, err);
     case KL_ALTER_COMMENT:

@@ -591,8 +591,8 @@ enum kl_alter_op {
     KL_ALTER_DROP,
     KL_ALTER_RENAME,
     KL_ALTER_ACCESS,
-    /* Changes the type of `column` to `type`. The caller has verified that every value can be cast. For key and index
-     * columns, only `declared` (length, precision or enum type) can change. */
+    /* Changes the type of `column` to `type`. The caller has verified that every value can be cast. Fails if
+     * kl_table_type_needs_rebuild returns true, unless only a primary key uses the column and changes_keys is set. */
     KL_ALTER_TYPE,
     KL_ALTER_SET_NOT_NULL,  /* makes `column` NOT NULL; the caller has verified that it contains no NULLs */
     KL_ALTER_DROP_NOT_NULL, /* makes `column` nullable */
@@ -617,10 +617,12 @@ enum kl_alter_op {
      * the table no longer has an owner column. */
     KL_ALTER_OWNER,
     /* Adds a primary key on the columns `key`, with the optional name `new_name`. The caller writes the primary key
-     * entries of the existing rows in the same commit. */
+     * entries of the existing rows in the same commit. The key replaces the index `column`, if there is one. */
     KL_ALTER_ADD_KEY,
     /* drops the primary key whose name is `column`; the caller deletes the rows' primary key entries */
     KL_ALTER_DROP_KEY,
+    KL_ALTER_DROP_DEPENDENTS,   /* drops the indexes and CHECK constraints that use `column` */
+    KL_ALTER_USE_INDEX,         /* makes the unique index `column` a UNIQUE constraint named `new_name` */
     KL_ALTER_RENAME_CONSTRAINT, /* renames the constraint or index `column` to `new_name` */
     KL_ALTER_QUOTAS,            /* sets USER_WRITES, USER_BYTES or both to the values in `quotas` */
     KL_ALTER_HISTORY,           /* sets the retention period of earlier row versions to `history_seconds` */
@@ -656,6 +658,7 @@ struct kl_alter {
     const struct kl_trigger *trigger;
     enum kl_row_security row_security;
     bool force;
+    bool changes_keys; /* KL_ALTER_TYPE, KL_ALTER_DROP: the caller rebuilds or deletes the entries of keys */
     uint32_t history_seconds;
     struct kl_table_quotas quotas;
     bool sets_writes, sets_bytes; /* KL_ALTER_QUOTAS: the options that the statement names */
@@ -704,6 +707,8 @@ enum kl_rc kl_cat_empty_namespace(struct kl_catalog *c, struct kl_slice name, st
 /* Creates a table with its constraints, and sets *ret_id to its ID. */
 enum kl_rc kl_cat_create_table(
     struct kl_catalog *c, const struct kl_table_def *def, int64_t now_us, uint32_t *ret_id, struct kl_err *err);
+/* Returns true if a key, an index or a CHECK constraint must be created again when column `c` changes to `type`. */
+bool kl_table_type_needs_rebuild(const struct kl_table *t, const struct kl_column *c, struct kl_type type);
 /* Applies one ALTER TABLE operation. Sets *ret_version to the resulting schema version, which stays the same if the
  * operation had no effect. */
 enum kl_rc kl_cat_alter_table(struct kl_catalog *c, struct kl_slice ns, struct kl_slice name,

@@ -100,7 +100,8 @@ static void (*preparation_of(enum kl_plan_kind k))(struct kl__ddl *d) {
 
 bool kl__ddl_alters_each_row(const struct kl_plan *p) {
     return p->kind == KL_PLAN_ALTER_TABLE && p->table != NULL &&
-           (p->alter->op == KL_ALTER_ADD_KEY || p->alter->op == KL_ALTER_DROP_KEY || p->text.len > 0);
+           (p->alter->op == KL_ALTER_ADD_KEY || p->alter->op == KL_ALTER_DROP_KEY || p->alter->changes_keys ||
+               p->text.len > 0);
 }
 
 /* Runs a DDL or LOCK statement inside the open transaction, and returns its result. */
@@ -137,7 +138,8 @@ static enum kl_rc change_in_transaction(struct kl__run *r, struct kl__workspace 
         KL_TRY(kl__workspace_note_ddl(ws, p->table, d->stmt->session.user, err));
     }
     d->ws = ws;
-    if (kind == KL_PLAN_ALTER_TABLE && p->table != NULL && p->text.len > 0) {
+    if (kind == KL_PLAN_ALTER_TABLE && p->table != NULL &&
+        (p->text.len > 0 || (p->alter->op == KL_ALTER_TYPE && p->alter->changes_keys))) {
         d->rc = kl__ddl_rewrite(d, err);
     } else if (operation_of(kind) != NULL) {
         kl__ddl_to_writer(d, operation_of(kind));

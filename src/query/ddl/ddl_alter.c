@@ -316,6 +316,12 @@ static enum kl_rc check_in_transaction(struct row_check *p, struct kl_err *err) 
     return rc;
 }
 
+enum kl_rc kl__ddl_check_rows(struct kl__ddl *d, struct kl_table *t, const struct kl_alter *a, struct kl_err *err) {
+    struct row_check p = {.ddl = d, .table = t, .alter = a};
+    KL_TRY(choose_row_check(&p, err));
+    return check_in_transaction(&p, err);
+}
+
 /* ---- checking rows in the query pool ---- */
 
 static enum kl_rc end_watch(struct kl__ddl *d, enum kl_rc rc) {
@@ -517,9 +523,10 @@ static enum kl_rc change_table(
         report_unchanged(d, t, a);
         return KL_E_UNCHANGED;
     }
-    if (a->op == KL_ALTER_ADD_KEY || a->op == KL_ALTER_DROP_KEY) {
+    if (a->op == KL_ALTER_ADD_KEY || a->op == KL_ALTER_DROP_KEY || a->changes_keys) {
         KL_TRY(kl__ddl_update_key_entries(d, t, err));
-    } else if (a->op == KL_ALTER_RENAME_TABLE) {
+    }
+    if (a->op == KL_ALTER_RENAME_TABLE) {
         KL_TRY(kl__ddl_rename_in_views(d, t, a->new_name, err));
     } else if (a->op == KL_ALTER_DROP && d->stmt->bound.plan->cascade) {
         KL_TRY(kl__ddl_drop_dependents(d, t, err));

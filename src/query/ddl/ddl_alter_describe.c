@@ -66,6 +66,10 @@ void kl__ddl_describe_change(const struct kl_table *t, const struct kl_alter *a,
     case KL_ALTER_ADD_FOREIGN_KEY:
         kl_buf_printf(out, "ADD FOREIGN KEY to %.*s", KL_FMT(a->foreign_key->parent));
         return;
+    case KL_ALTER_USE_INDEX:
+        kl_buf_printf(out, "ADD CONSTRAINT %.*s UNIQUE USING INDEX", KL_FMT(a->new_name));
+        return;
+    case KL_ALTER_DROP_DEPENDENTS:
     case KL_ALTER_ENUM:
     case KL_ALTER_TRIGGER:
     case KL_ALTER_PRIVILEGES:

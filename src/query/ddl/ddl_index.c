@@ -143,13 +143,15 @@ static enum kl_rc put_entries(struct entries e, struct kl_err *err) {
 }
 
 enum kl_rc kl__ddl_update_key_entries(struct kl__ddl *d, const struct kl_table *t, struct kl_err *err) {
-    bool removes = t->n_pk > 0;
-    struct kl_table *keyed =
-        kl_cat_table_by_id(removes ? kl__writer_current()->cat : kl_catalog_draft(d->catalog), t->id);
-    return put_entries((struct entries){.ddl = d, .table = keyed, .removes = removes}, err);
+    struct kl_table *before = kl_cat_table_by_id(kl__writer_current()->cat, t->id);
+    struct kl_table *after = kl_cat_table_by_id(kl_catalog_draft(d->catalog), t->id);
+    if (before->n_pk > 0) {
+        KL_TRY(put_entries((struct entries){.ddl = d, .table = before, .removes = true}, err));
+    }
+    return after->n_pk > 0 ? put_entries((struct entries){.ddl = d, .table = after}, err) : KL_OK;
 }
 
-static enum kl_rc build_in_transaction(struct kl__ddl *d, uint32_t table, uint32_t index, struct kl_err *err) {
+enum kl_rc kl__ddl_build_in_transaction(struct kl__ddl *d, uint32_t table, uint32_t index, struct kl_err *err) {
     struct kl_table *t = kl_cat_table_by_id(kl_catalog_draft(d->catalog), table);
     const struct kl_index *ix = kl_table_index(t, index);
     bool created = kl__workspace_created_table(d->ws, table);
@@ -194,7 +196,7 @@ enum kl_rc kl__ddl_create_index(struct kl__ddl *d, struct kl_err *err) {
     }
     KL_TRY(rc);
     if (d->ws != NULL) {
-        KL_TRY(build_in_transaction(d, t->id, d->index_id, err));
+        KL_TRY(kl__ddl_build_in_transaction(d, t->id, d->index_id, err));
     }
     const struct kl_index *ix = kl_table_index(kl_cat_table_by_id(kl_catalog_draft(d->catalog), t->id), d->index_id);
     kl__ddl_set_message(d, "Index '%s' created successfully on table %s%s%s", ix->name, t->qualified.ptr,

@@ -33,6 +33,8 @@ kl__ddl_op kl__ddl_alter_table, kl__ddl_comment;
 /* Binds the CHECK constraints and DEFAULT expressions of a table in the draft catalog, and returns the error of the
  * first one that is invalid. */
 enum kl_rc kl__ddl_check_expressions(struct kl__ddl *d, struct kl_slice ns, struct kl_slice table, struct kl_err *err);
+/* Checks the rows that the open transaction sees against `a`, which changes a type or adds a CHECK constraint. */
+enum kl_rc kl__ddl_check_rows(struct kl__ddl *d, struct kl_table *t, const struct kl_alter *a, struct kl_err *err);
 
 /* ---- ddl_foreign_key.c ---- */
 /* State of ADD FOREIGN KEY or VALIDATE CONSTRAINT while the existing rows are checked. */
@@ -59,13 +61,15 @@ enum kl_rc kl__ddl_key_check_end(struct kl__ddl *d, struct kl__key_check *c, str
 void kl__ddl_describe_change(const struct kl_table *t, const struct kl_alter *a, struct kl_buf *out);
 
 /* ---- ddl_rewrite.c ---- */
-/* Runs an ALTER TABLE that writes a new value to every row. Must be called inside a transaction. */
+/* Runs an ALTER TABLE that writes a new value to every row, or rebuilds keys. Must be called inside a transaction. */
 enum kl_rc kl__ddl_rewrite(struct kl__ddl *d, struct kl_err *err);
 
 /* ---- ddl_index.c ---- */
 kl__ddl_op kl__ddl_create_index, kl__ddl_drop_index;
 
-/* Writes or deletes the primary key entries of all rows, after the current transaction has added or dropped the table's
+/* Builds an index that the open transaction has created, unless that can wait until after the commit. */
+enum kl_rc kl__ddl_build_in_transaction(struct kl__ddl *d, uint32_t table, uint32_t index, struct kl_err *err);
+/* Writes or deletes the primary key entries of all rows, after the current transaction has changed the table's
  * primary key. `t` is the table before that change. */
 enum kl_rc kl__ddl_update_key_entries(struct kl__ddl *d, const struct kl_table *t, struct kl_err *err);
 

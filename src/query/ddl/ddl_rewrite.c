@@ -4,7 +4,7 @@
  *
  * Stored values are cast to the column's newest type when they are read, but values that need USING have no such cast.
  * The new values are therefore stored in a temporary column while the original column is set to NULL and changes its
- * type. */
+ * type. Keys, indexes and CHECK constraints on the column are dropped first, and created again afterwards. */
 #include "query/ddl/ddl_internal.h"
 #include "storage/history/history.h"
 #include "txn/validate.h"
@@ -15,16 +15,26 @@ struct rewrite {
     struct kl__ddl *ddl;
     const struct kl_table *table; /* table definition before the statement */
     struct kl_alter alter;        /* schema change that is being applied */
+    const struct kl_index *index; /* index of `table` that is being created again */
     const char *sql;              /* text of the UPDATE that is being executed */
 };
 
 /* ---- steps ---- */
 
+/* Returns the table's definition after the steps so far. It is valid until the next schema change ends. */
+static struct kl_table *current_table(const struct rewrite *x) {
+    return kl_cat_table_by_id(kl__writer_current()->cat, x->table->id);
+}
+
 static enum kl_rc alter_op(struct kl__ddl *d, struct kl_err *err) {
     const struct rewrite *x = d->ctx;
     uint32_t version;
-    return kl_cat_alter_table(d->catalog, kl_slice_str(x->table->ns), kl_slice_str(x->table->name), &x->alter,
-        kl__ddl_now_us(d->run->engine), &version, err);
+    KL_TRY(kl_cat_alter_table(d->catalog, kl_slice_str(x->table->ns), kl_slice_str(x->table->name), &x->alter,
+        kl__ddl_now_us(d->run->engine), &version, err));
+    bool is_key =
+        x->alter.op == KL_ALTER_ADD_KEY || x->alter.op == KL_ALTER_DROP_KEY ||
+        (x->alter.op == KL_ALTER_TYPE && current_table(x)->cols[kl_table_col(x->table, x->alter.column)].pk_pos > 0);
+    return is_key ? kl__ddl_update_key_entries(d, current_table(x), err) : KL_OK;
 }
 
 static enum kl_rc alter(struct rewrite *x, struct kl_alter a) {
@@ -147,11 +157,105 @@ static enum kl_rc change_type(struct rewrite *x, const struct kl_alter *a, struc
     return alter(x, (struct kl_alter){.op = KL_ALTER_DROP, .column = temp_column.name});
 }
 
+/* ---- rebuilding keys ---- */
+
+static enum kl_rc check_and_alter(struct rewrite *x, struct kl_alter a, struct kl_err *err) {
+    enum kl_rc rc = kl__ddl_check_rows(x->ddl, current_table(x), &a, err);
+    err->position = 0;
+    return rc == KL_OK ? alter(x, a) : rc;
+}
+
+/* Creates x->index again, under a new ID. */
+static enum kl_rc create_index_op(struct kl__ddl *d, struct kl_err *err) {
+    const struct rewrite *x = d->ctx;
+    const struct kl_index *old = x->index;
+    struct kl_slice cols[KL_INDEX_COLS_MAX];
+    for (size_t i = 0; i < old->n_cols; i++) {
+        cols[i] = kl_slice_str(x->table->cols[old->cols[i]].name);
+    }
+    const struct kl_index_def def = {.name = kl_slice_str(old->name),
+        .cols = cols,
+        .n_cols = old->n_cols,
+        .unique = old->unique,
+        .constraint = old->constraint,
+        .method = old->method,
+        .options = kl_slice_str(old->options)};
+    uint32_t id;
+    KL_TRY(kl_cat_create_index(
+        d->catalog, kl_slice_str(x->table->ns), kl_slice_str(x->table->name), &def, kl_clock_wall_us(), &id, err));
+    return kl__ddl_build_in_transaction(d, x->table->id, id, err);
+}
+
+static bool has_check(const struct kl_table *t, const char *name) {
+    for (size_t i = 0; i < t->n_checks; i++) {
+        if (strcmp(t->checks[i].name, name) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Creates the primary key, indexes and CHECK constraints of x->table that the statement has dropped. */
+static enum kl_rc restore_dependents(struct rewrite *x, struct kl_err *err) {
+    const struct kl_table *t = x->table;
+    if (t->n_pk > current_table(x)->n_pk) {
+        struct kl_slice key[KL_PK_COLS_MAX];
+        for (size_t i = 0; i < t->n_pk; i++) {
+            key[i] = kl_slice_str(t->cols[t->pk[i]].name);
+        }
+        KL_TRY(
+            alter(x, (struct kl_alter){
+                         .op = KL_ALTER_ADD_KEY, .key = key, .n_key = t->n_pk, .new_name = kl_slice_str(t->pk_name)}));
+        /* Earlier row versions may not have distinct keys of the new type. */
+        KL_TRY(kl__journal_mark_rewrite(kl__writer_current(), &x->ddl->stmt->session, t->id, err));
+    }
+    for (size_t i = 0; i < t->n_indexes; i++) {
+        x->index = &t->indexes[i];
+        if (kl_table_index(current_table(x), x->index->id) == NULL) {
+            kl__ddl_to_writer(x->ddl, create_index_op);
+            KL_TRY(x->ddl->rc);
+        }
+    }
+    for (size_t i = 0; i < t->n_checks; i++) {
+        const struct kl_alter add = {.op = KL_ALTER_ADD_CHECK,
+            .new_name = kl_slice_str(t->checks[i].name),
+            .check = kl_slice_str(t->checks[i].expr)};
+        if (!has_check(current_table(x), t->checks[i].name)) {
+            KL_TRY(check_and_alter(x, add, err));
+        }
+    }
+    return KL_OK;
+}
+
+/* Runs ALTER COLUMN ... TYPE, where `using` may be empty. Fails if a foreign key references a key to be rebuilt. */
+static enum kl_rc change_type_and_keys(
+    struct rewrite *x, const struct kl_alter *a, struct kl_slice using, struct kl_err *err) {
+    if (current_table(x) != x->table) {
+        return KL_E_STALE_PLAN; /* the indexes have changed */
+    }
+    KL_TRY(alter(x, (struct kl_alter){.op = KL_ALTER_DROP_DEPENDENTS, .column = a->column}));
+    /* A cast between integers preserves the values, so the primary key and the foreign keys to it can stay. */
+    const struct kl_column *c = &x->table->cols[kl_table_col(x->table, a->column)];
+    bool keeps_values = using.len == 0 && kl_type_is_integer(c->type.id) && kl_type_is_integer(a->type.id);
+    if (c->pk_pos > 0 && !keeps_values) {
+        KL_TRY(alter(x, (struct kl_alter){.op = KL_ALTER_DROP_KEY}));
+    }
+    if (using.len > 0) {
+        KL_TRY(change_type(x, a, using, err));
+        KL_TRY(kl__workspace_check_overwrite(x->ddl->ws, x->table->id, err));
+    } else {
+        KL_TRY(check_and_alter(x, *a, err));
+    }
+    return restore_dependents(x, err);
+}
+
+/* ---- the statement ---- */
+
 static enum kl_rc end_op(struct kl__ddl *d, struct kl_err *err) {
     const struct rewrite *x = d->ctx;
     KL_TRY(kl__ddl_check_expressions(d, kl_slice_str(x->table->ns), kl_slice_str(x->table->name), err));
     KL_TRY(kl__ddl_check_policies(d->catalog, &d->stmt->session, err));
-    return kl__ddl_audit(d, d->stmt->bound.plan->alter->op == KL_ALTER_ADD ? "ADD COLUMN" : "ALTER COLUMN TYPE USING");
+    return kl__ddl_audit(d, d->stmt->bound.plan->alter->op == KL_ALTER_ADD ? "ADD COLUMN" : "ALTER COLUMN TYPE");
 }
 
 enum kl_rc kl__ddl_rewrite(struct kl__ddl *d, struct kl_err *err) {
@@ -160,8 +264,7 @@ enum kl_rc kl__ddl_rewrite(struct kl__ddl *d, struct kl_err *err) {
     struct rewrite x = {.ddl = d, .table = p->table};
     d->ctx = &x;
     if (a->op == KL_ALTER_TYPE) {
-        KL_TRY(change_type(&x, a, p->text, err));
-        KL_TRY(kl__workspace_check_overwrite(d->ws, x.table->id, err));
+        KL_TRY(change_type_and_keys(&x, a, p->text, err));
     } else if (p->if_not_exists && kl_table_col(x.table, a->add.name) >= 0) {
         kl__ddl_set_message(
             d, "Table %s unchanged: column %.*s already exists", x.table->qualified.ptr, KL_FMT(a->add.name));

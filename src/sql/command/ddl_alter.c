@@ -72,6 +72,32 @@ static enum kl_rc add_key(
     return kl_sql__constraint_tail(p);
 }
 
+/* Consumes the name after USING INDEX into a->column, and returns the index's columns in *ret. */
+static enum kl_rc take_used_index(
+    struct kl_parser *p, const struct kl_table *t, struct kl_alter *a, struct kl_key_columns *ret) {
+    struct kl_table *owner;
+    int at = kl_sql__here(p);
+    KL_TRY(kl_sql__take_name(p, &a->column));
+    const struct kl_index *x = kl_cat_index(p->ctx->cat, kl_slice_str(t->ns), a->column, &owner);
+    if (x == NULL) {
+        return kl_fail_state_at(
+            p->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_OBJECT, at, "index \"%.*s\" does not exist", KL_FMT(a->column));
+    }
+    if (!x->unique) {
+        return kl_fail_state_at(p->err, KL_E_EXEC, KL_STATE_WRONG_OBJECT_TYPE, at,
+            "\"%s\" is not a unique index on plain columns", x->name);
+    }
+    if (owner != t || x->constraint || x->state != KL_INDEX_READY) {
+        return kl_fail_state_at(p->err, KL_E_EXEC, KL_STATE_OBJECT_NOT_IN_PREREQUISITE_STATE, at,
+            "index \"%s\" belongs to another table or to a constraint, or is still being built", x->name);
+    }
+    for (ret->n = 0; ret->n < x->n_cols; ret->n++) {
+        ret->names[ret->n] = kl_slice_str(t->cols[x->cols[ret->n]].name);
+    }
+    a->new_name = a->new_name.len > 0 ? a->new_name : kl_slice_str(x->name);
+    return kl_sql__constraint_tail(p);
+}
+
 /* Parses a constraint: an optional name, and then CHECK, UNIQUE, PRIMARY KEY or a foreign key. `columns` holds the
  * column of an inline constraint, and is empty for a table constraint. */
 static enum kl_rc add_constraint(
@@ -88,12 +114,18 @@ static enum kl_rc add_constraint(
         KL_TRY(kl_sql__constraint_tail(p));
         return kl_sql__validate_check(p, t, a->check, at);
     }
+    if (kl_sql__take(p, "unique using index")) {
+        a->op = KL_ALTER_USE_INDEX;
+        return take_used_index(p, t, a, &columns);
+    }
     if (kl_sql__take(p, "unique")) {
         const struct kl_index_def def = {.name = a->new_name, .unique = true, .constraint = true};
         return is_inline ? kl_sql__plan_index(p, t, &columns, def) : kl_sql__add_unique(p, t, a->new_name);
     }
     if (kl_sql__take(p, "primary key")) {
-        if (!is_inline) {
+        if (kl_sql__take(p, "using index")) {
+            KL_TRY(take_used_index(p, t, a, &columns));
+        } else if (!is_inline) {
             KL_TRY(kl_sql__take_key(p, "PRIMARY KEY", &columns));
         }
         return add_key(p, t, columns, a);
@@ -243,7 +275,9 @@ static enum kl_rc parse_drop(struct kl_parser *p, struct kl_table *t, struct kl_
     } else {
         KL_TRY(take_existing_column(p, t, "drop", &a->column));
     }
+    int col = kl_table_col(t, a->column);
     a->op = KL_ALTER_DROP;
+    a->changes_keys = col >= 0 && t->cols[col].pk_pos > 0 && kl_table_is_stored(t);
     kl_sql__take_cascade(p);
     return KL_OK;
 }
@@ -412,6 +446,7 @@ static enum kl_rc take_using(struct kl_parser *p, const struct kl_table *t, cons
     return KL_OK;
 }
 
+/* Parses the new type of a column and its USING clause, and determines whether keys must be rebuilt. */
 static enum kl_rc take_new_type(struct kl_parser *p, const struct kl_table *t, struct kl_alter *a) {
     bool serial;
     int at = kl_sql__here(p);
@@ -425,7 +460,15 @@ static enum kl_rc take_new_type(struct kl_parser *p, const struct kl_table *t, s
     if (kl_sql__at_word(p, "collate")) {
         return kl_sql__unsupported_here(p, "COLLATE of a column", NULL);
     }
-    return kl_sql__take(p, "using") ? take_using(p, t, a) : KL_OK;
+    if (kl_sql__take(p, "using")) {
+        KL_TRY(take_using(p, t, a));
+    }
+    const struct kl_column *c = column_of(t, a->column);
+    if (c->pk_pos > 0) {
+        KL_TRY(kl_sql__may_index(p, a->column, a->type, at));
+    }
+    a->changes_keys = kl_table_is_stored(t) && (p->plan->text.len > 0 || kl_table_type_needs_rebuild(t, c, a->type));
+    return KL_OK;
 }
 
 static enum kl_rc parse_modify(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {

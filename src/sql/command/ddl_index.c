@@ -283,9 +283,6 @@ enum kl_rc kl_sql__parse_create_index(struct kl_parser *p, bool unique) {
 enum kl_rc kl_sql__add_unique(struct kl_parser *p, struct kl_table *t, struct kl_slice name) {
     struct kl_key_columns key;
     int at = kl_sql__here(p);
-    if (kl_sql__at_word(p, "using")) {
-        return UNSUPPORTED(p, "UNIQUE USING INDEX");
-    }
     if (kl_sql__at_word(p, "nulls") && !kl_sql__take(p, "nulls distinct")) {
         return UNSUPPORTED(p, "UNIQUE NULLS NOT DISTINCT");
     }

@@ -193,7 +193,6 @@ const catalog: Record<string, Trigger> = {
     { sql: 'SELECT 1 FROM e.t a, e.t b WHERE n = 1', message: /column reference "n" is ambiguous$/, at: 'n = 1' },
     { sql: 'SELECT 1 / 0', message: /^division by zero$/ },
     { sql: 'SELECT 1; SELECT n / 0 FROM e.t', message: /^Statement 2 failed: division by zero$/ },
-    { sql: 'ALTER TABLE e.t DROP COLUMN id', message: /column "id" is a PRIMARY KEY and cannot be dropped/ },
     { sql: 'DROP NAMESPACE system', message: /"system" is reserved/ },
     { sql: 'SELECT 1; COMMIT', message: /^Statement 2 failed: COMMIT requires an active explicit SQL transaction$/ },
     {
