@@ -17,8 +17,6 @@ struct next_version {
     bool same_version; /* the change updates the current schema version instead of adding one */
 };
 
-static bool is_system_column(struct kl_slice name) { return name.len > 0 && name.ptr[0] == '_'; }
-
 static int find_column(const struct next_version *n, struct kl_slice name) {
     for (size_t i = 0; i < n->n_cols; i++) {
         if (kl_name_same(name, kl_slice_str(n->cols[i].name))) {
@@ -31,7 +29,7 @@ static int find_column(const struct next_version *n, struct kl_slice name) {
 /* Validates a new column and appends it, with the next unused ID and ordinal. */
 static enum kl_rc add_column(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
     const struct kl_column_def *def = &alter->add;
-    if (is_system_column(def->name)) {
+    if (kl_column_is_reserved(def->name)) {
         return kl_fail(
             err, KL_E_INVALID_SQL, "Cannot add column '%.*s': reserved system column name", KL_FMT(def->name));
     }
@@ -72,7 +70,7 @@ static enum kl_rc add_column(struct next_version *n, const struct kl_alter *alte
 
 static enum kl_rc find_user_column(
     const struct next_version *n, const char *verb, struct kl_slice name, int *ret, struct kl_err *err) {
-    if (is_system_column(name)) {
+    if (kl_column_is_reserved(name)) {
         return kl_fail(
             err, KL_E_INVALID_SQL, "Cannot %s column '%.*s': system column cannot be modified", verb, KL_FMT(name));
     }

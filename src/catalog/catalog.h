@@ -549,6 +549,9 @@ bool kl_cat_diff(const struct kl_cat *from, const struct kl_cat *to, struct kl_c
 /* Validates the name of an object. `what` is the kind of object, such as "namespace", "table" or "column". Returns
  * KL_E_INVALID_SQL with the message that the client contract specifies. */
 enum kl_rc kl_name_check(const char *what, struct kl_slice name, struct kl_err *err);
+#define KL_NAME_PARSED_BYTES 63 /* length to which PostgreSQL's parser truncates names */
+/* Returns true if the name belongs to a system column or field, so that no other column can have it. */
+bool kl_column_is_reserved(struct kl_slice name);
 /* Returns true if PostgreSQL's parser treats the two names as equal. The parser folds case and truncates names to 63
  * bytes, whereas catalog names can have 64. */
 bool kl_name_same(struct kl_slice a, struct kl_slice b);

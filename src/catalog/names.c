@@ -6,8 +6,9 @@
 static const char *const reserved_namespaces[] = {"system", "sys", "root", "kalamdb", "kalam", "main", "default", "sql",
     "admin", "internal", "information_schema", "pg_catalog", "datafusion", "pg_temp"};
 static const char *const system_namespaces[] = {"system", "information_schema", "pg_catalog", "datafusion"};
-static const char *const reserved_columns[] = {
-    "_seq", "_deleted", "_id", "_row_id", "_rowid", "_key", "_updated", "_created", "_timestamp", "_version", "_hash"};
+/* The system columns, and the fields that accompany a row in segments, live queries and topic messages. */
+static const char *const reserved_columns[] = {"_seq", "_deleted", "_user", "_origin_seq", "_prev_seq", "_table",
+    "_old", "_change", "_changes", "_query", "_error"};
 /* PostgreSQL's reserved keywords, which must be quoted to be used as names. */
 static const char *const keywords[] = {"all", "analyse", "analyze", "and", "any", "array", "as", "asc", "asymmetric",
     "authorization", "binary", "both", "case", "cast", "check", "collate", "collation", "column", "concurrently",
@@ -32,14 +33,14 @@ static bool listed(const char *const *list, size_t n, struct kl_slice name) {
 static bool is_digit(char c) { return c >= '0' && c <= '9'; }
 static bool is_word(char c) { return is_digit(c) || (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || c == '_'; }
 
-/* Checks the characters of a column name, which may be any valid UTF-8 without double quotes or control characters. */
-static enum kl_rc check_column_characters(struct kl_slice name, struct kl_err *err) {
+/* Checks the characters of a name that may be any valid UTF-8 without double quotes or control characters. */
+static enum kl_rc check_quoted_characters(const char *what, struct kl_slice name, struct kl_err *err) {
     bool ok = kl_utf8_valid(name);
     for (size_t i = 0; ok && i < name.len; i++) {
         ok = (unsigned char)name.ptr[i] >= ' ' && name.ptr[i] != '"' && name.ptr[i] != 0x7f;
     }
     if (!ok) {
-        return kl_fail(err, KL_E_INVALID_SQL, "a column name cannot contain double quotes or control characters");
+        return kl_fail(err, KL_E_INVALID_SQL, "%s names cannot contain double quotes or control characters", what);
     }
     return KL_OK;
 }
@@ -59,10 +60,8 @@ static enum kl_rc check_characters(struct kl_slice name, struct kl_err *err) {
     return KL_OK;
 }
 
-#define PARSED_BYTES 63
-
 bool kl_name_same(struct kl_slice a, struct kl_slice b) {
-    return kl_slice_ieq(kl_slice_head(a, PARSED_BYTES), kl_slice_head(b, PARSED_BYTES));
+    return kl_slice_ieq(kl_slice_head(a, KL_NAME_PARSED_BYTES), kl_slice_head(b, KL_NAME_PARSED_BYTES));
 }
 
 static int fold(char c) { return (unsigned char)(c >= 'A' && c <= 'Z' ? c + 32 : c); }
@@ -85,14 +84,11 @@ enum kl_rc kl_name_check(const char *what, struct kl_slice name, struct kl_err *
     if (name.len > 64) {
         return kl_fail(err, KL_E_INVALID_SQL, "Name is too long (%zu characters, max 64)", kl_utf8_len(name));
     }
-    if (strcmp(what, "column") == 0 && listed(reserved_columns, KL_LEN(reserved_columns), name)) {
+    if (strcmp(what, "column") == 0 && kl_column_is_reserved(name)) {
         return kl_fail(err, KL_E_INVALID_SQL, "Column name '%.*s' is reserved and cannot be used", KL_FMT(name));
     }
-    if (strcmp(what, "column") == 0) {
-        if (name.ptr[0] == '_') {
-            return kl_fail(err, KL_E_INVALID_SQL, "Name cannot start with underscore (reserved for system columns)");
-        }
-        return check_column_characters(name, err);
+    if (strcmp(what, "column") == 0 || strcmp(what, "constraint") == 0 || strcmp(what, "index") == 0) {
+        return check_quoted_characters(what, name, err);
     }
     if (is_digit(name.ptr[0])) {
         return kl_fail(err, KL_E_INVALID_SQL, "Name cannot start with a number");
@@ -118,6 +114,8 @@ void kl_name_sanitize(char *text) {
         *text = is_word(*text) ? *text : '_';
     }
 }
+
+bool kl_column_is_reserved(struct kl_slice name) { return listed(reserved_columns, KL_LEN(reserved_columns), name); }
 
 bool kl_name_is_keyword(struct kl_slice word) { return listed(keywords, KL_LEN(keywords), word); }
 

@@ -6,7 +6,7 @@
 #include "sql/command/parse_time.h"
 
 enum kl_rc kl_sql__reject_system_column(struct kl_parser *p, struct kl_slice name, const char *verb, int at) {
-    if (name.len > 0 && name.ptr[0] == '_') {
+    if (kl_column_is_reserved(name)) {
         return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "Cannot %s column '%.*s': system column cannot be modified",
             verb, KL_FMT(name));
     }
@@ -186,7 +186,7 @@ static enum kl_rc parse_add(struct kl_parser *p, struct kl_table *t, struct kl_a
     if (t->type == KL_TABLE_STREAM) {
         kl_sql__replace_sequence(p, &a->add);
     }
-    if (a->add.name.len > 0 && a->add.name.ptr[0] == '_') {
+    if (kl_column_is_reserved(a->add.name)) {
         return kl_fail_at(
             p->err, KL_E_INVALID_SQL, at, "Cannot add column '%.*s': reserved system column name", KL_FMT(a->add.name));
     }

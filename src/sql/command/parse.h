@@ -315,7 +315,7 @@ enum kl_rc kl_sql__access_level(struct kl_parser *p, struct kl_slice text, int p
 /* Fails with KL_E_INVALID_SQL and a message that has the prefix "Invalid CREATE TABLE statement: ". */
 enum kl_rc kl_sql__bad_table(struct kl_parser *p, int position, const char *fmt, ...) KL_PRINTF(3, 4);
 
-/* Fails if `name` starts with an underscore, as system columns such as _seq do. `verb` names the attempted operation in
+/* Fails if `name` is reserved for a system column, such as _seq. `verb` names the attempted operation in
  * the message, for example "drop". */
 enum kl_rc kl_sql__reject_system_column(struct kl_parser *p, struct kl_slice name, const char *verb, int at);
 /* Fails unless the caller may change the table's definition or its indexes (ddl_policy.c). */

@@ -76,13 +76,22 @@ enum kl_rc kl_sql__need_end(struct kl_parser *p) {
     return p->tok.kind == KL_TOK_END ? KL_OK : kl_sql__syntax_error(p);
 }
 
+/* Consumes the identifier whose copy is `name`. Over the PostgreSQL protocol, truncates it as PostgreSQL does. */
+static enum kl_rc take_identifier(struct kl_parser *p, struct kl_slice name, struct kl_slice *ret) {
+    *ret = name;
+    if (name.ptr != NULL && name.len > KL_NAME_PARSED_BYTES && p->plan != NULL && p->ctx->session->connection != NULL) {
+        *ret = kl_arena_dup(p->arena, kl_utf8_cut(name, KL_NAME_PARSED_BYTES));
+        p->plan->notice = "identifiers are truncated to 63 bytes";
+    }
+    kl_sql__advance(p);
+    return ret->ptr ? KL_OK : kl_sql__no_memory(p->err);
+}
+
 enum kl_rc kl_sql__take_name(struct kl_parser *p, struct kl_slice *ret) {
     if (p->tok.kind != KL_TOK_WORD && p->tok.kind != KL_TOK_IDENT) {
         return kl_sql__syntax_error(p);
     }
-    *ret = kl_sql__name(&p->tok, p->arena);
-    kl_sql__advance(p);
-    return ret->ptr ? KL_OK : kl_sql__no_memory(p->err);
+    return take_identifier(p, kl_sql__name(&p->tok, p->arena), ret);
 }
 
 enum kl_rc kl_sql__reject_keyword(struct kl_parser *p) {
@@ -102,9 +111,7 @@ enum kl_rc kl_sql__take_spelled_name(struct kl_parser *p, struct kl_slice *ret) 
     if (p->tok.kind != KL_TOK_WORD && p->tok.kind != KL_TOK_IDENT) {
         return kl_sql__syntax_error(p);
     }
-    *ret = kl_sql__spelled_name(&p->tok, p->arena);
-    kl_sql__advance(p);
-    return ret->ptr ? KL_OK : kl_sql__no_memory(p->err);
+    return take_identifier(p, kl_sql__spelled_name(&p->tok, p->arena), ret);
 }
 
 enum kl_rc kl_sql__take_new_column(struct kl_parser *p, struct kl_slice *ret) {

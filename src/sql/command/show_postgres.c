@@ -9,8 +9,7 @@
 #include "types/pg_type.h"
 #include "catalog/privilege.h"
 
-/* name of the added owner column; it cannot collide, because user-defined column names never start with an
- * underscore */
+/* name of the added owner column; it cannot collide, because the name is reserved */
 #define OWNER "_user"
 
 static bool has_owners(const struct kl_table *t) { return t->type != KL_TABLE_VIEW && !kl_table_is_shared(t); }

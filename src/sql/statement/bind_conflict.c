@@ -99,7 +99,7 @@ static enum kl_rc assigned_column(struct kl_binder *b, const PgQuery__ResTarget 
     if (r->n_indirection > 0) {
         return kl_fail_at(err, KL_E_UNSUPPORTED, at, "assignment to a part of a column is not supported");
     }
-    if (col < 0 && name.len > 0 && name.ptr[0] == '_') {
+    if (col < 0 && kl_column_is_reserved(name)) {
         return kl_fail_at(
             err, KL_E_INVALID_SQL, at, "column \"%.*s\" is a system column and cannot be written", KL_FMT(name));
     }

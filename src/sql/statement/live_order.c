@@ -57,7 +57,7 @@ static bool find_output(const PgQuery__SelectStmt *s, const char *name, struct k
         }
     }
     ret->name = kl_slice_str(name);
-    return all && name[0] != '_'; /* a * does not include _seq and _deleted */
+    return all && !kl_column_is_reserved(ret->name); /* a * does not include _seq and _deleted */
 }
 
 static bool same_column(const PgQuery__Node *a, const PgQuery__Node *b) {

@@ -270,7 +270,7 @@ static void alter_errors(void **state) {
         const char *text;
     } cases[] = {
         {alter_add("body", KL_TYPE(TEXT)), KL_E_EXISTS, "Column 'body' already exists"},
-        {alter_add("_x", KL_TYPE(TEXT)), KL_E_INVALID_SQL, "Cannot add column '_x': reserved system column name"},
+        {alter_add("_old", KL_TYPE(TEXT)), KL_E_INVALID_SQL, "Cannot add column '_old': reserved system column name"},
         {alter_drop("id"), KL_E_EXEC, "column \"id\" is a PRIMARY KEY and cannot be dropped"},
         {alter_drop("zz"), KL_E_NOT_FOUND, "Column 'zz' does not exist"},
         {alter_drop("_seq"), KL_E_INVALID_SQL, "Cannot drop column '_seq': system column cannot be modified"},

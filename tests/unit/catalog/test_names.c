@@ -34,11 +34,11 @@ static void names(void **state) {
         "allowed)");
     check("table", "select", NULL); /* a keyword is a valid name, although the parser requires quotes around it */
     check("column", "caf\xc3\xa9 1-2", NULL);
-    check("column", "a\"b", "a column name cannot contain double quotes or control characters");
+    check("column", "a\"b", "column names cannot contain double quotes or control characters");
     assert_true(kl_name_is_keyword(KL_S("Order")));
     assert_false(kl_name_is_keyword(KL_S("index")));
     check("column", "_seq", "Column name '_seq' is reserved and cannot be used");
-    check("column", "_other", "Name cannot start with underscore (reserved for system columns)");
+    check("column", "_other", NULL);
     const char *free_names[] = {
         "id", "user_id", "timestamp", "count", "hour", "version", "data", "user", "role", "title"};
     for (size_t i = 0; i < KL_LEN(free_names); i++) {

@@ -206,8 +206,8 @@ static void alter(void **state) {
     FAILS("ALTER TABLE app.messages DROP COLUMN nope", KL_E_NOT_FOUND, "Column 'nope' does not exist");
     FAILS("ALTER TABLE app.messages DROP COLUMN _seq", KL_E_INVALID_SQL,
         "Cannot drop column '_seq': system column cannot be modified");
-    FAILS("ALTER TABLE app.messages ADD COLUMN _x INT", KL_E_INVALID_SQL,
-        "Cannot add column '_x': reserved system column name");
+    FAILS("ALTER TABLE app.messages ADD COLUMN _old INT", KL_E_INVALID_SQL,
+        "Cannot add column '_old': reserved system column name");
     FAILS("ALTER TABLE app.messages ADD COLUMN a INT FIRST", KL_E_UNSUPPORTED,
         "Column position modifiers (FIRST/AFTER) are not supported");
     FAILS(

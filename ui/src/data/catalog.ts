@@ -79,6 +79,8 @@ export async function readCatalog(): Promise<void> {
 export const isSystem = ({ kind, namespace }: Pick<Table, 'kind' | 'namespace'>) =>
   kind === 'system' || namespace === 'dba';
 
+export const isSystemColumn = (name: string) => name === '_seq' || name === '_deleted';
+
 const refresh = () => void (document.hidden || !tables.peek() || readCatalog().catch(() => undefined));
 document.addEventListener('visibilitychange', refresh);
 refreshes.subscribe(refresh);

@@ -1,4 +1,5 @@
 // Resolves edit conflicts. Shows both versions of each row that was changed concurrently, and lets the user choose one.
+import { isSystemColumn } from '../../data/catalog.js';
 import { useState } from 'preact/hooks';
 import { toText } from '../../data/values.js';
 import { counted } from '../../data/format.js';
@@ -16,7 +17,7 @@ function Versions({ view, edit }: { view: View; edit: Edit }) {
     .map(({ name }) => name)
     .filter(
       (name) =>
-        !name.startsWith('_') && (name in values || (theirs && shown(theirs, name) !== shown(row.values, name))),
+        !isSystemColumn(name) && (name in values || (theirs && shown(theirs, name) !== shown(row.values, name))),
     );
   const yours = (name: string) => (name in values ? (values[name] ?? 'NULL') : shown(theirs, name));
   const key = keysOf(view.table)

@@ -1,6 +1,6 @@
 // Row filters, each with a column, an operator and a value. The rows are reloaded when a filter is confirmed.
 import { useEffect, useRef, useState } from 'preact/hooks';
-import type { Table } from '../../data/catalog.js';
+import { isSystemColumn, type Table } from '../../data/catalog.js';
 import { Button } from '../../parts/controls.js';
 import { operators, takesValue, type Filter, type Operator } from './select.js';
 
@@ -38,7 +38,7 @@ function FilterForm({ table, filter, draft, set, remove }: FilterFormProps) {
         value={typed.column}
         onChange={(event) => confirm({ ...typed, column: event.currentTarget.value })}
       >
-        {table.columns.map(({ name }) => !name.startsWith('_') && <option key={name}>{name}</option>)}
+        {table.columns.map(({ name }) => !isSystemColumn(name) && <option key={name}>{name}</option>)}
       </select>
       <select
         aria-label="Operator"

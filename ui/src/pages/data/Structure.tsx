@@ -3,7 +3,7 @@
 import { useState } from 'preact/hooks';
 import { go, href } from '../../app/route.js';
 import { isAdmin } from '../../app/session.js';
-import { fullName, quoteName, quoteText, tables, type Table as DataTable } from '../../data/catalog.js';
+import { fullName, isSystemColumn, quoteName, quoteText, tables, type Table as DataTable } from '../../data/catalog.js';
 import { types } from '../../data/functions.js';
 import { useSql } from '../../data/load.js';
 import { counted, duration } from '../../data/format.js';
@@ -283,7 +283,7 @@ function Constraints({ table, start }: { table: DataTable; start: (step: Step) =
   );
   const versions = useSql<Version>(`DESCRIBE TABLE ${name} HISTORY`);
   const statement = useSql<{ create_statement: string }>(`SHOW CREATE TABLE ${name}`);
-  const columns = table.columns.filter((column) => !column.name.startsWith('_')).map((column) => column.name);
+  const columns = table.columns.filter((column) => !isSystemColumn(column.name)).map((column) => column.name);
   const drop = (what: string, sql: string): Step => ({ title: `Drop ${what}`, danger: true, sql: () => sql });
 
   const newIndex: Step = {
@@ -503,7 +503,7 @@ function Versions({ of: all }: { of: Version[] }) {
       return { number, at, change: 'table options' };
     }
     const change = changed.every((one) => one.change === 'created')
-      ? `created with ${counted(changed.filter((one) => !one.column_name.startsWith('_')).length, 'column')}`
+      ? `created with ${counted(changed.filter((one) => !isSystemColumn(one.column_name)).length, 'column')}`
       : changed.map((one) => `${one.column_name} ${one.change}`).join(', ');
     return { number, at, change };
   });

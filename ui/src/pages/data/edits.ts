@@ -3,7 +3,7 @@
 import { signal } from '@preact/signals';
 import type { DataType, Row } from '@kalamdb/client';
 import { session } from '../../app/session.js';
-import { fullName, quoteName } from '../../data/catalog.js';
+import { fullName, isSystemColumn, quoteName } from '../../data/catalog.js';
 import { toText } from '../../data/values.js';
 import type { DataRow } from './rows.js';
 import { as, matchRow, keysOf, literal, type View } from './select.js';
@@ -131,7 +131,7 @@ export function rebase(view: View, key: string, now: Row | null): boolean {
   }
   const values = Object.fromEntries(left);
   const names = edit.gone
-    ? view.table.columns.map(({ name }) => name).filter((name) => !name.startsWith('_'))
+    ? view.table.columns.map(({ name }) => name).filter((name) => !isSystemColumn(name))
     : Object.keys(values);
   const conflicts = !now || names.some((name) => text(edit.row.values, name) !== text(now, name));
   const next = conflicts
