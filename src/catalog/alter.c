@@ -670,6 +670,10 @@ static enum kl_rc apply(struct next_version *n, const struct kl_alter *alter, st
     case KL_ALTER_TRIGGER:
         n->changed = true;
         return kl_catalog__change_trigger(&n->spec, alter, n->arena, err);
+    case KL_ALTER_ENABLE_TRIGGERS:
+    case KL_ALTER_ENABLE_ALL:
+        n->changed = n->spec.n_triggers + n->spec.n_foreign_keys + n->spec.n_children > 0;
+        return kl_catalog__enable_triggers(n->catalog, &n->spec, alter, n->arena, err);
     case KL_ALTER_OWNER:
         return set_owner(n, alter, err);
     case KL_ALTER_QUOTAS:

@@ -624,6 +624,9 @@ enum kl_alter_op {
     KL_ALTER_ADD_KEY,
     /* drops the primary key whose name is `column`; the caller deletes the rows' primary key entries */
     KL_ALTER_DROP_KEY,
+    /* Enables or disables the trigger `column`, or all triggers if it is empty, according to `disables`. */
+    KL_ALTER_ENABLE_TRIGGERS,
+    KL_ALTER_ENABLE_ALL,        /* does the same for all triggers, and for the foreign keys from and to the table */
     KL_ALTER_DROP_DEPENDENTS,   /* drops the indexes and CHECK constraints that use `column` */
     KL_ALTER_USE_INDEX,         /* makes the unique index `column` a UNIQUE constraint named `new_name` */
     KL_ALTER_RENAME_CONSTRAINT, /* renames the constraint or index `column` to `new_name` */
@@ -661,6 +664,7 @@ struct kl_alter {
     const struct kl_trigger *trigger;
     enum kl_row_security row_security;
     bool force;
+    bool disables;
     bool changes_keys; /* KL_ALTER_TYPE, KL_ALTER_DROP: the caller rebuilds or deletes the entries of keys */
     uint32_t history_seconds;
     struct kl_table_quotas quotas;

@@ -34,7 +34,8 @@ struct kl_key_rules {
     enum kl_key_action on_delete, on_update;
     bool match_full; /* MATCH FULL: either all key columns are NULL or none is */
     bool deferrable, initially_deferred;
-    bool not_valid; /* NOT VALID: rows that predate the constraint have not been checked */
+    bool not_valid;                       /* NOT VALID: rows that predate the constraint have not been checked */
+    bool child_disabled, parent_disabled; /* DISABLE TRIGGER ALL has suspended the key for writes to that table */
 };
 struct kl_foreign_key {
     const char *name; /* constraint name, unique among the constraints of the referencing table */

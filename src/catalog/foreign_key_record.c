@@ -2,12 +2,21 @@
  *
  *   v keys, each:
  *       s name | s parent namespace | s parent name | u8 ON DELETE | u8 ON UPDATE
- *       | u8 flags (1 MATCH FULL, 2 deferrable, 4 initially deferred, 8 NOT VALID)
+ *       | u8 flags (1 MATCH FULL, 2 deferrable, 4 initially deferred, 8 NOT VALID,
+ *         16 disabled for the child, 32 disabled for the parent)
  *       | v columns, each: v column ID in the child | v column ID in the parent
  *   | v tables that reference this table, each: s namespace | s name */
 #include "catalog/internal.h"
 
-enum flag { MATCH_FULL = 1, DEFERRABLE = 2, INITIALLY_DEFERRED = 4, NOT_VALID = 8, ALL_FLAGS = 15 };
+enum flag {
+    MATCH_FULL = 1,
+    DEFERRABLE = 2,
+    INITIALLY_DEFERRED = 4,
+    NOT_VALID = 8,
+    CHILD_DISABLED = 16,
+    PARENT_DISABLED = 32,
+    ALL_FLAGS = 63
+};
 #define NAME_BYTES 64
 
 static void encode_qualified(struct kl_buf *out, struct kl_qualified name) {
@@ -25,7 +34,8 @@ void kl_catalog__foreign_keys_encode(struct kl_buf *out, const struct kl_table *
         kl_buf_u8(out, (uint8_t)r->on_delete);
         kl_buf_u8(out, (uint8_t)r->on_update);
         kl_buf_u8(out, (r->match_full ? MATCH_FULL : 0) | (r->deferrable ? DEFERRABLE : 0) |
-                           (r->initially_deferred ? INITIALLY_DEFERRED : 0) | (r->not_valid ? NOT_VALID : 0));
+                           (r->initially_deferred ? INITIALLY_DEFERRED : 0) | (r->not_valid ? NOT_VALID : 0) |
+                           (r->child_disabled ? CHILD_DISABLED : 0) | (r->parent_disabled ? PARENT_DISABLED : 0));
         kl_buf_varint(out, key->n_cols);
         for (size_t k = 0; k < key->n_cols; k++) {
             kl_buf_varint(out, key->column_ids[k]);
@@ -67,7 +77,9 @@ static enum kl_rc decode_key(struct kl_reader *r, struct kl_arena *arena, struct
         .match_full = flags & MATCH_FULL,
         .deferrable = flags & DEFERRABLE,
         .initially_deferred = flags & INITIALLY_DEFERRED,
-        .not_valid = flags & NOT_VALID};
+        .not_valid = flags & NOT_VALID,
+        .child_disabled = flags & CHILD_DISABLED,
+        .parent_disabled = flags & PARENT_DISABLED};
     for (key->n_cols = 0; key->n_cols < n; key->n_cols++) {
         uint64_t child = kl_read_varint(r), parent = kl_read_varint(r);
         if (child > UINT32_MAX || parent > UINT32_MAX) {

@@ -40,6 +40,7 @@ enum kl_trigger_type {
 struct kl_trigger {
     const char *name;
     unsigned type; /* bit mask of enum kl_trigger_type */
+    bool is_disabled;
     struct kl_qualified function;
     const char *when;     /* SQL text of the WHEN condition; empty if absent */
     uint32_t *column_ids; /* columns of UPDATE OF */
@@ -88,5 +89,8 @@ enum kl_rc kl_catalog__triggers_decode(struct kl_reader *r, struct kl_table *t);
 /* Applies KL_ALTER_TRIGGER to `spec`, which afterwards borrows from `alter` and `arena`. */
 enum kl_rc kl_catalog__change_trigger(
     struct kl_table *spec, const struct kl_alter *alter, struct kl_arena *arena, struct kl_err *err);
+/* Applies KL_ALTER_ENABLE_TRIGGERS or KL_ALTER_ENABLE_ALL to `spec`, and stores the tables that reference it. */
+enum kl_rc kl_catalog__enable_triggers(struct kl_catalog *c, struct kl_table *spec, const struct kl_alter *alter,
+    struct kl_arena *arena, struct kl_err *err);
 
 #endif

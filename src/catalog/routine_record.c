@@ -3,7 +3,7 @@
  *   functions:  v count, each: s name | s signature | s result | s definition
  *               | [for each function: u8 granted roles | u8 revoked roles]; omitted if all are 0
  *   triggers:   v count, each: s name | v type | s function's namespace | s function's name | s WHEN
- *               | v columns, each: u32 column ID
+ *               | v columns, each: u32 column ID; the type of a disabled trigger includes TRIGGER_DISABLED
  *
  * Any thread. */
 #include "catalog/routine.h"
@@ -20,6 +20,8 @@ static enum kl_rc decode_text(struct kl_reader *r, struct kl_arena *arena, const
 }
 
 /* ---- triggers ---- */
+
+#define TRIGGER_DISABLED UINT64_C(1024)
 
 const struct kl_trigger *kl_table_trigger(const struct kl_table *t, const char *name) {
     for (size_t i = 0; i < t->n_triggers; i++) {
@@ -44,7 +46,7 @@ void kl_catalog__triggers_encode(struct kl_buf *out, const struct kl_table *t) {
     for (size_t i = 0; i < t->n_triggers; i++) {
         const struct kl_trigger *trigger = &t->triggers[i];
         kl_buf_lstr(out, kl_slice_str(trigger->name));
-        kl_buf_varint(out, trigger->type);
+        kl_buf_varint(out, trigger->type | (trigger->is_disabled ? TRIGGER_DISABLED : 0));
         kl_buf_lstr(out, kl_slice_str(trigger->function.ns));
         kl_buf_lstr(out, kl_slice_str(trigger->function.name));
         kl_buf_lstr(out, kl_slice_str(trigger->when));
@@ -68,6 +70,8 @@ enum kl_rc kl_catalog__triggers_decode(struct kl_reader *r, struct kl_table *t) 
     for (struct kl_trigger *trigger = list; trigger < list + n; trigger++) {
         KL_TRY(kl_catalog__name_decode(r, &t->arena, &trigger->name));
         uint64_t type = kl_read_varint(r);
+        trigger->is_disabled = type & TRIGGER_DISABLED;
+        type &= ~TRIGGER_DISABLED;
         KL_TRY(kl_catalog__name_decode(r, &t->arena, &trigger->function.ns));
         KL_TRY(kl_catalog__name_decode(r, &t->arena, &trigger->function.name));
         KL_TRY(decode_text(r, &t->arena, &trigger->when));

@@ -187,7 +187,8 @@ static size_t find_policies(struct kl_slice definition) {
     do {
         kl_cli__split_next(definition, &pos, &part);
         bool is_key = kl_slice_starts_with(part.text, KL_S("ALTER TABLE ")) &&
-                      memmem(part.text.ptr, part.text.len, " FOREIGN KEY (", 14) != NULL;
+                      (memmem(part.text.ptr, part.text.len, " FOREIGN KEY (", 14) != NULL ||
+                          memmem(part.text.ptr, part.text.len, " DISABLE TRIGGER ", 17) != NULL);
         bool is_quota = kl_slice_starts_with(part.text, KL_S("ALTER TABLE ")) &&
                         memmem(part.text.ptr, part.text.len, " SET (USER_", 11) != NULL;
         if (is_key || is_quota || kl_slice_starts_with(part.text, KL_S("REVOKE ")) ||

@@ -139,6 +139,14 @@ static void put_routines(struct kl__sys *r) {
             kl__sys_copy(r, KL_T_TEXT, kl_slice_str(t->triggers[k].name));
             kl__sys_copy(r, KL_T_TEXT, kl_slice_str(t->name));
             kl_trigger_text(r->cat, t, &t->triggers[k], write_name, &text);
+            if (t->triggers[k].is_disabled) {
+                kl_buf_puts(&text, ";\nALTER TABLE ");
+                write_name(kl_cat_schema_name(r->cat, t->ns), &text);
+                kl_buf_putc(&text, '.');
+                write_name(t->name, &text);
+                kl_buf_puts(&text, " DISABLE TRIGGER ");
+                write_name(t->triggers[k].name, &text);
+            }
             kl__sys_buf(r, KL_T_TEXT, &text);
             kl__sys_null(r, KL_T_JSON);
             kl__sys_null(r, KL_T_TEXT);

@@ -66,6 +66,13 @@ void kl__ddl_describe_change(const struct kl_table *t, const struct kl_alter *a,
     case KL_ALTER_ADD_FOREIGN_KEY:
         kl_buf_printf(out, "ADD FOREIGN KEY to %.*s", KL_FMT(a->foreign_key->parent));
         return;
+    case KL_ALTER_ENABLE_TRIGGERS:
+    case KL_ALTER_ENABLE_ALL:
+        kl_buf_printf(out, "%s TRIGGER %.*s", a->disables ? "DISABLE" : "ENABLE", KL_FMT(a->column));
+        if (a->column.len == 0) {
+            kl_buf_puts(out, a->op == KL_ALTER_ENABLE_ALL ? "ALL" : "USER");
+        }
+        return;
     case KL_ALTER_USE_INDEX:
         kl_buf_printf(out, "ADD CONSTRAINT %.*s UNIQUE USING INDEX", KL_FMT(a->new_name));
         return;

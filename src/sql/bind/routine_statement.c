@@ -116,7 +116,7 @@ static enum kl_rc bind_triggers(const struct kl_sql_ctx *ctx, const struct kl_tr
         for (size_t k = 0; !has_column && k < event->n_columns; k++) {
             has_column = kl_trigger_lists_column(trigger, t->cols[event->columns[k]].id);
         }
-        if (!(trigger->type & event->type) || !has_column) {
+        if (!(trigger->type & event->type) || !has_column || trigger->is_disabled) {
             continue;
         }
         struct kl_compiler body = {.ctx = ctx,

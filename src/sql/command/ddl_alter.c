@@ -558,6 +558,10 @@ static enum kl_rc parse_operation(struct kl_parser *p, struct kl_table *t, struc
         kl_sql__take(p, "create");
         return kl_sql__create_vector_index(p, t);
     }
+    a->disables = kl_sql__take(p, "disable trigger");
+    if (a->disables || kl_sql__take(p, "enable trigger")) {
+        return kl_sql__take_trigger_target(p, t, a);
+    }
     enum kl_rc rc = kl_sql__take_row_security(p, t, a);
     return rc == KL_E_DECLINED ? reject_operation(p) : rc;
 }

@@ -361,3 +361,20 @@ enum kl_rc kl_sql__parse_drop_trigger(struct kl_parser *p) {
     kl_sql__take_cascade(p);
     return kl_sql__need_end(p);
 }
+
+enum kl_rc kl_sql__take_trigger_target(struct kl_parser *p, const struct kl_table *t, struct kl_alter *a) {
+    if (!kl_role_is_admin(p->ctx->session->role)) {
+        return kl_fail(
+            p->err, KL_E_PERMISSION_DENIED, "enabling or disabling triggers requires the dba or system role");
+    }
+    a->op = kl_sql__take(p, "all") ? KL_ALTER_ENABLE_ALL : KL_ALTER_ENABLE_TRIGGERS;
+    if (a->op == KL_ALTER_ENABLE_ALL || kl_sql__take(p, "user")) {
+        return KL_OK;
+    }
+    KL_TRY(kl_sql__take_spelled_name(p, &a->column));
+    if (kl_table_trigger(t, a->column.ptr) == NULL) {
+        return kl_fail_state(p->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_OBJECT,
+            "trigger \"%s\" for table \"%s\" does not exist", a->column.ptr, t->name);
+    }
+    return KL_OK;
+}

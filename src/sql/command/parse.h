@@ -231,6 +231,8 @@ enum kl_rc kl_sql__parse_alter_function(struct kl_parser *p);
 enum kl_rc kl_sql__parse_drop_function(struct kl_parser *p);
 /* Parses CREATE TRIGGER. */
 enum kl_rc kl_sql__parse_create_trigger(struct kl_parser *p);
+/* Consumes ALL, USER or the name that follows ALTER TABLE .. ENABLE TRIGGER or DISABLE TRIGGER. */
+enum kl_rc kl_sql__take_trigger_target(struct kl_parser *p, const struct kl_table *t, struct kl_alter *a);
 /* Parses DROP TRIGGER. */
 enum kl_rc kl_sql__parse_drop_trigger(struct kl_parser *p);
 /* Parses CREATE TOPIC. */

@@ -181,6 +181,14 @@ static void put_action(struct kl_buf *out, const char *on, enum kl_key_action a)
     }
 }
 
+static void put_disabled(struct kl_buf *out, const struct kl_table *t, bool is_disabled) {
+    if (is_disabled) {
+        kl_buf_puts(out, ";\nALTER TABLE ");
+        put_table(out, t);
+        kl_buf_puts(out, " DISABLE TRIGGER ALL");
+    }
+}
+
 /* Prints foreign keys as separate ALTER TABLE statements, because tables may reference each other. */
 static void put_foreign_keys(struct kl_buf *out, const struct kl_cat *cat, const struct kl_table *t) {
     for (size_t i = 0; i < t->n_foreign_keys; i++) {
@@ -203,6 +211,8 @@ static void put_foreign_keys(struct kl_buf *out, const struct kl_cat *cat, const
         put_action(out, "DELETE", key->rules.on_delete);
         kl_buf_printf(out, "%s%s%s", key->rules.deferrable ? " DEFERRABLE" : "",
             key->rules.initially_deferred ? " INITIALLY DEFERRED" : "", key->rules.not_valid ? " NOT VALID" : "");
+        put_disabled(out, t, key->rules.child_disabled);
+        put_disabled(out, r.parent, key->rules.parent_disabled);
     }
 }
 

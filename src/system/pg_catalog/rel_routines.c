@@ -43,8 +43,8 @@ enum kl_rc kl__pg_fill_trigger(struct kl__pg_rows *r, struct kl_err *err) {
             }
         }
         ROW(r, COL(oid, o->oid), COL(tgrelid, o->relation->oid), COL(tgname, o->name),
-            COL(tgfoid, kl__pg_oid(function)), COL(tgtype, trigger->type), COL(tgenabled, 'O'),
-            COL(tgattr, kl__pg_numbers(r, columns, n)));
+            COL(tgfoid, kl__pg_oid(function)), COL(tgtype, trigger->type),
+            COL(tgenabled, (char)(trigger->is_disabled ? 'D' : 'O')), COL(tgattr, kl__pg_numbers(r, columns, n)));
     }
     return KL_OK;
 }

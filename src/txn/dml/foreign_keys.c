@@ -252,12 +252,18 @@ enum kl_rc kl__keys_row(struct kl__dml *d, const struct kl_val *old_vals, const 
     KL_TRY(find_links(d, d->table, &t));
     for (size_t i = 0; vals != NULL && i < d->table->n_foreign_keys; i++) {
         struct link *l = t->parents[i];
+        if (l->reference.key->rules.child_disabled) {
+            continue;
+        }
         if (old_vals == NULL || key_changes(&l->reference, l->reference.cols, old_vals, vals)) {
             KL_TRY(child_written(d, l, vals));
         }
     }
     for (size_t i = 0; old_vals != NULL && i < t->n_children; i++) {
         struct link *l = t->children[i];
+        if (l->reference.key->rules.parent_disabled && !d->cmd->ctx->is_erasure) {
+            continue;
+        }
         if (vals == NULL || key_changes(&l->reference, l->reference.parent_cols, old_vals, vals)) {
             KL_TRY(parent_removed(d, l, old_vals, vals));
         }
