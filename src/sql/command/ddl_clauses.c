@@ -66,3 +66,22 @@ bool kl_sql__at_table_constraint(const struct kl_parser *p) {
     }
     return false;
 }
+
+enum kl_rc kl_sql__take_column_collation(struct kl_parser *p, struct kl_type type) {
+    struct kl_slice name;
+    int at = kl_sql__here(p);
+    if (kl_sql__take(p, "pg_catalog")) {
+        KL_TRY(kl_sql__need_punct(p, '.'));
+    }
+    KL_TRY(kl_sql__take_name(p, &name));
+    if (!kl_slice_eq_str(name, "default") && !kl_slice_eq_str(name, "c") && !kl_slice_eq_str(name, "posix")) {
+        kl_fail_at(p->err, KL_E_UNSUPPORTED, at, "COLLATE \"%.*s\" is not available", KL_FMT(kl_utf8_cut(name, 64)));
+        kl_err_hint(p->err, "Strings are sorted by their bytes. Use COLLATE \"C\", or omit the clause.");
+        return KL_E_UNSUPPORTED;
+    }
+    if (type.id != KL_T_TEXT) {
+        return kl_fail_state_at(
+            p->err, KL_E_TYPE, KL_STATE_DATATYPE_MISMATCH, at, "only string types have a collation");
+    }
+    return KL_OK;
+}

@@ -416,8 +416,8 @@ static enum kl_rc take_constraint(
         kl_sql__advance(p);
         c->references = (struct kl_foreign_key_def){.name = label, .n_cols = 1, .cols = {c->def.name}};
         return kl_sql__take_references(p, &c->references);
-    } else if (kl_sql__at_word(p, "collate")) {
-        return unsupported(p, "COLLATE of a column");
+    } else if (kl_sql__take(p, "collate")) {
+        return kl_sql__take_column_collation(p, c->def.type);
     } else {
         return kl_sql__syntax_error(p);
     }

@@ -1,4 +1,4 @@
-/* Parses COMMENT ON TABLE, COMMENT ON VIEW and COMMENT ON COLUMN. */
+/* Parses COMMENT. Only the comments of tables, views and columns are stored. */
 #include "sql/command/parse.h"
 
 static enum kl_rc comment_text(struct kl_parser *p, struct kl_alter *a) {
@@ -59,6 +59,49 @@ static enum kl_rc check_comment(
     return view ? KL_OK : kl_sql__need_table(p, t, at[0]);
 }
 
+/* Consumes `name ON table`, and checks that the constraint exists. */
+static enum kl_rc take_constraint(struct kl_parser *p, struct kl_alter *a) {
+    struct kl_parser at_name = *p;
+    struct kl_table_name table;
+    struct kl_table *t;
+    KL_TRY(kl_sql__take_name(p, &a->column));
+    KL_TRY(kl_sql__need(p, "on"));
+    KL_TRY(kl_sql__take_table(p, &table));
+    KL_TRY(kl_sql__lookup_table(p, &table, &t));
+    KL_TRY(kl_sql__may_alter(p, t));
+    return t->n_pk > 0 && kl_slice_ieq_str(a->column, t->pk_name) ? KL_OK : kl_sql__take_validate(&at_name, t, a);
+}
+
+/* Consumes the kind and name of an object whose comment is not stored, and checks that it exists. */
+static enum kl_rc take_other_object(struct kl_parser *p, struct kl_alter *a) {
+    struct kl_table_name name;
+    int at = kl_sql__here(p);
+    bool exists;
+    enum kl_sqlstate state = KL_STATE_UNDEFINED_OBJECT;
+    KL_TRY(kl_auth_reject_bound(p->ctx->session, "COMMENT", p->err));
+    if (kl_sql__take(p, "constraint")) {
+        return take_constraint(p, a);
+    }
+    if (kl_sql__take(p, "index")) {
+        KL_TRY(kl_sql__take_table(p, &name));
+        exists = kl_sql__index_exists(p->ctx->cat, &name);
+        state = KL_STATE_UNDEFINED_TABLE;
+    } else if (kl_sql__take(p, "schema")) {
+        KL_TRY(kl_sql__take_namespace(p, &name.ns));
+        exists = kl_cat_namespace(p->ctx->cat, name.ns) != NULL;
+        state = KL_STATE_INVALID_SCHEMA_NAME;
+    } else if (kl_sql__take(p, "type")) {
+        const struct kl_enum *e;
+        KL_TRY(kl_sql__take_enum(p, &e));
+        exists = e != NULL;
+    } else if (p->tok.kind == KL_TOK_WORD) {
+        return kl_sql__unsupported_here(p, "COMMENT ON this kind of object", NULL);
+    } else {
+        return kl_sql__syntax_error(p);
+    }
+    return exists ? KL_OK : kl_fail_state_at(p->err, KL_E_NOT_FOUND, state, at, "the object of COMMENT does not exist");
+}
+
 enum kl_rc kl_sql__parse_comment(struct kl_parser *p) {
     struct kl_table_name name;
     struct kl_table *t;
@@ -78,9 +121,9 @@ enum kl_rc kl_sql__parse_comment(struct kl_parser *p) {
     } else if (kl_sql__take(p, "table") || (view = kl_sql__take(p, "view"))) {
         KL_TRY(kl_sql__take_table(p, &name));
     } else {
-        return p->tok.kind == KL_TOK_WORD
-                   ? kl_sql__unsupported_here(p, "COMMENT ON anything but TABLE, VIEW and COLUMN", NULL)
-                   : kl_sql__syntax_error(p);
+        KL_TRY(take_other_object(p, a));
+        kl_sql__plan_no_op(p, "COMMENT", "comments are stored only for tables, views and columns");
+        return comment_text(p, a);
     }
     at[0] = name.position;
     KL_TRY(comment_text(p, a));

@@ -7,7 +7,7 @@
 #include "sql/plan/grant.h"
 
 /* Privileges that tables do not store. The values continue those of enum kl_privilege. */
-enum { EXECUTE = 32, USAGE = 64, CREATE = 128, REFERENCES_OR_TRIGGER = 256 };
+enum { EXECUTE = 32, USAGE = 64, CREATE = 128, REFERENCES_OR_TRIGGER = 256, CONNECT_OR_TEMPORARY = 512 };
 #define TABLE_PRIVILEGES (KL_PRIVILEGE_ALL | REFERENCES_OR_TRIGGER)
 #define USER_ROLES (KL_POLICY_TO_ANONYMOUS | KL_POLICY_TO_USER)
 
@@ -52,7 +52,8 @@ static enum kl_rc read_privileges(
     } known[] = {{"all privileges", ~0u}, {"all", ~0u}, {"select", KL_PRIVILEGE_SELECT},
         {"insert", KL_PRIVILEGE_INSERT}, {"update", KL_PRIVILEGE_UPDATE}, {"delete", KL_PRIVILEGE_DELETE},
         {"truncate", KL_PRIVILEGE_TRUNCATE}, {"references", REFERENCES_OR_TRIGGER}, {"trigger", REFERENCES_OR_TRIGGER},
-        {"execute", EXECUTE}, {"usage", USAGE}, {"create", CREATE}};
+        {"execute", EXECUTE}, {"usage", USAGE}, {"create", CREATE}, {"connect", CONNECT_OR_TEMPORARY},
+        {"temporary", CONNECT_OR_TEMPORARY}, {"temp", CONNECT_OR_TEMPORARY}};
     struct kl_parser p = g->privileges;
     *ret = 0;
     do {
@@ -257,8 +258,15 @@ static enum kl_rc take_all_sequences(struct grant *g) {
     return check_sequence_grant(g);
 }
 
-static enum kl_rc reject_object(struct grant *g) {
-    return kl_sql__unavailable(g->parser->err, "GRANT or REVOKE on this kind of object");
+static enum kl_rc take_other_object(struct grant *g) {
+    struct kl_table_name name;
+    unsigned privileges;
+    if (g->revokes) {
+        return kl_sql__unavailable(g->parser->err, "REVOKE on this kind of object");
+    }
+    KL_TRY(read_privileges(g, USAGE | CREATE | EXECUTE | CONNECT_OR_TEMPORARY, NULL, NULL, &privileges));
+    g->parser->plan->notice = "a privilege on this kind of object grants no access";
+    return kl_sql__take_table(g->parser, &name);
 }
 
 /* Consumes the kind of object and the list of names that follow ON. `end` is the keyword after the list. */
@@ -269,8 +277,10 @@ static enum kl_rc take_objects(struct grant *g, const char *end) {
     } kinds[] = {{"table", take_table}, {"all tables in schema", take_all_tables}, {"function", take_function},
         {"routine", take_function}, {"all functions in schema", take_all_functions},
         {"all routines in schema", take_all_functions}, {"schema", take_schema}, {"sequence", take_sequence},
-        {"all sequences in schema", take_all_sequences}, {"database", reject_object}, {"type", reject_object},
-        {"language", reject_object}, {"procedure", reject_object}};
+        {"all sequences in schema", take_all_sequences}, {"database", take_other_object}, {"type", take_other_object},
+        {"language", take_other_object}, {"procedure", take_other_object},
+        {"all procedures in schema", take_other_object}, {"domain", take_other_object},
+        {"tablespace", take_other_object}};
     size_t kind = 0;
     for (size_t i = 0; i < KL_LEN(kinds); i++) {
         struct kl_parser ahead = *g->parser; /* a table may have the name of a kind */

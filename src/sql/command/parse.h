@@ -283,6 +283,8 @@ enum kl_rc kl_sql__take_default(
 /* Returns true if a table constraint is next. Because COLUMN is optional in ADD COLUMN, a word such as UNIQUE could
  * also be a column name, so it must be followed by a parenthesis or USING. */
 bool kl_sql__at_table_constraint(const struct kl_parser *p);
+/* Consumes the name after COLLATE for a column of this type. Accepts only the collations that sort by bytes. */
+enum kl_rc kl_sql__take_column_collation(struct kl_parser *p, struct kl_type type);
 /* Consumes the attributes after a constraint. Accepts NOT DEFERRABLE and INITIALLY IMMEDIATE, which are always in
  * effect, and fails with KL_E_UNSUPPORTED for others, such as DEFERRABLE or NOT VALID. */
 enum kl_rc kl_sql__constraint_tail(struct kl_parser *p);
@@ -352,6 +354,15 @@ enum kl_rc kl_sql__parse_vacuum(struct kl_parser *p);
 enum kl_rc kl_sql__parse_analyze(struct kl_parser *p);
 /* Parses CREATE EXTENSION. Accepts uuid-ossp, pgcrypto and vector with a notice, and rejects other extensions. */
 enum kl_rc kl_sql__parse_create_extension(struct kl_parser *p);
+/* Parses a statement on publications, or DROP .. IF EXISTS of a kind of object that cannot exist. Returns KL_E_DECLINED
+ * and consumes nothing for other statements. */
+enum kl_rc kl_sql__parse_no_op(struct kl_parser *p);
+/* Consumes REPLICA IDENTITY, or SET or RESET of storage parameters. Returns KL_E_DECLINED for other actions. */
+enum kl_rc kl_sql__take_no_op_action(struct kl_parser *p);
+/* Returns true if an index or a primary key has this name. */
+bool kl_sql__index_exists(const struct kl_cat *cat, const struct kl_table_name *name);
+/* Parses REINDEX INDEX or REINDEX TABLE, which only return a notice. Returns KL_E_DECLINED for other forms. */
+enum kl_rc kl_sql__parse_reindex(struct kl_parser *p);
 /* Parses LOCK [TABLE] with a single table. */
 enum kl_rc kl_sql__parse_lock(struct kl_parser *p);
 /* Consumes a PostgreSQL storage parameter (fillfactor or autovacuum_*) with its value, and sets a notice that it has no

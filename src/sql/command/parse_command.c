@@ -89,7 +89,8 @@ static enum kl_rc dispatch(struct kl_parser *p) {
         {"do", kl_sql__parse_do}, {"alter function", kl_sql__parse_alter_function},
         {"drop function", kl_sql__parse_drop_function}, {"drop trigger", kl_sql__parse_drop_trigger},
         {"drop sequence", kl_sql__parse_drop_sequence}, {"grant", kl_sql__parse_grant},
-        {"revoke", kl_sql__parse_revoke}, {"alter encryption", kl_sql__parse_alter_encryption}};
+        {"revoke", kl_sql__parse_revoke}, {"alter encryption", kl_sql__parse_alter_encryption},
+        {"reindex", kl_sql__parse_reindex}};
     for (size_t i = 0; i < KL_LEN(known); i++) {
         if (kl_sql__take(p, known[i].word)) {
             return known[i].parse(p);
@@ -122,13 +123,12 @@ static enum kl_rc reject_statement(const char *name, struct kl_err *err) {
         rights[] = "A new table has all privileges. Use REVOKE on each table that should have fewer.",
         database[] =
             "Use CREATE NAMESPACE instead. For `prisma migrate dev`, set shadowDatabaseUrl to a second server.",
-        feed[] = "Live queries work on every table without a publication. Omit this statement.",
         account[] = "Manage accounts with CREATE USER, ALTER USER and DROP USER.";
     static const struct {
         const char *name, *hint;
     } alternatives[] = {{"CREATE DATABASE", database}, {"DROP DATABASE", database}, {"ALTER DEFAULT", rights},
-        {"CREATE PUBLICATION", feed}, {"ALTER PUBLICATION", feed}, {"CREATE ROLE", account}, {"ALTER ROLE", account},
-        {"DROP ROLE", account}, {"CREATE DOMAIN", "Declare the base type and a CHECK constraint on each column."},
+        {"CREATE ROLE", account}, {"ALTER ROLE", account}, {"DROP ROLE", account},
+        {"CREATE DOMAIN", "Declare the base type and a CHECK constraint on each column."},
         {"MERGE", "Use INSERT .. ON CONFLICT DO UPDATE, or UPDATE .. FROM."}};
     enum kl_rc rc = kl_sql__unavailable(err, name);
     for (size_t i = 0; i < KL_LEN(alternatives); i++) {
@@ -248,7 +248,10 @@ enum kl_rc kl_sql__bind_command(const struct kl_sql_ctx *ctx, struct kl_slice st
     p.plan = kl_sql__plan_new(KL_PLAN_USE, ctx);
     p.arena = &p.plan->arena;
     p.plan->volatile_ = true;
-    enum kl_rc rc = dispatch(&p);
+    enum kl_rc rc = kl_sql__parse_no_op(&p);
+    if (rc == KL_E_DECLINED) {
+        rc = dispatch(&p);
+    }
     if (rc == KL_E_DECLINED) {
         rc = parse_other(&p);
         KL_ASSERT(rc != KL_OK);

@@ -1,5 +1,6 @@
 /* Parses VACUUM, ANALYZE, CREATE EXTENSION, LOCK and storage parameters. Most of them have no effect in KalamDB and
  * return a notice that explains why. */
+#include "sql/bind/binder.h"
 #include "sql/command/parse.h"
 
 void kl_sql__plan_no_op(struct kl_parser *p, const char *statement, const char *notice) {
@@ -103,18 +104,137 @@ enum kl_rc kl_sql__parse_lock(struct kl_parser *p) {
     return kl_sql__need_end(p);
 }
 
+#define STORAGE_NOTICE "fillfactor and autovacuum have no effect, because rows are not stored in pages"
+
+static bool take_parameter_name(struct kl_parser *p) {
+    struct kl_parser ahead = *p;
+    if (kl_sql__take(&ahead, "toast") && !kl_sql__take_punct(&ahead, '.')) {
+        return false;
+    }
+    if (!kl_sql__at_word(&ahead, "fillfactor") && !kl_slice_ieq_str(kl_slice_head(ahead.tok.text, 11), "autovacuum_")) {
+        return false;
+    }
+    *p = ahead;
+    kl_sql__advance(p);
+    return true;
+}
+
 enum kl_rc kl_sql__take_storage_parameter(struct kl_parser *p) {
-    bool is_parameter = kl_sql__at_word(p, "fillfactor") ||
-                        (p->tok.kind == KL_TOK_WORD && kl_slice_ieq_str(kl_slice_head(p->tok.text, 11), "autovacuum_"));
-    if (!is_parameter) {
+    if (kl_sql__take(p, "oids")) {
+        bool is_off = kl_sql__take_op(p, "=") && kl_sql__take(p, "false");
+        return is_off ? KL_OK : kl_sql__unsupported_here(p, "a table with OIDS", NULL);
+    }
+    if (!take_parameter_name(p)) {
         return KL_E_DECLINED;
     }
-    kl_sql__advance(p);
     KL_TRY(kl_sql__need_op(p, "="));
     if (p->tok.kind == KL_TOK_END || p->tok.kind == KL_TOK_BAD || p->tok.punct != 0) {
         return kl_sql__syntax_error(p);
     }
     kl_sql__advance(p);
-    p->plan->notice = "fillfactor and autovacuum have no effect, because rows are not stored in pages";
+    p->plan->notice = STORAGE_NOTICE;
     return KL_OK;
+}
+
+static enum kl_rc take_replica_identity(struct kl_parser *p) {
+    struct kl_slice index;
+    kl_sql__plan_no_op(p, "ALTER TABLE", "REPLICA IDENTITY has no effect, because there is no logical replication");
+    if (kl_sql__take(p, "default") || kl_sql__take(p, "full") || kl_sql__take(p, "nothing")) {
+        return KL_OK;
+    }
+    KL_TRY(kl_sql__need(p, "using index"));
+    return kl_sql__take_name(p, &index);
+}
+
+enum kl_rc kl_sql__take_no_op_action(struct kl_parser *p) {
+    if (kl_sql__take(p, "replica identity")) {
+        return take_replica_identity(p);
+    }
+    struct kl_parser ahead = *p;
+    bool resets = kl_sql__take(&ahead, "reset");
+    if (!(resets || kl_sql__take(&ahead, "set")) || !kl_sql__take_punct(&ahead, '(')) {
+        return KL_E_DECLINED;
+    }
+    do {
+        if (!resets) {
+            KL_TRY(kl_sql__take_storage_parameter(&ahead));
+        } else if (!take_parameter_name(&ahead)) {
+            return KL_E_DECLINED;
+        }
+    } while (kl_sql__take_punct(&ahead, ','));
+    *p = ahead;
+    kl_sql__plan_no_op(p, "ALTER TABLE", STORAGE_NOTICE);
+    return kl_sql__need_punct(p, ')');
+}
+
+/* Returns true for DROP .. IF EXISTS of a kind of object that cannot be created. */
+static bool drops_absent_kind(struct kl_parser p) {
+    static const char *const kinds[] = {"access method", "aggregate", "cast", "collation", "conversion", "domain",
+        "event trigger", "foreign data wrapper", "foreign table", "materialized view", "operator class",
+        "operator family", "operator", "procedure", "rule", "server", "statistics", "subscription", "tablespace",
+        "text search configuration", "text search dictionary", "text search parser", "text search template",
+        "transform"};
+    if (!kl_sql__take(&p, "drop")) {
+        return false;
+    }
+    for (size_t i = 0; i < KL_LEN(kinds); i++) {
+        if (kl_sql__take(&p, kinds[i])) {
+            return kl_sql__take(&p, "if exists");
+        }
+    }
+    return false;
+}
+
+enum kl_rc kl_sql__parse_no_op(struct kl_parser *p) {
+    if (drops_absent_kind(*p)) {
+        kl_sql__plan_no_op(p, "DROP", "the object does not exist, so it is skipped");
+    } else if (kl_sql__take(p, "create publication") || kl_sql__take(p, "alter publication") ||
+               kl_sql__take(p, "drop publication")) {
+        kl_sql__plan_no_op(
+            p, "PUBLICATION", "publications have no effect, because every table already supports live queries");
+    } else {
+        return KL_E_DECLINED;
+    }
+    if (p->ctx->session->role < KL_ROLE_SERVICE) {
+        return kl_fail(p->err, KL_E_PERMISSION_DENIED, "this statement requires the service, dba or system role");
+    }
+    PgQuery__ParseResult *tree;
+    char *text;
+    KL_TRY(kl_sql__plain_text(p->stmt, p->arena, &text, p->err));
+    KL_TRY(kl_pg__parse(text, true, &tree, p->err));
+    pg_query__parse_result__free_unpacked(tree, NULL);
+    return KL_OK;
+}
+
+bool kl_sql__index_exists(const struct kl_cat *cat, const struct kl_table_name *name) {
+    struct kl_table *t;
+    for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
+        t = kl_cat_table_at(cat, i);
+        if (kl_slice_ieq_str(name->ns, t->ns) && t->n_pk > 0 && kl_slice_ieq_str(name->name, t->pk_name)) {
+            return true;
+        }
+    }
+    return kl_cat_index(cat, name->ns, name->name, &t) != NULL;
+}
+
+enum kl_rc kl_sql__parse_reindex(struct kl_parser *p) {
+    struct kl_table_name name;
+    struct kl_table *t;
+    bool is_table = kl_sql__take(p, "table");
+    if (!is_table && !kl_sql__take(p, "index")) {
+        return KL_E_DECLINED;
+    }
+    if (!kl_auth_bypasses_policies(p->ctx->session)) {
+        return kl_fail(p->err, KL_E_PERMISSION_DENIED,
+            "REINDEX requires the dba or system role, or a service account without FOR");
+    }
+    kl_sql__take(p, "concurrently");
+    KL_TRY(kl_sql__take_table(p, &name));
+    if (is_table) {
+        KL_TRY(kl_sql__lookup_table(p, &name, &t));
+    } else if (!kl_sql__index_exists(p->ctx->cat, &name)) {
+        return kl_fail_state(
+            p->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_TABLE, "index \"%.*s\" does not exist", KL_FMT(name.name));
+    }
+    return plan_no_op(p, "REINDEX", "nothing was rebuilt, because the server maintains indexes automatically");
 }

@@ -10,7 +10,6 @@ const mistakes: [sql: string, hint: RegExp][] = [
   ['CREATE TABLE b.t (tags TEXT[])', /JSON column/],
   ['CREATE TYPE pair AS (a INT, b INT)', /JSON column/],
   ['GRANT SELECT ON b.cards TO ann', /CREATE POLICY/],
-  ['ALTER PUBLICATION p ADD TABLE b.cards', /Live queries/],
   ['SET ROLE authenticated', /EXECUTE AS USER/],
   ["SET LOCAL request.jwt.claims = '{}'", /EXECUTE AS USER/],
   ['SELECT * FROM auth.users', /profiles/],

@@ -502,7 +502,7 @@ static void comments(void **state) {
     FAILS_AT("COMMENT ON COLUMN app.m.nope IS 'x'", KL_E_EXEC, "column \"nope\"", 25);
     FAILS("COMMENT ON COLUMN app.m._seq IS 'x'", KL_E_INVALID_SQL, "system column");
     FAILS("COMMENT ON COLUMN room IS 'x'", KL_E_INVALID_SQL, "requires table.column");
-    FAILS("COMMENT ON INDEX x IS 'x'", KL_E_UNSUPPORTED, "COMMENT ON anything but");
+    FAILS("COMMENT ON DOMAIN x IS 'x'", KL_E_UNSUPPORTED, "COMMENT ON this kind of object");
     FAILS("COMMENT ON TABLE app.m IS x", KL_E_INVALID_SQL, "at or near \"x\"");
     FAILS("COMMENT ON TABLE app.m", KL_E_INVALID_SQL, "end of input");
     db_as("u", KL_ROLE_USER);
