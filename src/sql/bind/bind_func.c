@@ -343,15 +343,19 @@ enum kl_rc kl_sql__bind_value_function(
         name = KL_S("current_date");
         break;
     case PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_CURRENT_TIME:
+    case PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_CURRENT_TIME_N:
         name = KL_S("current_time");
         break;
     case PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_CURRENT_TIMESTAMP:
+    case PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_CURRENT_TIMESTAMP_N:
         name = KL_S("current_timestamp");
         break;
     case PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_LOCALTIME:
+    case PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_LOCALTIME_N:
         name = KL_S("localtime");
         break;
     case PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_LOCALTIMESTAMP:
+    case PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_LOCALTIMESTAMP_N:
         name = KL_S("localtimestamp");
         break;
     case PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_CURRENT_ROLE:
@@ -369,5 +373,9 @@ enum kl_rc kl_sql__bind_value_function(
             err, KL_E_UNSUPPORTED, kl_sql__at(b, f->location), "this SQL value function is not supported here");
     }
     b->uses |= kl_sql__func_uses(name, 0);
-    return kl_expr_call(&b->eb, name, NULL, 0, kl_sql__at(b, f->location), ret, err);
+    struct kl_expr *precision = NULL;
+    if (f->typmod >= 0) {
+        KL_TRY(kl_expr_const(&b->eb, kl_val_i64(f->typmod), &precision, err));
+    }
+    return kl_expr_call(&b->eb, name, &precision, precision != NULL, kl_sql__at(b, f->location), ret, err);
 }

@@ -45,7 +45,7 @@ enum kl_rc kl_sql__cast_type(struct kl_slice name, struct kl_type *ret, struct k
         uint8_t pg;
     } alike[] = {{"regprocedure", KL_PG_REGPROC}, {"regoper", KL_PG_OID}, {"regoperator", KL_PG_OID},
         {"regcollation", KL_PG_OID}, {"sql_identifier", KL_PG_NAME}, {"character_data", KL_PG_VARCHAR},
-        {"yes_or_no", KL_PG_VARCHAR}, {"cardinal_number", KL_PG_INT4}};
+        {"yes_or_no", KL_PG_VARCHAR}, {"cardinal_number", KL_PG_INT4}, {"cstring", KL_PG_TEXT}};
     for (size_t i = 0; pg == KL_PG_DEFAULT && i < KL_LEN(alike); i++) {
         if (kl_slice_eq_str(name, alike[i].name)) {
             *ret = kl_pg_type(alike[i].pg);

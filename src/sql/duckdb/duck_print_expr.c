@@ -138,12 +138,28 @@ static uint8_t value_function_uses(const PgQuery__SQLValueFunction *f) {
     }
 }
 
+/* Prints the current time as `type`, rounded to `digits` fractional digits unless that is negative. */
+static void put_now(struct kl_dp *p, int digits, const char *type) {
+    static const char *const scales[] = {"-6", "-5", "-4", "-3", "-2", "-1"};
+    if (digits < 0 || digits >= (int)KL_LEN(scales)) {
+        kl_dp__puts(p, "CAST(kl_now() AS ");
+    } else {
+        kl_dp__puts(p, "CAST(make_timestamp(CAST(round(CAST(epoch_us(kl_now()) AS DECIMAL(20,0)), ");
+        kl_dp__puts(p, scales[digits]);
+        kl_dp__puts(p, ") AS BIGINT)) AS ");
+    }
+    kl_dp__puts(p, type);
+    kl_dp__puts(p, ")");
+}
+
 static enum kl_rc value_function(struct kl_dp *p, PgQuery__SQLValueFunction *f) {
     p->plan->uses |= value_function_uses(f);
     switch (f->op) {
     case PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_CURRENT_TIMESTAMP:
-    case PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_CURRENT_TIMESTAMP_N:
         kl_dp__puts(p, "kl_now()");
+        return KL_OK;
+    case PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_CURRENT_TIMESTAMP_N:
+        put_now(p, f->typmod, "TIMESTAMPTZ");
         return KL_OK;
     case PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_CURRENT_DATE:
         kl_dp__puts(p, "CAST(kl_now() AS DATE)");
@@ -152,11 +168,11 @@ static enum kl_rc value_function(struct kl_dp *p, PgQuery__SQLValueFunction *f) 
     case PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_CURRENT_TIME_N:
     case PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_LOCALTIME:
     case PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_LOCALTIME_N:
-        kl_dp__puts(p, "CAST(kl_now() AS TIME)");
+        put_now(p, f->typmod, "TIME");
         return KL_OK;
     case PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_LOCALTIMESTAMP:
     case PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_LOCALTIMESTAMP_N:
-        kl_dp__puts(p, "CAST(kl_now() AS TIMESTAMP)");
+        put_now(p, f->typmod, "TIMESTAMP");
         return KL_OK;
     case PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_CURRENT_ROLE:
         kl_dp__puts(p, "kl_current_role()");

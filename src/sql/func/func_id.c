@@ -54,6 +54,10 @@ enum kl_rc kl_func__gen_random_uuid(KL_FUNC_ARGS) {
     return KL_OK;
 }
 
+enum kl_rc kl_func__uuid_in(KL_FUNC_ARGS) {
+    return kl_val_parse(KL_TYPE(UUID), kl_val_slice(&args[0]), ev->arena, ret, err);
+}
+
 enum kl_rc kl_func__ulid(KL_FUNC_ARGS) {
     char text[27];
     KL_TRY(require(ev->ids, "id generator", err));

@@ -6,9 +6,19 @@
 
 /* ---- current date and time ---- */
 
+/* Rounds the time in *ret to the number of fractional digits in the optional argument. */
+static enum kl_rc round_seconds(KL_FUNC_ARGS) {
+    if (e->n_args == 0) {
+        return KL_OK;
+    }
+    const struct kl_declared precision = {
+        .has_modifier = true, .modifier = (uint32_t)KL_MIN((uint64_t)args[0].i, UINT64_C(6))};
+    return kl_declared_fit(&precision, ret, err);
+}
+
 enum kl_rc kl_func__now(KL_FUNC_ARGS) {
     *ret = kl_val_int(e->type.id, ev->now_us);
-    return KL_OK;
+    return round_seconds(e, ev, args, ret, err);
 }
 
 enum kl_rc kl_func__statement_timestamp(KL_FUNC_ARGS) {
@@ -28,7 +38,7 @@ enum kl_rc kl_func__current_date(KL_FUNC_ARGS) {
 
 enum kl_rc kl_func__localtime(KL_FUNC_ARGS) {
     *ret = kl_val_int(KL_T_TIME, ev->now_us - kl_floor_div(ev->now_us, KL_US_PER_DAY) * KL_US_PER_DAY);
-    return KL_OK;
+    return round_seconds(e, ev, args, ret, err);
 }
 
 /* ---- units ---- */

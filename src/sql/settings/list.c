@@ -64,7 +64,7 @@ const struct kl_setting_def kl_setting_list[] = {
         "Always off, because every node of a cluster accepts writes."},
     {"integer_datetimes", "on", BOOL, REPORTED | FIXED, NULL,
         "Always on, because times are stored as integer microseconds."},
-    {"IntervalStyle", "postgres", ENUM, REPORTED, "postgres", "The display format for intervals."},
+    {"IntervalStyle", "postgres", ENUM, REPORTED, "postgres|iso_8601", "The display format for intervals."},
     {"is_superuser", "off", BOOL, REPORTED | FIXED, NULL, "Whether the user has the role dba or system."},
     {"jit", "off", BOOL, 0, NULL, NO_EFFECT},
     {"jit_above_cost", "100000", TEXT, 0, NULL, NO_EFFECT},

@@ -69,16 +69,19 @@ static const char *changed_value(const struct kl_settings *s, struct kl_slice na
     return NULL;
 }
 
-bool kl_settings_all_users(struct kl_settings *s) {
+static bool is_set_to(struct kl_settings *s, struct kl_slice name, const char *expected) {
     if (s == NULL) {
         return false;
     }
     pthread_mutex_lock(&s->lock);
-    const char *value = changed_value(s, KL_S("kalam.users"), KL_SETTING_LOCAL);
-    bool is_all = value != NULL && strcmp(value, "all") == 0;
+    const char *value = changed_value(s, name, KL_SETTING_LOCAL);
+    bool matches = value != NULL && strcmp(value, expected) == 0;
     pthread_mutex_unlock(&s->lock);
-    return is_all;
+    return matches;
 }
+
+bool kl_settings_all_users(struct kl_settings *s) { return is_set_to(s, KL_S("kalam.users"), "all"); }
+bool kl_settings_iso_intervals(struct kl_settings *s) { return is_set_to(s, KL_S("IntervalStyle"), "iso_8601"); }
 
 static const char *value_of(const struct kl_settings *s, struct kl_slice name, enum kl_setting_scope max_scope) {
     const struct kl_setting_def *d = kl_setting_find(name);

@@ -57,6 +57,8 @@ enum kl_rc kl_settings_reset_all(struct kl_settings *s, struct kl_err *err);
  * `s` is NULL, returns the default value. */
 enum kl_rc kl_settings_get(
     struct kl_settings *s, struct kl_slice name, struct kl_arena *arena, struct kl_slice *ret, struct kl_err *err);
+/* Returns true if IntervalStyle is 'iso_8601'. Accepts NULL. */
+bool kl_settings_iso_intervals(struct kl_settings *s);
 /* Returns true if kalam.users is 'all'. Accepts NULL. */
 bool kl_settings_all_users(struct kl_settings *s);
 /* Parses the value of a DURATION setting into milliseconds. Returns -1 if it is invalid. */

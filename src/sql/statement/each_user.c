@@ -88,6 +88,7 @@ static void replace_reference(void *ctx, ProtobufCMessage *message) {
     pg_query__sqlvalue_function__init(call);
     call->op = PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_CURRENT_USER;
     call->typmod = -1;
+    call->typmod = -1;
     call->location = n->column_ref->location;
     protobuf_c_message_free_unpacked(&n->column_ref->base, NULL);
     n->node_case = PG_QUERY__NODE__NODE_SQLVALUE_FUNCTION;

@@ -60,6 +60,11 @@ static const struct kl__pg_object *find_schema(const struct kl__pg_catalog *c, s
 static enum kl_rc find_named(struct kl__pg_catalog *c, enum kl__pg_kind kind, struct kl_slice text,
     struct kl_arena *arena, const struct kl__pg_object **ret, struct kl_err *err) {
     struct kl__pg_name name;
+    if (kind == KL__PG_FUNCTION && text.len > 0 && text.ptr[text.len - 1] == ')') {
+        /* Functions are not overloaded, so the argument types of a regprocedure are not needed. */
+        const char *open = memchr(text.ptr, '(', text.len);
+        text.len = open != NULL ? (size_t)(open - text.ptr) : text.len;
+    }
     KL_TRY(kl__pg_read_name(text, arena, &name, err));
     struct kl_slice last = name.parts[name.n - 1];
     const struct kl__pg_object *schema = name.n > 1 ? find_schema(c, name.parts[name.n - 2]) : NULL;
