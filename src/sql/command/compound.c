@@ -50,6 +50,7 @@ static enum kl_rc add(struct pieces *x, struct kl_sql_piece piece) {
 
 /* ---- lists of names ---- */
 
+/* Adds one statement for each name, with the text that precedes and follows the list. */
 static enum kl_rc split_names(struct pieces *x) {
     struct kl_parser *p = &x->parser, end = *p;
     struct kl_slice head = text_since(p, p->stmt.ptr);

@@ -345,7 +345,7 @@ const catalog: Record<string, Trigger> = {
     { sql: "INSERT INTO e.t (id, n, m) VALUES (2, 1, '12345.6')", message: /out of range/ },
   ],
   UNSUPPORTED: [
-    { sql: 'REINDEX TABLE e.t', message: /^REINDEX is not available in this version$/ },
+    { sql: 'REINDEX SCHEMA e', message: /^REINDEX is not available in this version$/ },
     { sql: "COPY e.t TO '/tmp/x'", message: /^COPY can only write to a storage/, at: "'/tmp", hint: /kalam export/ },
     {
       sql: 'SET wibble = 5',

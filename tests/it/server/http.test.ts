@@ -189,7 +189,7 @@ describe('errors of /v1/api/sql', () => {
   test('INVALID_SQL', async () => {
     await root.fail('SELEC 1', 'INVALID_SQL');
     await root.fail('SELECT 1 +', 'INVALID_SQL');
-    await root.fail('REINDEX TABLE t', ['INVALID_SQL', 'SQL_EXECUTION_ERROR']);
+    await root.fail('REINDEX SCHEMA n', ['INVALID_SQL', 'SQL_EXECUTION_ERROR']);
     await root.fail(
       `SELECT '${'x'.repeat(1048577)}'`,
       'INVALID_SQL',
