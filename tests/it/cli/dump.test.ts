@@ -35,6 +35,8 @@ test('a dump loads into an empty server, which then produces the same dump', asy
     ALTER TABLE d.first ADD FOREIGN KEY (next) REFERENCES d.second ON DELETE CASCADE;
     CREATE FUNCTION d.stop() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'fired'; END $$;
     CREATE TRIGGER stop BEFORE INSERT OR UPDATE OF id ON d.second FOR ROW WHEN (NEW.id > 0) EXECUTE FUNCTION d.stop();
+    CREATE TRIGGER idle BEFORE DELETE ON d.first FOR ROW EXECUTE FUNCTION d.stop();
+    ALTER TABLE d.first DISABLE TRIGGER ALL, ADD _id INT CONSTRAINT "first:id" UNIQUE;
     CREATE INDEX own_n ON d.own (n); COMMENT ON TABLE d.own IS 'it''s';
     CREATE TABLE odd."order" ("group" INT); INSERT INTO odd."order" VALUES (1);
     CREATE TABLE d.live (n INT) WITH (TYPE = 'STREAM', TTL_SECONDS = 60);
@@ -50,6 +52,7 @@ test('a dump loads into an empty server, which then produces the same dump', asy
   kalam(one, 'dump', '-o', 'all.sql');
   const text = readFileSync(join(one.dir, 'all.sql'), 'utf8');
   assert.match(text, /causes = 'undo'/);
+  assert.match(text, /DISABLE TRIGGER ALL.*DISABLE TRIGGER "?idle/s);
   kalam(two, '-f', join(one.dir, 'all.sql'));
   assert.equal(kalam(two, 'dump').replaceAll(' -- had a password', ''), text.replaceAll(' -- had a password', ''));
 

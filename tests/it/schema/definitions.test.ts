@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { checkData, flushAll } from '../lib/cold.js';
+import { Copy } from '../lib/copy.js';
 import { Postgres } from '../lib/pg.js';
 import { ServerPair } from '../lib/pgpair.js';
 import { Server } from '../lib/server.js';
@@ -46,6 +47,7 @@ test("a type change rebuilds the keys in every user's partition", async (t) => {
     await user.all(`INSERT INTO u.t VALUES ('a', 9), ('bb', ${n}), ('c', 9); DELETE FROM u.t WHERE id = 'c'`);
   }
   for (const type of ['INT USING length(id)', 'SMALLINT']) {
+    await new Copy(users[0], 'watcher', 'SELECT * FROM u.t').connect(); // receives the changes of the rewrite
     await root.ok(`ALTER TABLE u.t ALTER id TYPE ${type}`);
     for (const [n, user] of users.entries()) {
       assert.deepEqual(await user.rows('SELECT n FROM u.t WHERE id = 2'), [[n]]);

@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { Copy, canonical } from '../lib/copy.js';
+import { uploadOk } from '../lib/files.js';
 import type { Client } from '../lib/http.js';
 import { eventually, seeded } from '../lib/random.js';
 import { Server } from '../lib/server.js';
@@ -282,6 +283,14 @@ describe('updates of primary keys', () => {
     await root.ok('REVOKE INSERT ON k.members FROM PUBLIC');
     assert.deepEqual([await move(2), await move(3)], [undefined, '42501']);
     assert.deepEqual(await root.rows('SELECT room, seen FROM k.members'), [[2, 1]]);
+  });
+
+  test('the row keeps its file', async () => {
+    await root.ok("CREATE TABLE k.filed (id INT PRIMARY KEY, f FILE) WITH (TYPE='USER')");
+    await uploadOk(root, 'INSERT INTO k.filed VALUES (1, FILE("f"))', { f: 'content' });
+    const file = await root.value('SELECT f FROM k.filed');
+    await root.ok('UPDATE k.filed SET id = 2 WHERE id = 1');
+    assert.deepEqual(await root.rows('SELECT id, f FROM k.filed'), [[2, file]]);
   });
 
   test('an encrypted value cannot move to another key', async () => {

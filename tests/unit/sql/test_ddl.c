@@ -163,7 +163,7 @@ static void create_table_errors(void **state) {
     FAILS("CREATE TABLE app.t (a INT[])", KL_E_UNSUPPORTED, "array");
     FAILS("CREATE TABLE app.t (a INTERVAL)", KL_E_INVALID_SQL, "Unsupported data type");
     FAILS_AT("CREATE TABLE app.t (a TINYINT)", KL_E_INVALID_SQL, "Unsupported data type", 23);
-    FAILS("CREATE TABLE app.t (_a INT)", KL_E_INVALID_SQL, "underscore");
+    FAILS("CREATE TABLE app.t (_old INT)", KL_E_INVALID_SQL, "reserved");
     FAILS("CREATE TABLE app.t (a INT) USING parquet", KL_E_UNSUPPORTED, "USING");
     FAILS("CREATE TABLE system.t (a INT)", KL_E_EXEC,
         "Cannot create system table 'system.t'. System tables are managed internally.");

@@ -348,7 +348,7 @@ static void views(void **state) {
     FAILS("CREATE VIEW app.w", KL_E_INVALID_SQL, "end of input");
     FAILS("CREATE VIEW app.w (a, A) AS SELECT 1, 2", KL_E_INVALID_SQL, "more than once");
     FAILS("CREATE VIEW app.w (a, b) AS SELECT 1", KL_E_INVALID_SQL, "more column names than");
-    FAILS("CREATE VIEW app.w (_a) AS SELECT 1", KL_E_INVALID_SQL, "underscore");
+    FAILS("CREATE VIEW app.w (_old) AS SELECT 1", KL_E_INVALID_SQL, "reserved");
     assert_true(plan("CREATE VIEW IF NOT EXISTS app.v AS SELECT 1")->if_not_exists);
     FAILS("CREATE OR REPLACE VIEW IF NOT EXISTS app.v AS SELECT 1", KL_E_INVALID_SQL, "\"NOT\"");
     FAILS("CREATE VIEW app.w AS SELECT 1 WITH CASCADED CHECK OPTION", KL_E_UNSUPPORTED, "CHECK OPTION");
@@ -468,9 +468,9 @@ static void alters(void **state) {
     FAILS("ALTER TABLE app.m ADD CHECK (nope > 0)", KL_E_EXEC, "\"nope\" does not exist");
     FAILS("ALTER TABLE app.m ADD CHECK (n > 0) NOT VALID", KL_E_UNSUPPORTED, "NOT VALID");
     FAILS("ALTER TABLE app.m ADD PRIMARY KEY (j)", KL_E_TYPE, "cannot be part");
-    FAILS("ALTER TABLE app.m ADD COLUMN IF NOT EXISTS z INT UNIQUE", KL_E_UNSUPPORTED, "with UNIQUE");
-    HINT("ALTER TABLE app.m ADD UNIQUE");
-    FAILS("ALTER TABLE app.m ADD IF NOT EXISTS z INT CHECK (z > 1)", KL_E_UNSUPPORTED, "with CHECK");
+    FAILS("ALTER TABLE app.m ADD COLUMN IF NOT EXISTS z INT UNIQUE", KL_E_UNSUPPORTED, "a constraint");
+    HINT("Add the column first");
+    FAILS("ALTER TABLE app.m ADD IF NOT EXISTS z INT CHECK (z > 1)", KL_E_UNSUPPORTED, "a constraint");
     FAILS("ALTER TABLE app.m DROP CONSTRAINT nope", KL_E_NOT_FOUND, "\"nope\" of table \"app.m\"");
     FAILS("ALTER TABLE app.m RENAME TO app.x", KL_E_INVALID_SQL, "at or near \".\"");
     RUN("ALTER TABLE app.m RENAME TO system_");
