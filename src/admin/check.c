@@ -35,6 +35,7 @@ struct check {
     uint64_t rows; /* number of live rows found in the current partition */
     struct kl_val *vals;
     struct kl_arena arena;
+    uint64_t omitted[KL_INDEXES_MAX]; /* for each partial index, the rows of the partition that it does not cover */
     struct kl_buf tmp;
 };
 
@@ -86,16 +87,23 @@ static void check_key(struct check *c, int64_t seq, struct kl_err *err) {
     kl_pinned_release(&partition);
 }
 
-static void check_entry(struct check *c, const struct kl_index *ix, int64_t seq, struct kl_err *err) {
-    struct kl_key k;
+/* Verifies a row's entry in one index, or counts the row as omitted if a partial index does not cover it. */
+static void check_entry(struct check *c, const struct kl_index *ix, const struct kl_row_view *row, struct kl_err *err) {
+    const struct kl__indexer in = {c->table, c->scope, &c->arena, &c->tmp};
+    struct kl__index_entry expected;
     struct kl_pinned entry;
-    bool sole;
-    if (kl__index_key(ix, c->scope, c->vals, seq, &c->tmp, &k, &sole, err) != KL_OK ||
-        kl_store_get(c->engine.options.store, NULL, KL_CF_IDX, kl_key_view(&k), &entry, err) != KL_OK) {
+    int64_t seq = row->head.seq;
+    enum kl_rc rc = kl__index_entry_of(&in, ix, row, &expected, err);
+    if (rc == KL_OK && !expected.exists) {
+        c->omitted[ix - c->table->indexes]++;
+        return;
+    }
+    if (rc != KL_OK ||
+        kl_store_get(c->engine.options.store, NULL, KL_CF_IDX, kl_key_view(&expected.key), &entry, err) != KL_OK) {
         report_problem(c, "row %lld is not in index %s", (long long)seq, ix->name);
         return;
     }
-    if (sole && (entry.value.len != 8 || kl_key_row_seq(entry.value) != seq)) {
+    if (expected.sole && (entry.value.len != 8 || kl_key_row_seq(entry.value) != seq)) {
         report_problem(
             c, "the entry of row %lld in unique index %s points to a different row", (long long)seq, ix->name);
     }
@@ -120,7 +128,7 @@ static enum kl_rc check_row(void *ctx, struct kl_slice bytes, int64_t seq, struc
     }
     for (size_t i = 0; rc == KL_OK && i < c->table->n_indexes; i++) {
         if (c->table->indexes[i].state == KL_INDEX_READY && c->table->indexes[i].method == KL_INDEX_BTREE) {
-            check_entry(c, &c->table->indexes[i], seq, err);
+            check_entry(c, &c->table->indexes[i], &view, err);
         }
     }
     kl_arena_rewind(&c->arena, mark);
@@ -152,9 +160,9 @@ static void check_counts(struct check *c) {
         const struct kl_index *ix = &c->table->indexes[i];
         uint64_t n =
             ix->state == KL_INDEX_READY && ix->method == KL_INDEX_BTREE ? count_entries(c, KL_CF_IDX, ix->id) : c->rows;
-        if (n != c->rows) {
+        if (n != c->rows - c->omitted[i]) {
             report_problem(c, "%llu entries in index %s for %llu rows", (unsigned long long)n, ix->name,
-                (unsigned long long)c->rows);
+                (unsigned long long)(c->rows - c->omitted[i]));
         }
     }
 }
@@ -212,6 +220,7 @@ static enum kl_rc check_partition(void *ctx, const struct kl_scope *scope, struc
     c->scope = scope;
     c->is_being_erased = kl_map_get(&c->erased, scope->user) != NULL;
     c->rows = 0;
+    memset(c->omitted, 0, sizeof(c->omitted));
     c->report->partitions++;
     enum kl_rc rc = check_segments(c, err);
     if (rc == KL_OK && !c->is_being_erased) {

@@ -5,6 +5,7 @@
 #include "catalog/internal.h"
 #include "catalog/sequence.h"
 #include "catalog/privilege.h"
+#include "catalog/index.h"
 
 /* The schema version under construction: a copy of the current columns, modified in place. Borrows from the table. */
 struct next_version {
@@ -80,15 +81,6 @@ static enum kl_rc find_user_column(
                            KL_FMT(name));
 }
 
-static bool index_uses(const struct kl_index *x, uint32_t column_id) {
-    for (size_t i = 0; i < x->n_cols; i++) {
-        if (x->column_ids[i] == column_id) {
-            return true;
-        }
-    }
-    return false;
-}
-
 /* Returns KL_E_EXEC if the column is the owner column, or if an index, a CHECK constraint or a topic filter depends on
  * it. `action`, such as "be dropped", completes the error message. */
 static enum kl_rc reject_if_used(
@@ -101,7 +93,7 @@ static enum kl_rc reject_if_used(
     }
     for (size_t i = 0; i < t->n_indexes; i++) {
         const struct kl_index *x = &t->indexes[i];
-        if (index_uses(x, c->id)) {
+        if (kl_index_uses_column(x, c)) {
             kl_fail(err, KL_E_EXEC, "column \"%s\" is used by %s \"%s\" and cannot %s", c->name,
                 x->constraint ? "UNIQUE constraint" : "index", x->name, action);
             if (x->constraint) {
@@ -137,7 +129,7 @@ static enum kl_rc drop_dependents(struct next_version *n, const struct kl_column
     size_t indexes = 0, checks = 0;
     KL_TRY(kl_catalog__reserve(t, 0, 0, n->arena, err));
     for (size_t i = 0; i < t->n_indexes; i++) {
-        if (!index_uses(&t->indexes[i], c->id)) {
+        if (!kl_index_uses_column(&t->indexes[i], c)) {
             t->indexes[indexes++] = t->indexes[i];
         }
     }
@@ -180,7 +172,7 @@ static enum kl_rc drop_column(struct next_version *n, const struct kl_alter *alt
     return KL_OK;
 }
 
-/* Renames a column in CHECK constraints and in the WHEN conditions of triggers. */
+/* Renames a column in indexes, in CHECK constraints and in the WHEN conditions of triggers. */
 static enum kl_rc rename_in_checks(
     struct next_version *n, struct kl_slice from, struct kl_slice to, struct kl_err *err) {
     KL_TRY(kl_catalog__reserve(&n->spec, 0, 0, n->arena, err));
@@ -191,6 +183,11 @@ static enum kl_rc rename_in_checks(
             if (!k->expr) {
                 return kl_catalog__too_large(err);
             }
+        }
+    }
+    for (size_t i = 0; i < n->spec.n_indexes; i++) {
+        if (!kl_catalog__index_rename_column(&n->spec.indexes[i], from, to, n->arena)) {
+            return kl_catalog__too_large(err);
         }
     }
     struct kl_trigger *triggers = KL_ARENA_ARRAY(n->arena, struct kl_trigger, n->spec.n_triggers + 1);
@@ -289,7 +286,7 @@ bool kl_table_type_needs_rebuild(const struct kl_table *t, const struct kl_colum
     bool same_keys = is_timestamp(c->type) && is_timestamp(type); /* these types have the same values and encoding */
     bool needs = c->pk_pos > 0 && !same_keys;
     for (size_t i = 0; i < t->n_indexes; i++) {
-        needs |= !same_keys && index_uses(&t->indexes[i], c->id);
+        needs |= !same_keys && kl_index_uses_column(&t->indexes[i], c);
     }
     for (size_t i = 0; i < t->n_checks; i++) {
         needs |= !same_keys && kl_catalog__expr_uses_column(t->checks[i].expr, kl_slice_str(c->name));

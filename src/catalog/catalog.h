@@ -168,6 +168,7 @@ enum kl_index_method {    /* the numeric values are stored on disk */
     KL_INDEX_BTREE = 0,   /* entries sorted by the indexed columns, updated by every write */
     KL_INDEX_TEXT = 1,    /* full-text index that maps words to rows (storage/index/text.c) */
     KL_INDEX_HNSW = 2,    /* nearest-neighbor graph of embeddings (storage/index/vector.h) */
+    KL_INDEX_NONE = 3,    /* index that exists only in the catalog; it has no entries, and n_cols is 0 */
 };
 const char *kl_index_method_name(enum kl_index_method m); /* Returns the name of an index method, such as "btree". */
 /* Parsed options of a vector index. Their text form is "cosine m=16 ef=128". */
@@ -178,6 +179,7 @@ struct kl_hnsw {
 };
 #define KL_HNSW_M_MAX 100
 #define KL_HNSW_EF_MAX 1000
+#define KL_INDEX_EXPRESSION UINT16_MAX
 struct kl_index {
     uint32_t id;
     const char *name; /* index name, unique among the indexes of its namespace */
@@ -189,8 +191,11 @@ struct kl_index {
     const char *options; /* options of the index method, such as the language of a text index; may be empty */
     int64_t created_us;
     size_t n_cols;
-    uint32_t column_ids[KL_INDEX_COLS_MAX];
-    uint16_t cols[KL_INDEX_COLS_MAX]; /* positions of the indexed columns in the current version's `cols` */
+    uint32_t column_ids[KL_INDEX_COLS_MAX]; /* 0 for an expression */
+    /* positions of the indexed columns in the current version's `cols`, or KL_INDEX_EXPRESSION */
+    uint16_t cols[KL_INDEX_COLS_MAX];
+    /* clauses of CREATE INDEX (index.h), or NULL if the fields above describe the index completely */
+    const struct kl_index_declaration *declared;
 };
 struct kl_check {
     const char *name; /* constraint name, unique within the table */
@@ -350,6 +355,9 @@ struct kl_table {
     struct kl_arena arena;                /* owns all memory that the fields above point to */
     _Atomic(struct kl_table *) all_users; /* the owned result of kl_table_all_users, or NULL before the first call */
     struct kl_table *per_user; /* in a result of kl_table_all_users, the table that owns it; otherwise NULL */
+    /* Memory of the bound expressions (sql/bind/table_expressions.h), or NULL before their first use. The arena is the
+     * first member of a heap block, which the table owns. */
+    _Atomic(struct kl_arena *) expressions;
 };
 /* Returns true if each user has a partition of the table, and the table is not temporary. */
 bool kl_table_has_owners(const struct kl_table *t);
@@ -672,9 +680,10 @@ struct kl_alter {
     enum kl_on_erase on_erase;
 };
 struct kl_index_def {
-    struct kl_slice name; /* If empty, a name is generated as in PostgreSQL: table_col_idx or table_col_key. */
-    const struct kl_slice *cols;
+    struct kl_slice name;        /* If empty, a name is generated as in PostgreSQL: table_col_idx or table_col_key. */
+    const struct kl_slice *cols; /* column names; an expression has an empty name */
     size_t n_cols;
+    const struct kl_index_declaration *declared; /* may be NULL */
     bool unique, constraint;
     enum kl_index_method method;
     struct kl_slice options;

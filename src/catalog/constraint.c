@@ -10,6 +10,7 @@
  *
  * Thread: the metadata shard's writer, between kl_catalog_begin and publish or abort. */
 #include "catalog/internal.h"
+#include "catalog/index.h"
 #include <ctype.h>
 #include <stdio.h>
 
@@ -151,10 +152,14 @@ static enum kl_rc check_index_column(const struct kl_index *x, const struct kl_c
  * underscores, for use in a generated index name. */
 static enum kl_rc resolve_columns(struct kl_index *x, const struct kl_column *cols, size_t n_cols,
     const struct kl_index_def *def, struct kl_buf *ret_joined, struct kl_err *err) {
-    if (def->n_cols == 0 || def->n_cols > KL_INDEX_COLS_MAX) {
+    if ((def->n_cols == 0 && def->method != KL_INDEX_NONE) || def->n_cols > KL_INDEX_COLS_MAX) {
         return kl_fail(err, KL_E_INVALID_SQL, "an index must have 1 to %d columns", KL_INDEX_COLS_MAX);
     }
     for (size_t i = 0; i < def->n_cols; i++) {
+        if (def->cols[i].len == 0 && def->declared) {
+            x->column_ids[x->n_cols++] = 0;
+            continue;
+        }
         const struct kl_column *c = find_column(cols, n_cols, def->cols[i]);
         if (!c) {
             return kl_fail_state(
@@ -162,7 +167,12 @@ static enum kl_rc resolve_columns(struct kl_index *x, const struct kl_column *co
         }
         KL_TRY(check_index_column(x, c, err));
         x->column_ids[x->n_cols++] = c->id;
-        kl_buf_printf(ret_joined, "%s%s", i ? "_" : "", c->name);
+        if (!def->declared) {
+            kl_buf_printf(ret_joined, "%s%s", i ? "_" : "", c->name);
+        }
+    }
+    for (size_t i = 0; def->declared && i < def->declared->n_parts; i++) {
+        kl_buf_printf(ret_joined, "%s%s", i ? "_" : "", def->declared->parts[i].name);
     }
     return KL_OK;
 }
@@ -199,6 +209,7 @@ enum kl_rc kl_catalog__add_index(struct kl_catalog *c, struct kl_table *spec, co
         .constraint = def->constraint,
         .state = KL_INDEX_BUILDING,
         .method = def->method,
+        .declared = def->declared,
         .options = kl_catalog__text(arena, def->options),
         .created_us = spec->updated_us};
     struct kl_buf joined;
@@ -313,9 +324,10 @@ enum kl_rc kl_catalog__add_check(struct kl_catalog *c, struct kl_table *spec, co
 struct words {
     const char *at; /* scan position, just after the current word */
     const char *word, *end;
-    bool quoted;   /* the word is a quoted identifier; `word` and `end` exclude the quotes */
-    char before;   /* last significant character before the word, such as the ':' of a cast */
-    bool after_as; /* the word follows AS, as in CAST (x AS word) */
+    bool quoted;     /* the word is a quoted identifier; `word` and `end` exclude the quotes */
+    char before;     /* last significant character before the word, such as the ':' of a cast */
+    bool after_as;   /* the word follows AS, as in CAST (x AS word) */
+    bool in_extract; /* the previous word is EXTRACT */
 };
 
 static bool is_word(char c) { return isalnum((unsigned char)c) || c == '_' || (unsigned char)c >= 0x80; }
@@ -367,6 +379,7 @@ static const char *skip_space(const char *p) {
 /* Advances to the next identifier or keyword, skipping literals and comments. Returns false at the end of the text. */
 static bool next_word(struct words *w) {
     w->after_as = w->word && !w->quoted && kl_slice_ieq_str(kl_slice(w->word, (size_t)(w->end - w->word)), "as");
+    w->in_extract = w->word && kl_slice_ieq_str(kl_slice(w->word, (size_t)(w->end - w->word)), "extract");
     w->before = 0;
     const char *p = w->at;
     for (p = skip_space(p); *p; p = skip_space(p)) {
@@ -407,7 +420,7 @@ static bool next_word(struct words *w) {
 }
 
 /* Returns true if the current word is a reference to `column`. An unquoted word is a type, function or field name
- * instead if it follows `::` or AS, or if it precedes `(`, a string or FROM. */
+ * instead if it follows `::` or AS, or if it precedes `(`, a string or the FROM of EXTRACT. */
 static bool names_column(const struct words *w, struct kl_slice column) {
     struct kl_slice word = kl_slice(w->word, (size_t)(w->end - w->word));
     if (!kl_slice_ieq(word, column)) {
@@ -417,7 +430,7 @@ static bool names_column(const struct words *w, struct kl_slice column) {
         return true;
     }
     const char *next = skip_space(w->at);
-    bool from = strncasecmp(next, "from", 4) == 0 && !is_word(next[4]);
+    bool from = w->in_extract && strncasecmp(next, "from", 4) == 0 && !is_word(next[4]);
     return w->before != ':' && !w->after_as && *next != '(' && *next != '\'' && !from;
 }
 

@@ -4,6 +4,7 @@
  * abort. */
 #include "catalog/internal.h"
 #include "catalog/reference.h"
+#include "catalog/index.h"
 
 const char *kl_key_action_name(enum kl_key_action a) {
     static const char *const names[] = {"NO ACTION", "RESTRICT", "CASCADE", "SET NULL", "SET DEFAULT"};
@@ -78,7 +79,7 @@ static bool find_unique(struct kl_reference *r) {
     }
     for (size_t i = 0; i < r->parent->n_indexes; i++) {
         r->index = &r->parent->indexes[i];
-        if (r->index->unique && r->index->state == KL_INDEX_READY &&
+        if (r->index->unique && !kl_index_is_computed(r->index) && r->index->state == KL_INDEX_READY &&
             match_unique(r, r->index->cols, r->index->n_cols)) {
             return true;
         }

@@ -71,6 +71,10 @@ void kl_table_unref(struct kl_table *t) {
         kl_layout_deinit(&t->versions[i].layout);
     }
     free(t->all_users);
+    if (t->expressions != NULL) {
+        kl_arena_deinit(t->expressions);
+        free(t->expressions);
+    }
     kl_arena_deinit(&t->arena);
     free(t);
 }
@@ -81,6 +85,8 @@ const char *kl_index_method_name(enum kl_index_method m) {
         return "hnsw";
     case KL_INDEX_TEXT:
         return "text";
+    case KL_INDEX_NONE:
+        return "none";
     case KL_INDEX_BTREE:
         break;
     }

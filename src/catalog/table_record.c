@@ -19,8 +19,10 @@
  *           | s owner table] | value (`missing`) | [s comment]
  *           | [u8 declared name | v modifier + 1, or 0] | [enum type: see enum_record.c]
  *   | v indexes, each:
- *       u32 ID | s name | u8 flags (1 unique, 2 constraint, 4 has method) | u8 state | i64 created
- *       | v columns, each: v column ID | [u8 method | s method options]
+ *       u32 ID | s name | u8 flags (1 unique, 2 constraint, 4 has method, 8 declared) | u8 state | i64 created
+ *       | v columns, each: v column ID, or 0 for an expression | [u8 method | s method options]
+ *       | [declaration, since KL_FORMAT_POSTGRES_SCHEMAS: u8 access method | s predicate | s storage parameters
+ *       | v key parts | v parts, each: s name | s expression | u8 order | u8 collation | u8 operator class]
  *   | v checks, each: s name | s condition
  *   | [foreign keys, with flag 64: see foreign_key_record.c]
  *   | [triggers, with flag 128: see routine_record.c]
@@ -34,6 +36,7 @@
 #include "catalog/internal.h"
 #include "base/format.h"
 #include "catalog/privilege.h"
+#include "catalog/index.h"
 #include <stdlib.h>
 
 #define FORMAT 3
@@ -60,7 +63,7 @@ enum column_flag {
     COLUMN_DECLARED = 8,
     COLUMN_ENUM = 32
 };
-enum index_flag { INDEX_UNIQUE = 1, INDEX_CONSTRAINT = 2, INDEX_METHOD = 4 };
+enum index_flag { INDEX_UNIQUE = 1, INDEX_CONSTRAINT = 2, INDEX_METHOD = 4, INDEX_DECLARED = 8 };
 #define INDEX_OPTIONS_MAX 64
 
 /* ---- values ---- */
@@ -208,12 +211,27 @@ static void encode_options(struct kl_buf *out, const struct kl_table *t) {
     }
 }
 
+static void encode_declaration(struct kl_buf *out, const struct kl_index_declaration *d) {
+    kl_buf_u8(out, (uint8_t)d->method);
+    kl_buf_lstr(out, kl_slice_str(d->predicate ? d->predicate : ""));
+    kl_buf_lstr(out, kl_slice_str(d->with ? d->with : ""));
+    kl_buf_varint(out, d->n_keys);
+    kl_buf_varint(out, d->n_parts);
+    for (const struct kl_index_part *p = d->parts; p < d->parts + d->n_parts; p++) {
+        kl_buf_lstr(out, kl_slice_str(p->name));
+        kl_buf_lstr(out, kl_slice_str(p->expr ? p->expr : ""));
+        kl_buf_u8(out, p->order);
+        kl_buf_u8(out, p->collation);
+        kl_buf_u8(out, p->operator_class);
+    }
+}
+
 /* Appends the definition of one index. */
 static void encode_index(struct kl_buf *out, const struct kl_index *x) {
     kl_buf_le32(out, x->id);
     kl_buf_lstr(out, kl_slice_str(x->name));
     kl_buf_u8(out, (x->unique ? INDEX_UNIQUE : 0) | (x->constraint ? INDEX_CONSTRAINT : 0) |
-                       (x->method != KL_INDEX_BTREE ? INDEX_METHOD : 0));
+                       (x->method != KL_INDEX_BTREE ? INDEX_METHOD : 0) | (x->declared ? INDEX_DECLARED : 0));
     kl_buf_u8(out, (uint8_t)x->state);
     kl_buf_le64(out, (uint64_t)x->created_us);
     kl_buf_varint(out, x->n_cols);
@@ -223,6 +241,9 @@ static void encode_index(struct kl_buf *out, const struct kl_index *x) {
     if (x->method != KL_INDEX_BTREE) {
         kl_buf_u8(out, (uint8_t)x->method);
         kl_buf_lstr(out, kl_slice_str(x->options));
+    }
+    if (x->declared) {
+        encode_declaration(out, x->declared);
     }
 }
 
@@ -644,6 +665,10 @@ static bool decode_head(struct decoder *d) {
 /* Sets x->cols to the positions of the indexed columns in the current version. Returns false if a column is missing. */
 static bool map_index_columns(const struct kl_table *t, struct kl_index *x) {
     for (size_t i = 0; i < x->n_cols; i++) {
+        if (x->column_ids[i] == 0 && x->method == KL_INDEX_BTREE && x->declared && x->declared->parts[i].expr) {
+            x->cols[i] = KL_INDEX_EXPRESSION;
+            continue;
+        }
         size_t at = 0;
         const struct kl_column *c = find_column_by_id(&t->versions[t->n_versions - 1], x->column_ids[i], &at);
         if (!c) {
@@ -652,6 +677,34 @@ static bool map_index_columns(const struct kl_table *t, struct kl_index *x) {
         x->cols[i] = (uint16_t)(c - t->cols);
     }
     return true;
+}
+
+static const char *decode_optional_text(struct decoder *d) {
+    const char *text = decode_text(d, KL_CATALOG_RECORD_MAX);
+    return text && text[0] ? text : NULL;
+}
+
+/* Decodes the declaration of an index. Failures are recorded in `d`. */
+static const struct kl_index_declaration *decode_declaration(struct decoder *d) {
+    struct kl_index_declaration *x = KL_ARENA_NEW(d->arena, struct kl_index_declaration);
+    if (!x) {
+        d->full = true;
+        return NULL;
+    }
+    x->method = (enum kl_access_method)decode_number(d, 0, KL_ACCESS_METHODS - 1);
+    x->predicate = decode_optional_text(d);
+    x->with = decode_optional_text(d);
+    x->n_keys = (size_t)decode_number(d, 1, KL_INDEX_COLS_MAX);
+    x->n_parts = (size_t)decode_number(d, x->n_keys, KL_INDEX_PARTS_MAX);
+    for (struct kl_index_part *p = x->parts; p < x->parts + x->n_parts; p++) {
+        p->name = decode_text(d, 64);
+        p->expr = decode_optional_text(d);
+        p->order = (uint8_t)decode_number(d, 0, KL_INDEX_DESC | KL_INDEX_NULLS_FIRST);
+        p->collation = (uint8_t)decode_number(d, 0, KL_COLLATIONS - 1);
+        p->operator_class = (uint8_t)decode_number(d, 0, KL_OPERATOR_CLASSES - 1);
+        d->reader.failed |= !p->name || (!p->expr && kl_table_col(d->table, kl_slice_str(p->name)) < 0);
+    }
+    return x;
 }
 
 /* Decodes and validates one index. Returns false on failure. */
@@ -663,14 +716,16 @@ static bool decode_index(struct decoder *d, struct kl_index *x) {
     x->constraint = flags & INDEX_CONSTRAINT;
     x->state = (enum kl_index_state)state;
     x->created_us = (int64_t)kl_read_le64(&d->reader);
-    x->n_cols = (size_t)decode_number(d, 1, KL_INDEX_COLS_MAX);
+    x->n_cols = (size_t)decode_number(d, !(flags & INDEX_DECLARED), KL_INDEX_COLS_MAX);
     for (size_t i = 0; i < x->n_cols; i++) {
-        x->column_ids[i] = (uint32_t)decode_number(d, 1, UINT32_MAX);
+        x->column_ids[i] = (uint32_t)decode_number(d, 0, UINT32_MAX);
     }
-    x->method = flags & INDEX_METHOD ? (enum kl_index_method)decode_number(d, KL_INDEX_TEXT, KL_INDEX_HNSW) : 0;
+    x->method = flags & INDEX_METHOD ? (enum kl_index_method)decode_number(d, KL_INDEX_TEXT, KL_INDEX_NONE) : 0;
     x->options = flags & INDEX_METHOD ? decode_text(d, INDEX_OPTIONS_MAX) : "";
+    x->declared = flags & INDEX_DECLARED ? decode_declaration(d) : NULL;
+    d->reader.failed |= (x->n_cols == 0) != (x->method == KL_INDEX_NONE);
     return !d->reader.failed && !d->full && x->id != 0 && x->id < KL_SYS_TABLE_BASE && x->name[0] != 0 &&
-           flags <= (INDEX_UNIQUE | INDEX_CONSTRAINT | INDEX_METHOD) && state >= KL_INDEX_BUILDING &&
+           flags <= (INDEX_UNIQUE | INDEX_CONSTRAINT | INDEX_METHOD | INDEX_DECLARED) && state >= KL_INDEX_BUILDING &&
            state <= KL_INDEX_READY && map_index_columns(d->table, x);
 }
 
@@ -846,6 +901,11 @@ enum kl_rc kl_catalog__table_build(
     const struct kl_table_version *current = &spec->versions[spec->n_versions - 1];
     for (size_t i = 0; i < current->n_cols; i++) {
         KL_TRY(check_opaque_column(spec, &current->cols[i], err));
+    }
+    for (size_t i = 0; i < spec->n_indexes; i++) {
+        if (spec->indexes[i].declared) {
+            KL_TRY(kl_format_require(KL_FORMAT_POSTGRES_SCHEMAS, "this kind of index", err));
+        }
     }
     if (spec->options.force_row_security) {
         KL_TRY(kl_format_require(KL_FORMAT_LIMITS, "FORCE ROW LEVEL SECURITY", err));

@@ -5,6 +5,7 @@
 #include "catalog/sequence.h"
 
 #include "base/text.h"
+#include "catalog/index.h"
 
 #define SAMPLE_ROWS 3
 #define SAMPLE_BYTES 200      /* maximum size of a value in a sample row */
@@ -209,8 +210,13 @@ static void put_definition(struct kl_buf *out, const struct kl_cat *cat, struct 
     }
     for (size_t i = 0; i < t->n_indexes; i++) {
         const struct kl_index *x = &t->indexes[i];
-        kl_buf_printf(out, "%sINDEX USING %s ", x->unique ? "UNIQUE " : "", kl_index_method_name(x->method));
-        put_names(out, t, x->cols, x->n_cols);
+        kl_buf_puts(out, x->unique ? "UNIQUE INDEX" : "INDEX");
+        if (x->declared != NULL) {
+            kl_index_print(x->declared, true, kl_name_print, out);
+        } else {
+            kl_buf_printf(out, " USING %s ", kl_index_method_name(x->method));
+            put_names(out, t, x->cols, x->n_cols);
+        }
         kl_buf_putc(out, '\0');
     }
     for (size_t i = 0; i < t->n_checks; i++) {

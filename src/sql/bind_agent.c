@@ -11,6 +11,7 @@
 #include "auth/agent.h"
 #include "sql/command/command.h"
 #include "sql/stmt.h"
+#include "catalog/index.h"
 
 #include <stdio.h>
 
@@ -85,7 +86,11 @@ static enum kl_rc check_new_index(const struct kl_session *s, const struct kl_pl
     if (p->index->unique) {
         return kl_agent_reject(s, "creating a unique index, which constrains the rows of all users,", err);
     }
+    const struct kl_index_declaration *d = p->index->declared;
     for (size_t i = 0; i < p->index->n_cols; i++) {
+        if (p->index->method == KL_INDEX_BTREE && d != NULL && (d->predicate != NULL || d->parts[i].expr != NULL)) {
+            return kl_agent_reject(s, "creating an index with an expression, which can fail for any user's row,", err);
+        }
         bytes += max_entry_bytes(&p->table->cols[kl_sql__column(p->table, p->index->cols[i])]);
     }
     if (p->index->method != KL_INDEX_BTREE || bytes <= KL_PK_MAX) {

@@ -4,6 +4,7 @@
 #include "sql/expr/node.h"
 #include "sql/plan/policy_filter.h"
 #include "sql/plan/skip.h"
+#include "catalog/index.h"
 
 static void line(const struct kl_path_print *p, const char *label) {
     kl_buf_printf(p->out, "\n%*s%s", 2 * p->indent, "", label);
@@ -41,16 +42,16 @@ static void list(const struct kl_path_print *p, const struct kl_access_path *a) 
     }
 }
 
-/* Prints the conditions on the key or index columns `cols`, such as "a = 1, b > 2". `comma` is the separator to print
+/* Prints the conditions on the index `x` or the primary key, such as "a = 1, b > 2". `comma` is the separator to print
  * before the first condition. */
 static void bounds(
-    const struct kl_path_print *p, const struct kl_access_path *a, const uint16_t *cols, const char *comma) {
+    const struct kl_path_print *p, const struct kl_access_path *a, const struct kl_index *x, const char *comma) {
     static const char *const ops[] = {" > ", " >= ", " < ", " <= ", " IS NOT NULL", " LIKE "};
     bool listed = a->n_in > 0 || a->in_set;
     size_t n = a->n_eq + listed + a->n_eq_after;
     for (size_t col = 0, i = 0; col < n; col++, comma = ", ") {
         bool is_skipped = col == 0 && kl_access_skips(a);
-        kl_buf_printf(p->out, "%s%s%s", comma, is_skipped ? "any " : "", p->table->cols[cols[col]].name);
+        kl_buf_printf(p->out, "%s%s%s", comma, is_skipped ? "any " : "", kl_index_key_text(p->table, x, col));
         if (is_skipped) {
             continue;
         }
@@ -71,7 +72,7 @@ static void bounds(
         comma = ", ";
     }
     for (size_t i = 0; i < a->n_bounds; i++, comma = ", ") {
-        kl_buf_printf(p->out, "%s%s%s", comma, p->table->cols[cols[n]].name, ops[a->bounds[i].op]);
+        kl_buf_printf(p->out, "%s%s%s", comma, kl_index_key_text(p->table, x, n), ops[a->bounds[i].op]);
         if (a->bounds[i].value) {
             expr(p, a->bounds[i].value);
         }
@@ -88,12 +89,11 @@ static void ranges(const struct kl_path_print *p, const struct kl_access_path *a
         return;
     }
     const struct kl_index *x = a->index_id ? kl_table_index(p->table, a->index_id) : NULL;
-    const uint16_t *cols = x ? x->cols : p->table->pk;
     kl_buf_printf(p->out, "%s%s%s%s", x ? "index " : "primary key", x ? x->name : "", a->backward ? " backward" : "",
         a->n_merged > 0 ? ", merged" : "");
-    bounds(p, a, cols, ": ");
+    bounds(p, a, x, ": ");
     for (size_t i = 0; i < a->n_arms; i++) {
-        bounds(p, &a->arms[i], cols, i > 0 ? "; and " : ": ");
+        bounds(p, &a->arms[i], x, i > 0 ? "; and " : ": ");
     }
 }
 

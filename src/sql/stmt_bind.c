@@ -8,6 +8,7 @@
 #include "sql/stmt.h"
 #include "sql/bind/search_path.h"
 #include "sql/plan/plan_cache.h"
+#include "sql/bind/table_expressions.h"
 
 #define MAX_PLAIN_KEY 4096
 /* Planning steps charged per byte of SQL text, which must be scanned even if the plan is cached. */
@@ -228,7 +229,13 @@ static enum kl_rc new_fingerprint_plan(
     in.text = text;
     in.types = types;
     in.declared = in.narrow = uses_postgres_rules(b->ctx);
-    return kl_sql__bind_query(b->ctx, &in, ret, b->err);
+    unsigned missed = kl_sql__missed_constants;
+    KL_TRY(kl_sql__bind_query(b->ctx, &in, ret, b->err));
+    if (missed != kl_sql__missed_constants && !b->ctx->live) {
+        kl_plan_unref(*ret);
+        return KL_E_DECLINED;
+    }
+    return KL_OK;
 }
 
 /* Binds the statement with the cached or a new plan for its fingerprint (its text with parameters in place of

@@ -1,6 +1,7 @@
 /* Generates the system tables that describe the catalog: namespaces, tables, schema versions, columns, indexes,
  * policies, storages and types. Listings such as SHOW TABLES read these tables too and are open to every role, so each
  * function omits whatever the session's role may not see. */
+#include "catalog/index.h"
 #include "catalog/privilege.h"
 #include "catalog/sequence.h"
 #include "sql/bind/routine.h"
@@ -240,14 +241,14 @@ static void column_row(struct kl__sys *r, const struct kl_table *t, const struct
 
 /* ---- indexes ---- */
 
-static void index_row(
-    struct kl__sys *r, const struct kl_table *t, const char *name, const uint16_t *cols, size_t n_cols) {
+static void index_row(struct kl__sys *r, const struct kl_table *t, const char *name, const struct kl_index *ix) {
+    const struct kl_index_declaration d = kl_index_declaration(t, ix);
     struct kl_buf b = {0};
     kl__sys_copy(r, KL_T_TEXT, kl_slice_str(name));
     kl__sys_copy(r, KL_T_TEXT, kl_slice_str(t->ns));
     kl__sys_copy(r, KL_T_TEXT, kl_slice_str(t->name));
-    for (size_t i = 0; i < n_cols; i++) {
-        kl_buf_printf(&b, "%s%s", i > 0 ? ", " : "", t->cols[cols[i]].name);
+    for (size_t i = 0; i < d.n_keys; i++) {
+        kl_buf_printf(&b, "%s%s", i > 0 ? ", " : "", d.parts[i].expr != NULL ? d.parts[i].expr : d.parts[i].name);
     }
     kl__sys_buf(r, KL_T_TEXT, &b);
     kl_buf_deinit(&b);
@@ -268,13 +269,13 @@ static void put_indexes(struct kl__sys *r) {
             continue;
         }
         if (t->n_pk > 0) {
-            index_row(r, t, t->pk_name, t->pk, t->n_pk);
+            index_row(r, t, t->pk_name, NULL);
             index_state(r, true, true, KL_INDEX_READY, t->created_us);
             kl__sys_text(r, kl_index_method_name(KL_INDEX_BTREE));
         }
         for (size_t k = 0; k < t->n_indexes; k++) {
             const struct kl_index *ix = &t->indexes[k];
-            index_row(r, t, ix->name, ix->cols, ix->n_cols);
+            index_row(r, t, ix->name, ix);
             index_state(r, ix->unique, false, ix->state, ix->created_us);
             kl__sys_text(r, kl_index_method_name(ix->method));
         }

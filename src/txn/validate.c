@@ -133,18 +133,17 @@ static enum kl_rc validate_primary_key(struct validation *l, const struct kl__tx
 }
 
 /* Returns KL_E_CONFLICT if the transaction has written the same unique index entry as another transaction's row. */
-static enum kl_rc validate_unique_values(struct validation *l, const struct kl__txn_partition *p,
-    const struct kl_row_view *view, struct kl_val *vals, struct kl_err *err) {
+static enum kl_rc validate_unique_values(
+    struct validation *l, const struct kl__txn_partition *p, const struct kl_row_view *view, struct kl_err *err) {
     for (size_t i = 0; i < p->table->n_indexes; i++) {
         const struct kl_index *ix = &p->table->indexes[i];
-        struct kl_key key;
-        bool sole;
+        const struct kl__indexer in = {p->table, &p->scope, &l->scratch, &l->tmp};
+        struct kl__index_entry entry;
         if (!ix->unique) {
             continue;
         }
-        KL_TRY(read_columns(l, p, view, ix->cols, ix->n_cols, vals));
-        KL_TRY(kl__index_key(ix, &p->scope, vals, 0, &l->tmp, &key, &sole, err));
-        if (sole && kl_batch_has(l->own, KL_CF_IDX, kl_key_view(&key))) {
+        KL_TRY(kl__index_entry_of(&in, ix, view, &entry, err));
+        if (entry.sole && kl_batch_has(l->own, KL_CF_IDX, kl_key_view(&entry.key))) {
             return KL_E_CONFLICT;
         }
     }
@@ -176,7 +175,7 @@ static enum kl_rc validate_row(
     }
     if (!view.head.tombstone) {
         KL_TRY(validate_primary_key(l, p, &view, vals, err));
-        KL_TRY(validate_unique_values(l, p, &view, vals, err));
+        KL_TRY(validate_unique_values(l, p, &view, err));
     }
     if (p->related) {
         KL_TRY(kl__txn_validate_related(l->ws, p, &view, &l->scratch, err));

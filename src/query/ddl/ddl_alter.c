@@ -11,6 +11,7 @@
 #include "storage/scan/tiers.h"
 #include "storage/scan/walk_rows.h"
 #include "storage/shard/watch.h"
+#include "sql/bind/table_expressions.h"
 
 #include <stdio.h>
 
@@ -490,7 +491,8 @@ static enum kl_rc check_expressions(struct kl__ddl *d, const struct kl_table *t,
             return rc;
         }
     }
-    return KL_OK;
+    const struct kl_table_expressions *bound;
+    return kl_sql_table_expressions(t, &bound, err);
 }
 
 enum kl_rc kl__ddl_check_expressions(struct kl__ddl *d, struct kl_slice ns, struct kl_slice table, struct kl_err *err) {

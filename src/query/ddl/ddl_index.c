@@ -6,6 +6,7 @@
  * them fail. The entries of an added or dropped primary key are also part of the transaction's changes. */
 #include "query/ddl/ddl_internal.h"
 #include "storage/index/vector.h"
+#include "catalog/index.h"
 
 #include <stdlib.h>
 
@@ -50,24 +51,23 @@ static enum kl_rc add_row(void *ctx, struct kl_slice bytes, int64_t seq, struct 
     struct entries *e = ctx;
     struct kl__writer *w = kl__writer_current();
     struct kl_row_view view;
-    struct kl_key key;
-    bool unique = true;
-    struct kl_val *vals = KL_ARENA_ARRAY(&w->scratch, struct kl_val, e->table->n_cols);
+    struct kl__index_entry entry = {.exists = true, .sole = true};
     enum kl_rc rc = kl_table_open_row(e->table, bytes, seq, &view);
-    if (rc != KL_OK || vals == NULL) {
-        return kl_fail(err, rc != KL_OK ? rc : KL_E_NOMEM, "a row of table %s cannot be read", e->table->qualified.ptr);
-    }
-    for (size_t i = 0; e->ix != NULL && i < e->ix->n_cols; i++) {
-        KL_TRY(kl_table_get(e->table, &view, e->ix->cols[i], &w->scratch, &vals[e->ix->cols[i]]));
+    if (rc != KL_OK) {
+        return kl_fail(err, rc, "a row of table %s cannot be read", e->table->qualified.ptr);
     }
     if (e->ix != NULL) {
-        KL_TRY(kl__index_key(e->ix, e->scope, vals, seq, &w->idx, &key, &unique, err));
+        const struct kl__indexer in = {e->table, e->scope, &w->scratch, &w->idx};
+        KL_TRY(kl__index_entry_of(&in, e->ix, &view, &entry, err));
     } else {
-        KL_TRY(primary_key(e, &view, &key, err));
+        KL_TRY(primary_key(e, &view, &entry.key, err));
     }
     kl_arena_reset(&w->scratch);
+    if (!entry.exists) {
+        return KL_OK;
+    }
     KL_GROW(e->all, e->cap, e->n + 1);
-    e->all[e->n++] = (struct entry){seq, kl_arena_dup(&e->arena, kl_key_view(&key)), unique};
+    e->all[e->n++] = (struct entry){seq, kl_arena_dup(&e->arena, kl_key_view(&entry.key)), entry.sole};
     if (e->all[e->n - 1].key.ptr == NULL) {
         kl_fail(err, KL_E_TOO_LARGE, "table \"%s\" has too many rows to build an index inside a transaction",
             e->table->qualified.ptr);
@@ -155,7 +155,9 @@ enum kl_rc kl__ddl_build_in_transaction(struct kl__ddl *d, uint32_t table, uint3
     struct kl_table *t = kl_cat_table_by_id(kl_catalog_draft(d->catalog), table);
     const struct kl_index *ix = kl_table_index(t, index);
     bool created = kl__workspace_created_table(d->ws, table);
-    if (ix->method != KL_INDEX_BTREE || (!created && !ix->unique)) {
+    /* An expression can fail for an existing row, which must fail the transaction. */
+    bool may_fail = ix->unique || (t->type == KL_TABLE_SHARED && kl_index_has_expressions(ix));
+    if (ix->method != KL_INDEX_BTREE || (!created && !may_fail)) {
         return ix->method == KL_INDEX_HNSW ? kl__vector_available(err) : KL_OK;
     }
     KL_TRY(put_entries((struct entries){.ddl = d, .table = t, .ix = ix}, err));

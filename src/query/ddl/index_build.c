@@ -202,25 +202,25 @@ static enum kl_rc add_row(void *ctx, struct kl_slice bytes, int64_t seq, struct 
     struct build *b = ctx;
     struct kl__walk *walk = &b->rows.walk;
     struct kl_row_view view;
-    struct kl_key row, key;
-    bool unique;
+    const struct kl__indexer in = {b->t, &walk->scope, &b->arena, &b->tmp};
+    struct kl__index_entry entry;
+    struct kl_key row;
     if (b->engine->stopping) {
         return fail_stopping(err);
     }
     kl_arena_reset(&b->arena);
-    struct kl_val *vals = KL_ARENA_ARRAY(&b->arena, struct kl_val, b->t->n_cols);
-    if (vals == NULL || kl_table_open_row(b->t, bytes, seq, &view) != KL_OK) {
+    if (kl_table_open_row(b->t, bytes, seq, &view) != KL_OK) {
         return kl_fail(err, KL_E_CORRUPT, "row %lld of table %s cannot be read", (long long)seq, b->t->qualified.ptr);
     }
-    for (size_t i = 0; i < b->ix->n_cols; i++) {
-        KL_TRY(kl_table_get(b->t, &view, b->ix->cols[i], &b->arena, &vals[b->ix->cols[i]]));
+    KL_TRY(kl__index_entry_of(&in, b->ix, &view, &entry, err));
+    if (!entry.exists) {
+        return KL_OK;
     }
-    KL_TRY(kl__index_key(b->ix, &walk->scope, vals, seq, &b->tmp, &key, &unique, err));
 
     kl_key_row(&row, &walk->scope, b->table, seq);
-    kl_buf_u8(&walk->items, (unique ? IS_UNIQUE : 0) | (seq <= b->rows.watermark ? IS_ARCHIVED : 0));
+    kl_buf_u8(&walk->items, (entry.sole ? IS_UNIQUE : 0) | (seq <= b->rows.watermark ? IS_ARCHIVED : 0));
     kl_buf_lstr(&walk->items, kl_key_view(&row));
-    kl_buf_lstr(&walk->items, kl_key_view(&key));
+    kl_buf_lstr(&walk->items, kl_key_view(&entry.key));
     walk->n_operations++;
     b->n_entries++;
     return KL_OK;
@@ -295,7 +295,7 @@ static enum kl_rc fill(struct build *b) {
         return kl__each_partition(b->engine, b->table, build_graph, b, &b->err);
     }
     KL_TRY(kl_fault_check("index.fill", &b->err));
-    if (b->ix->method != KL_INDEX_TEXT) {
+    if (b->ix->method == KL_INDEX_BTREE) {
         KL_TRY(build_entries(b));
     }
     return b->n_entries >= FILE_ENTRIES ? kl_store_flush(b->engine->options.store, KL_CF_IDX, &b->err) : KL_OK;

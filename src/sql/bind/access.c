@@ -169,7 +169,8 @@ static void fill_box(
     take_columns(c, key, arm, NULL, b);
     if (key->unique && key->index_id && p->n_eq == key->n && p->null_eqs == 0) {
         p->score = SCORE_UNIQUE;
-    } else if (b->points > 0) {
+    } else if (b->points > 0 || key->is_partial) {
+        b->points += key->is_partial ? SCORE_WEAK : 0;
         p->score = (b->has_equality ? SCORE_PREFIX : SCORE_FIRST) + b->points + (key->index_id ? 0 : SCORE_KEY);
     }
     const struct kl_cond *when = arm ? kl_conds__find(arm, KL_COL_NONE, KL_COND_WHEN) : NULL;
@@ -270,7 +271,7 @@ static void add_candidate(
     } else if (arms) {
         x.score = KL_MIN(x.score, SCORE_UNIQUE - SCORE_EQ) - 1;
     }
-    if (key && c->in->n_order > 0) {
+    if (key && !key->is_unordered && c->in->n_order > 0) {
         kl_chooser__order(c, key, x.n_fixed, &x.order);
     }
     all->list[all->n++] = x;
@@ -289,9 +290,20 @@ static enum kl_rc find_candidates(struct kl_chooser *c, struct candidates *all) 
         all->keys[all->n_keys++] = (struct kl_key_cols){.cols = t->pk, .n = t->n_pk, .unique = true};
     }
     for (const struct kl_index *x = t->indexes; x != NULL && x < t->indexes + t->n_indexes; x++) {
-        if (x->state == KL_INDEX_READY && x->method == KL_INDEX_BTREE) {
-            all->keys[all->n_keys++] = (struct kl_key_cols){x->cols, x->n_cols, x->id, x->unique};
+        const struct kl_bound_index *bound = c->indexed ? &c->indexed->indexes[x - t->indexes] : NULL;
+        bool is_partial = bound && bound->predicate;
+        if (x->state != KL_INDEX_READY || x->method != KL_INDEX_BTREE ||
+            (is_partial && !kl_sql__implies(&c->matcher, c->in->filter, bound->predicate))) {
+            continue;
         }
+        /* An ordered scan may switch to sorting the rows by their columns (storage/scan/scan_sorted.c). That requires
+         * plain columns, and a residual filter that excludes the rows outside a partial index. */
+        all->keys[all->n_keys++] = (struct kl_key_cols){.cols = bound ? bound->cols : x->cols,
+            .n = x->n_cols,
+            .index_id = x->id,
+            .unique = x->unique,
+            .is_partial = is_partial,
+            .is_unordered = kl_index_has_expressions(x) || (is_partial && c->in->first > 0)};
     }
     for (size_t i = 0; all->n_keys > 0 && i <= c->n_ors; i++) {
         const struct kl_arms *arms = i > 0 ? &c->ors[i - 1] : NULL;
@@ -663,6 +675,7 @@ static enum kl_rc choose_access(struct kl_chooser *c, struct kl_access_path *p) 
     size_t n_ranges;
     bool stored = in->table->type != KL_TABLE_STREAM;
     KL_TRY(choose_path(c, p));
+    kl_sql__missed_constants += p->score < SCORE_UNIQUE && kl_chooser__misses_constants(c);
     if (in->filter && stored && p->score < SCORE_PREFIX) {
         KL_TRY(kl_sql__find_search(in, &search, c->err));
     }

@@ -9,6 +9,7 @@
 #define KL_SQL_BIND_ACCESS_H
 
 #include "sql/bind/binder.h"
+#include "sql/bind/table_expressions.h"
 
 #define KL_CONDS_MAX 64 /* maximum number of conditions in one conjunction; each has one bit in a uint64_t */
 #define KL_ORS_MAX 6
@@ -24,7 +25,7 @@ enum {
 
 /* A comparison of one column with values that are known before the table is read. */
 struct kl_cond {
-    int col; /* column index in the table, or KL_COL_SEQ */
+    int col; /* column index in the table, KL_COL_SEQ, or the number of an expression (struct kl_bound_index) */
     unsigned op;
     const struct kl_expr **values;
     size_t n;
@@ -61,6 +62,8 @@ struct kl_chooser {
     const struct kl_arms *all_ors;
     /* true while a policy filter is being decomposed; its expressions refer to columns by their index in the table */
     bool in_policy_filter;
+    const struct kl_table_expressions *indexed; /* NULL if the table has no partial or expression index */
+    struct kl_index_matcher matcher;
 };
 
 /* ---- access_conds.c ---- */
@@ -77,6 +80,8 @@ bool kl_chooser__is_known(const struct kl_chooser *c, const struct kl_expr *e);
 /* Looks for two equalities on the same column, such as `a = $1 AND a = $2`, which result from combining filters. Such a
  * filter matches no rows unless $1 = $2, so *ret is set to that test. *ret is unchanged if there is no such pair. */
 enum kl_rc kl_chooser__consistency_test(const struct kl_chooser *c, const struct kl_expr **ret);
+/* Returns true if another partial or expression index might apply if the filter's parameters were constants. */
+bool kl_chooser__misses_constants(const struct kl_chooser *c);
 /* Returns the first condition with the given column and operator that an access path may use, or NULL. */
 const struct kl_cond *kl_conds__find(const struct kl_conds *conds, int col, unsigned op);
 
@@ -86,7 +91,8 @@ struct kl_key_cols {
     const uint16_t *cols;
     size_t n;
     uint32_t index_id; /* ID of the index, or 0 for the primary key */
-    bool unique;
+    bool unique, is_partial;
+    bool is_unordered; /* the index must not be used for ORDER BY */
 };
 /* Determines how much of ORDER BY the key or index provides, and sets the ordering fields of *p. n_fixed is the number
  * of leading columns that have a single value within each index range that the path scans. */

@@ -30,27 +30,8 @@ static bool comparable(struct kl_type column, struct kl_type value) {
     return column.id == value.id && kl_type_ops(column.id)->is_key;
 }
 
-static int int_width(uint8_t id) {
-    switch (id) {
-    case KL_T_SMALLINT:
-        return 2;
-    case KL_T_INT:
-        return 4;
-    case KL_T_BIGINT:
-        return 8;
-    default:
-        return 0;
-    }
-}
-
-/* Returns true if the cast cannot fail and preserves every value. */
-static bool is_widening(struct kl_type from, struct kl_type to) {
-    return (int_width(from.id) > 0 && int_width(to.id) >= int_width(from.id)) ||
-           (from.id == KL_T_TEXT && to.id == KL_T_TEXT && to.precision == 0);
-}
-
 int kl_chooser__column(const struct kl_chooser *c, const struct kl_expr *e) {
-    while (e->kind == KL_EXPR_KIND_CAST && is_widening(e->args[0]->type, e->type)) {
+    while (e->kind == KL_EXPR_KIND_CAST && kl_sql__is_widening(e->args[0]->type, e->type)) {
         e = e->args[0];
     }
     if (e->kind != KL_EXPR_KIND_SLOT) {
@@ -78,7 +59,21 @@ bool kl_chooser__is_known(const struct kl_chooser *c, const struct kl_expr *e) {
     return known;
 }
 
+/* Returns the column that e reads, or the number of the index expression that equals e, or KL_COL_NONE. */
+static int key_part(const struct kl_chooser *c, const struct kl_expr *e) {
+    int col = kl_chooser__column(c, e);
+    for (size_t i = 0; col == KL_COL_NONE && c->indexed && !c->in_policy_filter && i < c->indexed->n_keys; i++) {
+        if (kl_sql__matches_indexed(&c->matcher, e, c->indexed->keys[i])) {
+            col = (int)(c->in->table->n_cols + i);
+        }
+    }
+    return col;
+}
+
 static struct kl_type col_type(const struct kl_chooser *c, int col) {
+    if (col >= (int)c->in->table->n_cols) {
+        return c->indexed->keys[(size_t)col - c->in->table->n_cols]->type;
+    }
     return col >= 0 ? c->in->table->cols[col].type : KL_TYPE(BIGINT);
 }
 
@@ -89,7 +84,7 @@ static bool is_rounded(const struct kl_chooser *c, int col, const struct kl_expr
 /* Returns the column that e reads, provided that `value` is known before the scan and compares with the column in index
  * order. Otherwise returns KL_COL_NONE. */
 static int column_of(const struct kl_chooser *c, const struct kl_expr *e, const struct kl_expr *value) {
-    int col = kl_chooser__is_known(c, value) ? kl_chooser__column(c, e) : KL_COL_NONE;
+    int col = kl_chooser__is_known(c, value) ? key_part(c, e) : KL_COL_NONE;
     bool fits = col != KL_COL_NONE && comparable(col_type(c, col), value->type);
     return fits && !(col == KL_COL_SEQ && is_rounded(c, col, value)) ? col : KL_COL_NONE;
 }
@@ -181,7 +176,7 @@ static enum kl_rc add_flag(struct kl_chooser *c, struct kl_conds *to, const stru
 }
 
 static enum kl_rc add_test(struct kl_chooser *c, struct kl_conds *to, const struct kl_expr *e, bool negate) {
-    int col = kl_chooser__column(c, e->args[0]);
+    int col = key_part(c, e->args[0]);
     if (col != KL_COL_NONE && (e->op == KL_EXPR_IS_NULL || e->op == KL_EXPR_IS_NOT_NULL)) {
         unsigned op = (e->op == KL_EXPR_IS_NULL) != negate ? KL_COND_IS_NULL : KL_COND_NOT_NULL;
         return add_with_value(c, to, (struct kl_cond){.col = col, .op = op, .is_weak = true}, e);
@@ -490,6 +485,12 @@ enum kl_rc kl_chooser__init(struct kl_chooser *c, const struct kl_access_input *
     *c = (struct kl_chooser){.in = in, .err = err};
     kl_arena_init(&c->arena, ARENA_BYTES);
     KL_TRY(new_conds(c, KL_CONDS_MAX, &c->top));
+    c->matcher = (struct kl_index_matcher){.slots = in->slots, .first = in->first, .n_slots = in->n_slots};
+    for (size_t i = 0; !c->indexed && i < in->table->n_indexes; i++) {
+        if (kl_index_is_computed(&in->table->indexes[i])) {
+            KL_TRY(kl_sql_table_expressions(in->table, &c->indexed, err));
+        }
+    }
     if (in->filter) {
         KL_TRY(collect(c, in->filter));
     }
@@ -524,6 +525,34 @@ enum kl_rc kl_chooser__consistency_test(const struct kl_chooser *c, const struct
         }
     }
     return KL_OK;
+}
+
+/* Returns true if a part of e equals an index expression only if its parameters have the right values. */
+static bool may_match(const struct kl_chooser *c, const struct kl_index_matcher *trusting, const struct kl_expr *e) {
+    bool may = false;
+    for (size_t i = 0; !may && e->n_args > 0 && i < c->indexed->n_keys; i++) {
+        may = e->flags & KL_EXPR_STATEMENT && kl_sql__matches_indexed(trusting, e, c->indexed->keys[i]);
+    }
+    for (uint32_t i = 0; !may && i < e->n_args; i++) {
+        may = may_match(c, trusting, e->args[i]);
+    }
+    return may;
+}
+
+bool kl_chooser__misses_constants(const struct kl_chooser *c) {
+    const struct kl_expr *filter = c->in->filter;
+    struct kl_index_matcher trusting = c->matcher;
+    trusting.trusts_params = true;
+    if (!c->indexed || !filter) {
+        return false;
+    }
+    for (size_t i = 0; i < c->in->table->n_indexes; i++) {
+        const struct kl_expr *p = c->indexed->indexes[i].predicate;
+        if (p && kl_sql__implies(&trusting, filter, p) && !kl_sql__implies(&c->matcher, filter, p)) {
+            return true;
+        }
+    }
+    return may_match(c, &trusting, filter);
 }
 
 void kl_chooser__deinit(struct kl_chooser *c) { kl_arena_deinit(&c->arena); }

@@ -1,6 +1,7 @@
 /* Derives predicate ranges, which are a filter's restrictions on each column and are independent of the access path.
  * Scans use them to skip files, and live queries use them to find the subscriptions that a change may affect. */
 #include "sql/bind/access.h"
+#include "catalog/index.h"
 
 static const struct kl_cond *find_cond(const struct kl_chooser *c, int col, unsigned op) {
     for (const struct kl_cond *x = c->top.list; x < c->top.list + c->top.n; x++) {
@@ -45,7 +46,7 @@ enum kl_rc kl_chooser__ranges(const struct kl_chooser *c, struct kl_predicate_ra
         return kl_sql__no_memory(c->err);
     }
     for (const struct kl_cond *x = c->top.list; x < c->top.list + c->top.n; x++) {
-        bool is_new = x->col >= 0 && !x->only_path;
+        bool is_new = x->col >= 0 && (size_t)x->col < c->in->table->n_cols && !x->only_path;
         for (size_t i = 0; is_new && i < n; i++) {
             is_new = list[i].col != x->col;
         }
@@ -73,7 +74,7 @@ static bool is_unique(const struct kl_table *t, int col) {
     bool unique = t->n_pk == 1 && t->pk[0] == col;
     for (size_t i = 0; i < t->n_indexes; i++) {
         const struct kl_index *x = &t->indexes[i];
-        unique |= x->unique && x->n_cols == 1 && x->cols[0] == col;
+        unique |= x->unique && !kl_index_is_partial(x) && x->n_cols == 1 && x->cols[0] == col;
     }
     return unique;
 }

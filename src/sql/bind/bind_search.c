@@ -47,7 +47,7 @@ enum kl_rc kl_sql__search_call(const PgQuery__FuncCall *f, const PgQuery__Node *
 const char *kl_sql__search_language(const struct kl_table *t, int col) {
     for (size_t i = 0; t && i < t->n_indexes; i++) {
         const struct kl_index *x = &t->indexes[i];
-        for (size_t c = 0; x->method == KL_INDEX_TEXT && c < x->n_cols; c++) {
+        for (size_t c = 0; x->method == KL_INDEX_TEXT && x->declared == NULL && c < x->n_cols; c++) {
             if (x->cols[c] == col) {
                 return strcmp(x->options, "english") == 0 ? NULL : x->options;
             }

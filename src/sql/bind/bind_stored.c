@@ -3,6 +3,7 @@
  * decide whether they are valid. */
 #include "sql/bind/binder.h"
 #include "sql/bind/routine_compiler.h"
+#include "sql/bind/table_expressions.h"
 
 /* Returns the expression if the tree is exactly `SELECT (expression)`, and otherwise NULL. This prevents the stored
  * text from escaping the parentheses. */
@@ -17,33 +18,41 @@ static const PgQuery__Node *only_output(const PgQuery__ParseResult *tree) {
     return out && !(out->name && out->name[0]) && out->n_indirection == 0 ? out->val : NULL;
 }
 
-/* Binds a parsed CHECK condition over a row whose value i is the table's column i. Aggregates, system columns and
- * volatile functions are rejected. *ret_uses receives the enum kl_plan_uses flags. */
-static enum kl_rc bind_tree(const struct kl_table *t, const PgQuery__Node *n, struct kl_arena *arena,
-    struct kl_expr **ret, uint16_t *ret_uses, struct kl_err *err) {
-    struct kl_binder b = {.table = (struct kl_table *)t, .eb = {.arena = arena}};
+static const char *const use_names[] = {[KL_STORED_CHECK] = "check constraint",
+    [KL_STORED_PREDICATE] = "index predicate",
+    [KL_STORED_KEY] = "index expression"};
+
+/* Binds a parsed expression over a row whose value i is column i of b->table. Aggregates and system columns are
+ * rejected, and so are volatile functions in a CHECK condition. */
+static enum kl_rc bind_tree(
+    struct kl_binder *b, const PgQuery__Node *n, enum kl_stored_use use, struct kl_expr **ret, struct kl_err *err) {
+    const struct kl_table *t = b->table;
     if (!n) {
-        return kl_fail(err, KL_E_INVALID_SQL, "a check constraint must be a single condition");
+        return kl_fail(err, KL_E_INVALID_SQL, "the %s must be a single %s", use_names[use],
+            use <= KL_STORED_PREDICATE ? "condition" : "value");
     }
     if (kl_sql__has_aggregate(n)) {
-        return kl_fail_state(
-            err, KL_E_INVALID_SQL, KL_STATE_GROUPING_ERROR, "aggregate functions are not allowed in check constraints");
+        return kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_GROUPING_ERROR,
+            "aggregate functions are not allowed in %ss", use_names[use]);
     }
-    KL_TRY(kl_sql__scope_slots(&b, false, err));
+    KL_TRY(kl_sql__scope_slots(b, false, err));
     for (size_t i = 0; i < t->n_cols; i++) {
-        b.slots[i] = (int16_t)i;
-        b.slot_of[i] = (uint16_t)(i + 1);
+        b->slots[i] = (int16_t)i;
+        b->slot_of[i] = (uint16_t)(i + 1);
     }
-    b.n_slots = t->n_cols;
-    KL_TRY(kl_sql__bind_condition(&b, n, "CHECK", ret, err));
-    if (b.n_slots > t->n_cols) {
-        return kl_fail(err, KL_E_INVALID_SQL, "system column \"%s\" reference in check constraint is invalid",
-            b.slots[t->n_cols] == KL_COL_SEQ ? "_seq" : "_deleted");
+    b->n_slots = t->n_cols;
+    if (use <= KL_STORED_PREDICATE) {
+        KL_TRY(kl_sql__bind_condition(b, n, use == KL_STORED_CHECK ? "CHECK" : "WHERE", ret, err));
+    } else {
+        KL_TRY(kl_sql__bind_expr(b, n, ret, err));
     }
-    if (kl_expr_volatile(*ret)) {
+    if (b->n_slots > t->n_cols) {
+        return kl_fail(err, KL_E_INVALID_SQL, "system column \"%s\" reference in %s is invalid",
+            b->slots[t->n_cols] == KL_COL_SEQ ? "_seq" : "_deleted", use_names[use]);
+    }
+    if (use == KL_STORED_CHECK && kl_expr_volatile(*ret)) {
         return kl_fail(err, KL_E_UNSUPPORTED, "volatile functions are not allowed in check constraints");
     }
-    *ret_uses = b.uses;
     return KL_OK;
 }
 
@@ -65,28 +74,28 @@ enum kl_rc kl_sql__parse_stored(struct kl_slice expr, struct kl_arena *arena, Pg
     return KL_OK;
 }
 
-static enum kl_rc bind_text(const struct kl_table *t, struct kl_slice expr, struct kl_arena *arena,
-    struct kl_expr **ret, uint16_t *ret_uses, struct kl_err *err) {
+static enum kl_rc bind_text(
+    struct kl_binder *b, struct kl_slice expr, enum kl_stored_use use, struct kl_expr **ret, struct kl_err *err) {
     PgQuery__ParseResult *tree;
     const PgQuery__Node *n;
-    KL_TRY(kl_sql__parse_stored(expr, arena, &tree, &n, err));
-    enum kl_rc rc = bind_tree(t, n, arena, ret, ret_uses, err);
+    KL_TRY(kl_sql__parse_stored(expr, b->eb.arena, &tree, &n, err));
+    enum kl_rc rc = bind_tree(b, n, use, ret, err);
     pg_query__parse_result__free_unpacked(tree, NULL);
     return rc;
 }
 
 enum kl_rc kl_sql_bind_check(
     const struct kl_table *t, struct kl_slice expr, struct kl_arena *arena, struct kl_expr **ret, struct kl_err *err) {
-    uint16_t uses;
-    return bind_text(t, expr, arena, ret, &uses, err);
+    struct kl_binder b = {.table = (struct kl_table *)t, .eb = {.arena = arena}};
+    return bind_text(&b, expr, KL_STORED_CHECK, ret, err);
 }
 
 enum kl_rc kl_sql__check_filter(
     const struct kl_table *t, struct kl_slice expr, struct kl_arena *arena, struct kl_err *err) {
     struct kl_expr *e;
-    uint16_t uses;
-    KL_TRY(bind_text(t, expr, arena, &e, &uses, err));
-    if (uses & KL_USES_SESSION) {
+    struct kl_binder b = {.table = (struct kl_table *)t, .eb = {.arena = arena}};
+    KL_TRY(bind_text(&b, expr, KL_STORED_CHECK, &e, err));
+    if (b.uses & KL_USES_SESSION) {
         return kl_fail(
             err, KL_E_UNSUPPORTED, "the condition of a topic source cannot use session functions such as CURRENT_USER");
     }
@@ -109,6 +118,46 @@ enum kl_rc kl_sql__bind_checks(struct kl_binder *b, struct kl_plan_write *write,
         write->checks[i] = e;
     }
     write->n_checks = t->n_checks;
+    return KL_OK;
+}
+
+/* ---- immutable expressions ---- */
+/* Returns true if casting the string to a date or time reads the clock. */
+static bool is_clock_word(struct kl_slice s) {
+    s = kl_slice_trim(s);
+    return kl_slice_ieq_str(s, "now") || kl_slice_ieq_str(s, "today") || kl_slice_ieq_str(s, "tomorrow") ||
+           kl_slice_ieq_str(s, "yesterday");
+}
+
+/* Returns true if e casts a string to a date or time. Also counts the string constants such as 'now' in *words. */
+static bool parses_time(const struct kl_expr *e, int *words) {
+    bool does = e->kind == KL_EXPR_KIND_CAST && kl_type_is_temporal(e->type.id) &&
+                (e->args[0]->type.id == KL_T_TEXT || e->args[0]->type.id == KL_T_JSON);
+    *words +=
+        kl_expr__is_const(e) && !e->value.null && e->value.type == KL_T_TEXT && is_clock_word(kl_val_slice(&e->value));
+    for (uint32_t i = 0; i < e->n_args; i++) {
+        does |= parses_time(e->args[i], words);
+    }
+    return does;
+}
+
+enum kl_rc kl_sql_bind_immutable(const struct kl_table *t, const char *sql, enum kl_stored_use use,
+    struct kl_arena *arena, struct kl_expr **ret, struct kl_err *err) {
+    struct kl_binder b = {.table = (struct kl_table *)t, .eb = {.arena = arena}, .narrow = true};
+    struct kl_lexer s;
+    struct kl_tok tok;
+    int words = 0;
+    KL_TRY(bind_text(&b, kl_slice_str(sql), use, ret, err));
+    bool is_mutable = parses_time(*ret, &words) || (*ret)->flags & (KL_EXPR_VOLATILE | KL_EXPR_STATEMENT);
+    /* A literal such as 'now' that is no longer a string has been replaced by the current time. */
+    kl_sql__scan_init(&s, kl_slice_str(sql));
+    for (kl_sql__scan(&s, &tok); tok.kind != KL_TOK_END && tok.kind != KL_TOK_BAD; kl_sql__scan(&s, &tok)) {
+        words -= tok.kind == KL_TOK_STRING && is_clock_word(kl_sql__tok_body(&tok));
+    }
+    if (is_mutable || words < 0) {
+        return kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_INVALID_OBJECT_DEFINITION,
+            "functions in %s must be marked IMMUTABLE", use_names[use]);
+    }
     return KL_OK;
 }
 

@@ -6,6 +6,7 @@
  * among those at run time by counting rows. */
 #include "sql/bind/query.h"
 #include "sql/func/in_array.h"
+#include "catalog/index.h"
 
 #define FACTS_MAX 64
 
@@ -88,7 +89,7 @@ struct entries {
 static struct entries nth_entries(const struct kl_table *t, size_t i) {
     const struct kl_index *x = i > 0 ? &t->indexes[i - 1] : NULL;
     if (!kl_table_is_stored(t) || t->per_user != NULL ||
-        (x != NULL && (x->state != KL_INDEX_READY || x->method != KL_INDEX_BTREE))) {
+        (x != NULL && (x->state != KL_INDEX_READY || x->method != KL_INDEX_BTREE || kl_index_is_computed(x)))) {
         return (struct entries){0};
     }
     return x != NULL ? (struct entries){x->cols, x->n_cols, x->unique} : (struct entries){t->pk, t->n_pk, true};

@@ -67,6 +67,52 @@ enum kl_rc kl_sql__take_expression(struct kl_parser *p, struct kl_slice *ret) {
     return depth == 0 && ret->len > 0 ? KL_OK : kl_sql__syntax_error(p);
 }
 
+/* Consumes `table.` or `namespace.table.` if it is next. */
+static void skip_qualifier(struct kl_parser *p, struct kl_slice table) {
+    struct kl_parser ahead = *p;
+    for (int i = 0; i < 2 && (ahead.tok.kind == KL_TOK_WORD || ahead.tok.kind == KL_TOK_IDENT); i++) {
+        struct kl_slice name = ahead.tok.kind == KL_TOK_IDENT ? kl_sql__tok_body(&ahead.tok) : ahead.tok.text;
+        kl_sql__advance(&ahead);
+        if (!kl_sql__take_punct(&ahead, '.')) {
+            return;
+        }
+        if (kl_slice_ieq(name, table)) {
+            *p = ahead;
+        }
+    }
+}
+
+enum kl_rc kl_sql__stored_expression(
+    struct kl_parser *p, struct kl_slice table, struct kl_slice sql, const char **ret) {
+    const size_t max_bytes = 8192;
+    struct kl_parser in;
+    if (sql.len > max_bytes) {
+        return kl_fail(p->err, KL_E_TOO_LARGE, "a stored expression can have at most %zu bytes", max_bytes);
+    }
+    struct kl_slice inner = sql;
+    do {
+        sql = inner;
+        kl_sql__parser_init(&in, p->ctx, sql, NULL);
+    } while (in.tok.punct == '(' && kl_sql__take_parens(&in, &inner) == KL_OK && in.tok.kind == KL_TOK_END);
+
+    char *text = kl_arena_alloc(p->arena, sql.len + 1), *out = text;
+    const char *end = sql.ptr;
+    if (!text) {
+        return no_memory(p);
+    }
+    for (kl_sql__parser_init(&in, p->ctx, sql, NULL); in.tok.kind != KL_TOK_END; kl_sql__advance(&in)) {
+        if (in.tok.text.ptr > end) {
+            *out++ = ' ';
+        }
+        skip_qualifier(&in, table);
+        out = mempcpy(out, in.tok.text.ptr, in.tok.text.len);
+        end = in.tok.text.ptr + in.tok.text.len;
+    }
+    KL_TRY(kl_sql__plain_text(kl_slice(text, (size_t)(out - text)), p->arena, &text, p->err));
+    *ret = text;
+    return KL_OK;
+}
+
 /* ---- queries ---- */
 /* Consumes and returns the text from the current token to the end of the statement, excluding any semicolon. Stores its
  * last three tokens in `last`. */

@@ -1,4 +1,4 @@
-/* Parses vector index definitions. These are the part of CREATE INDEX after USING HNSW,
+/* Parses vector index definitions. These are the options in CREATE INDEX,
  *
  *   CREATE INDEX ON notes USING HNSW (embedding [vector_cosine_ops]) [WITH (m = 16, ef_construction = 128)]
  *
@@ -19,8 +19,11 @@ static const struct {
 
 static const struct kl_hnsw default_hnsw = {.metric = KL_METRIC_COSINE, .m = 16, .ef = 128};
 
-static enum kl_rc set_options(struct kl_parser *p, struct kl_index_def *def, struct kl_hnsw h) {
+enum kl_rc kl_sql__set_hnsw(struct kl_parser *p, struct kl_index_def *def, struct kl_hnsw h) {
     char text[64];
+    h.metric = h.metric != 0 ? h.metric : default_hnsw.metric;
+    h.m = h.m != 0 ? h.m : default_hnsw.m;
+    h.ef = h.ef != 0 ? h.ef : default_hnsw.ef;
     kl_hnsw_options(h, text);
     def->method = KL_INDEX_HNSW;
     def->options = kl_arena_dup(p->arena, kl_slice_str(text));
@@ -35,44 +38,14 @@ static enum kl_rc take_number(struct kl_parser *p, const char *label, int64_t mi
     return KL_OK;
 }
 
-/* Consumes the optional WITH (m = .., ef_construction = ..) clause into *h. */
-static enum kl_rc take_options(struct kl_parser *p, struct kl_hnsw *h) {
-    if (!kl_sql__take(p, "with")) {
-        return KL_OK;
+enum kl_rc kl_sql__take_hnsw_option(struct kl_parser *p, struct kl_hnsw *h) {
+    if (kl_sql__take(p, "m")) {
+        return take_number(p, "m", 2, KL_HNSW_M_MAX, &h->m);
     }
-    KL_TRY(kl_sql__need_punct(p, '('));
-    do {
-        if (kl_sql__take(p, "m")) {
-            KL_TRY(take_number(p, "m", 2, KL_HNSW_M_MAX, &h->m));
-        } else if (kl_sql__take(p, "ef_construction")) {
-            KL_TRY(take_number(p, "ef_construction", 4, KL_HNSW_EF_MAX, &h->ef));
-        } else {
-            return kl_sql__unsupported_here(p, "an option of a vector index other than m and ef_construction", NULL);
-        }
-    } while (kl_sql__take_punct(p, ','));
-    return kl_sql__need_punct(p, ')');
-}
-
-enum kl_rc kl_sql__take_hnsw(struct kl_parser *p, struct kl_key_columns *key, struct kl_index_def *def) {
-    struct kl_hnsw h = default_hnsw;
-    if (def->unique) {
-        return kl_sql__unsupported_here(p, "a UNIQUE vector index", NULL);
+    if (kl_sql__take(p, "ef_construction")) {
+        return take_number(p, "ef_construction", 4, KL_HNSW_EF_MAX, &h->ef);
     }
-    KL_TRY(kl_sql__need_punct(p, '('));
-    key->n = 1;
-    key->positions[0] = kl_sql__here(p);
-    KL_TRY(kl_sql__take_name(p, &key->names[0]));
-    for (size_t i = KL_METRIC_COSINE; i < KL_LEN(metrics); i++) {
-        h.metric = kl_sql__take(p, metrics[i].ops) ? (enum kl_metric)i : h.metric;
-    }
-    if (p->tok.punct != ')') {
-        return kl_sql__unsupported_here(p,
-            p->tok.punct == ',' ? "a vector index on several columns" : "this operator class",
-            "Use USING hnsw (column), with vector_cosine_ops for <=>, vector_l2_ops for <-> or vector_ip_ops for <#>.");
-    }
-    KL_TRY(kl_sql__need_punct(p, ')'));
-    KL_TRY(take_options(p, &h));
-    return set_options(p, def, h);
+    return kl_sql__unsupported_here(p, "an option of a vector index other than m and ef_construction", NULL);
 }
 
 void kl_sql__print_hnsw(const struct kl_index *x, struct kl_slice column, struct kl_buf *out) {
@@ -122,7 +95,7 @@ enum kl_rc kl_sql__create_vector_index(struct kl_parser *p, struct kl_table *t) 
             return kl_sql__unsupported_here(p, "this metric", "Specify USING COSINE, L2 or DOT.");
         }
     }
-    KL_TRY(set_options(p, &def, h));
+    KL_TRY(kl_sql__set_hnsw(p, &def, h));
     KL_TRY(kl_sql__plan_index(p, t, &key, def));
     return set_result_message(p, kl_arena_printf(p->arena, "Vector index enabled on %s.%.*s (%s)", t->qualified.ptr,
                                      KL_FMT(key.names[0]), metrics[h.metric].label));

@@ -384,6 +384,8 @@ enum kl_rc kl_sql__may_index(struct kl_parser *p, struct kl_slice column, struct
  * plan. */
 enum kl_rc kl_sql__add_unique(struct kl_parser *p, struct kl_table *t, struct kl_slice name);
 
+/* Parses what follows the table's name in CREATE INDEX, and plans the statement (ddl_index_clauses.c). */
+enum kl_rc kl_sql__take_index_clauses(struct kl_parser *p, struct kl_table *t, struct kl_index_def def);
 /* Checks the key columns against t, and turns the plan into a CREATE_INDEX plan for `def` on those columns. */
 enum kl_rc kl_sql__plan_index(
     struct kl_parser *p, struct kl_table *t, const struct kl_key_columns *key, struct kl_index_def def);
@@ -410,8 +412,10 @@ enum kl_rc kl_sql__take_validate(struct kl_parser *p, struct kl_table *t, struct
 enum kl_rc kl_sql__parse_set_constraints(struct kl_parser *p);
 
 /* ---- Vector indexes (ddl_vector_index.c) ---- */
-/* Parses the column, operator class and options that follow USING HNSW. */
-enum kl_rc kl_sql__take_hnsw(struct kl_parser *p, struct kl_key_columns *key, struct kl_index_def *def);
+/* Consumes an option in the WITH clause of an hnsw index into *h. */
+enum kl_rc kl_sql__take_hnsw_option(struct kl_parser *p, struct kl_hnsw *h);
+/* Makes *def a vector index. The fields of `h` that are 0 get their defaults. */
+enum kl_rc kl_sql__set_hnsw(struct kl_parser *p, struct kl_index_def *def, struct kl_hnsw h);
 /* Appends the USING hnsw clause of the index to `out`. `column` must already be quoted if necessary. */
 void kl_sql__print_hnsw(const struct kl_index *x, struct kl_slice column, struct kl_buf *out);
 /* Parses what follows CREATE in ALTER TABLE .. CREATE [VECTOR] INDEX column, and turns the plan into a CREATE_INDEX
@@ -466,6 +470,9 @@ enum kl_rc kl_sql__expand_stars(struct kl_parser *p, struct kl_slice *text);
 /* Consumes the parenthesized condition after CHECK and checks its syntax. *ret is the condition, converted for
  * PostgreSQL's parser and allocated in p->arena. */
 enum kl_rc kl_sql__take_check(struct kl_parser *p, struct kl_slice *ret);
+/* Converts a part of the statement to the stored form of an expression over the table named `table`: removes comments,
+ * enclosing parentheses and the table's name before columns. *ret is allocated in p->arena. */
+enum kl_rc kl_sql__stored_expression(struct kl_parser *p, struct kl_slice table, struct kl_slice sql, const char **ret);
 /* Validates a CHECK condition by binding it against t. An error without a position is given `position`. */
 enum kl_rc kl_sql__validate_check(struct kl_parser *p, const struct kl_table *t, struct kl_slice cond, int position);
 /* Validates all CHECK conditions of a table definition by binding them against its columns. */

@@ -2,6 +2,7 @@
  * necessary, and default settings are omitted. */
 #include "sql/command/parse.h"
 #include "catalog/privilege.h"
+#include "catalog/index.h"
 
 static void put_name(struct kl_buf *out, const char *name) { kl_name_print(name, out); }
 
@@ -159,6 +160,10 @@ static void put_indexes(struct kl_buf *out, const struct kl_table *t) {
             put_name(out, x->name);
             kl_buf_puts(out, " ON ");
             put_table(out, t);
+            if (x->declared) {
+                kl_index_print(x->declared, true, kl_name_print, out);
+                continue;
+            }
             if (x->method == KL_INDEX_HNSW) {
                 struct kl_buf column = {0};
                 put_name(&column, t->cols[x->cols[0]].name);

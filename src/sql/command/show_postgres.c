@@ -8,6 +8,7 @@
 #include "catalog/sequence.h"
 #include "types/pg_type.h"
 #include "catalog/privilege.h"
+#include "catalog/index.h"
 
 /* name of the added owner column; it cannot collide, because the name is reserved */
 #define OWNER "_user"
@@ -204,6 +205,24 @@ static void put_setval(struct kl_buf *out, const struct kl_table *t, const struc
     kl_buf_deinit(&name);
 }
 
+static void put_quoted(const char *name, struct kl_buf *out) { put_name(out, name); }
+
+/* Prints the clauses of a declared index. The key of a B-tree starts with the owner of the row, if rows have one. */
+static void put_declaration(struct kl_buf *out, const struct kl_table *t, struct kl_index_declaration d) {
+    if (has_owners(t) && d.method == KL_USING_BTREE) {
+        d.n_parts = KL_MIN(d.n_parts + 1, (size_t)KL_INDEX_PARTS_MAX);
+        d.n_keys++;
+        memmove(d.parts + 1, d.parts, (d.n_parts - 1) * sizeof(*d.parts));
+        d.parts[0] = (struct kl_index_part){.expr = OWNER};
+    }
+    kl_index_print(&d, true, put_quoted, out);
+}
+
+/* Returns true if PostgreSQL may lack a function or operator class that the index needs. */
+static bool may_be_unportable(const struct kl_index *x) {
+    return x->method == KL_INDEX_TEXT || x->method == KL_INDEX_NONE || kl_index_is_computed(x);
+}
+
 /* Prints the statement that creates an index or UNIQUE constraint. A text index becomes a GIN index, and a vector index
  * only an SQL comment. */
 static void put_index(struct kl_buf *out, const struct kl_table *t, const struct kl_index *x) {
@@ -218,7 +237,9 @@ static void put_index(struct kl_buf *out, const struct kl_table *t, const struct
         put_name(out, x->name);
         put_table(out, " ON ", t);
     }
-    if (x->method == KL_INDEX_TEXT) {
+    if (x->declared) {
+        put_declaration(out, t, *x->declared);
+    } else if (x->method == KL_INDEX_TEXT) {
         kl_buf_printf(out, " USING gin (to_tsvector('%s', ", x->options);
         put_name(out, t->cols[x->cols[0]].name);
         kl_buf_puts(out, "))");
@@ -248,7 +269,7 @@ static void put_comments(struct kl_buf *out, const struct kl_table *t) {
     }
 }
 
-/* Prints the statements to run after the rows are loaded: the primary key, indexes other than text indexes, sequence
+/* Prints the statements to run after the rows are loaded: the primary key, indexes on plain columns, sequence
  * positions, row-level security and comments. */
 static void put_keys(struct kl_buf *out, const struct kl_table *t) {
     if (t->n_pk > 0) {
@@ -257,7 +278,7 @@ static void put_keys(struct kl_buf *out, const struct kl_table *t) {
         kl_buf_puts(out, ";\n");
     }
     for (size_t i = 0; i < t->n_indexes; i++) {
-        if (t->indexes[i].method != KL_INDEX_TEXT) {
+        if (!may_be_unportable(&t->indexes[i])) {
             put_index(out, t, &t->indexes[i]);
         }
     }
@@ -354,7 +375,7 @@ static void put_view(struct kl_buf *out, const struct kl_table *t) {
     put_comments(out, t);
 }
 
-/* Prints the parts of a table that contain expressions: expression defaults, CHECK constraints, text indexes and
+/* Prints the parts of a table that contain expressions: expression defaults, CHECK constraints, other indexes and
  * policies. */
 static void put_expressions(struct kl_buf *out, const struct kl_table *t) {
     for (size_t i = 0; i < t->n_cols; i++) {
@@ -372,7 +393,7 @@ static void put_expressions(struct kl_buf *out, const struct kl_table *t) {
         kl_buf_puts(out, ";\n");
     }
     for (size_t i = 0; i < t->n_indexes; i++) {
-        if (t->indexes[i].method == KL_INDEX_TEXT) {
+        if (may_be_unportable(&t->indexes[i])) {
             put_index(out, t, &t->indexes[i]);
         }
     }

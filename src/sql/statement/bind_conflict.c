@@ -1,6 +1,7 @@
 /* Binds ON CONFLICT: the unique key that it targets, and the action to take on the existing row. Also binds SET lists,
  * which UPDATE shares. */
 #include "sql/statement/write.h"
+#include "sql/bind/table_expressions.h"
 #include <stdio.h>
 
 static enum kl_rc no_arbiter(struct kl_binder *b, int location, struct kl_err *err) {
@@ -9,67 +10,86 @@ static enum kl_rc no_arbiter(struct kl_binder *b, int location, struct kl_err *e
 }
 
 /* ---- The conflict target ---- */
-/* Returns true if the columns flagged in `named` are exactly the columns of the key, regardless of order and
- * repetition. */
-static bool same_columns(const struct kl_table *t, const bool *named, const uint16_t *key, size_t n_key) {
-    size_t n = 0;
-    for (size_t c = 0; c < t->n_cols; c++) {
-        n += named[c];
-    }
+/* The bound parts of ON CONFLICT (...) WHERE. */
+struct target {
+    struct kl_index_matcher matcher;
+    const struct kl_table_expressions *indexed;
+    /* for each column and then each index expression (see struct kl_bound_index), whether the target lists it */
+    bool *named;
+    size_t n_named;
+    struct kl_expr *where; /* may be NULL */
+};
+
+/* Returns true if the target lists exactly the parts of the key, regardless of order and repetition. */
+static bool same_parts(const struct target *x, const uint16_t *key, size_t n_key) {
     for (size_t i = 0; i < n_key; i++) {
-        if (!named[key[i]]) {
+        if (!x->named[key[i]]) {
             return false;
         }
     }
-    return n == n_key && n_key > 0;
+    return x->n_named == n_key;
 }
 
-/* Flags in `named` the columns that the conflict target lists. Rejects expressions, collations and operator classes. */
-static enum kl_rc named_columns(
-    struct kl_binder *b, const PgQuery__InferClause *infer, bool *named, struct kl_err *err) {
-    for (size_t i = 0; i < infer->n_index_elems; i++) {
-        const PgQuery__IndexElem *e = infer->index_elems[i]->index_elem;
-        int at = kl_sql__at(b, infer->location);
-        if (!e || e->expr || e->n_collation > 0 || e->n_opclass > 0 || !e->name || !e->name[0]) {
-            return kl_fail_at(err, KL_E_UNSUPPORTED, at, "ON CONFLICT supports only plain columns as its target");
+/* Adds a column or expression to the target. Its collation and operator class do not matter, because all that an index
+ * can have agree on which values are equal. */
+static enum kl_rc add_part(
+    struct kl_binder *b, const PgQuery__IndexElem *e, int location, struct target *x, struct kl_err *err) {
+    int part = e->expr ? KL_COL_NONE : kl_sql__column(b->table, kl_pg__slice(e->name));
+    if (e->expr) {
+        struct kl_expr *bound;
+        KL_TRY(kl_sql__bind_expr(b, e->expr, &bound, err));
+        part = bound->kind == KL_EXPR_KIND_SLOT ? b->slots[bound->index] : part;
+        for (size_t i = 0; part < 0 && i < x->indexed->n_keys; i++) {
+            if (kl_sql__matches_indexed(&x->matcher, bound, x->indexed->keys[i])) {
+                part = (int)(b->table->n_cols + i);
+            }
         }
-        int col = kl_sql__column(b->table, kl_pg__slice(e->name));
-        if (col == KL_COL_NONE) {
-            return kl_sql__no_column(b->table, KL_SLICE_NONE, kl_pg__slice(e->name), at, err);
-        }
-        if (col < 0) {
-            return no_arbiter(b, infer->location, err);
-        }
-        named[col] = true;
+    } else if (part == KL_COL_NONE) {
+        return kl_sql__no_column(b->table, KL_SLICE_NONE, kl_pg__slice(e->name), kl_sql__at(b, location), err);
     }
+    if (part < 0) {
+        return no_arbiter(b, location, err);
+    }
+    x->n_named += !x->named[part];
+    x->named[part] = true;
     return KL_OK;
 }
 
-/* Finds the primary key or ready unique index whose columns match the conflict target. Sets c->index_id for an index,
- * and leaves it unchanged for the primary key. */
+/* Finds the primary key or ready unique index that matches the conflict target, and prefers an index over all rows to a
+ * partial one. Sets c->index_id for an index, and leaves it unchanged for the primary key. */
 static enum kl_rc arbiter_by_columns(
     struct kl_binder *b, const PgQuery__InferClause *infer, struct kl_plan_conflict *c, struct kl_err *err) {
     const struct kl_table *t = b->table;
-    bool *named = KL_ARENA_ARRAY(b->eb.arena, bool, t->n_cols + 1);
-    if (!named) {
+    struct target target = {.matcher = {.slots = b->slots, .n_slots = b->n_slots}};
+    KL_TRY(kl_sql_table_expressions(t, &target.indexed, err));
+    target.named = KL_ARENA_ARRAY(b->eb.arena, bool, t->n_cols + target.indexed->n_keys);
+    if (!target.named) {
         return kl_sql__no_memory(err);
     }
-    if (infer->where_clause) {
-        return kl_fail_at(err, KL_E_UNSUPPORTED, kl_sql__at(b, infer->location),
-            "ON CONFLICT (...) WHERE is not supported: there are no partial indexes");
+    for (size_t i = 0; i < infer->n_index_elems; i++) {
+        KL_TRY(add_part(b, infer->index_elems[i]->index_elem, infer->location, &target, err));
     }
-    KL_TRY(named_columns(b, infer, named, err));
-    if (same_columns(t, named, t->pk, t->n_pk)) {
+    if (infer->where_clause) {
+        KL_TRY(kl_sql__bind_condition(b, infer->where_clause, "WHERE", &target.where, err));
+    }
+    if (same_parts(&target, t->pk, t->n_pk)) {
         return KL_OK;
     }
     for (size_t i = 0; i < t->n_indexes; i++) {
         const struct kl_index *x = &t->indexes[i];
-        if (x->unique && x->state == KL_INDEX_READY && same_columns(t, named, x->cols, x->n_cols)) {
+        const struct kl_bound_index *bound = &target.indexed->indexes[i];
+        if (!x->unique || x->state != KL_INDEX_READY || !same_parts(&target, bound->cols, x->n_cols)) {
+            continue;
+        }
+        if (!bound->predicate) {
             c->index_id = x->id;
             return KL_OK;
         }
+        if (c->index_id == 0 && kl_sql__implies(&target.matcher, target.where, bound->predicate)) {
+            c->index_id = x->id;
+        }
     }
-    return no_arbiter(b, infer->location, err);
+    return c->index_id != 0 ? KL_OK : no_arbiter(b, infer->location, err);
 }
 
 /* Finds the primary key or UNIQUE constraint that ON CONSTRAINT names. Sets c->index_id for a UNIQUE constraint, and

@@ -14,6 +14,7 @@
 #include "storage/cache/index_cache.h"
 
 #include "storage/cache/internal.h"
+#include "catalog/index.h"
 
 #include <stdlib.h>
 
@@ -238,13 +239,13 @@ uint64_t kl__index_count(const struct kl__index_reader *r, struct kl__key_range 
 /* ---- index definitions ---- */
 
 /* Returns the columns of an index, or of the primary key if `id` is 0. The list is empty if the table has no such
- * B-tree index. */
+ * B-tree index, and for a partial or expression index, which is always read from the store. */
 static struct columns columns_of(const struct kl_table *t, uint32_t id) {
     const struct kl_index *ix = id != 0 ? kl_table_index(t, id) : NULL;
     struct columns c = {.n = 0};
     if (id == 0) {
         c.n = t->n_pk;
-    } else if (ix != NULL && ix->method == KL_INDEX_BTREE) {
+    } else if (ix != NULL && ix->method == KL_INDEX_BTREE && !kl_index_is_computed(ix)) {
         c.n = ix->n_cols;
     }
     for (size_t i = 0; i < c.n; i++) {

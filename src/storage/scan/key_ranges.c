@@ -9,6 +9,7 @@
 #include "sql/plan/skip.h"
 #include "storage/scan/path_entries.h"
 #include "storage/scan/scan_internal.h"
+#include "sql/bind/table_expressions.h"
 
 #include <math.h>
 #include <stdlib.h>
@@ -37,7 +38,7 @@ struct builder {
 
 static struct kl_type col_type(const struct builder *b, size_t col) {
     const struct kl_table *t = b->entries->scan->table;
-    return t->cols[b->index ? b->index->cols[col] : t->pk[col]].type;
+    return b->index ? kl_sql_index_type(t, b->index, col) : t->cols[t->pk[col]].type;
 }
 
 /* ---- values ---- */
@@ -194,7 +195,7 @@ static void add_range(struct kl__path_entries *x, struct kl__path_range r) {
 static enum kl_rc add_bounded(struct builder *b, size_t n_cols, size_t n_bounds) {
     struct kl__path_range r = {
         .index = b->arm->index_id, .prefix = b->ends[KL_MIN(kl__order_column(b->entries->path), n_cols)]};
-    bool narrowed = n_cols > 0;
+    bool narrowed = n_cols > 0 || (b->index && kl_index_is_partial(b->index));
     b->key.len = b->ends[n_cols];
     KL_TRY(copy_key(b, false, &r.keys.from));
     if (b->index && n_bounds > 0) { /* exclude NULLs, which sort last and match no bound */
@@ -364,6 +365,10 @@ static enum kl_rc add_arm(struct builder *b, const struct kl_access_path *arm) {
     b->index = arm->index_id ? kl_table_index(b->entries->scan->table, arm->index_id) : NULL;
     if (arm->index_id && !b->index) {
         return KL_E_STALE_PLAN;
+    }
+    if (b->index && kl_index_is_computed(b->index)) {
+        const struct kl_table_expressions *bound; /* col_type needs them */
+        KL_TRY(kl_sql_table_expressions(b->entries->scan->table, &bound, b->err));
     }
     KL_TRY(kl_expr_test_row(arm->when, b->ev, &applies, b->err));
     if (!applies) {

@@ -67,6 +67,10 @@ void kl__pg_write_index(
     kl__pg_write_ident(o->name, out);
     kl_buf_puts(out, " ON ");
     kl__pg_write_name(c, o->relation, !pretty, out);
+    if (o->index != NULL && o->index->declared != NULL) {
+        kl_index_print(o->index->declared, pretty, kl__pg_write_ident, out);
+        return;
+    }
     kl_buf_printf(out, " USING %s (", kl_index_method_name(method));
     write_columns(o->table, o->cols, o->n_cols, out);
     if (method == KL_INDEX_HNSW) {

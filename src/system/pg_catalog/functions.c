@@ -133,8 +133,14 @@ enum kl_rc kl__pg_call_indexdef(struct kl__pg_call *f) {
     f->is_null = o == NULL || o->letter != 'i';
     if (!f->is_null && column == 0) {
         kl__pg_write_index(f->catalog, o, is_true_at(f, 2), &f->out);
-    } else if (!f->is_null && column > 0 && (size_t)column <= o->n_cols) {
-        kl__pg_write_ident(o->table->cols[o->cols[column - 1]].name, &f->out);
+    } else if (!f->is_null) {
+        const struct kl_index_declaration d = kl_index_declaration(o->table, o->index);
+        const struct kl_index_part *p = column > 0 && (size_t)column <= d.n_parts ? &d.parts[column - 1] : NULL;
+        if (p != NULL && p->expr != NULL) {
+            kl_buf_printf(&f->out, p->expr[0] == '(' && !is_true_at(f, 2) ? "(%s)" : "%s", p->expr);
+        } else if (p != NULL) {
+            kl__pg_write_ident(p->name, &f->out);
+        }
     }
     return KL_OK;
 }

@@ -23,6 +23,7 @@ enum {
     KL__OID_BTREE = 403,
     KL__OID_TEXT_SEARCH = 8020,
     KL__OID_HNSW = 8021,
+    KL__OID_OPERATOR_CLASSES = 10400, /* OID of the first element of kl_operator_classes */
     KL__OID_DEFAULT_COLLATION = 100,
     KL__OID_C_COLLATION = 950,
     KL__OID_TABLESPACE = 1663,
@@ -61,7 +62,7 @@ struct kl__pg_object {
     const struct kl__pg_object *partner;
     const struct kl__pg_object *element; /* element type, if this is an array type */
     struct kl_table *table; /* catalog definition of this table or view, or of the one to which this object belongs */
-    const uint16_t *cols;   /* columns of an index or constraint, as indexes into table->cols */
+    const uint16_t *cols;   /* columns of a constraint or an index without expressions, as indexes into table->cols */
     size_t n_cols;
     const struct kl_function *function; /* definition of a user-defined function */
     union {
@@ -342,6 +343,7 @@ static inline enum kl_rc kl__pg_return_bool(struct kl__pg_call *f, bool yes) {
 #define MACRO(name, min, max, result, template)
 #define ROWS(name, min, max, columns, template)
 #include "sql/func/pg_functions.def"
+#include "catalog/index.h"
 #undef CALL
 #undef MACRO
 #undef ROWS

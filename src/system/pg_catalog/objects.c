@@ -287,7 +287,7 @@ static void add_parts(struct kl__pg_catalog *c, const struct kl__pg_object *tabl
     for (const struct kl_index *x = t->indexes; x < t->indexes + t->n_indexes; x++) {
         struct kl__pg_object index = {.oid = oid_of_id(x->id, ITSELF), .name = x->name, .relation = table, .index = x};
         index.cols = x->cols;
-        index.n_cols = x->n_cols;
+        index.n_cols = kl_index_has_expressions(x) ? 0 : x->n_cols;
         add_index(c, index, oid_of_id(x->id, CONSTRAINT), x->constraint ? 'u' : 0);
     }
     for (size_t i = 0; i < t->n_checks; i++) {

@@ -43,7 +43,11 @@ static void add_class_dependencies(struct kl__pg_rows *r, const struct kl__pg_ob
     if (o->letter == 'i' && o->partner != NULL) {
         add_dependency(r, o, o->partner, 0, 'i');
     } else if (o->letter == 'i') {
-        add_column_dependencies(r, o, 'a');
+        for (const struct kl_column *col = o->table->cols; col < o->table->cols + o->table->n_cols; col++) {
+            if (kl_index_uses_column(o->index, col)) {
+                add_dependency(r, o, o->relation, kl__pg_attnum(o->table, col), 'a');
+            }
+        }
     } else {
         add_dependency(r, o, o->schema, 0, 'n');
     }

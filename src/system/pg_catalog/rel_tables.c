@@ -1,5 +1,6 @@
 /* Fills the pg_catalog relations that describe schemas, tables and the objects that belong to tables. */
 #include "system/pg_catalog/internal.h"
+#include "sql/bind/table_expressions.h"
 
 #define PAGE_BYTES 8192
 
@@ -34,6 +35,30 @@ static enum kl_rc set_table(struct kl__pg_rows *r, const struct kl__pg_object *o
     return KL_OK;
 }
 
+static void set_index(struct kl__pg_rows *r, const struct kl__pg_object *o) {
+    const struct kl_index_declaration d = kl_index_declaration(o->table, o->index);
+    for (const char *option = d.with, *end; option != NULL; option = *end != 0 ? end + 1 : NULL) {
+        end = strchrnul(option, ',');
+        kl_buf_puts(&r->text, option == d.with ? "[" : "");
+        kl_json_str(&r->text, kl_slice(option, (size_t)(end - option)));
+        kl_buf_putc(&r->text, *end != 0 ? ',' : ']');
+    }
+    SET(r, COL(relam, kl__pg_method_of(o)), COL(relnatts, d.n_parts), COL(reloptions, kl__pg_take_text(r)));
+}
+
+/* Describes a part of an index as a column. An expression is shown as TEXT unless a B-tree stores its values. */
+static struct kl_column column_of_part(const struct kl__pg_object *o, const struct kl_index_declaration *d, size_t i) {
+    const struct kl_table_expressions *bound;
+    struct kl_err ignored = {0};
+    if (d->parts[i].expr == NULL) {
+        return o->table->cols[kl_table_col(o->table, kl_slice_str(d->parts[i].name))];
+    }
+    bool is_stored =
+        o->index->method == KL_INDEX_BTREE && kl_sql_table_expressions(o->table, &bound, &ignored) == KL_OK;
+    return (struct kl_column){
+        .name = d->parts[i].name, .type = is_stored ? kl_sql_index_type(o->table, o->index, i) : KL_TYPE(TEXT)};
+}
+
 /* Fills pg_class with one row per table, view, index and sequence. */
 static enum kl_rc fill_class(struct kl__pg_rows *r, struct kl_err *err) {
     KL__PG_EACH(o, r->catalog, KL__PG_CLASS) {
@@ -44,7 +69,7 @@ static enum kl_rc fill_class(struct kl__pg_rows *r, struct kl_err *err) {
         if (kl__pg_is_table(o)) {
             KL_TRY(set_table(r, o, err));
         } else if (o->letter == 'i') {
-            SET(r, COL(relam, kl__pg_method_of(o)), COL(relnatts, o->n_cols));
+            set_index(r, o);
         } else {
             /* a PostgreSQL sequence has three columns, although they cannot be selected here */
             SET(r, COL(relnatts, 3));
@@ -72,14 +97,20 @@ static void attribute_row(
     }
 }
 
+/* Lists the columns of tables and views, and the parts of indexes. */
 static enum kl_rc fill_attribute(struct kl__pg_rows *r, struct kl_err *err) {
     KL__PG_EACH(o, r->catalog, KL__PG_CLASS) {
         const struct kl_table *t = o->table;
         for (size_t i = 0; kl__pg_is_table(o) && i < t->n_cols; i++) {
             attribute_row(r, o, &t->cols[i], kl__pg_attnum(t, &t->cols[i]));
         }
-        for (size_t i = 0; i < o->n_cols; i++) {
-            attribute_row(r, o, &t->cols[o->cols[i]], (int64_t)i + 1);
+        if (o->letter != 'i') {
+            continue;
+        }
+        const struct kl_index_declaration d = kl_index_declaration(t, o->index);
+        for (size_t i = 0; i < d.n_parts; i++) {
+            const struct kl_column col = column_of_part(o, &d, i);
+            attribute_row(r, o, &col, (int64_t)i + 1);
         }
     }
     return KL_OK;
@@ -125,20 +156,34 @@ static enum kl_rc fill_sequences(struct kl__pg_rows *r, struct kl_err *err) {
 
 /* Appends the row of pg_index for one index. */
 static void index_row(struct kl__pg_rows *r, const struct kl__pg_object *o) {
-    int64_t collations[KL_INDEX_COLS_MAX], classes[KL_INDEX_COLS_MAX], options[KL_INDEX_COLS_MAX] = {0};
-    for (size_t i = 0; i < o->n_cols; i++) {
-        const struct kl__pg_object *type = kl__pg_type_of(r->catalog, &o->table->cols[o->cols[i]]).type;
-        collations[i] = kl__pg_storage_of(type).collation;
-        classes[i] = kl__pg_opclass_of(type);
+    const struct kl_index_declaration d = kl_index_declaration(o->table, o->index);
+    int64_t attnums[KL_INDEX_PARTS_MAX], collations[KL_INDEX_PARTS_MAX], classes[KL_INDEX_PARTS_MAX],
+        options[KL_INDEX_PARTS_MAX];
+    for (size_t i = 0; i < d.n_parts; i++) {
+        const struct kl_index_part *p = &d.parts[i];
+        const struct kl_column col = column_of_part(o, &d, i);
+        const struct kl__pg_object *type = kl__pg_type_of(r->catalog, &col).type;
+        attnums[i] = p->expr != NULL ? 0 : kl__pg_attnum(o->table, &col);
+        collations[i] = p->collation != KL_COLLATE_DEFAULT ? KL__OID_C_COLLATION + p->collation - 1u
+                                                           : kl__pg_storage_of(type).collation;
+        classes[i] =
+            p->operator_class != 0 ? KL__OID_OPERATOR_CLASSES + (uint32_t)p->operator_class : kl__pg_opclass_of(type);
+        options[i] = p->order;
+        if (p->expr != NULL) {
+            kl_buf_printf(&r->text, "%s%s", r->text.len > 0 ? ", " : "", p->expr);
+        }
     }
-    ROW(r, COL(indexrelid, o->oid), COL(indrelid, o->relation->oid), COL(indnatts, o->n_cols),
-        COL(indnkeyatts, o->n_cols), COL(indisunique, o->index == NULL || o->index->unique),
+    struct kl_val expressions = kl__pg_take_text(r);
+    kl__pg_write_condition(d.predicate != NULL ? d.predicate : "", &r->text);
+    struct kl_val predicate = kl__pg_take_text(r);
+    ROW(r, COL(indexrelid, o->oid), COL(indrelid, o->relation->oid), COL(indnatts, d.n_parts),
+        COL(indnkeyatts, d.n_keys), COL(indisunique, o->index == NULL || o->index->unique),
         COL(indisprimary, o->index == NULL), COL(indimmediate, true),
         COL(indisvalid, o->index == NULL || o->index->state == KL_INDEX_READY), COL(indisready, true),
-        COL(indislive, true));
-    SET(r, COL(indkey, kl__pg_attnums(r, o->table, o->cols, o->n_cols)),
-        COL(indcollation, kl__pg_numbers(r, collations, o->n_cols)),
-        COL(indclass, kl__pg_numbers(r, classes, o->n_cols)), COL(indoption, kl__pg_numbers(r, options, o->n_cols)));
+        COL(indislive, true), COL(indexprs, expressions), COL(indpred, predicate));
+    SET(r, COL(indkey, kl__pg_numbers(r, attnums, d.n_parts)),
+        COL(indcollation, kl__pg_numbers(r, collations, d.n_keys)), COL(indclass, kl__pg_numbers(r, classes, d.n_keys)),
+        COL(indoption, kl__pg_numbers(r, options, d.n_keys)));
 }
 
 static enum kl_rc fill_index(struct kl__pg_rows *r, struct kl_err *err) {

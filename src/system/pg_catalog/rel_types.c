@@ -145,7 +145,28 @@ static void opclass_row(struct kl__pg_rows *r, uint32_t oid, const char *name, u
         COL(opcdefault, true));
 }
 
+static const uint32_t methods[KL_ACCESS_METHODS] = {[KL_USING_BTREE] = KL__OID_BTREE,
+    [KL_USING_TEXT] = KL__OID_TEXT_SEARCH,
+    [KL_USING_HNSW] = KL__OID_HNSW,
+    [KL_USING_HASH] = 405,
+    [KL_USING_GIN] = 2742,
+    [KL_USING_GIST] = 783,
+    [KL_USING_BRIN] = 3580,
+    [KL_USING_IVFFLAT] = 8022};
+
+/* Lists the operator classes that an index can name, and the default B-tree class of each type. */
 static enum kl_rc fill_opclass(struct kl__pg_rows *r, struct kl_err *err) {
+    const uint32_t types[] = {[KL_OPERAND_TEXT] = 25,
+        [KL_OPERAND_JSON] = 3802,
+        [KL_OPERAND_ARRAY] = 2277,
+        [KL_OPERAND_TSVECTOR] = 3614,
+        [KL_OPERAND_VECTOR] = kl_pg_types[KL_PG_VECTOR].oid};
+    for (unsigned i = 1; i < KL_OPERATOR_CLASSES; i++) {
+        const struct kl_operator_class *k = &kl_operator_classes[i];
+        ROW(r, COL(oid, KL__OID_OPERATOR_CLASSES + i), COL(opcmethod, methods[k->method]), COL(opcname, k->name),
+            COL(opcnamespace, KL__OID_PG_CATALOG), COL(opcowner, KL__OID_OWNER), COL(opcintype, types[k->operand]),
+            COL(opcdefault, k->is_default));
+    }
     opclass_row(r, OID_FIRST_OPCLASS, "enum", 3500);
     KL__PG_EACH(o, r->catalog, KL__PG_TYPE) {
         if (is_builtin(o) && o->letter == 'b' && o->builtin != KL_PG_VARCHAR) {
@@ -155,17 +176,14 @@ static enum kl_rc fill_opclass(struct kl__pg_rows *r, struct kl_err *err) {
     return KL_OK;
 }
 
-static const uint32_t methods[] = {
-    [KL_INDEX_BTREE] = KL__OID_BTREE, [KL_INDEX_TEXT] = KL__OID_TEXT_SEARCH, [KL_INDEX_HNSW] = KL__OID_HNSW};
-
 uint32_t kl__pg_method_of(const struct kl__pg_object *index) {
-    return methods[index->index != NULL ? index->index->method : KL_INDEX_BTREE];
+    return methods[kl_index_declaration(index->table, index->index).method];
 }
 
 static enum kl_rc fill_am(struct kl__pg_rows *r, struct kl_err *err) {
     ROW(r, COL(oid, KL__OID_HEAP), COL(amname, "heap"), COL(amtype, 't'));
     for (unsigned m = 0; m < KL_LEN(methods); m++) {
-        ROW(r, COL(oid, methods[m]), COL(amname, kl_index_method_name(m)), COL(amtype, 'i'));
+        ROW(r, COL(oid, methods[m]), COL(amname, kl_access_method_names[m]), COL(amtype, 'i'));
     }
     return KL_OK;
 }

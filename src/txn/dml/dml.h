@@ -215,9 +215,9 @@ enum kl_rc kl__dml_update_delete(struct kl__dml *d);
 enum kl_rc kl__dml_delete(struct kl__dml *d, struct kl_slice bytes, int64_t seq, struct kl_val *row);
 
 /* ---- index_entries.c ---- */
-/* Fails with PostgreSQL's unique violation error. Omits the values if the caller may not be allowed to read them. */
-enum kl_rc kl__dml_fail_unique(
-    struct kl__dml *d, const char *constraint, const uint16_t *cols, size_t n, const struct kl_val *vals);
+/* Fails with PostgreSQL's unique violation error for an index, or for the primary key if `ix` is NULL.
+ * Omits the values if the caller may not be allowed to read them. */
+enum kl_rc kl__dml_fail_unique(struct kl__dml *d, const struct kl_index *ix, const struct kl_val *vals);
 /* Returns the _seq of the row that has these values in a unique index. Returns KL_E_NOT_FOUND if there is none, or if
  * any of the indexed values is NULL. */
 enum kl_rc kl__index_find(struct kl__dml *d, const struct kl_index *ix, const struct kl_val *vals, int64_t *ret_seq);
@@ -249,11 +249,25 @@ void kl__files_row_removed(
 void kl__key_put(struct kl_batch *b, struct kl_slice key, int64_t seq);
 
 /* ---- index_entries.c: also used by index builds ---- */
-/* Builds the key of a row's index entry. Sets *ret_sole if the _seq is stored in the entry's value instead of its key,
- * which is the case in a unique index when no indexed value is NULL. */
-enum kl_rc kl__index_key(const struct kl_index *ix, const struct kl_scope *scope, const struct kl_val *vals,
-    int64_t seq, struct kl_buf *tmp, struct kl_key *ret, bool *ret_sole, struct kl_err *err);
-/* Adds an index entry to the batch. k and sole are the results of kl__index_key. */
+/* A row's entry in a B-tree index. */
+struct kl__index_entry {
+    bool exists; /* false if the row does not satisfy the predicate of a partial index; `key` is then not set */
+    /* The _seq is stored in the entry's value instead of its key, which is the case in a unique index when no indexed
+     * value is NULL. */
+    bool sole;
+    struct kl_key key;
+};
+/* The partition for which index entries are computed, and scratch memory. */
+struct kl__indexer {
+    const struct kl_table *table;
+    const struct kl_scope *scope;
+    struct kl_arena *arena;
+    struct kl_buf *tmp;
+};
+/* Computes the entry of a stored row. The row may belong to any user, so errors do not quote a USER table's values. */
+enum kl_rc kl__index_entry_of(const struct kl__indexer *in, const struct kl_index *ix, const struct kl_row_view *row,
+    struct kl__index_entry *ret, struct kl_err *err);
+/* Adds an index entry to the batch. k and sole are the fields of a struct kl__index_entry. */
 void kl__index_put(struct kl_batch *b, const struct kl_key *k, bool sole, int64_t seq);
 /* Returns the _seq stored in the value of a unique index entry, or KL_E_NOT_FOUND. */
 enum kl_rc kl__index_owner(

@@ -5,6 +5,7 @@
 #include "storage/scan/tiers.h"
 #include "storage/shard/watch.h"
 #include "txn/dml/foreign_keys.h"
+#include "catalog/index.h"
 
 /* ---- encoding values ---- */
 
@@ -181,7 +182,8 @@ static bool choose_path(const struct kl_reference *r, struct path *ret) {
     }
     for (size_t i = 0; i < r->child->n_indexes; i++) {
         const struct kl_index *x = ret->index = &r->child->indexes[i];
-        if (x->method == KL_INDEX_BTREE && x->state == KL_INDEX_READY && begins_with_key(r, x->cols, x->n_cols, ret)) {
+        if (x->method == KL_INDEX_BTREE && x->state == KL_INDEX_READY && !kl_index_is_computed(x) &&
+            begins_with_key(r, x->cols, x->n_cols, ret)) {
             return true;
         }
     }

@@ -6,26 +6,59 @@
  * _seq, so every update rewrites it, even if the indexed columns are unchanged. */
 #include "auth/privilege.h"
 #include "txn/dml/dml.h"
+#include "sql/bind/table_expressions.h"
 
 #define SEQ_BYTES 8
 
-enum kl_rc kl__index_key(const struct kl_index *ix, const struct kl_scope *scope, const struct kl_val *vals,
-    int64_t seq, struct kl_buf *tmp, struct kl_key *ret, bool *ret_sole, struct kl_err *err) {
-    struct kl_val cols[KL_INDEX_COLS_MAX];
-    bool nulls = false;
-    for (size_t i = 0; i < ix->n_cols; i++) {
-        cols[i] = vals[ix->cols[i]];
-        nulls = nulls || cols[i].null;
+/* Computes the entry of ev->row. */
+static enum kl_rc compute_entry(const struct kl__indexer *in, const struct kl_index *ix, struct kl_eval *ev,
+    int64_t seq, struct kl__index_entry *ret, struct kl_err *err) {
+    struct kl_val key[KL_INDEX_COLS_MAX];
+    KL_TRY(kl_sql_index_values(in->table, ix, ev, key, &ret->exists, err));
+    ret->sole = ix->unique && ret->exists;
+    if (!ret->exists) {
+        return KL_OK;
     }
-    kl_buf_clear(tmp);
-    enum kl_rc rc = kl_index_encode(cols, ix->n_cols, tmp, err);
+    for (size_t i = 0; i < ix->n_cols; i++) {
+        ret->sole &= !key[i].null;
+    }
+    kl_buf_clear(in->tmp);
+    enum kl_rc rc = kl_index_encode(key, ix->n_cols, in->tmp, err);
     if (rc != KL_OK) {
         kl_err_prefix(err, "index \"%s\"", ix->name);
         return rc;
     }
-    *ret_sole = ix->unique && !nulls;
-    kl_key_index(ret, scope, ix->id, kl_buf_view(tmp), *ret_sole ? 0 : seq);
+    kl_key_index(&ret->key, in->scope, ix->id, kl_buf_view(in->tmp), ret->sole ? 0 : seq);
     return KL_OK;
+}
+
+enum kl_rc kl__index_entry_of(const struct kl__indexer *in, const struct kl_index *ix, const struct kl_row_view *row,
+    struct kl__index_entry *ret, struct kl_err *err) {
+    const struct kl_table *t = in->table;
+    struct kl_val *vals = KL_ARENA_ARRAY(in->arena, struct kl_val, t->n_cols);
+    bool is_computed = kl_index_is_computed(ix);
+    if (vals == NULL) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
+    for (unsigned i = 0; i < (is_computed ? t->n_cols : ix->n_cols); i++) {
+        unsigned col = is_computed ? i : ix->cols[i];
+        KL_TRY(kl_table_get(t, row, col, in->arena, &vals[col]));
+    }
+    struct kl_eval ev = {.row = vals, .arena = in->arena};
+    enum kl_rc rc = compute_entry(in, ix, &ev, row->head.seq, ret, err);
+    if (rc != KL_OK && is_computed && t->type == KL_TABLE_USER) {
+        kl_err_clear(err);
+        return kl_fail(err, rc, "cannot compute the entry of index \"%s\" for a user's row", ix->name);
+    }
+    return rc;
+}
+
+/* Computes the entry of a row that the statement writes or replaces. */
+static enum kl_rc entry_of_values(
+    struct kl__dml *d, const struct kl_index *ix, const struct kl_val *vals, int64_t seq, struct kl__index_entry *ret) {
+    const struct kl__indexer in = {d->table, &d->scope, &d->writer->scratch, &d->writer->idx};
+    struct kl_eval ev = {.row = vals, .arena = in.arena, .steps = d->ev.steps};
+    return compute_entry(&in, ix, &ev, seq, ret, d->err);
 }
 
 void kl__index_put(struct kl_batch *b, const struct kl_key *k, bool sole, int64_t seq) {
@@ -44,8 +77,9 @@ enum kl_rc kl__index_owner(
     return r.failed ? kl_fail(err, KL_E_CORRUPT, "an index entry is corrupt") : KL_OK;
 }
 
-enum kl_rc kl__dml_fail_unique(
-    struct kl__dml *d, const char *constraint, const uint16_t *cols, size_t n, const struct kl_val *vals) {
+enum kl_rc kl__dml_fail_unique(struct kl__dml *d, const struct kl_index *ix, const struct kl_val *vals) {
+    const char *constraint = ix != NULL ? ix->name : d->table->pk_name;
+    struct kl_val key[KL_INDEX_COLS_MAX];
     struct kl_buf names, values;
     if (d->policy_state != NULL || d->hides_values || d->cmd->ctx->session->in_definer ||
         !kl_auth_has_privilege(d->cmd->ctx->session, d->table, KL_PRIVILEGE_SELECT, KL_WHOLE_TABLE)) {
@@ -54,13 +88,18 @@ enum kl_rc kl__dml_fail_unique(
         return kl_fail_state(d->err, KL_E_CONSTRAINT, KL_STATE_UNIQUE_VIOLATION,
             "duplicate key value violates unique constraint \"%s\"", constraint);
     }
+    if (ix != NULL) {
+        struct kl_eval ev = {.row = vals, .arena = &d->writer->scratch};
+        bool is_indexed;
+        KL_TRY(kl_sql_index_values(d->table, ix, &ev, key, &is_indexed, d->err));
+    }
     kl_buf_init(&names, 4096);
     kl_buf_init(&values, 4096);
-    for (size_t i = 0; i < n; i++) {
+    for (size_t i = 0; i < (ix != NULL ? ix->n_cols : d->table->n_pk); i++) {
         kl_buf_puts(&names, i > 0 ? ", " : "");
-        kl_buf_puts(&names, d->table->cols[cols[i]].name);
+        kl_buf_puts(&names, kl_index_key_text(d->table, ix, i));
         kl_buf_puts(&values, i > 0 ? ", " : "");
-        kl_val_to_text(&vals[cols[i]], &values);
+        kl_val_to_text(ix != NULL ? &key[i] : &vals[d->table->pk[i]], &values);
     }
     kl_fail_state(d->err, KL_E_CONSTRAINT, KL_STATE_UNIQUE_VIOLATION,
         "duplicate key value violates unique constraint \"%s\": Key (%.*s)=(%.*s) already exists", constraint,
@@ -71,10 +110,10 @@ enum kl_rc kl__dml_fail_unique(
 }
 
 enum kl_rc kl__index_find(struct kl__dml *d, const struct kl_index *ix, const struct kl_val *vals, int64_t *ret_seq) {
-    struct kl_key k;
-    bool sole;
-    KL_TRY(kl__index_key(ix, &d->scope, vals, 0, &d->writer->idx, &k, &sole, d->err));
-    return sole ? kl__index_owner(d->shard->batch, &k, &d->writer->value, ret_seq, d->err) : KL_E_NOT_FOUND;
+    struct kl__index_entry entry;
+    KL_TRY(entry_of_values(d, ix, vals, 0, &entry));
+    return entry.sole ? kl__index_owner(d->shard->batch, &entry.key, &d->writer->value, ret_seq, d->err)
+                      : KL_E_NOT_FOUND;
 }
 
 /* Returns the _seq of the row that a unique entry points to. While the index is being built, the entry is added to the
@@ -114,31 +153,34 @@ static enum kl_rc drop_entry(
  * for a new row. */
 static enum kl_rc move_entry(struct kl__dml *d, const struct kl_index *ix, const struct kl_val *old_vals,
     int64_t old_seq, const struct kl_val *vals, int64_t seq) {
-    struct kl_key was, is;
-    bool was_sole = false, sole, same = false;
+    struct kl__index_entry was, is;
+    bool same = false;
     int64_t owner;
-    KL_TRY(kl__index_key(ix, &d->scope, vals, seq, &d->writer->idx, &is, &sole, d->err));
+    KL_TRY(entry_of_values(d, ix, vals, seq, &is));
     if (old_vals != NULL) {
-        KL_TRY(kl__index_key(ix, &d->scope, old_vals, old_seq, &d->writer->idx, &was, &was_sole, d->err));
-        same = sole && was_sole && kl_slice_eq(kl_key_view(&was), kl_key_view(&is));
-        if (!same) {
-            KL_TRY(drop_entry(d, ix, &was, was_sole, old_seq));
+        KL_TRY(entry_of_values(d, ix, old_vals, old_seq, &was));
+        same = is.sole && was.sole && kl_slice_eq(kl_key_view(&was.key), kl_key_view(&is.key));
+        if (was.exists && !same) {
+            KL_TRY(drop_entry(d, ix, &was.key, was.sole, old_seq));
         }
     }
-    if (sole && (!same || ix->state == KL_INDEX_BUILDING)) {
-        enum kl_rc rc = find_owner(d, ix, &is, &owner);
+    if (!is.exists) {
+        return KL_OK;
+    }
+    if (is.sole && (!same || ix->state == KL_INDEX_BUILDING)) {
+        enum kl_rc rc = find_owner(d, ix, &is.key, &owner);
         if (rc == KL_OK && !(same && owner == old_seq)) {
-            KL_TRY(kl__dml_lock(d, d->table, KL_CF_IDX, &is, KL_LOCK_KEY_SHARE)); /* waits for a pending removal */
-            return kl__dml_fail_unique(d, ix->name, ix->cols, ix->n_cols, vals);
+            KL_TRY(kl__dml_lock(d, d->table, KL_CF_IDX, &is.key, KL_LOCK_KEY_SHARE)); /* waits for a pending removal */
+            return kl__dml_fail_unique(d, ix, vals);
         }
         if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
             return rc;
         }
     }
-    if (sole && !same) {
-        KL_TRY(kl__dml_lock(d, d->table, KL_CF_IDX, &is, KL_LOCK_UPDATE));
+    if (is.sole && !same) {
+        KL_TRY(kl__dml_lock(d, d->table, KL_CF_IDX, &is.key, KL_LOCK_UPDATE));
     }
-    kl__index_put(d->shard->batch, &is, sole, seq);
+    kl__index_put(d->shard->batch, &is.key, is.sole, seq);
     return KL_OK;
 }
 
@@ -167,13 +209,14 @@ enum kl_rc kl__index_row_changed(
 
 enum kl_rc kl__index_row_removed(struct kl__dml *d, const struct kl_val *old_vals, int64_t old_seq) {
     for (size_t i = 0; i < d->table->n_indexes; i++) {
-        struct kl_key k;
-        bool sole;
+        struct kl__index_entry entry;
         if (!has_entries(&d->table->indexes[i])) {
             continue;
         }
-        KL_TRY(kl__index_key(&d->table->indexes[i], &d->scope, old_vals, old_seq, &d->writer->idx, &k, &sole, d->err));
-        KL_TRY(drop_entry(d, &d->table->indexes[i], &k, sole, old_seq));
+        KL_TRY(entry_of_values(d, &d->table->indexes[i], old_vals, old_seq, &entry));
+        if (entry.exists) {
+            KL_TRY(drop_entry(d, &d->table->indexes[i], &entry.key, entry.sole, old_seq));
+        }
     }
     kl__files_row_removed(d, old_vals, old_seq, NULL);
     return KL_OK;

@@ -32,6 +32,8 @@ test('random concurrent transactions with DDL and DML leave the database consist
       () => `ALTER TABLE ${t} RENAME TO ${random.pick(tables)}`,
       () => `CREATE INDEX i${random.int(3)} ON ${t} (v)`,
       () => `CREATE UNIQUE INDEX u${random.int(3)} ON ${t} (w)`,
+      () => `CREATE INDEX i${random.int(3)} ON ${t} (v, (id % 3)) WHERE v IN (1, 2, 3)`,
+      () => `CREATE UNIQUE INDEX u${random.int(3)} ON ${t} (upper(w)) WHERE ${column} IS NULL`,
       () => `DROP INDEX r.${random.pick(['i', 'u'])}${random.int(3)}`,
       () => `INSERT INTO ${t} (id, v, w) VALUES (${id}, ${random.int(5)}, 'w${random.int(200)}')`,
       () => `INSERT INTO ${t} (id, v) SELECT n, n % 7 FROM generate_series(${id}, ${id + 30}) g(n)`,

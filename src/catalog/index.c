@@ -1,0 +1,131 @@
+/* Declarations of indexes (index.h). Any thread. */
+#include "catalog/index.h"
+#include "catalog/internal.h"
+
+const char *const kl_access_method_names[] = {"btree", "text", "hnsw", "hash", "gin", "gist", "brin", "ivfflat"};
+const char *const kl_collation_names[] = {"default", "C", "POSIX"};
+
+const struct kl_operator_class kl_operator_classes[] = {
+    {"", KL_USING_BTREE, KL_OPERAND_SCALAR, true, 0},
+    {"text_pattern_ops", KL_USING_BTREE, KL_OPERAND_TEXT, false, 0},
+    {"varchar_pattern_ops", KL_USING_BTREE, KL_OPERAND_TEXT, false, 0},
+    {"bpchar_pattern_ops", KL_USING_BTREE, KL_OPERAND_TEXT, false, 0},
+    {"jsonb_ops", KL_USING_GIN, KL_OPERAND_JSON, true, 0},
+    {"jsonb_path_ops", KL_USING_GIN, KL_OPERAND_JSON, false, 0},
+    {"array_ops", KL_USING_GIN, KL_OPERAND_ARRAY, true, 0},
+    {"tsvector_ops", KL_USING_GIN, KL_OPERAND_TSVECTOR, true, 0},
+    {"gin_trgm_ops", KL_USING_GIN, KL_OPERAND_TEXT, false, 0},
+    {"tsvector_ops", KL_USING_GIST, KL_OPERAND_TSVECTOR, true, 0},
+    {"gist_trgm_ops", KL_USING_GIST, KL_OPERAND_TEXT, false, 0},
+    {"vector_cosine_ops", KL_USING_HNSW, KL_OPERAND_VECTOR, false, KL_METRIC_COSINE},
+    {"vector_l2_ops", KL_USING_HNSW, KL_OPERAND_VECTOR, false, KL_METRIC_L2},
+    {"vector_ip_ops", KL_USING_HNSW, KL_OPERAND_VECTOR, false, KL_METRIC_DOT},
+    {"vector_l2_ops", KL_USING_IVFFLAT, KL_OPERAND_VECTOR, true, KL_METRIC_L2},
+    {"vector_cosine_ops", KL_USING_IVFFLAT, KL_OPERAND_VECTOR, false, KL_METRIC_COSINE},
+    {"vector_ip_ops", KL_USING_IVFFLAT, KL_OPERAND_VECTOR, false, KL_METRIC_DOT},
+};
+
+bool kl_index_uses_column(const struct kl_index *x, const struct kl_column *c) {
+    const struct kl_index_declaration *d = x->declared;
+    struct kl_slice name = kl_slice_str(c->name);
+    bool uses = d != NULL && d->predicate != NULL && kl_catalog__expr_uses_column(d->predicate, name);
+    for (size_t i = 0; i < x->n_cols; i++) {
+        uses |= x->column_ids[i] == c->id;
+    }
+    for (size_t i = 0; d != NULL && i < d->n_parts; i++) {
+        const struct kl_index_part *p = &d->parts[i];
+        uses |= p->expr != NULL ? kl_catalog__expr_uses_column(p->expr, name) : kl_slice_ieq_str(name, p->name);
+    }
+    return uses;
+}
+
+bool kl_catalog__index_rename_column(
+    struct kl_index *x, struct kl_slice from, struct kl_slice to, struct kl_arena *arena) {
+    if (x->declared == NULL) {
+        return true;
+    }
+    struct kl_index_declaration *d = KL_ARENA_NEW(arena, struct kl_index_declaration);
+    if (d == NULL) {
+        return false;
+    }
+    *d = *x->declared;
+    x->declared = d;
+    bool ok = true;
+    if (d->predicate != NULL) {
+        d->predicate = kl_catalog__expr_rename_column(d->predicate, from, to, arena);
+        ok = d->predicate != NULL;
+    }
+    for (struct kl_index_part *p = d->parts; ok && p < d->parts + d->n_parts; p++) {
+        if (p->expr != NULL) {
+            p->expr = kl_catalog__expr_rename_column(p->expr, from, to, arena);
+            ok = p->expr != NULL;
+        } else if (kl_slice_ieq_str(from, p->name)) {
+            p->name = kl_catalog__text(arena, to);
+            ok = p->name != NULL;
+        }
+    }
+    return ok;
+}
+
+const char *kl_index_key_text(const struct kl_table *t, const struct kl_index *x, size_t i) {
+    if (x == NULL) {
+        return t->cols[t->pk[i]].name;
+    }
+    return x->cols[i] == KL_INDEX_EXPRESSION ? x->declared->parts[i].expr : t->cols[x->cols[i]].name;
+}
+
+struct kl_index_declaration kl_index_declaration(const struct kl_table *t, const struct kl_index *x) {
+    if (x != NULL && x->declared != NULL) {
+        return *x->declared;
+    }
+    struct kl_index_declaration d = {.method = x != NULL ? (enum kl_access_method)x->method : KL_USING_BTREE};
+    d.n_parts = d.n_keys = x != NULL ? x->n_cols : t->n_pk;
+    for (size_t i = 0; i < d.n_keys; i++) {
+        d.parts[i].name = kl_index_key_text(t, x, i);
+    }
+    for (uint8_t i = 0; d.method == KL_USING_HNSW && i < KL_OPERATOR_CLASSES; i++) {
+        if (kl_operator_classes[i].method == d.method && kl_operator_classes[i].metric == kl_index_hnsw(x).metric) {
+            d.parts[0].operator_class = i;
+        }
+    }
+    return d;
+}
+
+void kl_index_print(const struct kl_index_declaration *d, bool pretty, void (*put_name)(const char *, struct kl_buf *),
+    struct kl_buf *out) {
+    static const char *const orders[] = {"", " DESC NULLS LAST", " NULLS FIRST", " DESC"};
+    kl_buf_printf(out, " USING %s (", kl_access_method_names[d->method]);
+    for (size_t i = 0; i < d->n_parts; i++) {
+        const struct kl_index_part *p = &d->parts[i];
+        if (i > 0) {
+            kl_buf_puts(out, i == d->n_keys ? ") INCLUDE (" : ", ");
+        }
+        if (p->expr == NULL) {
+            put_name(p->name, out);
+        } else {
+            kl_buf_printf(out, !pretty && p->expr[0] == '(' ? "(%s)" : "%s", p->expr);
+        }
+        if (p->collation != KL_COLLATE_DEFAULT) {
+            kl_buf_printf(out, " COLLATE \"%s\"", kl_collation_names[p->collation]);
+        }
+        if (!kl_operator_classes[p->operator_class].is_default) {
+            kl_buf_printf(out, " %s", kl_operator_classes[p->operator_class].name);
+        }
+        kl_buf_puts(out, orders[p->order]);
+    }
+    kl_buf_putc(out, ')');
+    if (d->with != NULL) {
+        kl_buf_puts(out, " WITH (");
+        for (const char *c = d->with; *c != 0; c++) {
+            if (*c == ',') {
+                kl_buf_puts(out, "', ");
+            } else {
+                kl_buf_printf(out, *c == '=' ? "%c'" : "%c", *c);
+            }
+        }
+        kl_buf_puts(out, "')");
+    }
+    if (d->predicate != NULL) {
+        kl_buf_printf(out, pretty ? " WHERE %s" : " WHERE (%s)", d->predicate);
+    }
+}
