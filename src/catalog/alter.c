@@ -81,6 +81,20 @@ static enum kl_rc find_user_column(
                            KL_FMT(name));
 }
 
+/* Fails if a generated column is computed from `c`. `action` completes the error message. */
+static enum kl_rc reject_if_generates(
+    const struct next_version *n, const struct kl_column *c, const char *action, struct kl_err *err) {
+    for (const struct kl_column *g = n->cols; g < n->cols + n->n_cols; g++) {
+        if (kl_column_is_generated_from(g, c)) {
+            kl_fail_state(err, KL_E_EXEC, KL_STATE_DEPENDENT_OBJECTS_STILL_EXIST,
+                "column \"%s\" is used by generated column \"%s\" and cannot %s", c->name, g->name, action);
+            kl_err_hint(err, "Drop the generated column first.");
+            return KL_E_EXEC;
+        }
+    }
+    return KL_OK;
+}
+
 /* Returns KL_E_EXEC if the column is the owner column, or if an index, a CHECK constraint or a topic filter depends on
  * it. `action`, such as "be dropped", completes the error message. */
 static enum kl_rc reject_if_used(
@@ -120,6 +134,7 @@ static enum kl_rc reject_if_used(
                 "column \"%s\" is used by trigger \"%s\" and cannot %s", c->name, trigger->name, action);
         }
     }
+    KL_TRY(reject_if_generates(n, c, action, err));
     return kl_catalog__reject_if_in_topic_filter(n->catalog, t, kl_slice_str(c->name), action, err);
 }
 
@@ -172,7 +187,7 @@ static enum kl_rc drop_column(struct next_version *n, const struct kl_alter *alt
     return KL_OK;
 }
 
-/* Renames a column in indexes, in CHECK constraints and in the WHEN conditions of triggers. */
+/* Renames a column in indexes, in generated columns, in CHECK constraints and in the WHEN conditions of triggers. */
 static enum kl_rc rename_in_checks(
     struct next_version *n, struct kl_slice from, struct kl_slice to, struct kl_err *err) {
     KL_TRY(kl_catalog__reserve(&n->spec, 0, 0, n->arena, err));
@@ -188,6 +203,15 @@ static enum kl_rc rename_in_checks(
     for (size_t i = 0; i < n->spec.n_indexes; i++) {
         if (!kl_catalog__index_rename_column(&n->spec.indexes[i], from, to, n->arena)) {
             return kl_catalog__too_large(err);
+        }
+    }
+    for (struct kl_column *c = n->cols; c < n->cols + n->n_cols; c++) {
+        if (c->def.kind == KL_DEFAULT_GENERATED) {
+            const char *sql = kl_catalog__expr_rename_column(c->def.value.s, from, to, n->arena);
+            if (!sql) {
+                return kl_catalog__too_large(err);
+            }
+            c->def.value = kl_val_text(kl_slice_str(sql));
         }
     }
     struct kl_trigger *triggers = KL_ARENA_ARRAY(n->arena, struct kl_trigger, n->spec.n_triggers + 1);
@@ -252,6 +276,7 @@ bool kl_default_fits(enum kl_default_kind kind, struct kl_type t) {
     case KL_DEFAULT_NONE:
     case KL_DEFAULT_LITERAL:
     case KL_DEFAULT_EXPR:
+    case KL_DEFAULT_GENERATED:
         break;
     }
     return true;
@@ -337,6 +362,7 @@ static enum kl_rc change_type(struct next_version *n, const struct kl_alter *alt
     KL_TRY(find_user_column(n, "modify", alter->column, &i, err));
     struct kl_column *c = &n->cols[i];
     const struct kl_declared *d = &alter->declared;
+    KL_TRY(reject_if_generates(n, c, "change its type", err));
     n->changed |= c->declared.name != d->name || c->declared.has_modifier != d->has_modifier ||
                   c->declared.modifier != d->modifier || !kl_catalog__same_enum(c->declared.enum_type, d->enum_type);
     c->declared = *d;
@@ -409,6 +435,9 @@ static enum kl_rc set_default(
     KL_TRY(find_user_column(n, "modify", alter->column, &i, err));
     struct kl_column *c = &n->cols[i];
     struct kl_default old = c->def;
+    if ((old.kind == KL_DEFAULT_GENERATED) != alter->force) {
+        return kl_fail(err, KL_E_INVALID_SQL, "column \"%s\" is %sa generated column", c->name, alter->force ? "not " : "");
+    }
     KL_TRY(fit_default(n, c, c->type, def, err));
     n->changed = !same_default(&old, &c->def);
     return KL_OK;

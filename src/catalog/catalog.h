@@ -82,6 +82,7 @@ enum kl_default_kind {
     KL_DEFAULT_EXPR,
     KL_DEFAULT_SEQUENCE,
     KL_DEFAULT_NEXTVAL, /* nextval() of a standalone sequence (sequence.h); the value is "namespace.name" as TEXT */
+    KL_DEFAULT_GENERATED, /* GENERATED ALWAYS AS (...) STORED; the value is the expression as NUL-terminated TEXT */
 };
 /* Sequence parameters of a SERIAL or identity column. Each partition has its own counter (storage/shard/sequence.h). */
 struct kl_sequence {
@@ -150,6 +151,8 @@ struct kl_column {
     const char *comment;   /* text set by COMMENT ON, or NULL */
 };
 
+/* Returns true if `c` is a generated column whose expression reads `source`. */
+bool kl_column_is_generated_from(const struct kl_column *c, const struct kl_column *source);
 /* Returns the column's type as reported to PostgreSQL clients. Sets `pg`, and stores the length limit of a string in
  * `dim` if it fits. */
 struct kl_type kl_column_pg_type(const struct kl_column *c);
@@ -325,6 +328,7 @@ struct kl_table {
     struct kl_column *cols;
     size_t n_cols;
     bool has_files; /* the table has at least one FILE or DOCUMENT column */
+    bool has_generated; /* the table has at least one generated column */
     uint16_t *pk;   /* positions of the primary key columns in `cols`, in key order */
     size_t n_pk;
     const char *pk_name; /* name of the primary key constraint; "<table>_pkey" unless has_pk_name is set */
@@ -608,7 +612,7 @@ enum kl_alter_op {
     KL_ALTER_SET_NOT_NULL,  /* makes `column` NOT NULL; the caller has verified that it contains no NULLs */
     KL_ALTER_DROP_NOT_NULL, /* makes `column` nullable */
     KL_ALTER_SET_DEFAULT,   /* sets the default of `column` to `def` */
-    KL_ALTER_DROP_DEFAULT,  /* removes the default of `column` */
+    KL_ALTER_DROP_DEFAULT,  /* removes the default of `column`, or its generation expression with `force` */
     KL_ALTER_RENAME_TABLE,  /* renames the table to `new_name` */
     /* Adds the CHECK constraint `check` under the name `new_name`, which is generated if empty. The caller has verified
      * that no row violates the constraint. */

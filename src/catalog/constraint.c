@@ -444,6 +444,10 @@ bool kl_catalog__expr_uses_column(const char *expr, struct kl_slice column) {
     return false;
 }
 
+bool kl_column_is_generated_from(const struct kl_column *c, const struct kl_column *source) {
+    return c->def.kind == KL_DEFAULT_GENERATED && kl_catalog__expr_uses_column(c->def.value.s, kl_slice_str(source->name));
+}
+
 enum kl_rc kl_catalog__reject_if_in_topic_filter(
     struct kl_catalog *c, const struct kl_table *t, struct kl_slice column, const char *action, struct kl_err *err) {
     const struct kl_cat *cat = kl_catalog__base(c);

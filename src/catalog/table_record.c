@@ -15,7 +15,8 @@
  *           v ID (ascending) | u8 flags (1 nullable, 2 has comment, 8 declared, 32 enum; or only 4: unchanged from
  *           the previous version, and nothing follows) | v ordinal (ascending) | s name | u8 type | u8 precision
  *           | u8 scale | u16 dim | u8 position in the primary key | u8 default kind | [LITERAL: value; EXPR: s;
- *           NEXTVAL: s; SEQUENCE: u8 kind | i64 start, step, min, max, first, since | if STANDALONE: v owner column ID
+ *           NEXTVAL, GENERATED: s;
+ *           SEQUENCE: u8 kind | i64 start, step, min, max, first, since | if STANDALONE: v owner column ID
  *           | s owner table] | value (`missing`) | [s comment]
  *           | [u8 declared name | v modifier + 1, or 0] | [enum type: see enum_record.c]
  *   | v indexes, each:
@@ -100,7 +101,7 @@ static void encode_column(struct kl_buf *out, const struct kl_column *c) {
     kl_buf_u8(out, (uint8_t)c->def.kind);
     if (c->def.kind == KL_DEFAULT_LITERAL) {
         encode_value(out, &c->def.value);
-    } else if (c->def.kind == KL_DEFAULT_EXPR || c->def.kind == KL_DEFAULT_NEXTVAL) {
+    } else if (c->def.kind == KL_DEFAULT_EXPR || c->def.kind == KL_DEFAULT_NEXTVAL || c->def.kind == KL_DEFAULT_GENERATED) {
         kl_buf_lstr(out, kl_val_slice(&c->def.value));
     } else if (c->def.kind == KL_DEFAULT_SEQUENCE) {
         const struct kl_sequence *s = &c->def.sequence;
@@ -399,7 +400,7 @@ static bool decode_new_column(struct decoder *d, uint8_t flags, struct kl_column
     c->type.dim = kl_read_le16(&d->reader);
     c->pk_pos = kl_read_u8(&d->reader);
     uint8_t kind = kl_read_u8(&d->reader);
-    if (d->reader.failed || d->full || !column_type_valid(d, c->type) || c->name[0] == 0 || kind > KL_DEFAULT_NEXTVAL ||
+    if (d->reader.failed || d->full || !column_type_valid(d, c->type) || c->name[0] == 0 || kind > KL_DEFAULT_GENERATED ||
         c->pk_pos > KL_PK_COLS_MAX || (c->pk_pos && c->nullable)) {
         return false;
     }
@@ -408,7 +409,7 @@ static bool decode_new_column(struct decoder *d, uint8_t flags, struct kl_column
     if (kind == KL_DEFAULT_LITERAL && !decode_value(&d->reader, c->type, d->arena, &c->def.value)) {
         return false;
     }
-    if (kind == KL_DEFAULT_EXPR || kind == KL_DEFAULT_NEXTVAL) {
+    if (kind == KL_DEFAULT_EXPR || kind == KL_DEFAULT_NEXTVAL || kind == KL_DEFAULT_GENERATED) {
         const char *text = decode_text(d, KL_CATALOG_RECORD_MAX);
         c->def.value = kl_val_text(kl_slice_str(text ? text : ""));
     }
@@ -849,6 +850,7 @@ static bool decode_table(struct decoder *d) {
     t->n_cols = current->n_cols;
     t->layout = &current->layout;
     for (size_t i = 0; i < t->n_cols; i++) {
+        t->has_generated |= t->cols[i].def.kind == KL_DEFAULT_GENERATED;
         t->has_files = t->has_files || kl_type_is_reference(t->cols[i].type.id);
     }
     for (size_t i = 0; i < n; i++) {
@@ -896,10 +898,32 @@ static enum kl_rc check_opaque_column(const struct kl_table *t, const struct kl_
     return kl_format_require(KL_FORMAT_RULES, "this column type", err);
 }
 
+/* Checks the restrictions of a generated column. */
+static enum kl_rc check_generated_column(const struct kl_table *t, const struct kl_column *c, struct kl_err *err) {
+    if (c->def.kind != KL_DEFAULT_GENERATED) {
+        return KL_OK;
+    }
+    bool is_key = c->pk_pos > 0 || c->id == t->options.owner_column;
+    for (size_t i = 0; i < t->n_foreign_keys; i++) {
+        for (size_t k = 0; k < t->foreign_keys[i].n_cols; k++) {
+            is_key |= t->foreign_keys[i].column_ids[k] == c->id;
+        }
+    }
+    if (is_key) {
+        return kl_fail(err, KL_E_UNSUPPORTED,
+            "generated column \"%s\" cannot be part of a primary or foreign key, or be the OWNER_COLUMN", c->name);
+    }
+    if (!kl_table_is_stored(t) || kl_type_is_reference(c->type.id)) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "generated column \"%s\" cannot have type FILE or belong to a STREAM table", c->name);
+    }
+    return kl_format_require(KL_FORMAT_POSTGRES_SCHEMAS, "a generated column", err);
+}
+
 enum kl_rc kl_catalog__table_build(
     const struct kl_table *spec, struct kl_buf *rec, struct kl_table **ret, struct kl_err *err) {
     const struct kl_table_version *current = &spec->versions[spec->n_versions - 1];
     for (size_t i = 0; i < current->n_cols; i++) {
+        KL_TRY(check_generated_column(spec, &current->cols[i], err));
         KL_TRY(check_opaque_column(spec, &current->cols[i], err));
     }
     for (size_t i = 0; i < spec->n_indexes; i++) {

@@ -1,8 +1,8 @@
 /* Formats table definitions for clients: the JSON in system.schemas, and the SQL text of defaults. Any thread. */
 #include "catalog/internal.h"
 
-/* Returns the name of the SQL function that generates this kind of default. The kind must not be NONE, LITERAL or
- * EXPR. */
+/* Returns the name of the SQL function that generates this kind of default. The kind must not be NONE, LITERAL,
+ * EXPR or GENERATED. */
 static const char *function_name(enum kl_default_kind kind) {
     switch (kind) {
     case KL_DEFAULT_NOW:
@@ -21,6 +21,7 @@ static const char *function_name(enum kl_default_kind kind) {
     case KL_DEFAULT_NONE:
     case KL_DEFAULT_LITERAL:
     case KL_DEFAULT_EXPR:
+    case KL_DEFAULT_GENERATED:
         break;
     }
     KL_UNREACHABLE();
@@ -48,6 +49,10 @@ void kl_default_text(const struct kl_default *d, struct kl_buf *out) {
     }
     if (d->kind == KL_DEFAULT_EXPR) {
         kl_buf_slice(out, kl_val_slice(&d->value));
+        return;
+    }
+    if (d->kind == KL_DEFAULT_GENERATED) {
+        kl_buf_printf(out, "GENERATED ALWAYS AS (%.*s) STORED", KL_FMT(kl_val_slice(&d->value)));
         return;
     }
     if (d->kind == KL_DEFAULT_NEXTVAL) {
@@ -95,7 +100,7 @@ static void default_json(const struct kl_default *d, struct kl_buf *out) {
         kl_buf_puts(out, "{\"Literal\":");
         literal_json(&d->value, out);
         kl_buf_putc(out, '}');
-    } else if (d->kind == KL_DEFAULT_EXPR) {
+    } else if (d->kind == KL_DEFAULT_EXPR || d->kind == KL_DEFAULT_GENERATED) {
         kl_buf_puts(out, "{\"FunctionCall\":{\"name\":");
         kl_json_str(out, kl_val_slice(&d->value));
         kl_buf_puts(out, ",\"args\":[]}}");

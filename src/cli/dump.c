@@ -210,7 +210,7 @@ static enum kl_rc put_definition(struct kl_dump *d, struct kl_slice table, struc
         rc = kl_fail(err, KL_E_CORRUPT, "the server returned no definition for table %.*s", KL_FMT(table));
     }
     char *definition = kl_xprintf("\n%s;\n", text != NULL ? text : "");
-    d->overrides = strstr(definition, "GENERATED ALWAYS AS IDENTITY") != NULL;
+    d->overrides = strstr(definition, "GENERATED ALWAYS AS ") != NULL;
     size_t policies = find_policies(kl_slice_str(definition));
     kl_buf_slice(&d->out, kl_slice(definition, policies));
     kl_buf_puts(&d->deferred, definition + policies);

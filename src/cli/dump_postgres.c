@@ -70,6 +70,18 @@ static enum kl_rc put_cell(struct kl_buf *out, const json_t *cell, struct kl_typ
     return rc;
 }
 
+/* Returns true for a generated column of the current table, which PostgreSQL's COPY omits. */
+static bool is_generated(const struct kl_dump *d, const char *column) {
+    size_t i;
+    json_t *row;
+    KL_DUMP_EACH_ROW(&d->generated, i, row) {
+        if (strcmp(kl_dump__text(&d->generated, row, "column_name"), column) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* Writes the rows of one partition as COPY data. For a USER table, `owner` is appended as the last column; for a SHARED
  * table it is NULL. */
 static enum kl_rc put_rows(struct kl_dump *d, struct kl_slice table, const char *owner, struct kl_err *err) {
@@ -78,8 +90,11 @@ static enum kl_rc put_rows(struct kl_dump *d, struct kl_slice table, const char 
     const json_t *row;
     enum kl_rc rc = kl_copy__open_table(&p, err);
     while (rc == KL_OK && (rc = kl_copy__next_row(&p, &row, err)) == KL_OK) {
-        for (size_t i = 0; rc == KL_OK && i < p.columns.n; i++) {
-            kl_buf_puts(&d->out, i > 0 ? "\t" : "");
+        for (size_t i = 0, written = 0; rc == KL_OK && i < p.columns.n; i++) {
+            if (is_generated(d, p.columns.all[i].name)) {
+                continue;
+            }
+            kl_buf_puts(&d->out, written++ > 0 ? "\t" : "");
             rc = put_cell(&d->out, json_array_get(row, i), p.columns.all[i].type, err);
         }
         if (rc == KL_OK && owner != NULL) {
@@ -130,7 +145,13 @@ static enum kl_rc put_table(struct kl_dump *d, const json_t *listed, struct kl_b
     if (rc == KL_OK) {
         const char *definition = kl_dump__text(&reply, row, "definition");
         kl_buf_printf(&d->out, "%s%s", definition[0] != '\0' ? "\n" : "", definition);
-        rc = put_copy(d, kl_slice_str(table), listed, err);
+        kl_autofree char *generated = kl_xprintf("SELECT column_name FROM information_schema.columns WHERE "
+            "table_schema = '%s' AND table_name = '%s' AND column_default LIKE 'GENERATED %%'",
+            kl_dump__text(&d->tables, listed, "namespace_id"), kl_dump__text(&d->tables, listed, "table_name"));
+        rc = kl_dump__query(d->cli, generated, &d->generated, err);
+        rc = rc == KL_OK ? put_copy(d, kl_slice_str(table), listed, err) : rc;
+        kl_reply_deinit(&d->generated);
+        d->generated = (struct kl_reply){0};
         kl_buf_puts(&d->out, kl_dump__text(&reply, row, "indexes"));
         kl_buf_puts(&d->deferred, kl_dump__text(&reply, row, "foreign_keys"));
         kl_buf_puts(expressions, kl_dump__text(&reply, row, "expressions"));

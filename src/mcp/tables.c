@@ -186,7 +186,7 @@ static void put_column_line(struct kl_buf *out, const struct kl_table *t, const 
     }
     kl_buf_puts(out, !col->nullable && col->pk_pos == 0 ? " NOT NULL" : "");
     if (col->def.kind != KL_DEFAULT_NONE) {
-        kl_buf_puts(out, " DEFAULT ");
+        kl_buf_puts(out, col->def.kind == KL_DEFAULT_GENERATED ? " " : " DEFAULT ");
         kl_default_text(&col->def, out);
     }
     if (col->comment != NULL) {

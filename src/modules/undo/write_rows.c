@@ -58,7 +58,7 @@ static enum kl_rc put_earlier(struct kl__undo *u, struct kl__undo_row *r) {
          * enum type may have been added since the change. */
         KL_TRY(kl_sql_assign(&d->table->cols[i], &d->ev, vals[i], &vals[i], &changed, u->err));
     }
-    KL_TRY(kl__dml_check_row(d, NULL, vals));
+    KL_TRY(kl__dml_finish_row(d, NULL, vals));
     KL_TRY(kl__dml_check_files(d, replaces ? t->a : NULL, vals));
     if (replaces || d->table->n_pk == 0) {
         const struct kl__undo_version *v = replaces ? &r->current : &r->before;

@@ -39,7 +39,41 @@ static enum kl_rc bind_index(
     return KL_OK;
 }
 
+/* Fails if e reads a column whose value is not final when generated columns are computed. */
+static enum kl_rc check_sources(const struct kl_table *t, const struct kl_expr *e, struct kl_err *err) {
+    const struct kl_column *c = e->kind == KL_EXPR_KIND_SLOT ? &t->cols[e->index] : NULL;
+    if (c != NULL && (c->def.kind == KL_DEFAULT_GENERATED || kl_type_is_reference(c->type.id))) {
+        return kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_INVALID_OBJECT_DEFINITION,
+            "cannot use %s column \"%s\" in column generation expression",
+            c->def.kind == KL_DEFAULT_GENERATED ? "generated" : kl_type_ops(c->type.id)->name, c->name);
+    }
+    for (uint32_t i = 0; i < e->n_args; i++) {
+        KL_TRY(check_sources(t, e->args[i], err));
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_sql_bind_generated(const struct kl_table *t, const char *sql, struct kl_type type, struct kl_arena *arena,
+    struct kl_expr **ret, struct kl_err *err) {
+    struct kl_expr_builder b = {.arena = arena};
+    struct kl_expr *cast; /* only tests the types, because writes apply the stricter assignment cast */
+    KL_TRY(kl_sql_bind_immutable(t, sql, KL_STORED_GENERATED, arena, ret, err));
+    KL_TRY(check_sources(t, *ret, err));
+    return kl_expr_cast(&b, *ret, type, 0, &cast, err);
+}
+
+/* Binds the generated columns and the indexes of a table. */
 static enum kl_rc bind_all(const struct kl_table *t, struct kl_table_expressions *all, struct kl_err *err) {
+    all->generated = KL_ARENA_ARRAY(&all->arena, struct kl_expr *, t->n_cols);
+    if (all->generated == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    for (size_t i = 0; i < t->n_cols; i++) {
+        const struct kl_column *c = &t->cols[i];
+        if (c->def.kind == KL_DEFAULT_GENERATED) {
+            KL_TRY(kl_sql_bind_generated(t, c->def.value.s, c->type, &all->arena, &all->generated[i], err));
+        }
+    }
     for (size_t i = 0; i < t->n_indexes; i++) {
         enum kl_rc rc = bind_index(t, &t->indexes[i], all, err);
         if (rc != KL_OK) {

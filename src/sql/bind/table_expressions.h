@@ -17,6 +17,7 @@ struct kl_table_expressions {
     /* the distinct expressions in the keys of all indexes */
     const struct kl_expr *keys[KL_INDEXES_MAX * KL_INDEX_COLS_MAX];
     size_t n_keys;
+    struct kl_expr **generated; /* for each column, its generation expression or NULL */
 };
 /* Returns the expressions of a table from the catalog, and binds them on the first call. */
 enum kl_rc kl_sql_table_expressions(
@@ -30,10 +31,14 @@ struct kl_type kl_sql_index_type(const struct kl_table *t, const struct kl_index
 enum kl_rc kl_sql_index_values(const struct kl_table *t, const struct kl_index *x, struct kl_eval *ev,
     struct kl_val *ret_key, bool *ret_indexed, struct kl_err *err);
 
-enum kl_stored_use { KL_STORED_CHECK, KL_STORED_PREDICATE, KL_STORED_KEY };
+enum kl_stored_use { KL_STORED_CHECK, KL_STORED_PREDICATE, KL_STORED_KEY, KL_STORED_GENERATED };
 /* Binds SQL text over the table's columns, in `arena`. Fails if its value can change while the row does not. */
 enum kl_rc kl_sql_bind_immutable(const struct kl_table *t, const char *sql, enum kl_stored_use use,
     struct kl_arena *arena, struct kl_expr **ret, struct kl_err *err);
+
+/* Binds the generation expression `sql` of a column of type `type`, which need not be in `t` yet. */
+enum kl_rc kl_sql_bind_generated(const struct kl_table *t, const char *sql, struct kl_type type, struct kl_arena *arena,
+    struct kl_expr **ret, struct kl_err *err);
 
 /* Returns true if a cast between the types cannot fail and preserves every value. */
 bool kl_sql__is_widening(struct kl_type from, struct kl_type to);

@@ -32,7 +32,7 @@ static enum kl_rc missing_value(
         KL_TRY(kl_sql_bind_default(&as_column, p->arena, &e, p->err));
     }
     if (kind == KL_DEFAULT_SNOWFLAKE || kind == KL_DEFAULT_UUID_V7 || kind == KL_DEFAULT_ULID ||
-        kind == KL_DEFAULT_SEQUENCE || kind == KL_DEFAULT_NEXTVAL || (e && kl_expr_volatile(e))) {
+        kind == KL_DEFAULT_SEQUENCE || kind == KL_DEFAULT_NEXTVAL || kind == KL_DEFAULT_GENERATED || (e && kl_expr_volatile(e))) {
         p->plan->text = KL_S("DEFAULT");
         if (kl_table_is_stored(t)) {
             return KL_OK;
@@ -196,6 +196,7 @@ static enum kl_rc parse_add(struct kl_parser *p, struct kl_table *t, struct kl_a
         return KL_E_UNSUPPORTED;
     }
     KL_TRY(kl_name_check("column", a->add.name, p->err));
+    KL_TRY(kl_sql__validate_generated(p, t, &a->add));
     a->op = KL_ALTER_ADD;
     return missing_value(p, t, &a->add, &a->missing);
 }
@@ -502,7 +503,8 @@ static enum kl_rc alter_column(struct kl_parser *p, struct kl_table *t, struct k
         a->op = KL_ALTER_SET_DEFAULT;
         return kl_sql__take_default(p, a->column, column_of(t, a->column)->type, &a->def);
     }
-    if (kl_sql__take(p, "drop default")) {
+    a->force = kl_sql__take(p, "drop expression");
+    if (a->force || kl_sql__take(p, "drop default")) {
         a->op = KL_ALTER_DROP_DEFAULT;
         return KL_OK;
     }

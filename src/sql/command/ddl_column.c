@@ -1,5 +1,5 @@
 /* Parses one column definition of CREATE TABLE or ADD COLUMN: the name, the type, and then constraints in any order.
- * Features that would need enforcement but are not implemented, such as generated columns, are rejected rather than
+ * Features that would need enforcement but are not implemented are rejected rather than
  * ignored. */
 #include "sql/command/parse.h"
 
@@ -374,6 +374,15 @@ static enum kl_rc column_check(struct kl_parser *p, struct kl_parsed_column *c, 
     return kl_sql__constraint_tail(p);
 }
 
+/* Consumes GENERATED ALWAYS AS (...) STORED. kl_sql__validate_generated completes the result. */
+static enum kl_rc take_generated(struct kl_parser *p, struct kl_default *ret) {
+    struct kl_slice sql;
+    KL_TRY(kl_sql__need(p, "generated always as"));
+    KL_TRY(kl_sql__take_parens(p, &sql));
+    *ret = (struct kl_default){.kind = KL_DEFAULT_GENERATED, .value = kl_val_text(sql)};
+    return kl_sql__take(p, "stored") ? KL_OK : kl_sql__unsupported_here(p, "a virtual generated column", "Specify STORED.");
+}
+
 /* Consumes one constraint or default of a column into *c. `label` is the name after CONSTRAINT, or empty. */
 static enum kl_rc take_constraint(
     struct kl_parser *p, struct kl_parsed_column *c, struct kl_slice label, struct nulls *nulls) {
@@ -392,13 +401,10 @@ static enum kl_rc take_constraint(
         nulls->not_null = true;
         return column_auto_increment(p, &c->def);
     } else if (kl_sql__at_word(p, "generated")) {
-        nulls->not_null = true;
         KL_TRY(refuse_second_default(p, &c->def));
         enum kl_rc rc = kl_sql__take_identity(p, c->def.type, &c->def.def);
-        if (rc != KL_E_DECLINED) {
-            return rc;
-        }
-        return kl_sql__unsupported_here(p, "a generated column", "Compute the value in a view or in the query.");
+        nulls->not_null |= rc != KL_E_DECLINED;
+        return rc != KL_E_DECLINED ? rc : take_generated(p, &c->def.def);
     } else if (kl_sql__take(p, "unique")) {
         if (kl_sql__at_word(p, "nulls") && !kl_sql__take(p, "nulls distinct")) {
             return unsupported(p, "UNIQUE NULLS NOT DISTINCT");

@@ -4,6 +4,7 @@
 #include "sql/bind/binder.h"
 
 #include "sql/command/parse.h"
+#include "sql/bind/table_expressions.h"
 
 static enum kl_rc no_memory(struct kl_parser *p) { return kl_sql__no_memory(p->err); }
 
@@ -249,6 +250,17 @@ enum kl_rc kl_sql__validate_check(struct kl_parser *p, const struct kl_table *t,
     return rc;
 }
 
+enum kl_rc kl_sql__validate_generated(struct kl_parser *p, const struct kl_table *t, struct kl_column_def *c) {
+    const char *sql;
+    struct kl_expr *e;
+    if (c->def.kind != KL_DEFAULT_GENERATED) {
+        return KL_OK;
+    }
+    KL_TRY(kl_sql__stored_expression(p, kl_slice_str(t->name), kl_val_slice(&c->def.value), &sql));
+    c->def.value = kl_val_text(kl_slice_str(sql));
+    return kl_sql_bind_generated(t, sql, c->type, p->arena, &e, p->err);
+}
+
 enum kl_rc kl_sql__validate_checks(struct kl_parser *p, const struct kl_table_def *def) {
     struct kl_column *cols = KL_ARENA_ARRAY(p->arena, struct kl_column, def->n_cols + 1);
     if (!cols) {
@@ -261,6 +273,7 @@ enum kl_rc kl_sql__validate_checks(struct kl_parser *p, const struct kl_table_de
         }
         cols[i] = (struct kl_column){.name = name.ptr,
             .type = def->cols[i].type,
+            .def = def->cols[i].def,
             .declared = def->cols[i].declared,
             .nullable = def->cols[i].nullable};
     }
@@ -271,6 +284,9 @@ enum kl_rc kl_sql__validate_checks(struct kl_parser *p, const struct kl_table_de
     /* This stand-in for the new table has only the fields that binding a condition reads. No reference to it is
      * retained. */
     struct kl_table t = {.type = def->type, .ns = ns.ptr, .name = name.ptr, .cols = cols, .n_cols = def->n_cols};
+    for (size_t i = 0; i < def->n_cols; i++) {
+        KL_TRY(kl_sql__validate_generated(p, &t, (struct kl_column_def *)&def->cols[i]));
+    }
     for (size_t i = 0; i < def->n_checks; i++) {
         enum kl_rc rc = kl_sql__validate_check(p, &t, def->checks[i].expr, 0);
         if (rc != KL_OK) {

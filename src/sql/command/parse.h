@@ -475,7 +475,9 @@ enum kl_rc kl_sql__take_check(struct kl_parser *p, struct kl_slice *ret);
 enum kl_rc kl_sql__stored_expression(struct kl_parser *p, struct kl_slice table, struct kl_slice sql, const char **ret);
 /* Validates a CHECK condition by binding it against t. An error without a position is given `position`. */
 enum kl_rc kl_sql__validate_check(struct kl_parser *p, const struct kl_table *t, struct kl_slice cond, int position);
-/* Validates all CHECK conditions of a table definition by binding them against its columns. */
+/* If `c` is a generated column, converts its expression to the stored form and validates it against t. */
+enum kl_rc kl_sql__validate_generated(struct kl_parser *p, const struct kl_table *t, struct kl_column_def *c);
+/* Validates all CHECK conditions and generated columns of a table definition by binding them against its columns. */
 enum kl_rc kl_sql__validate_checks(struct kl_parser *p, const struct kl_table_def *def);
 /* Returns true if the current token starts a column constraint or modifier, and therefore ends a DEFAULT expression. */
 bool kl_sql__ends_default(const struct kl_parser *p);

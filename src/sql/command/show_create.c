@@ -43,7 +43,7 @@ static void put_column(struct kl_buf *out, const struct kl_table *t, const struc
     if (s && !serial) {
         put_identity(out, s);
     } else if (!s && c->def.kind != KL_DEFAULT_NONE) {
-        kl_buf_puts(out, " DEFAULT ");
+        kl_buf_puts(out, c->def.kind == KL_DEFAULT_GENERATED ? " " : " DEFAULT ");
         kl_default_text(&c->def, out);
     }
 }

@@ -29,7 +29,7 @@ static enum kl_rc to_column(const struct kl_column *c, struct kl_eval *ev, struc
 }
 
 static enum kl_rc check_not_null(const struct kl_column *c, const struct kl_val *v, size_t row, struct kl_err *err) {
-    if (!v->null || c->nullable) {
+    if (!v->null || c->nullable || c->def.kind == KL_DEFAULT_GENERATED) { /* checked by kl__dml_finish_row */
         return KL_OK;
     }
     if (row > 0) {
@@ -64,6 +64,7 @@ enum kl_rc kl_sql_eval_default(
     uint8_t uuid[16];
     switch (c->def.kind) {
     case KL_DEFAULT_NONE:
+    case KL_DEFAULT_GENERATED: /* computed when the rest of the row is final */
         *ret = kl_val_null(c->type.id);
         return KL_OK;
     case KL_DEFAULT_LITERAL:
@@ -240,6 +241,7 @@ static enum kl_rc assign_all(const struct kl_plan *plan, const struct assignment
         const struct kl_column *c = &plan->table->cols[a->cols[i]];
         struct kl_val v;
         if (!a->exprs[i]) {
+            changed |= c->def.kind == KL_DEFAULT_GENERATED;
             KL_TRY(kl_sql_eval_default(c, default_of(plan, a->cols[i]), ev, &v, err));
         } else if (a->values) {
             v = a->values[i];

@@ -130,6 +130,20 @@ static enum kl_rc assigned_column(struct kl_binder *b, const PgQuery__ResTarget 
     return KL_OK;
 }
 
+enum kl_rc kl_sql__may_assign(const struct kl_column *c, struct kl_err *err) {
+    if (c->def.kind == KL_DEFAULT_GENERATED) {
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_GENERATED_ALWAYS,
+            "column \"%s\" is a generated column: only DEFAULT can be assigned", c->name);
+    }
+    if (c->def.kind != KL_DEFAULT_SEQUENCE || c->def.sequence.kind != KL_SEQUENCE_ALWAYS) {
+        return KL_OK;
+    }
+    kl_fail_state(err, KL_E_EXEC, KL_STATE_GENERATED_ALWAYS,
+        "column \"%s\" is an identity column defined as GENERATED ALWAYS: only DEFAULT can be assigned", c->name);
+    kl_err_hint(err, "Use INSERT with OVERRIDING SYSTEM VALUE to supply a value.");
+    return KL_E_EXEC;
+}
+
 enum kl_rc kl_sql__bind_set_cols(
     struct kl_binder *b, PgQuery__Node *const *list, size_t n, uint16_t **ret, struct kl_err *err) {
     uint16_t *cols = KL_ARENA_ARRAY(b->eb.arena, uint16_t, n + 1);
@@ -190,6 +204,9 @@ enum kl_rc kl_sql__bind_set_exprs(
         }
         KL_TRY(kl_sql__bind_expr(b, val, &e, err));
         int col = kl_sql__column(b->table, kl_pg__slice(list[i]->res_target->name));
+        if (col >= 0 && b->table->cols[col].def.kind == KL_DEFAULT_GENERATED) {
+            return kl_sql__may_assign(&b->table->cols[col], err);
+        }
         kl_expr_expect(&b->eb, e, col >= 0 ? kl_column_pg_type(&b->table->cols[col]) : KL_TYPE(NULL));
         exprs[i] = e;
     }

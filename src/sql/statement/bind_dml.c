@@ -25,16 +25,6 @@ enum kl_rc kl_sql__may_write(struct kl_binder *b, struct kl_table *t, const char
     return kl_sql__may_change_policy_source(b->ctx, t, err);
 }
 
-enum kl_rc kl_sql__may_assign(const struct kl_column *c, struct kl_err *err) {
-    if (c->def.kind != KL_DEFAULT_SEQUENCE || c->def.sequence.kind != KL_SEQUENCE_ALWAYS) {
-        return KL_OK;
-    }
-    kl_fail_state(err, KL_E_EXEC, KL_STATE_GENERATED_ALWAYS,
-        "column \"%s\" is an identity column defined as GENERATED ALWAYS: only DEFAULT can be assigned", c->name);
-    kl_err_hint(err, "Use INSERT with OVERRIDING SYSTEM VALUE to supply a value.");
-    return KL_E_EXEC;
-}
-
 /* Resolves the target table, checks that the caller may write to it, brings its columns into scope and creates
  * plan->dml. */
 static enum kl_rc open_target(

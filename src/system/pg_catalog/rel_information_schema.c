@@ -116,11 +116,15 @@ static void column_row(struct kl__pg_rows *r, const struct kl__pg_object *table,
     if (kl__pg_has_default(col)) {
         kl__pg_write_default(r->catalog, &(struct kl__pg_object){.relation = table, .column = col}, &r->text);
     }
+    bool is_generated = col->def.kind == KL_DEFAULT_GENERATED;
+    if (is_generated) {
+        SET(r, COL(generation_expression, kl__pg_take_text(r)));
+    }
     SET(r, COL(column_name, col->name), COL(ordinal_position, attnum), COL(column_default, kl__pg_take_text(r)),
         COL(is_nullable, yes_or_no(table->letter == 'v' || (col->nullable && col->pk_pos == 0))));
     set_type(r, kl__pg_type_of(r->catalog, col));
     SET(r, COL(dtd_identifier, digits_of(r, attnum)), COL(is_self_referencing, "NO"), COL(is_identity, "NO"),
-        COL(identity_cycle, "NO"), COL(is_generated, "NEVER"),
+        COL(identity_cycle, "NO"), COL(is_generated, is_generated ? "ALWAYS" : "NEVER"),
         COL(is_updatable, yes_or_no(table->letter == 'r' && kl__pg_is_user_defined(table))));
     if (kl__pg_is_identity(col)) {
         const struct kl_sequence *s = &col->def.sequence;

@@ -93,7 +93,7 @@ static void attribute_row(
             identity = col->def.sequence.kind == KL_SEQUENCE_ALWAYS ? 'a' : 'd';
         }
         SET(r, COL(attnotnull, !col->nullable || col->pk_pos > 0), COL(atthasdef, kl__pg_has_default(col)),
-            COL(attidentity, identity));
+            COL(attidentity, identity), COL(attgenerated, col->def.kind == KL_DEFAULT_GENERATED ? 's' : 0));
     }
 }
 

@@ -15,6 +15,7 @@
 #include "txn/dml/proposal.h"
 #include "txn/dml/trigger_queue.h"
 #include "txn/dml/work_limit.h"
+#include "sql/bind/table_expressions.h"
 
 #define PK_VALUE_BYTES 9
 #define TOMBSTONE_VALUE_BYTES 256 /* longer values become NULL when a tombstone is shortened */
@@ -216,8 +217,28 @@ enum kl_rc kl__dml_open_row(
     return KL_OK;
 }
 
-enum kl_rc kl__dml_check_row(
-    struct kl__dml *d, const struct kl_policy_filter *policy_filter, const struct kl_val *vals) {
+/* Computes the generated columns of a row, and checks them like assigned values. */
+static enum kl_rc generate_columns(struct kl__dml *d, struct kl_val *vals) {
+    const struct kl_table_expressions *all;
+    struct kl_eval ev = {.row = vals, .arena = &d->writer->scratch, .steps = d->ev.steps};
+    KL_TRY(kl_sql_table_expressions(d->table, &all, d->err));
+    for (size_t i = 0; i < d->table->n_cols; i++) {
+        if (all->generated[i] != NULL) {
+            struct kl_column ordinary = d->table->cols[i];
+            struct kl_val v;
+            bool changed = false;
+            ordinary.def.kind = KL_DEFAULT_NONE;
+            KL_TRY(kl_expr_eval(all->generated[i], &ev, &v, d->err));
+            KL_TRY(kl_sql_assign(&ordinary, &ev, v, &vals[i], &changed, d->err));
+        }
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__dml_finish_row(struct kl__dml *d, const struct kl_policy_filter *policy_filter, struct kl_val *vals) {
+    if (d->table->has_generated) {
+        KL_TRY(generate_columns(d, vals));
+    }
     if (policy_filter == NULL && d->cmd->bound->plan->write->n_checks == 0) {
         return KL_OK;
     }
@@ -250,7 +271,7 @@ enum kl_rc kl__dml_check_files(struct kl__dml *d, const struct kl_val *old_vals,
     }
     /* Check the policy filter again, because a policy that tests a file's size or type has so far seen only the values
      * sent by the client. */
-    return kl__dml_check_row(d, old_vals != NULL ? p->update_policy_filter : p->insert_policy_filter, vals);
+    return kl__dml_finish_row(d, old_vals != NULL ? p->update_policy_filter : p->insert_policy_filter, vals);
 }
 
 enum kl_rc kl__dml_return(struct kl__dml *d, const struct kl_val *vals) {
@@ -408,7 +429,7 @@ enum kl_rc kl__dml_replace(struct kl__dml *d, struct kl_slice old_bytes, const s
     struct kl_key k;
     size_t seq_slot = d->table->n_cols;
     int64_t old_seq = old_vals[seq_slot].i;
-    KL_TRY(kl__dml_check_row(d, d->cmd->bound->plan->write->update_policy_filter, vals));
+    KL_TRY(kl__dml_finish_row(d, d->cmd->bound->plan->write->update_policy_filter, vals));
     KL_TRY(kl__dml_check_files(d, old_vals, vals));
     if (d->table->n_pk > 0) {
         KL_TRY(kl__dml_key(d, vals, &k));

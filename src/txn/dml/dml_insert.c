@@ -64,7 +64,7 @@ static enum kl_rc find_key(struct inserting *in, int64_t *ret_seq) {
         rc = kl__dml_find_key(d, in->key, ret_seq);
     }
     *ret_seq = 0;
-    KL_TRY(kl__dml_check_row(d, d->cmd->bound->plan->write->insert_policy_filter, in->vals));
+    KL_TRY(kl__dml_finish_row(d, d->cmd->bound->plan->write->insert_policy_filter, in->vals));
     return rc;
 }
 
@@ -241,7 +241,7 @@ static enum kl_rc insert_row(struct inserting *in, size_t r) {
     }
     in->row = r;
     in->vals[in->dml->table->n_cols] = kl_val_null(KL_T_BIGINT);
-    KL_TRY(kl__dml_check_row(in->dml, in->dml->cmd->bound->plan->write->insert_policy_filter, in->vals));
+    KL_TRY(kl__dml_finish_row(in->dml, in->dml->cmd->bound->plan->write->insert_policy_filter, in->vals));
     return in->stream != NULL ? insert_stream_row(in) : insert_stored_row(in);
 }
 

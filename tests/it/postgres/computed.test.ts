@@ -1,4 +1,4 @@
-// Compares indexes with expressions, predicates and PostgreSQL's other clauses with PostgreSQL: their entries in the
+// Compares generated columns, and indexes with expressions and other clauses, with PostgreSQL: their entries in the
 // catalog, their errors, and random statements on hot and archived rows.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
@@ -114,6 +114,50 @@ describe('computed values', { skip: Postgres.missing() }, () => {
     }
   });
 
+  test('generated columns', async () => {
+    const pair = await servers.connect('generated');
+    await pair.ok(`CREATE TABLE p (id int PRIMARY KEY); INSERT INTO p VALUES (1);
+      CREATE TABLE t (id int PRIMARY KEY, g int GENERATED ALWAYS AS (t.a * 2) STORED NOT NULL UNIQUE CHECK (g < 99),
+        a int, p int REFERENCES p ON DELETE SET NULL, orphan boolean GENERATED ALWAYS AS (p IS NULL) STORED);
+      CREATE TABLE child (g int REFERENCES t (g));
+      CREATE FUNCTION bump() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.a = NEW.a + 1; RETURN NEW; END'`);
+    for (const sql of [
+      'INSERT INTO t VALUES (1, DEFAULT, 1, 1), (2, DEFAULT, 2, 1) RETURNING *',
+      'INSERT INTO t VALUES (3, 6, 3)',
+      'INSERT INTO t SELECT 3, 6, 3',
+      ...['NULL', '1', '50', '2000000000'].map((a) => `INSERT INTO t (id, a) VALUES (3, ${a})`),
+      'INSERT INTO t (id, a) VALUES (3, 2) ON CONFLICT (g) DO UPDATE SET a = excluded.g RETURNING g',
+      'INSERT INTO t (id, a) VALUES (1, 2) ON CONFLICT (id) DO UPDATE SET g = 1',
+      'UPDATE t SET g = 1 WHERE id = 1',
+      'UPDATE t SET g = DEFAULT WHERE id = 1 RETURNING g',
+      'INSERT INTO child VALUES (2); UPDATE t SET a = 9 WHERE id = 1',
+      'DELETE FROM p WHERE id = 1',
+      'CREATE TRIGGER bump BEFORE INSERT OR UPDATE ON t FOR EACH ROW EXECUTE FUNCTION bump()',
+      'INSERT INTO t (id, a) VALUES (4, 20); UPDATE t SET a = 30 WHERE id = 1',
+      'DROP TRIGGER bump ON t',
+      'ALTER TABLE t ADD x int GENERATED ALWAYS AS (g + 1) STORED',
+      'ALTER TABLE t ADD x timestamptz GENERATED ALWAYS AS (now()) STORED',
+      'ALTER TABLE t ADD x int GENERATED ALWAYS AS (p) STORED NOT NULL',
+      'ALTER TABLE t ADD x varchar(1) GENERATED ALWAYS AS (a::text) STORED',
+      'ALTER TABLE t ALTER g SET DEFAULT 1',
+      'ALTER TABLE t DROP a',
+      'ALTER TABLE t RENAME a TO b; UPDATE t SET b = 7 WHERE id = 1',
+      `SELECT column_default, is_generated, generation_expression FROM information_schema.columns
+        WHERE table_schema = 'generated' AND table_name = 't' ORDER BY ordinal_position`,
+      "SELECT attgenerated FROM pg_attribute WHERE attrelid = 't'::regclass AND attnum > 0 ORDER BY attnum",
+      'ALTER TABLE t ALTER g DROP EXPRESSION; UPDATE t SET g = 1 WHERE id = 1',
+    ]) {
+      await same(pair, sql);
+      await same(pair, 'SELECT * FROM t ORDER BY id');
+    }
+
+    // These are the statements of a dump.
+    const definition = (await pair.here.rows('SHOW CREATE TABLE t'))[0].at(-1);
+    await pair.here.rows(`DROP TABLE child, t; ${definition}`);
+    const load = 'INSERT INTO t OVERRIDING SYSTEM VALUE VALUES (1, 2, 1, NULL, false) RETURNING orphan';
+    assert.equal(await pair.here.value(load), 't');
+  });
+
   for (const type of ['SHARED', 'USER']) {
     test(`random statements on a ${type} table`, async () => {
       const r = seeded(`computed ${type}`, type.length);
@@ -131,6 +175,7 @@ describe('computed values', { skip: Postgres.missing() }, () => {
       const keys = Object.entries({
         a: int,
         b: int,
+        g: int,
         '(a + b)': int,
         '(a + 1)': int,
         '(a + 2)': int,
@@ -179,16 +224,19 @@ describe('computed values', { skip: Postgres.missing() }, () => {
         insert,
         () => `${insert()} ON CONFLICT DO NOTHING`,
         () => `${insert()} ON CONFLICT (${indexes[0].key}) WHERE ${indexes[0].predicate}
-          DO UPDATE SET ${assignment()} RETURNING id`,
+          DO UPDATE SET ${assignment()} RETURNING id, g`,
         () => `UPDATE t SET ${assignment()} WHERE id = ${r.int(id + 1)}`,
         () => `DELETE FROM t WHERE ${condition()} AND id % 6 = ${int()}`,
-        () => `SELECT id FROM t WHERE ${condition()} ORDER BY id`,
+        () => `SELECT id, g FROM t WHERE ${condition()} ORDER BY id`,
         () => `SELECT id FROM t WHERE ${condition()} OR ${condition()} ORDER BY id`,
         () => `SELECT id FROM t WHERE ${condition()} ORDER BY ${r.pick(['a', 'b DESC'])}, id LIMIT 3`,
         () => `SELECT ${r.pick(['count(*)', 'min(a), max(a)'])} FROM t WHERE ${condition()}`,
         () => `SELECT count(*), count(id) FROM (SELECT a AS x FROM t) o LEFT JOIN t ON a = x AND ${condition()}`,
       ];
       for (let round = 0; round < scaled(8); round++) {
+        const generation = r.pick(['a + b', 'coalesce(a, length(s))', 'd * 3', 'CASE WHEN f THEN a ELSE b END']);
+        await pair.ok('ALTER TABLE t DROP COLUMN IF EXISTS g');
+        await pair.ok(`ALTER TABLE t ADD g int GENERATED ALWAYS AS (${generation}) STORED`);
         for (const i of indexes.keys()) {
           indexes[i] = draw();
           const { key, predicate } = indexes[i];
@@ -204,7 +252,7 @@ describe('computed values', { skip: Postgres.missing() }, () => {
           const sql = r.pick(statements)();
           assert.equal((await same(pair, r.chance(0.2) ? `${insert()}; ${sql}` : sql)) ?? '23505', '23505', sql);
         }
-        if (round % 3 === 1) {
+        if (round % 2 === 1) {
           const root = servers.server.root();
           await awaitJob(root, jobOf(await root.message(`STORAGE FLUSH TABLE ${schema}.t`))!);
         }

@@ -32,6 +32,8 @@ const schema = `CREATE TYPE "Mood" AS ENUM ('sad', 'it''s fine');
   CREATE USER TABLE app.items (id SERIAL PRIMARY KEY, list INT, owner TEXT DEFAULT CURRENT_USER(), n INT DEFAULT 1);
   CREATE USER TABLE app.lists (id INT GENERATED ALWAYS AS IDENTITY PRIMARY KEY, name TEXT UNIQUE CHECK (name <> ''));
   ALTER TABLE app.items ADD FOREIGN KEY (list) REFERENCES app.lists ON DELETE SET NULL;
+  ALTER TABLE app.lists ADD size INT GENERATED ALWAYS AS (length(name)) STORED;
+  CREATE UNIQUE INDEX ON app.lists (upper(name) DESC) WHERE size > 0;
   CREATE TABLE app.posts (id INT PRIMARY KEY, author TEXT DEFAULT auth.uid());
   CREATE POLICY own ON app.posts TO authenticated USING (author = auth.uid());
   CREATE POLICY first ON app.posts FOR SELECT USING (id = 1 AND author <> CURRENT_USER());

@@ -27,6 +27,7 @@ test('random concurrent transactions with DDL and DML leave the database consist
       () => `DROP TABLE ${t}`,
       () => `ALTER TABLE ${t} ADD COLUMN ${column} INT DEFAULT ${random.int(9)}`,
       () => `ALTER TABLE ${t} ADD COLUMN ${column} INT`,
+      () => `ALTER TABLE ${t} ADD COLUMN ${column} INT GENERATED ALWAYS AS (v + id) STORED`,
       () => `ALTER TABLE ${t} DROP COLUMN ${column}`,
       () => `ALTER TABLE ${t} ALTER COLUMN v SET NOT NULL`,
       () => `ALTER TABLE ${t} RENAME TO ${random.pick(tables)}`,

@@ -264,7 +264,7 @@ static void constraints(void **state) {
     FAILS("CREATE TABLE app.x (a INT CONSTRAINT c CHECK (a > 1), CONSTRAINT c UNIQUE (a))", KL_E_INVALID_SQL,
         "constraint \"c\" is specified twice");
     FAILS("CREATE TABLE app.x (a INT, EXCLUDE USING gist (a WITH =))", KL_E_UNSUPPORTED, "EXCLUDE");
-    FAILS("CREATE TABLE app.x (a INT GENERATED ALWAYS AS (1) STORED)", KL_E_UNSUPPORTED, "generated");
+    FAILS("CREATE TABLE app.x (a INT GENERATED ALWAYS AS (1) VIRTUAL)", KL_E_UNSUPPORTED, "generated");
     FAILS("CREATE TABLE app.x (LIKE app.t)", KL_E_UNSUPPORTED, "LIKE");
     FAILS("CREATE TABLE app.x (a INT, CONSTRAINT x)", KL_E_INVALID_SQL, "at or near \")\"");
     FAILS("CREATE TABLE app.x (a INT,, b INT)", KL_E_INVALID_SQL, "at or near \",\"");
