@@ -311,6 +311,9 @@ bool kl_table_type_needs_rebuild(const struct kl_table *t, const struct kl_colum
     bool same_keys = is_timestamp(c->type) && is_timestamp(type); /* these types have the same values and encoding */
     bool needs = c->pk_pos > 0 && !same_keys;
     for (size_t i = 0; i < t->n_indexes; i++) {
+        if (kl_index_is_computed(&t->indexes[i]) && kl_index_uses_column(&t->indexes[i], c)) {
+            return true; /* even the declared type, such as an enum, can change the value of an expression */
+        }
         needs |= !same_keys && kl_index_uses_column(&t->indexes[i], c);
     }
     for (size_t i = 0; i < t->n_checks; i++) {
@@ -436,7 +439,8 @@ static enum kl_rc set_default(
     struct kl_column *c = &n->cols[i];
     struct kl_default old = c->def;
     if ((old.kind == KL_DEFAULT_GENERATED) != alter->force) {
-        return kl_fail(err, KL_E_INVALID_SQL, "column \"%s\" is %sa generated column", c->name, alter->force ? "not " : "");
+        return kl_fail(
+            err, KL_E_INVALID_SQL, "column \"%s\" is %sa generated column", c->name, alter->force ? "not " : "");
     }
     KL_TRY(fit_default(n, c, c->type, def, err));
     n->changed = !same_default(&old, &c->def);

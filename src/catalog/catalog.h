@@ -81,7 +81,7 @@ enum kl_default_kind {
     KL_DEFAULT_CURRENT_USER,
     KL_DEFAULT_EXPR,
     KL_DEFAULT_SEQUENCE,
-    KL_DEFAULT_NEXTVAL, /* nextval() of a standalone sequence (sequence.h); the value is "namespace.name" as TEXT */
+    KL_DEFAULT_NEXTVAL,   /* nextval() of a standalone sequence (sequence.h); the value is "namespace.name" as TEXT */
     KL_DEFAULT_GENERATED, /* GENERATED ALWAYS AS (...) STORED; the value is the expression as NUL-terminated TEXT */
 };
 /* Sequence parameters of a SERIAL or identity column. Each partition has its own counter (storage/shard/sequence.h). */
@@ -327,9 +327,9 @@ struct kl_table {
     uint32_t version;
     struct kl_column *cols;
     size_t n_cols;
-    bool has_files; /* the table has at least one FILE or DOCUMENT column */
+    bool has_files;     /* the table has at least one FILE or DOCUMENT column */
     bool has_generated; /* the table has at least one generated column */
-    uint16_t *pk;   /* positions of the primary key columns in `cols`, in key order */
+    uint16_t *pk;       /* positions of the primary key columns in `cols`, in key order */
     size_t n_pk;
     const char *pk_name; /* name of the primary key constraint; "<table>_pkey" unless has_pk_name is set */
     bool has_pk_name;

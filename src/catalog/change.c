@@ -256,7 +256,8 @@ enum kl_rc kl_catalog__default_fit(
     const struct kl_column_def *def, struct kl_arena *arena, struct kl_default *ret, struct kl_err *err) {
     *ret =
         (struct kl_default){.kind = def->def.kind, .value = kl_val_null(def->type.id), .sequence = def->def.sequence};
-    if (def->def.kind == KL_DEFAULT_EXPR || def->def.kind == KL_DEFAULT_NEXTVAL || def->def.kind == KL_DEFAULT_GENERATED) {
+    if (def->def.kind == KL_DEFAULT_EXPR || def->def.kind == KL_DEFAULT_NEXTVAL ||
+        def->def.kind == KL_DEFAULT_GENERATED) {
         return kl_val_dup(arena, &def->def.value, &ret->value) ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
     }
     if (def->def.kind != KL_DEFAULT_LITERAL) {

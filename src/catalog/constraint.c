@@ -445,7 +445,8 @@ bool kl_catalog__expr_uses_column(const char *expr, struct kl_slice column) {
 }
 
 bool kl_column_is_generated_from(const struct kl_column *c, const struct kl_column *source) {
-    return c->def.kind == KL_DEFAULT_GENERATED && kl_catalog__expr_uses_column(c->def.value.s, kl_slice_str(source->name));
+    return c->def.kind == KL_DEFAULT_GENERATED &&
+           kl_catalog__expr_uses_column(c->def.value.s, kl_slice_str(source->name));
 }
 
 enum kl_rc kl_catalog__reject_if_in_topic_filter(

@@ -101,7 +101,8 @@ static void encode_column(struct kl_buf *out, const struct kl_column *c) {
     kl_buf_u8(out, (uint8_t)c->def.kind);
     if (c->def.kind == KL_DEFAULT_LITERAL) {
         encode_value(out, &c->def.value);
-    } else if (c->def.kind == KL_DEFAULT_EXPR || c->def.kind == KL_DEFAULT_NEXTVAL || c->def.kind == KL_DEFAULT_GENERATED) {
+    } else if (c->def.kind == KL_DEFAULT_EXPR || c->def.kind == KL_DEFAULT_NEXTVAL ||
+               c->def.kind == KL_DEFAULT_GENERATED) {
         kl_buf_lstr(out, kl_val_slice(&c->def.value));
     } else if (c->def.kind == KL_DEFAULT_SEQUENCE) {
         const struct kl_sequence *s = &c->def.sequence;
@@ -400,8 +401,8 @@ static bool decode_new_column(struct decoder *d, uint8_t flags, struct kl_column
     c->type.dim = kl_read_le16(&d->reader);
     c->pk_pos = kl_read_u8(&d->reader);
     uint8_t kind = kl_read_u8(&d->reader);
-    if (d->reader.failed || d->full || !column_type_valid(d, c->type) || c->name[0] == 0 || kind > KL_DEFAULT_GENERATED ||
-        c->pk_pos > KL_PK_COLS_MAX || (c->pk_pos && c->nullable)) {
+    if (d->reader.failed || d->full || !column_type_valid(d, c->type) || c->name[0] == 0 ||
+        kind > KL_DEFAULT_GENERATED || c->pk_pos > KL_PK_COLS_MAX || (c->pk_pos && c->nullable)) {
         return false;
     }
     c->def.kind = (enum kl_default_kind)kind;
@@ -914,7 +915,8 @@ static enum kl_rc check_generated_column(const struct kl_table *t, const struct 
             "generated column \"%s\" cannot be part of a primary or foreign key, or be the OWNER_COLUMN", c->name);
     }
     if (!kl_table_is_stored(t) || kl_type_is_reference(c->type.id)) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "generated column \"%s\" cannot have type FILE or belong to a STREAM table", c->name);
+        return kl_fail(err, KL_E_UNSUPPORTED,
+            "generated column \"%s\" cannot have type FILE or belong to a STREAM table", c->name);
     }
     return kl_format_require(KL_FORMAT_POSTGRES_SCHEMAS, "a generated column", err);
 }

@@ -12,7 +12,7 @@ struct kl_dump {
     struct kl_buf out;
     struct kl_buf deferred; /* statements that must be written after all tables and rows, such as foreign keys */
     struct kl_reply users, tables, topics;
-    size_t n_tables; /* number of tables and views written */
+    size_t n_tables;           /* number of tables and views written */
     struct kl_reply generated; /* generated columns of the current table, in the PostgreSQL output format */
     /* The remaining fields are used only for the KalamDB output format (dump.c). */
     bool overrides;          /* true if the current table has a GENERATED ALWAYS column */

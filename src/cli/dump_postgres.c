@@ -145,9 +145,10 @@ static enum kl_rc put_table(struct kl_dump *d, const json_t *listed, struct kl_b
     if (rc == KL_OK) {
         const char *definition = kl_dump__text(&reply, row, "definition");
         kl_buf_printf(&d->out, "%s%s", definition[0] != '\0' ? "\n" : "", definition);
-        kl_autofree char *generated = kl_xprintf("SELECT column_name FROM information_schema.columns WHERE "
-            "table_schema = '%s' AND table_name = '%s' AND column_default LIKE 'GENERATED %%'",
-            kl_dump__text(&d->tables, listed, "namespace_id"), kl_dump__text(&d->tables, listed, "table_name"));
+        kl_autofree char *generated =
+            kl_xprintf("SELECT column_name FROM information_schema.columns WHERE "
+                       "table_schema = '%s' AND table_name = '%s' AND column_default LIKE 'GENERATED %%'",
+                kl_dump__text(&d->tables, listed, "namespace_id"), kl_dump__text(&d->tables, listed, "table_name"));
         rc = kl_dump__query(d->cli, generated, &d->generated, err);
         rc = rc == KL_OK ? put_copy(d, kl_slice_str(table), listed, err) : rc;
         kl_reply_deinit(&d->generated);

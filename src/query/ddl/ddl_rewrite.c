@@ -171,13 +171,14 @@ static enum kl_rc create_index_op(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_index *old = x->index;
     struct kl_slice cols[KL_INDEX_COLS_MAX];
     for (size_t i = 0; i < old->n_cols; i++) {
-        cols[i] = kl_slice_str(x->table->cols[old->cols[i]].name);
+        cols[i] = old->cols[i] == KL_INDEX_EXPRESSION ? KL_SLICE_NONE : kl_slice_str(x->table->cols[old->cols[i]].name);
     }
     const struct kl_index_def def = {.name = kl_slice_str(old->name),
         .cols = cols,
         .n_cols = old->n_cols,
         .unique = old->unique,
         .constraint = old->constraint,
+        .declared = old->declared,
         .method = old->method,
         .options = kl_slice_str(old->options)};
     uint32_t id;

@@ -20,7 +20,8 @@ static const PgQuery__Node *only_output(const PgQuery__ParseResult *tree) {
 
 static const char *const use_names[] = {[KL_STORED_CHECK] = "check constraint",
     [KL_STORED_PREDICATE] = "index predicate",
-    [KL_STORED_KEY] = "index expression", [KL_STORED_GENERATED] = "generation expression"};
+    [KL_STORED_KEY] = "index expression",
+    [KL_STORED_GENERATED] = "generation expression"};
 
 /* Binds a parsed expression over a row whose value i is column i of b->table. Aggregates and system columns are
  * rejected, and so are volatile functions in a CHECK condition. */

@@ -115,9 +115,10 @@ static enum kl_rc bind_triggers(const struct kl_sql_ctx *ctx, const struct kl_tr
         bool has_column = event->type != KL_TRIGGER_UPDATE || trigger->n_columns == 0;
         for (size_t k = 0; !has_column && k < event->n_columns; k++) {
             has_column = kl_trigger_lists_column(trigger, t->cols[event->columns[k]].id);
-for (size_t g = 0; t->has_generated && !has_column && g < t->n_cols; g++) {
-has_column = kl_trigger_lists_column(trigger, t->cols[g].id) && kl_column_is_generated_from(&t->cols[g], &t->cols[event->columns[k]]);
-}
+            for (size_t g = 0; t->has_generated && !has_column && g < t->n_cols; g++) {
+                has_column = kl_trigger_lists_column(trigger, t->cols[g].id) &&
+                             kl_column_is_generated_from(&t->cols[g], &t->cols[event->columns[k]]);
+            }
         }
         if (!(trigger->type & event->type) || !has_column || trigger->is_disabled) {
             continue;

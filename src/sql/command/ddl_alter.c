@@ -32,7 +32,8 @@ static enum kl_rc missing_value(
         KL_TRY(kl_sql_bind_default(&as_column, p->arena, &e, p->err));
     }
     if (kind == KL_DEFAULT_SNOWFLAKE || kind == KL_DEFAULT_UUID_V7 || kind == KL_DEFAULT_ULID ||
-        kind == KL_DEFAULT_SEQUENCE || kind == KL_DEFAULT_NEXTVAL || kind == KL_DEFAULT_GENERATED || (e && kl_expr_volatile(e))) {
+        kind == KL_DEFAULT_SEQUENCE || kind == KL_DEFAULT_NEXTVAL || kind == KL_DEFAULT_GENERATED ||
+        (e && kl_expr_volatile(e))) {
         p->plan->text = KL_S("DEFAULT");
         if (kl_table_is_stored(t)) {
             return KL_OK;
@@ -83,7 +84,7 @@ static enum kl_rc take_used_index(
         return kl_fail_state_at(
             p->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_OBJECT, at, "index \"%.*s\" does not exist", KL_FMT(a->column));
     }
-    if (!x->unique) {
+    if (!x->unique || x->declared != NULL) {
         return kl_fail_state_at(p->err, KL_E_EXEC, KL_STATE_WRONG_OBJECT_TYPE, at,
             "\"%s\" is not a unique index on plain columns", x->name);
     }

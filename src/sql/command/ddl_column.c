@@ -380,7 +380,8 @@ static enum kl_rc take_generated(struct kl_parser *p, struct kl_default *ret) {
     KL_TRY(kl_sql__need(p, "generated always as"));
     KL_TRY(kl_sql__take_parens(p, &sql));
     *ret = (struct kl_default){.kind = KL_DEFAULT_GENERATED, .value = kl_val_text(sql)};
-    return kl_sql__take(p, "stored") ? KL_OK : kl_sql__unsupported_here(p, "a virtual generated column", "Specify STORED.");
+    return kl_sql__take(p, "stored") ? KL_OK
+                                     : kl_sql__unsupported_here(p, "a virtual generated column", "Specify STORED.");
 }
 
 /* Consumes one constraint or default of a column into *c. `label` is the name after CONSTRAINT, or empty. */

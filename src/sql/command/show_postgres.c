@@ -136,8 +136,8 @@ static void put_default(struct kl_buf *out, const struct kl_table *t, const stru
         kl_buf_puts(out, " DEFAULT ");
         put_literal(out, &c->def.value);
     } else if (kind == KL_DEFAULT_GENERATED) {
- kl_buf_putc(out, ' ');
- kl_default_text(&c->def, out);
+        kl_buf_putc(out, ' ');
+        kl_default_text(&c->def, out);
     } else if (kind == KL_DEFAULT_NEXTVAL) {
         kl_buf_puts(out, " DEFAULT nextval('");
         put_schema(out, t->ns);

@@ -43,7 +43,7 @@ void kl__pg_write_default(const struct kl__pg_catalog *c, const struct kl__pg_ob
             kl_default_text(d, out);
         }
     } else if (d->kind == KL_DEFAULT_GENERATED) {
- kl__pg_write_condition(d->value.s, out);
+        kl__pg_write_condition(d->value.s, out);
     } else if (d->kind == KL_DEFAULT_CURRENT_USER) {
         kl_buf_puts(out, "CURRENT_USER");
     } else {

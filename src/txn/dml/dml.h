@@ -143,8 +143,7 @@ enum kl_rc kl__dml_record_change(struct kl__dml *d, enum kl_change_op op, int64_
 /* Checks a row to be written against the policy filter, which may be NULL, and then the CHECK constraints. vals has
  * n_cols + 1 entries.
  * Computes the generated columns first, so call it after the BEFORE triggers. */
-enum kl_rc kl__dml_finish_row(
-    struct kl__dml *d, const struct kl_policy_filter *policy_filter, struct kl_val *vals);
+enum kl_rc kl__dml_finish_row(struct kl__dml *d, const struct kl_policy_filter *policy_filter, struct kl_val *vals);
 /* Resolves the row's file references and checks the policy filter again. Call after kl__dml_finish_row. old_vals is the
  * previous version of the row, or NULL. */
 enum kl_rc kl__dml_check_files(struct kl__dml *d, const struct kl_val *old_vals, struct kl_val *vals);

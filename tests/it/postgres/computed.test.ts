@@ -52,9 +52,12 @@ describe('computed values', { skip: Postgres.missing() }, () => {
     const shown = `SELECT pg_get_indexdef(c.oid), pg_get_indexdef(c.oid, 2, true), amname, reloptions, indnatts,
       indnkeyatts, indkey, indoption, pg_get_expr(indexprs, indrelid), pg_get_expr(indpred, indrelid)
       FROM pg_index JOIN pg_class c ON c.oid = indexrelid JOIN pg_am m ON m.oid = relam
-      WHERE indrelid = 't'::regclass ORDER BY c.oid`;
+      WHERE indrelid = 't'::regclass ORDER BY relname`;
     await same(pair, shown);
     await pair.ok('ALTER TABLE t RENAME b TO "Bee"');
+    await same(pair, shown);
+
+    await pair.here.rows('ALTER TABLE t ALTER "Bee" TYPE bigint');
     await same(pair, shown);
 
     const definition = (await pair.here.rows('SHOW CREATE TABLE t'))[0].at(-1);
@@ -105,6 +108,7 @@ describe('computed values', { skip: Postgres.missing() }, () => {
       'CREATE INDEX ON t USING gin (s)',
       'CREATE UNIQUE INDEX ON t USING hash (s)',
       'CREATE UNIQUE INDEX ON t (lower(s))',
+      'ALTER TABLE t ADD UNIQUE USING INDEX t_a_idx',
       'CREATE TABLE other (a int REFERENCES t (a))',
       'DELETE FROM t WHERE id = 1',
       'INSERT INTO t (id) VALUES (3) ON CONFLICT (a) DO NOTHING',
