@@ -70,7 +70,9 @@ void kl_declared_text(const struct kl_declared *d, struct kl_type t, struct kl_b
         kl_buf_printf(out, "DECIMAL(%u,%u)", d->modifier >> 16, d->modifier & 0xffff);
         return;
     }
-    if (d->name == KL_DECLARED_PLAIN || d->name == KL_DECLARED_JSON) {
+    if (t.id == KL_T_FLOAT) {
+        kl_buf_puts(out, "REAL"); /* over the PostgreSQL protocol, FLOAT would mean DOUBLE */
+    } else if (d->name == KL_DECLARED_PLAIN || d->name == KL_DECLARED_JSON) {
         kl_type_sql_name(t, out);
     } else if (d->name == KL_DECLARED_CHAR) {
         kl_buf_puts(out, d->has_modifier ? "CHAR" : "BPCHAR");

@@ -927,6 +927,9 @@ enum kl_rc kl_catalog__table_build(
     for (size_t i = 0; i < current->n_cols; i++) {
         KL_TRY(check_generated_column(spec, &current->cols[i], err));
         KL_TRY(check_opaque_column(spec, &current->cols[i], err));
+        if (current->cols[i].type.id == KL_T_VECTOR || current->cols[i].type.id == KL_T_TSVECTOR) {
+            KL_TRY(kl_format_require(KL_FORMAT_POSTGRES_SCHEMAS, "this column type", err));
+        }
     }
     for (size_t i = 0; i < spec->n_indexes; i++) {
         if (spec->indexes[i].declared) {

@@ -60,7 +60,7 @@ static enum kl_rc put_cell(struct kl_buf *out, const json_t *cell, struct kl_typ
     }
     kl_buf_init(&text, 4 * KL_COPY_ROW_MAX);
     kl_cli__cell_text(cell, type, &text);
-    if (type.id == KL_T_EMBEDDING && text.len > 1) {
+    if (kl_type_is_vector(type.id) && text.len > 1) {
         text.data[0] = '{';
         text.data[text.len - 1] = '}';
     }

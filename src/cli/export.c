@@ -108,7 +108,7 @@ static void put_json_cell(struct kl_buf *out, const json_t *cell, struct kl_type
         text.data[i] = text.data[i] == '\n' || text.data[i] == '\r' ? ' ' : text.data[i];
     }
     bool number = kl_type_is_number(type.id) && !infinite;
-    if (json || number || json_is_boolean(cell) || type.id == KL_T_EMBEDDING) {
+    if (json || number || json_is_boolean(cell) || kl_type_is_vector(type.id)) {
         kl_buf_slice(out, kl_buf_view(&text));
     } else {
         kl_json_str(out, kl_buf_view(&text));

@@ -63,9 +63,11 @@ static const char *function_of(struct kl_type type, const char *bigint, bool *re
         return "numeric";
     case KL_T_DATETIME:
         return "timestamp";
+    case KL_T_VECTOR: /* its values are JSON arrays */
     case KL_T_JSON:
         return "jsonb";
     case KL_T_DOCUMENT:
+    case KL_T_TSVECTOR:
     case KL_T_ENCRYPTED:
     case KL_T_NULL:
         return "text";

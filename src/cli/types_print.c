@@ -108,6 +108,7 @@ static const char *type_of(const json_t *column, const char *bigint) {
     case KL_T_BYTES:
         return "Uint8Array";
     case KL_T_EMBEDDING:
+    case KL_T_VECTOR:
         return "number[]";
     case KL_T_FILE:
         return "FileRef";

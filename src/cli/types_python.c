@@ -42,6 +42,7 @@ static const char *type_of(const json_t *column) {
         [KL_T_BYTES] = "bytes",
         [KL_T_ENCRYPTED] = "bytes",
         [KL_T_EMBEDDING] = "list[float]",
+        [KL_T_VECTOR] = "list[float]",
         [KL_T_FILE] = "FileRef"};
     const char *name = names[kl_cli__column_type(column).id];
     return name != NULL ? name : "str";

@@ -32,6 +32,9 @@ static void put_type(struct kl_buf *out, struct kl_type type) {
     case KL_T_BYTES:
         kl_buf_puts(out, "\"type\": \"array\", \"items\": { \"type\": \"integer\", \"minimum\": 0, \"maximum\": 255 }");
         return;
+    case KL_T_VECTOR:
+        kl_buf_puts(out, "\"type\": \"array\", \"items\": { \"type\": \"number\" }");
+        return;
     case KL_T_EMBEDDING:
         kl_buf_printf(out,
             "\"type\": \"array\", \"items\": { \"type\": \"number\" }, \"minItems\": %u, \"maxItems\": %u", type.dim,

@@ -327,7 +327,7 @@ static bool has_null_element(const struct vectors *v, duckdb_list_entry e) {
 static void distance(
     duckdb_function_info info, duckdb_data_chunk in, duckdb_vector out, enum kl_metric m, const char *name) {
     struct vectors a = vectors_of(in, 0), b = vectors_of(in, 1);
-    float *cells = kl_dk.vector_get_data(out);
+    double *cells = kl_dk.vector_get_data(out);
     for (size_t i = 0; i < kl_dk.data_chunk_get_size(in); i++) {
         if (!kl_duck__valid(a.validity, i) || !kl_duck__valid(b.validity, i)) {
             kl_duck__set_null(out, i);
@@ -345,7 +345,7 @@ static void distance(
             fail(info, KL_E_TYPE, KL_STATE_DEFAULT, "an embedding cannot contain NULL");
             return;
         }
-        cells[i] = (float)kl_distance_in_scan(m, a.floats + ea.offset, b.floats + eb.offset, ea.length);
+        cells[i] = kl_distance_in_scan(m, a.floats + ea.offset, b.floats + eb.offset, ea.length);
     }
 }
 
@@ -492,7 +492,7 @@ enum kl_rc kl_duck__register_functions(struct kl_duck *d, struct kl_err *err) {
     } distances[] = {
         {"kl_cosine_distance", cosine_distance}, {"kl_l2_distance", l2_distance}, {"kl_dot_distance", dot_distance}};
     for (size_t i = 0; i < KL_LEN(distances) && state == DuckDBSuccess; i++) {
-        duckdb_scalar_function f = create_function(d, distances[i].name, DUCKDB_TYPE_FLOAT, distances[i].run);
+        duckdb_scalar_function f = create_function(d, distances[i].name, DUCKDB_TYPE_DOUBLE, distances[i].run);
         add_parameter(f, DUCKDB_TYPE_FLOAT, true);
         add_parameter(f, DUCKDB_TYPE_FLOAT, true);
         state = register_one(d, f);

@@ -37,6 +37,7 @@
     X(data_chunk_get_vector) X(destroy_data_chunk) X(vector_size)                                  \
     X(vector_get_data) X(vector_get_validity) X(vector_ensure_validity_writable)                   \
     X(vector_assign_string_element_len) X(array_vector_get_child) X(list_vector_get_child)         \
+    X(list_vector_reserve) X(list_vector_set_size)                                                 \
     X(struct_vector_get_child) X(vector_get_column_type) X(from_time_tz)                           \
     X(create_table_function) X(destroy_table_function) X(table_function_set_name)                  \
     X(table_function_set_extra_info) X(table_function_set_bind) X(table_function_set_init)         \

@@ -70,9 +70,9 @@ static bool put_value(const struct kl_mcp__result *a, struct kl_buf *out, const 
         kl_val_to_json(v, out);
     } else if (kl_type_is_integer(v->type)) {
         kl_buf_printf(out, v->i > SAFE_INTEGER || v->i < -SAFE_INTEGER ? "\"%lld\"" : "%lld", (long long)v->i);
-    } else if (v->type == KL_T_EMBEDDING && v->len / sizeof(float) > EMBEDDING_SHOWN) {
+    } else if (kl_type_is_vector(v->type) && v->len / sizeof(float) > EMBEDDING_SHOWN) {
         kl_buf_printf(out, "\"[%zu numbers]\"", v->len / sizeof(float));
-    } else if (v->type == KL_T_EMBEDDING) {
+    } else if (kl_type_is_vector(v->type)) {
         kl_val_to_json(v, out);
     } else if (kl_type_is_text(v->type) ||
                (v->type == KL_T_BYTES && a->bytes_as_text && kl_utf8_valid(kl_val_slice(v)))) {

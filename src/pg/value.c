@@ -289,6 +289,9 @@ static enum kl_rc read_scalar(struct kl_type t, bool binary, struct kl_slice byt
     if (is_oid(pg)) {
         return read_oid(pg, binary, bytes, ret, err);
     }
+    if (pg == KL_PG_BIT || (binary && (pg == KL_PG_TSQUERY || pg == KL_PG_REGCONFIG || pg == KL_PG_JSONPATH))) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "a parameter of type %s must be sent as text", kl_pg_types[pg].name);
+    }
     if (binary && pg == KL_PG_JSONB) {
         if (bytes.len == 0 || bytes.ptr[0] != JSONB_VERSION) {
             return bad_binary(pg, err);

@@ -1,1 +1,1 @@
-kl_library(text DEPS base LIBS stemmer)
+kl_library(text DEPS base types LIBS stemmer)

@@ -3,6 +3,7 @@
 #define KL_TEXT_INTERNAL_H
 
 #include "text/text.h"
+#include "types/tsvector.h"
 
 /* Computes the stem of a lowercase word. Returns false if it is a stop word. The stem is valid until the next call on
  * this thread. */
@@ -30,6 +31,7 @@ struct kl_text__positions {
 struct kl_text__term {
     struct kl_slice stem; /* the stem or prefix to search for */
     uint8_t part;         /* how the term is matched against a word (enum kl_text_part) */
+    uint8_t weights;      /* bit w is set if the term matches the weight w; 0 allows every weight */
     bool wanted;          /* the term occurs at least once without negation */
     uint16_t next;        /* index + 1 of the next term in the hash chain, or 0 at the end */
     uint32_t count;
@@ -48,9 +50,18 @@ struct kl_text_query {
     bool ordered; /* the query has a phrase or a negation, so the whole document must be read */
     /* The remaining fields describe the document that was processed last. */
     bool track_positions; /* word positions are being recorded */
-    /* Number of words in the document, and of distinct words (the latter only for a tsvector). */
-    uint32_t words, distinct;
+    uint32_t words;       /* number of words that kl_text__feed_text has read */
 };
+
+/* Returns an occurrence in a tsvector as a word, which borrows its text. */
+static inline struct kl_text_word kl_text__word_of(const struct kl_lexeme *l) {
+    return (struct kl_text_word){
+        .stem = l->text, .plain = l->text, .written = l->text, .position = l->position, .weight = l->weight};
+}
+/* Returns true if the term accepts the weight of the word. A word without a position has every weight. */
+static inline bool kl_text__accepts_weight(const struct kl_text__term *t, const struct kl_text_word *w) {
+    return t->weights == 0 || w->position == 0 || (t->weights >> w->weight & 1);
+}
 
 /* Returns the next term after `after` that matches the word, or NULL. Pass NULL to get the first match. */
 struct kl_text__term *kl_text__find_term(
@@ -60,7 +71,9 @@ struct kl_text__term *kl_text__find_term(
 void kl_text__begin(struct kl_text_query *q, bool positions);
 /* Records one word of the document. Returns true if it matches any term. */
 bool kl_text__feed_word(struct kl_text_query *q, const struct kl_text_word *w);
-/* Returns true if the words fed so far match the query. This may free the recorded positions, so call it last. */
+/* Returns true if the words fed so far match the query. */
+bool kl_text__matches_so_far(const struct kl_text_query *q);
+/* Works like kl_text__matches_so_far, and then finishes the document as kl_text__end does. */
 bool kl_text__matches(struct kl_text_query *q);
 /* Finishes a document without evaluating the query. Frees long position lists, because queries are cached. */
 void kl_text__end(struct kl_text_query *q);

@@ -46,7 +46,7 @@ struct kl_text__term *kl_text__find_term(
 /* ---- feeding a document ---- */
 
 void kl_text__begin(struct kl_text_query *q, bool positions) {
-    q->words = q->distinct = 0;
+    q->words = 0;
     q->track_positions = positions || q->ordered;
     for (uint32_t i = 0; i < q->n_terms; i++) {
         q->terms[i].count = q->terms[i].positions.n = 0;
@@ -56,9 +56,12 @@ void kl_text__begin(struct kl_text_query *q, bool positions) {
 bool kl_text__feed_word(struct kl_text_query *q, const struct kl_text_word *w) {
     bool any = false;
     for (struct kl_text__term *t = NULL; (t = kl_text__find_term(q, w, t)) != NULL;) {
+        if (!kl_text__accepts_weight(t, w)) {
+            continue;
+        }
         any = true;
         t->count++;
-        if (q->track_positions) {
+        if (q->track_positions && w->position > 0) {
             KL_GROW(t->positions.at, t->positions.cap, t->positions.n + 1);
             t->positions.at[t->positions.n++] = w->position;
         }
@@ -231,8 +234,12 @@ void kl_text__end(struct kl_text_query *q) {
     }
 }
 
+bool kl_text__matches_so_far(const struct kl_text_query *q) {
+    return q->root != KL_TEXT__NONE && node_matches(q, q->root);
+}
+
 bool kl_text__matches(struct kl_text_query *q) {
-    bool matched = q->root != KL_TEXT__NONE && node_matches(q, q->root);
+    bool matched = kl_text__matches_so_far(q);
     kl_text__end(q);
     return matched;
 }

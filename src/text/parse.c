@@ -158,21 +158,24 @@ static enum kl_rc quoted(struct kl_text__builder *b, struct kl_buf *out) {
 
 static enum kl_rc flags(struct kl_text__builder *b, enum kl_text_part *ret) {
     *ret = KL_TEXT_WHOLE;
+    b->weights = 0;
     if (next(b) != ':') {
         return KL_OK;
     }
     for (b->at++; !at_end(b) && !is_blank(next(b)) && !strchr("&|!()<", next(b)); b->at++) {
-        if (next(b) != '*') {
-            return strchr("ABCDabcd", next(b))
-                       ? kl_fail(b->err, KL_E_UNSUPPORTED, "weights in a text search query are not supported")
-                       : bad_formula(b);
+        int weight = kl_tsvector_weight(next(b));
+        if (weight >= 0) {
+            b->weights |= (uint8_t)(1 << weight);
+        } else if (next(b) == '*') {
+            *ret = KL_TEXT_PREFIX;
+        } else {
+            return bad_formula(b);
         }
-        *ret = KL_TEXT_PREFIX;
     }
-    return *ret != KL_TEXT_WHOLE ? KL_OK : bad_formula(b);
+    return *ret != KL_TEXT_WHOLE || b->weights != 0 ? KL_OK : bad_formula(b);
 }
 
-/* Parses one word in tsquery syntax, which may be quoted and may be followed by ":*". */
+/* Parses one word in tsquery syntax, which may be quoted and may be followed by flags, as in ":*AB". */
 static enum kl_rc formula_word(struct kl_text__builder *b, struct kl_text__part *ret) {
     struct kl_buf text;
     enum kl_text_part prefix;

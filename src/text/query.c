@@ -30,7 +30,8 @@ enum kl_rc kl_text__add_word(
     struct kl_text__builder *b, struct kl_slice stem, enum kl_text_part part, struct kl_text__part *ret) {
     struct kl_text_query *q = b->query;
     uint32_t i = 0;
-    while (i < q->n_terms && !(b->terms[i].part == part && kl_slice_eq(b->terms[i].stem, stem))) {
+    while (i < q->n_terms &&
+           !(b->terms[i].part == part && b->terms[i].weights == b->weights && kl_slice_eq(b->terms[i].stem, stem))) {
         i++;
     }
     if (++b->words > KL_TEXT_QUERY_WORDS) {
@@ -41,7 +42,7 @@ enum kl_rc kl_text__add_word(
         if (!own.ptr) {
             return query_too_long(b->err);
         }
-        b->terms[q->n_terms++] = (struct kl_text__term){.stem = own, .part = (uint8_t)part};
+        b->terms[q->n_terms++] = (struct kl_text__term){.stem = own, .part = (uint8_t)part, .weights = b->weights};
     }
     *ret = (struct kl_text__part){0};
     return add_node(b, (struct kl_text__node){.op = KL_TEXT__WORD, .left = i}, &ret->node);
@@ -182,7 +183,13 @@ static void print_word(const struct kl_text__term *t, struct kl_buf *out) {
         }
         kl_buf_putc(out, t->stem.ptr[i]);
     }
-    kl_buf_puts(out, t->part != KL_TEXT_WHOLE ? "':*" : "'");
+    kl_buf_puts(out, t->part != KL_TEXT_WHOLE || t->weights != 0 ? "':" : "'");
+    kl_buf_puts(out, t->part != KL_TEXT_WHOLE ? "*" : "");
+    for (int weight = 3; weight >= 0; weight--) {
+        if (t->weights >> weight & 1) {
+            kl_buf_putc(out, (char)('D' - weight));
+        }
+    }
 }
 
 static int precedence_of(uint8_t op) {

@@ -19,6 +19,7 @@ struct kl_text__builder {
     struct kl_slice text;
     size_t at;
     uint32_t words, depth;
+    uint8_t weights; /* the weights that were specified for the current word, as in struct kl_text__term */
     struct kl_text__node nodes[4 * KL_TEXT_QUERY_WORDS];
     struct kl_text__term terms[KL_TEXT_QUERY_WORDS];
 };

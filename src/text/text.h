@@ -41,6 +41,7 @@ struct kl_text_word {        /* the slices are valid until the next word is read
     struct kl_slice written; /* the unstemmed word in lowercase, without accents */
     uint32_t position;       /* 1-based position in the document; stop words are counted */
     bool stop, accents;
+    uint8_t weight;  /* from 0 for D to 3 for A; always 0 unless the word comes from a tsvector */
     size_t from, to; /* byte range of the word in the document */
 };
 struct kl_text_reader {
@@ -94,6 +95,14 @@ enum kl_rc kl_text_match(
 /* Appends the words of a document in PostgreSQL's tsvector format, such as 'invoic':3 'net':1,8. */
 enum kl_rc kl_text_vector(
     int language, struct kl_slice text, struct kl_steps *steps, struct kl_buf *out, struct kl_err *err);
+/* Works like kl_text_vector for the strings of a valid JSON document. Keys and other values are skipped. */
+enum kl_rc kl_text_json_vector(
+    int language, struct kl_slice json, struct kl_steps *steps, struct kl_buf *out, struct kl_err *err);
+#define KL_TEXT_STRIP (-1)
+/* Appends a tsvector with all its weights set to `weight`, from 0 for D to 3 for A. KL_TEXT_STRIP removes the positions
+ * and weights instead. */
+enum kl_rc kl_text_vector_set_weight(
+    struct kl_slice vector, int weight, struct kl_steps *steps, struct kl_buf *out, struct kl_err *err);
 /* Appends the concatenation of two tsvectors, like PostgreSQL's a || b. */
 enum kl_rc kl_text_vector_join(
     struct kl_slice a, struct kl_slice b, struct kl_steps *steps, struct kl_buf *out, struct kl_err *err);
@@ -107,9 +116,15 @@ enum kl_rc kl_text_match_vector(
  * the same in every context and reveals nothing about them. */
 enum kl_rc kl_text_rank(struct kl_text_query *q, int language, struct kl_slice text, struct kl_steps *steps,
     double *ret, struct kl_err *err);
-/* Computes PostgreSQL's ts_rank. `normalization` is a sum of the flags 1, 2, 8, 16 and 32. */
-enum kl_rc kl_text_ts_rank(struct kl_text_query *q, struct kl_slice vector, int normalization, struct kl_steps *steps,
-    float *ret, struct kl_err *err);
+struct kl_text_ranking {
+    float weights[4];   /* the values of the weights D, C, B and A, from 0 to 1 */
+    int normalization;  /* a sum of PostgreSQL's flags 1, 2, 4, 8, 16 and 32 */
+    bool cover_density; /* selects ts_rank_cd instead of ts_rank */
+};
+#define KL_TEXT_DEFAULT_RANKING ((struct kl_text_ranking){.weights = {0.1f, 0.2f, 0.4f, 1}})
+/* Computes PostgreSQL's ts_rank or ts_rank_cd. */
+enum kl_rc kl_text_ts_rank(struct kl_text_query *q, struct kl_slice vector, struct kl_text_ranking how,
+    struct kl_steps *steps, float *ret, struct kl_err *err);
 
 /* ---- index support ---- */
 /* A set of document IDs, in ascending order and without duplicates. */

@@ -1,98 +1,97 @@
-/* Writes and reads PostgreSQL's tsvector format: 'lexeme':position,position 'lexeme':position, with the lexemes in byte
- * order. */
+/* Builds tsvector values from documents and from other tsvectors, and feeds them to queries. types/tsvector.h defines
+ * the format. */
+#include "base/json.h"
 #include "text/internal.h"
 
 #include <stdlib.h>
 
-struct occurrence {
-    struct kl_slice stem;
-    uint32_t position;
-};
-struct occurrences {
-    struct occurrence *words;
-    size_t n, cap;
-    struct kl_arena stems;
-};
-
-static int compare(const void *x, const void *y) {
-    const struct occurrence *a = x, *b = y;
-    int by_stem = kl_slice_cmp(a->stem, b->stem);
-    return by_stem ? by_stem : (a->position > b->position) - (a->position < b->position);
-}
-
-static void put(const struct occurrences *s, struct kl_buf *out) {
-    for (size_t i = 0; i < s->n; i++) {
-        bool is_repeat = i > 0 && kl_slice_eq(s->words[i].stem, s->words[i - 1].stem);
-        if (!is_repeat) {
-            kl_buf_puts(out, i ? " " : "");
-            kl_buf_putc(out, '\'');
-            kl_buf_slice(out, s->words[i].stem); /* words never contain quotes or backslashes that need escaping */
-            kl_buf_putc(out, '\'');
-        }
-        kl_buf_putc(out, is_repeat ? ',' : ':');
-        kl_buf_u64(out, s->words[i].position);
-    }
-}
-
-/* Collects the stem and position of every word in a document, except for stop words. */
-static enum kl_rc collect(struct occurrences *s, int language, struct kl_slice text, struct kl_err *err) {
+/* Adds the words of a string, except for stop words, at the positions after *end. Advances *end past the string. */
+static void add_words(struct kl_tsvector_builder *b, int language, struct kl_slice text, uint32_t *end) {
     struct kl_text_reader r;
     struct kl_text_word w;
+    uint32_t start = *end;
     for (kl_text_read(&r, language, text); kl_text_next(&r, &w);) {
-        if (w.stop) {
-            continue;
+        *end = start + w.position;
+        if (!w.stop && w.stem.len > 0) {
+            kl_tsvector_add(b, (struct kl_lexeme){.text = w.stem, .position = *end});
         }
-        struct kl_slice stem = kl_arena_dup(&s->stems, w.stem);
-        if (!stem.ptr) {
-            return kl_fail(err, KL_E_TOO_LARGE, "string is too long for a text search vector");
-        }
-        KL_GROW(s->words, s->cap, s->n + 1);
-        s->words[s->n++] = (struct occurrence){stem, w.position};
     }
-    return KL_OK;
 }
 
 enum kl_rc kl_text_vector(
     int language, struct kl_slice text, struct kl_steps *steps, struct kl_buf *out, struct kl_err *err) {
-    struct occurrences s = {0};
+    struct kl_tsvector_builder b = {0};
+    uint32_t end = 0;
     KL_TRY(kl_text__charge(NULL, steps, 3 * text.len, err));
-    kl_arena_init(&s.stems, 0);
-    enum kl_rc rc = collect(&s, language, text, err);
-    if (rc == KL_OK && s.n > 0) {
-        qsort(s.words, s.n, sizeof(*s.words), compare);
-        put(&s, out);
-    }
-    free(s.words);
-    kl_arena_deinit(&s.stems);
-    return rc;
+    add_words(&b, language, text, &end);
+    return kl_tsvector_finish(&b, out, err);
 }
 
-/* ---- reading ---- */
+/* Consumes valid JSON up to the end of the next string that is not a key. Returns false if there is no such string. */
+static bool next_string(struct kl_slice *json, struct kl_slice *ret) {
+    const char *start;
+    while (json->len > 0 && (start = memchr(json->ptr, '"', json->len)) != NULL) {
+        size_t left = json->len - (size_t)(start - json->ptr), n = 1;
+        while (n < left && start[n] != '"') {
+            n += start[n] == '\\' ? 2 : 1;
+        }
+        *ret = kl_slice(start, KL_MIN(n + 1, left));
+        *json = kl_slice_trim(kl_slice(start + ret->len, left - ret->len));
+        if (!kl_slice_starts_with(*json, KL_S(":"))) {
+            return true;
+        }
+    }
+    return false;
+}
+
+enum kl_rc kl_text_json_vector(
+    int language, struct kl_slice json, struct kl_steps *steps, struct kl_buf *out, struct kl_err *err) {
+    struct kl_tsvector_builder b = {0};
+    struct kl_slice string;
+    uint32_t end = 0;
+    KL_TRY(kl_text__charge(NULL, steps, 3 * json.len, err));
+    while (next_string(&json, &string)) {
+        size_t before = b.n;
+        enum kl_rc rc = kl_json_unquote(string, &b.texts, &string, err);
+        if (rc != KL_OK) {
+            kl_tsvector_discard(&b);
+            return rc;
+        }
+        add_words(&b, language, string, &end);
+        end += b.n > before; /* the gap prevents a phrase from spanning two strings */
+    }
+    return kl_tsvector_finish(&b, out, err);
+}
 
 static enum kl_rc invalid_vector(struct kl_err *err) { return kl_fail(err, KL_E_EXEC, "invalid text search vector"); }
 
-/* Consumes a ':' or ',' and the position after it from s. Returns false if the lexeme has no more positions. */
-static bool next_position(struct kl_slice *s, uint32_t *ret) {
-    if (s->len == 0 || (s->ptr[0] != ':' && s->ptr[0] != ',')) {
-        return false;
-    }
-    *ret = 0;
-    for (*s = kl_slice_from(*s, 1); s->len > 0 && s->ptr[0] >= '0' && s->ptr[0] <= '9'; *s = kl_slice_from(*s, 1)) {
-        *ret = *ret * 10 + (uint32_t)(s->ptr[0] - '0');
-    }
-    return true;
-}
-
-/* Consumes the quoted lexeme at the start of s, and leaves s at the lexeme's positions. */
-static enum kl_rc next_lexeme(struct kl_slice *s, struct kl_slice *ret, struct kl_err *err) {
-    *s = kl_slice_from(*s, s->len > 0 && s->ptr[0] == ' ');
-    const char *end = s->len > 1 && s->ptr[0] == '\'' ? memchr(s->ptr + 1, '\'', s->len - 1) : NULL;
-    if (!end) {
+enum kl_rc kl_text_vector_join(
+    struct kl_slice a, struct kl_slice b, struct kl_steps *steps, struct kl_buf *out, struct kl_err *err) {
+    struct kl_tsvector_builder both = {0};
+    KL_TRY(kl_text__charge(NULL, steps, 2 * (a.len + b.len), err));
+    if (!kl_tsvector_append(&both, a) || !kl_tsvector_append(&both, b)) {
+        kl_tsvector_discard(&both);
         return invalid_vector(err);
     }
-    *ret = kl_slice(s->ptr + 1, (size_t)(end - s->ptr - 1));
-    *s = kl_slice_from(*s, ret->len + 2);
-    return s->len > 0 && s->ptr[0] == ':' ? KL_OK : invalid_vector(err);
+    return kl_tsvector_finish(&both, out, err);
+}
+
+enum kl_rc kl_text_vector_set_weight(
+    struct kl_slice vector, int weight, struct kl_steps *steps, struct kl_buf *out, struct kl_err *err) {
+    struct kl_tsvector_builder b = {0};
+    KL_TRY(kl_text__charge(NULL, steps, 2 * vector.len, err));
+    if (!kl_tsvector_append(&b, vector)) {
+        kl_tsvector_discard(&b);
+        return invalid_vector(err);
+    }
+    for (size_t i = 0; i < b.n; i++) {
+        if (weight == KL_TEXT_STRIP) {
+            b.lexemes[i].position = 0;
+        } else {
+            b.lexemes[i].weight = (uint8_t)weight;
+        }
+    }
+    return kl_tsvector_finish(&b, out, err);
 }
 
 static int compare_positions(const void *a, const void *b) {
@@ -102,16 +101,11 @@ static int compare_positions(const void *a, const void *b) {
 
 enum kl_rc kl_text__feed_vector(
     struct kl_text_query *q, struct kl_slice vector, struct kl_steps *steps, struct kl_err *err) {
-    struct kl_text_word w = {0};
+    struct kl_tsvector_reader r;
     KL_TRY(kl_text__charge(q, steps, vector.len, err));
-    while (vector.len > 0) {
-        KL_TRY(next_lexeme(&vector, &w.stem, err));
-        w.written = w.plain = w.stem;
-        q->distinct++;
-        while (next_position(&vector, &w.position)) {
-            kl_text__feed_word(q, &w);
-            q->words++;
-        }
+    for (kl_tsvector_read(&r, vector); kl_tsvector_next(&r);) {
+        const struct kl_text_word w = kl_text__word_of(&r.lexeme);
+        kl_text__feed_word(q, &w);
     }
     /* Sort the positions of prefix terms, which can match several lexemes and so collect positions out of order. */
     for (struct kl_text__term *t = q->terms; q->track_positions && t < q->terms + q->n_terms; t++) {
@@ -119,39 +113,5 @@ enum kl_rc kl_text__feed_vector(
             qsort(t->positions.at, t->positions.n, sizeof(*t->positions.at), compare_positions);
         }
     }
-    return KL_OK;
-}
-
-/* Adds the words of a tsvector with their positions increased by `shift`, and raises *last to the highest position. The
- * words borrow from `vector`. */
-static enum kl_rc add(
-    struct occurrences *s, struct kl_slice vector, uint32_t shift, uint32_t *last, struct kl_err *err) {
-    struct kl_slice stem;
-    uint32_t position;
-    while (vector.len > 0) {
-        KL_TRY(next_lexeme(&vector, &stem, err));
-        while (next_position(&vector, &position)) {
-            KL_GROW(s->words, s->cap, s->n + 1);
-            s->words[s->n++] = (struct occurrence){stem, position + shift};
-            *last = KL_MAX(*last, position + shift);
-        }
-    }
-    return KL_OK;
-}
-
-enum kl_rc kl_text_vector_join(
-    struct kl_slice a, struct kl_slice b, struct kl_steps *steps, struct kl_buf *out, struct kl_err *err) {
-    struct occurrences s = {0};
-    uint32_t last = 0;
-    KL_TRY(kl_text__charge(NULL, steps, 2 * (a.len + b.len), err));
-    enum kl_rc rc = add(&s, a, 0, &last, err);
-    if (rc == KL_OK) {
-        rc = add(&s, b, last, &last, err);
-    }
-    if (rc == KL_OK && s.n > 0) {
-        qsort(s.words, s.n, sizeof(*s.words), compare);
-        put(&s, out);
-    }
-    free(s.words);
-    return rc;
+    return r.failed ? invalid_vector(err) : KL_OK;
 }

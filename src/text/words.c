@@ -153,6 +153,7 @@ static void find_stems(struct kl_text_reader *r, struct kl_slice word, bool asci
 }
 
 bool kl_text_next(struct kl_text_reader *r, struct kl_text_word *ret) {
+    ret->weight = 0;
     bool ascii, digit;
     if (!skip(r)) {
         return false;

@@ -116,8 +116,9 @@ static bool is_accurate(float square) { return square > FLT_MIN * 1e8F && square
 static inline double distance(enum kl_metric m, const void *a, const void *b, size_t dim, size_t ahead) {
     if (m == KL_METRIC_COSINE) {
         struct sums s = products(a, b, dim, ahead);
-        return is_accurate(s.aa) && is_accurate(s.bb) ? 1 - (double)s.ab / sqrt((double)s.aa * (double)s.bb)
-                                                      : distance_in_double(m, a, b, dim);
+        double d = is_accurate(s.aa) && is_accurate(s.bb) ? 1 - (double)s.ab / sqrt((double)s.aa * (double)s.bb)
+                                                          : distance_in_double(m, a, b, dim);
+        return d < 0 ? 0 : KL_MIN(d, 2.0); /* rounding errors can leave the range */
     }
     float s = m == KL_METRIC_L2 ? squares(a, b, dim, ahead) : dot(a, b, dim, ahead);
     if (!is_accurate(fabsf(s))) {

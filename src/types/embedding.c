@@ -1,4 +1,5 @@
-/* The EMBEDDING type, whose text form is a JSON array of finite numbers. See distance.c for the distance functions. */
+/* The types EMBEDDING(n) and VECTOR, whose text form is a JSON array of finite numbers. Their values have the same
+ * bytes, but a VECTOR column stores them as a string of variable length. See distance.c for the distance functions. */
 #include "types/internal.h"
 
 #include <math.h>
@@ -13,10 +14,10 @@ static const char *skip_spaces(const char *p, const char *end) {
     return p;
 }
 
-/* Returns the text of the array element at p, up to the next ',' or ']'. */
+/* Returns the text of the array element at p, up to the next ',' or closing bracket. */
 static struct kl_slice element(const char *p, const char *end) {
     const char *start = p;
-    while (p < end && *p != ',' && *p != ']') {
+    while (p < end && *p != ',' && *p != ']' && *p != '}') {
         p++;
     }
     return kl_slice(start, (size_t)(p - start));
@@ -38,11 +39,12 @@ static enum kl_rc element_value(struct kl_slice item, size_t number, float *ret,
     return KL_OK;
 }
 
-/* Parses an array such as [0.1,0.2] into floats in the arena, and checks its dimension against t. */
+/* Parses an array such as [0.1,0.2] into floats in the arena, and checks its dimension against t. Also accepts
+ * {0.1,0.2}, which is the form of an array parameter. */
 static enum kl_rc parse(
     struct kl_type t, struct kl_slice text, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
     struct kl_slice s = kl_slice_trim(text);
-    if (s.len < 2 || s.ptr[0] != '[' || s.ptr[s.len - 1] != ']') {
+    if (s.len < 2 || (s.ptr[0] != '[' && s.ptr[0] != '{') || s.ptr[s.len - 1] != (s.ptr[0] == '[' ? ']' : '}')) {
         return kl_types__bad_syntax(KL_T_EMBEDDING, text, err);
     }
     size_t count = 1;
@@ -75,7 +77,7 @@ static enum kl_rc parse(
     if (p != end) {
         return kl_types__bad_syntax(KL_T_EMBEDDING, text, err);
     }
-    *ret = kl_val_str(KL_T_EMBEDDING, kl_slice(out, count * sizeof(float)));
+    *ret = kl_val_str(t.id, kl_slice(out, count * sizeof(float)));
     return KL_OK;
 }
 
@@ -108,13 +110,13 @@ static void to_sql(const struct kl_val *v, struct kl_buf *out) {
     kl_types__cast_sql(v, type, out);
 }
 
-/* Casts a JSON array or an embedding of the right dimension to EMBEDDING. An explicit cast also accepts a string. */
+/* Casts a JSON array or a vector of the right dimension. An explicit cast also accepts a string. */
 static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
     const struct kl_val *v = c->v;
     if (v->type == KL_T_JSON) {
         return kl_types__parse_text(c, ret);
     }
-    if (v->type != KL_T_EMBEDDING) {
+    if (!kl_type_is_vector(v->type)) {
         return kl_types__parse_explicit(c, ret);
     }
     size_t dim = v->len / sizeof(float);
@@ -122,7 +124,7 @@ static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
         return kl_fail(
             c->err, KL_E_TYPE, "Embedding dimension mismatch: expected %u, got %zu", (unsigned)c->to.dim, dim);
     }
-    *ret = *v;
+    *ret = kl_val_str(c->to.id, kl_val_slice(v));
     return KL_OK;
 }
 
@@ -159,11 +161,21 @@ static enum kl_rc from_binary(
 }
 
 const struct kl_type_ops kl_types__EMBEDDING = {.name = "embedding",
-    .spellings = "embedding|vector",
+    .spellings = "embedding",
     .parse = parse,
     .to_binary = to_binary,
     .from_binary = from_binary,
     .to_text = to_text,
     .to_json = to_json,
     .to_sql = to_sql,
+    .cast = cast};
+
+/* With a length, the name "vector" means EMBEDDING (type_names.c). */
+const struct kl_type_ops kl_types__VECTOR = {.name = "vector",
+    .spellings = "vector",
+    .parse = parse,
+    .to_binary = to_binary,
+    .from_binary = from_binary,
+    .to_text = to_text,
+    .to_json = to_json,
     .cast = cast};

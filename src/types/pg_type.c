@@ -22,6 +22,9 @@ uint8_t kl_pg_type_id(struct kl_type t) {
             return pg;
         }
     }
+    if (t.id == KL_T_VECTOR) {
+        return KL_PG_VECTOR;
+    }
     if (t.id == KL_T_ENCRYPTED) {
         return KL_PG_BYTEA;
     }

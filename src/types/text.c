@@ -39,7 +39,7 @@ static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
         *ret = kl_val_text(kl_val_slice(c->v));
         return KL_OK;
     }
-    bool assignable = from != KL_T_BYTES && from != KL_T_EMBEDDING;
+    bool assignable = from != KL_T_BYTES && !kl_type_is_vector(from);
     return assignable || c->mode == KL_CAST_EXPLICIT ? kl_types__cast_text(c, ret) : kl_types__reject_cast(c);
 }
 
@@ -52,8 +52,8 @@ static enum kl_rc cast_json(const struct kl_types__cast *c, struct kl_val *ret) 
         return kl_fail(c->err, KL_E_TYPE, "JSON cannot represent NaN or infinity");
     }
     bool scalar = kl_type_is_number(from) || from == KL_T_BOOLEAN;
-    return scalar || (from == KL_T_EMBEDDING && c->mode == KL_CAST_EXPLICIT) ? kl_types__cast_text(c, ret)
-                                                                             : kl_types__reject_cast(c);
+    return scalar || (kl_type_is_vector(from) && c->mode == KL_CAST_EXPLICIT) ? kl_types__cast_text(c, ret)
+                                                                              : kl_types__reject_cast(c);
 }
 
 static enum kl_rc cast_file(const struct kl_types__cast *c, struct kl_val *ret) {

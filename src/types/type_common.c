@@ -81,6 +81,8 @@ bool kl_type_common(struct kl_type a, struct kl_type b, struct kl_type *ret) {
         *ret = common_number(a, b);
     } else if (kl_type_is_text(a.id) && kl_type_is_text(b.id)) {
         *ret = KL_TYPE(TEXT);
+    } else if (kl_type_is_vector(a.id) && kl_type_is_vector(b.id)) {
+        *ret = KL_TYPE(VECTOR);
     } else if (kl_type_is_point(a.id) && kl_type_is_point(b.id)) {
         *ret = rank(a.id) > rank(b.id) ? a : b;
     } else if ((a.id == KL_T_TIME && b.id == KL_T_INTERVAL) || (a.id == KL_T_INTERVAL && b.id == KL_T_TIME)) {

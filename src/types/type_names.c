@@ -184,6 +184,9 @@ enum kl_rc kl_type_parse(struct kl_slice name, struct kl_type *ret, struct kl_er
         words = kl_slice_from(words, sizeof("pg_catalog.") - 1);
     }
     uint8_t id = find(words);
+    if (id == KL_T_VECTOR && w.mod_count > 0) {
+        id = KL_T_EMBEDDING;
+    }
     switch (id) {
     case KL_T_NULL:
         return unsupported(name, err);

@@ -160,6 +160,8 @@ static inline bool kl_type_is_number(uint8_t id) {
 
 /* Returns true for TEXT, JSON and FILE. */
 static inline bool kl_type_is_text(uint8_t id) { return id == KL_T_TEXT || id == KL_T_JSON || id == KL_T_FILE; }
+/* Returns true for EMBEDDING and VECTOR, whose values are both arrays of float32. */
+static inline bool kl_type_is_vector(uint8_t id) { return id == KL_T_EMBEDDING || id == KL_T_VECTOR; }
 /* Returns true for the types that denote a point in time: DATE, TIMESTAMP and DATETIME. */
 static inline bool kl_type_is_point(uint8_t id) {
     return id == KL_T_DATE || id == KL_T_TIMESTAMP || id == KL_T_DATETIME;

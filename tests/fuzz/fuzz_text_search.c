@@ -55,7 +55,9 @@ static void search(struct kl_text_query *q, int language, struct kl_slice text, 
     KL_ASSERT(is == is_vector || !same);
     KL_ASSERT(kl_text_rank(q, language, text, NULL, &rank, &err) == KL_OK);
     KL_ASSERT(rank >= 0 && (is || rank == 0));
-    KL_ASSERT(kl_text_ts_rank(q, kl_buf_view(&vector), 0, NULL, &ts_rank, &err) == KL_OK);
+    struct kl_text_ranking how = KL_TEXT_DEFAULT_RANKING;
+    how.cover_density = text.len % 2;
+    KL_ASSERT(kl_text_ts_rank(q, kl_buf_view(&vector), how, NULL, &ts_rank, &err) == KL_OK);
     KL_ASSERT(kl_text_highlight(q, language, text, &marks, NULL, &passage, &err) == KL_OK);
     KL_ASSERT(passage.len <= 3 * text.len && kl_utf8_valid(kl_buf_view(&passage)));
     kl_buf_deinit(&vector);

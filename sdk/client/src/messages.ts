@@ -30,6 +30,8 @@ export type DataType =
   | "File"
   | "Encrypted"
   | "Document"
+  | "Vector"
+  | "TsVector"
   | { Decimal: { precision: number; scale: number } }
   | { Embedding: number };
 

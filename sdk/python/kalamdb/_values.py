@@ -101,6 +101,7 @@ _DECODERS: dict[str, Decoder] = {
     "Bytes": bytes,
     "Encrypted": lambda text: bytes.fromhex(text[2:]),
     "Embedding": lambda numbers: list(map(float, numbers)),
+    "Vector": lambda numbers: list(map(float, numbers)),
     "File": msgspec.json.Decoder(FileRef).decode,
 }
 

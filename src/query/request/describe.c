@@ -52,7 +52,8 @@ static enum kl_rc bind_query(
     for (size_t i = 0; i < n; i++) {
         /* An array parameter must not be NULL, so that `= ANY($1)` is bound as the IN list that it will be at run
          * time. */
-        vals[i] = kl_pg_is_array(types[i]) ? kl_pg_untyped_text(types[i], KL_S("{NULL}")) : kl_pg_null(types[i]);
+        vals[i] = kl_pg_is_array(types[i]) ? kl_pg_untyped_text(types[i], kl_slice_str(kl_sql_placeholder_array))
+                                           : kl_pg_null(types[i]);
     }
     return rc == KL_OK ? bind_steps(r, cache) : rc;
 }

@@ -10,7 +10,8 @@ static enum kl_metric metric_of(const struct kl_order_key *k) {
         enum kl_metric metric;
         bool descending;
     } known[] = {{"cosine_distance", KL_METRIC_COSINE, false}, {"l2_distance", KL_METRIC_L2, false},
-        {"<#>", KL_METRIC_DOT, false}, {"inner_product", KL_METRIC_DOT, true}, {"dot_product", KL_METRIC_DOT, true}};
+        {"<=>", KL_METRIC_COSINE, false}, {"<->", KL_METRIC_L2, false}, {"<#>", KL_METRIC_DOT, false},
+        {"inner_product", KL_METRIC_DOT, true}, {"dot_product", KL_METRIC_DOT, true}};
     for (size_t i = 0; k->expr->kind == KL_EXPR_KIND_CALL && k->expr->func != NULL && i < KL_LEN(known); i++) {
         if (strcmp(k->expr->func->name, known[i].function) == 0 && k->descending == known[i].descending) {
             return known[i].metric;
@@ -38,7 +39,7 @@ enum kl_rc kl_sql__choose_nearest(const struct kl_access_input *in, const struct
     for (int i = 0; m != 0 && i < 2; i++) {
         const struct kl_expr *slot = k->expr->args[i], *query = k->expr->args[!i];
         int col = slot->kind == KL_EXPR_KIND_SLOT && slot->index < in->n_slots ? in->slots[slot->index] : KL_COL_NONE;
-        if (col < 0 || (query->flags & (KL_EXPR_ROW | KL_EXPR_VOLATILE)) || query->type.id != KL_T_EMBEDDING ||
+        if (col < 0 || (query->flags & (KL_EXPR_ROW | KL_EXPR_VOLATILE)) || !kl_type_is_vector(query->type.id) ||
             (k->nulls_first && in->table->cols[col].nullable)) {
             continue;
         }

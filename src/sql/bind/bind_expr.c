@@ -309,7 +309,7 @@ enum kl_rc kl_sql__bind_search(struct kl_binder *b, struct kl_slice name, struct
     struct kl_expr *args[3] = {text, query};
     int col;
     const struct kl_table *t = text->kind == KL_EXPR_KIND_SLOT ? kl_sql__slot_column(b, text->index, &col) : NULL;
-    const char *language = t ? kl_sql__search_language(t, col) : NULL;
+    const char *language = t && text->type.id == KL_T_TEXT ? kl_sql__search_language(t, col) : NULL;
     if (language) {
         KL_TRY(kl_expr_const(&b->eb, kl_val_text(kl_slice_str(language)), &args[2], err));
     }
@@ -370,6 +370,19 @@ bool kl_sql__is_in_constants(const PgQuery__AExpr *e) {
     return list->n_items > 1;
 }
 
+/* If *left is jsonb, converts it and the n values that it is compared with to their normal form. */
+static enum kl_rc normalize_jsonb(
+    struct kl_binder *b, struct kl_expr **left, struct kl_expr **right, size_t n, struct kl_err *err) {
+    bool is_jsonb = (*left)->type.id == KL_T_JSON && kl_pg_type_id((*left)->type) == KL_PG_JSONB;
+    for (size_t i = 0; is_jsonb && i <= n; i++) {
+        struct kl_expr **e = i < n ? &right[i] : left;
+        if ((*e)->type.id == KL_T_JSON || kl_expr__is_unknown(*e)) {
+            KL_TRY(kl_expr_call(&b->eb, KL_S("_jsonb"), e, 1, 0, e, err));
+        }
+    }
+    return KL_OK;
+}
+
 /* Binds the left operand of e as IN or NOT IN the n items. */
 static enum kl_rc bind_in(struct kl_binder *b, const PgQuery__AExpr *e, PgQuery__Node *const *items, size_t n,
     struct kl_expr **ret, struct kl_err *err) {
@@ -380,6 +393,7 @@ static enum kl_rc bind_in(struct kl_binder *b, const PgQuery__AExpr *e, PgQuery_
     }
     KL_TRY(kl_sql__bind_expr(b, e->lexpr, &arg, err));
     KL_TRY(bind_list(b, items, n, &list, err));
+    KL_TRY(normalize_jsonb(b, &arg, list, n, err));
     bool rounds = arg->type.id == KL_T_FLOAT && kl_sql__is_in_constants(e);
     for (size_t i = 0; rounds && i < n; i++) {
         if (list[i]->type.id == KL_T_DECIMAL || kl_type_is_integer(list[i]->type.id)) {
@@ -589,7 +603,8 @@ static enum kl_rc bind_pair(struct kl_binder *b, const PgQuery__AExpr *e, struct
         return kl_sql__bind_expr(b, e->rexpr, &pair[1], err);
     }
     KL_TRY(kl_sql__bind_expr(b, e->lexpr, &pair[0], err));
-    return kl_sql__bind_expr(b, e->rexpr, &pair[1], err);
+    KL_TRY(kl_sql__bind_expr(b, e->rexpr, &pair[1], err));
+    return normalize_jsonb(b, &pair[0], &pair[1], 1, err);
 }
 
 /* Binds an A_Expr node, which represents an operator, ANY, ALL, IN, LIKE, BETWEEN, NULLIF or IS DISTINCT FROM. */
@@ -713,11 +728,26 @@ static enum kl_rc interval_text(
     return unsupported(b, c->location, err, "this form of INTERVAL");
 }
 
+/* Binds a cast to tsquery, regconfig or jsonpath as a call of `function`. */
+static enum kl_rc bind_cast_call(
+    struct kl_binder *b, const PgQuery__TypeCast *c, const char *function, struct kl_expr **ret, struct kl_err *err) {
+    struct kl_expr *arg;
+    if (c->type_name->pct_type) {
+        return unsupported(b, c->location, err, "TRY_CAST to this type");
+    }
+    KL_TRY(b->column_type ? kl_expr_slot(&b->eb, 0, KL_TYPE(TEXT), true, &arg, err)
+                          : kl_sql__bind_expr(b, c->arg, &arg, err));
+    return kl_expr_call(&b->eb, kl_slice_str(function), &arg, 1, kl_sql__at(b, c->location), ret, err);
+}
+
 /* Binds CAST, :: or TRY_CAST. During type inference, only the target type is returned. */
 static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, struct kl_expr **ret, struct kl_err *err) {
     struct kl_type to;
     struct kl_expr *arg;
     KL_TRY(kl_sql__bind_type(b, c->type_name, &to, err));
+    if (kl_func__cast_function(to)) {
+        return bind_cast_call(b, c, kl_func__cast_function(to), ret, err);
+    }
     if (b->narrow && to.id == KL_T_DECIMAL && c->type_name->n_typmods == 0 && !c->type_name->pct_type) {
         enum kl_rc rc = kl_sql__bind_expr(b, c->arg, &arg, err);
         if (!b->column_type) {

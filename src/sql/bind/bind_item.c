@@ -125,12 +125,15 @@ enum kl_rc kl_from__name_as_view(
     }
     for (size_t i = 0; fits && i < view->n_cols; i++) {
         struct kl_sink_col *shown = &item->columns[i].result_col;
-        if (shown->type.id == KL_T_FLOAT && view->cols[i].type.id == KL_T_DOUBLE) {
-            /* Earlier versions stored DOUBLE as the type of an expression such as COALESCE(real, 0). */
+        struct kl_type stored = view->cols[i].type;
+        if ((shown->type.id != stored.id && kl_type_is_float(shown->type.id) && kl_type_is_float(stored.id)) ||
+            (shown->type.id == KL_T_TSVECTOR && stored.id == KL_T_TEXT)) {
+            /* Earlier versions stored DOUBLE as the type of an expression such as COALESCE(real, 0), FLOAT for a
+             * distance, and TEXT for a tsvector. */
             struct kl_expr **e = &item->columns[i].expr;
-            KL_TRY(kl_expr_cast(inner->planner->eb, *e, KL_TYPE(DOUBLE), 0, e, inner->planner->err));
+            KL_TRY(kl_expr_cast(inner->planner->eb, *e, stored, 0, e, inner->planner->err));
             inner->query->select.output[i] = *e;
-            shown->type = KL_TYPE(DOUBLE);
+            shown->type = stored;
         }
         fits =
             shown->type.id == view->cols[i].type.id && (!has_star || kl_slice_ieq_str(shown->name, view->cols[i].name));

@@ -52,7 +52,8 @@ enum kl_rc kl_sql__cast_type(struct kl_slice name, struct kl_type *ret, struct k
             return KL_OK;
         }
     }
-    if (pg >= KL_PG_NAME && pg <= KL_PG_REGROLE && pg != KL_PG_UNKNOWN && !open) {
+    bool is_internal = pg >= KL_PG_NAME && pg <= KL_PG_REGROLE && pg != KL_PG_UNKNOWN;
+    if ((is_internal || kl_func__cast_function(kl_pg_type(pg))) && !open) {
         /* PostgreSQL's internal types, such as name and regrole, are accepted in casts but cannot be column types */
         *ret = kl_pg_type(pg);
         return KL_OK;

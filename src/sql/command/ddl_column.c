@@ -90,6 +90,19 @@ static bool is_wide_decimal(struct kl_parser ahead, struct kl_type *ret, struct 
     return true;
 }
 
+/* Consumes the schema name of public.vector, if that type is next. */
+static void skip_vector_schema(struct kl_parser *p) {
+    struct kl_parser ahead = *p;
+    struct kl_slice schema, name;
+    ahead.err = NULL;
+    if (kl_sql__take_name(&ahead, &schema) == KL_OK && kl_slice_eq_str(schema, "public") &&
+        kl_sql__take_punct(&ahead, '.') && kl_sql__take_name(&ahead, &name) == KL_OK &&
+        kl_slice_eq_str(name, "vector")) {
+        kl_sql__advance(p);
+        kl_sql__advance(p);
+    }
+}
+
 enum kl_rc kl_sql__take_type(
     struct kl_parser *p, struct kl_type *ret, struct kl_declared *ret_declared, bool *ret_serial) {
     const struct kl_enum *e;
@@ -100,6 +113,7 @@ enum kl_rc kl_sql__take_type(
         *ret_serial = false;
         return KL_OK;
     }
+    skip_vector_schema(p);
     const struct kl_parser start = *p;
     int at = kl_sql__here(p);
     const char *from = p->tok.text.ptr, *end;
@@ -136,9 +150,6 @@ enum kl_rc kl_sql__take_type(
         rc = kl_fail_state(p->err, KL_E_INVALID_SQL, KL_STATE_UNDEFINED_OBJECT,
             "Unsupported data type: INTERVAL cannot be used as a column type");
         kl_err_hint(p->err, "Store seconds in a BIGINT column, and read them as seconds * INTERVAL '1 second'.");
-    } else if (rc != KL_OK && kl_slice_ieq_str(kl_slice(from, (size_t)(end - from)), "tsvector")) {
-        kl_err_hint(
-            p->err, "Search the text column directly with @@, and index it with CREATE INDEX .. USING text (body).");
     } else if (rc != KL_OK && kl_slice_ieq_str(kl_slice(from, (size_t)(end - from)), "money")) {
         kl_err_hint(p->err, "Use NUMERIC(19,2), which holds the same values.");
     }
@@ -160,6 +171,9 @@ enum kl_rc kl_sql__take_type(
         /* WITH TIME ZONE selects DATETIME only for PostgreSQL connections. Over HTTP the type stays TIMESTAMP, because
          * existing clients depend on that. */
         *ret = KL_TYPE(DATETIME);
+    }
+    if (p->ctx->session->connection && kl_slice_ieq_str(kl_slice(from, (size_t)(end - from)), "float")) {
+        *ret = KL_TYPE(DOUBLE); /* over HTTP, FLOAT has 32 bits */
     }
     return take_declared(start, end, *ret, ret_declared);
 }

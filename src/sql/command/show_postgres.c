@@ -89,6 +89,8 @@ static void put_type(struct kl_buf *out, const struct kl_column *c) {
         put_name(out, d->enum_type->name);
     } else if (c->type.id == KL_T_EMBEDDING) {
         kl_buf_printf(out, "real[] /* EMBEDDING(%u); pgvector casts it to vector */", c->type.dim);
+    } else if (c->type.id == KL_T_VECTOR) {
+        kl_buf_puts(out, "real[] /* VECTOR; pgvector casts it to vector */");
     } else if (c->type.id == KL_T_FILE) {
         kl_buf_puts(out, "jsonb /* FILE: its reference, without its content */");
     } else if (c->type.id == KL_T_TEXT || c->type.id == KL_T_JSON || c->type.id == KL_T_DECIMAL) {
@@ -118,7 +120,7 @@ static void put_identity(struct kl_buf *out, const struct kl_column *c) {
 static void put_literal(struct kl_buf *out, const struct kl_val *v) {
     struct kl_buf text = {0};
     kl_val_to_text(v, &text);
-    if (v->type == KL_T_EMBEDDING && text.len > 1) {
+    if (kl_type_is_vector(v->type) && text.len > 1) {
         text.data[0] = '{';
         text.data[text.len - 1] = '}';
     }

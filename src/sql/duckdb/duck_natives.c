@@ -37,7 +37,7 @@ static bool has_own(const char *name) {
 
 /* ---- letters that stand for one type each ---- */
 
-/* A tsvector and a tsquery are texts there. */
+/* In DuckDB, a tsquery is plain text. */
 struct kl_type kl_dp__letter_type(char letter) {
     struct kl_type t = kl_func__type(letter);
     if (letter == '0') {
@@ -52,8 +52,6 @@ static const char *choices_of(char letter) {
     case 'j':
     case 'a':
         return "t";
-    case 'V':
-        return "V";
     case 'Q':
     case 'q':
         return "Q";

@@ -110,8 +110,12 @@ static bool const_int(const PgQuery__Node *n, int *ret) {
     return n->a_const->val_case == PG_QUERY__A__CONST__VAL__NOT_SET;
 }
 
+/* Writes the name of a type with its modifiers and without its schema. */
 static enum kl_rc spelled(struct kl_dp *p, PgQuery__TypeName *t, char *out, size_t size) {
     size_t first = t->n_names == 2 && kl_namespace_is_system(kl_slice_str(kl_pg__string(t->names[0]))) ? 1 : 0;
+    if (t->n_names == 2 && strcmp(kl_pg__string(t->names[0]), "public") == 0) {
+        first = strcmp(kl_pg__string(t->names[1]), "vector") == 0;
+    }
     if (t->n_names != first + 1 || t->setof) {
         return kl_dp__refuse(p, t->location, "this type");
     }
@@ -276,6 +280,15 @@ static enum kl_rc own_cast(struct kl_dp *p, PgQuery__TypeCast *c, struct kl_type
     if (t.id == KL_T_DECIMAL && (kl_type_is_float(from) || from == KL_T_TEXT)) {
         return to_decimal(p, c->arg, t, false);
     }
+    if (kl_type_is_vector(t.id) && from != t.id) {
+        /* Arrays and strings are validated through their text form. */
+        KL_TRY(kl_dp__print(p, "%sCAST(CAST(%e AS VARCHAR) AS kl_vector)", t.dim ? "CAST(CAST(" : "", c->arg));
+        if (t.dim) {
+            kl_dp__puts(p, " AS FLOAT[])");
+            kl_dp__close_cast(p, t);
+        }
+        return KL_OK;
+    }
     if (text && p->narrow && t.id == KL_T_TIMESTAMP) {
         return kl_dp__native(p, ":read_local", &c->arg, 1, c->location);
     }
@@ -329,6 +342,10 @@ enum kl_rc kl_dp__cast(struct kl_dp *p, PgQuery__TypeCast *c) {
     struct kl_type t;
     bool array;
     KL_TRY(kl_dp__type(p, c->type_name, &t, &array));
+    if (kl_func__cast_function(t)) {
+        return array || c->type_name->pct_type ? kl_dp__refuse(p, c->location, "this cast")
+                                               : kl_dp__native(p, kl_func__cast_function(t), &c->arg, 1, c->location);
+    }
     if (c->type_name->pct_type) {
         return try_cast(p, c, t, array);
     }

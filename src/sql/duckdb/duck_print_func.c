@@ -62,6 +62,12 @@ static enum kl_rc native_call(struct kl_dp *p, PgQuery__FuncCall *f, const char 
     if (n == 2 && (strcmp(name, "rank") == 0 || strcmp(name, "highlight") == 0)) {
         return kl_dp__search(p, name, given[0], given[1], f->location);
     }
+    if (n == 2 && kl_slice_starts_with(kl_slice_str(name), KL_S("jsonb_exists_a")) &&
+        kl_dp__is_any_list(kl_dp__infer(p, given[1])) && !kl_dp__is_open(p, given[1])) {
+        /* The function reads its array of keys from JSON. */
+        PgQuery__Node *args[2] = {given[0], kl_pg__cast_node(p->arena, given[1], "json")};
+        return args[1] ? kl_dp__native(p, name, args, 2, f->location) : kl_dp__nomem(p);
+    }
     return kl_dp__native(p, name, given, n, f->location);
 }
 

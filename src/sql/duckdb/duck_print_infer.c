@@ -151,6 +151,7 @@ static struct kl_type type_of_array(const struct kl_dp *p, const PgQuery__AArray
     return t.pg != KL_PG_DEFAULT ? list_with(t) : KL_TYPE(NULL); /* DuckDB tells the others itself */
 }
 
+/* Returns the result type of a function that only DuckDB evaluates, or KL_T_NULL if it is unknown. */
 static struct kl_type type_of_call(const struct kl_dp *p, const PgQuery__FuncCall *f) {
     const struct kl_pg_function *fn = kl_sql__pg_function(f);
     struct kl_slice name = kl_sql__func_name(f);
@@ -164,6 +165,9 @@ static struct kl_type type_of_call(const struct kl_dp *p, const PgQuery__FuncCal
     }
     if (kl_slice_eq_str(name, "current_schema")) {
         return kl_pg_type(KL_PG_NAME);
+    }
+    if (kl_slice_eq_str(name, "jsonb_path_query")) {
+        return KL_TYPE(JSON);
     }
     if (kl_slice_eq_str(name, "array_to_string")) {
         return KL_TYPE(TEXT);

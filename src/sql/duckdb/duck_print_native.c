@@ -15,8 +15,8 @@ static bool could_fit(char letter, struct kl_type t) {
     return letter && ((t.id == KL_T_NULL && !narrow) || kl_func__fits(letter, t, &ignored));
 }
 
-/* A text is a tsvector or tsquery only where it is known to be one. */
-static bool is_searched(char letter) { return letter == 'V' || letter == 'Q'; }
+/* Returns true for the parameter letters that do not accept an argument of unknown type. */
+static bool needs_known_type(char letter) { return letter == 'V' || letter == 'Q' || letter == 'J'; }
 
 static bool resolve(const char *name, const struct kl_type *types, size_t n, struct native_call *ret) {
     for (size_t i = 0; i < kl_func__count; i++) {
@@ -25,7 +25,8 @@ static bool resolve(const char *name, const struct kl_type *types, size_t n, str
         for (size_t a = 0; ok && a < n; a++) {
             char letter = kl_func__letter(f->args, a);
             ret->letters[a] = kl_dp__choice(letter, types[a]);
-            ok = could_fit(letter, types[a]) && ret->letters[a] && !(is_searched(letter) && types[a].id == KL_T_NULL);
+            ok = could_fit(letter, types[a]) && ret->letters[a] &&
+                 !(needs_known_type(letter) && types[a].id == KL_T_NULL);
         }
         if (ok) {
             ret->func = f;

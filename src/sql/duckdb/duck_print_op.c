@@ -271,6 +271,10 @@ static enum kl_rc concat(struct kl_dp *p, PgQuery__AExpr *e) {
     struct kl_type t = kl_dp__infer_op(p, e);
     if (kl_expr__is_tsvector(t)) {
         PgQuery__Node *args[2] = {e->lexpr, e->rexpr};
+        for (size_t i = 0; i < 2; i++) {
+            args[i] = kl_dp__is_open(p, args[i]) ? kl_pg__cast_node(p->arena, args[i], "tsvector") : args[i];
+            KL_TRY(args[i] ? KL_OK : kl_dp__nomem(p));
+        }
         return kl_dp__native(p, ":join_vectors", args, 2, e->location);
     }
     if (t.id == KL_T_NULL) {
@@ -505,6 +509,32 @@ static enum kl_rc op(struct kl_dp *p, PgQuery__AExpr *e) {
 
 /* ---- the other forms of A_Expr ---- */
 
+/* If *left is jsonb, replaces it and the array of the n values that it is compared with by their normal forms. */
+static enum kl_rc normalize_jsonb(struct kl_dp *p, PgQuery__Node **left, PgQuery__Node ***right, size_t n) {
+    struct kl_type t = kl_dp__infer(p, *left);
+    if (t.id != KL_T_JSON || kl_pg_type_id(t) != KL_PG_JSONB) {
+        return KL_OK;
+    }
+    PgQuery__Node **all = KL_ARENA_ARRAY(p->arena, PgQuery__Node *, n + 1);
+    if (!all) {
+        return kl_dp__nomem(p);
+    }
+    for (size_t i = 0; i <= n; i++) {
+        all[i] = i < n ? (*right)[i] : *left;
+        t = kl_dp__infer(p, all[i]);
+        if (t.id == KL_T_JSON || t.id == KL_T_NULL) {
+            all[i] = kl_pg__call_node(p->arena, "_jsonb", all[i], all[i], kl_pg__location(all[i]));
+            if (!all[i]) {
+                return kl_dp__nomem(p);
+            }
+            all[i]->func_call->n_args = 1;
+        }
+    }
+    *left = all[n];
+    *right = all;
+    return KL_OK;
+}
+
 static bool is_negated(const PgQuery__AExpr *e) {
     const char *name = kl_dp__operator_name(e->name, e->n_name);
     return name && (name[0] == '!' || strcmp(name, "<>") == 0);
@@ -558,6 +588,9 @@ static enum kl_rc similar(struct kl_dp *p, PgQuery__AExpr *e) {
 
 /* Prints the left operand of e as IN or NOT IN the n values. */
 static enum kl_rc in_values(struct kl_dp *p, PgQuery__AExpr *e, PgQuery__Node **values, size_t n, bool negate) {
+    PgQuery__AExpr normalized = *e;
+    KL_TRY(normalize_jsonb(p, &normalized.lexpr, &values, n));
+    e = &normalized;
     PgQuery__Node *x = e->lexpr;
     if (kl_dp__is_row_pair(x, values[0]) || kl_dp__is_uid(x)) {
         return kl_dp__each(p, x, negate ? "<>" : "=", values, n, negate);
@@ -732,6 +765,14 @@ static enum kl_rc nullif(struct kl_dp *p, PgQuery__AExpr *e) {
 }
 
 enum kl_rc kl_dp__a_expr(struct kl_dp *p, PgQuery__AExpr *e) {
+    PgQuery__AExpr normalized = *e;
+    if (e->kind == PG_QUERY__A__EXPR__KIND__AEXPR_DISTINCT || e->kind == PG_QUERY__A__EXPR__KIND__AEXPR_NOT_DISTINCT ||
+        e->kind == PG_QUERY__A__EXPR__KIND__AEXPR_NULLIF) {
+        PgQuery__Node **right = &e->rexpr;
+        KL_TRY(normalize_jsonb(p, &normalized.lexpr, &right, 1));
+        normalized.rexpr = right[0];
+        e = &normalized;
+    }
     KL_TRY(kl_dp__check_comparable(p, (PgQuery__Node *[]){e->lexpr, e->rexpr}, 2));
     switch (e->kind) {
     case PG_QUERY__A__EXPR__KIND__AEXPR_OP:

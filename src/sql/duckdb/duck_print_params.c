@@ -39,7 +39,7 @@ static void expect_of_cast(const struct kl_dp *p, const PgQuery__TypeCast *c) {
     if (kl_sql__bind_type(&b, &name, &t, NULL) != KL_OK) {
         return;
     }
-    t = kl_pg_is_reg(t) ? KL_TYPE(TEXT) : t; /* it comes as a name */
+    t = kl_pg_is_reg(t) || kl_func__cast_function(t) ? KL_TYPE(TEXT) : t; /* the client sends a string */
     kl_dp__expect(p, c->arg, c->type_name->n_array_bounds > 0 ? kl_pg_array_of(t) : t);
     const PgQuery__AArrayExpr *a = c->arg->node_case == PG_QUERY__NODE__NODE_A_ARRAY_EXPR ? c->arg->a_array_expr : NULL;
     for (size_t i = 0; a && i < a->n_elements; i++) {

@@ -4,7 +4,7 @@
 
 enum kl_rc kl_dp__search(
     struct kl_dp *p, const char *name, PgQuery__Node *text, PgQuery__Node *query, int32_t location) {
-    const char *language = kl_dp__search_language(p, text);
+    const char *language = kl_dp__infer(p, text).id == KL_T_TSVECTOR ? NULL : kl_dp__search_language(p, text);
     PgQuery__Node *args[3] = {text, query, language ? kl_pg__text_node(p->arena, language) : NULL};
     if (language && !args[2]) {
         return kl_dp__nomem(p);
@@ -17,7 +17,7 @@ enum kl_rc kl_dp__search(
 static enum kl_rc take_search(struct kl_dp *p, PgQuery__Node *n, PgQuery__Node **ret) {
     const PgQuery__AExpr *e = kl_pg__search(n);
     *ret = e ? n : NULL;
-    if (!e || kl_dp__infer(p, e->lexpr).precision != KL_FORM_TEXT ||
+    if (!e || kl_dp__infer(p, e->lexpr).id == KL_T_TSVECTOR || kl_dp__infer(p, e->lexpr).precision != KL_FORM_TEXT ||
         kl_dp__infer(p, e->rexpr).precision != KL_FORM_TEXT) {
         return KL_OK;
     }

@@ -146,6 +146,9 @@ enum kl_rc kl_sql_eval_range(const struct kl_predicate_range *d, const struct kl
  * not release ret. */
 enum kl_rc kl_sql_query_values(const struct kl_bound *outer, struct kl_plan *query, struct kl_arena *arena,
     struct kl_bound *ret, struct kl_err *err);
+/* The text of an array parameter while a statement is only described. It is recognized by its address, and the values
+ * that are derived from it are NULL. */
+extern const char kl_sql_placeholder_array[];
 /* Computes the plan's derived values, which are casts of its parameters, and stores them after its n_values own values.
  * vals must have space for them. */
 enum kl_rc kl_sql__derive_row(

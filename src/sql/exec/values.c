@@ -26,11 +26,15 @@ enum kl_rc kl_sql_query_values(const struct kl_bound *outer, struct kl_plan *que
     return KL_OK;
 }
 
+const char kl_sql_placeholder_array[] = "{NULL}";
+
 enum kl_rc kl_sql__derive_row(
     const struct kl_plan *plan, struct kl_val *row, struct kl_arena *arena, struct kl_err *err) {
     for (unsigned i = 0; i < plan->n_derived; i++) {
         const struct kl_plan_derived *d = &plan->derived[i];
-        KL_TRY(kl_val_cast(&row[d->from], d->to, KL_CAST_EXPLICIT, arena, &row[plan->n_values + i], err));
+        struct kl_val from = row[d->from];
+        from.null |= from.type == KL_T_TEXT && from.s == kl_sql_placeholder_array;
+        KL_TRY(kl_val_cast(&from, d->to, KL_CAST_EXPLICIT, arena, &row[plan->n_values + i], err));
     }
     return KL_OK;
 }

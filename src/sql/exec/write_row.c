@@ -2,11 +2,13 @@
  * functions are stateless and may run on any thread. */
 #include "sql/expr/node.h"
 #include "sql/exec/exec.h"
+#include "types/jsonb.h"
 
 static enum kl_rc to_embedding(const struct kl_column *c, struct kl_eval *ev, struct kl_val *v, struct kl_err *err) {
     struct kl_val input = *v;
     struct kl_type any = c->type;
     any.dim = 0;
+    input.flags |= input.type == KL_T_TEXT ? KL_VAL_UNKNOWN : 0; /* DuckDB returns an array as text */
     KL_TRY(kl_val_cast(&input, any, KL_CAST_ASSIGN, ev->arena, v, err));
     size_t dim = v->len / sizeof(float);
     if (!v->null && c->type.dim != 0 && dim != c->type.dim) {
@@ -21,7 +23,7 @@ static enum kl_rc to_column(const struct kl_column *c, struct kl_eval *ev, struc
      * EMBEDDING the dimension. The cast also validates an ENCRYPTED value. */
     bool same = v->type == c->type.id && !v->null && !(v->flags & KL_VAL_UNKNOWN) && v->type != KL_T_DECIMAL &&
                 v->type != KL_T_EMBEDDING && v->type != KL_T_ENCRYPTED;
-    if (c->type.id == KL_T_EMBEDDING && !v->null) {
+    if (kl_type_is_vector(c->type.id) && !v->null) {
         return to_embedding(c, ev, v, err);
     }
     struct kl_val input = *v;
@@ -40,7 +42,10 @@ static enum kl_rc check_not_null(const struct kl_column *c, const struct kl_val 
         "NOT NULL constraint violation: column '%s' cannot be NULL", c->name);
 }
 
-static enum kl_rc fit_declared(const struct kl_column *c, struct kl_val *v, struct kl_err *err) {
+static enum kl_rc fit_declared(const struct kl_column *c, struct kl_eval *ev, struct kl_val *v, struct kl_err *err) {
+    if (c->declared.name == KL_DECLARED_JSONB && !v->null) {
+        return kl_jsonb_normalize(kl_val_slice(v), ev->steps, ev->arena, v, err);
+    }
     enum kl_rc rc = c->declared.has_modifier || c->declared.enum_type ? kl_declared_fit(&c->declared, v, err) : KL_OK;
     if (rc != KL_OK) {
         kl_err_hint(err, "The value was assigned to column \"%s\".", c->name);
@@ -142,7 +147,7 @@ static enum kl_rc complete_row(const struct kl_plan *plan, const bool *has_value
         if (plan->write->before_insert == NULL) { /* otherwise checked after the triggers */
             KL_TRY(check_not_null(&t->cols[col], &vals[col], number, err));
         }
-        KL_TRY(fit_declared(&t->cols[col], &vals[col], err));
+        KL_TRY(fit_declared(&t->cols[col], ev, &vals[col], err));
     }
     return KL_OK;
 }
@@ -218,7 +223,7 @@ enum kl_rc kl_sql_assign(const struct kl_column *c, struct kl_eval *ev, struct k
     bool *changed, struct kl_err *err) {
     KL_TRY(to_column(c, ev, &v, err));
     KL_TRY(check_not_null(c, &v, 0, err));
-    KL_TRY(fit_declared(c, &v, err));
+    KL_TRY(fit_declared(c, ev, &v, err));
     *changed |= !kl_val_same(val, &v);
     *val = v;
     return KL_OK;
@@ -250,7 +255,7 @@ static enum kl_rc assign_all(const struct kl_plan *plan, const struct assignment
         }
         if (plan->write->before_update != NULL) { /* constraints are checked after the triggers */
             KL_TRY(to_column(c, ev, &v, err));
-            KL_TRY(fit_declared(c, &v, err));
+            KL_TRY(fit_declared(c, ev, &v, err));
             vals[a->cols[i]] = v;
         } else {
             KL_TRY(kl_sql_assign(c, ev, v, &vals[a->cols[i]], &changed, err));

@@ -204,7 +204,7 @@ static bool castable(struct kl_type from, struct kl_type to) {
     if (f == t || kl_type_is_text(f) || t == KL_T_TEXT) {
         return true;
     }
-    if (kl_type_is_number(f) && kl_type_is_number(t)) {
+    if ((kl_type_is_number(f) && kl_type_is_number(t)) || (kl_type_is_vector(f) && kl_type_is_vector(t))) {
         return true;
     }
     bool f_bool = f == KL_T_BOOLEAN, t_bool = t == KL_T_BOOLEAN;

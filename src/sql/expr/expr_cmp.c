@@ -98,6 +98,10 @@ enum kl_rc kl_expr__cmp_resolve(struct kl_expr_builder *b, enum kl_expr_opcode o
     if (r_open) {
         KL_TRY(kl_expr__coerce(b, *r, (*l)->type, position, r, err));
     }
+    if ((*l)->type.id != (*r)->type.id && kl_type_is_vector((*l)->type.id) && kl_type_is_vector((*r)->type.id)) {
+        KL_TRY(kl_expr__coerce(b, *l, KL_TYPE(EMBEDDING), position, l, err));
+        KL_TRY(kl_expr__coerce(b, *r, KL_TYPE(EMBEDDING), position, r, err));
+    }
     KL_TRY(number_as_text(b, l, *r, position, err));
     KL_TRY(number_as_text(b, r, *l, position, err));
     KL_TRY(uid_as_uuid(b, l, *r, position, err));

@@ -85,10 +85,10 @@ static void print_rows(const struct kl_expr *e, const struct kl_expr_names *s, s
     }
 }
 
-/* Prints a function call. Functions that implement operators starting with - or ? are printed in infix form. */
+/* Prints a function call. Functions that implement operators starting with -, ? or < are printed in infix form. */
 static void print_call(const struct kl_expr *e, const struct kl_expr_names *s, struct kl_buf *out) {
     char first = e->func->name[0];
-    if (first == '-' || first == '?') {
+    if (first == '-' || first == '?' || first == '<') {
         kl_buf_putc(out, '(');
         print(e->args[0], s, out);
         kl_buf_printf(out, " %s ", e->func->name);
@@ -106,7 +106,7 @@ static void print_call(const struct kl_expr *e, const struct kl_expr_names *s, s
 /* Prints a constant. A long embedding is abbreviated to its first three numbers. */
 static void print_value(const struct kl_val *v, struct kl_buf *out) {
     float first[3];
-    if (v->null || v->type != KL_T_EMBEDDING || v->len <= 2 * sizeof(first)) {
+    if (v->null || !kl_type_is_vector(v->type) || v->len <= 2 * sizeof(first)) {
         kl_val_to_sql(v, out);
         return;
     }

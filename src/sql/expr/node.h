@@ -9,13 +9,11 @@
 #define KL_EXPR_MAX_DEPTH KL_SQL_MAX_DEPTH
 #define KL_EXPR_CAST_TRY 1
 
-/* PostgreSQL's text search types. They are represented as TEXT with this enum in the type's precision, which is 0 for
- * ordinary text. Columns cannot have these types. */
-enum kl_text_form { KL_FORM_TEXT, KL_FORM_TSVECTOR, KL_FORM_TSQUERY };
+/* A tsquery is represented as TEXT with this enum in the type's precision, which is 0 for ordinary text. Columns cannot
+ * have that type. */
+enum kl_text_form { KL_FORM_TEXT, KL_FORM_TSQUERY };
 /* Returns true if the type is tsvector. */
-static inline bool kl_expr__is_tsvector(struct kl_type t) {
-    return t.id == KL_T_TEXT && t.precision == KL_FORM_TSVECTOR;
-}
+static inline bool kl_expr__is_tsvector(struct kl_type t) { return t.id == KL_T_TSVECTOR; }
 
 enum kl_expr_kind {
     KL_EXPR_KIND_CONST,
@@ -296,6 +294,7 @@ typedef enum kl_rc kl_func_fn(
  *     y     bytes or an untyped string           k  JSON key (text or integer)
  *     c     time of day                          v  vector
  *     q     tsquery or an untyped string         a  any type
+ *     J     JSON, but no other string
  *
  * `ret` is a type letter or one of these:
  *

@@ -85,8 +85,8 @@ struct kl_type kl_func__type(char letter) {
     switch (letter) {
     case '-':
         return kl_pg_type(KL_PG_VOID);
-    case 'V':
-        return (struct kl_type){.id = KL_T_TEXT, .precision = KL_FORM_TSVECTOR};
+    case 'J':
+        return KL_TYPE(JSON);
     case 'Q':
         return (struct kl_type){.id = KL_T_TEXT, .precision = KL_FORM_TSQUERY};
     case 'x':
@@ -101,6 +101,19 @@ struct kl_type kl_func__type(char letter) {
         id--;
     }
     return (struct kl_type){.id = id};
+}
+
+const char *kl_func__cast_function(struct kl_type to) {
+    switch (to.pg) {
+    case KL_PG_TSQUERY:
+        return ":tsquery";
+    case KL_PG_REGCONFIG:
+        return ":regconfig";
+    case KL_PG_JSONPATH:
+        return ":jsonpath";
+    default:
+        return NULL;
+    }
 }
 
 bool kl_func__fits(char letter, struct kl_type t, struct kl_type *ret_to) {
@@ -135,6 +148,8 @@ bool kl_func__fits(char letter, struct kl_type t, struct kl_type *ret_to) {
         *ret_to = untyped ? KL_TYPE(TEXT) : *ret_to;
         return true;
     case 'B':
+    case 'J':
+    case 'V':
     case 'f':
         return t.id == own.id;
     case 'y':
@@ -148,8 +163,6 @@ bool kl_func__fits(char letter, struct kl_type t, struct kl_type *ret_to) {
         return untyped || kl_type_is_point(t.id);
     case 'c':
         return t.id == KL_T_TIME;
-    case 'V':
-        return kl_expr__is_tsvector(t);
     case 'q':
         *ret_to = untyped ? KL_TYPE(TEXT) : *ret_to;
         return untyped || (t.id == KL_T_TEXT && t.precision == KL_FORM_TSQUERY);
@@ -157,7 +170,7 @@ bool kl_func__fits(char letter, struct kl_type t, struct kl_type *ret_to) {
         return t.id == KL_T_TEXT && t.precision == KL_FORM_TSQUERY;
     case 'v':
         *ret_to = untyped ? KL_TYPE(TEXT) : *ret_to;
-        return untyped || t.id == KL_T_EMBEDDING || kl_type_is_text(t.id);
+        return untyped || kl_type_is_vector(t.id) || kl_type_is_text(t.id);
     default:
         *ret_to = untyped ? own : *ret_to;
         return own.id != KL_T_NULL && (untyped || t.id == own.id);
@@ -216,7 +229,8 @@ static struct kl_type result_type(const struct kl_func *f, struct kl_expr *const
 /* Returns the type that a client should send for argument i if the function parses it from text: a JSON type or an
  * array of keys. Returns KL_T_NULL for any other argument. */
 static struct kl_type expected_param_type(const struct kl_func *f, size_t i) {
-    static const char *const with_keys[] = {"#>", "#>>", "#-", "?|", "?&", "jsonb_set"};
+    static const char *const with_keys[] = {
+        "#>", "#>>", "#-", "?|", "?&", "jsonb_set", "jsonb_exists_any", "jsonb_exists_all"};
     for (size_t k = 0; i == 1 && k < KL_LEN(with_keys); k++) {
         if (strcmp(f->name, with_keys[k]) == 0) {
             return kl_pg_array_of(KL_TYPE(TEXT));
@@ -518,7 +532,7 @@ enum kl_rc kl_expr_call(struct kl_expr_builder *b, struct kl_slice name, struct 
             return kl_fail_at(
                 err, KL_E_UNSUPPORTED, position, "this form of %s() is not supported by the native executor", f->name);
         }
-        if (f->args[0] == 'v') {
+        if (f->args[0] == 'v' && n == 2) {
             struct kl_expr *pair[2] = {args[0], args[1]};
             KL_TRY(kl_func__prepare_vectors(b, f->name, pair, position, err));
             return call_node(b, f, pair, n, position, ret, err);

@@ -36,6 +36,9 @@ struct kl_type kl_func__json_type(const char *name);
  * the argument must be coerced to, or to KL_T_NULL if it needs no coercion. */
 bool kl_func__fits(char letter, struct kl_type t, struct kl_type *ret_to);
 
+/* Returns the name of the function that casts to tsquery, regconfig or jsonpath, or NULL for other types. */
+const char *kl_func__cast_function(struct kl_type to);
+
 /* Appends a value in the format of to_json(). SQL NULL is written as JSON null. */
 void kl_func__put_json(struct kl_buf *out, const struct kl_val *v);
 /* Appends an identifier in the format of quote_ident(), which adds quotes only if they are required. */

@@ -1,6 +1,7 @@
 /* Functions that read JSON: extraction by key or index, type inspection, containment and ordering. The first argument
  * is the document. Extraction returns NULL if the path does not exist or the value is not of the requested type. */
 #include "sql/func/family.h"
+#include "types/jsonb.h"
 
 #include <stdlib.h>
 
@@ -477,4 +478,9 @@ enum kl_rc kl_func__json_compare(KL_FUNC_ARGS) {
     KL_TRY(kl_func__check_json(&args[1], err));
     *ret = kl_val_int(KL_T_INT, compare_values(&m, kl_val_slice(&args[0]), kl_val_slice(&args[1])));
     return m.rc;
+}
+
+enum kl_rc kl_func__jsonb(KL_FUNC_ARGS) {
+    KL_TRY(kl_func__check_json(&args[0], err));
+    return kl_jsonb_normalize(kl_val_slice(&args[0]), ev->steps, ev->arena, ret, err);
 }

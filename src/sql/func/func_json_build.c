@@ -384,7 +384,7 @@ void kl_func__put_json(struct kl_buf *out, const struct kl_val *v) {
     }
     bool plain =
         (kl_type_is_number(v->type) && !((v->type == KL_T_DOUBLE || v->type == KL_T_FLOAT) && !isfinite(v->d))) ||
-        v->type == KL_T_EMBEDDING;
+        kl_type_is_vector(v->type);
     if (plain) {
         kl_val_to_text(v, out);
         return;

@@ -2,6 +2,7 @@
  * two types are strings in PostgreSQL's output format. */
 #include "sql/func/family.h"
 #include "text/text.h"
+#include "types/tsvector.h"
 
 #define DEFAULT_LANGUAGE KL_S("english") /* default for calls without a language argument */
 
@@ -12,17 +13,61 @@ static enum kl_rc language_of(const struct kl_val *v, int *ret, struct kl_err *e
 
 /* ---- building tsvector and tsquery values ---- */
 
-enum kl_rc kl_func__to_tsvector(KL_FUNC_ARGS) {
-    size_t last = e->n_args - 1;
-    struct kl_buf out;
-    int language;
-    KL_TRY(language_of(last ? &args[0] : NULL, &language, err));
-    kl_buf_init(&out, 0);
-    enum kl_rc rc = kl_text_vector(language, kl_val_slice(&args[last]), ev->steps, &out, err);
+/* Returns the tsvector in `out` if building it succeeded, and `rc` otherwise. Frees `out`. */
+static enum kl_rc return_vector(
+    enum kl_rc rc, struct kl_eval *ev, struct kl_buf *out, struct kl_val *ret, struct kl_err *err) {
     if (rc != KL_OK) {
-        kl_buf_deinit(&out);
+        kl_buf_deinit(out);
         return rc;
     }
+    return kl_func__return_buf(ev, out, KL_T_TSVECTOR, ret, err);
+}
+
+enum kl_rc kl_func__to_tsvector(KL_FUNC_ARGS) {
+    size_t last = e->n_args - 1;
+    struct kl_buf out = {0};
+    int language;
+    KL_TRY(language_of(last ? &args[0] : NULL, &language, err));
+    return return_vector(kl_text_vector(language, kl_val_slice(&args[last]), ev->steps, &out, err), ev, &out, ret, err);
+}
+
+enum kl_rc kl_func__json_to_tsvector(KL_FUNC_ARGS) {
+    size_t last = e->n_args - 1;
+    struct kl_buf out = {0};
+    int language;
+    KL_TRY(language_of(last ? &args[0] : NULL, &language, err));
+    return return_vector(
+        kl_text_json_vector(language, kl_val_slice(&args[last]), ev->steps, &out, err), ev, &out, ret, err);
+}
+
+enum kl_rc kl_func__setweight(KL_FUNC_ARGS) {
+    struct kl_buf out = {0};
+    int weight = args[1].len > 0 ? kl_tsvector_weight(args[1].s[0]) : -1;
+    if (weight < 0) {
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_PARAMETER_VALUE, "weight must be A, B, C or D");
+    }
+    return return_vector(
+        kl_text_vector_set_weight(kl_val_slice(&args[0]), weight, ev->steps, &out, err), ev, &out, ret, err);
+}
+
+enum kl_rc kl_func__strip(KL_FUNC_ARGS) {
+    struct kl_buf out = {0};
+    return return_vector(
+        kl_text_vector_set_weight(kl_val_slice(&args[0]), KL_TEXT_STRIP, ev->steps, &out, err), ev, &out, ret, err);
+}
+
+enum kl_rc kl_func__regconfig(KL_FUNC_ARGS) {
+    int language;
+    KL_TRY(language_of(&args[0], &language, err));
+    *ret = kl_val_text(kl_slice_str(kl_text_language_name(language)));
+    return KL_OK;
+}
+
+enum kl_rc kl_func__tsquery(KL_FUNC_ARGS) {
+    struct kl_text_query *q;
+    struct kl_buf out = {0};
+    KL_TRY(kl_text_query_stored(kl_val_slice(&args[0]), &q, err));
+    kl_text_query_print(q, &out);
     return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }
 
@@ -45,23 +90,13 @@ enum kl_rc kl_func__websearch_to_tsquery(KL_FUNC_ARGS) { return build_query(e, e
 enum kl_rc kl_func__question_to_tsquery(KL_FUNC_ARGS) { return build_query(e, ev, args, ret, err, KL_TEXT_QUESTION); }
 
 enum kl_rc kl_func__join_vectors(KL_FUNC_ARGS) {
-    struct kl_buf out;
-    kl_buf_init(&out, 0);
+    struct kl_buf out = {0};
     enum kl_rc rc = kl_text_vector_join(kl_val_slice(&args[0]), kl_val_slice(&args[1]), ev->steps, &out, err);
-    if (rc != KL_OK) {
-        kl_buf_deinit(&out);
-        return rc;
-    }
-    return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
+    return return_vector(rc, ev, &out, ret, err);
 }
 
 enum kl_rc kl_func__tsvector_length(KL_FUNC_ARGS) {
-    int64_t words = 0;
-    /* Count words by the spaces, which occur only between the words of a tsvector. */
-    for (uint32_t i = 0; i < args[0].len; i++) {
-        words += i == 0 || args[0].s[i] == ' ';
-    }
-    *ret = kl_val_int(KL_T_INT, words);
+    *ret = kl_val_int(KL_T_INT, kl_tsvector_length(kl_val_slice(&args[0])));
     return KL_OK;
 }
 
@@ -118,14 +153,39 @@ static enum kl_rc rank(KL_FUNC_ARGS, bool stored) {
 enum kl_rc kl_func__rank(KL_FUNC_ARGS) { return rank(e, ev, args, ret, err, false); }
 enum kl_rc kl_func__rank_query(KL_FUNC_ARGS) { return rank(e, ev, args, ret, err, true); }
 
-enum kl_rc kl_func__ts_rank(KL_FUNC_ARGS) {
+/* Reads the array of the values of the weights D, C, B and A. A negative value selects the default. */
+static enum kl_rc read_weights(
+    struct kl_eval *ev, const struct kl_val *v, struct kl_text_ranking *how, struct kl_err *err) {
+    struct kl_array a;
+    bool valid = kl_sql__read_array(kl_val_slice(v), ev->arena, &a) && a.n >= KL_LEN(how->weights);
+    for (size_t i = 0; valid && i < KL_LEN(how->weights); i++) {
+        double weight;
+        valid = !a.vals[i].null && kl_parse_double(kl_val_slice(&a.vals[i]), &weight) && weight <= 1;
+        how->weights[i] = valid && weight >= 0 ? (float)weight : how->weights[i];
+    }
+    return valid ? KL_OK
+                 : kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_PARAMETER_VALUE,
+                       "weights must be an array of four numbers that are at most 1");
+}
+
+static enum kl_rc ts_rank(KL_FUNC_ARGS, bool cover_density) {
+    struct kl_text_ranking how = KL_TEXT_DEFAULT_RANKING;
+    size_t vector = args[0].type == KL_T_TSVECTOR ? 0 : 1;
     struct kl_text_query *q;
     float f;
-    KL_TRY(kl_text_query_stored(kl_val_slice(&args[1]), &q, err));
-    KL_TRY(kl_text_ts_rank(q, kl_val_slice(&args[0]), e->n_args > 2 ? (int)args[2].i : 0, ev->steps, &f, err));
+    if (vector > 0) {
+        KL_TRY(read_weights(ev, &args[0], &how, err));
+    }
+    how.normalization = e->n_args > vector + 2 ? (int)args[vector + 2].i : 0;
+    how.cover_density = cover_density;
+    KL_TRY(kl_text_query_stored(kl_val_slice(&args[vector + 1]), &q, err));
+    KL_TRY(kl_text_ts_rank(q, kl_val_slice(&args[vector]), how, ev->steps, &f, err));
     *ret = (struct kl_val){.type = KL_T_FLOAT, .d = f};
     return KL_OK;
 }
+
+enum kl_rc kl_func__ts_rank(KL_FUNC_ARGS) { return ts_rank(e, ev, args, ret, err, false); }
+enum kl_rc kl_func__ts_rank_cd(KL_FUNC_ARGS) { return ts_rank(e, ev, args, ret, err, true); }
 
 enum kl_rc kl_func__rank_vector(KL_FUNC_ARGS) {
     KL_TRY(kl_func__ts_rank(e, ev, args, ret, err));

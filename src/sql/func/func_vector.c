@@ -1,4 +1,4 @@
-/* Distance functions for vectors. An argument is an EMBEDDING or a string such as [0.1, 0.2]. A literal is parsed once
+/* Distance functions for vectors. An argument is a vector or a string such as [0.1, 0.2]. A literal is parsed once
  * at bind time, and a parameter once per statement. */
 #include "sql/func/family.h"
 
@@ -8,6 +8,8 @@
 #define MAX_DIM 8192
 
 static enum kl_rc fail(const char *name, enum kl_rc rc, const char *message, struct kl_err *err) {
+    name = strcmp(name, "<=>") == 0 ? "cosine_distance" : name;
+    name = strcmp(name, "<->") == 0 ? "l2_distance" : name;
     char upper[32];
     size_t n = 0;
     for (; name[n] && n + 1 < sizeof(upper); n++) {
@@ -83,7 +85,7 @@ static enum kl_rc parse_vector(
 
 static enum kl_rc vector_of(
     const struct kl_expr *e, struct kl_eval *ev, const struct kl_val *v, struct vector *ret, struct kl_err *err) {
-    if (v->type == KL_T_EMBEDDING) {
+    if (kl_type_is_vector(v->type)) {
         *ret = (struct vector){v->s, v->len / (uint32_t)sizeof(float)};
         return KL_OK;
     }
@@ -97,7 +99,9 @@ static enum kl_rc eval_distance(KL_FUNC_ARGS, enum kl_metric m, double sign) {
     if (a.dim != b.dim) {
         return fail_dims(e->func->name, a.dim, b.dim, err);
     }
-    *ret = (struct kl_val){.type = KL_T_FLOAT, .d = (float)(sign * kl_distance_in_scan(m, a.data, b.data, a.dim))};
+    /* The operators return DOUBLE, and the named functions return FLOAT. */
+    double d = sign * kl_distance_in_scan(m, a.data, b.data, a.dim);
+    *ret = (struct kl_val){.type = e->type.id, .d = e->type.id == KL_T_FLOAT ? (double)(float)d : d};
     return KL_OK;
 }
 
@@ -109,11 +113,31 @@ enum kl_rc kl_func__dot_distance(KL_FUNC_ARGS) { return eval_distance(e, ev, arg
 
 enum kl_rc kl_func__inner_product(KL_FUNC_ARGS) { return eval_distance(e, ev, args, ret, err, KL_METRIC_DOT, -1); }
 
+enum kl_rc kl_func__vector_dims(KL_FUNC_ARGS) {
+    struct vector v;
+    KL_TRY(vector_of(e, ev, &args[0], &v, err));
+    *ret = kl_val_int(KL_T_INT, v.dim);
+    return KL_OK;
+}
+
+enum kl_rc kl_func__vector_norm(KL_FUNC_ARGS) {
+    struct vector v;
+    double sum = 0;
+    KL_TRY(vector_of(e, ev, &args[0], &v, err));
+    for (uint32_t i = 0; i < v.dim; i++) {
+        float x;
+        memcpy(&x, v.data + i * sizeof(x), sizeof(x));
+        sum += (double)x * (double)x;
+    }
+    *ret = kl_val_double(sqrt(sum));
+    return KL_OK;
+}
+
 enum kl_rc kl_func__prepare_vectors(
     struct kl_expr_builder *b, const char *name, struct kl_expr **pair, int position, struct kl_err *err) {
     for (int i = 0; i < 2; i++) {
         const struct kl_expr *other = pair[!i];
-        if (pair[i]->kind == KL_EXPR_KIND_PARAM && pair[i]->type.id == KL_T_JSON && other->type.id == KL_T_EMBEDDING) {
+        if (pair[i]->kind == KL_EXPR_KIND_PARAM && pair[i]->type.id == KL_T_JSON && kl_type_is_vector(other->type.id)) {
             /* The client sent the vector as a JSON array. Treat the parameter as an untyped string, so that it is
              * parsed only once. */
             KL_TRY(kl_expr_param(b, pair[i]->index, KL_TYPE(NULL), &pair[i], err));
@@ -122,7 +146,7 @@ enum kl_rc kl_func__prepare_vectors(
             continue;
         }
         if (pair[i]->kind == KL_EXPR_KIND_PARAM) {
-            if (other->type.id == KL_T_EMBEDDING) {
+            if (kl_type_is_vector(other->type.id)) {
                 KL_TRY(kl_expr__coerce(b, pair[i], other->type, position, &pair[i], err));
             }
             continue;

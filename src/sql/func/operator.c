@@ -17,8 +17,6 @@ static const char *function_of(struct kl_slice text, bool binary) {
         bool binary;
     } known[] = {
         {"^@", "starts_with", true},
-        {"<=>", "cosine_distance", true},
-        {"<->", "l2_distance", true},
         {"~", ":bit_not", false},
         {"@", "abs", false},
         {"|/", "sqrt", false},
@@ -37,9 +35,10 @@ static const char *function_of(struct kl_slice text, bool binary) {
     return NULL;
 }
 
-static bool is_json_pair(const struct kl_expr *l, const struct kl_expr *r) {
-    bool l_json = l->type.id == KL_T_JSON, r_json = r->type.id == KL_T_JSON;
-    return (l_json && (r_json || kl_expr__is_unknown(r))) || (r_json && kl_expr__is_unknown(l));
+/* Returns true if one operand has the type, and the other has it too or is untyped. */
+static bool is_pair_of(uint8_t type, const struct kl_expr *l, const struct kl_expr *r) {
+    bool l_has = l->type.id == type, r_has = r->type.id == type;
+    return (l_has && (r_has || kl_expr__is_unknown(r))) || (r_has && kl_expr__is_unknown(l));
 }
 
 enum kl_rc kl_expr_op(struct kl_expr_builder *b, struct kl_slice text, struct kl_expr *left, struct kl_expr *right,
@@ -75,10 +74,12 @@ enum kl_rc kl_expr_op(struct kl_expr_builder *b, struct kl_slice text, struct kl
     case KL_OP_PLUS:
         return kl_expr__arith(b, op, left, right, position, ret, err);
     case KL_OP_CONCAT:
-        if (is_json_pair(left, right)) {
+        if (is_pair_of(KL_T_JSON, left, right)) {
             return call_operator(b, ":json_concat", left, right, position, ret, err);
         }
-        if (kl_expr__is_tsvector(left->type) && kl_expr__is_tsvector(right->type)) {
+        if (is_pair_of(KL_T_TSVECTOR, left, right)) {
+            KL_TRY(kl_expr__coerce(b, left, KL_TYPE(TSVECTOR), position, &left, err));
+            KL_TRY(kl_expr__coerce(b, right, KL_TYPE(TSVECTOR), position, &right, err));
             return call_operator(b, ":join_vectors", left, right, position, ret, err);
         }
         return kl_expr__concat(b, left, right, position, ret, err);
@@ -88,7 +89,7 @@ enum kl_rc kl_expr_op(struct kl_expr_builder *b, struct kl_slice text, struct kl
     case KL_OP_LE:
     case KL_OP_GT:
     case KL_OP_GE:
-        if (is_json_pair(left, right)) { /* compare JSON by value rather than by its text */
+        if (is_pair_of(KL_T_JSON, left, right)) { /* compare JSON by value rather than by its text */
             KL_TRY(call_operator(b, ":json_compare", left, right, position, &left, err));
             KL_TRY(kl_expr_const(b, kl_val_i64(0), &right, err));
         }

@@ -256,7 +256,7 @@ static enum kl_rc find_nearest(struct lookup *l, size_t capacity, int64_t *ret) 
 
 enum kl_rc kl__graph_find(struct kl__graph *g, const struct kl__graph_query *q, int64_t *ret_seqs) {
     size_t capacity = KL_MAX(4 * q->limit, (size_t)256);
-    if (capacity > g->n_rows || q->value.type != KL_T_EMBEDDING || q->value.len != g->dim * sizeof(float)) {
+    if (capacity > g->n_rows || !kl_type_is_vector(q->value.type) || q->value.len != g->dim * sizeof(float)) {
         return KL_E_DECLINED;
     }
     float *vector = kl_xmalloc(g->dim * sizeof(float));

@@ -27,7 +27,8 @@ enum {
     KL__OID_DEFAULT_COLLATION = 100,
     KL__OID_C_COLLATION = 950,
     KL__OID_TABLESPACE = 1663,
-    KL__OID_FIRST_USER = 16384, /* lower OIDs belong to built-in objects */
+    KL__OID_VECTOR_EXTENSION = 8000, /* in the range of built-in objects, which pg_dump omits */
+    KL__OID_FIRST_USER = 16384,      /* lower OIDs belong to built-in objects */
 };
 #define KL__PG_OWNER "dba"
 #define KL__PG_UTF8 6
@@ -128,7 +129,10 @@ bool kl__pg_is_visible(const struct kl__pg_catalog *c, const struct kl__pg_objec
 /* Returns true if an object of kind KL__PG_CLASS is a table or view. */
 static inline bool kl__pg_is_table(const struct kl__pg_object *o) { return o->letter == 'r' || o->letter == 'v'; }
 /* Returns true if the object is not built in. */
-static inline bool kl__pg_is_user_defined(const struct kl__pg_object *o) { return o->oid >= KL__OID_FIRST_USER; }
+static inline bool kl__pg_is_user_defined(const struct kl__pg_object *o) {
+    const struct kl_pg_type *vector = &kl_pg_types[KL_PG_VECTOR];
+    return o->oid >= KL__OID_FIRST_USER && o->oid != vector->oid && o->oid != vector->array_oid;
+}
 /* Returns the object's OID, or 0 if o is NULL. */
 static inline uint32_t kl__pg_oid(const struct kl__pg_object *o) { return o != NULL ? o->oid : 0; }
 /* Returns a column's attribute number. `_seq` and `_deleted` are not listed, so later columns are renumbered to close

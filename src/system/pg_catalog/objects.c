@@ -165,14 +165,20 @@ static void add_builtin_types(struct kl__pg_catalog *c) {
     add_codecs(c, "enum_", 3500, function_oid += 4);
     for (uint8_t i = 1; i < (uint8_t)KL_PG_LIMIT; i++) {
         const struct kl_pg_type *t = &kl_pg_types[i];
+        const struct kl__pg_object *catalog = schema_of(c, "pg_catalog");
+        const struct kl__pg_object *extension_schema = i == KL_PG_VECTOR ? schema_of(c, "public") : NULL;
         struct kl__pg_object *o = ADD(c, TYPE, .oid = t->oid, .letter = strchr("PX", t->category) ? 'p' : 'b',
-            .name = t->name, .schema = schema_of(c, "pg_catalog"), .builtin = i);
+            .name = t->name, .schema = extension_schema != NULL ? extension_schema : catalog, .builtin = i);
+        if (extension_schema != NULL) { /* statements can use the type whatever the search path is */
+            char key[NAME_KEY_BYTES];
+            kl_map_put(&c->by_name, name_key(KL__PG_TYPE, catalog, kl_slice_str(t->name), key), o);
+        }
         if (t->array_oid != 0) {
             add_array_type(c, o, t->array_oid);
         }
-        bool has_underscore =
-            (strchr("DTIPU", t->category) != NULL && i != KL_PG_BYTEA && i != KL_PG_XID && i != KL_PG_ACLITEM) ||
-            i == KL_PG_NUMERIC || i == KL_PG_NODE_TREE;
+        bool has_underscore = (strchr("DTIPU", t->category) != NULL && i != KL_PG_BYTEA && i != KL_PG_XID &&
+                                  i != KL_PG_ACLITEM && i != KL_PG_TSVECTOR && i != KL_PG_TSQUERY) ||
+                              i == KL_PG_BIT || i == KL_PG_NUMERIC || i == KL_PG_NODE_TREE;
         add_codecs(c, checked_name(c, kl_arena_printf(&c->arena, "%s%s", t->name, has_underscore ? "_" : "")), t->oid,
             function_oid += 4);
     }

@@ -123,6 +123,10 @@ enum kl_rc kl__pg_fill_depend(struct kl__pg_rows *r, struct kl_err *err) {
         const struct kl__pg_object *owner = o->relation != NULL ? o->relation : o->element;
         if (kl__pg_is_user_defined(o)) {
             add_dependency(r, o, owner != NULL ? owner : o->schema, 0, owner != NULL ? 'i' : 'n');
+        } else if (o->oid == kl_pg_types[KL_PG_VECTOR].oid) {
+            ROW(r, COL(classid, kl__pg_oid_of_relation("pg_type")), COL(objid, o->oid),
+                COL(refclassid, kl__pg_oid_of_relation("pg_extension")), COL(refobjid, KL__OID_VECTOR_EXTENSION),
+                COL(deptype, (char)'e'));
         }
     }
     KL__PG_EACH(o, r->catalog, KL__PG_CONSTRAINT) { add_constraint_dependencies(r, o); }

@@ -94,7 +94,7 @@ static void set_precision(struct kl__pg_rows *r, struct kl__pg_column_type t) {
 }
 
 static void set_type(struct kl__pg_rows *r, struct kl__pg_column_type t) {
-    if (t.type->element != NULL || kl__pg_is_user_defined(t.type)) {
+    if (t.type->element != NULL || kl__pg_is_user_defined(t.type) || t.type->builtin == KL_PG_VECTOR) {
         kl_buf_puts(&r->text, t.type->element != NULL ? "ARRAY" : "USER-DEFINED");
     } else {
         set_precision(r, t);

@@ -42,7 +42,7 @@ struct kl__pg_storage kl__pg_storage_of(const struct kl__pg_object *type) {
     } else {
         s.align = n % 8 == 0 || id == KL_PG_RECORD ? 'd' : 'i';
     }
-    if (n != -1 || category_of(type) == 'A') {
+    if (n != -1 || category_of(type) == 'A' || id == KL_PG_TSQUERY) {
         s.storage = 'p';
     } else {
         s.storage = id == KL_PG_NUMERIC || id == KL_PG_INET ? 'm' : 'x';
@@ -106,6 +106,14 @@ static enum kl_rc fill_type(struct kl__pg_rows *r, struct kl_err *err) {
             COL(typinput, in), COL(typoutput, in + 1), COL(typreceive, in + 2), COL(typsend, in + 3),
             COL(typalign, s.align), COL(typstorage, s.storage), COL(typtypmod, -1), COL(typcollation, s.collation));
     }
+    return KL_OK;
+}
+
+/* Lists pgvector, which is built in. Clients would expect halfvec and sparsevec from version 0.7 on. */
+static enum kl_rc fill_extension(struct kl__pg_rows *r, struct kl_err *err) {
+    const struct kl__pg_object *type = kl__pg_by_oid(r->catalog, KL__PG_TYPE, kl_pg_types[KL_PG_VECTOR].oid);
+    ROW(r, COL(oid, KL__OID_VECTOR_EXTENSION), COL(extname, "vector"), COL(extowner, KL__OID_OWNER),
+        COL(extnamespace, type->schema->oid), COL(extversion, "0.6.2"));
     return KL_OK;
 }
 
@@ -227,5 +235,6 @@ static enum kl_rc fill_keywords(struct kl__pg_rows *r, struct kl_err *err) {
 }
 
 const struct kl__pg_filler kl__pg_type_fillers[] = {{"pg_type", fill_type}, {"pg_enum", fill_enum},
-    {"pg_proc", fill_proc}, {"pg_trigger", kl__pg_fill_trigger}, {"pg_opclass", fill_opclass}, {"pg_am", fill_am},
-    {"pg_collation", fill_collation}, {"pg_language", fill_language}, {"pg_get_keywords", fill_keywords}, {NULL}};
+    {"pg_extension", fill_extension}, {"pg_proc", fill_proc}, {"pg_trigger", kl__pg_fill_trigger},
+    {"pg_opclass", fill_opclass}, {"pg_am", fill_am}, {"pg_collation", fill_collation}, {"pg_language", fill_language},
+    {"pg_get_keywords", fill_keywords}, {NULL}};

@@ -97,7 +97,7 @@ class Side {
       { env: { PGPASSWORD: PASSWORD } },
     ).catch((e) => e);
     const lines = (stdout + stderr).replace(/\|(dba|pg_database_owner)\b/g, '|postgres').replace(/\s+FROM/g, ' FROM');
-    return lines.replace(/,\n +/g, ', ').replace(/^(system\||dba\||\(\d+ rows?\)).*\n/gm, '');
+    return lines.replace(/,\n +/g, ', ').replace(/^(system\||dba\||public\|vector\||\(\d+ rows?\)).*\n/gm, '');
   }
 }
 

@@ -98,7 +98,7 @@ test('distance functions and operators agree, with and without a join', async ()
   ] as const;
   const q = vector();
   for (const [call, op, sign] of pairs) {
-    const columns = `${call}(e, $1), e ${op} $1`;
+    const columns = `${call}(e, $1), (e ${op} $1)::real`;
     const [alone] = await client.rows(`SELECT ${columns} FROM m.notes WHERE id = 9`, [q]);
     const [joined] = await client.rows(
       `SELECT ${columns} FROM m.notes JOIN (SELECT 1 AS one) x ON one = 1 WHERE id = 9`,
@@ -115,7 +115,7 @@ test('distances are correct for elements whose squares overflow or underflow a f
   const one = (sql: string) => client.value(`SELECT ${sql}`);
   assert.equal(await one(`'[1e25, 0]'::embedding(2) <=> '[0, 1e25]'`), 1);
   assert.equal(await one(`'[1e-30, 0]'::embedding(2) <=> '[-1e-30, 0]'`), 2);
-  assert.equal(await one(`'[3e-30, 0]'::embedding(2) <-> '[0, 4e-30]'`), 5e-30);
+  assert.equal(await one(`('[3e-30, 0]'::embedding(2) <-> '[0, 4e-30]')::real`), 5e-30);
   assert.equal(await one(`'[0, 0]'::embedding(2) <=> '[0, 1]'`), 1);
 });
 

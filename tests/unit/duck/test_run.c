@@ -459,7 +459,7 @@ static void test_division_and_distance(void **state) {
         "SELECT kl_cosine_distance([1.0,0.0]::FLOAT[2]::FLOAT[], '[0,1]'::FLOAT[]), "
         "kl_cosine_distance([0.0,0.0]::FLOAT[], [0.0,1.0]::FLOAT[]), kl_cosine_distance(NULL, "
         "[0.0,1.0]::FLOAT[])",
-        "FLOAT,FLOAT,FLOAT", "1|1|NULL\n");
+        "DOUBLE,DOUBLE,DOUBLE", "1|1|NULL\n");
     expect_error(q, "SELECT kl_cosine_distance([1.0]::FLOAT[], [0.0,1.0]::FLOAT[])", KL_E_TYPE);
 }
 

@@ -181,7 +181,9 @@ static float ts_rank(const char *query, const char *text, int normalization) {
     int en = language("english");
     assert_int_equal(kl_text_query_get(en, KL_TEXT_FORMULA, kl_slice_str(query), &q, NULL), KL_OK);
     assert_int_equal(kl_text_vector(en, kl_slice_str(text), NULL, &vector, NULL), KL_OK);
-    assert_int_equal(kl_text_ts_rank(q, kl_buf_view(&vector), normalization, NULL, &ret, NULL), KL_OK);
+    struct kl_text_ranking how = KL_TEXT_DEFAULT_RANKING;
+    how.normalization = normalization;
+    assert_int_equal(kl_text_ts_rank(q, kl_buf_view(&vector), how, NULL, &ret, NULL), KL_OK);
     kl_buf_deinit(&vector);
     return ret;
 }

@@ -147,7 +147,7 @@ static void test_embeddings(void **state) {
     refused(emb(3), "[]", KL_E_TYPE, "Embedding dimension mismatch: expected 3, got 0");
     refused(emb(3), "[1,2,3,4]", KL_E_TYPE, "Embedding dimension mismatch: expected 3, got 4");
     static const char *const bad[] = {"", "[", "]", "1,2", "[1,2", "1,2]", "[1,,]", "[1,]", "[a,b]", "[NaN,1]",
-        "[1,Infinity]", "[1,1e39]", "[1][2]", "[1,[2]]", "{1,2}", "[1] ,[2]"};
+        "[1,Infinity]", "[1,1e39]", "[1][2]", "[1,[2]]", "{1,2]", "[1] ,[2]"};
     for (size_t i = 0; i < KL_LEN(bad); i++) {
         struct kl_val v;
         if (kl_val_parse(emb(2), kl_slice_str(bad[i]), &arena, &v, &last_err) != KL_E_TYPE) {

@@ -17,6 +17,8 @@ export const types = [
   'JSON',
   'UUID',
   'INET',
+  'VECTOR',
+  'TSVECTOR',
   'FILE',
   'DOCUMENT',
   'BYTES',

@@ -1,0 +1,131 @@
+/* Normalizes JSON values. See jsonb.h. */
+#include "types/jsonb.h"
+#include "base/json.h"
+#include "types/internal.h"
+
+#include <stdlib.h>
+
+#define DEPTH_MAX 512
+#define VALUE_STEPS 30 /* CPU steps charged for each value, in addition to its bytes */
+
+struct writer {
+    struct kl_buf out;
+    struct kl_arena *arena;
+    struct kl_steps *steps;
+    struct kl_err *err;
+};
+struct member {
+    struct kl_slice key, value;
+};
+
+static enum kl_rc put_value(struct writer *w, struct kl_slice json, unsigned depth);
+
+static enum kl_rc unquote(struct writer *w, struct kl_slice quoted, struct kl_slice *ret) {
+    enum kl_rc rc = kl_json_unquote(quoted, w->arena, ret, NULL);
+    if (rc != KL_E_EXEC) {
+        return rc == KL_OK ? KL_OK : kl_types__no_budget(w->err);
+    }
+    kl_fail_state(w->err, KL_E_TYPE, KL_STATE_UNTRANSLATABLE_CHARACTER,
+        "unsupported Unicode escape sequence: jsonb cannot contain \\u0000 or an unpaired surrogate");
+    kl_err_hint(w->err, "Remove the character, or use the type json.");
+    return KL_E_TYPE;
+}
+
+/* Writes a number without its exponent, unless that needs more digits than a decimal has. */
+static void put_number(struct writer *w, struct kl_slice number) {
+    const char *e = memchr(number.ptr, 'e', number.len);
+    e = e != NULL ? e : memchr(number.ptr, 'E', number.len);
+    int64_t exponent;
+    __int128 unscaled;
+    uint8_t scale, precision;
+    if (e != NULL && kl_parse_i64(kl_slice_from(number, (size_t)(e - number.ptr) + 1 + (e[1] == '+')), &exponent) &&
+        exponent > (e - number.ptr) - KL_DEC_DIGITS && e - number.ptr < KL_DEC_DIGITS &&
+        kl_dec_parse(number, &unscaled, &scale, &precision) == KL_OK) {
+        kl_dec_format(unscaled, scale, &w->out);
+    } else {
+        kl_buf_slice(&w->out, number);
+    }
+}
+
+/* Orders members by the length of their keys, and then by the keys. Among duplicates, the last one comes first. */
+static int compare_members(const void *x, const void *y) {
+    const struct member *a = x, *b = y;
+    int order = (a->key.len > b->key.len) - (a->key.len < b->key.len);
+    order = order ? order : kl_slice_cmp(a->key, b->key);
+    return order ? order : (a->value.ptr < b->value.ptr) - (a->value.ptr > b->value.ptr);
+}
+
+static enum kl_rc put_object(struct writer *w, struct kl_slice json, unsigned depth) {
+    struct member *members = KL_ARENA_ARRAY(w->arena, struct member, (size_t)(kl_json_length(json) + 1));
+    struct kl_json_walk walk;
+    struct kl_slice key, value;
+    size_t n = 0;
+    if (members == NULL) {
+        return kl_types__no_budget(w->err);
+    }
+    for (kl_json_walk(&walk, json, true); kl_json_next(&walk, &key, &value); n++) {
+        KL_TRY(kl_steps_charge(w->steps, VALUE_STEPS, w->err));
+        KL_TRY(unquote(w, key, &members[n].key));
+        members[n].value = value;
+    }
+    qsort(members, n, sizeof(*members), compare_members);
+    kl_buf_putc(&w->out, '{');
+    for (size_t i = 0; i < n; i++) {
+        if (i == 0 || !kl_slice_eq(members[i].key, members[i - 1].key)) {
+            kl_buf_puts(&w->out, i > 0 ? ", " : "");
+            kl_json_str(&w->out, members[i].key);
+            kl_buf_puts(&w->out, ": ");
+            KL_TRY(put_value(w, members[i].value, depth + 1));
+        }
+    }
+    kl_buf_putc(&w->out, '}');
+    return KL_OK;
+}
+
+static enum kl_rc put_value(struct writer *w, struct kl_slice json, unsigned depth) {
+    struct kl_arena_mark mark = kl_arena_mark(w->arena);
+    struct kl_json_walk walk;
+    struct kl_slice key, value;
+    if (depth > DEPTH_MAX) {
+        return kl_fail(w->err, KL_E_TOO_LARGE, "jsonb value is nested more than %d levels deep", DEPTH_MAX);
+    }
+    KL_TRY(kl_steps_charge(w->steps, VALUE_STEPS + json.len, w->err));
+    json = kl_slice_trim(json);
+    switch (kl_json_kind(json)) {
+    case KL_JSON_OBJECT:
+        KL_TRY(put_object(w, json, depth));
+        break;
+    case KL_JSON_ARRAY:
+        kl_buf_putc(&w->out, '[');
+        kl_json_walk(&walk, json, false);
+        for (size_t i = 0; kl_json_next(&walk, &key, &value); i++) {
+            kl_buf_puts(&w->out, i > 0 ? ", " : "");
+            KL_TRY(put_value(w, value, depth + 1));
+        }
+        kl_buf_putc(&w->out, ']');
+        break;
+    case KL_JSON_STRING:
+        KL_TRY(unquote(w, json, &value));
+        kl_json_str(&w->out, value);
+        break;
+    case KL_JSON_NUMBER:
+        put_number(w, json);
+        break;
+    default:
+        kl_buf_slice(&w->out, json);
+    }
+    kl_arena_rewind(w->arena, mark);
+    return KL_OK;
+}
+
+enum kl_rc kl_jsonb_normalize(
+    struct kl_slice json, struct kl_steps *steps, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
+    struct writer w = {.out = {.charge = arena->charge}, .arena = arena, .steps = steps, .err = err};
+    enum kl_rc rc = put_value(&w, json, 0);
+    if (rc == KL_OK) {
+        rc = w.out.failed ? kl_types__no_budget(err)
+                          : kl_types__bytes_of(KL_T_JSON, kl_buf_view(&w.out), arena, ret, err);
+    }
+    kl_buf_deinit(&w.out);
+    return rc;
+}

@@ -1,0 +1,243 @@
+/* The TSVECTOR type. See tsvector.h.
+ *
+ *   binary: u32 lexemes | per lexeme: text, NUL, u16 positions | per position: u16 (weight << 14 | position) */
+#include "types/tsvector.h"
+#include "types/internal.h"
+
+#include <stdlib.h>
+
+#define OCCURRENCES_MAX 4000000
+#define BINARY_POSITION_MAX 16383
+#define BINARY_POSITIONS 256 /* PostgreSQL's limit for one lexeme */
+
+/* ---- reading ---- */
+
+void kl_tsvector_read(struct kl_tsvector_reader *r, struct kl_slice text) {
+    r->rest = text;
+    r->lexeme = (struct kl_lexeme){0};
+    r->failed = false;
+}
+
+static char peek(const struct kl_tsvector_reader *r) { return r->rest.len > 0 ? r->rest.ptr[0] : '\0'; }
+
+static bool take(struct kl_tsvector_reader *r, char c) {
+    bool found = r->rest.len > 0 && r->rest.ptr[0] == c;
+    r->rest = kl_slice_from(r->rest, found);
+    return found;
+}
+
+static bool read_text(struct kl_tsvector_reader *r) {
+    bool quoted = take(r, '\'');
+    size_t n = 0;
+    for (;;) {
+        bool ends = quoted ? take(r, '\'') && peek(r) != '\''
+                           : r->rest.len == 0 || kl_types__is_space(peek(r)) || (n > 0 && peek(r) == ':');
+        if (ends) {
+            r->lexeme = (struct kl_lexeme){.text = kl_slice(r->storage, n)};
+            return n > 0;
+        }
+        take(r, '\\');
+        if (peek(r) == '\0' || n == sizeof(r->storage)) {
+            return false;
+        }
+        r->storage[n++] = peek(r);
+        r->rest = kl_slice_from(r->rest, 1);
+    }
+}
+
+static bool read_position(struct kl_tsvector_reader *r) {
+    uint64_t position = 0;
+    for (; kl_types__is_digit(peek(r)); r->rest = kl_slice_from(r->rest, 1)) {
+        position = KL_MIN(position * 10 + (uint64_t)(peek(r) - '0'), (uint64_t)KL_LEXEME_POSITION_MAX);
+    }
+    int weight = kl_tsvector_weight(peek(r));
+    r->rest = kl_slice_from(r->rest, weight >= 0);
+    r->lexeme.position = (uint32_t)position;
+    r->lexeme.weight = (uint8_t)KL_MAX(weight, 0);
+    return position > 0 && (r->rest.len == 0 || peek(r) == ',' || kl_types__is_space(peek(r)));
+}
+
+bool kl_tsvector_next(struct kl_tsvector_reader *r) {
+    if (r->rest.len == 0) {
+        return false;
+    }
+    r->is_first = r->lexeme.position == 0 || !take(r, ',');
+    if (!r->is_first) {
+        r->failed = !read_position(r);
+        return !r->failed;
+    }
+    while (kl_types__is_space(peek(r))) {
+        r->rest = kl_slice_from(r->rest, 1);
+    }
+    if (r->rest.len == 0) {
+        return false;
+    }
+    r->failed = !read_text(r) || (take(r, ':') && !read_position(r));
+    return !r->failed;
+}
+
+uint32_t kl_tsvector_length(struct kl_slice value) {
+    struct kl_tsvector_reader r;
+    uint32_t n = 0;
+    for (kl_tsvector_read(&r, value); kl_tsvector_next(&r);) {
+        n += r.is_first;
+    }
+    return n;
+}
+
+/* ---- building ---- */
+
+void kl_tsvector_discard(struct kl_tsvector_builder *b) {
+    free(b->lexemes);
+    kl_arena_deinit(&b->texts);
+}
+
+void kl_tsvector_add(struct kl_tsvector_builder *b, struct kl_lexeme lexeme) {
+    b->failed |= b->n == OCCURRENCES_MAX;
+    if (b->failed) {
+        return;
+    }
+    bool repeats = b->n > 0 && kl_slice_eq(b->lexemes[b->n - 1].text, lexeme.text);
+    lexeme.text = repeats ? b->lexemes[b->n - 1].text : kl_arena_dup(&b->texts, lexeme.text);
+    lexeme.position = KL_MIN(lexeme.position, KL_LEXEME_POSITION_MAX);
+    b->failed = lexeme.text.ptr == NULL;
+    b->last = KL_MAX(b->last, lexeme.position);
+    KL_GROW(b->lexemes, b->cap, b->n + 1);
+    b->lexemes[b->n++] = lexeme;
+}
+
+bool kl_tsvector_append(struct kl_tsvector_builder *b, struct kl_slice text) {
+    struct kl_tsvector_reader r;
+    uint32_t shift = b->last;
+    for (kl_tsvector_read(&r, text); kl_tsvector_next(&r);) {
+        struct kl_lexeme lexeme = r.lexeme;
+        lexeme.position += lexeme.position > 0 ? shift : 0;
+        kl_tsvector_add(b, lexeme);
+    }
+    return !r.failed;
+}
+
+/* Orders occurrences by lexeme and position. Among duplicates, the highest weight comes first. */
+static int compare(const void *x, const void *y) {
+    const struct kl_lexeme *a = x, *b = y;
+    int order = a->text.ptr == b->text.ptr ? 0 : kl_slice_cmp(a->text, b->text);
+    order = order ? order : (int)a->position - (int)b->position;
+    return order ? order : b->weight - a->weight;
+}
+
+static void put_quoted(struct kl_slice text, struct kl_buf *out) {
+    kl_buf_putc(out, '\'');
+    for (size_t i = 0; i < text.len; i++) {
+        if (text.ptr[i] == '\'' || text.ptr[i] == '\\') {
+            kl_buf_putc(out, text.ptr[i]);
+        }
+        kl_buf_putc(out, text.ptr[i]);
+    }
+    kl_buf_putc(out, '\'');
+}
+
+enum kl_rc kl_tsvector_finish(struct kl_tsvector_builder *b, struct kl_buf *out, struct kl_err *err) {
+    static const char *const weights[] = {"", "C", "B", "A"};
+    uint32_t previous = 0;
+    if (!b->failed && b->n > 1) {
+        qsort(b->lexemes, b->n, sizeof(*b->lexemes), compare);
+    }
+    for (size_t i = 0; !b->failed && i < b->n; i++) {
+        const struct kl_lexeme *l = &b->lexemes[i];
+        if (i == 0 || !kl_slice_eq(l->text, l[-1].text)) {
+            kl_buf_puts(out, i > 0 ? " " : "");
+            put_quoted(l->text, out);
+            previous = 0;
+        }
+        if (l->position > previous) {
+            kl_buf_putc(out, previous > 0 ? ',' : ':');
+            kl_buf_u64(out, l->position);
+            kl_buf_puts(out, weights[l->weight]);
+            previous = l->position;
+        }
+    }
+    kl_tsvector_discard(b);
+    return b->failed ? kl_fail(err, KL_E_TOO_LARGE, "tsvector exceeds the limit of %d words", OCCURRENCES_MAX) : KL_OK;
+}
+
+/* ---- the type ---- */
+
+static enum kl_rc finish_value(
+    struct kl_tsvector_builder *b, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
+    struct kl_buf out = {0};
+    enum kl_rc rc = kl_tsvector_finish(b, &out, err);
+    if (rc == KL_OK) {
+        rc = out.failed
+                 ? kl_types__no_budget(err)
+                 : kl_types__bytes_of(KL_T_TSVECTOR, out.len > 0 ? kl_buf_view(&out) : KL_S(""), arena, ret, err);
+    }
+    kl_buf_deinit(&out);
+    return rc;
+}
+
+static enum kl_rc parse(
+    struct kl_type t, struct kl_slice text, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
+    struct kl_tsvector_builder b = {0};
+    if (!kl_utf8_valid(text) || !kl_tsvector_append(&b, text)) {
+        kl_tsvector_discard(&b);
+        return kl_types__bad_syntax(t.id, text, err);
+    }
+    return finish_value(&b, arena, ret, err);
+}
+
+static enum kl_rc from_binary(
+    struct kl_type t, struct kl_reader *r, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
+    struct kl_tsvector_builder b = {0};
+    for (uint32_t n = kl_read_be32(r); n > 0 && !r->failed; n--) {
+        struct kl_slice text = kl_read_bytes(r, strnlen((const char *)r->ptr, (size_t)(r->end - r->ptr)));
+        kl_read_u8(r);
+        r->failed |= text.len == 0 || text.len > KL_LEXEME_BYTES || !kl_utf8_valid(text);
+        kl_tsvector_add(&b, (struct kl_lexeme){.text = text});
+        for (unsigned positions = kl_read_be16(r); positions > 0 && !r->failed; positions--) {
+            uint16_t bits = kl_read_be16(r);
+            kl_tsvector_add(&b, (struct kl_lexeme){text, bits & BINARY_POSITION_MAX, (uint8_t)(bits >> 14)});
+        }
+    }
+    if (r->failed) {
+        kl_tsvector_discard(&b);
+        return kl_types__bad_binary(t.id, err);
+    }
+    return finish_value(&b, arena, ret, err);
+}
+
+/* Appends the binary format, which omits the positions that exceed PostgreSQL's limits. */
+static void to_binary(const struct kl_val *v, struct kl_buf *out) {
+    struct kl_tsvector_reader r;
+    kl_buf_be32(out, kl_tsvector_length(kl_val_slice(v)));
+    kl_tsvector_read(&r, kl_val_slice(v));
+    for (bool more = kl_tsvector_next(&r); more;) {
+        uint16_t positions[BINARY_POSITIONS], n = 0;
+        kl_buf_slice(out, r.lexeme.text);
+        kl_buf_u8(out, 0);
+        do {
+            if (r.lexeme.position > 0 && r.lexeme.position <= BINARY_POSITION_MAX && n < BINARY_POSITIONS) {
+                positions[n++] = (uint16_t)((uint32_t)r.lexeme.weight << 14 | r.lexeme.position);
+            }
+            more = kl_tsvector_next(&r);
+        } while (more && !r.is_first);
+        kl_buf_be16(out, n);
+        for (size_t i = 0; i < n; i++) {
+            kl_buf_be16(out, positions[i]);
+        }
+    }
+}
+
+static void to_json(const struct kl_val *v, struct kl_buf *out) { kl_json_str(out, kl_val_slice(v)); }
+
+static void to_sql(const struct kl_val *v, struct kl_buf *out) { kl_text_to_sql(kl_val_slice(v), out); }
+
+const struct kl_type_ops kl_types__TSVECTOR = {.name = "tsvector",
+    .spellings = "tsvector",
+    .letter = "V",
+    .parse = parse,
+    .to_binary = to_binary,
+    .from_binary = from_binary,
+    .to_text = kl_types__put_slice,
+    .to_json = to_json,
+    .to_sql = to_sql,
+    .cast = kl_types__parse_explicit};
