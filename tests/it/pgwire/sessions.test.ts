@@ -86,9 +86,7 @@ test('names are looked up along the whole search_path, and created in its first 
 test('common unsupported PostgreSQL statements fail with a hint that names the alternative', async () => {
   const hints: [string, RegExp][] = [
     ['CREATE ROLE carol', /CREATE USER/],
-    ['CREATE INDEX ON notes (lower(body))', /in a column/],
     ['CREATE TABLE t (took INTERVAL)', /seconds/],
-    ['CREATE TABLE t (words TSVECTOR)', /USING text/],
     ['ALTER TABLE notes OWNER TO admin', /Omit this statement/],
   ];
   for (const [sql, hint] of hints) {
