@@ -156,6 +156,7 @@ static enum kl_rc quoted(struct kl_text__builder *b, struct kl_buf *out) {
     return bad_formula(b);
 }
 
+/* Parses the optional prefix marker and weights after a word. Stores the weights in b->weights. */
 static enum kl_rc flags(struct kl_text__builder *b, enum kl_text_part *ret) {
     *ret = KL_TEXT_WHOLE;
     b->weights = 0;

@@ -175,6 +175,7 @@ void kl_text_query_free(struct kl_text_query *q) {
 
 /* ---- printing ---- */
 
+/* Appends a term in quotes, followed by its prefix marker and weights. */
 static void print_word(const struct kl_text__term *t, struct kl_buf *out) {
     kl_buf_putc(out, '\'');
     for (size_t i = 0; i < t->stem.len; i++) {

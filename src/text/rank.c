@@ -191,6 +191,7 @@ static enum kl_rc rank_covers(const struct ranking *k, double *ret, struct kl_er
     return KL_OK;
 }
 
+/* Computes the normalized rank of a tsvector. The caller frees k->hits. */
 static enum kl_rc rank_vector(struct ranking *k, struct kl_slice vector, float *ret, struct kl_err *err) {
     const struct kl_text_query *q = k->query;
     int flags = k->how.normalization;

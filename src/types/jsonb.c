@@ -55,6 +55,7 @@ static int compare_members(const void *x, const void *y) {
     return order ? order : (a->value.ptr < b->value.ptr) - (a->value.ptr > b->value.ptr);
 }
 
+/* Writes an object with its members sorted, and only the last member of each key. */
 static enum kl_rc put_object(struct writer *w, struct kl_slice json, unsigned depth) {
     struct member *members = KL_ARENA_ARRAY(w->arena, struct member, (size_t)(kl_json_length(json) + 1));
     struct kl_json_walk walk;
@@ -82,6 +83,7 @@ static enum kl_rc put_object(struct writer *w, struct kl_slice json, unsigned de
     return KL_OK;
 }
 
+/* Writes any value, and releases the arena memory that this needed. */
 static enum kl_rc put_value(struct writer *w, struct kl_slice json, unsigned depth) {
     struct kl_arena_mark mark = kl_arena_mark(w->arena);
     struct kl_json_walk walk;

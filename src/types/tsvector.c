@@ -26,6 +26,7 @@ static bool take(struct kl_tsvector_reader *r, char c) {
     return found;
 }
 
+/* Reads and unescapes a lexeme, which may be quoted. Returns false if it is empty, unterminated or too long. */
 static bool read_text(struct kl_tsvector_reader *r) {
     bool quoted = take(r, '\'');
     size_t n = 0;
@@ -185,6 +186,7 @@ static enum kl_rc parse(
     return finish_value(&b, arena, ret, err);
 }
 
+/* Reads the binary format, whose lexemes and positions may be in any order. */
 static enum kl_rc from_binary(
     struct kl_type t, struct kl_reader *r, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
     struct kl_tsvector_builder b = {0};

@@ -122,6 +122,7 @@ static enum kl_rc test(const struct context *c, const struct kl_jsonpath *n, str
 
 /* ---- paths ---- */
 
+/* Appends the items that an accessor or a filter selects from one item. */
 static enum kl_rc apply_accessor(
     const struct context *c, const struct kl_jsonpath *n, struct kl_slice item, struct items *out) {
     enum truth truth;

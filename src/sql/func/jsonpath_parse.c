@@ -132,6 +132,7 @@ static enum kl_rc parse_accessors(struct parser *p, const struct kl_jsonpath **p
     }
 }
 
+/* Parses a negation, an exists predicate, or a value with its accessors. */
 static enum kl_rc parse_operand(struct parser *p, const struct kl_jsonpath **ret) {
     struct kl_jsonpath n = {.kind = KL_JSONPATH_LITERAL};
     if (take(p, "!")) {
@@ -164,6 +165,7 @@ static enum kl_rc parse_operand(struct parser *p, const struct kl_jsonpath **ret
     return parse_accessors(p, ret);
 }
 
+/* Parses an operand, and its comparison with a second one if an operator follows. */
 static enum kl_rc parse_comparison(struct parser *p, const struct kl_jsonpath **ret) {
     enum { LESS = KL_JSONPATH_LESS, EQUAL = KL_JSONPATH_EQUAL, GREATER = KL_JSONPATH_GREATER };
     static const struct {
