@@ -60,6 +60,8 @@ const generators: Record<string, () => unknown> = {
   ENCRYPTED: () => `\\x01${hex(76)}`,
   DOCUMENT: () => null, // the server chooses the id, so no other value is stored as written
   'EMBEDDING(3)': () => list(3, float),
+  VECTOR: () => list(random.range(1, 6), () => random.int(1000) / 4),
+  TSVECTOR: () => `'${hex(3)}':${digits(3)}A 'it''s "é"'`,
   FILE: () =>
     new FileRef({
       id: digits(18),
