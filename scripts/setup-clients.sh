@@ -16,6 +16,12 @@ flock 9
 from_npm() {
     npm ci --ignore-scripts --no-audit --no-fund --loglevel=error
 }
+from_npm_archive() { # unpacks only the migrations of one package
+    npm pack --silent "$(cat package.txt)" >/dev/null
+    sha256sum --quiet --check sha256
+    tar --extract --file ./*.tgz --wildcards '*/migrations/*'
+    rm ./*.tgz
+}
 from_pypi() {
     python3 -m venv .
     bin/pip install --quiet --disable-pip-version-check --only-binary :all: --no-deps --no-compile \
@@ -39,6 +45,9 @@ from_pom() {
         org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies \
         -DincludeScope=runtime -DoutputDirectory=lib
 }
+from_debian() {
+    "$pins/../install-packages.sh" "$PWD/packages.txt"
+}
 from_conda() {
     micromamba create --quiet --yes --prefix "$PWD/env" --channel conda-forge --file packages.txt
 }
@@ -60,11 +69,15 @@ install_set() {
 }
 
 [ $# -gt 0 ] || set -- node python mcp mcp-python mcp-python1 durable-streams prisma prisma6 dbt pgx sqlx jdbc \
-    psql17 kafka flink tink aws python-sdk assistant-web
+    psql17 kafka flink tink aws python-sdk assistant-web programs-node programs-python lobehub activerecord
 for name in "$@"; do
     case "$name" in
-    node | mcp | durable-streams | prisma | prisma6 | assistant-web) install_set "$name" npm from_npm ;;
-    python | python-sdk | dbt | mcp-python | mcp-python1 | tink | aws) install_set "$name" python3 from_pypi ;;
+    node | mcp | durable-streams | prisma | prisma6 | assistant-web | programs-node) install_set "$name" npm from_npm ;;
+    python | python-sdk | dbt | mcp-python | mcp-python1 | tink | aws | programs-python)
+        install_set "$name" python3 from_pypi
+        ;;
+    lobehub) install_set lobehub npm from_npm_archive ;;
+    activerecord) install_set activerecord apt-get from_debian ;;
     pgx) install_set pgx go from_go ;;
     sqlx) install_set sqlx cargo from_crates ;;
     jdbc) install_set jdbc mvn from_maven ;;

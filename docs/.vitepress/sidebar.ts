@@ -65,7 +65,15 @@ const sections: [string, string, string[]][] = [
   [
     'PostgreSQL clients',
     'guides',
-    ['postgres', 'drivers', 'drivers-javascript', 'drivers-python', 'drivers-other', 'private-partitions'],
+    [
+      'postgres',
+      'drivers',
+      'drivers-javascript',
+      'drivers-python',
+      'drivers-other',
+      'frameworks',
+      'private-partitions',
+    ],
   ],
   [
     'Operating',

@@ -73,7 +73,7 @@ async function relay(to: NetConnectOpts, stop: () => Promise<void>): Promise<Dat
 }
 
 async function startPostgres(account: string): Promise<Database> {
-  const postgres = await Postgres.start();
+  const postgres = await Postgres.start([], process.env.KL_CLIENTS_POSTGRES_BIN);
   const admin = await postgres.connect();
   await admin.ok(account.replace("'app'", 'app').replace("ROLE 'dba'", 'SUPERUSER'));
   await admin.ok('CREATE DATABASE kalam');

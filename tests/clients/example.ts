@@ -39,14 +39,12 @@ export function blocksOf(section: string): { kind: string; text: string }[] {
 
 const tidy = (text: string) => text.replace(/ +$/gm, '').trimEnd();
 
-export class Example {
+/** A temporary directory, and an environment in which commands connect to `port` as the account `app`. */
+export class Workspace {
   readonly dir = makeTempDir();
   readonly env: NodeJS.ProcessEnv;
 
-  constructor(
-    private readonly section: string,
-    port: number,
-  ) {
+  constructor(port: number) {
     this.env = {
       ...process.env,
       LANG: 'C.UTF-8',
@@ -65,12 +63,6 @@ export class Example {
       DO_NOT_TRACK: '1',
       CHECKPOINT_DISABLE: '1', // disables the telemetry of dbt and Prisma
     };
-    for (const { text } of blocksOf(section)) {
-      const name = /^(?:#|\/\/) ([\w./]+\.\w+)\n/.exec(text)?.[1];
-      if (name) {
-        this.write(name, text);
-      }
-    }
   }
 
   write(name: string, text: string): void {
@@ -101,6 +93,21 @@ export class Example {
         error ? fail(new Error(`${commands}\n${out.slice(-3000)}${stderr.slice(-3000)}`)) : done(tidy(out)),
       ).stdin!.end();
     });
+  }
+}
+
+export class Example extends Workspace {
+  constructor(
+    private readonly section: string,
+    port: number,
+  ) {
+    super(port);
+    for (const { text } of blocksOf(section)) {
+      const name = /^(?:#|\/\/) ([\w./]+\.\w+)\n/.exec(text)?.[1];
+      if (name) {
+        this.write(name, text);
+      }
+    }
   }
 
   /** Runs the section's commands in order, and checks their output. */

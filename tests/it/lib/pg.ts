@@ -166,8 +166,8 @@ export class Postgres {
   }
 
   // Starts an instance with the additional settings in `more`. As in KalamDB, strings compare bytewise and lower()
-  // supports Unicode. Durability is disabled.
-  static async start(more: string[] = []): Promise<Postgres> {
+  // supports Unicode. Durability is disabled. `bin` is the directory of the programs.
+  static async start(more: string[] = [], bin = pgBin): Promise<Postgres> {
     const runAs = process.getuid!() === 0 ? owner() : undefined;
     // The path must be short, because the length of a socket path is limited.
     const dir = mkdtempSync('/tmp/kalamdb-pg-');
@@ -177,7 +177,7 @@ export class Postgres {
     const options = { ...runAs, cwd: dir, env: { PATH: process.env.PATH, HOME: dir, LC_ALL: 'C.UTF-8' } };
     const data = join(dir, 'data');
     const made = spawnSync(
-      join(pgBin, 'initdb'),
+      join(bin, 'initdb'),
       ['-D', data, '-A', 'trust', '-U', 'postgres', '-E', 'UTF8', '--locale=C', '--lc-ctype=C.UTF-8', '--no-sync'],
       { ...options, encoding: 'utf8' },
     );
@@ -195,7 +195,7 @@ export class Postgres {
       'max_parallel_workers_per_gather=0',
       ...more,
     ];
-    const child = spawn(join(pgBin, 'postgres'), ['-D', data, ...settings.flatMap((s) => ['-c', s])], {
+    const child = spawn(join(bin, 'postgres'), ['-D', data, ...settings.flatMap((s) => ['-c', s])], {
       ...options,
       stdio: ['ignore', 'ignore', 'pipe'],
     });
