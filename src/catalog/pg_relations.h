@@ -30,4 +30,12 @@ static inline bool kl_table_is_pg_relation(const struct kl_table *t) {
  * must exist. */
 struct kl_type kl_pg_relation_type(struct kl_slice spelling);
 
+/* An extension that CREATE EXTENSION accepts. It is always installed. */
+struct kl_pg_extension {
+    const char *name, *version;
+    const char *comment; /* describes which of its features exist */
+};
+#define KL_PG_EXTENSIONS 6
+extern const struct kl_pg_extension kl_pg_extensions[KL_PG_EXTENSIONS]; /* the first is vector */
+
 #endif

@@ -1,5 +1,6 @@
 /* Parses VACUUM, ANALYZE, CREATE EXTENSION, LOCK and storage parameters. Most of them have no effect in KalamDB and
  * return a notice that explains why. */
+#include "catalog/pg_relations.h"
 #include "sql/bind/binder.h"
 #include "sql/command/parse.h"
 
@@ -49,11 +50,16 @@ enum kl_rc kl_sql__parse_analyze(struct kl_parser *p) {
     return plan_no_op(p, "ANALYZE", "the planner does not use statistics");
 }
 
+static const struct kl_pg_extension *find_extension(struct kl_slice name) {
+    for (size_t i = 0; i < KL_PG_EXTENSIONS; i++) {
+        if (kl_slice_eq_str(name, kl_pg_extensions[i].name)) {
+            return &kl_pg_extensions[i];
+        }
+    }
+    return NULL;
+}
+
 enum kl_rc kl_sql__parse_create_extension(struct kl_parser *p) {
-    static const char *const known[][2] = {
-        {"uuid-ossp", "uuid_generate_v4() is built in; the other UUID versions are not available"},
-        {"pgcrypto", "gen_random_uuid() is built in; the encryption functions are not available"},
-        {"vector", "vectors, distance operators and hnsw indexes are built in"}};
     struct kl_slice name, ignored;
     kl_sql__take(p, "if not exists");
     int at = kl_sql__here(p);
@@ -63,14 +69,30 @@ enum kl_rc kl_sql__parse_create_extension(struct kl_parser *p) {
         KL_TRY(kl_sql__take_text(p, &ignored));
     }
     kl_sql__take(p, "cascade");
-    for (size_t i = 0; i < KL_LEN(known); i++) {
-        if (kl_slice_eq_str(name, known[i][0])) {
-            return plan_no_op(p, "CREATE EXTENSION", known[i][1]);
-        }
+    const struct kl_pg_extension *extension = find_extension(name);
+    if (extension != NULL) {
+        return plan_no_op(p, "CREATE EXTENSION", extension->comment);
     }
     kl_fail_at(p->err, KL_E_UNSUPPORTED, at, "extension \"%.*s\" is not available", KL_FMT(kl_slice_head(name, 64)));
     kl_err_hint(p->err, "UUIDs, vectors and text search are built in. Omit this statement.");
     return KL_E_UNSUPPORTED;
+}
+
+enum kl_rc kl_sql__parse_drop_extension(struct kl_parser *p) {
+    bool if_exists = kl_sql__take(p, "if exists");
+    do {
+        struct kl_slice name;
+        int at = kl_sql__here(p);
+        KL_TRY(kl_sql__take_name(p, &name));
+        if (!if_exists && find_extension(name) == NULL) {
+            return kl_fail_state_at(p->err, KL_E_INVALID_SQL, KL_STATE_UNDEFINED_OBJECT, at,
+                "extension \"%.*s\" does not exist", KL_FMT(kl_utf8_cut(name, 64)));
+        }
+    } while (kl_sql__take_punct(p, ','));
+    if (!kl_sql__take(p, "cascade")) {
+        kl_sql__take(p, "restrict");
+    }
+    return plan_no_op(p, "DROP EXTENSION", "extensions are built in; the columns and indexes that use them remain");
 }
 
 /* LOCK never blocks. Instead, a transaction that has locked a table fails if another transaction writes to the table

@@ -109,11 +109,14 @@ static enum kl_rc fill_type(struct kl__pg_rows *r, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Lists pgvector, which is built in. Clients would expect halfvec and sparsevec from version 0.7 on. */
+/* Lists the built-in extensions, in the schema of the type vector. */
 static enum kl_rc fill_extension(struct kl__pg_rows *r, struct kl_err *err) {
     const struct kl__pg_object *type = kl__pg_by_oid(r->catalog, KL__PG_TYPE, kl_pg_types[KL_PG_VECTOR].oid);
-    ROW(r, COL(oid, KL__OID_VECTOR_EXTENSION), COL(extname, "vector"), COL(extowner, KL__OID_OWNER),
-        COL(extnamespace, type->schema->oid), COL(extversion, "0.6.2"));
+    for (unsigned i = 0; i < KL_PG_EXTENSIONS; i++) {
+        ROW(r, COL(oid, KL__OID_VECTOR_EXTENSION + i), COL(extname, kl_pg_extensions[i].name),
+            COL(extowner, KL__OID_OWNER), COL(extnamespace, type->schema->oid),
+            COL(extversion, kl_pg_extensions[i].version));
+    }
     return KL_OK;
 }
 

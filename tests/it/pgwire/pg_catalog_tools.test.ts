@@ -20,9 +20,10 @@ import { PASSWORD, Wire, columnsOf, fieldsOf, query, rowOf } from '../lib/wire.j
 const read = (name: string) => readFileSync(new URL(`pg_catalog/${name}.sql`, import.meta.url), 'utf8');
 
 // Rows that mention these names are not compared: schemas that only one server has, PostgreSQL's system columns, the
-// columns of a sequence, pgvector's type, and pseudo-types that no column uses.
+// columns of a sequence, built-in extensions and their type, and pseudo-types that no column uses.
 const foreign = new RegExp(
   '^(system|dba|pg_toast|tableoid|[cx]m(in|ax)|ctid|last_value|log_cnt|is_called' +
+    '|uuid-ossp|pgcrypto|pg_trgm|btree_gin|btree_gist' +
     '|_?vector|_record|aclitem|(event_)?trigger)$|^(system|dba)\\.',
 );
 // Normalizes a column type: drivers treat name and varchar as text, and json as jsonb.
