@@ -210,10 +210,9 @@ static enum kl_rc fail_not_empty(const struct row_check *p, struct kl_err *err) 
     return KL_E_CONSTRAINT;
 }
 
-/* Returns true if the operation adds a NOT NULL column without a default, for which existing rows would have no
- * value. */
+/* Returns true if the operation adds a NOT NULL column whose default is absent or NULL. */
 static bool needs_empty_table(const struct kl_alter *a) {
-    return a->op == KL_ALTER_ADD && !a->add.nullable && a->add.def.kind == KL_DEFAULT_NONE;
+    return a->op == KL_ALTER_ADD && !a->add.nullable && a->missing.null;
 }
 
 /* Prepares ADD COLUMN: checks that the table is empty if that is required, and computes a->missing, the value of the
