@@ -6,13 +6,15 @@
 #include <stdlib.h>
 
 #define DEPTH_MAX 512
-#define VALUE_STEPS 30 /* CPU steps charged for each value, in addition to its bytes */
+#define EXPONENT_MAX 324 /* covers every double, and limits the growth of a number */
+#define VALUE_STEPS 30   /* CPU steps charged for each value, in addition to its bytes */
 
 struct writer {
     struct kl_buf out;
     struct kl_arena *arena;
     struct kl_steps *steps;
     struct kl_err *err;
+    bool is_key; /* the result is for kl_jsonb_key */
 };
 struct member {
     struct kl_slice key, value;
@@ -20,10 +22,19 @@ struct member {
 
 static enum kl_rc put_value(struct writer *w, struct kl_slice json, unsigned depth);
 
+/* Decodes a JSON string. For a key, a string with a forbidden escape stays encoded, after a NUL byte. */
 static enum kl_rc unquote(struct writer *w, struct kl_slice quoted, struct kl_slice *ret) {
     enum kl_rc rc = kl_json_unquote(quoted, w->arena, ret, NULL);
     if (rc != KL_E_EXEC) {
         return rc == KL_OK ? KL_OK : kl_types__no_budget(w->err);
+    }
+    if (w->is_key) { /* no unquoted string starts with a NUL byte, so this key is unambiguous */
+        *ret = kl_arena_dup(w->arena, quoted);
+        if (ret->ptr == NULL) {
+            return kl_types__no_budget(w->err);
+        }
+        *(char *)ret->ptr = '\0';
+        return KL_OK;
     }
     kl_fail_state(w->err, KL_E_TYPE, KL_STATE_UNTRANSLATABLE_CHARACTER,
         "unsupported Unicode escape sequence: jsonb cannot contain \\u0000 or an unpaired surrogate");
@@ -31,19 +42,37 @@ static enum kl_rc unquote(struct writer *w, struct kl_slice quoted, struct kl_sl
     return KL_E_TYPE;
 }
 
-/* Writes a number without its exponent, unless that needs more digits than a decimal has. */
+/* Writes a number without an exponent. A key also has no trailing zeros in its fraction. The number is copied if its
+ * exponent exceeds EXPONENT_MAX. */
 static void put_number(struct writer *w, struct kl_slice number) {
-    const char *e = memchr(number.ptr, 'e', number.len);
-    e = e != NULL ? e : memchr(number.ptr, 'E', number.len);
-    int64_t exponent;
-    __int128 unscaled;
-    uint8_t scale, precision;
-    if (e != NULL && kl_parse_i64(kl_slice_from(number, (size_t)(e - number.ptr) + 1 + (e[1] == '+')), &exponent) &&
-        exponent > (e - number.ptr) - KL_DEC_DIGITS && e - number.ptr < KL_DEC_DIGITS &&
-        kl_dec_parse(number, &unscaled, &scale, &precision) == KL_OK) {
-        kl_dec_format(unscaled, scale, &w->out);
-    } else {
+    size_t sign = number.ptr[0] == '-', end = sign;
+    int64_t exponent = 0;
+    while (end < number.len && (number.ptr[end] | 0x20) != 'e') {
+        end++;
+    }
+    if (end < number.len && (!kl_parse_i64(kl_slice_from(number, end + 1 + (number.ptr[end + 1] == '+')), &exponent) ||
+                                exponent < -EXPONENT_MAX || exponent > EXPONENT_MAX)) {
         kl_buf_slice(&w->out, number);
+        return;
+    }
+    /* Positions count digits. Digit i is digits[i + (i >= whole)], which skips the decimal point. */
+    const char *digits = number.ptr + sign, *dot = memchr(digits, '.', end - sign);
+    int64_t n = (int64_t)(end - sign) - (dot != NULL), whole = dot != NULL ? dot - digits : n;
+    int64_t first = 0, point = whole + exponent;
+    while (w->is_key && n > 0 && digits[n - 1 + (n > whole)] == '0') {
+        n--;
+    }
+    while (first < n && digits[first + (first >= whole)] == '0') {
+        first++;
+    }
+    bool is_zero = first == n;
+    int64_t stop = is_zero && w->is_key ? point : KL_MAX(n, point);
+    kl_buf_puts(&w->out, sign && !is_zero ? "-" : "");
+    for (int64_t i = is_zero ? point - 1 : KL_MIN(first, point - 1); i < stop; i++) {
+        if (i == point) {
+            kl_buf_putc(&w->out, '.');
+        }
+        kl_buf_putc(&w->out, i >= 0 && i < n ? digits[i + (i >= whole)] : '0');
     }
 }
 
@@ -88,6 +117,7 @@ static enum kl_rc put_value(struct writer *w, struct kl_slice json, unsigned dep
     struct kl_arena_mark mark = kl_arena_mark(w->arena);
     struct kl_json_walk walk;
     struct kl_slice key, value;
+    size_t start = w->out.len;
     if (depth > DEPTH_MAX) {
         return kl_fail(w->err, KL_E_TOO_LARGE, "jsonb value is nested more than %d levels deep", DEPTH_MAX);
     }
@@ -112,6 +142,7 @@ static enum kl_rc put_value(struct writer *w, struct kl_slice json, unsigned dep
         break;
     case KL_JSON_NUMBER:
         put_number(w, json);
+        KL_TRY(kl_steps_charge(w->steps, w->out.len - start, w->err));
         break;
     default:
         kl_buf_slice(&w->out, json);
@@ -120,14 +151,23 @@ static enum kl_rc put_value(struct writer *w, struct kl_slice json, unsigned dep
     return KL_OK;
 }
 
-enum kl_rc kl_jsonb_normalize(
-    struct kl_slice json, struct kl_steps *steps, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
-    struct writer w = {.out = {.charge = arena->charge}, .arena = arena, .steps = steps, .err = err};
+static enum kl_rc rewrite(struct writer w, struct kl_slice json, struct kl_val *ret) {
+    w.out.charge = w.arena->charge;
     enum kl_rc rc = put_value(&w, json, 0);
     if (rc == KL_OK) {
-        rc = w.out.failed ? kl_types__no_budget(err)
-                          : kl_types__bytes_of(KL_T_JSON, kl_buf_view(&w.out), arena, ret, err);
+        rc = w.out.failed ? kl_types__no_budget(w.err)
+                          : kl_types__bytes_of(KL_T_JSON, kl_buf_view(&w.out), w.arena, ret, w.err);
     }
     kl_buf_deinit(&w.out);
     return rc;
+}
+
+enum kl_rc kl_jsonb_normalize(
+    struct kl_slice json, struct kl_steps *steps, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
+    return rewrite((struct writer){.arena = arena, .steps = steps, .err = err}, json, ret);
+}
+
+enum kl_rc kl_jsonb_key(
+    struct kl_slice json, struct kl_steps *steps, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
+    return rewrite((struct writer){.arena = arena, .steps = steps, .err = err, .is_key = true}, json, ret);
 }

@@ -7,6 +7,7 @@
 #include "sql/bind/scope.h"
 #include "sql/expr/condition_order.h"
 #include "sql/func/in_array.h"
+#include "sql/func/jsonb_key.h"
 
 static enum kl_rc unsupported(struct kl_binder *b, int location, struct kl_err *err, const char *what) {
     return kl_fail_at(err, KL_E_UNSUPPORTED, kl_sql__at(b, location), "%s is not supported here", what);
@@ -370,19 +371,6 @@ bool kl_sql__is_in_constants(const PgQuery__AExpr *e) {
     return list->n_items > 1;
 }
 
-/* If *left is jsonb, converts it and the n values that it is compared with to their normal form. */
-static enum kl_rc normalize_jsonb(
-    struct kl_binder *b, struct kl_expr **left, struct kl_expr **right, size_t n, struct kl_err *err) {
-    bool is_jsonb = (*left)->type.id == KL_T_JSON && kl_pg_type_id((*left)->type) == KL_PG_JSONB;
-    for (size_t i = 0; is_jsonb && i <= n; i++) {
-        struct kl_expr **e = i < n ? &right[i] : left;
-        if ((*e)->type.id == KL_T_JSON || kl_expr__is_unknown(*e)) {
-            KL_TRY(kl_expr_call(&b->eb, KL_S("_jsonb"), e, 1, 0, e, err));
-        }
-    }
-    return KL_OK;
-}
-
 /* Binds the left operand of e as IN or NOT IN the n items. */
 static enum kl_rc bind_in(struct kl_binder *b, const PgQuery__AExpr *e, PgQuery__Node *const *items, size_t n,
     struct kl_expr **ret, struct kl_err *err) {
@@ -393,7 +381,7 @@ static enum kl_rc bind_in(struct kl_binder *b, const PgQuery__AExpr *e, PgQuery_
     }
     KL_TRY(kl_sql__bind_expr(b, e->lexpr, &arg, err));
     KL_TRY(bind_list(b, items, n, &list, err));
-    KL_TRY(normalize_jsonb(b, &arg, list, n, err));
+    KL_TRY(kl_expr_jsonb_keys(&b->eb, &arg, list, n, err));
     bool rounds = arg->type.id == KL_T_FLOAT && kl_sql__is_in_constants(e);
     for (size_t i = 0; rounds && i < n; i++) {
         if (list[i]->type.id == KL_T_DECIMAL || kl_type_is_integer(list[i]->type.id)) {
@@ -511,6 +499,7 @@ static enum kl_rc bind_array_text(
         KL_TRY(kl_expr_cast(&b->eb, list[i], type, at, &list[i], err));
     }
     KL_TRY(kl_sql__bind_expr(b, e->lexpr, &arg, err));
+    KL_TRY(kl_expr_jsonb_keys(&b->eb, &arg, list, a.n, err));
     return kl_expr_in(&b->eb, !kl_slice_eq_str(op_name(e), "="), arg, list, a.n, at, ret, err);
 }
 
@@ -603,8 +592,7 @@ static enum kl_rc bind_pair(struct kl_binder *b, const PgQuery__AExpr *e, struct
         return kl_sql__bind_expr(b, e->rexpr, &pair[1], err);
     }
     KL_TRY(kl_sql__bind_expr(b, e->lexpr, &pair[0], err));
-    KL_TRY(kl_sql__bind_expr(b, e->rexpr, &pair[1], err));
-    return normalize_jsonb(b, &pair[0], &pair[1], 1, err);
+    return kl_sql__bind_expr(b, e->rexpr, &pair[1], err);
 }
 
 /* Binds an A_Expr node, which represents an operator, ANY, ALL, IN, LIKE, BETWEEN, NULLIF or IS DISTINCT FROM. */
@@ -624,11 +612,14 @@ static enum kl_rc bind_a_expr(struct kl_binder *b, const PgQuery__AExpr *e, stru
             return bind_distinct_rows(b, e, ret, err);
         }
         KL_TRY(bind_pair(b, e, pair, err));
+        KL_TRY(kl_expr_jsonb_keys(&b->eb, &pair[0], &pair[1], 1, err));
         return kl_expr_distinct(
             &b->eb, e->kind == PG_QUERY__A__EXPR__KIND__AEXPR_NOT_DISTINCT, pair[0], pair[1], at, ret, err);
     case PG_QUERY__A__EXPR__KIND__AEXPR_NULLIF:
         KL_TRY(bind_pair(b, e, pair, err));
-        return kl_expr_call(&b->eb, KL_S("nullif"), pair, 2, at, ret, err);
+        return kl_expr_call(&b->eb,
+            kl_compares_as_jsonb(pair[0]->type, pair[1]->type) ? KL_S(":jsonb_nullif") : KL_S("nullif"), pair, 2, at,
+            ret, err);
     case PG_QUERY__A__EXPR__KIND__AEXPR_IN:
         if (!is_list(e->rexpr)) {
             return unsupported(b, e->location, err, "this IN");

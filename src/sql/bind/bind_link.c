@@ -12,6 +12,7 @@
 #include "sql/bind/scope.h"
 #include "sql/bind/step.h"
 #include "sql/exec/stages.h"
+#include "sql/func/jsonb_key.h"
 
 #define KEYS_MAX 16 /* maximum number of columns that one subquery comparison can have */
 
@@ -55,6 +56,21 @@ static enum kl_rc bind_left(struct kl_select_scope *s, const PgQuery__Node *n, s
     return KL_OK;
 }
 
+/* Makes an equality between a jsonb value and the rows of the query compare their keys. */
+static enum kl_rc use_jsonb_keys(struct kl_planner *p, struct link *l) {
+    if (l->n_left != 1 || !(kl_slice_eq_str(l->op, "=") || kl_slice_eq_str(l->op, "<>")) ||
+        !kl_compares_as_jsonb(l->left[0]->type, l->query->select.output[0]->type)) {
+        return KL_OK;
+    }
+    struct kl_expr **output = KL_ARENA_NEW(p->eb->arena, struct kl_expr *);
+    if (output == NULL) {
+        return kl_sql__no_memory(p->err);
+    }
+    *output = (struct kl_expr *)l->query->select.output[0];
+    l->query->select.output = (const struct kl_expr **)output;
+    return kl_expr_jsonb_keys(p->eb, l->left, output, 1, p->err);
+}
+
 /* Binds the left operands and the query of an ANY, ALL, EXISTS or scalar subquery into *l. */
 static enum kl_rc bind_parts(struct kl_select_scope *s, const PgQuery__SubLink *from, struct link *l) {
     PgQuery__SubLinkType type = from->sub_link_type;
@@ -82,7 +98,8 @@ static enum kl_rc bind_parts(struct kl_select_scope *s, const PgQuery__SubLink *
         return strip_for_exists(s->planner, l->query);
     }
     bool fits = l->query->select.n_output == KL_MAX(l->n_left, (size_t)1);
-    return fits ? KL_OK : kl_planner__decline(s->planner, "a subquery with the wrong number of columns");
+    return fits ? use_jsonb_keys(s->planner, l)
+                : kl_planner__decline(s->planner, "a subquery with the wrong number of columns");
 }
 
 /* Converts the subquery to join steps, and creates the expression node that runs it. A plain EXISTS gets LIMIT 1. */

@@ -2,6 +2,7 @@
  * tree's shape survives whatever DuckDB's precedence is. */
 #include "sql/bind/in_list.h"
 #include "sql/duckdb/duck_print_internal.h"
+#include "sql/func/jsonb_key.h"
 #include "sql/expr/node.h"
 
 #include <stdio.h>
@@ -58,6 +59,8 @@ static const struct operator unary[] = {
 };
 
 static bool is_exact(struct kl_type t) { return t.id == KL_T_DECIMAL || kl_type_is_integer(t.id); }
+
+static bool is_tsquery(struct kl_type t) { return t.id == KL_T_TEXT && t.precision == KL_FORM_TSQUERY; }
 
 static bool is_float(struct kl_type t) { return t.id == KL_T_FLOAT || t.id == KL_T_DOUBLE; }
 
@@ -269,6 +272,9 @@ static enum kl_rc concat(struct kl_dp *p, PgQuery__AExpr *e) {
         return join_arrays(p, e, l, r);
     }
     struct kl_type t = kl_dp__infer_op(p, e);
+    if (is_tsquery(t)) {
+        return kl_dp__native(p, "||", (PgQuery__Node *[]){e->lexpr, e->rexpr}, 2, e->location);
+    }
     if (kl_expr__is_tsvector(t)) {
         PgQuery__Node *args[2] = {e->lexpr, e->rexpr};
         for (size_t i = 0; i < 2; i++) {
@@ -372,6 +378,9 @@ static enum kl_rc json(struct kl_dp *p, PgQuery__AExpr *e, const char *name) {
 
 static enum kl_rc vectors(struct kl_dp *p, PgQuery__AExpr *e, const char *call) {
     PgQuery__Node *args[2] = {e->lexpr, e->rexpr};
+    if (is_tsquery(kl_dp__infer_op(p, e))) {
+        return kl_dp__native(p, "<->", args, 2, e->location);
+    }
     PgQuery__FuncCall f = PG_QUERY__FUNC_CALL__INIT;
     f.args = args;
     f.n_args = 2;
@@ -509,10 +518,9 @@ static enum kl_rc op(struct kl_dp *p, PgQuery__AExpr *e) {
 
 /* ---- the other forms of A_Expr ---- */
 
-/* If *left is jsonb, replaces it and the array of the n values that it is compared with by their normal forms. */
-static enum kl_rc normalize_jsonb(struct kl_dp *p, PgQuery__Node **left, PgQuery__Node ***right, size_t n) {
-    struct kl_type t = kl_dp__infer(p, *left);
-    if (t.id != KL_T_JSON || kl_pg_type_id(t) != KL_PG_JSONB) {
+/* Replaces *left and the array of n > 0 values by their keys if they are compared as jsonb. */
+static enum kl_rc use_jsonb_keys(struct kl_dp *p, PgQuery__Node **left, PgQuery__Node ***right, size_t n) {
+    if (!kl_compares_as_jsonb(kl_dp__infer(p, *left), kl_dp__infer(p, **right))) {
         return KL_OK;
     }
     PgQuery__Node **all = KL_ARENA_ARRAY(p->arena, PgQuery__Node *, n + 1);
@@ -521,14 +529,11 @@ static enum kl_rc normalize_jsonb(struct kl_dp *p, PgQuery__Node **left, PgQuery
     }
     for (size_t i = 0; i <= n; i++) {
         all[i] = i < n ? (*right)[i] : *left;
-        t = kl_dp__infer(p, all[i]);
-        if (t.id == KL_T_JSON || t.id == KL_T_NULL) {
-            all[i] = kl_pg__call_node(p->arena, "_jsonb", all[i], all[i], kl_pg__location(all[i]));
-            if (!all[i]) {
-                return kl_dp__nomem(p);
-            }
-            all[i]->func_call->n_args = 1;
+        all[i] = kl_pg__call_node(p->arena, KL_FUNC_JSONB_KEY, all[i], all[i], kl_pg__location(all[i]));
+        if (!all[i]) {
+            return kl_dp__nomem(p);
         }
+        all[i]->func_call->n_args = 1;
     }
     *left = all[n];
     *right = all;
@@ -589,7 +594,7 @@ static enum kl_rc similar(struct kl_dp *p, PgQuery__AExpr *e) {
 /* Prints the left operand of e as IN or NOT IN the n values. */
 static enum kl_rc in_values(struct kl_dp *p, PgQuery__AExpr *e, PgQuery__Node **values, size_t n, bool negate) {
     PgQuery__AExpr normalized = *e;
-    KL_TRY(normalize_jsonb(p, &normalized.lexpr, &values, n));
+    KL_TRY(use_jsonb_keys(p, &normalized.lexpr, &values, n));
     e = &normalized;
     PgQuery__Node *x = e->lexpr;
     if (kl_dp__is_row_pair(x, values[0]) || kl_dp__is_uid(x)) {
@@ -668,22 +673,29 @@ static enum kl_rc any_element(struct kl_dp *p, PgQuery__AExpr *e, bool all) {
     return KL_OK;
 }
 
-/* x LIKE ANY (array), of an array that is not written out. One answer decides, else a NULL leaves it open. */
+/* Prints ANY or ALL over an array. `test` is the condition for the left operand kl_s['x'] and the element kl_p. The
+ * result is NULL if no element decides it and the condition is NULL for one. */
+static enum kl_rc test_elements(struct kl_dp *p, PgQuery__AExpr *e, const char *test, bool all) {
+    const char *decides = all ? "FALSE" : "TRUE";
+    bool text = kl_dp__is_open(p, e->rexpr) || kl_dp__infer(p, e->rexpr).id == KL_T_JSON;
+    KL_TRY(kl_dp__print(p, "list_transform(list_transform([struct_pack(x := %a, p := ", e->lexpr));
+    KL_TRY(text ? kl_dp__array_text(p, e->rexpr, KL_TYPE(TEXT)) : kl_dp__expr(p, e->rexpr));
+    return kl_dp__print(p,
+        ")], lambda kl_s: list_transform(kl_s['p'], lambda kl_p: %s)), lambda kl_l: "
+        "CASE WHEN list_contains(kl_l, %s) THEN %s WHEN list_count(kl_l) = len(kl_l) THEN NOT %s END)[1]",
+        test, decides, decides, decides);
+}
+
+/* Prints x LIKE ANY (array) for an array that is not a constructor. */
 static enum kl_rc any_pattern(struct kl_dp *p, PgQuery__AExpr *e, bool all) {
     const char *name = kl_dp__operator_name(e->name, e->n_name);
     PgQuery__AExprKind kind = name ? kl_sql__operator_kind(name) : PG_QUERY__A__EXPR__KIND__AEXPR_OP;
     if (kind != PG_QUERY__A__EXPR__KIND__AEXPR_LIKE && kind != PG_QUERY__A__EXPR__KIND__AEXPR_ILIKE) {
         return kl_dp__no_operator(p, name, e->location);
     }
-    const char *decides = all ? "FALSE" : "TRUE";
-    bool text = kl_dp__is_open(p, e->rexpr) || kl_dp__infer(p, e->rexpr).id == KL_T_JSON;
-    KL_TRY(kl_dp__print(p, "list_transform(list_transform([struct_pack(x := %a, p := ", e->lexpr));
-    KL_TRY(text ? kl_dp__array_text(p, e->rexpr, KL_TYPE(TEXT)) : kl_dp__expr(p, e->rexpr));
-    return kl_dp__print(p,
-        ")], lambda kl_s: list_transform(kl_s['p'], lambda kl_p: kl_s['x'] %s%s kl_p ESCAPE '\\')), lambda kl_l: "
-        "CASE WHEN list_contains(kl_l, %s) THEN %s WHEN list_count(kl_l) = len(kl_l) THEN NOT %s END)[1]",
-        is_negated(e) ? "NOT " : "", kind == PG_QUERY__A__EXPR__KIND__AEXPR_LIKE ? "LIKE" : "ILIKE", decides, decides,
-        decides);
+    char *test = kl_arena_printf(p->arena, "kl_s['x'] %s%s kl_p ESCAPE '\\'", is_negated(e) ? "NOT " : "",
+        kind == PG_QUERY__A__EXPR__KIND__AEXPR_LIKE ? "LIKE" : "ILIKE");
+    return test ? test_elements(p, e, test, all) : kl_dp__nomem(p);
 }
 
 /* x = ANY ('{1,2}'), without a subquery: it may stand where none can. t KL_T_NULL: the array is a list already. */
@@ -704,6 +716,14 @@ static enum kl_rc in_array_text(struct kl_dp *p, PgQuery__AExpr *e, struct kl_ty
     return KL_OK;
 }
 
+/* Prints `x op ANY (array)` or `x op ALL (array)` for a jsonb value x. */
+static enum kl_rc any_jsonb(struct kl_dp *p, PgQuery__AExpr *e, const char *op, bool all) {
+    char compare[64];
+    KL_TRY(kl_dp__native_name(p, ":json_compare", "tt", compare, sizeof(compare)));
+    char *test = kl_arena_printf(p->arena, "%s(CAST(kl_s['x'] AS VARCHAR), CAST(kl_p AS VARCHAR)) %s 0", compare, op);
+    return test ? test_elements(p, e, test, all) : kl_dp__nomem(p);
+}
+
 /* x = ANY (array): an array parameter or text takes the type of x. */
 static enum kl_rc any_array(struct kl_dp *p, PgQuery__AExpr *e, const char *word) {
     const char *cmp = kl_dp__comparison(e->name, e->n_name);
@@ -719,6 +739,9 @@ static enum kl_rc any_array(struct kl_dp *p, PgQuery__AExpr *e, const char *word
     }
     bool open = kl_dp__is_open(p, e->rexpr) || kl_dp__infer(p, e->rexpr).id == KL_T_JSON;
     struct kl_type t = kl_dp__infer(p, e->lexpr);
+    if (kl_compares_as_jsonb(t, KL_TYPE(NULL))) {
+        return any_jsonb(p, e, cmp, all);
+    }
     if (t.id == KL_T_DECIMAL) { /* elements are not rounded to the scale of x */
         int scale = KL_MAX(t.scale, KL_MIN(38 - (t.precision - t.scale), 18));
         t = (struct kl_type){.id = KL_T_DECIMAL, .precision = 38, .scale = (uint8_t)scale};
@@ -748,6 +771,9 @@ static enum kl_rc any_array(struct kl_dp *p, PgQuery__AExpr *e, const char *word
  * element of a list, which is there once: else thirty of them are a billion. */
 static enum kl_rc nullif(struct kl_dp *p, PgQuery__AExpr *e) {
     struct kl_type t = kl_dp__infer_op(p, e);
+    if (t.id == KL_T_JSON && kl_compares_as_jsonb(t, kl_dp__infer(p, e->rexpr))) {
+        return json(p, e, ":jsonb_nullif");
+    }
     bool decimal = t.id == KL_T_DECIMAL, once = p->nullifs >= KL_DP_MAX_DOUBLED;
     kl_dp__puts(p, decimal ? "CAST(" : "");
     kl_dp__puts(p, once ? "list_extract(list_filter([" : "nullif(");
@@ -766,10 +792,9 @@ static enum kl_rc nullif(struct kl_dp *p, PgQuery__AExpr *e) {
 
 enum kl_rc kl_dp__a_expr(struct kl_dp *p, PgQuery__AExpr *e) {
     PgQuery__AExpr normalized = *e;
-    if (e->kind == PG_QUERY__A__EXPR__KIND__AEXPR_DISTINCT || e->kind == PG_QUERY__A__EXPR__KIND__AEXPR_NOT_DISTINCT ||
-        e->kind == PG_QUERY__A__EXPR__KIND__AEXPR_NULLIF) {
+    if (e->kind == PG_QUERY__A__EXPR__KIND__AEXPR_DISTINCT || e->kind == PG_QUERY__A__EXPR__KIND__AEXPR_NOT_DISTINCT) {
         PgQuery__Node **right = &e->rexpr;
-        KL_TRY(normalize_jsonb(p, &normalized.lexpr, &right, 1));
+        KL_TRY(use_jsonb_keys(p, &normalized.lexpr, &right, 1));
         normalized.rexpr = right[0];
         e = &normalized;
     }

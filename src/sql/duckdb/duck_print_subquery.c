@@ -7,6 +7,7 @@
  * the others are small. */
 #include "sql/bind/binder.h"
 #include "sql/duckdb/duck_print_internal.h"
+#include "sql/func/jsonb_key.h"
 
 #include <stdio.h>
 
@@ -204,6 +205,19 @@ static enum kl_rc check_count(struct kl_dp *p, const PgQuery__SubLink *s, const 
                      cols->n > n ? "subquery has too many columns" : "subquery has too few columns");
 }
 
+/* Prints `x op ANY (query)` or `x op ALL (query)` as a comparison of jsonb keys. */
+static enum kl_rc compare_jsonb_keys(
+    struct kl_dp *p, PgQuery__SubLink *s, const char *op, bool all, struct kl_slice query) {
+    char key[64];
+    KL_TRY(kl_dp__native_name(p, KL_FUNC_JSONB_KEY, "t", key, sizeof(key)));
+    KL_TRY(kl_dp__print(p, "(%s(CAST(%e AS VARCHAR)) %s %s(SELECT %s(CAST(c AS VARCHAR)) FROM ", key, s->testexpr, op,
+        all ? "ALL" : "ANY", key));
+    kl_buf_slice(p->out, query);
+    kl_dp__puts(p, " AS q(c)))");
+    return KL_OK;
+}
+
+/* Prints the comparison of IN, ANY or ALL with a query that is already printed. */
 static enum kl_rc compared(struct kl_dp *p, PgQuery__SubLink *s, const char *op, bool all, struct kl_slice query,
     const struct kl_dp_cols *cols) {
     bool row = s->testexpr->node_case == PG_QUERY__NODE__NODE_ROW_EXPR;
@@ -212,6 +226,11 @@ static enum kl_rc compared(struct kl_dp *p, PgQuery__SubLink *s, const char *op,
     const struct kl_dp_cols *met = NULL;
     KL_TRY(check_count(p, s, cols, n));
     KL_TRY(kl_dp__check_comparable_cols(p, cols));
+    if (!row && (strcmp(op, "=") == 0 || strcmp(op, "<>") == 0) &&
+        kl_compares_as_jsonb(
+            kl_dp__infer(p, s->testexpr), kl_dp__is_counted(cols) ? cols->cols[0].type : KL_TYPE(NULL))) {
+        return compare_jsonb_keys(p, s, op, all, query);
+    }
     if (kl_dp__is_counted(cols)) {
         met = kl_dp__cols_met(p, cols, kl_dp__cols_of_items(p, items, n));
     }

@@ -480,7 +480,17 @@ enum kl_rc kl_func__json_compare(KL_FUNC_ARGS) {
     return m.rc;
 }
 
-enum kl_rc kl_func__jsonb(KL_FUNC_ARGS) {
+enum kl_rc kl_func__jsonb_key(KL_FUNC_ARGS) {
     KL_TRY(kl_func__check_json(&args[0], err));
-    return kl_jsonb_normalize(kl_val_slice(&args[0]), ev->steps, ev->arena, ret, err);
+    return kl_jsonb_key(kl_val_slice(&args[0]), ev->steps, ev->arena, ret, err);
+}
+
+enum kl_rc kl_func__jsonb_nullif(KL_FUNC_ARGS) {
+    struct kl_val keys[2] = {args[0], args[1]};
+    for (size_t i = 0; i < 2; i++) {
+        KL_TRY(args[i].null ? KL_OK : kl_func__jsonb_key(e, ev, &args[i], &keys[i], err));
+    }
+    bool is_null = args[0].null || (!args[1].null && kl_slice_eq(kl_val_slice(&keys[0]), kl_val_slice(&keys[1])));
+    *ret = is_null ? kl_val_null(KL_T_JSON) : kl_val_str(KL_T_JSON, kl_val_slice(&args[0]));
+    return KL_OK;
 }

@@ -71,6 +71,24 @@ enum kl_rc kl_func__tsquery(KL_FUNC_ARGS) {
     return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }
 
+/* Implements ||, && and <-> between two queries. An empty operand is omitted. */
+enum kl_rc kl_func__combine_queries(KL_FUNC_ARGS) {
+    const char *op = e->func->name + (e->func->name[0] != '<'); /* inside a tsquery, || is | and && is & */
+    struct kl_val left, right;
+    KL_TRY(kl_func__tsquery(e, ev, &args[0], &left, err));
+    KL_TRY(kl_func__tsquery(e, ev, &args[1], &right, err));
+    if (left.len == 0 || right.len == 0) {
+        *ret = left.len == 0 ? right : left;
+        return KL_OK;
+    }
+    char *text = kl_arena_printf(ev->arena, "(%.*s) %s (%.*s)", (int)left.len, left.s, op, (int)right.len, right.s);
+    if (text == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    struct kl_val both = kl_val_text(kl_slice_str(text));
+    return kl_func__tsquery(e, ev, &both, ret, err);
+}
+
 static enum kl_rc build_query(KL_FUNC_ARGS, enum kl_text_syntax syntax) {
     size_t last = e->n_args - 1;
     struct kl_text_query *q;

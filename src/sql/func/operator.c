@@ -1,6 +1,7 @@
 /* Resolves operators by their spelling. Some operators have their own node types in expr/. The others become calls of
  * functions, usually under a name that cannot be written as a function call in SQL. */
 #include "sql/func/func.h"
+#include "sql/func/jsonb_key.h"
 #include "types/pg_type.h"
 
 static enum kl_rc call_operator(struct kl_expr_builder *b, const char *func, struct kl_expr *l, struct kl_expr *r,
@@ -41,6 +42,22 @@ static bool is_pair_of(uint8_t type, const struct kl_expr *l, const struct kl_ex
     return (l_has && (r_has || kl_expr__is_unknown(r))) || (r_has && kl_expr__is_unknown(l));
 }
 
+static bool is_tsquery_pair(const struct kl_expr *l, const struct kl_expr *r) {
+    struct kl_type ignored;
+    return is_pair_of(KL_T_TEXT, l, r) && kl_func__fits('q', l->type, &ignored) &&
+           kl_func__fits('q', r->type, &ignored);
+}
+
+enum kl_rc kl_expr_jsonb_keys(
+    struct kl_expr_builder *b, struct kl_expr **left, struct kl_expr **right, size_t n, struct kl_err *err) {
+    bool is_jsonb = n > 0 && kl_compares_as_jsonb((*left)->type, right[0]->type);
+    for (size_t i = 0; is_jsonb && i <= n; i++) {
+        struct kl_expr **e = i < n ? &right[i] : left;
+        KL_TRY(kl_expr_call(b, KL_S(KL_FUNC_JSONB_KEY), e, 1, 0, e, err));
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl_expr_op(struct kl_expr_builder *b, struct kl_slice text, struct kl_expr *left, struct kl_expr *right,
     int position, struct kl_expr **ret, struct kl_err *err) {
     enum kl_expr_opcode op = kl_expr__opcode(text);
@@ -76,6 +93,9 @@ enum kl_rc kl_expr_op(struct kl_expr_builder *b, struct kl_slice text, struct kl
     case KL_OP_CONCAT:
         if (is_pair_of(KL_T_JSON, left, right)) {
             return call_operator(b, ":json_concat", left, right, position, ret, err);
+        }
+        if (is_tsquery_pair(left, right)) {
+            return call_operator(b, "||", left, right, position, ret, err);
         }
         if (is_pair_of(KL_T_TSVECTOR, left, right)) {
             KL_TRY(kl_expr__coerce(b, left, KL_TYPE(TSVECTOR), position, &left, err));

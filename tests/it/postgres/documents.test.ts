@@ -7,7 +7,10 @@ import { Server } from '../lib/server.js';
 import { Wire, bind, execute, int32, parse, run, sync } from '../lib/wire.js';
 
 const parameters = { database: 'postgres' };
+const numbers = '0 -0.0 0e5 0e-3 100 1E+2 100.00 0.001e5 -1.50e-3 -0.0015 70e-1 10.01 1e60 1e-60'.split(' ');
 const schema = [
+  'CREATE TABLE numbers (id int PRIMARY KEY, value jsonb)',
+  `INSERT INTO numbers VALUES ${numbers.map((number, id) => `(${id}, '${number}')`)}`,
   'CREATE TABLE pages (id int PRIMARY KEY, words tsvector, score float DEFAULT 1766754321.125)',
   `INSERT INTO pages (id, words) VALUES (1, 'rat:3,9B cat:1A,2,7 fat:4C,8 cat:2B'), (2, 'cat rat'), (3, ''), (4, NULL),
     (5, $$'it''s':2 'a b' c\\\\d:1a cats:5 cat:6$$),
@@ -54,6 +57,24 @@ const statements = [
   "SELECT body, to_tsvector('english', body) FROM docs ORDER BY id",
   "SELECT id FROM docs WHERE to_tsvector('english', body) @@ to_tsquery('english', 'title')",
   'SELECT count(DISTINCT body) FROM docs',
+  'SELECT value FROM numbers ORDER BY id',
+  'SELECT a.id, b.id FROM numbers a, numbers b WHERE a.value IS NOT DISTINCT FROM b.value ORDER BY 1, 2',
+  "SELECT nullif(value, '100'), nullif('0', value), nullif(value, NULL) FROM numbers ORDER BY id",
+  ...[
+    "body IN ('7.0', '8')",
+    "'7.0' IN (body, body -> 'k')",
+    "body = ANY('{7.0,8}')",
+    "body <> ALL('{7.0,NULL}'::jsonb[])",
+    "body = ANY(ARRAY['7.0']::jsonb[])",
+    'body IN (SELECT value FROM numbers)',
+    'body NOT IN (SELECT DISTINCT value FROM numbers)',
+    `body IN (SELECT '7.0'::jsonb UNION SELECT '{"a b":{},"k":[0.0,"x"]}')`,
+    "'7.00' IN (SELECT d.body FROM docs d WHERE d.id = docs.id)",
+  ].flatMap((is) => [`SELECT ${is} FROM docs ORDER BY id`, `SELECT id FROM docs WHERE ${is} ORDER BY id`]),
+  ...['||', '&&', '<->'].map(
+    (op) => `SELECT q ${op} 'a:*', '!b' ${op} q, q ${op} plainto_tsquery('english', 'the'), q::text || 'x',
+      words @@ (q ${op} 'rat'::tsquery) FROM pages, to_tsquery('english', 'fat | dogs') q ORDER BY id`,
+  ),
   'SELECT min(id), count(*) FROM docs GROUP BY body ORDER BY 1',
   `SELECT body IN ('7', '{"a b":{},"k":[0,"x"]}'), body IS DISTINCT FROM ' 7', nullif(body -> 'k', '[0,"x"]')
     FROM docs ORDER BY id`,
@@ -119,6 +140,14 @@ describe('documents', { skip: Postgres.missing() }, () => {
           jsonb_path_match(body, $5::jsonpath, $6::jsonb) AS c FROM docs WHERE id = 1`;
         const turn = [run(sql, 'english', 'Cats', 'cat', 'b a:1', '$.k == $v', '{"v": 1}'), sync];
         assert.deepEqual(await ours.exec(...turn), await theirs.exec(...turn));
+      });
+
+      test('an array parameter matches jsonb values in any spelling', async () => {
+        for (const array of ['$1', '$1::jsonb[]']) {
+          const sql = `SELECT body = ANY(${array}) AS found FROM docs ORDER BY id`;
+          const turn = [run(sql, `{7.0,${JSON.stringify('{"a b":{},"k":[0,"x"]}')}}`), sync];
+          assert.deepEqual(await ours.exec(...turn), await theirs.exec(...turn));
+        }
       });
 
       test('a tsvector has the binary format of PostgreSQL', async () => {
