@@ -20,7 +20,7 @@ static void add_words(struct kl_tsvector_builder *b, int language, struct kl_sli
 
 enum kl_rc kl_text_vector(
     int language, struct kl_slice text, struct kl_steps *steps, struct kl_buf *out, struct kl_err *err) {
-    struct kl_tsvector_builder b = {0};
+    struct kl_tsvector_builder b = {.texts.charge = out->charge};
     uint32_t end = 0;
     KL_TRY(kl_text__charge(NULL, steps, 3 * text.len, err));
     add_words(&b, language, text, &end);
@@ -46,7 +46,7 @@ static bool next_string(struct kl_slice *json, struct kl_slice *ret) {
 
 enum kl_rc kl_text_json_vector(
     int language, struct kl_slice json, struct kl_steps *steps, struct kl_buf *out, struct kl_err *err) {
-    struct kl_tsvector_builder b = {0};
+    struct kl_tsvector_builder b = {.texts.charge = out->charge};
     struct kl_slice string;
     uint32_t end = 0;
     KL_TRY(kl_text__charge(NULL, steps, 3 * json.len, err));
@@ -67,7 +67,7 @@ static enum kl_rc invalid_vector(struct kl_err *err) { return kl_fail(err, KL_E_
 
 enum kl_rc kl_text_vector_join(
     struct kl_slice a, struct kl_slice b, struct kl_steps *steps, struct kl_buf *out, struct kl_err *err) {
-    struct kl_tsvector_builder both = {0};
+    struct kl_tsvector_builder both = {.texts.charge = out->charge};
     KL_TRY(kl_text__charge(NULL, steps, 2 * (a.len + b.len), err));
     if (!kl_tsvector_append(&both, a) || !kl_tsvector_append(&both, b)) {
         kl_tsvector_discard(&both);
@@ -78,7 +78,7 @@ enum kl_rc kl_text_vector_join(
 
 enum kl_rc kl_text_vector_set_weight(
     struct kl_slice vector, int weight, struct kl_steps *steps, struct kl_buf *out, struct kl_err *err) {
-    struct kl_tsvector_builder b = {0};
+    struct kl_tsvector_builder b = {.texts.charge = out->charge};
     KL_TRY(kl_text__charge(NULL, steps, 2 * vector.len, err));
     if (!kl_tsvector_append(&b, vector)) {
         kl_tsvector_discard(&b);

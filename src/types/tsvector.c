@@ -2,11 +2,13 @@
  *
  *   binary: u32 lexemes | per lexeme: text, NUL, u16 positions | per position: u16 (weight << 14 | position) */
 #include "types/tsvector.h"
+#include "base/budget.h"
 #include "types/internal.h"
 
 #include <stdlib.h>
 
 #define OCCURRENCES_MAX 4000000
+#define OCCURRENCE_BYTES 48 /* memory charged for storing and sorting an occurrence */
 #define BINARY_POSITION_MAX 16383
 #define BINARY_POSITIONS 256 /* PostgreSQL's limit for one lexeme */
 
@@ -89,16 +91,20 @@ uint32_t kl_tsvector_length(struct kl_slice value) {
 /* ---- building ---- */
 
 void kl_tsvector_discard(struct kl_tsvector_builder *b) {
+    if (b->texts.charge != NULL) {
+        kl_charge_sub(b->texts.charge, b->n * OCCURRENCE_BYTES);
+    }
     free(b->lexemes);
     kl_arena_deinit(&b->texts);
 }
 
 void kl_tsvector_add(struct kl_tsvector_builder *b, struct kl_lexeme lexeme) {
-    b->failed |= b->n == OCCURRENCES_MAX;
+    b->failed = b->failed || b->n == OCCURRENCES_MAX ||
+                (b->texts.charge != NULL && !kl_charge_add(b->texts.charge, OCCURRENCE_BYTES));
     if (b->failed) {
         return;
     }
-    bool repeats = b->n > 0 && kl_slice_eq(b->lexemes[b->n - 1].text, lexeme.text);
+    bool repeats = b->n > 0 && b->lexemes[b->n - 1].text.ptr == lexeme.text.ptr;
     lexeme.text = repeats ? b->lexemes[b->n - 1].text : kl_arena_dup(&b->texts, lexeme.text);
     lexeme.position = KL_MIN(lexeme.position, KL_LEXEME_POSITION_MAX);
     b->failed = lexeme.text.ptr == NULL;
@@ -107,23 +113,31 @@ void kl_tsvector_add(struct kl_tsvector_builder *b, struct kl_lexeme lexeme) {
     b->lexemes[b->n++] = lexeme;
 }
 
+/* Returns the builder's copy of the last lexeme, which kl_tsvector_add recognizes and does not copy again. */
+static struct kl_slice last_text(const struct kl_tsvector_builder *b) {
+    return b->failed ? KL_S("") : b->lexemes[b->n - 1].text;
+}
+
 bool kl_tsvector_append(struct kl_tsvector_builder *b, struct kl_slice text) {
     struct kl_tsvector_reader r;
     uint32_t shift = b->last;
     for (kl_tsvector_read(&r, text); kl_tsvector_next(&r);) {
         struct kl_lexeme lexeme = r.lexeme;
+        lexeme.text = r.is_first ? lexeme.text : last_text(b);
         lexeme.position += lexeme.position > 0 ? shift : 0;
         kl_tsvector_add(b, lexeme);
     }
     return !r.failed;
 }
 
-/* Orders occurrences by lexeme and position. Among duplicates, the highest weight comes first. */
-static int compare(const void *x, const void *y) {
-    const struct kl_lexeme *a = x, *b = y;
-    int order = a->text.ptr == b->text.ptr ? 0 : kl_slice_cmp(a->text, b->text);
-    order = order ? order : (int)a->position - (int)b->position;
-    return order ? order : b->weight - a->weight;
+static int compare_runs(const void *x, const void *y) {
+    const struct kl_lexeme *const *a = x, *const *b = y;
+    return kl_slice_cmp((*a)->text, (*b)->text);
+}
+
+static int compare_positions(const void *x, const void *y) {
+    uint32_t a = *(const uint32_t *)x, b = *(const uint32_t *)y;
+    return (a > b) - (a < b);
 }
 
 static void put_quoted(struct kl_slice text, struct kl_buf *out) {
@@ -137,28 +151,56 @@ static void put_quoted(struct kl_slice text, struct kl_buf *out) {
     kl_buf_putc(out, '\'');
 }
 
-enum kl_rc kl_tsvector_finish(struct kl_tsvector_builder *b, struct kl_buf *out, struct kl_err *err) {
+/* Sorts and appends entries of the form `position << 2 | weight`. Among duplicates, the highest weight remains. */
+static void put_positions(uint32_t *entries, size_t n, struct kl_buf *out) {
     static const char *const weights[] = {"", "C", "B", "A"};
-    uint32_t previous = 0;
-    if (!b->failed && b->n > 1) {
-        qsort(b->lexemes, b->n, sizeof(*b->lexemes), compare);
-    }
-    for (size_t i = 0; !b->failed && i < b->n; i++) {
-        const struct kl_lexeme *l = &b->lexemes[i];
-        if (i == 0 || !kl_slice_eq(l->text, l[-1].text)) {
-            kl_buf_puts(out, i > 0 ? " " : "");
-            put_quoted(l->text, out);
-            previous = 0;
-        }
-        if (l->position > previous) {
-            kl_buf_putc(out, previous > 0 ? ',' : ':');
-            kl_buf_u64(out, l->position);
-            kl_buf_puts(out, weights[l->weight]);
-            previous = l->position;
+    char separator = ':';
+    qsort(entries, n, sizeof(*entries), compare_positions);
+    for (size_t i = 0; i < n; i++) {
+        uint32_t position = entries[i] >> 2;
+        if (position > 0 && (i + 1 == n || entries[i + 1] >> 2 != position)) {
+            kl_buf_putc(out, separator);
+            kl_buf_u64(out, position);
+            kl_buf_puts(out, weights[entries[i] & 3]);
+            separator = ',';
         }
     }
+}
+
+/* A run is a sequence of occurrences that share one copy of their text. Sorting runs instead of occurrences avoids
+ * comparing a long lexeme once for each of its positions. */
+enum kl_rc kl_tsvector_finish(struct kl_tsvector_builder *b, struct kl_buf *out, struct kl_err *err) {
+    if (b->failed) {
+        kl_tsvector_discard(b);
+        return b->n < OCCURRENCES_MAX
+                   ? kl_types__no_budget(err)
+                   : kl_fail(err, KL_E_TOO_LARGE, "tsvector exceeds the limit of %d words", OCCURRENCES_MAX);
+    }
+    const struct kl_lexeme **runs = kl_xmalloc((b->n + 1) * sizeof(*runs));
+    uint32_t *entries = kl_xmalloc((b->n + 1) * sizeof(*entries));
+    size_t n_runs = 0, n = 0;
+    for (size_t i = 0; i < b->n; i++) {
+        if (i == 0 || b->lexemes[i].text.ptr != b->lexemes[i - 1].text.ptr) {
+            runs[n_runs++] = &b->lexemes[i];
+        }
+    }
+    qsort(runs, n_runs, sizeof(*runs), compare_runs);
+    for (size_t i = 0; i < n_runs; i++) {
+        struct kl_slice text = runs[i]->text;
+        for (const struct kl_lexeme *l = runs[i]; l < b->lexemes + b->n && l->text.ptr == text.ptr; l++) {
+            entries[n++] = l->position << 2 | l->weight;
+        }
+        if (i + 1 == n_runs || !kl_slice_eq(text, runs[i + 1]->text)) {
+            put_quoted(text, out);
+            put_positions(entries, n, out);
+            kl_buf_puts(out, i + 1 < n_runs ? " " : "");
+            n = 0;
+        }
+    }
+    free(runs);
+    free(entries);
     kl_tsvector_discard(b);
-    return b->failed ? kl_fail(err, KL_E_TOO_LARGE, "tsvector exceeds the limit of %d words", OCCURRENCES_MAX) : KL_OK;
+    return KL_OK;
 }
 
 /* ---- the type ---- */
@@ -178,7 +220,7 @@ static enum kl_rc finish_value(
 
 static enum kl_rc parse(
     struct kl_type t, struct kl_slice text, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
-    struct kl_tsvector_builder b = {0};
+    struct kl_tsvector_builder b = {.texts.charge = arena->charge};
     if (!kl_utf8_valid(text) || !kl_tsvector_append(&b, text)) {
         kl_tsvector_discard(&b);
         return kl_types__bad_syntax(t.id, text, err);
@@ -189,7 +231,7 @@ static enum kl_rc parse(
 /* Reads the binary format, whose lexemes and positions may be in any order. */
 static enum kl_rc from_binary(
     struct kl_type t, struct kl_reader *r, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
-    struct kl_tsvector_builder b = {0};
+    struct kl_tsvector_builder b = {.texts.charge = arena->charge};
     for (uint32_t n = kl_read_be32(r); n > 0 && !r->failed; n--) {
         struct kl_slice text = kl_read_bytes(r, strnlen((const char *)r->ptr, (size_t)(r->end - r->ptr)));
         kl_read_u8(r);
@@ -197,7 +239,7 @@ static enum kl_rc from_binary(
         kl_tsvector_add(&b, (struct kl_lexeme){.text = text});
         for (unsigned positions = kl_read_be16(r); positions > 0 && !r->failed; positions--) {
             uint16_t bits = kl_read_be16(r);
-            kl_tsvector_add(&b, (struct kl_lexeme){text, bits & BINARY_POSITION_MAX, (uint8_t)(bits >> 14)});
+            kl_tsvector_add(&b, (struct kl_lexeme){last_text(&b), bits & BINARY_POSITION_MAX, (uint8_t)(bits >> 14)});
         }
     }
     if (r->failed) {

@@ -7,6 +7,7 @@
 
 #include "types/types.h"
 
+#define KL_TSVECTOR_PARSE_STEPS 16 /* CPU steps to charge for each byte that is cast to a tsvector */
 #define KL_LEXEME_BYTES 2046
 #define KL_LEXEME_POSITION_MAX ((UINT32_C(1) << 30) - 1) /* higher positions are reduced to this one */
 
@@ -31,13 +32,14 @@ bool kl_tsvector_next(struct kl_tsvector_reader *r);
 /* Returns the number of distinct lexemes in a value. */
 uint32_t kl_tsvector_length(struct kl_slice value);
 
-/* Collects occurrences in any order. Initialize it with zeros, and free it with kl_tsvector_finish. */
+/* Collects occurrences in any order. Initialize it with zeros, and free it with kl_tsvector_finish. All of its
+ * memory counts against texts.charge, if that is set. */
 struct kl_tsvector_builder {
     struct kl_lexeme *lexemes;
     size_t n, cap;
     struct kl_arena texts;
     uint32_t last; /* the highest position so far */
-    bool failed;   /* there are too many occurrences */
+    bool failed;   /* there are too many occurrences, or the memory budget is exhausted */
 };
 /* Adds a copy of an occurrence. */
 void kl_tsvector_add(struct kl_tsvector_builder *b, struct kl_lexeme lexeme);

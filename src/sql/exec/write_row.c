@@ -3,6 +3,7 @@
 #include "sql/expr/node.h"
 #include "sql/exec/exec.h"
 #include "types/jsonb.h"
+#include "types/tsvector.h"
 
 static enum kl_rc to_embedding(const struct kl_column *c, struct kl_eval *ev, struct kl_val *v, struct kl_err *err) {
     struct kl_val input = *v;
@@ -25,6 +26,9 @@ static enum kl_rc to_column(const struct kl_column *c, struct kl_eval *ev, struc
                 v->type != KL_T_EMBEDDING && v->type != KL_T_ENCRYPTED;
     if (kl_type_is_vector(c->type.id) && !v->null) {
         return to_embedding(c, ev, v, err);
+    }
+    if (!same && c->type.id == KL_T_TSVECTOR && !v->null) {
+        KL_TRY(kl_eval_charge(ev, KL_TSVECTOR_PARSE_STEPS * kl_val_borrowed(v), err));
     }
     struct kl_val input = *v;
     return same ? KL_OK : kl_val_cast(&input, c->type, KL_CAST_ASSIGN, ev->arena, v, err);

@@ -5,13 +5,15 @@
  * Everything else gets a cast node. An implicit cast to DECIMAL preserves the scale of each value (eval_to_numeric), as
  * PostgreSQL's numeric does; only an explicit cast rounds to its declared scale. */
 #include "sql/expr/node.h"
+#include "types/tsvector.h"
 
 /* ---- evaluating ---- */
 
 /* Evaluates the operand of a cast that reads the whole value, and charges CPU steps for its length. */
 static enum kl_rc eval_operand(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     KL_TRY(e->args[0]->eval(e->args[0], ev, ret, err));
-    return ret->null ? KL_OK : kl_eval_charge(ev, ret->len, err);
+    size_t per_byte = e->type.id == KL_T_TSVECTOR ? KL_TSVECTOR_PARSE_STEPS : 1;
+    return ret->null ? KL_OK : kl_eval_charge(ev, per_byte * ret->len, err);
 }
 
 static enum kl_rc eval_cast(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {

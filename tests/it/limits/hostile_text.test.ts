@@ -50,14 +50,15 @@ describe('scanning', () => {
 describe("the writer's budget counts the work of", () => {
   const times = (n: number, item: string, separator: string) => Array(n).fill(item).join(separator);
   const expressions = {
-    casts: times(100, 'b::JSONB IS NULL', ' OR '),
+    casts: times(100, 'b::JSON IS NULL', ' OR '),
+    'a cast to tsvector': "('a:1' || repeat(',2,1', length(b)))::TSVECTOR",
     'casts that may fail': times(100, 'TRY_CAST(b AS JSONB) IS NULL', ' OR '),
     'the arguments that format repeats': "format(repeat('%1$s', 100000), b)",
     'replacements that produce nothing': "regexp_replace(left(b, 2000), '(x)?', repeat('\\1', 10000), 'g')",
     'the matches that a replacement repeats': "regexp_replace(left(b, 2000), '.*', repeat('\\&', 40000))",
     'the marks of a headline':
       "ts_headline(replace(left(b, 2000), '1,', 'ab '), to_tsquery('ab'), 'StartSel=' || repeat('x', 50000))",
-    'each key that is searched in JSON': `b::JSONB ?| ARRAY[${times(60, "'z'", ', ')}]`,
+    'each key that is searched in JSON': `b::JSON ?| ARRAY[${times(60, "'z'", ', ')}]`,
   };
   for (const [name, expression] of Object.entries(expressions)) {
     test(name, async () => {
