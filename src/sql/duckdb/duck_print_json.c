@@ -130,7 +130,7 @@ static enum kl_rc json_of(struct kl_dp *p, PgQuery__Node *n) {
         kl_dp__puts(p, ") AS VARCHAR)");
         return KL_OK;
     }
-    if (t.id == KL_T_JSON || kl_type_is_integer(t.id) || t.id == KL_T_DECIMAL) {
+    if (t.id == KL_T_VECTOR || t.id == KL_T_JSON || kl_type_is_integer(t.id) || t.id == KL_T_DECIMAL) {
         return kl_dp__text(p, n);
     }
     if (kl_type_ops(t.id)->is_key && !kl_type_ops(t.id)->to_json) { /* its text in quotes */
