@@ -12,6 +12,7 @@
 #include "storage/scan/walk_rows.h"
 #include "storage/shard/watch.h"
 #include "sql/bind/table_expressions.h"
+#include "types/jsonb.h"
 
 #include <stdio.h>
 
@@ -238,7 +239,9 @@ static enum kl_rc check_new_column(struct row_check *p, struct kl_alter *a, stru
     if (c.def.kind == KL_DEFAULT_EXPR) {
         KL_TRY(kl_sql_bind_default(&c, ev.arena, &e, err));
     }
-    return kl_sql_eval_default(&c, e, &ev, &a->missing, err);
+    KL_TRY(kl_sql_eval_default(&c, e, &ev, &a->missing, err));
+    bool is_jsonb = a->add.declared.name == KL_DECLARED_JSONB && !a->missing.null;
+    return is_jsonb ? kl_jsonb_normalize(kl_val_slice(&a->missing), ev.steps, ev.arena, &a->missing, err) : KL_OK;
 }
 
 static bool same_type(struct kl_type a, struct kl_type b) {

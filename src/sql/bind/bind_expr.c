@@ -415,6 +415,7 @@ static enum kl_rc bind_distinct_rows(
     for (size_t i = 0; i < left->n_args; i++) {
         KL_TRY(kl_sql__bind_expr(b, left->args[i], &pair[0], err));
         KL_TRY(kl_sql__bind_expr(b, right->args[i], &pair[1], err));
+        KL_TRY(kl_expr_jsonb_keys(&b->eb, &pair[0], &pair[1], 1, err));
         KL_TRY(kl_expr_distinct(&b->eb, negate, pair[0], pair[1], at, &fields[i], err));
     }
     return kl_sql__combine_conditions(&b->eb, negate ? KL_EXPR_AND : KL_EXPR_OR, fields, left->n_args, ret, err);
@@ -763,6 +764,10 @@ static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, str
     if (b->narrow && to.id == KL_T_TIMESTAMP && arg->type.id == KL_T_TEXT && !c->type_name->pct_type) {
         return kl_expr_call(&b->eb, KL_S(":read_local"), &arg, 1, at, ret, err);
     }
+    if (kl_pg_type_id(to) == KL_PG_JSONB && to.id == KL_T_JSON && !c->type_name->pct_type) {
+        KL_TRY(kl_expr_cast(&b->eb, arg, to, at, &arg, err));
+        return kl_expr_call(&b->eb, KL_S("_jsonb"), &arg, 1, at, ret, err);
+    }
     return c->type_name->pct_type ? kl_expr_try_cast(&b->eb, arg, to, at, ret, err)
                                   : kl_expr_cast(&b->eb, arg, to, at, ret, err);
 }
@@ -777,9 +782,14 @@ static enum kl_rc bind_case(struct kl_binder *b, const PgQuery__CaseExpr *c, str
     if (c->arg) {
         KL_TRY(kl_sql__bind_expr(b, c->arg, &operand, err));
     }
+    bool is_jsonb = operand && kl_compares_as_jsonb(operand->type, KL_TYPE(NULL));
+    KL_TRY(is_jsonb ? kl_expr_call(&b->eb, KL_S(KL_FUNC_JSONB_KEY), &operand, 1, 0, &operand, err) : KL_OK);
     for (size_t i = 0; i < c->n_args; i++) {
         const PgQuery__CaseWhen *w = c->args[i]->case_when;
         KL_TRY(kl_sql__bind_expr(b, w->expr, &whens[i].cond, err));
+        if (is_jsonb) {
+            KL_TRY(kl_expr_call(&b->eb, KL_S(KL_FUNC_JSONB_KEY), &whens[i].cond, 1, 0, &whens[i].cond, err));
+        }
         KL_TRY(kl_sql__bind_expr(b, w->result, &whens[i].result, err));
     }
     if (c->defresult) {

@@ -58,17 +58,18 @@ static enum kl_rc bind_left(struct kl_select_scope *s, const PgQuery__Node *n, s
 
 /* Makes an equality between a jsonb value and the rows of the query compare their keys. */
 static enum kl_rc use_jsonb_keys(struct kl_planner *p, struct link *l) {
-    if (l->n_left != 1 || !(kl_slice_eq_str(l->op, "=") || kl_slice_eq_str(l->op, "<>")) ||
-        !kl_compares_as_jsonb(l->left[0]->type, l->query->select.output[0]->type)) {
-        return KL_OK;
+    struct kl_select *sel = &l->query->select;
+    for (size_t i = 0; i < l->n_left && (kl_slice_eq_str(l->op, "=") || kl_slice_eq_str(l->op, "<>")); i++) {
+        if (kl_compares_as_jsonb(l->left[i]->type, sel->output[i]->type)) {
+            struct kl_expr **output = KL_ARENA_ARRAY(p->eb->arena, struct kl_expr *, l->n_left);
+            if (output == NULL) {
+                return kl_sql__no_memory(p->err);
+            }
+            sel->output = memcpy(output, sel->output, l->n_left * sizeof(*output)); /* DISTINCT may share the array */
+            KL_TRY(kl_expr_jsonb_keys(p->eb, &l->left[i], &output[i], 1, p->err));
+        }
     }
-    struct kl_expr **output = KL_ARENA_NEW(p->eb->arena, struct kl_expr *);
-    if (output == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
-    *output = (struct kl_expr *)l->query->select.output[0];
-    l->query->select.output = (const struct kl_expr **)output;
-    return kl_expr_jsonb_keys(p->eb, l->left, output, 1, p->err);
+    return KL_OK;
 }
 
 /* Binds the left operands and the query of an ANY, ALL, EXISTS or scalar subquery into *l. */

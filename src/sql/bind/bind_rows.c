@@ -1,6 +1,7 @@
 /* Binds row comparisons such as (a, b) < (c, d) and (a, b) IN ((1, 2), (3, 4)), field by field. Nested rows are left to
  * DuckDB, because they are compared as a whole, with NULLs treated as ordinary values. */
 #include "sql/bind/binder.h"
+#include "sql/func/jsonb_key.h"
 
 bool kl_sql__is_row(const PgQuery__Node *n) { return n && n->node_case == PG_QUERY__NODE__NODE_ROW_EXPR; }
 
@@ -26,6 +27,9 @@ enum kl_rc kl_sql__bind_rows(struct kl_binder *b, kl_sql__bind_fn *bind, const P
     }
     KL_TRY(fields_of(b, bind, l, fields, err));
     KL_TRY(fields_of(b, bind, r, fields + n, err));
+    for (size_t i = 0; i < n && (kl_slice_eq_str(op, "=") || kl_slice_eq_str(op, "<>")); i++) {
+        KL_TRY(kl_expr_jsonb_keys(&b->eb, &fields[i], &fields[n + i], 1, err));
+    }
     return kl_expr_rows(&b->eb, op, fields, fields + n, n, at, ret, err);
 }
 

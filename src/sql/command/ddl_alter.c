@@ -4,6 +4,7 @@
  * The catalog repeats the name checks against the latest schema when it applies the change. IF EXISTS and IF NOT EXISTS
  * are stored in the plan, because only execution can determine whether there is anything to do. */
 #include "sql/command/parse_time.h"
+#include "types/jsonb.h"
 
 enum kl_rc kl_sql__reject_system_column(struct kl_parser *p, struct kl_slice name, const char *verb, int at) {
     if (kl_column_is_reserved(name)) {
@@ -44,6 +45,9 @@ static enum kl_rc missing_value(
             KL_FMT(c->name));
     }
     KL_TRY(kl_sql_eval_default(&as_column, e, &ev, &v, p->err));
+    if (c->declared.name == KL_DECLARED_JSONB && !v.null) {
+        return kl_jsonb_normalize(kl_val_slice(&v), &steps, p->arena, ret, p->err);
+    }
     return kl_val_dup(p->arena, &v, ret) ? KL_OK : kl_sql__no_memory(p->err);
 }
 

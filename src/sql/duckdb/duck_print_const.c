@@ -349,6 +349,10 @@ enum kl_rc kl_dp__cast(struct kl_dp *p, PgQuery__TypeCast *c) {
     if (c->type_name->pct_type) {
         return try_cast(p, c, t, array);
     }
+    if (!array && t.id == KL_T_JSON && kl_pg_type_id(t) == KL_PG_JSONB) {
+        PgQuery__Node *json = kl_pg__cast_node(p->arena, c->arg, "json");
+        return json ? kl_dp__native(p, "_jsonb", &json, 1, c->location) : kl_dp__nomem(p);
+    }
     if (p->narrow && !array && t.id == KL_T_DECIMAL && c->type_name->n_typmods == 0) {
         t = kl_sql__numeric_for(kl_dp__infer(p, c->arg), t);
     }

@@ -2,6 +2,7 @@
 #include "sql/bind/binder.h"
 #include "sql/duckdb/duck_print_internal.h"
 #include "sql/expr/node.h"
+#include "sql/func/jsonb_key.h"
 
 #include <stdio.h>
 
@@ -87,18 +88,23 @@ static enum kl_rc as_decimal(struct kl_dp *p, PgQuery__Node *n, struct kl_type t
     return t.id == KL_T_DECIMAL ? kl_dp__as(p, n, t) : kl_dp__expr(p, n);
 }
 
+/* Prints CASE with results of type t. A jsonb operand is compared separately in each WHEN. */
 static enum kl_rc case_plain(struct kl_dp *p, PgQuery__CaseExpr *c, struct kl_type t) {
     struct kl_type arg_type = kl_dp__infer(p, c->arg);
     KL_TRY(kl_type_check_comparable(arg_type, p->err));
+    bool is_jsonb = kl_compares_as_jsonb(arg_type, KL_TYPE(NULL));
     kl_dp__puts(p, "CASE");
-    if (c->arg) {
+    if (c->arg && !is_jsonb) {
         kl_dp__puts(p, " ");
         KL_TRY(kl_dp__repeated(p, c->arg, c->n_args));
     }
     for (size_t i = 0; i < c->n_args; i++) {
         PgQuery__CaseWhen *w = c->args[i]->case_when;
         bool widens = kl_dp__needs_double(p, w->expr, arg_type);
-        KL_TRY(kl_dp__print(p, widens ? " WHEN CAST(%e AS DOUBLE) THEN " : " WHEN %e THEN ", w->expr));
+        kl_dp__puts(p, " WHEN ");
+        KL_TRY(is_jsonb ? kl_dp__binary(p, c->arg, "=", w->expr)
+                        : kl_dp__print(p, widens ? "CAST(%e AS DOUBLE)" : "%e", w->expr));
+        kl_dp__puts(p, " THEN ");
         KL_TRY(as_decimal(p, w->result, t));
     }
     if (c->defresult) {

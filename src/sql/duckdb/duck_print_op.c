@@ -80,10 +80,14 @@ static enum kl_rc right_operand(struct kl_dp *p, PgQuery__Node *n, PgQuery__Node
 }
 
 enum kl_rc kl_dp__binary(struct kl_dp *p, PgQuery__Node *l, const char *op, PgQuery__Node *r) {
+    struct kl_type left = kl_dp__infer(p, l);
+    bool is_equality = strcmp(op, "=") == 0 || strcmp(op, "<>") == 0 || strstr(op, "DISTINCT") != NULL;
+    bool uses_keys =
+        is_equality && (left.id == KL_T_JSON || kl_dp__is_open(p, l)) && kl_compares_as_jsonb(left, kl_dp__infer(p, r));
     kl_dp__puts(p, "(");
-    KL_TRY(kl_dp__side(p, l, r));
+    KL_TRY(uses_keys ? kl_dp__native(p, KL_FUNC_JSONB_KEY, &l, 1, -1) : kl_dp__side(p, l, r));
     kl_buf_printf(p->out, " %s ", op);
-    KL_TRY(right_operand(p, r, l, kl_dp__infer(p, l)));
+    KL_TRY(uses_keys ? kl_dp__native(p, KL_FUNC_JSONB_KEY, &r, 1, -1) : right_operand(p, r, l, left));
     kl_dp__puts(p, ")");
     return KL_OK;
 }
@@ -518,28 +522,6 @@ static enum kl_rc op(struct kl_dp *p, PgQuery__AExpr *e) {
 
 /* ---- the other forms of A_Expr ---- */
 
-/* Replaces *left and the array of n > 0 values by their keys if they are compared as jsonb. */
-static enum kl_rc use_jsonb_keys(struct kl_dp *p, PgQuery__Node **left, PgQuery__Node ***right, size_t n) {
-    if (!kl_compares_as_jsonb(kl_dp__infer(p, *left), kl_dp__infer(p, **right))) {
-        return KL_OK;
-    }
-    PgQuery__Node **all = KL_ARENA_ARRAY(p->arena, PgQuery__Node *, n + 1);
-    if (!all) {
-        return kl_dp__nomem(p);
-    }
-    for (size_t i = 0; i <= n; i++) {
-        all[i] = i < n ? (*right)[i] : *left;
-        all[i] = kl_pg__call_node(p->arena, KL_FUNC_JSONB_KEY, all[i], all[i], kl_pg__location(all[i]));
-        if (!all[i]) {
-            return kl_dp__nomem(p);
-        }
-        all[i]->func_call->n_args = 1;
-    }
-    *left = all[n];
-    *right = all;
-    return KL_OK;
-}
-
 static bool is_negated(const PgQuery__AExpr *e) {
     const char *name = kl_dp__operator_name(e->name, e->n_name);
     return name && (name[0] == '!' || strcmp(name, "<>") == 0);
@@ -593,15 +575,12 @@ static enum kl_rc similar(struct kl_dp *p, PgQuery__AExpr *e) {
 
 /* Prints the left operand of e as IN or NOT IN the n values. */
 static enum kl_rc in_values(struct kl_dp *p, PgQuery__AExpr *e, PgQuery__Node **values, size_t n, bool negate) {
-    PgQuery__AExpr normalized = *e;
-    KL_TRY(use_jsonb_keys(p, &normalized.lexpr, &values, n));
-    e = &normalized;
     PgQuery__Node *x = e->lexpr;
-    if (kl_dp__is_row_pair(x, values[0]) || kl_dp__is_uid(x)) {
+    struct kl_type t = kl_dp__infer(p, x);
+    if (kl_dp__is_row_pair(x, values[0]) || kl_dp__is_uid(x) || kl_compares_as_jsonb(t, kl_dp__infer(p, values[0]))) {
         return kl_dp__each(p, x, negate ? "<>" : "=", values, n, negate);
     }
     kl_dp__puts(p, "(");
-    struct kl_type t = kl_dp__infer(p, x);
     bool rounds = t.id == KL_T_FLOAT && kl_sql__is_in_constants(e);
     KL_TRY(kl_dp__repeated(p, x, n));
     kl_dp__puts(p, negate ? " NOT IN (" : " IN (");
@@ -791,13 +770,6 @@ static enum kl_rc nullif(struct kl_dp *p, PgQuery__AExpr *e) {
 }
 
 enum kl_rc kl_dp__a_expr(struct kl_dp *p, PgQuery__AExpr *e) {
-    PgQuery__AExpr normalized = *e;
-    if (e->kind == PG_QUERY__A__EXPR__KIND__AEXPR_DISTINCT || e->kind == PG_QUERY__A__EXPR__KIND__AEXPR_NOT_DISTINCT) {
-        PgQuery__Node **right = &e->rexpr;
-        KL_TRY(use_jsonb_keys(p, &normalized.lexpr, &right, 1));
-        normalized.rexpr = right[0];
-        e = &normalized;
-    }
     KL_TRY(kl_dp__check_comparable(p, (PgQuery__Node *[]){e->lexpr, e->rexpr}, 2));
     switch (e->kind) {
     case PG_QUERY__A__EXPR__KIND__AEXPR_OP:

@@ -480,6 +480,11 @@ enum kl_rc kl_func__json_compare(KL_FUNC_ARGS) {
     return m.rc;
 }
 
+enum kl_rc kl_func__jsonb(KL_FUNC_ARGS) {
+    KL_TRY(kl_func__check_json(&args[0], err));
+    return kl_jsonb_normalize(kl_val_slice(&args[0]), ev->steps, ev->arena, ret, err);
+}
+
 enum kl_rc kl_func__jsonb_key(KL_FUNC_ARGS) {
     KL_TRY(kl_func__check_json(&args[0], err));
     return kl_jsonb_key(kl_val_slice(&args[0]), ev->steps, ev->arena, ret, err);

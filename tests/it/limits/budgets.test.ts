@@ -246,7 +246,7 @@ describe('execution', () => {
   });
 
   test('casts are charged for short values too', async () => {
-    const casts = list(1500, () => 'b::JSONB IS NULL', ' OR ');
+    const casts = list(1500, () => 'b::JSON IS NULL', ' OR ');
     const insert = "INSERT INTO big.events VALUES (-3, '[' || repeat('1,', 450) || '1]')";
     await user.fail(`${insert} RETURNING ${casts}`, undefined, /write to a STREAM table is too expensive/);
   });

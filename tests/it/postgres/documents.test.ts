@@ -11,6 +11,7 @@ const numbers = '0 -0.0 0e5 0e-3 100 1E+2 100.00 0.001e5 -1.50e-3 -0.0015 70e-1 
 const schema = [
   'CREATE TABLE numbers (id int PRIMARY KEY, value jsonb)',
   `INSERT INTO numbers VALUES ${numbers.map((number, id) => `(${id}, '${number}')`)}`,
+  `ALTER TABLE numbers ADD extra jsonb DEFAULT '{"b":1,"a":2}'`,
   'CREATE TABLE pages (id int PRIMARY KEY, words tsvector, score float DEFAULT 1766754321.125)',
   `INSERT INTO pages (id, words) VALUES (1, 'rat:3,9B cat:1A,2,7 fat:4C,8 cat:2B'), (2, 'cat rat'), (3, ''), (4, NULL),
     (5, $$'it''s':2 'a b' c\\\\d:1a cats:5 cat:6$$),
@@ -57,7 +58,9 @@ const statements = [
   "SELECT body, to_tsvector('english', body) FROM docs ORDER BY id",
   "SELECT id FROM docs WHERE to_tsvector('english', body) @@ to_tsquery('english', 'title')",
   'SELECT count(DISTINCT body) FROM docs',
-  'SELECT value FROM numbers ORDER BY id',
+  'SELECT value, extra FROM numbers ORDER BY id',
+  `SELECT id FROM docs JOIN (VALUES ('{"a b":{},"k":[0,"x"]}'::jsonb)) v(body) USING (body)`,
+  "SELECT extra FROM numbers EXCEPT SELECT json_build_object('b', 1, 'a', 2)::jsonb",
   'SELECT a.id, b.id FROM numbers a, numbers b WHERE a.value IS NOT DISTINCT FROM b.value ORDER BY 1, 2',
   "SELECT nullif(value, '100'), nullif('0', value), nullif(value, NULL) FROM numbers ORDER BY id",
   ...[
@@ -67,6 +70,9 @@ const statements = [
     "body <> ALL('{7.0,NULL}'::jsonb[])",
     "body = ANY(ARRAY['7.0']::jsonb[])",
     'body IN (SELECT value FROM numbers)',
+    "CASE body WHEN '8' THEN false WHEN '7.0' THEN true END",
+    "(id, body) IN ((5, '7.0'), (1, '8'))",
+    '(id + 5, body) IN (SELECT id, value FROM numbers)',
     'body NOT IN (SELECT DISTINCT value FROM numbers)',
     `body IN (SELECT '7.0'::jsonb UNION SELECT '{"a b":{},"k":[0.0,"x"]}')`,
     "'7.00' IN (SELECT d.body FROM docs d WHERE d.id = docs.id)",
@@ -91,6 +97,7 @@ const statements = [
   }),
 ];
 const failures = [
+  `ALTER TABLE docs ADD bad jsonb DEFAULT '"\\u0000"'`,
   `INSERT INTO docs VALUES (9, '{"a": "\\u0000"}')`,
   `UPDATE docs SET body = '{"\\u0000": 1}'`,
   "SELECT jsonb_path_match(body, '$.k') FROM docs",
@@ -174,6 +181,24 @@ describe('documents', { skip: Postgres.missing() }, () => {
             assert.ok(replies.includes('D 10'), `${oid}: ${sql}: ${replies}`);
           }
         }
+      });
+
+      test('a value with a NUL escape can be compared', async () => {
+        await ours.rows(`CREATE TABLE old (j json); INSERT INTO old VALUES ('"\\u0000"')`);
+        await ours.rows('ALTER TABLE old ALTER j TYPE jsonb');
+        const sql = "SELECT j IN ('1', '2'), j IS DISTINCT FROM '1', j IN (SELECT j FROM old) FROM old";
+        assert.deepEqual(await ours.rows(sql), [['f', 't', 't']]);
+      });
+
+      test('an index with a cast to jsonb can be a conflict target', async () => {
+        const key = "(coalesce(j, '{}'::jsonb) ->> 'k')";
+        await ours.rows(`CREATE TABLE tags (j jsonb); CREATE UNIQUE INDEX ON tags (${key})`);
+        await ours.rows(`INSERT INTO tags VALUES ('{"k":1}'), ('{"k":1}') ON CONFLICT (${key}) DO NOTHING`);
+        assert.deepEqual(await ours.rows('SELECT j FROM tags'), [['{"k": 1}']]);
+      });
+
+      test('a vector is an array in JSON', async () => {
+        assert.deepEqual(await ours.rows("SELECT to_json(v) FROM (VALUES ('[1,2]'::vector)) t(v)"), [['[1,2]']]);
       });
 
       test('the size of a path is limited', async () => {
