@@ -13,6 +13,7 @@ void kl__undo_deinit(struct kl__undo *u) {
         kl_policy_state_deinit(&t->policy_state);
         kl_plan_unref(t->rules.plan);
         kl_map_deinit(&t->rows);
+        kl_map_deinit(&t->deleted);
     }
     kl_buf_deinit(&u->json);
     kl_arena_deinit(&u->arena);

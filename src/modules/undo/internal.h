@@ -21,7 +21,8 @@ struct kl__undo_table {
     struct kl_val *a, *b; /* two scratch arrays, each for the values of one row */
     /* UNDO only: maps a row's primary key (its origin_seq if the table has no key) to its struct kl__undo_row. */
     struct kl_map rows;
-    int64_t first_seq; /* UNDO only: _seq of the first row that the oldest change wrote to this table */
+    struct kl_map deleted; /* UNDO only: the rows that the changes deleted, by origin_seq */
+    int64_t first_seq;     /* UNDO only: _seq of the first row that the oldest change wrote to this table */
 };
 
 struct kl__undo_version {
@@ -42,6 +43,12 @@ struct kl__undo_row {
     struct kl__undo_version current;
     bool is_written;     /* the undo reverts this row by replacing version `current` with version `before` */
     const char *skipped; /* the reason why the row is left unchanged; NULL if it is not skipped */
+    /* Rows that are connected by updates of primary keys form a group, which is reverted or skipped as a whole. This is
+     * the row's parent in the group's tree, the row itself for the root, or NULL if the row is in no group. */
+    struct kl__undo_row *group;
+    bool blocks_group;             /* the row's group must be skipped */
+    struct kl__undo_row *moved_to; /* the row with the key that an update gave to this row, or NULL */
+    int64_t tombstone_seq;         /* _seq of the tombstone with which the undo has removed the row, or 0 */
 };
 
 /* The state of one UNDO or SHOW CHANGE statement. */
@@ -98,6 +105,8 @@ static inline struct kl_val kl__undo_cell(uint8_t type, struct kl_slice s) {
 /* Marks the row as skipped if `rc` is a row error, with the message in u->err as the reason, and returns KL_OK. Returns
  * any other code unchanged. */
 enum kl_rc kl__undo_skip(struct kl__undo *u, struct kl__undo_row *r, enum kl_rc rc);
+/* Returns the root of the row's group. A row that is in no group becomes the root of a new one. */
+struct kl__undo_row *kl__undo_group(struct kl__undo_row *r);
 /* Writes the rows that have is_written set. Rows that violate a constraint are marked as skipped instead. */
 enum kl_rc kl__undo_write_rows(struct kl__undo *u);
 

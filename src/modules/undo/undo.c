@@ -115,6 +115,28 @@ static enum kl_rc find_row(
     return kl__undo_json(u, t->table, t->a, true, &u->arena, &r->key);
 }
 
+/* Connects the two halves of an update of a primary key: a DELETE, and a later INSERT with the same origin_seq. */
+static enum kl_rc link_moved(struct kl__undo *u, struct kl__undo_row *r, const struct kl__change_row *row) {
+    struct kl_map *deleted = &r->undo_table->deleted;
+    bool is_delete = row->op == KL_CHANGE_DELETE;
+    struct kl_row_head head;
+    KL_TRY(kl_row_head(is_delete ? row->before : row->after, is_delete ? row->before_seq : row->seq, &head));
+    struct kl_slice origin = kl_slice(&head.origin_seq, sizeof(head.origin_seq));
+    struct kl__undo_row *from = kl_map_get(deleted, origin);
+    if (is_delete && from == NULL) {
+        origin = kl_arena_dup(&u->arena, origin);
+        if (origin.ptr == NULL) {
+            return kl__undo_out_of_memory(u);
+        }
+        kl_map_put(deleted, origin, r);
+    } else if (!is_delete && from != NULL) {
+        struct kl__undo_row *root = kl__undo_group(from);
+        kl__undo_group(r)->group = root;
+        from->moved_to = r;
+    }
+    return KL_OK;
+}
+
 /* Adds one row of the current change to that row's series of consecutive changes, or starts a new series if an edit
  * that is not being undone came in between. */
 static enum kl_rc gather_row(void *ctx, const struct kl__change_row *row, struct kl_err *err) {
@@ -137,6 +159,7 @@ static enum kl_rc gather_row(void *ctx, const struct kl__change_row *row, struct
     }
     if (!continues) {
         r->has_gap = r->steps != NULL;
+        r->blocks_group |= r->group != NULL; /* the update of the key precedes the gap */
         r->steps = NULL;
         KL_TRY(copy_version(u, before, &r->before));
     }
@@ -147,6 +170,9 @@ static enum kl_rc gather_row(void *ctx, const struct kl__change_row *row, struct
     KL_TRY(copy_version(u, after, &r->after));
     *step = (struct kl__undo_step){r->steps, u->change};
     r->steps = step;
+    if (t->table->n_pk > 0 && row->op != KL_CHANGE_UPDATE) {
+        KL_TRY(link_moved(u, r, row));
+    }
     kl_arena_rewind(u->scratch, mark);
     return KL_OK;
 }

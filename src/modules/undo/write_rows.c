@@ -22,6 +22,30 @@ enum kl_rc kl__undo_skip(struct kl__undo *u, struct kl__undo_row *r, enum kl_rc 
     return r->skipped != NULL ? KL_OK : kl__undo_out_of_memory(u);
 }
 
+struct kl__undo_row *kl__undo_group(struct kl__undo_row *r) {
+    r->group = r->group != NULL ? r->group : r;
+    while (r->group != r) {
+        r->group = r->group->group;
+        r = r->group;
+    }
+    return r;
+}
+
+/* Skips every group that has a skipped row, because reverting half of a key update would lose or duplicate the row. */
+static void skip_groups(struct kl__undo *u) {
+    for (struct kl__undo_row *r = u->rows; r != NULL; r = r->next) {
+        if (r->group != NULL && (r->skipped != NULL || r->blocks_group)) {
+            kl__undo_group(r)->blocks_group = true;
+        }
+    }
+    for (struct kl__undo_row *r = u->rows; r != NULL; r = r->next) {
+        if (r->group != NULL && r->is_written && kl__undo_group(r)->blocks_group) {
+            r->is_written = false;
+            r->skipped = "the update of the row's primary key cannot be reverted";
+        }
+    }
+}
+
 /* ---- one row ---- */
 
 static enum kl_rc clear_current(struct kl__undo *u, struct kl__undo_row *r) {
@@ -30,7 +54,9 @@ static enum kl_rc clear_current(struct kl__undo *u, struct kl__undo_row *r) {
         return KL_OK;
     }
     if (r->before.bytes.len == 0) {
-        return kl__dml_delete(&t->dml, r->current.bytes, r->current.seq, t->a);
+        KL_TRY(kl__dml_delete(&t->dml, r->current.bytes, r->current.seq, t->a));
+        r->tombstone_seq = u->writer->changes[u->writer->n_changes - 1].seq;
+        return KL_OK;
     }
     KL_TRY(kl__undo_open(u, t, r->current, t->a));
     return kl__index_row_removed(&t->dml, t->a, r->current.seq);
@@ -74,6 +100,10 @@ static enum kl_rc put_earlier(struct kl__undo *u, struct kl__undo_row *r) {
     KL_TRY(kl__dml_put_row(d, &key, vals, head.origin_seq, r->current.seq));
     int64_t seq = vals[d->table->n_cols].i;
     KL_TRY(kl__index_row_added(d, vals, seq));
+    if (!replaces && r->moved_to != NULL) { /* the undo is itself an update of the key */
+        KL_TRY(kl__journal_begin(d->writer, u->call->ctx->session, u->err));
+        KL_TRY(kl__journal_mark_moved(d->writer, seq, r->moved_to->tombstone_seq, u->err));
+    }
     return kl__dml_record_change(d, replaces ? KL_CHANGE_UPDATE : KL_CHANGE_INSERT, seq, r->current.seq,
         kl_buf_view(&d->writer->row), r->current.bytes);
 }
@@ -243,9 +273,11 @@ static enum kl_rc run_round(struct kl__undo *u, size_t n) {
 }
 
 enum kl_rc kl__undo_write_rows(struct kl__undo *u) {
+    skip_groups(u);
     for (size_t n = count_written(u); n > 0;) {
         struct kl__savepoint start = kl__workspace_save(u->ws);
         enum kl_rc rc = run_round(u, n);
+        skip_groups(u);
         size_t left = count_written(u);
         if (rc != KL_OK || left == n) {
             kl__workspace_forget(u->ws, &start);

@@ -59,7 +59,7 @@ struct kl__history_entry {
 void kl__entry_encode(
     struct kl_slice before, int64_t before_seq, struct kl_slice after, int64_t after_seq, struct kl_buf *out);
 /* Appends the new row's origin_seq (the _seq of the row's first version) to the history entry of an INSERT. UNDO uses
- * it to identify a row in a table without a primary key. */
+ * it to identify a row in a table without a primary key. After an update of the key, pass the old row instead. */
 void kl__entry_add_origin(struct kl_slice inserted, int64_t seq, struct kl_buf *entry);
 /* Appends an entry that is marked as erased. It keeps only the old row, which may be empty. */
 void kl__entry_encode_erased(struct kl_slice before, int64_t before_seq, struct kl_buf *out);

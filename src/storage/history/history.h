@@ -13,7 +13,7 @@
  *   entry    scope | KL_HISTORY_ID u32 | table u32 | _seq i64       of the version or tombstone that the commit wrote
  *            -> u8 flags (1 old row, 2 new row, 4 erased, 8 origin) | [v old _seq | s old row]
  *               | [v new schema version | v common prefix length | v common suffix length | differing body bytes]
- *               | [origin_seq i64 be, for a row that was inserted into a table without a primary key]
+ *               | [origin_seq i64 be, for an insert into a table without a primary key, or of a row whose key changed]
  *   hold     retains a file that an old row references; see files.h
  *   start    shard 0, shared | KL_HISTORY_ID u32 | table i64        -> i64 le time from which the history is complete
  *   rewrite  start key | 'r'                                     -> i64 le time at which all rows were rewritten
@@ -66,7 +66,7 @@ struct kl__change_record {
 };
 /* One row of a change. `before` and `after` can be read with kl_table_open_row. If a later commit replaced the version
  * `seq` and recorded history, its entry has that number as `before_seq`. origin_seq links the versions of a row only in
- * a table without a primary key. */
+ * a table without a primary key, and from the DELETE to the INSERT of a row whose key was updated. */
 struct kl__change_row {
     struct kl_table *table; /* the row's table, borrowed from the reader's catalog */
     enum kl_change_op op;
@@ -143,6 +143,8 @@ enum kl_rc kl__journal_mark_rewrite(
  * update of that version, which AS OF then finds. Call in _seq order, when no savepoint is open. */
 enum kl_rc kl__journal_mark_restored(
     struct kl__writer *w, const struct kl_session *s, int64_t seq, int64_t former_seq, struct kl_err *err);
+/* Records that the inserted row `seq` is the row of the tombstone `former_seq` with a new key. Requires w->journal. */
+enum kl_rc kl__journal_mark_moved(struct kl__writer *w, int64_t seq, int64_t former_seq, struct kl_err *err);
 /* Adds the commit's history entries to the batches of `w`. Call after the last statement, if w->journal is set. Returns
  * KL_E_TOO_LARGE if an agent's commit exceeds its limits or memory runs out. */
 enum kl_rc kl__journal_put_entries(struct kl__writer *w, struct kl_err *err);

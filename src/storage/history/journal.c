@@ -24,8 +24,8 @@ struct rewritten_table {
     struct rewritten_table *next;
     uint32_t id;
 };
-struct restored_row {
-    struct restored_row *next;
+struct row_link {
+    struct row_link *next;
     int64_t seq, former_seq;
 };
 struct kl__journal {
@@ -36,7 +36,7 @@ struct kl__journal {
     struct journal_scope *scopes; /* the scopes in which the commit has history entries */
     struct undone_change *undone;
     struct rewritten_table *rewritten;
-    struct restored_row *restored; /* in descending _seq order */
+    struct row_link *restored, *moved; /* in descending _seq order */
 };
 
 static enum kl_rc fail_out_of_memory(struct kl_err *err) {
@@ -140,12 +140,23 @@ enum kl_rc kl__journal_mark_restored(
     struct kl__writer *w, const struct kl_session *s, int64_t seq, int64_t former_seq, struct kl_err *err) {
     KL_ASSERT(w->kind == KL__PRIVATE);
     KL_TRY(kl__journal_begin(w, s, err));
-    struct restored_row *r = KL_ARENA_NEW(&w->drain, struct restored_row);
+    struct row_link *r = KL_ARENA_NEW(&w->drain, struct row_link);
     if (r == NULL) {
         return fail_out_of_memory(err);
     }
-    *r = (struct restored_row){w->journal->restored, seq, former_seq};
+    *r = (struct row_link){w->journal->restored, seq, former_seq};
     w->journal->restored = r;
+    return KL_OK;
+}
+
+enum kl_rc kl__journal_mark_moved(struct kl__writer *w, int64_t seq, int64_t former_seq, struct kl_err *err) {
+    KL_TRY(copy_journal(w, err));
+    struct row_link *r = KL_ARENA_NEW(&w->drain, struct row_link);
+    if (r == NULL) {
+        return fail_out_of_memory(err);
+    }
+    *r = (struct row_link){w->journal->moved, seq, former_seq};
+    w->journal->moved = r;
     return KL_OK;
 }
 
@@ -196,9 +207,9 @@ static struct kl__change_table *counts_of(struct kl__writer *w, const struct kl_
 }
 
 /* Writes the history entry for the net effect on one row, given its first and last change in the commit. Writes nothing
- * if the row was inserted and then deleted. */
+ * if the row was inserted and then deleted. `source` is the row's first change under any primary key. */
 static enum kl_rc put_entry(struct kl__writer *w, const struct kl_change *first, const struct kl_change *last,
-    struct kl_buf *value, struct kl_err *err) {
+    const struct kl_change *source, struct kl_buf *value, struct kl_err *err) {
     const struct kl_scope scope = {
         last->shard, last->table->type == KL_TABLE_SHARED ? KL_SCOPE_SHARED : KL_SCOPE_USER, last->user};
     bool existed_before = first->op != KL_CHANGE_INSERT, exists_after = last->op != KL_CHANGE_DELETE;
@@ -213,6 +224,8 @@ static enum kl_rc put_entry(struct kl__writer *w, const struct kl_change *first,
     bool has_origin = !existed_before && last->table->n_pk == 0;
     if (has_origin) {
         kl__entry_add_origin(first->new_row, first->seq, value);
+    } else if (!existed_before && source->old_row.len > 0) {
+        kl__entry_add_origin(source->old_row, source->prev_seq, value);
     }
     if (counts == NULL || value->failed) {
         return fail_out_of_memory(err);
@@ -254,9 +267,26 @@ static void link_versions(const struct kl_change **recorded, const struct kl_cha
     }
 }
 
+/* Sets sources[i], which must be NULL, to the first change of the row of recorded[i], across updates of its key. */
+static void link_moved(
+    const struct row_link *moved, const struct kl_change **recorded, const struct kl_change **sources, size_t n) {
+    for (; moved != NULL; moved = moved->next) {
+        const struct kl_change **to = bsearch(&moved->seq, recorded, n, sizeof(*recorded), compare_to_change);
+        const struct kl_change **from = bsearch(&moved->former_seq, recorded, n, sizeof(*recorded), compare_to_change);
+        if (to != NULL && from != NULL) {
+            sources[to - recorded] = *from;
+        }
+    }
+    for (size_t i = 0; i < n; i++) {
+        int64_t prev = sources[i] != NULL ? sources[i]->seq : recorded[i]->prev_seq;
+        const struct kl_change **before = bsearch(&prev, recorded, i, sizeof(*recorded), compare_to_change);
+        sources[i] = before != NULL ? sources[before - recorded] : recorded[i];
+    }
+}
+
 /* Replaces the first change of each restored row, which is an INSERT, with an UPDATE of its former version. */
 static enum kl_rc link_restored(struct kl__writer *w, const struct kl_change **firsts, size_t n, struct kl_err *err) {
-    const struct restored_row *r = w->journal->restored;
+    const struct row_link *r = w->journal->restored;
     for (size_t i = n; r != NULL && i-- > 0;) {
         struct kl_row_head head;
         struct kl_slice body;
@@ -323,17 +353,18 @@ static void put_marks(struct kl__writer *w) {
 enum kl_rc kl__journal_put_entries(struct kl__writer *w, struct kl_err *err) {
     struct kl__journal *j = w->journal;
     size_t max_changes = w->n_changes - j->first, n = 0;
-    const struct kl_change **recorded = KL_ARENA_ARRAY(&w->drain, const struct kl_change *, 2 * max_changes + 1);
+    const struct kl_change **recorded = KL_ARENA_ARRAY(&w->drain, const struct kl_change *, 3 * max_changes + 1);
     if (recorded == NULL) {
         return fail_out_of_memory(err);
     }
-    const struct kl_change **firsts = recorded + max_changes;
+    const struct kl_change **firsts = recorded + max_changes, **sources = firsts + max_changes;
     for (size_t i = j->first; i < w->n_changes; i++) {
         if (needs_history(j, w->changes[i].table)) {
             recorded[n++] = &w->changes[i];
         }
     }
     link_versions(recorded, firsts, n);
+    link_moved(j->moved, recorded, sources, n);
     KL_TRY(link_restored(w, firsts, n, err));
     KL_TRY(check_undoable(j, recorded, firsts, n, err));
     j->scopes = NULL;
@@ -342,7 +373,7 @@ enum kl_rc kl__journal_put_entries(struct kl__writer *w, struct kl_err *err) {
     struct kl_buf value = {0};
     enum kl_rc rc = KL_OK;
     for (size_t i = 0; rc == KL_OK && i < n; i++) {
-        rc = firsts[i] != NULL ? put_entry(w, firsts[i], recorded[i], &value, err) : KL_OK;
+        rc = firsts[i] != NULL ? put_entry(w, firsts[i], recorded[i], sources[i], &value, err) : KL_OK;
     }
     kl_buf_deinit(&value);
     KL_TRY(rc);

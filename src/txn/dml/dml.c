@@ -447,6 +447,10 @@ enum kl_rc kl__dml_replace(struct kl__dml *d, struct kl_slice old_bytes, const s
     struct kl_slice row = kl_buf_view(&d->writer->row);
     if (moves) {
         KL_TRY(kl__dml_record_change(d, KL_CHANGE_INSERT, vals[seq_slot].i, 0, row, KL_SLICE_NONE));
+        if (d->writer->journal != NULL) {
+            const struct kl_change *deletion = &d->writer->changes[d->writer->n_changes - 2];
+            KL_TRY(kl__journal_mark_moved(d->writer, vals[seq_slot].i, deletion->seq, d->err));
+        }
     } else {
         KL_TRY(kl__dml_record_change(d, KL_CHANGE_UPDATE, vals[seq_slot].i, old_seq, row, old_bytes));
     }

@@ -49,6 +49,46 @@ const undo = async (client: Client, target: string) =>
 const rows = async (client: Client, t: string, columns = 'id, v') =>
   (await client.rows(`SELECT ${columns} FROM ${t} ORDER BY ${columns}`)).map((r) => r.join(' ')).join(', ');
 
+describe('undoing an update of a primary key', () => {
+  for (const [later, expected] of [
+    ["INSERT INTO % VALUES (1, 'other')", '1 other, 5 b, 11 a'],
+    ["UPDATE % SET v = 'edited' WHERE id = 11", '5 b, 11 edited'],
+    ['DELETE FROM % WHERE id = 11', '5 b'],
+    ['ALTER TABLE % ADD CHECK (id > 1)', '5 b, 11 a'],
+  ]) {
+    test(`both keys are skipped after ${later}`, async () => {
+      for (const steps of [[10], [20, 0, -10]]) {
+        const t = await table();
+        await root.ok(`INSERT INTO ${t} VALUES (1, 'a'), (5, 'b')`);
+        const id = await change(root, ...steps.map((step) => `UPDATE ${t} SET id = id + ${step} WHERE TRUE`));
+        await root.ok(later.replace('%', t));
+        const outcomes = (await undo(root, id)).map((line) => line.split(':')[0]);
+        assert.deepEqual(outcomes.sort(), ['1 skipped', '11 skipped', '15 removed', '5 returned']);
+        assert.equal(await rows(root, t), expected);
+      }
+    });
+  }
+
+  test('the undo is itself reverted as a whole', async () => {
+    const t = await table();
+    await ann.ok(`INSERT INTO ${t} VALUES (1, 'a')`);
+    const undone = await change(ann, `UNDO ${await change(ann, `UPDATE ${t} SET id = 2 WHERE id = 1`)}`);
+    await ann.ok(`INSERT INTO ${t} VALUES (2, 'other')`);
+    await undo(ann, undone);
+    assert.equal(await rows(ann, t), '1 a, 2 other');
+  });
+
+  test("a user's edit between an agent's changes keeps the row", async () => {
+    const [t, agent] = [await table(), await Agent.create(ann, 'mover')];
+    await ann.ok(`INSERT INTO ${t} VALUES (1, 'a')`);
+    await write(agent, `UPDATE ${t} SET id = 2 WHERE id = 1`);
+    await ann.ok(`INSERT INTO ${t} VALUES (1, 'other')`);
+    await write(agent, `UPDATE ${t} SET v = 'x' WHERE id = 1`);
+    await undo(ann, "ALL BY TOKEN 'mover'");
+    assert.equal(await rows(ann, t), '1 x, 2 a');
+  });
+});
+
 describe('undoing one change', () => {
   test('a change can be shown, undone with notifications to subscribers, and redone', async () => {
     const t = await table('id BIGINT PRIMARY KEY, v TEXT, j JSON');
