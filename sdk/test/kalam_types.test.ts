@@ -161,6 +161,16 @@ test('--format drizzle matches the output of generateSchema()', async () => {
   }
 });
 
+test('generated columns are not writable', async (t) => {
+  await server.root().all(`CREATE NAMESPACE calc;
+    CREATE TABLE calc.t (n INT PRIMARY KEY, twin INT GENERATED ALWAYS AS (n) STORED)`);
+  t.after(() => server.root().ok('DROP NAMESPACE calc CASCADE'));
+  assert.deepEqual(types('--namespace', 'calc').match(/twin\??:/g), ['twin:']);
+  const column = /twin: integer\('twin'\)\.generatedAlwaysAs\(sql`n`\)/;
+  assert.match(types('--format', 'drizzle', '--namespace', 'calc'), column);
+  assert.match(await generateSchema(client, { namespaces: ['calc'] }), column);
+});
+
 test('--format json-schema describes every table', () => {
   const schema = JSON.parse(types('--format', 'json-schema')) as { $defs: Record<string, object> };
   assert.deepEqual(Object.keys(schema.$defs), [

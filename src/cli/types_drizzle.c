@@ -90,11 +90,11 @@ static void put_arguments(struct kl_type type, const char *bigint, struct kl_buf
 
 /* Appends a column default from SHOW TABLES as SQL. The SQL is only informative, because Drizzle sends DEFAULT to the
  * server. */
-static void print_default(const json_t *value, struct kl_buf *out) {
+static void print_default(const json_t *value, bool is_generated, struct kl_buf *out) {
     const json_t *literal = json_object_get(value, "Literal");
     const char *call = json_string_value(json_object_get(json_object_get(value, "FunctionCall"), "name"));
     if (call != NULL) {
-        bool name = true;
+        bool name = !is_generated;
         for (const char *at = call; *at; at++) {
             name = name && (isalnum((unsigned char)*at) || *at == '_');
         }
@@ -115,10 +115,11 @@ static void print_default(const json_t *value, struct kl_buf *out) {
     }
 }
 
-static void put_default(const json_t *value, struct kl_buf *out) {
+static void put_default(const json_t *column, struct kl_buf *out) {
     struct kl_buf sql = {0};
-    print_default(value, &sql);
-    kl_buf_puts(out, ".default(sql`");
+    bool is_generated = json_is_true(json_object_get(column, "is_generated"));
+    print_default(json_object_get(column, "default_value"), is_generated, &sql);
+    kl_buf_printf(out, ".%s(sql`", is_generated ? "generatedAlwaysAs" : "default");
     for (size_t i = 0; i < sql.len; i++) {
         char c = sql.data[i];
         if (c == '`' || c == '\\' || (c == '$' && i + 1 < sql.len && sql.data[i + 1] == '{')) {
@@ -152,7 +153,7 @@ static void put_column(const json_t *column, const char *bigint, struct modules 
     }
     if (kl_types__has_default(column)) {
         import_name(&m->drizzle, "sql");
-        put_default(json_object_get(column, "default_value"), out);
+        put_default(column, out);
     }
     kl_buf_puts(out, ",\n");
 }

@@ -161,6 +161,9 @@ static void put_new(const struct kl_types *t, const struct kl_types_table *table
     json_t *column;
     kl_buf_printf(out, "export interface %s {\n", table->new_type);
     json_array_foreach(table->columns, i, column) {
+        if (json_is_true(json_object_get(column, "is_generated"))) {
+            continue;
+        }
         bool nullable = json_is_true(json_object_get(column, "is_nullable"));
         kl_buf_puts(out, "  ");
         kl_types__key(out, text_of(column, "column_name"));

@@ -33,6 +33,7 @@ interface ColumnRow {
   data_type: unknown;
   is_nullable: boolean;
   is_primary_key: boolean;
+  is_generated?: boolean;
   default_value: 'None' | { Literal: string | number | boolean | null } | { FunctionCall: { name: string } };
   column_comment: string | null;
 }
@@ -43,21 +44,21 @@ const comment = (value: string | null, indent = '') =>
   value ? `${indent}/** ${value.replace(/\s+/g, ' ').replaceAll('*/', '* /')} */\n` : '';
 
 /**
- * Returns the `.default(…)` call for a column, or ''. The SQL in it is only documentation, because Drizzle sends
- * DEFAULT and the server computes the value.
+ * Returns the `.default(…)` or `.generatedAlwaysAs(…)` call for a column, or ''. The SQL in it is only documentation,
+ * because the server computes the value.
  */
-function defaultOf({ default_value: preset }: ColumnRow): string {
+function defaultOf({ default_value: preset, is_generated }: ColumnRow): string {
   if (preset === 'None') {
     return '';
   }
   let sql: string;
   if ('FunctionCall' in preset) {
-    sql = preset.FunctionCall.name.replace(/^\w+$/, '$&()');
+    sql = is_generated ? preset.FunctionCall.name : preset.FunctionCall.name.replace(/^\w+$/, '$&()');
   } else {
     const { Literal: literal } = preset;
     sql = typeof literal === 'string' ? `'${literal.replaceAll("'", "''")}'` : String(literal).toUpperCase();
   }
-  return `.default(sql\`${sql.replace(/[\\`]|\$\{/g, '\\$&')}\`)`;
+  return `.${is_generated ? 'generatedAlwaysAs' : 'default'}(sql\`${sql.replace(/[\\`]|\$\{/g, '\\$&')}\`)`;
 }
 
 /** Returns the name of the Drizzle column builder for a type, and the source of any arguments after the column name. */
@@ -99,7 +100,7 @@ function importsOf(code: string, names: Set<string>): string {
       '@kalamdb/orm',
       [...names].filter((name) => kalamExports.includes(name)),
     ) +
-    (code.includes('.default(sql`') ? from('drizzle-orm', ['sql']) : '') +
+    (code.includes('(sql`') ? from('drizzle-orm', ['sql']) : '') +
     from(
       'drizzle-orm/pg-core',
       [...names].filter((name) => !kalamExports.includes(name)),
