@@ -95,6 +95,16 @@ static enum kl_rc reject_if_generates(
     return KL_OK;
 }
 
+/* Fails if `c` is a generated column. `action` completes the error message. */
+static enum kl_rc reject_if_generated(const struct kl_column *c, const char *action, struct kl_err *err) {
+    if (c->def.kind != KL_DEFAULT_GENERATED) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_EXEC, "generated column \"%s\" cannot %s", c->name, action);
+    kl_err_hint(err, "Drop the column, and add it again.");
+    return KL_E_EXEC;
+}
+
 /* Returns KL_E_EXEC if the column is the owner column, or if an index, a CHECK constraint or a topic filter depends on
  * it. `action`, such as "be dropped", completes the error message. */
 static enum kl_rc reject_if_used(
@@ -341,6 +351,10 @@ static enum kl_rc cast_column(
         kl_err_hint(err, "Add another column, and populate it with UPDATE.");
         return KL_E_EXEC;
     }
+    if (!kl_type_is_integer(c->type.id) || !kl_type_is_integer(type.id)) {
+        /* The cast of a stored value, which may have been rounded, can differ from the expression's result. */
+        KL_TRY(reject_if_generated(c, "change its type", err));
+    }
     struct next_version affected = *n;
     if (!needs_rebuild) {
         affected.spec.n_indexes = affected.spec.n_checks = 0;
@@ -391,6 +405,7 @@ static enum kl_rc update_enum_columns(struct next_version *n, const struct kl_al
                 return kl_fail(
                     err, KL_E_EXEC, "column \"%s\" is a PRIMARY KEY and cannot have a label renamed", c->name);
             }
+            KL_TRY(reject_if_generated(c, "have a label renamed", err));
             KL_TRY(reject_if_used(n, c, "have a label renamed", err));
             KL_TRY(kl_catalog__reject_if_in_foreign_key(&n->spec, c, "have a label renamed", err));
         }

@@ -6,7 +6,13 @@
 static enum kl_rc check_tables(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_cat *after = kl_catalog_draft(d->catalog);
     for (struct kl_cat_diff diff = {0}; kl_cat_diff(kl__writer_current()->cat, after, &diff);) {
-        KL_TRY(kl__ddl_check_expressions(d, kl_slice_str(diff.new_table->ns), kl_slice_str(diff.new_table->name), err));
+        const struct kl_table *t = diff.new_table;
+        enum kl_rc rc = kl__ddl_check_expressions(d, kl_slice_str(t->ns), kl_slice_str(t->name), err);
+        if (rc != KL_OK) {
+            kl_err_prefix(err, "an expression of table %s depends on the type", t->qualified.ptr);
+            kl_err_hint(err, "Drop the index, constraint, default or generated column first, and then add it again.");
+            return rc;
+        }
     }
     return kl__ddl_check_policies(d->catalog, &d->stmt->session, err);
 }
