@@ -1,9 +1,9 @@
 /* CREATE INDEX and DROP INDEX. index_build.c builds a new index concurrently with other writes, and the statement waits
  * for the build.
  *
- * Inside a transaction, an index is built immediately if it is UNIQUE or if the transaction created the table, and its
- * entries become part of the transaction's changes. Other indexes are built after the commit, because no row can make
- * them fail. The entries of an added or dropped primary key are also part of the transaction's changes. */
+ * Inside a transaction, a B-tree is built immediately if it is UNIQUE, has an expression or predicate, or replaces an
+ * index, or if the transaction created the table. Its entries become part of the transaction's changes, as do those of
+ * an added or dropped primary key. Other indexes are built after the commit. */
 #include "query/ddl/ddl_internal.h"
 #include "storage/index/vector.h"
 #include "catalog/index.h"
@@ -71,7 +71,9 @@ static enum kl_rc add_row(void *ctx, struct kl_slice bytes, int64_t seq, struct 
     if (e->all[e->n - 1].key.ptr == NULL) {
         kl_fail(err, KL_E_TOO_LARGE, "table \"%s\" has too many rows to build an index inside a transaction",
             e->table->qualified.ptr);
-        kl_err_hint(err, "Create the index after COMMIT.");
+        kl_err_hint(err, e->ddl->stmt->bound.plan->kind == KL_PLAN_ALTER_TABLE && e->ix != NULL
+                             ? "Drop the indexes on the column first, and create them again afterward."
+                             : "Create the index after COMMIT.");
         return KL_E_TOO_LARGE;
     }
     return KL_OK;
@@ -155,8 +157,8 @@ enum kl_rc kl__ddl_build_in_transaction(struct kl__ddl *d, uint32_t table, uint3
     struct kl_table *t = kl_cat_table_by_id(kl_catalog_draft(d->catalog), table);
     const struct kl_index *ix = kl_table_index(t, index);
     bool created = kl__workspace_created_table(d->ws, table);
-    /* An expression can fail for an existing row, which must fail the transaction. */
-    bool may_fail = ix->unique || (t->type == KL_TABLE_SHARED && kl_index_has_expressions(ix));
+    /* A build that fails after the commit drops its index, and can no longer fail the transaction. */
+    bool may_fail = ix->unique || kl_index_is_computed(ix) || d->stmt->bound.plan->kind == KL_PLAN_ALTER_TABLE;
     if (ix->method != KL_INDEX_BTREE || (!created && !may_fail)) {
         return ix->method == KL_INDEX_HNSW ? kl__vector_available(err) : KL_OK;
     }

@@ -5,6 +5,7 @@
  * Stored values are cast to the column's newest type when they are read, but values that need USING have no such cast.
  * The new values are therefore stored in a temporary column while the original column is set to NULL and changes its
  * type. Keys, indexes and CHECK constraints on the column are dropped first, and created again afterwards. */
+#include "catalog/index.h"
 #include "query/ddl/ddl_internal.h"
 #include "storage/history/history.h"
 #include "txn/validate.h"
@@ -228,17 +229,52 @@ static enum kl_rc restore_dependents(struct rewrite *x, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Fails if an index on the column is being built, because replacing the index would abort that build. An index that
+ * this transaction has created is not in the committed catalog, and its build has not started. */
+static enum kl_rc reject_running_build(const struct rewrite *x, const struct kl_column *c, struct kl_err *err) {
+    struct kl_cat *cat = kl_catalog_acquire(x->ddl->run->engine->options.catalog);
+    const struct kl_table *committed = kl_cat_table_by_id(cat, x->table->id);
+    enum kl_rc rc = KL_OK;
+    for (size_t i = 0; rc == KL_OK && committed != NULL && i < x->table->n_indexes; i++) {
+        const struct kl_index *ix = &x->table->indexes[i];
+        if (ix->state == KL_INDEX_BUILDING && kl_index_uses_column(ix, c) &&
+            kl_table_index(committed, ix->id) != NULL) {
+            rc = kl_fail_state(err, KL_E_EXEC, KL_STATE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+                "column \"%s\" cannot change its type while index \"%s\" is being built", c->name, ix->name);
+            kl_err_hint(err, "Wait until system.indexes shows the index as ready, or drop it.");
+        }
+    }
+    kl_cat_release(cat);
+    return rc;
+}
+
+/* Fails if the table has an ENCRYPTED column, whose values could not be decrypted under another primary key. */
+static enum kl_rc reject_encrypted(const struct kl_table *t, struct kl_err *err) {
+    for (size_t i = 0; i < t->n_cols; i++) {
+        if (t->cols[i].type.id == KL_T_ENCRYPTED) {
+            kl_fail(err, KL_E_EXEC,
+                "cannot convert the primary key, because the values of column \"%s\" are encrypted for it",
+                t->cols[i].name);
+            kl_err_hint(err, "Create a new table, and let each client copy its rows.");
+            return KL_E_EXEC;
+        }
+    }
+    return KL_OK;
+}
+
 /* Runs ALTER COLUMN ... TYPE, where `using` may be empty. Fails if a foreign key references a key to be rebuilt. */
 static enum kl_rc change_type_and_keys(
     struct rewrite *x, const struct kl_alter *a, struct kl_slice using, struct kl_err *err) {
     if (current_table(x) != x->table) {
         return KL_E_STALE_PLAN; /* the indexes have changed */
     }
+    const struct kl_column *c = &x->table->cols[kl_table_col(x->table, a->column)];
+    KL_TRY(reject_running_build(x, c, err));
     KL_TRY(alter(x, (struct kl_alter){.op = KL_ALTER_DROP_DEPENDENTS, .column = a->column}));
     /* A cast between integers preserves the values, so the primary key and the foreign keys to it can stay. */
-    const struct kl_column *c = &x->table->cols[kl_table_col(x->table, a->column)];
     bool keeps_values = using.len == 0 && kl_type_is_integer(c->type.id) && kl_type_is_integer(a->type.id);
     if (c->pk_pos > 0 && !keeps_values) {
+        KL_TRY(reject_encrypted(x->table, err));
         KL_TRY(alter(x, (struct kl_alter){.op = KL_ALTER_DROP_KEY}));
     }
     if (using.len > 0) {

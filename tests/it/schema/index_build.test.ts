@@ -156,6 +156,29 @@ test('a unique index build that finds duplicates leaves no index behind', async 
   await checkIndex('b.dup', 'dup_u', 'u');
 });
 
+test('a column keeps its type, and an index is never lost, while builds cannot finish', async (t) => {
+  const stalled = await Server.start({ env: { KALAMDB_FAULT: 'index.fill:1+' } });
+  t.after(() => stalled.stop());
+  const admin = stalled.root();
+  await admin.all(`CREATE NAMESPACE b; CREATE USER TABLE b.t (id INT PRIMARY KEY, k TEXT, s TEXT, n INT);
+    INSERT INTO b.t VALUES (1, 'x', 'x', 1)`);
+  await admin.all('BEGIN; CREATE INDEX by_k ON b.t (k); COMMIT');
+  await admin.fail('ALTER TABLE b.t ALTER k TYPE BYTES', undefined, /while index "by_k" is being built/);
+
+  // The transaction's own index is not being built yet.
+  await admin.all('BEGIN; CREATE INDEX by_s ON b.t (s, n); ALTER TABLE b.t ALTER n TYPE BIGINT; COMMIT');
+  await admin.all('BEGIN; CREATE INDEX by_n ON b.t ((100 / n)); COMMIT');
+  await admin.fail('ALTER TABLE b.t ALTER s TYPE TEXT USING repeat(s, 2000)', undefined, /by_s/);
+  await admin.fail('ALTER TABLE b.t ALTER n TYPE INT USING n - 1', undefined, /by_n/);
+  for (const definition of ['(id) WHERE s::int > 0', '((s::int))']) {
+    await admin.fail(`BEGIN; CREATE INDEX by_cast ON b.t ${definition}; COMMIT`, undefined, /by_cast/);
+  }
+  const states = await admin.rows(
+    "SELECT index_name, state FROM system.indexes WHERE index_name LIKE 'by%' ORDER BY 1",
+  );
+  assert.deepEqual(states.map(String), ['by_k,building', 'by_n,ready', 'by_s,ready']);
+});
+
 test('an index build handles concurrent ALTER, DROP and client disconnect', { timeout: 180_000 }, async () => {
   const users = await Promise.all(['p1', 'p2', 'p3'].map((u) => server.createUser(u, 'service')));
   let column = 0;
@@ -208,7 +231,6 @@ test('an index build handles concurrent ALTER, DROP and client disconnect', { ti
         await sleep(random.int(10));
       }
       await root.message(`ALTER TABLE ${table} DROP COLUMN spare`);
-      await root.fail(`ALTER TABLE ${table} ALTER COLUMN k TYPE BYTES`, undefined, /index/);
     } else if (action === 'drop column') {
       // also drops the column's index
       await root.message(`ALTER TABLE ${table} DROP COLUMN k`);

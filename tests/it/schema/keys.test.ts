@@ -262,6 +262,12 @@ describe('primary keys', { concurrency: false }, () => {
 });
 
 describe('updates of primary keys', () => {
+  test('ALTER TABLE does not convert the key of encrypted values', async () => {
+    await root.all('CREATE NAMESPACE sealed; CREATE USER TABLE sealed.t (id INT PRIMARY KEY, body ENCRYPTED)');
+    await root.fail('ALTER TABLE sealed.t ALTER id TYPE BIGINT USING id + 100', undefined, /"body" are encrypted/);
+    await root.ok('ALTER TABLE sealed.t ALTER id TYPE BIGINT');
+  });
+
   test('a key above all bulk-inserted keys stays unique, and UNDO moves the row back', async () => {
     await root.ok("CREATE TABLE k.moved (id INT PRIMARY KEY, u INT UNIQUE) WITH (TYPE='USER', HISTORY='1 day')");
     await root.ok(`INSERT INTO k.moved VALUES ${Array.from({ length: 40 }, (_, i) => `(${i}, ${i})`).join()}`);
