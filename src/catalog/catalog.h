@@ -375,6 +375,11 @@ enum kl_rc kl_table_fit_type(struct kl_type *t, bool stored, struct kl_slice col
  * SYSTEM and belongs to no catalog. The caller owns its only reference. */
 enum kl_rc kl_table_of_rows(uint32_t id, struct kl_slice name, const struct kl_sink_col *cols, size_t n,
     struct kl_table **ret, struct kl_err *err);
+/* Returns true if every schema version that t has gained since its earlier definition `old` has added a column. Indexes
+ * and comments may differ too, because they create no version. */
+static inline bool kl_table_extends(const struct kl_table *t, const struct kl_table *old) {
+    return t->version >= old->version && t->version - old->version == t->n_cols - old->n_cols;
+}
 /* Returns true for USER and SHARED tables, whose rows are written to the store and later archived. */
 static inline bool kl_table_is_stored(const struct kl_table *t) {
     return t->type == KL_TABLE_USER || t->type == KL_TABLE_SHARED;
@@ -557,6 +562,9 @@ struct kl_cat_diff {
 /* Advances `d`, which must start zeroed, to the next table that differs between `from` and `to`. Returns false if there
  * are no more. */
 bool kl_cat_diff(const struct kl_cat *from, const struct kl_cat *to, struct kl_cat_diff *d);
+/* Returns a copy of `cat`, with the same version, in which the indexes that tables of the earlier snapshot `old` have
+ * gained are still being built. The caller releases it. Plans that are bound against it must not be cached. */
+struct kl_cat *kl_cat_hide_later_indexes(const struct kl_cat *cat, const struct kl_cat *old);
 
 /* Validates the name of an object. `what` is the kind of object, such as "namespace", "table" or "column". Returns
  * KL_E_INVALID_SQL with the message that the client contract specifies. */

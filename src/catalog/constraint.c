@@ -496,3 +496,30 @@ const char *kl_catalog__expr_rename_column(
     kl_buf_deinit(&out);
     return ret;
 }
+
+/* Returns a new copy of t in which only those indexes are ready that are ready in `old`, or NULL if it is too large. */
+static struct kl_table *without_later_indexes(const struct kl_table *t, const struct kl_table *old) {
+    struct kl_buf record = {0};
+    struct kl_table *copy;
+    if (kl_catalog__table_build(t, &record, &copy, NULL) != KL_OK) {
+        return NULL;
+    }
+    kl_buf_deinit(&record);
+    for (size_t i = 0; i < copy->n_indexes; i++) {
+        const struct kl_index *earlier = kl_table_index(old, copy->indexes[i].id);
+        copy->indexes[i].state = earlier != NULL ? earlier->state : KL_INDEX_BUILDING;
+    }
+    return copy;
+}
+
+struct kl_cat *kl_cat_hide_later_indexes(const struct kl_cat *cat, const struct kl_cat *old) {
+    struct kl_cat *copy = kl_catalog__cat_clone(cat);
+    copy->version = cat->version;
+    for (struct kl_cat_diff d = {0}; kl_cat_diff(old, cat, &d);) {
+        struct kl_table *t = d.old_table && d.new_table ? without_later_indexes(d.new_table, d.old_table) : NULL;
+        if (t != NULL) {
+            kl_catalog__cat_put_table(copy, t);
+        }
+    }
+    return copy;
+}

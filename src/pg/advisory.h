@@ -1,4 +1,5 @@
-/* The table of advisory locks. Each server has one table; in a cluster, only the leader's table is authoritative.
+/* The table of connections that have advisory locks in the lock manager (storage/shard/locks.h). Each server has one
+ * table; in a cluster, only the leader's table is authoritative.
  *
  * A connection does not send separate lock and unlock requests. It sends a claim, which lists every lock that it holds
  * and at most one lock that it wants. Claims are idempotent, so a repeated claim or a lost response is harmless, and a
@@ -30,9 +31,10 @@ struct kl_advisory_lock {
  * waiting, or acquire and wait. */
 enum kl_advisory_action { KL_ADVISORY_NOTHING, KL_ADVISORY_TRY, KL_ADVISORY_WAIT };
 struct kl_advisory_claim {
-    struct kl_slice scope;     /* locks in different scopes never conflict */
-    uint64_t holder, sequence; /* id of the claiming connection, and a number that increases with each of its claims */
-    struct kl_slice held; /* all locks that the connection holds, as an unordered array of struct kl_advisory_lock */
+    struct kl_slice scope; /* locks in different scopes never conflict */
+    uint64_t holder;       /* the connection's id in the low 32 bits, and random high bits, because ids are reused */
+    uint64_t sequence;     /* increases with each claim of the connection */
+    struct kl_slice held;  /* all locks that the connection holds, as an unordered array of struct kl_advisory_lock */
     enum kl_advisory_action action;
     struct kl_advisory_lock wanted;
 };
@@ -52,8 +54,9 @@ enum kl_advisory_result {
     KL_ADVISORY_RECOVERING, /* a new leader is still waiting for existing holders to report their locks */
 };
 struct kl_advisory; /* The lock table. All of its functions are thread-safe. */
-/* Creates an empty lock table. The caller frees it with kl_advisory_free. */
-struct kl_advisory *kl_advisory_new(void);
+struct kl__locks;
+/* Creates an empty table. The caller frees it with kl_advisory_free, before it frees `locks`. */
+struct kl_advisory *kl_advisory_new(struct kl__locks *locks);
 void kl_advisory_free(struct kl_advisory *t); /* Frees the table and all locks in it. Accepts NULL. */
 /* Applies a claim (a connection's held locks and the lock that it wants) to the table and returns the result, without
  * waiting for the lock. `led_since_ms` is the time at which this node became the leader, on the same clock as `now_ms`,

@@ -270,6 +270,8 @@ void kl_wire__describe(struct kl_pg *s, struct kl_wire__statement *st);
 bool kl_wire__is_stale(struct kl_pg *s, const struct kl_wire__statement *st);
 /* Executes a copy of `sql` in a new helper portal, s->helper. */
 void kl_wire__exec_helper(struct kl_pg *s, struct kl_slice sql);
+/* Rolls the engine's transaction back to a savepoint, without changing the session's own state. */
+void kl_wire__roll_back_engine_to(struct kl_pg *s, struct kl_slice savepoint);
 /* Checks that the session may act as its current role. With kalam.create_users, creates that user if necessary. */
 void kl_wire__check_role(struct kl_pg *s);
 void kl_wire__end_engine_transaction(

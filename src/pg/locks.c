@@ -80,7 +80,7 @@ static void on_lock_outcome(struct kl_pg *s) {
     case KL_PG_LOCK_DEADLOCK:
         kl_wire__fail(s, "40P01", "deadlock detected");
         kl_err_hint(kl_wire__err(s),
-            "Connections are waiting for each other's advisory locks. Acquire the locks in a consistent order.");
+            "Connections are waiting for each other's locks. Acquire the locks in a consistent order.");
         break;
     case KL_PG_LOCK_TIMEOUT:
         kl_wire__fail(s, "55P03", "canceling statement due to lock timeout");

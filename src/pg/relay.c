@@ -239,6 +239,11 @@ static void read_statement(struct source *from, struct kl_pg_request *r) {
     x->sets_timeout = flags & SETS_TIMEOUT;
     x->describe = flags & DESCRIBES ? &r->description : NULL;
     x->timeout_ms = (int64_t)kl_read_le64(&from->reader);
+    struct kl_slice lock_timeout;
+    if (kl_settings_get(x->session.connection->settings, KL_S("lock_timeout"), from->arena, &lock_timeout, NULL) ==
+        KL_OK) {
+        x->lock_timeout_ms = kl_setting_ms(lock_timeout);
+    }
     if (flags & HAS_START) {
         x->block.started_us = (int64_t)kl_read_le64(&from->reader);
     }

@@ -124,6 +124,29 @@ void kl_wire__exec_helper(struct kl_pg *s, struct kl_slice sql) {
     submit(s, &p->result);
 }
 
+/* Executes a helper statement without the session's role and transaction modes, and frees `text`. */
+static void exec_as_account(struct kl_pg *s, struct kl_buf *text) {
+    struct kl_wire__portal *p = new_helper(s);
+    struct kl_slice sql = text->failed ? KL_SLICE_NONE : kl_arena_dup(&p->arena, kl_buf_view(text));
+    kl_buf_deinit(text);
+    if (sql.ptr == NULL) {
+        kl_wire__no_memory(s);
+        return;
+    }
+
+    struct kl_exec *x = &new_request(s, sql)->request;
+    x->role = KL_SLICE_NONE;
+    x->block = (struct kl_exec_block){0};
+    submit(s, &p->result);
+}
+
+void kl_wire__roll_back_engine_to(struct kl_pg *s, struct kl_slice savepoint) {
+    struct kl_buf sql = {0};
+    kl_buf_puts(&sql, "ROLLBACK TO SAVEPOINT ");
+    kl_name_to_sql(savepoint, &sql);
+    exec_as_account(s, &sql);
+}
+
 /* Runs a trivial statement, for which the engine checks the role. */
 static void try_role(struct kl_pg *s) {
     if (s->rc == KL_OK) {
@@ -139,22 +162,11 @@ static void create_missing_user(struct kl_pg *s) {
     s->rc = KL_OK;
     kl_err_clear(kl_wire__err(s));
 
-    struct kl_wire__portal *p = new_helper(s);
-    char storage[2 * KL_USER_ID_MAX + 40];
-    struct kl_buf text = kl_buf_on(storage, sizeof storage);
-    kl_buf_puts(&text, "CREATE USER IF NOT EXISTS ");
-    kl_text_to_sql(kl_wire__current(s)->role, &text);
-    struct kl_slice sql = kl_arena_dup(&p->arena, kl_buf_view(&text));
-    if (sql.ptr == NULL) {
-        kl_wire__no_memory(s);
-        return;
-    }
-
-    struct kl_exec *x = &new_request(s, sql)->request;
-    x->role = KL_SLICE_NONE;
-    x->block = (struct kl_exec_block){0};
+    struct kl_buf sql = {0};
+    kl_buf_puts(&sql, "CREATE USER IF NOT EXISTS ");
+    kl_text_to_sql(kl_wire__current(s)->role, &sql);
     kl_wire__push_step(s, try_role);
-    submit(s, &p->result);
+    exec_as_account(s, &sql);
 }
 
 void kl_wire__check_role(struct kl_pg *s) {

@@ -155,6 +155,27 @@ static void send_ready(struct kl_pg *s) {
     set_idle(s);
 }
 
+static void unlock_since_savepoint(struct kl_pg *s) {
+    const struct kl_wire__savepoint *top = s->transaction.savepoints;
+    s->rc = KL_OK; /* the client's own ROLLBACK repeats a rollback that has failed */
+    s->sqlstate = NULL;
+    kl_wire__unlock_since(s, top != NULL ? top->serial : 0);
+}
+
+/* Releases the locks that a failed transaction has taken since its newest savepoint. The engine has already released
+ * its own if it reported the error. */
+static void unlock_after_error(struct kl_pg *s) {
+    kl_wire__push_step(s, unlock_since_savepoint);
+    if (s->transaction.id[0] == '\0' || s->request.request.rc != KL_OK) {
+        return;
+    }
+    if (s->transaction.savepoints == NULL) {
+        kl_wire__end_engine_transaction(s, false);
+    } else {
+        kl_wire__roll_back_engine_to(s, kl_slice_str(s->transaction.savepoints->name));
+    }
+}
+
 void kl_wire__ready(struct kl_pg *s) {
     s->skip_until_sync = false;
     s->portal = NULL;
@@ -166,5 +187,7 @@ void kl_wire__ready(struct kl_pg *s) {
         } else {
             kl_wire__commit(s);
         }
+    } else if (s->transaction.block == KL_WIRE__FAILED) {
+        unlock_after_error(s);
     }
 }

@@ -96,6 +96,7 @@ enum kl_rc kl__workspace_prepare(struct kl__workspace *ws, struct kl_err *err) {
         KL_TRY(kl__journal_put_entries(&ws->writer, err));
     }
     ws->prepared = true;
+    ws->has_missed_flush = false;
     kl__txn_note_replaced(ws);
     for (size_t i = 0; i < ws->writer.n_own; i++) {
         if (kl_batch_bytes(ws->shards[i].batch) > SORT_BYTES || kl_batch_is_large(ws->shards[i].batch)) {

@@ -20,11 +20,52 @@ bool kl__workspace_has_ddl(const struct kl__workspace *ws) {
 static void use_table(struct kl__workspace *ws, struct kl__txn_partition *p, struct kl_table *now) {
     for (size_t i = 0; i < ws->writer.n_changes; i++) {
         struct kl_change *c = &ws->writer.changes[i];
-        c->table = c->table == p->table ? now : c->table;
+        c->table = c->table->id == now->id ? now : c->table;
     }
     kl_table_ref(now);
     kl_table_unref(p->table);
     p->table = now;
+}
+
+uint64_t kl__txn_children_digest(const struct kl_cat *cat, const struct kl_table *t) {
+    uint64_t digest = 0;
+    for (struct kl_referencing r = {0}; kl_cat_next_referencing(cat, t, &r);) {
+        const uint64_t child[] = {digest, r.child->id, r.child->version - r.child->n_cols}; /* as in kl_table_extends */
+        digest = kl_slice_hash(kl_slice(child, sizeof(child)));
+    }
+    return digest;
+}
+
+/* Returns true if `other` has every index of t whose entries are written with the rows. */
+static bool has_indexes_of(const struct kl_table *other, const struct kl_table *t) {
+    for (size_t i = 0; i < t->n_indexes; i++) {
+        if (t->indexes[i].method == KL_INDEX_BTREE && kl_table_index(other, t->indexes[i].id) == NULL) {
+            return false;
+        }
+    }
+    return true;
+}
+
+bool kl__txn_follow_table(struct kl__workspace *ws, struct kl__txn_partition *p, const struct kl_cat *cat) {
+    struct kl_table *old = p->committed_table, *now = kl_cat_table_by_id(cat, p->table->id);
+    if (now == old) {
+        return true;
+    }
+    if (now == NULL || p->table != old || !kl_table_extends(now, old)) {
+        return false;
+    }
+    uint64_t children = kl__txn_children_digest(cat, now);
+    if (p->written && (now->version != old->version || children != p->children || !has_indexes_of(old, now) ||
+                          !has_indexes_of(now, old))) {
+        return false;
+    }
+
+    use_table(ws, p, now);
+    kl_table_ref(now);
+    kl_table_unref(old);
+    p->committed_table = now;
+    p->children = children;
+    return true;
 }
 
 /* Updates the partitions to the table definitions in the transaction's current catalog. If another transaction has

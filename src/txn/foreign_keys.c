@@ -54,19 +54,15 @@ void kl__workspace_forget_parents(struct kl__workspace *ws, const struct kl__sav
 
 /* ---- rows written by other transactions ---- */
 
-/* Returns KL_E_CONFLICT if the transaction has removed a parent of a child row that another transaction wrote, or if
- * the child's table has changed. */
+/* Returns KL_E_CONFLICT if the transaction has removed a parent of a child row that another transaction wrote. */
 static enum kl_rc validate_child(const struct kl__workspace *ws, const struct kl__txn_partition *p,
     const struct kl_row_view *row, struct kl_arena *arena, struct kl_err *err) {
     struct kl_batch *own = kl__writer_shard((struct kl__writer *)&ws->writer, p->scope.shard)->batch;
-    struct kl_table *t = kl_cat_table_by_id(ws->cat, p->table->id);
+    struct kl_table *t = kl_cat_table_by_id(ws->cat, p->table->id) != NULL ? p->table : NULL;
     for (size_t i = 0; t != NULL && i < t->n_foreign_keys; i++) {
         struct kl_reference r;
         struct kl__parent_entry entry;
         KL_TRY(kl_cat_reference(ws->cat, t, &t->foreign_keys[i], &r, err));
-        if (t != p->table) {
-            return KL_E_CONFLICT;
-        }
         enum kl_rc rc = kl__parent_entry_of_row(&r, &p->scope, row, arena, &entry);
         if (rc == KL_OK && kl_batch_has(own, entry.cf, kl_key_view(&entry.key))) {
             rc = kl__parent_find(NULL, own, NULL, &entry, err);

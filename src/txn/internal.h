@@ -25,8 +25,12 @@ struct kl__txn_partition {
     bool locked;       /* true if the transaction has locked rows of the partition without changing them */
     /* `seen`, `horizon` and the time of the snapshot when the transaction first used the partition */
     int64_t first_seen, first_horizon, first_ms;
-    bool used;     /* true if a statement has completed since the partition's rows were first used */
-    bool ddl_only; /* true if the transaction has altered or dropped the table, but has not used its rows */
+    bool used;         /* true if a statement has completed since the partition's rows were first used */
+    bool ddl_only;     /* true if the transaction has altered or dropped the table, but has not used its rows */
+    uint64_t children; /* kl__txn_children_digest of committed_table */
+    /* fields used by policy_reads.c */
+    struct kl__policy_read *policy_reads;
+    bool is_read_by_policy; /* true if any change to the partition may affect a policy */
     /* fields used by foreign_keys.c */
     bool related; /* true if a foreign key check has read rows of the partition */
     /* Primary key and unique index entries of parent rows whose children the transaction has written. Each maps to the
@@ -37,7 +41,7 @@ struct kl__txn_partition {
 };
 /* Returns true if writes of other transactions to the partition can cause a conflict. */
 static inline bool kl__txn_depends_on(const struct kl__txn_partition *p) {
-    return p->read || p->written || p->locked || p->related;
+    return p->read || p->written || p->locked || p->related || p->policy_reads != NULL || p->is_read_by_policy;
 }
 
 /* A hash set of _seq values. It holds the row versions that the transaction has replaced or deleted, and the first
@@ -80,6 +84,7 @@ struct kl__workspace {
     size_t n_parents; /* number of entries ever added to the partitions' needed_keys and needed_unique */
     /* number of row changes when the transaction last stopped running statements (kl__workspace_leave) */
     size_t n_left;
+    bool has_missed_flush;          /* see kl__workspace_needs_prepare */
     bool prepared;                  /* true if nothing has been written since kl__workspace_prepare */
     struct kl_snowflake_block seqs; /* final _seq values of the transaction's rows; n is 0 before the commit */
     int64_t change;                 /* ID of the commit in the undo history; 0 if there is none */
@@ -110,6 +115,11 @@ struct kl__shard *kl__txn_open_shard(struct kl__workspace *ws, uint16_t id);
 /* Moves the transaction to the newest catalog, with its own DDL changes applied on top. Returns KL_E_CONFLICT if they
  * conflict with committed changes. */
 enum kl_rc kl__txn_refresh_catalog(struct kl__workspace *ws, struct kl_err *err);
+/* Returns a value that changes if the foreign keys that reference t may have changed. */
+uint64_t kl__txn_children_digest(const struct kl_cat *cat, const struct kl_table *t);
+/* Switches a partition to its table's definition in the committed catalog `cat`. Returns false, and changes nothing, if
+ * the difference could invalidate what the transaction has done there. */
+bool kl__txn_follow_table(struct kl__workspace *ws, struct kl__txn_partition *p, const struct kl_cat *cat);
 /* Rolls the transaction's private catalog back to the saved state s, or closes it if it was created after s was
  * saved. */
 void kl__txn_restore_definitions(struct kl__workspace *ws, struct kl_catalog_state *s);
@@ -140,6 +150,18 @@ void kl__txn_note_replaced(struct kl__workspace *ws);
  * callback. */
 enum kl_rc kl__txn_record_locked_row(struct kl__writer *w, struct kl_table *t, struct kl_slice user,
     const struct kl_row_head *head, enum kl_lock_mode mode, struct kl_err *err);
+
+/* ---- policy_reads.c ---- */
+/* Makes the transaction depend on what a policy's subquery finds on `path`. This is the private writer's
+ * record_policy_read callback. */
+enum kl_rc kl__txn_record_policy_read(struct kl__writer *w, const struct kl_subquery *q,
+    const struct kl_access_path *path, struct kl_eval *ev, struct kl_err *err);
+/* Returns KL_E_CONFLICT if a row or tombstone that another transaction wrote may change the result of such a
+ * subquery. */
+enum kl_rc kl__txn_validate_policy_reads(
+    const struct kl__txn_partition *p, const struct kl_row_view *row, struct kl_arena *arena);
+/* Frees the memory of p->policy_reads that is not in an arena. */
+void kl__txn_free_policy_reads(struct kl__txn_partition *p);
 
 /* ---- foreign_keys.c ---- */
 /* Records that a foreign key check has read a partition of t, and which parent index entry it needs, if any. This is

@@ -1,4 +1,4 @@
-/* Connects row locks (shard/locks.h) with the validation and commit of a workspace. */
+/* Connects locks (shard/locks.h) with the validation and commit of a workspace. */
 #include "txn/internal.h"
 
 enum kl_rc kl__txn_record_locked_row(struct kl__writer *w, struct kl_table *t, struct kl_slice user,
@@ -31,24 +31,40 @@ static void await_pending_batch(struct kl_engine *e, uint16_t shard) {
     kl_pool_wait_end();
 }
 
+bool kl__await_unlocked_batches(struct kl_engine *e, struct kl__locker *locker) {
+    bool has_waited = false;
+    for (uint16_t shard; kl__locks_next_unsettled(locker, &shard); has_waited = true) {
+        if (shard != KL__LOCK_EVERY_SHARD) {
+            await_pending_batch(e, shard);
+            continue;
+        }
+        for (uint16_t i = 0; i < e->n_writers && i < e->n_shards; i++) {
+            await_pending_batch(e, i); /* shard i belongs to writer i */
+        }
+    }
+    return has_waited;
+}
+
 bool kl__workspace_is_outdated(struct kl__workspace *ws, struct kl__locker *locker, bool has_new_locks) {
     struct kl_err ignored = {0}; /* the next validation reports errors other than a conflict */
     size_t n;
-    for (uint16_t shard; kl__locks_next_unsettled(locker, &shard); has_new_locks = true) {
-        await_pending_batch(ws->engine, shard);
-    }
-    if (!has_new_locks) {
+    if (!kl__await_unlocked_batches(ws->engine, locker) && !has_new_locks) {
         return false;
     }
     struct kl_snapshot *snap = kl_snapshot_take(ws->engine->options.store);
     kl__txn_note_replaced(ws);
     enum kl_rc rc = kl__txn_validate(ws, snap, &n, &ignored);
     kl_snapshot_release(ws->engine->options.store, snap);
-    return rc == KL_E_CONFLICT;
+    return rc == KL_E_CONFLICT || rc == KL_E_STALE_PLAN;
 }
 
 enum kl_rc kl__workspace_lock(
     struct kl__workspace *ws, struct kl__writer *w, struct kl__locker *locker, struct kl_err *err) {
+    for (const struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
+        if (p->written) { /* the transaction may have lost these locks */
+            KL_TRY(kl__lock_table_for_rows(w, locker, p->table, p->user, KL_LOCK_ROW_EXCLUSIVE));
+        }
+    }
     for (size_t i = 0; i < ws->writer.n_commit_locks; i++) {
         const struct kl__lock *lock = &ws->writer.commit_locks[i];
         if (kl__batch_needs_locks(&w->locks, lock->stripe)) {

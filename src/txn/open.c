@@ -145,8 +145,10 @@ enum kl_rc kl__open_begin(
     t->in_use = true;
     t->of_connection = of_connection;
     t->started_us = kl_clock_wall_us();
-    t->locker =
-        (struct kl__locker){.locks = e->locks, .is_open = true, .is_limited = session->actor_role <= KL_ROLE_USER};
+    t->locker = (struct kl__locker){.locks = e->locks,
+        .is_open = true,
+        .is_limited = session->actor_role <= KL_ROLE_USER,
+        .connection = of_connection ? session->connection->id : 0};
     t->actor = kl_xcalloc(1, actor.len + 1);
     memcpy(t->actor, actor.ptr, actor.len);
     kl_uuid_v7(e->options.ids, uuid);

@@ -82,6 +82,7 @@ enum kl_rc kl__workspace_open(struct kl__workspace *ws, struct kl_table *t, stru
     if (kl_clock_mono_ns() - ws->snap_ns > OLD_SNAPSHOT_NS) {
         p->horizon = 0; /* makes validation check whether tombstones newer than the snapshot have been removed */
     }
+    p->children = kl__txn_children_digest(ws->cat, now);
     p->first_seen = p->seen;
     p->first_horizon = p->horizon;
     p->first_ms = ws->validated_ms;

@@ -8,20 +8,6 @@
 #define PARTITION_BYTES ((size_t)16 << 20)
 #define LARGE_BYTES ((size_t)1 << 20)
 
-/* Adds rows read by a policy to the read set, so that revoking access before the commit makes it fail. A NULL key adds
- * the whole table. */
-static enum kl_rc add_policy_read(
-    struct kl__writer *w, struct kl_table *t, const struct kl_val *key, struct kl_err *err) {
-    struct kl__workspace *ws = KL_CONTAINER_OF(w, struct kl__workspace, writer);
-    KL_TRY(kl__workspace_open(ws, t, KL_SLICE_NONE, err));
-    if (key == NULL) {
-        kl__workspace_reads(ws, t, KL_SLICE_NONE);
-        return KL_OK;
-    }
-    enum kl_rc rc = kl__workspace_reads_key(ws, t, KL_SLICE_NONE, key, err);
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
-}
-
 struct kl__workspace *kl__workspace_new(struct kl_engine *e, struct kl_charge *charge) {
     struct kl__workspace *ws = kl_xcalloc(1, sizeof(*ws));
     ws->engine = e;
@@ -29,7 +15,7 @@ struct kl__workspace *kl__workspace_new(struct kl_engine *e, struct kl_charge *c
     ws->begun_ns = kl_clock_mono_ns();
     ws->writer.engine = e;
     ws->writer.kind = KL__PRIVATE;
-    ws->writer.record_policy_read = add_policy_read;
+    ws->writer.record_policy_read = kl__txn_record_policy_read;
     ws->writer.record_foreign_key_read = kl__txn_relate;
     ws->writer.record_locked_row = kl__txn_record_locked_row;
     ws->writer.own = ws->shards = kl_xcalloc(e->n_shards, sizeof(*ws->shards));
@@ -48,6 +34,7 @@ static void free_workspace(struct kl__workspace *ws) {
         free(ws->shards[i].max_keys);
     }
     for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
+        kl__txn_free_policy_reads(p);
         kl_map_deinit(&p->needed_keys);
         kl_map_deinit(&p->needed_unique);
         kl_table_unref(p->table);
@@ -205,6 +192,7 @@ static void find_written(struct kl__workspace *ws) {
     struct kl__txn_partition *p = NULL;
     for (struct kl__txn_partition *x = ws->partitions; x != NULL; x = x->next) {
         x->written = false;
+        x->locked &= ws->n_locked_rows > 0;
     }
     for (size_t i = 0; i < ws->writer.n_changes; i++) {
         p = kl__txn_partition_of(ws, &ws->writer.changes[i], p);
@@ -271,6 +259,8 @@ bool kl__workspace_is_large(const struct kl__workspace *ws) {
 }
 
 /* ---- state needed for the commit ---- */
+
+bool kl__workspace_needs_prepare(const struct kl__workspace *ws) { return ws->has_missed_flush; }
 
 bool kl__workspace_has_deferred_checks(const struct kl__workspace *ws) { return ws->writer.deferred.checks != NULL; }
 

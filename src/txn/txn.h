@@ -121,8 +121,14 @@ bool kl__txn_has_written(struct kl__writer *w, const struct kl_table *t, struct 
 /* Adds the row with this primary key, or its absence, to the read set. `vals` holds the values of the key columns. */
 enum kl_rc kl__workspace_reads_key(struct kl__workspace *ws, const struct kl_table *t, struct kl_slice user,
     const struct kl_val *vals, struct kl_err *err);
+/* Returns KL_E_CONFLICT if a commit since the snapshot has changed the rows that policies have read. If only the
+ * current statement has read them, returns KL_E_STALE_PLAN, and it can run again at a newer snapshot. */
+enum kl_rc kl__workspace_validate_policies(struct kl__workspace *ws, struct kl_err *err);
 
 /* ---- row locks (locked_rows.c) ---- */
+/* Waits for the writer threads' batches that began without locks before `locker` took its own. Returns false if there
+ * were none. Called in the query pool. */
+bool kl__await_unlocked_batches(struct kl_engine *e, struct kl__locker *locker);
 /* Returns true if a row that the latest statement locked had changed since the snapshot, so that the statement must be
  * rolled back and run again. If the result is false, its rows can no longer change. Called in the query pool after
  * kl__workspace_leave. It may wait for a writer thread's commit. */
@@ -147,6 +153,9 @@ bool kl__workspace_try_fast_prepare(struct kl__workspace *ws);
  * back. The workspace cannot run more statements, but must stay allocated until the commit has finished, because the
  * changes point into its memory. */
 enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, struct kl_err *err);
+/* Returns true after kl__workspace_commit has failed only because it would have had to read archived rows. The commit
+ * can be repeated after kl__workspace_prepare. */
+bool kl__workspace_needs_prepare(const struct kl__workspace *ws);
 /* Returns true if deferred foreign key checks are pending. */
 bool kl__workspace_has_deferred_checks(const struct kl__workspace *ws);
 /* Returns true if the transaction has changed any rows, sequence counters, topics or definitions, or has

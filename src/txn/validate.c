@@ -10,7 +10,8 @@
  *   a live row with a primary key or unique value the transaction wrote    always
  *   a different value for a key in the read set                            always
  *   a child row, or the removal of a parent row                            if it leaves an orphan (foreign_keys.c)
- *   a watermark or tombstone horizon beyond the last validation            always, as new rows may have been missed
+ *   a row of a table that a policy has read                                if the policy can tell (policy_reads.c)
+ *   a tombstone horizon beyond the last validation                         always, as deletions may have been missed
  *
  * tests/unit/engine/test_workspace.c has a case for each rule, which fails if that rule is removed. */
 #include "txn/validate.h"
@@ -98,6 +99,7 @@ void kl__txn_note_replaced(struct kl__workspace *ws) {
 
 struct validation {
     struct kl__workspace *ws;
+    struct kl__txn_partition *partition;
     struct kl_batch *own; /* the transaction's private batch for the partition's shard */
     struct kl_arena scratch;
     struct kl_buf tmp;
@@ -157,10 +159,12 @@ static bool succeeds_any(const struct kl_row_head *row, const struct kl__seq_set
 
 /* Checks one row or tombstone that another transaction has written, and returns KL_E_CONFLICT if it conflicts with this
  * one. */
-static enum kl_rc validate_row(
-    struct validation *l, struct kl__txn_partition *p, struct kl_slice bytes, int64_t seq, struct kl_err *err) {
+static enum kl_rc validate_row(void *ctx, struct kl_slice bytes, int64_t seq, struct kl_err *err) {
+    struct validation *l = ctx;
+    struct kl__txn_partition *p = l->partition;
+    l->n++;
     struct kl_row_view view;
-    if (p->read) {
+    if (p->read || p->is_read_by_policy) {
         return KL_E_CONFLICT;
     }
     enum kl_rc rc = kl_table_open_row(p->table, bytes, seq, &view);
@@ -173,13 +177,16 @@ static enum kl_rc validate_row(
         (view.head.tombstone && succeeds_any(&view.head, &l->ws->key_shared))) {
         return KL_E_CONFLICT;
     }
-    if (!view.head.tombstone) {
+    if (!view.head.tombstone || view.head.origin_seq == 0) { /* without an origin, only the key identifies the row */
         KL_TRY(validate_primary_key(l, p, &view, vals, err));
+    }
+    if (!view.head.tombstone) {
         KL_TRY(validate_unique_values(l, p, &view, err));
     }
     if (p->related) {
         KL_TRY(kl__txn_validate_related(l->ws, p, &view, &l->scratch, err));
     }
+    KL_TRY(kl__txn_validate_policy_reads(p, &view, &l->scratch));
     kl_arena_reset(&l->scratch);
     return KL_OK;
 }
@@ -197,19 +204,28 @@ static enum kl_rc detect_change(
     return KL_OK;
 }
 
-/* Returns KL_E_CONFLICT if rows that were never validated may have been archived, or their tombstones removed. */
-static enum kl_rc validate_watermarks(struct validation *l, const struct kl__txn_partition *p,
-    const struct kl__partition *now, int64_t horizon, struct kl_err *err) {
-    int64_t watermark = 0, recent = kl_snowflake_floor(l->ws->validated_ms - CLOCK_MS);
+/* Validates the rows that were both written and archived since the last validation, and advances p->seen past them. A
+ * writer thread must not wait for a file, so it reports a conflict instead. */
+static enum kl_rc validate_archived(
+    struct validation *l, struct kl__txn_partition *p, const struct kl__partition *now, struct kl_err *err) {
+    int64_t watermark = 0;
     if (kl__may_have_segments(l->ws->engine, p->table->id)) {
         KL_TRY(kl__watermark(now, &watermark, err));
     }
-    bool swept = horizon != p->horizon && horizon > recent;
-    return watermark > p->seen || swept ? KL_E_CONFLICT : KL_OK;
+    if (watermark <= p->seen) {
+        return KL_OK;
+    }
+    if (now->snap == NULL) {
+        l->ws->has_missed_flush = true;
+        return KL_E_CONFLICT;
+    }
+    KL_TRY(kl__each_archived_change(now, p->seen, watermark, validate_row, l, err));
+    p->seen = watermark;
+    return KL_OK;
 }
 
-/* Validates the partition's rows that were written since the last validation (above p->seen), and advances p->seen if
- * none conflicts. */
+/* Validates the partition's hot rows that were written since the last validation (above p->seen), and advances p->seen
+ * if none conflicts. */
 static enum kl_rc validate_rows(
     struct validation *l, struct kl__txn_partition *p, const struct kl__partition *now, struct kl_err *err) {
     struct kl_key from;
@@ -219,23 +235,27 @@ static enum kl_rc validate_rows(
     struct kl_iter *it = kl__partition_iter(now, KL_CF_ROW);
     for (kl_iter_seek(it, kl_key_view(&from)); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         seen = kl_key_row_seq(kl_iter_key(it));
-        rc = validate_row(l, p, kl_iter_value(it), seen, err);
-        l->n++;
+        rc = validate_row(l, kl_iter_value(it), seen, err);
     }
     KL_TRY(kl_iter_end(it, rc, err));
     p->seen = seen;
     return KL_OK;
 }
 
+/* Validates everything that other transactions have done in the partition since the last validation. */
 static enum kl_rc validate_partition(
     struct validation *l, struct kl__txn_partition *p, struct kl_snapshot *snap, struct kl_err *err) {
     struct kl__partition now = kl__txn_partition(l->ws, p, snap);
     now.batch = snap == NULL ? kl__shard(l->ws->engine, p->scope.shard)->batch : NULL;
     l->own = kl__writer_shard(&l->ws->writer, p->scope.shard)->batch;
     int64_t horizon = kl__gc_horizon(l->ws->engine, p->table->id);
+    l->partition = p;
+    KL_TRY(validate_archived(l, p, &now, err));
     KL_TRY(validate_rows(l, p, &now, err));
     KL_TRY(kl__txn_validate_unique_parents(p, &now, err));
-    KL_TRY(validate_watermarks(l, p, &now, horizon, err));
+    if (horizon != p->horizon && horizon > kl_snowflake_floor(l->ws->validated_ms - CLOCK_MS)) {
+        return KL_E_CONFLICT;
+    }
     p->horizon = horizon;
     return KL_OK;
 }
@@ -375,11 +395,10 @@ enum kl_rc kl__txn_validate_migration(const struct kl__workspace *ws, struct kl_
 
 /* ---- the whole validation ---- */
 
-/* Returns KL_E_STALE_PLAN if a table that the transaction depends on has a new definition, because its new rows cannot
- * be decoded with the old one. */
-static enum kl_rc check_tables(const struct kl__workspace *ws, const struct kl_cat *cat) {
-    for (const struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
-        if (kl__txn_depends_on(p) && kl_cat_table_by_id(cat, p->table->id) != p->committed_table) {
+/* Returns KL_E_STALE_PLAN if a table that the transaction depends on has an incompatible new definition. */
+static enum kl_rc check_tables(struct kl__workspace *ws, const struct kl_cat *cat) {
+    for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
+        if (kl__txn_depends_on(p) && !kl__txn_follow_table(ws, p, cat)) {
             return KL_E_STALE_PLAN;
         }
     }
@@ -422,5 +441,46 @@ enum kl_rc kl__txn_validate(struct kl__workspace *ws, struct kl_snapshot *snap, 
     kl_arena_deinit(&l.scratch);
     ws->validated_ms = now_ms;
     *ret_new = l.n;
+    return rc;
+}
+
+/* Validates only the policy reads of a partition. It uses a copy, so that the other reads remain to be validated. */
+static enum kl_rc validate_policy_table(struct validation *l, const struct kl__txn_partition *p,
+    const struct kl_cat *cat, struct kl_snapshot *snap, struct kl_err *err) {
+    struct kl__txn_partition copy = *p;
+    copy.read = false;
+    copy.table = copy.committed_table = kl_cat_table_by_id(cat, p->table->id);
+    if (copy.table == NULL || !kl_table_extends(copy.table, p->table)) {
+        return KL_E_CONFLICT;
+    }
+    enum kl_rc rc = validate_partition(l, &copy, snap, err);
+    l->partition = NULL;
+    return rc;
+}
+
+enum kl_rc kl__workspace_validate_policies(struct kl__workspace *ws, struct kl_err *err) {
+    struct kl_snapshot *snap = kl_snapshot_take(ws->engine->options.store);
+    struct kl_cat *cat = kl_catalog_acquire(ws->engine->options.catalog);
+    struct validation l = {.ws = ws};
+    kl_arena_init(&l.scratch, SCRATCH_BYTES);
+    kl_buf_init(&l.tmp, KL_ROW_MAX_BYTES);
+
+    enum kl_rc rc = KL_OK;
+    for (struct kl__txn_partition *p = ws->partitions; rc == KL_OK && p != NULL; p = p->next) {
+        if (p->policy_reads != NULL || p->is_read_by_policy) {
+            rc = validate_policy_table(&l, p, cat, snap, err);
+        }
+        if (rc == KL_E_CONFLICT && !p->used) { /* no result depends on these reads yet */
+            kl__txn_free_policy_reads(p);
+            p->policy_reads = NULL;
+            p->is_read_by_policy = false;
+            rc = KL_E_STALE_PLAN;
+        }
+    }
+
+    kl_buf_deinit(&l.tmp);
+    kl_arena_deinit(&l.scratch);
+    kl_cat_release(cat);
+    kl_snapshot_release(ws->engine->options.store, snap);
     return rc;
 }

@@ -7,6 +7,7 @@
  * The first byte selects the mode: bit 0 starts the session already logged in, and bit 1 uses SCRAM instead of a
  * password. */
 #include "pg/pg.h"
+#include "storage/shard/locks.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -161,7 +162,8 @@ static void run_until_idle(struct owner *o) {
 static struct kl_buf run_session(uint8_t mode, struct kl_slice in, size_t step) {
     static const struct kl_pg_ops ops = {start_tls, cancel, find_account, log_in, exec, catalog_version, has_namespace,
         wake, lock, subscribe, unsubscribe, next_message};
-    struct owner o = {.scram = (mode & 3) == 2, .deferred = step == 1, .table = kl_advisory_new()};
+    struct kl__locks *locks = kl__locks_new(0);
+    struct owner o = {.scram = (mode & 3) == 2, .deferred = step == 1, .table = kl_advisory_new(locks)};
     o.session = kl_pg_new(
         &(struct kl_pg_options){.ops = &ops, .ctx = &o, .max_message_bytes = 1 << 16, .max_result_bytes = 1 << 16});
     if (mode & 1) {
@@ -176,6 +178,7 @@ static struct kl_buf run_session(uint8_t mode, struct kl_slice in, size_t step) 
     KL_ASSERT(kl_pg_is_closed(o.session) && !o.in_transaction && !o.holds_locks);
     kl_pg_free(o.session);
     kl_advisory_free(o.table);
+    kl__locks_free(locks);
     kl_buf_deinit(&o.queues[KL_PG_ROWS]);
     kl_buf_deinit(&o.queues[KL_PG_NOTIFICATIONS]);
     return o.output;
@@ -207,9 +210,11 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     kl_buf_deinit(&cut);
     struct kl_advisory_claim claim;
     if (kl_advisory_claim_decode(in, &claim)) {
-        struct kl_advisory *table = kl_advisory_new();
+        struct kl__locks *locks = kl__locks_new(0);
+        struct kl_advisory *table = kl_advisory_new(locks);
         kl_advisory_apply(table, &claim, 2, 1);
         kl_advisory_free(table);
+        kl__locks_free(locks);
     }
     struct kl_pg_relayed *relayed = kl_pg_relayed_decode(in, NULL, 1 << 16);
     if (relayed != NULL) {

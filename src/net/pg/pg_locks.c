@@ -194,7 +194,7 @@ void kl_net__pg_lock(void *ctx, struct kl_pg_lock_request *r) {
         *c->locks = (struct kl_net__pg_locks){.connection = c,
             .claim.scope = is_admin ? KL_S("") : kl_net__login_user(c->login),
             .later.task.run = claim_again};
-        kl_random_bytes(&c->locks->claim.holder, sizeof c->locks->claim.holder);
+        c->locks->claim.holder = kl_random_u64() << 32 | (uint32_t)kl_pg_activity(c->session)->connection->id;
     }
     c->locks->request = r;
     c->locks->began_ms = kl_clock_mono_ms();
@@ -232,7 +232,7 @@ void kl_net__pg_locks_free(struct kl_net__pg *c) {
 void kl_net__advisory_start(struct kl_net *n) {
     struct kl_cluster *cluster = kl_engine_cluster(n->options.engine);
     n->advisory = kl_xcalloc(1, sizeof *n->advisory);
-    n->advisory->table = kl_advisory_new();
+    n->advisory->table = kl_advisory_new(n->options.engine->locks);
     if (cluster != NULL) {
         n->advisory->pool = kl_pool_new(&(struct kl_pool_options){
             .name = "advisory", .threads = THREADS, .share = THREADS / 2, .capacity = n->options.max_connections});

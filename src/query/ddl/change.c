@@ -7,6 +7,7 @@
 #include "modules/users/audit.h"
 #include "query/ddl/ddl.h"
 #include "query/ddl/ddl_groups.h"
+#include "query/request/lock_tables.h"
 #include "storage/jobs/all_users_record.h"
 #include "storage/shard/replicate.h"
 
@@ -131,6 +132,7 @@ void kl__ddl_finish(struct kl__ddl *d, enum kl_rc rc) {
 static void run_ddl(struct kl_shard_call *call) {
     struct kl__ddl *d = KL_CONTAINER_OF(call, struct kl__ddl, call);
     enum kl_rc rc = kl__ddl_change(&d->change, d->run->err);
+    kl__locks_release(&d->run->locker); /* an index is built without its table lock */
     if (rc == KL_OK && d->then != NULL) {
         d->then(d);
         return;
@@ -153,18 +155,28 @@ static enum kl_rc run_op_in_transaction(struct kl__ddl *d, kl__ddl_op *op, struc
     return rc == KL_E_UNCHANGED ? KL_OK : rc;
 }
 
-/* Once the call is posted, the writer thread owns the request (d->run), so this function must not access it
- * afterwards. */
+/* Waits for the open transactions that the change would invalidate, and posts it, unless r->rc is an error. The writer
+ * thread then owns the request, so this function must not access it afterwards. */
+static void post_when_locked(struct kl__run *r) {
+    struct kl__ddl *d = r->ddl;
+    enum kl_rc rc = r->rc == KL_OK ? kl__lock_tables(r, d->stmt, r->err) : r->rc;
+    rc = rc == KL_OK ? kl_engine_call(r->engine, &d->call) : rc;
+    if (rc == KL_E_LOCKED) {
+        kl__run_wait_for_lock(r, post_when_locked);
+    } else if (rc != KL_OK) {
+        kl__locks_release(&r->locker);
+        kl__ddl_finish(d, rc);
+    }
+}
+
 void kl__ddl_to_writer(struct kl__ddl *d, kl__ddl_op *op) {
     if (d->ws != NULL) {
         kl__ddl_finish(d, run_op_in_transaction(d, op, d->run->err));
         return;
     }
     prepare_change(d, op, needs_pause(d->stmt->bound.plan));
-    enum kl_rc rc = kl_engine_call(d->run->engine, &d->call);
-    if (rc != KL_OK) {
-        kl__ddl_finish(d, rc);
-    }
+    d->run->rc = KL_OK;
+    post_when_locked(d->run);
 }
 
 void kl__ddl_undo(struct kl__ddl *d, kl__ddl_op *op) {

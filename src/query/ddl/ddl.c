@@ -3,6 +3,7 @@
 #include "query/ddl/ddl_connector.h"
 #include "query/ddl/ddl_internal.h"
 #include "query/request/cross_shard.h"
+#include "query/request/lock_tables.h"
 #include "query/request/migration.h"
 #include "query/request/validation.h"
 #include "storage/shard/shard_map.h"
@@ -104,7 +105,7 @@ bool kl__ddl_alters_each_row(const struct kl_plan *p) {
                p->text.len > 0);
 }
 
-/* Runs a DDL or LOCK statement inside the open transaction, and returns its result. */
+/* Runs a DDL statement inside the open transaction, and returns its result. */
 static enum kl_rc change_in_transaction(struct kl__run *r, struct kl__workspace *ws, struct kl_err *err) {
     struct kl__ddl *d = r->ddl;
     const struct kl_plan *p = d->stmt->bound.plan;
@@ -124,14 +125,6 @@ static enum kl_rc change_in_transaction(struct kl__run *r, struct kl__workspace 
     }
     if (kl__ddl_alters_each_row(p) && !kl__workspace_created_table(ws, p->table->id)) {
         KL_TRY(kl__check_no_lost_rows(r->engine, p->table, err));
-    }
-    if (kind == KL_PLAN_LOCK) {
-        KL_TRY(kl__workspace_open(ws, p->table, d->stmt->session.user, err));
-        kl__workspace_reads(ws, p->table, d->stmt->session.user);
-        kl__ddl_set_message(d,
-            "Table %s locked: the transaction will fail if another transaction writes to the table first",
-            p->table->qualified.ptr);
-        return KL_OK;
     }
     bool changes_table = (kind == KL_PLAN_ALTER_TABLE || kind == KL_PLAN_DROP_TABLE) && p->table != NULL;
     if (changes_table && r->open->read_committed && kl_table_is_stored(p->table)) {
@@ -165,7 +158,7 @@ static void bind_later_pieces(struct kl__ddl *d) {
 
 /* Runs a statement in the open transaction. If the statement depends on existing rows, first starts recording
  * concurrent writes to the tables involved, so that the commit can validate them. */
-static void run_in_transaction(struct kl__ddl *d) {
+static enum kl_rc run_locked(struct kl__ddl *d) {
     const struct kl_plan *p = d->stmt->bound.plan;
     struct kl__workspace *ws = d->run->open->ws;
     bind_later_pieces(d);
@@ -184,7 +177,53 @@ static void run_in_transaction(struct kl__ddl *d) {
     if (rc == KL_OK && !had_ddl && kl__workspace_has_ddl(ws)) {
         kl__migration_add_notice(d->run, d->message, sizeof(d->message));
     }
-    kl__ddl_finish(d, rc);
+    return rc;
+}
+
+/* Checks that LOCK TABLE has locked the table that has the name now. As in PostgreSQL, this takes no snapshot. */
+static enum kl_rc confirm_lock(struct kl__ddl *d) {
+    const struct kl_plan *p = d->stmt->bound.plan;
+    struct kl_catalog *catalog = kl__run_catalog(d->run);
+    if (catalog != d->run->engine->options.catalog) {
+        KL_TRY(kl_catalog_rebase(catalog, d->run->err));
+    }
+    struct kl_cat *cat = kl_catalog_acquire(catalog);
+    bool is_valid = kl__plan_is_valid(cat, p);
+    kl_cat_release(cat);
+
+    kl__ddl_set_message(d, "Table %s locked", p->table->qualified.ptr);
+    return is_valid ? kl__footprint_add_ddl(d->run, p, d->run->err) : KL_E_STALE_PLAN;
+}
+
+static void run_in_transaction(struct kl__ddl *d);
+
+static void run_after_wait(struct kl__run *r) {
+    if (r->rc == KL_OK) {
+        kl__ddl_to_pool(r->ddl, run_in_transaction);
+    } else {
+        kl__ddl_finish(r->ddl, r->rc);
+    }
+}
+
+/* Waits for the statement's table locks, and then runs it. */
+static void run_in_transaction(struct kl__ddl *d) {
+    struct kl__run *r = d->run;
+    r->is_repeatable = r->request->transaction_id.len > 0 && d->stmt->piece == 0 && r->do_block == NULL;
+    if (kl__lock_is_waiting(r->ctx.locker)) { /* a forwarded statement has been sent again */
+        kl__run_resume_lock_wait(r, run_after_wait);
+        return;
+    }
+
+    enum kl_rc rc = kl__lock_tables(r, d->stmt, r->err);
+    if (rc == KL_OK) {
+        rc = d->stmt->bound.plan->kind == KL_PLAN_LOCK ? confirm_lock(d) : run_locked(d);
+    }
+    if (rc == KL_E_LOCKED) {
+        kl__run_wait_for_lock(r, run_after_wait);
+    } else {
+        kl__locks_end_statement(r->ctx.locker);
+        kl__ddl_finish(d, rc);
+    }
 }
 
 /* ---- entry point ---- */
@@ -203,6 +242,23 @@ static void start_checked_drop(struct kl__ddl *d) {
     }
 }
 
+/* Waits for the open transactions whose changes an ALTER TABLE must see, and then checks the rows without a lock. Ends
+ * the statement if r->rc is an error. */
+static void check_rows_after_writers(struct kl__run *r) {
+    struct kl__ddl *d = r->ddl;
+    enum kl_rc rc = r->rc == KL_OK ? kl__lock_tables(r, d->stmt, r->err) : r->rc;
+    if (rc == KL_E_LOCKED) {
+        kl__run_wait_for_lock(r, check_rows_after_writers);
+        return;
+    }
+    kl__locks_release(&r->locker);
+    if (rc == KL_OK && kl__plan_is_valid_now(r->engine, d->stmt->bound.plan)) {
+        kl__ddl_to_pool(d, kl__ddl_alter_start);
+    } else {
+        kl__ddl_finish(d, rc == KL_OK ? KL_E_STALE_PLAN : rc);
+    }
+}
+
 void kl__ddl_start(struct kl__run *r, struct kl__stmt *s) {
     enum kl_plan_kind kind = s->bound.plan->kind;
     struct kl__ddl *d = kl__ddl_new(r, s);
@@ -213,6 +269,9 @@ void kl__ddl_start(struct kl__run *r, struct kl__stmt *s) {
         kl__ddl_to_pool(d, run_in_transaction);
     } else if (kl__migration_spans_request(r, s)) {
         kl__ddl_to_pool(d, start_checked_drop);
+    } else if (kind == KL_PLAN_ALTER_TABLE && kl__ddl_alter_checks_rows(s->bound.plan)) {
+        r->rc = KL_OK;
+        check_rows_after_writers(r);
     } else if (operation_of(kind) != NULL) {
         kl__ddl_to_writer(d, operation_of(kind));
     } else if (preparation_of(kind) != NULL) {

@@ -86,7 +86,7 @@ static enum kl_rc update_partition(void *ctx, const struct kl_scope *scope, stru
     kl__write_deinit(&write);
     kl_bound_release(&update);
     kl_arena_reset(&w->scratch);
-    if (is_other_user && rc != KL_OK && rc != KL_E_CANCELLED && rc != KL_E_TIMEOUT) {
+    if (is_other_user && rc != KL_OK && rc != KL_E_CANCELLED && rc != KL_E_TIMEOUT && rc != KL_E_LOCKED) {
         /* Replace the original error, because it may quote values from another user's row. */
         kl_err_clear(err);
         return kl_fail(

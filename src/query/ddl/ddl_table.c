@@ -162,7 +162,8 @@ enum kl_rc kl__ddl_drop_table(struct kl__ddl *d, struct kl_err *err) {
         return KL_E_UNCHANGED;
     }
     struct kl_table *t = kl_cat_table_by_id(kl__writer_current()->cat, p->table->id);
-    if (t == NULL) {
+    if (t == NULL ||
+        !kl_slice_eq(t->qualified, p->table->qualified)) { /* it may have been renamed during a lock wait */
         return KL_E_STALE_PLAN;
     }
     if (t->type == KL_TABLE_VIEW) {

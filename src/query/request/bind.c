@@ -157,6 +157,23 @@ static struct kl_cat *newest_catalog(struct kl_engine_loop *l) {
     return l->cat;
 }
 
+/* Binds a query again if it uses an index whose entries the transaction's snapshot lacks. */
+static enum kl_rc fit_snapshot(
+    struct kl__run *r, struct kl__stmt *s, struct kl_sql_ctx ctx, const struct kl_params *params) {
+    const struct kl__workspace *ws = r->open != NULL ? r->open->ws : NULL;
+    const struct kl_plan *p = s->bound.plan;
+    if (ws == NULL || kl__workspace_snapshot(ws) == NULL || (p->kind != KL_PLAN_SELECT && p->kind != KL_PLAN_DUCK) ||
+        kl__plan_fits_snapshot(kl__workspace_cat(ws), p)) {
+        return KL_OK;
+    }
+    kl_bound_release(&s->bound);
+    ctx.cat = kl_cat_hide_later_indexes(ctx.cat, kl__workspace_cat(ws));
+    ctx.cache = NULL;
+    enum kl_rc rc = kl_sql_bind(&ctx, s->inner, params->vals, params->n, r->request->arena, &s->bound, r->err);
+    kl_cat_release(ctx.cat);
+    return rc;
+}
+
 /* Returns a table of the plan, or of a query inside it, whose policies apply to the session, or NULL. */
 static const struct kl_table *find_policy_table(const struct kl_session *s, const struct kl_plan *p) {
     const struct kl_table *t;
@@ -266,6 +283,10 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
     rc = rc != KL_OK ? rc : kl_sql_bind(&ctx, s->inner, params.vals, params.n, r->request->arena, &s->bound, r->err);
     if (rc == KL_E_PERMISSION_DENIED && target.ptr != NULL) {
         rc = explain_shared_write(r, s, ctx, rc);
+    }
+    rc = rc == KL_OK && !own ? fit_snapshot(r, s, ctx, &params) : rc;
+    if (rc != KL_OK && keeps && kl_cat_version(ctx.cat) != kl_catalog_version(catalog)) {
+        rc = KL_E_COSTLY; /* the error may result from the outdated catalog, so bind again in the query pool */
     }
     if (!keeps) {
         kl_cat_release(ctx.cat);

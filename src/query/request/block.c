@@ -55,8 +55,9 @@ enum kl_rc kl__block_enter(struct kl__run *r, const struct kl__stmt *s) {
     if (r->open != NULL) {
         kl__open_expire_snapshot(r->open); /* the sweep cannot do this while requests keep the transaction busy */
     }
-    if (r->open != NULL && kl__lock_is_waiting(&r->open->locker) && !kl__is_dml(p) && !is_query(p)) {
-        /* A forwarded statement was waiting for a row lock, but has not been sent again. */
+    if (r->open != NULL && kl__lock_is_waiting(&r->open->locker) && !kl__is_dml(p) && !is_query(p) &&
+        (!kl__is_transactional_ddl(p) || p->kind == KL_PLAN_DO)) {
+        /* A forwarded statement was waiting for a lock, but has not been sent again. */
         kl__locks_release_after(&r->open->locker, r->open->locker.n_locks - 1);
     }
     if (!x->block.begun || r->open != NULL || !needs_open(&x->block, s)) {

@@ -137,6 +137,7 @@ enum kl_rc kl__txn_lock_row(struct kl_row_locker *locker, const struct kl_row_lo
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);
     KL_TRY(check_privilege(r->ctx.session, clause, err));
     KL_TRY(kl__footprint_add_write(x->run, clause->table, err));
+    KL_TRY(kl__lock_table_for_rows(NULL, r->ctx.locker, clause->table, l.scope.user, KL_LOCK_ROW_SHARE));
     if (seq < KL_PROVISIONAL_SEQ) {
         KL_TRY(kl__visit_row_at(&at, seq, lock_stored_row, &l, err));
     } else {

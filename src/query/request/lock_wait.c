@@ -1,4 +1,4 @@
-/* Suspends a request until a row lock (shard/locks.h) is granted to it. The request waits on its event loop and
+/* Suspends a request until a lock (shard/locks.h) is granted to it. The request waits on its event loop and
  * occupies no thread. */
 #include "query/request/run.h"
 
@@ -12,12 +12,13 @@ static bool is_forwarded_statement(const struct kl__run *r) {
 
 /* Ends the wait of a forwarded PostgreSQL statement early. Such a statement occupies a thread on both nodes, and the
  * lock's holder may need one of them to commit. After KL_E_DECLINED, the other node sends the statement again, and an
- * open transaction keeps its position in the queue in the meantime. */
+ * open transaction keeps its position in the queue in the meantime. DDL that cannot be sent again is rare, and keeps
+ * waiting. */
 static enum kl_rc check_forwarded(struct kl__run *r, int64_t waited_ms) {
     if (r->is_repeatable) {
         return r->open != NULL || waited_ms >= FORWARDED_WAIT_MS ? KL_E_DECLINED : KL_OK;
     }
-    if (waited_ms < FORWARDED_COMMIT_WAIT_MS) {
+    if (waited_ms < FORWARDED_COMMIT_WAIT_MS || r->ctx.locker->blocked.mode > KL_LOCK_ROW_EXCLUSIVE) {
         return KL_OK;
     }
     return kl_fail(r->err, KL_E_CONFLICT,

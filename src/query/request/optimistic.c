@@ -79,6 +79,8 @@ static void finish_attempt(struct kl__run *r) {
         b->hold = NULL;
         b->deadline_shortened = false;
         r->ctx.holds_locks = true;
+        r->locker.blocked.for_commit &=
+            r->locker.blocked.mode >= KL_LOCK_ROW_SHARE; /* the next attempt keeps row locks */
         kl__run_wait_for_lock(r, retry_after_wait);
         return;
     }

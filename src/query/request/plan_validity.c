@@ -23,26 +23,53 @@ static bool unchanged(const struct kl_cat *cat, const struct kl_table *t, const 
     return now != NULL && now->version == t->version && has_indexes(now, path, 1);
 }
 
-bool kl__plan_is_valid(const struct kl_cat *cat, const struct kl_plan *p) {
+/* Works like `unchanged` for an earlier catalog, since which the table may have gained columns. */
+static bool only_extended(const struct kl_cat *cat, const struct kl_table *t, const struct kl_access_path *path) {
+    if (t == NULL || t->type == KL_TABLE_SYSTEM) {
+        return true;
+    }
+    const struct kl_table *old = kl_cat_table_by_id(cat, t->id);
+    t = t->per_user != NULL ? t->per_user : t;
+    if (old == NULL || !kl_table_extends(t, old)) {
+        return false;
+    }
+    for (size_t i = old->n_cols; i < t->n_cols; i++) {
+        if (t->cols[i].missing.null && (t->cols[i].def.kind != KL_DEFAULT_NONE || !t->cols[i].nullable)) {
+            return false; /* the column's values are only in later versions of the rows */
+        }
+    }
+    return has_indexes(old, path, 1);
+}
+
+typedef bool table_test(const struct kl_cat *cat, const struct kl_table *t, const struct kl_access_path *path);
+
+/* Returns true if every table of the plan, with each of its access paths, passes a test. */
+static bool all_fit(const struct kl_cat *cat, const struct kl_plan *p, table_test *fits) {
     bool valid = p->catalog_version == kl_cat_version(cat);
     if (valid) {
         return true;
     }
-    valid = unchanged(cat, p->table, &p->access);
+    valid = fits(cat, p->table, &p->access);
     for (size_t i = 0; valid && p->kind == KL_PLAN_DUCK && i < p->duck->n_scans; i++) {
-        valid = unchanged(cat, p->duck->scans[i].table, &p->duck->scans[i].access);
+        valid = fits(cat, p->duck->scans[i].table, &p->duck->scans[i].access);
     }
     for (size_t i = 0; valid && i < p->n_steps; i++) {
         const struct kl_step *s = p->steps[i];
-        valid = unchanged(cat, s->table, s->path) && unchanged(cat, s->table, &s->fixed_path);
+        valid = fits(cat, s->table, s->path) && fits(cat, s->table, &s->fixed_path);
     }
-    valid = valid && (p->kind != KL_PLAN_SELECT || p->query == NULL || kl__plan_is_valid(cat, p->query));
+    valid = valid && (p->kind != KL_PLAN_SELECT || p->query == NULL || all_fit(cat, p->query, fits));
     for (size_t i = 0; valid && i < p->n_subqueries; i++) {
         const struct kl_subquery *q = p->subqueries[i];
-        valid = unchanged(cat, q->table, &q->lookup) && unchanged(cat, q->table, &q->all);
+        valid = fits(cat, q->table, &q->lookup) && fits(cat, q->table, &q->all);
     }
     bool reads = p->kind == KL_PLAN_INSERT || p->kind == KL_PLAN_UPDATE || p->kind == KL_PLAN_DELETE;
-    return valid && (!reads || p->write->query == NULL || kl__plan_is_valid(cat, p->write->query));
+    return valid && (!reads || p->write->query == NULL || all_fit(cat, p->write->query, fits));
+}
+
+bool kl__plan_is_valid(const struct kl_cat *cat, const struct kl_plan *p) { return all_fit(cat, p, unchanged); }
+
+bool kl__plan_fits_snapshot(const struct kl_cat *cat, const struct kl_plan *p) {
+    return all_fit(cat, p, only_extended);
 }
 
 bool kl__plan_is_valid_now(struct kl_engine *e, const struct kl_plan *p) {

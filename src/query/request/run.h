@@ -242,6 +242,8 @@ bool kl__is_dml(const struct kl_plan *p); /* Returns true for an INSERT, UPDATE 
 /* Returns true if the plan is valid in `cat`: its tables have the schema versions that it was bound with, and its
  * indexes are ready. Defined in plan_validity.c. */
 bool kl__plan_is_valid(const struct kl_cat *cat, const struct kl_plan *p);
+/* Returns true if a query that is valid in the newest catalog can also read a snapshot whose catalog was `cat`. */
+bool kl__plan_fits_snapshot(const struct kl_cat *cat, const struct kl_plan *p);
 /* Returns true if the plan is valid in the newest catalog. Costs one atomic read if the catalog has not changed. */
 bool kl__plan_is_valid_now(struct kl_engine *e, const struct kl_plan *p);
 

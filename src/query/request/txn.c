@@ -32,7 +32,6 @@
 #include "storage/shard/pool.h"
 #include "storage/shard/shard_map.h"
 #include "txn/dml/allowance.h"
-#include "txn/dml/foreign_keys.h"
 #include "txn/open.h"
 
 static void enter_stage(struct kl__txn *x, enum kl__txn_stage stage) {
@@ -50,6 +49,7 @@ static void enter_stage(struct kl__txn *x, enum kl__txn_stage stage) {
 }
 
 static void end_transaction(struct kl__run *r);
+static void prepare_again(struct kl__run *r);
 
 /* Sends the result message of an explicit transaction's COMMIT or ROLLBACK. */
 static void send_end_message(const struct kl__txn *x, bool rolled_back) {
@@ -269,6 +269,10 @@ static void command_done(struct kl_task *t) {
         kl__run_wait_for_lock(r, repost_after_wait);
         return;
     }
+    if (r->rc == KL_E_CONFLICT && r->open != NULL && kl__workspace_needs_prepare(x->ws) &&
+        kl__run_to_pool(r, prepare_again) == KL_OK) {
+        return;
+    }
     if (x->stage == KL__STAGE_SHORT && (r->rc == KL_E_COSTLY || r->rc == KL_E_ARCHIVED)) {
         start_optimistic(x);
         return;
@@ -477,18 +481,6 @@ static bool open_is_closed(const struct kl__txn_command *c, uint16_t *ret_shard)
     return kl__workspace_is_closed(KL_CONTAINER_OF(c, const struct kl__txn, command)->ws, ret_shard);
 }
 
-/* Runs the transaction's deferred foreign key checks at the newest snapshot. */
-static enum kl_rc check_deferred(struct kl__run *r, struct kl__workspace *ws) {
-    enum kl_rc rc = KL_E_STALE_PLAN;
-    for (int i = 0; rc == KL_E_STALE_PLAN && i < KL__STALE_RETRIES; i++) {
-        KL_TRY(kl__workspace_begin(ws, r->err));
-        rc = kl__keys_check_deferred(kl__workspace_enter(ws), &r->ctx, true, r->err);
-        kl__workspace_leave(ws);
-        kl__workspace_pause(ws);
-    }
-    return rc;
-}
-
 /* Drops the temporary tables that were created with ON COMMIT DROP. */
 static enum kl_rc drop_temporary(struct kl__run *r, struct kl__workspace *ws, struct kl_err *err) {
     struct kl_catalog *own;
@@ -522,11 +514,12 @@ static void post_open(struct kl__run *r, enum kl_rc rc) {
     }
 }
 
+static void prepare_again(struct kl__run *r) { post_open(r, kl__workspace_prepare(r->txn->ws, r->err)); }
+
 static void commit_open(struct kl__run *r) {
     struct kl__txn *x = r->txn;
-    enum kl_rc rc = kl__workspace_has_deferred_checks(x->ws) ? check_deferred(r, x->ws) : KL_OK;
     bool drops = r->open->n_dropped > 0 && kl__workspace_has_ddl(x->ws);
-    rc = rc == KL_OK && drops ? kl__open_step(r, drop_temporary, r->err) : rc;
+    enum kl_rc rc = drops ? kl__open_step(r, drop_temporary, r->err) : KL_OK;
     rc = rc == KL_OK ? kl__validate_commit(r, x->ws, &x->validation, r->err) : rc;
     post_open(r, rc == KL_OK ? kl__workspace_prepare(x->ws, r->err) : rc);
 }
@@ -549,7 +542,7 @@ void kl__txn_commit_open(struct kl__run *r, struct kl__workspace *ws, const char
     x->footprint = *kl__workspace_footprint(ws);
     kl__txn_add_record_shards(x);
     enter_stage(x, KL__STAGE_OPTIMISTIC);
-    if (!kl__workspace_has_deferred_checks(ws) && kl__workspace_try_fast_prepare(ws)) {
+    if (kl__workspace_try_fast_prepare(ws)) {
         post_open(r, KL_OK);
         return;
     }

@@ -14,9 +14,11 @@
  * statement that ends it. */
 #include "query/request/inbox.h"
 #include "query/request/home.h"
+#include "query/request/lock_tables.h"
 #include "query/request/migration.h"
 #include "query/request/txn.h"
 #include "storage/shard/replicate.h"
+#include "txn/dml/foreign_keys.h"
 #include "txn/open.h"
 #include "txn/validate.h"
 
@@ -71,8 +73,8 @@ static bool shares_snapshot(const struct kl__run *r) {
     bool is_query = (p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_DUCK) && !kl__statement_takes_locks(s) &&
                     !kl__statement_notifies(s);
     return !r->open->read_committed && s->step == NULL && !kl__workspace_writes(r->open->ws) &&
-           r->open->locker.n_locks == 0 && kl__run_catalog(r) == r->engine->options.catalog &&
-           (is_query || p->kind == KL_PLAN_LOCK || p->kind == KL_PLAN_SET_CONSTRAINTS);
+           !kl__workspace_has_locked_rows(r->open->ws) && kl__run_catalog(r) == r->engine->options.catalog &&
+           (is_query || p->kind == KL_PLAN_SET_CONSTRAINTS);
 }
 
 /* Moves the transaction to the newest snapshot. Sets *ret_matches to false if its catalog may be newer than the
@@ -100,8 +102,7 @@ static enum kl_rc choose_snapshot(struct kl__run *r, bool shares, struct kl_err 
     }
     t->needs_snapshot = shares && (t->read_only || r->request->block.read_only);
     t->has_lost_snapshot = false;
-    /* The subqueries of a policy must read current rows, because revoking a membership takes effect immediately. */
-    if (shares && kl__workspace_snapshot(t->ws) != NULL && r->stmts[r->current].bound.plan->n_subqueries == 0) {
+    if (shares && kl__workspace_snapshot(t->ws) != NULL) {
         return KL_OK;
     }
     for (;;) {
@@ -115,6 +116,18 @@ static enum kl_rc choose_snapshot(struct kl__run *r, bool shares, struct kl_err 
     }
 }
 
+/* Returns rc, unless the caller's access has changed since the snapshot, because a revocation takes effect immediately.
+ * Even the query's error is withheld then, because it may quote a row. */
+static enum kl_rc check_access(struct kl__workspace *ws, enum kl_rc rc, struct kl_err *err) {
+    struct kl_err problem = {0};
+    enum kl_rc result = kl__workspace_validate_policies(ws, &problem);
+    if (result == KL_OK) {
+        return rc;
+    }
+    *err = problem;
+    return result == KL_E_CONFLICT ? to_conflict(result, err) : result;
+}
+
 /* Runs `step` in the open transaction, and rolls back its changes if it fails. Also rolls them
  * back, and sets *ret_outdated, if a row had already changed when the step locked it. */
 static enum kl_rc attempt_step(struct kl__run *r, kl__step_in_open *step, bool *ret_outdated, struct kl_err *err) {
@@ -124,7 +137,10 @@ static enum kl_rc attempt_step(struct kl__run *r, kl__step_in_open *step, bool *
     *ret_outdated = false;
     kl_err_clear(err);
     KL_TRY(kl__locks_check(locker, err));
+    kl__locks_begin_attempt(locker);
     bool shares = shares_snapshot(r);
+    bool has_old_policies =
+        shares && kl__workspace_snapshot(ws) != NULL && r->stmts[r->current].bound.plan->n_subqueries > 0;
     KL_TRY(choose_snapshot(r, shares, err));
     struct kl__savepoint before = kl__workspace_save(ws);
     struct kl__writer *w = r->writer = kl__workspace_enter(ws);
@@ -137,6 +153,9 @@ static enum kl_rc attempt_step(struct kl__run *r, kl__step_in_open *step, bool *
     kl__workspace_leave(ws);
     kl__workspace_mark(ws, false);
     r->snap = NULL;
+    if (has_old_policies) {
+        rc = check_access(ws, rc, err);
+    }
     *ret_outdated = rc == KL_OK && !shares && kl__workspace_is_outdated(ws, locker, locker->n_acquired != n_acquired);
     if (rc == KL_E_LOCKED || *ret_outdated) {
         w->read_set = read_set; /* the client never sees the results of this attempt */
@@ -170,7 +189,9 @@ enum kl_rc kl__open_step(struct kl__run *r, kl__step_in_open *step, struct kl_er
 static enum kl_rc run_statement(struct kl__run *r, struct kl__workspace *ws, struct kl_err *err) {
     struct kl__txn *x = r->txn;
     for (size_t i = x->from; i < x->to; i++) {
-        if (!kl__plan_is_valid(kl__workspace_cat(ws), r->stmts[i].bound.plan)) {
+        const struct kl_plan *p = r->stmts[i].bound.plan;
+        const struct kl_cat *cat = kl__workspace_cat(ws);
+        if (!kl__plan_is_valid(cat, p) && !(shares_snapshot(r) && kl__plan_fits_snapshot(cat, p))) {
             return KL_E_STALE_PLAN;
         }
     }
@@ -194,7 +215,8 @@ static void run_after_wait(struct kl__run *r) {
 static void run_in_pool(struct kl__run *r) {
     r->rc = KL_OK;
     for (size_t i = r->txn->from; i < r->txn->to && r->rc == KL_OK; i++) {
-        r->rc = kl__migration_check(r, &r->stmts[i], r->err);
+        r->rc = kl__lock_tables(r, &r->stmts[i], r->err);
+        r->rc = r->rc == KL_OK ? kl__migration_check(r, &r->stmts[i], r->err) : r->rc;
     }
     if (r->rc == KL_OK) {
         r->ctx.holds_locks = r->open->read_committed;
@@ -285,6 +307,42 @@ void kl__open_committed(struct kl__run *r) {
     kl__run_end_open(r);
 }
 
+static enum kl_rc check_deferred(struct kl__run *r, struct kl__workspace *ws, struct kl_err *err) {
+    return kl__keys_check_deferred(r->writer, &r->ctx, true, err);
+}
+
+/* Continues COMMIT after a step with the result r->rc. After KL_E_DECLINED, the statement will be sent again. */
+static void continue_commit(struct kl__run *r) {
+    r->is_repeatable = false;
+    if (r->rc == KL_OK) {
+        kl__open_commit(r);
+        return;
+    }
+    if (r->rc != KL_E_DECLINED) {
+        r->rc = to_conflict(r->rc == KL_E_OVERLOADED ? KL_E_CONFLICT : r->rc, r->err);
+        kl__run_end_open(r);
+    }
+    kl__run_resume(r);
+}
+
+/* Runs the deferred foreign key checks like a last statement, because they lock the referenced rows. */
+static void check_deferred_in_pool(struct kl__run *r) {
+    r->ctx.holds_locks = r->open->read_committed;
+    r->rc = KL_E_STALE_PLAN;
+    for (int i = 0; r->rc == KL_E_STALE_PLAN && i < KL__STALE_RETRIES; i++) {
+        r->rc = kl__open_step(r, check_deferred, r->err);
+    }
+    r->ctx.holds_locks = false;
+
+    if (r->rc == KL_E_LOCKED) {
+        r->is_repeatable = r->stmts[r->current].bound.plan->kind == KL_PLAN_COMMIT;
+        kl__run_wait_for_lock(r, continue_commit);
+    } else {
+        kl__locks_end_statement(&r->open->locker);
+        kl__run_to_loop(r, continue_commit);
+    }
+}
+
 void kl__open_commit(struct kl__run *r) {
     struct kl__open_txn *t = r->open;
     char id[sizeof(t->id)];
@@ -298,6 +356,14 @@ void kl__open_commit(struct kl__run *r) {
     if (r->rc != KL_OK) {
         kl__run_end_open(r);
         kl__run_resume(r);
+        return;
+    }
+    if (kl__workspace_has_deferred_checks(t->ws)) {
+        enum kl_rc rc = kl__run_to_pool(r, check_deferred_in_pool);
+        if (rc != KL_OK) {
+            r->rc = rc;
+            continue_commit(r);
+        }
         return;
     }
     /* A transaction that has only locked rows is validated too, because some writes do not wait for locks. */

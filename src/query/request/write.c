@@ -11,6 +11,7 @@
  * table, the nested query runs in the query pool and its rows are passed to the writer. Policy subqueries that the
  * writer cannot evaluate immediately, and the slow filter of a DELETE, are also evaluated in the pool. */
 #include "query/request/cross_shard.h"
+#include "query/request/lock_tables.h"
 #include "query/request/migration.h"
 #include "query/request/txn.h"
 #include "sql/expr/node.h"
@@ -141,6 +142,7 @@ static enum kl_rc run_optimistic(
         return KL_E_STALE_PLAN;
     }
     if (r->write.bound->plan->write->query != NULL) {
+        KL_TRY(kl__lock_tables(r, &r->stmts[r->current], err));
         KL_TRY(kl__write_query(r, &r->write, q, r->request->arena, err));
     }
     return kl__write_in_workspace(r, ws, &r->write, err);

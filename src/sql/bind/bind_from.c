@@ -171,7 +171,8 @@ static enum kl_rc bind_self_reference(
  * each reference can use its own conditions and indexes. */
 static bool should_materialize(const struct kl_query_block *q, const struct kl_scope_with *w, bool is_recursive) {
     bool may = w->item->ctematerialized != PG_QUERY__CTEMATERIALIZE__CTEMaterializeNever;
-    bool must = q->is_volatile || q->select.n_locks > 0 ||
+    bool locks_lazily = q->select.limit == NULL && w->use->n_named == 1; /* an outer LIMIT can stop an inlined item */
+    bool must = q->is_volatile || (q->select.n_locks > 0 && !locks_lazily) ||
                 w->item->ctematerialized == PG_QUERY__CTEMATERIALIZE__CTEMaterializeAlways;
     return must || (may && (is_recursive || !kl_query__is_plain(q)) && w->use->n_named > 1u + is_recursive);
 }

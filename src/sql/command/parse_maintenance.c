@@ -95,34 +95,42 @@ enum kl_rc kl_sql__parse_drop_extension(struct kl_parser *p) {
     return plan_no_op(p, "DROP EXTENSION", "extensions are built in; the columns and indexes that use them remain");
 }
 
-/* LOCK never blocks. Instead, a transaction that has locked a table fails if another transaction writes to the table
- * before it ends. Lock modes that permit concurrent writes have no effect, because every transaction already has their
- * guarantees. */
+/* Consumes an optional lock mode other than ACCESS SHARE. */
+static enum kl_lock_mode take_lock_mode(struct kl_parser *p) {
+    static const char *const names[] = {"in row share mode", "in row exclusive mode", "in share update exclusive mode",
+        "in share mode", "in share row exclusive mode", "in exclusive mode"};
+    for (size_t i = 0; i < KL_LEN(names); i++) {
+        if (kl_sql__take(p, names[i])) {
+            return (enum kl_lock_mode)(KL_LOCK_ROW_SHARE + i);
+        }
+    }
+    kl_sql__take(p, "in access exclusive mode");
+    return KL_LOCK_EXCLUSIVE;
+}
+
 enum kl_rc kl_sql__parse_lock(struct kl_parser *p) {
-    static const char *const modes[] = {"in access share mode", "in row share mode", "in row exclusive mode",
-        "in share update exclusive mode", "in share mode", "in share row exclusive mode", "in exclusive mode",
-        "in access exclusive mode"};
-    const size_t first_that_stops_writers = 4;
     struct kl_table_name name;
     struct kl_table *t;
-    size_t mode = 0;
     kl_sql__take(p, "table");
     kl_sql__take(p, "only");
     KL_TRY(kl_sql__take_table(p, &name));
-    while (mode < KL_LEN(modes) && !kl_sql__take(p, modes[mode])) {
-        mode++;
-    }
-    kl_sql__take(p, "nowait");
+    bool is_access_share = kl_sql__take(p, "in access share mode");
+    enum kl_lock_mode mode = is_access_share ? KL_LOCK_ROW_SHARE : take_lock_mode(p);
+    bool is_nowait = kl_sql__take(p, "nowait");
+
     KL_TRY(kl_sql__lookup_table(p, &name, &t));
     KL_TRY(kl_auth_may_write(kl_auth_role_for_table(p->ctx->session, t), t, p->err));
     if (!kl_table_is_stored(t)) {
         return kl_fail_at(p->err, KL_E_EXEC, name.position, "LOCK is only supported for USER and SHARED tables");
     }
-    if (mode < first_that_stops_writers) {
+    if (is_access_share) {
         return plan_no_op(p, "LOCK TABLE", "this lock mode does not block any statement");
     }
+
     kl_sql__start_plan(p, KL_PLAN_LOCK);
     kl_sql__plan_set_table(p->plan, t);
+    p->plan->lock.mode = mode;
+    p->plan->lock.is_nowait = is_nowait;
     return kl_sql__need_end(p);
 }
 

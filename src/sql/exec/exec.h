@@ -44,11 +44,6 @@ struct kl_order_key {
     bool descending, nulls_first;
 };
 
-/* PostgreSQL's row lock modes, from weakest to strongest. */
-enum kl_lock_mode { KL_LOCK_KEY_SHARE, KL_LOCK_SHARE, KL_LOCK_NO_KEY_UPDATE, KL_LOCK_UPDATE };
-/* Returns true if two transactions cannot lock one row in these modes. The sum reproduces PostgreSQL's table of
- * conflicting row locks. */
-static inline bool kl_lock_modes_conflict(enum kl_lock_mode a, enum kl_lock_mode b) { return a + b >= KL_LOCK_UPDATE; }
 /* The action for a row that another transaction has locked, in order of precedence among several clauses. */
 enum kl_lock_wait { KL_LOCK_WAIT, KL_LOCK_SKIP, KL_LOCK_NOWAIT };
 /* A locking clause, such as FOR UPDATE, for one table of a query. */

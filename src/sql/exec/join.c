@@ -277,11 +277,24 @@ struct materializing_sink {
     struct kl_sink sink;
     const struct loop *loop;
     bool by_keys;
+    uint64_t n_wanted; /* number of matching rows after which the query can stop, or UINT64_MAX */
 };
+
+/* Sets *ret to the number of matching rows that the join needs from a query with a locking clause, which must not lock
+ * further rows. Sets it to UINT64_MAX if that number is unknown. */
+static enum kl_rc count_wanted_rows(const struct loop *l, uint64_t *ret, struct kl_err *err) {
+    const struct kl_select *sel = l->join->sel;
+    bool is_direct = sel->n_steps == 1 && sel->n_order == 0 && sel->n_aggs == 0 && sel->stages == NULL &&
+                     sel->filter == NULL && l->step->filter == NULL && !l->join->is_repeated;
+    *ret = UINT64_MAX;
+    return is_direct && l->step->query->n_locks > 0 && l->step->shared == NULL
+               ? kl_select__rows_needed(sel, l->ev, ret, err)
+               : KL_OK;
+}
 
 /* Copies one result row of the join step's query into the step's part of the joined row, and materializes it. */
 static enum kl_rc materialize_query_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
-    const struct materializing_sink *k = KL_CONTAINER_OF(sink, struct materializing_sink, sink);
+    struct materializing_sink *k = KL_CONTAINER_OF(sink, struct materializing_sink, sink);
     const struct loop *l = k->loop;
     struct kl_val *own = l->row + l->step->first;
     for (size_t i = 0; i < l->step->n_slots; i++) {
@@ -294,11 +307,17 @@ static enum kl_rc materialize_query_row(struct kl_sink *sink, const struct kl_va
     } else if (!kl_materialized_add(&l->run->materialized, own, l->step->n_slots, 0)) {
         rc = KL_E_TOO_LARGE;
     }
+    if (rc == KL_OK && k->n_wanted != UINT64_MAX) {
+        bool meets;
+        KL_TRY(test(l->step->on, l->ev, &meets, err));
+        return meets && --k->n_wanted == 0 ? KL_E_END : KL_OK;
+    }
     return rc == KL_E_TOO_LARGE ? kl_joins__out_of_memory(l->ev, err) : rc;
 }
 
 static enum kl_rc run_query(const struct loop *l, bool by_keys, struct kl_err *err) {
-    struct materializing_sink k = {kl_joins__sink(materialize_query_row), l, by_keys};
+    struct materializing_sink k = {kl_joins__sink(materialize_query_row), l, by_keys, UINT64_MAX};
+    KL_TRY(count_wanted_rows(l, &k.n_wanted, err));
     kl_materialized_clear(&l->run->materialized);
     const struct kl_step_queries queries = {l->step, l->run, l->ev, l->row + l->step->first, kl_joins__run_inner};
     KL_TRY(kl_joins__run_queries(&queries, &k.sink, err));

@@ -54,6 +54,8 @@ bool kl_sorter__is_past(const struct kl_sorter *s, const struct kl_val *keys, si
 void kl_sorter__finish(struct kl_sorter *s); /* Puts rows[0..n) in sort order. */
 
 /* ---- select.c ---- */
+/* Evaluates OFFSET + LIMIT into *ret, which is UINT64_MAX if the query may need all rows. */
+enum kl_rc kl_select__rows_needed(const struct kl_select *sel, struct kl_eval *ev, uint64_t *ret, struct kl_err *err);
 /* Implements kl_select_run. If `sorter` is not NULL and the source's rows are sorted directly (without grouping,
  * windows or DISTINCT), *sorter points to the sorter during the sort. */
 enum kl_rc kl_select__run(const struct kl_select *sel, struct kl_eval *ev, struct kl_source *src, struct kl_sink *sink,

@@ -77,6 +77,19 @@ static uint64_t rows_needed(const struct run *r) {
     return r->limit == UINT64_MAX || __builtin_add_overflow(r->limit, r->offset, &n) ? UINT64_MAX : n;
 }
 
+static enum kl_rc eval_limits(struct run *r, struct kl_err *err) {
+    const struct kl_select *sel = r->sel;
+    KL_TRY(eval_count(r, sel->limit, "LIMIT", KL_STATE_INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, UINT64_MAX, &r->limit, err));
+    return eval_count(r, sel->offset, "OFFSET", KL_STATE_INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE, 0, &r->offset, err);
+}
+
+enum kl_rc kl_select__rows_needed(const struct kl_select *sel, struct kl_eval *ev, uint64_t *ret, struct kl_err *err) {
+    struct run r = {.sel = sel, .ev = ev};
+    KL_TRY(eval_limits(&r, err));
+    *ret = rows_needed(&r);
+    return KL_OK;
+}
+
 static size_t max_bytes(const struct run *r) {
     return r->limits->max_sort_bytes ? r->limits->max_sort_bytes : DEFAULT_SORT_BYTES;
 }
@@ -434,9 +447,7 @@ static enum kl_rc run_stages(struct run *r, struct kl_err *err) {
 /* Evaluates LIMIT and OFFSET, allocates the row buffers, and runs the query in the appropriate mode. */
 static enum kl_rc run_query(struct run *r, struct kl_err *err) {
     const struct kl_select *sel = r->sel;
-    KL_TRY(eval_count(r, sel->limit, "LIMIT", KL_STATE_INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, UINT64_MAX, &r->limit, err));
-    KL_TRY(
-        eval_count(r, sel->offset, "OFFSET", KL_STATE_INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE, 0, &r->offset, err));
+    KL_TRY(eval_limits(r, err));
     r->row = KL_ARENA_ARRAY(r->ev->arena, struct kl_val, row_width(sel) + 1);
     r->keys = KL_ARENA_ARRAY(r->ev->arena, struct kl_val, sel->n_order + 1);
     r->out = KL_ARENA_ARRAY(r->ev->arena, struct kl_val, sel->n_output + sel->n_locks + 1);

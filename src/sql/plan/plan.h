@@ -6,6 +6,7 @@
 #include "copy/copy.h"
 #include "sql/expr/expr.h"
 #include "sql/lex/lex.h"
+#include "sql/plan/lock_mode.h"
 
 struct kl_select;        /* defined in sql/exec/exec.h */
 struct kl_policy_filter; /* defined in sql/plan/policy_filter.h */
@@ -524,6 +525,10 @@ struct kl_plan {
         const struct kl_plan_grant *grant;   /* defined in sql/plan/grant.h */
         const struct kl_routine *block;      /* defined in sql/exec/routine.h */
         enum kl_schedule_change schedule_change;
+        struct {
+            enum kl_lock_mode mode;
+            bool is_nowait;
+        } lock;
     };
     /* The numbers of values that an execution needs: n_values literals and parameters, followed by n_derived values
      * that are computed by casting one of them. */

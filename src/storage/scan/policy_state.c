@@ -5,26 +5,6 @@
 
 #define ARENA_BYTES ((size_t)256 << 20)
 
-/* Adds a subquery's read to the transaction's read set: the key for a primary key lookup, and otherwise the whole
- * table. That adds the shared shard to the transaction, so the scan's batch is chosen here. */
-static enum kl_rc record_read(struct kl_policy_state *g, struct kl_scan *scan, const struct kl_access_path *path,
-    struct kl_eval *ev, struct kl_err *err) {
-    struct kl_table *t = scan->table;
-    struct kl_val key[KL_PK_COLS_MAX];
-    bool none = false;
-    if (path->pk != NULL) {
-        KL_TRY(kl_sql_point_key(path->pk, t, ev, key, &none, err));
-    }
-    if (none) {
-        return KL_OK;
-    }
-    KL_TRY(g->writer->record_policy_read(g->writer, t, path->pk != NULL ? key : NULL, err));
-    if (g->uses_shared_batch) {
-        scan->batch = kl__writer_shard(g->writer, KL_SHARD_SHARED)->batch;
-    }
-    return KL_OK;
-}
-
 /* Opens the table of a policy subquery, bypassing that table's own policies. Records the read if the transaction or the
  * evaluation context tracks reads. */
 static enum kl_rc open_subquery(struct kl_subqueries *s, const struct kl_subquery *q, const struct kl_access_path *path,
@@ -37,7 +17,10 @@ static enum kl_rc open_subquery(struct kl_subqueries *s, const struct kl_subquer
     scan.n_slots = entries_only ? 1 : q->n_slots;
     scan.arena = ev->arena;
     if (g->writer != NULL && g->writer->kind == KL__PRIVATE) {
-        KL_TRY(record_read(g, &scan, path, ev, err));
+        KL_TRY(g->writer->record_policy_read(g->writer, q, path, ev, err)); /* also opens the shared shard */
+        if (g->uses_shared_batch) {
+            scan.batch = kl__writer_shard(g->writer, KL_SHARD_SHARED)->batch;
+        }
     }
     if (ev->reads != NULL) {
         kl_reads_record(ev, q->table, path, KL_READ_NO_STEP);

@@ -328,12 +328,22 @@ static struct kl_slice current_row_bytes(struct kl_source *s) {
     return KL_CONTAINER_OF(s, struct kl__row_source, source)->bytes;
 }
 
+/* Visits the rows of a source whose only slot is _seq, and closes it. */
+static enum kl_rc visit_all(struct kl_source *source, kl__visit_row *visit, void *ctx, struct kl_err *err) {
+    struct kl_val seq;
+    enum kl_rc rc;
+    while ((rc = source->next(source, &seq, err)) == KL_OK &&
+           (rc = visit(ctx, current_row_bytes(source), seq.i, err)) == KL_OK) {
+    }
+    source->close(source);
+    return rc == KL_E_END ? KL_OK : rc;
+}
+
 enum kl_rc kl__each_row(
     struct kl_engine *e, const struct kl__partition_at *at, kl__visit_row *visit, void *ctx, struct kl_err *err) {
     static const int16_t slots[] = {KL_COL_SEQ};
     struct kl_arena arena;
     struct kl_source *source;
-    struct kl_val seq;
     struct kl_scan scan = {.table = at->table,
         .user = at->scope->user,
         .snap = at->snap,
@@ -344,14 +354,22 @@ enum kl_rc kl__each_row(
         .arena = &arena};
     kl_arena_init(&arena, RECORD_BYTES);
     enum kl_rc rc = kl__scan_tiers(e, &scan, &source, err);
-    if (rc == KL_OK) {
-        while ((rc = source->next(source, &seq, err)) == KL_OK &&
-               (rc = visit(ctx, current_row_bytes(source), seq.i, err)) == KL_OK) {
-        }
-        source->close(source);
-    }
+    rc = rc == KL_OK ? visit_all(source, visit, ctx, err) : rc;
     kl_arena_deinit(&arena);
-    return rc == KL_E_END ? KL_OK : rc;
+    return rc;
+}
+
+enum kl_rc kl__each_archived_change(
+    const struct kl__partition *p, int64_t after, int64_t upto, kl__visit_row *visit, void *ctx, struct kl_err *err) {
+    static const int16_t slots[] = {KL_COL_SEQ};
+    const struct kl_scan scan = {.table = p->table,
+        .slots = slots,
+        .n_slots = 1,
+        .after_seq = after,
+        .tombstones = true,
+        .bypass_policies = true};
+    KL_ASSERT(!p->may_use_cache); /* the cache has no tombstones */
+    return visit_all(kl__scan_archived(p, &scan, upto), visit, ctx, err);
 }
 
 enum kl_rc kl__visit_row_at(

@@ -173,6 +173,9 @@ enum kl_rc kl__segment_row(const struct kl__partition *p, const struct kl_segmen
 /* Returns a source over the archived rows with a _seq up to `upto`. The scan supplies after_seq, the direction, the
  * columns and whether to return tombstones. The caller closes the source. */
 struct kl_source *kl__scan_archived(const struct kl__partition *p, const struct kl_scan *scan, int64_t upto);
+/* Calls `visit` for each archived live row or tombstone with after < _seq <= upto, oldest first. May block. */
+enum kl_rc kl__each_archived_change(
+    const struct kl__partition *p, int64_t after, int64_t upto, kl__visit_row *visit, void *ctx, struct kl_err *err);
 /* Opens a source over the partition's live rows, both archived and hot, in _seq order. The caller closes it. */
 enum kl_rc kl__scan_tiers(struct kl_engine *e, const struct kl_scan *scan, struct kl_source **ret, struct kl_err *err);
 

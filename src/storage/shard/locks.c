@@ -1,6 +1,6 @@
-/* The row lock table; see locks.h.
+/* The lock manager; see locks.h.
  *
- * Each lock that is in use has a queue of requests in arrival order, some granted and some waiting. A stronger mode of
+ * Each lock that is in use has a queue of requests in arrival order, some granted and some waiting. Each mode of
  * a held lock is a separate request, so that a savepoint can release it alone. One mutex protects all queues.
  *
  * Writer threads avoid that mutex with two counters for each stripe of partitions. A batch announces that it writes a
@@ -11,19 +11,45 @@
 #include <stdlib.h>
 #include <xxhash.h>
 
-/* After waiting this long, a request no longer defers to earlier requests that are waiting too, and a statement that
- * can run again loses the locks that it already has. This resolves all cycles other than true deadlocks. */
+/* After waiting this long, a request may pass earlier requests that are waiting too (may_overtake), and a statement
+ * outside a transaction loses the locks that it already has. */
 #define YIELD_MS 1000
 #define SEARCH_DEPTH_MAX 100 /* maximum length of a cycle that deadlock detection finds */
 #define RELEASE_STEP 256     /* number of locks that are released without unlocking the mutex */
 #define KEPT_SLOTS 4096      /* an empty map with more slots than this is freed */
+
+#define BIT(mode) (1u << KL_LOCK_##mode)
+#define ANY_UPDATE (BIT(UPDATE) | BIT(WRITE_KEY))
+#define ANY_NO_KEY_UPDATE (BIT(NO_KEY_UPDATE) | BIT(WRITE_ROW))
+#define ABOVE_SHARE (BIT(SHARE_ROW_EXCLUSIVE) | BIT(EXCLUSIVE))
+/* The modes that conflict with each mode; see "Explicit Locking" in the PostgreSQL manual. */
+static const uint16_t conflicting_modes[] = {
+    [KL_LOCK_KEY_SHARE] = ANY_UPDATE,
+    [KL_LOCK_SHARE] = ANY_UPDATE | ANY_NO_KEY_UPDATE,
+    [KL_LOCK_NO_KEY_UPDATE] = ANY_UPDATE | ANY_NO_KEY_UPDATE | BIT(SHARE),
+    [KL_LOCK_UPDATE] = ANY_UPDATE | ANY_NO_KEY_UPDATE | BIT(SHARE) | BIT(KEY_SHARE),
+    [KL_LOCK_WRITE_ROW] = ANY_UPDATE | ANY_NO_KEY_UPDATE | BIT(SHARE) | BIT(DUPLICATE),
+    [KL_LOCK_WRITE_KEY] = ANY_UPDATE | ANY_NO_KEY_UPDATE | BIT(SHARE) | BIT(KEY_SHARE) | BIT(DUPLICATE),
+    [KL_LOCK_DUPLICATE] = BIT(WRITE_ROW) | BIT(WRITE_KEY),
+    [KL_LOCK_ROW_SHARE] = BIT(EXCLUSIVE),
+    [KL_LOCK_ROW_EXCLUSIVE] = ABOVE_SHARE | BIT(TABLE_SHARE),
+    [KL_LOCK_SHARE_UPDATE_EXCLUSIVE] = ABOVE_SHARE | BIT(TABLE_SHARE) | BIT(SHARE_UPDATE_EXCLUSIVE),
+    [KL_LOCK_TABLE_SHARE] = ABOVE_SHARE | BIT(SHARE_UPDATE_EXCLUSIVE) | BIT(ROW_EXCLUSIVE),
+    [KL_LOCK_SHARE_ROW_EXCLUSIVE] = ABOVE_SHARE | BIT(TABLE_SHARE) | BIT(SHARE_UPDATE_EXCLUSIVE) | BIT(ROW_EXCLUSIVE),
+    [KL_LOCK_EXCLUSIVE] =
+        ABOVE_SHARE | BIT(TABLE_SHARE) | BIT(SHARE_UPDATE_EXCLUSIVE) | BIT(ROW_EXCLUSIVE) | BIT(ROW_SHARE),
+    [KL_LOCK_ADVISORY_SHARE] = BIT(ADVISORY_EXCLUSIVE),
+    [KL_LOCK_ADVISORY_EXCLUSIVE] = BIT(ADVISORY_EXCLUSIVE) | BIT(ADVISORY_SHARE),
+};
 
 struct kl__lock_request {
     struct kl__lock_request *next;  /* next in the lock's queue */
     struct kl__lock_request *older; /* the owner's previous request */
     struct kl__locker *owner;
     struct kl__lock lock;
+    uint64_t attempt; /* the owner's latest attempt that needed the lock */
     enum { WAITING, GRANTED, LOST } state;
+    bool overtakes;       /* true if the request waits only for holders */
     bool prevents_commit; /* true if the request counts in its owner's n_lost */
 };
 
@@ -35,8 +61,9 @@ struct kl__lock_interest {
 struct kl__locks {
     uint64_t seed;
     int64_t idle_ms;
-    pthread_mutex_t mutex; /* protects the next two fields, all requests, and the lockers' wait state */
+    pthread_mutex_t mutex; /* protects the next three fields, all requests, and the lockers' wait state */
     struct kl_map queues;  /* maps a lock ID to its first struct kl__lock_request */
+    struct kl_map waiters; /* maps a connection's ID to its waiting struct kl__locker */
     uint64_t n_searches;
     struct {
         _Atomic uint32_t lockers, unlocked_batches;
@@ -55,6 +82,7 @@ void kl__locks_free(struct kl__locks *l) {
     if (l != NULL) {
         KL_ASSERT(l->queues.count == 0);
         kl_map_deinit(&l->queues);
+        kl_map_deinit(&l->waiters);
         pthread_mutex_destroy(&l->mutex);
         free(l);
     }
@@ -72,12 +100,54 @@ struct kl__lock kl__lock_of(const struct kl__locks *l, const struct kl_scope *sc
         .mode = mode};
 }
 
+uint16_t kl__table_lock_stripe(uint32_t table) { return table % KL__LOCK_STRIPES; }
+
+struct kl__lock kl__table_lock(
+    const struct kl__locks *l, uint32_t table, struct kl_slice user, enum kl_lock_mode mode) {
+    return (struct kl__lock){
+        .id = XXH3_64bits_withSeed(user.ptr, user.len, XXH3_64bits_withSeed(&table, sizeof(table), l->seed)),
+        .stripe = kl__table_lock_stripe(table),
+        .shard = KL__LOCK_EVERY_SHARD,
+        .mode = mode,
+        .is_optional = true};
+}
+
+struct kl__lock kl__advisory_lock(
+    const struct kl__locks *l, struct kl_slice scope, struct kl_slice key, enum kl_lock_mode mode) {
+    uint64_t seed = XXH3_64bits_withSeed(scope.ptr, scope.len, l->seed);
+    return (struct kl__lock){.id = XXH3_64bits_withSeed(key.ptr, key.len, seed), .mode = mode};
+}
+
+static bool is_row_lock(const struct kl__lock *lock) { return lock->mode < KL_LOCK_ROW_SHARE; }
+
 /* ---- queues; the mutex must be held ---- */
 
 static struct kl_slice id_of(const struct kl__lock *lock) { return kl_slice(&lock->id, sizeof(lock->id)); }
 
 static struct kl__lock_request *queue_of(const struct kl__locks *l, const struct kl__lock *lock) {
     return kl_map_get(&l->queues, id_of(lock));
+}
+
+static struct kl_slice connection_of(const struct kl__locker *me) {
+    return kl_slice(&me->connection, sizeof(me->connection));
+}
+
+/* Sets the request for which `me` waits, or NULL. */
+static void set_awaited(struct kl__locker *me, struct kl__lock_request *r) {
+    struct kl_map *waiters = &me->locks->waiters;
+    if (me->connection != 0 && r != NULL) {
+        kl_map_put(waiters, connection_of(me), me);
+    } else if (me->connection != 0 && kl_map_get(waiters, connection_of(me)) == me) {
+        kl_map_del(waiters, connection_of(me));
+    }
+    me->awaited = r;
+}
+
+/* Returns true if the owner's transaction will not need the lock after the current statement. The caller must be using
+ * the owner, or the owner must be waiting. */
+static bool is_leftover(const struct kl__lock_request *q) {
+    bool is_earlier = q->attempt >= q->owner->first_attempt && q->attempt < q->owner->attempt;
+    return q->lock.mode == KL_LOCK_DUPLICATE || (is_earlier && is_row_lock(&q->lock));
 }
 
 static bool has_lasted(int64_t since_ns, int64_t ms) {
@@ -101,7 +171,8 @@ static bool has_lapsed(const struct kl__lock_request *q, const struct kl__locker
         return false;
     }
     /* Users get an exclusive lock in turn, but overlapping holders of a shared lock could keep it forever. */
-    bool has_total_limit = !waiter->is_limited || !waiter->is_open || q->lock.mode <= KL_LOCK_SHARE;
+    bool is_shared = !(conflicting_modes[q->lock.mode] >> q->lock.mode & 1);
+    bool has_total_limit = !waiter->is_limited || !waiter->is_open || is_shared;
     return has_lasted(other->contended_since_ns, KL__LOCK_CONTENDED_MS) ||
            (has_total_limit && has_lasted(waiter->stalled_since_ns, KL__LOCK_CONTENDED_MS));
 }
@@ -109,18 +180,30 @@ static bool has_lapsed(const struct kl__lock_request *q, const struct kl__locker
 /* Returns true if request q and a request of `me` for `lock` cannot both be granted. */
 static bool conflicts(const struct kl__lock_request *q, const struct kl__locker *me, const struct kl__lock *lock) {
     return q->owner != me && q->state != LOST && !(q->lock.for_commit && lock->for_commit) &&
-           kl_lock_modes_conflict(q->lock.mode, lock->mode);
+           conflicting_modes[q->lock.mode] >> lock->mode & 1;
 }
 
-/* Returns true if `me` has been granted the lock in a mode that is at least as strong. */
-static bool holds(const struct kl__lock_request *queue, const struct kl__locker *me, const struct kl__lock *lock) {
-    for (const struct kl__lock_request *q = queue; q != NULL; q = q->next) {
-        if (q->owner == me && q->state == GRANTED && q->lock.mode >= lock->mode &&
-            (lock->for_commit || !q->lock.for_commit)) {
-            return true;
-        }
+static bool is_granted_to(const struct kl__lock_request *q, const struct kl__locker *me, const struct kl__lock *lock) {
+    return q->owner == me && q->state == GRANTED && (lock->for_commit || !q->lock.for_commit);
+}
+
+/* Returns the request through which `me` holds the lock in the same mode, or NULL. */
+static struct kl__lock_request *find_held(
+    struct kl__lock_request *q, const struct kl__locker *me, const struct kl__lock *lock) {
+    while (q != NULL &&
+           !(is_granted_to(q, me, lock) && q->lock.mode == lock->mode && (lock->is_optional || !q->lock.is_optional))) {
+        q = q->next;
     }
-    return false;
+    return q;
+}
+
+/* Returns true if the modes in which `me` holds the lock already exclude every write that this mode would. */
+static bool is_covered(const struct kl__lock_request *queue, const struct kl__locker *me, const struct kl__lock *lock) {
+    unsigned excluded = BIT(DUPLICATE);
+    for (const struct kl__lock_request *q = queue; q != NULL; q = q->next) {
+        excluded |= is_granted_to(q, me, lock) ? conflicting_modes[q->lock.mode] : 0;
+    }
+    return (conflicting_modes[lock->mode] & ~excluded) == 0;
 }
 
 /* Returns true if the lock cannot be granted to `me` now, because of a holder or an earlier waiter. */
@@ -137,7 +220,7 @@ static bool must_wait(const struct kl__lock_request *queue, const struct kl__loc
         }
     }
     /* A holder that needs a stronger mode goes first, because the waiters may be waiting for it. */
-    return has_earlier_waiter && !is_holder && !(me->awaited != NULL && has_lasted(me->awaited_since_ns, YIELD_MS));
+    return has_earlier_waiter && !is_holder && !(me->awaited != NULL && me->awaited->overtakes);
 }
 
 /* Takes the lock away from the conflicting holders. Called when must_wait has found that all of them have lapsed. */
@@ -145,7 +228,8 @@ static void revoke_lapsed(struct kl__lock_request *queue, const struct kl__locke
     for (struct kl__lock_request *q = queue; q != NULL; q = q->next) {
         if (q->state == GRANTED && conflicts(q, me, lock)) {
             q->state = LOST;
-            q->prevents_commit = !q->lock.for_commit; /* the commit acquires its own locks again */
+            /* The commit acquires its own locks again. */
+            q->prevents_commit = !q->lock.for_commit && !q->lock.is_optional;
             q->owner->n_lost += q->prevents_commit;
         }
     }
@@ -155,7 +239,8 @@ static void revoke_lapsed(struct kl__lock_request *queue, const struct kl__locke
 static struct kl__lock_request *add_request(
     struct kl__lock_request *queue, struct kl__locker *me, const struct kl__lock *lock) {
     struct kl__lock_request *r = kl_xmalloc(sizeof(*r));
-    *r = (struct kl__lock_request){.older = me->newest, .owner = me, .lock = *lock, .state = WAITING};
+    *r = (struct kl__lock_request){
+        .older = me->newest, .owner = me, .lock = *lock, .attempt = me->attempt, .state = WAITING};
     me->newest = r;
     me->n_locks++;
     if (queue == NULL) {
@@ -176,7 +261,7 @@ static bool try_grant(struct kl__lock_request *queue, struct kl__lock_request *r
     }
     revoke_lapsed(queue, owner, &r->lock);
     r->state = GRANTED;
-    owner->awaited = NULL;
+    set_awaited(owner, NULL);
     if (owner->wake != NULL) {
         kl_loop_post(owner->loop, owner->wake);
         owner->wake = NULL;
@@ -184,10 +269,19 @@ static bool try_grant(struct kl__lock_request *queue, struct kl__lock_request *r
     return true;
 }
 
-/* Frees the newest request of `me`, and grants the lock to the waiters that can have it now. */
-static void remove_newest(struct kl__locker *me) {
+static void grant_waiters(struct kl__lock_request *queue) {
+    for (struct kl__lock_request *q = queue; q != NULL; q = q->next) {
+        if (q->state == WAITING) {
+            try_grant(queue, q);
+        }
+    }
+}
+
+/* Frees the request that `link` points to in its owner's list, and grants the lock to the waiters that can have it. */
+static void remove_request(struct kl__lock_request **link) {
+    struct kl__locker *me = (*link)->owner;
     struct kl__locks *l = me->locks;
-    struct kl__lock_request *r = me->newest, *queue = queue_of(l, &r->lock), **at = &queue;
+    struct kl__lock_request *r = *link, *queue = queue_of(l, &r->lock), **at = &queue;
     while (*at != r) {
         at = &(*at)->next;
     }
@@ -197,37 +291,85 @@ static void remove_newest(struct kl__locker *me) {
     } else if (at == &queue) {
         kl_map_put(&l->queues, id_of(&r->lock), queue);
     }
-    me->awaited = NULL;
-    me->newest = r->older;
+    if (me->awaited == r) {
+        set_awaited(me, NULL);
+    }
+    *link = r->older;
     me->n_locks--;
     me->n_lost -= r->prevents_commit;
     free(r);
-    for (struct kl__lock_request *q = queue; q != NULL; q = q->next) {
-        if (q->state == WAITING) {
-            try_grant(queue, q);
-        }
-    }
+    grant_waiters(queue);
 }
 
-/* Returns true if a wait of `from` for `lock` would be, directly or through other open transactions, a wait for
- * `target`. A cycle through the role `user` is not a deadlock for other roles, because they can take its locks. */
-static bool leads_to(
-    const struct kl__locker *from, const struct kl__lock *lock, const struct kl__locker *target, unsigned depth) {
+/* ---- deadlock detection; the mutex must be held ---- */
+
+struct search {
+    const struct kl__locker *target;
+    bool follows_waiters; /* true if a request also waits for the earlier waiters in its queue */
+    bool ignores_users;   /* true if the target can take the locks of the role `user` instead of failing */
+    struct kl__lock_request *revocable; /* a lock in the cycle that its holder can do without, or NULL */
+};
+
+/* Returns true if `from` waits for s->target, directly or through other lockers. */
+static bool leads_to(const struct kl__locker *from, struct search *s, unsigned depth) {
     struct kl__locks *l = from->locks;
-    for (const struct kl__lock_request *q = queue_of(l, lock); q != NULL; q = q->next) {
+    const struct kl__lock *lock = &from->awaited->lock;
+    bool defers = s->follows_waiters && !from->awaited->overtakes;
+    for (struct kl__lock_request *q = queue_of(l, lock); q != NULL; q = q->next) {
         struct kl__locker *holder = q->owner;
-        if (q->state != GRANTED || !conflicts(q, from, lock) || holder->search == l->n_searches ||
-            (holder->is_limited && !target->is_limited)) {
+        defers &= q != from->awaited;
+        if ((q->state != GRANTED && !defers) || !conflicts(q, from, lock) || (holder->is_limited && s->ignores_users)) {
             continue;
         }
-        holder->search = l->n_searches;
-        const struct kl__lock_request *next = holder->awaited;
-        if (holder == target || (next != NULL && holder->is_open && depth < SEARCH_DEPTH_MAX &&
-                                    leads_to(holder, &next->lock, target, depth + 1))) {
+        struct kl__locker *next = holder->awaited != NULL ? holder : kl_map_get(&l->waiters, connection_of(holder));
+        if (next == NULL || next->search == l->n_searches) {
+            continue;
+        }
+        next->search = l->n_searches;
+        if (next == s->target || (depth < SEARCH_DEPTH_MAX && leads_to(next, s, depth + 1))) {
+            if (next == holder && (!holder->is_open || is_leftover(q))) {
+                s->revocable = q;
+            }
             return true;
         }
     }
     return false;
+}
+
+/* Breaks the cycles through the new waiter `me`, by revoking locks of statements that will run again anyway. Returns
+ * false if a cycle has no such lock. */
+static bool break_cycles(struct kl__locker *me) {
+    while (me->awaited != NULL) {
+        struct search s = {.target = me, .ignores_users = !me->is_limited && me->blocked.mode < KL_LOCK_ADVISORY_SHARE};
+        me->locks->n_searches++;
+        if (!leads_to(me, &s, 0)) {
+            break;
+        }
+        if (s.revocable == NULL) {
+            return false;
+        }
+        s.revocable->state = LOST;
+        grant_waiters(queue_of(me->locks, &s.revocable->lock));
+    }
+    return true;
+}
+
+/* Returns true if a request that has waited for YIELD_MS need not wait for its turn any longer. Overlapping writers
+ * would starve a migration, so a table or advisory lock is passed only if the queue order causes a cycle, or if the
+ * role `user` holds up the queue. */
+static bool may_overtake(const struct kl__lock_request *queue, const struct kl__lock_request *r) {
+    if (is_row_lock(&r->lock)) {
+        return true;
+    }
+    bool has_user = false;
+    for (const struct kl__lock_request *q = queue; q != NULL; q = q->next) {
+        if (q->state == GRANTED && conflicts(q, r->owner, &r->lock) && !has_lapsed(q, r->owner)) {
+            return false;
+        }
+        has_user |= q->state == GRANTED && q->owner->is_limited;
+    }
+    r->owner->locks->n_searches++;
+    return has_user || leads_to(r->owner, &(struct search){.target = r->owner, .follows_waiters = true}, 0);
 }
 
 /* ---- acquiring and releasing ---- */
@@ -236,7 +378,11 @@ static bool leads_to(
 static enum kl_rc acquire(struct kl__locker *me, struct kl__locker *owner, const struct kl__lock *lock) {
     struct kl__lock_request *queue = queue_of(me->locks, lock);
     KL_ASSERT(owner->awaited == NULL);
-    if (holds(queue, owner, lock) || holds(queue, me, lock)) {
+    struct kl__lock_request *held = find_held(queue, owner, lock);
+    if (held != NULL && held->attempt >= owner->first_attempt) {
+        held->attempt = owner->attempt;
+    }
+    if (held != NULL || (me != owner && find_held(queue, me, lock) != NULL)) {
         return KL_OK;
     }
     if (must_wait(queue, owner, lock)) {
@@ -244,8 +390,8 @@ static enum kl_rc acquire(struct kl__locker *me, struct kl__locker *owner, const
         return KL_E_LOCKED;
     }
     revoke_lapsed(queue, owner, lock);
-    me->n_acquired++;
-    if (me->n_locks < KL__LOCKS_MAX) {
+    me->n_acquired += !is_covered(queue, me, lock);
+    if (me->n_locks < KL__LOCKS_MAX || lock->mode > KL_LOCK_ROW_EXCLUSIVE) {
         add_request(queue, me, lock)->state = GRANTED;
     }
     return KL_OK;
@@ -265,7 +411,10 @@ static void register_interest(struct kl__locker *me, const struct kl__lock *lock
 }
 
 enum kl_rc kl__lock_acquire(struct kl__locker *me, struct kl__lock lock) {
-    register_interest(me, &lock);
+    bool blocks_writers = conflicting_modes[lock.mode] & (BIT(WRITE_KEY) | BIT(ROW_EXCLUSIVE));
+    if (blocks_writers && !lock.for_commit) {
+        register_interest(me, &lock);
+    }
     pthread_mutex_lock(&me->locks->mutex);
     enum kl_rc rc = acquire(me, me, &lock);
     pthread_mutex_unlock(&me->locks->mutex);
@@ -290,7 +439,7 @@ enum kl_rc kl__locks_check(const struct kl__locker *me, struct kl_err *err) {
         return KL_OK;
     }
     return kl_fail(err, KL_E_CONFLICT,
-        "could not serialize access: a row lock of this transaction expired and was granted to another one; retry the "
+        "could not serialize access: a lock of this transaction expired and was granted to another one; retry the "
         "transaction");
 }
 
@@ -307,8 +456,30 @@ void kl__locks_forget_lost(struct kl__locker *me) {
 }
 
 void kl__locks_end_statement(struct kl__locker *me) {
-    KL_ASSERT(me->awaited == NULL); /* other threads read stalled_since_ns only while `me` is waiting */
+    for (struct kl__lock_request **link = &me->newest; *link != NULL && (*link)->attempt >= me->first_attempt;) {
+        if (*link == me->awaited || is_leftover(*link)) {
+            pthread_mutex_lock(&me->locks->mutex);
+            remove_request(link);
+            pthread_mutex_unlock(&me->locks->mutex);
+        } else {
+            link = &(*link)->older;
+        }
+    }
+    /* Other threads read these fields only while `me` is waiting. */
+    me->first_attempt = ++me->attempt;
     me->stalled_since_ns = 0;
+}
+
+void kl__locks_retain(struct kl__locker *me, bool (*keeps)(void *ctx, const struct kl__lock *lock), void *ctx) {
+    pthread_mutex_lock(&me->locks->mutex);
+    for (struct kl__lock_request **link = &me->newest; *link != NULL;) {
+        if (keeps(ctx, &(*link)->lock)) {
+            link = &(*link)->older;
+        } else {
+            remove_request(link);
+        }
+    }
+    pthread_mutex_unlock(&me->locks->mutex);
 }
 
 void kl__locks_release_after(struct kl__locker *me, size_t n) {
@@ -316,7 +487,7 @@ void kl__locks_release_after(struct kl__locker *me, size_t n) {
     while (me->n_locks > n) {
         pthread_mutex_lock(&l->mutex);
         for (size_t i = 0; i < RELEASE_STEP && me->n_locks > n; i++) {
-            remove_newest(me);
+            remove_request(&me->newest);
         }
         if (l->queues.count == 0 && l->queues.cap > KEPT_SLOTS) {
             kl_map_clear(&l->queues);
@@ -401,25 +572,29 @@ enum kl_rc kl__lock_enqueue(struct kl__locker *me, int64_t waited_ms, struct kl_
     struct kl__locks *l = me->locks;
     pthread_mutex_lock(&l->mutex);
     KL_ASSERT(me->awaited == NULL);
-    l->n_searches++;
-    bool is_deadlock = me->is_open && leads_to(me, &me->blocked, me, 0);
     struct kl__lock_request *queue = queue_of(l, &me->blocked);
-    bool is_full = me->is_limited && count_waiters(queue) >= KL__LOCK_WAITERS_MAX;
-    if (!is_deadlock && !is_full) {
-        me->awaited = add_request(queue, me, &me->blocked);
+    size_t max_waiters = is_row_lock(&me->blocked) ? KL__LOCK_WAITERS_MAX : KL__TABLE_LOCK_WAITERS_MAX;
+    bool is_full = me->is_limited && count_waiters(queue) >= max_waiters;
+    if (!is_full) {
+        set_awaited(me, add_request(queue, me, &me->blocked));
         me->awaited_since_ns = kl_clock_mono_ns();
         if (me->stalled_since_ns == 0) {
             me->stalled_since_ns = me->awaited_since_ns - KL_MIN(waited_ms, KL__LOCK_CONTENDED_MS) * 1000000;
         }
     }
+    bool is_deadlock = !break_cycles(me);
+    if (is_deadlock) {
+        remove_request(&me->newest);
+    }
     pthread_mutex_unlock(&l->mutex);
+
     if (is_deadlock) {
         return kl_fail_state(err, KL_E_CONFLICT, KL_STATE_DEADLOCK_DETECTED,
-            "deadlock detected: transactions are waiting for each other's row locks");
+            "deadlock detected: transactions are waiting for each other's locks");
     }
     if (is_full) {
         return kl_fail_state(err, KL_E_EXEC, KL_STATE_LOCK_NOT_AVAILABLE,
-            "could not obtain a row lock, because %d statements are already waiting for it", KL__LOCK_WAITERS_MAX);
+            "could not obtain a lock, because %zu statements are already waiting for it", max_waiters);
     }
     return KL_OK;
 }
@@ -427,6 +602,9 @@ enum kl_rc kl__lock_enqueue(struct kl__locker *me, int64_t waited_ms, struct kl_
 bool kl__lock_poll(struct kl__locker *me, struct kl_loop *loop, struct kl_task *wake) {
     pthread_mutex_lock(&me->locks->mutex);
     struct kl__lock_request *r = me->awaited, *queue = r != NULL ? queue_of(me->locks, &r->lock) : NULL;
+    if (r != NULL && !r->overtakes && has_lasted(me->awaited_since_ns, YIELD_MS)) {
+        r->overtakes = may_overtake(queue, r);
+    }
     bool is_granted = r == NULL || try_grant(queue, r);
     for (const struct kl__lock_request *q = queue; !is_granted && q != NULL; q = q->next) {
         if (q->state == GRANTED && q->owner->contended_since_ns == 0 && conflicts(q, me, &r->lock)) {

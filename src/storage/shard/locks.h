@@ -1,7 +1,7 @@
-/* Row locks (ADR 094).
+/* The lock manager, for row, table and advisory locks (ADR 094, ADR 101).
  *
- * A lock covers one store key: a row's primary key entry, an entry of a unique index, or the first version of a row
- * without a primary key. It has one of PostgreSQL's four modes. Locks are taken in two ways:
+ * A row lock covers one store key: a row's primary key entry, an entry of a unique index, or the first version of a row
+ * without a primary key. A table lock covers a table, or one user's partition of it. Locks are taken in two ways:
  *
  *   until the transaction ends   by the writes of an open READ COMMITTED transaction, and by FOR UPDATE and FOR SHARE
  *   for one commit               by every other write, on the writer thread. These locks never conflict with each
@@ -9,6 +9,9 @@
  *
  * No thread blocks on a lock. Acquiring one fails with KL_E_LOCKED, the statement is rolled back, and its request joins
  * the lock's queue (request/lock_wait.c). The statement runs again once the lock has been granted.
+ *
+ * A row lock is a leftover if an earlier attempt of the current statement took it, and the latest one has not. It keeps
+ * the statement from starving, but is released when the statement ends or the lock would cause a deadlock.
  *
  * A holder can lose a lock to a waiter. It then cannot commit, because the application may rely on the lock to protect
  * other rows. A lock can be lost:
@@ -31,8 +34,10 @@
 #define KL__LOCKS_MAX 100000
 /* Maximum length of a queue that the role `user` may join. The work for each waiter grows with that length. */
 #define KL__LOCK_WAITERS_MAX 256
-#define KL__LOCK_BYTES 160    /* approximate memory of one held lock */
-#define KL__LOCK_STRIPES 4096 /* number of groups into which partitions are hashed */
+#define KL__TABLE_LOCK_WAITERS_MAX 4096
+#define KL__LOCK_EVERY_SHARD UINT16_MAX /* the `shard` of a table lock */
+#define KL__LOCK_BYTES 160              /* approximate memory of one held lock */
+#define KL__LOCK_STRIPES 4096           /* number of groups into which partitions are hashed */
 
 struct kl__locks;
 /* Creates an empty lock table, which the caller frees with kl__locks_free. A locker that has been idle for longer than
@@ -47,19 +52,28 @@ struct kl__lock {
     uint16_t stripe, shard; /* locate the key's partition */
     uint8_t mode;           /* an enum kl_lock_mode */
     bool for_commit;        /* true if the lock is needed only for one commit on the writer thread */
+    bool is_optional; /* true if the holder can commit after losing the lock, because validation detects conflicts */
 };
 /* Returns the stripe of a partition. */
 uint16_t kl__lock_stripe(const struct kl_scope *scope, uint32_t table);
 /* Returns the lock on a key of the table's partition in `scope`. */
 struct kl__lock kl__lock_of(const struct kl__locks *l, const struct kl_scope *scope, uint32_t table, enum kl_cf cf,
     struct kl_slice key, enum kl_lock_mode mode);
+/* Returns the stripe of all table locks of a table. */
+uint16_t kl__table_lock_stripe(uint32_t table);
+/* Returns an optional lock on a user's partition of a table, or on the whole table if `user` is empty. */
+struct kl__lock kl__table_lock(const struct kl__locks *l, uint32_t table, struct kl_slice user, enum kl_lock_mode mode);
+/* Returns the advisory lock on `key`. Locks in different scopes never conflict. */
+struct kl__lock kl__advisory_lock(
+    const struct kl__locks *l, struct kl_slice scope, struct kl_slice key, enum kl_lock_mode mode);
 
-/* The owner of locks: an open transaction, a request outside one, or a writer thread's batch. To initialize it, zero it
- * and set the first three fields. */
+/* The owner of locks: an open transaction, a request outside one, a connection's advisory locks, or a writer thread's
+ * batch. To initialize it, zero it and set the first four fields. */
 struct kl__locker {
     struct kl__locks *locks;
-    bool is_open;    /* true for an open transaction, whose earlier statements cannot run again */
-    bool is_limited; /* true for the role `user` */
+    bool is_open;       /* true for an open transaction, whose earlier statements cannot run again */
+    bool is_limited;    /* true for the role `user` */
+    int32_t connection; /* the PostgreSQL connection, whose lockers all wait if one of them does; otherwise 0 */
     /* monotonic time at which the locker became idle, or 0 while a request is using it */
     _Atomic int64_t idle_since_ns;
     /* Number of locks that are held or awaited. A saved value can be passed to kl__locks_release_after. */
@@ -68,6 +82,7 @@ struct kl__locker {
     struct kl__lock blocked; /* the lock that caused the latest KL_E_LOCKED */
     /* The remaining fields are private to locks.c. */
     struct kl__lock_request *newest;
+    uint64_t attempt, first_attempt; /* the latest attempt to run the current statement, and the first one */
     struct kl__lock_request *_Atomic awaited;
     _Atomic size_t n_lost; /* number of lost locks that prevent the commit */
     /* No lock can be lost while batch->number equals batch_number, because that batch contains the locker's commit. */
@@ -98,6 +113,8 @@ enum kl_rc kl__locks_check(const struct kl__locker *me, struct kl_err *err);
 void kl__locks_forget_lost(struct kl__locker *me);
 /* Releases the locks that were requested after me->n_locks had the value n, and ends any wait. */
 void kl__locks_release_after(struct kl__locker *me, size_t n);
+/* Releases the held and awaited locks for which `keeps` returns false. Invalidates saved values of me->n_locks. */
+void kl__locks_retain(struct kl__locker *me, bool (*keeps)(void *ctx, const struct kl__lock *lock), void *ctx);
 /* Releases all locks and frees the locker's memory. The locker can be used again. If it has committed changes, they
  * must be visible by now. */
 void kl__locks_release(struct kl__locker *me);
@@ -121,9 +138,9 @@ enum kl_rc kl__batch_pin_locks(const struct kl__batch_locks *b, struct kl__locke
 void kl__batch_unlock(struct kl__batch_locks *b);
 
 /* ---- waiting ---- */
-/* Joins the queue of me->blocked. Returns KL_E_CONFLICT instead if that would complete a deadlock cycle of open
- * transactions, and KL_E_EXEC if the queue is full. waited_ms is the time for which the statement has waited in earlier
- * requests. */
+/* Joins the queue of me->blocked. Returns KL_E_CONFLICT instead if that would cause a deadlock that running a statement
+ * again cannot resolve, and KL_E_EXEC if the queue is full. waited_ms is the time for which the statement has waited in
+ * earlier requests. */
 enum kl_rc kl__lock_enqueue(struct kl__locker *me, int64_t waited_ms, struct kl_err *err);
 /* Returns true if `me` is in the queue of a lock. */
 static inline bool kl__lock_is_waiting(const struct kl__locker *me) { return me->awaited != NULL; }
@@ -133,7 +150,9 @@ static inline bool kl__lock_is_waiting(const struct kl__locker *me) { return me-
 bool kl__lock_poll(struct kl__locker *me, struct kl_loop *loop, struct kl_task *wake);
 /* Withdraws the task that was passed to kl__lock_poll. Returns false if it has already been posted. */
 bool kl__lock_withdraw_wake(struct kl__locker *me);
-/* Records that the current statement has ended, so that the next one measures its own waiting time. */
+/* Records that the current statement is about to run again, which makes its row locks leftovers. */
+static inline void kl__locks_begin_attempt(struct kl__locker *me) { me->attempt++; }
+/* Records that the current statement has ended, and releases its leftovers and any lock that it still awaits. */
 void kl__locks_end_statement(struct kl__locker *me);
 
 #endif

@@ -111,10 +111,9 @@ struct kl__writer {
     bool reads_before;
     uint32_t n_seqs; /* KL__PRIVATE only: count of provisional _seq values assigned, starting at KL_PROVISIONAL_SEQ */
     struct kl__key_read *read_set; /* KL__PRIVATE only: keys in the read set; allocated in the arena `drain` */
-    /* KL__PRIVATE only. Adds a row of a SHARED table that a policy has read to the read set. key is the row's primary
-     * key, or NULL for all rows of the table. */
-    enum kl_rc (*record_policy_read)(
-        struct kl__writer *w, struct kl_table *t, const struct kl_val *key, struct kl_err *err);
+    /* KL__PRIVATE only. Adds the rows that a policy's subquery finds on one of its access paths to the read set. */
+    enum kl_rc (*record_policy_read)(struct kl__writer *w, const struct kl_subquery *q,
+        const struct kl_access_path *path, struct kl_eval *ev, struct kl_err *err);
     /* KL__PRIVATE only. Records that a foreign key check has read the partition. entry identifies a parent row that
      * must still exist at commit, or is NULL. */
     enum kl_rc (*record_foreign_key_read)(struct kl__writer *w, struct kl_table *t, struct kl_slice user,

@@ -362,7 +362,7 @@ enum kl_rc kl__dml_put_tombstone(struct kl__dml *d, const struct kl_val *row, in
 }
 
 enum kl_rc kl__dml_fail_duplicate_key(struct kl__dml *d, const struct kl_key *key, const struct kl_val *vals) {
-    KL_TRY(kl__dml_lock(d, d->table, KL_CF_PK, key, KL_LOCK_KEY_SHARE)); /* waits for a pending deletion */
+    KL_TRY(kl__dml_lock_existing(d, KL_CF_PK, key, KL_LOCK_DUPLICATE));
     enum kl_rc violation = kl__dml_fail_unique(d, NULL, vals);
     kl_err_prefix(d->err, "Primary key violation"); /* clients recognize the error by this prefix */
     return violation;

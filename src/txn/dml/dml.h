@@ -172,6 +172,19 @@ enum kl_rc kl__row_lock_key(const struct kl_table *t, const struct kl_scope *sco
  * must be rolled back and wait. */
 enum kl_rc kl__dml_lock(
     struct kl__dml *d, const struct kl_table *t, enum kl_cf cf, const struct kl_key *key, enum kl_lock_mode mode);
+/* Locks an existing key on which the statement would fail or skip a row. Returns KL_E_LOCKED if a pending change may
+ * remove the key, or if one has removed it since the snapshot. */
+enum kl_rc kl__dml_lock_existing(struct kl__dml *d, enum kl_cf cf, const struct kl_key *key, enum kl_lock_mode mode);
+/* Takes ROW SHARE or ROW EXCLUSIVE on a table and on the user's partition of it, or returns KL_E_LOCKED. If w is a
+ * writer thread's, the locks last until its commit. w and `locker` may be NULL; without a locker, nothing is locked. */
+enum kl_rc kl__lock_table_for_rows(struct kl__writer *w, struct kl__locker *locker, const struct kl_table *t,
+    struct kl_slice user, enum kl_lock_mode mode);
+/* Returns false for the role `user`, and for a service account that acts only for some users. */
+static inline bool kl__may_block_others(const struct kl_session *s) {
+    return kl_role_is_admin(s->actor_role) || (s->actor_role == KL_ROLE_SERVICE && s->acts_for_all);
+}
+/* Locks the session's partition of t for TRUNCATE, or returns KL_E_LOCKED. `locker` may be NULL. */
+enum kl_rc kl__lock_for_truncate(struct kl__locker *locker, const struct kl_session *s, const struct kl_table *t);
 /* Locks a stored row of the statement's table, like kl__dml_lock. Overwrites the writer's buffer `pk`. */
 enum kl_rc kl__dml_lock_row(
     struct kl__dml *d, const struct kl_row_head *head, const struct kl_val *row, enum kl_lock_mode mode);
@@ -219,8 +232,9 @@ enum kl_rc kl__dml_delete(struct kl__dml *d, struct kl_slice bytes, int64_t seq,
  * Omits the values if the caller may not be allowed to read them. */
 enum kl_rc kl__dml_fail_unique(struct kl__dml *d, const struct kl_index *ix, const struct kl_val *vals);
 /* Returns the _seq of the row that has these values in a unique index. Returns KL_E_NOT_FOUND if there is none, or if
- * any of the indexed values is NULL. */
-enum kl_rc kl__index_find(struct kl__dml *d, const struct kl_index *ix, const struct kl_val *vals, int64_t *ret_seq);
+ * any of the indexed values is NULL. *ret_key receives the key of the entry. */
+enum kl_rc kl__index_find(
+    struct kl__dml *d, const struct kl_index *ix, const struct kl_val *vals, struct kl_key *ret_key, int64_t *ret_seq);
 /* Adds the index and file entries of a new row. Returns KL_E_CONSTRAINT on a unique violation. */
 enum kl_rc kl__index_row_added(struct kl__dml *d, const struct kl_val *vals, int64_t seq);
 /* Moves the index and file entries of an updated row to its new version. Returns KL_E_CONSTRAINT on a unique

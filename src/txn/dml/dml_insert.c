@@ -78,12 +78,14 @@ static enum kl_rc find_conflict(const struct inserting *in, int64_t by_key, int6
     enum kl_rc rc = KL_E_NOT_FOUND;
     if (by_key != 0 && (c->any || c->index_id == 0)) {
         *ret_seq = by_key;
-        return KL_OK;
+        return c->update ? KL_OK : kl__dml_lock_existing(d, KL_CF_PK, in->key, KL_LOCK_DUPLICATE);
     }
     for (size_t i = 0; rc == KL_E_NOT_FOUND && i < d->table->n_indexes; i++) {
         const struct kl_index *ix = &d->table->indexes[i];
         if (ix->unique && (c->any || c->index_id == ix->id)) {
-            rc = kl__index_find(d, ix, in->vals, ret_seq);
+            struct kl_key key;
+            rc = kl__index_find(d, ix, in->vals, &key, ret_seq);
+            rc = rc == KL_OK && !c->update ? kl__dml_lock_existing(d, KL_CF_IDX, &key, KL_LOCK_DUPLICATE) : rc;
         }
     }
     return rc;

@@ -121,6 +121,7 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     if (is_erased) {
         return kl_fail(err, KL_E_NOT_FOUND, "user \"%.*s\" was dropped", KL_FMT(x->ctx->session->user));
     }
+    KL_TRY(kl__lock_table_for_rows(w, x->ctx->locker, t, x->ctx->session->user, KL_LOCK_ROW_EXCLUSIVE));
     bool adds = plan->kind != KL_PLAN_DELETE && t->type != KL_TABLE_STREAM;
     if (adds) {
         KL_TRY(kl__check_disk_space(w->engine, err));
@@ -170,6 +171,7 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     };
     if (plan->truncate) {
         KL_TRY(kl__dml_check_truncate(&d, t));
+        KL_TRY(kl__lock_for_truncate(x->ctx->locker, x->ctx->session, t));
     }
     x->affected = x->unchanged = 0;
     w->engine->stats.writes++;

@@ -154,14 +154,16 @@ static enum kl_rc find_parent(struct kl__dml *d, const struct kl_reference *r, c
     if (!possible) {
         return KL_E_NOT_FOUND;
     }
+    KL_TRY(kl__lock_table_for_rows(d->writer, d->cmd->ctx->locker, r->parent, d->user, KL_LOCK_ROW_SHARE));
     KL_TRY(kl__parent_find(NULL, d->shard->batch, NULL, &entry, d->err));
     KL_TRY(kl__dml_lock(d, r->parent, entry.cf, &entry.key, KL_LOCK_KEY_SHARE));
     return track_read(d, r->parent, &entry);
 }
 
-static enum kl_rc each_child(struct kl__dml *d, struct kl__children c) {
+static enum kl_rc each_child(struct kl__dml *d, enum kl_lock_mode table_mode, struct kl__children c) {
     c.rows = &d->keys->rows;
     if (c.values != NULL) {
+        KL_TRY(kl__lock_table_for_rows(d->writer, d->cmd->ctx->locker, c.reference->child, d->user, table_mode));
         KL_TRY(track_read(d, c.reference->child, NULL));
     }
     return kl__each_child(d, &c);
@@ -206,6 +208,12 @@ static bool should_defer(const struct kl__dml *d, const struct kl_reference *r) 
     return d->cmd->keys >= KL__KEYS_LATER || (d->cmd->keys == KL__KEYS_AS_DECLARED && is_deferred(d->writer, r));
 }
 
+/* Returns true if the parent must not be looked up yet, because its lock would last until the transaction ends. */
+static bool postpones_lookup(const struct kl__dml *d, const struct kl_reference *r) {
+    const struct kl__context *ctx = d->cmd->ctx;
+    return ctx->holds_locks && ctx->locker->is_open && should_defer(d, r) && is_deferred(d->writer, r);
+}
+
 /* Looks up the parent of a written child row. If there is none yet, records the value to be checked when the statement
  * ends. */
 static enum kl_rc child_written(struct kl__dml *d, struct link *l, const struct kl_val *row) {
@@ -217,7 +225,7 @@ static enum kl_rc child_written(struct kl__dml *d, struct link *l, const struct 
                    ? kl__fail_no_parent(&l->reference, vals, d->err)
                    : KL_OK;
     }
-    enum kl_rc rc = find_parent(d, &l->reference, vals);
+    enum kl_rc rc = postpones_lookup(d, &l->reference) ? KL_E_NOT_FOUND : find_parent(d, &l->reference, vals);
     if (rc != KL_E_NOT_FOUND) {
         return rc;
     }
@@ -463,9 +471,9 @@ static enum kl_rc write_child(struct acting *a, const struct child_row *x) {
 /* Finds the child rows that have one of the values, and then applies the referential action to each. */
 static enum kl_rc write_children(struct kl__dml *d, const struct kl_reference *r, const struct kl__key_value *values) {
     struct acting a = {.dml = d, .reference = r, .end = &a.first};
-    KL_TRY(each_child(
-        d, (struct kl__children){
-               .reference = r, .values = values, .all = values == &every_row, .visit = record_child, .ctx = &a}));
+    KL_TRY(each_child(d, KL_LOCK_ROW_EXCLUSIVE,
+        (struct kl__children){
+            .reference = r, .values = values, .all = values == &every_row, .visit = record_child, .ctx = &a}));
     if (a.first != NULL && d->writer->kind == KL__ON_WRITER &&
         kl__scope_is_closed(d->writer->engine, &d->scope, r->child->id)) {
         /* the child's partition is temporarily closed to writes, so retry with optimistic execution, which can wait for
@@ -545,6 +553,7 @@ static enum kl_rc empty_children(struct kl__dml *d) {
                     l->reference.child->qualified.ptr);
             }
             KL_TRY(kl__dml_check_truncate(d, l->reference.child));
+            KL_TRY(kl__lock_for_truncate(d->cmd->ctx->locker, s, l->reference.child));
             more = l->emptied = true;
             KL_TRY(find_links(d, l->reference.child, &t));
             KL_TRY(write_children(d, &l->reference, &every_row));
@@ -605,20 +614,48 @@ static enum kl_rc defer_check(struct kl__dml *d, const struct kl_reference *r, c
     return KL_OK;
 }
 
+/* Locks a child row that prevents the removal of its parent, which waits for a pending deletion of that child. */
+static enum kl_rc lock_child(const struct kl__dml *from, struct kl_table *t, int64_t seq) {
+    struct kl__dml d = {.cmd = from->cmd,
+        .writer = from->writer,
+        .shard = from->shard,
+        .table = t,
+        .scope = from->scope,
+        .user = from->user,
+        .ev = from->ev,
+        .err = from->err};
+    struct kl_val *row = KL_ARENA_ARRAY(&d.writer->scratch, struct kl_val, t->n_cols + 1);
+    if (row == NULL) {
+        return fail_too_large(&d);
+    }
+    struct kl_slice bytes;
+    struct kl_row_view view;
+    KL_TRY(kl__dml_get_row(&d, seq, &bytes));
+    KL_TRY(kl__dml_open_row(&d, bytes, seq, &view, row));
+
+    struct kl_key key;
+    enum kl_cf cf;
+    KL_TRY(kl__row_lock_key(t, &d.scope, &view.head, row, &d.writer->pk, &cf, &key, d.err));
+    return kl__dml_lock_existing(&d, cf, &key, KL_LOCK_KEY_SHARE);
+}
+
 static enum kl_rc found_orphan(void *ctx, const struct kl__key_value *v, int64_t seq) {
     const struct checking *c = ctx;
-    (void)seq;
-    return c->may_defer ? defer_check(c->dml, c->reference, v)
-                        : fail_violation(c->reference, v, c->dml->hides_values || hides_value(c->dml, c->reference, v),
-                              c->dml->err);
+    if (c->may_defer) {
+        return defer_check(c->dml, c->reference, v);
+    }
+    if (!v->from_child && seq < KL_PROVISIONAL_SEQ) {
+        KL_TRY(lock_child(c->dml, c->reference->child, seq));
+    }
+    return fail_violation(c->reference, v, c->dml->hides_values || hides_value(c->dml, c->reference, v), c->dml->err);
 }
 
 static enum kl_rc find_orphans(
     struct kl__dml *d, const struct kl_reference *r, const struct values *list, bool may_defer) {
     struct checking c = {d, r, may_defer};
-    return each_child(
-        d, (struct kl__children){
-               .reference = r, .values = list->first, .one_each = true, .visit = found_orphan, .ctx = &c});
+    return each_child(d, KL_LOCK_ROW_SHARE,
+        (struct kl__children){
+            .reference = r, .values = list->first, .one_each = true, .visit = found_orphan, .ctx = &c});
 }
 
 /* Checks the values recorded for one foreign key. A value that was just written to a child can be deferred without
@@ -630,7 +667,8 @@ static enum kl_rc check_link(struct kl__dml *d, struct link *l) {
     for (struct kl__key_value *v = l->unchecked.first, *next; v != NULL; v = next) {
         next = v->next;
         KL_TRY(kl__dml_check_stop(d, ++d->keys->rows));
-        enum kl_rc rc = find_parent(d, &l->reference, v->vals);
+        bool is_postponed = v->from_child && postpones_lookup(d, &l->reference);
+        enum kl_rc rc = is_postponed ? KL_E_NOT_FOUND : find_parent(d, &l->reference, v->vals);
         if (rc != KL_E_NOT_FOUND) {
             KL_TRY(rc);
         } else if (v->from_child && may_defer) {

@@ -109,9 +109,11 @@ enum kl_rc kl__dml_fail_unique(struct kl__dml *d, const struct kl_index *ix, con
     return KL_E_CONSTRAINT;
 }
 
-enum kl_rc kl__index_find(struct kl__dml *d, const struct kl_index *ix, const struct kl_val *vals, int64_t *ret_seq) {
+enum kl_rc kl__index_find(
+    struct kl__dml *d, const struct kl_index *ix, const struct kl_val *vals, struct kl_key *ret_key, int64_t *ret_seq) {
     struct kl__index_entry entry;
     KL_TRY(entry_of_values(d, ix, vals, 0, &entry));
+    *ret_key = entry.key;
     return entry.sole ? kl__index_owner(d->shard->batch, &entry.key, &d->writer->value, ret_seq, d->err)
                       : KL_E_NOT_FOUND;
 }
@@ -170,7 +172,7 @@ static enum kl_rc move_entry(struct kl__dml *d, const struct kl_index *ix, const
     if (is.sole && (!same || ix->state == KL_INDEX_BUILDING)) {
         enum kl_rc rc = find_owner(d, ix, &is.key, &owner);
         if (rc == KL_OK && !(same && owner == old_seq)) {
-            KL_TRY(kl__dml_lock(d, d->table, KL_CF_IDX, &is.key, KL_LOCK_KEY_SHARE)); /* waits for a pending removal */
+            KL_TRY(kl__dml_lock_existing(d, KL_CF_IDX, &is.key, KL_LOCK_DUPLICATE));
             return kl__dml_fail_unique(d, ix, vals);
         }
         if (rc != KL_OK && rc != KL_E_NOT_FOUND) {

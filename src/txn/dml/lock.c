@@ -1,4 +1,4 @@
-/* Takes the row locks (shard/locks.h) of INSERT, UPDATE and DELETE. When a lock is acquired depends on the statement:
+/* Takes the locks (shard/locks.h) of INSERT, UPDATE and DELETE. When a row lock is acquired depends on the statement:
  *
  *   on a writer thread                        immediately, until the batch has been committed
  *   in an open READ COMMITTED transaction     immediately, until the transaction ends
@@ -57,6 +57,9 @@ enum kl_rc kl__dml_lock(
     if (!needs_locks(d, t)) {
         return KL_OK;
     }
+    if (mode == KL_LOCK_NO_KEY_UPDATE || mode == KL_LOCK_UPDATE) {
+        mode = mode == KL_LOCK_UPDATE ? KL_LOCK_WRITE_KEY : KL_LOCK_WRITE_ROW;
+    }
     struct kl__lock lock = kl__lock_of(w->engine->locks, &d->scope, t->id, cf, kl_key_view(key), mode);
     if (w->kind == KL__ON_WRITER) {
         return kl__batch_lock(&w->locks, ctx->locker, lock);
@@ -65,6 +68,56 @@ enum kl_rc kl__dml_lock(
         KL_TRY(kl__lock_acquire(ctx->locker, lock));
     }
     return ctx->holds_locks && ctx->locker->n_locks < KL__LOCKS_MAX ? KL_OK : defer_lock(d, lock);
+}
+
+enum kl_rc kl__dml_lock_existing(struct kl__dml *d, enum kl_cf cf, const struct kl_key *key, enum kl_lock_mode mode) {
+    const struct kl__context *ctx = d->cmd->ctx;
+    if (d->writer->kind == KL__ON_WRITER || ctx->locker == NULL) {
+        return kl__dml_lock(d, d->table, cf, key, mode);
+    }
+    if ((ctx->locker->is_open && !ctx->holds_locks) || kl_batch_has(d->shard->batch, cf, kl_key_view(key))) {
+        return KL_OK; /* a serializable transaction validates its reads, and an own write is already locked */
+    }
+    struct kl__lock lock = kl__lock_of(ctx->locker->locks, &d->scope, d->table->id, cf, kl_key_view(key), mode);
+    lock.for_commit = !ctx->holds_locks;
+    KL_TRY(kl__lock_acquire(ctx->locker, lock));
+    if (cf == KL_CF_ROW || ctx->locker->n_locks >= KL__LOCKS_MAX) {
+        return KL_OK;
+    }
+
+    struct kl_pinned latest;
+    enum kl_rc rc = kl_store_get(d->writer->engine->options.store, NULL, cf, kl_key_view(key), &latest, d->err);
+    if (rc == KL_OK) {
+        kl_pinned_release(&latest);
+    }
+    ctx->locker->blocked = lock; /* the wait ends at once, and the statement runs again */
+    return rc == KL_E_NOT_FOUND ? KL_E_LOCKED : rc;
+}
+
+static enum kl_rc lock_table(struct kl__batch_locks *batch, struct kl__locker *locker, struct kl__lock lock) {
+    lock.for_commit = !locker->is_open; /* DDL outside a transaction need not wait for a statement that can run again */
+    return batch != NULL ? kl__batch_lock(batch, locker, lock) : kl__lock_acquire(locker, lock);
+}
+
+enum kl_rc kl__lock_table_for_rows(struct kl__writer *w, struct kl__locker *locker, const struct kl_table *t,
+    struct kl_slice user, enum kl_lock_mode mode) {
+    struct kl__batch_locks *batch = w != NULL && w->kind == KL__ON_WRITER ? &w->locks : NULL;
+    if (locker == NULL || !kl_table_is_stored(t) ||
+        (batch != NULL && !kl__batch_needs_locks(batch, kl__table_lock_stripe(t->id)))) {
+        return KL_OK;
+    }
+    KL_TRY(lock_table(batch, locker, kl__table_lock(locker->locks, t->id, KL_SLICE_NONE, mode)));
+    return t->type == KL_TABLE_USER ? lock_table(batch, locker, kl__table_lock(locker->locks, t->id, user, mode))
+                                    : KL_OK;
+}
+
+enum kl_rc kl__lock_for_truncate(struct kl__locker *locker, const struct kl_session *s, const struct kl_table *t) {
+    bool is_own = t->type == KL_TABLE_USER;
+    if (locker == NULL || !kl_table_is_stored(t) || !(is_own || kl__may_block_others(s))) {
+        return KL_OK;
+    }
+    return lock_table(
+        NULL, locker, kl__table_lock(locker->locks, t->id, is_own ? s->user : KL_SLICE_NONE, KL_LOCK_EXCLUSIVE));
 }
 
 enum kl_rc kl__dml_lock_row(

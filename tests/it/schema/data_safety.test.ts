@@ -13,7 +13,8 @@ import { Socket, type Change } from '../lib/ws.js';
 
 let server: Server, root: Client, alice: Client, wire: Wire;
 before(async () => {
-  server = await Server.start({ config: { 'storage.durability': 'async' } });
+  // Locks expire at once, so that validation has to detect the conflicts.
+  server = await Server.start({ config: { 'execution.row_lock_idle_ms': 1, 'storage.durability': 'async' } });
   root = server.root();
   alice = await server.createUser('alice');
   await server.createUser('admin', 'dba');

@@ -12,7 +12,8 @@ let server: Server;
 let root: Client;
 let ann: Client;
 before(async () => {
-  server = await Server.start({ config: { 'execution.writers': 3 } });
+  // Locks expire at once, so that validation has to detect the conflicts.
+  server = await Server.start({ config: { 'execution.row_lock_idle_ms': 1, 'execution.writers': 3 } });
   root = server.root();
   await root.message('CREATE NAMESPACE app');
   ann = await server.createUser('ann', 'service');

@@ -15,7 +15,8 @@ import { Socket } from '../lib/ws.js';
 let server: Server;
 let root: Client;
 before(async () => {
-  server = await Server.start();
+  // Locks expire at once, so that validation has to detect the conflicts.
+  server = await Server.start({ config: { 'execution.row_lock_idle_ms': 1 } });
   root = server.root();
 });
 after(() => server.stop());

@@ -22,7 +22,8 @@ async function crash(): Promise<void> {
 }
 
 before(async () => {
-  server = await Server.start();
+  // Locks expire at once, so that validation has to detect the conflicts.
+  server = await Server.start({ config: { 'execution.row_lock_idle_ms': 1 } });
 });
 after(() => server.stop());
 
@@ -69,7 +70,7 @@ test('a new leader continues a sequence', async (t) => {
   assert.deepEqual(await eventually(() => next.root().rows(`${insert}, n`)), [[2, 71]]);
 });
 
-test('ADD PRIMARY KEY and LOCK conflict with concurrent writes', async () => {
+test('ADD PRIMARY KEY and LOCK conflict with concurrent writes after their locks have expired', async () => {
   const a = await connect(),
     bob = await server.createUser('bob');
   await a.rows('CREATE USER TABLE keyed (id INT); CREATE TABLE locked (id INT)');

@@ -17,8 +17,14 @@ let server: Server;
 let root: Client;
 let ann: Client;
 before(async () => {
+  // Locks expire at once, so that validation has to detect the conflicts.
   server = await Server.start({
-    config: { 'execution.writers': 2, 'execution.transaction_idle_ms': 600_000, 'execution.max_open_transactions': 40 },
+    config: {
+      'execution.row_lock_idle_ms': 1,
+      'execution.writers': 2,
+      'execution.transaction_idle_ms': 600_000,
+      'execution.max_open_transactions': 40,
+    },
   });
   root = server.root();
   await root.message('CREATE NAMESPACE t');

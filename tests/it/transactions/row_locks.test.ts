@@ -59,6 +59,8 @@ describe('a locking clause', () => {
       ['SELECT 1 FROM jobs j LEFT JOIN steps s ON s.job = j.id ORDER BY j.id LIMIT 1 FOR UPDATE OF j', '1'],
       ['SELECT 1 FROM new_jobs WHERE id = 3 FOR UPDATE', '3'],
       ['SELECT count(*) FROM (SELECT id FROM jobs WHERE id > 3 FOR UPDATE) j', '4,5'],
+      ['WITH j AS (SELECT id FROM jobs ORDER BY id FOR UPDATE SKIP LOCKED) SELECT id FROM j LIMIT 1', '1'],
+      ['SELECT id FROM (SELECT id FROM jobs ORDER BY -id FOR UPDATE) j LIMIT 1 OFFSET 1', '4,5'],
       ['SELECT 1 WHERE EXISTS (SELECT FROM jobs WHERE id = 3 FOR UPDATE)', '3'],
       ['SELECT 1 FROM steps WHERE job IN (SELECT id FROM jobs) FOR UPDATE', ''],
       ['WITH j AS (SELECT id FROM jobs) SELECT 1 FROM j FOR UPDATE', ''],
@@ -351,7 +353,7 @@ test('a transaction that has lost a lock fails', async () => {
   ]) {
     await idle.rows(first);
     await other.rows(lock);
-    await assert.rejects(idle.rows(last), /40001.*row lock/, first);
+    await assert.rejects(idle.rows(last), /40001.*a lock of this transaction expired/, first);
     await idle.rows('ROLLBACK');
   }
   await idle.rows(`BEGIN; ${insert}; SAVEPOINT s; ${lock}`);
@@ -359,6 +361,38 @@ test('a transaction that has lost a lock fails', async () => {
   await idle.rows('ROLLBACK TO s; COMMIT');
   assert.equal(await column(other, 'SELECT id FROM t ORDER BY id'), '2,3');
   await own.stop();
+});
+
+describe('no deadlock arises', () => {
+  test('if rows are locked in key order, and a lower key appears during a wait', async () => {
+    const lock = 'BEGIN; SELECT id FROM jobs ORDER BY id FOR UPDATE';
+    await a.rows(lock);
+    const second = await waiting(b.rows(`${lock}; COMMIT`));
+    await c.rows('INSERT INTO jobs VALUES (0)');
+    const third = await waiting(c.rows(`${lock}; COMMIT`), 2);
+    await Promise.all([a.rows('COMMIT'), second.result, third.result]);
+  });
+
+  test('from a deferred foreign key, which locks its parent at COMMIT', async () => {
+    await a.rows('CREATE TABLE late (job INT REFERENCES jobs DEFERRABLE INITIALLY DEFERRED)');
+    await a.rows('BEGIN; INSERT INTO late VALUES (1)');
+    await b.rows('BEGIN; DELETE FROM jobs WHERE id = 1');
+    const { result } = await waiting(a.exec('COMMIT'));
+    await b.rows('COMMIT');
+    assert.deepEqual(await result, ['E 23503', 'Z I']);
+    await a.rows('DROP TABLE late');
+  });
+});
+
+test('DO NOTHING waits for a pending deletion, and keeps no lock', async () => {
+  for (const rows of ["VALUES (1, 'c1')", "VALUES (9, 'c1')", "SELECT 9, 'c1'"]) {
+    await a.rows("BEGIN; DELETE FROM jobs WHERE code = 'c1'");
+    const { result } = await waiting(b.exec(`INSERT INTO jobs (id, code) ${rows} ON CONFLICT DO NOTHING`));
+    await a.rows('COMMIT');
+    assert.deepEqual(await result, ['C INSERT 0 1', 'Z I']);
+  }
+  await a.rows('BEGIN; INSERT INTO jobs VALUES (2) ON CONFLICT DO NOTHING');
+  await b.rows('SET lock_timeout = 1; DELETE FROM jobs WHERE id = 2');
 });
 
 describe('with 12 connections at READ COMMITTED, no transaction fails', () => {
@@ -417,6 +451,23 @@ describe('with 12 connections at READ COMMITTED, no transaction fails', () => {
       for (const sql of client % 3 ? ['BEGIN', upsert, 'COMMIT'] : [upsert]) await wire.rows(sql);
     });
     assert.deepEqual(await a.rows('SELECT visits, count(*) FROM visitors GROUP BY 1'), [[`${CLIENTS}`, `${ROUNDS}`]]);
+  });
+
+  test('when they upsert and delete one row by a unique column', async () => {
+    await concurrently(async (wire, client, round) => {
+      const upsert = `INSERT INTO jobs VALUES (${100 + round * CLIENTS + client}, 'new', 'c1', 0)
+        ON CONFLICT (code) DO UPDATE SET n = jobs.n + 1`;
+      await wire.rows(`BEGIN; ${client % 2 ? upsert : "DELETE FROM jobs WHERE code = 'c1'"}; COMMIT`);
+    });
+  });
+
+  test('when one statement updates a locked row and then references it', async () => {
+    const send =
+      'WITH j AS (UPDATE jobs SET n = n + 1 WHERE id = 1 RETURNING id) INSERT INTO steps (job) SELECT id FROM j';
+    await concurrently((wire, client) =>
+      wire.rows(client % 2 ? send : 'BEGIN; SELECT 1 FROM jobs WHERE id = 1 FOR UPDATE; COMMIT'),
+    );
+    assert.equal(await a.value('SELECT n FROM jobs WHERE id = 1'), `${(CLIENTS / 2) * ROUNDS}`);
   });
 
   // A single transaction at a time makes the writer thread alternate between taking locks and omitting them.

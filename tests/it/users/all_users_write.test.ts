@@ -305,7 +305,12 @@ for (const end of ['kill', 'stop'] as const) {
     const t = await notes(users),
       drop = `ALTER TABLE ${t} DROP COLUMN body`;
     await root.all(`ALTER TABLE ${t} ADD COLUMN copy TEXT; ALTER TABLE ${t} ADD COLUMN at TIMESTAMP`);
-    await lockLast(t);
+    // The fill waits in another table, because DDL would wait for a transaction that has locked a row of this one.
+    const gate = await notes([users[0], last]);
+    await root.all(`CREATE FUNCTION ${t}_wait() RETURNS trigger LANGUAGE plpgsql AS
+      $$ BEGIN UPDATE ${gate} SET n = n + 1 WHERE id = 1; RETURN NULL; END $$;
+      CREATE TRIGGER wait AFTER UPDATE ON ${t} FOR EACH ROW EXECUTE FUNCTION ${t}_wait()`);
+    await lockLast(gate);
     const wire = await connect();
     await wire.rows("SET kalam.users = 'all'; SET search_path = app; SET my.mark = '?'");
     const fill = wire

@@ -86,6 +86,17 @@ static void a_cycle_through_the_queue_order_is_resolved(void **state) {
     assert_true(is_granted(&c));
 }
 
+static void a_table_lock_is_overtaken_only_in_a_cycle(void **state) {
+    assert_true(acquires(&a, 1, KL_LOCK_ROW_EXCLUSIVE));
+    assert_true(acquires(&c, 2, KL_LOCK_UPDATE));
+    wait_for(&b, 1, KL_LOCK_EXCLUSIVE);
+    wait_for(&c, 1, KL_LOCK_ROW_EXCLUSIVE);
+    now_ms += 1001;
+    assert_false(is_granted(&c));
+    wait_for(&a, 2, KL_LOCK_UPDATE);
+    assert_true(is_granted(&c));
+}
+
 static void a_deadlock_fails_the_transaction_that_completes_it(void **state) {
     struct kl_err err;
     assert_true(acquires(&a, 1, KL_LOCK_SHARE));
@@ -102,8 +113,8 @@ static void a_statement_outside_a_transaction_yields_in_a_deadlock(void **state)
     assert_true(acquires(&a, 1, KL_LOCK_UPDATE));
     assert_true(acquires(&b, 2, KL_LOCK_UPDATE));
     wait_for(&b, 1, KL_LOCK_UPDATE);
-    wait_for(&a, 2, KL_LOCK_UPDATE);
-    now_ms += 1001;
+    assert_false(acquires(&a, 2, KL_LOCK_UPDATE));
+    assert_int_equal(kl__lock_enqueue(&a, 0, NULL), KL_OK);
     assert_false(is_granted(&b));
     assert_true(is_granted(&a));
 }
@@ -258,6 +269,7 @@ int main(void) {
         TEST(waiters_are_served_in_order),
         TEST(a_holder_passes_the_queue_but_a_newcomer_does_not),
         TEST(a_cycle_through_the_queue_order_is_resolved),
+        TEST(a_table_lock_is_overtaken_only_in_a_cycle),
         TEST(a_deadlock_fails_the_transaction_that_completes_it),
         TEST(a_statement_outside_a_transaction_yields_in_a_deadlock),
         TEST(a_savepoint_releases_only_later_locks),

@@ -6,9 +6,11 @@
 #include <cmocka.h>
 
 #include "pg/advisory.h"
+#include "storage/shard/locks.h"
 
 #include <ctype.h>
 
+static struct kl__locks *manager;
 static struct kl_advisory *table;
 static int64_t now_ms, led_since_ms;
 static uint64_t number;
@@ -37,7 +39,8 @@ static enum kl_advisory_result claim(uint64_t holder, const char *held, char wan
 #define CLAIM(holder, held, wanted, result) assert_int_equal(claim(holder, held, wanted), KL_ADVISORY_##result)
 
 static int set_up(void **state) {
-    table = kl_advisory_new();
+    manager = kl__locks_new(0);
+    table = kl_advisory_new(manager);
     led_since_ms = 1;
     now_ms = 1 + KL_ADVISORY_RETAIN_MS;
     return 0;
@@ -45,6 +48,7 @@ static int set_up(void **state) {
 
 static int tear_down(void **state) {
     kl_advisory_free(table);
+    kl__locks_free(manager);
     return 0;
 }
 

@@ -1,0 +1,11 @@
+/* Takes the table locks that a statement needs before it runs. */
+#ifndef KL_QUERY_REQUEST_LOCK_TABLES_H
+#define KL_QUERY_REQUEST_LOCK_TABLES_H
+
+#include "query/request/run.h"
+
+/* Locks the tables that a statement of any kind names. Returns KL_E_LOCKED if the request must wait, and then call this
+ * function again. In an open transaction, it may wait for writer threads, and must be called in the query pool. */
+enum kl_rc kl__lock_tables(struct kl__run *r, const struct kl__stmt *s, struct kl_err *err);
+
+#endif
