@@ -7,14 +7,11 @@
 //
 // KL_BENCH_SECONDS (5) is the duration of each run, KL_BENCH_ROUNDS (3) the number of rounds, and KL_BENCH_SCALE (10)
 // pgbench's scale factor.
-import { execFile } from 'node:child_process';
 import { loadavg } from 'node:os';
-import { promisify } from 'node:util';
 import { flush } from '../../tests/it/lib/cold.js';
-import { Postgres, pgBin } from '../../tests/it/lib/pg.js';
-import { freePort } from '../../tests/it/lib/ports.js';
 import { Server } from '../../tests/it/lib/server.js';
-import { PASSWORD, Wire } from '../../tests/it/lib/wire.js';
+import { Wire } from '../../tests/it/lib/wire.js';
+import { pgbench, pgbenchTables, startPeer } from '../lib/pgbench.js';
 
 const seconds = Number(process.env.KL_BENCH_SECONDS ?? 5);
 const rounds = Number(process.env.KL_BENCH_ROUNDS ?? 3);
@@ -22,66 +19,11 @@ const scale = Number(process.env.KL_BENCH_SCALE ?? 10);
 const CLIENTS = 64;
 const median = (values: number[]) => values.toSorted((a, b) => a - b)[values.length >> 1]!;
 
-// The tables and rows that pgbench -i creates.
-const tables = [
-  'CREATE TABLE pgbench_branches (bid INT PRIMARY KEY, bbalance INT, filler TEXT)',
-  'CREATE TABLE pgbench_tellers (tid INT PRIMARY KEY, bid INT, tbalance INT, filler TEXT)',
-  'CREATE TABLE pgbench_accounts (aid INT PRIMARY KEY, bid INT, abalance INT, filler TEXT)',
-  'CREATE TABLE pgbench_history (tid INT, bid INT, aid INT, delta INT, mtime TIMESTAMP, filler TEXT)',
-  `INSERT INTO pgbench_branches SELECT i, 0, NULL FROM generate_series(1, ${scale}) AS g(i)`,
-  `INSERT INTO pgbench_tellers SELECT i, (i - 1) / 10 + 1, 0, NULL FROM generate_series(1, ${scale * 10}) AS g(i)`,
-  ...Array.from(
-    { length: scale },
-    (_, n) => `INSERT INTO pgbench_accounts SELECT i, ${n + 1}, 0, repeat(' ', 84)
-    FROM generate_series(${n * 100_000 + 1}, ${(n + 1) * 100_000}) AS g(i)`,
-  ),
-];
-
-async function pgbench(port: number, script: string): Promise<number> {
-  const { stdout } = await promisify(execFile)(
-    `${pgBin}/pgbench`,
-    [
-      '-n',
-      script,
-      '-M',
-      'prepared',
-      '-c',
-      `${CLIENTS}`,
-      '-j',
-      '2',
-      '-T',
-      `${seconds}`,
-      '-h',
-      '127.0.0.1',
-      '-p',
-      `${port}`,
-      '-U',
-      'postgres',
-      'postgres',
-    ],
-    { env: { PGPASSWORD: PASSWORD, PGSSLMODE: 'disable' } },
-  );
-  if (!/number of failed transactions: 0 /.test(stdout)) {
-    throw new Error(`transactions have failed:\n${stdout}`);
-  }
-  return Number(/tps = ([\d.]+)/.exec(stdout)![1]);
-}
-
 console.log(`load average before the run: ${loadavg()[0]!.toFixed(1)}`);
-const peerPort = await freePort();
-const [server, peer] = await Promise.all([
-  Server.start(),
-  Postgres.start([
-    'listen_addresses=127.0.0.1',
-    `port=${peerPort}`,
-    'fsync=on',
-    'shared_buffers=512MB',
-    'max_wal_size=4GB',
-  ]),
-]);
+const [server, { peer, port: peerPort }] = await Promise.all([Server.start(), startPeer()]);
 await server.createUser('postgres', 'dba');
 const [ours, theirs] = await Promise.all([server, peer.socket].map((to) => Wire.connect(to, { user: 'postgres' })));
-for (const sql of tables) {
+for (const sql of pgbenchTables(scale)) {
   await Promise.all([ours!.rows(sql), theirs!.rows(sql)]);
 }
 await theirs!.rows('VACUUM ANALYZE');
@@ -98,7 +40,7 @@ async function compare(state: string): Promise<void> {
     for (let round = -1; round < rounds; round++) {
       // round -1 warms the caches
       for (const [i, port] of sides.entries()) {
-        rates[i]!.push(await pgbench(port, script!));
+        rates[i]!.push(await pgbench(port, script!, { clients: CLIENTS, seconds }));
       }
     }
     const [a, b] = rates.map((all) => median(all.slice(1))) as [number, number];
