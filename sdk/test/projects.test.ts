@@ -86,7 +86,7 @@ test('dev prepares the database, runs the programs, and stops them', async (t) =
   await dev.prints(/^server .*app.missing/m);
   p.write('migrations/2_more.sql', 'ALTER TABLE app.t ADD price DECIMAL(8, 2);');
   assert.match(await p.run('KALAMDB_TOKEN=production kalam migrate'), new RegExp(`^server .*:${port} .kalam dev`));
-  assert.match(await p.run('kalam migrate -u http://127.0.0.1:1 || true'), /127.0.0.1:1\b/);
+  assert.match(await p.run('! kalam migrate -u http://127.0.0.1:1'), /127.0.0.1:1\b/);
   await p.run(`kalam -p ${port} -f seed.sql`);
   await eventually(() => assert.match(p.read('models.py'), /price: Decimal \| None/));
   assert.equal(await dev.stop('SIGINT'), 130);
@@ -97,7 +97,7 @@ test('dev prepares the database, runs the programs, and stops them', async (t) =
   await (await start('--reset', 1)).stop('SIGKILL');
   await p.run('flock -w 30 running true');
   await p.run('for lock in $(find .kalam -iname "*lock"); do flock -w 30 $lock true; done');
-  assert.match(await p.run('KALAMDB_URL=http://127.0.0.1:1 kalam migrate || true'), /127.0.0.1:1\b/);
+  assert.match(await p.run('! KALAMDB_URL=http://127.0.0.1:1 kalam migrate'), /127.0.0.1:1\b/);
   assert.match(await p.run('KALAMDB_URL= kalam migrate', 1), /kalam dev is not running/);
   p.write('worker.sh', 'printf broken; exit 3');
   assert.match(await p.run(`kalam dev -p ${port} 2>&1`, 1), /worker +broken\n.*"worker" exited with status 3/);
