@@ -50,6 +50,11 @@ class Connection {
     this.outcome = undefined;
     this.outcome = (await this.wire.exec(sql)).filter((message) => /^[CDEZ]/.test(message));
   }
+
+  async rollBack(): Promise<void> {
+    await eventually(() => assert.ok(this.outcome));
+    await this.send('ROLLBACK');
+  }
 }
 
 /** One client, with a connection to each server. */
@@ -119,25 +124,32 @@ async function assertSameState(): Promise<void> {
     const waiting = await observer.here.wire.value("SELECT count(*) FROM system.queries WHERE state = 'waiting'");
     assert.equal(Number(waiting), waiters().filter((client) => !isAdvisory(client)).length, 'number of waiters');
   }
+  for (const { here } of waiters().filter(isAdvisory)) {
+    assert.equal(
+      await observer.here.wire.value(`SELECT state FROM pg_stat_activity WHERE pid = ${here.pid}`),
+      'active',
+    );
+  }
   assert.deepEqual(
     clients.map(({ here }) => here.outcome),
     clients.map(({ there }) => there.outcome),
   );
 }
 
-async function step(client: Client, statement: Statement): Promise<void> {
+/**
+ * Runs a statement on both servers. Returns false if they cannot be compared: a busy PostgreSQL can run an earlier
+ * waiter's only deadlock check so late that it becomes the victim, instead of the statement that completes the cycle.
+ */
+async function step(client: Client, statement: Statement): Promise<boolean> {
+  const earlier = waiters();
   client.sent = /^(COMMIT|ROLLBACK)$/.test(statement.sql) ? [] : [...client.sent, statement];
-  void client.here.send(statement.sql);
   void client.there.send(statement.sql);
   await eventually(assertPostgresSettled);
+  if (earlier.some(({ there }) => there.outcome?.includes('E 40P01'))) return false;
 
-  // PostgreSQL checks a waiter for a deadlock once. After that, the statement that completes a cycle is its victim.
-  const unchecked =
-    "SELECT count(*) FROM pg_locks WHERE NOT granted AND (waitstart < now() - '20 ms'::interval) IS NOT TRUE";
-  await eventually(async () => {
-    assert.ok(waiters().length === 0 || (await observer.there.wire.value(unchecked)) === '0');
-    await assertSameState();
-  });
+  void client.here.send(statement.sql);
+  await eventually(assertSameState);
+  return true;
 }
 
 async function runScenario(random: Random, log: string[], counts: { waits: number; deadlocks: number }): Promise<void> {
@@ -150,7 +162,11 @@ async function runScenario(random: Random, log: string[], counts: { waits: numbe
     if (waiters().some(({ sent }) => sent.at(-1)!.keys.some((key) => statement.keys.includes(key)))) continue;
 
     log.push(`${clients.indexOf(client)}: ${statement.sql}`);
-    await step(client, statement);
+    if (!(await step(client, statement))) {
+      await Promise.all(clients.flatMap(({ here, there }) => [here.rollBack(), there.rollBack()]));
+      clients.forEach((each) => (each.sent = []));
+      return;
+    }
     counts.waits += Number(!client.there.outcome);
     counts.deadlocks += Number(client.there.outcome?.includes('E 40P01') ?? false);
   }
@@ -180,10 +196,10 @@ after(async () => {
 test('three transactions wait, fail and commit as in PostgreSQL', async (t) => {
   const random = seeded('interleavings');
   const counts = { waits: 0, deadlocks: 0 };
-  for (let i = 0; i < scaled(40); i++) {
+  for (let i = 0; i < scaled(30) || counts.deadlocks === 0; i++) {
     const log: string[] = [];
     await runScenario(random, log, counts).catch((error) => assert.fail(`${log.join('\n')}\n${error.message}`));
   }
   t.diagnostic(JSON.stringify(counts));
-  assert.ok(counts.waits > 0 && counts.deadlocks > 0);
+  assert.ok(counts.waits > 0);
 });
