@@ -120,8 +120,11 @@ async function assertPostgresSettled(): Promise<void> {
 /** Throws unless the same statements have completed here, with the same outcomes, and the others are waiting. */
 async function assertSameState(): Promise<void> {
   const isAdvisory = ({ sent }: Client) => sent.at(-1)!.keys[0] === 0;
-  if (waiters().length > 0) {
-    const waiting = await observer.here.wire.value("SELECT count(*) FROM system.queries WHERE state = 'waiting'");
+  // A statement that briefly waits for a thread has the same state, so one observation is not enough.
+  for (let i = 0; i < 3 && waiters().length > 0; i++) {
+    const waiting = await observer.here.wire.value(
+      "SELECT count(*) FROM system.queries WHERE state = 'waiting' AND age_ms >= 5",
+    );
     assert.equal(Number(waiting), waiters().filter((client) => !isAdvisory(client)).length, 'number of waiters');
   }
   for (const { here } of waiters().filter(isAdvisory)) {
@@ -137,8 +140,8 @@ async function assertSameState(): Promise<void> {
 }
 
 /**
- * Runs a statement on both servers. Returns false if they cannot be compared: a busy PostgreSQL can run an earlier
- * waiter's only deadlock check so late that it becomes the victim, instead of the statement that completes the cycle.
+ * Runs a statement on both servers. Returns false if a deadlock has another victim or timing on PostgreSQL, which ends
+ * the comparison. On a busy machine, an earlier waiter's only check can run so late that it finds the cycle first.
  */
 async function step(client: Client, statement: Statement): Promise<boolean> {
   const earlier = waiters();
@@ -148,15 +151,25 @@ async function step(client: Client, statement: Statement): Promise<boolean> {
   if (earlier.some(({ there }) => there.outcome?.includes('E 40P01'))) return false;
 
   void client.here.send(statement.sql);
-  await eventually(assertSameState);
-  return true;
+  const isEarlyDeadlock = () => !client.there.outcome && client.here.outcome?.includes('E 40P01');
+  await eventually(async () => isEarlyDeadlock() || assertSameState());
+  if (!isEarlyDeadlock()) return true;
+
+  // PostgreSQL waits for the holders of a shared row lock one by one, so it must find the cycle after the idle one.
+  const cycle = waiters();
+  await Promise.all(clients.filter(({ there }) => there.outcome).map(({ there }) => there.rollBack()));
+  await eventually(() => assert.ok(cycle.some(({ there }) => there.outcome?.includes('E 40P01'))));
+  return false;
 }
 
 async function runScenario(random: Random, log: string[], counts: { waits: number; deadlocks: number }): Promise<void> {
   await Promise.all([observer.here.wire.rows(RESET), observer.there.wire.rows(RESET)]);
   const flushAt = random.int(8 * STEPS);
   for (let i = 0; i < STEPS || clients.some(({ sent }) => sent.length > 0); i++) {
-    if (i === flushAt) await flush(server.root(), 'default.rooms');
+    if (i === flushAt) {
+      log.push('flush');
+      await flush(server.root(), 'default.rooms');
+    }
     const client = random.pick(clients.filter(({ there }) => there.outcome));
     const statement = i < STEPS ? randomStatement(random, client) : { sql: 'COMMIT', keys: [] };
     if (waiters().some(({ sent }) => sent.at(-1)!.keys.some((key) => statement.keys.includes(key)))) continue;
@@ -175,7 +188,10 @@ async function runScenario(random: Random, log: string[], counts: { waits: numbe
 }
 
 before(async () => {
-  [server, postgres] = await Promise.all([Server.start(), Postgres.start(['deadlock_timeout=1'])]);
+  [server, postgres] = await Promise.all([
+    Server.start({ config: { 'execution.row_lock_idle_ms': 600_000 } }),
+    Postgres.start(['deadlock_timeout=1', 'statement_timeout=0']),
+  ]);
   await server.createUser('admin', 'dba');
   const connect = async () => ({
     here: await Connection.open(server, { user: 'admin' }),
