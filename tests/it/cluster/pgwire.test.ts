@@ -178,6 +178,20 @@ test('statements that followers forward wait for row locks', async () => {
   [...wires, holder, waiter].forEach((w) => w.close());
 });
 
+test('statements that followers forward wait for table locks, and obey lock_timeout', async () => {
+  const [a, b] = await Promise.all(followers.map(connect));
+  await a.rows('CREATE TABLE locked (id INT); COMMIT; BEGIN; INSERT INTO locked VALUES (1)');
+  await b.rows('SET lock_timeout = 100');
+  assert.deepEqual(await b.exec('ALTER TABLE locked ADD n INT'), ['E 55P03', 'Z I']);
+  assert.deepEqual(await b.exec('BEGIN; LOCK locked'), ['C BEGIN', 'E 55P03', 'Z E']);
+
+  const seen = b.rows('ROLLBACK; RESET lock_timeout; BEGIN; LOCK locked; SELECT id FROM locked; COMMIT');
+  await a.rows('INSERT INTO locked VALUES (2); COMMIT');
+  assert.equal((await seen).length, 2);
+  a.close();
+  b.close();
+});
+
 test('an advisory lock has at most one holder in the cluster, even if the leader fails', async () => {
   const [atLeader, holder, other] = await Promise.all([leader, ...followers].map(connect));
   const tryLock = (wire: Wire, key: number) => wire.value(`SELECT pg_try_advisory_xact_lock(${key})`);
