@@ -35,6 +35,7 @@
 #define CORRELATED_FACTOR 4
 #define RECURSION_FACTOR 100 /* cost factor for recursive queries, whose tables DuckDB reads again at each level */
 
+#define GENERATED_ROWS 250000  /* cost budget of a query without tables, whose size is unknown */
 #define ROWS_PER_USER 20       /* assumed size of a partition in a scan over all users */
 #define ALL_USERS_LOOKUP 10000 /* cost of starting such a scan, which seeks through all shards */
 
@@ -139,7 +140,7 @@ uint64_t kl__native_budget(struct kl__run *r, struct kl__table_sizes *known, con
     if (p->query == NULL || p->uses & KL_USES_SEQUENCE || r->no_rows) {
         return UINT64_MAX;
     }
-    uint64_t cost = 0;
+    uint64_t cost = p->query->duck->n_scans == 0 ? GENERATED_ROWS : 0;
     for (size_t i = 0; i < p->query->duck->n_scans; i++) {
         const struct kl_plan_scan *s = &p->query->duck->scans[i];
         uint64_t each =

@@ -529,16 +529,6 @@ static enum kl_rc check_levels(struct kl_select_scope *s) {
     return counts_by_row ? kl_planner__decline(p, "this LIMIT") : KL_OK;
 }
 
-/* Rejects a set-returning function in the select list together with grouping, windows or DISTINCT ON, because those
- * must be applied before the function expands the rows. */
-static enum kl_rc check_set_call(struct kl_select_scope *s) {
-    const struct kl_select *sel = &s->query->select;
-    const struct kl_stages *stages = s->set_call != NULL ? sel->stages : NULL;
-    bool fits = stages == NULL || (!stages->grouped && stages->n_windows == 0 &&
-                                      (stages->distinct.n_keys == 0 || stages->distinct.keys == sel->output));
-    return fits ? KL_OK : kl_planner__decline(s->planner, "this function in the select list");
-}
-
 /* Binds a set operation or VALUES as a single relation, and replaces the scope's statement with SELECT [DISTINCT] *
  * from that relation. */
 static enum kl_rc bind_as_relation(struct kl_select_scope *s) {
@@ -566,7 +556,7 @@ static enum kl_rc bind_as_relation(struct kl_select_scope *s) {
         KL_TRY(bind_set_operation(&to));
     } else {
         KL_TRY(kl_sql__bind_values(s, stmt, &list));
-        KL_TRY(kl_from__add_list(&to, &list, NULL, false, &(struct kl_from_naming){0}));
+        KL_TRY(kl_from__add_list(&to, &list, 1, false, &(struct kl_from_naming){0}));
     }
     *all = *stmt;
     all->op = PG_QUERY__SET_OPERATION__SETOP_NONE;
@@ -605,12 +595,10 @@ static enum kl_rc bind_scope(struct kl_select_scope *s) {
     if (stmt->where_clause != NULL) {
         KL_TRY(p->bind_where(s, stmt->where_clause));
     }
-    KL_TRY(kl_from__add_set_call(s));
     /* save the ORDER BY, if any, that this query has inherited from a flattened derived table */
     struct kl_select inherited = q->select;
     q->select = (struct kl_select){0};
     KL_TRY(kl_sql__bind_results(&s->binder, stmt, &q->select, p->err));
-    KL_TRY(check_set_call(s));
     if (stmt->n_sort_clause == 0 && inherited.n_order > 0) {
         q->select.order = inherited.order;
         q->select.n_order = inherited.n_order;
@@ -624,7 +612,8 @@ static enum kl_rc bind_scope(struct kl_select_scope *s) {
     }
     p->uses |= s->binder.uses;
     q->is_volatile |= (s->binder.uses & KL_USES_RANDOM) != 0;
-    return check_levels(s);
+    KL_TRY(check_levels(s));
+    return s->has_set_calls ? kl_sql__expand_set_calls(s) : KL_OK;
 }
 
 enum kl_rc kl_sql__bind_nested(

@@ -1,6 +1,6 @@
 /* Binds function calls: scalar functions by name, and the SQL functions that are written without parentheses. */
 #include "sql/bind/bind_group.h"
-#include "sql/bind/scope.h"
+#include "sql/bind/bind_list.h"
 #include "sql/func/func.h"
 #include "sql/bind/routine_compiler.h"
 
@@ -273,9 +273,10 @@ enum kl_rc kl_sql__bind_call(
     int at = kl_sql__at(b, f->location);
     struct kl_slice name = kl_sql__func_name(f);
     enum kl_agg_kind kind;
-    if (b->scope != NULL && f == b->scope->set_call) {
-        *ret = b->scope->set_value;
-        return KL_OK;
+    const struct kl_list_function *set = b->scope != NULL ? kl_sql__list_function(f) : NULL;
+    /* Over HTTP, json_object_keys() outside FROM returns an array. */
+    if (set != NULL && set->columns[1] == NULL && (b->narrow || !kl_slice_eq_str(name, "json_object_keys"))) {
+        return kl_sql__bind_set_call(b->scope, kl_sql__bind_expr, f, 0, ret);
     }
     KL_TRY(kl_sql__search_call(f, b->where, b->eb.arena, at, &f, err));
     bool aggregate = kl_sql__aggregate_kind(f, &kind) && (!b->column_type || kind <= KL_AGG_AVG);

@@ -4,7 +4,7 @@
  * separate check then verifies that every expression evaluated after GROUP BY has the same value for all rows of a
  * group. A query that fails this check returns KL_E_UNSUPPORTED, and DuckDB reports the offending column. */
 #include "sql/bind/bind_group.h"
-#include "sql/bind/scope.h"
+#include "sql/bind/bind_list.h"
 #include "sql/expr/slots.h"
 
 static enum kl_rc not_native(struct kl_err *err, const char *what) {
@@ -51,7 +51,7 @@ static bool is_grouped(const struct kl_binder *b, const struct kl_grouping *g, c
     if (e->kind == KL_EXPR_KIND_SLOT) {
         return is_determined(b, g, e);
     }
-    bool is = after || (e->kind != KL_EXPR_KIND_RESULT && !kl_expr_volatile(e));
+    bool is = after || (e->kind != KL_EXPR_KIND_RESULT && !kl_expr_volatile(e) && !kl_expr__is_set_call(e));
     for (uint32_t i = 0; is && i < e->n_args; i++) {
         is = is_grouped(b, g, e->args[i], after);
     }
@@ -300,7 +300,8 @@ enum kl_rc kl_sql__bind_stages(struct kl_binder *b, struct kl_select *sel, struc
     b->collect_aggs = false;
     KL_TRY(bind_clauses(b, sel, &s, err));
     b->stages = NULL;
-    if (s.grouped && s.groups.n_keys == 0) { /* a single result row needs no sort or DISTINCT */
+    bool expands = b->scope != NULL && b->scope->has_set_calls;
+    if (s.grouped && s.groups.n_keys == 0 && !expands) { /* a single result row needs no sort or DISTINCT */
         sel->n_order = s.distinct.n_keys = s.distinct.n_order = 0;
     }
     sel->n_order_requested = sel->n_order;

@@ -178,96 +178,38 @@ enum kl_rc kl_from__add_shared(
 
 /* ---- lists ---- */
 
-enum kl_rc kl_from__add_list(const struct kl_from_side *to, const struct kl_list *l, const char *const *names,
+enum kl_rc kl_from__add_list(const struct kl_from_side *to, const struct kl_list *lists, size_t n_lists,
     bool is_numbered, const struct kl_from_naming *n) {
     struct kl_planner *p = to->scope->planner;
-    struct kl_step_list *list = KL_ARENA_NEW(p->eb->arena, struct kl_step_list);
-    struct kl_scope_item item = {.n_columns = l->width + is_numbered};
     struct kl_relation *r;
-    item.columns = KL_ARENA_ARRAY(&p->scratch, struct kl_scope_column, l->width + 1);
-    if (list == NULL || item.columns == NULL) {
+    KL_TRY(kl_planner__new_list(p, lists, n_lists, false, &r));
+    struct kl_scope_column *c = KL_ARENA_ARRAY(&p->scratch, struct kl_scope_column, r->list->width + 1);
+    struct kl_scope_item item = {.columns = c, .n_columns = r->list->width + is_numbered};
+    if (c == NULL) {
         return kl_sql__no_memory(p->err);
     }
-    for (size_t i = 0; i < l->width; i++) {
-        const char *own =
-            names != NULL ? names[i > 0 && names[1] != NULL] : kl_arena_printf(&p->scratch, "column%zu", i + 1);
-        if (own == NULL) {
-            return kl_sql__no_memory(p->err);
+    for (const struct kl_list *l = lists; l < lists + n_lists; l++) {
+        for (size_t i = 0; i < l->call.width; i++, c++) {
+            c->result_col = (struct kl_sink_col){.name = kl_slice_str(l->names[i]), .type = l->call.types[i]};
+            c->enum_type = l->enums != NULL ? l->enums[i] : NULL;
         }
-        item.columns[i].result_col = (struct kl_sink_col){.name = kl_slice_str(own), .type = l->types[i]};
     }
-    item.columns[l->width].result_col = (struct kl_sink_col){.name = KL_S("ordinality"), .type = KL_TYPE(BIGINT)};
-    *list = (struct kl_step_list){l->kind, l->width, l->types, l->next};
-    KL_TRY(kl_planner__new_relation(p, NULL, l->query, &r));
-    r->list = list;
+    c->result_col = (struct kl_sink_col){.name = KL_S("ordinality"), .type = KL_TYPE(BIGINT)};
     return kl_from__add_query(to, r, &item, n);
 }
 
 enum kl_rc kl_from__add_function(const struct kl_from_side *to, const PgQuery__RangeFunction *f) {
-    bool is_one = f->n_functions == 1 && !f->is_rowsfrom && f->n_coldeflist == 0;
-    const PgQuery__Node *call = is_one ? f->functions[0]->list->items[0] : NULL;
-    struct kl_list list = {0};
-    const struct kl_list_function *fn = call != NULL ? kl_sql__list_function(call) : NULL;
-    if (fn == NULL) {
-        return kl_planner__decline(to->scope->planner, "a function in FROM");
-    }
-    KL_TRY(kl_sql__bind_list_call(to->scope, call, &list));
-    const struct kl_from_naming n = {.name = fn->name, .alias = f->alias};
-    const char *name = f->alias != NULL ? f->alias->aliasname : fn->name;
-    const char *names[2] = {list.width == 1 ? name : fn->name};
-    KL_TRY(kl_from__add_list(to, &list, fn->columns[0] != NULL ? fn->columns : names, f->ordinality, &n));
-    if (list.width > 1 || f->ordinality) {
-        return KL_OK;
-    }
+    const struct kl_from_naming n = {.name = kl_sql__output_name(f->functions[0]->list->items[0]), .alias = f->alias};
+    struct kl_list *lists;
+    size_t n_lists;
+    KL_TRY(kl_sql__bind_functions(to->scope, f, &lists, &n_lists));
+    KL_TRY(kl_from__add_list(to, lists, n_lists, f->ordinality, &n));
     struct kl_scope_item *item = &to->scope->items[to->scope->n_items - 1];
-    /* Store the function's value in columns[1], which is unused without WITH ORDINALITY. */
-    item->columns[1] = item->columns[0];
-    item->columns[1].result_col.name = kl_slice_str(name);
-    item->value = &item->columns[1];
-    return KL_OK;
-}
-
-/* Returns the first set-returning call in an expression, or NULL. CASE, COALESCE and aggregates are not searched,
- * because such a call is an error there. Functions over JSON object members are excluded, because they would return
- * records. */
-static const PgQuery__Node *find_set_call(const PgQuery__Node *n) {
-    const struct kl_list_function *fn = n != NULL ? kl_sql__list_function(n) : NULL;
-    const PgQuery__Node *found = NULL;
-    if (n == NULL || fn != NULL) {
-        return fn != NULL && fn->kind != KL_LIST_MEMBERS ? n : NULL;
+    if (item->n_columns == 1 && f->n_coldeflist == 0) {
+        /* Store the function's value in columns[1], which is unused without WITH ORDINALITY. */
+        item->columns[1] = item->columns[0];
+        item->columns[1].result_col.name = kl_slice_str(item->name);
+        item->value = &item->columns[1];
     }
-    if (n->node_case == PG_QUERY__NODE__NODE_A_EXPR && n->a_expr->kind == PG_QUERY__A__EXPR__KIND__AEXPR_OP) {
-        found = find_set_call(n->a_expr->lexpr);
-        return found != NULL ? found : find_set_call(n->a_expr->rexpr);
-    }
-    bool is_scalar =
-        n->node_case == PG_QUERY__NODE__NODE_FUNC_CALL && kl_expr_has_function(kl_sql__func_name(n->func_call));
-    for (size_t i = 0; is_scalar && found == NULL && i < n->func_call->n_args; i++) {
-        found = find_set_call(n->func_call->args[i]);
-    }
-    return n->node_case == PG_QUERY__NODE__NODE_TYPE_CAST ? find_set_call(n->type_cast->arg) : found;
-}
-
-enum kl_rc kl_from__add_set_call(struct kl_select_scope *s) {
-    const PgQuery__Node *call = NULL;
-    struct kl_list list = {0};
-    kl_relation_set others = s->query->provides;
-    for (size_t i = 0; call == NULL && i < s->stmt->n_target_list; i++) {
-        call = find_set_call(s->stmt->target_list[i]->res_target->val);
-    }
-    if (call == NULL) {
-        return KL_OK;
-    }
-    KL_TRY(kl_sql__bind_list_call(s, call, &list));
-    if (list.width != 1) {
-        return kl_planner__decline(s->planner, "this call");
-    }
-    KL_TRY(kl_from__add_list(
-        &(struct kl_from_side){.scope = s, .block = s->query}, &list, NULL, false, &(struct kl_from_naming){0}));
-    s->planner->relations[s->planner->n_relations - 1]->needs |= others;
-    s->n_items--;
-    s->set_value = s->columns[--s->n_columns]->expr;
-    s->set_call = call->func_call;
-    s->own = s->query->provides;
     return KL_OK;
 }

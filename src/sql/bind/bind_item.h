@@ -2,7 +2,7 @@
 #ifndef KL_SQL_BIND_BIND_ITEM_H
 #define KL_SQL_BIND_BIND_ITEM_H
 
-#include "sql/bind/scope.h"
+#include "sql/bind/bind_list.h"
 
 /* The scope and query block to which a FROM item is added. */
 struct kl_from_side {
@@ -36,15 +36,10 @@ enum kl_rc kl_from__add_query(
 /* Adds a relation that reads a materialized WITH item, which runs once for all references to it. */
 enum kl_rc kl_from__add_shared(
     const struct kl_from_side *to, const struct kl_scope_with_use *use, const struct kl_from_naming *n);
-/* Adds a relation for VALUES or a set-returning function. `names` holds the names of the first two columns, and the
- * last non-NULL name is also used for further columns. If `names` is NULL, the columns are named column1, column2 and
- * so on. `is_numbered` adds an ordinality column. */
-enum kl_rc kl_from__add_list(const struct kl_from_side *to, const struct kl_list *l, const char *const *names,
+/* Adds a relation with the columns of n_lists lists, which must have names. `is_numbered` adds an ordinality column. */
+enum kl_rc kl_from__add_list(const struct kl_from_side *to, const struct kl_list *lists, size_t n_lists,
     bool is_numbered, const struct kl_from_naming *n);
-/* Adds a set-returning function in FROM. Fails with KL_E_UNSUPPORTED if the function has no native implementation. */
+/* Adds a function in FROM, or the functions of ROWS FROM. */
 enum kl_rc kl_from__add_function(const struct kl_from_side *to, const PgQuery__RangeFunction *f);
-/* Adds the first set-returning function in the select list, if there is one, as an unnamed relation that is read after
- * all others. */
-enum kl_rc kl_from__add_set_call(struct kl_select_scope *s);
 
 #endif

@@ -374,15 +374,6 @@ static enum kl_rc plan_statement(struct kl_planner *p, const PgQuery__SelectStmt
     if (p->uses & KL_USES_SEQUENCE) {
         return kl_planner__decline(p, "a sequence in a join or subquery");
     }
-    bool has_table = false;
-    for (unsigned i = 0; i < p->n_relations; i++) {
-        has_table |= p->relations[i]->table != NULL;
-    }
-    /* A join step materializes all of its rows. For generate_series(), that is worthwhile only if the rows are used for
-     * index lookups in a table. */
-    if (p->has_series && !has_table) {
-        return kl_planner__decline(p, "generate_series() without a table");
-    }
     KL_TRY(kl_sql__lay_out_plan(p, q));
     p->top->plan->uses = p->uses;
     return kl_planner__charge(p, 0);

@@ -192,7 +192,14 @@ enum kl_rc kl_mapping__expr(struct kl_mapping *m, const struct kl_expr **expr) {
         return KL_OK;
     }
     KL_TRY(kl_planner__charge(m->planner, 1 + e->n_args));
-    if (e->kind == KL_EXPR_KIND_SLOT) {
+    if (m->node != NULL) {
+        const struct kl_expr *replacement = NULL;
+        KL_TRY(m->node(m, e, &replacement));
+        if (replacement != NULL) {
+            *expr = replacement;
+            return KL_OK;
+        }
+    } else if (e->kind == KL_EXPR_KIND_SLOT) {
         return m->variable(m, e, expr);
     }
     for (uint32_t i = 0; i < e->n_args; i++) {

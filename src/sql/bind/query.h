@@ -103,7 +103,6 @@ struct kl_planner {
     size_t repeated; /* number of expression nodes that have been substituted for column references */
     uint16_t uses;   /* enum kl_plan_uses flags of the statement */
     unsigned n_shared;
-    bool has_series;
     const char *stack; /* stack frame address when planning started, used to limit the recursion depth */
     /* Binds the WHERE clause of a scope. This is a callback because the clause's subqueries have FROM clauses of their
      * own, which makes bind_from.c and bind_link.c mutually recursive. */
@@ -180,6 +179,9 @@ struct kl_mapping {
     enum kl_rc (*variable)(struct kl_mapping *m, const struct kl_expr *variable, const struct kl_expr **ret);
     /* true if the arrays of a select are copied into the plan's arena instead of the scratch arena */
     bool in_plan_arena;
+    /* An alternative to `variable` that is called for each node that reads the row, from the top down. If it leaves
+     * *ret NULL, the node's arguments are mapped. */
+    enum kl_rc (*node)(struct kl_mapping *m, const struct kl_expr *e, const struct kl_expr **ret);
 };
 /* Replaces *e, which may be NULL, with its mapped copy. */
 enum kl_rc kl_mapping__expr(struct kl_mapping *m, const struct kl_expr **e);

@@ -69,8 +69,7 @@ struct kl_select_scope {
     size_t n_columns;
     /* first visible item and column; set while binding ON, which can refer only to its own join */
     struct kl_scope_mark visible;
-    const PgQuery__FuncCall *set_call; /* the call of a set-returning function in the select list, or NULL */
-    struct kl_expr *set_value;         /* the expression that replaces set_call in the select list */
+    bool has_set_calls; /* true if a set-returning function is called outside FROM */
     bool has_outer_join;
     unsigned depth;
 };
@@ -97,30 +96,6 @@ const struct kl_scope_item *kl_scope__row(const struct kl_select_scope *s, const
 /* Returns the table that a bound column reference (a slot or variable) belongs to, and its column in *ret_col. Works
  * with or without b->scope. Returns NULL if it does not refer to a table column. */
 const struct kl_table *kl_sql__slot_column(const struct kl_binder *b, unsigned slot, int *ret_col);
-
-/* ---- bind_list.c ---- */
-struct kl_list {
-    /* single-row query that computes the VALUES cells or the function's arguments; the other fields are as in struct
-     * kl_step_list */
-    struct kl_query_block *query;
-    size_t width;
-    struct kl_type *types;
-    enum kl_list_kind kind;
-    struct kl_expr *next;
-};
-/* Binds a VALUES clause into *ret, which must be zeroed, and gives each column a common type. */
-enum kl_rc kl_sql__bind_values(struct kl_select_scope *s, const PgQuery__SelectStmt *values, struct kl_list *ret);
-/* A set-returning function that the native executor implements, by expanding one row of arguments into many rows. */
-struct kl_list_function {
-    const char *name;
-    enum kl_list_kind kind;
-    const char *columns[2]; /* names of the result columns; NULL if they are named after the function or its alias */
-    bool returns_text;      /* true if the values are returned as TEXT instead of JSON */
-};
-/* Returns the set-returning function that n calls, or NULL if n is not a plain call of such a function. */
-const struct kl_list_function *kl_sql__list_function(const PgQuery__Node *n);
-/* Binds a call that kl_sql__list_function recognizes into *ret, which must be zeroed. */
-enum kl_rc kl_sql__bind_list_call(struct kl_select_scope *s, const PgQuery__Node *call, struct kl_list *ret);
 
 /* ---- pg_parse.c ---- */
 /* Adds to counts[i] the number of unqualified relation names in `tree` that equal the name of item i of `with`. */

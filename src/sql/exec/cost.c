@@ -189,7 +189,7 @@ struct list_count {
 };
 
 /* Evaluates the query that holds the cells of VALUES or the arguments of a set-returning function. It has no FROM and
- * returns one row. Returns KL_E_DECLINED if it contains a subquery. */
+ * returns one row. Returns KL_E_DECLINED if it contains a subquery or a volatile function. */
 static enum kl_rc run_list_query(const struct kl_select *query, struct kl_query_order *order,
     const struct kl_val *outer_params, const struct kl_eval *outer, struct kl_sink *sink, struct kl_err *err) {
     struct kl_eval ev = *outer;
@@ -199,7 +199,7 @@ static enum kl_rc run_list_query(const struct kl_select *query, struct kl_query_
     }
     for (size_t i = 0; i < query->n_output; i++) {
         const struct kl_expr *e = query->output[i];
-        if (e->flags & KL_EXPR_QUERY) {
+        if (e->flags & (KL_EXPR_QUERY | KL_EXPR_VOLATILE)) {
             return KL_E_DECLINED;
         }
         KL_TRY(kl_expr_eval(e, &ev, &vals[i], err));
@@ -357,8 +357,8 @@ static struct step_cost estimate_query_step(struct estimator *p, const struct kl
     double domain = q.rows;
     if (step->list != NULL) {
         const struct list_size *counted = find_list(p, step);
-        if (step->list->kind == KL_LIST_CELLS) {
-            q.rows = (double)step->query->n_output / step->list->width;
+        if (step->list->n_calls == 1 && step->list->calls->kind == KL_LIST_CELLS) {
+            q.rows = KL_MAX((double)step->query->n_output / step->list->width, 1);
         } else {
             q.rows = counted != NULL ? counted->rows : ARRAY_ROWS;
         }

@@ -1,16 +1,18 @@
 /* Presents the join steps of a query as one row source, using nested loops. See join.h.
  *
- * A step runs once for each row of the steps before it, and gets its rows from one of two places:
+ * A step runs once for each row of the steps before it, and gets its rows from one of three places:
  *
  * - Its source, which reads a table by an access path. The source stays open and is restarted with the new outer
  *   values.
  * - Materialized rows, either of a query or of a table that has been probed so often that reading all of it costs no
  *   more than the probes so far. They are looked up by the hash of the step's keys, so a join without an index costs at
  *   most a few scans of its table.
+ * - A cursor over VALUES or set-returning functions, unless their rows can be looked up by a hash.
  *
- * Both may return extra rows, because `on` is evaluated on every row. */
+ * All may return extra rows, because `on` is evaluated on every row. */
 #include "sql/exec/batch_filter.h"
 #include "sql/exec/join_internal.h"
+#include "sql/exec/list_rows.h"
 #include "sql/exec/rows.h"
 #include "sql/exec/reads.h"
 #include "sql/expr/slots.h"
@@ -319,7 +321,8 @@ static enum kl_rc run_query(const struct loop *l, bool by_keys, struct kl_err *e
     struct materializing_sink k = {kl_joins__sink(materialize_query_row), l, by_keys, UINT64_MAX};
     KL_TRY(count_wanted_rows(l, &k.n_wanted, err));
     kl_materialized_clear(&l->run->materialized);
-    const struct kl_step_queries queries = {l->step, l->run, l->ev, l->row + l->step->first, kl_joins__run_inner};
+    const struct kl_step_queries queries = {
+        l->step, l->run, l->ev, l->row + l->step->first, kl_joins__run_inner, false};
     KL_TRY(kl_joins__run_queries(&queries, &k.sink, err));
     return !by_keys || kl_materialized_build_index(&l->run->materialized) ? KL_OK : kl_joins__out_of_memory(l->ev, err);
 }
@@ -337,6 +340,38 @@ static enum kl_rc materialize_query(const struct loop *l, struct kl_err *err) {
     return rc;
 }
 
+/* ---- streaming a list ---- */
+
+static enum kl_rc open_list(struct kl_sink *sink, const struct kl_val *args, struct kl_err *err) {
+    const struct loop *l = KL_CONTAINER_OF(sink, struct materializing_sink, sink)->loop;
+    KL_TRY(kl_eval_charge(l->ev, kl_row_steps(args, l->step->query->n_output), err));
+    return kl_list_rows_new(l->step, args, &l->run->arena, &l->run->list, err);
+}
+
+/* Positions the step's cursor before its first row. Uncorrelated arguments are evaluated only once. */
+static enum kl_rc start_list(const struct loop *l, struct kl_err *err) {
+    struct materializing_sink k = {.sink = kl_joins__sink(open_list), .loop = l};
+    const struct kl_step_queries queries = {l->step, l->run, l->ev, NULL, kl_joins__run_inner, true};
+    l->run->stats.loops++;
+    if (l->run->list != NULL && kl_step_runs_once(l->step)) {
+        kl_list_rows_rewind(l->run->list);
+        return KL_OK;
+    }
+    l->run->list = NULL;
+    kl_arena_reset(&l->run->arena);
+    return kl_joins__run_queries(&queries, &k.sink, err);
+}
+
+static enum kl_rc next_from_list(const struct loop *l, struct kl_err *err) {
+    const struct kl_val *vals;
+    KL_TRY(kl_list_rows_next(l->run->list, l->ev, &vals, err));
+    for (size_t i = 0; i < l->step->n_slots; i++) {
+        l->row[l->step->first + i] = vals[l->step->slots[i]];
+    }
+    l->run->stats.read++;
+    return KL_OK;
+}
+
 /* ---- running one step ---- */
 
 /* Positions the step for the current outer row: materializes its rows if necessary or worthwhile, then either opens its
@@ -344,6 +379,9 @@ static enum kl_rc materialize_query(const struct loop *l, struct kl_err *err) {
 static enum kl_rc find_rows(const struct loop *l, bool is_repeated, struct kl_err *err) {
     struct kl_step_run *run = l->run;
     run->has_match = run->has_ended = false;
+    if (l->step->list != NULL && (l->step->n_keys == 0 || !kl_step_runs_once(l->step))) {
+        return start_list(l, err);
+    }
     if (l->ev->reads != NULL && l->step->table != NULL) {
         kl_reads_record(l->ev, l->step->table, l->step->path, (int)l->step->number);
     }
@@ -405,6 +443,13 @@ static inline enum kl_rc next_from_materialized(const struct loop *l, struct kl_
     return charge_cost(l->ev, KL_COST_ROW, err);
 }
 
+static inline enum kl_rc next_candidate(const struct loop *l, struct kl_err *err) {
+    if (l->run->from_source) {
+        return next_from_source(l, l->step->on, err);
+    }
+    return l->run->list != NULL ? next_from_list(l, err) : next_from_materialized(l, err);
+}
+
 /* Checks, for ORDER BY with a LIMIT, whether the columns available so far already sort the row after all rows in the
  * full sorter. If so, the row's conditions and later steps can be skipped. Sets *ret_key to the deciding key (n_keys
  * for a tie on all keys), or to SIZE_MAX if the row may still qualify. */
@@ -433,8 +478,7 @@ static enum kl_rc check_past_limit(const struct loop *l, size_t *ret_key, struct
 static inline enum kl_rc next_match(const struct loop *l, struct kl_err *err) {
     struct kl_step_run *run = l->run;
     enum kl_rc rc = run->has_ended ? KL_E_END : KL_OK;
-    while (rc == KL_OK &&
-           (rc = run->from_source ? next_from_source(l, l->step->on, err) : next_from_materialized(l, err)) == KL_OK) {
+    while (rc == KL_OK && (rc = next_candidate(l, err)) == KL_OK) {
         const struct kl_sorter *s = l->join->sorter;
         size_t deciding_key = SIZE_MAX;
         bool meets = false;

@@ -76,6 +76,7 @@ struct kl_step_run {
     uint64_t n_complete_reads; /* number of times that the source was read to the end */
     bool cannot_materialize;
     struct kl_materialized materialized;
+    struct kl_list_rows *list;   /* cursor in `arena` if the step streams the rows of a list; otherwise NULL */
     struct kl_query_order query; /* join order of step->query */
     /* State for the current outer row. */
     const struct kl_materialized_row *next_materialized;

@@ -53,6 +53,7 @@ struct kl_step_queries {
     struct kl_eval *ev;
     struct kl_val *own; /* the join step's columns within ev->row; they may be overwritten */
     kl_joins__run_fn *run_inner;
+    bool wants_args; /* for a list: whether the sink receives the row of arguments instead of the expanded rows */
 };
 /* Runs the queries of a join step that does not read a table, and sends their rows to the sink. */
 enum kl_rc kl_joins__run_queries(const struct kl_step_queries *in, struct kl_sink *sink, struct kl_err *err);

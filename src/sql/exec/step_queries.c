@@ -3,12 +3,11 @@
  *
  * WITH RECURSIVE runs row by row, as in SQLite. Rows wait in a queue. For each row, the recursive term runs with that
  * row among its outer parameters, and appends its own rows to the queue. */
-#include "base/json.h"
 #include "sql/exec/join_internal.h"
 #include "sql/exec/key_table.h"
-#include "sql/func/func.h"
+#include "sql/exec/list_rows.h"
 
-#define LIST_ROW_STEPS 100 /* CPU steps (struct kl_steps) per row, so that a long series checks its deadline */
+#define LIST_ROW_STEPS 100 /* CPU steps (struct kl_steps) per row, so that a long WITH item checks its deadline */
 
 struct queries {
     struct kl_sink sink;
@@ -96,118 +95,17 @@ static enum kl_rc read_shared(struct queries *q, struct kl_err *err) {
 
 /* ---- lists ---- */
 
-/* Builds row r of unnest() from element r of each array. Shorter arrays are padded with NULLs. */
-static enum kl_rc array_row(const struct kl_step_list *list, const struct kl_array *arrays, size_t r,
-    struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
-    for (size_t c = 0; c < list->width; c++) {
-        ret[c] = kl_val_null(list->types[c].id);
-        if (r < arrays[c].n && !arrays[c].vals[r].null) {
-            KL_TRY(kl_val_cast(&arrays[c].vals[r], list->types[c], KL_CAST_EXPLICIT, ev->arena, &ret[c], err));
-        }
-    }
-    return KL_OK;
-}
-
-/* Expands (start, stop, step) into the rows of a series, each with its row number. A NULL argument yields no rows. */
-static enum kl_rc expand_series(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
-    const struct queries *q = KL_CONTAINER_OF(sink, struct queries, sink);
-    struct kl_val at[3] = {vals[0], vals[1], vals[2]}, next;
-    struct kl_eval ev = *q->ev;
-    int direction = 0;
-    ev.row = at;
-    for (int64_t n = 1; !at[0].null && !at[1].null && !at[2].null; n++, at[0] = next) {
-        if (kl_type_is_integer(at[0].type)) {
-            /* Check for overflow, because the last value may be the largest of its type. */
-            bool is_last = __builtin_add_overflow(at[0].i, at[2].i, &next.i);
-            next = is_last ? kl_val_null(at[0].type) : kl_val_int(at[0].type, next.i);
-            direction = (at[2].i > 0) - (at[2].i < 0);
-        } else {
-            KL_TRY(kl_expr_eval(q->step->list->next, &ev, &next, err));
-            direction = n > 1 ? direction : (next.i > at[0].i) - (next.i < at[0].i);
-        }
-        if (direction == 0) {
-            return kl_fail(err, KL_E_EXEC, "step size cannot equal zero");
-        }
-        if (direction > 0 ? at[0].i > at[1].i : at[0].i < at[1].i) {
-            break;
-        }
-        KL_TRY(kl_eval_spend(q->ev, KL_COST_ROW));
-        KL_TRY(kl_eval_charge(q->ev, LIST_ROW_STEPS, err));
-        KL_TRY(q->to->row(q->to, (struct kl_val[]){at[0], kl_val_int(KL_T_BIGINT, n)}, err));
-    }
-    return KL_OK;
-}
-
-/* Converts a JSON value to an SQL value, as the -> operator does, or as ->> does if `type` is TEXT. */
-static enum kl_rc json_cell(
-    struct kl_slice json, struct kl_type type, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
-    enum kl_json_kind kind = type.id == KL_T_TEXT ? kl_json_kind(json) : KL_JSON_NONE;
-    struct kl_slice text = kl_slice_trim(json);
-    if (kind == KL_JSON_STRING) {
-        KL_TRY(kl_json_unquote(json, arena, &text, err));
-    }
-    *ret = kind == KL_JSON_NULL ? kl_val_null(type.id) : kl_val_str(type.id, text);
-    return KL_OK;
-}
-
-/* Expands a JSON array or object into one row per element or member. Any other kind of JSON value than the expected one
- * yields no rows. */
-static enum kl_rc expand_json(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
-    const struct queries *q = KL_CONTAINER_OF(sink, struct queries, sink);
-    const struct kl_step_list *list = q->step->list;
-    bool is_object = list->kind == KL_LIST_MEMBERS;
-    struct kl_json_walk walk;
-    struct kl_slice key, value;
-    if (vals->null || !kl_json_walk(&walk, kl_val_slice(vals), is_object)) {
-        return KL_OK;
-    }
-    for (int64_t n = 1; kl_json_next(&walk, &key, &value); n++) {
-        struct kl_arena_mark mark = kl_arena_mark(q->ev->arena);
-        struct kl_val row[3];
-        for (size_t c = 0; c < list->width; c++) {
-            KL_TRY(json_cell(is_object && c == 0 ? key : value, list->types[c], q->ev->arena, &row[c], err));
-        }
-        row[list->width] = kl_val_int(KL_T_BIGINT, n);
-        KL_TRY(kl_eval_spend(q->ev, KL_COST_ROW));
-        KL_TRY(kl_eval_charge(q->ev, LIST_ROW_STEPS + value.len, err));
-        KL_TRY(q->to->row(q->to, row, err));
-        kl_arena_rewind(q->ev->arena, mark);
-    }
-    return KL_OK;
-}
-
-/* Expands the cells of a VALUES list, or one array per column, into numbered rows. */
+/* Expands the cells of VALUES, or the arguments of set-returning functions, into numbered rows. */
 static enum kl_rc expand_list(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
     const struct queries *q = KL_CONTAINER_OF(sink, struct queries, sink);
-    const struct kl_step_list *list = q->step->list;
-    struct kl_array *arrays = KL_ARENA_ARRAY(q->ev->arena, struct kl_array, list->width);
-    struct kl_val *row = KL_ARENA_ARRAY(q->ev->arena, struct kl_val, list->width + 1);
-    bool has_arrays = list->kind == KL_LIST_ARRAYS;
-    size_t n = has_arrays ? 0 : q->step->query->n_output / list->width;
-    if (arrays == NULL || row == NULL) {
-        return kl_sql__no_memory(err);
-    }
-    for (size_t c = 0; has_arrays && c < list->width; c++) {
-        if (!vals[c].null && !kl_sql__read_array(kl_val_slice(&vals[c]), q->ev->arena, &arrays[c])) {
-            return kl_fail_state(err, KL_E_TYPE, KL_STATE_INVALID_TEXT_REPRESENTATION,
-                "malformed array literal: \"%.*s\"", KL_FMT(kl_val_slice(&vals[c])));
-        }
-        for (size_t i = 0; i < arrays[c].n; i++) {
-            arrays[c].vals[i].flags |= vals[c].flags & KL_VAL_IGNORE_ZONE;
-        }
-        n = KL_MAX(n, arrays[c].n);
-    }
-    for (size_t r = 0; r < n; r++) {
-        if (has_arrays) {
-            KL_TRY(array_row(list, arrays, r, q->ev, row, err));
-        } else {
-            memcpy(row, vals + r * list->width, list->width * sizeof(*row));
-        }
-        row[list->width] = kl_val_int(KL_T_BIGINT, (int64_t)r + 1);
-        KL_TRY(kl_eval_spend(q->ev, KL_COST_ROW));
+    struct kl_list_rows *rows;
+    const struct kl_val *row;
+    enum kl_rc rc;
+    KL_TRY(kl_list_rows_new(q->step, vals, q->ev->arena, &rows, err));
+    while ((rc = kl_list_rows_next(rows, q->ev, &row, err)) == KL_OK) {
         KL_TRY(q->to->row(q->to, row, err));
     }
-    return KL_OK;
+    return rc == KL_E_END ? KL_OK : rc;
 }
 
 /* ---- INTERSECT and EXCEPT ---- */
@@ -295,15 +193,8 @@ enum kl_rc kl_joins__run_queries(const struct kl_step_queries *in, struct kl_sin
     struct kl_step_run *run = in->run;
     struct kl_eval *ev = in->ev;
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);
-    enum kl_list_kind list = step->list != NULL ? step->list->kind : KL_LIST_CELLS;
     bool needs_row_table = step->is_recursive || step->operation != KL_SET_UNION;
-    struct kl_sink expander = kl_joins__sink(expand_list);
-    if (list == KL_LIST_SERIES) {
-        expander.row = expand_series;
-    } else if (list > KL_LIST_SERIES) {
-        expander.row = expand_json;
-    }
-    struct queries q = {.sink = expander,
+    struct queries q = {.sink = kl_joins__sink(expand_list),
         .to = sink,
         .step = step,
         .ev = ev,
@@ -328,7 +219,7 @@ enum kl_rc kl_joins__run_queries(const struct kl_step_queries *in, struct kl_sin
     for (size_t i = 0; rc == KL_OK && !needs_row_table && i <= step->n_more; i++) {
         struct kl_query_order order = {0};
         rc = run_one(&q, i == 0 ? step->query : step->more[i - 1], i == 0 ? &run->query : &order,
-            step->list != NULL ? &q.sink : sink, err);
+            step->list != NULL && !in->wants_args ? &q.sink : sink, err);
     }
     kl_arena_rewind(ev->arena, mark);
     return rc;

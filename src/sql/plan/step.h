@@ -28,19 +28,29 @@ struct kl_step_key {
     const struct kl_expr *own, *outer;
 };
 
-/* A join step that reads VALUES or a set-returning function. The step's query returns a single row, which is expanded
- * into many. An extra column at index `width` holds the 1-based row number. */
-struct kl_step_list {
-    enum kl_list_kind {   /* Describes what the query's single row holds before it is expanded into many rows. */
-        KL_LIST_CELLS,    /* all cells of a VALUES list, row by row */
-        KL_LIST_ARRAYS,   /* one array per column, in text form */
+/* A VALUES clause or a function call, which expands its arguments into *items*. Each item becomes a row. */
+struct kl_list_call {
+    enum kl_list_kind {   /* Describes the arguments. */
+        KL_LIST_CELLS,    /* the cells of all items, `width` for each; or a single item from which `columns` reads */
+        KL_LIST_ARRAY,    /* an array, expanded into its elements */
         KL_LIST_SERIES,   /* start, stop and step of a series */
         KL_LIST_ELEMENTS, /* a JSON array, expanded into its elements */
-        KL_LIST_MEMBERS,  /* a JSON object, expanded into its keys and, if width is 2, their values */
+        KL_LIST_MEMBERS,  /* a JSON object, expanded into its keys and their values */
     } kind;
-    size_t width;
-    const struct kl_type *types;
-    const struct kl_expr *next; /* for KL_LIST_SERIES: computes the next value from the current one in row[0] */
+    bool as_text; /* whether JSON values are converted to TEXT, as by ->> */
+    size_t n_args, width;
+    struct kl_type *types;    /* the types of the `width` columns */
+    struct kl_expr **columns; /* expressions over an item; NULL if the item's values are the columns */
+    struct kl_expr *next;     /* adds the step in row[1] to the value in row[0]; NULL for a series of integers */
+};
+
+/* A join step that reads VALUES or set-returning functions. The step's query returns a single row with the arguments of
+ * all calls. The calls advance together, and those that end early are padded with NULLs. */
+struct kl_step_list {
+    const struct kl_list_call *calls;
+    size_t n_calls;
+    size_t width; /* total width of the calls; an extra column at this index holds the 1-based row number */
+    bool per_row; /* whether even uncorrelated arguments are evaluated again for each outer row */
 };
 
 /* How the rows of a step's queries are combined. INTERSECT and EXCEPT have exactly two queries, and the step's slots
@@ -97,7 +107,9 @@ struct kl_step {
 };
 
 /* Returns true if the step's query returns the same rows for every outer row. */
-static inline bool kl_step_runs_once(const struct kl_step *s) { return s->n_outer_params == s->n_carried; }
+static inline bool kl_step_runs_once(const struct kl_step *s) {
+    return s->n_outer_params == s->n_carried && (s->list == NULL || !s->list->per_row);
+}
 
 /* A subquery in an expression. The arguments of its node (KL_EXPR_KIND_QUERY) are the query's outer parameters,
  * followed by the values on the left side of ANY or ALL. A subquery without outer parameters runs once per

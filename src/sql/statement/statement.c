@@ -2,7 +2,7 @@
 #include "sql/statement/write.h"
 #include "sql/bind/bind_group.h"
 #include "sql/bind/routine_compiler.h"
-#include "sql/bind/scope.h"
+#include "sql/bind/bind_list.h"
 #include "sql/statement/each_user.h"
 
 /* Returns the function that `n` calls, or NULL if it is not a plain call of a user-defined function. */
@@ -11,7 +11,7 @@ static const struct kl_function *called_function(const struct kl_sql_ctx *ctx, c
     enum kl_agg_kind kind;
     if (f == NULL || ctx->cat == NULL || f->n_funcname > 2 || f->over || f->agg_filter || f->n_agg_order > 0 ||
         f->agg_distinct || f->agg_star || f->func_variadic || kl_sql__aggregate_kind(f, &kind) ||
-        kl_sql__list_function(n) != NULL) {
+        kl_sql__list_function(f) != NULL) {
         return NULL;
     }
     struct kl_slice builtin = kl_sql__func_name(f);

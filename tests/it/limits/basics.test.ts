@@ -402,13 +402,15 @@ describe('size limits', { concurrency: false }, () => {
     await few.stop();
   });
   test('under memory pressure, large queries fail and writes succeed', { skip: isSanitized }, async () => {
-    const scarce = await Server.start();
+    const scarce = await Server.start({ config: { 'execution.executor': 'duckdb' } });
     const ben = scarce.root();
     const limit = (bytes: string) => spawnSync('prlimit', ['--pid', String(scarce.pid), `--data=${bytes}`]);
-    const costly = "SELECT length(string_agg(repeat(md5(i::TEXT), 1000), '')) FROM generate_series(1, 1000) g(i)";
+    const costly = "SELECT length(string_agg(repeat(md5(i::TEXT), 1000), '')) FROM l.numbers";
     await ben.all("CREATE NAMESPACE l; CREATE TABLE l.t (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED')");
+    await ben.ok('CREATE TABLE l.numbers (i INT PRIMARY KEY)');
+    await ben.ok('INSERT INTO l.numbers SELECT generate_series(1, 1000)');
     // Loads DuckDB, so that the memory usage measured next includes it.
-    await ben.ok('SELECT sum(i) FROM generate_series(1, 10) g(i)');
+    await ben.ok('SELECT sum(i) FROM l.numbers');
     const used = Number(/VmData:\s+(\d+)/.exec(readFileSync(`/proc/${scarce.pid}/status`, 'utf8'))![1]) * 1024;
     assert.equal(limit(`${Math.round(used * 1.3)}:`).status, 0);
     const { error, http } = await ben.sql(costly);

@@ -19,9 +19,12 @@ after(() => server.stop());
 
 test('two queries that spill concurrently each read back their own rows', async () => {
   const n = 600_000;
+  await server.root().ok('CREATE TABLE numbers (n INT PRIMARY KEY)');
+  await server.root().ok('INSERT INTO numbers SELECT generate_series(0, 999)');
+  const series = `(SELECT a.n * 1000 + b.n + 1 AS i FROM numbers a, numbers b WHERE a.n < ${n / 1000}) g`;
   const sorted = (letter: string) =>
     server.root().rows(`SELECT count(*), min(left(t, 1)), max(left(t, 1)), sum(i)
-    FROM (SELECT i, repeat('${letter}', 100) || i AS t FROM generate_series(1, ${n}) g(i) ORDER BY -i OFFSET 1) x`);
+    FROM (SELECT i, repeat('${letter}', 100) || i AS t FROM ${series} ORDER BY -i OFFSET 1) x`);
   const rest = String((n * (n - 1)) / 2);
   assert.deepEqual(
     await Promise.all(['a', 'b'].map(sorted)),

@@ -1,0 +1,279 @@
+/* Defines the set-returning functions, by reducing each to one of the few kinds of struct kl_list_call. */
+#include "sql/bind/bind_enum.h"
+#include "sql/bind/bind_group.h"
+#include "sql/bind/bind_list.h"
+
+static enum kl_rc no_function(struct kl_planner *p, const struct kl_list_function *fn) {
+    return kl_fail_state(
+        p->err, KL_E_TYPE, KL_STATE_UNDEFINED_FUNCTION, "function %s() does not accept these arguments", fn->func.name);
+}
+
+/* Casts the bounds of a series to timestamps, and its step to an interval. */
+static enum kl_rc type_time_series(struct kl_select_scope *s, const struct kl_list_function *fn, struct kl_list *l) {
+    struct kl_planner *p = s->planner;
+    uint8_t start = l->args[0]->type.id, stop = l->args[1]->type.id;
+    bool has_zone = start == KL_T_DATETIME || stop == KL_T_DATETIME ||
+                    (s->binder.narrow && start != KL_T_TIMESTAMP && stop != KL_T_TIMESTAMP);
+    l->call.types[0] = has_zone ? KL_TYPE(DATETIME) : KL_TYPE(TIMESTAMP);
+    for (size_t i = 0; i < 3; i++) {
+        uint8_t type = l->args[i]->type.id;
+        if (type != KL_T_NULL && (i < 2 ? !kl_type_is_point(type) : type != KL_T_INTERVAL)) {
+            return no_function(p, fn);
+        }
+        KL_TRY(
+            kl_expr__coerce(p->eb, l->args[i], i < 2 ? l->call.types[0] : KL_TYPE(INTERVAL), 0, &l->args[i], p->err));
+    }
+    return KL_OK;
+}
+
+/* Casts the arguments of a series to a common integer or decimal type. */
+static enum kl_rc type_number_series(struct kl_select_scope *s, const struct kl_list_function *fn, struct kl_list *l) {
+    struct kl_planner *p = s->planner;
+    bool is_narrow = s->binder.narrow, has_decimal = false;
+    for (size_t i = 0; i < 3; i++) {
+        uint8_t type = l->args[i]->type.id;
+        if (type != KL_T_NULL && type != KL_T_DECIMAL && !kl_type_is_integer(type)) {
+            return no_function(p, fn);
+        }
+        is_narrow &= type != KL_T_BIGINT;
+        has_decimal |= type == KL_T_DECIMAL;
+    }
+    if (has_decimal) {
+        return kl_expr__unify(p->eb, l->args, 3, fn->func.name, 0, l->call.types, p->err);
+    }
+    l->call.types[0] = is_narrow ? KL_TYPE(INT) : KL_TYPE(BIGINT);
+    for (size_t i = 0; i < 3; i++) {
+        KL_TRY(kl_expr__coerce(p->eb, l->args[i], l->call.types[0], 0, &l->args[i], p->err));
+    }
+    return KL_OK;
+}
+
+/* Builds generate_series() over numbers or timestamps. */
+static enum kl_rc build_series(struct kl_select_scope *s, const struct kl_list_function *fn, struct kl_list *l) {
+    struct kl_planner *p = s->planner;
+    struct kl_expr *at, *step;
+    if (l->call.n_args == 2) {
+        KL_TRY(kl_expr_const(p->eb, kl_val_int(KL_T_INT, 1), &l->args[l->call.n_args++], p->err));
+    }
+    bool is_time = kl_type_is_point(kl_expr__first_type(l->args, 2).id) || l->args[2]->type.id == KL_T_INTERVAL;
+    KL_TRY(is_time ? type_time_series(s, fn, l) : type_number_series(s, fn, l));
+    l->call.kind = KL_LIST_SERIES;
+    if (kl_type_is_integer(l->call.types[0].id)) {
+        return KL_OK;
+    }
+    KL_TRY(kl_expr_slot(p->eb, 0, l->call.types[0], false, &at, p->err));
+    KL_TRY(kl_expr_slot(p->eb, 1, l->args[2]->type, false, &step, p->err));
+    return kl_expr_op(p->eb, KL_S("+"), at, step, 0, &l->call.next, p->err);
+}
+
+/* Builds a call that returns the elements of a JSON array. */
+static enum kl_rc build_elements(struct kl_select_scope *s, const struct kl_list_function *fn, struct kl_list *l) {
+    struct kl_type json = kl_func__json_type(fn->func.name);
+    if (!kl_expr__is_unknown(l->args[0]) && !kl_type_is_text(l->args[0]->type.id)) {
+        return no_function(s->planner, fn);
+    }
+    l->call.kind = KL_LIST_ELEMENTS;
+    l->call.as_text = fn->as_text;
+    l->call.types[0] = fn->as_text ? KL_TYPE(TEXT) : json;
+    bool normalizes = kl_expr__is_unknown(l->args[0]) && json.pg != KL_PG_JSON;
+    KL_TRY(kl_expr__coerce(s->planner->eb, l->args[0], json, 0, l->args, s->planner->err));
+    return normalizes ? kl_expr_call(s->planner->eb, KL_S("_jsonb"), l->args, 1, 0, l->args, s->planner->err) : KL_OK;
+}
+
+/* Builds a call that returns the keys or the members of a JSON object. */
+static enum kl_rc build_members(struct kl_select_scope *s, const struct kl_list_function *fn, struct kl_list *l) {
+    KL_TRY(build_elements(s, fn, l));
+    l->call.kind = KL_LIST_MEMBERS;
+    l->call.types[1] = l->call.types[0];
+    l->call.types[0] = KL_TYPE(TEXT);
+    return KL_OK;
+}
+
+/* Builds a call whose only item is its JSON argument. */
+static enum kl_rc build_object(struct kl_select_scope *s, const struct kl_list_function *fn, struct kl_list *l) {
+    KL_TRY(build_elements(s, fn, l));
+    l->call.kind = KL_LIST_CELLS;
+    return KL_OK;
+}
+
+/* Builds unnest() from the arguments that bind_array returns. */
+static enum kl_rc build_unnest(struct kl_select_scope *s, const struct kl_list_function *fn, struct kl_list *l) {
+    l->call.kind = kl_expr__is_unknown(l->args[0]) ? KL_LIST_ARRAY : KL_LIST_CELLS;
+    l->call.types[0] = l->args[--l->call.n_args]->type;
+    return KL_OK;
+}
+
+/* Binds the argument of unnest() as the elements of ARRAY[..], or as the string in '{1,2}'::int[] or $1::int[]. A NULL
+ * of the element type is appended. */
+static enum kl_rc bind_array(
+    struct kl_select_scope *s, kl_sql__bind_fn *bind, const PgQuery__Node *n, struct kl_expr ***ret, size_t *ret_n) {
+    struct kl_planner *p = s->planner;
+    const struct kl_enum_scope enums = kl_sql__enum_scope(&s->binder);
+    bool is_cast = n->node_case == PG_QUERY__NODE__NODE_TYPE_CAST;
+    size_t count = n->node_case == PG_QUERY__NODE__NODE_A_ARRAY_EXPR ? n->a_array_expr->n_elements : is_cast;
+    struct kl_expr **args = *ret = KL_ARENA_ARRAY(&p->scratch, struct kl_expr *, count + 2);
+    struct kl_type type = {0};
+    bool fits = count > 0;
+    if (args == NULL) {
+        return kl_sql__no_memory(p->err);
+    }
+    for (size_t i = 0; i < count; i++) {
+        const PgQuery__Node *arg = is_cast ? n->type_cast->arg : n->a_array_expr->elements[i];
+        KL_TRY(bind(&s->binder, arg, &args[i], p->err));
+        fits &= kl_sql__enum_of(&enums, arg) == NULL && (is_cast || !kl_pg_is_array(args[i]->type));
+    }
+    if (is_cast) {
+        PgQuery__TypeName element = *n->type_cast->type_name;
+        fits &= element.n_array_bounds == 1 && kl_sql__enum_of_type(&enums, &element) == NULL;
+        element.n_array_bounds = 0;
+        KL_TRY(kl_sql__bind_type(&s->binder, &element, &type, p->err));
+        fits &= kl_expr__is_unknown(args[0]) && kl_type_ops(type.id)->is_key && !kl_pg_is_reg(type);
+        kl_expr_expect(p->eb, args[0], kl_pg_array_of(type));
+    } else {
+        KL_TRY(kl_expr__unify(p->eb, args, count, "ARRAY", 0, &type, p->err));
+    }
+    KL_TRY(kl_expr_const(p->eb, kl_val_null(type.id), &args[count], p->err));
+    args[count]->type = type;
+    *ret_n = count + 1;
+    return fits ? KL_OK : kl_planner__decline(p, "this array");
+}
+
+#define FUNCTION(called, ...)                                                                                          \
+    { {.name = called, .args = "|a*", .flags = KL_FUNC_CALLED_ON_NULL}, __VA_ARGS__ }
+#define JSON_FUNCTIONS(suffix, ...)                                                                                    \
+    FUNCTION("json" suffix, 1, 1, __VA_ARGS__), FUNCTION("jsonb" suffix, 1, 1, __VA_ARGS__)
+
+static const struct kl_list_function functions[] = {
+    FUNCTION("unnest", 1, 1, .build = build_unnest),
+    FUNCTION("generate_series", 2, 3, .build = build_series),
+    FUNCTION("regexp_split_to_table", 2, 3, build_elements, ":regexp_split", .as_text = true),
+    FUNCTION("jsonb_path_query", 2, 4, build_elements, .source = "jsonb_path_query_array"),
+    JSON_FUNCTIONS("_array_elements", build_elements, .columns = {"value"}),
+    JSON_FUNCTIONS("_array_elements_text", build_elements, .columns = {"value"}, .as_text = true),
+    JSON_FUNCTIONS("_each", build_members, .columns = {"key", "value"}),
+    JSON_FUNCTIONS("_each_text", build_members, .columns = {"key", "value"}, .as_text = true),
+    JSON_FUNCTIONS("_object_keys", .build = build_members),
+    JSON_FUNCTIONS("_to_record", build_object, .returns_records = true),
+    JSON_FUNCTIONS("_to_recordset", build_elements, .returns_records = true),
+};
+
+const struct kl_list_function *kl_sql__list_function(const PgQuery__FuncCall *f) {
+    bool is_plain = f->n_args > 0 && f->over == NULL && f->agg_filter == NULL && f->n_agg_order == 0 &&
+                    !f->agg_distinct && !f->func_variadic;
+    struct kl_slice name = kl_sql__func_name(f);
+    for (size_t i = 0; is_plain && i < KL_LEN(functions); i++) {
+        if (kl_slice_eq_str(name, functions[i].func.name)) {
+            return &functions[i];
+        }
+    }
+    return NULL;
+}
+
+enum kl_rc kl_sql__bind_list_args(struct kl_select_scope *s, kl_sql__bind_fn *bind, const PgQuery__FuncCall *f,
+    struct kl_expr ***ret, size_t *ret_n) {
+    const struct kl_list_function *fn = kl_sql__list_function(f);
+    if (f->n_args < fn->min_args || f->n_args > fn->max_args) {
+        return no_function(s->planner, fn);
+    }
+    if (fn->build == build_unnest) {
+        return bind_array(s, bind, f->args[0], ret, ret_n);
+    }
+    *ret = KL_ARENA_ARRAY(&s->planner->scratch, struct kl_expr *, f->n_args + 1);
+    *ret_n = f->n_args;
+    if (*ret == NULL) {
+        return kl_sql__no_memory(s->planner->err);
+    }
+    for (size_t i = 0; i < f->n_args; i++) {
+        KL_TRY(bind(&s->binder, f->args[i], &(*ret)[i], s->planner->err));
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_sql__build_list(struct kl_select_scope *s, const struct kl_list_function *fn, struct kl_expr *const *args,
+    size_t n, struct kl_list *ret) {
+    struct kl_planner *p = s->planner;
+    *ret = (struct kl_list){.call = {.n_args = n, .width = fn->columns[1] != NULL ? 2 : 1}};
+    ret->names = fn->columns[0] != NULL ? fn->columns : NULL;
+    ret->args = KL_ARENA_ARRAY(&p->scratch, struct kl_expr *, n + 1);
+    ret->call.types = KL_ARENA_ARRAY(p->eb->arena, struct kl_type, KL_LEN(fn->columns));
+    if (ret->args == NULL || ret->call.types == NULL) {
+        return kl_sql__no_memory(p->err);
+    }
+    memcpy(ret->args, args, n * sizeof(*args));
+    if (fn->source != NULL) {
+        KL_TRY(kl_expr_call(p->eb, kl_slice_str(fn->source), args, n, 0, ret->args, p->err));
+        ret->call.n_args = 1;
+    }
+    p->uses |= KL_USES_SETS;
+    return fn->build(s, fn, ret);
+}
+
+enum kl_rc kl_planner__new_list(
+    struct kl_planner *p, const struct kl_list *lists, size_t n, bool per_row, struct kl_relation **ret) {
+    struct kl_step_list *list = KL_ARENA_NEW(p->eb->arena, struct kl_step_list);
+    struct kl_list_call *calls = KL_ARENA_ARRAY(p->eb->arena, struct kl_list_call, n);
+    struct kl_query_block *q;
+    size_t n_args = 0;
+    for (size_t i = 0; i < n; i++) {
+        n_args += lists[i].call.n_args;
+    }
+    KL_TRY(kl_planner__new_query(p, NULL, &q));
+    struct kl_select *sel = &q->select;
+    sel->output = KL_ARENA_ARRAY(&p->scratch, const struct kl_expr *, n_args);
+    sel->cols = KL_ARENA_ARRAY(&p->scratch, struct kl_sink_col, n_args);
+    if (list == NULL || calls == NULL || sel->output == NULL || sel->cols == NULL) {
+        return kl_sql__no_memory(p->err);
+    }
+    *list = (struct kl_step_list){.calls = calls, .n_calls = n, .per_row = per_row};
+    for (size_t i = 0; i < n; i++) {
+        calls[i] = lists[i].call;
+        list->width += calls[i].width;
+        for (size_t k = 0; k < calls[i].n_args; k++) {
+            sel->output[sel->n_output++] = lists[i].args[k];
+            q->is_volatile |= kl_expr_volatile(lists[i].args[k]);
+        }
+    }
+    KL_TRY(kl_planner__new_relation(p, NULL, q, ret));
+    (*ret)->list = list;
+    return KL_OK;
+}
+
+/* ---- placeholders for set_calls.c, whose last argument is the number of a column ---- */
+
+enum kl_rc kl_sql__no_set_calls(const char *where, struct kl_err *err) {
+    kl_fail(err, KL_E_UNSUPPORTED, "set-returning functions are not allowed in %s", where);
+    kl_err_hint(err, "Move the function into a LATERAL item of FROM.");
+    return KL_E_UNSUPPORTED;
+}
+
+static enum kl_rc eval_placeholder(
+    const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
+    return kl_sql__no_set_calls("this clause", err);
+}
+
+bool kl_expr__is_set_call(const struct kl_expr *e) { return e->eval == eval_placeholder; }
+
+enum kl_rc kl_sql__bind_set_call(
+    struct kl_select_scope *s, kl_sql__bind_fn *bind, const PgQuery__FuncCall *f, size_t column, struct kl_expr **ret) {
+    const struct kl_list_function *fn = kl_sql__list_function(f);
+    struct kl_planner *p = s->planner;
+    struct kl_expr **args;
+    struct kl_list list;
+    size_t n;
+    if (s->binder.stages == NULL || s->binder.stages->select == NULL) {
+        return kl_sql__no_set_calls(s->binder.stages == NULL ? "this clause" : "aggregates", p->err);
+    }
+    if (fn->returns_records) {
+        return kl_fail(
+            p->err, KL_E_UNSUPPORTED, "%s() must be called in FROM, with a column definition list", fn->func.name);
+    }
+    KL_TRY(kl_sql__bind_list_args(s, bind, f, &args, &n));
+    KL_TRY(kl_sql__build_list(s, fn, args, n, &list));
+    KL_TRY(kl_expr_const(p->eb, kl_val_i64((int64_t)column), &args[n], p->err));
+    KL_TRY(kl_expr__node(p->eb, KL_EXPR_KIND_CALL, list.call.types[column], args, n + 1, ret, p->err));
+    (*ret)->func = &fn->func;
+    (*ret)->eval = eval_placeholder;
+    (*ret)->flags |= KL_EXPR_ROW | KL_EXPR_NULLABLE;
+    s->has_set_calls = true;
+    return KL_OK;
+}

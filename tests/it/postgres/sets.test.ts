@@ -1,0 +1,115 @@
+// Compares set-returning functions and row values in the native executor with PostgreSQL: rows, column names, column
+// types and SQLSTATEs.
+import assert from 'node:assert/strict';
+import { after, before, describe, test } from 'node:test';
+import { Postgres } from '../lib/pg.js';
+import { Server } from '../lib/server.js';
+import { Wire } from '../lib/wire.js';
+
+const tables = [
+  "CREATE TYPE mood AS ENUM ('sad', 'fine', 'happy')",
+  'CREATE TABLE notes (id INT PRIMARY KEY, n INT, kind TEXT, doc JSONB)',
+  `INSERT INTO notes SELECT i, NULLIF(i % 4, 1), 'k,' || NULLIF(i % 3, 0),
+    ('{"n":' || i || ',"tags":["t' || i % 4 || '",null,3],"items":[{"id":' || i % 5 || '},{}]}')::JSONB
+  FROM generate_series(1, 12) g(i)`,
+];
+
+const queries: Record<string, string[]> = {
+  generate_series: [
+    'SELECT * FROM generate_series(5, -2, -3) WITH ORDINALITY',
+    'SELECT * FROM generate_series(2147483646, 2147483647), generate_series(1, 2::BIGINT) b ORDER BY 1, 2',
+    'SELECT * FROM generate_series(9223372036854775806, 9223372036854775807)',
+    "SELECT * FROM generate_series(1, NULL) UNION ALL SELECT generate_series(1, '2')",
+    'SELECT * FROM generate_series(0.25, 2, 0.5) UNION ALL SELECT generate_series(1.00, 0, -0.75)',
+    "SELECT * FROM generate_series(DATE '2026-01-31', DATE '2026-04-30', '1 month')",
+    "SELECT * FROM generate_series(TIMESTAMP '2026-01-02', DATE '2026-01-01', '-9 hours')",
+    "SELECT * FROM generate_series('2026-01-01', '2026-01-02', INTERVAL '1 day')",
+    'SELECT generate_series(1, 1000000000000) LIMIT 3 OFFSET 2',
+    'SELECT id, g FROM notes LEFT JOIN generate_series(2, n) g ON g <> id ORDER BY 1, 2',
+    'SELECT count(*) FROM generate_series(1, 900) a JOIN generate_series(1, 900, 7) b ON a = b',
+    `SELECT count(DISTINCT g) FROM notes,
+      generate_series((random() * 1e9)::INT, 2000000000, 2000000000) g WHERE g < 2000000000`,
+  ],
+  'other functions in FROM': [
+    "SELECT * FROM ROWS FROM (generate_series(1, 3), json_each('{\"a\":1}'), upper('x')) WITH ORDINALITY",
+    "SELECT * FROM unnest(ARRAY[1, 2], '{a,NULL,c}'::TEXT[]) WITH ORDINALITY t(x)",
+    'SELECT u, lower FROM notes, upper(kind) u, lower(u) ORDER BY id',
+    "SELECT * FROM regexp_split_to_table('a \"b  c', ' +') WITH ORDINALITY",
+    "SELECT id, q FROM notes, jsonb_path_query(doc, '$.items[*].id') q ORDER BY id",
+    "SELECT r.* FROM notes, jsonb_to_recordset(doc->'items') r(id BIGINT, other TEXT) ORDER BY 1",
+    `SELECT * FROM json_to_record('{"a":"1.5","B":"x","c":null,"d":"2026-01-02"}')
+      AS (a NUMERIC(4, 2), "B" JSON, c JSONB, d DATE)`,
+    'SELECT * FROM json_to_record(NULL) r(a INT, b INT)',
+    `SELECT ordinality FROM ROWS FROM (json_to_recordset('[{"m":"happy"},{"m":"sad"}]') AS (m mood))
+      WITH ORDINALITY ORDER BY m`,
+  ],
+  'the select list': [
+    'SELECT generate_series(1, 2), generate_series(1, 4) * 2, generate_series(1, 2) IS NULL',
+    'SELECT generate_series(1, generate_series(1, 3)), generate_series(7, 8)',
+    "SELECT id, generate_series(1, n), regexp_split_to_table(kind, ',') FROM notes ORDER BY id DESC LIMIT 9",
+    'SELECT jsonb_object_keys(doc) FROM notes WHERE id = 1',
+    'SELECT id FROM notes ORDER BY generate_series(1, n), id',
+    'SELECT DISTINCT generate_series(1, n) FROM notes ORDER BY generate_series(1, n) DESC',
+    'SELECT DISTINCT ON (n) id, generate_series(1, 2) FROM notes ORDER BY n, id DESC',
+    'SELECT DISTINCT ON (n) id, generate_series(1, 2) g FROM notes ORDER BY n, g DESC, id',
+    'SELECT count(DISTINCT u) FROM (SELECT unnest(ARRAY[random()]) u FROM notes) x',
+    'SELECT id FROM notes WHERE id IN (SELECT generate_series(n, 6, 2)) ORDER BY 1',
+  ],
+  'grouped queries and windows': [
+    'SELECT generate_series(min(n), max(n)), count(*) FROM notes ORDER BY 1 DESC',
+    'SELECT DISTINCT generate_series(1, count(*)) / 5 FROM notes ORDER BY 1',
+    'SELECT n + 1, generate_series(1, n + 1), sum(id) FROM notes GROUP BY n + 1 HAVING min(id) > 2 ORDER BY 3, 2',
+    "SELECT jsonb_array_elements_text(doc->'tags') tag, count(*) FROM notes GROUP BY tag ORDER BY 1",
+    'SELECT generate_series(1, n), generate_series(5, count(*)) FROM notes GROUP BY 1 ORDER BY 1, 2 LIMIT 3',
+    'SELECT id, generate_series(10, rank() OVER (ORDER BY id DESC)), count(*) OVER () FROM notes ORDER BY 1, 2',
+    'SELECT id, count(*) OVER (PARTITION BY generate_series(1, n)) FROM notes ORDER BY 1, 2',
+    'SELECT id, (SELECT generate_series(o.id, max(id)) FROM notes LIMIT 1 OFFSET o.n) FROM notes o ORDER BY 1',
+  ],
+};
+
+const errors = [
+  'SELECT generate_series(1, 2, 0)',
+  'SELECT generate_series(true, false)',
+  'SELECT unnest(ARRAY[1], ARRAY[2])',
+  'SELECT 1 FROM notes WHERE generate_series(1, 2) = 1',
+  'SELECT 1 FROM notes HAVING generate_series(1, 2) = 1',
+  'SELECT sum(generate_series(1, 2))',
+  'SELECT sum(generate_series(1, 2)) OVER ()',
+  'SELECT CASE WHEN id > 1 THEN generate_series(1, 2) END FROM notes',
+  'SELECT coalesce(generate_series(1, 2), 0)',
+  'SELECT * FROM generate_series(1, generate_series(1, 2))',
+  "SELECT * FROM json_to_record('{}')",
+  'SELECT * FROM generate_series(1, 2) g(a INT)',
+  'SELECT * FROM json_to_record(\'{"a":"x"}\') r(a INT)',
+];
+
+describe('set-returning functions and row values match PostgreSQL', { skip: Postgres.missing() }, () => {
+  let postgres: Postgres, server: Server, wires: Wire[];
+  before(async () => {
+    const config = { 'execution.executor': 'native' };
+    [postgres, server] = await Promise.all([Postgres.start(), Server.start({ config })]);
+    await server.createUser('postgres', 'dba');
+    wires = await Promise.all([postgres.socket, server].map((to) => Wire.connect(to, { user: 'postgres' })));
+    for (const sql of tables) {
+      await Promise.all(wires.map((wire) => wire.rows(sql)));
+    }
+  });
+  after(async () => {
+    wires.forEach((wire) => wire.close());
+    await Promise.all([postgres.stop(), server.stop()]);
+  });
+
+  for (const [name, statements] of Object.entries({ ...queries, errors })) {
+    test(name, async () => {
+      const wanted: Record<string, unknown> = {};
+      const actual: Record<string, unknown> = {};
+      for (const sql of statements) {
+        const replies = await Promise.all(wires.map((wire) => wire.exec(sql)));
+        // A row description may precede an error.
+        [wanted[sql], actual[sql]] = replies.map((reply) => (statements === errors ? reply.slice(-2) : reply));
+        await (statements === errors ? assert.rejects(wires[0].rows(sql)) : wires[0].rows(sql));
+      }
+      assert.deepEqual(actual, wanted);
+    });
+  }
+});
