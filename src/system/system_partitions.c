@@ -70,7 +70,7 @@ static enum kl_rc partitions_next(struct kl_source *source, struct kl_val *row, 
     }
     KL_ASSERT(s->row.n == 1 && s->row.at == 0);
     for (size_t i = 0; i < s->n_slots; i++) {
-        row[i] = s->slots[i] >= 0 ? s->row.vals[s->slots[i]] : kl_val_null(KL_T_BIGINT);
+        row[i] = s->slots[i] >= 0 ? s->row.vals[s->slots[i]] : kl_val_i64(0); /* a join uses _seq to detect a match */
     }
     return KL_OK;
 }

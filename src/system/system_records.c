@@ -224,7 +224,7 @@ static enum kl_rc records_next(struct kl_source *source, struct kl_val *row, str
     KL_ASSERT(s->row.at == 0);
     const struct kl_val *vals = s->row.vals + s->next_row++ * s->row.width;
     for (size_t i = 0; i < s->n_slots; i++) {
-        row[i] = s->slots[i] >= 0 ? vals[s->slots[i]] : kl_val_null(KL_T_BIGINT);
+        row[i] = s->slots[i] >= 0 ? vals[s->slots[i]] : kl_val_i64(0); /* a join uses _seq to detect a match */
     }
     return KL_OK;
 }

@@ -213,7 +213,7 @@ static bool has_short_steps(const struct kl__run *r, const struct kl_plan *p) {
 /* Returns true if a plan is expected to be short enough to run on the event loop. */
 static bool is_short(const struct kl__run *r, const struct kl_plan *p) {
     const struct kl_access_path *a = &p->access;
-    if (p->arena.used > LOOP_PLAN_BYTES) {
+    if (p->arena.used > LOOP_PLAN_BYTES || p->uses & KL_USES_CATALOG) {
         return false;
     }
     if (kl_plan_has_steps(p)) {

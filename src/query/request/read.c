@@ -87,6 +87,9 @@ static enum kl_rc open_rows(struct kl__run *r, struct kl_table *t, const struct 
         *ret = kl__rows_source(r->stmts[t->id - KL_ROWS_TABLE_BASE].rows, scan->slots, scan->n_slots);
         return KL_OK;
     }
+    if (kl_table_is_pg_relation(t)) {
+        return kl__pg_catalog_scan(r->pg_catalog, t, scan->slots, scan->n_slots, ret, err);
+    }
     scan->table = t;
     scan->until = &r->ctx.until;
     if (t->type == KL_TABLE_SYSTEM) {
@@ -330,6 +333,7 @@ enum kl_rc kl__read_on_loop(struct kl__run *r, const struct kl_bound *b, struct 
     return rc;
 }
 
+/* Runs a native plan in the query pool, with a snapshot and the PostgreSQL catalog emulation if it needs them. */
 static enum kl_rc read_native(
     struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl_arena *scratch, struct kl_err *err) {
     const struct kl_plan *p = b->plan;
@@ -337,7 +341,13 @@ static enum kl_rc read_native(
     if ((p->table != NULL && kl_table_is_stored(p->table)) || p->n_steps > 0 || p->n_subqueries > 0) {
         begin_view(r, &view);
     }
+    if (p->uses & KL_USES_CATALOG) {
+        const struct kl__system_reader reader = {r->engine, kl__run_catalog(r), r->ctx.session, NULL};
+        r->pg_catalog = kl__pg_catalog_new(&reader, &r->ctx.until, r->ctx.charge);
+    }
     enum kl_rc rc = select_rows(r, b, to, scratch, err);
+    kl__pg_catalog_free(r->pg_catalog);
+    r->pg_catalog = NULL;
     end_view(r);
     return rc;
 }

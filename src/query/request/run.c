@@ -3,6 +3,7 @@
  *
  * engine/exec.c decides which statement runs next, and statements return to it through r->resume. */
 #include "modules/users/audit.h"
+#include "system/pg_catalog/pg_catalog.h"
 #include "modules/users/users.h"
 #include "query/request/home.h"
 #include "query/request/stream_row.h"
@@ -222,6 +223,7 @@ void kl__eval_init(struct kl__run *r, const struct kl_bound *b, struct kl_arena 
         .until_change_us = r->turns_us,
         .reads = r->reads,
         .row_locker = r->row_locker,
+        .catalog = r->pg_catalog != NULL ? kl__pg_catalog_calls(r->pg_catalog) : NULL,
     };
     if (r->engine->options.random_path_seed != 0) {
         r->random_state = r->random_state != 0

@@ -123,9 +123,10 @@ struct kl__run {
     /* the writer state (of a writer thread or an optimistic transaction) through which a transaction is currently
      * running; otherwise NULL */
     struct kl__writer *writer;
-    struct kl_snapshot *snap;   /* the snapshot that a transaction reads; otherwise NULL */
-    struct kl__read_view *view; /* the read view (snapshot) of the current statement, or NULL */
-    struct kl__as_of *as_of;    /* state of a running SELECT .. AS OF; otherwise NULL */
+    struct kl_snapshot *snap;          /* the snapshot that a transaction reads; otherwise NULL */
+    struct kl__read_view *view;        /* the read view (snapshot) of the current statement, or NULL */
+    struct kl__as_of *as_of;           /* state of a running SELECT .. AS OF; otherwise NULL */
+    struct kl__pg_catalog *pg_catalog; /* set while a native query with KL_USES_CATALOG runs; otherwise NULL */
     /* policy evaluation state if the current query has policy filters; otherwise NULL */
     struct kl_policy_state *policy_state;
     /* Receives the time at which a time-dependent result expires (see struct kl_eval); may be NULL. */

@@ -367,7 +367,8 @@ static bool may_be_short(const struct kl__txn *x) {
         }
         if (x->run->stmts[i].step != NULL || joins || p->kind == KL_PLAN_SET_CONSTRAINTS || p->kind == KL_PLAN_UNDO ||
             p->kind == KL_PLAN_SHOW_CHANGE || (kl__is_dml(p) && p->write->query != NULL) || kl__plan_locks_rows(p) ||
-            p->uses & KL_USES_NOTIFY || x->run->stmts[i].all_users || kl__is_function_call(&x->run->stmts[i])) {
+            p->uses & (KL_USES_NOTIFY | KL_USES_CATALOG) || x->run->stmts[i].all_users ||
+            kl__is_function_call(&x->run->stmts[i])) {
             return false;
         }
     }

@@ -17,7 +17,8 @@ enum kl_rc kl__txn_open_plan(
 static bool depends_on_reads(const struct kl__txn *x) { return x->ws != NULL && !x->read_committed; }
 
 static bool reads_by_key(const struct kl_plan *p) {
-    return p->access.pk != NULL && kl__table_is_transactional(p->table);
+    /* A key that calls a catalog function cannot be evaluated after the query has ended. */
+    return p->access.pk != NULL && !(p->uses & KL_USES_CATALOG) && kl__table_is_transactional(p->table);
 }
 
 static enum kl_rc note_key(struct kl__txn *x, const struct kl_bound *b, struct kl_arena *scratch, struct kl_err *err) {

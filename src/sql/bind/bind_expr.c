@@ -2,6 +2,7 @@
  * implementation fails with KL_E_UNSUPPORTED, and the caller then falls back to DuckDB or rejects the statement. The
  * recursion depth is bounded by the check that runs before the parser (check_depth.c). */
 #include "sql/bind/in_list.h"
+#include "sql/bind/bind_catalog.h"
 #include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_group.h"
 #include "sql/bind/scope.h"
@@ -752,7 +753,9 @@ static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, str
     if (b->column_type) {
         return kl_expr_slot(&b->eb, 0, to, true, ret, err);
     }
-    if (kl_pg_is_reg(to) || to.pg == KL_PG_INT2VECTOR || to.pg == KL_PG_OIDVECTOR) {
+    if (kl_pg_is_reg(to) && kl_sql__has_catalog(b) && !c->type_name->pct_type) {
+        kl_sql__use_catalog(b);
+    } else if (kl_pg_is_reg(to) || to.pg == KL_PG_INT2VECTOR || to.pg == KL_PG_OIDVECTOR) {
         return unsupported(b, c->location, err, "a cast to a type of pg_catalog");
     }
     if (to.id == KL_T_INTERVAL && c->type_name->n_typmods > 0) {

@@ -7,6 +7,7 @@
  * *flattened*: its relations and conditions are merged into the enclosing query, and references to its columns are
  * replaced with their expressions. */
 #include "sql/bind/bind_item.h"
+#include "catalog/pg_relations.h"
 #include "sql/exec/stages.h"
 
 #define NESTING_MAX 32
@@ -458,6 +459,17 @@ static enum kl_rc bind_join(const struct kl_from_side *to, const PgQuery__JoinEx
                                   : kl_conditions__append(s->planner, &to->block->where, on);
 }
 
+/* Binds a function in FROM. Some functions, such as pg_get_keywords(), are read like catalog relations. */
+static enum kl_rc bind_function(const struct kl_from_side *to, const PgQuery__RangeFunction *f) {
+    const PgQuery__Node *call = f->functions[0]->list->items[0];
+    bool is_plain = f->n_functions == 1 && f->n_coldeflist == 0 && !f->ordinality &&
+                    call->node_case == PG_QUERY__NODE__NODE_FUNC_CALL && call->func_call->n_args == 0;
+    struct kl_slice name = is_plain ? kl_sql__func_name(call->func_call) : KL_S("");
+    struct kl_table *t = kl_pg_relation_of_function(name);
+    return t != NULL ? kl_from__add_table(to, t, &(struct kl_from_naming){.name = name.ptr, .alias = f->alias})
+                     : kl_from__add_function(to, f);
+}
+
 /* Binds one FROM item: a name, a join, a subquery or a function. */
 static enum kl_rc bind_item(const struct kl_from_side *to, const PgQuery__Node *n) {
     struct kl_select_scope *s = to->scope, *inner;
@@ -471,7 +483,7 @@ static enum kl_rc bind_item(const struct kl_from_side *to, const PgQuery__Node *
             s->planner, s, n->range_subselect->lateral ? s : s->outer, n->range_subselect->subquery, &inner));
         return bind_query_item(to, inner, &(struct kl_from_naming){.alias = n->range_subselect->alias});
     case PG_QUERY__NODE__NODE_RANGE_FUNCTION:
-        return kl_from__add_function(to, n->range_function);
+        return bind_function(to, n->range_function);
     default:
         return kl_planner__decline(s->planner, "this FROM item");
     }

@@ -1,6 +1,7 @@
 /* Binds function calls: scalar functions by name, and the SQL functions that are written without parentheses. */
 #include "sql/bind/bind_group.h"
 #include "sql/bind/bind_list.h"
+#include "sql/bind/bind_catalog.h"
 #include "sql/func/func.h"
 #include "sql/bind/routine_compiler.h"
 
@@ -117,7 +118,7 @@ enum kl_rc kl_sql__bind_as_json(struct kl_binder *b, const PgQuery__Node *n, str
         return row_as_json(b, row, ret, err);
     }
     KL_TRY(kl_sql__bind_expr(b, n, ret, err));
-    return kl_expr__is_array(*ret) ? array_as_json(b, ret, err) : KL_OK;
+    return kl_expr__is_array(*ret) ? array_as_json(b, ret, err) : kl_expr_oid_as_name(&b->eb, ret, err);
 }
 
 /* ---- calls ---- */
@@ -289,6 +290,9 @@ enum kl_rc kl_sql__bind_call(
     bool window = f->over && !b->column_type;
     if (plain && !aggregate && !f->agg_star && !f->func_variadic && (name.len == 0 || !kl_expr_has_function(name))) {
         KL_TRY(kl_sql__bind_routine_call(b, kl_sql__bind_expr, f, ret, err));
+        if (*ret == NULL) {
+            KL_TRY(kl_sql__bind_catalog_call(b, kl_sql__bind_expr, f, ret, err));
+        }
         if (*ret != NULL) {
             return KL_OK;
         }
@@ -330,6 +334,12 @@ enum kl_rc kl_sql__bind_call(
             KL_TRY(kl_sql__bind_expr(b, arg_nodes[i], &args[i], err));
         }
     }
+    if (n == 1 && args[0]->type.pg == KL_PG_XID && kl_slice_eq_str(name, "age")) {
+        return kl_sql__bind_xid_age(b, kl_sql__bind_expr, args[0], ret, err);
+    }
+    if (n > 0 && kl_sql__func_uses(name, n) & KL_USES_SEQUENCE) {
+        KL_TRY(kl_expr_oid_as_name(&b->eb, &args[0], err));
+    }
     if (n == 2 && (kl_slice_eq_str(name, "rank") || kl_slice_eq_str(name, "highlight"))) {
         return kl_sql__bind_search(b, name, args[0], args[1], at, ret, err);
     }
@@ -370,8 +380,7 @@ enum kl_rc kl_sql__bind_value_function(
         name = KL_S("session_user");
         break;
     default:
-        return kl_fail_at(
-            err, KL_E_UNSUPPORTED, kl_sql__at(b, f->location), "this SQL value function is not supported here");
+        return kl_sql__bind_catalog_value(b, f, ret, err);
     }
     b->uses |= kl_sql__func_uses(name, 0);
     struct kl_expr *precision = NULL;

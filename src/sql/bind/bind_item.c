@@ -1,6 +1,8 @@
 /* Adds FROM items that need no further SELECT to be bound. Each item becomes a relation, and its names are added to the
  * scope. */
 #include "sql/bind/bind_item.h"
+#include "catalog/pg_relations.h"
+#include "sql/bind/bind_catalog.h"
 #include "sql/bind/bind_enum.h"
 #include "sql/func/func.h"
 
@@ -66,8 +68,9 @@ enum kl_rc kl_from__add_table(const struct kl_from_side *to, struct kl_table *t,
     struct kl_scope_item item = {.table = t, .n_columns = t->n_cols + 2};
     struct kl_relation *r;
     bool is_with_item = t->id >= KL_ROWS_TABLE_BASE; /* the RETURNING rows of a data-modifying WITH item */
-    if (!kl_table_is_stored(t) && t->type != KL_TABLE_STREAM && !is_with_item) {
-        return kl_planner__decline(p, "a join with this kind of table");
+    bool is_catalog = kl_table_is_pg_relation(t);
+    if (is_catalog) {
+        kl_sql__use_catalog(&to->scope->binder);
     }
     KL_TRY(kl_planner__new_relation(p, t, NULL, &r));
     item.columns = KL_ARENA_ARRAY(&p->scratch, struct kl_scope_column, item.n_columns);
@@ -79,13 +82,20 @@ enum kl_rc kl_from__add_table(const struct kl_from_side *to, struct kl_table *t,
         struct kl_scope_column *c = &item.columns[i];
         c->is_system = i >= t->n_cols;
         c->result_col = kl_sql__sink_col(t, kl_sql__nth_column(t, i));
+        c->is_hidden = c->is_system && is_catalog;
+        if (c->is_hidden) {
+            c->result_col.name = i == t->n_cols ? KL_S("tableoid") : KL_S("xmin");
+            c->result_col.type = kl_pg_type(i == t->n_cols ? KL_PG_OID : KL_PG_XID);
+        }
         c->enum_type = c->is_system ? NULL : t->cols[i].declared.enum_type;
         bool nullable = to->is_optional || (!c->is_system && t->cols[i].nullable);
         KL_TRY(kl_planner__variable(p, r, i, c->is_system ? c->result_col.type : t->cols[i].type, nullable, &c->expr));
     }
     item.marker = to->is_optional ? item.columns[t->n_cols].expr : NULL;
     item.lockable = r->provides;
-    item.n_columns = is_with_item ? t->n_cols : item.n_columns; /* its _seq serves only as the marker */
+    if (is_with_item || (t->type == KL_TABLE_SYSTEM && !is_catalog)) {
+        item.n_columns = t->n_cols; /* its _seq serves only as the marker */
+    }
     KL_TRY(add_relation(to, r, n));
     return kl_from__add_names(to->scope, &item, n);
 }
@@ -127,9 +137,9 @@ enum kl_rc kl_from__name_as_view(
         struct kl_sink_col *shown = &item->columns[i].result_col;
         struct kl_type stored = view->cols[i].type;
         if ((shown->type.id != stored.id && kl_type_is_float(shown->type.id) && kl_type_is_float(stored.id)) ||
-            (shown->type.id == KL_T_TSVECTOR && stored.id == KL_T_TEXT)) {
+            ((shown->type.id == KL_T_TSVECTOR || kl_type_is_oid_alias(shown->type)) && stored.id == KL_T_TEXT)) {
             /* Earlier versions stored DOUBLE as the type of an expression such as COALESCE(real, 0), FLOAT for a
-             * distance, and TEXT for a tsvector. */
+             * distance, and TEXT for a tsvector. A view returns the name of a regclass. */
             struct kl_expr **e = &item->columns[i].expr;
             KL_TRY(kl_expr_cast(inner->planner->eb, *e, stored, 0, e, inner->planner->err));
             inner->query->select.output[i] = *e;

@@ -10,6 +10,7 @@
  * become the first relation, and are used to look up the outer rows. join_order.c considers this as one of the join
  * orders. */
 #include "sql/bind/scope.h"
+#include "sql/bind/bind_catalog.h"
 #include "sql/bind/step.h"
 #include "sql/exec/stages.h"
 #include "sql/func/jsonb_key.h"
@@ -374,6 +375,7 @@ static enum kl_rc plan_statement(struct kl_planner *p, const PgQuery__SelectStmt
     if (p->uses & KL_USES_SEQUENCE) {
         return kl_planner__decline(p, "a sequence in a join or subquery");
     }
+    KL_TRY(kl_sql__output_oid_names(p->eb, &q->select, p->err));
     KL_TRY(kl_sql__lay_out_plan(p, q));
     p->top->plan->uses = p->uses;
     return kl_planner__charge(p, 0);

@@ -5,6 +5,7 @@
  * Without ORDER BY, rows are returned in primary key order if the table has a primary key. Clients paginate tables
  * without specifying an order, and must get the same result from either executor. */
 #include "catalog/pg_relations.h"
+#include "sql/bind/bind_catalog.h"
 #include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_group.h"
 #include "sql/bind/scope.h"
@@ -302,7 +303,7 @@ static enum kl_rc bind_count(
 }
 
 /* Brings the single table in FROM into scope, if there is one. Views and pg_catalog relations fail with
- * KL_E_UNSUPPORTED. */
+ * KL_E_UNSUPPORTED, and are left to kl_sql__bind_joins. */
 static enum kl_rc bind_from(struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_err *err) {
     if (s->n_from_clause == 0) {
         return KL_OK;
@@ -439,7 +440,9 @@ enum kl_rc kl_sql__bind_select(struct kl_binder *b, PgQuery__SelectStmt *s, stru
     }
     KL_TRY(check_form(s, err));
     KL_TRY(bind_from(b, s, err));
+    b->is_select = true;
     KL_TRY(bind_body(b, s, sel, err));
+    KL_TRY(kl_sql__output_oid_names(&b->eb, sel, err));
     b->plan->uses = b->uses | (b->plan->policy_filter ? b->plan->policy_filter->uses : 0);
     sel->tombstones = b->tombstones;
     sel->slots = b->slots;

@@ -31,6 +31,7 @@ struct kl_binder {
     uint16_t *slot_of;
     /* true if _deleted is bound as the constant false, because write statements see only live rows */
     bool deleted_is_false;
+    bool is_select;  /* true in kl_sql__bind_select */
     bool tombstones; /* true if the scan also returns deleted rows */
     bool excluded;   /* true if EXCLUDED (of ON CONFLICT) is in scope; its columns follow _seq in the row */
     bool any_width;  /* true if a `*` covers a function in FROM whose columns only DuckDB can determine */
@@ -178,7 +179,7 @@ bool kl_sql__has_aggregate(const PgQuery__Node *n);
 /* Returns the enum kl_plan_uses flags for a call of the named function with n_args arguments. */
 uint16_t kl_sql__func_uses(struct kl_slice name, size_t n_args);
 
-/* ---- pg_function.c: the entries of func/pg_functions.def ---- */
+/* ---- pg_function.c: the entries of expr/pg_functions.def ---- */
 struct kl_pg_function {
     const char *name;
     size_t min, max;

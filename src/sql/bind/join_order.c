@@ -7,6 +7,7 @@
 #include "sql/bind/query.h"
 #include "sql/func/in_array.h"
 #include "catalog/index.h"
+#include "catalog/pg_relations.h"
 
 #define FACTS_MAX 64
 
@@ -114,6 +115,43 @@ static enum kl_reach reach_table(const struct facts *f) {
     return best;
 }
 
+/* Returns true if few rows of a catalog relation have the same value in the column. A schema, an owner, a data type or
+ * a column name, in contrast, may be the same for all tables. */
+static bool identifies_object(const char *column) {
+    static const char *const suffixes[] = {"relid", "objid", "objoid", "indid", "enumtypid", "ev_class", "relname",
+        "typname", "conname", "proname", "tablename", "indexname", "table_name", "constraint_name", "sequence_name"};
+    size_t len = strlen(column);
+    for (size_t i = 0; i < KL_LEN(suffixes); i++) {
+        if (len >= strlen(suffixes[i]) && strcmp(column + len - strlen(suffixes[i]), suffixes[i]) == 0) {
+            return true;
+        }
+    }
+    return strcmp(column, "oid") == 0;
+}
+
+/* Estimates one lookup in a catalog relation, which is built once and hashed by all of its join keys. */
+static enum kl_reach reach_catalog(const struct facts *f) {
+    const struct kl_table *t = f->relation->table;
+    for (const struct fact *fact = f->list; fact < f->list + f->n; fact++) {
+        if (fact->reach <= KL_REACH_FEW && fact->column < t->n_cols && identifies_object(t->cols[fact->column].name)) {
+            return KL_REACH_FEW;
+        }
+    }
+    return f->is_joined ? KL_REACH_RANGE : KL_REACH_ALL;
+}
+
+bool kl_planner__reads_only_catalog(const struct kl_planner *p) {
+    bool has_table = false;
+    for (unsigned i = 0; i < p->n_relations; i++) {
+        const struct kl_table *t = p->relations[i]->table;
+        if (t != NULL && !kl_table_is_pg_relation(t)) {
+            return false;
+        }
+        has_table |= t != NULL;
+    }
+    return has_table;
+}
+
 static enum kl_reach reach_inside(struct kl_planner *p, const struct kl_query_block *q) {
     bool is_short = q->select.limit != NULL || q->n_relations == 0 || kl_query__has_one_row(q);
     enum kl_reach best = is_short ? KL_REACH_FEW : KL_REACH_ALL;
@@ -146,6 +184,9 @@ enum kl_reach kl_sql__reach(
     struct kl_planner *p, const struct kl_relation *r, struct kl_conditions c, kl_relation_set unknown) {
     struct facts f = {.planner = p, .relation = r, .unknown = unknown | r->provides};
     find_facts(&f, c);
+    if (r->table != NULL && kl_table_is_pg_relation(r->table)) {
+        return reach_catalog(&f);
+    }
     enum kl_reach reach = r->table != NULL ? reach_table(&f) : reach_query(&f);
     return f.is_joined && reach >= KL_REACH_RANGE ? KL_REACH_HASHED : reach;
 }
@@ -334,7 +375,8 @@ enum kl_rc kl_sql__order_joins(
     }
     KL_TRY(kl_query__needs(p, q, &needs));
     *ret_n = 1;
-    for (size_t i = 1; i < s.n; i++) {
+    /* The engine cannot count the rows of catalog relations, so it would choose among their orders blindly. */
+    for (size_t i = 1; i < s.n && !kl_planner__reads_only_catalog(p); i++) {
         if (may_win(&ret[i], &ret[0], needs != 0)) {
             ret[(*ret_n)++] = ret[i];
         }

@@ -132,6 +132,9 @@ static enum kl_rc assign_conditions(struct layout *l) {
  * rows would repeat that work for outer rows with equal values, so the outer rows must be few or have distinct
  * values. */
 static bool may_repeat(const struct layout *l, size_t i, const struct kl_query_block *inner, kl_relation_set before) {
+    if (kl_planner__reads_only_catalog(l->mapping.planner)) {
+        return false; /* the relations are built in full even for a single lookup */
+    }
     const struct kl_relation *first = l->block->relations[0];
     bool are_few = l->order->start <= KL_REACH_FEW || l->order->ends_early ||
                    (l->block->select.limit != NULL && l->block->select.n_order == 0);
@@ -329,6 +332,10 @@ static enum kl_rc fill_step(struct layout *l, size_t i) {
     step->n_slots = v->n;
     for (size_t k = 0; k < v->n; k++) {
         size_t column = kl_variable_column(v->list[k]->index);
+        if (r->table != NULL && r->table->type == KL_TABLE_SYSTEM && v->list[k]->type.id == KL_T_JSON &&
+            v->list[k]->type.pg != KL_PG_DEFAULT) {
+            return kl_planner__decline(p, "an array column of pg_catalog");
+        }
         size_t output = r->list != NULL || r->shared != NULL ? column : k;
         slots[k] = (int16_t)(r->table != NULL ? kl_sql__nth_column(r->table, column) : (int)output);
         KL_TRY(add_variable(&l->row, v->list[k]));

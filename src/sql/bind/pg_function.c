@@ -9,7 +9,7 @@ static const struct kl_pg_function functions[] = {
 #define CALL(name, min, max, result, fn) {#name, min, max, result, NULL, NULL},
 #define MACRO(name, min, max, result, template) {#name, min, max, result, NULL, template},
 #define ROWS(name, min, max, columns, template) {#name, min, max, NULL, columns, template},
-#include "sql/func/pg_functions.def"
+#include "sql/expr/pg_functions.def"
 };
 
 const struct kl_pg_function *kl_sql__pg_function_named(const char *name, size_t n_args) {

@@ -203,6 +203,9 @@ enum kl_reach {
 enum kl_reach kl_sql__reach(
     struct kl_planner *p, const struct kl_relation *r, struct kl_conditions c, kl_relation_set unknown);
 
+/* Returns true if the statement has tables so far, and all of them are relations of PostgreSQL's catalog. */
+bool kl_planner__reads_only_catalog(const struct kl_planner *p);
+
 struct kl_join_order {
     struct kl_query_block query; /* a copy of the query with its relations in join order */
     enum kl_reach start;         /* estimate of how many rows of the first relation are read */

@@ -196,7 +196,7 @@ enum kl_rc kl_scope__star(
     *ret_n = 0;
     for (size_t i = 0; i < n; i++) {
         const struct kl_scope_column *c = item != NULL ? &item->columns[i] : s->columns[i];
-        if (is_wide || !c->is_system) {
+        if ((is_wide && !c->is_hidden) || !c->is_system) {
             (*ret)[(*ret_n)++] = c;
             kl_planner__count_repeated(s->planner, c->expr);
         }

@@ -10,6 +10,7 @@ struct kl_scope_column {
     struct kl_expr *expr;
     const struct kl_enum *enum_type;
     bool is_system; /* true for _seq and _deleted */
+    bool is_hidden; /* true for tableoid and xmin of a catalog relation, system columns that `*` never includes */
 };
 /* A named item of a FROM clause. */
 struct kl_scope_item {

@@ -1,4 +1,4 @@
-/* What queries of PostgreSQL's catalog need: its functions (func/pg_functions.def), casts to regclass and its like,
+/* What queries of PostgreSQL's catalog need: its functions (expr/pg_functions.def), casts to regclass and its like,
  * and its arrays.
  *
  * A regclass is a BIGINT whose type says so; it becomes a name where it becomes text. Arrays leave a scan as JSON and

@@ -4,6 +4,7 @@
  * for the type that it gives it. This file adds the places that the native binder does not know. A parameter that
  * nothing decides stays open, and becomes text. */
 #include "sql/duckdb/duck_print_internal.h"
+#include "sql/bind/bind_catalog.h"
 
 void kl_dp__expect(const struct kl_dp *p, const PgQuery__Node *n, struct kl_type t) {
     if (p->inferred && kl_dp__open_param(p, n)) {
@@ -70,13 +71,7 @@ void kl_dp__expect_args(const struct kl_dp *p, const PgQuery__FuncCall *f) {
         uint8_t pg;
     } known[] = {{"ntile", 0, KL_PG_INT4}, {"lag", 1, KL_PG_INT4}, {"lead", 1, KL_PG_INT4},
         {"nth_value", 1, KL_PG_INT4}, {"percentile_cont", 0, KL_PG_FLOAT8}, {"percentile_disc", 0, KL_PG_FLOAT8},
-        {"array_length", 1, KL_PG_INT4}, {"format_type", 0, KL_PG_OID}, {"format_type", 1, KL_PG_INT4},
-        {"pg_get_constraintdef", 0, KL_PG_OID}, {"pg_get_constraintdef", 1, KL_PG_BOOL},
-        {"pg_get_indexdef", 0, KL_PG_OID}, {"pg_get_indexdef", 1, KL_PG_INT4}, {"pg_get_indexdef", 2, KL_PG_BOOL},
-        {"pg_get_viewdef", 1, KL_PG_BOOL}, {"pg_get_expr", 2, KL_PG_BOOL}, {"obj_description", 0, KL_PG_OID},
-        {"col_description", 0, KL_PG_OID}, {"col_description", 1, KL_PG_INT4}, {"current_schemas", 0, KL_PG_BOOL},
-        {"pg_get_userbyid", 0, KL_PG_OID}, {"pg_table_is_visible", 0, KL_PG_OID}, {"pg_cancel_backend", 0, KL_PG_INT4},
-        {"generate_subscripts", 1, KL_PG_INT4}};
+        {"array_length", 1, KL_PG_INT4}, {"generate_subscripts", 1, KL_PG_INT4}};
     struct kl_slice name = kl_sql__func_name(f);
     if (!p->inferred) {
         return;
@@ -85,6 +80,9 @@ void kl_dp__expect_args(const struct kl_dp *p, const PgQuery__FuncCall *f) {
         if (known[i].arg < f->n_args && kl_slice_eq_str(name, known[i].name)) {
             kl_dp__expect(p, f->args[known[i].arg], kl_pg_type(known[i].pg));
         }
+    }
+    for (size_t i = 0; i < f->n_args && kl_sql__pg_function(f) != NULL; i++) {
+        kl_dp__expect(p, f->args[i], kl_sql__catalog_argument_type(name, i));
     }
     if (f->n_args > 0 && kl_slice_starts_with(name, KL_S("json")) && !kl_expr_has_function(name) &&
         !strstr(name.ptr, "_agg")) {

@@ -1,5 +1,6 @@
 /* Scalar functions on texts, numbers and times that need more than a template of duck_functions.def. */
 #include "sql/duckdb/duck_print_internal.h"
+#include "sql/bind/bind_catalog.h"
 
 /* DuckDB's remainder of decimals loses digits: mod() is the operator. */
 enum kl_rc kl_dp__call_mod(struct kl_dp *p, PgQuery__FuncCall *f, const char *name) {
@@ -267,10 +268,7 @@ enum kl_rc kl_dp__call_typeof(struct kl_dp *p, PgQuery__FuncCall *f, const char 
 
 /* Plans are cached per default namespace, so that one may stand in the text. */
 enum kl_rc kl_dp__call_current_schema(struct kl_dp *p, PgQuery__FuncCall *f, const char *name) {
-    struct kl_slice written = p->ctx->session->ns;
-    const struct kl_namespace *ns = kl_cat_namespace(p->ctx->cat, kl_cat_resolve_namespace(p->ctx->cat, written));
-    bool postgres = ns && p->ctx->session->connection;
-    kl_dp__string(p, postgres ? kl_slice_str(kl_cat_schema_name(p->ctx->cat, ns->name)) : written);
+    kl_dp__string(p, kl_sql__current_schema(p->ctx));
     return KL_OK;
 }
 

@@ -5,6 +5,7 @@
  * Everything else gets a cast node. An implicit cast to DECIMAL preserves the scale of each value (eval_to_numeric), as
  * PostgreSQL's numeric does; only an explicit cast rounds to its declared scale. */
 #include "sql/expr/node.h"
+#include "sql/expr/catalog.h"
 #include "types/tsvector.h"
 
 /* ---- evaluating ---- */
@@ -185,6 +186,9 @@ static bool relabels(struct kl_type from, struct kl_type to) {
 
 enum kl_rc kl_expr__coerce(struct kl_expr_builder *b, struct kl_expr *e, struct kl_type to, int position,
     struct kl_expr **ret, struct kl_err *err) {
+    if (kl_expr__is_catalog_cast(e->type, to)) {
+        return kl_expr_cast(b, e, to, position, ret, err);
+    }
     if (kl_expr__is_unknown(e)) {
         return e->kind == KL_EXPR_KIND_CONST ? type_const(b, e, to, false, position, ret, err)
                                              : type_param(b, e, to, false, position, ret, err);
@@ -244,6 +248,12 @@ enum kl_rc kl_expr_cast(struct kl_expr_builder *b, struct kl_expr *arg, struct k
         *ret = arg;
         return KL_OK;
     }
+    if (kl_expr__is_catalog_cast(arg->type, to)) {
+        if (kl_expr__is_unknown(arg)) {
+            KL_TRY(kl_expr_cast(b, arg, KL_TYPE(TEXT), position, &arg, err));
+        }
+        return kl_expr__catalog_cast(b, arg, to, ret, err);
+    }
     if (kl_expr__is_unknown(arg)) {
         return arg->kind == KL_EXPR_KIND_CONST ? type_const(b, arg, to, true, position, ret, err)
                                                : type_param(b, arg, to, true, position, ret, err);
@@ -264,7 +274,7 @@ enum kl_rc kl_expr_cast(struct kl_expr_builder *b, struct kl_expr *arg, struct k
 
 enum kl_rc kl_expr_try_cast(struct kl_expr_builder *b, struct kl_expr *arg, struct kl_type to, int position,
     struct kl_expr **ret, struct kl_err *err) {
-    if (kl_expr__is_unknown(arg)) {
+    if (kl_expr__is_unknown(arg) || kl_expr__is_catalog_cast(arg->type, to)) {
         KL_TRY(kl_expr__coerce(b, arg, KL_TYPE(TEXT), position, &arg, err));
     }
     if (!castable(arg->type, to)) {

@@ -4,6 +4,7 @@
  * A function is strict unless it has KL_FUNC_CALLED_ON_NULL: all arguments are evaluated, and the result is NULL if any
  * argument is NULL. */
 #include "sql/func/family.h"
+#include "sql/expr/catalog.h"
 #include "types/pg_type.h"
 
 #include <stdio.h>
@@ -145,7 +146,7 @@ bool kl_func__fits(char letter, struct kl_type t, struct kl_type *ret_to) {
     case 'N':
         return t.id == KL_T_DECIMAL || kl_type_is_integer(t.id);
     case 'a':
-        *ret_to = untyped ? KL_TYPE(TEXT) : *ret_to;
+        *ret_to = untyped || kl_type_is_oid_alias(t) ? KL_TYPE(TEXT) : *ret_to;
         return true;
     case 'B':
     case 'J':

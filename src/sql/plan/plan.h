@@ -351,6 +351,7 @@ enum kl_plan_uses {
     KL_USES_LOCKS = 64,    /* not a function: the query has a locking clause such as FOR UPDATE */
     KL_USES_ROUTINE = 128, /* a user-defined function, which DuckDB cannot call; set with KL_USES_RANDOM */
     KL_USES_NOTIFY = 256,  /* calls pg_notify(); set with KL_USES_SEQUENCE, because it must not restart either */
+    KL_USES_CATALOG = 512, /* relations or functions of PostgreSQL's catalog; set with KL_USES_SESSION */
 };
 
 /* The types below describe statements about topics. Options that were not specified are zero. */

@@ -131,7 +131,7 @@ static bool list_changed(
 }
 
 static bool may_survive_change(const struct kl_plan *p) {
-    return p &&
+    return p && !(p->uses & KL_USES_CATALOG) &&
            (p->kind == KL_PLAN_SELECT || (p->kind == KL_PLAN_DUCK && !p->duck->reads_catalog && p->duck->n_files == 0));
 }
 

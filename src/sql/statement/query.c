@@ -43,8 +43,8 @@ static enum kl_rc bind_duck(const struct kl_sql_ctx *ctx, const struct kl_query_
 static void add_duck_fallback(
     const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__SelectStmt *s, struct kl_plan *plan) {
     bool wanted = plan->n_steps > 0 || (plan->table != NULL && plan->select->stages != NULL);
-    if (!wanted || plan->uses & (KL_USES_LOCKS | KL_USES_ROUTINE) || ctx->executor != KL_EXECUTOR_AUTO ||
-        in->internal || in->inferred != NULL) {
+    if (!wanted || plan->uses & (KL_USES_LOCKS | KL_USES_ROUTINE | KL_USES_CATALOG) ||
+        ctx->executor != KL_EXECUTOR_AUTO || in->internal || in->inferred != NULL) {
         return;
     }
     struct kl_err ignored = {0};

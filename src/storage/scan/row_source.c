@@ -142,7 +142,7 @@ static enum kl_rc values_next(struct kl_source *source, struct kl_val *row, stru
     }
     const struct kl_val *from = s->vals + s->i++ * s->width;
     for (size_t k = 0; k < s->n_slots; k++) {
-        row[k] = s->slots[k] >= 0 ? from[s->slots[k]] : kl_val_null(KL_T_BIGINT);
+        row[k] = s->slots[k] >= 0 ? from[s->slots[k]] : kl_val_i64(0); /* a join uses _seq to detect a match */
     }
     return KL_OK;
 }

@@ -338,7 +338,7 @@ enum kl_rc kl__pg_call_current_database(struct kl__pg_call *f) { return return_t
 /* Implements txid_current(). KalamDB has no transaction numbers, so the result is derived from the catalog version.
  * Tools compare it with xmin to detect changed definitions. */
 enum kl_rc kl__pg_call_txid_current(struct kl__pg_call *f) {
-    kl_buf_u64(&f->out, kl_cat_version(f->catalog->cat) % INT32_MAX + 3);
+    kl_buf_u64(&f->out, kl__pg_xid(f->catalog));
     return KL_OK;
 }
 

@@ -4,6 +4,7 @@
 #define KL_SYSTEM_PG_CATALOG_INTERNAL_H
 
 #include "catalog/routine.h"
+#include "sql/expr/catalog.h"
 #include "sql/sql.h"
 #include "storage/shard/writer.h"
 #include "system/pg_catalog/pg_catalog.h"
@@ -84,6 +85,7 @@ struct kl__pg_object {
 };
 
 struct kl__pg_catalog {
+    struct kl_catalog_calls calls;
     struct kl_engine *engine;
     struct kl_cat *cat;
     const struct kl_session *session;
@@ -104,6 +106,10 @@ struct kl__pg_catalog {
         struct kl_arena arena; /* holds the values of the current row */
     } result;
 };
+/* Returns a transaction ID that changes with the catalog. PostgreSQL reserves the IDs below 3. */
+static inline uint32_t kl__pg_xid(const struct kl__pg_catalog *c) {
+    return (uint32_t)(kl_cat_version(c->cat) % INT32_MAX + 3);
+}
 #define KL__PG_EACH(o, c, kind) for (const struct kl__pg_object *o = (c)->first[kind]; o != NULL; o = o->next)
 
 /* Builds the list of objects that the session may see; later calls do nothing. It must be called before any of the
@@ -346,7 +352,7 @@ static inline enum kl_rc kl__pg_return_bool(struct kl__pg_call *f, bool yes) {
 #define CALL(name, min, max, result, fn) enum kl_rc kl__pg_call_##fn(struct kl__pg_call *f);
 #define MACRO(name, min, max, result, template)
 #define ROWS(name, min, max, columns, template)
-#include "sql/func/pg_functions.def"
+#include "sql/expr/pg_functions.def"
 #include "catalog/index.h"
 #undef CALL
 #undef MACRO

@@ -70,7 +70,7 @@ enum kl_rc kl__pg_catalog_call(struct kl__pg_catalog *c, const struct kl_val *ar
 #define CALL(name, min, max, result, fn) kl__pg_call_##fn,
 #define MACRO(name, min, max, result, template) NULL,
 #define ROWS(name, min, max, columns, template) NULL,
-#include "sql/func/pg_functions.def"
+#include "sql/expr/pg_functions.def"
     };
     KL_ASSERT((size_t)args[0].i < KL_LEN(functions) && functions[args[0].i] != NULL);
     struct kl__pg_call f = {.catalog = c, .args = args + 1, .n = n - 1, .arena = arena, .err = err};
@@ -91,4 +91,14 @@ enum kl_rc kl__pg_catalog_call(struct kl__pg_catalog *c, const struct kl_val *ar
     }
     kl_buf_deinit(&f.out);
     return rc;
+}
+
+static enum kl_rc call_function(struct kl_catalog_calls *calls, const struct kl_val *args, size_t n,
+    struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
+    return kl__pg_catalog_call(KL_CONTAINER_OF(calls, struct kl__pg_catalog, calls), args, n, arena, ret, err);
+}
+
+struct kl_catalog_calls *kl__pg_catalog_calls(struct kl__pg_catalog *c) {
+    c->calls.call = call_function;
+    return &c->calls;
 }

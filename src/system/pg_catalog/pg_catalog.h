@@ -16,14 +16,17 @@ struct kl__pg_catalog *kl__pg_catalog_new(
 void kl__pg_catalog_free(struct kl__pg_catalog *c);
 
 /* Sets *ret to a source with the columns `slots` of all rows of `t`, which must satisfy kl_table_is_pg_relation. The
- * caller closes the source. Returns KL_E_TOO_LARGE if the rows exceed the query's memory limit. */
+ * caller closes the source. Returns KL_E_TOO_LARGE if the rows exceed the query's memory limit. KL_COL_SEQ and
+ * KL_COL_DELETED stand for the system columns tableoid and xmin. */
 enum kl_rc kl__pg_catalog_scan(struct kl__pg_catalog *c, const struct kl_table *t, const int16_t *slots, size_t n_slots,
     struct kl_source **ret, struct kl_err *err);
-/* Evaluates a catalog function. args[0] is the index of its CALL entry in sql/func/pg_functions.def. The other
+/* Evaluates a catalog function. args[0] is the index of its CALL entry in sql/expr/pg_functions.def. The other
  * arguments and the result are TEXT, and the result is allocated from `arena`. Leaves *ret unchanged if the result is
  * NULL. */
 enum kl_rc kl__pg_catalog_call(struct kl__pg_catalog *c, const struct kl_val *args, size_t n, struct kl_arena *arena,
     struct kl_val *ret, struct kl_err *err);
+/* Returns the value for kl_eval.catalog, which belongs to `c`. */
+struct kl_catalog_calls *kl__pg_catalog_calls(struct kl__pg_catalog *c);
 /* Returns a sink that forwards rows to `to`, replacing the OIDs in columns of regclass and similar types with names.
  * The sink belongs to `c`, and only one can be in use at a time. */
 struct kl_sink *kl__pg_catalog_result(struct kl__pg_catalog *c, struct kl_sink *to);

@@ -44,7 +44,9 @@ struct kl__pg_rows *kl__pg_rows_new(
     r->slot_of = kl_xmalloc(relation->n_cols * sizeof(*r->slot_of));
     memset(r->slot_of, -1, relation->n_cols * sizeof(*r->slot_of));
     for (size_t i = 0; i < n_slots; i++) {
-        r->slot_of[slots[i]] = (int16_t)i;
+        if (slots[i] >= 0) {
+            r->slot_of[slots[i]] = (int16_t)i;
+        }
     }
     kl_arena_init(&r->arena, c->arena.limit);
     r->arena.charge = c->arena.charge;
@@ -62,6 +64,19 @@ static struct kl_val number_as(struct kl__pg_rows *r, struct kl_type type, int64
     return type.id == KL_T_BOOLEAN ? kl_val_bool(i != 0) : kl_val_int(type.id, i);
 }
 
+/* Returns the value of a column that has not been set. Tools read xmin to detect changed definitions, so the xmin of
+ * every row changes with the catalog. */
+static struct kl_val initial_value(struct kl__pg_rows *r, int column) {
+    if (column == KL_COL_SEQ) {
+        return kl_val_i64(kl_pg_relation_at(r->relation->id - KL_PG_TABLE_BASE)->oid);
+    }
+    if (column == KL_COL_DELETED) {
+        return kl_val_i64(kl__pg_xid(r->catalog));
+    }
+    const struct kl_column *col = &r->relation->cols[column];
+    return col->nullable ? kl_val_null(col->type.id) : number_as(r, col->type, 0);
+}
+
 void kl__pg_new_row(struct kl__pg_rows *r) {
     struct kl__pg_row *row = kl_arena_alloc(&r->arena, sizeof(*row) + r->n_slots * sizeof(*row->vals));
     r->failed |= row == NULL;
@@ -70,8 +85,7 @@ void kl__pg_new_row(struct kl__pg_rows *r) {
     }
     row->next = NULL;
     for (size_t i = 0; i < r->n_slots; i++) {
-        const struct kl_column *col = &r->relation->cols[r->slots[i]];
-        row->vals[i] = col->nullable ? kl_val_null(col->type.id) : number_as(r, col->type, 0);
+        row->vals[i] = initial_value(r, r->slots[i]);
     }
     *(r->last != NULL ? &r->last->next : &r->first) = row;
     r->last = row;

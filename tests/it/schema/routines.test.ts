@@ -76,7 +76,7 @@ test('unsupported constructs are rejected by name, and handlers cannot hide them
     assert.match((await root.sql('SELECT later() + 1')).error!.message, name);
   }
   assert.match((await root.sql('SELECT later()')).error!.message, /recursion/);
-  assert.match((await root.sql('SELECT later() FROM pg_class')).error!.message, /needs DuckDB/);
+  assert.match((await root.sql('SELECT later() FROM pg_class')).error!.message, /recursion/);
   assert.equal(await state(`DO $$ ${'BEGIN '.repeat(100)}${'END; '.repeat(100)} $$`), '54000');
 });
 
