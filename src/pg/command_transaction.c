@@ -17,6 +17,9 @@ enum kl_rc kl_wire__check_mode(struct kl_pg *s, struct kl_slice name, struct kl_
 }
 
 static enum kl_rc set_mode(struct kl_pg *s, const char *prefix, const char *name, const char *value) {
+    if (value == NULL) {
+        return KL_OK;
+    }
     char setting[64];
     snprintf(setting, sizeof setting, "%s%s", prefix, name);
     KL_TRY(kl_wire__check_mode(s, kl_slice_str(setting), kl_slice_str(value)));
@@ -24,73 +27,22 @@ static enum kl_rc set_mode(struct kl_pg *s, const char *prefix, const char *name
                s->connection.settings, kl_slice_str(setting), kl_slice_str(value), KL_SETTING_SESSION, kl_wire__err(s));
 }
 
-static enum kl_rc parse_isolation(struct kl_wire__parser *w, const char *prefix) {
-    static const char *const levels[] = {"read committed", "read uncommitted", "repeatable read", "serializable"};
-    const struct kl_wire__transaction *t = &w->session->transaction;
-    for (size_t i = 0; i < KL_LEN(levels); i++) {
-        if (!kl_wire__accept_words(w, levels[i])) {
-            continue;
-        }
-        if (prefix[0] == '\0' && t->has_run && t->read_committed != (i < 2)) {
-            return kl_wire__fail(
-                w->session, "25001", "SET TRANSACTION ISOLATION LEVEL must be called before any query");
-        }
-        return set_mode(w->session, prefix, "transaction_isolation", levels[i]);
+enum kl_rc kl_wire__set_modes(struct kl_pg *s, const struct kl_session_statement *modes) {
+    bool sets_defaults = modes->verb == KL_SESSION_SET_CHARACTERISTICS;
+    const char *prefix = sets_defaults ? "default_" : "";
+    if (modes->isolation != NULL && !sets_defaults && s->transaction.has_run &&
+        s->transaction.read_committed != kl_slice_starts_with(kl_slice_str(modes->isolation), KL_S("read "))) {
+        return kl_wire__fail(s, "25001", "SET TRANSACTION ISOLATION LEVEL must be called before any query");
     }
-    return kl_wire__syntax_error(w);
-}
-
-/* Parses a list of transaction modes and applies them. `prefix` is "default_" to set the defaults for later
- * transactions, or empty for the current transaction. */
-static enum kl_rc parse_modes(struct kl_wire__parser *w, const char *prefix) {
-    static const struct {
-        const char *words, *name, *value;
-    } modes[] = {{"read only", "transaction_read_only", "on"}, {"read write", "transaction_read_only", "off"},
-        {"deferrable", "transaction_deferrable", "on"}, {"not deferrable", "transaction_deferrable", "off"}};
-    for (bool first = true; w->tok.kind != KL_TOK_END; first = false) {
-        size_t i = 0;
-        if (!first) {
-            kl_wire__accept_char(w, ',');
-        }
-        while (i < KL_LEN(modes) && !kl_wire__accept_words(w, modes[i].words)) {
-            i++;
-        }
-        if (i < KL_LEN(modes)) {
-            KL_TRY(set_mode(w->session, prefix, modes[i].name, modes[i].value));
-        } else if (kl_wire__accept_words(w, "isolation level")) {
-            KL_TRY(parse_isolation(w, prefix));
-        } else {
-            return kl_wire__syntax_error(w);
-        }
-    }
-    return KL_OK;
-}
-
-void kl_wire__run_set_transaction(struct kl_wire__parser *w, struct kl_wire__portal *p) {
-    struct kl_pg *s = w->session;
-    if (kl_wire__accept_words(w, "snapshot")) {
-        kl_wire__fail(s, "0A000", "SET TRANSACTION SNAPSHOT is not supported");
-    } else if (parse_modes(w, "") == KL_OK && s->transaction.block == KL_WIRE__IDLE && s->is_last) {
-        kl_pg_warn(s, "25P01", "SET TRANSACTION can only be used in transaction blocks");
-    }
-}
-
-void kl_wire__run_set_characteristics(struct kl_wire__parser *w, struct kl_wire__portal *p) {
-    (void)parse_modes(w, "default_");
+    KL_TRY(set_mode(s, prefix, "transaction_isolation", modes->isolation));
+    KL_TRY(set_mode(s, prefix, "transaction_read_only", modes->read_only));
+    return set_mode(s, prefix, "transaction_deferrable", modes->deferrable);
 }
 
 /* ---- BEGIN, COMMIT and ROLLBACK ---- */
 
-static void skip_work_keyword(struct kl_wire__parser *w) {
-    if (!kl_wire__accept_words(w, "work")) {
-        kl_wire__accept_words(w, "transaction");
-    }
-}
-
-void kl_wire__run_begin(struct kl_wire__parser *w, struct kl_wire__portal *p) {
-    struct kl_pg *s = w->session;
-    skip_work_keyword(w);
-    if (parse_modes(w, "") != KL_OK) {
+static void begin_transaction(struct kl_pg *s, const struct kl_session_statement *modes) {
+    if (kl_wire__set_modes(s, modes) != KL_OK) {
         return;
     }
     if (s->transaction.block == KL_WIRE__BEGUN) {
@@ -126,17 +78,10 @@ static enum kl_rc save_modes(struct kl_pg *s, struct kl_wire__portal *p) {
     return KL_OK;
 }
 
-/* Parses the rest of a COMMIT or ROLLBACK statement, and ends the transaction. COMMIT of a failed transaction rolls
- * back. AND CHAIN starts a new transaction with the same modes. */
-static void end_transaction(struct kl_wire__parser *w, struct kl_wire__portal *p, bool commit) {
-    struct kl_pg *s = w->session;
+/* Ends the transaction. COMMIT of a failed transaction rolls back. AND CHAIN starts a new one with the same modes. */
+static void end_transaction(struct kl_pg *s, struct kl_wire__portal *p, bool commit, bool chain) {
     enum kl_wire__block block = s->transaction.block;
-    if (kl_wire__accept_words(w, "prepared")) {
-        kl_wire__fail(s, "0A000", "prepared transactions are not supported");
-        return;
-    }
-    bool chain = !kl_wire__accept_words(w, "and no chain") && kl_wire__accept_words(w, "and chain");
-    if (kl_wire__expect_end(w) != KL_OK || (chain && save_modes(s, p) != KL_OK)) {
+    if (chain && save_modes(s, p) != KL_OK) {
         return;
     }
     if (block == KL_WIRE__IDLE && chain) {
@@ -157,32 +102,17 @@ static void end_transaction(struct kl_wire__parser *w, struct kl_wire__portal *p
     }
 }
 
-void kl_wire__run_commit(struct kl_wire__parser *w, struct kl_wire__portal *p) {
-    skip_work_keyword(w);
-    end_transaction(w, p, true);
-}
-
 /* ---- savepoints: the engine restores rows, and the session restores settings, portals and locks ---- */
 
-/* Parses the savepoint name into s->savepoint, runs the statement in the engine, and then runs the continuation
- * `next`. */
+/* Stores the name in s->savepoint, runs the statement in the engine, and then runs the continuation `next`. */
 static void run_on_savepoint(
-    struct kl_wire__parser *w, struct kl_wire__portal *p, const char *verb, kl_wire__step *next) {
-    struct kl_pg *s = w->session;
-    struct kl_wire__parser named = *w;
-    if (kl_wire__accept_words(&named, "savepoint") && named.tok.kind != KL_TOK_END) {
-        *w = named;
-    }
-    struct kl_tok name = w->tok;
-    if (kl_wire__parse_name(w, &p->arena, &s->savepoint) != KL_OK || kl_wire__expect_end(w) != KL_OK) {
-        return;
-    }
+    struct kl_pg *s, struct kl_wire__portal *p, struct kl_slice name, const char *verb, kl_wire__step *next) {
     if (s->transaction.block == KL_WIRE__IDLE) {
         kl_wire__fail(s, "25P01", "%s can only be used in transaction blocks", verb);
         return;
     }
-    s->savepoint = kl_sql__name(&name, &p->arena); /* normalize the name the same way as the engine */
-    if (s->savepoint.ptr == NULL || s->savepoint.len > 255) {
+    s->savepoint = name;
+    if (name.len > 255) {
         kl_wire__fail(s, "42622", "savepoint name exceeds the limit of 255 bytes");
         return;
     }
@@ -229,19 +159,26 @@ static void roll_back_to_savepoint(struct kl_pg *s) {
     }
 }
 
-void kl_wire__run_savepoint(struct kl_wire__parser *w, struct kl_wire__portal *p) {
-    run_on_savepoint(w, p, "SAVEPOINT", add_savepoint);
-}
-
-void kl_wire__run_release(struct kl_wire__parser *w, struct kl_wire__portal *p) {
-    run_on_savepoint(w, p, "RELEASE SAVEPOINT", release_savepoint);
-}
-
-void kl_wire__run_rollback(struct kl_wire__parser *w, struct kl_wire__portal *p) {
-    skip_work_keyword(w);
-    if (kl_wire__accept_words(w, "to")) {
-        run_on_savepoint(w, p, "ROLLBACK TO SAVEPOINT", roll_back_to_savepoint);
-    } else {
-        end_transaction(w, p, false);
+void kl_wire__run_transaction(struct kl_wire__parser *w, struct kl_wire__portal *p) {
+    struct kl_pg *s = w->session;
+    struct kl_session_statement statement;
+    if (kl_wire__parse_session(w, &p->arena, &statement) != KL_OK) {
+        return;
+    }
+    switch (statement.verb) {
+    case KL_SESSION_BEGIN:
+        begin_transaction(s, &statement);
+        break;
+    case KL_SESSION_SAVEPOINT:
+        run_on_savepoint(s, p, statement.name, "SAVEPOINT", add_savepoint);
+        break;
+    case KL_SESSION_RELEASE:
+        run_on_savepoint(s, p, statement.name, "RELEASE SAVEPOINT", release_savepoint);
+        break;
+    case KL_SESSION_ROLLBACK_TO:
+        run_on_savepoint(s, p, statement.name, "ROLLBACK TO SAVEPOINT", roll_back_to_savepoint);
+        break;
+    default:
+        end_transaction(s, p, statement.verb == KL_SESSION_COMMIT, statement.chains);
     }
 }

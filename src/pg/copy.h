@@ -4,14 +4,9 @@
 #define KL_PG_COPY_H
 
 #include "pg/internal.h"
+#include "sql/command/copy_syntax.h"
 
 #define KL_WIRE__COPY_SIGNATURE KL_S("PGCOPY\n\377\r\n\0")
-
-/* The column list of a FORCE_QUOTE, FORCE_NOT_NULL or FORCE_NULL option. */
-struct kl_wire__force_option {
-    bool all;
-    struct kl_slice names; /* the column list as written, without parentheses; empty if there is none */
-};
 
 /* A parsed COPY statement. */
 struct kl_wire__copy {
@@ -23,7 +18,7 @@ struct kl_wire__copy {
     const char *null_text;
     const char *encoding; /* iconv name of the input encoding, or NULL for UTF-8 */
     bool has_header, header_must_match;
-    struct kl_wire__force_option force_quote, force_not_null, force_null;
+    struct kl_copy_forced force_quote, force_not_null, force_null;
 };
 
 /* ==== copy_options.c ==== */
@@ -33,7 +28,7 @@ enum kl_rc kl_wire__parse_copy(struct kl_wire__parser *w, struct kl_arena *arena
 /* Returns one flag per column, set if the FORCE option `f` applies to it. The array is in the arena of s->portal.
  * Returns NULL and sets s->rc on error, for example if the option names a column that is not being copied. */
 const bool *kl_wire__forced_columns(
-    struct kl_pg *s, const struct kl_wire__force_option *f, const struct kl_sink_col *cols, size_t n);
+    struct kl_pg *s, const struct kl_copy_forced *f, const struct kl_sink_col *cols, size_t n);
 /* Writes a CopyInResponse (type 'G') or CopyOutResponse (type 'H') message. */
 void kl_wire__put_copy_response(struct kl_pg *s, char type, bool binary, size_t n_cols);
 

@@ -1,4 +1,4 @@
-/* Parses the COPY statement. Options may be in parentheses, or in the syntax used before PostgreSQL 9. */
+/* Parses the source and target of COPY, and validates its options, which sql/command/copy_syntax.c parses. */
 #include "copy/copy.h"
 #include "pg/copy.h"
 
@@ -25,120 +25,7 @@ static enum kl_rc parse_names(struct kl_wire__parser *w, char between, struct kl
 
 /* ---- options ---- */
 
-/* Parses an option value: an identifier, an integer or a string. Returns an empty slice if there is no value. */
-static enum kl_rc parse_value(struct kl_wire__parser *w, struct kl_arena *arena, struct kl_slice *ret) {
-    *ret = KL_S("");
-    if (w->tok.kind == KL_TOK_STRING) {
-        return kl_wire__parse_string(w, arena, ret);
-    }
-    if (w->tok.kind == KL_TOK_WORD || w->tok.kind == KL_TOK_IDENT || w->tok.kind == KL_TOK_INT) {
-        *ret = kl_sql__tok_body(&w->tok);
-        kl_wire__advance(w);
-    }
-    return KL_OK;
-}
-
-static enum kl_rc read_boolean(struct kl_pg *s, struct kl_slice value, bool *ret) {
-    static const char *const words[] = {"false", "off", "0", "true", "on", "1", ""};
-    for (size_t i = 0; i < KL_LEN(words); i++) {
-        if (kl_slice_ieq_str(value, words[i])) {
-            *ret = i >= 3;
-            return KL_OK;
-        }
-    }
-    return kl_wire__fail(s, "42601", "COPY option requires a Boolean value");
-}
-
-static enum kl_rc parse_character(struct kl_wire__parser *w, struct kl_arena *arena, const char *option, char *ret) {
-    struct kl_slice text;
-    kl_wire__accept_words(w, "as");
-    KL_TRY(kl_wire__parse_string(w, arena, &text));
-    if (text.len != 1) {
-        return kl_wire__fail(w->session, "0A000", "COPY %s must be a single one-byte character", option);
-    }
-    *ret = text.ptr[0];
-    if (strchr("\r\n", *ret) != NULL) {
-        return kl_wire__fail(w->session, "22023", "COPY %s cannot be newline or carriage return", option);
-    }
-    return KL_OK;
-}
-
-static enum kl_rc parse_force_option(struct kl_wire__parser *w, struct kl_wire__force_option *ret) {
-    if ((ret->all = kl_wire__accept_char(w, '*'))) {
-        return KL_OK;
-    }
-    bool inside = kl_wire__accept_char(w, '(');
-    KL_TRY(parse_names(w, ',', &ret->names));
-    return inside ? expect_char(w, ')') : KL_OK;
-}
-
-static enum kl_rc parse_format(struct kl_wire__parser *w, struct kl_arena *arena, struct kl_wire__copy *o) {
-    static const char *const names[] = {[KL_WIRE__TEXT] = "text", [KL_WIRE__CSV] = "csv", [KL_WIRE__BINARY] = "binary"};
-    struct kl_slice name;
-    KL_TRY(parse_value(w, arena, &name));
-    for (o->format = 0; o->format < KL_LEN(names); o->format++) {
-        if (kl_slice_ieq_str(name, names[o->format])) {
-            return KL_OK;
-        }
-    }
-    return kl_wire__fail(w->session, "22023", "COPY format \"%.*s\" not recognized", KL_FMT(kl_utf8_cut(name, 60)));
-}
-
-/* Parses one option into `o`. `is_old` selects the syntax without parentheses. FREEZE is accepted and ignored, because
- * it affects only PostgreSQL's page storage. */
-static enum kl_rc parse_option(
-    struct kl_wire__parser *w, struct kl_arena *arena, bool is_old, struct kl_wire__copy *o) {
-    struct kl_slice value = KL_S("");
-    bool freeze;
-    if (kl_wire__accept_words(w, "format") ||
-        (is_old && (kl_slice_ieq_str(w->tok.text, "csv") || kl_slice_ieq_str(w->tok.text, "binary")))) {
-        return parse_format(w, arena, o);
-    }
-    if (kl_wire__accept_words(w, "freeze")) {
-        if (!is_old) {
-            KL_TRY(parse_value(w, arena, &value));
-        }
-        return read_boolean(w->session, value, &freeze);
-    }
-    if (kl_wire__accept_words(w, "header")) {
-        if (!is_old) {
-            KL_TRY(parse_value(w, arena, &value));
-        }
-        o->has_header = o->header_must_match = kl_slice_ieq_str(value, "match");
-        return o->has_header ? KL_OK : read_boolean(w->session, value, &o->has_header);
-    }
-    if (kl_wire__accept_words(w, "null")) {
-        kl_wire__accept_words(w, "as");
-        KL_TRY(kl_wire__parse_string(w, arena, &value));
-        o->null_text = kl_arena_printf(arena, "%.*s", KL_FMT(value));
-        return o->null_text != NULL ? KL_OK : kl_wire__no_memory(w->session);
-    }
-    if (kl_wire__accept_words(w, "encoding")) {
-        KL_TRY(parse_value(w, arena, &value));
-        return w->session->rc = kl_copy_encoding(value, &o->encoding, kl_wire__err(w->session));
-    }
-    if (kl_wire__accept_words(w, "delimiter")) {
-        return parse_character(w, arena, "delimiter", &o->delimiter);
-    }
-    if (kl_wire__accept_words(w, "quote")) {
-        return parse_character(w, arena, "quote", &o->quote);
-    }
-    if (kl_wire__accept_words(w, "escape")) {
-        return parse_character(w, arena, "escape", &o->escape);
-    }
-    if (kl_wire__accept_words(w, is_old ? "force quote" : "force_quote")) {
-        return parse_force_option(w, &o->force_quote);
-    }
-    if (kl_wire__accept_words(w, is_old ? "force not null" : "force_not_null")) {
-        return parse_force_option(w, &o->force_not_null);
-    }
-    if (kl_wire__accept_words(w, is_old ? "force null" : "force_null")) {
-        return parse_force_option(w, &o->force_null);
-    }
-    return kl_wire__syntax_error(w);
-}
-
-static bool is_specified(const struct kl_wire__force_option *f) { return f->all || f->names.len > 0; }
+static bool is_specified(const struct kl_copy_forced *f) { return f->all || f->names.len > 0; }
 
 /* Checks that the options are consistent, and sets defaults for the omitted ones. */
 static enum kl_rc check_options(struct kl_pg *s, struct kl_wire__copy *o) {
@@ -186,26 +73,22 @@ static enum kl_rc check_options(struct kl_pg *s, struct kl_wire__copy *o) {
 
 /* Parses and validates all options, in either syntax, up to the end of the statement. */
 static enum kl_rc parse_options(struct kl_wire__parser *w, struct kl_arena *arena, struct kl_wire__copy *o) {
-    if (kl_wire__accept_words(w, "using delimiters") || kl_wire__accept_words(w, "delimiters")) {
-        KL_TRY(parse_character(w, arena, "delimiter", &o->delimiter));
-    }
-    kl_wire__accept_words(w, "with");
-    if (kl_wire__accept_char(w, '(')) {
-        do {
-            KL_TRY(parse_option(w, arena, false, o));
-        } while (kl_wire__accept_char(w, ','));
-        KL_TRY(expect_char(w, ')'));
-    } else {
-        while (w->tok.kind == KL_TOK_WORD && !kl_slice_ieq_str(w->tok.text, "where")) {
-            KL_TRY(parse_option(w, arena, true, o));
-        }
-    }
-    if (kl_wire__accept_words(w, "where")) {
-        kl_wire__fail(w->session, "0A000", "COPY with WHERE is not supported");
-        kl_err_hint(kl_wire__err(w->session), "Filter the rows before sending them.");
-        return w->session->rc;
-    }
-    KL_TRY(kl_wire__expect_end(w));
+    struct kl_copy_clauses c = {
+        .is_postgres = true, .common.format = KL_COPY_TEXT, .is_binary = o->format == KL_WIRE__BINARY};
+    w->session->rc = kl_sql_parse_copy_clauses(kl_wire__sql(w), w->tok.text.ptr, arena, &c, kl_wire__err(w->session));
+    KL_TRY(w->session->rc);
+    o->format = c.common.format == KL_COPY_CSV ? KL_WIRE__CSV : KL_WIRE__TEXT;
+    o->format = c.is_binary ? KL_WIRE__BINARY : o->format;
+    o->delimiter = c.common.delimiter;
+    o->quote = c.common.quote;
+    o->escape = c.escape;
+    o->null_text = c.common.null_text;
+    o->encoding = c.common.encoding;
+    o->has_header = c.common.header > KL_HEADER_NO;
+    o->header_must_match = c.common.header == KL_HEADER_MATCH;
+    o->force_quote = c.force_quote;
+    o->force_not_null = c.force_not_null;
+    o->force_null = c.force_null;
     return check_options(w->session, o);
 }
 
@@ -262,7 +145,7 @@ enum kl_rc kl_wire__parse_copy(struct kl_wire__parser *w, struct kl_arena *arena
 /* ---- helpers shared by COPY FROM and COPY TO ---- */
 
 const bool *kl_wire__forced_columns(
-    struct kl_pg *s, const struct kl_wire__force_option *f, const struct kl_sink_col *cols, size_t n) {
+    struct kl_pg *s, const struct kl_copy_forced *f, const struct kl_sink_col *cols, size_t n) {
     struct kl_wire__parser w;
     bool *forced = KL_ARENA_ARRAY(&s->portal->arena, bool, n + 1);
     if (forced == NULL) {

@@ -9,6 +9,7 @@
 #define KL_PG_INTERNAL_H
 
 #include "pg/pg.h"
+#include "sql/command/session_syntax.h"
 #include "sql/lex/lex.h"
 #include "sql/settings/settings.h"
 
@@ -304,6 +305,8 @@ void kl_wire__report_error(struct kl_pg *s);
 /* Fails, and sets s->rc, if the transaction has already run a statement and can no longer change this setting to this
  * value. */
 enum kl_rc kl_wire__check_mode(struct kl_pg *s, struct kl_slice name, struct kl_slice value);
+/* Applies the transaction modes that a statement specifies. Sets s->rc on failure. */
+enum kl_rc kl_wire__set_modes(struct kl_pg *s, const struct kl_session_statement *modes);
 /* Returns the start time of the transaction. The first call in a transaction reads the clock. */
 int64_t kl_wire__transaction_start(struct kl_pg *s);
 /* Shows the session as active in pg_stat_activity, with `sql` as its query. */
@@ -319,6 +322,12 @@ struct kl_wire__parser {
 };
 /* Initializes the parser over `sql`, which is borrowed, and reads the first token. */
 void kl_wire__parser_init(struct kl_wire__parser *w, struct kl_pg *s, struct kl_slice sql);
+/* Returns the whole text of the parser. */
+static inline struct kl_slice kl_wire__sql(const struct kl_wire__parser *w) {
+    return kl_slice(w->scan.start, (size_t)(w->scan.end - w->scan.start));
+}
+/* Parses that text with kl_sql_parse_session_statement, and stores the result code in the session. */
+enum kl_rc kl_wire__parse_session(struct kl_wire__parser *w, struct kl_arena *arena, struct kl_session_statement *ret);
 /* Consumes the lookahead token and reads the next one. */
 void kl_wire__advance(struct kl_wire__parser *w);
 /* Consumes the space-separated keywords and returns true if all of them match. Otherwise consumes nothing. */
@@ -407,9 +416,7 @@ struct kl_wire__command {
     bool allowed_when_failed; /* the command is allowed in a failed transaction block */
 };
 typedef void kl_wire__run_command(struct kl_wire__parser *w, struct kl_wire__portal *p);
-kl_wire__run_command kl_wire__run_begin, kl_wire__run_commit, kl_wire__run_rollback, kl_wire__run_savepoint,
-    kl_wire__run_release, kl_wire__run_set_transaction, kl_wire__run_set_characteristics;
-kl_wire__run_command kl_wire__run_set, kl_wire__run_reset, kl_wire__run_show, kl_wire__run_discard;
+kl_wire__run_command kl_wire__run_transaction, kl_wire__run_set, kl_wire__run_show, kl_wire__run_discard;
 /* Returns whether the session runs this SET statement, which it does for all but SET CONSTRAINTS. */
 bool kl_wire__is_set(struct kl_wire__parser *w);
 /* Returns whether this SHOW statement refers to settings, as opposed to a listing such as SHOW TABLES. */

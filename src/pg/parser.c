@@ -64,3 +64,7 @@ enum kl_rc kl_wire__split(
     enum kl_rc rc = kl_sql_split(sent, arena, ret, ret_n, kl_wire__err(s));
     return s->rc = rc == KL_E_EMPTY_SQL ? KL_OK : rc;
 }
+
+enum kl_rc kl_wire__parse_session(struct kl_wire__parser *w, struct kl_arena *arena, struct kl_session_statement *ret) {
+    return w->session->rc = kl_sql_parse_session_statement(kl_wire__sql(w), arena, ret, kl_wire__err(w->session));
+}

@@ -153,21 +153,8 @@ enum kl_rc kl_sql__parse_show(struct kl_parser *p);
 enum kl_rc kl_sql__parse_describe(struct kl_parser *p);
 /* Parses KILL JOB, KILL QUERY, KILL SESSION or KILL LIVE QUERY. */
 enum kl_rc kl_sql__parse_kill(struct kl_parser *p);
-/* Parses BEGIN and its transaction modes. */
-enum kl_rc kl_sql__parse_begin(struct kl_parser *p);
-enum kl_rc kl_sql__parse_start(struct kl_parser *p); /* Parses START TRANSACTION and its transaction modes. */
-/* Parses COMMIT or END. */
-enum kl_rc kl_sql__parse_commit(struct kl_parser *p);
-/* Parses SAVEPOINT. */
-enum kl_rc kl_sql__parse_savepoint(struct kl_parser *p);
-/* Parses RELEASE [SAVEPOINT]. */
-enum kl_rc kl_sql__parse_release(struct kl_parser *p);
-/* Parses ROLLBACK or ABORT, including ROLLBACK TO [SAVEPOINT]. */
-enum kl_rc kl_sql__parse_rollback(struct kl_parser *p);
-/* Parses SET. Only statement_timeout can be changed; a few other settings are accepted with their fixed values. */
-enum kl_rc kl_sql__parse_set(struct kl_parser *p);
-/* Parses RESET of one setting, or RESET ALL. */
-enum kl_rc kl_sql__parse_reset(struct kl_parser *p);
+/* Parses transaction control, SET or RESET, starting again at the first keyword. */
+enum kl_rc kl_sql__parse_session(struct kl_parser *p);
 /* Parses CREATE [UNIQUE] INDEX. */
 enum kl_rc kl_sql__parse_create_index(struct kl_parser *p, bool unique);
 /* Parses ALTER INDEX .. RENAME TO, which is planned as ALTER TABLE .. RENAME CONSTRAINT. */

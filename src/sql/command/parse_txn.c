@@ -1,95 +1,11 @@
-/* Parses the transaction control statements, and SET and RESET.
+/* Plans the transaction control statements, and SET and RESET, for the engine. session_syntax.c parses them.
  *
  * Every isolation level is accepted, because transactions are serializable, which satisfies all levels. The only
  * setting that SET can change is statement_timeout. Other settings that clients commonly send when they connect are
  * accepted with their fixed value and rejected with any other. */
 #include "sql/command/parse.h"
-#include <stdio.h>
+#include "sql/command/session_syntax.h"
 
-/* ---- transactions ---- */
-static bool take_work(struct kl_parser *p) { return kl_sql__take(p, "work") || kl_sql__take(p, "transaction"); }
-
-static enum kl_rc take_isolation_level(struct kl_parser *p) {
-    if (kl_sql__take(p, "serializable") || kl_sql__take(p, "repeatable read") || kl_sql__take(p, "read committed") ||
-        kl_sql__take(p, "read uncommitted")) {
-        return KL_OK;
-    }
-    return kl_sql__syntax_error(p);
-}
-
-/* Consumes transaction modes, such as ISOLATION LEVEL, READ ONLY and DEFERRABLE, up to the end of the statement. Commas
- * between them are optional. */
-static enum kl_rc take_modes(struct kl_parser *p) {
-    bool any = false;
-    while (p->tok.kind != KL_TOK_END && p->tok.punct != ';') {
-        if (any) {
-            kl_sql__take_punct(p, ',');
-        }
-        if (kl_sql__take(p, "isolation level")) {
-            KL_TRY(take_isolation_level(p));
-        } else if (kl_sql__take(p, "read only")) {
-            p->plan->read_only = true;
-        } else if (kl_sql__take(p, "read write")) {
-            p->plan->read_only = false;
-        } else if (!kl_sql__take(p, "deferrable") && !kl_sql__take(p, "not deferrable")) {
-            return kl_sql__syntax_error(p);
-        }
-        any = true;
-    }
-    return kl_sql__need_end(p);
-}
-
-enum kl_rc kl_sql__parse_begin(struct kl_parser *p) {
-    kl_sql__start_plan(p, KL_PLAN_BEGIN);
-    take_work(p);
-    return take_modes(p);
-}
-
-enum kl_rc kl_sql__parse_start(struct kl_parser *p) {
-    KL_TRY(kl_sql__need(p, "transaction"));
-    kl_sql__start_plan(p, KL_PLAN_BEGIN);
-    return take_modes(p);
-}
-
-/* Parses [SAVEPOINT] name, and starts a plan of this kind. */
-static enum kl_rc parse_savepoint_name(struct kl_parser *p, enum kl_plan_kind kind) {
-    kl_sql__start_plan(p, kind);
-    if (kind != KL_PLAN_SAVEPOINT) {
-        kl_sql__take(p, "savepoint");
-    }
-    KL_TRY(kl_sql__take_name(p, &p->plan->name));
-    return kl_sql__need_end(p);
-}
-
-/* Parses the rest of COMMIT or ROLLBACK, including ROLLBACK TO. `verb` names the statement in error messages. */
-static enum kl_rc parse_commit_or_rollback(struct kl_parser *p, enum kl_plan_kind kind, const char *verb) {
-    char feature[40];
-    kl_sql__start_plan(p, kind);
-    if (kl_sql__take(p, "prepared")) {
-        snprintf(feature, sizeof(feature), "%s PREPARED", verb);
-        return kl_sql__unavailable(p->err, feature);
-    }
-    take_work(p);
-    if (kind == KL_PLAN_ROLLBACK && kl_sql__take(p, "to")) {
-        return parse_savepoint_name(p, KL_PLAN_ROLLBACK_TO);
-    }
-    if (kl_sql__take(p, "and chain")) {
-        snprintf(feature, sizeof(feature), "%s AND CHAIN", verb);
-        return kl_sql__unavailable(p->err, feature);
-    }
-    kl_sql__take(p, "and no chain");
-    return kl_sql__need_end(p);
-}
-
-enum kl_rc kl_sql__parse_commit(struct kl_parser *p) { return parse_commit_or_rollback(p, KL_PLAN_COMMIT, "COMMIT"); }
-enum kl_rc kl_sql__parse_rollback(struct kl_parser *p) {
-    return parse_commit_or_rollback(p, KL_PLAN_ROLLBACK, "ROLLBACK");
-}
-
-enum kl_rc kl_sql__parse_savepoint(struct kl_parser *p) { return parse_savepoint_name(p, KL_PLAN_SAVEPOINT); }
-enum kl_rc kl_sql__parse_release(struct kl_parser *p) { return parse_savepoint_name(p, KL_PLAN_RELEASE); }
-
-/* ---- SET ---- */
 #define MAX_TIMEOUT_MS 2147483647
 
 /* Settings with a fixed value, and the accepted spellings of that value. The comparison ignores case, hyphens and
@@ -99,7 +15,6 @@ static const struct {
     const char *values[6];
 } fixed_settings[] = {
     {"client_encoding", {"utf8", "unicode"}},
-    {"names", {"utf8", "unicode"}},
     {"timezone", {"utc", "gmt", "etc/utc", "z", "0"}},
     {"standard_conforming_strings", {"on", "true", "1", "yes"}},
     {"integer_datetimes", {"on", "true", "1", "yes"}},
@@ -128,7 +43,7 @@ static bool same_value(struct kl_slice a, const char *b) {
 static enum kl_rc set_fixed(struct kl_parser *p, struct kl_slice name, struct kl_slice value, int at) {
     size_t known = KL_LEN(fixed_settings);
     for (size_t i = 0; i < KL_LEN(fixed_settings); i++) {
-        known = kl_slice_eq_str(name, fixed_settings[i].name) ? i : known;
+        known = kl_slice_ieq_str(name, fixed_settings[i].name) ? i : known;
     }
     if (kl_slice_eq_str(name, "search_path")) {
         enum kl_rc rc = kl_fail_at(p->err, KL_E_UNSUPPORTED, at, "SET search_path is not available in this version");
@@ -196,76 +111,6 @@ static enum kl_rc set_timeout(struct kl_parser *p, struct kl_slice value, int at
     return text ? KL_OK : kl_sql__no_memory(p->err);
 }
 
-/* Consumes the value of a setting: a word, a string or a number. A comma-separated list is joined into one string. */
-static enum kl_rc set_value(struct kl_parser *p, struct kl_slice *ret) {
-    struct kl_buf all;
-    enum kl_rc rc = KL_OK;
-    kl_buf_init(&all, 4096);
-    do {
-        struct kl_slice one;
-        kl_buf_puts(&all, all.len > 0 ? ", " : "");
-        if (kl_sql__take_op(p, "-")) {
-            kl_buf_putc(&all, '-');
-        }
-        if (p->tok.kind == KL_TOK_INT || p->tok.kind == KL_TOK_NUMBER) {
-            kl_buf_append(&all, p->tok.text.ptr, p->tok.text.len);
-            kl_sql__advance(p);
-        } else if ((rc = kl_sql__take_text(p, &one)) == KL_OK) {
-            kl_buf_append(&all, one.ptr, one.len);
-        }
-    } while (rc == KL_OK && kl_sql__take_punct(p, ','));
-    if (rc == KL_OK) {
-        rc = all.failed ? kl_sql__no_memory(p->err) : kl_sql__plan_dup(p->plan, kl_buf_view(&all), ret, p->err);
-    }
-    kl_buf_deinit(&all);
-    return rc;
-}
-
-/* Parses SET TRANSACTION or SET SESSION CHARACTERISTICS AS TRANSACTION. The isolation level and DEFERRABLE are accepted
- * but have no effect. READ ONLY and READ WRITE are rejected. */
-static enum kl_rc set_transaction(struct kl_parser *p) {
-    while (p->tok.kind != KL_TOK_END && p->tok.punct != ';') {
-        if (kl_sql__at_word(p, "read")) {
-            return kl_sql__unavailable(p->err, "SET TRANSACTION READ ONLY or READ WRITE (specify it in BEGIN)");
-        }
-        kl_sql__take_punct(p, ',');
-        if (kl_sql__take(p, "isolation level")) {
-            KL_TRY(take_isolation_level(p));
-        } else if (!kl_sql__take(p, "deferrable") && !kl_sql__take(p, "not deferrable")) {
-            return kl_sql__syntax_error(p);
-        }
-    }
-    p->plan->name = KL_S("default_transaction_isolation");
-    p->plan->text = KL_S("serializable");
-    return kl_sql__need_end(p);
-}
-
-/* Consumes the name of a setting into plan->name. Sets *ret_special for TIME ZONE and NAMES, whose value follows
- * without "=" or TO. */
-static enum kl_rc set_name(struct kl_parser *p, bool *ret_special) {
-    *ret_special = true;
-    if (kl_sql__take(p, "time zone")) {
-        p->plan->name = KL_S("timezone");
-        return KL_OK;
-    }
-    if (kl_sql__take(p, "names")) {
-        p->plan->name = KL_S("names");
-        return KL_OK;
-    }
-    *ret_special = false;
-    KL_TRY(kl_sql__take_name(p, &p->plan->name));
-    while (kl_sql__take_punct(p, '.')) {
-        struct kl_slice part;
-        KL_TRY(kl_sql__take_name(p, &part));
-        char *both = kl_arena_printf(p->arena, "%.*s.%.*s", KL_FMT(p->plan->name), KL_FMT(part));
-        p->plan->name = kl_slice_str(both);
-        if (!both) {
-            return kl_sql__no_memory(p->err);
-        }
-    }
-    return KL_OK;
-}
-
 /* Plans SET x = DEFAULT or RESET x. plan->text becomes empty for statement_timeout, and the fixed value for other known
  * settings. */
 static enum kl_rc set_default(struct kl_parser *p, int at) {
@@ -274,7 +119,7 @@ static enum kl_rc set_default(struct kl_parser *p, int at) {
         return KL_OK;
     }
     for (size_t i = 0; i < KL_LEN(fixed_settings); i++) {
-        if (kl_slice_eq_str(p->plan->name, fixed_settings[i].name)) {
+        if (kl_slice_ieq_str(p->plan->name, fixed_settings[i].name)) {
             p->plan->text = kl_slice_str(fixed_settings[i].values[0]);
             return KL_OK;
         }
@@ -282,51 +127,51 @@ static enum kl_rc set_default(struct kl_parser *p, int at) {
     return set_fixed(p, p->plan->name, KL_S(""), at);
 }
 
-enum kl_rc kl_sql__parse_set(struct kl_parser *p) {
+/* Plans SET or RESET. SET TRANSACTION accepts the isolation level and DEFERRABLE, which have no effect. */
+static enum kl_rc plan_set(struct kl_parser *p, const struct kl_session_statement *s) {
     KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_SET, p->err));
     kl_sql__start_plan(p, KL_PLAN_SET);
-    if (kl_sql__take(p, "transaction") || kl_sql__take(p, "session characteristics as transaction")) {
-        return set_transaction(p);
+    if (s->read_only != NULL) {
+        return kl_sql__unavailable(p->err, "SET TRANSACTION READ ONLY or READ WRITE (specify it in BEGIN)");
     }
-    int at = kl_sql__here(p);
-    bool local = kl_sql__take(p, "local"), special;
-    if (!local) {
-        kl_sql__take(p, "session");
+    if (s->verb != KL_SESSION_SET) {
+        p->plan->name = KL_S("default_transaction_isolation");
+        p->plan->text = KL_S("serializable");
+        return KL_OK;
     }
-    KL_TRY(set_name(p, &special));
-    if (kl_slice_eq_str(p->plan->name, "role")) {
-        /* SET ROLE has no "=", so it is rejected before the parser requires one */
-        return set_fixed(p, p->plan->name, KL_S(""), at);
+    /* For RESET ALL, statement_timeout is the only setting that can have been changed. */
+    bool is_timeout = s->name.ptr == NULL || kl_slice_ieq_str(s->name, "statement_timeout");
+    p->plan->name = is_timeout ? KL_S("statement_timeout") : s->name;
+    if (s->value.ptr == NULL) {
+        return set_default(p, s->name_position);
     }
-    if (!special && !kl_sql__take_op(p, "=") && !kl_sql__take(p, "to")) {
-        return kl_sql__syntax_error(p);
+    if (is_timeout) {
+        return s->is_local ? kl_sql__unavailable(p->err, "SET LOCAL statement_timeout")
+                           : set_timeout(p, s->value, s->value_position);
     }
-    if (kl_sql__take(p, "default")) {
-        KL_TRY(kl_sql__need_end(p));
-        return set_default(p, at);
-    }
-    int value_at = kl_sql__here(p);
-    struct kl_slice value;
-    KL_TRY(set_value(p, &value));
-    KL_TRY(kl_sql__need_end(p));
-    if (kl_slice_eq_str(p->plan->name, "statement_timeout")) {
-        return local ? kl_sql__unavailable(p->err, "SET LOCAL statement_timeout") : set_timeout(p, value, value_at);
-    }
-    p->plan->text = value;
-    return set_fixed(p, p->plan->name, value, at);
+    p->plan->text = s->value;
+    return set_fixed(p, s->name, s->value, s->name_position);
 }
 
-enum kl_rc kl_sql__parse_reset(struct kl_parser *p) {
-    bool special;
-    KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_SET, p->err));
-    kl_sql__start_plan(p, KL_PLAN_SET);
-    int at = kl_sql__here(p);
-    if (kl_sql__take(p, "all")) {
-        /* statement_timeout is the only setting that can have been changed */
-        p->plan->name = KL_S("statement_timeout");
-    } else {
-        KL_TRY(set_name(p, &special));
+enum kl_rc kl_sql__parse_session(struct kl_parser *p) {
+    static const enum kl_plan_kind transaction_kinds[] = {
+        [KL_SESSION_BEGIN] = KL_PLAN_BEGIN,
+        [KL_SESSION_COMMIT] = KL_PLAN_COMMIT,
+        [KL_SESSION_ROLLBACK] = KL_PLAN_ROLLBACK,
+        [KL_SESSION_SAVEPOINT] = KL_PLAN_SAVEPOINT,
+        [KL_SESSION_RELEASE] = KL_PLAN_RELEASE,
+        [KL_SESSION_ROLLBACK_TO] = KL_PLAN_ROLLBACK_TO,
+    };
+    struct kl_session_statement s;
+    KL_TRY(kl_sql__take_session_statement(p, &s));
+    if (s.verb >= KL_LEN(transaction_kinds)) {
+        return plan_set(p, &s);
     }
-    KL_TRY(kl_sql__need_end(p));
-    return set_default(p, at);
+    if (s.chains) {
+        return kl_sql__unavailable(p->err, s.verb == KL_SESSION_COMMIT ? "COMMIT AND CHAIN" : "ROLLBACK AND CHAIN");
+    }
+    kl_sql__start_plan(p, transaction_kinds[s.verb]);
+    p->plan->name = s.name;
+    p->plan->read_only = s.read_only != NULL && strcmp(s.read_only, "on") == 0;
+    return KL_OK;
 }
