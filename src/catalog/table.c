@@ -244,7 +244,7 @@ struct kl_scope kl_table_scope(const struct kl_table *t, struct kl_slice user, u
 }
 
 enum kl_rc kl_table_fit_type(struct kl_type *t, bool stored, struct kl_slice column, struct kl_err *err) {
-    if (t->id == KL_T_NULL || t->id == KL_T_TEXT) {
+    if (t->id == KL_T_NULL || t->id == KL_T_TEXT || t->id == KL_T_ARRAY) {
         *t = KL_TYPE(TEXT); /* This assignment also turns a tsquery into plain TEXT. */
     } else if (t->id == KL_T_DECIMAL && t->precision == 0) {
         *t = (struct kl_type){.id = KL_T_DECIMAL, .precision = 38, .scale = t->scale != 0 ? t->scale : 10};

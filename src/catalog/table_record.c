@@ -358,6 +358,8 @@ static bool type_valid(struct kl_type t) {
         return t.precision >= 1 && t.precision <= 38 && t.scale <= t.precision && t.dim == 0;
     case KL_T_EMBEDDING:
         return t.dim >= 1 && t.dim <= 8192 && t.precision == 0 && t.scale == 0;
+    case KL_T_ARRAY:
+        return false;
     default:
         return kl_type_repr(t.id) != KL_REPR_NONE && t.precision == 0 && t.scale == 0 && t.dim == 0;
     }

@@ -97,66 +97,15 @@ void kl_wire__read_row(struct kl_reader *r, struct kl_slice row) {
     kl_reader_init(r, kl_slice_from(row, 7)); /* skip the message type, the length and the field count */
 }
 
-/* Reads the array element at text[*at] and advances *at. Returns the element without quotes and escapes, or a slice
- * with a NULL pointer for NULL. The result is stored in `scratch`, which must be as long as `text`. */
-static struct kl_slice read_element(struct kl_slice text, size_t *at, char *scratch) {
-    bool quoted = text.ptr[*at] == '"';
-    size_t n = 0;
-    for (*at += quoted; *at < text.len && (quoted ? text.ptr[*at] != '"' : !strchr(",} ", text.ptr[*at])); (*at)++) {
-        *at += text.ptr[*at] == '\\' && *at + 1 < text.len;
-        scratch[n++] = text.ptr[*at];
-    }
-    *at += quoted;
-    return !quoted && kl_slice_eq_str(kl_slice(scratch, n), "NULL") ? KL_SLICE_NONE : kl_slice(scratch, n);
-}
-
-/* Converts an array in this server's text output format, such as {1,NULL} or the vector form 1 2, back to JSON. The
- * elements are cast to their type later. */
-static void read_array(struct kl_type type, struct kl_slice text, char *scratch, struct kl_buf *json) {
-    bool is_vector = !kl_pg_is_array(type), has_json = !is_vector && kl_pg_element_of(type).id == KL_T_JSON;
-    kl_buf_puts(json, is_vector ? "[" : "");
-    for (size_t at = 0; at < text.len;) {
-        char c = text.ptr[at];
-        if (c == '{' || c == '}' || c == ',' || c == ' ') {
-            if (c == '{') {
-                kl_buf_putc(json, '[');
-            } else if (c == '}') {
-                kl_buf_putc(json, ']');
-            } else {
-                kl_buf_putc(json, ',');
-            }
-            at++;
-            continue;
-        }
-        struct kl_slice element = read_element(text, &at, scratch);
-        if (element.ptr == NULL) {
-            kl_buf_slice(json, KL_S("null"));
-        } else if (has_json) {
-            kl_buf_slice(json, element);
-        } else {
-            kl_json_str(json, element);
-        }
-    }
-    kl_buf_puts(json, is_vector ? "]" : "");
-}
-
 /* Converts a field from the text format to the binary format, and appends it with its length. This is lossless, because
  * the text format of a value is exact. */
 static enum kl_rc put_binary(
     struct kl_type type, struct kl_slice text, struct kl_arena *arena, struct kl_buf *out, struct kl_err *err) {
     struct kl_val v;
     size_t at = out->len;
-    struct kl_buf json = {0};
-    if (kl_pg_is_array(type) || kl_pg_types[kl_pg_type_id(type)].category == 'A') {
-        kl_autofree char *scratch = kl_xmalloc(text.len + 1);
-        read_array(type, text, scratch, &json);
-        v = kl_val_text(kl_buf_view(&json));
-    } else {
-        KL_TRY(kl_pg_read_value(type, false, text, arena, &v, err));
-    }
+    KL_TRY(kl_pg_read_value(type, false, text, arena, &v, err));
     kl_buf_be32(out, 0);
     enum kl_rc rc = kl_pg_write_value(type, true, &v, out, err);
-    kl_buf_deinit(&json);
     if (!out->failed) {
         uint32_t length = __builtin_bswap32((uint32_t)(out->len - at - 4));
         memcpy(out->data + at, &length, sizeof length);

@@ -1,16 +1,14 @@
 /* Converts values to and from PostgreSQL's text and binary formats. See value.h.
  *
  * The native types in types/ implement both formats. This file adds what is specific to PostgreSQL: alternative
- * representations, such as the four bytes of an oid, and arrays. The engine represents an array in a result as JSON
- * text. An array from a client is converted to text of the form {"1","2"}, whose element type is inferred from the
- * statement, as for a literal.
+ * representations, such as the four bytes of an oid, and binary arrays. An array from a client is converted to text of
+ * the form {1,2}, which the statement casts like a literal.
  *
  *   binary array: i32 dimensions | i32 has NULLs | u32 element OID | per dimension: i32 length, i32 lower bound
  *                 | per element: i32 length (-1 for NULL), bytes */
 #include "pg/value.h"
-#include "base/json.h"
+#include "types/array.h"
 
-#define MAX_DIMENSIONS 6 /* PostgreSQL's limit on the number of array dimensions */
 #define JSONB_VERSION 1
 #define MODIFIER_OFFSET 4 /* PostgreSQL adds the size of the varlena header to type modifiers */
 
@@ -87,162 +85,71 @@ static enum kl_rc write_scalar(struct writer *w, uint8_t pg, const struct kl_val
     return KL_OK;
 }
 
-struct array {
-    uint8_t element;
-    bool is_vector; /* int2vector or oidvector, which is written as "1 2" and has lower bound 0 */
-    int n_dimensions;
-    int64_t lengths[MAX_DIMENSIONS];
-    bool has_nulls;
-};
-
 static void put_be32_at(struct kl_buf *out, size_t at, uint32_t v) {
     for (size_t i = 0; i < 4 && !out->failed; i++) {
         out->data[at + i] = (char)(v >> (24 - 8 * i));
     }
 }
 
-static bool needs_quotes(struct kl_slice s) {
-    for (size_t i = 0; i < s.len; i++) {
-        if (strchr("{},\"\\ \t\n\r\v\f", s.ptr[i]) != NULL) {
-            return true;
-        }
-    }
-    return s.len == 0 || kl_slice_ieq_str(s, "null");
-}
+static bool is_array(struct kl_type t) { return kl_pg_is_array(t) || kl_array_is_catalog_vector(t); }
 
-/* Quotes and escapes, in place, the array element that starts at offset `start` of `out`, if the element needs
- * quotes. */
-static void quote_element(struct kl_buf *out, size_t start) {
-    size_t end = out->len, more = 2;
-    if (out->failed || !needs_quotes(kl_slice(out->data + start, end - start))) {
-        return;
+/* Writes an array in the binary format. An int2vector or oidvector has one dimension even if it is empty. */
+static enum kl_rc write_binary_array(struct writer *w, struct kl_type t, struct kl_array_reader r) {
+    uint8_t element = kl_pg_type_id(kl_array_element(t));
+    unsigned n = kl_array_is_catalog_vector(t) ? 1 : r.shape.n;
+    kl_buf_be32(w->out, n);
+    size_t has_nulls_at = w->out->len;
+    kl_buf_be32(w->out, 0);
+    kl_buf_be32(w->out, kl_pg_types[element].oid);
+    for (unsigned i = 0; i < n; i++) {
+        kl_buf_be32(w->out, (uint32_t)r.shape.dims[i].length);
+        kl_buf_be32(w->out, (uint32_t)r.shape.dims[i].lower);
     }
-    for (size_t i = start; i < end; i++) {
-        more += out->data[i] == '"' || out->data[i] == '\\';
-    }
-    if (!kl_buf_reserve(out, more)) {
-        return;
-    }
-    out->len = end + more;
-    char *to = out->data + out->len;
-    *--to = '"';
-    while (end > start) {
-        char c = out->data[--end];
-        *--to = c;
-        if (c == '"' || c == '\\') {
-            *--to = '\\';
-        }
-    }
-    *--to = '"';
-}
-
-/* Writes one array element from its JSON representation, with quotes or a length prefix as the format requires. */
-static enum kl_rc write_element(struct writer *w, struct array *a, struct kl_slice json) {
-    enum kl_json_kind kind = kl_json_kind(json);
-    struct kl_slice text = kl_slice_trim(json);
-    if (kind == KL_JSON_NULL) {
-        a->has_nulls = true;
-        if (w->binary) {
-            kl_buf_be32(w->out, UINT32_MAX);
+    for (struct kl_val v; kl_array_next(&r, &v);) {
+        kl_buf_be32(w->out, UINT32_MAX);
+        size_t start = w->out->len;
+        if (v.null) {
+            put_be32_at(w->out, has_nulls_at, 1);
         } else {
-            kl_buf_puts(w->out, "NULL");
+            KL_TRY(write_scalar(w, element, &v));
+            put_be32_at(w->out, start - 4, (uint32_t)(w->out->len - start));
         }
+    }
+    return KL_OK;
+}
+
+/* Writes an array value, or an array in text form, as the type t. */
+static enum kl_rc write_array(struct writer *w, struct kl_type t, const struct kl_val *input) {
+    struct kl_type to = {.id = KL_T_ARRAY, .pg = t.pg};
+    struct kl_val v = *input;
+    if (kl_pg_is_reg(t)) { /* The elements may be names. */
+        to = kl_array_type(KL_TYPE(TEXT));
+    } else if (kl_array_element(t).id == KL_T_JSON) { /* A cast to jsonb[] would rewrite the elements. */
+        to = kl_array_type(kl_pg_type(KL_PG_JSON));
+    }
+    if (v.type != KL_T_ARRAY) {
+        KL_TRY(kl_val_cast(input, to, KL_CAST_EXPLICIT, &w->arena, &v, w->err));
+    }
+    struct kl_array_reader r = kl_array_read(&v);
+    if (w->binary) {
+        return write_binary_array(w, t, r);
+    }
+    if (!kl_array_is_catalog_vector(t)) {
+        kl_val_to_text(&v, w->out);
         return KL_OK;
     }
-    struct kl_arena_mark mark = kl_arena_mark(&w->arena);
-    if (kind == KL_JSON_STRING && kl_pg_types[a->element].native_type != KL_T_JSON) {
-        KL_TRY(kl_json_unquote(json, &w->arena, &text, w->err));
+    for (const char *space = ""; kl_array_next(&r, &v); space = " ") {
+        kl_buf_puts(w->out, space);
+        kl_val_to_text(&v, w->out);
     }
-    if (w->binary) {
-        kl_buf_be32(w->out, 0);
-    }
-    size_t start = w->out->len;
-    const struct kl_val v = kl_val_text(text);
-    KL_TRY(write_scalar(w, a->element, &v));
-    if (w->binary) {
-        put_be32_at(w->out, start - 4, (uint32_t)(w->out->len - start));
-    } else {
-        quote_element(w->out, start);
-    }
-    kl_arena_rewind(&w->arena, mark);
     return KL_OK;
-}
-
-/* Recursively writes one dimension of an array from its JSON representation. Fails if the sub-arrays differ in
- * length. */
-static enum kl_rc write_dimension(struct writer *w, struct array *a, struct kl_slice json, int dimension) {
-    struct kl_json_walk walk;
-    struct kl_slice key, item;
-    bool braces = !w->binary && !a->is_vector;
-    if (!kl_json_walk(&walk, json, false) || kl_json_length(json) != a->lengths[dimension]) {
-        return kl_fail(w->err, KL_E_TYPE, "multidimensional arrays must have sub-arrays with matching dimensions");
-    }
-    kl_buf_puts(w->out, braces ? "{" : "");
-    for (size_t i = 0; kl_json_next(&walk, &key, &item); i++) {
-        if (i > 0 && !w->binary) {
-            kl_buf_puts(w->out, braces ? "," : " ");
-        }
-        if (dimension + 1 < a->n_dimensions) {
-            KL_TRY(write_dimension(w, a, item, dimension + 1));
-        } else {
-            KL_TRY(write_element(w, a, item));
-        }
-    }
-    kl_buf_puts(w->out, braces ? "}" : "");
-    return KL_OK;
-}
-
-/* Writes a JSON array as a PostgreSQL array. The dimensions are taken from the first element at each nesting level. */
-static enum kl_rc write_array(struct writer *w, struct array a, const struct kl_val *v) {
-    struct kl_slice json = kl_type_is_text(v->type) ? kl_val_slice(v) : KL_SLICE_NONE, first = json;
-    int max_dimensions =
-        kl_pg_types[a.element].native_type == KL_T_JSON || a.element == KL_PG_VECTOR ? 1 : MAX_DIMENSIONS;
-    bool empty = false;
-    for (; a.n_dimensions < max_dimensions && kl_json_kind(first) == KL_JSON_ARRAY; first = kl_json_element(first, 0)) {
-        a.lengths[a.n_dimensions] = kl_json_length(first);
-        empty = a.lengths[a.n_dimensions++] <= 0;
-    }
-    if (a.n_dimensions == 0) {
-        return kl_fail_state(w->err, KL_E_TYPE, KL_STATE_INVALID_TEXT_REPRESENTATION,
-            "malformed array literal: \"%.*s\"", KL_FMT(kl_utf8_cut(json, 120)));
-    }
-    if (!w->binary) {
-        kl_buf_puts(w->out, empty && !a.is_vector ? "{}" : "");
-        return empty ? KL_OK : write_dimension(w, &a, json, 0);
-    }
-    size_t start = w->out->len;
-    int n = empty && !a.is_vector ? 0 : a.n_dimensions;
-    kl_buf_be32(w->out, (uint32_t)n);
-    kl_buf_be32(w->out, 0);
-    kl_buf_be32(w->out, kl_pg_types[a.element].oid);
-    for (int i = 0; i < n; i++) {
-        kl_buf_be32(w->out, (uint32_t)a.lengths[i]);
-        kl_buf_be32(w->out, !a.is_vector);
-    }
-    if (!empty) {
-        KL_TRY(write_dimension(w, &a, json, 0));
-    }
-    put_be32_at(w->out, start + 4, a.has_nulls);
-    return KL_OK;
-}
-
-/* Returns the element type of an array, int2vector or oidvector type, or KL_PG_DEFAULT for any other type. */
-static uint8_t element_of(uint8_t pg) {
-    if (pg & KL_PG_ARRAY) {
-        return kl_pg_types[pg & ~KL_PG_ARRAY].array_oid ? pg & ~KL_PG_ARRAY : KL_PG_TEXT;
-    }
-    if (pg == KL_PG_INT2VECTOR) {
-        return KL_PG_INT2;
-    }
-    return pg == KL_PG_OIDVECTOR ? KL_PG_OID : KL_PG_DEFAULT;
 }
 
 enum kl_rc kl_pg_write_value(
     struct kl_type t, bool binary, const struct kl_val *v, struct kl_buf *out, struct kl_err *err) {
     struct writer w = {.binary = binary, .out = out, .err = err};
     uint8_t pg = kl_pg_type_id(t);
-    const struct array a = {.element = element_of(pg), .is_vector = !(pg & KL_PG_ARRAY)};
-    enum kl_rc rc = a.element != KL_PG_DEFAULT ? write_array(&w, a, v) : write_scalar(&w, pg, v);
+    enum kl_rc rc = is_array(t) ? write_array(&w, t, v) : write_scalar(&w, pg, v);
     kl_arena_deinit(&w.arena);
     return rc;
 }
@@ -311,52 +218,44 @@ static enum kl_rc read_scalar(struct kl_type t, bool binary, struct kl_slice byt
     return t.id == KL_T_TEXT ? KL_OK : kl_val_parse(t, bytes, arena, ret, err);
 }
 
-/* Converts a one-dimensional binary array to the text form {...}. Its element type may differ from the expected one,
- * because the statement casts the elements. */
-static enum kl_rc read_elements(
-    uint8_t pg, struct kl_reader *r, struct kl_arena *arena, struct kl_buf *text, struct kl_err *err) {
-    uint32_t dimensions = kl_read_be32(r), has_nulls = kl_read_be32(r), oid = kl_read_be32(r);
-    uint32_t n = dimensions > 0 ? kl_read_be32(r) : 0;
-    struct kl_type element;
-    kl_read_bytes(r, dimensions > 0 ? 4 : 0);
-    if (r->failed || dimensions > MAX_DIMENSIONS || has_nulls > 1 || kl_pg_type_of_oid(oid, &element, NULL) != KL_OK ||
-        element_of(element.pg) != KL_PG_DEFAULT) {
-        return bad_binary(pg, err);
-    }
-    if (dimensions > 1) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "multidimensional arrays are not supported as parameters");
-    }
-    kl_buf_putc(text, '{');
-    for (uint32_t i = 0; i < n && !r->failed; i++) {
-        uint32_t len = kl_read_be32(r);
-        struct kl_slice bytes = kl_read_bytes(r, len == UINT32_MAX ? 0 : len);
-        struct kl_arena_mark mark = kl_arena_mark(arena);
-        struct kl_val v;
-        kl_buf_puts(text, i > 0 ? "," : "");
-        if (len == UINT32_MAX || r->failed) {
-            kl_buf_puts(text, "NULL");
-            continue;
-        }
-        KL_TRY(read_scalar(element, true, bytes, arena, &v, err));
-        size_t start = text->len;
-        kl_val_to_text(&v, text);
-        quote_element(text, start);
-        kl_arena_rewind(arena, mark);
-    }
-    kl_buf_putc(text, '}');
-    return r->failed || r->ptr != r->end ? bad_binary(pg, err) : KL_OK;
-}
-
+/* Converts a binary array to its text form. Its element type may differ from the expected one, because the statement
+ * casts the elements. */
 static enum kl_rc read_binary_array(
     uint8_t pg, struct kl_slice bytes, struct kl_arena *arena, struct kl_slice *ret, struct kl_err *err) {
-    struct kl_buf text = {.charge = arena->charge};
     struct kl_reader r;
     kl_reader_init(&r, bytes);
-    enum kl_rc rc = read_elements(pg, &r, arena, &text, err);
-    *ret = rc == KL_OK && !text.failed ? kl_arena_dup(arena, kl_buf_view(&text)) : KL_SLICE_NONE;
-    kl_buf_deinit(&text);
-    return rc != KL_OK || ret->ptr != NULL ? rc
-                                           : kl_fail(err, KL_E_TOO_LARGE, "array parameter exceeds the memory limit");
+    struct kl_array_shape shape = {.n = kl_read_be32(&r)};
+    uint32_t has_nulls = kl_read_be32(&r), oid = kl_read_be32(&r);
+    struct kl_type element;
+    if (shape.n > KL_ARRAY_MAX_DIMENSIONS || has_nulls > 1 || kl_pg_type_of_oid(oid, &element, NULL) != KL_OK ||
+        is_array(element)) {
+        return bad_binary(pg, err);
+    }
+    size_t count = shape.n > 0;
+    for (unsigned i = 0; i < shape.n; i++) {
+        shape.dims[i].length = (int32_t)kl_read_be32(&r);
+        shape.dims[i].lower = (int32_t)kl_read_be32(&r);
+        count *= (uint32_t)shape.dims[i].length;
+        r.failed |= count > bytes.len;
+    }
+    struct kl_array_builder out = {.arena = arena, .element = element.id != KL_T_NULL ? element.id : KL_T_TEXT};
+    while (out.count < count && !r.failed) {
+        uint32_t len = kl_read_be32(&r);
+        struct kl_slice payload = kl_read_bytes(&r, len == UINT32_MAX ? 0 : len);
+        struct kl_val v = kl_val_null(out.element);
+        if (len != UINT32_MAX && !r.failed) {
+            KL_TRY(read_scalar(element, true, payload, arena, &v, err));
+        }
+        kl_array_add(&out, &v);
+    }
+    if (r.failed || r.ptr != r.end) {
+        return bad_binary(pg, err);
+    }
+    struct kl_val array, text;
+    KL_TRY(kl_array_finish(&out, &shape, &array, err));
+    KL_TRY(kl_val_cast(&array, KL_TYPE(TEXT), KL_CAST_EXPLICIT, arena, &text, err));
+    *ret = kl_val_slice(&text);
+    return KL_OK;
 }
 
 enum kl_rc kl_pg_read_value(struct kl_type t, bool binary, struct kl_slice bytes, struct kl_arena *arena,
@@ -366,7 +265,7 @@ enum kl_rc kl_pg_read_value(struct kl_type t, bool binary, struct kl_slice bytes
         *ret = kl_pg_null(t);
         return KL_OK;
     }
-    if (element_of(pg) == KL_PG_DEFAULT) {
+    if (!is_array(t)) {
         return read_scalar(t, binary, bytes, arena, ret, err);
     }
     if (binary) {

@@ -1,6 +1,7 @@
 /* The types EMBEDDING(n) and VECTOR, whose text form is a JSON array of finite numbers. Their values have the same
  * bytes, but a VECTOR column stores them as a string of variable length. See distance.c for the distance functions. */
 #include "types/internal.h"
+#include "types/array.h"
 
 #include <math.h>
 #include <stdio.h>
@@ -44,6 +45,10 @@ static enum kl_rc element_value(struct kl_slice item, size_t number, float *ret,
 static enum kl_rc parse(
     struct kl_type t, struct kl_slice text, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
     struct kl_slice s = kl_slice_trim(text);
+    const char *bounds_end = s.len > 0 && s.ptr[0] == '[' ? memmem(s.ptr, s.len, "]={", 3) : NULL;
+    if (bounds_end != NULL) { /* An array such as [0:1]={1,2} loses its bounds. */
+        s = kl_slice_from(s, (size_t)(bounds_end - s.ptr) + 2);
+    }
     if (s.len < 2 || (s.ptr[0] != '[' && s.ptr[0] != '{') || s.ptr[s.len - 1] != (s.ptr[0] == '[' ? ']' : '}')) {
         return kl_types__bad_syntax(KL_T_EMBEDDING, text, err);
     }
@@ -110,9 +115,22 @@ static void to_sql(const struct kl_val *v, struct kl_buf *out) {
     kl_types__cast_sql(v, type, out);
 }
 
-/* Casts a JSON array or a vector of the right dimension. An explicit cast also accepts a string. */
+/* Converts an array to a vector, by way of its text form, so that the same elements and lengths are accepted. */
+static enum kl_rc cast_array(const struct kl_types__cast *c, struct kl_val *ret) {
+    struct kl_val text;
+    if (kl_array_read(c->v).shape.n > 1) {
+        return kl_fail_state(c->err, KL_E_TYPE, KL_STATE_DATA_EXCEPTION, "array must be 1-D");
+    }
+    KL_TRY(kl_types__cast_text(c, &text));
+    return parse(c->to, kl_val_slice(&text), c->arena, ret, c->err);
+}
+
+/* Casts an array, a JSON array or a vector of the right dimension. An explicit cast also accepts a string. */
 static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
     const struct kl_val *v = c->v;
+    if (v->type == KL_T_ARRAY) {
+        return cast_array(c, ret);
+    }
     if (v->type == KL_T_JSON) {
         return kl_types__parse_text(c, ret);
     }

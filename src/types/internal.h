@@ -14,7 +14,7 @@
 #define KL_COLUMN_TYPE(name, number, repr, json, arrow, about) extern const struct kl_type_ops kl_types__##name;
 #include "../../api/types.def"
 #undef KL_COLUMN_TYPE
-extern const struct kl_type_ops kl_types__NULL, kl_types__INTERVAL;
+extern const struct kl_type_ops kl_types__NULL, kl_types__INTERVAL, kl_types__ARRAY;
 /* Sets the error "invalid input syntax for type ..." for `text`, and returns KL_E_TYPE. */
 enum kl_rc kl_types__bad_syntax(uint8_t id, struct kl_slice text, struct kl_err *err);
 /* Sets the error "value ... is out of range for type ..." for `text`, and returns KL_E_TYPE. */
@@ -51,6 +51,9 @@ enum kl_rc kl_types__reject_cast(const struct kl_types__cast *c);
 enum kl_rc kl_types__parse_text(const struct kl_types__cast *c, struct kl_val *ret);
 /* Parses the value as the target type if it is a string and the cast is explicit. Rejects any other cast. */
 enum kl_rc kl_types__parse_explicit(const struct kl_types__cast *c, struct kl_val *ret);
+/* Casts a value by formatting it with `write`, and copies the output into the arena. */
+enum kl_rc kl_types__cast_formatted(
+    const struct kl_types__cast *c, void (*write)(const struct kl_val *v, struct kl_buf *out), struct kl_val *ret);
 /* Casts a value by converting it to its text form, which is stored in the arena. */
 enum kl_rc kl_types__cast_text(const struct kl_types__cast *c, struct kl_val *ret);
 /* Appends the value as the SQL expression CAST('text' AS type). */
@@ -114,6 +117,9 @@ static inline int64_t kl_types__time_of_day(int64_t us) {
     int64_t rest = us % KL_US_PER_DAY;
     return rest < 0 ? rest + KL_US_PER_DAY : rest;
 }
+
+/* ---- array_text.c ---- */
+void kl_types__array_json(const struct kl_val *v, struct kl_buf *out); /* Appends an array as a JSON array. */
 
 /* ---- embedding.c ---- */
 /* Returns element i of an EMBEDDING value. */

@@ -1,8 +1,11 @@
 /* PostgreSQL's types (api/pg_types.def), and the mapping from a struct kl_type to the type that PostgreSQL clients see.
  *
- * PostgreSQL has more types than KalamDB: varchar and name are represented as TEXT, oid as BIGINT, and arrays as JSON
- * text. The `pg` field of struct kl_type selects such a type. It affects only how a value is presented to clients,
- * never the value itself. */
+ * PostgreSQL has more types than KalamDB: varchar and name are represented as TEXT, and oid as BIGINT. The `pg` field
+ * of struct kl_type selects such a type. It affects only how a value is presented to clients, except that it also
+ * determines the element type of an array (array.h).
+ *
+ * The array types that this file returns denote arrays in text form: parameters, the columns of pg_catalog and DuckDB's
+ * lists. Expressions cast them to KL_T_ARRAY. */
 #ifndef KL_TYPES_PG_TYPE_H
 #define KL_TYPES_PG_TYPE_H
 

@@ -1,5 +1,6 @@
 /* Encodes and decodes values in stored records, according to their physical representation. */
 #include "types/internal.h"
+#include "types/array.h"
 
 void kl_val_encode(const struct kl_val *v, struct kl_buf *out) {
     uint64_t bits;
@@ -33,6 +34,9 @@ void kl_val_encode(const struct kl_val *v, struct kl_buf *out) {
 }
 
 static bool string_fits(enum kl_repr repr, struct kl_type t, struct kl_slice s) {
+    if (t.id == KL_T_ARRAY) {
+        return kl_array_valid(s, kl_array_element(t).id);
+    }
     if (repr == KL_REPR_UUID) {
         return s.len == 16;
     }

@@ -48,6 +48,9 @@ static enum kl_rc cast_json(const struct kl_types__cast *c, struct kl_val *ret) 
     if (kl_type_is_text(from)) {
         return kl_types__parse_text(c, ret);
     }
+    if (from == KL_T_ARRAY) {
+        return kl_types__cast_formatted(c, kl_types__array_json, ret);
+    }
     if (kl_type_is_float(from) && !isfinite(c->v->d)) {
         return kl_fail(c->err, KL_E_TYPE, "JSON cannot represent NaN or infinity");
     }

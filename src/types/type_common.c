@@ -5,6 +5,7 @@
  * and points in time to the more precise type. KL_T_NULL, the type of a bare NULL and of an untyped literal, takes the
  * other operand's type. */
 #include "types/internal.h"
+#include "types/array.h"
 
 /* Returns the rank of a type among the integers or among the points in time. The higher rank is the common type. */
 static int rank(uint8_t id) {
@@ -60,7 +61,16 @@ static struct kl_type common_number(struct kl_type a, struct kl_type b) {
     return a.id == KL_T_DOUBLE || b.id == KL_T_DOUBLE ? KL_TYPE(DOUBLE) : KL_TYPE(FLOAT);
 }
 
+/* Combines the modifiers or element types of two types with the same ID. Returns false if they conflict. */
 static bool common_same(struct kl_type a, struct kl_type b, struct kl_type *ret) {
+    if (a.id == KL_T_ARRAY) {
+        struct kl_type element;
+        if (!kl_type_common(kl_array_element(a), kl_array_element(b), &element)) {
+            return false;
+        }
+        *ret = kl_array_type(element);
+        return true;
+    }
     if (a.id == KL_T_EMBEDDING && a.dim && b.dim && a.dim != b.dim) {
         return false;
     }

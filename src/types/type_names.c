@@ -5,6 +5,7 @@
  * DECIMAL, EMBEDDING and FLOAT are parsed and ignored, because no type has a length. */
 #include "types/internal.h"
 #include "base/json.h"
+#include "types/array.h"
 
 #define NAME_MAX_BYTES 120
 #define DIMENSION_MAX 8192
@@ -207,6 +208,13 @@ enum kl_rc kl_type_parse(struct kl_slice name, struct kl_type *ret, struct kl_er
 /* ---- formatting ---- */
 
 void kl_type_sql_name(struct kl_type t, struct kl_buf *out) {
+    if (t.id == KL_T_ARRAY) {
+        struct kl_type element = kl_array_element(t);
+        element.precision = t.precision;
+        kl_type_sql_name(element, out);
+        kl_buf_puts(out, "[]");
+        return;
+    }
     if (t.id == KL_T_DECIMAL) {
         if (t.precision) {
             kl_buf_printf(out, "DECIMAL(%u, %u)", (unsigned)t.precision, (unsigned)t.scale);

@@ -17,6 +17,7 @@ enum kl_type_id {
 #define KL_COLUMN_TYPE(name, number, repr, json, arrow, about) KL_T_##name = number,
 #include "../../api/types.def"
 #undef KL_COLUMN_TYPE
+    KL_T_ARRAY = 23, /* see array.h */
     KL_T_INTERVAL = 32,
     KL_T_LIMIT,
 };
@@ -173,6 +174,8 @@ static inline bool kl_type_is_temporal(uint8_t id) { return kl_type_is_point(id)
 static inline bool kl_type_is_varlen(uint8_t id) {
     return kl_type_repr(id) == KL_REPR_TEXT || kl_type_repr(id) == KL_REPR_BYTES;
 }
+/* Returns true if the type's values are variable-length strings that compare as their bytes do. */
+static inline bool kl_type_is_bytewise(uint8_t id) { return kl_type_is_varlen(id) && id != KL_T_ARRAY; }
 /* Returns the number of bytes outside the struct that a value refers to. */
 static inline uint32_t kl_val_borrowed(const struct kl_val *v) {
     return !v->null && kl_type_repr(v->type) >= KL_REPR_TEXT ? v->len : 0;

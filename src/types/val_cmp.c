@@ -6,6 +6,7 @@
  * greater than every number and equal to itself, and -0 equals 0. Points in time are compared in microseconds.
  * Intervals are compared by length, counting a month as 30 days. */
 #include "types/internal.h"
+#include "types/array.h"
 
 #include <math.h>
 
@@ -111,6 +112,24 @@ static int cmp_embedding(const struct kl_val *a, const struct kl_val *b) {
     return ORDER(a->len, b->len);
 }
 
+/* Compares arrays first by their elements, with NULL last, and then by their dimensions. */
+static int cmp_array(const struct kl_val *a, const struct kl_val *b) {
+    struct kl_array_reader l = kl_array_read(a), r = kl_array_read(b);
+    int c = 0;
+    for (struct kl_val x, y; c == 0 && kl_array_next(&l, &x) && kl_array_next(&r, &y);) {
+        c = x.null || y.null ? x.null - y.null : kl_val_cmp(&x, &y);
+    }
+    c = c != 0 ? c : ORDER(l.count, r.count);
+    c = c != 0 ? c : ORDER(l.shape.n, r.shape.n);
+    for (unsigned i = 0; c == 0 && i < l.shape.n; i++) {
+        c = ORDER(l.shape.dims[i].length, r.shape.dims[i].length);
+    }
+    for (unsigned i = 0; c == 0 && i < l.shape.n; i++) {
+        c = ORDER(l.shape.dims[i].lower, r.shape.dims[i].lower);
+    }
+    return c;
+}
+
 int kl_val_cmp(const struct kl_val *a, const struct kl_val *b) {
     KL_ASSERT(!a->null && !b->null);
     if (kl_type_is_number(a->type) && kl_type_is_number(b->type)) {
@@ -138,13 +157,16 @@ int kl_val_cmp(const struct kl_val *a, const struct kl_val *b) {
         return ORDER(x, y);
     }
     default:
-        return kl_slice_cmp(kl_val_slice(a), kl_val_slice(b));
+        return a->type == KL_T_ARRAY ? cmp_array(a, b) : kl_slice_cmp(kl_val_slice(a), kl_val_slice(b));
     }
 }
 
 bool kl_val_same(const struct kl_val *a, const struct kl_val *b) {
     if (a->type != b->type || a->null || b->null) {
         return a->type == b->type && a->null && b->null;
+    }
+    if (a->type == KL_T_ARRAY) {
+        return kl_slice_eq(kl_val_slice(a), kl_val_slice(b));
     }
     bool floating = kl_type_is_float(a->type);
     return kl_val_cmp(a, b) == 0 && (!floating || isnan(a->d) || signbit(a->d) == signbit(b->d));
@@ -182,6 +204,16 @@ static uint64_t hash_embedding(const struct kl_val *v) {
     return h;
 }
 
+static uint64_t hash_array(const struct kl_val *v) {
+    struct kl_array_reader r = kl_array_read(v);
+    uint64_t h = kl_slice_hash(kl_slice(&r.shape, sizeof(r.shape)));
+    for (struct kl_val element; kl_array_next(&r, &element);) {
+        uint64_t pair[2] = {h, kl_val_hash(&element)};
+        h = kl_slice_hash(kl_slice(pair, sizeof(pair)));
+    }
+    return h;
+}
+
 uint64_t kl_val_hash(const struct kl_val *v) {
     if (v->null) {
         return UINT64_C(0x9e3779b97f4a7c15);
@@ -205,6 +237,6 @@ uint64_t kl_val_hash(const struct kl_val *v) {
         return hash_bytes(&span, sizeof(span));
     }
     default:
-        return kl_slice_hash(kl_val_slice(v));
+        return v->type == KL_T_ARRAY ? hash_array(v) : kl_slice_hash(kl_val_slice(v));
     }
 }

@@ -6,11 +6,12 @@
  *
  *   number            from a number that fits
  *   TEXT              from all types except BYTES and EMBEDDING
- *   JSON              from TEXT and FILE (validated), numbers and booleans
+ *   JSON              from TEXT and FILE (validated), numbers, booleans and arrays
  *   FILE              from TEXT and JSON (validated)
  *   temporal          from a temporal value that has the required part, or from an integer in the unit
  *                     that results use (microseconds or days)
- *   BYTES, EMBEDDING  from a JSON array, which is how clients send them
+ *   BYTES, EMBEDDING  from a JSON array, which is how clients send them; EMBEDDING also from an array
+ *   arrays            from strings, vectors, and arrays whose elements can be assigned
  *   ENCRYPTED         from BYTES and its text and JSON forms (validated), and back to BYTES
  *   UUID, and other types without a cast function: from TEXT
  *
@@ -113,6 +114,9 @@ enum kl_rc kl_types__reject_cast(const struct kl_types__cast *c) {
 }
 
 enum kl_rc kl_types__parse_text(const struct kl_types__cast *c, struct kl_val *ret) {
+    if (c->to.id == KL_T_ARRAY) {
+        return kl_type_ops(KL_T_ARRAY)->cast(c, ret); /* The elements need the flags of the string. */
+    }
     struct kl_slice text = kl_val_slice(c->v);
     if (c->to.id == KL_T_TIMESTAMP && (c->v->flags & KL_VAL_IGNORE_ZONE)) {
         text = kl_timestamp_without_zone(text);
@@ -125,9 +129,7 @@ enum kl_rc kl_types__parse_explicit(const struct kl_types__cast *c, struct kl_va
     return text ? kl_types__parse_text(c, ret) : kl_types__reject_cast(c);
 }
 
-/* Casts a value by formatting it with `write`, and copies the output into the arena. Tries a small stack buffer
- * first. */
-static enum kl_rc cast_by_formatting(
+enum kl_rc kl_types__cast_formatted(
     const struct kl_types__cast *c, void (*write)(const struct kl_val *v, struct kl_buf *out), struct kl_val *ret) {
     char storage[128];
     struct kl_buf text = kl_buf_on(storage, sizeof(storage)), more = {0};
@@ -146,7 +148,7 @@ static enum kl_rc cast_by_formatting(
 }
 
 enum kl_rc kl_types__cast_text(const struct kl_types__cast *c, struct kl_val *ret) {
-    return cast_by_formatting(c, kl_val_to_text, ret);
+    return kl_types__cast_formatted(c, kl_val_to_text, ret);
 }
 
 enum kl_rc kl_val_cast(const struct kl_val *v, struct kl_type to, enum kl_cast mode, struct kl_arena *arena,
@@ -158,9 +160,10 @@ enum kl_rc kl_val_cast(const struct kl_val *v, struct kl_type to, enum kl_cast m
     }
     if (v->flags & KL_VAL_UNKNOWN) {
         bool quote = (v->flags & KL_VAL_JSON_STRING) && to.id == KL_T_JSON && mode == KL_CAST_ASSIGN;
-        return quote ? cast_by_formatting(&c, kl_val_to_json, ret) : kl_types__parse_text(&c, ret);
+        return quote ? kl_types__cast_formatted(&c, kl_val_to_json, ret) : kl_types__parse_text(&c, ret);
     }
-    if (v->type == to.id && to.id != KL_T_DECIMAL && to.id != KL_T_EMBEDDING && to.id != KL_T_ENCRYPTED) {
+    bool has_modifiers = to.id == KL_T_DECIMAL || to.id == KL_T_EMBEDDING || (to.id == KL_T_ARRAY && to.pg != 0);
+    if (v->type == to.id && !has_modifiers && to.id != KL_T_ENCRYPTED) {
         *ret = *v;
         return KL_OK;
     }

@@ -4,6 +4,7 @@
  *
  * Input: u8 type, optionally with KL_PG_ARRAY | u8 binary format if odd | bytes. */
 #include "pg/value.h"
+#include "types/array.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
@@ -15,6 +16,20 @@ static void check_round_trip(struct kl_type t, bool binary, const struct kl_val 
     KL_ASSERT(kl_pg_read_value(t, binary, kl_buf_view(&out), arena, &back, NULL) == KL_OK);
     KL_ASSERT(kl_val_cmp(v, &back) == 0);
     kl_buf_deinit(&out);
+}
+
+/* Checks that an array in text form is encoded validly, and keeps its value when it is printed and parsed again. */
+static void check_array(struct kl_type t, struct kl_slice input, struct kl_arena *arena) {
+    struct kl_val array, text, back;
+    uint8_t element = kl_array_element(t).id;
+    (void)kl_array_valid(input, element);
+    if (element == KL_T_INTERVAL || kl_val_parse(t, input, arena, &array, NULL) != KL_OK) {
+        return;
+    }
+    KL_ASSERT(kl_array_valid(kl_val_slice(&array), element));
+    KL_ASSERT(kl_val_cast(&array, KL_TYPE(TEXT), KL_CAST_EXPLICIT, arena, &text, NULL) == KL_OK);
+    KL_ASSERT(kl_val_parse(t, kl_val_slice(&text), arena, &back, NULL) == KL_OK);
+    KL_ASSERT(kl_val_cmp(&array, &back) == 0 && kl_val_hash(&array) == kl_val_hash(&back));
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
@@ -34,6 +49,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
             check_round_trip(t, false, &v, &arena);
         }
     }
+    check_array(kl_array_type(t), bytes, &arena);
     v = kl_val_text(bytes);
     (void)kl_pg_write_value(t, data[1] & 1, &v, &out, &err);
     kl_buf_deinit(&out);

@@ -38,7 +38,8 @@ bool kl_sql__same_expr(const struct kl_expr *a, const struct kl_expr *b) {
     }
     bool same = a->kind == b->kind && a->eval == b->eval && a->n_args == b->n_args && a->type.id == b->type.id &&
                 a->type.precision == b->type.precision && a->type.scale == b->type.scale &&
-                a->type.dim == b->type.dim && !kl_expr_volatile(a) && same_node(a, b);
+                a->type.dim == b->type.dim && (a->type.id != KL_T_ARRAY || a->type.pg == b->type.pg) &&
+                !kl_expr_volatile(a) && same_node(a, b);
     for (uint32_t i = 0; same && i < a->n_args; i++) {
         same = kl_sql__same_expr(a->args[i], b->args[i]);
     }
@@ -83,9 +84,9 @@ static bool is_aggregate(const PgQuery__Node *n) {
 
 bool kl_sql__has_aggregate(const PgQuery__Node *n) { return kl_pg__any(n, is_aggregate); }
 
-/* Returns false for arrays and embeddings, which the native executor cannot sort or compare. */
+/* Returns false for encrypted values and embeddings, which the native executor cannot sort or compare. */
 static bool is_comparable(const struct kl_expr *e) {
-    return !kl_expr__is_array(e) && e->type.id != KL_T_EMBEDDING && e->type.id != KL_T_ENCRYPTED;
+    return e->type.id != KL_T_EMBEDDING && e->type.id != KL_T_ENCRYPTED;
 }
 
 /* Binds an ORDER BY item inside an aggregate call or a window. There it is always an expression, never the position or
@@ -150,14 +151,11 @@ static enum kl_rc bind_arguments(
         } else {
             KL_TRY(kl_sql__bind_as_json(b, f->args[i], &args[i], err));
         }
-        bool needs_order = agg->distinct || (!as_json && agg->kind > KL_AGG_AVG) || kl_expr__is_array(args[i]);
+        bool needs_order = agg->distinct || (!as_json && agg->kind > KL_AGG_AVG);
         if (needs_order && !is_comparable(args[i])) {
             return unsupported_call(b, f, err);
         }
         if (agg->kind >= KL_AGG_STRING && kl_expr__is_unknown(args[i])) {
-            if (kl_pg_is_array(args[i]->type)) {
-                return unsupported_call(b, f, err);
-            }
             KL_TRY(kl_expr__coerce(&b->eb, args[i], KL_TYPE(TEXT), at, &args[i], err));
         }
     }

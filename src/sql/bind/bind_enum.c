@@ -148,6 +148,12 @@ static PgQuery__Node *type_constant(struct rewriting *w, const struct kl_enum *e
     return wrap_message(w, PG_QUERY__NODE__NODE_A_CONST, &c.base);
 }
 
+const PgQuery__Node *kl_sql__enum_constant(const struct kl_enum_scope *s, const struct kl_enum *e) {
+    struct rewriting w = {.scope = s};
+    const PgQuery__Node *n = type_constant(&w, e);
+    return w.failed ? NULL : n;
+}
+
 static PgQuery__Node *call(struct rewriting *w, const char *name, const PgQuery__Node *arg, const struct kl_enum *e) {
     PgQuery__FuncCall f = PG_QUERY__FUNC_CALL__INIT;
     PgQuery__Node *names[] = {string_node(w, name)}, *args[] = {(PgQuery__Node *)arg, type_constant(w, e)};

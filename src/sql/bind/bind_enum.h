@@ -24,6 +24,8 @@ const struct kl_enum *kl_sql__enum_named(const struct kl_enum_scope *s, struct k
 const struct kl_enum *kl_sql__enum_of_type(const struct kl_enum_scope *s, const PgQuery__TypeName *t);
 /* Returns the enum type of an expression, or NULL if the expression is not an enum. */
 const struct kl_enum *kl_sql__enum_of(const struct kl_enum_scope *s, const PgQuery__Node *n);
+/* Returns the string constant that encodes an enum type for func_enum.c, or NULL if s->arena is full. */
+const PgQuery__Node *kl_sql__enum_constant(const struct kl_enum_scope *s, const struct kl_enum *e);
 /* Replaces *n with a rewritten node if it casts to an enum, compares enums, or takes their minimum or maximum. New
  * nodes are allocated in s->arena. */
 enum kl_rc kl_sql__rewrite_enums(const struct kl_enum_scope *s, const PgQuery__Node **n, struct kl_err *err);

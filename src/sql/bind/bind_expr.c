@@ -3,11 +3,11 @@
  * recursion depth is bounded by the check that runs before the parser (check_depth.c). */
 #include "sql/bind/in_list.h"
 #include "sql/bind/bind_catalog.h"
+#include "sql/bind/bind_array.h"
 #include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_group.h"
 #include "sql/bind/scope.h"
 #include "sql/expr/condition_order.h"
-#include "sql/func/in_array.h"
 #include "sql/func/jsonb_key.h"
 
 static enum kl_rc unsupported(struct kl_binder *b, int location, struct kl_err *err, const char *what) {
@@ -86,7 +86,9 @@ static enum kl_rc bind_param(
         b->eb.inferred && !b->column_type && b->types[i].id == KL_T_NULL ? &b->eb.inferred[i] : NULL;
     /* true if an earlier use has already determined the parameter's type */
     bool decided = met && !kl_type_is_text(met->id) && met->id != KL_T_DECIMAL;
-    return kl_expr_param(&b->eb, i, decided ? *met : b->types[i], ret, err);
+    KL_TRY(kl_expr_param(&b->eb, i, decided ? *met : b->types[i], ret, err));
+    bool is_array = kl_pg_is_array((*ret)->type) && !b->column_type;
+    return is_array ? kl_expr_as_array(&b->eb, ret, (*ret)->type, kl_sql__at(b, p->location), err) : KL_OK;
 }
 
 /* ---- columns ---- */
@@ -246,16 +248,23 @@ static struct kl_slice op_name(const PgQuery__AExpr *e) {
     return last && last->node_case == PG_QUERY__NODE__NODE_STRING ? kl_pg__slice(last->string->sval) : KL_S("");
 }
 
+/* Returns true for a non-empty ARRAY[...] whose first item is neither a constructor nor a cast to an array. */
+static bool is_flat_constructor(const PgQuery__Node *n) {
+    if (n->node_case != PG_QUERY__NODE__NODE_A_ARRAY_EXPR || n->a_array_expr->n_elements == 0) {
+        return false;
+    }
+    const PgQuery__Node *first = n->a_array_expr->elements[0];
+    return first->node_case == PG_QUERY__NODE__NODE_TYPE_CAST ? first->type_cast->type_name->n_array_bounds == 0
+                                                              : first->node_case != PG_QUERY__NODE__NODE_A_ARRAY_EXPR;
+}
+
 /* Binds json ?| ARRAY['a', 'b'] or json ?& ARRAY['a', 'b'] as a call that takes the keys as separate arguments. */
 static enum kl_rc bind_keys(
     struct kl_binder *b, const PgQuery__AExpr *e, struct kl_expr *json, struct kl_expr **ret, struct kl_err *err) {
     const PgQuery__AArrayExpr *keys = e->rexpr->a_array_expr;
     struct kl_slice name = op_name(e);
     struct kl_expr **args = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, keys->n_elements + 1);
-    bool any = kl_slice_eq_str(name, "?|"), all = kl_slice_eq_str(name, "?&");
-    if ((!any && !all) || keys->n_elements == 0) {
-        return unsupported(b, e->location, err, "an array");
-    }
+    bool any = kl_slice_eq_str(name, "?|");
     if (!args) {
         return kl_sql__no_memory(err);
     }
@@ -265,45 +274,6 @@ static enum kl_rc bind_keys(
     }
     return kl_expr_call(
         &b->eb, any ? KL_S("?|*") : KL_S("?&*"), args, keys->n_elements + 1, kl_sql__at(b, e->location), ret, err);
-}
-
-/* Returns true for ARRAY[...], and for a cast to text[] or varchar[]. */
-static bool is_key_array(const PgQuery__Node *n) {
-    if (n->node_case != PG_QUERY__NODE__NODE_TYPE_CAST) {
-        return n->node_case == PG_QUERY__NODE__NODE_A_ARRAY_EXPR;
-    }
-    const PgQuery__TypeName *t = n->type_cast->type_name;
-    const char *name = kl_pg__string(t->names[t->n_names - 1]);
-    return t->n_array_bounds == 1 && (strcmp(name, "text") == 0 || strcmp(name, "varchar") == 0);
-}
-
-/* Binds json - text[]. The keys are passed as one string that holds an array. */
-static enum kl_rc bind_removed_keys(
-    struct kl_binder *b, const PgQuery__AExpr *e, struct kl_expr *json, struct kl_expr **ret, struct kl_err *err) {
-    const PgQuery__Node *keys = e->rexpr;
-    struct kl_expr *args[2] = {json};
-    int at = kl_sql__at(b, e->location);
-    if (keys->node_case == PG_QUERY__NODE__NODE_TYPE_CAST) {
-        keys = keys->type_cast->arg;
-    }
-    if (keys->node_case == PG_QUERY__NODE__NODE_A_ARRAY_EXPR) {
-        size_t n = keys->a_array_expr->n_elements;
-        struct kl_expr **elements = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, n + 1);
-        if (!elements) {
-            return kl_sql__no_memory(err);
-        }
-        if (n > KL_FUNC_MAX_ARGS) {
-            return unsupported(b, e->location, err, "an array of this length");
-        }
-        for (size_t i = 0; i < n; i++) {
-            KL_TRY(kl_sql__bind_expr(b, keys->a_array_expr->elements[i], &elements[i], err));
-        }
-        KL_TRY(kl_expr_call(&b->eb, KL_S("jsonb_build_array"), elements, n, at, &args[1], err));
-    } else {
-        KL_TRY(kl_sql__bind_expr(b, keys, &args[1], err));
-        kl_expr_expect(&b->eb, args[1], kl_pg_array_of(KL_TYPE(TEXT)));
-    }
-    return kl_expr_call(&b->eb, KL_S(":json_delete_keys"), args, 2, at, ret, err);
 }
 
 enum kl_rc kl_sql__bind_search(struct kl_binder *b, struct kl_slice name, struct kl_expr *text, struct kl_expr *query,
@@ -342,10 +312,7 @@ static enum kl_rc bind_op(struct kl_binder *b, const PgQuery__AExpr *e, struct k
     if (!e->rexpr) {
         return unsupported(b, e->location, err, "a postfix operator");
     }
-    if (l && op == KL_OP_SUB && l->type.id == KL_T_JSON && is_key_array(e->rexpr)) {
-        return bind_removed_keys(b, e, l, ret, err);
-    }
-    if (l && e->rexpr->node_case == PG_QUERY__NODE__NODE_A_ARRAY_EXPR) {
+    if (l && (op == KL_OP_JSON_HAS_ANY || op == KL_OP_JSON_HAS_ALL) && is_flat_constructor(e->rexpr)) {
         return bind_keys(b, e, l, ret, err);
     }
     KL_TRY(kl_sql__bind_expr(b, e->rexpr, &r, err));
@@ -447,64 +414,6 @@ static enum kl_rc bind_each(
         &b->eb, all ? KL_EXPR_AND : KL_EXPR_OR, list, a->n_elements, kl_sql__at(b, e->location), ret, err);
 }
 
-/* Binds x = ANY($1) or x <> ALL($1::int[]). In a live query, a literal that was turned into a parameter is not
- * supported, because the subscription is indexed by the literal's individual values. */
-static enum kl_rc bind_array_param(struct kl_binder *b, const PgQuery__AExpr *e, const PgQuery__Node *param,
-    struct kl_type element, struct kl_expr **ret, struct kl_err *err) {
-    struct kl_expr *value, *array;
-    KL_TRY(kl_sql__bind_expr(b, e->lexpr, &value, err));
-    KL_TRY(kl_sql__bind_expr(b, param, &array, err));
-    if (element.id == KL_T_NULL) {
-        element = kl_pg_is_array(array->type) ? kl_pg_element_of(array->type) : value->type;
-    }
-    bool is_text = kl_expr__is_unknown(array) || array->type.id == KL_T_JSON;
-    if (!is_text || !kl_in_array_fits(value->type, element) || (b->ctx->live && !b->eb.client_params)) {
-        return unsupported(b, e->location, err, "this array");
-    }
-    if (b->eb.inferred) {
-        kl_expr_infer_type(b->eb.inferred, array->index, kl_pg_array_of(element));
-    }
-    KL_TRY(kl_expr_in_array(&b->eb, value, array, ret, err));
-    return kl_slice_eq_str(op_name(e), "=") ? KL_OK : kl_expr_logic(&b->eb, KL_EXPR_NOT, ret, 1, 0, ret, err);
-}
-
-/* Binds x = ANY('{1,2}') or x = ANY('{1,2}'::int[]) as x IN ('1', '2'). An array parameter is passed on to
- * bind_array_param. */
-static enum kl_rc bind_array_text(
-    struct kl_binder *b, const PgQuery__AExpr *e, const PgQuery__Node *r, struct kl_expr **ret, struct kl_err *err) {
-    const PgQuery__TypeCast *cast = r->node_case == PG_QUERY__NODE__NODE_TYPE_CAST ? r->type_cast : NULL;
-    const PgQuery__Node *array = cast ? cast->arg : r;
-    const char *text = kl_pg__text_const(array);
-    bool is_param = array->node_case == PG_QUERY__NODE__NODE_PARAM_REF;
-    struct kl_type type = KL_TYPE(NULL);
-    struct kl_array a;
-    bool is_read = text && kl_sql__read_array(kl_slice_str(text), b->eb.arena, &a) && a.n > 0;
-    if ((!is_read && !is_param) || (cast && cast->type_name->n_array_bounds != 1)) {
-        return unsupported(b, e->location, err, "this array");
-    }
-    if (cast) {
-        PgQuery__TypeName element = *cast->type_name;
-        element.n_array_bounds = 0;
-        KL_TRY(kl_sql__bind_type(b, &element, &type, err));
-    }
-    if (is_param) {
-        return bind_array_param(b, e, array, type, ret, err);
-    }
-    struct kl_expr *arg, **list = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, a.n);
-    if (!list) {
-        return kl_sql__no_memory(err);
-    }
-    int at = kl_sql__at(b, e->location);
-    for (size_t i = 0; i < a.n; i++) {
-        a.vals[i].flags = string_flags(b);
-        KL_TRY(kl_expr_const(&b->eb, a.vals[i], &list[i], err));
-        KL_TRY(kl_expr_cast(&b->eb, list[i], type, at, &list[i], err));
-    }
-    KL_TRY(kl_sql__bind_expr(b, e->lexpr, &arg, err));
-    KL_TRY(kl_expr_jsonb_keys(&b->eb, &arg, list, a.n, err));
-    return kl_expr_in(&b->eb, !kl_slice_eq_str(op_name(e), "="), arg, list, a.n, at, ret, err);
-}
-
 /* Binds ANY or ALL over an array. x = ANY(ARRAY[..]) becomes x IN (..), and x <> ALL(ARRAY[..]) becomes x NOT IN
  * (..). */
 static enum kl_rc bind_any(
@@ -515,11 +424,8 @@ static enum kl_rc bind_any(
     if (b->bind_link && kl_pg__array_as_link(e, &link)) {
         return b->bind_link(b, &link, ret, err);
     }
-    if (r && in && r->node_case != PG_QUERY__NODE__NODE_A_ARRAY_EXPR) {
-        return bind_array_text(b, e, r, ret, err);
-    }
-    if (!r || r->node_case != PG_QUERY__NODE__NODE_A_ARRAY_EXPR || r->a_array_expr->n_elements == 0) {
-        return unsupported(b, e->location, err, all ? "ALL over an array" : "ANY over an array");
+    if (!is_flat_constructor(r)) {
+        return kl_sql__bind_quantified(b, kl_sql__bind_expr, e, op_name(e), ret, err);
     }
     return in ? bind_in(b, e, r->a_array_expr->elements, r->a_array_expr->n_elements, ret, err)
               : bind_each(b, e, all, ret, err);
@@ -737,6 +643,9 @@ static enum kl_rc bind_cast_call(
 static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, struct kl_expr **ret, struct kl_err *err) {
     struct kl_type to;
     struct kl_expr *arg;
+    if (c->type_name->n_array_bounds > 0) {
+        return kl_sql__bind_array_cast(b, kl_sql__bind_expr, c, ret, err);
+    }
     KL_TRY(kl_sql__bind_type(b, c->type_name, &to, err));
     if (kl_func__cast_function(to)) {
         return bind_cast_call(b, c, kl_func__cast_function(to), ret, err);
@@ -799,6 +708,13 @@ static enum kl_rc bind_case(struct kl_binder *b, const PgQuery__CaseExpr *c, str
         KL_TRY(kl_sql__bind_expr(b, c->defresult, &otherwise, err));
     }
     return kl_expr_case(&b->eb, operand, whens, c->n_args, otherwise, kl_sql__at(b, c->location), ret, err);
+}
+
+static enum kl_rc bind_coalesce(
+    struct kl_binder *b, const PgQuery__CoalesceExpr *c, struct kl_expr **ret, struct kl_err *err) {
+    struct kl_expr **args;
+    KL_TRY(bind_list(b, c->args, c->n_args, &args, err));
+    return kl_expr_call(&b->eb, KL_S("coalesce"), args, c->n_args, kl_sql__at(b, c->location), ret, err);
 }
 
 static bool is_comparison(const PgQuery__AExpr *e) {
@@ -884,8 +800,14 @@ enum kl_rc kl_sql__bind_expr(struct kl_binder *b, const PgQuery__Node *n, struct
         return kl_sql__is_byte_order(n->collate_clause)
                    ? kl_sql__bind_expr(b, n->collate_clause->arg, ret, err)
                    : unsupported(b, n->collate_clause->location, err, "this COLLATE");
+    case PG_QUERY__NODE__NODE_A_ARRAY_EXPR:
+        return kl_sql__bind_array(b, kl_sql__bind_expr, n->a_array_expr, KL_TYPE(NULL), ret, err);
+    case PG_QUERY__NODE__NODE_A_INDIRECTION:
+        KL_TRY(kl_sql__bind_expr(b, n->a_indirection->arg, ret, err));
+        return kl_sql__bind_subscripts(
+            b, kl_sql__bind_expr, n->a_indirection->indirection, n->a_indirection->n_indirection, ret, err);
     case PG_QUERY__NODE__NODE_COALESCE_EXPR:
-        return kl_sql__bind_coalesce(b, n->coalesce_expr, ret, err);
+        return bind_coalesce(b, n->coalesce_expr, ret, err);
     case PG_QUERY__NODE__NODE_MIN_MAX_EXPR: {
         const PgQuery__MinMaxExpr *m = n->min_max_expr;
         bool greatest = m->op == PG_QUERY__MIN_MAX_OP__IS_GREATEST;

@@ -9,6 +9,7 @@
 #include "sql/bind/bind_item.h"
 #include "catalog/pg_relations.h"
 #include "sql/exec/stages.h"
+#include "types/array.h"
 
 #define NESTING_MAX 32
 /* maximum stack usage at which another nested query may be bound; needed because views and WITH items can nest deeper
@@ -302,8 +303,9 @@ static enum kl_rc bind_recursion(
                 u->limit_count == NULL && u->limit_offset == NULL;
     for (size_t c = 0; fits && c < a->items[0].n_columns; c++) {
         struct kl_type x = a->items[0].columns[c].expr->type, y = a->items[1].columns[c].expr->type;
-        fits = x.id == y.id && x.scale == y.scale && x.precision == y.precision && !kl_pg_is_array(x) &&
-               !kl_pg_is_array(y) && (u->all || (x.id != KL_T_EMBEDDING && x.id != KL_T_ENCRYPTED));
+        fits = x.id == y.id && x.scale == y.scale && x.precision == y.precision &&
+               (x.id != KL_T_ARRAY || kl_array_element(x).id == kl_array_element(y).id) &&
+               (u->all || (x.id != KL_T_EMBEDDING && x.id != KL_T_ENCRYPTED));
     }
     (*ret)->is_recursive = true;
     (*ret)->is_distinct = !u->all;
@@ -348,7 +350,7 @@ static enum kl_rc unify_arms(struct kl_planner *p, struct arms *a, size_t c, boo
         struct kl_type x = first->result_col.type, y = own->result_col.type;
         bool is_compatible = x.id == y.id || (kl_type_is_number(x.id) && kl_type_is_number(y.id));
         is_compatible &= (y.id != KL_T_EMBEDDING && y.id != KL_T_ENCRYPTED) || compares_nothing;
-        if (!is_compatible || own->enum_type != NULL || kl_pg_is_array(y)) {
+        if (!is_compatible || own->enum_type != NULL) {
             return kl_planner__decline(p, "this UNION");
         }
         is_alike &= x.id == y.id && x.pg == y.pg && x.dim == y.dim && x.precision == y.precision && x.scale == y.scale;

@@ -5,57 +5,11 @@
 #include "sql/func/func.h"
 #include "sql/bind/routine_compiler.h"
 
-/* ---- whole rows and arrays as arguments of JSON constructors ---- */
+/* ---- whole rows as arguments of JSON constructors ---- */
 
 const struct kl_scope_item *kl_sql__whole_row(const struct kl_binder *b, const PgQuery__Node *n) {
     bool may_be = b->scope != NULL && n->node_case == PG_QUERY__NODE__NODE_COLUMN_REF;
     return may_be ? kl_scope__row(b->scope, n->column_ref) : NULL;
-}
-
-/* Converts an array to JSON by way of TEXT. The cast from an array to TEXT does not change the value. */
-static enum kl_rc array_as_json(struct kl_binder *b, struct kl_expr **e, struct kl_err *err) {
-    KL_TRY(kl_expr_cast(&b->eb, *e, KL_TYPE(TEXT), 0, e, err));
-    return kl_expr_cast(&b->eb, *e, kl_pg_type(KL_PG_JSON), 0, e, err);
-}
-
-enum kl_rc kl_sql__bind_array_to_json(
-    struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err) {
-    KL_TRY(kl_sql__bind_expr(b, n, ret, err));
-    if (!kl_expr__is_array(*ret)) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "function array_to_json() is not supported here");
-    }
-    return array_as_json(b, ret, err);
-}
-
-/* Returns true for an empty array literal: '{}', '{}'::int[] or ARRAY[]::int[]. */
-static bool is_empty_array(const PgQuery__Node *n) {
-    bool cast = n->node_case == PG_QUERY__NODE__NODE_TYPE_CAST && n->type_cast->type_name->n_array_bounds == 1;
-    const PgQuery__Node *bare = cast ? n->type_cast->arg : n;
-    const char *text = kl_pg__text_const(bare);
-    return text != NULL
-               ? strcmp(text, "{}") == 0
-               : cast && bare->node_case == PG_QUERY__NODE__NODE_A_ARRAY_EXPR && bare->a_array_expr->n_elements == 0;
-}
-
-enum kl_rc kl_sql__bind_coalesce(
-    struct kl_binder *b, const PgQuery__CoalesceExpr *c, struct kl_expr **ret, struct kl_err *err) {
-    struct kl_expr **args = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, c->n_args);
-    int at = kl_sql__at(b, c->location);
-    if (args == NULL) {
-        return kl_sql__no_memory(err);
-    }
-    KL_TRY(kl_sql__bind_expr(b, c->args[0], &args[0], err));
-    if (c->n_args == 2 && kl_expr__is_array(args[0]) && is_empty_array(c->args[1])) {
-        struct kl_type array = args[0]->type;
-        KL_TRY(kl_expr_cast(&b->eb, args[0], KL_TYPE(TEXT), at, &args[0], err));
-        KL_TRY(kl_expr_const(&b->eb, kl_val_text(KL_S("[]")), &args[1], err));
-        KL_TRY(kl_expr_call(&b->eb, KL_S("coalesce"), args, 2, at, ret, err));
-        return kl_expr_cast(&b->eb, *ret, array, at, ret, err);
-    }
-    for (size_t i = 1; i < c->n_args; i++) {
-        KL_TRY(kl_sql__bind_expr(b, c->args[i], &args[i], err));
-    }
-    return kl_expr_call(&b->eb, KL_S("coalesce"), args, c->n_args, at, ret, err);
 }
 
 /* Builds a json_build_object call over n columns. If they exceed the argument limit, the two halves are built
@@ -72,9 +26,6 @@ static enum kl_rc object_of(
     for (size_t i = 0; i < n; i++) {
         KL_TRY(kl_expr_const(&b->eb, kl_val_text(columns[i].result_col.name), &args[2 * i], err));
         args[2 * i + 1] = columns[i].expr;
-        if (kl_expr__is_array(columns[i].expr)) {
-            KL_TRY(array_as_json(b, &args[2 * i + 1], err));
-        }
     }
     return kl_expr_call(&b->eb, KL_S("json_build_object"), args, 2 * n, 0, ret, err);
 }
@@ -118,7 +69,7 @@ enum kl_rc kl_sql__bind_as_json(struct kl_binder *b, const PgQuery__Node *n, str
         return row_as_json(b, row, ret, err);
     }
     KL_TRY(kl_sql__bind_expr(b, n, ret, err));
-    return kl_expr__is_array(*ret) ? array_as_json(b, ret, err) : kl_expr_oid_as_name(&b->eb, ret, err);
+    return kl_expr_oid_as_name(&b->eb, ret, err);
 }
 
 /* ---- calls ---- */
@@ -308,9 +259,6 @@ enum kl_rc kl_sql__bind_call(
     }
     if (kl_slice_eq_str(name, "row_to_json") && f->n_args == 1 && kl_sql__whole_row(b, f->args[0])) {
         return kl_sql__bind_as_json(b, f->args[0], ret, err);
-    }
-    if (kl_slice_eq_str(name, "array_to_json") && f->n_args == 1) {
-        return kl_sql__bind_array_to_json(b, f->args[0], ret, err);
     }
     if (!kl_expr_has_function(name)) {
         /* Fail before binding the arguments, which would be misinterpreted if the function is an aggregate. */

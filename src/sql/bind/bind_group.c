@@ -264,11 +264,6 @@ enum kl_rc kl_sql__begin_stages(struct kl_binder *b, const PgQuery__SelectStmt *
 /* Binds DISTINCT, HAVING and GROUP BY into *s, validates the grouping, and completes the order and the windows. */
 static enum kl_rc bind_clauses(struct kl_binder *b, struct kl_select *sel, struct kl_stages *s, struct kl_err *err) {
     const PgQuery__SelectStmt *select = b->stages->select;
-    for (size_t i = 0; i < sel->n_order; i++) {
-        if (kl_expr__is_array(sel->order[i].expr)) {
-            return not_native(err, "ORDER BY an array");
-        }
-    }
     KL_TRY(bind_keys(b, sel, false, &s->distinct, err));
     b->stages->no_windows = true;
     if (select->having_clause != NULL) {

@@ -17,12 +17,6 @@ struct kl_stage_binder {
     size_t n_windows;
 };
 
-/* Returns true if e is an array such as the result of array_agg: a JSON string that clients see as an array. No native
- * operator or function accepts it as an array. */
-static inline bool kl_expr__is_array(const struct kl_expr *e) {
-    return e->type.id == KL_T_TEXT && kl_pg_is_array(e->type);
-}
-
 /* ---- bind_group.c ---- */
 /* Sets up b->stages for a SELECT. Must be called before the select list is bound. */
 enum kl_rc kl_sql__begin_stages(struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_err *err);
@@ -52,15 +46,9 @@ bool kl_sql__same_expr(const struct kl_expr *a, const struct kl_expr *b);
 bool kl_sql__same_order(const struct kl_order_key *a, const struct kl_order_key *b, size_t n);
 
 /* ---- bind_func.c ---- */
-/* Binds an argument that is converted to JSON. Unlike the operands of other native expressions, it may be a whole row
- * or an array. */
+/* Binds an argument that is converted to JSON. Unlike the operands of other native expressions, it may be a whole
+ * row. */
 enum kl_rc kl_sql__bind_as_json(struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err);
-/* Binds the argument of array_to_json() and converts it to JSON. Fails with KL_E_UNSUPPORTED if it is not an array. */
-enum kl_rc kl_sql__bind_array_to_json(
-    struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err);
-/* Binds COALESCE, including the special case of an array followed by an empty array. */
-enum kl_rc kl_sql__bind_coalesce(
-    struct kl_binder *b, const PgQuery__CoalesceExpr *c, struct kl_expr **ret, struct kl_err *err);
 /* Binds the argument of count(), for which only nullness matters. A whole-row argument therefore need not be built. */
 enum kl_rc kl_sql__bind_counted(struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err);
 /* Returns the FROM item if the node is a whole-row reference to it, and otherwise NULL. */

@@ -145,10 +145,11 @@ enum kl_rc kl_from__name_as_view(
             inner->query->select.output[i] = *e;
             shown->type = stored;
         }
-        fits =
-            shown->type.id == view->cols[i].type.id && (!has_star || kl_slice_ieq_str(shown->name, view->cols[i].name));
+        bool is_array = shown->type.id == KL_T_ARRAY; /* The catalog records an array column as TEXT. */
+        fits = (is_array ? KL_T_TEXT : shown->type.id) == stored.id &&
+               (!has_star || kl_slice_ieq_str(shown->name, view->cols[i].name));
         shown->name = kl_slice_str(view->cols[i].name);
-        shown->type.pg = kl_column_pg_type(&view->cols[i]).pg;
+        shown->type.pg = is_array ? shown->type.pg : kl_column_pg_type(&view->cols[i]).pg;
     }
     item->table = view;
     return fits ? KL_OK : kl_planner__decline(inner->planner, "a view whose tables have changed");

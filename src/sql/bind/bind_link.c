@@ -149,7 +149,7 @@ static enum kl_rc bind_row_comparison(struct kl_select_scope *s, const PgQuery__
 }
 
 /* Binds ARRAY(query) as (SELECT array_agg(x) FROM (query) t(x)), except that no rows produce an empty array instead of
- * NULL. No function accepts an array, so the value is passed through COALESCE as plain TEXT. */
+ * NULL. */
 static enum kl_rc bind_array(struct kl_select_scope *s, const PgQuery__SubLink *from, struct kl_expr **ret) {
     struct kl_planner *p = s->planner;
     PgQuery__SubLink as_value = *from;
@@ -163,22 +163,17 @@ static enum kl_rc bind_array(struct kl_select_scope *s, const PgQuery__SubLink *
     KL_TRY(kl_planner__new_relation(p, NULL, l.query, &r));
     KL_TRY(kl_query__add(p, &all, r, false));
     KL_TRY(kl_planner__variable(p, r, 0, l.query->select.output[0]->type, true, &element));
-    if (kl_pg_is_array(element->type)) {
-        return kl_planner__decline(p, "an array of arrays");
-    }
     KL_TRY(kl_agg_type(KL_AGG_ARRAY, l.query->select.cols[0].type, &agg.type, p->err));
-    KL_TRY(kl_expr_result(p->eb, 0, KL_TYPE(TEXT), true, &result, p->err));
+    KL_TRY(kl_expr_result(p->eb, 0, agg.type, true, &result, p->err));
     agg.arg = element;
     all.select = (struct kl_select){.output = (const struct kl_expr **)&result,
-        .cols = &(struct kl_sink_col){.name = KL_S("array"), .type = KL_TYPE(TEXT)},
+        .cols = &(struct kl_sink_col){.name = KL_S("array"), .type = agg.type},
         .n_output = 1,
         .aggs = &agg,
         .n_aggs = 1};
     KL_TRY(make_node(p, &(struct link){.kind = KL_QUERY_VALUE, .query = &all}, &args[0]));
-    KL_TRY(kl_expr_const(p->eb, kl_val_text(KL_S("[]")), &args[1], p->err));
-    KL_TRY(kl_expr_call(p->eb, KL_S("coalesce"), args, 2, 0, ret, p->err));
-    (*ret)->type = agg.type;
-    return KL_OK;
+    KL_TRY(kl_expr_const(p->eb, kl_pg_untyped_text(KL_TYPE(TEXT), KL_S("{}")), &args[1], p->err));
+    return kl_expr_call(p->eb, KL_S("coalesce"), args, 2, 0, ret, p->err);
 }
 
 static enum kl_rc bind_link(

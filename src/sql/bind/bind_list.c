@@ -40,9 +40,6 @@ enum kl_rc kl_sql__bind_values(struct kl_select_scope *s, const PgQuery__SelectS
                 return kl_planner__decline(p, "an enum in VALUES");
             }
             KL_TRY(kl_sql__bind_expr(&s->binder, row->items[c], &cells[r], p->err));
-            if (kl_pg_is_array(cells[r]->type)) {
-                return kl_planner__decline(p, "an array in VALUES");
-            }
         }
         KL_TRY(kl_expr__unify(&s->binder.eb, cells, n, "VALUES", 0, &ret->call.types[c], p->err));
         for (size_t r = 0; r < n; r++) {

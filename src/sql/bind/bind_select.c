@@ -70,9 +70,6 @@ static enum kl_rc count_outputs(
 /* Appends one result column. `from` is the table column that it returns unchanged, or KL_COL_NONE. */
 static enum kl_rc add_output(struct kl_binder *b, struct kl_outputs *o, struct kl_sink_col col, int from,
     struct kl_expr *e, struct kl_err *err) {
-    if (kl_expr_type(e).id == KL_T_NULL && kl_pg_is_array(kl_expr_type(e))) {
-        return not_native(err, "an array");
-    }
     if (kl_expr_type(e).id == KL_T_NULL) { /* an untyped literal is returned as TEXT */
         KL_TRY(kl_expr_cast(&b->eb, e, KL_TYPE(TEXT), 0, &e, err));
     }

@@ -11,7 +11,7 @@ static enum kl_rc derive(void *ctx, unsigned param, struct kl_type to, unsigned 
     for (unsigned i = 0; i < p->n_derived; i++) {
         struct kl_type t = p->derived[i].to;
         if (p->derived[i].from == param && t.id == to.id && t.precision == to.precision && t.scale == to.scale &&
-            t.dim == to.dim) {
+            t.dim == to.dim && (t.id != KL_T_ARRAY || t.pg == to.pg)) {
             *ret_index = p->n_values + i;
             return KL_OK;
         }

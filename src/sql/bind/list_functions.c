@@ -2,6 +2,7 @@
 #include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_group.h"
 #include "sql/bind/bind_list.h"
+#include "sql/func/array.h"
 
 static enum kl_rc no_function(struct kl_planner *p, const struct kl_list_function *fn) {
     return kl_fail_state(
@@ -96,46 +97,14 @@ static enum kl_rc build_object(struct kl_select_scope *s, const struct kl_list_f
     return KL_OK;
 }
 
-/* Builds unnest() from the arguments that bind_array returns. */
 static enum kl_rc build_unnest(struct kl_select_scope *s, const struct kl_list_function *fn, struct kl_list *l) {
-    l->call.kind = kl_expr__is_unknown(l->args[0]) ? KL_LIST_ARRAY : KL_LIST_CELLS;
-    l->call.types[0] = l->args[--l->call.n_args]->type;
+    if (!kl_expr_may_be_array(l->args[0])) {
+        return no_function(s->planner, fn);
+    }
+    KL_TRY(kl_expr_as_array(s->planner->eb, l->args, KL_TYPE(TEXT), 0, s->planner->err));
+    l->call.kind = KL_LIST_ARRAY;
+    l->call.types[0] = kl_array_element(l->args[0]->type);
     return KL_OK;
-}
-
-/* Binds the argument of unnest() as the elements of ARRAY[..], or as the string in '{1,2}'::int[] or $1::int[]. A NULL
- * of the element type is appended. */
-static enum kl_rc bind_array(
-    struct kl_select_scope *s, kl_sql__bind_fn *bind, const PgQuery__Node *n, struct kl_expr ***ret, size_t *ret_n) {
-    struct kl_planner *p = s->planner;
-    const struct kl_enum_scope enums = kl_sql__enum_scope(&s->binder);
-    bool is_cast = n->node_case == PG_QUERY__NODE__NODE_TYPE_CAST;
-    size_t count = n->node_case == PG_QUERY__NODE__NODE_A_ARRAY_EXPR ? n->a_array_expr->n_elements : is_cast;
-    struct kl_expr **args = *ret = KL_ARENA_ARRAY(&p->scratch, struct kl_expr *, count + 2);
-    struct kl_type type = {0};
-    bool fits = count > 0;
-    if (args == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
-    for (size_t i = 0; i < count; i++) {
-        const PgQuery__Node *arg = is_cast ? n->type_cast->arg : n->a_array_expr->elements[i];
-        KL_TRY(bind(&s->binder, arg, &args[i], p->err));
-        fits &= kl_sql__enum_of(&enums, arg) == NULL && (is_cast || !kl_pg_is_array(args[i]->type));
-    }
-    if (is_cast) {
-        PgQuery__TypeName element = *n->type_cast->type_name;
-        fits &= element.n_array_bounds == 1 && kl_sql__enum_of_type(&enums, &element) == NULL;
-        element.n_array_bounds = 0;
-        KL_TRY(kl_sql__bind_type(&s->binder, &element, &type, p->err));
-        fits &= kl_expr__is_unknown(args[0]) && kl_type_ops(type.id)->is_key && !kl_pg_is_reg(type);
-        kl_expr_expect(p->eb, args[0], kl_pg_array_of(type));
-    } else {
-        KL_TRY(kl_expr__unify(p->eb, args, count, "ARRAY", 0, &type, p->err));
-    }
-    KL_TRY(kl_expr_const(p->eb, kl_val_null(type.id), &args[count], p->err));
-    args[count]->type = type;
-    *ret_n = count + 1;
-    return fits ? KL_OK : kl_planner__decline(p, "this array");
 }
 
 #define FUNCTION(called, ...)                                                                                          \
@@ -174,9 +143,6 @@ enum kl_rc kl_sql__bind_list_args(struct kl_select_scope *s, kl_sql__bind_fn *bi
     const struct kl_list_function *fn = kl_sql__list_function(f);
     if (f->n_args < fn->min_args || f->n_args > fn->max_args) {
         return no_function(s->planner, fn);
-    }
-    if (fn->build == build_unnest) {
-        return bind_array(s, bind, f->args[0], ret, ret_n);
     }
     *ret = KL_ARENA_ARRAY(&s->planner->scratch, struct kl_expr *, f->n_args + 1);
     *ret_n = f->n_args;

@@ -246,6 +246,13 @@ bool kl_pg__any(const PgQuery__Node *n, bool (*is)(const PgQuery__Node *n)) {
     case PG_QUERY__NODE__NODE_CASE_EXPR:
         return kl_pg__any(n->case_expr->arg, is) || any_of(n->case_expr->args, n->case_expr->n_args, is) ||
                kl_pg__any(n->case_expr->defresult, is);
+    case PG_QUERY__NODE__NODE_A_ARRAY_EXPR:
+        return any_of(n->a_array_expr->elements, n->a_array_expr->n_elements, is);
+    case PG_QUERY__NODE__NODE_A_INDIRECTION:
+        return kl_pg__any(n->a_indirection->arg, is) ||
+               any_of(n->a_indirection->indirection, n->a_indirection->n_indirection, is);
+    case PG_QUERY__NODE__NODE_A_INDICES:
+        return kl_pg__any(n->a_indices->lidx, is) || kl_pg__any(n->a_indices->uidx, is);
     case PG_QUERY__NODE__NODE_CASE_WHEN:
         return kl_pg__any(n->case_when->expr, is) || kl_pg__any(n->case_when->result, is);
     default:

@@ -190,7 +190,7 @@ static void make(void) {
     for (size_t i = 0; i < kl_func__count; i++) {
         const struct kl_func *f = &kl_func__table[i];
         char letters[KL_LEN(natives->args) + 1];
-        if (!f->fn || has_own(f->name)) {
+        if (!f->fn || has_own(f->name) || strchr(f->args, '[') != NULL || f->ret == '{') {
             continue;
         }
         size_t least = kl_func__min_args(f->args), named = strlen(f->args);

@@ -300,7 +300,7 @@ struct kl_type kl_dp__infer(const struct kl_dp *p, const PgQuery__Node *n) {
     if (!n || *p->infer_budget <= INFER_BYTES || kl_sql__work(KL_SQL_NODE_STEPS, NULL) != KL_OK) {
         return t;
     }
-    bool known = bind_for_type(p, n, false, &t, &err) == KL_OK && t.id != KL_T_NULL;
+    bool known = bind_for_type(p, n, false, &t, &err) == KL_OK && t.id != KL_T_NULL && t.id != KL_T_ARRAY;
     return known && t.pg != KL_PG_INT2VECTOR && t.pg != KL_PG_OIDVECTOR ? t : list_type(p, n);
 }
 

@@ -6,13 +6,13 @@
  *   min, max   numbers, text, dates and times, intervals -> the same type
  *
  * string_agg, array_agg, json_agg and json_object_agg immediately format each value as a *piece*: a separator followed
- * by the value's text. Pieces are concatenated as they arrive. With ORDER BY, they are stored with their sort keys and
- * concatenated at the end. */
+ * by the value's text, or an encoded array element. Pieces are concatenated as they arrive. With ORDER BY, they are
+ * stored with their sort keys and concatenated at the end. */
 #include "sql/exec/agg.h"
 #include "base/json.h"
 #include "sql/exec/rows.h"
 #include "sql/func/func.h"
-#include "types/pg_type.h"
+#include "types/array.h"
 
 #include <math.h>
 #include <stdlib.h>
@@ -69,7 +69,8 @@ static enum kl_rc avg_type(struct kl_type arg, struct kl_type *ret, struct kl_er
 
 /* Determines the result type of min() and max(). As in PostgreSQL, they are not defined for BOOLEAN, UUID and BYTES. */
 static enum kl_rc extreme_type(const char *name, struct kl_type arg, struct kl_type *ret, struct kl_err *err) {
-    bool ordered = arg.id == KL_T_NULL || arg.id == KL_T_INTERVAL || kl_type_ops(arg.id)->is_key;
+    bool ordered =
+        arg.id == KL_T_NULL || arg.id == KL_T_INTERVAL || arg.id == KL_T_ARRAY || kl_type_ops(arg.id)->is_key;
     if (!ordered || arg.id == KL_T_BOOLEAN || arg.id == KL_T_UUID || arg.id == KL_T_BYTES) {
         return no_aggregate(name, arg, err);
     }
@@ -106,7 +107,7 @@ enum kl_rc kl_agg_type(enum kl_agg_kind kind, struct kl_type arg, struct kl_type
         *ret = KL_TYPE(TEXT);
         return arg.id == KL_T_TEXT ? KL_OK : no_aggregate("string_agg", arg, err);
     case KL_AGG_ARRAY:
-        *ret = (struct kl_type){.id = KL_T_TEXT, .pg = kl_pg_array_of(arg).pg};
+        *ret = kl_array_type(arg);
         return KL_OK;
     case KL_AGG_JSON:
     case KL_AGG_JSON_OBJECT:
@@ -201,17 +202,6 @@ struct piece {
     struct kl_val keys[];
 };
 
-/* Appends an array element, in the same format as duck/nested.c. */
-static void put_element(struct kl_buf *out, const struct kl_val *v) {
-    if (!v->null && kl_type_is_point(v->type)) {
-        kl_buf_putc(out, '"');
-        kl_val_to_text(v, out);
-        kl_buf_putc(out, '"');
-    } else {
-        kl_func__put_json(out, v);
-    }
-}
-
 /* Formats a separator followed by v in a->piece, for an aggregate such as string_agg, and stores the separator's length
  * in *ret_separator_len. */
 static enum kl_rc write_piece(struct kl_aggregator *a, const struct kl_agg *agg, const struct kl_val *v,
@@ -220,7 +210,7 @@ static enum kl_rc write_piece(struct kl_aggregator *a, const struct kl_agg *agg,
     if (agg->second != NULL) {
         KL_TRY(kl_expr_eval(agg->second, a->ev, &second, err));
     }
-    struct kl_slice separator = KL_S(",");
+    struct kl_slice separator = agg->kind == KL_AGG_ARRAY ? KL_S("") : KL_S(",");
     if (agg->kind == KL_AGG_STRING) {
         separator = second.null ? KL_S("") : kl_val_slice(&second);
     }
@@ -230,7 +220,7 @@ static enum kl_rc write_piece(struct kl_aggregator *a, const struct kl_agg *agg,
     if (agg->kind == KL_AGG_STRING) {
         kl_buf_slice(&a->piece, kl_val_slice(v));
     } else if (agg->kind == KL_AGG_ARRAY) {
-        put_element(&a->piece, v);
+        kl_array_encode_element(v, &a->piece);
     } else if (agg->kind == KL_AGG_JSON) {
         kl_func__put_json(&a->piece, v);
     } else if (v->null) {
@@ -247,11 +237,11 @@ static enum kl_rc write_piece(struct kl_aggregator *a, const struct kl_agg *agg,
 }
 
 /* Appends one formatted value with its separator to the concatenated result. The first value omits its separator and,
- * for arrays and JSON, gets the opening bracket instead. Returns false if the arena is full. */
+ * for JSON, gets the opening bracket instead. Returns false if the arena is full. */
 static bool append_piece(
     struct kl_aggregator *a, const struct kl_agg *agg, const struct piece *p, bool first, struct kl_agg_buffer *to) {
     struct kl_slice text = first ? kl_slice_from(p->text, p->separator_len) : p->text;
-    bool opens = first && agg->kind != KL_AGG_STRING;
+    bool opens = first && agg->type.id == KL_T_JSON;
     return reserve(to, &a->arena, text.len + 2) &&
            append(to, &a->arena, agg->kind == KL_AGG_JSON_OBJECT ? "{" : "[", opens) &&
            append(to, &a->arena, text.ptr, text.len);
@@ -308,9 +298,31 @@ static bool finish_text(struct kl_aggregator *a, const struct kl_agg *agg, struc
             ok = append_piece(a, agg, pieces[i], i == 0, &text);
         }
     }
-    ok = ok && append(&text, &a->arena, agg->kind == KL_AGG_JSON_OBJECT ? "}" : "]", agg->kind != KL_AGG_STRING);
+    ok = ok && append(&text, &a->arena, agg->kind == KL_AGG_JSON_OBJECT ? "}" : "]", agg->type.id == KL_T_JSON);
     *ret = kl_val_str(agg->type.id, kl_slice(text.bytes, text.len));
     return ok;
+}
+
+/* Replaces the concatenated elements in *v with the result of array_agg. Arrays as input add a dimension. */
+static enum kl_rc finish_array(
+    struct kl_aggregator *a, const struct kl_agg *agg, struct kl_val *v, struct kl_err *err) {
+    struct kl_array_builder out = {.arena = &a->arena, .element = kl_array_element(agg->type).id};
+    struct kl_array_reader r = {.element = agg->arg->type.id};
+    struct kl_array_shape shape = {0};
+    kl_reader_init(&r.rest, kl_val_slice(v));
+    KL_TRY(kl_eval_charge(a->ev, v->len, err));
+    for (struct kl_val item; kl_array_next(&r, &item);) {
+        if (item.type != KL_T_ARRAY) {
+            kl_array_add(&out, &item);
+        } else if (item.null) {
+            return kl_fail_state(err, KL_E_EXEC, KL_STATE_NULL_VALUE_NOT_ALLOWED, "cannot accumulate null arrays");
+        } else if (kl_array_read(&item).count == 0) {
+            return kl_fail_state(err, KL_E_EXEC, KL_STATE_ARRAY_SUBSCRIPT_ERROR, "cannot accumulate empty arrays");
+        } else {
+            KL_TRY(kl_array_add_subarray(&out, &shape, &item, err));
+        }
+    }
+    return kl_array_finish(&out, shape.n > 0 ? &shape : NULL, v, NULL) == KL_OK ? KL_OK : kl_agg__out_of_memory(a, err);
 }
 
 /* ---- accumulating ---- */
@@ -454,6 +466,7 @@ enum kl_rc kl_agg__finish(
             if (!finish_text(a, agg, s, &ret[i])) {
                 return kl_agg__out_of_memory(a, err);
             }
+            KL_TRY(agg->kind == KL_AGG_ARRAY ? finish_array(a, agg, &ret[i], err) : KL_OK);
         } else if (agg->kind >= KL_AGG_PERCENTILE_CONT) {
             KL_TRY(finish_percentile(a, agg, s, &ret[i], err));
         } else if (agg->kind == KL_AGG_AVG) {

@@ -31,7 +31,7 @@ bool kl_keys_equal(const struct kl_val *a, const struct kl_val *b, size_t n) {
             equal = a[i].null == b[i].null;
         } else if (has_integer_repr(&a[i])) {
             equal = a[i].i == b[i].i;
-        } else if (kl_type_is_varlen(a[i].type)) {
+        } else if (kl_type_is_bytewise(a[i].type)) {
             equal = kl_slice_eq(kl_val_slice(&a[i]), kl_val_slice(&b[i]));
         } else {
             equal = kl_val_cmp(&a[i], &b[i]) == 0;

@@ -3,6 +3,7 @@
 #include "base/json.h"
 #include "sql/exec/exec.h"
 #include "sql/func/func.h"
+#include "types/array.h"
 
 #define ROW_STEPS 100 /* CPU steps (struct kl_steps) per item, so that a long series checks its deadline */
 
@@ -15,7 +16,7 @@ struct position {
     union {
         int direction; /* the sign of the step of a series */
         struct kl_json_walk json;
-        struct kl_array array;
+        struct kl_array_reader array;
     };
 };
 
@@ -45,11 +46,6 @@ enum kl_rc kl_list_rows_new(const struct kl_step *step, const struct kl_val *arg
         struct position *at = &rows->positions[i];
         at->call = &list->calls[i];
         at->args = vals;
-        if (at->call->kind == KL_LIST_ARRAY && !vals->null &&
-            !kl_sql__read_array(kl_val_slice(vals), arena, &at->array)) {
-            return kl_fail_state(err, KL_E_TYPE, KL_STATE_INVALID_TEXT_REPRESENTATION,
-                "malformed array literal: \"%.*s\"", KL_FMT(kl_val_slice(vals)));
-        }
     }
     *rows = (struct kl_list_rows){.list = list, .arena = arena, .row_start = kl_arena_mark(arena), .row = vals};
     *ret = rows;
@@ -120,14 +116,11 @@ static enum kl_rc next_in_json(struct position *at, size_t n, struct kl_eval *ev
 }
 
 /* Reads element n of an array. */
-static enum kl_rc next_in_array(struct position *at, size_t n, struct kl_eval *ev, struct kl_err *err) {
-    if (n >= at->array.n) {
-        return KL_E_END;
+static enum kl_rc next_in_array(struct position *at, size_t n) {
+    if (n == 0) {
+        at->array = kl_array_read(at->args);
     }
-    struct kl_val text = at->array.vals[n];
-    text.flags |= at->args->flags & KL_VAL_IGNORE_ZONE;
-    at->item[0] = kl_val_null(at->call->types[0].id);
-    return text.null ? KL_OK : kl_val_cast(&text, at->call->types[0], KL_CAST_EXPLICIT, ev->arena, at->item, err);
+    return kl_array_next(&at->array, at->item) ? KL_OK : KL_E_END;
 }
 
 /* Makes item n of a call the row of `ev`, or returns KL_E_END. */
@@ -143,7 +136,7 @@ static enum kl_rc next_item(struct position *at, size_t n, struct kl_eval *ev, s
     case KL_LIST_SERIES:
         return next_in_series(at, n, ev, err);
     case KL_LIST_ARRAY:
-        return next_in_array(at, n, ev, err);
+        return next_in_array(at, n);
     default:
         return next_in_json(at, n, ev, err);
     }

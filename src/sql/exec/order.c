@@ -65,7 +65,7 @@ static void sort_by_comparing(struct sorting *s, struct kl_order_item *items, si
 
 /* ---- radix sort ---- */
 
-static bool has_bytes(uint8_t type) { return kl_type_is_varlen(type) || type == KL_T_UUID; }
+static bool has_bytes(uint8_t type) { return kl_type_is_bytewise(type) || type == KL_T_UUID; }
 
 static uint64_t text_number(const struct kl_val *v, size_t offset) {
     size_t left = v->len - offset;

@@ -10,7 +10,7 @@
  * - A decimal value has its own scale; the node's type gives the maximum.
  * - A built node never changes, so any number of threads may evaluate it. */
 #include "sql/expr/node.h"
-#include "types/pg_type.h"
+#include "types/array.h"
 
 /* maximum number of nodes in an expression, counting a shared node at each use; sharing, as of the row operand of IN,
  * multiplies the count at each nesting level */
@@ -32,6 +32,9 @@ bool kl_expr_volatile(const struct kl_expr *e) { return e->flags & KL_EXPR_VOLAT
 enum kl_rc kl_expr__node(struct kl_expr_builder *b, enum kl_expr_kind kind, struct kl_type type,
     struct kl_expr *const *args, size_t n, struct kl_expr **ret, struct kl_err *err) {
     KL_TRY(kl_sql__work(KL_SQL_NODE_STEPS + n, err));
+    if (type.id == KL_T_ARRAY && kl_pg_is_reg(type)) { /* Its elements would be written as numbers, not as names. */
+        return kl_fail(err, KL_E_UNSUPPORTED, "an array of an OID alias type is not supported here");
+    }
     struct kl_expr *e = KL_ARENA_NEW(b->arena, struct kl_expr);
     if (!e) {
         return kl_sql__no_memory(err);
@@ -49,10 +52,6 @@ enum kl_rc kl_expr__node(struct kl_expr_builder *b, enum kl_expr_kind kind, stru
     unsigned deepest = 0;
     uint64_t size = 1;
     for (size_t i = 0; i < n; i++) {
-        if (args[i]->type.id == KL_T_TEXT && kl_pg_is_array(args[i]->type)) {
-            /* Reject array arguments: an array is represented as TEXT, so the node would treat it as a string. */
-            return kl_fail(err, KL_E_UNSUPPORTED, "an array is not supported here");
-        }
         e->args[i] = args[i];
         e->flags |= args[i]->flags;
         deepest = KL_MAX(deepest, args[i]->depth);
@@ -112,6 +111,8 @@ static struct kl_type type_of(const struct kl_val *v) {
         __int128 dec = v->null ? 0 : kl_val_dec(v), limit = 1000000000000000000;
         t.scale = v->scale;
         t.precision = !v->null && v->scale <= 18 && dec < limit && dec > -limit ? 18 : 38;
+    } else if (v->type == KL_T_ARRAY) {
+        t = kl_array_type((struct kl_type){.id = kl_array_read(v).element});
     } else if (v->type == KL_T_EMBEDDING && !v->null) {
         t.dim = (uint16_t)(v->len / sizeof(float));
     }

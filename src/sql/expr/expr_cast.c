@@ -4,9 +4,12 @@
  * fails the statement, as in PostgreSQL. A parameter becomes a derived value that is cast once per statement.
  * Everything else gets a cast node. An implicit cast to DECIMAL preserves the scale of each value (eval_to_numeric), as
  * PostgreSQL's numeric does; only an explicit cast rounds to its declared scale. */
-#include "sql/expr/node.h"
 #include "sql/expr/catalog.h"
+#include "sql/expr/expr_in.h"
 #include "types/tsvector.h"
+#include "types/array.h"
+
+#define ARRAY_BYTE_STEPS 16 /* CPU steps charged per byte for a cast from or to an array */
 
 /* ---- evaluating ---- */
 
@@ -14,6 +17,9 @@
 static enum kl_rc eval_operand(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     KL_TRY(e->args[0]->eval(e->args[0], ev, ret, err));
     size_t per_byte = e->type.id == KL_T_TSVECTOR ? KL_TSVECTOR_PARSE_STEPS : 1;
+    if (e->type.id == KL_T_ARRAY || ret->type == KL_T_ARRAY) {
+        per_byte = ARRAY_BYTE_STEPS;
+    }
     return ret->null ? KL_OK : kl_eval_charge(ev, per_byte * ret->len, err);
 }
 
@@ -25,6 +31,21 @@ static enum kl_rc eval_cast(const struct kl_expr *e, struct kl_eval *ev, struct 
         return KL_OK;
     }
     return kl_val_cast(&v, e->type, KL_CAST_EXPLICIT, ev->arena, ret, err);
+}
+
+/* Evaluates a cast of an array to a vector. If the array is the same for all rows, as in a nearest-neighbor search, it
+ * is converted once per statement. */
+static enum kl_rc eval_to_vector(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
+    bool is_fixed = ev->sets != NULL && !(e->flags & ~(KL_EXPR_NULLABLE | KL_EXPR_STATEMENT));
+    const struct kl_expr_set *cached = is_fixed ? kl_expr_set__find(ev, e) : NULL;
+    if (cached != NULL) {
+        return kl_val_dup(ev->arena, cached->vals, ret) ? KL_OK : kl_sql__no_memory(err);
+    }
+    KL_TRY(eval_cast(e, ev, ret, err));
+    if (is_fixed) {
+        kl_expr_set__retain(ev, &(struct kl_expr_set){.node = e, .vals = ret, .n = 1});
+    }
+    return KL_OK;
 }
 
 /* Evaluates TRY_CAST, which returns NULL if the value cannot be cast. */
@@ -98,7 +119,7 @@ static enum kl_rc cast_node(struct kl_expr_builder *b, struct kl_expr *e, struct
     struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr *cast;
     KL_TRY(kl_expr__node(b, KL_EXPR_KIND_CAST, to, &e, 1, &cast, err));
-    cast->eval = eval;
+    cast->eval = e->type.id == KL_T_ARRAY && kl_type_is_vector(to.id) ? eval_to_vector : eval;
     *ret = kl_expr__finish(b, cast);
     return KL_OK;
 }
@@ -158,6 +179,9 @@ static enum kl_rc type_param(struct kl_expr_builder *b, struct kl_expr *e, struc
 }
 
 static bool same_type(struct kl_type a, struct kl_type b) {
+    if (a.id == KL_T_ARRAY && b.id == KL_T_ARRAY) {
+        return a.pg == b.pg && b.precision == 0 && a.dim == b.dim;
+    }
     return a.id == b.id && (a.id != KL_T_DECIMAL || (a.precision == b.precision && a.scale == b.scale)) &&
            (a.id != KL_T_EMBEDDING || a.dim == b.dim);
 }
@@ -189,11 +213,17 @@ enum kl_rc kl_expr__coerce(struct kl_expr_builder *b, struct kl_expr *e, struct 
     if (kl_expr__is_catalog_cast(e->type, to)) {
         return kl_expr_cast(b, e, to, position, ret, err);
     }
+    if (to.id == KL_T_ARRAY) {
+        to = (struct kl_type){.id = KL_T_ARRAY, .pg = to.pg};
+        if (e->kind == KL_EXPR_KIND_PARAM && e->type.id == KL_T_JSON) {
+            return type_param(b, e, to, false, position, ret, err);
+        }
+    }
     if (kl_expr__is_unknown(e)) {
         return e->kind == KL_EXPR_KIND_CONST ? type_const(b, e, to, false, position, ret, err)
                                              : type_param(b, e, to, false, position, ret, err);
     }
-    if (e->type.id == to.id) {
+    if (e->type.id == to.id && (to.id != KL_T_ARRAY || kl_array_element(e->type).id == kl_array_element(to).id)) {
         *ret = e;
         return KL_OK;
     }
@@ -207,6 +237,12 @@ enum kl_rc kl_expr__coerce(struct kl_expr_builder *b, struct kl_expr *e, struct 
 /* Returns true if PostgreSQL has an explicit cast from one type to the other. The direction matters for some pairs. */
 static bool castable(struct kl_type from, struct kl_type to) {
     uint8_t f = from.id, t = to.id;
+    if (t == KL_T_ARRAY && (f == KL_T_ARRAY || kl_type_is_vector(f))) {
+        return castable(f == KL_T_ARRAY ? kl_array_element(from) : KL_TYPE(FLOAT), kl_array_element(to));
+    }
+    if (f == KL_T_ARRAY && (t == KL_T_JSON || kl_type_is_vector(t))) {
+        return true;
+    }
     if (f == t || kl_type_is_text(f) || t == KL_T_TEXT) {
         return true;
     }
@@ -254,7 +290,8 @@ enum kl_rc kl_expr_cast(struct kl_expr_builder *b, struct kl_expr *arg, struct k
         }
         return kl_expr__catalog_cast(b, arg, to, ret, err);
     }
-    if (kl_expr__is_unknown(arg)) {
+    bool is_json_array = to.id == KL_T_ARRAY && arg->kind == KL_EXPR_KIND_PARAM && arg->type.id == KL_T_JSON;
+    if (kl_expr__is_unknown(arg) || is_json_array) {
         return arg->kind == KL_EXPR_KIND_CONST ? type_const(b, arg, to, true, position, ret, err)
                                                : type_param(b, arg, to, true, position, ret, err);
     }

@@ -5,6 +5,7 @@
  * floating-point, both are compared as doubles, as in PostgreSQL, where NaN equals itself and is greater than all other
  * values. */
 #include "sql/expr/node.h"
+#include "types/array.h"
 
 #include <math.h>
 
@@ -53,6 +54,9 @@ kl_expr_cmp_fn *kl_expr__cmp_fn(struct kl_type a, struct kl_type b) {
     if (a.id != b.id || a.id == KL_T_ENCRYPTED) {
         return NULL;
     }
+    if (a.id == KL_T_ARRAY) {
+        return kl_array_element(a).id == kl_array_element(b).id ? kl_val_cmp : NULL;
+    }
     switch (kl_type_repr(a.id)) {
     case KL_REPR_BOOL:
         return cmp_bool;
@@ -86,6 +90,15 @@ static enum kl_rc uid_as_uuid(
     return is ? kl_expr_try_cast(b, *e, KL_TYPE(UUID), position, e, err) : KL_OK;
 }
 
+/* Casts an array or a JSON parameter to the type that it has in common with another array. */
+static enum kl_rc match_array(
+    struct kl_expr_builder *b, struct kl_expr **e, const struct kl_expr *other, int position, struct kl_err *err) {
+    struct kl_type to = other->type;
+    bool is_json_param = (*e)->kind == KL_EXPR_KIND_PARAM && (*e)->type.id == KL_T_JSON;
+    bool matches = to.id == KL_T_ARRAY && (is_json_param || kl_type_common((*e)->type, to, &to));
+    return matches ? kl_expr__coerce(b, *e, to, position, e, err) : KL_OK;
+}
+
 enum kl_rc kl_expr__cmp_resolve(struct kl_expr_builder *b, enum kl_expr_opcode op, struct kl_expr **l,
     struct kl_expr **r, int position, kl_expr_cmp_fn **ret, struct kl_err *err) {
     bool l_open = kl_expr__is_unknown(*l), r_open = kl_expr__is_unknown(*r);
@@ -102,6 +115,8 @@ enum kl_rc kl_expr__cmp_resolve(struct kl_expr_builder *b, enum kl_expr_opcode o
         KL_TRY(kl_expr__coerce(b, *l, KL_TYPE(EMBEDDING), position, l, err));
         KL_TRY(kl_expr__coerce(b, *r, KL_TYPE(EMBEDDING), position, r, err));
     }
+    KL_TRY(match_array(b, l, *r, position, err));
+    KL_TRY(match_array(b, r, *l, position, err));
     KL_TRY(number_as_text(b, l, *r, position, err));
     KL_TRY(number_as_text(b, r, *l, position, err));
     KL_TRY(uid_as_uuid(b, l, *r, position, err));

@@ -35,14 +35,6 @@ void kl_expr_set__sort(struct kl_expr_set *set) {
     }
 }
 
-struct kl_expr_set *kl_expr_set__find(const struct kl_eval *ev, const struct kl_expr *node) {
-    struct kl_expr_set *set = ev->sets ? *ev->sets : NULL;
-    while (set && set->node != node) {
-        set = set->next;
-    }
-    return set;
-}
-
 /* Evaluates the list's elements into a sorted set. `buffer` must have space for n_args - 1 values. */
 static enum kl_rc build_set(
     const struct kl_expr *e, struct kl_eval *ev, struct kl_val *buffer, struct kl_expr_set *ret, struct kl_err *err) {

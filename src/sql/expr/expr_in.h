@@ -21,5 +21,7 @@ void kl_expr_set__sort(struct kl_expr_set *set);
 bool kl_expr_set__has(const struct kl_expr_set *set, const struct kl_val *v);
 /* Returns the sorted values in ev->sets that were built for the specified IN node, or NULL. */
 struct kl_expr_set *kl_expr_set__find(const struct kl_eval *ev, const struct kl_expr *node);
+/* Links a deep copy of a set into ev->sets, which must not be NULL and owns the copy. Returns the copy. */
+struct kl_expr_set *kl_expr_set__retain(struct kl_eval *ev, const struct kl_expr_set *from);
 
 #endif

@@ -113,6 +113,8 @@ struct kl_expr {
     bool negate, fold, has_operand, has_else;
     bool in_policy;          /* whether the node is part of a policy's condition; copied from the builder */
     struct kl_expr_set *set; /* sorted values of an IN list of constants (expr_in.c) */
+    /* The condition of ANY or ALL over an array. It reads a private row: the left operand and one element. */
+    const struct kl_expr *element_test;
     union {
         struct kl_val value; /* the constant of a KL_EXPR_KIND_CONST node */
         unsigned index; /* for SLOT, PARAM, SUBQUERY and OUTER_PARAM nodes: index of the column, value or subquery */
@@ -295,10 +297,15 @@ typedef enum kl_rc kl_func_fn(
  *     c     time of day                          v  vector
  *     q     tsquery or an untyped string         a  any type
  *     J     JSON, but no other string
+ *     [     array                                .  element; all [ and . are cast to a common element type
  *
  * `ret` is a type letter or one of these:
  *
  *     -  void
+ *     [  the type of the array parameters
+ *     .  their element type
+ *     {  text[]
+ *     #  integer[]
  *     x  decimal with scale 6
  *     0  decimal with scale 0
  *     e  decimal like the first argument

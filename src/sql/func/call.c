@@ -5,7 +5,7 @@
  * argument is NULL. */
 #include "sql/func/family.h"
 #include "sql/expr/catalog.h"
-#include "types/pg_type.h"
+#include "sql/func/array.h"
 
 #include <stdio.h>
 
@@ -86,6 +86,10 @@ struct kl_type kl_func__type(char letter) {
     switch (letter) {
     case '-':
         return kl_pg_type(KL_PG_VOID);
+    case '{':
+        return kl_array_type(KL_TYPE(TEXT));
+    case '#':
+        return kl_array_type(KL_TYPE(INT));
     case 'J':
         return KL_TYPE(JSON);
     case 'Q':
@@ -141,6 +145,8 @@ bool kl_func__fits(char letter, struct kl_type t, struct kl_type *ret_to) {
     case 'n':
         *ret_to = untyped ? KL_TYPE(DOUBLE) : *ret_to;
         return untyped || kl_type_is_number(t.id);
+    case '.':
+        return t.id != KL_T_ARRAY;
     case 'D':
         return t.id == KL_T_DECIMAL;
     case 'N':
@@ -171,11 +177,28 @@ bool kl_func__fits(char letter, struct kl_type t, struct kl_type *ret_to) {
         return t.id == KL_T_TEXT && t.precision == KL_FORM_TSQUERY;
     case 'v':
         *ret_to = untyped ? KL_TYPE(TEXT) : *ret_to;
-        return untyped || kl_type_is_vector(t.id) || kl_type_is_text(t.id);
+        *ret_to = t.id == KL_T_ARRAY ? KL_TYPE(VECTOR) : *ret_to;
+        return untyped || t.id == KL_T_ARRAY || kl_type_is_vector(t.id) || kl_type_is_text(t.id);
     default:
         *ret_to = untyped ? own : *ret_to;
         return own.id != KL_T_NULL && (untyped || t.id == own.id);
     }
+}
+
+/* Returns the type that a client should send for argument i if the function parses it from text: a JSON type or an
+ * array. Returns KL_T_NULL for any other argument. */
+static struct kl_type expected_param_type(const struct kl_func *f, size_t i) {
+    static const char *const with_keys[] = {
+        "#>", "#>>", "#-", "?|", "?&", ":json_delete_keys", "jsonb_set", "jsonb_exists_any", "jsonb_exists_all"};
+    for (size_t k = 0; i == 1 && k < KL_LEN(with_keys); k++) {
+        if (strcmp(f->name, with_keys[k]) == 0) {
+            return kl_pg_array_of(KL_TYPE(TEXT));
+        }
+    }
+    if (i == 0 && f->args[0] == 't' && kl_slice_starts_with(kl_slice_str(f->name), KL_S("ts_rank"))) {
+        return kl_pg_array_of(KL_TYPE(FLOAT));
+    }
+    return kl_func__letter(f->args, i) == 'j' ? kl_func__json_type(f->name) : KL_TYPE(NULL);
 }
 
 static bool matches(const struct kl_func *f, struct kl_expr *const *args, size_t n) {
@@ -184,7 +207,9 @@ static bool matches(const struct kl_func *f, struct kl_expr *const *args, size_t
         return false;
     }
     for (size_t i = 0; i < n; i++) {
-        if (!kl_func__fits(kl_func__letter(f->args, i), args[i]->type, &ignored)) {
+        char letter = kl_func__letter(f->args, i);
+        bool fits = letter == '[' ? kl_expr_may_be_array(args[i]) : kl_func__fits(letter, args[i]->type, &ignored);
+        if (!fits && !(args[i]->type.id == KL_T_ARRAY && kl_pg_is_array(expected_param_type(f, i)))) {
             return false;
         }
     }
@@ -203,6 +228,15 @@ struct kl_type kl_func__json_type(const char *name) {
     return plain ? kl_pg_type(KL_PG_JSON) : KL_TYPE(JSON);
 }
 
+/* Returns the array type that holds all array and element arguments of a call, whose decimals may differ in scale. */
+static struct kl_type common_array(const struct kl_func *f, struct kl_expr *const *args) {
+    struct kl_type t = kl_array_type(kl_array_element(kl_array_type(args[0]->type)));
+    for (size_t i = 1; f->args[i] == '[' || f->args[i] == '.'; i++) {
+        kl_type_common(kl_array_type(args[i]->type), t, &t);
+    }
+    return t;
+}
+
 /* Returns the result type of a call. For some signatures (see struct kl_func), it depends on the argument types. */
 static struct kl_type result_type(const struct kl_func *f, struct kl_expr *const *args) {
     switch (f->ret) {
@@ -216,6 +250,10 @@ static struct kl_type result_type(const struct kl_func *f, struct kl_expr *const
         return args[1]->type.id == KL_T_DATETIME ? KL_TYPE(TIMESTAMP) : KL_TYPE(DATETIME);
     case 'p':
         return args[1]->type.id == KL_T_DATE ? KL_TYPE(DATETIME) : args[1]->type;
+    case '[':
+        return common_array(f, args);
+    case '.':
+        return kl_array_element(args[0]->type);
     case '1':
         return args[0]->type;
     /* The result has type json, not jsonb, if the JSON operand does. Otherwise the function name decides between the
@@ -225,19 +263,6 @@ static struct kl_type result_type(const struct kl_func *f, struct kl_expr *const
     default:
         return kl_func__type(f->ret);
     }
-}
-
-/* Returns the type that a client should send for argument i if the function parses it from text: a JSON type or an
- * array of keys. Returns KL_T_NULL for any other argument. */
-static struct kl_type expected_param_type(const struct kl_func *f, size_t i) {
-    static const char *const with_keys[] = {
-        "#>", "#>>", "#-", "?|", "?&", "jsonb_set", "jsonb_exists_any", "jsonb_exists_all"};
-    for (size_t k = 0; i == 1 && k < KL_LEN(with_keys); k++) {
-        if (strcmp(f->name, with_keys[k]) == 0) {
-            return kl_pg_array_of(KL_TYPE(TEXT));
-        }
-    }
-    return kl_func__letter(f->args, i) == 'j' ? kl_func__json_type(f->name) : KL_TYPE(NULL);
 }
 
 /* Builds the call node for the overload `f`. Coerces the arguments, validates constant time zones and regular
@@ -260,6 +285,9 @@ static enum kl_rc call_node(struct kl_expr_builder *b, const struct kl_func *f, 
         if (to.id != KL_T_NULL) {
             KL_TRY(kl_expr__coerce(b, inputs[i], to, position, &args[i], err));
         }
+    }
+    if (strchr(f->args, '[') != NULL) {
+        KL_TRY(kl_expr_unify_arrays(b, f->args, args, n, position, err));
     }
     if (strcmp(f->name, "timezone") == 0 && args[0]->type.id == KL_T_TEXT) {
         int64_t ignored;
@@ -416,7 +444,7 @@ static const char *parameter_name(char letter) {
     static const struct {
         const char *letters, *name;
     } known[] = {{"iIS", "integer"}, {"dfnDN", "number"}, {"y", "bytes"}, {"v", "embedding"}, {"V", "tsvector"},
-        {"Qq", "tsquery"}, {"a", "anything"}, {"k", "text"}};
+        {"Qq", "tsquery"}, {"a", "anything"}, {"k", "text"}, {"[", "array"}, {".", "element"}};
     for (size_t i = 0; i < KL_LEN(known); i++) {
         if (strchr(known[i].letters, letter) != NULL) {
             return known[i].name;

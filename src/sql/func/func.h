@@ -49,7 +49,7 @@ bool kl_func__fixed_zone(struct kl_slice s, int64_t *ret_us);
 /* The elements of a parsed array literal, as untyped strings or NULLs. */
 struct kl_array {
     struct kl_val *vals;
-    size_t n, cap;
+    size_t n;
 };
 /* Parses a one-dimensional array in PostgreSQL or JSON syntax. The elements are allocated in the arena or borrow from
  * `s`. Returns false if `s` is not an array, if the array is nested, or if the arena is full. */

@@ -1,118 +1,336 @@
-/* Parses arrays from strings, either in PostgreSQL's syntax, {1,"a b",NULL}, or as JSON. */
+/* Array functions and operators. The binder has cast all arrays and elements of a call to one element type. */
+#include "sql/expr/expr_in.h"
 #include "sql/func/family.h"
+#include "types/array.h"
 
-static bool is_blank(char c) { return c == ' ' || (c >= '\t' && c <= '\r'); }
+#define ELEMENT_STEPS 20 /* CPU steps charged for decoding, comparing or copying one element */
 
-struct reader {
-    const char *at, *end;
-    char *text; /* next free byte of the buffer for unescaped elements */
-};
-
-static void skip_blanks(struct reader *r) {
-    while (r->at < r->end && is_blank(*r->at)) {
-        r->at++;
-    }
+/* Opens an array whose elements will be visited, and charges CPU steps for them. */
+static enum kl_rc visit(
+    struct kl_eval *ev, const struct kl_val *array, struct kl_array_reader *ret, struct kl_err *err) {
+    *ret = kl_array_read(array);
+    return kl_eval_charge(ev, ELEMENT_STEPS * ret->count, err);
 }
 
-static bool consume(struct reader *r, char c) {
-    skip_blanks(r);
-    if (r->at == r->end || *r->at != c) {
-        return false;
-    }
-    r->at++;
-    return true;
+static struct kl_array_builder result_builder(const struct kl_expr *e, struct kl_eval *ev) {
+    return (struct kl_array_builder){.arena = ev->arena, .element = kl_array_element(e->type).id};
 }
 
-/* Appends a value to the array and marks it as untyped. Returns false if the arena is full. */
-static bool add(struct kl_arena *arena, struct kl_val v, struct kl_array *ret) {
-    if (ret->n == ret->cap) {
-        size_t cap = ret->cap ? ret->cap * 4 : 16;
-        struct kl_val *wider = KL_ARENA_ARRAY(arena, struct kl_val, cap);
-        if (!wider) {
-            return false;
+static bool is_not_distinct(const struct kl_val *a, const struct kl_val *b) {
+    return a->null || b->null ? a->null == b->null : kl_val_cmp(a, b) == 0;
+}
+
+static int32_t upper_bound(struct kl_array_dimension d) { return d.lower + d.length - 1; }
+
+/* ---- dimensions ---- */
+
+/* Finds the dimension that the optional second argument selects. Returns false if the array does not have it. */
+static bool find_dimension(const struct kl_expr *e, const struct kl_val *args, struct kl_array_dimension *ret) {
+    struct kl_array_shape shape = kl_array_read(&args[0]).shape;
+    int64_t number = e->n_args > 1 ? args[1].i : 1;
+    bool exists = number >= 1 && number <= shape.n;
+    *ret = shape.dims[exists ? number - 1 : 0];
+    return exists;
+}
+
+/* Without a dimension, which PostgreSQL requires, an empty array has the length 0. */
+enum kl_rc kl_func__array_length(KL_FUNC_ARGS) {
+    struct kl_array_dimension d;
+    *ret = find_dimension(e, args, &d) || e->n_args == 1 ? kl_val_int(KL_T_INT, d.length) : *ret;
+    return KL_OK;
+}
+
+enum kl_rc kl_func__array_lower(KL_FUNC_ARGS) {
+    struct kl_array_dimension d;
+    *ret = find_dimension(e, args, &d) ? kl_val_int(KL_T_INT, d.lower) : *ret;
+    return KL_OK;
+}
+
+enum kl_rc kl_func__array_upper(KL_FUNC_ARGS) {
+    struct kl_array_dimension d;
+    *ret = find_dimension(e, args, &d) ? kl_val_int(KL_T_INT, upper_bound(d)) : *ret;
+    return KL_OK;
+}
+
+enum kl_rc kl_func__array_ndims(KL_FUNC_ARGS) {
+    unsigned n = kl_array_read(&args[0]).shape.n;
+    *ret = n > 0 ? kl_val_int(KL_T_INT, n) : *ret;
+    return KL_OK;
+}
+
+enum kl_rc kl_func__array_dims(KL_FUNC_ARGS) {
+    struct kl_array_shape shape = kl_array_read(&args[0]).shape;
+    struct kl_buf out = {0};
+    for (unsigned i = 0; i < shape.n; i++) {
+        kl_buf_printf(&out, "[%d:%d]", shape.dims[i].lower, upper_bound(shape.dims[i]));
+    }
+    return shape.n > 0 ? kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err) : KL_OK;
+}
+
+enum kl_rc kl_func__cardinality(KL_FUNC_ARGS) {
+    *ret = kl_val_int(KL_T_INT, (int64_t)kl_array_read(&args[0]).count);
+    return KL_OK;
+}
+
+/* ---- subscripts ---- */
+
+enum kl_rc kl_func__array_subscript(KL_FUNC_ARGS) {
+    struct kl_array_reader r = kl_array_read(&args[0]);
+    uint64_t offset = 0;
+    if (r.shape.n != e->n_args - 1) {
+        return KL_OK;
+    }
+    for (unsigned i = 0; i < r.shape.n; i++) {
+        struct kl_array_dimension d = r.shape.dims[i];
+        if (args[i + 1].i < d.lower || args[i + 1].i > upper_bound(d)) {
+            return KL_OK;
         }
-        if (ret->n > 0) {
-            memcpy(wider, ret->vals, ret->n * sizeof(*wider));
-        }
-        ret->vals = wider;
-        ret->cap = cap;
+        offset = offset * (uint64_t)d.length + (uint64_t)(args[i + 1].i - d.lower);
     }
-    v.flags = KL_VAL_UNKNOWN;
-    ret->vals[ret->n++] = v;
-    return true;
+    KL_TRY(kl_eval_charge(ev, ELEMENT_STEPS * offset, err));
+    for (uint64_t i = 0; i <= offset; i++) {
+        kl_array_next(&r, ret);
+    }
+    return KL_OK;
 }
 
-/* Parses one element, up to its closing quote or, if it is unquoted, the next delimiter. Returns false on a syntax
- * error or if the arena is full. */
-static bool read_element(struct reader *r, struct kl_arena *arena, struct kl_array *ret) {
-    bool quoted = consume(r, '"');
-    char *text = r->text;
-    size_t n = 0, len = 0; /* n counts the element's bytes; len excludes unquoted trailing whitespace */
-    for (; r->at < r->end && (quoted ? *r->at != '"' : !strchr(",}{\"", *r->at)); r->at++) {
-        bool escaped = *r->at == '\\' && r->at + 1 < r->end;
-        r->at += escaped;
-        text[n++] = *r->at;
-        len = quoted || escaped || !is_blank(*r->at) ? n : len;
+/* The array is followed by the lower and upper bounds of its leading dimensions. */
+enum kl_rc kl_func__array_slice(KL_FUNC_ARGS) {
+    struct kl_array_builder out = result_builder(e, ev);
+    struct kl_array_reader r;
+    KL_TRY(visit(ev, &args[0], &r, err));
+    struct kl_array_shape shape = r.shape;
+    int64_t skipped[KL_ARRAY_MAX_DIMENSIONS];
+    unsigned n_ranges = e->n_args / 2;
+    for (unsigned i = 0; i < shape.n; i++) {
+        int64_t from = shape.dims[i].lower, to = upper_bound(shape.dims[i]);
+        if (i < n_ranges) {
+            from = KL_MAX(from, args[2 * i + 1].i);
+            to = KL_MIN(to, args[2 * i + 2].i);
+        }
+        if (from > to || n_ranges > shape.n) {
+            return kl_array_finish(&out, NULL, ret, err);
+        }
+        skipped[i] = from - shape.dims[i].lower;
+        shape.dims[i] = (struct kl_array_dimension){(int32_t)(to - from + 1), 1};
     }
-    struct kl_slice s = kl_slice(text, len);
-    r->text += len;
-    bool null = !quoted && kl_slice_ieq_str(s, "null");
-    return add(arena, null ? kl_val_null(KL_T_NULL) : kl_val_text(s), ret) && (quoted ? consume(r, '"') : len > 0);
+    struct kl_val v;
+    for (int64_t offset = 0; kl_array_next(&r, &v); offset++) {
+        bool is_inside = true;
+        int64_t rest = offset;
+        for (unsigned i = shape.n; i-- > 0; rest /= r.shape.dims[i].length) {
+            int64_t index = rest % r.shape.dims[i].length - skipped[i];
+            is_inside &= index >= 0 && index < shape.dims[i].length;
+        }
+        if (is_inside) {
+            kl_array_add(&out, &v);
+        }
+    }
+    return kl_array_finish(&out, &shape, ret, err);
 }
 
-/* Parses a JSON array of scalars such as [1,"a",null], which is how arrays appear in query results. */
-static bool read_json(struct kl_slice s, struct kl_arena *arena, struct kl_array *ret) {
-    struct kl_json_walk w;
-    struct kl_slice key, value;
-    bool ok = kl_json_valid(s) && kl_json_walk(&w, s, false);
-    while (ok && kl_json_next(&w, &key, &value)) {
-        enum kl_json_kind kind = kl_json_kind(value);
-        struct kl_val v = kl_val_text(kl_slice_trim(value));
-        if (kind == KL_JSON_STRING) {
-            struct kl_slice text;
-            ok = kl_json_unquote(value, arena, &text, NULL) == KL_OK;
-            v = kl_val_text(text);
-        }
-        ok = ok && kind != KL_JSON_ARRAY && kind != KL_JSON_OBJECT &&
-             add(arena, kind == KL_JSON_NULL ? kl_val_null(KL_T_NULL) : v, ret);
+/* ---- concatenation ---- */
+
+/* Completes a one-dimensional result that has the lower bound of the array `like`. */
+static enum kl_rc finish_like(
+    struct kl_array_builder *out, const struct kl_val *like, struct kl_val *ret, struct kl_err *err) {
+    struct kl_array_shape shape = kl_array_read(like).shape;
+    if (shape.n > 1) {
+        return kl_fail_state(
+            err, KL_E_EXEC, KL_STATE_DATA_EXCEPTION, "argument must be empty or one-dimensional array");
     }
-    return ok;
+    shape.dims[0].length = (int32_t)out->count;
+    return kl_array_finish(out, shape.n > 0 ? &shape : NULL, ret, err);
+}
+
+enum kl_rc kl_func__array_append(KL_FUNC_ARGS) {
+    struct kl_array_builder out = result_builder(e, ev);
+    kl_array_add_all(&out, &args[0]);
+    kl_array_add(&out, &args[1]);
+    return finish_like(&out, &args[0], ret, err);
+}
+
+enum kl_rc kl_func__array_prepend(KL_FUNC_ARGS) {
+    struct kl_array_builder out = result_builder(e, ev);
+    kl_array_add(&out, &args[0]);
+    kl_array_add_all(&out, &args[1]);
+    return finish_like(&out, &args[1], ret, err);
+}
+
+/* An operand with one dimension fewer than the other becomes one item of the outer dimension. */
+enum kl_rc kl_func__array_cat(KL_FUNC_ARGS) {
+    struct kl_array_shape l = kl_array_read(&args[0]).shape, r = kl_array_read(&args[1]).shape;
+    if (l.n == 0 || r.n == 0) {
+        *ret = args[l.n == 0 && !args[1].null];
+        return KL_OK;
+    }
+    struct kl_array_shape shape = l.n >= r.n ? l : r, other = l.n >= r.n ? r : l;
+    shape.dims[0].length += l.n == r.n ? other.dims[0].length : 1;
+    other.dims[0] = l.n == r.n ? shape.dims[0] : other.dims[0];
+    if (!kl_array_shape_matches(&shape, l.n != r.n, &other)) {
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_ARRAY_SUBSCRIPT_ERROR, "cannot concatenate incompatible arrays");
+    }
+    struct kl_array_builder out = result_builder(e, ev);
+    kl_array_add_all(&out, &args[0]);
+    kl_array_add_all(&out, &args[1]);
+    return kl_array_finish(&out, &shape, ret, err);
+}
+
+/* ---- searching ---- */
+
+/* Opens the first argument like visit(), for a function that requires at most one dimension. */
+static enum kl_rc visit_flat(const struct kl_expr *e, struct kl_eval *ev, const struct kl_val *args,
+    struct kl_array_reader *ret, struct kl_err *err) {
+    KL_TRY(visit(ev, &args[0], ret, err));
+    if (ret->shape.n > 1) {
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_FEATURE_NOT_SUPPORTED,
+            "%s() does not support multidimensional arrays", e->func->name);
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_func__array_remove(KL_FUNC_ARGS) {
+    struct kl_array_builder out = result_builder(e, ev);
+    struct kl_array_reader r;
+    KL_TRY(visit_flat(e, ev, args, &r, err));
+    for (struct kl_val v; kl_array_next(&r, &v);) {
+        if (!is_not_distinct(&v, &args[1])) {
+            kl_array_add(&out, &v);
+        }
+    }
+    return args[0].null ? KL_OK : finish_like(&out, &args[0], ret, err);
+}
+
+enum kl_rc kl_func__array_replace(KL_FUNC_ARGS) {
+    struct kl_array_builder out = result_builder(e, ev);
+    struct kl_array_reader r;
+    KL_TRY(visit(ev, &args[0], &r, err));
+    for (struct kl_val v; kl_array_next(&r, &v);) {
+        v = is_not_distinct(&v, &args[1]) ? args[2] : v;
+        KL_TRY(kl_eval_charge(ev, kl_val_borrowed(&v), err));
+        kl_array_add(&out, &v);
+    }
+    return args[0].null ? KL_OK : kl_array_finish(&out, &r.shape, ret, err);
+}
+
+enum kl_rc kl_func__array_position(KL_FUNC_ARGS) {
+    struct kl_array_reader r;
+    struct kl_val v;
+    KL_TRY(visit_flat(e, ev, args, &r, err));
+    if (e->n_args > 2 && args[2].null && r.count > 0) {
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_NULL_VALUE_NOT_ALLOWED, "initial position must not be null");
+    }
+    for (int64_t i = r.shape.dims[0].lower; ret->null && kl_array_next(&r, &v); i++) {
+        if ((e->n_args == 2 || i >= args[2].i) && is_not_distinct(&v, &args[1])) {
+            *ret = kl_val_int(KL_T_INT, i);
+        }
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_func__array_positions(KL_FUNC_ARGS) {
+    struct kl_array_builder out = result_builder(e, ev);
+    struct kl_array_reader r;
+    KL_TRY(visit_flat(e, ev, args, &r, err));
+    for (struct kl_val v, index = kl_val_int(KL_T_INT, r.shape.dims[0].lower); kl_array_next(&r, &v); index.i++) {
+        if (is_not_distinct(&v, &args[1])) {
+            kl_array_add(&out, &index);
+        }
+    }
+    return args[0].null ? KL_OK : kl_array_finish(&out, NULL, ret, err);
+}
+
+/* Tests whether all elements of `wanted`, or any, occur in `array`. A NULL element matches nothing. */
+static enum kl_rc find_elements(struct kl_eval *ev, const struct kl_val *array, const struct kl_val *wanted, bool all,
+    struct kl_val *ret, struct kl_err *err) {
+    struct kl_array_reader r = kl_array_read(array), w = kl_array_read(wanted);
+    uint64_t comparisons = (r.count + w.count) * (uint64_t)(64 - __builtin_clzll(r.count + 1));
+    KL_TRY(kl_eval_charge(ev, ELEMENT_STEPS * comparisons, err));
+    struct kl_expr_set set = {.cmp = kl_val_cmp, .vals = KL_ARENA_ARRAY(ev->arena, struct kl_val, r.count + 1)};
+    if (set.vals == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    while (kl_array_next(&r, &set.vals[set.n])) {
+        set.n += !set.vals[set.n].null;
+    }
+    kl_expr_set__sort(&set);
+    bool found = all;
+    for (struct kl_val v; found == all && kl_array_next(&w, &v);) {
+        found = !v.null && kl_expr_set__has(&set, &v);
+    }
+    *ret = kl_val_bool(found);
+    return KL_OK;
+}
+
+enum kl_rc kl_func__array_contains(KL_FUNC_ARGS) { return find_elements(ev, &args[0], &args[1], true, ret, err); }
+
+enum kl_rc kl_func__array_contained(KL_FUNC_ARGS) { return find_elements(ev, &args[1], &args[0], true, ret, err); }
+
+enum kl_rc kl_func__array_overlaps(KL_FUNC_ARGS) {
+    bool shorter = args[1].len < args[0].len;
+    return find_elements(ev, &args[shorter], &args[!shorter], false, ret, err);
+}
+
+/* ---- strings ---- */
+
+enum kl_rc kl_func__array_to_string(KL_FUNC_ARGS) {
+    if (args[0].null || args[1].null) {
+        return KL_OK;
+    }
+    const struct kl_val if_null = e->n_args > 2 ? args[2] : kl_val_null(KL_T_TEXT);
+    struct kl_array_reader r = kl_array_read(&args[0]);
+    KL_TRY(kl_eval_charge(ev, r.count * ((uint64_t)ELEMENT_STEPS + args[1].len + if_null.len), err));
+    struct kl_buf out = {.charge = ev->arena->charge};
+    struct kl_slice delimiter = KL_S("");
+    for (struct kl_val v; kl_array_next(&r, &v);) {
+        v = v.null ? if_null : v;
+        if (!v.null) {
+            kl_buf_slice(&out, delimiter);
+            kl_func__put_plain(&out, &v);
+            delimiter = kl_val_slice(&args[1]);
+        }
+    }
+    return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
+}
+
+enum kl_rc kl_func__string_to_array(KL_FUNC_ARGS) {
+    if (args[0].null) {
+        return KL_OK;
+    }
+    struct kl_array_builder out = result_builder(e, ev);
+    struct kl_slice rest = kl_val_slice(&args[0]);
+    size_t delimiter_len = kl_val_borrowed(&args[1]);
+    for (bool more = rest.len > 0; more;) {
+        const char *found = delimiter_len > 0 ? memmem(rest.ptr, rest.len, args[1].s, delimiter_len) : NULL;
+        size_t len = found != NULL ? (size_t)(found - rest.ptr) : rest.len;
+        struct kl_val v = kl_val_text(kl_slice(rest.ptr, args[1].null ? kl_func__prefix_bytes(rest, 1) : len));
+        more = v.len < rest.len;
+        rest = kl_slice_from(rest, more ? v.len + delimiter_len : 0);
+        v.null = e->n_args > 2 && is_not_distinct(&v, &args[2]);
+        KL_TRY(kl_eval_charge(ev, ELEMENT_STEPS, err));
+        kl_array_add(&out, &v);
+    }
+    return kl_array_finish(&out, NULL, ret, err);
 }
 
 bool kl_sql__read_array(struct kl_slice s, struct kl_arena *arena, struct kl_array *ret) {
-    struct reader r = {s.ptr, s.ptr + s.len, kl_arena_alloc(arena, s.len + 1)};
-    *ret = (struct kl_array){0};
-    skip_blanks(&r);
-    if (r.at < r.end && *r.at == '[') {
-        return read_json(s, arena, ret);
+    struct kl_val array;
+    if (kl_val_parse(kl_array_type(KL_TYPE(TEXT)), s, arena, &array, NULL) != KL_OK) {
+        return false;
     }
-    bool ok = r.text && consume(&r, '{'), empty = ok && consume(&r, '}');
-    for (size_t n = 0; ok && !empty && (n == 0 || consume(&r, ',')); n++) {
-        ok = read_element(&r, arena, ret);
+    struct kl_array_reader r = kl_array_read(&array);
+    *ret = (struct kl_array){.vals = KL_ARENA_ARRAY(arena, struct kl_val, r.count + 1)};
+    for (struct kl_val v; ret->vals != NULL && kl_array_next(&r, &v);) {
+        ret->vals[ret->n++] = kl_pg_untyped_text(KL_TYPE(TEXT), v.null ? KL_SLICE_NONE : kl_val_slice(&v));
     }
-    ok = ok && (empty || consume(&r, '}'));
-    skip_blanks(&r);
-    return ok && r.at == r.end;
+    return ret->vals != NULL && r.shape.n <= 1;
 }
 
 enum kl_rc kl_func__array_json(KL_FUNC_ARGS) {
-    struct kl_slice s = kl_val_slice(&args[0]);
-    struct kl_array a;
-    struct kl_buf out;
-    if (!kl_sql__read_array(s, ev->arena, &a)) {
-        return kl_fail_state(
-            err, KL_E_TYPE, KL_STATE_INVALID_TEXT_REPRESENTATION, "malformed array literal: \"%.*s\"", KL_FMT(s));
+    struct kl_val array;
+    KL_TRY(kl_val_parse(kl_array_type(KL_TYPE(TEXT)), kl_val_slice(&args[0]), ev->arena, &array, err));
+    if (kl_array_read(&array).shape.n > 1) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "a multidimensional array literal is not supported in this query");
     }
-    kl_buf_init(&out, 0);
-    kl_buf_putc(&out, '[');
-    for (size_t i = 0; i < a.n; i++) {
-        kl_buf_puts(&out, i ? "," : "");
-        if (a.vals[i].null) {
-            kl_buf_puts(&out, "null");
-        } else {
-            kl_json_str(&out, kl_val_slice(&a.vals[i]));
-        }
-    }
-    kl_buf_putc(&out, ']');
-    return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
+    return kl_func__to_json(e, ev, &array, ret, err);
 }

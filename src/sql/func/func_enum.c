@@ -1,6 +1,7 @@
 /* Internal functions that enum expressions are bound to (bind/bind_enum.c). The second argument encodes the enum type
  * as a string: the type name followed by the labels, each preceded by one character that encodes its length. */
 #include "sql/func/family.h"
+#include "types/array.h"
 
 /* Reads the next length-prefixed type name or label of an encoded enum type from *rest. Returns false at the end of the
  * string or if the encoding is invalid. */
@@ -30,6 +31,17 @@ enum kl_rc kl_func__enum_position(KL_FUNC_ARGS) {
 enum kl_rc kl_func__enum_value(KL_FUNC_ARGS) {
     KL_TRY(kl_func__enum_position(e, ev, args, ret, err));
     *ret = kl_val_text(kl_val_slice(&args[0]));
+    return KL_OK;
+}
+
+/* Returns an array unchanged if all its elements are NULL or labels of the enum, and fails otherwise. */
+enum kl_rc kl_func__enum_values(KL_FUNC_ARGS) {
+    struct kl_val pair[2] = {[1] = args[1]};
+    for (struct kl_array_reader r = kl_array_read(&args[0]); kl_array_next(&r, &pair[0]);) {
+        KL_TRY(kl_eval_charge(ev, args[1].len, err));
+        KL_TRY(pair[0].null ? KL_OK : kl_func__enum_position(e, ev, pair, ret, err));
+    }
+    *ret = args[0];
     return KL_OK;
 }
 

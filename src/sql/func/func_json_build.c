@@ -1,6 +1,7 @@
 /* Functions that build and modify JSON. JSON is stored as text. New objects and arrays are written without whitespace,
  * and values that are copied from an argument keep their original formatting. */
 #include "sql/func/family.h"
+#include "types/array.h"
 
 #include <math.h>
 
@@ -365,6 +366,9 @@ void kl_func__put_json(struct kl_buf *out, const struct kl_val *v) {
         return;
     }
     switch (v->type) {
+    case KL_T_ARRAY:
+        kl_array_to_json(v, kl_func__put_json, out);
+        return;
     case KL_T_JSON:
         kl_buf_slice(out, kl_slice_trim(kl_val_slice(v)));
         return;

@@ -283,7 +283,7 @@ enum kl_rc kl_func__regexp_replace_from(KL_FUNC_ARGS) {
     return return_replaced(ev, &s, &args[2], nth, nth == 0 || (e->n_args < 5 && global), ret, err);
 }
 
-/* ---- functions that return arrays in PostgreSQL; these return the arrays as JSON text ---- */
+/* ---- functions that return arrays; the arrays are built as JSON text, which DuckDB can read ---- */
 
 static void put_captures(const struct search *s, struct kl_buf *out) {
     unsigned first = (s->n - 1) ? 1 : 0;
@@ -376,6 +376,18 @@ static enum kl_rc return_json_array(const struct kl_expr *e, struct kl_eval *ev,
 enum kl_rc kl_func__regexp_matches(KL_FUNC_ARGS) { return return_json_array(e, ev, args, false, ret, err); }
 
 enum kl_rc kl_func__regexp_split(KL_FUNC_ARGS) { return return_json_array(e, ev, args, true, ret, err); }
+
+enum kl_rc kl_func__regexp_match_array(KL_FUNC_ARGS) {
+    struct kl_val json = kl_val_null(KL_T_TEXT);
+    KL_TRY(kl_func__regexp_match(e, ev, args, &json, err));
+    return kl_val_cast(&json, e->type, KL_CAST_EXPLICIT, ev->arena, ret, err);
+}
+
+enum kl_rc kl_func__regexp_split_array(KL_FUNC_ARGS) {
+    struct kl_val json;
+    KL_TRY(kl_func__regexp_split(e, ev, args, &json, err));
+    return kl_val_cast(&json, e->type, KL_CAST_EXPLICIT, ev->arena, ret, err);
+}
 
 /* ---- SIMILAR TO ---- */
 

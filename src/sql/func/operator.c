@@ -2,7 +2,7 @@
  * functions, usually under a name that cannot be written as a function call in SQL. */
 #include "sql/func/func.h"
 #include "sql/func/jsonb_key.h"
-#include "types/pg_type.h"
+#include "sql/func/array.h"
 
 static enum kl_rc call_operator(struct kl_expr_builder *b, const char *func, struct kl_expr *l, struct kl_expr *r,
     int position, struct kl_expr **ret, struct kl_err *err) {
@@ -91,6 +91,11 @@ enum kl_rc kl_expr_op(struct kl_expr_builder *b, struct kl_slice text, struct kl
     case KL_OP_PLUS:
         return kl_expr__arith(b, op, left, right, position, ret, err);
     case KL_OP_CONCAT:
+        if (kl_pg_is_array(left->type) || kl_pg_is_array(right->type)) {
+            function = kl_expr_may_be_array(right) ? "array_cat" : "array_append";
+            return call_operator(
+                b, kl_expr_may_be_array(left) ? function : "array_prepend", left, right, position, ret, err);
+        }
         if (is_pair_of(KL_T_JSON, left, right)) {
             return call_operator(b, ":json_concat", left, right, position, ret, err);
         }

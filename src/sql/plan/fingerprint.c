@@ -6,6 +6,7 @@
 #include "sql/plan/fingerprint.h"
 #include "sql/func/func.h"
 #include "types/pg_type.h"
+#include "types/array.h"
 
 #define MAX_LEVELS 64
 /* limit on a statement's total number of values once the values of ON CONFLICT and RETURNING have been copied to each
@@ -178,6 +179,8 @@ struct kl_type kl_sql__param_type(const struct kl_val *v) {
         __int128 dec = kl_val_dec(v), limit = 1000000000000000000;
         t.scale = v->scale;
         t.precision = v->scale <= 18 && dec < limit && dec > -limit ? 18 : 38;
+    } else if (v->type == KL_T_ARRAY) {
+        t = kl_array_type((struct kl_type){.id = kl_array_read(v).element});
     } else if (v->type == KL_T_EMBEDDING) {
         t.dim = (uint16_t)(v->len / sizeof(float));
     }
@@ -304,8 +307,8 @@ static enum outcome on_param(struct fingerprinter *s) {
         return fail(s, KL_E_INVALID_PARAMETER);
     }
     const struct kl_val *v = &s->in->params[n];
-    if (v->type == KL_T_EMBEDDING && !v->null) {
-        return UNUSABLE; /* A fingerprint cannot represent the dimension, which is part of an EMBEDDING's type. */
+    if ((v->type == KL_T_EMBEDDING && !v->null) || v->type == KL_T_ARRAY) {
+        return UNUSABLE; /* A fingerprint cannot represent the dimension or element type that such a value holds. */
     }
     if (s->rows == ROWS_IN) {
         return emit_marker(s, v, false); /* in a VALUES row, every occurrence of a parameter needs its own value */

@@ -140,7 +140,8 @@ describe('compared with PostgreSQL', { skip: Postgres.missing() }, () => {
 
 test('the nesting of functions that repeat an argument is limited', async () => {
   const nested = 'array_upper(ARRAY['.repeat(14) + '1' + '], 1)'.repeat(14);
-  await assert.rejects(alice.rows(`SELECT ${nested}`), /nested too deeply/);
+  assert.deepEqual(await alice.rows(`SELECT ${nested}`), [['1']]);
+  await assert.rejects(alice.rows(`SELECT ${nested} FROM pg_options_to_table('{}')`), /nested too deeply/);
 });
 
 describe('catalog visibility', () => {

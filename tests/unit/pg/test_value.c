@@ -93,7 +93,7 @@ static void test_unusual_binary_is_accepted(void **state) {
         INT4_ARRAY "0000000200000005"
                    "0000000400000007"
                    "ffffffff",
-        "{7,NULL}");
+        "[5:6]={7,NULL}");
 }
 
 static void test_decimals_round_trip(void **state) {

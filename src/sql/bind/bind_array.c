@@ -1,0 +1,159 @@
+/* Binds array constructors, casts, subscripts, ANY and ALL. See bind_array.h. */
+#include "sql/bind/bind_array.h"
+#include "sql/bind/bind_enum.h"
+#include "sql/func/func.h"
+#include "sql/func/in_array.h"
+#include "sql/func/jsonb_key.h"
+
+/* ---- constructors and casts ---- */
+
+/* Binds an expression, passing the array type `to` on to a constructor. */
+static enum kl_rc bind_operand(struct kl_binder *b, kl_sql__bind_fn *bind, const PgQuery__Node *n, struct kl_type to,
+    struct kl_expr **ret, struct kl_err *err) {
+    return n->node_case == PG_QUERY__NODE__NODE_A_ARRAY_EXPR
+               ? kl_sql__bind_array(b, bind, n->a_array_expr, to, ret, err)
+               : bind(b, n, ret, err);
+}
+
+enum kl_rc kl_sql__bind_array(struct kl_binder *b, kl_sql__bind_fn *bind, const PgQuery__AArrayExpr *a,
+    struct kl_type to, struct kl_expr **ret, struct kl_err *err) {
+    int at = kl_sql__at(b, a->location);
+    if (a->n_elements == 0) { /* PostgreSQL requires a cast. Here, the context can also supply the type. */
+        KL_TRY(kl_expr_const(&b->eb, kl_pg_untyped_text(KL_TYPE(TEXT), KL_S("{}")), ret, err));
+        return kl_expr_cast(&b->eb, *ret, to, at, ret, err);
+    }
+    struct kl_expr **items = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, a->n_elements);
+    if (items == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    bool is_nested = false;
+    for (size_t i = 0; i < a->n_elements; i++) {
+        KL_TRY(bind_operand(b, bind, a->elements[i], to, &items[i], err));
+        is_nested |= items[i]->type.id == KL_T_ARRAY;
+    }
+    struct kl_type item = is_nested ? to : kl_array_element(to);
+    bool keeps_scale = item.id == KL_T_DECIMAL && to.precision == 0;
+    for (size_t i = 0; to.id == KL_T_ARRAY && i < a->n_elements; i++) {
+        KL_TRY((keeps_scale ? kl_expr__coerce : kl_expr_cast)(&b->eb, items[i], item, at, &items[i], err));
+    }
+    return kl_expr_array(&b->eb, items, a->n_elements, at, ret, err);
+}
+
+enum kl_rc kl_sql__bind_array_cast(
+    struct kl_binder *b, kl_sql__bind_fn *bind, const PgQuery__TypeCast *c, struct kl_expr **ret, struct kl_err *err) {
+    const struct kl_enum_scope enums = kl_sql__enum_scope(b);
+    int at = kl_sql__at(b, c->location);
+    PgQuery__TypeName name = *c->type_name;
+    struct kl_type element;
+    struct kl_expr *args[2];
+    name.n_array_bounds = 0;
+    KL_TRY(kl_sql__bind_type(b, &name, &element, err));
+    const struct kl_enum *labels = kl_sql__enum_of_type(&enums, &name);
+    if (kl_pg_is_reg(element) || kl_array_is_catalog_vector(element) || kl_func__cast_function(element) != NULL ||
+        element.id == KL_T_ENCRYPTED || (element.id == KL_T_INTERVAL && name.n_typmods > 0) || name.pct_type) {
+        return kl_fail_at(err, KL_E_UNSUPPORTED, at, "this cast to an array type is not supported here");
+    }
+    struct kl_type to = kl_array_type(element.id == KL_T_DECIMAL && name.n_typmods == 0 ? KL_TYPE(DECIMAL) : element);
+    if (b->column_type) {
+        return kl_expr_slot(&b->eb, 0, to, true, ret, err);
+    }
+    KL_TRY(bind_operand(b, bind, c->arg, to, &args[0], err));
+    KL_TRY(kl_expr_cast(&b->eb, args[0], to, at, ret, err));
+    if (labels == NULL) {
+        return KL_OK;
+    }
+    const PgQuery__Node *encoded = kl_sql__enum_constant(&enums, labels);
+    args[0] = *ret;
+    KL_TRY(encoded != NULL ? bind(b, encoded, &args[1], err) : kl_sql__no_memory(err));
+    return kl_expr_call(&b->eb, KL_S(":enum_values"), args, 2, at, ret, err);
+}
+
+/* ---- subscripts ---- */
+
+static enum kl_rc bind_bound(struct kl_binder *b, kl_sql__bind_fn *bind, const PgQuery__Node *n, int32_t if_omitted,
+    struct kl_expr **ret, struct kl_err *err) {
+    if (n == NULL) {
+        return kl_expr_const(&b->eb, kl_val_i64(if_omitted), ret, err);
+    }
+    int at = kl_sql__at(b, kl_pg__leftmost(n));
+    KL_TRY(bind(b, n, ret, err));
+    if (!kl_expr__is_unknown(*ret) && !kl_type_is_number((*ret)->type.id)) {
+        return kl_fail_at(err, KL_E_TYPE, at, "array subscript must have type integer");
+    }
+    return kl_expr__coerce(&b->eb, *ret, KL_TYPE(INT), at, ret, err);
+}
+
+enum kl_rc kl_sql__bind_subscripts(struct kl_binder *b, kl_sql__bind_fn *bind, PgQuery__Node *const *items, size_t n,
+    struct kl_expr **e, struct kl_err *err) {
+    struct kl_expr *args[1 + 2 * KL_ARRAY_MAX_DIMENSIONS] = {*e};
+    size_t n_args = 1;
+    bool is_slice = false;
+    for (size_t i = 0; i < n; i++) {
+        if (items[i]->node_case != PG_QUERY__NODE__NODE_A_INDICES || !kl_expr_may_be_array(*e)) {
+            return kl_fail(err, KL_E_UNSUPPORTED, "this expression is not supported here");
+        }
+        is_slice |= items[i]->a_indices->is_slice;
+    }
+    if (n > KL_ARRAY_MAX_DIMENSIONS) {
+        return kl_fail(err, KL_E_TYPE, "an array can have at most %d dimensions", KL_ARRAY_MAX_DIMENSIONS);
+    }
+    for (size_t i = 0; i < n; i++) {
+        const PgQuery__AIndices *range = items[i]->a_indices;
+        if (is_slice) { /* Next to a slice, [2] means [1:2]. */
+            KL_TRY(bind_bound(b, bind, range->lidx, range->is_slice ? INT32_MIN : 1, &args[n_args++], err));
+        }
+        KL_TRY(bind_bound(b, bind, range->uidx, INT32_MAX, &args[n_args++], err));
+    }
+    return kl_expr_call(&b->eb, is_slice ? KL_S(":slice") : KL_S(":subscript"), args, n_args, 0, e, err);
+}
+
+/* ---- ANY and ALL ---- */
+
+/* Builds `value [NOT] IN (...)` over the elements of a constant array, which must not be empty. */
+static enum kl_rc in_constants(struct kl_expr_builder *b, struct kl_expr *value, const struct kl_val *array,
+    bool negate, struct kl_expr **ret, struct kl_err *err) {
+    struct kl_array_reader r = kl_array_read(array);
+    struct kl_expr **list = KL_ARENA_ARRAY(b->arena, struct kl_expr *, r.count);
+    struct kl_val v;
+    if (list == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    for (size_t i = 0; kl_array_next(&r, &v); i++) {
+        KL_TRY(kl_expr_const(b, v, &list[i], err));
+    }
+    KL_TRY(kl_expr_jsonb_keys(b, &value, list, r.count, err));
+    return kl_expr_in(b, negate, value, list, r.count, 0, ret, err);
+}
+
+enum kl_rc kl_sql__bind_quantified(struct kl_binder *b, kl_sql__bind_fn *bind, const PgQuery__AExpr *e,
+    struct kl_slice op, struct kl_expr **ret, struct kl_err *err) {
+    bool all = e->kind == PG_QUERY__A__EXPR__KIND__AEXPR_OP_ALL;
+    int at = kl_sql__at(b, e->location);
+    struct kl_expr *value, *array;
+    KL_TRY(bind(b, e->lexpr, &value, err));
+    KL_TRY(bind(b, e->rexpr, &array, err));
+    if (!kl_expr_may_be_array(array)) {
+        return kl_fail_state_at(
+            err, KL_E_TYPE, KL_STATE_WRONG_OBJECT_TYPE, at, "op ANY/ALL (array) requires array on right side");
+    }
+    struct kl_type element = kl_slice_eq_str(op, "?") || kl_slice_eq_str(op, "@@") ? KL_TYPE(TEXT) : value->type;
+    KL_TRY(kl_expr_as_array(&b->eb, &array, element, at, err));
+    element = kl_array_element(array->type);
+    if (kl_expr__is_unknown(value)) {
+        KL_TRY(kl_expr__coerce(&b->eb, value, element, at, &value, err));
+    }
+    bool is_fixed = !(array->flags & ~(KL_EXPR_NULLABLE | KL_EXPR_STATEMENT));
+    bool is_in = is_fixed && kl_slice_eq_str(op, all ? "<>" : "=");
+    if (is_in && kl_expr__is_const(array) && kl_array_read(&array->value).count > 0) {
+        return in_constants(&b->eb, value, &array->value, all, ret, err);
+    }
+    if (is_in && array->kind == KL_EXPR_KIND_PARAM && b->ctx->live && !b->eb.client_params) {
+        /* The parameter replaces a literal, but a subscription is indexed by the literal's individual values. */
+        return kl_fail_at(err, KL_E_UNSUPPORTED, at, "this array is not supported here");
+    }
+    if (!is_in || !kl_in_array_fits(value->type, element)) {
+        return kl_expr_quantified(&b->eb, op, all, (struct kl_expr *[]){value, array}, ret, err);
+    }
+    KL_TRY(kl_expr_in_array(&b->eb, value, array, ret, err));
+    return all ? kl_expr_logic(&b->eb, KL_EXPR_NOT, ret, 1, at, ret, err) : KL_OK;
+}
