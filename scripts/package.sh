@@ -58,7 +58,7 @@ Version: $version
 Architecture: $arch
 Maintainer: KalamDB <maintainers@kalamdb.org>
 Installed-Size: $size
-Depends: $depends, adduser
+Depends: $depends, adduser, tzdata
 Recommends: libcurl4, librdkafka1, ca-certificates
 Section: database
 Priority: optional
@@ -107,7 +107,7 @@ make_tar() {
     echo "$out/$name.tar.gz"
 }
 
-# Creates the image's root file system: the programs, glibc, CA certificates, a user and writable directories.
+# Creates the image's root file system: programs, glibc, CA certificates, time zones, a user and writable directories.
 make_rootfs() {
     local root=$out/rootfs loader
     rm -rf "$root"
@@ -120,6 +120,8 @@ make_rootfs() {
     ln -s usr/lib "$root/lib"
     cp -L /lib/"$machine"-linux-gnu/lib{c,m,dl,rt,pthread,resolv}.so.? "$root/usr/lib/$machine-linux-gnu/"
     cp -r "/usr/lib/$machine-linux-gnu/gconv" "$root/usr/lib/$machine-linux-gnu/" # for COPY's ENCODING option
+    mkdir -p "$root/usr/share/zoneinfo"
+    cp -a /usr/share/zoneinfo/[[:upper:]]* "$root/usr/share/zoneinfo/"
     cp /etc/ssl/certs/ca-certificates.crt "$root/etc/ssl/certs/"
     printf 'root:x:0:0::/:/sbin/nologin\nkalamdb:x:10001:10001::/data:/sbin/nologin\n' >"$root/etc/passwd"
     printf 'root:x:0:\nkalamdb:x:10001:\n' >"$root/etc/group"

@@ -16,10 +16,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 static const char *const functions[] = {
 #define F(name, params, result, flags, fn) name,
-#define ABSENT(name, params, result) name,
 #include "sql/func/func.def"
 #undef F
-#undef ABSENT
 };
 static const char *const operators[] = {"+", "-", "*", "/", "%", "^", "||", "=", "<", "~~", "!~~*", "~", "!~*", "->",
     "->>", "?", "#>", "#>>", "@>", "<@", "?|", "?&", "#-", " like escape"};

@@ -1,9 +1,12 @@
 /* Binds function calls: scalar functions by name, and the SQL functions that are written without parentheses. */
+#include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_group.h"
 #include "sql/bind/bind_list.h"
 #include "sql/bind/bind_catalog.h"
 #include "sql/func/func.h"
 #include "sql/bind/routine_compiler.h"
+
+#include <stdio.h>
 
 /* ---- whole rows as arguments of JSON constructors ---- */
 
@@ -77,7 +80,7 @@ enum kl_rc kl_sql__bind_as_json(struct kl_binder *b, const PgQuery__Node *n, str
 /* Derives the KL_USES_* flags of a function from func.def, in which a stable function reads either the session or the
  * clock. */
 uint16_t kl_sql__func_uses(struct kl_slice name, size_t n_args) {
-    uint16_t uses = kl_slice_eq_str(name, "kdb_current_user") ? KL_USES_SESSION : 0;
+    uint16_t uses = 0;
     if (kl_slice_eq_str(name, "nextval") || kl_slice_eq_str(name, "setval") ||
         kl_slice_eq_str(name, "sequence_state")) {
         return KL_USES_RANDOM | KL_USES_SEQUENCE;
@@ -220,6 +223,27 @@ static bool takes_json(struct kl_slice name, size_t i) {
     return false;
 }
 
+/* Binds pg_typeof() as the name of its argument's type, which is PostgreSQL's name over that protocol. */
+static enum kl_rc bind_typeof(struct kl_binder *b, const PgQuery__Node *arg, struct kl_expr **ret, struct kl_err *err) {
+    struct kl_expr *value;
+    char name[96];
+    KL_TRY(kl_sql__bind_expr(b, arg, &value, err));
+    if (kl_expr__is_set_call(value)) {
+        return kl_sql__no_set_calls("pg_typeof()", err);
+    }
+    struct kl_type type = value->type;
+    int col = KL_COL_NONE;
+    const struct kl_table *t = value->kind == KL_EXPR_KIND_SLOT ? kl_sql__slot_column(b, value->index, &col) : NULL;
+    type = t != NULL && col >= 0 ? kl_column_pg_type(&t->cols[col]) : type;
+    struct kl_type element = kl_pg_is_array(type) ? kl_pg_element_of(type) : type;
+    const struct kl_enum_scope enums = kl_sql__enum_scope(b);
+    const struct kl_enum *e = kl_sql__enum_of(&enums, arg);
+    const char *base = b->narrow && element.id != KL_T_NULL ? kl_pg_types[kl_pg_type_id(element)].sql_name
+                                                            : kl_type_ops(element.id)->name;
+    snprintf(name, sizeof(name), "%s%s", e != NULL ? e->name : base, kl_pg_is_array(type) ? "[]" : "");
+    return kl_expr_const(&b->eb, kl_val_text(kl_slice_str(name)), ret, err);
+}
+
 enum kl_rc kl_sql__bind_call(
     struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_expr **ret, struct kl_err *err) {
     int at = kl_sql__at(b, f->location);
@@ -259,6 +283,9 @@ enum kl_rc kl_sql__bind_call(
     }
     if (kl_slice_eq_str(name, "row_to_json") && f->n_args == 1 && kl_sql__whole_row(b, f->args[0])) {
         return kl_sql__bind_as_json(b, f->args[0], ret, err);
+    }
+    if (kl_slice_eq_str(name, "pg_typeof") && f->n_args == 1) {
+        return bind_typeof(b, f->args[0], ret, err);
     }
     if (!kl_expr_has_function(name)) {
         /* Fail before binding the arguments, which would be misinterpreted if the function is an aggregate. */

@@ -227,27 +227,12 @@ enum kl_rc kl_dp__call_extract(struct kl_dp *p, PgQuery__FuncCall *f, const char
 
 /* Offsets as the native executor has them; what it does not know, DuckDB's names. */
 enum kl_rc kl_dp__call_timezone(struct kl_dp *p, PgQuery__FuncCall *f, const char *name) {
-    const char *zone = kl_pg__text_const(f->args[0]);
-    int64_t ignored;
     if (kl_dp__is_open(p, f->args[1])) { /* an untyped string is a TIMESTAMPTZ */
         PgQuery__Node *time = kl_pg__cast_node(p->arena, f->args[1], "timestamptz");
         PgQuery__Node *call = kl_pg__call_node(p->arena, name, f->args[0], time, f->location);
         return call != NULL ? kl_dp__expr(p, call) : kl_dp__nomem(p);
     }
-    if (kl_dp__infer(p, f->args[0]).id == KL_T_INTERVAL ||
-        (zone && kl_func__fixed_zone(kl_slice_str(zone), &ignored))) {
-        return kl_dp__native(p, name, f->args, 2, f->location);
-    }
-    if (zone) {
-        return kl_dp__expand(p, f, "timezone($1, $2)");
-    }
-    if (!p->plain && kl_dp__open_param(p, f->args[0])) {
-        return kl_dp__refuse(p, f->location, "a parameter as a time zone");
-    }
-    /* Which of them it is, is known row by row. */
-    KL_TRY(kl_dp__expand(p, f, "CASE WHEN left($1, 1) IN ('+', '-') OR lower($1) IN ('z', 'ut', 'zulu') THEN "));
-    KL_TRY(kl_dp__native(p, name, f->args, 2, f->location));
-    return kl_dp__expand(p, f, " ELSE timezone($1, $2) END");
+    return kl_dp__native(p, name, f->args, 2, f->location);
 }
 
 enum kl_rc kl_dp__call_to_char(struct kl_dp *p, PgQuery__FuncCall *f, const char *name) {

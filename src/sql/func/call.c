@@ -6,15 +6,14 @@
 #include "sql/func/family.h"
 #include "sql/expr/catalog.h"
 #include "sql/func/array.h"
+#include "sql/expr/zone.h"
 
 #include <stdio.h>
 
 const struct kl_func kl_func__table[] = {
 #define F(name, args, ret, flags, fn) {name, args, ret, flags, fn},
-#define ABSENT(name, args, ret) {name, args, ret, 0, NULL},
 #include "sql/func/func.def"
 #undef F
-#undef ABSENT
 };
 
 const size_t kl_func__count = KL_LEN(kl_func__table);
@@ -265,7 +264,18 @@ static struct kl_type result_type(const struct kl_func *f, struct kl_expr *const
     }
 }
 
-/* Builds the call node for the overload `f`. Coerces the arguments, validates constant time zones and regular
+/* Returns true if a call may read the time zone database. It is not immutable then, because the database can differ
+ * between the nodes of a cluster and after a restart. */
+static bool reads_zone_database(const struct kl_func *f, struct kl_expr *const *args) {
+    if (f->fn != kl_func__timezone && f->fn != kl_func__date_trunc_in_zone) {
+        return false;
+    }
+    const struct kl_expr *name = args[f->fn == kl_func__timezone ? 0 : 2];
+    struct kl_zone zone;
+    return !kl_expr__is_const(name) || (!name->value.null && !kl_zone_parse(kl_val_slice(&name->value), &zone));
+}
+
+/* Builds the call node for the overload `f`. Coerces the arguments, validates constant regular
  * expressions, and sets the node's volatility and nullability. */
 static enum kl_rc call_node(struct kl_expr_builder *b, const struct kl_func *f, struct kl_expr *const *inputs, size_t n,
     int position, struct kl_expr **ret, struct kl_err *err) {
@@ -276,7 +286,7 @@ static enum kl_rc call_node(struct kl_expr_builder *b, const struct kl_func *f, 
     for (size_t i = 0; i < n; i++) {
         struct kl_type to;
         kl_func__fits(kl_func__letter(f->args, i), inputs[i]->type, &to);
-        if (f->ret == 'w' && i == 1 && kl_expr__is_unknown(inputs[i])) {
+        if ((f->ret == 'w' || f->fn == kl_func__date_trunc_in_zone) && i == 1 && kl_expr__is_unknown(inputs[i])) {
             /* an untyped literal before AT TIME ZONE is a TIMESTAMPTZ */
             to = KL_TYPE(DATETIME);
         }
@@ -289,22 +299,14 @@ static enum kl_rc call_node(struct kl_expr_builder *b, const struct kl_func *f, 
     if (strchr(f->args, '[') != NULL) {
         KL_TRY(kl_expr_unify_arrays(b, f->args, args, n, position, err));
     }
-    if (strcmp(f->name, "timezone") == 0 && args[0]->type.id == KL_T_TEXT) {
-        int64_t ignored;
-        if (!kl_expr__is_const(args[0]) || args[0]->value.null ||
-            !kl_func__fixed_zone(kl_val_slice(&args[0]->value), &ignored)) {
-            return kl_fail_at(err, KL_E_UNSUPPORTED, position,
-                "time zone is not supported here: it must be a constant that is UTC or a fixed offset");
-        }
-    }
     if (f->flags & KL_FUNC_REGEX) {
         KL_TRY(kl_expr__check_regex(b, args[1], 0, err));
     }
     KL_TRY(kl_expr__node(b, KL_EXPR_KIND_CALL, result_type(f, args), args, n, &e, err));
     e->func = f;
     e->eval = n <= LOCAL_ARGS ? eval_call : eval_call_many;
-    e->flags |=
-        (f->flags & KL_FUNC_VOLATILE ? KL_EXPR_VOLATILE : 0) | (f->flags & KL_FUNC_STABLE ? KL_EXPR_STATEMENT : 0);
+    e->flags |= (f->flags & KL_FUNC_VOLATILE ? KL_EXPR_VOLATILE : 0) |
+                (f->flags & KL_FUNC_STABLE || reads_zone_database(f, args) ? KL_EXPR_STATEMENT : 0);
     if ((f->flags & KL_FUNC_CALLED_ON_NULL) && !(f->flags & KL_FUNC_NULLABLE)) {
         e->flags &= (uint8_t)~KL_EXPR_NULLABLE;
     } else if (f->flags & KL_FUNC_NULLABLE) {
@@ -556,10 +558,6 @@ enum kl_rc kl_expr_call(struct kl_expr_builder *b, struct kl_slice name, struct 
         known = true;
         if (!matches(f, args, n)) {
             continue;
-        }
-        if (!f->fn) {
-            return kl_fail_at(
-                err, KL_E_UNSUPPORTED, position, "this form of %s() is not supported by the native executor", f->name);
         }
         if (f->args[0] == 'v' && n == 2) {
             struct kl_expr *pair[2] = {args[0], args[1]};

@@ -10,10 +10,8 @@
     const struct kl_expr *e, struct kl_eval *ev, const struct kl_val *args, struct kl_val *ret, struct kl_err *err
 
 #define F(name, params, result, flags, fn) kl_func_fn fn;
-#define ABSENT(name, params, result)
 #include "sql/func/func.def"
 #undef F
-#undef ABSENT
 
 /* Copies the contents of `out` into ev->arena and stores them in *ret as a value of the given type. Always frees `out`.
  * Fails if an append to `out` has failed or the arena is full. */

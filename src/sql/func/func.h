@@ -43,9 +43,6 @@ const char *kl_func__cast_function(struct kl_type to);
 void kl_func__put_json(struct kl_buf *out, const struct kl_val *v);
 /* Appends an identifier in the format of quote_ident(), which adds quotes only if they are required. */
 void kl_sql_quote_ident(struct kl_slice s, struct kl_buf *out);
-/* Parses a time zone that is UTC or a fixed offset, and stores its offset east of Greenwich in microseconds. Returns
- * false for any other time zone. */
-bool kl_func__fixed_zone(struct kl_slice s, int64_t *ret_us);
 /* The elements of a parsed array literal, as untyped strings or NULLs. */
 struct kl_array {
     struct kl_val *vals;

@@ -1,6 +1,7 @@
 /* Interval functions and constructors: age(), date_bin(), justify_*(), make_*(), AT TIME ZONE with a fixed offset, and
  * OVERLAPS. They follow PostgreSQL's rules. The server's time zone is UTC. */
 #include "sql/func/family.h"
+#include "sql/expr/zone.h"
 
 #include <math.h>
 
@@ -193,41 +194,6 @@ enum kl_rc kl_func__make_timestamp(KL_FUNC_ARGS) {
 
 /* ---- AT TIME ZONE ---- */
 
-/* Accepts the names of UTC and fixed offsets such as '+02', '-05:30' and '+0530'. As in PostgreSQL and POSIX, a
- * positive offset in a zone name means west of Greenwich. */
-bool kl_func__fixed_zone(struct kl_slice s, int64_t *ret_us) {
-    static const char *const names[] = {
-        "utc", "gmt", "z", "zulu", "ut", "etc/utc", "uct", "etc/gmt", "universal", "etc/universal"};
-    *ret_us = 0;
-    for (size_t i = 0; i < KL_LEN(names); i++) {
-        if (kl_slice_ieq_str(s, names[i])) {
-            return true;
-        }
-    }
-    if (s.len < 2 || (s.ptr[0] != '+' && s.ptr[0] != '-')) {
-        return false;
-    }
-    int64_t digits[4] = {0}, n = 0;
-    for (size_t i = 1; i < s.len; i++) {
-        if (s.ptr[i] == ':' && (n == 1 || n == 2) && i + 3 == s.len) {
-            digits[1] = n == 1 ? digits[0] : digits[1];
-            digits[0] = n == 1 ? 0 : digits[0];
-            n = 2;
-        } else if (s.ptr[i] >= '0' && s.ptr[i] <= '9' && n < 4) {
-            digits[n++] = s.ptr[i] - '0';
-        } else {
-            return false;
-        }
-    }
-    int64_t hours = n == 1 ? digits[0] : digits[0] * 10 + digits[1], minutes = n == 4 ? digits[2] * 10 + digits[3] : 0;
-    if (n == 0 || n == 3 || hours > 15 || minutes > 59) {
-        return false;
-    }
-    int64_t us = hours * KL_US_PER_HOUR + minutes * KL_US_PER_MIN;
-    *ret_us = s.ptr[0] == '-' ? us : -us;
-    return true;
-}
-
 static enum kl_rc apply_zone_offset(const struct kl_val *v, int64_t east, struct kl_val *ret, struct kl_err *err) {
     /* A TIMESTAMPTZ is converted to local time in the zone. Any other value is a local time and is converted to
      * TIMESTAMPTZ. */
@@ -238,13 +204,11 @@ static enum kl_rc apply_zone_offset(const struct kl_val *v, int64_t east, struct
 }
 
 enum kl_rc kl_func__timezone(KL_FUNC_ARGS) {
-    int64_t east;
-    if (!kl_func__fixed_zone(kl_val_slice(&args[0]), &east)) {
-        return kl_fail(err, KL_E_UNSUPPORTED,
-            "time zone \"%.*s\" not recognized: only UTC and fixed offsets are supported",
-            (int)KL_MIN(args[0].len, 64u), args[0].s);
-    }
-    return apply_zone_offset(&args[1], east, ret, err);
+    struct kl_zone zone;
+    int64_t at = point_us(&args[1]);
+    KL_TRY(kl_zone_find(kl_val_slice(&args[0]), &zone, err));
+    int64_t east = args[1].type == KL_T_DATETIME ? kl_zone_offset(&zone, at) : kl_zone_local_offset(&zone, at);
+    return apply_zone_offset(&args[1], east * KL_US_PER_SEC, ret, err);
 }
 
 enum kl_rc kl_func__timezone_interval(KL_FUNC_ARGS) {

@@ -27,6 +27,16 @@ enum kl_rc kl_func__abs(KL_FUNC_ARGS) {
     }
 }
 
+/* Rounds or truncates a double to a number of decimal places. Ties are rounded away from zero, as for a decimal. */
+static double round_digits(double d, int64_t digits, enum kl_dec_round mode) {
+    double factor = pow(10, fabs((double)digits)), scaled = digits < 0 ? d / factor : d * factor;
+    if (!isfinite(scaled)) {
+        return d;
+    }
+    scaled = mode == KL_DEC_TRUNC ? trunc(scaled) : round(scaled);
+    return digits < 0 && scaled != 0 ? scaled * factor : scaled / factor;
+}
+
 static enum kl_rc round_number(const struct kl_expr *e, const struct kl_val *args, enum kl_dec_round mode,
     double (*round_double)(double), struct kl_val *ret, struct kl_err *err) {
     if (e->type.id == KL_T_DECIMAL) {
@@ -34,7 +44,8 @@ static enum kl_rc round_number(const struct kl_expr *e, const struct kl_val *arg
         scale = KL_MAX((int64_t)-1000, KL_MIN(scale, (int64_t)1000));
         return kl_expr__dec_round(kl_expr__to_dec(&args[0]), (int)scale, mode, ret, err);
     }
-    *ret = kl_val_double(round_double(kl_expr__to_double(&args[0])));
+    double d = kl_expr__to_double(&args[0]);
+    *ret = kl_val_double(e->n_args > 1 ? round_digits(d, args[1].i, mode) : round_double(d));
     return KL_OK;
 }
 
@@ -104,6 +115,13 @@ enum kl_rc kl_func__log10(KL_FUNC_ARGS) {
     double d = kl_expr__to_double(&args[0]);
     KL_TRY(check_log(d, err));
     *ret = kl_val_double(log10(d));
+    return KL_OK;
+}
+
+enum kl_rc kl_func__log2(KL_FUNC_ARGS) {
+    double d = kl_expr__to_double(&args[0]);
+    KL_TRY(check_log(d, err));
+    *ret = kl_val_double(log2(d));
     return KL_OK;
 }
 

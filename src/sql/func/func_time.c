@@ -1,6 +1,7 @@
 /* Date and time functions: now(), extract(), date_part(), date_trunc(), to_timestamp() and make_date(). The time zone
  * is UTC. now() and related functions such as current_date return the start time of the transaction. */
 #include "sql/func/family.h"
+#include "sql/expr/zone.h"
 
 #include <math.h>
 
@@ -424,6 +425,18 @@ enum kl_rc kl_func__date_trunc(KL_FUNC_ARGS) {
     }
     int64_t us = v->type == KL_T_DATE ? v->i * KL_US_PER_DAY : v->i;
     return trunc_timestamp(kl_val_slice(&args[0]), us, e->type.id, ret, err);
+}
+
+enum kl_rc kl_func__date_trunc_in_zone(KL_FUNC_ARGS) {
+    struct kl_zone zone;
+    struct kl_slice unit = kl_val_slice(&args[0]);
+    int64_t us = args[1].type == KL_T_DATE ? args[1].i * KL_US_PER_DAY : args[1].i;
+    KL_TRY(kl_zone_find(kl_val_slice(&args[2]), &zone, err));
+    int64_t east = kl_zone_offset(&zone, us);
+    KL_TRY(trunc_timestamp(unit, us + east * KL_US_PER_SEC, KL_T_DATETIME, ret, err));
+    /* A unit below a day keeps the offset, so that the two occurrences of a repeated hour stay distinct. */
+    ret->i -= (unit_of(unit) < U_DAY ? east : kl_zone_local_offset(&zone, ret->i)) * KL_US_PER_SEC;
+    return ret->i >= kl_date_from_ymd(1, 1, 1) * KL_US_PER_DAY ? KL_OK : kl_expr__out_of_range(KL_T_DATETIME, err);
 }
 
 /* ---- constructors ---- */

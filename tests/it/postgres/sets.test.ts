@@ -1,10 +1,5 @@
-// Compares set-returning functions and row values in the native executor with PostgreSQL: rows, column names, column
-// types and SQLSTATEs.
-import assert from 'node:assert/strict';
-import { after, before, describe, test } from 'node:test';
-import { Postgres } from '../lib/pg.js';
-import { Server } from '../lib/server.js';
-import { Wire } from '../lib/wire.js';
+// Compares set-returning functions and row values in the native executor with PostgreSQL.
+import { compareNative } from '../lib/pgnative.js';
 
 const tables = [
   "CREATE TYPE mood AS ENUM ('sad', 'fine', 'happy')",
@@ -83,33 +78,4 @@ const errors = [
   'SELECT * FROM json_to_record(\'{"a":"x"}\') r(a INT)',
 ];
 
-describe('set-returning functions and row values match PostgreSQL', { skip: Postgres.missing() }, () => {
-  let postgres: Postgres, server: Server, wires: Wire[];
-  before(async () => {
-    const config = { 'execution.executor': 'native' };
-    [postgres, server] = await Promise.all([Postgres.start(), Server.start({ config })]);
-    await server.createUser('postgres', 'dba');
-    wires = await Promise.all([postgres.socket, server].map((to) => Wire.connect(to, { user: 'postgres' })));
-    for (const sql of tables) {
-      await Promise.all(wires.map((wire) => wire.rows(sql)));
-    }
-  });
-  after(async () => {
-    wires.forEach((wire) => wire.close());
-    await Promise.all([postgres.stop(), server.stop()]);
-  });
-
-  for (const [name, statements] of Object.entries({ ...queries, errors })) {
-    test(name, async () => {
-      const wanted: Record<string, unknown> = {};
-      const actual: Record<string, unknown> = {};
-      for (const sql of statements) {
-        const replies = await Promise.all(wires.map((wire) => wire.exec(sql)));
-        // A row description may precede an error.
-        [wanted[sql], actual[sql]] = replies.map((reply) => (statements === errors ? reply.slice(-2) : reply));
-        await (statements === errors ? assert.rejects(wires[0].rows(sql)) : wires[0].rows(sql));
-      }
-      assert.deepEqual(actual, wanted);
-    });
-  }
-});
+compareNative('set-returning functions and row values match PostgreSQL', tables, queries, errors);

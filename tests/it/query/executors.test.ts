@@ -4,7 +4,7 @@ import { after, before, test } from 'node:test';
 import { Server } from '../lib/server.js';
 import { Wire } from '../lib/wire.js';
 
-const NEEDS_DUCKDB = 'AND log2(2) = 1';
+const NEEDS_DUCKDB = 'AND (SELECT bit_xor(1)) = 1';
 const STRINGS = ['x\u00a0', '\u3000x ', '\tx\n', 'Stra\u00dfe', '\u0130\u01c5\u03a3', 'e\u0301a', 'a\r\n', ''];
 const NUMBERS = [
   ['0.1', '0.1'],

@@ -171,7 +171,7 @@ static void prints_as_sql(void **state) {
 static void unknown_things_are_unsupported(void **state) {
     assert_int_equal(try_build("no_such_function(1)"), KL_E_UNSUPPORTED);
     assert_int_equal(try_build("json_object_keys(doc)"), KL_E_UNSUPPORTED);
-    assert_int_equal(try_build("round(n::double precision, 1)"), KL_E_UNSUPPORTED);
+    assert_int_equal(try_build("round(n::double precision, 1)"), KL_OK);
     assert_int_equal(try_build("lower(n)"), KL_E_TYPE);
     assert_string_equal(p.err.msg, "function lower(integer) does not exist");
     assert_int_equal(p.err.position, 1);

@@ -1,0 +1,35 @@
+/* Time zones: fixed offsets, POSIX rules and the zones of the system's IANA database. Any thread.
+ *
+ * Times are microseconds since 1970-01-01, and offsets are seconds east of Greenwich. The database is read from $TZDIR
+ * or /usr/share/zoneinfo when it is first needed, and stays unchanged until the process exits. */
+#ifndef KL_SQL_EXPR_ZONE_H
+#define KL_SQL_EXPR_ZONE_H
+
+#include "types/types.h"
+
+/* A time zone. It may be copied and needs no cleanup, and a zeroed struct is UTC. */
+struct kl_zone {
+    /* The history, as big-endian arrays of a TZif file: transition times, the type after each, and the types. */
+    const uint8_t *times, *type_indexes, *types;
+    uint32_t n_times;
+    /* The rule after the last transition. */
+    int32_t standard, daylight;
+    struct kl_zone_change {
+        int month, week, weekday; /* month 0 means no daylight saving time, week 5 is the last, and Sunday is 0 */
+        int32_t seconds;          /* local time of the change */
+    } start, end;
+};
+
+/* Parses a zone that needs no database: UTC, an abbreviation such as PST, or a POSIX specification such as -05:30 or
+ * UTC+3, in which a positive offset is west of Greenwich. Returns false for other names. */
+bool kl_zone_parse(struct kl_slice name, struct kl_zone *ret);
+/* Resolves a name that kl_zone_parse accepts, or else a name such as Europe/Paris, ignoring case. Returns KL_E_EXEC if
+ * the zone is unknown. */
+enum kl_rc kl_zone_find(struct kl_slice name, struct kl_zone *ret, struct kl_err *err);
+/* Returns the offset that applies at a time in UTC. */
+int32_t kl_zone_offset(const struct kl_zone *zone, int64_t utc_us);
+/* Returns the offset to subtract from a local time. As in PostgreSQL, a skipped time has the offset before the
+ * transition, and a repeated time has the offset after it. */
+int32_t kl_zone_local_offset(const struct kl_zone *zone, int64_t local_us);
+
+#endif
