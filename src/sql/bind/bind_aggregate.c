@@ -1,6 +1,7 @@
 /* Binds calls of aggregates and window functions. Each call becomes a node that reads an entry of ev->results, and
  * identical aggregate calls share one entry. A form that is invalid, or that only DuckDB supports, fails with
  * KL_E_UNSUPPORTED. */
+#include "sql/bind/bind_rows.h"
 #include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_group.h"
 
@@ -144,7 +145,10 @@ static enum kl_rc bind_arguments(
                 kl_sql__at(b, kl_pg__leftmost(f->args[i])), "aggregate function calls cannot be nested");
         }
         bool as_json = i + 1 == n && (agg->kind >= KL_AGG_JSON || (agg->kind == KL_AGG_COUNT && !agg->distinct));
-        if (!as_json) {
+        if (!as_json && (agg->kind == KL_AGG_COUNT || agg->kind == KL_AGG_ARRAY) &&
+            kl_sql__is_row_value(b, f->args[i])) {
+            KL_TRY(kl_sql__bind_as_json(b, f->args[i], &args[i], err));
+        } else if (!as_json) {
             KL_TRY(kl_sql__bind_expr(b, f->args[i], &args[i], err));
         } else if (agg->kind == KL_AGG_COUNT) {
             KL_TRY(kl_sql__bind_counted(b, f->args[i], &args[i], err));

@@ -1,6 +1,7 @@
 /* Converts scalar expressions of PostgreSQL's parse tree to native expressions. An expression without a native
  * implementation fails with KL_E_UNSUPPORTED, and the caller then falls back to DuckDB or rejects the statement. The
  * recursion depth is bounded by the check that runs before the parser (check_depth.c). */
+#include "sql/bind/bind_rows.h"
 #include "sql/bind/in_list.h"
 #include "sql/bind/bind_catalog.h"
 #include "sql/bind/bind_array.h"
@@ -293,10 +294,6 @@ static enum kl_rc bind_op(struct kl_binder *b, const PgQuery__AExpr *e, struct k
     struct kl_expr *l = NULL, *r;
     enum kl_expr_opcode op = kl_expr__opcode(op_name(e));
     bool compares = op >= KL_OP_EQ && op <= KL_OP_GE;
-    if (compares && kl_sql__is_row(e->lexpr) && kl_sql__is_row(e->rexpr)) {
-        return kl_sql__bind_rows(
-            b, kl_sql__bind_expr, e->lexpr->row_expr, op_name(e), e->rexpr->row_expr, e->location, ret, err);
-    }
     if (compares && b->scope && kl_sql__is_row(e->lexpr) && e->rexpr->node_case == PG_QUERY__NODE__NODE_SUB_LINK &&
         e->rexpr->sub_link->sub_link_type == PG_QUERY__SUB_LINK_TYPE__EXPR_SUBLINK) {
         PgQuery__SubLink link = *e->rexpr->sub_link;
@@ -344,9 +341,6 @@ static enum kl_rc bind_in(struct kl_binder *b, const PgQuery__AExpr *e, PgQuery_
     struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr *arg, **list;
     bool negate = kl_slice_eq_str(op_name(e), "<>");
-    if (kl_sql__is_row(e->lexpr)) {
-        return kl_sql__bind_rows_in(b, kl_sql__bind_expr, e->lexpr->row_expr, negate, items, n, e->location, ret, err);
-    }
     KL_TRY(kl_sql__bind_expr(b, e->lexpr, &arg, err));
     KL_TRY(bind_list(b, items, n, &list, err));
     KL_TRY(kl_expr_jsonb_keys(&b->eb, &arg, list, n, err));
@@ -365,28 +359,6 @@ PgQuery__AExprKind kl_sql__operator_kind(const char *op) {
         return PG_QUERY__A__EXPR__KIND__AEXPR_OP;
     }
     return like[2] == '*' ? PG_QUERY__A__EXPR__KIND__AEXPR_ILIKE : PG_QUERY__A__EXPR__KIND__AEXPR_LIKE;
-}
-
-/* Binds IS [NOT] DISTINCT FROM between two row constructors, field by field. */
-static enum kl_rc bind_distinct_rows(
-    struct kl_binder *b, const PgQuery__AExpr *e, struct kl_expr **ret, struct kl_err *err) {
-    const PgQuery__RowExpr *left = e->lexpr->row_expr, *right = e->rexpr->row_expr;
-    bool negate = e->kind == PG_QUERY__A__EXPR__KIND__AEXPR_NOT_DISTINCT;
-    int at = kl_sql__at(b, e->location);
-    if (left->n_args != right->n_args || left->n_args == 0) {
-        return unsupported(b, e->location, err, "this row comparison");
-    }
-    struct kl_expr **fields = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, left->n_args), *pair[2];
-    if (fields == NULL) {
-        return kl_sql__no_memory(err);
-    }
-    for (size_t i = 0; i < left->n_args; i++) {
-        KL_TRY(kl_sql__bind_expr(b, left->args[i], &pair[0], err));
-        KL_TRY(kl_sql__bind_expr(b, right->args[i], &pair[1], err));
-        KL_TRY(kl_expr_jsonb_keys(&b->eb, &pair[0], &pair[1], 1, err));
-        KL_TRY(kl_expr_distinct(&b->eb, negate, pair[0], pair[1], at, &fields[i], err));
-    }
-    return kl_sql__combine_conditions(&b->eb, negate ? KL_EXPR_AND : KL_EXPR_OR, fields, left->n_args, ret, err);
 }
 
 static enum kl_rc bind_a_expr(struct kl_binder *b, const PgQuery__AExpr *e, struct kl_expr **ret, struct kl_err *err);
@@ -488,17 +460,6 @@ static enum kl_rc bind_between(struct kl_binder *b, const PgQuery__AExpr *e, boo
 
 /* Binds the two operands of IS [NOT] DISTINCT FROM or NULLIF. */
 static enum kl_rc bind_pair(struct kl_binder *b, const PgQuery__AExpr *e, struct kl_expr **pair, struct kl_err *err) {
-    /* For a whole row t, `t IS DISTINCT FROM NULL` tests whether a LEFT JOIN found a row. */
-    bool of_row = b->scope && e->kind != PG_QUERY__A__EXPR__KIND__AEXPR_NULLIF && kl_pg__is_null(e->rexpr) &&
-                  e->lexpr->node_case == PG_QUERY__NODE__NODE_COLUMN_REF;
-    const struct kl_scope_item *row = of_row ? kl_scope__row(b->scope, e->lexpr->column_ref) : NULL;
-    if (row && !row->value) {
-        pair[0] = row->marker;
-        if (!pair[0]) {
-            KL_TRY(kl_expr_const(&b->eb, kl_val_bool(true), &pair[0], err));
-        }
-        return kl_sql__bind_expr(b, e->rexpr, &pair[1], err);
-    }
     KL_TRY(kl_sql__bind_expr(b, e->lexpr, &pair[0], err));
     return kl_sql__bind_expr(b, e->rexpr, &pair[1], err);
 }
@@ -516,9 +477,6 @@ static enum kl_rc bind_a_expr(struct kl_binder *b, const PgQuery__AExpr *e, stru
         return bind_any(b, e, true, ret, err);
     case PG_QUERY__A__EXPR__KIND__AEXPR_DISTINCT:
     case PG_QUERY__A__EXPR__KIND__AEXPR_NOT_DISTINCT:
-        if (kl_sql__is_row(e->lexpr) && kl_sql__is_row(e->rexpr)) {
-            return bind_distinct_rows(b, e, ret, err);
-        }
         KL_TRY(bind_pair(b, e, pair, err));
         KL_TRY(kl_expr_jsonb_keys(&b->eb, &pair[0], &pair[1], 1, err));
         return kl_expr_distinct(
@@ -568,9 +526,6 @@ static enum kl_rc bind_bool(struct kl_binder *b, const PgQuery__BoolExpr *e, str
 static enum kl_rc bind_null_test(
     struct kl_binder *b, const PgQuery__NullTest *t, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr *arg;
-    if (t->argisrow || (t->arg && t->arg->node_case == PG_QUERY__NODE__NODE_ROW_EXPR)) {
-        return unsupported(b, t->location, err, "a row");
-    }
     KL_TRY(kl_sql__bind_expr(b, t->arg, &arg, err));
     bool not_null = t->nulltesttype == PG_QUERY__NULL_TEST_TYPE__IS_NOT_NULL;
     return kl_expr_is(
@@ -772,6 +727,10 @@ enum kl_rc kl_sql__bind_expr(struct kl_binder *b, const PgQuery__Node *n, struct
     struct kl_type other = b->other_type ? b->other_type(b->column_ctx, n) : KL_TYPE(NULL);
     if (other.id != KL_T_NULL) {
         return kl_expr_slot(&b->eb, 0, other, true, ret, err);
+    }
+    KL_TRY(kl_sql__bind_row_operation(b, kl_sql__bind_expr, n, ret, err));
+    if (*ret != NULL) {
+        return KL_OK;
     }
     switch (n->node_case) {
     case PG_QUERY__NODE__NODE_A_CONST:

@@ -265,6 +265,9 @@ static enum kl_rc bind_arm(
         self->arm = inner;
     }
     KL_TRY(bind_scope(inner));
+    if (inner->row_outputs != NULL) {
+        return kl_fail(s->planner->err, KL_E_UNSUPPORTED, "a row is not supported as a column of a set operation");
+    }
     KL_TRY(kl_from__describe(inner, &a->items[a->n]));
     bool fits = !inner->query->is_volatile && a->items[a->n].n_columns == a->items[0].n_columns;
     a->texts[a->n] = inner->stmt;

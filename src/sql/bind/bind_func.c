@@ -1,4 +1,5 @@
 /* Binds function calls: scalar functions by name, and the SQL functions that are written without parentheses. */
+#include "sql/bind/bind_rows.h"
 #include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_group.h"
 #include "sql/bind/bind_list.h"
@@ -10,50 +11,6 @@
 
 /* ---- whole rows as arguments of JSON constructors ---- */
 
-const struct kl_scope_item *kl_sql__whole_row(const struct kl_binder *b, const PgQuery__Node *n) {
-    bool may_be = b->scope != NULL && n->node_case == PG_QUERY__NODE__NODE_COLUMN_REF;
-    return may_be ? kl_scope__row(b->scope, n->column_ref) : NULL;
-}
-
-/* Builds a json_build_object call over n columns. If they exceed the argument limit, the two halves are built
- * separately and concatenated. */
-static enum kl_rc object_of(
-    struct kl_binder *b, const struct kl_scope_column *columns, size_t n, struct kl_expr **ret, struct kl_err *err) {
-    struct kl_expr *args[KL_FUNC_MAX_ARGS];
-    if (2 * n > KL_FUNC_MAX_ARGS) {
-        KL_TRY(object_of(b, columns, n / 2, &args[0], err));
-        KL_TRY(object_of(b, columns + n / 2, n - n / 2, &args[1], err));
-        KL_TRY(kl_expr_call(&b->eb, KL_S(":json_concat"), args, 2, 0, ret, err));
-        return kl_expr_cast(&b->eb, *ret, kl_pg_type(KL_PG_JSON), 0, ret, err);
-    }
-    for (size_t i = 0; i < n; i++) {
-        KL_TRY(kl_expr_const(&b->eb, kl_val_text(columns[i].result_col.name), &args[2 * i], err));
-        args[2 * i + 1] = columns[i].expr;
-    }
-    return kl_expr_call(&b->eb, KL_S("json_build_object"), args, 2 * n, 0, ret, err);
-}
-
-/* Builds a JSON object from the declared columns of a row. If a LEFT JOIN found no row, the result is NULL rather than
- * an object of NULLs. */
-static enum kl_rc row_as_json(
-    struct kl_binder *b, const struct kl_scope_item *row, struct kl_expr **ret, struct kl_err *err) {
-    struct kl_expr_when found;
-    size_t n = 0;
-    while (n < row->n_columns && !row->columns[n].is_system) {
-        n++;
-    }
-    KL_TRY(object_of(b, row->columns, n, ret, err));
-    /* the result is ignored; the call only counts the expression's nodes toward the limit on planning work */
-    (void)kl_sql__reads(b->scope->planner, *ret);
-    KL_TRY(kl_planner__charge(b->scope->planner, n));
-    if (row->marker == NULL) {
-        return KL_OK;
-    }
-    found.result = *ret;
-    KL_TRY(kl_expr_is(&b->eb, KL_EXPR_IS_NOT_NULL, row->marker, 0, &found.cond, err));
-    return kl_expr_case(&b->eb, NULL, &found, 1, NULL, 0, ret, err);
-}
-
 enum kl_rc kl_sql__bind_counted(struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err) {
     const struct kl_scope_item *row = kl_sql__whole_row(b, n);
     if (row == NULL || row->value != NULL || row < b->scope->items || row >= b->scope->items + b->scope->n_items) {
@@ -64,12 +21,15 @@ enum kl_rc kl_sql__bind_counted(struct kl_binder *b, const PgQuery__Node *n, str
 }
 
 enum kl_rc kl_sql__bind_as_json(struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err) {
-    const struct kl_scope_item *row = kl_sql__whole_row(b, n);
-    if (row != NULL && row->value != NULL) {
-        return kl_planner__decline(b->scope->planner, "the row of a function");
+    const struct kl_scope_item *item = kl_sql__whole_row(b, n);
+    struct kl_row_value *row;
+    if (item != NULL && item->value != NULL) {
+        *ret = item->value->expr;
+        return KL_OK;
     }
-    if (row != NULL) {
-        return row_as_json(b, row, ret, err);
+    if (kl_sql__is_row_value(b, n)) {
+        KL_TRY(kl_sql__bind_row(b, kl_sql__bind_expr, n, &row, err));
+        return kl_row__to_json(b, row, ret, err);
     }
     KL_TRY(kl_sql__bind_expr(b, n, ret, err));
     return kl_expr_oid_as_name(&b->eb, ret, err);
@@ -252,7 +212,7 @@ enum kl_rc kl_sql__bind_call(
     const struct kl_list_function *set = b->scope != NULL ? kl_sql__list_function(f) : NULL;
     /* Over HTTP, json_object_keys() outside FROM returns an array. */
     if (set != NULL && set->columns[1] == NULL && (b->narrow || !kl_slice_eq_str(name, "json_object_keys"))) {
-        return kl_sql__bind_set_call(b->scope, kl_sql__bind_expr, f, 0, ret);
+        return kl_sql__bind_set_call(b->scope, kl_sql__bind_expr, f, ret);
     }
     KL_TRY(kl_sql__search_call(f, b->where, b->eb.arena, at, &f, err));
     bool aggregate = kl_sql__aggregate_kind(f, &kind) && (!b->column_type || kind <= KL_AGG_AVG);
@@ -281,7 +241,7 @@ enum kl_rc kl_sql__bind_call(
     if (f->agg_star) {
         return kl_fail_at(err, KL_E_INVALID_SQL, at, "%.*s(*) is not an aggregate function", KL_FMT(name));
     }
-    if (kl_slice_eq_str(name, "row_to_json") && f->n_args == 1 && kl_sql__whole_row(b, f->args[0])) {
+    if (kl_slice_eq_str(name, "row_to_json") && f->n_args == 1 && kl_sql__is_row_value(b, f->args[0])) {
         return kl_sql__bind_as_json(b, f->args[0], ret, err);
     }
     if (kl_slice_eq_str(name, "pg_typeof") && f->n_args == 1) {

@@ -51,7 +51,5 @@ bool kl_sql__same_order(const struct kl_order_key *a, const struct kl_order_key 
 enum kl_rc kl_sql__bind_as_json(struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err);
 /* Binds the argument of count(), for which only nullness matters. A whole-row argument therefore need not be built. */
 enum kl_rc kl_sql__bind_counted(struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err);
-/* Returns the FROM item if the node is a whole-row reference to it, and otherwise NULL. */
-const struct kl_scope_item *kl_sql__whole_row(const struct kl_binder *b, const PgQuery__Node *n);
 
 #endif

@@ -1,5 +1,6 @@
 /* Adds FROM items that need no further SELECT to be bound. Each item becomes a relation, and its names are added to the
  * scope. */
+#include "sql/bind/bind_rows.h"
 #include "sql/bind/bind_item.h"
 #include "catalog/pg_relations.h"
 #include "sql/bind/bind_catalog.h"
@@ -121,6 +122,7 @@ enum kl_rc kl_from__describe(struct kl_select_scope *inner, struct kl_scope_item
             item->columns[item->n_columns] = (struct kl_scope_column){
                 .result_col = {.name = sel->cols[item->n_columns].name, .type = sel->cols[item->n_columns].type},
                 .expr = (struct kl_expr *)sel->output[item->n_columns],
+                .row = kl_scope__row_output(inner, item->n_columns),
                 .enum_type = star != NULL ? star[k]->enum_type : kl_sql__enum_of(&enums, val)};
         }
     }
@@ -137,9 +139,10 @@ enum kl_rc kl_from__name_as_view(
         struct kl_sink_col *shown = &item->columns[i].result_col;
         struct kl_type stored = view->cols[i].type;
         if ((shown->type.id != stored.id && kl_type_is_float(shown->type.id) && kl_type_is_float(stored.id)) ||
-            ((shown->type.id == KL_T_TSVECTOR || kl_type_is_oid_alias(shown->type)) && stored.id == KL_T_TEXT)) {
+            ((shown->type.id == KL_T_TSVECTOR || kl_type_is_oid_alias(shown->type) || item->columns[i].row != NULL) &&
+                stored.id == KL_T_TEXT)) {
             /* Earlier versions stored DOUBLE as the type of an expression such as COALESCE(real, 0), FLOAT for a
-             * distance, and TEXT for a tsvector. A view returns the name of a regclass. */
+             * distance, and TEXT for a tsvector. A view returns the name of a regclass, and a row as TEXT. */
             struct kl_expr **e = &item->columns[i].expr;
             KL_TRY(kl_expr_cast(inner->planner->eb, *e, stored, 0, e, inner->planner->err));
             inner->query->select.output[i] = *e;

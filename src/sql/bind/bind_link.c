@@ -13,6 +13,7 @@
 #include "sql/bind/bind_catalog.h"
 #include "sql/bind/step.h"
 #include "sql/exec/stages.h"
+#include "sql/expr/slots.h"
 #include "sql/func/jsonb_key.h"
 
 #define KEYS_MAX 16 /* maximum number of columns that one subquery comparison can have */
@@ -125,6 +126,31 @@ static enum kl_rc make_node(struct kl_planner *p, const struct link *l, struct k
     return kl_sql__add_subquery(p->eb, p->top->plan, &in, ret, p->err);
 }
 
+/* Builds (a, b) < (query) as (SELECT (a, b) < (x, y) FROM (query) t(x, y)). */
+static enum kl_rc compare_in_subquery(struct kl_select_scope *s, const struct link *l, struct kl_expr **ret) {
+    struct kl_planner *p = s->planner;
+    struct kl_expr *right[KEYS_MAX], **test = KL_ARENA_NEW(&p->scratch, struct kl_expr *);
+    struct kl_sink_col *col = KL_ARENA_NEW(&p->scratch, struct kl_sink_col);
+    struct kl_query_block *q;
+    struct kl_relation *r;
+    if (test == NULL || col == NULL) {
+        return kl_sql__no_memory(p->err);
+    }
+    KL_TRY(kl_planner__new_query(p, NULL, &q));
+    KL_TRY(kl_planner__new_relation(p, NULL, l->query, &r));
+    KL_TRY(kl_query__add(p, q, r, false));
+    for (size_t i = 0; i < l->n_left; i++) {
+        if (kl_expr_reads_results(l->left[i]) || kl_expr_volatile(l->left[i])) {
+            return kl_planner__decline(p, "comparing aggregates or volatile values with this subquery");
+        }
+        KL_TRY(kl_planner__variable(p, r, i, l->query->select.output[i]->type, true, &right[i]));
+    }
+    KL_TRY(kl_expr_rows(p->eb, l->op, l->left, right, l->n_left, 0, test, p->err));
+    *col = (struct kl_sink_col){.name = KL_S(""), .type = KL_TYPE(BOOLEAN)};
+    q->select = (struct kl_select){.output = (const struct kl_expr **)test, .cols = col, .n_output = 1};
+    return make_node(p, &(struct link){.kind = KL_QUERY_VALUE, .query = q}, ret);
+}
+
 /* Binds (a, b) < (SELECT x, y ..) as (a, b) < ((SELECT x ..), (SELECT y ..)), which can use an index. */
 static enum kl_rc bind_row_comparison(struct kl_select_scope *s, const PgQuery__SubLink *from, struct kl_expr **ret) {
     struct kl_planner *p = s->planner;
@@ -134,9 +160,7 @@ static enum kl_rc bind_row_comparison(struct kl_select_scope *s, const PgQuery__
     as_any.sub_link_type = PG_QUERY__SUB_LINK_TYPE__ANY_SUBLINK;
     KL_TRY(bind_parts(s, &as_any, &l));
     if (l.query->is_volatile || l.query->select.limit != NULL || l.query->select.offset != NULL) {
-        /* Reject a volatile subquery, or one with LIMIT or OFFSET: it runs once per compared column, and each run might
-         * return a different row. */
-        return kl_planner__decline(p, "a row of a subquery with LIMIT");
+        return compare_in_subquery(s, &l, ret); /* separate runs might return different rows */
     }
     for (size_t i = 0; i < l.n_left; i++) {
         struct kl_query_block one = *l.query;

@@ -38,9 +38,9 @@ enum kl_rc kl_sql__build_list(struct kl_select_scope *s, const struct kl_list_fu
 /* Creates a relation that has the columns of n lists side by side. `per_row` is stored in its struct kl_step_list. */
 enum kl_rc kl_planner__new_list(
     struct kl_planner *p, const struct kl_list *lists, size_t n, bool per_row, struct kl_relation **ret);
-/* Binds a set-returning call outside FROM as a placeholder for its column `column`. */
+/* Binds a set-returning call outside FROM as one placeholder in `ret` for each of its columns. */
 enum kl_rc kl_sql__bind_set_call(
-    struct kl_select_scope *s, kl_sql__bind_fn *bind, const PgQuery__FuncCall *f, size_t column, struct kl_expr **ret);
+    struct kl_select_scope *s, kl_sql__bind_fn *bind, const PgQuery__FuncCall *f, struct kl_expr **ret);
 /* Returns true if e is such a placeholder. */
 bool kl_expr__is_set_call(const struct kl_expr *e);
 /* Fails with KL_E_UNSUPPORTED because of a set-returning call in the construct `where`. */

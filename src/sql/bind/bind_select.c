@@ -5,6 +5,7 @@
  * Without ORDER BY, rows are returned in primary key order if the table has a primary key. Clients paginate tables
  * without specifying an order, and must get the same result from either executor. */
 #include "catalog/pg_relations.h"
+#include "sql/bind/bind_rows.h"
 #include "sql/bind/bind_catalog.h"
 #include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_group.h"
@@ -84,12 +85,31 @@ static enum kl_rc add_output(struct kl_binder *b, struct kl_outputs *o, struct k
     return KL_OK;
 }
 
+/* Appends a row as a JSON object. The client receives it as TEXT. */
+static enum kl_rc add_row(
+    struct kl_binder *b, struct kl_outputs *o, struct kl_row_value *row, struct kl_slice name, struct kl_err *err) {
+    struct kl_expr *e;
+    KL_TRY(kl_row__to_json(b, row, &e, err));
+    if (b->scope->depth == 0) {
+        KL_TRY(kl_expr_cast(&b->eb, e, KL_TYPE(TEXT), 0, &e, err));
+    }
+    row->output = o->n;
+    row->next = b->scope->row_outputs;
+    b->scope->row_outputs = row;
+    return add_output(b, o, (struct kl_sink_col){.name = name}, KL_COL_NONE, e, err);
+}
+
 /* Appends a column of the scope as a result column. If `name` is empty, the column's own name is used. The NOT NULL and
  * key flags are cleared if the query has an outer join. */
 static enum kl_rc add_scope_column(
     struct kl_binder *b, struct kl_outputs *o, const struct kl_scope_column *c, const char *name, struct kl_err *err) {
     struct kl_sink_col col = c->result_col;
     col.name = name && name[0] ? kl_slice_str(name) : col.name;
+    if (c->row != NULL) {
+        struct kl_row_value *row;
+        KL_TRY(kl_row__from_json(b, c->row, c->expr, &row, err));
+        return add_row(b, o, row, col.name, err);
+    }
     col.flags = b->scope->has_outer_join ? 0 : col.flags;
     KL_TRY(add_output(b, o, col, KL_COL_NONE, c->expr, err));
     o->cols[o->n - 1].type = c->result_col.type;
@@ -166,6 +186,13 @@ enum kl_rc kl_sql__bind_outputs(
             }
             continue;
         }
+        if (b->scope && kl_sql__is_row_value(b, target->val)) {
+            struct kl_row_value *row;
+            const char *name = target->name && target->name[0] ? target->name : kl_sql__output_name(target->val);
+            KL_TRY(kl_sql__bind_row(b, kl_sql__bind_expr, target->val, &row, err));
+            KL_TRY(add_row(b, o, row, kl_slice_str(name), err));
+            continue;
+        }
         KL_TRY(kl_sql__bind_expr(b, target->val, &e, err));
         if (ref && b->scope) {
             KL_TRY(add_scope_column(b, o, kl_scope__column(b->scope, ref), target->name, err));
@@ -226,9 +253,10 @@ static enum kl_rc by_name(struct kl_binder *b, const PgQuery__ColumnRef *ref, co
     return KL_OK;
 }
 
-/* Binds one ORDER BY item, which is an output position, an output name or an expression. */
+/* Appends the keys of one ORDER BY item, which is an output position, an output name or an expression. */
 static enum kl_rc order_key(struct kl_binder *b, const PgQuery__SelectStmt *s, const PgQuery__SortBy *sort,
-    const struct kl_outputs *o, struct kl_order_key *ret, struct kl_err *err) {
+    const struct kl_outputs *o, struct kl_select *sel, struct kl_err *err) {
+    struct kl_order_key *ret = &sel->order[sel->n_order];
     const PgQuery__Node *n = sort->node;
     if (sort->sortby_dir == PG_QUERY__SORT_BY_DIR__SORTBY_USING || !n) {
         return not_native(err, "ORDER BY USING");
@@ -241,12 +269,24 @@ static enum kl_rc order_key(struct kl_binder *b, const PgQuery__SelectStmt *s, c
     } else if (n->node_case == PG_QUERY__NODE__NODE_COLUMN_REF) {
         KL_TRY(by_name(b, n->column_ref, o, &ret->expr, err));
     }
+    kl_sql__order_direction(sort, &ret->descending, &ret->nulls_first);
+    size_t output = 0;
+    while (output < o->n && o->exprs[output] != ret->expr) {
+        output++;
+    }
+    struct kl_row_value *row = (struct kl_row_value *)kl_scope__row_output(b->scope, output);
+    if (!ret->expr && kl_sql__is_row_value(b, n)) {
+        KL_TRY(kl_sql__bind_row(b, kl_sql__bind_expr, n, &row, err));
+    }
+    if (row != NULL) {
+        return kl_row__add_order(b, row, *ret, s->n_sort_clause, sel, err);
+    }
     if (!ret->expr) {
         struct kl_expr *e;
         KL_TRY(kl_sql__bind_expr(b, n, &e, err));
         ret->expr = e;
     }
-    kl_sql__order_direction(sort, &ret->descending, &ret->nulls_first);
+    sel->n_order++;
     return kl_type_check_comparable(kl_expr_type(ret->expr), err);
 }
 
@@ -256,8 +296,8 @@ static enum kl_rc bind_order(struct kl_binder *b, const PgQuery__SelectStmt *s, 
     if (!sel->order) {
         return kl_sql__no_memory(err);
     }
-    for (; sel->n_order < s->n_sort_clause; sel->n_order++) {
-        KL_TRY(order_key(b, s, s->sort_clause[sel->n_order]->sort_by, o, &sel->order[sel->n_order], err));
+    for (size_t i = 0; i < s->n_sort_clause; i++) {
+        KL_TRY(order_key(b, s, s->sort_clause[i]->sort_by, o, sel, err));
     }
     return KL_OK;
 }

@@ -153,19 +153,12 @@ enum kl_rc kl_sql__bind_type(struct kl_binder *b, const PgQuery__TypeName *n, st
  * KL_E_UNSUPPORTED for t.* and for whole-row references. */
 enum kl_rc kl_sql__bind_column(struct kl_binder *b, const PgQuery__ColumnRef *ref, int *ret_col, struct kl_err *err);
 
-/* ---- bind_rows.c ---- */
+/* ---- row_value.c ---- */
 /* Callback that binds one field of a row constructor. */
 typedef enum kl_rc kl_sql__bind_fn(
     struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err);
 /* Returns true if n is a row constructor such as (a, b). n may be NULL. */
 bool kl_sql__is_row(const PgQuery__Node *n);
-/* Binds the row comparison `l op r`, where op is one of = <> < <= > >=. Each field is bound with `bind`. */
-enum kl_rc kl_sql__bind_rows(struct kl_binder *b, kl_sql__bind_fn *bind, const PgQuery__RowExpr *l, struct kl_slice op,
-    const PgQuery__RowExpr *r, int location, struct kl_expr **ret, struct kl_err *err);
-/* Binds `l IN (items)`, or NOT IN if `negate` is set, as a combination of row comparisons. Fails with KL_E_UNSUPPORTED
- * if an item is not a row. */
-enum kl_rc kl_sql__bind_rows_in(struct kl_binder *b, kl_sql__bind_fn *bind, const PgQuery__RowExpr *l, bool negate,
-    PgQuery__Node *const *items, size_t n, int location, struct kl_expr **ret, struct kl_err *err);
 
 /* ---- bind_func.c ---- */
 /* Binds a call of a scalar, aggregate or window function. Fails with KL_E_UNSUPPORTED if it has no native

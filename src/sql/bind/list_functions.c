@@ -220,7 +220,7 @@ static enum kl_rc eval_placeholder(
 bool kl_expr__is_set_call(const struct kl_expr *e) { return e->eval == eval_placeholder; }
 
 enum kl_rc kl_sql__bind_set_call(
-    struct kl_select_scope *s, kl_sql__bind_fn *bind, const PgQuery__FuncCall *f, size_t column, struct kl_expr **ret) {
+    struct kl_select_scope *s, kl_sql__bind_fn *bind, const PgQuery__FuncCall *f, struct kl_expr **ret) {
     const struct kl_list_function *fn = kl_sql__list_function(f);
     struct kl_planner *p = s->planner;
     struct kl_expr **args;
@@ -235,11 +235,13 @@ enum kl_rc kl_sql__bind_set_call(
     }
     KL_TRY(kl_sql__bind_list_args(s, bind, f, &args, &n));
     KL_TRY(kl_sql__build_list(s, fn, args, n, &list));
-    KL_TRY(kl_expr_const(p->eb, kl_val_i64((int64_t)column), &args[n], p->err));
-    KL_TRY(kl_expr__node(p->eb, KL_EXPR_KIND_CALL, list.call.types[column], args, n + 1, ret, p->err));
-    (*ret)->func = &fn->func;
-    (*ret)->eval = eval_placeholder;
-    (*ret)->flags |= KL_EXPR_ROW | KL_EXPR_NULLABLE;
+    for (size_t c = 0; c < list.call.width; c++) {
+        KL_TRY(kl_expr_const(p->eb, kl_val_i64((int64_t)c), &args[n], p->err));
+        KL_TRY(kl_expr__node(p->eb, KL_EXPR_KIND_CALL, list.call.types[c], args, n + 1, &ret[c], p->err));
+        ret[c]->func = &fn->func;
+        ret[c]->eval = eval_placeholder;
+        ret[c]->flags |= KL_EXPR_ROW | KL_EXPR_NULLABLE;
+    }
     s->has_set_calls = true;
     return KL_OK;
 }

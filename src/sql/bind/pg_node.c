@@ -229,6 +229,8 @@ bool kl_pg__any(const PgQuery__Node *n, bool (*is)(const PgQuery__Node *n)) {
         return any_of(n->func_call->args, n->func_call->n_args, is);
     case PG_QUERY__NODE__NODE_A_EXPR:
         return kl_pg__any(n->a_expr->lexpr, is) || kl_pg__any(n->a_expr->rexpr, is);
+    case PG_QUERY__NODE__NODE_ROW_EXPR:
+        return any_of(n->row_expr->args, n->row_expr->n_args, is);
     case PG_QUERY__NODE__NODE_LIST:
         return any_of(n->list->items, n->list->n_items, is);
     case PG_QUERY__NODE__NODE_BOOL_EXPR:

@@ -176,6 +176,9 @@ enum kl_rc kl_scope__bind_column(
     if (c == NULL) {
         return kl_fail(err, KL_E_UNSUPPORTED, "an unknown or ambiguous column name needs the analytical executor");
     }
+    if (c->row != NULL) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "a row is not supported here");
+    }
     *ret = c->expr;
     return kl_planner__charge(b->scope->planner, 1);
 }
@@ -216,6 +219,11 @@ const struct kl_scope_item *kl_scope__row(const struct kl_select_scope *s, const
         kl_planner__count_repeated(s->planner, item->columns[i].expr);
     }
     return item;
+}
+
+bool kl_scope__is_row(const struct kl_select_scope *s, const PgQuery__ColumnRef *ref) {
+    const struct kl_scope_column *c;
+    return find_column(s, ref, &c) == 1 ? c->row != NULL : kl_scope__row(s, ref) != NULL;
 }
 
 const struct kl_table *kl_sql__slot_column(const struct kl_binder *b, unsigned slot, int *ret_col) {

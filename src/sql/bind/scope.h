@@ -9,7 +9,8 @@ struct kl_scope_column {
     /* usually a column reference, but any expression for a flattened derived table or a USING column */
     struct kl_expr *expr;
     const struct kl_enum *enum_type;
-    bool is_system; /* true for _seq and _deleted */
+    const struct kl_row_value *row; /* the names and types of the fields, if the column holds a row as JSON */
+    bool is_system;                 /* true for _seq and _deleted */
     bool is_hidden; /* true for tableoid and xmin of a catalog relation, system columns that `*` never includes */
 };
 /* A named item of a FROM clause. */
@@ -70,7 +71,8 @@ struct kl_select_scope {
     size_t n_columns;
     /* first visible item and column; set while binding ON, which can refer only to its own join */
     struct kl_scope_mark visible;
-    bool has_set_calls; /* true if a set-returning function is called outside FROM */
+    const struct kl_row_value *row_outputs; /* the rows in the select list (bind_rows.h) */
+    bool has_set_calls;                     /* true if a set-returning function is called outside FROM */
     bool has_outer_join;
     unsigned depth;
 };
@@ -92,6 +94,8 @@ enum kl_rc kl_scope__bind_column(
 /* Returns the columns that `*` or `t.*` expands to in the select list. The array is allocated in the scratch arena. */
 enum kl_rc kl_scope__star(
     struct kl_select_scope *s, const PgQuery__ColumnRef *ref, const struct kl_scope_column ***ret, size_t *ret_n);
+/* Returns true for a whole-row reference, and for a reference to a column that holds a row. */
+bool kl_scope__is_row(const struct kl_select_scope *s, const PgQuery__ColumnRef *ref);
 /* Returns the FROM item for a whole-row reference (`t` or `t.*`), or NULL for any other reference. */
 const struct kl_scope_item *kl_scope__row(const struct kl_select_scope *s, const PgQuery__ColumnRef *ref);
 /* Returns the table that a bound column reference (a slot or variable) belongs to, and its column in *ret_col. Works

@@ -60,9 +60,37 @@ const queries: Record<string, string[]> = {
     'SELECT id, count(*) OVER (PARTITION BY generate_series(1, n)) FROM notes ORDER BY 1, 2',
     'SELECT id, (SELECT generate_series(o.id, max(id)) FROM notes LIMIT 1 OFFSET o.n) FROM notes o ORDER BY 1',
   ],
+  'row comparisons': [
+    ...['=', '<>', '<', '<=', '>', '>=', 'IS DISTINCT FROM', 'IS NOT DISTINCT FROM'].map(
+      (op) => `WITH p AS (SELECT n, kind FROM notes) SELECT a ${op} b, ROW(a.*) ${op} ROW(b.*), (1, a) ${op} (1, b),
+        (0, (a.n, (a.kind, 1))) ${op} (0, (b.n, (b.kind, 1))), b ${op} (2, 'k,1'::TEXT), b ${op} NULL
+        FROM p a LEFT JOIN p b ON a.n IS DISTINCT FROM 3 ORDER BY a, b DESC`,
+    ),
+    'SELECT (n, id) BETWEEN (0, 5) AND (2, 6), (n, id) NOT BETWEEN SYMMETRIC (3, 3) AND (0, 8) FROM notes ORDER BY id',
+    'SELECT (n, id) IN ((2, 2), (1, 5)), (n, id) NOT IN ((2, 2), (NULL, 3)) FROM notes ORDER BY id',
+    'SELECT (n, id) > (SELECT n, id FROM notes ORDER BY id LIMIT 1 OFFSET 5) FROM notes ORDER BY id',
+    'SELECT (n, id) = (SELECT n, id FROM notes WHERE n = o.n ORDER BY id LIMIT 1) FROM notes o ORDER BY id',
+    `SELECT b IS NULL, b IS NOT NULL, (a.n, a.kind) IS NULL, (b, 1) IS NOT NULL, ROW() IS NULL
+      FROM notes a LEFT JOIN notes b ON b.id = a.n ORDER BY a.id`,
+  ],
+  'rows as values': [
+    "SELECT j -> 0 ->> 'f1', j -> 0 ->> 'f2' FROM (SELECT json_agg((id, kind) ORDER BY id) AS j FROM notes) p",
+    'SELECT row_to_json(ROW(id, (n, kind))), (notes).n, (ROW(id, n)).f2 FROM notes ORDER BY (n, (kind, id)) DESC',
+    String.raw`SELECT notes::TEXT, (true, '', NULL, ('a"\', n), ROW())::TEXT FROM notes ORDER BY id`,
+    'SELECT count(DISTINCT (n, id % 2)), count((n, kind)), count(DISTINCT notes) FROM notes',
+    'SELECT array_to_json(array_agg(x ORDER BY id)) FROM (SELECT id, kind FROM notes) x',
+    'SELECT (r).id, (r).doc, r IS NOT NULL FROM (SELECT * FROM (SELECT notes r FROM notes ORDER BY 1 LIMIT 11) x) y',
+    `SELECT (r).a, (r).b, (r).c, (r).d, (r).e, (r).f FROM (SELECT r FROM (SELECT 'x'::BYTEA a, ARRAY[1, NULL] b,
+      'NaN'::FLOAT8 c, TIMESTAMPTZ '2026-01-01 00:00:00.000001' d, INTERVAL '1 day' e, 1.50 f) r) x`,
+    'SELECT (jsonb_each(doc)).key, (jsonb_each(doc)).value FROM notes WHERE id = 1',
+    'SELECT (m).key, count(*) FROM (SELECT jsonb_each_text(doc) m FROM notes) x GROUP BY 1 ORDER BY 1',
+  ],
 };
 
 const errors = [
+  'SELECT (1, 2) = (1, 2, 3)',
+  'SELECT (notes).missing FROM notes',
+  'SELECT (1, 2) = (SELECT id, n FROM notes LIMIT 2)',
   'SELECT generate_series(1, 2, 0)',
   'SELECT generate_series(true, false)',
   'SELECT unnest(ARRAY[1], ARRAY[2])',
