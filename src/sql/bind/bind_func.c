@@ -183,6 +183,19 @@ static bool takes_json(struct kl_slice name, size_t i) {
     return false;
 }
 
+/* Binds json_object_keys(json, path..) outside FROM, which returns an array to HTTP clients. */
+static enum kl_rc bind_key_array(
+    struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_expr **ret, struct kl_err *err) {
+    struct kl_expr *args[2];
+    int at = kl_sql__at(b, f->location);
+    KL_TRY(kl_sql__bind_expr(b, f->args[0], &args[0], err));
+    for (size_t i = 1; i < f->n_args; i++) {
+        KL_TRY(kl_sql__bind_expr(b, f->args[i], &args[1], err));
+        KL_TRY(kl_expr_call(&b->eb, KL_S("json_get"), args, 2, at, &args[0], err));
+    }
+    return kl_expr_call(&b->eb, KL_S(":json_keys"), args, 1, at, ret, err);
+}
+
 /* Binds pg_typeof() as the name of its argument's type, which is PostgreSQL's name over that protocol. */
 static enum kl_rc bind_typeof(struct kl_binder *b, const PgQuery__Node *arg, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr *value;
@@ -209,9 +222,11 @@ enum kl_rc kl_sql__bind_call(
     int at = kl_sql__at(b, f->location);
     struct kl_slice name = kl_sql__func_name(f);
     enum kl_agg_kind kind;
-    const struct kl_list_function *set = b->scope != NULL ? kl_sql__list_function(f) : NULL;
-    /* Over HTTP, json_object_keys() outside FROM returns an array. */
-    if (set != NULL && set->columns[1] == NULL && (b->narrow || !kl_slice_eq_str(name, "json_object_keys"))) {
+    const struct kl_list_function *set = kl_sql__list_function(f);
+    if (set != NULL && !b->narrow && !b->column_type && kl_slice_eq_str(name, "json_object_keys")) {
+        return bind_key_array(b, f, ret, err);
+    }
+    if (set != NULL && b->scope != NULL && set->columns[1] == NULL) {
         return kl_sql__bind_set_call(b->scope, kl_sql__bind_expr, f, ret);
     }
     KL_TRY(kl_sql__search_call(f, b->where, b->eb.arena, at, &f, err));

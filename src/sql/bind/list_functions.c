@@ -107,6 +107,48 @@ static enum kl_rc build_unnest(struct kl_select_scope *s, const struct kl_list_f
     return KL_OK;
 }
 
+/* Builds generate_subscripts(array, dimension [, reverse]) as a series between the bounds of the dimension. */
+static enum kl_rc build_subscripts(struct kl_select_scope *s, const struct kl_list_function *fn, struct kl_list *l) {
+    struct kl_planner *p = s->planner;
+    struct kl_expr *up[3], *down[3], *reverse = l->call.n_args > 2 ? l->args[2] : NULL;
+    struct kl_expr_when whens[2];
+    if (kl_expr_volatile(l->args[1]) || (reverse != NULL && kl_expr_volatile(reverse))) {
+        return kl_fail(p->err, KL_E_UNSUPPORTED, "the options of generate_subscripts() cannot be volatile");
+    }
+    kl_expr_expect(p->eb, l->args[1], KL_TYPE(INT));
+    KL_TRY(kl_expr_call(p->eb, KL_S("array_lower"), l->args, 2, 0, &up[0], p->err));
+    KL_TRY(kl_expr_call(p->eb, KL_S("array_upper"), l->args, 2, 0, &up[1], p->err));
+    KL_TRY(kl_expr_const(p->eb, kl_val_int(KL_T_INT, 1), &up[2], p->err));
+    KL_TRY(kl_expr_const(p->eb, kl_val_int(KL_T_INT, -1), &down[2], p->err));
+    down[0] = up[1];
+    down[1] = up[0];
+    memcpy(l->args, up, sizeof(up));
+    for (size_t i = 0; reverse != NULL && i < 3; i++) {
+        whens[0] = (struct kl_expr_when){reverse, down[i]};
+        whens[1].result = up[i];
+        KL_TRY(kl_expr_logic(p->eb, KL_EXPR_NOT, &reverse, 1, 0, &whens[1].cond, p->err));
+        KL_TRY(kl_expr_case(p->eb, NULL, whens, 2, NULL, 0, &l->args[i], p->err));
+    }
+    l->call.kind = KL_LIST_SERIES;
+    l->call.n_args = 3;
+    l->call.types[0] = KL_TYPE(INT);
+    return KL_OK;
+}
+
+/* Builds regexp_matches(), whose items are JSON arrays of strings. */
+static enum kl_rc build_matches(struct kl_select_scope *s, const struct kl_list_function *fn, struct kl_list *l) {
+    struct kl_planner *p = s->planner;
+    struct kl_expr *item;
+    KL_TRY(build_elements(s, fn, l));
+    l->call.types[0] = kl_array_type(KL_TYPE(TEXT));
+    l->call.columns = KL_ARENA_NEW(p->eb->arena, struct kl_expr *);
+    if (l->call.columns == NULL) {
+        return kl_sql__no_memory(p->err);
+    }
+    KL_TRY(kl_expr_slot(p->eb, 0, KL_TYPE(TEXT), false, &item, p->err));
+    return kl_expr_cast(p->eb, item, l->call.types[0], 0, l->call.columns, p->err);
+}
+
 #define FUNCTION(called, ...)                                                                                          \
     { {.name = called, .args = "|a*", .flags = KL_FUNC_CALLED_ON_NULL}, __VA_ARGS__ }
 #define JSON_FUNCTIONS(suffix, ...)                                                                                    \
@@ -115,6 +157,9 @@ static enum kl_rc build_unnest(struct kl_select_scope *s, const struct kl_list_f
 static const struct kl_list_function functions[] = {
     FUNCTION("unnest", 1, 1, .build = build_unnest),
     FUNCTION("generate_series", 2, 3, .build = build_series),
+    FUNCTION("generate_subscripts", 2, 3, .build = build_subscripts),
+    FUNCTION("string_to_table", 2, 3, build_unnest, .source = "string_to_array"),
+    FUNCTION("regexp_matches", 2, 3, build_matches, ":regexp_matches", .as_text = true),
     FUNCTION("regexp_split_to_table", 2, 3, build_elements, ":regexp_split", .as_text = true),
     FUNCTION("jsonb_path_query", 2, 4, build_elements, .source = "jsonb_path_query_array"),
     JSON_FUNCTIONS("_array_elements", build_elements, .columns = {"value"}),

@@ -1,6 +1,7 @@
 /* Functions that read JSON: extraction by key or index, type inspection, containment and ordering. The first argument
  * is the document. Extraction returns NULL if the path does not exist or the value is not of the requested type. */
 #include "sql/func/family.h"
+#include "types/array.h"
 #include "types/jsonb.h"
 
 #include <stdlib.h>
@@ -498,4 +499,21 @@ enum kl_rc kl_func__jsonb_nullif(KL_FUNC_ARGS) {
     bool is_null = args[0].null || (!args[1].null && kl_slice_eq(kl_val_slice(&keys[0]), kl_val_slice(&keys[1])));
     *ret = is_null ? kl_val_null(KL_T_JSON) : kl_val_str(KL_T_JSON, kl_val_slice(&args[0]));
     return KL_OK;
+}
+
+/* Returns the keys of an object as an array, or NULL for any other value. */
+enum kl_rc kl_func__json_keys(KL_FUNC_ARGS) {
+    struct kl_array_builder keys = {.arena = ev->arena, .element = KL_T_TEXT};
+    struct kl_json_walk walk;
+    struct kl_slice key, value;
+    KL_TRY(kl_func__check_json(&args[0], err));
+    if (!kl_json_walk(&walk, kl_val_slice(&args[0]), true)) {
+        return KL_OK;
+    }
+    while (kl_json_next(&walk, &key, &value)) {
+        KL_TRY(kl_json_unquote(key, ev->arena, &key, err));
+        const struct kl_val text = kl_val_text(key);
+        kl_array_add(&keys, &text);
+    }
+    return kl_array_finish(&keys, NULL, ret, err);
 }

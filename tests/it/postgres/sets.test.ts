@@ -38,6 +38,16 @@ const queries: Record<string, string[]> = {
     `SELECT ordinality FROM ROWS FROM (json_to_recordset('[{"m":"happy"},{"m":"sad"}]') AS (m mood))
       WITH ORDINALITY ORDER BY m`,
   ],
+  'functions of arrays': [
+    `SELECT unnest(a), generate_subscripts(a, 1), generate_subscripts(a, 2, true), generate_subscripts(a, 3)
+      FROM (VALUES ('[0:1][3:5]={{1,2,3},{4,NULL,6}}'::INT[]), ('{}'), (NULL)) v(a)`,
+    'SELECT id, generate_subscripts(ARRAY[1, 2], 1, n > 2) FROM notes ORDER BY id',
+    "SELECT * FROM string_to_table('a,,b', ',', 'b') WITH ORDINALITY",
+    "SELECT m, m[2] FROM regexp_matches('ab a', '(a)(b)?', 'g') m",
+    "SELECT (regexp_matches(kind, ',(1)'))[1] FROM notes",
+    'SELECT n, unnest(array_agg(id ORDER BY id DESC)) FROM notes GROUP BY n ORDER BY n',
+    "SELECT unnest('{1.5,2.25}'::NUMERIC[])",
+  ],
   'the select list': [
     'SELECT generate_series(1, 2), generate_series(1, 4) * 2, generate_series(1, 2) IS NULL',
     'SELECT generate_series(1, generate_series(1, 3)), generate_series(7, 8)',

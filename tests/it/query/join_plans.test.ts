@@ -87,6 +87,13 @@ const kinds: [kind: string, mostRows: number, sql: string][] = [
   ['series in a join', 40, 'SELECT g, COUNT(c.id) FROM generate_series(1, 3) g LEFT JOIN app.c ON c.p = g GROUP BY g'],
   ['ARRAY(SELECT) uses an index', 30, 'SELECT ARRAY(SELECT id FROM app.c WHERE c.p = p.id) FROM app.p WHERE id = 7'],
   [
+    'a LangGraph checkpoint query reads few rows',
+    30,
+    `SELECT (SELECT array_agg(ARRAY[c.n::text::bytea, key::bytea])
+      FROM jsonb_each_text(jsonb_build_object('a', code, 'b', code + 500))
+      JOIN app.c ON c.p = p.id AND c.id = jsonb_each_text.value::int) FROM app.p WHERE id = 7`,
+  ],
+  [
     'a Drizzle query reads few rows',
     600,
     `SELECT p.id, cs.data FROM app.p LEFT JOIN LATERAL (
