@@ -3,6 +3,7 @@
 #include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_group.h"
 #include "sql/bind/bind_list.h"
+#include "sql/bind/hybrid.h"
 #include "sql/bind/bind_catalog.h"
 #include "sql/func/func.h"
 #include "sql/bind/routine_compiler.h"
@@ -258,6 +259,9 @@ enum kl_rc kl_sql__bind_call(
     }
     if (kl_slice_eq_str(name, "row_to_json") && f->n_args == 1 && kl_sql__is_row_value(b, f->args[0])) {
         return kl_sql__bind_as_json(b, f->args[0], ret, err);
+    }
+    if (kl_slice_eq_str(name, "hybrid")) {
+        return kl_sql__bind_hybrid(b, kl_sql__bind_expr, f, ret, err);
     }
     if (kl_slice_eq_str(name, "pg_typeof") && f->n_args == 1) {
         return bind_typeof(b, f->args[0], ret, err);

@@ -9,6 +9,7 @@
 #include "sql/bind/bind_catalog.h"
 #include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_group.h"
+#include "sql/bind/hybrid.h"
 #include "sql/bind/scope.h"
 #include "sql/expr/slots.h"
 
@@ -407,6 +408,7 @@ enum kl_rc kl_sql__choose_select_access(struct kl_binder *b, struct kl_select *s
     if (!b->tombstones) {
         /* a query for deleted rows cannot use the primary key or an index, whose entries refer only to live rows */
         KL_TRY(kl_sql__choose_access(&in, &b->plan->access, err));
+        KL_TRY(kl_sql__choose_hybrid(&in, sel, &b->plan->access, err));
         if (sel->stages == NULL && sel->n_locks == 0) {
             KL_TRY(kl_sql__choose_nearest(&in, NULL, &b->plan->access, err));
         }

@@ -5,6 +5,7 @@
  * columns that are read. Finally, the variables are assigned to slots, and the expressions are copied with slots in
  * place of variables. */
 #include "sql/bind/query.h"
+#include "sql/bind/hybrid.h"
 #include "sql/bind/step.h"
 #include "sql/exec/stages.h"
 #include "sql/expr/slots.h"
@@ -378,6 +379,9 @@ static enum kl_rc choose_path(struct kl_planner *p, struct kl_select *sel, struc
         in.count_only = in.n_aggs > 0 && step->n_slots == 0 && step->policy_filter == NULL;
     }
     KL_TRY(kl_sql__choose_access(&in, path, p->err));
+    if (sel->n_steps == 1 && !step->left) {
+        KL_TRY(kl_sql__choose_hybrid(&in, sel, path, p->err));
+    }
     if (in.n_order > 0) {
         sel->n_presorted = path->ordered ? in.n_order : path->n_ordered;
         sel->n_order = sel->n_presorted == sel->n_order ? 0 : sel->n_order;

@@ -300,3 +300,13 @@ static enum kl_rc headline(struct kl_eval *ev, const struct kl_val *language, co
 
 enum kl_rc kl_func__ts_headline(KL_FUNC_ARGS) { return headline(ev, NULL, args, e->n_args > 2, ret, err); }
 enum kl_rc kl_func__ts_headline_in(KL_FUNC_ARGS) { return headline(ev, args, args + 1, e->n_args > 3, ret, err); }
+
+/* Combines (text matches, rank by text, distance, rank by distance) by reciprocal rank fusion. The sum is negated, so
+ * that less is better, as for a distance. */
+enum kl_rc kl_func__hybrid(KL_FUNC_ARGS) {
+    const double damping = 60;
+    double by_text = !args[0].null && args[0].b ? 1 / (damping + (double)args[1].i) : 0;
+    double by_distance = !args[2].null ? 1 / (damping + (double)args[3].i) : 0;
+    *ret = kl_val_double(-(by_text + by_distance));
+    return KL_OK;
+}

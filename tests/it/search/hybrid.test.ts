@@ -66,6 +66,14 @@ test('an indexed HYBRID search returns the top rows of a scan and reads few othe
   assert.ok((await agreement('WHERE id < 20')) === 1, 'a selective filter gives exact results');
 });
 
+test('HYBRID runs natively, and uses the indexes in a subquery', async () => {
+  for (const sql of [search('quick'), `SELECT sum(id) FROM (${search('quick', 'WHERE kind >= 0')}) best`]) {
+    const plan = (await root.rows(`EXPLAIN ANALYZE ${sql}`, ['rare', vector()])).join('\n');
+    assert.match(plan, /^Native/m);
+    assert.ok(Number(/Rows read: (\d+)/.exec(plan)![1]) < 1500, plan);
+  }
+});
+
 test('a HYBRID search sees inserts and deletes immediately', async () => {
   const at = vector();
   const first = async () => Number((await root.rows(search('quick'), ['unheard', at]))[0]![0]);
