@@ -145,6 +145,8 @@ static enum kl_rc parse_literal(struct parser *p) {
 /* Parses a JSON array. A nested array is another dimension, unless the elements are JSON values or vectors. */
 static enum kl_rc parse_json(struct parser *p, struct kl_slice json, unsigned depth) {
     bool is_json = p->element.id == KL_T_JSON;
+    /* Clients send a JSON value as a string that contains it, whereas DuckDB's lists, which are TEXT, embed it. */
+    bool unquotes = !is_json || p->cast->v->type == KL_T_JSON || (p->cast->v->flags & KL_VAL_UNKNOWN);
     struct kl_json_walk w;
     int32_t n = 0;
     if (depth > KL_ARRAY_MAX_DIMENSIONS || !kl_json_walk(&w, json, false)) {
@@ -153,7 +155,7 @@ static enum kl_rc parse_json(struct parser *p, struct kl_slice json, unsigned de
     for (struct kl_slice key, item; kl_json_next(&w, &key, &item); n++) {
         enum kl_json_kind kind = kl_json_kind(item);
         struct kl_slice text = kl_slice_trim(item);
-        if (kind == KL_JSON_STRING && !is_json) {
+        if (kind == KL_JSON_STRING && unquotes) {
             KL_TRY(kl_json_unquote(item, p->cast->arena, &text, p->cast->err));
         }
         bool is_list = kind == KL_JSON_ARRAY && !is_json && !kl_type_is_vector(p->element.id);

@@ -19,7 +19,7 @@ enum kl_rc kl_sql__bind_array(struct kl_binder *b, kl_sql__bind_fn *bind, const 
     struct kl_type to, struct kl_expr **ret, struct kl_err *err) {
     int at = kl_sql__at(b, a->location);
     if (a->n_elements == 0) { /* PostgreSQL requires a cast. Here, the context can also supply the type. */
-        KL_TRY(kl_expr_const(&b->eb, kl_pg_untyped_text(KL_TYPE(TEXT), KL_S("{}")), ret, err));
+        KL_TRY(kl_expr_const(&b->eb, kl_pg_untyped_text(KL_TYPE(TEXT), KL_S("[]")), ret, err));
         return kl_expr_cast(&b->eb, *ret, to, at, ret, err);
     }
     struct kl_expr **items = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, a->n_elements);
@@ -29,6 +29,9 @@ enum kl_rc kl_sql__bind_array(struct kl_binder *b, kl_sql__bind_fn *bind, const 
     bool is_nested = false;
     for (size_t i = 0; i < a->n_elements; i++) {
         KL_TRY(bind_operand(b, bind, a->elements[i], to, &items[i], err));
+        if (a->elements[i]->node_case == PG_QUERY__NODE__NODE_A_ARRAY_EXPR) {
+            KL_TRY(kl_expr_as_array(&b->eb, &items[i], to, at, err));
+        }
         is_nested |= items[i]->type.id == KL_T_ARRAY;
     }
     struct kl_type item = is_nested ? to : kl_array_element(to);
@@ -87,9 +90,9 @@ enum kl_rc kl_sql__bind_subscripts(struct kl_binder *b, kl_sql__bind_fn *bind, P
     struct kl_expr **e, struct kl_err *err) {
     struct kl_expr *args[1 + 2 * KL_ARRAY_MAX_DIMENSIONS] = {*e};
     size_t n_args = 1;
-    bool is_slice = false;
+    bool is_slice = false, is_json = (*e)->type.id == KL_T_JSON && (*e)->kind == KL_EXPR_KIND_PARAM;
     for (size_t i = 0; i < n; i++) {
-        if (items[i]->node_case != PG_QUERY__NODE__NODE_A_INDICES || !kl_expr_may_be_array(*e)) {
+        if (items[i]->node_case != PG_QUERY__NODE__NODE_A_INDICES || is_json || !kl_expr_may_be_array(*e)) {
             return kl_fail(err, KL_E_UNSUPPORTED, "this expression is not supported here");
         }
         is_slice |= items[i]->a_indices->is_slice;

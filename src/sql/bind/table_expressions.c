@@ -189,7 +189,8 @@ bool kl_sql__matches_indexed(const struct kl_index_matcher *m, const struct kl_e
         same = same && a->func == b->func &&
                (a->type.id == b->type.id || (integers && strcmp(a->func->name, "coalesce") == 0));
     } else if (a->kind == KL_EXPR_KIND_CAST) {
-        same = same && a->type.id == b->type.id && a->type.precision == b->type.precision && a->type.dim == b->type.dim;
+        same = same && a->type.id == b->type.id && a->type.precision == b->type.precision &&
+               a->type.dim == b->type.dim && (a->type.id != KL_T_ARRAY || a->type.pg == b->type.pg);
     } else {
         same = same && (a->type.id == b->type.id || integers);
     }

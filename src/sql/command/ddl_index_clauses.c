@@ -67,6 +67,8 @@ static enum kl_operand operand_of(struct kl_type t) {
         return KL_OPERAND_TEXT;
     case KL_T_JSON:
         return KL_OPERAND_JSON;
+    case KL_T_ARRAY:
+        return KL_OPERAND_ARRAY;
     case KL_T_EMBEDDING:
         return KL_OPERAND_VECTOR;
     default:

@@ -1,5 +1,6 @@
 /* Materialized rows with a hash index. See materialized.h. */
 #include "sql/exec/materialized.h"
+#include "types/array.h"
 
 #define MAX_BYTES ((size_t)128 << 20)
 
@@ -63,6 +64,9 @@ bool kl_materialized_build_index(struct kl_materialized *k) {
 static bool is_timestamp(uint8_t id) { return id == KL_T_TIMESTAMP || id == KL_T_DATETIME; }
 
 bool kl_types_hash_compatible(struct kl_type a, struct kl_type b) {
+    if (a.id == KL_T_ARRAY && b.id == KL_T_ARRAY) {
+        return kl_types_hash_compatible(kl_array_element(a), kl_array_element(b));
+    }
     return a.id == b.id || (kl_type_is_integer(a.id) && kl_type_is_integer(b.id)) ||
            (kl_type_is_float(a.id) && kl_type_is_float(b.id)) || (is_timestamp(a.id) && is_timestamp(b.id));
 }

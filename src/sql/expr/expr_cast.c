@@ -178,6 +178,9 @@ static enum kl_rc type_param(struct kl_expr_builder *b, struct kl_expr *e, struc
     return kl_expr_param(b, index, to, ret, err);
 }
 
+/* Returns true for a JSON parameter, which is how HTTP clients send arrays. */
+static bool is_json_param(const struct kl_expr *e) { return e->kind == KL_EXPR_KIND_PARAM && e->type.id == KL_T_JSON; }
+
 static bool same_type(struct kl_type a, struct kl_type b) {
     if (a.id == KL_T_ARRAY && b.id == KL_T_ARRAY) {
         return a.pg == b.pg && b.precision == 0 && a.dim == b.dim;
@@ -215,7 +218,7 @@ enum kl_rc kl_expr__coerce(struct kl_expr_builder *b, struct kl_expr *e, struct 
     }
     if (to.id == KL_T_ARRAY) {
         to = (struct kl_type){.id = KL_T_ARRAY, .pg = to.pg};
-        if (e->kind == KL_EXPR_KIND_PARAM && e->type.id == KL_T_JSON) {
+        if (is_json_param(e)) {
             return type_param(b, e, to, false, position, ret, err);
         }
     }
@@ -290,7 +293,7 @@ enum kl_rc kl_expr_cast(struct kl_expr_builder *b, struct kl_expr *arg, struct k
         }
         return kl_expr__catalog_cast(b, arg, to, ret, err);
     }
-    bool is_json_array = to.id == KL_T_ARRAY && arg->kind == KL_EXPR_KIND_PARAM && arg->type.id == KL_T_JSON;
+    bool is_json_array = to.id == KL_T_ARRAY && is_json_param(arg);
     if (kl_expr__is_unknown(arg) || is_json_array) {
         return arg->kind == KL_EXPR_KIND_CONST ? type_const(b, arg, to, true, position, ret, err)
                                                : type_param(b, arg, to, true, position, ret, err);
@@ -332,9 +335,13 @@ enum kl_rc kl_expr_try_cast(struct kl_expr_builder *b, struct kl_expr *arg, stru
 enum kl_rc kl_expr__unify(struct kl_expr_builder *b, struct kl_expr **list, size_t n, const char *construct,
     int position, struct kl_type *ret, struct kl_err *err) {
     struct kl_type common = KL_TYPE(NULL);
+    bool has_array = false;
+    for (size_t i = 0; i < n; i++) {
+        has_array |= list[i]->type.id == KL_T_ARRAY;
+    }
     for (size_t i = 0; i < n; i++) {
         struct kl_type t = list[i]->type, met;
-        if (t.id == KL_T_NULL) {
+        if (t.id == KL_T_NULL || (has_array && is_json_param(list[i]))) {
             continue;
         }
         if (common.id == KL_T_NULL) {

@@ -1,6 +1,7 @@
 /* Plans a SELECT for the native executor if possible, and otherwise for DuckDB. */
 #include "sql/duckdb/duck_print.h"
 #include "sql/statement/write.h"
+#include "catalog/pg_relations.h"
 
 /* Binds the policy filter for each scan of a DuckDB plan. If the statement's own conditions would read the whole table,
  * the policy filter may provide a narrower access path. */
@@ -27,6 +28,20 @@ static enum kl_rc bind_scan_policies(const struct kl_sql_ctx *ctx, struct kl_pla
     return KL_OK;
 }
 
+/* Rejects a DuckDB plan that scans array values, because it would treat them as bytes instead of lists. */
+static enum kl_rc check_no_arrays(const struct kl_plan *plan, struct kl_err *err) {
+    for (size_t i = 0; i < plan->duck->n_scans; i++) {
+        const struct kl_table *t = plan->duck->scans[i].table;
+        for (size_t c = 0; t != NULL && c < t->n_cols; c++) {
+            if (t->cols[c].type.id == KL_T_ARRAY && !kl_table_is_pg_relation(t)) {
+                return kl_fail(
+                    err, KL_E_UNSUPPORTED, "array column \"%s\" is not supported in this query", t->cols[c].name);
+            }
+        }
+    }
+    return KL_OK;
+}
+
 static enum kl_rc bind_duck(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__SelectStmt *s,
     struct kl_plan *plan, struct kl_err *err) {
     kl_sql__plan_reset(plan, KL_PLAN_DUCK);
@@ -35,6 +50,7 @@ static enum kl_rc bind_duck(const struct kl_sql_ctx *ctx, const struct kl_query_
     if (rc != KL_OK && err && !in->plain) {
         err->position = 0;
     }
+    rc = rc == KL_OK ? check_no_arrays(plan, err) : rc;
     return rc == KL_OK ? bind_scan_policies(ctx, plan, err) : rc;
 }
 

@@ -75,6 +75,11 @@ const statements = [
     FROM tagged, (VALUES ('{"a":{"b":1}}'::jsonb)) t(j) ORDER BY id`,
   `UPDATE posts SET tags = array_to_string(array_remove(string_to_array(tags, ','), ''), ',')
     WHERE '' = ANY(string_to_array(tags, ',')) RETURNING ARRAY[tags]`,
+  'SELECT 1 WHERE ARRAY[1] IN (SELECT ARRAY[id] FROM posts)',
+  `WITH u AS (UPDATE posts SET m = m WHERE id = 1 RETURNING ARRAY[id, 2] AS ids, NULL::text[] AS nothing)
+    SELECT *, ids[2] FROM u`,
+  `CREATE TABLE picks (id int PRIMARY KEY, n int DEFAULT cardinality(ARRAY[1, 2])); INSERT INTO picks VALUES (1);
+    INSERT INTO picks VALUES (1) ON CONFLICT (id) DO UPDATE SET n = (ARRAY[7, 8])[excluded.n] RETURNING n`,
 ];
 const failures = [
   ...['{1', '{1,}', '{{1},2}', '{1,{2}}', '{{1},{2,3}}', '[1:2]={1}', '{x}', '{1}}', '', '{3000000000}'].map(
@@ -164,6 +169,24 @@ describe('arrays', { skip: Postgres.missing() }, () => {
     const sql = "SELECT id FROM posts WHERE id = ANY(string_to_array('1,4', ',')::int[])";
     assert.deepEqual(await ours.rows(sql), [['1'], ['4']]);
     assert.match((await ours.rows(`EXPLAIN ${sql}`)).join('\n'), /primary key/i);
+  });
+
+  test('arrays of different number types are compared by value', async () => {
+    assert.equal(await ours.value('SELECT ARRAY[1.0] IN (SELECT ARRAY[id] FROM posts)'), 't');
+  });
+
+  test('a policy can search an array', async () => {
+    const root = server.root();
+    await root.all(`CREATE NAMESPACE app; CREATE SHARED TABLE app.notes (id INT PRIMARY KEY, readers TEXT);
+      INSERT INTO app.notes VALUES (1, 'bob,alice'), (2, 'bob'), (3, NULL);
+      CREATE POLICY listed ON app.notes FOR SELECT USING (current_user = ANY(string_to_array(readers, ',')))`);
+    const alice = await server.createUser('alice', 'user');
+    assert.deepEqual(await alice.rows('SELECT id FROM app.notes'), [[1]]);
+  });
+
+  test('a JSON parameter takes the type of the array that the statement expects', async () => {
+    const rows = await server.root().rows('SELECT coalesce($1, ARRAY[1]), $2::jsonb[]', [[2], ['{"a":1}', { b: 2 }]]);
+    assert.deepEqual(rows, [['[2]', '[{"a": 1},{"b": 2}]']]);
   });
 
   test('over HTTP, arrays are JSON', async () => {
