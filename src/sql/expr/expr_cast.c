@@ -182,6 +182,9 @@ static enum kl_rc type_param(struct kl_expr_builder *b, struct kl_expr *e, struc
 static bool is_json_param(const struct kl_expr *e) { return e->kind == KL_EXPR_KIND_PARAM && e->type.id == KL_T_JSON; }
 
 static bool same_type(struct kl_type a, struct kl_type b) {
+    if (a.id == KL_T_TEXT && a.precision == KL_FORM_TSQUERY && b.precision != KL_FORM_TSQUERY) {
+        return false;
+    }
     if (a.id == KL_T_ARRAY && b.id == KL_T_ARRAY) {
         return a.pg == b.pg && b.precision == 0 && a.dim == b.dim;
     }
