@@ -55,7 +55,7 @@ static bool is_min_or_max(const PgQuery__FuncCall *f) {
 }
 
 /* Returns the enum type of the first item that has one, or NULL. The type propagates through COALESCE, GREATEST, LEAST,
- * min, max and CASE. */
+ * min, max, CASE, and unnest of a cast or constructor. */
 static const struct kl_enum *enum_of_any(
     const struct kl_enum_scope *s, PgQuery__Node *const *items, size_t n, int depth) {
     const struct kl_enum *e = NULL;
@@ -75,7 +75,16 @@ static const struct kl_enum *enum_of_any(
             e = enum_of_any(s, x->min_max_expr->args, x->min_max_expr->n_args, depth + 1);
             break;
         case PG_QUERY__NODE__NODE_FUNC_CALL:
-            e = is_min_or_max(x->func_call) ? enum_of_any(s, x->func_call->args, 1, depth + 1) : NULL;
+            if (is_min_or_max(x->func_call)) {
+                e = enum_of_any(s, x->func_call->args, 1, depth + 1);
+            } else if (x->func_call->n_args == 1 && kl_slice_eq_str(kl_sql__func_name(x->func_call), "unnest")) {
+                const PgQuery__Node *array = x->func_call->args[0];
+                if (array->node_case == PG_QUERY__NODE__NODE_TYPE_CAST) {
+                    e = kl_sql__enum_of_type(s, array->type_cast->type_name);
+                } else if (array->node_case == PG_QUERY__NODE__NODE_A_ARRAY_EXPR) {
+                    e = enum_of_any(s, array->a_array_expr->elements, array->a_array_expr->n_elements, depth + 1);
+                }
+            }
             break;
         case PG_QUERY__NODE__NODE_CASE_EXPR:
             e = enum_of_any(s, x->case_expr->args, x->case_expr->n_args, depth + 1);
@@ -256,7 +265,8 @@ static const PgQuery__Node *rewrite_cast(struct rewriting *w, const PgQuery__Typ
  * applies. */
 static const PgQuery__Node *rewrite(struct rewriting *w, const PgQuery__Node *n) {
     PgQuery__Node__NodeCase kind = n->node_case;
-    bool picks = kind == PG_QUERY__NODE__NODE_FUNC_CALL || kind == PG_QUERY__NODE__NODE_MIN_MAX_EXPR;
+    bool picks = (kind == PG_QUERY__NODE__NODE_FUNC_CALL && is_min_or_max(n->func_call)) ||
+                 kind == PG_QUERY__NODE__NODE_MIN_MAX_EXPR;
     const struct kl_enum *e = picks || kind == PG_QUERY__NODE__NODE_TYPE_CAST ? kl_sql__enum_of(w->scope, n) : NULL;
     if (!e) {
         return kind == PG_QUERY__NODE__NODE_A_EXPR ? rewrite_comparison(w, n) : n;

@@ -134,6 +134,14 @@ static enum kl_rc bind_function(
     size_t n;
     KL_TRY(kl_sql__bind_list_args(s, kl_sql__bind_expr, call->func_call, &args, &n));
     KL_TRY(kl_sql__build_list(s, fn, args, n, ret));
+    if (ret->call.kind == KL_LIST_ARRAY && ret->call.width == 1) {
+        const struct kl_enum_scope enums = kl_sql__enum_scope(&s->binder);
+        ret->enums = KL_ARENA_NEW(&p->scratch, const struct kl_enum *);
+        if (ret->enums == NULL) {
+            return kl_sql__no_memory(p->err);
+        }
+        ret->enums[0] = kl_sql__enum_of(&enums, call);
+    }
     return fn->returns_records ? bind_record(s, defs, ret) : KL_OK;
 }
 

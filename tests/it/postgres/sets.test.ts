@@ -39,6 +39,8 @@ const queries: Record<string, string[]> = {
       WITH ORDINALITY ORDER BY m`,
   ],
   'functions of arrays': [
+    "SELECT i FROM unnest('{happy,sad,fine}'::mood[]) WITH ORDINALITY u(m, i) ORDER BY m",
+    "SELECT m > 'fine' FROM (SELECT unnest(ARRAY['happy'::mood, 'sad']) m ORDER BY m) x",
     `SELECT unnest(a), generate_subscripts(a, 1), generate_subscripts(a, 2, true), generate_subscripts(a, 3)
       FROM (VALUES ('[0:1][3:5]={{1,2,3},{4,NULL,6}}'::INT[]), ('{}'), (NULL)) v(a)`,
     'SELECT id, generate_subscripts(ARRAY[1, 2], 1, n > 2) FROM notes ORDER BY id',
