@@ -86,6 +86,8 @@ const queries: Record<string, string[]> = {
       FROM notes a LEFT JOIN notes b ON b.id = a.n ORDER BY a.id`,
   ],
   'rows as values': [
+    `SELECT to_json(CASE WHEN n > 0 THEN x END), to_json(CASE WHEN n > 0 THEN NULL ELSE (id, n) END)
+      FROM (SELECT id, n FROM notes) x ORDER BY id`,
     "SELECT j -> 0 ->> 'f1', j -> 0 ->> 'f2' FROM (SELECT json_agg((id, kind) ORDER BY id) AS j FROM notes) p",
     'SELECT row_to_json(ROW(id, (n, kind))), (notes).n, (ROW(id, n)).f2 FROM notes ORDER BY (n, (kind, id)) DESC',
     String.raw`SELECT notes::TEXT, (true, '', NULL, ('a"\', n), ROW())::TEXT FROM notes ORDER BY id`,
