@@ -76,6 +76,8 @@ static bool common_same(struct kl_type a, struct kl_type b, struct kl_type *ret)
     }
     if (a.id == KL_T_DECIMAL) {
         *ret = common_decimal(a, b);
+    } else if (a.pg == KL_PG_OID || kl_pg_is_reg(a)) {
+        *ret = a; /* These types convert implicitly to each other, so PostgreSQL chooses the first. */
     } else {
         *ret = a.dim ? a : b;
     }

@@ -1,5 +1,6 @@
 /* Binds array constructors, casts, subscripts, ANY and ALL. See bind_array.h. */
 #include "sql/bind/bind_array.h"
+#include "sql/bind/bind_catalog.h"
 #include "sql/bind/bind_enum.h"
 #include "sql/func/func.h"
 #include "sql/func/in_array.h"
@@ -52,9 +53,13 @@ enum kl_rc kl_sql__bind_array_cast(
     name.n_array_bounds = 0;
     KL_TRY(kl_sql__bind_type(b, &name, &element, err));
     const struct kl_enum *labels = kl_sql__enum_of_type(&enums, &name);
-    if (kl_pg_is_reg(element) || kl_array_is_catalog_vector(element) || kl_func__cast_function(element) != NULL ||
-        element.id == KL_T_ENCRYPTED || (element.id == KL_T_INTERVAL && name.n_typmods > 0) || name.pct_type) {
+    if ((kl_pg_is_reg(element) && !kl_sql__has_catalog(b)) || kl_array_is_catalog_vector(element) ||
+        kl_func__cast_function(element) != NULL || element.id == KL_T_ENCRYPTED ||
+        (element.id == KL_T_INTERVAL && name.n_typmods > 0) || name.pct_type) {
         return kl_fail_at(err, KL_E_UNSUPPORTED, at, "this cast to an array type is not supported here");
+    }
+    if (kl_pg_is_reg(element)) {
+        kl_sql__use_catalog(b);
     }
     struct kl_type to = kl_array_type(element.id == KL_T_DECIMAL && name.n_typmods == 0 ? KL_TYPE(DECIMAL) : element);
     if (b->column_type) {

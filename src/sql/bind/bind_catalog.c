@@ -18,9 +18,8 @@ static enum kl_rc bind_argument(
     return KL_OK;
 }
 
-/* Binds the template of a MACRO over bound arguments. */
-static enum kl_rc bind_template(struct kl_binder *b, kl_sql__bind_fn *bind, const char *template, struct kl_expr **args,
-    struct kl_expr **ret, struct kl_err *err) {
+enum kl_rc kl_sql__bind_template(struct kl_binder *b, kl_sql__bind_fn *bind, const char *template,
+    struct kl_expr **args, struct kl_expr **ret, struct kl_err *err) {
     char *text = kl_arena_printf(b->eb.arena, "SELECT %s", template);
     if (text == NULL) {
         return kl_sql__no_memory(err);
@@ -45,11 +44,6 @@ static enum kl_rc bind_field(struct kl_binder *b, kl_sql__bind_fn *bind, const P
     }
     const PgQuery__Node *n = kl_pg__column_node(b->eb.arena, kl_pg__string(row->column_ref->fields[0]), column, -1);
     return n != NULL ? bind(b, n, ret, err) : kl_sql__no_memory(err);
-}
-
-enum kl_rc kl_sql__bind_xid_age(
-    struct kl_binder *b, kl_sql__bind_fn *bind, struct kl_expr *xid, struct kl_expr **ret, struct kl_err *err) {
-    return bind_template(b, bind, "CASE WHEN #1 IS NOT NULL THEN 0 END", &xid, ret, err);
 }
 
 /* ---- calls ---- */
@@ -120,10 +114,7 @@ enum kl_rc kl_sql__bind_catalog_call(
     if (fn == NULL || fn->result == NULL) {
         return KL_OK;
     }
-    struct kl_type result = kl_pg_relation_type(kl_slice_str(fn->result));
-    if (kl_pg_is_array(result)) {
-        return KL_OK;
-    }
+    struct kl_type result = kl_catalog_value_type(kl_pg_relation_type(kl_slice_str(fn->result)));
     if (fn->template != NULL && strncmp(fn->template, field_prefix, strlen(field_prefix)) == 0) {
         return bind_field(b, bind, f->args[0], fn->template + strlen(field_prefix), ret, err);
     }
@@ -138,7 +129,7 @@ enum kl_rc kl_sql__bind_catalog_call(
         }
     }
     if (fn->template != NULL) {
-        KL_TRY(bind_template(b, bind, fn->template, args, ret, err));
+        KL_TRY(kl_sql__bind_template(b, bind, fn->template, args, ret, err));
         return kl_expr_cast(&b->eb, *ret, result, kl_sql__at(b, f->location), ret, err);
     }
     kl_sql__use_catalog(b);
@@ -165,8 +156,9 @@ enum kl_rc kl_sql__output_oid_names(struct kl_expr_builder *b, struct kl_select 
             }
             sel->output = memcpy(output, sel->output, sel->n_output * sizeof(*output));
         }
-        ((struct kl_sink_col *)sel->cols)[i].type = (struct kl_type){.id = KL_T_TEXT, .pg = output[i]->type.pg};
+        uint8_t pg = output[i]->type.pg;
         KL_TRY(kl_expr_oid_as_name(b, &output[i], err));
+        ((struct kl_sink_col *)sel->cols)[i].type = (struct kl_type){.id = output[i]->type.id, .pg = pg};
     }
     return KL_OK;
 }

@@ -15,9 +15,9 @@ static inline void kl_sql__use_catalog(struct kl_binder *b) { b->uses |= KL_USES
  * Sets *ret to NULL for any other function, and if the catalog is not available. */
 enum kl_rc kl_sql__bind_catalog_call(
     struct kl_binder *b, kl_sql__bind_fn *bind, const PgQuery__FuncCall *f, struct kl_expr **ret, struct kl_err *err);
-/* Binds age(xid), which is 0 because all rows of the catalog are as new as the statement. */
-enum kl_rc kl_sql__bind_xid_age(
-    struct kl_binder *b, kl_sql__bind_fn *bind, struct kl_expr *xid, struct kl_expr **ret, struct kl_err *err);
+/* Binds a built-in SQL expression in which #n or $n stands for args[n - 1]. */
+enum kl_rc kl_sql__bind_template(struct kl_binder *b, kl_sql__bind_fn *bind, const char *template,
+    struct kl_expr **args, struct kl_expr **ret, struct kl_err *err);
 /* Binds CURRENT_SCHEMA or CURRENT_CATALOG. */
 enum kl_rc kl_sql__bind_catalog_value(
     struct kl_binder *b, const PgQuery__SQLValueFunction *f, struct kl_expr **ret, struct kl_err *err);

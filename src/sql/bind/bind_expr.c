@@ -619,7 +619,7 @@ static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, str
     }
     if (kl_pg_is_reg(to) && kl_sql__has_catalog(b) && !c->type_name->pct_type) {
         kl_sql__use_catalog(b);
-    } else if (kl_pg_is_reg(to) || to.pg == KL_PG_INT2VECTOR || to.pg == KL_PG_OIDVECTOR) {
+    } else if (kl_pg_is_reg(to)) {
         return unsupported(b, c->location, err, "a cast to a type of pg_catalog");
     }
     if (to.id == KL_T_INTERVAL && c->type_name->n_typmods > 0) {
@@ -628,6 +628,10 @@ static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, str
         KL_TRY(kl_sql__bind_expr(b, c->arg, &arg, err));
     }
     int at = kl_sql__at(b, c->location);
+    to = kl_catalog_value_type(to);
+    if (to.id == KL_T_TEXT) {
+        KL_TRY(kl_expr_catalog_vector_text(&b->eb, &arg, err));
+    }
     if (b->narrow && to.id == KL_T_TIMESTAMP && arg->type.id == KL_T_TEXT && !c->type_name->pct_type) {
         return kl_expr_call(&b->eb, KL_S(":read_local"), &arg, 1, at, ret, err);
     }

@@ -309,9 +309,10 @@ enum kl_rc kl_sql__bind_call(
         }
     }
     if (n == 1 && args[0]->type.pg == KL_PG_XID && kl_slice_eq_str(name, "age")) {
-        return kl_sql__bind_xid_age(b, kl_sql__bind_expr, args[0], ret, err);
+        /* All rows of the catalog are as new as the statement. */
+        return kl_sql__bind_template(b, kl_sql__bind_expr, "CASE WHEN #1 IS NOT NULL THEN 0 END", args, ret, err);
     }
-    if (n > 0 && kl_sql__func_uses(name, n) & KL_USES_SEQUENCE) {
+    if (n > 0 && (kl_sql__func_uses(name, n) & KL_USES_SEQUENCE || kl_slice_eq_str(name, "currval"))) {
         KL_TRY(kl_expr_oid_as_name(&b->eb, &args[0], err));
     }
     if (n == 2 && (kl_slice_eq_str(name, "rank") || kl_slice_eq_str(name, "highlight"))) {

@@ -91,6 +91,10 @@ enum kl_rc kl_from__add_table(const struct kl_from_side *to, struct kl_table *t,
         c->enum_type = c->is_system ? NULL : t->cols[i].declared.enum_type;
         bool nullable = to->is_optional || (!c->is_system && t->cols[i].nullable);
         KL_TRY(kl_planner__variable(p, r, i, c->is_system ? c->result_col.type : t->cols[i].type, nullable, &c->expr));
+        if (is_catalog) {
+            c->result_col.type = kl_catalog_value_type(c->result_col.type);
+            KL_TRY(kl_expr_cast(p->eb, c->expr, c->result_col.type, 0, &c->expr, p->err));
+        }
     }
     item.marker = to->is_optional ? item.columns[t->n_cols].expr : NULL;
     item.lockable = r->provides;
@@ -139,7 +143,8 @@ enum kl_rc kl_from__name_as_view(
         struct kl_sink_col *shown = &item->columns[i].result_col;
         struct kl_type stored = view->cols[i].type;
         if ((shown->type.id != stored.id && kl_type_is_float(shown->type.id) && kl_type_is_float(stored.id)) ||
-            ((shown->type.id == KL_T_TSVECTOR || kl_type_is_oid_alias(shown->type) || item->columns[i].row != NULL) &&
+            ((shown->type.id == KL_T_TSVECTOR || (shown->type.id == KL_T_BIGINT && kl_pg_is_reg(shown->type)) ||
+                 item->columns[i].row != NULL) &&
                 stored.id == KL_T_TEXT)) {
             /* Earlier versions stored DOUBLE as the type of an expression such as COALESCE(real, 0), FLOAT for a
              * distance, and TEXT for a tsvector. A view returns the name of a regclass, and a row as TEXT. */

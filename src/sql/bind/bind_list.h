@@ -23,7 +23,7 @@ struct kl_list_function {
     /* Replaces the arguments in *l with those of the list step, and completes l->call. */
     enum kl_rc (*build)(struct kl_select_scope *s, const struct kl_list_function *fn, struct kl_list *l);
     const char *source;     /* a scalar function that returns all items at once, or NULL */
-    const char *columns[2]; /* names of the result columns; NULL if they are named after the function or its alias */
+    const char *columns[4]; /* names of the result columns; NULL if they are named after the function or its alias */
     bool as_text;           /* true if JSON values are returned as TEXT */
     bool returns_records;   /* true if the call needs a column definition list */
 };

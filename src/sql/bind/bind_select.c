@@ -76,7 +76,8 @@ static enum kl_rc add_output(struct kl_binder *b, struct kl_outputs *o, struct k
         KL_TRY(kl_expr_cast(&b->eb, e, KL_TYPE(TEXT), 0, &e, err));
     }
     col.type = from >= 0 ? col.type : kl_expr_type(e); /* a plain column is reported with its declared type */
-    if (e->kind == KL_EXPR_KIND_QUERY && e->query->kind == KL_QUERY_VALUE) {
+    if (e->kind == KL_EXPR_KIND_QUERY && e->query->kind == KL_QUERY_VALUE &&
+        e->type.pg == e->query->select->output[0]->type.pg) {
         col.type = e->query->select->cols[0].type;
     }
     KL_TRY(kl_sql__plan_dup(b->plan, col.name, &col.name, err));

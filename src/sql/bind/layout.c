@@ -333,10 +333,6 @@ static enum kl_rc fill_step(struct layout *l, size_t i) {
     step->n_slots = v->n;
     for (size_t k = 0; k < v->n; k++) {
         size_t column = kl_variable_column(v->list[k]->index);
-        if (r->table != NULL && r->table->type == KL_TABLE_SYSTEM && v->list[k]->type.id == KL_T_JSON &&
-            v->list[k]->type.pg != KL_PG_DEFAULT) {
-            return kl_planner__decline(p, "an array column of pg_catalog");
-        }
         size_t output = r->list != NULL || r->shared != NULL ? column : k;
         slots[k] = (int16_t)(r->table != NULL ? kl_sql__nth_column(r->table, column) : (int)output);
         KL_TRY(add_variable(&l->row, v->list[k]));

@@ -1,5 +1,6 @@
 /* Defines the set-returning functions, by reducing each to one of the few kinds of struct kl_list_call. */
 #include "sql/bind/bind_enum.h"
+#include "sql/bind/bind_catalog.h"
 #include "sql/bind/bind_group.h"
 #include "sql/bind/bind_list.h"
 #include "sql/func/array.h"
@@ -149,6 +150,43 @@ static enum kl_rc build_matches(struct kl_select_scope *s, const struct kl_list_
     return kl_expr_cast(p->eb, item, l->call.types[0], 0, l->call.columns, p->err);
 }
 
+/* Builds _pg_expandarray(), which returns the elements and their positions. */
+static enum kl_rc build_expanded(struct kl_select_scope *s, const struct kl_list_function *fn, struct kl_list *l) {
+    l->call.types[1] = KL_TYPE(INT);
+    return build_unnest(s, fn, l);
+}
+
+/* Builds pg_options_to_table(), which splits each element at its first equals sign. */
+static enum kl_rc build_options(struct kl_select_scope *s, const struct kl_list_function *fn, struct kl_list *l) {
+    static const char *const patterns[] = {"^[^=]*", "=(.*)"};
+    struct kl_planner *p = s->planner;
+    struct kl_expr *args[2];
+    KL_TRY(build_unnest(s, fn, l));
+    l->call.columns = KL_ARENA_ARRAY(p->eb->arena, struct kl_expr *, KL_LEN(patterns));
+    if (l->call.columns == NULL) {
+        return kl_sql__no_memory(p->err);
+    }
+    KL_TRY(kl_expr_slot(p->eb, 0, l->call.types[0], true, &args[0], p->err));
+    for (size_t i = 0; i < KL_LEN(patterns); i++) {
+        l->call.types[i] = KL_TYPE(TEXT);
+        KL_TRY(kl_expr_const(p->eb, kl_val_text(kl_slice_str(patterns[i])), &args[1], p->err));
+        KL_TRY(kl_expr_call(p->eb, KL_S("substring"), args, 2, 0, &l->call.columns[i], p->err));
+    }
+    return KL_OK;
+}
+
+/* Builds pg_partition_ancestors() or aclexplode(). They return no rows, because the catalog has neither partitioned
+ * tables nor access control lists. */
+static enum kl_rc build_absent(struct kl_select_scope *s, const struct kl_list_function *fn, struct kl_list *l) {
+    static const uint8_t privilege[] = {KL_PG_OID, KL_PG_OID, KL_PG_TEXT, KL_PG_BOOL};
+    for (size_t i = 0; i < KL_LEN(privilege); i++) {
+        l->call.types[i] = kl_pg_type(l->call.width == 1 ? KL_PG_REGCLASS : privilege[i]);
+    }
+    kl_sql__use_catalog(&s->binder);
+    l->call.kind = KL_LIST_ARRAY;
+    return kl_expr_array(s->planner->eb, l->args, 0, 0, l->args, s->planner->err);
+}
+
 #define FUNCTION(called, ...)                                                                                          \
     { {.name = called, .args = "|a*", .flags = KL_FUNC_CALLED_ON_NULL}, __VA_ARGS__ }
 #define JSON_FUNCTIONS(suffix, ...)                                                                                    \
@@ -162,6 +200,10 @@ static const struct kl_list_function functions[] = {
     FUNCTION("regexp_matches", 2, 3, build_matches, ":regexp_matches", .as_text = true),
     FUNCTION("regexp_split_to_table", 2, 3, build_elements, ":regexp_split", .as_text = true),
     FUNCTION("jsonb_path_query", 2, 4, build_elements, .source = "jsonb_path_query_array"),
+    FUNCTION("_pg_expandarray", 1, 1, build_expanded, .columns = {"x", "n"}),
+    FUNCTION("pg_options_to_table", 1, 1, build_options, .columns = {"option_name", "option_value"}),
+    FUNCTION("pg_partition_ancestors", 1, 1, build_absent, .columns = {"relid"}),
+    FUNCTION("aclexplode", 1, 1, build_absent, .columns = {"grantor", "grantee", "privilege_type", "is_grantable"}),
     JSON_FUNCTIONS("_array_elements", build_elements, .columns = {"value"}),
     JSON_FUNCTIONS("_array_elements_text", build_elements, .columns = {"value"}, .as_text = true),
     JSON_FUNCTIONS("_each", build_members, .columns = {"key", "value"}),
@@ -175,6 +217,9 @@ const struct kl_list_function *kl_sql__list_function(const PgQuery__FuncCall *f)
     bool is_plain = f->n_args > 0 && f->over == NULL && f->agg_filter == NULL && f->n_agg_order == 0 &&
                     !f->agg_distinct && !f->func_variadic;
     struct kl_slice name = kl_sql__func_name(f);
+    if (name.len == 0 && kl_sql__pg_function(f) != NULL) { /* a function of information_schema */
+        name = kl_slice_str(kl_sql__pg_function(f)->name);
+    }
     for (size_t i = 0; is_plain && i < KL_LEN(functions); i++) {
         if (kl_slice_eq_str(name, functions[i].func.name)) {
             return &functions[i];
@@ -203,7 +248,10 @@ enum kl_rc kl_sql__bind_list_args(struct kl_select_scope *s, kl_sql__bind_fn *bi
 enum kl_rc kl_sql__build_list(struct kl_select_scope *s, const struct kl_list_function *fn, struct kl_expr *const *args,
     size_t n, struct kl_list *ret) {
     struct kl_planner *p = s->planner;
-    *ret = (struct kl_list){.call = {.n_args = n, .width = fn->columns[1] != NULL ? 2 : 1}};
+    *ret = (struct kl_list){.call = {.n_args = n, .width = 1}};
+    while (ret->call.width < KL_LEN(fn->columns) && fn->columns[ret->call.width] != NULL) {
+        ret->call.width++;
+    }
     ret->names = fn->columns[0] != NULL ? fn->columns : NULL;
     ret->args = KL_ARENA_ARRAY(&p->scratch, struct kl_expr *, n + 1);
     ret->call.types = KL_ARENA_ARRAY(p->eb->arena, struct kl_type, KL_LEN(fn->columns));

@@ -212,7 +212,7 @@ static enum kl_rc bind_constructor(struct kl_binder *b, kl_sql__bind_fn *bind, c
     return KL_OK;
 }
 
-/* Binds a set-returning function with two columns. Both placeholders have the same arguments. */
+/* Binds a set-returning function with several columns. All placeholders have the same arguments. */
 static enum kl_rc bind_function(struct kl_binder *b, kl_sql__bind_fn *bind, const PgQuery__FuncCall *f,
     struct kl_row_value **ret, struct kl_err *err) {
     const struct kl_list_function *fn = kl_sql__list_function(f);
@@ -222,7 +222,7 @@ static enum kl_rc bind_function(struct kl_binder *b, kl_sql__bind_fn *bind, cons
         return kl_fail(err, KL_E_UNSUPPORTED, "%s() of a volatile argument is supported only in FROM", fn->func.name);
     }
     KL_TRY(new_row(b, KL_LEN(columns), NULL, ret, err));
-    for (size_t i = 0; i < KL_LEN(columns); i++) {
+    for (size_t i = 0; i < KL_LEN(columns) && fn->columns[i] != NULL; i++) {
         (*ret)->fields[(*ret)->n++] = (struct kl_row_field){.name = kl_slice_str(fn->columns[i]), .expr = columns[i]};
     }
     return KL_OK;

@@ -115,11 +115,12 @@ static enum kl_rc next_in_json(struct position *at, size_t n, struct kl_eval *ev
     return json_cell(value, at->call->as_text, ev->arena, &at->item[is_object], err);
 }
 
-/* Reads element n of an array. */
+/* Reads element n of an array, and its 1-based position. */
 static enum kl_rc next_in_array(struct position *at, size_t n) {
     if (n == 0) {
         at->array = kl_array_read(at->args);
     }
+    at->item[1] = kl_val_int(KL_T_INT, (int64_t)n + 1);
     return kl_array_next(&at->array, at->item) ? KL_OK : KL_E_END;
 }
 

@@ -32,9 +32,6 @@ bool kl_expr_volatile(const struct kl_expr *e) { return e->flags & KL_EXPR_VOLAT
 enum kl_rc kl_expr__node(struct kl_expr_builder *b, enum kl_expr_kind kind, struct kl_type type,
     struct kl_expr *const *args, size_t n, struct kl_expr **ret, struct kl_err *err) {
     KL_TRY(kl_sql__work(KL_SQL_NODE_STEPS + n, err));
-    if (type.id == KL_T_ARRAY && kl_pg_is_reg(type)) { /* Its elements would be written as numbers, not as names. */
-        return kl_fail(err, KL_E_UNSUPPORTED, "an array of an OID alias type is not supported here");
-    }
     struct kl_expr *e = KL_ARENA_NEW(b->arena, struct kl_expr);
     if (!e) {
         return kl_sql__no_memory(err);

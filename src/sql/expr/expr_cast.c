@@ -291,9 +291,12 @@ enum kl_rc kl_expr_cast(struct kl_expr_builder *b, struct kl_expr *arg, struct k
         return KL_OK;
     }
     if (kl_expr__is_catalog_cast(arg->type, to)) {
-        if (kl_expr__is_unknown(arg)) {
-            KL_TRY(kl_expr_cast(b, arg, KL_TYPE(TEXT), position, &arg, err));
+        if (kl_type_is_oid_alias(arg->type)) {
+            KL_TRY(kl_expr_oid_as_name(b, &arg, err));
+            return kl_expr_cast(b, arg, to, position, ret, err);
         }
+        struct kl_type names = to.id == KL_T_ARRAY ? kl_array_type(KL_TYPE(TEXT)) : KL_TYPE(TEXT);
+        KL_TRY(kl_expr_cast(b, arg, names, position, &arg, err));
         return kl_expr__catalog_cast(b, arg, to, ret, err);
     }
     bool is_json_array = to.id == KL_T_ARRAY && is_json_param(arg);
@@ -362,6 +365,9 @@ enum kl_rc kl_expr__unify(struct kl_expr_builder *b, struct kl_expr **list, size
     for (size_t i = 0; i < n; i++) {
         struct kl_type from = list[i]->type;
         KL_TRY(kl_expr__coerce(b, list[i], common, position, &list[i], err));
+        if (kl_type_is_oid_alias(common) || kl_type_is_oid_alias(from)) {
+            KL_TRY(set_client_type(b, common, &list[i], err));
+        }
         if (common.id == KL_T_DECIMAL && (from.id != KL_T_DECIMAL || from.scale != common.scale)) {
             KL_TRY(cast_node(b, list[i], common, eval_to_scale, &list[i], err));
         }

@@ -27,9 +27,6 @@ enum kl_rc kl_expr_as_array(
         return kl_fail_at(
             err, KL_E_TYPE, position, "expected an array, but got type %s", kl_type_ops((*e)->type.id)->name);
     }
-    if (kl_pg_is_reg(like)) {
-        return kl_fail_at(err, KL_E_UNSUPPORTED, position, "an array of an OID alias type is not supported here");
-    }
     return kl_expr__coerce(b, *e, kl_array_type(like), position, e, err);
 }
 
@@ -63,6 +60,15 @@ enum kl_rc kl_expr_unify_arrays(struct kl_expr_builder *b, const char *signature
         }
     }
     return KL_OK;
+}
+
+enum kl_rc kl_expr_catalog_vector_text(struct kl_expr_builder *b, struct kl_expr **e, struct kl_err *err) {
+    if (!kl_array_is_catalog_vector((*e)->type)) {
+        return KL_OK;
+    }
+    struct kl_expr *args[2] = {*e};
+    KL_TRY(kl_expr_const(b, kl_val_text(KL_S(" ")), &args[1], err));
+    return kl_expr_call(b, KL_S("array_to_string"), args, 2, 0, e, err);
 }
 
 /* ---- ARRAY[...] ---- */

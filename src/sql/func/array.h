@@ -17,6 +17,8 @@ enum kl_rc kl_expr_as_array(
  * type. Returns KL_E_TYPE if there is none. */
 enum kl_rc kl_expr_unify_arrays(struct kl_expr_builder *b, const char *signature, struct kl_expr **args, size_t n,
     int position, struct kl_err *err);
+/* Replaces *e with its text form, such as "1 2", if it is an int2vector or oidvector. */
+enum kl_rc kl_expr_catalog_vector_text(struct kl_expr_builder *b, struct kl_expr **e, struct kl_err *err);
 /* Builds ARRAY[items], casting the items in place to a common type. If they are arrays, the result has one more
  * dimension. Returns KL_E_TYPE if there is no common type. Without items, the result is a text[]. */
 enum kl_rc kl_expr_array(struct kl_expr_builder *b, struct kl_expr **items, size_t n, int position,

@@ -151,7 +151,7 @@ bool kl_func__fits(char letter, struct kl_type t, struct kl_type *ret_to) {
     case 'N':
         return t.id == KL_T_DECIMAL || kl_type_is_integer(t.id);
     case 'a':
-        *ret_to = untyped || kl_type_is_oid_alias(t) ? KL_TYPE(TEXT) : *ret_to;
+        *ret_to = untyped ? KL_TYPE(TEXT) : *ret_to;
         return true;
     case 'B':
     case 'J':
@@ -294,6 +294,13 @@ static enum kl_rc call_node(struct kl_expr_builder *b, const struct kl_func *f, 
         kl_expr_expect(b, inputs[i], expected_param_type(f, i));
         if (to.id != KL_T_NULL) {
             KL_TRY(kl_expr__coerce(b, inputs[i], to, position, &args[i], err));
+        }
+        char letter = kl_func__letter(f->args, i);
+        if (letter == 'a' && f->ret == 't') {
+            KL_TRY(kl_expr_catalog_vector_text(b, &args[i], err));
+        }
+        if (letter == 'a' || (letter == '[' && (f->ret == 't' || f->ret == 'j'))) { /* the value is formatted */
+            KL_TRY(kl_expr_oid_as_name(b, &args[i], err));
         }
     }
     if (strchr(f->args, '[') != NULL) {

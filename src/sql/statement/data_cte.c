@@ -318,6 +318,9 @@ enum kl_rc kl_sql_cte_result_table(
     }
     for (size_t i = 0; i < n; i++) {
         cols[i] = p->write != NULL ? p->write->ret_cols[i] : p->select->cols[i];
+        if (cols[i].type.id == KL_T_ARRAY && kl_pg_is_reg(cols[i].type)) {
+            cols[i].type.pg = KL_PG_TEXT | KL_PG_ARRAY; /* the result holds names instead of OIDs */
+        }
         cols[i].name = i < step->n_cols ? step->cols[i] : cols[i].name;
     }
     return kl_table_of_rows(id, step->name, cols, n, ret, err);

@@ -44,9 +44,11 @@ const statements = [
   "SELECT coalesce('parts'::regclass, 0::regclass), (SELECT 'parts'::regclass), x FROM (SELECT 'codes'::regclass x) q",
   "SELECT conname FROM pg_constraint WHERE conrelid::regclass IN ('parts', 'codes') ORDER BY 1",
   'SELECT * FROM named',
+  "SELECT 'parts'::regclass, 1247::oid UNION SELECT 1259::oid, 'pg_am'::regclass ORDER BY 1",
+  "SELECT (SELECT 'pg_am'::regclass)::oid AS oid, array_agg('parts'::regclass), unnest('{codes}'::regclass[])",
   "SELECT typinput, typinput = 'pg_catalog.array_in'::regproc, typinput::text FROM pg_type WHERE oid = 1007",
   `SELECT indkey, indkey::text, indkey[0], (indkey::int2[])[1], array_lower(indkey, 1), array_upper(indkey, 1),
-    array_position(indkey, 7::int2), indkey = '3 7'::int2vector, 3 = ANY(indkey) ${index}`,
+    array_position(indkey, 7::int2), indkey = '3 7'::int2vector, 3 = ANY(indkey), concat(indkey) ${index}`,
   `SELECT generate_subscripts(indkey, 1), unnest(indkey) ${index}`,
   `SELECT (k).x, (k).n FROM (SELECT information_schema._pg_expandarray(indkey) k ${index}) q`,
   `SELECT u.* FROM (SELECT * ${index}) i, unnest(indkey, indoption) WITH ORDINALITY u(a, b, n) ORDER BY n`,
@@ -141,7 +143,8 @@ describe('compared with PostgreSQL', { skip: Postgres.missing() }, () => {
 test('the nesting of functions that repeat an argument is limited', async () => {
   const nested = 'array_upper(ARRAY['.repeat(14) + '1' + '], 1)'.repeat(14);
   assert.deepEqual(await alice.rows(`SELECT ${nested}`), [['1']]);
-  await assert.rejects(alice.rows(`SELECT ${nested} FROM pg_options_to_table('{}')`), /nested too deeply/);
+  const doubled = 'information_schema._pg_numeric_precision_radix('.repeat(30) + 'pg_backend_pid()' + ', 1)'.repeat(30);
+  await assert.rejects(alice.rows(`SELECT ${doubled}`), /expression is too large/);
 });
 
 describe('catalog visibility', () => {

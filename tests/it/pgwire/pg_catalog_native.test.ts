@@ -34,6 +34,34 @@ const cases: [string, (string | null)[][]][] = [
     FROM pg_class c LEFT JOIN pg_attrdef d ON adrelid = c.oid WHERE relname = 'notes'`,
     [['pg_class', 't', null]],
   ],
+  [
+    `SELECT t, t::text, t::oid[], t[2], array_to_string(t, '/'), to_json(t), 'int'::regtype = ANY('{text,int4}')
+    FROM (SELECT '{int,text,NULL}'::regtype[]) q(t)`,
+    [
+      [
+        '{integer,text,NULL}',
+        '{integer,text,NULL}',
+        '{23,25,NULL}',
+        'text',
+        'integer/text',
+        '["integer","text",null]',
+        't',
+      ],
+    ],
+  ],
+  [
+    `SELECT indkey, indkey[0], (k).x, (k).n, current_schemas(true), pg_blocking_pids(1)
+    FROM (SELECT indkey, information_schema._pg_expandarray(indkey) k
+      FROM pg_index WHERE indrelid = 'notes'::regclass) q`,
+    [['1', '1', '1', '1', '{pg_catalog,public}', '{}']],
+  ],
+  [
+    "SELECT * FROM pg_options_to_table('{a=b=c,d}')",
+    [
+      ['a', 'b=c'],
+      ['d', null],
+    ],
+  ],
   ["SELECT catcode FROM pg_get_keywords() WHERE word = 'select'", [['R']]],
   [
     `SELECT name, count(u), count(t) FROM (VALUES ('admin'), ('notes')) v(name)
