@@ -7,7 +7,7 @@
  * - Materialized rows, either of a query or of a table that has been probed so often that reading all of it costs no
  *   more than the probes so far. They are looked up by the hash of the step's keys, so a join without an index costs at
  *   most a few scans of its table.
- * - A cursor over VALUES or set-returning functions, unless their rows can be looked up by a hash.
+ * - A cursor over VALUES, set-returning functions or a recursion, unless their rows can be looked up by a hash.
  *
  * All may return extra rows, because `on` is evaluated on every row. */
 #include "sql/exec/batch_filter.h"
@@ -73,6 +73,9 @@ void kl_joins_deinit(struct kl_joins *j) {
             close_source(run);
             kl_arena_deinit(&run->arena);
             kl_materialized_deinit(&run->materialized);
+            if (run->recursion != NULL) {
+                kl_materialized_deinit(&run->recursion->rows);
+            }
         }
     }
     for (size_t i = 0; j->query_states != NULL && i < j->plan->n_queries; i++) {
@@ -317,12 +320,15 @@ static enum kl_rc materialize_query_row(struct kl_sink *sink, const struct kl_va
     return rc == KL_E_TOO_LARGE ? kl_joins__out_of_memory(l->ev, err) : rc;
 }
 
+static struct kl_step_queries queries_of(const struct loop *l) {
+    return (struct kl_step_queries){l->step, l->run, l->ev, l->row + l->step->first, kl_joins__run_inner, false};
+}
+
 static enum kl_rc run_query(const struct loop *l, bool by_keys, struct kl_err *err) {
     struct materializing_sink k = {kl_joins__sink(materialize_query_row), l, by_keys, UINT64_MAX};
     KL_TRY(count_wanted_rows(l, &k.n_wanted, err));
     kl_materialized_clear(&l->run->materialized);
-    const struct kl_step_queries queries = {
-        l->step, l->run, l->ev, l->row + l->step->first, kl_joins__run_inner, false};
+    const struct kl_step_queries queries = queries_of(l);
     KL_TRY(kl_joins__run_queries(&queries, &k.sink, err));
     return !by_keys || kl_materialized_build_index(&l->run->materialized) ? KL_OK : kl_joins__out_of_memory(l->ev, err);
 }
@@ -372,6 +378,23 @@ static enum kl_rc next_from_list(const struct loop *l, struct kl_err *err) {
     return KL_OK;
 }
 
+/* ---- streaming a recursive query ---- */
+
+static enum kl_rc start_recursion(const struct loop *l, struct kl_err *err) {
+    const struct kl_step_queries queries = queries_of(l);
+    enum kl_rc rc = kl_joins__start_recursion(&queries, err);
+    l->run->stats.loops++;
+    l->run->from_recursion = rc == KL_OK;
+    return rc;
+}
+
+static enum kl_rc next_from_recursion(const struct loop *l, struct kl_err *err) {
+    const struct kl_step_queries queries = queries_of(l);
+    KL_TRY(kl_joins__next_recursive(&queries, err));
+    l->run->stats.read++;
+    return charge_cost(l->ev, KL_COST_ROW, err);
+}
+
 /* ---- running one step ---- */
 
 /* Positions the step for the current outer row: materializes its rows if necessary or worthwhile, then either opens its
@@ -379,8 +402,8 @@ static enum kl_rc next_from_list(const struct loop *l, struct kl_err *err) {
 static enum kl_rc find_rows(const struct loop *l, bool is_repeated, struct kl_err *err) {
     struct kl_step_run *run = l->run;
     run->has_match = run->has_ended = false;
-    if (l->step->list != NULL && (l->step->n_keys == 0 || !kl_step_runs_once(l->step))) {
-        return start_list(l, err);
+    if ((l->step->list != NULL || l->step->is_recursive) && (l->step->n_keys == 0 || !kl_step_runs_once(l->step))) {
+        return l->step->is_recursive ? start_recursion(l, err) : start_list(l, err);
     }
     if (l->ev->reads != NULL && l->step->table != NULL) {
         kl_reads_record(l->ev, l->step->table, l->step->path, (int)l->step->number);
@@ -446,6 +469,9 @@ static inline enum kl_rc next_from_materialized(const struct loop *l, struct kl_
 static inline enum kl_rc next_candidate(const struct loop *l, struct kl_err *err) {
     if (l->run->from_source) {
         return next_from_source(l, l->step->on, err);
+    }
+    if (l->run->from_recursion) {
+        return next_from_recursion(l, err);
     }
     return l->run->list != NULL ? next_from_list(l, err) : next_from_materialized(l, err);
 }

@@ -11,6 +11,7 @@
 #define KL_SQL_EXEC_JOIN_H
 
 #include "sql/exec/exec.h"
+#include "sql/exec/key_table.h"
 #include "sql/exec/materialized.h"
 #include "sql/plan/step.h"
 
@@ -55,6 +56,15 @@ struct kl_query_order {
     const struct kl_select *safe;      /* fallback order, used once a run has cost more than safe_cost; may be NULL */
     uint64_t expected_cost, safe_cost; /* estimated cost of one run with the join orders `select` and `safe` */
 };
+/* The progress of a recursive query, whose rows are computed on demand. */
+struct kl_recursion {
+    struct kl_materialized rows;
+    struct kl_key_table seen;    /* the distinct rows; allocated from the arena of `rows` */
+    struct kl_query_order order; /* join order of the recursive term */
+    /* the last row that was returned, and the last one for which the recursive term has run; NULL if there is none */
+    const struct kl_materialized_row *returned, *expanded;
+    bool is_valid; /* false before the initial query has run, and after an error */
+};
 struct kl_step_run {
     struct kl_step_stats stats;
     struct kl_table_costs costs;
@@ -76,12 +86,13 @@ struct kl_step_run {
     uint64_t n_complete_reads; /* number of times that the source was read to the end */
     bool cannot_materialize;
     struct kl_materialized materialized;
-    struct kl_list_rows *list;   /* cursor in `arena` if the step streams the rows of a list; otherwise NULL */
-    struct kl_query_order query; /* join order of step->query */
+    struct kl_list_rows *list;      /* cursor in `arena` if the step streams the rows of a list; otherwise NULL */
+    struct kl_query_order query;    /* join order of step->query */
+    struct kl_recursion *recursion; /* NULL unless the step is recursive and has started */
     /* State for the current outer row. */
     const struct kl_materialized_row *next_materialized;
     uint64_t hash;
-    bool from_source, has_match, has_ended;
+    bool from_source, from_recursion, has_match, has_ended;
 };
 struct kl_query_run_state;
 struct kl_joins {

@@ -57,6 +57,10 @@ struct kl_step_queries {
 };
 /* Runs the queries of a join step that does not read a table, and sends their rows to the sink. */
 enum kl_rc kl_joins__run_queries(const struct kl_step_queries *in, struct kl_sink *sink, struct kl_err *err);
+/* Positions a recursive step before its first row. An uncorrelated step retains the rows that it has computed. */
+enum kl_rc kl_joins__start_recursion(const struct kl_step_queries *in, struct kl_err *err);
+/* Copies the next row of a recursive step to in->own, or returns KL_E_END. */
+enum kl_rc kl_joins__next_recursive(const struct kl_step_queries *in, struct kl_err *err);
 
 /* ---- cost.c ---- */
 /* Returns the number of leading ORDER BY keys that are plain columns and are available as soon as the step has a row,

@@ -2,7 +2,8 @@
  * set operation, VALUES, a set-returning function, or a recursive query.
  *
  * WITH RECURSIVE runs row by row, as in SQLite. Rows wait in a queue. For each row, the recursive term runs with that
- * row among its outer parameters, and appends its own rows to the queue. */
+ * row among its outer parameters, and appends its own rows to the queue. It runs only once the queue has no unread
+ * rows, so an outer LIMIT ends an infinite recursion. */
 #include "sql/exec/join_internal.h"
 #include "sql/exec/key_table.h"
 #include "sql/exec/list_rows.h"
@@ -14,11 +15,8 @@ struct queries {
     struct kl_sink *to;
     const struct kl_step *step;
     struct kl_eval *ev;
-    struct kl_val *own; /* the join step's columns within ev->row */
-    struct kl_val *outer_params;
     kl_joins__run_fn *run_inner;
-    struct kl_materialized queue;
-    struct kl_key_table seen; /* maps each distinct row to a count; allocated from the queue's arena */
+    struct kl_key_table *seen; /* maps each distinct row to a count */
 };
 
 struct kl_step_run *kl_joins__step(struct kl_joins *j, const struct kl_step *step) {
@@ -56,10 +54,14 @@ struct kl_sink kl_joins__sink(enum kl_rc (*row)(struct kl_sink *s, const struct 
 static enum kl_rc run_one(struct queries *q, const struct kl_select *query, struct kl_query_order *order,
     struct kl_sink *sink, struct kl_err *err) {
     struct kl_arena_mark mark = kl_arena_mark(q->ev->arena);
-    for (size_t i = 0; i < q->step->n_outer_params; i++) {
-        KL_TRY(kl_expr_eval(q->step->outer_params[i], q->ev, &q->outer_params[i], err));
+    struct kl_val *outer_params = kl_arena_alloc(q->ev->arena, q->step->n_outer_params * sizeof(*outer_params));
+    if (outer_params == NULL) {
+        return kl_sql__no_memory(err);
     }
-    KL_TRY(q->run_inner(query, order, q->step->n_outer_params > 0 ? q->outer_params : NULL, q->ev, sink, err));
+    for (size_t i = 0; i < q->step->n_outer_params; i++) {
+        KL_TRY(kl_expr_eval(q->step->outer_params[i], q->ev, &outer_params[i], err));
+    }
+    KL_TRY(q->run_inner(query, order, q->step->n_outer_params > 0 ? outer_params : NULL, q->ev, sink, err));
     kl_arena_rewind(q->ev->arena, mark);
     return KL_OK;
 }
@@ -112,7 +114,7 @@ static enum kl_rc expand_list(struct kl_sink *sink, const struct kl_val *vals, s
 
 static enum kl_rc find_row(
     struct queries *q, const struct kl_val *vals, uint64_t **ret_count, bool *ret_new, struct kl_err *err) {
-    *ret_count = kl_key_table_find_or_add(&q->seen, vals, ret_new);
+    *ret_count = kl_key_table_find_or_add(q->seen, vals, ret_new);
     return *ret_count != NULL ? kl_eval_spend(q->ev, KL_COST_ROW) : kl_joins__out_of_memory(q->ev, err);
 }
 
@@ -142,10 +144,17 @@ static enum kl_rc match_left_row(struct kl_sink *sink, const struct kl_val *vals
 
 static enum kl_rc run_intersect_or_except(struct queries *q, struct kl_step_run *run, struct kl_err *err) {
     struct kl_query_order order = {0};
-    q->sink.row = count_right_row;
-    KL_TRY(run_one(q, q->step->more[0], &order, &q->sink, err));
-    q->sink.row = match_left_row;
-    return run_one(q, q->step->query, &run->query, &q->sink, err);
+    struct kl_materialized memory;
+    struct kl_key_table seen = {.arena = &memory.arena, .n_keys = q->step->n_slots, .entry_bytes = sizeof(uint64_t)};
+    struct queries counting = *q;
+    kl_materialized_init(&memory, q->ev->joins->arena.charge);
+    counting.seen = &seen;
+    counting.sink.row = count_right_row;
+    enum kl_rc rc = run_one(q, q->step->more[0], &order, &counting.sink, err);
+    counting.sink.row = match_left_row;
+    rc = rc == KL_OK ? run_one(q, q->step->query, &run->query, &counting.sink, err) : rc;
+    kl_materialized_deinit(&memory);
+    return rc;
 }
 
 /* ---- recursive queries ---- */
@@ -159,68 +168,90 @@ static enum kl_rc enqueue(struct kl_sink *sink, const struct kl_val *vals, struc
     } else {
         KL_TRY(kl_eval_spend(q->ev, KL_COST_ROW));
     }
-    return !is_new || kl_materialized_add(&q->queue, vals, q->step->n_slots, 0) ? KL_OK
-                                                                                : kl_joins__out_of_memory(q->ev, err);
+    struct kl_materialized *rows = &q->ev->joins->steps[q->step->number]->recursion->rows;
+    return !is_new || kl_materialized_add(rows, vals, q->step->n_slots, 0) ? KL_OK
+                                                                           : kl_joins__out_of_memory(q->ev, err);
 }
 
-/* Runs WITH RECURSIVE: queues the rows of the initial query, then emits each queued row and runs the recursive term for
- * it. */
-static enum kl_rc recurse(struct queries *q, struct kl_step_run *run, struct kl_err *err) {
-    struct kl_query_order order = {0};
-    q->sink.row = enqueue;
-    for (size_t i = 0; i < q->step->n_slots; i++) {
-        q->own[i] = kl_val_null(KL_T_NULL);
-    }
-    KL_TRY(run_one(q, q->step->query, &run->query, &q->sink, err));
-    for (const struct kl_materialized_row *row = q->queue.first; row != NULL; row = row->next) {
-        KL_TRY(q->to->row(q->to, row->vals, err));
-        memcpy(q->own, row->vals, q->step->n_slots * sizeof(*q->own));
-        enum kl_rc rc = run_one(q, q->step->more[0], &order, &q->sink, err);
-        /* If the recursive term fails on a value, fall back to DuckDB, because an outer LIMIT might not need the
-         * failing row. DuckDB either stops before that row or raises the same kind of error. */
-        if (kl_joins__is_bad_value(rc) && q->ev->budget->limit != UINT64_MAX) {
-            kl_err_clear(err);
-            q->ev->budget->limit = 0;
-            return KL_E_COSTLY;
+/* Runs the initial query or the recursive term, and queues its rows. */
+static enum kl_rc run_term(
+    const struct kl_step_queries *in, const struct kl_select *term, struct kl_query_order *order, struct kl_err *err) {
+    struct kl_recursion *r = in->run->recursion;
+    struct queries q = {
+        .sink = kl_joins__sink(enqueue), .step = in->step, .ev = in->ev, .run_inner = in->run_inner, .seen = &r->seen};
+    enum kl_rc rc = run_one(&q, term, order, &q.sink, err);
+    r->is_valid = rc == KL_OK;
+    return rc;
+}
+
+enum kl_rc kl_joins__start_recursion(const struct kl_step_queries *in, struct kl_err *err) {
+    struct kl_recursion *r = in->run->recursion;
+    if (r == NULL) {
+        r = in->run->recursion = KL_ARENA_NEW(&in->ev->joins->arena, struct kl_recursion);
+        if (r == NULL) {
+            return kl_sql__no_memory(err);
         }
-        KL_TRY(rc);
+        kl_materialized_init(&r->rows, in->ev->joins->arena.charge);
     }
+    r->returned = NULL;
+    if (r->is_valid && kl_step_runs_once(in->step)) {
+        return KL_OK;
+    }
+    kl_materialized_clear(&r->rows);
+    r->expanded = NULL;
+    r->seen =
+        (struct kl_key_table){.arena = &r->rows.arena, .n_keys = in->step->n_slots, .entry_bytes = sizeof(uint64_t)};
+    for (size_t i = 0; i < in->step->n_slots; i++) {
+        in->own[i] = kl_val_null(KL_T_NULL);
+    }
+    return run_term(in, in->step->query, &in->run->query, err);
+}
+
+enum kl_rc kl_joins__next_recursive(const struct kl_step_queries *in, struct kl_err *err) {
+    struct kl_recursion *r = in->run->recursion;
+    size_t bytes = in->step->n_slots * sizeof(*in->own);
+    while (r->returned == r->rows.last) {
+        if (r->expanded == r->rows.last) {
+            return KL_E_END;
+        }
+        r->expanded = r->expanded != NULL ? r->expanded->next : r->rows.first;
+        memcpy(in->own, r->expanded->vals, bytes);
+        KL_TRY(run_term(in, in->step->more[0], &r->order, err));
+    }
+    r->returned = r->returned != NULL ? r->returned->next : r->rows.first;
+    memcpy(in->own, r->returned->vals, bytes);
     return KL_OK;
+}
+
+/* Sends all rows of a recursive step to the sink, and frees them. */
+static enum kl_rc recurse(const struct kl_step_queries *in, struct kl_sink *sink, struct kl_err *err) {
+    enum kl_rc rc;
+    KL_TRY(kl_joins__start_recursion(in, err));
+    while ((rc = kl_joins__next_recursive(in, err)) == KL_OK) {
+        KL_TRY(sink->row(sink, in->own, err));
+    }
+    kl_materialized_clear(&in->run->recursion->rows);
+    in->run->recursion->is_valid = false;
+    return rc == KL_E_END ? KL_OK : rc;
 }
 
 enum kl_rc kl_joins__run_queries(const struct kl_step_queries *in, struct kl_sink *sink, struct kl_err *err) {
     const struct kl_step *step = in->step;
-    struct kl_step_run *run = in->run;
-    struct kl_eval *ev = in->ev;
-    struct kl_arena_mark mark = kl_arena_mark(ev->arena);
-    bool needs_row_table = step->is_recursive || step->operation != KL_SET_UNION;
-    struct queries q = {.sink = kl_joins__sink(expand_list),
-        .to = sink,
-        .step = step,
-        .ev = ev,
-        .own = in->own,
-        .run_inner = in->run_inner,
-        .outer_params = kl_arena_alloc(ev->arena, step->n_outer_params * sizeof(*q.outer_params))};
-    enum kl_rc rc = q.outer_params != NULL ? KL_OK : kl_sql__no_memory(err);
-    if (rc == KL_OK && step->shared != NULL) {
+    struct queries q = {
+        .sink = kl_joins__sink(expand_list), .to = sink, .step = step, .ev = in->ev, .run_inner = in->run_inner};
+    if (step->shared != NULL) {
         return read_shared(&q, err);
     }
-    if (rc == KL_OK && needs_row_table) {
-        kl_materialized_init(&q.queue, ev->joins->arena.charge);
-        q.seen =
-            (struct kl_key_table){.arena = &q.queue.arena, .n_keys = step->n_slots, .entry_bytes = sizeof(uint64_t)};
-        if (step->is_recursive) {
-            rc = recurse(&q, run, err);
-        } else {
-            rc = run_intersect_or_except(&q, run, err);
-        }
-        kl_materialized_deinit(&q.queue);
+    if (step->is_recursive) {
+        return recurse(in, sink, err);
     }
-    for (size_t i = 0; rc == KL_OK && !needs_row_table && i <= step->n_more; i++) {
+    if (step->operation != KL_SET_UNION) {
+        return run_intersect_or_except(&q, in->run, err);
+    }
+    for (size_t i = 0; i <= step->n_more; i++) {
         struct kl_query_order order = {0};
-        rc = run_one(&q, i == 0 ? step->query : step->more[i - 1], i == 0 ? &run->query : &order,
-            step->list != NULL && !in->wants_args ? &q.sink : sink, err);
+        KL_TRY(run_one(&q, i == 0 ? step->query : step->more[i - 1], i == 0 ? &in->run->query : &order,
+            step->list != NULL && !in->wants_args ? &q.sink : sink, err));
     }
-    kl_arena_rewind(ev->arena, mark);
-    return rc;
+    return KL_OK;
 }
