@@ -14,6 +14,11 @@
 #define KL_DUCK_MAX_SCANS 256 /* maximum number of tables in one statement */
 #define KL_DUCK_MAX_COLS 1100 /* maximum number of columns in one table */
 
+/* A query calls kl_duck_query.call through a function with this name, formatted with the type ID and decimal scale of
+ * the result. Its arguments are an ignored boolean, the callback's number, and up to KL_DUCK_CALLBACK_ARGS values. */
+#define KL_DUCK_CALLBACK_NAME "kl_call_%d_%d"
+#define KL_DUCK_CALLBACK_ARGS 128
+
 struct kl_session; /* defined in auth/auth.h */
 struct kl_duck;    /* a DuckDB instance; only one thread at a time may use it */
 struct kl_duck_query;
@@ -95,6 +100,9 @@ struct kl_duck_query {
      * be NULL. */
     enum kl_rc (*call_catalog)(
         void *ctx, const struct kl_val *args, size_t n, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err);
+    /* Evaluates a callback for one row. The result may borrow from `args` and `arena`. NULL if the query has none. */
+    enum kl_rc (*call)(void *ctx, size_t callback, const struct kl_val *args, struct kl_arena *arena,
+        struct kl_val *ret, struct kl_err *err);
     void *ctx;
     const struct kl_val *params;
     size_t n_params;

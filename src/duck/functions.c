@@ -516,6 +516,9 @@ enum kl_rc kl_duck__register_functions(struct kl_duck *d, struct kl_err *err) {
         state = kl_duck__register_natives(d);
     }
     if (state == DuckDBSuccess) {
+        state = kl_duck__register_callbacks(d);
+    }
+    if (state == DuckDBSuccess) {
         state = kl_duck__register_texts(d);
     }
     if (state != DuckDBSuccess) {

@@ -215,6 +215,8 @@ void kl_duck__close_sources(struct kl_duck *d);
 enum kl_rc kl_duck__ensure_scans(struct kl_duck *d, size_t n, struct kl_err *err);
 /* Registers all scalar functions and custom types with the instance. */
 enum kl_rc kl_duck__register_functions(struct kl_duck *d, struct kl_err *err);
+/* Registers the functions that call kl_duck_query.call (callbacks.c). */
+duckdb_state kl_duck__register_callbacks(struct kl_duck *d);
 /* Registers division, modulo and casts for decimals (functions_decimal.c). */
 duckdb_state kl_duck__register_decimals(struct kl_duck *d);
 /* Registers the native executor's functions from the options (functions_native.c). */

@@ -23,24 +23,13 @@
 
 /* ---- steps that run in the query pool ---- */
 
-/* Runs a query, after binding it again if DuckDB is the better executor. */
 static void read_in_pool(struct kl__run *r) {
-    struct kl__stmt *s = &r->stmts[r->current];
-    struct kl__worker *w = kl_pool_thread_state();
-    r->rc = KL_OK;
-    if (s->bound.plan->kind == KL_PLAN_SELECT && kl__choose_executor(r, &s->bound, &w->scratch) == KL__READ_DUCKDB) {
-        r->executor = KL_EXECUTOR_DUCKDB;
-        r->rc = kl__run_bind(r, s, w->duck_plans);
-        r->executor = r->engine->options.executor;
-    }
-    if (r->rc == KL_OK) {
-        struct kl__empty_watch watch;
-        kl__empty_watch_start(r, &watch);
-        r->rc = kl__read(r, &s->bound, r->request->sink, w, r->err);
-        if (kl__empty_watch_stop(r, &watch)) {
-            kl__empty_result_end(r);
-            return;
-        }
+    struct kl__empty_watch watch;
+    kl__empty_watch_start(r, &watch);
+    r->rc = kl__read(r, &r->stmts[r->current].bound, r->request->sink, kl_pool_thread_state(), r->err);
+    if (kl__empty_watch_stop(r, &watch)) {
+        kl__empty_result_end(r);
+        return;
     }
     kl__run_resume(r);
 }
@@ -163,7 +152,7 @@ static bool start_in_pool(struct kl__run *r, void (*step)(struct kl__run *r)) {
 
 /* Runs a query on the event loop if it is short, and otherwise in the query pool. */
 static bool start_read(struct kl__run *r, const struct kl_bound *b) {
-    if (kl__choose_executor(r, b, NULL) == KL__READ_ON_LOOP) {
+    if (kl__runs_on_loop(r, b)) {
         struct kl__empty_watch watch;
         kl__empty_watch_start(r, &watch);
         r->rc = kl__read_on_loop(r, b, r->err);

@@ -269,7 +269,7 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
         .cache = own ? NULL : cache,
         .cat = keeps ? newest_catalog(r->engine_loop) : kl_catalog_acquire(catalog),
         .session = &s->session,
-        .executor = r->executor,
+        .executor = r->engine->options.executor,
         .action = prepare_action(s),
         .users = users,
         .inferred = r->inferred,
@@ -332,7 +332,7 @@ enum kl_rc kl__run_bind_nested(struct kl__run *r, const struct kl_exec_part *sql
         .cache = kl__run_catalog(r) == r->engine->options.catalog ? worker->cache : NULL,
         .cat = r->writer->cat,
         .session = r->ctx.session,
-        .executor = r->executor,
+        .executor = r->engine->options.executor,
         .budget = &budget,
     };
     KL_TRY(kl_deadline_check(&r->ctx.until, err));

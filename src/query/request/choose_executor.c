@@ -18,11 +18,13 @@
 #include "query/request/read_join.h"
 #include "sql/exec/stages.h"
 #include "storage/index/vector.h"
+#include "txn/txn.h"
 
 #define LOOP_BUDGET (KL__LOOP_SCAN_ROWS * KL_COST_STORED_ENTRY)
 /* a larger plan has too many expressions per row to run on the event loop */
 #define LOOP_PLAN_BYTES ((size_t)256 << 10)
-#define STORED_ROW 3      /* cost of one row in a scan of the store or of files */
+#define UNTIL_MEMORY_IS_FULL ((uint64_t)1 << 60) /* a budget that only a lack of memory exhausts */
+#define STORED_ROW 3                             /* cost of one row in a scan of the store or of files */
 #define ARCHIVED_ENTRY 20 /* cost of an index entry whose row is in an archived block that may have to be read first */
 #define COUNTED_ROWS 128  /* the rows of an uncached partition are counted up to this number */
 /* assumed row count of a partition with more than COUNTED_ROWS rows, unless the size of its keys on disk suggests
@@ -33,9 +35,8 @@
 #define DUCKDB_GROUPS 8   /* number of in-memory rows that DuckDB scans while the native executor groups one row */
 /* cost factor for correlated subqueries, which DuckDB evaluates by hashing and sorting all rows */
 #define CORRELATED_FACTOR 4
-#define RECURSION_FACTOR 100 /* cost factor for recursive queries, whose tables DuckDB reads again at each level */
+#define GENERATED_ROWS 250000 /* cost budget of a query without tables, whose size is unknown */
 
-#define GENERATED_ROWS 250000  /* cost budget of a query without tables, whose size is unknown */
 #define ROWS_PER_USER 20       /* assumed size of a partition in a scan over all users */
 #define ALL_USERS_LOOKUP 10000 /* cost of starting such a scan, which seeks through all shards */
 
@@ -123,26 +124,21 @@ uint64_t kl__table_rows(struct kl__run *r, struct kl__table_sizes *known, struct
 static uint64_t estimate_passes(const struct kl_plan *p) {
     uint64_t passes = p->n_queries > 0 ? CORRELATED_FACTOR : 1;
     for (size_t i = 0; i < p->n_steps; i++) {
-        const struct kl_step *s = p->steps[i];
-        if (s->is_recursive && s->more[0]->n_steps > 0) {
-            return RECURSION_FACTOR;
-        }
-        passes = s->n_outer_params > 0 ? CORRELATED_FACTOR : passes;
+        passes = p->steps[i]->n_outer_params > 0 ? CORRELATED_FACTOR : passes;
     }
     return passes;
 }
 
-/* A query that advances a sequence has no cost limit in the query pool, because it must not restart. */
 uint64_t kl__native_budget(struct kl__run *r, struct kl__table_sizes *known, const struct kl_plan *p) {
     if (r->on_loop) {
         return LOOP_BUDGET;
     }
-    if (p->query == NULL || p->uses & KL_USES_SEQUENCE || r->no_rows) {
+    if (p->duck == NULL || r->no_rows) {
         return UINT64_MAX;
     }
-    uint64_t cost = p->query->duck->n_scans == 0 ? GENERATED_ROWS : 0;
-    for (size_t i = 0; i < p->query->duck->n_scans; i++) {
-        const struct kl_plan_scan *s = &p->query->duck->scans[i];
+    uint64_t cost = p->duck->n_scans == 0 ? GENERATED_ROWS : 0;
+    for (size_t i = 0; i < p->duck->n_scans; i++) {
+        const struct kl_plan_scan *s = &p->duck->scans[i];
         uint64_t each =
             kl__may_have_segments(r->engine, s->table->id) ? KL_COST_ROW : kl__table_costs(r, s->table).scan;
         cost += s->access.pk != NULL ? KL_COST_STORED_LOOKUP : kl__table_rows(r, known, s->table) * each;
@@ -150,7 +146,7 @@ uint64_t kl__native_budget(struct kl__run *r, struct kl__table_sizes *known, con
     uint64_t passes = estimate_passes(p);
     /* Even a single-pass query costs more than its scans, because DuckDB also joins or groups the scanned rows. */
     cost = passes > 1 ? cost * passes : cost + cost / 2;
-    return KL_COST_DUCKDB * p->query->duck->n_scans + cost;
+    return KL_COST_DUCKDB * p->duck->n_scans + cost;
 }
 
 /* Returns true if a DISTINCT is faster in the native executor. DuckDB reads all rows even if a LIMIT could stop early,
@@ -167,13 +163,20 @@ static bool may_group_many(struct kl__run *r, const struct kl_plan *p) {
            !is_native_distinct_faster(p->select) && estimate_rows(r, p->table) >= GROUPED_ROWS;
 }
 
+static bool may_use_duckdb(const struct kl__run *r) {
+    return !r->on_loop && (r->writer == NULL || kl__writer_may_wait(r->writer));
+}
+
 /* For a cached table with a filter, the native executor tries first: it filters faster, and the number of matching rows
  * is known only after running the filter. */
 uint64_t kl__groups_budget(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev) {
-    if (p->table == NULL || p->query == NULL || p->uses & KL_USES_SEQUENCE || r->no_rows || r->on_loop) {
+    if (p->table == NULL || p->duck == NULL || r->no_rows || !may_use_duckdb(r)) {
         return UINT64_MAX;
     }
-    uint64_t budget = UINT64_MAX;
+    if (p->select->stages == NULL) {
+        return p->select->n_order > 0 || p->select->n_aggs > 0 ? UNTIL_MEMORY_IS_FULL : UINT64_MAX;
+    }
+    uint64_t budget = UNTIL_MEMORY_IS_FULL;
     if (may_group_many(r, p)) {
         bool tries = p->select->filter != NULL && kl__table_costs(r, p->table).in_memory;
         budget = tries ? GROUPED_ROWS + estimate_rows(r, p->table) / DUCKDB_GROUPS : 0;
@@ -236,43 +239,40 @@ static bool is_short(const struct kl__run *r, const struct kl_plan *p) {
 
 /* Returns true if the query scans enough archived rows for DuckDB to read their files directly. Fewer rows are read
  * through cached blocks. */
-static bool has_many_archived(struct kl__run *r, const struct kl_bound *b, struct kl_arena *scratch) {
-    const struct kl_plan *p = b->plan;
+static bool has_many_archived(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev) {
     const struct kl_access_path *a = &p->access;
-    bool few = p->policy_filter != NULL || a->search != NULL || a->nearest != NULL || a->pk != NULL ||
-               kl_access_reads_entries(a) || (a->ordered && p->select->limit != NULL);
-    struct kl_eval ev;
+    bool few = p->policy_filter != NULL || a->search != NULL || a->pk != NULL || kl_access_reads_entries(a) ||
+               (a->ordered && p->select->limit != NULL);
+    struct kl_err ignored = {0};
     uint64_t rows;
-    if (p->table == NULL || !kl_table_is_stored(p->table) || few || r->engine->options.executor != KL_EXECUTOR_AUTO ||
+    if (p->table == NULL || !kl_table_is_stored(p->table) || p->table->per_user != NULL || few ||
         !kl__may_have_segments(r->engine, p->table->id) ||
         kl__cached_partition_size(r->engine->cache.partitions, p->table, r->ctx.session->user) > 0) {
         return false;
     }
-    struct kl_arena_mark mark = kl_arena_mark(scratch);
-    kl__eval_init(r, b, scratch, &ev);
     struct kl__partition at = {.engine = r->engine,
         .table = p->table,
         .scope = kl_table_scope(p->table, r->ctx.session->user, r->engine->user_shards),
-        .filter_ranges = kl__path_ranges(r->engine, p->table, a, &ev, NULL)};
-    enum kl_rc rc = kl__archived_rows(&at, &rows, r->err);
-    kl_arena_rewind(scratch, mark);
-    return rc == KL_OK && rows >= KL__DIRECT_ROWS;
+        .filter_ranges = kl__path_ranges(r->engine, p->table, a, ev, NULL)};
+    return kl__archived_rows(&at, &rows, &ignored) == KL_OK && rows >= KL__DIRECT_ROWS;
 }
 
-enum kl__reader kl__choose_executor(struct kl__run *r, const struct kl_bound *b, struct kl_arena *scratch) {
-    bool on_loop = scratch == NULL;
-    if (b->plan->kind == KL_PLAN_DUCK) {
-        return KL__READ_DUCKDB;
+static bool is_duckdb_forced(const struct kl__run *r, const struct kl_plan *p) {
+    return p->duck != NULL && r->engine->options.executor == KL_EXECUTOR_DUCKDB;
+}
+
+bool kl__starts_in_duckdb(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev) {
+    if (p->duck == NULL || r->no_rows || !may_use_duckdb(r)) {
+        return false;
     }
-    KL_ASSERT(b->plan->kind == KL_PLAN_SELECT);
-    if (b->as_of_us != 0) { /* The number of rows changed since the AS OF timestamp cannot be estimated from memory. */
-        return KL__READ_NATIVE;
-    }
-    if (r->stmts[r->current].all_users) { /* A query that groups or joins many rows still falls back to DuckDB. */
-        return KL__READ_NATIVE;
-    }
-    if (on_loop) {
-        return is_short(r, b->plan) ? KL__READ_ON_LOOP : KL__READ_NATIVE;
-    }
-    return has_many_archived(r, b, scratch) ? KL__READ_DUCKDB : KL__READ_NATIVE;
+    /* Files hold neither past nor uncommitted rows, and a native live query tracks the rows that it depends on. */
+    bool may_read_files = r->as_of == NULL && r->writer == NULL && r->reads == NULL;
+    return is_duckdb_forced(r, p) || kl__groups_budget(r, p, ev) == 0 ||
+           (may_read_files && has_many_archived(r, p, ev));
+}
+
+/* The number of rows of all users, or of those changed since an AS OF timestamp, cannot be estimated from memory. */
+bool kl__runs_on_loop(const struct kl__run *r, const struct kl_bound *b) {
+    return b->plan->kind == KL_PLAN_SELECT && b->as_of_us == 0 && !r->stmts[r->current].all_users &&
+           !is_duckdb_forced(r, b->plan) && is_short(r, b->plan);
 }

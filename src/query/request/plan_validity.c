@@ -50,14 +50,13 @@ static bool all_fit(const struct kl_cat *cat, const struct kl_plan *p, table_tes
         return true;
     }
     valid = fits(cat, p->table, &p->access);
-    for (size_t i = 0; valid && p->kind == KL_PLAN_DUCK && i < p->duck->n_scans; i++) {
+    for (size_t i = 0; valid && p->duck != NULL && i < p->duck->n_scans; i++) {
         valid = fits(cat, p->duck->scans[i].table, &p->duck->scans[i].access);
     }
     for (size_t i = 0; valid && i < p->n_steps; i++) {
         const struct kl_step *s = p->steps[i];
         valid = fits(cat, s->table, s->path) && fits(cat, s->table, &s->fixed_path);
     }
-    valid = valid && (p->kind != KL_PLAN_SELECT || p->query == NULL || all_fit(cat, p->query, fits));
     for (size_t i = 0; valid && i < p->n_subqueries; i++) {
         const struct kl_subquery *q = p->subqueries[i];
         valid = fits(cat, q->table, &q->lookup) && fits(cat, q->table, &q->all);

@@ -8,6 +8,7 @@
 #include "query/request/read_join.h"
 #include "query/request/read_parquet.h"
 #include "query/request/row_limit.h"
+#include "sql/accelerate/accelerate.h"
 #include "sql/exec/reads.h"
 #include "storage/history/history.h"
 #include "storage/index/text.h"
@@ -261,8 +262,12 @@ static enum kl_rc run_select(
     kl__eval_init(r, b, scratch, &ev);
     struct kl_budget budget = {.limit = r->fallback_cost == 0 ? kl__groups_budget(r, p, &ev) : UINT64_MAX};
     ev.budget = budget.limit != UINT64_MAX ? &budget : NULL;
-    enum kl_rc rc = ev.budget != NULL ? kl__read_groups(r, p->select, src, sink, &ev, err)
-                                      : kl_select_run(p->select, &ev, src, sink, &limits, err);
+    bool may_send_early = ev.budget != NULL && p->select->stages != NULL;
+    enum kl_rc rc = may_send_early ? kl__read_groups(r, p->select, src, sink, &ev, err)
+                                   : kl_select_run(p->select, &ev, src, sink, &limits, err);
+    if (rc == KL_E_COSTLY && budget.limit != UINT64_MAX) {
+        r->fallback_cost = budget.spent > budget.limit ? budget.spent : KL__IMMEDIATE_FALLBACK;
+    }
     src->close(src);
     return kl__limit_reached(sink, to, rc);
 }
@@ -355,6 +360,7 @@ static enum kl_rc read_native(
 /* ---- DuckDB ---- */
 
 struct duck_read {
+    struct kl_acceleration *native; /* NULL for a KL_PLAN_DUCK plan */
     struct kl__run *run;
     const struct kl_bound *bound;
     struct kl_arena *arena;
@@ -422,6 +428,12 @@ static enum kl_rc duck_call_catalog(
     return d->run->no_rows ? KL_OK : kl__pg_catalog_call(d->catalog, args, n, arena, ret, err);
 }
 
+static enum kl_rc duck_call(void *ctx, size_t callback, const struct kl_val *args, struct kl_arena *arena,
+    struct kl_val *ret, struct kl_err *err) {
+    const struct duck_read *d = ctx;
+    return kl_acceleration_call(d->native, callback, args, arena, ret, err);
+}
+
 #define MANY_TABLES 32    /* DuckDB does not reorder the joins of a query with more tables than this */
 #define MANY_RELATIONS 64 /* DuckDB does not reorder the joins of a query with more relations of any kind than this */
 #define DEEP 64 /* DuckDB does not search for common subexpressions in a query that is nested deeper than this */
@@ -456,8 +468,9 @@ static enum kl_rc run_pooled(struct kl_engine *e, const struct kl_plan_duck *p, 
 }
 
 /* Rewrites scans of many archived rows so that DuckDB reads their files directly, if the statement permits that. */
-static enum kl_rc read_directly(struct duck_read *d, struct kl__worker *w, struct kl_err *err) {
+static enum kl_rc read_directly(struct duck_read *d, struct kl_slice sql, struct kl__worker *w, struct kl_err *err) {
     const struct kl__direct_input in = {.plan = d->bound->plan,
+        .sql = sql,
         .partition = scan_partition,
         .ctx = d,
         .arena = &w->scratch,
@@ -477,8 +490,8 @@ static enum kl_rc read_directly(struct duck_read *d, struct kl__worker *w, struc
 
 /* Returns the cache key of DuckDB's prepared statement. It is a hash of the SQL text and the scans' columns, because
  * the prepared statement depends only on those and outlives the plan. */
-static uint64_t text_id(const struct kl_plan_duck *p) {
-    uint64_t hash = kl_slice_hash(p->sql);
+static uint64_t text_id(const struct kl_plan_duck *p, struct kl_slice sql) {
+    uint64_t hash = kl_slice_hash(sql);
     for (size_t i = 0; i < p->n_scans; i++) {
         for (size_t k = 0; k < p->scans[i].n_slots; k++) {
             const struct kl_sink_col *c = &p->scans[i].cols[k];
@@ -501,10 +514,11 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
     for (size_t i = 0; i < p->n_scans; i++) {
         note_reads(r, d->bound, p->scans[i].table, &p->scans[i].access, KL_READ_NO_STEP, d->arena);
     }
-    KL_TRY(read_directly(d, w, err));
+    struct kl_slice sql = d->native != NULL ? d->native->sql : p->sql;
+    KL_TRY(read_directly(d, sql, w, err));
     bool direct = d->direct.sql.len > 0;
-    struct kl_slice sql = direct ? d->direct.sql : p->sql;
-    uint64_t id = (text_id(p) ^ d->direct.files_hash) | 1;
+    uint64_t id = (text_id(p, sql) ^ d->direct.files_hash) | 1;
+    sql = direct ? d->direct.sql : sql;
     if (d->files != NULL) {
         KL_TRY(kl__data_files_rewrite_sql(d->files, &w->scratch, &sql, &duck, &id, err));
     }
@@ -524,9 +538,10 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
         .row_groups = d->direct.row_groups,
         .open = duck_open,
         .call_catalog = d->catalog != NULL ? duck_call_catalog : NULL,
+        .call = duck_call,
         .ctx = d,
-        .params = d->bound->vals,
-        .n_params = d->bound->n_vals,
+        .params = d->native != NULL ? d->native->params : d->bound->vals,
+        .n_params = d->native != NULL ? d->native->n_params : d->bound->n_vals,
         .until = r->ctx.until,
         .charge = r->ctx.charge,
         .user = r->ctx.session->user,
@@ -598,16 +613,26 @@ static enum kl_rc read_duck(
  * an error that the native executor might not have. */
 static enum kl_rc read_fallback(
     struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl__worker *w, struct kl_err *err) {
-    struct kl__fallback_sink fallback;
+    struct kl_acceleration native;
+    struct duck_read d = {.native = &native, .run = r, .bound = b, .arena = &w->scratch};
     struct kl__row_limit limited;
-    struct kl_bound duck;
+    struct kl_eval ev;
     struct kl_sink *sink = kl__limit_rows(r, to, b->plan->select->limit != NULL, &limited);
-    kl__fallback_sink_init(&fallback, b->plan->select, sink);
-    enum kl_rc rc = kl_sql_query_values(b, b->plan->query, &w->scratch, &duck, err);
-    rc = rc == KL_OK ? read_duck(r, &duck, &fallback.sink, w, err) : rc;
-    kl__fallback_sink_deinit(&fallback);
-    bool ends = rc == KL_OK || rc == KL_E_CANCELLED || rc == KL_E_TIMEOUT || rc == KL_E_STALE_PLAN;
-    return ends || fallback.has_begun ? kl__limit_reached(sink, to, rc) : KL_E_DECLINED;
+    kl__eval_init(r, b, &w->scratch, &ev);
+    enum kl_rc rc = kl_acceleration_init(&native, b->plan, &ev, sink, err);
+    rc = rc == KL_OK ? read_at_snapshot(&d, &native.sink, w, err) : rc;
+    rc = rc == KL_OK ? kl_acceleration_finish(&native, err) : rc;
+    kl_acceleration_deinit(&native);
+    bool ends =
+        rc == KL_OK || rc == KL_E_CANCELLED || rc == KL_E_TIMEOUT || rc == KL_E_STALE_PLAN || rc == KL_E_MEMORY_LOW;
+    return ends || native.has_begun ? kl__limit_reached(sink, to, rc) : KL_E_DECLINED;
+}
+
+static void forget_failure(struct kl__run *r, struct kl_err *err) {
+    kl_err_clear(err);
+    if (r->ctx.charge != NULL) {
+        r->ctx.charge->refused = 0;
+    }
 }
 
 /* Runs a native plan, and falls back to DuckDB if it exceeds its cost budget. If DuckDB cannot run the query either,
@@ -615,22 +640,28 @@ static enum kl_rc read_fallback(
 static enum kl_rc read_select(
     struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl__worker *w, struct kl_err *err) {
     struct kl_eval ev;
-    if (b->plan->query != NULL) {
+    if (b->plan->duck != NULL && (b->plan->n_steps > 0 || b->plan->select->stages != NULL)) {
         kl__duck_pool_prepare(r->engine->duck_pool); /* a later execution may need DuckDB */
     }
     kl__eval_init(r, b, &w->scratch, &ev);
-    r->fallback_cost = kl__groups_budget(r, b->plan, &ev) == 0 ? KL__IMMEDIATE_FALLBACK : 0;
+    r->fallback_cost = kl__starts_in_duckdb(r, b->plan, &ev) ? KL__IMMEDIATE_FALLBACK : 0;
     enum kl_rc rc = r->fallback_cost == 0 ? read_native(r, b, to, &w->scratch, err) : KL_E_COSTLY;
     if (rc != KL_E_COSTLY || r->fallback_cost == 0) {
         return rc;
     }
     r->engine->stats.duck_fallbacks += r->fallback_cost != KL__IMMEDIATE_FALLBACK;
-    kl_err_clear(err);
+    forget_failure(r, err);
     rc = read_fallback(r, b, to, w, err);
     if (rc == KL_E_DECLINED) {
-        kl_err_clear(err);
+        const struct kl_err in_duckdb = *err;
+        forget_failure(r, err);
         rc = read_native(r, b, to, &w->scratch, err);
         r->fallback_cost = 0;
+        if (rc == KL_E_TOO_LARGE && in_duckdb.rc == rc &&
+            in_duckdb.hint[0] != '\0') { /* explains how to allow spilling */
+            forget_failure(r, err);
+            *err = in_duckdb;
+        }
     }
     return rc;
 }

@@ -126,11 +126,7 @@ static enum kl_rc run_buffered(struct kl__run *r, const struct kl_select *order,
 
 enum kl_rc kl__read_groups(struct kl__run *r, const struct kl_select *sel, struct kl_source *rows, struct kl_sink *to,
     struct kl_eval *ev, struct kl_err *err) {
-    enum kl_rc rc = ev->budget->limit > 0 ? run_buffered(r, sel, rows, to, ev, err) : KL_E_COSTLY;
-    if (rc == KL_E_COSTLY && ev->budget->limit != UINT64_MAX) {
-        r->fallback_cost = ev->budget->spent > ev->budget->limit ? ev->budget->spent : KL__IMMEDIATE_FALLBACK;
-    }
-    return rc;
+    return ev->budget->limit > 0 ? run_buffered(r, sel, rows, to, ev, err) : KL_E_COSTLY;
 }
 
 /* ---- choosing the join order ---- */
@@ -195,51 +191,4 @@ enum kl_rc kl__read_steps(struct kl__run *r, const struct kl__steps_read *in, st
     }
     kl_joins_deinit(&joins);
     return rc;
-}
-
-/* ---- the sink for a fallback to DuckDB ---- */
-
-static enum kl_rc fallback_begin(struct kl_sink *sink, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
-    struct kl__fallback_sink *s = KL_CONTAINER_OF(sink, struct kl__fallback_sink, sink);
-    if (n != s->native->n_output) {
-        return kl_fail(err, KL_E_INTERNAL,
-            "the native and analytical executors returned different numbers of columns for the query");
-    }
-    for (size_t i = 0; i < n && s->row == NULL; i++) {
-        s->row = cols[i].type.id != s->native->cols[i].type.id ? kl_xcalloc(n, sizeof(*s->row)) : NULL;
-    }
-    s->has_begun = true;
-    return s->to->begin(s->to, s->native->cols, n, err);
-}
-
-static enum kl_rc fallback_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
-    struct kl__fallback_sink *s = KL_CONTAINER_OF(sink, struct kl__fallback_sink, sink);
-    if (s->row == NULL) {
-        return s->to->row(s->to, vals, err);
-    }
-    kl_arena_reset(&s->arena);
-    for (size_t i = 0; i < s->native->n_output; i++) {
-        struct kl_type type = s->native->cols[i].type;
-        s->row[i] = vals[i];
-        if (vals[i].type != type.id && type.id != KL_T_NULL) {
-            KL_TRY(kl_val_cast(&vals[i], type, KL_CAST_EXPLICIT, &s->arena, &s->row[i], err));
-        }
-    }
-    return s->to->row(s->to, s->row, err);
-}
-
-static void fallback_end(struct kl_sink *sink, uint64_t rows) {
-    struct kl__fallback_sink *s = KL_CONTAINER_OF(sink, struct kl__fallback_sink, sink);
-    s->to->end(s->to, rows);
-}
-
-void kl__fallback_sink_init(struct kl__fallback_sink *s, const struct kl_select *native, struct kl_sink *to) {
-    *s = (struct kl__fallback_sink){
-        .sink = {fallback_begin, fallback_row, fallback_end, NULL}, .to = to, .native = native};
-    kl_arena_init(&s->arena, 0);
-}
-
-void kl__fallback_sink_deinit(struct kl__fallback_sink *s) {
-    free(s->row);
-    kl_arena_deinit(&s->arena);
 }

@@ -27,6 +27,8 @@ uint64_t kl__native_budget(struct kl__run *r, struct kl__table_sizes *known, con
 /* Returns how many rows a single-table plan may group natively before the query restarts in DuckDB. Returns 0 if DuckDB
  * should run it immediately, or UINT64_MAX if there is no limit. */
 uint64_t kl__groups_budget(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev);
+/* Returns true if a query in the pool should run in DuckDB without trying the native executor first. */
+bool kl__starts_in_duckdb(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev);
 
 /* ---- read_join.c ---- */
 /* Execution statistics that EXPLAIN ANALYZE reports in addition to the plan. */
@@ -52,24 +54,9 @@ struct kl__steps_read {
 /* Runs a nested-loop join plan within its cost budget. Returns KL_E_COSTLY if the budget is exceeded, in which case
  * nothing has been sent to the sink and, in the query pool, r->fallback_cost is set. */
 enum kl_rc kl__read_steps(struct kl__run *r, const struct kl__steps_read *in, struct kl_eval *ev, struct kl_err *err);
-/* Runs a grouping query over one table within ev->budget, and reports an exceeded budget as kl__read_steps does. Does
- * not close the source. */
+/* Runs a grouping query over one table within ev->budget, and returns KL_E_COSTLY if it is exceeded. Does not
+ * close the source. */
 enum kl_rc kl__read_groups(struct kl__run *r, const struct kl_select *sel, struct kl_source *rows, struct kl_sink *to,
     struct kl_eval *ev, struct kl_err *err);
-
-/* A sink that gives DuckDB's result the columns of the native plan that it replaces, because the client may already
- * have received a description of those columns. */
-struct kl__fallback_sink {
-    struct kl_sink sink;
-    struct kl_sink *to;
-    const struct kl_select *native;
-    bool has_begun;
-    struct kl_val *row; /* buffer for one row of converted values; NULL if no conversion is needed */
-    struct kl_arena arena;
-};
-/* Initializes a sink that converts rows to the column types of `native` and forwards them to `to`. */
-void kl__fallback_sink_init(struct kl__fallback_sink *s, const struct kl_select *native, struct kl_sink *to);
-/* Frees the sink's conversion buffers. */
-void kl__fallback_sink_deinit(struct kl__fallback_sink *s);
 
 #endif

@@ -370,7 +370,7 @@ enum kl_rc kl__direct(const struct kl__direct_input *in, struct kl__direct *ret,
     if (!w.any) {
         return KL_OK;
     }
-    kl__replace_names(in->plan->duck->sql, "kl_scan_", w.relation, KL_LEN(w.relation), &text);
+    kl__replace_names(in->sql, "kl_scan_", w.relation, KL_LEN(w.relation), &text);
     ret->sql = kl_arena_dup(in->arena, kl_buf_view(&text));
     ret->files_hash = XXH3_64bits_withSeed(text.data, text.len, w.hash);
     bool ok = !text.failed && ret->sql.ptr != NULL;

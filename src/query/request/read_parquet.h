@@ -33,6 +33,7 @@ struct kl__direct {
 /* Input of kl__direct. The `partition` callback returns the partition that a scan reads, at the statement's
  * snapshot. */
 struct kl__direct_input {
+    struct kl_slice sql; /* the plan's query for this execution */
     const struct kl_plan *plan;
     struct kl__partition (*partition)(void *ctx, const struct kl_plan_scan *s);
     void *ctx;

@@ -38,7 +38,6 @@ struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*
     r->query.rows = &x->rows_so_far;
     r->query.percent = x->feed != NULL ? &x->feed->percent : NULL;
     r->query.cancelled = &x->cancelled;
-    r->executor = r->engine->options.executor;
     r->binding.cpu_ns = KL__TURN_NS;
     r->timeout_ms = x->sets_timeout ? x->timeout_ms : r->engine->options.statement_timeout_ms;
     r->timeout_is_explicit = x->sets_timeout;

@@ -82,7 +82,6 @@ struct kl__run {
     /* The catalog state of a committing transaction that contains DDL; otherwise zeroed. */
     struct kl_catalog_state defined;
     struct kl__idempotency *idempotency; /* idempotency state (idempotency.h), or NULL if no Idempotency-Key applies */
-    enum kl_executor executor;           /* executor for which statements are bound */
     struct kl_type *inferred;            /* receives inferred parameter types; see struct kl_sql_ctx */
     int64_t timeout_ms;                  /* statement timeout; 0 means no timeout */
     bool timeout_is_explicit; /* true if the client set the timeout; otherwise COPY .. TO STORAGE has no time limit */
@@ -249,15 +248,8 @@ bool kl__plan_fits_snapshot(const struct kl_cat *cat, const struct kl_plan *p);
 bool kl__plan_is_valid_now(struct kl_engine *e, const struct kl_plan *p);
 
 /* ---- reading (choose_executor.c, read.c) ---- */
-/* The executor and thread that run a SELECT. */
-enum kl__reader {
-    KL__READ_ON_LOOP, /* the native executor, directly on the event loop */
-    KL__READ_NATIVE,  /* the native executor, in the query pool */
-    KL__READ_DUCKDB,  /* DuckDB, in the query pool */
-};
-/* Chooses the executor for a query. On the event loop, `scratch` must be NULL, and the result only decides whether the
- * query stays on the loop (KL__READ_ON_LOOP). */
-enum kl__reader kl__choose_executor(struct kl__run *r, const struct kl_bound *b, struct kl_arena *scratch);
+/* Returns true if a query is expected to be short enough to run on the event loop. */
+bool kl__runs_on_loop(const struct kl__run *r, const struct kl_bound *b);
 /* Runs a short query on the event loop. Returns KL_E_COSTLY or KL_E_ARCHIVED, without having sent anything, if the
  * query must move to the query pool after all. */
 enum kl_rc kl__read_on_loop(struct kl__run *r, const struct kl_bound *b, struct kl_err *err);

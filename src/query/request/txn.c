@@ -361,7 +361,8 @@ static void end_transaction(struct kl__run *r) {
 static bool may_be_short(const struct kl__txn *x) {
     for (size_t i = x->from; i < x->to; i++) {
         const struct kl_plan *p = x->run->stmts[i].bound.plan;
-        bool joins = p->kind == KL_PLAN_DUCK || (p->kind == KL_PLAN_SELECT && (p->n_steps > 0 || p->query != NULL));
+        bool joins =
+            p->kind == KL_PLAN_DUCK || (p->kind == KL_PLAN_SELECT && (p->n_steps > 0 || p->select->stages != NULL));
         if ((p->kind == KL_PLAN_ACK || p->kind == KL_PLAN_PUBLISH) && kl__is_sharded(x->run->engine)) {
             return false;
         }

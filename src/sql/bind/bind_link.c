@@ -123,7 +123,8 @@ static enum kl_rc make_node(struct kl_planner *p, const struct link *l, struct k
         .n_left = l->n_left,
         .op = l->op,
         .is_volatile = q.is_volatile};
-    return kl_sql__add_subquery(p->eb, p->top->plan, &in, ret, p->err);
+    KL_TRY(kl_sql__add_subquery(p->eb, p->top->plan, &in, ret, p->err));
+    return kl_planner__retain_subquery(p, l->query, *ret, laid_out.outer_params);
 }
 
 /* Builds (a, b) < (query) as (SELECT (a, b) < (x, y) FROM (query) t(x, y)). */
@@ -386,7 +387,7 @@ static enum kl_rc bind_where(struct kl_select_scope *s, const PgQuery__Node *n) 
 /* ---- the statement ---- */
 
 /* Binds the top-level query and converts it to the plan's join steps. */
-static enum kl_rc plan_statement(struct kl_planner *p, const PgQuery__SelectStmt *s) {
+static enum kl_rc plan_statement(struct kl_planner *p, const PgQuery__SelectStmt *s, kl_sql__planned_fn *then) {
     struct kl_query_block *q;
     KL_TRY(kl_sql__bind_nested(p, NULL, s, &q));
     /* Reject sequence functions, because if the query fell back to DuckDB during execution, nextval() would advance its
@@ -397,15 +398,17 @@ static enum kl_rc plan_statement(struct kl_planner *p, const PgQuery__SelectStmt
     KL_TRY(kl_sql__output_oid_names(p->eb, &q->select, p->err));
     KL_TRY(kl_sql__lay_out_plan(p, q));
     p->top->plan->uses = p->uses;
-    return kl_planner__charge(p, 0);
+    KL_TRY(kl_planner__charge(p, 0));
+    return then(p, q);
 }
 
-enum kl_rc kl_sql__bind_joins(struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_err *err) {
+enum kl_rc kl_sql__bind_joins(
+    struct kl_binder *b, const PgQuery__SelectStmt *s, kl_sql__planned_fn *then, struct kl_err *err) {
     struct kl_planner p = {
         .top = b, .eb = &b->eb, .err = err, .stack = __builtin_frame_address(0), .bind_where = bind_where};
     b->bind_link = bind_link;
-    kl_arena_init(&p.scratch, (size_t)16 << 20);
-    enum kl_rc rc = plan_statement(&p, s);
+    kl_arena_init(&p.scratch, KL_PLANNER_BYTES);
+    enum kl_rc rc = plan_statement(&p, s, then);
     kl_arena_deinit(&p.scratch);
     return rc;
 }

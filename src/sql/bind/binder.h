@@ -231,9 +231,14 @@ static inline int kl_sql__nth_column(const struct kl_table *t, size_t i) {
 }
 
 /* ---- bind_link.c ---- */
+struct kl_planner;
+struct kl_query_block;
+/* Callback that receives the top-level query of a finished plan, before the planner's memory is freed. */
+typedef enum kl_rc kl_sql__planned_fn(struct kl_planner *p, const struct kl_query_block *q);
 /* Builds the native plan of a SELECT with joins, subqueries, WITH or views (query.h). Its errors are not meant for the
  * client: on failure, the statement is bound for DuckDB instead. */
-enum kl_rc kl_sql__bind_joins(struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_err *err);
+enum kl_rc kl_sql__bind_joins(
+    struct kl_binder *b, const PgQuery__SelectStmt *s, kl_sql__planned_fn *then, struct kl_err *err);
 
 /* ---- bind_stored.c: expressions that the catalog stores as text ---- */
 /* Parses a stored expression. *ret points into *ret_tree, which the caller frees, and is NULL if the text is not a

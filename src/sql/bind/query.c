@@ -115,6 +115,18 @@ enum kl_rc kl_query__needs(struct kl_planner *p, const struct kl_query_block *q,
     return KL_OK;
 }
 
+enum kl_rc kl_planner__retain_subquery(
+    struct kl_planner *p, const struct kl_query_block *q, const struct kl_expr *node, struct kl_expr **outer_params) {
+    struct kl_subquery_block *block = KL_ARENA_NEW(&p->scratch, struct kl_subquery_block);
+    struct reading identity = {.mapping = {.planner = p, .variable = note_relation}};
+    if (block == NULL) {
+        return kl_sql__no_memory(p->err);
+    }
+    *block = (struct kl_subquery_block){p->subqueries, node->query, *q, outer_params};
+    p->subqueries = block;
+    return kl_mapping__select(&identity.mapping, &block->query.select); /* its arrays may be on the caller's stack */
+}
+
 /* ---- conditions ---- */
 
 enum kl_rc kl_conditions__append(struct kl_planner *p, struct kl_conditions *to, struct kl_conditions more) {
@@ -173,7 +185,7 @@ bool kl_sql__compares_exactly(struct kl_type a, struct kl_type b) {
     return (kl_type_is_integer(a.id) && kl_type_is_integer(b.id)) || (exact && a.id == b.id);
 }
 
-static enum kl_rc copy_node(struct kl_planner *p, const struct kl_expr *e, struct kl_expr **ret) {
+enum kl_rc kl_planner__copy_node(struct kl_planner *p, const struct kl_expr *e, struct kl_expr **ret) {
     struct kl_expr *copy = KL_ARENA_NEW(p->eb->arena, struct kl_expr);
     struct kl_expr **args = KL_ARENA_ARRAY(p->eb->arena, struct kl_expr *, e->n_args);
     if (copy == NULL || args == NULL) {
@@ -207,7 +219,7 @@ enum kl_rc kl_mapping__expr(struct kl_mapping *m, const struct kl_expr **expr) {
         KL_TRY(kl_mapping__expr(m, &arg));
         if (arg != e->args[i]) {
             if (copy == NULL) {
-                KL_TRY(copy_node(m->planner, e, &copy));
+                KL_TRY(kl_planner__copy_node(m->planner, e, &copy));
             }
             copy->args[i] = (struct kl_expr *)arg;
         }

@@ -22,6 +22,7 @@
 #define KL_QUERY_RELATIONS_MAX 32 /* maximum number of relations in one query block */
 #define KL_ARMS_MAX 16            /* maximum number of queries in one UNION */
 #define KL_JOIN_ORDERS_MAX 3
+#define KL_PLANNER_BYTES ((size_t)16 << 20) /* limit of the scratch arena */
 
 /* A set of relations, in which bit n represents relation n of the statement. */
 typedef unsigned __int128 kl_relation_set;
@@ -89,6 +90,14 @@ struct kl_query_block {
     bool is_volatile;
 };
 
+/* The query block behind a subquery node, which is retained so that it can also be printed for DuckDB. */
+struct kl_subquery_block {
+    const struct kl_subquery_block *next;
+    const struct kl_expr_query *laid_out;
+    struct kl_query_block query;
+    struct kl_expr *const *outer_params; /* the variables whose values are the node's leading arguments */
+};
+
 /* Planning state that all queries of one statement share. */
 struct kl_planner {
     struct kl_binder *top;
@@ -102,6 +111,7 @@ struct kl_planner {
     size_t work;                           /* number of nodes visited while planning; limited by kl_planner__charge */
     size_t repeated; /* number of expression nodes that have been substituted for column references */
     uint16_t uses;   /* enum kl_plan_uses flags of the statement */
+    const struct kl_subquery_block *subqueries;
     unsigned n_shared;
     const char *stack; /* stack frame address when planning started, used to limit the recursion depth */
     /* Binds the WHERE clause of a scope. This is a callback because the clause's subqueries have FROM clauses of their
@@ -128,6 +138,12 @@ enum kl_rc kl_planner__new_join(struct kl_planner *p, const struct kl_query_bloc
 /* Creates an expression that reads the variable for a column of relation r. It is allocated in the scratch arena. */
 enum kl_rc kl_planner__variable(struct kl_planner *p, const struct kl_relation *r, size_t column, struct kl_type type,
     bool nullable, struct kl_expr **ret);
+
+/* Copies a node and its array of arguments into the plan's arena. */
+enum kl_rc kl_planner__copy_node(struct kl_planner *p, const struct kl_expr *e, struct kl_expr **ret);
+/* Adds a copy of q to p->subqueries. `node` runs q, and was built with these outer parameters. */
+enum kl_rc kl_planner__retain_subquery(
+    struct kl_planner *p, const struct kl_query_block *q, const struct kl_expr *node, struct kl_expr **outer_params);
 
 /* Appends relation r to q, as the right side of a LEFT JOIN if `left` is set. */
 enum kl_rc kl_query__add(struct kl_planner *p, struct kl_query_block *q, const struct kl_relation *r, bool left);
@@ -219,6 +235,8 @@ enum kl_rc kl_sql__order_joins(
     struct kl_planner *p, const struct kl_query_block *q, struct kl_join_order *ret, size_t *ret_n);
 
 /* ---- simplify.c ---- */
+/* Turns outer joins into inner joins where WHERE allows that, and adds the equalities that WHERE implies. */
+enum kl_rc kl_sql__simplify_conditions(struct kl_planner *p, struct kl_query_block *q);
 /* Rewrites q in place into an equivalent query that is cheaper to run. */
 enum kl_rc kl_sql__simplify(struct kl_planner *p, struct kl_query_block *q);
 /* The target of a condition pushdown. `inner` is a copy of one of the queries of r, and `before` is the set of

@@ -217,14 +217,18 @@ static enum kl_rc limit_first(struct kl_planner *p, struct kl_query_block *q) {
     return KL_OK;
 }
 
-enum kl_rc kl_sql__simplify(struct kl_planner *p, struct kl_query_block *q) {
+enum kl_rc kl_sql__simplify_conditions(struct kl_planner *p, struct kl_query_block *q) {
     KL_TRY(reduce_left_joins(p, q));
+    return propagate_equalities(p, q);
+}
+
+enum kl_rc kl_sql__simplify(struct kl_planner *p, struct kl_query_block *q) {
+    KL_TRY(kl_sql__simplify_conditions(p, q));
     /* A live query must retain all of its joins, because a subscription does not notice catalog changes to tables that
      * are not in its plan. */
     if (!p->top->ctx->live) {
         KL_TRY(drop_unread_joins(p, q));
     }
-    KL_TRY(propagate_equalities(p, q));
     return limit_first(p, q);
 }
 

@@ -10,7 +10,7 @@
 
 static enum kl_rc bind_copied(struct kl_parser *p, struct kl_slice query) {
     struct kl_sql_ctx ctx = *p->ctx;
-    ctx.executor = KL_EXECUTOR_DUCKDB;
+    ctx.executor = KL_EXECUTOR_EXPORT;
     ctx.cache = NULL;
     return kl_sql__bind_part(p, &ctx, query);
 }

@@ -102,6 +102,8 @@ static enum kl_rc eval_to_numeric(const struct kl_expr *e, struct kl_eval *ev, s
     return to_numeric(&v, ret, err);
 }
 
+bool kl_expr__keeps_scale(const struct kl_expr *cast) { return cast->eval == eval_to_numeric; }
+
 /* Rescales a decimal to the common type of several results, such as the branches of a CASE. */
 static enum kl_rc eval_to_scale(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     struct kl_val v;

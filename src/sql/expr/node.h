@@ -154,6 +154,8 @@ const char *kl_expr__op_text(unsigned op);
  * does. */
 enum kl_rc kl_expr__coerce(struct kl_expr_builder *b, struct kl_expr *e, struct kl_type to, int position,
     struct kl_expr **ret, struct kl_err *err);
+/* Returns true if a cast to DECIMAL keeps the scale of each value, instead of rounding to the scale of its type. */
+bool kl_expr__keeps_scale(const struct kl_expr *cast);
 /* Finds the common type of n expressions, such as the results of CASE or COALESCE, and casts each of them in place.
  * `construct` names the construct in error messages, for example "CASE". */
 enum kl_rc kl_expr__unify(struct kl_expr_builder *b, struct kl_expr **list, size_t n, const char *construct,

@@ -41,7 +41,7 @@ struct kl_plan *kl_sql__plan_renew(struct kl_plan *p, uint64_t catalog_version) 
 
 /* Releases the plan's references to tables and nested plans, and frees its arena. */
 static void drop_content(struct kl_plan *p) {
-    if (p->kind == KL_PLAN_DUCK && p->duck) {
+    if (p->duck) {
         for (size_t i = 0; i < p->duck->n_scans; i++) {
             kl_table_unref(p->duck->scans[i].table);
         }
@@ -80,23 +80,15 @@ enum kl_rc kl_sql__plan_dup(struct kl_plan *p, struct kl_slice s, struct kl_slic
 }
 
 struct kl_table *kl_plan_next_table(const struct kl_plan *p, size_t *position) {
-    size_t n = p->kind == KL_PLAN_DUCK ? p->duck->n_scans : p->n_steps;
+    size_t n = p->n_steps + (p->duck != NULL ? p->duck->n_scans : 0);
     struct kl_table *t = NULL;
     while (t == NULL && *position <= n) {
         size_t i = (*position)++;
-        if (i == n) {
-            t = p->table;
-        } else if (p->kind == KL_PLAN_DUCK) {
-            t = p->duck->scans[i].table;
-        } else {
+        if (i < p->n_steps) {
             t = p->steps[i]->table;
+        } else {
+            t = i < n ? p->duck->scans[i - p->n_steps].table : p->table;
         }
-    }
-    if (t == NULL && p->kind == KL_PLAN_SELECT && p->query != NULL) {
-        /* The DuckDB fallback may read tables that the native plan does not need. */
-        size_t i = *position - (n + 1);
-        t = kl_plan_next_table(p->query, &i);
-        *position = i + n + 1;
     }
     return t;
 }

@@ -307,6 +307,8 @@ struct kl_plan_duck {
     struct kl_slice sql; /* SQL in DuckDB's dialect; it reads scans[n] as kl_scan_n(), and bound->vals as $1, $2, ... */
     struct kl_plan_scan *scans;
     size_t n_scans;
+    /* for a SELECT plan, the expressions that supply the parameters and compute the result (accelerate/accelerate.h) */
+    const struct kl_accelerated *native;
     unsigned depth; /* maximum nesting depth of the statement's queries and expressions */
     /* Number of relations that DuckDB may have to join: tables, functions, WITH queries and subqueries without FROM. */
     size_t n_relations;
@@ -500,9 +502,9 @@ struct kl_plan {
     const struct kl_seq_output *seq_outputs; /* _seq columns of SELECT or RETURNING; use kl_plan_output_is_seq */
     size_t n_seq_outputs;
     uint32_t index_id;
+    struct kl_plan_duck *duck; /* the query of a DUCK plan, or the accelerated form of a SELECT; otherwise NULL */
     union {
         struct kl_select *select;
-        struct kl_plan_duck *duck;
         struct kl_plan_insert *insert;
         struct kl_plan_dml *dml;
         struct kl_plan_live *live;
@@ -574,7 +576,7 @@ struct kl_plan_cache_stats {
 /* Reads the hit and miss counters. May be called from any thread. */
 void kl_plan_cache_stats(const struct kl_plan_cache *c, struct kl_plan_cache_stats *ret);
 
-enum kl_executor { KL_EXECUTOR_AUTO, KL_EXECUTOR_NATIVE, KL_EXECUTOR_DUCKDB };
+enum kl_executor { KL_EXECUTOR_AUTO, KL_EXECUTOR_NATIVE, KL_EXECUTOR_DUCKDB, KL_EXECUTOR_EXPORT };
 /* The rows that a data-modifying WITH item returned, which the rest of the statement reads under the item's name. */
 struct kl_cte_result {
     struct kl_slice name;
@@ -597,8 +599,8 @@ struct kl_sql_ctx {
     struct kl_plan_cache *cache;       /* plan cache, or NULL; must be NULL if there are cte_results */
     struct kl_cat *cat;
     const struct kl_session *session;
-    /* With NATIVE, a statement that needs DuckDB fails with KL_E_UNSUPPORTED. With DUCKDB, every SELECT runs in
-     * DuckDB. */
+    /* With NATIVE, a statement that needs DuckDB fails with KL_E_UNSUPPORTED. With DUCKDB, every query that can be
+     * accelerated is. With EXPORT, a query becomes a KL_PLAN_DUCK plan. */
     enum kl_executor executor;
     enum kl_users_mode users;
     bool live;           /* set by kl_sql_bind_live: the query is bound for a subscription */

@@ -8,7 +8,7 @@
  * access paths, in LIMIT and next to aggregates.
  *
  * A plan without steps and subqueries reads plan->table by plan->access. In any other plan, plan->table is NULL and
- * every table of every query is a step. plan->query is then the same statement planned for DuckDB, which takes over if
+ * every table of every query is a step. plan->duck is then the same statement planned for DuckDB, which takes over if
  * the steps cost too much; it is NULL if no such fallback exists. A plan with groups also has this fallback. */
 #ifndef KL_SQL_PLAN_STEP_H
 #define KL_SQL_PLAN_STEP_H

@@ -266,9 +266,6 @@ static enum kl_rc bind_with_items(const struct kl_sql_ctx *ctx, const struct kl_
     struct kl_query_input input = *in;
     inner.step = NULL;
     input.declared |= is_item;
-    if (is_item && clauses_of(query).target == NULL && ctx->executor == KL_EXECUTOR_DUCKDB) {
-        inner.executor = KL_EXECUTOR_AUTO; /* only a native plan describes its columns before it runs */
-    }
     *slot = with.n_ctes > 0 ? &with : NULL;
     enum kl_rc rc = kl_sql__bind_statement(&inner, &input, query, plan, err);
     *slot = original;

@@ -1,4 +1,5 @@
 /* Plans a SELECT for the native executor if possible, and otherwise for DuckDB. */
+#include "sql/accelerate/accelerate.h"
 #include "sql/duckdb/duck_print.h"
 #include "sql/statement/write.h"
 #include "catalog/pg_relations.h"
@@ -54,25 +55,6 @@ static enum kl_rc bind_duck(const struct kl_sql_ctx *ctx, const struct kl_query_
     return rc == KL_OK ? bind_scan_policies(ctx, plan, err) : rc;
 }
 
-/* Attaches a DuckDB plan as a fallback to a native plan with joins, subqueries or grouping, which may turn out to
- * process many rows. If DuckDB cannot run the query or would have to lock rows, the plan has no fallback. */
-static void add_duck_fallback(
-    const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__SelectStmt *s, struct kl_plan *plan) {
-    bool wanted = plan->n_steps > 0 || (plan->table != NULL && plan->select->stages != NULL);
-    if (!wanted || plan->uses & (KL_USES_LOCKS | KL_USES_ROUTINE | KL_USES_CATALOG) ||
-        ctx->executor != KL_EXECUTOR_AUTO || in->internal || in->inferred != NULL) {
-        return;
-    }
-    struct kl_err ignored = {0};
-    struct kl_plan *duck = kl_sql__plan_new(KL_PLAN_DUCK, ctx);
-    if (bind_duck(ctx, in, s, duck, &ignored) == KL_OK) {
-        plan->query = duck;
-        plan->uses |= duck->uses;
-    } else {
-        kl_plan_unref(duck);
-    }
-}
-
 /* Tries to bind the query with native joins. Unless the native executor is forced, any error becomes KL_E_UNSUPPORTED,
  * so that the translation to DuckDB's SQL reports it and each error has a single wording. */
 static enum kl_rc bind_joins(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__SelectStmt *s,
@@ -83,7 +65,7 @@ static enum kl_rc bind_joins(const struct kl_sql_ctx *ctx, const struct kl_query
     kl_sql__plan_reset(plan, KL_PLAN_SELECT);
     KL_TRY(kl_sql__plan_dup(plan, inferred, &before, err));
     kl_sql__binder_init(&b, ctx, in, plan);
-    enum kl_rc rc = kl_sql__bind_joins(&b, s, err);
+    enum kl_rc rc = kl_sql__bind_joins(&b, s, kl_sql__accelerate, err);
     if (rc != KL_OK && inferred.len > 0) {
         /* restore the inferred parameter types, because the translation to DuckDB's SQL may infer better ones */
         memcpy(in->inferred, before.ptr, before.len);
@@ -135,15 +117,15 @@ enum kl_rc kl_sql__plan_select(const struct kl_sql_ctx *ctx, const struct kl_que
     }
     KL_TRY(kl_sql__check_deleted_select(&b, s, err));
     enum kl_rc rc = kl_sql__bind_select(&b, s, err);
-    bool duck = ctx->executor == KL_EXECUTOR_DUCKDB && !in->internal;
+    bool duck = ctx->executor == KL_EXECUTOR_EXPORT && !in->internal;
+    if (rc == KL_OK && !duck) {
+        return kl_sql__accelerate_select(&b, err);
+    }
     if (rc == KL_E_UNSUPPORTED && !duck && !in->internal) {
         rc = bind_joins(ctx, in, s, plan, err);
     }
     if (duck && (rc == KL_OK || rc == KL_E_UNSUPPORTED)) {
         return bind_requested_duck(ctx, in, s, plan, err);
-    }
-    if (rc == KL_OK) {
-        add_duck_fallback(ctx, in, s, plan);
     }
     if (rc != KL_E_UNSUPPORTED || ctx->executor == KL_EXECUTOR_NATIVE || in->internal) {
         return rc;

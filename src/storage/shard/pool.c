@@ -11,7 +11,6 @@ struct kl__worker *kl__worker_new(struct kl_engine *e) {
     struct kl__worker *w = kl_xcalloc(1, sizeof(*w));
     w->engine = e;
     w->cache = kl_plan_cache_new(e->options.plan_cache_entries);
-    w->duck_plans = kl_plan_cache_new(e->options.plan_cache_entries);
     kl_arena_init(&w->scratch, (size_t)1 << 30);
     return w;
 }
@@ -28,7 +27,6 @@ void kl__worker_free(struct kl__worker *w) {
         return;
     }
     kl_plan_cache_free(w->cache);
-    kl_plan_cache_free(w->duck_plans);
     kl_arena_deinit(&w->scratch);
     free(w);
 }

@@ -18,7 +18,6 @@ struct kl_engine_loop {
 struct kl__worker {
     struct kl_engine *engine;
     struct kl_plan_cache *cache;
-    struct kl_plan_cache *duck_plans; /* DuckDB plans for SELECTs that would run natively but read many archived rows */
     struct kl_arena scratch;
 };
 /* Registers a timer that calls `run` on the background thread after first_ms, and then every interval_ms. Timers do not

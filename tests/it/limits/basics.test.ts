@@ -430,7 +430,7 @@ describe('size limits', { concurrency: false }, () => {
     const peak = () => Number(/VmHWM:\s+(\d+) kB/.exec(readFileSync(`/proc/${server.pid}/status`, 'utf8'))![1]) / 1024;
     const before = peak();
     const costly = [
-      'SELECT COUNT(*) FROM (SELECT generate_series(1, 2000000000)) q',
+      'SELECT COUNT(*) FROM (SELECT generate_series(1, 2000000000000)) q',
       'SELECT array_agg(i) FROM generate_series(1, 50000000) g(i)',
       "SELECT COUNT(DISTINCT i || repeat('x', 50)) FROM generate_series(1, 20000000) g(i)",
       'SELECT i FROM generate_series(1, 20000000) g(i) ORDER BY md5(i::TEXT) LIMIT 1 OFFSET 19000000',

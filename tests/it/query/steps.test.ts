@@ -132,7 +132,7 @@ test("the fallback to DuckDB sees a transaction's changes, and works inside a wr
 test('a deep recursion is not handed to DuckDB, which reads the table for each level', async () => {
   const chain = `WITH RECURSIVE chain(id) AS (SELECT id FROM children WHERE id = 1
     UNION ALL SELECT c.id FROM chain JOIN children c ON c.id = chain.id + 1) SELECT count(*) FROM chain`;
-  assert.match(await analyze(chain), /Not chosen: DuckDB/);
+  assert.doesNotMatch(await analyze(chain), /DuckDB/);
 });
 
 test('a sequence advances once for each row', async () => {

@@ -138,7 +138,7 @@ static void executors(void **state) {
     }
     assert_int_equal(plan("SELECT id FROM app.messages WHERE id = 5")->kind, KL_PLAN_SELECT);
     db.executor = KL_EXECUTOR_DUCKDB;
-    assert_int_equal(plan("SELECT id FROM app.messages WHERE id = 5")->kind, KL_PLAN_DUCK);
+    assert_non_null(plan("SELECT id FROM app.messages WHERE id = 5")->duck->native);
     assert_int_equal(plan("SHOW TABLES")->kind, KL_PLAN_SELECT);
     assert_int_equal(plan("INSERT INTO app.messages VALUES (1)")->kind, KL_PLAN_INSERT);
     db.executor = KL_EXECUTOR_AUTO;

@@ -255,8 +255,10 @@ static void rerun_in_full(void **state) {
         const struct kl_plan *q = rerun_plan(cases[i].sql);
         /* count tables in the DuckDB plan if there is one, because the native executor's plan can repeat or omit a
          * table */
-        const struct kl_plan *named = q->query != NULL ? q->query : q;
-        size_t n = named->kind == KL_PLAN_SELECT ? named->table != NULL : named->duck->n_scans;
+        size_t n = q->duck != NULL ? q->duck->n_scans : 0;
+        for (size_t at = 0; q->duck == NULL && kl_plan_next_table(q, &at) != NULL;) {
+            n++;
+        }
         for (size_t k = 0; k < bound.plan->n_row_key; k++) {
             key[k] = (char)('0' + bound.plan->row_key[k]);
         }

@@ -272,7 +272,7 @@ static void rejected_(const char *sql, enum kl_rc want, const char *msg, int lin
 
 /* Asserts that the SQL generated for DuckDB as the statement's source query contains `part`. */
 static void duckdb_sql_has_(const char *sql, const char *part, int line) {
-    db.executor = KL_EXECUTOR_DUCKDB;
+    db.executor = KL_EXECUTOR_EXPORT;
     if (bind_params(sql, NULL, 0) != KL_OK) {
         fail_msg("line %d: %s: %s", line, sql, db.err.msg);
     }

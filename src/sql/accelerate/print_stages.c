@@ -1,0 +1,259 @@
+/* Prints the clauses of a query block that follow WHERE: grouping, window functions, DISTINCT, ORDER BY and LIMIT. */
+#include "sql/accelerate/printer.h"
+#include "sql/exec/stages.h"
+
+static bool is_constant(const struct kl_expr *e) {
+    return !(e->flags & (KL_EXPR_ROW | KL_EXPR_QUERY | KL_EXPR_VOLATILE));
+}
+
+/* Prints a key for sorting. DuckDB reconstructs a sorted column from its key, which would turn -0 into 0, so a
+ * floating-point key must differ from the column. */
+static const char *print_key(struct kl_printer *p, struct kl_print_scope *s, const struct kl_expr *e) {
+    const char *key = is_constant(e) ? "CAST(0 AS INTEGER)" : kl_print__key(p, kl_print__expr(p, s, e));
+    return kl_type_is_float(e->type.id) ? kl_print__format(p, "%s + 0", key) : key;
+}
+
+static const char *print_order(
+    struct kl_printer *p, struct kl_print_scope *s, const struct kl_order_key *keys, size_t n) {
+    struct kl_print_list list = {0};
+    for (size_t i = 0; i < n; i++) {
+        kl_print__append(p, &list, ", ", print_key(p, s, keys[i].expr));
+        kl_print__append(
+            p, &list, keys[i].descending ? " DESC" : "", keys[i].nulls_first ? " NULLS FIRST" : " NULLS LAST");
+    }
+    return kl_print__clause(p, "ORDER BY", list.text);
+}
+
+static struct kl_print_scope *add_stage(struct kl_print_select *to, struct kl_print_scope *stage) {
+    stage->outer = to->last->outer;
+    stage->input = to->last;
+    return to->last = stage;
+}
+
+/* Adds the result of an aggregate or window function to a stage. */
+static void add_result(struct kl_printer *p, struct kl_print_scope *s, size_t index, struct kl_printed value) {
+    struct kl_expr *e = kl_print__alloc(p, sizeof(*e));
+    if (e != NULL) {
+        *e = (struct kl_expr){.kind = KL_EXPR_KIND_RESULT, .index = (unsigned)index};
+        value.size = 1;
+        kl_print__bind(p, s, e, kl_print__column(p, &s->items, value));
+    }
+}
+
+/* ---- aggregates ---- */
+
+/* Prints sum() or avg(). `call` is the text after the function's name, and `clauses` is the end of that text. */
+static struct kl_printed print_sum(
+    struct kl_printer *p, const struct kl_agg *agg, struct kl_printed arg, const char *call, const char *clauses) {
+    struct kl_printed sum = {.sql = kl_print__format(p, "sum%s", call), .type = agg->type};
+    const struct kl_printed count = {.sql = kl_print__format(p, "count%s", call), .type = KL_TYPE(BIGINT)};
+    if (arg.is_packed || agg->type.id == KL_T_FLOAT) { /* DuckDB would add FLOAT values in double precision */
+        return kl_print__decline(p);
+    }
+    if (agg->type.id == KL_T_DOUBLE) {
+        sum.sql = kl_print__format(p,
+            "CASE WHEN isinf(%s) AND bool_and(isfinite(%s))%s THEN error('value out of range: overflow') ELSE %s END",
+            sum.sql, arg.sql, clauses, sum.sql);
+        sum.sql = agg->kind == KL_AGG_AVG ? kl_print__format(p, "(%s / %s)", sum.sql, count.sql) : sum.sql;
+        return sum;
+    }
+
+    sum.type.scale = arg.type.scale;
+    sum.sql = kl_print__cast(p, sum.sql, sum.type);
+    if (agg->kind == KL_AGG_SUM) {
+        return sum;
+    }
+    struct kl_print_inputs in = {0};
+    struct kl_expr *dividend = kl_print__input(p, &in, sum), *divisor = kl_print__input(p, &in, count), *mean = NULL;
+    if (p->rc == KL_OK) {
+        kl_print__check(p, kl_expr__arith(p->planner->eb, KL_OP_DIV, dividend, divisor, 0, &mean, p->planner->err));
+    }
+    return kl_print__callback(p, mean, &in, agg->type.precision == 0);
+}
+
+/* Prints an aggregate, followed by `over`. Aggregates that collect their whole input are declined, because DuckDB
+ * cannot spill their states either. */
+static struct kl_printed print_aggregate(
+    struct kl_printer *p, struct kl_print_scope *s, const struct kl_agg *agg, const char *over) {
+    const char *clauses = over, *name = agg->kind == KL_AGG_MIN || agg->kind == KL_AGG_BOOL_AND ? "min" : "max";
+    struct kl_printed arg = agg->arg != NULL ? kl_print__expr(p, s, agg->arg) : (struct kl_printed){.sql = "*"};
+    if (agg->filter != NULL) {
+        /* DuckDB evaluates the argument even for rows that the filter rejects, where it might fail. */
+        const char *filter = kl_print__expr(p, s, agg->filter).sql;
+        if (agg->arg != NULL && agg->arg->n_args > 0) {
+            arg.sql = kl_print__format(p, "CASE WHEN %s THEN %s END", filter, arg.sql);
+        } else {
+            clauses = kl_print__format(p, " FILTER (WHERE %s)%s", filter, over);
+        }
+    }
+    const char *call = agg->distinct ? kl_print__format(p, "(DISTINCT %s)%s", kl_print__key(p, arg), clauses)
+                                     : kl_print__format(p, "(%s)%s", arg.sql, clauses);
+    switch (agg->kind) {
+    case KL_AGG_COUNT_STAR:
+    case KL_AGG_COUNT:
+        return (struct kl_printed){.sql = kl_print__format(p, "count%s", call), .type = agg->type};
+    case KL_AGG_SUM:
+    case KL_AGG_AVG:
+        return print_sum(p, agg, arg, call, clauses);
+    case KL_AGG_MIN:
+    case KL_AGG_MAX:
+    case KL_AGG_BOOL_AND:
+    case KL_AGG_BOOL_OR:
+        arg.sql = kl_print__are_comparable(arg, arg)
+                      ? kl_print__format(p, "%s%s", name, call)
+                      : kl_print__format(p, "arg_%s(%s, %s)%s", name, arg.sql, kl_print__key(p, arg), clauses);
+        return arg;
+    default:
+        return kl_print__decline(p);
+    }
+}
+
+/* Makes a stage group its input. The count makes it an aggregate query even if it has neither keys nor aggregates. */
+static void print_groups(struct kl_printer *p, struct kl_print_scope *s, const struct kl_grouping *g) {
+    s->groups = true;
+    kl_print__column(p, &s->items, (struct kl_printed){.sql = "count(*)"});
+    for (size_t i = 0; i < g->n_keys; i++) {
+        struct kl_printed key = {.sql = "0", .type = KL_TYPE(INT)};
+        if (!is_constant(g->keys[i])) {
+            key = kl_print__expr(p, s->input, g->keys[i]);
+        }
+        key.sql = kl_print__key(p, key);
+        key = kl_print__column(p, &s->items, key);
+        kl_print__append(p, &s->keys, ", ", key.sql);
+        if (kl_print__are_comparable(key, key)) {
+            kl_print__bind(p, s, g->keys[i], key);
+        }
+    }
+}
+
+/* ---- windows ---- */
+
+static const char *print_bound(struct kl_printer *p, struct kl_frame_bound b, const char *unbounded) {
+    switch (b.kind) {
+    case KL_FRAME_UNBOUNDED:
+        return unbounded;
+    case KL_FRAME_PEERS:
+        return "CURRENT ROW";
+    case KL_FRAME_ROWS:
+        if (b.rows == 0) {
+            return "CURRENT ROW";
+        }
+        return b.rows < 0 ? kl_print__format(p, "%lld PRECEDING", -(long long)b.rows)
+                          : kl_print__format(p, "%lld FOLLOWING", (long long)b.rows);
+    }
+    KL_UNREACHABLE();
+}
+
+static const char *print_over(struct kl_printer *p, struct kl_print_scope *s, const struct kl_window *w) {
+    struct kl_print_list partition = {0};
+    for (size_t i = 0; i < w->n_partition; i++) {
+        kl_print__append(p, &partition, ", ", print_key(p, s, w->keys[i].expr));
+    }
+    return kl_print__format(p, " OVER (%s%s %s BETWEEN %s AND %s)", kl_print__clause(p, "PARTITION BY", partition.text),
+        print_order(p, s, w->keys + w->n_partition, w->n_keys - w->n_partition),
+        w->start.kind == KL_FRAME_ROWS || w->end.kind == KL_FRAME_ROWS ? "ROWS" : "RANGE",
+        print_bound(p, w->start, "UNBOUNDED PRECEDING"), print_bound(p, w->end, "UNBOUNDED FOLLOWING"));
+}
+
+/* Prints a call of a window function or aggregate with its OVER clause. */
+static struct kl_printed print_window(struct kl_printer *p, struct kl_print_scope *s, const struct kl_window *w) {
+    static const char *const names[] = {[KL_WINDOW_ROW_NUMBER] = "row_number",
+        [KL_WINDOW_RANK] = "rank",
+        [KL_WINDOW_DENSE_RANK] = "dense_rank",
+        [KL_WINDOW_PERCENT_RANK] = "percent_rank",
+        [KL_WINDOW_CUME_DIST] = "cume_dist",
+        [KL_WINDOW_NTILE] = "ntile",
+        [KL_WINDOW_LAG] = "lag",
+        [KL_WINDOW_LEAD] = "lead",
+        [KL_WINDOW_FIRST_VALUE] = "first_value",
+        [KL_WINDOW_LAST_VALUE] = "last_value",
+        [KL_WINDOW_NTH_VALUE] = "nth_value"};
+    const char *over = print_over(p, s, w);
+    struct kl_printed value = {.type = w->call.type}, otherwise = {0};
+    struct kl_print_list args = {0};
+    if (w->kind == KL_WINDOW_AGGREGATE) {
+        return print_aggregate(p, s, &w->call, over);
+    }
+
+    if (w->call.arg != NULL) {
+        value = kl_print__expr(p, s, w->call.arg);
+        if (w->call.second != NULL) {
+            otherwise = kl_print__expr(p, s, w->call.second);
+            /* DuckDB casts the default to the type of the value, whose precision may be too small. */
+            value = otherwise.is_packed || value.type.id == KL_T_DECIMAL ? kl_print__pack(p, value) : value;
+            otherwise = value.is_packed ? kl_print__pack(p, otherwise) : otherwise;
+        }
+        kl_print__append(p, &args, ", ", value.sql);
+    }
+    if (w->distance != NULL) {
+        kl_print__append(p, &args, ", ", kl_print__count(p, w->distance, 1));
+    }
+    value.sql = kl_print__format(p, "%s(%s%s)%s", names[w->kind], kl_print__clause(p, "", args.text),
+        kl_print__clause(p, ",", otherwise.sql), over);
+    value.sql = w->kind == KL_WINDOW_NTILE ? kl_print__cast(p, value.sql, value.type) : value.sql;
+    return value;
+}
+
+/* Makes a stage return the first row of each DISTINCT ON group, in the order of the query. */
+static void print_first_rows(struct kl_printer *p, struct kl_print_scope *s, const struct kl_select *sel) {
+    const struct kl_grouping *g = &sel->stages->distinct;
+    struct kl_print_list partition = {0};
+    for (size_t i = 0; i < g->n_keys; i++) {
+        kl_print__append(p, &partition, ", ", print_key(p, s->input, g->keys[i]));
+    }
+    const struct kl_printed number = {.sql = kl_print__format(p, "*, row_number() OVER (PARTITION BY %s%s)",
+                                          partition.text, print_order(p, s->input, sel->order, sel->n_order))};
+    s->filter = kl_print__format(p, "%s = 1", kl_print__column(p, &s->items, number).sql);
+}
+
+/* ---- the whole SELECT ---- */
+
+void kl_print__stages(struct kl_printer *p, const struct kl_select *sel, struct kl_print_select *to) {
+    static const struct kl_stages none;
+    const struct kl_stages *stages = sel->stages != NULL ? sel->stages : &none;
+    to->last = &to->from;
+    if (stages->grouped || sel->n_aggs > 0) {
+        struct kl_print_scope *s = add_stage(to, &to->groups);
+        print_groups(p, s, &stages->groups);
+        for (size_t i = 0; i < sel->n_aggs; i++) {
+            add_result(p, s, i, print_aggregate(p, s->input, &sel->aggs[i], ""));
+        }
+        s->filter = stages->having != NULL ? kl_print__expr(p, s, stages->having).sql : NULL;
+    }
+
+    if (stages->n_windows > 0) {
+        struct kl_print_scope *s = add_stage(to, &to->windows);
+        kl_print__append(p, &s->items, ", ", "*");
+        for (size_t i = 0; i < stages->n_windows; i++) {
+            add_result(p, s, stages->windows[i].result, print_window(p, s->input, &stages->windows[i]));
+        }
+    }
+
+    if (sel->stages != NULL && stages->distinct.n_keys > 0) {
+        if (stages->distinct.n_order < sel->n_order) {
+            print_first_rows(p, add_stage(to, &to->distinct), sel);
+        } else {
+            print_groups(p, add_stage(to, &to->distinct), &stages->distinct);
+        }
+    }
+
+    to->ending = kl_print__format(p, "%s%s%s", print_order(p, to->last, sel->order, sel->n_order),
+        kl_print__clause(p, "LIMIT", sel->limit != NULL ? kl_print__count(p, sel->limit, 0) : NULL),
+        kl_print__clause(p, "OFFSET", sel->offset != NULL ? kl_print__count(p, sel->offset, 0) : NULL));
+}
+
+/* Returns the FROM and WHERE clauses that read the rows of a stage. They are assembled last, because kl_print__find
+ * adds columns to earlier stages. */
+static const char *print_rows(struct kl_printer *p, const struct kl_print_scope *s) {
+    const char *from = s->items.text;
+    if (s->input != NULL) {
+        from = kl_print__format(
+            p, "(SELECT %s%s%s)", from, print_rows(p, s->input), kl_print__clause(p, "GROUP BY", s->keys.text));
+    }
+    return kl_print__format(p, " FROM %s%s", from, kl_print__clause(p, "WHERE", s->filter));
+}
+
+const char *kl_print__select(struct kl_printer *p, const struct kl_print_select *select, const char *list) {
+    return kl_print__format(
+        p, "(SELECT %s%s%s)", list != NULL ? list : "1", print_rows(p, select->last), select->ending);
+}
