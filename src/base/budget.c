@@ -237,6 +237,10 @@ bool kl_charge_is_evicted(struct kl_charge *c) {
 
 /* ---- errors and metrics ---- */
 
+size_t kl_charge_limit(const struct kl_charge *c) {
+    return c != NULL && c->budget != NULL ? c->budget->user_limit : (size_t)256 << 20;
+}
+
 enum kl_rc kl_charge_error(const struct kl_charge *c, struct kl_err *err) {
     size_t user_limit = c->budget->user_limit;
     if (c->refused > user_limit) {

@@ -45,6 +45,8 @@ struct kl_charge { /* a zeroed charge has no budget and never rejects an allocat
  * the budget `b`. `c` must be zeroed or ended. */
 void kl_charge_begin(struct kl_charge *c, struct kl_budget *b, struct kl_slice user);
 void kl_charge_end(struct kl_charge *c); /* Returns all memory of the charge to the budget, and zeroes the charge. */
+/* Returns the per-user limit of the charge's budget in bytes, or 256 MiB if `c` is NULL or has no budget. */
+size_t kl_charge_limit(const struct kl_charge *c);
 /* Adds `bytes` to the charge. Returns false and adds nothing if that would exceed the user's share. */
 bool kl_charge_add(struct kl_charge *c, size_t bytes);
 /* Subtracts `bytes` from the charge after the owner has freed them. */

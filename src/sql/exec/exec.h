@@ -116,7 +116,7 @@ enum kl_cost {
 };
 struct kl_select_limits {
     struct kl_deadline until; /* deadline and cancellation, checked every few hundred rows */
-    size_t max_sort_bytes;    /* memory limit for ORDER BY (0 means 256 MiB); exceeding it fails with KL_E_TOO_LARGE */
+    size_t max_sort_bytes;    /* memory limit for ORDER BY and for each stage; 0 means the user's memory limit */
     /* The maximum number of rows to scan, or 0 for no limit. A longer scan fails with KL_E_COSTLY before anything is
      * sent to the sink, so that the caller can run the query elsewhere. */
     uint64_t max_scan_rows;

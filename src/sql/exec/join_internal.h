@@ -5,8 +5,6 @@
 #include "sql/exec/join.h"
 #include "sql/expr/node.h"
 
-#define KL_STEP_ARENA_BYTES ((size_t)256 << 20)
-
 /* The execution state of a subquery, including its most recent result. */
 struct kl_query_run_state {
     struct kl_query_order order;

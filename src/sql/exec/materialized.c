@@ -2,11 +2,9 @@
 #include "sql/exec/materialized.h"
 #include "types/array.h"
 
-#define MAX_BYTES ((size_t)128 << 20)
-
 void kl_materialized_init(struct kl_materialized *k, struct kl_charge *charge) {
     *k = (struct kl_materialized){0};
-    kl_arena_init(&k->arena, MAX_BYTES);
+    kl_arena_init(&k->arena, kl_charge_limit(charge) / 2); /* the rest of the query needs memory too */
     k->arena.charge = charge;
 }
 

@@ -19,7 +19,6 @@
 #include <stdlib.h>
 
 #define CHECK_EVERY 256
-#define DEFAULT_SORT_BYTES ((size_t)256 << 20)
 
 struct run {
     const struct kl_select *sel;
@@ -91,7 +90,7 @@ enum kl_rc kl_select__rows_needed(const struct kl_select *sel, struct kl_eval *e
 }
 
 static size_t max_bytes(const struct run *r) {
-    return r->limits->max_sort_bytes ? r->limits->max_sort_bytes : DEFAULT_SORT_BYTES;
+    return r->limits->max_sort_bytes ? r->limits->max_sort_bytes : kl_charge_limit(r->ev->arena->charge);
 }
 
 /* ---- reading rows ---- */
@@ -330,6 +329,8 @@ static enum kl_rc run_sorted(struct run *r, struct kl_err *err) {
     enum kl_rc rc = fill_sorter(r, &s, err);
     if (rc == KL_OK) {
         rc = send_sorted(r, &s, err);
+    } else if (rc == KL_E_TOO_LARGE && r->ev->budget != NULL && r->ev->budget->limit != UINT64_MAX) {
+        rc = kl_eval_spend(r->ev, r->ev->budget->limit + 1); /* restart the query with an executor that can spill */
     }
     kl_sorter__deinit(&s);
     return rc;

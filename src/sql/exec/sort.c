@@ -96,8 +96,8 @@ static struct kl_sort_row *copy_row(
         row = s->bound == UINT64_MAX ? kl_arena_alloc(&s->arena, size) : new_bounded_row(s, size, charge);
     }
     if (!row) {
-        kl_fail(err, KL_E_TOO_LARGE, "rows to sort exceed the memory limit of %zu bytes", s->max_bytes);
-        kl_err_hint(err, "Add a LIMIT or a WHERE clause.");
+        kl_fail(err, KL_E_TOO_LARGE, "rows to sort exceed the per-user memory limit of %zu bytes", s->max_bytes);
+        kl_err_hint(err, "Add a LIMIT or a WHERE clause, or raise limits.user_memory_bytes.");
         return NULL;
     }
     s->used_bytes += charge;

@@ -22,7 +22,7 @@ struct queries {
 struct kl_step_run *kl_joins__step(struct kl_joins *j, const struct kl_step *step) {
     struct kl_step_run **run = &j->steps[step->number];
     if (*run == NULL && (*run = KL_ARENA_NEW(&j->arena, struct kl_step_run)) != NULL) {
-        kl_arena_init(&(*run)->arena, KL_STEP_ARENA_BYTES);
+        kl_arena_init(&(*run)->arena, kl_charge_limit(j->arena.charge));
         (*run)->arena.charge = j->arena.charge;
         kl_materialized_init(&(*run)->materialized, j->arena.charge);
         if (step->table != NULL) {
@@ -35,7 +35,8 @@ struct kl_step_run *kl_joins__step(struct kl_joins *j, const struct kl_step *ste
 
 enum kl_rc kl_joins__out_of_memory(const struct kl_eval *ev, struct kl_err *err) {
     if (ev->budget->limit == UINT64_MAX) {
-        return kl_sql__no_memory(err);
+        return kl_fail(err, KL_E_TOO_LARGE,
+            "the rows of a subquery exceed half of the per-user memory limit (limits.user_memory_bytes)");
     }
     ev->budget->limit = 0;
     return KL_E_COSTLY;

@@ -47,3 +47,20 @@ test('users who share an instance each read their own archived files', async () 
     }
   }
 });
+
+test("a sort or grouping that exceeds the user's memory spills, or names the setting", async (t) => {
+  const small = await Server.start({ config: { 'limits.user_memory_bytes': 16 << 20 } });
+  t.after(() => small.stop());
+  const root = small.root();
+  await root.ok('CREATE TABLE t (id INT PRIMARY KEY)');
+  await root.ok('INSERT INTO t SELECT generate_series(1, 20000)');
+  const key = "repeat('x', 1000) || id";
+  for (const sql of [
+    `SELECT id FROM t WHERE id > 0 ORDER BY ${key} OFFSET 19999`,
+    `SELECT max(id) FROM t WHERE id > 0 GROUP BY ${key} HAVING max(id) = 9999`,
+  ]) {
+    assert.deepEqual(await root.rows(sql), [[9999]]);
+  }
+  const { error } = await root.sql(`SELECT id FROM t ORDER BY ${key}, random() OFFSET 19999`);
+  assert.match(JSON.stringify(error), /limits.user_memory_bytes/);
+});
