@@ -119,14 +119,19 @@ function field(macro: string, args: string[]): Field | undefined {
   }
 }
 
-/** Returns the union of column types as the server encodes them. Embedding and Decimal have parameters. */
+/** Returns the union of column types as the server encodes them. Embedding, Decimal and Array have parameters. */
 function dataTypes(): string {
-  const numbers: Record<string, string> = { Embedding: 'number', Decimal: '{ precision: number; scale: number }' };
+  const parameters: Record<string, string> = {
+    Embedding: 'number',
+    Decimal: '{ precision: number; scale: number }',
+    Array: 'DataType',
+  };
   const names = calls(readFileSync(join(root, 'api/types.def'), 'utf8')).map(([, args]) => args[JSON_NAME]!);
-  const [plain, counted] = [names.filter((name) => !numbers[name]), names.filter((name) => numbers[name])];
-  return [...plain.map((name) => JSON.stringify(name)), ...counted.map((name) => `{ ${name}: ${numbers[name]} }`)].join(
-    ' | ',
-  );
+  const [plain, compound] = [names.filter((name) => !parameters[name]), names.filter((name) => parameters[name])];
+  return [
+    ...plain.map((name) => JSON.stringify(name)),
+    ...compound.map((name) => `{ ${name}: ${parameters[name]} }`),
+  ].join(' | ');
 }
 
 export function readMessages(): Messages {

@@ -39,6 +39,7 @@ const sections: [string, string, string[]][] = [
       'encrypted-columns',
       'pagination',
       'files',
+      'arrays',
       'text-search',
       'topics',
       'python',

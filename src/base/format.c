@@ -10,12 +10,13 @@
  *   7   quotas of tables; actors and causes of topic messages; policies on USER tables; privileges
  *   8   no new encodings; its servers cannot run a sharded cluster
  *   9   sharding
- *  10   more kinds of indexes and columns; default table types of namespaces */
+ *  10   more kinds of indexes and columns; default table types of namespaces
+ *  11   array columns */
 #include "base/format.h"
 
 #include <stdatomic.h>
 
-#define NEWEST KL_FORMAT_POSTGRES_SCHEMAS
+#define NEWEST KL_FORMAT_POSTGRES_TYPES
 
 static _Atomic unsigned in_use = NEWEST;
 

@@ -18,6 +18,7 @@
 #define KL_FORMAT_RULES 7
 #define KL_FORMAT_SHARDING 9
 #define KL_FORMAT_POSTGRES_SCHEMAS 10
+#define KL_FORMAT_POSTGRES_TYPES 11
 
 unsigned kl_format_newest(void); /* Returns the newest format version that this binary supports. */
 /* Returns the format version that this process writes. It can increase while the server runs. */

@@ -61,7 +61,7 @@ static enum kl_rc add_column(struct next_version *n, const struct kl_alter *alte
     }
     KL_TRY(kl_catalog__default_fit(def, n->arena, &c->def, err));
     KL_TRY(kl_val_cast(&alter->missing, def->type, KL_CAST_ASSIGN, n->arena, &c->missing, err));
-    KL_TRY(kl_declared_fit(&c->declared, &c->missing, err));
+    KL_TRY(kl_declared_fit_stored(&c->declared, n->arena, &c->missing, err));
     n->n_cols++;
     n->spec.next_column_id++;
     n->spec.next_ordinal++;
@@ -264,10 +264,6 @@ static enum kl_rc rename_column(struct next_version *n, const struct kl_alter *a
 
 /* ---- column properties ---- */
 
-static bool same_type(struct kl_type a, struct kl_type b) {
-    return a.id == b.id && a.precision == b.precision && a.scale == b.scale && a.dim == b.dim;
-}
-
 /* A default that a function generates has a fixed type, so it is compatible with only some column types. */
 bool kl_default_fits(enum kl_default_kind kind, struct kl_type t) {
     switch (kind) {
@@ -329,7 +325,7 @@ bool kl_table_type_needs_rebuild(const struct kl_table *t, const struct kl_colum
     for (size_t i = 0; i < t->n_checks; i++) {
         needs |= !same_keys && kl_catalog__expr_uses_column(t->checks[i].expr, kl_slice_str(c->name));
     }
-    return needs && !same_type(c->type, type);
+    return needs && !kl_type_same(c->type, type);
 }
 
 /* Changes a column's base type. Casts its default to the new type, and also `missing`, the value for rows that predate
@@ -383,7 +379,7 @@ static enum kl_rc change_type(struct next_version *n, const struct kl_alter *alt
     n->changed |= c->declared.name != d->name || c->declared.has_modifier != d->has_modifier ||
                   c->declared.modifier != d->modifier || !kl_catalog__same_enum(c->declared.enum_type, d->enum_type);
     c->declared = *d;
-    if (!same_type(c->type, alter->type)) {
+    if (!kl_type_same(c->type, alter->type)) {
         KL_TRY(cast_column(n, c, alter, err));
     } else if (d->enum_type) {
         struct kl_default def = c->def;
@@ -404,6 +400,9 @@ static enum kl_rc update_enum_columns(struct next_version *n, const struct kl_al
             if (c->pk_pos) {
                 return kl_fail(
                     err, KL_E_EXEC, "column \"%s\" is a PRIMARY KEY and cannot have a label renamed", c->name);
+            }
+            if (c->type.id == KL_T_ARRAY) {
+                return kl_fail(err, KL_E_EXEC, "column \"%s\" is an array and cannot have a label renamed", c->name);
             }
             KL_TRY(reject_if_generated(c, "have a label renamed", err));
             KL_TRY(reject_if_used(n, c, "have a label renamed", err));

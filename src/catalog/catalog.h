@@ -125,7 +125,7 @@ struct kl_declared {
         KL_DECLARED_JSON,
         KL_DECLARED_JSONB
     } name;
-    const struct kl_enum *enum_type; /* enum type that restricts a TEXT column, or NULL */
+    const struct kl_enum *enum_type; /* enum type that restricts a TEXT or TEXT[] column, or NULL */
     bool has_modifier;
     /* For TEXT, the maximum number of characters. For time types, the number of fractional digits. For a DECIMAL that
      * was declared with more digits than are stored, precision << 16 | scale. */
@@ -135,6 +135,10 @@ struct kl_declared {
 /* Adjusts a value of the column's type for assignment: rounds times, and removes trailing spaces beyond the length
  * limit. Returns KL_E_TYPE if a string is too long or is not a label of the column's enum. */
 enum kl_rc kl_declared_fit(const struct kl_declared *d, struct kl_val *v, struct kl_err *err);
+/* Works like kl_declared_fit, but also accepts an array, whose adjusted elements it copies into the arena. Returns
+ * KL_E_UNSUPPORTED if the array has several dimensions or does not start at index 1, which columns do not allow. */
+enum kl_rc kl_declared_fit_stored(
+    const struct kl_declared *d, struct kl_arena *arena, struct kl_val *v, struct kl_err *err);
 /* Appends the declared type as SQL, such as "VARCHAR(30)". */
 void kl_declared_text(const struct kl_declared *d, struct kl_type t, struct kl_buf *out);
 

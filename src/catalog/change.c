@@ -264,7 +264,7 @@ enum kl_rc kl_catalog__default_fit(
         return KL_OK;
     }
     enum kl_rc rc = kl_val_cast(&def->def.value, def->type, KL_CAST_ASSIGN, arena, &ret->value, err);
-    rc = rc == KL_OK && def->declared.enum_type ? kl_declared_fit(&def->declared, &ret->value, err) : rc;
+    rc = rc == KL_OK && def->declared.enum_type ? kl_declared_fit_stored(&def->declared, arena, &ret->value, err) : rc;
     if (rc != KL_OK) {
         kl_err_prefix(err, "default of column \"%.*s\"", KL_FMT(def->name));
     }

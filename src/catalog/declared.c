@@ -1,6 +1,6 @@
 /* Column declarations beyond the base type: string lengths, fractional seconds and sequence limits. Any thread. */
 #include "catalog/internal.h"
-#include "types/pg_type.h"
+#include "types/array.h"
 
 int64_t kl_sequence_max(const struct kl_sequence *s, struct kl_type t) {
     int64_t type_max = INT64_MAX;
@@ -44,6 +44,26 @@ enum kl_rc kl_declared_fit(const struct kl_declared *d, struct kl_val *v, struct
     return KL_OK;
 }
 
+enum kl_rc kl_declared_fit_stored(
+    const struct kl_declared *d, struct kl_arena *arena, struct kl_val *v, struct kl_err *err) {
+    if (v->type != KL_T_ARRAY || v->null) {
+        return kl_declared_fit(d, v, err);
+    }
+    struct kl_array_reader r = kl_array_read(v);
+    if (r.shape.n > 1 || (r.shape.n == 1 && r.shape.dims[0].lower != 1)) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "an array in a column must have one dimension and start at index 1");
+    }
+    if (!d->has_modifier && d->enum_type == NULL) {
+        return KL_OK;
+    }
+    struct kl_array_builder out = {.arena = arena, .element = r.element};
+    for (struct kl_val element; kl_array_next(&r, &element);) {
+        KL_TRY(kl_declared_fit(d, &element, err));
+        kl_array_add(&out, &element);
+    }
+    return kl_array_finish(&out, NULL, v, err);
+}
+
 bool kl_catalog__declared_valid(const struct kl_declared *d, struct kl_type t) {
     switch (d->name) {
     case KL_DECLARED_PLAIN:
@@ -60,6 +80,11 @@ bool kl_catalog__declared_valid(const struct kl_declared *d, struct kl_type t) {
 }
 
 void kl_declared_text(const struct kl_declared *d, struct kl_type t, struct kl_buf *out) {
+    if (t.id == KL_T_ARRAY) {
+        kl_declared_text(d, kl_type_scalar(t), out);
+        kl_buf_puts(out, "[]");
+        return;
+    }
     if (d->enum_type) {
         kl_name_print(d->enum_type->ns, out);
         kl_buf_putc(out, '.');
@@ -87,6 +112,9 @@ void kl_declared_text(const struct kl_declared *d, struct kl_type t, struct kl_b
 struct kl_type kl_column_pg_type(const struct kl_column *c) {
     const struct kl_declared *d = &c->declared;
     struct kl_type t = c->type;
+    if (t.id == KL_T_ARRAY) {
+        return t;
+    }
     if (d->name == KL_DECLARED_VARCHAR || d->name == KL_DECLARED_CHAR) {
         t.pg = d->name == KL_DECLARED_VARCHAR ? KL_PG_VARCHAR : KL_PG_BPCHAR;
         t.dim = d->modifier <= UINT16_MAX ? (uint16_t)d->modifier : 0;

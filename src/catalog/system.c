@@ -107,7 +107,7 @@ enum kl_rc kl_table_of_rows(uint32_t id, struct kl_slice name, const struct kl_s
     }
     if (rc == KL_OK) {
         kl_buf_deinit(&rec);
-        for (size_t i = 0; i < n; i++) { /* The record describes an array as TEXT. */
+        for (size_t i = 0; i < n; i++) { /* The record cannot describe every array type. */
             if (cols[i].type.id == KL_T_ARRAY) {
                 (*ret)->cols[i].type = cols[i].type;
             }

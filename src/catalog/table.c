@@ -1,6 +1,8 @@
 /* Accessors for table definitions. A definition is immutable and reference-counted, and includes every schema version
  * that a stored row may have been written with. Any thread. */
 #include "catalog/internal.h"
+#include "base/format.h"
+#include "types/array.h"
 #include <stdio.h>
 #include <stdlib.h>
 #include <xxhash.h>
@@ -147,12 +149,8 @@ enum kl_rc kl_table_open_row(const struct kl_table *t, struct kl_slice row, int6
     return v ? kl_row_open_body(&v->layout, &head, body, ret) : KL_E_CORRUPT;
 }
 
-static bool same_type(struct kl_type a, struct kl_type b) {
-    return a.id == b.id && a.precision == b.precision && a.scale == b.scale && a.dim == b.dim;
-}
-
 bool kl_catalog__is_recast(const struct kl_column *old_col, const struct kl_column *new_col) {
-    return !same_type(old_col->type, new_col->type) ||
+    return !kl_type_same(old_col->type, new_col->type) ||
            kl_catalog__renamed_label(old_col->declared.enum_type, new_col->declared.enum_type) >= 0;
 }
 
@@ -173,7 +171,7 @@ static enum kl_rc cast_through(const struct kl_table *t, const struct kl_table_v
     const struct kl_column *from = &written->cols[written->from_current[col]];
     for (const struct kl_table_version *at = written + 1; at <= newest; at++) {
         const struct kl_column *to = &at->cols[at->from_current[col]];
-        if (!same_type(from->type, to->type)) {
+        if (!kl_type_same(from->type, to->type)) {
             struct kl_val before = *v;
             KL_TRY(kl_val_cast(&before, to->type, KL_CAST_EXPLICIT, arena, v, NULL));
         }
@@ -243,8 +241,24 @@ struct kl_scope kl_table_scope(const struct kl_table *t, struct kl_slice user, u
     return (struct kl_scope){.shard = kl_shard_of_user(user, user_shards), .kind = KL_SCOPE_USER, .user = user};
 }
 
+/* Returns the column type for a query's arrays, which is TEXT if no array column can hold them. */
+static struct kl_type fit_array(struct kl_type array) {
+    struct kl_type t = kl_type_scalar(array);
+    if (kl_format() < KL_FORMAT_POSTGRES_TYPES || kl_array_is_catalog_vector(array) || t.id == KL_T_INTERVAL ||
+        kl_type_is_vector(t.id)) {
+        return KL_TYPE(TEXT);
+    }
+    t = (struct kl_type){.id = t.id, .pg = t.id == KL_T_JSON ? t.pg : KL_PG_DEFAULT}; /* Decimals keep their scales. */
+    return kl_array_type(kl_pg_is_reg(array) ? KL_TYPE(TEXT) : t);
+}
+
 enum kl_rc kl_table_fit_type(struct kl_type *t, bool stored, struct kl_slice column, struct kl_err *err) {
-    if (t->id == KL_T_NULL || t->id == KL_T_TEXT || t->id == KL_T_ARRAY) {
+    if (t->id == KL_T_ARRAY) {
+        *t = fit_array(*t);
+        return KL_OK;
+    }
+    t->pg = KL_PG_DEFAULT; /* The catalog does not store the PostgreSQL type of a scalar. */
+    if (t->id == KL_T_NULL || t->id == KL_T_TEXT) {
         *t = KL_TYPE(TEXT); /* This assignment also turns a tsquery into plain TEXT. */
     } else if (t->id == KL_T_DECIMAL && t->precision == 0) {
         *t = (struct kl_type){.id = KL_T_DECIMAL, .precision = 38, .scale = t->scale != 0 ? t->scale : 10};

@@ -14,7 +14,8 @@
  *       | each remaining column:
  *           v ID (ascending) | u8 flags (1 nullable, 2 has comment, 8 declared, 32 enum; or only 4: unchanged from
  *           the previous version, and nothing follows) | v ordinal (ascending) | s name | u8 type | u8 precision
- *           | u8 scale | u16 dim | u8 position in the primary key | u8 default kind | [LITERAL: value; EXPR: s;
+ *           | u8 scale | u16 dim | [ARRAY, since KL_FORMAT_POSTGRES_TYPES: u8 enum kl_pg_type_id]
+ *           | u8 position in the primary key | u8 default kind | [LITERAL: value; EXPR: s;
  *           NEXTVAL, GENERATED: s;
  *           SEQUENCE: u8 kind | i64 start, step, min, max, first, since | if STANDALONE: v owner column ID
  *           | s owner table] | value (`missing`) | [s comment]
@@ -38,6 +39,7 @@
 #include "base/format.h"
 #include "catalog/privilege.h"
 #include "catalog/index.h"
+#include "types/array.h"
 #include <stdlib.h>
 
 #define FORMAT 3
@@ -97,6 +99,9 @@ static void encode_column(struct kl_buf *out, const struct kl_column *c) {
     kl_buf_u8(out, c->type.precision);
     kl_buf_u8(out, c->type.scale);
     kl_buf_le16(out, c->type.dim);
+    if (c->type.id == KL_T_ARRAY) {
+        kl_buf_u8(out, c->type.pg);
+    }
     kl_buf_u8(out, c->pk_pos);
     kl_buf_u8(out, (uint8_t)c->def.kind);
     if (c->def.kind == KL_DEFAULT_LITERAL) {
@@ -359,7 +364,8 @@ static bool type_valid(struct kl_type t) {
     case KL_T_EMBEDDING:
         return t.dim >= 1 && t.dim <= 8192 && t.precision == 0 && t.scale == 0;
     case KL_T_ARRAY:
-        return false;
+        return t.pg > KL_PG_ARRAY && t.pg < (KL_PG_ARRAY | KL_PG_LIMIT) && t.dim == 0 && t.scale <= t.precision &&
+               type_valid(kl_array_element(t));
     default:
         return kl_type_repr(t.id) != KL_REPR_NONE && t.precision == 0 && t.scale == 0 && t.dim == 0;
     }
@@ -401,6 +407,7 @@ static bool decode_new_column(struct decoder *d, uint8_t flags, struct kl_column
     c->type.precision = kl_read_u8(&d->reader);
     c->type.scale = kl_read_u8(&d->reader);
     c->type.dim = kl_read_le16(&d->reader);
+    c->type.pg = c->type.id == KL_T_ARRAY ? kl_read_u8(&d->reader) : KL_PG_DEFAULT;
     c->pk_pos = kl_read_u8(&d->reader);
     uint8_t kind = kl_read_u8(&d->reader);
     if (d->reader.failed || d->full || !column_type_valid(d, c->type) || c->name[0] == 0 ||
@@ -433,10 +440,10 @@ static bool decode_new_column(struct decoder *d, uint8_t flags, struct kl_column
         struct kl_enum *e = KL_ARENA_NEW(d->arena, struct kl_enum);
         enum kl_rc rc = e ? kl_catalog__enum_decode(&d->reader, d->arena, e) : KL_E_TOO_LARGE;
         d->full = d->full || rc == KL_E_TOO_LARGE;
-        d->reader.failed = d->reader.failed || rc != KL_OK || c->type.id != KL_T_TEXT;
+        d->reader.failed = d->reader.failed || rc != KL_OK || kl_type_scalar(c->type).id != KL_T_TEXT;
         c->declared.enum_type = e;
     }
-    return !d->reader.failed && !d->full && kl_catalog__declared_valid(&c->declared, c->type);
+    return !d->reader.failed && !d->full && kl_catalog__declared_valid(&c->declared, kl_type_scalar(c->type));
 }
 
 /* Returns the slot for column `i` of version `v`, or NULL if the arena is exhausted. Consecutive versions share one
@@ -931,6 +938,8 @@ enum kl_rc kl_catalog__table_build(
         KL_TRY(check_opaque_column(spec, &current->cols[i], err));
         if (current->cols[i].type.id == KL_T_VECTOR || current->cols[i].type.id == KL_T_TSVECTOR) {
             KL_TRY(kl_format_require(KL_FORMAT_POSTGRES_SCHEMAS, "this column type", err));
+        } else if (current->cols[i].type.id == KL_T_ARRAY) {
+            KL_TRY(kl_format_require(KL_FORMAT_POSTGRES_TYPES, "an array column", err));
         }
     }
     for (size_t i = 0; i < spec->n_indexes; i++) {

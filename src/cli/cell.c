@@ -34,6 +34,23 @@ static bool put_bytes(const json_t *cell, struct kl_buf *out) {
     return true;
 }
 
+/* Appends an array in PostgreSQL's text form. Returns false and appends nothing if the cell does not have the type. */
+static bool put_array(const json_t *cell, struct kl_type type, struct kl_buf *out) {
+    struct kl_buf json = {0};
+    struct kl_arena arena;
+    kl_arena_init(&arena, INT32_MAX);
+    kl_cli__json(cell, &json);
+    struct kl_val list = kl_val_str(KL_T_JSON, kl_buf_view(&json)), array;
+    type.precision = type.scale = 0; /* Decimals keep the digits that the server sent. */
+    bool ok = !json.failed && kl_val_cast(&list, type, KL_CAST_ASSIGN, &arena, &array, NULL) == KL_OK;
+    if (ok) {
+        kl_val_to_text(&array, out);
+    }
+    kl_arena_deinit(&arena);
+    kl_buf_deinit(&json);
+    return ok;
+}
+
 void kl_cli__cell_text(const json_t *cell, struct kl_type type, struct kl_buf *out) {
     struct kl_val value;
     switch (json_typeof(cell)) {
@@ -58,7 +75,7 @@ void kl_cli__cell_text(const json_t *cell, struct kl_type type, struct kl_buf *o
         }
         return;
     case JSON_ARRAY:
-        if (type.id == KL_T_BYTES && put_bytes(cell, out)) {
+        if ((type.id == KL_T_BYTES && put_bytes(cell, out)) || (type.id == KL_T_ARRAY && put_array(cell, type, out))) {
             return;
         }
         break;

@@ -209,6 +209,9 @@ static enum kl_rc write_parquet(struct export *x, const char *path, struct kl_er
     for (size_t i = 0; i < x->pages.columns.n; i++) {
         struct kl_copy_column *c = &x->pages.columns.all[i];
         c->type = c->type.id == KL_T_NULL ? KL_TYPE(TEXT) : c->type;
+        if (c->type.id == KL_T_ARRAY) { /* The elements of NUMERIC[] can have more digits than the schema reports. */
+            c->type.precision = c->type.scale = 0;
+        }
         cols[i] = (struct kl_sink_col){.name = kl_slice_str(c->name), .type = c->type};
     }
     x->source = (struct kl_source){.next = next_values, .close = leave_open};

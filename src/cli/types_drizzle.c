@@ -1,6 +1,7 @@
 /* Generates a Drizzle schema. The output matches that of `generateSchema` in @kalamdb/orm, except for the first
  * line. */
 #include "cli/types.h"
+#include "types/array.h"
 
 #include <ctype.h>
 #include <stdlib.h>
@@ -134,7 +135,7 @@ static void put_default(const json_t *column, struct kl_buf *out) {
 /* Appends the definition of a column, and records the imports that it needs. */
 static void put_column(const json_t *column, const char *bigint, struct modules *m, struct kl_buf *out) {
     const char *name = json_string_value(json_object_get(column, "column_name"));
-    struct kl_type type = kl_cli__column_type(column);
+    struct kl_type declared = kl_cli__column_type(column), type = kl_type_scalar(declared);
     bool own;
     const char *function = function_of(type, bigint, &own);
     import_name(own ? &m->own : &m->pg, function);
@@ -144,6 +145,7 @@ static void put_column(const json_t *column, const char *bigint, struct modules 
     kl_buf_printf(out, ": %s(", function);
     kl_types__quoted(out, name);
     put_arguments(type, bigint, out);
+    kl_buf_puts(out, declared.id == KL_T_ARRAY ? ").array(" : "");
     if (json_is_true(json_object_get(column, "is_primary_key"))) {
         kl_buf_puts(out, ").primaryKey()");
     } else if (json_is_true(json_object_get(column, "is_nullable"))) {

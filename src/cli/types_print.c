@@ -1,6 +1,7 @@
 /* Generates TypeScript declarations for tables and queries, and provides naming helpers for the other formats. The
  * output is deterministic: the same schema always produces the same bytes. */
 #include "cli/types.h"
+#include "types/array.h"
 
 #include <ctype.h>
 #include <stdlib.h>
@@ -90,9 +91,9 @@ static const char *text_of(const json_t *o, const char *key) {
     return text != NULL ? text : "";
 }
 
-/* Returns the TypeScript type of a column. `bigint` is the type to use for BIGINT. */
+/* Returns the TypeScript type of a column or its elements. `bigint` is the type to use for BIGINT. */
 static const char *type_of(const json_t *column, const char *bigint) {
-    switch (kl_cli__column_type(column).id) {
+    switch (kl_type_scalar(kl_cli__column_type(column)).id) {
     case KL_T_BOOLEAN:
         return "boolean";
     case KL_T_SMALLINT:
@@ -121,15 +122,18 @@ static const char *type_of(const json_t *column, const char *bigint) {
     }
 }
 
-/* Appends `type`, or for an enum column the union of its labels. */
+/* Appends `type`, or for an enum column the union of its labels. For an array column, that is the element type. */
 static void put_type(const json_t *column, const char *type, struct kl_buf *out) {
     size_t i;
     json_t *label, *labels = json_object_get(column, "enum_labels");
+    bool is_array = kl_cli__column_type(column).id == KL_T_ARRAY;
+    kl_buf_puts(out, is_array ? "Array<" : "");
     kl_buf_puts(out, json_array_size(labels) == 0 ? type : "");
     json_array_foreach(labels, i, label) {
         kl_buf_puts(out, i > 0 ? " | " : "");
         kl_types__quoted(out, json_is_string(label) ? json_string_value(label) : "");
     }
+    kl_buf_puts(out, is_array ? ">" : "");
 }
 
 /* Returns the TypeScript type that a column accepts in an INSERT. */

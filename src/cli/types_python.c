@@ -1,6 +1,7 @@
 /* Generates a Python model for each table, with the types that the Python SDK returns. A model is a dataclass, unless
  * a column name cannot be an attribute; it is then a TypedDict, which accepts any key. */
 #include "cli/types.h"
+#include "types/array.h"
 
 #include <stdlib.h>
 
@@ -23,7 +24,7 @@ static void put_name(struct module *m, const char *name) {
     kl_buf_puts(&m->body, name);
 }
 
-/* Returns the Python type of a column, ignoring NULL. */
+/* Returns the Python type of a column or its elements, ignoring NULL. */
 static const char *type_of(const json_t *column) {
     static const char *const names[KL_T_LIMIT] = {[KL_T_NULL] = "Any",
         [KL_T_JSON] = "Any",
@@ -44,14 +45,18 @@ static const char *type_of(const json_t *column) {
         [KL_T_EMBEDDING] = "list[float]",
         [KL_T_VECTOR] = "list[float]",
         [KL_T_FILE] = "FileRef"};
-    const char *name = names[kl_cli__column_type(column).id];
+    const char *name = names[kl_type_scalar(kl_cli__column_type(column)).id];
     return name != NULL ? name : "str";
 }
 
+static bool is_list(const json_t *column) { return kl_cli__column_type(column).id == KL_T_ARRAY; }
+
 static void put_type(struct module *m, const json_t *column) {
     const char *name = type_of(column);
+    kl_buf_puts(&m->body, is_list(column) ? "list[" : "");
     put_name(m, name);
-    if (json_is_true(json_object_get(column, "is_nullable")) && strcmp(name, "Any") != 0) {
+    kl_buf_puts(&m->body, is_list(column) ? "]" : "");
+    if (json_is_true(json_object_get(column, "is_nullable")) && (is_list(column) || strcmp(name, "Any") != 0)) {
         kl_buf_puts(&m->body, " | None");
     }
 }
@@ -71,7 +76,9 @@ static bool is_attribute(const char *name) {
 static bool is_type_hidden(const json_t *columns, size_t index) {
     const char *type = type_of(json_array_get(columns, index));
     for (size_t i = 0; i < index; i++) {
-        if (kl_slice_eq_str(kl_slice(type, strcspn(type, "[")), name_of(json_array_get(columns, i)))) {
+        const char *name = name_of(json_array_get(columns, i));
+        if (kl_slice_eq_str(kl_slice(type, strcspn(type, "[")), name) ||
+            (is_list(json_array_get(columns, index)) && strcmp(name, "list") == 0)) {
             return true;
         }
     }

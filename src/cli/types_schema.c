@@ -1,6 +1,7 @@
 /* Generates a JSON Schema for each table. It describes rows in the JSON form that the server sends (see Types in
  * docs/reference/types.md). `required` lists the columns that an INSERT must provide. */
 #include "cli/types.h"
+#include "types/array.h"
 
 /* Appends the JSON Schema keywords that describe a column type. */
 static void put_type(struct kl_buf *out, struct kl_type type) {
@@ -60,11 +61,14 @@ static void put_column(const json_t *column, struct kl_buf *out) {
         kl_buf_puts(out, ", ");
     }
     kl_buf_puts(out, nullable ? "\"anyOf\": [{ " : "");
-    put_type(out, kl_cli__column_type(column));
+    struct kl_type type = kl_cli__column_type(column);
+    kl_buf_puts(out, type.id == KL_T_ARRAY ? "\"type\": \"array\", \"items\": { \"anyOf\": [{ " : "");
+    put_type(out, kl_type_scalar(type));
     if (json_is_array(json_object_get(column, "enum_labels"))) {
         kl_buf_puts(out, ", \"enum\": ");
         kl_cli__json(json_object_get(column, "enum_labels"), out);
     }
+    kl_buf_puts(out, type.id == KL_T_ARRAY ? " }, { \"type\": \"null\" }] }" : "");
     kl_buf_puts(out, nullable ? " }, { \"type\": \"null\" }] }" : " }");
 }
 

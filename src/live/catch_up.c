@@ -131,9 +131,7 @@ static bool is_same_column(const struct kl_table *t, int a, const struct kl_tabl
     if (a < 0 || b < 0) {
         return a == b;
     }
-    struct kl_type x = t->cols[a].type, y = u->cols[b].type;
-    return t->cols[a].id == u->cols[b].id && x.id == y.id && x.precision == y.precision && x.scale == y.scale &&
-           x.dim == y.dim;
+    return t->cols[a].id == u->cols[b].id && kl_type_same(t->cols[a].type, u->cols[b].type);
 }
 
 /* Returns true if the schema and the rows that the client received under plan `a` are still correct under plan `b`. */

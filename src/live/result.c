@@ -90,8 +90,7 @@ static bool same_cols(const struct kl_live__result *r, const struct kl_sink_col 
     bool same = r->cols && n == r->n_cols;
     for (size_t i = 0; same && i < n; i++) {
         struct kl_type a = r->cols[i].type, b = cols[i].type;
-        same = kl_slice_eq(r->cols[i].name, cols[i].name) && a.id == b.id && a.precision == b.precision &&
-               a.scale == b.scale && a.dim == b.dim && r->cols[i].flags == cols[i].flags;
+        same = kl_slice_eq(r->cols[i].name, cols[i].name) && kl_type_same(a, b) && r->cols[i].flags == cols[i].flags;
     }
     return same;
 }

@@ -119,9 +119,10 @@ static bool has_harmless_default(const struct kl_table *t, const struct kl_colum
     for (size_t i = 0; i < t->n_cols; i++) {
         total += default_bytes(&t->cols[i].def);
     }
-    /* A reference to a file is valid only for the user who owns the file. */
+    /* A reference to a file is valid only for the user who owns the file. The catalog validates an array. */
     return c->def.kind == KL_DEFAULT_LITERAL && c->type.id != KL_T_FILE && total <= TABLE_DEFAULT_BYTES_MAX &&
-           kl_val_borrowed(&value) <= DEFAULT_BYTES_MAX && kl_declared_fit(&c->declared, &value, NULL) == KL_OK;
+           kl_val_borrowed(&value) <= DEFAULT_BYTES_MAX &&
+           (value.type == KL_T_ARRAY || kl_declared_fit(&c->declared, &value, NULL) == KL_OK);
 }
 
 /* Checks ADD COLUMN and CREATE INDEX. */

@@ -385,6 +385,8 @@ static void put_datatypes(struct kl__sys *r) {
             kl__sys_text(r, "DECIMAL(p, s)");
         } else if (all[i].id == KL_T_EMBEDDING) {
             kl__sys_text(r, "EMBEDDING(n)");
+        } else if (all[i].id == KL_T_ARRAY) {
+            kl__sys_text(r, "type[]");
         } else {
             kl__sys_text(r, all[i].sql);
         }

@@ -2,6 +2,7 @@
 #include "topic/export.h"
 #include "base/json.h"
 #include "topic/internal.h"
+#include "types/array.h"
 
 enum kl_rc kl_topic_peek(
     struct kl_topics *ts, struct kl_topic_cursor *cursor, enum kl_topic_peek *ret, struct kl_err *err) {
@@ -42,7 +43,13 @@ static void put_timestamp(int64_t us, struct kl_buf *out) {
     kl_buf_printf(out, "%.*s.%06dZ", (int)(seconds.len - strlen("+00:00")), seconds.data, (int)fraction);
 }
 
+static void put_element(struct kl_buf *out, const struct kl_val *v) { kl_topic_export_value(v, out); }
+
 void kl_topic_export_value(const struct kl_val *v, struct kl_buf *out) {
+    if (!v->null && v->type == KL_T_ARRAY) {
+        kl_array_to_json(v, put_element, out);
+        return;
+    }
     if (!v->null && (v->type == KL_T_JSON || v->type == KL_T_FILE) && kl_json_valid(kl_val_slice(v))) {
         kl_buf_slice(out, kl_val_slice(v));
         return;
@@ -67,8 +74,8 @@ void kl_topic_export_value(const struct kl_val *v, struct kl_buf *out) {
 static enum kl_rc convert_value(
     struct kl_slice json, struct kl_slice type_name, struct kl_arena *arena, struct kl_buf *out) {
     struct kl_type type;
-    if (type_name.ptr == NULL || kl_type_from_json_name(type_name, &type) != KL_OK || kl_type_is_float(type.id) ||
-        kl_json_kind(json) == KL_JSON_NULL) {
+    if (type_name.ptr == NULL || kl_type_from_json_name(type_name, &type) != KL_OK ||
+        kl_type_is_float(kl_type_scalar(type).id) || kl_json_kind(json) == KL_JSON_NULL) {
         kl_buf_slice(out, json);
         return KL_OK;
     }
@@ -77,7 +84,10 @@ static enum kl_rc convert_value(
     struct kl_json_walk walk;
     struct kl_slice text, unused;
     int64_t number;
-    if (type.id == KL_T_BYTES && kl_json_walk(&walk, json, false)) {
+    if (type.id == KL_T_ARRAY) {
+        const struct kl_val list = kl_val_str(KL_T_JSON, json);
+        KL_TRY(kl_val_cast(&list, type, KL_CAST_ASSIGN, arena, &v, NULL));
+    } else if (type.id == KL_T_BYTES && kl_json_walk(&walk, json, false)) {
         char *bytes = kl_arena_alloc(arena, json.len);
         size_t n = 0;
         if (bytes == NULL) {

@@ -21,6 +21,7 @@
  *     diff   the primary key columns, _seq, _deleted, _table, and for the changed columns
  *            _changes: {"column": {"old": .., "new": ..}} */
 #include "topic/internal.h"
+#include "types/array.h"
 
 #define FORMAT 1
 #define FORMAT_CAUSE 2
@@ -169,7 +170,7 @@ static bool needs_type(uint8_t id) {
 /* Adds a column to a JSON object such as {"sent_at":"Timestamp"}, if JSON cannot represent its type natively. The
  * object starts at offset `from`, and is complete after each call. Nothing is written until the first such column. */
 static void add_type(struct kl_buf *out, size_t from, struct kl_slice column, struct kl_type type) {
-    if (!needs_type(type.id) || out->failed) {
+    if (!needs_type(kl_type_scalar(type).id) || out->failed) {
         return;
     }
     bool is_first = out->len == from;

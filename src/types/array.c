@@ -34,6 +34,14 @@ struct kl_type kl_array_element(struct kl_type array) {
     return t;
 }
 
+struct kl_type kl_type_scalar(struct kl_type t) {
+    if (t.id != KL_T_ARRAY) {
+        return t;
+    }
+    struct kl_type element = kl_array_element(t);
+    return element.id == KL_T_DECIMAL && t.precision == 0 ? KL_TYPE(DECIMAL) : element;
+}
+
 /* ---- elements ---- */
 
 /* Returns the size of a type's payload in bytes, or 0 if it varies. */

@@ -19,6 +19,7 @@
 #include "types/pg_type.h"
 
 #define KL_ARRAY_MAX_DIMENSIONS 6
+#define KL_ARRAY_CAST_STEPS ((size_t)16) /* CPU steps charged per byte for a cast from or to an array */
 
 /* ---- types ---- */
 /* Returns the type of an array of `element`, or `element` itself if it is an array type. An untyped element means
@@ -27,6 +28,8 @@ struct kl_type kl_array_type(struct kl_type element);
 /* Returns the element type of an array type, int2vector or oidvector. For numeric[] without a precision, whose elements
  * keep their own scales, it is DECIMAL(38, 10). */
 struct kl_type kl_array_element(struct kl_type array);
+/* Returns the element type if t is an array type, and otherwise t. The elements of numeric[] have precision 0. */
+struct kl_type kl_type_scalar(struct kl_type t);
 /* Returns true for int2vector and oidvector, which are written as "1 2" and have the lower bound 0. */
 static inline bool kl_array_is_catalog_vector(struct kl_type t) {
     return t.pg == KL_PG_INT2VECTOR || t.pg == KL_PG_OIDVECTOR;

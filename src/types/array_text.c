@@ -8,12 +8,6 @@
 
 /* ---- casting elements ---- */
 
-/* Returns the type that a cast to an array type converts each element to. */
-static struct kl_type target_element(struct kl_type array) {
-    struct kl_type t = kl_array_element(array);
-    return t.id == KL_T_DECIMAL && array.precision == 0 ? KL_TYPE(DECIMAL) : t;
-}
-
 static enum kl_rc add_cast(
     const struct kl_types__cast *c, const struct kl_val *v, struct kl_type element, struct kl_array_builder *out) {
     struct kl_val cast;
@@ -142,6 +136,19 @@ static enum kl_rc parse_literal(struct parser *p) {
     return p->at == p->end ? KL_OK : malformed(p);
 }
 
+/* Recognizes the forms of kl_val_to_json that are not also text forms: a time as a number, and bytes as numbers. */
+static bool is_result_form(uint8_t element, struct kl_slice json, struct kl_val *ret) {
+    if (kl_type_is_temporal(element)) {
+        *ret = kl_val_i64(0);
+        return kl_parse_i64(json, &ret->i);
+    }
+    struct kl_json_walk w;
+    struct kl_slice key, first;
+    *ret = kl_val_str(KL_T_JSON, json);
+    return element == KL_T_BYTES && kl_json_walk(&w, json, false) &&
+           (!kl_json_next(&w, &key, &first) || kl_json_kind(first) == KL_JSON_NUMBER);
+}
+
 /* Parses a JSON array. A nested array is another dimension, unless the elements are JSON values or vectors. */
 static enum kl_rc parse_json(struct parser *p, struct kl_slice json, unsigned depth) {
     bool is_json = p->element.id == KL_T_JSON;
@@ -155,6 +162,13 @@ static enum kl_rc parse_json(struct parser *p, struct kl_slice json, unsigned de
     for (struct kl_slice key, item; kl_json_next(&w, &key, &item); n++) {
         enum kl_json_kind kind = kl_json_kind(item);
         struct kl_slice text = kl_slice_trim(item);
+        struct kl_val form, v;
+        if (is_result_form(p->element.id, text, &form)) {
+            KL_TRY(check_depth(p, depth));
+            KL_TRY(kl_val_cast(&form, p->element, KL_CAST_ASSIGN, p->cast->arena, &v, p->cast->err));
+            kl_array_add(&p->out, &v);
+            continue;
+        }
         if (kind == KL_JSON_STRING && unquotes) {
             KL_TRY(kl_json_unquote(item, p->cast->arena, &text, p->cast->err));
         }
@@ -167,7 +181,7 @@ static enum kl_rc parse_json(struct parser *p, struct kl_slice json, unsigned de
 /* Parses the string c->v, in any of the syntaxes, into an array of type c->to in the arena. */
 static enum kl_rc parse_string(const struct kl_types__cast *c, struct kl_val *ret) {
     struct kl_slice s = kl_slice_trim(kl_val_slice(c->v));
-    struct parser p = {.cast = c, .element = target_element(c->to), .at = s.ptr, .end = s.ptr + s.len};
+    struct parser p = {.cast = c, .element = kl_type_scalar(c->to), .at = s.ptr, .end = s.ptr + s.len};
     bool is_vector = kl_array_is_catalog_vector(c->to);
     char last = s.len > 0 ? s.ptr[s.len - 1] : '\0';
     p.out = (struct kl_array_builder){.arena = c->arena, .element = p.element.id};
@@ -196,7 +210,7 @@ static enum kl_rc parse(
 
 /* Casts a string, a JSON array, a vector or another array. */
 static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
-    struct kl_type element = target_element(c->to);
+    struct kl_type element = kl_type_scalar(c->to);
     struct kl_array_builder out = {.arena = c->arena, .element = element.id};
     if (kl_type_is_vector(c->v->type)) {
         for (uint32_t i = 0; i < c->v->len / sizeof(float); i++) {
@@ -299,11 +313,10 @@ void kl_array_to_json(
     put_list(&r, 0, "[]", put, out);
 }
 
-/* Formats a value with `write`, and appends the output as a JSON string. */
-static void put_json_string(
-    const struct kl_val *v, void (*write)(const struct kl_val *v, struct kl_buf *out), struct kl_buf *out) {
+/* Appends the text form of a value as a JSON string. */
+static void put_json_string(const struct kl_val *v, struct kl_buf *out) {
     struct kl_buf text = {.charge = out->charge};
-    write(v, &text);
+    kl_val_to_text(v, &text);
     kl_json_str(out, kl_buf_view(&text));
     out->failed |= text.failed;
     kl_buf_deinit(&text);
@@ -316,14 +329,16 @@ static void put_json_element(struct kl_buf *out, const struct kl_val *v) {
     } else if (is_number || v->type == KL_T_BOOLEAN || v->type == KL_T_JSON || kl_type_is_vector(v->type)) {
         kl_val_to_text(v, out);
     } else {
-        put_json_string(v, kl_val_to_text, out);
+        put_json_string(v, out);
     }
 }
 
 void kl_types__array_json(const struct kl_val *v, struct kl_buf *out) { kl_array_to_json(v, put_json_element, out); }
 
-/* In a JSON result, an array is a string that contains JSON, like a value of the JSON type. */
-static void to_json(const struct kl_val *v, struct kl_buf *out) { put_json_string(v, kl_types__array_json, out); }
+static void put_result_element(struct kl_buf *out, const struct kl_val *v) { kl_val_to_json(v, out); }
+
+/* In a JSON result, each element has the same form as a column of its type. */
+static void to_json(const struct kl_val *v, struct kl_buf *out) { kl_array_to_json(v, put_result_element, out); }
 
 static void to_sql(const struct kl_val *v, struct kl_buf *out) {
     struct kl_buf text = {.charge = out->charge};

@@ -50,7 +50,7 @@ bool kl_val_decode(struct kl_reader *r, struct kl_type t, struct kl_val *ret) {
     enum kl_repr repr = kl_type_repr(t.id);
     uint64_t bits;
     struct kl_slice s;
-    *ret = (struct kl_val){.type = t.id, .scale = t.scale};
+    *ret = (struct kl_val){.type = t.id, .scale = t.id == KL_T_ARRAY ? 0 : t.scale};
     switch (repr) {
     case KL_REPR_NONE:
         return false;

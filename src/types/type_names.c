@@ -209,9 +209,7 @@ enum kl_rc kl_type_parse(struct kl_slice name, struct kl_type *ret, struct kl_er
 
 void kl_type_sql_name(struct kl_type t, struct kl_buf *out) {
     if (t.id == KL_T_ARRAY) {
-        struct kl_type element = kl_array_element(t);
-        element.precision = t.precision;
-        kl_type_sql_name(element, out);
+        kl_type_sql_name(kl_type_scalar(t), out);
         kl_buf_puts(out, "[]");
         return;
     }
@@ -231,6 +229,13 @@ void kl_type_sql_name(struct kl_type t, struct kl_buf *out) {
 }
 
 void kl_type_json_name(struct kl_type t, struct kl_buf *out) {
+    if (t.id == KL_T_ARRAY) {
+        struct kl_type element = kl_pg_is_reg(t) ? KL_TYPE(TEXT) : kl_array_element(t);
+        kl_buf_puts(out, "{\"Array\":");
+        kl_type_json_name(element.id == KL_T_EMBEDDING && element.dim == 0 ? KL_TYPE(VECTOR) : element, out);
+        kl_buf_putc(out, '}');
+        return;
+    }
     if (t.id == KL_T_DECIMAL) {
         /* If no precision is declared, report the maximum, so that strict clients receive numbers that they accept. */
         unsigned precision = t.precision ? t.precision : 38, scale = t.precision ? t.scale : 10;
@@ -248,12 +253,10 @@ void kl_type_json_name(struct kl_type t, struct kl_buf *out) {
 
 /* ---- parsing the JSON form ---- */
 
-enum kl_rc kl_type_from_json_name(struct kl_slice json, struct kl_type *ret) {
+/* Parses the description, in valid JSON, of a type that is not an array. */
+static enum kl_rc scalar_from_json_name(struct kl_slice json, struct kl_type *ret) {
     struct kl_slice decimal = kl_json_member(json, KL_S("Decimal"));
     int64_t precision, scale, dim;
-    if (!kl_json_valid(json)) {
-        return KL_E_INVALID_INPUT;
-    }
     if (kl_json_int(decimal, "precision", &precision) && kl_json_int(decimal, "scale", &scale)) {
         *ret = (struct kl_type){.id = KL_T_DECIMAL, .precision = (uint8_t)precision, .scale = (uint8_t)scale};
         return precision >= 1 && precision <= 38 && scale >= 0 && scale <= precision ? KL_OK : KL_E_INVALID_INPUT;
@@ -263,11 +266,24 @@ enum kl_rc kl_type_from_json_name(struct kl_slice json, struct kl_type *ret) {
         return dim >= 1 && dim <= DIMENSION_MAX ? KL_OK : KL_E_INVALID_INPUT;
     }
     for (size_t i = 0; i < KL_LEN(type_names); i++) {
-        if (type_names[i].json && kl_json_kind(json) == KL_JSON_STRING &&
+        if (type_names[i].json && type_names[i].id != KL_T_ARRAY && kl_json_kind(json) == KL_JSON_STRING &&
             kl_json_string_is(json, kl_slice_str(type_names[i].json))) {
             *ret = (struct kl_type){.id = type_names[i].id};
             return KL_OK;
         }
     }
     return KL_E_INVALID_INPUT;
+}
+
+enum kl_rc kl_type_from_json_name(struct kl_slice json, struct kl_type *ret) {
+    if (!kl_json_valid(json)) {
+        return KL_E_INVALID_INPUT;
+    }
+    struct kl_slice element = kl_json_member(json, KL_S("Array"));
+    KL_TRY(scalar_from_json_name(element.len > 0 ? element : json, ret));
+    if (element.len > 0) {
+        ret->pg = ret->id == KL_T_JSON ? KL_PG_JSON : KL_PG_DEFAULT; /* A cast to jsonb[] would rewrite the elements. */
+        *ret = kl_array_type(*ret);
+    }
+    return KL_OK;
 }

@@ -17,7 +17,6 @@ enum kl_type_id {
 #define KL_COLUMN_TYPE(name, number, repr, json, arrow, about) KL_T_##name = number,
 #include "../../api/types.def"
 #undef KL_COLUMN_TYPE
-    KL_T_ARRAY = 23, /* see array.h */
     KL_T_INTERVAL = 32,
     KL_T_LIMIT,
 };
@@ -30,6 +29,11 @@ struct kl_type {
     uint16_t dim;      /* for EMBEDDING, 1 to 8192; in expressions, 0 allows any dimension */
 };
 #define KL_TYPE(name) ((struct kl_type){.id = KL_T_##name})
+/* Returns true if two types have the same values, regardless of how a scalar is presented to PostgreSQL clients. */
+static inline bool kl_type_same(struct kl_type a, struct kl_type b) {
+    return a.id == b.id && a.precision == b.precision && a.scale == b.scale && a.dim == b.dim &&
+           (a.id != KL_T_ARRAY || a.pg == b.pg);
+}
 
 struct kl_interval {
     int32_t months, days;
@@ -198,8 +202,8 @@ bool kl_document_id(struct kl_slice value, int64_t *ret);
 enum kl_rc kl_type_parse(struct kl_slice name, struct kl_type *ret, struct kl_err *err);
 /* Appends the SQL name of a type, such as BIGINT, DECIMAL(10, 2) or EMBEDDING(384). */
 void kl_type_sql_name(struct kl_type t, struct kl_buf *out);
-/* Appends the JSON description of a type, such as "BigInt" or {"Decimal":{"precision":10,"scale":2}}. NULL and INTERVAL
- * are described as "Text". */
+/* Appends the JSON description of a type, such as "BigInt", {"Decimal":{"precision":10,"scale":2}} or {"Array":"Text"}.
+ * NULL and INTERVAL are described as "Text". */
 void kl_type_json_name(struct kl_type t, struct kl_buf *out);
 /* Parses the JSON description of a type. Returns KL_E_INVALID_INPUT if it is invalid. */
 enum kl_rc kl_type_from_json_name(struct kl_slice json, struct kl_type *ret);

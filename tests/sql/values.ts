@@ -47,7 +47,19 @@ export function integer(text: string): string {
   return n === '0' || digits[1] !== '-' ? n : `-${n}`;
 }
 
+// Formats an array, or one of its items, as JSON in which numbers and JSON values have no quotes.
+function item(value: unknown, element: DataType): string {
+  if (Array.isArray(value) && (element !== 'Bytes' || typeof value[0] !== 'number')) {
+    return `[${value.map((one) => item(one, element))}]`;
+  }
+  const isBare = value === null || typeof element === 'object' || /Int|Float|Double|Boolean|Json/.test(element);
+  return isBare ? String(value) : JSON.stringify(text(value, element));
+}
+
 function text(value: unknown, type: DataType): string {
+  if (typeof type === 'object' && 'Array' in type) {
+    return item(value, type.Array);
+  }
   switch (type) {
     case 'Boolean':
       return value ? 't' : 'f';

@@ -33,7 +33,8 @@ export type DataType =
   | "Vector"
   | "TsVector"
   | { Decimal: { precision: number; scale: number } }
-  | { Embedding: number };
+  | { Embedding: number }
+  | { Array: DataType };
 
 /** A column of a result. */
 export interface Column {

@@ -33,6 +33,7 @@
 #include "storage/shard/duck_pool.h"
 #include "storage/shard/erased.h"
 #include "storage/shard/owner_key.h"
+#include "types/array.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -76,7 +77,16 @@ struct export {
 /* Appends a value as JSON that is easy for people and other programs to read: times and exact numbers become strings,
  * and JSON values are embedded directly. `text` is a scratch buffer. */
 static void put_value(const struct kl_val *v, struct kl_buf *line, struct kl_buf *text) {
-    if (!v->null && v->type == KL_T_JSON) {
+    if (!v->null && v->type == KL_T_ARRAY) {
+        struct kl_array_reader r = kl_array_read(v);
+        struct kl_val element;
+        kl_buf_putc(line, '[');
+        for (size_t i = 0; kl_array_next(&r, &element); i++) {
+            kl_buf_puts(line, i > 0 ? "," : "");
+            put_value(&element, line, text);
+        }
+        kl_buf_putc(line, ']');
+    } else if (!v->null && v->type == KL_T_JSON) {
         for (size_t i = 0; i < v->len; i++) {
             /* in JSON, a line break can occur only between tokens, so a space can replace it */
             kl_buf_putc(line, v->s[i] == '\n' || v->s[i] == '\r' ? ' ' : v->s[i]);

@@ -13,6 +13,7 @@
 #include "storage/shard/watch.h"
 #include "sql/bind/table_expressions.h"
 #include "types/jsonb.h"
+#include "types/array.h"
 
 #include <stdio.h>
 
@@ -85,11 +86,14 @@ static enum kl_rc check_cast(struct row_check *p, const struct kl_row_view *v, s
     struct kl_err cause;
     KL_TRY(kl_table_get(p->table, v, p->col, &p->arena, &val));
     kl_err_clear(&cause);
-    if (kl_val_cast(&val, p->alter->type, KL_CAST_EXPLICIT, &p->arena, &converted, &cause) != KL_OK) {
+    if (kl_val_cast(&val, p->alter->type, KL_CAST_EXPLICIT, &p->arena, &converted, &cause) != KL_OK ||
+        (converted.type == KL_T_ARRAY &&
+            kl_declared_fit_stored(&p->alter->declared, &p->arena, &converted, &cause) != KL_OK)) {
         return fail_cast(p, &val, &cause, err);
     }
     const struct kl_enum *e = p->alter->declared.enum_type;
-    if (e != NULL && !converted.null && kl_enum_position(e, kl_val_slice(&converted)) < 0) {
+    if (e != NULL && converted.type == KL_T_TEXT && !converted.null &&
+        kl_enum_position(e, kl_val_slice(&converted)) < 0) {
         bool may_see = p->table->type == KL_TABLE_SHARED || kl_slice_eq(p->scope->user, p->ddl->stmt->session.user);
         return kl_enum_fail(
             kl_slice_str(e->name), may_see ? kl_val_slice(&converted) : KL_S("a value of another user"), err);
@@ -240,12 +244,8 @@ static enum kl_rc check_new_column(struct row_check *p, struct kl_alter *a, stru
         KL_TRY(kl_sql_bind_default(&c, ev.arena, &e, err));
     }
     KL_TRY(kl_sql_eval_default(&c, e, &ev, &a->missing, err));
-    bool is_jsonb = a->add.declared.name == KL_DECLARED_JSONB && !a->missing.null;
+    bool is_jsonb = a->add.declared.name == KL_DECLARED_JSONB && a->add.type.id == KL_T_JSON && !a->missing.null;
     return is_jsonb ? kl_jsonb_normalize(kl_val_slice(&a->missing), ev.steps, ev.arena, &a->missing, err) : KL_OK;
-}
-
-static bool same_type(struct kl_type a, struct kl_type b) {
-    return a.id == b.id && a.precision == b.precision && a.scale == b.scale && a.dim == b.dim;
 }
 
 /* Selects the row check for the operation and stores it in p->check_row. An unknown column name is not an error here,
@@ -259,9 +259,9 @@ static enum kl_rc choose_row_check(struct row_check *p, struct kl_err *err) {
         p->check_row = may_be_null ? check_not_null : NULL;
     } else if (a->op == KL_ALTER_TYPE && col >= 0) {
         const struct kl_declared *was = &p->table->cols[col].declared;
-        bool shorter = a->type.id == KL_T_TEXT && a->declared.has_modifier &&
+        bool shorter = kl_type_scalar(a->type).id == KL_T_TEXT && a->declared.has_modifier &&
                        (!was->has_modifier || a->declared.modifier < was->modifier);
-        if (shorter || a->declared.enum_type != NULL || !same_type(p->table->cols[col].type, a->type)) {
+        if (shorter || a->declared.enum_type != NULL || !kl_type_same(p->table->cols[col].type, a->type)) {
             p->check_row = check_cast;
         } else if (may_be_null && a->null == KL_ALTER_NULL_NO) {
             p->check_row = check_not_null;

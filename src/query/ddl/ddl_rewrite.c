@@ -140,7 +140,7 @@ static enum kl_rc reject_topic_source(const struct kl_table *t, struct kl_err *e
 static enum kl_rc change_type(struct rewrite *x, const struct kl_alter *a, struct kl_slice using, struct kl_err *err) {
     struct kl_arena *arena = x->ddl->run->request->arena;
     const struct kl_column *c = &x->table->cols[kl_table_col(x->table, a->column)];
-    if (c->type.id == a->type.id && c->type.id != KL_T_DECIMAL && c->type.id != KL_T_EMBEDDING) {
+    if (kl_type_same(c->type, a->type) && c->type.id != KL_T_DECIMAL && c->type.id != KL_T_EMBEDDING) {
         KL_TRY(alter(x, *a));
         return update(x, kl_arena_printf(arena, "\"%s\" = (%.*s)", c->name, KL_FMT(using)), err);
     }

@@ -35,7 +35,6 @@ enum kl_rc kl__ddl_columns(
         struct kl_slice name = n_defs < p->n_columns ? p->columns[n_defs] : cols[i].name;
         struct kl_column_def *c = &defs[n_defs++];
         *c = (struct kl_column_def){.name = kl_arena_dup(arena, name), .type = cols[i].type, .nullable = true};
-        c->type.pg = KL_PG_DEFAULT; /* the catalog does not store the PostgreSQL type */
         KL_TRY(kl_table_fit_type(&c->type, stored, c->name, err));
     }
     if (p->n_columns > n_defs) {

@@ -10,7 +10,6 @@
 #include "sql/bind/routine_call.h"
 #include "sql/statement/statement.h"
 #include "txn/dml/trigger_queue.h"
-#include "types/pg_type.h"
 
 #define DEPTH_MAX 16
 
@@ -108,9 +107,6 @@ static enum kl_rc keep_result(struct firing *f, const struct kl_plan *p, const s
     ret->n_columns = rows->n_cols;
     ret->first_row = KL_ARENA_ARRAY(&f->arena, struct kl_val, rows->n_cols + 1);
     for (size_t i = 0; first != NULL && i < rows->n_cols; i++) {
-        if (kl_pg_is_array(rows->cols[i].type)) {
-            return kl_fail(err, KL_E_UNSUPPORTED, "an array value is not supported in PL/pgSQL");
-        }
         if (ret->first_row == NULL || !kl_val_dup(&f->arena, &first[i], &ret->first_row[i])) {
             return fail_too_large(err);
         }

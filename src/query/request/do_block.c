@@ -7,7 +7,6 @@
 #include "sql/bind/routine_call.h"
 #include "storage/shard/pool.h"
 #include "txn/open.h"
-#include "types/pg_type.h"
 
 #define DEPTH_MAX 16
 #define SAVEPOINT KL_S("") /* a name that SQL cannot specify */
@@ -40,11 +39,6 @@ struct kl__do_block {
 
 static enum kl_rc begin_rows(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct kl__do_block *block = KL_CONTAINER_OF(s, struct kl__do_block, sink);
-    for (size_t i = 0; i < n && !block->frame.at->discards_rows; i++) {
-        if (kl_pg_is_array(cols[i].type)) {
-            return kl_fail(err, KL_E_UNSUPPORTED, "an array value is not supported in PL/pgSQL");
-        }
-    }
     block->result = (struct kl_routine_result){KL_ARENA_ARRAY(block->frame.arena, struct kl_val, n + 1), n, 0, true};
     return block->result.first_row != NULL ? KL_OK : kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
 }

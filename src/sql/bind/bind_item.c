@@ -88,7 +88,7 @@ enum kl_rc kl_from__add_table(const struct kl_from_side *to, struct kl_table *t,
             c->result_col.name = i == t->n_cols ? KL_S("tableoid") : KL_S("xmin");
             c->result_col.type = kl_pg_type(i == t->n_cols ? KL_PG_OID : KL_PG_XID);
         }
-        c->enum_type = c->is_system ? NULL : t->cols[i].declared.enum_type;
+        c->enum_type = c->is_system || t->cols[i].type.id == KL_T_ARRAY ? NULL : t->cols[i].declared.enum_type;
         bool nullable = to->is_optional || (!c->is_system && t->cols[i].nullable);
         KL_TRY(kl_planner__variable(p, r, i, c->is_system ? c->result_col.type : t->cols[i].type, nullable, &c->expr));
         if (is_catalog) {
@@ -153,8 +153,8 @@ enum kl_rc kl_from__name_as_view(
             inner->query->select.output[i] = *e;
             shown->type = stored;
         }
-        bool is_array = shown->type.id == KL_T_ARRAY; /* The catalog records an array column as TEXT. */
-        fits = (is_array ? KL_T_TEXT : shown->type.id) == stored.id &&
+        bool is_array = shown->type.id == KL_T_ARRAY; /* The catalog may have recorded an array as TEXT. */
+        fits = (shown->type.id == stored.id || (is_array && stored.id == KL_T_TEXT)) &&
                (!has_star || kl_slice_ieq_str(shown->name, view->cols[i].name));
         shown->name = kl_slice_str(view->cols[i].name);
         shown->type.pg = is_array ? shown->type.pg : kl_column_pg_type(&view->cols[i]).pg;

@@ -9,9 +9,7 @@ static enum kl_rc derive(void *ctx, unsigned param, struct kl_type to, unsigned 
     struct kl_binder *b = ctx;
     struct kl_plan *p = b->plan;
     for (unsigned i = 0; i < p->n_derived; i++) {
-        struct kl_type t = p->derived[i].to;
-        if (p->derived[i].from == param && t.id == to.id && t.precision == to.precision && t.scale == to.scale &&
-            t.dim == to.dim && (t.id != KL_T_ARRAY || t.pg == to.pg)) {
+        if (p->derived[i].from == param && kl_type_same(p->derived[i].to, to)) {
             *ret_index = p->n_values + i;
             return KL_OK;
         }

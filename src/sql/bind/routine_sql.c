@@ -5,6 +5,7 @@
 #include "sql/bind/bind_enum.h"
 #include "sql/bind/routine_compiler.h"
 #include "sql/func/func.h"
+#include "types/array.h"
 
 #define VARIABLES_MAX 4096
 #define JSON_FIELDS_MAX (KL_FUNC_MAX_ARGS / 2) /* fields per call of json_build_object */
@@ -80,6 +81,16 @@ enum kl_rc kl_compiler__declare_value(struct kl_compiler *c, const char *name, s
 
 /* Sets the type of a variable, including its length limit or enum labels. */
 static enum kl_rc resolve_type(struct kl_compiler *c, const PgQuery__TypeName *type, struct kl_variable *ret) {
+    if (type->n_array_bounds > 0) {
+        const char *cast = ret->cast;
+        PgQuery__TypeName element = *type;
+        element.n_array_bounds = 0;
+        KL_TRY(resolve_type(c, &element, ret));
+        ret->column.type = kl_array_type(ret->column.type);
+        ret->initial = kl_val_null(KL_T_ARRAY);
+        ret->cast = cast; /* A NULL does not record its element type. */
+        return KL_OK;
+    }
     struct kl_binder b = {.ctx = c->ctx, .eb.arena = c->arena};
     const struct kl_enum_scope enums = kl_sql__enum_scope(&b);
     const struct kl_enum *labels = kl_sql__enum_of_type(&enums, type);
@@ -151,8 +162,10 @@ static enum kl_rc lookup_field(struct kl_compiler *c, const char *record, const 
     const struct kl_enum *labels = field.column.declared.enum_type;
     field.column.nullable = true;
     field.initial = kl_val_null(field.column.type.id);
-    if (labels != NULL) {
-        field.cast = kl_arena_printf(c->arena, "\"%s\".\"%s\"", labels->ns, labels->name);
+    bool is_array = field.column.type.id == KL_T_ARRAY;
+    if (is_array || labels != NULL) {
+        field.cast = is_array ? kl_arena_printf(c->arena, "%s[]", kl_pg_types[field.column.type.pg & ~KL_PG_ARRAY].name)
+                              : kl_arena_printf(c->arena, "\"%s\".\"%s\"", labels->ns, labels->name);
         if (field.cast == NULL) {
             return kl_sql__no_memory(c->err);
         }
@@ -181,7 +194,7 @@ enum kl_rc kl_compiler__lookup(struct kl_compiler *c, const char *qualifier, con
 static void put_parameter(const struct kl_compiler *c, size_t variable, struct kl_buf *out) {
     const char *cast = c->routine->variables[variable].cast;
     if (cast != NULL) {
-        kl_buf_printf(out, " CAST($%zu AS %s\n)", variable + 1, cast);
+        kl_buf_printf(out, " (CAST($%zu AS %s\n))", variable + 1, cast);
     } else {
         kl_buf_printf(out, " ($%zu)", variable + 1);
     }

@@ -5,6 +5,7 @@
  * are stored in the plan, because only execution can determine whether there is anything to do. */
 #include "sql/command/parse_time.h"
 #include "types/jsonb.h"
+#include "types/array.h"
 
 enum kl_rc kl_sql__reject_system_column(struct kl_parser *p, struct kl_slice name, const char *verb, int at) {
     if (kl_column_is_reserved(name)) {
@@ -433,9 +434,10 @@ static enum kl_rc take_using(struct kl_parser *p, const struct kl_table *t, cons
     bool serial, bracket = kl_sql__take_punct(p, '('), call = kl_sql__take(p, "cast") && kl_sql__take_punct(p, '(');
     bool is_cast = kl_sql__take_name(p, &name) == KL_OK && kl_slice_ieq(name, a->column);
     for (bool first = true; is_cast && (call ? kl_sql__take(p, "as") : kl_sql__take_op(p, "::")); first = false) {
-        is_cast = (first || type.id == KL_T_TEXT) && kl_sql__take_type(p, &type, &declared, &serial) == KL_OK;
+        is_cast =
+            (first || kl_type_scalar(type).id == KL_T_TEXT) && kl_sql__take_type(p, &type, &declared, &serial) == KL_OK;
     }
-    is_cast = is_cast && type.id == a->type.id && (!call || kl_sql__take_punct(p, ')')) &&
+    is_cast = is_cast && type.id == a->type.id && type.pg == a->type.pg && (!call || kl_sql__take_punct(p, ')')) &&
               (!bracket || kl_sql__take_punct(p, ')'));
     if (is_cast && (p->tok.kind == KL_TOK_END || p->tok.punct == ';' || p->tok.punct == ',')) {
         return KL_OK;

@@ -1,5 +1,6 @@
 /* Helpers for the clauses that are common to the definitions of tables, columns, keys and indexes. */
 #include "sql/command/parse.h"
+#include "types/array.h"
 
 enum kl_rc kl_sql__unsupported_here(struct kl_parser *p, const char *feature, const char *hint) {
     enum kl_rc rc =
@@ -79,7 +80,7 @@ enum kl_rc kl_sql__take_column_collation(struct kl_parser *p, struct kl_type typ
         kl_err_hint(p->err, "Strings are sorted by their bytes. Use COLLATE \"C\", or omit the clause.");
         return KL_E_UNSUPPORTED;
     }
-    if (type.id != KL_T_TEXT) {
+    if (kl_type_scalar(type).id != KL_T_TEXT) {
         return kl_fail_state_at(
             p->err, KL_E_TYPE, KL_STATE_DATATYPE_MISMATCH, at, "only string types have a collation");
     }

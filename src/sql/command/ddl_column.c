@@ -2,6 +2,7 @@
  * Features that would need enforcement but are not implemented are rejected rather than
  * ignored. */
 #include "sql/command/parse.h"
+#include "types/array.h"
 
 static enum kl_rc unsupported(struct kl_parser *p, const char *feature) {
     return kl_sql__unsupported_here(p, feature, NULL);
@@ -103,7 +104,8 @@ static void skip_vector_schema(struct kl_parser *p) {
     }
 }
 
-enum kl_rc kl_sql__take_type(
+/* Consumes a type name and its modifiers, up to any array brackets. */
+static enum kl_rc take_scalar_type(
     struct kl_parser *p, struct kl_type *ret, struct kl_declared *ret_declared, bool *ret_serial) {
     const struct kl_enum *e;
     KL_TRY(kl_sql__take_enum(p, &e));
@@ -137,9 +139,6 @@ enum kl_rc kl_sql__take_type(
             struct kl_slice words = kl_slice_trim(kl_slice(before, (size_t)(p->tok.text.ptr - before)));
             end = words.ptr + words.len;
         }
-    }
-    if (p->tok.punct == '[' || kl_sql__at_word(p, "array")) {
-        return kl_sql__unsupported_here(p, "an array column", "Use a JSON column to store a list.");
     }
     *ret_serial = false;
     if (is_wide_decimal(start, ret, ret_declared)) {
@@ -176,6 +175,36 @@ enum kl_rc kl_sql__take_type(
         *ret = KL_TYPE(DOUBLE); /* over HTTP, FLOAT has 32 bits */
     }
     return take_declared(start, end, *ret, ret_declared);
+}
+
+enum kl_rc kl_sql__take_type(
+    struct kl_parser *p, struct kl_type *ret, struct kl_declared *ret_declared, bool *ret_serial) {
+    struct kl_parser second = *p;
+    int at = kl_sql__here(p);
+    KL_TRY(take_scalar_type(p, ret, ret_declared, ret_serial));
+    if (!kl_sql__take(p, "array") && p->tok.punct != '[') {
+        return KL_OK;
+    }
+    if (kl_sql__take_punct(p, '[')) {
+        if (p->tok.kind == KL_TOK_INT) { /* As in PostgreSQL, a declared size is only documentation. */
+            kl_sql__advance(p);
+        }
+        KL_TRY(kl_sql__need_punct(p, ']'));
+    }
+    if (p->tok.punct == '[') {
+        return kl_sql__unsupported_here(p, "an array column with several dimensions", "Use a JSON column.");
+    }
+    if (*ret_serial || kl_type_is_reference(ret->id) || kl_type_is_vector(ret->id) || ret->id == KL_T_ENCRYPTED) {
+        return kl_fail_at(p->err, KL_E_UNSUPPORTED, at, "an array column cannot have elements of type %s",
+            *ret_serial ? "serial" : kl_type_ops(ret->id)->name);
+    }
+    kl_sql__advance(&second);
+    if (ret->id == KL_T_DECIMAL && second.tok.punct != '(') {
+        *ret = KL_TYPE(DECIMAL); /* Each element keeps its own scale. */
+    }
+    ret->pg = kl_column_pg_type(&(struct kl_column){.type = *ret, .declared = *ret_declared}).pg;
+    *ret = kl_array_type(*ret);
+    return KL_OK;
 }
 
 /* ---- defaults ---- */

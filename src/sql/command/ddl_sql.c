@@ -347,8 +347,25 @@ static enum kl_rc fold_default(
     return KL_OK;
 }
 
+/* Removes a final cast to an array of an enum from the expression that `ahead` is at, as in ARRAY['USER']::"Role"[].
+ * Defaults are bound without the catalog, and the column's type determines the valid labels. */
+static struct kl_slice without_enum_cast(struct kl_parser ahead, struct kl_slice piece) {
+    const char *end = piece.ptr + piece.len;
+    for (; ahead.tok.kind != KL_TOK_END && ahead.tok.kind != KL_TOK_BAD && ahead.tok.text.ptr < end;
+         kl_sql__advance(&ahead)) {
+        struct kl_parser cast = ahead;
+        const struct kl_enum *e;
+        if (kl_sql__take_op(&cast, "::") && kl_sql__take_enum(&cast, &e) == KL_OK && e != NULL &&
+            kl_sql__take_punct(&cast, '[') && cast.tok.punct == ']' && cast.tok.text.ptr + 1 == end) {
+            return kl_slice(piece.ptr, (size_t)(ahead.tok.text.ptr - piece.ptr));
+        }
+    }
+    return piece;
+}
+
 enum kl_rc kl_sql__take_default_expr(struct kl_parser *p, struct kl_type type, struct kl_default *ret) {
-    struct kl_slice piece = default_text(p);
+    const struct kl_parser before = *p;
+    struct kl_slice piece = without_enum_cast(before, default_text(p));
     struct kl_expr *e;
     char *text;
     if (piece.len == 0) {

@@ -124,9 +124,6 @@ enum kl_rc kl_sql__take_enum(struct kl_parser *p, const struct kl_enum **ret) {
     }
     p->scan = ahead.scan;
     p->tok = ahead.tok;
-    if (p->tok.punct == '[' || kl_sql__at_word(p, "array")) {
-        return kl_sql__unsupported_here(p, "an array column", "Use a JSON column to store a list.");
-    }
     *ret = kl_enum_dup(e, p->arena);
     return *ret ? KL_OK : kl_sql__no_memory(p->err);
 }

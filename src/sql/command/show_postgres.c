@@ -6,7 +6,7 @@
  * is the first column of every key and index. The namespace `default` becomes the schema `public`. */
 #include "sql/command/parse.h"
 #include "catalog/sequence.h"
-#include "types/pg_type.h"
+#include "types/array.h"
 #include "catalog/privilege.h"
 #include "catalog/index.h"
 
@@ -83,7 +83,10 @@ static void put_condition(struct kl_buf *out, const char *before, const char *sq
 /* Prints the PostgreSQL type that corresponds to the column's type. */
 static void put_type(struct kl_buf *out, const struct kl_column *c) {
     const struct kl_declared *d = &c->declared;
-    if (d->enum_type) {
+    if (c->type.id == KL_T_ARRAY) {
+        put_type(out, &(struct kl_column){.type = kl_type_scalar(c->type), .declared = *d});
+        kl_buf_puts(out, "[]");
+    } else if (d->enum_type) {
         put_schema(out, d->enum_type->ns);
         kl_buf_putc(out, '.');
         put_name(out, d->enum_type->name);

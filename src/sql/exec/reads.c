@@ -28,6 +28,9 @@ uint64_t kl_value_order(const struct kl_val *v) {
     if (v->null) {
         return UINT64_MAX;
     }
+    if (v->type == KL_T_ARRAY) { /* The bytes of arrays do not sort in value order. */
+        return 0;
+    }
     switch (kl_type_repr(v->type)) {
     case KL_REPR_BOOL:
         return v->b;

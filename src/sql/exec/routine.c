@@ -41,8 +41,9 @@ enum kl_rc kl_routine_assign(struct kl_frame *f, size_t variable, struct kl_val 
             "null value cannot be assigned to variable \"%s\" declared NOT NULL", column->name);
     }
     KL_TRY(kl_val_cast(&value, column->type, KL_CAST_EXPLICIT, f->arena, &converted, err));
-    if (column->declared.has_modifier || column->declared.enum_type != NULL) {
-        KL_TRY(kl_declared_fit(&column->declared, &converted, err));
+    if (column->declared.has_modifier || column->declared.enum_type != NULL ||
+        f->routine->variables[variable].source == KL_VARIABLE_NEW) {
+        KL_TRY(kl_declared_fit_stored(&column->declared, f->arena, &converted, err));
     }
     f->values[variable] = converted;
     return KL_OK;

@@ -4,6 +4,7 @@
 #include "sql/exec/exec.h"
 #include "types/jsonb.h"
 #include "types/tsvector.h"
+#include "types/array.h"
 
 static enum kl_rc to_embedding(const struct kl_column *c, struct kl_eval *ev, struct kl_val *v, struct kl_err *err) {
     struct kl_val input = *v;
@@ -19,16 +20,19 @@ static enum kl_rc to_embedding(const struct kl_column *c, struct kl_eval *ev, st
     return KL_OK;
 }
 
+/* Casts *v to the column's type, with the rules for assignment. */
 static enum kl_rc to_column(const struct kl_column *c, struct kl_eval *ev, struct kl_val *v, struct kl_err *err) {
     /* A value that already has the column's type needs no cast, except that a DECIMAL must also match the scale, and an
-     * EMBEDDING the dimension. The cast also validates an ENCRYPTED value. */
+     * EMBEDDING the dimension. The cast also validates an ENCRYPTED value and converts the elements of an array. */
     bool same = v->type == c->type.id && !v->null && !(v->flags & KL_VAL_UNKNOWN) && v->type != KL_T_DECIMAL &&
-                v->type != KL_T_EMBEDDING && v->type != KL_T_ENCRYPTED;
+                v->type != KL_T_EMBEDDING && v->type != KL_T_ENCRYPTED && v->type != KL_T_ARRAY;
     if (kl_type_is_vector(c->type.id) && !v->null) {
         return to_embedding(c, ev, v, err);
     }
     if (!same && c->type.id == KL_T_TSVECTOR && !v->null) {
         KL_TRY(kl_eval_charge(ev, KL_TSVECTOR_PARSE_STEPS * kl_val_borrowed(v), err));
+    } else if (c->type.id == KL_T_ARRAY) {
+        KL_TRY(kl_eval_charge(ev, KL_ARRAY_CAST_STEPS * kl_val_borrowed(v), err));
     }
     struct kl_val input = *v;
     return same ? KL_OK : kl_val_cast(&input, c->type, KL_CAST_ASSIGN, ev->arena, v, err);
@@ -47,10 +51,11 @@ static enum kl_rc check_not_null(const struct kl_column *c, const struct kl_val 
 }
 
 static enum kl_rc fit_declared(const struct kl_column *c, struct kl_eval *ev, struct kl_val *v, struct kl_err *err) {
-    if (c->declared.name == KL_DECLARED_JSONB && !v->null) {
+    if (c->declared.name == KL_DECLARED_JSONB && c->type.id == KL_T_JSON && !v->null) {
         return kl_jsonb_normalize(kl_val_slice(v), ev->steps, ev->arena, v, err);
     }
-    enum kl_rc rc = c->declared.has_modifier || c->declared.enum_type ? kl_declared_fit(&c->declared, v, err) : KL_OK;
+    bool is_restricted = c->declared.has_modifier || c->declared.enum_type || c->type.id == KL_T_ARRAY;
+    enum kl_rc rc = is_restricted ? kl_declared_fit_stored(&c->declared, ev->arena, v, err) : KL_OK;
     if (rc != KL_OK) {
         kl_err_hint(err, "The value was assigned to column \"%s\".", c->name);
     }

@@ -9,8 +9,6 @@
 #include "types/tsvector.h"
 #include "types/array.h"
 
-#define ARRAY_BYTE_STEPS 16 /* CPU steps charged per byte for a cast from or to an array */
-
 /* ---- evaluating ---- */
 
 /* Evaluates the operand of a cast that reads the whole value, and charges CPU steps for its length. */
@@ -18,7 +16,7 @@ static enum kl_rc eval_operand(const struct kl_expr *e, struct kl_eval *ev, stru
     KL_TRY(e->args[0]->eval(e->args[0], ev, ret, err));
     size_t per_byte = e->type.id == KL_T_TSVECTOR ? KL_TSVECTOR_PARSE_STEPS : 1;
     if (e->type.id == KL_T_ARRAY || ret->type == KL_T_ARRAY) {
-        per_byte = ARRAY_BYTE_STEPS;
+        per_byte = KL_ARRAY_CAST_STEPS;
     }
     return ret->null ? KL_OK : kl_eval_charge(ev, per_byte * ret->len, err);
 }

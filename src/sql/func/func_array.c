@@ -94,6 +94,27 @@ enum kl_rc kl_func__array_subscript(KL_FUNC_ARGS) {
     return KL_OK;
 }
 
+/* Replaces an element of a column's array, which is extended with NULLs if the subscript is beyond its end. */
+enum kl_rc kl_func__array_assign(KL_FUNC_ARGS) {
+    struct kl_array_builder out = result_builder(e, ev);
+    struct kl_array_reader r;
+    KL_TRY(visit(ev, &args[0], &r, err));
+    if (args[1].null) {
+        return kl_fail_state(
+            err, KL_E_EXEC, KL_STATE_NULL_VALUE_NOT_ALLOWED, "array subscript in assignment must not be null");
+    }
+    if (args[1].i < 1 || (r.count == 0 && args[1].i != 1)) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "an array in a column must start at index 1");
+    }
+    for (int64_t i = 1; i <= KL_MAX(args[1].i, (int64_t)r.count) && !out.bytes.failed; i++) {
+        struct kl_val v = kl_val_null(out.element);
+        KL_TRY(kl_eval_charge(ev, ELEMENT_STEPS, err));
+        kl_array_next(&r, &v);
+        kl_array_add(&out, i == args[1].i ? &args[2] : &v);
+    }
+    return kl_array_finish(&out, NULL, ret, err);
+}
+
 /* The array is followed by the lower and upper bounds of its leading dimensions. */
 enum kl_rc kl_func__array_slice(KL_FUNC_ARGS) {
     struct kl_array_builder out = result_builder(e, ev);

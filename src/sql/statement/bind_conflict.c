@@ -116,7 +116,11 @@ static enum kl_rc arbiter_by_name(
 static enum kl_rc assigned_column(struct kl_binder *b, const PgQuery__ResTarget *r, uint16_t *ret, struct kl_err *err) {
     struct kl_slice name = kl_pg__slice(r->name);
     int at = kl_sql__at(b, r->location), col = kl_sql__column(b->table, name);
-    if (r->n_indirection > 0) {
+    bool is_element = r->n_indirection == 1 && r->indirection[0]->node_case == PG_QUERY__NODE__NODE_A_INDICES &&
+                      !r->indirection[0]->a_indices->is_slice && col >= 0 &&
+                      b->table->cols[col].type.id == KL_T_ARRAY &&
+                      r->val->node_case != PG_QUERY__NODE__NODE_MULTI_ASSIGN_REF && !kl_pg__is_default(r->val);
+    if (r->n_indirection > 0 && !is_element) {
         return kl_fail_at(err, KL_E_UNSUPPORTED, at, "assignment to a part of a column is not supported");
     }
     if (col < 0 && kl_column_is_reserved(name)) {
@@ -164,8 +168,30 @@ enum kl_rc kl_sql__bind_set_cols(
     return KL_OK;
 }
 
+/* Builds the column's new value for `SET column[i] = value`. Returns NULL if the arena is full. */
+static const PgQuery__Node *with_element(struct kl_binder *b, const PgQuery__ResTarget *r) {
+    struct kl_arena *arena = b->eb.arena;
+    const char *table = b->has_alias ? kl_arena_dup(arena, b->alias).ptr : b->table->name;
+    PgQuery__Node *column = table != NULL ? kl_pg__column_node(arena, table, r->name, r->location) : NULL;
+    PgQuery__Node *call = column != NULL ? kl_pg__call_node(arena, ":assign", column, r->val, r->location) : NULL;
+    PgQuery__Node **args = KL_ARENA_ARRAY(arena, PgQuery__Node *, 3);
+    if (call == NULL || args == NULL) {
+        return NULL;
+    }
+    args[0] = column;
+    args[1] = r->indirection[0]->a_indices->uidx;
+    args[2] = r->val;
+    call->func_call->args = args;
+    call->func_call->n_args = 3;
+    return call;
+}
+
 enum kl_rc kl_sql__set_value(
     struct kl_binder *b, const PgQuery__ResTarget *r, const PgQuery__Node **ret, struct kl_err *err) {
+    if (r->n_indirection > 0) {
+        *ret = with_element(b, r);
+        return *ret != NULL ? KL_OK : kl_sql__no_memory(err);
+    }
     const PgQuery__MultiAssignRef *m =
         r->val && r->val->node_case == PG_QUERY__NODE__NODE_MULTI_ASSIGN_REF ? r->val->multi_assign_ref : NULL;
     if (!m || (m->source && m->source->node_case == PG_QUERY__NODE__NODE_SUB_LINK)) {

@@ -7,6 +7,7 @@
  * - a top-level * is expanded to its columns without _seq and _deleted, which cannot be inserted;
  * - an untyped literal is cast to the type of its target column. */
 #include "sql/statement/write.h"
+#include "types/array.h"
 
 /* limit on the relations and columns visited, because CTEs that reference each other multiply the work */
 #define MAX_STEPS 65536
@@ -34,7 +35,11 @@ static PgQuery__TypeName *type_node(struct kl_binder *b, struct kl_type type) {
         return NULL;
     }
     kl_buf_init(&text, 256);
-    kl_type_sql_name((struct kl_type){.id = type.id, .precision = 1, .dim = 1}, &text);
+    if (type.id == KL_T_ARRAY) {
+        kl_buf_puts(&text, kl_pg_types[type.pg & ~KL_PG_ARRAY].name);
+    } else {
+        kl_type_sql_name((struct kl_type){.id = type.id, .precision = 1, .dim = 1}, &text);
+    }
     struct kl_slice name = kl_buf_view(&text);
     /* cut off the modifiers, which are added below as integer nodes */
     const char *open = memchr(name.ptr, '(', name.len);
@@ -55,6 +60,9 @@ static PgQuery__TypeName *type_node(struct kl_binder *b, struct kl_type type) {
         parts[t->n_names + t->n_typmods++] = kl_pg__int_node(b->eb.arena, type.scale);
     } else if (type.id == KL_T_EMBEDDING) {
         parts[t->n_names + t->n_typmods++] = kl_pg__int_node(b->eb.arena, type.dim);
+    } else if (type.id == KL_T_ARRAY) {
+        t->array_bounds = parts + 1;
+        t->array_bounds[t->n_array_bounds++] = kl_pg__int_node(b->eb.arena, -1);
     }
     return parts[0] ? t : NULL;
 }

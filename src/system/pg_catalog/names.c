@@ -2,6 +2,7 @@
 #include "system/pg_catalog/internal.h"
 
 #include "sql/func/func.h"
+#include "types/array.h"
 
 #include <ctype.h>
 
@@ -197,12 +198,13 @@ struct kl__pg_column_type kl__pg_type_of(const struct kl__pg_catalog *c, const s
     const struct kl__pg_object *enum_object =
         schema != NULL ? kl__pg_by_name(c, KL__PG_TYPE, schema, kl_slice_str(e->name)) : NULL;
     if (enum_object != NULL) {
-        return (struct kl__pg_column_type){enum_object, -1};
+        return (struct kl__pg_column_type){col->type.id == KL_T_ARRAY ? enum_object->partner : enum_object, -1};
     }
     struct kl_type t = kl_column_pg_type(col);
     uint8_t pg = kl_pg_type_id(t);
     const struct kl__pg_object *type = kl__pg_by_oid(c, KL__PG_TYPE, kl_pg_types[pg & ~KL_PG_ARRAY].oid);
     int32_t modifier = -1;
+    t = kl_type_scalar(t);
     if (col->declared.has_modifier) {
         modifier = (int32_t)col->declared.modifier;
     } else if (t.id == KL_T_DECIMAL && t.precision > 0) {

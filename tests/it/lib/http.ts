@@ -4,7 +4,8 @@ import http from 'node:http';
 import { assertBodyDescribed } from './described.js';
 import { withKeyring } from './auto_keyring.js';
 
-export type DataType = string | { Embedding: number } | { Decimal: { precision: number; scale: number } };
+export type DataType =
+  string | { Embedding: number } | { Decimal: { precision: number; scale: number } } | { Array: DataType };
 export interface Column {
   name: string;
   data_type: DataType;

@@ -7,7 +7,7 @@ import { Server } from '../lib/server.js';
 const policy = (rest: string) => `CREATE POLICY p ON b.cards ${rest}`;
 const asAnn = (sql: string) => `EXECUTE AS USER 'ann' (${sql})`;
 const mistakes: [sql: string, hint: RegExp][] = [
-  ['CREATE TABLE b.t (tags TEXT[])', /JSON column/],
+  ['CREATE TABLE b.t (tags TEXT[][])', /JSON column/],
   ['CREATE TYPE pair AS (a INT, b INT)', /JSON column/],
   ['GRANT SELECT ON b.cards TO ann', /CREATE POLICY/],
   ['SET ROLE authenticated', /EXECUTE AS USER/],

@@ -28,6 +28,8 @@ const schema = `CREATE TYPE "Mood" AS ENUM ('sad', 'it''s fine');
     '{"a": 1.10}', '\\x00ff0a', '[0.1,-2,3.5]', '5f0c2f4e-8d1b-4a53-9d0e-0c6f5c1a2b3c', '2001:db8::5/64',
      'it''s fine', NULL);
   INSERT INTO all_types (id, ratio, "Body") VALUES (9007199254740993, 'NaN', ''), (3, 'Infinity', NULL);
+  ALTER TABLE all_types ADD moods "Mood"[] DEFAULT '{sad}', ADD days DATE[], ADD texts VARCHAR(50)[];
+  UPDATE all_types SET days = ARRAY[day, NULL], texts = ARRAY["Body"] WHERE true;
   CREATE INDEX words ON all_types USING text ("Body"); COMMENT ON COLUMN all_types.small IS 'it''s';
   CREATE USER TABLE app.items (id SERIAL PRIMARY KEY, list INT, owner TEXT DEFAULT CURRENT_USER(), n INT DEFAULT 1);
   CREATE USER TABLE app.lists (id INT GENERATED ALWAYS AS IDENTITY PRIMARY KEY, name TEXT UNIQUE CHECK (name <> ''));
@@ -68,7 +70,9 @@ test('PostgreSQL loads the dump and has the same rows, constraints and policies'
   const pg = await postgres.connect();
   const rows = async (sql: string) => (await pg.ok(sql)).rows;
   const state = async (sql: string) => (await pg.query(sql)).error?.code;
-  const columns = 'id small price ratio part ok "Body" day at seen clock meta raw key ip mood'.split(' ');
+  const columns = 'id small price ratio part ok "Body" day at seen clock meta raw key ip mood moods days texts'.split(
+    ' ',
+  );
   const all = `SELECT ${columns.map((c) => `${c}::text`).join(', ')} FROM all_types ORDER BY mood, all_types.id`;
   assert.deepEqual(await rows(all), await root.rows(all));
   assert.deepEqual(await rows('SELECT vec FROM all_types WHERE id = 5'), [['{0.1,-2,3.5}']]);

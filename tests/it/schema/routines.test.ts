@@ -60,7 +60,7 @@ test('unsupported constructs are rejected by name, and handlers cannot hide them
     ['SAVEPOINT s;', 'transaction control'],
     ['DECLARE r record; BEGIN END;', 'RECORD'],
     ['GRANT a TO b;', 'GRANT'],
-    ["RAISE '%', ARRAY[1];", 'array'],
+    ['DECLARE a int[]; BEGIN a[1] := 1; END;', 'part of a value'],
     ["PERFORM set_config('role', 'ann', true);", 'set_config'],
   ]) {
     const { error } = await root.sql(`DO $$ BEGIN CREATE SCHEMA never; ${body} EXCEPTION WHEN OTHERS THEN END $$`);

@@ -71,10 +71,12 @@ test('requests are signed, and their values are encoded for other systems', asyn
     t,
     `headers = '{"Authorization": "Bearer hidden"}'`,
     `n BIGINT,
-    d DECIMAL(6, 2), ts TIMESTAMP, tz TIMESTAMPTZ, day DATE, j JSON, b BYTES, e EMBEDDING(2), m default.mood`,
+    d DECIMAL(6, 2), ts TIMESTAMP, tz TIMESTAMPTZ, day DATE, j JSON, b BYTES, e EMBEDDING(2), m default.mood,
+    days DATE[], js JSON[]`,
   );
   await root.all(`INSERT INTO w.t VALUES (1, 5, 1.5, '2026-01-31 10:00:00.5', '1969-12-31 23:00:00+01', '2026-01-31',
-    '{"a": [1]}', X'00ff', '[1,2]', 'calm'); UPDATE w.t SET n = NULL WHERE id = 1`);
+    '{"a": [1]}', X'00ff', '[1,2]', 'calm', '{2026-01-31,NULL}', '{[1]}');
+    UPDATE w.t SET n = NULL WHERE id = 1`);
   await receiver.until(2);
   await root.all(`CREATE TOPIC w.query FROM QUERY (SELECT id, ts, j, b FROM w.t);
     CREATE CONNECTOR w.results FROM TOPIC w.query TO WEBHOOK '${receiver.url}'
@@ -93,6 +95,8 @@ test('requests are signed, and their values are encoded for other systems', asyn
     b: 'AP8=',
     e: [1, 2],
     m: 'calm',
+    days: ['2026-01-31', null],
+    js: [[1]],
   };
   const row = { ...old, n: null };
   const requests = await receiver.until(4);
