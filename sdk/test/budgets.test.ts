@@ -14,15 +14,15 @@ const budgets: Record<string, number> = {
   // NULL (350), preserving digits that JSON would round (150), interactive transactions (400), sorting IP addresses
   // (200), failover with retries (650), optimistic rows in every watch and rows cached in the browser (1,400), and
   // sign-up, login and logout (1,300). The hooks for encrypted columns add about 300, and sharded clusters 750.
-  '{ createClient } from @kalamdb/client': 21_550,
-  '* from @kalamdb/client': 22_700,
-  '* from @kalamdb/client/small': 11_500,
+  '{ createClient } from @kalamdb/client': 21_700,
+  '* from @kalamdb/client': 22_850,
+  '* from @kalamdb/client/small': 11_600,
   // Half of this size is for storing rejected writes and for caching rows for offline reads.
   '* from @kalamdb/client/offline': 6_900,
   '* from @kalamdb/client/tabs': 2_000,
   '* from @kalamdb/client/wasm': 500,
   // This is the size in isolation. It includes the value conversion code, which the client also contains.
-  '* from @kalamdb/client/agents': 3_750,
+  '* from @kalamdb/client/agents': 3_800,
   '* from @kalamdb/client/streams': 1_100,
   '* from @kalamdb/react': 3_000,
   '* from @kalamdb/react/agents': 600,

@@ -72,7 +72,10 @@ const generators: Record<string, () => unknown> = {
       sha256: hex(32),
     }),
 };
-const nameOf = (type: string) => `a_${/\w+/.exec(type)![0].toLowerCase()}`;
+for (const type of ['TEXT', 'BIGINT', 'DATETIME', 'DATE', 'BYTES']) {
+  generators[`${type}[]`] = () => list(random.int(4), () => (random.chance(0.1) ? null : generators[type]!()));
+}
+const nameOf = (type: string) => `a_${/\w+/.exec(type.replace('[]', '_array'))![0].toLowerCase()}`;
 const randomRow = (id: number): Row => ({
   id,
   ...Object.fromEntries(
@@ -139,7 +142,8 @@ test('parseJson keeps every double a number, and returns a string for a number t
 
 test('random values of every type are read back unchanged, by a query and by a watch', async () => {
   const types = await client.sql<{ kalam_type: string }>`SELECT DISTINCT kalam_type FROM system.datatypes`;
-  assert.deepEqual(types.map((one) => nameOf(one.kalam_type)).sort(), Object.keys(generators).map(nameOf).sort());
+  const covered = new Set(Object.keys(generators).map((type) => nameOf(type.endsWith('[]') ? 'Array' : type)));
+  assert.deepEqual(new Set(types.map((one) => nameOf(one.kalam_type))), covered);
   const writers = Object.values(methods);
   const rows = list(scaled(120), () => 0).map((_, id) => randomRow(id));
   for (const [id, row] of rows.entries()) {
@@ -149,6 +153,28 @@ test('random values of every type are read back unchanged, by a query and by a w
   assert.deepEqual((await client.sql`SELECT * FROM t ORDER BY id`).map(comparable), expected);
   await eventually(() => assert.deepEqual(watch.getSnapshot().rows.map(comparable), expected));
   assert.deepEqual((await client.query('SELECT 1/3e7::float8')).results[0]!.rows, [[1 / 3e7]]);
+});
+
+test('a watch can filter and sort by an array', async () => {
+  await client.query('CREATE TABLE lists (id INT PRIMARY KEY, a BIGINT[])');
+  const queries = ['', 'LIMIT 2'].map((limit) => `SELECT id, a FROM lists WHERE a && '{1,9}' ORDER BY a ${limit}`);
+  const watches = queries.map((sql) => client.watch<Row>(sql));
+  for (const one of watches) {
+    one.subscribe(() => undefined);
+    await one.ready();
+  }
+  for (const [id, a] of [[10, 1], [9], [2], [1, null], [1, 256, 3], [1], [1, 2]].entries()) {
+    await client.insert('lists', { id, a });
+  }
+  await client.query('UPDATE lists SET a[1] = 3 WHERE id = 5');
+  const ids = () =>
+    watches.map((one) =>
+      one
+        .getSnapshot()
+        .rows.map(({ id }) => id)
+        .join(),
+    );
+  await eventually(() => assert.deepEqual(ids(), ['6,4,3,1,0', '6,4']));
 });
 
 test('every write method rejects a value that its column cannot hold', async () => {

@@ -1,5 +1,6 @@
 // Compares rows in the same order as the server's ORDER BY.
 import type { Cell, Column, OrderKey, Row } from './messages.js';
+import { elementOf } from './values/convert.js';
 
 // The comparison functions below assume that their two arguments differ.
 
@@ -56,6 +57,12 @@ function inetKey(text: string): string {
 }
 
 function comparison(type: Column['data_type'] | undefined): (a: never, b: never) => number {
+  const element = elementOf(type);
+  if (element) {
+    const compare = compareRows([{ column: 'item' } as OrderKey], [{ name: 'item', data_type: element } as Column]);
+    return (a: Cell[], b: Cell[]) =>
+      a.map((item, i) => (i < b.length ? compare({ item }, { item: b[i] }) : 0)).find(Boolean) ?? a.length - b.length;
+  }
   if (type === 'Bytes') {
     return compareBytes;
   }

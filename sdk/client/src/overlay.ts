@@ -10,7 +10,7 @@ import { encode } from './http.js';
 import type { Cell, Column, DataType, Row } from './messages.js';
 import { compareDigits } from './order.js';
 import { idOf, findPosition, type Entry, type Rows } from './rows.js';
-import { toDate, toDay } from './values/convert.js';
+import { elementOf, toDate, toDay } from './values/convert.js';
 import type { RowWrite } from './writes.js';
 
 interface Layer<T> {
@@ -72,6 +72,9 @@ function toCell(input: unknown, type?: DataType, jsonStrings?: boolean): Cell {
   const value = input instanceof Date ? input.toJSON() : input;
   if (value === null || type === 'Encrypted') {
     return value;
+  }
+  if (elementOf(type) && Array.isArray(value)) {
+    return value.map((item) => toCell(item ?? null, elementOf(type)));
   }
   switch (typeof type === 'object' ? 'BigInt' : type) {
     case 'Timestamp':

@@ -19,6 +19,9 @@ export interface Transactional extends Queryable {
  * Converts a cell for Drizzle. A JSON string stays encoded, because Drizzle's JSON columns parse every string again.
  */
 function cellOf(cell: Cell, type: DataType): unknown {
+  if (typeof type === 'object' && 'Array' in type && type.Array === 'Json' && Array.isArray(cell)) {
+    return cell.map((item) => cellOf(item, 'Json'));
+  }
   const value = plainValue(cell, type);
   return type === 'Json' && typeof value === 'string' ? cell : value;
 }

@@ -129,11 +129,12 @@ export async function generateSchema(client: Queryable, options: GenerateOptions
     const { column_name: name, is_nullable, is_primary_key, column_comment } = column;
     const [builder, more] = builderOf(column.data_type, bigIntMode);
     used.add(builder);
+    const array = parseKalamDataType(column.data_type).isArray ? '.array()' : '';
     const notNull = is_nullable ? '' : '.notNull()';
     const rule = is_primary_key ? '.primaryKey()' : notNull;
     return (
       `${comment(column_comment, '  ')}  ${identifier.test(name) ? name : text(name)}: ` +
-      `${builder}(${text(name)}${more ? `, ${more}` : ''})${rule}${defaultOf(column)},\n`
+      `${builder}(${text(name)}${more ? `, ${more}` : ''})${array}${rule}${defaultOf(column)},\n`
     );
   }
 

@@ -45,7 +45,8 @@ function reader<T extends PgTable>(table: T): (row: Row) => T['$inferSelect'] {
   const columns = Object.entries(getTableColumns(table) as Record<string, PgColumn>);
   const read = (column: PgColumn, cell: { toJson?(): unknown } | null) => {
     // Only the first word of a type such as `timestamp (3) with time zone` is used.
-    const type = types[column.getSQLType().split(/\W/)[0]!];
+    const scalar = types[column.getSQLType().split(/\W/)[0]!];
+    const type = scalar && column.dataType === 'array' ? { Array: scalar } : scalar;
     const value = plainValue(typeof cell?.toJson === 'function' ? cell.toJson() : cell, type);
     return value === null ? null : column.mapFromDriverValue(value);
   };

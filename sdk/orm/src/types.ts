@@ -12,6 +12,8 @@ export interface KalamDataTypeDescriptor {
   /** The precision and scale of a DECIMAL. */
   precision?: number;
   scale?: number;
+  /** True for an array, whose elements the other fields describe. */
+  isArray?: true;
 }
 
 const patterns: [RegExp, KalamDataTypeKind][] = [
@@ -36,6 +38,11 @@ const patterns: [RegExp, KalamDataTypeKind][] = [
 
 /** Parses a type such as `BigInt`, `DECIMAL(10, 2)` or `{ Embedding: 384 }`. An unknown type is treated as `Text`. */
 export function parseKalamDataType(type: unknown): KalamDataTypeDescriptor {
+  const element = typeof type === 'string' ? /^(.+)\[\]$/.exec(type)?.[1] : (type as { Array?: unknown } | null)?.Array;
+  if (element) {
+    const parsed = parseKalamDataType(element);
+    return { ...parsed, sqlName: `${parsed.sqlName}[]`, isArray: true };
+  }
   const text = (typeof type === 'string' ? type : (JSON.stringify(type) ?? '')).toLowerCase();
   const name = text.replace(/^\W+/, '');
   const kind = patterns.find(([pattern]) => pattern.test(name))?.[1] ?? 'Text';

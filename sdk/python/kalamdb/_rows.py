@@ -37,6 +37,13 @@ _SORT_KEYS: dict[str, Decoder] = {
 }
 
 
+def _value_key(value: Any, data_type: str | Json) -> Any:
+    if isinstance(data_type, dict) and "Array" in data_type:  # NULL elements sort last.
+        return [(1, 0) if item is None else (0, _value_key(item, data_type["Array"])) for item in value]
+    convert = _SORT_KEYS.get(type_name(data_type))
+    return convert(value) if convert else value
+
+
 @dataclass
 class _Entry(Generic[Model]):
     row: Row
@@ -106,8 +113,7 @@ class Rows(Generic[Model]):
         value = entry.row.get(term["column"])
         if value is None:
             return (1 if term["nulls_first"] == term["desc"] else -1), 0
-        convert = _SORT_KEYS.get(type_name(self._types[term["column"]]))
-        return 0, convert(value) if convert else value
+        return 0, _value_key(value, self._types[term["column"]])
 
     def result(self) -> list[Model]:
         """Returns a new, sorted list. A row that has not changed is the same object as in the previous list."""

@@ -73,6 +73,8 @@ def to_param(value: object) -> object:
         return float(value) if math.isfinite(value) else json.dumps(value)
     if isinstance(value, bytes | bytearray | memoryview):
         return msgspec.Raw(msgspec.json.encode({"type": "Buffer", "data": list(bytes(value))}))
+    if isinstance(value, list) and value and all(isinstance(item, bytes | None) for item in value):  # BYTES[]
+        value = [None if item is None else list(item) for item in value]
     if isinstance(value, dict | list | tuple | str | int):
         return msgspec.Raw(to_json(value))
     return to_param(_simplify(value))
@@ -111,9 +113,26 @@ def type_name(data_type: str | Json) -> str:
     return data_type if isinstance(data_type, str) else next(iter(data_type))
 
 
+def _decoder(data_type: str | Json) -> Decoder | None:
+    if isinstance(data_type, str) or "Array" not in data_type:
+        return _DECODERS.get(type_name(data_type))
+    element = _decoder(data_type["Array"])
+    if element is None:
+        return None
+    is_list = type_name(data_type["Array"]) in ("Bytes", "Embedding", "Vector")
+
+    def decode_item(item: Any) -> Any:
+        """Decodes an element, or a list that is another dimension."""
+        if isinstance(item, list) and (not is_list or (item and isinstance(item[0], list | None))):
+            return list(map(decode_item, item))
+        return None if item is None else element(item)
+
+    return lambda items: list(map(decode_item, items))
+
+
 def decoders(types: Mapping[str, str | Json]) -> dict[str, Decoder]:
     """Returns a decoder for each column whose JSON value is not already its Python value."""
-    return {name: decoder for name, kind in types.items() if (decoder := _DECODERS.get(type_name(kind)))}
+    return {name: decoder for name, kind in types.items() if (decoder := _decoder(kind))}
 
 
 def decode(row: Row, columns: Mapping[str, Decoder]) -> Row:

@@ -62,6 +62,9 @@ TYPES: dict[str, tuple[Any, st.SearchStrategy[Any]]] = {
     "BYTES": (bytes, st.binary()),
     "EMBEDDING(3)": (list[float], st.lists(st.floats(-65536, 65536, width=32), min_size=3, max_size=3)),
     "ENCRYPTED": (Any, st.binary(min_size=76, max_size=76).map(lambda rest: b"\x01" + rest)),
+    "BIGINT[]": (list[int | None], st.lists(st.none() | st.integers(-(2**63), 2**63 - 1))),
+    "DATETIME[]": (list[datetime], st.lists(instants)),
+    "BYTES[]": (list[bytes], st.lists(st.binary())),
     "app.mood": (str, st.sampled_from(["sad", "glad"])),
 }
 

@@ -15,6 +15,7 @@ export const types = [
   'DATE',
   'TIME',
   'JSON',
+  'TEXT[]',
   'UUID',
   'INET',
   'VECTOR',

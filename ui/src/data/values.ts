@@ -45,6 +45,9 @@ export function toText(value: Cell, type: DataType, local = false): string | nul
   if (value === null || value === undefined) {
     return null;
   }
+  if (typeof type === 'object' && 'Array' in type && /Time|Date/.test(String(type.Array))) {
+    return JSON.stringify(value, (_, item: Cell) => (Array.isArray(item) ? item : toText(item, type.Array, local)));
+  }
   switch (type) {
     case 'Timestamp':
     case 'DateTime':
@@ -87,12 +90,15 @@ export function toCell(value: Cell, type: DataType): string {
 
 /** Returns true for numeric types, whose values are right-aligned. */
 export const isNumber = (type: DataType) =>
-  typeof type === 'object' ? !isEmbedding(type) : /^(SmallInt|Int|BigInt|Float|Double)$/.test(type);
+  typeof type === 'object' ? 'Decimal' in type : /^(SmallInt|Int|BigInt|Float|Double)$/.test(type);
 
 /** Returns the lowercase type name that is shown next to a column name, such as `bigint` or `decimal(10, 2)`. */
 export function typeName(type: DataType): string {
   if (typeof type === 'string') {
     return type.toLowerCase();
+  }
+  if ('Array' in type) {
+    return `${typeName(type.Array)}[]`;
   }
   const [name, options] = Object.entries(type)[0]!;
   const sizes = typeof options === 'object' ? Object.values(options as object) : [options];

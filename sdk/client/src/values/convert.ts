@@ -102,3 +102,6 @@ export function parsed(value: unknown): unknown {
     return undefined;
   }
 }
+
+/** Returns the type of an array's elements, or undefined for any other type. */
+export const elementOf = (type?: DataType) => (type as { Array?: DataType } | undefined)?.Array;

@@ -1,7 +1,7 @@
 // Converts rows to plain JavaScript values, with the types that `kalam types` generates.
 import type { Cell, Column, DataType, Row } from '../messages.js';
 import { byColumn } from './columns.js';
-import { parsed, toBigInt, toBytes, toDate, toDay, toTime } from './convert.js';
+import { elementOf, parsed, toBigInt, toBytes, toDate, toDay, toTime } from './convert.js';
 import { FileRef } from './file.js';
 
 export interface PlainOptions {
@@ -13,6 +13,17 @@ export interface PlainOptions {
 export function plainValue(value: Cell, type?: DataType, options: PlainOptions = {}): unknown {
   if (value === null) {
     return null;
+  }
+  const element = elementOf(type);
+  if (element && Array.isArray(value)) {
+    // An inner array is another dimension, unless it holds the bytes of one element.
+    return value.map((item) =>
+      plainValue(
+        item,
+        Array.isArray(item) && (element !== 'Bytes' || typeof item[0] === 'object') ? type : element,
+        options,
+      ),
+    );
   }
   switch (type) {
     case 'BigInt':
