@@ -7,15 +7,6 @@ import { test } from 'node:test';
 import { startDatabase } from '../database.js';
 import { installed, missing, root, Workspace } from '../example.js';
 
-// The programs that do not work yet, with the error that stops each. Keep docs/guides/frameworks.md consistent with it.
-const blocked: Record<string, string> = {
-  'chainlit-threads': 'an array column is not available in this version',
-  'dbos-workflows': 'an array column is not available in this version',
-  'drizzle-push': 'an array column is not available in this version',
-  'llamaindex-chats': 'an array column is not available in this version',
-  lobehub: 'an array column is not available in this version',
-};
-
 const directory = join(root, 'tests/clients/slow/programs');
 const onPostgres = Boolean(process.env.KL_CLIENTS_POSTGRES);
 const selected = new RegExp(process.env.KL_CLIENTS_PROGRAM ?? '');
@@ -32,9 +23,8 @@ for (const { base, name, ext } of readdirSync(directory).map((file) => parse(fil
     continue;
   }
   const sets = otherSets[name] ?? [languages[ext].set];
-  const error = onPostgres ? undefined : blocked[name];
 
-  test(error ? `${name} is blocked` : name, { skip: sets.map(missing).find(Boolean) }, async (t) => {
+  test(name, { skip: sets.map(missing).find(Boolean) }, async (t) => {
     const database = await startDatabase(`CREATE USER 'app' WITH PASSWORD 'SecureKey123!' ROLE 'dba'`);
     t.after(() => database.stop());
     const workspace = new Workspace(database.port);
@@ -50,11 +40,6 @@ for (const { base, name, ext } of readdirSync(directory).map((file) => parse(fil
     );
     const output = workspace.read('stdout');
     const log = output + workspace.read('stderr');
-    if (error) {
-      assert.ok(log.includes(error), `update the list of blocked programs, because the error is gone:\n${log}`);
-      assert.notEqual(output, workspace.read(`${name}.out`));
-      return;
-    }
     assert.ok(succeeded, log);
     if (process.env.KL_CLIENTS_POSTGRES === 'record') {
       writeFileSync(join(directory, `${name}.out`), output);
