@@ -164,7 +164,7 @@ static bool is_listed(const char *list, struct kl_slice name) {
 }
 
 static uint8_t find(struct kl_slice words) {
-    for (uint8_t id = 1; id < KL_T_LIMIT; id++) {
+    for (uint8_t id = 1; id < (uint8_t)KL_T_LIMIT; id++) {
         if (is_listed(kl_type_ops(id)->spellings, words)) {
             return id;
         }
