@@ -63,6 +63,17 @@ longTest('a row with a FLOAT primary key can be filtered and edited', async () =
   check();
 });
 
+longTest('an array is shown and edited as JSON, with readable dates', async () => {
+  await exec(`CREATE TABLE d.lists (id INT PRIMARY KEY, tags TEXT[], days DATE[]);
+    INSERT INTO d.lists VALUES (1, '{a,NULL}', '{1970-01-02}')`);
+  const { page, check } = await logIn(server, 'data/d.lists');
+  await write(page, '["a",null]', '["b,c"]');
+  await write(page, '["1970-01-02"]', '["1970-01-03",null]');
+  await send(page);
+  assert.deepEqual(await rowsOf('SELECT tags, days FROM d.lists'), [[['b,c'], [2, null]]]);
+  check();
+});
+
 test('edits are applied once, even when responses are lost', async () => {
   await exec(`CREATE TABLE d.lost (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), t TEXT);
     INSERT INTO d.lost VALUES (1, 'old')`);
