@@ -308,7 +308,7 @@ static void step(struct print *p, const struct kl_step *s, size_t number) {
     if (s->is_anti) {
         join = "anti join ";
     } else if (s->left) {
-        join = "left join ";
+        join = s->full ? "full join " : "left join ";
     }
     kl_buf_printf(p->out, "%zu: %s%s", number, join, step_source(s));
     if (s->name.len > 0 && !(s->table && kl_slice_eq_str(s->name, s->table->name))) {

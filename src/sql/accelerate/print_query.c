@@ -195,6 +195,16 @@ static struct rows print_list(struct kl_printer *p, struct kl_print_scope *s, co
     return (struct rows){.sql = kl_print__decline(p).sql};
 }
 
+/* Returns false for a FULL JOIN that is correlated or has a subquery in ON, which DuckDB rejects. */
+static bool can_print_full_join(const struct kl_relation *r) {
+    struct kl_conditions on = r->query->relations[1]->on;
+    bool can = r->needs == 0;
+    for (size_t i = 0; can && i < on.n; i++) {
+        can = !(on.list[i].expr->flags & KL_EXPR_QUERY);
+    }
+    return can;
+}
+
 /* Prints a relation as a FROM item, and records its columns. `join` is its ON or WHERE clause. */
 static const char *print_relation(
     struct kl_printer *p, struct kl_print_scope *s, const struct kl_relation *r, struct kl_conditions join) {
@@ -204,6 +214,9 @@ static const char *print_relation(
     kl_print__check(p, kl_print__restrictions(p->planner, s, r, join, &restrictions));
     if (r->is_join) {
         struct kl_print_select select;
+        if (r->query->is_full_join && !can_print_full_join(r)) {
+            return kl_print__decline(p).sql;
+        }
         print_arm(p, s, r, 0, restrictions, &select);
         return kl_print__select(p, &select, "*");
     }
@@ -255,6 +268,7 @@ static void print_block(
         return;
     }
 
+    const char *outer_join = q->is_full_join ? " FULL JOIN " : " LEFT JOIN ";
     s->where = simple.where;
     const struct kl_relation *r = next_relation(&simple, 0);
     if (r == NULL || kl_query__is_left(&simple, r)) {
@@ -262,8 +276,8 @@ static void print_block(
     }
     for (; r != NULL && p->rc == KL_OK; r = next_relation(&simple, s->relations)) {
         bool is_left = kl_query__is_left(&simple, r);
-        const char *item = print_relation(p, s, r, is_left ? r->on : simple.where);
-        kl_print__append(p, &s->items, is_left ? " LEFT JOIN " : " CROSS JOIN ", item);
+        const char *item = print_relation(p, s, r, is_left && !q->is_full_join ? r->on : simple.where);
+        kl_print__append(p, &s->items, is_left ? outer_join : " CROSS JOIN ", item);
         s->relations |= r->provides;
         if (is_left) {
             kl_print__append(p, &s->items, " ON ", print_conditions(p, s, r->on));

@@ -91,13 +91,37 @@ static enum kl_rc bind_bound(struct kl_binder *b, kl_sql__bind_fn *bind, const P
     return kl_expr__coerce(&b->eb, *ret, KL_TYPE(INT), at, ret, err);
 }
 
+/* Binds doc[a][b] as one jsonb_extract_path() call for each subscript. */
+static enum kl_rc bind_json_subscripts(struct kl_binder *b, kl_sql__bind_fn *bind, PgQuery__Node *const *items,
+    size_t n, struct kl_expr **e, struct kl_err *err) {
+    for (size_t i = 0; i < n; i++) {
+        struct kl_expr *args[2] = {*e};
+        if (items[i]->node_case != PG_QUERY__NODE__NODE_A_INDICES || items[i]->a_indices->is_slice) {
+            return kl_fail_state(
+                err, KL_E_TYPE, KL_STATE_DATATYPE_MISMATCH, "jsonb subscript does not support slices or field names");
+        }
+        int at = kl_sql__at(b, kl_pg__leftmost(items[i]->a_indices->uidx));
+        KL_TRY(bind(b, items[i]->a_indices->uidx, &args[1], err));
+        if (!kl_expr__is_unknown(args[1]) && args[1]->type.id != KL_T_TEXT && !kl_type_is_integer(args[1]->type.id)) {
+            return kl_fail_state_at(
+                err, KL_E_TYPE, KL_STATE_DATATYPE_MISMATCH, at, "jsonb subscript must have type integer or text");
+        }
+        KL_TRY(kl_expr_cast(&b->eb, args[1], KL_TYPE(TEXT), at, &args[1], err));
+        KL_TRY(kl_expr_call(&b->eb, KL_S("jsonb_extract_path"), args, 2, at, e, err));
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl_sql__bind_subscripts(struct kl_binder *b, kl_sql__bind_fn *bind, PgQuery__Node *const *items, size_t n,
     struct kl_expr **e, struct kl_err *err) {
     struct kl_expr *args[1 + 2 * KL_ARRAY_MAX_DIMENSIONS] = {*e};
     size_t n_args = 1;
-    bool is_slice = false, is_json = (*e)->type.id == KL_T_JSON && (*e)->kind == KL_EXPR_KIND_PARAM;
+    bool is_slice = false;
+    if ((*e)->type.id == KL_T_JSON) {
+        return bind_json_subscripts(b, bind, items, n, e, err);
+    }
     for (size_t i = 0; i < n; i++) {
-        if (items[i]->node_case != PG_QUERY__NODE__NODE_A_INDICES || is_json || !kl_expr_may_be_array(*e)) {
+        if (items[i]->node_case != PG_QUERY__NODE__NODE_A_INDICES || !kl_expr_may_be_array(*e)) {
             return kl_fail(err, KL_E_UNSUPPORTED, "this expression is not supported here");
         }
         is_slice |= items[i]->a_indices->is_slice;

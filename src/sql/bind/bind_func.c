@@ -21,17 +21,6 @@ enum kl_rc kl_sql__bind_counted(struct kl_binder *b, const PgQuery__Node *n, str
     return *ret != NULL ? KL_OK : kl_expr_const(&b->eb, kl_val_bool(true), ret, err);
 }
 
-/* Returns true for CASE WHEN condition THEN row END, optionally with ELSE NULL, or with the two results swapped. */
-static bool is_optional_row(const struct kl_binder *b, const PgQuery__Node *n) {
-    const PgQuery__CaseExpr *c = n->node_case == PG_QUERY__NODE__NODE_CASE_EXPR ? n->case_expr : NULL;
-    if (c == NULL || c->arg != NULL || c->n_args != 1) {
-        return false;
-    }
-    const PgQuery__Node *result = c->args[0]->case_when->result;
-    return kl_pg__is_null(result) ? kl_sql__is_row_value(b, c->defresult)
-                                  : kl_sql__is_row_value(b, result) && (!c->defresult || kl_pg__is_null(c->defresult));
-}
-
 enum kl_rc kl_sql__bind_as_json(struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err) {
     const struct kl_scope_item *item = kl_sql__whole_row(b, n);
     struct kl_row_value *row;
@@ -39,14 +28,9 @@ enum kl_rc kl_sql__bind_as_json(struct kl_binder *b, const PgQuery__Node *n, str
         *ret = item->value->expr;
         return KL_OK;
     }
-    if (is_optional_row(b, n)) {
-        const PgQuery__CaseExpr *c = n->case_expr;
-        struct kl_expr_when when;
-        struct kl_expr *otherwise = NULL;
-        KL_TRY(kl_sql__bind_expr(b, c->args[0]->case_when->expr, &when.cond, err));
-        KL_TRY(kl_sql__bind_as_json(b, c->args[0]->case_when->result, &when.result, err));
-        KL_TRY(c->defresult != NULL ? kl_sql__bind_as_json(b, c->defresult, &otherwise, err) : KL_OK);
-        return kl_expr_case(&b->eb, NULL, &when, 1, otherwise, kl_sql__at(b, c->location), ret, err);
+    if (n->node_case == PG_QUERY__NODE__NODE_CASE_EXPR && kl_sql__is_row_value(b, n)) {
+        const struct kl_row_value *like;
+        return kl_row__bind_case(b, kl_sql__bind_expr, n->case_expr, &like, ret, err);
     }
     if (kl_sql__is_row_value(b, n)) {
         KL_TRY(kl_sql__bind_row(b, kl_sql__bind_expr, n, &row, err));

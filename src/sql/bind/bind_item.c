@@ -12,7 +12,8 @@
 static enum kl_rc rename_columns(struct kl_planner *p, struct kl_scope_item *item, PgQuery__Node **names, size_t n) {
     for (size_t i = 0; i < n; i++) {
         if (i >= item->n_columns || item->columns[i].is_system) {
-            return kl_planner__decline(p, "this alias");
+            return kl_fail_state(p->err, KL_E_INVALID_SQL, KL_STATE_INVALID_COLUMN_REFERENCE,
+                "table \"%s\" has %zu columns available but %zu columns specified", item->name, i, n);
         }
         item->columns[i].result_col.name = kl_pg__slice(kl_pg__string(names[i]));
     }
@@ -73,6 +74,7 @@ enum kl_rc kl_from__add_table(const struct kl_from_side *to, struct kl_table *t,
     if (is_catalog) {
         kl_sql__use_catalog(&to->scope->binder);
     }
+    p->changed_us = KL_MAX(p->changed_us, t->n_versions > 0 ? t->versions[t->n_versions - 1].created_us : 0);
     KL_TRY(kl_planner__new_relation(p, t, NULL, &r));
     item.columns = KL_ARENA_ARRAY(&p->scratch, struct kl_scope_column, item.n_columns);
     if (item.columns == NULL) {
@@ -133,13 +135,49 @@ enum kl_rc kl_from__describe(struct kl_select_scope *inner, struct kl_scope_item
     return KL_OK;
 }
 
-enum kl_rc kl_from__name_as_view(
+/* Selects the columns of a view from the outputs of its query by name. If a name is missing although no table has
+ * changed, the view has renamed that column, and the outputs stay as they are. */
+static enum kl_rc select_by_name(
     const struct kl_select_scope *inner, const struct kl_table *view, struct kl_scope_item *item) {
-    bool has_star = false, fits = item->n_columns == view->n_cols;
-    for (size_t i = 0; i < inner->stmt->n_target_list; i++) {
-        has_star |= kl_pg__is_star(inner->stmt->target_list[i]->res_target->val, NULL);
+    struct kl_planner *p = inner->planner;
+    struct kl_scope_column *columns = KL_ARENA_ARRAY(&p->scratch, struct kl_scope_column, view->n_cols + 1);
+    const struct kl_expr **output = KL_ARENA_ARRAY(&p->scratch, const struct kl_expr *, view->n_cols + 1);
+    struct kl_sink_col *cols = KL_ARENA_ARRAY(&p->scratch, struct kl_sink_col, view->n_cols + 1);
+    if (columns == NULL || output == NULL || cols == NULL) {
+        return kl_sql__no_memory(p->err);
     }
-    for (size_t i = 0; fits && i < view->n_cols; i++) {
+    for (size_t i = 0; i < view->n_cols; i++) {
+        size_t k = 0;
+        while (k < item->n_columns && !kl_slice_ieq_str(item->columns[k].result_col.name, view->cols[i].name)) {
+            k++;
+        }
+        KL_TRY(kl_planner__charge(p, k / 8));
+        if (k == item->n_columns) {
+            return p->changed_us <= view->updated_us ? KL_OK
+                                                     : kl_fail_state(p->err, KL_E_EXEC, KL_STATE_UNDEFINED_COLUMN,
+                                                           "column \"%s\" does not exist", view->cols[i].name);
+        }
+        columns[i] = item->columns[k];
+        output[i] = columns[i].expr;
+        cols[i] = columns[i].result_col;
+    }
+    item->columns = columns;
+    inner->query->select.output = output;
+    inner->query->select.cols = cols;
+    inner->query->select.n_output = item->n_columns = view->n_cols;
+    return KL_OK;
+}
+
+enum kl_rc kl_from__name_as_view(
+    const struct kl_select_scope *inner, const struct kl_table *view, bool has_star, struct kl_scope_item *item) {
+    if (has_star) {
+        KL_TRY(select_by_name(inner, view, item));
+    }
+    if (item->n_columns != view->n_cols) {
+        return kl_fail(inner->planner->err, KL_E_EXEC, "the query now returns %zu columns instead of %zu",
+            item->n_columns, (size_t)view->n_cols);
+    }
+    for (size_t i = 0; i < view->n_cols; i++) {
         struct kl_sink_col *shown = &item->columns[i].result_col;
         struct kl_type stored = view->cols[i].type;
         if ((shown->type.id != stored.id && kl_type_is_float(shown->type.id) && kl_type_is_float(stored.id)) ||
@@ -153,14 +191,12 @@ enum kl_rc kl_from__name_as_view(
             inner->query->select.output[i] = *e;
             shown->type = stored;
         }
-        bool is_array = shown->type.id == KL_T_ARRAY; /* The catalog may have recorded an array as TEXT. */
-        fits = (shown->type.id == stored.id || (is_array && stored.id == KL_T_TEXT)) &&
-               (!has_star || kl_slice_ieq_str(shown->name, view->cols[i].name));
         shown->name = kl_slice_str(view->cols[i].name);
-        shown->type.pg = is_array ? shown->type.pg : kl_column_pg_type(&view->cols[i]).pg;
+        bool is_own = shown->type.id != stored.id || stored.id == KL_T_ARRAY;
+        shown->type.pg = is_own ? shown->type.pg : kl_column_pg_type(&view->cols[i]).pg;
     }
     item->table = view;
-    return fits ? KL_OK : kl_planner__decline(inner->planner, "a view whose tables have changed");
+    return KL_OK;
 }
 
 enum kl_rc kl_from__add_query(
@@ -211,6 +247,7 @@ enum kl_rc kl_from__add_list(const struct kl_from_side *to, const struct kl_list
         for (size_t i = 0; i < l->call.width; i++, c++) {
             c->result_col = (struct kl_sink_col){.name = kl_slice_str(l->names[i]), .type = l->call.types[i]};
             c->enum_type = l->enums != NULL ? l->enums[i] : NULL;
+            c->row = l->rows != NULL ? l->rows[i] : NULL;
         }
     }
     c->result_col = (struct kl_sink_col){.name = KL_S("ordinality"), .type = KL_TYPE(BIGINT)};

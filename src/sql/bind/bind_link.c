@@ -16,7 +16,7 @@
 #include "sql/expr/slots.h"
 #include "sql/func/jsonb_key.h"
 
-#define KEYS_MAX 16 /* maximum number of columns that one subquery comparison can have */
+#define KEYS_MAX 128 /* maximum number of columns that one subquery comparison can have */
 
 /* A bound subquery expression: `(left..) op (row of the query)`, or EXISTS or a scalar subquery if n_left is 0. */
 struct link {
@@ -49,8 +49,11 @@ static enum kl_rc strip_for_exists(struct kl_planner *p, struct kl_query_block *
 static enum kl_rc bind_left(struct kl_select_scope *s, const PgQuery__Node *n, struct link *l) {
     bool is_row = kl_sql__is_row(n);
     l->n_left = is_row ? n->row_expr->n_args : 1;
-    if (l->n_left == 0 || l->n_left > KEYS_MAX) {
-        return kl_planner__decline(s->planner, "this row");
+    if (l->n_left == 0) {
+        return kl_fail(s->planner->err, KL_E_INVALID_SQL, "cannot compare rows of zero length");
+    }
+    if (l->n_left > KEYS_MAX) {
+        return kl_planner__too_many(s->planner, "a row that is compared with a subquery", KEYS_MAX, "fields");
     }
     for (size_t i = 0; i < l->n_left; i++) {
         KL_TRY(kl_sql__bind_expr(&s->binder, is_row ? n->row_expr->args[i] : n, &l->left[i], s->planner->err));
@@ -100,9 +103,15 @@ static enum kl_rc bind_parts(struct kl_select_scope *s, const PgQuery__SubLink *
     if (is_exists) {
         return strip_for_exists(s->planner, l->query);
     }
-    bool fits = l->query->select.n_output == KL_MAX(l->n_left, (size_t)1);
-    return fits ? use_jsonb_keys(s->planner, l)
-                : kl_planner__decline(s->planner, "a subquery with the wrong number of columns");
+    size_t n = l->query->select.n_output;
+    if (l->n_left == 0 && n != 1) {
+        return kl_scope__fail(s, KL_STATE_SYNTAX_ERROR, from->location, "subquery must return only one column");
+    }
+    if (l->n_left > 0 && n != l->n_left) {
+        return kl_scope__fail(
+            s, KL_STATE_SYNTAX_ERROR, from->location, "subquery has too %s columns", n > l->n_left ? "many" : "few");
+    }
+    return use_jsonb_keys(s->planner, l);
 }
 
 /* Converts the subquery to join steps, and creates the expression node that runs it. A plain EXISTS gets LIMIT 1. */
@@ -201,6 +210,7 @@ static enum kl_rc bind_array(struct kl_select_scope *s, const PgQuery__SubLink *
     return kl_expr_call(p->eb, KL_S("coalesce"), args, 2, 0, ret, p->err);
 }
 
+/* Implements kl_binder.bind_link for all kinds of subqueries. */
 static enum kl_rc bind_link(
     struct kl_binder *b, const PgQuery__SubLink *from, struct kl_expr **ret, struct kl_err *err) {
     struct link l;
@@ -211,6 +221,13 @@ static enum kl_rc bind_link(
         return bind_array(b->scope, from, ret);
     }
     KL_TRY(bind_parts(b->scope, from, &l));
+    if (l.kind == KL_QUERY_VALUE && l.query->n_relations + l.query->where.n == 0 && kl_query__is_plain(l.query)) {
+        /* (SELECT auth.uid()) must be comparable with a UUID, like the call itself. */
+        *ret = (struct kl_expr *)l.query->select.output[0];
+        if ((*ret)->kind == KL_EXPR_KIND_CALL && strcmp((*ret)->func->name, "auth.uid") == 0) {
+            return KL_OK;
+        }
+    }
     return make_node(b->scope->planner, &l, ret);
 }
 
@@ -349,6 +366,7 @@ static enum kl_rc bind_semi_join(struct kl_select_scope *s, const PgQuery__SubLi
         }
         const struct kl_relation *r = exists->relations[0];
         if (exists->n_relations == 1 && r->table != NULL && exists->left == 0 &&
+            q->n_relations < KL_QUERY_RELATIONS_MAX &&
             kl_sql__reach(p, r, exists->where, exists->provides) == KL_REACH_ONE) {
             return kl_query__merge(p, q, exists);
         }
@@ -390,11 +408,6 @@ static enum kl_rc bind_where(struct kl_select_scope *s, const PgQuery__Node *n) 
 static enum kl_rc plan_statement(struct kl_planner *p, const PgQuery__SelectStmt *s, kl_sql__planned_fn *then) {
     struct kl_query_block *q;
     KL_TRY(kl_sql__bind_nested(p, NULL, s, &q));
-    /* Reject sequence functions, because if the query fell back to DuckDB during execution, nextval() would advance its
-     * sequence a second time. */
-    if (p->uses & KL_USES_SEQUENCE) {
-        return kl_planner__decline(p, "a sequence in a join or subquery");
-    }
     KL_TRY(kl_sql__output_oid_names(p->eb, &q->select, p->err));
     KL_TRY(kl_sql__lay_out_plan(p, q));
     p->top->plan->uses = p->uses;

@@ -4,14 +4,15 @@
  * into many rows. */
 #include "sql/bind/bind_list.h"
 #include "sql/bind/bind_enum.h"
+#include "sql/bind/bind_rows.h"
 
-#define CELLS_MAX 16384
+#define CELLS_MAX 250000
 
 /* ---- VALUES ---- */
 
 static enum kl_rc new_cells(struct kl_planner *p, size_t n_cells, size_t width, struct kl_list *ret) {
-    if (n_cells == 0 || n_cells > CELLS_MAX) {
-        return kl_planner__decline(p, "a list of this length");
+    if (n_cells > CELLS_MAX) {
+        return kl_planner__too_many(p, "a VALUES list", CELLS_MAX, "values");
     }
     *ret = (struct kl_list){.call = {.kind = KL_LIST_CELLS, .n_args = n_cells, .width = width}};
     ret->args = KL_ARENA_ARRAY(&p->scratch, struct kl_expr *, n_cells);
@@ -19,9 +20,23 @@ static enum kl_rc new_cells(struct kl_planner *p, size_t n_cells, size_t width, 
     return ret->args != NULL && ret->call.types != NULL ? KL_OK : kl_sql__no_memory(p->err);
 }
 
+/* Binds a cell in column c of VALUES, and records whether the column holds an enum or a row. */
+static enum kl_rc bind_cell(
+    struct kl_select_scope *s, const PgQuery__Node *n, struct kl_list *l, size_t c, struct kl_expr **ret) {
+    const struct kl_enum_scope enums = kl_sql__enum_scope(&s->binder);
+    struct kl_err *err = s->planner->err;
+    struct kl_row_value *row;
+    l->enums[c] = l->enums[c] != NULL ? l->enums[c] : kl_sql__enum_of(&enums, n);
+    if (!kl_sql__is_row_value(&s->binder, n)) {
+        return kl_sql__bind_expr(&s->binder, n, ret, err);
+    }
+    KL_TRY(kl_sql__bind_row(&s->binder, kl_sql__bind_expr, n, &row, err));
+    KL_TRY(kl_row__unify(&s->binder, row, &l->rows[c], err));
+    return kl_row__to_json(&s->binder, row, ret, err);
+}
+
 enum kl_rc kl_sql__bind_values(struct kl_select_scope *s, const PgQuery__SelectStmt *values, struct kl_list *ret) {
     struct kl_planner *p = s->planner;
-    const struct kl_enum_scope enums = kl_sql__enum_scope(&s->binder);
     size_t n = values->n_values_lists, width = values->values_lists[0]->list->n_items;
     struct kl_expr **cells = KL_ARENA_ARRAY(&p->scratch, struct kl_expr *, n);
     const char **names = KL_ARENA_ARRAY(&p->scratch, const char *, width);
@@ -30,16 +45,19 @@ enum kl_rc kl_sql__bind_values(struct kl_select_scope *s, const PgQuery__SelectS
     }
     KL_TRY(new_cells(p, n * width, width, ret));
     ret->names = names;
+    ret->enums = KL_ARENA_ARRAY(&p->scratch, const struct kl_enum *, width);
+    ret->rows = KL_ARENA_ARRAY(&p->scratch, const struct kl_row_value *, width);
+    if (ret->enums == NULL || ret->rows == NULL) {
+        return kl_sql__no_memory(p->err);
+    }
     for (size_t c = 0; c < width; c++) {
         for (size_t r = 0; r < n; r++) {
             const PgQuery__List *row = values->values_lists[r]->list;
             if (row->n_items != width) {
-                return kl_planner__decline(p, "this VALUES");
+                return kl_scope__fail(s, KL_STATE_SYNTAX_ERROR, kl_pg__leftmost(row->items[0]),
+                    "VALUES lists must all be the same length");
             }
-            if (kl_sql__enum_of(&enums, row->items[c]) != NULL) {
-                return kl_planner__decline(p, "an enum in VALUES");
-            }
-            KL_TRY(kl_sql__bind_expr(&s->binder, row->items[c], &cells[r], p->err));
+            KL_TRY(bind_cell(s, row->items[c], ret, c, &cells[r]));
         }
         KL_TRY(kl_expr__unify(&s->binder.eb, cells, n, "VALUES", 0, &ret->call.types[c], p->err));
         for (size_t r = 0; r < n; r++) {

@@ -12,7 +12,8 @@ struct kl_list {
     struct kl_expr **args; /* call.n_args cells or arguments */
     /* names of the call.width columns; NULL if the single column is named after the function or its alias */
     const char *const *names;
-    const struct kl_enum **enums; /* the enum type of each column, or NULL if no column has one */
+    const struct kl_enum **enums;     /* the enum type of each column, or NULL if no column has one */
+    const struct kl_row_value **rows; /* likewise, the fields of each column that holds a row */
 };
 
 /* ---- list_functions.c ---- */

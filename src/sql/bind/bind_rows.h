@@ -29,9 +29,15 @@ bool kl_sql__is_row_value(const struct kl_binder *b, const PgQuery__Node *n);
 /* Binds a node that kl_sql__is_row_value accepts. *ret is allocated in the binder's arena. */
 enum kl_rc kl_sql__bind_row(
     struct kl_binder *b, kl_sql__bind_fn *bind, const PgQuery__Node *n, struct kl_row_value **ret, struct kl_err *err);
+/* Binds a CASE that returns rows as JSON. *ret_like describes the fields, for kl_row__from_json. */
+enum kl_rc kl_row__bind_case(struct kl_binder *b, kl_sql__bind_fn *bind, const PgQuery__CaseExpr *c,
+    const struct kl_row_value **ret_like, struct kl_expr **ret, struct kl_err *err);
 /* Restores the fields of a row from its JSON form. `like` provides their names and types. */
 enum kl_rc kl_row__from_json(struct kl_binder *b, const struct kl_row_value *like, struct kl_expr *json,
     struct kl_row_value **ret, struct kl_err *err);
+/* Widens *like, which describes the rows in a column for kl_row__from_json, to cover `row` too. Either may be NULL. */
+enum kl_rc kl_row__unify(
+    struct kl_binder *b, const struct kl_row_value *row, const struct kl_row_value **like, struct kl_err *err);
 /* Builds the JSON object of a row, as row_to_json() does. */
 enum kl_rc kl_row__to_json(
     struct kl_binder *b, const struct kl_row_value *row, struct kl_expr **ret, struct kl_err *err);
@@ -49,5 +55,9 @@ enum kl_rc kl_sql__bind_row_operation(
 /* Appends the keys that sort by a row to the order of `sel`, with space for `spare` more. `key` gives the direction. */
 enum kl_rc kl_row__add_order(struct kl_binder *b, const struct kl_row_value *row, struct kl_order_key key, size_t spare,
     struct kl_select *sel, struct kl_err *err);
+
+/* ---- row_star.c ---- */
+/* Replaces the scope's statement with one whose select list has the fields of each (row).* instead. */
+enum kl_rc kl_scope__expand_row_stars(struct kl_select_scope *s);
 
 #endif

@@ -1,6 +1,5 @@
 /* Binds a SELECT from at most one table for the native executor. Queries with joins or subqueries (query.h) also use
- * this file for the select list and the clauses after WHERE. A construct without a native implementation fails with
- * KL_E_UNSUPPORTED, and the statement falls back to DuckDB.
+ * this file for the select list and the clauses after WHERE. Other queries fail with KL_E_UNSUPPORTED.
  *
  * Without ORDER BY, rows are returned in primary key order if the table has a primary key. Clients paginate tables
  * without specifying an order, and must get the same result from either executor. */
@@ -13,27 +12,26 @@
 #include "sql/bind/scope.h"
 #include "sql/expr/slots.h"
 
-static enum kl_rc not_native(struct kl_err *err, const char *what) {
-    return kl_fail(err, KL_E_UNSUPPORTED, "%s needs the analytical executor", what);
+/* Returns the error on which the caller binds the query again with kl_sql__bind_joins, if its context allows joins. */
+static enum kl_rc needs_joins(struct kl_err *err, const char *what) {
+    return kl_fail(err, KL_E_UNSUPPORTED, "%s is not supported here", what);
 }
 
 enum kl_rc kl_sql__check_select(const PgQuery__SelectStmt *s, struct kl_err *err) {
-    if (s->op != PG_QUERY__SET_OPERATION__SETOP_NONE) {
-        return not_native(err, "a set operation");
+    if (s->into_clause != NULL || s->limit_option == PG_QUERY__LIMIT_OPTION__LIMIT_OPTION_WITH_TIES) {
+        return kl_fail(
+            err, KL_E_UNSUPPORTED, "%s is not supported", s->into_clause != NULL ? "SELECT INTO" : "WITH TIES");
     }
-    if (s->n_values_lists > 0 || s->into_clause) {
-        return not_native(err, "VALUES or INTO");
-    }
-    return s->limit_option == PG_QUERY__LIMIT_OPTION__LIMIT_OPTION_WITH_TIES ? not_native(err, "this SELECT") : KL_OK;
+    return KL_OK;
 }
 
 static enum kl_rc check_form(const PgQuery__SelectStmt *s, struct kl_err *err) {
     KL_TRY(kl_sql__check_select(s, err));
     if (s->with_clause || s->n_from_clause > 1 ||
         (s->n_from_clause == 1 && s->from_clause[0]->node_case != PG_QUERY__NODE__NODE_RANGE_VAR)) {
-        return not_native(err, "a join, a subquery or WITH");
+        return needs_joins(err, "a join, a subquery or WITH");
     }
-    return s->n_target_list == 0 ? not_native(err, "this SELECT") : KL_OK;
+    return s->n_target_list == 0 ? needs_joins(err, "a set operation, VALUES or an empty select list") : KL_OK;
 }
 
 /* ---- the select list ---- */
@@ -72,7 +70,8 @@ static enum kl_rc count_outputs(
 /* Appends one result column. `from` is the table column that it returns unchanged, or KL_COL_NONE. */
 static enum kl_rc add_output(struct kl_binder *b, struct kl_outputs *o, struct kl_sink_col col, int from,
     struct kl_expr *e, struct kl_err *err) {
-    if (kl_expr_type(e).id == KL_T_NULL) { /* an untyped literal is returned as TEXT */
+    /* An untyped literal is returned as TEXT, unless a set operation determines its type. */
+    if (kl_expr_type(e).id == KL_T_NULL && (b->scope == NULL || !b->scope->is_operand)) {
         KL_TRY(kl_expr_cast(&b->eb, e, KL_TYPE(TEXT), 0, &e, err));
     }
     col.type = from >= 0 ? col.type : kl_expr_type(e); /* a plain column is reported with its declared type */
@@ -255,19 +254,36 @@ static enum kl_rc by_name(struct kl_binder *b, const PgQuery__ColumnRef *ref, co
     return KL_OK;
 }
 
+/* Replaces *key with the position of its label if it is an enum column that a * has selected. */
+static enum kl_rc order_enum_column(struct kl_binder *b, const struct kl_expr **key, struct kl_err *err) {
+    for (size_t i = 0; b->scope != NULL && i < b->scope->n_columns; i++) {
+        const struct kl_scope_column *c = b->scope->columns[i];
+        if (c->expr == *key && c->enum_type != NULL && b->scope->stmt->n_target_list == 1 &&
+            kl_pg__is_star(b->scope->stmt->target_list[0]->res_target->val, NULL)) {
+            const struct kl_enum_scope enums = kl_sql__enum_scope(b);
+            const PgQuery__Node *labels = kl_sql__enum_constant(&enums, c->enum_type);
+            struct kl_expr *args[2] = {c->expr};
+            KL_TRY(labels != NULL ? kl_sql__bind_expr(b, labels, &args[1], err) : kl_sql__no_memory(err));
+            return kl_expr_call(&b->eb, KL_S("_enum_position"), args, 2, 0, (struct kl_expr **)key, err);
+        }
+    }
+    return KL_OK;
+}
+
 /* Appends the keys of one ORDER BY item, which is an output position, an output name or an expression. */
 static enum kl_rc order_key(struct kl_binder *b, const PgQuery__SelectStmt *s, const PgQuery__SortBy *sort,
     const struct kl_outputs *o, struct kl_select *sel, struct kl_err *err) {
     struct kl_order_key *ret = &sel->order[sel->n_order];
     const PgQuery__Node *n = sort->node;
     if (sort->sortby_dir == PG_QUERY__SORT_BY_DIR__SORTBY_USING || !n) {
-        return not_native(err, "ORDER BY USING");
+        return kl_fail_at(err, KL_E_UNSUPPORTED, kl_sql__at(b, sort->location), "ORDER BY USING is not supported");
     }
     const struct kl_enum_scope enums = kl_sql__enum_scope(b);
     KL_TRY(kl_sql__enum_sort_key(&enums, s, &n, err));
     ret->expr = NULL;
     if (n->node_case == PG_QUERY__NODE__NODE_A_CONST) {
         KL_TRY(by_position(b, n->a_const, o, &ret->expr, err));
+        KL_TRY(order_enum_column(b, &ret->expr, err));
     } else if (n->node_case == PG_QUERY__NODE__NODE_COLUMN_REF) {
         KL_TRY(by_name(b, n->column_ref, o, &ret->expr, err));
     }
@@ -356,10 +372,10 @@ static enum kl_rc bind_from(struct kl_binder *b, const PgQuery__SelectStmt *s, s
         KL_TRY(kl_sql__readable_table(b->ctx, &name, &t, err));
     }
     if (t->type == KL_TABLE_VIEW) {
-        return not_native(err, "a view");
+        return needs_joins(err, "a view");
     }
     if (kl_table_is_pg_relation(t)) {
-        return not_native(err, "a relation of pg_catalog");
+        return needs_joins(err, "a relation of pg_catalog");
     }
     return kl_sql__binder_scope(b, t, v->alias, false, err);
 }

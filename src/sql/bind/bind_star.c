@@ -176,9 +176,7 @@ static bool has(const struct kl_columns *c, const char *name) {
 static enum kl_rc join_columns(struct kl_binder *b, const struct kl_withs *w, const PgQuery__JoinExpr *j,
     struct kl_columns *out, struct kl_err *err) {
     struct kl_columns sides[2] = {0}, merged = {0};
-    if (j->alias) {
-        return unknown_columns(err);
-    }
+    size_t from = out->n;
     KL_TRY(item_columns(b, w, j->larg, &sides[0], err));
     KL_TRY(item_columns(b, w, j->rarg, &sides[1], err));
     for (size_t i = 0; i < j->n_using_clause; i++) {
@@ -200,7 +198,10 @@ static enum kl_rc join_columns(struct kl_binder *b, const struct kl_withs *w, co
             }
         }
     }
-    return KL_OK;
+    for (size_t i = from; j->alias && i < out->n; i++) {
+        out->list[i].rel = j->alias->aliasname;
+    }
+    return j->alias ? rename_columns(j->alias->colnames, j->alias->n_colnames, from, out, err) : KL_OK;
 }
 
 /* Appends the columns of one FROM item. Sets b->any_width and fails if the item is a function whose columns only DuckDB

@@ -10,6 +10,7 @@
 #include "catalog/pg_relations.h"
 
 #define FACTS_MAX 64
+#define LARGE_JOIN 16 /* in a join of more relations, only the most selective ones are tried as the first */
 
 /* Estimated number of rows that one lookup in a relation returns, by enum kl_reach. */
 static const double rows_by_reach[] = {
@@ -316,6 +317,20 @@ static enum kl_rc try_start(
     return KL_OK;
 }
 
+/* Tries the join orders that start with a relation that is not outer-joined. */
+static enum kl_rc try_inner_relations(struct kl_planner *p, const struct kl_query_block *q, struct starts *s) {
+    bool is_large = q->n_relations > LARGE_JOIN;
+    for (enum kl_reach reach = is_large ? KL_REACH_ONE : KL_REACH_ALL; reach <= KL_REACH_ALL; reach++) {
+        for (size_t i = 0; i < q->n_relations && !(is_large && s->n == KL_JOIN_ORDERS_MAX); i++) {
+            const struct kl_relation *r = q->relations[i];
+            if (!kl_query__is_left(q, r) && (!is_large || kl_sql__reach(p, r, q->where, q->provides) == reach)) {
+                KL_TRY(try_start(p, q, r, s));
+            }
+        }
+    }
+    return KL_OK;
+}
+
 /* Tries the join order that starts with the distinct values of the subquery in condition i, if an index can look up the
  * outer rows by those values. */
 static enum kl_rc try_reversed(struct kl_planner *p, const struct kl_query_block *q, size_t i, struct starts *s) {
@@ -354,11 +369,7 @@ enum kl_rc kl_sql__order_joins(
     struct kl_planner *p, const struct kl_query_block *q, struct kl_join_order *ret, size_t *ret_n) {
     struct starts s = {.best = ret};
     kl_relation_set needs;
-    for (size_t i = 0; i < q->n_relations; i++) {
-        if (!kl_query__is_left(q, q->relations[i])) {
-            KL_TRY(try_start(p, q, q->relations[i], &s));
-        }
-    }
+    KL_TRY(try_inner_relations(p, q, &s));
     for (size_t i = 0; s.n == 0 && i < q->n_relations; i++) {
         /* If no join order was found, try starting with an outer-joined relation. This is needed for queries such as
          * (SELECT 1) a LEFT JOIN b. */

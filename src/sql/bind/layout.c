@@ -228,6 +228,7 @@ static enum kl_rc lay_out_queries(struct layout *l, size_t i, struct kl_query_bl
     step->list = r->list;
     step->operation = r->operation;
     step->is_recursive = r->is_recursive;
+    step->by_levels = r->by_levels;
     step->is_distinct = r->is_distinct;
     step->n_outer_params = outer_params.n;
     step->outer_params = KL_ARENA_ARRAY(p->eb->arena, const struct kl_expr *, outer_params.n + 1);
@@ -252,7 +253,7 @@ static enum kl_rc push_conditions(struct layout *l, size_t i, kl_relation_set be
         KL_TRY(kl_planner__new_query(l->mapping.planner, k == 0 ? r->query : r->more[k - 1], &ret[k]));
         struct kl_push to = {r, ret[k], before, i > 0 && may_repeat(l, i, ret[k], before)};
         l->on[i] = all;
-        if (r->list == NULL && !r->is_recursive) {
+        if (r->list == NULL && !r->is_recursive && !l->block->is_full_join) {
             KL_TRY(kl_sql__push_conditions(l->mapping.planner, &to, &l->on[i]));
         }
         n_left += l->on[i].n;
@@ -261,13 +262,25 @@ static enum kl_rc push_conditions(struct layout *l, size_t i, kl_relation_set be
     return KL_OK;
 }
 
+/* Returns true if a column of a relation may advance a sequence, so that it must be computed even if it is not read. */
+static bool has_side_effects(const struct kl_planner *p, const struct kl_relation *r, size_t column) {
+    bool has = false;
+    for (size_t k = 0; p->uses & KL_USES_SEQUENCE && k <= r->n_more; k++) {
+        has |= kl_expr_volatile((k == 0 ? r->query : r->more[k - 1])->select.output[column]);
+    }
+    return has;
+}
+
 /* Determines the columns that join step i must deliver, with those that its own conditions read first. Also converts
  * the step's subqueries to steps. */
 static enum kl_rc find_columns(struct layout *l, size_t i, kl_relation_set before) {
     struct kl_planner *p = l->mapping.planner;
     const struct kl_relation *r = l->block->relations[i];
     struct variables tested = no_variables(p);
-    struct kl_query_block *inner[KL_ARMS_MAX];
+    struct kl_query_block **inner = KL_ARENA_ARRAY(&p->scratch, struct kl_query_block *, r->n_more + 1);
+    if (inner == NULL) {
+        return kl_sql__no_memory(p->err);
+    }
     bool has_own_queries = r->query != NULL && r->shared == NULL;
     if (has_own_queries) {
         KL_TRY(push_conditions(l, i, before, inner));
@@ -276,8 +289,11 @@ static enum kl_rc find_columns(struct layout *l, size_t i, kl_relation_set befor
     KL_TRY(note_conditions(&l->read, l->on[i]));
     KL_TRY(note_conditions(&l->read, l->filter[i]));
     l->delivers[i] = no_variables(p);
-    for (size_t c = 0; kl_relation__has_whole_rows(r) && c < r->query->select.n_output; c++) {
+    for (size_t c = 0; has_own_queries && r->list == NULL && c < r->query->select.n_output; c++) {
         struct kl_expr *column;
+        if (!kl_relation__has_whole_rows(r) && !has_side_effects(p, r, c)) {
+            continue;
+        }
         KL_TRY(kl_planner__variable(p, r, c, r->query->select.output[c]->type, true, &column));
         KL_TRY(add_variable(&l->delivers[i], column));
     }
@@ -327,6 +343,7 @@ static enum kl_rc fill_step(struct layout *l, size_t i) {
     step->query = r->shared != NULL ? r->shared->query : step->query;
     step->name = r->name;
     step->left = kl_query__is_left(l->block, r);
+    step->full = step->left && l->block->is_full_join;
     step->is_anti = step->left && kl_sql__is_anti_join(r, l->filter[i]);
     step->slots = slots;
     step->first = l->row.n;
@@ -478,8 +495,8 @@ static enum kl_rc lay_out(struct kl_planner *p, const struct kl_query_block *q, 
     KL_TRY(kl_planner__new_query(p, q, &simple));
     KL_TRY(kl_sql__simplify(p, simple));
     KL_TRY(kl_sql__order_joins(p, simple, orders, &n));
-    /* Alternative join orders are dropped once the plan has half of the maximum number of join steps. */
-    for (size_t i = 0; i < n && (i == 0 || p->top->plan->n_steps < KL_PLAN_STEPS_MAX / 2); i++) {
+    /* Alternative join orders are dropped once the plan has a quarter of the maximum number of join steps. */
+    for (size_t i = 0; i < n && (i == 0 || p->top->plan->n_steps < KL_PLAN_STEPS_MAX / 4); i++) {
         KL_TRY(make_select(p, &orders[i], outer_params, &sel));
         bool is_lone = is_statement && n == 1 && sel->n_steps == 1 && sel->steps->table != NULL && !sel->steps->left &&
                        !kl_plan_has_steps(p->top->plan);

@@ -3,26 +3,40 @@
 #include "sql/bind/query.h"
 #include "sql/exec/stages.h"
 
-#define WORK_MAX 2000000
+#define WORK_MAX 5000000
 /* maximum number of expression nodes that are substituted for column references; the limit is low because they are
  * evaluated for every row */
 #define REPEATED_MAX 50000
+/* maximum depth and size of one such expression */
+#define REPEATED_DEPTH_MAX 64
+#define REPEATED_SIZE_MAX 1000
+
+enum kl_rc kl_planner__too_many(struct kl_planner *p, const char *holder, int limit, const char *what) {
+    return kl_fail(p->err, KL_E_TOO_LARGE, "%s can have at most %d %s", holder, limit, what);
+}
 
 enum kl_rc kl_planner__decline(struct kl_planner *p, const char *what) {
-    return kl_fail(p->err, KL_E_UNSUPPORTED, "%s needs the analytical executor", what);
+    return kl_fail(p->err, KL_E_UNSUPPORTED, "%s is not supported", what);
 }
 
 enum kl_rc kl_planner__charge(struct kl_planner *p, size_t work) {
     KL_TRY(kl_sql__work(KL_SQL_NODE_STEPS + work, p->err));
     p->work += work;
-    return p->work <= WORK_MAX && p->repeated <= REPEATED_MAX ? KL_OK
-                                                              : kl_planner__decline(p, "a statement of this size");
+    return p->work <= WORK_MAX && p->repeated <= REPEATED_MAX
+               ? KL_OK
+               : kl_fail(p->err, KL_E_TOO_LARGE, "query is too large: it expands to more than %d nodes",
+                     p->work > WORK_MAX ? WORK_MAX : REPEATED_MAX);
 }
 
 void kl_planner__count_repeated(struct kl_planner *p, const struct kl_expr *e) {
     for (uint32_t i = 0; i < e->n_args && ++p->repeated <= REPEATED_MAX; i++) {
         kl_planner__count_repeated(p, e->args[i]);
     }
+}
+
+bool kl_planner__may_repeat(const struct kl_planner *p, const struct kl_expr *e) {
+    return e->n_args == 0 ||
+           (e->depth <= REPEATED_DEPTH_MAX && e->size <= REPEATED_SIZE_MAX && p->repeated < REPEATED_MAX / 4);
 }
 
 /* ---- relations ---- */
@@ -46,7 +60,7 @@ enum kl_rc kl_planner__new_relation(
         return kl_sql__no_memory(p->err);
     }
     if (p->n_relations >= KL_RELATIONS_MAX) {
-        return kl_planner__decline(p, "a statement with this many relations");
+        return kl_planner__too_many(p, "a statement", KL_RELATIONS_MAX, "tables and derived tables");
     }
     *r = (struct kl_relation){
         .number = p->n_relations, .table = t, .query = q, .provides = (kl_relation_set)1 << p->n_relations};
@@ -65,19 +79,22 @@ enum kl_rc kl_planner__variable(struct kl_planner *p, const struct kl_relation *
     bool nullable, struct kl_expr **ret) {
     struct kl_expr_builder eb = {.arena = &p->scratch};
     if (column > INT16_MAX) {
-        return kl_planner__decline(p, "a query with this many columns");
+        return kl_planner__too_many(p, "a query", INT16_MAX, "columns");
     }
     return kl_expr_slot(&eb, kl_variable(r->number, column), type, nullable, ret, p->err);
 }
 
 enum kl_rc kl_query__add(struct kl_planner *p, struct kl_query_block *q, const struct kl_relation *r, bool left) {
     if (q->n_relations >= KL_QUERY_RELATIONS_MAX) {
-        return kl_planner__decline(p, "a query with this many joins");
+        return kl_planner__too_many(p, "a join", KL_QUERY_RELATIONS_MAX, "tables");
     }
     q->relations[q->n_relations++] = r;
     q->provides |= r->provides;
     q->left |= (kl_relation_set)left << r->number;
     q->is_volatile |= r->query != NULL && r->query->is_volatile;
+    for (size_t i = 0; i < r->n_more; i++) {
+        q->is_volatile |= r->more[i]->is_volatile;
+    }
     return KL_OK;
 }
 
@@ -235,7 +252,7 @@ enum kl_rc kl_mapping__expr(struct kl_mapping *m, const struct kl_expr **expr) {
     *expr = copy;
     return copy->depth <= KL_EXPR_MAX_DEPTH
                ? KL_OK
-               : kl_planner__decline(m->planner, "an expression that is nested this deeply");
+               : kl_planner__too_many(m->planner, "an expression", KL_EXPR_MAX_DEPTH, "levels");
 }
 
 /* ---- all expressions of a select ---- */

@@ -9,9 +9,7 @@
  * Expressions are bound once, over *variables*. A variable is a slot whose number identifies a relation and a column,
  * and is the same in all queries of the statement. A condition can therefore move into another query unchanged, and a
  * column of an outer query needs no special representation. The layout phase copies the expressions and maps each
- * variable to a slot of the row or to an outer parameter.
- *
- * If any phase fails, the statement falls back to DuckDB, whose printer reports any error in the statement. */
+ * variable to a slot of the row or to an outer parameter. */
 #ifndef KL_SQL_BIND_QUERY_H
 #define KL_SQL_BIND_QUERY_H
 
@@ -19,10 +17,10 @@
 #include "sql/plan/step.h"
 
 #define KL_RELATIONS_MAX 128      /* maximum number of relations in a statement */
-#define KL_QUERY_RELATIONS_MAX 32 /* maximum number of relations in one query block */
-#define KL_ARMS_MAX 16            /* maximum number of queries in one UNION */
+#define KL_QUERY_RELATIONS_MAX 64 /* maximum number of relations in one query block */
+#define KL_ARMS_MAX 1000          /* maximum number of queries in one UNION */
 #define KL_JOIN_ORDERS_MAX 3
-#define KL_PLANNER_BYTES ((size_t)16 << 20) /* limit of the scratch arena */
+#define KL_PLANNER_BYTES ((size_t)32 << 20) /* limit of the scratch arena */
 
 /* A set of relations, in which bit n represents relation n of the statement. */
 typedef unsigned __int128 kl_relation_set;
@@ -70,6 +68,7 @@ struct kl_relation {
     enum kl_set_operation operation;
     bool is_distinct;
     bool is_recursive; /* true for a recursive WITH item, in which more[0] reads the columns of this relation */
+    bool by_levels;    /* as in struct kl_step */
     /* set if the query's single row is expanded into many rows, as for VALUES or a set-returning function */
     const struct kl_step_list *list;
     /* the plan step that materializes the query, if several references share it and its steps are already built */
@@ -87,6 +86,9 @@ struct kl_query_block {
     kl_relation_set left;       /* the relations that are the right side of a LEFT JOIN */
     struct kl_conditions where; /* conditions from WHERE and from the ON clauses of inner joins */
     struct kl_select select;    /* the outputs, grouping, order and limit of the query */
+    /* True if the block is only a LEFT JOIN of two relations that also returns the unmatched rows of the right one.
+     * Both relations have the ON conditions. */
+    bool is_full_join;
     bool is_volatile;
 };
 
@@ -113,21 +115,27 @@ struct kl_planner {
     uint16_t uses;   /* enum kl_plan_uses flags of the statement */
     const struct kl_subquery_block *subqueries;
     unsigned n_shared;
-    const char *stack; /* stack frame address when planning started, used to limit the recursion depth */
+    unsigned view_depth;
+    int64_t changed_us; /* time of the latest change to the tables and views that the current view has read so far */
+    const char *stack;  /* stack frame address when planning started, used to limit the recursion depth */
     /* Binds the WHERE clause of a scope. This is a callback because the clause's subqueries have FROM clauses of their
      * own, which makes bind_from.c and bind_link.c mutually recursive. */
     enum kl_rc (*bind_where)(struct kl_select_scope *s, const PgQuery__Node *where);
 };
 
 /* ---- query.c ---- */
-/* Fails with KL_E_UNSUPPORTED, so that the statement falls back to DuckDB. `what` names the unsupported construct. */
+/* Fails with KL_E_TOO_LARGE because `holder`, such as "a query", has more than `limit` of `what`. */
+enum kl_rc kl_planner__too_many(struct kl_planner *p, const char *holder, int limit, const char *what);
+/* Fails with KL_E_UNSUPPORTED. `what` names the unsupported construct. */
 enum kl_rc kl_planner__decline(struct kl_planner *p, const char *what);
-/* Adds `work` to the planning cost, and fails with KL_E_UNSUPPORTED if a limit is exceeded. The limit is needed because
+/* Adds `work` to the planning cost, and fails with KL_E_TOO_LARGE if a limit is exceeded. The limit is needed because
  * derived tables and WITH items that refer to each other multiply the work. */
 enum kl_rc kl_planner__charge(struct kl_planner *p, size_t work);
 /* Records that e replaces a column reference and will be evaluated one more time. The next kl_planner__charge call
  * enforces the limit on the number of expression nodes that are duplicated this way. */
 void kl_planner__count_repeated(struct kl_planner *p, const struct kl_expr *e);
+/* Returns true if e is small enough, and that limit far enough away, to substitute e for column references. */
+bool kl_planner__may_repeat(const struct kl_planner *p, const struct kl_expr *e);
 /* Creates a query block in the scratch arena. It is a shallow copy of `like`, or empty if `like` is NULL. */
 enum kl_rc kl_planner__new_query(struct kl_planner *p, const struct kl_query_block *like, struct kl_query_block **ret);
 /* Creates a relation for table t, or for query q if t is NULL, and assigns the next relation number to it. */

@@ -12,7 +12,19 @@ const struct kl_scope_item *kl_sql__whole_row(const struct kl_binder *b, const P
     return may_be ? kl_scope__row(b->scope, n->column_ref) : NULL;
 }
 
+/* Returns the result of branch i of a CASE. The last branch is ELSE, which may be a NULL pointer. */
+static const PgQuery__Node *case_result(const PgQuery__CaseExpr *c, size_t i) {
+    return i < c->n_args ? c->args[i]->case_when->result : c->defresult;
+}
+
 bool kl_sql__is_row_value(const struct kl_binder *b, const PgQuery__Node *n) {
+    if (n != NULL && n->node_case == PG_QUERY__NODE__NODE_CASE_EXPR) {
+        size_t i = 0;
+        while (i < n->case_expr->n_args && kl_pg__is_null(case_result(n->case_expr, i))) {
+            i++;
+        }
+        return kl_sql__is_row_value(b, case_result(n->case_expr, i));
+    }
     if (n == NULL || b->scope == NULL || kl_sql__is_row(n)) {
         return kl_sql__is_row(n);
     }
@@ -93,6 +105,36 @@ enum kl_rc kl_row__from_json(struct kl_binder *b, const struct kl_row_value *lik
         (*ret)->fields[(*ret)->n++] = like->fields[i];
         KL_TRY(field_from_json(b, json, &(*ret)->fields[i], err));
     }
+    return KL_OK;
+}
+
+enum kl_rc kl_row__unify(
+    struct kl_binder *b, const struct kl_row_value *row, const struct kl_row_value **like, struct kl_err *err) {
+    struct kl_row_value *both;
+    if (row == NULL || *like == NULL) {
+        *like = row != NULL ? row : *like;
+        return KL_OK;
+    }
+    KL_TRY(new_row(b, row->n, NULL, &both, err));
+    for (; row->n == (*like)->n && both->n < row->n; both->n++) {
+        struct kl_row_field *f = &both->fields[both->n], other = row->fields[both->n];
+        *f = (*like)->fields[both->n];
+        struct kl_expr *pair[] = {f->expr, other.expr};
+        struct kl_type type;
+        if (!kl_slice_eq(f->name, other.name) || (f->row == NULL) != (other.row == NULL)) {
+            break;
+        }
+        KL_TRY(kl_row__unify(b, other.row, &f->row, err));
+        if (f->row == NULL && !kl_expr__is_unknown(other.expr)) {
+            KL_TRY(kl_expr__unify(&b->eb, pair, 2, "row field", 0, &type, err));
+            KL_TRY(kl_expr_slot(&b->eb, 0, type, true, &f->expr, err));
+        }
+        f->is_enum |= other.is_enum;
+    }
+    if (both->n != row->n || both->n != (*like)->n) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "the rows in one column must have the same fields");
+    }
+    *like = both;
     return KL_OK;
 }
 
@@ -228,6 +270,30 @@ static enum kl_rc bind_function(struct kl_binder *b, kl_sql__bind_fn *bind, cons
     return KL_OK;
 }
 
+enum kl_rc kl_row__bind_case(struct kl_binder *b, kl_sql__bind_fn *bind, const PgQuery__CaseExpr *c,
+    const struct kl_row_value **ret_like, struct kl_expr **ret, struct kl_err *err) {
+    struct kl_expr_when *whens = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr_when, c->n_args + 1);
+    struct kl_expr *operand = NULL;
+    if (whens == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    *ret_like = NULL;
+    KL_TRY(c->arg != NULL ? bind(b, c->arg, &operand, err) : KL_OK);
+    for (size_t i = 0; i <= c->n_args && case_result(c, i) != NULL; i++) {
+        struct kl_row_value *row;
+        KL_TRY(i < c->n_args ? bind(b, c->args[i]->case_when->expr, &whens[i].cond, err) : KL_OK);
+        if (!kl_sql__is_row_value(b, case_result(c, i))) {
+            KL_TRY(bind(b, case_result(c, i), &whens[i].result, err));
+            continue;
+        }
+        KL_TRY(kl_sql__bind_row(b, bind, case_result(c, i), &row, err));
+        KL_TRY(kl_row__unify(b, row, ret_like, err));
+        KL_TRY(kl_row__to_json(b, row, &whens[i].result, err));
+    }
+    return kl_expr_case(
+        &b->eb, operand, whens, c->n_args, whens[c->n_args].result, kl_sql__at(b, c->location), ret, err);
+}
+
 enum kl_rc kl_sql__bind_row(
     struct kl_binder *b, kl_sql__bind_fn *bind, const PgQuery__Node *n, struct kl_row_value **ret, struct kl_err *err) {
     if (kl_sql__is_row(n)) {
@@ -235,6 +301,14 @@ enum kl_rc kl_sql__bind_row(
     }
     if (n->node_case == PG_QUERY__NODE__NODE_FUNC_CALL) {
         return bind_function(b, bind, n->func_call, ret, err);
+    }
+    if (n->node_case == PG_QUERY__NODE__NODE_CASE_EXPR) {
+        const struct kl_row_value *like;
+        struct kl_expr *json;
+        KL_TRY(kl_row__bind_case(b, bind, n->case_expr, &like, &json, err));
+        return like != NULL && b->scope != NULL && !kl_expr_volatile(json)
+                   ? kl_row__from_json(b, like, json, ret, err)
+                   : kl_fail(err, KL_E_UNSUPPORTED, "a CASE that returns a row is not supported here");
     }
     const struct kl_scope_item *item = kl_sql__whole_row(b, n);
     if (item == NULL) {

@@ -3,7 +3,7 @@
 
 #include <strings.h>
 
-#define COLUMNS_MAX 4096
+#define COLUMNS_MAX 32767
 #define NAME_BYTES 63 /* PostgreSQL's parser truncates identifiers to this length */
 
 static bool is_named(const char *stored, const char *written) {
@@ -17,7 +17,7 @@ static enum kl_rc reserve_columns(struct kl_select_scope *s, size_t more) {
     size_t n = s->n_columns + more;
     const struct kl_scope_column **list = KL_ARENA_ARRAY(&s->planner->scratch, const struct kl_scope_column *, n + 1);
     if (n > COLUMNS_MAX) {
-        return kl_planner__decline(s->planner, "a query with this many columns");
+        return kl_planner__too_many(s->planner, "a join", COLUMNS_MAX, "columns");
     }
     KL_TRY(kl_planner__charge(s->planner, n));
     if (list == NULL) {
@@ -32,11 +32,14 @@ static enum kl_rc reserve_columns(struct kl_select_scope *s, size_t more) {
 
 enum kl_rc kl_scope__add(struct kl_select_scope *s, const struct kl_scope_item *item) {
     if (s->n_items >= KL_LEN(s->items)) {
-        return kl_planner__decline(s->planner, "a query with this many joins");
+        return kl_planner__too_many(s->planner, "a join", KL_QUERY_RELATIONS_MAX, "tables");
     }
     for (size_t i = 0; i < s->n_items; i++) {
-        if (is_named(s->items[i].name, item->name)) {
-            return kl_planner__decline(s->planner, "a duplicate name in FROM");
+        const struct kl_scope_item *other = &s->items[i];
+        bool differ_in_namespace = other->table != NULL && item->table != NULL && other->table != item->table;
+        if (other->name != NULL && item->name != NULL && strcmp(other->name, item->name) == 0 && !differ_in_namespace) {
+            return kl_scope__fail(
+                s, KL_STATE_DUPLICATE_ALIAS, -1, "table name \"%s\" specified more than once", item->name);
         }
     }
     KL_TRY(reserve_columns(s, item->n_columns));
@@ -47,62 +50,113 @@ enum kl_rc kl_scope__add(struct kl_select_scope *s, const struct kl_scope_item *
     return KL_OK;
 }
 
+enum kl_rc kl_scope__copy_columns(struct kl_select_scope *s, size_t from, size_t to, struct kl_scope_item *item) {
+    item->columns = KL_ARENA_ARRAY(&s->planner->scratch, struct kl_scope_column, to - from + 1);
+    if (item->columns == NULL) {
+        return kl_sql__no_memory(s->planner->err);
+    }
+    for (size_t i = from; i < to; i++) {
+        if (!s->columns[i]->is_system) {
+            item->columns[item->n_columns++] = *s->columns[i];
+        }
+    }
+    return KL_OK;
+}
+
 /* ---- USING ---- */
+
+/* The columns that have a name. If some have it in the same case, only those count. */
+struct matches {
+    size_t n;
+    bool are_exact;
+};
+
+/* Counts column c if it matches the name, and returns true if it does. */
+static bool add_match(struct matches *m, const struct kl_scope_column *c, const char *name) {
+    if (c == NULL || !is_named(c->result_col.name.ptr, name)) {
+        return false;
+    }
+    bool is_exact = strcmp(c->result_col.name.ptr, name) == 0;
+    if (is_exact && !m->are_exact) {
+        *m = (struct matches){.are_exact = true};
+    }
+    m->n += is_exact == m->are_exact;
+    return is_exact == m->are_exact;
+}
 
 /* Returns the number of columns with this name at indexes `from` to `to` - 1, and stores the index of the last match in
  * *ret. */
 static size_t count_named(const struct kl_select_scope *s, size_t from, size_t to, const char *name, size_t *ret) {
-    size_t n = 0;
+    struct matches m = {0};
     s->planner->work += (to - from) / 8;
     for (size_t i = from; i < to; i++) {
-        if (s->columns[i] != NULL && is_named(s->columns[i]->result_col.name.ptr, name)) {
+        if (add_match(&m, s->columns[i], name)) {
             *ret = i;
-            n++;
         }
     }
-    return n;
+    return m.n;
 }
 
-/* Merges the two columns at the indexes in `at` into one USING column, and adds their equality to *on. The merged
- * column comes from the left side, or from the right side in a RIGHT JOIN. */
-static enum kl_rc merge_pair(struct kl_select_scope *s, const size_t at[2], bool is_right, struct kl_conditions *on,
-    const struct kl_scope_column **ret) {
+/* Merges the two columns at the indexes in `at` into one USING column of their common type, and adds their equality to
+ * *on. The merged column has the value of the side that is not NULL-extended. */
+static enum kl_rc merge_pair(struct kl_select_scope *s, const size_t at[2], PgQuery__JoinType kind,
+    struct kl_conditions *on, const struct kl_scope_column **ret) {
+    struct kl_planner *p = s->planner;
     const struct kl_scope_column *l = s->columns[at[0]], *r = s->columns[at[1]];
-    struct kl_type a = l->expr->type, b = r->expr->type;
-    struct kl_expr *equal;
-    bool are_integers = kl_type_is_integer(a.id) && kl_type_is_integer(b.id);
-    if ((!are_integers && (a.id != b.id || a.precision != b.precision || a.scale != b.scale)) || l->is_system) {
-        return kl_planner__decline(s->planner, "USING over different types");
+    bool is_right = kind == PG_QUERY__JOIN_TYPE__JOIN_RIGHT;
+    struct kl_scope_column *merged = KL_ARENA_NEW(&p->scratch, struct kl_scope_column);
+    struct kl_expr *pair[] = {l->expr, r->expr}, *equal;
+    if (merged == NULL) {
+        return kl_sql__no_memory(p->err);
     }
-    KL_TRY(kl_expr__compare(s->planner->eb, KL_OP_EQ, l->expr, r->expr, 0, &equal, s->planner->err));
-    *ret = is_right ? r : l;
-    if (a.id != b.id) { /* if the USING columns have different integer types, the merged column gets the wider type */
-        struct kl_scope_column *wider = KL_ARENA_NEW(&s->planner->scratch, struct kl_scope_column);
-        if (wider == NULL || !kl_type_common(a, b, &a)) {
-            return kl_sql__no_memory(s->planner->err);
-        }
-        wider->result_col = (struct kl_sink_col){.name = (*ret)->result_col.name, .type = a};
-        KL_TRY(kl_expr_cast(s->planner->eb, (*ret)->expr, a, 0, &wider->expr, s->planner->err));
-        *ret = wider;
+    *merged = is_right ? *r : *l;
+    if (kind == PG_QUERY__JOIN_TYPE__JOIN_FULL || l->expr->type.id != r->expr->type.id) {
+        merged->result_col = (struct kl_sink_col){.name = merged->result_col.name};
+        KL_TRY(kl_expr__unify(p->eb, pair, 2, "JOIN/USING", 0, &merged->result_col.type, p->err));
+        merged->expr = pair[is_right];
     }
-    return kl_conditions__add(s->planner, on, equal);
+    if (kind == PG_QUERY__JOIN_TYPE__JOIN_FULL) {
+        KL_TRY(kl_expr_call(p->eb, KL_S("coalesce"), pair, 2, 0, &merged->expr, p->err));
+    }
+    *ret = merged;
+    KL_TRY(kl_expr_op(p->eb, KL_S("="), l->expr, r->expr, 0, &equal, p->err));
+    return kl_conditions__add(p, on, equal);
 }
 
-/* A merged column takes the position of its left column. PostgreSQL moves it to the front, but views identify their
- * columns by position, and the order must be the same if DuckDB runs the query instead. */
+static enum kl_rc check_using(struct kl_select_scope *s, const char *name, size_t n_matches, const char *side) {
+    if (n_matches == 0) {
+        return kl_fail_state(s->planner->err, KL_E_EXEC, KL_STATE_UNDEFINED_COLUMN,
+            "column \"%s\" specified in USING clause does not exist in %s table", name, side);
+    }
+    if (n_matches > 1) {
+        return kl_fail_state(s->planner->err, KL_E_EXEC, KL_STATE_AMBIGUOUS_COLUMN,
+            "common column name \"%s\" appears more than once in %s table", name, side);
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl_scope__merge_columns(
     struct kl_select_scope *s, const PgQuery__JoinExpr *j, size_t l, size_t r, struct kl_conditions *on) {
-    size_t n = r, end = s->n_columns;
+    size_t n = r, end = s->n_columns, n_merged = 0;
     for (size_t i = 0; i < (j->is_natural ? r - l : j->n_using_clause); i++) {
         const char *name = j->is_natural ? s->columns[l + i]->result_col.name.ptr : kl_pg__string(j->using_clause[i]);
-        size_t at[2], n_left = count_named(s, l, r, name, &at[0]), n_right = count_named(s, r, end, name, &at[1]);
+        size_t at[2] = {0}, n_left = count_named(s, l, r, name, &at[0]), n_right = count_named(s, r, end, name, &at[1]);
+        const struct kl_scope_column *merged = NULL;
+        KL_TRY(kl_planner__charge(s->planner, 1));
         if (j->is_natural && (n_right == 0 || s->columns[l + i]->is_system)) {
             continue;
         }
-        if (n_left != 1 || n_right != 1) {
-            return kl_planner__decline(s->planner, "this USING");
+        KL_TRY(check_using(s, name, n_left, "left"));
+        if (at[0] < l + n_merged) {
+            return kl_scope__fail(
+                s, KL_STATE_DUPLICATE_COLUMN, -1, "column name \"%s\" appears more than once in USING clause", name);
         }
-        KL_TRY(merge_pair(s, at, j->jointype == PG_QUERY__JOIN_TYPE__JOIN_RIGHT, on, &s->columns[at[0]]));
+        KL_TRY(check_using(s, name, n_right, "right"));
+        KL_TRY(merge_pair(s, at, j->jointype, on, &merged));
+        for (size_t k = at[0]; k > l + n_merged; k--) {
+            s->columns[k] = s->columns[k - 1];
+        }
+        s->columns[l + n_merged++] = merged;
         s->columns[at[1]] = NULL;
     }
     for (size_t i = r; i < end; i++) {
@@ -110,30 +164,37 @@ enum kl_rc kl_scope__merge_columns(
             s->columns[n++] = s->columns[i];
         }
     }
+    if (j->join_using_alias != NULL) {
+        struct kl_scope_item item = {.name = j->join_using_alias->aliasname};
+        KL_TRY(kl_scope__copy_columns(s, l, l + n_merged, &item));
+        KL_TRY(kl_scope__add(s, &item));
+    }
     s->n_columns = n;
     return KL_OK;
 }
 
 /* ---- looking up names ---- */
 
-/* Returns the FROM item that the first n parts of a reference name, or NULL. An exact-case match in any enclosing scope
- * takes precedence over a case-insensitive one. */
+/* Returns the FROM item that the first n parts of a reference name, or NULL if there is not exactly one. An
+ * exact-case match in any enclosing scope takes precedence over a case-insensitive one. */
 static const struct kl_scope_item *find_item(const struct kl_select_scope *s, const PgQuery__ColumnRef *ref, size_t n) {
     const char *name = kl_pg__string(ref->fields[n - 1]), *ns = n > 1 ? kl_pg__string(ref->fields[n - 2]) : NULL;
     const struct kl_scope_item *found = NULL;
-    for (; s != NULL && n <= 3; s = s->outer) {
+    size_t n_exact = 0;
+    for (; s != NULL && n <= 3 && n_exact == 0; s = s->outer) {
         for (size_t i = s->visible.item; i < s->n_items; i++) {
             const struct kl_scope_item *item = &s->items[i];
             bool is_it =
                 is_named(item->name, name) &&
                 (n == 1 || (item->table && kl_sql__is_in_namespace(s->binder.ctx, item->table, kl_pg__slice(ns))));
             if (is_it && strcmp(item->name, name) == 0) {
-                return item;
+                found = item;
+                n_exact++;
             }
             found = found == NULL && is_it ? item : found;
         }
     }
-    return found;
+    return n_exact <= 1 ? found : NULL;
 }
 
 /* Resolves a column reference in the innermost scope that has a match, and returns the number of matches. *ret is
@@ -142,13 +203,13 @@ static size_t find_column(
     const struct kl_select_scope *s, const PgQuery__ColumnRef *ref, const struct kl_scope_column **ret) {
     const char *name = kl_pg__string(ref->fields[ref->n_fields - 1]);
     const struct kl_scope_item *item = ref->n_fields > 1 ? find_item(s, ref, ref->n_fields - 1) : NULL;
-    size_t n = 0, at = 0;
+    struct matches m = {0};
     for (size_t i = 0; item != NULL && i < item->n_columns; i++) {
-        if (is_named(item->columns[i].result_col.name.ptr, name)) {
+        if (add_match(&m, &item->columns[i], name)) {
             *ret = &item->columns[i];
-            n++;
         }
     }
+    size_t n = m.n, at = 0;
     s->planner->work += item != NULL ? item->n_columns / 8 : 0;
     for (const struct kl_select_scope *in = s; ref->n_fields == 1 && in != NULL && n == 0; in = in->outer) {
         n = count_named(in, in->visible.column, in->n_columns, name, &at);
@@ -170,14 +231,38 @@ const struct kl_scope_column *kl_scope__column(const struct kl_select_scope *s, 
     return c;
 }
 
+/* Reports why a reference does not resolve to a column. */
+static enum kl_rc fail_reference(const struct kl_select_scope *s, const PgQuery__ColumnRef *ref, struct kl_err *err) {
+    const char *name = kl_pg__string(ref->fields[ref->n_fields - 1]);
+    const char *table = ref->n_fields > 1 ? kl_pg__string(ref->fields[ref->n_fields - 2]) : NULL;
+    const struct kl_scope_column *c;
+    int at = kl_sql__at(&s->binder, ref->location);
+    if (table != NULL && find_item(s, ref, ref->n_fields - 1) == NULL) {
+        return kl_fail_state_at(
+            err, KL_E_EXEC, KL_STATE_UNDEFINED_TABLE, at, "missing FROM-clause entry for table \"%s\"", table);
+    }
+    if (kl_scope__is_row(s, ref)) {
+        return kl_fail_at(err, KL_E_UNSUPPORTED, at, "a row is not supported here");
+    }
+    if (name == NULL) {
+        return kl_fail_at(err, KL_E_INVALID_SQL, at, "SELECT * with no tables specified is not valid");
+    }
+    if (find_column(s, ref, &c) > 1) {
+        return kl_fail_state_at(
+            err, KL_E_EXEC, KL_STATE_AMBIGUOUS_COLUMN, at, "column reference \"%s\" is ambiguous", name);
+    }
+    if (table != NULL) {
+        return kl_fail_state_at(
+            err, KL_E_EXEC, KL_STATE_UNDEFINED_COLUMN, at, "column %s.%s does not exist", table, name);
+    }
+    return kl_fail_state_at(err, KL_E_EXEC, KL_STATE_UNDEFINED_COLUMN, at, "column \"%s\" does not exist", name);
+}
+
 enum kl_rc kl_scope__bind_column(
     struct kl_binder *b, const PgQuery__ColumnRef *ref, struct kl_expr **ret, struct kl_err *err) {
     const struct kl_scope_column *c = kl_scope__column(b->scope, ref);
-    if (c == NULL) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "an unknown or ambiguous column name needs the analytical executor");
-    }
-    if (c->row != NULL) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "a row is not supported here");
+    if (c == NULL || c->row != NULL) {
+        return fail_reference(b->scope, ref, err);
     }
     *ret = c->expr;
     return kl_planner__charge(b->scope->planner, 1);
@@ -190,7 +275,7 @@ enum kl_rc kl_scope__star(
     bool is_wide =
         s->depth == 0 && !s->binder.in->declared && s->stmt->n_distinct_clause + s->stmt->n_group_clause == 0;
     if (ref->n_fields > 1 ? item == NULL : s->n_items == 0) {
-        return kl_planner__decline(s->planner, "this *");
+        return fail_reference(s, ref, s->planner->err);
     }
     *ret = KL_ARENA_ARRAY(&s->planner->scratch, const struct kl_scope_column *, n + 1);
     if (*ret == NULL) {

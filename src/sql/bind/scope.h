@@ -30,9 +30,9 @@ struct kl_scope_item {
 struct kl_scope_recursion {
     /* the only UNION arm that may refer to the item, or NULL until that arm is bound */
     const struct kl_select_scope *arm;
-    const struct kl_relation *relation;
+    struct kl_relation *relation;
     struct kl_scope_item row;
-    bool is_read;
+    const PgQuery__RangeVar *reference; /* the item's reference to itself, or NULL */
 };
 /* Usage counts of a WITH item, and its materialized form if it has one. */
 struct kl_scope_with_use {
@@ -73,22 +73,26 @@ struct kl_select_scope {
     struct kl_scope_mark visible;
     const struct kl_row_value *row_outputs; /* the rows in the select list (bind_rows.h) */
     bool has_set_calls;                     /* true if a set-returning function is called outside FROM */
+    bool is_operand; /* true for an operand of a set operation, whose untyped outputs stay untyped */
     bool has_outer_join;
     unsigned depth;
 };
 
 /* ---- scope.c ---- */
-/* Adds a copy of a FROM item to the scope and makes its columns visible. Fails with KL_E_UNSUPPORTED if its name is
- * already in use. */
+/* Fails with KL_E_INVALID_SQL, an SQLSTATE and a formatted message, at a location of the parse tree (or -1). */
+#define kl_scope__fail(s, state, location, ...)                                                                        \
+    kl_fail_state_at((s)->planner->err, KL_E_INVALID_SQL, state, kl_sql__at(&(s)->binder, location), __VA_ARGS__)
+/* Adds a copy of a FROM item to the scope and makes its columns visible. Fails if its name is already in use. */
 enum kl_rc kl_scope__add(struct kl_select_scope *s, const struct kl_scope_item *item);
 /* Applies USING or NATURAL. The columns of the left side start at index `l`, and those of the right side at `r`. Each
- * matching pair is merged into one column, and its equality is added to *on. */
+ * matching pair is merged into one column at the front, and its equality is added to *on. */
 enum kl_rc kl_scope__merge_columns(
     struct kl_select_scope *s, const PgQuery__JoinExpr *j, size_t l, size_t r, struct kl_conditions *on);
+/* Fills item->columns with copies of the scope's columns at indexes `from` to `to` - 1, except system columns. */
+enum kl_rc kl_scope__copy_columns(struct kl_select_scope *s, size_t from, size_t to, struct kl_scope_item *item);
 /* Returns the column that a reference resolves to, or NULL if the reference is unknown or ambiguous. */
 const struct kl_scope_column *kl_scope__column(const struct kl_select_scope *s, const PgQuery__ColumnRef *ref);
-/* Implements kl_binder.bind_column by resolving the reference in b->scope. Fails with KL_E_UNSUPPORTED if it is unknown
- * or ambiguous. */
+/* Implements kl_binder.bind_column by resolving the reference in b->scope. Fails if it is unknown or ambiguous. */
 enum kl_rc kl_scope__bind_column(
     struct kl_binder *b, const PgQuery__ColumnRef *ref, struct kl_expr **ret, struct kl_err *err);
 /* Returns the columns that `*` or `t.*` expands to in the select list. The array is allocated in the scratch arena. */

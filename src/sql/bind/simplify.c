@@ -66,12 +66,26 @@ static enum kl_rc reduce_left_joins(struct kl_planner *p, struct kl_query_block 
         KL_TRY(kl_conditions__append(p, &where, q->where));
         q->where = where;
         q->left &= ~((kl_relation_set)1 << r->number);
-        if (r->is_join && !r->query->is_volatile) {
+        if (r->is_join && !r->query->is_volatile && !r->query->is_full_join &&
+            q->n_relations + r->query->n_relations <= KL_QUERY_RELATIONS_MAX) {
             remove_relation(q, i);
             KL_TRY(kl_query__merge(p, q, r->query));
         }
     }
     return KL_OK;
+}
+
+/* Converts a FULL JOIN to a LEFT JOIN if the conditions on its result reject the NULL rows of one side. */
+static void reduce_full_join(struct kl_query_block *q, struct kl_conditions c) {
+    for (size_t i = 0; q->is_full_join && i < 2; i++) {
+        const struct kl_relation *preserved = q->relations[i], *other = q->relations[!i];
+        if (any_drops_nulls(c, preserved->provides)) {
+            q->is_full_join = false;
+            q->relations[0] = preserved;
+            q->relations[1] = other;
+            q->left = (kl_relation_set)1 << other->number;
+        }
+    }
 }
 
 /* Looks for IS NULL on a column that cannot be NULL in a matched row, because it is NOT NULL in the table or is
@@ -269,7 +283,8 @@ static enum kl_rc to_output(struct kl_mapping *m, const struct kl_expr *variable
     if (r->is_join || !kl_variable_is_of(variable->index, r->provides)) {
         return KL_OK;
     }
-    if (column >= sel->n_output || !is_same_in_groups(sel->stages, sel->output[column])) {
+    if (column >= sel->n_output || !kl_planner__may_repeat(m->planner, sel->output[column]) ||
+        !is_same_in_groups(sel->stages, sel->output[column])) {
         return KL_E_DECLINED;
     }
     *ret = sel->output[column];
@@ -293,7 +308,9 @@ enum kl_rc kl_sql__push_conditions(struct kl_planner *p, const struct kl_push *t
     const struct kl_expr **inside = KL_ARENA_ARRAY(&p->scratch, const struct kl_expr *, c->n + 1);
     struct kl_conditions all = *c;
     bool repeats = (to->relation->needs & to->before) != 0; /* true if the query runs once per outer row */
-    if (q->select.limit != NULL || q->select.offset != NULL || q->is_volatile || kl_query__has_one_row(q)) {
+    reduce_full_join(to->inner, all);
+    if (q->is_full_join || q->select.limit != NULL || q->select.offset != NULL || q->is_volatile ||
+        kl_query__has_one_row(q)) {
         return KL_OK;
     }
     if (inside == NULL) {

@@ -6,7 +6,7 @@
 
 static enum kl_rc too_many(struct kl_err *err) {
     return kl_fail(
-        err, KL_E_UNSUPPORTED, "a query with this many relations and subqueries needs the analytical executor");
+        err, KL_E_TOO_LARGE, "a statement can have at most %d scans and as many subqueries", KL_PLAN_STEPS_MAX);
 }
 
 /* ---- steps ---- */
@@ -173,8 +173,10 @@ static enum kl_rc bind_test(struct kl_expr_builder *b, const struct kl_subquery_
     size_t n = in->n_left;
     struct kl_expr **slots = KL_ARENA_ARRAY(b->arena, struct kl_expr *, 2 * n), *test;
     enum kl_expr_opcode op = kl_expr__opcode(in->op);
-    if (op < KL_OP_EQ || op > KL_OP_GE) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "this operator before ANY or ALL needs the analytical executor");
+    bool compares = op >= KL_OP_EQ && op <= KL_OP_GE;
+    if (!compares && n > 1) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "could not determine interpretation of row comparison operator %.*s",
+            KL_FMT(in->op));
     }
     if (slots == NULL) {
         return kl_sql__no_memory(err);
@@ -183,11 +185,17 @@ static enum kl_rc bind_test(struct kl_expr_builder *b, const struct kl_subquery_
     for (size_t i = 0; i < n; i++) {
         kl_expr_cmp_fn *cmp;
         KL_TRY(kl_expr_slot(b, (unsigned)(n + i), in->select->output[i]->type, true, &slots[n + i], err));
-        KL_TRY(kl_expr__cmp_resolve(b, op, &left[i], &slots[n + i], in->position, &cmp, err));
+        if (compares) {
+            KL_TRY(kl_expr__cmp_resolve(b, op, &left[i], &slots[n + i], in->position, &cmp, err));
+        } else if (kl_expr__is_unknown(left[i])) {
+            KL_TRY(kl_expr__coerce(b, left[i], slots[n + i]->type, in->position, &left[i], err));
+        }
         KL_TRY(kl_expr_slot(b, (unsigned)i, left[i]->type, true, &slots[i], err));
         q->is_set &= kl_types_hash_compatible(left[i]->type, in->select->output[i]->type);
     }
-    KL_TRY(kl_expr_rows(b, in->op, slots, slots + n, n, in->position, &test, err));
+    KL_TRY(compares ? kl_expr_rows(b, in->op, slots, slots + n, n, in->position, &test, err)
+                    : kl_expr_op(b, in->op, slots[0], slots[1], in->position, &test, err));
+    KL_TRY(kl_expr__require_bool(b, &test, "ANY or ALL", in->position, err));
     q->test = test;
     return KL_OK;
 }

@@ -30,6 +30,9 @@ struct join {
     struct kl_val *own_row;         /* private row buffer for join_next_copy */
     bool is_repeated;               /* whether the query may run again in this statement */
     bool has_begun, has_ended;
+    /* In a FULL JOIN, the next row and the next bucket to search for unmatched rows. */
+    const struct kl_materialized_row *unmatched;
+    size_t bucket;
     bool step_started; /* skip() has already started the query's only step */
 };
 
@@ -210,7 +213,7 @@ static enum kl_rc hash_keys(const struct loop *l, bool own, uint64_t *ret, struc
 static enum kl_rc materialize_row(const struct loop *l, struct kl_err *err) {
     uint64_t hash;
     bool wanted;
-    enum kl_rc rc = test(l->step->fixed, l->ev, &wanted, err);
+    enum kl_rc rc = test(l->step->full ? NULL : l->step->fixed, l->ev, &wanted, err);
     if (kl_joins__is_bad_value(rc)) {
         kl_err_clear(err);
     } else if (rc != KL_OK || !wanted) {
@@ -218,10 +221,10 @@ static enum kl_rc materialize_row(const struct loop *l, struct kl_err *err) {
     }
     KL_TRY(fill_slots(l, 0, l->step->n_slots, err));
     rc = hash_keys(l, true, &hash, err);
-    if (rc == KL_E_END) {
+    if (rc == KL_E_END && !l->step->full) {
         return KL_OK;
     }
-    if (rc != KL_OK) {
+    if (rc != KL_OK && rc != KL_E_END) {
         return kl_joins__is_bad_value(rc) ? KL_E_DECLINED : rc;
     }
     KL_TRY(kl_eval_spend(l->ev, MATERIALIZE_FACTOR - 1));
@@ -336,7 +339,7 @@ static enum kl_rc run_query(const struct loop *l, bool by_keys, struct kl_err *e
 /* Runs the step's query and materializes its rows. If the query is uncorrelated, the rows are reused for all outer
  * rows. */
 static enum kl_rc materialize_query(const struct loop *l, struct kl_err *err) {
-    bool once = kl_step_runs_once(l->step), by_keys = once && l->step->n_keys > 0;
+    bool once = kl_step_runs_once(l->step) || l->step->full, by_keys = once && l->step->n_keys > 0;
     enum kl_rc rc = run_query(l, by_keys, err);
     if (rc == KL_E_DECLINED && by_keys) {
         kl_err_clear(err);
@@ -462,6 +465,7 @@ static inline enum kl_rc next_from_materialized(const struct loop *l, struct kl_
         return KL_E_END;
     }
     l->run->next_materialized = row->next;
+    l->run->current = row;
     memcpy(l->row + l->step->first, row->vals, l->step->n_slots * sizeof(*row->vals));
     return charge_cost(l->ev, KL_COST_ROW, err);
 }
@@ -520,6 +524,9 @@ static inline enum kl_rc next_match(const struct loop *l, struct kl_err *err) {
         }
         if (meets && may_end) {
             return KL_E_END; /* the input is presorted, so all later rows also sort after the LIMIT */
+        }
+        if (meets && l->step->full) {
+            ((struct kl_materialized_row *)run->current)->is_matched = true;
         }
         if (meets) {
             run->has_match = true;
@@ -594,6 +601,41 @@ static enum kl_rc join_next(struct kl_source *source, struct kl_val *row, struct
     }
 }
 
+/* Produces the next row of a FULL JOIN: those of the LEFT JOIN, and then the unmatched rows of the second step. */
+static enum kl_rc full_join_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
+    struct join *j = KL_CONTAINER_OF(source, struct join, source);
+    const struct kl_step *step = &j->sel->steps[1];
+    const struct loop l = {step, kl_joins__step(j->ev.joins, step), &j->ev, row, j};
+    if (l.run == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    const struct kl_materialized *rows = &l.run->materialized;
+    if (!j->has_begun) {
+        j->ev.row = row;
+        KL_TRY(materialize_query(&l, err));
+        j->unmatched = rows->first;
+    }
+    enum kl_rc rc = join_next(source, row, err);
+    if (rc != KL_E_END) {
+        return rc;
+    }
+
+    while (j->unmatched == NULL || j->unmatched->is_matched) {
+        if (j->unmatched == NULL && j->bucket == rows->n_buckets) {
+            return KL_E_END;
+        }
+        KL_TRY(kl_eval_charge(l.ev, 1, err));
+        j->unmatched = j->unmatched != NULL ? j->unmatched->next : rows->buckets[j->bucket++];
+    }
+    for (size_t i = 0; i < step->first; i++) {
+        row[i] = kl_val_null(KL_T_NULL);
+    }
+    memcpy(row + step->first, j->unmatched->vals, step->n_slots * sizeof(*row));
+    j->unmatched = j->unmatched->next;
+    l.run->stats.passed++;
+    return charge_cost(l.ev, KL_COST_ROW, err);
+}
+
 /* Produces the next joined row in a private buffer and copies it out. The stages for grouping, windows and DISTINCT
  * need this because they overwrite the caller's row between calls, whereas the columns of the outer steps must
  * persist. */
@@ -639,7 +681,7 @@ static void join_close(struct kl_source *source) {}
 enum kl_rc kl_joins__run_steps(const struct kl_select *sel, bool is_repeated, struct kl_eval *ev, struct kl_sink *sink,
     const struct kl_select_limits *limits, struct kl_err *err) {
     struct join j = {
-        .source = {.next = join_next,
+        .source = {.next = sel->n_steps == 2 && sel->steps[1].full ? full_join_next : join_next,
             .close = join_close,
             .fill = sel->n_steps > 0 ? join_fill : NULL,
             .n_first = sel->n_slots},

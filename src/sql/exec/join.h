@@ -63,6 +63,8 @@ struct kl_recursion {
     struct kl_query_order order; /* join order of the recursive term */
     /* the last row that was returned, and the last one for which the recursive term has run; NULL if there is none */
     const struct kl_materialized_row *returned, *expanded;
+    const struct kl_materialized_row *level; /* the first input row of the recursive term; `expanded` is the last */
+    int64_t n_levels;
     bool is_valid; /* false before the initial query has run, and after an error */
 };
 struct kl_step_run {
@@ -90,7 +92,7 @@ struct kl_step_run {
     struct kl_query_order query;    /* join order of step->query */
     struct kl_recursion *recursion; /* NULL unless the step is recursive and has started */
     /* State for the current outer row. */
-    const struct kl_materialized_row *next_materialized;
+    const struct kl_materialized_row *next_materialized, *current;
     uint64_t hash;
     bool from_source, from_recursion, has_match, has_ended;
 };

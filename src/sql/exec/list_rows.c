@@ -1,7 +1,7 @@
 /* Produces the rows of VALUES and of set-returning functions. See list_rows.h. */
 #include "sql/exec/list_rows.h"
 #include "base/json.h"
-#include "sql/exec/exec.h"
+#include "sql/exec/join.h"
 #include "sql/func/func.h"
 #include "types/array.h"
 
@@ -17,6 +17,7 @@ struct position {
         int direction; /* the sign of the step of a series */
         struct kl_json_walk json;
         struct kl_array_reader array;
+        const struct kl_materialized_row *level_row;
     };
 };
 
@@ -124,6 +125,16 @@ static enum kl_rc next_in_array(struct position *at, size_t n) {
     return kl_array_next(&at->array, at->item) ? KL_OK : KL_E_END;
 }
 
+static enum kl_rc next_in_level(struct position *at, size_t n, struct kl_eval *ev) {
+    const struct kl_recursion *r = ev->joins->steps[at->args->i % KL_PLAN_STEPS_MAX]->recursion;
+    if (n > 0 && at->level_row == r->expanded) {
+        return KL_E_END;
+    }
+    at->level_row = n == 0 ? r->level : at->level_row->next;
+    ev->row = at->level_row->vals;
+    return KL_OK;
+}
+
 /* Makes item n of a call the row of `ev`, or returns KL_E_END. */
 static enum kl_rc next_item(struct position *at, size_t n, struct kl_eval *ev, struct kl_err *err) {
     ev->row = at->item;
@@ -136,6 +147,8 @@ static enum kl_rc next_item(struct position *at, size_t n, struct kl_eval *ev, s
         return KL_OK;
     case KL_LIST_SERIES:
         return next_in_series(at, n, ev, err);
+    case KL_LIST_LEVEL:
+        return next_in_level(at, n, ev);
     case KL_LIST_ARRAY:
         return next_in_array(at, n);
     default:

@@ -22,6 +22,7 @@ bool kl_materialized_add(struct kl_materialized *k, const struct kl_val *vals, s
     }
     row->next = NULL;
     row->hash = hash;
+    row->is_matched = false;
     for (size_t i = 0; i < n; i++) {
         if (!kl_val_dup(&k->arena, &vals[i], &row->vals[i])) {
             return false;

@@ -8,6 +8,7 @@
 struct kl_materialized_row {
     struct kl_materialized_row *next; /* next row in insertion order or, once the index is built, in the same bucket */
     uint64_t hash;
+    bool is_matched; /* in a FULL JOIN, whether the row has been joined with another */
     struct kl_val vals[];
 };
 struct kl_materialized {

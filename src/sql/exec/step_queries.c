@@ -3,7 +3,7 @@
  *
  * WITH RECURSIVE runs row by row, as in SQLite. Rows wait in a queue. For each row, the recursive term runs with that
  * row among its outer parameters, and appends its own rows to the queue. It runs only once the queue has no unread
- * rows, so an outer LIMIT ends an infinite recursion. */
+ * rows, so an outer LIMIT ends an infinite recursion. A term that combines rows runs once for each level. */
 #include "sql/exec/join_internal.h"
 #include "sql/exec/key_table.h"
 #include "sql/exec/list_rows.h"
@@ -215,8 +215,12 @@ enum kl_rc kl_joins__next_recursive(const struct kl_step_queries *in, struct kl_
         if (r->expanded == r->rows.last) {
             return KL_E_END;
         }
-        r->expanded = r->expanded != NULL ? r->expanded->next : r->rows.first;
-        memcpy(in->own, r->expanded->vals, bytes);
+        r->level = r->expanded != NULL ? r->expanded->next : r->rows.first;
+        r->expanded = in->step->by_levels ? r->rows.last : r->level;
+        memcpy(in->own, r->level->vals, bytes);
+        if (in->step->by_levels) {
+            in->own[0] = kl_val_i64(++r->n_levels * KL_PLAN_STEPS_MAX + in->step->number);
+        }
         KL_TRY(run_term(in, in->step->more[0], &r->order, err));
     }
     r->returned = r->returned != NULL ? r->returned->next : r->rows.first;

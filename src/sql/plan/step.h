@@ -16,7 +16,7 @@
 #include "sql/plan/plan.h"
 
 /* Maximum number of steps in a plan, over all queries and join orders. The same limit applies to its subqueries. */
-#define KL_PLAN_STEPS_MAX 128
+#define KL_PLAN_STEPS_MAX 256
 
 /* The minimum kl_access_path.score for three kinds of access paths, in this order: an IN list or range, equalities, and
  * a lookup of one row. */
@@ -36,6 +36,7 @@ struct kl_list_call {
         KL_LIST_SERIES,   /* start, stop and step of a series */
         KL_LIST_ELEMENTS, /* a JSON array, expanded into its elements */
         KL_LIST_MEMBERS,  /* a JSON object, expanded into its keys and their values */
+        KL_LIST_LEVEL,    /* the identifier of a level of a recursion (kl_step.by_levels), expanded into its rows */
     } kind;
     bool as_text; /* whether JSON values are converted to TEXT, as by ->> */
     size_t n_args, width;
@@ -74,6 +75,9 @@ struct kl_step {
      * produces itself. The step's slots hold all columns of the current row in order, and n_carried of the outer
      * parameters read them. */
     bool is_recursive;
+    /* Set if the recursive term runs once for each level instead. While it runs, the first slot identifies the level as
+     * KL_PLAN_STEPS_MAX * (a counter) + (the step's number), so that no result of an earlier level is reused. */
+    bool by_levels;
     size_t n_carried;
     /* Set for a WITH item that runs once for all steps that reference it. It points to a step that belongs to no query,
      * holds the shared rows, and has the same `query`. */
@@ -84,7 +88,9 @@ struct kl_step {
      * first n_filter_slots of these slots. */
     const int16_t *slots;
     size_t first, n_slots, n_filter_slots;
-    bool left;    /* LEFT JOIN: if no row satisfies `on`, the step returns one row of NULLs */
+    bool left; /* LEFT JOIN: if no row satisfies `on`, the step returns one row of NULLs */
+    /* FULL JOIN: a LEFT JOIN that finally returns its unmatched rows. It is step 2 of 2, and reads a query. */
+    bool full;
     bool is_anti; /* anti join: a LEFT JOIN whose `filter` rejects every match, so the first match ends the search */
     /* For a LEFT JOIN, the ON condition. For any other step, all conditions that can be evaluated once the step has a
      * row. */

@@ -6,11 +6,17 @@ import { Server } from './server.js';
 import { Wire } from './wire.js';
 
 // Defines a suite that runs `tables` on both servers, with a test for each group of `queries` and one for `errors`.
-export function compareNative(title: string, tables: string[], queries: Record<string, string[]>, errors: string[]) {
+export function compareNative(
+  title: string,
+  tables: string[],
+  queries: Record<string, string[]>,
+  errors: string[],
+  executor = 'native',
+) {
   describe(title, { skip: Postgres.missing() }, () => {
     let postgres: Postgres, server: Server, wires: Wire[];
     before(async () => {
-      const config = { 'execution.executor': 'native' };
+      const config = { 'execution.executor': executor };
       [postgres, server] = await Promise.all([Postgres.start(), Server.start({ config })]);
       await server.createUser('postgres', 'dba');
       wires = await Promise.all([postgres.socket, server].map((to) => Wire.connect(to, { user: 'postgres' })));

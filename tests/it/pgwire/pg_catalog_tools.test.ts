@@ -8,7 +8,6 @@
 //     -- rows: some of PostgreSQL's     a list of built-in objects, of which KalamDB has a subset
 //     -- rows: not compared             the rows describe the server itself
 //     -- reference: only 15             later versions have another result; with them, the query only has to succeed
-//     -- executor: any                  the query may need DuckDB; all others must run natively
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { readFileSync } from 'node:fs';
@@ -228,7 +227,7 @@ describe('catalog queries of tools give the same results as in PostgreSQL', { sk
       const rows = sql.match(/^-- rows: (.*)/m)?.[1];
       test(`${program}: ${name}`, async () => {
         const got = await ours.run(sql, ignored);
-        if (!/^(-- executor: any|show |set )/im.test(sql)) {
+        if (!/^(show |set )/im.test(sql)) {
           assert.match((await ours.run(`EXPLAIN ${sql}`, [])).rows.join('\n'), /Native select/);
         }
         if (pgVersion > 15 && /^-- reference: only 15$/m.test(sql)) return;

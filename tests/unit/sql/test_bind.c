@@ -126,7 +126,6 @@ static void permissions(void **state) {
 static void executors(void **state) {
     static const char *const analytical[] = {
         "SELECT conversation_id, count(*) FROM app.messages GROUP BY ROLLUP (conversation_id)",
-        "SELECT a.id FROM app.messages a FULL JOIN app.public b ON a.id = b.id",
         "SELECT id FROM app.messages GROUP BY ROLLUP (id)", "SELECT corr(id, id) FROM app.messages"};
     tables();
     for (size_t i = 0; i < KL_LEN(analytical); i++) {

@@ -1478,7 +1478,6 @@ cfg.cfgnamespace = {public}::OID
 ORDER BY name
 
 -- name: depends/dependencies
--- executor: any
 SELECT DISTINCT dep.deptype, dep.refclassid, dep.refobjid, cl.relkind, ad.adbin, pg_catalog.pg_get_expr(ad.adbin, ad.adrelid) as adsrc,
 CASE WHEN cl.relkind IS NOT NULL THEN CASE WHEN cl.relkind = 'r' THEN cl.relkind::text || COALESCE(dep.refobjsubid::text, '') ELSE cl.relkind::text END
 WHEN tg.oid IS NOT NULL THEN 'Tr'::text
@@ -1570,7 +1569,6 @@ WHERE dep.objid IN (SELECT oid FROM pg_catalog.pg_rewrite WHERE ev_class={orders
 ORDER BY refclassid, relkind
 
 -- name: depends/dependents
--- executor: any
 -- rows: some of PostgreSQL's
 SELECT DISTINCT dep.deptype, dep.classid, cl.relkind, ad.adbin, pg_get_expr(ad.adbin, ad.adrelid) as adsrc,
 CASE WHEN cl.relkind IS NOT NULL THEN CASE WHEN cl.relkind = 'r' THEN cl.relkind::text || COALESCE(dep.objsubid::text, '') ELSE cl.relkind::text END
