@@ -214,7 +214,9 @@ static enum kl_rc bind_with_item(
     KL_TRY(kl_from__describe(inner, &item));
     const struct kl_query_block *q = inner->query;
     KL_TRY(kl_query__needs(p, q, &needs));
-    if (needs != 0 || p->n_shared == SHARED_MAX || !should_materialize(q, w, is_recursive)) {
+    /* A recursion that only the top-level FROM reads runs once anyway, and an outer LIMIT must be able to stop it. */
+    bool is_lazy = is_recursive && w->use->n_named == 2 && to->scope->depth == 0;
+    if (is_lazy || needs != 0 || p->n_shared == SHARED_MAX || !should_materialize(q, w, is_recursive)) {
         return q->is_volatile && w->use->n_bound > 1
                    ? kl_planner__decline(p, "a second reference to a correlated volatile WITH query")
                    : add_query_item(to, inner, item, n);

@@ -289,13 +289,15 @@ struct materializing_sink {
 };
 
 /* Sets *ret to the number of matching rows that the join needs from a query with a locking clause, which must not lock
- * further rows. Sets it to UINT64_MAX if that number is unknown. */
+ * further rows, or from one over a recursion, which may never end. Sets it to UINT64_MAX if that number is unknown. */
 static enum kl_rc count_wanted_rows(const struct loop *l, uint64_t *ret, struct kl_err *err) {
     const struct kl_select *sel = l->join->sel;
     bool is_direct = sel->n_steps == 1 && sel->n_order == 0 && sel->n_aggs == 0 && sel->stages == NULL &&
                      sel->filter == NULL && l->step->filter == NULL && !l->join->is_repeated;
     *ret = UINT64_MAX;
-    return is_direct && l->step->query->n_locks > 0 && l->step->shared == NULL
+    const struct kl_select *query = l->step->query;
+    bool recurses = l->step->n_more == 0 && l->step->n_keys == 0 && query->n_steps > 0 && query->steps->is_recursive;
+    return is_direct && (query->n_locks > 0 || recurses) && l->step->shared == NULL
                ? kl_select__rows_needed(sel, l->ev, ret, err)
                : KL_OK;
 }

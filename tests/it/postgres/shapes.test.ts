@@ -62,6 +62,7 @@ const queries: Record<string, string[]> = {
     'WITH x AS (SELECT 1 / (id - id) FROM a), y AS (SELECT * FROM x) SELECT 1',
     'SELECT (WITH x AS (SELECT random() + id r) SELECT r = r FROM x) FROM a',
     `${counter('SELECT n * 2 FROM t')} SELECT * FROM t LIMIT 31`,
+    `${counter('SELECT n * 2 FROM t WHERE random() < 2')} SELECT * FROM t WHERE n > 2 LIMIT 3 OFFSET 1`,
     `${counter('SELECT DISTINCT n + 1 FROM t, a WHERE n < 4')} SELECT * FROM t`,
     `${counter('(SELECT n + id FROM t, a ORDER BY 1 DESC LIMIT 2)')} SELECT * FROM t LIMIT 9`,
     `${counter('SELECT n + (count(*) OVER ())::INT FROM t, b WHERE n < 9')} SELECT sum(n) FROM t`,
