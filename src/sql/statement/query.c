@@ -55,8 +55,8 @@ static enum kl_rc bind_duck(const struct kl_sql_ctx *ctx, const struct kl_query_
     return rc == KL_OK ? bind_scan_policies(ctx, plan, err) : rc;
 }
 
-/* Tries to bind the query with native joins. Unless the native executor is forced, any error becomes KL_E_UNSUPPORTED,
- * so that the translation to DuckDB's SQL reports it and each error has a single wording. */
+/* Tries to bind the query with native joins. Unless the native executor is forced, most errors become
+ * KL_E_UNSUPPORTED, so that the translation to DuckDB's SQL reports them and each error has a single wording. */
 static enum kl_rc bind_joins(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__SelectStmt *s,
     struct kl_plan *plan, struct kl_err *err) {
     struct kl_binder b;
@@ -70,7 +70,8 @@ static enum kl_rc bind_joins(const struct kl_sql_ctx *ctx, const struct kl_query
         /* restore the inferred parameter types, because the translation to DuckDB's SQL may infer better ones */
         memcpy(in->inferred, before.ptr, before.len);
     }
-    return rc == KL_OK || ctx->executor == KL_EXECUTOR_NATIVE ? rc : KL_E_UNSUPPORTED;
+    /* A missing table is reported as such, because an earlier statement of the request may still create it. */
+    return rc == KL_OK || rc == KL_E_NOT_FOUND || ctx->executor == KL_EXECUTOR_NATIVE ? rc : KL_E_UNSUPPORTED;
 }
 
 /* Plans a query for which DuckDB was requested. The request does not apply to a query with a locking clause, because
