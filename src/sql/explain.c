@@ -186,6 +186,10 @@ static void stages(struct print *p, const struct kl_select *s) {
     static const struct kl_stages none;
     const struct kl_stages *all = s->stages ? s->stages : &none;
     grouping(p, "Group by: ", &all->groups);
+    if (all->groups.n_sets > 0) {
+        line(p, "Grouping sets: ");
+        kl_buf_printf(p->out, "%zu", all->groups.n_sets);
+    }
     if (s->n_aggs > 0) {
         line(p, "Aggregates: ");
         kl_buf_printf(p->out, "%zu, over %s", s->n_aggs, all->groups.n_keys > 0 ? "each group" : "all rows");

@@ -105,9 +105,13 @@ static enum kl_rc check_aggregates(const struct kl_select *s, struct kl_err *err
     return KL_OK;
 }
 
+/* Checks that the query has only a plain GROUP BY and HAVING, with keys that can be stored. */
 static enum kl_rc check_stages(const struct kl_stages *s, struct kl_err *err) {
     if (s->n_windows > 0 || s->distinct.n_keys > 0) {
         return reject_feature(err, "have DISTINCT or window functions", "Use GROUP BY to get distinct values.");
+    }
+    if (s->groups.n_sets > 0) {
+        return reject_feature(err, "have grouping sets", "Use one query for each grouping set.");
     }
     for (size_t i = 0; i < s->groups.n_keys; i++) {
         uint8_t type = s->groups.keys[i]->type.id;

@@ -1,5 +1,6 @@
 /* Prints query blocks: their relations, joins and subqueries. */
 #include "sql/accelerate/printer.h"
+#include "sql/exec/stages.h"
 
 /* DuckDB's planning time grows exponentially with the nesting of subqueries, and quadratically with conditions. */
 #define DEPTH_MAX 16
@@ -283,7 +284,12 @@ static void print_block(
             kl_print__append(p, &s->items, " ON ", print_conditions(p, s, r->on));
         }
     }
-    if (s->relations != simple.provides) {
+    kl_relation_set needs = 0;
+    if (q->select.stages != NULL && q->select.stages->groups.n_sets > 0) {
+        /* DuckDB may lose the row of an empty grouping set when it decorrelates a query. */
+        kl_print__check(p, kl_query__needs(p->planner, q, &needs));
+    }
+    if (s->relations != simple.provides || needs != 0) {
         kl_print__decline(p);
     }
     s->filter = print_conditions(p, s, simple.where);

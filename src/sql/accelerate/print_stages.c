@@ -2,6 +2,8 @@
 #include "sql/accelerate/printer.h"
 #include "sql/exec/stages.h"
 
+#define SETS_MAX 64 /* DuckDB allocates a hash table for each grouping set */
+
 static bool is_constant(const struct kl_expr *e) {
     return !(e->flags & (KL_EXPR_ROW | KL_EXPR_QUERY | KL_EXPR_VOLATILE));
 }
@@ -103,6 +105,18 @@ static struct kl_printed print_aggregate(
                       ? kl_print__format(p, "%s%s", name, call)
                       : kl_print__format(p, "arg_%s(%s, %s)%s", name, arg.sql, kl_print__key(p, arg), clauses);
         return arg;
+    case KL_AGG_BIT_AND:
+        arg.sql = kl_print__format(p, "bit_and%s", call);
+        return arg;
+    case KL_AGG_BIT_OR:
+        arg.sql = kl_print__format(p, "bit_or%s", call);
+        return arg;
+    case KL_AGG_BIT_XOR:
+        arg.sql = kl_print__format(p, "bit_xor%s", call);
+        return arg;
+    case KL_AGG_ANY_VALUE:
+        arg.sql = kl_print__format(p, "any_value(%s)%s", arg.sql, clauses);
+        return arg;
     default:
         return kl_print__decline(p);
     }
@@ -126,33 +140,75 @@ static void print_groups(struct kl_printer *p, struct kl_print_scope *s, const s
     }
 }
 
+/* Makes a stage group its input by grouping sets, and stores the text of each key in `keys`. */
+static void print_sets(struct kl_printer *p, struct kl_print_scope *s, const struct kl_grouping *g, const char **keys) {
+    struct kl_print_list sets = {0};
+    /* DuckDB merges keys that have the same text. */
+    bool is_exact = g->n_keys > 0 && g->n_sets <= SETS_MAX;
+    s->groups = true;
+    kl_print__column(p, &s->items, (struct kl_printed){.sql = "count(*)"});
+    for (size_t i = 0; i < g->n_keys; i++) {
+        keys[i] = print_key(p, s->input, g->keys[i]);
+        is_exact &= !is_constant(g->keys[i]);
+        for (size_t k = 0; k < i && p->rc == KL_OK; k++) {
+            is_exact &= strcmp(keys[k], keys[i]) != 0;
+        }
+    }
+    for (size_t set = 0; is_exact && set < g->n_sets; set++) {
+        struct kl_print_list members = {0};
+        for (size_t i = 0; i < g->n_keys; i++) {
+            if (g->sets[set] >> i & 1) {
+                kl_print__append(p, &members, ", ", keys[i]);
+                p->size += g->keys[i]->size;
+            }
+        }
+        kl_print__append(p, &sets, ", ", kl_print__format(p, "(%s)", kl_print__clause(p, "", members.text)));
+    }
+    kl_print__append(
+        p, &s->keys, "", is_exact ? kl_print__format(p, "GROUPING SETS (%s)", sets.text) : kl_print__decline(p).sql);
+}
+
+/* Prints a KL_AGG_KEY or KL_AGG_GROUPING. `key` is the text of the key, or NULL without grouping sets. */
+static struct kl_printed print_key_property(
+    struct kl_printer *p, struct kl_print_scope *s, const struct kl_agg *agg, const char *key) {
+    const char *omitted = key != NULL ? kl_print__format(p, "GROUPING(%s)", key) : "0";
+    if (agg->kind == KL_AGG_GROUPING) {
+        return (struct kl_printed){.sql = kl_print__cast(p, omitted, agg->type), .type = agg->type};
+    }
+    struct kl_printed value = kl_print__expr(p, s, agg->arg);
+    value.sql = kl_print__format(p, "CASE WHEN %s = 0 THEN first(%s) END", omitted, value.sql);
+    return value;
+}
+
 /* ---- windows ---- */
 
 static const char *print_bound(struct kl_printer *p, struct kl_frame_bound b, const char *unbounded) {
     switch (b.kind) {
     case KL_FRAME_UNBOUNDED:
         return unbounded;
-    case KL_FRAME_PEERS:
+    case KL_FRAME_CURRENT:
         return "CURRENT ROW";
-    case KL_FRAME_ROWS:
-        if (b.rows == 0) {
-            return "CURRENT ROW";
-        }
-        return b.rows < 0 ? kl_print__format(p, "%lld PRECEDING", -(long long)b.rows)
-                          : kl_print__format(p, "%lld FOLLOWING", (long long)b.rows);
+    case KL_FRAME_PRECEDING:
+    case KL_FRAME_FOLLOWING:
+        return kl_print__format(
+            p, "%s %s", kl_print__count(p, b.offset, 0), b.kind == KL_FRAME_PRECEDING ? "PRECEDING" : "FOLLOWING");
     }
     KL_UNREACHABLE();
 }
 
 static const char *print_over(struct kl_printer *p, struct kl_print_scope *s, const struct kl_window *w) {
     struct kl_print_list partition = {0};
+    bool has_offset = w->start.offset != NULL || w->end.offset != NULL;
+    if ((has_offset && w->unit != KL_FRAME_ROWS) || w->exclude != KL_EXCLUDE_NONE || w->call.distinct) {
+        return kl_print__decline(p).sql;
+    }
     for (size_t i = 0; i < w->n_partition; i++) {
         kl_print__append(p, &partition, ", ", print_key(p, s, w->keys[i].expr));
     }
     return kl_print__format(p, " OVER (%s%s %s BETWEEN %s AND %s)", kl_print__clause(p, "PARTITION BY", partition.text),
         print_order(p, s, w->keys + w->n_partition, w->n_keys - w->n_partition),
-        w->start.kind == KL_FRAME_ROWS || w->end.kind == KL_FRAME_ROWS ? "ROWS" : "RANGE",
-        print_bound(p, w->start, "UNBOUNDED PRECEDING"), print_bound(p, w->end, "UNBOUNDED FOLLOWING"));
+        w->unit == KL_FRAME_ROWS ? "ROWS" : "RANGE", print_bound(p, w->start, "UNBOUNDED PRECEDING"),
+        print_bound(p, w->end, "UNBOUNDED FOLLOWING"));
 }
 
 /* Prints a call of a window function or aggregate with its OVER clause. */
@@ -212,11 +268,25 @@ void kl_print__stages(struct kl_printer *p, const struct kl_select *sel, struct 
     static const struct kl_stages none;
     const struct kl_stages *stages = sel->stages != NULL ? sel->stages : &none;
     to->last = &to->from;
+    if (stages->groups.n_sets > 0) { /* DuckDB does not remove unused columns from the input of grouping sets. */
+        add_stage(to, &to->used)->projects = true;
+        kl_print__append(p, &to->used.items, "", "1");
+    }
     if (stages->grouped || sel->n_aggs > 0) {
         struct kl_print_scope *s = add_stage(to, &to->groups);
-        print_groups(p, s, &stages->groups);
+        const char *keys[64] = {0};
+        bool has_sets = stages->groups.n_sets > 0;
+        if (has_sets) {
+            print_sets(p, s, &stages->groups, keys);
+        } else {
+            print_groups(p, s, &stages->groups);
+        }
         for (size_t i = 0; i < sel->n_aggs; i++) {
-            add_result(p, s, i, print_aggregate(p, s->input, &sel->aggs[i], ""));
+            const struct kl_agg *agg = &sel->aggs[i];
+            add_result(p, s, i,
+                agg->kind == KL_AGG_KEY || agg->kind == KL_AGG_GROUPING
+                    ? print_key_property(p, s->input, agg, has_sets ? keys[agg->key] : NULL)
+                    : print_aggregate(p, s->input, agg, ""));
         }
         s->filter = stages->having != NULL ? kl_print__expr(p, s, stages->having).sql : NULL;
     }

@@ -109,11 +109,11 @@ static const struct kl_printed *find_in_block(struct kl_printer *p, struct kl_pr
     }
 
     const struct kl_printed *found = s->input != NULL ? find_in_block(p, s->input, e) : NULL;
-    if (found == NULL || !s->groups) {
+    if (found == NULL || !(s->groups || s->projects)) {
         return found;
     }
     struct kl_printed first = *found;
-    first.sql = kl_print__format(p, "first(%s)", found->sql);
+    first.sql = s->groups ? kl_print__format(p, "first(%s)", found->sql) : found->sql;
     kl_print__bind(p, s, e, kl_print__column(p, &s->items, first));
     return p->rc == KL_OK ? &s->bindings->value : NULL;
 }

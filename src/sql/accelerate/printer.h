@@ -39,6 +39,7 @@ struct kl_print_scope {
     } const *bindings;
     struct kl_conditions where; /* conditions without which a row cannot affect the result */
     bool groups;                /* true if each row stands for a group of input rows */
+    bool projects;              /* true if the stage returns only the input columns that are used */
     struct kl_print_list items; /* the FROM clause, or the select list over `input` */
     struct kl_print_list keys;  /* GROUP BY */
     const char *filter;         /* condition on the rows of this stage, or NULL */
@@ -127,7 +128,7 @@ const char *kl_print__key(struct kl_printer *p, struct kl_printed value);
 /* ---- print_stages.c ---- */
 /* A query block whose select list has not been printed yet. It must not be moved. */
 struct kl_print_select {
-    struct kl_print_scope from, groups, windows, distinct;
+    struct kl_print_scope from, used, groups, windows, distinct;
     struct kl_print_scope *last; /* the scope of the select list */
     const char *ending;          /* ORDER BY, LIMIT and OFFSET */
 };

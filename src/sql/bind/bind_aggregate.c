@@ -1,62 +1,29 @@
-/* Binds calls of aggregates and window functions. Each call becomes a node that reads an entry of ev->results, and
- * identical aggregate calls share one entry. A form that is invalid, or that only DuckDB supports, fails with
- * KL_E_UNSUPPORTED. */
+/* Binds calls of aggregates. Each call becomes a node that reads an entry of ev->results, and identical calls share one
+ * entry. */
 #include "sql/bind/bind_rows.h"
 #include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_group.h"
+#include "types/array.h"
 
-static enum kl_rc unsupported_call(struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_err *err) {
-    return kl_fail_at(
-        err, KL_E_UNSUPPORTED, kl_sql__at(b, f->location), "this form of function call is not supported here");
+#define GROUPING_ARGS_MAX 31
+
+enum kl_rc kl_sql__no_signature(const struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_err *err) {
+    return kl_fail_state_at(err, KL_E_TYPE, KL_STATE_UNDEFINED_FUNCTION, kl_sql__at(b, f->location),
+        "function %.*s does not exist for this number and these types of arguments", KL_FMT(kl_sql__func_name(f)));
 }
 
-/* ---- expression equality ---- */
-
-/* Returns true if two nodes of the same kind have the same attributes. Their arguments are not compared. */
-static bool same_node(const struct kl_expr *a, const struct kl_expr *b) {
-    switch (a->kind) {
-    case KL_EXPR_KIND_CONST:
-        return kl_val_same(&a->value, &b->value);
-    case KL_EXPR_KIND_PARAM:
-    case KL_EXPR_KIND_SLOT:
-    case KL_EXPR_KIND_RESULT:
-    case KL_EXPR_KIND_OUTER_PARAM:
-    case KL_EXPR_KIND_SUBQUERY:
-        return a->index == b->index;
-    case KL_EXPR_KIND_CALL:
-        return a->func == b->func;
-    case KL_EXPR_KIND_QUERY:
-        return a->query == b->query;
-    default:
-        return a->op == b->op && a->negate == b->negate && a->fold == b->fold && a->has_operand == b->has_operand &&
-               a->has_else == b->has_else;
+enum kl_rc kl_sql__note_reference(struct kl_binder *b, const struct kl_expr *e, int location, struct kl_err *err) {
+    if (!b->plain || b->stages == NULL || b->stages->select == NULL) {
+        return KL_OK;
     }
+    struct kl_stage_reference *r = KL_ARENA_NEW(b->eb.arena, struct kl_stage_reference);
+    if (r == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    *r = (struct kl_stage_reference){b->stages->references, e, kl_sql__at(b, location)};
+    b->stages->references = r;
+    return KL_OK;
 }
-
-bool kl_sql__same_expr(const struct kl_expr *a, const struct kl_expr *b) {
-    if (a == b || a == NULL || b == NULL) {
-        return a == b;
-    }
-    bool same = a->kind == b->kind && a->eval == b->eval && a->n_args == b->n_args && a->type.id == b->type.id &&
-                a->type.precision == b->type.precision && a->type.scale == b->type.scale &&
-                a->type.dim == b->type.dim && (a->type.id != KL_T_ARRAY || a->type.pg == b->type.pg) &&
-                !kl_expr_volatile(a) && same_node(a, b);
-    for (uint32_t i = 0; same && i < a->n_args; i++) {
-        same = kl_sql__same_expr(a->args[i], b->args[i]);
-    }
-    return same;
-}
-
-bool kl_sql__same_order(const struct kl_order_key *a, const struct kl_order_key *b, size_t n) {
-    size_t i = 0;
-    while (i < n && kl_sql__same_expr(a[i].expr, b[i].expr) && a[i].descending == b[i].descending &&
-           a[i].nulls_first == b[i].nulls_first) {
-        i++;
-    }
-    return i == n;
-}
-
-/* ---- aggregates ---- */
 
 bool kl_sql__aggregate_kind(const PgQuery__FuncCall *f, enum kl_agg_kind *ret) {
     static const struct {
@@ -66,7 +33,15 @@ bool kl_sql__aggregate_kind(const PgQuery__FuncCall *f, enum kl_agg_kind *ret) {
         {"avg", KL_AGG_AVG}, {"bool_and", KL_AGG_BOOL_AND}, {"every", KL_AGG_BOOL_AND}, {"bool_or", KL_AGG_BOOL_OR},
         {"percentile_cont", KL_AGG_PERCENTILE_CONT}, {"percentile_disc", KL_AGG_PERCENTILE_DISC},
         {"string_agg", KL_AGG_STRING}, {"array_agg", KL_AGG_ARRAY}, {"json_agg", KL_AGG_JSON},
-        {"jsonb_agg", KL_AGG_JSON}, {"json_object_agg", KL_AGG_JSON_OBJECT}, {"jsonb_object_agg", KL_AGG_JSON_OBJECT}};
+        {"jsonb_agg", KL_AGG_JSON}, {"json_object_agg", KL_AGG_JSON_OBJECT}, {"jsonb_object_agg", KL_AGG_JSON_OBJECT},
+        {"variance", KL_AGG_VAR_SAMP}, {"stddev", KL_AGG_STDDEV_SAMP}, {"bit_and", KL_AGG_BIT_AND},
+        {"bit_or", KL_AGG_BIT_OR}, {"bit_xor", KL_AGG_BIT_XOR}, {"any_value", KL_AGG_ANY_VALUE}, {"mode", KL_AGG_MODE},
+        {"var_pop", KL_AGG_VAR_POP}, {"var_samp", KL_AGG_VAR_SAMP}, {"stddev_pop", KL_AGG_STDDEV_POP},
+        {"stddev_samp", KL_AGG_STDDEV_SAMP}, {"covar_pop", KL_AGG_COVAR_POP}, {"covar_samp", KL_AGG_COVAR_SAMP},
+        {"corr", KL_AGG_CORR}, {"regr_count", KL_AGG_REGR_COUNT}, {"regr_avgx", KL_AGG_REGR_AVGX},
+        {"regr_avgy", KL_AGG_REGR_AVGY}, {"regr_sxx", KL_AGG_REGR_SXX}, {"regr_syy", KL_AGG_REGR_SYY},
+        {"regr_sxy", KL_AGG_REGR_SXY}, {"regr_slope", KL_AGG_REGR_SLOPE}, {"regr_intercept", KL_AGG_REGR_INTERCEPT},
+        {"regr_r2", KL_AGG_REGR_R2}};
     struct kl_slice name = kl_sql__func_name(f);
     for (size_t i = 0; i < KL_LEN(known); i++) {
         if (kl_slice_eq_str(name, known[i].name)) {
@@ -77,6 +52,31 @@ bool kl_sql__aggregate_kind(const PgQuery__FuncCall *f, enum kl_agg_kind *ret) {
     return false;
 }
 
+static const struct kl_window_function window_functions[] = {
+    {"row_number", KL_WINDOW_ROW_NUMBER, 0, 0, KL_T_BIGINT},
+    {"rank", KL_WINDOW_RANK, 0, 0, KL_T_BIGINT},
+    {"dense_rank", KL_WINDOW_DENSE_RANK, 0, 0, KL_T_BIGINT},
+    {"percent_rank", KL_WINDOW_PERCENT_RANK, 0, 0, KL_T_DOUBLE},
+    {"cume_dist", KL_WINDOW_CUME_DIST, 0, 0, KL_T_DOUBLE},
+    {"ntile", KL_WINDOW_NTILE, 1, 1, KL_T_INT},
+    {"lag", KL_WINDOW_LAG, 1, 3, KL_T_NULL},
+    {"lead", KL_WINDOW_LEAD, 1, 3, KL_T_NULL},
+    {"first_value", KL_WINDOW_FIRST_VALUE, 1, 1, KL_T_NULL},
+    {"last_value", KL_WINDOW_LAST_VALUE, 1, 1, KL_T_NULL},
+    {"nth_value", KL_WINDOW_NTH_VALUE, 2, 2, KL_T_NULL},
+};
+
+const struct kl_window_function *kl_sql__window_function(const PgQuery__FuncCall *f) {
+    struct kl_slice name = kl_sql__func_name(f);
+    for (const struct kl_window_function *fn = window_functions; fn < window_functions + KL_LEN(window_functions);
+         fn++) {
+        if (kl_slice_eq_str(name, fn->name) && f->n_args >= fn->least_args && f->n_args <= fn->most_args) {
+            return fn;
+        }
+    }
+    return NULL;
+}
+
 static bool is_aggregate(const PgQuery__Node *n) {
     enum kl_agg_kind kind;
     const PgQuery__FuncCall *f = n->node_case == PG_QUERY__NODE__NODE_FUNC_CALL ? n->func_call : NULL;
@@ -85,65 +85,126 @@ static bool is_aggregate(const PgQuery__Node *n) {
 
 bool kl_sql__has_aggregate(const PgQuery__Node *n) { return kl_pg__any(n, is_aggregate); }
 
-/* Returns false for encrypted values and embeddings, which the native executor cannot sort or compare. */
-static bool is_comparable(const struct kl_expr *e) {
-    return e->type.id != KL_T_EMBEDDING && e->type.id != KL_T_ENCRYPTED;
-}
-
-/* Binds an ORDER BY item inside an aggregate call or a window. There it is always an expression, never the position or
- * name of an output column. */
-static enum kl_rc bind_sort_key(struct kl_binder *b, const PgQuery__FuncCall *f, const PgQuery__SortBy *sort,
-    struct kl_order_key *ret, struct kl_err *err) {
+enum kl_rc kl_sql__bind_sort_key(
+    struct kl_binder *b, const PgQuery__SortBy *sort, struct kl_select *to, struct kl_err *err) {
     const struct kl_enum_scope enums = kl_sql__enum_scope(b);
     const PgQuery__Node *n = sort->node;
-    struct kl_expr *e;
+    struct kl_row_field field = {0};
+    struct kl_row_value single = {.fields = &field, .n = 1}, *row;
+    struct kl_order_key key = {0};
     if (sort->sortby_dir == PG_QUERY__SORT_BY_DIR__SORTBY_USING) {
-        return unsupported_call(b, f, err);
+        return kl_fail_at(err, KL_E_UNSUPPORTED, kl_sql__at(b, sort->location), "ORDER BY USING is not supported");
+    }
+    kl_sql__order_direction(sort, &key.descending, &key.nulls_first);
+    if (to->order == NULL && (to->order = KL_ARENA_NEW(b->eb.arena, struct kl_order_key)) == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    if (kl_sql__is_row_value(b, n)) {
+        KL_TRY(kl_sql__bind_row(b, kl_sql__bind_expr, n, &row, err));
+        return kl_row__add_order(b, row, key, 0, to, err);
     }
     KL_TRY(kl_sql__enum_sort_key(&enums, NULL, &n, err));
-    KL_TRY(kl_sql__bind_expr(b, n, &e, err));
-    ret->expr = e;
-    kl_sql__order_direction(sort, &ret->descending, &ret->nulls_first);
-    return is_comparable(e) ? KL_OK : unsupported_call(b, f, err);
+    KL_TRY(kl_sql__bind_expr(b, n, &field.expr, err));
+    KL_TRY(kl_row__add_order(b, &single, key, 0, to, err));
+    to->order[to->n_order - 1].nulls_first = key.nulls_first;
+    return KL_OK;
 }
 
 /* Binds the ORDER BY inside an aggregate call. With DISTINCT and no ORDER BY, string, array and JSON aggregates sort by
  * their argument, as in PostgreSQL. */
 static enum kl_rc bind_inner_order(
     struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_agg *agg, struct kl_err *err) {
-    struct kl_order_key *keys = KL_ARENA_ARRAY(b->eb.arena, struct kl_order_key, f->n_agg_order + 1);
-    if (keys == NULL) {
+    struct kl_select sorted = {.order = KL_ARENA_ARRAY(b->eb.arena, struct kl_order_key, 2)};
+    if (sorted.order == NULL) {
         return kl_sql__no_memory(err);
     }
-    keys[0].expr = agg->arg;
+    if (agg->kind == KL_AGG_ANY_VALUE && f->n_agg_order > 0) {
+        return kl_fail_at(err, KL_E_UNSUPPORTED, kl_sql__at(b, f->location),
+            "ORDER BY is not supported in any_value(); use (array_agg(x ORDER BY y))[1]");
+    }
     for (size_t i = 0; i < f->n_agg_order; i++) {
-        KL_TRY(bind_sort_key(b, f, f->agg_order[i]->sort_by, &keys[i], err));
-        if (agg->distinct && !kl_sql__same_expr(keys[i].expr, agg->arg)) {
-            return unsupported_call(b, f, err);
+        const PgQuery__SortBy *sort = f->agg_order[i]->sort_by;
+        KL_TRY(kl_sql__bind_sort_key(b, sort, &sorted, err));
+        bool is_valid = !agg->distinct ||
+                        (sorted.n_order > 0 && kl_sql__same_expr(sorted.order[sorted.n_order - 1].expr, agg->arg));
+        for (size_t k = 0; !is_valid && k < f->n_args; k++) {
+            is_valid = kl_pg__same_tree(&f->args[k]->base, &sort->node->base);
+        }
+        if (!is_valid) {
+            return kl_fail_state_at(err, KL_E_EXEC, KL_STATE_INVALID_COLUMN_REFERENCE,
+                kl_sql__at(b, kl_pg__leftmost(sort->node)),
+                "in an aggregate with DISTINCT, ORDER BY expressions must appear in argument list");
         }
     }
-    agg->order = keys;
-    agg->n_order = agg->kind < KL_AGG_STRING ? 0 : KL_MAX(f->n_agg_order, (size_t)agg->distinct);
+    if (f->n_agg_order == 0) {
+        sorted.order[0].expr = agg->arg;
+        sorted.order[1].expr = agg->second;
+        sorted.n_order = f->n_args;
+    }
+    agg->order = sorted.order;
+    agg->n_order = agg->kind < KL_AGG_STRING ? 0 : sorted.n_order;
     return KL_OK;
 }
 
-/* Binds the one or two arguments of an aggregate call, and checks that the native executor supports their types. */
+/* Casts an argument of a statistical or percentile aggregate to DOUBLE, or to an array of DOUBLE if `to` is one. */
+static enum kl_rc to_double(
+    struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_type to, struct kl_expr **e, struct kl_err *err) {
+    struct kl_type from = to.id == KL_T_ARRAY ? kl_array_element((*e)->type) : (*e)->type;
+    if (!kl_type_is_number(from.id) && from.id != KL_T_NULL) {
+        return kl_sql__no_signature(b, f, err);
+    }
+    kl_expr_expect(&b->eb, *e, to);
+    return kl_expr_cast(&b->eb, *e, to, kl_sql__at(b, f->location), e, err);
+}
+
+/* Casts a value to a type that an array can hold. */
+static enum kl_rc to_element(struct kl_binder *b, struct kl_expr **e, struct kl_err *err) {
+    struct kl_type element = kl_array_element(kl_array_type((*e)->type));
+    return (*e)->type.id == KL_T_ARRAY || (*e)->type.id == element.id ? KL_OK
+                                                                      : kl_expr_cast(&b->eb, *e, element, 0, e, err);
+}
+
+/* Converts argument i to the type that the aggregate takes. */
+static enum kl_rc coerce_argument(struct kl_binder *b, const PgQuery__FuncCall *f, enum kl_agg_kind kind,
+    struct kl_expr **args, size_t i, struct kl_err *err) {
+    struct kl_expr **e = &args[i];
+    struct kl_type to = KL_TYPE(TEXT);
+    int at = kl_sql__at(b, f->location);
+    if (kl_agg_is_statistic(kind)) {
+        return to_double(b, f, KL_TYPE(DOUBLE), e, err);
+    }
+    if (kind >= KL_AGG_BIT_AND && kind <= KL_AGG_BIT_XOR) {
+        return kl_type_is_integer((*e)->type.id) ? KL_OK : kl_sql__no_signature(b, f, err);
+    }
+    if (kind == KL_AGG_BOOL_AND || kind == KL_AGG_BOOL_OR) {
+        to = KL_TYPE(BOOLEAN);
+    } else if (kind == KL_AGG_STRING && args[0]->type.id == KL_T_BYTES) {
+        to = KL_TYPE(BYTES);
+    }
+    if ((kind > KL_AGG_AVG && kl_expr__is_unknown(*e)) ||
+        (kind == KL_AGG_STRING && to.id == KL_T_TEXT && kl_type_is_text((*e)->type.id))) {
+        KL_TRY(kl_expr__coerce(&b->eb, *e, to, at, e, err));
+    }
+    if (kind == KL_AGG_JSON_OBJECT && i == 0) {
+        return kl_expr_cast(&b->eb, *e, to, at, e, err);
+    }
+    if (kind == KL_AGG_STRING && (*e)->type.id != to.id) {
+        return kl_sql__no_signature(b, f, err);
+    }
+    return kind == KL_AGG_ARRAY ? to_element(b, e, err) : KL_OK;
+}
+
+/* Binds the one or two arguments of an aggregate call. */
 static enum kl_rc bind_arguments(
     struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_agg *agg, struct kl_err *err) {
-    size_t n = agg->kind == KL_AGG_STRING || agg->kind == KL_AGG_JSON_OBJECT ? 2 : 1;
-    int at = kl_sql__at(b, f->location);
+    bool has_pair = agg->kind >= KL_AGG_COVAR_POP && agg->kind <= KL_AGG_REGR_R2;
+    size_t n = has_pair || agg->kind == KL_AGG_STRING || agg->kind == KL_AGG_JSON_OBJECT ? 2 : 1;
     struct kl_expr *args[2] = {NULL, NULL};
     if (f->n_args != n) {
-        if (agg->kind > KL_AGG_AVG || f->over) {
-            return unsupported_call(b, f, err);
-        }
-        return kl_fail_at(err, KL_E_INVALID_SQL, at, "aggregate %.*s takes one argument", KL_FMT(kl_sql__func_name(f)));
+        return kl_fail_state_at(err, KL_E_INVALID_SQL, KL_STATE_UNDEFINED_FUNCTION, kl_sql__at(b, f->location),
+            "aggregate %.*s takes %s", KL_FMT(kl_sql__func_name(f)), n == 1 ? "one argument" : "two arguments");
     }
     for (size_t i = 0; i < n; i++) {
-        if (!f->over && kl_sql__has_aggregate(f->args[i])) {
-            return kl_fail_state_at(err, KL_E_INVALID_SQL, KL_STATE_GROUPING_ERROR,
-                kl_sql__at(b, kl_pg__leftmost(f->args[i])), "aggregate function calls cannot be nested");
-        }
         bool as_json = i + 1 == n && (agg->kind >= KL_AGG_JSON || (agg->kind == KL_AGG_COUNT && !agg->distinct));
         if (!as_json && (agg->kind == KL_AGG_COUNT || agg->kind == KL_AGG_ARRAY) &&
             kl_sql__is_row_value(b, f->args[i])) {
@@ -155,31 +216,17 @@ static enum kl_rc bind_arguments(
         } else {
             KL_TRY(kl_sql__bind_as_json(b, f->args[i], &args[i], err));
         }
-        bool needs_order = agg->distinct || (!as_json && agg->kind > KL_AGG_AVG);
-        if (needs_order && !is_comparable(args[i])) {
-            return unsupported_call(b, f, err);
-        }
-        if (agg->kind >= KL_AGG_STRING && kl_expr__is_unknown(args[i])) {
-            KL_TRY(kl_expr__coerce(&b->eb, args[i], KL_TYPE(TEXT), at, &args[i], err));
-        }
-    }
-    if (agg->kind == KL_AGG_JSON_OBJECT) {
-        KL_TRY(kl_expr_cast(&b->eb, args[0], KL_TYPE(TEXT), at, &args[0], err));
+        KL_TRY(agg->distinct ? kl_type_check_comparable(args[i]->type, err) : KL_OK);
+        KL_TRY(coerce_argument(b, f, agg->kind, args, i, err));
     }
     agg->arg = args[0];
     agg->second = args[1];
-    bool separates = agg->kind != KL_AGG_STRING || args[1]->type.id == KL_T_TEXT;
-    return separates && !(agg->distinct && n == 2 && args[1]->flags & KL_EXPR_ROW) ? KL_OK
-                                                                                   : unsupported_call(b, f, err);
+    return KL_OK;
 }
 
 /* Determines the result type of an aggregate from its kind and the type of its argument. */
 static enum kl_rc bind_type(struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_agg *agg, struct kl_err *err) {
     enum kl_rc rc = kl_agg_type(agg->kind, agg->arg ? agg->arg->type : KL_TYPE(NULL), &agg->type, err);
-    if (rc != KL_OK && agg->kind > KL_AGG_AVG) {
-        kl_err_clear(err);
-        return unsupported_call(b, f, err);
-    }
     if (rc != KL_OK && err) {
         err->position = kl_sql__at(b, f->location);
     }
@@ -188,58 +235,62 @@ static enum kl_rc bind_type(struct kl_binder *b, const PgQuery__FuncCall *f, str
         agg->type.pg = KL_PG_DEFAULT;
         agg->type.dim = 0;
     }
+    if (kl_agg_is_ordered_set(agg->kind) && agg->second != NULL && agg->second->type.id == KL_T_ARRAY) {
+        agg->type = kl_array_type(agg->type);
+    }
     agg->type = agg->kind >= KL_AGG_JSON ? kl_func__json_type(kl_sql__func_name(f).ptr) : agg->type;
     return rc;
 }
 
-static bool is_percentile(enum kl_agg_kind kind) {
-    return kind == KL_AGG_PERCENTILE_CONT || kind == KL_AGG_PERCENTILE_DISC;
-}
-
-/* Binds the arguments of a percentile aggregate, which has the form (fraction) WITHIN GROUP (ORDER BY value). */
-static enum kl_rc bind_percentile(
+/* Binds the arguments of an aggregate of the form ([fraction]) WITHIN GROUP (ORDER BY value). */
+static enum kl_rc bind_ordered_set(
     struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_agg *agg, struct kl_err *err) {
     const struct kl_enum_scope enums = kl_sql__enum_scope(b);
-    struct kl_order_key *key = KL_ARENA_NEW(b->eb.arena, struct kl_order_key);
-    struct kl_expr *fraction, *value;
-    if (key == NULL) {
-        return kl_sql__no_memory(err);
+    const PgQuery__SortBy *sort = f->agg_order[0]->sort_by;
+    struct kl_select sorted = {0};
+    struct kl_expr *fraction = NULL;
+    if (f->n_args != (agg->kind != KL_AGG_MODE) || f->n_agg_order != 1 || kl_sql__is_row_value(b, sort->node)) {
+        return kl_sql__no_signature(b, f, err);
     }
-    if (f->n_args != 1 || f->n_agg_order != 1 || f->over) {
-        return unsupported_call(b, f, err);
+    if (f->over) {
+        return kl_fail_at(err, KL_E_UNSUPPORTED, kl_sql__at(b, f->location),
+            "OVER is not supported for ordered-set aggregate %.*s", KL_FMT(kl_sql__func_name(f)));
     }
-    KL_TRY(kl_sql__bind_expr(b, f->args[0], &fraction, err));
-    KL_TRY(bind_sort_key(b, f, f->agg_order[0]->sort_by, key, err));
-    value = (struct kl_expr *)key->expr;
-    bool is_cont = agg->kind == KL_AGG_PERCENTILE_CONT;
-    bool fits = (kl_type_is_number(fraction->type.id) || kl_expr__is_unknown(fraction)) &&
-                !(fraction->flags & (KL_EXPR_ROW | KL_EXPR_VOLATILE)) && !kl_expr__is_unknown(value) &&
-                kl_sql__enum_of(&enums, f->agg_order[0]->sort_by->node) == NULL &&
-                (!is_cont || kl_type_is_number(value->type.id));
-    if (!fits) {
-        return unsupported_call(b, f, err);
+    KL_TRY(kl_sql__bind_sort_key(b, sort, &sorted, err));
+    struct kl_expr *value = (struct kl_expr *)sorted.order->expr;
+    bool is_enum = kl_sql__enum_of(&enums, sort->node) != NULL, has_array = false;
+    if (is_enum) {
+        KL_TRY(kl_sql__bind_expr(b, sort->node, &value, err));
     }
-    kl_expr_expect(&b->eb, fraction, KL_TYPE(DOUBLE));
-    KL_TRY(kl_expr_cast(&b->eb, fraction, KL_TYPE(DOUBLE), 0, &fraction, err));
-    if (is_cont) {
-        KL_TRY(kl_expr_cast(&b->eb, value, KL_TYPE(DOUBLE), 0, &value, err));
+    if (f->n_args > 0) {
+        KL_TRY(kl_sql__bind_expr(b, f->args[0], &fraction, err));
+        has_array = fraction->type.id == KL_T_ARRAY;
+        KL_TRY(to_double(b, f, has_array ? kl_array_type(KL_TYPE(DOUBLE)) : KL_TYPE(DOUBLE), &fraction, err));
     }
-    agg->arg = key->expr = value;
+    if (agg->kind == KL_AGG_PERCENTILE_CONT && value->type.id != KL_T_INTERVAL) {
+        KL_TRY(to_double(b, f, KL_TYPE(DOUBLE), &value, err));
+    } else if (has_array || kl_expr__is_unknown(value)) {
+        KL_TRY(value->type.id == KL_T_ARRAY ? kl_sql__no_signature(b, f, err) : to_element(b, &value, err));
+    }
+    sorted.order->expr = is_enum ? sorted.order->expr : value;
+    agg->arg = value;
     agg->second = fraction;
-    agg->order = key;
+    agg->order = sorted.order;
     agg->n_order = 1;
     return KL_OK;
 }
 
-/* Binds the arguments, FILTER and ORDER BY of an aggregate call, and sets its type. FILTER and ORDER BY are skipped
- * during type inference. */
-static enum kl_rc bind_parts(struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_agg *agg, struct kl_err *err) {
+/* FILTER and ORDER BY are skipped during type inference. */
+enum kl_rc kl_sql__bind_aggregate_parts(
+    struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_agg *agg, struct kl_err *err) {
     agg->distinct = f->agg_distinct && !b->column_type;
-    if ((f->agg_within_group != 0) != is_percentile(agg->kind)) {
-        return unsupported_call(b, f, err);
+    if ((f->agg_within_group != 0) != kl_agg_is_ordered_set(agg->kind)) {
+        return kl_fail_state_at(err, KL_E_INVALID_SQL, KL_STATE_WRONG_OBJECT_TYPE, kl_sql__at(b, f->location),
+            "WITHIN GROUP is %s for aggregate %.*s", f->agg_within_group ? "not allowed" : "required",
+            KL_FMT(kl_sql__func_name(f)));
     }
     if (f->agg_within_group) {
-        KL_TRY(bind_percentile(b, f, agg, err));
+        KL_TRY(bind_ordered_set(b, f, agg, err));
     } else if (agg->kind != KL_AGG_COUNT_STAR) {
         KL_TRY(bind_arguments(b, f, agg, err));
     }
@@ -256,209 +307,125 @@ static enum kl_rc bind_parts(struct kl_binder *b, const PgQuery__FuncCall *f, st
 }
 
 static bool same_aggregate(const struct kl_agg *a, const struct kl_agg *b) {
-    return a->kind == b->kind && a->distinct == b->distinct && kl_sql__same_expr(a->arg, b->arg) &&
+    return a->kind == b->kind && a->key == b->key && a->distinct == b->distinct && kl_sql__same_expr(a->arg, b->arg) &&
            kl_sql__same_expr(a->second, b->second) && kl_sql__same_expr(a->filter, b->filter) &&
            a->n_order == b->n_order && kl_sql__same_order(a->order, b->order, a->n_order);
 }
 
-/* Returns the list with space for one more item, or NULL if out of memory. The capacity doubles whenever the length is
- * a power of two. */
-static void *grow_list(struct kl_arena *arena, void *list, size_t n, size_t size) {
+/* The capacity doubles whenever the length is a power of two. */
+void *kl_sql__grow_list(struct kl_arena *arena, void *list, size_t n, size_t size) {
     void *grown = n & (n - 1) ? list : kl_arena_calloc(arena, 2 * n + 1, size);
     return grown != NULL && grown != list && n > 0 ? memcpy(grown, list, n * size) : grown;
 }
 
-enum kl_rc kl_sql__bind_aggregate(
-    struct kl_binder *b, const PgQuery__FuncCall *f, enum kl_agg_kind kind, struct kl_expr **ret, struct kl_err *err) {
-    struct kl_agg agg = {.kind = kind};
-    struct kl_stage_binder *stages = b->stages, inside = {.no_aggregates = true, .no_windows = true};
-    bool collects = b->collect_aggs;
-    int at = kl_sql__at(b, f->location);
-    if (stages != NULL ? stages->no_aggregates : !collects) {
-        if (stages != NULL) {
-            return unsupported_call(b, f, err);
-        }
-        return kl_fail_state_at(err, KL_E_INVALID_SQL, KL_STATE_GROUPING_ERROR, at,
-            "aggregate functions are not allowed in %s", b->no_columns ? b->no_columns : "WHERE");
-    }
-    b->collect_aggs = false;
-    b->stages = &inside;
-    enum kl_rc rc = bind_parts(b, f, &agg, err);
-    b->collect_aggs = collects;
-    b->stages = stages;
-    KL_TRY(rc);
+enum kl_rc kl_sql__add_aggregate(
+    struct kl_binder *b, const struct kl_agg *agg, struct kl_expr **ret, struct kl_err *err) {
     size_t i = 0;
-    while (i < b->n_aggs && !same_aggregate(&b->aggs[i], &agg)) {
+    while (i < b->n_aggs && !same_aggregate(&b->aggs[i], agg)) {
         i++;
     }
     if (i == KL_RESULTS_MAX) {
-        return kl_fail_at(err, KL_E_UNSUPPORTED, at, "too many aggregate functions in one query");
+        return kl_fail(err, KL_E_TOO_LARGE, "a query can have at most %d aggregate functions", KL_RESULTS_MAX);
     }
     if (i == b->n_aggs) {
-        b->aggs = grow_list(b->eb.arena, b->aggs, b->n_aggs, sizeof(agg));
+        b->aggs = kl_sql__grow_list(b->eb.arena, b->aggs, b->n_aggs, sizeof(*agg));
         if (b->aggs == NULL) {
             return kl_sql__no_memory(err);
         }
-        b->aggs[b->n_aggs++] = agg;
+        b->aggs[b->n_aggs++] = *agg;
     }
-    return kl_expr_result(&b->eb, (unsigned)i, agg.type, kind > KL_AGG_COUNT, ret, err);
+    return kl_expr_result(&b->eb, (unsigned)i, agg->type, agg->kind > KL_AGG_COUNT, ret, err);
 }
 
-/* ---- window functions ---- */
-
-/* Returns the window with this name in the WINDOW clause, or NULL if there is none or it is based on another window. */
-static const PgQuery__WindowDef *named_window(const PgQuery__SelectStmt *s, const char *name) {
-    for (size_t i = 0; i < s->n_window_clause; i++) {
-        const PgQuery__WindowDef *w = s->window_clause[i]->window_def;
-        if (strcmp(w->name, name) == 0 && kl_pg__slice(w->refname).len == 0) {
-            return w;
-        }
+static enum kl_rc check_allowed(const struct kl_binder *b, int at, struct kl_err *err) {
+    const char *clause = b->no_columns != NULL ? b->no_columns : "WHERE";
+    if (b->stages != NULL ? b->stages->no_aggregates == NULL : b->collect_aggs) {
+        return KL_OK;
     }
-    return NULL;
+    if (b->stages != NULL && b->stages->select == NULL) {
+        return kl_fail_state_at(
+            err, KL_E_INVALID_SQL, KL_STATE_GROUPING_ERROR, at, "aggregate function calls cannot be nested");
+    }
+    return kl_fail_state_at(err, KL_E_INVALID_SQL, KL_STATE_GROUPING_ERROR, at,
+        "aggregate functions are not allowed in %s", b->stages != NULL ? b->stages->no_aggregates : clause);
 }
 
-static bool frame_rows(const PgQuery__Node *offset, bool preceding, struct kl_frame_bound *ret) {
-    int64_t rows = kl_pg__is_integer(offset) ? offset->a_const->ival->ival : -1;
-    *ret = (struct kl_frame_bound){KL_FRAME_ROWS, preceding ? -rows : rows};
-    return rows >= 0;
+bool kl_sql__reads_relation(const struct kl_expr *e, const struct kl_relation *r) {
+    if (e == NULL || r == NULL) {
+        return false;
+    }
+    bool reads = e->kind == KL_EXPR_KIND_SLOT && kl_variable_relation(e->index) == r->number;
+    for (uint32_t i = 0; !reads && i < e->n_args; i++) {
+        reads = kl_sql__reads_relation(e->args[i], r);
+    }
+    return reads;
 }
 
-/* Binds the frame of a window. Returns false unless it is a ROWS frame with constant offsets, or a RANGE or GROUPS
- * frame without offsets. EXCLUDE is not supported. */
-static bool bind_frame(const PgQuery__WindowDef *def, struct kl_window *w) {
-    int f = def->frame_options;
-    bool rows = f & KL_PG_FRAME_ROWS, ok = f < KL_PG_FRAME_EXCLUDE_CURRENT;
-    const struct kl_frame_bound current = {.kind = rows ? KL_FRAME_ROWS : KL_FRAME_PEERS};
-    if (f & (KL_PG_FRAME_START_PRECEDING | KL_PG_FRAME_START_FOLLOWING)) {
-        ok = ok && rows && frame_rows(def->start_offset, f & KL_PG_FRAME_START_PRECEDING, &w->start);
-    } else if (f & KL_PG_FRAME_START_CURRENT) {
-        w->start = current;
+static bool reads_relation(const struct kl_agg *agg, const struct kl_relation *r) {
+    bool reads = kl_sql__reads_relation(agg->arg, r) || kl_sql__reads_relation(agg->second, r) ||
+                 kl_sql__reads_relation(agg->filter, r);
+    for (size_t i = 0; !reads && i < agg->n_order; i++) {
+        reads = kl_sql__reads_relation(agg->order[i].expr, r);
     }
-    if (f & (KL_PG_FRAME_END_PRECEDING | KL_PG_FRAME_END_FOLLOWING)) {
-        ok = ok && rows && frame_rows(def->end_offset, f & KL_PG_FRAME_END_PRECEDING, &w->end);
-    } else if (!(f & KL_PG_FRAME_END_UNBOUNDED_FOLLOWING)) {
-        w->end = current;
-    }
-    return ok && !(f & KL_PG_FRAME_GROUPS && def->n_order_clause == 0);
+    return reads;
 }
 
-/* Binds the OVER clause of a call: its frame, and its PARTITION BY and ORDER BY keys as one list. */
-static enum kl_rc bind_over(struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_window *w, struct kl_err *err) {
-    bool named = kl_pg__slice(f->over->name).len > 0;
-    const PgQuery__WindowDef *def = named ? named_window(b->stages->select, f->over->name) : f->over;
-    if (def == NULL || kl_pg__slice(def->refname).len > 0 || !bind_frame(def, w)) {
-        return unsupported_call(b, f, err);
+/* Binds an aggregate call or, if f is NULL, one argument of GROUPING(). The aggregate belongs to the innermost query
+ * whose columns it names. If that is an outer query, the result is a variable that bind_group.c later resolves. */
+static enum kl_rc bind_in_owner(struct kl_binder *b, const PgQuery__FuncCall *f, const PgQuery__Node *key,
+    enum kl_agg_kind kind, struct kl_expr **ret, struct kl_err *err) {
+    struct kl_agg agg = {.kind = kind, .type = KL_TYPE(INT)};
+    struct kl_stage_binder *stages = b->stages, inside = {.no_aggregates = "aggregates", .no_windows = "aggregates"};
+    const struct kl_select_scope *scope = b->scope;
+    size_t start = scope != NULL ? scope->planner->work : 0;
+    int location = f != NULL ? f->location : kl_pg__leftmost(key);
+    bool collects = b->collect_aggs;
+    KL_TRY(scope == NULL ? check_allowed(b, kl_sql__at(b, location), err) : KL_OK);
+    b->collect_aggs = false;
+    b->stages = &inside;
+    enum kl_rc rc = f != NULL ? kl_sql__bind_aggregate_parts(b, f, &agg, err)
+                              : kl_sql__bind_expr(b, key, (struct kl_expr **)&agg.arg, err);
+    b->collect_aggs = collects;
+    b->stages = stages;
+    KL_TRY(rc);
+    while (scope != NULL && scope->last_reference <= start) {
+        scope = scope->outer;
     }
-    w->n_partition = def->n_partition_clause;
-    w->n_keys = w->n_partition + def->n_order_clause;
-    struct kl_order_key *keys = KL_ARENA_ARRAY(b->eb.arena, struct kl_order_key, w->n_keys + 1);
-    if (keys == NULL) {
-        return kl_sql__no_memory(err);
+    struct kl_binder *owner = scope != NULL && scope != b->scope ? (struct kl_binder *)&scope->binder : b;
+    KL_TRY(check_allowed(owner, kl_sql__at(b, location), err));
+    if (owner->stages != NULL && owner->stages->results != NULL && reads_relation(&agg, owner->stages->results)) {
+        return kl_fail_state_at(err, KL_E_INVALID_SQL, KL_STATE_GROUPING_ERROR, kl_sql__at(b, location),
+            "aggregate function calls cannot be nested");
     }
-    for (size_t i = 0; i < w->n_keys; i++) {
-        PgQuery__SortBy ascending = PG_QUERY__SORT_BY__INIT;
-        ascending.node = i < w->n_partition ? def->partition_clause[i] : NULL;
-        ascending.sortby_nulls = PG_QUERY__SORT_BY_NULLS__SORTBY_NULLS_DEFAULT;
-        KL_TRY(bind_sort_key(
-            b, f, ascending.node ? &ascending : def->order_clause[i - w->n_partition]->sort_by, &keys[i], err));
+    KL_TRY(f == NULL ? kl_sql__note_reference(owner, agg.arg, location, err) : KL_OK);
+    KL_TRY(kl_sql__add_aggregate(owner, &agg, ret, err));
+    if (owner == b || owner->stages == NULL) {
+        return KL_OK;
     }
-    w->keys = keys;
+    if (owner->stages->results == NULL) {
+        KL_TRY(kl_planner__new_relation(scope->planner, NULL, NULL, &owner->stages->results));
+    }
+    return kl_planner__variable(scope->planner, owner->stages->results, (*ret)->index, agg.type, true, ret);
+}
+
+enum kl_rc kl_sql__bind_aggregate(
+    struct kl_binder *b, const PgQuery__FuncCall *f, enum kl_agg_kind kind, struct kl_expr **ret, struct kl_err *err) {
+    return bind_in_owner(b, f, NULL, kind, ret, err);
+}
+
+enum kl_rc kl_sql__bind_grouping(
+    struct kl_binder *b, const PgQuery__GroupingFunc *f, struct kl_expr **ret, struct kl_err *err) {
+    struct kl_expr *two, *bit;
+    if (f->n_args > GROUPING_ARGS_MAX) {
+        return kl_fail_at(err, KL_E_TOO_LARGE, kl_sql__at(b, f->location), "GROUPING can have at most %d arguments",
+            GROUPING_ARGS_MAX);
+    }
+    KL_TRY(kl_expr_const(&b->eb, kl_val_int(KL_T_INT, 2), &two, err));
+    KL_TRY(bind_in_owner(b, NULL, f->args[0], KL_AGG_GROUPING, ret, err));
+    for (size_t i = 1; i < f->n_args; i++) {
+        KL_TRY(bind_in_owner(b, NULL, f->args[i], KL_AGG_GROUPING, &bit, err));
+        KL_TRY(kl_expr__arith(&b->eb, KL_OP_MUL, *ret, two, 0, ret, err));
+        KL_TRY(kl_expr__arith(&b->eb, KL_OP_ADD, *ret, bit, 0, ret, err));
+    }
     return KL_OK;
-}
-
-/* Binds the integer argument of lag, lead, nth_value or ntile. The argument may depend on the row only for lag and
- * lead. */
-static enum kl_rc bind_distance(
-    struct kl_binder *b, const PgQuery__FuncCall *f, const PgQuery__Node *n, struct kl_window *w, struct kl_err *err) {
-    struct kl_expr *e;
-    KL_TRY(kl_sql__bind_expr(b, n, &e, err));
-    bool may_vary = w->kind == KL_WINDOW_LAG || w->kind == KL_WINDOW_LEAD;
-    bool fits = (kl_expr__is_unknown(e) || kl_type_is_integer(e->type.id)) && (may_vary || !(e->flags & KL_EXPR_ROW));
-    if (!fits) {
-        return unsupported_call(b, f, err);
-    }
-    kl_expr_expect(&b->eb, e, KL_TYPE(INT));
-    KL_TRY(kl_expr__coerce(&b->eb, e, KL_TYPE(BIGINT), kl_sql__at(b, f->location), &e, err));
-    w->distance = e;
-    return KL_OK;
-}
-
-/* Binds the arguments (value [, distance [, default]]) of a window function that returns a value from another row. */
-static enum kl_rc bind_value(struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_window *w, struct kl_err *err) {
-    struct kl_expr *both[2] = {NULL, NULL};
-    int at = kl_sql__at(b, f->location);
-    KL_TRY(kl_sql__bind_expr(b, f->args[0], &both[0], err));
-    if (!is_comparable(both[0]) || kl_expr__is_unknown(both[0])) {
-        return unsupported_call(b, f, err);
-    }
-    w->call.type = both[0]->type;
-    if (f->n_args > 1) {
-        KL_TRY(bind_distance(b, f, f->args[1], w, err));
-    }
-    if (f->n_args > 2) {
-        KL_TRY(kl_sql__bind_expr(b, f->args[2], &both[1], err));
-        if (kl_expr__unify(&b->eb, both, 2, "COALESCE", at, &w->call.type, NULL) != KL_OK) {
-            return unsupported_call(b, f, err);
-        }
-    }
-    w->call.arg = both[0];
-    w->call.second = both[1];
-    return KL_OK;
-}
-
-/* Identifies the window function or aggregate of a call with OVER, and binds its arguments. */
-static enum kl_rc bind_function(
-    struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_window *w, struct kl_err *err) {
-    static const struct {
-        const char *name;
-        enum kl_window_kind kind;
-        size_t least_args, most_args;
-        uint8_t type; /* result type; KL_T_NULL means the type of the first argument */
-    } known[] = {
-        {"row_number", KL_WINDOW_ROW_NUMBER, 0, 0, KL_T_BIGINT},
-        {"rank", KL_WINDOW_RANK, 0, 0, KL_T_BIGINT},
-        {"dense_rank", KL_WINDOW_DENSE_RANK, 0, 0, KL_T_BIGINT},
-        {"percent_rank", KL_WINDOW_PERCENT_RANK, 0, 0, KL_T_DOUBLE},
-        {"cume_dist", KL_WINDOW_CUME_DIST, 0, 0, KL_T_DOUBLE},
-        {"ntile", KL_WINDOW_NTILE, 1, 1, KL_T_INT},
-        {"lag", KL_WINDOW_LAG, 1, 3, KL_T_NULL},
-        {"lead", KL_WINDOW_LEAD, 1, 3, KL_T_NULL},
-        {"first_value", KL_WINDOW_FIRST_VALUE, 1, 1, KL_T_NULL},
-        {"last_value", KL_WINDOW_LAST_VALUE, 1, 1, KL_T_NULL},
-        {"nth_value", KL_WINDOW_NTH_VALUE, 2, 2, KL_T_NULL},
-    };
-    if (kl_sql__aggregate_kind(f, &w->call.kind)) {
-        return w->call.kind < KL_AGG_STRING ? bind_parts(b, f, &w->call, err) : unsupported_call(b, f, err);
-    }
-    for (size_t i = 0; i < KL_LEN(known) && !f->agg_filter && !f->agg_star; i++) {
-        if (kl_slice_eq_str(kl_sql__func_name(f), known[i].name) && f->n_args <= known[i].most_args &&
-            f->n_args >= known[i].least_args) {
-            w->kind = known[i].kind;
-            w->call.type = (struct kl_type){.id = known[i].type};
-            if (known[i].type == KL_T_NULL) {
-                return bind_value(b, f, w, err);
-            }
-            return f->n_args > 0 ? bind_distance(b, f, f->args[0], w, err) : KL_OK;
-        }
-    }
-    return unsupported_call(b, f, err);
-}
-
-enum kl_rc kl_sql__bind_window(
-    struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_expr **ret, struct kl_err *err) {
-    struct kl_stage_binder *s = b->stages;
-    struct kl_window w = {.kind = KL_WINDOW_AGGREGATE};
-    if (s == NULL || s->no_windows || s->n_windows == KL_RESULTS_MAX || f->agg_distinct || f->n_agg_order > 0) {
-        return unsupported_call(b, f, err);
-    }
-    s->no_windows = true;
-    KL_TRY(bind_function(b, f, &w, err));
-    KL_TRY(bind_over(b, f, &w, err));
-    s->no_windows = false;
-    s->windows = grow_list(b->eb.arena, s->windows, s->n_windows, sizeof(w));
-    if (s->windows == NULL) {
-        return kl_sql__no_memory(err);
-    }
-    s->windows[s->n_windows] = w;
-    return kl_expr_result(&b->eb, (unsigned)(2 * KL_RESULTS_MAX + s->n_windows++), w.call.type, true, ret, err);
 }

@@ -742,7 +742,10 @@ enum kl_rc kl_sql__bind_expr(struct kl_binder *b, const PgQuery__Node *n, struct
     case PG_QUERY__NODE__NODE_PARAM_REF:
         return bind_param(b, n->param_ref, ret, err);
     case PG_QUERY__NODE__NODE_COLUMN_REF:
-        return bind_column_ref(b, n->column_ref, ret, err);
+        KL_TRY(bind_column_ref(b, n->column_ref, ret, err));
+        return kl_sql__note_reference(b, *ret, n->column_ref->location, err);
+    case PG_QUERY__NODE__NODE_GROUPING_FUNC:
+        return kl_sql__bind_grouping(b, n->grouping_func, ret, err);
     case PG_QUERY__NODE__NODE_A_EXPR:
         return bind_a_expr(b, n->a_expr, ret, err);
     case PG_QUERY__NODE__NODE_BOOL_EXPR:

@@ -68,6 +68,7 @@ static bool combines_rows(const PgQuery__SelectStmt *s) {
     return does;
 }
 
+/* Returns true if the relations and conditions of a subquery in FROM can be merged into the enclosing query. */
 static bool can_flatten(const struct kl_from_side *to, const struct kl_query_block *inner) {
     const PgQuery__SelectStmt *enclosing = to->scope->stmt;
     bool is_alone =
@@ -76,6 +77,10 @@ static bool can_flatten(const struct kl_from_side *to, const struct kl_query_blo
                (inner->n_relations <= 1 || to->block->n_relations + inner->n_relations <= KL_QUERY_RELATIONS_MAX / 2);
     for (size_t i = 0; can && i < inner->select.n_output; i++) {
         can = kl_planner__may_repeat(to->scope->planner, inner->select.output[i]);
+    }
+    /* Grouping sets must distinguish columns that have equal or constant definitions. */
+    for (size_t i = 0; can && i < enclosing->n_group_clause; i++) {
+        can = enclosing->group_clause[i]->node_case != PG_QUERY__NODE__NODE_GROUPING_SET;
     }
     /* A subquery with ORDER BY can be flattened only if its order is not lost. The outer query must not combine rows,
      * and must either read only this subquery or have its own ORDER BY. */
@@ -335,18 +340,10 @@ static enum kl_rc add_withs(struct kl_select_scope *s) {
     return KL_OK;
 }
 
-/* Rejects an aggregate that reads only columns of outer queries, because it belongs to the outer query. Also rejects a
- * LIMIT or OFFSET that depends on this query's own rows. */
+/* Rejects a LIMIT or OFFSET that depends on this query's own rows. */
 static enum kl_rc check_levels(struct kl_select_scope *s) {
     const struct kl_select *sel = &s->query->select;
     struct kl_planner *p = s->planner;
-    for (size_t i = 0; i < sel->n_aggs; i++) {
-        kl_relation_set reads = kl_sql__reads(p, sel->aggs[i].arg) | kl_sql__reads(p, sel->aggs[i].second) |
-                                kl_sql__reads(p, sel->aggs[i].filter);
-        if (reads != 0 && !(reads & s->own)) {
-            return kl_planner__decline(p, "an aggregate of an outer query");
-        }
-    }
     bool counts_by_row = (kl_sql__reads(p, sel->limit) | kl_sql__reads(p, sel->offset)) & s->own;
     return counts_by_row ? kl_scope__fail(s, KL_STATE_INVALID_COLUMN_REFERENCE, -1,
                                "argument of LIMIT or OFFSET must not contain variables")

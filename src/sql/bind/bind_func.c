@@ -222,6 +222,57 @@ static enum kl_rc bind_typeof(struct kl_binder *b, const PgQuery__Node *arg, str
     return kl_expr_const(&b->eb, kl_val_text(kl_slice_str(name)), ret, err);
 }
 
+static enum kl_rc unknown_function(const struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_err *err) {
+    const char *name = kl_pg__string(f->funcname[f->n_funcname - 1]);
+    const char *ns = f->n_funcname > 1 ? kl_pg__string(f->funcname[f->n_funcname - 2]) : "";
+    int at = kl_sql__at(b, f->location);
+    if (b->scope != NULL) {
+        return kl_fail_state_at(err, KL_E_UNSUPPORTED, KL_STATE_UNDEFINED_FUNCTION, at,
+            "function %s%s%s(%s) with %zu arguments does not exist or is not allowed", ns, *ns ? "." : "", name,
+            f->n_args > 0 ? "..." : "", f->n_args);
+    }
+    kl_fail_at(err, KL_E_UNSUPPORTED, at, "function %s() is not supported here", name);
+    kl_err_hint(err, "The function does not exist, or can be used only in queries. User-defined functions are not "
+                     "supported in defaults, constraints and policies: in a policy, use a subquery instead.");
+    return KL_E_UNSUPPORTED;
+}
+
+static enum kl_rc bind_window(
+    struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_expr **ret, struct kl_err *err) {
+    const struct kl_stage_binder *s = b->stages;
+    if (s == NULL || s->no_windows != NULL) {
+        return kl_fail_state_at(err, KL_E_INVALID_SQL,
+            s != NULL && s->select == NULL ? KL_STATE_GROUPING_ERROR : KL_STATE_WINDOWING_ERROR,
+            kl_sql__at(b, f->location), "window functions are not allowed in %s",
+            s != NULL ? s->no_windows : "this clause");
+    }
+    return s->bind_window(b, f, ret, err);
+}
+
+/* Checks that the clauses of a call fit its kind of function. `plain` is true if it has none. */
+static enum kl_rc check_call(
+    const struct kl_binder *b, const PgQuery__FuncCall *f, bool aggregate, bool plain, struct kl_err *err) {
+    struct kl_slice name = kl_sql__func_name(f);
+    int at = kl_sql__at(b, f->location);
+    if (f->func_variadic || (f->agg_within_group && !aggregate)) {
+        return kl_fail_at(err, KL_E_UNSUPPORTED, at, "%s is not supported",
+            f->func_variadic ? "VARIADIC" : "WITHIN GROUP with this function");
+    }
+    if (kl_sql__window_function(f) != NULL) {
+        return f->over ? KL_OK
+                       : kl_fail_state_at(err, KL_E_INVALID_SQL, KL_STATE_WRONG_OBJECT_TYPE, at,
+                             "window function %.*s requires an OVER clause", KL_FMT(name));
+    }
+    if (aggregate || (plain && !f->agg_star)) {
+        return KL_OK;
+    }
+    if (!plain && !kl_expr_has_function(name)) {
+        return unknown_function(b, f, err);
+    }
+    return kl_fail_state_at(err, KL_E_INVALID_SQL, KL_STATE_WRONG_OBJECT_TYPE, at,
+        "%.*s(%s) is not an aggregate function", KL_FMT(name), f->agg_star ? "*" : "");
+}
+
 enum kl_rc kl_sql__bind_call(
     struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_expr **ret, struct kl_err *err) {
     int at = kl_sql__at(b, f->location);
@@ -252,14 +303,9 @@ enum kl_rc kl_sql__bind_call(
             return KL_OK;
         }
     }
-    if (!(plain || aggregate || window) || (f->agg_within_group && !aggregate) || f->func_variadic || name.len == 0) {
-        return kl_fail_at(err, KL_E_UNSUPPORTED, at, "this form of function call is not supported here");
-    }
+    KL_TRY(check_call(b, f, aggregate, plain, err));
     if (window || aggregate) {
-        return window ? kl_sql__bind_window(b, f, ret, err) : kl_sql__bind_aggregate(b, f, kind, ret, err);
-    }
-    if (f->agg_star) {
-        return kl_fail_at(err, KL_E_INVALID_SQL, at, "%.*s(*) is not an aggregate function", KL_FMT(name));
+        return window ? bind_window(b, f, ret, err) : kl_sql__bind_aggregate(b, f, kind, ret, err);
     }
     if (kl_slice_eq_str(name, "row_to_json") && f->n_args == 1 && kl_sql__is_row_value(b, f->args[0])) {
         return kl_sql__bind_as_json(b, f->args[0], ret, err);
@@ -271,11 +317,7 @@ enum kl_rc kl_sql__bind_call(
         return bind_typeof(b, f->args[0], ret, err);
     }
     if (!kl_expr_has_function(name)) {
-        /* Fail before binding the arguments, which would be misinterpreted if the function is an aggregate. */
-        kl_fail_at(err, KL_E_UNSUPPORTED, at, "function %.*s() is not supported here", KL_FMT(name));
-        kl_err_hint(err, "The function does not exist, or can be used only in queries. User-defined functions are not "
-                         "supported in defaults, constraints and policies: in a policy, use a subquery instead.");
-        return KL_E_UNSUPPORTED;
+        return unknown_function(b, f, err);
     }
     b->uses |= kl_sql__func_uses(name, f->n_args);
     PgQuery__Node **arg_nodes;

@@ -107,7 +107,7 @@ enum kl_rc kl_query__merge(struct kl_planner *p, struct kl_query_block *q, const
 
 bool kl_query__has_one_row(const struct kl_query_block *q) {
     const struct kl_stages *stages = q->select.stages;
-    return stages != NULL ? stages->grouped && stages->groups.n_keys == 0 : q->select.n_aggs > 0;
+    return stages != NULL ? stages->grouped && kl_grouping_is_single(&stages->groups) : q->select.n_aggs > 0;
 }
 
 struct reading {
@@ -306,6 +306,8 @@ static enum kl_rc map_stages(struct kl_mapping *m, const struct kl_stages **stag
     for (size_t i = 0; i < s->n_windows; i++) {
         KL_TRY(map_call(m, &windows[i].call));
         KL_TRY(kl_mapping__expr(m, &windows[i].distance));
+        KL_TRY(kl_mapping__expr(m, &windows[i].start.offset));
+        KL_TRY(kl_mapping__expr(m, &windows[i].end.offset));
         KL_TRY(map_keys(m, &windows[i].keys, windows[i].n_keys));
     }
     s->windows = windows;

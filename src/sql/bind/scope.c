@@ -175,11 +175,16 @@ enum kl_rc kl_scope__merge_columns(
 
 /* ---- looking up names ---- */
 
+static void note_reference(const struct kl_select_scope *s) {
+    ((struct kl_select_scope *)s)->last_reference = ++s->planner->work;
+}
+
 /* Returns the FROM item that the first n parts of a reference name, or NULL if there is not exactly one. An
  * exact-case match in any enclosing scope takes precedence over a case-insensitive one. */
 static const struct kl_scope_item *find_item(const struct kl_select_scope *s, const PgQuery__ColumnRef *ref, size_t n) {
     const char *name = kl_pg__string(ref->fields[n - 1]), *ns = n > 1 ? kl_pg__string(ref->fields[n - 2]) : NULL;
     const struct kl_scope_item *found = NULL;
+    const struct kl_select_scope *found_in = NULL;
     size_t n_exact = 0;
     for (; s != NULL && n <= 3 && n_exact == 0; s = s->outer) {
         for (size_t i = s->visible.item; i < s->n_items; i++) {
@@ -188,11 +193,18 @@ static const struct kl_scope_item *find_item(const struct kl_select_scope *s, co
                 is_named(item->name, name) &&
                 (n == 1 || (item->table && kl_sql__is_in_namespace(s->binder.ctx, item->table, kl_pg__slice(ns))));
             if (is_it && strcmp(item->name, name) == 0) {
+                found_in = s;
                 found = item;
                 n_exact++;
             }
-            found = found == NULL && is_it ? item : found;
+            if (found == NULL && is_it) {
+                found = item;
+                found_in = s;
+            }
         }
+    }
+    if (found != NULL) {
+        note_reference(found_in);
     }
     return n_exact <= 1 ? found : NULL;
 }
@@ -214,6 +226,9 @@ static size_t find_column(
     for (const struct kl_select_scope *in = s; ref->n_fields == 1 && in != NULL && n == 0; in = in->outer) {
         n = count_named(in, in->visible.column, in->n_columns, name, &at);
         *ret = n > 0 ? in->columns[at] : NULL;
+        if (n > 0) {
+            note_reference(in);
+        }
     }
     if (ref->n_fields == 1 && n == 0 && (item = find_item(s, ref, 1)) != NULL && item->value != NULL) {
         *ret = item->value;

@@ -125,8 +125,12 @@ static enum kl_rc collect_inputs(struct calls *c, const struct kl_stages *stages
     size_t n_grouped = c->n;
     for (size_t i = 0; i < stages->n_windows; i++) {
         const struct kl_window *w = &stages->windows[i];
-        if (has_call(p, w->call.arg) || has_call(p, w->call.second) || has_call(p, w->call.filter) ||
-            has_call(p, w->distance)) {
+        bool in_order = false;
+        for (size_t k = 0; k < w->call.n_order; k++) {
+            in_order |= has_call(p, w->call.order[k].expr);
+        }
+        if (in_order || has_call(p, w->call.arg) || has_call(p, w->call.second) || has_call(p, w->call.filter) ||
+            has_call(p, w->distance) || has_call(p, w->start.offset) || has_call(p, w->end.offset)) {
             return kl_sql__no_set_calls("window functions", p->err);
         }
         for (size_t k = 0; k < w->n_keys; k++) {

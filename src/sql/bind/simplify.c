@@ -313,6 +313,11 @@ enum kl_rc kl_sql__push_conditions(struct kl_planner *p, const struct kl_push *t
         kl_query__has_one_row(q)) {
         return KL_OK;
     }
+    for (size_t i = 0; q->select.stages != NULL && i < q->select.stages->groups.n_sets; i++) {
+        if (q->select.stages->groups.sets[i] == 0) {
+            return KL_OK; /* The empty grouping set returns a row even if WHERE rejects all rows. */
+        }
+    }
     if (inside == NULL) {
         return kl_sql__no_memory(p->err);
     }

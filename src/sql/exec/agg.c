@@ -83,6 +83,7 @@ enum kl_rc kl_agg_type(enum kl_agg_kind kind, struct kl_type arg, struct kl_type
     switch (kind) {
     case KL_AGG_COUNT_STAR:
     case KL_AGG_COUNT:
+    case KL_AGG_REGR_COUNT:
         *ret = KL_TYPE(BIGINT);
         return KL_OK;
     case KL_AGG_SUM:
@@ -100,13 +101,6 @@ enum kl_rc kl_agg_type(enum kl_agg_kind kind, struct kl_type arg, struct kl_type
             return no_aggregate(kind == KL_AGG_BOOL_OR ? "bool_or" : "bool_and", arg, err);
         }
         return KL_OK;
-    case KL_AGG_PERCENTILE_CONT:
-    case KL_AGG_PERCENTILE_DISC:
-        *ret = arg;
-        return KL_OK;
-    case KL_AGG_STRING:
-        *ret = KL_TYPE(TEXT);
-        return arg.id == KL_T_TEXT ? KL_OK : no_aggregate("string_agg", arg, err);
     case KL_AGG_ARRAY:
         *ret = kl_array_type(arg);
         return KL_OK;
@@ -114,8 +108,13 @@ enum kl_rc kl_agg_type(enum kl_agg_kind kind, struct kl_type arg, struct kl_type
     case KL_AGG_JSON_OBJECT:
         *ret = KL_TYPE(JSON);
         return KL_OK;
+    case KL_AGG_STRING:
+        *ret = (struct kl_type){.id = arg.id};
+        return KL_OK;
+    default: /* The binder has cast the argument to the type of the result. */
+        *ret = arg;
+        return KL_OK;
     }
-    KL_UNREACHABLE();
 }
 
 /* ---- memory ---- */
@@ -124,6 +123,9 @@ void kl_agg__init(struct kl_aggregator *a, const struct kl_agg *aggs, size_t n, 
     *a = (struct kl_aggregator){.aggs = aggs, .n = n, .ev = ev, .seen = {.arena = &a->arena, .n_keys = 2}};
     kl_arena_init(&a->arena, max_bytes);
     a->arena.charge = ev->arena->charge;
+    for (size_t i = 0; i < n; i++) {
+        a->seen.n_keys = aggs[i].distinct && aggs[i].second != NULL ? 3 : a->seen.n_keys;
+    }
 }
 
 void kl_agg__deinit(struct kl_aggregator *a) {
@@ -133,7 +135,7 @@ void kl_agg__deinit(struct kl_aggregator *a) {
 
 void kl_agg__reset(struct kl_aggregator *a) {
     kl_arena_reset(&a->arena);
-    a->seen = (struct kl_key_table){.arena = &a->arena, .n_keys = 2};
+    a->seen = (struct kl_key_table){.arena = &a->arena, .n_keys = a->seen.n_keys};
 }
 
 enum kl_rc kl_agg__out_of_memory(struct kl_aggregator *a, struct kl_err *err) {
@@ -206,14 +208,11 @@ struct piece {
     struct kl_val keys[];
 };
 
-/* Formats a separator followed by v in a->piece, for an aggregate such as string_agg, and stores the separator's length
- * in *ret_separator_len. */
+/* Formats a separator followed by the arguments v[0] and v[1] in a->piece, for an aggregate such as string_agg.
+ * Stores the separator's length in *ret_separator_len. */
 static enum kl_rc write_piece(struct kl_aggregator *a, const struct kl_agg *agg, const struct kl_val *v,
     size_t *ret_separator_len, struct kl_err *err) {
-    struct kl_val second = kl_val_text(KL_S(","));
-    if (agg->second != NULL) {
-        KL_TRY(kl_expr_eval(agg->second, a->ev, &second, err));
-    }
+    const struct kl_val second = v[1];
     struct kl_slice separator = agg->kind == KL_AGG_ARRAY ? KL_S("") : KL_S(",");
     if (agg->kind == KL_AGG_STRING) {
         separator = second.null ? KL_S("") : kl_val_slice(&second);
@@ -367,10 +366,31 @@ static enum kl_rc add_number(
                                    : kl_expr__interval_op(KL_OP_ADD, s->value.iv, v->iv, &s->value, err);
 }
 
+static enum kl_rc add_statistic(
+    struct kl_aggregator *a, struct kl_agg_state *s, const struct kl_val *v, struct kl_err *err) {
+    if (s->count == 1 && !append(&s->buffer, &a->arena, &(struct kl_moments){0}, sizeof(struct kl_moments))) {
+        return kl_agg__out_of_memory(a, err);
+    }
+    return kl_moments_add((struct kl_moments *)s->buffer.bytes, v[1].d, v[0].d, err);
+}
+
+/* Returns the number of values that an ordered-set aggregate stores per row. An enum's sort key precedes its label. */
+static size_t ordered_width(const struct kl_agg *agg) { return agg->order->expr->type.id == agg->arg->type.id ? 1 : 2; }
+
+static enum kl_rc add_ordered(struct kl_aggregator *a, const struct kl_agg *agg, struct kl_agg_state *s,
+    const struct kl_val *v, struct kl_err *err) {
+    struct kl_val item[2];
+    size_t width = ordered_width(agg);
+    if (width > 1) {
+        KL_TRY(kl_expr_eval(agg->order->expr, a->ev, &item[0], err));
+    }
+    bool ok = kl_val_dup(&a->arena, v, &item[width - 1]) && append(&s->buffer, &a->arena, item, width * sizeof(*item));
+    return ok ? KL_OK : kl_agg__out_of_memory(a, err);
+}
+
 enum kl_rc kl_agg__add_one(
     struct kl_aggregator *a, const struct kl_agg *agg, struct kl_agg_state *s, struct kl_err *err) {
-    struct kl_val v;
-    bool counts = true;
+    bool counts = agg->kind != KL_AGG_KEY && agg->kind != KL_AGG_GROUPING;
     if (agg->filter != NULL) {
         KL_TRY(kl_expr_test_row(agg->filter, a->ev, &counts, err));
     }
@@ -378,10 +398,15 @@ enum kl_rc kl_agg__add_one(
         s->count += counts;
         return KL_OK;
     }
-    KL_TRY(agg->arg->eval(agg->arg, a->ev, &v, err));
-    counts = !v.null || agg->kind >= KL_AGG_ARRAY;
+    struct kl_val v[2] = {[1] = kl_val_double(0)};
+    KL_TRY(agg->arg->eval(agg->arg, a->ev, v, err));
+    counts = !v->null || agg->kind >= KL_AGG_ARRAY;
+    if (counts && agg->second != NULL && !kl_agg_is_ordered_set(agg->kind)) {
+        KL_TRY(kl_expr_eval(agg->second, a->ev, &v[1], err));
+        counts = !v[1].null || agg->kind >= KL_AGG_STRING;
+    }
     if (counts && agg->distinct &&
-        !kl_key_table_find_or_add(&a->seen, (struct kl_val[]){kl_val_i64((intptr_t)s), v}, &counts)) {
+        !kl_key_table_find_or_add(&a->seen, (struct kl_val[]){kl_val_i64((intptr_t)s), v[0], v[1]}, &counts)) {
         return kl_agg__out_of_memory(a, err);
     }
     if (!counts) {
@@ -390,24 +415,34 @@ enum kl_rc kl_agg__add_one(
     s->count++;
     switch (agg->kind) {
     case KL_AGG_COUNT:
+    case KL_AGG_REGR_COUNT:
         return KL_OK;
     case KL_AGG_SUM:
     case KL_AGG_AVG:
-        return add_number(agg, s, &v, err);
+        return add_number(agg, s, v, err);
     case KL_AGG_MIN:
     case KL_AGG_BOOL_AND:
-        return add_extreme(a, true, s, &v, err);
+        return add_extreme(a, true, s, v, err);
     case KL_AGG_MAX:
     case KL_AGG_BOOL_OR:
-        return add_extreme(a, false, s, &v, err);
+        return add_extreme(a, false, s, v, err);
+    case KL_AGG_ANY_VALUE:
+        return s->count > 1 || kl_val_dup(&a->arena, v, &s->value) ? KL_OK : kl_agg__out_of_memory(a, err);
+    case KL_AGG_BIT_AND:
+        s->value.i = s->count > 1 ? s->value.i & v->i : v->i;
+        return KL_OK;
+    case KL_AGG_BIT_OR:
+        s->value.i |= v->i;
+        return KL_OK;
+    case KL_AGG_BIT_XOR:
+        s->value.i ^= v->i;
+        return KL_OK;
+    case KL_AGG_MODE:
     case KL_AGG_PERCENTILE_CONT:
     case KL_AGG_PERCENTILE_DISC:
-        if (!kl_val_dup(&a->arena, &v, &s->value) || !append(&s->buffer, &a->arena, &s->value, sizeof(v))) {
-            return kl_agg__out_of_memory(a, err);
-        }
-        return KL_OK;
+        return add_ordered(a, agg, s, v, err);
     default:
-        return add_piece(a, agg, s, &v, err);
+        return kl_agg_is_statistic(agg->kind) ? add_statistic(a, s, v, err) : add_piece(a, agg, s, v, err);
     }
 }
 
@@ -435,26 +470,60 @@ static int compare_values(const void *left, const void *right, void *order) {
     return kl_order_compare(order, 1, left, right);
 }
 
-/* Sorts the collected values and computes percentile_disc(), or percentile_cont() by linear interpolation. */
-static enum kl_rc finish_percentile(
-    struct kl_aggregator *a, const struct kl_agg *agg, struct kl_agg_state *s, struct kl_val *ret, struct kl_err *err) {
-    struct kl_val *values = (struct kl_val *)s->buffer.bytes, fraction;
-    KL_TRY(kl_expr_eval(agg->second, a->ev, &fraction, err));
+/* Computes percentile_disc() of sorted values, or percentile_cont() by linear interpolation. */
+static enum kl_rc percentile(const struct kl_agg *agg, const struct kl_agg_state *s, struct kl_val fraction,
+    struct kl_val *ret, struct kl_err *err) {
+    const struct kl_val *values = (struct kl_val *)s->buffer.bytes;
     if (fraction.null) {
         *ret = kl_val_null(agg->type.id);
         return KL_OK;
     }
     if (!(fraction.d >= 0 && fraction.d <= 1)) {
-        return kl_fail(err, KL_E_EXEC, "percentile value %g is not between 0 and 1", fraction.d);
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE,
+            "percentile value %g is not between 0 and 1", fraction.d);
     }
-    qsort_r(values, s->count, sizeof(*values), compare_values, (void *)agg->order);
     if (agg->kind == KL_AGG_PERCENTILE_DISC) {
-        *ret = values[(size_t)fmax(ceil(fraction.d * (double)s->count) - 1, 0)];
+        *ret = values[(size_t)fmax(ceil(fraction.d * (double)s->count), 1) * ordered_width(agg) - 1];
         return KL_OK;
     }
-    double at = fraction.d * (double)(s->count - 1), below = values[(size_t)at].d, above = values[(size_t)ceil(at)].d;
-    *ret = kl_val_double(at == floor(at) ? below : below + (at - floor(at)) * (above - below));
-    return KL_OK;
+    double at = fraction.d * (double)(s->count - 1), part = at - floor(at);
+    const struct kl_val *below = &values[(size_t)at], *above = below + 1;
+    if (part == 0 || below->type != KL_T_INTERVAL) {
+        *ret = part == 0 ? *below : kl_val_double(below->d + part * (above->d - below->d));
+        return KL_OK;
+    }
+    KL_TRY(kl_expr__interval_op(KL_OP_SUB, above->iv, below->iv, ret, err));
+    KL_TRY(kl_expr__interval_scale(ret->iv, part, false, ret, err));
+    return kl_expr__interval_op(KL_OP_ADD, below->iv, ret->iv, ret, err);
+}
+
+/* Sorts the collected values, and computes the first most frequent one, a percentile or an array of percentiles. */
+static enum kl_rc finish_ordered(
+    struct kl_aggregator *a, const struct kl_agg *agg, struct kl_agg_state *s, struct kl_val *ret, struct kl_err *err) {
+    struct kl_val *values = (struct kl_val *)s->buffer.bytes, fraction;
+    size_t width = ordered_width(agg);
+    KL_TRY(kl_eval_charge(a->ev, s->buffer.len, err));
+    qsort_r(values, s->count, width * sizeof(*values), compare_values, (void *)agg->order);
+    if (agg->kind == KL_AGG_MODE) {
+        for (size_t i = 0, run = 0, longest = 0; i < s->count; i++, values += width) {
+            run = i > 0 && kl_val_cmp(values - width, values) == 0 ? run + 1 : 1;
+            *ret = run > longest ? values[width - 1] : *ret;
+            longest = KL_MAX(longest, run);
+        }
+        return KL_OK;
+    }
+    KL_TRY(kl_expr_eval(agg->second, a->ev, &fraction, err));
+    if (fraction.null || fraction.type != KL_T_ARRAY) {
+        return percentile(agg, s, fraction, ret, err);
+    }
+    struct kl_array_reader fractions = kl_array_read(&fraction);
+    struct kl_array_builder out = {.arena = &a->arena, .element = agg->arg->type.id};
+    while (kl_array_next(&fractions, &fraction)) {
+        KL_TRY(percentile(agg, s, fraction, ret, err));
+        KL_TRY(kl_eval_charge(a->ev, kl_row_steps(ret, 1), err));
+        kl_array_add(&out, ret);
+    }
+    return kl_array_finish(&out, &fractions.shape, ret, NULL) == KL_OK ? KL_OK : kl_agg__out_of_memory(a, err);
 }
 
 enum kl_rc kl_agg__finish(
@@ -462,7 +531,7 @@ enum kl_rc kl_agg__finish(
     for (size_t i = 0; i < a->n; i++) {
         const struct kl_agg *agg = &a->aggs[i];
         struct kl_agg_state *s = &states[i];
-        if (agg->kind == KL_AGG_COUNT_STAR || agg->kind == KL_AGG_COUNT) {
+        if (agg->kind == KL_AGG_COUNT_STAR || agg->kind == KL_AGG_COUNT || agg->kind == KL_AGG_REGR_COUNT) {
             ret[i] = kl_val_i64((int64_t)s->count);
         } else if (s->count == 0) {
             ret[i] = kl_val_null(agg->type.id);
@@ -471,8 +540,10 @@ enum kl_rc kl_agg__finish(
                 return kl_agg__out_of_memory(a, err);
             }
             KL_TRY(agg->kind == KL_AGG_ARRAY ? finish_array(a, agg, &ret[i], err) : KL_OK);
-        } else if (agg->kind >= KL_AGG_PERCENTILE_CONT) {
-            KL_TRY(finish_percentile(a, agg, s, &ret[i], err));
+        } else if (kl_agg_is_statistic(agg->kind)) {
+            ret[i] = kl_moments_result((struct kl_moments *)s->buffer.bytes, agg->kind);
+        } else if (kl_agg_is_ordered_set(agg->kind)) {
+            KL_TRY(finish_ordered(a, agg, s, &ret[i], err));
         } else if (agg->kind == KL_AGG_AVG) {
             KL_TRY(finish_avg(agg, s, &ret[i], err));
         } else if (agg->kind == KL_AGG_SUM && agg->type.id == KL_T_BIGINT) {

@@ -1,4 +1,4 @@
-/* Running state of aggregate functions. Implemented in agg.c and agg_batch.c. */
+/* Running state of aggregate functions. Implemented in agg.c, agg_batch.c and agg_statistics.c. */
 #ifndef KL_SQL_EXEC_AGG_H
 #define KL_SQL_EXEC_AGG_H
 
@@ -48,7 +48,7 @@ bool kl_agg__supports_batches(const struct kl_aggregator *a);
 enum kl_rc kl_agg__add_batch(struct kl_aggregator *a, struct kl_agg_state *states, struct kl_row_batch *b,
     struct kl_val *row, struct kl_err *err);
 /* Stores the result of each aggregate in ret[0..a->n). The results borrow from the arena. More rows may be added
- * afterwards, except to aggregates that concatenate their input. */
+ * afterwards, which invalidates the results. */
 enum kl_rc kl_agg__finish(struct kl_aggregator *a, struct kl_agg_state *states, struct kl_val *ret, struct kl_err *err);
 
 /* Returns the error for a full aggregate arena: KL_E_COSTLY if another executor can take over the query, otherwise
@@ -57,6 +57,16 @@ enum kl_rc kl_agg__out_of_memory(struct kl_aggregator *a, struct kl_err *err);
 /* Replaces the contents of the buffer with a deep copy of n values. Returns the copy, or NULL if the arena is full. */
 struct kl_val *kl_agg__copy_values(
     struct kl_agg_buffer *buffer, struct kl_arena *arena, const struct kl_val *vals, size_t n);
+
+/* ---- agg_statistics.c ---- */
+/* The state of a statistical aggregate: the sums of X and Y, and of the products of their deviations from the mean. */
+struct kl_moments {
+    double n, x, y, xx, yy, xy;
+};
+/* Adds a pair of values. Returns KL_E_TYPE if finite values overflow. */
+enum kl_rc kl_moments_add(struct kl_moments *m, double x, double y, struct kl_err *err);
+/* Returns a statistic of at least one pair as a DOUBLE, which is NULL if the statistic is undefined. */
+struct kl_val kl_moments_result(const struct kl_moments *m, enum kl_agg_kind kind);
 
 /* Returns true if the aggregate simply counts rows: COUNT(*), or COUNT of a column or constant that is never NULL. */
 static inline bool kl_agg_counts_rows(const struct kl_agg *a) {

@@ -14,8 +14,33 @@ enum kl_agg_kind {
     KL_AGG_AVG,
     KL_AGG_BOOL_AND,
     KL_AGG_BOOL_OR,
-    /* for the two percentile aggregates, kl_agg.second is the fraction, and kl_agg.order is the sort order of the
-     * argument */
+    KL_AGG_BIT_AND,
+    KL_AGG_BIT_OR,
+    KL_AGG_BIT_XOR,
+    KL_AGG_ANY_VALUE,
+    /* Properties of the GROUP BY key kl_agg.key, which the grouping stage sets when it creates a group. */
+    KL_AGG_KEY,      /* the key's value, or NULL if the group's grouping set omits the key */
+    KL_AGG_GROUPING, /* 1 if the grouping set omits the key, and otherwise 0 */
+    /* Statistics of one DOUBLE argument. */
+    KL_AGG_VAR_POP,
+    KL_AGG_VAR_SAMP,
+    KL_AGG_STDDEV_POP,
+    KL_AGG_STDDEV_SAMP,
+    /* Statistics of two DOUBLE arguments, Y and X. */
+    KL_AGG_COVAR_POP,
+    KL_AGG_COVAR_SAMP,
+    KL_AGG_CORR,
+    KL_AGG_REGR_COUNT,
+    KL_AGG_REGR_AVGX,
+    KL_AGG_REGR_AVGY,
+    KL_AGG_REGR_SXX,
+    KL_AGG_REGR_SYY,
+    KL_AGG_REGR_SXY,
+    KL_AGG_REGR_SLOPE,
+    KL_AGG_REGR_INTERCEPT,
+    KL_AGG_REGR_R2,
+    /* Ordered-set aggregates, whose argument is sorted by kl_agg.order. */
+    KL_AGG_MODE,
     KL_AGG_PERCENTILE_CONT,
     KL_AGG_PERCENTILE_DISC,
     /* The remaining kinds concatenate their input, so their result is a string that grows with each value. */
@@ -24,16 +49,21 @@ enum kl_agg_kind {
     KL_AGG_JSON,
     KL_AGG_JSON_OBJECT,
 };
+/* Returns true for a variance, correlation or regression aggregate. */
+static inline bool kl_agg_is_statistic(enum kl_agg_kind k) { return k >= KL_AGG_VAR_POP && k <= KL_AGG_REGR_R2; }
+/* Returns true for an aggregate that is called with WITHIN GROUP. */
+static inline bool kl_agg_is_ordered_set(enum kl_agg_kind k) { return k >= KL_AGG_MODE && k < KL_AGG_STRING; }
 struct kl_agg {
     enum kl_agg_kind kind;
     const struct kl_expr *arg; /* NULL for COUNT(*) */
     struct kl_type type;       /* result type, as computed by kl_agg_type */
-    /* separator of string_agg, value of json_object_agg, or fraction of a percentile; otherwise NULL */
+    /* separator of string_agg, value of json_object_agg, X of a statistic, or fraction of a percentile; or NULL */
     const struct kl_expr *second;
     const struct kl_expr *filter; /* condition of the FILTER (WHERE ...) clause, or NULL */
     const struct kl_order_key *order;
     size_t n_order;
     bool distinct;
+    unsigned key; /* for KL_AGG_KEY and KL_AGG_GROUPING: index of the GROUP BY key that equals `arg` */
 };
 /* Determines the result type of an aggregate by PostgreSQL's rules: for example, sum(int) is bigint, and sum(bigint)
  * and avg(int) are decimal. Returns KL_E_TYPE if the aggregate does not accept the argument type. */

@@ -31,6 +31,7 @@ struct stage {
     struct group *first, **last; /* groups of the current batch that have not been emitted yet */
     struct kl_agg_buffer batch;  /* values of the keys that delimit the current batch */
     struct kl_val *keys;         /* scratch space for the current row's group keys or batch keys */
+    struct kl_val *set_keys;     /* scratch space for the keys of one grouping set, followed by the set's number */
     /* scratch space for a row and its ORDER BY keys; between batches, holds the next batch's first row */
     struct kl_val *copy;
     bool has_pending_row, ended;
@@ -43,14 +44,42 @@ static enum kl_rc eval_order(struct stage *s, size_t n, struct kl_val *ret, stru
     return KL_OK;
 }
 
-/* Finds or creates the group of the current row. */
-static enum kl_rc find_group(struct stage *s, struct group **ret, bool *ret_new, struct kl_err *err) {
+static enum kl_rc eval_keys(struct stage *s, struct kl_err *err) {
     for (size_t i = 0; i < s->by->n_keys; i++) {
         const struct kl_expr *key = s->by->keys[i];
         KL_TRY(key->eval(key, s->in.ev, &s->keys[i], err));
     }
-    *ret = kl_key_table_find_or_add(&s->table, s->keys, ret_new);
-    return *ret != NULL ? KL_OK : kl_agg__out_of_memory(&s->aggs, err);
+    return KL_OK;
+}
+
+static bool omits_key(const struct stage *s, size_t set, size_t key) {
+    return s->by->n_sets > 0 && !(s->by->sets[set] >> key & 1);
+}
+
+/* Finds or creates the group of s->keys in a grouping set. `set` is 0 if the query has no grouping sets. */
+static enum kl_rc find_group(struct stage *s, size_t set, struct group **ret, bool *ret_new, struct kl_err *err) {
+    struct kl_val *keys = s->by->n_sets > 0 ? s->set_keys : s->keys;
+    if (s->by->n_sets > 0) {
+        for (size_t i = 0; i < s->by->n_keys; i++) {
+            keys[i] = omits_key(s, set, i) ? kl_val_null(s->by->keys[i]->type.id) : s->keys[i];
+        }
+        keys[s->by->n_keys] = kl_val_i64((int64_t)set);
+        KL_TRY(kl_eval_charge(s->in.ev, kl_row_steps(keys, s->table.n_keys) + GROUP_STEPS * s->aggs.n, err));
+        KL_TRY(kl_eval_spend(s->in.ev, KL_COST_ROW));
+    }
+    struct group *g = *ret = kl_key_table_find_or_add(&s->table, keys, ret_new);
+    bool ok = g != NULL;
+    for (size_t i = 0; ok && *ret_new && i < s->aggs.n; i++) {
+        const struct kl_agg *agg = &s->aggs.aggs[i];
+        if (agg->kind == KL_AGG_GROUPING) {
+            g->states[i] =
+                (struct kl_agg_state){.count = 1, .value = kl_val_int(KL_T_INT, omits_key(s, set, agg->key))};
+        } else if (agg->kind == KL_AGG_KEY) {
+            g->states[i].count = 1;
+            ok = kl_val_dup(&s->aggs.arena, &keys[agg->key], &g->states[i].value);
+        }
+    }
+    return ok ? KL_OK : kl_agg__out_of_memory(&s->aggs, err);
 }
 
 /* Sets *ret_other if the current row's leading sort keys differ from those of the batch being grouped, so that it
@@ -66,10 +95,10 @@ static enum kl_rc check_batch(struct stage *s, bool *ret_other, struct kl_err *e
 
 /* Adds a row to its group's aggregates. The row becomes the group's representative if it is the first one or, for
  * DISTINCT ON, if it sorts before the current representative. */
-static enum kl_rc add_row(struct stage *s, const struct kl_val *row, struct kl_err *err) {
+static enum kl_rc add_row(struct stage *s, size_t set, const struct kl_val *row, struct kl_err *err) {
     struct group *g;
     bool keep;
-    KL_TRY(find_group(s, &g, &keep, err));
+    KL_TRY(find_group(s, set, &g, &keep, err));
     if (keep) {
         *s->last = g;
         s->last = &g->next;
@@ -86,15 +115,22 @@ static enum kl_rc add_row(struct stage *s, const struct kl_val *row, struct kl_e
     return kl_agg__add(&s->aggs, g->states, err);
 }
 
-/* Creates the single group that aggregates without GROUP BY return for empty input. Its columns are NULL, but no
- * expression reads them. */
-static enum kl_rc add_empty_group(struct stage *s, struct kl_val *row, struct kl_err *err) {
+/* Creates the groups that exist even for empty input: one for each grouping set without keys. Their columns are NULL,
+ * but no expression reads them. */
+static enum kl_rc add_empty_groups(struct stage *s, struct kl_val *row, struct kl_err *err) {
     for (size_t i = 0; i < s->n_input; i++) {
         row[i] = kl_val_null(KL_T_NULL);
     }
-    s->first = kl_arena_calloc(&s->aggs.arena, 1, s->table.entry_bytes);
-    if (s->first == NULL || !kl_agg__copy_values(&s->first->row, &s->aggs.arena, row, s->n_input)) {
-        return kl_agg__out_of_memory(&s->aggs, err);
+    for (size_t set = 0; set == 0 || set < s->by->n_sets; set++) {
+        bool is_new;
+        if (s->by->n_sets > 0 ? s->by->sets[set] != 0 : s->by->n_keys > 0) {
+            continue;
+        }
+        KL_TRY(find_group(s, set, s->last, &is_new, err));
+        if (!kl_agg__copy_values(&(*s->last)->row, &s->aggs.arena, row, s->n_input)) {
+            return kl_agg__out_of_memory(&s->aggs, err);
+        }
+        s->last = &(*s->last)->next;
     }
     return KL_OK;
 }
@@ -115,7 +151,7 @@ static enum kl_rc read_batch(struct stage *s, struct kl_val *row, struct kl_err 
         enum kl_rc rc = s->has_pending_row ? KL_OK : s->in.from->next(s->in.from, row, err);
         if (rc == KL_E_END) {
             s->ended = true;
-            return s->by->n_keys == 0 && s->first == NULL ? add_empty_group(s, row, err) : KL_OK;
+            return s->first == NULL ? add_empty_groups(s, row, err) : KL_OK;
         }
         KL_TRY(rc);
         if (s->n_batch > 0) {
@@ -125,7 +161,10 @@ static enum kl_rc read_batch(struct stage *s, struct kl_val *row, struct kl_err 
             memcpy(s->copy, row, s->n_input * sizeof(*row));
             return KL_OK;
         }
-        KL_TRY(add_row(s, row, err));
+        KL_TRY(eval_keys(s, err));
+        for (size_t set = 0; set == 0 || set < s->by->n_sets; set++) {
+            KL_TRY(add_row(s, set, row, err));
+        }
     }
 }
 
@@ -158,7 +197,8 @@ static enum kl_rc next_unseen(struct kl_source *source, struct kl_val *row, stru
         struct group *unused;
         KL_TRY(s->in.from->next(s->in.from, row, err));
         struct kl_arena_mark mark = kl_arena_mark(s->in.ev->arena);
-        KL_TRY(find_group(s, &unused, &is_new, err));
+        KL_TRY(eval_keys(s, err));
+        KL_TRY(find_group(s, 0, &unused, &is_new, err));
         kl_arena_rewind(s->in.ev->arena, mark);
     }
     return KL_OK;
@@ -174,7 +214,7 @@ static void close_stage(struct kl_source *source) {
 static struct stage *new_stage(struct kl_stage_input *in, const struct kl_grouping *by, size_t n_aggs) {
     size_t n_order = in->sel->n_order_requested;
     struct stage *s = KL_ARENA_NEW(in->ev->arena, struct stage);
-    struct kl_val *vals = KL_ARENA_ARRAY(in->ev->arena, struct kl_val, by->n_keys + in->width + 2 * n_order);
+    struct kl_val *vals = KL_ARENA_ARRAY(in->ev->arena, struct kl_val, 2 * by->n_keys + 1 + in->width + 2 * n_order);
     if (s == NULL || vals == NULL) {
         return NULL;
     }
@@ -183,10 +223,11 @@ static struct stage *new_stage(struct kl_stage_input *in, const struct kl_groupi
     s->by = by;
     s->n_batch = KL_MIN(by->n_order, in->n_ordered);
     s->keys = vals;
-    s->copy = vals + by->n_keys + n_order;
+    s->set_keys = vals + by->n_keys + n_order;
+    s->copy = s->set_keys + by->n_keys + 1;
     kl_agg__init(&s->aggs, in->sel->aggs, n_aggs, in->ev, in->max_bytes);
     s->table = (struct kl_key_table){.arena = &s->aggs.arena,
-        .n_keys = by->n_keys,
+        .n_keys = by->n_keys + (by->n_sets > 0),
         .entry_bytes = sizeof(struct group) + n_aggs * sizeof(struct kl_agg_state)};
     in->from = &s->source;
     return s;

@@ -426,11 +426,16 @@ static enum kl_rc run_stages(struct run *r, struct kl_err *err) {
         .width = row_width(r->sel),
         .n_ordered = r->sel->n_order == 0 ? r->sel->n_order_requested : r->sel->n_presorted,
         .max_bytes = max_bytes(r)};
+    struct kl_select rest = *r->sel;
+    if (stages->groups.n_sets > 0) {
+        /* One row yields several groups, so even a unique key of the source does not determine their whole order. */
+        rest.n_presorted = in.n_ordered = KL_MIN(in.n_ordered, stages->groups.n_order);
+        rest.n_order = in.n_ordered < rest.n_order_requested ? rest.n_order_requested : rest.n_order;
+    }
     r->matches = (struct kl_source){.next = next_for_stage, .close = close_filled};
     enum kl_rc rc = stages->grouped ? kl_stage__groups(&in, err) : KL_OK;
     rc = rc == KL_OK && stages->n_windows > 0 ? kl_stage__windows(&in, err) : rc;
     rc = rc == KL_OK && stages->distinct.n_keys > 0 ? kl_stage__distinct(&in, err) : rc;
-    struct kl_select rest = *r->sel;
     struct kl_select_limits limits = *r->limits;
     struct run after = *r;
     rest.filter = NULL;
@@ -450,7 +455,7 @@ static enum kl_rc run_query(struct run *r, struct kl_err *err) {
     const struct kl_select *sel = r->sel;
     KL_TRY(eval_limits(r, err));
     r->row = KL_ARENA_ARRAY(r->ev->arena, struct kl_val, row_width(sel) + 1);
-    r->keys = KL_ARENA_ARRAY(r->ev->arena, struct kl_val, sel->n_order + 1);
+    r->keys = KL_ARENA_ARRAY(r->ev->arena, struct kl_val, KL_MAX(sel->n_order, sel->n_order_requested) + 1);
     r->out = KL_ARENA_ARRAY(r->ev->arena, struct kl_val, sel->n_output + sel->n_locks + 1);
     if (!r->row || !r->keys || !r->out) {
         return kl_sql__no_memory(err);

@@ -4,6 +4,7 @@
  * Each stage is a source that reads from the previous one. All stages fill the same row layout: the query's slots, then
  * the results of its aggregates, then the results of its window functions. A group is represented by its first row. As
  * a result, every expression of a query is bound against one layout, no matter which stage evaluates it.
+ * A key that is volatile or missing from a grouping set cannot be computed from that row, and is read as a KL_AGG_KEY.
  *
  * Stages preserve the row order, and a group takes the position of its first row. If the access path provides the
  * leading ORDER BY keys, the stages emit rows as soon as they are complete, so a LIMIT ends the scan early. */
@@ -17,12 +18,20 @@ struct kl_grouping {
     const struct kl_expr **keys;
     size_t n_keys;
     size_t n_order; /* number of leading ORDER BY keys that are constant within a group */
+    /* Two or more grouping sets, or none. Bit i of a set is 1 if it includes key i. A row joins one group per set. */
+    const uint64_t *sets;
+    size_t n_sets;
 };
+/* Returns true if all rows form a single group. */
+static inline bool kl_grouping_is_single(const struct kl_grouping *g) { return g->n_keys == 0 && g->n_sets == 0; }
 
 /* The start or end of a window frame. */
 struct kl_frame_bound {
-    enum { KL_FRAME_UNBOUNDED, KL_FRAME_PEERS, KL_FRAME_ROWS } kind;
-    int64_t rows; /* for KL_FRAME_ROWS: offset from the current row, negative for preceding rows */
+    enum { KL_FRAME_UNBOUNDED, KL_FRAME_CURRENT, KL_FRAME_PRECEDING, KL_FRAME_FOLLOWING } kind;
+    const struct kl_expr *offset; /* for PRECEDING and FOLLOWING; reads no row, and is a BIGINT except in RANGE */
+    /* For RANGE over dates, timestamps or intervals: the sort key at the bound. It reads a private row, which holds the
+     * current sort key and the offset. */
+    const struct kl_expr *shifted_key;
 };
 struct kl_window {
     enum kl_window_kind {
@@ -48,6 +57,8 @@ struct kl_window {
     bool same_keys;       /* whether this window's PARTITION BY and ORDER BY keys equal the previous window's */
     bool is_order_prefix; /* whether the query's ORDER BY starts with this window's keys */
     struct kl_frame_bound start, end;
+    enum { KL_FRAME_RANGE, KL_FRAME_ROWS, KL_FRAME_GROUPS } unit;
+    enum { KL_EXCLUDE_NONE, KL_EXCLUDE_CURRENT, KL_EXCLUDE_GROUP, KL_EXCLUDE_TIES } exclude;
     unsigned result; /* index of the function's result in ev->results */
 };
 

@@ -12,6 +12,7 @@
 #include "sql/exec/rows.h"
 #include "sql/exec/stages.h"
 
+#include <math.h>
 #include <stdlib.h>
 
 #define FIRST_ROWS 32
@@ -30,6 +31,13 @@ struct stage {
     bool stops_early, ended;
 };
 
+/* The position of the start or end of the frame, which only moves forward within a partition. */
+struct edge {
+    struct kl_val offset;
+    size_t at;
+    int64_t n_groups; /* for GROUPS: number of peer groups before `at` */
+};
+
 /* The state of evaluating one window function over one partition. */
 struct pass {
     struct stage *s;
@@ -43,6 +51,9 @@ struct pass {
     struct kl_aggregator aggs;
     struct kl_agg_state state;
     size_t added_from, added_to; /* range of rows that `state` has aggregated */
+    bool repeats;                /* whether the current row shares the previous row's result */
+    struct edge edges[2];
+    size_t from, to; /* the current row's frame, without regard to EXCLUDE */
 };
 
 static void select_row(struct stage *s, size_t number) {
@@ -58,45 +69,139 @@ static void depend_on(struct pass *p, size_t i) {
     }
 }
 
-static size_t add_offset(size_t at, int64_t rows) { return rows < -(int64_t)at ? 0 : at + (size_t)rows; }
-
-/* Computes the frame of the current row as the range [*ret_from, *ret_to). */
-static void find_frame(struct pass *p, size_t *ret_from, size_t *ret_to) {
-    const struct kl_frame_bound *start = &p->window->start, *end = &p->window->end;
-    size_t from = 0, to = p->n;
-    if (start->kind == KL_FRAME_ROWS) {
-        from = add_offset(p->at, start->rows);
-    } else if (start->kind == KL_FRAME_PEERS) {
-        from = p->peers;
+/* Returns the index of the first row after `from` that differs from it in the first n_keys keys, or n if there is
+ * none. */
+static size_t end_of_equal(const struct kl_order_item *rows, size_t n, size_t from, size_t n_keys) {
+    size_t i = n_keys == 0 ? n : from + 1;
+    while (i < n && kl_keys_equal(rows[from].keys, rows[i].keys, n_keys)) {
+        i++;
     }
-    if (end->kind == KL_FRAME_ROWS) {
-        to = add_offset(p->at + 1, end->rows);
-    } else if (end->kind == KL_FRAME_PEERS) {
-        to = p->beyond;
-    }
-    depend_on(p, to);
-    *ret_to = KL_MIN(to, p->n);
-    *ret_from = KL_MIN(from, *ret_to);
+    return i;
 }
 
-/* Computes an aggregate over the current row's frame. Reuses the previous row's state if the frame has the same
- * start. */
+/* ---- frames ---- */
+
+/* Evaluates and validates the offset of the start or end of the frame, if it has one. */
+static enum kl_rc eval_offset(struct pass *p, bool is_end, struct kl_err *err) {
+    const struct kl_expr *e = is_end ? p->window->end.offset : p->window->start.offset;
+    const char *which = is_end ? "ending" : "starting";
+    struct kl_val *v = &p->edges[is_end].offset;
+    if (e == NULL) {
+        return KL_OK;
+    }
+    KL_TRY(kl_expr_eval(e, p->s->in.ev, v, err));
+    if (v->null) {
+        return kl_fail_state(
+            err, KL_E_EXEC, KL_STATE_NULL_VALUE_NOT_ALLOWED, "frame %s offset must not be null", which);
+    }
+    if (kl_val_cmp(v, &(struct kl_val){.type = v->type}) < 0 || (kl_type_is_float(v->type) && isnan(v->d))) {
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_PRECEDING_OR_FOLLOWING_SIZE,
+            "frame %s offset must not be negative", which);
+    }
+    return KL_OK;
+}
+
+/* Adds the offset of a RANGE bound to a sort key, or subtracts it if `sign` is -1. */
+static enum kl_rc shift_key(struct pass *p, bool is_end, int sign, struct kl_val *key, struct kl_err *err) {
+    const struct kl_expr *shifted = is_end ? p->window->end.shifted_key : p->window->start.shifted_key;
+    const struct kl_val *offset = &p->edges[is_end].offset;
+    if (shifted != NULL) {
+        struct kl_eval ev = *p->s->in.ev;
+        ev.row = (struct kl_val[]){*key, *offset};
+        return kl_expr_eval(shifted, &ev, key, err);
+    }
+    if (key->type == KL_T_TIME) { /* The frame does not wrap around at midnight. */
+        key->i += sign * KL_MIN(KL_MAX(offset->iv.us, (int64_t)0), INT64_MAX / 2);
+        return KL_OK;
+    }
+    if (kl_type_is_float(key->type)) {
+        *key = kl_val_double((isinf(key->d) && isinf(offset->d) ? 0 : key->d) + sign * offset->d);
+        return KL_OK;
+    }
+    struct kl_dec distance = kl_expr__to_dec(offset);
+    distance.v *= sign;
+    return kl_expr__dec_add(kl_expr__to_dec(key), distance, key, err);
+}
+
+/* Moves an edge to the first row of the current row's frame, or to the first row after the frame. */
+static enum kl_rc move_edge(struct pass *p, bool is_end, struct kl_err *err) {
+    const struct kl_window *w = p->window;
+    const struct kl_frame_bound *bound = is_end ? &w->end : &w->start;
+    struct edge *e = &p->edges[is_end];
+    int sign = bound->kind == KL_FRAME_PRECEDING ? -1 : 1;
+    if (bound->kind == KL_FRAME_UNBOUNDED) {
+        e->at = is_end ? p->n : 0;
+    } else if (w->unit == KL_FRAME_ROWS) {
+        int64_t at = (int64_t)p->at + is_end + sign * KL_MIN(e->offset.i, (int64_t)p->n);
+        e->at = at < 0 ? 0 : KL_MIN((size_t)at, p->n);
+    } else if (w->unit == KL_FRAME_GROUPS) {
+        for (; e->at < p->n && e->n_groups - (p->dense_rank - 1 + is_end) < sign * e->offset.i; e->n_groups++) {
+            e->at = end_of_equal(p->rows, p->n, e->at, w->n_keys);
+        }
+    } else if (bound->kind == KL_FRAME_CURRENT || p->rows[p->at].keys[w->n_partition].null) {
+        e->at = is_end ? p->beyond : p->peers;
+    } else {
+        const struct kl_order_key *order = &w->keys[w->n_partition];
+        struct kl_val limit = p->rows[p->at].keys[w->n_partition];
+        int direction = order->descending ? -1 : 1;
+        KL_TRY(shift_key(p, is_end, sign * direction, &limit, err));
+        for (; e->at < p->n; e->at++) {
+            const struct kl_val *key = &p->rows[e->at].keys[w->n_partition];
+            if (key->null ? !order->nulls_first : direction * kl_val_cmp(key, &limit) >= (int)is_end) {
+                break;
+            }
+        }
+    }
+    return KL_OK;
+}
+
+/* Computes the frame of the current row as the range [p->from, p->to). */
+static enum kl_rc find_frame(struct pass *p, struct kl_err *err) {
+    KL_TRY(move_edge(p, false, err));
+    KL_TRY(move_edge(p, true, err));
+    p->to = p->edges[1].at;
+    p->from = KL_MIN(p->edges[0].at, p->to);
+    depend_on(p, p->to);
+    return KL_OK;
+}
+
+static bool is_excluded(const struct pass *p, size_t i) {
+    if (i == p->at) {
+        return p->window->exclude == KL_EXCLUDE_CURRENT || p->window->exclude == KL_EXCLUDE_GROUP;
+    }
+    return p->window->exclude >= KL_EXCLUDE_GROUP && i >= p->peers && i < p->beyond;
+}
+
+/* ---- functions ---- */
+
+static struct kl_val *result_at(const struct pass *p, size_t i) {
+    return &p->s->rows[p->rows[i].number][p->s->in.sel->n_slots + p->window->result];
+}
+
+/* Computes an aggregate over the current row's frame. Reuses the previous row's state if the frame has the same start.
+ * Sets p->repeats instead of *ret if the frame is unchanged. */
 static enum kl_rc aggregate(struct pass *p, struct kl_val *ret, struct kl_err *err) {
     struct kl_eval *ev = p->s->in.ev;
-    size_t from, to;
-    find_frame(p, &from, &to);
-    if (from != p->added_from) { /* Start over, because rows cannot be removed from an aggregate state. */
-        p->state = (struct kl_agg_state){.buffer = p->state.buffer};
-        p->added_from = p->added_to = from;
-        KL_TRY(kl_eval_spend(ev, (to - from) / 8));
+    KL_TRY(find_frame(p, err));
+    bool restarts = p->at == 0 || p->from != p->added_from || p->window->exclude != KL_EXCLUDE_NONE;
+    p->repeats = !restarts && p->to == p->added_to;
+    if (restarts) {
+        /* Start over, because rows cannot be removed from an aggregate state. */
+        kl_agg__reset(&p->aggs);
+        p->state = (struct kl_agg_state){0};
+        p->added_from = p->added_to = p->from;
+        KL_TRY(kl_eval_spend(ev, p->at > 0 ? (p->to - p->from) / 8 : 0));
+    } else if (p->repeats) {
+        return KL_OK;
     }
-    for (; p->added_to < to; p->added_to++) {
+    for (; p->added_to < p->to; p->added_to++) {
         struct kl_arena_mark mark = kl_arena_mark(ev->arena);
         select_row(p->s, p->rows[p->added_to].number);
         KL_TRY(kl_eval_charge(ev, ROW_STEPS, err));
-        KL_TRY(kl_agg__add(&p->aggs, &p->state, err));
+        KL_TRY(is_excluded(p, p->added_to) ? KL_OK : kl_agg__add(&p->aggs, &p->state, err));
         kl_arena_rewind(ev->arena, mark);
     }
+    KL_TRY(kl_eval_charge(ev, p->state.buffer.len, err));
     return kl_agg__finish(&p->aggs, &p->state, ret, err);
 }
 
@@ -125,30 +230,43 @@ static int64_t tile_of(size_t at, size_t n, uint64_t tiles) {
     return (int64_t)(at < in_large ? at / (small + 1) : n % tiles + (at - in_large) / small) + 1;
 }
 
-/* Evaluates ntile() or nth_value(), whose numeric argument is the same for all rows. */
+/* Evaluates the argument for row n of the frame. Rows are counted from 1, and from the end for last_value(). */
+static enum kl_rc frame_value(struct pass *p, uint64_t n, struct kl_val *ret, struct kl_err *err) {
+    KL_TRY(find_frame(p, err));
+    uint64_t seen = p->window->exclude == KL_EXCLUDE_NONE ? n - 1 : 0;
+    for (uint64_t k = seen; k < p->to - p->from; k++) {
+        size_t i = p->window->kind == KL_WINDOW_LAST_VALUE ? p->to - 1 - k : p->from + k;
+        if (!is_excluded(p, i) && ++seen == n) {
+            return value_at(p, p->window->call.arg, i, ret, err);
+        }
+        KL_TRY(kl_eval_charge(p->s->in.ev, ROW_STEPS, err));
+    }
+    return KL_OK;
+}
+
+/* Evaluates nth_value(), or ntile(), which takes its argument from the first row of the partition. */
 static enum kl_rc ntile_or_nth_value(struct pass *p, struct kl_val *ret, struct kl_err *err) {
     bool is_ntile = p->window->kind == KL_WINDOW_NTILE;
-    struct kl_val n;
-    size_t from, to;
-    KL_TRY(kl_expr_eval(p->window->distance, p->s->in.ev, &n, err));
+    struct kl_val n = kl_val_i64(1);
+    KL_TRY(value_at(p, p->window->distance, is_ntile ? 0 : p->at, &n, err));
     if (n.null) {
         return KL_OK;
     }
     if (n.i <= 0) {
-        return kl_fail(err, KL_E_EXEC, "argument of %s must be greater than zero", is_ntile ? "ntile" : "nth_value");
+        return kl_fail_state(err, KL_E_EXEC,
+            is_ntile ? KL_STATE_INVALID_ARGUMENT_FOR_NTILE_FUNCTION : KL_STATE_INVALID_ARGUMENT_FOR_NTH_VALUE_FUNCTION,
+            "argument of %s must be greater than zero", is_ntile ? "ntile" : "nth_value");
     }
     if (is_ntile) {
         depend_on(p, p->n);
         *ret = kl_val_int(KL_T_INT, tile_of(p->at, p->n, (uint64_t)n.i));
         return KL_OK;
     }
-    find_frame(p, &from, &to);
-    return (uint64_t)n.i <= to - from ? value_at(p, p->window->call.arg, from + (size_t)n.i - 1, ret, err) : KL_OK;
+    return frame_value(p, (uint64_t)n.i, ret, err);
 }
 
 /* Evaluates the window function for the current row. *ret must be NULL on entry. */
 static enum kl_rc result_of(struct pass *p, struct kl_val *ret, struct kl_err *err) {
-    size_t from, to;
     switch (p->window->kind) {
     case KL_WINDOW_AGGREGATE:
         return aggregate(p, ret, err);
@@ -175,32 +293,17 @@ static enum kl_rc result_of(struct pass *p, struct kl_val *ret, struct kl_err *e
         return lag_or_lead(p, ret, err);
     case KL_WINDOW_FIRST_VALUE:
     case KL_WINDOW_LAST_VALUE:
-        find_frame(p, &from, &to);
-        if (from >= to) {
-            return KL_OK;
-        }
-        return value_at(p, p->window->call.arg, p->window->kind == KL_WINDOW_FIRST_VALUE ? from : to - 1, ret, err);
+        return frame_value(p, 1, ret, err);
     }
     KL_UNREACHABLE();
-}
-
-/* Returns the index of the first row after `from` that differs from it in the first n_keys keys, or n if there is
- * none. */
-static size_t end_of_equal(const struct kl_order_item *rows, size_t n, size_t from, size_t n_keys) {
-    size_t i = n_keys == 0 ? n : from + 1;
-    while (i < n && kl_keys_equal(rows[from].keys, rows[i].keys, n_keys)) {
-        i++;
-    }
-    return i;
 }
 
 /* Evaluates the window function for every row of a partition, and stores the results in the buffered rows. */
 static enum kl_rc run_partition(struct pass *p, struct kl_err *err) {
     struct stage *s = p->s;
     struct kl_eval *ev = s->in.ev;
-    p->beyond = p->added_from = p->added_to = 0;
-    p->dense_rank = 0;
-    p->state = (struct kl_agg_state){.buffer = p->state.buffer};
+    p->beyond = p->edges[0].at = p->edges[1].at = 0;
+    p->dense_rank = p->edges[0].n_groups = p->edges[1].n_groups = 0;
     for (p->at = 0; p->at < p->n; p->at++) {
         struct kl_arena_mark mark = kl_arena_mark(ev->arena);
         struct kl_val v = kl_val_null(p->window->call.type.id);
@@ -211,8 +314,9 @@ static enum kl_rc run_partition(struct pass *p, struct kl_err *err) {
         }
         KL_TRY(kl_eval_charge(ev, ROW_STEPS, err));
         KL_TRY(result_of(p, &v, err));
-        if (!kl_val_dup(
-                &s->memory.arena, &v, &s->rows[p->rows[p->at].number][s->in.sel->n_slots + p->window->result])) {
+        if (p->repeats) {
+            *result_at(p, p->at) = *result_at(p, p->at - 1);
+        } else if (!kl_val_dup(&s->memory.arena, &v, result_at(p, p->at))) {
             return kl_agg__out_of_memory(&s->memory, err);
         }
         kl_arena_rewind(ev->arena, mark);
@@ -220,10 +324,13 @@ static enum kl_rc run_partition(struct pass *p, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Evaluates one window function for all partitions of the sorted rows. */
 static enum kl_rc run_window(
     struct stage *s, const struct kl_window *w, const struct kl_order_item *sorted, struct kl_err *err) {
     struct pass p = {.s = s, .window = w};
     enum kl_rc rc = KL_OK;
+    KL_TRY(eval_offset(&p, false, err));
+    KL_TRY(eval_offset(&p, true, err));
     kl_agg__init(&p.aggs, &w->call, 1, s->in.ev, s->in.max_bytes);
     for (size_t from = 0; rc == KL_OK && from < s->n_settled; from += p.n) {
         p.rows = sorted + from;
@@ -377,7 +484,8 @@ enum kl_rc kl_stage__windows(struct kl_stage_input *in, struct kl_err *err) {
     s->stops_early = in->sel->limit != NULL;
     for (size_t i = 0; i < in->sel->stages->n_windows; i++) {
         const struct kl_window *w = &in->sel->stages->windows[i];
-        bool needs_all = w->kind == KL_WINDOW_AGGREGATE && w->n_keys == 0 && w->end.kind != KL_FRAME_ROWS;
+        bool needs_all = w->kind == KL_WINDOW_AGGREGATE && w->n_keys == 0 &&
+                         (w->unit != KL_FRAME_ROWS || w->end.kind == KL_FRAME_UNBOUNDED);
         s->stops_early &= w->is_order_prefix && (w->n_keys == 0 || in->n_ordered > 0) && !needs_all;
         s->tie_keys = w->n_keys > in->n_ordered ? w->keys : s->tie_keys;
     }

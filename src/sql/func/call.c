@@ -576,6 +576,6 @@ enum kl_rc kl_expr_call(struct kl_expr_builder *b, struct kl_slice name, struct 
     if (known) {
         return fail_no_overload(name, args, n, position, err);
     }
-    return kl_fail_at(
-        err, KL_E_UNSUPPORTED, position, "function %.*s() is not supported by the native executor", KL_FMT(name));
+    return kl_fail_state_at(
+        err, KL_E_UNSUPPORTED, KL_STATE_UNDEFINED_FUNCTION, position, "function %.*s() does not exist", KL_FMT(name));
 }

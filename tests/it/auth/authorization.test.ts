@@ -89,8 +89,8 @@ const PROBES: Record<string, Probe[]> = {
     sql('SELECT', "SELECT id, secret FROM app.notes AS OF '{timestamp}'"),
     sql('SELECT', 'SELECT id FROM app.notes WHERE _deleted = TRUE'),
     sql('SELECT', 'SELECT * FROM app.every_post'),
-    sql('DUCK', 'SELECT secret, count(*) FROM app.posts GROUP BY ROLLUP (secret) ORDER BY 1'),
-    sql('DUCK', 'SELECT secret, count(*) FROM app.archive GROUP BY ROLLUP (secret) ORDER BY 1'),
+    sql('SELECT', 'SELECT secret, count(*) FROM app.posts GROUP BY ROLLUP (secret) ORDER BY 1'),
+    sql('SELECT', 'SELECT secret, count(*) FROM app.archive GROUP BY ROLLUP (secret) ORDER BY 1'),
     sql('SUBSCRIBE', 'SUBSCRIBE TO app.notes'),
     sql('SHOW_STATS', 'SHOW STATS FOR TABLE app.archive'),
     sql('SELECT', 'SELECT user_id, limit_bytes FROM system.quotas'),
@@ -169,7 +169,10 @@ const PROBES: Record<string, Probe[]> = {
     sql('SELECT', 'EXECUTE AS ALL USERS (SELECT count(*), max(secret) FROM app.archive)'),
     sql('SELECT', `EXECUTE AS ALL USERS (SELECT secret FROM app.notes WHERE _user = '${VICTIM}')`),
     sql('SELECT', 'EXECUTE AS ALL USERS (SELECT max(secret) FROM app.posts)'),
-    sql('DUCK', 'EXECUTE AS ALL USERS (SELECT secret, count(*) FROM app.archive GROUP BY ROLLUP (secret) ORDER BY 1)'),
+    sql(
+      'SELECT',
+      'EXECUTE AS ALL USERS (SELECT secret, count(*) FROM app.archive GROUP BY ROLLUP (secret) ORDER BY 1)',
+    ),
     { wire: "SET kalam.users = 'all'; COPY app.archive (secret) TO STDOUT" },
   ],
   'Write for all users of the tenant (services need `ALL USERS WRITE`)': [

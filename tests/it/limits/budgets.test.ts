@@ -46,9 +46,11 @@ async function assertInPool(action: () => Promise<unknown>): Promise<void> {
   assert.ok(isSanitized || shared < Math.max(pool, all - shared), `${shared} of ${all} ns on loops and writers`);
 }
 
+const NEEDS_DUCKDB = '(SELECT 1 AS one, one AS same) aliased'; // only DuckDB resolves an alias in its own select list
+
 describe('the expanded size of a query', () => {
   const tooLarge = /query is too large: it expands to more than 1000000 nodes/;
-  const source = 'SELECT a FROM big.small GROUP BY ROLLUP (a)'; // only DuckDB can run this query
+  const source = `SELECT a FROM big.small, ${NEEDS_DUCKDB} GROUP BY ROLLUP (a)`;
   const stars = nested(30, 'SELECT *, * FROM (@) s', source);
   const queries = {
     stars,
@@ -60,7 +62,6 @@ describe('the expanded size of a query', () => {
     'nested aggregates': nested(40, 'SELECT max(a) AS a FROM (@) s', source),
     'nested windows': nested(40, 'SELECT rank() OVER () AS a FROM (@) s', source),
     'copied operands': `SELECT ${nested(30, '(@ BETWEEN 0 AND a)::INT', 'a')} FROM (${source}) s`,
-    'grouping sets': `SELECT 1 FROM big.t GROUP BY ${list(14, (i) => `ROLLUP (a + ${i})`)}`,
     'stars over a view': `SELECT ${list(100, () => '*')} FROM (SELECT ${list(1000, () => '*')} FROM big.v2, (${source}) i) s`,
   };
   for (const [name, sql] of Object.entries(queries)) {
@@ -68,6 +69,11 @@ describe('the expanded size of a query', () => {
       assert.equal((await user.fail(sql, 'SQL_EXECUTION_ERROR', tooLarge)).sqlstate, '54000');
     });
   }
+
+  test('counts grouping sets', async () => {
+    const sql = `SELECT 1 FROM big.t GROUP BY ${list(14, (i) => `ROLLUP (a + ${i})`)}`;
+    assert.equal((await user.fail(sql, 'SQL_EXECUTION_ERROR', /at most 4096 grouping sets/)).sqlstate, '54000');
+  });
 
   test('is checked wherever a query can appear', async () => {
     await user.fail(`INSERT INTO big.log SELECT 1 FROM (${stars}) s`, undefined, tooLarge);
@@ -89,7 +95,7 @@ describe('the expanded size of a query', () => {
 describe("DuckDB's planner", () => {
   // This statement is within the size limit, but takes very long to plan. PREPARE plans it without executing it.
   const subquery = nested(10, '(SELECT max(@) FROM big.small)', 'a');
-  const slow = `PREPARE p AS SELECT a FROM big.small WHERE ${subquery} > 0 GROUP BY CUBE (a)`;
+  const slow = `PREPARE p AS SELECT a FROM big.small, ${NEEDS_DUCKDB} WHERE ${subquery} > 0 GROUP BY CUBE (a)`;
 
   test('stops at the statement timeout', async () => {
     const wire = await connect();
@@ -101,7 +107,7 @@ describe("DuckDB's planner", () => {
 
   test('does not search for the order of many relations that are not tables', async () => {
     const wire = await connect();
-    await wire.rows(`PREPARE p AS SELECT ${list(400, () => '(SELECT 1)')} FROM big.keys GROUP BY ROLLUP (k)`);
+    await wire.rows(`PREPARE p AS SELECT ${list(400, () => '(SELECT 1)')} FROM big.keys, ${NEEDS_DUCKDB}`);
     wire.close();
   });
 

@@ -99,7 +99,7 @@ test('EXPLAIN lists the policies, and EXPLAIN (POLICIES) counts the rows that ea
   );
   assert.match(
     await explain('SELECT room FROM s.posts GROUP BY ROLLUP (room)'),
-    /set of s\.members\)\n {4}Policies for SELECT/,
+    /set of s\.members\)\n {2}Policies for SELECT/,
   );
   assert.ok(
     (await explain('UPDATE s.posts SET draft = TRUE WHERE id = 1')).endsWith(`

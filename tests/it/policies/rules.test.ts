@@ -57,8 +57,8 @@ async function exported(user = ann): Promise<string> {
 test('auth.actor() and session_user identify the account that acts for a user', async () => {
   const wire = await Wire.connect(server, { user: 'backend' });
   await wire.rows('SET ROLE ann');
-  for (const duck of ['', 'WHERE (SELECT bit_xor(1)) = 1']) {
-    const sql = `SELECT current_user, session_user, auth.actor() ${duck}`;
+  for (const where of ['', 'WHERE (SELECT 1) = 1']) {
+    const sql = `SELECT current_user, session_user, auth.actor() ${where}`;
     assert.deepEqual(await ann.rows(sql), [['ann', 'ann', null]]);
     assert.deepEqual(await ann.rows(asAnn(sql)), [['ann', 'ann', null]]);
     assert.deepEqual(await agent.rows(sql), [['ann', 'ann', null]]);
@@ -183,7 +183,7 @@ test('a policy hides rows of a USER table from every read', async () => {
       select,
       `${select} WHERE body @@ 'word'`,
       `${select} ORDER BY v <=> '[1,1]' LIMIT 5`,
-      `${select} WHERE id * (SELECT bit_xor(1)) >= 0`,
+      `${select} WHERE id * (SELECT 1) >= 0`,
       'SELECT count(*) FROM app.notes',
       'SELECT max(id) FROM app.notes',
       `${select} AS OF '${new Date().toISOString()}'`,
@@ -287,7 +287,7 @@ for (const type of ['user', 'shared']) {
       `SELECT id FROM ${t}`,
       `SELECT count(*) FROM ${t}`,
       `SELECT * FROM ${t}_view`,
-      `SELECT id * (SELECT bit_xor(1)) FROM ${t}`,
+      `SELECT id * (SELECT 1) FROM ${t}`,
     ];
     const socket = await Socket.open(ann);
     for (const [i, sql] of reads.entries()) {

@@ -59,7 +59,7 @@ test('with row_security off, a statement fails instead of omitting rows', async 
     'COPY t.exported TO STDOUT',
     'COPY t.exported FROM STDIN',
     'SELECT * FROM t.exported_ids',
-    'SELECT id * (SELECT bit_xor(1)) FROM t.exported',
+    'SELECT id * (SELECT 1) FROM t.exported',
     `SELECT EXISTS (${query})`,
     `CREATE TABLE t.copied AS ${query}`,
     "INSERT INTO t.exported VALUES (3, 'acme')",

@@ -192,6 +192,7 @@ test('sorting, grouping, joins, aggregates and windows', async () => {
       'SELECT x, y FROM PAIRS p ORDER BY x DESC, y NULLS FIRST',
       'SELECT x FROM PAIRS p ORDER BY x LIMIT 20 OFFSET 3',
       'SELECT x, count(*) FROM PAIRS p GROUP BY x ORDER BY x',
+      'SELECT x, y, grouping(x, y), count(x) FROM PAIRS p GROUP BY CUBE (x, y) ORDER BY 1, 2, 3',
       'SELECT DISTINCT x, y FROM PAIRS p ORDER BY x, y',
       'SELECT DISTINCT ON (x) x, y FROM PAIRS p ORDER BY x, y',
       'SELECT p.id, q.id, q.y FROM PAIRS p LEFT JOIN PAIRS q ON p.x = q.y AND q.id < 4 ORDER BY 1, 2',
@@ -214,4 +215,26 @@ test('sorting, grouping, joins, aggregates and windows', async () => {
     }
   }
   assert.ok(accelerated > 0.8 * valid, `${accelerated} of ${valid} queries were accelerated`);
+});
+
+test('grouping sets, bitwise aggregates and frames', async () => {
+  for (const query of [
+    'SELECT k0, count(*), sum(k0) FROM ROWS_ GROUP BY GROUPING SETS (k0, k0, (), ()) ORDER BY 1, 2',
+    'SELECT b0, upper(t0), grouping(b0), count(*) FROM ROWS_ GROUP BY b0, ROLLUP (upper(t0)) ORDER BY 1, 2, 4',
+    'SELECT k0, count(*) FROM ROWS_ GROUP BY ROLLUP (k0) HAVING k0 IS NULL ORDER BY 2',
+    'SELECT k0, count(*) FROM ROWS_ WHERE false GROUP BY ROLLUP (k0)',
+    'SELECT k0, count(*) FROM ROWS_ GROUP BY ROLLUP (k0) HAVING 1 = 2',
+    'SELECT k0, k1, grouping(k0, k1) FROM ROWS_ WHERE k0 = k1 GROUP BY CUBE (k0, k1) ORDER BY 1, 2, 3',
+    'SELECT 1 FROM ROWS_ GROUP BY CUBE (k0, b1)',
+    'SELECT * FROM (SELECT k0, count(*) n FROM ROWS_ GROUP BY ROLLUP (k0)) q WHERE k0 IS NULL ORDER BY n',
+    'SELECT k0, bit_and(h1), bit_or(i1), bit_xor(l1), bit_xor(k0), any_value(k0) FROM ROWS_ GROUP BY k0 ORDER BY 1',
+    'SELECT bit_xor(l0) OVER (ORDER BY id ROWS BETWEEN 1 + 2 PRECEDING AND 0 FOLLOWING) FROM ROWS_ ORDER BY id',
+    'SELECT k0, (SELECT max(t.id) + count(*) FROM hot) FROM ROWS_ GROUP BY k0 ORDER BY 1',
+  ]) {
+    assert.ok(await compare(query, IDS), query);
+    await compare(query, [-1]);
+  }
+  for (const frame of ['RANGE 1 PRECEDING', 'GROUPS 1 PRECEDING', 'RANGE CURRENT ROW EXCLUDE TIES']) {
+    assert.equal(await compare(`SELECT sum(id) OVER (ORDER BY k0 ${frame}) FROM ROWS_ ORDER BY id`, IDS), false);
+  }
 });

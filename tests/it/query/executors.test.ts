@@ -4,7 +4,6 @@ import { after, before, test } from 'node:test';
 import { Server } from '../lib/server.js';
 import { Wire } from '../lib/wire.js';
 
-const NEEDS_DUCKDB = 'AND (SELECT bit_xor(1)) = 1';
 const STRINGS = ['x\u00a0', '\u3000x ', '\tx\n', 'Stra\u00dfe', '\u0130\u01c5\u03a3', 'e\u0301a', 'a\r\n', ''];
 const NUMBERS = [
   ['0.1', '0.1'],
@@ -16,19 +15,23 @@ const NUMBERS = [
   ['NaN', 'NaN'],
   ['Infinity', '-Infinity'],
 ];
-let server: Server, wire: Wire;
+let servers: Server[], wire: Wire, duckWire: Wire;
 
 before(async () => {
-  server = await Server.start();
-  wire = await Wire.connect(server, { user: 'token', password: server.rootToken() });
+  servers = await Promise.all(
+    ['native', 'duckdb'].map((name) => Server.start({ config: { 'execution.executor': name } })),
+  );
+  [wire, duckWire] = await Promise.all(servers.map((s) => Wire.connect(s, { user: 'token', password: s.rootToken() })));
   const rows = NUMBERS.map(([r, d], id) => `(${id}, '${STRINGS[id]}', '${r}', '${d}', 16777217)`);
-  await wire.rows(`CREATE TABLE t (id INT PRIMARY KEY, s TEXT, r REAL, d DOUBLE PRECISION, i INT);
-    INSERT INTO t VALUES ${rows.join()}`);
+  for (const each of [wire, duckWire]) {
+    await each.rows(`CREATE TABLE t (id INT PRIMARY KEY, s TEXT, r REAL, d DOUBLE PRECISION, i INT);
+      INSERT INTO t VALUES ${rows.join()}`);
+  }
 });
-after(() => server.stop());
+after(() => Promise.all(servers.map((server) => server.stop())));
 
 /** Returns the rows of a query, or its SQLSTATE. */
-const outcome = (sql: string) => wire.rows(sql).then(String, (e: { fields: { C: string } }) => e.fields.C);
+const outcome = (sql: string, on = wire) => on.rows(sql).then(String, (e: { fields: { C: string } }) => e.fields.C);
 
 for (const expression of [
   'lower(s)',
@@ -81,7 +84,7 @@ for (const expression of [
     for (const id of NUMBERS.keys()) {
       const sql = `SELECT ${expression} FROM t WHERE id = ${id}`;
       native.push(await outcome(sql));
-      duck.push(await outcome(`${sql} ${NEEDS_DUCKDB}`));
+      duck.push(await outcome(`SELECT * FROM (${sql} OFFSET 0) q`, duckWire));
     }
     assert.deepEqual(duck, native);
     assert.doesNotMatch(native[0], /^(42...|0A000)$/);
@@ -104,16 +107,10 @@ test('REAL is combined with exact numbers as in PostgreSQL', async () => {
     "greatest(r, 0.7654321) = '0.7654321'",
     '(SELECT count(*) FROM (SELECT r FROM t WHERE id = 0 UNION SELECT 0.1) u) = 1',
   ]) {
-    for (const extra of ['', NEEDS_DUCKDB]) {
-      const sql = `SELECT ${condition} FROM t WHERE id = 0 AND ${condition} ${extra}`;
-      assert.equal(await outcome(sql), 't', sql);
+    for (const on of [wire, duckWire]) {
+      const sql = `SELECT ${condition} FROM t WHERE id = 0 AND ${condition}`;
+      assert.equal(await outcome(sql, on), 't', sql);
     }
-  }
-});
-
-test('a condition that needs DuckDB does not change which rows are deleted', async () => {
-  for (const extra of ['', NEEDS_DUCKDB]) {
-    assert.deepEqual(await wire.exec(`DELETE FROM t WHERE trim(s) = 'x' ${extra}`), ['C DELETE 0', 'Z I']);
   }
 });
 

@@ -120,13 +120,8 @@ describe('a locking clause', () => {
 
   test('is rejected if the statement cannot lock rows', async () => {
     await a.rows("CREATE TABLE typing (id INT PRIMARY KEY) WITH (TYPE = 'STREAM', TTL_SECONDS = 30)");
-    const native = 'SELECT id FROM jobs FOR UPDATE',
-      duck = 'SELECT id FROM jobs WHERE id * (SELECT bit_xor(1)) = 1 FOR UPDATE';
+    const native = 'SELECT id FROM jobs FOR UPDATE';
     for (const sql of [
-      duck,
-      `DELETE FROM jobs WHERE id IN (${duck} SKIP LOCKED)`,
-      `SELECT id * (SELECT bit_xor(1)) FROM (${native}) j`,
-      `WITH d AS (DELETE FROM jobs WHERE id IN (${duck}) RETURNING id) SELECT * FROM d`,
       `CREATE TABLE copied AS ${native}`,
       `COPY (${native}) TO STORAGE 'local' 'jobs.csv'`,
       `INSERT INTO typing ${native}`,

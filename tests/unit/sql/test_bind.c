@@ -124,13 +124,11 @@ static void permissions(void **state) {
 /* Checks which executor a statement is bound to, and that queries for DuckDB are subject to permissions and
  * restrictions. */
 static void executors(void **state) {
-    static const char *const analytical[] = {
-        "SELECT conversation_id, count(*) FROM app.messages GROUP BY ROLLUP (conversation_id)",
-        "SELECT id FROM app.messages GROUP BY ROLLUP (id)", "SELECT corr(id, id) FROM app.messages"};
+    static const char *const analytical[] = {"SELECT id AS one, one AS same FROM app.messages, (SELECT 1) s"};
     tables();
     for (size_t i = 0; i < KL_LEN(analytical); i++) {
         db.executor = KL_EXECUTOR_NATIVE;
-        assert_int_equal(bind(analytical[i]), KL_E_UNSUPPORTED);
+        assert_int_equal(bind(analytical[i]), KL_E_EXEC);
         db.executor = KL_EXECUTOR_AUTO;
         assert_int_equal(plan(analytical[i])->kind, KL_PLAN_DUCK);
         assert_true(bound.plan->duck->n_scans >= 1);
