@@ -335,7 +335,11 @@ describe('encrypted files', { concurrency: 3 }, () => {
 });
 
 test('with a master key, a query spills only to encryption.spill_path', async (t) => {
-  const { server, root } = await start(t, { 'execution.query_memory_bytes': 48 << 20, 'execution.query_threads': 1 });
+  const { server, root } = await start(t, {
+    'limits.user_memory_bytes': 64 << 20,
+    'execution.query_memory_bytes': 48 << 20,
+    'execution.query_threads': 1,
+  });
   const sql = `SELECT sum(length(v)) FROM
     (SELECT repeat('x', 100) || i AS v FROM generate_series(1, 600000) g(i) ORDER BY -i OFFSET 1) d`;
   assert.match(JSON.stringify((await root.sql(sql)).error), /execution.query_memory_bytes.*encryption.spill_path/);

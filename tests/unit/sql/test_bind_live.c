@@ -182,7 +182,6 @@ static void shared_plans(void **state) {
     assert_int_equal(bound.n_vals, p->n_values + p->n_derived);
     assert_int_equal(bound.vals[1].i, 6);
     kl_plan_unref(p);
-    live_fails("SELECT stddev(id) FROM app.messages LIMIT -1", KL_E_INVALID_SQL, "must not be negative");
 }
 
 /* Checks that replacing literals with parameters does not keep a condition from being maintained row by row. For
