@@ -70,6 +70,16 @@ static void count_grouped_order(const struct kl_binder *b, const struct kl_selec
 
 /* ---- expressions that are evaluated after grouping ---- */
 
+/* Returns false if the keys may contain parameters whose types are being inferred. The first use of such a parameter is
+ * bound differently from later ones, so the keys are matched only when the statement is bound for execution. */
+static bool can_match_keys(const struct kl_binder *b, const struct kl_grouping *g) {
+    bool can = true;
+    for (size_t i = 0; can && b->eb.inferred != NULL && b->n_types > 0 && i < g->n_keys; i++) {
+        can = !(g->keys[i]->flags & KL_EXPR_STATEMENT);
+    }
+    return can;
+}
+
 /* Returns the position at which e was first written, or 0. */
 static int position_of(const struct kl_binder *b, const struct kl_expr *e) {
     int position = 0;
@@ -111,7 +121,7 @@ static enum kl_rc resolve(
         if (kl_sql__reads_relation(e, b->stages->results)) {
             return kl_expr_result(&b->eb, kl_variable_column(e->index), e->type, true, (struct kl_expr **)expr, err);
         }
-        return is_determined(b, g, e) ? KL_OK : fail_ungrouped(b, e, err);
+        return is_determined(b, g, e) || !can_match_keys(b, g) ? KL_OK : fail_ungrouped(b, e, err);
     }
     for (uint32_t i = 0; e->flags & (KL_EXPR_ROW | KL_EXPR_VOLATILE) && i < e->n_args; i++) {
         const struct kl_expr *arg = e->args[i];
@@ -144,7 +154,8 @@ static enum kl_rc resolve_order(
 static enum kl_rc resolve_aggregate(struct kl_binder *b, const struct kl_grouping *g, size_t i, struct kl_err *err) {
     struct kl_agg *agg = &b->aggs[i];
     const struct kl_expr *fraction = agg->second;
-    if (agg->kind == KL_AGG_GROUPING && (agg->key = (unsigned)kl_sql__find_key(g, agg->arg)) == g->n_keys) {
+    if (agg->kind == KL_AGG_GROUPING && (agg->key = (unsigned)kl_sql__find_key(g, agg->arg)) == g->n_keys &&
+        can_match_keys(b, g)) {
         return kl_fail_state_at(err, KL_E_EXEC, KL_STATE_GROUPING_ERROR, position_of(b, agg->arg),
             "arguments to GROUPING must be grouping expressions of the associated query level");
     }
@@ -327,7 +338,8 @@ static enum kl_rc bind_clauses(struct kl_binder *b, struct kl_select *sel, struc
     sel->n_aggs = b->n_aggs;
     count_grouped_order(b, sel, &s->groups);
     count_grouped_order(b, sel, &s->distinct);
-    if (kl_sql__is_plain_distinct(select) && s->distinct.n_order < sel->n_order && select->n_sort_clause > 0) {
+    if (kl_sql__is_plain_distinct(select) && s->distinct.n_order < sel->n_order && select->n_sort_clause > 0 &&
+        can_match_keys(b, &s->distinct)) {
         const PgQuery__Node *item = select->sort_clause[KL_MIN(s->distinct.n_order, select->n_sort_clause - 1)];
         return kl_fail_state_at(err, KL_E_EXEC, KL_STATE_INVALID_COLUMN_REFERENCE,
             kl_sql__at(b, kl_pg__leftmost(item->sort_by->node)),

@@ -104,6 +104,21 @@ const queries: Record<string, string[]> = {
     'SELECT m::TEXT AS label, generate_series(1, 2) FROM t GROUP BY ROLLUP (m) ORDER BY m, 2',
   ],
   keys: [
+    ...[
+      'id / $1',
+      'least(d, $1::FLOAT8)',
+      'left(b, $1)',
+      'id * $1::NUMERIC > 9',
+      'id IN ($1, 3)',
+      'b || $1',
+      'at + $1',
+      'round(id / 7.0, $1) > 1',
+    ].map(
+      (key) => `PREPARE p AS SELECT DISTINCT (${key})::TEXT AS k FROM t GROUP BY ${key} ORDER BY (${key})::TEXT;
+        EXECUTE p('2'); DEALLOCATE p`,
+    ),
+    `PREPARE p AS SELECT id = ANY ($1), sum(count(*)) OVER (ORDER BY count(*) ROWS $2 PRECEDING)::INT
+      FROM t GROUP BY id = ANY ($1) ORDER BY 1; EXECUTE p('{1,2}', 1); DEALLOCATE p`,
     'SELECT floor(random() * 5) FROM generate_series(1, 500) GROUP BY floor(random() * 5) ORDER BY 1',
     'SELECT DISTINCT floor(random() * 5) FROM generate_series(1, 500) ORDER BY 1',
     'SELECT q::TEXT, count(*) FROM (SELECT a, b FROM t) q GROUP BY q ORDER BY q',
