@@ -168,6 +168,16 @@ static enum kl_rc select_by_name(
     return KL_OK;
 }
 
+/* Returns true if a view's INT column must be cast back from BIGINT, the type of the literals in its query. This
+ * applies only to PostgreSQL clients, and not to an unmodified value that ALTER TABLE may have widened. */
+static bool needs_narrowing(
+    const struct kl_select_scope *inner, const struct kl_table *view, const struct kl_expr *e, struct kl_type stored) {
+    const struct kl_query_input *in = inner->binder.in;
+    bool is_computed = e->n_args > 0 || kl_expr__is_const(e);
+    return stored.id == KL_T_INT && e->type.id == KL_T_BIGINT && in != NULL && in->narrow &&
+           (is_computed || inner->planner->changed_us <= view->updated_us);
+}
+
 enum kl_rc kl_from__name_as_view(
     const struct kl_select_scope *inner, const struct kl_table *view, bool has_star, struct kl_scope_item *item) {
     if (has_star) {
@@ -180,7 +190,8 @@ enum kl_rc kl_from__name_as_view(
     for (size_t i = 0; i < view->n_cols; i++) {
         struct kl_sink_col *shown = &item->columns[i].result_col;
         struct kl_type stored = view->cols[i].type;
-        if ((shown->type.id != stored.id && kl_type_is_float(shown->type.id) && kl_type_is_float(stored.id)) ||
+        if (needs_narrowing(inner, view, item->columns[i].expr, stored) ||
+            (shown->type.id != stored.id && kl_type_is_float(shown->type.id) && kl_type_is_float(stored.id)) ||
             ((shown->type.id == KL_T_TSVECTOR || (shown->type.id == KL_T_BIGINT && kl_pg_is_reg(shown->type)) ||
                  item->columns[i].row != NULL) &&
                 stored.id == KL_T_TEXT)) {

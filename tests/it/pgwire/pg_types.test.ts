@@ -294,6 +294,25 @@ test('columns have the names and types of PostgreSQL, in both executors', { skip
   assert.deepEqual(here.columns, there.columns);
 });
 
+test('the integer columns of a view keep their type until the table widens them', { skip }, async () => {
+  const pair = await withTables('view_integers');
+  await assertSame(pair, [
+    'CREATE TABLE c (id int PRIMARY KEY, n int)',
+    'INSERT INTO c VALUES (1, 2)',
+    'CREATE VIEW v AS SELECT n, id + 1 AS next, 1 AS one FROM c',
+    'CREATE VIEW nested AS SELECT next FROM v UNION ALL SELECT 2',
+    'SELECT * FROM nested',
+    'ALTER TABLE c ADD COLUMN x int',
+    'SELECT * FROM v',
+  ]);
+  // PostgreSQL rejects these changes, because a view reads the column.
+  await pair.runQuery({ sql: 'ALTER TABLE c ALTER COLUMN n TYPE bigint' });
+  await pair.runQuery({ sql: 'UPDATE c SET n = 5000000000' });
+  const [here] = await pair.runQuery({ sql: 'SELECT * FROM v' });
+  const [, expected] = await pair.runQuery({ sql: 'SELECT 5000000000 AS n, 2 AS next, 1 AS one' });
+  assert.deepEqual([here.columns, here.rows], [expected.columns, expected.rows]);
+});
+
 test('command tags match PostgreSQL', { skip }, async () => {
   await assertSame(await withTables('tags'), [
     'UPDATE a SET n = n',
