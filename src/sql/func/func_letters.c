@@ -154,8 +154,9 @@ enum kl_rc kl_func__repeat(KL_FUNC_ARGS) {
     }
     char *out;
     KL_TRY(kl_expr__alloc_text(ev, len, &out, err));
-    for (size_t i = 0; i < len; i += s.len) {
-        memcpy(out + i, s.ptr, s.len);
+    memcpy(out, s.ptr, s.len);
+    for (size_t done = s.len; done < len; done *= 2) {
+        memcpy(out + done, out, KL_MIN(done, len - done));
     }
     kl_func__return_text(ret, kl_slice(out, len));
     return KL_OK;
