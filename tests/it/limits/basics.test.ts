@@ -427,20 +427,47 @@ describe('size limits', { concurrency: false }, () => {
     timeout: 120_000,
     skip: underTsan && 'writes gigabytes of memory',
   }, async () => {
-    const peak = () => Number(/VmHWM:\s+(\d+) kB/.exec(readFileSync(`/proc/${server.pid}/status`, 'utf8'))![1]) / 1024;
+    // The limits are small, so that queries reach them quickly. A timeout would prove nothing about memory.
+    const small = await Server.start({
+      config: { 'limits.user_memory_bytes': 16 << 20, 'execution.query_memory_bytes': 64 << 20 },
+    });
+    const ben = small.root();
+    await ben.all('CREATE NAMESPACE l; CREATE TABLE l.t (id BIGINT PRIMARY KEY, n INT)');
+    await ben.ok('INSERT INTO l.t SELECT i, i % 100 FROM generate_series(1, 5000) g(i)');
+    const peak = () => Number(/VmHWM:\s+(\d+) kB/.exec(readFileSync(`/proc/${small.pid}/status`, 'utf8'))![1]) / 1024;
     const before = peak();
+    const assertBounded = (sql: string) => {
+      assert.ok(
+        peak() - before < (isSanitized ? 700 : 200),
+        `peak memory rose from ${before} to ${peak()} MiB: ${sql}`,
+      );
+    };
+
+    // These queries free each row's values, so they succeed although they compute far more than the limit.
+    const rows = "generate_series(1, 300) g(i), (SELECT repeat('x', 1000000) AS a, repeat('x', 1000) AS b) q";
+    const streaming: [sql: string, result: number][] = [
+      ['SELECT COUNT(*) FROM (SELECT generate_series(1, 3000000)) q', 3_000_000],
+      ['SELECT SUM(i) FROM generate_series(1, 3000000) g(i)', 4_500_001_500_000],
+      [`SELECT MAX(octet_length(repeat(b || i, 1000))) FROM ${rows}`, 1_003_000],
+      [`SELECT MAX(octet_length(lpad('x' || i, 1000000, b))) FROM ${rows}`, 1_000_000],
+      [`SELECT MAX(octet_length(replace(b, 'x', b || i))) FROM ${rows}`, 1_003_000],
+      [`SELECT MAX(octet_length(a || i)) FROM ${rows}`, 1_000_003],
+      [`SELECT MAX(octet_length(concat(a, i, a))) FROM ${rows}`, 2_000_003],
+      ['SELECT any_value(i ORDER BY i DESC) FROM generate_series(1, 500000) g(i)', 500_000],
+    ];
+    for (const [sql, result] of streaming) {
+      assert.equal(Number(await ben.value(sql)), result, sql);
+      assertBounded(sql);
+    }
+
     const costly = [
-      'SELECT COUNT(*) FROM (SELECT generate_series(1, 2000000000000)) q',
       'SELECT array_agg(i) FROM generate_series(1, 50000000) g(i)',
       "SELECT COUNT(DISTINCT i || repeat('x', 50)) FROM generate_series(1, 20000000) g(i)",
       'SELECT i FROM generate_series(1, 20000000) g(i) ORDER BY md5(i::TEXT) LIMIT 1 OFFSET 19000000',
       "SELECT MAX(length(repeat('x' || i, 10000000))) FROM generate_series(1, 100000) g(i)",
-      "SELECT MAX(length(lpad('x' || i, 10000000))) FROM generate_series(1, 100000) g(i)",
-      "SELECT MAX(length(replace(a, 'x', 'abcdefghijklmnopq' || i))) FROM generate_series(1, 100000) g(i), " +
-        "(SELECT repeat('x', 1000000) AS a) q",
+      "SELECT MAX(length(lpad('x' || i, 20000000))) FROM generate_series(1, 100000) g(i)",
+      `SELECT MAX(length(replace(a, 'x', 'abcdefghijklmnopq' || i))) FROM ${rows}`,
       "SELECT MAX(length(repeat('x', 60000000) || i)) FROM generate_series(1, 100000) g(i)",
-      "SELECT MAX(length(concat(a, i, a))) FROM generate_series(1, 100000) g(i), (SELECT repeat('x', " +
-        '1000000) AS a) q',
       "SELECT length(string_agg(repeat('x', 100000), '')) FROM generate_series(1, 100000) g(i)",
       'SELECT COUNT(*) FROM l.t a JOIN l.t b ON a.n < b.n JOIN l.t c ON c.n > b.n GROUP BY a.id, b.id, c.id',
       "SELECT MAX(length(x)) FROM (SELECT string_agg(repeat('a', 10000), '') OVER (ORDER BY i) x FROM " +
@@ -452,23 +479,10 @@ describe('size limits', { concurrency: false }, () => {
       'SELECT array_agg(i / 7.0) OVER () FROM generate_series(1, 4000) g(i)',
     ];
     for (const sql of costly) {
-      const begin = Date.now();
-      await root.fail(
-        sql,
-        'SQL_EXECUTION_ERROR',
-        new RegExp(
-          'needs more memory than|per-user memory limit|memory budget|requested length too large|' +
-            'statement timeout|max_result_bytes',
-        ),
-      );
-      assert.ok(Date.now() - begin < 8000, `${Date.now() - begin} ms, though the limit is 3000: ${sql}`);
-      await alive(sql);
+      await ben.fail(sql, 'SQL_EXECUTION_ERROR', /needs more memory than|per-user memory limit|memory budget/);
+      assertBounded(sql);
+      await ben.ok('SELECT 1');
     }
-    assert.ok(peak() - before < 700, `peak memory rose from ${before} to ${peak()} MiB; the limit per query is 64`);
-    assert.equal(
-      await root.value('SELECT SUM(i) FROM generate_series(1, 3000000) g(i)'),
-      '4500001500000',
-      'a long series is not materialized',
-    );
+    await small.stop();
   });
 });
