@@ -116,7 +116,7 @@ static struct kl_printed print_aggregate(
         return arg;
     case KL_AGG_ANY_VALUE:
         arg.sql = kl_print__format(p, "any_value(%s)%s", arg.sql, clauses);
-        return arg;
+        return agg->n_order == 0 ? arg : kl_print__decline(p);
     default:
         return kl_print__decline(p);
     }

@@ -118,10 +118,6 @@ static enum kl_rc bind_inner_order(
     if (sorted.order == NULL) {
         return kl_sql__no_memory(err);
     }
-    if (agg->kind == KL_AGG_ANY_VALUE && f->n_agg_order > 0) {
-        return kl_fail_at(err, KL_E_UNSUPPORTED, kl_sql__at(b, f->location),
-            "ORDER BY is not supported in any_value(); use (array_agg(x ORDER BY y))[1]");
-    }
     for (size_t i = 0; i < f->n_agg_order; i++) {
         const PgQuery__SortBy *sort = f->agg_order[i]->sort_by;
         KL_TRY(kl_sql__bind_sort_key(b, sort, &sorted, err));
@@ -142,7 +138,7 @@ static enum kl_rc bind_inner_order(
         sorted.n_order = f->n_args;
     }
     agg->order = sorted.order;
-    agg->n_order = agg->kind < KL_AGG_STRING ? 0 : sorted.n_order;
+    agg->n_order = agg->kind >= KL_AGG_STRING || agg->kind == KL_AGG_ANY_VALUE ? sorted.n_order : 0;
     return KL_OK;
 }
 

@@ -348,6 +348,29 @@ static enum kl_rc add_extreme(
     return KL_OK;
 }
 
+/* Stores v, after its sort keys, if it precedes all earlier values in the aggregate's order. */
+static enum kl_rc add_first(struct kl_aggregator *a, const struct kl_agg *agg, struct kl_agg_state *s,
+    const struct kl_val *v, struct kl_err *err) {
+    size_t n = agg->n_order;
+    struct kl_val *item = KL_ARENA_ARRAY(a->ev->arena, struct kl_val, n + 1);
+    if (item == NULL) {
+        return kl_agg__out_of_memory(a, err);
+    }
+    for (size_t i = 0; i < n; i++) {
+        KL_TRY(kl_expr_eval(agg->order[i].expr, a->ev, &item[i], err));
+    }
+    if (s->count > 1 && kl_order_compare(agg->order, n, item, (struct kl_val *)s->buffer.bytes) >= 0) {
+        return KL_OK;
+    }
+    item[n] = *v;
+    const struct kl_val *stored = kl_agg__copy_values(&s->buffer, &a->arena, item, n + 1);
+    if (stored == NULL) {
+        return kl_agg__out_of_memory(a, err);
+    }
+    s->value = stored[n];
+    return KL_OK;
+}
+
 /* Adds a number or interval to the running sum of sum() or avg(). */
 static enum kl_rc add_number(
     const struct kl_agg *agg, struct kl_agg_state *s, const struct kl_val *v, struct kl_err *err) {
@@ -427,7 +450,7 @@ enum kl_rc kl_agg__add_one(
     case KL_AGG_BOOL_OR:
         return add_extreme(a, false, s, v, err);
     case KL_AGG_ANY_VALUE:
-        return s->count > 1 || kl_val_dup(&a->arena, v, &s->value) ? KL_OK : kl_agg__out_of_memory(a, err);
+        return s->count > 1 && agg->n_order == 0 ? KL_OK : add_first(a, agg, s, v, err);
     case KL_AGG_BIT_AND:
         s->value.i = s->count > 1 ? s->value.i & v->i : v->i;
         return KL_OK;
