@@ -261,7 +261,7 @@ enum kl_rc kl_table_fit_type(struct kl_type *t, bool stored, struct kl_slice col
     if (t->id == KL_T_NULL || t->id == KL_T_TEXT) {
         *t = KL_TYPE(TEXT); /* This assignment also turns a tsquery into plain TEXT. */
     } else if (t->id == KL_T_DECIMAL && t->precision == 0) {
-        *t = (struct kl_type){.id = KL_T_DECIMAL, .precision = 38, .scale = t->scale != 0 ? t->scale : 10};
+        *t = (struct kl_type){.id = KL_T_DECIMAL, .precision = 38, .scale = KL_MAX(t->scale, (uint8_t)10)};
     } else if ((t->id == KL_T_EMBEDDING && t->dim == 0) || (t->id == KL_T_INTERVAL && stored)) {
         struct kl_buf text = {0};
         kl_type_sql_name(*t, &text);

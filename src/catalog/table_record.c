@@ -365,7 +365,7 @@ static bool type_valid(struct kl_type t) {
         return t.dim >= 1 && t.dim <= 8192 && t.precision == 0 && t.scale == 0;
     case KL_T_ARRAY:
         return t.pg > KL_PG_ARRAY && t.pg < (KL_PG_ARRAY | KL_PG_LIMIT) && t.dim == 0 && t.scale <= t.precision &&
-               type_valid(kl_array_element(t));
+               ((t.pg == (KL_PG_ARRAY | KL_PG_NUMERIC) && t.precision == 0) || type_valid(kl_array_element(t)));
     default:
         return kl_type_repr(t.id) != KL_REPR_NONE && t.precision == 0 && t.scale == 0 && t.dim == 0;
     }

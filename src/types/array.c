@@ -28,8 +28,7 @@ struct kl_type kl_array_element(struct kl_type array) {
     t.id = kl_pg_types[pg].native_type;
     t.pg = pg == kl_pg_type_id((struct kl_type){.id = t.id}) ? KL_PG_DEFAULT : pg;
     if (t.id == KL_T_DECIMAL && t.precision == 0) {
-        t.precision = KL_DEC_DIGITS;
-        t.scale = 10;
+        t.scale = KL_MAX(t.scale, (uint8_t)10); /* the scale of an index key or a column that stores an element */
     }
     return t;
 }

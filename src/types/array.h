@@ -26,7 +26,7 @@
  * TEXT. Values must be cast to kl_array_element() of the result, which differs for FILE, DOCUMENT and VECTOR. */
 struct kl_type kl_array_type(struct kl_type element);
 /* Returns the element type of an array type, int2vector or oidvector. For numeric[] without a precision, whose elements
- * keep their own scales, it is DECIMAL(38, 10). */
+ * keep their own scales, it has precision 0 and a nominal scale of at least 10. */
 struct kl_type kl_array_element(struct kl_type array);
 /* Returns the element type if t is an array type, and otherwise t. The elements of numeric[] have precision 0. */
 struct kl_type kl_type_scalar(struct kl_type t);

@@ -39,11 +39,11 @@ static struct kl_type as_decimal(struct kl_type t) {
 static struct kl_type common_decimal(struct kl_type a, struct kl_type b) {
     a = as_decimal(a);
     b = as_decimal(b);
+    int scale = KL_MAX(a.scale, b.scale);
     /* Precision 0 denotes an unconstrained DECIMAL, which allows any scale. */
     if (a.precision == 0 || b.precision == 0) {
-        return KL_TYPE(DECIMAL);
+        return (struct kl_type){.id = KL_T_DECIMAL, .scale = (uint8_t)scale};
     }
-    int scale = KL_MAX(a.scale, b.scale);
     int front = KL_MAX(a.precision - a.scale, b.precision - b.scale);
     return (struct kl_type){
         .id = KL_T_DECIMAL, .precision = (uint8_t)KL_MIN(front + scale, KL_DEC_DIGITS), .scale = (uint8_t)scale};

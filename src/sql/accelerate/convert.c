@@ -87,6 +87,16 @@ enum kl_rc kl_print__eval_scale(const struct kl_expr *e, struct kl_eval *ev, str
     return ret->null || ret->scale == e->type.scale ? KL_OK : numeric_overflow(err);
 }
 
+enum kl_rc kl_print__eval_rescale(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
+    KL_TRY(kl_expr_eval(e->args[0], ev, ret, err));
+    const struct kl_val v = *ret;
+    if (v.null) {
+        return KL_OK;
+    }
+    KL_TRY(kl_expr__dec_round(kl_expr__to_dec(&v), e->type.scale, KL_DEC_NEAREST, ret, err));
+    return kl_val_cmp(&v, ret) == 0 ? KL_OK : numeric_overflow(err);
+}
+
 enum kl_rc kl_print__eval_count(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     KL_TRY(kl_expr_eval(e->args[0], ev, ret, err));
     return !ret->null && ret->i >= e->index && ret->i <= INT32_MAX ? KL_OK : KL_E_DECLINED;

@@ -41,7 +41,7 @@ static bool needs_packing(struct kl_printer *p, struct kl_print_scope *s, const 
     if (e->kind == KL_EXPR_KIND_CAST) {
         return kl_expr__keeps_scale(e);
     }
-    if (e->kind == KL_EXPR_KIND_PARAM || (e->kind == KL_EXPR_KIND_OP && e->op == KL_OP_DIV)) {
+    if (e->kind == KL_EXPR_KIND_PARAM) {
         return false;
     }
     bool needs = e->kind != KL_EXPR_KIND_OP && e->kind != KL_EXPR_KIND_CASE && !is_call(e, "coalesce") &&
@@ -156,6 +156,12 @@ struct kl_printed kl_print__pack(struct kl_printer *p, struct kl_printed value) 
         value.is_packed = true;
     }
     return value;
+}
+
+struct kl_printed kl_print__rescale(struct kl_printer *p, struct kl_printed value) {
+    struct kl_print_inputs in = {0};
+    struct kl_expr *e = new_node(p, kl_print__eval_rescale, value.type, kl_print__input(p, &in, value), 0);
+    return kl_print__callback(p, e, &in, false);
 }
 
 static const char *print_sort_key(struct kl_printer *p, struct kl_printed value) {

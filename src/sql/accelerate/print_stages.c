@@ -44,12 +44,40 @@ static void add_result(struct kl_printer *p, struct kl_print_scope *s, size_t in
 
 /* ---- aggregates ---- */
 
+/* Prints a call of a native function with n arguments, at most 2. A decimal result is packed. */
+static struct kl_printed print_call(
+    struct kl_printer *p, struct kl_slice name, const struct kl_printed *args, size_t n) {
+    struct kl_print_inputs in = {0};
+    struct kl_expr *inputs[2], *call = NULL;
+    for (size_t i = 0; i < n; i++) {
+        inputs[i] = kl_print__input(p, &in, args[i]);
+    }
+    if (p->rc == KL_OK) {
+        kl_print__check(p, kl_expr_call(p->planner->eb, name, inputs, n, 0, &call, p->planner->err));
+    }
+    return kl_print__callback(p, call, &in, call != NULL && call->type.id == KL_T_DECIMAL);
+}
+
+/* Prints the sum of packed decimals. DuckDB adds them at the scale of their type, and the result then gets the largest
+ * scale that occurred. */
+static struct kl_printed print_packed_sum(struct kl_printer *p, struct kl_printed arg, const char *clauses) {
+    const char *term = kl_print__rescale(p, arg).sql, *scale = print_call(p, KL_S("scale"), &arg, 1).sql;
+    struct kl_printed parts[2] = {{.sql = kl_print__format(p, "sum(%s)%s", term, clauses), .type = arg.type},
+        {.sql = kl_print__format(p, "max(%s)%s", scale, clauses), .type = KL_TYPE(INT)}};
+    parts[0].type.precision = 38;
+    kl_print__grow(p, arg.size);
+    return print_call(p, KL_S("round"), parts, 2);
+}
+
 /* Prints sum() or avg(). `call` is the text after the function's name, and `clauses` is the end of that text. */
 static struct kl_printed print_sum(
     struct kl_printer *p, const struct kl_agg *agg, struct kl_printed arg, const char *call, const char *clauses) {
     struct kl_printed sum = {.sql = kl_print__format(p, "sum%s", call), .type = agg->type};
     const struct kl_printed count = {.sql = kl_print__format(p, "count%s", call), .type = KL_TYPE(BIGINT)};
-    if (arg.is_packed || agg->type.id == KL_T_FLOAT) { /* DuckDB would add FLOAT values in double precision */
+    if (arg.is_packed && (arg.type.id != KL_T_DECIMAL || arg.type.precision == 0 || agg->distinct)) {
+        return kl_print__decline(p);
+    }
+    if (agg->type.id == KL_T_FLOAT) { /* DuckDB would add FLOAT values in double precision */
         return kl_print__decline(p);
     }
     if (agg->type.id == KL_T_DOUBLE) {
@@ -62,6 +90,7 @@ static struct kl_printed print_sum(
 
     sum.type.scale = arg.type.scale;
     sum.sql = kl_print__cast(p, sum.sql, sum.type);
+    sum = arg.is_packed ? print_packed_sum(p, arg, clauses) : sum;
     if (agg->kind == KL_AGG_SUM) {
         return sum;
     }
@@ -70,7 +99,7 @@ static struct kl_printed print_sum(
     if (p->rc == KL_OK) {
         kl_print__check(p, kl_expr__arith(p->planner->eb, KL_OP_DIV, dividend, divisor, 0, &mean, p->planner->err));
     }
-    return kl_print__callback(p, mean, &in, agg->type.precision == 0);
+    return kl_print__callback(p, mean, &in, sum.is_packed || agg->type.precision == 0);
 }
 
 /* Prints an aggregate, followed by `over`. Aggregates that collect their whole input are declined, because DuckDB

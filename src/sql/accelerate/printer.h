@@ -94,6 +94,7 @@ kl_expr_eval_fn kl_print__eval_unpack;   /* Works like kl_print__eval_input, for
 kl_expr_eval_fn kl_print__eval_pack;     /* Packs its argument into BYTES. */
 kl_expr_eval_fn kl_print__eval_sort_key; /* Encodes an exact number or an interval as BYTES with the same order. */
 kl_expr_eval_fn kl_print__eval_scale;    /* Fails unless a decimal has the scale of its type. */
+kl_expr_eval_fn kl_print__eval_rescale;  /* Gives a decimal the scale of its type, and fails if that rounds it. */
 kl_expr_eval_fn kl_print__eval_count;    /* Fails unless an integer is between e->index and INT32_MAX. */
 
 /* ---- print_expr.c ---- */
@@ -120,6 +121,8 @@ const char *kl_print__filter(struct kl_printer *p, struct kl_print_scope *s, con
 const char *kl_print__count(struct kl_printer *p, const struct kl_expr *e, unsigned least);
 /* Returns the value in packed form. */
 struct kl_printed kl_print__pack(struct kl_printer *p, struct kl_printed value);
+/* Returns a packed decimal in unpacked form, with the scale of its type, which must have a precision. */
+struct kl_printed kl_print__rescale(struct kl_printer *p, struct kl_printed value);
 /* Returns true if DuckDB compares the two values exactly as the native executor does. */
 bool kl_print__are_comparable(struct kl_printed a, struct kl_printed b);
 /* Returns an expression by which DuckDB can sort and group the value. */

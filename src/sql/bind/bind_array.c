@@ -36,9 +36,8 @@ enum kl_rc kl_sql__bind_array(struct kl_binder *b, kl_sql__bind_fn *bind, const 
         is_nested |= items[i]->type.id == KL_T_ARRAY;
     }
     struct kl_type item = is_nested ? to : kl_array_element(to);
-    bool keeps_scale = item.id == KL_T_DECIMAL && to.precision == 0;
     for (size_t i = 0; to.id == KL_T_ARRAY && i < a->n_elements; i++) {
-        KL_TRY((keeps_scale ? kl_expr__coerce : kl_expr_cast)(&b->eb, items[i], item, at, &items[i], err));
+        KL_TRY(kl_expr_cast(&b->eb, items[i], item, at, &items[i], err));
     }
     return kl_expr_array(&b->eb, items, a->n_elements, at, ret, err);
 }

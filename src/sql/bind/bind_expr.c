@@ -605,15 +605,6 @@ static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, str
     if (kl_func__cast_function(to)) {
         return bind_cast_call(b, c, kl_func__cast_function(to), ret, err);
     }
-    if (b->narrow && to.id == KL_T_DECIMAL && c->type_name->n_typmods == 0 && !c->type_name->pct_type) {
-        enum kl_rc rc = kl_sql__bind_expr(b, c->arg, &arg, err);
-        if (!b->column_type) {
-            KL_TRY(rc);
-        }
-        to = kl_sql__numeric_for(rc == KL_OK ? kl_expr_type(arg) : KL_TYPE(NULL), to);
-        return b->column_type ? kl_expr_slot(&b->eb, 0, to, true, ret, err)
-                              : kl_expr_cast(&b->eb, arg, to, kl_sql__at(b, c->location), ret, err);
-    }
     if (b->column_type) {
         return kl_expr_slot(&b->eb, 0, to, true, ret, err);
     }
@@ -629,6 +620,11 @@ static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, str
     }
     int at = kl_sql__at(b, c->location);
     to = kl_catalog_value_type(to);
+    if (to.id == KL_T_DECIMAL && c->type_name->n_typmods == 0) {
+        bool is_exact = arg->type.id == KL_T_DECIMAL || kl_type_is_integer(arg->type.id);
+        to.precision = 0;
+        to.scale = is_exact && !c->type_name->pct_type ? arg->type.scale : to.scale; /* index keys depend on this */
+    }
     if (to.id == KL_T_TEXT) {
         KL_TRY(kl_expr_catalog_vector_text(&b->eb, &arg, err));
     }

@@ -82,6 +82,7 @@ static enum kl_rc unify_column(struct arms *a, size_t c) {
         KL_TRY(kl_row__unify(&a->scope->binder, own->row, &result.row, p->err));
     }
     KL_TRY(kl_expr__unify(p->eb, a->column, a->n, operation_name(u), 0, &type, p->err));
+    is_alike &= type.id != KL_T_DECIMAL || type.precision > 0;
     if (is_alike && result.expr != NULL) {
         type = result.result_col.type;
     } else if (is_varchar && has_varchar && type.id == KL_T_TEXT) {

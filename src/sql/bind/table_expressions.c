@@ -102,7 +102,7 @@ enum kl_rc kl_sql_table_expressions(
 }
 
 bool kl_sql_is_key_type(struct kl_type t) {
-    return kl_type_ops(t.id)->is_key && (t.id == KL_T_DECIMAL) == (t.precision > 0);
+    return kl_type_ops(t.id)->is_key && (t.id == KL_T_DECIMAL || t.precision == 0);
 }
 
 struct kl_type kl_sql_index_type(const struct kl_table *t, const struct kl_index *x, size_t i) {
@@ -130,7 +130,9 @@ enum kl_rc kl_sql_index_values(const struct kl_table *t, const struct kl_index *
         struct kl_val v;
         KL_TRY(kl_expr_eval(e, ev, &v, err));
         /* The cast gives all decimals the same scale, which the encoding of keys requires. */
-        KL_TRY(kl_val_cast(&v, e->type, KL_CAST_EXPLICIT, ev->arena, &ret_key[i], err));
+        struct kl_type type = e->type;
+        type.precision = type.id == KL_T_DECIMAL ? 38 : type.precision;
+        KL_TRY(kl_val_cast(&v, type, KL_CAST_EXPLICIT, ev->arena, &ret_key[i], err));
     }
     return KL_OK;
 }

@@ -34,7 +34,7 @@ static enum kl_rc sum_type(struct kl_type arg, struct kl_type *ret, struct kl_er
         *ret = (struct kl_type){.id = KL_T_DECIMAL, .precision = 38};
         return KL_OK;
     case KL_T_DECIMAL:
-        *ret = (struct kl_type){.id = KL_T_DECIMAL, .precision = 38, .scale = arg.scale};
+        *ret = (struct kl_type){.id = KL_T_DECIMAL, .precision = arg.precision > 0 ? 38 : 0, .scale = arg.scale};
         return KL_OK;
     case KL_T_FLOAT:
     case KL_T_DOUBLE:
@@ -53,8 +53,9 @@ static enum kl_rc avg_type(struct kl_type arg, struct kl_type *ret, struct kl_er
     case KL_T_INT:
     case KL_T_BIGINT:
     case KL_T_DECIMAL:
-        *ret = (struct kl_type){
-            .id = KL_T_DECIMAL, .precision = 38, .scale = (uint8_t)KL_MAX((int)arg.scale, KL_DEC_QUOTIENT_SCALE)};
+        *ret = (struct kl_type){.id = KL_T_DECIMAL,
+            .precision = arg.id == KL_T_DECIMAL && arg.precision == 0 ? 0 : 38,
+            .scale = (uint8_t)KL_MAX((int)arg.scale, KL_DEC_QUOTIENT_SCALE)};
         return KL_OK;
     case KL_T_FLOAT:
     case KL_T_DOUBLE:

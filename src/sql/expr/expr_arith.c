@@ -90,7 +90,8 @@ static struct kl_type as_decimal(struct kl_type t) {
     }
 }
 
-/* Returns the precision and scale of a decimal operation's result, both limited to 38 digits. */
+/* Returns the precision and scale of a decimal operation's result, both limited to 38 digits. The result is
+ * unconstrained if an operand is. */
 static struct kl_type decimal_result(enum kl_expr_opcode op, struct kl_type l, struct kl_type r) {
     struct kl_type a = as_decimal(l), b = as_decimal(r), t = {.id = KL_T_DECIMAL, .precision = 38};
     int wider = KL_MAX(a.scale, b.scale), scale = wider, precision = 38;
@@ -101,12 +102,12 @@ static struct kl_type decimal_result(enum kl_expr_opcode op, struct kl_type l, s
         precision = a.precision + b.precision;
     } else if (op == KL_OP_DIV) {
         scale = KL_MAX(wider, KL_DEC_QUOTIENT_SCALE);
-    } else if (op == KL_OP_MOD && a.precision && b.precision) {
+    } else if (op == KL_OP_MOD) {
         /* A remainder never exceeds either operand in magnitude, so the smaller number of integer digits suffices. */
         precision = KL_MIN(a.precision - a.scale, b.precision - b.scale) + wider;
     }
     t.scale = (uint8_t)KL_MIN(scale, 38);
-    t.precision = (uint8_t)KL_MAX(KL_MIN(precision, 38), (int)t.scale);
+    t.precision = a.precision == 0 || b.precision == 0 ? 0 : (uint8_t)KL_MAX(KL_MIN(precision, 38), (int)t.scale);
     return t;
 }
 

@@ -3,7 +3,10 @@
  * An untyped literal takes the type that its context requires. A constant is parsed while building, so an invalid one
  * fails the statement, as in PostgreSQL. A parameter becomes a derived value that is cast once per statement.
  * Everything else gets a cast node. An implicit cast to DECIMAL preserves the scale of each value (eval_to_numeric), as
- * PostgreSQL's numeric does; only an explicit cast rounds to its declared scale. */
+ * PostgreSQL's numeric does; only an explicit cast rounds to its declared scale.
+ *
+ * The scale of a decimal expression's type bounds the significant fractional digits of its values, unless the precision
+ * is 0. Such a type is unconstrained, and its scale applies only where a value is stored, as in an index key. */
 #include "sql/expr/catalog.h"
 #include "sql/expr/expr_in.h"
 #include "types/tsvector.h"
@@ -101,17 +104,6 @@ static enum kl_rc eval_to_numeric(const struct kl_expr *e, struct kl_eval *ev, s
 }
 
 bool kl_expr__keeps_scale(const struct kl_expr *cast) { return cast->eval == eval_to_numeric; }
-
-/* Rescales a decimal to the common type of several results, such as the branches of a CASE. */
-static enum kl_rc eval_to_scale(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
-    struct kl_val v;
-    KL_TRY(e->args[0]->eval(e->args[0], ev, &v, err));
-    if (v.null) {
-        *ret = kl_val_null(KL_T_DECIMAL);
-        return KL_OK;
-    }
-    return kl_expr__dec_round(kl_expr__to_dec(&v), e->type.scale, KL_DEC_NEAREST, ret, err);
-}
 
 /* ---- building ---- */
 
@@ -226,6 +218,9 @@ enum kl_rc kl_expr__coerce(struct kl_expr_builder *b, struct kl_expr *e, struct 
         }
     }
     if (kl_expr__is_unknown(e)) {
+        if (to.id == KL_T_DECIMAL && !(kl_expr__is_const(e) && e->value.null)) {
+            to.precision = 0;
+        }
         return e->kind == KL_EXPR_KIND_CONST ? type_const(b, e, to, false, position, ret, err)
                                              : type_param(b, e, to, false, position, ret, err);
     }
@@ -362,14 +357,21 @@ enum kl_rc kl_expr__unify(struct kl_expr_builder *b, struct kl_expr **list, size
     if (common.id == KL_T_NULL) {
         common = KL_TYPE(TEXT);
     }
+    for (size_t i = 0; common.id == KL_T_DECIMAL && i < n; i++) {
+        if (kl_expr__is_unknown(list[i])) {
+            KL_TRY(kl_expr__coerce(b, list[i], common, position, &list[i], err));
+            common = list[i]->type;
+        }
+    }
     for (size_t i = 0; i < n; i++) {
         struct kl_type from = list[i]->type;
         KL_TRY(kl_expr__coerce(b, list[i], common, position, &list[i], err));
         if (kl_type_is_oid_alias(common) || kl_type_is_oid_alias(from)) {
             KL_TRY(set_client_type(b, common, &list[i], err));
         }
-        if (common.id == KL_T_DECIMAL && (from.id != KL_T_DECIMAL || from.scale != common.scale)) {
-            KL_TRY(cast_node(b, list[i], common, eval_to_scale, &list[i], err));
+        if (common.id == KL_T_DECIMAL && from.id == KL_T_DECIMAL &&
+            (from.scale != common.scale || (common.precision == 0 && from.precision > 0))) {
+            KL_TRY(cast_node(b, list[i], common, eval_to_numeric, &list[i], err));
         }
     }
     *ret = common;

@@ -256,11 +256,13 @@ enum kl_rc kl_expr__dec_mul(struct kl_dec a, struct kl_dec b, struct kl_val *ret
     return fit_decimal(mul_wide(magnitude(a.v), magnitude(b.v)), a.scale + b.scale, (a.v < 0) != (b.v < 0), ret, err);
 }
 
-/* Reduces the scale if the quotient would exceed 38 digits at the requested scale. */
+/* Raises the scale to that of the operands, and reduces it if the quotient would exceed 38 digits. */
 enum kl_rc kl_expr__dec_quotient(struct kl_dec a, struct kl_dec b, int scale, struct kl_val *ret, struct kl_err *err) {
     if (b.v == 0) {
         return kl_expr__div_zero(err);
     }
+    scale = KL_MAX(scale, (int)a.scale);
+    scale = KL_MAX(scale, (int)b.scale);
     int more = scale - a.scale + b.scale;
     u128 divisor = magnitude(b.v), rem, q = magnitude(a.v) / divisor;
     rem = magnitude(a.v) % divisor;

@@ -101,6 +101,9 @@ enum kl_rc kl_expr_array(struct kl_expr_builder *b, struct kl_expr **items, size
         }
     }
     KL_TRY(kl_expr_unify_arrays(b, is_nested ? "[*" : ".*", items, n, position, err));
+    for (size_t i = 0; kl_type_scalar(type).id == KL_T_DECIMAL && i < n; i++) {
+        kl_type_common(type, items[i]->type, &type); /* an untyped item has become a decimal of any scale */
+    }
     KL_TRY(kl_expr__node(b, KL_EXPR_KIND_CALL, kl_array_type(type), items, n, ret, err));
     (*ret)->flags &= (uint8_t)~KL_EXPR_NULLABLE;
     (*ret)->func = &constructor;

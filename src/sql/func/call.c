@@ -219,7 +219,7 @@ static bool matches(const struct kl_func *f, struct kl_expr *const *args, size_t
  * precision is kept minimal, because excess integer digits reduce the scale of later operations on the result. */
 static uint8_t integer_digits(struct kl_expr *const *args) {
     struct kl_type t = args[0]->type;
-    return t.id == KL_T_DECIMAL ? (uint8_t)KL_MIN(38, t.precision - t.scale + 1) : 38;
+    return t.id == KL_T_DECIMAL && t.precision > 0 ? (uint8_t)KL_MIN(38, t.precision - t.scale + 1) : 38;
 }
 
 struct kl_type kl_func__json_type(const char *name) {
@@ -242,6 +242,9 @@ static struct kl_type result_type(const struct kl_func *f, struct kl_expr *const
     case '0':
         return (struct kl_type){.id = KL_T_DECIMAL, .precision = integer_digits(args)};
     case 'e':
+        if (args[0]->type.id == KL_T_DECIMAL && args[0]->type.precision == 0) {
+            return args[0]->type;
+        }
         return (struct kl_type){.id = KL_T_DECIMAL,
             .precision = (uint8_t)(args[0]->type.id == KL_T_DECIMAL ? KL_MIN(38, args[0]->type.precision + 1) : 38),
             .scale = args[0]->type.scale};

@@ -271,7 +271,7 @@ enum kl_rc kl_func__div(KL_FUNC_ARGS) {
     struct kl_dec rest = {.v = -kl_val_dec(&v), .scale = v.scale};
     KL_TRY(kl_expr__dec_add(a, rest, &v, err));
     struct kl_dec even = {.v = kl_val_dec(&v), .scale = v.scale};
-    KL_TRY(kl_expr__dec_quotient(even, b, KL_MAX(even.scale, b.scale), &v, err));
+    KL_TRY(kl_expr__dec_quotient(even, b, 0, &v, err));
     return kl_expr__dec_round((struct kl_dec){.v = kl_val_dec(&v), .scale = v.scale}, 0, KL_DEC_TRUNC, ret, err);
 }
 

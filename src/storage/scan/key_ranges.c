@@ -41,6 +41,9 @@ static struct kl_type col_type(const struct builder *b, size_t col) {
     return b->index ? kl_sql_index_type(t, b->index, col) : t->cols[t->pk[col]].type;
 }
 
+/* Returns true for an unconstrained decimal expression, whose keys are rounded to the scale of its type. */
+static bool has_rounded_keys(struct kl_type t) { return t.id == KL_T_DECIMAL && t.precision == 0; }
+
 /* ---- values ---- */
 
 /* Evaluates an expression into *ret. Returns KL_E_END if the result is NULL. */
@@ -64,14 +67,24 @@ static enum kl_rc cast_value(struct builder *b, size_t col, struct kl_val *v, bo
         return KL_E_NOT_FOUND;
     }
     kl_expr_cmp_fn *cmp = kl_expr__cmp_fn((struct kl_type){.id = original.type}, type);
-    *ret_same = cmp != NULL && cmp(&original, v) == 0;
+    *ret_same = cmp != NULL && cmp(&original, v) == 0 && !has_rounded_keys(type);
     b->entries->exact &= *ret_same;
     return KL_OK;
 }
 
 /* Encodes the value as column `col` of b->key, replacing that column and all later ones. Returns KL_E_NOT_FOUND if the
- * key becomes longer than any stored entry. */
+ * key becomes longer or larger than any stored entry. */
 static enum kl_rc encode_value(struct builder *b, size_t col, const struct kl_val *v) {
+    struct kl_type type = col_type(b, col);
+    struct kl_val rounded;
+    if (!v->null && has_rounded_keys(type)) {
+        type.precision = 38;
+        b->entries->exact = false;
+        if (kl_val_cast(v, type, KL_CAST_EXPLICIT, b->ev->arena, &rounded, NULL) != KL_OK) {
+            return KL_E_NOT_FOUND;
+        }
+        v = &rounded;
+    }
     b->key.len = b->ends[col];
     enum kl_rc rc = b->index ? kl_index_encode(v, 1, &b->key, b->err) : kl_pk_encode(v, 1, &b->key, b->err);
     if (rc == KL_E_TOO_LARGE || (rc == KL_OK && b->key.len > KL_PK_MAX - (b->index ? sizeof(int64_t) : 0))) {

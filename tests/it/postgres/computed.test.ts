@@ -71,12 +71,14 @@ describe('computed values', { skip: Postgres.missing() }, () => {
     const { here } = await servers.connect('used');
     await here.rows(`CREATE TABLE t (${COLUMNS}, v vector(2));
       CREATE INDEX by_key ON t ((j ->> 'k'));
+      CREATE INDEX by_number ON t (((j ->> 'n')::numeric));
       CREATE INDEX by_state ON t (a) WHERE s IN ('new', 'due') AND NOT f;
       CREATE INDEX by_words ON t USING gin (to_tsvector('english', coalesce(s, '')));
       CREATE INDEX by_vector ON t USING ivfflat (v vector_cosine_ops) WITH (lists = 10)`);
     for (const [clause, index] of [
       ["WHERE j ->> 'k' = 'x'", 'by_key'],
       ["WHERE j ->> 'l' = 'x'"],
+      ["WHERE (j ->> 'n')::numeric = 1.5", 'by_number'],
       ["WHERE s = 'due' AND f = false", 'by_state'],
       ["WHERE s = 'due' AND f = true"],
       ["WHERE s = 'old' AND NOT f AND a = 1"],

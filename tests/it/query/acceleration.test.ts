@@ -183,6 +183,11 @@ test('other operators', async () => {
   }
 });
 
+test('sums of decimals whose scale depends on the row', async () => {
+  const term = 'CASE WHEN b0 THEN n0 ELSE 0 END';
+  assert.ok(await compare(`SELECT b0, sum(${term}), avg(${term}) FROM ROWS_ GROUP BY 1 ORDER BY 1`, IDS));
+});
+
 test('sorting, grouping, joins, aggregates and windows', async () => {
   const queries = TYPES.flatMap((type) => {
     const [x, y] = [operand(type, 0), operand(type, 1)];

@@ -356,8 +356,8 @@ const regressions: [sql: string, wanted: unknown[][] | 'error'][] = [
   ['SELECT AVG(j), AVG(n) FROM x.e', [['1.5000000000000000', '1.5000000000000000']]],
   ['SELECT m / 3 FROM x.e WHERE id = 2', [['0.5000000000000000']]],
   ['SELECT SUM(m) / 3 FROM x.e', [['0.5000000000000000']]],
-  ['SELECT COALESCE(1.5, n) FROM x.e WHERE id = 1', [['1.50']]], // the result has exactly the scale of its type
-  ['SELECT MAX(COALESCE(1.5, n)) FROM x.e', [['1.50']]],
+  ['SELECT COALESCE(1.5, n) FROM x.e WHERE id = 1', [['1.5']]], // each value keeps its scale
+  ['SELECT MAX(COALESCE(1.5, n)) FROM x.e', [['1.5']]],
   ['SELECT n * 1.5, n * n FROM x.e WHERE id = 1', [['1.500', '1.0000']]],
   ['SELECT COALESCE(abs(w), w) * ((w + w) * abs(w)) FROM x.e WHERE id = 1', [['1999999400000059.999998']]],
   ['SELECT MIN(o) FROM x.e', 'error'], // min(boolean) does not exist

@@ -297,7 +297,7 @@ static void test_common(void **state) {
     expect_common_type(dec(10, 2), KL_TYPE(INT), dec(12, 2));
     expect_common_type(dec(10, 2), dec(8, 4), dec(12, 4));
     expect_common_type(dec(38, 2), dec(38, 30), dec(38, 30));
-    expect_common_type(dec(10, 2), KL_TYPE(DECIMAL), KL_TYPE(DECIMAL));
+    expect_common_type(dec(10, 2), KL_TYPE(DECIMAL), (struct kl_type){.id = KL_T_DECIMAL, .scale = 2});
     expect_common_type(KL_TYPE(TEXT), KL_TYPE(JSON), KL_TYPE(TEXT));
     expect_common_type(KL_TYPE(FILE), KL_TYPE(JSON), KL_TYPE(TEXT));
     expect_common_type(KL_TYPE(DATE), KL_TYPE(TIMESTAMP), KL_TYPE(TIMESTAMP));

@@ -1,0 +1,54 @@
+// Compares decimal expressions whose scale varies from row to row with PostgreSQL, with and without acceleration.
+import { compareNative } from '../lib/pgnative.js';
+
+const tables = [
+  'CREATE TABLE prices (id INT PRIMARY KEY, n NUMERIC(10,2), t TEXT, d FLOAT8)',
+  `INSERT INTO prices VALUES (1, 1.5, '0.000000000025', 2.5e-11), (2, NULL, '0.000000000026', 0.1),
+    (3, -2.25, '1.50', 100), (4, NULL, '-7', 0), (5, 0, NULL, NULL), (6, 9, '1.499999999999', -1e15)`,
+  'CREATE TABLE indexed (t TEXT)',
+  'CREATE INDEX indexed_t ON indexed ((t::NUMERIC))',
+  'INSERT INTO indexed SELECT t FROM prices UNION ALL SELECT i::TEXT FROM generate_series(10, 500) g(i)',
+];
+
+const expressions = [
+  ...['t::NUMERIC', 'd::NUMERIC', 'id::NUMERIC', 'round(n, 1)::NUMERIC', 't::NUMERIC * n + 1', 't::NUMERIC % 0.4'],
+  ...['round(t::NUMERIC, 11)', 'ceil(d::NUMERIC)', 'abs(-t::NUMERIC)', 'round(n, 30) / 7', "n * '1.005'"],
+  ...['coalesce(n, 0)', "coalesce(n, '0.125')", 'coalesce(n, t::NUMERIC)', 'greatest(n, 1.125, id)', 'nullif(id, 2.0)'],
+  ...['CASE WHEN id < 3 THEN 1 WHEN id < 5 THEN 2.5 ELSE n END', "(ARRAY[n, '0.125'])[2]", '(ARRAY[d]::NUMERIC[])[1]'],
+];
+const rowsOf = (expression: string) => `(SELECT id, ${expression} AS x FROM prices OFFSET 0) q`;
+const interest = `WITH RECURSIVE months (n, balance) AS
+  (SELECT 0, 10.0 UNION ALL SELECT n + 1, balance * 1.004 FROM months WHERE n < 12)`;
+
+const queries = {
+  expressions: expressions.map((e) => `SELECT x::TEXT AS value FROM ${rowsOf(e)} ORDER BY x, id`),
+  aggregates: expressions.flatMap((e) => [
+    `SELECT sum(x), sum(x) FILTER (WHERE id < 5), count(DISTINCT x) FROM ${rowsOf(e)} GROUP BY id % 2 ORDER BY id % 2`,
+    `SELECT sum(x) OVER (ORDER BY id ROWS 1 PRECEDING) FROM ${rowsOf(e)} ORDER BY id`,
+  ]),
+  'common types': [
+    "VALUES (7::NUMERIC(5,0)), ('2.5'), (1.250)",
+    "SELECT n FROM prices UNION ALL SELECT '0.125' ORDER BY 1",
+    'SELECT sum(n) FROM (SELECT n FROM prices UNION ALL SELECT t::NUMERIC FROM prices) q',
+    'SELECT count(*) FROM (SELECT n FROM prices UNION SELECT 1.5 UNION SELECT 9) q',
+    'SELECT a.id, b.id FROM prices a JOIN prices b ON coalesce(a.n, -7.0) = b.t::NUMERIC ORDER BY 1',
+    'SELECT lag(n, 1, 0.125) OVER (ORDER BY id) FROM prices ORDER BY id',
+    'SELECT sum(coalesce(n, 1)), sum(coalesce(n, 1.0)) FROM prices WHERE n IS NULL',
+    'SELECT generate_series(1, 2.125, 0.5)',
+    "SELECT generate_series(2.0, 1, '-0.25')",
+  ],
+  recursion: [
+    `${interest} SELECT round(balance, 2), round(balance / 3, 12) FROM months ORDER BY n`,
+    `${interest} SELECT coalesce(balance, 0.5), CASE WHEN n > 1 THEN balance + 1 ELSE 0.5 END FROM months WHERE n < 9`,
+    `${interest} SELECT sum(balance), avg(balance) FROM months WHERE n < 9`,
+  ],
+  'an index with rounded keys': [
+    ...['= 0.000000000025', '= 0', '= 1.5', '< 1.5', '< 0.000000000026', '> 0 AND t::NUMERIC < 1', '< 1e30', '= 1e30'],
+    ...['IN (0.000000000025, 0.000000000026)', "= ANY ('{1.5,0}')", 'IN (SELECT d::NUMERIC FROM prices)'],
+  ].map((condition) => `SELECT count(*) FROM indexed WHERE t::NUMERIC ${condition}`),
+};
+
+for (const executor of ['native', 'duckdb']) {
+  const errors = ["SELECT (t || 'x')::NUMERIC FROM prices", "SELECT coalesce(n, 'x') FROM prices"];
+  compareNative(`decimals match PostgreSQL with the ${executor} executor`, tables, queries, errors, executor);
+}
