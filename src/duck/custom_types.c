@@ -44,41 +44,13 @@ static bool run_cast(duckdb_function_info info, idx_t n, duckdb_vector in, duckd
     struct kl_duck_reader reader;
     struct kl_duck_column column;
     struct kl_duck_writer writer;
-    kl_duck__reader_init(&reader, kl_duck__logical(c->from));
+    /* A BLOB comes from an archived file, and already holds the type's own representation. */
+    kl_duck__reader_init(&reader, kl_duck__logical(c->from.id == KL_T_BYTES ? c->to : c->from));
     kl_duck__column_init(&column, &reader, in);
     kl_duck__writer_init(&writer, c->to, out);
     bool ok = cast_rows(c, info, n, &column, &writer);
     kl_duck__reader_deinit(&reader);
     return ok;
-}
-
-/* Casts VECTOR to FLOAT[], which is the type that the distance functions accept. */
-static bool run_vector_to_list(duckdb_function_info info, idx_t n, duckdb_vector in, duckdb_vector out) {
-    const duckdb_string_t *cells = kl_dk.vector_get_data(in);
-    const uint64_t *validity = kl_dk.vector_get_validity(in);
-    duckdb_list_entry *entries = kl_dk.vector_get_data(out);
-    size_t total = 0;
-    for (size_t row = 0; row < n; row++) {
-        size_t dim = kl_duck__valid(validity, row) ? cells[row].value.inlined.length / sizeof(float) : 0;
-        entries[row] = (duckdb_list_entry){.offset = total, .length = dim};
-        total += dim;
-    }
-    if (kl_dk.list_vector_reserve(out, total) != DuckDBSuccess ||
-        kl_dk.list_vector_set_size(out, total) != DuckDBSuccess) {
-        kl_dk.cast_function_set_error(info, "out of memory");
-        return false;
-    }
-    float *floats = kl_dk.vector_get_data(kl_dk.list_vector_get_child(out));
-    for (size_t row = 0; row < n; row++) {
-        const duckdb_string_t *s = &cells[row];
-        if (!kl_duck__valid(validity, row)) {
-            kl_duck__set_null(out, row);
-            continue;
-        }
-        const char *bytes = s->value.inlined.length <= KL_CELL_INLINE ? s->value.inlined.inlined : s->value.pointer.ptr;
-        memcpy(floats + entries[row].offset, bytes, entries[row].length * sizeof(float));
-    }
-    return true;
 }
 
 /* Registers and destroys `f`, and destroys the two types. */
@@ -91,14 +63,6 @@ static duckdb_state register_cast(
     kl_dk.destroy_logical_type(&source);
     kl_dk.destroy_logical_type(&target);
     return state;
-}
-
-static duckdb_state add_vector_to_list(struct kl_duck *d) {
-    duckdb_logical_type element = kl_duck__logical(KL_TYPE(FLOAT)), list = kl_dk.create_list_type(element);
-    duckdb_cast_function f = kl_dk.create_cast_function();
-    kl_dk.destroy_logical_type(&element);
-    kl_dk.cast_function_set_function(f, run_vector_to_list);
-    return register_cast(d, f, kl_duck__logical(KL_TYPE(VECTOR)), list);
 }
 
 /* Registers a cast. If `implicitly` is set, DuckDB also applies it automatically, for example when a string is compared
@@ -127,8 +91,9 @@ duckdb_state kl_duck__register_types(struct kl_duck *d) {
         kl_dk.destroy_logical_type(&logical);
         state = state == DuckDBSuccess ? add_cast(d, KL_TYPE(TEXT), type, true) : state;
         state = state == DuckDBSuccess ? add_cast(d, type, KL_TYPE(TEXT), false) : state;
+        if (state == DuckDBSuccess && kl_duck__type_id(id) == DUCKDB_TYPE_BLOB) {
+            state = add_cast(d, KL_TYPE(BYTES), type, false);
+        }
     }
-    state = state == DuckDBSuccess ? add_vector_to_list(d) : state;
-    state = state == DuckDBSuccess ? add_cast(d, KL_TYPE(BYTES), KL_TYPE(ENCRYPTED), false) : state;
-    return state == DuckDBSuccess ? add_cast(d, KL_TYPE(ENCRYPTED), KL_TYPE(BYTES), false) : state;
+    return state;
 }

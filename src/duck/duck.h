@@ -19,34 +19,12 @@
 #define KL_DUCK_CALLBACK_NAME "kl_call_%d_%d"
 #define KL_DUCK_CALLBACK_ARGS 128
 
-struct kl_session; /* defined in auth/auth.h */
-struct kl_duck;    /* a DuckDB instance; only one thread at a time may use it */
-struct kl_duck_query;
-
-/* struct kl_duck_native describes a scalar function of the native executor that is registered in DuckDB under a unique
- * name, such as "kl_n_lpad_tit". TEXT, FILE and JSON arguments are passed as VARCHAR. `run` receives no NULL arguments
- * unless takes_null is set. Its `ret` is preset to NULL, and the result may borrow from the arena and the arguments.
- * Its `query` is the running query, or NULL while a statement is only being prepared. */
-#define KL_DUCK_NATIVE_ARGS 64
-#define KL_DUCK_NATIVE_BYTES ((size_t)64 << 20) /* memory limit for the values of one call of a native function */
-struct kl_duck_native {
-    const char *name;
-    struct kl_type args[8];
-    size_t n_args;
-    struct kl_type result;
-    bool repeats; /* the last argument may be repeated any number of times */
-    bool takes_null, is_volatile;
-    enum kl_rc (*run)(const struct kl_duck_native *f, const struct kl_duck_query *query, const struct kl_val *args,
-        size_t n, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err);
-    const void *self;
-};
+struct kl_duck; /* a DuckDB instance; only one thread at a time may use it */
 
 struct kl_duck_options {
-    size_t memory_bytes;                  /* memory limit of the instance; 0 means 512 MiB */
-    const char *temp_dir;                 /* directory for spilling to disk; NULL disables spilling */
-    size_t max_prepared;                  /* maximum number of cached prepared statements; 0 means 256 */
-    const struct kl_duck_native *natives; /* functions to register; the array must outlive the instance */
-    size_t n_natives;
+    size_t memory_bytes;  /* memory limit of the instance; 0 means 512 MiB */
+    const char *temp_dir; /* directory for spilling to disk; NULL disables spilling */
+    size_t max_prepared;  /* maximum number of cached prepared statements; 0 means 256 */
     /* Directories below which statements may read and write files. If there are none, no file is accessible. The paths
      * must be absolute, contain no "..", have no trailing slash, and outlive the instance. */
     const char *const *directories;
@@ -96,10 +74,6 @@ struct kl_duck_query {
      * closed before kl_duck_run returns. */
     enum kl_rc (*open)(
         void *ctx, size_t scan, const unsigned *needed, size_t n_needed, struct kl_source **ret, struct kl_err *err);
-    /* Evaluates a PostgreSQL catalog function, on behalf of the single native function that dispatches all of them. May
-     * be NULL. */
-    enum kl_rc (*call_catalog)(
-        void *ctx, const struct kl_val *args, size_t n, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err);
     /* Evaluates a callback for one row. The result may borrow from `args` and `arena`. NULL if the query has none. */
     enum kl_rc (*call)(void *ctx, size_t callback, const struct kl_val *args, struct kl_arena *arena,
         struct kl_val *ret, struct kl_err *err);
@@ -110,25 +84,6 @@ struct kl_duck_query {
     /* The user's memory account, which is charged for memory beyond the instance's limit. DuckDB itself enforces that
      * limit only for operators that can spill. If NULL, the query may use up to twice the limit. */
     struct kl_charge *charge;
-    /* Values for kl_current_user(), kl_current_role(), kl_now() and the id functions. They must not appear in the SQL
-     * text, because plans are shared between callers. */
-    struct kl_slice user, role;
-    const struct kl_session *session; /* passed to native functions; may be NULL */
-    int64_t now_us, statement_us; /* start of the transaction and of the statement, in microseconds since 1970 UTC */
-    struct kl_snowflake *ids;     /* id generator; if NULL, the id functions fail */
-    /* Flags for each result column (enum kl_col_flag). They are ignored if n_flags differs from the number of
-     * columns. */
-    const uint8_t *flags;
-    size_t n_flags;
-    /* Result columns whose types the caller already knows. If DuckDB returns the same type, the column gets its
-     * PostgreSQL type from here. Columns are matched by name, unless all of them are listed in order. */
-    const struct kl_sink_col *known;
-    size_t n_known;
-    bool known_in_order;
-    bool no_columns; /* true if the sink only counts rows, and so receives them without columns */
-    /* Only pass the result columns to the sink's `begin`, which then stops the query. No rows are computed unless
-     * plan_id is 0. */
-    bool columns_only;
 };
 /* Runs a query to completion, and passes its rows to the sink with the types of types.h. DuckDB's errors are
  * translated: conversion errors and overflows to KL_E_TYPE, memory exhaustion to KL_E_TOO_LARGE, and most others to

@@ -242,10 +242,3 @@ enum kl_rc kl_duck__fail(struct kl_duck *d, const struct kl_err *err) {
     }
     return err->rc;
 }
-
-void kl_duck__function_fail(duckdb_function_info info, enum kl_rc rc, enum kl_sqlstate state, const char *text) {
-    struct kl_err err = {0};
-    kl_fail_state(&err, rc, state, "%s", text);
-    kl_duck__fail(kl_dk.scalar_function_get_extra_info(info), &err);
-    kl_dk.scalar_function_set_error(info, text);
-}

@@ -8,6 +8,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#define CALL_BYTES ((size_t)64 << 20) /* memory limit for the values of one call of a callback */
 #define DEFAULT_MEMORY_BYTES ((size_t)512 << 20)
 
 static enum kl_rc set_option(duckdb_config config, const char *name, const char *value, struct kl_err *err) {
@@ -145,8 +146,10 @@ static enum kl_rc open_instance(struct kl_duck *d, struct kl_err *err) {
     for (size_t i = 0; rc == KL_OK && i < KL_LEN(setup); i++) {
         rc = run_setup(d, setup[i], err);
     }
-    if (rc == KL_OK) {
-        rc = kl_duck__register_functions(d, err);
+    if (rc == KL_OK &&
+        (kl_duck__register_types(d) != DuckDBSuccess || kl_duck__register_callbacks(d) != DuckDBSuccess ||
+            kl_duck__register_json_member(d) != DuckDBSuccess)) {
+        rc = kl_fail(err, KL_E_INTERNAL, "cannot register functions in DuckDB");
     }
     if (rc != KL_OK) {
         close_instance(d);
@@ -166,7 +169,7 @@ enum kl_rc kl_duck_new(const struct kl_duck_options *options, struct kl_duck **r
         d->temp_dir = kl_xprintf("%s/spill-%016llx", options->temp_dir, (unsigned long long)kl_random_u64());
     }
     kl_map_init(&d->plans);
-    kl_arena_init(&d->native_arena, KL_DUCK_NATIVE_BYTES);
+    kl_arena_init(&d->native_arena, CALL_BYTES);
     kl_duck_watchdog_start();
     enum kl_rc rc = open_instance(d, err);
     if (rc != KL_OK) {
@@ -187,7 +190,6 @@ void kl_duck_free(struct kl_duck *d) {
     kl_arena_deinit(&d->native_arena);
     kl_duck_watchdog_stop();
     free(d->temp_dir);
-    free(d->natives);
     free(d);
 }
 

@@ -123,8 +123,6 @@ struct kl_duck_slot {
     size_t index;
 };
 
-struct kl_duck_native_slot; /* defined in functions_native.c */
-
 struct kl_duck {
     struct kl_duck_options options;
     char *temp_dir; /* private spill directory, which DuckDB creates and removes; owned, may be NULL */
@@ -139,8 +137,7 @@ struct kl_duck {
     struct kl_duck_slot slots[KL_DUCK_MAX_SCANS];
     /* Number of registered scan functions, which equals the largest number of scans in any statement so far. */
     size_t n_slots;
-    size_t cached_row_groups;            /* upper estimate of the row groups in DuckDB's cache of Parquet footers */
-    struct kl_duck_native_slot *natives; /* one element per registered native function; owned */
+    size_t cached_row_groups; /* upper estimate of the row groups in DuckDB's cache of Parquet footers */
     /* Arena for the values of a native function call. It is stored here because a DuckDB exception may skip the end of
      * the call. */
     struct kl_arena native_arena;
@@ -208,20 +205,15 @@ duckdb_type kl_duck__type_id(uint8_t id); /* Returns DuckDB's type id for a Kala
 /* Returns the KalamDB type for a DuckDB type. Nested types and those without an equivalent become TEXT. */
 struct kl_type kl_duck__type_of(duckdb_logical_type t);
 
-/* ---- scan.c, functions.c: functions that are registered once per instance ---- */
+/* ---- functions that are registered once per instance ---- */
 /* Closes all row sources that the query's scans have left open. */
 void kl_duck__close_sources(struct kl_duck *d);
 /* Ensures that the table functions for the first `n` scans are registered. */
 enum kl_rc kl_duck__ensure_scans(struct kl_duck *d, size_t n, struct kl_err *err);
-/* Registers all scalar functions and custom types with the instance. */
-enum kl_rc kl_duck__register_functions(struct kl_duck *d, struct kl_err *err);
 /* Registers the functions that call kl_duck_query.call (callbacks.c). */
 duckdb_state kl_duck__register_callbacks(struct kl_duck *d);
-/* Registers division, modulo and casts for decimals (functions_decimal.c). */
-duckdb_state kl_duck__register_decimals(struct kl_duck *d);
-/* Registers the native executor's functions from the options (functions_native.c). */
-duckdb_state kl_duck__register_natives(struct kl_duck *d);
-duckdb_state kl_duck__register_texts(struct kl_duck *d); /* Registers string concatenation (functions_text.c). */
+/* Registers kl_json_member (json_member.c). */
+duckdb_state kl_duck__register_json_member(struct kl_duck *d);
 /* Registers the types that DuckDB lacks, and their casts (custom_types.c). */
 duckdb_state kl_duck__register_types(struct kl_duck *d);
 
@@ -269,8 +261,6 @@ void kl_duck__column_init(struct kl_duck_column *c, const struct kl_duck_reader 
  * KalamDB's type. */
 enum kl_rc kl_duck__read(
     const struct kl_duck_column *c, size_t row, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err);
-/* A cell of a HUGEINT or a wide DECIMAL, which DuckDB aligns to only 8 bytes. */
-typedef __int128 kl_duck__huge __attribute__((aligned(8)));
 /* The years 1 to 9999, which KalamDB supports, in days since 1970. DuckDB's own range is wider and includes
  * infinities. */
 #define KL_DUCK__FIRST_DAY (-719162)
@@ -287,12 +277,6 @@ static inline bool kl_duck__is_timestamp(int64_t us) {
 static inline bool kl_duck__valid(const uint64_t *validity, size_t row) {
     return !validity || (validity[row / 64] >> (row % 64) & 1);
 }
-/* Marks a row of an output vector as NULL. */
-static inline void kl_duck__set_null(duckdb_vector vec, size_t row) {
-    kl_dk.vector_ensure_validity_writable(vec);
-    kl_dk.vector_get_validity(vec)[row / 64] &= ~(UINT64_C(1) << (row % 64));
-}
-
 /* ---- nested.c: converts LIST, ARRAY, STRUCT and MAP values to JSON ---- */
 /* Appends one value as JSON. `depth` is the current nesting level. Sets out->failed if the value is nested too deeply
  * or cannot be read. */
@@ -303,8 +287,6 @@ void kl_duck__nested_json(duckdb_vector vec, duckdb_logical_type t, size_t row, 
 enum kl_rc kl_duck__error(const struct kl_duck *d, const char *text, struct kl_err *err);
 /* Records `err` if it is the running query's first failure, and returns its result code. */
 enum kl_rc kl_duck__fail(struct kl_duck *d, const struct kl_err *err);
-/* Fails the statement from inside a scalar function whose extra info is the instance. */
-void kl_duck__function_fail(duckdb_function_info info, enum kl_rc rc, enum kl_sqlstate state, const char *text);
 /* Returns true if a DuckDB error message means that the instance can no longer be used. */
 bool kl_duck__error_is_fatal(const char *text);
 

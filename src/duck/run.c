@@ -21,46 +21,7 @@ struct run {
     struct kl_arena arena;
 };
 
-static struct kl_type known_type(const struct kl_duck_query *q, struct kl_slice name, size_t i, size_t n) {
-    if (q->known_in_order && q->n_known == n) {
-        return q->known[i].type;
-    }
-    struct kl_type found = KL_TYPE(NULL);
-    size_t count = 0;
-    for (size_t k = 0; k < q->n_known; k++) {
-        if (kl_slice_ieq(q->known[k].name, name)) {
-            found = q->known[k].type;
-            count++;
-        }
-    }
-    return count == 1 ? found : KL_TYPE(NULL);
-}
-
-/* Describes result column `i` of `n`, combining DuckDB's name and type with what the caller knows about the column. */
-static struct kl_sink_col result_column(
-    const struct kl_duck_query *q, const char *name, struct kl_type type, size_t i, size_t n) {
-    struct kl_sink_col c = {.name = kl_slice_str(name), .type = type, .flags = q->n_flags == n ? q->flags[i] : 0};
-    struct kl_type known = known_type(q, c.name, i, n);
-    bool is_list =
-        kl_pg_is_array(type) && (known.id == KL_T_JSON || known.id == KL_T_NULL) && known.pg != KL_PG_DEFAULT;
-    if (is_list || (known.id == type.id && type.pg == KL_PG_DEFAULT && known.scale == type.scale)) {
-        c.type.pg = known.pg;
-        c.type.dim = type.id == KL_T_TEXT ? known.dim : type.dim;
-    } else if (known.id == KL_T_FILE ||
-               (kl_type_is_integer(type.id) && known.id != KL_T_NULL &&
-                   (kl_type_is_integer(known.id) || (q->columns_only && type.id == KL_T_INT)))) {
-        /* Report the declared type, because DuckDB widens integers and treats an untyped NULL as INTEGER. */
-        c.type.pg = kl_pg_type_id(known);
-    }
-    if (q->columns_only && q->known_in_order && q->n_known == n) {
-        /* use the caller's column name, because DuckDB renames duplicates when the query is wrapped in a SELECT with
-         * LIMIT 0 */
-        c.name = q->known[i].name;
-    }
-    return c;
-}
-
-static void run_alloc(struct run *r, const struct kl_duck_query *q) {
+static void run_alloc(struct run *r) {
     r->n_cols = kl_dk.column_count(&r->result);
     r->readers = kl_xcalloc(r->n_cols + 1, sizeof(*r->readers));
     r->columns = kl_xcalloc(r->n_cols + 1, sizeof(*r->columns));
@@ -68,7 +29,8 @@ static void run_alloc(struct run *r, const struct kl_duck_query *q) {
     r->row = kl_xcalloc(r->n_cols + 1, sizeof(*r->row));
     for (size_t i = 0; i < r->n_cols; i++) {
         kl_duck__reader_init(&r->readers[i], kl_dk.column_logical_type(&r->result, i));
-        r->cols[i] = result_column(q, kl_dk.column_name(&r->result, i), r->readers[i].type, i, r->n_cols);
+        r->cols[i] =
+            (struct kl_sink_col){.name = kl_slice_str(kl_dk.column_name(&r->result, i)), .type = r->readers[i].type};
     }
 }
 
@@ -169,8 +131,8 @@ static enum kl_rc execute(struct kl_duck *d, struct kl_duck_plan *plan, struct k
     kl_arena_init(&r.arena, ROW_ARENA_BYTES);
     enum kl_rc rc = start(d, plan, &r.result, err);
     if (rc == KL_OK) {
-        run_alloc(&r, d->query);
-        rc = sink->begin(sink, r.cols, d->query->no_columns ? 0 : r.n_cols, err);
+        run_alloc(&r);
+        rc = sink->begin(sink, r.cols, r.n_cols, err);
         if (rc == KL_OK) {
             rc = fetch_all(&r, sink, err);
         }
@@ -192,53 +154,7 @@ static enum kl_rc execute(struct kl_duck *d, struct kl_duck_plan *plan, struct k
     return rc;
 }
 
-/* Passes the result columns of a prepared statement to the sink without executing the statement. */
-static enum kl_rc send_columns(
-    duckdb_prepared_statement stmt, const struct kl_duck_query *q, struct kl_sink *sink, struct kl_err *err) {
-    size_t n = kl_dk.prepared_statement_column_count(stmt);
-    kl_autofree struct kl_sink_col *cols = kl_xcalloc(n + 1, sizeof(*cols));
-    kl_autofree const char **names = kl_xcalloc(n + 1, sizeof(*names));
-    for (size_t i = 0; i < n; i++) {
-        duckdb_logical_type t = kl_dk.prepared_statement_column_logical_type(stmt, i);
-        names[i] = kl_dk.prepared_statement_column_name(stmt, i);
-        cols[i] = result_column(q, names[i], kl_duck__type_of(t), i, n);
-        kl_dk.destroy_logical_type(&t);
-    }
-    enum kl_rc rc = sink->begin(sink, cols, q->no_columns ? 0 : n, err);
-    for (size_t i = 0; i < n; i++) {
-        kl_dk.free((void *)names[i]);
-    }
-    return rc;
-}
-
-/* Passes the result columns to the sink without computing any rows. DuckDB cannot describe a prepared statement that
- * has a parameter of unknown type or a parameter in a table function's arguments. Such a statement is executed with its
- * values under LIMIT 0. */
-static enum kl_rc describe(struct kl_duck *d, const struct kl_duck_query *q, struct kl_duck_plan *plan,
-    struct kl_sink *sink, struct kl_err *err) {
-    if (kl_dk.prepared_statement_column_type(plan->stmt, 0) != DUCKDB_TYPE_INVALID) {
-        return send_columns(plan->stmt, q, sink, err);
-    }
-    kl_autofree char *sql = kl_xprintf("SELECT * FROM (%.*s) LIMIT 0", KL_FMT(q->sql));
-    struct kl_duck_query empty = *q;
-    empty.sql = kl_slice_str(sql);
-    empty.plan_id = ~q->plan_id;
-    kl_autofree struct kl_val *params = kl_xcalloc(q->n_params + 1, sizeof(*params));
-    for (size_t i = 0; i < q->n_params; i++) {
-        /* replace numeric NULLs with 1, because some functions reject NULL during planning */
-        const struct kl_val one = kl_val_i64(1), *v = &q->params[i];
-        params[i] = *v;
-        if (v->null && kl_type_is_number(v->type)) {
-            KL_TRY(kl_val_cast(&one, (struct kl_type){.id = v->type}, KL_CAST_ASSIGN, NULL, &params[i], err));
-        }
-    }
-    empty.params = params;
-    KL_TRY(kl_duck__prepare(d, &empty, &plan, err));
-    KL_TRY(kl_duck__bind_params(plan, &empty, err));
-    return execute(d, plan, sink, err);
-}
-
-/* Prepares and binds the query if it has a plan id, executes or describes it, and records the memory that the run
+/* Prepares and binds the query if it has a plan id, executes it, and records the memory that the run
  * leaves in the cached plan. */
 static enum kl_rc run_query(
     struct kl_duck *d, const struct kl_duck_query *q, struct kl_sink *sink, struct kl_err *err) {
@@ -246,9 +162,6 @@ static enum kl_rc run_query(
     struct kl_duck_plan *plan = NULL;
     if (q->plan_id) {
         KL_TRY(kl_duck__prepare(d, q, &plan, err));
-        if (q->columns_only) {
-            return describe(d, q, plan, sink, err);
-        }
         KL_TRY(kl_duck__bind_params(plan, q, err));
     }
     uint64_t before = kl_duck__memory_held();

@@ -184,7 +184,7 @@ static bool start_statement(struct kl__run *r, struct kl__stmt *s) {
         r->rc = kl__explain(r, &s->bound, r->err);
         return true;
     }
-    if (s->bound.plan->kind == KL_PLAN_SELECT || s->bound.plan->kind == KL_PLAN_DUCK) {
+    if (s->bound.plan->kind == KL_PLAN_SELECT) {
         return start_read(r, &s->bound);
     }
     if (s->bound.plan->kind == KL_PLAN_KILL_LIVE || s->bound.plan->kind == KL_PLAN_KILL_QUERY) {

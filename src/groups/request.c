@@ -142,7 +142,6 @@ static bool changes_definitions(const struct kl_plan *p) {
     case KL_PLAN_PUBLISH:
     case KL_PLAN_DO:
     case KL_PLAN_SELECT:
-    case KL_PLAN_DUCK:
         return false;
     case KL_PLAN_CLUSTER:
         return p->cluster->action == KL_CLUSTER_MOVE_SHARD || p->cluster->action == KL_CLUSTER_RESET_SHARD ||

@@ -453,26 +453,6 @@ static void select_plan(struct print *p, const struct kl_plan *plan, struct kl_a
     p->indent--;
 }
 
-/* Prints the plan of a DuckDB query: the access path of each scan, and the SQL that is sent to DuckDB. */
-static void duck_plan(struct print *p, const struct kl_plan *plan, struct kl_arena *arena) {
-    const struct kl_plan_duck *d = plan->duck;
-    line(p, "DuckDB select");
-    p->indent++;
-    for (size_t i = 0; i < d->n_scans; i++) {
-        const struct kl_plan_scan *s = &d->scans[i];
-        line(p, "");
-        kl_buf_printf(p->out, "Scan kl_scan_%zu: %s", i, s->table->qualified.ptr);
-        p->indent++;
-        set_names(p, s->table, NULL, 0, arena);
-        access_path(p, &s->access);
-        policy_filters(p, "Policies", s->policy_filter);
-        p->indent--;
-    }
-    line(p, "SQL: ");
-    kl_buf_slice(p->out, d->sql);
-    p->indent--;
-}
-
 static void any_plan(struct print *p, const struct kl_plan *plan, struct kl_arena *arena);
 
 /* Prints the plan of an INSERT, UPDATE or DELETE, including its policies and any query that supplies its rows. */
@@ -517,9 +497,6 @@ static void any_plan(struct print *p, const struct kl_plan *plan, struct kl_aren
     switch (plan->kind) {
     case KL_PLAN_SELECT:
         select_plan(p, plan, arena);
-        break;
-    case KL_PLAN_DUCK:
-        duck_plan(p, plan, arena);
         break;
     case KL_PLAN_INSERT:
     case KL_PLAN_UPDATE:

@@ -15,7 +15,6 @@
 
 #include "sql/bind/bind.h"
 #include "sql/command/command.h"
-#include "sql/duckdb/duck_print.h"
 #include "sql/statement/statement.h"
 
 /* Binds one statement. The caller releases *ret with kl_bound_release. `params` holds the values of $1, $2 and so on;
@@ -38,7 +37,7 @@ enum kl_rc kl_sql_execute_as_all(struct kl_slice stmt, struct kl_slice *ret_inne
 /* Appends the statement EXECUTE AS USER 'user' (inner). This is the inverse of kl_sql_execute_as. */
 void kl_sql_as_text(struct kl_slice user, struct kl_slice inner, struct kl_buf *out);
 /* Binds the query of a subscription, SELECT or SUBSCRIBE TO, into a plan of kind KL_PLAN_SUBSCRIBE. The caller releases
- * *ret with kl_bound_release. A query for columns of one table, with a condition that can be evaluated without DuckDB,
+ * *ret with kl_bound_release. A query for columns of one table, with a condition that depends only on the row,
  * sets plan->live. Any other SELECT sets plan->query, which is run again with the same values when the rows that it
  * reads change. Queries that differ only in literals share a plan through ctx->cache. Column names may be qualified as
  * ns.table.col.
@@ -51,7 +50,7 @@ enum kl_rc kl_sql_bind_live(const struct kl_sql_ctx *ctx, struct kl_slice query,
 /* Appends the SELECT text of a subscription, with `vals` written as literals. */
 void kl_sql_live_text(const struct kl_plan *p, const struct kl_val *vals, size_t n_vals, struct kl_buf *out);
 /* Appends the EXPLAIN output for a plan as newline-separated lines: the executor, the access path and chosen index, the
- * filter, the sort order, and any SQL that is sent to DuckDB. Names and conditions appear as the caller wrote them. The
+ * filter and the sort order. Names and conditions appear as the caller wrote them. The
  * output contains no row data. */
 void kl_sql_explain(const struct kl_plan *p, struct kl_buf *out);
 

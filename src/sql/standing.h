@@ -17,7 +17,7 @@
  * in bind_live.c. */
 enum kl_rc kl_sql_fill_params(struct kl_slice query, const struct kl_params *params, struct kl_arena *arena,
     struct kl_slice *ret, struct kl_err *err);
-/* Binds a standing query, which must be a SELECT that runs without DuckDB and reads one USER or SHARED table with a
+/* Binds a standing query, which must be a SELECT that reads one USER or SHARED table with a
  * primary key. Returns KL_E_UNSUPPORTED, naming the construct, for any unsupported query. The caller releases *ret with
  * kl_bound_release. */
 enum kl_rc kl_sql_bind_standing(const struct kl_sql_ctx *ctx, struct kl_slice query, struct kl_arena *arena,

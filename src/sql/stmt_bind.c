@@ -96,7 +96,6 @@ static enum kl_rc finish(
         }
         vals = wide;
     }
-    KL_TRY(kl_sql__check_limit_offset(plan, vals, b->err));
     for (size_t r = 0; r < n; r++) {
         KL_TRY(kl_sql__derive_row(plan, vals + r * width, b->arena, b->err));
     }
@@ -195,6 +194,8 @@ static enum kl_rc bind_plain(struct binding *b, struct kl_slice prefix) {
     } else {
         KL_TRY(new_plain_plan(b, &plan));
         KL_TRY(store_live_text(b, plan, NULL));
+        const struct kl_plan *query = plan->write != NULL ? plan->write->query : plan;
+        key = query != NULL && query->uses & KL_USES_FILES ? KL_SLICE_NONE : key;
         if (cache && key.ptr) {
             kl_sql__cache_put(cache, version, key, plan);
         }
@@ -361,7 +362,7 @@ static enum kl_rc bind_as_of(struct binding *b, enum kl_rc (*bind)(struct bindin
     }
     const struct kl_plan *p = b->ret->plan;
     const struct kl_plan *query = p->kind == KL_PLAN_INSERT ? p->write->query : p;
-    if (query == NULL || (query->kind != KL_PLAN_SELECT && query->kind != KL_PLAN_DUCK) || ctx.cte_results != NULL) {
+    if (query == NULL || query->kind != KL_PLAN_SELECT || ctx.cte_results != NULL) {
         return kl_sql__reject_as_of(b->stmt, false, KL_E_INVALID_SQL, b->err);
     }
     b->ret->as_of_us = as_of_us;
@@ -435,7 +436,7 @@ static enum kl_rc bind_explain(struct binding *b) {
     KL_TRY(rc);
     b->ret->explain = explain;
     const struct kl_plan *p = b->ret->plan;
-    bool reads = p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_DUCK;
+    bool reads = p->kind == KL_PLAN_SELECT;
     if (explain == KL_EXPLAIN_PLAN || reads) {
         return KL_OK;
     }

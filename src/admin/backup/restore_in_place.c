@@ -126,7 +126,7 @@ static enum kl_rc bind_plans(struct replace *r, struct kl_cat *cat, struct kl_er
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
     struct kl_sql_ctx ctx = {
-        .cat = cat, .session = &r->session, .executor = KL_EXECUTOR_NATIVE, .restores = true, .skips_triggers = true};
+        .cat = cat, .session = &r->session, .forbids_source_query = true, .restores = true, .skips_triggers = true};
     KL_TRY(kl_sql_bind(&ctx, kl_slice_str(remove), NULL, 0, &r->arena, &r->remove, err));
     ctx.executor = r->run->engine->options.executor;
     return kl_sql_bind(&ctx, insert, NULL, 0, &r->arena, &r->insert, err);

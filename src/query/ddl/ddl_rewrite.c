@@ -44,10 +44,10 @@ static enum kl_rc alter(struct rewrite *x, struct kl_alter a) {
     return x->ddl->rc;
 }
 
-/* Binds the UPDATE for the native executor, so that the expression can see only the row that is being updated. */
+/* Binds the UPDATE without a source query, so that the expression can see only the row that is being updated. */
 static enum kl_rc bind_update(struct rewrite *x, const struct kl_session *s, struct kl_bound *ret, struct kl_err *err) {
     const struct kl_sql_ctx ctx = {
-        .cat = kl__writer_current()->cat, .session = s, .executor = KL_EXECUTOR_NATIVE, .skips_triggers = true};
+        .cat = kl__writer_current()->cat, .session = s, .forbids_source_query = true, .skips_triggers = true};
     enum kl_rc rc = kl_sql_bind(&ctx, kl_slice_str(x->sql), NULL, 0, x->ddl->run->request->arena, ret, err);
     err->position = 0;
     return rc;

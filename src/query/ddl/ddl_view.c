@@ -9,12 +9,6 @@
 
 /* ---- columns ---- */
 
-struct column_sink {
-    struct kl_sink sink;
-    struct kl__ddl *ddl;
-    bool stored, done;
-};
-
 static bool is_system(struct kl_slice name) {
     return kl_slice_eq_str(name, "_seq") || kl_slice_eq_str(name, "_deleted");
 }
@@ -46,44 +40,11 @@ enum kl_rc kl__ddl_columns(
     return KL_OK;
 }
 
-static enum kl_rc column_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
-    struct column_sink *c = KL_CONTAINER_OF(s, struct column_sink, sink);
-    KL_TRY(kl__ddl_columns(c->ddl, cols, n, c->stored, err));
-    c->done = true;
-    return kl_fail(err, KL_E_CANCELLED, "the query was stopped after its column types were determined");
-}
-
-static enum kl_rc column_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
-    (void)s;
-    (void)vals;
-    (void)err;
-    return KL_OK;
-}
-
-static void column_end(struct kl_sink *s, uint64_t n) {
-    (void)s;
-    (void)n;
-}
-
 enum kl_rc kl__ddl_query_columns(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
-    struct kl__run *r = d->run;
-    struct column_sink c = {
-        .sink = {column_begin, column_row, column_end, NULL}, .ddl = d, .stored = p->kind == KL_PLAN_CREATE_TABLE_AS};
-    struct kl_bound q;
     d->def = *p->create;
-    if (p->query->kind == KL_PLAN_SELECT) {
-        return kl__ddl_columns(d, p->query->select->cols, p->query->select->n_output, c.stored, err);
-    }
-    KL_TRY(kl_sql_query_values(&d->stmt->bound, p->query, r->request->arena, &q, err));
-    r->no_rows = true;
-    enum kl_rc rc = kl__read(r, &q, &c.sink, kl_pool_thread_state(), err);
-    r->no_rows = false;
-    if (c.done) {
-        kl_err_clear(err);
-        return KL_OK;
-    }
-    return rc != KL_OK ? rc : kl_fail(err, KL_E_INTERNAL, "the query did not report its columns");
+    return kl__ddl_columns(
+        d, p->query->select->cols, p->query->select->n_output, p->kind == KL_PLAN_CREATE_TABLE_AS, err);
 }
 
 /* ---- CREATE VIEW ---- */

@@ -154,7 +154,7 @@ static enum kl_rc run_write(
 static enum kl_rc run_statement(
     struct firing *f, const struct kl_bound *b, struct kl_routine_result *ret, struct kl_err *err) {
     struct kl__run *r = f->txn->run;
-    if (!kl__is_dml(b->plan) && b->plan->kind != KL_PLAN_SELECT && b->plan->kind != KL_PLAN_DUCK) {
+    if (!kl__is_dml(b->plan) && b->plan->kind != KL_PLAN_SELECT) {
         return kl_fail(
             err, KL_E_UNSUPPORTED, "%s is not supported in %s", kl_plan_kind_name(b->plan->kind), describe(f));
     }

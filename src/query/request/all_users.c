@@ -106,7 +106,7 @@ enum kl_rc kl__all_users_check(struct kl__run *r, struct kl__stmt *s, struct kl_
     } else if (!s->all_users) {
         KL_TRY(authorize(r, s, KL_ALL_USERS_READ, err));
     }
-    if (query == NULL || (query->kind != KL_PLAN_SELECT && query->kind != KL_PLAN_DUCK)) {
+    if (query == NULL || query->kind != KL_PLAN_SELECT) {
         return fail_unsupported(kl_plan_kind_name(plan->kind), err);
     }
     if (s->bound.as_of_us != 0) {

@@ -9,6 +9,7 @@
 #include "modules/users/users.h"
 #include "query/request/all_users.h"
 #include "query/request/connector_hook.h"
+#include "query/request/data_files.h"
 #include "query/request/function_call.h"
 #include "query/request/migration.h"
 #include "query/request/run.h"
@@ -162,7 +163,7 @@ static enum kl_rc fit_snapshot(
     struct kl__run *r, struct kl__stmt *s, struct kl_sql_ctx ctx, const struct kl_params *params) {
     const struct kl__workspace *ws = r->open != NULL ? r->open->ws : NULL;
     const struct kl_plan *p = s->bound.plan;
-    if (ws == NULL || kl__workspace_snapshot(ws) == NULL || (p->kind != KL_PLAN_SELECT && p->kind != KL_PLAN_DUCK) ||
+    if (ws == NULL || kl__workspace_snapshot(ws) == NULL || p->kind != KL_PLAN_SELECT ||
         kl__plan_fits_snapshot(kl__workspace_cat(ws), p)) {
         return KL_OK;
     }
@@ -196,8 +197,8 @@ static const struct kl_table *find_policy_table(const struct kl_session *s, cons
  * whose policies apply. */
 static enum kl_rc check_row_security(const struct kl_session *s, const struct kl_plan *p, const struct kl_table *t,
     struct kl_arena *arena, struct kl_err *err) {
-    bool accesses_rows = kl__is_dml(p) || p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_DUCK ||
-                         p->kind == KL_PLAN_COPY || p->kind == KL_PLAN_COPY_TO || p->kind == KL_PLAN_CREATE_TABLE_AS;
+    bool accesses_rows = kl__is_dml(p) || p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_COPY ||
+                         p->kind == KL_PLAN_COPY_TO || p->kind == KL_PLAN_CREATE_TABLE_AS;
     if (!accesses_rows || s->connection == NULL) {
         return KL_OK;
     }
@@ -265,7 +266,9 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
         (void)kl_catalog_rebase(catalog, &ignored);
     }
     struct kl_sql_budget in_pool = kl__run_pool_budget(r);
+    struct kl__file_describer files = {{kl__data_files_describe}, r, s->part};
     struct kl_sql_ctx ctx = {
+        .files = &files.base,
         .cache = own ? NULL : cache,
         .cat = keeps ? newest_catalog(r->engine_loop) : kl_catalog_acquire(catalog),
         .session = &s->session,
@@ -287,6 +290,9 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
     rc = rc == KL_OK && !own ? fit_snapshot(r, s, ctx, &params) : rc;
     if (rc != KL_OK && keeps && kl_cat_version(ctx.cat) != kl_catalog_version(catalog)) {
         rc = KL_E_COSTLY; /* the error may result from the outdated catalog, so bind again in the query pool */
+    }
+    if (rc != KL_OK || r->n_stmts > 1 || r->request->describe != NULL) { /* the statement does not run next */
+        kl__data_files_close(r);
     }
     if (!keeps) {
         kl_cat_release(ctx.cat);
@@ -328,7 +334,9 @@ enum kl_rc kl__run_bind_nested(struct kl__run *r, const struct kl_exec_part *sql
     struct kl_bound *ret, struct kl_err *err) {
     struct kl__worker *worker = kl_pool_thread_state();
     struct kl_sql_budget budget = kl__run_pool_budget(r);
+    struct kl__file_describer files = {{kl__data_files_describe}, r, sql};
     const struct kl_sql_ctx ctx = {
+        .files = &files.base,
         .cache = kl__run_catalog(r) == r->engine->options.catalog ? worker->cache : NULL,
         .cat = r->writer->cat,
         .session = r->ctx.session,
@@ -531,7 +539,7 @@ enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
         enum kl_plan_kind kind = s->bound.plan->kind;
         defers_all |= kind == KL_PLAN_DO || kind == KL_PLAN_CREATE_FUNCTION || kind == KL_PLAN_ALTER_FUNCTION ||
                       kind == KL_PLAN_GRANT;
-        if (kl__is_block_call(r, s)) { /* the function may run DDL */
+        if (kl__is_block_call(r, s) || kind == KL_PLAN_COPY_TO) { /* it may create a table or file that is read later */
             ddl_before = defers_all = true;
         }
         in_transaction =

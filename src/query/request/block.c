@@ -5,7 +5,7 @@
 #include "storage/shard/replicate.h"
 #include "txn/open.h"
 
-static bool is_query(const struct kl_plan *p) { return p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_DUCK; }
+static bool is_query(const struct kl_plan *p) { return p->kind == KL_PLAN_SELECT; }
 
 static bool can_roll_back(const struct kl_plan *p) {
     return kl__is_transactional_ddl(p) || p->kind == KL_PLAN_ACK || p->kind == KL_PLAN_PUBLISH ||

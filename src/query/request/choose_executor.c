@@ -83,8 +83,11 @@ static uint64_t count_rows(struct kl__run *r, struct kl_table *t, const struct k
 /* Estimates the number of rows in the caller's partition from the partition cache, the archived segments, or the
  * primary key index. */
 static uint64_t estimate_rows(struct kl__run *r, struct kl_table *t) {
+    if (t->id >= KL_FILE_TABLE_BASE) {
+        return UNCOUNTED_ROWS;
+    }
     if (t->id >= KL_ROWS_TABLE_BASE) {
-        return r->no_rows ? 0 : r->stmts[t->id - KL_ROWS_TABLE_BASE].rows->n;
+        return r->stmts[t->id - KL_ROWS_TABLE_BASE].rows->n;
     }
     if (!kl_table_is_stored(t)) {
         return KL__LOOP_SCAN_ROWS;
@@ -133,7 +136,7 @@ uint64_t kl__native_budget(struct kl__run *r, struct kl__table_sizes *known, con
     if (r->on_loop) {
         return LOOP_BUDGET;
     }
-    if (p->duck == NULL || r->no_rows) {
+    if (p->duck == NULL) {
         return UINT64_MAX;
     }
     uint64_t cost = p->duck->n_scans == 0 ? GENERATED_ROWS : 0;
@@ -170,7 +173,7 @@ static bool may_use_duckdb(const struct kl__run *r) {
 /* For a cached table with a filter, the native executor tries first: it filters faster, and the number of matching rows
  * is known only after running the filter. */
 uint64_t kl__groups_budget(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev) {
-    if (p->table == NULL || p->duck == NULL || r->no_rows || !may_use_duckdb(r)) {
+    if (p->table == NULL || p->duck == NULL || !may_use_duckdb(r)) {
         return UINT64_MAX;
     }
     if (p->select->stages == NULL) {
@@ -216,7 +219,7 @@ static bool has_short_steps(const struct kl__run *r, const struct kl_plan *p) {
 /* Returns true if a plan is expected to be short enough to run on the event loop. */
 static bool is_short(const struct kl__run *r, const struct kl_plan *p) {
     const struct kl_access_path *a = &p->access;
-    if (p->arena.used > LOOP_PLAN_BYTES || p->uses & KL_USES_CATALOG) {
+    if (p->arena.used > LOOP_PLAN_BYTES || p->uses & (KL_USES_CATALOG | KL_USES_FILES)) {
         return false;
     }
     if (kl_plan_has_steps(p)) {
@@ -257,12 +260,13 @@ static bool has_many_archived(struct kl__run *r, const struct kl_plan *p, struct
     return kl__archived_rows(&at, &rows, &ignored) == KL_OK && rows >= KL__DIRECT_ROWS;
 }
 
+/* Only DuckDB can skip the parts of a data file that a query does not need. */
 static bool is_duckdb_forced(const struct kl__run *r, const struct kl_plan *p) {
-    return p->duck != NULL && r->engine->options.executor == KL_EXECUTOR_DUCKDB;
+    return p->duck != NULL && (r->engine->options.executor == KL_EXECUTOR_DUCKDB || p->uses & KL_USES_FILES);
 }
 
 bool kl__starts_in_duckdb(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev) {
-    if (p->duck == NULL || r->no_rows || !may_use_duckdb(r)) {
+    if (p->duck == NULL || !may_use_duckdb(r)) {
         return false;
     }
     /* Files hold neither past nor uncommitted rows, and a native live query tracks the rows that it depends on. */

@@ -54,7 +54,7 @@ static const char *counted_tag(const struct kl__stmt *s) {
     if (!s->is_bound || s->bound.explain != KL_EXPLAIN_NONE) {
         return NULL;
     }
-    bool is_show = (p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_DUCK) && kl_sql_is_command(s->inner);
+    bool is_show = p->kind == KL_PLAN_SELECT && kl_sql_is_command(s->inner);
     if (is_show || p->truncate || (p->kind == KL_PLAN_CREATE_TABLE_AS && !p->with_data)) {
         return NULL;
     }

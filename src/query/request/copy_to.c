@@ -1,9 +1,12 @@
 /* COPY .. TO STORAGE, which writes the rows of a query to a file in a storage.
  *
- * DuckDB runs the query and streams the rows to a file in the temporary directory, so the size is limited only by the
- * disk. The complete file is then moved into place if the storage is a directory on the same disk, and copied
- * otherwise. If several statements write the same path, the first one to claim it wins. */
+ * The query writes its rows to a spool, which DuckDB converts to a file in the temporary directory, so the size is
+ * limited only by the disk. The complete file is then moved into place if the storage is a directory on the same disk,
+ * and copied otherwise. If several statements write the same path, the first one to claim it wins. */
 #include "query/request/data_files.h"
+#include "query/request/spool.h"
+#include "sql/func/func.h"
+#include "sql/expr/node.h"
 #include "storage/scan/storages.h"
 #include "storage/shard/pool.h"
 
@@ -13,47 +16,56 @@ struct copy {
     struct kl_sink sink;
     struct kl__run *run;
     const struct kl_plan_file *to;
-    struct kl__data_files *files;
-    struct kl_buf select; /* select list of the output columns */
-    size_t n;
+    const struct kl_select *select;
+    struct kl_sink_col *cols; /* the columns of the spool */
+    struct kl_val *row;
+    struct kl__spool *spool; /* NULL once DuckDB owns it */
+    struct kl_arena arena;   /* holds the values of one row */
+    struct kl_buf json;
     uint64_t rows;
     char path[KL__DATA_PATH_BYTES], file[KL__SEGMENT_PATH_BYTES];
 };
 
-static enum kl_rc no_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) { return KL_OK; }
 static void no_end(struct kl_sink *s, uint64_t n) {}
 
 /* ---- choosing the columns ---- */
 
 #define GROUP_BYTES ((size_t)64 << 20) /* maximum size of a Parquet row group, which is built in memory */
 
-/* Builds the select list from the query's result columns. Duplicate column names have already been made unique. */
-static enum kl_rc build_select_list(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
-    struct copy *c = KL_CONTAINER_OF(s, struct copy, sink);
-    for (size_t i = 0; i < n; i++) {
-        /* Use forms that other programs can read: lists for embeddings (see kl_duck_copy_select), hex strings such as
-         * \x1f for bytes in text formats, and text for types that DuckDB lacks. */
-        bool text = c->to->format != KL_DATA_PARQUET;
-        const char *form = "%sc%zu AS ";
-        if (cols[i].type.id == KL_T_EMBEDDING) {
-            form = "%sCAST(c%zu AS FLOAT[]) AS ";
-        } else if (kl_duck_lacks_type(cols[i].type.id)) {
-            form = "%sCAST(c%zu AS VARCHAR) AS ";
-        } else if (text && cols[i].type.id == KL_T_BYTES) {
-            form = "%s'\\x' || lower(hex(c%zu)) AS ";
-        }
-        kl_buf_printf(&c->select, form, i > 0 ? ", " : "", i);
-        kl_name_to_sql(cols[i].name, &c->select);
+/* Returns a type for column i that other programs can read. Bytes become hex strings such as \x1f in text formats. */
+static struct kl_type exported_type(const struct copy *c, size_t i) {
+    struct kl_type t = c->select->cols[i].type;
+    if (t.id == KL_T_ARRAY) {
+        return c->to->format == KL_DATA_CSV ? KL_TYPE(TEXT) : KL_TYPE(JSON);
     }
-    c->n = n;
-    return KL_OK;
+    if (kl_duck_lacks_type(t.id) || (t.id == KL_T_BYTES && c->to->format != KL_DATA_PARQUET) ||
+        kl_table_fit_type(&t, true, KL_S(""), NULL) != KL_OK) {
+        return KL_TYPE(TEXT);
+    }
+    enum kl_expr_kind kind = c->select->output[i]->kind;
+    t.precision = t.id == KL_T_DECIMAL && kind != KL_EXPR_KIND_SLOT && kind != KL_EXPR_KIND_CAST ? 38 : t.precision;
+    return t;
 }
 
-static enum kl_rc find_columns(struct copy *c, const struct kl_bound *q, struct kl__worker *w, struct kl_err *err) {
-    c->sink = (struct kl_sink){build_select_list, no_row, no_end, NULL};
-    kl__data_files_wrap(c->files, "SELECT * FROM (", ") LIMIT 0");
-    KL_TRY(kl__read(c->run, q, &c->sink, w, err));
-    return c->n > 0 ? KL_OK : kl_fail(err, KL_E_INTERNAL, "could not determine the columns of the query");
+/* Converts a row of the query to the exported types, and appends it to the spool. */
+static enum kl_rc spool_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
+    struct copy *c = KL_CONTAINER_OF(s, struct copy, sink);
+    kl_arena_reset(&c->arena);
+    for (size_t i = 0; i < c->select->n_output; i++) {
+        struct kl_type t = c->cols[i].type;
+        c->row[i] = vals[i];
+        if (!vals[i].null && vals[i].type == KL_T_ARRAY && t.id == KL_T_JSON) {
+            kl_buf_clear(&c->json);
+            kl_func__put_json(&c->json, &vals[i]);
+            c->row[i] = kl_val_str(KL_T_JSON, kl_arena_dup(&c->arena, kl_buf_view(&c->json)));
+            if (c->json.failed || c->row[i].s == NULL) {
+                return kl_fail(err, KL_E_TOO_LARGE, "a row of the query is too large");
+            }
+        } else if (vals[i].type != t.id || t.id == KL_T_DECIMAL) {
+            KL_TRY(kl_val_cast(&vals[i], t, KL_CAST_EXPLICIT, &c->arena, &c->row[i], err));
+        }
+    }
+    return c->spool->sink.row(&c->spool->sink, c->row, err);
 }
 
 /* ---- writing the rows ---- */
@@ -87,31 +99,65 @@ static enum kl_rc no_begin(struct kl_sink *s, const struct kl_sink_col *cols, si
     return KL_OK;
 }
 
-/* Runs the query inside a DuckDB COPY statement that writes the temporary file c->file, and stores the row count in
- * c->rows. */
-static enum kl_rc write_rows(struct copy *c, const struct kl_bound *q, struct kl__worker *w, struct kl_err *err) {
-    struct kl_buf before = {0}, after = {0};
-    c->sink = (struct kl_sink){no_begin, receive_count, no_end, NULL};
-    kl_buf_printf(&before, "COPY (SELECT %.*s FROM (", KL_FMT(kl_buf_view(&c->select)));
-    kl_buf_puts(&after, ") AS kl_rows(");
-    for (size_t i = 0; i < c->n; i++) {
-        kl_buf_printf(&after, "%sc%zu", i > 0 ? ", " : "", i);
+/* Runs the query into a new spool. */
+static enum kl_rc spool_rows(struct copy *c, const struct kl_bound *q, struct kl__worker *w, struct kl_err *err) {
+    struct kl_arena *arena = c->run->request->arena;
+    size_t n = c->select->n_output;
+    const char *dir;
+    if (n == 0) {
+        return kl_fail(err, KL_E_INVALID_SQL, "COPY .. TO STORAGE needs a query with at least one column");
     }
-    kl_buf_puts(&after, ")) TO ");
-    kl_text_to_sql(kl_slice_str(c->file), &after);
-    kl_buf_puts(&after, " (");
-    put_options(c->to, c->run->engine->options.query_memory_bytes, &after);
-    kl_buf_puts(&after, ")");
-    kl_buf_u8(&before, 0);
-    kl_buf_u8(&after, 0);
-    enum kl_rc rc =
-        before.failed || after.failed ? kl_fail(err, KL_E_TOO_LARGE, "the query has too many columns") : KL_OK;
-    if (rc == KL_OK) {
-        kl__data_files_wrap(c->files, before.data, after.data);
-        rc = kl__read(c->run, q, &c->sink, w, err);
+    c->cols = KL_ARENA_ARRAY(arena, struct kl_sink_col, n);
+    c->row = KL_ARENA_ARRAY(arena, struct kl_val, n);
+    for (size_t i = 0; i < n; i++) {
+        const char *name = kl_arena_printf(arena, "c%zu", i);
+        if (c->cols == NULL || c->row == NULL || name == NULL) {
+            return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+        }
+        c->cols[i] = (struct kl_sink_col){.name = kl_slice_str(name), .type = exported_type(c, i)};
     }
-    kl_buf_deinit(&before);
-    kl_buf_deinit(&after);
+    KL_TRY(kl__data_files_dir(c->run, &dir, err));
+    KL_TRY(kl__spool_new(dir, c->cols, n, &c->spool, err));
+    c->sink = (struct kl_sink){no_begin, spool_row, no_end, NULL};
+    return kl__read(c->run, q, &c->sink, w, err);
+}
+
+static enum kl_rc open_spool(
+    void *ctx, size_t scan, const unsigned *needed, size_t n_needed, struct kl_source **ret, struct kl_err *err) {
+    struct copy *c = ctx;
+    KL_ASSERT(c->spool != NULL && n_needed == c->select->n_output);
+    *ret = &c->spool->source;
+    c->spool = NULL;
+    return KL_OK;
+}
+
+/* Converts the spool to the temporary file c->file, and stores the row count in c->rows. DuckDB makes duplicate column
+ * names unique. */
+static enum kl_rc write_rows(struct copy *c, struct kl_err *err) {
+    const struct kl_duck_scan scan = {c->cols, c->select->n_output};
+    struct kl_buf sql = {0};
+    const char *dir;
+    KL_TRY(kl__data_files_dir(c->run, &dir, err));
+    snprintf(c->file, sizeof(c->file), "%s/out%s%s", dir, c->to->extension, c->to->compression_suffix);
+    kl_buf_puts(&sql, "COPY (SELECT * FROM (SELECT ");
+    for (size_t i = 0; i < scan.n_cols; i++) {
+        kl_buf_printf(&sql, "%s#%zu AS ", i > 0 ? ", " : "", i + 1);
+        kl_name_to_sql(c->select->cols[i].name, &sql);
+    }
+    kl_buf_puts(&sql, " FROM (");
+    kl_duck_copy_select(scan.cols, scan.n_cols, false, &sql);
+    kl_buf_puts(&sql, "))) TO ");
+    kl_text_to_sql(kl_slice_str(c->file), &sql);
+    kl_buf_puts(&sql, " (");
+    put_options(c->to, c->run->engine->options.query_memory_bytes, &sql);
+    kl_buf_puts(&sql, ")");
+
+    const struct kl_duck_query q = {
+        .sql = kl_buf_view(&sql), .scans = &scan, .n_scans = 1, .open = open_spool, .ctx = c};
+    c->sink.row = receive_count;
+    enum kl_rc rc = sql.failed ? kl_fail(err, KL_E_TOO_LARGE, "the query has too many columns")
+                               : kl__data_files_run(c->run, q, &c->sink, err);
+    kl_buf_deinit(&sql);
     return rc;
 }
 
@@ -138,17 +184,11 @@ static enum kl_rc check_free(struct copy *c, struct kl_blob *b, struct kl_err *e
 static enum kl_rc copy_rows(
     struct copy *c, const struct kl_bound *q, struct kl__worker *w, struct kl_blob *b, struct kl_err *err) {
     KL_TRY(check_free(c, b, err));
-    KL_TRY(kl__data_files_open(c->run, q, &c->files, err));
-    snprintf(c->file, sizeof(c->file), "%s/out%s%s", kl__data_files_dir(c->files), c->to->extension,
-        c->to->compression_suffix);
-    c->run->files = c->files;
-    enum kl_rc rc = find_columns(c, q, w, err);
-    rc = rc == KL_OK ? write_rows(c, q, w, err) : rc;
-    c->run->files = NULL;
-    KL_TRY(rc);
+    KL_TRY(spool_rows(c, q, w, err));
+    KL_TRY(write_rows(c, err));
     KL_TRY(check_free(c, b, err)); /* another client may have created the file in the meantime */
     kl_pool_wait_begin();
-    rc = kl_blob_move_file(b, c->path, c->file, &c->run->ctx.until, err);
+    enum kl_rc rc = kl_blob_move_file(b, c->path, c->file, &c->run->ctx.until, err);
     kl_pool_wait_end();
     return rc;
 }
@@ -167,17 +207,22 @@ static enum kl_rc copy_claimed(struct copy *c, const struct kl_bound *q, struct 
         rc = copy_rows(c, q, w, kl__archive_blob(o), err);
         kl__archive_release(e, storage, c->path);
     }
-    kl__data_files_close(c->files);
+    kl__data_files_close(c->run);
     kl__archive_close(e, o);
     return rc;
 }
 
 enum kl_rc kl__copy_to(struct kl__run *r, const struct kl_bound *b, struct kl__worker *w, struct kl_err *err) {
-    struct copy c = {.run = r, .to = b->plan->file};
+    struct copy c = {.run = r, .to = b->plan->file, .select = b->plan->query->select};
     struct kl_bound q;
     KL_TRY(kl_sql_query_values(b, b->plan->query, r->request->arena, &q, err));
+    kl_arena_init(&c.arena, 0);
     enum kl_rc rc = copy_claimed(&c, &q, w, err);
-    kl_buf_deinit(&c.select);
+    if (c.spool != NULL) {
+        c.spool->source.close(&c.spool->source);
+    }
+    kl_arena_deinit(&c.arena);
+    kl_buf_deinit(&c.json);
     if (rc == KL_OK) {
         kl__run_message(r, c.rows, "Copied %llu row(s)", (unsigned long long)c.rows);
     }

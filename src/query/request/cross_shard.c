@@ -40,7 +40,7 @@ static void add_table(struct access *a, const struct kl_table *t, struct kl_slic
 /* Adds the tables of a query or a write. Other plans access no rows. */
 static void add_plan(struct access *a, const struct kl_plan *p, struct kl_slice user) {
     bool writes = kl__is_dml(p) || p->kind == KL_PLAN_COPY;
-    if (!writes && p->kind != KL_PLAN_SELECT && p->kind != KL_PLAN_DUCK) {
+    if (!writes && p->kind != KL_PLAN_SELECT) {
         return;
     }
     const struct kl_table *t;

@@ -104,13 +104,6 @@ static void put_from(const struct kl__data_reader *r, const struct columns *c, b
     }
 }
 
-/* Appends a call of a native JSON function with the unparsed object and the column's key. */
-static void put_member_call(const char *function, const struct column *col, struct kl_buf *out) {
-    kl_buf_printf(out, "kl_n_%s_tt(kl_objects.json, ", function);
-    kl_text_to_sql(col->name, out);
-    kl_buf_putc(out, ')');
-}
-
 /* Appends the expression for a column's value, which yields text if the column is read as text. */
 static void put_value(
     const struct kl__data_reader *r, const struct columns *c, const struct column *col, struct kl_buf *out) {
@@ -124,21 +117,9 @@ static void put_value(
         return;
     }
     bool is_json = col->inferred == KL_T_JSON && !r->file->all_text;
-    kl_buf_puts(out, is_json ? "nullif(coalesce(" : "coalesce(");
-    put_member_call(is_json ? "json_get" : "json_as_text", col, out);
-
-    /* DuckDB accepts NaN, Infinity and trailing commas, for which the native functions return NULL. */
-    kl_buf_puts(out, ", CASE WHEN ");
-    put_member_call("json_contains", col, out);
-    if (is_json) {
-        kl_buf_puts(out, " THEN error('column \"' || ");
-        kl_text_to_sql(col->name, out);
-        kl_buf_puts(out, " || '\" contains invalid JSON, such as NaN or a trailing comma') END), 'null')");
-    } else {
-        kl_buf_puts(out, " THEN json_extract_string(kl_objects.json, '/' || replace(replace(");
-        kl_text_to_sql(col->name, out);
-        kl_buf_puts(out, ", '~', '~0'), '/', '~1')) END)");
-    }
+    kl_buf_puts(out, "kl_json_member(kl_objects.json, ");
+    kl_text_to_sql(col->name, out);
+    kl_buf_puts(out, is_json ? ", false)" : ", true)");
 }
 
 /* Appends an entry of the final select list. */

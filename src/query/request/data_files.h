@@ -4,6 +4,7 @@
 #define KL_QUERY_REQUEST_DATA_FILES_H
 
 #include "blob/blob.h"
+#include "duck/duck.h"
 #include "query/request/run.h"
 
 /* ---- resolving paths to files (data_paths.c) ---- */
@@ -34,24 +35,32 @@ enum kl_rc kl__data_add(struct kl__run *r, const struct kl_plan_file *file, stru
 /* Frees the list and closes its file descriptors. Does not remove the links and copies. */
 void kl__data_list_deinit(struct kl__data_list *l);
 
-/* ---- a DuckDB instance that can access only these files (data_files.c) ---- */
+/* ---- the files of a request, as tables (data_files.c) ---- */
 
-/* Fetches the files that b's plan reads and creates a DuckDB instance for them. The plan must be a KL_PLAN_DUCK plan.
- * The caller releases *ret with kl__data_files_close. */
-enum kl_rc kl__data_files_open(
-    struct kl__run *r, const struct kl_bound *b, struct kl__data_files **ret, struct kl_err *err);
-/* Frees the DuckDB instance and deletes the temporary directory. Accepts NULL. */
-void kl__data_files_close(struct kl__data_files *f);
-/* Returns the path of the temporary directory, which is deleted with its contents when f is closed. */
-const char *kl__data_files_dir(const struct kl__data_files *f);
-/* Sets the SQL text that is placed before and after the query in later runs. Both strings are borrowed. */
-void kl__data_files_wrap(struct kl__data_files *f, const char *before, const char *after);
-/* Rewrites *sql in the arena so that it reads the fetched files. Also returns the DuckDB instance on which to run it,
- * and a new plan ID for that instance. */
-enum kl_rc kl__data_files_rewrite_sql(struct kl__data_files *f, struct kl_arena *arena, struct kl_slice *sql,
-    struct kl_duck **ret, uint64_t *ret_id, struct kl_err *err);
-/* Translates an error from the DuckDB instance, replacing local file names with the storage paths that the user knows.
- * Returns the resulting error code. */
-enum kl_rc kl__data_files_translate_error(const struct kl__data_files *f, enum kl_rc rc, struct kl_err *err);
+/* Provides kl_sql_ctx.files for a statement with these parameters. */
+struct kl__file_describer {
+    struct kl_file_describer base;
+    struct kl__run *run;
+    const struct kl_exec_part *part;
+};
+/* Implements kl_file_describer.describe. The files stay open until kl__data_files_close. */
+enum kl_rc kl__data_files_describe(struct kl_file_describer *d, const struct kl_plan_file *file, struct kl_table **ret,
+    const struct kl_sink_col **ret_cols, struct kl_err *err);
+/* Frees the DuckDB instance and deletes the temporary directory, if they exist. Later calls open them again. */
+void kl__data_files_close(struct kl__run *r);
+/* Closes the files, and frees their tables. May be called on any thread. */
+void kl__data_files_free(struct kl__run *r);
+
+/* Opens a source for columns of a table of data files. Returns KL_E_STALE_PLAN if the files now have other columns. */
+enum kl_rc kl__data_files_scan(struct kl__run *r, const struct kl_table *t, const struct kl_scan *scan,
+    struct kl_source **ret, struct kl_err *err);
+/* Rewrites *sql in the arena so that the plan's scans of data files read them directly. Fails as a scan does. */
+enum kl_rc kl__data_files_rewrite_sql(struct kl__run *r, const struct kl_plan_duck *plan, struct kl_arena *arena,
+    struct kl_slice *sql, struct kl_err *err);
+/* Returns the temporary directory, which is the only one that kl__data_files_run can access. */
+enum kl_rc kl__data_files_dir(struct kl__run *r, const char **ret, struct kl_err *err);
+/* Runs a query in the request's own DuckDB instance. Its plan_id is ignored. Errors name files by their storage
+ * paths. */
+enum kl_rc kl__data_files_run(struct kl__run *r, struct kl_duck_query q, struct kl_sink *sink, struct kl_err *err);
 
 #endif

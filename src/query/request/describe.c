@@ -2,8 +2,7 @@
  *
  * The statement is bound twice. The first time, its parameters are untyped, and the binder infers the type of each from
  * its context. The second time, they are NULLs of those types. This yields the plan that will run, because a plan
- * depends only on the types of its values. Both plans are cached. For a DuckDB plan, DuckDB prepares the query without
- * running it and reports the columns.
+ * depends only on the types of its values. Both plans are cached.
  *
  * KalamDB-specific statements read their parameters during parsing, so they are given a placeholder string that is
  * valid as a name, a number and JSON. If that fails, they are given one that is valid as a name and a timestamp. As in
@@ -149,9 +148,6 @@ static enum kl_rc send_columns(struct kl__run *r, const struct kl_bound *b, stru
     switch (p->kind) {
     case KL_PLAN_SELECT:
         return to->begin(to, p->select->cols, p->select->n_output, r->err);
-    case KL_PLAN_DUCK:
-        r->no_rows = true;
-        return kl__read(r, b, to, kl_pool_thread_state(), r->err);
     case KL_PLAN_DESCRIBE:
         return kl_sql_describe(p->table, to, r->err);
     case KL_PLAN_DESCRIBE_HISTORY:
@@ -180,27 +176,12 @@ static void end_description(struct kl__run *r) {
     }
 }
 
-static void find_columns_in_pool(struct kl__run *r) {
-    find_columns(r);
-    kl__run_to_loop(r, end_description);
-}
-
 void kl__describe_start(struct kl__run *r) {
     if (r->rc != KL_OK || !r->stmts[r->n_stmts - 1].is_bound) {
         kl__run_end(r, r->rc);
         return;
     }
-    const struct kl_bound *b = &r->stmts[r->n_stmts - 1].bound;
     kl__run_begin_statement(r, r->n_stmts - 1);
-    if (b->plan->kind != KL_PLAN_DUCK || b->explain != KL_EXPLAIN_NONE) {
-        find_columns(r);
-        end_description(r);
-        return;
-    }
-    r->ctx.until.deadline_ns = r->timeout_ms > 0 ? kl_clock_mono_ns() + r->timeout_ms * 1000000 : 0;
-    kl__run_enter(r);
-    enum kl_rc rc = kl__run_to_pool(r, find_columns_in_pool);
-    if (rc != KL_OK) {
-        kl__run_fail(r, rc);
-    }
+    find_columns(r);
+    end_description(r);
 }

@@ -132,15 +132,6 @@ static enum kl_rc explain_policies(
     if (p->policy_filter != NULL) {
         KL_TRY(put_policies(r, b, p->policy_filter, w, out, err));
     }
-    for (size_t i = 0; p->kind == KL_PLAN_DUCK && i < p->duck->n_scans; i++) {
-        const struct kl_policy_filter *g = p->duck->scans[i].policy_filter;
-        for (size_t k = 0; k < i; k++) { /* scans of the same table share one policy filter */
-            g = p->duck->scans[k].policy_filter == g ? NULL : g;
-        }
-        if (g != NULL) {
-            KL_TRY(put_policies(r, b, g, w, out, err));
-        }
-    }
     for (size_t i = 0; i < p->n_steps; i++) {
         const struct kl_policy_filter *g = p->steps[i]->policy_filter;
         for (size_t k = 0; g != NULL && k < i; k++) {

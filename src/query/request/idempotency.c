@@ -382,8 +382,7 @@ enum kl_rc kl__idempotency_arbitrate(struct kl__run *r, enum kl_rc rc, struct kl
 static bool only_reads(const struct kl__run *r) {
     size_t i = 0;
     while (i < r->n_stmts && r->stmts[i].is_bound && !kl__is_function_call(&r->stmts[i]) &&
-           (r->stmts[i].bound.plan->kind == KL_PLAN_SELECT || r->stmts[i].bound.plan->kind == KL_PLAN_DUCK ||
-               r->stmts[i].bound.plan->kind == KL_PLAN_SHOW_CHANGE)) {
+           (r->stmts[i].bound.plan->kind == KL_PLAN_SELECT || r->stmts[i].bound.plan->kind == KL_PLAN_SHOW_CHANGE)) {
         i++;
     }
     return i == r->n_stmts;

@@ -48,8 +48,6 @@ enum kl_rc kl__check_locking_clause(const struct kl__stmt *s, struct kl_err *err
         where = "with AS OF";
     } else if (uses_stream(p) || uses_stream(query)) {
         where = "in a statement that uses a STREAM table";
-    } else if (query->kind == KL_PLAN_DUCK) {
-        where = "in a query that only DuckDB can run";
     } else {
         return KL_OK;
     }

@@ -327,7 +327,7 @@ enum kl_rc kl__migration_check_marked(const struct kl__run *r, const struct kl__
         return KL_OK;
     }
     const struct kl_plan *p = s->bound.plan;
-    bool uses_rows = kl__is_dml(p) || p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_DUCK || p->kind == KL_PLAN_COPY ||
+    bool uses_rows = kl__is_dml(p) || p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_COPY ||
                      p->kind == KL_PLAN_COPY_TO || (p->kind == KL_PLAN_CREATE_TABLE_AS && p->with_data);
     bool names_users = s->all_users || s->inner.ptr != s->text.text.ptr;
     const struct kl_table *t = uses_rows && !names_users ? find_user_table(p) : NULL;

@@ -36,7 +36,7 @@ enum kl_rc kl_engine_query(struct kl_engine *e, const struct kl_query_run *q, st
     struct kl__worker *w = kl_pool_thread_state();
     const struct kl_plan *p = q->bound->plan;
     KL_ASSERT(w != NULL && w->engine == e);
-    KL_ASSERT(p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_DUCK);
+    KL_ASSERT(p->kind == KL_PLAN_SELECT);
     if (p->catalog_version != kl_catalog_version(e->options.catalog)) {
         return KL_E_STALE_PLAN;
     }

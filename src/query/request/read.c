@@ -80,9 +80,8 @@ static void end_policies(struct kl__run *r) {
 /* Opens a source for the caller's rows of one table. The caller has already set the plan's policy filter in `scan`. */
 static enum kl_rc open_rows(struct kl__run *r, struct kl_table *t, const struct kl_access_path *path,
     struct kl_scan *scan, struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
-    if (r->no_rows) {
-        *ret = kl__scan_empty();
-        return KL_OK;
+    if (t->id >= KL_FILE_TABLE_BASE) {
+        return kl__data_files_scan(r, t, scan, ret, err);
     }
     if (t->id >= KL_ROWS_TABLE_BASE) {
         *ret = kl__rows_source(r->stmts[t->id - KL_ROWS_TABLE_BASE].rows, scan->slots, scan->n_slots);
@@ -140,7 +139,7 @@ static enum kl_rc open_rows(struct kl__run *r, struct kl_table *t, const struct 
 /* Works like open_rows, but also checks that this group serves the partition, and counts the rows for EXPLAIN. */
 static enum kl_rc open_counted(struct kl__run *r, struct kl_table *t, const struct kl_access_path *path,
     struct kl_scan *scan, struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
-    bool is_fenced = kl__is_sharded(r->engine) && !r->no_rows && t->id < KL_ROWS_TABLE_BASE && t->per_user == NULL;
+    bool is_fenced = kl__is_sharded(r->engine) && t->id < KL_ROWS_TABLE_BASE && t->per_user == NULL;
     if (is_fenced) {
         KL_TRY(kl__fence_read(r->engine, t, r->ctx.session->user, r->view != NULL ? r->view->snap : r->snap, err));
     }
@@ -187,7 +186,7 @@ static void end_view(struct kl__run *r) {
  * already checked all their plans. On the event loop, returns KL_E_COSTLY instead of waiting for a catalog change in
  * progress. */
 static enum kl_rc check_plan(struct kl__run *r, const struct kl_plan *p) {
-    if (r->writer != NULL || r->snap != NULL || r->no_rows) {
+    if (r->writer != NULL || r->snap != NULL) {
         return KL_OK;
     }
     if (r->on_loop && p->catalog_version != kl_catalog_version(r->engine->options.catalog)) {
@@ -277,7 +276,7 @@ static enum kl_rc run_select(
 static bool count_path(
     struct kl__run *r, struct kl_table *t, const struct kl_access_path *path, struct kl_eval *ev, uint64_t *ret) {
     struct kl_scan scan = {.table = t, .user = r->ctx.session->user, .arena = ev->arena, .bypass_policies = true};
-    if (r->no_rows || t->id >= KL_ROWS_TABLE_BASE || !kl_table_is_stored(t) || !kl_access_reads_entries(path)) {
+    if (t->id >= KL_ROWS_TABLE_BASE || !kl_table_is_stored(t) || !kl_access_reads_entries(path)) {
         return false;
     }
     set_scan_snapshot(r, t, &scan);
@@ -360,13 +359,11 @@ static enum kl_rc read_native(
 /* ---- DuckDB ---- */
 
 struct duck_read {
-    struct kl_acceleration *native; /* NULL for a KL_PLAN_DUCK plan */
+    struct kl_acceleration *native;
     struct kl__run *run;
     const struct kl_bound *bound;
     struct kl_arena *arena;
-    struct kl__direct direct;       /* direct reads of Parquet files; if its sql is empty, all rows come from scans */
-    struct kl__data_files *files;   /* storage files that the statement reads or writes, or NULL */
-    struct kl__pg_catalog *catalog; /* PostgreSQL catalog emulation; NULL if the query does not use it */
+    struct kl__direct direct; /* direct reads of Parquet files; if its sql is empty, all rows come from scans */
 };
 
 static struct kl__partition scan_partition(void *ctx, const struct kl_plan_scan *s) {
@@ -384,8 +381,8 @@ static struct kl__partition scan_partition(void *ctx, const struct kl_plan_scan 
         .filter_ranges = kl__path_ranges(r->engine, s->table, &s->access, &ev, NULL)};
 }
 
-/* Opens scan number n of a DuckDB query with the columns listed in `needed`. The scan reads a table, a PostgreSQL
- * catalog relation, or the list of a partition's deleted or replaced archived rows. */
+/* Opens scan number n of a DuckDB query with the columns listed in `needed`. The scan reads a table
+ * or the list of a partition's deleted or replaced archived rows. */
 static enum kl_rc duck_open(
     void *ctx, size_t n, const unsigned *needed, size_t n_needed, struct kl_source **ret, struct kl_err *err) {
     struct duck_read *d = ctx;
@@ -403,9 +400,6 @@ static enum kl_rc duck_open(
     for (size_t i = 0; i < n_needed; i++) {
         slots[i] = ps->slots[needed[i]];
     }
-    if (kl_table_is_pg_relation(ps->table) && !d->run->no_rows) {
-        return kl__pg_catalog_scan(d->catalog, ps->table, slots, n_needed, ret, err);
-    }
     struct kl_scan scan = {
         .slots = slots,
         .n_slots = n_needed,
@@ -422,12 +416,6 @@ static enum kl_rc duck_open(
     return rc;
 }
 
-static enum kl_rc duck_call_catalog(
-    void *ctx, const struct kl_val *args, size_t n, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
-    const struct duck_read *d = ctx;
-    return d->run->no_rows ? KL_OK : kl__pg_catalog_call(d->catalog, args, n, arena, ret, err);
-}
-
 static enum kl_rc duck_call(void *ctx, size_t callback, const struct kl_val *args, struct kl_arena *arena,
     struct kl_val *ret, struct kl_err *err) {
     const struct duck_read *d = ctx;
@@ -436,20 +424,17 @@ static enum kl_rc duck_call(void *ctx, size_t callback, const struct kl_val *arg
 
 #define MANY_TABLES 32    /* DuckDB does not reorder the joins of a query with more tables than this */
 #define MANY_RELATIONS 64 /* DuckDB does not reorder the joins of a query with more relations of any kind than this */
-#define DEEP 64 /* DuckDB does not search for common subexpressions in a query that is nested deeper than this */
 
 static bool joins_many(const struct kl_plan_duck *p) {
     return p->n_scans > MANY_TABLES || p->n_relations > MANY_RELATIONS;
 }
 
-static bool is_large(const struct kl_plan_duck *p) { return joins_many(p) || p->depth > DEEP; }
-
 /* Runs a query on an instance from the pool that suits its plan, or on a new one. */
 static enum kl_rc run_pooled(struct kl_engine *e, const struct kl_plan_duck *p, const struct kl_duck_query *q,
     struct kl_sink *to, struct kl_err *err) {
     enum kl__duck_kind kind = q->row_groups > 0 ? KL__DUCK_FILES : KL__DUCK_REGULAR;
-    if (is_large(p)) {
-        kind = joins_many(p) ? KL__DUCK_JOINS : KL__DUCK_DEEP;
+    if (joins_many(p)) {
+        kind = KL__DUCK_JOINS;
     }
     struct kl_duck *duck = kl__duck_pool_take(e->duck_pool, kind);
     if (duck == NULL) {
@@ -476,7 +461,7 @@ static enum kl_rc read_directly(struct duck_read *d, struct kl_slice sql, struct
         .arena = &w->scratch,
         .charge = d->run->ctx.charge};
     const struct kl_plan_duck *p = d->bound->plan->duck;
-    bool stored = !d->run->no_rows && d->run->as_of == NULL && p->n_files == 0 && !is_large(p) &&
+    bool stored = d->run->as_of == NULL && !(d->bound->plan->uses & KL_USES_FILES) && !joins_many(p) &&
                   !kl_plan_reads_all_users(d->bound->plan) &&
                   (d->run->writer == NULL || d->run->writer->kind == KL__PRIVATE);
     for (size_t i = 0; stored && i < p->n_scans; i++) {
@@ -508,19 +493,18 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
     static const struct kl_sink_col seq[] = {{KL_S("_seq"), KL_TYPE(BIGINT), KL_COL_NOT_NULL}};
     const struct kl_plan_duck *p = d->bound->plan->duck;
     struct kl__run *r = d->run;
-    struct kl_duck *duck = NULL;
     KL_TRY(check_plan(r, d->bound->plan));
     KL_TRY(check_as_of(r, d->bound->plan, err));
     for (size_t i = 0; i < p->n_scans; i++) {
         note_reads(r, d->bound, p->scans[i].table, &p->scans[i].access, KL_READ_NO_STEP, d->arena);
     }
-    struct kl_slice sql = d->native != NULL ? d->native->sql : p->sql;
+    struct kl_slice sql = d->native->sql;
     KL_TRY(read_directly(d, sql, w, err));
     bool direct = d->direct.sql.len > 0;
     uint64_t id = (text_id(p, sql) ^ d->direct.files_hash) | 1;
     sql = direct ? d->direct.sql : sql;
-    if (d->files != NULL) {
-        KL_TRY(kl__data_files_rewrite_sql(d->files, &w->scratch, &sql, &duck, &id, err));
+    if (d->bound->plan->uses & KL_USES_FILES) {
+        KL_TRY(kl__data_files_rewrite_sql(r, p, &w->scratch, &sql, err));
     }
     struct kl_duck_scan *scans = KL_ARENA_ARRAY(&w->scratch, struct kl_duck_scan, d->direct.n_scans + 1);
     if (scans == NULL) {
@@ -537,30 +521,15 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
         .n_scans = d->direct.n_scans,
         .row_groups = d->direct.row_groups,
         .open = duck_open,
-        .call_catalog = d->catalog != NULL ? duck_call_catalog : NULL,
         .call = duck_call,
         .ctx = d,
-        .params = d->native != NULL ? d->native->params : d->bound->vals,
-        .n_params = d->native != NULL ? d->native->n_params : d->bound->n_vals,
+        .params = d->native->params,
+        .n_params = d->native->n_params,
         .until = r->ctx.until,
         .charge = r->ctx.charge,
-        .user = r->ctx.session->user,
-        .session = r->ctx.session,
-        .role = kl_slice_str(kl_role_name(r->ctx.session->role)),
-        .now_us = r->ctx.now_us,
-        .statement_us = r->ctx.statement_us,
-        .ids = r->engine->options.ids,
-        .flags = p->flags,
-        .n_flags = p->n_flags,
-        .known = p->known,
-        .n_known = p->n_known,
-        .known_in_order = p->known_in_order,
-        .no_columns = p->no_columns,
-        .columns_only = r->no_rows,
     };
-    to = d->catalog != NULL ? kl__pg_catalog_result(d->catalog, to) : to;
-    if (d->files != NULL) {
-        return kl__data_files_translate_error(d->files, kl_duck_run(duck, &q, to, err), err);
+    if (d->bound->plan->uses & KL_USES_FILES) {
+        return kl__data_files_run(r, q, to, err);
     }
     enum kl_rc rc = run_pooled(r->engine, p, &q, to, err);
     if (direct && rc == KL_E_IO) {
@@ -569,41 +538,19 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
     return rc;
 }
 
-/* Takes the statement's snapshot, and runs the DuckDB query at it with the row limit and the policy filters applied. */
+/* Takes the statement's snapshot, and runs the DuckDB query at it with the policy filters applied. */
 static enum kl_rc read_at_snapshot(struct duck_read *d, struct kl_sink *to, struct kl__worker *w, struct kl_err *err) {
     struct kl__run *r = d->run;
-    const struct kl_plan_duck *p = d->bound->plan->duck;
-    struct kl__row_limit limited;
     struct kl__read_view view;
     begin_view(r, &view);
-    struct kl_sink *sink = kl__limit_rows(r, to, p->limited, &limited);
     struct kl_policy_state policy_state;
     struct kl_eval ev;
     kl__eval_init(r, d->bound, d->arena, &ev);
     begin_policies(r, d->bound->plan, &ev, &policy_state);
-    enum kl_rc rc = run_duck(d, w, sink, err);
+    enum kl_rc rc = run_duck(d, w, to, err);
     end_policies(r);
     kl__direct_done(r->engine, &d->direct);
     end_view(r);
-    return kl__limit_reached(sink, to, rc);
-}
-
-/* Runs a DuckDB plan, after opening the data files and the PostgreSQL catalog emulation if it needs them. */
-static enum kl_rc read_duck(
-    struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl__worker *w, struct kl_err *err) {
-    struct duck_read d = {.run = r, .bound = b, .arena = &w->scratch, .files = r->files};
-    if (b->plan->duck->n_files > 0 && r->files == NULL) {
-        KL_TRY(kl__data_files_open(r, b, &d.files, err));
-    }
-    if (b->plan->duck->reads_catalog) {
-        struct kl__system_reader by = {r->engine, kl__run_catalog(r), r->ctx.session, NULL};
-        d.catalog = kl__pg_catalog_new(&by, &r->ctx.until, r->ctx.charge);
-    }
-    enum kl_rc rc = read_at_snapshot(&d, to, w, err);
-    kl__pg_catalog_free(d.catalog);
-    if (d.files != r->files) {
-        kl__data_files_close(d.files);
-    }
     return rc;
 }
 
@@ -668,9 +615,9 @@ static enum kl_rc read_select(
 
 enum kl_rc kl__read(
     struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl__worker *w, struct kl_err *err) {
-    KL_ASSERT(!r->on_loop && (b->plan->kind == KL_PLAN_SELECT || b->plan->kind == KL_PLAN_DUCK));
+    KL_ASSERT(!r->on_loop && b->plan->kind == KL_PLAN_SELECT);
     KL_TRY(kl_deadline_check(&r->ctx.until, err)); /* the statement may have timed out in the pool's queue */
-    bool is_past = b->as_of_us != 0 && !r->no_rows;
+    bool is_past = b->as_of_us != 0;
     if (is_past && r->writer != NULL && r->writer->kind == KL__ON_WRITER) {
         /* AS OF needs a snapshot, so the transaction must be rerun with optimistic execution instead of on the writer
          * thread. */
@@ -678,11 +625,9 @@ enum kl_rc kl__read(
     }
     r->as_of = is_past ? kl__as_of_new(r->engine, b->as_of_us) : NULL;
     kl__worker_begin(w, r->ctx.charge);
-    enum kl_rc rc;
-    if (b->plan->kind == KL_PLAN_DUCK) {
-        rc = read_duck(r, b, to, w, err);
-    } else {
-        rc = read_select(r, b, to, w, err);
+    enum kl_rc rc = read_select(r, b, to, w, err);
+    if (b->plan->uses & KL_USES_FILES) {
+        kl__data_files_close(r);
     }
     kl__worker_end(w);
     kl__as_of_free(r->as_of);

@@ -26,7 +26,7 @@ static bool post_remote_step(struct kl__run *r, void (*step)(struct kl__run *r))
  * it runs on the leader. */
 static const struct kl_table *next_table_read(const struct kl__stmt *s, size_t *i) {
     const struct kl_plan *p = s->is_bound ? s->bound.plan : NULL;
-    bool reads = p != NULL && (p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_DUCK || p->kind == KL_PLAN_SHOW_STATS);
+    bool reads = p != NULL && (p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_SHOW_STATS);
     return reads ? kl_plan_next_table(p, i) : NULL;
 }
 

@@ -146,7 +146,7 @@ void kl_engine_exec_undelivered(struct kl_engine_loop *l, struct kl_exec *x);
 /* The arguments for one execution of a query plan. */
 struct kl_query_run {
     const struct kl_session *session; /* determines which rows the query can see */
-    const struct kl_bound *bound;     /* a KL_PLAN_SELECT or KL_PLAN_DUCK plan with its parameter values */
+    const struct kl_bound *bound;     /* a KL_PLAN_SELECT plan with its parameter values */
     struct kl_sink *sink;             /* receives the rows, and can limit their number by rejecting one */
     const _Atomic bool *cancelled; /* optional flag that is polled; if it is set, the query fails with KL_E_CANCELLED */
     int64_t timeout_ms; /* time after which the query fails with KL_E_TIMEOUT; 0 uses the statement timeout */

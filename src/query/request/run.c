@@ -5,6 +5,7 @@
 #include "modules/users/audit.h"
 #include "system/pg_catalog/pg_catalog.h"
 #include "modules/users/users.h"
+#include "query/request/data_files.h"
 #include "query/request/home.h"
 #include "query/request/stream_row.h"
 #include "query/request/connector_hook.h"
@@ -80,6 +81,7 @@ void kl__run_release_statements(struct kl__run *r) {
         s->result_table = NULL;
         s->rows = NULL;
     }
+    kl__data_files_free(r);
 }
 
 /* Releases the request's resources, detaches or rolls back its transaction, and calls its `done` callback with the

@@ -137,11 +137,10 @@ struct kl__run {
     /* native cost spent before the statement fell back to DuckDB; KL__IMMEDIATE_FALLBACK if it fell back without
      * trying; 0 if it did not fall back */
     uint64_t fallback_cost;
-    struct kl__analysis *analysis; /* execution statistics for EXPLAIN ANALYZE; otherwise NULL */
-    bool no_rows;                  /* makes tables appear empty, because only the query's result columns are needed */
-    struct kl__copy *copy;         /* state of a running COPY .. FROM STDIN */
+    struct kl__analysis *analysis;     /* execution statistics for EXPLAIN ANALYZE; otherwise NULL */
+    struct kl__copy *copy;             /* state of a running COPY .. FROM STDIN */
     struct kl__optimistic *optimistic; /* state of a running optimistic execution, or NULL */
-    /* data files opened by COPY .. TO STORAGE; if NULL, a query that needs files opens them itself */
+    /* the data files that the request's statements name (data_files.h), or NULL */
     struct kl__data_files *files;
     union {
         struct kl__write write;

@@ -406,9 +406,6 @@ enum kl_rc kl__notify(struct kl_sequence_calls *calls, const struct kl_session *
     struct kl_slice payload, struct kl_err *err) {
     struct kl__run *r = KL_CONTAINER_OF(calls, struct kl__run, sequences);
     struct kl__writer *w = r->writer != NULL ? r->writer : kl__writer_current();
-    if (r->no_rows) {
-        return KL_OK; /* the query runs only to describe its columns */
-    }
     KL_TRY(kl_agent_require_scope(s, KL_AGENT_WRITE, "pg_notify()", err));
     if (w == NULL) {
         return kl_fail(err, KL_E_UNSUPPORTED, "pg_notify() cannot be called in this statement");

@@ -361,14 +361,13 @@ static void end_transaction(struct kl__run *r) {
 static bool may_be_short(const struct kl__txn *x) {
     for (size_t i = x->from; i < x->to; i++) {
         const struct kl_plan *p = x->run->stmts[i].bound.plan;
-        bool joins =
-            p->kind == KL_PLAN_DUCK || (p->kind == KL_PLAN_SELECT && (p->n_steps > 0 || p->select->stages != NULL));
+        bool joins = p->kind == KL_PLAN_SELECT && (p->n_steps > 0 || p->select->stages != NULL);
         if ((p->kind == KL_PLAN_ACK || p->kind == KL_PLAN_PUBLISH) && kl__is_sharded(x->run->engine)) {
             return false;
         }
         if (x->run->stmts[i].step != NULL || joins || p->kind == KL_PLAN_SET_CONSTRAINTS || p->kind == KL_PLAN_UNDO ||
             p->kind == KL_PLAN_SHOW_CHANGE || (kl__is_dml(p) && p->write->query != NULL) || kl__plan_locks_rows(p) ||
-            p->uses & (KL_USES_NOTIFY | KL_USES_CATALOG) || x->run->stmts[i].all_users ||
+            p->uses & (KL_USES_NOTIFY | KL_USES_FILES | KL_USES_CATALOG) || x->run->stmts[i].all_users ||
             kl__is_function_call(&x->run->stmts[i])) {
             return false;
         }

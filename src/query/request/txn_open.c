@@ -70,8 +70,7 @@ static enum kl_rc to_conflict(enum kl_rc rc, struct kl_err *err) {
 static bool shares_snapshot(const struct kl__run *r) {
     const struct kl__stmt *s = &r->stmts[r->current];
     const struct kl_plan *p = s->bound.plan;
-    bool is_query = (p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_DUCK) && !kl__statement_takes_locks(s) &&
-                    !kl__statement_notifies(s);
+    bool is_query = p->kind == KL_PLAN_SELECT && !kl__statement_takes_locks(s) && !kl__statement_notifies(s);
     return !r->open->read_committed && s->step == NULL && !kl__workspace_writes(r->open->ws) &&
            !kl__workspace_has_locked_rows(r->open->ws) && kl__run_catalog(r) == r->engine->options.catalog &&
            (is_query || p->kind == KL_PLAN_SET_CONSTRAINTS);
@@ -409,7 +408,7 @@ static bool reads_system(const struct kl_plan *p) {
     while ((t = kl_plan_next_table(p, &i)) != NULL && t->type == KL_TABLE_SYSTEM) {
         n++;
     }
-    return (p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_DUCK) && t == NULL && n > 0;
+    return p->kind == KL_PLAN_SELECT && t == NULL && n > 0;
 }
 
 bool kl__open_accepts_ddl(const struct kl__run *r, const struct kl__stmt *s) {

@@ -171,7 +171,6 @@ static enum kl_rc run_statement(
         kl__run_message(x->run, 0, "SET CONSTRAINTS");
         return KL_OK;
     case KL_PLAN_SELECT:
-    case KL_PLAN_DUCK:
         if (kl__is_function_call(s)) {
             return kl__txn_call_function(x, &s->bound, err);
         }

@@ -15,7 +15,7 @@ static bool is_candidate(const struct kl_binder *b) {
         return plan->n_steps > 0;
     }
     bool sorts_all = sel->n_order > 0 && sel->limit == NULL;
-    return b->ctx->executor == KL_EXECUTOR_DUCKDB ||
+    return b->ctx->executor == KL_EXECUTOR_DUCKDB || plan->uses & KL_USES_FILES ||
            (path->pk == NULL && (sel->stages != NULL || sorts_all || !kl_access_reads_entries(path)));
 }
 
@@ -36,7 +36,7 @@ static enum kl_rc attach(struct kl_planner *planner, const struct kl_query_block
     }
     *native = p.native;
     *duck = (struct kl_plan_duck){.scans = scans, .n_scans = p.n_scans, .n_relations = p.n_relations, .native = native};
-    KL_TRY(kl_sql__plan_dup(plan, kl_slice_str(sql), &duck->sql, planner->err));
+    KL_TRY(kl_sql__plan_dup(plan, kl_slice_str(sql), &native->sql, planner->err));
     for (size_t i = 0; i < p.n_scans; i++) {
         scans[i] = p.scans[i];
         kl_table_ref(scans[i].table);

@@ -73,7 +73,8 @@ static const char *print_row(struct kl_printer *p, const struct kl_printed *cell
 
 static struct rows print_table(struct kl_printer *p, const struct kl_relation *r, struct kl_conditions restrictions) {
     struct kl_plan_scan *scans = kl_print__alloc(p, (p->n_scans + 1) * sizeof(*scans));
-    if (scans == NULL || p->n_scans == KL_DUCK_MAX_SCANS || r->table->type == KL_TABLE_SYSTEM ||
+    bool is_system = r->table->type == KL_TABLE_SYSTEM && r->table->id < KL_ROWS_TABLE_BASE;
+    if (scans == NULL || p->n_scans == KL_DUCK_MAX_SCANS || is_system ||
         !kl_print__check(p, kl_print__plan_scan(p->planner, r, restrictions, &scans[p->n_scans]))) {
         return (struct rows){.sql = kl_print__decline(p).sql};
     }

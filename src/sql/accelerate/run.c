@@ -36,7 +36,7 @@ static void note_end(struct kl_sink *sink, uint64_t n_rows) {
 /* Sets a->sql to the plan's SQL, with each #n replaced by the value of its argument, a boolean or an integer. */
 static enum kl_rc insert_constants(struct kl_acceleration *a, struct kl_err *err) {
     struct kl_buf sql = {0};
-    char *rest = (char *)a->plan->duck->sql.ptr;
+    char *rest = (char *)a->plan->duck->native->sql.ptr;
     for (const char *mark; (mark = strchr(rest, '#')) != NULL;) {
         kl_buf_append(&sql, rest, (size_t)(mark - rest));
         kl_val_to_sql(&a->params[strtoul(mark + 1, &rest, 10) - 1], &sql);

@@ -279,7 +279,7 @@ static enum kl_rc bind_ordered_set(
 /* FILTER and ORDER BY are skipped during type inference. */
 enum kl_rc kl_sql__bind_aggregate_parts(
     struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_agg *agg, struct kl_err *err) {
-    agg->distinct = f->agg_distinct && !b->column_type;
+    agg->distinct = f->agg_distinct;
     if ((f->agg_within_group != 0) != kl_agg_is_ordered_set(agg->kind)) {
         return kl_fail_state_at(err, KL_E_INVALID_SQL, KL_STATE_WRONG_OBJECT_TYPE, kl_sql__at(b, f->location),
             "WITHIN GROUP is %s for aggregate %.*s", f->agg_within_group ? "not allowed" : "required",
@@ -290,13 +290,13 @@ enum kl_rc kl_sql__bind_aggregate_parts(
     } else if (agg->kind != KL_AGG_COUNT_STAR) {
         KL_TRY(bind_arguments(b, f, agg, err));
     }
-    if (f->agg_filter && !b->column_type) {
+    if (f->agg_filter) {
         struct kl_expr *filter;
         KL_TRY(kl_sql__bind_condition(b, f->agg_filter, "FILTER", &filter, err));
         agg->filter = filter;
     }
     bool has_order = (agg->distinct || f->n_agg_order > 0) && !f->agg_within_group;
-    if (has_order && !b->column_type) {
+    if (has_order) {
         KL_TRY(bind_inner_order(b, f, agg, err));
     }
     return bind_type(b, f, agg, err);

@@ -61,9 +61,6 @@ enum kl_rc kl_sql__bind_array_cast(
         kl_sql__use_catalog(b);
     }
     struct kl_type to = kl_array_type(element.id == KL_T_DECIMAL && name.n_typmods == 0 ? KL_TYPE(DECIMAL) : element);
-    if (b->column_type) {
-        return kl_expr_slot(&b->eb, 0, to, true, ret, err);
-    }
     KL_TRY(bind_operand(b, bind, c->arg, to, &args[0], err));
     KL_TRY(kl_expr_cast(&b->eb, args[0], to, at, ret, err));
     if (labels == NULL) {

@@ -111,7 +111,7 @@ enum kl_rc kl_sql__bind_catalog_call(
         return bind_current_schema(b, ret, err);
     }
     const struct kl_pg_function *fn = kl_sql__pg_function(f);
-    if (fn == NULL || fn->result == NULL) {
+    if (fn == NULL) {
         return KL_OK;
     }
     struct kl_type result = kl_catalog_value_type(kl_pg_relation_type(kl_slice_str(fn->result)));

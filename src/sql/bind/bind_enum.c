@@ -329,7 +329,7 @@ static const struct kl_enum *native_column(const void *ctx, const PgQuery__Colum
     }
     const char *name = ref->n_fields > 0 ? kl_pg__string(ref->fields[ref->n_fields - 1]) : NULL;
     const char *rel = ref->n_fields > 1 ? kl_pg__string(ref->fields[ref->n_fields - 2]) : NULL;
-    int col = name && b->table && !b->column_type ? kl_table_col(b->table, kl_slice_str(name)) : -1;
+    int col = name && b->table ? kl_table_col(b->table, kl_slice_str(name)) : -1;
     bool is_own = col >= 0 && (!rel || (b->excluded && strcmp(rel, "excluded") == 0) ||
                                   kl_slice_ieq_str(b->has_alias ? b->alias : kl_slice_str(b->table->name), rel));
     return is_own && b->table->cols[col].type.id != KL_T_ARRAY ? b->table->cols[col].declared.enum_type : NULL;

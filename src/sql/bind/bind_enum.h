@@ -1,4 +1,4 @@
-/* Rewrites expressions that involve enums. Both the native binder and the DuckDB statement printer use it. See
+/* Rewrites expressions that involve enums. See
  * bind_enum.c for the rewrite rules. */
 #ifndef KL_SQL_BIND_BIND_ENUM_H
 #define KL_SQL_BIND_BIND_ENUM_H

@@ -1,6 +1,5 @@
-/* Converts scalar expressions of PostgreSQL's parse tree to native expressions. An expression without a native
- * implementation fails with KL_E_UNSUPPORTED, and the caller then falls back to DuckDB or rejects the statement. The
- * recursion depth is bounded by the check that runs before the parser (check_depth.c). */
+/* Converts scalar expressions of PostgreSQL's parse tree to native expressions. The recursion depth is bounded by the
+ * check that runs before the parser (check_depth.c). */
 #include "sql/bind/bind_rows.h"
 #include "sql/bind/in_list.h"
 #include "sql/bind/bind_catalog.h"
@@ -83,12 +82,11 @@ static enum kl_rc bind_param(
             "parameter $%d has no value (%u given)", p->number, b->n_types);
     }
     unsigned i = (unsigned)p->number - 1;
-    const struct kl_type *met =
-        b->eb.inferred && !b->column_type && b->types[i].id == KL_T_NULL ? &b->eb.inferred[i] : NULL;
+    const struct kl_type *met = b->eb.inferred && b->types[i].id == KL_T_NULL ? &b->eb.inferred[i] : NULL;
     /* true if an earlier use has already determined the parameter's type */
     bool decided = met && !kl_type_is_text(met->id) && met->id != KL_T_DECIMAL;
     KL_TRY(kl_expr_param(&b->eb, i, decided ? *met : b->types[i], ret, err));
-    bool is_array = kl_pg_is_array((*ret)->type) && !b->column_type;
+    bool is_array = kl_pg_is_array((*ret)->type);
     return is_array ? kl_expr_as_array(&b->eb, ret, (*ret)->type, kl_sql__at(b, p->location), err) : KL_OK;
 }
 
@@ -205,11 +203,6 @@ static enum kl_rc bind_excluded(
 static enum kl_rc bind_column_ref(
     struct kl_binder *b, const PgQuery__ColumnRef *ref, struct kl_expr **ret, struct kl_err *err) {
     int col;
-    if (b->column_type) {
-        struct kl_type t = b->column_type(b->column_ctx, ref);
-        return t.id == KL_T_NULL ? unsupported(b, ref->location, err, "a column of unknown type")
-                                 : kl_expr_slot(&b->eb, 0, t, true, ret, err);
-    }
     if (b->bind_column) {
         return b->bind_column(b, ref, ret, err);
     }
@@ -589,12 +582,11 @@ static enum kl_rc bind_cast_call(
     if (c->type_name->pct_type) {
         return unsupported(b, c->location, err, "TRY_CAST to this type");
     }
-    KL_TRY(b->column_type ? kl_expr_slot(&b->eb, 0, KL_TYPE(TEXT), true, &arg, err)
-                          : kl_sql__bind_expr(b, c->arg, &arg, err));
+    KL_TRY(kl_sql__bind_expr(b, c->arg, &arg, err));
     return kl_expr_call(&b->eb, kl_slice_str(function), &arg, 1, kl_sql__at(b, c->location), ret, err);
 }
 
-/* Binds CAST, :: or TRY_CAST. During type inference, only the target type is returned. */
+/* Binds CAST, :: or TRY_CAST. */
 static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, struct kl_expr **ret, struct kl_err *err) {
     struct kl_type to;
     struct kl_expr *arg;
@@ -604,9 +596,6 @@ static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, str
     KL_TRY(kl_sql__bind_type(b, c->type_name, &to, err));
     if (kl_func__cast_function(to)) {
         return bind_cast_call(b, c, kl_func__cast_function(to), ret, err);
-    }
-    if (b->column_type) {
-        return kl_expr_slot(&b->eb, 0, to, true, ret, err);
     }
     if (kl_pg_is_reg(to) && kl_sql__has_catalog(b) && !c->type_name->pct_type) {
         kl_sql__use_catalog(b);
@@ -694,40 +683,13 @@ bool kl_sql__is_byte_order(const PgQuery__CollateClause *c) {
     return false;
 }
 
-/* Returns true if the node has type boolean regardless of the types of its operands. */
-static bool is_predicate(const PgQuery__Node *n) {
-    switch (n->node_case) {
-    case PG_QUERY__NODE__NODE_BOOL_EXPR:
-    case PG_QUERY__NODE__NODE_NULL_TEST:
-    case PG_QUERY__NODE__NODE_BOOLEAN_TEST:
-        return true;
-    case PG_QUERY__NODE__NODE_SUB_LINK:
-        return n->sub_link->sub_link_type != PG_QUERY__SUB_LINK_TYPE__EXPR_SUBLINK &&
-               n->sub_link->sub_link_type != PG_QUERY__SUB_LINK_TYPE__ARRAY_SUBLINK;
-    case PG_QUERY__NODE__NODE_A_EXPR:
-        return n->a_expr->kind == PG_QUERY__A__EXPR__KIND__AEXPR_OP
-                   ? is_comparison(n->a_expr)
-                   : n->a_expr->kind != PG_QUERY__A__EXPR__KIND__AEXPR_NULLIF;
-    default:
-        return false;
-    }
-}
-
 enum kl_rc kl_sql__bind_expr(struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err) {
     if (!n) {
         return unsupported(b, -1, err, "this expression");
     }
     KL_TRY(kl_sql__work(KL_SQL_NODE_STEPS, err));
-    if (b->column_type && n != b->examined && is_predicate(n)) {
-        /* type inference does not need the operands of a node that is always boolean */
-        return kl_expr_const(&b->eb, kl_val_null(KL_T_BOOLEAN), ret, err);
-    }
     const struct kl_enum_scope enums = kl_sql__enum_scope(b);
     KL_TRY(kl_sql__rewrite_enums(&enums, &n, err));
-    struct kl_type other = b->other_type ? b->other_type(b->column_ctx, n) : KL_TYPE(NULL);
-    if (other.id != KL_T_NULL) {
-        return kl_expr_slot(&b->eb, 0, other, true, ret, err);
-    }
     KL_TRY(kl_sql__bind_row_operation(b, kl_sql__bind_expr, n, ret, err));
     if (*ret != NULL) {
         return KL_OK;
@@ -778,14 +740,9 @@ enum kl_rc kl_sql__bind_expr(struct kl_binder *b, const PgQuery__Node *n, struct
         return kl_expr_call(
             &b->eb, greatest ? KL_S("greatest") : KL_S("least"), args, m->n_args, kl_sql__at(b, m->location), ret, err);
     }
-    case PG_QUERY__NODE__NODE_SUB_LINK: {
-        if (b->bind_link) {
-            return b->bind_link(b, n->sub_link, ret, err);
-        }
-        struct kl_type t = b->link_type ? b->link_type(b->column_ctx, n->sub_link) : KL_TYPE(NULL);
-        return t.id == KL_T_NULL ? unsupported(b, n->sub_link->location, err, "a subquery")
-                                 : kl_expr_slot(&b->eb, 0, t, true, ret, err);
-    }
+    case PG_QUERY__NODE__NODE_SUB_LINK:
+        return b->bind_link ? b->bind_link(b, n->sub_link, ret, err)
+                            : unsupported(b, n->sub_link->location, err, "a subquery");
     default:
         return unsupported(b, -1, err, "this expression");
     }

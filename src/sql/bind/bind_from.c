@@ -275,8 +275,11 @@ static enum kl_rc bind_name(const struct kl_from_side *to, const PgQuery__RangeV
 static enum kl_rc bind_function(const struct kl_from_side *to, const PgQuery__RangeFunction *f) {
     const PgQuery__Node *call = f->functions[0]->list->items[0];
     bool is_plain = f->n_functions == 1 && f->n_coldeflist == 0 && !f->ordinality &&
-                    call->node_case == PG_QUERY__NODE__NODE_FUNC_CALL && call->func_call->n_args == 0;
-    struct kl_slice name = is_plain ? kl_sql__func_name(call->func_call) : KL_S("");
+                    call->node_case == PG_QUERY__NODE__NODE_FUNC_CALL;
+    if (is_plain && kl_pg__reads_files(call->func_call, NULL)) {
+        return kl_from__add_files(to, call->func_call, f->alias);
+    }
+    struct kl_slice name = is_plain && call->func_call->n_args == 0 ? kl_sql__func_name(call->func_call) : KL_S("");
     struct kl_table *t = kl_pg_relation_of_function(name);
     return t != NULL ? kl_from__add_table(to, t, &(struct kl_from_naming){.name = name.ptr, .alias = f->alias})
                      : kl_from__add_function(to, f);

@@ -135,47 +135,6 @@ enum kl_rc kl_sql__named_args(const PgQuery__FuncCall *f, struct kl_arena *arena
     return ok ? KL_OK : kl_fail_at(err, KL_E_UNSUPPORTED, position, "a named argument is not supported");
 }
 
-/* Infers the result type of an aggregate or window function for DuckDB, and returns false if it is unknown. In the
- * lookup table below, KL_T_NULL means the type of the first argument, or of the WITHIN GROUP sort key. */
-static bool infer_duckdb_type(
-    struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_slice name, struct kl_type *ret) {
-    static const struct {
-        const char *name;
-        uint8_t type;
-    } known[] = {{"percentile_cont", KL_T_DOUBLE}, {"stddev", KL_T_DOUBLE}, {"stddev_samp", KL_T_DOUBLE},
-        {"stddev_pop", KL_T_DOUBLE}, {"variance", KL_T_DOUBLE}, {"var_samp", KL_T_DOUBLE}, {"var_pop", KL_T_DOUBLE},
-        {"corr", KL_T_DOUBLE}, {"hybrid", KL_T_DOUBLE}, {"covar_pop", KL_T_DOUBLE}, {"covar_samp", KL_T_DOUBLE},
-        {"regr_slope", KL_T_DOUBLE}, {"regr_intercept", KL_T_DOUBLE}, {"regr_r2", KL_T_DOUBLE},
-        {"regr_avgx", KL_T_DOUBLE}, {"regr_avgy", KL_T_DOUBLE}, {"regr_sxx", KL_T_DOUBLE}, {"regr_syy", KL_T_DOUBLE},
-        {"regr_sxy", KL_T_DOUBLE}, {"percent_rank", KL_T_DOUBLE}, {"cume_dist", KL_T_DOUBLE},
-        {"regr_count", KL_T_BIGINT}, {"row_number", KL_T_BIGINT}, {"rank", KL_T_BIGINT}, {"dense_rank", KL_T_BIGINT},
-        {"ntile", KL_T_INT}, {"string_agg", KL_T_TEXT}, {"json_agg", KL_T_JSON}, {"jsonb_agg", KL_T_JSON},
-        {"json_object_agg", KL_T_JSON}, {"jsonb_object_agg", KL_T_JSON}, {"row_to_json", KL_T_JSON},
-        {"array_to_json", KL_T_JSON}, {"bool_and", KL_T_BOOLEAN}, {"bool_or", KL_T_BOOLEAN}, {"every", KL_T_BOOLEAN},
-        {"lag", KL_T_NULL}, {"lead", KL_T_NULL}, {"first_value", KL_T_NULL}, {"last_value", KL_T_NULL},
-        {"nth_value", KL_T_NULL}, {"any_value", KL_T_NULL}, {"bit_and", KL_T_NULL}, {"bit_or", KL_T_NULL},
-        {"bit_xor", KL_T_NULL}, {"mode", KL_T_NULL}, {"percentile_disc", KL_T_NULL}};
-    const PgQuery__Node *first = NULL;
-    if (f->agg_within_group && f->n_agg_order > 0) {
-        first = f->agg_order[0]->sort_by->node;
-    } else if (f->n_args > 0) {
-        first = f->args[0];
-    }
-    for (size_t i = 0; i < KL_LEN(known); i++) {
-        if (!kl_slice_eq_str(name, known[i].name)) {
-            continue;
-        }
-        struct kl_expr *arg;
-        struct kl_err ignored = {0};
-        *ret = known[i].type == KL_T_JSON ? kl_func__json_type(known[i].name) : (struct kl_type){.id = known[i].type};
-        if (known[i].type == KL_T_NULL && first && kl_sql__bind_expr(b, first, &arg, &ignored) == KL_OK) {
-            *ret = kl_expr_type(arg).id == KL_T_NULL ? KL_TYPE(TEXT) : kl_expr_type(arg);
-        }
-        return ret->id != KL_T_NULL;
-    }
-    return false;
-}
-
 /* Returns true if the named function converts its argument i to JSON. */
 static bool takes_json(struct kl_slice name, size_t i) {
     static const char *const names[] = {
@@ -279,21 +238,16 @@ enum kl_rc kl_sql__bind_call(
     struct kl_slice name = kl_sql__func_name(f);
     enum kl_agg_kind kind;
     const struct kl_list_function *set = kl_sql__list_function(f);
-    if (set != NULL && !b->narrow && !b->column_type && kl_slice_eq_str(name, "json_object_keys")) {
+    if (set != NULL && !b->narrow && kl_slice_eq_str(name, "json_object_keys")) {
         return bind_key_array(b, f, ret, err);
     }
     if (set != NULL && b->scope != NULL && set->columns[1] == NULL) {
         return kl_sql__bind_set_call(b->scope, kl_sql__bind_expr, f, ret);
     }
     KL_TRY(kl_sql__search_call(f, b->where, b->eb.arena, at, &f, err));
-    bool aggregate = kl_sql__aggregate_kind(f, &kind) && (!b->column_type || kind <= KL_AGG_AVG);
-    struct kl_type known;
-    if (b->column_type && !aggregate && !(f->n_args == 2 && kl_slice_eq_str(name, "rank")) &&
-        infer_duckdb_type(b, f, name, &known)) {
-        return kl_expr_slot(&b->eb, 0, known, true, ret, err);
-    }
+    bool aggregate = kl_sql__aggregate_kind(f, &kind);
     bool plain = !f->over && !f->agg_filter && f->n_agg_order == 0 && !f->agg_distinct;
-    bool window = f->over && !b->column_type;
+    bool window = f->over;
     if (plain && !aggregate && !f->agg_star && !f->func_variadic && (name.len == 0 || !kl_expr_has_function(name))) {
         KL_TRY(kl_sql__bind_routine_call(b, kl_sql__bind_expr, f, ret, err));
         if (*ret == NULL) {
@@ -328,7 +282,7 @@ enum kl_rc kl_sql__bind_call(
         return kl_sql__no_memory(err);
     }
     for (size_t i = 0; i < n; i++) {
-        if (takes_json(name, i) && !b->column_type) {
+        if (takes_json(name, i)) {
             KL_TRY(kl_sql__bind_as_json(b, arg_nodes[i], &args[i], err));
         } else {
             KL_TRY(kl_sql__bind_expr(b, arg_nodes[i], &args[i], err));

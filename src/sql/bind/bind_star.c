@@ -204,8 +204,8 @@ static enum kl_rc join_columns(struct kl_binder *b, const struct kl_withs *w, co
     return j->alias ? rename_columns(j->alias->colnames, j->alias->n_colnames, from, out, err) : KL_OK;
 }
 
-/* Appends the columns of one FROM item. Sets b->any_width and fails if the item is a function whose columns only DuckDB
- * can determine. */
+/* Appends the columns of one FROM item. Sets b->any_width and fails if the item is a function whose columns only
+ * binding can determine. */
 static enum kl_rc item_columns(
     struct kl_binder *b, const struct kl_withs *w, const PgQuery__Node *n, struct kl_columns *out, struct kl_err *err) {
     struct kl_withs deeper = *w;

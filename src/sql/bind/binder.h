@@ -1,4 +1,4 @@
-/* Binding of PostgreSQL's parse tree: declarations that the files in bind/ share, and that duckdb/ and statement/ build
+/* Binding of PostgreSQL's parse tree: declarations that the files in bind/ share, and that statement/ builds
  * on. Only these directories use the types of pg_query. Bound expressions are allocated in the arena of the binder's
  * expression builder. */
 #ifndef KL_SQL_BIND_BINDER_H
@@ -34,7 +34,7 @@ struct kl_binder {
     bool is_select;  /* true in kl_sql__bind_select */
     bool tombstones; /* true if the scan also returns deleted rows */
     bool excluded;   /* true if EXCLUDED (of ON CONFLICT) is in scope; its columns follow _seq in the row */
-    bool any_width;  /* true if a `*` covers a function in FROM whose columns only DuckDB can determine */
+    bool any_width;  /* true if a `*` covers a function in FROM whose columns are known only once it is bound */
     /* name of the current clause if it does not allow column references, for the error message; otherwise NULL */
     const char *no_columns;
     struct kl_agg *aggs; /* the aggregate calls bound so far */
@@ -45,17 +45,7 @@ struct kl_binder {
     struct kl_stage_binder *stages;
     uint16_t uses;              /* enum kl_plan_uses flags of the expressions bound so far */
     const PgQuery__Node *where; /* WHERE clause of the current SELECT; RANK() uses the text search in it */
-    /* Set only when inferring the type of an expression without a relation in scope (duck_print_infer.c). Returns the
-     * type of a column, or KL_T_NULL if it is unknown. Expressions that are bound in this mode are never evaluated. */
-    struct kl_type (*column_type)(const void *ctx, const PgQuery__ColumnRef *ref);
-    /* during type inference, returns the type of a scalar subquery */
-    struct kl_type (*link_type)(const void *ctx, const PgQuery__SubLink *s);
-    /* during type inference, returns the type of an expression that only DuckDB evaluates */
-    struct kl_type (*other_type)(const void *ctx, const PgQuery__Node *n);
-    const void *column_ctx;
-    /* a predicate whose operands are bound even during type inference, which normally skips them; or NULL */
-    const PgQuery__Node *examined;
-    bool reads_columns; /* true if a column of the table in scope has been referenced */
+    bool reads_columns;         /* true if a column of the table in scope has been referenced */
     /* name scope that replaces `table` in a statement with joins or subqueries (scope.h) */
     struct kl_select_scope *scope;
     /* Callbacks that bind column references and subqueries. They are set in statements with joins or subqueries, and in
@@ -116,7 +106,7 @@ enum kl_rc kl_sql__combine_conditions(struct kl_expr_builder *eb, enum kl_expr_b
 enum kl_rc kl_pg__parse(const char *text, bool plain, PgQuery__ParseResult **ret, struct kl_err *err);
 
 /* ---- bind_expr.c, bind_type.c ---- */
-/* Binds a scalar expression. Fails with KL_E_UNSUPPORTED if the native executor cannot evaluate it. */
+/* Binds a scalar expression. Fails with KL_E_UNSUPPORTED if it is not supported in this context. */
 enum kl_rc kl_sql__bind_expr(struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err);
 /* Binds a call of @@, rank or highlight on a string and a search query. If the string is a column with a text index,
  * the call uses the language of that index. */
@@ -136,17 +126,6 @@ enum kl_rc kl_sql__bind_slot(struct kl_binder *b, int col, struct kl_expr **ret,
 /* Resolves the target type of a cast from its name and modifiers. The result also records the type that is reported to
  * PostgreSQL clients. */
 enum kl_rc kl_sql__cast_type(struct kl_slice name, struct kl_type *ret, struct kl_err *err);
-/* Returns the type of a cast to `numeric` without a precision. As in PostgreSQL, an integer or decimal keeps all of its
- * digits. For any other input type, returns `otherwise`. */
-static inline struct kl_type kl_sql__numeric_for(struct kl_type from, struct kl_type otherwise) {
-    const struct kl_type whole = {.id = KL_T_DECIMAL, .precision = 19};
-    from.pg = KL_PG_DEFAULT;
-    if (from.id == KL_T_DECIMAL) {
-        return from;
-    }
-    return kl_type_is_integer(from.id) ? whole : otherwise;
-}
-
 /* Resolves a type name of the parse tree. An enum resolves to TEXT. Array types fail with KL_E_UNSUPPORTED. */
 enum kl_rc kl_sql__bind_type(struct kl_binder *b, const PgQuery__TypeName *n, struct kl_type *ret, struct kl_err *err);
 /* Resolves a column reference against the table in scope, and stores the column index in *ret_col. Fails with
@@ -175,16 +154,12 @@ uint16_t kl_sql__func_uses(struct kl_slice name, size_t n_args);
 /* ---- pg_function.c: the entries of expr/pg_functions.def ---- */
 struct kl_pg_function {
     const char *name;
-    size_t min, max;
-    /* result type, result columns and SQL template; each is NULL if this kind of entry has none */
-    const char *result, *columns, *template;
+    uint8_t min, max;     /* number of arguments */
+    const char *result;   /* name of the result type */
+    const char *template; /* NULL for a CALL */
 };
 /* Returns the entry of pg_functions.def that a call matches, or NULL. */
 const struct kl_pg_function *kl_sql__pg_function(const PgQuery__FuncCall *f);
-/* Returns the entry of pg_functions.def that has this name and accepts n_args arguments, or NULL. */
-const struct kl_pg_function *kl_sql__pg_function_named(const char *name, size_t n_args);
-/* Returns the 0-based index of an entry in pg_functions.def. */
-size_t kl_sql__pg_function_index(const struct kl_pg_function *fn);
 
 /* ---- bind_search.c ---- */
 /* Expands RANK() and HIGHLIGHT(x) to two-argument calls that take their missing arguments from the text search in
@@ -235,8 +210,7 @@ struct kl_planner;
 struct kl_query_block;
 /* Callback that receives the top-level query of a finished plan, before the planner's memory is freed. */
 typedef enum kl_rc kl_sql__planned_fn(struct kl_planner *p, const struct kl_query_block *q);
-/* Builds the native plan of a SELECT with joins, subqueries, WITH or views (query.h). Its errors are not meant for the
- * client: on failure, the statement is bound for DuckDB instead. */
+/* Builds the native plan of a SELECT with joins, subqueries, WITH or views (query.h). */
 enum kl_rc kl_sql__bind_joins(
     struct kl_binder *b, const PgQuery__SelectStmt *s, kl_sql__planned_fn *then, struct kl_err *err);
 

@@ -1,4 +1,4 @@
-/* The typing rule for IN lists that the binder and the DuckDB SQL generator share. */
+/* The typing rule for IN lists. */
 #ifndef KL_SQL_BIND_IN_LIST_H
 #define KL_SQL_BIND_IN_LIST_H
 

@@ -217,8 +217,9 @@ const struct kl_list_function *kl_sql__list_function(const PgQuery__FuncCall *f)
     bool is_plain = f->n_args > 0 && f->over == NULL && f->agg_filter == NULL && f->n_agg_order == 0 &&
                     !f->agg_distinct && !f->func_variadic;
     struct kl_slice name = kl_sql__func_name(f);
-    if (name.len == 0 && kl_sql__pg_function(f) != NULL) { /* a function of information_schema */
-        name = kl_slice_str(kl_sql__pg_function(f)->name);
+    if (f->n_funcname == 2 && strcmp(kl_pg__string(f->funcname[0]), "information_schema") == 0 &&
+        kl_pg__string(f->funcname[1])[0] == '_') {
+        name = kl_slice_str(kl_pg__string(f->funcname[1]));
     }
     for (size_t i = 0; is_plain && i < KL_LEN(functions); i++) {
         if (kl_slice_eq_str(name, functions[i].func.name)) {

@@ -6,13 +6,12 @@
 #include <ctype.h>
 
 static const struct kl_pg_function functions[] = {
-#define CALL(name, min, max, result, fn) {#name, min, max, result, NULL, NULL},
-#define MACRO(name, min, max, result, template) {#name, min, max, result, NULL, template},
-#define ROWS(name, min, max, columns, template) {#name, min, max, NULL, columns, template},
+#define CALL(name, min, max, result, fn) {#name, min, max, result, NULL},
+#define MACRO(name, min, max, result, template) {#name, min, max, result, template},
 #include "sql/expr/pg_functions.def"
 };
 
-const struct kl_pg_function *kl_sql__pg_function_named(const char *name, size_t n_args) {
+static const struct kl_pg_function *find_function(const char *name, size_t n_args) {
     for (size_t i = 0; name && i < KL_LEN(functions); i++) {
         if (strcmp(functions[i].name, name) == 0 && n_args >= functions[i].min && n_args <= functions[i].max) {
             return &functions[i];
@@ -25,10 +24,8 @@ const struct kl_pg_function *kl_sql__pg_function(const PgQuery__FuncCall *f) {
     const char *schema = f->n_funcname == 2 ? kl_pg__string(f->funcname[0]) : NULL;
     const char *last = f->n_funcname > 0 ? kl_pg__string(f->funcname[f->n_funcname - 1]) : NULL;
     bool standard = schema && strcmp(schema, "information_schema") == 0 && last && last[0] == '_';
-    return kl_sql__pg_function_named(standard ? last : kl_sql__func_name(f).ptr, f->n_args);
+    return find_function(standard ? last : kl_sql__func_name(f).ptr, f->n_args);
 }
-
-size_t kl_sql__pg_function_index(const struct kl_pg_function *fn) { return (size_t)(fn - functions); }
 
 /* libpg_query exports no list of keywords, but it does export token names such as "ABORT_P". These names are passed to
  * its scanner, which reports the ones that are keywords. */

@@ -361,14 +361,13 @@ static bool order_arguments(
     return true;
 }
 
-/* Errors do not use KL_E_UNSUPPORTED, which would pass the query to DuckDB. Every call is volatile, because a function
+/* Binds a call of a user-defined function. Every call is volatile, because a function
  * can be replaced at any time, and stored conditions must not depend on it. */
 static enum kl_rc bind_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, const PgQuery__FuncCall *call,
     bool may_inline, struct kl_expr **ret, struct kl_err *err) {
     struct kl_qualified name = {.name = kl_pg__string(call->funcname[call->n_funcname - 1])};
     name.ns = call->n_funcname == 2 ? kl_pg__string(call->funcname[0]) : NULL;
-    bool has_catalog =
-        b->ctx != NULL && b->ctx->cat != NULL && !b->eb.in_policy && b->column_type == NULL && err != NULL;
+    bool has_catalog = b->ctx != NULL && b->ctx->cat != NULL && !b->eb.in_policy && err != NULL;
     const struct kl_function *f = has_catalog && call->n_funcname <= 2 ? kl_sql__find_function(b->ctx, &name) : NULL;
     *ret = NULL;
     if (f == NULL) {

@@ -148,7 +148,7 @@ enum kl_rc kl_sql__bind_part(struct kl_parser *p, const struct kl_sql_ctx *ctx, 
     KL_TRY(pad_to_position(p, query, "", "", &text));
     in.text = text;
     KL_TRY(kl_sql__bind_query(ctx, &in, &p->plan->query, p->err));
-    if (p->plan->query->kind != KL_PLAN_SELECT && p->plan->query->kind != KL_PLAN_DUCK) {
+    if (p->plan->query->kind != KL_PLAN_SELECT) {
         int at = (int)(query.ptr - p->stmt.ptr) + 1;
         return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "only a SELECT is allowed here");
     }

@@ -76,7 +76,7 @@ enum kl_rc kl_sql__parse_create_view(struct kl_parser *p, bool replace) {
     KL_TRY(kl_sql__need(p, "as"));
     KL_TRY(check_name(p, &name));
     KL_TRY(take_view_query(p, &text));
-    if (p->plan->query->kind == KL_PLAN_DUCK && p->plan->query->duck->n_files > 0) {
+    if (p->plan->query->uses & KL_USES_FILES) {
         return kl_fail(
             p->err, KL_E_INVALID_SQL, "a view cannot read files; use CREATE TABLE .. AS to store their contents");
     }

@@ -3,14 +3,13 @@
  * administrator.
  *
  * The file extension determines the format: .parquet; .csv or .tsv; .json, .jsonl or .ndjson. Text formats are
- * compressed if .gz or .zst follows the extension. The exported query is bound for DuckDB, which writes the file. */
+ * compressed if .gz or .zst follows the extension. */
 #include "sql/command/parse.h"
 
 /* ---- The source table or query ---- */
 
 static enum kl_rc bind_copied(struct kl_parser *p, struct kl_slice query) {
     struct kl_sql_ctx ctx = *p->ctx;
-    ctx.executor = KL_EXECUTOR_EXPORT;
     ctx.cache = NULL;
     return kl_sql__bind_part(p, &ctx, query);
 }

@@ -102,7 +102,7 @@ static enum kl_rc write_text(
     return KL_OK;
 }
 
-/* Rebinds plan->query from the expanded text, because DuckDB's * orders the columns that USING merges differently. */
+/* Rebinds plan->query from the expanded text, which is the text that the view stores. */
 static enum kl_rc rebind_query(struct kl_parser *p, struct kl_slice text) {
     struct kl_query_input in = {.text = text.ptr, .plain = true, .declared = true};
     struct kl_plan *query;

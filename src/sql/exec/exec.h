@@ -178,8 +178,6 @@ extern const char kl_sql_placeholder_array[];
  * vals must have space for them. */
 enum kl_rc kl_sql__derive_row(
     const struct kl_plan *plan, struct kl_val *vals, struct kl_arena *arena, struct kl_err *err);
-/* Returns KL_E_EXEC if the LIMIT or OFFSET of a DuckDB plan is negative. */
-enum kl_rc kl_sql__check_limit_offset(const struct kl_plan *plan, const struct kl_val *vals, struct kl_err *err);
 /* Casts the literals of a VALUES list to their column types at bind time, to take that work off the writer thread. vals
  * holds `rows` rows of `width` values. A value that cannot be cast is left unchanged, and kl_sql_insert_row reports the
  * error later. */

@@ -16,7 +16,6 @@ enum kl_rc kl_sql_query_values(const struct kl_bound *outer, struct kl_plan *que
     if (n > 0) {
         memcpy(vals, outer->vals, n * sizeof(*vals));
     }
-    KL_TRY(kl_sql__check_limit_offset(query, vals, err));
     KL_TRY(kl_sql__derive_row(query, vals, arena, err));
     *ret = (struct kl_bound){.plan = query,
         .vals = vals,
@@ -37,26 +36,6 @@ enum kl_rc kl_sql__derive_row(
         KL_TRY(kl_val_cast(&from, d->to, KL_CAST_EXPLICIT, arena, &row[plan->n_values + i], err));
     }
     return KL_OK;
-}
-
-static enum kl_rc check_count(
-    const struct kl_val *vals, unsigned number, const char *clause, enum kl_sqlstate if_negative, struct kl_err *err) {
-    const struct kl_val *v = number > 0 ? &vals[number - 1] : NULL;
-    if (v && !v->null && kl_type_is_integer(v->type) && v->i < 0) {
-        return kl_fail_state(err, KL_E_EXEC, if_negative, "%s must not be negative", clause);
-    }
-    return KL_OK;
-}
-
-enum kl_rc kl_sql__check_limit_offset(const struct kl_plan *plan, const struct kl_val *vals, struct kl_err *err) {
-    if (plan->kind == KL_PLAN_SUBSCRIBE && plan->query) {
-        plan = plan->query;
-    }
-    if (plan->kind != KL_PLAN_DUCK) {
-        return KL_OK;
-    }
-    KL_TRY(check_count(vals, plan->duck->limit, "LIMIT", KL_STATE_INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, err));
-    return check_count(vals, plan->duck->offset, "OFFSET", KL_STATE_INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE, err);
 }
 
 enum kl_rc kl_sql_point_key(const struct kl_expr *const *pk, const struct kl_table *t, struct kl_eval *ev,

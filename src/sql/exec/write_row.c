@@ -208,7 +208,7 @@ enum kl_rc kl_sql_insert_query_row(const struct kl_bound *b, const struct kl_val
     const struct kl_plan_insert *ins = b->plan->insert;
     const struct kl_table *t = b->plan->table;
     const struct kl_plan *query = b->plan->write->query;
-    bool files = query && query->kind == KL_PLAN_DUCK && query->duck->n_files > 0;
+    bool files = query && query->uses & KL_USES_FILES;
     bool *has_value = KL_ARENA_ARRAY(ev->arena, bool, t->n_cols + 1);
     if (!has_value) {
         return kl_sql__no_memory(err);

@@ -13,7 +13,6 @@ static const struct entry {
 } entries[] = {
 #define CALL(name, min, max, result, fn) {{#name, "", 't', KL_FUNC_STABLE | KL_FUNC_SESSION, NULL}, result},
 #define MACRO(...) {.result = NULL},
-#define ROWS(...) {.result = NULL},
 #include "sql/expr/pg_functions.def"
 };
 

@@ -346,12 +346,3 @@ bool kl_sql__read_array(struct kl_slice s, struct kl_arena *arena, struct kl_arr
     }
     return ret->vals != NULL && r.shape.n <= 1;
 }
-
-enum kl_rc kl_func__array_json(KL_FUNC_ARGS) {
-    struct kl_val array;
-    KL_TRY(kl_val_parse(kl_array_type(KL_TYPE(TEXT)), kl_val_slice(&args[0]), ev->arena, &array, err));
-    if (kl_array_read(&array).shape.n > 1) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "a multidimensional array literal is not supported in this query");
-    }
-    return kl_func__to_json(e, ev, &array, ret, err);
-}

@@ -15,35 +15,9 @@ enum kl_rc kl_func__return_buf(
     return rc;
 }
 
-/* Casts a value to TEXT. DuckDB queries call this because DuckDB formats some types differently. */
-enum kl_rc kl_func__text_of(KL_FUNC_ARGS) {
-    struct kl_buf out;
-    kl_buf_init(&out, 0);
-    kl_val_to_text(&args[0], &out);
-    return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
-}
-
-/* Casts a string to the result type of the call. DuckDB queries call this because DuckDB parses strings by different
- * rules. */
-enum kl_rc kl_func__read(KL_FUNC_ARGS) { return kl_val_cast(&args[0], e->type, KL_CAST_EXPLICIT, ev->arena, ret, err); }
-
 /* Casts a string to TIMESTAMP for a PostgreSQL client, ignoring its time zone offset. */
 enum kl_rc kl_func__read_local(KL_FUNC_ARGS) {
     return kl_val_parse(e->type, kl_timestamp_without_zone(kl_val_slice(&args[0])), ev->arena, ret, err);
-}
-
-/* Implements TRY_CAST of a string for DuckDB queries. An invalid input yields NULL, but running out of memory is still
- * an error. */
-enum kl_rc kl_func__try(KL_FUNC_ARGS) {
-    struct kl_err cast_err = {0};
-    enum kl_rc rc = kl_val_cast(&args[0], e->type, KL_CAST_EXPLICIT, ev->arena, ret, &cast_err);
-    if (rc == KL_E_TOO_LARGE || rc == KL_E_NOMEM) {
-        return kl_sql__no_memory(err);
-    }
-    if (rc != KL_OK) {
-        *ret = kl_val_null(e->type.id);
-    }
-    return KL_OK;
 }
 
 enum kl_rc kl_func__to_hex(KL_FUNC_ARGS) {

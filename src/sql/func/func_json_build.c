@@ -453,8 +453,3 @@ static enum kl_rc build(const struct kl_expr *e, struct kl_eval *ev, const struc
 enum kl_rc kl_func__json_build_object(KL_FUNC_ARGS) { return build(e, ev, args, true, false, ret, err); }
 
 enum kl_rc kl_func__json_build_array(KL_FUNC_ARGS) { return build(e, ev, args, false, false, ret, err); }
-
-/* Builds an object like json_build_object, but from values that are already JSON text. */
-enum kl_rc kl_func__json_object_of(KL_FUNC_ARGS) { return build(e, ev, args, true, true, ret, err); }
-
-enum kl_rc kl_func__json_array_of(KL_FUNC_ARGS) { return build(e, ev, args, false, true, ret, err); }

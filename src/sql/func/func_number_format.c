@@ -166,8 +166,7 @@ static void round_up(struct digits *d) {
     d->whole++;
 }
 
-/* Converts an exact number to digits, rounded to `part` fractional digits. `v` is a number, or a number in text form,
- * which is how DuckDB passes exact values. */
+/* Converts an exact number to digits, rounded to `part` fractional digits. */
 static void digits_from_decimal(const struct kl_val *v, size_t part, struct digits *d) {
     struct kl_buf text = {0};
     kl_val_to_text(v, &text);

@@ -147,6 +147,5 @@ enum kl_rc kl_expr_op(struct kl_expr_builder *b, struct kl_slice text, struct kl
     case KL_OP_NONE:
         break;
     }
-    return kl_fail_at(
-        err, KL_E_UNSUPPORTED, position, "operator %.*s is not supported by the native executor", KL_FMT(text));
+    return kl_fail_at(err, KL_E_UNSUPPORTED, position, "operator %.*s is not supported", KL_FMT(text));
 }

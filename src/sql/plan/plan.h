@@ -196,7 +196,7 @@ struct kl_plan_write {
     const struct kl_expr **returning;
     const struct kl_sink_col *ret_cols;
     size_t n_returning; /* number of RETURNING columns; if 0, the statement returns a row count */
-    /* A SELECT or DUCK plan that produces the rows to write, or NULL if they come from VALUES or from the native
+    /* A SELECT plan that produces the rows to write, or NULL if they come from VALUES or from the native
      * filter. It uses the statement's values; bind them with kl_sql_query_values. Its output columns are:
      * - INSERT: one per target column.
      * - UPDATE: the target row's _seq (BIGINT), then one per assigned column. The first row for each _seq wins.
@@ -302,29 +302,23 @@ bool kl_data_file_parse_name(struct kl_slice path, struct kl_plan_file *ret);
 /* Returns the CSV delimiter that s specifies, or 0 if s is not a valid delimiter. */
 char kl_data_delimiter(struct kl_slice s);
 #define KL_DATA_DELIMITER "must be a single ASCII character other than a double quote"
+#define KL_FILE_TABLE_BASE (KL_ROWS_TABLE_BASE + 0x800000u) /* first ID of the transient tables for data files */
+/* The engine's interface for finding the columns of data files. */
+struct kl_file_describer {
+    /* Returns a table for the files, and its columns under their names in the files. The request owns both. Returns
+     * KL_E_COSTLY outside the query pool. */
+    enum kl_rc (*describe)(struct kl_file_describer *d, const struct kl_plan_file *file, struct kl_table **ret,
+        const struct kl_sink_col **ret_cols, struct kl_err *err);
+};
 #define KL_PLAN_FILES_MAX 8 /* maximum number of data file paths in a statement; each may contain wildcards */
+/* The version of a SELECT plan that runs in DuckDB, whose SQL reads scans[n] as kl_scan_n(). */
 struct kl_plan_duck {
-    struct kl_slice sql; /* SQL in DuckDB's dialect; it reads scans[n] as kl_scan_n(), and bound->vals as $1, $2, ... */
     struct kl_plan_scan *scans;
     size_t n_scans;
-    /* for a SELECT plan, the expressions that supply the parameters and compute the result (accelerate/accelerate.h) */
+    /* the SQL, and the expressions that supply its parameters and compute the result (accelerate/accelerate.h) */
     const struct kl_accelerated *native;
-    unsigned depth; /* maximum nesting depth of the statement's queries and expressions */
     /* Number of relations that DuckDB may have to join: tables, functions, WITH queries and subqueries without FROM. */
     size_t n_relations;
-    const struct kl_plan_file *files; /* data files to read; the SQL refers to files[n] as kl_file_n() */
-    size_t n_files;
-    /* 1-based indexes of the parameters or literals that hold the statement's LIMIT and OFFSET, or 0 if absent.
-     * kl_sql_bind has validated those values. */
-    unsigned limit, offset;
-    bool limited;         /* whether the outermost query has a LIMIT */
-    bool reads_catalog;   /* whether the query uses relations or functions of PostgreSQL's catalog */
-    bool no_columns;      /* empty select list (SELECT FROM t); DuckDB returns one dummy column, which is hidden */
-    const uint8_t *flags; /* flags of the result columns that are plain table columns; NULL if none are known */
-    size_t n_flags;
-    const struct kl_sink_col *known; /* result columns that are known at bind time (see struct kl_duck_query) */
-    size_t n_known;
-    bool known_in_order;
 };
 struct kl_plan_user {
     struct kl_slice id, password, email, auth_data;
@@ -354,6 +348,7 @@ enum kl_plan_uses {
     KL_USES_ROUTINE = 128, /* a user-defined function, which DuckDB cannot call; set with KL_USES_RANDOM */
     KL_USES_NOTIFY = 256,  /* calls pg_notify(); set with KL_USES_SEQUENCE, because it must not restart either */
     KL_USES_CATALOG = 512, /* relations or functions of PostgreSQL's catalog; set with KL_USES_SESSION */
+    KL_USES_FILES = 1024,  /* reads data files, so the plan is valid only in its request and is never cached */
 };
 
 /* The types below describe statements about topics. Options that were not specified are zero. */
@@ -576,7 +571,7 @@ struct kl_plan_cache_stats {
 /* Reads the hit and miss counters. May be called from any thread. */
 void kl_plan_cache_stats(const struct kl_plan_cache *c, struct kl_plan_cache_stats *ret);
 
-enum kl_executor { KL_EXECUTOR_AUTO, KL_EXECUTOR_NATIVE, KL_EXECUTOR_DUCKDB, KL_EXECUTOR_EXPORT };
+enum kl_executor { KL_EXECUTOR_AUTO, KL_EXECUTOR_NATIVE, KL_EXECUTOR_DUCKDB };
 /* The rows that a data-modifying WITH item returned, which the rest of the statement reads under the item's name. */
 struct kl_cte_result {
     struct kl_slice name;
@@ -599,9 +594,8 @@ struct kl_sql_ctx {
     struct kl_plan_cache *cache;       /* plan cache, or NULL; must be NULL if there are cte_results */
     struct kl_cat *cat;
     const struct kl_session *session;
-    /* With NATIVE, a statement that needs DuckDB fails with KL_E_UNSUPPORTED. With DUCKDB, every query that can be
-     * accelerated is. With EXPORT, a query becomes a KL_PLAN_DUCK plan. */
-    enum kl_executor executor;
+    enum kl_executor executor; /* NATIVE accelerates no query, and DUCKDB every query that it can */
+    bool forbids_source_query; /* rejects DML that needs a query to supply its rows, such as UPDATE with a subquery */
     enum kl_users_mode users;
     bool live;           /* set by kl_sql_bind_live: the query is bound for a subscription */
     bool restores;       /* the statement belongs to a restore, which treats a sequence as a table without rows */
@@ -610,7 +604,8 @@ struct kl_sql_ctx {
     /* An optional array with one type per parameter. Each KL_T_NULL element receives the type that the parameter's
      * context implies, if any. A plan that is bound this way must not be executed. */
     struct kl_type *inferred;
-    struct kl_sql_budget *budget; /* limits parsing and binding; may be NULL */
+    struct kl_file_describer *files; /* NULL if the statement cannot read data files; requires `budget` */
+    struct kl_sql_budget *budget;    /* limits parsing and binding; may be NULL */
 };
 
 /* Returns the mode for SQL that assumes a single partition, such as a view, whose joins would mix users' rows. */

@@ -131,8 +131,7 @@ static bool list_changed(
 }
 
 static bool may_survive_change(const struct kl_plan *p) {
-    return p && !(p->uses & KL_USES_CATALOG) &&
-           (p->kind == KL_PLAN_SELECT || (p->kind == KL_PLAN_DUCK && !p->duck->reads_catalog && p->duck->n_files == 0));
+    return p && !(p->uses & KL_USES_CATALOG) && p->kind == KL_PLAN_SELECT;
 }
 
 void kl_sql__cache_sync(struct kl_plan_cache *c, const struct kl_cat *cat) {

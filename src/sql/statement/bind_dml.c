@@ -1,6 +1,6 @@
 /* Binds UPDATE, DELETE and TRUNCATE. If the condition and the assignments are native expressions, the writer thread
  * evaluates them directly on the rows that the access path finds. Otherwise (with FROM, USING, WITH, subqueries or
- * DuckDB functions), a separate query determines the affected rows and their new values; see bind_source.c. */
+ * catalog functions), a separate query determines the affected rows and their new values; see bind_source.c. */
 #include "sql/statement/write.h"
 #include "auth/privilege.h"
 
@@ -50,7 +50,7 @@ static enum kl_rc bind_native(
     struct kl_binder *b, const struct kl_change_parts *parts, struct kl_plan_dml *dml, struct kl_err *err) {
     if (parts->with || parts->n_from > 0) {
         const char *from_keyword = parts->set ? "FROM" : "USING";
-        return kl_fail(err, KL_E_UNSUPPORTED, "%s with %s requires the analytical executor", parts->verb,
+        return kl_fail(err, KL_E_UNSUPPORTED, "%s with %s is not supported here", parts->verb,
             parts->with ? "WITH" : from_keyword);
     }
     struct kl_expr *filter = NULL;
@@ -114,9 +114,9 @@ static enum kl_rc bind_change(
     KL_TRY(kl_sql__check_deleted(b, parts->where, err));
     KL_TRY(kl_sql__open_write(b, err));
     enum kl_rc rc = bind_native(b, parts, dml, &native);
-    if (rc == KL_E_UNSUPPORTED && b->ctx->executor != KL_EXECUTOR_NATIVE) {
+    if (rc == KL_E_UNSUPPORTED && !b->ctx->forbids_source_query) {
         PgQuery__SelectStmt *s;
-        dml->filter = NULL; /* discard the state left by the failed attempt to bind for the native executor */
+        dml->filter = NULL; /* discard the state left by the failed attempt */
         b->plan->n_derived = 0;
         KL_TRY(mark_defaults(b, parts, dml, err));
         KL_TRY(kl_sql__change_source(b, parts, dml->set_cols, &s, err));

@@ -3,7 +3,6 @@
  * (write_row.c), because a cell's type may be unknown until its value is available. Any other source is bound as a
  * query whose columns correspond to the targets (bind_source.c). */
 #include "sql/statement/write.h"
-#include "sql/duckdb/duck_print_internal.h"
 #include "sql/plan/insert_owners.h"
 
 /* Resolves one target column to its index. Rejects system columns and unknown columns. */
@@ -122,7 +121,7 @@ static enum kl_rc by_query(
     PgQuery__SelectStmt *source;
     struct kl_plan *query;
     size_t width;
-    b->plan->n_derived = 0; /* discard the state left by the failed attempt to bind for the native executor */
+    b->plan->n_derived = 0; /* discard the state left by the failed attempt */
     KL_TRY(kl_sql__insert_source(b, s, ins, &source, &width, err));
     KL_TRY(set_width(b, s, width, ins, err));
     KL_TRY(kl_sql__bind_subplan(b, source, &query, err));
@@ -156,7 +155,7 @@ static enum kl_rc bind_rows(
     b->no_columns = NULL;
     /* If a value has no native implementation, run the VALUES list as in INSERT ... SELECT. That needs the statement's
      * original text, because the normalized text for the plan cache may contain only the first row. */
-    if (rc == KL_E_UNSUPPORTED && b->plain && b->ctx->executor != KL_EXECUTOR_NATIVE) {
+    if (rc == KL_E_UNSUPPORTED && b->plain && !b->ctx->forbids_source_query) {
         return by_query(b, s, ins, err);
     }
     if (rc != KL_OK && err) {

@@ -1,5 +1,5 @@
 /* Builds the source query of a write statement: INSERT ... SELECT, UPDATE ... FROM, DELETE ... USING, and writes with
- * expressions that only DuckDB can evaluate. The query is a PostgreSQL parse tree, either as parsed or assembled here.
+ * expressions that only a query can evaluate. The query is a PostgreSQL parse tree, either as parsed or assembled here.
  * It is bound like any SELECT, into a separate plan that uses the same parameter values.
  *
  * Parse trees are never modified. Nodes that must differ are copied into the plan's arena and share the rest of the
@@ -109,7 +109,7 @@ static enum kl_rc expand_stars(struct kl_binder *b, const struct kl_withs *w, co
             continue;
         }
         enum kl_rc rc = kl_sql__star_columns(b, w, s, star, &all, err);
-        /* Only DuckDB can expand this *, so keep the select list unexpanded. */
+        /* Only binding the query can expand this *, so keep the select list unexpanded. */
         if (rc == KL_E_UNSUPPORTED && b->any_width) {
             kl_err_clear(err);
             return KL_OK;

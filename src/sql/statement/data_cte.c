@@ -299,13 +299,6 @@ enum kl_rc kl_sql_cte_result_table(
     if (step->name.len == 0 || !has_rows) {
         return KL_OK;
     }
-    if (p->kind == KL_PLAN_DUCK) {
-        kl_fail(err, KL_E_UNSUPPORTED,
-            "volatile WITH query \"%.*s\" needs DuckDB, so only one part of a data-modifying statement can read it",
-            KL_FMT(step->name));
-        kl_err_hint(err, "Pass its values to the other parts with RETURNING.");
-        return KL_E_UNSUPPORTED;
-    }
 
     size_t n = p->write != NULL ? p->write->n_returning : p->select->n_output;
     struct kl_sink_col cols[KL_ROW_MAX_COLS];

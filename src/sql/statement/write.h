@@ -15,7 +15,7 @@ enum kl_rc kl_sql__bind_update(struct kl_binder *b, PgQuery__UpdateStmt *s, stru
 enum kl_rc kl_sql__bind_delete(struct kl_binder *b, PgQuery__DeleteStmt *s, struct kl_err *err);
 /* Binds a TRUNCATE of one table into b->plan, as a DELETE plan with `truncate` set. */
 enum kl_rc kl_sql__bind_truncate(struct kl_binder *b, const PgQuery__TruncateStmt *s, struct kl_err *err);
-/* Binds a SELECT into an existing plan, whose kind becomes KL_PLAN_SELECT or KL_PLAN_DUCK. */
+/* Binds a SELECT into an existing plan, whose kind becomes KL_PLAN_SELECT. */
 enum kl_rc kl_sql__plan_select(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__SelectStmt *s,
     struct kl_plan *plan, struct kl_err *err);
 /* Binds a SELECT into a new plan. On success, the caller owns a reference to *ret. */

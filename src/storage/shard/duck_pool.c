@@ -67,8 +67,7 @@ struct kl_duck_options kl__duck_options(const struct kl_engine *e, enum kl__duck
         .temp_dir = kl__duck_spill_dir(e),
         .max_prepared = kind == KL__DUCK_FILES ? FILE_PLANS : 0,
         .joins_as_written = kind == KL__DUCK_JOINS,
-        .deep_expressions = kind == KL__DUCK_JOINS || kind == KL__DUCK_DEEP};
-    kl_sql_duck_natives(&o.natives, &o.n_natives);
+        .deep_expressions = kind == KL__DUCK_JOINS};
     return o;
 }
 

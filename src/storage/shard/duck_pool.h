@@ -11,7 +11,6 @@ enum kl__duck_kind {
     KL__DUCK_REGULAR,
     KL__DUCK_FILES, /* may read archived files, which the other kinds cannot access */
     KL__DUCK_JOINS, /* for statements with many tables */
-    KL__DUCK_DEEP,  /* for statements with deeply nested expressions */
     KL__DUCK_KINDS,
 };
 

@@ -98,13 +98,6 @@ struct kl__pg_catalog {
     struct kl_map by_oid, by_name;
     struct kl__pg_object *first[KL__PG_KINDS], *last[KL__PG_KINDS];
     struct kl__pg_object spare; /* placeholder that is returned for an object that could not be allocated */
-    struct {
-        struct kl_sink sink, *to;
-        struct kl_type *types;
-        struct kl_val *row;
-        size_t n_cols;
-        struct kl_arena arena; /* holds the values of the current row */
-    } result;
 };
 /* Returns a transaction ID that changes with the catalog. PostgreSQL reserves the IDs below 3. */
 static inline uint32_t kl__pg_xid(const struct kl__pg_catalog *c) {
@@ -351,11 +344,9 @@ static inline enum kl_rc kl__pg_return_bool(struct kl__pg_call *f, bool yes) {
 }
 #define CALL(name, min, max, result, fn) enum kl_rc kl__pg_call_##fn(struct kl__pg_call *f);
 #define MACRO(name, min, max, result, template)
-#define ROWS(name, min, max, columns, template)
 #include "sql/expr/pg_functions.def"
 #include "catalog/index.h"
 #undef CALL
 #undef MACRO
-#undef ROWS
 
 #endif

@@ -16,7 +16,6 @@ struct kl__pg_catalog *kl__pg_catalog_new(
     c->arena.charge = charge;
     c->database = connection != NULL ? kl_arena_dup(&c->arena, connection->database).ptr : "kalam";
     c->failed = c->database == NULL;
-    kl_arena_init(&c->result.arena, 0);
     kl_map_init(&c->by_oid);
     kl_map_init(&c->by_name);
     return c;
@@ -29,7 +28,6 @@ void kl__pg_catalog_free(struct kl__pg_catalog *c) {
     kl_map_deinit(&c->by_oid);
     kl_map_deinit(&c->by_name);
     kl_arena_deinit(&c->arena);
-    kl_arena_deinit(&c->result.arena);
     kl_cat_release(c->cat);
     free(c);
 }
@@ -69,7 +67,6 @@ enum kl_rc kl__pg_catalog_call(struct kl__pg_catalog *c, const struct kl_val *ar
     static enum kl_rc (*const functions[])(struct kl__pg_call * f) = {
 #define CALL(name, min, max, result, fn) kl__pg_call_##fn,
 #define MACRO(name, min, max, result, template) NULL,
-#define ROWS(name, min, max, columns, template) NULL,
 #include "sql/expr/pg_functions.def"
     };
     KL_ASSERT((size_t)args[0].i < KL_LEN(functions) && functions[args[0].i] != NULL);

@@ -27,8 +27,5 @@ enum kl_rc kl__pg_catalog_call(struct kl__pg_catalog *c, const struct kl_val *ar
     struct kl_val *ret, struct kl_err *err);
 /* Returns the value for kl_eval.catalog, which belongs to `c`. */
 struct kl_catalog_calls *kl__pg_catalog_calls(struct kl__pg_catalog *c);
-/* Returns a sink that forwards rows to `to`, replacing the OIDs in columns of regclass and similar types with names.
- * The sink belongs to `c`, and only one can be in use at a time. */
-struct kl_sink *kl__pg_catalog_result(struct kl__pg_catalog *c, struct kl_sink *to);
 
 #endif

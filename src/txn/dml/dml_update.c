@@ -2,7 +2,7 @@
  * statement's own writes.
  *
  * Rows are matched in one of two ways. The native filter tests rows found by primary key, index or scan. Alternatively,
- * a query supplies their _seq values (UPDATE ... FROM, DELETE ... USING, and conditions that only DuckDB can evaluate).
+ * a query supplies their _seq values (UPDATE ... FROM, DELETE ... USING, and conditions with subqueries).
  * That query ran earlier on a snapshot. If one of its rows has since been changed, the command fails with KL_E_CONFLICT
  * and the query runs again. */
 #include "sql/exec/routine.h"

@@ -77,10 +77,14 @@ describe('files in storages', { concurrency: false }, () => {
     const replies = await Promise.all([1, 2, 3].map(() => root.sql(slow('r', 300_000))));
     assert.equal(replies.filter((r) => !r.error).length, 1);
     assert.equal(await root.value("SELECT count(*) FROM read_parquet(STORAGE 'lake', 'race/r.parquet')"), '300000');
-    const lost = root.sql(slow('gone', 3_000_000_000)).catch(() => undefined);
+    const lost = root
+      .sql(
+        `COPY (SELECT i, md5(i::text) FROM generate_series(1, 1000000) AS g(i)) TO STORAGE 'lake' 'race/gone.csv.gz'`,
+      )
+      .catch(() => undefined);
     const temporary = join(server.dataDir, 'tmp');
     const files = () => readdirSync(temporary, { recursive: true }) as string[];
-    await eventually(() => assert.ok(files().some((f) => f.endsWith('out.parquet'))));
+    await eventually(() => assert.ok(files().some((f) => f.endsWith('out.csv.gz'))));
     await server.kill();
     await lost;
     await server.start();

@@ -320,7 +320,7 @@ const PROBES: Record<string, Probe[]> = {
     sql('DROP_STORAGE', 'DROP STORAGE {n}', storage),
     sql('CHECK_STORAGE', 'STORAGE CHECK local'),
     sql('COPY_TO', "COPY app.posts TO STORAGE 'local' 'out/posts.csv'", dataFile),
-    sql('DUCK', "SELECT * FROM read_csv(STORAGE 'local', 'out/posts.csv')", dataFile),
+    sql('SELECT', "SELECT * FROM read_csv(STORAGE 'local', 'out/posts.csv')", dataFile),
     sql('CREATE_BACKUP_SCHEDULE', schedule.setup),
     sql('ALTER_BACKUP_SCHEDULE', 'ALTER BACKUP SCHEDULE {n} PAUSE', schedule),
     sql('DROP_BACKUP_SCHEDULE', 'DROP BACKUP SCHEDULE {n}', schedule),

@@ -122,7 +122,7 @@ const sources = [
   'SELECT a FROM big.t',
   'SELECT * FROM big.small',
   'SELECT * FROM big.wide',
-  'SELECT * FROM big.v6',
+  'SELECT * FROM big.v4',
   'SELECT a FROM big.small GROUP BY CUBE (a)',
   'SELECT a FROM generate_series(1, 3000) g(a)',
 ];
@@ -181,7 +181,7 @@ export const growthSetUp = [
   `CREATE TABLE big.wide (a INT PRIMARY KEY, ${series(300, (i) => `w${i} INT`)}) WITH (TYPE = 'USER')`,
   "CREATE TABLE big.events (a INT, b TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 1)",
   'CREATE VIEW big.v0 AS SELECT a FROM big.small',
-  ...series(6, (i) => `CREATE VIEW big.v${i} AS SELECT a FROM big.v${i - 1} UNION SELECT a + 1 FROM big.v${i - 1}`),
+  ...series(4, (i) => `CREATE VIEW big.v${i} AS SELECT a FROM big.v${i - 1} UNION SELECT a + 1 FROM big.v${i - 1}`),
 ];
 /** Statements that insert the initial rows. Each user that sends generated statements must run them. */
 export const growthRows = [

@@ -221,13 +221,15 @@ interface Signature {
 function readSignatures(): Signature[] {
   const dir = join(root, 'src/sql');
   const native = readFileSync(join(dir, 'func/func.def'), 'utf8').matchAll(/^F\("([^:"][^"]*)", "([^"]*)"/gm);
-  const duck = readFileSync(join(dir, 'duckdb/duck_functions.def'), 'utf8').matchAll(/^([A-Z]+)\((\w+), /gm);
+  const aggregates = readFileSync(join(dir, 'bind/bind_aggregate.c'), 'utf8').matchAll(/"(\w+)", KL_(?:AGG|WINDOW)_/g);
+  const sets = readFileSync(join(dir, 'bind/list_functions.c'), 'utf8').matchAll(/FUNCTION\("(\w+)"/g);
   const all = [
     ...[...native].map(([, name, args]) => ({ name, args, over: false })),
-    ...[...duck].map(([, kind, name]) => ({ name, args: '?', over: /AGGREGATE|WINDOW/.test(kind) })),
+    ...[...aggregates].map(([, name]) => ({ name, args: '?', over: true })),
+    ...[...sets].map(([, name]) => ({ name, args: '?', over: false })),
   ];
   if (all.length < 200) {
-    throw new Error('too few functions found; the format of func.def or duck_functions.def may have changed');
+    throw new Error('too few functions found; the format of func.def may have changed');
   }
   return all;
 }

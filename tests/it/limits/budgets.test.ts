@@ -8,9 +8,8 @@ import { readFileSync } from 'node:fs';
 import { after, before, describe, test } from 'node:test';
 import { Hostile, startTarget } from '../lib/hostile.js';
 import type { Client } from '../lib/http.js';
-import { longTest } from '../lib/long.js';
 import { eventually, scaled, seeded } from '../lib/random.js';
-import { isSanitized, Server } from '../lib/server.js';
+import { isSanitized, type Server } from '../lib/server.js';
 import { bind, execute, parse, PASSWORD, query, sync, Wire } from '../lib/wire.js';
 import { Socket, type Message } from '../lib/ws.js';
 
@@ -46,28 +45,35 @@ async function assertInPool(action: () => Promise<unknown>): Promise<void> {
   assert.ok(isSanitized || shared < Math.max(pool, all - shared), `${shared} of ${all} ns on loops and writers`);
 }
 
-const NEEDS_DUCKDB = '(SELECT 1 AS one, one AS same) aliased'; // only DuckDB resolves an alias in its own select list
-
 describe('the expanded size of a query', () => {
-  const tooLarge = /query is too large: it expands to more than 1000000 nodes/;
-  const source = `SELECT a FROM big.small, ${NEEDS_DUCKDB} GROUP BY ROLLUP (a)`;
+  const tooLarge = /at most 32767 columns/;
+  const source = `SELECT a FROM big.small GROUP BY ROLLUP (a)`;
   const stars = nested(30, 'SELECT *, * FROM (@) s', source);
-  const queries = {
-    stars,
-    'WITH inside WITH': nested(40, 'WITH c AS (@) SELECT x.* FROM c x, c y', source),
-    'a long WITH': `WITH c0 AS (${source}), ${list(400, (i) => `c${i} AS (SELECT * FROM c${i - 1})`)} TABLE c400`,
-    aliases: `SELECT a AS c0, ${list(40, (i) => `c${i - 1} + c${i - 1} AS c${i}`)} FROM (${source}) s`,
-    'a pushed condition': `${nested(30, 'SELECT a + a AS a FROM (@) s', source)} WHERE a > 0`,
-    'rows inside rows': nested(30, 'SELECT ROW(a, a) AS a FROM (@) s', source),
-    'nested aggregates': nested(40, 'SELECT max(a) AS a FROM (@) s', source),
-    'nested windows': nested(40, 'SELECT rank() OVER () AS a FROM (@) s', source),
-    'copied operands': `SELECT ${nested(30, '(@ BETWEEN 0 AND a)::INT', 'a')} FROM (${source}) s`,
-    'stars over a view': `SELECT ${list(100, () => '*')} FROM (SELECT ${list(1000, () => '*')} FROM big.v2, (${source}) i) s`,
+  const rejected: Record<string, [sql: string, error: RegExp]> = {
+    stars: [stars, tooLarge],
+    'WITH inside WITH': [nested(40, 'WITH c AS (@) SELECT x.* FROM c x, c y', source), /at most 128 tables/],
+    'rows inside rows': [nested(30, 'SELECT ROW(a, a) AS a FROM (@) s', source), /query is too large/],
+    subqueries: [`SELECT ${list(400, () => '(SELECT 1)')} FROM big.keys`, /at most 256 scans and as many subqueries/],
   };
-  for (const [name, sql] of Object.entries(queries)) {
+  for (const [name, [sql, error]] of Object.entries(rejected)) {
     test(`counts ${name}`, async () => {
-      assert.equal((await user.fail(sql, 'SQL_EXECUTION_ERROR', tooLarge)).sqlstate, '54000');
+      assert.equal((await user.fail(sql, 'SQL_EXECUTION_ERROR', error)).sqlstate, '54000');
     });
+  }
+
+  test('counts a long WITH', async () => {
+    const sql = `WITH c0 AS (${source}), ${list(400, (i) => `c${i} AS (SELECT * FROM c${i - 1})`)} TABLE c400`;
+    await user.fail(sql, undefined, /nested too deeply/);
+  });
+
+  const linear: Record<string, [sql: string, rows: number]> = {
+    'a pushed condition': [`${nested(30, 'SELECT a / a AS a FROM (@) s', source)} WHERE a > 0`, 2],
+    'nested aggregates': [nested(40, 'SELECT max(a) AS a FROM (@) s', source), 1],
+    'nested windows': [nested(40, 'SELECT rank() OVER () AS a FROM (@) s', source), 3],
+    'copied operands': [`SELECT ${nested(30, '(@ BETWEEN 0 AND a)::INT', 'a')} FROM (${source}) s`, 3],
+  };
+  for (const [name, [sql, rows]] of Object.entries(linear)) {
+    test(`does not grow exponentially with ${name}`, async () => assert.equal((await user.rows(sql)).length, rows));
   }
 
   test('counts grouping sets', async () => {
@@ -92,66 +98,10 @@ describe('the expanded size of a query', () => {
   });
 });
 
-describe("DuckDB's planner", () => {
-  // This statement is within the size limit, but takes very long to plan. PREPARE plans it without executing it.
-  const subquery = nested(10, '(SELECT max(@) FROM big.small)', 'a');
-  const slow = `PREPARE p AS SELECT a FROM big.small, ${NEEDS_DUCKDB} WHERE ${subquery} > 0 GROUP BY CUBE (a)`;
-
-  test('stops at the statement timeout', async () => {
-    const wire = await connect();
-    await wire.rows('SET statement_timeout = 300');
-    await assert.rejects(wire.rows(slow), /statement timeout/);
-    wire.close();
-    assert.equal((await user.rows('SELECT a FROM big.small GROUP BY ROLLUP (a)')).length, 3);
-  });
-
-  test('does not search for the order of many relations that are not tables', async () => {
-    const wire = await connect();
-    await wire.rows(`PREPARE p AS SELECT ${list(400, () => '(SELECT 1)')} FROM big.keys, ${NEEDS_DUCKDB}`);
-    wire.close();
-  });
-
-  test('stops when the statement is canceled', async () => {
-    const wire = await connect();
-    const start = server.cpuMs() * 1e6;
-    const result = assert.rejects(wire.rows(slow), /user request/);
-    await eventually(() => assert.ok(server.cpuMs() * 1e6 - start > 2e8), 60_000);
-    await wire.cancel(server);
-    await result;
-    wire.close();
-  });
-
-  // DuckDB cannot be stopped while it schedules the pipelines of this statement, which takes about half of the time.
-  longTest('does not slow down a statement that it cannot stop yet', async () => {
-    const union = list(3000, () => 'SELECT 1', ' UNION ALL ');
-    const own = await Server.start({ config: { 'limits.user_memory_bytes': 2 ** 30 } });
-    await own.createUser('hostile');
-    const wire = await Wire.connect(own, { user: 'hostile', password: PASSWORD });
-    const cpuMsWithTimeout = async (ms: number) => {
-      await wire.rows(`SET statement_timeout = ${ms}`);
-      const start = own.cpuMs();
-      await wire.rows(union).catch((error: Error) => assert.match(error.message, /statement timeout/));
-      return own.cpuMs() - start;
-    };
-    try {
-      const whole = await cpuMsWithTimeout(0);
-      for (const share of [0.3, 0.4, 0.5]) {
-        const used = await cpuMsWithTimeout(Math.round(whole * share));
-        assert.ok(used < 2 * whole, `${used} ms of CPU time with a timeout, and ${whole} ms without`);
-      }
-    } finally {
-      wire.close();
-      await own.stop();
-    }
-  });
-});
-
 describe('binding', () => {
-  // The condition is bound once per table. Every statement's text is unique, so that its plan is never cached.
+  // Every statement's text is unique, so that its plan is never cached.
   let serial = 0;
-  const costly = () =>
-    `SELECT count(*) AS n${serial++} FROM big.keys, ${list(200, (i) => `big.t t${i}`)} ` +
-    `WHERE FALSE AND t1.a IN (${list(300, () => '1')}) HAVING nothing`;
+  const costly = () => slowToBind().replace('LIMIT 0', 'ORDER BY nothing');
   const slowToBind = () =>
     `SELECT ${list(600, (i) => `a + ${i}`)}, ${serial++} AS n${serial} FROM big.small ` +
     `GROUP BY ${list(600, (i) => `a + ${601 - i}`)} LIMIT 0`;
@@ -190,7 +140,8 @@ describe('binding', () => {
   test('of a subscription is rejected if it would block the event loop', async () => {
     const socket = await Socket.open(user);
     const first = new Promise<Message>((done) => (socket.onMessage = done));
-    socket.subscribe('s', `SELECT 1 FROM ${list(250, (i) => `big.t t${i}`)} WHERE t1.a IN (${list(9000, () => '1')})`);
+    const key = (i: number) => `a+1+1+1+1+1+${i}`;
+    socket.subscribe('s', `SELECT ${list(900, key)} FROM big.small GROUP BY ${list(900, (i) => key(901 - i))}`);
     assert.match(JSON.stringify(await first), /statement is too complex/);
     socket.drop();
   });

@@ -105,8 +105,7 @@ async function compareExpression(expression: string): Promise<boolean> {
     }
   }
   const others = [-1, ...IDS.filter((id) => !failing.includes(id))];
-  const readsInet = /\ba[01]/.test(expression); // DuckDB cannot read this type from files
-  assert.ok((await compare(query, others)) || readsInet, `${expression} was not accelerated`);
+  assert.ok(await compare(query, others), `${expression} was not accelerated`);
   return true;
 }
 

@@ -426,43 +426,6 @@ static void test_untyped_parameters_take_the_context_type(void **state) {
     expect_error(q, "SELECT CAST($1 AS BIGINT), CAST($2 AS BIGINT)", KL_E_INVALID_PARAMETER);
 }
 
-/* Checks that the functions for the user, role, time and ids use the values of the current run, not those of the cached
- * plan. */
-static void test_session_functions(void **state) {
-    struct kl_snowflake ids;
-    kl_snowflake_init(&ids, 1);
-    struct kl_duck_query q = {
-        .plan_id = next_plan++, .user = KL_S("alice"), .role = KL_S("user"), .now_us = 1000000, .ids = &ids};
-    const char *sql = "SELECT kl_current_user(), kl_current_role(), kl_now()";
-    expect(q, sql, "TEXT,TEXT,DATETIME", "alice|user|1970-01-01 00:00:01+00\n");
-    q.user = KL_S("bob");
-    q.now_us = 2000000;
-    expect(q, sql, NULL, "bob|user|1970-01-01 00:00:02+00\n");
-    q.plan_id = 0;
-    expect(q,
-        "SELECT count(DISTINCT kl_snowflake_id()), count(DISTINCT kl_uuid_v7()), count(DISTINCT "
-        "kl_ulid()) FROM range(5000)",
-        NULL, "5000|5000|5000\n");
-    q.ids = NULL;
-    expect_error(q, "SELECT kl_snowflake_id()", KL_E_UNSUPPORTED);
-}
-
-static void test_division_and_distance(void **state) {
-    struct kl_duck_query q = {0};
-    expect(q,
-        "SELECT 7 / kl_nonzero(2), 7.5::DOUBLE / kl_nonzero(2.5::DOUBLE), 1 / "
-        "kl_nonzero(NULL::INTEGER)",
-        NULL, "3|3|NULL\n");
-    struct kl_err err = expect_error(q, "SELECT x, 1 / kl_nonzero(x) FROM range(3) t(x)", KL_E_EXEC);
-    assert_string_equal(err.msg, "division by zero");
-    expect(q,
-        "SELECT kl_cosine_distance([1.0,0.0]::FLOAT[2]::FLOAT[], '[0,1]'::FLOAT[]), "
-        "kl_cosine_distance([0.0,0.0]::FLOAT[], [0.0,1.0]::FLOAT[]), kl_cosine_distance(NULL, "
-        "[0.0,1.0]::FLOAT[])",
-        "DOUBLE,DOUBLE,DOUBLE", "1|1|NULL\n");
-    expect_error(q, "SELECT kl_cosine_distance([1.0]::FLOAT[], [0.0,1.0]::FLOAT[])", KL_E_TYPE);
-}
-
 /* ---- limits and errors ---- */
 struct endless {
     struct kl_source base;
@@ -487,6 +450,9 @@ static enum kl_rc endless_open(
 }
 
 /* Checks that a deadline or cancellation stops endless queries and closes their scans. */
+#define MAX_OF(x) "(SELECT max((SELECT max((SELECT max(" x ") FROM kl_scan_0())) FROM kl_scan_0())) FROM kl_scan_0())"
+
+/* Checks that scans, joins, recursion and planning stop at the deadline, and leave the instance usable. */
 static void test_deadline_and_cancel(void **state) {
     struct kl_duck_scan scan = {ab, 1};
     struct kl_duck_query q = {.scans = &scan, .n_scans = 1, .open = endless_open};
@@ -495,6 +461,7 @@ static void test_deadline_and_cancel(void **state) {
         "SELECT count(*) FROM range(100000) a(x), range(100000) b(y), range(10) c(z) WHERE x + y + "
         "z < 0",
         "WITH RECURSIVE r(n) AS (SELECT 1 UNION ALL SELECT n % 10 FROM r) SELECT count(*) FROM r",
+        "SELECT a FROM kl_scan_0() WHERE " MAX_OF(MAX_OF(MAX_OF("a"))) " > 0", /* slow to plan */
     };
     for (size_t i = 0; i < KL_LEN(forever); i++) {
         int64_t start = kl_clock_mono_ms();
@@ -715,8 +682,6 @@ int main(void) {
         cmocka_unit_test(test_plan_cache_eviction),
         cmocka_unit_test(test_repeated_runs_do_not_leak_memory),
         cmocka_unit_test(test_untyped_parameters_take_the_context_type),
-        cmocka_unit_test(test_session_functions),
-        cmocka_unit_test(test_division_and_distance),
         cmocka_unit_test(test_deadline_and_cancel),
         cmocka_unit_test(test_cancel_from_another_thread),
         cmocka_unit_test(test_sink_stops_the_scan),

@@ -124,15 +124,8 @@ static void permissions(void **state) {
 /* Checks which executor a statement is bound to, and that queries for DuckDB are subject to permissions and
  * restrictions. */
 static void executors(void **state) {
-    static const char *const analytical[] = {"SELECT id AS one, one AS same FROM app.messages, (SELECT 1) s"};
     tables();
-    for (size_t i = 0; i < KL_LEN(analytical); i++) {
-        db.executor = KL_EXECUTOR_NATIVE;
-        assert_int_equal(bind(analytical[i]), KL_E_EXEC);
-        db.executor = KL_EXECUTOR_AUTO;
-        assert_int_equal(plan(analytical[i])->kind, KL_PLAN_DUCK);
-        assert_true(bound.plan->duck->n_scans >= 1);
-    }
+    FAILS("SELECT id AS one, one AS same FROM app.messages, (SELECT 1) s", KL_E_EXEC, "does not exist");
     assert_int_equal(plan("SELECT id FROM app.messages WHERE id = 5")->kind, KL_PLAN_SELECT);
     db.executor = KL_EXECUTOR_DUCKDB;
     assert_non_null(plan("SELECT id FROM app.messages WHERE id = 5")->duck->native);
@@ -149,12 +142,6 @@ static void executors(void **state) {
     db_as("root", KL_ROLE_SYSTEM);
     FAILS("SELECT * FROM read_csv('/etc/passwd')", KL_E_INVALID_SQL,
         "read_csv requires the arguments (STORAGE 'id', 'path')");
-    const struct kl_plan *files = plan("SELECT a FROM read_csv(STORAGE 'x', 'y/*.csv', header => false)");
-    assert_int_equal(files->kind, KL_PLAN_DUCK);
-    assert_int_equal(files->duck->n_files, 1);
-    assert_true(kl_slice_eq_str(files->duck->files[0].storage, "x"));
-    assert_int_equal(files->duck->files[0].header, KL_HEADER_NO);
-    assert_non_null(strstr(files->duck->sql.ptr, "kl_file_0()"));
 }
 
 /* Checks the syntax of EXECUTE AS USER, and that it cannot write to SHARED tables. */

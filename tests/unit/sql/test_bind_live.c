@@ -44,7 +44,7 @@ static struct kl_plan *rerun_plan(const char *sql) {
         fail_msg("%s: is maintained row by row, not run again in full", sql);
     }
     assert_null(p->live);
-    assert_true(p->query->kind == KL_PLAN_SELECT || p->query->kind == KL_PLAN_DUCK);
+    assert_true(p->query->kind == KL_PLAN_SELECT);
     return p->query;
 }
 

@@ -66,7 +66,6 @@ static void update_and_delete(void **state) {
     assert_non_null(strstr(db.err.hint, "messages.content"));
     FAILS("DELETE FROM chat.messages WHERE _deleted = true", KL_E_UNSUPPORTED, "_deleted");
     FAILS("SELECT * FROM chat.messages WHERE _deleted = true OR id = 1", KL_E_UNSUPPORTED, "_deleted");
-    FAILS("DELETE FROM chat.messages WHERE id IN (SELECT 1)", KL_E_UNSUPPORTED, "subquery");
     FAILS(
         "UPDATE chat.messages SET content = 'a', content = 'b' WHERE id = 1", KL_E_INVALID_SQL, "multiple assignments");
 }
@@ -136,7 +135,6 @@ static void insert_errors(void **state) {
         "invalid input syntax for type bigint: \"x\"");
     FAILS("INSERT INTO chat.messages VALUES (1e30, 1, 'a')", KL_E_TYPE, "bigint");
     FAILS("INSERT INTO chat.messages (id) VALUES (conversation_id)", KL_E_INVALID_SQL, "cannot be used in VALUES");
-    FAILS("INSERT INTO chat.messages (id) VALUES ((SELECT 1))", KL_E_UNSUPPORTED, "subquery");
     FAILS("INSERT INTO system.users (user_id) VALUES ('x')", KL_E_EXEC, "Cannot insert system table 'system.users'");
     FAILS("INSERT INTO chat.nothing VALUES (1)", KL_E_NOT_FOUND, "Table not found: chat.nothing");
     db_as("nobody", KL_ROLE_ANONYMOUS);

@@ -1,6 +1,6 @@
 /* Tests the clauses of write statements: ON CONFLICT, RETURNING, CHECK constraints, rows from a query, and TRUNCATE. A
  * minimal writer for an in-memory table calls the same functions as the real writer, in the same order. If the rows
- * would come from DuckDB, the tests check the generated SQL instead of running it. */
+ * would come from a join, the tests check the plan instead of running it. */
 #include "test_plan_support.h"
 
 #define MAX_QUERY_ROWS 64
@@ -270,30 +270,15 @@ static void rejected_(const char *sql, enum kl_rc want, const char *msg, int lin
 }
 #define REJECTED(sql, rc, msg) rejected_(sql, rc, msg, __LINE__)
 
-/* Asserts that the SQL generated for DuckDB as the statement's source query contains `part`. */
-static void duckdb_sql_has_(const char *sql, const char *part, int line) {
-    db.executor = KL_EXECUTOR_EXPORT;
+/* Asserts that a query supplies the rows of the statement. */
+static void has_source_query_(const char *sql, int line) {
     if (bind_params(sql, NULL, 0) != KL_OK) {
         fail_msg("line %d: %s: %s", line, sql, db.err.msg);
     }
-    db.executor = KL_EXECUTOR_NATIVE;
-    const struct kl_plan *q = bound.plan->write->query;
-    assert_non_null(q);
-    assert_int_equal(q->kind, KL_PLAN_DUCK);
+    assert_non_null(bound.plan->write->query);
     assert_null(bound.plan->access.pk);
-    if (!memmem(q->duck->sql.ptr, q->duck->sql.len, part, strlen(part))) {
-        fail_msg("line %d: %s: %.*s", line, sql, KL_FMT(q->duck->sql));
-    }
 }
-#define DUCKDB_SQL_HAS(sql, part) duckdb_sql_has_(sql, part, __LINE__)
-
-/* Asserts that the statement fails with the expected code and message even if all executors are allowed. */
-static void auto_rejected_(const char *sql, enum kl_rc want, const char *msg, int line) {
-    db.executor = KL_EXECUTOR_AUTO;
-    rejected_(sql, want, msg, line);
-    db.executor = KL_EXECUTOR_NATIVE;
-}
-#define AUTO_REJECTED(sql, rc, msg) auto_rejected_(sql, rc, msg, __LINE__)
+#define HAS_SOURCE_QUERY(sql) has_source_query_(sql, __LINE__)
 
 /* ---- catalog ---- */
 static void commit_change(enum kl_rc rc) {
@@ -538,45 +523,41 @@ static void from_query(void **state) {
     assert_true(kl_sql_uses_default(&bound, 0, 0));
 }
 
-/* Checks the source queries that are generated for DuckDB from INSERT, UPDATE and DELETE statements. */
-static void source_queries_for_duckdb(void **state) {
+/* Checks the source queries that are generated for INSERT, UPDATE and DELETE statements. */
+static void source_queries(void **state) {
     tables();
     RUN("CREATE SHARED TABLE app.public (v BIGINT, id BIGINT PRIMARY KEY)");
-    DUCKDB_SQL_HAS("INSERT INTO app.kv SELECT name, count(*) FROM app.src GROUP BY name", "GROUP BY");
+    HAS_SOURCE_QUERY("INSERT INTO app.kv SELECT name, count(*) FROM app.src GROUP BY name");
     assert_int_equal(bound.plan->insert->n_targets, 2);
-    DUCKDB_SQL_HAS(
-        "WITH x AS (SELECT name, id AS i FROM app.src) INSERT INTO app.kv SELECT * FROM x", "\"x#1\".\"name\"");
-    DUCKDB_SQL_HAS(
-        "INSERT INTO app.kv WITH x(a, b) AS (SELECT name, id FROM app.src) SELECT x.* FROM x", "\"x#1\".\"b\"");
+    HAS_SOURCE_QUERY("WITH x AS (SELECT name, id AS i FROM app.src) INSERT INTO app.kv SELECT * FROM x");
+    HAS_SOURCE_QUERY("INSERT INTO app.kv WITH x(a, b) AS (SELECT name, id FROM app.src) SELECT x.* FROM x");
     assert_int_equal(bound.plan->insert->n_targets, 2);
-    DUCKDB_SQL_HAS("WITH y AS (SELECT 1 AS q) INSERT INTO app.kv WITH x AS (SELECT * FROM app.src) SELECT "
-                   "x.name, y.q FROM x, y",
-        "\"kl_cte_1\"");
-    DUCKDB_SQL_HAS("INSERT INTO app.src SELECT * FROM app.src a JOIN app.src b USING (id, name, n)", "\"n\"");
+    HAS_SOURCE_QUERY("WITH y AS (SELECT 1 AS q) INSERT INTO app.kv WITH x AS (SELECT * FROM app.src) SELECT "
+                     "x.name, y.q FROM x, y");
+    HAS_SOURCE_QUERY("INSERT INTO app.src SELECT * FROM app.src a JOIN app.src b USING (id, name, n)");
     assert_int_equal(bound.plan->insert->n_targets, 3);
-    DUCKDB_SQL_HAS("INSERT INTO app.kv SELECT * FROM (SELECT name AS k, id FROM app.src) AS q", "\"q#1\".\"k\"");
-    DUCKDB_SQL_HAS("INSERT INTO app.kv (k, v) SELECT 'a', '1' UNION ALL SELECT 'b', '2'", "BIGINT");
-    DUCKDB_SQL_HAS("INSERT INTO app.kv (k, v) VALUES ('a', '7'), ('b', (SELECT max(id) FROM app.src))", "VALUES");
+    HAS_SOURCE_QUERY("INSERT INTO app.kv SELECT * FROM (SELECT name AS k, id FROM app.src) AS q");
+    HAS_SOURCE_QUERY("INSERT INTO app.kv (k, v) SELECT 'a', '1' UNION ALL SELECT 'b', '2'");
+    HAS_SOURCE_QUERY("INSERT INTO app.kv (k, v) VALUES ('a', '7'), ('b', (SELECT max(id) FROM app.src))");
     assert_int_equal(bound.n_rows, 0);
-    DUCKDB_SQL_HAS("INSERT INTO app.src SELECT * FROM app.src a NATURAL JOIN app.src b", "\"n\"");
+    HAS_SOURCE_QUERY("INSERT INTO app.src SELECT * FROM app.src a NATURAL JOIN app.src b");
     assert_int_equal(bound.plan->insert->n_targets, 3);
-    DUCKDB_SQL_HAS("INSERT INTO app.src (id, n) SELECT * FROM app.private NATURAL JOIN app.public", "\"v\"");
+    HAS_SOURCE_QUERY("INSERT INTO app.src (id, n) SELECT * FROM app.private NATURAL JOIN app.public");
     assert_int_equal(bound.plan->insert->n_targets, 2);
-    DUCKDB_SQL_HAS("UPDATE app.kv SET v = s.id, note = DEFAULT FROM app.src AS s WHERE s.name = kv.k", "\"_seq\"");
+    HAS_SOURCE_QUERY("UPDATE app.kv SET v = s.id, note = DEFAULT FROM app.src AS s WHERE s.name = kv.k");
     const struct kl_plan_dml *dml = bound.plan->dml;
     assert_int_equal(dml->n_set, 2);
     assert_non_null(dml->set_exprs[0]);
     assert_null(dml->set_exprs[1]);
     assert_null(dml->filter);
-    DUCKDB_SQL_HAS("UPDATE app.kv x SET v = '5' WHERE x.k IN (SELECT name FROM app.src)", "BIGINT");
-    DUCKDB_SQL_HAS("UPDATE app.kv SET (v, note) = (SELECT id, name FROM app.src WHERE name = kv.k) WHERE k = "
-                   "'a'",
-        "SELECT");
-    DUCKDB_SQL_HAS("WITH kv AS (SELECT 1 AS v) UPDATE app.kv SET v = (SELECT 2) WHERE k = 'a'", "kl_scan_");
-    DUCKDB_SQL_HAS("DELETE FROM app.kv AS d USING app.src s WHERE s.name = d.k RETURNING d.k, v", "\"d#0\"");
+    HAS_SOURCE_QUERY("UPDATE app.kv x SET v = '5' WHERE x.k IN (SELECT name FROM app.src)");
+    HAS_SOURCE_QUERY("UPDATE app.kv SET (v, note) = (SELECT id, name FROM app.src WHERE name = kv.k) WHERE k = "
+                     "'a'");
+    HAS_SOURCE_QUERY("WITH kv AS (SELECT 1 AS v) UPDATE app.kv SET v = (SELECT 2) WHERE k = 'a'");
+    HAS_SOURCE_QUERY("DELETE FROM app.kv AS d USING app.src s WHERE s.name = d.k RETURNING d.k, v");
     assert_int_equal(bound.plan->write->n_returning, 2);
-    DUCKDB_SQL_HAS("DELETE FROM app.events WHERE id IN (SELECT name FROM app.src)", "\"_seq\"");
-    DUCKDB_SQL_HAS("DELETE FROM app.kv WHERE EXISTS (SELECT 1 FROM app.src s WHERE s.name = kv.k)", "EXISTS");
+    HAS_SOURCE_QUERY("DELETE FROM app.events WHERE id IN (SELECT name FROM app.src)");
+    HAS_SOURCE_QUERY("DELETE FROM app.kv WHERE EXISTS (SELECT 1 FROM app.src s WHERE s.name = kv.k)");
 }
 
 /* Checks that expanding * fails if nested queries produce too many columns or too many levels. */
@@ -593,7 +574,7 @@ static void nested_stars(void **state) {
     }
     kl_buf_puts(&sql, " INSERT INTO app.kv SELECT * FROM a13");
     kl_buf_u8(&sql, 0);
-    AUTO_REJECTED(sql.data, KL_E_UNSUPPORTED, "list the columns explicitly");
+    REJECTED(sql.data, KL_E_UNSUPPORTED, "list the columns explicitly");
     kl_buf_clear(&sql);
     kl_buf_puts(&sql, "SELECT q.*, 1 AS x FROM (SELECT id FROM app.src) q");
     for (int i = 0; i < 40; i++) {
@@ -605,7 +586,7 @@ static void nested_stars(void **state) {
     struct kl_buf all = {0};
     kl_buf_printf(&all, "INSERT INTO app.kv %.*s", KL_FMT(kl_buf_view(&sql)));
     kl_buf_u8(&all, 0);
-    AUTO_REJECTED(all.data, KL_E_UNSUPPORTED, "list the columns explicitly");
+    REJECTED(all.data, KL_E_UNSUPPORTED, "list the columns explicitly");
     kl_buf_deinit(&sql);
     /* A UNION with many branches has a single column list, so it is accepted. */
     kl_buf_clear(&all);
@@ -615,36 +596,33 @@ static void nested_stars(void **state) {
     }
     kl_buf_puts(&all, ") q");
     kl_buf_u8(&all, 0);
-    DUCKDB_SQL_HAS(all.data, "\"q#0\".\"v\"");
+    HAS_SOURCE_QUERY(all.data);
     kl_buf_deinit(&all);
 }
 
 /* Checks the errors of write statements that contain a subquery, FROM or USING. */
 static void invalid_source_queries(void **state) {
     tables();
-    AUTO_REJECTED("UPDATE app.kv SET v = s.id FROM app.src s", KL_E_INVALID_SQL, "UPDATE requires a WHERE clause");
-    AUTO_REJECTED("DELETE FROM app.kv USING app.src s", KL_E_INVALID_SQL, "DELETE requires a WHERE clause");
-    AUTO_REJECTED("DELETE FROM app.kv USING app.src s WHERE s.name = kv.k RETURNING s.id", KL_E_EXEC,
+    REJECTED("UPDATE app.kv SET v = s.id FROM app.src s", KL_E_INVALID_SQL, "UPDATE requires a WHERE clause");
+    REJECTED("DELETE FROM app.kv USING app.src s", KL_E_INVALID_SQL, "DELETE requires a WHERE clause");
+    REJECTED("DELETE FROM app.kv USING app.src s WHERE s.name = kv.k RETURNING s.id", KL_E_EXEC,
         "missing FROM-clause entry for table \"s\"");
     assert_string_equal(db.err.hint, "RETURNING can only refer to columns of the target table.");
-    AUTO_REJECTED("UPDATE app.kv SET (v, note) = (SELECT 1) WHERE k = 'a'", KL_E_INVALID_SQL,
+    REJECTED("UPDATE app.kv SET (v, note) = (SELECT 1) WHERE k = 'a'", KL_E_INVALID_SQL,
         "number of columns does not match number of values");
-    AUTO_REJECTED("INSERT INTO app.kv (k) VALUES ((SELECT 'a')), (DEFAULT)", KL_E_UNSUPPORTED,
+    REJECTED("INSERT INTO app.kv (k) VALUES ((SELECT 'a')), (DEFAULT)", KL_E_UNSUPPORTED,
         "DEFAULT is not supported in a VALUES list that contains a subquery");
-    AUTO_REJECTED("WITH RECURSIVE x AS (SELECT * FROM x) INSERT INTO app.kv SELECT * FROM x", KL_E_UNSUPPORTED,
+    REJECTED("WITH RECURSIVE x AS (SELECT * FROM x) INSERT INTO app.kv SELECT * FROM x", KL_E_UNSUPPORTED,
         "list the columns explicitly");
-    AUTO_REJECTED("UPDATE app.kv SET v = (SELECT 1) WHERE _deleted = true", KL_E_UNSUPPORTED, "_deleted");
-    AUTO_REJECTED("UPDATE app.kv SET v = 1 FROM app.kv WHERE true", KL_E_INVALID_SQL,
+    REJECTED("UPDATE app.kv SET v = (SELECT 1) WHERE _deleted = true", KL_E_UNSUPPORTED, "_deleted");
+    REJECTED("UPDATE app.kv SET v = 1 FROM app.kv WHERE true", KL_E_INVALID_SQL,
         "table name \"kv\" specified more than once");
-    AUTO_REJECTED("DELETE FROM app.kv AS x USING app.src s JOIN app.kv AS x ON true WHERE true", KL_E_INVALID_SQL,
+    REJECTED("DELETE FROM app.kv AS x USING app.src s JOIN app.kv AS x ON true WHERE true", KL_E_INVALID_SQL,
         "table name \"x\" specified more than once");
-    DUCKDB_SQL_HAS("DELETE FROM app.kv AS x USING app.src s JOIN app.kv ON true WHERE x.v = kv.v", "\"kv#2\"");
-    AUTO_REJECTED(
+    HAS_SOURCE_QUERY("DELETE FROM app.kv AS x USING app.src s JOIN app.kv ON true WHERE x.v = kv.v");
+    REJECTED(
         "UPDATE app.events SET d = (SELECT 'x') WHERE id = 'a'", KL_E_EXEC, "UPDATE not supported for STREAM tables");
-    AUTO_REJECTED("INSERT INTO app.kv SELECT user_id FROM system.nothing", KL_E_NOT_FOUND, "");
-    /* Writes with a subquery, FROM or USING are not supported if only the native executor is allowed. */
-    REJECTED("DELETE FROM app.kv WHERE k IN (SELECT name FROM app.src)", KL_E_UNSUPPORTED, "WHERE of DELETE");
-    REJECTED("UPDATE app.kv SET v = 1 FROM app.src WHERE true", KL_E_UNSUPPORTED, "FROM");
+    REJECTED("INSERT INTO app.kv SELECT user_id FROM system.nothing", KL_E_NOT_FOUND, "");
 }
 
 /* Checks that the error position points to the offending token in the original statement. */
@@ -680,21 +658,21 @@ static void roles(void **state) {
     RUN("CREATE TABLE app.public (id BIGINT PRIMARY KEY, v BIGINT) WITH (ACCESS_LEVEL='public')");
     db_as("u", KL_ROLE_USER);
     /* The target table requires write permission, regardless of what the statement reads. */
-    AUTO_REJECTED("INSERT INTO app.public SELECT 1, 2", KL_E_PERMISSION_DENIED, "");
-    AUTO_REJECTED("UPDATE app.public SET v = s.id FROM app.src s WHERE true", KL_E_PERMISSION_DENIED, "");
-    AUTO_REJECTED("TRUNCATE app.public", KL_E_PERMISSION_DENIED, "");
+    REJECTED("INSERT INTO app.public SELECT 1, 2", KL_E_PERMISSION_DENIED, "");
+    REJECTED("UPDATE app.public SET v = s.id FROM app.src s WHERE true", KL_E_PERMISSION_DENIED, "");
+    REJECTED("TRUNCATE app.public", KL_E_PERMISSION_DENIED, "");
     /* Every source table requires read permission. */
-    AUTO_REJECTED("INSERT INTO app.src (id) SELECT id FROM app.private", KL_E_PERMISSION_DENIED, "");
-    AUTO_REJECTED("INSERT INTO app.src (id) SELECT * FROM app.private", KL_E_PERMISSION_DENIED, "");
-    AUTO_REJECTED("INSERT INTO app.src (id) VALUES ((SELECT max(id) FROM app.private))", KL_E_PERMISSION_DENIED, "");
-    AUTO_REJECTED("UPDATE app.kv SET v = p.v FROM app.private p WHERE true", KL_E_PERMISSION_DENIED, "");
-    AUTO_REJECTED("DELETE FROM app.kv USING app.private p WHERE true", KL_E_PERMISSION_DENIED, "");
-    AUTO_REJECTED("DELETE FROM app.kv WHERE v IN (SELECT v FROM app.private)", KL_E_PERMISSION_DENIED, "");
-    AUTO_REJECTED("WITH x AS (SELECT * FROM app.private) DELETE FROM app.kv WHERE v IN (SELECT v "
-                  "FROM x)",
+    REJECTED("INSERT INTO app.src (id) SELECT id FROM app.private", KL_E_PERMISSION_DENIED, "");
+    REJECTED("INSERT INTO app.src (id) SELECT * FROM app.private", KL_E_PERMISSION_DENIED, "");
+    REJECTED("INSERT INTO app.src (id) VALUES ((SELECT max(id) FROM app.private))", KL_E_PERMISSION_DENIED, "");
+    REJECTED("UPDATE app.kv SET v = p.v FROM app.private p WHERE true", KL_E_PERMISSION_DENIED, "");
+    REJECTED("DELETE FROM app.kv USING app.private p WHERE true", KL_E_PERMISSION_DENIED, "");
+    REJECTED("DELETE FROM app.kv WHERE v IN (SELECT v FROM app.private)", KL_E_PERMISSION_DENIED, "");
+    REJECTED("WITH x AS (SELECT * FROM app.private) DELETE FROM app.kv WHERE v IN (SELECT v "
+             "FROM x)",
         KL_E_PERMISSION_DENIED, "");
-    AUTO_REJECTED("INSERT INTO app.src (id) SELECT 1 FROM system.users", KL_E_PERMISSION_DENIED, "");
-    DUCKDB_SQL_HAS("INSERT INTO app.src SELECT id, 'x', max(v) FROM app.public GROUP BY id", "kl_scan_0");
+    REJECTED("INSERT INTO app.src (id) SELECT 1 FROM system.users", KL_E_PERMISSION_DENIED, "");
+    HAS_SOURCE_QUERY("INSERT INTO app.src SELECT id, 'x', max(v) FROM app.public GROUP BY id");
 }
 
 /* Checks that TRUNCATE is planned as an unfiltered DELETE, and that unsupported forms are rejected. */
@@ -748,11 +726,11 @@ static void views(void **state) {
     tables();
     assert_int_equal(kl_catalog_begin(db.catalog, db.batch, &db.err), KL_OK);
     commit_change(kl_cat_create_view(db.catalog, &def, false, 1, &id, &db.err));
-    AUTO_REJECTED("INSERT INTO app.v VALUES ('a')", KL_E_EXEC, "cannot insert into view \"v\"");
-    AUTO_REJECTED("INSERT INTO app.v SELECT name FROM app.src", KL_E_EXEC, "cannot insert into view");
-    AUTO_REJECTED("UPDATE app.v SET k = 'a' WHERE true", KL_E_EXEC, "cannot update view \"v\"");
-    AUTO_REJECTED("DELETE FROM app.v WHERE true", KL_E_EXEC, "cannot delete from view \"v\"");
-    AUTO_REJECTED("TRUNCATE app.v", KL_E_EXEC, "cannot truncate view \"v\"");
+    REJECTED("INSERT INTO app.v VALUES ('a')", KL_E_EXEC, "cannot insert into view \"v\"");
+    REJECTED("INSERT INTO app.v SELECT name FROM app.src", KL_E_EXEC, "cannot insert into view");
+    REJECTED("UPDATE app.v SET k = 'a' WHERE true", KL_E_EXEC, "cannot update view \"v\"");
+    REJECTED("DELETE FROM app.v WHERE true", KL_E_EXEC, "cannot delete from view \"v\"");
+    REJECTED("TRUNCATE app.v", KL_E_EXEC, "cannot truncate view \"v\"");
 }
 
 static int teardown(void **state) {
@@ -768,7 +746,7 @@ int main(void) {
         cmocka_unit_test_setup_teardown(collapsed_lists, db_setup, teardown),
         cmocka_unit_test_setup_teardown(checks, db_setup, teardown),
         cmocka_unit_test_setup_teardown(from_query, db_setup, teardown),
-        cmocka_unit_test_setup_teardown(source_queries_for_duckdb, db_setup, teardown),
+        cmocka_unit_test_setup_teardown(source_queries, db_setup, teardown),
         cmocka_unit_test_setup_teardown(nested_stars, db_setup, teardown),
         cmocka_unit_test_setup_teardown(invalid_source_queries, db_setup, teardown),
         cmocka_unit_test_setup_teardown(positions, db_setup, teardown),
