@@ -82,8 +82,9 @@ static struct kl_printed print_sum(
     }
     if (agg->type.id == KL_T_DOUBLE) {
         sum.sql = kl_print__format(p,
-            "CASE WHEN isinf(%s) AND bool_and(isfinite(%s))%s THEN error('value out of range: overflow') ELSE %s END",
-            sum.sql, arg.sql, clauses, sum.sql);
+            "CASE WHEN NOT isfinite(%s) AND isinf(sum(CASE WHEN isfinite(%s) THEN %s END)%s) "
+            "THEN error('value out of range: overflow') ELSE %s END",
+            sum.sql, arg.sql, arg.sql, clauses, sum.sql);
         sum.sql = agg->kind == KL_AGG_AVG ? kl_print__format(p, "(%s / %s)", sum.sql, count.sql) : sum.sql;
         return sum;
     }
