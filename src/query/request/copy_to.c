@@ -9,6 +9,7 @@
 #include "sql/expr/node.h"
 #include "storage/scan/storages.h"
 #include "storage/shard/pool.h"
+#include "types/array.h"
 
 #include <stdio.h>
 
@@ -36,7 +37,10 @@ static void no_end(struct kl_sink *s, uint64_t n) {}
 static struct kl_type exported_type(const struct copy *c, size_t i) {
     struct kl_type t = c->select->cols[i].type;
     if (t.id == KL_T_ARRAY) {
-        return c->to->format == KL_DATA_CSV ? KL_TYPE(TEXT) : KL_TYPE(JSON);
+        /* In a JSON array, DuckDB would round decimals, and a JSON null could not be told from NULL. */
+        uint8_t element = kl_array_element(t).id;
+        return c->to->format != KL_DATA_JSON || element == KL_T_DECIMAL || element == KL_T_JSON ? KL_TYPE(TEXT)
+                                                                                                : KL_TYPE(JSON);
     }
     if (kl_duck_lacks_type(t.id) || (t.id == KL_T_BYTES && c->to->format != KL_DATA_PARQUET) ||
         kl_table_fit_type(&t, true, KL_S(""), NULL) != KL_OK) {

@@ -45,6 +45,19 @@ describe('files in storages', { concurrency: false }, () => {
     });
   }
 
+  test('arrays survive a round trip', async () => {
+    await root.ok("CREATE TABLE s.arrays (j JSONB[], n NUMERIC(30,5)[], t TEXT[]) WITH (TYPE = 'SHARED')");
+    const row = `SELECT ARRAY['"1"', 'null', NULL]::jsonb[] AS j, ARRAY[123456789012345.67891] AS n, ARRAY['"', NULL] AS t`;
+    for (const file of ['arrays.parquet', 'arrays.json', 'arrays.csv']) {
+      await root.all(`COPY (${row}) TO STORAGE 'lake' '${file}'; COPY s.arrays FROM STORAGE 'lake' '${file}'`);
+      assert.deepEqual(
+        await root.rows('DELETE FROM s.arrays WHERE TRUE RETURNING j, n, t'),
+        await root.rows(row),
+        file,
+      );
+    }
+  });
+
   test('a file is replaced atomically', async () => {
     const copy = (rows: string, more = '') => `COPY (${rows}) TO STORAGE 'lake' 'place/p.csv' ${more}`;
     await root.ok(copy('SELECT 1 AS a'));
