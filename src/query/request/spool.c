@@ -4,15 +4,28 @@
 
 #include <errno.h>
 #include <stdlib.h>
+#include <sys/statvfs.h>
 #include <unistd.h>
 
 #define ROW_BYTES ((size_t)1 << 30)
+#define CHECK_BYTES ((size_t)16 << 20) /* bytes that are written between two checks of the free space */
 
 static enum kl_rc fail_file(struct kl_err *err) {
     return kl_fail(err, KL_E_EXEC, "could not use a temporary file for the rows of the query: %s", strerror(errno));
 }
 
 static enum kl_rc begin_rows(struct kl_sink *sink, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
+    return KL_OK;
+}
+
+/* Fails if the file has become larger than the free space, so that it never takes more than half of what was free. */
+static enum kl_rc check_space(struct kl__spool *s, struct kl_err *err) {
+    struct statvfs disk;
+    s->unchecked_bytes = 0;
+    if (fstatvfs(fileno(s->file), &disk) == 0 && disk.f_bavail * disk.f_frsize < (uint64_t)ftello(s->file)) {
+        return kl_fail(err, KL_E_TOO_LARGE,
+            "the rows of the query need more than half of the free disk space; split the statement");
+    }
     return KL_OK;
 }
 
@@ -29,6 +42,10 @@ static enum kl_rc write_row(struct kl_sink *sink, const struct kl_val *vals, str
     }
     if (s->record.failed) {
         return kl_fail(err, KL_E_TOO_LARGE, "a row of the query is too large");
+    }
+    s->unchecked_bytes += s->record.len;
+    if (s->unchecked_bytes > CHECK_BYTES) {
+        KL_TRY(check_space(s, err));
     }
     memcpy(s->record.data, &(size_t){s->record.len - sizeof(size_t)}, sizeof(size_t));
     return fwrite(s->record.data, s->record.len, 1, s->file) == 1 ? KL_OK : fail_file(err);

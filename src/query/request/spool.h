@@ -11,6 +11,7 @@ struct kl__spool {
     struct kl_sink sink;     /* appends rows, whose values must have the types of `cols` */
     struct kl_source source; /* returns the rows after the last one was written; closing it frees the spool */
     FILE *file;
+    size_t unchecked_bytes; /* bytes written since the last check of the free space */
     bool is_reading;
     struct kl_buf record;
     size_t n_cols;
