@@ -140,6 +140,19 @@ bool kl_array_next(struct kl_array_reader *r, struct kl_val *ret) {
     return true;
 }
 
+size_t kl_array_seek(struct kl_array_reader *r, size_t offset) {
+    size_t stride = 1 + payload_bytes(r->element);
+    if (stride > 1 && (size_t)(r->rest.end - r->rest.ptr) == r->count * stride) {
+        r->rest.ptr += offset * stride;
+        return 0;
+    }
+    struct kl_val skipped;
+    for (size_t i = 0; i < offset; i++) {
+        kl_array_next(r, &skipped);
+    }
+    return offset;
+}
+
 bool kl_array_valid(struct kl_slice bytes, uint8_t element) {
     struct kl_val array = kl_val_str(KL_T_ARRAY, bytes), v;
     struct kl_array_reader r = kl_array_read(&array);

@@ -54,6 +54,9 @@ struct kl_array_reader {
 struct kl_array_reader kl_array_read(const struct kl_val *array);
 /* Reads the next element, which borrows from the array. Returns false after the last one. */
 bool kl_array_next(struct kl_array_reader *r, struct kl_val *ret);
+/* Moves a cursor from the first element to element number `offset`, which must exist. Returns the number of elements
+ * that it had to read, which is 0 if they have a fixed size and none is NULL. */
+size_t kl_array_seek(struct kl_array_reader *r, size_t offset);
 /* Returns true if untrusted bytes have the structure of an array with elements of the type `element`. */
 bool kl_array_valid(struct kl_slice bytes, uint8_t element);
 /* Returns true if the dimensions of `inner` equal those of `outer` without its first `skip` dimensions. */

@@ -4,6 +4,7 @@
 #include "types/array.h"
 
 #define ELEMENT_STEPS 20 /* CPU steps charged for decoding, comparing or copying one element */
+#define EXTENSION_MAX 1000000
 
 /* Opens an array whose elements will be visited, and charges CPU steps for them. */
 static enum kl_rc visit(
@@ -87,10 +88,8 @@ enum kl_rc kl_func__array_subscript(KL_FUNC_ARGS) {
         }
         offset = offset * (uint64_t)d.length + (uint64_t)(args[i + 1].i - d.lower);
     }
-    KL_TRY(kl_eval_charge(ev, ELEMENT_STEPS * offset, err));
-    for (uint64_t i = 0; i <= offset; i++) {
-        kl_array_next(&r, ret);
-    }
+    KL_TRY(kl_eval_charge(ev, ELEMENT_STEPS * kl_array_seek(&r, offset), err));
+    kl_array_next(&r, ret);
     return KL_OK;
 }
 
@@ -105,6 +104,9 @@ enum kl_rc kl_func__array_assign(KL_FUNC_ARGS) {
     }
     if (args[1].i < 1 || (r.count == 0 && args[1].i != 1)) {
         return kl_fail(err, KL_E_UNSUPPORTED, "an array in a column must start at index 1");
+    }
+    if (args[1].i > (int64_t)r.count + EXTENSION_MAX) {
+        return kl_fail(err, KL_E_TOO_LARGE, "an assignment can extend an array by at most %d elements", EXTENSION_MAX);
     }
     for (int64_t i = 1; i <= KL_MAX(args[1].i, (int64_t)r.count) && !out.bytes.failed; i++) {
         struct kl_val v = kl_val_null(out.element);
