@@ -205,6 +205,9 @@ static enum kl_rc bind_arguments(
         if (!as_json && (agg->kind == KL_AGG_COUNT || agg->kind == KL_AGG_ARRAY) &&
             kl_sql__is_row_value(b, f->args[i])) {
             KL_TRY(kl_sql__bind_as_json(b, f->args[i], &args[i], err));
+            if (agg->kind == KL_AGG_COUNT) { /* equal numbers must have equal text */
+                KL_TRY(kl_expr_call(&b->eb, KL_S("_jsonb_key"), &args[i], 1, 0, &args[i], err));
+            }
         } else if (!as_json) {
             KL_TRY(kl_sql__bind_expr(b, f->args[i], &args[i], err));
         } else if (agg->kind == KL_AGG_COUNT) {

@@ -307,6 +307,10 @@ static enum kl_rc order_key(struct kl_binder *b, const PgQuery__SelectStmt *s, c
         KL_TRY(kl_sql__bind_expr(b, n, &e, err));
         ret->expr = e;
     }
+    if (n->node_case == PG_QUERY__NODE__NODE_SUB_LINK && ret->expr->type.pg == KL_PG_JSON) {
+        return kl_fail(
+            err, KL_E_UNSUPPORTED, "cannot sort by a subquery that returns a row or json; sort by its fields");
+    }
     sel->n_order++;
     return kl_type_check_comparable(kl_expr_type(ret->expr), err);
 }

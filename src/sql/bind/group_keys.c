@@ -58,10 +58,12 @@ static enum kl_rc add_fields(struct keys *k, const struct kl_row_value *row, str
     return row->present != NULL ? add_key(k, row->present, err) : KL_OK;
 }
 
-/* Adds an output as a key. The fields of a row become keys too, because ORDER BY reads them. */
+/* Adds an output as a key. A row is represented by its fields, because equal rows can differ as JSON text. */
 static enum kl_rc add_output(struct keys *k, const struct kl_expr *e, struct kl_err *err) {
     for (const struct kl_row_value *row = k->b->scope ? k->b->scope->row_outputs : NULL; row != NULL; row = row->next) {
-        KL_TRY(k->sel->output[row->output] == e && !kl_expr_volatile(e) ? add_fields(k, row, err) : KL_OK);
+        if (k->sel->output[row->output] == e && !kl_expr_volatile(e) && row->n > 0) {
+            return add_fields(k, row, err);
+        }
     }
     return add_key(k, e, err);
 }

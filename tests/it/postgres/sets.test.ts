@@ -91,6 +91,8 @@ const queries: Record<string, string[]> = {
     "SELECT j -> 0 ->> 'f1', j -> 0 ->> 'f2' FROM (SELECT json_agg((id, kind) ORDER BY id) AS j FROM notes) p",
     'SELECT row_to_json(ROW(id, (n, kind))), (notes).n, (ROW(id, n)).f2 FROM notes ORDER BY (n, (kind, id)) DESC',
     String.raw`SELECT notes::TEXT, (true, '', NULL, ('a"\', n), ROW())::TEXT FROM notes ORDER BY id`,
+    'SELECT count(DISTINCT (x, 1)) FROM (VALUES (1.0), (1.00)) v(x)',
+    'SELECT count(*) FROM (SELECT DISTINCT (x, 1) FROM (VALUES (1.0), (1.00)) v(x)) d',
     'SELECT count(DISTINCT (n, id % 2)), count((n, kind)), count(DISTINCT notes) FROM notes',
     'SELECT array_to_json(array_agg(x ORDER BY id)) FROM (SELECT id, kind FROM notes) x',
     'SELECT (r).id, (r).doc, r IS NOT NULL FROM (SELECT * FROM (SELECT notes r FROM notes ORDER BY 1 LIMIT 11) x) y',
