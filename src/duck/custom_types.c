@@ -11,12 +11,10 @@ struct custom_cast {
     struct kl_type from, to;
 };
 
-/* Casts `n` rows, and returns false if any of them fails. In a TRY_CAST, a failed row becomes NULL; otherwise it fails
- * the statement. */
+/* Casts `n` rows, and returns false if any of them fails. */
 static bool cast_rows(const struct custom_cast *c, duckdb_function_info info, size_t n, const struct kl_duck_column *in,
     struct kl_duck_writer *out) {
     struct kl_arena *arena = &c->duck->native_arena;
-    bool lenient = kl_dk.cast_function_get_cast_mode(info) == DUCKDB_CAST_TRY, ok = true;
     for (size_t row = 0; row < n; row++) {
         struct kl_val v, converted;
         struct kl_err err = {0};
@@ -26,17 +24,13 @@ static bool cast_rows(const struct custom_cast *c, duckdb_function_info info, si
         if (rc == KL_OK) {
             rc = kl_duck__write(out, row, &converted);
         }
-        if (rc != KL_OK && lenient) {
-            converted = kl_val_null(c->to.id);
-            kl_duck__write(out, row, &converted);
-            ok = false;
-        } else if (rc != KL_OK) {
+        if (rc != KL_OK) {
             kl_duck__fail(c->duck, &err);
             kl_dk.cast_function_set_error(info, err.msg);
             return false;
         }
     }
-    return ok;
+    return true;
 }
 
 static bool run_cast(duckdb_function_info info, idx_t n, duckdb_vector in, duckdb_vector out) {

@@ -152,7 +152,7 @@ static bool is_result_form(uint8_t element, struct kl_slice json, struct kl_val 
 /* Parses a JSON array. A nested array is another dimension, unless the elements are JSON values or vectors. */
 static enum kl_rc parse_json(struct parser *p, struct kl_slice json, unsigned depth) {
     bool is_json = p->element.id == KL_T_JSON;
-    /* Clients send a JSON value as a string that contains it, whereas DuckDB's lists, which are TEXT, embed it. */
+    /* Clients send a JSON value as a string that contains it, whereas a list from a Parquet file embeds it. */
     bool unquotes = !is_json || p->cast->v->type == KL_T_JSON || (p->cast->v->flags & KL_VAL_UNKNOWN);
     struct kl_json_walk w;
     int32_t n = 0;

@@ -1,6 +1,6 @@
 // Generates random statements from four sources. The first two are read from the repository, so additions there are
 // covered automatically:
-// - calls of every function in func.def and duck_functions.def, with extreme arguments
+// - calls of every built-in function, with extreme arguments
 // - the statements of tests/sql in their original order, each followed by mutated copies
 // - the rules of grammar.ts
 // - the deep and wide statements of growth.ts
