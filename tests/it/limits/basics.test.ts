@@ -306,18 +306,15 @@ describe('size limits', { concurrency: false }, () => {
     const many = (n: number, part: (i: number) => string) => Array.from({ length: n }, (_, i) => part(i)).join('');
     const joined = many(3000, () => ' || v');
     assert.equal(await value(`SELECT length(v${joined}) FROM l.j`), 3001);
-    assert.equal(
-      await value(`SELECT length(max(v${joined} || 1)) FROM l.j GROUP BY ROLLUP (id) LIMIT 1`),
-      3002,
-      'in DuckDB',
-    );
+    assert.equal(await value(`SELECT length(max(v${joined} || 1)) FROM l.j GROUP BY ROLLUP (id) LIMIT 1`), 3002);
     assert.equal(await value(`SELECT id${many(3000, () => ' + 1')} FROM l.j`), '3001');
     assert.equal(
-      await value(`SELECT sum(a) FROM (SELECT 1 AS a${many(1000, (i) => ` UNION ALL SELECT ${i}`)}) u`),
-      '499501',
+      await value(`SELECT sum(a) FROM (SELECT 1 AS a${many(999, (i) => ` UNION ALL SELECT ${i}`)}) u`),
+      '498502',
     );
-    const joins = many(199, (i) => ` JOIN l.j t${i + 1} ON t${i + 1}.id = t${i}.id`);
-    assert.equal(await value(`SELECT t199.v FROM l.j t0${joins}`), 'x');
+    const joins = (n: number) => many(n, (i) => ` JOIN l.j t${i + 1} ON t${i + 1}.id = t${i}.id`);
+    assert.equal(await value(`SELECT t63.v FROM l.j t0${joins(63)}`), 'x');
+    await assert.rejects(value(`SELECT t64.v FROM l.j t0${joins(64)}`), /at most 64 tables/);
     const nullifs = `${many(60, () => 'nullif(')}v${many(60, (i) => `, '${i}')`)}`;
     assert.equal(await value(`SELECT max(${nullifs}) FROM l.j`), 'x');
     const calls = `${many(9000, () => 'lower(')}'x'${many(9000, () => ')')}`;

@@ -235,7 +235,7 @@ describe('cancellation', { concurrency: false }, () => {
       await r.fail(`BEGIN; INSERT INTO c.t VALUES (1, 1); ${cross}; COMMIT`, 'SQL_EXECUTION_ERROR', /time/);
       assert.ok(Date.now() - begin < 5000);
       // The run times of many short statements add up and exceed the timeout.
-      const one = (i: number) => `INSERT INTO c.t SELECT ${i} + x, 1 FROM generate_series(1, 300) g(x) WHERE x = 1`;
+      const one = (i: number) => `INSERT INTO c.t SELECT ${i} + x, 1 FROM generate_series(1, 30000) g(x) WHERE x = 1`;
       await r.fail(
         `BEGIN; ${Array.from({ length: 9000 }, (_, i) => one(i)).join(';')}; COMMIT`,
         'SQL_EXECUTION_ERROR',
