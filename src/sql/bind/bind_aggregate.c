@@ -85,25 +85,30 @@ static bool is_aggregate(const PgQuery__Node *n) {
 
 bool kl_sql__has_aggregate(const PgQuery__Node *n) { return kl_pg__any(n, is_aggregate); }
 
+/* Sets the direction of *key, and allocates to->order with space for one key if it is NULL. */
+static enum kl_rc bind_direction(struct kl_binder *b, const PgQuery__SortBy *sort, struct kl_select *to,
+    struct kl_order_key *key, struct kl_err *err) {
+    if (sort->sortby_dir == PG_QUERY__SORT_BY_DIR__SORTBY_USING) {
+        return kl_fail_at(err, KL_E_UNSUPPORTED, kl_sql__at(b, sort->location), "ORDER BY USING is not supported");
+    }
+    kl_sql__order_direction(sort, &key->descending, &key->nulls_first);
+    if (to->order == NULL && (to->order = KL_ARENA_NEW(b->eb.arena, struct kl_order_key)) == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl_sql__bind_sort_key(
     struct kl_binder *b, const PgQuery__SortBy *sort, struct kl_select *to, struct kl_err *err) {
-    const struct kl_enum_scope enums = kl_sql__enum_scope(b);
     const PgQuery__Node *n = sort->node;
     struct kl_row_field field = {0};
     struct kl_row_value single = {.fields = &field, .n = 1}, *row;
     struct kl_order_key key = {0};
-    if (sort->sortby_dir == PG_QUERY__SORT_BY_DIR__SORTBY_USING) {
-        return kl_fail_at(err, KL_E_UNSUPPORTED, kl_sql__at(b, sort->location), "ORDER BY USING is not supported");
-    }
-    kl_sql__order_direction(sort, &key.descending, &key.nulls_first);
-    if (to->order == NULL && (to->order = KL_ARENA_NEW(b->eb.arena, struct kl_order_key)) == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY(bind_direction(b, sort, to, &key, err));
     if (kl_sql__is_row_value(b, n)) {
         KL_TRY(kl_sql__bind_row(b, kl_sql__bind_expr, n, &row, err));
         return kl_row__add_order(b, row, key, 0, to, err);
     }
-    KL_TRY(kl_sql__enum_sort_key(&enums, NULL, &n, err));
     KL_TRY(kl_sql__bind_expr(b, n, &field.expr, err));
     KL_TRY(kl_row__add_order(b, &single, key, 0, to, err));
     to->order[to->n_order - 1].nulls_first = key.nulls_first;
@@ -136,6 +141,9 @@ static enum kl_rc bind_inner_order(
         sorted.order[0].expr = agg->arg;
         sorted.order[1].expr = agg->second;
         sorted.n_order = f->n_args;
+        for (size_t i = 0; i < sorted.n_order; i++) {
+            KL_TRY(kl_sql__enum_positions(b, (struct kl_expr **)&sorted.order[i].expr, 1, err));
+        }
     }
     agg->order = sorted.order;
     agg->n_order = agg->kind >= KL_AGG_STRING || agg->kind == KL_AGG_ANY_VALUE ? sorted.n_order : 0;
@@ -244,10 +252,10 @@ static enum kl_rc bind_type(struct kl_binder *b, const PgQuery__FuncCall *f, str
 /* Binds the arguments of an aggregate of the form ([fraction]) WITHIN GROUP (ORDER BY value). */
 static enum kl_rc bind_ordered_set(
     struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_agg *agg, struct kl_err *err) {
-    const struct kl_enum_scope enums = kl_sql__enum_scope(b);
     const PgQuery__SortBy *sort = f->agg_order[0]->sort_by;
     struct kl_select sorted = {0};
-    struct kl_expr *fraction = NULL;
+    struct kl_order_key key = {0};
+    struct kl_expr *value, *fraction = NULL;
     if (f->n_args != (agg->kind != KL_AGG_MODE) || f->n_agg_order != 1 || kl_sql__is_row_value(b, sort->node)) {
         return kl_sql__no_signature(b, f, err);
     }
@@ -255,12 +263,10 @@ static enum kl_rc bind_ordered_set(
         return kl_fail_at(err, KL_E_UNSUPPORTED, kl_sql__at(b, f->location),
             "OVER is not supported for ordered-set aggregate %.*s", KL_FMT(kl_sql__func_name(f)));
     }
-    KL_TRY(kl_sql__bind_sort_key(b, sort, &sorted, err));
-    struct kl_expr *value = (struct kl_expr *)sorted.order->expr;
-    bool is_enum = kl_sql__enum_of(&enums, sort->node) != NULL, has_array = false;
-    if (is_enum) {
-        KL_TRY(kl_sql__bind_expr(b, sort->node, &value, err));
-    }
+    KL_TRY(bind_direction(b, sort, &sorted, &key, err));
+    KL_TRY(kl_sql__bind_expr(b, sort->node, &value, err));
+    KL_TRY(kl_type_check_comparable(value->type, err));
+    bool has_array = false;
     if (f->n_args > 0) {
         KL_TRY(kl_sql__bind_expr(b, f->args[0], &fraction, err));
         has_array = fraction->type.id == KL_T_ARRAY;
@@ -271,8 +277,10 @@ static enum kl_rc bind_ordered_set(
     } else if (has_array || kl_expr__is_unknown(value)) {
         KL_TRY(value->type.id == KL_T_ARRAY ? kl_sql__no_signature(b, f, err) : to_element(b, &value, err));
     }
-    sorted.order->expr = is_enum ? sorted.order->expr : value;
     agg->arg = value;
+    KL_TRY(kl_sql__enum_positions(b, &value, 1, err));
+    key.expr = value;
+    *sorted.order = key;
     agg->second = fraction;
     agg->order = sorted.order;
     agg->n_order = 1;
@@ -397,14 +405,17 @@ static enum kl_rc bind_in_owner(struct kl_binder *b, const PgQuery__FuncCall *f,
             "aggregate function calls cannot be nested");
     }
     KL_TRY(f == NULL ? kl_sql__note_reference(owner, agg.arg, location, err) : KL_OK);
+    const struct kl_enum *enum_type;
+    KL_TRY(kl_sql__enum_aggregate(b, &agg, &enum_type, err));
     KL_TRY(kl_sql__add_aggregate(owner, &agg, ret, err));
     if (owner == b || owner->stages == NULL) {
-        return KL_OK;
+        return kl_sql__enum_result(b, enum_type, ret, err);
     }
     if (owner->stages->results == NULL) {
         KL_TRY(kl_planner__new_relation(scope->planner, NULL, NULL, &owner->stages->results));
     }
-    return kl_planner__variable(scope->planner, owner->stages->results, (*ret)->index, agg.type, true, ret);
+    KL_TRY(kl_planner__variable(scope->planner, owner->stages->results, (*ret)->index, agg.type, true, ret));
+    return kl_sql__enum_result(b, enum_type, ret, err);
 }
 
 enum kl_rc kl_sql__bind_aggregate(

@@ -44,14 +44,12 @@ enum kl_rc kl_sql__bind_array(struct kl_binder *b, kl_sql__bind_fn *bind, const 
 
 enum kl_rc kl_sql__bind_array_cast(
     struct kl_binder *b, kl_sql__bind_fn *bind, const PgQuery__TypeCast *c, struct kl_expr **ret, struct kl_err *err) {
-    const struct kl_enum_scope enums = kl_sql__enum_scope(b);
     int at = kl_sql__at(b, c->location);
     PgQuery__TypeName name = *c->type_name;
     struct kl_type element;
-    struct kl_expr *args[2];
     name.n_array_bounds = 0;
     KL_TRY(kl_sql__bind_type(b, &name, &element, err));
-    const struct kl_enum *labels = kl_sql__enum_of_type(&enums, &name);
+    const struct kl_enum *labels = kl_sql__enum_of_type(b, &name);
     if ((kl_pg_is_reg(element) && !kl_sql__has_catalog(b)) || kl_array_is_catalog_vector(element) ||
         kl_func__cast_function(element) != NULL || element.id == KL_T_ENCRYPTED ||
         (element.id == KL_T_INTERVAL && name.n_typmods > 0) || name.pct_type) {
@@ -61,15 +59,9 @@ enum kl_rc kl_sql__bind_array_cast(
         kl_sql__use_catalog(b);
     }
     struct kl_type to = kl_array_type(element.id == KL_T_DECIMAL && name.n_typmods == 0 ? KL_TYPE(DECIMAL) : element);
-    KL_TRY(bind_operand(b, bind, c->arg, to, &args[0], err));
-    KL_TRY(kl_expr_cast(&b->eb, args[0], to, at, ret, err));
-    if (labels == NULL) {
-        return KL_OK;
-    }
-    const PgQuery__Node *encoded = kl_sql__enum_constant(&enums, labels);
-    args[0] = *ret;
-    KL_TRY(encoded != NULL ? bind(b, encoded, &args[1], err) : kl_sql__no_memory(err));
-    return kl_expr_call(&b->eb, KL_S(":enum_values"), args, 2, at, ret, err);
+    KL_TRY(bind_operand(b, bind, c->arg, to, ret, err));
+    KL_TRY(kl_expr_cast(&b->eb, *ret, to, at, ret, err));
+    return kl_sql__enum_cast(b, labels, ret, err);
 }
 
 /* ---- subscripts ---- */
@@ -170,6 +162,7 @@ enum kl_rc kl_sql__bind_quantified(struct kl_binder *b, kl_sql__bind_fn *bind, c
     if (kl_expr__is_unknown(value)) {
         KL_TRY(kl_expr__coerce(&b->eb, value, element, at, &value, err));
     }
+    KL_TRY(kl_sql__enum_operands(b, kl_expr__opcode(op), &value, &array, err));
     bool is_fixed = !(array->flags & ~(KL_EXPR_NULLABLE | KL_EXPR_STATEMENT));
     bool is_in = is_fixed && kl_slice_eq_str(op, all ? "<>" : "=");
     if (is_in && kl_expr__is_const(array) && kl_array_read(&array->value).count > 0) {

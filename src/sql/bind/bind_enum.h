@@ -1,37 +1,27 @@
-/* Rewrites expressions that involve enums. See
- * bind_enum.c for the rewrite rules. */
+/* Binds the operations that depend on an enum type; see bind_enum.c. "Enum" includes arrays of enums. New nodes are
+ * allocated in the binder's arena. */
 #ifndef KL_SQL_BIND_BIND_ENUM_H
 #define KL_SQL_BIND_BIND_ENUM_H
 
 #include "sql/bind/binder.h"
 
-struct kl_enum_scope {
-    /* binding context, or NULL in a CHECK constraint, which can use only the enum types of its table's columns */
-    const struct kl_sql_ctx *ctx;
-    const struct kl_table *table; /* the table in scope, or NULL */
-    struct kl_arena *arena;
-    /* returns the enum type of a column, or NULL if the column is not an enum */
-    const struct kl_enum *(*column)(const void *ctx, const PgQuery__ColumnRef *ref);
-    const void *column_ctx;
-};
-/* Returns the context for rewriting enum expressions, which resolves columns through the native binder b. b must
- * outlive it. */
-struct kl_enum_scope kl_sql__enum_scope(const struct kl_binder *b);
-/* Returns the enum type with the given name, or NULL. `ns` is empty for an unqualified name. */
-const struct kl_enum *kl_sql__enum_named(const struct kl_enum_scope *s, struct kl_slice ns, struct kl_slice name);
 /* Returns the enum type that a type name refers to, or NULL. An unqualified lowercase name of a built-in type never
- * refers to an enum. */
-const struct kl_enum *kl_sql__enum_of_type(const struct kl_enum_scope *s, const PgQuery__TypeName *t);
-/* Returns the enum type of an expression, or NULL if the expression is not an enum. */
-const struct kl_enum *kl_sql__enum_of(const struct kl_enum_scope *s, const PgQuery__Node *n);
-/* Returns the string constant that encodes an enum type for func_enum.c, or NULL if s->arena is full. */
-const PgQuery__Node *kl_sql__enum_constant(const struct kl_enum_scope *s, const struct kl_enum *e);
-/* Replaces *n with a rewritten node if it casts to an enum, compares enums, or takes their minimum or maximum. New
- * nodes are allocated in s->arena. */
-enum kl_rc kl_sql__rewrite_enums(const struct kl_enum_scope *s, const PgQuery__Node **n, struct kl_err *err);
-/* Replaces an ORDER BY key of an enum type with the position of its label, so that rows sort in declaration order.
- * `select` is the query whose output columns the key may refer to, or NULL. */
-enum kl_rc kl_sql__enum_sort_key(
-    const struct kl_enum_scope *s, const PgQuery__SelectStmt *select, const PgQuery__Node **key, struct kl_err *err);
+ * refers to an enum. Without b->ctx, as in a CHECK constraint, only the types of the table's columns are found. */
+const struct kl_enum *kl_sql__enum_of_type(const struct kl_binder *b, const PgQuery__TypeName *t);
+/* Gives *e an enum type, or none if `type` is NULL, without validation. A node that must change is copied. */
+enum kl_rc kl_sql__set_enum(struct kl_binder *b, const struct kl_enum *type, struct kl_expr **e, struct kl_err *err);
+/* Casts *e, which is text or an array of text, to an enum. If `type` is NULL, *e only loses its enum type. */
+enum kl_rc kl_sql__enum_cast(struct kl_binder *b, const struct kl_enum *type, struct kl_expr **e, struct kl_err *err);
+/* Replaces n expressions with the positions of their labels, if any of them is an enum. */
+enum kl_rc kl_sql__enum_positions(struct kl_binder *b, struct kl_expr **list, size_t n, struct kl_err *err);
+/* Prepares the operands of a comparison if one is an enum. For = and <>, an untyped operand is validated, and an index
+ * remains usable. For <, <=, > and >=, both become positions. Does nothing for other operators. */
+enum kl_rc kl_sql__enum_operands(
+    struct kl_binder *b, enum kl_expr_opcode op, struct kl_expr **l, struct kl_expr **r, struct kl_err *err);
+/* Returns the enum type of an aggregate's result, or NULL. Changes min and max to take and return positions. */
+enum kl_rc kl_sql__enum_aggregate(
+    struct kl_binder *b, struct kl_agg *agg, const struct kl_enum **ret, struct kl_err *err);
+/* Converts *e, which holds labels or their positions, to an enum. Does nothing if `type` is NULL. */
+enum kl_rc kl_sql__enum_result(struct kl_binder *b, const struct kl_enum *type, struct kl_expr **e, struct kl_err *err);
 
 #endif

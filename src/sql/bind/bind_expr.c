@@ -114,7 +114,9 @@ enum kl_rc kl_sql__bind_slot(struct kl_binder *b, int col, struct kl_expr **ret,
         b->slot_of[index] = (uint16_t)b->n_slots;
     }
     bool nullable = col >= 0 && t->cols[col].nullable;
-    return kl_expr_slot(&b->eb, b->slot_of[index] - 1u, type, nullable, ret, err);
+    KL_TRY(kl_expr_slot(&b->eb, b->slot_of[index] - 1u, type, nullable, ret, err));
+    (*ret)->enum_type = col >= 0 ? t->cols[col].declared.enum_type : NULL;
+    return KL_OK;
 }
 
 /* Returns true if the qualifier q, which consists of n names, refers to the relation in scope. */
@@ -195,7 +197,9 @@ static enum kl_rc bind_excluded(
     *ret_is = true;
     const struct kl_column *c = &b->table->cols[col];
     unsigned slot = (unsigned)(b->table->n_cols + 1 + (size_t)col);
-    return kl_expr_slot(&b->eb, slot, c->type, c->nullable, ret, err);
+    KL_TRY(kl_expr_slot(&b->eb, slot, c->type, c->nullable, ret, err));
+    (*ret)->enum_type = c->declared.enum_type;
+    return KL_OK;
 }
 
 /* Binds a column reference through the binder's callbacks if they are set, and otherwise against the table in scope or
@@ -309,6 +313,7 @@ static enum kl_rc bind_op(struct kl_binder *b, const PgQuery__AExpr *e, struct k
     if (l && kl_slice_eq_str(op_name(e), "@@")) {
         return kl_sql__bind_search(b, op_name(e), l, r, kl_sql__at(b, e->location), ret, err);
     }
+    KL_TRY(l != NULL ? kl_sql__enum_operands(b, op, &l, &r, err) : KL_OK);
     return kl_expr_op(&b->eb, op_name(e), l, r, kl_sql__at(b, e->location), ret, err);
 }
 
@@ -337,6 +342,9 @@ static enum kl_rc bind_in(struct kl_binder *b, const PgQuery__AExpr *e, PgQuery_
     KL_TRY(kl_sql__bind_expr(b, e->lexpr, &arg, err));
     KL_TRY(bind_list(b, items, n, &list, err));
     KL_TRY(kl_expr_jsonb_keys(&b->eb, &arg, list, n, err));
+    for (size_t i = 0; i < n; i++) {
+        KL_TRY(kl_sql__enum_operands(b, KL_OP_EQ, &arg, &list[i], err));
+    }
     bool rounds = arg->type.id == KL_T_FLOAT && kl_sql__is_in_constants(e);
     for (size_t i = 0; rounds && i < n; i++) {
         if (list[i]->type.id == KL_T_DECIMAL || kl_type_is_integer(list[i]->type.id)) {
@@ -435,19 +443,21 @@ static enum kl_rc bind_similar(struct kl_binder *b, const PgQuery__AExpr *e, str
 /* Binds [NOT] BETWEEN. The SYMMETRIC form tests the bounds in both orders. */
 static enum kl_rc bind_between(struct kl_binder *b, const PgQuery__AExpr *e, bool negate, bool symmetric,
     struct kl_expr **ret, struct kl_err *err) {
-    struct kl_expr *arg, **range = NULL, *both[2];
+    struct kl_expr *args[3], *both[2];
     int at = kl_sql__at(b, e->location);
     if (!is_list(e->rexpr) || e->rexpr->list->n_items != 2) {
         return unsupported(b, e->location, err, "this BETWEEN");
     }
-    KL_TRY(kl_sql__bind_expr(b, e->lexpr, &arg, err));
-    KL_TRY(bind_list(b, e->rexpr->list->items, 2, &range, err));
-    KL_TRY(kl_expr_between(&b->eb, negate, arg, range[0], range[1], at, ret, err));
+    KL_TRY(kl_sql__bind_expr(b, e->lexpr, &args[0], err));
+    KL_TRY(kl_sql__bind_expr(b, e->rexpr->list->items[0], &args[1], err));
+    KL_TRY(kl_sql__bind_expr(b, e->rexpr->list->items[1], &args[2], err));
+    KL_TRY(kl_sql__enum_positions(b, args, 3, err));
+    KL_TRY(kl_expr_between(&b->eb, negate, args[0], args[1], args[2], at, ret, err));
     if (!symmetric) {
         return KL_OK;
     }
     both[0] = *ret;
-    KL_TRY(kl_expr_between(&b->eb, negate, arg, range[1], range[0], at, &both[1], err));
+    KL_TRY(kl_expr_between(&b->eb, negate, args[0], args[2], args[1], at, &both[1], err));
     return kl_expr_logic(&b->eb, negate ? KL_EXPR_AND : KL_EXPR_OR, both, 2, at, ret, err);
 }
 
@@ -624,8 +634,9 @@ static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, str
         KL_TRY(kl_expr_cast(&b->eb, arg, to, at, &arg, err));
         return kl_expr_call(&b->eb, KL_S("_jsonb"), &arg, 1, at, ret, err);
     }
-    return c->type_name->pct_type ? kl_expr_try_cast(&b->eb, arg, to, at, ret, err)
-                                  : kl_expr_cast(&b->eb, arg, to, at, ret, err);
+    KL_TRY(c->type_name->pct_type ? kl_expr_try_cast(&b->eb, arg, to, at, ret, err)
+                                  : kl_expr_cast(&b->eb, arg, to, at, ret, err));
+    return kl_sql__enum_cast(b, kl_sql__enum_of_type(b, c->type_name), ret, err);
 }
 
 /* Binds a CASE expression in either its simple or its searched form. */
@@ -661,6 +672,18 @@ static enum kl_rc bind_coalesce(
     return kl_expr_call(&b->eb, KL_S("coalesce"), args, c->n_args, kl_sql__at(b, c->location), ret, err);
 }
 
+/* Binds GREATEST or LEAST. */
+static enum kl_rc bind_extreme(
+    struct kl_binder *b, const PgQuery__MinMaxExpr *m, struct kl_expr **ret, struct kl_err *err) {
+    struct kl_slice name = m->op == PG_QUERY__MIN_MAX_OP__IS_GREATEST ? KL_S("greatest") : KL_S("least");
+    struct kl_expr **args;
+    KL_TRY(bind_list(b, m->args, m->n_args, &args, err));
+    const struct kl_enum *enum_type = kl_expr__first_enum(args, m->n_args);
+    KL_TRY(kl_sql__enum_positions(b, args, m->n_args, err));
+    KL_TRY(kl_expr_call(&b->eb, name, args, m->n_args, kl_sql__at(b, m->location), ret, err));
+    return kl_sql__enum_result(b, enum_type, ret, err);
+}
+
 static bool is_comparison(const PgQuery__AExpr *e) {
     static const char *const names[] = {
         "=", "<>", "<", "<=", ">", ">=", "~", "!~", "~*", "!~*", "^@", "@>", "<@", "?", "?|", "?&"};
@@ -688,8 +711,6 @@ enum kl_rc kl_sql__bind_expr(struct kl_binder *b, const PgQuery__Node *n, struct
         return unsupported(b, -1, err, "this expression");
     }
     KL_TRY(kl_sql__work(KL_SQL_NODE_STEPS, err));
-    const struct kl_enum_scope enums = kl_sql__enum_scope(b);
-    KL_TRY(kl_sql__rewrite_enums(&enums, &n, err));
     KL_TRY(kl_sql__bind_row_operation(b, kl_sql__bind_expr, n, ret, err));
     if (*ret != NULL) {
         return KL_OK;
@@ -732,14 +753,8 @@ enum kl_rc kl_sql__bind_expr(struct kl_binder *b, const PgQuery__Node *n, struct
             b, kl_sql__bind_expr, n->a_indirection->indirection, n->a_indirection->n_indirection, ret, err);
     case PG_QUERY__NODE__NODE_COALESCE_EXPR:
         return bind_coalesce(b, n->coalesce_expr, ret, err);
-    case PG_QUERY__NODE__NODE_MIN_MAX_EXPR: {
-        const PgQuery__MinMaxExpr *m = n->min_max_expr;
-        bool greatest = m->op == PG_QUERY__MIN_MAX_OP__IS_GREATEST;
-        struct kl_expr **args;
-        KL_TRY(bind_list(b, m->args, m->n_args, &args, err));
-        return kl_expr_call(
-            &b->eb, greatest ? KL_S("greatest") : KL_S("least"), args, m->n_args, kl_sql__at(b, m->location), ret, err);
-    }
+    case PG_QUERY__NODE__NODE_MIN_MAX_EXPR:
+        return bind_extreme(b, n->min_max_expr, ret, err);
     case PG_QUERY__NODE__NODE_SUB_LINK:
         return b->bind_link ? b->bind_link(b, n->sub_link, ret, err)
                             : unsupported(b, n->sub_link->location, err, "a subquery");

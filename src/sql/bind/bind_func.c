@@ -1,6 +1,5 @@
 /* Binds function calls: scalar functions by name, and the SQL functions that are written without parentheses. */
 #include "sql/bind/bind_rows.h"
-#include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_group.h"
 #include "sql/bind/bind_list.h"
 #include "sql/bind/hybrid.h"
@@ -173,8 +172,7 @@ static enum kl_rc bind_typeof(struct kl_binder *b, const PgQuery__Node *arg, str
     const struct kl_table *t = value->kind == KL_EXPR_KIND_SLOT ? kl_sql__slot_column(b, value->index, &col) : NULL;
     type = t != NULL && col >= 0 ? kl_column_pg_type(&t->cols[col]) : type;
     struct kl_type element = kl_pg_is_array(type) ? kl_pg_element_of(type) : type;
-    const struct kl_enum_scope enums = kl_sql__enum_scope(b);
-    const struct kl_enum *e = kl_sql__enum_of(&enums, arg);
+    const struct kl_enum *e = value->enum_type;
     const char *base = b->narrow && element.id != KL_T_NULL ? kl_pg_types[kl_pg_type_id(element)].sql_name
                                                             : kl_type_ops(element.id)->name;
     snprintf(name, sizeof(name), "%s%s", e != NULL ? e->name : base, kl_pg_is_array(type) ? "[]" : "");

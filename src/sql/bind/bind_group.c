@@ -4,6 +4,7 @@
  * separate check then verifies that every expression evaluated after GROUP BY has the same value for all rows of a
  * group. */
 #include "sql/bind/bind_group.h"
+#include "sql/bind/bind_enum.h"
 #include "catalog/pg_relations.h"
 #include "sql/bind/bind_list.h"
 
@@ -173,6 +174,7 @@ static enum kl_rc resolve_clauses(struct kl_binder *b, struct kl_select *sel, st
         KL_TRY(resolve(b, g, &sel->output[i], err));
         if (sel->output[i] != before) {
             ((struct kl_sink_col *)sel->cols)[i].flags = 0;
+            KL_TRY(kl_sql__set_enum(b, before->enum_type, (struct kl_expr **)&sel->output[i], err));
         }
     }
     KL_TRY(resolve(b, g, &s->having, err));
@@ -207,6 +209,7 @@ static enum kl_rc store_volatile_keys(
         KL_TRY(kl_expr_const(&b->eb, kl_val_i64(0), &zero, err));
         const struct kl_window w = {.kind = KL_WINDOW_LAG, .call = {.arg = key, .type = key->type}, .distance = zero};
         KL_TRY(kl_sql__add_window(b, &w, &stored, err));
+        stored->enum_type = key->enum_type;
         g->keys[i] = stored;
         for (size_t k = 0; k < sel->n_output + sel->n_order; k++) {
             const struct kl_expr **e = k < sel->n_output ? &sel->output[k] : &sel->order[k - sel->n_output].expr;

@@ -4,7 +4,6 @@
 #include "sql/bind/bind_item.h"
 #include "catalog/pg_relations.h"
 #include "sql/bind/bind_catalog.h"
-#include "sql/bind/bind_enum.h"
 #include "sql/func/func.h"
 
 /* ---- names ---- */
@@ -93,9 +92,9 @@ enum kl_rc kl_from__add_table(const struct kl_from_side *to, struct kl_table *t,
             c->result_col.name = i == t->n_cols ? KL_S("tableoid") : KL_S("xmin");
             c->result_col.type = kl_pg_type(i == t->n_cols ? KL_PG_OID : KL_PG_XID);
         }
-        c->enum_type = c->is_system || t->cols[i].type.id == KL_T_ARRAY ? NULL : t->cols[i].declared.enum_type;
         bool nullable = to->is_optional || (!c->is_system && t->cols[i].nullable);
         KL_TRY(kl_planner__variable(p, r, i, c->is_system ? c->result_col.type : t->cols[i].type, nullable, &c->expr));
+        c->expr->enum_type = c->is_system ? NULL : t->cols[i].declared.enum_type;
         if (is_catalog) {
             c->result_col.type = kl_catalog_value_type(c->result_col.type);
             KL_TRY(kl_expr_cast(p->eb, c->expr, c->result_col.type, 0, &c->expr, p->err));
@@ -114,27 +113,17 @@ enum kl_rc kl_from__add_table(const struct kl_from_side *to, struct kl_table *t,
 
 enum kl_rc kl_from__describe(struct kl_select_scope *inner, struct kl_scope_item *item) {
     const struct kl_select *sel = &inner->query->select;
-    const struct kl_enum_scope enums = kl_sql__enum_scope(&inner->binder);
     item->columns = KL_ARENA_ARRAY(&inner->planner->scratch, struct kl_scope_column, sel->n_output + 1);
     if (item->columns == NULL) {
         return kl_sql__no_memory(inner->planner->err);
     }
-    for (size_t i = 0; i < inner->stmt->n_target_list; i++) {
-        const PgQuery__Node *val = inner->stmt->target_list[i]->res_target->val;
-        const PgQuery__ColumnRef *ref;
-        const struct kl_scope_column **star = NULL;
-        size_t n = 1;
-        if (kl_pg__is_star(val, &ref)) {
-            KL_TRY(kl_scope__star(inner, ref, &star, &n));
-        }
-        for (size_t k = 0; k < n; k++, item->n_columns++) {
-            item->columns[item->n_columns] = (struct kl_scope_column){
-                .result_col = {.name = sel->cols[item->n_columns].name, .type = sel->cols[item->n_columns].type},
-                .expr = (struct kl_expr *)sel->output[item->n_columns],
-                .row = kl_scope__row_output(inner, item->n_columns),
-                .enum_type = star != NULL ? star[k]->enum_type : kl_sql__enum_of(&enums, val)};
-        }
+    for (size_t i = 0; i < sel->n_output; i++) {
+        item->columns[i] =
+            (struct kl_scope_column){.result_col = {.name = sel->cols[i].name, .type = sel->cols[i].type},
+                .expr = (struct kl_expr *)sel->output[i],
+                .row = kl_scope__row_output(inner, i)};
     }
+    item->n_columns = sel->n_output;
     return KL_OK;
 }
 
@@ -218,7 +207,9 @@ enum kl_rc kl_from__add_query(
     struct kl_planner *p = to->scope->planner;
     for (size_t i = 0; i < item->n_columns; i++) {
         struct kl_expr **e = &item->columns[i].expr;
+        const struct kl_enum *enum_type = *e != NULL ? (*e)->enum_type : NULL;
         KL_TRY(kl_planner__variable(p, r, i, *e != NULL ? (*e)->type : item->columns[i].result_col.type, true, e));
+        (*e)->enum_type = enum_type;
     }
     if (to->is_optional) {
         struct kl_type type = r->list != NULL ? KL_TYPE(BIGINT) : KL_TYPE(BOOLEAN);
@@ -260,7 +251,8 @@ enum kl_rc kl_from__add_list(const struct kl_from_side *to, const struct kl_list
     for (const struct kl_list *l = lists; l < lists + n_lists; l++) {
         for (size_t i = 0; i < l->call.width; i++, c++) {
             c->result_col = (struct kl_sink_col){.name = kl_slice_str(l->names[i]), .type = l->call.types[i]};
-            c->enum_type = l->enums != NULL ? l->enums[i] : NULL;
+            KL_TRY(kl_planner__variable(p, r, (size_t)(c - item.columns), l->call.types[i], true, &c->expr));
+            c->expr->enum_type = l->enums != NULL ? l->enums[i] : NULL;
             c->row = l->rows != NULL ? l->rows[i] : NULL;
         }
     }

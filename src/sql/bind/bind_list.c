@@ -3,7 +3,6 @@
  * Each becomes a query without FROM whose single row holds all cells or arguments. The relation's step expands that row
  * into many rows. */
 #include "sql/bind/bind_list.h"
-#include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_rows.h"
 
 #define CELLS_MAX 250000
@@ -23,12 +22,12 @@ static enum kl_rc new_cells(struct kl_planner *p, size_t n_cells, size_t width, 
 /* Binds a cell in column c of VALUES, and records whether the column holds an enum or a row. */
 static enum kl_rc bind_cell(
     struct kl_select_scope *s, const PgQuery__Node *n, struct kl_list *l, size_t c, struct kl_expr **ret) {
-    const struct kl_enum_scope enums = kl_sql__enum_scope(&s->binder);
     struct kl_err *err = s->planner->err;
     struct kl_row_value *row;
-    l->enums[c] = l->enums[c] != NULL ? l->enums[c] : kl_sql__enum_of(&enums, n);
     if (!kl_sql__is_row_value(&s->binder, n)) {
-        return kl_sql__bind_expr(&s->binder, n, ret, err);
+        KL_TRY(kl_sql__bind_expr(&s->binder, n, ret, err));
+        l->enums[c] = l->enums[c] != NULL ? l->enums[c] : (*ret)->enum_type;
+        return KL_OK;
     }
     KL_TRY(kl_sql__bind_row(&s->binder, kl_sql__bind_expr, n, &row, err));
     KL_TRY(kl_row__unify(&s->binder, row, &l->rows[c], err));
@@ -108,7 +107,6 @@ static enum kl_rc bind_member(struct kl_select_scope *s, const PgQuery__ColumnDe
 /* Replaces the column of a call that returns JSON objects with the columns of a definition list. */
 static enum kl_rc bind_record(struct kl_select_scope *s, const PgQuery__List *defs, struct kl_list *l) {
     struct kl_planner *p = s->planner;
-    const struct kl_enum_scope enums = kl_sql__enum_scope(&s->binder);
     size_t n = l->call.width = defs->n_items;
     const char **names = KL_ARENA_ARRAY(&p->scratch, const char *, n);
     l->names = names;
@@ -126,7 +124,7 @@ static enum kl_rc bind_record(struct kl_select_scope *s, const PgQuery__List *de
         KL_TRY(bind_member(s, def, &l->call.columns[i]));
         names[i] = def->colname;
         l->call.types[i] = l->call.columns[i]->type;
-        l->enums[i] = def->type_name->n_array_bounds == 0 ? kl_sql__enum_of_type(&enums, def->type_name) : NULL;
+        l->enums[i] = l->call.columns[i]->enum_type;
     }
     return KL_OK;
 }
@@ -146,20 +144,13 @@ static enum kl_rc bind_function(
     if (fn == NULL) {
         KL_TRY(new_cells(p, 1, 1, ret));
         KL_TRY(kl_sql__bind_expr(&s->binder, call, ret->args, p->err));
+        ret->enums = &ret->args[0]->enum_type;
         return kl_expr__unify(p->eb, ret->args, 1, "FROM", 0, ret->call.types, p->err);
     }
     struct kl_expr **args;
     size_t n;
     KL_TRY(kl_sql__bind_list_args(s, kl_sql__bind_expr, call->func_call, &args, &n));
     KL_TRY(kl_sql__build_list(s, fn, args, n, ret));
-    if (ret->call.kind == KL_LIST_ARRAY && ret->call.width == 1) {
-        const struct kl_enum_scope enums = kl_sql__enum_scope(&s->binder);
-        ret->enums = KL_ARENA_NEW(&p->scratch, const struct kl_enum *);
-        if (ret->enums == NULL) {
-            return kl_sql__no_memory(p->err);
-        }
-        ret->enums[0] = kl_sql__enum_of(&enums, call);
-    }
     return fn->returns_records ? bind_record(s, defs, ret) : KL_OK;
 }
 

@@ -3,6 +3,7 @@
  * As in PostgreSQL, two row constructors are compared with three-valued logic. Other rows, including nested ones, are
  * compared as *records*, in which NULL fields are equal to each other and greater than all values. */
 #include "sql/bind/bind_rows.h"
+#include "sql/bind/bind_enum.h"
 #include "sql/func/jsonb_key.h"
 
 /* The context of one operation. */
@@ -12,10 +13,6 @@ struct operation {
     int at;
     struct kl_err *err;
 };
-
-static enum kl_rc no_enum_order(struct kl_err *err) {
-    return kl_fail(err, KL_E_UNSUPPORTED, "ordering rows that contain an enum is not supported");
-}
 
 static enum kl_rc new_list(const struct operation *o, size_t n, struct kl_expr ***ret) {
     *ret = KL_ARENA_ARRAY(o->b->eb.arena, struct kl_expr *, n + 1);
@@ -85,9 +82,6 @@ static enum kl_rc is_greater(
     }
     for (size_t i = 0; i < l->n; i++) {
         struct kl_expr *either[2];
-        if (l->fields[i].is_enum || r->fields[i].is_enum) {
-            return no_enum_order(o->err);
-        }
         KL_TRY(distinct(o, false, &l->fields[i], &r->fields[i], &whens[i].cond));
         KL_TRY(scalar_of(o, &l->fields[i], &either[0]));
         KL_TRY(kl_expr_is(eb, KL_EXPR_IS_NULL, either[0], o->at, &either[0], o->err));
@@ -110,7 +104,8 @@ static enum kl_rc comparable_pair(const struct operation *o, enum kl_expr_opcode
     KL_TRY(scalar_of(o, l, ret_l));
     KL_TRY(scalar_of(o, r, ret_r));
     if (l->row == NULL || r->row == NULL) {
-        return is_equality ? kl_expr_jsonb_keys(eb, ret_l, ret_r, 1, o->err) : KL_OK;
+        return is_equality ? kl_expr_jsonb_keys(eb, ret_l, ret_r, 1, o->err)
+                           : kl_sql__enum_operands(o->b, op, ret_l, ret_r, o->err);
     }
     KL_TRY(kl_expr__compare(eb, KL_OP_EQ, *ret_l, *ret_r, o->at, &whens[0].cond, o->err));
     KL_TRY(kl_expr_is(eb, KL_EXPR_IS_NULL, whens[0].cond, o->at, &whens[0].cond, o->err));
@@ -150,9 +145,6 @@ static enum kl_rc bind_comparison(const struct operation *o, enum kl_expr_opcode
     KL_TRY(check_pair(o, &l, &r));
     KL_TRY(new_list(o, 2 * n, &fields));
     for (size_t i = 0; i < n; i++) {
-        if (op != KL_OP_EQ && op != KL_OP_NE && (l.row->fields[i].is_enum || r.row->fields[i].is_enum)) {
-            return no_enum_order(o->err); /* bind_enum.c has rewritten the supported forms */
-        }
         KL_TRY(comparable_pair(o, op, &l.row->fields[i], &r.row->fields[i], &fields[i], &fields[n + i]));
     }
     return kl_expr_rows(&o->b->eb, kl_slice_str(kl_expr__op_text(op)), fields, fields + n, n, o->at, ret, o->err);
@@ -265,7 +257,7 @@ static enum kl_rc bind_field(const struct operation *o, const PgQuery__AIndirect
         }
     }
     *ret = field.expr;
-    return i == a->n_indirection && field.row == NULL && !field.is_enum
+    return i == a->n_indirection && field.row == NULL
                ? KL_OK
                : kl_fail(o->err, KL_E_UNSUPPORTED, "this field selection is not supported");
 }
@@ -305,8 +297,9 @@ enum kl_rc kl_row__add_order(struct kl_binder *b, const struct kl_row_value *row
             KL_TRY(kl_row__add_order(b, f->row, key, row->n + spare, sel, err));
             continue;
         }
-        KL_TRY(f->is_enum ? no_enum_order(err) : kl_type_check_comparable(f->expr->type, err));
+        KL_TRY(kl_type_check_comparable(f->expr->type, err));
         key.expr = f->expr;
+        KL_TRY(kl_sql__enum_positions(b, (struct kl_expr **)&key.expr, 1, err));
         sel->order[sel->n_order++] = key;
     }
     return KL_OK;

@@ -12,7 +12,6 @@ struct kl_row_value {
         struct kl_slice name;
         struct kl_expr *expr;           /* NULL if the field is itself a row */
         const struct kl_row_value *row; /* that row */
-        bool is_enum;
     } * fields;
     size_t n;
     struct kl_expr *present; /* TRUE, or NULL if the row itself is null; a NULL pointer if the row is never null */

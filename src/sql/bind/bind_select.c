@@ -254,22 +254,6 @@ static enum kl_rc by_name(struct kl_binder *b, const PgQuery__ColumnRef *ref, co
     return KL_OK;
 }
 
-/* Replaces *key with the position of its label if it is an enum column that a * has selected. */
-static enum kl_rc order_enum_column(struct kl_binder *b, const struct kl_expr **key, struct kl_err *err) {
-    for (size_t i = 0; b->scope != NULL && i < b->scope->n_columns; i++) {
-        const struct kl_scope_column *c = b->scope->columns[i];
-        if (c->expr == *key && c->enum_type != NULL && b->scope->stmt->n_target_list == 1 &&
-            kl_pg__is_star(b->scope->stmt->target_list[0]->res_target->val, NULL)) {
-            const struct kl_enum_scope enums = kl_sql__enum_scope(b);
-            const PgQuery__Node *labels = kl_sql__enum_constant(&enums, c->enum_type);
-            struct kl_expr *args[2] = {c->expr};
-            KL_TRY(labels != NULL ? kl_sql__bind_expr(b, labels, &args[1], err) : kl_sql__no_memory(err));
-            return kl_expr_call(&b->eb, KL_S("_enum_position"), args, 2, 0, (struct kl_expr **)key, err);
-        }
-    }
-    return KL_OK;
-}
-
 /* Appends the keys of one ORDER BY item, which is an output position, an output name or an expression. */
 static enum kl_rc order_key(struct kl_binder *b, const PgQuery__SelectStmt *s, const PgQuery__SortBy *sort,
     const struct kl_outputs *o, struct kl_select *sel, struct kl_err *err) {
@@ -278,12 +262,9 @@ static enum kl_rc order_key(struct kl_binder *b, const PgQuery__SelectStmt *s, c
     if (sort->sortby_dir == PG_QUERY__SORT_BY_DIR__SORTBY_USING || !n) {
         return kl_fail_at(err, KL_E_UNSUPPORTED, kl_sql__at(b, sort->location), "ORDER BY USING is not supported");
     }
-    const struct kl_enum_scope enums = kl_sql__enum_scope(b);
-    KL_TRY(kl_sql__enum_sort_key(&enums, s, &n, err));
     ret->expr = NULL;
     if (n->node_case == PG_QUERY__NODE__NODE_A_CONST) {
         KL_TRY(by_position(b, n->a_const, o, &ret->expr, err));
-        KL_TRY(order_enum_column(b, &ret->expr, err));
     } else if (n->node_case == PG_QUERY__NODE__NODE_COLUMN_REF) {
         KL_TRY(by_name(b, n->column_ref, o, &ret->expr, err));
     }
@@ -312,6 +293,7 @@ static enum kl_rc order_key(struct kl_binder *b, const PgQuery__SelectStmt *s, c
             err, KL_E_UNSUPPORTED, "cannot sort by a subquery that returns a row or json; sort by its fields");
     }
     sel->n_order++;
+    KL_TRY(kl_sql__enum_positions(b, (struct kl_expr **)&ret->expr, 1, err));
     return kl_type_check_comparable(kl_expr_type(ret->expr), err);
 }
 

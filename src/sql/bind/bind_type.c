@@ -86,8 +86,7 @@ static enum kl_rc type_of(const PgQuery__TypeName *n, struct kl_buf *text, struc
 }
 
 enum kl_rc kl_sql__bind_type(struct kl_binder *b, const PgQuery__TypeName *n, struct kl_type *ret, struct kl_err *err) {
-    const struct kl_enum_scope enums = kl_sql__enum_scope(b);
-    if (n && n->n_array_bounds == 0 && kl_sql__enum_of_type(&enums, n)) {
+    if (n && n->n_array_bounds == 0 && kl_sql__enum_of_type(b, n)) {
         *ret = KL_TYPE(TEXT);
         return KL_OK;
     }

@@ -1,5 +1,6 @@
 /* Binds calls with OVER: the function, the window that it names or defines, and the frame. */
 #include "sql/bind/bind_group.h"
+#include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_rows.h"
 
 static enum kl_rc invalid_window(
@@ -257,5 +258,8 @@ enum kl_rc kl_sql__bind_window(
     }
     KL_TRY(bind_function(b, f, &w, err));
     s->no_windows = NULL;
-    return kl_sql__add_window(b, &w, ret, err);
+    const struct kl_enum *enum_type;
+    KL_TRY(kl_sql__enum_aggregate(b, &w.call, &enum_type, err));
+    KL_TRY(kl_sql__add_window(b, &w, ret, err));
+    return kl_sql__enum_result(b, enum_type, ret, err);
 }

@@ -1,5 +1,4 @@
 /* Defines the set-returning functions, by reducing each to one of the few kinds of struct kl_list_call. */
-#include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_catalog.h"
 #include "sql/bind/bind_group.h"
 #include "sql/bind/bind_list.h"
@@ -264,6 +263,7 @@ enum kl_rc kl_sql__build_list(struct kl_select_scope *s, const struct kl_list_fu
         KL_TRY(kl_expr_call(p->eb, kl_slice_str(fn->source), args, n, 0, ret->args, p->err));
         ret->call.n_args = 1;
     }
+    ret->enums = strcmp(fn->func.name, "unnest") == 0 ? &args[0]->enum_type : NULL;
     p->uses |= KL_USES_SETS;
     return fn->build(s, fn, ret);
 }
@@ -333,6 +333,7 @@ enum kl_rc kl_sql__bind_set_call(
         KL_TRY(kl_expr_const(p->eb, kl_val_i64((int64_t)c), &args[n], p->err));
         KL_TRY(kl_expr__node(p->eb, KL_EXPR_KIND_CALL, list.call.types[c], args, n + 1, &ret[c], p->err));
         ret[c]->func = &fn->func;
+        ret[c]->enum_type = list.enums != NULL ? list.enums[c] : NULL;
         ret[c]->eval = eval_placeholder;
         ret[c]->flags |= KL_EXPR_ROW | KL_EXPR_NULLABLE;
     }

@@ -2,6 +2,7 @@
  *
  * The query's only outer scope holds the arguments, in an item that is named after the function. As in PostgreSQL, a
  * column therefore hides an argument of the same name, and the caller's tables and WITH items are not visible. */
+#include "sql/bind/bind_enum.h"
 #include "sql/bind/routine_compiler.h"
 #include "sql/bind/scope.h"
 #include "sql/expr/node.h"
@@ -52,7 +53,8 @@ static enum kl_rc convert(struct kl_compiler *c, struct kl_binder *b, size_t var
     if (type.id == KL_T_DECIMAL && (*e)->type.id == KL_T_DECIMAL) {
         return KL_OK;
     }
-    return kl_expr_cast(&b->eb, *e, type, 0, e, c->err);
+    KL_TRY(kl_expr_cast(&b->eb, *e, type, 0, e, c->err));
+    return kl_sql__set_enum(b, NULL, e, c->err);
 }
 
 /* Adds each argument to the scope, under both its number and its name. */

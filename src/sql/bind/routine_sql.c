@@ -92,8 +92,7 @@ static enum kl_rc resolve_type(struct kl_compiler *c, const PgQuery__TypeName *t
         return KL_OK;
     }
     struct kl_binder b = {.ctx = c->ctx, .eb.arena = c->arena};
-    const struct kl_enum_scope enums = kl_sql__enum_scope(&b);
-    const struct kl_enum *labels = kl_sql__enum_of_type(&enums, type);
+    const struct kl_enum *labels = kl_sql__enum_of_type(&b, type);
     struct kl_column *column = &ret->column;
     if (kl_sql__bind_type(&b, type, &column->type, c->err) != KL_OK || kl_pg_is_reg(column->type)) {
         return kl_fail(c->err, KL_E_UNSUPPORTED, "type %s is not supported in functions and DO blocks", ret->cast);

@@ -89,7 +89,9 @@ static enum kl_rc field_from_json(
         KL_TRY(kl_expr_op(&b->eb, KL_S("->"), json, name, 0, &member, err));
         KL_TRY(unless_null(b, text, member, &text, err));
     }
-    return kl_expr_cast(&b->eb, text, kl_expr__is_unknown(f->expr) ? KL_TYPE(TEXT) : f->expr->type, 0, &f->expr, err);
+    const struct kl_expr *like = f->expr;
+    KL_TRY(kl_expr_cast(&b->eb, text, kl_expr__is_unknown(like) ? KL_TYPE(TEXT) : like->type, 0, &f->expr, err));
+    return kl_sql__set_enum(b, like->enum_type, &f->expr, err);
 }
 
 enum kl_rc kl_row__from_json(struct kl_binder *b, const struct kl_row_value *like, struct kl_expr *json,
@@ -128,8 +130,8 @@ enum kl_rc kl_row__unify(
         if (f->row == NULL && !kl_expr__is_unknown(other.expr)) {
             KL_TRY(kl_expr__unify(&b->eb, pair, 2, "row field", 0, &type, err));
             KL_TRY(kl_expr_slot(&b->eb, 0, type, true, &f->expr, err));
+            f->expr->enum_type = kl_expr__first_enum(pair, 2);
         }
-        f->is_enum |= other.is_enum;
     }
     if (both->n != row->n || both->n != (*like)->n) {
         return kl_fail(err, KL_E_UNSUPPORTED, "the rows in one column must have the same fields");
@@ -208,8 +210,7 @@ static enum kl_rc add_columns(
             KL_TRY(kl_row__from_json(b, c->row, c->expr, &nested, err));
         }
         if (!c->is_system) {
-            row->fields[row->n++] =
-                (struct kl_row_field){c->result_col.name, nested ? NULL : c->expr, nested, c->enum_type != NULL};
+            row->fields[row->n++] = (struct kl_row_field){c->result_col.name, nested ? NULL : c->expr, nested};
             /* The name must outlive the parse tree of a view. */
             KL_TRY(kl_sql__plan_dup(b->plan, c->result_col.name, &row->fields[row->n - 1].name, err));
         }
@@ -224,7 +225,6 @@ static const struct kl_scope_item *star_item(const struct kl_binder *b, const Pg
 /* Binds ROW(..), which expands t.* and names its fields f1, f2 and so on. */
 static enum kl_rc bind_constructor(struct kl_binder *b, kl_sql__bind_fn *bind, const PgQuery__RowExpr *r,
     struct kl_row_value **ret, struct kl_err *err) {
-    const struct kl_enum_scope enums = kl_sql__enum_scope(b);
     size_t n = 0;
     for (size_t i = 0; i < r->n_args; i++) {
         const struct kl_scope_item *item = star_item(b, r->args[i]);
@@ -240,8 +240,7 @@ static enum kl_rc bind_constructor(struct kl_binder *b, kl_sql__bind_fn *bind, c
             KL_TRY(kl_sql__bind_row(b, bind, r->args[i], &nested, err));
             row->fields[row->n++].row = nested;
         } else {
-            KL_TRY(bind(b, r->args[i], &row->fields[row->n].expr, err));
-            row->fields[row->n++].is_enum = kl_sql__enum_of(&enums, r->args[i]) != NULL;
+            KL_TRY(bind(b, r->args[i], &row->fields[row->n++].expr, err));
         }
     }
     for (size_t i = 0; i < row->n; i++) {

@@ -8,7 +8,6 @@ struct kl_scope_column {
     struct kl_sink_col result_col;
     /* usually a column reference, but any expression for a flattened derived table or a USING column */
     struct kl_expr *expr;
-    const struct kl_enum *enum_type;
     const struct kl_row_value *row; /* the names and types of the fields, if the column holds a row as JSON */
     bool is_system;                 /* true for _seq and _deleted */
     bool is_hidden; /* true for tableoid and xmin of a catalog relation, system columns that `*` never includes */

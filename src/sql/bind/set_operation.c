@@ -1,4 +1,5 @@
 /* Binds UNION, INTERSECT, EXCEPT and recursive queries. Each becomes one relation with a query for each operand. */
+#include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_item.h"
 #include "sql/bind/bind_rows.h"
 #include "types/array.h"
@@ -66,7 +67,7 @@ static enum kl_rc unify_column(struct arms *a, size_t c) {
     const PgQuery__SelectStmt *u = a->scope->stmt;
     struct kl_scope_column result = {0}, *first = &a->items[0].columns[c];
     struct kl_type type;
-    bool is_alike = true, is_varchar = true, has_varchar = false;
+    bool is_enum = true, is_alike = true, is_varchar = true, has_varchar = false;
     for (size_t i = 0; i < a->n; i++) {
         const struct kl_scope_column *own = &a->items[i].columns[c];
         a->column[i] = own->expr;
@@ -78,7 +79,7 @@ static enum kl_rc unify_column(struct arms *a, size_t c) {
         is_alike &= x.id == y.id && x.pg == y.pg && x.dim == y.dim && x.precision == y.precision && x.scale == y.scale;
         is_varchar &= y.pg == KL_PG_VARCHAR || !(own->expr->flags & KL_EXPR_ROW);
         has_varchar |= y.pg == KL_PG_VARCHAR;
-        result.enum_type = own->enum_type != NULL ? result.enum_type : NULL;
+        is_enum &= own->expr->enum_type != NULL;
         KL_TRY(kl_row__unify(&a->scope->binder, own->row, &result.row, p->err));
     }
     KL_TRY(kl_expr__unify(p->eb, a->column, a->n, operation_name(u), 0, &type, p->err));
@@ -94,6 +95,7 @@ static enum kl_rc unify_column(struct arms *a, size_t c) {
             result.expr == NULL || !kl_expr__is_unknown(a->items[i].columns[c].expr) ? a->column[i] : result.expr;
         a->queries[i]->select.output[c] = a->column[i];
     }
+    KL_TRY(is_enum ? KL_OK : kl_sql__set_enum(&a->scope->binder, NULL, &result.expr, p->err));
     *first = result;
     return is_union(u) && u->all ? KL_OK : kl_type_check_comparable(type, p->err);
 }
@@ -140,6 +142,7 @@ enum kl_rc kl_from__add_self_reference(const struct kl_from_side *to, struct kl_
         types[i] = kl_expr__is_unknown(item.columns[i].expr) ? KL_TYPE(TEXT) : carried_type(item.columns[i].expr->type);
         item.columns[i].result_col.type = types[i];
         KL_TRY(kl_planner__variable(p, self->relation, i, types[i], true, &item.columns[i].expr));
+        item.columns[i].expr->enum_type = self->row.columns[i].expr->enum_type;
     }
     if (by_rows) {
         return kl_from__add_names(to->scope, &item, n);

@@ -27,6 +27,15 @@ bool kl_expr_nullable(const struct kl_expr *e) { return e->flags & KL_EXPR_NULLA
 
 bool kl_expr_volatile(const struct kl_expr *e) { return e->flags & KL_EXPR_VOLATILE; }
 
+const struct kl_enum *kl_expr__first_enum(struct kl_expr *const *list, size_t n) {
+    for (size_t i = 0; i < n; i++) {
+        if (list[i]->enum_type != NULL) {
+            return list[i]->enum_type;
+        }
+    }
+    return NULL;
+}
+
 /* ---- nodes ---- */
 
 enum kl_rc kl_expr__node(struct kl_expr_builder *b, enum kl_expr_kind kind, struct kl_type type,
@@ -224,6 +233,7 @@ static struct kl_expr *const_of(struct kl_expr_builder *b, struct kl_expr *e, co
     }
     folded->eval = eval_const;
     folded->value = *v;
+    folded->enum_type = e->enum_type;
     folded->flags = v->null ? KL_EXPR_NULLABLE : 0;
     return folded;
 }

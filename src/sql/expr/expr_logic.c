@@ -195,6 +195,7 @@ enum kl_rc kl_expr_case(struct kl_expr_builder *b, struct kl_expr *operand, cons
     e->has_operand = operand != NULL;
     e->has_else = otherwise != NULL;
     e->cmps = cmps;
+    e->enum_type = kl_expr__first_enum(results, n + (otherwise != NULL));
     e->eval = eval_case;
     *ret = kl_expr__finish(b, e);
     return KL_OK;

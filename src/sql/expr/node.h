@@ -96,6 +96,7 @@ typedef enum kl_rc kl_expr_eval_fn(const struct kl_expr *e, struct kl_eval *ev, 
 /* Compares two non-NULL values, and returns a negative number, zero or a positive number. */
 typedef int kl_expr_cmp_fn(const struct kl_val *a, const struct kl_val *b);
 
+struct kl_enum;
 struct kl_func;
 struct kl_expr_set;
 struct kl_expr {
@@ -115,6 +116,8 @@ struct kl_expr {
     struct kl_expr_set *set; /* sorted values of an IN list of constants (expr_in.c) */
     /* The condition of ANY or ALL over an array. It reads a private row: the left operand and one element. */
     const struct kl_expr *element_test;
+    /* The enum type of a TEXT value or of an array's elements, or NULL. Only the binder reads it. */
+    const struct kl_enum *enum_type;
     union {
         struct kl_val value; /* the constant of a KL_EXPR_KIND_CONST node */
         unsigned index; /* for SLOT, PARAM, SUBQUERY and OUTER_PARAM nodes: index of the column, value or subquery */
@@ -143,6 +146,8 @@ struct kl_steps *kl_expr__folding(struct kl_expr_builder *b);
 static inline bool kl_expr__is_const(const struct kl_expr *e) { return e->kind == KL_EXPR_KIND_CONST; }
 /* Returns true if e is an untyped literal or parameter. */
 static inline bool kl_expr__is_unknown(const struct kl_expr *e) { return e->type.id == KL_T_NULL; }
+/* Returns the enum type of the first of n expressions that has one, or NULL. */
+const struct kl_enum *kl_expr__first_enum(struct kl_expr *const *list, size_t n);
 /* Returns the opcode for an operator's spelling, or KL_OP_NONE if it is not supported natively. */
 enum kl_expr_opcode kl_expr__opcode(struct kl_slice op);
 /* Returns the spelling of an opcode as a static string. */

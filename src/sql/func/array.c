@@ -107,6 +107,7 @@ enum kl_rc kl_expr_array(struct kl_expr_builder *b, struct kl_expr **items, size
     KL_TRY(kl_expr__node(b, KL_EXPR_KIND_CALL, kl_array_type(type), items, n, ret, err));
     (*ret)->flags &= (uint8_t)~KL_EXPR_NULLABLE;
     (*ret)->func = &constructor;
+    (*ret)->enum_type = kl_expr__first_enum(items, n);
     (*ret)->eval = eval_array;
     *ret = kl_expr__finish(b, *ret);
     return KL_OK;

@@ -314,6 +314,7 @@ static enum kl_rc call_node(struct kl_expr_builder *b, const struct kl_func *f, 
     }
     KL_TRY(kl_expr__node(b, KL_EXPR_KIND_CALL, result_type(f, args), args, n, &e, err));
     e->func = f;
+    e->enum_type = f->ret == '[' || f->ret == '.' ? kl_expr__first_enum(inputs, n) : NULL;
     e->eval = n <= LOCAL_ARGS ? eval_call : eval_call_many;
     e->flags |= (f->flags & KL_FUNC_VOLATILE ? KL_EXPR_VOLATILE : 0) |
                 (f->flags & KL_FUNC_STABLE || reads_zone_database(f, args) ? KL_EXPR_STATEMENT : 0);
@@ -398,6 +399,7 @@ static enum kl_rc build_unified(struct kl_expr_builder *b, const struct kl_func 
             e->flags &= (uint8_t)~KL_EXPR_NULLABLE;
         }
     }
+    e->enum_type = kl_expr__first_enum(args, n);
     e->eval = f->name[0] == 'c' ? eval_coalesce : eval_extreme;
     *ret = kl_expr__finish(b, e);
     return KL_OK;
@@ -426,6 +428,7 @@ static enum kl_rc build_nullif(struct kl_expr_builder *b, const struct kl_func *
         KL_TRY(kl_expr__unify(b, args, 2, "NULLIF", position, &common, err));
     }
     KL_TRY(special_node(b, f, args[0]->type, args, 2, &e, err));
+    e->enum_type = args[kl_expr__is_unknown(inputs[0])]->enum_type;
     e->flags |= KL_EXPR_NULLABLE;
     e->eval = eval_nullif;
     *ret = kl_expr__finish(b, e);

@@ -55,3 +55,21 @@ enum kl_rc kl_func__enum_label(KL_FUNC_ARGS) {
     }
     return kl_fail(err, KL_E_TYPE, "the enum has no label at position %lld", (long long)args[0].i);
 }
+
+/* Converts an array of labels to an array of their positions, or the reverse. */
+enum kl_rc kl_func__enum_convert_array(KL_FUNC_ARGS) {
+    struct kl_array_reader r = kl_array_read(&args[0]);
+    struct kl_array_builder out = {.arena = ev->arena, .element = kl_array_element(e->type).id};
+    kl_func_fn *convert = out.element == KL_T_INT ? kl_func__enum_position : kl_func__enum_label;
+    struct kl_val pair[2] = {[1] = args[1]};
+    if (r.element != (out.element == KL_T_INT ? KL_T_TEXT : KL_T_INT)) {
+        return kl_fail(err, KL_E_TYPE, "expected an array of an enum type");
+    }
+    while (kl_array_next(&r, &pair[0])) {
+        struct kl_val v = kl_val_null(out.element);
+        KL_TRY(kl_eval_charge(ev, args[1].len, err));
+        KL_TRY(pair[0].null ? KL_OK : convert(e, ev, pair, &v, err));
+        kl_array_add(&out, &v);
+    }
+    return kl_array_finish(&out, &r.shape, ret, err);
+}

@@ -27,6 +27,21 @@ async function assertEnumWorks(client: Client, ns: string): Promise<void> {
   assert.equal((await client.sql(`INSERT INTO ${ns}.t VALUES (3, 'huge')`)).error?.sqlstate, '22P02');
 }
 
+test('the subqueries of a policy compare enums in their declared order', async () => {
+  await server.root().all(`${schema('po')}; CREATE SHARED TABLE po.limits (id INT PRIMARY KEY, most po.size);
+    INSERT INTO po.limits VALUES (1, 'small'); CREATE POLICY everyone ON po.limits FOR SELECT USING (true)`);
+  const user = await server.createUser('reader');
+  for (const condition of [
+    's <= ANY (SELECT most FROM po.limits)',
+    "EXISTS (SELECT 1 FROM po.limits WHERE s < 'large')",
+    "id = 2 AND (SELECT most FROM po.limits) < 'large'",
+  ]) {
+    await server.root().all(`CREATE POLICY fits ON po.t FOR SELECT USING (${condition})`);
+    assert.deepEqual(await user.rows('SELECT s FROM po.t'), [['small']], condition);
+    await server.root().all('DROP POLICY fits ON po.t');
+  }
+});
+
 test('restoring a backup restores an enum type with its namespace', async () => {
   const root = server.root();
   const job = async (sql: string) => (await awaitJob(root, jobOf(await root.message(sql))!)).status;
