@@ -395,7 +395,7 @@ static enum kl_rc bind_in_owner(struct kl_binder *b, const PgQuery__FuncCall *f,
     b->collect_aggs = collects;
     b->stages = stages;
     KL_TRY(rc);
-    while (scope != NULL && scope->last_reference <= start) {
+    while (scope != NULL && (scope->last_reference <= start || scope->has_arguments)) {
         scope = scope->outer;
     }
     struct kl_binder *owner = scope != NULL && scope != b->scope ? (struct kl_binder *)&scope->binder : b;

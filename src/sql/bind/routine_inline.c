@@ -97,6 +97,7 @@ static enum kl_rc bind_subquery(
         .planner = b->scope->planner,
         .stmt = b->scope->stmt,
         .query = b->scope->query,
+        .has_arguments = true,
         .depth = b->scope->depth};
     scope.binder.scope = &scope;
     scope.binder.ctx = &ctx;

@@ -74,6 +74,7 @@ struct kl_select_scope {
     bool has_set_calls;                     /* true if a set-returning function is called outside FROM */
     bool is_operand; /* true for an operand of a set operation, whose untyped outputs stay untyped */
     bool has_outer_join;
+    bool has_arguments;    /* true if the names are the arguments of an inlined function, which cannot own aggregates */
     size_t last_reference; /* value of kl_planner.work when a name was last resolved to this scope */
     unsigned depth;
 };
