@@ -13,7 +13,6 @@ WITH relation AS (
       WHEN a.atttypid IN ('int2'::regtype, 'int4'::regtype) AND EXISTS (
         SELECT FROM pg_constraint k WHERE k.conrelid = a.attrelid AND k.contype IN ('p', 'f') AND a.attnum = ANY (k.conkey)
       ) THEN 'BIGINT'
-      WHEN a.atttypid = 'numeric'::regtype AND a.atttypmod = -1 THEN 'DECIMAL(38,10)'
       WHEN t.typcategory = 'A' OR t.typname = 'jsonb' THEN 'JSON'
       WHEN t.typnamespace <> 'pg_catalog'::regnamespace OR t.typcategory IN ('I', 'G', 'T', 'V', 'R')
         OR t.typname IN ('money', 'xml', 'tsvector') THEN 'TEXT'

@@ -71,7 +71,7 @@ static void check_key(struct check *c, int64_t seq, struct kl_err *err) {
         key[i] = c->vals[c->table->pk[i]];
     }
     kl_buf_clear(&c->tmp);
-    if (kl_pk_encode(key, c->table->n_pk, &c->tmp, err) != KL_OK) {
+    if (kl_table_encode_pk(c->table, key, &c->tmp, err) != KL_OK) {
         report_problem(c, "row %lld has no valid primary key: %s", (long long)seq, err->msg);
         return;
     }

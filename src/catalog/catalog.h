@@ -372,6 +372,11 @@ bool kl_table_has_owners(const struct kl_table *t);
 /* Returns the definition of a USER table for queries over all users. Its additional last column, _user, leads the
  * primary key. It describes no stored rows, and shares its reference count with `t`. Thread-safe. */
 struct kl_table *kl_table_all_users(struct kl_table *t);
+/* Returns the `any_scale` argument of kl_pk_encode and kl_index_encode for n columns of a key. */
+uint32_t kl_table_any_scale(const struct kl_table *t, const uint16_t *cols, size_t n);
+/* Calls kl_pk_encode for the values of the table's whole primary key. */
+enum kl_rc kl_table_encode_pk(
+    const struct kl_table *t, const struct kl_val *key, struct kl_buf *out, struct kl_err *err);
 /* Converts the type of a query's output column, which may be valid only for expressions, to a valid column type.
  * INTERVAL is allowed only in views (`stored` is false). Returns KL_E_TYPE if there is no suitable type. */
 enum kl_rc kl_table_fit_type(struct kl_type *t, bool stored, struct kl_slice column, struct kl_err *err);

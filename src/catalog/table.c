@@ -241,6 +241,19 @@ struct kl_scope kl_table_scope(const struct kl_table *t, struct kl_slice user, u
     return (struct kl_scope){.shard = kl_shard_of_user(user, user_shards), .kind = KL_SCOPE_USER, .user = user};
 }
 
+uint32_t kl_table_any_scale(const struct kl_table *t, const uint16_t *cols, size_t n) {
+    uint32_t bits = 0;
+    for (size_t i = 0; i < n; i++) {
+        bits |= (uint32_t)(cols[i] != KL_INDEX_EXPRESSION && kl_type_has_any_scale(t->cols[cols[i]].type)) << i;
+    }
+    return bits;
+}
+
+enum kl_rc kl_table_encode_pk(
+    const struct kl_table *t, const struct kl_val *key, struct kl_buf *out, struct kl_err *err) {
+    return kl_pk_encode(key, t->n_pk, kl_table_any_scale(t, t->pk, t->n_pk), out, err);
+}
+
 /* Returns the column type for a query's arrays, which is TEXT if no array column can hold them. */
 static struct kl_type fit_array(struct kl_type array) {
     struct kl_type t = kl_type_scalar(array);
@@ -260,7 +273,9 @@ enum kl_rc kl_table_fit_type(struct kl_type *t, bool stored, struct kl_slice col
     t->pg = KL_PG_DEFAULT; /* The catalog does not store the PostgreSQL type of a scalar. */
     if (t->id == KL_T_NULL || t->id == KL_T_TEXT) {
         *t = KL_TYPE(TEXT); /* This assignment also turns a tsquery into plain TEXT. */
-    } else if (t->id == KL_T_DECIMAL && t->precision == 0) {
+    } else if (kl_type_has_any_scale(*t) && kl_format() >= KL_FORMAT_POSTGRES_TYPES) {
+        *t = KL_TYPE_NUMERIC;
+    } else if (kl_type_has_any_scale(*t)) {
         *t = (struct kl_type){.id = KL_T_DECIMAL, .precision = 38, .scale = KL_MAX(t->scale, (uint8_t)10)};
     } else if ((t->id == KL_T_EMBEDDING && t->dim == 0) || (t->id == KL_T_INTERVAL && stored)) {
         struct kl_buf text = {0};

@@ -71,10 +71,10 @@ enum index_flag { INDEX_UNIQUE = 1, INDEX_CONSTRAINT = 2, INDEX_METHOD = 4, INDE
 
 /* ---- values ---- */
 
-static void encode_value(struct kl_buf *out, const struct kl_val *v) {
+static void encode_value(struct kl_buf *out, struct kl_type type, const struct kl_val *v) {
     kl_buf_u8(out, v->null ? 0 : 1);
     if (!v->null) {
-        kl_val_encode(v, out);
+        kl_val_encode(v, type, out);
     }
 }
 
@@ -105,7 +105,7 @@ static void encode_column(struct kl_buf *out, const struct kl_column *c) {
     kl_buf_u8(out, c->pk_pos);
     kl_buf_u8(out, (uint8_t)c->def.kind);
     if (c->def.kind == KL_DEFAULT_LITERAL) {
-        encode_value(out, &c->def.value);
+        encode_value(out, c->type, &c->def.value);
     } else if (c->def.kind == KL_DEFAULT_EXPR || c->def.kind == KL_DEFAULT_NEXTVAL ||
                c->def.kind == KL_DEFAULT_GENERATED) {
         kl_buf_lstr(out, kl_val_slice(&c->def.value));
@@ -121,7 +121,7 @@ static void encode_column(struct kl_buf *out, const struct kl_column *c) {
             kl_buf_lstr(out, kl_slice_str(s->owner_column != 0 ? s->owner : ""));
         }
     }
-    encode_value(out, &c->missing);
+    encode_value(out, c->type, &c->missing);
     if (c->comment) {
         kl_buf_lstr(out, kl_slice_str(c->comment));
     }
@@ -360,7 +360,8 @@ static uint64_t decode_number(struct decoder *d, uint64_t min, uint64_t max) {
 static bool type_valid(struct kl_type t) {
     switch (t.id) {
     case KL_T_DECIMAL:
-        return t.precision >= 1 && t.precision <= 38 && t.scale <= t.precision && t.dim == 0;
+        return kl_type_same(t, KL_TYPE_NUMERIC) ||
+               (t.precision >= 1 && t.precision <= 38 && t.scale <= t.precision && t.dim == 0);
     case KL_T_EMBEDDING:
         return t.dim >= 1 && t.dim <= 8192 && t.precision == 0 && t.scale == 0;
     case KL_T_ARRAY:
@@ -940,6 +941,8 @@ enum kl_rc kl_catalog__table_build(
             KL_TRY(kl_format_require(KL_FORMAT_POSTGRES_SCHEMAS, "this column type", err));
         } else if (current->cols[i].type.id == KL_T_ARRAY) {
             KL_TRY(kl_format_require(KL_FORMAT_POSTGRES_TYPES, "an array column", err));
+        } else if (kl_type_has_any_scale(current->cols[i].type)) {
+            KL_TRY(kl_format_require(KL_FORMAT_POSTGRES_TYPES, "a NUMERIC column without a precision", err));
         }
     }
     for (size_t i = 0; i < spec->n_indexes; i++) {

@@ -198,6 +198,14 @@ static enum kl_rc next_values(struct kl_source *source, struct kl_val *row, stru
             return kl_fail(err, KL_E_TOO_LARGE, "row is too large to export");
         }
         KL_TRY(kl_val_parse(type, copy, &x->arena, &row[i], err));
+        /* The schema reports a NUMERIC without a precision as DECIMAL(38, 10). */
+        struct kl_val exact;
+        if (type.id == KL_T_DECIMAL && kl_val_parse(KL_TYPE_NUMERIC, copy, &x->arena, &exact, NULL) == KL_OK &&
+            kl_val_cmp(&exact, &row[i]) != 0) {
+            return kl_fail(err, KL_E_TYPE,
+                "column \"%s\" has more than %u fractional digits; export CSV, or cast it to NUMERIC(p, s) or TEXT",
+                x->pages.columns.all[i].name, type.scale);
+        }
     }
     return KL_OK;
 }

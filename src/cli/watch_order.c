@@ -46,7 +46,8 @@ static struct kl_val value_of(struct sorting *s, const struct key *k, const json
     if (cell != NULL && !json_is_null(cell)) {
         kl_cli__cell_text(cell, k->type, &buf);
         text = kl_val_text(kl_arena_dup(&s->arena, kl_buf_view(&buf)));
-        if (kl_val_cast(&text, k->type, KL_CAST_EXPLICIT, &s->arena, &ret, NULL) != KL_OK) {
+        struct kl_type type = k->type.id == KL_T_DECIMAL ? KL_TYPE_NUMERIC : k->type;
+        if (kl_val_cast(&text, type, KL_CAST_EXPLICIT, &s->arena, &ret, NULL) != KL_OK) {
             ret = kl_val_null(k->type.id);
         }
     }

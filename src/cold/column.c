@@ -44,6 +44,9 @@ unsigned kl_cold__physical(struct kl_type t) {
     case KL_REPR_FLOAT64:
         return DOUBLE;
     case KL_REPR_DECIMAL:
+        if (kl_type_has_any_scale(t)) {
+            return BYTE_ARRAY; /* Parquet has no scale per value, so the file holds text. */
+        }
         if (t.precision <= 9) {
             return INT32;
         }
@@ -313,7 +316,14 @@ static bool read_page(
     }
     for (size_t i = 0; i < rows; i++) {
         bool has_value = levels[i] != 0 && v.n - at >= each;
-        c->vals[first + i] = has_value ? value_at(c->type, &v, at) : kl_val_null(c->type.id);
+        if (has_value && kl_type_has_any_scale(c->type)) {
+            const struct kl_val text = value_at(KL_TYPE(TEXT), &v, at);
+            if (kl_val_parse(c->type, kl_val_slice(&text), arena, &c->vals[first + i], NULL) != KL_OK) {
+                return false;
+            }
+        } else {
+            c->vals[first + i] = has_value ? value_at(c->type, &v, at) : kl_val_null(c->type.id);
+        }
         at += has_value ? each : 0;
     }
     *ret_rows = rows;

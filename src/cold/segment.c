@@ -40,6 +40,10 @@ static void encode_parts(struct kl_buf *out, const struct kl_segment *s) {
     }
 }
 
+static struct kl_type bound_type(const struct kl_val *v) {
+    return (struct kl_type){.id = v->type, .precision = v->type == KL_T_DECIMAL ? 38 : 0, .scale = v->scale};
+}
+
 /* Appends the statistics of all columns, whose ids must be ascending. */
 static void encode_cols(struct kl_buf *out, const struct kl_segment *s) {
     uint32_t before = 0;
@@ -53,10 +57,10 @@ static void encode_cols(struct kl_buf *out, const struct kl_segment *s) {
         kl_buf_u8(out, c->min.null ? c->max.scale : c->min.scale);
         kl_buf_u8(out, (c->min.null ? 0 : HAS_MIN) | (c->max.null ? 0 : HAS_MAX));
         if (!c->min.null) {
-            kl_val_encode(&c->min, out);
+            kl_val_encode(&c->min, bound_type(&c->min), out);
         }
         if (!c->max.null) {
-            kl_val_encode(&c->max, out);
+            kl_val_encode(&c->max, bound_type(&c->max), out);
         }
         before = c->column_id;
     }
@@ -82,9 +86,8 @@ void kl_segment_encode(const struct kl_segment *s, struct kl_buf *out) {
 
 /* ---- decoding ---- */
 
-static bool decode_bound(struct kl_reader *r, uint8_t scale, struct kl_val *v) {
-    struct kl_type type = {.id = v->type, .scale = scale};
-    return kl_val_decode(r, type, v) && kl_val_borrowed(v) <= KL_COLD_BOUND_BYTES;
+static bool decode_bound(struct kl_reader *r, struct kl_val *v) {
+    return kl_val_decode(r, bound_type(v), v) && kl_val_borrowed(v) <= KL_COLD_BOUND_BYTES;
 }
 
 static bool decode_col(struct kl_reader *r, struct kl_segment_col *c) {
@@ -96,8 +99,8 @@ static bool decode_col(struct kl_reader *r, struct kl_segment_col *c) {
     }
     c->min = c->max = kl_val_null(type);
     c->min.scale = c->max.scale = scale;
-    bool ok = !(bounds & HAS_MIN) || decode_bound(r, scale, &c->min);
-    ok = ok && (!(bounds & HAS_MAX) || decode_bound(r, scale, &c->max));
+    bool ok = !(bounds & HAS_MIN) || decode_bound(r, &c->min);
+    ok = ok && (!(bounds & HAS_MAX) || decode_bound(r, &c->max));
     return ok && !r->failed && (c->min.null || c->max.null || kl_val_cmp(&c->min, &c->max) <= 0);
 }
 

@@ -9,7 +9,7 @@ static bool is_bytes(uint8_t id) { return kl_type_repr(id) >= KL_REPR_TEXT; }
 
 void kl_cold__stats_init(struct kl_cold__stats *s, struct kl_type type) {
     s->type = type;
-    s->ordered = kl_type_ops(type.id)->is_key;
+    s->ordered = kl_type_ops(type.id)->is_key && !kl_type_has_any_scale(type); /* Bounds share one scale. */
     s->any = s->min_cut = s->max_cut = false;
     s->nulls = 0;
     s->min = s->max = kl_val_null(type.id);

@@ -41,7 +41,11 @@ duckdb_type kl_duck__type_id(uint8_t id) {
 /* Prefix for the names of types that DuckDB lacks, as in kl_inet. */
 #define CUSTOM_PREFIX "kl_"
 
+/* DuckDB's decimals have one scale per column, so it receives a NUMERIC without a precision as text. */
+static struct kl_type carrier(struct kl_type t) { return kl_type_has_any_scale(t) ? KL_TYPE(TEXT) : t; }
+
 void kl_duck_type_name(struct kl_type t, struct kl_buf *out) {
+    t = carrier(t);
     kl_buf_puts(out, kl_duck_lacks_type(t.id) ? CUSTOM_PREFIX : known[t.id].name);
     kl_buf_puts(out, kl_duck_lacks_type(t.id) ? kl_type_ops(t.id)->name : "");
     if (t.id == KL_T_DECIMAL) {
@@ -52,6 +56,7 @@ void kl_duck_type_name(struct kl_type t, struct kl_buf *out) {
 }
 
 duckdb_logical_type kl_duck__logical(struct kl_type t) {
+    t = carrier(t);
     if (t.id == KL_T_DECIMAL) {
         return kl_dk.create_decimal_type(t.precision, t.scale);
     }

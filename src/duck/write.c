@@ -25,10 +25,18 @@ static void write_null(struct kl_duck_writer *w, size_t row) {
     }
 }
 
-/* Writes a decimal with the column's scale, in the storage type for its precision. Returns KL_E_CORRUPT if the value
- * does not fit. */
+/* Writes a decimal with the column's scale, in the storage type for its precision, or as text if it has none.
+ * Returns KL_E_CORRUPT if the value does not fit. */
 static enum kl_rc write_decimal(struct kl_duck_writer *w, size_t row, const struct kl_val *v) {
     __int128 n = kl_val_dec(v);
+    if (kl_type_has_any_scale(w->type)) {
+        char storage[64];
+        struct kl_buf text = kl_buf_on(storage, sizeof(storage));
+        kl_dec_format(n, v->scale, &text);
+        kl_dk.vector_assign_string_element_len(w->vec, row, text.data, text.len);
+        w->bytes += text.len;
+        return KL_OK;
+    }
     if (v->scale != w->type.scale && kl_dec_rescale(n, v->scale, w->type.scale, &n) != KL_OK) {
         return KL_E_CORRUPT;
     }

@@ -271,9 +271,23 @@ enum kl_rc kl_standing_project(const struct kl_plan *p, struct kl_eval *ev, stru
 
 /* ---- groups ---- */
 
-enum kl_rc kl_standing_keys(const struct kl_plan *p, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
+enum kl_rc kl_standing_keys(
+    const struct kl_plan *p, struct kl_eval *ev, struct kl_val *ret, uint32_t *ret_any_scale, struct kl_err *err) {
+    *ret_any_scale = 0;
     for (size_t i = 0; i < kl_standing_n_keys(p); i++) {
-        KL_TRY(kl_expr_eval(p->select->stages->groups.keys[i], ev, &ret[i], err));
+        const struct kl_expr *key = p->select->stages->groups.keys[i];
+        KL_TRY(kl_expr_eval(key, ev, &ret[i], err));
+        if (ret[i].null || ret[i].type != KL_T_DECIMAL) {
+            continue;
+        }
+        __int128 v = kl_val_dec(&ret[i]), scaled;
+        uint8_t scale = ret[i].scale;
+        for (; scale > 0 && v % 10 == 0; scale--) {
+            v /= 10;
+        }
+        bool fits = scale <= key->type.scale && kl_dec_rescale(v, scale, key->type.scale, &scaled) == KL_OK;
+        ret[i] = fits ? kl_val_decimal(scaled, key->type.scale) : kl_val_decimal(v, scale);
+        *ret_any_scale |= (uint32_t)!fits << i;
     }
     return KL_OK;
 }

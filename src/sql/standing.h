@@ -51,8 +51,11 @@ enum kl_rc kl_standing_next_transition(const struct kl_plan *p, struct kl_eval *
 bool kl_standing_is_grouped(const struct kl_plan *p);
 /* Returns the number of GROUP BY keys, which is at most KL_PK_COLS_MAX. */
 size_t kl_standing_n_keys(const struct kl_plan *p);
-/* Evaluates the GROUP BY keys for the current row into `ret`, which must have space for kl_standing_n_keys values. */
-enum kl_rc kl_standing_keys(const struct kl_plan *p, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err);
+/* Evaluates the GROUP BY keys for the current row into `ret`, which must have space for kl_standing_n_keys values.
+ * A decimal gets the scale of its type. If that would change its value, it loses its trailing zeros instead, and its
+ * bit is set in *ret_any_scale. */
+enum kl_rc kl_standing_keys(
+    const struct kl_plan *p, struct kl_eval *ev, struct kl_val *ret, uint32_t *ret_any_scale, struct kl_err *err);
 /* The state of one aggregate in one group, initially all zeros. Positive and negative terms are summed separately, so
  * that removing a term can never overflow. */
 struct kl_standing_sum {

@@ -5,7 +5,8 @@
  *   BOOL                1 byte, 0 or 1
  *   INT16 INT32 INT64   2, 4, 8 bytes big-endian, sign bit flipped
  *   FLOAT32 FLOAT64     4, 8 bytes big-endian IEEE bits; sign bit flipped if positive, all bits if negative
- *   DECIMAL             16 bytes big-endian unscaled value, sign bit flipped (a column has one scale)
+ *   DECIMAL             16 bytes big-endian unscaled value, sign bit flipped (a column has one scale),
+ *                       or the 32 bytes of kl_dec_key if the column has no precision
  *   UUID                its 16 bytes
  *   TEXT BYTES          0x00 escaped as 0x00 0xff, terminated by 0x00 0x00
  *
@@ -121,7 +122,7 @@ static enum kl_rc check_type(const struct key_kind *p, const struct kl_val *v, s
 
 /* Appends one key column, with a tag byte if NULLs are allowed. Fails if the value's type or length is not allowed. */
 static enum kl_rc encode_value(
-    const struct key_kind *p, const struct kl_val *v, struct kl_buf *out, struct kl_err *err) {
+    const struct key_kind *p, const struct kl_val *v, bool has_any_scale, struct kl_buf *out, struct kl_err *err) {
     if (p->nulls) {
         kl_buf_u8(out, v->null ? TAG_NULL : TAG_VALUE);
     }
@@ -133,17 +134,24 @@ static enum kl_rc encode_value(
     if (kl_type_is_varlen(v->type) && v->len > p->max) {
         return too_long(p, err);
     }
-    put_value(out, v);
+    if (has_any_scale) {
+        char key[KL_DEC_KEY_BYTES];
+        KL_ASSERT(v->type == KL_T_DECIMAL);
+        kl_dec_key(kl_val_dec(v), v->scale, key);
+        kl_buf_append(out, key, sizeof(key));
+    } else {
+        put_value(out, v);
+    }
     return KL_OK;
 }
 
 /* Appends the encoding of n key columns and enforces the size limit. On an error, `out` keeps its original length. */
-static enum kl_rc encode_values(
-    const struct key_kind *p, const struct kl_val *vals, size_t n, struct kl_buf *out, struct kl_err *err) {
+static enum kl_rc encode_values(const struct key_kind *p, const struct kl_val *vals, size_t n, uint32_t any_scale,
+    struct kl_buf *out, struct kl_err *err) {
     size_t start = out->len;
     enum kl_rc rc = KL_OK;
-    for (size_t i = 0; i < n && rc == KL_OK; i++) {
-        rc = encode_value(p, &vals[i], out, err);
+    for (size_t i = 0; i < n && rc == KL_OK; i++, any_scale >>= 1) {
+        rc = encode_value(p, &vals[i], any_scale & 1, out, err);
         if (rc == KL_OK && out->failed) {
             rc = kl_fail(err, KL_E_NOMEM, "out of memory for a %s", p->name);
         }
@@ -157,10 +165,12 @@ static enum kl_rc encode_values(
     return rc;
 }
 
-enum kl_rc kl_pk_encode(const struct kl_val *vals, size_t n, struct kl_buf *out, struct kl_err *err) {
-    return encode_values(&primary_key, vals, n, out, err);
+enum kl_rc kl_pk_encode(
+    const struct kl_val *vals, size_t n, uint32_t any_scale, struct kl_buf *out, struct kl_err *err) {
+    return encode_values(&primary_key, vals, n, any_scale, out, err);
 }
 
-enum kl_rc kl_index_encode(const struct kl_val *vals, size_t n, struct kl_buf *out, struct kl_err *err) {
-    return encode_values(&index_entry, vals, n, out, err);
+enum kl_rc kl_index_encode(
+    const struct kl_val *vals, size_t n, uint32_t any_scale, struct kl_buf *out, struct kl_err *err) {
+    return encode_values(&index_entry, vals, n, any_scale, out, err);
 }

@@ -39,7 +39,7 @@ static uint32_t fixed_width(struct kl_type t) {
         return 8;
     case KL_REPR_UUID:
     case KL_REPR_DECIMAL:
-        return 16;
+        return kl_type_has_any_scale(t) ? 17 : 16;
     case KL_REPR_FLOATS:
         return 4u * t.dim;
     case KL_REPR_TEXT:
@@ -159,7 +159,11 @@ static void put_fixed(char *at, enum kl_repr repr, const struct kl_type *t, cons
         memcpy(at, v->s, 16);
         return;
     case KL_REPR_DECIMAL:
-        KL_ASSERT(v->scale == t->scale);
+        if (t->precision == 0) {
+            at[16] = (char)v->scale;
+        } else {
+            KL_ASSERT(v->scale == t->scale);
+        }
         store_le64(at, v->dec.lo);
         store_le64(at + 8, (uint64_t)v->dec.hi);
         return;
@@ -399,7 +403,7 @@ void kl_row_get(const struct kl_row_view *v, unsigned index, struct kl_val *ret)
         ret->len = slot.repr == KL_REPR_UUID ? 16 : 4u * t.dim;
         return;
     case KL_REPR_DECIMAL:
-        ret->scale = t.scale;
+        ret->scale = t.precision == 0 ? KL_MIN((uint8_t)at[16], (uint8_t)38) : t.scale;
         ret->dec.lo = load_le64(at);
         ret->dec.hi = (int64_t)load_le64(at + 8);
         return;

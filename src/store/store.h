@@ -34,6 +34,7 @@
  *   null bitmap, (columns + 7) / 8 bytes, bit set = NULL
  *   fixed part: the bytes of each fixed-size column in layout order (zeros if NULL): BOOLEAN 1, SMALLINT 2, INT DATE
  *               FLOAT 4, BIGINT DOUBLE TIMESTAMP DATETIME TIME 8, UUID DECIMAL 16, EMBEDDING 4*dim; little-endian
+ *               NUMERIC without a precision 17: a DECIMAL, then its scale
  *   u32 end offset of each variable-length column, relative to the start of the variable part
  *   variable part
  *
@@ -114,15 +115,18 @@ bool kl_key_next_prefix(struct kl_key *k);
 
 /* Appends an order-preserving encoding of primary key values to `out`. The values must be non-NULL and have the types
  * of their columns. Integers and temporal values have their sign bit flipped, and floats are in total order. In text
- * and bytes, 0x00 is escaped as 0x00 0xff, and 0x00 0x00 ends the value.
+ * and bytes, 0x00 is escaped as 0x00 0xff, and 0x00 0x00 ends the value. Bit i of `any_scale` is set if value i
+ * belongs to a NUMERIC column without a precision (see kl_table_any_scale).
  *
  * Returns KL_E_TOO_LARGE if the encoding exceeds KL_PK_MAX, and KL_E_TYPE for EMBEDDING, JSON and FILE values. */
-enum kl_rc kl_pk_encode(const struct kl_val *vals, size_t n, struct kl_buf *out, struct kl_err *err);
+enum kl_rc kl_pk_encode(
+    const struct kl_val *vals, size_t n, uint32_t any_scale, struct kl_buf *out, struct kl_err *err);
 
 /* Appends an order-preserving encoding of secondary index columns, which may be NULL. Each column is the byte 1
  * followed by its kl_pk_encode bytes, or the byte 2 for NULL, so NULLs sort last. The encoding of the leading columns
  * is a prefix of the encoding of all columns. Returns KL_E_TOO_LARGE if the encoding exceeds KL_PK_MAX - 8. */
-enum kl_rc kl_index_encode(const struct kl_val *vals, size_t n, struct kl_buf *out, struct kl_err *err);
+enum kl_rc kl_index_encode(
+    const struct kl_val *vals, size_t n, uint32_t any_scale, struct kl_buf *out, struct kl_err *err);
 
 /* ---- rows ---- */
 /* A kl_layout describes where one schema version stores each column in a row. It is immutable once built. */

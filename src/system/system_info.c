@@ -71,7 +71,7 @@ static struct numeric numeric_of(struct kl_type t) {
     case KL_T_DOUBLE:
         return (struct numeric){53, 2, -1};
     case KL_T_DECIMAL:
-        return (struct numeric){t.precision, 10, t.scale};
+        return t.precision > 0 ? (struct numeric){t.precision, 10, t.scale} : (struct numeric){-1, 10, -1};
     default:
         return (struct numeric){-1, -1, -1};
     }

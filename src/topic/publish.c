@@ -243,7 +243,7 @@ static uint32_t choose_partition(struct kl_publisher *p, const struct kl_topic *
         for (size_t i = 0; rc == KL_OK && i < c->table->n_pk; i++) {
             rc = kl_table_get(c->table, &view, c->table->pk[i], &p->row, &vals[i]);
         }
-        if (rc == KL_OK && kl_pk_encode(vals, c->table->n_pk, &p->key, &err) == KL_OK) {
+        if (rc == KL_OK && kl_table_encode_pk(c->table, vals, &p->key, &err) == KL_OK) {
             by = kl_buf_view(&p->key);
         }
     }

@@ -86,7 +86,7 @@ static enum kl_rc validate_tombstone(
     for (size_t i = 0; i < p->table->n_pk; i++) {
         KL_TRY(kl_table_get(p->table, row, p->table->pk[i], arena, &vals[i]));
     }
-    KL_TRY(kl_pk_encode(vals, p->table->n_pk, &bytes, err));
+    KL_TRY(kl_table_encode_pk(p->table, vals, &bytes, err));
     kl_key_pk(&key, &p->scope, p->table->id, kl_buf_view(&bytes));
     return kl_map_get(&p->needed_keys, kl_key_view(&key)) != NULL ? KL_E_CONFLICT : KL_OK;
 }

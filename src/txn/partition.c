@@ -136,7 +136,7 @@ enum kl_rc kl__workspace_reads_key(struct kl__workspace *ws, const struct kl_tab
     struct kl_pinned partition = {0};
     KL_ASSERT(p != NULL);
     kl_buf_clear(&w->pk);
-    enum kl_rc rc = kl_pk_encode(vals, t->n_pk, &w->pk, err);
+    enum kl_rc rc = kl_table_encode_pk(t, vals, &w->pk, err);
     if (rc == KL_E_TOO_LARGE) { /* the key exceeds the maximum key length, so no row can have it */
         return KL_E_NOT_FOUND;
     }

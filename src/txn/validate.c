@@ -129,7 +129,7 @@ static enum kl_rc validate_primary_key(struct validation *l, const struct kl__tx
         pk[i] = vals[t->pk[i]];
     }
     kl_buf_clear(&l->tmp);
-    KL_TRY(kl_pk_encode(pk, t->n_pk, &l->tmp, err));
+    KL_TRY(kl_table_encode_pk(t, pk, &l->tmp, err));
     kl_key_pk(&key, &p->scope, t->id, kl_buf_view(&l->tmp));
     return kl_batch_has(l->own, KL_CF_PK, kl_key_view(&key)) ? KL_E_CONFLICT : KL_OK;
 }

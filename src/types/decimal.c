@@ -208,6 +208,17 @@ size_t kl_types__dec_text(__int128 v, int scale, char *out) {
     return len;
 }
 
+void kl_dec_key(__int128 v, int scale, char ret[KL_DEC_KEY_BYTES]) {
+    __int128 unit = 1, padding = 1;
+    for (int i = 0; i < KL_DEC_DIGITS; i++) {
+        *(i < scale ? &unit : &padding) *= 10;
+    }
+    const __int128 parts[] = {v / unit, v % unit * padding};
+    for (size_t i = 0; i < KL_DEC_KEY_BYTES; i++) {
+        ret[i] = (char)((unsigned __int128)parts[i / 16] >> (120 - i % 16 * 8) ^ (i % 16 == 0 ? 0x80 : 0));
+    }
+}
+
 void kl_dec_format(__int128 v, int scale, struct kl_buf *out) {
     char text[48];
     KL_ASSERT(scale >= 0 && scale <= KL_DEC_DIGITS);

@@ -2,7 +2,7 @@
 #include "types/internal.h"
 #include "types/array.h"
 
-void kl_val_encode(const struct kl_val *v, struct kl_buf *out) {
+void kl_val_encode(const struct kl_val *v, struct kl_type t, struct kl_buf *out) {
     uint64_t bits;
     switch (kl_type_repr(v->type)) {
     case KL_REPR_NONE:
@@ -23,6 +23,9 @@ void kl_val_encode(const struct kl_val *v, struct kl_buf *out) {
     case KL_REPR_DECIMAL:
         kl_buf_le64(out, v->dec.lo);
         kl_buf_le64(out, (uint64_t)v->dec.hi);
+        if (t.precision == 0) {
+            kl_buf_u8(out, v->scale);
+        }
         return;
     case KL_REPR_TEXT:
     case KL_REPR_BYTES:
@@ -72,7 +75,9 @@ bool kl_val_decode(struct kl_reader *r, struct kl_type t, struct kl_val *ret) {
     case KL_REPR_DECIMAL:
         ret->dec.lo = kl_read_le64(r);
         ret->dec.hi = (int64_t)kl_read_le64(r);
-        return !r->failed && (t.precision == 0 || kl_types__dec_fits(kl_val_dec(ret), t.precision));
+        ret->scale = t.precision == 0 ? kl_read_u8(r) : t.scale;
+        return !r->failed && ret->scale <= KL_DEC_DIGITS &&
+               (t.precision == 0 || kl_types__dec_fits(kl_val_dec(ret), t.precision));
     case KL_REPR_TEXT:
     case KL_REPR_BYTES:
     case KL_REPR_UUID:

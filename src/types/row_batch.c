@@ -1,8 +1,8 @@
 /* Stores values in the cells of column vectors. See row_batch.h. */
 #include "types/row_batch.h"
 
-enum kl_cell_form kl_cell_form_of(uint8_t type) {
-    switch (kl_type_repr(type)) {
+enum kl_cell_form kl_cell_form_of(struct kl_type type) {
+    switch (kl_type_repr(type.id)) {
     case KL_REPR_BOOL:
     case KL_REPR_INT16:
     case KL_REPR_INT32:
@@ -12,7 +12,7 @@ enum kl_cell_form kl_cell_form_of(uint8_t type) {
     case KL_REPR_FLOAT64:
         return KL_CELL_REAL;
     case KL_REPR_DECIMAL:
-        return KL_CELL_DECIMAL;
+        return kl_type_has_any_scale(type) ? KL_CELL_VALUE : KL_CELL_DECIMAL;
     case KL_REPR_TEXT:
     case KL_REPR_BYTES:
     case KL_REPR_UUID:
@@ -48,6 +48,9 @@ bool kl_column_vector_set(struct kl_column_vector *v, size_t at, const struct kl
         return true;
     case KL_CELL_DECIMAL:
         return kl_dec_rescale(kl_val_dec(val), val->scale, v->type.scale, &v->decimals[at]) == KL_OK;
+    case KL_CELL_VALUE:
+        v->values[at] = *val;
+        return true;
     case KL_CELL_BYTES:
         v->bytes[at] = kl_bytes_cell(kl_val_slice(val));
         return kl_type_repr(val->type) != KL_REPR_TEXT || kl_utf8_valid(kl_val_slice(val));

@@ -13,6 +13,7 @@ enum kl_cell_form {
     KL_CELL_REAL,
     KL_CELL_DECIMAL, /* an unscaled integer; the column's type gives the scale */
     KL_CELL_BYTES,
+    KL_CELL_VALUE, /* a decimal with its own scale */
 };
 /* A string cell with the same layout as DuckDB's strings. Up to 12 bytes are stored inline and padded with zeros. For a
  * longer string, the cell holds the first four bytes and a pointer to the whole string. */
@@ -37,6 +38,7 @@ struct kl_column_vector {
         double *reals;
         __int128 *decimals;
         union kl_bytes_cell *bytes;
+        struct kl_val *values;
     };
 };
 
@@ -54,9 +56,14 @@ struct kl_row_batch {
 };
 
 /* Returns the form in which vectors store values of a column type. */
-enum kl_cell_form kl_cell_form_of(uint8_t type);
+enum kl_cell_form kl_cell_form_of(struct kl_type type);
 /* Returns the size of one cell in bytes. */
-static inline size_t kl_cell_size(enum kl_cell_form form) { return form <= KL_CELL_REAL ? 8 : 16; }
+static inline size_t kl_cell_size(enum kl_cell_form form) {
+    if (form == KL_CELL_VALUE) {
+        return sizeof(struct kl_val);
+    }
+    return form <= KL_CELL_REAL ? 8 : 16;
+}
 /* Returns a cell for a string. A short string is copied, and a longer one is borrowed. */
 union kl_bytes_cell kl_bytes_cell(struct kl_slice s);
 /* Returns the bytes of a string cell. The result may point into the cell. */
@@ -80,6 +87,8 @@ static inline void kl_column_vector_get(const struct kl_column_vector *v, size_t
         ret->d = v->reals[at];
     } else if (v->form == KL_CELL_DECIMAL) {
         *ret = kl_val_decimal(v->decimals[at], v->type.scale);
+    } else if (v->form == KL_CELL_VALUE) {
+        *ret = v->values[at];
     } else {
         *ret = kl_val_str(v->type.id, kl_cell_slice(&v->bytes[at]));
     }

@@ -217,7 +217,7 @@ void kl_type_sql_name(struct kl_type t, struct kl_buf *out) {
         if (t.precision) {
             kl_buf_printf(out, "DECIMAL(%u, %u)", (unsigned)t.precision, (unsigned)t.scale);
         } else {
-            kl_buf_puts(out, "DECIMAL");
+            kl_buf_puts(out, "NUMERIC");
         }
         return;
     }

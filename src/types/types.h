@@ -23,12 +23,16 @@ enum kl_type_id {
 
 struct kl_type {
     uint8_t id;        /* enum kl_type_id */
-    uint8_t precision; /* for DECIMAL, 1 to 38; in expressions, 0 allows any scale */
+    uint8_t precision; /* for DECIMAL, 1 to 38, or 0 if each value has its own scale */
     uint8_t scale;     /* for DECIMAL, 0 to precision */
     uint8_t pg;        /* the type that PostgreSQL clients see; see pg_type.h */
     uint16_t dim;      /* for EMBEDDING, 1 to 8192; in expressions, 0 allows any dimension */
 };
 #define KL_TYPE(name) ((struct kl_type){.id = KL_T_##name})
+/* The type of a NUMERIC column. Its scale is nominal, and applies to the keys of indexed expressions. */
+#define KL_TYPE_NUMERIC ((struct kl_type){.id = KL_T_DECIMAL, .scale = 10})
+/* Returns true for NUMERIC without a precision, whose values keep their own scales. */
+static inline bool kl_type_has_any_scale(struct kl_type t) { return t.id == KL_T_DECIMAL && t.precision == 0; }
 /* Returns true if two types have the same values, regardless of how a scalar is presented to PostgreSQL clients. */
 static inline bool kl_type_same(struct kl_type a, struct kl_type b) {
     return a.id == b.id && a.precision == b.precision && a.scale == b.scale && a.dim == b.dim &&
@@ -259,8 +263,8 @@ enum kl_rc kl_type_check_comparable(struct kl_type t, struct kl_err *err);
 int kl_val_cmp(const struct kl_val *a, const struct kl_val *b);
 /* Returns a hash of a value, which may be NULL. Equal values of the same type have equal hashes. */
 uint64_t kl_val_hash(const struct kl_val *v);
-/* Returns true if two values have the same type and are both NULL or equal, treating 0 and -0 as different. Use it to
- * detect whether an update changed a value. */
+/* Returns true if two values have the same type and are both NULL or equal, treating 0 and -0, or 1.5 and 1.50, as
+ * different. Use it to detect whether an update changed a value. */
 bool kl_val_same(const struct kl_val *a, const struct kl_val *b);
 /* Copies a value, and copies the bytes that it borrows into the arena. Returns false if the arena is full. */
 bool kl_val_dup(struct kl_arena *arena, const struct kl_val *v, struct kl_val *ret);
@@ -271,9 +275,9 @@ bool kl_val_dup(struct kl_arena *arena, const struct kl_val *v, struct kl_val *r
  *   BOOLEAN                        u8
  *   integer and temporal types     i64
  *   FLOAT, DOUBLE                  u64 with the bits of a double
- *   DECIMAL                        u64 low half, i64 high half
+ *   DECIMAL                        u64 low half, i64 high half, and u8 scale if t has no precision
  *   all others                     varint length, bytes */
-void kl_val_encode(const struct kl_val *v, struct kl_buf *out);
+void kl_val_encode(const struct kl_val *v, struct kl_type t, struct kl_buf *out);
 /* Reads a value that kl_val_encode wrote. The result borrows from the record. Returns false if the bytes are not a
  * valid value of type t. */
 bool kl_val_decode(struct kl_reader *r, struct kl_type t, struct kl_val *ret);
@@ -311,6 +315,10 @@ enum kl_rc kl_dec_rescale(__int128 v, int from, int to, __int128 *ret);
 enum kl_rc kl_dec_parse(struct kl_slice s, __int128 *ret, uint8_t *ret_scale, uint8_t *ret_precision);
 /* Appends a decimal as text with `scale` digits after the point. */
 void kl_dec_format(__int128 v, int scale, struct kl_buf *out);
+#define KL_DEC_KEY_BYTES 32
+/* Encodes a decimal as bytes whose memcmp order is the numeric order, regardless of the scale: the whole part and the
+ * fraction in units of 1e-38, each as a big-endian 128-bit integer with its sign bit flipped. These keys are stored. */
+void kl_dec_key(__int128 v, int scale, char ret[KL_DEC_KEY_BYTES]);
 /* Returns the double that is nearest to a decimal. */
 double kl_dec_to_double(__int128 v, int scale);
 

@@ -168,6 +168,9 @@ bool kl_val_same(const struct kl_val *a, const struct kl_val *b) {
     if (a->type == KL_T_ARRAY) {
         return kl_slice_eq(kl_val_slice(a), kl_val_slice(b));
     }
+    if (a->type == KL_T_DECIMAL && a->scale != b->scale) {
+        return false;
+    }
     bool floating = kl_type_is_float(a->type);
     return kl_val_cmp(a, b) == 0 && (!floating || isnan(a->d) || signbit(a->d) == signbit(b->d));
 }

@@ -54,7 +54,7 @@ static bool changed_row_key(struct kl__standing_matching *m, const struct kl_cha
         ok = kl_table_get(t, &row, t->pk[i], &w->scratch, &pk[i]) == KL_OK && !pk[i].null;
     }
     kl_buf_clear(&w->pk);
-    ok = ok && kl_pk_encode(pk, t->n_pk, &w->pk, NULL) == KL_OK;
+    ok = ok && kl_table_encode_pk(t, pk, &w->pk, NULL) == KL_OK;
     kl_key_pk(ret, &scope, t->id, ok ? kl_buf_view(&w->pk) : KL_S(""));
     kl_arena_rewind(&w->scratch, mark);
     return ok;

@@ -97,7 +97,7 @@ enum kl_rc kl__standing_make_row_keys(const struct kl_table *t, const struct kl_
     for (size_t i = 0; i < t->n_pk; i++) {
         names[i] = t->cols[t->pk[i]].name;
     }
-    enum kl_rc rc = kl_pk_encode(pk, t->n_pk, &b, err);
+    enum kl_rc rc = kl_table_encode_pk(t, pk, &b, err);
     size_t len = b.len;
     put_key_text(pk, names, t->n_pk, &b);
     struct kl_slice both = b.failed ? KL_SLICE_NONE : kl_arena_dup(arena, kl_buf_view(&b));
@@ -255,8 +255,12 @@ static enum kl_rc make_group_keys(
     const struct kl_plan *p = group->query->bound.plan;
     struct kl_val keys[KL_PK_COLS_MAX];
     size_t n = kl_standing_n_keys(p);
-    enum kl_rc rc = kl_standing_keys(p, ev, keys, row_err);
-    rc = rc == KL_OK && n > 0 ? kl_index_encode(keys, n, &x->text, row_err) : rc;
+    uint32_t any_scale;
+    enum kl_rc rc = kl_standing_keys(p, ev, keys, &any_scale, row_err);
+    if (any_scale != 0) { /* No other key starts with a zero byte, so different encodings cannot collide. */
+        kl_buf_be32(&x->text, any_scale);
+    }
+    rc = rc == KL_OK && n > 0 ? kl_index_encode(keys, n, any_scale, &x->text, row_err) : rc;
     if (rc == KL_OK) {
         kl__standing_state_key(
             &group->key, &x->scope, group->query->definition.id, KL__STANDING_GROUP, kl_buf_view(&x->text));

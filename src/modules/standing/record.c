@@ -238,11 +238,19 @@ bool kl__standing_entry_decode(struct kl_slice record, struct kl__standing_entry
     return true;
 }
 
+static struct kl_type slot_type(const struct kl_plan *p, size_t i) {
+    int col = p->select->slots[i];
+    if (col >= 0) {
+        return p->table->cols[col].type;
+    }
+    return col == KL_COL_SEQ ? KL_TYPE(BIGINT) : KL_TYPE(BOOLEAN);
+}
+
 void kl__standing_slots_encode(const struct kl_plan *p, const struct kl_val *slots, struct kl_buf *out) {
     for (size_t i = 0; i < p->select->n_slots; i++) {
         kl_buf_u8(out, !slots[i].null);
         if (!slots[i].null) {
-            kl_val_encode(&slots[i], out);
+            kl_val_encode(&slots[i], slot_type(p, i), out);
         }
     }
 }
@@ -253,13 +261,7 @@ struct kl_val *kl__standing_slots_decode(const struct kl_plan *p, struct kl_slic
     bool ok = slots != NULL;
     kl_reader_init(&r, bytes);
     for (size_t i = 0; ok && i < p->select->n_slots; i++) {
-        int col = p->select->slots[i];
-        struct kl_type type = KL_TYPE(BOOLEAN);
-        if (col >= 0) {
-            type = p->table->cols[col].type;
-        } else if (col == KL_COL_SEQ) {
-            type = KL_TYPE(BIGINT);
-        }
+        struct kl_type type = slot_type(p, i);
         struct kl_val v = kl_val_null(type.id);
         ok = kl_read_u8(&r) == 0 || kl_val_decode(&r, type, &v);
         slots[i] = v;

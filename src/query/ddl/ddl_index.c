@@ -41,7 +41,7 @@ static enum kl_rc primary_key(
         }
     }
     kl_buf_clear(&w->pk);
-    KL_TRY(kl_pk_encode(vals, e->table->n_pk, &w->pk, err));
+    KL_TRY(kl_table_encode_pk(e->table, vals, &w->pk, err));
     kl_key_pk(ret, e->scope, e->table->id, kl_buf_view(&w->pk));
     return KL_OK;
 }

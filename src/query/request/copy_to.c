@@ -23,6 +23,9 @@ struct copy {
     struct kl__spool *spool; /* NULL once DuckDB owns it */
     struct kl_arena arena;   /* holds the values of one row */
     struct kl_buf json;
+    struct digits {
+        int whole, scale;
+    } * digits; /* for each NUMERIC column, the most digits before and after the point */
     uint64_t rows;
     char path[KL__DATA_PATH_BYTES], file[KL__SEGMENT_PATH_BYTES];
 };
@@ -42,6 +45,9 @@ static struct kl_type exported_type(const struct copy *c, size_t i) {
         return c->to->format != KL_DATA_JSON || element == KL_T_DECIMAL || element == KL_T_JSON ? KL_TYPE(TEXT)
                                                                                                 : KL_TYPE(JSON);
     }
+    if (kl_type_has_any_scale(t)) {
+        return c->to->format == KL_DATA_JSON ? KL_TYPE(JSON) : KL_TYPE_NUMERIC;
+    }
     if (kl_duck_lacks_type(t.id) || (t.id == KL_T_BYTES && c->to->format != KL_DATA_PARQUET) ||
         kl_table_fit_type(&t, true, KL_S(""), NULL) != KL_OK) {
         return KL_TYPE(TEXT);
@@ -51,6 +57,27 @@ static struct kl_type exported_type(const struct copy *c, size_t i) {
     return t;
 }
 
+static void count_digits(struct digits *most, const struct kl_val *v) {
+    int whole = -v->scale;
+    for (__int128 rest = kl_val_dec(v); rest != 0; rest /= 10) {
+        whole++;
+    }
+    *most = (struct digits){KL_MAX(most->whole, whole), KL_MAX(most->scale, (int)v->scale)};
+}
+
+/* Gives each NUMERIC column of a Parquet file a decimal type that holds all spooled values. A scale of 10 is preferred,
+ * so that most files have the same schema. If there is no such type, the column is written as text. */
+static void choose_scales(struct copy *c) {
+    for (size_t i = 0; c->to->format == KL_DATA_PARQUET && i < c->select->n_output; i++) {
+        struct kl_type *t = &c->cols[i].type;
+        int scale = KL_MAX(c->digits[i].scale, (int)t->scale), available = 38 - c->digits[i].whole;
+        if (kl_type_has_any_scale(*t) && c->digits[i].scale <= available) {
+            t->precision = 38;
+            t->scale = (uint8_t)KL_MIN(scale, available);
+        }
+    }
+}
+
 /* Converts a row of the query to the exported types, and appends it to the spool. */
 static enum kl_rc spool_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
     struct copy *c = KL_CONTAINER_OF(s, struct copy, sink);
@@ -58,7 +85,7 @@ static enum kl_rc spool_row(struct kl_sink *s, const struct kl_val *vals, struct
     for (size_t i = 0; i < c->select->n_output; i++) {
         struct kl_type t = c->cols[i].type;
         c->row[i] = vals[i];
-        if (!vals[i].null && vals[i].type == KL_T_ARRAY && t.id == KL_T_JSON) {
+        if (!vals[i].null && (vals[i].type == KL_T_ARRAY || vals[i].type == KL_T_DECIMAL) && t.id == KL_T_JSON) {
             kl_buf_clear(&c->json);
             kl_func__put_json(&c->json, &vals[i]);
             c->row[i] = kl_val_str(KL_T_JSON, kl_arena_dup(&c->arena, kl_buf_view(&c->json)));
@@ -67,6 +94,9 @@ static enum kl_rc spool_row(struct kl_sink *s, const struct kl_val *vals, struct
             }
         } else if (vals[i].type != t.id || t.id == KL_T_DECIMAL) {
             KL_TRY(kl_val_cast(&vals[i], t, KL_CAST_EXPLICIT, &c->arena, &c->row[i], err));
+        }
+        if (kl_type_has_any_scale(t) && !c->row[i].null) {
+            count_digits(&c->digits[i], &c->row[i]);
         }
     }
     return c->spool->sink.row(&c->spool->sink, c->row, err);
@@ -113,9 +143,10 @@ static enum kl_rc spool_rows(struct copy *c, const struct kl_bound *q, struct kl
     }
     c->cols = KL_ARENA_ARRAY(arena, struct kl_sink_col, n);
     c->row = KL_ARENA_ARRAY(arena, struct kl_val, n);
+    c->digits = KL_ARENA_ARRAY(arena, struct digits, n);
     for (size_t i = 0; i < n; i++) {
         const char *name = kl_arena_printf(arena, "c%zu", i);
-        if (c->cols == NULL || c->row == NULL || name == NULL) {
+        if (c->cols == NULL || c->row == NULL || c->digits == NULL || name == NULL) {
             return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
         }
         c->cols[i] = (struct kl_sink_col){.name = kl_slice_str(name), .type = exported_type(c, i)};
@@ -123,7 +154,9 @@ static enum kl_rc spool_rows(struct copy *c, const struct kl_bound *q, struct kl
     KL_TRY(kl__data_files_dir(c->run, &dir, err));
     KL_TRY(kl__spool_new(dir, c->cols, n, &c->spool, err));
     c->sink = (struct kl_sink){no_begin, spool_row, no_end, NULL};
-    return kl__read(c->run, q, &c->sink, w, err);
+    KL_TRY(kl__read(c->run, q, &c->sink, w, err));
+    choose_scales(c);
+    return KL_OK;
 }
 
 static enum kl_rc open_spool(

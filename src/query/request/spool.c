@@ -37,7 +37,7 @@ static enum kl_rc write_row(struct kl_sink *sink, const struct kl_val *vals, str
     for (size_t i = 0; i < s->n_cols; i++) {
         kl_buf_u8(&s->record, vals[i].null);
         if (!vals[i].null) {
-            kl_val_encode(&vals[i], &s->record);
+            kl_val_encode(&vals[i], s->types[i], &s->record);
         }
     }
     if (s->record.failed) {

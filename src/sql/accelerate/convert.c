@@ -35,6 +35,10 @@ enum kl_rc kl_print__eval_unpack(const struct kl_expr *e, struct kl_eval *ev, st
     return KL_OK;
 }
 
+enum kl_rc kl_print__eval_parse(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
+    return kl_val_cast(&ev->row[e->index], e->type, KL_CAST_EXPLICIT, ev->arena, ret, err);
+}
+
 enum kl_rc kl_print__eval_pack(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     struct kl_val v;
     char *bytes;
@@ -53,12 +57,11 @@ enum kl_rc kl_print__eval_pack(const struct kl_expr *e, struct kl_eval *ev, stru
     return KL_OK;
 }
 
-/* The key consists of two signed 128-bit integers, each big-endian with its sign bit inverted: the whole part of a
- * number and its fraction in units of 1e-38, or the length of an interval and zero. */
+/* The key of an interval is that of its length in microseconds. */
 enum kl_rc kl_print__eval_sort_key(
     const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     struct kl_val v;
-    __int128 parts[2] = {0, 0}, unit = 0;
+    struct kl_dec d = {0};
     char *bytes;
     KL_TRY(kl_expr_eval(e->args[0], ev, &v, err));
     if (v.null) {
@@ -66,18 +69,14 @@ enum kl_rc kl_print__eval_sort_key(
         return KL_OK;
     }
     if (v.type == KL_T_INTERVAL) {
-        parts[0] = ((__int128)v.iv.months * 30 + v.iv.days) * KL_US_PER_DAY + v.iv.us;
+        d.v = ((__int128)v.iv.months * 30 + v.iv.days) * KL_US_PER_DAY + v.iv.us;
     } else {
-        struct kl_dec d = kl_expr__to_dec(&v);
-        parts[0] = kl_dec_rescale(1, 0, d.scale, &unit) == KL_OK ? d.v / unit : 0; /* fails for a scale of 38 */
-        KL_TRY(kl_dec_rescale(d.v - parts[0] * unit, d.scale, 38, &parts[1]));
+        d = kl_expr__to_dec(&v);
     }
 
-    KL_TRY(kl_expr__alloc_text(ev, sizeof(parts), &bytes, err));
-    for (size_t i = 0; i < sizeof(parts); i++) {
-        bytes[i] = (char)((unsigned __int128)parts[i / 16] >> (120 - i % 16 * 8) ^ (i % 16 == 0 ? 0x80 : 0));
-    }
-    *ret = kl_val_str(KL_T_BYTES, kl_slice(bytes, sizeof(parts)));
+    KL_TRY(kl_expr__alloc_text(ev, KL_DEC_KEY_BYTES, &bytes, err));
+    kl_dec_key(d.v, d.scale, bytes);
+    *ret = kl_val_str(KL_T_BYTES, kl_slice(bytes, KL_DEC_KEY_BYTES));
     return KL_OK;
 }
 

@@ -158,6 +158,12 @@ struct kl_printed kl_print__pack(struct kl_printer *p, struct kl_printed value) 
     return value;
 }
 
+struct kl_printed kl_print__parse(struct kl_printer *p, struct kl_printed value) {
+    struct kl_print_inputs in = {.n = 1};
+    kl_print__append(p, &in.list, ", ", value.sql);
+    return kl_print__callback(p, new_node(p, kl_print__eval_parse, value.type, NULL, 0), &in, true);
+}
+
 struct kl_printed kl_print__rescale(struct kl_printer *p, struct kl_printed value) {
     struct kl_print_inputs in = {0};
     struct kl_expr *e = new_node(p, kl_print__eval_rescale, value.type, kl_print__input(p, &in, value), 0);

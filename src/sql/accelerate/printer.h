@@ -91,6 +91,7 @@ const struct kl_printed *kl_print__find(struct kl_printer *p, struct kl_print_sc
 /* ---- convert.c: evaluation functions of the nodes that pass values to and from DuckDB ---- */
 kl_expr_eval_fn kl_print__eval_input;    /* Reads ev->row[e->index], which came from DuckDB. */
 kl_expr_eval_fn kl_print__eval_unpack;   /* Works like kl_print__eval_input, for a packed value. */
+kl_expr_eval_fn kl_print__eval_parse;    /* Works like kl_print__eval_input, for a value in text form. */
 kl_expr_eval_fn kl_print__eval_pack;     /* Packs its argument into BYTES. */
 kl_expr_eval_fn kl_print__eval_sort_key; /* Encodes an exact number or an interval as BYTES with the same order. */
 kl_expr_eval_fn kl_print__eval_scale;    /* Fails unless a decimal has the scale of its type. */
@@ -121,6 +122,8 @@ const char *kl_print__filter(struct kl_printer *p, struct kl_print_scope *s, con
 const char *kl_print__count(struct kl_printer *p, const struct kl_expr *e, unsigned least);
 /* Returns the value in packed form. */
 struct kl_printed kl_print__pack(struct kl_printer *p, struct kl_printed value);
+/* Returns the packed form of a value that DuckDB holds as text. */
+struct kl_printed kl_print__parse(struct kl_printer *p, struct kl_printed value);
 /* Returns a packed decimal in unpacked form, with the scale of its type, which must have a precision. */
 struct kl_printed kl_print__rescale(struct kl_printer *p, struct kl_printed value);
 /* Returns true if DuckDB compares the two values exactly as the native executor does. */

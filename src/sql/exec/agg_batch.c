@@ -25,6 +25,9 @@ struct values {
  * and the rows must be added one by one. */
 static bool add_up(const struct kl_agg *agg, const struct values *v, struct kl_agg_state *s) {
     const struct kl_column_vector *c = v->vector;
+    if (c->form == KL_CELL_VALUE) {
+        return false;
+    }
     if (c->form == KL_CELL_REAL) {
         double sum = s->value.d;
         for (size_t i = 0; i < v->n; i++) {

@@ -55,7 +55,7 @@ static PgQuery__TypeName *type_node(struct kl_binder *b, struct kl_type type) {
     t->n_names = 1;
     t->location = -1;
     t->typmods = parts + 1;
-    if (type.id == KL_T_DECIMAL) {
+    if (type.id == KL_T_DECIMAL && type.precision > 0) {
         parts[t->n_names + t->n_typmods++] = kl_pg__int_node(b->eb.arena, type.precision);
         parts[t->n_names + t->n_typmods++] = kl_pg__int_node(b->eb.arena, type.scale);
     } else if (type.id == KL_T_EMBEDDING) {

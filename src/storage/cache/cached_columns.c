@@ -11,7 +11,7 @@ struct kl__cached_column *kl__cached_column_new(struct kl_table *t, int col, siz
     } else if (col == KL_COL_DELETED) {
         type = KL_TYPE(BOOLEAN);
     }
-    enum kl_cell_form form = kl_cell_form_of(type.id);
+    enum kl_cell_form form = kl_cell_form_of(type);
     *c = (struct kl__cached_column){.refs = 1,
         .table = t,
         .col = col,

@@ -349,9 +349,9 @@ static bool encode_entry(struct encoder *k, struct kl_slice row, int64_t seq, st
         rc = kl_table_get(k->table, &view, k->cols.at[i], &k->values, &vals[i]);
     }
     if (rc == KL_OK && k->primary) {
-        rc = kl_pk_encode(vals, k->cols.n, &key, NULL);
+        rc = kl_table_encode_pk(k->table, vals, &key, NULL);
     } else if (rc == KL_OK) {
-        rc = kl_index_encode(vals, k->cols.n, &key, NULL);
+        rc = kl_index_encode(vals, k->cols.n, kl_table_any_scale(k->table, k->cols.at, k->cols.n), &key, NULL);
     }
     kl_arena_rewind(&k->values, mark);
     *ret = init_entry(kl_buf_view(&key), seq);

@@ -465,7 +465,7 @@ static enum kl_rc put_identity(const struct kl_table *t, struct kl_slice row, in
     for (size_t i = 0; has_key && i < t->n_pk; i++) {
         has_key = kl_table_get(t, &view, t->pk[i], arena, &key[i]) == KL_OK && !key[i].null;
     }
-    if (has_key && kl_pk_encode(key, t->n_pk, &encoded, &ignored) == KL_OK) {
+    if (has_key && kl_table_encode_pk(t, key, &encoded, &ignored) == KL_OK) {
         kl_buf_slice(out, kl_buf_view(&encoded));
     }
     kl_buf_deinit(&encoded);

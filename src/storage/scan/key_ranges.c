@@ -42,7 +42,9 @@ static struct kl_type col_type(const struct builder *b, size_t col) {
 }
 
 /* Returns true for an unconstrained decimal expression, whose keys are rounded to the scale of its type. */
-static bool has_rounded_keys(struct kl_type t) { return t.id == KL_T_DECIMAL && t.precision == 0; }
+static bool has_rounded_keys(const struct builder *b, size_t col) {
+    return b->index && b->index->cols[col] == KL_INDEX_EXPRESSION && kl_type_has_any_scale(col_type(b, col));
+}
 
 /* ---- values ---- */
 
@@ -67,7 +69,7 @@ static enum kl_rc cast_value(struct builder *b, size_t col, struct kl_val *v, bo
         return KL_E_NOT_FOUND;
     }
     kl_expr_cmp_fn *cmp = kl_expr__cmp_fn((struct kl_type){.id = original.type}, type);
-    *ret_same = cmp != NULL && cmp(&original, v) == 0 && !has_rounded_keys(type);
+    *ret_same = cmp != NULL && cmp(&original, v) == 0 && !has_rounded_keys(b, col);
     b->entries->exact &= *ret_same;
     return KL_OK;
 }
@@ -77,7 +79,7 @@ static enum kl_rc cast_value(struct builder *b, size_t col, struct kl_val *v, bo
 static enum kl_rc encode_value(struct builder *b, size_t col, const struct kl_val *v) {
     struct kl_type type = col_type(b, col);
     struct kl_val rounded;
-    if (!v->null && has_rounded_keys(type)) {
+    if (!v->null && has_rounded_keys(b, col)) {
         type.precision = 38;
         b->entries->exact = false;
         if (kl_val_cast(v, type, KL_CAST_EXPLICIT, b->ev->arena, &rounded, NULL) != KL_OK) {
@@ -86,7 +88,9 @@ static enum kl_rc encode_value(struct builder *b, size_t col, const struct kl_va
         v = &rounded;
     }
     b->key.len = b->ends[col];
-    enum kl_rc rc = b->index ? kl_index_encode(v, 1, &b->key, b->err) : kl_pk_encode(v, 1, &b->key, b->err);
+    uint32_t any_scale = kl_type_has_any_scale(type);
+    enum kl_rc rc =
+        b->index ? kl_index_encode(v, 1, any_scale, &b->key, b->err) : kl_pk_encode(v, 1, any_scale, &b->key, b->err);
     if (rc == KL_E_TOO_LARGE || (rc == KL_OK && b->key.len > KL_PK_MAX - (b->index ? sizeof(int64_t) : 0))) {
         kl_err_clear(b->err);
         return KL_E_NOT_FOUND;
@@ -310,6 +314,9 @@ static size_t first_column_len(const struct builder *b, struct kl_slice key) {
     size_t at = b->index != NULL, size = fixed[kl_type_repr(col_type(b, 0).id)];
     if (b->index && key.len > 0 && key.ptr[0] == NULL_TAG) {
         return at;
+    }
+    if (kl_type_has_any_scale(col_type(b, 0)) && !has_rounded_keys(b, 0)) {
+        return at + KL_DEC_KEY_BYTES;
     }
     while (size == 0 && at + 1 < key.len && (key.ptr[at] != 0 || key.ptr[at + 1] != 0)) {
         at++;

@@ -77,7 +77,7 @@ static enum kl_rc key_of(struct kl_table *t, const struct kl_scope *scope, const
     struct kl_key *ret, struct kl_err *err) {
     char key_buf[KL_PK_MAX + 1];
     struct kl_buf pk = kl_buf_on(key_buf, sizeof(key_buf));
-    enum kl_rc rc = kl_pk_encode(vals, t->n_pk, &pk, err);
+    enum kl_rc rc = kl_table_encode_pk(t, vals, &pk, err);
     if (rc == KL_OK) {
         kl_key_pk(ret, scope, t->id, kl_buf_view(&pk));
     }
@@ -235,7 +235,7 @@ static enum kl_rc find_for_rescan(struct point_scan *s, const struct kl_val *key
             KL_TRY(kl__fetch_open(&r->fetch, &r->scan, err));
         }
     }
-    enum kl_rc rc = kl_pk_encode(key, s->base.table->n_pk, &pk, NULL);
+    enum kl_rc rc = kl_table_encode_pk(s->base.table, key, &pk, NULL);
     rc = rc == KL_OK ? kl__entries_find(r->entries, kl_buf_view(&pk), &entry, err) : KL_E_NOT_FOUND;
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;

@@ -16,6 +16,7 @@ struct collector {
     /* evaluation context whose current row holds the residual filter's columns, then the sort columns, then _seq */
     const struct kl_eval *ev;
     size_t first, n_cols;
+    uint32_t any_scale; /* see kl_pk_encode */
     struct kl_arena *keys;
     struct kl__heap *heap;
 };
@@ -34,9 +35,9 @@ static enum kl_rc collect_row(struct kl_sink *sink, const struct kl_val *unused,
     char key_buf[KL_PK_MAX + 1];
     struct kl_buf key = kl_buf_on(key_buf, sizeof(key_buf));
     if (p->index_id) {
-        KL_TRY(kl_index_encode(cols, c->n_cols, &key, err));
+        KL_TRY(kl_index_encode(cols, c->n_cols, c->any_scale, &key, err));
     } else {
-        KL_TRY(kl_pk_encode(cols, c->n_cols, &key, err));
+        KL_TRY(kl_pk_encode(cols, c->n_cols, c->any_scale, &key, err));
     }
     struct kl__entry entry = {.key = kl_buf_view(&key), .seq = cols[c->n_cols].i};
     if (c->options->after != NULL && !kl__comes_before(p, c->options->after, &entry)) {
@@ -87,6 +88,7 @@ enum kl_rc kl__sort_rows(struct kl_engine *e, const struct kl_scan *scan, const 
         .n_cols = (index ? index->n_cols : scan->table->n_pk) - kl__order_column(p),
         .keys = ev->arena,
         .heap = ret};
+    c.any_scale = kl_table_any_scale(scan->table, cols, c.n_cols);
     struct kl_scan narrow = *scan;
     narrow.n_slots = c.first + c.n_cols + 1;
     int16_t *slots = KL_ARENA_ARRAY(ev->arena, int16_t, narrow.n_slots);

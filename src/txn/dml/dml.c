@@ -77,7 +77,7 @@ enum kl_rc kl__dml_key(struct kl__dml *d, const struct kl_val *vals, struct kl_k
         key[i] = vals[d->table->pk[i]];
     }
     kl_buf_clear(&d->writer->pk);
-    KL_TRY(kl_pk_encode(key, d->table->n_pk, &d->writer->pk, d->err));
+    KL_TRY(kl_table_encode_pk(d->table, key, &d->writer->pk, d->err));
     kl_key_pk(ret, &d->scope, d->table->id, kl_buf_view(&d->writer->pk));
     return KL_OK;
 }

@@ -45,9 +45,9 @@ static bool encode_path(const struct path *p, const struct kl_scope *scope, cons
     }
     enum kl_rc rc;
     if (p->index != NULL) {
-        rc = kl_index_encode(cast, p->n, &bytes, NULL);
+        rc = kl_index_encode(cast, p->n, kl_table_any_scale(p->table, cols, p->n), &bytes, NULL);
     } else {
-        rc = kl_pk_encode(cast, p->n, &bytes, NULL);
+        rc = kl_pk_encode(cast, p->n, kl_table_any_scale(p->table, cols, p->n), &bytes, NULL);
     }
     if (rc != KL_OK || bytes.failed) {
         return false;
@@ -256,7 +256,8 @@ static bool encode_as_child(
         if (vals[i].null ||
             kl_val_cast(&vals[i], r->child->cols[r->cols[i]].type, KL_CAST_EXPLICIT, &d->writer->scratch, &v, NULL) !=
                 KL_OK ||
-            kl_val_cmp(&vals[i], &v) != 0 || kl_pk_encode(&v, 1, out, NULL) != KL_OK) {
+            kl_val_cmp(&vals[i], &v) != 0 ||
+            kl_pk_encode(&v, 1, kl_table_any_scale(r->child, &r->cols[i], 1), out, NULL) != KL_OK) {
             return false;
         }
     }

@@ -23,7 +23,7 @@ static enum kl_rc compute_entry(const struct kl__indexer *in, const struct kl_in
         ret->sole &= !key[i].null;
     }
     kl_buf_clear(in->tmp);
-    enum kl_rc rc = kl_index_encode(key, ix->n_cols, in->tmp, err);
+    enum kl_rc rc = kl_index_encode(key, ix->n_cols, kl_table_any_scale(in->table, ix->cols, ix->n_cols), in->tmp, err);
     if (rc != KL_OK) {
         kl_err_prefix(err, "index \"%s\"", ix->name);
         return rc;

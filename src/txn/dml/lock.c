@@ -17,7 +17,7 @@ enum kl_rc kl__row_lock_key(const struct kl_table *t, const struct kl_scope *sco
         pk[i] = row[t->pk[i]];
     }
     kl_buf_clear(tmp);
-    KL_TRY(kl_pk_encode(pk, t->n_pk, tmp, err));
+    KL_TRY(kl_table_encode_pk(t, pk, tmp, err));
     *ret_cf = KL_CF_PK;
     kl_key_pk(ret, scope, t->id, kl_buf_view(tmp));
     return KL_OK;

@@ -73,3 +73,17 @@ test('a dump loads into an empty server, which then produces the same dump', asy
   assert.ok(part.includes('d.own') && !part.includes('odd'));
   await Promise.all([one.stop(), two.stop()]);
 });
+
+test('dumps and exports never round a NUMERIC column', async () => {
+  const server = await Server.start();
+  const values = ['0.000000000025', `0.${'9'.repeat(38)}`, '1.50'];
+  await server.root().all(`CREATE NAMESPACE d; CREATE TABLE d.t (n NUMERIC PRIMARY KEY);
+    INSERT INTO d.t VALUES ${values.map((value) => `('${value}')`).join(', ')}`);
+  kalam(server, 'dump', '-o', 'all.sql');
+  await server.root().ok('DROP NAMESPACE d CASCADE');
+  kalam(server, '-f', 'all.sql');
+  kalam(server, 'export', 'd.t', 't.csv');
+  assert.deepEqual(readFileSync(join(server.dir, 't.csv'), 'utf8').trim().split(/\s+/).sort(), [...values, 'n']);
+  assert.throws(() => kalam(server, 'export', 'd.t', 't.parquet'), /"n" has more than 10 fractional digits/);
+  await server.stop();
+});

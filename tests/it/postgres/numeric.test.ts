@@ -1,4 +1,4 @@
-// Compares decimal expressions whose scale varies from row to row with PostgreSQL, with and without acceleration.
+// Compares decimal columns and expressions whose scale varies with PostgreSQL, with and without acceleration.
 import { compareNative } from '../lib/pgnative.js';
 
 const tables = [
@@ -8,6 +8,10 @@ const tables = [
   'CREATE TABLE indexed (t TEXT)',
   'CREATE INDEX indexed_t ON indexed ((t::NUMERIC))',
   'INSERT INTO indexed SELECT t FROM prices UNION ALL SELECT i::TEXT FROM generate_series(10, 500) g(i)',
+  'CREATE TABLE stored (k NUMERIC PRIMARY KEY, n NUMERIC, i INT)',
+  'CREATE INDEX stored_n ON stored (n, i)',
+  'INSERT INTO stored SELECT t::NUMERIC, d, id FROM prices WHERE t IS NOT NULL',
+  'INSERT INTO stored SELECT i * 0.25, i % 3 * -0.5, i FROM generate_series(10, 3000) g(i)',
 ];
 
 const expressions = [
@@ -36,6 +40,17 @@ const queries = {
     'SELECT sum(coalesce(n, 1)), sum(coalesce(n, 1.0)) FROM prices WHERE n IS NULL',
     'SELECT generate_series(1, 2.125, 0.5)',
     "SELECT generate_series(2.0, 1, '-0.25')",
+  ],
+  columns: [
+    ...['k = 1.5', 'k < 1.5', 'k IN (3, 3.0, -7.00)', 'k > 0 AND k < 0.000000000026', 'n = -1', 'i = 77', 'n > 0'].map(
+      (condition) => `SELECT * FROM stored WHERE ${condition} ORDER BY k LIMIT 5`,
+    ),
+    'SELECT * FROM stored ORDER BY n DESC, i DESC LIMIT 5',
+    'SELECT sum(k), min(k), max(k), count(DISTINCT n) FROM stored',
+    'SELECT count(*), max(k) FROM stored GROUP BY n ORDER BY n',
+    'SELECT k, p.n FROM prices p LEFT JOIN stored ON k = p.n ORDER BY id',
+    'SELECT k * k * k * k, round(k * k * k * k / 7, 5) FROM stored WHERE k = 700',
+    "SELECT format_type(atttypid, atttypmod) FROM pg_attribute WHERE attrelid = 'stored'::regclass AND attnum = 1",
   ],
   recursion: [
     `${interest} SELECT round(balance, 2), round(balance / 3, 12) FROM months ORDER BY n`,

@@ -193,6 +193,19 @@ test('a group is published once per transaction, and only when its aggregate is 
   });
 });
 
+test('decimals are grouped by value, regardless of their scales', async () => {
+  const listener = await setUp('scales', 'SELECT count(*) FROM tasks GROUP BY title::NUMERIC');
+  await ann.ok(`INSERT INTO scales.tasks (id, title)
+    VALUES (1, '1.5'), (2, '1.50'), (3, '15'), (4, '15e-12'), (5, '150e-13'), (6, '15e-13')`);
+  await listener.poll();
+  assert.deepEqual(Object.fromEntries(listener.resultOf('t', 'ann')), {
+    '1.5000000000': { count: '2' },
+    '15.0000000000': { count: '1' },
+    '0.000000000015': { count: '2' },
+    '0.0000000000015': { count: '1' },
+  });
+});
+
 test('a row can always be subtracted from a sum', async () => {
   const listener = await setUp('s', `SELECT sum(n * ${'9'.repeat(38)}) FROM tasks`);
   await ann.ok('INSERT INTO s.tasks (id, n) VALUES (1, -1), (2, 1), (3, 1)');

@@ -149,7 +149,7 @@ static void compare_keys(struct kl__entries *x, const struct entry_list *all) {
         const struct kl_val id = kl_val_i64(pick(KEYS));
         int64_t seq = 0;
         kl_buf_clear(&key);
-        assert_int_equal(kl_pk_encode(&id, 1, &key, NULL), KL_OK);
+        assert_int_equal(kl_pk_encode(&id, 1, 0, &key, NULL), KL_OK);
         for (size_t k = 0; k < all->n; k++) {
             seq = kl_slice_eq(all->entries[k].key, kl_buf_view(&key)) ? all->entries[k].seq : seq;
         }

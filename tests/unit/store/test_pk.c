@@ -24,7 +24,7 @@ static int sign(int v) { return (v > 0) - (v < 0); }
 static struct kl_slice encode(const struct kl_val *vals, size_t n, struct kl_buf *buf) {
     struct kl_err err = {0};
     kl_buf_clear(buf);
-    if (kl_pk_encode(vals, n, buf, &err) != KL_OK) {
+    if (kl_pk_encode(vals, n, 0, buf, &err) != KL_OK) {
         fail_msg("%s", err.msg);
     }
     return kl_buf_view(buf);
@@ -142,25 +142,25 @@ static void test_too_long(void **state) {
     memset(text, 'x', sizeof(text));
     kl_buf_puts(&buf, "before");
     struct kl_val fits = kl_val_text(kl_slice(text, KL_PK_MAX - 2));
-    assert_ok(kl_pk_encode(&fits, 1, &buf, &err));
+    assert_ok(kl_pk_encode(&fits, 1, 0, &buf, &err));
     assert_int_equal(buf.len, 6 + KL_PK_MAX);
     buf.len = 6;
     for (size_t n = KL_PK_MAX - 1; n <= KL_PK_MAX + 1; n++) {
         struct kl_val v = kl_val_text(kl_slice(text, n));
-        assert_int_equal(kl_pk_encode(&v, 1, &buf, &err), KL_E_TOO_LARGE);
+        assert_int_equal(kl_pk_encode(&v, 1, 0, &buf, &err), KL_E_TOO_LARGE);
         assert_non_null(strstr(err.msg, "primary key is too long"));
         assert_int_equal(buf.len, 6);
     }
     memset(text, 0, sizeof(text)); /* each zero byte takes two bytes when escaped */
     struct kl_val zeros = kl_val_str(KL_T_BYTES, kl_slice(text, KL_PK_MAX / 2));
-    assert_int_equal(kl_pk_encode(&zeros, 1, &buf, &err), KL_E_TOO_LARGE);
+    assert_int_equal(kl_pk_encode(&zeros, 1, 0, &buf, &err), KL_E_TOO_LARGE);
     struct kl_val many[KL_PK_MAX / 8 + 1];
     for (size_t i = 0; i < KL_LEN(many); i++) {
         many[i] = kl_val_i64((int64_t)i);
     }
-    assert_ok(kl_pk_encode(many, KL_LEN(many) - 1, &buf, &err));
+    assert_ok(kl_pk_encode(many, KL_LEN(many) - 1, 0, &buf, &err));
     buf.len = 6;
-    assert_int_equal(kl_pk_encode(many, KL_LEN(many), &buf, &err), KL_E_TOO_LARGE);
+    assert_int_equal(kl_pk_encode(many, KL_LEN(many), 0, &buf, &err), KL_E_TOO_LARGE);
     assert_memory_equal(buf.data, "before", 6);
     kl_buf_deinit(&buf);
 }
@@ -171,7 +171,7 @@ static void test_unsupported_key_types(void **state) {
     for (size_t i = 0; i < KL_LEN(none); i++) {
         struct kl_err err = {0};
         struct kl_val vals[2] = {kl_val_i64(1), {.type = none[i], .s = "abcd", .len = 4}};
-        assert_int_equal(kl_pk_encode(vals, 2, &buf, &err), KL_E_TYPE);
+        assert_int_equal(kl_pk_encode(vals, 2, 0, &buf, &err), KL_E_TYPE);
         assert_int_equal(buf.len, 0);
     }
     kl_buf_deinit(&buf);
@@ -180,7 +180,7 @@ static void test_unsupported_key_types(void **state) {
 static struct kl_slice encode_index(const struct kl_val *vals, size_t n, struct kl_buf *buf) {
     struct kl_err err = {0};
     kl_buf_clear(buf);
-    if (kl_index_encode(vals, n, buf, &err) != KL_OK) {
+    if (kl_index_encode(vals, n, 0, buf, &err) != KL_OK) {
         fail_msg("%s", err.msg);
     }
     return kl_buf_view(buf);
@@ -240,7 +240,7 @@ static void test_index_entry_too_long(void **state) {
     char text[KL_PK_MAX];
     memset(text, 'x', sizeof(text));
     struct kl_val v = kl_val_text(kl_slice(text, KL_PK_MAX - 8 - 3));
-    assert_ok(kl_index_encode(&v, 1, &buf, &err));
+    assert_ok(kl_index_encode(&v, 1, 0, &buf, &err));
     /* The longest entry must fit in a key even with the longest user ID. */
     struct kl_key key;
     struct kl_scope scope = {.shard = 1, .kind = KL_SCOPE_USER, .user = kl_slice(text, KL_USER_ID_MAX)};
@@ -256,11 +256,11 @@ static void test_index_entry_too_long(void **state) {
     assert_int_equal(key.len, KL_KEY_PREFIX_MAX + KL_PK_MAX - 8);
     buf.len = 0;
     v = kl_val_text(kl_slice(text, KL_PK_MAX - 8 - 2));
-    assert_int_equal(kl_index_encode(&v, 1, &buf, &err), KL_E_TOO_LARGE);
+    assert_int_equal(kl_index_encode(&v, 1, 0, &buf, &err), KL_E_TOO_LARGE);
     assert_non_null(strstr(err.msg, "index entry is too long"));
     assert_int_equal(buf.len, 0);
     struct kl_val json = {.type = KL_T_JSON, .s = "{}", .len = 2};
-    assert_int_equal(kl_index_encode(&json, 1, &buf, &err), KL_E_TYPE);
+    assert_int_equal(kl_index_encode(&json, 1, 0, &buf, &err), KL_E_TYPE);
     assert_int_equal(buf.len, 0);
     kl_buf_deinit(&buf);
 }

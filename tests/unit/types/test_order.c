@@ -20,7 +20,7 @@ static void equal(struct kl_val a, struct kl_val b) {
         fail_msg("%s (%u) = %s (%u)", TEXT_OF(&a), a.type, TEXT_OF(&b), b.type);
     }
     if (a.type == b.type) {
-        assert_true(kl_val_same(&a, &b));
+        assert_int_equal(kl_val_same(&a, &b), a.scale == b.scale);
         assert_true(kl_val_hash(&a) == kl_val_hash(&b));
     }
 }
