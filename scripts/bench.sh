@@ -16,7 +16,7 @@ prepare() {
 case "$name" in
 sql) prepare && bench/run.sh "${arguments[@]}" ;;
 live | cold) prepare && bench/run.sh "--$name" "${arguments[@]}" ;;
-all_users | checkpoints | encryption | groups | history | memory | million | pgwire | policies | python | \
+all_users | checkpoints | encryption | groups | history | locks | memory | million | pgwire | policies | python | \
     standing | topics | triggers)
     prepare && tsx "bench/features/$name.ts" "${arguments[@]}"
     ;;
@@ -26,7 +26,7 @@ search) prepare && tsx bench/features/search.ts && tsx bench/features/search_tex
 queries) prepare prisma && tsx bench/queries/main.ts "${arguments[@]}" ;;
 *)
     echo "unknown benchmark \"$name\": the names are sql, live, cold, all_users, checkpoints, connectors," \
-        "encryption, groups, history, memory, million, pgwire, policies, python, queries, search, standing," \
+        "encryption, groups, history, locks, memory, million, pgwire, policies, python, queries, search, standing," \
         "streams, topics and triggers" >&2
     exit 2
     ;;
