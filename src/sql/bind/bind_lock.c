@@ -105,8 +105,8 @@ static bool is_table(const struct kl_table *t) { return t != NULL && t->id < KL_
 
 static enum kl_rc check_lockable(const struct kl_table *t, struct kl_err *err) {
     if (t->type != KL_TABLE_USER && t->type != KL_TABLE_SHARED) {
-        return kl_fail(
-            err, KL_E_UNSUPPORTED, "cannot lock rows in %s, which is not a USER or SHARED table", t->qualified.ptr);
+        return kl_fail(err, KL_E_UNSUPPORTED,
+            "FOR UPDATE and FOR SHARE cannot lock rows in %s, which is not a USER or SHARED table", t->qualified.ptr);
     }
     return KL_OK;
 }
