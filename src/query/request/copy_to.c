@@ -40,10 +40,9 @@ static void no_end(struct kl_sink *s, uint64_t n) {}
 static struct kl_type exported_type(const struct copy *c, size_t i) {
     struct kl_type t = c->select->cols[i].type;
     if (t.id == KL_T_ARRAY) {
-        /* In a JSON array, DuckDB would round decimals, and a JSON null could not be told from NULL. */
+        /* In a JSON array, a JSON null could not be told from NULL. */
         uint8_t element = kl_array_element(t).id;
-        return c->to->format != KL_DATA_JSON || element == KL_T_DECIMAL || element == KL_T_JSON ? KL_TYPE(TEXT)
-                                                                                                : KL_TYPE(JSON);
+        return c->to->format != KL_DATA_JSON || element == KL_T_JSON ? KL_TYPE(TEXT) : KL_TYPE(JSON);
     }
     if (kl_type_has_any_scale(t)) {
         return c->to->format == KL_DATA_JSON ? KL_TYPE(JSON) : KL_TYPE_NUMERIC;
@@ -117,7 +116,9 @@ static void put_options(const struct kl_plan_file *f, size_t memory, struct kl_b
         compression = strcmp(f->compression_suffix, ".gz") == 0 ? "gzip" : "zstd";
     }
     if (f->format == KL_DATA_JSON) {
-        kl_buf_printf(out, "FORMAT json, ARRAY %s, COMPRESSION %s", f->lines ? "false" : "true", compression);
+        /* Each row is one JSON text, which the CSV writer copies unchanged. */
+        kl_buf_printf(out, "FORMAT csv, HEADER false, QUOTE '', ESCAPE '', DELIMITER '\n', COMPRESSION %s%s",
+            compression, f->lines ? "" : ", PREFIX '[\n\t', NEW_LINE ',\n\t', SUFFIX '\n]\n'");
         return;
     }
     kl_buf_printf(out, "FORMAT csv, HEADER %s, DELIMITER '%s%c', COMPRESSION %s",
@@ -168,6 +169,21 @@ static enum kl_rc open_spool(
     return KL_OK;
 }
 
+/* Appends an expression that formats a row as a JSON object on one line. DuckDB's own JSON writer would round the
+ * numbers in JSON values. */
+static void put_json_object(const struct copy *c, struct kl_buf *out) {
+    kl_buf_puts(out, "concat(");
+    for (size_t i = 1; i <= c->select->n_output; i++) {
+        kl_buf_printf(out, "'%c', to_json(alias(#%zu)), ':', coalesce(", i > 1 ? ',' : '{', i);
+        if (c->cols[i - 1].type.id == KL_T_JSON) {
+            kl_buf_printf(out, "replace(replace(#%zu, chr(10), ''), chr(13), ''), 'null'), ", i);
+        } else {
+            kl_buf_printf(out, "to_json(#%zu), 'null'), ", i);
+        }
+    }
+    kl_buf_puts(out, "'}')");
+}
+
 /* Converts the spool to the temporary file c->file, and stores the row count in c->rows. DuckDB makes duplicate column
  * names unique. */
 static enum kl_rc write_rows(struct copy *c, struct kl_err *err) {
@@ -176,7 +192,13 @@ static enum kl_rc write_rows(struct copy *c, struct kl_err *err) {
     const char *dir;
     KL_TRY(kl__data_files_dir(c->run, &dir, err));
     snprintf(c->file, sizeof(c->file), "%s/out%s%s", dir, c->to->extension, c->to->compression_suffix);
-    kl_buf_puts(&sql, "COPY (SELECT * FROM (SELECT ");
+    kl_buf_puts(&sql, "COPY (SELECT ");
+    if (c->to->format == KL_DATA_JSON) {
+        put_json_object(c, &sql);
+    } else {
+        kl_buf_putc(&sql, '*');
+    }
+    kl_buf_puts(&sql, " FROM (SELECT ");
     for (size_t i = 0; i < scan.n_cols; i++) {
         kl_buf_printf(&sql, "%s#%zu AS ", i > 0 ? ", " : "", i + 1);
         kl_name_to_sql(c->select->cols[i].name, &sql);

@@ -58,6 +58,14 @@ describe('files in storages', { concurrency: false }, () => {
     }
   });
 
+  test('JSON files keep every digit', async () => {
+    const n = '123456789012345.678912345';
+    const row = `SELECT '${n}'::numeric AS a, '[\n${n}]'::json AS a, ${n} AS "B""", NULL::json AS j, NULL::int AS i`;
+    await root.ok(`COPY (${row} FROM generate_series(1, 2)) TO STORAGE 'lake' 'digits.json'`);
+    const object = `{"a":${n},"a_1":[${n}],"B\\"":${n},"j":null,"i":null}`;
+    assert.equal(readFileSync(join(lake, 'digits.json'), 'utf8'), `[\n\t${object},\n\t${object}\n]\n`);
+  });
+
   test('a file is replaced atomically', async () => {
     const copy = (rows: string, more = '') => `COPY (${rows}) TO STORAGE 'lake' 'place/p.csv' ${more}`;
     await root.ok(copy('SELECT 1 AS a'));
