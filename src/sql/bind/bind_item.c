@@ -21,6 +21,7 @@ static enum kl_rc rename_columns(struct kl_planner *p, struct kl_scope_item *ite
 
 enum kl_rc kl_from__add_names(struct kl_select_scope *s, struct kl_scope_item *item, const struct kl_from_naming *n) {
     item->name = n->alias != NULL ? n->alias->aliasname : n->name;
+    item->hidden_name = n->alias != NULL ? n->name : NULL;
     item->table = n->alias != NULL ? NULL : item->table;
     if (n->with != NULL) {
         item->lockable = 0;

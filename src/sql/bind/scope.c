@@ -246,6 +246,33 @@ const struct kl_scope_column *kl_scope__column(const struct kl_select_scope *s, 
     return c;
 }
 
+static void hint_alias(const struct kl_select_scope *s, const char *table, struct kl_err *err) {
+    for (const struct kl_scope_item *item = s->items; err != NULL && item < s->items + s->n_items; item++) {
+        if (item->hidden_name != NULL && strcmp(item->hidden_name, table) == 0) {
+            kl_err_hint(err, "Perhaps you meant to reference the table alias \"%s\".", item->name);
+        }
+    }
+}
+
+/* Suggests the column whose name is closest to `name`, in the FROM item `table` or, if that is NULL, in any item. */
+static void hint_column(const struct kl_select_scope *s, const char *table, struct kl_slice name, struct kl_err *err) {
+    size_t best = KL_MAX(name.len / 3, (size_t)1) + 1;
+    for (const struct kl_scope_item *item = s->items; err != NULL && item < s->items + s->n_items; item++) {
+        bool matches = item->name != NULL && (table == NULL || strcmp(item->name, table) == 0);
+        for (size_t i = 0; matches && i < item->n_columns; i++) {
+            struct kl_slice near = item->columns[i].result_col.name;
+            if (kl_sql__work(name.len * near.len, NULL) != KL_OK) {
+                return;
+            }
+            size_t distance = kl_slice_distance(name, near);
+            if (distance > 0 && distance < best && !item->columns[i].is_system) {
+                best = distance;
+                kl_err_hint(err, "Perhaps you meant to reference the column \"%s.%.*s\".", item->name, KL_FMT(near));
+            }
+        }
+    }
+}
+
 /* Reports why a reference does not resolve to a column. */
 static enum kl_rc fail_reference(const struct kl_select_scope *s, const PgQuery__ColumnRef *ref, struct kl_err *err) {
     const char *name = kl_pg__string(ref->fields[ref->n_fields - 1]);
@@ -253,8 +280,10 @@ static enum kl_rc fail_reference(const struct kl_select_scope *s, const PgQuery_
     const struct kl_scope_column *c;
     int at = kl_sql__at(&s->binder, ref->location);
     if (table != NULL && find_item(s, ref, ref->n_fields - 1) == NULL) {
-        return kl_fail_state_at(
+        kl_fail_state_at(
             err, KL_E_EXEC, KL_STATE_UNDEFINED_TABLE, at, "missing FROM-clause entry for table \"%s\"", table);
+        hint_alias(s, table, err);
+        return KL_E_EXEC;
     }
     if (kl_scope__is_row(s, ref)) {
         return kl_fail_at(err, KL_E_UNSUPPORTED, at, "a row is not supported here");
@@ -267,10 +296,12 @@ static enum kl_rc fail_reference(const struct kl_select_scope *s, const PgQuery_
             err, KL_E_EXEC, KL_STATE_AMBIGUOUS_COLUMN, at, "column reference \"%s\" is ambiguous", name);
     }
     if (table != NULL) {
-        return kl_fail_state_at(
-            err, KL_E_EXEC, KL_STATE_UNDEFINED_COLUMN, at, "column %s.%s does not exist", table, name);
+        kl_fail_state_at(err, KL_E_EXEC, KL_STATE_UNDEFINED_COLUMN, at, "column %s.%s does not exist", table, name);
+    } else {
+        kl_fail_state_at(err, KL_E_EXEC, KL_STATE_UNDEFINED_COLUMN, at, "column \"%s\" does not exist", name);
     }
-    return kl_fail_state_at(err, KL_E_EXEC, KL_STATE_UNDEFINED_COLUMN, at, "column \"%s\" does not exist", name);
+    hint_column(s, table, kl_slice_str(name), err);
+    return KL_E_EXEC;
 }
 
 enum kl_rc kl_scope__bind_column(

@@ -15,6 +15,7 @@ struct kl_scope_column {
 /* A named item of a FROM clause. */
 struct kl_scope_item {
     const char *name;
+    const char *hidden_name; /* the name that an alias replaces, or NULL */
     /* the table or view, if the item has no alias; its name may then be qualified with a namespace */
     const struct kl_table *table;
     struct kl_scope_column *columns;

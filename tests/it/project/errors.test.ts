@@ -698,7 +698,7 @@ describe('the error catalog', { concurrency: false }, () => {
       (await tools.root.sql(`SELECT 1 FROM e.t a JOIN (SELECT gen_random_uuid() AS u) b ON ${condition}`)).error!;
     assert.match((await where('a.idd = 1')).hint!, /the column "a\.id"/);
     assert.match((await where('t.id = 1')).hint!, /the table alias "a"/);
-    assert.match((await where("b.u = 'abc'")).message, /^invalid input syntax for type uuid: "abc"/);
+    assert.match((await where("b.u = 'abc'")).message, /^Invalid UUID literal: "abc"/);
   });
   test('reports positions as byte offsets in the whole request', async () => {
     const sql = "/* é */ SELECT 'ü', 1;\n  -- ö\n  SELECT nope FROM e.t";
