@@ -294,6 +294,20 @@ enum kl_rc kl_standing_keys(
 
 static struct kl_dec dec_of(const struct kl_val *sum) { return (struct kl_dec){kl_val_dec(sum), sum->scale}; }
 
+/* Adds a term to a sum. Fails instead of rounding, which subtracting the term later would not undo. */
+static enum kl_rc add_exactly(struct kl_val *sum, struct kl_dec term, struct kl_err *err) {
+    struct kl_dec operands[] = {dec_of(sum), term};
+    KL_TRY(kl_expr__dec_add(operands[0], term, sum, err));
+    for (struct kl_dec *d = operands; d < operands + KL_LEN(operands); d++) {
+        for (; d->scale > sum->scale; d->scale--, d->v /= 10) {
+            if (d->v % 10 != 0) {
+                return kl_expr__out_of_range(KL_T_DECIMAL, err);
+            }
+        }
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl_standing_accumulate(
     const struct kl_plan *p, struct kl_eval *ev, int sign, struct kl_standing_sum *sums, struct kl_err *err) {
     for (size_t i = 0; i < p->select->n_aggs; i++) {
@@ -312,7 +326,7 @@ enum kl_rc kl_standing_accumulate(
             struct kl_dec term = kl_expr__to_dec(&v);
             struct kl_val *sum = &sums[i].by_sign[term.v < 0];
             term.v *= sign;
-            KL_TRY(kl_expr__dec_add(dec_of(sum), term, sum, err));
+            KL_TRY(add_exactly(sum, term, err));
         }
     }
     return KL_OK;

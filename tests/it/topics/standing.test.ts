@@ -206,6 +206,16 @@ test('decimals are grouped by value, regardless of their scales', async () => {
   });
 });
 
+test('a sum does not drift when its terms need too many digits', async () => {
+  const listener = await setUp('drift', 'SELECT sum(title::NUMERIC) = 1 AS exact FROM tasks');
+  await ann.ok(
+    "INSERT INTO drift.tasks (id, title) VALUES (1, '1'), (2, '0.123456789012345678901234567'), (3, '1e15')",
+  );
+  await ann.all('DELETE FROM drift.tasks WHERE id = 3; DELETE FROM drift.tasks WHERE id = 2');
+  await listener.poll();
+  assert.deepEqual([...listener.resultOf('t', 'ann').values()], [{ exact: true }]);
+});
+
 test('a row can always be subtracted from a sum', async () => {
   const listener = await setUp('s', `SELECT sum(n * ${'9'.repeat(38)}) FROM tasks`);
   await ann.ok('INSERT INTO s.tasks (id, n) VALUES (1, -1), (2, 1), (3, 1)');
