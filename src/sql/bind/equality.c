@@ -5,7 +5,7 @@
 static bool same_node(const struct kl_expr *a, const struct kl_expr *b) {
     switch (a->kind) {
     case KL_EXPR_KIND_CONST:
-        return kl_val_same(&a->value, &b->value) && a->value.scale == b->value.scale;
+        return kl_val_same(&a->value, &b->value);
     case KL_EXPR_KIND_PARAM:
     case KL_EXPR_KIND_SLOT:
     case KL_EXPR_KIND_RESULT:

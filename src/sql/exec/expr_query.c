@@ -289,7 +289,7 @@ enum kl_rc kl_query_keys(const struct kl_expr *e, struct kl_eval *ev, struct kl_
 static bool has_cached_result(const struct kl_expr *e, const struct kl_query_run_state *s, const struct kl_val *args) {
     bool same = s->is_cached && (e->n_args == 0 || !(e->flags & KL_EXPR_VOLATILE));
     for (size_t i = 0; same && i < e->n_args; i++) {
-        same = kl_val_same(&s->args[i], &args[i]) && s->args[i].scale == args[i].scale;
+        same = kl_val_same(&s->args[i], &args[i]);
     }
     return same;
 }
