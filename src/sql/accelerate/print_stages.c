@@ -11,7 +11,8 @@ static bool is_constant(const struct kl_expr *e) {
 /* Prints a key for sorting. DuckDB reconstructs a sorted column from its key, which would turn -0 into 0, so a
  * floating-point key must differ from the column. */
 static const char *print_key(struct kl_printer *p, struct kl_print_scope *s, const struct kl_expr *e) {
-    const char *key = is_constant(e) ? "CAST(0 AS INTEGER)" : kl_print__key(p, kl_print__expr(p, s, e));
+    struct kl_printed value = kl_print__expr(p, s, e); /* a constant is computed too, because it may fail */
+    const char *key = is_constant(e) ? "CAST(0 AS INTEGER)" : kl_print__key(p, value);
     return kl_type_is_float(e->type.id) ? kl_print__format(p, "%s + 0", key) : key;
 }
 

@@ -362,6 +362,7 @@ const regressions: [sql: string, wanted: unknown[][] | 'error'][] = [
   ['SELECT COALESCE(abs(w), w) * ((w + w) * abs(w)) FROM x.e WHERE id = 1', [['1999999400000059.999998']]],
   ['SELECT MIN(o) FROM x.e', 'error'], // min(boolean) does not exist
   ['SELECT id, CAST(id AS DOUBLE) FROM x.e ORDER BY id', 'error'], // ORDER BY is ambiguous
+  ['SELECT id FROM x.e ORDER BY CAST(2147483647 AS SMALLINT), id', 'error'],
   ["SELECT DATE '0001-01-01' - 30", 'error'], // dates start at year 1
   [
     'SELECT 5e-324::DOUBLE, 1.7976931348623157e308::DOUBLE, 3.4e38::FLOAT > 1',
