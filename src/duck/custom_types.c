@@ -47,18 +47,6 @@ static bool run_cast(duckdb_function_info info, idx_t n, duckdb_vector in, duckd
     return ok;
 }
 
-/* Registers and destroys `f`, and destroys the two types. */
-static duckdb_state register_cast(
-    struct kl_duck *d, duckdb_cast_function f, duckdb_logical_type source, duckdb_logical_type target) {
-    kl_dk.cast_function_set_source_type(f, source);
-    kl_dk.cast_function_set_target_type(f, target);
-    duckdb_state state = kl_dk.register_cast_function(d->con, f);
-    kl_dk.destroy_cast_function(&f);
-    kl_dk.destroy_logical_type(&source);
-    kl_dk.destroy_logical_type(&target);
-    return state;
-}
-
 /* Registers a cast. If `implicitly` is set, DuckDB also applies it automatically, for example when a string is compared
  * with a value of the type. */
 static duckdb_state add_cast(struct kl_duck *d, struct kl_type from, struct kl_type to, bool implicitly) {
@@ -70,7 +58,15 @@ static duckdb_state add_cast(struct kl_duck *d, struct kl_type from, struct kl_t
     if (implicitly) {
         kl_dk.cast_function_set_implicit_cast_cost(f, 1);
     }
-    return register_cast(d, f, kl_duck__logical(from), kl_duck__logical(to));
+
+    duckdb_logical_type source = kl_duck__logical(from), target = kl_duck__logical(to);
+    kl_dk.cast_function_set_source_type(f, source);
+    kl_dk.cast_function_set_target_type(f, target);
+    duckdb_state state = kl_dk.register_cast_function(d->con, f);
+    kl_dk.destroy_cast_function(&f);
+    kl_dk.destroy_logical_type(&source);
+    kl_dk.destroy_logical_type(&target);
+    return state;
 }
 
 duckdb_state kl_duck__register_types(struct kl_duck *d) {
