@@ -40,7 +40,7 @@ static void no_end(struct kl_sink *s, uint64_t n) {}
 static struct kl_type exported_type(const struct copy *c, size_t i) {
     struct kl_type t = c->select->cols[i].type;
     if (t.id == KL_T_ARRAY) {
-        /* In a JSON array, a JSON null could not be told from NULL. */
+        /* A JSON array has the same representation for a JSON null and an SQL NULL. */
         uint8_t element = kl_array_element(t).id;
         return c->to->format != KL_DATA_JSON || element == KL_T_JSON ? KL_TYPE(TEXT) : KL_TYPE(JSON);
     }

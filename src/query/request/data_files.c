@@ -317,9 +317,7 @@ static enum kl_rc table_sql(struct kl__run *r, const struct kl_table *table, str
     }
     bool is_same = now.n_cols == t->n_cols;
     for (size_t i = 0; is_same && i < t->n_cols; i++) {
-        struct kl_type a = now.cols[i].type, b = t->cols[i].type;
-        is_same = kl_slice_eq(now.cols[i].name, t->cols[i].name) && a.id == b.id && a.precision == b.precision &&
-                  a.scale == b.scale;
+        is_same = kl_slice_eq(now.cols[i].name, t->cols[i].name) && kl_type_same(now.cols[i].type, t->cols[i].type);
     }
     if (!is_same) {
         return kl_fail(err, KL_E_STALE_PLAN, "the columns of \"%.*s\" have changed", KL_FMT(t->file.path));
