@@ -389,7 +389,8 @@ describe('system.live', { concurrency: false }, () => {
       assert.deepEqual([(await row('one')).changes, (await row('two')).changes], ['3', '5']),
     );
     const later = await eventually(async () => {
-      await alice.ok('UPDATE o.seen SET a = 1 WHERE id = 2');
+      // The time has a resolution of 10 ms, so every attempt must change a row.
+      await alice.ok('UPDATE o.seen SET a = 3 - a WHERE id = 2');
       const now = await row('one');
       assert.ok(Number(now.last_update) > Number(before.last_update), 'last_update advances');
       return now;
