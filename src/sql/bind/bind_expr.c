@@ -665,10 +665,17 @@ static enum kl_rc bind_case(struct kl_binder *b, const PgQuery__CaseExpr *c, str
     return kl_expr_case(&b->eb, operand, whens, c->n_args, otherwise, kl_sql__at(b, c->location), ret, err);
 }
 
+/* Binds COALESCE. Rows become JSON values. */
 static enum kl_rc bind_coalesce(
     struct kl_binder *b, const PgQuery__CoalesceExpr *c, struct kl_expr **ret, struct kl_err *err) {
-    struct kl_expr **args;
-    KL_TRY(bind_list(b, c->args, c->n_args, &args, err));
+    struct kl_expr **args = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, c->n_args);
+    if (!args) {
+        return kl_sql__no_memory(err);
+    }
+    for (size_t i = 0; i < c->n_args; i++) {
+        kl_sql__bind_fn *bind = kl_sql__is_row_value(b, c->args[i]) ? kl_sql__bind_as_json : kl_sql__bind_expr;
+        KL_TRY(bind(b, c->args[i], &args[i], err));
+    }
     return kl_expr_call(&b->eb, KL_S("coalesce"), args, c->n_args, kl_sql__at(b, c->location), ret, err);
 }
 
