@@ -289,11 +289,16 @@ static void subqueries(struct print *p, size_t first) {
     }
 }
 
+/* Returns the name of a table. Data files and the rows of a data-modifying WITH item have no namespace. */
+static const char *table_name(const struct kl_table *t) {
+    return t->id >= KL_ROWS_TABLE_BASE ? t->name : t->qualified.ptr;
+}
+
 /* Returns the name of the table that a plan step reads or, if it reads no table, a word for its source of rows. */
 static const char *step_source(const struct kl_step *s) {
     static const char *const operations[] = {"union", "intersect", "except"};
     if (s->table) {
-        return s->table->qualified.ptr;
+        return table_name(s->table);
     }
     if (s->list) {
         return "list";
@@ -441,7 +446,7 @@ static void select_plan(struct print *p, const struct kl_plan *plan, struct kl_a
         return;
     }
     if (plan->table) {
-        kl_buf_printf(p->out, " from %s", plan->table->qualified.ptr);
+        kl_buf_printf(p->out, " from %s", table_name(plan->table));
     }
     p->indent++;
     if (plan->table) {
