@@ -31,13 +31,9 @@ struct kl_duck_options {
     size_t n_directories;
     /* True if the statements only copy rows into files in `directories`, in which case the optimizer is disabled. */
     bool copy_only;
-    /* Run joins in the order in which they are written. The search for a better order takes O(n^4) time for n joins and
-     * cannot be interrupted. */
-    bool joins_as_written;
-    /* Disable common subexpression elimination, which takes time cubic in the expression depth and cannot be
-     * interrupted. It is enabled otherwise, because queries with repeated expressions take up to three times as long
-     * without it. */
-    bool deep_expressions;
+    /* Disable the optimizers that are too slow for very large statements and cannot be interrupted: join ordering,
+     * which takes O(n^4) time for n joins, and common subexpression elimination, which is cubic in the depth. */
+    bool large_statements;
     /* Allow COPY to limit row groups by their size in bytes. DuckDB then no longer guarantees the row order, but a
      * single thread preserves it anyway. */
     bool groups_by_bytes;

@@ -1,6 +1,9 @@
 /* Translates DuckDB's error messages. The first line has the form "<Kind> Error: <message>". The following lines
  * (candidates, a caret under the printed SQL, advice about settings) concern internals and are dropped. The names of
- * internal functions are never exposed. */
+ * internal functions are never exposed.
+ *
+ * Only errors of execution and of data files need PostgreSQL's wording. If DuckDB cannot bind an accelerated query, the
+ * query runs natively. */
 #include "duck/internal.h"
 
 struct kind {
@@ -19,8 +22,6 @@ static const struct kind kinds[] = {
     {"Not implemented Error: ", KL_E_UNSUPPORTED, NULL},
     {"Permission Error: ", KL_E_UNSUPPORTED, "the statement uses a feature that is not permitted"},
     {"IO Error: ", KL_E_EXEC, "the query failed while spilling to disk"},
-    {"INTERNAL Error: Failed to bind column reference", KL_E_UNSUPPORTED,
-        "this form of correlated subquery is not supported"},
     {"FATAL Error: ", KL_E_INTERNAL, "the analytical engine failed"},
     {"INTERNAL Error: ", KL_E_INTERNAL, "the analytical engine failed"},
     {"Binder Error: ", KL_E_EXEC, NULL},
@@ -52,11 +53,6 @@ static const struct {
     {"in HUGEINT", "numeric field overflow", KL_E_TYPE},
     {"More than one row returned by a subquery", "more than one row returned by a subquery used as an expression",
         KL_E_EXEC},
-    {"Cannot perform non-inner join on subquery",
-        "a subquery in the ON clause of an outer join can refer only to the nullable side", KL_E_UNSUPPORTED},
-    {"Non-inner join on correlated columns",
-        "the ON clause of an outer join in a subquery cannot refer to the outer query", KL_E_UNSUPPORTED},
-    {"Cannot copy BoundSubqueryExpression", "mode() of a subquery is not supported", KL_E_UNSUPPORTED},
     {"Maximum recursion level", "the statement is nested too deeply", KL_E_UNSUPPORTED},
     {"Max expression depth", "the statement is nested too deeply", KL_E_UNSUPPORTED},
 };
@@ -68,30 +64,12 @@ static const struct {
     const char *phrase, *later_phrase;
 } conditions[] = {
     {KL_STATE_CARDINALITY_VIOLATION, "more than one row returned by a subquery", ""},
-    {KL_STATE_DUPLICATE_ALIAS, "table name ", "specified more than once"},
-    {KL_STATE_DUPLICATE_COLUMN, "column ", "specified more than once"},
     {KL_STATE_DUPLICATE_COLUMN, "Duplicate column name", ""},
-    {KL_STATE_DUPLICATE_COLUMN, "olumn ", "already exists"},
-    {KL_STATE_AMBIGUOUS_COLUMN, "olumn reference ", "is ambiguous"},
-    {KL_STATE_UNDEFINED_COLUMN, "olumn ", "does not exist"},
-    {KL_STATE_UNDEFINED_FUNCTION, "function ", "does not exist"},
-    {KL_STATE_GROUPING_ERROR, "must appear in the GROUP BY clause", ""},
-    {KL_STATE_GROUPING_ERROR, "aggregate functions are not allowed", ""},
-    {KL_STATE_GROUPING_ERROR, "aggregate function calls cannot be nested", ""},
-    {KL_STATE_GROUPING_ERROR, "cannot contain aggregates", ""},
-    {KL_STATE_WINDOWING_ERROR, "cannot contain window functions", ""},
-    {KL_STATE_INVALID_COLUMN_REFERENCE, "term out of range", ""},
     {KL_STATE_DIVISION_BY_ZERO, "division by zero", ""},
     {KL_STATE_CHARACTER_NOT_IN_REPERTOIRE, "invalid byte sequence", ""},
     {KL_STATE_CHARACTER_NOT_IN_REPERTOIRE, "is not valid UTF-8", ""},
     {KL_STATE_INVALID_TEXT_REPRESENTATION, "invalid input syntax", ""},
     {KL_STATE_INVALID_TEXT_REPRESENTATION, "Could not convert", ""},
-    {KL_STATE_INVALID_ARGUMENT_FOR_LOGARITHM, "logarithm", ""},
-    {KL_STATE_INVALID_ARGUMENT_FOR_POWER_FUNCTION, "zero raised to a negative power", ""},
-    {KL_STATE_INVALID_ARGUMENT_FOR_POWER_FUNCTION, "cannot take square root", ""},
-    {KL_STATE_INVALID_ESCAPE_SEQUENCE, "invalid escape string", ""},
-    {KL_STATE_INVALID_ESCAPE_SEQUENCE, "must not end with escape character", ""},
-    {KL_STATE_ARRAY_SUBSCRIPT_ERROR, "out of valid range", ""},
     {KL_STATE_DATETIME_FIELD_OVERFLOW, "time out of range", ""},
     {KL_STATE_DATETIME_FIELD_OVERFLOW, "interval out of range", ""},
     {KL_STATE_DATETIME_FIELD_OVERFLOW, "date", "out of range"},
@@ -136,26 +114,6 @@ static void append_without_internals(struct kl_buf *out, struct kl_slice line) {
     }
 }
 
-/* Translates DuckDB's two messages for an unknown column, and returns false for any other message. The usual one is
- * `Referenced column "x" not found`. If an output column has the same name, it is `Column "x" referenced that exists in
- * the SELECT clause`. */
-static bool missing_column(struct kl_slice line, struct kl_err *err) {
-    static const struct kl_slice intros[] = {{"Referenced column \"", 19}, {"Column \"", 8}};
-    static const char *const outros[] = {"\" not found", "\" referenced that exists in the SELECT clause"};
-    size_t form = kl_slice_starts_with(line, intros[0]) ? 0 : 1;
-    if (!kl_slice_starts_with(line, intros[form])) {
-        return false;
-    }
-    struct kl_slice name = kl_slice_from(line, intros[form].len);
-    const char *end = memmem(name.ptr, name.len, outros[form], strlen(outros[form]));
-    if (!end) {
-        return false;
-    }
-    kl_fail_state(
-        err, KL_E_EXEC, KL_STATE_UNDEFINED_COLUMN, "column \"%.*s\" does not exist", (int)(end - name.ptr), name.ptr);
-    return true;
-}
-
 /* Translates "Could not convert string 'x' to INT32", in which DuckDB names the storage type, into PostgreSQL's
  * message. Returns false for any other message. */
 static bool bad_text(struct kl_slice line, struct kl_err *err) {
@@ -181,9 +139,6 @@ static enum kl_rc translate(enum kl_rc rc, struct kl_slice line, struct kl_err *
         if (memmem(line.ptr, line.len, phrases[i].contains, strlen(phrases[i].contains))) {
             return fail_with_text(phrases[i].rc, kl_slice_str(phrases[i].replacement), err);
         }
-    }
-    if (missing_column(line, err)) {
-        return KL_E_EXEC;
     }
     if (bad_text(line, err)) {
         return KL_E_TYPE;

@@ -31,9 +31,7 @@ static enum kl_rc fill_config(struct kl_duck *d, duckdb_config config, struct kl
     }
     /* The deliminator optimizer returns wrong rows, because it drops the conditions of correlated subqueries that use
      * an operator other than =. */
-    char disabled[64];
-    snprintf(disabled, sizeof(disabled), "deliminator%s%s", d->options.joins_as_written ? ",join_order" : "",
-        d->options.deep_expressions ? ",common_subexpressions" : "");
+    const char *disabled = d->options.large_statements ? "deliminator,join_order,common_subexpressions" : "deliminator";
     KL_TRY(set_option(config, "disabled_optimizers", disabled, err));
     KL_TRY(set_option(config, "preserve_insertion_order", d->options.groups_by_bytes ? "false" : "true", err));
     char memory[32];

@@ -23,8 +23,7 @@ static enum kl_rc from_bytes(struct kl_slice cell, struct kl_val *ret, struct kl
     return KL_OK;
 }
 
-/* Converts the value to BYTES and checks its format. An ENCRYPTED value is checked again, because DuckDB may have
- * computed it. */
+/* Converts the value to BYTES and checks its format. */
 static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
     struct kl_val bytes;
     enum kl_rc rc = kl_val_cast(c->v, KL_TYPE(BYTES), KL_CAST_EXPLICIT, c->arena, &bytes, c->err);

@@ -4,8 +4,8 @@
  * of struct kl_type selects such a type. It affects only how a value is presented to clients, except that it also
  * determines the element type of an array (array.h).
  *
- * The array types that this file returns denote arrays in text form: parameters, the columns of pg_catalog and DuckDB's
- * lists. Expressions cast them to KL_T_ARRAY. */
+ * The array types that this file returns denote arrays in text form: parameters and the columns of pg_catalog.
+ * Expressions cast them to KL_T_ARRAY. */
 #ifndef KL_TYPES_PG_TYPE_H
 #define KL_TYPES_PG_TYPE_H
 

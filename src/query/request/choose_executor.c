@@ -3,7 +3,7 @@
  *   on loop  The native executor on the request's event loop. This avoids a thread switch but blocks the loop's other
  *            requests, so it is used for key lookups, short scans, and joins with a few hundred lookups.
  *   native   The native executor in the query pool, for longer scans of hot rows and reads that may wait for a disk.
- *   DuckDB   DuckDB in the query pool, for queries without a native plan, joins and grouping over many rows, and
+ *   DuckDB   DuckDB in the query pool, for queries of data files, joins and grouping over many rows, and
  *            scans of many archived rows, which DuckDB reads directly from their Parquet files (read_parquet.c).
  *
  * The choice is made first on the event loop, using only information in memory, and again in the query pool, where

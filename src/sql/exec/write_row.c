@@ -10,7 +10,7 @@ static enum kl_rc to_embedding(const struct kl_column *c, struct kl_eval *ev, st
     struct kl_val input = *v;
     struct kl_type any = c->type;
     any.dim = 0;
-    input.flags |= input.type == KL_T_TEXT ? KL_VAL_UNKNOWN : 0; /* DuckDB returns an array as text */
+    input.flags |= input.type == KL_T_TEXT ? KL_VAL_UNKNOWN : 0; /* a computed string is parsed like a literal */
     KL_TRY(kl_val_cast(&input, any, KL_CAST_ASSIGN, ev->arena, v, err));
     size_t dim = v->len / sizeof(float);
     if (!v->null && c->type.dim != 0 && dim != c->type.dim) {

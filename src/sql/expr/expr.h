@@ -3,8 +3,7 @@
  * rules, and coercions.
  *
  * A built expression is immutable, and many threads may evaluate it at once; all per-evaluation state is in struct
- * kl_eval. Unsupported constructs fail with KL_E_UNSUPPORTED while building, never while evaluating. The binder then
- * passes the whole statement to DuckDB, or rejects it if a native expression is required (live filters and DML). */
+ * kl_eval. Unsupported constructs fail with KL_E_UNSUPPORTED while building, never while evaluating. */
 #ifndef KL_SQL_EXPR_H
 #define KL_SQL_EXPR_H
 

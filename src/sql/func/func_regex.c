@@ -283,7 +283,7 @@ enum kl_rc kl_func__regexp_replace_from(KL_FUNC_ARGS) {
     return return_replaced(ev, &s, &args[2], nth, nth == 0 || (e->n_args < 5 && global), ret, err);
 }
 
-/* ---- functions that return arrays; the arrays are built as JSON text, which DuckDB can read ---- */
+/* ---- functions that return arrays, which are built as JSON text ---- */
 
 static void put_captures(const struct search *s, struct kl_buf *out) {
     unsigned first = (s->n - 1) ? 1 : 0;

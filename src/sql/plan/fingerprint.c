@@ -364,7 +364,7 @@ static bool may_replace(const struct fingerprinter *s) {
         return false;
     }
     if (s->level > 0 && s->prev == P_WORD && s->prev_word == KL_W_LIMIT) {
-        return false; /* keep the literal, because DuckDB optimizes a subquery better with a constant LIMIT */
+        return false; /* the LIMIT of a subquery remains a constant of the plan */
     }
     if (s->tok.kind == KL_TOK_STRING) {
         /* The string of a typed literal, such as DATE '...' or timestamp(3) '...', cannot become a parameter. */
@@ -480,8 +480,7 @@ static bool any_array(
     struct kl_tok t;
     size_t n;
     struct kl_slice text;
-    /* true if the array's elements must be converted to decimals; DuckDB would round strings to the scale of the other
-     * operand */
+    /* true if the parameter is declared as numeric[], so that its elements must be converted to decimals */
     bool decimals = false;
     kl_sql__scan(scan, &t);
     bool any = kl_slice_ieq_str(t.text, "any") || kl_slice_ieq_str(t.text, "some");

@@ -66,8 +66,7 @@ struct kl_duck_options kl__duck_options(const struct kl_engine *e, enum kl__duck
     struct kl_duck_options o = {.memory_bytes = e->options.query_memory_bytes,
         .temp_dir = kl__duck_spill_dir(e),
         .max_prepared = kind == KL__DUCK_FILES ? FILE_PLANS : 0,
-        .joins_as_written = kind == KL__DUCK_JOINS,
-        .deep_expressions = kind == KL__DUCK_JOINS};
+        .large_statements = kind == KL__DUCK_JOINS};
     return o;
 }
 

@@ -315,8 +315,8 @@ function lazy(sql: string): boolean {
   return /NULL::|, NULL|LIMIT|AND|OR |CASE|COALESCE| IN \(|NULLIF/.test(sql);
 }
 // Returns true if the only difference is an integer range error that DuckDB omits in a comparison. DuckDB rewrites
-// `CAST(b AS INT) <= 2` and `i + 2147483647 <> 0` so that the number is never computed. See
-// docs/reference/differences.md, "Errors inside comparisons".
+// a condition such as `0 - b = 0` so that the number is never computed. See docs/reference/differences.md,
+// "Evaluation order".
 function rewritten(sql: string, native: string | undefined, duckdb: string | undefined): boolean {
   return (
     duckdb === undefined &&

@@ -536,7 +536,7 @@ static void test_error_messages(void **state) {
     } cases[] = {
         {"SELECT 9223372036854775807::BIGINT + x FROM range(1, 3) t(x)", KL_E_TYPE, "bigint out of range"},
         {"SELECT 2147483647::INTEGER + x::INTEGER FROM range(1, 3) t(x)", KL_E_TYPE, "integer out of range"},
-        {"SELECT nothing FROM range(1)", KL_E_EXEC, "column \"nothing\" does not exist"},
+        {"SELECT nothing FROM range(1)", KL_E_EXEC, "Referenced column \"nothing\" not found in FROM clause"},
         {"SELECT (SELECT x FROM range(3) t(x))", KL_E_EXEC,
             "more than one row returned by a subquery used as an expression"},
         {"SELECT * FROM kl_scan_0()", KL_E_EXEC, NULL},
