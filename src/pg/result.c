@@ -14,12 +14,7 @@ static enum kl_rc begin_rows(struct kl_sink *sink, const struct kl_sink_col *col
     if (r->described) {
         return r->has_rows && n == r->n_cols ? KL_OK : kl_wire__columns_changed(err);
     }
-    struct kl_sink_col *copy = n <= INT16_MAX ? KL_ARENA_ARRAY(r->arena, struct kl_sink_col, n + 1) : NULL;
-    for (size_t i = 0; i < n && copy != NULL; i++) {
-        copy[i] = cols[i];
-        copy[i].name = kl_arena_dup(r->arena, cols[i].name);
-        copy = copy[i].name.ptr != NULL ? copy : NULL;
-    }
+    struct kl_sink_col *copy = n <= INT16_MAX ? kl_sink_cols_dup(r->arena, cols, n) : NULL;
     if (copy == NULL) {
         return kl_fail(err, KL_E_TOO_LARGE, "the result has too many columns");
     }

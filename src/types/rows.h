@@ -44,6 +44,9 @@ struct kl_sink_col {
     struct kl_type type;
     uint8_t flags; /* enum kl_col_flag */
 };
+/* Copies columns and their names into the arena. Returns NULL if the arena is full. */
+struct kl_sink_col *kl_sink_cols_dup(struct kl_arena *arena, const struct kl_sink_col *cols, size_t n);
+
 /* The receiver of a result: one call of begin, any number of rows, and one call of end. The calls may come from any
  * thread, but never concurrently. */
 struct kl_sink {

@@ -122,14 +122,8 @@ struct column_sink {
 /* Copies the result columns into the description, and returns KL_E_END to stop the result before its first row. */
 static enum kl_rc copy_columns(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct kl_exec *x = KL_CONTAINER_OF(s, struct column_sink, sink)->request;
-    struct kl_sink_col *copy = KL_ARENA_ARRAY(x->arena, struct kl_sink_col, n + 1);
-    bool fits = copy != NULL;
-    for (size_t i = 0; fits && i < n; i++) {
-        copy[i] = cols[i];
-        copy[i].name = kl_arena_dup(x->arena, cols[i].name);
-        fits = copy[i].name.ptr != NULL;
-    }
-    if (!fits) {
+    struct kl_sink_col *copy = kl_sink_cols_dup(x->arena, cols, n);
+    if (copy == NULL) {
         return fail_memory(err);
     }
     x->describe->has_rows = true;

@@ -20,18 +20,11 @@ static enum kl_rc too_large(struct kl_err *err) {
 /* Implements the sink's begin callback by copying the column descriptions into the arena. */
 static enum kl_rc rows_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct kl__rows *r = KL_CONTAINER_OF(s, struct kl__rows, sink);
-    r->cols = KL_ARENA_ARRAY(&r->arena, struct kl_sink_col, n + 1);
+    r->cols = kl_sink_cols_dup(&r->arena, cols, n);
     if (r->cols == NULL) {
         return too_large(err);
     }
     r->n_cols = n;
-    for (size_t i = 0; i < n; i++) {
-        r->cols[i] = cols[i];
-        r->cols[i].name = kl_arena_dup(&r->arena, cols[i].name);
-        if (r->cols[i].name.ptr == NULL) {
-            return too_large(err);
-        }
-    }
     return KL_OK;
 }
 
