@@ -1,10 +1,9 @@
 /* COPY .. TO STORAGE, which writes the rows of a query to a file in a storage.
  *
- * The query writes its rows to a spool, which DuckDB converts to a file in the temporary directory, so the size is
- * limited only by the disk. The complete file is then moved into place if the storage is a directory on the same disk,
- * and copied otherwise. If several statements write the same path, the first one to claim it wins. */
+ * The query writes its rows to a spool, which DuckDB converts to a file in the temporary directory. The complete
+ * file is then moved into place if the storage is a directory on the same disk, and copied otherwise. If several
+ * statements write the same path, the first one to claim it wins. */
 #include "query/request/data_files.h"
-#include "query/request/spool.h"
 #include "sql/func/func.h"
 #include "sql/expr/node.h"
 #include "storage/scan/storages.h"
@@ -138,7 +137,6 @@ static enum kl_rc no_begin(struct kl_sink *s, const struct kl_sink_col *cols, si
 static enum kl_rc spool_rows(struct copy *c, const struct kl_bound *q, struct kl__worker *w, struct kl_err *err) {
     struct kl_arena *arena = c->run->request->arena;
     size_t n = c->select->n_output;
-    const char *dir;
     if (n == 0) {
         return kl_fail(err, KL_E_INVALID_SQL, "COPY .. TO STORAGE needs a query with at least one column");
     }
@@ -152,8 +150,7 @@ static enum kl_rc spool_rows(struct copy *c, const struct kl_bound *q, struct kl
         }
         c->cols[i] = (struct kl_sink_col){.name = kl_slice_str(name), .type = exported_type(c, i)};
     }
-    KL_TRY(kl__data_files_dir(c->run, &dir, err));
-    KL_TRY(kl__spool_new(dir, c->cols, n, &c->spool, err));
+    KL_TRY(kl__data_files_spool(c->run, c->cols, n, &c->spool, err));
     c->sink = (struct kl_sink){no_begin, spool_row, no_end, NULL};
     KL_TRY(kl__read(c->run, q, &c->sink, w, err));
     choose_scales(c);
@@ -189,9 +186,6 @@ static void put_json_object(const struct copy *c, struct kl_buf *out) {
 static enum kl_rc write_rows(struct copy *c, struct kl_err *err) {
     const struct kl_duck_scan scan = {c->cols, c->select->n_output};
     struct kl_buf sql = {0};
-    const char *dir;
-    KL_TRY(kl__data_files_dir(c->run, &dir, err));
-    snprintf(c->file, sizeof(c->file), "%s/out%s%s", dir, c->to->extension, c->to->compression_suffix);
     kl_buf_puts(&sql, "COPY (SELECT ");
     if (c->to->format == KL_DATA_JSON) {
         put_json_object(c, &sql);
@@ -242,7 +236,10 @@ static enum kl_rc check_free(struct copy *c, struct kl_blob *b, struct kl_err *e
  * OVERWRITE was specified. */
 static enum kl_rc copy_rows(
     struct copy *c, const struct kl_bound *q, struct kl__worker *w, struct kl_blob *b, struct kl_err *err) {
+    const char *dir;
     KL_TRY(check_free(c, b, err));
+    KL_TRY(kl__data_files_begin_output(c->run, &dir, err));
+    snprintf(c->file, sizeof(c->file), "%s/out%s%s", dir, c->to->extension, c->to->compression_suffix);
     KL_TRY(spool_rows(c, q, w, err));
     KL_TRY(write_rows(c, err));
     KL_TRY(check_free(c, b, err)); /* another client may have created the file in the meantime */
@@ -276,6 +273,7 @@ enum kl_rc kl__copy_to(struct kl__run *r, const struct kl_bound *b, struct kl__w
     struct kl_bound q;
     KL_TRY(kl_sql_query_values(b, b->plan->query, r->request->arena, &q, err));
     kl_arena_init(&c.arena, 0);
+    c.arena.charge = c.json.charge = r->ctx.charge;
     enum kl_rc rc = copy_claimed(&c, &q, w, err);
     if (c.spool != NULL) {
         c.spool->source.close(&c.spool->source);

@@ -8,7 +8,6 @@
 #include "query/request/data_columns.h"
 #include "query/request/data_files.h"
 #include "query/request/read_parquet.h"
-#include "query/request/spool.h"
 #include "storage/shard/duck_pool.h"
 #include "storage/shard/pool.h"
 
@@ -30,12 +29,14 @@ struct kl__data_files {
     struct kl_arena arena;
     struct file_table *tables; /* indexed by table ID minus KL_FILE_TABLE_BASE */
     size_t n_tables, cap;
-    uint64_t last_plan_id; /* number of plan IDs assigned so far */
+    uint64_t last_plan_id;     /* number of plan IDs assigned so far */
+    uint64_t spool_free_bytes; /* the part of execution.temp_rows_bytes that no spool uses */
     /* The remaining fields are zero while the files are closed. */
     char *dir;
     struct kl__data_list list;
     struct kl_duck *duck;
     size_t n_open;
+    bool has_output; /* the statement writes a file after its query has ended */
 };
 
 /* ---- errors ---- */
@@ -89,6 +90,7 @@ static enum kl_rc open_instance(struct kl__run *r, struct kl_err *err) {
     if (r->files == NULL) {
         r->files = kl_xcalloc(1, sizeof(*r->files));
         r->files->run = r;
+        r->files->spool_free_bytes = e->options.temp_rows_bytes;
         kl_arena_init(&r->files->arena, 0);
     }
     struct kl__data_files *f = r->files;
@@ -107,18 +109,30 @@ static enum kl_rc open_instance(struct kl__run *r, struct kl_err *err) {
     return kl_duck_new(&options, &f->duck, err);
 }
 
+static void release_inputs(struct kl__data_files *f) {
+    kl__data_list_deinit(&f->list);
+    for (size_t i = 0; i < f->n_tables; i++) {
+        f->tables[i].sql = NULL;
+    }
+}
+
 void kl__data_files_close(struct kl__run *r) {
     struct kl__data_files *f = r->files;
     if (f == NULL || f->dir == NULL) {
         return;
     }
     kl_duck_free(f->duck);
-    kl__data_list_deinit(&f->list);
+    release_inputs(f);
     kl_dir_remove(f->dir);
     free(f->dir);
     memset(&f->dir, 0, sizeof(*f) - offsetof(struct kl__data_files, dir));
-    for (size_t i = 0; i < f->n_tables; i++) {
-        f->tables[i].sql = NULL;
+}
+
+void kl__data_files_end_read(struct kl__run *r) {
+    if (r->files != NULL && r->files->has_output) {
+        release_inputs(r->files);
+    } else {
+        kl__data_files_close(r);
     }
 }
 
@@ -137,8 +151,19 @@ void kl__data_files_free(struct kl__run *r) {
     r->files = NULL;
 }
 
-enum kl_rc kl__data_files_dir(struct kl__run *r, const char **ret, struct kl_err *err) {
+enum kl_rc kl__data_files_spool(
+    struct kl__run *r, const struct kl_sink_col *cols, size_t n, struct kl__spool **ret, struct kl_err *err) {
     KL_TRY(open_instance(r, err));
+    const struct kl__spool_options options = {.dir = r->files->dir,
+        .encrypts = r->engine->options.user_keys != NULL,
+        .charge = r->ctx.charge,
+        .free_bytes = &r->files->spool_free_bytes};
+    return kl__spool_new(&options, cols, n, ret, err);
+}
+
+enum kl_rc kl__data_files_begin_output(struct kl__run *r, const char **ret, struct kl_err *err) {
+    KL_TRY(open_instance(r, err));
+    r->files->has_output = true;
     *ret = r->files->dir;
     return KL_OK;
 }
@@ -196,16 +221,9 @@ struct column_sink {
 /* Copies the columns of a result, and returns KL_E_END to stop the query. */
 static enum kl_rc keep_columns(struct kl_sink *sink, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     const struct column_sink *s = KL_CONTAINER_OF(sink, struct column_sink, sink);
-    struct kl_sink_col *copy = s->to->cols = KL_ARENA_ARRAY(s->arena, struct kl_sink_col, n);
+    s->to->cols = kl_sink_cols_dup(s->arena, cols, n);
     s->to->n_cols = n;
-    for (size_t i = 0; i < n; i++) {
-        if (copy == NULL || (copy[i].name = kl_arena_dup(s->arena, cols[i].name)).ptr == NULL) {
-            return fail_memory(err);
-        }
-        copy[i].type = cols[i].type;
-        copy[i].type.pg = 0;
-    }
-    return KL_E_END;
+    return s->to->cols != NULL ? KL_E_END : fail_memory(err);
 }
 
 /* Sets the columns and the SQL of t from the subquery that reads its files. */
@@ -219,6 +237,7 @@ static enum kl_rc find_columns(
     struct kl_buf sql = {0};
     kl_buf_puts(&sql, "(SELECT ");
     for (size_t i = 0; i < t->n_cols; i++) {
+        t->cols[i].type.pg = 0;
         kl_buf_printf(&sql, "CAST(#%zu AS ", i + 1);
         kl_duck_type_name(t->cols[i].type, &sql);
         kl_buf_puts(&sql, "), ");
@@ -336,7 +355,7 @@ enum kl_rc kl__data_files_scan(struct kl__run *r, const struct kl_table *t, cons
     for (size_t i = 0; i < scan->n_slots; i++) {
         cols[i].type = scan->slots[i] >= 0 ? t->cols[scan->slots[i]].type : KL_TYPE(BIGINT);
     }
-    KL_TRY(kl__spool_new(r->files->dir, cols, scan->n_slots, &spool, err));
+    KL_TRY(kl__data_files_spool(r, cols, scan->n_slots, &spool, err));
 
     struct kl_buf sql = {0};
     kl_buf_puts(&sql, "SELECT ");

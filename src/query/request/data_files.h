@@ -6,6 +6,7 @@
 #include "blob/blob.h"
 #include "duck/duck.h"
 #include "query/request/run.h"
+#include "query/request/spool.h"
 
 /* ---- resolving paths to files (data_paths.c) ---- */
 
@@ -32,7 +33,7 @@ enum kl_rc kl__data_path(const struct kl_engine *e, const char *storage_id, stru
  * named 0.csv, 1.csv and so on, after their positions in the list. */
 enum kl_rc kl__data_add(struct kl__run *r, const struct kl_plan_file *file, struct kl_slice path, const char *dir,
     struct kl__data_list *list, struct kl_err *err);
-/* Frees the list and closes its file descriptors. Does not remove the links and copies. */
+/* Removes the links and copies, closes their file descriptors, and frees and empties the list. */
 void kl__data_list_deinit(struct kl__data_list *l);
 
 /* ---- the files of a request, as tables (data_files.c) ---- */
@@ -48,6 +49,8 @@ enum kl_rc kl__data_files_describe(struct kl_file_describer *d, const struct kl_
     const struct kl_sink_col **ret_cols, struct kl_err *err);
 /* Frees the DuckDB instance and deletes the temporary directory, if they exist. Later calls open them again. */
 void kl__data_files_close(struct kl__run *r);
+/* Releases the files that a query has read. Closes everything, unless kl__data_files_begin_output was called. */
+void kl__data_files_end_read(struct kl__run *r);
 /* Closes the files, and frees their tables. May be called on any thread. */
 void kl__data_files_free(struct kl__run *r);
 
@@ -57,8 +60,12 @@ enum kl_rc kl__data_files_scan(struct kl__run *r, const struct kl_table *t, cons
 /* Rewrites *sql in the arena so that the plan's scans of data files read them directly. Fails as a scan does. */
 enum kl_rc kl__data_files_rewrite_sql(struct kl__run *r, const struct kl_plan_duck *plan, struct kl_arena *arena,
     struct kl_slice *sql, struct kl_err *err);
-/* Returns the temporary directory, which is the only one that kl__data_files_run can access. */
-enum kl_rc kl__data_files_dir(struct kl__run *r, const char **ret, struct kl_err *err);
+/* Creates a spool that counts against the statement's limits, and is encrypted if the database is. */
+enum kl_rc kl__data_files_spool(
+    struct kl__run *r, const struct kl_sink_col *cols, size_t n, struct kl__spool **ret, struct kl_err *err);
+/* Returns the temporary directory, which is the only one that kl__data_files_run can access. The directory and the
+ * instance remain until kl__data_files_close. */
+enum kl_rc kl__data_files_begin_output(struct kl__run *r, const char **ret, struct kl_err *err);
 /* Runs a query in the request's own DuckDB instance. Its plan_id is ignored. Errors name files by their storage
  * paths. */
 enum kl_rc kl__data_files_run(struct kl__run *r, struct kl_duck_query q, struct kl_sink *sink, struct kl_err *err);

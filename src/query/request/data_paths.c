@@ -220,6 +220,9 @@ enum kl_rc kl__data_add(struct kl__run *r, const struct kl_plan_file *file, stru
 
 void kl__data_list_deinit(struct kl__data_list *l) {
     for (size_t i = 0; i < l->n; i++) {
+        if (l->all[i].name != NULL) {
+            unlink(l->all[i].name);
+        }
         free(l->all[i].path);
         free(l->all[i].name);
         if (l->all[i].fd >= 0) {
@@ -227,4 +230,5 @@ void kl__data_list_deinit(struct kl__data_list *l) {
         }
     }
     free(l->all);
+    *l = (struct kl__data_list){0};
 }

@@ -627,7 +627,7 @@ enum kl_rc kl__read(
     kl__worker_begin(w, r->ctx.charge);
     enum kl_rc rc = read_select(r, b, to, w, err);
     if (b->plan->uses & KL_USES_FILES) {
-        kl__data_files_close(r);
+        kl__data_files_end_read(r);
     }
     kl__worker_end(w);
     kl__as_of_free(r->as_of);
