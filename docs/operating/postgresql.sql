@@ -13,17 +13,18 @@ WITH relation AS (
       WHEN a.atttypid IN ('int2'::regtype, 'int4'::regtype) AND EXISTS (
         SELECT FROM pg_constraint k WHERE k.conrelid = a.attrelid AND k.contype IN ('p', 'f') AND a.attnum = ANY (k.conkey)
       ) THEN 'BIGINT'
-      WHEN t.typcategory = 'A' OR t.typname = 'jsonb' THEN 'JSON'
-      WHEN t.typnamespace <> 'pg_catalog'::regnamespace OR t.typcategory IN ('I', 'G', 'T', 'V', 'R')
-        OR t.typname IN ('money', 'xml', 'tsvector') THEN 'TEXT'
+      WHEN a.attndims > 1 THEN 'JSON'
+      WHEN e.typnamespace <> 'pg_catalog'::regnamespace OR e.typcategory IN ('I', 'G', 'T', 'V', 'R')
+        OR e.typname IN ('money', 'xml', 'tsvector') THEN CASE WHEN t.typcategory = 'A' THEN 'TEXT[]' ELSE 'TEXT' END
       ELSE format_type(a.atttypid, a.atttypmod)
     END || CASE WHEN a.attnotnull THEN ' NOT NULL' ELSE '' END ||
     CASE
       WHEN a.attidentity <> '' OR pg_get_expr(d.adbin, d.adrelid) LIKE 'nextval(%' THEN ' DEFAULT SNOWFLAKE_ID()'
-      WHEN a.atthasdef THEN ' DEFAULT ' || regexp_replace(pg_get_expr(d.adbin, d.adrelid), '::[\w ."]+$', '')
+      WHEN a.atthasdef THEN ' DEFAULT ' || regexp_replace(pg_get_expr(d.adbin, d.adrelid), '::[\w ."]+(\[\])?$', '')
       ELSE ''
     END AS text
   FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid
+    JOIN pg_type e ON e.oid = CASE WHEN t.typcategory = 'A' AND t.typelem <> 0 THEN t.typelem ELSE t.oid END
     LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum
   WHERE a.attnum > 0 AND NOT a.attisdropped AND a.attname <> :'owner'
   UNION ALL
