@@ -39,6 +39,7 @@ enum kl_rc kl_sql__bind_array(struct kl_binder *b, kl_sql__bind_fn *bind, const 
     for (size_t i = 0; to.id == KL_T_ARRAY && i < a->n_elements; i++) {
         KL_TRY(kl_expr_cast(&b->eb, items[i], item, at, &items[i], err));
     }
+    KL_TRY(to.id == KL_T_ARRAY ? KL_OK : kl_sql__enum_unify(b, items, a->n_elements, "ARRAY", err));
     return kl_expr_array(&b->eb, items, a->n_elements, at, ret, err);
 }
 

@@ -105,11 +105,56 @@ enum kl_rc kl_sql__enum_result(
     return kl_sql__set_enum(b, type, e, err);
 }
 
+/* ---- common type ---- */
+
+/* Returns false for policies and the expressions of a table. Earlier versions stored those without checking how they
+ * combine enums, and an error would make the table unusable. */
+static bool is_checked(const struct kl_binder *b) { return b->ctx != NULL && !b->eb.in_policy; }
+
+enum kl_rc kl_sql__enum_check(
+    struct kl_binder *b, struct kl_expr *const *list, size_t n, const char *construct, struct kl_err *err) {
+    const struct kl_enum *type = kl_expr__first_enum(list, n);
+    for (size_t i = 0; type != NULL && is_checked(b) && i < n; i++) {
+        const struct kl_enum *own = list[i]->enum_type;
+        if (own != NULL && own->created_us != type->created_us) {
+            kl_fail_state(err, KL_E_TYPE, construct != NULL ? KL_STATE_CANNOT_COERCE : KL_STATE_UNDEFINED_FUNCTION,
+                "enum types %s and %s cannot be matched in %s", type->name, own->name,
+                construct != NULL ? construct : "an operator");
+            kl_err_hint(err, "Cast both values to text.");
+            return KL_E_TYPE;
+        }
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_sql__enum_unify(
+    struct kl_binder *b, struct kl_expr **list, size_t n, const char *construct, struct kl_err *err) {
+    const struct kl_enum *type = kl_expr__first_enum(list, n);
+    if (type == NULL || !is_checked(b)) {
+        return KL_OK;
+    }
+    KL_TRY(kl_sql__enum_check(b, list, n, construct, err));
+    for (size_t i = 0; i < n; i++) {
+        type = list[i]->enum_type != NULL || kl_expr__is_unknown(list[i]) ? type : NULL;
+    }
+    struct kl_type base = kl_expr__first_type(list, n);
+    for (size_t i = 0; i < n; i++) {
+        if (type == NULL) {
+            KL_TRY(kl_sql__set_enum(b, NULL, &list[i], err));
+        } else if (kl_expr__is_unknown(list[i])) {
+            KL_TRY(kl_expr__coerce(&b->eb, list[i], base, 0, &list[i], err));
+            KL_TRY(kl_sql__enum_cast(b, type, &list[i], err));
+        }
+    }
+    return KL_OK;
+}
+
 /* ---- ordering ---- */
 
 enum kl_rc kl_sql__enum_positions(struct kl_binder *b, struct kl_expr **list, size_t n, struct kl_err *err) {
     const struct kl_enum *type = kl_expr__first_enum(list, n);
     bool has_array = false;
+    KL_TRY(kl_sql__enum_check(b, list, n, NULL, err));
     for (size_t i = 0; i < n; i++) {
         has_array |= is_array(list[i]);
     }
@@ -127,6 +172,8 @@ enum kl_rc kl_sql__enum_operands(
     struct kl_expr *pair[2] = {*l, *r};
     if (op >= KL_OP_LT && op <= KL_OP_GE) {
         KL_TRY(kl_sql__enum_positions(b, pair, 2, err));
+    } else if (op != KL_OP_CONCAT || is_array(*l) || is_array(*r)) {
+        KL_TRY(kl_sql__enum_check(b, pair, 2, NULL, err));
     }
     for (size_t i = 0; (op == KL_OP_EQ || op == KL_OP_NE) && i < 2; i++) {
         if (kl_expr__is_unknown(pair[i]) && pair[!i]->enum_type != NULL && !is_array(pair[!i])) {
@@ -136,6 +183,10 @@ enum kl_rc kl_sql__enum_operands(
     *l = pair[0];
     *r = pair[1];
     return KL_OK;
+}
+
+enum kl_rc kl_sql__enum_equality(struct kl_binder *b, struct kl_expr **l, struct kl_expr **r, struct kl_err *err) {
+    return is_checked(b) ? kl_sql__enum_operands(b, KL_OP_EQ, l, r, err) : KL_OK;
 }
 
 enum kl_rc kl_sql__enum_aggregate(

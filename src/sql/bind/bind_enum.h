@@ -12,12 +12,21 @@ const struct kl_enum *kl_sql__enum_of_type(const struct kl_binder *b, const PgQu
 enum kl_rc kl_sql__set_enum(struct kl_binder *b, const struct kl_enum *type, struct kl_expr **e, struct kl_err *err);
 /* Casts *e, which is text or an array of text, to an enum. If `type` is NULL, *e only loses its enum type. */
 enum kl_rc kl_sql__enum_cast(struct kl_binder *b, const struct kl_enum *type, struct kl_expr **e, struct kl_err *err);
+/* Returns KL_E_TYPE if the list has different enums. `construct` is a name such as "CASE", or NULL for an operator. */
+enum kl_rc kl_sql__enum_check(
+    struct kl_binder *b, struct kl_expr *const *list, size_t n, const char *construct, struct kl_err *err);
+/* Prepares the alternative results of a construct such as CASE. Rejects different enums. If the list has typed text,
+ * its enums become text. Otherwise its untyped values are cast to the enum. */
+enum kl_rc kl_sql__enum_unify(
+    struct kl_binder *b, struct kl_expr **list, size_t n, const char *construct, struct kl_err *err);
 /* Replaces n expressions with the positions of their labels, if any of them is an enum. */
 enum kl_rc kl_sql__enum_positions(struct kl_binder *b, struct kl_expr **list, size_t n, struct kl_err *err);
 /* Prepares the operands of a comparison if one is an enum. For = and <>, an untyped operand is validated, and an index
- * remains usable. For <, <=, > and >=, both become positions. Does nothing for other operators. */
+ * remains usable. For <, <=, > and >=, both become positions. Rejects different enums. */
 enum kl_rc kl_sql__enum_operands(
     struct kl_binder *b, enum kl_expr_opcode op, struct kl_expr **l, struct kl_expr **r, struct kl_err *err);
+/* Prepares the operands of an implied equality, as in NULLIF. Does nothing in a policy or an expression of a table. */
+enum kl_rc kl_sql__enum_equality(struct kl_binder *b, struct kl_expr **l, struct kl_expr **r, struct kl_err *err);
 /* Returns the enum type of an aggregate's result, or NULL. Changes min and max to take and return positions. */
 enum kl_rc kl_sql__enum_aggregate(
     struct kl_binder *b, struct kl_agg *agg, const struct kl_enum **ret, struct kl_err *err);

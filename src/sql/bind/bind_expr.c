@@ -464,7 +464,9 @@ static enum kl_rc bind_between(struct kl_binder *b, const PgQuery__AExpr *e, boo
 /* Binds the two operands of IS [NOT] DISTINCT FROM or NULLIF. */
 static enum kl_rc bind_pair(struct kl_binder *b, const PgQuery__AExpr *e, struct kl_expr **pair, struct kl_err *err) {
     KL_TRY(kl_sql__bind_expr(b, e->lexpr, &pair[0], err));
-    return kl_sql__bind_expr(b, e->rexpr, &pair[1], err);
+    KL_TRY(kl_sql__bind_expr(b, e->rexpr, &pair[1], err));
+    return kl_expr__is_unknown(pair[0]) ? kl_sql__enum_unify(b, pair, 2, NULL, err)
+                                        : kl_sql__enum_equality(b, &pair[0], &pair[1], err);
 }
 
 /* Binds an A_Expr node, which represents an operator, ANY, ALL, IN, LIKE, BETWEEN, NULLIF or IS DISTINCT FROM. */
@@ -641,9 +643,9 @@ static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, str
 
 /* Binds a CASE expression in either its simple or its searched form. */
 static enum kl_rc bind_case(struct kl_binder *b, const PgQuery__CaseExpr *c, struct kl_expr **ret, struct kl_err *err) {
-    struct kl_expr *operand = NULL, *otherwise = NULL;
+    struct kl_expr *operand = NULL, **results = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, c->n_args + 1);
     struct kl_expr_when *whens = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr_when, c->n_args + 1);
-    if (!whens) {
+    if (!whens || !results) {
         return kl_sql__no_memory(err);
     }
     if (c->arg) {
@@ -656,13 +658,19 @@ static enum kl_rc bind_case(struct kl_binder *b, const PgQuery__CaseExpr *c, str
         KL_TRY(kl_sql__bind_expr(b, w->expr, &whens[i].cond, err));
         if (is_jsonb) {
             KL_TRY(kl_expr_call(&b->eb, KL_S(KL_FUNC_JSONB_KEY), &whens[i].cond, 1, 0, &whens[i].cond, err));
+        } else if (operand) {
+            KL_TRY(kl_sql__enum_equality(b, &operand, &whens[i].cond, err));
         }
-        KL_TRY(kl_sql__bind_expr(b, w->result, &whens[i].result, err));
+        KL_TRY(kl_sql__bind_expr(b, w->result, &results[i], err));
     }
     if (c->defresult) {
-        KL_TRY(kl_sql__bind_expr(b, c->defresult, &otherwise, err));
+        KL_TRY(kl_sql__bind_expr(b, c->defresult, &results[c->n_args], err));
     }
-    return kl_expr_case(&b->eb, operand, whens, c->n_args, otherwise, kl_sql__at(b, c->location), ret, err);
+    KL_TRY(kl_sql__enum_unify(b, results, c->n_args + (c->defresult != NULL), "CASE", err));
+    for (size_t i = 0; i < c->n_args; i++) {
+        whens[i].result = results[i];
+    }
+    return kl_expr_case(&b->eb, operand, whens, c->n_args, results[c->n_args], kl_sql__at(b, c->location), ret, err);
 }
 
 /* Binds COALESCE. Rows become JSON values. */
@@ -676,6 +684,7 @@ static enum kl_rc bind_coalesce(
         kl_sql__bind_fn *bind = kl_sql__is_row_value(b, c->args[i]) ? kl_sql__bind_as_json : kl_sql__bind_expr;
         KL_TRY(bind(b, c->args[i], &args[i], err));
     }
+    KL_TRY(kl_sql__enum_unify(b, args, c->n_args, "COALESCE", err));
     return kl_expr_call(&b->eb, KL_S("coalesce"), args, c->n_args, kl_sql__at(b, c->location), ret, err);
 }
 
@@ -685,6 +694,7 @@ static enum kl_rc bind_extreme(
     struct kl_slice name = m->op == PG_QUERY__MIN_MAX_OP__IS_GREATEST ? KL_S("greatest") : KL_S("least");
     struct kl_expr **args;
     KL_TRY(bind_list(b, m->args, m->n_args, &args, err));
+    KL_TRY(kl_sql__enum_check(b, args, m->n_args, name.ptr, err));
     const struct kl_enum *enum_type = kl_expr__first_enum(args, m->n_args);
     KL_TRY(kl_sql__enum_positions(b, args, m->n_args, err));
     KL_TRY(kl_expr_call(&b->eb, name, args, m->n_args, kl_sql__at(b, m->location), ret, err));

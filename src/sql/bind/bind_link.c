@@ -78,12 +78,16 @@ static enum kl_rc use_jsonb_keys(struct kl_planner *p, struct link *l) {
     return KL_OK;
 }
 
-/* Makes an ordering comparison between enums and the rows of the query compare the positions of their labels. */
+/* Checks a comparison between enums and the rows of the query. An ordering compares the positions of their labels. */
 static enum kl_rc use_enum_positions(struct kl_select_scope *s, struct link *l) {
     struct kl_planner *p = s->planner;
     struct kl_select *sel = &l->query->select;
     enum kl_expr_opcode op = kl_expr__opcode(l->op);
     if (op < KL_OP_LT || op > KL_OP_GE) {
+        for (size_t i = 0; i < l->n_left; i++) {
+            struct kl_expr *typed = (struct kl_expr *)sel->output[i];
+            KL_TRY(kl_sql__enum_operands(&s->binder, op, &l->left[i], &typed, p->err));
+        }
         return KL_OK;
     }
     struct kl_expr **output = KL_ARENA_ARRAY(p->eb->arena, struct kl_expr *, l->n_left);

@@ -3,6 +3,7 @@
  * Each becomes a query without FROM whose single row holds all cells or arguments. The relation's step expands that row
  * into many rows. */
 #include "sql/bind/bind_list.h"
+#include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_rows.h"
 
 #define CELLS_MAX 250000
@@ -19,15 +20,13 @@ static enum kl_rc new_cells(struct kl_planner *p, size_t n_cells, size_t width, 
     return ret->args != NULL && ret->call.types != NULL ? KL_OK : kl_sql__no_memory(p->err);
 }
 
-/* Binds a cell in column c of VALUES, and records whether the column holds an enum or a row. */
+/* Binds a cell in column c of VALUES, and records whether the column holds a row. */
 static enum kl_rc bind_cell(
     struct kl_select_scope *s, const PgQuery__Node *n, struct kl_list *l, size_t c, struct kl_expr **ret) {
     struct kl_err *err = s->planner->err;
     struct kl_row_value *row;
     if (!kl_sql__is_row_value(&s->binder, n)) {
-        KL_TRY(kl_sql__bind_expr(&s->binder, n, ret, err));
-        l->enums[c] = l->enums[c] != NULL ? l->enums[c] : (*ret)->enum_type;
-        return KL_OK;
+        return kl_sql__bind_expr(&s->binder, n, ret, err);
     }
     KL_TRY(kl_sql__bind_row(&s->binder, kl_sql__bind_expr, n, &row, err));
     KL_TRY(kl_row__unify(&s->binder, row, &l->rows[c], err));
@@ -58,6 +57,8 @@ enum kl_rc kl_sql__bind_values(struct kl_select_scope *s, const PgQuery__SelectS
             }
             KL_TRY(bind_cell(s, row->items[c], ret, c, &cells[r]));
         }
+        KL_TRY(kl_sql__enum_unify(&s->binder, cells, n, "VALUES", p->err));
+        ret->enums[c] = kl_expr__first_enum(cells, n);
         KL_TRY(kl_expr__unify(&s->binder.eb, cells, n, "VALUES", 0, &ret->call.types[c], p->err));
         for (size_t r = 0; r < n; r++) {
             ret->args[r * width + c] = cells[r];

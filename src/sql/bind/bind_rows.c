@@ -63,6 +63,7 @@ static enum kl_rc distinct(const struct operation *o, bool negate, const struct 
     if (n == 0 || l->row->present != NULL || r->row->present != NULL) {
         KL_TRY(scalar_of(o, l, &pair[0]));
         KL_TRY(scalar_of(o, r, &pair[1]));
+        KL_TRY(kl_sql__enum_equality(o->b, &pair[0], &pair[1], o->err));
         KL_TRY(kl_expr_jsonb_keys(&o->b->eb, &pair[0], &pair[1], 1, o->err));
         KL_TRY(kl_expr_distinct(&o->b->eb, negate, pair[0], pair[1], o->at, &each[n++], o->err));
     }
@@ -104,6 +105,7 @@ static enum kl_rc comparable_pair(const struct operation *o, enum kl_expr_opcode
     KL_TRY(scalar_of(o, l, ret_l));
     KL_TRY(scalar_of(o, r, ret_r));
     if (l->row == NULL || r->row == NULL) {
+        KL_TRY(is_equality ? kl_sql__enum_equality(o->b, ret_l, ret_r, o->err) : KL_OK);
         return is_equality ? kl_expr_jsonb_keys(eb, ret_l, ret_r, 1, o->err)
                            : kl_sql__enum_operands(o->b, op, ret_l, ret_r, o->err);
     }

@@ -199,6 +199,7 @@ static enum kl_rc bind_value(struct kl_binder *b, const PgQuery__FuncCall *f, st
     }
     if (f->n_args > 2) {
         KL_TRY(kl_sql__bind_expr(b, f->args[2], &both[1], err));
+        KL_TRY(kl_sql__enum_unify(b, both, 2, NULL, err));
         if (kl_expr__unify(&b->eb, both, 2, "COALESCE", at, &w->call.type, NULL) != KL_OK) {
             return kl_sql__no_signature(b, f, err);
         }

@@ -128,6 +128,7 @@ enum kl_rc kl_row__unify(
         }
         KL_TRY(kl_row__unify(b, other.row, &f->row, err));
         if (f->row == NULL && !kl_expr__is_unknown(other.expr)) {
+            KL_TRY(kl_sql__enum_unify(b, pair, 2, "a row field", err));
             KL_TRY(kl_expr__unify(&b->eb, pair, 2, "row field", 0, &type, err));
             KL_TRY(kl_expr_slot(&b->eb, 0, type, true, &f->expr, err));
             f->expr->enum_type = kl_expr__first_enum(pair, 2);

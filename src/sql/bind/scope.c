@@ -1,5 +1,6 @@
 /* Resolves column and relation names in a scope and in its enclosing scopes. */
 #include "sql/bind/scope.h"
+#include "sql/bind/bind_enum.h"
 
 #include <strings.h>
 
@@ -110,6 +111,7 @@ static enum kl_rc merge_pair(struct kl_select_scope *s, const size_t at[2], PgQu
         return kl_sql__no_memory(p->err);
     }
     *merged = is_right ? *r : *l;
+    KL_TRY(kl_sql__enum_unify(&s->binder, pair, 2, "JOIN/USING", p->err));
     if (kind == PG_QUERY__JOIN_TYPE__JOIN_FULL || l->expr->type.id != r->expr->type.id) {
         merged->result_col = (struct kl_sink_col){.name = merged->result_col.name};
         KL_TRY(kl_expr__unify(p->eb, pair, 2, "JOIN/USING", 0, &merged->result_col.type, p->err));

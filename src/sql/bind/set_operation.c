@@ -67,7 +67,7 @@ static enum kl_rc unify_column(struct arms *a, size_t c) {
     const PgQuery__SelectStmt *u = a->scope->stmt;
     struct kl_scope_column result = {0}, *first = &a->items[0].columns[c];
     struct kl_type type;
-    bool is_enum = true, is_alike = true, is_varchar = true, has_varchar = false;
+    bool is_alike = true, is_varchar = true, has_varchar = false;
     for (size_t i = 0; i < a->n; i++) {
         const struct kl_scope_column *own = &a->items[i].columns[c];
         a->column[i] = own->expr;
@@ -79,9 +79,9 @@ static enum kl_rc unify_column(struct arms *a, size_t c) {
         is_alike &= x.id == y.id && x.pg == y.pg && x.dim == y.dim && x.precision == y.precision && x.scale == y.scale;
         is_varchar &= y.pg == KL_PG_VARCHAR || !(own->expr->flags & KL_EXPR_ROW);
         has_varchar |= y.pg == KL_PG_VARCHAR;
-        is_enum &= own->expr->enum_type != NULL;
         KL_TRY(kl_row__unify(&a->scope->binder, own->row, &result.row, p->err));
     }
+    KL_TRY(kl_sql__enum_unify(&a->scope->binder, a->column, a->n, operation_name(u), p->err));
     KL_TRY(kl_expr__unify(p->eb, a->column, a->n, operation_name(u), 0, &type, p->err));
     is_alike &= type.id != KL_T_DECIMAL || type.precision > 0;
     if (is_alike && result.expr != NULL) {
@@ -95,7 +95,6 @@ static enum kl_rc unify_column(struct arms *a, size_t c) {
             result.expr == NULL || !kl_expr__is_unknown(a->items[i].columns[c].expr) ? a->column[i] : result.expr;
         a->queries[i]->select.output[c] = a->column[i];
     }
-    KL_TRY(is_enum ? KL_OK : kl_sql__set_enum(&a->scope->binder, NULL, &result.expr, p->err));
     *first = result;
     return is_union(u) && u->all ? KL_OK : kl_type_check_comparable(type, p->err);
 }
@@ -177,6 +176,10 @@ static enum kl_rc cast_recursive_column(struct arms *a, size_t c, const char *na
         return KL_E_TYPE;
     }
     KL_TRY(kl_expr__coerce(p->eb, e, type, 0, &e, p->err));
+    KL_TRY(kl_sql__enum_check(&a->scope->binder, (struct kl_expr *[]){first->expr, e}, 2, "UNION", p->err));
+    if (e->enum_type == NULL) {
+        KL_TRY(kl_sql__enum_cast(&a->scope->binder, first->expr->enum_type, &e, p->err));
+    }
     a->queries[1]->select.output[c] = e;
     if (type.id == KL_T_DECIMAL) {
         first->expr = NULL;

@@ -7,6 +7,9 @@ const tables = [
   `INSERT INTO t VALUES (1, 1, 'high', '{high,low}'), (2, 1, 'low', '{low,NULL}'), (3, 2, 'urgent', '{}'),
     (4, 2, 'medium', '{low,high}'), (5, 2, 'medium', '{low,medium}'), (6, 3, NULL, NULL)`,
   'CREATE VIEW v AS SELECT id, nullif(p, NULL) AS p FROM t',
+  "CREATE TYPE tide AS ENUM ('high', 'low')",
+  'CREATE TABLE copied AS SELECT id, p, past, p::text AS label FROM t',
+  'CREATE TABLE unfilled AS SELECT max(v.p) AS p FROM t JOIN v USING (id) WITH NO DATA',
 ];
 
 // Sorts the only column of a query, which shows whether it is still an enum.
@@ -30,6 +33,10 @@ const queries = {
   ].map((condition) => `SELECT id, ${condition} AS holds FROM t ORDER BY id`),
   expressions: [
     "nullif(p, 'urgent')",
+    "nullif('high', p)",
+    "coalesce(p, 'high')",
+    "coalesce(past, '{high}')",
+    "ARRAY[p, 'other']::text[]",
     "CASE WHEN id > 2 THEN p ELSE 'high' END",
     "greatest(p, 'medium')",
     "least(past, '{medium}')",
@@ -57,6 +64,9 @@ const queries = {
   ].map((value) => sorted(`SELECT ${value} FROM t GROUP BY team`)),
   relations: [
     'SELECT p FROM v',
+    'SELECT p FROM copied',
+    'SELECT past FROM copied',
+    'SELECT label FROM copied',
     'SELECT p FROM t GROUP BY ROLLUP (p)',
     'SELECT v.p FROM t LEFT JOIN v ON v.id = t.id - 1',
     'SELECT t.p FROM t FULL JOIN v USING (id)',
@@ -81,7 +91,33 @@ const queries = {
   ],
 };
 
-const errors = ["SELECT id FROM t WHERE past[1] = 'soon'", "SELECT id FROM t WHERE p < ANY ('{soon}')"];
+const errors = [
+  "SELECT id FROM t WHERE past[1] = 'soon'",
+  "SELECT id FROM t WHERE p < ANY ('{soon}')",
+  "INSERT INTO copied (p) VALUES ('soon')",
+  "INSERT INTO unfilled (p) VALUES ('soon')",
+  ...["'soon'", "'low'::tide"].flatMap((other) => [
+    ...[
+      `p = ${other}`,
+      `p < ${other}`,
+      `p IN ('low', ${other})`,
+      `p BETWEEN 'low' AND ${other}`,
+      `p IS DISTINCT FROM ${other}`,
+      `(p, id) = (${other}, 1)`,
+      `${other} IN (SELECT p FROM t)`,
+      `nullif(p, ${other})`,
+      `CASE p WHEN ${other} THEN 1 END`,
+      `CASE WHEN id > 1 THEN p ELSE ${other} END`,
+      `coalesce(${other}, p)`,
+      `greatest(p, ${other})`,
+      `ARRAY[p, ${other}]`,
+      `lag(p, 1, ${other}) OVER ()`,
+    ].map((value) => `SELECT ${value} FROM t`),
+    `SELECT p FROM t UNION SELECT ${other}`,
+    `VALUES ('low'::priority), (${other})`,
+    `WITH RECURSIVE r(p) AS (SELECT 'low'::priority UNION SELECT ${other} FROM r) SELECT * FROM r`,
+  ]),
+];
 
 for (const executor of ['native', 'duckdb']) {
   compareNative(`enums match PostgreSQL with the ${executor} executor`, tables, queries, errors, executor);
