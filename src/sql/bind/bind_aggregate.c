@@ -408,13 +408,13 @@ static enum kl_rc bind_in_owner(struct kl_binder *b, const PgQuery__FuncCall *f,
     const struct kl_enum *enum_type;
     KL_TRY(kl_sql__enum_aggregate(b, &agg, &enum_type, err));
     KL_TRY(kl_sql__add_aggregate(owner, &agg, ret, err));
-    if (owner == b || owner->stages == NULL) {
-        return kl_sql__enum_result(b, enum_type, ret, err);
+    if (owner != b && owner->stages != NULL) {
+        if (owner->stages->results == NULL) {
+            KL_TRY(kl_planner__new_relation(scope->planner, NULL, NULL, &owner->stages->results));
+        }
+        KL_TRY(kl_planner__variable(scope->planner, owner->stages->results, (*ret)->index, agg.type, true, ret));
     }
-    if (owner->stages->results == NULL) {
-        KL_TRY(kl_planner__new_relation(scope->planner, NULL, NULL, &owner->stages->results));
-    }
-    KL_TRY(kl_planner__variable(scope->planner, owner->stages->results, (*ret)->index, agg.type, true, ret));
+    (*ret)->row_type = agg.kind == KL_AGG_ARRAY ? agg.arg->row_type : NULL;
     return kl_sql__enum_result(b, enum_type, ret, err);
 }
 

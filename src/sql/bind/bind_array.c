@@ -125,7 +125,9 @@ enum kl_rc kl_sql__bind_subscripts(struct kl_binder *b, kl_sql__bind_fn *bind, P
         }
         KL_TRY(bind_bound(b, bind, range->uidx, INT32_MAX, &args[n_args++], err));
     }
-    return kl_expr_call(&b->eb, is_slice ? KL_S(":slice") : KL_S(":subscript"), args, n_args, 0, e, err);
+    KL_TRY(kl_expr_call(&b->eb, is_slice ? KL_S(":slice") : KL_S(":subscript"), args, n_args, 0, e, err));
+    (*e)->row_type = args[0]->row_type;
+    return KL_OK;
 }
 
 /* ---- ANY and ALL ---- */

@@ -670,7 +670,8 @@ static enum kl_rc bind_case(struct kl_binder *b, const PgQuery__CaseExpr *c, str
     for (size_t i = 0; i < c->n_args; i++) {
         whens[i].result = results[i];
     }
-    return kl_expr_case(&b->eb, operand, whens, c->n_args, results[c->n_args], kl_sql__at(b, c->location), ret, err);
+    KL_TRY(kl_expr_case(&b->eb, operand, whens, c->n_args, results[c->n_args], kl_sql__at(b, c->location), ret, err));
+    return kl_row__inherit_type(b, results, c->n_args + 1, ret, err);
 }
 
 /* Binds COALESCE. Rows become JSON values. */
@@ -685,7 +686,8 @@ static enum kl_rc bind_coalesce(
         KL_TRY(bind(b, c->args[i], &args[i], err));
     }
     KL_TRY(kl_sql__enum_unify(b, args, c->n_args, "COALESCE", err));
-    return kl_expr_call(&b->eb, KL_S("coalesce"), args, c->n_args, kl_sql__at(b, c->location), ret, err);
+    KL_TRY(kl_expr_call(&b->eb, KL_S("coalesce"), args, c->n_args, kl_sql__at(b, c->location), ret, err));
+    return kl_row__inherit_type(b, args, c->n_args, ret, err);
 }
 
 /* Binds GREATEST or LEAST. */
@@ -764,10 +766,6 @@ enum kl_rc kl_sql__bind_expr(struct kl_binder *b, const PgQuery__Node *n, struct
                    : unsupported(b, n->collate_clause->location, err, "this COLLATE");
     case PG_QUERY__NODE__NODE_A_ARRAY_EXPR:
         return kl_sql__bind_array(b, kl_sql__bind_expr, n->a_array_expr, KL_TYPE(NULL), ret, err);
-    case PG_QUERY__NODE__NODE_A_INDIRECTION:
-        KL_TRY(kl_sql__bind_expr(b, n->a_indirection->arg, ret, err));
-        return kl_sql__bind_subscripts(
-            b, kl_sql__bind_expr, n->a_indirection->indirection, n->a_indirection->n_indirection, ret, err);
     case PG_QUERY__NODE__NODE_COALESCE_EXPR:
         return bind_coalesce(b, n->coalesce_expr, ret, err);
     case PG_QUERY__NODE__NODE_MIN_MAX_EXPR:

@@ -209,8 +209,10 @@ enum kl_rc kl_from__add_query(
     for (size_t i = 0; i < item->n_columns; i++) {
         struct kl_expr **e = &item->columns[i].expr;
         const struct kl_enum *enum_type = *e != NULL ? (*e)->enum_type : NULL;
+        const struct kl_row_value *row_type = *e != NULL ? (*e)->row_type : NULL;
         KL_TRY(kl_planner__variable(p, r, i, *e != NULL ? (*e)->type : item->columns[i].result_col.type, true, e));
         (*e)->enum_type = enum_type;
+        (*e)->row_type = row_type;
     }
     if (to->is_optional) {
         struct kl_type type = r->list != NULL ? KL_TYPE(BIGINT) : KL_TYPE(BOOLEAN);
@@ -254,6 +256,7 @@ enum kl_rc kl_from__add_list(const struct kl_from_side *to, const struct kl_list
             c->result_col = (struct kl_sink_col){.name = kl_slice_str(l->names[i]), .type = l->call.types[i]};
             KL_TRY(kl_planner__variable(p, r, (size_t)(c - item.columns), l->call.types[i], true, &c->expr));
             c->expr->enum_type = l->enums != NULL ? l->enums[i] : NULL;
+            c->expr->row_type = l->element_row;
             c->row = l->rows != NULL ? l->rows[i] : NULL;
         }
     }

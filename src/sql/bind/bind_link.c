@@ -163,6 +163,7 @@ static enum kl_rc make_node(struct kl_planner *p, const struct link *l, struct k
         .is_volatile = q.is_volatile};
     KL_TRY(kl_sql__add_subquery(p->eb, p->top->plan, &in, ret, p->err));
     (*ret)->enum_type = l->kind == KL_QUERY_VALUE ? l->query->select.output[0]->enum_type : NULL;
+    (*ret)->row_type = l->kind == KL_QUERY_VALUE ? l->query->select.output[0]->row_type : NULL;
     return kl_planner__retain_subquery(p, l->query, *ret, laid_out.outer_params);
 }
 
@@ -238,7 +239,9 @@ static enum kl_rc bind_array(struct kl_select_scope *s, const PgQuery__SubLink *
         .n_aggs = 1};
     KL_TRY(make_node(p, &(struct link){.kind = KL_QUERY_VALUE, .query = &all}, &args[0]));
     KL_TRY(kl_expr_const(p->eb, kl_pg_untyped_text(KL_TYPE(TEXT), KL_S("{}")), &args[1], p->err));
-    return kl_expr_call(p->eb, KL_S("coalesce"), args, 2, 0, ret, p->err);
+    KL_TRY(kl_expr_call(p->eb, KL_S("coalesce"), args, 2, 0, ret, p->err));
+    (*ret)->row_type = l.query->select.output[0]->row_type;
+    return KL_OK;
 }
 
 /* Implements kl_binder.bind_link for all kinds of subqueries. */

@@ -14,6 +14,8 @@ struct kl_list {
     const char *const *names;
     const struct kl_enum **enums;     /* the enum type of each column, or NULL if no column has one */
     const struct kl_row_value **rows; /* likewise, the fields of each column that holds a row */
+    /* For unnest: kl_expr.row_type of the array. */
+    const struct kl_row_value *element_row;
 };
 
 /* ---- list_functions.c ---- */

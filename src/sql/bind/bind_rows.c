@@ -3,6 +3,7 @@
  * As in PostgreSQL, two row constructors are compared with three-valued logic. Other rows, including nested ones, are
  * compared as *records*, in which NULL fields are equal to each other and greater than all values. */
 #include "sql/bind/bind_rows.h"
+#include "sql/bind/bind_array.h"
 #include "sql/bind/bind_enum.h"
 #include "sql/func/jsonb_key.h"
 
@@ -238,30 +239,54 @@ static enum kl_rc bind_cast(const struct operation *o, const PgQuery__TypeCast *
     return kl_expr_cast(&o->b->eb, *ret, to, o->at, ret, o->err);
 }
 
-/* Binds (row).field, which may continue into nested rows and must end at a scalar. */
-static enum kl_rc bind_field(const struct operation *o, const PgQuery__AIndirection *a, struct kl_expr **ret) {
-    struct kl_row_field field;
-    size_t i = 0;
-    KL_TRY(bind_operand(o, a->arg, &field));
-    for (; i < a->n_indirection && field.row != NULL && kl_pg__string(a->indirection[i]) != NULL; i++) {
-        const char *name = kl_pg__string(a->indirection[i]);
-        const struct kl_row_value *row = field.row;
-        size_t n = 0;
-        for (size_t k = 0; k < row->n; k++) {
-            if (kl_slice_ieq_str(row->fields[k].name, name)) {
-                field = row->fields[k];
-                n++;
-            }
+/* Replaces a row, or a JSON value that represents one, with one of its fields. */
+static enum kl_rc select_field(const struct operation *o, const char *name, struct kl_row_field *value) {
+    if (value->row == NULL) {
+        struct kl_row_value *restored;
+        if (value->expr->row_type == NULL || value->expr->type.id != KL_T_JSON) {
+            kl_fail_state(o->err, KL_E_TYPE, KL_STATE_WRONG_OBJECT_TYPE,
+                "column notation .%s applied to type %s, which is not a composite type", name,
+                kl_type_ops(value->expr->type.id)->name);
+            kl_err_hint(o->err, "Use ->> to read a member of a JSON value.");
+            return KL_E_TYPE;
         }
-        if (n != 1) {
-            return kl_fail_state(o->err, KL_E_EXEC, n == 0 ? KL_STATE_UNDEFINED_COLUMN : KL_STATE_AMBIGUOUS_COLUMN,
-                "could not identify column \"%s\" in record data type", name);
+        KL_TRY(kl_row__from_json(o->b, value->expr->row_type, value->expr, &restored, o->err));
+        value->row = restored;
+    }
+    const struct kl_row_value *row = value->row;
+    size_t n = 0;
+    for (size_t k = 0; k < row->n; k++) {
+        if (kl_slice_ieq_str(row->fields[k].name, name)) {
+            *value = row->fields[k];
+            n++;
         }
     }
-    *ret = field.expr;
-    return i == a->n_indirection && field.row == NULL
-               ? KL_OK
-               : kl_fail(o->err, KL_E_UNSUPPORTED, "this field selection is not supported");
+    if (n != 1) {
+        return kl_fail_state(o->err, KL_E_EXEC, n == 0 ? KL_STATE_UNDEFINED_COLUMN : KL_STATE_AMBIGUOUS_COLUMN,
+            "could not identify column \"%s\" in record data type", name);
+    }
+    return KL_OK;
+}
+
+/* Binds a series of field selections and subscripts, such as (list)[1].name, which must not end at a nested row. */
+static enum kl_rc bind_indirection(const struct operation *o, const PgQuery__AIndirection *a, struct kl_expr **ret) {
+    struct kl_row_field value;
+    KL_TRY(bind_operand(o, a->arg, &value));
+    for (size_t i = 0; i < a->n_indirection;) {
+        size_t start = i;
+        while (i < a->n_indirection && kl_pg__string(a->indirection[i]) == NULL) {
+            i++;
+        }
+        if (i == start) {
+            KL_TRY(select_field(o, kl_pg__string(a->indirection[i++]), &value));
+        } else if (value.row == NULL) {
+            KL_TRY(kl_sql__bind_subscripts(o->b, o->bind, a->indirection + start, i - start, &value.expr, o->err));
+        } else {
+            break;
+        }
+    }
+    *ret = value.expr;
+    return value.row == NULL ? KL_OK : kl_fail(o->err, KL_E_UNSUPPORTED, "this field selection is not supported");
 }
 
 enum kl_rc kl_sql__bind_row_operation(
@@ -276,7 +301,7 @@ enum kl_rc kl_sql__bind_row_operation(
     case PG_QUERY__NODE__NODE_TYPE_CAST:
         return kl_sql__is_row_value(b, n->type_cast->arg) ? bind_cast(&o, n->type_cast, ret) : KL_OK;
     case PG_QUERY__NODE__NODE_A_INDIRECTION:
-        return kl_sql__is_row_value(b, n->a_indirection->arg) ? bind_field(&o, n->a_indirection, ret) : KL_OK;
+        return bind_indirection(&o, n->a_indirection, ret);
     default:
         return KL_OK;
     }

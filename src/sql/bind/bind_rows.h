@@ -37,6 +37,10 @@ enum kl_rc kl_row__from_json(struct kl_binder *b, const struct kl_row_value *lik
 /* Widens *like, which describes the rows in a column for kl_row__from_json, to cover `row` too. Either may be NULL. */
 enum kl_rc kl_row__unify(
     struct kl_binder *b, const struct kl_row_value *row, const struct kl_row_value **like, struct kl_err *err);
+/* Sets kl_expr.row_type of *e, which returns one of n expressions, or clears it unless all are rows with the same
+ * fields. A node that must change is copied. */
+enum kl_rc kl_row__inherit_type(
+    struct kl_binder *b, struct kl_expr *const *from, size_t n, struct kl_expr **e, struct kl_err *err);
 /* Builds the JSON object of a row, as row_to_json() does. */
 enum kl_rc kl_row__to_json(
     struct kl_binder *b, const struct kl_row_value *row, struct kl_expr **ret, struct kl_err *err);
@@ -47,8 +51,8 @@ enum kl_rc kl_row__to_text(
 const struct kl_row_value *kl_scope__row_output(const struct kl_select_scope *s, size_t output);
 
 /* ---- bind_rows.c ---- */
-/* Binds n if it is a comparison, IN, BETWEEN, IS NULL, IS DISTINCT FROM, cast or field selection of a row. Otherwise
- * sets *ret to NULL. */
+/* Binds n if it is a comparison, IN, BETWEEN, IS NULL, IS DISTINCT FROM or cast of a row, or any field selection or
+ * subscript. Otherwise sets *ret to NULL. */
 enum kl_rc kl_sql__bind_row_operation(
     struct kl_binder *b, kl_sql__bind_fn *bind, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err);
 /* Appends the keys that sort by a row to the order of `sel`, with space for `spare` more. `key` gives the direction. */

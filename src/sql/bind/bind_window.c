@@ -262,5 +262,9 @@ enum kl_rc kl_sql__bind_window(
     const struct kl_enum *enum_type;
     KL_TRY(kl_sql__enum_aggregate(b, &w.call, &enum_type, err));
     KL_TRY(kl_sql__add_window(b, &w, ret, err));
+    if (w.kind != KL_WINDOW_AGGREGATE || w.call.kind == KL_AGG_ARRAY) {
+        const struct kl_expr *values[] = {w.call.arg, w.call.second};
+        KL_TRY(kl_row__inherit_type(b, (struct kl_expr **)values, 2, ret, err));
+    }
     return kl_sql__enum_result(b, enum_type, ret, err);
 }

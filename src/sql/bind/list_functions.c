@@ -264,6 +264,7 @@ enum kl_rc kl_sql__build_list(struct kl_select_scope *s, const struct kl_list_fu
         ret->call.n_args = 1;
     }
     ret->enums = strcmp(fn->func.name, "unnest") == 0 ? &args[0]->enum_type : NULL;
+    ret->element_row = ret->enums != NULL ? args[0]->row_type : NULL;
     p->uses |= KL_USES_SETS;
     return fn->build(s, fn, ret);
 }
@@ -334,6 +335,7 @@ enum kl_rc kl_sql__bind_set_call(
         KL_TRY(kl_expr__node(p->eb, KL_EXPR_KIND_CALL, list.call.types[c], args, n + 1, &ret[c], p->err));
         ret[c]->func = &fn->func;
         ret[c]->enum_type = list.enums != NULL ? list.enums[c] : NULL;
+        ret[c]->row_type = list.element_row;
         ret[c]->eval = eval_placeholder;
         ret[c]->flags |= KL_EXPR_ROW | KL_EXPR_NULLABLE;
     }

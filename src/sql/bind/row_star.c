@@ -3,10 +3,10 @@
 #include "sql/bind/bind_rows.h"
 
 /* Returns the row of a select list entry of the form (row).*, or NULL. */
-static const PgQuery__Node *starred_row(const struct kl_binder *b, const PgQuery__Node *val) {
+static const PgQuery__Node *starred_row(const PgQuery__Node *val) {
     const PgQuery__AIndirection *a = val->node_case == PG_QUERY__NODE__NODE_A_INDIRECTION ? val->a_indirection : NULL;
     bool is_star = a != NULL && a->n_indirection == 1 && a->indirection[0]->node_case == PG_QUERY__NODE__NODE_A_STAR;
-    return is_star && kl_sql__is_row_value(b, a->arg) ? a->arg : NULL;
+    return is_star ? a->arg : NULL;
 }
 
 /* Creates the select list entry (row).name from the entry (row).*. Returns NULL if out of memory. */
@@ -35,15 +35,20 @@ enum kl_rc kl_scope__expand_row_stars(struct kl_select_scope *s) {
     struct kl_planner *p = s->planner;
     for (size_t i = s->stmt->n_target_list; i-- > 0;) {
         PgQuery__Node **before = s->stmt->target_list;
-        const PgQuery__Node *n = starred_row(&s->binder, before[i]->res_target->val);
-        struct kl_row_value *row;
+        const PgQuery__Node *n = starred_row(before[i]->res_target->val);
         if (n == NULL) {
             continue;
         }
         struct kl_binder b = s->binder; /* The row is bound here only for the names of its fields. */
         KL_TRY(kl_sql__begin_stages(&s->binder, s->stmt, p->err));
-        KL_TRY(kl_sql__bind_row(&s->binder, kl_sql__bind_expr, n, &row, p->err));
+        struct kl_expr *json;
+        KL_TRY(kl_sql__bind_as_json(&s->binder, n, &json, p->err));
         s->binder = b;
+        const struct kl_row_value *row = json->row_type;
+        if (row == NULL) {
+            return kl_fail_state(p->err, KL_E_TYPE, KL_STATE_WRONG_OBJECT_TYPE, "type %s is not composite",
+                kl_type_ops(json->type.id)->name);
+        }
 
         PgQuery__SelectStmt *stmt = KL_ARENA_NEW(&p->scratch, PgQuery__SelectStmt);
         PgQuery__Node **list = KL_ARENA_ARRAY(&p->scratch, PgQuery__Node *, s->stmt->n_target_list + row->n);

@@ -91,6 +91,7 @@ static enum kl_rc field_from_json(
     }
     const struct kl_expr *like = f->expr;
     KL_TRY(kl_expr_cast(&b->eb, text, kl_expr__is_unknown(like) ? KL_TYPE(TEXT) : like->type, 0, &f->expr, err));
+    f->expr->row_type = like->row_type;
     return kl_sql__set_enum(b, like->enum_type, &f->expr, err);
 }
 
@@ -98,7 +99,7 @@ enum kl_rc kl_row__from_json(struct kl_binder *b, const struct kl_row_value *lik
     struct kl_row_value **ret, struct kl_err *err) {
     KL_TRY(new_row(b, like->n, json, ret, err));
     for (size_t i = 0; i < like->n; i++) {
-        KL_TRY(kl_planner__charge(b->scope->planner, json->size + i / 8));
+        KL_TRY(b->scope != NULL ? kl_planner__charge(b->scope->planner, json->size + i / 8) : kl_sql__work(i, err));
         for (size_t k = 0; k < i; k++) {
             if (kl_slice_eq(like->fields[k].name, like->fields[i].name)) {
                 return kl_fail(err, KL_E_UNSUPPORTED, "a row from a subquery must have distinct field names");
@@ -141,6 +142,32 @@ enum kl_rc kl_row__unify(
     return KL_OK;
 }
 
+enum kl_rc kl_row__inherit_type(
+    struct kl_binder *b, struct kl_expr *const *from, size_t n, struct kl_expr **e, struct kl_err *err) {
+    const struct kl_row_value *type = NULL;
+    for (size_t i = 0; i < n; i++) {
+        if (from[i] == NULL || kl_expr__is_unknown(from[i]) || (kl_expr__is_const(from[i]) && from[i]->value.null)) {
+            continue;
+        }
+        struct kl_err ignored;
+        if (from[i]->row_type == NULL || kl_row__unify(b, from[i]->row_type, &type, &ignored) != KL_OK) {
+            type = NULL;
+            break;
+        }
+    }
+    if ((*e)->row_type == type) {
+        return KL_OK;
+    }
+    struct kl_expr *copy = KL_ARENA_NEW(b->eb.arena, struct kl_expr);
+    if (copy == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    *copy = **e;
+    copy->row_type = type;
+    *e = copy;
+    return KL_OK;
+}
+
 /* Builds a json_build_object call over n fields. If they exceed the argument limit, the two halves are built separately
  * and concatenated. */
 static enum kl_rc object_of(
@@ -168,7 +195,9 @@ enum kl_rc kl_row__to_json(
     if (b->scope != NULL) {
         KL_TRY(kl_planner__charge(b->scope->planner, (*ret)->size));
     }
-    return unless_null(b, row->present, *ret, ret, err);
+    KL_TRY(unless_null(b, row->present, *ret, ret, err));
+    (*ret)->row_type = row;
+    return KL_OK;
 }
 
 /* ---- text ---- */
@@ -290,8 +319,10 @@ enum kl_rc kl_row__bind_case(struct kl_binder *b, kl_sql__bind_fn *bind, const P
         KL_TRY(kl_row__unify(b, row, ret_like, err));
         KL_TRY(kl_row__to_json(b, row, &whens[i].result, err));
     }
-    return kl_expr_case(
-        &b->eb, operand, whens, c->n_args, whens[c->n_args].result, kl_sql__at(b, c->location), ret, err);
+    KL_TRY(
+        kl_expr_case(&b->eb, operand, whens, c->n_args, whens[c->n_args].result, kl_sql__at(b, c->location), ret, err));
+    (*ret)->row_type = *ret_like;
+    return KL_OK;
 }
 
 enum kl_rc kl_sql__bind_row(

@@ -95,6 +95,7 @@ static enum kl_rc unify_column(struct arms *a, size_t c) {
             result.expr == NULL || !kl_expr__is_unknown(a->items[i].columns[c].expr) ? a->column[i] : result.expr;
         a->queries[i]->select.output[c] = a->column[i];
     }
+    KL_TRY(kl_row__inherit_type(&a->scope->binder, a->column, a->n, &result.expr, p->err));
     *first = result;
     return is_union(u) && u->all ? KL_OK : kl_type_check_comparable(type, p->err);
 }

@@ -118,6 +118,8 @@ struct kl_expr {
     const struct kl_expr *element_test;
     /* The enum type of a TEXT value or of an array's elements, or NULL. Only the binder reads it. */
     const struct kl_enum *enum_type;
+    /* The fields of the row that a JSON value or an array's elements represent, or NULL. Only the binder reads it. */
+    const struct kl_row_value *row_type;
     union {
         struct kl_val value; /* the constant of a KL_EXPR_KIND_CONST node */
         unsigned index; /* for SLOT, PARAM, SUBQUERY and OUTER_PARAM nodes: index of the column, value or subquery */

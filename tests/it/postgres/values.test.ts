@@ -1,0 +1,36 @@
+// Compares values that are represented by another type, such as rows as JSON, with PostgreSQL.
+import { compareNative } from '../lib/pgnative.js';
+
+const tables = [
+  'CREATE TABLE t (id INT PRIMARY KEY, name TEXT, n NUMERIC, tags TEXT[], j JSONB, at TIMESTAMP)',
+  `INSERT INTO t VALUES (1, 'Ann', 1.5, '{a,b}', '{"a": 1.0}', '2024-01-01 10:00:00.56'),
+    (2, 'Zoë X', 1.50, '{}', '{"a": 1}', NULL), (3, NULL, 2, NULL, '[2.50]', NULL), (4, '', NULL, NULL, NULL, NULL)`,
+  'CREATE VIEW previous AS SELECT id, lag(t) OVER (ORDER BY id) AS r FROM t',
+];
+
+const queries = {
+  'fields of computed rows': [
+    ...[
+      '(lag(t) OVER (ORDER BY id)).n',
+      '(first_value(t) OVER (ORDER BY id)).tags[2]',
+      '(lead(t) OVER (ORDER BY id)).*',
+      '(array_agg(t) OVER (ORDER BY id))[2].name',
+      '(SELECT u FROM t u WHERE u.id = t.id - 1).at',
+      '(SELECT u FROM t u WHERE u.id = t.id - 1).*',
+      '(ARRAY(SELECT u FROM t u ORDER BY id))[id].j',
+      '(coalesce(lag(t) OVER (ORDER BY id), lead(t) OVER (ORDER BY id))).name',
+      '(CASE WHEN id > 2 THEN lag(t) OVER (ORDER BY id) END).name',
+    ].map((value) => `SELECT ${value} FROM t ORDER BY t.id`),
+    'SELECT (r).id + 1 FROM previous ORDER BY id',
+    'SELECT (r).id FROM (SELECT r FROM previous UNION ALL SELECT NULL) s ORDER BY 1',
+    'SELECT ((array_agg(t ORDER BY id DESC))[1]).id FROM t GROUP BY n ORDER BY 1',
+    'SELECT (r).name FROM (SELECT unnest(array_agg(t)) AS r FROM t) s ORDER BY (r).id',
+    'SELECT (r).id FROM unnest((SELECT array_agg(t) FROM t)) r ORDER BY 1',
+  ],
+};
+
+const errors = ['SELECT (j).a FROM t', 'SELECT (r).missing FROM previous', 'SELECT (json_agg(t)).id FROM t'];
+
+for (const executor of ['native', 'duckdb']) {
+  compareNative(`values match PostgreSQL with the ${executor} executor`, tables, queries, errors, executor);
+}
