@@ -1,6 +1,7 @@
 /* Binds calls of aggregates. Each call becomes a node that reads an entry of ev->results, and identical calls share one
  * entry. */
 #include "sql/bind/bind_rows.h"
+#include "sql/func/jsonb_key.h"
 #include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_group.h"
 #include "types/array.h"
@@ -213,9 +214,6 @@ static enum kl_rc bind_arguments(
         if (!as_json && (agg->kind == KL_AGG_COUNT || agg->kind == KL_AGG_ARRAY) &&
             kl_sql__is_row_value(b, f->args[i])) {
             KL_TRY(kl_sql__bind_as_json(b, f->args[i], &args[i], err));
-            if (agg->kind == KL_AGG_COUNT) { /* equal numbers must have equal text */
-                KL_TRY(kl_expr_call(&b->eb, KL_S("_jsonb_key"), &args[i], 1, 0, &args[i], err));
-            }
         } else if (!as_json) {
             KL_TRY(kl_sql__bind_expr(b, f->args[i], &args[i], err));
         } else if (agg->kind == KL_AGG_COUNT) {
@@ -224,6 +222,7 @@ static enum kl_rc bind_arguments(
             KL_TRY(kl_sql__bind_as_json(b, f->args[i], &args[i], err));
         }
         KL_TRY(agg->distinct ? kl_type_check_comparable(args[i]->type, err) : KL_OK);
+        KL_TRY(agg->distinct && agg->kind == KL_AGG_COUNT ? kl_expr_grouping_key(&b->eb, &args[i], err) : KL_OK);
         KL_TRY(coerce_argument(b, f, agg->kind, args, i, err));
     }
     agg->arg = args[0];

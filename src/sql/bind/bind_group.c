@@ -4,6 +4,7 @@
  * separate check then verifies that every expression evaluated after GROUP BY has the same value for all rows of a
  * group. */
 #include "sql/bind/bind_group.h"
+#include "sql/func/jsonb_key.h"
 #include "sql/bind/bind_enum.h"
 #include "catalog/pg_relations.h"
 #include "sql/bind/bind_list.h"
@@ -220,6 +221,23 @@ static enum kl_rc store_volatile_keys(
     return KL_OK;
 }
 
+/* Makes a grouping compare jsonb values and rows by value instead of by text. Equal sort keys are replaced too, so
+ * that the rows of a group stay adjacent. A key that is returned through KL_AGG_KEY must keep its text. */
+static enum kl_rc use_jsonb_keys(
+    struct kl_binder *b, struct kl_select *sel, struct kl_grouping *g, struct kl_err *err) {
+    for (size_t i = 0; i < g->n_keys; i++) {
+        const struct kl_expr *key = g->keys[i];
+        if (is_in_all_sets(g, i) && !kl_expr_volatile(key)) {
+            KL_TRY(kl_expr_grouping_key(&b->eb, (struct kl_expr **)&g->keys[i], err));
+        }
+        for (size_t k = 0; g->keys[i] != key && k < sel->n_order; k++) {
+            KL_TRY(kl_sql__work(key->size, err));
+            sel->order[k].expr = kl_sql__same_expr(sel->order[k].expr, key) ? g->keys[i] : sel->order[k].expr;
+        }
+    }
+    return KL_OK;
+}
+
 /* ---- windows ---- */
 
 /* Assigns the final indexes to the window function results in e. They follow the aggregate results, whose number is
@@ -349,6 +367,8 @@ static enum kl_rc bind_clauses(struct kl_binder *b, struct kl_select *sel, struc
             kl_sql__at(b, kl_pg__leftmost(item->sort_by->node)),
             "for SELECT DISTINCT, ORDER BY expressions must appear in select list");
     }
+    KL_TRY(use_jsonb_keys(b, sel, &s->groups, err));
+    KL_TRY(use_jsonb_keys(b, sel, &s->distinct, err));
     if (s->n_windows > 0) {
         finish_windows(b->stages->windows, s, sel);
     }

@@ -1,5 +1,6 @@
 /* Binds calls with OVER: the function, the window that it names or defines, and the frame. */
 #include "sql/bind/bind_group.h"
+#include "sql/func/jsonb_key.h"
 #include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_rows.h"
 
@@ -139,6 +140,9 @@ static enum kl_rc bind_definition(
         KL_TRY(kl_sql__bind_sort_key(b, &ascending, &keys, err));
     }
     w->n_partition = keys.n_order;
+    for (size_t i = 0; i < w->n_partition; i++) {
+        KL_TRY(kl_expr_grouping_key(&b->eb, (struct kl_expr **)&keys.order[i].expr, err));
+    }
     for (size_t i = 0; i < def.n_order_clause; i++) {
         KL_TRY(kl_sql__bind_sort_key(b, def.order_clause[i]->sort_by, &keys, err));
     }

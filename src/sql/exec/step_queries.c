@@ -5,6 +5,7 @@
  * row among its outer parameters, and appends its own rows to the queue. It runs only once the queue has no unread
  * rows, so an outer LIMIT ends an infinite recursion. A term that combines rows runs once for each level. */
 #include "sql/exec/join_internal.h"
+#include "types/jsonb.h"
 #include "sql/exec/key_table.h"
 #include "sql/exec/list_rows.h"
 
@@ -113,9 +114,23 @@ static enum kl_rc expand_list(struct kl_sink *sink, const struct kl_val *vals, s
 
 /* ---- INTERSECT and EXCEPT ---- */
 
+/* Finds or adds a row in q->seen. JSON values, which include row values, are compared as jsonb. */
 static enum kl_rc find_row(
     struct queries *q, const struct kl_val *vals, uint64_t **ret_count, bool *ret_new, struct kl_err *err) {
-    *ret_count = kl_key_table_find_or_add(q->seen, vals, ret_new);
+    struct kl_arena *arena = q->ev->arena;
+    struct kl_arena_mark mark = kl_arena_mark(arena);
+    struct kl_val *keys = kl_arena_alloc(arena, q->seen->n_keys * sizeof(*keys));
+    if (keys == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    for (size_t i = 0; i < q->seen->n_keys; i++) {
+        keys[i] = vals[i];
+        if (vals[i].type == KL_T_JSON && !vals[i].null) {
+            KL_TRY(kl_jsonb_key(kl_val_slice(&vals[i]), q->ev->steps, arena, &keys[i], err));
+        }
+    }
+    *ret_count = kl_key_table_find_or_add(q->seen, keys, ret_new);
+    kl_arena_rewind(arena, mark);
     return *ret_count != NULL ? kl_eval_spend(q->ev, KL_COST_ROW) : kl_joins__out_of_memory(q->ev, err);
 }
 

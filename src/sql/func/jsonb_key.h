@@ -17,5 +17,7 @@ static inline bool kl_compares_as_jsonb(struct kl_type a, struct kl_type b) {
 /* Replaces *left and the n expressions of `right` by their keys if they are compared as jsonb. */
 enum kl_rc kl_expr_jsonb_keys(
     struct kl_expr_builder *b, struct kl_expr **left, struct kl_expr **right, size_t n, struct kl_err *err);
+/* Replaces *e by its key if it is jsonb, or a row in JSON form. */
+enum kl_rc kl_expr_grouping_key(struct kl_expr_builder *b, struct kl_expr **e, struct kl_err *err);
 
 #endif

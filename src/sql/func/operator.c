@@ -58,6 +58,11 @@ enum kl_rc kl_expr_jsonb_keys(
     return KL_OK;
 }
 
+enum kl_rc kl_expr_grouping_key(struct kl_expr_builder *b, struct kl_expr **e, struct kl_err *err) {
+    bool has_key = (*e)->type.id == KL_T_JSON && ((*e)->row_type != NULL || kl_pg_type_id((*e)->type) == KL_PG_JSONB);
+    return has_key ? kl_expr_call(b, KL_S(KL_FUNC_JSONB_KEY), e, 1, 0, e, err) : KL_OK;
+}
+
 enum kl_rc kl_expr_op(struct kl_expr_builder *b, struct kl_slice text, struct kl_expr *left, struct kl_expr *right,
     int position, struct kl_expr **ret, struct kl_err *err) {
     enum kl_expr_opcode op = kl_expr__opcode(text);

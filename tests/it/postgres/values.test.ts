@@ -27,6 +27,24 @@ const queries = {
     'SELECT (r).name FROM (SELECT unnest(array_agg(t)) AS r FROM t) s ORDER BY (r).id',
     'SELECT (r).id FROM unnest((SELECT array_agg(t) FROM t)) r ORDER BY 1',
   ],
+  'equal values with different text': [
+    ...['j', 'ROW(n)', 'ROW(n, j)'].flatMap((value) =>
+      ['UNION', 'INTERSECT', 'EXCEPT', 'EXCEPT ALL'].map(
+        (op) =>
+          `SELECT count(*) FROM (SELECT ${value} FROM t WHERE id <> 2 ${op} SELECT ${value} FROM t WHERE id = 2) s`,
+      ),
+    ),
+    'SELECT j, count(*) FROM t WHERE id <> 2 GROUP BY j ORDER BY min(id)',
+    "SELECT (j ->> 'a')::float8, count(*) FROM t GROUP BY j ORDER BY min(id)",
+    'SELECT count(*), grouping(j) FROM t GROUP BY j, ROLLUP (n) ORDER BY 1',
+    'SELECT count(DISTINCT j) FROM t',
+    'SELECT count(*) FROM (SELECT DISTINCT j FROM t ORDER BY j) s',
+    "SELECT DISTINCT jsonb_array_elements('[1, 1.0]') ORDER BY 1",
+    'SELECT DISTINCT ON (j) id FROM t WHERE id < 3 ORDER BY j, id DESC',
+    'SELECT count(*) OVER (PARTITION BY j) FROM t ORDER BY id',
+    'SELECT count(*) FROM t JOIN t u USING (j)',
+    `WITH RECURSIVE r(j) AS (SELECT '1'::jsonb UNION SELECT '1.0'::jsonb FROM r) SELECT * FROM r`,
+  ],
 };
 
 const errors = ['SELECT (j).a FROM t', 'SELECT (r).missing FROM previous', 'SELECT (json_agg(t)).id FROM t'];
