@@ -98,6 +98,10 @@ struct kl_query_input {
     bool narrow; /* true if integer literals have type INT when they fit in it */
     /* receives the inferred types of the n_types parameters, as in struct kl_sql_ctx; may be NULL */
     struct kl_type *inferred;
+    /* For the source of an INSERT: its table, and the columns that receive the first n_targets outputs. */
+    const struct kl_table *target;
+    const uint16_t *targets;
+    size_t n_targets;
 };
 
 /* Returns the 38-digit type that substitutes for a DECIMAL with a higher precision. It preserves up to 20 of the

@@ -143,21 +143,23 @@ enum kl_rc kl_sql__bind_catalog_call(
 
 /* ---- results ---- */
 
-enum kl_rc kl_sql__output_oid_names(struct kl_expr_builder *b, struct kl_select *sel, struct kl_err *err) {
+enum kl_rc kl_sql__output_oid_names(struct kl_binder *b, struct kl_select *sel, struct kl_err *err) {
     struct kl_expr **output = NULL;
     for (size_t i = 0; i < sel->n_output; i++) {
-        if (!kl_type_is_oid_alias(sel->output[i]->type)) {
+        bool is_number =
+            i < b->in->n_targets && kl_type_is_integer(kl_type_scalar(b->in->target->cols[b->in->targets[i]].type).id);
+        if (is_number || !kl_type_is_oid_alias(sel->output[i]->type)) {
             continue;
         }
         if (output == NULL) { /* DISTINCT may share the array, and compares the OIDs */
-            output = KL_ARENA_ARRAY(b->arena, struct kl_expr *, sel->n_output);
+            output = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, sel->n_output);
             if (output == NULL) {
                 return kl_sql__no_memory(err);
             }
             sel->output = memcpy(output, sel->output, sel->n_output * sizeof(*output));
         }
         uint8_t pg = output[i]->type.pg;
-        KL_TRY(kl_expr_oid_as_name(b, &output[i], err));
+        KL_TRY(kl_expr_oid_as_name(&b->eb, &output[i], err));
         ((struct kl_sink_col *)sel->cols)[i].type = (struct kl_type){.id = output[i]->type.id, .pg = pg};
     }
     return KL_OK;

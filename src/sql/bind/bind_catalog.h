@@ -25,7 +25,8 @@ enum kl_rc kl_sql__bind_catalog_value(
 struct kl_slice kl_sql__current_schema(const struct kl_sql_ctx *ctx);
 /* Returns the type that a client should send for argument i of a catalog function, or KL_T_NULL for a string. */
 struct kl_type kl_sql__catalog_argument_type(struct kl_slice function, size_t i);
-/* Makes the statement's outputs of regclass and similar types return names. Clients still see the original types. */
-enum kl_rc kl_sql__output_oid_names(struct kl_expr_builder *b, struct kl_select *sel, struct kl_err *err);
+/* Makes the statement's outputs of regclass and similar types return names. Clients still see the original types.
+ * An output that is inserted into an integer column remains an OID. */
+enum kl_rc kl_sql__output_oid_names(struct kl_binder *b, struct kl_select *sel, struct kl_err *err);
 
 #endif

@@ -442,7 +442,7 @@ static enum kl_rc bind_where(struct kl_select_scope *s, const PgQuery__Node *n) 
 static enum kl_rc plan_statement(struct kl_planner *p, const PgQuery__SelectStmt *s, kl_sql__planned_fn *then) {
     struct kl_query_block *q;
     KL_TRY(kl_sql__bind_nested(p, NULL, s, &q));
-    KL_TRY(kl_sql__output_oid_names(p->eb, &q->select, p->err));
+    KL_TRY(kl_sql__output_oid_names(p->top, &q->select, p->err));
     KL_TRY(kl_sql__lay_out_plan(p, q));
     p->top->plan->uses = p->uses;
     KL_TRY(kl_planner__charge(p, 0));

@@ -124,7 +124,12 @@ static enum kl_rc by_query(
     b->plan->n_derived = 0; /* discard the state left by the failed attempt */
     KL_TRY(kl_sql__insert_source(b, s, ins, &source, &width, err));
     KL_TRY(set_width(b, s, width, ins, err));
-    KL_TRY(kl_sql__bind_subplan(b, source, &query, err));
+    struct kl_query_input in = *b->in;
+    in.unordered = in.declared = true;
+    in.target = b->table;
+    in.targets = ins->targets;
+    in.n_targets = ins->n_targets;
+    KL_TRY(kl_sql__new_select(b->ctx, &in, source, &query, err));
     b->plan->write->query = query;
     ins->cells = NULL;
     ins->n_rows = 0;

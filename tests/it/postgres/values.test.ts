@@ -6,6 +6,10 @@ const tables = [
   `INSERT INTO t VALUES (1, 'Ann', 1.5, '{a,b}', '{"a": 1.0}', '2024-01-01 10:00:00.56'),
     (2, 'Zoë X', 1.50, '{}', '{"a": 1}', NULL), (3, NULL, 2, NULL, '[2.50]', NULL), (4, '', NULL, NULL, NULL, NULL)`,
   'CREATE VIEW previous AS SELECT id, lag(t) OVER (ORDER BY id) AS r FROM t',
+  "CREATE VIEW named AS SELECT 'pg_class'::regclass AS r",
+  'CREATE TABLE relations (id BIGINT PRIMARY KEY, name TEXT)',
+  'INSERT INTO relations (name, id) SELECT r, r FROM named',
+  "INSERT INTO relations SELECT 'pg_type'::regclass",
 ];
 
 const queries = {
@@ -44,6 +48,10 @@ const queries = {
     'SELECT count(*) OVER (PARTITION BY j) FROM t ORDER BY id',
     'SELECT count(*) FROM t JOIN t u USING (j)',
     `WITH RECURSIVE r(j) AS (SELECT '1'::jsonb UNION SELECT '1.0'::jsonb FROM r) SELECT * FROM r`,
+  ],
+  regclass: [
+    "SELECT r, r::oid, r::text FROM named WHERE r = 'pg_class'::regclass",
+    'SELECT * FROM relations ORDER BY id',
   ],
 };
 
