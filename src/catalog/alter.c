@@ -359,7 +359,11 @@ static enum kl_rc cast_column(
     struct kl_val missing = c->missing;
     struct kl_default def = c->def;
     enum kl_rc rc = kl_val_cast(&missing, type, KL_CAST_EXPLICIT, n->arena, &c->missing, err);
-    if (rc != KL_OK) {
+    if (rc == KL_E_TYPE) {
+        /* No live row has this value, because the caller has checked or rewritten all of them. */
+        c->missing = kl_val_null(type.id);
+        kl_err_clear(err);
+    } else if (rc != KL_OK) {
         kl_err_prefix(err, "value of column \"%s\" in rows that predate the column", c->name);
         return rc;
     }

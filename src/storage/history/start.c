@@ -113,6 +113,9 @@ static bool adds_constraints(const struct kl_table *before, const struct kl_tabl
         if (!c->nullable && (is_new ? c->missing.null : old->nullable)) {
             return true;
         }
+        if (!is_new && c->missing.null && !old->missing.null) {
+            return true; /* a type change has discarded the value of row versions that predate the column */
+        }
         if (after->n_pk > 0 && c->pk_pos != (is_new ? 0 : old->pk_pos)) {
             return true;
         }
