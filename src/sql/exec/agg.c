@@ -55,7 +55,7 @@ static enum kl_rc avg_type(struct kl_type arg, struct kl_type *ret, struct kl_er
     case KL_T_DECIMAL:
         *ret = (struct kl_type){.id = KL_T_DECIMAL,
             .precision = arg.id == KL_T_DECIMAL && arg.precision == 0 ? 0 : 38,
-            .scale = (uint8_t)KL_MAX((int)arg.scale, KL_DEC_QUOTIENT_SCALE)};
+            .scale = (uint8_t)KL_MAX(kl_type_has_any_scale(arg) ? 0 : arg.scale, KL_DEC_QUOTIENT_SCALE)};
         return KL_OK;
     case KL_T_FLOAT:
     case KL_T_DOUBLE:

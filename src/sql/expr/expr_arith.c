@@ -101,7 +101,8 @@ static struct kl_type decimal_result(enum kl_expr_opcode op, struct kl_type l, s
         scale = a.scale + b.scale;
         precision = a.precision + b.precision;
     } else if (op == KL_OP_DIV) {
-        scale = KL_MAX(wider, KL_DEC_QUOTIENT_SCALE);
+        /* The scale of an unconstrained type is nominal. kl_expr__dec_quotient applies the scales of the values. */
+        scale = a.precision == 0 || b.precision == 0 ? KL_DEC_QUOTIENT_SCALE : KL_MAX(wider, KL_DEC_QUOTIENT_SCALE);
     } else if (op == KL_OP_MOD) {
         /* A remainder never exceeds either operand in magnitude, so the smaller number of integer digits suffices. */
         precision = KL_MIN(a.precision - a.scale, b.precision - b.scale) + wider;
