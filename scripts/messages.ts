@@ -123,7 +123,7 @@ function field(macro: string, args: string[]): Field | undefined {
 function dataTypes(): string {
   const parameters: Record<string, string> = {
     Embedding: 'number',
-    Decimal: '{ precision: number; scale: number }',
+    Decimal: '{ precision: number; scale: number; unconstrained?: true }',
     Array: 'DataType',
   };
   const names = calls(readFileSync(join(root, 'api/types.def'), 'utf8')).map(([, args]) => args[JSON_NAME]!);

@@ -340,6 +340,9 @@ test('parseKalamDataType recognizes type names and their aliases', () => {
     'Bytes',
     'Text',
   ]);
+  for (const type of [{ Decimal: { precision: 38, scale: 10, unconstrained: true } }, 'NUMERIC']) {
+    assert.deepEqual(parseKalamDataType(type), { kind: 'Decimal', sqlName: 'NUMERIC' });
+  }
   for (const type of [{ Decimal: { precision: 10, scale: 2 } }, 'Decimal(10, 2)', 'numeric(10,2)']) {
     assert.deepEqual(parseKalamDataType(type), { kind: 'Decimal', sqlName: 'DECIMAL(10, 2)', precision: 10, scale: 2 });
   }

@@ -198,7 +198,7 @@ static enum kl_rc next_values(struct kl_source *source, struct kl_val *row, stru
             return kl_fail(err, KL_E_TOO_LARGE, "row is too large to export");
         }
         KL_TRY(kl_val_parse(type, copy, &x->arena, &row[i], err));
-        /* The schema reports a NUMERIC without a precision as DECIMAL(38, 10). */
+        /* A NUMERIC without a precision is written as DECIMAL(38, 10). */
         struct kl_val exact;
         if (type.id == KL_T_DECIMAL && kl_val_parse(KL_TYPE_NUMERIC, copy, &x->arena, &exact, NULL) == KL_OK &&
             kl_val_cmp(&exact, &row[i]) != 0) {
@@ -212,6 +212,7 @@ static enum kl_rc next_values(struct kl_source *source, struct kl_val *row, stru
 
 static void leave_open(struct kl_source *source) {}
 
+/* Writes all rows to a Parquet file, after adjusting the column types to those that it can store. */
 static enum kl_rc write_parquet(struct export *x, const char *path, struct kl_err *err) {
     struct kl_sink_col *cols = kl_xcalloc(x->pages.columns.n + 1, sizeof(*cols));
     for (size_t i = 0; i < x->pages.columns.n; i++) {
@@ -219,6 +220,8 @@ static enum kl_rc write_parquet(struct export *x, const char *path, struct kl_er
         c->type = c->type.id == KL_T_NULL ? KL_TYPE(TEXT) : c->type;
         if (c->type.id == KL_T_ARRAY) { /* The elements of NUMERIC[] can have more digits than the schema reports. */
             c->type.precision = c->type.scale = 0;
+        } else if (kl_type_has_any_scale(c->type)) {
+            c->type.precision = 38;
         }
         cols[i] = (struct kl_sink_col){.name = kl_slice_str(c->name), .type = c->type};
     }

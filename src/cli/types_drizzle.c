@@ -82,7 +82,7 @@ static void put_arguments(struct kl_type type, const char *bigint, struct kl_buf
         kl_buf_printf(out, ", { mode: '%s' }", bigint);
     } else if (type.id == KL_T_DATETIME) {
         kl_buf_puts(out, ", { withTimezone: true }");
-    } else if (type.id == KL_T_DECIMAL) {
+    } else if (type.id == KL_T_DECIMAL && !kl_type_has_any_scale(type)) {
         kl_buf_printf(out, ", { precision: %u, scale: %u }", type.precision, type.scale);
     } else if (type.id == KL_T_EMBEDDING) {
         kl_buf_printf(out, ", %u", type.dim);

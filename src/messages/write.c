@@ -132,7 +132,7 @@ static void put_flags(struct kl_buf *out, uint8_t flags) {
 }
 
 void kl_msg_put_columns(struct kl_buf *out, const struct kl_sink_col *cols, size_t n) {
-    char type_storage[64], flags_storage[32];
+    char type_storage[96], flags_storage[32];
     for (size_t i = 0; i < n; i++) {
         struct kl_buf type = kl_buf_on(type_storage, sizeof(type_storage)),
                       flags = kl_buf_on(flags_storage, sizeof(flags_storage));

@@ -239,7 +239,8 @@ void kl_type_json_name(struct kl_type t, struct kl_buf *out) {
     if (t.id == KL_T_DECIMAL) {
         /* If no precision is declared, report the maximum, so that strict clients receive numbers that they accept. */
         unsigned precision = t.precision ? t.precision : 38, scale = t.precision ? t.scale : 10;
-        kl_buf_printf(out, "{\"Decimal\":{\"precision\":%u,\"scale\":%u}}", precision, scale);
+        kl_buf_printf(out, "{\"Decimal\":{\"precision\":%u,\"scale\":%u%s}}", precision, scale,
+            t.precision ? "" : ",\"unconstrained\":true");
         return;
     }
     if (t.id == KL_T_EMBEDDING) {
@@ -257,6 +258,10 @@ void kl_type_json_name(struct kl_type t, struct kl_buf *out) {
 static enum kl_rc scalar_from_json_name(struct kl_slice json, struct kl_type *ret) {
     struct kl_slice decimal = kl_json_member(json, KL_S("Decimal"));
     int64_t precision, scale, dim;
+    if (kl_slice_eq_str(kl_json_member(decimal, KL_S("unconstrained")), "true")) {
+        *ret = KL_TYPE_NUMERIC;
+        return KL_OK;
+    }
     if (kl_json_int(decimal, "precision", &precision) && kl_json_int(decimal, "scale", &scale)) {
         *ret = (struct kl_type){.id = KL_T_DECIMAL, .precision = (uint8_t)precision, .scale = (uint8_t)scale};
         return precision >= 1 && precision <= 38 && scale >= 0 && scale <= precision ? KL_OK : KL_E_INVALID_INPUT;

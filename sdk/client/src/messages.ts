@@ -32,7 +32,7 @@ export type DataType =
   | "Document"
   | "Vector"
   | "TsVector"
-  | { Decimal: { precision: number; scale: number } }
+  | { Decimal: { precision: number; scale: number; unconstrained?: true } }
   | { Embedding: number }
   | { Array: DataType };
 

@@ -50,6 +50,9 @@ export function parseKalamDataType(type: unknown): KalamDataTypeDescriptor {
   if (kind === 'Embedding' && first > 0) {
     return { kind, sqlName: `EMBEDDING(${first})`, dimension: first };
   }
+  if (kind === 'Decimal' && /unconstrained|^numeric$/.test(text)) {
+    return { kind, sqlName: 'NUMERIC' };
+  }
   if (kind === 'Decimal' && first > 0) {
     return { kind, sqlName: `DECIMAL(${first}, ${second})`, precision: first, scale: second };
   }

@@ -5,7 +5,10 @@ import { assertBodyDescribed } from './described.js';
 import { withKeyring } from './auto_keyring.js';
 
 export type DataType =
-  string | { Embedding: number } | { Decimal: { precision: number; scale: number } } | { Array: DataType };
+  | string
+  | { Embedding: number }
+  | { Decimal: { precision: number; scale: number; unconstrained?: true } }
+  | { Array: DataType };
 export interface Column {
   name: string;
   data_type: DataType;

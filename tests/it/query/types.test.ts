@@ -292,6 +292,7 @@ describe('names and declarations', () => {
     ['BLOB', 'Bytes'],
     ['TIMESTAMP WITH TIME ZONE', 'Timestamp'],
     ['DECIMAL', { Decimal: { precision: 38, scale: 10 } }],
+    ['NUMERIC', { Decimal: { precision: 38, scale: 10, unconstrained: true } }],
     ['DECIMAL(5)', { Decimal: { precision: 5, scale: 0 } }],
     ['NUMERIC(5,1)', { Decimal: { precision: 5, scale: 1 } }],
   ];

@@ -100,6 +100,9 @@ export function typeName(type: DataType): string {
   if ('Array' in type) {
     return `${typeName(type.Array)}[]`;
   }
+  if ('Decimal' in type && type.Decimal.unconstrained) {
+    return 'numeric';
+  }
   const [name, options] = Object.entries(type)[0]!;
   const sizes = typeof options === 'object' ? Object.values(options as object) : [options];
   return `${name.toLowerCase()}(${sizes.join(', ')})`;
