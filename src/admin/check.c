@@ -14,6 +14,7 @@
 #include "storage/shard/module.h"
 #include "storage/shard/owner_key.h"
 #include "txn/dml/dml.h"
+#include "sql/bind/table_expressions.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -127,7 +128,7 @@ static enum kl_rc check_row(void *ctx, struct kl_slice bytes, int64_t seq, struc
         check_key(c, seq, err);
     }
     for (size_t i = 0; rc == KL_OK && i < c->table->n_indexes; i++) {
-        if (c->table->indexes[i].state == KL_INDEX_READY && c->table->indexes[i].method == KL_INDEX_BTREE) {
+        if (kl_sql_index_is_valid(c->table, &c->table->indexes[i]) && c->table->indexes[i].method == KL_INDEX_BTREE) {
             check_entry(c, &c->table->indexes[i], &view, err);
         }
     }
@@ -158,8 +159,8 @@ static void check_counts(struct check *c) {
     }
     for (size_t i = 0; i < c->table->n_indexes; i++) {
         const struct kl_index *ix = &c->table->indexes[i];
-        uint64_t n =
-            ix->state == KL_INDEX_READY && ix->method == KL_INDEX_BTREE ? count_entries(c, KL_CF_IDX, ix->id) : c->rows;
+        bool is_checked = kl_sql_index_is_valid(c->table, ix) && ix->method == KL_INDEX_BTREE;
+        uint64_t n = is_checked ? count_entries(c, KL_CF_IDX, ix->id) : c->rows;
         if (n != c->rows - c->omitted[i]) {
             report_problem(c, "%llu entries in index %s for %llu rows", (unsigned long long)n, ix->name,
                 (unsigned long long)(c->rows - c->omitted[i]));

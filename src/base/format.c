@@ -11,7 +11,7 @@
  *   8   no new encodings; its servers cannot run a sharded cluster
  *   9   sharding
  *  10   more kinds of indexes and columns; default table types of namespaces
- *  11   array columns */
+ *  11   array columns; NUMERIC without a precision in columns and index keys */
 #include "base/format.h"
 
 #include <stdatomic.h>

@@ -15,7 +15,7 @@ enum kl_rc kl_table_encode(const struct kl_table *t, struct kl_buf *out, struct 
     spec.indexes = built;
     spec.n_indexes = 0;
     for (size_t i = 0; i < t->n_indexes; i++) {
-        if (t->indexes[i].state == KL_INDEX_READY) {
+        if (t->indexes[i].state != KL_INDEX_BUILDING) {
             built[spec.n_indexes++] = t->indexes[i];
         }
     }

@@ -21,7 +21,8 @@
  *           | s owner table] | value (`missing`) | [s comment]
  *           | [u8 declared name | v modifier + 1, or 0] | [enum type: see enum_record.c]
  *   | v indexes, each:
- *       u32 ID | s name | u8 flags (1 unique, 2 constraint, 4 has method, 8 declared) | u8 state | i64 created
+ *       u32 ID | s name | u8 flags (1 unique, 2 constraint, 4 has method, 8 declared, 16 exact decimals: since
+ *       KL_FORMAT_POSTGRES_TYPES) | u8 state (REBUILDING only with flag 16) | i64 created
  *       | v columns, each: v column ID, or 0 for an expression | [u8 method | s method options]
  *       | [declaration, since KL_FORMAT_POSTGRES_SCHEMAS: u8 access method | s predicate | s storage parameters
  *       | v key parts | v parts, each: s name | s expression | u8 order | u8 collation | u8 operator class]
@@ -66,7 +67,7 @@ enum column_flag {
     COLUMN_DECLARED = 8,
     COLUMN_ENUM = 32
 };
-enum index_flag { INDEX_UNIQUE = 1, INDEX_CONSTRAINT = 2, INDEX_METHOD = 4, INDEX_DECLARED = 8 };
+enum index_flag { INDEX_UNIQUE = 1, INDEX_CONSTRAINT = 2, INDEX_METHOD = 4, INDEX_DECLARED = 8, INDEX_EXACT = 16 };
 #define INDEX_OPTIONS_MAX 64
 
 /* ---- values ---- */
@@ -238,7 +239,8 @@ static void encode_index(struct kl_buf *out, const struct kl_index *x) {
     kl_buf_le32(out, x->id);
     kl_buf_lstr(out, kl_slice_str(x->name));
     kl_buf_u8(out, (x->unique ? INDEX_UNIQUE : 0) | (x->constraint ? INDEX_CONSTRAINT : 0) |
-                       (x->method != KL_INDEX_BTREE ? INDEX_METHOD : 0) | (x->declared ? INDEX_DECLARED : 0));
+                       (x->method != KL_INDEX_BTREE ? INDEX_METHOD : 0) | (x->declared ? INDEX_DECLARED : 0) |
+                       (x->has_exact_decimals ? INDEX_EXACT : 0));
     kl_buf_u8(out, (uint8_t)x->state);
     kl_buf_le64(out, (uint64_t)x->created_us);
     kl_buf_varint(out, x->n_cols);
@@ -726,6 +728,7 @@ static bool decode_index(struct decoder *d, struct kl_index *x) {
     uint8_t flags = kl_read_u8(&d->reader), state = kl_read_u8(&d->reader);
     x->unique = flags & INDEX_UNIQUE;
     x->constraint = flags & INDEX_CONSTRAINT;
+    x->has_exact_decimals = flags & INDEX_EXACT;
     x->state = (enum kl_index_state)state;
     x->created_us = (int64_t)kl_read_le64(&d->reader);
     x->n_cols = (size_t)decode_number(d, !(flags & INDEX_DECLARED), KL_INDEX_COLS_MAX);
@@ -737,8 +740,9 @@ static bool decode_index(struct decoder *d, struct kl_index *x) {
     x->declared = flags & INDEX_DECLARED ? decode_declaration(d) : NULL;
     d->reader.failed |= (x->n_cols == 0) != (x->method == KL_INDEX_NONE);
     return !d->reader.failed && !d->full && x->id != 0 && x->id < KL_SYS_TABLE_BASE && x->name[0] != 0 &&
-           flags <= (INDEX_UNIQUE | INDEX_CONSTRAINT | INDEX_METHOD | INDEX_DECLARED) && state >= KL_INDEX_BUILDING &&
-           state <= KL_INDEX_READY && map_index_columns(d->table, x);
+           flags <= (INDEX_UNIQUE | INDEX_CONSTRAINT | INDEX_METHOD | INDEX_DECLARED | INDEX_EXACT) &&
+           state >= KL_INDEX_BUILDING && state <= (x->has_exact_decimals ? KL_INDEX_REBUILDING : KL_INDEX_READY) &&
+           map_index_columns(d->table, x);
 }
 
 static bool decode_indexes(struct decoder *d) {
@@ -947,7 +951,9 @@ enum kl_rc kl_catalog__table_build(
     }
     for (size_t i = 0; i < spec->n_indexes; i++) {
         if (spec->indexes[i].declared) {
-            KL_TRY(kl_format_require(KL_FORMAT_POSTGRES_SCHEMAS, "this kind of index", err));
+            unsigned format =
+                spec->indexes[i].has_exact_decimals ? KL_FORMAT_POSTGRES_TYPES : KL_FORMAT_POSTGRES_SCHEMAS;
+            KL_TRY(kl_format_require(format, "this kind of index", err));
         }
     }
     if (spec->options.force_row_security) {

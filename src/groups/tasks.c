@@ -61,7 +61,7 @@ static bool has_unbuilt_index(const struct kl_cat *cat) {
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
         for (size_t k = 0; t->type == KL_TABLE_USER && k < t->n_indexes; k++) {
-            if (t->indexes[k].state == KL_INDEX_BUILDING) {
+            if (t->indexes[k].state != KL_INDEX_READY) {
                 return true;
             }
         }

@@ -8,6 +8,7 @@
 #include "storage/archive/archive.h"
 #include "storage/scan/storages.h"
 #include "system/system_internal.h"
+#include "sql/bind/table_expressions.h"
 
 /* Counts the tables of a namespace that the session may query. */
 static int64_t count_tables(const struct kl__sys *r, const struct kl_namespace *n) {
@@ -254,15 +255,17 @@ static void index_row(struct kl__sys *r, const struct kl_table *t, const char *n
     kl_buf_deinit(&b);
 }
 
-static void index_state(struct kl__sys *r, bool unique, bool primary, enum kl_index_state state, int64_t created_us) {
+static void index_state(struct kl__sys *r, bool unique, bool primary, const char *state, int64_t created_us) {
     kl__sys_bool(r, unique);
     kl__sys_bool(r, primary);
-    kl__sys_text(r, state == KL_INDEX_READY ? "ready" : "building");
+    kl__sys_text(r, state);
     kl__sys_put(r, kl_val_int(KL_T_TIMESTAMP, created_us));
 }
 
 /* Fills system.indexes with the primary key and the indexes of each USER and SHARED table. */
 static void put_indexes(struct kl__sys *r) {
+    static const char *const states[] = {
+        [KL_INDEX_BUILDING] = "building", [KL_INDEX_READY] = "ready", [KL_INDEX_REBUILDING] = "rebuilding"};
     const struct kl_table *t;
     for (size_t i = 0; (t = kl__sys_next_table(r, &i)) != NULL;) {
         if (!kl_table_is_stored(t)) {
@@ -270,13 +273,14 @@ static void put_indexes(struct kl__sys *r) {
         }
         if (t->n_pk > 0) {
             index_row(r, t, t->pk_name, NULL);
-            index_state(r, true, true, KL_INDEX_READY, t->created_us);
+            index_state(r, true, true, "ready", t->created_us);
             kl__sys_text(r, kl_index_method_name(KL_INDEX_BTREE));
         }
         for (size_t k = 0; k < t->n_indexes; k++) {
             const struct kl_index *ix = &t->indexes[k];
             index_row(r, t, ix->name, ix);
-            index_state(r, ix->unique, false, ix->state, ix->created_us);
+            index_state(
+                r, ix->unique, false, kl_sql_index_is_outdated(t, ix) ? "outdated" : states[ix->state], ix->created_us);
             kl__sys_text(r, kl_index_method_name(ix->method));
         }
     }

@@ -224,7 +224,7 @@ static enum kl_rc dump_kind(struct dump *d, enum kl__backup_kind kind, enum kl_c
     return kl__each_partition_at(d->run->engine, &at, dump_partition, d, err);
 }
 
-/* Writes the table's segments, dead-row markers, hot rows, primary keys, files and fully built indexes. */
+/* Writes the table's segments, dead-row markers, hot rows, primary keys, files and the indexes of kl_table_encode. */
 static enum kl_rc dump_all(struct dump *d, struct kl_err *err) {
     if (kl__may_have_segments(d->run->engine, d->id)) {
         KL_TRY(dump_kind(d, KL__BACKUP_SEGMENT, KL_CF_SEG, err));
@@ -234,7 +234,7 @@ static enum kl_rc dump_all(struct dump *d, struct kl_err *err) {
     KL_TRY(dump_kind(d, KL__BACKUP_KEY, KL_CF_PK, err));
     KL_TRY(dump_kind(d, KL__BACKUP_FILE, KL_CF_IDX, err));
     for (size_t i = 0; i < d->table->n_indexes; i++) {
-        if (d->table->indexes[i].state == KL_INDEX_READY) {
+        if (d->table->indexes[i].state != KL_INDEX_BUILDING) {
             d->id = d->table->indexes[i].id;
             KL_TRY(dump_kind(d, KL__BACKUP_INDEX, KL_CF_IDX, err));
             d->index++;

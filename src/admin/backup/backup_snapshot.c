@@ -39,15 +39,16 @@ void kl__backup_snapshot_deinit(struct kl_engine *e, struct kl__backup_snapshot 
     *s = (struct kl__backup_snapshot){0};
 }
 
-/* Returns a hash of the versions and complete indexes of the USER tables, which does not depend on their order. */
+/* Returns a hash of the versions and backed-up indexes of the USER tables, which does not depend on their order. */
 static uint64_t hash_user_tables(const struct kl_cat *cat) {
     uint64_t sum = 0;
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
         uint64_t hash = XXH3_64bits_withSeed(&t->id, sizeof(t->id), t->version);
         for (size_t k = 0; k < t->n_indexes; k++) {
-            if (t->indexes[k].state == KL_INDEX_READY) {
+            if (t->indexes[k].state != KL_INDEX_BUILDING) {
                 hash = XXH3_64bits_withSeed(&t->indexes[k].id, sizeof(uint32_t), hash);
+                hash += t->indexes[k].state == KL_INDEX_REBUILDING;
             }
         }
         sum += t->type == KL_TABLE_USER ? hash : 0;

@@ -6,6 +6,7 @@
 #include "query/ddl/upgrade.h"
 #include "storage/shard/replicate.h"
 #include "storage/shard/routing.h"
+#include "query/ddl/ddl.h"
 
 #define TARGET "cluster"
 
@@ -124,6 +125,7 @@ enum kl_rc kl__format_upgrade(struct kl__ddl *d, struct kl_err *err) {
     KL_TRY(u.rc);
     if (kl_format() > before) {
         kl__prepare_accounts(d->run->engine);
+        kl__index_schedule_builds(d->run->engine);
         kl__ddl_set_message(d, "The cluster was upgraded from format %u to %u: older server versions are now rejected",
             before, kl_format());
     } else {

@@ -65,7 +65,18 @@ static bool all_fit(const struct kl_cat *cat, const struct kl_plan *p, table_tes
     return valid && (!reads || p->write->query == NULL || all_fit(cat, p->write->query, fits));
 }
 
-bool kl__plan_is_valid(const struct kl_cat *cat, const struct kl_plan *p) { return all_fit(cat, p, unchanged); }
+/* Returns false if the index that ON CONFLICT refers to has been dropped or replaced. */
+static bool has_arbiter(const struct kl_cat *cat, const struct kl_plan *p) {
+    if (p->kind != KL_PLAN_INSERT || p->insert->conflict == NULL || p->insert->conflict->index_id == 0) {
+        return true;
+    }
+    const struct kl_table *t = kl_cat_table_by_id(cat, p->table->id);
+    return t != NULL && kl_table_index(t, p->insert->conflict->index_id) != NULL;
+}
+
+bool kl__plan_is_valid(const struct kl_cat *cat, const struct kl_plan *p) {
+    return p->catalog_version == kl_cat_version(cat) || (all_fit(cat, p, unchanged) && has_arbiter(cat, p));
+}
 
 bool kl__plan_fits_snapshot(const struct kl_cat *cat, const struct kl_plan *p) {
     return all_fit(cat, p, only_extended);

@@ -2,12 +2,46 @@
 #include "sql/bind/table_expressions.h"
 #include "sql/bind/binder.h"
 #include "sql/bind/bind_group.h"
+#include "sql/lex/lex.h"
+#include "types/array.h"
 
 #include <stdlib.h>
 
 #define ARENA_BYTES ((size_t)16 << 20)
 
 _Thread_local unsigned kl_sql__missed_constants;
+
+/* Returns true if e has a decimal other than a column, constant or cast with a precision. */
+static bool computes_decimals(const struct kl_expr *e) {
+    struct kl_type type = kl_type_scalar(e->type);
+    bool is_plain = e->kind == KL_EXPR_KIND_SLOT || e->kind == KL_EXPR_KIND_CAST || kl_expr__is_const(e);
+    bool does = type.id == KL_T_DECIMAL && (!is_plain || kl_type_has_any_scale(type));
+    for (uint32_t i = 0; !does && i < e->n_args; i++) {
+        does = computes_decimals(e->args[i]);
+    }
+    return does;
+}
+
+/* Counts the casts to a decimal without a precision in SQL text, including those that constant folding removes. */
+static int count_numeric_casts(const char *sql) {
+    struct kl_lexer s;
+    struct kl_tok tok;
+    int n = 0;
+    kl_sql__scan_init(&s, kl_slice_str(sql));
+    for (kl_sql__scan(&s, &tok); tok.kind != KL_TOK_END && tok.kind != KL_TOK_BAD;) {
+        struct kl_slice word = tok.text;
+        kl_sql__scan(&s, &tok);
+        n += !kl_sql__tok_is(&tok, '(') && (kl_slice_ieq_str(word, "numeric") || kl_slice_ieq_str(word, "decimal"));
+    }
+    return n;
+}
+
+/* Returns true if a key or predicate may have had other values before KL_FORMAT_POSTGRES_TYPES, when decimals were
+ * rounded or padded to the scale of their type. If a key only casts a string, rounding the key has the same effect. */
+static bool has_changed(const struct kl_expr *e, const char *sql) {
+    bool parses = e->kind == KL_EXPR_KIND_CAST && kl_type_has_any_scale(e->type) && e->args[0]->type.id == KL_T_TEXT;
+    return computes_decimals(parses ? e->args[0] : e) || count_numeric_casts(sql) > (parses ? 1 : 0);
+}
 
 /* Binds the predicate and the key of one index, and adds the key's new expressions to all->keys. */
 static enum kl_rc bind_index(
@@ -16,6 +50,7 @@ static enum kl_rc bind_index(
     if (kl_index_is_partial(x)) {
         KL_TRY(
             kl_sql_bind_immutable(t, x->declared->predicate, KL_STORED_PREDICATE, &all->arena, &bound->predicate, err));
+        bound->is_outdated = !x->has_exact_decimals && has_changed(bound->predicate, x->declared->predicate);
     }
     for (size_t i = 0; i < x->n_cols; i++) {
         bound->cols[i] = x->cols[i];
@@ -28,6 +63,7 @@ static enum kl_rc bind_index(
         if (!kl_sql_is_key_type(e->type)) {
             return kl_fail(err, KL_E_TYPE, "the type of %s cannot be indexed", x->declared->parts[i].expr);
         }
+        bound->is_outdated |= !x->has_exact_decimals && has_changed(e, x->declared->parts[i].expr);
         while (k < all->n_keys && !kl_sql__same_expr(all->keys[k], e)) {
             k++;
         }
@@ -113,6 +149,21 @@ struct kl_type kl_sql_index_type(const struct kl_table *t, const struct kl_index
     return all->keys[all->indexes[x - t->indexes].cols[i] - t->n_cols]->type;
 }
 
+bool kl_sql_index_is_rounded(const struct kl_table *t, const struct kl_index *x, size_t i) {
+    return !x->has_exact_decimals && x->cols[i] == KL_INDEX_EXPRESSION &&
+           kl_type_has_any_scale(kl_sql_index_type(t, x, i));
+}
+
+bool kl_sql_index_is_outdated(const struct kl_table *t, const struct kl_index *x) {
+    const struct kl_table_expressions *all;
+    return !x->has_exact_decimals && kl_index_is_computed(x) &&
+           kl_sql_table_expressions(t, &all, &(struct kl_err){0}) == KL_OK && all->indexes[x - t->indexes].is_outdated;
+}
+
+bool kl_sql_index_is_valid(const struct kl_table *t, const struct kl_index *x) {
+    return x->state == KL_INDEX_READY && !kl_sql_index_is_outdated(t, x);
+}
+
 enum kl_rc kl_sql_index_values(const struct kl_table *t, const struct kl_index *x, struct kl_eval *ev,
     struct kl_val *ret_key, bool *ret_indexed, struct kl_err *err) {
     const struct kl_table_expressions *all = NULL;
@@ -129,9 +180,11 @@ enum kl_rc kl_sql_index_values(const struct kl_table *t, const struct kl_index *
         const struct kl_expr *e = all->keys[all->indexes[x - t->indexes].cols[i] - t->n_cols];
         struct kl_val v;
         KL_TRY(kl_expr_eval(e, ev, &v, err));
-        /* The cast gives all decimals the same scale, which the encoding of keys requires. */
+        /* Except in exact NUMERIC keys, the encoding requires that all decimals have the same scale. */
         struct kl_type type = e->type;
-        type.precision = type.id == KL_T_DECIMAL ? 38 : type.precision;
+        if (type.id == KL_T_DECIMAL && (type.precision > 0 || kl_sql_index_is_rounded(t, x, i))) {
+            type.precision = 38;
+        }
         KL_TRY(kl_val_cast(&v, type, KL_CAST_EXPLICIT, ev->arena, &ret_key[i], err));
     }
     return KL_OK;

@@ -55,7 +55,7 @@ static enum kl_rc add_part(
     return KL_OK;
 }
 
-/* Finds the primary key or ready unique index that matches the conflict target, and prefers an index over all rows to a
+/* Finds the primary key or unique index that matches the conflict target, and prefers an index over all rows to a
  * partial one. Sets c->index_id for an index, and leaves it unchanged for the primary key. */
 static enum kl_rc arbiter_by_columns(
     struct kl_binder *b, const PgQuery__InferClause *infer, struct kl_plan_conflict *c, struct kl_err *err) {
@@ -78,7 +78,7 @@ static enum kl_rc arbiter_by_columns(
     for (size_t i = 0; i < t->n_indexes; i++) {
         const struct kl_index *x = &t->indexes[i];
         const struct kl_bound_index *bound = &target.indexed->indexes[i];
-        if (!x->unique || x->state != KL_INDEX_READY || !same_parts(&target, bound->cols, x->n_cols)) {
+        if (!x->unique || x->state == KL_INDEX_BUILDING || !same_parts(&target, bound->cols, x->n_cols)) {
             continue;
         }
         if (!bound->predicate) {

@@ -41,9 +41,8 @@ static struct kl_type col_type(const struct builder *b, size_t col) {
     return b->index ? kl_sql_index_type(t, b->index, col) : t->cols[t->pk[col]].type;
 }
 
-/* Returns true for an unconstrained decimal expression, whose keys are rounded to the scale of its type. */
 static bool has_rounded_keys(const struct builder *b, size_t col) {
-    return b->index && b->index->cols[col] == KL_INDEX_EXPRESSION && kl_type_has_any_scale(col_type(b, col));
+    return b->index && kl_sql_index_is_rounded(b->entries->scan->table, b->index, col);
 }
 
 /* ---- values ---- */

@@ -19,11 +19,15 @@ static enum kl_rc compute_entry(const struct kl__indexer *in, const struct kl_in
     if (!ret->exists) {
         return KL_OK;
     }
+    uint32_t any_scale = 0;
     for (size_t i = 0; i < ix->n_cols; i++) {
         ret->sole &= !key[i].null;
+        if (kl_type_has_any_scale(kl_sql_index_type(in->table, ix, i)) && !kl_sql_index_is_rounded(in->table, ix, i)) {
+            any_scale |= 1u << i;
+        }
     }
     kl_buf_clear(in->tmp);
-    enum kl_rc rc = kl_index_encode(key, ix->n_cols, kl_table_any_scale(in->table, ix->cols, ix->n_cols), in->tmp, err);
+    enum kl_rc rc = kl_index_encode(key, ix->n_cols, any_scale, in->tmp, err);
     if (rc != KL_OK) {
         kl_err_prefix(err, "index \"%s\"", ix->name);
         return rc;
@@ -109,20 +113,36 @@ enum kl_rc kl__dml_fail_unique(struct kl__dml *d, const struct kl_index *ix, con
     return KL_E_CONSTRAINT;
 }
 
+/* Fails if a unique index cannot determine whether a key exists, because it is outdated or is being rebuilt. Unlike a
+ * first build, a rebuild has no statement that could fail in place of the write that added a duplicate. */
+static enum kl_rc require_entries(struct kl__dml *d, const struct kl_index *ix) {
+    if (ix->state == KL_INDEX_BUILDING || kl_sql_index_is_valid(d->table, ix)) {
+        return KL_OK;
+    }
+    kl_fail_state(d->err, KL_E_EXEC, KL_STATE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+        "unique index \"%s\" accepts no new keys until it has been rebuilt", ix->name);
+    kl_err_hint(d->err, "Retry when system.indexes shows it as ready. A cluster needs CLUSTER UPGRADE first. The "
+                        "server logs why a rebuild fails.");
+    return KL_E_EXEC;
+}
+
 enum kl_rc kl__index_find(
     struct kl__dml *d, const struct kl_index *ix, const struct kl_val *vals, struct kl_key *ret_key, int64_t *ret_seq) {
     struct kl__index_entry entry;
     KL_TRY(entry_of_values(d, ix, vals, 0, &entry));
     *ret_key = entry.key;
-    return entry.sole ? kl__index_owner(d->shard->batch, &entry.key, &d->writer->value, ret_seq, d->err)
-                      : KL_E_NOT_FOUND;
+    if (!entry.sole) {
+        return KL_E_NOT_FOUND;
+    }
+    KL_TRY(require_entries(d, ix));
+    return kl__index_owner(d->shard->batch, &entry.key, &d->writer->value, ret_seq, d->err);
 }
 
 /* Returns the _seq of the row that a unique entry points to. While the index is being built, the entry is added to the
  * read set, because the builder may add it between the transaction's snapshot and its commit. */
 static enum kl_rc find_owner(struct kl__dml *d, const struct kl_index *ix, const struct kl_key *k, int64_t *ret_owner) {
     enum kl_rc rc = kl__index_owner(d->shard->batch, k, &d->writer->value, ret_owner, d->err);
-    if (ix->state == KL_INDEX_BUILDING && (rc == KL_OK || rc == KL_E_NOT_FOUND)) {
+    if (ix->state != KL_INDEX_READY && (rc == KL_OK || rc == KL_E_NOT_FOUND)) {
         KL_TRY(kl__writer_track_read(d->writer, d->shard, KL_CF_IDX, kl_key_view(k),
             rc == KL_OK ? kl_buf_view(&d->writer->value) : KL_SLICE_NONE, d->err));
     }
@@ -134,7 +154,7 @@ static enum kl_rc find_owner(struct kl__dml *d, const struct kl_index *ix, const
 static enum kl_rc drop_entry(
     struct kl__dml *d, const struct kl_index *ix, const struct kl_key *k, bool sole, int64_t seq) {
     int64_t owner;
-    if (sole && ix->state == KL_INDEX_BUILDING) {
+    if (sole && ix->state != KL_INDEX_READY) {
         enum kl_rc rc = find_owner(d, ix, k, &owner);
         if (rc != KL_E_NOT_FOUND && (rc != KL_OK || owner != seq)) {
             /* Keep an entry that points to another row. A missing entry is still deleted below, because the index build
@@ -169,7 +189,10 @@ static enum kl_rc move_entry(struct kl__dml *d, const struct kl_index *ix, const
     if (!is.exists) {
         return KL_OK;
     }
-    if (is.sole && (!same || ix->state == KL_INDEX_BUILDING)) {
+    if (is.sole && !same) {
+        KL_TRY(require_entries(d, ix));
+    }
+    if (is.sole && (!same || ix->state != KL_INDEX_READY)) {
         enum kl_rc rc = find_owner(d, ix, &is.key, &owner);
         if (rc == KL_OK && !(same && owner == old_seq)) {
             KL_TRY(kl__dml_lock_existing(d, KL_CF_IDX, &is.key, KL_LOCK_DUPLICATE));

@@ -8,6 +8,12 @@ const tables = [
   'CREATE TABLE indexed (t TEXT)',
   'CREATE INDEX indexed_t ON indexed ((t::NUMERIC))',
   'INSERT INTO indexed SELECT t FROM prices UNION ALL SELECT i::TEXT FROM generate_series(10, 500) g(i)',
+  'CREATE TABLE computed (n NUMERIC, m NUMERIC)',
+  'CREATE UNIQUE INDEX ON computed ((n * 2))',
+  'CREATE INDEX ON computed ((-n))',
+  'CREATE INDEX ON computed ((m * m * m))',
+  'INSERT INTO computed VALUES (1e-12, 1000), (2e-12, 15), (1e30, 0), (1.5, 0), (1.50, 1) ON CONFLICT DO NOTHING',
+  'INSERT INTO computed SELECT i, 0 FROM generate_series(10, 300) g(i)',
   'CREATE TABLE stored (k NUMERIC PRIMARY KEY, n NUMERIC, i INT)',
   'CREATE INDEX stored_n ON stored (n, i)',
   'INSERT INTO stored SELECT t::NUMERIC, d, id FROM prices WHERE t IS NOT NULL',
@@ -57,7 +63,15 @@ const queries = {
     `${interest} SELECT coalesce(balance, 0.5), CASE WHEN n > 1 THEN balance + 1 ELSE 0.5 END FROM months WHERE n < 9`,
     `${interest} SELECT sum(balance), avg(balance) FROM months WHERE n < 9`,
   ],
-  'an index with rounded keys': [
+  'computed keys': [
+    'SELECT n FROM computed ORDER BY n',
+    ...['n * 2 = 2e-12', 'n * 2 = 3', '-n < -1e29', '-n > -2e-12', 'm * m * m = 1e9'].map(
+      (condition) => `SELECT n FROM computed WHERE ${condition}`,
+    ),
+    'SELECT (m * m * m / 3)::TEXT FROM computed WHERE m = 15',
+    'SELECT avg(m * m * m)::TEXT FROM computed WHERE m = 15',
+  ],
+  'an index on a cast': [
     ...['= 0.000000000025', '= 0', '= 1.5', '< 1.5', '< 0.000000000026', '> 0 AND t::NUMERIC < 1', '< 1e30', '= 1e30'],
     ...['IN (0.000000000025, 0.000000000026)', "= ANY ('{1.5,0}')", 'IN (SELECT d::NUMERIC FROM prices)'],
   ].map((condition) => `SELECT count(*) FROM indexed WHERE t::NUMERIC ${condition}`),
