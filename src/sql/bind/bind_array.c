@@ -62,6 +62,7 @@ enum kl_rc kl_sql__bind_array_cast(
     struct kl_type to = kl_array_type(element.id == KL_T_DECIMAL && name.n_typmods == 0 ? KL_TYPE(DECIMAL) : element);
     KL_TRY(bind_operand(b, bind, c->arg, to, ret, err));
     KL_TRY(kl_expr_cast(&b->eb, *ret, to, at, ret, err));
+    KL_TRY(kl_sql__truncate(b, c->type_name, ret, err));
     return kl_sql__enum_cast(b, labels, ret, err);
 }
 

@@ -638,6 +638,7 @@ static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, str
     }
     KL_TRY(c->type_name->pct_type ? kl_expr_try_cast(&b->eb, arg, to, at, ret, err)
                                   : kl_expr_cast(&b->eb, arg, to, at, ret, err));
+    KL_TRY(kl_sql__truncate(b, c->type_name, ret, err));
     return kl_sql__enum_cast(b, kl_sql__enum_of_type(b, c->type_name), ret, err);
 }
 

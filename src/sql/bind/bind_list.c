@@ -93,7 +93,9 @@ static enum kl_rc bind_member(struct kl_select_scope *s, const PgQuery__ColumnDe
         return kl_sql__no_memory(p->err);
     }
     b.bind_column = bind_object;
-    cast->type_cast->type_name = def->type_name;
+    PgQuery__TypeName type = *def->type_name;
+    type.n_typmods = kl_sql__type_length(&type) > 0 ? 0 : type.n_typmods; /* only an explicit cast may truncate */
+    cast->type_cast->type_name = &type;
     KL_TRY(kl_sql__bind_expr(&b, cast, ret, p->err));
     if ((*ret)->type.id != KL_T_JSON) {
         return KL_OK;

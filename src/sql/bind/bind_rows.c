@@ -236,7 +236,8 @@ static enum kl_rc bind_cast(const struct operation *o, const PgQuery__TypeCast *
         return kl_fail_at(o->err, KL_E_TYPE, o->at, "cannot cast type record to %s", kl_type_ops(to.id)->name);
     }
     KL_TRY(to.id == KL_T_TEXT ? kl_row__to_text(o->b, row, ret, o->err) : kl_row__to_json(o->b, row, ret, o->err));
-    return kl_expr_cast(&o->b->eb, *ret, to, o->at, ret, o->err);
+    KL_TRY(kl_expr_cast(&o->b->eb, *ret, to, o->at, ret, o->err));
+    return kl_sql__truncate(o->b, c->type_name, ret, o->err);
 }
 
 /* Replaces a row, or a JSON value that represents one, with one of its fields. */

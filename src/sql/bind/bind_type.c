@@ -99,3 +99,22 @@ enum kl_rc kl_sql__bind_type(struct kl_binder *b, const PgQuery__TypeName *n, st
     }
     return rc;
 }
+
+int32_t kl_sql__type_length(const PgQuery__TypeName *n) {
+    struct kl_slice name = kl_pg__slice(kl_pg__string(n->names[n->n_names - 1]));
+    bool is_string = kl_slice_eq_str(name, "varchar") || kl_slice_eq_str(name, "bpchar");
+    return is_string && n->n_typmods == 1 && kl_pg__is_integer(n->typmods[0]) ? n->typmods[0]->a_const->ival->ival : 0;
+}
+
+enum kl_rc kl_sql__truncate(struct kl_binder *b, const PgQuery__TypeName *n, struct kl_expr **e, struct kl_err *err) {
+    struct kl_expr *args[2] = {*e};
+    struct kl_type type = (*e)->type;
+    int32_t length = kl_sql__type_length(n);
+    if (length <= 0) {
+        return KL_OK;
+    }
+    KL_TRY(kl_expr_const(&b->eb, kl_val_i64(length), &args[1], err));
+    KL_TRY(kl_expr_call(&b->eb, type.id == KL_T_ARRAY ? KL_S(":left_each") : KL_S("left"), args, 2, 0, e, err));
+    (*e)->type = type;
+    return KL_OK;
+}

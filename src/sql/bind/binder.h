@@ -128,6 +128,10 @@ enum kl_rc kl_sql__bind_slot(struct kl_binder *b, int col, struct kl_expr **ret,
 enum kl_rc kl_sql__cast_type(struct kl_slice name, struct kl_type *ret, struct kl_err *err);
 /* Resolves a type name of the parse tree. An enum resolves to TEXT. Array types fail with KL_E_UNSUPPORTED. */
 enum kl_rc kl_sql__bind_type(struct kl_binder *b, const PgQuery__TypeName *n, struct kl_type *ret, struct kl_err *err);
+/* Returns the length in characters of VARCHAR(n), CHAR(n) or the elements of such an array, and otherwise 0. */
+int32_t kl_sql__type_length(const PgQuery__TypeName *n);
+/* Truncates *e, the result of an explicit cast, to the length of the type, if it has one. */
+enum kl_rc kl_sql__truncate(struct kl_binder *b, const PgQuery__TypeName *n, struct kl_expr **e, struct kl_err *err);
 /* Resolves a column reference against the table in scope, and stores the column index in *ret_col. Fails with
  * KL_E_UNSUPPORTED for t.* and for whole-row references. */
 enum kl_rc kl_sql__bind_column(struct kl_binder *b, const PgQuery__ColumnRef *ref, int *ret_col, struct kl_err *err);

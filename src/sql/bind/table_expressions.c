@@ -36,11 +36,31 @@ static int count_numeric_casts(const char *sql) {
     return n;
 }
 
+/* Returns true if SQL text may have a cast to VARCHAR(n), CHAR(n), or CHAR, which means CHAR(1). */
+static bool truncates(const char *sql) {
+    struct kl_lexer s;
+    struct kl_tok tok;
+    kl_sql__scan_init(&s, kl_slice_str(sql));
+    for (kl_sql__scan(&s, &tok); tok.kind != KL_TOK_END && tok.kind != KL_TOK_BAD;) {
+        struct kl_slice word = tok.text.ptr[0] == '"' ? kl_slice(tok.text.ptr + 1, tok.text.len - 2) : tok.text;
+        bool is_char =
+            kl_slice_ieq_str(word, "char") || kl_slice_ieq_str(word, "character") || kl_slice_ieq_str(word, "nchar");
+        bool needs_length =
+            kl_slice_ieq_str(word, "varchar") || kl_slice_ieq_str(word, "varying") || kl_slice_ieq_str(word, "bpchar");
+        kl_sql__scan(&s, &tok);
+        if ((is_char && !kl_slice_ieq_str(tok.text, "varying")) || (needs_length && kl_sql__tok_is(&tok, '('))) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* Returns true if a key or predicate may have had other values before KL_FORMAT_POSTGRES_TYPES, when decimals were
- * rounded or padded to the scale of their type. If a key only casts a string, rounding the key has the same effect. */
+ * rounded or padded to the scale of their type, and casts did not truncate strings. If a key only casts a string to
+ * NUMERIC, rounding the key has the same effect. */
 static bool has_changed(const struct kl_expr *e, const char *sql) {
     bool parses = e->kind == KL_EXPR_KIND_CAST && kl_type_has_any_scale(e->type) && e->args[0]->type.id == KL_T_TEXT;
-    return computes_decimals(parses ? e->args[0] : e) || count_numeric_casts(sql) > (parses ? 1 : 0);
+    return computes_decimals(parses ? e->args[0] : e) || count_numeric_casts(sql) > (parses ? 1 : 0) || truncates(sql);
 }
 
 /* Binds the predicate and the key of one index, and adds the key's new expressions to all->keys. */

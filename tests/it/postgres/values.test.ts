@@ -53,6 +53,17 @@ const queries = {
     "SELECT r, r::oid, r::text FROM named WHERE r = 'pg_class'::regclass",
     'SELECT * FROM relations ORDER BY id',
   ],
+  'casts that truncate': [
+    "'abc'::varchar(1)",
+    'name::varchar(3)',
+    'name::varchar',
+    'name::char',
+    "char 'abc'",
+    'n::varchar(2)',
+    'ROW(id, n)::varchar(4)',
+    'ARRAY[name, NULL]::varchar(2)[]',
+    "name = 'Anna'::varchar(3)",
+  ].map((value) => `SELECT (${value})::text AS x FROM t ORDER BY id`),
 };
 
 const errors = ['SELECT (j).a FROM t', 'SELECT (r).missing FROM previous', 'SELECT (json_agg(t)).id FROM t'];

@@ -16,6 +16,8 @@ const lookups = [
   ['by_cast', 's::NUMERIC = 0.123456789012', [1]],
   ['by_cast', 's::NUMERIC = 0', []],
   ['by_cast', 's::NUMERIC > 0 AND s::NUMERIC < 0.123456789012', [3]],
+  ['by_varchar', "s::VARCHAR(3) = '0.1'", [1]],
+  ['by_char', "s::CHAR = '1'", [2]],
 ] as const;
 
 test('outdated indexes are rebuilt, and never miss rows or accept duplicates', async (t) => {
@@ -48,7 +50,16 @@ test('outdated indexes are rebuilt, and never miss rows or accept duplicates', a
   // No build can finish yet.
   execFileSync('tar', ['-xzf', fileURLToPath(new URL('../data/format10.tar.gz', import.meta.url)), '-C', server.dir]);
   await runJob(`RESTORE DATABASE old10 FROM '${server.dir}/format10'`);
-  const outdated = ['by_constant', 'by_default', 'by_positive', 'by_product', 'by_text', 'by_tiny'];
+  const outdated = [
+    'by_char',
+    'by_constant',
+    'by_default',
+    'by_positive',
+    'by_product',
+    'by_text',
+    'by_tiny',
+    'by_varchar',
+  ];
   await untilRebuilding(outdated);
   await checkLookups(outdated);
   for (const sql of [duplicate, upsert, "UPDATE old10.t SET s = '1.50' WHERE id = 1"]) {
