@@ -72,6 +72,7 @@ const sections: [string, string, string[]][] = [
       'drivers-javascript',
       'drivers-python',
       'drivers-other',
+      'time-zones',
       'frameworks',
       'private-partitions',
     ],

@@ -77,6 +77,7 @@ struct kl_session {
     struct kl_slice claims;
     bool acts_for_all; /* true for a service account that may act as any user; false if restricted or unknown */
     const struct kl_connection *connection; /* the PostgreSQL connection, or NULL for HTTP and WebSocket requests */
+    struct kl_time_settings time;           /* applies without a connection; read it with kl_session_time */
     bool in_view; /* true while resolving names in a view's definition, which never refer to temporary tables */
     /* true inside a SECURITY DEFINER function, which bypasses policies and privileges, and may use SHARED tables */
     bool in_definer;

@@ -49,7 +49,7 @@ static uint8_t temporal_type(struct kl_slice text) {
     if (rest.len == 0) {
         return KL_T_DATE;
     }
-    bool zone = memchr(rest.ptr, '+', rest.len) || memchr(rest.ptr, '-', rest.len) || memchr(rest.ptr, 'Z', rest.len);
+    bool zone = kl_timestamp_without_zone(text).len < kl_slice_trim(text).len;
     if (rest.len < 6) {
         return KL_T_TEXT;
     }

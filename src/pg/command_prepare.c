@@ -148,7 +148,8 @@ static enum kl_rc read_arguments(struct kl_pg *s, struct kl_wire__portal *p, str
             s, "42601", "wrong number of parameters for prepared statement \"%.*s\"", KL_FMT(s->statement->name));
     }
     for (size_t i = 0; i < n; i++) {
-        KL_TRY(kl_pg_read_value(d->params[i], false, kl_wire__read_field(&r), &p->arena, &vals[i], kl_wire__err(s)));
+        KL_TRY(kl_pg_read_value(kl_session_time(&s->caller), d->params[i], false, kl_wire__read_field(&r), &p->arena,
+            &vals[i], kl_wire__err(s)));
     }
     p->params = vals;
     p->n_params = n;

@@ -71,8 +71,9 @@ static enum kl_rc add_value(struct kl_pg *s, struct kl_wire__copy_in *c, size_t 
         return kl_wire__no_memory(s);
     }
     c->batch_bytes += bytes.len;
-    enum kl_rc rc = kl_pg_read_value(c->cols[column].type, c->copy->format == KL_WIRE__BINARY, copy, &c->arena,
-        &c->vals[c->n_batch * c->n_cols + column], kl_wire__err(s));
+    enum kl_rc rc =
+        kl_pg_read_value(kl_session_time(&s->caller), c->cols[column].type, c->copy->format == KL_WIRE__BINARY, copy,
+            &c->arena, &c->vals[c->n_batch * c->n_cols + column], kl_wire__err(s));
     if (rc != KL_OK) {
         set_error_context(s, c, column);
     }

@@ -106,7 +106,8 @@ static enum kl_rc read_params(struct kl_pg *s, struct kl_reader *r, struct kl_wi
         if (r->failed) {
             return kl_wire__read_end(s, r);
         }
-        KL_TRY(kl_pg_read_value(d->params[i], is_binary(&formats, i), bytes, &p->arena, &vals[i], kl_wire__err(s)));
+        KL_TRY(kl_pg_read_value(kl_session_time(&s->caller), d->params[i], is_binary(&formats, i), bytes, &p->arena,
+            &vals[i], kl_wire__err(s)));
     }
     p->params = vals;
     p->n_params = n;

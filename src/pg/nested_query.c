@@ -103,9 +103,9 @@ static enum kl_rc put_binary(
     struct kl_type type, struct kl_slice text, struct kl_arena *arena, struct kl_buf *out, struct kl_err *err) {
     struct kl_val v;
     size_t at = out->len;
-    KL_TRY(kl_pg_read_value(type, false, text, arena, &v, err));
+    KL_TRY(kl_pg_read_value(KL_TIME_DEFAULTS, type, false, text, arena, &v, err));
     kl_buf_be32(out, 0);
-    enum kl_rc rc = kl_pg_write_value(type, true, &v, out, err);
+    enum kl_rc rc = kl_pg_write_value(KL_TIME_DEFAULTS, type, true, &v, out, err);
     if (!out->failed) {
         uint32_t length = __builtin_bswap32((uint32_t)(out->len - at - 4));
         memcpy(out->data + at, &length, sizeof length);

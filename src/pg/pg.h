@@ -25,6 +25,7 @@ struct kl_pg_result {
     struct kl_arena *arena;  /* provides the memory for `cols` and `notice` */
     bool described;          /* the columns were fixed by Bind; if false, the statement sets them when it runs */
     bool has_rows;
+    struct kl_time_settings time;
     const struct kl_sink_col *cols;
     size_t n_cols;
     const bool *binary; /* one flag per column, set for the binary format; NULL if all columns are text */

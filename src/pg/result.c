@@ -11,6 +11,7 @@ static struct kl_pg_result *result_of(struct kl_sink *sink) { return KL_CONTAINE
 static enum kl_rc begin_rows(struct kl_sink *sink, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct kl_pg_result *r = result_of(sink);
     kl_buf_clear(&r->rows); /* the statement may be running again with a newer plan */
+    r->time = r->request != NULL ? kl_session_time(&r->request->session) : KL_TIME_DEFAULTS;
     if (r->described) {
         return r->has_rows && n == r->n_cols ? KL_OK : kl_wire__columns_changed(err);
     }
@@ -24,42 +25,6 @@ static enum kl_rc begin_rows(struct kl_sink *sink, const struct kl_sink_col *col
     return KL_OK;
 }
 
-static void put_interval_field(int64_t n, char unit, struct kl_buf *out) {
-    if (n != 0) {
-        kl_buf_printf(out, "%lld%c", (long long)n, unit);
-    }
-}
-
-/* Appends an interval in the format of ISO 8601, such as P1DT2H. */
-static void put_iso_interval(struct kl_interval iv, struct kl_buf *out) {
-    const int64_t minute_us = 60000000, us = iv.us % minute_us;
-    kl_buf_puts(out, iv.months == 0 && iv.days == 0 && iv.us == 0 ? "PT0S" : "P");
-    put_interval_field(iv.months / 12, 'Y', out);
-    put_interval_field(iv.months % 12, 'M', out);
-    put_interval_field(iv.days, 'D', out);
-    kl_buf_puts(out, iv.us != 0 ? "T" : "");
-    put_interval_field(iv.us / minute_us / 60, 'H', out);
-    put_interval_field(iv.us / minute_us % 60, 'M', out);
-    int digits = 6;
-    for (int64_t rest = us; digits > 0 && rest % 10 == 0; rest /= 10) {
-        digits--;
-    }
-    if (us != 0) {
-        kl_buf_printf(out, "%.*fS", digits, (double)us / 1e6);
-    }
-}
-
-/* Appends the value of column i, which is not NULL. */
-static enum kl_rc put_field(struct kl_pg_result *r, size_t i, const struct kl_val *v, struct kl_err *err) {
-    bool binary = r->binary != NULL && r->binary[i];
-    if (v->type == KL_T_INTERVAL && !binary && r->request != NULL &&
-        kl_settings_iso_intervals(r->request->session.connection->settings)) {
-        put_iso_interval(v->iv, &r->rows);
-        return KL_OK;
-    }
-    return kl_pg_write_value(r->cols[i].type, binary, v, &r->rows, err);
-}
-
 /* Appends one row as a DataRow message. Returns KL_E_TOO_LARGE if the row buffer cannot grow. */
 static enum kl_rc put_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
     struct kl_pg_result *r = result_of(sink);
@@ -70,7 +35,8 @@ static enum kl_rc put_row(struct kl_sink *sink, const struct kl_val *vals, struc
         size_t at = out->len;
         kl_buf_be32(out, UINT32_MAX);
         if (!vals[i].null) {
-            enum kl_rc rc = put_field(r, i, &vals[i], err);
+            enum kl_rc rc =
+                kl_pg_write_value(r->time, r->cols[i].type, r->binary != NULL && r->binary[i], &vals[i], out, err);
             if (rc != KL_OK && !out->failed) {
                 return rc;
             }

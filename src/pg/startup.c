@@ -5,8 +5,8 @@
  *                                                                     └─ cleartext password ─┘
  *
  * The user name comes from the StartupMessage, because drivers put arbitrary values in SCRAM's user field. An
- * unsupported setting in the StartupMessage causes only a warning, because pgjdbc always sends the JVM's time zone
- * there. */
+ * unsupported setting in the StartupMessage causes only a warning, because drivers send settings there that their
+ * users did not choose. */
 #include "pg/internal.h"
 
 #include <openssl/crypto.h>

@@ -51,6 +51,7 @@ static bool is_oid(uint8_t pg) { return kl_pg_types[pg].native_type == KL_T_BIGI
 /* ---- writing ---- */
 
 struct writer {
+    struct kl_time_settings time;
     bool binary;
     struct kl_arena arena; /* memory for casts; unused for most values */
     struct kl_buf *out;
@@ -66,12 +67,13 @@ static enum kl_rc write_scalar(struct writer *w, uint8_t pg, const struct kl_val
         native_type = KL_T_TEXT;
     }
     if (v.type != native_type) {
-        KL_TRY(kl_val_cast(input, (struct kl_type){.id = native_type}, KL_CAST_EXPLICIT, &w->arena, &v, w->err));
+        KL_TRY(kl_val_cast_in(
+            w->time, input, (struct kl_type){.id = native_type}, KL_CAST_EXPLICIT, &w->arena, &v, w->err));
     }
     if (!w->binary && pg == KL_PG_BOOL) {
         kl_buf_putc(w->out, v.b ? 't' : 'f');
     } else if (!w->binary) {
-        kl_val_to_text(&v, w->out);
+        kl_val_to_text_in(w->time, &v, w->out);
     } else if (is_oid(pg)) {
         kl_buf_be32(w->out, (uint32_t)v.i);
     } else if (pg == KL_PG_CHAR) {
@@ -128,14 +130,14 @@ static enum kl_rc write_array(struct writer *w, struct kl_type t, const struct k
         to = kl_array_type(kl_pg_type(KL_PG_JSON));
     }
     if (v.type != KL_T_ARRAY) {
-        KL_TRY(kl_val_cast(input, to, KL_CAST_EXPLICIT, &w->arena, &v, w->err));
+        KL_TRY(kl_val_cast_in(w->time, input, to, KL_CAST_EXPLICIT, &w->arena, &v, w->err));
     }
     struct kl_array_reader r = kl_array_read(&v);
     if (w->binary) {
         return write_binary_array(w, t, r);
     }
     if (!kl_array_is_catalog_vector(t)) {
-        kl_val_to_text(&v, w->out);
+        kl_val_to_text_in(w->time, &v, w->out);
         return KL_OK;
     }
     for (const char *space = ""; kl_array_next(&r, &v); space = " ") {
@@ -145,9 +147,9 @@ static enum kl_rc write_array(struct writer *w, struct kl_type t, const struct k
     return KL_OK;
 }
 
-enum kl_rc kl_pg_write_value(
-    struct kl_type t, bool binary, const struct kl_val *v, struct kl_buf *out, struct kl_err *err) {
-    struct writer w = {.binary = binary, .out = out, .err = err};
+enum kl_rc kl_pg_write_value(struct kl_time_settings time, struct kl_type t, bool binary, const struct kl_val *v,
+    struct kl_buf *out, struct kl_err *err) {
+    struct writer w = {.time = time, .binary = binary, .out = out, .err = err};
     uint8_t pg = kl_pg_type_id(t);
     enum kl_rc rc = is_array(t) ? write_array(&w, t, v) : write_scalar(&w, pg, v);
     kl_arena_deinit(&w.arena);
@@ -190,8 +192,8 @@ static enum kl_rc read_oid(uint8_t pg, bool binary, struct kl_slice bytes, struc
 }
 
 /* Parses a non-array value of type `t` from the text or binary format. */
-static enum kl_rc read_scalar(struct kl_type t, bool binary, struct kl_slice bytes, struct kl_arena *arena,
-    struct kl_val *ret, struct kl_err *err) {
+static enum kl_rc read_scalar(struct kl_time_settings time, struct kl_type t, bool binary, struct kl_slice bytes,
+    struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
     uint8_t pg = kl_pg_type_id(t);
     if (is_oid(pg)) {
         return read_oid(pg, binary, bytes, ret, err);
@@ -215,7 +217,7 @@ static enum kl_rc read_scalar(struct kl_type t, bool binary, struct kl_slice byt
     if (t.id == KL_T_TIMESTAMP) {
         bytes = kl_timestamp_without_zone(bytes);
     }
-    return t.id == KL_T_TEXT ? KL_OK : kl_val_parse(t, bytes, arena, ret, err);
+    return t.id == KL_T_TEXT ? KL_OK : kl_val_parse_in(time, t, bytes, arena, ret, err);
 }
 
 /* Converts a binary array to its text form. Its element type may differ from the expected one, because the statement
@@ -244,7 +246,7 @@ static enum kl_rc read_binary_array(
         struct kl_slice payload = kl_read_bytes(&r, len == UINT32_MAX ? 0 : len);
         struct kl_val v = kl_val_null(out.element);
         if (len != UINT32_MAX && !r.failed) {
-            KL_TRY(read_scalar(element, true, payload, arena, &v, err));
+            KL_TRY(read_scalar(KL_TIME_DEFAULTS, element, true, payload, arena, &v, err));
         }
         kl_array_add(&out, &v);
     }
@@ -258,15 +260,15 @@ static enum kl_rc read_binary_array(
     return KL_OK;
 }
 
-enum kl_rc kl_pg_read_value(struct kl_type t, bool binary, struct kl_slice bytes, struct kl_arena *arena,
-    struct kl_val *ret, struct kl_err *err) {
+enum kl_rc kl_pg_read_value(struct kl_time_settings time, struct kl_type t, bool binary, struct kl_slice bytes,
+    struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
     uint8_t pg = kl_pg_type_id(t);
     if (bytes.ptr == NULL) {
         *ret = kl_pg_null(t);
         return KL_OK;
     }
     if (!is_array(t)) {
-        return read_scalar(t, binary, bytes, arena, ret, err);
+        return read_scalar(time, t, binary, bytes, arena, ret, err);
     }
     if (binary) {
         KL_TRY(read_binary_array(pg, bytes, arena, &bytes, err));

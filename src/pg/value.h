@@ -1,9 +1,8 @@
 /* Converts values and errors to and from the formats of the PostgreSQL protocol. All functions are thread-safe and
  * never block.
  *
- * Each struct kl_type maps to one PostgreSQL type, which may be an array type (types/pg_type.h). Output uses the time
- * zone UTC, DateStyle ISO, IntervalStyle postgres and bytea_output hex. Floats are written with the fewest digits that
- * preserve their value. */
+ * Each struct kl_type maps to one PostgreSQL type, which may be an array type (types/pg_type.h). Output uses DateStyle
+ * ISO and bytea_output hex. Floats are written with the fewest digits that preserve their value. */
 #ifndef KL_PG_VALUE_H
 #define KL_PG_VALUE_H
 
@@ -23,12 +22,12 @@ enum kl_rc kl_pg_type_of_oid(uint32_t oid, struct kl_type *ret, struct kl_err *e
 
 /* Appends a DataRow field without its length prefix. `v` must not be SQL NULL. A value of another type is first cast to
  * `t`, so the bytes always match the type that was described to the client. */
-enum kl_rc kl_pg_write_value(
-    struct kl_type t, bool binary, const struct kl_val *v, struct kl_buf *out, struct kl_err *err);
+enum kl_rc kl_pg_write_value(struct kl_time_settings time, struct kl_type t, bool binary, const struct kl_val *v,
+    struct kl_buf *out, struct kl_err *err);
 /* Parses a Bind parameter or a COPY field. A NULL bytes.ptr means SQL NULL. The result borrows from `bytes` or
  * `arena`. */
-enum kl_rc kl_pg_read_value(struct kl_type t, bool binary, struct kl_slice bytes, struct kl_arena *arena,
-    struct kl_val *ret, struct kl_err *err);
+enum kl_rc kl_pg_read_value(struct kl_time_settings time, struct kl_type t, bool binary, struct kl_slice bytes,
+    struct kl_arena *arena, struct kl_val *ret, struct kl_err *err);
 
 /* The fields of an ErrorResponse. The slices borrow from the kl_err, and are empty for unknown fields. */
 struct kl_pg_error {

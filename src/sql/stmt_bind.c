@@ -10,6 +10,8 @@
 #include "sql/plan/plan_cache.h"
 #include "sql/bind/table_expressions.h"
 
+#include <stdio.h>
+
 #define MAX_PLAIN_KEY 4096
 /* Planning steps charged per byte of SQL text, which must be scanned even if the plan is cached. */
 #define BYTE_STEPS 20
@@ -301,7 +303,7 @@ static enum kl_rc bind_by_fingerprint(struct binding *b, struct kl_slice prefix)
 }
 
 #define PATH_BYTES (KL_SEARCH_PATH_MAX * (1 + 64))
-#define PREFIX_BYTES (168 + PATH_BYTES)
+#define PREFIX_BYTES (184 + PATH_BYTES)
 
 /* Builds the prefix of the plan cache key in `buf`. It encodes everything that a plan depends on other than the
  * fingerprint and the catalog version. */
@@ -312,6 +314,10 @@ static struct kl_slice key_prefix(const struct kl_sql_ctx *ctx, char *buf, size_
     size_t n = 0;
     for (; n < KL_LEN(fields); n++) {
         buf[n] = (char)('0' + fields[n]);
+    }
+    const struct kl_time_settings time = kl_sql__plan_time(ctx);
+    if (!kl_time_is_utc(time) || time.iso_intervals) {
+        n += (size_t)snprintf(buf + n, cap - n, "\4%u%+d,%d", time.zone, time.offset_minutes, time.iso_intervals);
     }
 
     size_t ns_len = KL_MIN(s->ns.len, cap - n - 2 - KL_TEMPORARY_NAME_BYTES - PATH_BYTES);

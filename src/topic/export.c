@@ -43,11 +43,13 @@ static void put_timestamp(int64_t us, struct kl_buf *out) {
     kl_buf_printf(out, "%.*s.%06dZ", (int)(seconds.len - strlen("+00:00")), seconds.data, (int)fraction);
 }
 
-static void put_element(struct kl_buf *out, const struct kl_val *v) { kl_topic_export_value(v, out); }
+static void put_element(struct kl_time_settings time, const struct kl_val *v, struct kl_buf *out) {
+    kl_topic_export_value(v, out);
+}
 
 void kl_topic_export_value(const struct kl_val *v, struct kl_buf *out) {
     if (!v->null && v->type == KL_T_ARRAY) {
-        kl_array_to_json(v, put_element, out);
+        kl_array_to_json(v, put_element, KL_TIME_DEFAULTS, out);
         return;
     }
     if (!v->null && (v->type == KL_T_JSON || v->type == KL_T_FILE) && kl_json_valid(kl_val_slice(v))) {

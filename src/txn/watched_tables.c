@@ -126,7 +126,7 @@ static enum kl_rc bind_checks(struct row_check *f, struct kl_err *err) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
     for (size_t i = 0; i < t->n_checks; i++) {
-        KL_TRY(kl_sql_bind_check(t, kl_slice_str(t->checks[i].expr), &f->arena, &f->checks[i], err));
+        KL_TRY(kl_sql_bind_check(KL_TIME_DEFAULTS, t, kl_slice_str(t->checks[i].expr), &f->arena, &f->checks[i], err));
     }
     return KL_OK;
 }

@@ -1,1 +1,1 @@
-kl_library(types DEPS base LIBS m)
+kl_library(types DEPS base os LIBS m)

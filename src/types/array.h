@@ -88,6 +88,6 @@ void kl_array_encode_element(const struct kl_val *v, struct kl_buf *out);
 /* ---- JSON ---- */
 /* Appends a non-NULL array as nested JSON arrays. `put` writes each element, including NULLs. */
 void kl_array_to_json(
-    const struct kl_val *array, void (*put)(struct kl_buf *out, const struct kl_val *v), struct kl_buf *out);
+    const struct kl_val *array, kl_val_write_fn *put, struct kl_time_settings time, struct kl_buf *out);
 
 #endif

@@ -11,7 +11,7 @@
 static enum kl_rc add_cast(
     const struct kl_types__cast *c, const struct kl_val *v, struct kl_type element, struct kl_array_builder *out) {
     struct kl_val cast;
-    KL_TRY(kl_val_cast(v, element, c->mode, c->arena, &cast, c->err));
+    KL_TRY(kl_val_cast_in(c->time, v, element, c->mode, c->arena, &cast, c->err));
     if (!cast.null && c->to.pg == (KL_PG_JSONB | KL_PG_ARRAY)) {
         KL_TRY(kl_jsonb_normalize(kl_val_slice(&cast), NULL, c->arena, &cast, c->err));
     }
@@ -205,7 +205,7 @@ static enum kl_rc parse_string(const struct kl_types__cast *c, struct kl_val *re
 static enum kl_rc parse(
     struct kl_type t, struct kl_slice text, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
     const struct kl_val v = kl_val_text(text);
-    return parse_string(&(struct kl_types__cast){&v, t, KL_CAST_EXPLICIT, arena, err}, ret);
+    return parse_string(&(struct kl_types__cast){&v, t, KL_CAST_EXPLICIT, arena, err, KL_TIME_DEFAULTS}, ret);
 }
 
 /* Casts a string, a JSON array, a vector or another array. */
@@ -267,34 +267,34 @@ static void quote_element(struct kl_buf *out, size_t start) {
 }
 
 /* Appends the next list of the given dimension, between the two characters of `brackets`. */
-static void put_list(struct kl_array_reader *r, unsigned dimension, const char *brackets,
-    void (*put)(struct kl_buf *out, const struct kl_val *v), struct kl_buf *out) {
+static void put_list(struct kl_array_reader *r, unsigned dimension, const char *brackets, kl_val_write_fn *put,
+    struct kl_time_settings time, struct kl_buf *out) {
     struct kl_val v;
     kl_buf_putc(out, brackets[0]);
     for (int32_t i = 0; i < r->shape.dims[dimension].length && !out->failed; i++) {
         kl_buf_puts(out, i > 0 ? "," : "");
         if (dimension + 1 < r->shape.n) {
-            put_list(r, dimension + 1, brackets, put, out);
+            put_list(r, dimension + 1, brackets, put, time, out);
         } else if (kl_array_next(r, &v)) {
-            put(out, &v);
+            put(time, &v, out);
         }
     }
     kl_buf_putc(out, brackets[1]);
 }
 
-static void put_text_element(struct kl_buf *out, const struct kl_val *v) {
+static void put_text_element(struct kl_time_settings time, const struct kl_val *v, struct kl_buf *out) {
     size_t start = out->len;
     if (v->null) {
         kl_buf_puts(out, "NULL");
     } else if (v->type == KL_T_BOOLEAN) {
         kl_buf_putc(out, v->b ? 't' : 'f');
     } else {
-        kl_val_to_text(v, out);
+        kl_val_to_text_in(time, v, out);
         quote_element(out, start);
     }
 }
 
-static void to_text(const struct kl_val *v, struct kl_buf *out) {
+static void to_text_in(struct kl_time_settings time, const struct kl_val *v, struct kl_buf *out) {
     struct kl_array_reader r = kl_array_read(v);
     bool has_bounds = false;
     for (unsigned i = 0; i < r.shape.n; i++) {
@@ -304,41 +304,45 @@ static void to_text(const struct kl_val *v, struct kl_buf *out) {
         struct kl_array_dimension d = r.shape.dims[i];
         kl_buf_printf(out, "[%d:%d]%s", d.lower, d.lower + d.length - 1, i + 1 == r.shape.n ? "=" : "");
     }
-    put_list(&r, 0, "{}", put_text_element, out);
+    put_list(&r, 0, "{}", put_text_element, time, out);
 }
 
+static void to_text(const struct kl_val *v, struct kl_buf *out) { to_text_in(KL_TIME_DEFAULTS, v, out); }
+
 void kl_array_to_json(
-    const struct kl_val *array, void (*put)(struct kl_buf *out, const struct kl_val *v), struct kl_buf *out) {
+    const struct kl_val *array, kl_val_write_fn *put, struct kl_time_settings time, struct kl_buf *out) {
     struct kl_array_reader r = kl_array_read(array);
-    put_list(&r, 0, "[]", put, out);
+    put_list(&r, 0, "[]", put, time, out);
 }
 
 /* Appends the text form of a value as a JSON string. */
-static void put_json_string(const struct kl_val *v, struct kl_buf *out) {
+static void put_json_string(struct kl_time_settings time, const struct kl_val *v, struct kl_buf *out) {
     struct kl_buf text = {.charge = out->charge};
-    kl_val_to_text(v, &text);
+    kl_val_to_text_in(time, v, &text);
     kl_json_str(out, kl_buf_view(&text));
     out->failed |= text.failed;
     kl_buf_deinit(&text);
 }
 
-static void put_json_element(struct kl_buf *out, const struct kl_val *v) {
+static void put_json_element(struct kl_time_settings time, const struct kl_val *v, struct kl_buf *out) {
     bool is_number = kl_type_is_float(v->type) ? __builtin_isfinite(v->d) : kl_type_is_number(v->type);
     if (v->null || v->type == KL_T_TEXT) {
         kl_val_to_json(v, out);
     } else if (is_number || v->type == KL_T_BOOLEAN || v->type == KL_T_JSON || kl_type_is_vector(v->type)) {
         kl_val_to_text(v, out);
     } else {
-        put_json_string(v, out);
+        put_json_string(time, v, out);
     }
 }
 
-void kl_types__array_json(const struct kl_val *v, struct kl_buf *out) { kl_array_to_json(v, put_json_element, out); }
-
-static void put_result_element(struct kl_buf *out, const struct kl_val *v) { kl_val_to_json(v, out); }
+void kl_types__array_json(struct kl_time_settings time, const struct kl_val *v, struct kl_buf *out) {
+    kl_array_to_json(v, put_json_element, time, out);
+}
 
 /* In a JSON result, each element has the same form as a column of its type. */
-static void to_json(const struct kl_val *v, struct kl_buf *out) { kl_array_to_json(v, put_result_element, out); }
+static void to_json(const struct kl_val *v, struct kl_buf *out) {
+    kl_array_to_json(v, kl_types__result_json, KL_TIME_DEFAULTS, out);
+}
 
 static void to_sql(const struct kl_val *v, struct kl_buf *out) {
     struct kl_buf text = {.charge = out->charge};
@@ -355,6 +359,7 @@ static void to_sql(const struct kl_val *v, struct kl_buf *out) {
 const struct kl_type_ops kl_types__ARRAY = {.name = "array",
     .spellings = "",
     .parse = parse,
+    .to_text_in = to_text_in,
     .to_text = to_text,
     .to_json = to_json,
     .to_sql = to_sql,

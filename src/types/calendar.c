@@ -1,5 +1,6 @@
 /* Validates dates, and adds intervals to timestamps. Values are limited to the years 0001 to 9999. */
 #include "types/internal.h"
+#include "types/zone.h"
 
 static int days_in_month(int year, int month) {
     static const uint8_t days[] = {31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31};
@@ -55,4 +56,33 @@ enum kl_rc kl_timestamp_add(int64_t us, struct kl_interval iv, int64_t *ret) {
     }
     *ret = sum;
     return KL_OK;
+}
+
+int64_t kl_val_local_us(struct kl_time_settings time, const struct kl_val *v) {
+    if (v->type != KL_T_DATETIME || kl_time_is_utc(time)) {
+        return v->type == KL_T_DATE ? v->i * KL_US_PER_DAY : v->i;
+    }
+    const struct kl_zone zone = kl_time_zone(time);
+    return v->i + kl_zone_offset(&zone, v->i) * KL_US_PER_SEC;
+}
+
+int64_t kl_val_utc_us(struct kl_time_settings time, const struct kl_val *v) {
+    return v->type == KL_T_DATETIME ? v->i : kl_time_to_utc(time, kl_val_local_us(time, v));
+}
+
+enum kl_rc kl_val_add_interval(
+    struct kl_time_settings time, const struct kl_val *v, struct kl_interval iv, int64_t *ret_us) {
+    if (v->type != KL_T_DATETIME || kl_time_is_utc(time)) {
+        return kl_timestamp_add(kl_val_local_us(time, v), iv, ret_us);
+    }
+    const struct kl_interval steps[] = {{.months = iv.months}, {.days = iv.days}};
+    struct kl_val sum = *v;
+    for (size_t i = 0; i < KL_LEN(steps); i++) {
+        int64_t local;
+        if (steps[i].months != 0 || steps[i].days != 0) {
+            KL_TRY(kl_timestamp_add(kl_val_local_us(time, &sum), steps[i], &local));
+            sum.i = kl_time_to_utc(time, local);
+        }
+    }
+    return kl_timestamp_add(sum.i, (struct kl_interval){.us = iv.us}, ret_us);
 }

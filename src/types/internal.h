@@ -44,6 +44,7 @@ struct kl_types__cast {
     enum kl_cast mode;
     struct kl_arena *arena;
     struct kl_err *err;
+    struct kl_time_settings time;
 };
 /* Reports that the cast between these types is not allowed, and returns KL_E_TYPE. */
 enum kl_rc kl_types__reject_cast(const struct kl_types__cast *c);
@@ -52,8 +53,7 @@ enum kl_rc kl_types__parse_text(const struct kl_types__cast *c, struct kl_val *r
 /* Parses the value as the target type if it is a string and the cast is explicit. Rejects any other cast. */
 enum kl_rc kl_types__parse_explicit(const struct kl_types__cast *c, struct kl_val *ret);
 /* Casts a value by formatting it with `write`, and copies the output into the arena. */
-enum kl_rc kl_types__cast_formatted(
-    const struct kl_types__cast *c, void (*write)(const struct kl_val *v, struct kl_buf *out), struct kl_val *ret);
+enum kl_rc kl_types__cast_formatted(const struct kl_types__cast *c, kl_val_write_fn *write, struct kl_val *ret);
 /* Casts a value by converting it to its text form, which is stored in the arena. */
 enum kl_rc kl_types__cast_text(const struct kl_types__cast *c, struct kl_val *ret);
 /* Appends the value as the SQL expression CAST('text' AS type). */
@@ -99,7 +99,10 @@ size_t kl_types__dec_text(__int128 v, int scale, char *out);
 
 /* ---- calendar.c, temporal_parse.c, temporal_text.c ---- */
 /* Parses a DATE into days since 1970-01-01, or a TIME, TIMESTAMP or DATETIME into microseconds. */
-enum kl_rc kl_types__temporal_parse(uint8_t id, struct kl_slice text, int64_t *ret, struct kl_err *err);
+enum kl_rc kl_types__temporal_parse(
+    struct kl_time_settings time, uint8_t id, struct kl_slice text, int64_t *ret, struct kl_err *err);
+/* Appends an interval in the format of ISO 8601, such as P1DT2H. */
+void kl_types__iso_interval_text(struct kl_interval iv, struct kl_buf *out);
 /* Returns true if the date exists and its year is between 1 and 9999. */
 bool kl_types__date_valid(int year, int month, int day);
 /* Writes a date as YYYY-MM-DD without a NUL, and returns the length. */
@@ -119,7 +122,8 @@ static inline int64_t kl_types__time_of_day(int64_t us) {
 }
 
 /* ---- array_text.c ---- */
-void kl_types__array_json(const struct kl_val *v, struct kl_buf *out); /* Appends an array as a JSON array. */
+kl_val_write_fn kl_types__result_json; /* Calls kl_val_to_json, which no setting affects. */
+kl_val_write_fn kl_types__array_json;  /* Appends an array as a JSON array. */
 
 /* ---- embedding.c ---- */
 /* Returns element i of an EMBEDDING value. */

@@ -435,12 +435,21 @@ static enum kl_rc from_binary(
     return KL_OK;
 }
 
+static void to_text_in(struct kl_time_settings time, const struct kl_val *v, struct kl_buf *out) {
+    if (time.iso_intervals) {
+        kl_types__iso_interval_text(v->iv, out);
+    } else {
+        kl_val_to_text(v, out);
+    }
+}
+
 const struct kl_type_ops kl_types__INTERVAL = {.name = "interval",
     .spellings = "interval",
     .letter = "m",
     .parse = parse,
     .to_binary = to_binary,
     .from_binary = from_binary,
+    .to_text_in = to_text_in,
     .to_text = to_text,
     .to_sql = to_sql,
     .cast = cast};

@@ -1,12 +1,13 @@
 /* The TIMESTAMP, DATETIME, DATE and TIME types. They are parsed in temporal_parse.c and formatted in
  * temporal_text.c. */
 #include "types/internal.h"
+#include "types/zone.h"
 
 static enum kl_rc parse(
     struct kl_type t, struct kl_slice text, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
     int64_t v;
     (void)arena;
-    KL_TRY(kl_types__temporal_parse(t.id, text, &v, err));
+    KL_TRY(kl_types__temporal_parse(KL_TIME_DEFAULTS, t.id, text, &v, err));
     *ret = kl_val_int(t.id, v);
     return KL_OK;
 }
@@ -23,6 +24,18 @@ static void to_text(const struct kl_val *v, struct kl_buf *out) {
     }
     kl_buf_append(out, text, n);
     kl_buf_puts(out, v->type == KL_T_DATETIME ? "+00" : "");
+}
+
+/* Appends a DATETIME as local time with its offset. */
+static void to_text_in(struct kl_time_settings time, const struct kl_val *v, struct kl_buf *out) {
+    const struct kl_val local = kl_val_int(KL_T_TIMESTAMP, kl_val_local_us(time, v));
+    /* A time whose local year is 0 or 10000 stays in UTC, so that it can be parsed again. */
+    if (local.i == v->i || !kl_temporal_fits(KL_T_TIMESTAMP, local.i)) {
+        to_text(v, out);
+        return;
+    }
+    to_text(&local, out);
+    kl_zone_format_offset((int32_t)((local.i - v->i) / KL_US_PER_SEC), out);
 }
 
 /* Appends the value as a JSON number: days for DATE, and microseconds for the other types. */
@@ -48,18 +61,18 @@ static enum kl_rc checked_result(const struct kl_types__cast *c, int64_t i, stru
 static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
     const struct kl_val *v = c->v;
     uint8_t from = v->type, to = c->to.id;
-    bool from_point = from == KL_T_TIMESTAMP || from == KL_T_DATETIME;
-    bool to_point = to == KL_T_TIMESTAMP || to == KL_T_DATETIME;
-    int64_t days = kl_floor_div(v->i, KL_US_PER_DAY);
-    if (kl_type_is_integer(from) || (from_point && to_point)) {
+    if (kl_type_is_integer(from)) {
         return checked_result(c, v->i, ret);
     }
-    if (from_point) {
-        return checked_result(c, to == KL_T_DATE ? days : kl_types__time_of_day(v->i), ret);
-    }
-    if (from == KL_T_DATE && to_point) {
-        bool fits = kl_temporal_fits(KL_T_DATE, v->i);
-        return checked_result(c, fits ? v->i * KL_US_PER_DAY : INT64_MAX, ret);
+    if (kl_type_is_point(from) && (from != KL_T_DATE || to != KL_T_TIME)) {
+        if (!kl_temporal_fits(from, v->i)) {
+            return kl_types__out_of_range(to, c->err);
+        }
+        int64_t us = to == KL_T_DATETIME ? kl_val_utc_us(c->time, v) : kl_val_local_us(c->time, v);
+        if (to == KL_T_DATE) {
+            return checked_result(c, kl_floor_div(us, KL_US_PER_DAY), ret);
+        }
+        return checked_result(c, to == KL_T_TIME ? kl_types__time_of_day(us) : us, ret);
     }
     if (from == KL_T_INTERVAL && to == KL_T_TIME) {
         return checked_result(c, kl_types__time_of_day(v->iv.us), ret);
@@ -112,6 +125,7 @@ const struct kl_type_ops kl_types__DATETIME = {.name = "datetime",
     .spellings = "timestamptz|datetime",
     .is_key = true,
     .letter = "z",
+    .to_text_in = to_text_in,
     .parse = parse,
     .to_binary = to_binary,
     .from_binary = from_binary,

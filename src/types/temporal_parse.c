@@ -1,10 +1,11 @@
-/* Parses dates, times and timestamps: 'YYYY-MM-DD[( |T)HH:MM[:SS[.ffffff]]][Z|±HH[:MM]]', 'YYYYMMDD', and the words
+/* Parses dates, times and timestamps: 'YYYY-MM-DD[( |T)HH:MM[:SS[.ffffff]]][zone]', 'YYYYMMDD', and the words
  * now, today, tomorrow, yesterday and epoch.
  *
  * A time zone converts both TIMESTAMP and DATETIME to UTC, because HTTP clients send ISO strings for both types. For
  * PostgreSQL clients, kl_timestamp_without_zone first removes the zone of a TIMESTAMP. For DATE and TIME, the zone is
  * validated but ignored. Years range from 0001 to 9999. The parser makes one pass and stops at the first error. */
 #include "types/internal.h"
+#include "types/zone.h"
 
 struct cursor {
     const char *p, *end;
@@ -13,10 +14,11 @@ struct cursor {
 /* The parsed fields of a date and time. of_day_us may be a full day (24:00:00), or one second more for a leap
  * second. */
 struct parts {
-    bool has_date, has_time, out_of_range;
+    bool has_date, has_time, has_zone, out_of_range;
     int year, month, day;
-    int64_t of_day_us, zone_us; /* zone_us is positive east of UTC */
-    const char *zone_start;     /* position in the string where the date and time end */
+    int64_t of_day_us;
+    struct kl_zone zone;
+    const char *zone_start; /* position in the string where the date and time end */
 };
 
 static void skip_spaces(struct cursor *c) {
@@ -88,36 +90,30 @@ static bool clock_time(struct cursor *c, struct parts *ret) {
     return true;
 }
 
-static bool zone_word(struct cursor *c) {
-    static const char *const words[] = {"utc", "gmt", "zulu", "z"};
-    struct kl_slice rest = kl_slice(c->p, (size_t)(c->end - c->p));
-    for (size_t i = 0; i < KL_LEN(words); i++) {
-        if (kl_slice_ieq_str(rest, words[i])) {
-            c->p = c->end;
-            return true;
-        }
-    }
-    return false;
-}
-
-/* Parses an optional time zone (Z, UTC or ±HH[[:]MM]) at the end of the input. The default is UTC. */
+/* Parses an optional time zone at the end of the input: a name, or ±HH[[:]MM[:SS]] east of Greenwich. */
 static bool zone(struct cursor *c, struct parts *ret) {
     ret->zone_start = c->p;
     skip_spaces(c);
-    if (c->p == c->end || zone_word(c)) {
+    ret->has_zone = c->p < c->end;
+    if (!ret->has_zone) {
         return true;
     }
     bool west = *c->p == '-';
     if (!west && *c->p != '+') {
-        return false;
+        /* POSIX specifications are rejected, because GMT+2 is west of Greenwich, and PM+02 would look like one. */
+        struct kl_slice name = kl_slice(c->p, (size_t)(c->end - c->p));
+        return !kl_types__is_digit(c->end[-1]) && kl_zone_find(name, &ret->zone, NULL) == KL_OK;
     }
     c->p++;
-    int h, m = 0;
+    int h, m = 0, s = 0;
     if (!number(c, 1, 2, &h) || ((consume(c, ':') || more_digits(c)) && !number(c, 2, 2, &m))) {
         return false;
     }
-    ret->out_of_range |= h > 15 || m > 59;
-    ret->zone_us = (west ? -1 : 1) * (h * KL_US_PER_HOUR + m * KL_US_PER_MIN);
+    if (consume(c, ':') && !number(c, 2, 2, &s)) {
+        return false;
+    }
+    ret->out_of_range |= h > 15 || m > 59 || s > 59;
+    ret->zone.standard = (west ? -1 : 1) * (h * 3600 + m * 60 + s);
     return c->p == c->end;
 }
 
@@ -171,29 +167,28 @@ struct kl_slice kl_timestamp_without_zone(struct kl_slice text) {
     return kl_slice(s.ptr, (size_t)(parts.zone_start - s.ptr));
 }
 
-/* Converts a special word such as "now" or "today" to microseconds since 1970. Returns false for any other string. */
-static bool special_word(struct kl_slice s, int64_t *ret) {
-    int64_t now = kl_clock_wall_us();
-    int64_t today = kl_floor_div(now, KL_US_PER_DAY) * KL_US_PER_DAY;
-    if (kl_slice_ieq_str(s, "now")) {
-        *ret = now;
-    } else if (kl_slice_ieq_str(s, "today")) {
-        *ret = today;
+/* Converts a special word such as "now" or "today" to a point in time. Returns false for any other string. */
+static bool special_word(struct kl_time_settings time, uint8_t id, struct kl_slice s, struct kl_val *ret) {
+    *ret = kl_val_int(KL_T_DATETIME, kl_clock_wall_us());
+    int64_t today = kl_floor_div(kl_val_local_us(time, ret), KL_US_PER_DAY);
+    if (kl_slice_ieq_str(s, "today")) {
+        *ret = kl_val_int(KL_T_DATE, today);
     } else if (kl_slice_ieq_str(s, "tomorrow")) {
-        *ret = today + KL_US_PER_DAY;
+        *ret = kl_val_int(KL_T_DATE, today + 1);
     } else if (kl_slice_ieq_str(s, "yesterday")) {
-        *ret = today - KL_US_PER_DAY;
+        *ret = kl_val_int(KL_T_DATE, today - 1);
     } else if (kl_slice_ieq_str(s, "epoch")) {
-        *ret = 0;
+        *ret = kl_val_int(id, 0);
     } else {
-        return false;
+        return kl_slice_ieq_str(s, "now");
     }
     return true;
 }
 
 /* Parses input that does not start with a digit, such as "now" or "allballs", as a value of type `id`. */
-static enum kl_rc parse_word(uint8_t id, struct kl_slice s, struct kl_slice text, int64_t *ret, struct kl_err *err) {
-    int64_t us;
+static enum kl_rc parse_word(struct kl_time_settings time, uint8_t id, struct kl_slice s, struct kl_slice text,
+    int64_t *ret, struct kl_err *err) {
+    struct kl_val point;
     bool sign = s.ptr[0] == '-' || s.ptr[0] == '+';
     if (id != KL_T_TIME && kl_slice_ieq_str(kl_slice_from(s, sign), "infinity")) {
         return kl_fail(err, KL_E_UNSUPPORTED, "infinity is not supported for type %s", kl_type_ops(id)->name);
@@ -202,9 +197,10 @@ static enum kl_rc parse_word(uint8_t id, struct kl_slice s, struct kl_slice text
         *ret = 0;
         return KL_OK;
     }
-    if (!special_word(s, &us) || (id == KL_T_TIME && !kl_slice_ieq_str(s, "now"))) {
+    if (!special_word(time, id, s, &point) || (id == KL_T_TIME && !kl_slice_ieq_str(s, "now"))) {
         return kl_types__bad_syntax(id, text, err);
     }
+    int64_t us = id == KL_T_DATETIME ? kl_val_utc_us(time, &point) : kl_val_local_us(time, &point);
     int64_t days = kl_floor_div(us, KL_US_PER_DAY);
     if (id == KL_T_DATE) {
         *ret = days;
@@ -216,10 +212,11 @@ static enum kl_rc parse_word(uint8_t id, struct kl_slice s, struct kl_slice text
     return KL_OK;
 }
 
-enum kl_rc kl_types__temporal_parse(uint8_t id, struct kl_slice text, int64_t *ret, struct kl_err *err) {
+enum kl_rc kl_types__temporal_parse(
+    struct kl_time_settings time, uint8_t id, struct kl_slice text, int64_t *ret, struct kl_err *err) {
     struct kl_slice s = kl_slice_trim(text);
     if (s.len > 0 && !kl_types__is_digit(s.ptr[0])) {
-        return parse_word(id, s, text, ret, err);
+        return parse_word(time, id, s, text, ret, err);
     }
     struct parts parts;
     if (s.len == 0 || !scan(s, &parts) || (id == KL_T_TIME ? !parts.has_time : !parts.has_date)) {
@@ -233,7 +230,12 @@ enum kl_rc kl_types__temporal_parse(uint8_t id, struct kl_slice text, int64_t *r
     int64_t v = parts.of_day_us;
     if (id != KL_T_TIME) {
         int64_t days = kl_date_from_ymd(parts.year, parts.month, parts.day);
-        v = id == KL_T_DATE ? days : days * KL_US_PER_DAY + v - parts.zone_us;
+        v = id == KL_T_DATE ? days : days * KL_US_PER_DAY + v;
+    }
+    if (id == KL_T_DATETIME && !parts.has_zone) {
+        v = kl_time_to_utc(time, v);
+    } else if (id == KL_T_DATETIME || id == KL_T_TIMESTAMP) {
+        v -= kl_zone_local_offset(&parts.zone, v) * KL_US_PER_SEC;
     }
     if (!kl_temporal_fits(id, v)) {
         return kl_types__out_of_range(id, err);

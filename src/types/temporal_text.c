@@ -115,3 +115,27 @@ size_t kl_types__interval_text(struct kl_interval iv, char *out) {
     p = put2(p, rest % 60);
     return (size_t)(put_fraction(p, (int)(us % (uint64_t)KL_US_PER_SEC)) - out);
 }
+
+static void put_interval_field(int64_t n, char unit, struct kl_buf *out) {
+    if (n != 0) {
+        kl_buf_printf(out, "%lld%c", (long long)n, unit);
+    }
+}
+
+void kl_types__iso_interval_text(struct kl_interval iv, struct kl_buf *out) {
+    const int64_t minute_us = 60000000, us = iv.us % minute_us;
+    kl_buf_puts(out, iv.months == 0 && iv.days == 0 && iv.us == 0 ? "PT0S" : "P");
+    put_interval_field(iv.months / 12, 'Y', out);
+    put_interval_field(iv.months % 12, 'M', out);
+    put_interval_field(iv.days, 'D', out);
+    kl_buf_puts(out, iv.us != 0 ? "T" : "");
+    put_interval_field(iv.us / minute_us / 60, 'H', out);
+    put_interval_field(iv.us / minute_us % 60, 'M', out);
+    int digits = 6;
+    for (int64_t rest = us; digits > 0 && rest % 10 == 0; rest /= 10) {
+        digits--;
+    }
+    if (us != 0) {
+        kl_buf_printf(out, "%.*fS", digits, (double)us / 1e6);
+    }
+}

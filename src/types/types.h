@@ -74,6 +74,20 @@ struct kl_val {
 /* Marks a string from a PostgreSQL client: a cast to TIMESTAMP ignores its time zone offset instead of converting to
  * UTC. */
 #define KL_VAL_IGNORE_ZONE 8
+/* Marks a literal of a stored definition, such as a view: without an offset it is in UTC for every session. */
+#define KL_VAL_UTC 16
+
+/* A session's TimeZone and IntervalStyle, which affect casts and text forms. Valid only within this process. */
+struct kl_time_settings {
+    uint16_t zone;          /* number of a zone in the database (zone.h), or 0 for a fixed offset */
+    int16_t offset_minutes; /* the fixed offset, east of Greenwich */
+    bool iso_intervals;
+};
+#define KL_TIME_DEFAULTS ((struct kl_time_settings){0})
+/* Returns true if the time zone is UTC. */
+static inline bool kl_time_is_utc(struct kl_time_settings time) { return time.zone == 0 && time.offset_minutes == 0; }
+/* Returns true if values of type t convert differently with these settings than with the defaults. */
+bool kl_time_affects(struct kl_time_settings time, struct kl_type t);
 
 /* Returns a NULL of the given type. */
 static inline struct kl_val kl_val_null(uint8_t type) { return (struct kl_val){.type = type, .null = true}; }
@@ -125,6 +139,9 @@ enum kl_repr {
     KL_REPR_FLOATS, /* one float32 per dimension in s */
 };
 
+/* A function that appends some form of a value. */
+typedef void kl_val_write_fn(struct kl_time_settings time, const struct kl_val *v, struct kl_buf *out);
+
 struct kl_types__cast;
 /* The properties and operations of a type, defined in the file for its family (integer.c, text.c, ...). The functions
  * never receive NULL values. */
@@ -137,6 +154,7 @@ struct kl_type_ops {
     enum kl_rc (*parse)(
         struct kl_type t, struct kl_slice text, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err);
     void (*to_text)(const struct kl_val *v, struct kl_buf *out);
+    kl_val_write_fn *to_text_in; /* if this pointer is NULL, no setting affects the text form */
     /* if this pointer is NULL, the JSON form is the text form in quotes */
     void (*to_json)(const struct kl_val *v, struct kl_buf *out);
     /* if this pointer is NULL, the SQL form is CAST('text' AS TYPE) */
@@ -219,11 +237,16 @@ enum kl_rc kl_type_from_json_name(struct kl_slice json, struct kl_type *ret);
  * "x". */
 enum kl_rc kl_val_parse(
     struct kl_type t, struct kl_slice text, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err);
+/* Works like kl_val_parse, but with a session's settings. */
+enum kl_rc kl_val_parse_in(struct kl_time_settings time, struct kl_type t, struct kl_slice text, struct kl_arena *arena,
+    struct kl_val *ret, struct kl_err *err);
 /* Returns a timestamp string without its time zone offset, or `text` itself if it is not a valid timestamp. The result
  * borrows from `text`. */
 struct kl_slice kl_timestamp_without_zone(struct kl_slice text);
 /* Appends the text form of a value, as a cast to TEXT produces it. Appends nothing for NULL. */
 void kl_val_to_text(const struct kl_val *v, struct kl_buf *out);
+/* Works like kl_val_to_text, but with a session's settings. */
+void kl_val_to_text_in(struct kl_time_settings time, const struct kl_val *v, struct kl_buf *out);
 /* Appends a value as it appears in a JSON result: BIGINT, DECIMAL and JSON as strings, temporal types as numbers, and
  * BYTES as an array of numbers. See docs/reference/types.md. */
 void kl_val_to_json(const struct kl_val *v, struct kl_buf *out);
@@ -249,6 +272,9 @@ enum kl_cast { KL_CAST_ASSIGN, KL_CAST_EXPLICIT };
  * KL_E_TYPE with a message such as "bigint out of range". NULL stays NULL and takes the target type. */
 enum kl_rc kl_val_cast(const struct kl_val *v, struct kl_type to, enum kl_cast mode, struct kl_arena *arena,
     struct kl_val *ret, struct kl_err *err);
+/* Works like kl_val_cast, but with a session's settings. */
+enum kl_rc kl_val_cast_in(struct kl_time_settings time, const struct kl_val *v, struct kl_type to, enum kl_cast mode,
+    struct kl_arena *arena, struct kl_val *ret, struct kl_err *err);
 /* Finds the common type of two operands of a comparison, UNION or CASE. Returns false if there is none. An untyped
  * operand takes the type of the other. */
 bool kl_type_common(struct kl_type a, struct kl_type b, struct kl_type *ret);
@@ -322,7 +348,15 @@ void kl_dec_key(__int128 v, int scale, char ret[KL_DEC_KEY_BYTES]);
 /* Returns the double that is nearest to a decimal. */
 double kl_dec_to_double(__int128 v, int scale);
 
-/* ---- calendar (proleptic Gregorian, UTC) ---- */
+/* ---- calendar (proleptic Gregorian) ---- */
+/* Returns the local time in microseconds of a DATE, TIMESTAMP or DATETIME. It may be slightly out of range. */
+int64_t kl_val_local_us(struct kl_time_settings time, const struct kl_val *v);
+/* Returns the time in UTC of a DATE, TIMESTAMP or DATETIME. It may be slightly out of range. */
+int64_t kl_val_utc_us(struct kl_time_settings time, const struct kl_val *v);
+/* Adds an interval to a DATE, TIMESTAMP or DATETIME like kl_timestamp_add. For a DATETIME, adding months and days keeps
+ * the local time of day. */
+enum kl_rc kl_val_add_interval(
+    struct kl_time_settings time, const struct kl_val *v, struct kl_interval iv, int64_t *ret_us);
 /* Adds an interval to a timestamp: first the months (clamping the day to the end of the month), then the days, then the
  * microseconds. Returns KL_E_TYPE if the result is out of range. */
 enum kl_rc kl_timestamp_add(int64_t us, struct kl_interval iv, int64_t *ret);

@@ -18,6 +18,7 @@
  * Explicit casts also allow strings to any type, any type to TEXT, booleans to and from integers, and EMBEDDING to
  * JSON. */
 #include "types/internal.h"
+#include "types/array.h"
 
 /* ---- text ---- */
 
@@ -33,6 +34,39 @@ void kl_val_to_text(const struct kl_val *v, struct kl_buf *out) {
     if (!v->null) {
         kl_type_ops(v->type)->to_text(v, out);
     }
+}
+
+enum kl_rc kl_val_parse_in(struct kl_time_settings time, struct kl_type t, struct kl_slice text, struct kl_arena *arena,
+    struct kl_val *ret, struct kl_err *err) {
+    if (kl_time_is_utc(time) || !kl_type_is_temporal(kl_type_scalar(t).id) || text.len > UINT32_MAX) {
+        return kl_val_parse(t, text, arena, ret, err);
+    }
+    if (t.id == KL_T_ARRAY) {
+        const struct kl_val v = kl_val_text(text);
+        return kl_val_cast_in(time, &v, t, KL_CAST_EXPLICIT, arena, ret, err);
+    }
+    int64_t v;
+    KL_TRY(kl_types__temporal_parse(time, t.id, text, &v, err));
+    *ret = kl_val_int(t.id, v);
+    return KL_OK;
+}
+
+void kl_val_to_text_in(struct kl_time_settings time, const struct kl_val *v, struct kl_buf *out) {
+    const struct kl_type_ops *ops = kl_type_ops(v->type);
+    if (!v->null && ops->to_text_in) {
+        ops->to_text_in(time, v, out);
+    } else {
+        kl_val_to_text(v, out);
+    }
+}
+
+bool kl_time_affects(struct kl_time_settings time, struct kl_type t) {
+    uint8_t id = kl_type_scalar(t).id;
+    return (id == KL_T_DATETIME && !kl_time_is_utc(time)) || (id == KL_T_INTERVAL && time.iso_intervals);
+}
+
+void kl_types__result_json(struct kl_time_settings time, const struct kl_val *v, struct kl_buf *out) {
+    kl_val_to_json(v, out);
 }
 
 void kl_val_to_json(const struct kl_val *v, struct kl_buf *out) {
@@ -121,7 +155,7 @@ enum kl_rc kl_types__parse_text(const struct kl_types__cast *c, struct kl_val *r
     if (c->to.id == KL_T_TIMESTAMP && (c->v->flags & KL_VAL_IGNORE_ZONE)) {
         text = kl_timestamp_without_zone(text);
     }
-    return kl_val_parse(c->to, text, c->arena, ret, c->err);
+    return kl_val_parse_in(c->time, c->to, text, c->arena, ret, c->err);
 }
 
 enum kl_rc kl_types__parse_explicit(const struct kl_types__cast *c, struct kl_val *ret) {
@@ -129,13 +163,12 @@ enum kl_rc kl_types__parse_explicit(const struct kl_types__cast *c, struct kl_va
     return text ? kl_types__parse_text(c, ret) : kl_types__reject_cast(c);
 }
 
-enum kl_rc kl_types__cast_formatted(
-    const struct kl_types__cast *c, void (*write)(const struct kl_val *v, struct kl_buf *out), struct kl_val *ret) {
+enum kl_rc kl_types__cast_formatted(const struct kl_types__cast *c, kl_val_write_fn *write, struct kl_val *ret) {
     char storage[128];
     struct kl_buf text = kl_buf_on(storage, sizeof(storage)), more = {0};
-    write(c->v, &text);
+    write(c->time, c->v, &text);
     if (text.failed) {
-        write(c->v, &more);
+        write(c->time, c->v, &more);
         text = more;
     }
     struct kl_slice copy = text.failed ? KL_SLICE_NONE : kl_arena_dup(c->arena, kl_buf_view(&text));
@@ -148,19 +181,24 @@ enum kl_rc kl_types__cast_formatted(
 }
 
 enum kl_rc kl_types__cast_text(const struct kl_types__cast *c, struct kl_val *ret) {
-    return kl_types__cast_formatted(c, kl_val_to_text, ret);
+    return kl_types__cast_formatted(c, kl_val_to_text_in, ret);
 }
 
 enum kl_rc kl_val_cast(const struct kl_val *v, struct kl_type to, enum kl_cast mode, struct kl_arena *arena,
     struct kl_val *ret, struct kl_err *err) {
-    const struct kl_types__cast c = {.v = v, .to = to, .mode = mode, .arena = arena, .err = err};
+    return kl_val_cast_in(KL_TIME_DEFAULTS, v, to, mode, arena, ret, err);
+}
+
+enum kl_rc kl_val_cast_in(struct kl_time_settings time, const struct kl_val *v, struct kl_type to, enum kl_cast mode,
+    struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
+    const struct kl_types__cast c = {v, to, mode, arena, err, v->flags & KL_VAL_UTC ? KL_TIME_DEFAULTS : time};
     if (v->null) {
         *ret = kl_val_null(to.id);
         return KL_OK;
     }
     if (v->flags & KL_VAL_UNKNOWN) {
         bool quote = (v->flags & KL_VAL_JSON_STRING) && to.id == KL_T_JSON && mode == KL_CAST_ASSIGN;
-        return quote ? kl_types__cast_formatted(&c, kl_val_to_json, ret) : kl_types__parse_text(&c, ret);
+        return quote ? kl_types__cast_formatted(&c, kl_types__result_json, ret) : kl_types__parse_text(&c, ret);
     }
     bool has_modifiers = to.id == KL_T_DECIMAL || to.id == KL_T_EMBEDDING || (to.id == KL_T_ARRAY && to.pg != 0);
     if (v->type == to.id && !has_modifiers && to.id != KL_T_ENCRYPTED) {

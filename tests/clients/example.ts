@@ -29,6 +29,7 @@ export function blocksOf(section: string): { kind: string; text: string }[] {
     'drivers-other',
     'postgres',
     'private-partitions',
+    'time-zones',
     'mcp',
   ]
     .flatMap((page) => readFileSync(join(root, `docs/guides/${page}.md`), 'utf8').split(/^## /m))

@@ -35,3 +35,4 @@ for (const { version, binDir, skip } of versions) {
 
 const kalamOnly = process.env.KL_CLIENTS_POSTGRES && 'PostgreSQL has no per-user partitions';
 testExample('Connections and partitions', { skip: kalamOnly }, (example) => example.run());
+testExample('Set the time zone', { skip: undefined }, (example) => example.run());

@@ -12,8 +12,8 @@ static void check_round_trip(struct kl_type t, bool binary, const struct kl_val 
     struct kl_buf out = {0};
     struct kl_val back;
     kl_buf_reserve(&out, 1); /* ensures a non-NULL pointer, so that an empty value is not mistaken for NULL */
-    KL_ASSERT(kl_pg_write_value(t, binary, v, &out, NULL) == KL_OK);
-    KL_ASSERT(kl_pg_read_value(t, binary, kl_buf_view(&out), arena, &back, NULL) == KL_OK);
+    KL_ASSERT(kl_pg_write_value(KL_TIME_DEFAULTS, t, binary, v, &out, NULL) == KL_OK);
+    KL_ASSERT(kl_pg_read_value(KL_TIME_DEFAULTS, t, binary, kl_buf_view(&out), arena, &back, NULL) == KL_OK);
     KL_ASSERT(kl_val_cmp(v, &back) == 0);
     kl_buf_deinit(&out);
 }
@@ -42,7 +42,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     struct kl_buf out = {0};
     struct kl_err err;
     struct kl_val v;
-    if (kl_pg_read_value(t, data[1] & 1, bytes, &arena, &v, &err) == KL_OK && !(v.flags & KL_VAL_UNKNOWN)) {
+    if (kl_pg_read_value(KL_TIME_DEFAULTS, t, data[1] & 1, bytes, &arena, &v, &err) == KL_OK &&
+        !(v.flags & KL_VAL_UNKNOWN)) {
         check_round_trip(t, true, &v, &arena);
         if (t.id != KL_T_INTERVAL) {
             /* as in PostgreSQL, the text form of the smallest interval cannot be parsed back */
@@ -51,7 +52,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     }
     check_array(kl_array_type(t), bytes, &arena);
     v = kl_val_text(bytes);
-    (void)kl_pg_write_value(t, data[1] & 1, &v, &out, &err);
+    (void)kl_pg_write_value(KL_TIME_DEFAULTS, t, data[1] & 1, &v, &out, &err);
     kl_buf_deinit(&out);
     kl_arena_deinit(&arena);
     return 0;

@@ -241,7 +241,7 @@ static enum kl_rc check_new_column(struct row_check *p, struct kl_alter *a, stru
     kl__eval_init(d->run, &d->stmt->bound, d->run->request->arena, &ev);
     struct kl_expr *e = NULL;
     if (c.def.kind == KL_DEFAULT_EXPR) {
-        KL_TRY(kl_sql_bind_default(&c, ev.arena, &e, err));
+        KL_TRY(kl_sql_bind_default(ev.time, &c, ev.arena, &e, err));
     }
     KL_TRY(kl_sql_eval_default(&c, e, &ev, &a->missing, err));
     bool is_jsonb = a->add.declared.name == KL_DECLARED_JSONB && a->add.type.id == KL_T_JSON && !a->missing.null;
@@ -270,7 +270,8 @@ static enum kl_rc choose_row_check(struct row_check *p, struct kl_err *err) {
         }
     } else if (a->op == KL_ALTER_ADD_CHECK) {
         struct kl_expr *e;
-        KL_TRY(kl_sql_bind_check(p->table, a->check, p->ddl->run->request->arena, &e, err));
+        KL_TRY(kl_sql_bind_check(
+            p->ddl->stmt->bound.plan->time, p->table, a->check, p->ddl->run->request->arena, &e, err));
         p->check = e;
         p->check_row = check_condition;
         p->vals = KL_ARENA_ARRAY(p->ddl->run->request->arena, struct kl_val, p->table->n_cols + 1);
@@ -475,7 +476,8 @@ static enum kl_rc drop_unique(
 static enum kl_rc check_expressions(struct kl__ddl *d, const struct kl_table *t, struct kl_err *err) {
     for (size_t i = 0; i < t->n_checks; i++) {
         struct kl_expr *e;
-        enum kl_rc rc = kl_sql_bind_check(t, kl_slice_str(t->checks[i].expr), d->run->request->arena, &e, err);
+        enum kl_rc rc =
+            kl_sql_bind_check(KL_TIME_DEFAULTS, t, kl_slice_str(t->checks[i].expr), d->run->request->arena, &e, err);
         if (rc != KL_OK) {
             kl_err_prefix(err, "check constraint \"%s\"", t->checks[i].name);
             err->position = 0;
@@ -485,8 +487,9 @@ static enum kl_rc check_expressions(struct kl__ddl *d, const struct kl_table *t,
     for (size_t i = 0; i < t->n_cols; i++) {
         const struct kl_column *c = &t->cols[i];
         struct kl_expr *e;
-        enum kl_rc rc =
-            c->def.kind == KL_DEFAULT_EXPR ? kl_sql_bind_default(c, d->run->request->arena, &e, err) : KL_OK;
+        enum kl_rc rc = c->def.kind == KL_DEFAULT_EXPR
+                            ? kl_sql_bind_default(KL_TIME_DEFAULTS, c, d->run->request->arena, &e, err)
+                            : KL_OK;
         if (rc != KL_OK) {
             kl_err_prefix(err, "the default of column \"%s\" is not valid for its new type", c->name);
             kl_err_hint(err, "Run ALTER COLUMN %s DROP DEFAULT first.", c->name);

@@ -55,6 +55,7 @@ static enum kl_rc bind_update(struct rewrite *x, const struct kl_session *s, str
 
 static struct kl_session session_of(const struct rewrite *x, struct kl_slice user) {
     return (struct kl_session){.user = user,
+        .time = x->ddl->stmt->bound.plan->time,
         .role = KL_ROLE_SYSTEM,
         .actor = user,
         .actor_role = KL_ROLE_SYSTEM,
@@ -135,6 +136,19 @@ static enum kl_rc reject_topic_source(const struct kl_table *t, struct kl_err *e
     return KL_OK;
 }
 
+/* Casts the constant default of the old column c in the session's time zone, because the catalog casts it in UTC. */
+static enum kl_rc convert_default(
+    struct rewrite *x, const struct kl_column *c, const struct kl_alter *a, struct kl_err *err) {
+    struct kl_time_settings time = x->ddl->stmt->bound.plan->time;
+    struct kl_alter set = {.op = KL_ALTER_SET_DEFAULT, .column = a->column, .def = c->def};
+    if (c->def.kind != KL_DEFAULT_LITERAL || kl_time_affects(time, c->type) == kl_time_affects(time, a->type)) {
+        return KL_OK;
+    }
+    KL_TRY(
+        kl_val_cast_in(time, &c->def.value, a->type, KL_CAST_ASSIGN, x->ddl->run->request->arena, &set.def.value, err));
+    return alter(x, set);
+}
+
 /* Runs ALTER COLUMN ... TYPE ... USING. The column is updated in place if its base type stays the same and is not
  * DECIMAL or EMBEDDING. Otherwise the values pass through a temporary column. */
 static enum kl_rc change_type(struct rewrite *x, const struct kl_alter *a, struct kl_slice using, struct kl_err *err) {
@@ -151,6 +165,7 @@ static enum kl_rc change_type(struct rewrite *x, const struct kl_alter *a, struc
     KL_TRY(
         update(x, kl_arena_printf(arena, "\"" TEMP_COLUMN "\" = (%.*s), \"%s\" = NULL", KL_FMT(using), c->name), err));
     KL_TRY(alter(x, *a));
+    KL_TRY(convert_default(x, c, a, err));
     if (!c->nullable) {
         KL_TRY(alter(x, (struct kl_alter){.op = KL_ALTER_SET_NOT_NULL, .column = a->column}));
     }

@@ -46,6 +46,7 @@ struct kl__copy_parser {
     struct kl_charge charge; /* accounts for the memory of the buffered input */
     size_t charged;
     bool begun;
+    struct kl_time_settings time;
     uint64_t row;          /* number of the last row that was read */
     uint64_t resume_after; /* rows up to this number were processed by an earlier request and are skipped */
     size_t skips_left;

@@ -59,6 +59,7 @@ void kl__copy_batch_deinit(struct kl__copy_batch *b) {
 void kl__copy_parser_init(struct kl__copy_parser *t, const struct kl_plan *p, const struct kl_charge *like) {
     const struct kl_plan_insert *insert = p->query->insert;
     t->options = p->copy;
+    t->time = p->time;
     t->in = (struct kl_copy_input){.name = "the input", .line = 1};
     kl_copy_reader_init(&t->reader, &t->in, t->options->format);
     begin_charge(&t->charge, like);
@@ -179,7 +180,7 @@ static enum kl_rc read_value(struct kl__copy_parser *t, const struct kl_copy_col
         *ret = kl_val_text(cell->text);
         return KL_OK;
     }
-    return kl_val_parse(column->type, cell->text, &t->reader.arena, ret, err);
+    return kl_val_parse_in(t->time, column->type, cell->text, &t->reader.arena, ret, err);
 }
 
 /* Converts the cells of an input row into t->vals. Returns KL_E_TYPE, with the reason in err, if the row is invalid. */

@@ -85,7 +85,7 @@ static enum kl_rc spool_row(struct kl_sink *s, const struct kl_val *vals, struct
         c->row[i] = vals[i];
         if (!vals[i].null && (vals[i].type == KL_T_ARRAY || vals[i].type == KL_T_DECIMAL) && t.id == KL_T_JSON) {
             kl_buf_clear(&c->json);
-            kl_func__put_json(&c->json, &vals[i]);
+            kl_func__put_json(KL_TIME_DEFAULTS, &vals[i], &c->json);
             c->row[i] = kl_val_str(KL_T_JSON, kl_arena_dup(&c->arena, kl_buf_view(&c->json)));
             if (c->json.failed || c->row[i].s == NULL) {
                 return kl_fail(err, KL_E_TOO_LARGE, "a row of the query is too large");

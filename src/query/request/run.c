@@ -218,6 +218,7 @@ void kl__eval_init(struct kl__run *r, const struct kl_bound *b, struct kl_arena 
         .session = r->ctx.session,
         .now_us = r->ctx.now_us,
         .statement_us = r->ctx.statement_us,
+        .time = b->plan != NULL ? b->plan->time : KL_TIME_DEFAULTS,
         .ids = r->engine->options.ids,
         .arena = arena,
         .steps = &r->ctx.steps,

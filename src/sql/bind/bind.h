@@ -44,12 +44,12 @@ struct kl_sink_col kl_sql__sink_col(const struct kl_table *t, int col);
 
 /* ---- expressions that the catalog stores as text ---- */
 /* Binds the DEFAULT expression of a column and casts it to the column's type. The result is allocated in `arena`. */
-enum kl_rc kl_sql_bind_default(
-    const struct kl_column *c, struct kl_arena *arena, struct kl_expr **ret, struct kl_err *err);
+enum kl_rc kl_sql_bind_default(struct kl_time_settings time, const struct kl_column *c, struct kl_arena *arena,
+    struct kl_expr **ret, struct kl_err *err);
 /* Binds the condition of a CHECK constraint over the table's columns, for example to validate existing rows. The
  * condition expects the row layout of kl_plan_dml. The result is allocated in `arena`. */
-enum kl_rc kl_sql_bind_check(
-    const struct kl_table *t, struct kl_slice expr, struct kl_arena *arena, struct kl_expr **ret, struct kl_err *err);
+enum kl_rc kl_sql_bind_check(struct kl_time_settings time, const struct kl_table *t, struct kl_slice expr,
+    struct kl_arena *arena, struct kl_expr **ret, struct kl_err *err);
 /* Checks that the condition of a topic source is accepted by kl_sql_bind_check and does not depend on the session, so
  * that it can be evaluated for each row of the table. */
 enum kl_rc kl_sql__check_filter(

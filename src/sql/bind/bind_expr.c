@@ -42,7 +42,11 @@ static enum kl_rc bit_const(
 
 /* Returns the flags of a string literal. */
 static uint8_t string_flags(const struct kl_binder *b) {
-    return b->narrow ? KL_VAL_UNKNOWN | KL_VAL_IGNORE_ZONE : KL_VAL_UNKNOWN;
+    if (b->narrow) {
+        return KL_VAL_UNKNOWN | KL_VAL_IGNORE_ZONE;
+    }
+    bool is_stored = b->ctx != NULL ? b->ctx->session->in_view : !b->plain;
+    return is_stored ? KL_VAL_UNKNOWN | KL_VAL_UTC : KL_VAL_UNKNOWN;
 }
 
 /* Binds a literal. A string literal stays untyped until its context determines the type. */

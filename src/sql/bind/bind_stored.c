@@ -85,9 +85,9 @@ static enum kl_rc bind_text(
     return rc;
 }
 
-enum kl_rc kl_sql_bind_check(
-    const struct kl_table *t, struct kl_slice expr, struct kl_arena *arena, struct kl_expr **ret, struct kl_err *err) {
-    struct kl_binder b = {.table = (struct kl_table *)t, .eb = {.arena = arena}};
+enum kl_rc kl_sql_bind_check(struct kl_time_settings time, const struct kl_table *t, struct kl_slice expr,
+    struct kl_arena *arena, struct kl_expr **ret, struct kl_err *err) {
+    struct kl_binder b = {.table = (struct kl_table *)t, .eb = {.arena = arena, .time = time}};
     return bind_text(&b, expr, KL_STORED_CHECK, ret, err);
 }
 
@@ -111,7 +111,7 @@ enum kl_rc kl_sql__bind_checks(struct kl_binder *b, struct kl_plan_write *write,
     }
     for (size_t i = 0; i < t->n_checks; i++) {
         struct kl_expr *e;
-        enum kl_rc rc = kl_sql_bind_check(t, kl_slice_str(t->checks[i].expr), b->eb.arena, &e, err);
+        enum kl_rc rc = kl_sql_bind_check(b->eb.time, t, kl_slice_str(t->checks[i].expr), b->eb.arena, &e, err);
         if (rc != KL_OK) {
             kl_err_prefix(err, "check constraint \"%s\"", t->checks[i].name);
             return rc;
@@ -163,25 +163,25 @@ enum kl_rc kl_sql_bind_immutable(const struct kl_table *t, const char *sql, enum
 }
 
 /* ---- DEFAULT ---- */
-enum kl_rc kl_sql__bind_default(
-    const char *select, bool plain, struct kl_arena *arena, struct kl_expr **ret, struct kl_err *err) {
+enum kl_rc kl_sql__bind_default(struct kl_time_settings time, const char *select, bool plain, struct kl_arena *arena,
+    struct kl_expr **ret, struct kl_err *err) {
     PgQuery__ParseResult *tree;
     KL_TRY(kl_pg__parse(select, plain, &tree, err));
     const PgQuery__Node *n = only_output(tree);
-    struct kl_binder b = {.plain = plain, .no_columns = "DEFAULT", .eb = {.arena = arena}};
+    struct kl_binder b = {.plain = plain, .no_columns = "DEFAULT", .eb = {.arena = arena, .time = time}};
     enum kl_rc rc = n ? kl_sql__bind_expr(&b, n, ret, err)
                       : kl_fail(err, KL_E_INVALID_SQL, "a default must be a single expression");
     pg_query__parse_result__free_unpacked(tree, NULL);
     return rc;
 }
 
-enum kl_rc kl_sql_bind_default(
-    const struct kl_column *c, struct kl_arena *arena, struct kl_expr **ret, struct kl_err *err) {
-    struct kl_expr_builder eb = {.arena = arena};
+enum kl_rc kl_sql_bind_default(struct kl_time_settings time, const struct kl_column *c, struct kl_arena *arena,
+    struct kl_expr **ret, struct kl_err *err) {
+    struct kl_expr_builder eb = {.arena = arena, .time = time};
     struct kl_expr *e;
     char *text;
     KL_TRY(as_select(kl_val_slice(&c->def.value), arena, &text, err));
-    KL_TRY(kl_sql__bind_default(text, false, arena, &e, err));
+    KL_TRY(kl_sql__bind_default(time, text, false, arena, &e, err));
     return kl_expr_cast(&eb, e, c->type, 0, ret, err);
 }
 
@@ -198,7 +198,7 @@ enum kl_rc kl_sql__bind_defaults(struct kl_binder *b, struct kl_plan_write *writ
         if (!write->defaults) {
             return kl_sql__no_memory(err);
         }
-        enum kl_rc rc = kl_sql_bind_default(&t->cols[i], b->eb.arena, &e, err);
+        enum kl_rc rc = kl_sql_bind_default(b->eb.time, &t->cols[i], b->eb.arena, &e, err);
         if (rc != KL_OK) {
             kl_err_prefix(err, "DEFAULT of column \"%s\"", t->cols[i].name);
             return rc;

@@ -37,8 +37,12 @@ void kl_sql__binder_init(
         .plain = in->plain,
         .internal = in->internal,
         .narrow = in->narrow};
-    b->eb = (struct kl_expr_builder){
-        .arena = &plan->arena, .derive = derive, .derive_ctx = b, .client_params = in->plain, .inferred = in->inferred};
+    b->eb = (struct kl_expr_builder){.arena = &plan->arena,
+        .derive = derive,
+        .derive_ctx = b,
+        .client_params = in->plain,
+        .time = plan->time,
+        .inferred = in->inferred};
     plan->n_values = in->n_types;
 }
 

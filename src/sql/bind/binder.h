@@ -229,8 +229,8 @@ enum kl_rc kl_sql__bind_checks(struct kl_binder *b, struct kl_plan_write *write,
 enum kl_rc kl_sql__bind_defaults(struct kl_binder *b, struct kl_plan_write *write, struct kl_err *err);
 /* Binds a DEFAULT expression that is passed as "SELECT (expression)", without casting it to a column type. If `plain`
  * is set, errors include their position in `select`. */
-enum kl_rc kl_sql__bind_default(
-    const char *select, bool plain, struct kl_arena *arena, struct kl_expr **ret, struct kl_err *err);
+enum kl_rc kl_sql__bind_default(struct kl_time_settings time, const char *select, bool plain, struct kl_arena *arena,
+    struct kl_expr **ret, struct kl_err *err);
 
 /* ---- bind_lock.c ---- */
 /* Fails if a locking clause of s, such as FOR UPDATE, is not allowed in that query or names an unknown relation. */

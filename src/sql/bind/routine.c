@@ -158,6 +158,7 @@ enum kl_rc kl_compiler__begin(struct kl_compiler *c) {
         kl_sql__no_memory(c->err);
         return KL_E_TOO_LARGE;
     }
+    c->routine->time = kl_sql__plan_time(c->ctx);
     c->routine->first = c->end;
     return KL_OK;
 }
@@ -267,7 +268,8 @@ enum kl_rc kl_compiler__function(
     const struct kl_sql_ctx *outer = c->ctx;
     struct kl_session session = *outer->session;
     const struct kl_sql_ctx ctx = {.cat = outer->cat, .session = &session};
-    if (header->search_path != NULL) {
+    if (header->search_path != NULL || outer->live) {
+        session.time = kl_sql__plan_time(outer);
         session.connection = NULL;
     }
     kl_sql_enter_function(&session, header->search_path, header->is_security_definer);

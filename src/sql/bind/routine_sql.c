@@ -482,7 +482,11 @@ static enum kl_rc bind_outputs(struct kl_compiler *c, struct kl_instruction *in,
     for (size_t i = 0; i < n; i++) {
         types[i] = c->routine->variables[i].column.type;
     }
-    struct kl_binder b = {.ctx = c->ctx, .eb.arena = c->arena, .types = types, .n_types = (unsigned)n, .narrow = true};
+    struct kl_binder b = {.ctx = c->ctx,
+        .eb = {.arena = c->arena, .time = c->routine->time},
+        .types = types,
+        .n_types = (unsigned)n,
+        .narrow = true};
     in->n_exprs = select->n_target_list;
     in->exprs = KL_ARENA_ARRAY(c->arena, struct kl_expr *, in->n_exprs + 1);
     if (in->exprs == NULL) {

@@ -191,7 +191,8 @@ static enum kl_rc bind_test(struct kl_expr_builder *b, const struct kl_subquery_
             KL_TRY(kl_expr__coerce(b, left[i], slots[n + i]->type, in->position, &left[i], err));
         }
         KL_TRY(kl_expr_slot(b, (unsigned)i, left[i]->type, true, &slots[i], err));
-        q->is_set &= kl_types_hash_compatible(left[i]->type, in->select->output[i]->type);
+        q->is_set &= kl_types_hash_compatible(left[i]->type, in->select->output[i]->type) &&
+                     !kl_expr__mixes_zones(b, left[i]->type, in->select->output[i]->type);
     }
     KL_TRY(compares ? kl_expr_rows(b, in->op, slots, slots + n, n, in->position, &test, err)
                     : kl_expr_op(b, in->op, slots[0], slots[1], in->position, &test, err));

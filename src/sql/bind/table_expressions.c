@@ -55,12 +55,27 @@ static bool truncates(const char *sql) {
     return false;
 }
 
+/* Returns true if e passes a date or a literal to a function as a TIMESTAMPTZ. It used to be a TIMESTAMP. */
+static bool promotes_time(const struct kl_expr *e) {
+    bool does = false, is_call = e->kind == KL_EXPR_KIND_CALL && e->func->args != NULL;
+    for (uint32_t i = 0; !does && i < e->n_args; i++) {
+        const struct kl_expr *arg = e->args[i];
+        if (is_call && kl_func__letter(e->func->args, i) == 's') {
+            does = arg->type.id == KL_T_DATETIME ? kl_expr__is_const(arg) || arg->kind == KL_EXPR_KIND_CAST
+                                                 : arg->type.id == KL_T_DATE && strcmp(e->func->name, "to_char") == 0;
+        }
+        does |= promotes_time(arg);
+    }
+    return does;
+}
+
 /* Returns true if a key or predicate may have had other values before KL_FORMAT_POSTGRES_TYPES, when decimals were
  * rounded or padded to the scale of their type, and casts did not truncate strings. If a key only casts a string to
  * NUMERIC, rounding the key has the same effect. */
 static bool has_changed(const struct kl_expr *e, const char *sql) {
     bool parses = e->kind == KL_EXPR_KIND_CAST && kl_type_has_any_scale(e->type) && e->args[0]->type.id == KL_T_TEXT;
-    return computes_decimals(parses ? e->args[0] : e) || count_numeric_casts(sql) > (parses ? 1 : 0) || truncates(sql);
+    return computes_decimals(parses ? e->args[0] : e) || count_numeric_casts(sql) > (parses ? 1 : 0) ||
+           truncates(sql) || promotes_time(e);
 }
 
 /* Binds the predicate and the key of one index, and adds the key's new expressions to all->keys. */
@@ -238,12 +253,28 @@ static const struct kl_expr *skip_casts(const struct kl_expr *e) {
     return e;
 }
 
+/* Returns true if a node may compute another value than it would in an index, which uses the default time settings. */
+static bool depends_on_session(const struct kl_expr *e) {
+    bool converts = e->kind == KL_EXPR_KIND_CAST || e->kind == KL_EXPR_KIND_OP || e->kind == KL_EXPR_KIND_CALL;
+    if (!converts || (e->kind == KL_EXPR_KIND_CALL &&
+                         (strcmp(e->func->name, "coalesce") == 0 || strcmp(e->func->name, "timezone") == 0))) {
+        return false;
+    }
+    struct kl_time_settings time = e->time;
+    time.iso_intervals &= kl_type_is_text(kl_type_scalar(e->type).id);
+    bool depends = kl_time_affects(time, e->type);
+    for (uint32_t i = 0; i < e->n_args; i++) {
+        depends |= kl_time_affects(time, e->args[i]->type);
+    }
+    return depends;
+}
+
 bool kl_sql__matches_indexed(const struct kl_index_matcher *m, const struct kl_expr *e, const struct kl_expr *indexed) {
     const struct kl_expr *a = skip_casts(e), *b = skip_casts(indexed);
     if (m->trusts_params && kl_expr__is_const(b) && a->flags & KL_EXPR_STATEMENT) {
         return !(a->flags & (KL_EXPR_ROW | KL_EXPR_OUTER_PARAM | KL_EXPR_QUERY));
     }
-    if (a->kind != b->kind || a->n_args != b->n_args) {
+    if (a->kind != b->kind || a->n_args != b->n_args || depends_on_session(a)) {
         return false;
     }
     if (a->kind == KL_EXPR_KIND_SLOT) {

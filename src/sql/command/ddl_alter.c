@@ -22,7 +22,11 @@ static enum kl_rc missing_value(
     struct kl_parser *p, const struct kl_table *t, const struct kl_column_def *c, struct kl_val *ret) {
     const struct kl_column as_column = {.name = "", .type = c->type, .def = c->def};
     struct kl_steps steps = kl_steps_brief();
-    struct kl_eval ev = {.session = p->ctx->session, .now_us = kl_clock_wall_us(), .arena = p->arena, .steps = &steps};
+    struct kl_eval ev = {.session = p->ctx->session,
+        .now_us = kl_clock_wall_us(),
+        .time = p->plan->time,
+        .arena = p->arena,
+        .steps = &steps};
     enum kl_default_kind kind = c->def.kind;
     struct kl_expr *e = NULL;
     struct kl_val v;
@@ -31,7 +35,7 @@ static enum kl_rc missing_value(
         return KL_OK;
     }
     if (kind == KL_DEFAULT_EXPR) {
-        KL_TRY(kl_sql_bind_default(&as_column, p->arena, &e, p->err));
+        KL_TRY(kl_sql_bind_default(p->plan->time, &as_column, p->arena, &e, p->err));
     }
     if (kind == KL_DEFAULT_SNOWFLAKE || kind == KL_DEFAULT_UUID_V7 || kind == KL_DEFAULT_ULID ||
         kind == KL_DEFAULT_SEQUENCE || kind == KL_DEFAULT_NEXTVAL || kind == KL_DEFAULT_GENERATED ||
@@ -454,6 +458,26 @@ static enum kl_rc take_using(struct kl_parser *p, const struct kl_table *t, cons
     return KL_OK;
 }
 
+/* Adds a USING expression if the cast of column c depends on the session's time zone. Without one, values are cast when
+ * they are read, in UTC. */
+static enum kl_rc cast_in_session_zone(
+    struct kl_parser *p, const struct kl_table *t, const struct kl_column *c, struct kl_type to) {
+    if (p->plan->text.len > 0 || kl_time_affects(p->plan->time, c->type) == kl_time_affects(p->plan->time, to)) {
+        return KL_OK;
+    }
+    if (!kl_table_is_stored(t)) {
+        return kl_sql__unsupported_here(
+            p, "converting a column of a STREAM table to another time zone", "Run SET TIME ZONE 'UTC' first.");
+    }
+    struct kl_buf sql = {0};
+    kl_name_to_sql(kl_slice_str(c->name), &sql);
+    kl_buf_puts(&sql, "::");
+    kl_type_sql_name(to, &sql);
+    p->plan->text = sql.failed ? KL_SLICE_NONE : kl_arena_dup(p->arena, kl_buf_view(&sql));
+    kl_buf_deinit(&sql);
+    return p->plan->text.ptr != NULL ? KL_OK : kl_sql__no_memory(p->err);
+}
+
 /* Parses the new type of a column and its USING clause, and determines whether keys must be rebuilt. */
 static enum kl_rc take_new_type(struct kl_parser *p, const struct kl_table *t, struct kl_alter *a) {
     bool serial;
@@ -475,6 +499,7 @@ static enum kl_rc take_new_type(struct kl_parser *p, const struct kl_table *t, s
     if (c->pk_pos > 0) {
         KL_TRY(kl_sql__may_index(p, a->column, a->type, at));
     }
+    KL_TRY(cast_in_session_zone(p, t, c, a->type));
     a->changes_keys = kl_table_is_stored(t) && (p->plan->text.len > 0 || kl_table_type_needs_rebuild(t, c, a->type));
     return KL_OK;
 }

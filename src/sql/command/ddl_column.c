@@ -365,7 +365,7 @@ enum kl_rc kl_sql__take_default(
     if (p->ctx->session->connection != NULL) {
         v.flags |= KL_VAL_IGNORE_ZONE;
     }
-    rc = kl_val_cast(&v, type, KL_CAST_ASSIGN, p->arena, &ret->value, p->err);
+    rc = kl_val_cast_in(p->plan->time, &v, type, KL_CAST_ASSIGN, p->arena, &ret->value, p->err);
     if (rc != KL_OK) {
         kl_err_prefix(p->err, "DEFAULT of column \"%.*s\"", KL_FMT(column));
         if (p->err) {

@@ -243,7 +243,7 @@ enum kl_rc kl_sql__take_check(struct kl_parser *p, struct kl_slice *ret) {
 
 enum kl_rc kl_sql__validate_check(struct kl_parser *p, const struct kl_table *t, struct kl_slice cond, int position) {
     struct kl_expr *e;
-    enum kl_rc rc = kl_sql_bind_check(t, cond, p->arena, &e, p->err);
+    enum kl_rc rc = kl_sql_bind_check(p->plan->time, t, cond, p->arena, &e, p->err);
     if (rc != KL_OK && p->err && p->err->position == 0) {
         p->err->position = position;
     }
@@ -372,7 +372,7 @@ enum kl_rc kl_sql__take_default_expr(struct kl_parser *p, struct kl_type type, s
         return kl_sql__syntax_error(p);
     }
     KL_TRY(pad_to_position(p, piece, "SELECT (", ")", &text));
-    enum kl_rc rc = kl_sql__bind_default(text, true, p->arena, &e, p->err);
+    enum kl_rc rc = kl_sql__bind_default(p->plan->time, text, true, p->arena, &e, p->err);
     if (rc != KL_OK) {
         /* Clamp the error position to the expression, because the enclosing "SELECT (" and ")" are not part of the
          * statement. */

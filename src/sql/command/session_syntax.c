@@ -162,14 +162,15 @@ static enum kl_rc take_value(struct kl_parser *p, const char *sign, struct kl_se
     struct kl_buf value = kl_buf_on(storage, sizeof storage);
     const struct kl_setting_def *setting = kl_setting_find(s->name);
     bool is_interval = kl_slice_eq_str(s->name, "timezone") && kl_sql__take(p, "interval");
-    const char *prefix = sign;
+    const char *prefix = is_interval ? "interval '" : sign;
     do {
         kl_buf_puts(&value, prefix);
         KL_TRY(take_item(p, setting != NULL && (setting->flags & KL_SETTING_NAMES), &value));
         prefix = ", ";
     } while (!value.failed && kl_sql__take_punct(p, ','));
-    if (is_interval && !kl_sql__take(p, "hour to minute")) {
-        kl_sql__take(p, "hour");
+    if (is_interval) {
+        bool counts_hours = !kl_sql__take(p, "hour to minute") && kl_sql__take(p, "hour");
+        kl_buf_puts(&value, counts_hours ? " hours'" : "'");
     }
     if (value.failed) {
         return kl_fail(p->err, KL_E_INVALID_INPUT, "setting value exceeds the limit of %d bytes", KL_SETTING_VALUE_MAX);

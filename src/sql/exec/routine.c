@@ -40,7 +40,7 @@ enum kl_rc kl_routine_assign(struct kl_frame *f, size_t variable, struct kl_val 
         return kl_fail_state(err, KL_E_EXEC, KL_STATE_NULL_VALUE_NOT_ALLOWED,
             "null value cannot be assigned to variable \"%s\" declared NOT NULL", column->name);
     }
-    KL_TRY(kl_val_cast(&value, column->type, KL_CAST_EXPLICIT, f->arena, &converted, err));
+    KL_TRY(kl_val_cast_in(f->routine->time, &value, column->type, KL_CAST_EXPLICIT, f->arena, &converted, err));
     if (column->declared.has_modifier || column->declared.enum_type != NULL ||
         f->routine->variables[variable].source == KL_VARIABLE_NEW) {
         KL_TRY(kl_declared_fit_stored(&column->declared, f->arena, &converted, err));
@@ -50,7 +50,8 @@ enum kl_rc kl_routine_assign(struct kl_frame *f, size_t variable, struct kl_val 
 }
 
 /* Appends the message of a RAISE statement, in which each % stands for the next argument. */
-static void format_message(const char *format, const struct kl_routine_result *result, struct kl_buf *out) {
+static void format_message(
+    struct kl_time_settings time, const char *format, const struct kl_routine_result *result, struct kl_buf *out) {
     size_t next = KL_RAISE_ARGUMENTS;
     for (const char *c = format; *c != '\0'; c++) {
         if (*c != '%' || c[1] == '%' || next == result->n_columns) {
@@ -64,7 +65,7 @@ static void format_message(const char *format, const struct kl_routine_result *r
         } else if (value->type == KL_T_BOOLEAN) {
             kl_buf_putc(out, value->b ? 't' : 'f');
         } else {
-            kl_val_to_text(value, out);
+            kl_val_to_text_in(time, value, out);
         }
     }
 }
@@ -85,7 +86,7 @@ static enum kl_rc raise_message(struct kl_frame *f, const struct kl_routine_resu
     struct kl_buf text;
     kl_buf_init(&text, (size_t)1 << 20);
     if (f->at->text != NULL) {
-        format_message(f->at->text, result, &text);
+        format_message(f->routine->time, f->at->text, result, &text);
     } else {
         kl_buf_slice(&text, values[KL_RAISE_MESSAGE].null ? condition : kl_val_slice(&values[KL_RAISE_MESSAGE]));
     }

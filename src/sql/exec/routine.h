@@ -69,7 +69,8 @@ struct kl_routine {
     const struct kl_instruction *first;
     struct kl_variable *variables; /* the arguments come first */
     size_t n_variables;
-    size_t found, result; /* indexes of FOUND and of the variable that holds the return value */
+    struct kl_time_settings time; /* the settings that the routine was compiled for */
+    size_t found, result;         /* indexes of FOUND and of the variable that holds the return value */
 };
 
 /* One execution of a routine. */

@@ -33,7 +33,7 @@ enum kl_rc kl_sql__derive_row(
         const struct kl_plan_derived *d = &plan->derived[i];
         struct kl_val from = row[d->from];
         from.null |= from.type == KL_T_TEXT && from.s == kl_sql_placeholder_array;
-        KL_TRY(kl_val_cast(&from, d->to, KL_CAST_EXPLICIT, arena, &row[plan->n_values + i], err));
+        KL_TRY(kl_val_cast_in(plan->time, &from, d->to, KL_CAST_EXPLICIT, arena, &row[plan->n_values + i], err));
     }
     return KL_OK;
 }

@@ -35,7 +35,7 @@ static enum kl_rc to_column(const struct kl_column *c, struct kl_eval *ev, struc
         KL_TRY(kl_eval_charge(ev, KL_ARRAY_CAST_STEPS * kl_val_borrowed(v), err));
     }
     struct kl_val input = *v;
-    return same ? KL_OK : kl_val_cast(&input, c->type, KL_CAST_ASSIGN, ev->arena, v, err);
+    return same ? KL_OK : kl_val_cast_in(ev->time, &input, c->type, KL_CAST_ASSIGN, ev->arena, v, err);
 }
 
 static enum kl_rc check_not_null(const struct kl_column *c, const struct kl_val *v, size_t row, struct kl_err *err) {
@@ -87,7 +87,10 @@ enum kl_rc kl_sql_eval_default(
     case KL_DEFAULT_EXPR:
         return kl_expr_eval(expr, ev, ret, err);
     case KL_DEFAULT_NOW:
-        *ret = kl_val_int(KL_T_TIMESTAMP, ev->now_us);
+        *ret = kl_val_int(KL_T_DATETIME, ev->now_us);
+        if (c->type.id != KL_T_DATETIME) {
+            *ret = kl_val_int(KL_T_TIMESTAMP, kl_val_local_us(ev->time, ret));
+        }
         break;
     case KL_DEFAULT_SNOWFLAKE:
         *ret = kl_val_i64(kl_snowflake_next(ev->ids));
@@ -118,7 +121,7 @@ enum kl_rc kl_sql_eval_default(
 void kl_sql__convert_cells(
     const struct kl_plan *plan, struct kl_val *vals, size_t width, size_t rows, struct kl_arena *arena) {
     const struct kl_plan_insert *ins = plan->insert;
-    struct kl_eval ev = {.arena = arena};
+    struct kl_eval ev = {.arena = arena, .time = plan->time};
     for (size_t i = 0; i < ins->n_targets; i++) {
         const struct kl_expr *cell = ins->cells[i];
         if (!cell || cell->kind != KL_EXPR_KIND_PARAM || cell->type.id != KL_T_NULL) {

@@ -47,6 +47,7 @@ enum kl_rc kl_expr__node(struct kl_expr_builder *b, enum kl_expr_kind kind, stru
     }
     e->kind = (uint8_t)kind;
     e->in_policy = b->in_policy;
+    e->time = b->time;
     e->type = type;
     if (n > 0) {
         e->args = KL_ARENA_ARRAY(b->arena, struct kl_expr *, n);

@@ -45,8 +45,9 @@ struct kl_eval {
     const struct kl_val *params;  /* the statement's parameter values (see struct kl_bound) */
     size_t n_params;
     const struct kl_session *session;
-    int64_t now_us;       /* now(): the start of the transaction */
-    int64_t statement_us; /* the start of the statement; may be 0 if it equals now_us */
+    int64_t now_us;               /* now(): the start of the transaction */
+    int64_t statement_us;         /* the start of the statement; may be 0 if it equals now_us */
+    struct kl_time_settings time; /* for assignments and aggregates; each expression node has its own */
     struct kl_snowflake *ids;
     struct kl_serials *serials; /* generator of SERIAL and identity values for a write; otherwise NULL */
     struct kl_arena *arena;     /* results may borrow from it; the caller marks and rewinds per row */
@@ -114,7 +115,8 @@ struct kl_expr_builder {
     /* The parameters come from the client rather than from literals, so a number that is compared with text is cast to
      * text. */
     bool client_params;
-    bool in_policy;           /* the expression is part of a policy's condition */
+    bool in_policy;               /* the expression is part of a policy's condition */
+    struct kl_time_settings time; /* the settings that the expressions are built for */
     struct kl_type *inferred; /* optional output: for each untyped parameter, the first type that its context implies */
     unsigned depth;           /* current nesting depth; more than 512 fails with KL_E_INVALID_SQL */
     struct kl_steps folding;  /* CPU budget of about a millisecond for constant folding */

@@ -31,7 +31,7 @@ static enum kl_rc eval_cast(const struct kl_expr *e, struct kl_eval *ev, struct 
         *ret = kl_val_null(e->type.id);
         return KL_OK;
     }
-    return kl_val_cast(&v, e->type, KL_CAST_EXPLICIT, ev->arena, ret, err);
+    return kl_val_cast_in(e->time, &v, e->type, KL_CAST_EXPLICIT, ev->arena, ret, err);
 }
 
 /* Evaluates a cast of an array to a vector. If the array is the same for all rows, as in a nearest-neighbor search, it
@@ -54,7 +54,8 @@ static enum kl_rc eval_try_cast(const struct kl_expr *e, struct kl_eval *ev, str
     struct kl_val v;
     struct kl_err ignored = {0};
     KL_TRY(eval_operand(e, ev, &v, err));
-    enum kl_rc rc = v.null ? KL_E_TYPE : kl_val_cast(&v, e->type, KL_CAST_EXPLICIT, ev->arena, ret, &ignored);
+    enum kl_rc rc =
+        v.null ? KL_E_TYPE : kl_val_cast_in(e->time, &v, e->type, KL_CAST_EXPLICIT, ev->arena, ret, &ignored);
     if (rc == KL_E_TOO_LARGE || rc == KL_E_NOMEM) {
         return kl_sql__no_memory(err);
     }
@@ -64,8 +65,7 @@ static enum kl_rc eval_try_cast(const struct kl_expr *e, struct kl_eval *ev, str
     return KL_OK;
 }
 
-/* Evaluates a cast that changes only the type ID, such as widening an integer, converting a text-like type to TEXT, or
- * converting between TIMESTAMP and DATETIME. */
+/* Evaluates a cast that changes only the type ID, such as widening an integer or converting JSON to TEXT. */
 static enum kl_rc eval_relabel(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     KL_TRY(e->args[0]->eval(e->args[0], ev, ret, err));
     ret->type = e->type.id;
@@ -131,7 +131,8 @@ static enum kl_rc type_const(struct kl_expr_builder *b, struct kl_expr *e, struc
     if (!e->value.null && to.id == KL_T_DECIMAL && !exact) {
         KL_TRY(with_position(to_numeric(&e->value, &v, err), position, err));
     } else if (!e->value.null) {
-        KL_TRY(with_position(kl_val_cast(&e->value, to, KL_CAST_EXPLICIT, b->arena, &v, err), position, err));
+        KL_TRY(
+            with_position(kl_val_cast_in(b->time, &e->value, to, KL_CAST_EXPLICIT, b->arena, &v, err), position, err));
         v.flags = 0;
     }
     KL_TRY(kl_expr_const(b, v, ret, err));
@@ -201,9 +202,7 @@ static bool relabels(struct kl_type from, struct kl_type to) {
     if (int_rank(from.id) && int_rank(to.id)) {
         return int_rank(from.id) <= int_rank(to.id);
     }
-    return (kl_type_is_text(from.id) && to.id == KL_T_TEXT) || (from.id == KL_T_FLOAT && to.id == KL_T_DOUBLE) ||
-           (from.id == KL_T_TIMESTAMP && to.id == KL_T_DATETIME) ||
-           (from.id == KL_T_DATETIME && to.id == KL_T_TIMESTAMP);
+    return (kl_type_is_text(from.id) && to.id == KL_T_TEXT) || (from.id == KL_T_FLOAT && to.id == KL_T_DOUBLE);
 }
 
 enum kl_rc kl_expr__coerce(struct kl_expr_builder *b, struct kl_expr *e, struct kl_type to, int position,

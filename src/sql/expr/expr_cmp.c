@@ -115,6 +115,9 @@ enum kl_rc kl_expr__cmp_resolve(struct kl_expr_builder *b, enum kl_expr_opcode o
         KL_TRY(kl_expr__coerce(b, *l, KL_TYPE(EMBEDDING), position, l, err));
         KL_TRY(kl_expr__coerce(b, *r, KL_TYPE(EMBEDDING), position, r, err));
     }
+    if (kl_expr__mixes_zones(b, (*l)->type, (*r)->type)) {
+        KL_TRY(kl_expr__to_instant(b, (*l)->type.id == KL_T_DATETIME ? r : l, err));
+    }
     KL_TRY(match_array(b, l, *r, position, err));
     KL_TRY(match_array(b, r, *l, position, err));
     KL_TRY(number_as_text(b, l, *r, position, err));
@@ -205,17 +208,38 @@ static kl_expr_eval_fn *eval_for(kl_expr_cmp_fn *cmp, enum kl_expr_opcode op) {
     return cmp == cmp_bytes && (op == KL_OP_EQ || op == KL_OP_NE) ? eval_bytes_eq : eval_cmp;
 }
 
+/* If *cmp compares a local `column` with a fixed instant, the conversion of the column prevents the use of an index.
+ * This adds the implied conditions on the column itself. `order` is 1 if it is the left operand, and otherwise -1. */
+static enum kl_rc add_local_bounds(struct kl_expr_builder *b, enum kl_expr_opcode op, int order, struct kl_expr *column,
+    struct kl_expr *instant, struct kl_expr **cmp, struct kl_err *err) {
+    struct kl_expr *all[3] = {*cmp}, *bound;
+    size_t n = 1;
+    if (!kl_expr__mixes_zones(b, column->type, instant->type) || instant->type.id != KL_T_DATETIME ||
+        column->kind != KL_EXPR_KIND_SLOT || op == KL_OP_NE ||
+        instant->flags & (KL_EXPR_ROW | KL_EXPR_VOLATILE | KL_EXPR_QUERY)) {
+        return KL_OK;
+    }
+    for (int side = -1; side <= 1; side += 2) {
+        if (!holds(op, side * order)) {
+            KL_TRY(kl_expr__local_bound(b, instant, side > 0, &bound, err));
+            KL_TRY(kl_expr__compare(b, side > 0 ? KL_OP_LE : KL_OP_GE, column, bound, 0, &all[n++], err));
+        }
+    }
+    return kl_expr_logic(b, KL_EXPR_AND, all, n, 0, cmp, err);
+}
+
 enum kl_rc kl_expr__compare(struct kl_expr_builder *b, enum kl_expr_opcode op, struct kl_expr *l, struct kl_expr *r,
     int position, struct kl_expr **ret, struct kl_err *err) {
     kl_expr_cmp_fn *cmp;
-    KL_TRY(kl_expr__cmp_resolve(b, op, &l, &r, position, &cmp, err));
     struct kl_expr *args[2] = {l, r}, *e;
+    KL_TRY(kl_expr__cmp_resolve(b, op, &args[0], &args[1], position, &cmp, err));
     KL_TRY(kl_expr__node(b, KL_EXPR_KIND_CMP, KL_TYPE(BOOLEAN), args, 2, &e, err));
     e->op = (uint8_t)op;
     e->cmp = cmp;
-    e->eval = may_compare_with_clock(l, r) ? eval_cmp_clock : eval_for(cmp, op);
+    e->eval = may_compare_with_clock(args[0], args[1]) ? eval_cmp_clock : eval_for(cmp, op);
     *ret = kl_expr__finish(b, e);
-    return KL_OK;
+    KL_TRY(add_local_bounds(b, op, 1, l, r, ret, err));
+    return add_local_bounds(b, op, -1, r, l, ret, err);
 }
 
 /* ---- IS [NOT] DISTINCT FROM ---- */
@@ -279,6 +303,12 @@ static enum kl_rc eval_between(const struct kl_expr *e, struct kl_eval *ev, stru
 enum kl_rc kl_expr_between(struct kl_expr_builder *b, bool negate, struct kl_expr *arg, struct kl_expr *lo,
     struct kl_expr *hi, int position, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr *args[3] = {arg, lo, hi}, *e;
+    if (arg->type.id != KL_T_DATETIME &&
+        (kl_expr__mixes_zones(b, arg->type, lo->type) || kl_expr__mixes_zones(b, arg->type, hi->type))) {
+        KL_TRY(kl_expr__compare(b, negate ? KL_OP_LT : KL_OP_GE, arg, lo, position, &args[0], err));
+        KL_TRY(kl_expr__compare(b, negate ? KL_OP_GT : KL_OP_LE, arg, hi, position, &args[1], err));
+        return kl_expr_logic(b, negate ? KL_EXPR_OR : KL_EXPR_AND, args, 2, position, ret, err);
+    }
     kl_expr_cmp_fn **cmps = KL_ARENA_ARRAY(b->arena, kl_expr_cmp_fn *, 2);
     if (!cmps) {
         return kl_sql__no_memory(err);

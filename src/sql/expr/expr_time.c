@@ -5,6 +5,7 @@
  * - time +- interval = time, wrapping at midnight; time - time = interval
  * - interval +- interval; interval * number; interval / number; - interval */
 #include "sql/expr/node.h"
+#include "types/zone.h"
 
 #include <math.h>
 
@@ -111,15 +112,13 @@ static enum kl_rc eval_date_date(const struct kl_expr *e, struct kl_eval *ev, st
     return KL_OK;
 }
 
-static int64_t micros(const struct kl_val *v) { return v->type == KL_T_DATE ? v->i * KL_US_PER_DAY : v->i; }
-
 static enum kl_rc eval_point_interval(
     const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     OPERANDS();
     bool over = false;
     struct kl_interval iv = e->op == KL_OP_SUB ? negated(b.iv, &over) : b.iv;
     int64_t us;
-    if (over || kl_timestamp_add(micros(&a), iv, &us) != KL_OK) {
+    if (over || kl_val_add_interval(e->time, &a, iv, &us) != KL_OK) {
         return kl_expr__out_of_range(e->type.id, err);
     }
     return point_result(e->type.id, us, ret, err);
@@ -127,13 +126,14 @@ static enum kl_rc eval_point_interval(
 
 static enum kl_rc eval_date_time(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     OPERANDS();
-    return point_result(KL_T_TIMESTAMP, micros(&a) + b.i, ret, err);
+    return point_result(KL_T_TIMESTAMP, a.i * KL_US_PER_DAY + b.i, ret, err);
 }
 
 static enum kl_rc eval_point_point(
     const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     OPERANDS();
-    int64_t us = micros(&a) - micros(&b);
+    struct kl_time_settings time = a.type == KL_T_DATETIME || b.type == KL_T_DATETIME ? e->time : KL_TIME_DEFAULTS;
+    int64_t us = kl_val_utc_us(time, &a) - kl_val_utc_us(time, &b);
     set_interval(ret, (struct kl_interval){.days = (int32_t)(us / KL_US_PER_DAY), .us = us % KL_US_PER_DAY});
     return KL_OK;
 }
@@ -170,6 +170,53 @@ static enum kl_rc eval_negate(const struct kl_expr *e, struct kl_eval *ev, struc
         ret->iv = negated(ret->iv, &over);
         return over ? interval_range(err) : KL_OK;
     }
+    return KL_OK;
+}
+
+/* ---- comparing local times with UTC ---- */
+
+bool kl_expr__mixes_zones(const struct kl_expr_builder *b, struct kl_type l, struct kl_type r) {
+    return !kl_time_is_utc(b->time) && kl_type_is_point(l.id) && kl_type_is_point(r.id) &&
+           (l.id == KL_T_DATETIME) != (r.id == KL_T_DATETIME);
+}
+
+/* Near a transition, local times are not in the order of their instants, so the bound uses the more distant offset. */
+static enum kl_rc eval_local_bound(
+    const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
+    KL_TRY(e->args[0]->eval(e->args[0], ev, ret, err));
+    ret->type = KL_T_TIMESTAMP;
+    if (!ret->null) {
+        const struct kl_zone zone = kl_time_zone(e->time);
+        int32_t before = kl_zone_offset(&zone, ret->i - KL_US_PER_DAY),
+                after = kl_zone_offset(&zone, ret->i + KL_US_PER_DAY);
+        int64_t us = ret->i + (e->negate ? KL_MAX(before, after) : KL_MIN(before, after)) * KL_US_PER_SEC;
+        us = KL_MAX(us, kl_date_from_ymd(1, 1, 1) * KL_US_PER_DAY);
+        ret->i = KL_MIN(us, (kl_date_from_ymd(9999, 12, 31) + 1) * KL_US_PER_DAY - 1);
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_expr__local_bound(
+    struct kl_expr_builder *b, struct kl_expr *instant, bool is_upper, struct kl_expr **ret, struct kl_err *err) {
+    KL_TRY(kl_expr__node(b, KL_EXPR_KIND_CAST, KL_TYPE(TIMESTAMP), &instant, 1, ret, err));
+    (*ret)->eval = eval_local_bound;
+    (*ret)->negate = is_upper;
+    *ret = kl_expr__finish(b, *ret);
+    return KL_OK;
+}
+
+/* Converts a DATE or TIMESTAMP to UTC. Unlike a cast, it accepts the first and last hours of the supported years. */
+static enum kl_rc eval_instant(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
+    KL_TRY(e->args[0]->eval(e->args[0], ev, ret, err));
+    *ret = ret->null ? kl_val_null(KL_T_DATETIME) : kl_val_int(KL_T_DATETIME, kl_val_utc_us(e->time, ret));
+    return KL_OK;
+}
+
+enum kl_rc kl_expr__to_instant(struct kl_expr_builder *b, struct kl_expr **operand, struct kl_err *err) {
+    struct kl_expr *e;
+    KL_TRY(kl_expr__node(b, KL_EXPR_KIND_CAST, KL_TYPE(DATETIME), operand, 1, &e, err));
+    e->eval = eval_instant;
+    *operand = kl_expr__finish(b, e);
     return KL_OK;
 }
 

@@ -112,8 +112,9 @@ struct kl_expr {
     int position; /* for an untyped literal: its position in the statement, or 0 if unknown */
     uint8_t op;
     bool negate, fold, has_operand, has_else;
-    bool in_policy;          /* whether the node is part of a policy's condition; copied from the builder */
-    struct kl_expr_set *set; /* sorted values of an IN list of constants (expr_in.c) */
+    bool in_policy;               /* whether the node is part of a policy's condition; copied from the builder */
+    struct kl_time_settings time; /* copied from the builder */
+    struct kl_expr_set *set;      /* sorted values of an IN list of constants (expr_in.c) */
     /* The condition of ANY or ALL over an array. It reads a private row: the left operand and one element. */
     const struct kl_expr *element_test;
     /* The enum type of a TEXT value or of an array's elements, or NULL. Only the binder reads it. */
@@ -249,6 +250,14 @@ enum kl_rc kl_expr__float_op(
 enum kl_rc kl_expr__pow(double a, double b, double *ret, struct kl_err *err);
 
 /* ---- intervals and the calendar (expr_time.c) ---- */
+/* Returns true if comparing values of these types converts one of them from local time to UTC. */
+bool kl_expr__mixes_zones(const struct kl_expr_builder *b, struct kl_type l, struct kl_type r);
+/* Replaces a DATE or TIMESTAMP operand of a comparison with a DATETIME, which may be slightly out of range. */
+enum kl_rc kl_expr__to_instant(struct kl_expr_builder *b, struct kl_expr **operand, struct kl_err *err);
+/* Builds a TIMESTAMP that bounds the local times at or after the DATETIME `instant` from below, or, if is_upper is set,
+ * those at or before it from above. */
+enum kl_rc kl_expr__local_bound(
+    struct kl_expr_builder *b, struct kl_expr *instant, bool is_upper, struct kl_expr **ret, struct kl_err *err);
 /* Adds (KL_OP_ADD) or subtracts two intervals. Returns KL_E_TYPE on overflow. */
 enum kl_rc kl_expr__interval_op(
     enum kl_expr_opcode op, struct kl_interval a, struct kl_interval b, struct kl_val *ret, struct kl_err *err);

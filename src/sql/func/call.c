@@ -6,7 +6,7 @@
 #include "sql/func/family.h"
 #include "sql/expr/catalog.h"
 #include "sql/func/array.h"
-#include "sql/expr/zone.h"
+#include "types/zone.h"
 
 #include <stdio.h>
 
@@ -278,6 +278,16 @@ static bool reads_zone_database(const struct kl_func *f, struct kl_expr *const *
     return !kl_expr__is_const(name) || (!name->value.null && !kl_zone_parse(kl_val_slice(&name->value), &zone));
 }
 
+/* Returns true if argument i must be converted to TIMESTAMPTZ, which PostgreSQL prefers to TIMESTAMP. */
+static bool takes_instant(const struct kl_func *f, struct kl_expr *const *args, size_t n, size_t i) {
+    bool has_zone = f->ret == 'w' || f->fn == kl_func__date_trunc_in_zone;
+    for (size_t k = 0; k < n; k++) {
+        has_zone |= args[k]->type.id == KL_T_DATETIME;
+    }
+    return has_zone && kl_func__letter(f->args, i) == 's' &&
+           (kl_expr__is_unknown(args[i]) || args[i]->type.id == KL_T_DATE);
+}
+
 /* Builds the call node for the overload `f`. Coerces the arguments, validates constant regular
  * expressions, and sets the node's volatility and nullability. */
 static enum kl_rc call_node(struct kl_expr_builder *b, const struct kl_func *f, struct kl_expr *const *inputs, size_t n,
@@ -289,8 +299,7 @@ static enum kl_rc call_node(struct kl_expr_builder *b, const struct kl_func *f, 
     for (size_t i = 0; i < n; i++) {
         struct kl_type to;
         kl_func__fits(kl_func__letter(f->args, i), inputs[i]->type, &to);
-        if ((f->ret == 'w' || f->fn == kl_func__date_trunc_in_zone) && i == 1 && kl_expr__is_unknown(inputs[i])) {
-            /* an untyped literal before AT TIME ZONE is a TIMESTAMPTZ */
+        if (takes_instant(f, inputs, n, i)) {
             to = KL_TYPE(DATETIME);
         }
         args[i] = inputs[i];
@@ -415,6 +424,11 @@ static enum kl_rc build_nullif(struct kl_expr_builder *b, const struct kl_func *
     size_t n, int position, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr *args[2] = {inputs[0], inputs[1]}, *e;
     kl_expr_cmp_fn *cmp;
+    if (args[1]->type.id == KL_T_DATETIME && kl_expr__mixes_zones(b, args[0]->type, args[1]->type)) {
+        struct kl_expr_when differs = {.result = args[0]}; /* the result is not converted */
+        KL_TRY(kl_expr_distinct(b, false, args[0], args[1], position, &differs.cond, err));
+        return kl_expr_case(b, NULL, &differs, 1, NULL, position, ret, err);
+    }
     KL_TRY(kl_expr__cmp_resolve(b, KL_OP_EQ, &args[0], &args[1], position, &cmp, err));
     for (size_t i = 0; i < 2; i++) { /* an exact number is compared with a REAL as DOUBLE */
         if (args[1 - i]->type.id == KL_T_FLOAT && !same_kind(args[i]->type.id, KL_T_FLOAT)) {

@@ -25,7 +25,7 @@ static inline void kl_func__return_text(struct kl_val *ret, struct kl_slice s) {
 /* Returns the size in bytes of the first n characters of `s`, or s.len if it has fewer. */
 size_t kl_func__prefix_bytes(struct kl_slice s, uint64_t n);
 /* Appends a value in its output format. A boolean is written as t or f, whereas a cast to text yields true or false. */
-void kl_func__put_plain(struct kl_buf *out, const struct kl_val *v);
+void kl_func__put_plain(struct kl_time_settings time, const struct kl_val *v, struct kl_buf *out);
 /* Returns KL_E_TYPE if a JSON argument that was passed as a string is not valid JSON. */
 enum kl_rc kl_func__check_json(const struct kl_val *v, struct kl_err *err);
 /* Returns true if the JSON value is an object or an array. */

@@ -40,7 +40,7 @@ bool kl_func__fits(char letter, struct kl_type t, struct kl_type *ret_to);
 const char *kl_func__cast_function(struct kl_type to);
 
 /* Appends a value in the format of to_json(). SQL NULL is written as JSON null. */
-void kl_func__put_json(struct kl_buf *out, const struct kl_val *v);
+void kl_func__put_json(struct kl_time_settings time, const struct kl_val *v, struct kl_buf *out);
 /* Appends an identifier in the format of quote_ident(), which adds quotes only if they are required. */
 void kl_sql_quote_ident(struct kl_slice s, struct kl_buf *out);
 /* The elements of a parsed array literal, as untyped strings or NULLs. */

@@ -309,7 +309,7 @@ enum kl_rc kl_func__array_to_string(KL_FUNC_ARGS) {
         v = v.null ? if_null : v;
         if (!v.null) {
             kl_buf_slice(&out, delimiter);
-            kl_func__put_plain(&out, &v);
+            kl_func__put_plain(e->time, &v, &out);
             delimiter = kl_val_slice(&args[1]);
         }
     }

@@ -17,7 +17,7 @@ enum kl_rc kl_func__return_buf(
 
 /* Casts a string to TIMESTAMP for a PostgreSQL client, ignoring its time zone offset. */
 enum kl_rc kl_func__read_local(KL_FUNC_ARGS) {
-    return kl_val_parse(e->type, kl_timestamp_without_zone(kl_val_slice(&args[0])), ev->arena, ret, err);
+    return kl_val_parse_in(e->time, e->type, kl_timestamp_without_zone(kl_val_slice(&args[0])), ev->arena, ret, err);
 }
 
 enum kl_rc kl_func__to_hex(KL_FUNC_ARGS) {
@@ -32,10 +32,10 @@ enum kl_rc kl_func__to_hex32(KL_FUNC_ARGS) {
     return kl_func__to_hex(e, ev, &narrow, ret, err);
 }
 
-void kl_func__put_plain(struct kl_buf *out, const struct kl_val *v) {
+void kl_func__put_plain(struct kl_time_settings time, const struct kl_val *v, struct kl_buf *out) {
     if (v->type == KL_T_BOOLEAN) {
         kl_buf_putc(out, v->b ? 't' : 'f');
     } else {
-        kl_val_to_text(v, out);
+        kl_val_to_text_in(time, v, out);
     }
 }

@@ -5,6 +5,10 @@
  * literals, as are those after a backslash or inside double quotes. The prefix FM suppresses the padding of a pattern,
  * and the suffix TH adds an ordinal suffix. */
 #include "sql/func/family.h"
+#include "types/zone.h"
+
+#include <ctype.h>
+#include <stdlib.h>
 
 #include <stdio.h>
 
@@ -153,7 +157,7 @@ struct date_fields {
 };
 
 /* Splits a date, timestamp or interval into year, month, day and time. */
-static struct date_fields break_down(const struct kl_val *v) {
+static struct date_fields break_down(struct kl_time_settings time, const struct kl_val *v) {
     struct date_fields b = {0};
     if (v->type == KL_T_INTERVAL) {
         b.interval = true;
@@ -164,8 +168,9 @@ static struct date_fields break_down(const struct kl_val *v) {
         return b;
     }
     int year, month, mday;
-    b.day = (int32_t)(v->type == KL_T_DATE ? v->i : kl_floor_div(v->i, KL_US_PER_DAY));
-    b.us = v->type == KL_T_DATE ? 0 : v->i - b.day * KL_US_PER_DAY;
+    int64_t us = kl_val_local_us(time, v);
+    b.day = (int32_t)kl_floor_div(us, KL_US_PER_DAY);
+    b.us = us - b.day * KL_US_PER_DAY;
     kl_date_to_ymd(b.day, &year, &month, &mday);
     b.year = year;
     b.month = month;
@@ -360,21 +365,30 @@ static bool put_field(const struct token *t, const struct date_fields *b, struct
     }
 }
 
-/* Appends the field for a time zone pattern; the zone is always UTC. Fails for any other pattern, which reaches this
- * function only if it is invalid for an interval. */
-static enum kl_rc put_zone(const struct token *t, uint8_t type, struct kl_buf *out, struct kl_err *err) {
-    bool zoned = type == KL_T_DATETIME;
-    const char *name = t->word->text[0] == 'T' ? "UTC" : "utc";
+/* Appends the field for a time zone pattern. Fails for any other pattern, which reaches this function only if it is
+ * invalid for an interval. */
+static enum kl_rc put_zone(struct kl_time_settings time, const struct token *t, const struct kl_val *v,
+    struct kl_buf *out, struct kl_err *err) {
+    const struct kl_zone zone = kl_time_zone(time);
+    int32_t minutes = v->type == KL_T_DATETIME ? kl_zone_offset(&zone, v->i) / 60 : 0;
+    size_t start = out->len;
     switch (t->word->pattern) {
     case P_TZ:
-        kl_buf_puts(out, zoned ? name : "");
+        if (v->type == KL_T_DATETIME) {
+            kl_zone_describe(&zone, v->i, out);
+        }
+        for (size_t i = start; t->word->text[0] == 't' && i < out->len; i++) {
+            out->data[i] = (char)tolower((unsigned char)out->data[i]);
+        }
         return KL_OK;
     case P_OF:
+        kl_zone_format_offset(minutes * 60, out);
+        return KL_OK;
     case P_TZH:
-        kl_buf_puts(out, zoned || t->word->pattern == P_TZH || t->word->pattern == P_OF ? "+00" : "");
+        kl_buf_printf(out, "%c%02d", minutes < 0 ? '-' : '+', abs(minutes) / 60);
         return KL_OK;
     case P_TZM:
-        kl_buf_puts(out, "00");
+        kl_buf_printf(out, "%02d", abs(minutes) % 60);
         return KL_OK;
     default:
         return kl_fail(err, KL_E_EXEC, "invalid format specification for an interval value: \"%s\"", t->word->text);
@@ -383,7 +397,9 @@ static enum kl_rc put_zone(const struct token *t, uint8_t type, struct kl_buf *o
 
 enum kl_rc kl_func__to_char(KL_FUNC_ARGS) {
     struct kl_slice format = kl_val_slice(&args[1]);
-    struct date_fields b = break_down(&args[0]);
+    const struct kl_val v =
+        args[0].type == KL_T_DATE ? kl_val_int(KL_T_DATETIME, kl_val_utc_us(e->time, args)) : args[0];
+    struct date_fields b = break_down(e->time, &v);
     struct kl_buf out;
     struct token t;
     bool in_quotes = false;
@@ -393,7 +409,7 @@ enum kl_rc kl_func__to_char(KL_FUNC_ARGS) {
         if (!t.word) {
             kl_buf_slice(&out, t.literal);
         } else if (!put_field(&t, &b, &out)) {
-            rc = put_zone(&t, args[0].type, &out, err);
+            rc = put_zone(e->time, &t, &v, &out, err);
         }
     }
     if (rc != KL_OK) {
@@ -682,8 +698,8 @@ static enum kl_rc round_timestamp(int64_t *us, int precision, struct kl_slice te
 
 /* Parses a string according to a format, and returns the UTC timestamp in microseconds. If `rounds` is set, the
  * patterns FF1 to FF6 also round the result to that many digits. */
-static enum kl_rc read_text(
-    struct kl_slice text, struct kl_slice format, bool rounds, int64_t *ret, struct kl_err *err) {
+static enum kl_rc read_text(struct kl_time_settings time, struct kl_slice text, struct kl_slice format, bool rounds,
+    int64_t *ret, struct kl_err *err) {
     struct fields f = {0};
     struct kl_slice s = text;
     struct token t;
@@ -703,19 +719,23 @@ static enum kl_rc read_text(
         }
     }
     KL_TRY(compose(&f, text, ret, err));
+    *ret = f.has_offset ? *ret : kl_time_to_utc(time, *ret);
+    if (!kl_temporal_fits(KL_T_DATETIME, *ret)) {
+        return out_of_range(text, err);
+    }
     return rounds && f.precision > 0 ? round_timestamp(ret, f.precision, text, err) : KL_OK;
 }
 
 enum kl_rc kl_func__to_timestamp_text(KL_FUNC_ARGS) {
     int64_t us;
-    KL_TRY(read_text(kl_val_slice(&args[0]), kl_val_slice(&args[1]), true, &us, err));
+    KL_TRY(read_text(e->time, kl_val_slice(&args[0]), kl_val_slice(&args[1]), true, &us, err));
     *ret = kl_val_int(KL_T_DATETIME, us);
     return KL_OK;
 }
 
 enum kl_rc kl_func__to_date(KL_FUNC_ARGS) {
     int64_t us;
-    KL_TRY(read_text(kl_val_slice(&args[0]), kl_val_slice(&args[1]), false, &us, err));
+    KL_TRY(read_text(KL_TIME_DEFAULTS, kl_val_slice(&args[0]), kl_val_slice(&args[1]), false, &us, err));
     *ret = kl_val_int(KL_T_DATE, kl_floor_div(us, KL_US_PER_DAY));
     return KL_OK;
 }

@@ -1,11 +1,18 @@
 /* Interval functions and constructors: age(), date_bin(), justify_*(), make_*(), AT TIME ZONE with a fixed offset, and
- * OVERLAPS. They follow PostgreSQL's rules. The server's time zone is UTC. */
+ * OVERLAPS. They follow PostgreSQL's rules. */
 #include "sql/func/family.h"
-#include "sql/expr/zone.h"
+#include "types/zone.h"
 
 #include <math.h>
 
-static int64_t point_us(const struct kl_val *v) { return v->type == KL_T_DATE ? v->i * KL_US_PER_DAY : v->i; }
+/* Returns the settings for combining a call's points in time. The zone applies only if one of them is a DATETIME. */
+static struct kl_time_settings common_time(const struct kl_expr *e) {
+    bool has_zone = e->type.id == KL_T_DATETIME;
+    for (uint32_t i = 0; i < e->n_args; i++) {
+        has_zone |= e->args[i]->type.id == KL_T_DATETIME;
+    }
+    return has_zone ? e->time : KL_TIME_DEFAULTS;
+}
 
 static void return_interval(struct kl_val *ret, struct kl_interval iv) {
     *ret = (struct kl_val){.type = KL_T_INTERVAL, .iv = iv};
@@ -57,9 +64,11 @@ static struct kl_interval difference(int64_t later, int64_t earlier) {
 }
 
 enum kl_rc kl_func__age(KL_FUNC_ARGS) {
-    int64_t today = kl_floor_div(ev->now_us, KL_US_PER_DAY) * KL_US_PER_DAY;
-    return_interval(ret,
-        e->n_args > 1 ? difference(point_us(&args[0]), point_us(&args[1])) : difference(today, point_us(&args[0])));
+    struct kl_val end = args[0];
+    if (e->n_args == 1) {
+        KL_TRY(kl_func__current_date(e, ev, args, &end, err));
+    }
+    return_interval(ret, difference(kl_val_local_us(e->time, &end), kl_val_local_us(e->time, &args[e->n_args - 1])));
     return KL_OK;
 }
 
@@ -67,7 +76,7 @@ enum kl_rc kl_func__age(KL_FUNC_ARGS) {
 
 enum kl_rc kl_func__date_bin(KL_FUNC_ARGS) {
     struct kl_interval stride = args[0].iv;
-    int64_t step, at = point_us(&args[1]), origin = point_us(&args[2]), off;
+    int64_t step, at = kl_val_utc_us(common_time(e), &args[1]), origin = kl_val_utc_us(common_time(e), &args[2]), off;
     if (stride.months != 0) {
         return kl_fail(err, KL_E_EXEC, "timestamps cannot be binned into intervals containing months or years");
     }
@@ -79,7 +88,9 @@ enum kl_rc kl_func__date_bin(KL_FUNC_ARGS) {
         return kl_fail(err, KL_E_EXEC, "stride must be greater than zero");
     }
     off = kl_floor_div(at - origin, step) * step;
-    return return_timestamp(e->type.id, origin + off, ret, err);
+    const struct kl_val start = kl_val_int(KL_T_DATETIME, origin + off);
+    return return_timestamp(
+        e->type.id, e->type.id == KL_T_DATETIME ? start.i : kl_val_local_us(common_time(e), &start), ret, err);
 }
 
 /* ---- justify ---- */
@@ -189,7 +200,7 @@ enum kl_rc kl_func__make_timestamp(KL_FUNC_ARGS) {
     int64_t us;
     KL_TRY(kl_func__make_date(e, ev, args, &day, err));
     KL_TRY(time_us(args + 3, &us, err));
-    return return_timestamp(e->type.id, day.i * KL_US_PER_DAY + us, ret, err);
+    return return_timestamp(e->type.id, kl_time_to_utc(common_time(e), day.i * KL_US_PER_DAY + us), ret, err);
 }
 
 /* ---- AT TIME ZONE ---- */
@@ -198,14 +209,14 @@ static enum kl_rc apply_zone_offset(const struct kl_val *v, int64_t east, struct
     /* A TIMESTAMPTZ is converted to local time in the zone. Any other value is a local time and is converted to
      * TIMESTAMPTZ. */
     bool zoned = v->type == KL_T_DATETIME;
-    int64_t at = point_us(v), us;
+    int64_t at = v->i, us;
     bool over = zoned ? __builtin_add_overflow(at, east, &us) : __builtin_sub_overflow(at, east, &us);
     return return_timestamp(zoned ? KL_T_TIMESTAMP : KL_T_DATETIME, over ? INT64_MAX : us, ret, err);
 }
 
 enum kl_rc kl_func__timezone(KL_FUNC_ARGS) {
     struct kl_zone zone;
-    int64_t at = point_us(&args[1]);
+    int64_t at = args[1].i;
     KL_TRY(kl_zone_find(kl_val_slice(&args[0]), &zone, err));
     int64_t east = args[1].type == KL_T_DATETIME ? kl_zone_offset(&zone, at) : kl_zone_local_offset(&zone, at);
     return apply_zone_offset(&args[1], east * KL_US_PER_SEC, ret, err);
@@ -226,11 +237,12 @@ struct period {
 };
 
 /* Builds a period with the earlier endpoint first. Returns false if both endpoints are NULL. */
-static bool period_of(const struct kl_val *from, const struct kl_val *to, struct period *ret) {
+static bool period_of(
+    struct kl_time_settings time, const struct kl_val *from, const struct kl_val *to, struct period *ret) {
     if (from->null && to->null) {
         return false;
     }
-    int64_t a = point_us(from->null ? to : from), b = to->null ? 0 : point_us(to);
+    int64_t a = kl_val_utc_us(time, from->null ? to : from), b = to->null ? 0 : kl_val_utc_us(time, to);
     ret->open = from->null || to->null;
     ret->from = ret->open ? a : KL_MIN(a, b);
     ret->to = ret->open ? a : KL_MAX(a, b);
@@ -256,7 +268,7 @@ static struct kl_val overlap_of(const struct period *first, const struct period 
 
 enum kl_rc kl_func__overlaps(KL_FUNC_ARGS) {
     struct period a, b;
-    bool known = period_of(&args[0], &args[1], &a) && period_of(&args[2], &args[3], &b);
+    bool known = period_of(common_time(e), &args[0], &args[1], &a) && period_of(common_time(e), &args[2], &args[3], &b);
     *ret = known ? overlap_of(&a, &b) : kl_val_null(KL_T_BOOLEAN);
     return KL_OK;
 }
@@ -270,10 +282,10 @@ enum kl_rc kl_func__overlaps_intervals(KL_FUNC_ARGS) {
         if (args[i].null || args[i + 1].null) {
             continue;
         }
-        if (kl_timestamp_add(point_us(&args[i]), args[i + 1].iv, &end) != KL_OK) {
+        if (kl_val_add_interval(e->time, &args[i], args[i + 1].iv, &end) != KL_OK) {
             return kl_expr__out_of_range(KL_T_TIMESTAMP, err);
         }
-        points[i + 1] = kl_val_int(KL_T_TIMESTAMP, end);
+        points[i + 1] = kl_val_int(args[i].type == KL_T_DATETIME ? KL_T_DATETIME : KL_T_TIMESTAMP, end);
     }
     return kl_func__overlaps(e, ev, points, ret, err);
 }
@@ -284,6 +296,5 @@ enum kl_rc kl_func__isfinite(KL_FUNC_ARGS) {
 }
 
 enum kl_rc kl_func__to_date_type(KL_FUNC_ARGS) {
-    *ret = kl_val_int(KL_T_DATE, kl_floor_div(point_us(&args[0]), KL_US_PER_DAY));
-    return KL_OK;
+    return kl_val_cast_in(e->time, &args[0], e->type, KL_CAST_EXPLICIT, ev->arena, ret, err);
 }

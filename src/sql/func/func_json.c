@@ -93,7 +93,8 @@ enum kl_rc kl_func__json_in_elements(KL_FUNC_ARGS) {
             *ret = kl_val_null(KL_T_BOOLEAN);
             continue;
         }
-        KL_TRY(kl_val_cast(&text, (struct kl_type){.id = args[0].type}, KL_CAST_EXPLICIT, ev->arena, &v, err));
+        KL_TRY(
+            kl_val_cast_in(e->time, &text, (struct kl_type){.id = args[0].type}, KL_CAST_EXPLICIT, ev->arena, &v, err));
         if (kl_val_cmp(&args[0], &v) == 0) {
             *ret = kl_val_bool(true);
             break;

@@ -349,17 +349,18 @@ enum kl_rc kl_func__json_strip_nulls(KL_FUNC_ARGS) {
 
 /* ---- construction ---- */
 
-static void put_timestamp(struct kl_buf *out, const struct kl_val *v) {
+static void put_timestamp(struct kl_time_settings time, const struct kl_val *v, struct kl_buf *out) {
     kl_buf_putc(out, '"');
     size_t from = out->len;
-    kl_val_to_text(v, out);
+    kl_val_to_text_in(time, v, out);
     for (size_t i = from; i < out->len; i++) { /* ISO 8601 separates the date and the time with a T */
         out->data[i] = out->data[i] == ' ' ? 'T' : out->data[i];
     }
-    kl_buf_puts(out, v->type == KL_T_DATETIME ? ":00\"" : "\"");
+    bool lacks_minutes = v->type == KL_T_DATETIME && !out->failed && out->data[out->len - 3] != ':';
+    kl_buf_puts(out, lacks_minutes ? ":00\"" : "\"");
 }
 
-void kl_func__put_json(struct kl_buf *out, const struct kl_val *v) {
+void kl_func__put_json(struct kl_time_settings time, const struct kl_val *v, struct kl_buf *out) {
     struct kl_buf text;
     if (v->null) {
         kl_buf_puts(out, "null");
@@ -367,7 +368,7 @@ void kl_func__put_json(struct kl_buf *out, const struct kl_val *v) {
     }
     switch (v->type) {
     case KL_T_ARRAY:
-        kl_array_to_json(v, kl_func__put_json, out);
+        kl_array_to_json(v, kl_func__put_json, time, out);
         return;
     case KL_T_JSON:
         kl_buf_slice(out, kl_slice_trim(kl_val_slice(v)));
@@ -381,7 +382,7 @@ void kl_func__put_json(struct kl_buf *out, const struct kl_val *v) {
         return;
     case KL_T_TIMESTAMP:
     case KL_T_DATETIME:
-        put_timestamp(out, v);
+        put_timestamp(time, v, out);
         return;
     default:
         break;
@@ -390,11 +391,11 @@ void kl_func__put_json(struct kl_buf *out, const struct kl_val *v) {
         (kl_type_is_number(v->type) && !((v->type == KL_T_DOUBLE || v->type == KL_T_FLOAT) && !isfinite(v->d))) ||
         kl_type_is_vector(v->type);
     if (plain) {
-        kl_val_to_text(v, out);
+        kl_val_to_text_in(time, v, out);
         return;
     }
     kl_buf_init(&text, 0);
-    kl_val_to_text(v, &text);
+    kl_val_to_text_in(time, v, &text);
     kl_json_str(out, kl_buf_view(&text));
     out->failed |= text.failed;
     kl_buf_deinit(&text);
@@ -403,7 +404,7 @@ void kl_func__put_json(struct kl_buf *out, const struct kl_val *v) {
 enum kl_rc kl_func__to_json(KL_FUNC_ARGS) {
     struct kl_buf out;
     kl_buf_init(&out, 0);
-    kl_func__put_json(&out, &args[0]);
+    kl_func__put_json(e->time, &args[0], &out);
     return finish(ev, &out, e->type.id, ret, err);
 }
 
@@ -433,12 +434,12 @@ static enum kl_rc build(const struct kl_expr *e, struct kl_eval *ev, const struc
             kl_json_str(&out, kl_val_slice(&args[i]));
         } else if (is_key) {
             kl_buf_clear(&key);
-            kl_val_to_text(&args[i], &key);
+            kl_val_to_text_in(e->time, &args[i], &key);
             kl_json_str(&out, kl_buf_view(&key));
         } else if (is_encoded) {
             kl_buf_slice(&out, args[i].null ? KL_S("null") : kl_val_slice(&args[i]));
         } else {
-            kl_func__put_json(&out, &args[i]);
+            kl_func__put_json(e->time, &args[i], &out);
         }
     }
     kl_buf_putc(&out, object ? '}' : ']');

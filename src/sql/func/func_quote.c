@@ -79,7 +79,7 @@ enum kl_rc kl_func__quote_ident(KL_FUNC_ARGS) {
 enum kl_rc kl_func__quote_field(KL_FUNC_ARGS) {
     struct kl_buf text = {0}, out = {0};
     if (!args[0].null) {
-        kl_func__put_plain(&text, &args[0]);
+        kl_func__put_plain(e->time, &args[0], &text);
     }
     bool needs_quotes = !args[0].null && text.len == 0;
     for (size_t i = 0; !needs_quotes && i < text.len; i++) {
@@ -200,13 +200,13 @@ static enum kl_rc resolve_width(
 }
 
 /* Appends one argument in the form that the specifier selects (s, I or L), padded with spaces to its width. */
-static enum kl_rc put_directive(
-    const struct directive *d, const struct kl_val *v, struct kl_buf *out, struct kl_err *err) {
+static enum kl_rc put_directive(const struct kl_expr *e, const struct directive *d, const struct kl_val *v,
+    struct kl_buf *out, struct kl_err *err) {
     struct kl_buf text, cell;
     kl_buf_init(&text, 0);
     kl_buf_init(&cell, 0);
     if (!v->null) {
-        kl_func__put_plain(&text, v);
+        kl_func__put_plain(e->time, v, &text);
     }
     if (d->kind == 'L') {
         if (v->null) {
@@ -272,7 +272,7 @@ static enum kl_rc format_into(
         KL_TRY(resolve_width(e, args, &next, &d, err));
         KL_TRY(select_argument(e, &next, d.position, &i, err));
         KL_TRY(kl_eval_charge(ev, DIRECTIVE_STEPS + args[i].len + (uint64_t)d.width, err));
-        KL_TRY(put_directive(&d, &args[i], out, err));
+        KL_TRY(put_directive(e, &d, &args[i], out, err));
     }
     return KL_OK;
 }

@@ -190,7 +190,7 @@ enum kl_rc kl_func__concat(KL_FUNC_ARGS) {
     kl_buf_init(&out, 0);
     for (uint32_t i = 0; i < e->n_args; i++) {
         if (!args[i].null) {
-            kl_func__put_plain(&out, &args[i]);
+            kl_func__put_plain(e->time, &args[i], &out);
         }
     }
     return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
@@ -213,7 +213,7 @@ enum kl_rc kl_func__concat_ws(KL_FUNC_ARGS) {
             kl_buf_slice(&out, kl_val_slice(&args[0]));
         }
         first = false;
-        kl_func__put_plain(&out, &args[i]);
+        kl_func__put_plain(e->time, &args[i], &out);
     }
     return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }

@@ -1,7 +1,7 @@
-/* Date and time functions: now(), extract(), date_part(), date_trunc(), to_timestamp() and make_date(). The time zone
- * is UTC. now() and related functions such as current_date return the start time of the transaction. */
+/* Date and time functions: now(), extract(), date_part(), date_trunc(), to_timestamp() and make_date().
+ * now() and related functions such as current_date return the start time of the transaction. */
 #include "sql/func/family.h"
-#include "sql/expr/zone.h"
+#include "types/zone.h"
 
 #include <math.h>
 
@@ -17,8 +17,12 @@ static enum kl_rc round_seconds(KL_FUNC_ARGS) {
     return kl_declared_fit(&precision, ret, err);
 }
 
+static int64_t local_now_us(const struct kl_expr *e, const struct kl_eval *ev) {
+    return kl_val_local_us(e->time, &(struct kl_val){.type = KL_T_DATETIME, .i = ev->now_us});
+}
+
 enum kl_rc kl_func__now(KL_FUNC_ARGS) {
-    *ret = kl_val_int(e->type.id, ev->now_us);
+    *ret = kl_val_int(e->type.id, e->type.id == KL_T_DATETIME ? ev->now_us : local_now_us(e, ev));
     return round_seconds(e, ev, args, ret, err);
 }
 
@@ -33,12 +37,13 @@ enum kl_rc kl_func__clock_timestamp(KL_FUNC_ARGS) {
 }
 
 enum kl_rc kl_func__current_date(KL_FUNC_ARGS) {
-    *ret = kl_val_int(KL_T_DATE, kl_floor_div(ev->now_us, KL_US_PER_DAY));
+    *ret = kl_val_int(KL_T_DATE, kl_floor_div(local_now_us(e, ev), KL_US_PER_DAY));
     return KL_OK;
 }
 
 enum kl_rc kl_func__localtime(KL_FUNC_ARGS) {
-    *ret = kl_val_int(KL_T_TIME, ev->now_us - kl_floor_div(ev->now_us, KL_US_PER_DAY) * KL_US_PER_DAY);
+    int64_t us = local_now_us(e, ev);
+    *ret = kl_val_int(KL_T_TIME, us - kl_floor_div(us, KL_US_PER_DAY) * KL_US_PER_DAY);
     return round_seconds(e, ev, args, ret, err);
 }
 
@@ -171,15 +176,9 @@ struct date_fields {
     int64_t us; /* microseconds since midnight */
 };
 
-static struct date_fields date_fields_of(const struct kl_val *v) {
-    struct date_fields m;
-    if (v->type == KL_T_DATE) {
-        m.day = (int32_t)v->i;
-        m.us = 0;
-    } else {
-        m.day = (int32_t)kl_floor_div(v->i, KL_US_PER_DAY);
-        m.us = v->i - m.day * KL_US_PER_DAY;
-    }
+static struct date_fields date_fields_of(int64_t local_us) {
+    struct date_fields m = {.day = (int32_t)kl_floor_div(local_us, KL_US_PER_DAY)};
+    m.us = local_us - m.day * KL_US_PER_DAY;
     kl_date_to_ymd(m.day, &m.year, &m.month, &m.mday);
     return m;
 }
@@ -286,13 +285,17 @@ static bool interval_part(enum unit unit, struct kl_interval iv, struct kl_val *
     }
 }
 
-static bool timestamp_part(enum unit unit, const struct kl_val *v, struct kl_val *ret) {
-    struct date_fields m = date_fields_of(v);
+/* Extracts a unit from the local time of a date or timestamp. Returns false if the unit does not apply. */
+static bool timestamp_part(struct kl_time_settings time, enum unit unit, const struct kl_val *v, struct kl_val *ret) {
+    int64_t local_us = kl_val_local_us(time, v);
+    struct date_fields m = date_fields_of(local_us);
     if (unit == U_EPOCH) {
         return v->type == KL_T_DATE ? set_int(ret, v->i * 86400) : set_scaled(ret, v->i, 6);
     }
     if (v->type == KL_T_DATETIME && (unit == U_TIMEZONE || unit == U_TIMEZONE_H || unit == U_TIMEZONE_M)) {
-        return set_int(ret, 0);
+        int64_t offset_us = local_us - v->i;
+        return unit == U_TIMEZONE ? set_int(ret, offset_us / KL_US_PER_SEC)
+                                  : time_part(unit == U_TIMEZONE_H ? U_HOUR : U_MINUTE, offset_us, ret);
     }
     if (unit == U_JULIAN && m.us == 0) {
         return set_int(ret, (int64_t)m.day + 2440588);
@@ -300,7 +303,8 @@ static bool timestamp_part(enum unit unit, const struct kl_val *v, struct kl_val
     return date_part_of(unit, &m, ret) || (v->type != KL_T_DATE && time_part(unit, m.us, ret));
 }
 
-static enum kl_rc extract(struct kl_slice name, const struct kl_val *v, struct kl_val *ret, struct kl_err *err) {
+static enum kl_rc extract(struct kl_time_settings time, struct kl_slice name, const struct kl_val *v,
+    struct kl_val *ret, struct kl_err *err) {
     enum unit unit = unit_of(name);
     bool ok;
     if (v->type == KL_T_INTERVAL) {
@@ -308,12 +312,12 @@ static enum kl_rc extract(struct kl_slice name, const struct kl_val *v, struct k
     } else if (v->type == KL_T_TIME) {
         ok = unit == U_EPOCH ? set_scaled(ret, v->i, 6) : time_part(unit, v->i, ret);
     } else {
-        ok = timestamp_part(unit, v, ret);
+        ok = timestamp_part(time, unit, v, ret);
     }
     return ok ? KL_OK : bad_unit(name, unit, v->type, err);
 }
 
-enum kl_rc kl_func__extract(KL_FUNC_ARGS) { return extract(kl_val_slice(&args[0]), &args[1], ret, err); }
+enum kl_rc kl_func__extract(KL_FUNC_ARGS) { return extract(e->time, kl_val_slice(&args[0]), &args[1], ret, err); }
 
 /* Returns the length of an interval in seconds. The terms are added as doubles in PostgreSQL's order, so that the
  * result matches to the last digit. */
@@ -334,7 +338,7 @@ enum kl_rc kl_func__date_part(KL_FUNC_ARGS) {
         *ret = kl_val_double(interval_epoch(v.iv));
         return KL_OK;
     }
-    KL_TRY(extract(kl_val_slice(&args[0]), &v, &exact, err));
+    KL_TRY(extract(e->time, kl_val_slice(&args[0]), &v, &exact, err));
     *ret = kl_val_double(kl_expr__to_double(&exact));
     return KL_OK;
 }
@@ -375,8 +379,7 @@ static int first_year(enum unit unit, int year) {
 static enum kl_rc trunc_timestamp(
     struct kl_slice name, int64_t us, uint8_t type, struct kl_val *ret, struct kl_err *err) {
     enum unit unit = unit_of(name);
-    struct kl_val v = kl_val_int(KL_T_TIMESTAMP, us);
-    struct date_fields m = date_fields_of(&v);
+    struct date_fields m = date_fields_of(us);
     int64_t day;
     if (unit_us[unit]) {
         *ret = kl_val_int(type, kl_floor_div(us, unit_us[unit]) * unit_us[unit]);
@@ -397,6 +400,15 @@ static enum kl_rc trunc_timestamp(
     }
     *ret = kl_val_int(type, day * KL_US_PER_DAY);
     return KL_OK;
+}
+
+static enum kl_rc trunc_in_zone(
+    const struct kl_zone *zone, struct kl_slice unit, int64_t us, struct kl_val *ret, struct kl_err *err) {
+    int64_t east = kl_zone_offset(zone, us);
+    KL_TRY(trunc_timestamp(unit, us + east * KL_US_PER_SEC, KL_T_DATETIME, ret, err));
+    /* A unit below a day keeps the offset, so that the two occurrences of a repeated hour stay distinct. */
+    ret->i -= (unit_of(unit) < U_DAY ? east : kl_zone_local_offset(zone, ret->i)) * KL_US_PER_SEC;
+    return ret->i >= kl_date_from_ymd(1, 1, 1) * KL_US_PER_DAY ? KL_OK : kl_expr__out_of_range(KL_T_DATETIME, err);
 }
 
 enum kl_rc kl_func__date_trunc(KL_FUNC_ARGS) {
@@ -423,20 +435,17 @@ enum kl_rc kl_func__date_trunc(KL_FUNC_ARGS) {
         *ret = (struct kl_val){.type = KL_T_INTERVAL, .iv = iv};
         return KL_OK;
     }
-    int64_t us = v->type == KL_T_DATE ? v->i * KL_US_PER_DAY : v->i;
-    return trunc_timestamp(kl_val_slice(&args[0]), us, e->type.id, ret, err);
+    if (!kl_time_affects(e->time, e->type)) {
+        return trunc_timestamp(kl_val_slice(&args[0]), kl_val_local_us(e->time, v), e->type.id, ret, err);
+    }
+    const struct kl_zone zone = kl_time_zone(e->time);
+    return trunc_in_zone(&zone, kl_val_slice(&args[0]), kl_val_utc_us(e->time, v), ret, err);
 }
 
 enum kl_rc kl_func__date_trunc_in_zone(KL_FUNC_ARGS) {
     struct kl_zone zone;
-    struct kl_slice unit = kl_val_slice(&args[0]);
-    int64_t us = args[1].type == KL_T_DATE ? args[1].i * KL_US_PER_DAY : args[1].i;
     KL_TRY(kl_zone_find(kl_val_slice(&args[2]), &zone, err));
-    int64_t east = kl_zone_offset(&zone, us);
-    KL_TRY(trunc_timestamp(unit, us + east * KL_US_PER_SEC, KL_T_DATETIME, ret, err));
-    /* A unit below a day keeps the offset, so that the two occurrences of a repeated hour stay distinct. */
-    ret->i -= (unit_of(unit) < U_DAY ? east : kl_zone_local_offset(&zone, ret->i)) * KL_US_PER_SEC;
-    return ret->i >= kl_date_from_ymd(1, 1, 1) * KL_US_PER_DAY ? KL_OK : kl_expr__out_of_range(KL_T_DATETIME, err);
+    return trunc_in_zone(&zone, kl_val_slice(&args[0]), kl_val_utc_us(e->time, &args[1]), ret, err);
 }
 
 /* ---- constructors ---- */

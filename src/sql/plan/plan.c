@@ -3,6 +3,7 @@
 #include "sql/plan/policy_filter.h"
 #include "sql/plan/plan_cache.h"
 #include "sql/plan/step.h"
+#include "sql/settings/settings.h"
 
 #include <stdatomic.h>
 #include <stdlib.h>
@@ -15,11 +16,16 @@ struct allocation {
     struct kl_plan *owner;
 };
 
+struct kl_time_settings kl_sql__plan_time(const struct kl_sql_ctx *ctx) {
+    return ctx->live ? KL_TIME_DEFAULTS : kl_session_time(ctx->session);
+}
+
 struct kl_plan *kl_sql__plan_new(enum kl_plan_kind kind, const struct kl_sql_ctx *ctx) {
     static _Atomic uint64_t next_id = 1;
     struct kl_plan *p = kl_xcalloc(1, sizeof(struct allocation));
     p->refs = 1;
     p->kind = kind;
+    p->time = kl_sql__plan_time(ctx);
     p->id = atomic_fetch_add_explicit(&next_id, 1, memory_order_relaxed);
     p->catalog_version = kl_cat_version(ctx->cat);
     kl_arena_init(&p->arena, PLAN_BYTES);
@@ -61,7 +67,7 @@ static void drop_content(struct kl_plan *p) {
 }
 
 void kl_sql__plan_reset(struct kl_plan *p, enum kl_plan_kind kind) {
-    struct kl_plan empty = {.kind = kind, .id = p->id, .catalog_version = p->catalog_version};
+    struct kl_plan empty = {.kind = kind, .id = p->id, .catalog_version = p->catalog_version, .time = p->time};
     drop_content(p);
     empty.refs = 1;
     *p = empty;

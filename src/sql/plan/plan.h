@@ -450,9 +450,10 @@ struct kl_plan {
     enum kl_plan_kind kind;
     uint64_t id; /* unique within the process; other modules use it as the key of prepared statements */
     uint64_t catalog_version;
-    bool volatile_;         /* whether the plan must not be cached */
-    uint16_t uses;          /* bit mask of enum kl_plan_uses: the kinds of functions that the plan calls */
-    struct kl_table *table; /* the statement's only target table, or NULL; the plan holds a reference to it */
+    bool volatile_;               /* whether the plan must not be cached */
+    uint16_t uses;                /* bit mask of enum kl_plan_uses: the kinds of functions that the plan calls */
+    struct kl_time_settings time; /* the settings that the plan was made for */
+    struct kl_table *table;       /* the statement's only target table, or NULL; the plan holds a reference to it */
     bool if_exists, if_not_exists;
     bool only_empty; /* for DROP NAMESPACE: fail if it contains tables, views or topics */
     bool truncate; /* set for a DELETE written as TRUNCATE, and for DROP SCHEMA public, which only empties the schema */
@@ -658,6 +659,8 @@ struct kl_cached {
 /* Looks up a key. Returns NULL if it is not cached, or if the cache is for another catalog version (see
  * kl_sql__cache_sync). */
 const struct kl_cached *kl_sql__cache_get(struct kl_plan_cache *c, uint64_t catalog_version, struct kl_slice key);
+/* Returns the time settings to plan for. Live queries use the defaults, because sessions share them. */
+struct kl_time_settings kl_sql__plan_time(const struct kl_sql_ctx *ctx);
 /* Adds a plan to the cache, which takes its own reference. A NULL plan records that the fingerprint cannot be
  * planned. */
 void kl_sql__cache_put(struct kl_plan_cache *c, uint64_t catalog_version, struct kl_slice key, struct kl_plan *plan);

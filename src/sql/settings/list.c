@@ -3,6 +3,7 @@
  * A value that would change query results is either honored or rejected. Settings that only tune PostgreSQL are
  * accepted, because tools send them automatically. Their descriptions state that they have no effect. */
 #include "sql/settings/settings.h"
+#include "types/zone.h"
 
 #define REPORTED KL_SETTING_REPORTED
 #define FIXED KL_SETTING_FIXED
@@ -101,8 +102,7 @@ const struct kl_setting_def kl_setting_list[] = {
         "The maximum duration of a statement. 0 disables the timeout. Only dba and system can exceed the server's "
         "limit."},
     {"synchronous_commit", "on", ENUM, 0, "on|off|local|remote_write|remote_apply", NO_EFFECT},
-    {"TimeZone", "UTC", TEXT, REPORTED, "UTC|Etc/UTC|GMT|Etc/GMT",
-        "The time zone for parsing and displaying timestamps."},
+    {"TimeZone", "UTC", TEXT, REPORTED, NULL, "The time zone for parsing and displaying timestamps."},
     {"transaction_deferrable", "off", BOOL, KL_SETTING_TRANSACTION, NULL, NO_EFFECT},
     {"transaction_isolation", "read committed", ENUM, KL_SETTING_TRANSACTION, LEVELS,
         "The isolation level of the current transaction."},
@@ -214,7 +214,8 @@ static enum kl_rc reject_value(const struct kl_setting_def *d, struct kl_slice v
     enum kl_rc rc = kl_fail(err, KL_E_INVALID_INPUT, "invalid value for parameter \"%s\": \"%.*s\"", d->name,
         KL_FMT(kl_utf8_cut(value, 80)));
     if (strcmp(d->name, "TimeZone") == 0) {
-        kl_err_hint(err, "Sessions always use UTC. To get local time, write created_at AT TIME ZONE 'Europe/Paris'.");
+        kl_err_hint(
+            err, "Use a name from pg_timezone_names, such as 'Europe/Paris', or hours east of UTC, such as -8.");
     } else if (d->type == DURATION) {
         kl_err_hint(err, "Specify a number of milliseconds, or a string such as '5s' or '2min'.");
     } else {
@@ -223,8 +224,52 @@ static enum kl_rc reject_value(const struct kl_setting_def *d, struct kl_slice v
     return rc;
 }
 
+/* Parses a time zone that is given as a number of hours or as INTERVAL '...', both east of Greenwich. */
+static bool parse_offset(struct kl_slice value, double *ret_seconds) {
+    const struct kl_slice prefix = KL_S("interval '");
+    struct kl_val v;
+    if (kl_val_parse(KL_TYPE(DOUBLE), value, NULL, &v, NULL) == KL_OK) {
+        *ret_seconds = v.d * 3600;
+        return true;
+    }
+    if (value.len <= prefix.len || !kl_slice_ieq(kl_slice_head(value, prefix.len), prefix) ||
+        value.ptr[value.len - 1] != '\'' ||
+        kl_interval_parse(kl_slice(value.ptr + prefix.len, value.len - prefix.len - 1), &v.iv, NULL) != KL_OK) {
+        return false;
+    }
+    *ret_seconds = (double)v.iv.us / 1e6;
+    return v.iv.months == 0 && v.iv.days == 0;
+}
+
+/* Writes the name that SHOW displays for a time zone to the empty buffer `out`. Returns false if it is invalid. */
+static bool put_zone(struct kl_slice value, struct kl_buf *out) {
+    struct kl_slice utc = find_in("UTC|Etc/UTC|GMT|Etc/GMT", value);
+    struct kl_time_settings time;
+    double seconds;
+    if (!parse_offset(value, &seconds)) {
+        kl_buf_slice(out, utc.ptr != NULL ? utc : value);
+    } else if (seconds == 0) {
+        kl_buf_puts(out, "UTC");
+    } else if (seconds > -86400 && seconds < 86400) {
+        kl_buf_putc(out, '<');
+        kl_zone_format_offset((int32_t)seconds, out);
+        kl_buf_putc(out, '>');
+        kl_zone_format_offset(-(int32_t)seconds, out);
+    }
+
+    bool is_valid = kl_time_set_zone(&time, kl_buf_view(out));
+    if (time.zone > 0) {
+        kl_buf_clear(out);
+        kl_buf_puts(out, kl_zone_name(time.zone));
+    }
+    return is_valid;
+}
+
 enum kl_rc kl_setting__check(
     const struct kl_setting_def *d, struct kl_slice value, struct kl_buf *out, struct kl_err *err) {
+    if (strcmp(d->name, "TimeZone") == 0) {
+        return put_zone(canonical_spelling(d, value), out) ? KL_OK : reject_value(d, value, err);
+    }
     if (d->type == DURATION) {
         int64_t ms = kl_setting_ms(kl_slice_trim(value));
         if (ms < 0) {

@@ -5,6 +5,7 @@
  *
  * A rollback truncates the list. A commit removes local changes and changes that later ones override. */
 #include "sql/settings/settings.h"
+#include "types/zone.h"
 
 #include <pthread.h>
 #include <stdatomic.h>
@@ -26,6 +27,8 @@ struct kl_settings {
     struct change *changes;
     size_t n, cap, n_committed, bytes;
     _Atomic uint64_t version;
+    struct kl_time_settings time; /* the parsed values as of time_version */
+    uint64_t time_version;
 };
 
 struct kl_settings *kl_settings_new(void) {
@@ -81,7 +84,29 @@ static bool is_set_to(struct kl_settings *s, struct kl_slice name, const char *e
 }
 
 bool kl_settings_all_users(struct kl_settings *s) { return is_set_to(s, KL_S("kalam.users"), "all"); }
-bool kl_settings_iso_intervals(struct kl_settings *s) { return is_set_to(s, KL_S("IntervalStyle"), "iso_8601"); }
+
+/* Updates s->time. Returns false if the zone is unknown. The caller holds the lock. */
+static bool parse_time_settings(struct kl_settings *s) {
+    const char *zone = changed_value(s, KL_S("TimeZone"), KL_SETTING_LOCAL);
+    const char *style = changed_value(s, KL_S("IntervalStyle"), KL_SETTING_LOCAL);
+    s->time = (struct kl_time_settings){.iso_intervals = style != NULL && strcmp(style, "iso_8601") == 0};
+    s->time_version = s->version;
+    return zone == NULL || kl_time_set_zone(&s->time, kl_slice_str(zone));
+}
+
+struct kl_time_settings kl_session_time(const struct kl_session *session) {
+    if (session == NULL || session->connection == NULL || session->connection->settings == NULL) {
+        return session != NULL ? session->time : KL_TIME_DEFAULTS;
+    }
+    struct kl_settings *s = session->connection->settings;
+    pthread_mutex_lock(&s->lock);
+    if (s->time_version != s->version) {
+        parse_time_settings(s);
+    }
+    struct kl_time_settings time = s->time;
+    pthread_mutex_unlock(&s->lock);
+    return time;
+}
 
 static const char *value_of(const struct kl_settings *s, struct kl_slice name, enum kl_setting_scope max_scope) {
     const struct kl_setting_def *d = kl_setting_find(name);
@@ -310,6 +335,7 @@ bool kl_settings_decode(struct kl_settings *s, struct kl_slice bytes) {
         }
     }
     s->n_committed = KL_MIN((size_t)n_committed, s->n);
+    r.failed |= !parse_time_settings(s);
     pthread_mutex_unlock(&s->lock);
     return !r.failed;
 }

@@ -8,7 +8,7 @@
 #ifndef KL_SQL_SETTINGS_SETTINGS_H
 #define KL_SQL_SETTINGS_SETTINGS_H
 
-#include "base/base.h"
+#include "auth/auth.h"
 
 #define KL_SETTING_VALUE_MAX 8192 /* maximum length of a value in bytes */
 
@@ -57,8 +57,8 @@ enum kl_rc kl_settings_reset_all(struct kl_settings *s, struct kl_err *err);
  * `s` is NULL, returns the default value. */
 enum kl_rc kl_settings_get(
     struct kl_settings *s, struct kl_slice name, struct kl_arena *arena, struct kl_slice *ret, struct kl_err *err);
-/* Returns true if IntervalStyle is 'iso_8601'. Accepts NULL. */
-bool kl_settings_iso_intervals(struct kl_settings *s);
+/* Returns the current TimeZone and IntervalStyle of a session. Accepts NULL. */
+struct kl_time_settings kl_session_time(const struct kl_session *session);
 /* Returns true if kalam.users is 'all'. Accepts NULL. */
 bool kl_settings_all_users(struct kl_settings *s);
 /* Parses the value of a DURATION setting into milliseconds. Returns -1 if it is invalid. */
@@ -76,7 +76,7 @@ void kl_settings_commit(struct kl_settings *s);
 /* Serializes the settings, including uncommitted changes, for another node of the cluster. */
 void kl_settings_encode(struct kl_settings *s, struct kl_buf *out);
 /* Replaces all settings in `s` with those that kl_settings_encode has serialized. Returns false if the data is
- * corrupt. */
+ * corrupt, or names a time zone that this node does not have. */
 bool kl_settings_decode(struct kl_settings *s, struct kl_slice bytes);
 
 /* ---- internal to this directory ---- */

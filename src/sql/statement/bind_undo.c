@@ -44,7 +44,8 @@ static enum kl_rc bind_rules(
 enum kl_rc kl_sql_bind_undo_rules(
     const struct kl_sql_ctx *ctx, struct kl_table *t, bool writes, struct kl_undo_rules *ret, struct kl_err *err) {
     struct kl_undo_rules rules = {.plan = kl_sql__plan_new(KL_PLAN_UPDATE, ctx)};
-    struct kl_binder b = {.ctx = ctx, .plan = rules.plan, .table = t, .eb.arena = &rules.plan->arena};
+    struct kl_binder b = {
+        .ctx = ctx, .plan = rules.plan, .table = t, .eb = {.arena = &rules.plan->arena, .time = rules.plan->time}};
     kl_sql__plan_set_table(rules.plan, t);
     enum kl_rc rc = bind_rules(&b, t, writes, &rules, err);
     if (rc != KL_OK) {

@@ -3,6 +3,7 @@
 #include "sql/settings/settings.h"
 #include "storage/jobs/connections.h"
 #include "system/pg_catalog/internal.h"
+#include "types/zone.h"
 
 static enum kl_rc fill_database(struct kl__pg_rows *r, struct kl_err *err) {
     ROW(r, COL(oid, KL__OID_DATABASE), COL(datname, r->catalog->database), COL(datdba, KL__OID_OWNER),
@@ -21,11 +22,20 @@ static enum kl_rc fill_tablespace(struct kl__pg_rows *r, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Lists only UTC, because sessions support no other time zone. */
-static enum kl_rc fill_zones(struct kl__pg_rows *r, struct kl_err *err) {
+static enum kl_rc fill_zone_abbreviations(struct kl__pg_rows *r, struct kl_err *err) {
     ROW(r, COL(abbrev, "UTC"), COL(utc_offset, "00:00:00"), COL(is_dst, false));
-    if (kl_table_col(r->relation, KL_S("name")) >= 0) {
-        SET(r, COL(name, "UTC"));
+    return KL_OK;
+}
+
+static enum kl_rc fill_zones(struct kl__pg_rows *r, struct kl_err *err) {
+    int64_t now_us = kl_clock_wall_us();
+    for (struct kl_time_settings time = {.zone = 1}; kl_zone_name(time.zone) != NULL; time.zone++) {
+        const struct kl_zone zone = kl_time_zone(time);
+        const struct kl_val offset = {.type = KL_T_INTERVAL, .iv.us = kl_zone_offset(&zone, now_us) * KL_US_PER_SEC};
+        bool is_dst = kl_zone_describe(&zone, now_us, &r->text);
+        ROW(r, COL(name, kl_zone_name(time.zone)), COL(abbrev, kl__pg_take_text(r)), COL(is_dst, is_dst));
+        kl_val_to_text(&offset, &r->text);
+        SET(r, COL(utc_offset, kl__pg_take_text(r)));
     }
     return KL_OK;
 }
@@ -157,4 +167,4 @@ const struct kl__pg_filler kl__pg_server_fillers[] = {{"pg_stat_activity", fill_
     {"pg_stat_gssapi", fill_gssapi}, {"pg_settings", fill_settings}, {"pg_database", fill_database},
     {"pg_stat_database", fill_database_stats}, {"pg_tablespace", fill_tablespace}, {"pg_roles", fill_roles},
     {"pg_authid", fill_roles}, {"pg_user", fill_user}, {"pg_auth_members", fill_members},
-    {"pg_timezone_names", fill_zones}, {"pg_timezone_abbrevs", fill_zones}, {NULL}};
+    {"pg_timezone_names", fill_zones}, {"pg_timezone_abbrevs", fill_zone_abbreviations}, {NULL}};

@@ -161,6 +161,7 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
             .session = x->ctx->session,
             .now_us = x->ctx->now_us,
             .statement_us = x->ctx->statement_us,
+            .time = plan->time,
             .ids = w->engine->options.ids,
             .serials = &d.serials,
             .arena = &w->scratch,

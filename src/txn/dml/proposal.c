@@ -71,7 +71,8 @@ static enum kl_rc bind_constraints(struct kl__proposal *p, struct kl_err *err) {
     p->checks = kl_xcalloc(t->n_checks + 1, sizeof(*p->checks));
     for (size_t i = 0; i < t->n_checks; i++) {
         if (!has_check(p->committed, &t->checks[i]) || !has_same_columns(p)) {
-            KL_TRY(kl_sql_bind_check(t, kl_slice_str(t->checks[i].expr), &p->arena, &p->checks[i], err));
+            KL_TRY(
+                kl_sql_bind_check(KL_TIME_DEFAULTS, t, kl_slice_str(t->checks[i].expr), &p->arena, &p->checks[i], err));
         }
     }
     for (size_t i = 0; i < t->n_foreign_keys; i++) {

@@ -40,6 +40,18 @@ before(async () => {
 });
 after(() => Promise.all(nodes.map((n) => n.stop())));
 
+test('forwarded statements and COPY use the time zone of the session', async () => {
+  const wire = await connect(followers[0]);
+  await wire.rows("SET TIME ZONE 'Asia/Tokyo'; CREATE TABLE times (at TIMESTAMPTZ PRIMARY KEY)");
+  assert.equal(await wire.value("INSERT INTO times VALUES ('2024-01-01') RETURNING at"), '2024-01-01 00:00:00+09');
+  await wire.exec('COPY times FROM STDIN', copyData('2024-01-02\n'), copyDone);
+  assert.deepEqual(await wire.rows('RESET timezone; SELECT at FROM times ORDER BY at'), [
+    ['2023-12-31 15:00:00+00'],
+    ['2024-01-01 15:00:00+00'],
+  ]);
+  wire.close();
+});
+
 test('a follower forwards writes and write transactions, and serves reads locally', async () => {
   const [wire, other] = await Promise.all(followers.map(connect));
   await wire.rows('BEGIN; CREATE TABLE t (id INT PRIMARY KEY, n INT)');

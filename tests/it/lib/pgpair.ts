@@ -1,5 +1,6 @@
 // Runs a statement over the PostgreSQL protocol on both KalamDB and PostgreSQL 15, and collects everything that a
 // driver would receive.
+import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { Postgres } from './pg.js';
 import { Server } from './server.js';
@@ -75,6 +76,17 @@ export class Pair {
   async ok(sql: string): Promise<void> {
     await Promise.all([this.here.rows(sql), this.there.rows(sql)]);
   }
+}
+
+/** Asserts that both servers return the same rows, command tags and SQLSTATE, and returns the SQLSTATE. */
+export async function same(pair: Pair, sql: string): Promise<string | undefined> {
+  const results = await pair.runQuery({ sql, simple: true });
+  const [here, there] = results.map((r) => r.error?.C ?? [r.tags, r.rows.map((row) => row.map((v) => v?.toString()))]);
+  assert.deepEqual(
+    { sql, result: here, message: here === there ? undefined : results[0].error?.M },
+    { sql, result: there, message: undefined },
+  );
+  return results[1].error?.C;
 }
 
 /** A KalamDB server and a PostgreSQL instance that are started and stopped together. */

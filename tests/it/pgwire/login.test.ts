@@ -81,14 +81,14 @@ test('the server reports 13 parameters at startup, and applies those that the cl
     server_version: '15.0',
     session_authorization: 'alice',
     standard_conforming_strings: 'on',
-    TimeZone: 'UTC',
+    TimeZone: 'Asia/Tokyo',
   });
-  assert.equal(wire.greeting.filter((m) => m.letter === 'N').length, 2);
+  assert.equal(wire.greeting.filter((m) => m.letter === 'N').length, 1);
   assert.deepEqual(await wire.rows('SET lock_timeout = 1; RESET ALL; SHOW lock_timeout; SHOW app.tenant'), [
     ['2s'],
     ['a b'],
   ]);
-  await assert.rejects(wire.rows("SET TIME ZONE 'Asia/Tokyo'"), (e: any) => /AT TIME ZONE/.test(e.fields.H));
+  await assert.rejects(wire.rows("SET TIME ZONE 'Asia/Edo'"), (e: any) => /pg_timezone_names/.test(e.fields.H));
   wire.close();
 });
 

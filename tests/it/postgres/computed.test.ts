@@ -5,22 +5,11 @@ import { execFileSync } from 'node:child_process';
 import { after, before, describe, test } from 'node:test';
 import { awaitJob, jobOf } from '../lib/cold.js';
 import { Postgres } from '../lib/pg.js';
-import { ServerPair, type Pair } from '../lib/pgpair.js';
+import { same, ServerPair } from '../lib/pgpair.js';
 import { scaled, seeded } from '../lib/random.js';
 import { serverBinary } from '../lib/server.js';
 
 const COLUMNS = 'id int PRIMARY KEY, a int, b int, s text, f boolean, d numeric(6,2), j jsonb';
-
-/** Asserts that both servers return the same rows, command tags and SQLSTATE, and returns the SQLSTATE. */
-async function same(pair: Pair, sql: string): Promise<string | undefined> {
-  const results = await pair.runQuery({ sql, simple: true });
-  const [here, there] = results.map((r) => r.error?.C ?? [r.tags, r.rows.map((row) => row.map((v) => v?.toString()))]);
-  assert.deepEqual(
-    { sql, result: here, message: here === there ? undefined : results[0].error?.M },
-    { sql, result: there, message: undefined },
-  );
-  return results[1].error?.C;
-}
 
 describe('computed values', { skip: Postgres.missing() }, () => {
   let servers: ServerPair;

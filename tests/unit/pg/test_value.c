@@ -8,7 +8,7 @@ static enum kl_rc read_hex(unsigned pg, const char *hex, struct kl_val *ret) {
     assert_true(kl_hex_decode(&bytes, kl_slice_str(hex)));
     struct kl_slice copy = kl_arena_dup(&arena, kl_buf_view(&bytes));
     kl_buf_deinit(&bytes);
-    return kl_pg_read_value(kl_pg_type(pg), true, copy, &arena, ret, &last_err);
+    return kl_pg_read_value(KL_TIME_DEFAULTS, kl_pg_type(pg), true, copy, &arena, ret, &last_err);
 }
 
 static void reads_as(unsigned pg, const char *hex, const char *wants) {
@@ -96,6 +96,7 @@ static void test_unusual_binary_is_accepted(void **state) {
         "[5:6]={7,NULL}");
 }
 
+/* The binary format preserves the value of a decimal. */
 static void test_decimals_round_trip(void **state) {
     for (int i = 0; i < 20000; i++) {
         __int128 unscaled = 0;
@@ -105,8 +106,10 @@ static void test_decimals_round_trip(void **state) {
         struct kl_val v = kl_val_decimal(below(2) ? unscaled : -unscaled, (uint8_t)below(39)), back;
         char storage[64];
         struct kl_buf out = kl_buf_on(storage, sizeof(storage));
-        assert_int_equal(kl_pg_write_value(KL_TYPE(DECIMAL), true, &v, &out, &last_err), KL_OK);
-        assert_int_equal(kl_pg_read_value(KL_TYPE(DECIMAL), true, kl_buf_view(&out), &arena, &back, &last_err), KL_OK);
+        assert_int_equal(kl_pg_write_value(KL_TIME_DEFAULTS, KL_TYPE(DECIMAL), true, &v, &out, &last_err), KL_OK);
+        assert_int_equal(
+            kl_pg_read_value(KL_TIME_DEFAULTS, KL_TYPE(DECIMAL), true, kl_buf_view(&out), &arena, &back, &last_err),
+            KL_OK);
         assert_true(kl_val_dec(&back) == kl_val_dec(&v) && back.scale == v.scale);
     }
 }
@@ -115,10 +118,11 @@ static void test_value_is_written_as_the_declared_type(void **state) {
     char storage[64];
     struct kl_buf out = kl_buf_on(storage, sizeof(storage));
     const struct kl_val small = kl_val_i64(7), large = kl_val_i64(INT64_MAX), ragged = kl_val_text(KL_S("[[1],[2,3]]"));
-    assert_int_equal(kl_pg_write_value(KL_TYPE(INT), true, &small, &out, &last_err), KL_OK);
+    assert_int_equal(kl_pg_write_value(KL_TIME_DEFAULTS, KL_TYPE(INT), true, &small, &out, &last_err), KL_OK);
     assert_true(kl_slice_eq(kl_buf_view(&out), KL_S("\0\0\0\7")));
-    assert_int_equal(kl_pg_write_value(KL_TYPE(INT), true, &large, &out, &last_err), KL_E_TYPE);
-    assert_int_equal(kl_pg_write_value(kl_pg_array_of(KL_TYPE(INT)), true, &ragged, &out, &last_err), KL_E_TYPE);
+    assert_int_equal(kl_pg_write_value(KL_TIME_DEFAULTS, KL_TYPE(INT), true, &large, &out, &last_err), KL_E_TYPE);
+    assert_int_equal(
+        kl_pg_write_value(KL_TIME_DEFAULTS, kl_pg_array_of(KL_TYPE(INT)), true, &ragged, &out, &last_err), KL_E_TYPE);
 }
 
 static void test_values_in_errors_are_not_parsed_as_names(void **state) {

@@ -1,6 +1,6 @@
 /* Time zones; see zone.h. The C library converts only to the zone of the whole process, so this file reads the TZif
  * files (RFC 8536) itself. All of them are read at once, so a name from a client is never used as a path. */
-#include "sql/expr/zone.h"
+#include "types/zone.h"
 #include "os/os.h"
 
 #include <ctype.h>
@@ -134,7 +134,9 @@ static bool read_block(struct kl_reader *r, size_t time_bytes, struct kl_zone *r
     size_t n_types = kl_read_be32(r), n_chars = kl_read_be32(r);
     ret->times = (const uint8_t *)kl_read_bytes(r, ret->n_times * time_bytes).ptr;
     ret->type_indexes = (const uint8_t *)kl_read_bytes(r, ret->n_times).ptr;
-    ret->types = (const uint8_t *)kl_read_bytes(r, n_types * TYPE_BYTES + n_chars + n_flags).ptr;
+    ret->types = (const uint8_t *)kl_read_bytes(r, n_types * TYPE_BYTES).ptr;
+    ret->abbreviations = kl_read_bytes(r, n_chars);
+    kl_read_bytes(r, n_flags);
     ok &= !r->failed && n_types > 0;
     for (size_t i = 0; ok && i < ret->n_times; i++) {
         ok = ret->type_indexes[i] < n_types;
@@ -187,11 +189,7 @@ static void load_database(void) {
     n_entries = n;
 }
 
-enum kl_rc kl_zone_find(struct kl_slice name, struct kl_zone *ret, struct kl_err *err) {
-    char key[NAME_BYTES];
-    if (kl_zone_parse(name, ret)) {
-        return KL_OK;
-    }
+static size_t count_entries(void) {
     if (n_entries == 0) {
         pthread_mutex_lock(&load_lock);
         if (n_entries == 0) {
@@ -199,13 +197,27 @@ enum kl_rc kl_zone_find(struct kl_slice name, struct kl_zone *ret, struct kl_err
         }
         pthread_mutex_unlock(&load_lock);
     }
-    const struct entry *e = copy_name(name, key) ? bsearch(key, entries, n_entries, sizeof(*e), compare_names) : NULL;
+    return n_entries;
+}
+
+static const struct entry *find_entry(struct kl_slice name) {
+    char key[NAME_BYTES];
+    return copy_name(name, key) ? bsearch(key, entries, count_entries(), sizeof(*entries), compare_names) : NULL;
+}
+
+const char *kl_zone_name(size_t number) { return number <= count_entries() ? entries[number - 1].name : NULL; }
+
+enum kl_rc kl_zone_find(struct kl_slice name, struct kl_zone *ret, struct kl_err *err) {
+    if (kl_zone_parse(name, ret)) {
+        return KL_OK;
+    }
+    const struct entry *e = find_entry(name);
     if (e != NULL) {
         *ret = e->zone;
         return KL_OK;
     }
     kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_PARAMETER_VALUE, "time zone \"%.*s\" not recognized",
-        (int)KL_MIN(name.len, sizeof(key)), name.ptr);
+        (int)KL_MIN(name.len, (size_t)NAME_BYTES), name.ptr);
     kl_err_hint(err, "%s",
         n_entries > 0 ? "Use a name such as Europe/Paris." : "Install the tzdata package on the server, or set TZDIR.");
     return KL_E_EXEC;
@@ -233,8 +245,17 @@ static int32_t offset_by_rule(const struct kl_zone *zone, int64_t utc) {
     return is_daylight ? zone->daylight : zone->standard;
 }
 
-/* Returns the offset after the last transition that is not later than `utc`. */
-static int32_t offset_at(const struct kl_zone *zone, int64_t utc) {
+static int32_t type_offset(const struct kl_zone *zone, size_t index) {
+    struct kl_reader type;
+    kl_reader_init(&type, kl_slice(zone->types + index * TYPE_BYTES, TYPE_BYTES));
+    return (int32_t)kl_read_be32(&type);
+}
+
+/* Returns the index of the type that applies after the first n transitions. */
+static size_t type_after(const struct kl_zone *zone, size_t n) { return n > 0 ? zone->type_indexes[n - 1] : 0; }
+
+/* Returns the number of transitions that are not later than `utc`. */
+static size_t count_transitions(const struct kl_zone *zone, int64_t utc) {
     size_t passed = 0, end = zone->n_times;
     while (passed < end) {
         size_t middle = (passed + end) / 2;
@@ -246,13 +267,12 @@ static int32_t offset_at(const struct kl_zone *zone, int64_t utc) {
             end = middle;
         }
     }
-    if (passed == zone->n_times) {
-        return offset_by_rule(zone, utc);
-    }
-    size_t index = passed > 0 ? zone->type_indexes[passed - 1] : 0;
-    struct kl_reader type;
-    kl_reader_init(&type, kl_slice(zone->types + index * TYPE_BYTES, TYPE_BYTES));
-    return (int32_t)kl_read_be32(&type);
+    return passed;
+}
+
+static int32_t offset_at(const struct kl_zone *zone, int64_t utc) {
+    size_t passed = count_transitions(zone, utc);
+    return passed == zone->n_times ? offset_by_rule(zone, utc) : type_offset(zone, type_after(zone, passed));
 }
 
 int32_t kl_zone_offset(const struct kl_zone *zone, int64_t utc_us) {
@@ -263,4 +283,57 @@ int32_t kl_zone_local_offset(const struct kl_zone *zone, int64_t local_us) {
     int64_t local = kl_floor_div(local_us, KL_US_PER_SEC);
     int32_t after = offset_at(zone, local + DAY);
     return offset_at(zone, local - after) == after ? after : offset_at(zone, local - DAY);
+}
+
+void kl_zone_format_offset(int32_t offset, struct kl_buf *out) {
+    int seconds = abs(offset);
+    kl_buf_printf(out, "%c%02d", offset < 0 ? '-' : '+', seconds / HOUR);
+    if (seconds % HOUR != 0) {
+        kl_buf_printf(out, ":%02d", seconds / 60 % 60);
+    }
+    if (seconds % 60 != 0) {
+        kl_buf_printf(out, ":%02d", seconds % 60);
+    }
+}
+
+/* After the last transition, the abbreviation is the latest one that had the same offset. */
+bool kl_zone_describe(const struct kl_zone *zone, int64_t utc_us, struct kl_buf *out) {
+    int32_t offset = kl_zone_offset(zone, utc_us);
+    for (size_t n = count_transitions(zone, kl_floor_div(utc_us, KL_US_PER_SEC)) + 1; zone->types != NULL && n-- > 0;) {
+        const uint8_t *type = zone->types + type_after(zone, n) * TYPE_BYTES;
+        if (type_offset(zone, type_after(zone, n)) == offset && type[5] < zone->abbreviations.len) {
+            kl_buf_printf(out, "%.*s", KL_FMT(kl_slice_from(zone->abbreviations, type[5])));
+            return type[4] != 0;
+        }
+    }
+    if (offset == 0) {
+        kl_buf_puts(out, "UTC");
+    } else {
+        kl_zone_format_offset(offset, out);
+    }
+    return false;
+}
+
+/* ---- the zone of a session ---- */
+
+bool kl_time_set_zone(struct kl_time_settings *time, struct kl_slice name) {
+    struct kl_zone zone = {0};
+    bool is_utc = kl_slice_ieq_str(name, "UTC") || kl_slice_ieq_str(name, "Etc/UTC") || kl_slice_ieq_str(name, "GMT") ||
+                  kl_slice_ieq_str(name, "Etc/GMT");
+    bool is_fixed = is_utc || (parse_rule(name, &zone) && zone.start.month == 0 && zone.standard % 60 == 0 &&
+                                  abs(zone.standard) < 16 * HOUR);
+    const struct entry *e = is_fixed ? NULL : find_entry(name);
+    time->zone = e != NULL ? (uint16_t)(e - entries + 1) : 0;
+    time->offset_minutes = (int16_t)(is_fixed ? zone.standard / 60 : 0);
+    return is_fixed || e != NULL;
+}
+
+struct kl_zone kl_time_zone(struct kl_time_settings time) {
+    return time.zone > 0 ? entries[time.zone - 1].zone : (struct kl_zone){.standard = time.offset_minutes * 60};
+}
+
+int64_t kl_time_to_utc(struct kl_time_settings time, int64_t local_us) {
+    int32_t offset =
+        time.zone > 0 ? kl_zone_local_offset(&entries[time.zone - 1].zone, local_us) : time.offset_minutes * 60;
+    return local_us - offset * KL_US_PER_SEC;
 }

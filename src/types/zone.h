@@ -2,8 +2,8 @@
  *
  * Times are microseconds since 1970-01-01, and offsets are seconds east of Greenwich. The database is read from $TZDIR
  * or /usr/share/zoneinfo when it is first needed, and stays unchanged until the process exits. */
-#ifndef KL_SQL_EXPR_ZONE_H
-#define KL_SQL_EXPR_ZONE_H
+#ifndef KL_TYPES_ZONE_H
+#define KL_TYPES_ZONE_H
 
 #include "types/types.h"
 
@@ -12,6 +12,7 @@ struct kl_zone {
     /* The history, as big-endian arrays of a TZif file: transition times, the type after each, and the types. */
     const uint8_t *times, *type_indexes, *types;
     uint32_t n_times;
+    struct kl_slice abbreviations; /* NUL-terminated strings that the types refer to */
     /* The rule after the last transition. */
     int32_t standard, daylight;
     struct kl_zone_change {
@@ -31,5 +32,20 @@ int32_t kl_zone_offset(const struct kl_zone *zone, int64_t utc_us);
 /* Returns the offset to subtract from a local time. As in PostgreSQL, a skipped time has the offset before the
  * transition, and a repeated time has the offset after it. */
 int32_t kl_zone_local_offset(const struct kl_zone *zone, int64_t local_us);
+/* Appends the abbreviation that applies at a time in UTC, such as CEST. Returns true during daylight saving time. */
+bool kl_zone_describe(const struct kl_zone *zone, int64_t utc_us, struct kl_buf *out);
+/* Appends an offset as +HH, followed by :MM and :SS if necessary. */
+void kl_zone_format_offset(int32_t offset, struct kl_buf *out);
+
+/* ---- the zone of a session ---- */
+/* Returns the name of the zone with this number in the database, counting from 1, or NULL after the last one. */
+const char *kl_zone_name(size_t number);
+/* Sets the zone in *time to UTC, a zone of the database, or a POSIX offset in whole minutes. Ignores case. Returns
+ * false for any other name. */
+bool kl_time_set_zone(struct kl_time_settings *time, struct kl_slice name);
+/* Returns the zone that the settings select. */
+struct kl_zone kl_time_zone(struct kl_time_settings time);
+/* Converts a local time to UTC, with the rules of kl_zone_local_offset. */
+int64_t kl_time_to_utc(struct kl_time_settings time, int64_t local_us);
 
 #endif
