@@ -128,7 +128,7 @@ describe('time settings', { skip: Postgres.missing() }, () => {
       'SELECT * FROM t JOIN v USING (id) ORDER BY id',
       "SET TIME ZONE 'Europe/Paris'; SELECT * FROM v ORDER BY id",
       'ALTER TABLE t ALTER l TYPE timestamptz; ALTER TABLE t ALTER s TYPE timestamptz USING s::timestamptz',
-      'ALTER TABLE t ALTER z TYPE timestamp; INSERT INTO t (id) VALUES (6)',
+      'DROP VIEW v; ALTER TABLE t ALTER z TYPE timestamp; INSERT INTO t (id) VALUES (6)',
       'ALTER TABLE t ALTER s TYPE date; SELECT * FROM t ORDER BY id',
       `CREATE TABLE c (id int PRIMARY KEY, l timestamp DEFAULT now() CHECK (l = localtimestamp),
         m timestamp DEFAULT now() + interval '0 days')`,
