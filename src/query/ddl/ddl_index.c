@@ -207,8 +207,7 @@ enum kl_rc kl__ddl_create_index(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_table *after = kl_cat_table_by_id(kl_catalog_draft(d->catalog), t->id);
     const struct kl_index *ix = kl_table_index(after, d->index_id);
     if (kl_sql_index_is_outdated(after, ix)) {
-        KL_TRY(
-            kl_format_require(KL_FORMAT_POSTGRES_TYPES, "an index that computes decimals or truncates strings", err));
+        KL_TRY(kl_format_require(KL_FORMAT_POSTGRES_TYPES, "an index with this expression", err));
     }
     kl__ddl_set_message(d, "Index '%s' created successfully on table %s%s%s", ix->name, t->qualified.ptr,
         p->notice != NULL ? ". Notice: " : "", p->notice != NULL ? p->notice : "");
