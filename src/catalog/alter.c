@@ -360,7 +360,7 @@ static enum kl_rc cast_column(
     struct kl_default def = c->def;
     enum kl_rc rc = kl_val_cast(&missing, type, KL_CAST_EXPLICIT, n->arena, &c->missing, err);
     if (rc == KL_E_TYPE) {
-        /* No live row has this value, because the caller has checked or rewritten all of them. */
+        /* The validation of the change fails if a live row still has this value. */
         c->missing = kl_val_null(type.id);
         kl_err_clear(err);
     } else if (rc != KL_OK) {

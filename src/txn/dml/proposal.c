@@ -128,6 +128,16 @@ void kl__proposals_free(struct kl__proposal *list) {
 
 /* ---- rows ---- */
 
+/* Returns true if the row predates a column, and a type change has discarded the value that such rows had. */
+static bool has_lost_value(const struct kl_table *t, const struct kl_row_view *row, size_t col) {
+    const struct kl_table_version *first = t->versions;
+    while (first->from_current[col] < 0) {
+        first++;
+    }
+    return row->head.schema_version < first->version && t->cols[col].missing.null &&
+           !first->cols[first->from_current[col]].missing.null;
+}
+
 enum kl_rc kl__check_definition(const struct kl_table *t, struct kl_expr *const *checks, const struct kl_row_view *row,
     struct kl_slice user, struct kl_arena *arena, struct kl_err *err) {
     struct kl_val *vals = KL_ARENA_ARRAY(arena, struct kl_val, t->n_cols + 1), ok;
@@ -137,6 +147,7 @@ enum kl_rc kl__check_definition(const struct kl_table *t, struct kl_expr *const 
     for (size_t i = 0; i < t->n_cols; i++) {
         const struct kl_column *c = &t->cols[i];
         if (kl_table_get(t, row, (unsigned)i, arena, &vals[i]) != KL_OK ||
+            (vals[i].null && has_lost_value(t, row, i)) ||
             kl_declared_fit_stored(&c->declared, arena, &vals[i], NULL) != KL_OK) {
             return kl_fail(err, KL_E_CONSTRAINT,
                 "column \"%s\" of table \"%s\" cannot be converted to its new type: a value does not fit", c->name,

@@ -131,6 +131,25 @@ describe('tasks across groups', { concurrency: false }, () => {
     await root.fail('ALTER TABLE a.checked ADD COLUMN required INT NOT NULL', undefined, /NOT NULL/);
   });
 
+  test("a type change keeps an added column's default while a row in another group has it", async () => {
+    await create('a.late');
+    await untilJob(await startJob('STORAGE FLUSH TABLE a.late'), /^completed/);
+    await ann.ok('INSERT INTO a.late (id) VALUES (4)');
+    await root.all("ALTER TABLE a.late ADD c TEXT DEFAULT 'none'; ALTER TABLE a.late ALTER c DROP DEFAULT");
+    const fill = "UPDATE a.late SET c = '7' WHERE TRUE";
+    const change = 'ALTER TABLE a.late ALTER c TYPE INT';
+    await bob.ok(fill);
+    await root.fail(change, undefined, /a value does not fit/);
+    await ann.ok(`${fill} AND id < 4`); // leaves only the hot row
+    await root.fail(change, undefined, /a value does not fit/);
+    await root.fail(`BEGIN; ${change}; COMMIT`, undefined, /a value does not fit/);
+    await ann.ok(fill);
+    await root.ok(change);
+    assert.equal(await ann.value('SELECT min(c) FROM a.late'), 7);
+    await root.ok('DROP TABLE a.late');
+    await eventually(() => assert.equal(countFiles(), 0), 30_000);
+  });
+
   test('a transaction indexes the table that it creates', async () => {
     await ann.all(`BEGIN; CREATE USER TABLE a.fresh (id INT NOT NULL, n INT); ALTER TABLE a.fresh ADD PRIMARY KEY (id);
       CREATE UNIQUE INDEX ON a.fresh (n); COMMIT`);
