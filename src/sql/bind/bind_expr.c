@@ -708,17 +708,6 @@ static enum kl_rc bind_extreme(
     return kl_sql__enum_result(b, enum_type, ret, err);
 }
 
-static bool is_comparison(const PgQuery__AExpr *e) {
-    static const char *const names[] = {
-        "=", "<>", "<", "<=", ">", ">=", "~", "!~", "~*", "!~*", "^@", "@>", "<@", "?", "?|", "?&"};
-    for (size_t i = 0; e->lexpr && i < KL_LEN(names); i++) {
-        if (kl_slice_eq_str(op_name(e), names[i])) {
-            return true;
-        }
-    }
-    return false;
-}
-
 bool kl_sql__is_byte_order(const PgQuery__CollateClause *c) {
     static const char *const names[] = {"C", "POSIX", "ucs_basic", "default"};
     const char *name = c->n_collname > 0 ? kl_pg__string(c->collname[c->n_collname - 1]) : NULL;
