@@ -352,7 +352,7 @@ export type Verdict =
   | { kind: 'unsupported'; reason: string }
   | { kind: 'different'; what: string; tied?: boolean };
 const unsupported = new RegExp(
-  'not available|not supported|no native form|(needs|requires) the analytical|' +
+  'not available|not supported|' +
     'unsupported|takes no|does not exist or is not allowed|(function|operator) .* does not exist',
   'i',
 );

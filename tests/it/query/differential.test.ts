@@ -405,9 +405,7 @@ test('the native executor and DuckDB agree on random statements', { timeout: 300
   const random = seeded('differential');
   const generator = new Generator(random);
   const total = scaled(400);
-  let skipped = 0;
   let failed = 0;
-  const skipReasons = new Map<string, number>();
   const differences: string[] = [];
   const run = async () => {
     for (;;) {
@@ -416,12 +414,6 @@ test('the native executor and DuckDB agree on random statements', { timeout: 300
       }
       const sql = generator.statement();
       const [a, b] = await Promise.all([native.sql(sql), duck.sql(sql)]);
-      if (a.status === 'error' && /needs the analytical executor|not available natively/.test(a.error!.message)) {
-        skipped++;
-        const text = a.error!.message.replace(runtimePrefix, '');
-        skipReasons.set(text, (skipReasons.get(text) ?? 0) + 1);
-        continue;
-      }
       const mismatch = difference(sql, a, b);
       if (mismatch !== undefined) {
         differences.push(`${sql}\n    ${mismatch}`);
@@ -432,20 +424,10 @@ test('the native executor and DuckDB agree on random statements', { timeout: 300
   };
   let started = 0;
   await Promise.all(Array.from({ length: 4 }, run));
-  console.log(
-    `${total} statements: ${skipped} not native, ${failed} errors on both sides, ${differences.length} differ`,
-  );
-  console.log(
-    [...skipReasons]
-      .sort((a, b) => b[1] - a[1])
-      .slice(0, 10)
-      .map(([w, n]) => `${n} ${w}`)
-      .join('\n'),
-  );
+  console.log(`${total} statements: ${failed} errors on both sides, ${differences.length} differ`);
   if (process.env.KL_IT_ALL) {
     console.log(differences.join('\n'));
   }
-  assert.ok(skipped < total * 0.2, `${skipped} of ${total} statements are not native`);
   assert.ok(failed < total * 0.4, `${failed} of ${total} statements fail, too many for a meaningful comparison`);
   assert.equal(
     differences.length,
