@@ -50,6 +50,10 @@ static void run(duckdb_function_info info, duckdb_data_chunk in, duckdb_vector o
     }
     kl_duck__reader_init(&readers[n], kl_dk.vector_get_column_type(out));
     kl_duck__writer_init(&writer, readers[n].type, out);
+    /* Native types are read without their logical types, which would leak if DuckDB threw an exception below. */
+    for (size_t i = 0; i <= n; i++) {
+        kl_duck__reader_deinit(&readers[i]);
+    }
 
     enum kl_rc rc = call_each(d, in, columns, n, &writer, &err);
     if (rc != KL_OK) {
@@ -58,9 +62,6 @@ static void run(duckdb_function_info info, duckdb_data_chunk in, duckdb_vector o
         kl_dk.scalar_function_set_error(info, err.msg);
     }
     kl_arena_reset(&d->native_arena);
-    for (size_t i = 0; i <= n; i++) {
-        kl_duck__reader_deinit(&readers[i]);
-    }
 }
 
 /* Registers the function for one result type. It accepts arguments of any type, including NULLs. */
@@ -88,7 +89,7 @@ static duckdb_state register_callback(struct kl_duck *d, struct kl_type result) 
 
 duckdb_state kl_duck__register_callbacks(struct kl_duck *d) {
     duckdb_state state = DuckDBSuccess;
-    for (uint8_t id = 0; id < KL_T_LIMIT; id++) {
+    for (uint8_t id = 0; id < (uint8_t)KL_T_LIMIT; id++) {
         if (kl_type_repr(id) == KL_REPR_NONE || id == KL_T_EMBEDDING) {
             continue;
         }
