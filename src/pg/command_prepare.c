@@ -147,9 +147,10 @@ static enum kl_rc read_arguments(struct kl_pg *s, struct kl_wire__portal *p, str
         return kl_wire__fail(
             s, "42601", "wrong number of parameters for prepared statement \"%.*s\"", KL_FMT(s->statement->name));
     }
+    const struct kl_time_settings time = kl_session_time(&s->caller);
     for (size_t i = 0; i < n; i++) {
-        KL_TRY(kl_pg_read_value(kl_session_time(&s->caller), d->params[i], false, kl_wire__read_field(&r), &p->arena,
-            &vals[i], kl_wire__err(s)));
+        KL_TRY(
+            kl_pg_read_value(time, d->params[i], false, kl_wire__read_field(&r), &p->arena, &vals[i], kl_wire__err(s)));
     }
     p->params = vals;
     p->n_params = n;

@@ -20,6 +20,7 @@ struct kl_wire__copy_in {
     const struct kl_sink_col *cols;
     size_t n_cols;
     const bool *force_not_null, *force_null;
+    struct kl_time_settings time;
     struct kl_copy_input in;
     struct kl_copy_reader reader;
     struct kl_copy_columns names;
@@ -71,9 +72,8 @@ static enum kl_rc add_value(struct kl_pg *s, struct kl_wire__copy_in *c, size_t 
         return kl_wire__no_memory(s);
     }
     c->batch_bytes += bytes.len;
-    enum kl_rc rc =
-        kl_pg_read_value(kl_session_time(&s->caller), c->cols[column].type, c->copy->format == KL_WIRE__BINARY, copy,
-            &c->arena, &c->vals[c->n_batch * c->n_cols + column], kl_wire__err(s));
+    enum kl_rc rc = kl_pg_read_value(c->time, c->cols[column].type, c->copy->format == KL_WIRE__BINARY, copy, &c->arena,
+        &c->vals[c->n_batch * c->n_cols + column], kl_wire__err(s));
     if (rc != KL_OK) {
         set_error_context(s, c, column);
     }
@@ -384,6 +384,7 @@ void kl_wire__copy_in(struct kl_pg *s, const struct kl_wire__copy *o) {
     }
     struct kl_wire__copy_in *c = s->copy_in = kl_xcalloc(1, sizeof *c);
     c->copy = o;
+    c->time = kl_session_time(&s->caller);
     c->in = (struct kl_copy_input){.name = "COPY", .line = 1};
     kl_copy_reserve(&c->in, 1);
     kl_copy_reader_init(&c->reader, &c->in, o->format == KL_WIRE__CSV ? KL_COPY_CSV : KL_COPY_TEXT);

@@ -101,13 +101,14 @@ static enum kl_rc read_params(struct kl_pg *s, struct kl_reader *r, struct kl_wi
     if (vals == NULL) {
         return kl_wire__no_memory(s);
     }
+    const struct kl_time_settings time = kl_session_time(&s->caller);
     for (size_t i = 0; i < n; i++) {
         struct kl_slice bytes = kl_wire__read_field(r);
         if (r->failed) {
             return kl_wire__read_end(s, r);
         }
-        KL_TRY(kl_pg_read_value(kl_session_time(&s->caller), d->params[i], is_binary(&formats, i), bytes, &p->arena,
-            &vals[i], kl_wire__err(s)));
+        KL_TRY(
+            kl_pg_read_value(time, d->params[i], is_binary(&formats, i), bytes, &p->arena, &vals[i], kl_wire__err(s)));
     }
     p->params = vals;
     p->n_params = n;
