@@ -38,7 +38,7 @@ enum kl_rc kl_expr__regex(struct kl_expr_builder *b, bool negate, bool fold, str
     }
     struct kl_expr *args[2] = {l, r}, *e;
     KL_TRY(kl_expr__require_text(b, op, args, position, err));
-    /* Detect an unsupported pattern now, so that another executor can run the statement. */
+    /* Detect an unsupported pattern now, even if no row is evaluated. */
     KL_TRY(kl_expr__check_regex(b, args[1], fold ? KL_REGEX_FOLD : 0, err));
     KL_TRY(kl_expr__node(b, KL_EXPR_KIND_REGEX, KL_TYPE(BOOLEAN), args, 2, &e, err));
     e->negate = negate;

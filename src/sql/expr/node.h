@@ -190,8 +190,7 @@ enum kl_rc kl_expr__compare(struct kl_expr_builder *b, enum kl_expr_opcode op, s
 /* Builds a regular expression match: ~, !~, ~* or !~*. */
 enum kl_rc kl_expr__regex(struct kl_expr_builder *b, bool negate, bool fold, struct kl_expr *l, struct kl_expr *r,
     int position, struct kl_expr **ret, struct kl_err *err); /* defined in expr_regex.c */
-/* Returns KL_E_UNSUPPORTED if the pattern is a constant that uses unsupported syntax, so that another executor can run
- * the statement. */
+/* Returns KL_E_UNSUPPORTED if the pattern is a constant that uses unsupported syntax. */
 enum kl_rc kl_expr__check_regex(
     struct kl_expr_builder *b, const struct kl_expr *pattern, unsigned flags, struct kl_err *err);
 /* Reports that no operator, or no unique operator, exists for the operand types, and returns KL_E_TYPE. l is NULL for a

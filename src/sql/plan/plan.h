@@ -335,7 +335,7 @@ struct kl_plan_user {
     int64_t storage_limit;                     /* storage limit in bytes; 0 for NONE */
 };
 
-/* Flags for the functions that a SELECT or DUCK plan calls: those whose result depends on more than their arguments,
+/* Flags for the functions that a SELECT plan calls: those whose result depends on more than their arguments,
  * and those that return rows. */
 enum kl_plan_uses {
     KL_USES_CLOCK = 1,
@@ -477,7 +477,7 @@ struct kl_plan {
     size_t n_steps;
     size_t n_queries;            /* for SELECT: number of subqueries in its expressions */
     struct kl_plan_write *write; /* set for INSERT, UPDATE and DELETE */
-    /* An owned reference to a nested plan: a SELECT or DUCK plan for CREATE VIEW, CREATE TABLE AS, SUBSCRIBE and
+    /* An owned reference to a nested plan: a SELECT plan for CREATE VIEW, CREATE TABLE AS, SUBSCRIBE and
      * COPY_TO, or an INSERT for COPY. */
     struct kl_plan *query;
     /* For SUBSCRIBE with a query, the output columns that identify a row (the primary key of its table), or NULL if no
@@ -498,7 +498,7 @@ struct kl_plan {
     const struct kl_seq_output *seq_outputs; /* _seq columns of SELECT or RETURNING; use kl_plan_output_is_seq */
     size_t n_seq_outputs;
     uint32_t index_id;
-    struct kl_plan_duck *duck; /* the query of a DUCK plan, or the accelerated form of a SELECT; otherwise NULL */
+    struct kl_plan_duck *duck; /* the accelerated form of a SELECT, or NULL */
     union {
         struct kl_select *select;
         struct kl_plan_insert *insert;
