@@ -246,18 +246,6 @@ void kl_duck__column_init(struct kl_duck_column *c, const struct kl_duck_reader 
  * KalamDB's type. */
 enum kl_rc kl_duck__read(
     const struct kl_duck_column *c, size_t row, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err);
-/* The years 1 to 9999, which KalamDB supports, in days since 1970. DuckDB's own range is wider and includes
- * infinities. */
-#define KL_DUCK__FIRST_DAY (-719162)
-#define KL_DUCK__LAST_DAY 2932896
-/* Returns true if a date, in days since 1970, is within the years 1 to 9999. */
-static inline bool kl_duck__is_date(int32_t days) { return days >= KL_DUCK__FIRST_DAY && days <= KL_DUCK__LAST_DAY; }
-/* Returns true if a timestamp, in microseconds since 1970, is within the years 1 to 9999. */
-static inline bool kl_duck__is_timestamp(int64_t us) {
-    const int64_t day_us = INT64_C(86400000000);
-    return us >= KL_DUCK__FIRST_DAY * day_us && us < (KL_DUCK__LAST_DAY + 1) * day_us;
-}
-
 /* Returns true if the row is not NULL according to a validity mask. Without a mask, no row is NULL. */
 static inline bool kl_duck__valid(const uint64_t *validity, size_t row) {
     return !validity || (validity[row / 64] >> (row % 64) & 1);

@@ -72,7 +72,7 @@ static enum kl_rc text_from(struct kl_arena *arena, struct kl_buf *buf, struct k
 }
 
 static enum kl_rc read_timestamp(uint8_t type, int64_t us, struct kl_val *ret, struct kl_err *err) {
-    if (!kl_duck__is_timestamp(us)) {
+    if (!kl_temporal_fits(KL_T_TIMESTAMP, us)) {
         return kl_fail_state(err, KL_E_TYPE, KL_STATE_DATETIME_FIELD_OVERFLOW, "timestamp out of range");
     }
     *ret = kl_val_int(type, us);
@@ -225,7 +225,7 @@ enum kl_rc kl_duck__read(
         *ret = kl_val_int(KL_T_TIMESTAMP, kl_floor_div(AT(int64_t), 1000));
         return KL_OK;
     case DUCKDB_TYPE_DATE:
-        if (!kl_duck__is_date(AT(int32_t))) {
+        if (!kl_temporal_fits(KL_T_DATE, AT(int32_t))) {
             return kl_fail_state(err, KL_E_TYPE, KL_STATE_DATETIME_FIELD_OVERFLOW, "date out of range");
         }
         *ret = kl_val_int(KL_T_DATE, AT(int32_t));

@@ -5,11 +5,6 @@
 
 #include "types/types.h"
 
-#define KL_DATE_MIN (-719162) /* 0001-01-01 */
-#define KL_DATE_MAX 2932896   /* 9999-12-31 */
-#define KL_TIMESTAMP_MIN (KL_DATE_MIN * KL_US_PER_DAY)
-#define KL_TIMESTAMP_MAX ((KL_DATE_MAX + 1) * KL_US_PER_DAY - 1)
-
 /* ---- type.c ---- */
 #define KL_COLUMN_TYPE(name, number, repr, json, arrow, about) extern const struct kl_type_ops kl_types__##name;
 #include "../../api/types.def"

@@ -349,6 +349,11 @@ void kl_dec_key(__int128 v, int scale, char ret[KL_DEC_KEY_BYTES]);
 double kl_dec_to_double(__int128 v, int scale);
 
 /* ---- calendar (proleptic Gregorian) ---- */
+#define KL_DATE_MIN (-719162) /* 0001-01-01 */
+#define KL_DATE_MAX 2932896   /* 9999-12-31 */
+#define KL_TIMESTAMP_MIN (KL_DATE_MIN * KL_US_PER_DAY)
+#define KL_TIMESTAMP_MAX ((KL_DATE_MAX + 1) * KL_US_PER_DAY - 1)
+
 /* Returns the local time in microseconds of a DATE, TIMESTAMP or DATETIME. It may be slightly out of range. */
 int64_t kl_val_local_us(struct kl_time_settings time, const struct kl_val *v);
 /* Returns the time in UTC of a DATE, TIMESTAMP or DATETIME. It may be slightly out of range. */

@@ -85,12 +85,7 @@ static struct kl_interval negated(struct kl_interval iv, bool *ret_over) {
 }
 
 static enum kl_rc point_result(uint8_t type, int64_t v, struct kl_val *ret, struct kl_err *err) {
-    int64_t first = kl_date_from_ymd(1, 1, 1), last = kl_date_from_ymd(9999, 12, 31);
-    if (type != KL_T_DATE) {
-        first *= KL_US_PER_DAY;
-        last = (last + 1) * KL_US_PER_DAY - 1;
-    }
-    if (v < first || v > last) {
+    if (!kl_temporal_fits(type, v)) {
         return kl_expr__out_of_range(type, err);
     }
     *ret = kl_val_int(type, v);
@@ -190,8 +185,8 @@ static enum kl_rc eval_local_bound(
         int32_t before = kl_zone_offset(&zone, ret->i - KL_US_PER_DAY),
                 after = kl_zone_offset(&zone, ret->i + KL_US_PER_DAY);
         int64_t us = ret->i + (e->negate ? KL_MAX(before, after) : KL_MIN(before, after)) * KL_US_PER_SEC;
-        us = KL_MAX(us, kl_date_from_ymd(1, 1, 1) * KL_US_PER_DAY);
-        ret->i = KL_MIN(us, (kl_date_from_ymd(9999, 12, 31) + 1) * KL_US_PER_DAY - 1);
+        us = KL_MAX(us, KL_TIMESTAMP_MIN);
+        ret->i = KL_MIN(us, KL_TIMESTAMP_MAX);
     }
     return KL_OK;
 }

@@ -649,7 +649,7 @@ static enum kl_rc compose(const struct fields *f, struct kl_slice text, int64_t 
     }
     if (f->julian) {
         day = f->julian - 2440588;
-        if (day < kl_date_from_ymd(1, 1, 1) || day > kl_date_from_ymd(9999, 12, 31)) {
+        if (!kl_temporal_fits(KL_T_DATE, day)) {
             return out_of_range(text, err);
         }
     } else if (f->year_day) {
@@ -689,7 +689,7 @@ static bool ends_field(struct kl_slice format) { return format.len == 0 || !word
 static enum kl_rc round_timestamp(int64_t *us, int precision, struct kl_slice text, struct kl_err *err) {
     int64_t unit = power_of_ten(6 - precision), epoch = kl_date_from_ymd(2000, 1, 1) * KL_US_PER_DAY;
     int64_t rounded = epoch + (*us - epoch + (*us < epoch ? -unit : unit) / 2) / unit * unit;
-    if (rounded >= (kl_date_from_ymd(9999, 12, 31) + 1) * KL_US_PER_DAY) {
+    if (rounded > KL_TIMESTAMP_MAX) {
         return out_of_range(text, err);
     }
     *us = rounded;

@@ -19,10 +19,8 @@ static void return_interval(struct kl_val *ret, struct kl_interval iv) {
 }
 
 static enum kl_rc return_timestamp(uint8_t type, int64_t us, struct kl_val *ret, struct kl_err *err) {
-    int64_t first = kl_date_from_ymd(1, 1, 1) * KL_US_PER_DAY,
-            last = ((int64_t)kl_date_from_ymd(9999, 12, 31) + 1) * KL_US_PER_DAY - 1;
     *ret = kl_val_int(type, us);
-    return us < first || us > last ? kl_expr__out_of_range(type, err) : KL_OK;
+    return kl_temporal_fits(type, us) ? KL_OK : kl_expr__out_of_range(type, err);
 }
 
 /* ---- age ---- */

@@ -408,7 +408,7 @@ static enum kl_rc trunc_in_zone(
     KL_TRY(trunc_timestamp(unit, us + east * KL_US_PER_SEC, KL_T_DATETIME, ret, err));
     /* A unit below a day keeps the offset, so that the two occurrences of a repeated hour stay distinct. */
     ret->i -= (unit_of(unit) < U_DAY ? east : kl_zone_local_offset(zone, ret->i)) * KL_US_PER_SEC;
-    return ret->i >= kl_date_from_ymd(1, 1, 1) * KL_US_PER_DAY ? KL_OK : kl_expr__out_of_range(KL_T_DATETIME, err);
+    return ret->i >= KL_TIMESTAMP_MIN ? KL_OK : kl_expr__out_of_range(KL_T_DATETIME, err);
 }
 
 enum kl_rc kl_func__date_trunc(KL_FUNC_ARGS) {
@@ -450,14 +450,12 @@ enum kl_rc kl_func__date_trunc_in_zone(KL_FUNC_ARGS) {
 
 /* ---- constructors ---- */
 
-static int64_t max_timestamp_us(void) { return ((int64_t)kl_date_from_ymd(9999, 12, 31) + 1) * KL_US_PER_DAY - 1; }
-
 enum kl_rc kl_func__to_timestamp(KL_FUNC_ARGS) {
     double seconds = kl_expr__to_double(&args[0]), us = rint(seconds * 1e6);
     if (isnan(seconds)) {
         return kl_fail(err, KL_E_TYPE, "timestamp cannot be NaN");
     }
-    if (us > (double)max_timestamp_us() || us < (double)kl_date_from_ymd(1, 1, 1) * (double)KL_US_PER_DAY) {
+    if (us > (double)KL_TIMESTAMP_MAX || us < (double)KL_TIMESTAMP_MIN) {
         return kl_fail_state(
             err, KL_E_TYPE, KL_STATE_DATETIME_FIELD_OVERFLOW, "timestamp out of range: \"%g\"", seconds);
     }
