@@ -132,4 +132,8 @@ void kl__ddl_storage_start(struct kl__ddl *d);
 kl__ddl_op kl__ddl_change_function, kl__ddl_change_trigger;
 kl__ddl_op kl__ddl_change_privileges;
 
+/* Works like kl__ddl_check_policies for a statement with several schema changes, which began at the catalog `old`. */
+enum kl_rc kl__ddl_check_policies_since(
+    struct kl_cat *old, struct kl_catalog *catalog, const struct kl_session *by, struct kl_err *err);
+
 #endif

@@ -6,10 +6,15 @@
 
 /* Binds a policy against the catalog before and after the change, and returns KL_E_EXEC if the change breaks the policy
  * or alters its meaning. */
-static enum kl_rc check_policy(struct kl_catalog *catalog, const struct kl_session *by, const struct kl_table *before,
+static enum kl_rc check_policy(struct kl_cat *old, struct kl_catalog *catalog, const struct kl_session *by,
     const struct kl_table *after, const struct kl_policy *p, struct kl_err *err) {
+    const struct kl_table *before = kl_cat_table_by_id(old, after->id);
+    if (before == NULL) {
+        return KL_OK;
+    }
+
     const struct kl_session admin = {.role = KL_ROLE_SYSTEM};
-    struct kl_sql_ctx ctx = {.cat = kl__writer_current()->cat, .session = &admin};
+    struct kl_sql_ctx ctx = {.cat = old, .session = &admin};
     uint64_t was, is;
     bool was_valid = kl_sql_check_policy(&ctx, before, p, &was, NULL) == KL_OK;
     ctx.cat = kl_catalog_draft(catalog);
@@ -27,14 +32,18 @@ static enum kl_rc check_policy(struct kl_catalog *catalog, const struct kl_sessi
     return KL_E_EXEC;
 }
 
-enum kl_rc kl__ddl_check_policies(struct kl_catalog *catalog, const struct kl_session *by, struct kl_err *err) {
+enum kl_rc kl__ddl_check_policies_since(
+    struct kl_cat *old, struct kl_catalog *catalog, const struct kl_session *by, struct kl_err *err) {
     const struct kl_cat *draft = kl_catalog_draft(catalog);
     for (size_t i = 0; i < kl_cat_n_tables(draft); i++) {
         const struct kl_table *t = kl_cat_table_at(draft, i);
-        const struct kl_table *before = t->n_policies > 0 ? kl_cat_table_by_id(kl__writer_current()->cat, t->id) : NULL;
-        for (size_t k = 0; before != NULL && k < t->n_policies; k++) {
-            KL_TRY(check_policy(catalog, by, before, t, &t->policies[k], err));
+        for (size_t k = 0; k < t->n_policies; k++) {
+            KL_TRY(check_policy(old, catalog, by, t, &t->policies[k], err));
         }
     }
     return KL_OK;
+}
+
+enum kl_rc kl__ddl_check_policies(struct kl_catalog *catalog, const struct kl_session *by, struct kl_err *err) {
+    return kl__ddl_check_policies_since(kl__writer_current()->cat, catalog, by, err);
 }

@@ -5,6 +5,7 @@
  * Stored values are cast to the column's newest type when they are read, but values that need USING have no such cast.
  * The new values are therefore stored in a temporary column while the original column is set to NULL and changes its
  * type. Keys, indexes and CHECK constraints on the column are dropped first, and created again afterwards. */
+#include "catalog/compare.h"
 #include "catalog/index.h"
 #include "query/ddl/ddl_internal.h"
 #include "storage/history/history.h"
@@ -14,6 +15,7 @@
 
 struct rewrite {
     struct kl__ddl *ddl;
+    struct kl_cat *before;        /* reference to the catalog before the statement, because each step replaces it */
     const struct kl_table *table; /* table definition before the statement */
     struct kl_alter alter;        /* schema change that is being applied */
     const struct kl_index *index; /* index of `table` that is being created again */
@@ -306,27 +308,36 @@ static enum kl_rc change_type_and_keys(
 static enum kl_rc end_op(struct kl__ddl *d, struct kl_err *err) {
     const struct rewrite *x = d->ctx;
     KL_TRY(kl__ddl_check_expressions(d, kl_slice_str(x->table->ns), kl_slice_str(x->table->name), err));
-    KL_TRY(kl__ddl_check_policies(d->catalog, &d->stmt->session, err));
+    KL_TRY(kl__ddl_check_policies_since(x->before, d->catalog, &d->stmt->session, err));
     return kl__ddl_audit(d, d->stmt->bound.plan->alter->op == KL_ALTER_ADD ? "ADD COLUMN" : "ALTER COLUMN TYPE");
 }
 
-enum kl_rc kl__ddl_rewrite(struct kl__ddl *d, struct kl_err *err) {
+/* Runs the steps of the statement, and then checks the definitions that depend on the table. */
+static enum kl_rc run_steps(struct rewrite *x, struct kl_err *err) {
+    struct kl__ddl *d = x->ddl;
     const struct kl_plan *p = d->stmt->bound.plan;
     const struct kl_alter *a = p->alter;
-    struct rewrite x = {.ddl = d, .table = p->table};
-    d->ctx = &x;
     if (a->op == KL_ALTER_TYPE) {
-        KL_TRY(change_type_and_keys(&x, a, p->text, err));
-    } else if (p->if_not_exists && kl_table_col(x.table, a->add.name) >= 0) {
+        KL_TRY(change_type_and_keys(x, a, p->text, err));
+    } else if (p->if_not_exists && kl_table_col(x->table, a->add.name) >= 0) {
         kl__ddl_set_message(
-            d, "Table %s unchanged: column %.*s already exists", x.table->qualified.ptr, KL_FMT(a->add.name));
+            d, "Table %s unchanged: column %.*s already exists", x->table->qualified.ptr, KL_FMT(a->add.name));
         return KL_OK;
     } else {
-        KL_TRY(alter(&x, *a));
-        KL_TRY(update(&x, kl_arena_printf(d->run->request->arena, "\"%.*s\" = DEFAULT", KL_FMT(a->add.name)), err));
+        KL_TRY(alter(x, *a));
+        KL_TRY(update(x, kl_arena_printf(d->run->request->arena, "\"%.*s\" = DEFAULT", KL_FMT(a->add.name)), err));
     }
+
     kl__ddl_set_message(d, "Table %s altered successfully: column %.*s was written for every row",
-        x.table->qualified.ptr, KL_FMT(a->op == KL_ALTER_ADD ? a->add.name : a->column));
+        x->table->qualified.ptr, KL_FMT(a->op == KL_ALTER_ADD ? a->add.name : a->column));
     kl__ddl_to_writer(d, end_op);
     return d->rc;
+}
+
+enum kl_rc kl__ddl_rewrite(struct kl__ddl *d, struct kl_err *err) {
+    struct rewrite x = {.ddl = d, .before = kl_cat_ref(kl__writer_current()->cat), .table = d->stmt->bound.plan->table};
+    d->ctx = &x;
+    enum kl_rc rc = run_steps(&x, err);
+    kl_cat_release(x.before);
+    return rc;
 }

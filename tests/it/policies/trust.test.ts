@@ -265,3 +265,21 @@ test('FORCE survives a restart, a backup and a dump', async () => {
   await server.restart();
   assert.equal(await ids(backend, query), '1');
 });
+
+test('an ALTER TABLE that rewrites rows neither changes nor breaks a policy', async () => {
+  await root.all("CREATE TABLE t.shares (doc INT, who TEXT); INSERT INTO t.shares VALUES (1, 'eve')");
+  const query = await createTable('docs', 'EXISTS (SELECT 1 FROM t.shares WHERE doc = id AND who = current_user)');
+  for (const action of [
+    'ADD COLUMN id SERIAL',
+    'ADD COLUMN id SERIAL PRIMARY KEY',
+    'ADD COLUMN id INT DEFAULT (1 + random() / 10)::INT',
+    'ADD COLUMN id INT GENERATED ALWAYS AS (doc) STORED',
+    'ALTER COLUMN doc TYPE UUID USING gen_random_uuid()',
+  ]) {
+    await root.fail(`ALTER TABLE t.shares ${action}`, undefined, /policy "p" on table t.docs depends on/);
+    assert.equal(await ids(eve, query), '1');
+  }
+  await root.ok('ALTER TABLE t.shares ADD COLUMN share_id SERIAL, ALTER COLUMN who TYPE TEXT USING lower(who)');
+  await root.ok('ALTER TABLE t.docs ALTER COLUMN id TYPE BIGINT');
+  assert.equal(await ids(eve, query), '1');
+});
