@@ -8,6 +8,7 @@
  * unsupported setting in the StartupMessage causes only a warning, because drivers send settings there that their
  * users did not choose. */
 #include "pg/internal.h"
+#include "sql/settings/database.h"
 
 #include <openssl/crypto.h>
 #include <stdio.h>
@@ -18,6 +19,7 @@
 #define GSSENC_REQUEST 80877104
 #define NONCE_BYTES 18
 #define WARNINGS_MAX 8
+#define DATABASE_NAME_MAX 63 /* longer names are truncated, as in PostgreSQL */
 
 enum { AUTH_OK = 0, AUTH_CLEAR = 3, AUTH_SASL = 10, AUTH_SASL_CONTINUE = 11, AUTH_SASL_FINAL = 12 };
 
@@ -113,7 +115,7 @@ static void handle_startup(struct kl_pg *s, uint32_t version, struct kl_slice me
             "write a dump that PostgreSQL can load");
     } else {
         s->connection.database =
-            kl_utf8_cut(s->connection.database.len > 0 ? s->connection.database : u->login.user, 63);
+            kl_utf8_cut(s->connection.database.len > 0 ? s->connection.database : u->login.user, DATABASE_NAME_MAX);
         if ((version & 0xffff) != 0 || n_extensions > 0) {
             negotiate(s, n_extensions);
         }
@@ -406,11 +408,29 @@ static void ready_unless_failed(struct kl_pg *s) {
     }
 }
 
+/* Ends the session and returns false if the client has requested an unknown database. The login name is accepted,
+ * because drivers send it by default. */
+static bool check_database(struct kl_pg *s) {
+    struct kl_slice name = s->connection.database;
+    if (kl_database_has_name(name) || kl_slice_eq(name, kl_utf8_cut(s->startup->login.user, DATABASE_NAME_MAX))) {
+        return true;
+    }
+    kl_wire__fail(s, "3D000", "database \"%.*s\" does not exist", KL_FMT(name));
+    kl_err_hint(kl_wire__err(s), "The server has one database. The setting postgres.database_names lists its names.");
+    kl_wire__put_error(s, "FATAL");
+    kl_pg_end(s, NULL, NULL);
+    return false;
+}
+
 /* Completes a successful login. Sends the final SCRAM message if needed, then AuthenticationOk, the reported settings,
  * BackendKeyData and ReadyForQuery. */
 static void finish_login(struct kl_pg *s) {
     finish_scram(s);
     put_authentication(s, AUTH_OK, KL_SLICE_NONE);
+    if (!check_database(s)) {
+        return;
+    }
+
     apply_startup_settings(s);
     kl_wire__report_settings(s);
     size_t at = kl_wire__begin_message(&s->out, 'K');

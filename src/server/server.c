@@ -15,6 +15,7 @@
 #include "log/format_record.h"
 #include "oidc/oidc.h"
 #include "server/local_storage.h"
+#include "sql/settings/database.h"
 
 #include <errno.h>
 #include <stdio.h>
@@ -461,6 +462,7 @@ static enum kl_rc start(struct kl_server *s, struct kl_err *err) {
     for (size_t i = 0; i < c->warnings.count; i++) {
         kl_log_warn("config", "%s", c->warnings.items[i]);
     }
+    kl_database_set_names(c->postgres_database_names.items, c->postgres_database_names.count);
     KL_TRY(kl_server_check_peers(c, err));
     KL_TRY(open_data_dir(s, err));
     KL_TRY(kl_server_check_storage(s, err)); /* a new store records its group, so this check comes first */

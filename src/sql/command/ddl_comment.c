@@ -1,5 +1,6 @@
 /* Parses COMMENT. Only the comments of tables, views and columns are stored. */
 #include "sql/command/parse.h"
+#include "sql/settings/database.h"
 
 static enum kl_rc comment_text(struct kl_parser *p, struct kl_alter *a) {
     KL_TRY(kl_sql__need(p, "is"));
@@ -30,6 +31,10 @@ static enum kl_rc comment_column(struct kl_parser *p, struct kl_table_name *name
         return kl_fail_at(
             p->err, KL_E_INVALID_SQL, at[0], "COMMENT ON COLUMN requires table.column or namespace.table.column");
     }
+    if (n == 4) {
+        KL_TRY(kl_database_check_qualifier(p->ctx->session, parts[0], p->err));
+    }
+
     *name = (struct kl_table_name){
         .ns = n > 2 ? parts[n - 3] : p->ctx->session->ns, .name = parts[n - 2], .position = at[0]};
     a->column = parts[n - 1];

@@ -2,6 +2,7 @@
  * syntax errors. See parse.h. */
 #include "sql/command/parse.h"
 #include "catalog/sequence.h"
+#include "sql/settings/database.h"
 #include <stdarg.h>
 #include <stdio.h>
 
@@ -202,7 +203,9 @@ static enum kl_rc take_relation(struct kl_parser *p, bool is_new, struct kl_tabl
     ret->ns = is_new ? p->ctx->session->ns : KL_SLICE_NONE;
     KL_TRY(kl_sql__take_spelled_name(p, &ret->name));
     for (int i = 0; i < 2 && kl_sql__take_punct(p, '.'); i++) {
-        /* a leading database name is ignored, because clients may use any name for the database */
+        if (i == 1) {
+            KL_TRY(kl_database_check_qualifier(p->ctx->session, ret->ns, p->err));
+        }
         ret->ns = ret->name;
         KL_TRY(kl_sql__take_spelled_name(p, &ret->name));
     }

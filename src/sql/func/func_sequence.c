@@ -1,18 +1,23 @@
 /* Sequence functions such as nextval(). They parse the name in their first argument, and delegate the operation to the
  * session's sequence callback. pg_notify() reaches the request through the same interface. */
 #include "sql/func/family.h"
+#include "sql/settings/database.h"
 
 /* Splits [[database.]namespace.]name into c->ns and c->name. Each part may be in double quotes. */
-static void split_name(struct kl_slice text, struct kl_sequence_call *c) {
+static enum kl_rc split_name(struct kl_slice text, struct kl_sequence_call *c, struct kl_err *err) {
     for (size_t from = 0, to = 0; to <= text.len; to++) {
         if (to == text.len || text.ptr[to] == '.') {
             struct kl_slice part = kl_slice_trim(kl_slice(text.ptr + from, to - from));
             bool quoted = part.len >= 2 && part.ptr[0] == '"' && part.ptr[part.len - 1] == '"';
+            if (c->ns.len > 0) {
+                KL_TRY(kl_database_check_qualifier(c->session, c->ns, err));
+            }
             c->ns = c->name;
             c->name = quoted ? kl_slice(part.ptr + 1, part.len - 2) : part;
             from = to + 1;
         }
     }
+    return KL_OK;
 }
 
 /* Runs a sequence operation and stores its value in *ret. `name` is NULL for lastval(). */
@@ -21,10 +26,10 @@ static enum kl_rc call(
     if (ev->session == NULL || ev->session->sequences == NULL) {
         return kl_fail(err, KL_E_EXEC, "sequence functions cannot be called here");
     }
-    if (name != NULL && name->len > 0) {
-        split_name(kl_val_slice(name), &c);
-    }
     c.session = ev->session;
+    if (name != NULL && name->len > 0) {
+        KL_TRY(split_name(kl_val_slice(name), &c, err));
+    }
     KL_TRY(ev->session->sequences->call(ev->session->sequences, &c, err));
     if (c.op == KL_SEQUENCE_STATE) {
         struct kl_buf json = {0};

@@ -4,6 +4,7 @@
 #include "sql/bind/routine_compiler.h"
 #include "sql/bind/bind_list.h"
 #include "sql/statement/each_user.h"
+#include "sql/settings/database.h"
 
 /* Returns the function that `n` calls, or NULL if it is not a plain call of a user-defined function. */
 static const struct kl_function *called_function(const struct kl_sql_ctx *ctx, const PgQuery__Node *n) {
@@ -159,13 +160,43 @@ static enum kl_rc bind_for_each_user(const struct kl_sql_ctx *ctx, const struct 
     return KL_OK;
 }
 
+struct qualifier_check {
+    const struct kl_session *session;
+    enum kl_rc rc;
+    struct kl_err *err;
+};
+
+/* Checks the database in the name of a relation, column, function or type, so that the binder can ignore it. */
+static void check_qualifier(void *ctx, ProtobufCMessage *m) {
+    struct qualifier_check *check = ctx;
+    const char *database = NULL;
+    if (m->descriptor == &pg_query__range_var__descriptor) {
+        database = ((PgQuery__RangeVar *)m)->catalogname;
+    } else if (m->descriptor == &pg_query__column_ref__descriptor && ((PgQuery__ColumnRef *)m)->n_fields == 4) {
+        database = kl_pg__string(((PgQuery__ColumnRef *)m)->fields[0]);
+    } else if (m->descriptor == &pg_query__func_call__descriptor && ((PgQuery__FuncCall *)m)->n_funcname == 3) {
+        database = kl_pg__string(((PgQuery__FuncCall *)m)->funcname[0]);
+    } else if (m->descriptor == &pg_query__type_name__descriptor && ((PgQuery__TypeName *)m)->n_names == 3) {
+        database = kl_pg__string(((PgQuery__TypeName *)m)->names[0]);
+    }
+
+    if (check->rc == KL_OK && database != NULL && database[0] != '\0') {
+        check->rc = kl_database_check_qualifier(check->session, kl_slice_str(database), check->err);
+    }
+}
+
 enum kl_rc kl_sql__bind_query(
     const struct kl_sql_ctx *ctx, const struct kl_query_input *in, struct kl_plan **ret, struct kl_err *err) {
     PgQuery__ParseResult *tree;
     KL_TRY(kl_pg__parse(in->text, in->plain, &tree, err));
+    struct qualifier_check check = {ctx->session, KL_OK, err};
+    kl_pg__each(tree, NULL, check_qualifier, &check);
+
     struct kl_plan *plan = kl_sql__plan_new(KL_PLAN_SELECT, ctx);
     enum kl_rc rc;
-    if (tree->n_stmts != 1 || tree->stmts[0]->stmt == NULL) {
+    if (check.rc != KL_OK) {
+        rc = check.rc;
+    } else if (tree->n_stmts != 1 || tree->stmts[0]->stmt == NULL) {
         rc = kl_fail(err, KL_E_INVALID_SQL, "expected one statement, got %zu", tree->n_stmts);
     } else if (ctx->step != NULL) {
         rc = kl_sql__bind_step(ctx, in, tree->stmts[0]->stmt, plan, err);

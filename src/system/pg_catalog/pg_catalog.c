@@ -1,6 +1,7 @@
 /* The entry points of pg_catalog/, which dispatch a scan to the function that fills the relation, and a call to the
  * function that implements it. */
 #include "system/pg_catalog/internal.h"
+#include "sql/settings/database.h"
 
 #include <stdlib.h>
 
@@ -14,7 +15,7 @@ struct kl__pg_catalog *kl__pg_catalog_new(
     c->until = until;
     kl_arena_init(&c->arena, reader->engine->options.query_memory_bytes);
     c->arena.charge = charge;
-    c->database = connection != NULL ? kl_arena_dup(&c->arena, connection->database).ptr : "kalam";
+    c->database = connection != NULL ? kl_arena_dup(&c->arena, connection->database).ptr : KL_DEFAULT_DATABASE;
     c->failed = c->database == NULL;
     kl_map_init(&c->by_oid);
     kl_map_init(&c->by_name);

@@ -110,6 +110,43 @@ test('a newer protocol version is negotiated down; an older one and replication 
   }
 });
 
+test('an unknown database is rejected after authentication', async () => {
+  const connect = (database: string, password = PASSWORD) =>
+    Wire.connect(server, { user: 'alice', password, parameters: { database } });
+  for (const name of ['kalam', 'kalamdb', 'postgres', 'alice', '']) {
+    const wire = await connect(name);
+    assert.equal(await wire.value('SELECT current_database()'), name || 'alice');
+    await wire.rows(`SELECT 1 FROM ${name || 'alice'}.pg_catalog.pg_am`);
+    wire.close();
+  }
+  for (const name of ['kalam_test', 'public', 'root']) {
+    await assert.rejects(connect(name), new RegExp(`3D000.*database "${name}" does not exist`));
+  }
+  await assert.rejects(connect('kalam_test', 'wrong'), /28P01/);
+});
+
+test('postgres.database_names applies to connections and to three-part names', async (t) => {
+  const shop = await Server.start({ config: { 'postgres.database_names': ['shop'] } });
+  t.after(() => shop.stop());
+  await shop.createUser('admin', 'dba');
+  await assert.rejects(Wire.connect(shop, { user: 'admin', parameters: { database: 'postgres' } }), /3D000/);
+  const wire = await Wire.connect(shop, { user: 'admin', parameters: { database: 'shop' } });
+  for (const sql of [
+    'CREATE TABLE shop.public.t (id SERIAL PRIMARY KEY)',
+    'INSERT INTO shop.public.t VALUES (1)',
+    'SELECT (SELECT id FROM shop.public.t)',
+    "SELECT nextval('shop.public.t_id_seq')",
+    'DELETE FROM shop.public.t',
+    'TRUNCATE shop.public.t',
+    'CREATE VIEW v AS SELECT id FROM shop.public.t',
+    'DROP TABLE IF EXISTS shop.public.t CASCADE',
+  ]) {
+    await assert.rejects(wire.rows(sql.replace('shop', 'shop_test')), /0A000.*cross-database/, sql);
+    await wire.rows(sql);
+  }
+  wire.close();
+});
+
 test('an unknown user is indistinguishable from a wrong password', async () => {
   await server.root().ok("CREATE USER 'passwordless'");
   const salts = [];

@@ -63,7 +63,7 @@ test('curl logs in over TLS 1.2 and 1.3, and gets secure cookies and https URLs'
 });
 
 test('psql and kalam verify the same certificate', async () => {
-  const target = `host=localhost port=${server.port} user=ann dbname=n sslmode=verify-full sslrootcert=${cert}`;
+  const target = `host=localhost port=${server.port} user=ann dbname=kalam sslmode=verify-full sslrootcert=${cert}`;
   assert.equal(await run('psql', '-XAt', target, '-c', 'SELECT current_user'), 'ann\n');
   assert.match(await run(cliBinary, '-u', url, '--user', 'ann', '-c', 'SELECT 6 * 7'), /42/);
 });
