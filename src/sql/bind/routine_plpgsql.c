@@ -6,6 +6,7 @@
 #include "sql/bind/routine_compiler.h"
 
 #define BODY_STATEMENTS 2000 /* libpg_query cannot be interrupted, and takes quadratic time for declarations */
+#define WHEN_CONDITIONS 2000 /* it also takes quadratic time for the conditions of an exception handler */
 #define BODY_BYTES 262144
 #define DEPTH_MAX 64
 enum { LEVEL_INFO = 17, LEVEL_ERROR = 21 }; /* PostgreSQL's message levels */
@@ -429,7 +430,7 @@ static enum kl_rc copy_body(struct kl_compiler *c, struct kl_buf *out) {
     struct kl_lexer lexer;
     struct kl_tok token, next, previous = {.text = KL_S(";")};
     bool declares = false;
-    size_t n_statements = 0;
+    size_t n_statements = 0, n_conditions = 0; /* n_conditions is 0 outside WHEN ... THEN */
     kl_sql__scan_init(&lexer, kl_slice_str(copied));
     for (kl_sql__scan(&lexer, &token); token.kind != KL_TOK_END; previous = token, token = next) {
         const char *construct = NULL;
@@ -454,6 +455,13 @@ static enum kl_rc copy_body(struct kl_compiler *c, struct kl_buf *out) {
             return kl_fail(c->err, KL_E_TOO_LARGE, "a PL/pgSQL body can have at most %d declarations and statements",
                 BODY_STATEMENTS);
         }
+        if (FIND_WORD(&token, "when", "then")) {
+            n_conditions = FIND_WORD(&token, "when") != NULL;
+        } else if (n_conditions > 0 && FIND_WORD(&token, "or") && ++n_conditions > WHEN_CONDITIONS) {
+            return kl_fail(
+                c->err, KL_E_TOO_LARGE, "a WHEN clause in PL/pgSQL can have at most %d conditions", WHEN_CONDITIONS);
+        }
+
         declares |= starts && FIND_WORD(&token, "declare");
         if (FIND_WORD(&token, "begin")) {
             declares &= !starts;

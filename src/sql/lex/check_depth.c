@@ -2,13 +2,19 @@
  *
  * The parser itself keeps its stack on the heap, but its tree is then packed, unpacked and freed recursively, using one
  * to three kilobytes of stack for each level. The depth of the tree is therefore bounded from the tokens, before the
- * tree is built. The estimate counts open brackets and CASE expressions and, within each of them, the operators since
- * the last point where an independent operand started. It is never below the real depth, apart from a small factor for
- * the nodes of a single construct. Chains of AND and OR are flat in the tree and add no depth. */
+ * tree is built.
+ *
+ * Each bracket or CASE expression holds a list of independent operands. The height of an operand is at most its number
+ * of operators plus the height of its tallest bracket, because operators on either side can be its ancestors.
+ * A bracket is one level taller than its tallest operand. The estimate is never below the real depth, apart from a
+ * small factor for the nodes of a single construct. Chains of AND and OR are flat in the tree and add no depth. */
 #include "sql/lex/lex.h"
 
 /* number of bytes that PostgreSQL's scanner may reread, in addition to the length of the text */
 #define MAX_REREAD_BYTES 1000000
+/* Packing the tree moves each node once for each of its ancestors, and cannot be interrupted. The product of the depth
+ * and the number of tokens is about the time in nanoseconds. */
+#define MAX_PACKING_STEPS 250000000
 
 static bool one_of(struct kl_slice w, const char *const *list, size_t n) {
     for (size_t i = 0; i < n; i++) {
@@ -29,8 +35,10 @@ static const char *const joins[] = {"union", "intersect", "except", "join"};
 
 struct nesting {
     struct nesting_level {
-        /* number of operators since the last independent operand, and number of BETWEENs whose AND is still to come */
-        uint16_t chain, betweens;
+        uint32_t betweens; /* number of BETWEENs whose AND is still to come */
+        uint16_t chain;    /* number of operators in the current operand */
+        uint16_t inner;    /* height of the tallest closed bracket in the current operand */
+        uint16_t tallest;  /* height of the tallest completed operand */
         bool is_case;
     } levels[KL_SQL_MAX_DEPTH + 1]; /* one entry for each open bracket or CASE expression */
     /* `level` is the current index in `levels`. `sum` is the total of the operator counts (`chain`) of all levels.
@@ -40,8 +48,10 @@ struct nesting {
 };
 
 static void nesting_reset(struct nesting *g) {
-    g->sum -= g->levels[g->level].chain;
-    g->levels[g->level].chain = 0;
+    struct nesting_level *at = &g->levels[g->level];
+    at->tallest = KL_MAX(at->tallest, (uint16_t)(at->chain + at->inner));
+    g->sum -= at->chain;
+    at->chain = at->inner = 0;
 }
 
 static void nesting_chain(struct nesting *g) {
@@ -60,7 +70,9 @@ static void nesting_open(struct nesting *g, bool is_case) {
 static void nesting_close(struct nesting *g) {
     if (g->level > 0) {
         nesting_reset(g);
-        g->level--;
+        uint16_t height = (uint16_t)(g->levels[g->level].tallest + 1);
+        struct nesting_level *parent = &g->levels[--g->level];
+        parent->inner = KL_MAX(parent->inner, height);
     }
 }
 
@@ -151,7 +163,7 @@ enum kl_rc kl_sql__check_depth(struct kl_slice text, struct kl_err *err) {
     struct nesting g = {0};
     struct rereading reread = {.run_end = text.ptr};
     const char *last_end = text.ptr;
-    size_t tokens = 0;
+    size_t tokens = 0, depth = 0;
     kl_sql__scan_init(&s, text);
     for (kl_sql__scan(&s, &t); t.kind != KL_TOK_END; kl_sql__scan(&s, &t)) {
         KL_TRY(kl_sql__work(t.text.len, err));
@@ -168,14 +180,16 @@ enum kl_rc kl_sql__check_depth(struct kl_slice text, struct kl_err *err) {
                 nesting_close(&g);
             }
             nesting_close(&g);
-        } else if (t.punct == ',') {
+        } else if (t.punct == ',' || t.punct == ';') {
             nesting_reset(&g);
         } else if (t.kind == KL_TOK_OP) {
             nesting_chain(&g);
         }
         g.after_dot = t.punct == '.';
         g.after_distinct = t.kind == KL_TOK_WORD && kl_slice_ieq_str(t.text, "distinct");
-        if (g.level + g.sum + g.joined > KL_SQL_MAX_DEPTH) {
+
+        depth = KL_MAX(depth, g.level + g.sum + g.levels[g.level].inner);
+        if (depth + g.joined > KL_SQL_MAX_DEPTH) {
             return kl_fail_at(err, KL_E_INVALID_SQL, kl_sql__tok_pos(&s, &t),
                 "statement is nested too deeply (at most %d levels)", KL_SQL_MAX_DEPTH);
         }
@@ -186,5 +200,14 @@ enum kl_rc kl_sql__check_depth(struct kl_slice text, struct kl_err *err) {
         kl_err_hint(err, "Separate them with spaces.");
         return KL_E_INVALID_SQL;
     }
+
+    depth += g.joined;
+    if (depth * tokens > MAX_PACKING_STEPS) {
+        kl_fail(err, KL_E_INVALID_SQL, "statement is nested too deeply for its length (at most %zu levels)",
+            MAX_PACKING_STEPS / tokens);
+        kl_err_hint(err, "Split the statement, or pass long lists as array parameters.");
+        return KL_E_INVALID_SQL;
+    }
+    KL_TRY(kl_sql__work(depth * tokens, err));
     return kl_sql__work_of_parser(tokens, err);
 }

@@ -28,6 +28,31 @@ describe('scanning', () => {
     await assertRejected(`SELECT ${tag}'${tag}${deep}--'\n, 1`, /syntax error/);
   });
 
+  test('operators after a bracket add to its depth', async () => {
+    const chain = '+1'.repeat(3900);
+    for (const [open, close] of [
+      ['(', ')'],
+      ['coalesce(', ', 1)'],
+      ['(ARRAY[', '])[1]'],
+      ['CASE WHEN true THEN ', ' ELSE 1 END'],
+      ['(SELECT ', ' WHERE true)'],
+    ]) {
+      for (const n of [2, 100]) {
+        await assertRejected(`SELECT ${open.repeat(n)}1${(chain + close).repeat(n)}`, /at most 4096 levels/);
+      }
+    }
+    assert.equal(Number(await user.value(`SELECT (1${chain}) + (1${chain})`)), 7802);
+  });
+
+  test('a statement cannot be both very deep and very long', async () => {
+    await assertRejected(`SELECT (a IN (${'a,'.repeat(100_000)}a))${'+a'.repeat(3900)}`, /too deeply for its length/);
+  });
+
+  test('the conditions of an exception handler are limited', async () => {
+    const sql = `DO $$BEGIN NULL; EXCEPTION WHEN ${'others OR '.repeat(25_000)}others THEN NULL; END$$`;
+    await user.fail(sql, undefined, /at most 2000 conditions/);
+  });
+
   test('a backslash escapes a quote in the continuation of an escape string', async () => {
     assert.deepEqual(await user.rows("SELECT E'a'\n'\\';', 'b'"), [["a';", 'b']]);
   });
