@@ -9,6 +9,7 @@
  *
  * A new table with row-level security is not accessible to users, because its policies are outdated and the names in
  * them may now refer to other objects. For the same reason, users lose all privileges on it if other rules apply.
+ * The triggers of a copy are disabled, because they would change the same tables as those of the original.
  *
  * The job's subject has four lines:
  *
@@ -29,6 +30,7 @@ struct job {
     struct kl_slice ns, name, into_ns, into_name;
     bool is_closed;  /* row-level security was disabled on the new table, which denies all access to users */
     bool is_revoked; /* all privileges on the new table were revoked */
+    bool disables_triggers;
 };
 
 /* ---- parsing the job's subject ---- */
@@ -128,7 +130,8 @@ static void choose_restrictions(struct job *j) {
         by_id = NULL; /* the backup is from another database */
     }
     j->is_closed = must_close(original, by_name) || must_close(original, by_id);
-    j->is_revoked = has_rules(original) || has_rules(by_name) || has_rules(by_id);
+    j->disables_triggers = original->n_triggers > 0 && (j->into_name.len > 0 || by_id != NULL);
+    j->is_revoked = j->disables_triggers || has_rules(original) || has_rules(by_name) || has_rules(by_id);
 }
 
 /* Publishes the loaded table as a new table with the completion marker, and blocks access by users if necessary. */
@@ -150,6 +153,10 @@ static enum kl_rc op_new_table(struct kl__ddl_change *c, struct kl_err *err) {
         const struct kl_alter disable = {.op = KL_ALTER_ROW_SECURITY, .row_security = KL_ROW_SECURITY_DISABLED};
         KL_TRY(kl_cat_alter_table(c->engine->options.catalog, ns, name, &disable, kl_clock_wall_us(), &version, err));
     }
+    if (j->disables_triggers) {
+        const struct kl_alter disable = {.op = KL_ALTER_ENABLE_TRIGGERS, .disables = true};
+        KL_TRY(kl_cat_alter_table(c->engine->options.catalog, ns, name, &disable, kl_clock_wall_us(), &version, err));
+    }
     if (j->is_revoked) {
         uint8_t on_columns[KL_ROW_MAX_COLS] = {0};
         const struct kl_privilege_change all = {
@@ -160,17 +167,20 @@ static enum kl_rc op_new_table(struct kl__ddl_change *c, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Publishes the new table in all groups, and reports its restrictions in the job's message. */
 static enum kl_rc put_new_table(struct job *j, struct kl_err *err) {
     bool renamed = j->into_name.len > 0;
     KL_TRY(kl__restore_publish(&j->run, op_new_table, false, err));
     KL_TRY(kl__restore_in_groups(&j->run, KL__RESTORE_FINISH, err));
     const char *closed = j->is_closed ? "; users have no access until ALTER TABLE .. ENABLE ROW LEVEL SECURITY" : "";
     const char *revoked = j->is_revoked ? "; all privileges of users are revoked until you GRANT them" : "";
+    const char *disabled = j->disables_triggers ? "; its triggers are disabled" : "";
     if (renamed) {
-        kl__job_set_message(j->run.job, "Restored %s as %.*s.%.*s%s%s", j->run.tables[0].table->qualified.ptr,
-            KL_FMT(j->into_ns), KL_FMT(j->into_name), closed, revoked);
+        kl__job_set_message(j->run.job, "Restored %s as %.*s.%.*s%s%s%s", j->run.tables[0].table->qualified.ptr,
+            KL_FMT(j->into_ns), KL_FMT(j->into_name), closed, revoked, disabled);
     } else {
-        kl__job_set_message(j->run.job, "Restored %.*s.%.*s%s%s", KL_FMT(j->ns), KL_FMT(j->name), closed, revoked);
+        kl__job_set_message(
+            j->run.job, "Restored %.*s.%.*s%s%s%s", KL_FMT(j->ns), KL_FMT(j->name), closed, revoked, disabled);
     }
     return KL_OK;
 }

@@ -485,6 +485,29 @@ test('a restored copy does not expose rows that newer rules hide', async () => {
   }
 });
 
+test('the triggers of a restored copy do not change live tables', async () => {
+  await root.all(`CREATE USER TABLE shop.orders (id INT); CREATE USER TABLE shop.refunds (id INT);
+    CREATE FUNCTION shop.refund() RETURNS trigger SECURITY DEFINER LANGUAGE plpgsql AS $$
+      BEGIN INSERT INTO refunds VALUES (OLD.id); RETURN NULL; END $$;
+    CREATE TRIGGER refund AFTER DELETE ON shop.orders FOR EACH ROW EXECUTE FUNCTION shop.refund()`);
+  await ann.ok('INSERT INTO shop.orders VALUES (1)');
+  await runJob("BACKUP DATABASE shop TO 'b/shop'");
+  const restore = "RESTORE TABLE shop.orders FROM 'b/shop'";
+  assert.match(await runJob(`${restore} INTO shop.monday`), /triggers are disabled/);
+  await root.ok('ALTER TABLE shop.orders RENAME TO renamed');
+  assert.match(await runJob(restore), /triggers are disabled/);
+  for (const copy of ['shop.monday', 'shop.orders']) {
+    await denied(`DELETE FROM ${copy} WHERE true`, /privilege/);
+    await root.ok(asAnn(`DELETE FROM ${copy} WHERE true`));
+  }
+  assert.equal(await text(ann, 'SELECT id FROM shop.refunds'), '');
+
+  await root.all('DROP TABLE shop.orders; DROP TABLE shop.renamed');
+  await runJob(restore);
+  await ann.ok('DELETE FROM shop.orders WHERE true');
+  assert.equal(await text(ann, 'SELECT id FROM shop.refunds'), '1');
+});
+
 test('constraint errors in a SECURITY DEFINER function omit the values', async () => {
   await root.all(`CREATE SHARED TABLE d.keys (k TEXT PRIMARY KEY, u TEXT UNIQUE);
     CREATE SHARED TABLE d.refs (a TEXT REFERENCES d.keys, b TEXT REFERENCES d.keys DEFERRABLE INITIALLY DEFERRED);
