@@ -45,7 +45,7 @@ struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*
     r->ctx = (struct kl__context){
         .session = &x->session, .charge = x->charge, .until.cancelled = &x->cancelled, .has_uploads = x->has_uploads};
     const struct kl_document_row *row = kl_document_row_of(x);
-    if (row != NULL) {
+    if (row != NULL && (row->write->body.len > 0 || row->new_id != row->document.id)) { /* the content changes */
         r->ctx.document_id = row->new_id;
         r->ctx.document_table = row->document.table;
     }

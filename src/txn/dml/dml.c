@@ -7,13 +7,13 @@
  * links to its original and previous versions, and deletes the old one. A delete writes a tombstone under a new _seq,
  * and deletes the old version and the entries that point to it. A row has one primary key entry (this file) and one
  * entry in each secondary index (index_entries.c). */
+#include "catalog/routine.h"
 #include "sql/plan/insert_owners.h"
 #include "storage/history/history.h"
 #include "storage/quota/quota.h"
 #include "storage/scan/tiers.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/dml/proposal.h"
-#include "txn/dml/trigger_queue.h"
 #include "txn/dml/work_limit.h"
 #include "sql/bind/table_expressions.h"
 
@@ -454,7 +454,6 @@ enum kl_rc kl__dml_replace(struct kl__dml *d, struct kl_slice old_bytes, const s
     } else {
         KL_TRY(kl__dml_record_change(d, KL_CHANGE_UPDATE, vals[seq_slot].i, old_seq, row, old_bytes));
     }
-    KL_TRY(kl__triggers_queue_row(d, old_vals, vals));
     d->cmd->affected++;
     return d->keys != NULL ? kl__keys_row(d, old_vals, vals) : KL_OK;
 }

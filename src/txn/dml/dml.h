@@ -155,7 +155,7 @@ enum kl_rc kl__dml_put_row(
     struct kl__dml *d, const struct kl_key *key, struct kl_val *vals, int64_t origin, int64_t prev);
 /* Replaces a stored row with vals. Runs the checks, writes the row with its key and index entries, and records the
  * change. old_bytes and old_vals describe the previous version, which the caller has locked. A new primary key is
- * recorded as a deletion and an insertion, but triggers and foreign keys see an update. */
+ * recorded as a deletion and an insertion, but foreign keys see an update. The caller queues the AFTER triggers. */
 enum kl_rc kl__dml_replace(struct kl__dml *d, struct kl_slice old_bytes, const struct kl_row_view *old,
     const struct kl_val *old_vals, struct kl_val *vals);
 

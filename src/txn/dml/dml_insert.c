@@ -132,6 +132,7 @@ static enum kl_rc update_on_conflict(struct inserting *in, int64_t old_seq) {
     }
     if (chosen && changed) {
         KL_TRY(kl__dml_replace(d, bytes, &view, in->wide, in->vals));
+        KL_TRY(kl__triggers_queue_row(d, in->wide, in->vals));
         return kl__dml_return(d, in->vals);
     }
     KL_TRY(kl__dml_keep_row(d, &view.head));

@@ -268,6 +268,38 @@ static enum kl_rc collect_input_rows(struct kl__dml *d, struct matches *m) {
 
 /* ---- writing ---- */
 
+/* Returns the position of the column whose document the request edits with this update, or -1. */
+static int edited_document(const struct kl__dml *d, const struct kl_val *vals) {
+    const struct kl__context *ctx = d->cmd->ctx;
+    const struct kl_plan *p = d->cmd->bound->plan;
+    for (size_t i = 0; ctx->document_table == d->table->id && i < p->dml->n_set; i++) {
+        int col = p->dml->set_cols[i];
+        int64_t id;
+        if (kl_file_value_id(d->table->cols[col].type.id, &vals[col], &id) && id == ctx->document_id) {
+            return col;
+        }
+    }
+    return -1;
+}
+
+/* Returns the row that triggers see as OLD. An append to a document keeps its id, so OLD gets the id of another
+ * version, which represents the earlier content. */
+static enum kl_rc old_for_triggers(
+    struct kl__dml *d, const struct kl_val *row, int document, const struct kl_val **ret) {
+    *ret = row;
+    if (document < 0 || edited_document(d, row) != document) {
+        return KL_OK;
+    }
+    struct kl_val *copy = KL_ARENA_ARRAY(&d->writer->scratch, struct kl_val, d->table->n_cols + 1);
+    const char *id = kl_arena_printf(&d->writer->scratch, "%lld", (long long)(d->cmd->ctx->document_id ^ 1));
+    if (copy == NULL || id == NULL) {
+        return kl_fail(d->err, KL_E_NOMEM, "out of memory");
+    }
+    *ret = memcpy(copy, row, (d->table->n_cols + 1) * sizeof(*row));
+    copy[document] = kl_val_str(KL_T_DOCUMENT, kl_slice_str(id));
+    return KL_OK;
+}
+
 /* Applies the assignments to one matched row, and writes the row if it changed. */
 static enum kl_rc update_one(struct kl__dml *d, const struct match *x, struct kl_val *row, struct kl_val *vals) {
     struct kl_row_view view;
@@ -280,23 +312,32 @@ static enum kl_rc update_one(struct kl__dml *d, const struct match *x, struct kl
     } else {
         KL_TRY(kl_sql_update_row(d->cmd->bound, &d->ev, vals, &changed, d->err));
     }
+
+    /* If the triggers discard the edit of a document, the row is skipped, so that the request stores nothing. */
+    int document = edited_document(d, vals);
+    const struct kl_val *old;
+    KL_TRY(old_for_triggers(d, row, document, &old));
     const struct kl_bound_trigger *triggers = d->cmd->bound->plan->write->before_update;
     if (triggers != NULL) {
-        struct kl_trigger_row fired = {.old_values = row, .new_values = vals};
+        struct kl_trigger_row fired = {.old_values = old, .new_values = vals};
         KL_TRY(kl_sql_fire_triggers(triggers, d->table, &d->ev, &fired, d->err));
-        if (fired.is_skipped) {
+        if (fired.is_skipped || edited_document(d, vals) != document) {
             return kl__dml_keep_row(d, &view.head);
         }
-        changed = fired.is_changed;
+        changed = false;
+        for (size_t i = 0; !changed && i < d->table->n_cols; i++) {
+            changed = !kl_val_same(&row[i], &vals[i]);
+        }
     }
+
     if (changed) {
         KL_TRY(kl__dml_replace(d, x->bytes, &view, row, vals));
     } else {
         d->cmd->unchanged++;
-        KL_TRY(kl__triggers_queue_row(d, row, vals));
         KL_TRY(kl__dml_keep_row(d, &view.head));
         KL_TRY(kl_policy_filter_check(d->cmd->bound->plan->write->update_policy_filter, false, &d->ev, d->err));
     }
+    KL_TRY(kl__triggers_queue_row(d, old, vals));
     return kl__dml_return(d, vals);
 }
 

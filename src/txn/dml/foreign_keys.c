@@ -461,11 +461,11 @@ static enum kl_rc write_child(struct acting *a, const struct child_row *x) {
     KL_TRY(kl__dml_lock_row(d, &view.head, row, KL_LOCK_NO_KEY_UPDATE));
     memcpy(vals, row, width * sizeof(*row));
     KL_TRY(set_columns(a, action, x->value, vals));
-    if (!key_changes(a->reference, a->reference->cols, row, vals)) {
-        return kl__triggers_queue_row(d, row, vals);
+    if (key_changes(a->reference, a->reference->cols, row, vals)) {
+        KL_TRY(fire_triggers(a, row, vals));
+        KL_TRY(kl__dml_replace(d, bytes, &view, row, vals));
     }
-    KL_TRY(fire_triggers(a, row, vals));
-    return kl__dml_replace(d, bytes, &view, row, vals);
+    return kl__triggers_queue_row(d, row, vals);
 }
 
 /* Finds the child rows that have one of the values, and then applies the referential action to each. */

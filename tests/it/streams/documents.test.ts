@@ -62,6 +62,26 @@ before(async () => {
 });
 after(() => server.stop());
 
+test('triggers see an edit as a change of the column, and can discard it', async () => {
+  await root(`CREATE USER TABLE guarded.pages (id INT PRIMARY KEY, content DOCUMENT, locked BOOL, edits INT DEFAULT 0);
+    CREATE FUNCTION guarded.keep() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+      IF NEW.content IS DISTINCT FROM OLD.content THEN NEW.edits := OLD.edits + 1; END IF;
+      IF OLD.locked THEN NEW.content := OLD.content; END IF;
+      RETURN NEW; END $$;
+    CREATE TRIGGER keep BEFORE UPDATE ON guarded.pages FOR EACH ROW EXECUTE FUNCTION guarded.keep()`);
+  await ada.ok('INSERT INTO guarded.pages (id) VALUES (1)');
+  const page = open(ada, 'guarded.pages');
+  await page.append('a');
+  const offset = await page.append('b');
+  await ada.ok('UPDATE guarded.pages SET locked = true WHERE id = 1');
+  assert.equal(await page.status('POST', '', 'forged'), 403);
+  assert.equal(await page.status('PUT', `snapshot=${offset}`, 'forged'), 403);
+  assert.equal(await page.status('PUT'), 204);
+  assert.deepEqual(await page.read(), ['a', 'b']);
+  assert.equal(await ada.value('SELECT edits FROM guarded.pages'), 2);
+  await root('DROP NAMESPACE guarded CASCADE');
+});
+
 test('a snapshot replaces earlier updates, keeps later ones, and can be undone', async () => {
   const doc = open(ada, 'd.own');
   assert.equal(await doc.status('POST', '', 'a'), 404);
