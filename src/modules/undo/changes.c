@@ -14,6 +14,7 @@ void kl__undo_deinit(struct kl__undo *u) {
         kl_plan_unref(t->rules.plan);
         kl_map_deinit(&t->rows);
         kl_map_deinit(&t->deleted);
+        kl_map_deinit(&t->triggers);
     }
     kl_buf_deinit(&u->json);
     kl_arena_deinit(&u->arena);
@@ -177,14 +178,22 @@ static enum kl_rc bind_rules(struct kl__undo *u, struct kl__undo_table *t) {
     const struct kl_sql_ctx sql = {.cat = (struct kl_cat *)u->cat, .session = ctx->session};
     KL_TRY(kl_sql_bind_undo_rules(&sql, t->table, u->ws != NULL, &t->rules, u->err));
     t->bound.plan = t->rules.plan;
-    t->write = (struct kl__write){.ctx = ctx, .bound = &t->bound};
+    t->write = (struct kl__write){.ctx = ctx, .bound = &t->bound, .triggers = u->call->triggers};
     t->dml = (struct kl__dml){.cmd = &t->write,
         .writer = u->writer,
         .is_undo = true,
         .table = t->table,
         .user = ctx->session->user,
         .scope = kl_table_scope(t->table, ctx->session->user, u->call->engine->user_shards),
-        .ev = {.session = ctx->session, .now_us = ctx->now_us, .arena = u->scratch, .steps = &ctx->steps},
+        .serials = {kl__dml_next_id},
+        .ev = {.session = ctx->session,
+            .now_us = ctx->now_us,
+            .statement_us = ctx->statement_us,
+            .time = t->rules.plan->time,
+            .ids = u->call->engine->options.ids,
+            .serials = &t->dml.serials,
+            .arena = u->scratch,
+            .steps = &ctx->steps},
         .err = u->err};
     if (u->ws != NULL) {
         KL_TRY(kl__workspace_open(u->ws, t->table, t->dml.user, u->err));
@@ -197,6 +206,20 @@ static enum kl_rc bind_rules(struct kl__undo *u, struct kl__undo_table *t) {
         t->dml.policy_state = &t->policy_state;
     }
     return KL_OK;
+}
+
+void kl__undo_refresh_policies(struct kl__undo *u) {
+    for (struct kl__undo_table *t = u->tables; t != NULL; t = t->next) {
+        struct kl_policy_state *state = t->dml.policy_state;
+        if (state != NULL) {
+            kl_policy_state_deinit(state);
+            kl_policy_state_init(state, u->call->engine, t->rules.plan, &t->dml.ev);
+            state->writer = u->writer;
+            state->uses_shared_batch = true;
+            state->base_scan = (struct kl_scan){.plan_checked = true, .until = &u->call->ctx->until};
+            state->subqueries.unseen_seq = kl__writer_first_seq(u->writer);
+        }
+    }
 }
 
 enum kl_rc kl__undo_table(struct kl__undo *u, uint32_t id, struct kl__undo_table **ret) {

@@ -2,6 +2,7 @@
 #ifndef KL_MODULES_UNDO_INTERNAL_H
 #define KL_MODULES_UNDO_INTERNAL_H
 
+#include "catalog/routine.h"
 #include "modules/undo/undo.h"
 #include "storage/history/history.h"
 
@@ -21,8 +22,17 @@ struct kl__undo_table {
     struct kl_val *a, *b; /* two scratch arrays, each for the values of one row */
     /* UNDO only: maps a row's primary key (its origin_seq if the table has no key) to its struct kl__undo_row. */
     struct kl_map rows;
-    struct kl_map deleted; /* UNDO only: the rows that the changes deleted, by origin_seq */
-    int64_t first_seq;     /* UNDO only: _seq of the first row that the oldest change wrote to this table */
+    struct kl_map deleted;  /* UNDO only: the rows that the changes deleted, by origin_seq */
+    int64_t first_seq;      /* UNDO only: _seq of the first row that the oldest change wrote to this table */
+    struct kl_map triggers; /* UNDO only: maps an event to its struct kl__undo_triggers */
+};
+
+/* The compiled triggers for one kind of write to a table. */
+struct kl__undo_triggers {
+    enum kl_trigger_type type;
+    const uint16_t *columns; /* the columns that an UPDATE assigns */
+    size_t n_columns;
+    const struct kl_bound_trigger *before, *after;
 };
 
 struct kl__undo_version {
@@ -41,8 +51,12 @@ struct kl__undo_row {
     /* an edit that is not being undone lies between the row's newest consecutive changes and its older ones */
     bool has_gap;
     struct kl__undo_version current;
-    bool is_written;     /* the undo reverts this row by replacing version `current` with version `before` */
-    const char *skipped; /* the reason why the row is left unchanged; NULL if it is not skipped */
+    struct kl__undo_version target;           /* `before`, as modified by the BEFORE triggers */
+    const struct kl__undo_triggers *triggers; /* those that the write fires; NULL if the table has none */
+    bool is_pending;                          /* the next step must decide about this row */
+    bool is_written;                          /* the current step replaces version `current` with version `target` */
+    const char *outcome;                      /* set once a step or its triggers have reverted the row */
+    const char *skipped;                      /* the reason why the row is left unchanged; NULL if it is not skipped */
     /* Rows that are connected by updates of primary keys form a group, which is reverted or skipped as a whole. This is
      * the row's parent in the group's tree, the row itself for the root, or NULL if the row is in no group. */
     struct kl__undo_row *group;
@@ -83,6 +97,8 @@ enum kl_rc kl__undo_each_change(struct kl__undo *u, kl__undo_visit *visit);
 /* Sets *ret to the state for a table id, creating it on first use. A dropped or inaccessible table is not an error; it
  * has `skip_reason` set instead. `u` owns *ret. */
 enum kl_rc kl__undo_table(struct kl__undo *u, uint32_t id, struct kl__undo_table **ret);
+/* Makes the policies read the transaction's own changes from now on, as they would in a new statement. */
+void kl__undo_refresh_policies(struct kl__undo *u);
 /* Returns true if an error is caused by a single row, so that the row is skipped instead of failing the statement. */
 bool kl__undo_is_row_error(enum kl_rc rc);
 /* Decodes a row version into `ret`: one value for each column of the current definition, followed by _seq. Returns
@@ -109,5 +125,16 @@ enum kl_rc kl__undo_skip(struct kl__undo *u, struct kl__undo_row *r, enum kl_rc 
 struct kl__undo_row *kl__undo_group(struct kl__undo_row *r);
 /* Writes the rows that have is_written set. Rows that violate a constraint are marked as skipped instead. */
 enum kl_rc kl__undo_write_rows(struct kl__undo *u);
+
+/* ---- triggers.c ---- */
+/* Fires the BEFORE triggers for a row, and sets its `triggers` and `target`. Also checks the privileges for an update.
+ * `is_untouched` is false if the row was updated after the changes to undo. Returns a row error if the row must be
+ * skipped. */
+enum kl_rc kl__undo_fire_before(struct kl__undo *u, struct kl__undo_row *r, bool is_untouched);
+/* If the step fires AFTER triggers, moves the rows that fire none to the next step where possible. The triggers may
+ * revert those rows themselves, and reverting a row twice could violate a constraint. */
+enum kl_rc kl__undo_postpone_rows(struct kl__undo *u);
+/* Fires the AFTER triggers for the rows that the step has written. Any error fails the statement. */
+enum kl_rc kl__undo_fire_after(struct kl__undo *u);
 
 #endif

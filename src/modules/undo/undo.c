@@ -5,7 +5,10 @@
  *            which is an edit that is not being undone.
  *   decide   If a row still equals the result of its run, it is reverted to its version before the run.
  *            Other rows are skipped.
- *   write    Writes the reverted rows (write_rows.c).
+ *   write    Writes the reverted rows (write_rows.c), and fires their AFTER triggers (triggers.c).
+ *
+ * The last two phases form a step, which has the rights and effects of one statement. If its triggers change rows that
+ * the undo also reverts, such as counters, another step gives those rows their earlier values.
  *
  * Rows are compared by value rather than by _seq, because an undo writes new versions, and older changes must still be
  * revertible after it. A row is identified by its primary key, or without one by its origin_seq, which it keeps when it
@@ -17,6 +20,7 @@
 #include "storage/quota/quota.h"
 #include "txn/dml/allowance.h"
 
+#define STEPS_MAX 20 /* enough for the deepest nesting of triggers */
 #define ARENA_BYTES ((size_t)1 << 30)
 /* limit on the total size of the keys in the result, which must fit in the user's memory budget */
 #define KEYS_BYTES ((size_t)4 << 20)
@@ -107,6 +111,7 @@ static enum kl_rc find_row(
         r->skipped = "the row is incompatible with the table's current primary key";
         return KL_OK;
     }
+    r->is_pending = true;
     r->identity = kl_arena_dup(&u->arena, kl_key_view(&identity));
     if (r->identity.ptr == NULL) {
         return kl__undo_out_of_memory(u);
@@ -295,7 +300,7 @@ static enum kl_rc check_version(struct kl__undo *u, struct kl__undo_table *t, st
 }
 
 /* Checks that the policies allow the INSERT, UPDATE or DELETE that reverts the row. The policies see the tables as they
- * are before the undo. */
+ * are before the step. */
 static enum kl_rc check_policies(struct kl__undo *u, struct kl__undo_row *r) {
     struct kl__undo_table *t = r->undo_table;
     const struct kl_plan *p = t->rules.plan;
@@ -304,10 +309,10 @@ static enum kl_rc check_policies(struct kl__undo *u, struct kl__undo_row *r) {
         return check_version(u, t, r->current, t->rules.delete_policy_filter, "DELETE");
     }
     if (!exists_now) {
-        return check_version(u, t, r->before, p->write->insert_policy_filter, "INSERT");
+        return check_version(u, t, r->target, p->write->insert_policy_filter, "INSERT");
     }
     KL_TRY(check_version(u, t, r->current, p->policy_filter, "UPDATE"));
-    return check_version(u, t, r->before, p->write->update_policy_filter, "UPDATE");
+    return check_version(u, t, r->target, p->write->update_policy_filter, "UPDATE");
 }
 
 /* Checks the privileges for the statement that reverts the row. It would insert all columns, or update those that
@@ -319,6 +324,9 @@ static enum kl_rc check_privileges(struct kl__undo *u, struct kl__undo_row *r) {
         return kl_auth_need_privilege(s, t->table, KL_PRIVILEGE_DELETE, KL_WHOLE_TABLE, u->err);
     }
     bool updates = r->current.bytes.len > 0;
+    if (updates && t->table->n_triggers > 0) {
+        return KL_OK; /* kl__undo_fire_before checks the columns, because triggers need no privileges */
+    }
     if (updates) {
         KL_TRY(kl__undo_open(u, t, r->current, t->a));
         KL_TRY(kl__undo_open(u, t, r->before, t->b));
@@ -342,7 +350,7 @@ static enum kl_rc check_documents(struct kl__undo *u, struct kl__undo_row *r) {
     }
     KL_TRY(kl__undo_open(u, t, r->current, t->a));
     if (updates) {
-        KL_TRY(kl__undo_open(u, t, r->before, t->b));
+        KL_TRY(kl__undo_open(u, t, r->target, t->b));
     }
     for (size_t i = 0; i < t->table->n_cols; i++) {
         const struct kl_column *c = &t->table->cols[i];
@@ -376,9 +384,17 @@ static enum kl_rc decide_row(struct kl__undo *u, struct kl__undo_row *r) {
     KL_TRY(read_current(u, r));
     KL_TRY(compare_versions(u, r->undo_table, r->current, r->after, &is_untouched));
     KL_TRY(compare_versions(u, r->undo_table, r->current, r->before, &is_reverted));
-    if (is_untouched && !is_reverted) {
+
+    /* A later update may have changed only columns that triggers maintain, which kl__undo_fire_before determines. */
+    bool has_triggers = r->undo_table->table->n_triggers > 0;
+    bool may_be_untouched = has_triggers && r->current.bytes.len > 0 && r->after.bytes.len > 0;
+    if ((is_untouched || may_be_untouched) && !is_reverted) {
+        r->target = r->before;
         if (kl_table_has_revoked(r->undo_table->table)) {
             KL_TRY(check_privileges(u, r));
+        }
+        if (has_triggers) {
+            KL_TRY(kl__undo_fire_before(u, r, is_untouched));
         }
         if (has_policy) {
             KL_TRY(check_policies(u, r));
@@ -397,17 +413,13 @@ static enum kl_rc decide_row(struct kl__undo *u, struct kl__undo_row *r) {
     return KL_OK;
 }
 
-/* Decides for each gathered row whether it is reverted or skipped. */
+/* Decides for each pending row whether it is reverted or skipped. */
 static enum kl_rc decide_rows(struct kl__undo *u) {
-    for (struct kl__undo_table *t = u->tables; t != NULL; t = t->next) {
-        if (t->rows.count > 0 && t->table->n_pk == 0) {
-            KL_TRY(find_keyless_rows(u, t));
-        }
-    }
     for (struct kl__undo_row *r = u->rows; r != NULL; r = r->next) {
         struct kl_arena_mark mark = kl_arena_mark(u->scratch);
         KL_TRY(kl__undo_check_stop(u));
-        if (r->skipped == NULL) {
+        if (r->is_pending) {
+            r->is_pending = false;
             KL_TRY(kl__undo_skip(u, r, decide_row(u, r)));
         }
         kl_arena_rewind(u->scratch, mark);
@@ -415,12 +427,119 @@ static enum kl_rc decide_rows(struct kl__undo *u) {
     return KL_OK;
 }
 
+/* ---- steps ---- */
+
+/* Records the outcome of the first write that reverts the row. */
+static void set_outcome(struct kl__undo_row *r) {
+    if (r->outcome == NULL && r->before.bytes.len == 0) {
+        r->outcome = "removed";
+    } else if (r->outcome == NULL) {
+        r->outcome = r->current.bytes.len == 0 ? "returned" : "restored";
+    }
+}
+
+/* Returns true if a row was skipped although it might have fired AFTER triggers. */
+static bool has_skipped_triggers(const struct kl__undo *u) {
+    for (const struct kl__undo_row *r = u->rows; r != NULL; r = r->next) {
+        const struct kl_table *t = r->undo_table->table;
+        for (size_t i = 0; r->skipped != NULL && r->outcome == NULL && i < t->n_triggers; i++) {
+            if (!(t->triggers[i].type & KL_TRIGGER_BEFORE) && !t->triggers[i].is_disabled) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
+/* Handles a write of an AFTER trigger. If the undo reverts the same row, the next step continues from the trigger's
+ * version. If `is_partial` is set, a postponed row keeps that version, because it still reflects the skipped rows. */
+static enum kl_rc follow_trigger(struct kl__undo *u, const struct kl_change *c, bool is_partial) {
+    struct kl__undo_table *t = u->tables;
+    while (t != NULL && t->id != c->table->id) {
+        t = t->next;
+    }
+    if (t == NULL || t->rows.count == 0) {
+        return KL_OK;
+    }
+    const struct kl__undo_version old = {c->old_row, c->prev_seq}, new = {c->new_row, c->seq};
+    struct kl_key identity;
+    KL_TRY(identify_row(u, t, c->op == KL_CHANGE_DELETE ? old : new, &identity));
+    struct kl__undo_row *r = kl_map_get(&t->rows, kl_key_view(&identity));
+    if (r == NULL || (r->outcome == NULL && !r->is_pending)) {
+        return KL_OK;
+    }
+
+    r->is_pending = r->outcome != NULL || !is_partial;
+    r->skipped = r->is_pending ? NULL : "a trigger has changed the row";
+    if (r->is_pending) {
+        set_outcome(r);
+        r->current = r->after = c->op == KL_CHANGE_DELETE ? (struct kl__undo_version){0} : new;
+    }
+    return KL_OK;
+}
+
+/* Reverts the pending rows and fires their triggers. Leaves the rows for the next step pending. */
+static enum kl_rc run_step(struct kl__undo *u) {
+    const struct kl__context *ctx = u->call->ctx;
+    struct kl__writer *w = u->writer;
+    KL_TRY(kl__quota_begin(w, ctx->session, KL__QUOTA_UNDO, ctx->until.cancelled, u->err));
+    KL_TRY(decide_rows(u));
+    KL_TRY(kl__undo_postpone_rows(u));
+    KL_TRY(kl__undo_write_rows(u));
+    size_t n_own_changes = w->n_changes;
+    KL_TRY(kl__undo_fire_after(u));
+
+    /* Updates of primary keys are never postponed, so later steps need no groups. */
+    for (struct kl__undo_row *r = u->rows; r != NULL; r = r->next) {
+        if (r->is_written) {
+            set_outcome(r);
+        }
+        r->is_written = false;
+        r->group = r->moved_to = NULL;
+    }
+    bool is_partial = has_skipped_triggers(u);
+    for (size_t i = n_own_changes; i < w->n_changes; i++) {
+        KL_TRY(kl__undo_check_stop(u));
+        KL_TRY(follow_trigger(u, &w->changes[i], is_partial));
+        kl_arena_reset(u->scratch);
+    }
+    return KL_OK;
+}
+
+/* Runs steps until every gathered row is reverted or skipped. */
+static enum kl_rc revert_rows(struct kl__undo *u) {
+    for (struct kl__undo_table *t = u->tables; t != NULL; t = t->next) {
+        if (t->rows.count > 0 && t->table->n_pk == 0) {
+            KL_TRY(find_keyless_rows(u, t));
+        }
+    }
+
+    for (unsigned step = 1;; step++) {
+        KL_TRY(run_step(u));
+        const struct kl__undo_row *r = u->rows;
+        while (r != NULL && !r->is_pending) {
+            r = r->next;
+        }
+        if (r == NULL) {
+            return KL_OK;
+        }
+        if (step == STEPS_MAX) {
+            kl_fail(u->err, KL_E_EXEC, "triggers still change the reverted rows of table %s after %d attempts",
+                r->undo_table->table->qualified.ptr, STEPS_MAX);
+            kl_err_hint(u->err, "Use SHOW CHANGE, and revert the rows with ordinary statements.");
+            return KL_E_EXEC;
+        }
+        kl__undo_refresh_policies(u);
+    }
+}
+
 /* ---- undo markers and the result ---- */
 
 /* Marks a change as undone if at least one of its rows was not skipped. */
 static enum kl_rc mark_changes(struct kl__undo *u) {
     for (const struct kl__undo_row *r = u->rows; r != NULL; r = r->next) {
-        for (struct kl__undo_step *s = r->skipped == NULL ? r->steps : NULL; s != NULL; s = s->next) {
+        for (struct kl__undo_step *s = r->skipped == NULL || r->outcome != NULL ? r->steps : NULL; s != NULL;
+             s = s->next) {
             struct kl__undo_change *c = s->change;
             if (!c->is_marked) {
                 KL_TRY(kl__journal_mark_undo(u->writer, u->call->ctx->session, &c->scope, c->id, u->err));
@@ -445,17 +564,12 @@ static enum kl_rc send_outcomes(struct kl__undo *u) {
     uint64_t n = 0;
     size_t key_bytes = 0;
     for (const struct kl__undo_row *r = u->rows; r != NULL; r = r->next) {
-        const char *outcome = "restored";
-        if (r->before.bytes.len == 0) {
-            outcome = "removed";
-        } else if (r->current.bytes.len == 0) {
-            outcome = "returned";
-        }
+        const char *outcome = r->outcome;
         const char *detail = r->has_gap ? "reverted only to an intervening edit; earlier changes are kept" : "";
-        if (r->skipped != NULL || r->is_written) {
+        if (r->skipped != NULL || outcome != NULL) {
             key_bytes += r->key.len;
             struct kl_slice key = key_bytes <= KEYS_BYTES ? r->key : KL_SLICE_NONE;
-            if (!r->is_written) {
+            if (outcome == NULL) {
                 outcome = "skipped";
                 detail = r->skipped;
             }
@@ -479,6 +593,16 @@ static enum kl_rc send_outcomes(struct kl__undo *u) {
     return KL_OK;
 }
 
+static enum kl_rc run_undo(struct kl__undo *u) {
+    KL_TRY(kl__undo_each_change(u, gather_change));
+    KL_TRY(revert_rows(u));
+    KL_TRY(kl__allowance_reserve(u->call->ctx->session->allowance, u->writer->n_changes, u->err));
+    if (u->writer->n_changes > 0) {
+        KL_TRY(mark_changes(u));
+    }
+    return send_outcomes(u);
+}
+
 enum kl_rc kl__undo(
     const struct kl__undo_call *call, struct kl__workspace *ws, struct kl__writer *w, struct kl_err *err) {
     struct kl__undo u = {.call = call, .cat = w->cat, .ws = ws, .writer = w, .scratch = &w->scratch, .err = err};
@@ -486,13 +610,7 @@ enum kl_rc kl__undo(
     kl_arena_init(&u.arena, ARENA_BYTES);
     u.arena.charge = w->scratch.charge;
     call->ctx->steps = kl_steps_with_deadline(call->ctx->until);
-    enum kl_rc rc = kl__quota_begin(w, call->ctx->session, KL__QUOTA_UNDO, call->ctx->until.cancelled, err);
-    rc = rc == KL_OK ? kl__undo_each_change(&u, gather_change) : rc;
-    rc = rc == KL_OK ? decide_rows(&u) : rc;
-    rc = rc == KL_OK ? kl__undo_write_rows(&u) : rc;
-    rc = rc == KL_OK ? kl__allowance_reserve(call->ctx->session->allowance, w->n_changes, err) : rc;
-    rc = rc == KL_OK && w->n_changes > 0 ? mark_changes(&u) : rc;
-    rc = rc == KL_OK ? send_outcomes(&u) : rc;
+    enum kl_rc rc = run_undo(&u);
     kl__undo_deinit(&u);
     kl_arena_reset(&w->scratch);
     return rc;

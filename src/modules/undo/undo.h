@@ -21,7 +21,10 @@ struct kl__undo_call {
     struct kl_snapshot *snap;
     /* receives the result rows and the end of the result; the caller has already called its `begin` */
     struct kl_sink *to;
-    struct kl__undo_pass *pass; /* NULL to undo both scopes in one transaction */
+    struct kl__undo_pass *pass;         /* NULL to undo both scopes in one transaction */
+    struct kl__trigger_queue *triggers; /* receives the events for AFTER triggers */
+    /* Fires and removes the events in `triggers`. */
+    enum kl_rc (*fire_triggers)(const struct kl__undo_call *call, struct kl_err *err);
 };
 /* Runs an UNDO in the transaction `ws`, which must have no changes yet. `w` is the writer that kl__workspace_enter
  * returned. Sends result rows with the columns table_name, key, outcome and detail. Does not commit. */

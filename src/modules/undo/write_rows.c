@@ -1,4 +1,4 @@
-/* Writes the rows of an UNDO, and skips those that violate a constraint. Each round has three steps:
+/* Writes the rows of an UNDO, and skips those that violate a constraint. Each round has three parts:
  *
  *   1   Rows to be removed are deleted, and the index entries of rows to be restored are removed, because rows may
  *       have swapped unique values.
@@ -53,7 +53,7 @@ static enum kl_rc clear_current(struct kl__undo *u, struct kl__undo_row *r) {
     if (r->current.bytes.len == 0) {
         return KL_OK;
     }
-    if (r->before.bytes.len == 0) {
+    if (r->target.bytes.len == 0) {
         KL_TRY(kl__dml_delete(&t->dml, r->current.bytes, r->current.seq, t->a));
         r->tombstone_seq = u->writer->changes[u->writer->n_changes - 1].seq;
         return KL_OK;
@@ -71,14 +71,14 @@ static enum kl_rc put_earlier(struct kl__undo *u, struct kl__undo_row *r) {
     struct kl_val *vals = t->b;
     struct kl_row_head head = {0};
     struct kl_key key;
-    if (r->before.bytes.len == 0) {
+    if (r->target.bytes.len == 0) {
         return KL_OK;
     }
     KL_TRY(kl__check_disk_space(u->call->engine, u->err));
     if (replaces) {
         KL_TRY(kl__undo_open(u, t, r->current, t->a));
     }
-    KL_TRY(kl__undo_open(u, t, r->before, vals));
+    KL_TRY(kl__undo_open(u, t, r->target, vals));
     for (size_t i = 0; i < d->table->n_cols; i++) {
         /* Check the value against the column's current definition, because a NOT NULL constraint, a length limit or an
          * enum type may have been added since the change. */
@@ -87,7 +87,7 @@ static enum kl_rc put_earlier(struct kl__undo *u, struct kl__undo_row *r) {
     KL_TRY(kl__dml_finish_row(d, NULL, vals));
     KL_TRY(kl__dml_check_files(d, replaces ? t->a : NULL, vals));
     if (replaces || d->table->n_pk == 0) {
-        const struct kl__undo_version *v = replaces ? &r->current : &r->before;
+        const struct kl__undo_version *v = replaces ? &r->current : &r->target;
         KL_TRY(kl_row_head(v->bytes, v->seq, &head));
     }
     if (replaces) {
@@ -147,13 +147,13 @@ static enum kl_rc check_parents(struct kl__undo *u, struct kl__undo_row *r) {
     struct kl__undo_table *t = r->undo_table;
     struct kl_val vals[KL_FOREIGN_KEY_COLS_MAX];
     struct kl_reference ref;
-    if (t->table->n_foreign_keys == 0 || r->before.bytes.len == 0) {
+    if (t->table->n_foreign_keys == 0 || r->target.bytes.len == 0) {
         return KL_OK;
     }
     if (r->current.bytes.len > 0) {
         KL_TRY(kl__undo_open(u, t, r->current, t->a));
     }
-    KL_TRY(kl__undo_open(u, t, r->before, t->b));
+    KL_TRY(kl__undo_open(u, t, r->target, t->b));
     for (size_t i = 0; i < t->table->n_foreign_keys; i++) {
         KL_TRY(kl_cat_reference(u->cat, t->table, &t->table->foreign_keys[i], &ref, u->err));
         bool is_new = needs_key_check(&ref, ref.cols, t->b, r->current.bytes.len > 0 ? t->a : NULL, vals);
@@ -203,10 +203,10 @@ static enum kl_rc check_children(struct kl__undo *u, struct kl__undo_table *t, c
         }
         KL_TRY(kl__undo_check_stop(u));
         KL_TRY(kl__undo_open(u, t, r->current, t->a));
-        if (r->before.bytes.len > 0) {
-            KL_TRY(kl__undo_open(u, t, r->before, t->b));
+        if (r->target.bytes.len > 0) {
+            KL_TRY(kl__undo_open(u, t, r->target, t->b));
         }
-        bool loses = needs_key_check(&s.ref, s.ref.parent_cols, t->a, r->before.bytes.len > 0 ? t->b : NULL, vals);
+        bool loses = needs_key_check(&s.ref, s.ref.parent_cols, t->a, r->target.bytes.len > 0 ? t->b : NULL, vals);
         /* The undo removes a referenced key from this row. Check whether another parent row has that key now. */
         enum kl_rc rc = loses ? find_parent(&t->dml, &s.ref, vals) : KL_OK;
         if (rc == KL_E_NOT_FOUND) {

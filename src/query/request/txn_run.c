@@ -107,6 +107,24 @@ static enum kl_rc run_read(struct kl__txn *x, struct kl__stmt *s, struct kl__wor
     return rc;
 }
 
+/* Fires the AFTER triggers of an UNDO. With sharding, they are confined to the scope that the pass has written. */
+static enum kl_rc fire_undo_triggers(const struct kl__undo_call *call, struct kl_err *err) {
+    struct kl__run *r = KL_CONTAINER_OF(call->ctx, struct kl__run, ctx);
+    if (call->pass != NULL && call->triggers->first != NULL) {
+        const struct kl_change *c = &r->writer->changes[0];
+        struct kl__footprint *f = &r->txn->footprint;
+        *f = (struct kl__footprint){.writes = true};
+        if (c->table->type == KL_TABLE_SHARED) {
+            f->shared_table = c->table->id;
+        } else {
+            f->user_table = c->table->id;
+            f->user_len = c->user.len;
+            memcpy(f->user, c->user.ptr, c->user.len);
+        }
+    }
+    return kl__txn_fire_triggers(r->txn, err);
+}
+
 /* Runs an UNDO for one scope. The last pass sends the rows of both passes as one result. */
 static enum kl_rc run_undo_pass(
     struct kl__txn *x, struct kl__undo_call call, struct kl__writer *w, struct kl_err *err) {
@@ -146,7 +164,13 @@ static enum kl_rc run_undo_pass(
 
 static enum kl_rc run_undo(struct kl__txn *x, const struct kl_plan *p, struct kl__writer *w, struct kl_err *err) {
     struct kl__run *r = x->run;
-    const struct kl__undo_call call = {r->engine, &r->ctx, p->undo, r->snap, r->request->sink, NULL};
+    const struct kl__undo_call call = {.engine = r->engine,
+        .ctx = &r->ctx,
+        .plan = p->undo,
+        .snap = r->snap,
+        .to = r->request->sink,
+        .triggers = x->triggers,
+        .fire_triggers = fire_undo_triggers};
     if (p->kind == KL_PLAN_UNDO && kl__is_sharded(r->engine)) {
         return run_undo_pass(x, call, w, err);
     }

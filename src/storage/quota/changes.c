@@ -94,8 +94,8 @@ enum kl_rc kl__quota_begin(struct kl__writer *w, const struct kl_session *s, enu
         kl__ledger_sum(&a.own, &usage);
         kl__ledger_sum(&a.shared, &usage);
         q->is_tracked = is_tracked(&a);
-        q->is_undo = kind == KL__QUOTA_UNDO;
-        q->is_enforced = adds && !(q->is_undo && has_undo_allowance(&usage, a.limit));
+        q->is_undo = kind == KL__QUOTA_UNDO || s->cause == KL_CAUSE_UNDO; /* or one of its triggers */
+        q->is_enforced = adds && !(kind == KL__QUOTA_UNDO && has_undo_allowance(&usage, a.limit));
         q->tombstone_space = is_limited ? (int64_t)a.limit - (int64_t)usage.deleted : INT64_MAX;
         /* If another Raft group has the user's shard, only the usage in SHARED tables is known here. */
         bool has_ledger = kl__owns_shard(w->engine, kl_shard_of_user(s->user, w->engine->user_shards));

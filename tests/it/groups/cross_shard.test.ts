@@ -110,6 +110,20 @@ test('an Idempotency-Key applies per actor and user', async () => {
   }
 });
 
+test('the triggers of an UNDO stay in its scope', async () => {
+  const logTo = (table: string) => `CREATE OR REPLACE FUNCTION a.log_undo() RETURNS trigger LANGUAGE plpgsql AS $$
+    BEGIN INSERT INTO ${table} VALUES (190); RETURN NULL; END $$`;
+  await root.all(`CREATE USER TABLE a.undone (id INT) WITH (HISTORY = '1 day'); ${logTo('a.common')};
+    CREATE TRIGGER log AFTER DELETE ON a.undone FOR EACH ROW EXECUTE FUNCTION a.log_undo()`);
+  await alice.ok('INSERT INTO a.undone VALUES (1)');
+  const undo = `UNDO ${await alice.value('SELECT max(change_id) FROM system.changes')}`;
+  await alice.fail(undo, 'CROSS_SHARD');
+  await root.ok(logTo('a.undone'));
+  await alice.ok(undo);
+  assert.equal(await alice.value('SELECT id FROM a.undone'), 190);
+  await root.ok('DROP TABLE a.undone');
+});
+
 test('UNDO ALL commits once for each scope, and returns one result', async () => {
   const agent = await Agent.create(alice, 'assistant', "SCOPE = 'read, write, write:shared'");
   await agent.write('INSERT INTO a.own VALUES (20)');

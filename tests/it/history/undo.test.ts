@@ -471,3 +471,114 @@ describe('the UNDO statement', () => {
     await server.stop();
   });
 });
+
+describe('triggers', () => {
+  async function trigger(event: string, t: string, body: string, security = 'INVOKER') {
+    const name = `f${++lastId}`;
+    await root.all(`CREATE FUNCTION u.${name}() RETURNS trigger SECURITY ${security} LANGUAGE plpgsql AS $$
+        BEGIN ${body}; RETURN NEW; END $$;
+      CREATE TRIGGER ${name} ${event} ON ${t} FOR EACH ROW EXECUTE FUNCTION u.${name}()`);
+  }
+  const SIGN = "CASE TG_OP WHEN 'INSERT' THEN 1 ELSE -1 END";
+
+  test('an order that returns is charged again', async () => {
+    const [wallet, orders] = [await table('id INT PRIMARY KEY, v INT CHECK (v >= 0)'), await table()];
+    await ann.ok(`INSERT INTO ${wallet} VALUES (1, 10)`);
+    await root.ok(`REVOKE INSERT, UPDATE, DELETE ON ${wallet} FROM authenticated`);
+    await trigger('AFTER INSERT OR DELETE', orders, `UPDATE ${wallet} SET v = v - 10 * ${SIGN} WHERE true`, 'DEFINER');
+    await ann.ok(`INSERT INTO ${orders} VALUES (1, 'a')`);
+    const cancel = () => change(ann, `DELETE FROM ${orders} WHERE id = 1`);
+    const state = async () => [await rows(ann, wallet), await rows(ann, orders)];
+    await undo(ann, await cancel());
+    assert.deepEqual(await state(), ['1 0', '1 a']);
+    await root.ok(`EXECUTE AS USER 'ann' (UNDO ${await cancel()})`);
+    assert.deepEqual(await state(), ['1 0', '1 a']);
+
+    const canceled = await cancel();
+    await ann.ok(`INSERT INTO ${orders} VALUES (2, 'b')`);
+    await ann.fail(`UNDO ${canceled}`, undefined, /check constraint/);
+    assert.deepEqual(await state(), ['1 0', '2 b']);
+  });
+
+  test('a column that a trigger maintains needs no privilege, and does not block older changes', async () => {
+    const t = await table('id INT PRIMARY KEY, v TEXT, at TIMESTAMPTZ, n INT, g INT GENERATED ALWAYS AS (-n) STORED');
+    await trigger('BEFORE UPDATE', t, 'NEW.at := now(); NEW.n := OLD.n + 1; NEW.v := lower(NEW.v)');
+    await root.all(`REVOKE UPDATE ON ${t} FROM authenticated; GRANT UPDATE (v) ON ${t} TO authenticated`);
+    const inserted = await change(ann, `INSERT INTO ${t} (id, v, n) VALUES (1, 'a', 0)`);
+    const set = (v: string) => change(ann, `UPDATE ${t} SET v = '${v}' WHERE id = 1`);
+    const [first, second] = [await set('B'), await set('C')];
+    for (const older of [inserted, first]) {
+      assert.deepEqual(await undo(ann, older), ['1 skipped: the row has since been changed']);
+    }
+    assert.deepEqual([await undo(ann, second), await undo(ann, first)], [['1 restored'], ['1 restored']]);
+    assert.match(String(await undo(ann, first)), /skipped/);
+    assert.equal(await rows(ann, t, 'v, n, g'), 'a 4 -4');
+
+    const last = await set('d');
+    await root.ok(`REVOKE UPDATE (v) ON ${t} FROM authenticated`);
+    assert.match(String(await undo(ann, last)), /skipped.*privilege/);
+    await root.ok(`EXECUTE AS USER 'ann' (UNDO ${last})`);
+    assert.deepEqual(await undo(ann, inserted), ['1 removed']);
+  });
+
+  test('policies and keys apply to the values that a trigger returns', async () => {
+    const t = await table();
+    await ann.ok(`INSERT INTO ${t} VALUES (1, 'a'), (2, 'b'), (3, 'c')`);
+    const deleted = await change(ann, `DELETE FROM ${t} WHERE true`);
+    await trigger('BEFORE INSERT', t, 'NEW.v := upper(NEW.v); NEW.id := NEW.id % 3');
+    await root.ok(`CREATE POLICY p ON ${t} AS RESTRICTIVE FOR INSERT WITH CHECK (v <> 'B')`);
+    assert.match(String(await undo(ann, deleted)), /1 returned,2 skipped: policy.*3 skipped: .*another primary key/);
+    assert.equal(await rows(ann, t), '1 A');
+  });
+
+  for (const type of ['USER', 'SHARED']) {
+    test(`counters in ${type} tables are reverted exactly once`, async () => {
+      const options = `TYPE = '${type}', HISTORY = '1 day'`;
+      const members = await table('id TEXT PRIMARY KEY', "TYPE = 'SHARED'");
+      const total = await table('v INT', options);
+      const chats = await table('id INT PRIMARY KEY, v INT', options);
+      const messages = await table(`id INT PRIMARY KEY, v INT REFERENCES ${chats} ON DELETE CASCADE, n INT`, options);
+      await root.ok(`INSERT INTO ${members} VALUES ('ann')`);
+      for (const t of [total, chats, messages]) {
+        await root.ok(`CREATE POLICY p ON ${t} ${type === 'USER' ? 'AS RESTRICTIVE FOR UPDATE' : ''}
+          USING (EXISTS (SELECT 1 FROM ${members} WHERE id = current_user))`);
+      }
+      await trigger('AFTER INSERT OR DELETE', messages, `UPDATE ${chats} SET v = v + ${SIGN} WHERE id = 1`);
+      await ann.all(`INSERT INTO ${total} VALUES (1); INSERT INTO ${chats} VALUES (1, 0)`);
+      const send = () => change(ann, `INSERT INTO ${messages} VALUES (1, 1), (2, 1)`);
+      assert.deepEqual(await undo(ann, await send()), ['1 removed', '2 removed', '1 restored']);
+      assert.equal(await rows(ann, chats), '1 0');
+
+      const sent = await send();
+      await ann.ok(`UPDATE ${messages} SET n = 1 WHERE id = 2`);
+      await undo(ann, sent);
+      assert.equal(await rows(ann, chats), '1 1');
+
+      const sum = `UPDATE ${total} SET v = v + coalesce(NEW.v, 0) - coalesce(OLD.v, 0) WHERE true`;
+      await trigger('AFTER INSERT OR UPDATE OR DELETE', chats, sum);
+      const state = async () => [await rows(ann, total, 'v'), await rows(ann, chats), await rows(ann, messages)];
+      const undone = await change(ann, `UNDO ${await change(ann, `DELETE FROM ${chats} WHERE true`)}`);
+      assert.deepEqual(await state(), ['1', '1 1', '2 1']);
+      await undo(ann, undone);
+      assert.deepEqual(await state(), ['0', '', '']);
+    });
+  }
+
+  test('a row that a trigger creates again gets its earlier values', async () => {
+    const t = await table();
+    const settings = await table(`id INT PRIMARY KEY REFERENCES ${t} ON DELETE CASCADE, v TEXT`);
+    await trigger('AFTER INSERT', t, `INSERT INTO ${settings} VALUES (NEW.id, 'default')`);
+    await ann.all(`INSERT INTO ${t} VALUES (1); UPDATE ${settings} SET v = 'custom' WHERE true`);
+    await undo(ann, await change(ann, `DELETE FROM ${t} WHERE true`));
+    assert.equal(await rows(ann, settings), '1 custom');
+  });
+
+  test('UNDO fails if a trigger always changes the reverted row', async () => {
+    const t = await table();
+    await ann.ok(`INSERT INTO ${t} VALUES (1, 'a')`);
+    const updated = await change(ann, `UPDATE ${t} SET v = 'b' WHERE true`);
+    await trigger('AFTER UPDATE', t, `UPDATE ${t} SET v = 'c' WHERE v = 'a'`);
+    await ann.fail(`UNDO ${updated}`, undefined, /triggers still change/);
+    assert.equal(await rows(ann, t), '1 b');
+  });
+});
