@@ -60,7 +60,7 @@ struct kl_pool_options {
     /* Maximum number of tasks of one owner that run concurrently, or 0 for no limit. See kl_pool_post_fair. */
     unsigned share;
     int nice;        /* nice levels by which to lower the threads' priority; see kl_thread_lower_priority */
-    bool background; /* run the threads only when the CPU is otherwise idle */
+    bool background; /* do not preempt other threads on waking up */
     size_t capacity; /* maximum number of queued tasks */
     void *(*thread_init)(unsigned index, void *ctx); /* optional; creates and returns the per-thread state */
     void (*thread_deinit)(void *state);

@@ -22,6 +22,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/resource.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -51,6 +52,7 @@ struct worker {
 struct kl_pool {
     struct kl_pool_options options; /* never changes after kl_pool_new */
     char name[11];                  /* never changes after kl_pool_new */
+    int nice;                       /* the workers' nice value; never changes after kl_pool_new */
     pthread_mutex_t lock;           /* protects the following fields */
     struct kl_os__fair_queue tasks;
     struct worker *workers; /* array of max_threads() workers */
@@ -182,9 +184,10 @@ static void *worker_main(void *arg) {
     char name[32];
     snprintf(name, sizeof name, "%s-%u", p->name, w->index);
     kl_thread_name(name);
-    kl_thread_lower_priority(o->nice);
-    if (o->background) { /* if lowering the priority fails, the thread merely uses more CPU than intended */
-        (void)sched_setscheduler(0, SCHED_IDLE, &(struct sched_param){0});
+    /* The thread has inherited the priority of the first caller that posted a task, which may already be lowered. */
+    kl_thread_lower_priority(o->nice > 0 ? KL_MAX(0, p->nice - getpriority(PRIO_PROCESS, 0)) : 0);
+    if (o->background) { /* on failure, the thread still has the same share of the CPU */
+        (void)sched_setscheduler(0, SCHED_BATCH, &(struct sched_param){0});
     }
     void *state = o->thread_init ? o->thread_init(w->index, o->ctx) : NULL;
     thread_state = state;
@@ -297,6 +300,7 @@ struct kl_pool *kl_pool_new(const struct kl_pool_options *options) {
     KL_ASSERT(options->threads > 0 && options->name);
     struct kl_pool *p = kl_xcalloc(1, sizeof *p);
     p->options = *options;
+    p->nice = getpriority(PRIO_PROCESS, 0) + options->nice;
     snprintf(p->name, sizeof p->name, "%s", options->name);
     p->options.name = p->name;
     p->workers = kl_xcalloc(max_threads(options), sizeof *p->workers);

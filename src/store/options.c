@@ -12,6 +12,9 @@
 #include "store/internal.h"
 #include "os/os.h"
 
+/* Nice levels of compactions relative to flushes, which can block writers. Compactions then have the priority of jobs,
+ * because an erasure waits for them. RocksDB itself only offers the lowest priority, at which they would starve. */
+#define COMPACTION_LOWERED 5
 #define DEFAULT_OPEN_FILES 512
 #define DEFAULT_JOBS 2
 #define BLOOM_BITS_PER_KEY 10
@@ -94,6 +97,25 @@ rocksdb_options_t *kl_store__table_options(struct kl_store *s, enum kl_cf cf) {
     return o;
 }
 
+static void *grow_compaction_pool(void *arg) {
+    const int *threads = arg;
+    kl_thread_lower_priority(COMPACTION_LOWERED);
+    rocksdb_env_t *env = rocksdb_create_default_env(); /* shared by the whole process */
+    rocksdb_env_set_background_threads(env, KL_MAX(*threads, rocksdb_env_get_background_threads(env)));
+    rocksdb_env_destroy(env);
+    return NULL;
+}
+
+/* Starts RocksDB's compaction threads from a temporary thread, whose priority they inherit. If that fails, RocksDB
+ * starts them with the priority of flushes. */
+static void start_compaction_threads(int threads) {
+    pthread_t thread;
+    threads = KL_MAX(1, threads);
+    if (kl_thread_start(&thread, grow_compaction_pool, &threads) == 0) {
+        pthread_join(thread, NULL);
+    }
+}
+
 rocksdb_options_t *kl_store__db_options(const struct kl_store_options *options, size_t write_buffer) {
     rocksdb_options_t *o = rocksdb_options_create();
     int jobs = options->background_jobs ? options->background_jobs : DEFAULT_JOBS;
@@ -111,11 +133,7 @@ rocksdb_options_t *kl_store__db_options(const struct kl_store_options *options, 
     rocksdb_options_set_max_file_opening_threads(o, 1);
     rocksdb_options_set_table_cache_numshardbits(o, 4);
     rocksdb_options_set_max_background_jobs(o, jobs);
-    /* Run compactions at the lowest CPU priority. Flushes can block writers, so they keep the priority set by
-     * open_lowered. The RocksDB environment is shared by the whole process. */
-    rocksdb_env_t *env = rocksdb_create_default_env();
-    rocksdb_env_lower_thread_pool_cpu_priority(env);
-    rocksdb_env_destroy(env);
+    start_compaction_threads(jobs - KL_MAX(1, jobs / 4)); /* RocksDB uses a quarter of the jobs for flushes */
     rocksdb_options_set_WAL_ttl_seconds(o, LOG_SECONDS);
     rocksdb_options_set_atomic_flush(o, options->no_log);
     rocksdb_options_set_bytes_per_sync(o, 1 << 20);

@@ -24,7 +24,7 @@
 #define UNREAD_US (2 * MINUTE_US)
 /* A problem is reported if a topic partition's oldest message remains unacknowledged for longer. */
 #define STUCK_US (10 * MINUTE_US)
-#define JOB_WAITS_US (60 * MINUTE_US) /* a problem is reported if a queued job waits longer than this for a thread */
+#define JOB_WAITS_US (60 * MINUTE_US) /* a problem is reported if an older job is queued, or is urgent and running */
 #define LATE_US (10 * MINUTE_US)      /* a problem is reported if a scheduled backup is overdue by more than this */
 /* A problem is reported if the last backup is older than this and some table is older than a day. */
 #define NO_BACKUP_US (7 * KL_US_PER_DAY)
@@ -54,8 +54,11 @@ static const struct {
         "topic's retention are deleted even if the group has not read them."},
     [KL_PROBLEM_JOB_FAILED] = {"job_failed", false, "Fix the cause, then run the job again."},
     [KL_PROBLEM_JOB_WAITS] = {"job_waits", false, "Check which jobs are running. KILL JOB cancels a job."},
+    [KL_PROBLEM_JOB_OVERDUE] = {"job_overdue", false,
+        "Check the job's progress, the load of the machine, and the speed of the storage that it writes to."},
     [KL_PROBLEM_BACKUP_FAILED] = {"backup_failed", true, "Fix the cause. The schedule retries automatically."},
-    [KL_PROBLEM_BACKUP_LATE] = {"backup_late", true, "Check whether other jobs are delaying the backup."},
+    [KL_PROBLEM_BACKUP_LATE] = {"backup_late", true,
+        "Check whether other jobs or a slow storage are delaying the backup."},
     [KL_PROBLEM_NO_BACKUP] = {"no_backup", false, "Use CREATE BACKUP SCHEDULE to create backups automatically."},
     [KL_PROBLEM_STORAGE_UNREACHABLE] = {"storage_away", true,
         "Archived rows in this storage cannot be read. Mount its disk or check its network and credentials, then run "
@@ -270,6 +273,7 @@ struct job {
     const char *id, *work;
     const char *error; /* empty unless the job has failed */
     enum kl__job_status status;
+    bool is_urgent; /* a backup or a flush, whose delay puts data or disk space at risk */
     int64_t created_us;
 };
 struct jobs {
@@ -286,16 +290,16 @@ static const char *copy_text(struct kl_arena *arena, struct kl_slice text) {
     return copy.ptr != NULL ? copy.ptr : "";
 }
 
-/* Adds a job to the list in ctx. Skips the jobs of backup schedules, which are reported separately, and restores, which
- * are monitored by the user who started them. */
+/* Adds a job to the list in ctx. Skips restores, which are monitored by the user who started them, and scheduled
+ * backups that are not running, which check_schedule reports. */
 static enum kl_rc collect_job(void *ctx, const struct kl__job_view *job) {
     struct jobs *x = ctx;
     struct kl_buf work = {0};
     if (job->status == KL__JOB_COMPLETED && strcmp(job->type, "backup") == 0) {
         x->backup_us = KL_MAX(x->backup_us, job->created_us);
     }
-    if (kl_json_member(kl_slice_str(job->parameters), KL_S("schedule")).ptr != NULL ||
-        strncmp(job->type, "restore", strlen("restore")) == 0) {
+    bool is_scheduled = kl_json_member(kl_slice_str(job->parameters), KL_S("schedule")).ptr != NULL;
+    if ((is_scheduled && job->status != KL__JOB_RUNNING) || strncmp(job->type, "restore", strlen("restore")) == 0) {
         return KL_OK;
     }
     KL_GROW(x->all, x->cap, x->n + 1);
@@ -312,6 +316,7 @@ static enum kl_rc collect_job(void *ctx, const struct kl__job_view *job) {
         .work = copy_text(&x->arena, kl_buf_view(&work)),
         .error = has_failed(job->status) ? copy_text(&x->arena, kl_slice_str(job->error)) : "",
         .status = job->status,
+        .is_urgent = strcmp(job->type, "backup") == 0 || strcmp(job->type, "flush") == 0,
         .created_us = job->created_us};
     kl_buf_deinit(&work);
     return KL_OK;
@@ -345,35 +350,41 @@ static int64_t failing_since(const struct jobs *x, size_t i) {
     return since_us;
 }
 
-/* Reports job i, which has failed, is being retried, or has been queued for too long. */
+/* Reports job i, which has failed, is being retried, or has been queued or running for too long. */
 static void report_job(struct checker *l, const struct jobs *x, size_t i) {
     const struct job *j = &x->all[i];
     bool failed = has_failed(j->status);
+    enum kl_problem_kind kind = failed ? KL_PROBLEM_JOB_FAILED : KL_PROBLEM_JOB_WAITS;
     const char *state = "is waiting for other jobs to finish";
     if (j->status == KL__JOB_FAILED) {
         state = "failed";
     } else if (failed) {
         state = "is being retried after an error";
+    } else if (j->status == KL__JOB_RUNNING) {
+        kind = KL_PROBLEM_JOB_OVERDUE;
+        state = "has not finished within an hour";
     }
+
     kl_buf_printf(&l->message, "Job %s %s", j->work, state);
     if (j->error[0] != '\0') {
         kl_buf_printf(&l->message, ": %s", j->error);
     }
     kl_buf_printf(&l->page, "jobs/%s", j->id);
     kl_buf_printf(&l->sql, "SELECT * FROM system.jobs WHERE job_id = '%s'", j->id);
-    report(l, failed ? KL_PROBLEM_JOB_FAILED : KL_PROBLEM_JOB_WAITS, kl_slice_str(j->id),
-        failed ? failing_since(x, i) : j->created_us);
+    report(l, kind, kl_slice_str(j->id), failed ? failing_since(x, i) : j->created_us);
 }
 
-/* Reports failed jobs and jobs that have been queued for too long. Returns the creation time of the newest completed
+/* Reports jobs that have failed or have been pending for too long. Returns the creation time of the newest completed
  * backup job, or 0 if there is none. */
 static int64_t check_jobs(struct checker *l) {
     struct jobs x = {0};
     kl_arena_init(&x.arena, RECORDS_BYTES);
     (void)kl__jobs_each(l->engine->jobs, collect_job, &x);
     for (size_t i = 0; i < x.n; i++) {
-        bool waits = x.all[i].status == KL__JOB_QUEUED && l->now_us - x.all[i].created_us > JOB_WAITS_US;
-        if (waits || (has_failed(x.all[i].status) && is_latest_outcome(&x, i))) {
+        const struct job *j = &x.all[i];
+        bool is_pending = j->status == KL__JOB_QUEUED || (j->status == KL__JOB_RUNNING && j->is_urgent);
+        bool is_late = is_pending && l->now_us - j->created_us > JOB_WAITS_US;
+        if (is_late || (has_failed(j->status) && is_latest_outcome(&x, i))) {
             report_job(l, &x, i);
         }
     }
@@ -384,14 +395,16 @@ static int64_t check_jobs(struct checker *l) {
 
 /* ---- backups ---- */
 
-/* Reports a backup schedule whose last run failed, or that is overdue while neither paused nor running. */
+/* Reports a backup schedule whose last run failed, or that is overdue and not paused. A run in progress is
+ * overdue if it delays the next one. */
 static enum kl_rc check_schedule(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
     struct checker *l = ctx;
     int64_t newest_us = s->success_us > 0 ? s->success_us : s->created_us;
     bool old = l->now_us - newest_us > 2 * s->every_us + LATE_US, late = l->now_us - s->next_us > LATE_US;
+    bool is_overdue = s->run_us > 0 ? l->now_us - s->run_us > s->every_us + LATE_US : old || late;
     (void)err;
     l->has_schedule = l->has_schedule || !s->paused;
-    if (s->failures == 0 && (s->paused || s->run_us > 0 || (!old && !late))) {
+    if (s->failures == 0 && (s->paused || !is_overdue)) {
         return KL_OK;
     }
     if (s->failures > 0) {

@@ -17,6 +17,8 @@
 #define TARGET "jobs"
 #define THREADS 2
 #define THREADS_MAX 64
+/* On a busy core, a job gets a fifth of the CPU time of an event loop, so that it neither starves nor dominates. */
+#define JOBS_LOWERED 7
 
 /* ---- the job list; the caller holds the lock ---- */
 
@@ -376,7 +378,8 @@ struct kl__jobs *kl__jobs_new(struct kl_engine *e) {
     for (unsigned i = 0; i < j->n_runners; i++) {
         j->runners[i] = (struct kl__job_runner){.task = {.run = kl__job_runner_main}, .jobs = j};
     }
-    struct kl_pool_options o = {.name = "jobs", .background = true, .threads = j->n_runners, .capacity = j->n_runners};
+    struct kl_pool_options o = {
+        .name = "jobs", .nice = JOBS_LOWERED, .background = true, .threads = j->n_runners, .capacity = j->n_runners};
     j->pool = kl_pool_new(&o);
     /* start the watchdog thread here, or it could inherit the low priority of the first job */
     kl_duck_watchdog_start();

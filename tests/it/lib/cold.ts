@@ -40,7 +40,7 @@ export async function awaitJob(root: Client, id: string, ms = 30_000): Promise<R
       return job;
     }
     assert.ok(Date.now() < end, `the job did not finish in time: ${JSON.stringify(job)}`);
-    await sleep(pause); // Back off between polls, because jobs only get idle processor time.
+    await sleep(pause); // Back off between polls, because jobs have a lower priority than queries.
   }
 }
 // Extracts the job ID from a statement's result message. Returns undefined if the statement started no job.

@@ -8,6 +8,7 @@ export type StoreFault =
   | { kind: 'stall' | 'truncate' | 'damage' } // stalls, truncates or corrupts the bodies of GET responses
   | { kind: 'clock'; offMs: number } // offsets the store's clock, against which S3 request times are checked
   | { kind: 'delay'; ms: number } // delays requests
+  | { kind: 'hang' } // never responds
   | { kind: 'refuse' }; // refuses connections
 
 const skewedMs = 15 * 60_000;
@@ -107,6 +108,9 @@ export class FaultyStore {
     this.requests.push(`${request.method} ${request.url}`);
     for await (const chunk of request) {
       chunks.push(chunk as Buffer);
+    }
+    if (this.take('hang')) {
+      return;
     }
     const delay = this.take('delay');
     if (delay?.kind === 'delay') {

@@ -1,12 +1,15 @@
 // Tests system.problems and the matching metrics, which warn an operator about problems before they affect users.
 import assert from 'node:assert/strict';
-import { mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { getPriority } from 'node:os';
 import { join } from 'node:path';
 import { before, test } from 'node:test';
 import { adjustableClock } from '../lib/clock.js';
 import { flush } from '../lib/cold.js';
+import { FaultyStore } from '../lib/faultystore.js';
 import type { Client, Row } from '../lib/http.js';
 import { scrape } from '../lib/metrics.js';
+import { startGcs } from '../lib/objectstores.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 
@@ -14,7 +17,10 @@ const clock = adjustableClock();
 let server: Server;
 let root: Client;
 before(async () => {
-  server = await Server.start({ env: clock.env, config: { 'jobs.max_retries': 0 } });
+  server = await Server.start({
+    env: { ...clock.env, KALAMDB_STORAGE_CREDENTIALS_SECRET: 's'.repeat(32) },
+    config: { 'jobs.max_retries': 0 },
+  });
   root = server.root();
   await root.all(`CREATE NAMESPACE p; CREATE TABLE p.t (id INT PRIMARY KEY); CREATE TOPIC p.events;
     ALTER TOPIC p.events ADD SOURCE p.t ON INSERT`);
@@ -94,4 +100,53 @@ test('a failed scheduled backup is reported with its cause', async () => {
   );
   await root.ok('DROP BACKUP SCHEDULE nightly');
   assert.equal(await findProblem('backup_failed'), undefined);
+});
+
+test('jobs and compactions keep a share of a busy CPU', async () => {
+  const SCHED_IDLE = 5;
+  await root.ok('INSERT INTO p.t VALUES (5)');
+  await flush(root, 'p.t');
+  const threads = readdirSync(`/proc/${server.pid}/task`).flatMap((id) => {
+    try {
+      const [, name, rest] = /\((.*)\) (.*)/.exec(readFileSync(`/proc/${server.pid}/task/${id}/stat`, 'utf8'))!;
+      return { name, nice: Number(rest.split(' ')[16]), policy: Number(rest.split(' ')[38]) };
+    } catch {
+      return []; // The thread has exited.
+    }
+  });
+  for (const prefix of ['jobs-', 'rocksdb:low']) {
+    const found = threads.filter(({ name }) => name.startsWith(prefix));
+    assert.ok(found.length > 0, prefix);
+    for (const { nice, policy } of found) {
+      assert.notEqual(policy, SCHED_IDLE, prefix);
+      assert.equal(nice, Math.min(getPriority(server.pid) + 7, 19), prefix);
+    }
+  }
+});
+
+test('a backup or flush that does not finish is reported', async (t) => {
+  clock.set(0); // The object store rejects tokens from the future.
+  const store = await startGcs();
+  const proxy = await FaultyStore.start(String(store.config.endpoint));
+  t.after(() => Promise.all([server.kill(), proxy.stop(), store.stop()]));
+  await root.all(`CREATE STORAGE slow TYPE gcs BUCKET '${store.bucket}'
+      CREDENTIALS '${JSON.stringify(store.credentials)}' CONFIG '${JSON.stringify({ endpoint: proxy.endpoint })}';
+    CREATE TABLE p.far (id INT PRIMARY KEY) WITH (STORAGE_ID = 'slow'); INSERT INTO p.far VALUES (1)`);
+  await root.ok("CREATE BACKUP SCHEDULE hourly TO 'storage://slow/backups' EVERY '1 hour'");
+  await proxy.inject({ kind: 'hang' });
+  await root.ok('STORAGE FLUSH TABLE p.far');
+  await eventually(async () =>
+    assert.equal(await root.value("SELECT count(*) FROM system.jobs WHERE status = 'running'"), '2'),
+  );
+  const overdue = async () =>
+    (
+      await root.rows("SELECT message FROM system.problems WHERE problem IN ('job_overdue', 'backup_late') ORDER BY 1")
+    ).flat();
+  assert.deepEqual(await overdue(), []);
+  clock.set(3);
+  assert.deepEqual(await overdue(), [
+    'Backup schedule hourly has not created a backup yet',
+    'Job backup has not finished within an hour',
+    'Job flush p.far has not finished within an hour',
+  ]);
 });
