@@ -60,6 +60,7 @@ const struct kl__module kl__housekeeping_module = {
             {check_disk, POLL_MS, POLL_MS, KL__ON_ALL_NODES},
             {kl__open_sweep, POLL_MS, POLL_MS, KL__ON_ALL_NODES},
         },
+    .deinit = kl__idle_runners_free,
     .acquire_shard = acquire_shard,
     .release_shard = release_shard,
 };

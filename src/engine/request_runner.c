@@ -1,6 +1,9 @@
 /* Implements request_runner.h. The callbacks of a request run on the runner's event loop. */
 #include "engine/request_runner.h"
 #include "query/request/shared_write.h"
+#include "replica/state.h"
+
+#include <stdlib.h>
 
 #define REQUEST_BYTES ((size_t)256 << 20)
 #define POLL_MS 100
@@ -72,13 +75,41 @@ enum kl_rc kl__request_runner_commit(struct kl__request_runner *runner, struct k
 
 /* ---- the writes of other Raft groups ---- */
 
+static void free_runner(struct kl__request_runner *runner) {
+    if (runner != NULL) {
+        kl__request_runner_deinit(runner);
+        free(runner);
+    }
+}
+
+/* Runs a request on an idle runner, or on a new one. Reuse saves starting a thread and planning the statement. */
 static enum kl_rc run_blocking(struct kl_engine *e, struct kl_exec *x, struct kl_err *err) {
-    struct kl__request_runner runner;
-    enum kl_rc rc = kl__request_runner_init(&runner, e, &e->stopping)
-                        ? kl__request_runner_commit(&runner, x, err)
-                        : kl_fail(err, KL_E_OVERLOADED, "the server is overloaded; try again");
-    kl__request_runner_deinit(&runner);
+    struct kl__request_runner *runner = NULL;
+    for (size_t i = 0; runner == NULL && i < KL_LEN(e->replica->idle_runners); i++) {
+        runner = atomic_exchange(&e->replica->idle_runners[i], NULL);
+    }
+    if (runner == NULL) {
+        runner = kl_xmalloc(sizeof(*runner));
+        if (!kl__request_runner_init(runner, e, &e->stopping)) {
+            free_runner(runner);
+            return kl_fail(err, KL_E_OVERLOADED, "the server is overloaded; try again");
+        }
+    }
+
+    enum kl_rc rc = kl__request_runner_commit(runner, x, err);
+
+    /* Insert the runner at the front. If all slots are occupied, the last runner drops out. */
+    for (size_t i = 0; runner != NULL && i < KL_LEN(e->replica->idle_runners); i++) {
+        runner = atomic_exchange(&e->replica->idle_runners[i], runner);
+    }
+    free_runner(runner);
     return rc;
+}
+
+void kl__idle_runners_free(struct kl_engine *e) {
+    for (size_t i = 0; i < KL_LEN(e->replica->idle_runners); i++) {
+        free_runner(atomic_exchange(&e->replica->idle_runners[i], NULL));
+    }
 }
 
 static enum kl_rc serve_shared_write(

@@ -26,5 +26,7 @@ enum kl_rc kl__request_runner_commit(struct kl__request_runner *runner, struct k
 
 /* Runs the writes to SHARED tables that other Raft groups send (query/request/shared_write.h). */
 extern const struct kl_peer_source kl__shared_write_service;
+/* Frees the runners that this service keeps between requests. The cluster must have stopped. */
+void kl__idle_runners_free(struct kl_engine *e);
 
 #endif
