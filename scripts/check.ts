@@ -196,8 +196,8 @@ async function checkFormat(): Promise<Result> {
   return { summary, faults: [...new Set(faults.flatMap((line) => /^([^:]+:\d+):/.exec(line)?.[1] ?? []))] };
 }
 
-// Runs clang-tidy on the files that differ from the main branch, or from the previous commit if this is that branch.
-async function checkChanged(): Promise<Result> {
+// Returns the files that differ from the main branch, or from the previous commit if this is that branch.
+function changedFiles(...patterns: string[]): string[] {
   const base =
     ['origin/main', 'main', 'HEAD~1'].flatMap((ref) => {
       try {
@@ -206,18 +206,39 @@ async function checkChanged(): Promise<Result> {
         return []; // the ref does not exist
       }
     })[0] ?? 'HEAD';
-  const changed = git('diff', '--name-only', '--diff-filter=d', base, '--', 'src/*.c');
-  const some = changed.slice(0, TIDY_FILES);
+  return [
+    ...git('diff', '--name-only', '--diff-filter=d', base, '--', ...patterns),
+    ...git('ls-files', '--others', '--exclude-standard', '--', ...patterns),
+  ];
+}
+
+// Runs clang-tidy on all cores, and returns its diagnostics.
+async function runTidy(files: string[], ...options: string[]): Promise<string[]> {
+  const lanes = cpus()
+    .map((_, lane, all) => files.filter((_, i) => i % all.length === lane))
+    .filter((lane) => lane.length > 0);
   const results = await Promise.all(
-    some
-      .map((_, i) => i)
-      .filter((i) => i < cpus().length)
-      .map((lane) =>
-        run('', 'clang-tidy', '-p', 'build/release', '--quiet', ...some.filter((_, i) => i % cpus().length === lane)),
-      ),
+    lanes.map((lane) => run('', 'clang-tidy', '-p', 'build/release', '--quiet', ...options, ...lane)),
   );
-  const faults = results.flatMap((r) => r.faults.filter((line) => /: (warning|error):/.test(line)));
-  return { summary: `${some.length} of ${changed.length} changed files`, faults };
+  return results.flatMap((r) => r.faults.filter((line) => /: (warning|error):/.test(line)));
+}
+
+async function checkTidy(): Promise<Result> {
+  const changed = changedFiles('src/*.c');
+  const some = changed.slice(0, TIDY_FILES);
+  return { summary: `${some.length} of ${changed.length} changed files`, faults: await runTidy(some) };
+}
+
+// Reports code that gcc accepts and clang rejects, in every changed file and in the files that include a changed header.
+async function checkClang(): Promise<Result> {
+  const changed = changedFiles('*.c', '*.cc');
+  const includes = changedFiles('src/*.h', 'src/*.def').map((f) => `#include "${f.slice('src/'.length)}"`);
+  const files = matching(/^(src|tests\/fuzz)\/.*\.cc?$/).filter(
+    (f) => changed.includes(f) || includes.some((line) => read(f).includes(line)),
+  );
+  // clang-tidy requires at least one check, and this one costs little more than parsing.
+  const faults = await runTidy(files, '--checks=-*,misc-misplaced-const', '--extra-arg=-w');
+  return { summary: `${files.length} affected files`, faults };
 }
 
 // The shell scripts to check. The other scripts in bench/ are left out, because bench/run.sh sources them.
@@ -238,11 +259,13 @@ const parts: Record<string, () => Result | Promise<Result>> = {
     withTool('shellcheck', () =>
       run(`${scripts.length} scripts`, 'shellcheck', '-x', '-P', 'bench', '-S', 'warning', '-f', 'gcc', ...scripts),
     ),
-  tidy: () => withTool('clang-tidy', checkChanged),
+  tidy: () => withTool('clang-tidy', checkTidy),
+  clang: checkClang,
 };
 const advice: Record<string, string> = {
   format: '`make fmt` formats them',
   biome: '`make fmt` formats them, and applies the safe fixes',
+  clang: '`make fuzz` compiles these files with clang',
   layers: 'a directory may use only those that precede it in src/CMakeLists.txt',
   lines: `a line has at most ${COLUMNS} columns`,
   prose: 'see the writing rules in CONTRIBUTING.md',

@@ -42,7 +42,7 @@ void kl__notify_groups(struct kl_engine *e, struct kl_slice batches) {
     struct broadcast *b = kl_xmalloc(sizeof(*b) + batches.len);
     *b = (struct broadcast){.task.run = send_to_groups, .engine = e, .len = batches.len};
     memcpy(b->batches, batches.ptr, batches.len);
-    if ((queued_bytes += b->len) > QUEUED_BYTES ||
+    if (atomic_fetch_add(&queued_bytes, b->len) + b->len > QUEUED_BYTES ||
         kl_pool_post(e->replication.peer_pools->notifications, &b->task) != KL_OK) {
         kl_log_warn("groups", "dropped notifications, because too many are waiting for other groups");
         queued_bytes -= b->len;
