@@ -193,6 +193,15 @@ export class Server {
       });
     });
     this.url = await this.readiness(child);
+
+    // A client sees only a closed connection, so print the cause. Tests and fault points send SIGKILL on purpose,
+    // but the kernel also sends it if memory runs out.
+    void this.exited.then(({ code, signal }) => {
+      const isIntended = signal === 'SIGKILL' && (child.killed || this.options.env?.KALAMDB_FAULT);
+      if (code !== 0 && !isIntended) {
+        console.error(`the server at ${this.url} exited with ${code ?? signal}; its log ends with:\n${this.log()}`);
+      }
+    });
   }
 
   private async readiness(child: ChildProcess): Promise<string> {
