@@ -16,8 +16,8 @@ help: ## list the targets
 setup: ## install the missing build dependencies
 	@scripts/setup.sh
 
-build: setup ## build the programs build/release/kalamdb-server and build/release/kalam
-	@scripts/build.sh release kalamdb-server kalam
+build: setup ## build kalamdb-server, kalam and lib/libkalamdb.so in build/release
+	@scripts/build.sh release kalamdb-server kalam libkalamdb
 
 run: build ## build, then serve on LISTEN (127.0.0.1:8080) with the data in DATA (./data)
 	@exec build/release/kalamdb-server --data $(DATA) --listen $(LISTEN)
@@ -32,7 +32,7 @@ debug: ## build without optimization, then load the test server into gdb; accept
 
 check: ## run the static checks: formatting, code rules, types, layering, prose and clang-tidy
 	@scripts/setup.sh test check
-	@scripts/build.sh release kalamdb-server kalam
+	@scripts/build.sh release kalamdb-server kalam libkalamdb
 	@node_modules/.bin/tsx scripts/check.ts
 
 test: ## build, then run the checks and the tests; ONLY='it/backup sql/' selects some

@@ -24,7 +24,7 @@ install_programs() {
 }
 
 make_deb() {
-    local root=$work/deb size depends
+    local root=$work/deb size depends legacy_zones=
     install_programs /usr "$root"
     install -Dm 644 package/kalamdb.service "$root/lib/systemd/system/kalamdb.service"
     install -Dm 644 package/server.toml "$root/etc/kalamdb/server.toml"
@@ -48,6 +48,10 @@ make_deb() {
     depends=$(cd "$work/source" && dpkg-shlibdeps -O --ignore-missing-info \
         "$root/usr/bin/kalamdb-server" "$root/usr/bin/kalam" "$root/usr/lib/kalamdb/libduckdb.so" 2>/dev/null |
         sed 's/^shlibs:Depends=//')
+    # Later releases keep names such as Asia/Calcutta in a separate package, which the setup has then installed.
+    if dpkg-query --search /usr/share/zoneinfo/Asia/Calcutta | grep -q '^tzdata-legacy:'; then
+        legacy_zones=', tzdata-legacy'
+    fi
     size=$(du -sk "$root" | cut -f1)
     mkdir "$root/DEBIAN"
     install -m 755 package/deb/* "$root/DEBIAN/"
@@ -58,7 +62,7 @@ Version: $version
 Architecture: $arch
 Maintainer: KalamDB <maintainers@kalamdb.org>
 Installed-Size: $size
-Depends: $depends, adduser, tzdata
+Depends: $depends, adduser, tzdata$legacy_zones
 Recommends: libcurl4, librdkafka1, ca-certificates
 Section: database
 Priority: optional
@@ -135,19 +139,19 @@ make_rootfs() {
 # add_healthcheck ARCHIVE: adds the HEALTHCHECK of docker/Dockerfile to a Docker archive. The OCI format that umoci
 # writes has no field for it.
 add_healthcheck() {
-    local archive=$1 health old new
+    local archive=$1 files=$work/archive health old new
     seconds() { sed -n "s/^HEALTHCHECK .*--$1=\([0-9]*\)s .*/\1000000000/p" docker/Dockerfile; }
     health="\"Healthcheck\":{\"Test\":[\"CMD\",$(sed -n 's/^HEALTHCHECK .* CMD \[\(.*\)\]$/\1/p' docker/Dockerfile)]"
     health+=",\"Interval\":$(seconds interval),\"Timeout\":$(seconds timeout),\"StartPeriod\":$(seconds start-period)}"
-    tar -C "$work" -xf "$archive" manifest.json
-    old=$(grep -oE '"Config":"[^"]+' "$work/manifest.json" | cut -d'"' -f4)
-    tar -C "$work" -xf "$archive" "$old"
-    sed -i "s|\"config\":{|&$health,|" "$work/$old"
-    new=$(sha256sum "$work/$old" | cut -d' ' -f1).json # the file is named after its digest
-    mv "$work/$old" "$work/$new"
-    sed -i "s|$old|$new|" "$work/manifest.json"
-    tar --delete -f "$archive" manifest.json "$old"
-    tar -C "$work" --owner=0 --group=0 --numeric-owner -rf "$archive" "$new" manifest.json
+    mkdir "$files"
+    tar -C "$files" -xf "$archive"
+    old=$(grep -oE '"Config":"[^"]+' "$files/manifest.json" | cut -d'"' -f4)
+    sed -i "s|\"config\":{|&$health,|" "$files/$old"
+    new=$(sha256sum "$files/$old" | cut -d' ' -f1).json # the file is named after its digest
+    mv "$files/$old" "$files/$new"
+    sed -i "s|$old|$new|" "$files/manifest.json"
+    # Write a new archive, because `tar --delete` of GNU tar 1.34 corrupts the layer.
+    (cd "$files" && tar --sort=name --owner=0 --group=0 --numeric-owner -cf "$archive" -- *)
 }
 
 # Builds the last stage of docker/Dockerfile without a container engine, with the same files and settings.

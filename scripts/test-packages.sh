@@ -4,7 +4,7 @@
 #   - the Debian package: the service, the first login, an import of 500,000 rows, and a backup that is restored after
 #     the package has been removed and installed again;
 #   - the tarball, on a machine without the package;
-#   - the image: its size, and the time until the first query succeeds, which should be less than a second;
+#   - the image archive: its digests, its size, and the time until the first query succeeds;
 #   - that none of them contains the path of this source tree.
 #
 # scripts/test-pages.sh tests the commands in docs/operating on such machines.
@@ -67,12 +67,17 @@ has_no_path opt
 report_ok "the tarball runs on a machine without the package"
 
 start_machine
-image=build/package/rootfs
+archives=(build/package/kalamdb-*-image.tar)
+skopeo --insecure-policy copy --quiet "docker-archive:${archives[-1]}" "oci:$work/oci:kalamdb" # verifies the digests
+skopeo inspect --config --raw "docker-archive:${archives[-1]}" | grep -q '"Healthcheck"'
+umoci unpack --image "$work/oci:kalamdb" "$work/bundle"
+image=$work/bundle/rootfs
 megabytes=$(du -sm "$image" | cut -f1)
 [ "$megabytes" -lt 150 ]
 cp -a "$image" "$machine/srv/image"
 has_no_path srv/image
-settings="$(sed -n '/^FROM scratch/,$ s/^ENV //p' docker/Dockerfile) KALAMDB_JWT_SECRET=$(openssl rand -hex 32)"
+settings="$(skopeo inspect --format '{{range .Env}}{{.}} {{end}}' "oci:$work/oci:kalamdb")"
+settings+=" KALAMDB_JWT_SECRET=$(openssl rand -hex 32)"
 took=$({ echo "export $settings" && cat <<'END'; } | script_on_machine
 mkdir /srv/image/proc # a container engine would mount /proc too
 mount -t proc proc /srv/image/proc
@@ -81,6 +86,7 @@ start=$(date +%s%N)
 "${inside[@]}" /usr/bin/kalamdb-server >/dev/null 2>&1 &
 until "${inside[@]}" /usr/bin/kalam -c 'SELECT 1' >/dev/null 2>&1; do sleep 0.01; done
 echo $((($(date +%s%N) - start) / 1000000))
+"${inside[@]}" /usr/bin/kalam -c "SELECT now() AT TIME ZONE 'Asia/Calcutta'" >/dev/null
 kill %1
 wait %1
 END
