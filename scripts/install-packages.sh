@@ -3,6 +3,8 @@
 # modifies the system. The script needs root or sudo only if a package is missing. On an unsupported system, it only
 # lists what is missing. OS_RELEASE replaces /etc/os-release, for a distribution that derives from a supported one.
 set -euo pipefail
+# shellcheck source=scripts/retry.sh
+source "$(dirname "$0")/retry.sh"
 
 # shellcheck source=/dev/null
 system=$(source "${OS_RELEASE:-/etc/os-release}" 2>/dev/null && echo "${ID:-linux} ${VERSION_ID:-}") || system=$(uname)
@@ -25,6 +27,8 @@ while read -r name file; do
     if [[ $name == chromium-headless-shell && $system != debian* ]]; then
         # Ubuntu has Chromium only as a snap, which cannot be installed in a container.
         echo "The browser tests need Chromium or Google Chrome, which setup does not install on this system."
+    elif [[ $name == tzdata-legacy && $system != "debian 13" && $system != "ubuntu 24.04" ]]; then
+        continue # older releases have these zone names in tzdata
     elif ! is_installed "$name" "$file"; then
         missing+=("$name")
         report+="    $name${file:+ ($file)}"$'\n'
@@ -59,5 +63,5 @@ if [ "$(id -u)" -ne 0 ]; then
 fi
 echo "Installing ${missing[*]}"
 export DEBIAN_FRONTEND=noninteractive
-"${as_root[@]}" apt-get -o Acquire::Retries=3 update -q
-"${as_root[@]}" apt-get -o Acquire::Retries=3 install -q -y --no-install-recommends "${missing[@]}"
+retry "${as_root[@]}" apt-get -o Acquire::Retries=3 update -q
+retry "${as_root[@]}" apt-get -o Acquire::Retries=3 install -q -y --no-install-recommends "${missing[@]}"

@@ -4,6 +4,7 @@
 # toolchain, the set is not installed and its tests are reported as skipped. Run `scripts/setup.sh test` first.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+source scripts/retry.sh
 
 export PATH=$PWD/build/deps/bin:$PATH
 pins=$PWD/scripts/clients
@@ -14,34 +15,34 @@ flock 9
 
 # Each installer runs in the directory of its set, which contains a copy of the pinned versions.
 from_npm() {
-    npm ci --ignore-scripts --no-audit --no-fund --loglevel=error
+    retry npm ci --ignore-scripts --no-audit --no-fund --loglevel=error
 }
 from_npm_archive() { # unpacks only the migrations of one package
-    npm pack --silent "$(cat package.txt)" >/dev/null
+    retry npm pack --silent "$(cat package.txt)" >/dev/null
     sha256sum --quiet --check sha256
     tar --extract --file ./*.tgz --wildcards '*/migrations/*'
     rm ./*.tgz
 }
 from_pypi() {
     python3 -m venv .
-    bin/pip install --quiet --disable-pip-version-check --only-binary :all: --no-deps --no-compile \
+    retry bin/pip install --quiet --disable-pip-version-check --only-binary :all: --no-deps --no-compile \
         --requirement requirements.txt
 }
 from_go() {
-    go build github.com/jackc/pgx/v5
+    retry go build github.com/jackc/pgx/v5
 }
 from_crates() {
     mkdir src
     echo 'fn main() {}' >src/main.rs
-    cargo build --quiet --locked
+    retry cargo build --quiet --locked
 }
 from_maven() {
-    mvn --quiet --batch-mode org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy \
+    retry mvn --quiet --batch-mode org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy \
         -Dartifact="$(cat artifact.txt)" -DoutputDirectory=.
     sha256sum --quiet --check sha256
 }
 from_pom() {
-    mvn --quiet --batch-mode --strict-checksums \
+    retry mvn --quiet --batch-mode --strict-checksums \
         org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies \
         -DincludeScope=runtime -DoutputDirectory=lib
 }
@@ -49,7 +50,7 @@ from_debian() {
     "$pins/../install-packages.sh" "$PWD/packages.txt"
 }
 from_conda() {
-    micromamba create --quiet --yes --prefix "$PWD/env" --channel conda-forge --file packages.txt
+    retry micromamba create --quiet --yes --prefix "$PWD/env" --channel conda-forge --file packages.txt
 }
 
 # install_set SET TOOL INSTALLER: installs the set, unless it is up to date or the program TOOL is missing.
