@@ -7,6 +7,7 @@
 #   build/deps/usearch   the vector index library, compiled from the source that scripts/usearch pins
 #   build/deps/raft      libraft, a static library from the release that scripts/debian.sources names
 #   build/deps/llhttp    llhttp, a static library from the same release
+#   build/deps/postgresql  PostgreSQL 15, if LIST includes "test" and the system has another version
 #   build/deps/clients   the packages that test the Python SDK and the project template, if LIST includes "test"
 #   ui/node_modules      the console's build tools; a link into build/deps
 #   docs/node_modules    the generator of the documentation site, if LIST includes "docs"; a link into build/deps
@@ -19,6 +20,7 @@
 # several checkouts may share them through hard links.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+source scripts/retry.sh
 
 case "$(uname -m)" in
 x86_64) arch=x64 ;;
@@ -58,7 +60,7 @@ npm_install() {
     rm -rf "$2/node_modules" "$2/package.json" "$2/package-lock.json"
     mkdir -p "$2"
     cp "$1/package.json" "$1/package-lock.json" "$2/"
-    npm ci --prefix "$2" --ignore-scripts --no-audit --no-fund --loglevel=error "${@:3}"
+    retry npm ci --prefix "$2" --ignore-scripts --no-audit --no-fund --loglevel=error "${@:3}"
 }
 
 # Installs the pinned Node and npm, and links them from build/deps/bin. The machine's own npm only downloads them.
@@ -103,22 +105,50 @@ install_usearch() {
     mark_done usearch scripts/usearch/package-lock.json
 }
 
-# Downloads and unpacks libraft and llhttp, without modifying the system. apt verifies them with Debian's signature. A
-# hash would stop matching when Debian publishes a fix, so only the release is pinned, which fixes their interfaces.
-install_static_libraries() {
-    local name new=$PWD/$deps/debian-packages
+# unpack_debian DIRECTORY SOURCES PACKAGE...: unpacks packages into a new directory, without modifying the system.
+# SOURCES is the text of an apt source. apt verifies the packages with Debian's signature. A hash would stop matching
+# when Debian publishes a fix, so only the release is pinned, which fixes their interfaces.
+unpack_debian() {
+    local file apt=$PWD/$1/apt
     local get=(apt-get -qq -o Acquire::Retries=3 -o Acquire::Languages=none -o APT::Sandbox::User=root
-        -o "Dir::Etc::SourceList=$PWD/scripts/debian.sources" -o Dir::Etc::SourceParts=-
-        -o "Dir::State=$new" -o "Dir::State::status=$new/status" -o "Dir::Cache=$new")
+        -o "Dir::Etc::SourceList=$apt/debian.sources" -o Dir::Etc::SourceParts=-
+        -o "Dir::State=$apt" -o "Dir::State::status=$apt/status" -o "Dir::Cache=$apt")
+    rm -rf "$1"
+    mkdir -p "$apt/lists/partial" "$apt/archives/partial"
+    touch "$apt/status"
+    echo "$2" >"$apt/debian.sources"
+    retry "${get[@]}" --error-on=any update
+    (cd "$apt" && retry "${get[@]}" download "${@:3}")
+    for file in "$apt"/*.deb; do
+        dpkg-deb --extract "$file" "$1"
+    done
+    rm -rf "$apt"
+}
+
+# Provides Debian 12's PostgreSQL 15 on other systems, because the tests compare with the results of that version. The
+# system's own PostgreSQL provides the account and the remaining libraries.
+install_postgresql() {
+    local new=$deps/debian-packages libraries
+    if [ -x /usr/lib/postgresql/15/bin/initdb ] || [ -d "$deps/postgresql" ]; then
+        return
+    fi
+    scripts/install-packages.sh <(echo patchelf patchelf)
+    unpack_debian "$new" "$(sed 's/^Suites:.*/Suites: bookworm/' scripts/debian.sources)" \
+        postgresql-15 postgresql-client-15 libicu72 libldap-2.5-0
+    libraries=$(uname -m)-linux-gnu
+    # Unlike a RUNPATH, an RPATH also applies to the dependencies of these libraries.
+    patchelf --force-rpath --set-rpath "\$ORIGIN/../../../$libraries" "$new/usr/lib/postgresql/15/bin/postgres"
+    rm -rf "$new"/usr/{lib/postgresql/15/lib/bitcode,share/{doc,locale,postgresql/15/man}}
+    mv "$new/usr" "$deps/postgresql"
+    rm -rf "$new"
+}
+
+install_static_libraries() {
+    local name new=$deps/debian-packages
     is_done static scripts/debian.sources && [ -e "$deps/raft/libraft.a" ] && [ -e "$deps/llhttp/libllhttp.a" ] &&
         return
-    rm -rf "$new"
-    mkdir -p "$new/lists/partial" "$new/archives/partial"
-    touch "$new/status"
-    "${get[@]}" update
-    (cd "$new" && "${get[@]}" download libraft-dev libllhttp-dev)
+    unpack_debian "$new" "$(cat scripts/debian.sources)" libraft-dev libllhttp-dev
     for name in raft llhttp; do
-        dpkg-deb --extract "$new/lib$name-dev"_*.deb "$new"
         rm -rf "${deps:?}/$name"
         mkdir "$deps/$name"
         cp "$new/usr/include/$name.h" "$new"/usr/lib/*/"lib$name.a" "$new/usr/share/doc/lib$name-dev/copyright" \
@@ -179,4 +209,5 @@ install_static_libraries
 install_ui_packages
 case " $* " in *" test "*) install_root_packages npm ;; *) install_sdk_packages ;; esac
 case " $* " in *" test "*) scripts/setup-clients.sh python-sdk assistant-web ;; esac
+case " $* " in *" test "*) install_postgresql ;; esac
 case " $* " in *" docs "*) install_docs_packages ;; esac

@@ -1,11 +1,11 @@
-// Tests the system's psql, and psql 17 if it is installed, because its backslash commands send different catalog
+// Tests psql 15, and psql 17 if it is installed, because its backslash commands send different catalog
 // queries.
 import assert from 'node:assert/strict';
-import { pgBin, pgVersion } from '../it/lib/pg.js';
+import { pgBin } from '../it/lib/pg.js';
 import { installed, missing, testExample } from './example.js';
 
 const versions = [
-  { version: pgVersion, binDir: pgBin, skip: undefined },
+  { version: 15, binDir: pgBin, skip: undefined },
   { version: 17, binDir: installed('psql17', 'env/bin'), skip: missing('psql17') },
 ];
 

@@ -1,20 +1,17 @@
-// Runs PostgreSQL as a reference for comparisons: a private instance of the installed version in a temporary directory.
+// Runs PostgreSQL as a reference for comparisons: a private instance of version 15 in a temporary directory.
 // The client connects over a Unix socket and uses only the simple query protocol.
-import { spawn, spawnSync, type ChildProcess } from 'node:child_process';
-import { chownSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { execFileSync, spawn, spawnSync, type ChildProcess } from 'node:child_process';
+import { chownSync, existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { createConnection, type Socket } from 'node:net';
 import { join } from 'node:path';
 import { sleep } from './random.js';
 
-const installations = '/usr/lib/postgresql';
-const versions = (existsSync(installations) ? readdirSync(installations) : [])
-  .filter((version) => existsSync(join(installations, version, 'bin/initdb')))
-  .map(Number);
-// The major version of the reference server, or 0 if none is installed. KalamDB follows version 15, so the closest one
-// is the best reference.
-export const pgVersion = versions.filter((version) => version >= 15).sort((a, b) => a - b)[0] ?? 0;
+// KalamDB follows version 15. If the system has another one, scripts/setup.sh unpacks that version into build/deps.
+const PROGRAMS = 'lib/postgresql/15/bin';
+const unpacked = join(import.meta.dirname, '../../../build/deps/postgresql');
+const prefix = existsSync(join('/usr', PROGRAMS, 'initdb')) ? '/usr' : unpacked;
 // The directory of its programs, such as psql and pgbench.
-export const pgBin = join(installations, String(pgVersion), 'bin');
+export const pgBin = join(prefix, PROGRAMS);
 
 export interface PgError {
   code: string; // SQLSTATE
@@ -157,8 +154,8 @@ export class Postgres {
 
   // Returns the reason why PostgreSQL cannot run here, or undefined if it can. `make test` installs it.
   static missing(): string | undefined {
-    if (pgVersion === 0) {
-      return `PostgreSQL 15 or later is not installed in ${installations} (apt-get install postgresql)`;
+    if (!existsSync(pgBin)) {
+      return 'PostgreSQL 15 is not installed: scripts/setup.sh test';
     }
     return process.getuid!() === 0 && owner() === undefined
       ? 'root may not run PostgreSQL, and there is no user "postgres"'
@@ -173,6 +170,11 @@ export class Postgres {
     const dir = mkdtempSync('/tmp/kalamdb-pg-');
     if (runAs !== undefined) {
       chownSync(dir, runAs.uid, runAs.gid);
+      if (bin.startsWith(unpacked)) {
+        // The user "postgres" cannot read a checkout in root's home directory.
+        execFileSync('cp', ['-a', unpacked, join(dir, 'usr')]);
+        bin = join(dir, 'usr', PROGRAMS);
+      }
     }
     const options = { ...runAs, cwd: dir, env: { PATH: process.env.PATH, HOME: dir, LC_ALL: 'C.UTF-8' } };
     const data = join(dir, 'data');

@@ -2,7 +2,7 @@
 // and checks which rows each user can see.
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
-import { Postgres, pgVersion } from '../lib/pg.js';
+import { Postgres } from '../lib/pg.js';
 import { Server } from '../lib/server.js';
 import { Wire, query, run, sync } from '../lib/wire.js';
 
@@ -93,14 +93,9 @@ const statements = [
     DROP TABLE scratch`,
   `SET search_path = side; SELECT 'public.parts'::regclass, '"Uses"'::regclass, current_schemas(false);
     RESET search_path`,
+  "SELECT 'nope.x'::regclass",
+  "SELECT word, catcode FROM pg_get_keywords() WHERE catcode <> 'U' ORDER BY 1",
 ];
-if (pgVersion === 15) {
-  // later versions have another SQLSTATE and more keywords
-  statements.push(
-    "SELECT 'nope.x'::regclass",
-    "SELECT word, catcode FROM pg_get_keywords() WHERE catcode <> 'U' ORDER BY 1",
-  );
-}
 
 describe('compared with PostgreSQL', { skip: Postgres.missing() }, () => {
   let postgres: Postgres, theirs: Wire;
@@ -124,9 +119,7 @@ describe('compared with PostgreSQL', { skip: Postgres.missing() }, () => {
       (await wire.exec(`SELECT * FROM ${name}`))[0].replace(/:(2277|3220|1186)\b/g, ':25');
     for (const name of names) {
       const columns = await heading(admin, name!);
-      // Each major version changes the columns of many relations.
-      if (pgVersion === 15) assert.equal(columns, await heading(theirs, name!), name!);
-      else assert.match(columns, /^T /, name!);
+      assert.equal(columns, await heading(theirs, name!), name!);
     }
   });
 

@@ -7,13 +7,12 @@
 //     -- ignore: a b                    these columns are not compared
 //     -- rows: some of PostgreSQL's     a list of built-in objects, of which KalamDB has a subset
 //     -- rows: not compared             the rows describe the server itself
-//     -- reference: only 15             later versions have another result; with them, the query only has to succeed
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { after, before, describe, test } from 'node:test';
 import { promisify } from 'node:util';
-import { Postgres, pgBin, pgVersion } from '../lib/pg.js';
+import { Postgres, pgBin } from '../lib/pg.js';
 import { Server } from '../lib/server.js';
 import { PASSWORD, Wire, columnsOf, fieldsOf, query, rowOf } from '../lib/wire.js';
 
@@ -151,7 +150,7 @@ const commands = [
 const serverCommands: [string, RegExp][] = [
   ['\\l', /^postgres\|postgres\|UTF8\|(libc\|)?C\|/m],
   ['\\l+', /\|\d+ bytes\|pg_default\|/],
-  ['\\du', pgVersion === 15 ? /^admin\|Superuser.*\{dba\}/m : /^admin\|Superuser/m], // psql 16 omits memberships
+  ['\\du', /^admin\|Superuser.*\{dba\}/m],
   ['\\dt+', /^public\|orders\|table\|.*\|What was bought$/m],
   ['\\dn+', /^shop\|/m],
   ['\\db', /^pg_default\|/m],
@@ -180,10 +179,7 @@ describe('catalog queries of tools give the same results as in PostgreSQL', { sk
 
   for (const command of commands) {
     test(`psql ${command}`, async () => {
-      let output = await ours.psql(command);
-      // PostgreSQL 16 and later do not qualify the columns of a view that reads one table.
-      if (pgVersion > 15 && command.endsWith('large_orders')) output = output.replaceAll(' orders.', ' ');
-      assert.equal(output, await theirs.psql(command));
+      assert.equal(await ours.psql(command), await theirs.psql(command));
     });
   }
   test('psql describes a sequence and the table that owns it', async () => {
@@ -230,7 +226,6 @@ describe('catalog queries of tools give the same results as in PostgreSQL', { sk
         if (!/^(show |set )/im.test(sql)) {
           assert.match((await ours.run(`EXPLAIN ${sql}`, [])).rows.join('\n'), /Native select/);
         }
-        if (pgVersion > 15 && /^-- reference: only 15$/m.test(sql)) return;
         const expected = await theirs.run(sql, ignored);
         const extra = got.rows.filter((row) => !expected.rows.includes(row));
         assert.deepEqual(got.columns, expected.columns);

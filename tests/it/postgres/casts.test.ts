@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { asSecond } from '../lib/http.js';
-import { pgVersion, Postgres } from '../lib/pg.js';
+import { Postgres } from '../lib/pg.js';
 import { compare } from '../lib/pgcompare.js';
 import { Server } from '../lib/server.js';
 
@@ -151,15 +151,6 @@ const knownDifferences: Record<string, string[]> = {
   NaN: ['NUMERIC(8,2)'],
   '0x1F': ['REAL', 'DOUBLE PRECISION'],
 };
-// Later versions accept input that PostgreSQL 15 and KalamDB reject.
-if (pgVersion >= 16) {
-  const exactNumbers = ['SMALLINT', 'INT', 'BIGINT', 'NUMERIC(8,2)'];
-  knownDifferences['1_000'] = exactNumbers;
-  knownDifferences['0x1F'].push(...exactNumbers);
-}
-if (pgVersion >= 17) {
-  knownDifferences.Infinity = [...dates, 'INTERVAL'];
-}
 
 test('casts from strings give the same results as in PostgreSQL', { skip: missing, timeout: 300_000 }, async () => {
   const pg = await postgres.connect();

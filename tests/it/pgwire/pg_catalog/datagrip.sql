@@ -87,7 +87,6 @@ where T.typnamespace = {public}::oid and (T.typtype in ('d','e') or C.relkind = 
 order by 1
 
 -- name: RetrieveColumns
--- reference: only 15
 -- ignore: column_state_number
 with T as (select T.oid as table_id, T.relname as table_name from pg_catalog.pg_class T
 where T.relnamespace = {public}::oid and T.relkind in ('r', 'm', 'v', 'f', 'p'))
@@ -185,7 +184,6 @@ pg_catalog.pg_get_userbyid(cls.relowner) as "owner"
 from pg_catalog.pg_sequence sq join pg_class cls on sq.seqrelid = cls.oid where cls.relnamespace = {public}::oid
 
 -- name: RetrieveViewSources
--- reference: only 15
 select T.relkind as view_kind, T.oid as view_id, pg_catalog.pg_get_viewdef(T.oid, true) as source_text
 from pg_catalog.pg_class T join pg_catalog.pg_namespace N on T.relnamespace = N.oid
 where N.oid = {public}::oid and T.relkind in ('m','v')

@@ -7,7 +7,6 @@
 SELECT current_database(), current_schema(), session_user
 
 -- name: database
--- reference: only 15
 -- ignore: datname datcollate datctype datfrozenxid datminmxid
 SELECT db.oid,db.* FROM pg_catalog.pg_database db WHERE datname=current_database()
 
@@ -16,7 +15,6 @@ SELECT db.oid,db.* FROM pg_catalog.pg_database db WHERE datname=current_database
 select * from pg_catalog.pg_settings where name='search_path'
 
 -- name: types
--- reference: only 15
 -- rows: some of PostgreSQL's
 -- ignore: description typsubscript typmodin typmodout typanalyze
 SELECT t.oid,t.*,c.relkind,format_type(nullif(t.typbasetype, 0), t.typtypmod) as base_type_name, d.description
@@ -43,7 +41,6 @@ SELECT c.contoencoding as encid,pg_catalog.pg_encoding_to_char(c.contoencoding) 
 FROM pg_catalog.pg_conversion c GROUP BY c.contoencoding ORDER BY 2
 
 -- name: collations
--- reference: only 15
 -- rows: some of PostgreSQL's
 SELECT c.oid,c.* FROM pg_catalog.pg_collation c ORDER BY c.oid
 
@@ -98,7 +95,6 @@ LEFT OUTER JOIN pg_catalog.pg_description d ON d.objoid=c.oid AND d.objsubid=0 A
 WHERE c.relnamespace={public} AND c.relkind not in ('i','I','c')
 
 -- name: columns
--- reference: only 15
 -- ignore: attmissingval
 SELECT c.relname,a.*,pg_catalog.pg_get_expr(ad.adbin, ad.adrelid, true) as def_value,dsc.description,dep.objid
 FROM pg_catalog.pg_attribute a
@@ -111,7 +107,6 @@ WHERE NOT a.attisdropped AND c.relkind not in ('i','I','c') AND c.relnamespace I
 ORDER BY a.attnum
 
 -- name: constraints
--- reference: only 15
 -- ignore: conbin conpfeqop conppeqop conffeqop
 SELECT c.oid,c.*,t.relname as tabrelname,rt.relnamespace as refnamespace,d.description,
 case when c.contype='c' then "substring"(pg_get_constraintdef(c.oid), 7) else null end consrc_copy
@@ -173,7 +168,6 @@ SELECT * FROM information_schema.routine_privileges WHERE specific_catalog='post
 SELECT * from pg_catalog.pg_sequences WHERE schemaname='public' AND sequencename='customers_id_seq'
 
 -- name: definition of a view
--- reference: only 15
 SELECT pg_get_viewdef({large_orders}, true)
 
 -- name: definition of an index

@@ -2,7 +2,6 @@
 -- 12f912ab) return.
 
 -- name: version
--- reference: only 15
 SELECT current_setting('server_version_num')::int/100 as version
 
 -- name: timescaledb

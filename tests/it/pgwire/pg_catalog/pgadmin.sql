@@ -62,7 +62,6 @@ db.oid > 16383::OID OR db.datname IN ('postgres', 'edb')
 ORDER BY datname;
 
 -- name: databases/properties
--- reference: only 15
 -- ignore: comments
 SELECT
 db.oid AS did, db.oid, db.datname AS name, db.dattablespace AS spcoid,
@@ -618,7 +617,6 @@ AND att.attisdropped IS FALSE
 ORDER BY att.attnum
 
 -- name: columns/properties
--- reference: only 15
 WITH INH_TABLES AS
 (SELECT
 at.attname AS name, ph.inhparent AS inheritedid, ph.inhseqno,
@@ -684,7 +682,6 @@ AND att.attisdropped IS FALSE
 ORDER BY att.attnum;
 
 -- name: columns/properties of customers
--- reference: only 15
 WITH INH_TABLES AS
 (SELECT
 at.attname AS name, ph.inhparent AS inheritedid, ph.inhseqno,
@@ -886,7 +883,6 @@ AND cls.oid = {orders_by_customer}::OID
 ORDER BY cls.relname;
 
 -- name: indexes/column_details
--- reference: only 15
 SELECT
 i.indexrelid,
 CASE i.indoption[i.attnum - 1]
@@ -1175,7 +1171,6 @@ ORDER BY
 c.relname
 
 -- name: views/properties
--- reference: only 15
 -- ignore: xmin
 SELECT
 c.oid,
@@ -1861,7 +1856,6 @@ JOIN pg_catalog.pg_namespace s_c ON s_c.oid = t_c.relnamespace
 WHERE fk.contype = 'f' AND s_p.nspname IN ('public')
 
 -- name: sqlautocomplete/keywords
--- reference: only 15
 SELECT word FROM pg_get_keywords()
 
 -- name: sqlautocomplete/functions

@@ -207,7 +207,6 @@ pgd.objsubid = 0 AND
 pgd.objoid = {orders}
 
 -- name: get_view_definition
--- reference: only 15
 SELECT pg_get_viewdef(c.oid) view_def FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = 'public' AND c.relname = 'large_orders' AND c.relkind IN ('v', 'm')
 
 -- name: get_catalog_names
