@@ -173,8 +173,24 @@ static bool must_fail(struct kl_duck *d, size_t size, const void *caller) {
     return true;
 }
 
+#ifdef __SANITIZE_THREAD__
+void AnnotateIgnoreWritesBegin(const char *file, int line);
+void AnnotateIgnoreWritesEnd(const char *file, int line);
+
+/* Allocates without recording a write. ThreadSanitizer cannot see how RocksDB publishes a new memtable, so every read
+ * of it would race with its allocation. A suppression matches only until the sanitizer discards that stack. */
+static void *library_malloc(size_t size) {
+    AnnotateIgnoreWritesBegin(__FILE__, __LINE__);
+    void *p = malloc(size);
+    AnnotateIgnoreWritesEnd(__FILE__, __LINE__);
+    return p;
+}
+#else
+#define library_malloc malloc
+#endif
+
 void *kl_duck__new_nothrow(size_t size, const void *tag) {
-    void *p = malloc(KL_MAX(size, (size_t)1));
+    void *p = library_malloc(KL_MAX(size, (size_t)1));
     if (planning != NULL) {
         planning->planner.bytes += (int64_t)malloc_usable_size(p);
     }
