@@ -83,7 +83,7 @@ describe('the keyring', { concurrency: true }, () => {
   });
 
   test('gets pages in advance, and a reused name gets a new key', async (t) => {
-    const { root, dir } = await start(t),
+    const { server, root, dir } = await start(t),
       before = digestFiles(dir);
     await root.all(Array.from({ length: PAGE / 4 }, (_, i) => `CREATE USER 'u${i}'`).join(';'));
     await copied(root);
@@ -94,6 +94,7 @@ describe('the keyring', { concurrency: true }, () => {
     );
     const first = await erase(root, dir, 'ann');
     await root.ok("CREATE USER 'ann'");
+    await server.restart(); // skips the pause after a slow erasure, which lasts 20 times as long as that erasure
     assert.notEqual(await erase(root, dir, 'ann'), first);
   });
 
