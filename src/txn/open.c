@@ -7,7 +7,7 @@
 
 /* how long a timed-out transaction stays listed, so that its client can learn why it ended */
 #define TIMED_OUT_NS ((int64_t)3600 * 1000000000)
-#define USER_SNAPSHOT_MS 60000 /* maximum age of a snapshot of the role `user` */
+#define USER_SNAPSHOT_MS 60000 /* maximum age of a snapshot of an untrusted account */
 
 struct kl__open_list {
     pthread_mutex_t lock;
@@ -147,7 +147,7 @@ enum kl_rc kl__open_begin(
     t->started_us = kl_clock_wall_us();
     t->locker = (struct kl__locker){.locks = e->locks,
         .is_open = true,
-        .is_limited = session->actor_role <= KL_ROLE_USER,
+        .is_limited = !kl__may_block_others(session),
         .connection = of_connection ? session->connection->id : 0};
     t->actor = kl_xcalloc(1, actor.len + 1);
     memcpy(t->actor, actor.ptr, actor.len);

@@ -8,7 +8,7 @@
  * then on, it locks its rows as it changes them, because otherwise each attempt could find another one locked.
  *
  * After HOLD_AFTER conflicts, the write closes its partitions to other commits (txn/hold.c) until it ends or
- * execution.transaction_timeout_ms has passed. For the role `user`, that time is at most KL__LOCK_CONTENDED_MS. */
+ * execution.transaction_timeout_ms has passed. For an untrusted account, that time is at most KL__LOCK_CONTENDED_MS. */
 #include "query/request/run.h"
 #include "txn/state.h"
 
@@ -33,7 +33,7 @@ static void on_hold_acquired(void *run) {
     struct kl__run *r = run;
     struct kl__optimistic *b = r->optimistic;
     int64_t limit_ms = r->engine->options.transaction_timeout_ms;
-    if (r->request->session.actor_role <= KL_ROLE_USER && (limit_ms == 0 || limit_ms > KL__LOCK_CONTENDED_MS)) {
+    if (r->locker.is_limited && (limit_ms == 0 || limit_ms > KL__LOCK_CONTENDED_MS)) {
         limit_ms = KL__LOCK_CONTENDED_MS;
     }
     /* A write that cannot lock all of its rows might never finish if it kept waiting for others. */
@@ -67,7 +67,7 @@ static void finish_attempt(struct kl__run *r) {
             start_attempt(r);
             return;
         }
-        b->hold = kl__workspace_hold(b->ws, r->request->session.actor_role);
+        b->hold = kl__workspace_hold(b->ws, r->locker.is_limited ? KL_ROLE_USER : r->request->session.actor_role);
         kl__txn_hold_begin(b->hold, on_hold_acquired, r);
         return;
     }

@@ -55,7 +55,7 @@ struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*
     x->session.actor = x->session.user;
     x->session.actor_role = x->session.role;
     r->locker = (struct kl__locker){.locks = r->engine->locks,
-        .is_limited = x->session.role <= KL_ROLE_USER,
+        .is_limited = !kl__may_block_others(&x->session),
         .connection = x->session.connection != NULL ? x->session.connection->id : 0};
     return r;
 }

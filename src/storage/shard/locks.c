@@ -306,7 +306,7 @@ static void remove_request(struct kl__lock_request **link) {
 struct search {
     const struct kl__locker *target;
     bool follows_waiters; /* true if a request also waits for the earlier waiters in its queue */
-    bool ignores_users;   /* true if the target can take the locks of the role `user` instead of failing */
+    bool ignores_users;   /* true if the target can take the locks of an untrusted account instead of failing */
     struct kl__lock_request *revocable; /* a lock in the cycle that its holder can do without, or NULL */
 };
 

@@ -17,7 +17,7 @@
  * other rows. A lock can be lost:
  *
  *   - after its holder has been idle for execution.row_lock_idle_ms;
- *   - if its holder has the role `user`, KL__LOCK_CONTENDED_MS after the first wait for it began. A statement also
+ *   - if its holder is untrusted, KL__LOCK_CONTENDED_MS after the first wait for it began. A statement also
  *     waits at most that long for all such holders together, so that several connections cannot block it by taking
  *     turns. Only an open transaction of that role waits for each exclusive holder separately.
  *
@@ -32,7 +32,7 @@
 #define KL__LOCK_CONTENDED_MS 10000
 /* Maximum number of locks that one locker holds. Beyond it, a locker still waits for the locks of others. */
 #define KL__LOCKS_MAX 100000
-/* Maximum length of a queue that the role `user` may join. The work for each waiter grows with that length. */
+/* Maximum length of a queue that untrusted accounts may join. The work for each waiter grows with that length. */
 #define KL__LOCK_WAITERS_MAX 256
 #define KL__TABLE_LOCK_WAITERS_MAX 4096
 #define KL__LOCK_EVERY_SHARD UINT16_MAX /* the `shard` of a table lock */
@@ -72,7 +72,7 @@ struct kl__lock kl__advisory_lock(
 struct kl__locker {
     struct kl__locks *locks;
     bool is_open;       /* true for an open transaction, whose earlier statements cannot run again */
-    bool is_limited;    /* true for the role `user` */
+    bool is_limited;    /* true for the role `user`, and for a service account with FOR */
     int32_t connection; /* the PostgreSQL connection, whose lockers all wait if one of them does; otherwise 0 */
     /* monotonic time at which the locker became idle, or 0 while a request is using it */
     _Atomic int64_t idle_since_ns;

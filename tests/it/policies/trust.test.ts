@@ -283,3 +283,40 @@ test('an ALTER TABLE that rewrites rows neither changes nor breaks a policy', as
   await root.ok('ALTER TABLE t.docs ALTER COLUMN id TYPE BIGINT');
   assert.equal(await ids(eve, query), '1');
 });
+
+test('a bound service account cannot lock a table that it may not write', async () => {
+  await root.all('CREATE TABLE t.members (doc INT PRIMARY KEY); INSERT INTO t.members VALUES (1)');
+  await createTable('guarded', 'id IN (SELECT doc FROM t.members)');
+  const tenant = await server.login('tenant');
+  assert.equal(await ids(tenant, 'SELECT doc FROM t.members'), '1');
+  for (const sql of [
+    'SELECT doc FROM t.members FOR UPDATE',
+    'SELECT doc FROM t.members FOR KEY SHARE',
+    'BEGIN; LOCK t.members IN ROW EXCLUSIVE MODE; COMMIT',
+  ]) {
+    await backend.all(sql);
+    await tenant.fail(sql, 'PERMISSION_DENIED');
+  }
+});
+
+test('writers do not queue behind a migration that waits for a bound service account', async () => {
+  await root.ok('CREATE USER TABLE t.busy (id INT PRIMARY KEY)');
+  const [tenant, migration] = await Promise.all(['tenant', 'backend'].map((user) => Wire.connect(server, { user })));
+  await tenant.rows('BEGIN; INSERT INTO t.busy VALUES (1)');
+  const altered = migration.rows('BEGIN; ALTER TABLE t.busy ADD COLUMN body TEXT; COMMIT');
+  await eventually(async () =>
+    assert.equal(await root.value("SELECT count(*) FROM system.queries WHERE state = 'waiting'"), '1'),
+  );
+
+  let isInserted = false;
+  const inserted = eve.ok('INSERT INTO t.busy (id) VALUES (1)').then(() => {
+    isInserted = true;
+  });
+  await eventually(async () => {
+    await tenant.exec('SELECT id FROM t.busy'); // An idle transaction of any role would lose its locks.
+    assert.ok(isInserted);
+  });
+  await Promise.all([inserted, tenant.rows('ROLLBACK'), altered]);
+  tenant.close();
+  migration.close();
+});
