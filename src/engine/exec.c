@@ -307,7 +307,13 @@ static bool end_statement(struct kl__run *r) {
     }
     if (r->compound_results != NULL && r->stmts[r->current].piece + 1 >= r->stmts[r->current].n_pieces) {
         if (kl__compound_must_commit(r)) {
+            kl__compound_before_commit(r);
             kl__open_commit(r);
+            return false;
+        }
+        r->rc = kl__compound_send_row(r);
+        if (r->rc != KL_OK) {
+            fail_statement(r, r->rc);
             return false;
         }
         kl__compound_end(r, true);
@@ -519,7 +525,7 @@ static void end_and_continue(struct kl__run *r) {
 }
 
 /* Continues the request on its event loop after an asynchronous statement has completed. Binds and retries the
- * statement if its plan was stale. */
+ * statement if its plan was stale, and restarts a DO block or function call after a conflict. */
 static void next_statement(struct kl__run *r) {
     r->bound_until = 0;
     if (r->bind_until > 0) {
@@ -531,6 +537,10 @@ static void next_statement(struct kl__run *r) {
     }
     bool has_committed_ddl = r->defined.own != NULL;
     kl_catalog_state_release(&r->defined);
+    if (r->rc == KL_E_CONFLICT && kl__compound_restart(r)) {
+        run_statements(r);
+        return;
+    }
     if (r->rc == KL_E_STALE_PLAN && r->retries < KL__STALE_RETRIES) {
         r->retries++;
         r->binding = (struct kl_sql_budget){.cpu_ns = KL__TURN_NS};

@@ -32,17 +32,32 @@ static void drop_savepoints(struct kl__open_txn *t, const struct kl__open_savepo
     }
 }
 
-void kl__open_drop_changes(struct kl__open_txn *t) {
+static void drop_workspace(struct kl__open_txn *t) {
     for (struct kl__open_savepoint *s = t->savepoints; s != NULL; s = s->below) {
         kl__workspace_forget(t->ws, &s->at);
     }
     drop_savepoints(t, NULL);
-    kl__locks_release(&t->locker);
     kl__workspace_free(t->ws);
     t->ws = NULL;
     kl_charge_end(&t->charge);
     t->batch_bytes = 0;
     t->entry.bytes = 0;
+}
+
+void kl__open_drop_changes(struct kl__open_txn *t) {
+    kl__locks_release(&t->locker);
+    drop_workspace(t);
+}
+
+void kl__open_restart(struct kl__open_txn *t) {
+    KL_ASSERT(t->state == KL__OPEN);
+    drop_workspace(t);
+    kl__locks_forget_lost(&t->locker);
+    t->uses.n = t->n_dropped = 0;
+    t->entry.writes = 0;
+
+    kl_charge_begin(&t->charge, t->engine->txn->long_writes, kl_slice_str(t->actor));
+    t->ws = kl__workspace_new(t->engine, &t->charge);
 }
 
 static void free_txn(struct kl__open_txn *t) {
@@ -109,11 +124,11 @@ static bool has_timed_out(struct kl__open_txn *t, const void *arg) {
     return t->state == KL__OPEN_TIMED_OUT && !t->in_use;
 }
 
-/* Returns true if a user's list has reached max_open_transactions. The transactions of connections do not count. */
+/* Returns true if a user's list has reached max_open_transactions. */
 static bool is_at_limit(const struct kl_engine *e, const struct kl__open_txn *first) {
     size_t n = 0;
     for (const struct kl__open_txn *t = first; t != NULL; t = t->next) {
-        n += !t->of_connection;
+        n += t->is_counted;
     }
     return n >= e->options.max_open_transactions;
 }
@@ -134,8 +149,8 @@ bool kl__open_began_elsewhere(const struct kl_engine *e, struct kl_slice id) {
     return kl_uuid_parse(id, uuid) && memcmp(uuid + MARK_AT, &mark, sizeof(mark)) != 0;
 }
 
-enum kl_rc kl__open_begin(
-    struct kl_engine *e, const struct kl_session *session, struct kl__open_txn **ret, struct kl_err *err) {
+enum kl_rc kl__open_begin(struct kl_engine *e, const struct kl_session *session, bool of_statement,
+    struct kl__open_txn **ret, struct kl_err *err) {
     struct kl_slice actor = session->actor;
     bool of_connection = session->connection != NULL;
     struct kl__open_list *l = e->txn->open;
@@ -143,7 +158,7 @@ enum kl_rc kl__open_begin(
     uint8_t uuid[16];
     t->engine = e;
     t->in_use = true;
-    t->of_connection = of_connection;
+    t->is_counted = !of_connection && !of_statement;
     t->started_us = kl_clock_wall_us();
     t->locker = (struct kl__locker){.locks = e->locks,
         .is_open = true,
@@ -163,11 +178,11 @@ enum kl_rc kl__open_begin(
     t->entry.spans_requests = true;
     pthread_mutex_lock(&l->lock);
     struct kl__open_txn *first = kl_map_get(&l->users, actor);
-    if (!of_connection && is_at_limit(e, first)) {
+    if (t->is_counted && is_at_limit(e, first)) {
         old = unlink_matching(l, actor, has_timed_out, NULL);
         first = kl_map_get(&l->users, actor);
     }
-    bool is_allowed = of_connection || !is_at_limit(e, first);
+    bool is_allowed = !t->is_counted || !is_at_limit(e, first);
     if (is_allowed) {
         t->next = first;
         put_first(l, actor, t);

@@ -56,9 +56,10 @@ struct kl__open_txn {
      * transaction up */
     _Atomic enum kl__open_state state;
     bool read_only;
-    bool of_connection;
+    bool is_counted; /* true if it counts toward max_open_transactions */
     /* true if the read set contains only the rows that the transaction writes or locks, not those that it reads */
     bool read_committed;
+    bool locks_writes; /* true if writes lock their rows immediately, even if the transaction is serializable */
     struct kl__locker locker;
     /* monotonic time at which the workspace's snapshot expires, and kl_store_snapshot_recalls before it was taken */
     int64_t snapshot_until_ns;
@@ -85,10 +86,10 @@ struct kl__open_list *kl__open_list_new(void);
 void kl__open_list_free(struct kl__open_list *l); /* Rolls back all transactions and frees the list. Accepts NULL. */
 
 /* Begins a transaction for the session's actor and returns it already acquired. Returns KL_E_RATE_LIMIT if the user has
- * too many open transactions. Transactions of connections do not count, because a connection has at most one and
- * connections are limited separately. */
-enum kl_rc kl__open_begin(
-    struct kl_engine *e, const struct kl_session *session, struct kl__open_txn **ret, struct kl_err *err);
+ * too many open transactions. Those of PostgreSQL connections and of single statements do not count, because a
+ * connection has at most one and connections are limited separately. */
+enum kl_rc kl__open_begin(struct kl_engine *e, const struct kl_session *session, bool of_statement,
+    struct kl__open_txn **ret, struct kl_err *err);
 /* Acquires the actor's transaction with this ID for a request. Returns KL_E_NOT_FOUND if it has ended or belongs to
  * another user, KL_E_EXEC if it was idle for too long, and KL_E_OVERLOADED if another request is using it. */
 enum kl_rc kl__open_acquire(
@@ -106,6 +107,8 @@ void kl__open_end(struct kl__open_txn *t);
 /* Discards the transaction's changes, savepoints and locks, and frees their memory. The transaction stays in the list
  * so that later requests can be informed of the failure. */
 void kl__open_drop_changes(struct kl__open_txn *t);
+/* Discards the transaction's changes, read set and savepoints, so that it can run again. Its locks are kept. */
+void kl__open_restart(struct kl__open_txn *t);
 /* Starts the time limit of the snapshot that the workspace is about to take. */
 void kl__open_time_snapshot(struct kl__open_txn *t);
 /* Releases the workspace's snapshot if it has expired or was recalled, and sets has_lost_snapshot. */

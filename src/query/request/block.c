@@ -66,7 +66,7 @@ enum kl_rc kl__block_enter(struct kl__run *r, const struct kl__stmt *s) {
     if (r->engine->follows) {
         return kl__fail_not_leader(r->engine, r->err);
     }
-    KL_TRY(kl__open_begin(r->engine, &x->session, &r->open, r->err));
+    KL_TRY(kl__open_begin(r->engine, &x->session, false, &r->open, r->err));
     r->open->read_committed = x->block.read_committed;
     x->transaction_id = kl_arena_dup(x->arena, kl_slice_str(r->open->id));
     if (x->transaction_id.ptr == NULL) {

@@ -248,9 +248,14 @@ void kl__do_start(struct kl__run *r, void (*run)(struct kl__run *r)) {
         kl__run_resume(r);
         return;
     }
-    if (r->compound_results != NULL && kl__compound_must_commit(r)) {
+
+    bool has_own_transaction = r->compound_results != NULL && kl__compound_must_commit(r);
+    if (has_own_transaction) {
         r->open->read_committed = r->request->block.read_committed;
     }
+    /* A transaction that ends in this request never holds its locks while it waits for the client. */
+    r->open->locks_writes |= has_own_transaction || !r->request->keep_transaction;
+
     if (call != NULL) {
         kl_sql_enter_function(&r->request->session, call->search_path, call->is_definer);
     }

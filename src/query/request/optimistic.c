@@ -38,7 +38,9 @@ static void on_hold_acquired(void *run) {
     }
     /* A write that cannot lock all of its rows might never finish if it kept waiting for others. */
     b->ignores_locks = r->locker.n_locks >= KL__LOCKS_MAX;
-    r->ctx.holds_locks &= !b->ignores_locks;
+    /* The hold of an untrusted account omits SHARED tables, so only row locks keep others from changing its rows. */
+    r->ctx.holds_locks = (r->ctx.holds_locks || r->locker.is_limited) && !b->ignores_locks;
+
     int64_t until_ns = kl_clock_mono_ns() + limit_ms * 1000000;
     b->original_deadline_ns = r->ctx.until.deadline_ns;
     b->deadline_shortened = limit_ms > 0 && (b->original_deadline_ns == 0 || until_ns < b->original_deadline_ns);
@@ -62,7 +64,8 @@ static void retry_after_wait(struct kl__run *r) {
  * the event loop after each attempt. */
 static void finish_attempt(struct kl__run *r) {
     struct kl__optimistic *b = r->optimistic;
-    if (b->rc == KL_E_CONFLICT && ++b->conflicts <= CONFLICTS_MAX) {
+    if (b->rc == KL_E_CONFLICT &&
+        (++b->conflicts <= CONFLICTS_MAX || (b->calls_function && kl__call_may_retry(&b->call_retries)))) {
         if (b->conflicts < HOLD_AFTER || b->hold != NULL) {
             start_attempt(r);
             return;
@@ -192,6 +195,7 @@ void kl__optimistic_start(struct kl__run *r, struct kl__optimistic *b) {
     b->ws = NULL;
     b->hold = NULL;
     b->conflicts = 0;
+    b->call_retries = (struct kl__call_retries){0};
     b->ignores_locks = false;
     b->deadline_shortened = false;
     b->charge = (struct kl_charge){0};

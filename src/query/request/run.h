@@ -8,6 +8,7 @@
 #include "storage/shard/pool.h"
 #include "txn/dml/dml.h"
 #include "txn/txn.h"
+#include "query/request/call_retry.h"
 
 #define KL__LOOP_SCAN_ROWS 512 /* a scan of more rows than this moves from the event loop to the query pool */
 /* time that a request may spend binding or running short statements before it yields the event loop */
@@ -310,6 +311,13 @@ void kl__run_store_counters(struct kl__run *r, void (*done)(struct kl__run *r));
 /* Starts collecting the results of the actions of a multi-action statement, such as DROP TABLE a, b, and begins a
  * transaction for them unless one is open. Called before the first action. */
 enum kl_rc kl__compound_begin(struct kl__run *r);
+/* Decides whether the statement can restart if the commit of its own transaction fails. */
+void kl__compound_before_commit(struct kl__run *r);
+/* Prepares to run the current DO block or function call again after KL_E_CONFLICT. Returns false if the client must
+ * receive the error instead. */
+bool kl__compound_restart(struct kl__run *r);
+/* Sends the return value of a function call, if it was withheld until the commit. */
+enum kl_rc kl__compound_send_row(struct kl__run *r);
 /* Returns true if the open transaction was begun for a multi-action statement and must still be committed. Called after
  * the last action. */
 bool kl__compound_must_commit(const struct kl__run *r);
@@ -339,6 +347,7 @@ struct kl__optimistic {
     /* input fields */
     struct kl__txn_shard *shards; /* shards that the commit changes */
     size_t n_shards;
+    bool calls_function; /* true if the limits of call_retry.h apply */
     /* Performs the whole write in the workspace, which keeps its changes private until the commit. Called in the query
      * pool with r->snap set to the workspace's snapshot, and called again after each conflict. */
     enum kl_rc (*write)(struct kl__run *r, struct kl__workspace *ws, struct kl__worker *q, struct kl_err *err);
@@ -355,6 +364,7 @@ struct kl__optimistic {
     struct kl__txn_command command;
     struct kl__workspace *ws; /* uncommitted changes and read set of the latest attempt */
     struct kl__txn_hold *hold;
+    struct kl__call_retries call_retries;
     /* true if the statement's deadline was shortened because it may block other commits to its partitions only for a
      * limited time */
     bool deadline_shortened;

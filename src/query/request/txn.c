@@ -245,6 +245,9 @@ static void start_optimistic(struct kl__txn *x) {
         .write = write_optimistic,
         .commit = commit_optimistic,
         .done = optimistic_done};
+    for (size_t i = x->from; i < x->to; i++) {
+        x->optimistic.calls_function |= kl__is_function_call(&x->run->stmts[i]);
+    }
     kl__optimistic_start(x->run, &x->optimistic);
 }
 

@@ -33,7 +33,7 @@ void kl__open_start(struct kl__run *r) {
         x->keep_transaction) { /* a snapshot on a follower would delay the leader's file removal */
         r->rc = kl__fail_not_leader(r->engine, r->err);
     } else {
-        r->rc = kl__open_begin(r->engine, &x->session, &r->open, r->err);
+        r->rc = kl__open_begin(r->engine, &x->session, false, &r->open, r->err);
     }
     if (r->rc == KL_OK) {
         r->open->read_only = r->stmts[r->current].bound.plan->read_only;
@@ -50,7 +50,7 @@ void kl__open_start(struct kl__run *r) {
 /* Opens a transaction for a request that has no BEGIN. Resumes the request with KL_E_STALE_PLAN, so that its first
  * statement is bound again and run inside the transaction. */
 void kl__open_start_whole(struct kl__run *r) {
-    r->rc = kl__open_begin(r->engine, &r->request->session, &r->open, r->err);
+    r->rc = kl__open_begin(r->engine, &r->request->session, false, &r->open, r->err);
     r->rc = r->rc == KL_OK ? KL_E_STALE_PLAN : r->rc;
     kl__run_resume(r);
 }
@@ -218,7 +218,7 @@ static void run_in_pool(struct kl__run *r) {
         r->rc = r->rc == KL_OK ? kl__migration_check(r, &r->stmts[i], r->err) : r->rc;
     }
     if (r->rc == KL_OK) {
-        r->ctx.holds_locks = r->open->read_committed;
+        r->ctx.holds_locks = r->open->read_committed || r->open->locks_writes;
         r->rc = kl__open_step(r, run_statement, r->err);
         r->ctx.holds_locks = false;
     }
@@ -227,6 +227,9 @@ static void run_in_pool(struct kl__run *r) {
     } else {
         if (r->rc != KL_OK && kl__inbox_is_used(r->open->ws)) {
             r->rc = kl__inbox_settle(r->engine, r->open->ws, r->rc, r->err);
+        }
+        if (r->rc == KL_E_CONFLICT && r->open->locks_writes) {
+            kl__locks_keep_all(&r->open->locker); /* a restart needs the lock for which the statement has waited */
         }
         kl__locks_end_statement(&r->open->locker);
         kl__run_to_loop(r, statement_done);
@@ -326,7 +329,7 @@ static void continue_commit(struct kl__run *r) {
 
 /* Runs the deferred foreign key checks like a last statement, because they lock the referenced rows. */
 static void check_deferred_in_pool(struct kl__run *r) {
-    r->ctx.holds_locks = r->open->read_committed;
+    r->ctx.holds_locks = r->open->read_committed || r->open->locks_writes;
     r->rc = KL_E_STALE_PLAN;
     for (int i = 0; r->rc == KL_E_STALE_PLAN && i < KL__STALE_RETRIES; i++) {
         r->rc = kl__open_step(r, check_deferred, r->err);

@@ -327,7 +327,9 @@ static bool leads_to(const struct kl__locker *from, struct search *s, unsigned d
         }
         next->search = l->n_searches;
         if (next == s->target || (depth < SEARCH_DEPTH_MAX && leads_to(next, s, depth + 1))) {
-            if (next == holder && (!holder->is_open || is_leftover(q))) {
+            /* Prefer the lock of the new waiter, which is found first. The earlier waiters then keep their locks and
+             * advance, whereas statements that took each other's locks in turn would never finish. */
+            if (s->revocable == NULL && next == holder && (!holder->is_open || holder->can_restart || is_leftover(q))) {
                 s->revocable = q;
             }
             return true;
@@ -340,15 +342,23 @@ static bool leads_to(const struct kl__locker *from, struct search *s, unsigned d
  * false if a cycle has no such lock. */
 static bool break_cycles(struct kl__locker *me) {
     while (me->awaited != NULL) {
-        struct search s = {.target = me, .ignores_users = !me->is_limited && me->blocked.mode < KL_LOCK_ADVISORY_SHARE};
+        struct search s = {.target = me};
         me->locks->n_searches++;
-        if (!leads_to(me, &s, 0)) {
-            break;
+        bool has_cycle = leads_to(me, &s, 0);
+        if (has_cycle && s.revocable == NULL && !me->is_limited && me->blocked.mode < KL_LOCK_ADVISORY_SHARE) {
+            s.ignores_users = true;
+            me->locks->n_searches++;
+            has_cycle = leads_to(me, &s, 0);
         }
         if (s.revocable == NULL) {
-            return false;
+            return !has_cycle;
         }
+
+        /* An open transaction must restart if one of its earlier statements has taken the lock. */
+        struct kl__locker *holder = s.revocable->owner;
         s.revocable->state = LOST;
+        s.revocable->prevents_commit = holder->is_open && !is_leftover(s.revocable);
+        holder->n_lost += s.revocable->prevents_commit;
         grant_waiters(queue_of(me->locks, &s.revocable->lock));
     }
     return true;
@@ -454,6 +464,8 @@ void kl__locks_forget_lost(struct kl__locker *me) {
     me->n_lost = 0;
     pthread_mutex_unlock(&me->locks->mutex);
 }
+
+void kl__locks_keep_all(struct kl__locker *me) { me->first_attempt = ++me->attempt; }
 
 void kl__locks_end_statement(struct kl__locker *me) {
     for (struct kl__lock_request **link = &me->newest; *link != NULL && (*link)->attempt >= me->first_attempt;) {

@@ -72,6 +72,7 @@ struct kl__lock kl__advisory_lock(
 struct kl__locker {
     struct kl__locks *locks;
     bool is_open;       /* true for an open transaction, whose earlier statements cannot run again */
+    bool can_restart;   /* true for an open transaction that the server runs again if it loses a lock */
     bool is_limited;    /* true for the role `user`, and for a service account with FOR */
     int32_t connection; /* the PostgreSQL connection, whose lockers all wait if one of them does; otherwise 0 */
     /* monotonic time at which the locker became idle, or 0 while a request is using it */
@@ -154,5 +155,7 @@ bool kl__lock_withdraw_wake(struct kl__locker *me);
 static inline void kl__locks_begin_attempt(struct kl__locker *me) { me->attempt++; }
 /* Records that the current statement has ended, and releases its leftovers and any lock that it still awaits. */
 void kl__locks_end_statement(struct kl__locker *me);
+/* Prevents kl__locks_end_statement from releasing the locks of earlier attempts. `me` must not be waiting. */
+void kl__locks_keep_all(struct kl__locker *me);
 
 #endif

@@ -2,6 +2,7 @@
  *
  *   on a writer thread                        immediately, until the batch has been committed
  *   in an open READ COMMITTED transaction     immediately, until the transaction ends
+ *   in a DO block or call within one request  the same (kl__open_txn.locks_writes)
  *   in any other workspace, unless it waited  when the workspace is committed */
 #include "txn/dml/dml.h"
 

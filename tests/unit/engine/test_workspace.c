@@ -257,7 +257,8 @@ static void abandoned_transactions_are_freed(void **state) {
     for (int i = 0; i < CLIENTS; i++) {
         snprintf(user, sizeof(user), "u%d", i);
         snprintf(text, sizeof(text), "INSERT INTO t VALUES (%d, %d, 0)", i, i);
-        assert_int_equal(kl__open_begin(H.engine, &(struct kl_session){.actor = kl_slice_str(user)}, &t, &err), KL_OK);
+        assert_int_equal(
+            kl__open_begin(H.engine, &(struct kl_session){.actor = kl_slice_str(user)}, false, &t, &err), KL_OK);
         ws = t->ws;
         begin();
         run(text);
