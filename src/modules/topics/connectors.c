@@ -3,6 +3,7 @@
 #include "storage/shard/erased.h"
 #include "storage/shard/shard_map.h"
 #include "txn/topic_ops.h"
+#include "modules/topics/topics.h"
 
 #include <stdlib.h>
 
@@ -76,6 +77,30 @@ enum kl_rc kl__reject_connector_group(struct kl_engine *e, struct kl_slice group
         return kl_fail(err, KL_E_EXEC, "group \"%.*s\" belongs to a connector", KL_FMT(group));
     }
     return KL_OK;
+}
+
+/* Fails if the connector reads or writes the topic in `ctx`. */
+static enum kl_rc reject_connector_topic(void *ctx, const struct kl_connector *c, struct kl_err *err) {
+    const struct kl_topic *t = ctx;
+    bool reads = c->direction == KL_CONNECTOR_OUTGOING && c->topic_id == t->id;
+    bool writes = c->direction == KL_CONNECTOR_TO_TOPIC && kl_slice_ieq_str(t->qualified, c->target);
+    if (!reads && !writes) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied to publish to topic %s, which a connector uses",
+        t->qualified.ptr);
+    kl_err_hint(err, "Use a service account without FOR, or write to a table that is a source of the topic.");
+    return KL_E_PERMISSION_DENIED;
+}
+
+enum kl_rc kl__topic_may_publish(
+    struct kl_engine *e, const struct kl_session *s, const struct kl_topic *t, struct kl_err *err) {
+    bool is_bound =
+        s->agent != NULL ? s->agent->user_role == KL_ROLE_SERVICE && !s->agent->acts_for_all : kl_auth_is_bound(s);
+    if (!is_bound || s->in_definer) {
+        return KL_OK;
+    }
+    return kl_connectors_each(e->options.store, NULL, reject_connector_topic, (void *)t, err);
 }
 
 /* Adds a message about the user to KL__ERASURES_TOPIC in the current commit. */

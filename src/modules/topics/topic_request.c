@@ -169,6 +169,9 @@ static enum kl_rc check_role(const struct topic_run *r, struct kl_arena *arena, 
 static bool is_cancelled(const struct kl_topic_request *x) { return x->cancelled != NULL && *x->cancelled; }
 
 static enum kl_rc check_topic(const struct topic_run *r) {
+    if (r->request->action == KL_TOPIC_DO_PUBLISH) {
+        KL_TRY(kl__topic_may_publish(r->engine, r->request->session, r->topic, &r->request->err));
+    }
     return kl__topic_may_use(
         r->engine, r->request->session, kl_slice_str(r->topic->ns), kl_slice_str(r->topic->name), &r->request->err);
 }

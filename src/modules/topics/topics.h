@@ -30,6 +30,10 @@ enum kl_rc kl__topic_find(
  * accounts that act for only some users. */
 enum kl_rc kl__topic_may_use(
     struct kl_engine *e, const struct kl_session *s, struct kl_slice ns, struct kl_slice name, struct kl_err *err);
+/* Checks that the caller may publish to the topic. A service account that acts for only some users may not if a
+ * connector uses the topic, because the receiver would trust a message that names another tenant's user. */
+enum kl_rc kl__topic_may_publish(
+    struct kl_engine *e, const struct kl_session *s, const struct kl_topic *t, struct kl_err *err);
 /* Checks that the caller may consume as the consumer group. A service account that acts for only some users must use
  * its own groups, because consuming acknowledges the other users' messages in that group. *ret_acts_for is allocated in
  * the arena, for use with kl__consume. */

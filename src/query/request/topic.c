@@ -17,6 +17,13 @@ static enum kl_rc check_group(
     bool named = plan->kind == KL_PLAN_CONSUME || plan->kind == KL_PLAN_ACK || plan->kind == KL_PLAN_NACK;
     *ret_acts_for = KL_SLICE_NONE;
     KL_TRY(kl__topic_may_use(r->engine, r->ctx.session, plan->topic->ns, plan->topic->name, err));
+    if (plan->kind == KL_PLAN_PUBLISH) {
+        struct kl_topic *t;
+        KL_TRY(kl__topic_find(kl__run_catalog(r), plan->topic->ns, plan->topic->name, &t, err));
+        enum kl_rc rc = kl__topic_may_publish(r->engine, r->ctx.session, t, err);
+        kl_topic_unref(t);
+        return rc;
+    }
     return named ? kl__topic_may_consume(
                        r->engine, r->ctx.session, plan->topic->group, r->request->arena, ret_acts_for, err)
                  : KL_OK;
@@ -419,5 +426,6 @@ enum kl_rc kl__notify(struct kl_sequence_calls *calls, const struct kl_session *
         return kl__notification_add(w, s, channel, payload, err);
     }
     KL_TRY(kl__topic_may_use(r->engine, s, kl_slice_str(topic->ns), kl_slice_str(topic->name), err));
+    KL_TRY(kl__topic_may_publish(r->engine, s, topic, err));
     return kl__topic_add(w, &(struct kl_topic_op){.kind = KL_TOPIC_PUBLISH, .topic = topic, .value = payload}, err);
 }

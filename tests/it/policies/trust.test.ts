@@ -320,3 +320,23 @@ test('writers do not queue behind a migration that waits for a bound service acc
   tenant.close();
   migration.close();
 });
+
+test("a bound service account cannot publish to a connector's topic", async () => {
+  await root.all('CREATE TOPIC t.hooked; CREATE TOPIC t.plain');
+  await root.ok("CREATE CONNECTOR t.hook FROM TOPIC t.hooked TO WEBHOOK 'https://a.localhost'");
+  await root.ok('ALTER CONNECTOR t.hook PAUSE');
+  const tenant = await server.login('tenant');
+  for (const sql of [
+    "PUBLISH TO t.hooked VALUE 'x'",
+    "BEGIN; PUBLISH TO t.hooked VALUE 'x'; COMMIT",
+    "SELECT pg_notify('t.hooked', 'x')",
+  ]) {
+    await backend.all(sql);
+    await tenant.all(sql.replace('hooked', 'plain'));
+    await tenant.fail(sql, 'PERMISSION_DENIED', /a connector uses/);
+  }
+  const response = await tenant.post('/v1/api/topics/publish', { topic_id: 't.hooked', value: 'x' });
+  assert.match(await response.text(), /a connector uses/);
+  const agent = await Agent.create(tenant, 'publisher', "SCOPE = 'read, topic'");
+  assert.match(await agent.fails('topic', { action: 'send', topic: 't.hooked', value: 'x' }), /a connector uses/);
+});
