@@ -11,6 +11,7 @@
 #include "storage/shard/sequence.h"
 #include "storage/shard/shard_map.h"
 #include "txn/open.h"
+#include "sql/bind/bind.h"
 
 /* ---- sequence functions ---- */
 
@@ -67,6 +68,23 @@ static enum kl_rc may_change_counter(const struct kl_session *s, const struct kl
             err, KL_E_PERMISSION_DENIED, "permission denied for the sequences of table %s", t->qualified.ptr);
     }
     return kl_auth_may_write(kl_auth_role_for_table(s, t), t, err);
+}
+
+/* Checks that the session may write the table to which a counter of t belongs. A shared sequence without such a table
+ * belongs to all tenants, so a service account with FOR may not use it. */
+static enum kl_rc check_owner(struct kl_cat *cat, const struct kl_session *s, struct kl_table *t, struct kl_err *err) {
+    struct kl_table *owner = t;
+    if (kl_table_is_sequence(t) && kl_cat_sequence_owner(cat, t, &owner) == NULL) {
+        return kl_table_is_shared(t) && !s->in_definer ? kl_auth_reject_bound(s, "a standalone sequence", err) : KL_OK;
+    }
+    if (owner != t) {
+        KL_TRY(may_change_counter(s, owner, err));
+    }
+
+    if (!kl_auth_is_bound(s)) {
+        return KL_OK;
+    }
+    return kl_sql_may_change_policy_source(&(struct kl_sql_ctx){.cat = cat, .session = s}, owner, err);
 }
 
 /* Checks nextval() or setval() against the rules of a table that gets its IDs from the sequence. setval() chooses the
@@ -160,7 +178,7 @@ static enum kl_rc change_counter(struct kl__run *r, struct kl_table *t, const st
 }
 
 /* Resolves the name in a call of a sequence function, and evaluates the call. */
-static enum kl_rc call(struct kl__run *r, const struct kl_cat *cat, struct kl_sequence_call *c, struct kl_err *err) {
+static enum kl_rc call(struct kl__run *r, struct kl_cat *cat, struct kl_sequence_call *c, struct kl_err *err) {
     struct kl_slice ns = kl_sql_namespace_of(cat, c->session, c->ns, c->name);
     struct kl_table *t;
     if (c->op == KL_SEQUENCE_OF) {
@@ -180,9 +198,8 @@ static enum kl_rc call(struct kl__run *r, const struct kl_cat *cat, struct kl_se
     if (kl__has_other_groups(r->engine) && c->op != KL_CURRVAL) {
         KL_TRY(kl__fence_shard(r->engine, ref.scope.shard, NULL, NULL, err));
     }
-    struct kl_table *owner;
-    if (c->op != KL_CURRVAL && kl_table_is_sequence(t) && kl_cat_sequence_owner(cat, t, &owner) != NULL) {
-        KL_TRY(may_change_counter(c->session, owner, err));
+    if (c->op != KL_CURRVAL) {
+        KL_TRY(check_owner(cat, c->session, t, err));
     }
     if (c->op == KL_SEQUENCE_STATE) {
         KL_TRY(may_change_counter(c->session, t, err));

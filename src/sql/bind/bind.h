@@ -7,7 +7,7 @@
 
 /* ---- relations and columns ---- */
 struct kl_rel_name {
-    /* ns is empty for an unqualified name; a database qualifier is ignored and always means this database */
+    /* ns is empty for an unqualified name; kl_sql__bind_query has checked any database qualifier */
     struct kl_slice ns, name;
     int position;
 };
@@ -65,6 +65,10 @@ const struct kl_table *kl_sql__protected_table_read(
     const struct kl_cat *cat, const struct kl_table *t, const struct kl_policy *p);
 /* Returns a table with a policy whose subquery reads t, or NULL. */
 const struct kl_table *kl_sql__policy_reader(const struct kl_cat *cat, const struct kl_table *t);
+/* Fails with KL_E_PERMISSION_DENIED if the caller is subject to policies and some policy reads table t. Such a caller
+ * may change t only through policies on t itself, because it could otherwise grant itself any membership. Call this for
+ * callers whose role allows them to write or alter t. */
+enum kl_rc kl_sql_may_change_policy_source(const struct kl_sql_ctx *ctx, const struct kl_table *t, struct kl_err *err);
 
 /* Stores in `ret` the distinct columns that a stored expression refers to, in order of appearance, and returns their
  * number. `ret` must have space for all columns of the table. */

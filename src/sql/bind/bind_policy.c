@@ -246,8 +246,7 @@ const struct kl_table *kl_sql__policy_reader(const struct kl_cat *cat, const str
     return NULL;
 }
 
-enum kl_rc kl_sql__may_change_policy_source(
-    const struct kl_sql_ctx *ctx, const struct kl_table *t, struct kl_err *err) {
+enum kl_rc kl_sql_may_change_policy_source(const struct kl_sql_ctx *ctx, const struct kl_table *t, struct kl_err *err) {
     if (t->type != KL_TABLE_SHARED || ctx->session->in_definer || kl_auth_bypasses_policies(ctx->session)) {
         return KL_OK;
     }

@@ -415,9 +415,5 @@ int32_t kl_pg__leftmost(const PgQuery__Node *n);
 bool kl_pg__same_name(const char *a, const char *b);
 
 /* ---- protecting the tables that policies read (bind_policy.c) ---- */
-/* Fails with KL_E_PERMISSION_DENIED if the caller is subject to policies and some policy reads table t. Such a caller
- * may change t only through policies on t itself, because it could otherwise grant itself any membership. Call this for
- * callers whose role allows them to write or alter t. */
-enum kl_rc kl_sql__may_change_policy_source(const struct kl_sql_ctx *ctx, const struct kl_table *t, struct kl_err *err);
 
 #endif

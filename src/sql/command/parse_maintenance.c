@@ -120,7 +120,7 @@ enum kl_rc kl_sql__parse_lock(struct kl_parser *p) {
 
     KL_TRY(kl_sql__lookup_table(p, &name, &t));
     KL_TRY(kl_auth_may_write(kl_auth_role_for_table(p->ctx->session, t), t, p->err));
-    KL_TRY(kl_sql__may_change_policy_source(p->ctx, t, p->err));
+    KL_TRY(kl_sql_may_change_policy_source(p->ctx, t, p->err));
     if (!kl_table_is_stored(t)) {
         return kl_fail_at(p->err, KL_E_EXEC, name.position, "LOCK is only supported for USER and SHARED tables");
     }

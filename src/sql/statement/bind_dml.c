@@ -22,7 +22,7 @@ enum kl_rc kl_sql__may_write(struct kl_binder *b, struct kl_table *t, const char
         return KL_OK;
     }
     KL_TRY(kl_auth_may_write(kl_auth_role_for_table(b->ctx->session, t), t, err));
-    return kl_sql__may_change_policy_source(b->ctx, t, err);
+    return kl_sql_may_change_policy_source(b->ctx, t, err);
 }
 
 /* Resolves the target table, checks that the caller may write to it, brings its columns into scope and creates

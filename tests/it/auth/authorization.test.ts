@@ -156,8 +156,7 @@ const PROBES: Record<string, Probe[]> = {
   'Read and write SHARED tables without policies': [
     sql('SELECT', 'SELECT * FROM app.plain'),
     sql('INSERT', 'INSERT INTO app.plain VALUES (1)'),
-    sql('SELECT', "SELECT nextval('app.{n}')", sequence),
-    sql('SELECT', "SELECT sequence_state('app.{n}')", sequence),
+    sql('SELECT', "SELECT nextval('app.{n}_id_seq')", { setup: 'CREATE SHARED TABLE app.{n} (id SERIAL)' }),
     sql('DESCRIBE', 'DESCRIBE app.plain', { rejects: MISSING }),
     sql('SELECT', 'SHOW INDEXES FROM app.plain', { rejects: MISSING }),
   ],
@@ -225,6 +224,15 @@ const PROBES: Record<string, Probe[]> = {
     sql('DELETE', 'TRUNCATE app.posts'),
     sql('SHOW_STATS', 'SHOW STATS FOR TABLE app.posts'),
     sql('LOCK', 'BEGIN; LOCK TABLE app.posts; COMMIT'),
+  ],
+  'Use a shared sequence that has no table, or whose table a policy reads': [
+    sql('SELECT', "SELECT nextval('app.{n}')", sequence),
+    sql('SELECT', "SELECT sequence_state('app.{n}')", sequence),
+    sql('SELECT', "SELECT setval('app.{n}', 9)", sequence),
+    sql('SELECT', "SELECT setval('app.{n}_id_seq', 9)", {
+      setup: `CREATE SHARED TABLE app.{n} (id SERIAL); CREATE SHARED TABLE app.{n}_t (v INT);
+        CREATE POLICY p ON app.{n}_t USING (v IN (SELECT id FROM app.{n}))`,
+    }),
   ],
   'Add private tables, columns and indexes that reject no write': [
     sql('CREATE_TABLE', 'CREATE USER TABLE app.{n} (id INT PRIMARY KEY)'),
