@@ -20,6 +20,7 @@
 #include "storage/shard/replicate.h"
 #include "txn/dml/allowance.h"
 #include "txn/open.h"
+#include "modules/users/users.h"
 
 /* ---- steps that run in the query pool ---- */
 
@@ -740,6 +741,21 @@ static bool can_skip_read_barrier(struct kl_cluster *c, const struct kl_exec *x)
     return !kl_cluster_needs_snapshot(&s);
 }
 
+/* Applies the check of SET ROLE for set_config(). Runs on the thread that evaluates the call. */
+static enum kl_rc check_role(struct kl_sequence_calls *calls, struct kl_slice role, struct kl_err *err) {
+    struct kl__run *r = KL_CONTAINER_OF(calls, struct kl__run, sequences);
+    struct kl_session login = r->request->session;
+    if (kl_slice_eq_str(role, "none") || kl_slice_eq(role, login.user)) {
+        return KL_OK;
+    }
+
+    struct kl_arena arena;
+    kl_arena_init(&arena, 0);
+    enum kl_rc rc = kl_engine_act_as(r->engine, &login, role, &arena, err);
+    kl_arena_deinit(&arena);
+    return rc;
+}
+
 void kl_engine_exec(struct kl_engine_loop *l, struct kl_exec *x) {
     x->statement = 0;
     kl_engine_resume(l, x, NULL);
@@ -757,6 +773,7 @@ void kl_engine_resume(struct kl_engine_loop *l, struct kl_exec *x, const struct 
     }
     r->sequences.call = kl__sequence_call;
     r->sequences.notify = kl__notify;
+    r->sequences.check_role = check_role;
     if (!can_skip_read_barrier(l->engine->cluster, x) && !is_status_query(r)) {
         kl__run_after_read_barrier(r, after_read_barrier);
     } else {

@@ -31,6 +31,8 @@ struct kl_sequence_calls {
     /* Implements pg_notify(), which also needs the state of the request. */
     enum kl_rc (*notify)(struct kl_sequence_calls *s, const struct kl_session *session, struct kl_slice channel,
         struct kl_slice payload, struct kl_err *err);
+    /* Checks that the account that logged in may act as `role`, for set_config(). */
+    enum kl_rc (*check_role)(struct kl_sequence_calls *s, struct kl_slice role, struct kl_err *err);
 };
 
 /* The cost that a statement may spend on one execution strategy before it restarts with another. The units are defined

@@ -105,6 +105,15 @@ enum kl_rc kl_func__set_config(KL_FUNC_ARGS) {
     if (!args[1].null) {
         value = args[1].len > 0 ? kl_val_slice(&args[1]) : KL_S("");
     }
+
+    if (kl_slice_ieq_str(name, "role") && value.len > 0) {
+        struct kl_sequence_calls *request = ev->session->sequences;
+        if (request == NULL) {
+            return kl_fail(err, KL_E_UNSUPPORTED, "set_config() cannot change the role in this statement");
+        }
+        KL_TRY(request->check_role(request, value, err));
+    }
+
     KL_TRY(kl_settings_keep_read_only(settings, name, value, err));
     KL_TRY(kl_settings_set(
         settings, name, value, !args[2].null && args[2].b ? KL_SETTING_LOCAL : KL_SETTING_SESSION, err));

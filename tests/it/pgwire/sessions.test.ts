@@ -42,8 +42,13 @@ test('a session runs as its user, and SET ROLE works like EXECUTE AS USER', asyn
   assert.deepEqual(await bob.rows('SELECT body FROM notes'), []);
   assert.deepEqual(await bob.exec('SET ROLE alice'), ['E 42501', 'Z I']);
   assert.equal(await bob.value('SELECT current_user'), 'bob');
-  await bob.rows("SELECT set_config('role', 'alice', false)");
-  await assert.rejects(bob.rows('SELECT body FROM notes'), /42501/);
+  await assert.rejects(bob.rows("SELECT set_config('role', 'alice', false)"), /42501/);
+  assert.deepEqual(await bob.rows('SELECT current_user, count(*) FROM notes'), [['bob', '0']]);
+  await assert.rejects(a.rows("SELECT set_config('role', 'nobody', false)"), /does not exist/);
+  for (const role of ['alice', 'bob', 'none']) {
+    await a.rows(`SELECT set_config('role', '${role}', false)`);
+    assert.equal(await a.value('SELECT current_user'), role === 'none' ? 'admin' : role);
+  }
   await assert.rejects(alice.rows(`SET request.jwt.claims = '{"sub": "bob"}'`), /55P02/);
   await assert.rejects(alice.rows('SET SESSION AUTHORIZATION bob'), /42501/);
 
