@@ -618,6 +618,21 @@ static enum kl_rc need_action_end(struct kl_parser *p) {
     return kl_sql__need_end(p);
 }
 
+/* Returns true if the operation can change or remove the values that a query of existing rows returns. */
+static bool replaces_values(const struct kl_plan *plan, const struct kl_alter *a) {
+    switch (a->op) {
+    case KL_ALTER_DROP:
+    case KL_ALTER_TYPE:
+    case KL_ALTER_RENAME: /* another column or table can then take the name */
+    case KL_ALTER_RENAME_TABLE:
+        return true;
+    case KL_ALTER_ADD:
+        return plan->text.len > 0; /* the default is evaluated as each row's user */
+    default:
+        return false;
+    }
+}
+
 enum kl_rc kl_sql__parse_alter_table(struct kl_parser *p) {
     struct kl_table_name name;
     struct kl_table *t;
@@ -657,6 +672,9 @@ enum kl_rc kl_sql__parse_alter_table(struct kl_parser *p) {
     if (p->plan->kind == KL_PLAN_ALTER_TABLE) {
         /* the kind may differ, because some ALTER TABLE operations are planned as CREATE_INDEX or DROP_INDEX */
         p->plan->alter = a;
+        if (replaces_values(p->plan, a)) {
+            KL_TRY(kl_sql__may_replace_values(p, t));
+        }
     }
     return KL_OK;
 }

@@ -31,6 +31,16 @@ enum kl_rc kl_sql__may_alter(struct kl_parser *p, const struct kl_table *t) {
     return rc;
 }
 
+enum kl_rc kl_sql__may_replace_values(struct kl_parser *p, const struct kl_table *t) {
+    if (!kl_table_has_owners(t) || kl_role_is_admin(p->ctx->session->role)) {
+        return KL_OK;
+    }
+    kl_fail(p->err, KL_E_PERMISSION_DENIED,
+        "permission denied: the statement changes the private rows of every account in table %s", t->qualified.ptr);
+    kl_err_hint(p->err, "Run it as a dba.");
+    return KL_E_PERMISSION_DENIED;
+}
+
 /* Fails with an explanation unless t can have policies: it must be a USER table or have shared rows, and must not be
  * restricted to administrators. */
 static enum kl_rc may_have_policies(struct kl_parser *p, const struct kl_table *t) {

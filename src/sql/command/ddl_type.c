@@ -67,6 +67,18 @@ enum kl_rc kl_sql__parse_create_type(struct kl_parser *p) {
     return kl_sql__need_end(p);
 }
 
+/* Checks that the caller may change the values in every column of the statement's type. */
+static enum kl_rc may_replace_labels(struct kl_parser *p) {
+    const struct kl_enum *e = kl_cat_enum(p->ctx->cat, p->plan->enum_change->ns, p->plan->enum_change->name);
+    for (size_t i = 0; e && i < kl_cat_n_tables(p->ctx->cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(p->ctx->cat, i);
+        if (kl_table_enum_col(t, e) >= 0) {
+            KL_TRY(kl_sql__may_replace_values(p, t));
+        }
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl_sql__parse_alter_type(struct kl_parser *p) {
     KL_TRY(begin_statement(p, KL_PLAN_ALTER_TYPE, KL_ENUM_ADD_VALUE));
     struct kl_enum_change *x = p->plan->enum_change;
@@ -79,6 +91,7 @@ enum kl_rc kl_sql__parse_alter_type(struct kl_parser *p) {
         }
     } else if (kl_sql__take(p, "rename value")) {
         x->op = KL_ENUM_RENAME_VALUE;
+        KL_TRY(may_replace_labels(p));
         KL_TRY(take_label(p, &x->label));
         KL_TRY(kl_sql__need(p, "to"));
         KL_TRY(take_label(p, &x->other));
@@ -100,7 +113,9 @@ enum kl_rc kl_sql__parse_alter_type(struct kl_parser *p) {
 enum kl_rc kl_sql__parse_drop_type(struct kl_parser *p) {
     KL_TRY(begin_statement(p, KL_PLAN_DROP_TYPE, KL_ENUM_DROP));
     p->plan->enum_change->cascade = kl_sql__take(p, "cascade");
-    if (!p->plan->enum_change->cascade) {
+    if (p->plan->enum_change->cascade) {
+        KL_TRY(may_replace_labels(p));
+    } else {
         kl_sql__take(p, "restrict");
     }
     return kl_sql__need_end(p);

@@ -311,6 +311,9 @@ enum kl_rc kl_sql__bad_table(struct kl_parser *p, int position, const char *fmt,
 enum kl_rc kl_sql__reject_system_column(struct kl_parser *p, struct kl_slice name, const char *verb, int at);
 /* Fails unless the caller may change the table's definition or its indexes (ddl_policy.c). */
 enum kl_rc kl_sql__may_alter(struct kl_parser *p, const struct kl_table *t);
+/* Checks that the caller may run DDL that replaces or removes the values in t. If t has a partition for each account,
+ * this requires an administrator, because a service account does not act for other services or administrators. */
+enum kl_rc kl_sql__may_replace_values(struct kl_parser *p, const struct kl_table *t);
 
 /* ---- Sequences and identity columns (ddl_sequence.c) ---- */
 /* Returns a column default for a new sequence that starts at 1 and increments by 1. */

@@ -66,6 +66,7 @@ const connector = { setup: "CREATE CONNECTOR app.{n} FROM TOPIC auth.erasures TO
 const sequence = { setup: 'CREATE SEQUENCE app.{n}' };
 const routine = { setup: "CREATE FUNCTION app.{n}() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW;END'" };
 const enumType = { setup: "CREATE TYPE app.{n} AS ENUM ('a')" };
+const enumColumn = { setup: `${enumType.setup}; CREATE USER TABLE app.{n}_t (id INT PRIMARY KEY, v app.{n})` };
 // Statements on data files may fail with an error about "the server's own files", which occurs if the test's temporary
 // directory is below /dev or /run.
 const dataFile = { fails: /the server's own files/ };
@@ -239,12 +240,21 @@ const PROBES: Record<string, Probe[]> = {
     sql('ALTER_TABLE', 'ALTER TABLE app.wide ADD COLUMN {n} INT DEFAULT 1'),
     sql('CREATE_INDEX', 'CREATE INDEX ON app.wide (id)'),
   ],
+  'Drop, rename or rewrite columns of USER tables, or rename such tables': [
+    sql('ALTER_TABLE', "ALTER TABLE app.notes ALTER COLUMN secret TYPE TEXT USING 'x' || id"),
+    sql('ALTER_TABLE', 'ALTER TABLE app.{n} DROP COLUMN v', scratch),
+    sql('ALTER_TABLE', 'ALTER TABLE app.{n} ALTER COLUMN v TYPE TEXT', scratch),
+    sql('ALTER_TABLE', 'ALTER TABLE app.{n} RENAME COLUMN v TO w', scratch),
+    sql('ALTER_TABLE', 'ALTER TABLE app.{n} RENAME TO {n}_new', scratch),
+    sql('ALTER_TABLE', 'ALTER TABLE app.{n} ADD COLUMN w SERIAL', scratch),
+    sql('ALTER_TYPE', "ALTER TYPE app.{n} RENAME VALUE 'a' TO 'b'", enumColumn),
+    sql('DROP_TYPE', 'DROP TYPE app.{n} CASCADE', enumColumn),
+  ],
   'Other DDL on tables, indexes, types and policies': [
     sql('ALTER_TABLE', 'CREATE POLICY p ON app.{n} AS RESTRICTIVE USING (v > 0)', scratch),
     sql('GRANT', 'GRANT UPDATE (v) ON app.{n} TO authenticated', scratch),
     sql('REVOKE', 'REVOKE ALL ON app.{n} FROM PUBLIC', scratch),
     sql('ALTER_TABLE', `ALTER TABLE app.archive ADD CHECK (secret IN (${GUESS}, 'x'))`),
-    sql('ALTER_TABLE', "ALTER TABLE app.notes ALTER COLUMN secret TYPE TEXT USING 'x' || id"),
     sql('ALTER_TABLE', 'ALTER TABLE app.notes ALTER COLUMN secret SET NOT NULL'),
     sql('ALTER_TABLE', 'ALTER SEQUENCE app.notes_id_seq RESTART WITH 1000'),
     sql('ALTER_TABLE', "ALTER TABLE app.notes SET (HISTORY = '2 days')"),
