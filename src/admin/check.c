@@ -14,7 +14,6 @@
 #include "storage/shard/module.h"
 #include "storage/shard/owner_key.h"
 #include "txn/dml/dml.h"
-#include "sql/bind/table_expressions.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -128,7 +127,7 @@ static enum kl_rc check_row(void *ctx, struct kl_slice bytes, int64_t seq, struc
         check_key(c, seq, err);
     }
     for (size_t i = 0; rc == KL_OK && i < c->table->n_indexes; i++) {
-        if (kl_sql_index_is_valid(c->table, &c->table->indexes[i]) && c->table->indexes[i].method == KL_INDEX_BTREE) {
+        if (c->table->indexes[i].state == KL_INDEX_READY && c->table->indexes[i].method == KL_INDEX_BTREE) {
             check_entry(c, &c->table->indexes[i], &view, err);
         }
     }
@@ -159,7 +158,7 @@ static void check_counts(struct check *c) {
     }
     for (size_t i = 0; i < c->table->n_indexes; i++) {
         const struct kl_index *ix = &c->table->indexes[i];
-        bool is_checked = kl_sql_index_is_valid(c->table, ix) && ix->method == KL_INDEX_BTREE;
+        bool is_checked = ix->state == KL_INDEX_READY && ix->method == KL_INDEX_BTREE;
         uint64_t n = is_checked ? count_entries(c, KL_CF_IDX, ix->id) : c->rows;
         if (n != c->rows - c->omitted[i]) {
             report_problem(c, "%llu entries in index %s for %llu rows", (unsigned long long)n, ix->name,
@@ -411,8 +410,7 @@ static enum kl_rc check_modules(struct check *c, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Verifies the table id counter, by testing whether startup would have to correct it. The correction is not
- * committed. */
+/* Verifies the table id counter, by testing whether it needs a correction, which is not committed. */
 static enum kl_rc check_counter(struct check *c, struct kl_err *err) {
     struct kl_batch *batch = kl_batch_new(c->engine.options.store);
     enum kl_rc rc = kl_catalog_begin(c->engine.options.catalog, batch, err);
@@ -425,7 +423,7 @@ static enum kl_rc check_counter(struct check *c, struct kl_err *err) {
         kl_err_clear(err);
         rc = KL_OK;
     } else if (kl_batch_count(batch) > 0) {
-        report_problem(c, "the table id counter is lower than an id in use; starting the server corrects it");
+        report_problem(c, "the table id counter is lower than an id in use; the next CREATE TABLE corrects it");
     }
     kl_batch_free(batch);
     return rc;

@@ -2,7 +2,7 @@
  * persists samples of system.stats_history.
  *
  * They are created as ordinary tables when a data directory is first started. The same commit writes a marker record
- * (KL_META_MARK | "dba_tables" -> version u8), so a table that an administrator drops is not created again at the next
+ * (KL_META_DBA_TABLES -> version u8), so a table that an administrator drops is not created again at the next
  * startup.
  *
  * If retention.enable_dba_stats is set, the background thread writes the newest sample at startup and every 30 seconds,
@@ -65,18 +65,13 @@ struct creation {
     struct kl_err err;
 };
 
-static struct kl_slice mark_key(char key[16]) {
-    key[0] = KL_META_MARK;
-    memcpy(key + 1, "dba_tables", 10);
-    return kl_slice(key, 11);
-}
+static const char mark_key[] = {KL_META_DBA_TABLES};
 
 /* Creates dba.stats and dba.notifications, and adds the record that marks them as created to the same batch. Runs on
  * the writer thread that commits catalog changes. */
 static enum kl_rc create_tables(struct kl__ddl_change *c, struct kl_err *err) {
     struct creation *x = c->ctx;
     struct kl_session session = server_session();
-    char key[16];
     for (size_t i = 0; i < KL_LEN(tables); i++) {
         struct kl_bound b;
         uint32_t id;
@@ -89,7 +84,7 @@ static enum kl_rc create_tables(struct kl__ddl_change *c, struct kl_err *err) {
             return rc;
         }
     }
-    kl_batch_put(c->batch, KL_CF_META, mark_key(key), KL_S("\x01"));
+    kl_batch_put(c->batch, KL_CF_META, kl_slice(mark_key, sizeof(mark_key)), KL_S("\x01"));
     kl_err_clear(err);
     return KL_OK;
 }
@@ -104,9 +99,8 @@ enum kl_rc kl__dba_create_tables(struct kl_engine *e, struct kl_err *err) {
     if (!kl__owns_global_data(e)) {
         return KL_OK;
     }
-    char key[16];
     struct kl_pinned found = {0};
-    enum kl_rc rc = kl_store_get(e->options.store, NULL, KL_CF_META, mark_key(key), &found, err);
+    enum kl_rc rc = kl_store_get(e->options.store, NULL, KL_CF_META, kl_slice(mark_key, sizeof(mark_key)), &found, err);
     if (rc == KL_OK) {
         kl_pinned_release(&found);
     }
@@ -280,6 +274,7 @@ static enum kl_rc start_sampling(struct kl_engine *e, struct kl_err *err) {
 
 const struct kl__module kl__dba_module = {
     .name = "dba",
+    .records = {{.id = KL_META_DBA_TABLES}},
     .start = start_sampling,
     .resume = kl__dba_create_tables,
 };

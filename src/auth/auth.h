@@ -129,8 +129,7 @@ struct kl_user {
     /* CREATEROLE: the service account may create and drop users that match acts_for and have the role user */
     bool create_role;
     enum kl_all_users all_users;
-    /* true if the account was created by a sign-up or an anonymous login while format version 4 or later was in use;
-     * such accounts have a default storage quota */
+    /* true if the account was created by a sign-up or an anonymous login, and so has a default storage quota */
     bool signed_up;
     bool has_storage_limit; /* an administrator has set storage_limit, which replaces the default */
     uint64_t storage_limit; /* storage quota in bytes; 0 means no limit */
@@ -203,7 +202,6 @@ struct kl_mail_token {
     int64_t sent_us, expires_us;
     /* SHA-256 of the token's secret; set by kl_mail_token_check for use by kl_mail_token_remove */
     unsigned char secret_hash[32];
-    bool is_old_format; /* true if the record uses the key layout from before format 4; set by kl_mail_token_check */
 };
 /* Adds a new email token to the batch and appends the token string to `out`. Earlier tokens stay valid. Returns
  * KL_E_RATE_LIMIT if no email may be sent, either because a token with the same address, purpose and account was stored

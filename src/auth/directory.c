@@ -1,7 +1,6 @@
 /* Implements directory.h. */
 #include "auth/directory.h"
 #include "auth/internal.h"
-#include "base/format.h"
 
 #include <xxhash.h>
 
@@ -10,9 +9,6 @@
 #define HASH_KEY_HEAD 6
 #define ENTRY_BYTES (2 + KL_EMAIL_MAX + 1 + KL_USER_ID_MAX)
 #define BUILD_STEP_USERS 4096
-
-/* Returns false while a cluster may elect an older server, which would not maintain the directory. */
-static bool is_maintained(void) { return kl_format() >= KL_FORMAT_DUE; }
 
 /* ---- the number of users ---- */
 
@@ -176,9 +172,6 @@ static enum kl_rc apply_change(struct kl_batch *b, const struct kl_user *old, co
 void kl_auth__directory_update(struct kl_batch *b, struct kl_slice id, const struct kl_user *user) {
     struct kl_arena arena;
     struct kl_user old;
-    if (!is_maintained()) {
-        return;
-    }
     kl_arena_init(&arena, 0);
     enum kl_rc rc = kl_user_get_in_batch(b, id, &arena, &old, NULL);
     if (rc == KL_OK || rc == KL_E_NOT_FOUND) {
@@ -194,7 +187,7 @@ void kl_auth__directory_update(struct kl_batch *b, struct kl_slice id, const str
 enum kl_rc kl_directory_build(
     struct kl_store *s, struct kl_batch *b, struct kl_directory_build *build, struct kl_err *err) {
     build->done = true;
-    if (!is_maintained() || kl_directory_is_complete(s)) {
+    if (kl_directory_is_complete(s)) {
         return KL_E_UNCHANGED;
     }
 

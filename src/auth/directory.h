@@ -43,7 +43,7 @@ struct kl_directory_build {
     bool done;
 };
 /* Adds the next users to the directory, in the batch. The caller commits each step until build->done is set, and no
- * user may change in between. Returns KL_E_UNCHANGED if the directory is complete or the data format is too old. */
+ * user may change in between. Returns KL_E_UNCHANGED if the directory is complete. */
 enum kl_rc kl_directory_build(
     struct kl_store *s, struct kl_batch *b, struct kl_directory_build *build, struct kl_err *err);
 /* Updates the directory before the record of `id` is replaced with `user`, or is deleted if `user` is NULL. */

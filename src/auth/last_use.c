@@ -1,15 +1,10 @@
 /* Records in memory when sessions and agent tokens were last used, and reports that from followers to the leader, where
- * kl_logins_save stores it. Any thread. */
+ * kl_logins_save stores it. A report consists of the length-prefixed keys of `unsaved`. Any thread. */
 #include "auth/internal.h"
-#include "base/format.h"
 
 #define SESSION_BYTES 16
 /* a follower forgets a session's last use after this long, because the leader has stored it by then */
 #define KEEP_USED_S 3600
-
-/* From KL_FORMAT_DUE on, a follower's report consists of this header and the length-prefixed keys of `unsaved`. An
- * earlier report has only ids, so the leader shows those uses but cannot find the records to store them in. */
-static const char report_header[SESSION_BYTES];
 
 void kl_auth__record_use(struct kl_tokens *t, struct kl_slice user, const void *id) {
     char use[SESSION_BYTES + KL_USER_ID_MAX];
@@ -30,18 +25,10 @@ void kl_login_used(struct kl_tokens *t, struct kl_slice user, const struct kl_gr
 
 void kl_logins_encode_used(struct kl_tokens *t, struct kl_buf *out) {
     int64_t now_s = kl_clock_wall_us() / 1000000;
-    bool has_users = kl_format() >= KL_FORMAT_DUE;
     struct kl_map_entry *e;
     pthread_mutex_lock(&t->lock);
-    if (has_users && t->unsaved.count > 0) {
-        kl_buf_append(out, report_header, sizeof(report_header));
-    }
     for (size_t it = 0; (e = kl_map_next(&t->unsaved, &it)) != NULL;) {
-        if (has_users) {
-            kl_buf_lstr(out, kl_slice(e->key, e->key_len));
-        } else {
-            kl_buf_append(out, e->key, SESSION_BYTES);
-        }
+        kl_buf_lstr(out, kl_slice(e->key, e->key_len));
     }
     kl_map_clear(&t->unsaved);
     for (size_t it = 0; (e = kl_map_next(&t->in_use, &it)) != NULL;) {
@@ -53,10 +40,9 @@ void kl_logins_encode_used(struct kl_tokens *t, struct kl_buf *out) {
 }
 
 void kl_logins_merge_used(struct kl_tokens *t, struct kl_slice used) {
-    bool has_users = kl_slice_starts_with(used, kl_slice(report_header, sizeof(report_header)));
     struct kl_reader r;
-    for (kl_reader_init(&r, kl_slice_from(used, has_users ? sizeof(report_header) : 0)); !r.failed && r.ptr != r.end;) {
-        struct kl_slice use = has_users ? kl_read_lstr(&r) : kl_read_bytes(&r, SESSION_BYTES);
+    for (kl_reader_init(&r, used); !r.failed && r.ptr != r.end;) {
+        struct kl_slice use = kl_read_lstr(&r);
         if (!r.failed && use.len >= SESSION_BYTES) {
             kl_auth__record_use(t, kl_slice_from(use, SESSION_BYTES), use.ptr);
         }

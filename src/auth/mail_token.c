@@ -18,10 +18,8 @@
  * therefore dropped only if an equivalent token has just been sent, and a request never invalidates a token. Using a
  * token removes the first two records. A dropped request still updates the password hash of the latest request.
  *
- * Before format 4, both keys end after the digest, so there is one record, and a new token replaces the previous one.
- * Such records are still read. Any thread may read; only the owner of the batch may write. */
+ * Any thread may read; only the owner of the batch may write. */
 #include "auth/internal.h"
-#include "base/format.h"
 
 #include <openssl/crypto.h>
 #include <openssl/sha.h>
@@ -30,8 +28,7 @@
 #define SUFFIX_HASH_BYTES 16
 #define ANONYMOUS_MAILS 5 /* maximum sign-up emails for anonymous users to one address within KL_MAIL_PAUSE_S */
 
-/* Builds a token's key for format version 3, which ends after the address digest. It is also the prefix of the keys of
- * later versions. */
+/* Builds the prefix of the keys of one purpose and address. */
 static void address_key(enum kl_mail_purpose purpose, const char digest[KL_AUTH_EMAIL_DIGEST], struct kl_auth__key *k) {
     char rest[1 + KL_AUTH_EMAIL_DIGEST] = {(char)purpose};
     memcpy(rest + 1, digest, KL_AUTH_EMAIL_DIGEST);
@@ -58,9 +55,6 @@ static struct kl_auth__key request_key(const struct kl_mail_token *t) {
     char buffer[KL_USER_ID_MAX + 8];
     unsigned char hash[SHA256_DIGEST_LENGTH];
     struct kl_buf account = kl_buf_on(buffer, sizeof(buffer));
-    if (kl_format() < KL_FORMAT_LIMITS) {
-        return address_key_of(t);
-    }
     kl_buf_le32(&account, t->token_epoch);
     if (t->user_exists || t->purpose == KL_MAIL_RESET) {
         kl_buf_slice(&account, t->user);
@@ -182,12 +176,10 @@ enum kl_rc kl_mail_token_put(
     encode_token(&request, hash, &record);
     kl_batch_put(b, KL_CF_META, kl_auth__key_view(&key), kl_buf_view(&record));
     enum kl_rc rc = KL_OK;
-    if (kl_format() >= KL_FORMAT_LIMITS) {
-        const struct kl_auth__key token_key = with_suffix(address_key_of(t), 't', hash);
-        kl_batch_put(b, KL_CF_META, kl_auth__key_view(&token_key), kl_buf_view(&record));
-        if (t->user_exists) {
-            rc = claim_slot(b, t, kl_buf_view(&record), arena, err);
-        }
+    const struct kl_auth__key token_key = with_suffix(address_key_of(t), 't', hash);
+    kl_batch_put(b, KL_CF_META, kl_auth__key_view(&token_key), kl_buf_view(&record));
+    if (t->user_exists) {
+        rc = claim_slot(b, t, kl_buf_view(&record), arena, err);
     }
     kl_buf_deinit(&record);
     kl_hex_encode(out, kl_slice(key.data + 2, KL_AUTH_EMAIL_DIGEST));
@@ -203,20 +195,15 @@ enum kl_rc kl_mail_token_check(struct kl_store *s, struct kl_batch *b, struct kl
     struct kl_mail_token *t, struct kl_err *err) {
     char bytes[KL_AUTH_EMAIL_DIGEST + SECRET_BYTES + 1];
     struct kl_buf decoded = kl_buf_on(bytes, sizeof(bytes));
-    struct kl_auth__key old_key;
+    struct kl_auth__key prefix;
     struct kl_slice stored_hash;
     if (token.len != 2 * (sizeof(bytes) - 1) || !kl_hex_decode(&decoded, token) || decoded.len != sizeof(bytes) - 1) {
         return KL_E_NOT_FOUND;
     }
     SHA256((const unsigned char *)bytes + KL_AUTH_EMAIL_DIGEST, SECRET_BYTES, t->secret_hash);
-    address_key(t->purpose, bytes, &old_key);
-    const struct kl_auth__key key = with_suffix(old_key, 't', t->secret_hash);
-    enum kl_rc rc = read_token(s, b, kl_auth__key_view(&key), arena, t, &stored_hash, err);
-    t->is_old_format = rc == KL_E_NOT_FOUND;
-    if (t->is_old_format) {
-        rc = read_token(s, b, kl_auth__key_view(&old_key), arena, t, &stored_hash, err);
-    }
-    KL_TRY(rc);
+    address_key(t->purpose, bytes, &prefix);
+    const struct kl_auth__key key = with_suffix(prefix, 't', t->secret_hash);
+    KL_TRY(read_token(s, b, kl_auth__key_view(&key), arena, t, &stored_hash, err));
     bool is_valid = CRYPTO_memcmp(t->secret_hash, stored_hash.ptr, SHA256_DIGEST_LENGTH) == 0 && t->user.len > 0 &&
                     kl_clock_wall_us() < t->expires_us;
     return is_valid ? KL_OK : KL_E_NOT_FOUND;
@@ -236,12 +223,8 @@ enum kl_rc kl_mail_token_requested(
 }
 
 void kl_mail_token_remove(struct kl_batch *b, const struct kl_mail_token *t) {
-    struct kl_auth__key key = address_key_of(t);
-    if (!t->is_old_format) {
-        const struct kl_auth__key request = request_key(t);
-        kl_batch_del(b, KL_CF_META, kl_auth__key_view(&request));
-        key = with_suffix(key, 't', t->secret_hash);
-    }
+    const struct kl_auth__key request = request_key(t), key = with_suffix(address_key_of(t), 't', t->secret_hash);
+    kl_batch_del(b, KL_CF_META, kl_auth__key_view(&request));
     kl_batch_del(b, KL_CF_META, kl_auth__key_view(&key));
 }
 

@@ -1,10 +1,10 @@
 /* The revocation list: revoked sessions and used refresh tokens, which invalidate a token even though its signature is
  * correct. Both are stored in the meta column family, and revoked sessions are also kept in memory.
  *
- *   key 06 id (32 hex digits)
+ *   KL_META_REVOKED u8 | id (32 hex digits)
  *     u8 1 | i64 expiry              a revoked session, all of whose tokens are invalid
+ *   KL_META_USED_TOKEN u8 | id
  *     u8 2 | i64 expiry | i64 used   a refresh token and the time of its first use
- *   key 0d "used " id                the second record from KL_FORMAT_DUE on, so that startup does not read it
  *
  * Times are seconds since 1970. An entry is needed only until its tokens have expired, so the list is bounded by the
  * number of tokens that can be issued in one refresh lifetime. Expired sessions are purged when another one is revoked,
@@ -18,7 +18,6 @@
 #include "auth/internal.h"
 #include "auth/single_use.h"
 #include "auth/expiry.h"
-#include "base/format.h"
 
 #define PURGE_EVERY_S 60
 #define REUSE_GRACE_S 60
@@ -26,18 +25,13 @@
 #define FORMAT_USED 2
 #define ID_BYTES 32
 
-static const char used_prefix[] = {KL_META_MARK, 'u', 's', 'e', 'd', ' '};
-
 static int64_t now_s(void) { return kl_clock_wall_us() / 1000000; }
 
 static bool is_expired(int64_t expires_s, int64_t now) { return expires_s < now - KL_AUTH_LEEWAY_S; }
 
-/* Adds an id to the in-memory map of revoked sessions, unless it identifies a used token. The map stores
+/* Adds an id to the in-memory map of revoked sessions. The map stores
  * the expiration time in place of a pointer; the time is positive, so the value is never NULL. */
-static void remember(struct kl_tokens *t, uint8_t format, struct kl_slice id, int64_t expires_s) {
-    if (format == FORMAT_USED) {
-        return;
-    }
+static void remember(struct kl_tokens *t, struct kl_slice id, int64_t expires_s) {
     kl_map_put(&t->revoked, id, (void *)(intptr_t)KL_MAX(expires_s, 1));
     atomic_store_explicit(&t->n_revoked, t->revoked.count, memory_order_release);
 }
@@ -72,22 +66,11 @@ static enum kl_rc decode(struct kl_slice id, struct kl_slice rec, struct record 
     return KL_OK;
 }
 
-static struct kl_slice used_key(struct kl_auth__key *key, struct kl_slice id) {
-    KL_ASSERT(is_token_id(id));
-    memcpy(key->data, used_prefix, sizeof(used_prefix));
-    memcpy(key->data + sizeof(used_prefix), id.ptr, id.len);
-    key->len = sizeof(used_prefix) + id.len;
-    return kl_auth__key_view(key);
-}
-
-/* Reads the record of a token under either of its keys. Returns KL_E_NOT_FOUND if the token has not been used. */
+/* Reads the record of a token. Returns KL_E_NOT_FOUND if the token has not been used. */
 static enum kl_rc get_use(struct kl_batch *b, struct kl_slice id, struct kl_buf *out, struct kl_err *err) {
     struct kl_auth__key key;
-    enum kl_rc rc = kl_batch_get(b, KL_CF_META, used_key(&key, id), out, err);
-    if (rc != KL_E_NOT_FOUND) {
-        return rc;
-    }
-    kl_auth__key(&key, KL_META_REVOKED, id);
+    KL_ASSERT(is_token_id(id));
+    kl_auth__key(&key, KL_META_USED_TOKEN, id);
     return kl_batch_get(b, KL_CF_META, kl_auth__key_view(&key), out, err);
 }
 
@@ -95,10 +78,7 @@ static enum kl_rc get_use(struct kl_batch *b, struct kl_slice id, struct kl_buf 
 static void put_record(struct kl_batch *b, struct kl_slice id, const struct record *rec) {
     struct kl_auth__key key;
     struct kl_buf bytes = {0};
-    kl_auth__key(&key, KL_META_REVOKED, id);
-    if (rec->format == FORMAT_USED && kl_format() >= KL_FORMAT_DUE) {
-        used_key(&key, id);
-    }
+    kl_auth__key(&key, rec->format == FORMAT_USED ? KL_META_USED_TOKEN : KL_META_REVOKED, id);
     kl_buf_u8(&bytes, rec->format);
     kl_buf_le64(&bytes, (uint64_t)rec->expires_s);
     if (rec->format == FORMAT_USED) {
@@ -118,7 +98,7 @@ enum kl_rc kl_auth__revoked_load(struct kl_tokens *t, struct kl_err *err) {
         struct record rec;
         rc = decode(id, kl_iter_value(it), &rec, err);
         if (rc == KL_OK) {
-            remember(t, rec.format, id, rec.expires_s);
+            remember(t, id, rec.expires_s);
         }
     }
     return kl_iter_end(it, rc, err);
@@ -132,7 +112,7 @@ enum kl_rc kl_auth__revoked_apply_replicated(
     }
     pthread_mutex_lock(&t->lock);
     if (value.ptr) {
-        remember(t, rec.format, id, rec.expires_s);
+        remember(t, id, rec.expires_s);
     } else {
         kl_map_del(&t->revoked, id);
     }
@@ -178,7 +158,7 @@ static void add(struct kl_tokens *t, struct kl_batch *b, struct kl_slice id, con
         t->next_purge_s = now + PURGE_EVERY_S;
         purge_map(&t->revoked, b, now);
     }
-    remember(t, rec->format, id, rec->expires_s);
+    remember(t, id, rec->expires_s);
     pthread_mutex_unlock(&t->lock);
     put_record(b, id, rec);
 }
@@ -231,9 +211,8 @@ enum kl_rc kl_tokens_use_once(
 
 int64_t kl_used_token_expiry(struct kl_slice key, struct kl_slice record, struct kl_slice *ret_subject) {
     struct record rec;
-    if (key.len <= ID_BYTES ||
-        (key.ptr[0] != KL_META_REVOKED && !kl_slice_starts_with(key, kl_slice(used_prefix, sizeof(used_prefix)))) ||
-        decode(kl_slice_from(key, key.len - ID_BYTES), record, &rec, NULL) != KL_OK || rec.format != FORMAT_USED) {
+    if (key.len != 1 + ID_BYTES || key.ptr[0] != KL_META_USED_TOKEN ||
+        decode(kl_slice_from(key, 1), record, &rec, NULL) != KL_OK || rec.format != FORMAT_USED) {
         return 0;
     }
     *ret_subject = key;

@@ -7,7 +7,6 @@
  * The verifier is computed from the password after SASLprep (RFC 4013), as in PostgreSQL and its clients. Verifiers
  * written by earlier versions used the password's bytes unchanged; they stay valid until the password is set again. */
 #include "auth/internal.h"
-#include "base/format.h"
 
 #include <openssl/crypto.h>
 #include <openssl/evp.h>
@@ -66,11 +65,6 @@ bool kl_scram_is_outdated(struct kl_slice hash, struct kl_slice password) {
 
 void kl_scram_add(struct kl_slice password, char hash[KL_PASSWORD_HASH_MAX]) {
     struct kl_scram v;
-    if (kl_format() < KL_FORMAT_POSTGRES) {
-        /* Until the cluster's format version is upgraded, store no SCRAM verifier, because an older server could not
-         * parse it and would reject the correct password. */
-        return;
-    }
     kl_random_bytes(v.salt, sizeof v.salt);
     derive_keys(&v, password);
     struct kl_buf out = kl_buf_on(hash, KL_PASSWORD_HASH_MAX);

@@ -13,7 +13,7 @@
 #include "catalog/internal.h"
 
 #define FORMAT 1
-/* Flags of a stored backup schedule. Older servers treat a schedule with WITH_LOG as paused. */
+/* Flags of a stored backup schedule. */
 enum flag { PAUSED = 1, WITH_LOG = 2 };
 #define KEY_BYTES 80
 #define RECORD_BYTES ((size_t)1 << 20)

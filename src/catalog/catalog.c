@@ -7,6 +7,7 @@
  * Threads: any thread may acquire and release snapshots and read the version. Changes, including begin, publish and
  * abort, run on the metadata shard's writer. Open and close require exclusive access. */
 #include "catalog/internal.h"
+#include "base/format.h"
 #include <stdlib.h>
 
 /* ---- data directory identity ---- */
@@ -33,7 +34,7 @@ static enum kl_rc check_empty(struct kl_batch *b, struct kl_err *err) {
 
 enum kl_rc kl_catalog_init_store(struct kl_batch *b, unsigned user_shards, struct kl_err *err) {
     static const char *const first[] = {"default", "dba"};
-    struct kl_catalog__identity id = {.format = KL_CATALOG_FORMAT, .created_us = kl_clock_wall_us()};
+    struct kl_catalog__identity id = {.format = KL_FORMAT_BASELINE, .created_us = kl_clock_wall_us()};
     struct kl_catalog__key key;
     struct kl_buf rec;
     kl_buf_init(&rec, KL_CATALOG_RECORD_MAX);

@@ -166,7 +166,6 @@ struct kl_type kl_column_pg_type(const struct kl_column *c);
 enum kl_index_state {      /* the numeric values are stored on disk */
     KL_INDEX_BUILDING = 1, /* writes maintain the index, but reads do not use it yet */
     KL_INDEX_READY = 2,
-    KL_INDEX_REBUILDING = 3, /* like BUILDING, but the index was ready before, so backups and failed builds keep it */
 };
 #define KL_INDEX_COLS_MAX KL_PK_COLS_MAX
 #define KL_INDEXES_MAX 32 /* maximum number of indexes per table */
@@ -192,7 +191,6 @@ struct kl_index {
     bool unique;      /* uniqueness is enforced per partition, and NULLs are distinct */
     /* The index implements a UNIQUE constraint, and is dropped with the constraint rather than by DROP INDEX. */
     bool constraint;
-    bool has_exact_decimals; /* the index is computed, and was built in KL_FORMAT_POSTGRES_TYPES or later */
     enum kl_index_state state;
     enum kl_index_method method;
     const char *options; /* options of the index method, such as the language of a text index; may be empty */
@@ -765,10 +763,6 @@ enum kl_rc kl_cat_create_index(struct kl_catalog *c, struct kl_slice ns, struct 
     const struct kl_index_def *def, int64_t now_us, uint32_t *ret_id, struct kl_err *err);
 /* Marks an index as ready, so that reads can use it. Returns KL_E_NOT_FOUND if it has been dropped. */
 enum kl_rc kl_cat_index_ready(struct kl_catalog *c, uint32_t table_id, uint32_t index_id, struct kl_err *err);
-/* Replaces a computed index with an empty one in state REBUILDING, and sets *ret_id to its new ID. Returns
- * KL_E_NOT_FOUND if the index has been dropped or replaced. */
-enum kl_rc kl_cat_reset_index(
-    struct kl_catalog *c, uint32_t table_id, uint32_t index_id, uint32_t *ret_id, struct kl_err *err);
 /* Drops an index, or returns KL_E_NOT_FOUND. Takes an ID rather than a name, so that a failed build cannot drop another
  * index of the same name. */
 enum kl_rc kl_cat_drop_index(struct kl_catalog *c, uint32_t table_id, uint32_t index_id, struct kl_err *err);

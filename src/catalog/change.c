@@ -3,7 +3,6 @@
  *
  * Thread: the metadata shard's writer, between kl_catalog_begin and publish or abort. */
 #include "catalog/internal.h"
-#include "base/format.h"
 #include "base/json.h"
 #include <stdlib.h>
 
@@ -31,7 +30,6 @@ enum kl_rc kl_cat_create_namespace(struct kl_catalog *c, struct kl_slice name, i
         return kl_fail_state(err, KL_E_EXISTS, KL_STATE_DUPLICATE_SCHEMA,
             "Already exists: Namespace '%.*s' already exists", KL_FMT(name));
     }
-    KL_TRY(kl_catalog__check_name_case(name, err));
     kl_catalog__store_namespace(c, kl_catalog__ns_new(name, KL_SLICE_NONE, now_us, 0));
     return KL_OK;
 }
@@ -180,56 +178,12 @@ struct kl_table kl_catalog__spec(const struct kl_table *t) {
         .next_column_id = t->next_column_id};
 }
 
-/* Rejects table features that a record of format version 1 (KL_FORMAT_FIRST) cannot represent. */
-static enum kl_rc check_first_format(const struct kl_table *t, struct kl_err *err) {
-    if (t->n_foreign_keys > 0 || t->n_children > 0) {
-        return kl_format_require(KL_FORMAT_POSTGRES, "a foreign key", err);
-    }
-    if (t->has_pk_name) {
-        return kl_format_require(KL_FORMAT_POSTGRES, "a named primary key", err);
-    }
-    for (const struct kl_table_version *v = t->versions; v < t->versions + t->n_versions; v++) {
-        for (const struct kl_column *c = v->cols; c < v->cols + v->n_cols; c++) {
-            if (c->def.kind == KL_DEFAULT_SEQUENCE) {
-                return kl_format_require(KL_FORMAT_POSTGRES, "a SERIAL or IDENTITY column", err);
-            }
-            if (c->declared.enum_type != NULL) {
-                return kl_format_require(KL_FORMAT_POSTGRES, "an enum", err);
-            }
-            if (c->declared.has_modifier) {
-                return kl_format_require(KL_FORMAT_POSTGRES, "a type with a length or precision", err);
-            }
-        }
-    }
-    return kl_catalog__check_name_case(kl_slice_str(t->name), err);
-}
-
-static bool has_standalone_sequence(const struct kl_table *t) {
-    for (const struct kl_table_version *v = t->versions; v < t->versions + t->n_versions; v++) {
-        for (const struct kl_column *c = v->cols; c < v->cols + v->n_cols; c++) {
-            if (c->def.kind == KL_DEFAULT_NEXTVAL || c->def.sequence.kind == KL_SEQUENCE_STANDALONE) {
-                return true;
-            }
-        }
-    }
-    return false;
-}
-
 enum kl_rc kl_catalog__store_spec(struct kl_catalog *c, const struct kl_table *spec, struct kl_err *err) {
     struct kl_buf rec;
     struct kl_table *t, spelled = kl_catalog__spec(spec);
     spelled.ns = kl_cat_namespace(kl_catalog__base(c), kl_slice_str(spec->ns))->name;
-    if (kl_format() < KL_FORMAT_POSTGRES) {
-        KL_TRY(check_first_format(spec, err));
-    }
-    if (kl_format() < KL_FORMAT_ROUTINES && has_standalone_sequence(spec)) {
-        KL_TRY(kl_format_require(KL_FORMAT_ROUTINES, "a sequence", err));
-    }
     if (spec->options.history_seconds > 0 && !kl_table_is_stored(spec)) {
         return kl_fail(err, KL_E_INVALID_SQL, "HISTORY is only supported for USER and SHARED tables");
-    }
-    if (spec->options.history_seconds > 0) {
-        KL_TRY(kl_format_require(KL_FORMAT_AGENTS, "HISTORY", err));
     }
     if (kl_quotas_limit_writes(&spec->options.quotas) && !kl_table_is_stored(spec)) {
         return kl_fail(err, KL_E_INVALID_SQL, "USER_WRITES is only supported for USER and SHARED tables");

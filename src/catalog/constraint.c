@@ -10,7 +10,6 @@
  *
  * Thread: the metadata shard's writer, between kl_catalog_begin and publish or abort. */
 #include "catalog/internal.h"
-#include "base/format.h"
 #include "catalog/index.h"
 #include <ctype.h>
 #include <stdio.h>
@@ -188,7 +187,6 @@ static enum kl_rc name_index(struct kl_catalog *c, const struct kl_table *spec, 
         return x->name ? KL_OK : kl_catalog__too_large(err);
     }
     KL_TRY(kl_name_check("index", def->name, err));
-    KL_TRY(kl_catalog__check_name_case(def->name, err));
     if (kl_catalog__name_taken(cat, spec, kl_slice_str(spec->ns), def->name) ||
         (def->constraint && check_named(spec, def->name))) {
         return kl_fail_state(err, KL_E_EXISTS, KL_STATE_DUPLICATE_TABLE,
@@ -224,7 +222,6 @@ enum kl_rc kl_catalog__add_index(struct kl_catalog *c, struct kl_table *spec, co
     if (!x.options) {
         return kl_catalog__too_large(err);
     }
-    x.has_exact_decimals = kl_index_is_computed(&x) && kl_format() >= KL_FORMAT_POSTGRES_TYPES;
     KL_TRY(kl_cat_allocate_ids(c, 1, &x.id, err));
     spec->indexes[spec->n_indexes++] = x;
     return KL_OK;
@@ -277,24 +274,6 @@ enum kl_rc kl_cat_index_ready(struct kl_catalog *c, uint32_t table_id, uint32_t 
     enum kl_rc rc = open_index(c, table_id, index_id, &arena, &spec, &at, err);
     if (rc == KL_OK) {
         spec.indexes[at].state = KL_INDEX_READY;
-        rc = kl_catalog__store_spec(c, &spec, err);
-    }
-    kl_arena_deinit(&arena);
-    return rc;
-}
-
-enum kl_rc kl_cat_reset_index(
-    struct kl_catalog *c, uint32_t table_id, uint32_t index_id, uint32_t *ret_id, struct kl_err *err) {
-    struct kl_table spec;
-    struct kl_arena arena;
-    size_t at;
-    KL_TRY(kl_cat_allocate_ids(c, 1, ret_id, err));
-    kl_arena_init(&arena, KL_CATALOG_RECORD_MAX);
-    enum kl_rc rc = open_index(c, table_id, index_id, &arena, &spec, &at, err);
-    if (rc == KL_OK) {
-        spec.indexes[at].id = *ret_id;
-        spec.indexes[at].state = KL_INDEX_REBUILDING;
-        spec.indexes[at].has_exact_decimals = true;
         rc = kl_catalog__store_spec(c, &spec, err);
     }
     kl_arena_deinit(&arena);

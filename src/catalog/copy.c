@@ -3,7 +3,6 @@
  *
  * Threads: any thread may encode and decode. Changes run on the metadata shard's writer. */
 #include "catalog/internal.h"
-#include "base/format.h"
 
 void kl_namespace_encode(const struct kl_namespace *ns, struct kl_buf *out) { kl_catalog__ns_encode(out, ns); }
 
@@ -66,12 +65,6 @@ enum kl_rc kl_cat_copy_namespace(
         KL_TRY(kl_name_check("namespace", name, err));
     }
     KL_TRY(kl_catalog__ns_decode(old != NULL ? kl_slice_str(old->name) : name, record, &ns, err));
-    const struct kl_functions *functions = ns->pub.functions;
-    if (functions != NULL && kl_format_require(functions->has_privileges ? KL_FORMAT_RULES : KL_FORMAT_ROUTINES,
-                                 "a function", err) != KL_OK) {
-        kl_catalog__ns_unref(ns);
-        return KL_E_UNSUPPORTED;
-    }
     ns->pub.n_tables = old != NULL ? old->n_tables : 0;
     kl_catalog__store_namespace(c, ns);
     return kl_catalog__renumber_enums(c, name, err);

@@ -3,7 +3,6 @@
  * Threads: any thread may read. Changes run on the metadata shard's writer, between kl_catalog_begin and publish or
  * abort. */
 #include "catalog/internal.h"
-#include "base/format.h"
 
 int kl_table_enum_col(const struct kl_table *t, const struct kl_enum *e) {
     for (size_t i = 0; i < t->n_cols; i++) {
@@ -36,9 +35,6 @@ static enum kl_rc store_list(
     struct kl_catalog *c, const struct kl_namespace *ns, const struct kl_enum *all, size_t n, struct kl_err *err) {
     struct kl_enums *list = NULL;
     struct kl_buf record;
-    if (n > 0) {
-        KL_TRY(kl_format_require(KL_FORMAT_POSTGRES, "an enum", err));
-    }
     kl_buf_init(&record, KL_CATALOG_RECORD_MAX / 4);
     kl_catalog__enums_encode(&record, all, n);
     bool fits = !record.failed && (n == 0 || kl_catalog__enums_decode(kl_buf_view(&record), &list) == KL_OK);

@@ -6,7 +6,6 @@
 #include "catalog/routine.h"
 #include <pthread.h>
 
-#define KL_CATALOG_FORMAT 1                   /* format version of the data directory, stored in KL_META_IDENTITY */
 #define KL_CATALOG_RECORD_MAX (16u << 20)     /* maximum size of a record, in bytes */
 #define KL_CATALOG_NS_OPTIONS_MAX (64u << 10) /* maximum size of a namespace's options, in bytes */
 #define KL_CATALOG_USER_SHARDS_DEFAULT 8
@@ -216,9 +215,6 @@ void kl_catalog__store_namespace(struct kl_catalog *c, struct kl_catalog__ns *ns
 /* Copies a column's default into *ret, and casts a literal default to the column's type. */
 enum kl_rc kl_catalog__default_fit(
     const struct kl_column_def *def, struct kl_arena *arena, struct kl_default *ret, struct kl_err *err);
-/* Rejects a name with uppercase letters while the cluster uses format version 1 (KL_FORMAT_FIRST), because servers of
- * that version look up only lowercase names. */
-enum kl_rc kl_catalog__check_name_case(struct kl_slice name, struct kl_err *err);
 
 /* Returns a spec: a shallow copy of the table that the caller can modify and store. The copy borrows from `t`. */
 struct kl_table kl_catalog__spec(const struct kl_table *t);

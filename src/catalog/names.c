@@ -1,7 +1,6 @@
 /* Validates and compares the names of namespaces, tables and columns. Clients depend on the wording of the error
  * messages. Any thread. */
 #include "catalog/internal.h"
-#include "base/format.h"
 
 static const char *const reserved_namespaces[] = {"system", "sys", "root", "kalamdb", "kalam", "main", "default", "sql",
     "admin", "internal", "information_schema", "pg_catalog", "datafusion", "pg_temp"};
@@ -97,15 +96,6 @@ enum kl_rc kl_name_check(const char *what, struct kl_slice name, struct kl_err *
     KL_TRY(check_characters(name, err));
     if (strcmp(what, "namespace") == 0 && listed(reserved_namespaces, KL_LEN(reserved_namespaces), name)) {
         return kl_fail(err, KL_E_INVALID_SQL, "Namespace '%.*s' is reserved and cannot be used", KL_FMT(name));
-    }
-    return KL_OK;
-}
-
-enum kl_rc kl_catalog__check_name_case(struct kl_slice name, struct kl_err *err) {
-    for (size_t i = 0; i < name.len && kl_format() < KL_FORMAT_POSTGRES; i++) {
-        if (name.ptr[i] >= 'A' && name.ptr[i] <= 'Z') {
-            return kl_format_require(KL_FORMAT_POSTGRES, "a quoted name with uppercase letters", err);
-        }
     }
     return KL_OK;
 }

@@ -3,7 +3,7 @@
  * KL_E_CORRUPT for an unknown format, a value out of range, or a missing or extra byte. Any thread.
  *
  * identity, key 01
- *   u8 format 1 | u32 format of the data directory | u16 node | u16 user shards | i64 created
+ *   u8 format 1 | u32 baseline format at creation | u16 node | u16 user shards | i64 created
  *
  * namespace, key 02 name
  *   u8 format 1 | i64 created | s options (JSON object, or empty) | [enum types: see enum_record.c]
@@ -18,6 +18,7 @@
  *
  * See table_record.c and topic_record.c for the records of tables and topics. */
 #include "catalog/internal.h"
+#include "base/format.h"
 #include <stdlib.h>
 
 #define FORMAT 1
@@ -56,10 +57,8 @@ enum kl_rc kl_catalog__identity_decode(struct kl_slice rec, struct kl_catalog__i
     struct kl_catalog__identity id = {.format = kl_read_le32(&r)};
     /* Every future version must also start with these two format numbers, so that an older server can recognize a newer
      * data directory. */
-    if (!r.failed && (format > FORMAT || id.format > KL_CATALOG_FORMAT)) {
-        return kl_fail(err, KL_E_UNSUPPORTED,
-            "the data directory has format %u and requires a newer KalamDB; this version reads formats up to %u",
-            id.format, KL_CATALOG_FORMAT);
+    if (!r.failed && id.format != 0) {
+        KL_TRY(kl_format_check(id.format, "the data directory", err));
     }
     id.node = kl_read_le16(&r);
     id.user_shards = kl_read_le16(&r);

@@ -24,7 +24,6 @@ struct kl_functions {
     _Atomic uint32_t refs;
     struct kl_function *all;
     size_t n;
-    bool has_privileges; /* the record needs KL_FORMAT_RULES */
     struct kl_slice record;
     struct kl_arena arena;
 };

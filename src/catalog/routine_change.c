@@ -1,6 +1,5 @@
 /* Creates, replaces and drops functions, and updates the triggers that call them. Runs between kl_catalog_begin and
  * publish or abort. routine_record.c describes the records. */
-#include "base/format.h"
 #include "catalog/internal.h"
 
 #define FUNCTIONS_BYTES (KL_CATALOG_RECORD_MAX / 4)
@@ -66,10 +65,6 @@ void kl_catalog__store_functions(struct kl_catalog *c, struct kl_slice ns, struc
 
 enum kl_rc kl_cat_change_function(struct kl_catalog *c, struct kl_qualified name, const struct kl_function *function,
     bool cascade, int64_t now_us, struct kl_err *err) {
-    KL_TRY(kl_format_require(KL_FORMAT_ROUTINES, "a function", err));
-    if (function != NULL && (function->granted != 0 || function->revoked != 0)) {
-        KL_TRY(kl_format_require(KL_FORMAT_RULES, "a privilege on a function", err));
-    }
     if (function == NULL || strcmp(function->name, name.name) != 0) {
         KL_TRY(redirect_triggers(c, name, function != NULL ? function->name : NULL, cascade, now_us, err));
     }

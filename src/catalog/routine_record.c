@@ -129,8 +129,8 @@ static enum kl_rc decode_functions(struct kl_functions *list) {
         KL_TRY(decode_text(&r, &list->arena, &f->result));
         KL_TRY(decode_text(&r, &list->arena, &f->definition));
     }
-    list->has_privileges = r.ptr != r.end;
-    for (size_t i = 0; list->has_privileges && i < list->n; i++) {
+    bool has_privileges = r.ptr != r.end;
+    for (size_t i = 0; has_privileges && i < list->n; i++) {
         list->all[i].granted = kl_read_u8(&r);
         list->all[i].revoked = kl_read_u8(&r);
         r.failed |= (list->all[i].granted | list->all[i].revoked) > KL_POLICY_TO_PUBLIC;

@@ -1,7 +1,6 @@
 /* Accessors for table definitions. A definition is immutable and reference-counted, and includes every schema version
  * that a stored row may have been written with. Any thread. */
 #include "catalog/internal.h"
-#include "base/format.h"
 #include "types/array.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -257,8 +256,7 @@ enum kl_rc kl_table_encode_pk(
 /* Returns the column type for a query's arrays, which is TEXT if no array column can hold them. */
 static struct kl_type fit_array(struct kl_type array) {
     struct kl_type t = kl_type_scalar(array);
-    if (kl_format() < KL_FORMAT_POSTGRES_TYPES || kl_array_is_catalog_vector(array) || t.id == KL_T_INTERVAL ||
-        kl_type_is_vector(t.id)) {
+    if (kl_array_is_catalog_vector(array) || t.id == KL_T_INTERVAL || kl_type_is_vector(t.id)) {
         return KL_TYPE(TEXT);
     }
     t = (struct kl_type){.id = t.id, .pg = t.id == KL_T_JSON ? t.pg : KL_PG_DEFAULT}; /* Decimals keep their scales. */
@@ -273,10 +271,8 @@ enum kl_rc kl_table_fit_type(struct kl_type *t, bool stored, struct kl_slice col
     t->pg = KL_PG_DEFAULT; /* The catalog does not store the PostgreSQL type of a scalar. */
     if (t->id == KL_T_NULL || t->id == KL_T_TEXT) {
         *t = KL_TYPE(TEXT); /* This assignment also turns a tsquery into plain TEXT. */
-    } else if (kl_type_has_any_scale(*t) && kl_format() >= KL_FORMAT_POSTGRES_TYPES) {
-        *t = KL_TYPE_NUMERIC;
     } else if (kl_type_has_any_scale(*t)) {
-        *t = (struct kl_type){.id = KL_T_DECIMAL, .precision = 38, .scale = KL_MAX(t->scale, (uint8_t)10)};
+        *t = KL_TYPE_NUMERIC;
     } else if ((t->id == KL_T_EMBEDDING && t->dim == 0) || (t->id == KL_T_INTERVAL && stored)) {
         struct kl_buf text = {0};
         kl_type_sql_name(*t, &text);

@@ -1,65 +1,59 @@
 /* Encodes and decodes table records. record.c defines the notation and the decoding rules.
  *
  * table, key 03 id (u32 big-endian)
- *   u8 format 3 (format 1 ends before the indexes; 1 and 2 cannot mark columns as unchanged) | u8 type | s namespace
- *   | s name | i64 created | i64 updated | u8 access (plus 64: has quotas, since KL_FORMAT_RULES)
- *   | u8 flags (1 use_user_storage, 2 has comment, 4 shared scope, 8 has owner column, 16 has primary key name,
- *   32 has history, 64 has foreign keys, 128 has triggers) | u32 ttl_seconds | u32 max_buffer | u32 flush_rows
- *   | u32 flush_interval_s | u32 deleted_retention_hours | s storage | [s comment]
- *   | [v owner column ID | u8 on erase] | [s primary key name] | [v history_seconds]
- *   | [quotas: v writes per second, minute, hour and day | v bytes | v bytes_since]
+ *   u8 format 4 | u8 type | s namespace | s name | i64 created | i64 updated | u8 access
+ *   | u8 flags (1 use_user_storage, 2 shared scope) | u32 ttl_seconds | u32 max_buffer | u32 flush_rows
+ *   | u32 flush_interval_s | u32 deleted_retention_hours | s storage
  *   | v system ordinal | v next ordinal | v next column ID
  *   | v versions, each:
  *       v version (consecutive) | i64 created | v columns | v leading columns unchanged from the previous version
  *       | each remaining column:
  *           v ID (ascending) | u8 flags (1 nullable, 2 has comment, 8 declared, 32 enum; or only 4: unchanged from
  *           the previous version, and nothing follows) | v ordinal (ascending) | s name | u8 type | u8 precision
- *           | u8 scale | u16 dim | [ARRAY, since KL_FORMAT_POSTGRES_TYPES: u8 enum kl_pg_type_id]
+ *           | u8 scale | u16 dim | [ARRAY: u8 enum kl_pg_type_id]
  *           | u8 position in the primary key | u8 default kind | [LITERAL: value; EXPR: s;
  *           NEXTVAL, GENERATED: s;
  *           SEQUENCE: u8 kind | i64 start, step, min, max, first, since | if STANDALONE: v owner column ID
  *           | s owner table] | value (`missing`) | [s comment]
  *           | [u8 declared name | v modifier + 1, or 0] | [enum type: see enum_record.c]
  *   | v indexes, each:
- *       u32 ID | s name | u8 flags (1 unique, 2 constraint, 4 has method, 8 declared, 16 exact decimals: since
- *       KL_FORMAT_POSTGRES_TYPES) | u8 state (REBUILDING only with flag 16) | i64 created
+ *       u32 ID | s name | u8 flags (1 unique, 2 constraint, 4 has method, 8 declared) | u8 state | i64 created
  *       | v columns, each: v column ID, or 0 for an expression | [u8 method | s method options]
- *       | [declaration, since KL_FORMAT_POSTGRES_SCHEMAS: u8 access method | s predicate | s storage parameters
+ *       | [declaration: u8 access method | s predicate | s storage parameters
  *       | v key parts | v parts, each: s name | s expression | u8 order | u8 collation | u8 operator class]
  *   | v checks, each: s name | s condition
- *   | [foreign keys, with flag 64: see foreign_key_record.c]
- *   | [triggers, with flag 128: see routine_record.c]
- *   | VIEW: s query | s namespace of its unqualified names
- *   | [u8 row security | v policies, each: s name | u8 commands | u8 roles | u8 restrictive | s USING | s WITH CHECK];
- *     omitted if it would be all zeros. The first byte is an enum kl_row_security, plus 4 for FORCE (since
- *     KL_FORMAT_LIMITS), plus 16 if privileges follow (since KL_FORMAT_RULES)
- *   | [privileges: see privilege_record.c]
+ *   | optional sections in ascending order of their tags, each: u8 tag | s content; see enum section
+ *   | u8 0
  *
  * A value has the column's type. It is encoded as u8 0 for NULL, or as u8 1 followed by the output of kl_val_encode. */
 #include "catalog/internal.h"
-#include "base/format.h"
 #include "catalog/privilege.h"
 #include "catalog/index.h"
 #include "types/array.h"
 #include <stdlib.h>
 
-#define FORMAT 3
-#define ACCESS_HAS_QUOTAS 64
-#define FORMAT_INDEXES 2
-#define ROW_SECURITY_FORCED 4
-#define HAS_PRIVILEGES 16
+#define FORMAT 4
 #define MEMORY_MAX (16u << 20)
 
-enum table_flag {
-    TABLE_USER_STORAGE = 1,
-    TABLE_COMMENT = 2,
-    TABLE_SHARED_SCOPE = 4,
-    TABLE_OWNER = 8,
-    TABLE_KEY_NAME = 16,
-    TABLE_HISTORY = 32,
-    TABLE_KEYS = 64,
-    TABLE_TRIGGERS = 128
+/* The tags of the optional sections, and their content. The numbers are stored on disk. An unknown tag is an error,
+ * because ignoring a section could disable a constraint or a policy. */
+enum section {
+    SECTION_END = 0,
+    SECTION_COMMENT = 1,      /* s comment */
+    SECTION_OWNER = 2,        /* v owner column ID | u8 on erase */
+    SECTION_KEY_NAME = 3,     /* s name of the primary key */
+    SECTION_HISTORY = 4,      /* v history_seconds */
+    SECTION_QUOTAS = 5,       /* v writes per second, minute, hour and day | v bytes | v bytes_since */
+    SECTION_FOREIGN_KEYS = 6, /* see foreign_key_record.c */
+    SECTION_TRIGGERS = 7,     /* see routine_record.c */
+    SECTION_VIEW = 8,         /* s query | s namespace of its unqualified names; required in a view */
+    SECTION_ROW_SECURITY = 9, /* u8 enum kl_row_security | u8 forced */
+    /* v policies, each: s name | u8 commands | u8 roles | u8 restrictive | s USING | s WITH CHECK */
+    SECTION_POLICIES = 10,
+    SECTION_PRIVILEGES = 11, /* see privilege_record.c */
+    N_SECTIONS
 };
+enum table_flag { TABLE_USER_STORAGE = 1, TABLE_SHARED_SCOPE = 2 };
 enum column_flag {
     COLUMN_NULLABLE = 1,
     COLUMN_COMMENT = 2,
@@ -67,7 +61,7 @@ enum column_flag {
     COLUMN_DECLARED = 8,
     COLUMN_ENUM = 32
 };
-enum index_flag { INDEX_UNIQUE = 1, INDEX_CONSTRAINT = 2, INDEX_METHOD = 4, INDEX_DECLARED = 8, INDEX_EXACT = 16 };
+enum index_flag { INDEX_UNIQUE = 1, INDEX_CONSTRAINT = 2, INDEX_METHOD = 4, INDEX_DECLARED = 8 };
 #define INDEX_OPTIONS_MAX 64
 
 /* ---- values ---- */
@@ -89,9 +83,7 @@ static bool decode_value(struct kl_reader *r, struct kl_type type, struct kl_are
 
 /* Appends the complete definition of a column, except for its ID. */
 static void encode_column(struct kl_buf *out, const struct kl_column *c) {
-    /* KL_FORMAT_FIRST has only one name per type, so it stores JSONB as JSON and VARCHAR as TEXT. */
-    bool has_name = c->declared.name != KL_DECLARED_PLAIN && kl_format() >= KL_FORMAT_POSTGRES;
-    bool declared = has_name || c->declared.has_modifier;
+    bool declared = c->declared.name != KL_DECLARED_PLAIN || c->declared.has_modifier;
     kl_buf_u8(out, (c->nullable ? COLUMN_NULLABLE : 0) | (c->comment ? COLUMN_COMMENT : 0) |
                        (declared ? COLUMN_DECLARED : 0) | (c->declared.enum_type ? COLUMN_ENUM : 0));
     kl_buf_varint(out, c->ordinal);
@@ -181,42 +173,17 @@ static void encode_version(
     }
 }
 
-static bool has_keys(const struct kl_table *t) { return t->n_foreign_keys > 0 || t->n_children > 0; }
-
 /* Appends the table's access level, flags and options. */
 static void encode_options(struct kl_buf *out, const struct kl_table *t) {
     const struct kl_table_options *o = &t->options;
-    kl_buf_u8(out, (uint8_t)o->access | (kl_quotas_any(&o->quotas) ? ACCESS_HAS_QUOTAS : 0));
-    kl_buf_u8(out, (o->use_user_storage ? TABLE_USER_STORAGE : 0) | (t->comment ? TABLE_COMMENT : 0) |
-                       (o->shared_scope ? TABLE_SHARED_SCOPE : 0) | (o->owner_column != 0 ? TABLE_OWNER : 0) |
-                       (has_keys(t) ? TABLE_KEYS : 0) | (t->n_triggers > 0 ? TABLE_TRIGGERS : 0) |
-                       (t->has_pk_name ? TABLE_KEY_NAME : 0) | (o->history_seconds > 0 ? TABLE_HISTORY : 0));
+    kl_buf_u8(out, (uint8_t)o->access);
+    kl_buf_u8(out, (o->use_user_storage ? TABLE_USER_STORAGE : 0) | (o->shared_scope ? TABLE_SHARED_SCOPE : 0));
     kl_buf_le32(out, o->ttl_seconds);
     kl_buf_le32(out, o->max_buffer);
     kl_buf_le32(out, o->flush_rows);
     kl_buf_le32(out, o->flush_interval_s);
     kl_buf_le32(out, o->deleted_retention_hours);
     kl_buf_lstr(out, kl_slice_str(o->storage_id));
-    if (t->comment) {
-        kl_buf_lstr(out, kl_slice_str(t->comment));
-    }
-    if (o->owner_column != 0) {
-        kl_buf_varint(out, o->owner_column);
-        kl_buf_u8(out, (uint8_t)o->on_erase);
-    }
-    if (t->has_pk_name) {
-        kl_buf_lstr(out, kl_slice_str(t->pk_name));
-    }
-    if (o->history_seconds > 0) {
-        kl_buf_varint(out, o->history_seconds);
-    }
-    if (kl_quotas_any(&o->quotas)) {
-        for (enum kl_period p = 0; p < KL_PERIODS; p++) {
-            kl_buf_varint(out, o->quotas.writes[p]);
-        }
-        kl_buf_varint(out, o->quotas.bytes);
-        kl_buf_varint(out, o->quotas.bytes_since);
-    }
 }
 
 static void encode_declaration(struct kl_buf *out, const struct kl_index_declaration *d) {
@@ -239,8 +206,7 @@ static void encode_index(struct kl_buf *out, const struct kl_index *x) {
     kl_buf_le32(out, x->id);
     kl_buf_lstr(out, kl_slice_str(x->name));
     kl_buf_u8(out, (x->unique ? INDEX_UNIQUE : 0) | (x->constraint ? INDEX_CONSTRAINT : 0) |
-                       (x->method != KL_INDEX_BTREE ? INDEX_METHOD : 0) | (x->declared ? INDEX_DECLARED : 0) |
-                       (x->has_exact_decimals ? INDEX_EXACT : 0));
+                       (x->method != KL_INDEX_BTREE ? INDEX_METHOD : 0) | (x->declared ? INDEX_DECLARED : 0));
     kl_buf_u8(out, (uint8_t)x->state);
     kl_buf_le64(out, (uint64_t)x->created_us);
     kl_buf_varint(out, x->n_cols);
@@ -256,10 +222,7 @@ static void encode_index(struct kl_buf *out, const struct kl_index *x) {
     }
 }
 
-/* Appends the row-level security options, policies and privileges. */
 static void encode_policies(struct kl_buf *out, const struct kl_table *t) {
-    kl_buf_u8(out, (uint8_t)(t->options.row_security | (t->options.force_row_security ? ROW_SECURITY_FORCED : 0) |
-                             (kl_table_has_revoked(t) ? HAS_PRIVILEGES : 0)));
     kl_buf_varint(out, t->n_policies);
     for (size_t i = 0; i < t->n_policies; i++) {
         const struct kl_policy *p = &t->policies[i];
@@ -270,37 +233,58 @@ static void encode_policies(struct kl_buf *out, const struct kl_table *t) {
         kl_buf_lstr(out, kl_slice_str(p->using));
         kl_buf_lstr(out, kl_slice_str(p->check));
     }
-    if (kl_table_has_revoked(t)) {
+}
+
+/* Appends the content of an optional section, or nothing if the table does not need the section. */
+static void encode_section(struct kl_buf *out, const struct kl_table *t, enum section tag) {
+    const struct kl_table_options *o = &t->options;
+    if (tag == SECTION_COMMENT && t->comment) {
+        kl_buf_lstr(out, kl_slice_str(t->comment));
+    } else if (tag == SECTION_OWNER && o->owner_column != 0) {
+        kl_buf_varint(out, o->owner_column);
+        kl_buf_u8(out, (uint8_t)o->on_erase);
+    } else if (tag == SECTION_KEY_NAME && t->has_pk_name) {
+        kl_buf_lstr(out, kl_slice_str(t->pk_name));
+    } else if (tag == SECTION_HISTORY && o->history_seconds > 0) {
+        kl_buf_varint(out, o->history_seconds);
+    } else if (tag == SECTION_QUOTAS && kl_quotas_any(&o->quotas)) {
+        for (enum kl_period p = 0; p < KL_PERIODS; p++) {
+            kl_buf_varint(out, o->quotas.writes[p]);
+        }
+        kl_buf_varint(out, o->quotas.bytes);
+        kl_buf_varint(out, o->quotas.bytes_since);
+    } else if (tag == SECTION_FOREIGN_KEYS && (t->n_foreign_keys > 0 || t->n_children > 0)) {
+        kl_catalog__foreign_keys_encode(out, t);
+    } else if (tag == SECTION_TRIGGERS && t->n_triggers > 0) {
+        kl_catalog__triggers_encode(out, t);
+    } else if (tag == SECTION_VIEW && t->type == KL_TABLE_VIEW) {
+        kl_buf_lstr(out, kl_slice_str(t->view_sql));
+        kl_buf_lstr(out, kl_slice_str(t->view_ns));
+    } else if (tag == SECTION_ROW_SECURITY && (o->row_security != KL_ROW_SECURITY_UNSET || o->force_row_security)) {
+        kl_buf_u8(out, (uint8_t)o->row_security);
+        kl_buf_u8(out, o->force_row_security);
+    } else if (tag == SECTION_POLICIES && t->n_policies > 0) {
+        encode_policies(out, t);
+    } else if (tag == SECTION_PRIVILEGES && kl_table_has_revoked(t)) {
         kl_catalog__privileges_encode(out, t);
     }
 }
 
-/* Appends the sections that follow the schema versions: indexes, checks, foreign keys, the view's query, and
- * policies. */
-static void encode_rest(struct kl_buf *out, const struct kl_table *t) {
-    kl_buf_varint(out, t->n_indexes);
-    for (size_t i = 0; i < t->n_indexes; i++) {
-        encode_index(out, &t->indexes[i]);
+/* Appends the optional sections and the end tag, without which a truncated record could be valid. */
+static void encode_sections(struct kl_buf *out, const struct kl_table *t) {
+    struct kl_buf content;
+    kl_buf_init(&content, KL_CATALOG_RECORD_MAX);
+    for (enum section tag = SECTION_END + 1; tag < N_SECTIONS; tag++) {
+        kl_buf_clear(&content);
+        encode_section(&content, t, tag);
+        out->failed |= content.failed;
+        if (content.len > 0) {
+            kl_buf_u8(out, (uint8_t)tag);
+            kl_buf_lstr(out, kl_buf_view(&content));
+        }
     }
-    kl_buf_varint(out, t->n_checks);
-    for (size_t i = 0; i < t->n_checks; i++) {
-        kl_buf_lstr(out, kl_slice_str(t->checks[i].name));
-        kl_buf_lstr(out, kl_slice_str(t->checks[i].expr));
-    }
-    if (has_keys(t)) {
-        kl_catalog__foreign_keys_encode(out, t);
-    }
-    if (t->n_triggers > 0) {
-        kl_catalog__triggers_encode(out, t);
-    }
-    if (t->type == KL_TABLE_VIEW) {
-        kl_buf_lstr(out, kl_slice_str(t->view_sql));
-        kl_buf_lstr(out, kl_slice_str(t->view_ns));
-    }
-    if (t->n_policies > 0 || t->options.row_security != KL_ROW_SECURITY_UNSET || t->options.force_row_security ||
-        kl_table_has_revoked(t)) {
-        encode_policies(out, t);
-    }
+    kl_buf_u8(out, SECTION_END);
+    kl_buf_deinit(&content);
 }
 
 void kl_catalog__table_encode(struct kl_buf *out, const struct kl_table *t) {
@@ -318,7 +302,17 @@ void kl_catalog__table_encode(struct kl_buf *out, const struct kl_table *t) {
     for (size_t i = 0; i < t->n_versions; i++) {
         encode_version(out, &t->versions[i], i ? &t->versions[i - 1] : NULL);
     }
-    encode_rest(out, t);
+
+    kl_buf_varint(out, t->n_indexes);
+    for (size_t i = 0; i < t->n_indexes; i++) {
+        encode_index(out, &t->indexes[i]);
+    }
+    kl_buf_varint(out, t->n_checks);
+    for (size_t i = 0; i < t->n_checks; i++) {
+        kl_buf_lstr(out, kl_slice_str(t->checks[i].name));
+        kl_buf_lstr(out, kl_slice_str(t->checks[i].expr));
+    }
+    encode_sections(out, t);
 }
 
 /* ---- decoding tables ---- */
@@ -327,9 +321,7 @@ struct decoder {
     struct kl_reader reader;
     struct kl_table *table;
     struct kl_arena *arena; /* points to t->arena */
-    uint8_t format;         /* format version of the record being decoded */
-    bool has_keys, has_triggers;
-    bool full; /* decoding failed because the arena is exhausted, not because the record is corrupt */
+    bool full;              /* decoding failed because the arena is exhausted, not because the record is corrupt */
     /* Columns of the most recently decoded version, in an array that may have spare capacity. */
     struct kl_column *cols;
     size_t n_cols, capacity;
@@ -521,7 +513,7 @@ static bool decode_version(struct decoder *d, struct kl_table_version *v, const 
     v->cols = before ? before->cols : NULL;
     v->n_cols = n;
     size_t max_unchanged = before ? KL_MIN(n, before->n_cols) : 0;
-    size_t n_unchanged = d->format == FORMAT ? (size_t)decode_number(d, 0, max_unchanged) : 0;
+    size_t n_unchanged = (size_t)decode_number(d, 0, max_unchanged);
     size_t at = n_unchanged;
     if (d->reader.failed) {
         return false;
@@ -608,8 +600,6 @@ static bool map_primary_key(struct decoder *d) {
 static bool decode_options(struct decoder *d) {
     struct kl_table_options *o = &d->table->options;
     uint8_t access = kl_read_u8(&d->reader), flags = kl_read_u8(&d->reader);
-    bool has_quotas = access & ACCESS_HAS_QUOTAS;
-    access &= (uint8_t)~ACCESS_HAS_QUOTAS;
     o->access = (enum kl_access)access;
     o->use_user_storage = flags & TABLE_USER_STORAGE;
     o->shared_scope = flags & TABLE_SHARED_SCOPE;
@@ -619,51 +609,23 @@ static bool decode_options(struct decoder *d) {
     o->flush_interval_s = kl_read_le32(&d->reader);
     o->deleted_retention_hours = kl_read_le32(&d->reader);
     o->storage_id = decode_text(d, 128);
-    if (flags & TABLE_COMMENT) {
-        d->table->comment = decode_text(d, KL_CATALOG_RECORD_MAX);
-    }
-    if (flags & TABLE_OWNER) {
-        o->owner_column = (uint32_t)decode_number(d, 1, UINT32_MAX);
-        o->on_erase = (enum kl_on_erase)decode_number(d, 0, KL_ON_ERASE_KEEP);
-    }
-    d->has_keys = flags & TABLE_KEYS;
-    d->has_triggers = flags & TABLE_TRIGGERS;
-    d->table->has_pk_name = flags & TABLE_KEY_NAME;
-    d->table->pk_name = d->table->has_pk_name
-                            ? decode_text(d, 64)
-                            : kl_catalog__compose_name(d->table->name, KL_SLICE_NONE, "pkey", 0, d->arena);
-    d->full = d->full || (!d->table->pk_name && !d->reader.failed);
-    o->history_seconds = flags & TABLE_HISTORY ? (uint32_t)decode_number(d, 1, UINT32_MAX) : 0;
-    if (has_quotas) {
-        for (enum kl_period p = 0; p < KL_PERIODS; p++) {
-            o->quotas.writes[p] = (uint32_t)decode_number(d, 0, UINT32_MAX);
-        }
-        o->quotas.bytes = decode_number(d, 0, d->table->type == KL_TABLE_USER ? INT64_MAX : 0);
-        o->quotas.bytes_since = (uint32_t)decode_number(d, 0, UINT32_MAX);
-        d->reader.failed |= !kl_quotas_any(&o->quotas) || !kl_table_is_stored(d->table);
-    }
-    unsigned known = (kl_table_is_stored(d->table) ? TABLE_HISTORY | TABLE_TRIGGERS : 0) | TABLE_USER_STORAGE |
-                     TABLE_KEY_NAME | TABLE_KEYS | TABLE_COMMENT |
-                     (d->table->type == KL_TABLE_STREAM ? TABLE_SHARED_SCOPE : 0) |
-                     (d->table->type == KL_TABLE_SHARED ? TABLE_OWNER : 0);
+    unsigned known = TABLE_USER_STORAGE | (d->table->type == KL_TABLE_STREAM ? TABLE_SHARED_SCOPE : 0);
     return !d->reader.failed && !d->full && access >= KL_ACCESS_PUBLIC && access <= KL_ACCESS_DBA && !(flags & ~known);
 }
 
 /* Decodes the part of the record that precedes the schema versions. Returns false on failure. */
 static bool decode_head(struct decoder *d) {
     struct kl_table *t = d->table;
-    d->format = kl_read_u8(&d->reader);
-    if (d->format == 0 || d->format > FORMAT) {
+    if (kl_read_u8(&d->reader) != FORMAT) {
         return false;
     }
     uint8_t type = kl_read_u8(&d->reader);
     t->type = (enum kl_table_type)type;
-    uint8_t last = d->format >= FORMAT_INDEXES ? KL_TABLE_VIEW : KL_TABLE_SYSTEM;
     t->ns = decode_text(d, 64);
     t->name = decode_text(d, 64);
     t->created_us = (int64_t)kl_read_le64(&d->reader);
     t->updated_us = (int64_t)kl_read_le64(&d->reader);
-    if (d->reader.failed || d->full || type < KL_TABLE_USER || type > last || !t->ns[0] || !t->name[0] ||
+    if (d->reader.failed || d->full || type < KL_TABLE_USER || type > KL_TABLE_VIEW || !t->ns[0] || !t->name[0] ||
         !decode_options(d)) {
         return false;
     }
@@ -728,7 +690,6 @@ static bool decode_index(struct decoder *d, struct kl_index *x) {
     uint8_t flags = kl_read_u8(&d->reader), state = kl_read_u8(&d->reader);
     x->unique = flags & INDEX_UNIQUE;
     x->constraint = flags & INDEX_CONSTRAINT;
-    x->has_exact_decimals = flags & INDEX_EXACT;
     x->state = (enum kl_index_state)state;
     x->created_us = (int64_t)kl_read_le64(&d->reader);
     x->n_cols = (size_t)decode_number(d, !(flags & INDEX_DECLARED), KL_INDEX_COLS_MAX);
@@ -740,9 +701,8 @@ static bool decode_index(struct decoder *d, struct kl_index *x) {
     x->declared = flags & INDEX_DECLARED ? decode_declaration(d) : NULL;
     d->reader.failed |= (x->n_cols == 0) != (x->method == KL_INDEX_NONE);
     return !d->reader.failed && !d->full && x->id != 0 && x->id < KL_SYS_TABLE_BASE && x->name[0] != 0 &&
-           flags <= (INDEX_UNIQUE | INDEX_CONSTRAINT | INDEX_METHOD | INDEX_DECLARED | INDEX_EXACT) &&
-           state >= KL_INDEX_BUILDING && state <= (x->has_exact_decimals ? KL_INDEX_REBUILDING : KL_INDEX_READY) &&
-           map_index_columns(d->table, x);
+           flags <= (INDEX_UNIQUE | INDEX_CONSTRAINT | INDEX_METHOD | INDEX_DECLARED) && state >= KL_INDEX_BUILDING &&
+           state <= KL_INDEX_READY && map_index_columns(d->table, x);
 }
 
 static bool decode_indexes(struct decoder *d) {
@@ -781,20 +741,15 @@ static bool decode_checks(struct decoder *d) {
     return true;
 }
 
-/* Decodes the row-level security options, policies and privileges. Returns false on failure. */
+/* Decodes the table's policies. Returns false on failure. */
 static bool decode_policies(struct decoder *d) {
-    unsigned security = (unsigned)decode_number(d, 0, KL_ROW_SECURITY_DISABLED | ROW_SECURITY_FORCED | HAS_PRIVILEGES);
-    bool has_privileges = security & HAS_PRIVILEGES;
-    security &= ~(unsigned)HAS_PRIVILEGES;
-    d->table->options.row_security = (enum kl_row_security)(security & ~(unsigned)ROW_SECURITY_FORCED);
-    d->table->options.force_row_security = security & ROW_SECURITY_FORCED;
-    if (d->table->options.row_security > KL_ROW_SECURITY_DISABLED) {
+    size_t n = (size_t)decode_number(d, 1, KL_POLICIES_MAX);
+    struct kl_policy *list = KL_ARENA_ARRAY(d->arena, struct kl_policy, n + 1);
+    if (!list) {
+        d->full = true;
         return false;
     }
-    size_t n = (size_t)decode_number(d, security == KL_ROW_SECURITY_UNSET && !has_privileges, KL_POLICIES_MAX);
-    struct kl_policy *list = KL_ARENA_ARRAY(d->arena, struct kl_policy, n + 1);
-    d->full = d->full || !list;
-    for (size_t i = 0; list && i < n; i++) {
+    for (size_t i = 0; i < n; i++) {
         struct kl_policy *p = &list[i];
         p->name = decode_text(d, KL_CATALOG_POLICY_NAME_MAX);
         p->commands = kl_read_u8(&d->reader);
@@ -808,32 +763,85 @@ static bool decode_policies(struct decoder *d) {
     }
     d->table->policies = list;
     d->table->n_policies = n;
-    enum kl_rc rc = has_privileges ? kl_catalog__privileges_decode(&d->reader, d->table) : KL_OK;
-    d->full = d->full || rc == KL_E_TOO_LARGE;
-    bool is_allowed = kl_table_is_shared(d->table) ||
-                      ((d->table->type == KL_TABLE_USER || n == 0) && security == KL_ROW_SECURITY_UNSET);
-    return !d->reader.failed && !d->full && is_allowed && rc == KL_OK;
+    return true;
 }
 
-/* Decodes the sections that follow the schema versions, which exist since format 2. Returns false on failure. */
-static bool decode_rest(struct decoder *d) {
-    if (d->format < FORMAT_INDEXES) {
+/* Converts the result of a decoder in another file to the convention of this one. */
+static bool accept_result(struct decoder *d, enum kl_rc rc) {
+    d->full |= rc == KL_E_TOO_LARGE;
+    return rc == KL_OK;
+}
+
+/* Decodes the content of an optional section. Returns false if the table cannot have such a section. The caller also
+ * checks the state of the decoder. */
+static bool decode_section(struct decoder *d, enum section tag) {
+    struct kl_table *t = d->table;
+    struct kl_table_options *o = &t->options;
+    switch (tag) {
+    case SECTION_COMMENT:
+        t->comment = decode_text(d, KL_CATALOG_RECORD_MAX);
         return true;
+    case SECTION_OWNER:
+        o->owner_column = (uint32_t)decode_number(d, 1, UINT32_MAX);
+        o->on_erase = (enum kl_on_erase)decode_number(d, 0, KL_ON_ERASE_KEEP);
+        return t->type == KL_TABLE_SHARED && kl_table_owner_col(t) >= 0;
+    case SECTION_KEY_NAME:
+        t->has_pk_name = true;
+        t->pk_name = decode_text(d, 64);
+        return true;
+    case SECTION_HISTORY:
+        o->history_seconds = (uint32_t)decode_number(d, 1, UINT32_MAX);
+        return kl_table_is_stored(t);
+    case SECTION_QUOTAS:
+        for (enum kl_period p = 0; p < KL_PERIODS; p++) {
+            o->quotas.writes[p] = (uint32_t)decode_number(d, 0, UINT32_MAX);
+        }
+        o->quotas.bytes = decode_number(d, 0, t->type == KL_TABLE_USER ? INT64_MAX : 0);
+        o->quotas.bytes_since = (uint32_t)decode_number(d, 0, UINT32_MAX);
+        return kl_quotas_any(&o->quotas) && kl_table_is_stored(t);
+    case SECTION_FOREIGN_KEYS:
+        return accept_result(d, kl_catalog__foreign_keys_decode(&d->reader, t));
+    case SECTION_TRIGGERS:
+        return accept_result(d, kl_catalog__triggers_decode(&d->reader, t));
+    case SECTION_VIEW:
+        t->view_sql = decode_text(d, KL_CATALOG_RECORD_MAX);
+        t->view_ns = decode_text(d, 64);
+        return t->type == KL_TABLE_VIEW;
+    case SECTION_ROW_SECURITY:
+        o->row_security = (enum kl_row_security)decode_number(d, 0, KL_ROW_SECURITY_DISABLED);
+        o->force_row_security = decode_number(d, 0, 1);
+        return kl_table_is_shared(t);
+    case SECTION_POLICIES:
+        return decode_policies(d) && (kl_table_is_shared(t) || t->type == KL_TABLE_USER);
+    case SECTION_PRIVILEGES:
+        return accept_result(d, kl_catalog__privileges_decode(&d->reader, t));
+    case SECTION_END:
+    case N_SECTIONS:
+        break;
     }
-    if (!decode_indexes(d) || !decode_checks(d)) {
-        return false;
+    return false;
+}
+
+/* Decodes the optional sections, which end the record. Returns false on failure. */
+static bool decode_sections(struct decoder *d) {
+    struct kl_table *t = d->table;
+    struct kl_reader record = d->reader;
+    for (uint8_t tag, previous = SECTION_END; (tag = kl_read_u8(&record)) != SECTION_END; previous = tag) {
+        struct kl_slice content = kl_read_lstr(&record);
+        if (record.failed || tag <= previous) {
+            return false;
+        }
+        kl_reader_init(&d->reader, content);
+        if (!decode_section(d, (enum section)tag) || d->full || d->reader.failed || d->reader.ptr != d->reader.end) {
+            return false;
+        }
     }
-    enum kl_rc rc = d->has_keys ? kl_catalog__foreign_keys_decode(&d->reader, d->table) : KL_OK;
-    if (rc == KL_OK && d->has_triggers) {
-        rc = kl_catalog__triggers_decode(&d->reader, d->table);
+
+    if (!t->has_pk_name) {
+        t->pk_name = kl_catalog__compose_name(t->name, KL_SLICE_NONE, "pkey", 0, d->arena);
+        d->full |= !t->pk_name;
     }
-    d->full = d->full || rc == KL_E_TOO_LARGE;
-    d->reader.failed = d->reader.failed || rc != KL_OK;
-    if (d->table->type == KL_TABLE_VIEW) {
-        d->table->view_sql = decode_text(d, KL_CATALOG_RECORD_MAX);
-        d->table->view_ns = decode_text(d, 64);
-    }
-    return !d->reader.failed && !d->full && (d->reader.ptr == d->reader.end || decode_policies(d));
+    return !d->full && !record.failed && record.ptr == record.end && (t->type != KL_TABLE_VIEW || t->view_sql);
 }
 
 /* Decodes a complete record into d->table, and computes the derived fields. Returns false on failure, with d->full set
@@ -874,8 +882,7 @@ static bool decode_table(struct decoder *d) {
         }
     }
     mark_recast(t);
-    return (t->options.owner_column == 0 || kl_table_owner_col(t) >= 0) && map_primary_key(d) && decode_rest(d) &&
-           d->reader.ptr == d->reader.end;
+    return map_primary_key(d) && decode_indexes(d) && decode_checks(d) && decode_sections(d);
 }
 
 enum kl_rc kl_catalog__table_decode(uint32_t id, struct kl_slice rec, struct kl_table **ret, struct kl_err *err) {
@@ -910,7 +917,7 @@ static enum kl_rc check_opaque_column(const struct kl_table *t, const struct kl_
         return kl_fail(err, KL_E_UNSUPPORTED, "column \"%s\" of %s.%s has type %s, and cannot have a default", c->name,
             t->ns, t->name, kl_type_ops(c->type.id)->name);
     }
-    return kl_format_require(KL_FORMAT_RULES, "this column type", err);
+    return KL_OK;
 }
 
 /* Checks the restrictions of a generated column. */
@@ -932,7 +939,7 @@ static enum kl_rc check_generated_column(const struct kl_table *t, const struct 
         return kl_fail(err, KL_E_UNSUPPORTED,
             "generated column \"%s\" cannot have type FILE or belong to a STREAM table", c->name);
     }
-    return kl_format_require(KL_FORMAT_POSTGRES_SCHEMAS, "a generated column", err);
+    return KL_OK;
 }
 
 enum kl_rc kl_catalog__table_build(
@@ -941,36 +948,8 @@ enum kl_rc kl_catalog__table_build(
     for (size_t i = 0; i < current->n_cols; i++) {
         KL_TRY(check_generated_column(spec, &current->cols[i], err));
         KL_TRY(check_opaque_column(spec, &current->cols[i], err));
-        if (current->cols[i].type.id == KL_T_VECTOR || current->cols[i].type.id == KL_T_TSVECTOR) {
-            KL_TRY(kl_format_require(KL_FORMAT_POSTGRES_SCHEMAS, "this column type", err));
-        } else if (current->cols[i].type.id == KL_T_ARRAY) {
-            KL_TRY(kl_format_require(KL_FORMAT_POSTGRES_TYPES, "an array column", err));
-        } else if (kl_type_has_any_scale(current->cols[i].type)) {
-            KL_TRY(kl_format_require(KL_FORMAT_POSTGRES_TYPES, "a NUMERIC column without a precision", err));
-        }
     }
-    for (size_t i = 0; i < spec->n_indexes; i++) {
-        if (spec->indexes[i].declared) {
-            unsigned format =
-                spec->indexes[i].has_exact_decimals ? KL_FORMAT_POSTGRES_TYPES : KL_FORMAT_POSTGRES_SCHEMAS;
-            KL_TRY(kl_format_require(format, "this kind of index", err));
-        }
-    }
-    if (spec->options.force_row_security) {
-        KL_TRY(kl_format_require(KL_FORMAT_LIMITS, "FORCE ROW LEVEL SECURITY", err));
-    }
-    if (kl_quotas_any(&spec->options.quotas)) {
-        KL_TRY(kl_format_require(KL_FORMAT_RULES, "a table quota", err));
-    }
-    if (spec->type == KL_TABLE_USER && spec->n_policies > 0) {
-        KL_TRY(kl_format_require(KL_FORMAT_RULES, "a policy on a USER table", err));
-    }
-    if (kl_table_has_revoked(spec)) {
-        KL_TRY(kl_format_require(KL_FORMAT_RULES, "REVOKE", err));
-    }
-    if (spec->n_triggers > 0) {
-        KL_TRY(kl_format_require(KL_FORMAT_ROUTINES, "a trigger", err));
-    }
+
     kl_buf_init(rec, KL_CATALOG_RECORD_MAX);
     kl_catalog__table_encode(rec, spec);
     if (rec->failed) {

@@ -2,7 +2,6 @@
  * messages are retained. The messages themselves are managed by topic/.
  *
  * Thread: the metadata shard's writer, between kl_catalog_begin and publish or abort. */
-#include "base/format.h"
 #include "catalog/internal.h"
 
 #define FILTER_MAX (16u << 10) /* maximum size of the SQL condition that selects a table's rows for a topic, in bytes */
@@ -13,17 +12,6 @@
 enum kl_rc kl_catalog__store_topic(struct kl_catalog *c, const struct kl_topic *spec, struct kl_err *err) {
     struct kl_buf rec;
     struct kl_topic *decoded;
-    if (spec->options.user_queries > 0) {
-        KL_TRY(kl_format_require(KL_FORMAT_AGENTS, "the option user_queries", err));
-    }
-    for (size_t i = 0; i < spec->n_sources; i++) {
-        if (spec->sources[i].omitted_causes != 0) {
-            KL_TRY(kl_format_require(KL_FORMAT_RULES, "the option causes", err));
-        }
-        if (spec->sources[i].payload == KL_PAYLOAD_BOTH) {
-            KL_TRY(kl_format_require(KL_FORMAT_DUE, "payload = 'both'", err));
-        }
-    }
     kl_buf_init(&rec, KL_CATALOG_RECORD_MAX);
     kl_catalog__topic_encode(&rec, spec);
     enum kl_rc rc =
@@ -113,7 +101,6 @@ static enum kl_rc check_options(struct kl_catalog *c, struct kl_slice ns, struct
 enum kl_rc kl_cat_create_topic(struct kl_catalog *c, struct kl_slice ns, struct kl_slice name,
     const struct kl_topic_options *options, int64_t now_us, uint32_t *ret_id, struct kl_err *err) {
     KL_TRY(kl_name_check("topic", name, err));
-    KL_TRY(kl_catalog__check_name_case(name, err));
     KL_TRY(kl_catalog__check_namespace(c, ns, name, err));
     const struct kl_cat *base = kl_catalog__base(c);
     if (kl_cat_topic(base, ns, name)) {

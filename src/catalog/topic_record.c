@@ -5,7 +5,7 @@
  *   | varint number of sources | each source: varint table ID | u8 operation | u8 payload | s filter
  *   | [varint standing queries per user, omitted if 0]
  *
- * Since KL_FORMAT_RULES, the upper four bits of the payload byte are the causes that the source omits. */
+ * The upper four bits of the payload byte are the causes that the source omits. */
 #include "catalog/internal.h"
 #include <stdlib.h>
 

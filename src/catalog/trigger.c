@@ -1,6 +1,5 @@
 /* Adds, removes and disables the triggers of a table, as part of an ALTER TABLE (alter.c). */
 #include "catalog/internal.h"
-#include "base/format.h"
 #include <stdlib.h>
 
 static int by_name(const void *a, const void *b) {
@@ -50,7 +49,6 @@ static enum kl_rc enable_keys(struct kl_catalog *c, struct kl_table *child, cons
 
 enum kl_rc kl_catalog__enable_triggers(struct kl_catalog *c, struct kl_table *spec, const struct kl_alter *alter,
     struct kl_arena *arena, struct kl_err *err) {
-    KL_TRY(kl_format_require(KL_FORMAT_POSTGRES_SCHEMAS, "DISABLE TRIGGER", err));
     struct kl_trigger *list = KL_ARENA_ARRAY(arena, struct kl_trigger, spec->n_triggers + 1);
     if (list == NULL) {
         return kl_catalog__too_large(err);

@@ -157,7 +157,7 @@ enum kl_rc kl__node_hello(void *ctx, const struct kl__hello *peer, struct kl_err
     struct kl_cluster *c = ctx;
     if (peer->newest_format < kl_format()) {
         return kl_fail(err, KL_E_UNSUPPORTED,
-            "the cluster was upgraded to format %u, but node %u supports formats only up to %u: install a newer "
+            "the cluster uses format %u, but node %u supports formats only up to %u: install a newer "
             "version of KalamDB on that node",
             kl_format(), peer->node, peer->newest_format);
     }

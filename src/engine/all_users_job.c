@@ -15,7 +15,6 @@
  *   parameter: type u8 | is null u8 | scale u8 | flags u8 | unless null: a string, or the 16 bytes of other values */
 #include "engine/all_users_job.h"
 
-#include "base/format.h"
 #include "engine/request_runner.h"
 #include "sql/settings/settings.h"
 
@@ -389,7 +388,6 @@ static enum kl_rc submit_job(struct waiter *w, struct kl_err *err) {
     const struct kl_plan *plan = r->stmts[r->current].bound.plan;
     struct kl__all_users_progress progress = {0};
     KL_TRY(kl_deadline_check(&r->ctx.until, err));
-    KL_TRY(kl_format_require(KL_FORMAT_RULES, "a write over all users", err));
     if (kl__is_sharded(r->engine)) { /* group 0 runs the job */
         KL_TRY(kl__fence_shard(r->engine, KL_SHARD_META, NULL, NULL, err));
         if (r->engine->sharding->n_lost > 0) {

@@ -65,29 +65,12 @@ static enum kl_rc create_shards(struct kl_engine *e, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Raises the stored table id counter if it is too low, which older versions could cause. */
-static enum kl_rc fix_id_counter(struct kl_engine *e, struct kl_err *err) {
-    struct kl__shard *s = &e->shards[KL_SHARD_META];
-    const struct kl_commit commit = {.shard = KL_SHARD_META, .batch = s->batch, .last_seq = s->last_seq};
-    KL_TRY(kl_catalog_begin(e->options.catalog, s->batch, err));
-    enum kl_rc rc = kl_cat_store_counter(e->options.catalog, err);
-    kl_catalog_abort(e->options.catalog);
-    if (rc == KL_OK && kl_batch_count(s->batch) > 0) {
-        rc = kl_commit_log_commit(e->log, &commit, 1, err);
-    }
-    kl_batch_clear(s->batch);
-    return rc;
-}
-
 /* Starts the components that need the store, in dependency order. */
 static enum kl_rc start_components(struct kl_engine *e, struct kl_err *err) {
     KL_TRY(kl__kinds_verify(e, err));
     KL_TRY(kl__cold_start(e, err));
     KL_TRY(create_shards(e, err));
     KL_TRY(kl__shard_map_load(e, err));
-    if (!e->follows) {
-        KL_TRY(fix_id_counter(e, err));
-    }
     e->first_id = kl_snowflake_next(e->options.ids);
     KL__EACH_MODULE (m, e, start) {
         KL_TRY(m->start(e, err));

@@ -49,7 +49,8 @@ extern const struct kl__task_kind kl__fill_task;
 const struct kl__module kl__housekeeping_module = {
     .name = "housekeeping",
     .services = {&kl__shared_write_service},
-    .records = {{.id = KL_META_MARK}},
+    .records = {{.id = KL_META_DUE}, {.id = KL_META_DUE_SCANNED}, {.id = KL_META_DUE_RESCAN}, {.id = KL_META_WALK},
+        {.id = KL_META_ALL_USERS}},
     .jobs = {&kl__all_users_kind},
     .tasks = {&kl__fill_task, &kl__all_users_task},
     .timers =

@@ -180,7 +180,8 @@ static enum kl_rc check_new_group(struct kl_engine *e, const struct registration
         return kl_fail(err, KL_E_NOT_FOUND, "group %u was removed, or has the data of another cluster", x->group);
     }
     if (x->newest_format < kl_format()) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "group %u does not support data format %u", x->group, kl_format());
+        return kl_fail(err, KL_E_UNSUPPORTED, "the cluster uses format %u, but group %u supports formats only up to %u",
+            kl_format(), x->group, x->newest_format);
     }
     return kl_connectors_each(e->options.store, NULL, kl__reject_incoming_connector, NULL, err);
 }

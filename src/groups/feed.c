@@ -179,7 +179,7 @@ static bool can_merge(const struct kl_batch *b, size_t first) {
         struct kl_op op;
         kl_batch_op(b, i, &op);
         if (op.kind == KL_OP_RANGE || op.cf == KL_CF_SEG ||
-            (op.cf == KL_CF_META && !kl_op_has_kind(&op, KL_META_MARK))) {
+            (op.cf == KL_CF_META && !kl_op_has_kind(&op, KL_META_DUE))) {
             return false;
         }
     }

@@ -184,7 +184,8 @@ static const struct kl_peer_source service = {.kind = "groups", .handle = serve}
 const struct kl__module kl__groups_module = {
     .name = "groups",
     .records = {{.id = KL_META_GROUP}, {.id = KL_META_PLACEMENT}, {.id = KL_META_MOVE}, {.id = KL_META_FEED},
-        {.id = KL_META_FEED_POSITION}, {.id = KL_META_TASK, .apply = apply_task}, {.id = KL_META_TASK_STATE}},
+        {.id = KL_META_FEED_POSITION}, {.id = KL_META_TASK, .apply = apply_task}, {.id = KL_META_TASK_STATE},
+        {.id = KL_META_REBALANCE}},
     .services = {&service, &kl__group_readers_service, &kl__user_rows_service, &kl__notify_service,
         &kl__gather_service},
     .start = start,

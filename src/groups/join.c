@@ -12,6 +12,7 @@
  *     groups/catalog                  ->  feed position u64 | log entry */
 #include "groups/internal.h"
 #include "log/filter.h"
+#include "log/format_record.h"
 
 static const enum kl_meta_kind catalog_kinds[] = {KL_META_IDENTITY, KL_META_NAMESPACE, KL_META_TABLE, KL_META_COUNTER,
     KL_META_STORAGE, KL_META_TOPIC, KL_META_FORMAT};
@@ -104,6 +105,11 @@ static enum kl_rc commit_page(struct join *j, bool deletes, struct kl_err *err) 
     for (size_t i = 0; i < kl_batch_count(j->page); i++) {
         struct kl_op op;
         kl_batch_op(j->page, i, &op);
+        if (!deletes && op.kind == KL_OP_PUT && kl_op_has_kind(&op, KL_META_FORMAT)) {
+            /* Group 0 rejects a group that is too old, but cannot know that its own format is below the baseline. */
+            unsigned format;
+            KL_TRY(kl_format_decode(op.value, &format, err));
+        }
         if (is_catalog_op(&op) || (!deletes && op.cf == KL_CF_META && kl_slice_eq(op.key, NEXT_KEY_RECORD))) {
             continue;
         }

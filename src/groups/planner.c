@@ -2,12 +2,12 @@
  * each move from the current shard map, so a new leader simply continues.
  *
  *     groups/move                     event u8 | pause in milliseconds u32
- *     KL_META_MARK u8 | "rebalance"   -> enum kl__goal u8 */
+ *     KL_META_REBALANCE u8            -> enum kl__goal u8 */
 #include "groups/tasks_internal.h"
 
 #define BACKOFF_MS 1000 /* time after an abort in which the planner starts no move */
 
-static const char goal_key[] = {KL_META_MARK, 'r', 'e', 'b', 'a', 'l', 'a', 'n', 'c', 'e'};
+static const char goal_key[] = {KL_META_REBALANCE};
 
 /* ---- records ---- */
 

@@ -9,13 +9,12 @@
 
 /* Adds the records that enable sharding. Sets *ret_lags if a consumer group has unacknowledged messages. */
 static enum kl_rc put_sharding(struct kl__ddl_change *c, bool *ret_lags, struct kl_err *err) {
-    KL_TRY(kl_format_require(KL_FORMAT_SHARDING, "sharding", err));
     if (kl__is_sharded(c->engine)) {
         return KL_E_UNCHANGED;
     }
     KL_ASSERT(kl_batch_count(c->batch) == 0); /* see kl__shard_map_update */
     kl__raft_group_put(c->batch, 0, &(struct kl__raft_group){.state = KL__GROUP_ACTIVE});
-    kl_format_put(c->batch, kl_format()); /* older versions must also reject the store of a single server */
+    kl_format_put(c->batch, kl_format()); /* a group that joins copies this record */
 
     struct kl_cat *cat = kl__writer_current()->cat;
     size_t n_lagging = 0;
@@ -59,7 +58,7 @@ static void run_enable_call(struct kl_shard_call *call) {
 }
 
 void kl__sharding_apply_setting(struct kl_engine *e) {
-    if (!e->options.sharding.enable || kl__is_sharded(e) || e->follows || kl_format() < KL_FORMAT_SHARDING) {
+    if (!e->options.sharding.enable || kl__is_sharded(e) || e->follows) {
         return;
     }
     struct enable_call x = {.call = {.shard = KL_SHARD_META, .run = run_enable_call}};

@@ -12,15 +12,10 @@ enum kl_rc kl_format_decode(struct kl_slice record, unsigned *ret, struct kl_err
     struct kl_reader r;
     kl_reader_init(&r, record);
     unsigned format = kl_read_le16(&r);
-    if (r.failed || format < KL_FORMAT_FIRST) {
+    if (r.failed || format == 0) {
         return kl_fail(err, KL_E_CORRUPT, "the record of the data format is corrupt");
     }
-    if (format > kl_format_newest()) {
-        return kl_fail(err, KL_E_UNSUPPORTED,
-            "the database was upgraded to format %u, but this server supports only formats up to %u and must be "
-            "upgraded to a newer KalamDB version",
-            format, kl_format_newest());
-    }
+    KL_TRY(kl_format_check(format, "the database", err));
     *ret = format;
     return KL_OK;
 }
@@ -33,10 +28,9 @@ enum kl_rc kl_format_get(struct kl_store *s, unsigned *ret, struct kl_err *err) 
     return rc;
 }
 
-/* A node without the record has not received its cluster's data yet, and uses the first format, which every version
- * supports. */
+/* A node without the record has not received its cluster's data yet, and uses the baseline format. */
 enum kl_rc kl_format_load(struct kl_store *s, bool clustered, struct kl_err *err) {
-    unsigned format = KL_FORMAT_FIRST;
+    unsigned format = KL_FORMAT_BASELINE;
     enum kl_rc rc = kl_format_get(s, &format, err);
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         return rc;

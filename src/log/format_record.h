@@ -13,8 +13,8 @@
 
 /* Adds a write of the format record to the batch. */
 void kl_format_put(struct kl_batch *b, unsigned format);
-/* Decodes a format record. Returns KL_E_UNSUPPORTED if the format is newer than this server supports, and KL_E_CORRUPT
- * if the record is malformed. */
+/* Decodes a format record. Returns KL_E_UNSUPPORTED if the format is not supported, and KL_E_CORRUPT if
+ * the record is malformed. */
 enum kl_rc kl_format_decode(struct kl_slice record, unsigned *ret, struct kl_err *err);
 /* Reads and decodes the store's format record. Returns KL_E_NOT_FOUND if there is none. */
 enum kl_rc kl_format_get(struct kl_store *s, unsigned *ret, struct kl_err *err);

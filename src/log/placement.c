@@ -35,20 +35,6 @@ static struct kl_placement read_topic_partition(struct kl_reader *r) {
     return (struct kl_placement){KL_PLACED_SHARD, (uint16_t)(partition - KL_SHARD_PARTITION0 + KL_PLACEMENT_USER0)};
 }
 
-/* Returns the placement of a MARK record. Most of them hold the progress of a group's own background work. */
-static struct kl_placement place_mark(struct kl_slice name) {
-    if (kl_slice_starts_with(name, KL_S("due "))) {
-        /* The due list of the shared scope is global, because it also lists standing queries. */
-        struct kl_reader r;
-        kl_reader_init(&r, kl_slice_from(name, strlen("due ")));
-        return read_shard(&r, KL_PLACED_GROUP0, KL_PLACED_GLOBAL);
-    }
-    if (kl_slice_starts_with(name, KL_S("storage ")) || kl_slice_eq_str(name, "dba_tables")) {
-        return placed(KL_PLACED_GLOBAL);
-    }
-    return placed(kl_slice_starts_with(name, KL_S("used ")) ? KL_PLACED_GROUP0 : KL_PLACED_LOCAL);
-}
-
 struct kl_placement kl_placement(enum kl_cf cf, struct kl_slice key) {
     struct kl_reader r;
     kl_reader_init(&r, key);
@@ -68,8 +54,8 @@ struct kl_placement kl_placement(enum kl_cf cf, struct kl_slice key) {
     switch (kind) {
     case KL_META_GC_HORIZON: /* groups other than 0 add a byte to the keys of their own horizons */
         return placed(key.len > KL_TABLE_KEY_BYTES ? KL_PLACED_LOCAL : KL_PLACED_GLOBAL);
-    case KL_META_MARK:
-        return place_mark(kl_slice_from(key, 1));
+    case KL_META_DUE: /* the due list of the shared scope is global, because it also lists standing queries */
+        return read_shard(&r, KL_PLACED_GROUP0, KL_PLACED_GLOBAL);
     case KL_META_COLD:
         kl_read_be32(&r);
         return read_shard(&r, KL_PLACED_GLOBAL, KL_PLACED_GLOBAL);

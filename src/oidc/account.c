@@ -7,7 +7,6 @@
  *
  * Different subjects of one provider always have different IDs. A matching ID alone grants no access: the account must
  * be of type OAuth, and its data must name the issuer, as in {"issuer": "https://...", "subject": "..."}. */
-#include "base/format.h"
 #include "oidc/internal.h"
 
 #include <openssl/sha.h>
@@ -73,10 +72,7 @@ enum kl_rc kl_oidc_account(struct kl_tokens *t, struct kl_store *s, struct kl_oi
     if (user.deleted_us != 0) {
         return reject_account(identity, "was dropped", err);
     }
-    /* Report a new email address only if all nodes support updating it. A leader that runs an older version would
-     * ignore the update, and every request would repeat it. */
-    identity->has_new_email =
-        kl_format() >= KL_FORMAT_LIMITS && kl_email_is_newer(&user, identity->token.email, issued_us(identity));
+    identity->has_new_email = kl_email_is_newer(&user, identity->token.email, issued_us(identity));
     identity->token.role = user.role;
     identity->token.epoch = user.token_epoch;
     const struct kl_grant grant = kl_grant_of(&identity->token);

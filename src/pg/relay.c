@@ -3,7 +3,7 @@
  *
  *   request  u8 format 1 | s user | u8 role | s claims | s client ip | s request id | s namespace | u32 connection
  *            | s database | state | s transaction | s role to act as | u8 flags | i64 timeout
- *            | with HAS_START (since KL_FORMAT_LIMITS): i64 start time of the transaction
+ *            | with HAS_START: i64 start time of the transaction
  *            | s sql | u16 n | values | with DESCRIBES: u16 n, types; else: u8 described, columns, u8 binary per column
  *   response u8 format 1 | s code | s SQLSTATE | u32 position | s message | s hint | s transaction | s namespace
  *            | state | on success, with DESCRIBES: u16 n, types, columns; else: columns | s tag | s notice | s rows
@@ -15,7 +15,6 @@
  * Rows are returned as the DataRow messages that the client will receive. The nodes of a cluster trust each other, so
  * lengths are validated but values are not. */
 #include "pg/internal.h"
-#include "base/format.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -171,7 +170,7 @@ static void read_state(struct kl_reader *r, struct kl_connection *c) {
 void kl_pg_request_encode(const struct kl_pg_request *r, struct kl_buf *out) {
     const struct kl_exec *x = &r->request;
     const struct kl_session *s = &x->session;
-    bool has_start = x->block.started_us != 0 && kl_format() >= KL_FORMAT_LIMITS;
+    bool has_start = x->block.started_us != 0;
     kl_buf_u8(out, FORMAT);
     kl_buf_lstr(out, s->user);
     kl_buf_u8(out, (uint8_t)s->role);

@@ -29,13 +29,65 @@
 #define KMS_RETRY_MS 60000
 #define MIN_PASSWORD 8
 #define CLUSTER_USER_SHARDS 256
+#define LAST_FORMAT_WITHOUT_FILE 11
 
 /* ---- data directory ---- */
 
+/* Reads the file `format`, which holds a decimal format version that a server must support to open the data directory.
+ * Sets *ret to 0 for a new directory, and fails if the format is not supported. The version is kept outside the store,
+ * because opening the store already changes its files. */
+static enum kl_rc read_format(const char *dir, unsigned *ret, struct kl_err *err) {
+    kl_autofree char *path = kl_xprintf("%s/format", dir);
+    kl_autofree char *subject = kl_xprintf("the data directory %s", dir);
+    if (!kl_path_exists(path)) {
+        /* The file is written before any data, so data without it is older than the file's introduction. */
+        kl_autofree char *store = kl_xprintf("%s/rocksdb/CURRENT", dir);
+        if (kl_path_exists(store)) {
+            kl_fail(err, KL_E_UNSUPPORTED,
+                "%s has format %u or older, but the oldest format that this server supports is %u", subject,
+                LAST_FORMAT_WITHOUT_FILE, KL_FORMAT_BASELINE);
+            kl_err_hint(err, "Run kalam dump with the version that wrote the data, and load the dump into a new "
+                             "database. If the directory is a copy, check that it includes the file \"format\".");
+            return KL_E_UNSUPPORTED;
+        }
+        *ret = 0;
+        return KL_OK;
+    }
+
+    struct kl_buf text = {0};
+    uint64_t format = 0;
+    enum kl_rc rc = kl_file_read(path, 16, &text, err);
+    bool is_valid = rc == KL_OK && kl_parse_u64(kl_slice_trim(kl_buf_view(&text)), &format) && format <= UINT16_MAX;
+    kl_buf_deinit(&text);
+    KL_TRY(rc);
+    if (!is_valid) {
+        return kl_fail(err, KL_E_CORRUPT, "%s is corrupt: it must contain the number of a data format", path);
+    }
+    KL_TRY(kl_format_check((unsigned)format, subject, err));
+    *ret = (unsigned)format;
+    return KL_OK;
+}
+
+/* Raises the version in the file `format` before the server writes data. A cluster node records the baseline, because
+ * its store has the cluster's version (log/format_record.h). The caller holds the directory's lock. */
+static enum kl_rc record_format(const struct kl_config *c, struct kl_err *err) {
+    unsigned stored = 0, format = kl_server_is_clustered(c) ? KL_FORMAT_BASELINE : kl_format_newest();
+    KL_TRY(read_format(c->storage_data_path, &stored, err));
+    if (stored >= format) {
+        return KL_OK;
+    }
+    kl_autofree char *path = kl_xprintf("%s/format", c->storage_data_path);
+    kl_autofree char *text = kl_xprintf("%u\n", format);
+    return kl_file_write_atomic(path, kl_slice_str(text), 0600, err);
+}
+
 /* Creates the data directory if necessary and locks it. Then sets the paths of its subdirectories, and empties the
- * directories for temporary files and uploads. */
+ * directories for temporary files and uploads. Changes nothing if the directory has an unsupported format. */
 static enum kl_rc open_data_dir(struct kl_server *s, struct kl_err *err) {
     const char *dir = s->config->storage_data_path;
+    unsigned format;
+    KL_TRY(read_format(dir, &format, err));
+
     KL_TRY(kl_dir_create(dir, 0700, err));
     char *lock = kl_xprintf("%s/kalamdb.lock", dir);
     enum kl_rc rc = kl_file_lock(lock, &s->lock_fd, err);
@@ -466,6 +518,7 @@ static enum kl_rc start(struct kl_server *s, struct kl_err *err) {
     KL_TRY(kl_server_check_peers(c, err));
     KL_TRY(open_data_dir(s, err));
     KL_TRY(kl_server_check_storage(s, err)); /* a new store records its group, so this check comes first */
+    KL_TRY(record_format(c, err));
     KL_TRY(open_store(s, err));
     KL_TRY(kl_server_check_store(s, err));
     KL_TRY(kl_server_locate_storage(s, true, err));

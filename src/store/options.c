@@ -120,7 +120,6 @@ rocksdb_options_t *kl_store__db_options(const struct kl_store_options *options, 
     rocksdb_options_t *o = rocksdb_options_create();
     int jobs = options->background_jobs ? options->background_jobs : DEFAULT_JOBS;
     rocksdb_options_set_create_if_missing(o, 1);
-    /* Create missing column families, including those that a data directory from an older version lacks. */
     rocksdb_options_set_create_missing_column_families(o, 1);
     rocksdb_options_set_paranoid_checks(o, 1);
     rocksdb_options_set_wal_recovery_mode(o, rocksdb_tolerate_corrupted_tail_records_recovery);

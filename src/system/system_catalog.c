@@ -264,8 +264,7 @@ static void index_state(struct kl__sys *r, bool unique, bool primary, const char
 
 /* Fills system.indexes with the primary key and the indexes of each USER and SHARED table. */
 static void put_indexes(struct kl__sys *r) {
-    static const char *const states[] = {
-        [KL_INDEX_BUILDING] = "building", [KL_INDEX_READY] = "ready", [KL_INDEX_REBUILDING] = "rebuilding"};
+    static const char *const states[] = {[KL_INDEX_BUILDING] = "building", [KL_INDEX_READY] = "ready"};
     const struct kl_table *t;
     for (size_t i = 0; (t = kl__sys_next_table(r, &i)) != NULL;) {
         if (!kl_table_is_stored(t)) {
@@ -279,8 +278,7 @@ static void put_indexes(struct kl__sys *r) {
         for (size_t k = 0; k < t->n_indexes; k++) {
             const struct kl_index *ix = &t->indexes[k];
             index_row(r, t, ix->name, ix);
-            index_state(
-                r, ix->unique, false, kl_sql_index_is_outdated(t, ix) ? "outdated" : states[ix->state], ix->created_us);
+            index_state(r, ix->unique, false, states[ix->state], ix->created_us);
             kl__sys_text(r, kl_index_method_name(ix->method));
         }
     }

@@ -5,7 +5,7 @@
  *     format u8 | operation u8 | payload u8 | varint bytes of earlier messages | varint Unix time in ms | s user
  *     | in format 2: cause u8 | s actor
  *
- * Since KL_FORMAT_RULES, the messages of sources have format 2. All other messages have format 1.
+ * The messages of sources have format 2. All other messages have format 1.
  *
  * The rest depends on the kind of message:
  *

@@ -7,7 +7,6 @@
  * A source's condition is evaluated by the statement that changes the row, within its step budget, so expensive
  * conditions run in the query pool. The commit evaluates only conditions without a cached result: those added since the
  * statement ran, and those for STREAM rows that expire or are evicted. */
-#include "base/format.h"
 #include "topic/internal.h"
 
 #include <stdlib.h>
@@ -302,7 +301,7 @@ static enum kl_rc publish_row(struct kl_publisher *p, const struct route *r, con
         .at = kl_topic__log(s, partition)->bytes,
         .timestamp_ms = now_ms,
         .user = c->user,
-        .has_cause = kl_format() >= KL_FORMAT_RULES,
+        .has_cause = true,
         .cause = (uint8_t)c->cause,
         .actor = c->actor};
     kl_buf_clear(&p->record);

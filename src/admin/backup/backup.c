@@ -13,7 +13,6 @@
 #include "admin/backup/bucket_reuse.h"
 #include "admin/backup/encrypt.h"
 #include "admin/backup/schedule.h"
-#include "base/format.h"
 #include "admin/state.h"
 #include "admin/backup/parts.h"
 #include "admin/backup/directory_internal.h"
@@ -242,7 +241,7 @@ static enum kl_rc write_definitions(struct job *j, struct kl_backup_info *info, 
     if (is_main && j->subject.ns.len == 0) {
         KL_TRY(write_users(j, err));
     }
-    if (is_main && j->subject.ns.len == 0 && info->has_user_records) {
+    if (is_main && j->subject.ns.len == 0) {
         KL_TRY(write_tokens(j, err));
     }
     if (is_main && is_full_backup(j)) {
@@ -282,7 +281,6 @@ static enum kl_rc write_files(void *ctx, struct kl_err *err) {
         .taken_us = j->at.taken_us,
         .only_namespace = j->subject.ns.len > 0 ? kl_arena_dup(&j->arena, j->subject.ns).ptr : NULL,
         .users = j->subject.users.len > 0 ? kl_arena_dup(&j->arena, j->subject.users).ptr : NULL,
-        .has_user_records = kl_format() >= KL_FORMAT_LIMITS,
         .job = kl__job_id(j->job),
         .position = j->at.position,
         .log_id = j->at.log_id,
@@ -308,9 +306,7 @@ static enum kl_rc write_files(void *ctx, struct kl_err *err) {
         j->tables += is_table_wanted(j, t);
         kl__job_progress(j->job, (double)(i + 1) / (double)(n + 1));
     }
-    if (j->info.has_user_records) {
-        KL_TRY(kl__backup_user_records(&j->run, &j->stored, j->info.only_namespace == NULL, &j->records_file, err));
-    }
+    KL_TRY(kl__backup_user_records(&j->run, &j->stored, j->info.only_namespace == NULL, &j->records_file, err));
     KL_TRY(write_definitions(j, &j->info, err));
     kl_snapshot_release(j->run.engine->options.store, j->run.snap);
     j->run.snap = j->at.snap = NULL;

@@ -4,7 +4,6 @@
 #include "storage/shard/erased.h"
 #include "admin/backup/backup_queries.h"
 #include "admin/backup/encrypt.h"
-#include "base/format.h"
 #include "modules/standing/standing.h"
 
 #include <stdlib.h>
@@ -68,7 +67,6 @@ static bool is_restorable(const struct kl__restore_run *run, const struct kl__st
 static enum kl_rc put_query(
     struct kl__restore_run *run, struct kl__standing_definition d, struct kl__restore_list *keys, struct kl_err *err) {
     struct kl__standing_key key;
-    KL_TRY(kl_format_require(KL_FORMAT_AGENTS, "A standing query", err));
     d.id = kl_snowflake_next(run->engine->options.ids);
     d.stamp = d.table_id = d.table_version = 0;
     d.has_failed = false;

@@ -48,7 +48,6 @@ static uint64_t hash_user_tables(const struct kl_cat *cat) {
         for (size_t k = 0; k < t->n_indexes; k++) {
             if (t->indexes[k].state != KL_INDEX_BUILDING) {
                 hash = XXH3_64bits_withSeed(&t->indexes[k].id, sizeof(uint32_t), hash);
-                hash += t->indexes[k].state == KL_INDEX_REBUILDING;
             }
         }
         sum += t->type == KL_TABLE_USER ? hash : 0;

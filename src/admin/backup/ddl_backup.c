@@ -6,7 +6,6 @@
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/encrypt.h"
 #include "admin/backup/peer.h"
-#include "base/format.h"
 #include "query/ddl/ddl.h"
 #include "storage/shard/shard_map.h"
 
@@ -289,9 +288,6 @@ static enum kl_rc start_job(struct kl__ddl *d, const struct kl__backup_location 
     struct kl_slice users = backup && p->user != NULL ? p->user->id : KL_SLICE_NONE;
     char path[KL_BACKUP_PATH_MAX], keyring[KL_BACKUP_PATH_MAX], id[KL__JOB_ID_BYTES];
     KL_TRY(find_keyring(d, &location->rules, keyring, err));
-    if (users.len > 0) {
-        KL_TRY(kl_format_require(KL_FORMAT_LIMITS, "BACKUP USER", err));
-    }
     KL_TRY(kl__backup_find_location(d->run->engine, &location->rules, p->text, path, err));
     if (backup) {
         KL_TRY(kl__backup_require_keyring(d->run->engine, err));

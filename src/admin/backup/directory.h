@@ -52,17 +52,14 @@ struct kl_backup_part {
 };
 struct kl_backup_info {
     const char *server_version;
-    int64_t taken_us;           /* time of the snapshot that the backup contains */
-    const char *only_namespace; /* the single namespace that was backed up; NULL for the whole database */
-    const char *users;          /* user pattern of BACKUP USER; NULL for all users */
-    /* The backup includes history. Unless it is limited to one namespace, it also includes agent calls, durable streams
-     * and agent tokens. */
-    bool has_user_records;
+    int64_t taken_us;              /* time of the snapshot that the backup contains */
+    const char *only_namespace;    /* the single namespace that was backed up; NULL for the whole database */
+    const char *users;             /* user pattern of BACKUP USER; NULL for all users */
     const char *const *namespaces; /* names of the namespaces in the backup */
     size_t n_namespaces;
     const char *job; /* id of the job that created the backup; NULL if unknown */
     /* The following fields are needed to replay the backup's log (log_dir.h). */
-    uint64_t position; /* log position at or before the snapshot; 0 if an older version created the backup */
+    uint64_t position; /* log position at or before the snapshot; 0 if unknown */
     /* id of the cluster's Raft log if `position` refers to that log; 0 if it refers to the store's write-ahead log */
     int64_t log_id;
     const uint32_t *ids; /* ids of the tables and topics, in the order of their definitions */

@@ -172,8 +172,7 @@ static enum kl_rc reader_start(struct pass *p, struct reader *r, const char *loc
 /* Returns true if the operation completes a restore that added segment files. The backup's log cannot continue then,
  * because no log entry contains those files. */
 static bool ends_log(const struct kl_op *op) {
-    return op->cf == KL_CF_META && op->kind == KL_OP_PUT && kl_slice_starts_with(op->key, KL__RESTORED_KEY) &&
-           kl_slice_eq(op->value, KL__RESTORED_FILES);
+    return op->kind == KL_OP_PUT && kl_op_has_kind(op, KL_META_RESTORED) && kl_slice_eq(op->value, KL__RESTORED_FILES);
 }
 
 /* Returns true if the operation changes an erasure record. An erasure waits until the user's rows have left the

@@ -1,6 +1,6 @@
-/* Encodes and decodes the manifest of a backup, backup.json. Format version 3 is:
+/* Encodes and decodes the manifest of a backup, backup.json. Its "format" is the version of base/format.h.
  *
- *   { "format": 3, "server_version": "0.1.0",
+ *   { "format": 12, "server_version": "0.1.0",
  *     "taken_at": "2026-01-31T12:00:00.000000Z", "taken_us": 1769860800000000,
  *     "only": null,                    or the single namespace that was backed up
  *     "users": "acme-%",               written only by BACKUP USER
@@ -12,14 +12,15 @@
  *                                      a file may also have a "source"; see struct kl_backup__entry
  *     "xxh3": "0123456789abcdef" }     checksum of all bytes before this member
  *
- * Version 4 is that of encrypted backups. It adds "key": "<page in hex>/<slot>", the id of the database key, the number
- * "user_records" (0 or 1), and a "sha256" for each file. Only the copy in the seal has the real value of "users".
+ * An encrypted backup adds "key": "<page in hex>/<slot>", the id of the database key, and a "sha256" for each file.
+ * Only the copy in the seal has the real value of "users".
  *
- * Version 5 is that of several Raft groups. It has the additions of version 4 only if it is encrypted. A part has the
- * number "group". The main manifest has "begun_us" and "parts": [ {"group": 1, "shards": "0110", "sha256": ".."} ].
+ * In a backup of several Raft groups, a part has the number "group". The main manifest has
+ * "begun_us" and "parts": [ {"group": 1, "shards": "0110", "sha256": ".."} ].
  *
  * The text from the last member on has a fixed length, so that the checksum can be located from the end of the file. */
 #include "admin/backup/directory_internal.h"
+#include "base/format.h"
 #include "base/json.h"
 
 #include <inttypes.h>
@@ -29,11 +30,6 @@
 #include <string.h>
 #include <xxhash.h>
 
-#define FORMAT 5
-#define ENCRYPTED 4
-#define PLAINTEXT 3
-#define WITHOUT_USER_RECORDS 2
-#define OLDEST 1      /* oldest readable format, which has neither user records nor backup schedules */
 #define TAIL_BYTES 29 /* length of the trailer: "xxh3": "0123456789abcdef"\n}\n */
 #define NAMESPACES_MAX 1000000
 #define IDS_MAX 10000000
@@ -60,13 +56,9 @@ static void encode_parts(const struct kl_backup_info *info, struct kl_buf *out) 
 void kl_backup__manifest_encode(const struct kl_backup *b, const struct kl_backup_info *info, struct kl_buf *out) {
     char tail[TAIL_BYTES + 1];
     bool has_groups = info->group != 0 || info->n_parts > 0;
+    kl_buf_printf(out, "{\n\"format\": %u", kl_format());
     if (b->is_encrypted) {
-        kl_buf_printf(out, "{\n\"format\": %d,\n\"key\": \"%016" PRIx64 "/%u\",\n\"user_records\": %d",
-            has_groups ? FORMAT : ENCRYPTED, b->key.id.page, b->key.id.slot, info->has_user_records);
-    } else if (has_groups) {
-        kl_buf_printf(out, "{\n\"format\": %d", FORMAT);
-    } else {
-        kl_buf_printf(out, "{\n\"format\": %d", info->has_user_records ? PLAINTEXT : WITHOUT_USER_RECORDS);
+        kl_buf_printf(out, ",\n\"key\": \"%016" PRIx64 "/%u\"", b->key.id.page, b->key.id.slot);
     }
     kl_buf_puts(out, ",\n\"server_version\": ");
     kl_json_str(out, kl_slice_str(info->server_version));
@@ -208,7 +200,7 @@ static bool read_info(struct kl_backup *b, struct kl_slice manifest) {
     return true;
 }
 
-/* Parses the members that version 5 adds. Returns false if they are invalid. */
+/* Parses the members of a backup of several groups, if there are any. Returns false if they are invalid. */
 static bool read_parts(struct kl_backup *b, struct kl_slice manifest) {
     struct kl_slice all = kl_json_member(manifest, KL_S("parts")), key, item;
     struct kl_json_walk w;
@@ -216,6 +208,9 @@ static bool read_parts(struct kl_backup *b, struct kl_slice manifest) {
     if (kl_json_int(manifest, "group", &group)) {
         b->info.group = (uint16_t)group;
         return b->info.group != 0;
+    }
+    if (all.len == 0) {
+        return true;
     }
     if (n <= 0 || n > KL_BACKUP_SHARDS_MAX || !kl_json_walk(&w, all, false)) {
         return false;
@@ -239,8 +234,6 @@ static bool read_parts(struct kl_backup *b, struct kl_slice manifest) {
 
 static bool read_encryption(struct kl_backup *b, struct kl_slice manifest) {
     struct kl_slice key = kl_json_text(manifest, "key", &b->arena);
-    int64_t has_records;
-    b->info.has_user_records = kl_json_int(manifest, "user_records", &has_records) && has_records != 0;
     return key.len > 0 && sscanf(key.ptr, "%16" SCNx64 "/%4" SCNu16, &b->key.id.page, &b->key.id.slot) == 2;
 }
 
@@ -250,20 +243,20 @@ enum kl_rc kl_backup__manifest_decode(struct kl_backup *b, struct kl_slice text,
     encode_tail(before, tail);
     bool good = before.len > 0 && memcmp(before.ptr + before.len, tail, TAIL_BYTES) == 0;
     int64_t format = 0;
-    good = good && kl_json_valid(text) && kl_json_int(text, "format", &format) &&
-           (format > FORMAT ||
-               (format >= OLDEST && read_files(b, kl_json_member(text, KL_S("files"))) && read_info(b, text)));
-    b->info.has_user_records = format > WITHOUT_USER_RECORDS;
+    good = good && kl_json_valid(text) && kl_json_int(text, "format", &format) && format > 0 && format <= UINT16_MAX;
+
+    /* The format is checked first, because it determines which other members exist. */
+    if (good) {
+        kl_autofree char *subject = kl_xprintf("the backup in %s", b->path);
+        KL_TRY(kl_format_check((unsigned)format, subject, err));
+    }
+
+    good = good && read_files(b, kl_json_member(text, KL_S("files"))) && read_info(b, text);
     b->info.begun_us = b->info.taken_us;
-    b->is_encrypted = format == ENCRYPTED || (format == FORMAT && kl_json_member(text, KL_S("key")).len > 0);
-    if (!good || (b->is_encrypted && !read_encryption(b, text)) || (format == FORMAT && !read_parts(b, text))) {
+    b->is_encrypted = good && kl_json_member(text, KL_S("key")).len > 0;
+    if (!good || (b->is_encrypted && !read_encryption(b, text)) || !read_parts(b, text)) {
         return kl_fail(err, KL_E_CORRUPT, "the backup in %s is corrupt: %s has changed since it was written", b->path,
             KL_BACKUP__MANIFEST);
-    }
-    if (format > FORMAT) {
-        return kl_fail(err, KL_E_UNSUPPORTED,
-            "the backup in %s was created by a newer version of KalamDB; this version reads formats up to %d", b->path,
-            FORMAT);
     }
     return KL_OK;
 }

@@ -25,7 +25,7 @@ static void deinit(struct kl_engine *e) {
 
 const struct kl__module kl__backups_module = {
     .name = "backups",
-    .records = {{.id = KL_META_BACKUP_SCHEDULE}},
+    .records = {{.id = KL_META_BACKUP_SCHEDULE}, {.id = KL_META_RESTORED}},
     .jobs = {&kl__backup_kind, &kl__backup_cleanup_kind, &kl__restore_kind, &kl__restore_table_kind},
     .tasks = {&kl__backup_snapshot_task, &kl__backup_part_task, &kl__restore_task},
     .timers =

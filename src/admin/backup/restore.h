@@ -179,10 +179,9 @@ void kl__restore_new_account(struct kl__restore_run *run, const struct kl_user *
  * accounts keep their current tokens, because a token that they lack was dropped on purpose. */
 enum kl_rc kl__restore_tokens(struct kl__restore_run *run, struct kl_batch *batch, struct kl_err *err);
 /* Completion markers record what a job has restored, in the commit that makes the data visible.
- *   key     KL_META_MARK u8 | "restored " | job id | '.' and a table or user, if the job may restore several
+ *   key     KL_META_RESTORED u8 | job id | '.' and a table or user, if the job may restore several
  *   value   u8 1, or 2 if the restore added segment files, which a backup's log does not contain
  * The marker with the suffix "/activity" stores u64 activity_done instead. */
-#define KL__RESTORED_KEY KL_S("\x0drestored ")
 #define KL__RESTORED_FILES KL_S("\x02")
 /* Adds the job's completion marker to the batch. `table` names the completed table or user, and is empty for the whole
  * job. Set `with_files` if the restore added segment files. */

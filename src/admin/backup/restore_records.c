@@ -32,7 +32,7 @@ static struct kl__restore_table *table_of(const struct kl__restore_run *run, uin
 
 static bool has_activity(const struct kl__restore_run *run) {
     const struct kl_backup_info *info = kl_backup_info(run->backup);
-    return run->with_activity && info->has_user_records && info->only_namespace == NULL;
+    return run->with_activity && info->only_namespace == NULL;
 }
 
 void kl__restore_staged_key(
@@ -53,7 +53,7 @@ bool kl__restore_needs_records(const struct kl__restore_run *run) {
         wanted |= run->tables[i].with_history;
     }
     const struct kl_backup_info *info = kl_backup_info(run->backup);
-    return wanted && info->has_user_records && (run->records_file != 0 || info->n_parts > 0 || run->replay != NULL);
+    return wanted && (run->records_file != 0 || info->n_parts > 0 || run->replay != NULL);
 }
 
 /* Buffers an operation after replacing the first `skip` bytes of its keys with `prefix`. */

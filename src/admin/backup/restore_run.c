@@ -66,8 +66,8 @@ enum kl_rc kl__restore_prepare_file(const struct kl__restore_run *run, uint32_t 
 /* ---- completion markers ---- */
 
 static struct kl_slice mark_key(const struct kl__job *job, struct kl_slice table, char key[MARK_BYTES]) {
-    int n = snprintf(key, MARK_BYTES, "%.*s%s%s%.*s", KL_FMT(KL__RESTORED_KEY), kl__job_id(job),
-        table.len > 0 ? "." : "", KL_FMT(table));
+    int n = snprintf(
+        key, MARK_BYTES, "%c%s%s%.*s", KL_META_RESTORED, kl__job_id(job), table.len > 0 ? "." : "", KL_FMT(table));
     return kl_slice(key, (size_t)n);
 }
 

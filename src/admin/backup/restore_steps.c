@@ -4,7 +4,6 @@
 #include "admin/backup/replay.h"
 #include "admin/backup/schedule.h"
 #include "base/fault.h"
-#include "base/format.h"
 #include "modules/users/erasure.h"
 #include "query/ddl/ddl.h"
 #include "storage/archive/archive.h"
@@ -141,7 +140,6 @@ static enum kl_rc restore_token(
     if (rc != KL_OK || (uintptr_t)kl_map_get(&run->new_accounts, t.user) != (uintptr_t)t.epoch + 1) {
         return rc == KL_E_UNCHANGED ? KL_OK : rc;
     }
-    KL_TRY(kl_format_require(KL_FORMAT_AGENTS, "A token", err));
     rc = kl_agent_token_get(NULL, batch, kl_slice_str(t.agent.id), &run->arena, &existing, err);
     if (rc != KL_E_NOT_FOUND) {
         return rc;
@@ -191,7 +189,6 @@ static enum kl_rc op_begin(struct kl__ddl_change *c, struct kl_err *err) {
         }
     }
     if (kl__restore_needs_records(run)) {
-        KL_TRY(kl_format_require(KL_FORMAT_LIMITS, "A backup with history or durable streams", err));
         KL_TRY(kl_cat_allocate_ids(catalog, 1, &run->staging_id, err));
         kl__cleanup_record(c->batch, run->staging_id);
     }

@@ -5,8 +5,7 @@
  * which is an incomplete UTF-8 character for TEXT, the whole content for an enum, and a shortened prefix for JSON.
  *
  * If the stream has no usable progress state, only zero bytes are rejected, and the other checks happen when the stream
- * is closed. This is the case if an older server version has written the stream, the column's type has changed, or the
- * JSON is nested too deeply for the context.
+ * is closed. This is the case if the column's type has changed, or the JSON is nested too deeply for the context.
  *
  * Runs on the writer thread. */
 #include "base/json.h"

@@ -13,8 +13,6 @@
  *   s: content type, source, last Stream-Seq, token
  *   optional, the progress of a stream under into/: varint type | varint characters | s context
  *
- * Older server versions ignore the progress fields, and drop them when they write the record.
- *
  * A fork does not copy the appends that it inherits. Its own appends continue the source's numbering, so an offset has
  * the same meaning in both streams. The source keeps its path until its last fork has been removed.
  *

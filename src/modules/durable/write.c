@@ -3,7 +3,6 @@
  *
  * A rejected write returns KL_E_DECLINED, so the command's savepoint rolls back everything that it has written. */
 #include "auth/agent.h"
-#include "base/format.h"
 #include "base/json.h"
 #include "modules/durable/internal.h"
 #include "storage/quota/quota.h"
@@ -464,10 +463,6 @@ static enum kl_rc post_command(struct kl_engine_loop *l, struct kl_durable_write
         return kl_fail(&x->err, KL_E_NOMEM, "out of memory");
     }
     KL_TRY(kl_agent_require_scope(x->session, KL_AGENT_WRITE, "Writing to a stream", &x->err));
-    KL_TRY(kl_format_require(KL_FORMAT_AGENTS, "a durable stream", &x->err));
-    if (x->restart || is_delegated(x)) {
-        KL_TRY(kl_format_require(KL_FORMAT_SHARDING, "a stream with restart or user_id", &x->err));
-    }
     *c = (struct command){.write = x,
         .hash = kl__durable_hash(scope.user, kl_slice_str(x->path)),
         .cmd = {.engine = e,

@@ -5,7 +5,6 @@
  * (backlog.c). So are all changes to a partition that already has deferred changes, so that each query sees them in
  * order. Nothing is deferred while the cluster still uses a data format that lacks the recovery markers for deferred
  * changes. */
-#include "base/format.h"
 #include "modules/standing/internal.h"
 #include "modules/state.h"
 
@@ -107,9 +106,7 @@ static void defer_groups(struct transaction *t) {
 static enum kl_rc match_transaction(struct transaction *t, int64_t *commit_steps) {
     struct kl__standing_matching *m = &t->matching;
     int64_t budget = KL_MIN(*commit_steps, KL__STANDING_STEPS);
-    if (kl_format() < KL_FORMAT_LIMITS) {
-        budget = INT64_MAX;
-    } else if ((m->end - m->first) * KL__STANDING_ROW_STEPS > budget) {
+    if ((m->end - m->first) * KL__STANDING_ROW_STEPS > budget) {
         /* No budget: the transaction is so large that even finding the last change of each row would take too long. */
         budget = 0;
     }

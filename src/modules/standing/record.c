@@ -2,7 +2,7 @@
  * erasing a user removes them. Integers are big-endian in keys and little-endian in values. `s` is a LEB128 length
  * followed by that many bytes.
  *
- *   'b' | table id u32 | _seq i64           marker of a deferred transaction (backlog.c); empty value; since format 4
+ *   'b' | table id u32 | _seq i64           marker of a deferred transaction (backlog.c); empty value
  *   'q' | topic id u32 | name               definition, in its user's scope or the shared scope:
  *                                           u8 1 | u8 flags | id i64 | created i64 | stamp u64 | table id u32 |
  *                                           table version u32 | s text | s namespace | s table's namespace | s table

@@ -1,7 +1,6 @@
 /* Startup, shutdown and background maintenance of standing queries. Maintenance runs the backfills that no statement
  * waits for, updates records to match the in-memory state, and removes the entries of dropped queries. It runs on the
  * index build thread, one query at a time. */
-#include "base/format.h"
 #include "modules/standing/internal.h"
 #include "modules/state.h"
 #include "storage/scan/scan.h"
@@ -72,8 +71,8 @@ static void clean_scopes(struct kl__standing *s) {
     s->needs_cleanup = (struct kl_map){0};
     s->all_need_cleanup = false;
     pthread_rwlock_unlock(&s->lock);
-    /* Cleanup starts from the scopes of definitions, unless an older leader may have left no record of a drop. */
-    enum kl_rc rc = all ? kl__standing_each_scope(e, NULL, kl_format() < KL_FORMAT_DUE, clean_scope, e, &err) : KL_OK;
+    /* Cleanup starts from the scopes of definitions, where each drop leaves a record. */
+    enum kl_rc rc = all ? kl__standing_each_scope(e, NULL, false, clean_scope, e, &err) : KL_OK;
     for (size_t it = 0; !all && rc == KL_OK && (en = kl_map_next(&users, &it)) != NULL;) {
         const struct kl_scope scope = kl__standing_scope(e, kl_slice(en->key, en->key_len));
         rc = clean_scope(e, &scope, &err);

@@ -1,12 +1,11 @@
 /* Implements message_codec.h. */
-#include "base/format.h"
 #include "modules/topics/message_codec.h"
 
 enum { TAG_MESSAGE = 1, TAG_WITH_CAUSE = 2 };
 
 enum kl_rc kl__delivery_encode(void *ctx, const struct kl_message *m, struct kl_err *err) {
     struct kl_buf *b = ctx;
-    bool has_cause = m->cause.len > 0 && kl_format() >= KL_FORMAT_RULES;
+    bool has_cause = m->cause.len > 0;
     kl_buf_u8(b, has_cause ? TAG_WITH_CAUSE : TAG_MESSAGE);
     kl_buf_varint(b, m->partition);
     kl_buf_varint(b, m->deliveries);

@@ -1,6 +1,6 @@
 /* The encoding of delivered messages between nodes.
  *
- *     list      any number of: 1 | message, or since KL_FORMAT_RULES: 2 | message | s cause | s actor; and then 0
+ *     list      any number of: 1 | message, or 2 | message | s cause | s actor; and then 0
  *     message   partition, delivery count, offset, time: varints | s op | s user | has key u8 | s key | s payload |
  *               s types */
 #ifndef KL_MODULES_TOPICS_MESSAGE_CODEC_H

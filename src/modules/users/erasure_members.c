@@ -10,7 +10,7 @@
  *
  *   request "erasure/"   step u8 | last entry with the user's data u64 le | entry to wait for u64 le | users
  *
- * The users are separated by NUL bytes. Before KL_FORMAT_DUE, a request has only one. */
+ * The users are separated by NUL bytes. */
 #include "modules/users/erasure_job.h"
 #include "modules/users/export_files.h"
 #include "modules/users/scrub_groups.h"

@@ -5,7 +5,6 @@
  *
  * Only one of these jobs runs at a time, so their state needs no lock. It is kept in memory: after a crash or a change
  * of the leader, each job repeats its own steps, which have little left to do, and waits for a new pass. */
-#include "base/format.h"
 #include "modules/state.h"
 #include "modules/users/erasure_job.h"
 #include "modules/users/keyring.h"
@@ -346,10 +345,8 @@ static enum kl_rc run_erasure(struct kl_engine *e, struct kl__job *job, struct k
     }
 
     if (!x->is_finished) {
-        /* The nodes of a cluster with an older format accept only one user in a request. */
-        size_t limit = kl_format() >= KL_FORMAT_DUE ? KL__ERASURE_USERS_MAX : 1;
         int64_t wait_ms = kl__erasure_pass_due_ms(&queue->times) - kl_clock_mono_ms();
-        if (wait_ms > 0 && queue->n_waiting < limit) {
+        if (wait_ms > 0 && queue->n_waiting < KL__ERASURE_USERS_MAX) {
             erase_files_early(&queue->times, x, kl__job_stop(job));
             kl__job_set_message(job, "Waiting for the next scrub of the store");
             kl__job_defer(job, wait_ms);

@@ -171,6 +171,7 @@ const struct kl__module kl__users_module = {
             {.id = KL_META_ERASURE, .apply = apply_erasure},
             {.id = KL_META_EMAIL},
             {.id = KL_META_MAIL_TOKEN},
+            {.id = KL_META_USED_TOKEN},
             {.id = KL_META_DIRECTORY},
         },
     .jobs = {&kl__export_kind, &kl__erasure_kind},

@@ -1,10 +1,9 @@
 /* Provisions accounts for users of identity providers (see provision.h). The request to the leader is:
  *
- *   s id | s email | s auth data | i64 le issue time of the token, from format 4 on      s: LEB128 length, bytes
+ *   s id | s email | s auth data | i64 le issue time of the token      s: LEB128 length, bytes
  *
  * The same request may arrive twice, or from several nodes concurrently. The metadata writer thread serializes them. */
 #include "auth/changes.h"
-#include "base/format.h"
 #include "modules/users/audit.h"
 #include "modules/users/erasure.h"
 #include "modules/users/provision.h"
@@ -56,14 +55,12 @@ static enum kl_rc handle_provision(
         .user = {.role = KL_ROLE_USER, .auth_type = KL_AUTH_OAUTH, .created_us = now_us, .updated_us = now_us}};
     struct kl_reader r;
     /* The account is marked as a self-service sign-up, because anyone can cause such an account to be created. */
-    p.user.signed_up = kl_format() >= KL_FORMAT_LIMITS;
+    p.user.signed_up = true;
     kl_reader_init(&r, request);
     p.user.id = kl_read_lstr(&r);
     p.user.email = kl_read_lstr(&r);
     p.user.auth_data = kl_read_lstr(&r);
-    if (r.ptr != r.end) {
-        p.issued_us = (int64_t)kl_read_le64(&r);
-    }
+    p.issued_us = (int64_t)kl_read_le64(&r);
     r.failed = r.failed || request.len > KL_CLAIMS_MAX;
     KL_TRY(kl__check_read(&r, err));
     KL_TRY(kl_user_id_check(p.user.id, err));
@@ -111,9 +108,7 @@ enum kl_rc kl_engine_provision(struct kl_engine *e, const struct kl_user *u, str
     kl_buf_lstr(&request, u->id);
     kl_buf_lstr(&request, u->email);
     kl_buf_lstr(&request, u->auth_data);
-    if (kl_format() >= KL_FORMAT_LIMITS) {
-        kl_buf_le64(&request, (uint64_t)u->updated_us);
-    }
+    kl_buf_le64(&request, (uint64_t)u->updated_us);
     enum kl_rc rc;
     if (!kl__owns_global_data(e)) {
         rc = provision_in_group0(e, kl_buf_view(&request), &response, err);

@@ -11,7 +11,6 @@
  * user, whose account must not get another person's address (see find_signup). Neither the response nor the timing
  * reveals whether an address has an account, because every request computes the same hashes and commits a token. */
 #include "auth/changes.h"
-#include "base/format.h"
 #include "modules/state.h"
 #include "modules/topics/topics.h"
 #include "modules/users/audit.h"
@@ -105,7 +104,7 @@ static struct kl_user new_user(const struct signup *x, struct kl_slice id) {
     return (struct kl_user){.id = id,
         .role = KL_ROLE_USER,
         .auth_type = KL_AUTH_ANONYMOUS,
-        .signed_up = kl_format() >= KL_FORMAT_LIMITS,
+        .signed_up = true,
         .created_us = x->now_us,
         .updated_us = x->now_us};
 }

@@ -21,12 +21,8 @@ bool kl__ddl_alters_each_row(const struct kl_plan *p);
  * shutting down. */
 bool kl__index_build_committed(struct kl__run *r);
 /* Restarts, in the background, the build of every index in state BUILDING, such as builds that a shutdown or crash
- * interrupted. Also rebuilds outdated indexes. */
+ * interrupted. */
 void kl__index_resume(struct kl_engine *e);
-/* Schedules kl__index_resume for a time when no build is running. Any thread. */
-void kl__index_schedule_builds(struct kl_engine *e);
-/* Schedules the rebuild of the indexes that a catalog change, such as a restore, has left outdated or incomplete. */
-void kl__index_catalog_changed(struct kl_engine *e, const struct kl_cat *before, const struct kl_cat *after);
 /* Restarts index builds that failed with a transient error, such as a full disk. Called by a timer. */
 void kl__index_retry_builds(struct kl_engine *e);
 /* Drops the temporary tables of closed connections. Called by a timer. */

@@ -1,6 +1,5 @@
 /* Implements ddl_connector.h. A statement validates its options in the query pool, where it may block. The metadata
  * writer then commits the record, the consumer group and any new topic together. */
-#include "base/format.h"
 #include "modules/topics/connector_groups.h"
 #include "query/ddl/ddl_connector.h"
 #include "sql/plan/connector.h"
@@ -198,7 +197,6 @@ static enum kl_rc send_secret(struct kl__ddl *d, enum kl_rc rc) {
 static enum kl_rc define_connector(
     const struct kl_plan *plan, struct kl_arena *arena, struct kl_connector *ret, struct kl_err *err) {
     const struct kl_plan_connector *p = plan->connector;
-    KL_TRY(kl_format_require(KL_FORMAT_DUE, "a connector", err));
     if (plan->name.len > NAME_BYTES_MAX) {
         return kl_fail(
             err, KL_E_INVALID_SQL, "the qualified name of a connector can have at most %zu bytes", NAME_BYTES_MAX);
@@ -433,7 +431,6 @@ enum kl_rc kl__connector_restore(struct kl__ddl_change *change, struct kl_slice 
         return rc;
     }
     kl_err_clear(err);
-    KL_TRY(kl_format_require(KL_FORMAT_DUE, "a connector", err));
     KL_TRY(kl_connector_decode(name, record, arena, &c, err));
     struct kl_topic *topic = kl_cat_topic_named(kl_catalog_draft(change->engine->options.catalog), c.topic);
     c.id = kl_random_u64();

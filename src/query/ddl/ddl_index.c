@@ -8,7 +8,6 @@
 #include "storage/index/vector.h"
 #include "catalog/index.h"
 #include "sql/bind/table_expressions.h"
-#include "base/format.h"
 
 #include <stdlib.h>
 
@@ -206,9 +205,6 @@ enum kl_rc kl__ddl_create_index(struct kl__ddl *d, struct kl_err *err) {
     }
     const struct kl_table *after = kl_cat_table_by_id(kl_catalog_draft(d->catalog), t->id);
     const struct kl_index *ix = kl_table_index(after, d->index_id);
-    if (kl_sql_index_is_outdated(after, ix)) {
-        KL_TRY(kl_format_require(KL_FORMAT_POSTGRES_TYPES, "an index with this expression", err));
-    }
     kl__ddl_set_message(d, "Index '%s' created successfully on table %s%s%s", ix->name, t->qualified.ptr,
         p->notice != NULL ? ". Notice: " : "", p->notice != NULL ? p->notice : "");
     if (p->text.len > 0) { /* the plan supplies its own success message */

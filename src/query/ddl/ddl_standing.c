@@ -5,7 +5,6 @@
  *
  * The record is written in an ordinary group commit, and the catalog is not cloned, so many clients can add queries
  * concurrently. */
-#include "base/format.h"
 #include "modules/standing/standing.h"
 #include "modules/users/audit.h"
 #include "modules/users/users.h"
@@ -29,7 +28,6 @@ struct change {
 };
 
 static enum kl_rc new_change(struct kl__ddl *d, struct change **ret, struct kl_err *err) {
-    KL_TRY(kl_format_require(KL_FORMAT_AGENTS, "a standing query", err));
     d->ctx = *ret = KL_ARENA_NEW(d->run->request->arena, struct change);
     if (*ret == NULL) {
         return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");

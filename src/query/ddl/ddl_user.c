@@ -1,7 +1,6 @@
 /* CREATE, ALTER, DROP and RESTORE USER. Passwords are hashed on dedicated threads, and the metadata writer then changes
  * the user record. */
 #include "auth/changes.h"
-#include "base/format.h"
 #include "modules/state.h"
 #include "modules/users/audit.h"
 #include "modules/users/erasure.h"
@@ -208,7 +207,6 @@ static enum kl_rc alter_user(struct user_stmt *u, struct kl_user *old, struct kl
         old->storage_id = p->storage_id;
     }
     if (p->set_storage_limit) {
-        KL_TRY(kl_format_require(KL_FORMAT_LIMITS, "STORAGE LIMIT", err));
         if (old->role == KL_ROLE_SYSTEM && p->storage_limit > 0) {
             return kl_fail(err, KL_E_INVALID_INPUT, "a user with the role system cannot have a storage limit");
         }

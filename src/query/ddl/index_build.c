@@ -12,18 +12,13 @@
  * BUILDING, and kl__index_resume continues from the saved position at the next startup.
  *
  * An index that a transaction has already committed is not dropped because of a transient error, such as a full disk.
- * It stays in state BUILDING, the COMMIT succeeds, and a timer restarts the build.
- *
- * An outdated index (kl_sql_index_is_outdated) is built in the same way, once the format allows it. The first catalog
- * change gives it a new ID, which discards its entries, and the state REBUILDING. It is retried after any error. */
+ * It stays in state BUILDING, the COMMIT succeeds, and a timer restarts the build. */
 #include "query/ddl/ddl_groups.h"
 #include "query/ddl/ddl_internal.h"
 #include "storage/index/vector.h"
 #include "storage/scan/tiers.h"
 #include "storage/scan/walk_rows.h"
 #include "storage/shard/shard_map.h"
-#include "sql/bind/table_expressions.h"
-#include "base/format.h"
 
 #include <stdlib.h>
 
@@ -48,7 +43,6 @@ struct build {
     uint32_t table, index;
     const struct kl_deadline *until; /* may be NULL */
     bool is_proposed; /* `t` is not in the catalog, and its table is closed to writes (txn/dml/proposal.h) */
-    bool is_outdated; /* the index must be reset first */
     bool retry_later; /* the index keeps its state when this build ends, and the build is retried later */
     enum kl_rc rc;
     struct kl_err err;
@@ -332,7 +326,7 @@ enum kl_rc kl__index_rebuild(struct kl_engine *e, uint32_t table, struct kl_err 
     const struct kl_table *t = kl_cat_table_by_id(cat, table);
     enum kl_rc rc = KL_OK;
     for (size_t i = 0; rc == KL_OK && t != NULL && t->type == KL_TABLE_USER && i < t->n_indexes; i++) {
-        if (!kl_sql_index_is_valid(t, &t->indexes[i]) || t->indexes[i].method == KL_INDEX_HNSW) {
+        if (t->indexes[i].state != KL_INDEX_READY || t->indexes[i].method == KL_INDEX_HNSW) {
             continue;
         }
         struct build *b = build_new(e);
@@ -378,19 +372,6 @@ static enum kl_rc op_remove(struct kl__ddl_change *c, struct kl_err *err) {
     return kl_cat_drop_index(b->engine->options.catalog, b->table, b->index, err);
 }
 
-static enum kl_rc op_reset(struct kl__ddl_change *c, struct kl_err *err) {
-    struct build *b = c->ctx;
-    return kl_cat_reset_index(b->engine->options.catalog, b->table, b->index, &b->index, err);
-}
-
-/* Makes the first catalog change of a rebuild, on the metadata writer. */
-static void run_reset(struct kl_shard_call *call) {
-    struct build *b = KL_CONTAINER_OF(call, struct build, call);
-    struct kl__ddl_change c = {.engine = b->engine, .op = op_reset, .ctx = b, .pause = true};
-    b->rc = kl__ddl_change(&c, &b->err);
-    kl__wait_done(&b->writer);
-}
-
 /* Makes the second catalog change on the metadata writer: marks the index READY if the build succeeded, and drops it
  * otherwise. */
 static void run_end(struct kl_shard_call *call) {
@@ -427,18 +408,14 @@ static void call_writer(struct build *b, void (*run)(struct kl_shard_call *call)
  * to be retried. */
 static void run_build(struct kl_task *t) {
     struct build *b = KL_CONTAINER_OF(t, struct build, task);
-    if (b->is_outdated) {
-        call_writer(b, run_reset);
-    }
     struct kl_cat *cat = kl_catalog_acquire(b->engine->options.catalog);
     b->t = kl_cat_table_by_id(cat, b->table);
-    b->ix = b->t != NULL && b->rc == KL_OK ? kl_table_index(b->t, b->index) : NULL;
+    b->ix = b->t != NULL ? kl_table_index(b->t, b->index) : NULL;
     /* A repeated build can find the index ready, and must not drop it either. */
-    bool was_ready = b->is_outdated || (b->ix != NULL && b->ix->state != KL_INDEX_BUILDING);
+    bool was_ready = b->ix != NULL && b->ix->state == KL_INDEX_READY;
     if (b->ix == NULL) {
         b->t = NULL;
-        b->rc = b->rc != KL_OK ? b->rc
-                               : kl_fail(&b->err, KL_E_NOT_FOUND, "the table was dropped before the index was built");
+        b->rc = kl_fail(&b->err, KL_E_NOT_FOUND, "the table was dropped before the index was built");
     } else {
         kl_table_ref(b->t);
         b->rc = b->t->type == KL_TABLE_USER && kl__has_other_groups(b->engine) ? fill_in_groups(b) : fill(b);
@@ -520,10 +497,6 @@ bool kl__index_build_committed(struct kl__run *r) {
     return b != NULL;
 }
 
-static bool needs_reset(const struct kl_table *t, const struct kl_index *ix) {
-    return kl_format() >= KL_FORMAT_POSTGRES_TYPES && kl_sql_index_is_outdated(t, ix);
-}
-
 void kl__index_resume(struct kl_engine *e) {
     if (!kl__owns_global_data(e)) {
         return;
@@ -533,11 +506,10 @@ void kl__index_resume(struct kl_engine *e) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
         for (size_t k = 0; k < t->n_indexes; k++) {
             const struct kl_index *ix = &t->indexes[k];
-            if (ix->state == KL_INDEX_READY && !needs_reset(t, ix)) {
+            if (ix->state == KL_INDEX_READY) {
                 continue;
             }
             struct build *b = build_new(e);
-            b->is_outdated = ix->state == KL_INDEX_READY;
             kl_log_info(TARGET, "restarting the build of index %s on table %s", ix->name, t->qualified.ptr);
             if (!start_build(b, t->id, ix->id)) {
                 build_free(b);
@@ -545,23 +517,6 @@ void kl__index_resume(struct kl_engine *e) {
         }
     }
     kl_cat_release(cat);
-}
-
-void kl__index_schedule_builds(struct kl_engine *e) {
-    e->indexes.has_unbuilt = true;
-    kl__timer_run_now(e, kl__index_retry_builds);
-}
-
-void kl__index_catalog_changed(struct kl_engine *e, const struct kl_cat *before, const struct kl_cat *after) {
-    for (struct kl_cat_diff d = {0}; kl_cat_diff(before, after, &d);) {
-        for (size_t i = 0; d.new_table != NULL && i < d.new_table->n_indexes; i++) {
-            const struct kl_index *ix = &d.new_table->indexes[i];
-            if ((d.old_table == NULL && ix->state == KL_INDEX_REBUILDING) || needs_reset(d.new_table, ix)) {
-                kl__index_schedule_builds(e);
-                return;
-            }
-        }
-    }
 }
 
 void kl__index_retry_builds(struct kl_engine *e) {

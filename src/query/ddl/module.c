@@ -23,5 +23,4 @@ const struct kl__module kl__ddl_module = {
         },
     .services = {&kl__cluster_requests, &kl__temporary_requests},
     .resume = resume,
-    .catalog_changed = kl__index_catalog_changed,
 };

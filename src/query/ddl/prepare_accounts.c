@@ -1,5 +1,5 @@
 /* Creates the objects that user accounts need, when a server starts accepting writes: the topic auth.mails if sign-up
- * is enabled, and the index of email addresses and the user directory if the store predates them. Usually all exist
+ * is enabled, and the index of email addresses and the user directory if the store lacks them. Usually all exist
  * and nothing is committed. */
 #include "auth/directory.h"
 #include "modules/topics/topics.h"

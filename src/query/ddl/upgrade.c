@@ -124,8 +124,6 @@ enum kl_rc kl__format_upgrade(struct kl__ddl *d, struct kl_err *err) {
     kl__wait_deinit(&u.wait);
     KL_TRY(u.rc);
     if (kl_format() > before) {
-        kl__prepare_accounts(d->run->engine);
-        kl__index_schedule_builds(d->run->engine);
         kl__ddl_set_message(d, "The cluster was upgraded from format %u to %u: older server versions are now rejected",
             before, kl_format());
     } else {

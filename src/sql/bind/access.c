@@ -292,7 +292,7 @@ static enum kl_rc find_candidates(struct kl_chooser *c, struct candidates *all) 
     for (const struct kl_index *x = t->indexes; x != NULL && x < t->indexes + t->n_indexes; x++) {
         const struct kl_bound_index *bound = c->indexed ? &c->indexed->indexes[x - t->indexes] : NULL;
         bool is_partial = bound && bound->predicate;
-        if (!kl_sql_index_is_valid(t, x) || x->method != KL_INDEX_BTREE ||
+        if (x->state != KL_INDEX_READY || x->method != KL_INDEX_BTREE ||
             (is_partial && !kl_sql__implies(&c->matcher, c->in->filter, bound->predicate))) {
             continue;
         }

@@ -2,7 +2,6 @@
 #include "sql/bind/table_expressions.h"
 #include "sql/bind/binder.h"
 #include "sql/bind/bind_group.h"
-#include "sql/lex/lex.h"
 #include "types/array.h"
 
 #include <stdlib.h>
@@ -11,73 +10,6 @@
 
 _Thread_local unsigned kl_sql__missed_constants;
 
-/* Returns true if e has a decimal other than a column, constant or cast with a precision. */
-static bool computes_decimals(const struct kl_expr *e) {
-    struct kl_type type = kl_type_scalar(e->type);
-    bool is_plain = e->kind == KL_EXPR_KIND_SLOT || e->kind == KL_EXPR_KIND_CAST || kl_expr__is_const(e);
-    bool does = type.id == KL_T_DECIMAL && (!is_plain || kl_type_has_any_scale(type));
-    for (uint32_t i = 0; !does && i < e->n_args; i++) {
-        does = computes_decimals(e->args[i]);
-    }
-    return does;
-}
-
-/* Counts the casts to a decimal without a precision in SQL text, including those that constant folding removes. */
-static int count_numeric_casts(const char *sql) {
-    struct kl_lexer s;
-    struct kl_tok tok;
-    int n = 0;
-    kl_sql__scan_init(&s, kl_slice_str(sql));
-    for (kl_sql__scan(&s, &tok); tok.kind != KL_TOK_END && tok.kind != KL_TOK_BAD;) {
-        struct kl_slice word = tok.text;
-        kl_sql__scan(&s, &tok);
-        n += !kl_sql__tok_is(&tok, '(') && (kl_slice_ieq_str(word, "numeric") || kl_slice_ieq_str(word, "decimal"));
-    }
-    return n;
-}
-
-/* Returns true if SQL text may have a cast to VARCHAR(n), CHAR(n), or CHAR, which means CHAR(1). */
-static bool truncates(const char *sql) {
-    struct kl_lexer s;
-    struct kl_tok tok;
-    kl_sql__scan_init(&s, kl_slice_str(sql));
-    for (kl_sql__scan(&s, &tok); tok.kind != KL_TOK_END && tok.kind != KL_TOK_BAD;) {
-        struct kl_slice word = tok.text.ptr[0] == '"' ? kl_slice(tok.text.ptr + 1, tok.text.len - 2) : tok.text;
-        bool is_char =
-            kl_slice_ieq_str(word, "char") || kl_slice_ieq_str(word, "character") || kl_slice_ieq_str(word, "nchar");
-        bool needs_length =
-            kl_slice_ieq_str(word, "varchar") || kl_slice_ieq_str(word, "varying") || kl_slice_ieq_str(word, "bpchar");
-        kl_sql__scan(&s, &tok);
-        if ((is_char && !kl_slice_ieq_str(tok.text, "varying")) || (needs_length && kl_sql__tok_is(&tok, '('))) {
-            return true;
-        }
-    }
-    return false;
-}
-
-/* Returns true if e passes a date or a literal to a function as a TIMESTAMPTZ. It used to be a TIMESTAMP. */
-static bool promotes_time(const struct kl_expr *e) {
-    bool does = false, is_call = e->kind == KL_EXPR_KIND_CALL && e->func->args != NULL;
-    for (uint32_t i = 0; !does && i < e->n_args; i++) {
-        const struct kl_expr *arg = e->args[i];
-        if (is_call && kl_func__letter(e->func->args, i) == 's') {
-            does = arg->type.id == KL_T_DATETIME ? kl_expr__is_const(arg) || arg->kind == KL_EXPR_KIND_CAST
-                                                 : arg->type.id == KL_T_DATE && strcmp(e->func->name, "to_char") == 0;
-        }
-        does |= promotes_time(arg);
-    }
-    return does;
-}
-
-/* Returns true if a key or predicate may have had other values before KL_FORMAT_POSTGRES_TYPES, when decimals were
- * rounded or padded to the scale of their type, and casts did not truncate strings. If a key only casts a string to
- * NUMERIC, rounding the key has the same effect. */
-static bool has_changed(const struct kl_expr *e, const char *sql) {
-    bool parses = e->kind == KL_EXPR_KIND_CAST && kl_type_has_any_scale(e->type) && e->args[0]->type.id == KL_T_TEXT;
-    return computes_decimals(parses ? e->args[0] : e) || count_numeric_casts(sql) > (parses ? 1 : 0) ||
-           truncates(sql) || promotes_time(e);
-}
-
 /* Binds the predicate and the key of one index, and adds the key's new expressions to all->keys. */
 static enum kl_rc bind_index(
     const struct kl_table *t, const struct kl_index *x, struct kl_table_expressions *all, struct kl_err *err) {
@@ -85,7 +17,6 @@ static enum kl_rc bind_index(
     if (kl_index_is_partial(x)) {
         KL_TRY(
             kl_sql_bind_immutable(t, x->declared->predicate, KL_STORED_PREDICATE, &all->arena, &bound->predicate, err));
-        bound->is_outdated = !x->has_exact_decimals && has_changed(bound->predicate, x->declared->predicate);
     }
     for (size_t i = 0; i < x->n_cols; i++) {
         bound->cols[i] = x->cols[i];
@@ -98,7 +29,6 @@ static enum kl_rc bind_index(
         if (!kl_sql_is_key_type(e->type)) {
             return kl_fail(err, KL_E_TYPE, "the type of %s cannot be indexed", x->declared->parts[i].expr);
         }
-        bound->is_outdated |= !x->has_exact_decimals && has_changed(e, x->declared->parts[i].expr);
         while (k < all->n_keys && !kl_sql__same_expr(all->keys[k], e)) {
             k++;
         }
@@ -184,21 +114,6 @@ struct kl_type kl_sql_index_type(const struct kl_table *t, const struct kl_index
     return all->keys[all->indexes[x - t->indexes].cols[i] - t->n_cols]->type;
 }
 
-bool kl_sql_index_is_rounded(const struct kl_table *t, const struct kl_index *x, size_t i) {
-    return !x->has_exact_decimals && x->cols[i] == KL_INDEX_EXPRESSION &&
-           kl_type_has_any_scale(kl_sql_index_type(t, x, i));
-}
-
-bool kl_sql_index_is_outdated(const struct kl_table *t, const struct kl_index *x) {
-    const struct kl_table_expressions *all;
-    return !x->has_exact_decimals && kl_index_is_computed(x) &&
-           kl_sql_table_expressions(t, &all, &(struct kl_err){0}) == KL_OK && all->indexes[x - t->indexes].is_outdated;
-}
-
-bool kl_sql_index_is_valid(const struct kl_table *t, const struct kl_index *x) {
-    return x->state == KL_INDEX_READY && !kl_sql_index_is_outdated(t, x);
-}
-
 enum kl_rc kl_sql_index_values(const struct kl_table *t, const struct kl_index *x, struct kl_eval *ev,
     struct kl_val *ret_key, bool *ret_indexed, struct kl_err *err) {
     const struct kl_table_expressions *all = NULL;
@@ -217,7 +132,7 @@ enum kl_rc kl_sql_index_values(const struct kl_table *t, const struct kl_index *
         KL_TRY(kl_expr_eval(e, ev, &v, err));
         /* Except in exact NUMERIC keys, the encoding requires that all decimals have the same scale. */
         struct kl_type type = e->type;
-        if (type.id == KL_T_DECIMAL && (type.precision > 0 || kl_sql_index_is_rounded(t, x, i))) {
+        if (type.id == KL_T_DECIMAL && type.precision > 0) {
             type.precision = 38;
         }
         KL_TRY(kl_val_cast(&v, type, KL_CAST_EXPLICIT, ev->arena, &ret_key[i], err));

@@ -10,7 +10,6 @@ struct kl_bound_index {
     struct kl_expr *predicate; /* NULL unless the index is partial */
     /* The parts of the key. A number of at least the table's n_cols stands for the expression keys[number - n_cols]. */
     uint16_t cols[KL_INDEX_COLS_MAX];
-    bool is_outdated; /* see kl_sql_index_is_outdated */
 };
 struct kl_table_expressions {
     struct kl_arena arena;                         /* must be the first member; see struct kl_table */
@@ -27,14 +26,6 @@ enum kl_rc kl_sql_table_expressions(
 bool kl_sql_is_key_type(struct kl_type t);
 /* Returns the type of part i of an index key. If the part is an expression, the table's expressions must be bound. */
 struct kl_type kl_sql_index_type(const struct kl_table *t, const struct kl_index *x, size_t i);
-/* Returns true if part i of an index key is a NUMERIC expression that is rounded to the scale of its type, as in
- * indexes from before KL_FORMAT_POSTGRES_TYPES. Has the precondition of kl_sql_index_type. */
-bool kl_sql_index_is_rounded(const struct kl_table *t, const struct kl_index *x, size_t i);
-/* Returns true if the index is from before KL_FORMAT_POSTGRES_TYPES, and its key or predicate may have had other values
- * then. Such an index is rebuilt (query/ddl/index_build.c). Returns false if its expressions cannot be bound. */
-bool kl_sql_index_is_outdated(const struct kl_table *t, const struct kl_index *x);
-/* Returns true if the index is ready and not outdated, so that its entries match the rows. */
-bool kl_sql_index_is_valid(const struct kl_table *t, const struct kl_index *x);
 /* Sets *ret_indexed to whether the B-tree `x` of `t` has an entry for ev->row, and if so, ret_key to its x->n_cols
  * values. They may borrow from the row and from ev->arena. */
 enum kl_rc kl_sql_index_values(const struct kl_table *t, const struct kl_index *x, struct kl_eval *ev,

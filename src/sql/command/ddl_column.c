@@ -2,7 +2,6 @@
  * Features that would need enforcement but are not implemented are rejected rather than
  * ignored. */
 #include "sql/command/parse.h"
-#include "base/format.h"
 #include "types/array.h"
 
 static enum kl_rc unsupported(struct kl_parser *p, const char *feature) {
@@ -175,7 +174,7 @@ static enum kl_rc take_scalar_type(
     if (p->ctx->session->connection && kl_slice_ieq_str(kl_slice(from, (size_t)(end - from)), "float")) {
         *ret = KL_TYPE(DOUBLE); /* over HTTP, FLOAT has 32 bits */
     }
-    if (kl_format() >= KL_FORMAT_POSTGRES_TYPES && kl_slice_ieq_str(kl_slice(from, (size_t)(end - from)), "numeric")) {
+    if (kl_slice_ieq_str(kl_slice(from, (size_t)(end - from)), "numeric")) {
         *ret = KL_TYPE_NUMERIC;
     }
     return take_declared(start, end, *ret, ret_declared);

@@ -8,7 +8,6 @@
  *
  * A B-tree is always ascending with NULLs last, and can be scanned in either direction. Strings are ordered bytewise,
  * so operator classes and the supported collations do not change it. */
-#include "base/format.h"
 #include "sql/bind/table_expressions.h"
 #include "sql/command/parse.h"
 #include "sql/expr/node.h"
@@ -365,14 +364,13 @@ static enum kl_rc choose_method(struct kl_parser *p, struct clauses *c) {
     return KL_OK;
 }
 
-/* Returns true if the declaration must be stored. Clauses that older data formats accept without storing them do not
- * require an upgrade. */
+/* Returns true if the declaration must be stored, because the columns and the method do not describe the index. */
 static bool needs_declaration(const struct kl_parser *p, const struct clauses *c) {
     const struct kl_index_declaration *d = c->declared;
     if (c->expr || d->predicate || d->n_parts > d->n_keys || d->method > KL_USING_HNSW || c->has_unsortable) {
         return true;
     }
-    if (d->method == KL_USING_TEXT || kl_format() < KL_FORMAT_POSTGRES_SCHEMAS) {
+    if (d->method == KL_USING_TEXT) {
         return false;
     }
     if (d->method == KL_USING_HNSW) {

@@ -1,5 +1,4 @@
 /* Parses CREATE, ALTER and DROP NAMESPACE, as well as USE and SET NAMESPACE. */
-#include "base/format.h"
 #include "base/json.h"
 #include "sql/command/parse.h"
 
@@ -68,7 +67,7 @@ static enum kl_rc table_type_option(struct kl_parser *p, struct kl_buf *out) {
         return kl_fail_at(p->err, KL_E_INVALID_INPUT, at, "default_table_type must be 'USER' or 'SHARED'");
     }
     kl_buf_printf(out, "\"" TABLE_TYPE_OPTION "\":\"%s\"", is_user ? "USER" : "SHARED");
-    return kl_format_require(KL_FORMAT_POSTGRES_SCHEMAS, TABLE_TYPE_OPTION, p->err);
+    return KL_OK;
 }
 
 enum kl_table_type kl_sql__default_table_type(const struct kl_parser *p, struct kl_slice ns) {

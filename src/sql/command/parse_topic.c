@@ -14,7 +14,6 @@
  *   ACK ns.t GROUP 'g' [CONSUMER 'c'] [PARTITION p] [UPTO] OFFSET n
  *   NACK ns.t GROUP 'g' [CONSUMER 'c'] [PARTITION p] OFFSET n [DELAY seconds] [REASON 'text']
  *   PUBLISH TO ns.t [KEY 'k'] VALUE 'v' */
-#include "base/format.h"
 #include "sql/command/parse.h"
 #include "sql/plan/standing.h"
 
@@ -268,9 +267,7 @@ static enum kl_rc add_source(struct kl_parser *p) {
     if (kl_sql__take(p, "where")) {
         KL_TRY(take_filter(p, table, &t->source.filter));
     }
-    if (kl_format() >= KL_FORMAT_RULES) {
-        t->source.omitted_causes = 1u << KL_CAUSE_UNDO | 1u << KL_CAUSE_MIGRATION;
-    }
+    t->source.omitted_causes = 1u << KL_CAUSE_UNDO | 1u << KL_CAUSE_MIGRATION;
     return kl_sql__take(p, "with") ? take_source_options(p, &t->source) : KL_OK;
 }
 

@@ -6,7 +6,7 @@
  * PostgreSQL's numeric does; only an explicit cast rounds to its declared scale.
  *
  * The scale of a decimal expression's type bounds the significant fractional digits of its values, unless the precision
- * is 0. Such a type is unconstrained, and its scale applies only to the keys of indexes from earlier formats. */
+ * is 0. Such a type is unconstrained. */
 #include "sql/expr/catalog.h"
 #include "sql/expr/expr_in.h"
 #include "types/tsvector.h"

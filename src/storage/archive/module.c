@@ -64,6 +64,7 @@ const struct kl__module kl__archive_module = {
             {.id = KL_META_GC_HORIZON, .apply = apply_horizon},
             {.id = KL_META_COLD, .apply = apply_archived},
             {.id = KL_META_GARBAGE},
+            {.id = KL_META_STORAGE_MARK},
         },
     .jobs = {&kl__cleanup_kind, &kl__flush_kind, &kl__compact_kind},
     .timers =

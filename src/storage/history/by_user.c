@@ -1,10 +1,9 @@
 /* Maintains the per-user index of the changes in the shared scope. history.h describes the keys.
  *
- * A new record is indexed in the commit that writes it. Older records, which were written before KL_FORMAT_LIMITS or
- * restored from a backup, are backfilled from the newest to the oldest, and each step lowers the id from which the
+ * A new record is indexed in the commit that writes it. Older records, which were restored
+ * from a backup, are backfilled from the newest to the oldest, and each step lowers the id from which the
  * index is complete. The steps read the records on the writer thread, so they cannot reintroduce a name that an erasure
  * has removed. */
-#include "base/format.h"
 #include "storage/history/internal.h"
 #include "storage/scan/user_records.h"
 
@@ -37,9 +36,6 @@ static enum kl_rc decode_indexed_from(struct kl_slice value, int64_t *ret_id, st
 void kl__by_user_add(struct kl__writer *w, struct kl_batch *b, const struct kl__change_record *c) {
     struct kl_key key;
     struct kl_err ignored = {0};
-    if (kl_format() < KL_FORMAT_LIMITS) {
-        return;
-    }
     put_keys(b, c);
     kl__indexed_key(&key);
     if (kl_batch_get(b, KL_CF_DEAD, kl_key_view(&key), &w->value, &ignored) == KL_E_NOT_FOUND) {
@@ -115,7 +111,7 @@ enum kl_rc kl__by_user_backfill(struct kl_engine *e, struct kl_err *err) {
     KL_TRY(kl__indexed_from(e, NULL, &from, err));
     enum kl_rc rc = kl__record_from(&h, 1, &oldest, err);
     kl__history_reader_deinit(&h);
-    while (rc == KL_OK && oldest < from && kl_format() >= KL_FORMAT_LIMITS && !e->stopping) {
+    while (rc == KL_OK && oldest < from && !e->stopping) {
         struct kl__awaited step;
         kl__awaited_init(&step, e, KL_SHARD_SHARED, apply_backfill);
         rc = kl__awaited_end(&step, kl__cmd_post(&step.cmd), err);

@@ -1,7 +1,6 @@
 /* Retention of the files that earlier row versions reference. See files.h. */
 #include "storage/history/files.h"
 
-#include "base/format.h"
 #include "storage/history/internal.h"
 #include "storage/scan/scan_internal.h"
 
@@ -33,9 +32,7 @@ void kl__history_hold_files(struct kl_batch *b, const struct kl_scope *scope, co
 void kl__history_forget_file(struct kl_batch *b, const struct kl_scope *scope, uint32_t table, int64_t id) {
     struct kl_key key;
     kl__hold_key(&key, scope, table, id);
-    if (kl_format() >= KL_FORMAT_AGENTS) {
-        kl_batch_del(b, KL_CF_DEAD, kl_key_view(&key));
-    }
+    kl_batch_del(b, KL_CF_DEAD, kl_key_view(&key));
 }
 
 /* Context for looking up the history entry whose old row references a file. */

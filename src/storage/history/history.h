@@ -25,7 +25,7 @@
  * An erasure records no history. It commits a note with each row that it changes, and deletes the note after removing
  * the earlier versions of that row, so that no version is missed after a crash.
  *
- * The per-user index exists from KL_FORMAT_LIMITS on. Readers scan the records below `indexed`, and the sweep adds
+ * The per-user index lacks restored records at first. Readers scan the records below `indexed`, and the sweep adds
  * those records to the index. An index key may outlive its record.
  *
  * An entry is the net effect of one commit on one row, so intermediate versions within the commit are not recorded. It

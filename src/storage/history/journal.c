@@ -4,7 +4,6 @@
  * savepoints and includes cascades, so individual statements need no history logic. A workspace builds its entries in
  * the query pool, with provisional sequence numbers. Only the change records, which contain the commit time, are
  * written on the writer thread. */
-#include "base/format.h"
 #include "storage/history/internal.h"
 
 #include <stdlib.h>
@@ -391,7 +390,7 @@ int64_t kl__journal_put_records(struct kl__writer *w, const struct kl_snowflake_
         if (t != NULL && t->options.history_seconds > 0) {
             kl__history_start_now(w->engine, t->id);
         }
-        if (t != NULL && kl_format() >= KL_FORMAT_AGENTS) {
+        if (t != NULL) {
             kl__history_rewritten_now(w->engine, t->id);
         }
     }

@@ -6,13 +6,13 @@
 #include <stdio.h>
 
 #define FORMAT 1
-#define PREFIX_BYTES 7
+#define PREFIX_BYTES 2
 #define KEEP_US (600 * KL_US_PER_SEC) /* time for submitting the job, and for reading its result */
 
 enum record { STATEMENT = 's', PROGRESS = 'p' };
 
 static struct kl_slice record_key(enum record record, int64_t number, struct kl_key *out) {
-    const char prefix[PREFIX_BYTES] = {KL_META_MARK, 'f', 'i', 'l', 'l', ' ', (char)record};
+    const char prefix[PREFIX_BYTES] = {KL_META_ALL_USERS, (char)record};
     out->len = 0;
     kl_key_append(out, kl_slice(prefix, sizeof(prefix)));
     kl_key_append_be64(out, (uint64_t)number);

@@ -1,7 +1,7 @@
 /* The records of a job that runs a write for all users (engine/all_users_job.c). Integers in values are varints.
  *
- *   KL_META_MARK u8 | "fill s" | number u64 be   -> the statement; see all_users_job.c
- *   KL_META_MARK u8 | "fill p" | number u64 be   -> format u8 1 | the fields of kl__all_users_progress, in order
+ *   KL_META_ALL_USERS u8 | 's' | number u64 be   -> the statement; see all_users_job.c
+ *   KL_META_ALL_USERS u8 | 'p' | number u64 be   -> format u8 1 | the fields of kl__all_users_progress, in order
  *
  * Both are written before the job is submitted. They are deleted by the statement that has waited for the job, or else
  * by a sweep. The functions may be called on any thread that may block, unless noted. */

@@ -3,7 +3,6 @@
  * The check runs on the writer thread, after all earlier commands of its batch, so concurrent statements cannot exceed
  * a limit together. If another writer thread owns the user's second ledger, the check sees only its committed state. */
 #include "auth/changes.h"
-#include "base/format.h"
 #include "storage/history/history.h"
 #include "storage/quota/ledger.h"
 #include "storage/shard/erased.h"
@@ -80,7 +79,7 @@ enum kl_rc kl__quota_begin(struct kl__writer *w, const struct kl_session *s, enu
     q->obeys_table_quotas = kind != KL__QUOTA_DELETE && s->role <= KL_ROLE_USER;
     q->measured_table = 0;
     q->cancelled = cancelled;
-    if (kl_format() < KL_FORMAT_LIMITS || *slot == stamp) {
+    if (*slot == stamp) {
         return KL_OK;
     }
     account_init(&a, w->engine, w->cat, s->user);
@@ -358,7 +357,7 @@ enum kl_rc kl__quota_check(struct kl__writer *w, struct kl_slice user, uint64_t 
     struct kl__usage usage;
     uint64_t stamp;
     _Atomic uint64_t *slot = untracked_slot(w->engine, user, &stamp);
-    if (kl_format() < KL_FORMAT_LIMITS || *slot == stamp) {
+    if (*slot == stamp) {
         return KL_OK;
     }
     account_init(&a, w->engine, w->cat, user);
@@ -381,7 +380,5 @@ void kl__quota_erase_shared(struct kl__writer *w, struct kl_slice user) {
     struct kl_key key;
     kl__ledger_init(&shared, w->engine, w->cat, user, true);
     struct kl_batch *batch = kl__shard(w->engine, kl__ledger_key(&shared, &key))->batch;
-    if (kl_format() >= KL_FORMAT_LIMITS) {
-        kl_batch_del(batch, KL_CF_DEAD, kl_key_view(&key));
-    }
+    kl_batch_del(batch, KL_CF_DEAD, kl_key_view(&key));
 }

@@ -1,11 +1,10 @@
-/* Stores ledgers in the dead column family. They are written from format 4 on.
+/* Stores ledgers in the dead column family.
  *
  *   user's scope | KL_USAGE_ID u32 | 'u'                                         for USER tables
  *   shared scope | KL_USAGE_ID u32 | first 16 bytes of SHA-256 of the user id    for SHARED tables
  *
  *   u8 version 1 | v measured_for | entries: v table | u8 kind | v first_s | v last_s | v amount      v: varint
  *
- * The kinds from KL__USAGE_MEASURED on are written from format 7 on.
  *
  * For usage that expires, all additions within a quarter of its lifetime share one entry. A table therefore has at most
  * six entries of each kind, and bytes are charged for at most a quarter longer than the data is retained. */

@@ -3,7 +3,6 @@
  * A measurement reads one user's partitions in the query pool, before that user's next write. It never delays other
  * users. Writes that add data wait for the measurement, so only a concurrent DELETE can make its result too high. For a
  * user without a storage quota, only the tables with USER_BYTES are measured. */
-#include "base/format.h"
 #include "storage/history/history.h"
 #include "storage/quota/ledger.h"
 #include "storage/scan/user_records.h"
@@ -30,7 +29,7 @@ void kl__quotas_free(struct kl__quotas *q) { free(q); }
 
 uint64_t kl__quota_limit(const struct kl_engine *e, const struct kl_user *u) {
     const struct kl_quota_options *o = &e->options.quotas;
-    if (kl_format() < KL_FORMAT_LIMITS || u->deleted_us != 0 || u->role == KL_ROLE_SYSTEM) {
+    if (u->deleted_us != 0 || u->role == KL_ROLE_SYSTEM) {
         return 0;
     }
     if (u->has_storage_limit) {

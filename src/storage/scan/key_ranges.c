@@ -41,10 +41,6 @@ static struct kl_type col_type(const struct builder *b, size_t col) {
     return b->index ? kl_sql_index_type(t, b->index, col) : t->cols[t->pk[col]].type;
 }
 
-static bool has_rounded_keys(const struct builder *b, size_t col) {
-    return b->index && kl_sql_index_is_rounded(b->entries->scan->table, b->index, col);
-}
-
 /* ---- values ---- */
 
 /* Evaluates an expression into *ret. Returns KL_E_END if the result is NULL. */
@@ -68,7 +64,7 @@ static enum kl_rc cast_value(struct builder *b, size_t col, struct kl_val *v, bo
         return KL_E_NOT_FOUND;
     }
     kl_expr_cmp_fn *cmp = kl_expr__cmp_fn((struct kl_type){.id = original.type}, type);
-    *ret_same = cmp != NULL && cmp(&original, v) == 0 && !has_rounded_keys(b, col);
+    *ret_same = cmp != NULL && cmp(&original, v) == 0;
     b->entries->exact &= *ret_same;
     return KL_OK;
 }
@@ -77,15 +73,6 @@ static enum kl_rc cast_value(struct builder *b, size_t col, struct kl_val *v, bo
  * key becomes longer or larger than any stored entry. */
 static enum kl_rc encode_value(struct builder *b, size_t col, const struct kl_val *v) {
     struct kl_type type = col_type(b, col);
-    struct kl_val rounded;
-    if (!v->null && has_rounded_keys(b, col)) {
-        type.precision = 38;
-        b->entries->exact = false;
-        if (kl_val_cast(v, type, KL_CAST_EXPLICIT, b->ev->arena, &rounded, NULL) != KL_OK) {
-            return KL_E_NOT_FOUND;
-        }
-        v = &rounded;
-    }
     b->key.len = b->ends[col];
     uint32_t any_scale = kl_type_has_any_scale(type);
     enum kl_rc rc =
@@ -314,7 +301,7 @@ static size_t first_column_len(const struct builder *b, struct kl_slice key) {
     if (b->index && key.len > 0 && key.ptr[0] == NULL_TAG) {
         return at;
     }
-    if (kl_type_has_any_scale(col_type(b, 0)) && !has_rounded_keys(b, 0)) {
+    if (kl_type_has_any_scale(col_type(b, 0))) {
         return at + KL_DEC_KEY_BYTES;
     }
     while (size == 0 && at + 1 < key.len && (key.ptr[at] != 0 || key.ptr[at + 1] != 0)) {

@@ -1,13 +1,13 @@
 /* Marker files in the directories of filesystem storages (kl_blob_create_marker). If the disk of a marked storage is
  * not mounted, the missing marker prevents the server from writing to the directory or treating it as empty.
  *
- * CREATE STORAGE creates the marker. A storage from an older data directory or from RESTORE gets its marker once one of
+ * CREATE STORAGE creates the marker. A storage from RESTORE gets its marker once one of
  * its files is found in the directory, or if it has no known files. This happens only once, because a record in the
  * store lists each marked storage.
  *
  * In a cluster, each node also marks its own directory when it opens the storage (storages.c).
  *
- *   Key:    KL_META_MARK u8 | "storage " | id
+ *   Key:    KL_META_STORAGE_MARK u8 | id
  *   Value:  version u8 (1) */
 #include "storage/scan/storages.h"
 #include "storage/shard/shard_map.h"
@@ -22,7 +22,7 @@
 #define TRIES_MAX 100
 
 static struct kl_slice record_key(struct kl_slice id, char key[KEY_BYTES]) {
-    int n = snprintf(key, KEY_BYTES, "%cstorage %.*s", KL_META_MARK, KL_FMT(id));
+    int n = snprintf(key, KEY_BYTES, "%c%.*s", KL_META_STORAGE_MARK, KL_FMT(id));
     KL_ASSERT(n < KEY_BYTES);
     return kl_slice(key, (size_t)n);
 }

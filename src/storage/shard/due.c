@@ -6,7 +6,7 @@
 
 #include <stdlib.h>
 
-#define PREFIX_BYTES 7 /* length of a key up to and including the shard */
+#define PREFIX_BYTES 3 /* length of a key up to and including the shard */
 #define RECENT_SLOTS 4096
 
 struct kl__due_recent {
@@ -39,7 +39,7 @@ void kl__due_free(struct kl_engine *e) {
 /* ---- keys ---- */
 
 struct kl_slice kl__due_encode(const struct kl__due_key *key, struct kl_key *out) {
-    const char prefix[PREFIX_BYTES] = {KL_META_MARK, 'd', 'u', 'e', ' ', (char)(key->shard >> 8), (char)key->shard};
+    const char prefix[PREFIX_BYTES] = {KL_META_DUE, (char)(key->shard >> 8), (char)key->shard};
     out->len = 0;
     kl_key_append(out, kl_slice(prefix, sizeof(prefix)));
     kl_key_append_be64(out, (uint64_t)key->at_s);

@@ -1,11 +1,10 @@
 /* The due list: future work for single partitions, users and records, in the order of its due time. It keeps the cost
  * of background work proportional to activity instead of to the number of users.
  *
- *   KL_META_MARK u8 | "due " | shard u16 | due time in seconds i64 | task u8 | id u32 | subject   -> empty
+ *   KL_META_DUE u8 | shard u16 | due time in seconds i64 | task u8 | id u32 | subject   -> empty
  *
  * Integers are big-endian. `id` is usually a table id or 0. A subject that refers to a user is the user id, optionally
- * followed by a NUL and more bytes, so that an erasure can find it. Servers without a due list replicate and ignore
- * records of this kind, so the list also works in a cluster that has not been upgraded yet.
+ * followed by a NUL and more bytes, so that an erasure can find it.
  *
  * Code that writes records does not schedule their work. Each task derives its keys from the records that a commit
  * writes, and the keys become part of that commit (due.c). A timer runs the keys that are due (due_run.c). If the rules

@@ -28,7 +28,6 @@ struct kl__due {
     unsigned next_shard;
     struct kl__due_scan {
         int64_t first_id; /* identifies the leadership that this state is from */
-        unsigned format;  /* the data format when this state was created */
         bool is_current;  /* no scan of all records is needed */
         bool is_running, has_failed;
         struct kl_key request; /* key of the request for one table, or empty in a scan of all records */

@@ -1,14 +1,12 @@
 /* Writes the due list's keys (due.h) for records that were stored without them or under other rules.
  *
- *   KL_META_MARK u8 | "scanned"                              -> the settings of the last scan of all records, or empty
- *   KL_META_MARK u8 | "rescan " | id i64 be | table u32 be   -> empty: a request to scan one table
+ *   KL_META_DUE_SCANNED u8                             -> the settings of the last scan of all records, or empty
+ *   KL_META_DUE_RESCAN u8 | id i64 be | table u32 be   -> empty: a request to scan one table
  *
- * All records are scanned if the first record is missing or the settings have changed. Before KL_FORMAT_DUE, the record
- * is not written and every new leader scans, because the previous leader may have run a version without the list.
+ * All records are scanned if the first record is missing or the settings have changed.
  *
  * A scan runs on the background thread in short steps. The scan of a table is a walk (walk.h), which resumes after a
  * restart. The scan of all records also covers keys outside partitions, and starts over. */
-#include "log/format_record.h"
 #include "storage/shard/due_internal.h"
 #include "storage/shard/erased.h"
 #include "storage/shard/pool.h"
@@ -32,10 +30,9 @@ struct step {
 
 /* ---- requests ---- */
 
-static struct kl_slice mark_key(const char *name, struct kl_key *out) {
-    out->data[0] = KL_META_MARK;
+static struct kl_slice record_key(enum kl_meta_kind kind, struct kl_key *out) {
+    out->data[0] = (char)kind;
     out->len = 1;
-    kl_key_append(out, kl_slice_str(name));
     return kl_key_view(out);
 }
 
@@ -55,7 +52,8 @@ static struct kl_slice encode_settings(const struct kl_engine *e, struct kl_key 
 static bool was_scanned(struct kl_engine *e, struct kl_snapshot *snap, struct kl_slice settings) {
     struct kl_key key;
     struct kl_pinned record = {0};
-    bool found = kl_store_get(e->options.store, snap, KL_CF_META, mark_key("scanned", &key), &record, NULL) == KL_OK &&
+    bool found = kl_store_get(e->options.store, snap, KL_CF_META, record_key(KL_META_DUE_SCANNED, &key), &record,
+                     NULL) == KL_OK &&
                  (settings.len == 0 || kl_slice_eq(record.value, settings));
     kl_pinned_release(&record);
     return found;
@@ -87,7 +85,7 @@ void kl__due_on_catalog_change(struct kl_engine *e, const struct kl_cat *before,
             kl_table_retention_ms(d.new_table) < kl_table_retention_ms(d.old_table) ||
             has_lost_file_column(d.old_table, d.new_table)) {
             struct kl_key key;
-            mark_key("rescan ", &key);
+            record_key(KL_META_DUE_RESCAN, &key);
             kl_key_append_be64(&key, (uint64_t)kl_snowflake_next(e->options.ids));
             kl_key_append_be32(&key, d.new_table->id);
             kl_batch_put(kl__shard(e, KL_SHARD_META)->batch, KL_CF_META, kl_key_view(&key), KL_SLICE_NONE);
@@ -107,7 +105,7 @@ static enum kl_rc apply_barrier(struct kl__cmd *c, struct kl__writer *w, struct 
 /* Forgets the settings of the last scan, so that returning to them before this scan has finished causes another. */
 static enum kl_rc apply_begin(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct kl_key key;
-    kl_batch_put(s->batch, KL_CF_META, mark_key("scanned", &key), KL_SLICE_NONE);
+    kl_batch_put(s->batch, KL_CF_META, record_key(KL_META_DUE_SCANNED, &key), KL_SLICE_NONE);
     return KL_OK;
 }
 
@@ -118,8 +116,8 @@ static enum kl_rc begin_scan(struct kl_engine *e, struct kl__due_scan *scan, str
     scan->family = 0;
     if (scan->is_current) {
         struct kl_key prefix;
-        struct kl_iter *it = kl_iter_new(
-            e->options.store, &(struct kl_iter_options){.cf = KL_CF_META, .prefix = mark_key("rescan ", &prefix)});
+        struct kl_iter *it = kl_iter_new(e->options.store,
+            &(struct kl_iter_options){.cf = KL_CF_META, .prefix = record_key(KL_META_DUE_RESCAN, &prefix)});
         kl_iter_seek_first(it);
         if (kl_iter_valid(it) && kl_iter_key(it).len <= sizeof(scan->request.data)) {
             kl_key_append(&scan->request, kl_iter_key(it));
@@ -148,12 +146,9 @@ static enum kl_rc apply_end(struct kl__cmd *c, struct kl__writer *w, struct kl__
     struct kl_key key, settings;
     if (scan->request.len > 0) {
         kl_batch_del(s->batch, KL_CF_META, kl_key_view(&scan->request));
-    } else if (scan->format >= KL_FORMAT_DUE) {
-        kl_batch_put(s->batch, KL_CF_META, mark_key("scanned", &key), encode_settings(w->engine, &settings));
-        if (w->engine->cluster == NULL) {
-            /* An older server must not open the store from now on, because it would write records without keys. */
-            kl_format_put(s->batch, kl_format());
-        }
+    } else {
+        kl_batch_put(
+            s->batch, KL_CF_META, record_key(KL_META_DUE_SCANNED, &key), encode_settings(w->engine, &settings));
     }
     return KL_OK;
 }
@@ -298,9 +293,9 @@ void kl__due_scan(struct kl_engine *e) {
     struct kl_err err = {0};
     enum kl_rc rc = KL_OK;
     pthread_mutex_lock(&e->background.due->lock);
-    if (scan->first_id != e->first_id || scan->format != kl_format()) {
+    if (scan->first_id != e->first_id) {
         struct kl_key settings;
-        *scan = (struct kl__due_scan){.first_id = e->first_id, .format = kl_format()};
+        *scan = (struct kl__due_scan){.first_id = e->first_id};
         scan->is_current = was_scanned(e, NULL, encode_settings(e, &settings));
     }
 

@@ -12,12 +12,8 @@ struct kl_slice kl__placement_prefix(enum kl_cf cf, struct kl_slice key) {
         n = sizeof(uint16_t) + 1;
     } else if (key.len > 0 && kl_record_placement((uint8_t)key.ptr[0]) != KL_PLACED_BY_KEY) {
         n = 1;
-    } else if (key.len > 0 && key.ptr[0] == KL_META_MARK) {
-        if (kl_slice_starts_with(kl_slice_from(key, 1), KL_S("due "))) {
-            n = 1 + strlen("due ") + sizeof(uint16_t);
-        } else if (kl_slice_starts_with(kl_slice_from(key, 1), KL_S("used "))) {
-            n = 1 + strlen("used ");
-        }
+    } else if (key.len > 0 && key.ptr[0] == KL_META_DUE) {
+        n = 1 + sizeof(uint16_t);
     }
     return n <= key.len ? kl_slice_head(key, n) : KL_SLICE_NONE;
 }

@@ -17,7 +17,6 @@
  * full, and rows of the largest holders are evicted afterwards (stream_evict.c).
  *
  * In a cluster, only the leader expires and evicts rows, and the followers apply its changes (stream_relay.c). */
-#include "base/format.h"
 #include "storage/shard/shard_map.h"
 #include "storage/shard/stream_cursor.h"
 #include "storage/shard/stream_rows.h"
@@ -599,7 +598,7 @@ void kl__stream_apply_clear(struct kl__streams *s, struct kl__writer *w, const s
 size_t kl__stream_clear(struct kl__streams *s, struct kl__writer *w, struct kl_table *t, struct kl_slice user) {
     const struct kl__ring *p = kl__ring_find(s, t->id, user);
     size_t n = p != NULL ? p->count - p->n_removed : 0;
-    if (n <= KL__STREAM_STEP_ROWS || (s->listener != NULL && kl_format() < KL_FORMAT_LIMITS)) {
+    if (n <= KL__STREAM_STEP_ROWS) {
         return 0;
     }
     int64_t seq = kl_snowflake_next(s->engine->options.ids);

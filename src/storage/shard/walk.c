@@ -16,7 +16,7 @@
 /* ---- the position ---- */
 
 static struct kl_slice position_key(enum kl__walk_kind kind, uint64_t number, struct kl_key *out) {
-    const char prefix[] = {KL_META_MARK, 'w', 'a', 'l', 'k', ' ', (char)kind};
+    const char prefix[] = {KL_META_WALK, (char)kind};
     out->len = 0;
     kl_key_append(out, kl_slice(prefix, sizeof(prefix)));
     kl_key_append_be64(out, number);

@@ -3,7 +3,7 @@
  * It consists of phases, each of which reads one column family, shard by shard. A step reads a few thousand keys with
  * one iterator at one snapshot, and commits their work together with the position of the next step:
  *
- *   KL_META_MARK u8 | "walk " | kind u8 | number u64 be   -> phase u8 | shard u16 be | key
+ *   KL_META_WALK u8 | kind u8 | number u64 be   -> phase u8 | shard u16 be | key
  *
  * A walk with the same kind and number resumes there after a crash or on a new leader, so the order of a kind's phases
  * is part of the data format. The record is deleted at the end, so an owner that crashes just then repeats the walk.

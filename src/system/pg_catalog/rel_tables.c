@@ -179,7 +179,7 @@ static void index_row(struct kl__pg_rows *r, const struct kl__pg_object *o) {
     ROW(r, COL(indexrelid, o->oid), COL(indrelid, o->relation->oid), COL(indnatts, d.n_parts),
         COL(indnkeyatts, d.n_keys), COL(indisunique, o->index == NULL || o->index->unique),
         COL(indisprimary, o->index == NULL), COL(indimmediate, true),
-        COL(indisvalid, o->index == NULL || kl_sql_index_is_valid(o->table, o->index)), COL(indisready, true),
+        COL(indisvalid, o->index == NULL || o->index->state == KL_INDEX_READY), COL(indisready, true),
         COL(indislive, true), COL(indexprs, expressions), COL(indpred, predicate));
     SET(r, COL(indkey, kl__pg_numbers(r, attnums, d.n_parts)),
         COL(indcollation, kl__pg_numbers(r, collations, d.n_keys)), COL(indclass, kl__pg_numbers(r, classes, d.n_keys)),

@@ -22,7 +22,7 @@ static enum kl_rc compute_entry(const struct kl__indexer *in, const struct kl_in
     uint32_t any_scale = 0;
     for (size_t i = 0; i < ix->n_cols; i++) {
         ret->sole &= !key[i].null;
-        if (kl_type_has_any_scale(kl_sql_index_type(in->table, ix, i)) && !kl_sql_index_is_rounded(in->table, ix, i)) {
+        if (kl_type_has_any_scale(kl_sql_index_type(in->table, ix, i))) {
             any_scale |= 1u << i;
         }
     }
@@ -113,19 +113,6 @@ enum kl_rc kl__dml_fail_unique(struct kl__dml *d, const struct kl_index *ix, con
     return KL_E_CONSTRAINT;
 }
 
-/* Fails if a unique index cannot determine whether a key exists, because it is outdated or is being rebuilt. Unlike a
- * first build, a rebuild has no statement that could fail in place of the write that added a duplicate. */
-static enum kl_rc require_entries(struct kl__dml *d, const struct kl_index *ix) {
-    if (ix->state == KL_INDEX_BUILDING || kl_sql_index_is_valid(d->table, ix)) {
-        return KL_OK;
-    }
-    kl_fail_state(d->err, KL_E_EXEC, KL_STATE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-        "unique index \"%s\" accepts no new keys until it has been rebuilt", ix->name);
-    kl_err_hint(d->err, "Retry when system.indexes shows it as ready. A cluster needs CLUSTER UPGRADE first. The "
-                        "server logs why a rebuild fails.");
-    return KL_E_EXEC;
-}
-
 enum kl_rc kl__index_find(
     struct kl__dml *d, const struct kl_index *ix, const struct kl_val *vals, struct kl_key *ret_key, int64_t *ret_seq) {
     struct kl__index_entry entry;
@@ -134,7 +121,6 @@ enum kl_rc kl__index_find(
     if (!entry.sole) {
         return KL_E_NOT_FOUND;
     }
-    KL_TRY(require_entries(d, ix));
     return kl__index_owner(d->shard->batch, &entry.key, &d->writer->value, ret_seq, d->err);
 }
 
@@ -188,9 +174,6 @@ static enum kl_rc move_entry(struct kl__dml *d, const struct kl_index *ix, const
     }
     if (!is.exists) {
         return KL_OK;
-    }
-    if (is.sole && !same) {
-        KL_TRY(require_entries(d, ix));
     }
     if (is.sole && (!same || ix->state != KL_INDEX_READY)) {
         enum kl_rc rc = find_owner(d, ix, &is.key, &owner);

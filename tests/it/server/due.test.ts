@@ -62,7 +62,7 @@ describe('the due list', { concurrency: true, timeout: 120_000 }, () => {
   });
 
   test('a data directory from before the due list is scanned, even if the first scan crashes', async (t) => {
-    // With these faults, the server writes neither keys nor the record of a finished scan, like an earlier version.
+    // With these faults, the server writes neither keys nor the record of a finished scan.
     const { server, clock, restart } = await start(t, {}, 'due.omit:1+,due.scan:1+');
     await createWork(server.root());
     await server.root().all(`CREATE USER gone; DROP USER gone; CREATE USER ann; CREATE TOPIC d.topic;

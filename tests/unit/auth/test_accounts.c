@@ -1,6 +1,5 @@
 /* Tests user claims, building the email index in a store that predates the index, and the lifetime of email tokens. */
 #include "auth/directory.h"
-#include "base/format.h"
 #include "helper.h"
 
 /* Checks the JSON claims of a user, and that comparing claims ignores per-token claims such as exp, iat and jti. */
@@ -53,22 +52,21 @@ static void email_index_is_built_for_an_older_store(void **state) {
 
 static void count_sampled(void *ctx, struct kl_slice id) { ++*(size_t *)ctx; }
 
-/* Checks that the directory is built in steps after an upgrade, and is maintained from then on. */
-static void directory_is_built_for_an_older_store(void **state) {
+/* Checks that an incomplete directory is built in steps, and is maintained from then on. */
+static void incomplete_directory_is_built(void **state) {
     struct kl_directory_counts scanned, stored;
     size_t steps = 0;
-    kl_format_use(KL_FORMAT_ROUTINES);
     for (int i = 0; i < 5000; i++) {
         struct kl_slice id = kl_slice_str(kl_arena_printf(&world.arena, "u%d", i));
         kl_user_put(
             world.batch, &(struct kl_user){.id = id, .auth_type = KL_AUTH_OAUTH, .email = id, .deleted_us = i % 2});
     }
+    const char count_key[] = {KL_META_DIRECTORY, 1}, end_key[] = {KL_META_DIRECTORY + 1};
     commit();
-    assert_int_equal(
-        kl_directory_build(world.store, world.batch, &(struct kl_directory_build){0}, NULL), KL_E_UNCHANGED);
+    kl_batch_del_range(world.batch, KL_CF_META, kl_slice(count_key, 2), kl_slice(end_key, 1));
+    commit();
     OK(kl_directory_count(world.store, &scanned, &world.err));
 
-    kl_format_use(kl_format_newest());
     for (struct kl_directory_build build = {0}; !build.done; steps++) {
         assert_false(kl_directory_is_complete(world.store));
         OK(kl_directory_build(world.store, world.batch, &build, &world.err));
@@ -134,22 +132,8 @@ static void sweep(void **state) {
     assert_false(is_valid(expired) || is_valid(erased));
 }
 
-static void tokens_survive_the_upgrade(void **state) {
-    kl_format_use(KL_FORMAT_AGENTS);
-    struct kl_slice before = put_token("a@x.org", "a", 900);
-    kl_format_use(kl_format_newest());
-    struct kl_slice after = put_token("a@x.org", "a", 900);
-    commit();
-    assert_true(is_valid(before) && is_valid(after));
-    struct kl_mail_token t = {.purpose = KL_MAIL_RESET};
-    OK(kl_mail_token_check(world.store, NULL, before, &world.arena, &t, &world.err));
-    kl_mail_token_remove(world.batch, &t);
-    commit();
-    assert_true(!is_valid(before) && is_valid(after));
-}
-
 int main(void) {
-    const struct CMUnitTest tests[] = {CASE(claims), CASE(email_index_is_built_for_an_older_store),
-        CASE(directory_is_built_for_an_older_store), CASE(sweep), CASE(tokens_survive_the_upgrade)};
+    const struct CMUnitTest tests[] = {
+        CASE(claims), CASE(email_index_is_built_for_an_older_store), CASE(incomplete_directory_is_built), CASE(sweep)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

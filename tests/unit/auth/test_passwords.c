@@ -1,6 +1,5 @@
 /* Tests the password policy, password hashing, and the inputs that verification must reject. */
 #include "helper.h"
-#include "base/format.h"
 
 static void check(const struct kl_password_policy *p, const char *password, const char *text) {
     struct kl_err err = {0};
@@ -113,18 +112,6 @@ static void missing_hash_takes_as_long_as_a_real_one(void **state) {
     assert_true(none > real / 4);
 }
 
-/* Checks that no SCRAM verifier is stored before CLUSTER UPGRADE. Servers that know only the first data format reject
- * every password if anything follows the bcrypt hash. */
-static void verifiers_wait_for_the_upgrade(void **state) {
-    char hash[KL_PASSWORD_HASH_MAX];
-    kl_format_use(KL_FORMAT_FIRST);
-    OK(kl_password_hash(4, KL_S("x"), hash, &world.err));
-    assert_int_equal(strlen(hash), 60);
-    kl_format_use(kl_format_newest());
-    kl_scram_add(KL_S("x"), hash);
-    assert_true(kl_scram_of(kl_slice_str(hash), &(struct kl_scram){0}));
-}
-
 /* Checks the examples of RFC 4013, and passwords that PostgreSQL uses unchanged because SASLprep rejects them. */
 static void verifiers_apply_saslprep(void **state) {
     static const struct {
@@ -149,6 +136,6 @@ static void verifiers_apply_saslprep(void **state) {
 int main(void) {
     const struct CMUnitTest tests[] = {CASE(policy), CASE(hash_and_verify), CASE(known_hash),
         CASE(invalid_hash_matches_no_password), CASE(missing_hash_takes_as_long_as_a_real_one),
-        CASE(verifiers_wait_for_the_upgrade), CASE(verifiers_apply_saslprep)};
+        CASE(verifiers_apply_saslprep)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

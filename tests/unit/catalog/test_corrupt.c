@@ -107,16 +107,43 @@ static void namespaces(void **state) {
 
 static void identity(void **state) { corrupt_exhaustively(KL_META_IDENTITY); }
 
-static void newer_format(void **state) {
+static void unsupported_formats(void **state) {
     char key = KL_META_IDENTITY;
-    struct kl_buf rec = {0};
-    kl_buf_u8(&rec, 1);
-    kl_buf_le32(&rec, 2);
-    kl_buf_puts(&rec, "whatever comes with format 2");
-    put_raw(kl_slice(&key, 1), kl_buf_view(&rec));
+    put_raw(kl_slice(&key, 1), KL_S("\1\x63\0\0\0whatever comes with format 99"));
     assert_int_equal(try_open(), KL_E_UNSUPPORTED);
-    assert_err("the data directory has format 2 and requires a newer KalamDB; this version reads formats up to 1");
-    kl_buf_deinit(&rec);
+    assert_err("the data directory has format 99, but the newest format that this server supports is 12");
+    put_raw(kl_slice(&key, 1), KL_S("\1\1\0\0\0whatever came with format 1"));
+    assert_int_equal(try_open(), KL_E_UNSUPPORTED);
+    assert_err("the data directory has format 1, but the oldest format that this server supports is 12");
+}
+
+/* Checks the framing of a table record's optional sections. Tag 1 is the comment, and tag 4 the history. */
+static void table_sections(void **state) {
+    const struct {
+        struct kl_slice sections;
+        enum kl_rc rc;
+    } cases[] = {
+        {KL_S("\1\2\1x\4\1\7\0"), KL_OK},        /* both sections */
+        {KL_S("\4\1\7\1\2\1x\0"), KL_E_CORRUPT}, /* wrong order */
+        {KL_S("\4\1\7\4\1\7\0"), KL_E_CORRUPT},  /* duplicate */
+        {KL_S("\4\2\7\7\0"), KL_E_CORRUPT},      /* unused content */
+        {KL_S("\1\1\1x\0"), KL_E_CORRUPT},       /* content that exceeds its section */
+        {KL_S("\x7f\1\7\0"), KL_E_CORRUPT},      /* unknown tag */
+        {KL_S("\4\1\7"), KL_E_CORRUPT}           /* no end tag */
+    };
+    struct kl_buf key = {0}, record = {0};
+    OK(make_table("default", "t", NULL));
+    read_raw(KL_META_TABLE, &key, &record);
+    size_t end_tag_at = record.len - 1;
+
+    for (size_t i = 0; i < KL_LEN(cases); i++) {
+        record.len = end_tag_at;
+        kl_buf_slice(&record, cases[i].sections);
+        put_raw(kl_buf_view(&key), kl_buf_view(&record));
+        assert_int_equal(try_open(), cases[i].rc);
+    }
+    kl_buf_deinit(&key);
+    kl_buf_deinit(&record);
 }
 
 static void identity_lost(void **state) {
@@ -212,8 +239,8 @@ static void commit_fails(void **state) {
 #define CASE(f) cmocka_unit_test_setup_teardown(f, world_setup, world_teardown)
 
 int main(void) {
-    const struct CMUnitTest tests[] = {CASE(tables), CASE(namespaces), CASE(identity), CASE(newer_format),
-        CASE(identity_lost), CASE(table_without_namespace), CASE(counter_corrupt), CASE(counter_too_low),
-        CASE(shard_count_is_persistent) FAULT_CASES};
+    const struct CMUnitTest tests[] = {CASE(tables), CASE(namespaces), CASE(identity), CASE(unsupported_formats),
+        CASE(table_sections), CASE(identity_lost), CASE(table_without_namespace), CASE(counter_corrupt),
+        CASE(counter_too_low), CASE(shard_count_is_persistent) FAULT_CASES};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

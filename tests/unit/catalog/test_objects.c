@@ -1,7 +1,6 @@
 /* Tests indexes, constraints, all ALTER TABLE operations, views and storages: their errors, their stored definitions,
  * and that they survive a restart. */
 #include "helper.h"
-#include "base/format.h"
 
 static struct kl_slice S(const char *s) {
     return kl_slice_str(s);
@@ -440,92 +439,11 @@ static void storages(void **state) {
     assert_int_equal(CHANGE(kl_cat_drop_storage(world.catalog, S("fast-1"), &world.err)), KL_E_NOT_FOUND);
 }
 
-/* Checks that a table record of format 1 can still be read. That format predates indexes, and ends before their
- * section. */
-static void records_of_the_first_format(void **state) {
-    uint32_t id = make_items();
-    char key[5] = {KL_META_TABLE, (char)(id >> 24), (char)(id >> 16), (char)(id >> 8), (char)id};
-    struct kl_buf rec = {0};
-    OK(kl_batch_get(world.batch, KL_CF_META, kl_slice(key, 5), &rec, &world.err));
-    assert_int_equal(rec.data[0], 3);
-    assert_int_equal(rec.data[rec.len - 1], 0); /* the table has no CHECK constraints and no indexes */
-    struct kl_table *created = get_table("app", "t");
-    struct kl_buf versions = {0};
-    kl_buf_varint(&versions, 1); /* the record has one schema version, whose number is 1 */
-    kl_buf_varint(&versions, 1);
-    kl_buf_le64(&versions, (uint64_t)created->versions[0].created_us);
-    kl_buf_varint(&versions, created->versions[0].n_cols);
-    char *first_column = memmem(rec.data, rec.len, versions.data, versions.len);
-    assert_non_null(first_column);
-    first_column += versions.len;
-    /* in format 3, a tag byte precedes the columns; older formats start directly with the first column */
-    assert_int_equal(*first_column, 0);
-    memmove(first_column, first_column + 1, (size_t)(rec.data + rec.len - first_column) - 1);
-    rec.data[0] = 1;
-    kl_batch_put(world.batch, KL_CF_META, kl_slice(key, 5), kl_slice(rec.data, rec.len - 3));
-    kl_table_unref(created);
-    kl_buf_deinit(&versions);
-    OK(kl_store_commit(world.store, &world.batch, 1, false, &world.err));
-    kl_buf_deinit(&rec);
-    reopen();
-    struct kl_table *t = get_table("app", "t");
-    assert_int_equal(t->n_cols, 4);
-    assert_int_equal(t->n_indexes, 0);
-    kl_table_unref(t);
-    OK(index_on("x", "a", NULL, false, &id));
-    reopen();
-    expect_index(0, "x", KL_INDEX_BUILDING, false);
-}
-
-/* Checks that definitions which an older server would consider corrupt are not written before CLUSTER UPGRADE. */
-static void new_definitions_wait_for_the_upgrade(void **state) {
-    const char *labels[] = {"sad", "glad"};
-    const struct kl_enum_change mood = {
-        .op = KL_ENUM_CREATE, .ns = S("app"), .name = S("mood"), .labels = labels, .n_labels = 2};
-    struct kl_alter serial = alter_add("n", KL_TYPE(INT)), bounded = alter_add("v", KL_TYPE(TEXT));
-    struct kl_alter jsonb = alter_add("doc", KL_TYPE(JSON));
-    serial.add.def = (struct kl_default){.kind = KL_DEFAULT_SEQUENCE, .sequence = {.step = 1, .max = 9}};
-    bounded.add.declared = (struct kl_declared){.name = KL_DECLARED_VARCHAR, .has_modifier = true, .modifier = 5};
-    jsonb.add.declared.name = KL_DECLARED_JSONB;
-    kl_format_use(KL_FORMAT_FIRST);
-    make_items();
-    assert_int_equal(alter("app", "t", &serial, NULL), KL_E_UNSUPPORTED);
-    assert_non_null(strstr(world.err.msg, "SERIAL or IDENTITY column needs CLUSTER UPGRADE"));
-    assert_int_equal(alter("app", "t", &bounded, NULL), KL_E_UNSUPPORTED);
-    assert_int_equal(CHANGE(kl_cat_change_enum(world.catalog, &mood, 1, &world.err)), KL_E_UNSUPPORTED);
-    assert_int_equal(make_table("app", "Mixed", NULL), KL_E_UNSUPPORTED);
-    assert_int_equal(make_ns("Mixed"), KL_E_UNSUPPORTED);
-    OK(alter("app", "t", &jsonb, NULL));
-    struct kl_table *t = get_table("app", "t");
-    assert_int_equal(t->cols[t->n_cols - 1].declared.name, KL_DECLARED_PLAIN);
-    kl_table_unref(t);
-    kl_format_use(kl_format_newest());
-    OK(alter("app", "t", &serial, NULL));
-    OK(alter("app", "t", &bounded, NULL));
-    OK(CHANGE(kl_cat_change_enum(world.catalog, &mood, 1, &world.err)));
-}
-
-/* Checks that restoring a topic with a newer option requires CLUSTER UPGRADE. The backup may come from a newer
- * server. */
-static void a_restored_topic_waits_for_the_upgrade(void **state) {
-    const struct kl_topic topic = {
-        .ns = "app", .name = "wake", .options = {.partitions = 1, .visibility_seconds = 60, .user_queries = 3}};
-    struct kl_buf record = {0};
-    make_items();
-    kl_topic_encode(NULL, &topic, &record);
-    kl_format_use(KL_FORMAT_POSTGRES);
-    assert_int_equal(CHANGE(kl_cat_copy_topic(world.catalog, kl_buf_view(&record), &world.err)), KL_E_UNSUPPORTED);
-    kl_format_use(kl_format_newest());
-    OK(CHANGE(kl_cat_copy_topic(world.catalog, kl_buf_view(&record), &world.err)));
-    kl_buf_deinit(&record);
-}
-
 #define CASE(f) cmocka_unit_test_setup_teardown(f, world_setup, world_teardown)
 int main(void) {
     const struct CMUnitTest tests[] = {CASE(indexes_are_created_and_dropped), CASE(invalid_indexes_are_rejected),
         CASE(long_index_names_are_truncated), CASE(constraints_of_a_new_table), CASE(every_alter),
         CASE(old_values_are_cast_through_each_type_change), CASE(column_references_in_check_constraints), CASE(views),
-        CASE(storages), CASE(records_of_the_first_format), CASE(new_definitions_wait_for_the_upgrade),
-        CASE(a_restored_topic_waits_for_the_upgrade)};
+        CASE(storages)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

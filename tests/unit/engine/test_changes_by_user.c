@@ -4,7 +4,6 @@
 #include <setjmp.h>
 #include <stdint.h>
 
-#include "base/format.h"
 #include "storage/history/internal.h"
 #include "storage/scan/user_records.h"
 #include "harness.h"
@@ -38,6 +37,17 @@ static void write_changes(const char *user, int n) {
     }
 }
 
+/* Deletes the per-user index, so that the change records are like those that a restore has just written. */
+static void delete_index(void) {
+    struct kl_key from, to;
+    struct kl_batch *batch = kl_batch_new(h.store);
+    kl__indexed_key(&from);
+    kl_key_pk(&to, &KL__SHARED_SCOPE, KL_CHANGES_BY_USER_ID, KL_S("\xff"));
+    kl_batch_del_range(batch, KL_CF_DEAD, kl_key_view(&from), kl_key_view(&to));
+    assert_int_equal(kl_store_commit(h.store, &batch, 1, false, NULL), KL_OK);
+    kl_batch_free(batch);
+}
+
 /* Returns how many change records of SHARED tables are read to list the user's changes. */
 static int count_read(const char *user) {
     const struct kl_session session = {.user = kl_slice_str(user), .role = KL_ROLE_USER};
@@ -62,11 +72,10 @@ static int count_read(const char *user) {
 static void reads_only_own_changes(void **state) {
     struct kl_err err;
     run("root", "CREATE TABLE cards (n INT) WITH (HISTORY = '1 day'); CREATE POLICY p ON cards USING (TRUE)");
-    kl_format_use(KL_FORMAT_AGENTS);
     write_changes("ann", 2);
     write_changes("anna", 5);
+    delete_index();
     assert_int_equal(count_read("ann"), 7);
-    kl_format_use(KL_FORMAT_LIMITS);
     write_changes("anna", 20);
     write_changes("ann", 1);
     assert_in_range(count_read("ann"), 3, 8); /* the background sweep may already have indexed the older records */

@@ -131,7 +131,7 @@ static enum kl_rc use_token(struct kl__cmd *c, struct kl__writer *w, struct kl__
 
 /* Checks that the due list purges a used refresh token, but not while the token could still be accepted. */
 static void used_tokens_are_purged(void **state) {
-    const char prefix[] = {KL_META_MARK, 'u', 's', 'e', 'd', ' '};
+    const char prefix[] = {KL_META_USED_TOKEN};
     const struct kl_iter_options used = {.cf = KL_CF_META, .prefix = kl_slice(prefix, sizeof(prefix))};
     struct kl__awaited use = {0};
     struct kl_err err = {0};

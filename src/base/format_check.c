@@ -1,0 +1,19 @@
+/* Rejects data in an unsupported format. This file is separate from format.c, because tests/servers/next_format.c can
+ * replace kl_format_newest only for callers in other files. Any thread. */
+#include "base/format.h"
+
+enum kl_rc kl_format_check(unsigned format, const char *subject, struct kl_err *err) {
+    if (format < KL_FORMAT_BASELINE) {
+        kl_fail(err, KL_E_UNSUPPORTED, "%s has format %u, but the oldest format that this server supports is %u",
+            subject, format, KL_FORMAT_BASELINE);
+        kl_err_hint(err, "Run kalam dump with the version that wrote the data, and load the dump into a new database.");
+        return KL_E_UNSUPPORTED;
+    }
+    if (format > kl_format_newest()) {
+        kl_fail(err, KL_E_UNSUPPORTED, "%s has format %u, but the newest format that this server supports is %u",
+            subject, format, kl_format_newest());
+        kl_err_hint(err, "Install a newer version of KalamDB.");
+        return KL_E_UNSUPPORTED;
+    }
+    return KL_OK;
+}
