@@ -6,12 +6,14 @@
  * strings. The output does not depend on the locale. */
 #include "base/text.h"
 #include "base/internal.h"
+#include "base/steps_scope.h"
 
 #include <float.h>
 #include <math.h>
 #include <stdio.h>
 #include <stdlib.h>
 
+#define RUN_STEPS 4 /* CPU steps charged for a run of plain characters and the character that ends it */
 #define ONES 0x0101010101010101ULL
 #define HIGHS 0x8080808080808080ULL
 
@@ -57,7 +59,7 @@ static void put_escape(struct kl_buf *b, unsigned char c) {
 
 void kl_json_str(struct kl_buf *b, struct kl_slice s) {
     kl_buf_putc(b, '"');
-    while (s.len) {
+    while (s.len && kl_steps_may_append(b, RUN_STEPS)) {
         size_t n = plain_run(s.ptr, s.len);
         kl_buf_append(b, s.ptr, n);
         s = kl_slice_from(s, n);
@@ -104,6 +106,7 @@ static void put_shortest(struct kl_buf *b, double v, bool single) {
     int max = single ? FLT_DECIMAL_DIG : DBL_DECIMAL_DIG;
     locale_t before = uselocale(kl_base__c_locale());
     for (int digits = min; digits <= max; digits++) {
+        kl_steps_record((uint64_t)2 * KL_PRINTF_STEPS);
         snprintf(text, sizeof text, "%.*g", digits, v);
         if (single ? strtof(text, NULL) == (float)v : strtod(text, NULL) == v) {
             break;

@@ -1,4 +1,6 @@
-#include "base/steps.h"
+#include "base/steps_scope.h"
+
+__thread struct kl_steps *kl_base__steps;
 
 enum kl_rc kl_steps_renew(struct kl_steps *b, struct kl_err *err) {
     if (b->brief) {
