@@ -1,6 +1,7 @@
 /* Column declarations beyond the base type: string lengths, fractional seconds and sequence limits. Any thread. */
 #include "catalog/internal.h"
 #include "types/array.h"
+#include "base/steps_scope.h"
 
 int64_t kl_sequence_max(const struct kl_sequence *s, struct kl_type t) {
     int64_t type_max = INT64_MAX;
@@ -58,6 +59,7 @@ enum kl_rc kl_declared_fit_stored(
     }
     struct kl_array_builder out = {.arena = arena, .element = r.element};
     for (struct kl_val element; kl_array_next(&r, &element);) {
+        KL_TRY(kl_steps_spend(sizeof(element) + (d->enum_type != NULL ? d->enum_type->n_labels : 0), err));
         KL_TRY(kl_declared_fit(d, &element, err));
         kl_array_add(&out, &element);
     }

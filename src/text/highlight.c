@@ -4,6 +4,8 @@
 
 #include <stdlib.h>
 
+#define HITS_MAX 500000
+
 struct hit {
     uint32_t position, term;
     size_t from, to;
@@ -14,19 +16,26 @@ struct hits {
     uint32_t words;
 };
 
-static void find_hits(struct kl_text_query *q, int language, struct kl_slice text, struct hits *h) {
+/* Lists the words of a document that the query searches for. */
+static enum kl_rc find_hits(struct kl_text_query *q, int language, struct kl_slice text, struct kl_steps *steps,
+    struct hits *h, struct kl_err *err) {
     struct kl_text_reader r;
     struct kl_text_word w;
     for (kl_text_read(&r, language, text); kl_text_next(&r, &w); h->words = w.position) {
+        KL_TRY(kl_text__poll(q, steps, err));
         const struct kl_text__term *t = w.stop ? NULL : kl_text__find_term(q, &w, NULL);
         while (t && !t->wanted) {
             t = kl_text__find_term(q, &w, t);
+        }
+        if (t && h->n == HITS_MAX) {
+            return kl_fail(err, KL_E_TOO_LARGE, "cannot highlight more than %d words", HITS_MAX);
         }
         if (t) {
             KL_GROW(h->list, h->cap, h->n + 1);
             h->list[h->n++] = (struct hit){w.position, (uint32_t)(t - q->terms), w.from, w.to};
         }
     }
+    return KL_OK;
 }
 
 /* Returns the first position of the window of `size` words that best matches the query. It slides the window over the
@@ -118,12 +127,15 @@ enum kl_rc kl_text_highlight(struct kl_text_query *q, int language, struct kl_sl
     struct kl_steps *steps, struct kl_buf *out, struct kl_err *err) {
     struct hits h = {0};
     struct kl_slice part = text;
+    kl_text__begin(q, false);
     KL_TRY(kl_text__charge(q, steps, 2 * text.len, err));
-    find_hits(q, language, text, &h);
-    if (m->max_words && h.words > m->max_words) {
-        part = passage(text, best_window(q, &h, m->max_words), m->max_words);
+    enum kl_rc rc = find_hits(q, language, text, steps, &h, err);
+    if (rc == KL_OK) {
+        if (m->max_words && h.words > m->max_words) {
+            part = passage(text, best_window(q, &h, m->max_words), m->max_words);
+        }
+        rc = kl_steps_charge(steps, h.n * (m->before.len + m->after.len), err);
     }
-    enum kl_rc rc = kl_steps_charge(steps, h.n * (m->before.len + m->after.len), err);
     if (rc == KL_OK) {
         write_marked(&h, text, part, m, out);
     }

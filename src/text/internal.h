@@ -4,6 +4,7 @@
 
 #include "text/text.h"
 #include "types/tsvector.h"
+#include "base/steps_scope.h"
 
 /* Computes the stem of a lowercase word. Returns false if it is a stop word. The stem is valid until the next call on
  * this thread. */
@@ -50,6 +51,7 @@ struct kl_text_query {
     bool ordered; /* the query has a phrase or a negation, so the whole document must be read */
     /* The remaining fields describe the document that was processed last. */
     bool track_positions; /* word positions are being recorded */
+    uint32_t n_positions; /* total number of positions that the terms hold */
     uint32_t words;       /* number of words that kl_text__feed_text has read */
 };
 
@@ -92,6 +94,18 @@ enum kl_rc kl_text__feed_vector(
 static inline enum kl_rc kl_text__charge(
     const struct kl_text_query *q, struct kl_steps *s, size_t bytes, struct kl_err *err) {
     return kl_steps_charge(s, (uint64_t)bytes * (KL_TEXT__STEPS_PER_BYTE + (q ? q->n_nodes / 4 : 0)), err);
+}
+
+#define KL_TEXT__POSITIONS_MAX 8000000
+/* Lets the deadline interrupt a loop over the words of a document, for which kl_text__charge was called in advance.
+ * Also limits the positions that q has collected. */
+static inline enum kl_rc kl_text__poll(const struct kl_text_query *q, struct kl_steps *s, struct kl_err *err) {
+    const size_t word_bytes = 16;
+    if (q != NULL && q->n_positions > KL_TEXT__POSITIONS_MAX) {
+        return kl_fail(err, KL_E_TOO_LARGE, "cannot search for a phrase in a document with more than %d matches",
+            KL_TEXT__POSITIONS_MAX);
+    }
+    return kl_text__charge(q, kl_steps_prepaid(s), word_bytes, err);
 }
 
 #endif

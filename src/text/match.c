@@ -46,7 +46,7 @@ struct kl_text__term *kl_text__find_term(
 /* ---- feeding a document ---- */
 
 void kl_text__begin(struct kl_text_query *q, bool positions) {
-    q->words = 0;
+    q->words = q->n_positions = 0;
     q->track_positions = positions || q->ordered;
     for (uint32_t i = 0; i < q->n_terms; i++) {
         q->terms[i].count = q->terms[i].positions.n = 0;
@@ -64,6 +64,7 @@ bool kl_text__feed_word(struct kl_text_query *q, const struct kl_text_word *w) {
         if (q->track_positions && w->position > 0) {
             KL_GROW(t->positions.at, t->positions.cap, t->positions.n + 1);
             t->positions.at[t->positions.n++] = w->position;
+            q->n_positions++;
         }
     }
     return any;
@@ -75,6 +76,7 @@ enum kl_rc kl_text__feed_text(
     struct kl_text_word w;
     KL_TRY(kl_text__charge(q, steps, text.len, err));
     for (kl_text_read(&r, language, text); kl_text_next(&r, &w);) {
+        KL_TRY(kl_text__poll(q, steps, err));
         q->words++;
         if (!w.stop) {
             kl_text__feed_word(q, &w);
@@ -163,7 +165,7 @@ static bool find_pair(const struct kl_text_query *q, const struct kl_text__node 
     struct positions l = {0}, r = {0};
     bool has_l = find(q, n->left, &l), has_r = (has_l || n->op == KL_TEXT__OR) && find(q, n->right, &r);
     bool possible = n->op == KL_TEXT__OR ? has_l || has_r : has_l && has_r;
-    if (!possible) {
+    if (!possible || kl_steps_charge(kl_steps_prepaid(kl_steps_current()), (uint64_t)l.n + r.n, NULL) != KL_OK) {
         free(l.own);
         free(r.own);
         return false;
@@ -260,6 +262,7 @@ enum kl_rc kl_text_match(struct kl_text_query *q, int language, struct kl_slice 
     kl_text_read(&r, language, text);
     r.first = kl_text__keeps_first(language) ? q->first : NULL;
     while (!*ret && kl_text_next(&r, &w)) {
+        KL_TRY(kl_text__poll(q, steps, err));
         *ret = !w.stop && kl_text__feed_word(q, &w) && kl_text__matches(q);
     }
     return KL_OK;

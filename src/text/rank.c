@@ -52,6 +52,7 @@ static enum kl_rc collect_hits(struct ranking *k, struct kl_slice vector, struct
     KL_TRY(kl_text__charge(k->query, k->steps, vector.len, err));
     for (kl_tsvector_read(&r, vector); kl_tsvector_next(&r);) {
         const struct kl_text_word w = kl_text__word_of(&r.lexeme);
+        KL_TRY(kl_text__poll(NULL, k->steps, err));
         k->words++;
         k->lexemes += r.is_first;
         for (const struct kl_text__term *t = NULL; (t = kl_text__find_term(k->query, &w, t)) != NULL;) {

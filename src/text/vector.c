@@ -10,7 +10,8 @@ static void add_words(struct kl_tsvector_builder *b, int language, struct kl_sli
     struct kl_text_reader r;
     struct kl_text_word w;
     uint32_t start = *end;
-    for (kl_text_read(&r, language, text); kl_text_next(&r, &w);) {
+    for (kl_text_read(&r, language, text); !b->failed && kl_text_next(&r, &w);) {
+        b->failed = kl_text__poll(NULL, kl_steps_current(), NULL) != KL_OK;
         *end = start + w.position;
         if (!w.stop && w.stem.len > 0) {
             kl_tsvector_add(b, (struct kl_lexeme){.text = w.stem, .position = *end});
@@ -50,7 +51,7 @@ enum kl_rc kl_text_json_vector(
     struct kl_slice string;
     uint32_t end = 0;
     KL_TRY(kl_text__charge(NULL, steps, 3 * json.len, err));
-    while (next_string(&json, &string)) {
+    while (!b.failed && next_string(&json, &string)) {
         size_t before = b.n;
         enum kl_rc rc = kl_json_unquote(string, &b.texts, &string, err);
         if (rc != KL_OK) {
@@ -105,6 +106,7 @@ enum kl_rc kl_text__feed_vector(
     KL_TRY(kl_text__charge(q, steps, vector.len, err));
     for (kl_tsvector_read(&r, vector); kl_tsvector_next(&r);) {
         const struct kl_text_word w = kl_text__word_of(&r.lexeme);
+        KL_TRY(kl_text__poll(q, steps, err));
         kl_text__feed_word(q, &w);
     }
     /* Sort the positions of prefix terms, which can match several lexemes and so collect positions out of order. */

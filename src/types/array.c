@@ -153,6 +153,22 @@ size_t kl_array_seek(struct kl_array_reader *r, size_t offset) {
     return offset;
 }
 
+void kl_array_skip_identical(struct kl_array_reader *a, struct kl_array_reader *b) {
+    const uint8_t *x = (const uint8_t *)a->rest.ptr, *y = (const uint8_t *)b->rest.ptr;
+    size_t len = (size_t)KL_MIN(a->rest.end - a->rest.ptr, b->rest.end - b->rest.ptr), at = 0;
+
+    /* A tag of one byte is also the size of its element, except for NULL. Longer elements are cheap to decode. */
+    while (a->element == b->element && at < len && x[at] == y[at] && x[at] < 0x80) {
+        size_t size = x[at];
+        if (size > 1 && (size > len - at || memcmp(x + at, y + at, size) != 0)) {
+            break;
+        }
+        at += KL_MAX(size, (size_t)1);
+    }
+    a->rest.ptr += at;
+    b->rest.ptr += at;
+}
+
 bool kl_array_valid(struct kl_slice bytes, uint8_t element) {
     struct kl_val array = kl_val_str(KL_T_ARRAY, bytes), v;
     struct kl_array_reader r = kl_array_read(&array);

@@ -19,7 +19,6 @@
 #include "types/pg_type.h"
 
 #define KL_ARRAY_MAX_DIMENSIONS 6
-#define KL_ARRAY_CAST_STEPS ((size_t)16) /* CPU steps charged per byte for a cast from or to an array */
 
 /* ---- types ---- */
 /* Returns the type of an array of `element`, or `element` itself if it is an array type. An untyped element means
@@ -57,6 +56,9 @@ bool kl_array_next(struct kl_array_reader *r, struct kl_val *ret);
 /* Moves a cursor from the first element to element number `offset`, which must exist. Returns the number of elements
  * that it had to read, which is 0 if they have a fixed size and none is NULL. */
 size_t kl_array_seek(struct kl_array_reader *r, size_t offset);
+/* Advances two cursors past elements whose bytes are identical, which is much faster than decoding them. It may stop
+ * before the first difference. */
+void kl_array_skip_identical(struct kl_array_reader *a, struct kl_array_reader *b);
 /* Returns true if untrusted bytes have the structure of an array with elements of the type `element`. */
 bool kl_array_valid(struct kl_slice bytes, uint8_t element);
 /* Returns true if the dimensions of `inner` equal those of `outer` without its first `skip` dimensions. */

@@ -5,15 +5,20 @@
 #include "types/array.h"
 #include "types/internal.h"
 #include "types/jsonb.h"
+#include "base/steps_scope.h"
+#include "types/cost.h"
+
+#define ELEMENT_STEPS 40 /* CPU steps charged for parsing or printing an element, in addition to its bytes */
 
 /* ---- casting elements ---- */
 
 static enum kl_rc add_cast(
     const struct kl_types__cast *c, const struct kl_val *v, struct kl_type element, struct kl_array_builder *out) {
     struct kl_val cast;
+    KL_TRY(kl_steps_spend(kl_val_cast_steps(v, element.id), c->err));
     KL_TRY(kl_val_cast_in(c->time, v, element, c->mode, c->arena, &cast, c->err));
     if (!cast.null && c->to.pg == (KL_PG_JSONB | KL_PG_ARRAY)) {
-        KL_TRY(kl_jsonb_normalize(kl_val_slice(&cast), NULL, c->arena, &cast, c->err));
+        KL_TRY(kl_jsonb_normalize(kl_val_slice(&cast), kl_steps_current(), c->arena, &cast, c->err));
     }
     kl_array_add(out, &cast);
     return KL_OK;
@@ -94,6 +99,7 @@ static enum kl_rc parse_braces(struct parser *p, unsigned depth) {
         if (n > 0 && !consume(p, ',')) {
             return malformed(p);
         }
+        KL_TRY(kl_steps_spend(ELEMENT_STEPS, p->cast->err));
         bool is_list = depth < KL_ARRAY_MAX_DIMENSIONS && consume(p, '{');
         KL_TRY(is_list ? parse_braces(p, depth + 1) : parse_element(p, depth, ",{}\""));
     }
@@ -163,6 +169,7 @@ static enum kl_rc parse_json(struct parser *p, struct kl_slice json, unsigned de
         enum kl_json_kind kind = kl_json_kind(item);
         struct kl_slice text = kl_slice_trim(item);
         struct kl_val form, v;
+        KL_TRY(kl_steps_spend(ELEMENT_STEPS + item.len, p->cast->err));
         if (is_result_form(p->element.id, text, &form)) {
             KL_TRY(check_depth(p, depth));
             KL_TRY(kl_val_cast(&form, p->element, KL_CAST_ASSIGN, p->cast->arena, &v, p->cast->err));
@@ -271,12 +278,13 @@ static void put_list(struct kl_array_reader *r, unsigned dimension, const char *
     struct kl_time_settings time, struct kl_buf *out) {
     struct kl_val v;
     kl_buf_putc(out, brackets[0]);
-    for (int32_t i = 0; i < r->shape.dims[dimension].length && !out->failed; i++) {
+    for (int32_t i = 0; i < r->shape.dims[dimension].length && kl_steps_may_append(out, ELEMENT_STEPS); i++) {
         kl_buf_puts(out, i > 0 ? "," : "");
         if (dimension + 1 < r->shape.n) {
             put_list(r, dimension + 1, brackets, put, time, out);
         } else if (kl_array_next(r, &v)) {
             put(time, &v, out);
+            kl_steps_record(kl_val_borrowed(&v));
         }
     }
     kl_buf_putc(out, brackets[1]);

@@ -2,6 +2,7 @@
  * arrays of numbers. */
 #include "types/internal.h"
 #include "base/json.h"
+#include "base/steps_scope.h"
 
 /* Decodes pairs of hex digits, allowing whitespace between pairs. Writes at most s.len / 2 bytes. Returns false for
  * invalid input. */
@@ -71,7 +72,7 @@ static void to_text(const struct kl_val *v, struct kl_buf *out) {
 static void to_json(const struct kl_val *v, struct kl_buf *out) {
     char text[4];
     kl_buf_putc(out, '[');
-    for (uint32_t i = 0; i < v->len; i++) {
+    for (uint32_t i = 0; i < v->len && kl_steps_may_append(out, sizeof(text)); i++) {
         if (i > 0) {
             kl_buf_putc(out, ',');
         }

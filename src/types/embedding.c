@@ -2,6 +2,7 @@
  * bytes, but a VECTOR column stores them as a string of variable length. See distance.c for the distance functions. */
 #include "types/internal.h"
 #include "types/array.h"
+#include "base/steps_scope.h"
 
 #include <math.h>
 #include <stdio.h>
@@ -89,7 +90,7 @@ static enum kl_rc parse(
 static void to_text(const struct kl_val *v, struct kl_buf *out) {
     char text[32];
     kl_buf_putc(out, '[');
-    for (uint32_t i = 0; i < v->len / sizeof(float); i++) {
+    for (uint32_t i = 0; i < v->len / sizeof(float) && kl_steps_may_append(out, sizeof(float)); i++) {
         if (i > 0) {
             kl_buf_putc(out, ',');
         }
@@ -100,7 +101,7 @@ static void to_text(const struct kl_val *v, struct kl_buf *out) {
 
 static void to_json(const struct kl_val *v, struct kl_buf *out) {
     kl_buf_putc(out, '[');
-    for (uint32_t i = 0; i < v->len / sizeof(float); i++) {
+    for (uint32_t i = 0; i < v->len / sizeof(float) && kl_steps_may_append(out, sizeof(float)); i++) {
         if (i > 0) {
             kl_buf_putc(out, ',');
         }

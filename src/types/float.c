@@ -7,6 +7,7 @@
  * Printing follows PostgreSQL: it uses the fewest digits that parse back to the same value, and exponent notation below
  * 10^-4 and from 10^15 (10^6 for FLOAT) on. */
 #include "types/internal.h"
+#include "base/steps_scope.h"
 
 #include <errno.h>
 #include <float.h>
@@ -207,6 +208,7 @@ static bool round_trips(const char *digits, int n, int exp, double d, bool is_fl
 int kl_types__double_digits(double a, int precision, char *digits, int *ret_exp) {
     char text[40];
     int n = 0;
+    kl_steps_record((uint64_t)2 * KL_PRINTF_STEPS); /* most callers also parse the digits again */
     snprintf(text, sizeof(text), "%.*e", precision - 1, a);
     const char *t = text;
     for (; *t != 'e'; t++) {

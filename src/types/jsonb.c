@@ -2,8 +2,7 @@
 #include "types/jsonb.h"
 #include "base/json.h"
 #include "types/internal.h"
-
-#include <stdlib.h>
+#include "base/sort.h"
 
 #define DEPTH_MAX 512
 #define EXPONENT_MAX 324 /* covers every double, and limits the growth of a number */
@@ -77,7 +76,7 @@ static void put_number(struct writer *w, struct kl_slice number) {
 }
 
 /* Orders members by the length of their keys, and then by the keys. Among duplicates, the last one comes first. */
-static int compare_members(const void *x, const void *y) {
+static int compare_members(const void *x, const void *y, void *ctx) {
     const struct member *a = x, *b = y;
     int order = (a->key.len > b->key.len) - (a->key.len < b->key.len);
     order = order ? order : kl_slice_cmp(a->key, b->key);
@@ -98,7 +97,7 @@ static enum kl_rc put_object(struct writer *w, struct kl_slice json, unsigned de
         KL_TRY(unquote(w, key, &members[n].key));
         members[n].value = value;
     }
-    qsort(members, n, sizeof(*members), compare_members);
+    KL_TRY(kl_sort((struct kl_sort){members, n, sizeof(*members), compare_members, NULL}, w->steps, w->err));
     kl_buf_putc(&w->out, '{');
     for (size_t i = 0; i < n; i++) {
         if (i == 0 || !kl_slice_eq(members[i].key, members[i - 1].key)) {

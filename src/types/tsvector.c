@@ -4,11 +4,13 @@
 #include "types/tsvector.h"
 #include "base/budget.h"
 #include "types/internal.h"
+#include "base/sort.h"
 
 #include <stdlib.h>
 
 #define OCCURRENCES_MAX 4000000
 #define OCCURRENCE_BYTES 48 /* memory charged for storing and sorting an occurrence */
+#define OCCURRENCE_STEPS 100
 #define BINARY_POSITION_MAX 16383
 #define BINARY_POSITIONS 256 /* PostgreSQL's limit for one lexeme */
 
@@ -100,6 +102,7 @@ void kl_tsvector_discard(struct kl_tsvector_builder *b) {
 
 void kl_tsvector_add(struct kl_tsvector_builder *b, struct kl_lexeme lexeme) {
     b->failed = b->failed || b->n == OCCURRENCES_MAX ||
+                kl_steps_charge(kl_steps_prepaid(kl_steps_current()), OCCURRENCE_STEPS, NULL) != KL_OK ||
                 (b->texts.charge != NULL && !kl_charge_add(b->texts.charge, OCCURRENCE_BYTES));
     if (b->failed) {
         return;
@@ -121,7 +124,7 @@ static struct kl_slice last_text(const struct kl_tsvector_builder *b) {
 bool kl_tsvector_append(struct kl_tsvector_builder *b, struct kl_slice text) {
     struct kl_tsvector_reader r;
     uint32_t shift = b->last;
-    for (kl_tsvector_read(&r, text); kl_tsvector_next(&r);) {
+    for (kl_tsvector_read(&r, text); !b->failed && kl_tsvector_next(&r);) {
         struct kl_lexeme lexeme = r.lexeme;
         lexeme.text = r.is_first ? lexeme.text : last_text(b);
         lexeme.position += lexeme.position > 0 ? shift : 0;
@@ -130,14 +133,19 @@ bool kl_tsvector_append(struct kl_tsvector_builder *b, struct kl_slice text) {
     return !r.failed;
 }
 
-static int compare_runs(const void *x, const void *y) {
+static int compare_runs(const void *x, const void *y, void *ctx) {
     const struct kl_lexeme *const *a = x, *const *b = y;
     return kl_slice_cmp((*a)->text, (*b)->text);
 }
 
-static int compare_positions(const void *x, const void *y) {
+static int compare_positions(const void *x, const void *y, void *ctx) {
     uint32_t a = *(const uint32_t *)x, b = *(const uint32_t *)y;
     return (a > b) - (a < b);
+}
+
+/* Sorts items for `out`, which fails if a deadline interrupts the sort. A brief budget has paid for it in advance. */
+static void sort_for(struct kl_buf *out, struct kl_sort sort) {
+    out->failed |= kl_sort(sort, kl_steps_prepaid(kl_steps_current()), NULL) != KL_OK;
 }
 
 static void put_quoted(struct kl_slice text, struct kl_buf *out) {
@@ -155,7 +163,7 @@ static void put_quoted(struct kl_slice text, struct kl_buf *out) {
 static void put_positions(uint32_t *entries, size_t n, struct kl_buf *out) {
     static const char *const weights[] = {"", "C", "B", "A"};
     char separator = ':';
-    qsort(entries, n, sizeof(*entries), compare_positions);
+    sort_for(out, (struct kl_sort){entries, n, sizeof(*entries), compare_positions, NULL});
     for (size_t i = 0; i < n; i++) {
         uint32_t position = entries[i] >> 2;
         if (position > 0 && (i + 1 == n || entries[i + 1] >> 2 != position)) {
@@ -184,8 +192,8 @@ enum kl_rc kl_tsvector_finish(struct kl_tsvector_builder *b, struct kl_buf *out,
             runs[n_runs++] = &b->lexemes[i];
         }
     }
-    qsort(runs, n_runs, sizeof(*runs), compare_runs);
-    for (size_t i = 0; i < n_runs; i++) {
+    sort_for(out, (struct kl_sort){runs, n_runs, sizeof(*runs), compare_runs, NULL});
+    for (size_t i = 0; i < n_runs && kl_steps_may_append(out, sizeof(*runs)); i++) {
         struct kl_slice text = runs[i]->text;
         for (const struct kl_lexeme *l = runs[i]; l < b->lexemes + b->n && l->text.ptr == text.ptr; l++) {
             entries[n++] = l->position << 2 | l->weight;
@@ -207,7 +215,7 @@ enum kl_rc kl_tsvector_finish(struct kl_tsvector_builder *b, struct kl_buf *out,
 
 static enum kl_rc finish_value(
     struct kl_tsvector_builder *b, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
-    struct kl_buf out = {0};
+    struct kl_buf out = {.charge = arena->charge};
     enum kl_rc rc = kl_tsvector_finish(b, &out, err);
     if (rc == KL_OK) {
         rc = out.failed

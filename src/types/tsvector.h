@@ -7,7 +7,6 @@
 
 #include "types/types.h"
 
-#define KL_TSVECTOR_PARSE_STEPS 16 /* CPU steps to charge for each byte that is cast to a tsvector */
 #define KL_LEXEME_BYTES 2046
 #define KL_LEXEME_POSITION_MAX ((UINT32_C(1) << 30) - 1) /* higher positions are reduced to this one */
 

@@ -7,6 +7,8 @@
  * Intervals are compared by length, counting a month as 30 days. */
 #include "types/internal.h"
 #include "types/array.h"
+#include "base/steps_scope.h"
+#include "types/cost.h"
 
 #include <math.h>
 
@@ -116,8 +118,12 @@ static int cmp_embedding(const struct kl_val *a, const struct kl_val *b) {
 static int cmp_array(const struct kl_val *a, const struct kl_val *b) {
     struct kl_array_reader l = kl_array_read(a), r = kl_array_read(b);
     int c = 0;
+    kl_array_skip_identical(&l, &r);
     for (struct kl_val x, y; c == 0 && kl_array_next(&l, &x) && kl_array_next(&r, &y);) {
         c = x.null || y.null ? x.null - y.null : kl_val_cmp(&x, &y);
+        if (c == 0) {
+            kl_array_skip_identical(&l, &r);
+        }
     }
     c = c != 0 ? c : ORDER(l.count, r.count);
     c = c != 0 ? c : ORDER(l.shape.n, r.shape.n);
@@ -135,6 +141,7 @@ int kl_val_cmp(const struct kl_val *a, const struct kl_val *b) {
     if (kl_type_is_number(a->type) && kl_type_is_number(b->type)) {
         return cmp_number(a, b);
     }
+    kl_steps_record(kl_val_cmp_steps(a, b));
     if (kl_type_is_text(a->type) && kl_type_is_text(b->type)) {
         return kl_slice_cmp(kl_val_slice(a), kl_val_slice(b));
     }
@@ -207,12 +214,22 @@ static uint64_t hash_embedding(const struct kl_val *v) {
     return h;
 }
 
+/* Hashes the shape and the elements of an array. */
 static uint64_t hash_array(const struct kl_val *v) {
     struct kl_array_reader r = kl_array_read(v);
     uint64_t h = kl_slice_hash(kl_slice(&r.shape, sizeof(r.shape)));
-    for (struct kl_val element; kl_array_next(&r, &element);) {
-        uint64_t pair[2] = {h, kl_val_hash(&element)};
-        h = kl_slice_hash(kl_slice(pair, sizeof(pair)));
+    if (kl_type_is_bytewise(r.element) || kl_type_is_integer(r.element) || kl_type_is_temporal(r.element)) {
+        /* Equal elements have the same bytes. */
+        return h ^ kl_slice_hash(kl_types__read_rest(&r.rest));
+    }
+
+    for (struct kl_val element; r.rest.ptr != r.rest.end && !r.rest.failed;) {
+        h = (h << 23 | h >> 41) * UINT64_C(0x9e3779b97f4a7c15) + 1;
+        if (*r.rest.ptr == 0) { /* decoding would be slow for a NULL, which has only one byte */
+            r.rest.ptr++;
+        } else if (kl_array_next(&r, &element)) {
+            h ^= kl_val_hash(&element);
+        }
     }
     return h;
 }

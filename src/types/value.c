@@ -165,7 +165,7 @@ enum kl_rc kl_types__parse_explicit(const struct kl_types__cast *c, struct kl_va
 
 enum kl_rc kl_types__cast_formatted(const struct kl_types__cast *c, kl_val_write_fn *write, struct kl_val *ret) {
     char storage[128];
-    struct kl_buf text = kl_buf_on(storage, sizeof(storage)), more = {0};
+    struct kl_buf text = kl_buf_on(storage, sizeof(storage)), more = {.charge = c->arena->charge};
     write(c->time, c->v, &text);
     if (text.failed) {
         write(c->time, c->v, &more);

@@ -237,7 +237,8 @@ static enum kl_rc run_instruction(struct firing *f, struct kl_err *err) {
     } else if (in->op == KL_DO_CATCH || in->op == KL_DO_END_TRY) {
         end_block(f, in->op == KL_DO_END_TRY);
     }
-    return kl_routine_step(&f->frame, &result, err);
+    struct kl_steps steps = kl_steps_with_deadline(f->txn->run->ctx.until);
+    return kl_routine_step(&f->frame, &result, &steps, err);
 }
 
 /* Runs the started frame to its end, with the function's own search path if it has one. */

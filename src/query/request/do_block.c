@@ -94,6 +94,11 @@ static enum kl_rc release_savepoint(struct kl__run *r) {
     return kl__open_release_savepoint(r->open, SAVEPOINT, r->err);
 }
 
+static enum kl_rc complete_instruction(struct kl__run *r) {
+    struct kl_steps steps = kl_steps_with_deadline(r->ctx.until);
+    return kl_routine_step(&r->do_block->frame, &r->do_block->result, &steps, r->err);
+}
+
 /* Executes the current instruction or, if it has SQL, makes that the request's statement list. */
 static enum kl_rc start_instruction(struct kl__run *r) {
     struct kl__do_block *block = r->do_block;
@@ -123,7 +128,7 @@ static enum kl_rc start_instruction(struct kl__run *r) {
     } else if (in->op == KL_DO_END_TRY) {
         KL_TRY(release_savepoint(r));
     }
-    return kl_routine_step(&block->frame, &block->result, r->err);
+    return complete_instruction(r);
 }
 
 /* Evaluates the arguments of the call. An error ends the frame, because the function's handlers must not catch it. */
@@ -183,7 +188,7 @@ static void advance(struct kl__run *r) {
         pass_arguments(r, block);
     }
     if (block->awaits_result && r->rc == KL_OK) {
-        r->rc = kl_routine_step(&block->frame, &block->result, r->err);
+        r->rc = complete_instruction(r);
     }
     block->awaits_result = false;
     while (!block->awaits_result && block->frame.at != NULL &&

@@ -7,6 +7,7 @@
 #include "sql/bind/search_path.h"
 #include "sql/expr/node.h"
 #include "auth/privilege.h"
+#include "base/steps_scope.h"
 
 #define CALL_DEPTH_MAX 16
 
@@ -287,7 +288,8 @@ enum kl_rc kl_sql_pass_arguments(const struct kl_expr *e, struct kl_eval *ev, st
     for (size_t i = 0; i < e->n_args; i++) {
         struct kl_val value;
         KL_TRY(kl_expr_eval(e->args[i], ev, &value, err));
-        KL_TRY(kl_routine_assign(f, i, value, err));
+        struct kl_steps *outer = kl_steps_enter(ev->steps);
+        KL_TRY(kl_steps_leave(outer, kl_routine_assign(f, i, value, err), err));
         if (value.null && ((const struct kl_routine_call *)e->func)->is_strict) {
             f->values[f->routine->result] = kl_val_null(e->type.id);
             f->at = NULL;

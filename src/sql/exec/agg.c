@@ -14,6 +14,7 @@
 #include "sql/exec/rows.h"
 #include "sql/func/func.h"
 #include "types/array.h"
+#include "base/sort.h"
 
 #include <math.h>
 #include <stdlib.h>
@@ -203,7 +204,6 @@ struct kl_val *kl_agg__copy_values(
 /* ---- aggregates that concatenate their input ---- */
 
 struct piece {
-    size_t number; /* arrival sequence number, which breaks ties in the sort */
     size_t separator_len;
     struct kl_slice text;
     struct kl_val keys[];
@@ -255,8 +255,9 @@ static bool append_piece(
  * it is appended to the result immediately. */
 static enum kl_rc add_piece(struct kl_aggregator *a, const struct kl_agg *agg, struct kl_agg_state *s,
     const struct kl_val *v, struct kl_err *err) {
-    struct piece now = {.number = s->count};
-    KL_TRY(write_piece(a, agg, v, &now.separator_len, err));
+    struct piece now = {0};
+    struct kl_steps *outer = kl_steps_enter(a->ev->steps);
+    KL_TRY(kl_steps_leave(outer, write_piece(a, agg, v, &now.separator_len, err), err));
     now.text = kl_buf_view(&a->piece);
     if (agg->n_order == 0) {
         return append_piece(a, agg, &now, s->count == 1, &s->buffer) ? KL_OK : kl_agg__out_of_memory(a, err);
@@ -280,19 +281,20 @@ static enum kl_rc add_piece(struct kl_aggregator *a, const struct kl_agg *agg, s
 static int compare_pieces(const void *left, const void *right, void *ctx) {
     const struct kl_agg *agg = ctx;
     const struct piece *a = *(struct piece *const *)left, *b = *(struct piece *const *)right;
-    int c = kl_order_compare(agg->order, agg->n_order, a->keys, b->keys);
-    return c != 0 ? c : (a->number > b->number) - (a->number < b->number);
+    return kl_order_compare(agg->order, agg->n_order, a->keys, b->keys);
 }
 
 /* Produces the result of a concatenating aggregate: sorts and joins the stored values if it has ORDER BY, and adds the
- * closing bracket. Returns false if the arena is full. */
-static bool finish_text(struct kl_aggregator *a, const struct kl_agg *agg, struct kl_agg_state *s, struct kl_val *ret) {
+ * closing bracket. */
+static enum kl_rc finish_text(
+    struct kl_aggregator *a, const struct kl_agg *agg, struct kl_agg_state *s, struct kl_val *ret, struct kl_err *err) {
     struct kl_agg_buffer text = s->buffer;
     bool ok = true;
     if (agg->n_order > 0) {
         struct piece **pieces = (struct piece **)s->buffer.bytes;
         size_t len = 2;
-        qsort_r(pieces, s->count, sizeof(*pieces), compare_pieces, (void *)agg);
+        const struct kl_sort by_keys = {pieces, s->count, sizeof(*pieces), compare_pieces, (void *)agg};
+        KL_TRY(kl_sort(by_keys, a->ev->steps, err));
         for (size_t i = 0; i < s->count; i++) {
             len += pieces[i]->text.len;
         }
@@ -304,7 +306,7 @@ static bool finish_text(struct kl_aggregator *a, const struct kl_agg *agg, struc
     }
     ok = ok && append(&text, &a->arena, agg->kind == KL_AGG_JSON_OBJECT ? "}" : "]", agg->type.id == KL_T_JSON);
     *ret = kl_val_str(agg->type.id, kl_slice(text.bytes, text.len));
-    return ok;
+    return ok ? KL_OK : kl_agg__out_of_memory(a, err);
 }
 
 /* Replaces the concatenated elements in *v with the result of array_agg. Arrays as input add a dimension. */
@@ -423,7 +425,7 @@ enum kl_rc kl_agg__add_one(
         return KL_OK;
     }
     struct kl_val v[2] = {[1] = kl_val_double(0)};
-    KL_TRY(agg->arg->eval(agg->arg, a->ev, v, err));
+    KL_TRY(kl_expr_eval(agg->arg, a->ev, v, err));
     counts = !v->null || agg->kind >= KL_AGG_ARRAY;
     if (counts && agg->second != NULL && !kl_agg_is_ordered_set(agg->kind)) {
         KL_TRY(kl_expr_eval(agg->second, a->ev, &v[1], err));
@@ -526,8 +528,8 @@ static enum kl_rc finish_ordered(
     struct kl_aggregator *a, const struct kl_agg *agg, struct kl_agg_state *s, struct kl_val *ret, struct kl_err *err) {
     struct kl_val *values = (struct kl_val *)s->buffer.bytes, fraction;
     size_t width = ordered_width(agg);
-    KL_TRY(kl_eval_charge(a->ev, s->buffer.len, err));
-    qsort_r(values, s->count, width * sizeof(*values), compare_values, (void *)agg->order);
+    const struct kl_sort by_value = {values, s->count, width * sizeof(*values), compare_values, (void *)agg->order};
+    KL_TRY(kl_sort(by_value, a->ev->steps, err));
     if (agg->kind == KL_AGG_MODE) {
         for (size_t i = 0, run = 0, longest = 0; i < s->count; i++, values += width) {
             run = i > 0 && kl_val_cmp(values - width, values) == 0 ? run + 1 : 1;
@@ -560,9 +562,7 @@ enum kl_rc kl_agg__finish(
         } else if (s->count == 0) {
             ret[i] = kl_val_null(agg->type.id);
         } else if (agg->kind >= KL_AGG_STRING) {
-            if (!finish_text(a, agg, s, &ret[i])) {
-                return kl_agg__out_of_memory(a, err);
-            }
+            KL_TRY(finish_text(a, agg, s, &ret[i], err));
             KL_TRY(agg->kind == KL_AGG_ARRAY ? finish_array(a, agg, &ret[i], err) : KL_OK);
         } else if (kl_agg_is_statistic(agg->kind)) {
             ret[i] = kl_moments_result((struct kl_moments *)s->buffer.bytes, agg->kind);

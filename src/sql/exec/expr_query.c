@@ -5,6 +5,7 @@
  * because consecutive rows often have the same values. An uncorrelated subquery runs once; ANY and ALL then materialize
  * its rows, and IN also builds a hash index over them. */
 #include "sql/exec/join_internal.h"
+#include "base/sort.h"
 
 #include <stdlib.h>
 
@@ -249,7 +250,7 @@ static enum kl_rc compare_materialized(struct evaluation *a, struct kl_err *err)
     return KL_OK;
 }
 
-static int compare_values(const void *a, const void *b) { return kl_val_cmp(a, b); }
+static int compare_values(const void *a, const void *b, void *ctx) { return kl_val_cmp(a, b); }
 
 enum kl_rc kl_query_keys(const struct kl_expr *e, struct kl_eval *ev, struct kl_type type, struct kl_arena *arena,
     struct kl_range_values *ret, struct kl_err *err) {
@@ -272,7 +273,7 @@ enum kl_rc kl_query_keys(const struct kl_expr *e, struct kl_eval *ev, struct kl_
             n += !row->vals->null && kl_val_cast(row->vals, type, KL_CAST_EXPLICIT, arena, &keys[n], NULL) == KL_OK;
         }
     }
-    qsort(keys, n, sizeof(*keys), compare_values);
+    KL_TRY(kl_sort((struct kl_sort){keys, n, sizeof(*keys), compare_values, NULL}, ev->steps, err));
     ret->in = keys;
     ret->n_in = 0;
     for (size_t i = 0; i < n; i++) {

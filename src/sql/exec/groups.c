@@ -47,7 +47,7 @@ static enum kl_rc eval_order(struct stage *s, size_t n, struct kl_val *ret, stru
 static enum kl_rc eval_keys(struct stage *s, struct kl_err *err) {
     for (size_t i = 0; i < s->by->n_keys; i++) {
         const struct kl_expr *key = s->by->keys[i];
-        KL_TRY(key->eval(key, s->in.ev, &s->keys[i], err));
+        KL_TRY(kl_expr_eval(key, s->in.ev, &s->keys[i], err));
     }
     return KL_OK;
 }

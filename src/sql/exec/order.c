@@ -4,13 +4,15 @@
  * radix-sorted, and each run of equal integers is then sorted by the next key. Strings are consumed seven bytes at a
  * time. Values that have no such integer fall back to a comparison sort. */
 #include "sql/exec/rows.h"
+#include "base/sort.h"
 
 #include <math.h>
 #include <stdlib.h>
 
-#define FEW_ROWS 48  /* lists of up to this many rows use insertion sort */
-#define TEXT_BYTES 7 /* string bytes per 64-bit radix key; the key's low byte is the remaining length, capped at 8 */
-#define MAX_DEPTH 16 /* maximum number of radix passes per row; remaining ties use a comparison sort */
+#define FEW_ROWS 48   /* lists of up to this many rows use insertion sort */
+#define TEXT_BYTES 7  /* string bytes per 64-bit radix key; the key's low byte is the remaining length, capped at 8 */
+#define MAX_DEPTH 16  /* maximum number of radix passes per row; remaining ties use a comparison sort */
+#define PASS_STEPS 20 /* CPU steps charged for each row of a radix pass */
 #define SIGN ((uint64_t)1 << 63)
 
 int kl_order_compare(const struct kl_order_key *order, size_t n, const struct kl_val *a, const struct kl_val *b) {
@@ -24,9 +26,7 @@ int kl_order_compare(const struct kl_order_key *order, size_t n, const struct kl
             c = (a[i].i > b[i].i) - (a[i].i < b[i].i);
             c = k->descending ? -c : c;
         } else {
-            struct kl_type t = kl_expr_type(k->expr);
-            c = kl_type_is_text(t.id) || t.id == KL_T_NULL ? kl_slice_cmp(kl_val_slice(&a[i]), kl_val_slice(&b[i]))
-                                                           : kl_val_cmp(&a[i], &b[i]);
+            c = kl_val_cmp(&a[i], &b[i]);
             c = k->descending ? -c : c;
         }
         if (c != 0) {
@@ -40,6 +40,8 @@ struct sorting {
     const struct kl_order_key *order;
     size_t n_keys;
     struct kl_order_item *spare; /* scratch array with space for all items */
+    struct kl_steps *steps;
+    struct kl_err *err;
 };
 /* The key, or part of a string key, that a radix pass sorts by. The items are equal in everything before it. */
 struct level {
@@ -52,15 +54,12 @@ struct level {
 static int compare_items(const void *left, const void *right, void *ctx) {
     const struct sorting *s = ctx;
     const struct kl_order_item *a = left, *b = right;
-    int c = kl_order_compare(s->order, s->n_keys, a->keys, b->keys);
-    return c != 0 ? c : (a->number > b->number) - (a->number < b->number);
+    kl_steps_record(s->n_keys);
+    return kl_order_compare(s->order, s->n_keys, a->keys, b->keys);
 }
 
-static void sort_by_comparing(struct sorting *s, struct kl_order_item *items, size_t n) {
-    for (size_t i = 0; i < n; i++) {
-        items[i].number = i;
-    }
-    qsort_r(items, n, sizeof(*items), compare_items, s);
+static enum kl_rc sort_by_comparing(struct sorting *s, struct kl_order_item *items, size_t n) {
+    return kl_sort((struct kl_sort){items, n, sizeof(*items), compare_items, s}, s->steps, s->err);
 }
 
 /* ---- radix sort ---- */
@@ -159,26 +158,26 @@ static size_t partition_nulls(const struct sorting *s, size_t key, struct kl_ord
 }
 
 /* Sorts the items by one key or string chunk, then recursively sorts each run of ties by the next one. */
-static void sort_level(struct sorting *s, struct level at, struct kl_order_item *items, size_t n) {
+static enum kl_rc sort_level(struct sorting *s, struct level at, struct kl_order_item *items, size_t n) {
     if (n < 2 || at.key == s->n_keys) {
-        return;
+        return KL_OK;
     }
     if (at.depth == MAX_DEPTH) {
-        sort_by_comparing(s, items, n);
-        return;
+        return sort_by_comparing(s, items, n);
     }
+    KL_TRY(kl_steps_charge(s->steps, n * PASS_STEPS, s->err));
+
     const struct kl_order_key *key = &s->order[at.key];
     const struct level next_key = {at.key + 1, 0, at.depth + 1},
                        next_bytes = {at.key, at.offset + TEXT_BYTES, at.depth + 1};
     const uint64_t flip = key->descending ? UINT64_MAX : 0;
     size_t n_nulls = partition_nulls(s, at.key, items, n);
     n -= n_nulls;
-    sort_level(s, next_key, key->nulls_first ? items : items + n, n_nulls);
+    KL_TRY(sort_level(s, next_key, key->nulls_first ? items : items + n, n_nulls));
     items += key->nulls_first ? n_nulls : 0;
     for (size_t i = 0; i < n; i++) {
         if (!number_of(&items[i].keys[at.key], &items[0].keys[at.key], at.offset, &items[i].number)) {
-            sort_by_comparing(s, items, n);
-            return;
+            return sort_by_comparing(s, items, n);
         }
         items[i].number ^= flip;
     }
@@ -193,15 +192,15 @@ static void sort_level(struct sorting *s, struct level at, struct kl_order_item 
         }
         bool has_more_bytes = to - from > 1 && has_bytes(items[from].keys[at.key].type) &&
                               (uint8_t)(items[from].number ^ flip) > TEXT_BYTES;
-        sort_level(s, has_more_bytes ? next_bytes : next_key, items + from, to - from);
+        KL_TRY(sort_level(s, has_more_bytes ? next_bytes : next_key, items + from, to - from));
     }
+    return KL_OK;
 }
 
-void kl_order_sort(const struct kl_order_key *order, size_t n_keys, struct kl_order_item *items, size_t n) {
+enum kl_rc kl_order_sort(const struct kl_order_key *order, size_t n_keys, struct kl_order_item *items, size_t n,
+    struct kl_steps *steps, struct kl_err *err) {
     struct kl_order_item few[FEW_ROWS];
-    struct sorting s = {order, n_keys, n <= FEW_ROWS ? few : kl_xmalloc(n * sizeof(*items))};
-    sort_level(&s, (struct level){0}, items, n);
-    if (s.spare != few) {
-        free(s.spare);
-    }
+    kl_autofree struct kl_order_item *many = n > FEW_ROWS ? kl_xmalloc(n * sizeof(*items)) : NULL;
+    struct sorting s = {order, n_keys, many != NULL ? many : few, steps, err};
+    return sort_level(&s, (struct level){0}, items, n);
 }

@@ -2,6 +2,8 @@
 #include "sql/exec/routine.h"
 #include "sql/exec/exec.h"
 #include "sql/exec/trigger_session.h"
+#include "base/steps_scope.h"
+#include "types/cost.h"
 
 #define INSTRUCTION_STEPS 50
 #define NOTICES_BYTES 8000
@@ -39,6 +41,9 @@ enum kl_rc kl_routine_assign(struct kl_frame *f, size_t variable, struct kl_val 
     if (value.null && !column->nullable) {
         return kl_fail_state(err, KL_E_EXEC, KL_STATE_NULL_VALUE_NOT_ALLOWED,
             "null value cannot be assigned to variable \"%s\" declared NOT NULL", column->name);
+    }
+    if (value.type != column->type.id) {
+        KL_TRY(kl_steps_spend(kl_val_cast_steps(&value, column->type.id), err));
     }
     KL_TRY(kl_val_cast_in(f->routine->time, &value, column->type, KL_CAST_EXPLICIT, f->arena, &converted, err));
     if (column->declared.has_modifier || column->declared.enum_type != NULL ||
@@ -137,7 +142,8 @@ static enum kl_rc finish_statement(struct kl_frame *f, const struct kl_routine_r
     return KL_OK;
 }
 
-enum kl_rc kl_routine_step(struct kl_frame *f, const struct kl_routine_result *result, struct kl_err *err) {
+/* Implements kl_routine_step within the scope of its CPU budget. */
+static enum kl_rc step(struct kl_frame *f, const struct kl_routine_result *result, struct kl_err *err) {
     const struct kl_instruction *in = f->at, *next = in->next;
     struct kl_val value = result->n_rows > 0 && result->n_columns > 0 ? result->first_row[0] : kl_val_null(KL_T_NULL),
                   test;
@@ -193,6 +199,15 @@ enum kl_rc kl_routine_step(struct kl_frame *f, const struct kl_routine_result *r
     return KL_OK;
 }
 
+enum kl_rc kl_routine_step(
+    struct kl_frame *f, const struct kl_routine_result *result, struct kl_steps *steps, struct kl_err *err) {
+    const struct kl_instruction *in = f->at;
+    struct kl_steps *outer = kl_steps_enter(steps);
+    enum kl_rc rc = kl_steps_leave(outer, step(f, result, err), err);
+    f->at = rc == KL_OK ? f->at : in;
+    return rc;
+}
+
 /* Only errors that the statement itself caused can be caught. A handler must not hide a limit, a conflict, a request to
  * restart the statement, or a feature that PostgreSQL would have executed. */
 bool kl_routine_catch(struct kl_frame *f, enum kl_rc rc, const struct kl_err *err) {
@@ -232,7 +247,7 @@ static enum kl_rc eval_instruction(struct kl_frame *f, struct kl_eval *ev, struc
     for (size_t i = 0; i < in->n_exprs; i++) {
         KL_TRY(kl_expr_eval(in->exprs[i], ev, &result.first_row[i], err));
     }
-    return kl_routine_step(f, &result, err);
+    return kl_routine_step(f, &result, ev->steps, err);
 }
 
 enum kl_rc kl_routine_eval(struct kl_frame *f, const struct kl_eval *caller, struct kl_err *err) {

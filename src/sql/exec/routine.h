@@ -95,7 +95,8 @@ struct kl_routine_result {
 enum kl_rc kl_routine_start(
     struct kl_frame *f, const struct kl_routine *routine, struct kl_arena *arena, struct kl_err *err);
 /* Completes the current instruction and advances the frame. After an error, the frame stays at the instruction. */
-enum kl_rc kl_routine_step(struct kl_frame *f, const struct kl_routine_result *result, struct kl_err *err);
+enum kl_rc kl_routine_step(
+    struct kl_frame *f, const struct kl_routine_result *result, struct kl_steps *steps, struct kl_err *err);
 /* Moves the frame to the handlers for an error of the current instruction. Returns false if there are none. */
 bool kl_routine_catch(struct kl_frame *f, enum kl_rc rc, const struct kl_err *err);
 /* Converts a value to the variable's type and stores it. */

@@ -13,8 +13,9 @@ struct kl_order_item {
     const struct kl_val *keys;
     uint64_t number; /* scratch space that the sort overwrites */
 };
-/* Sorts the items by their keys. The sort is stable. */
-void kl_order_sort(const struct kl_order_key *order, size_t n_keys, struct kl_order_item *items, size_t n);
+/* Sorts the items by their keys. The sort is stable, and fails as kl_sort does. */
+enum kl_rc kl_order_sort(const struct kl_order_key *order, size_t n_keys, struct kl_order_item *items, size_t n,
+    struct kl_steps *steps, struct kl_err *err);
 
 /* ---- sort.c ---- */
 /* Buffers copies of rows that consist of n_keys sort keys and n_out output values. If there are keys, the rows are
@@ -51,7 +52,8 @@ bool kl_sorter__accepts(struct kl_sorter *s, const struct kl_val *keys);
 enum kl_rc kl_sorter__add(struct kl_sorter *s, const struct kl_val *keys, const struct kl_val *out, struct kl_err *err);
 /* Returns true if the sorter is full and, by the first n_keys keys alone, the row sorts after all retained rows. */
 bool kl_sorter__is_past(const struct kl_sorter *s, const struct kl_val *keys, size_t n_keys);
-void kl_sorter__finish(struct kl_sorter *s); /* Puts rows[0..n) in sort order. */
+/* Puts rows[0..n) in sort order. Fails if the CPU budget stops the sort. */
+enum kl_rc kl_sorter__finish(struct kl_sorter *s, struct kl_steps *steps, struct kl_err *err);
 
 /* ---- select.c ---- */
 /* Evaluates OFFSET + LIMIT into *ret, which is UINT64_MAX if the query may need all rows. */

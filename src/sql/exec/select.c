@@ -15,6 +15,8 @@
 #include "sql/exec/reads.h"
 #include "sql/exec/rows.h"
 #include "sql/exec/stages.h"
+#include "base/steps_scope.h"
+#include "types/cost.h"
 
 #include <stdlib.h>
 
@@ -190,7 +192,7 @@ static enum kl_rc project(struct run *r, struct kl_err *err) {
     for (size_t i = 0; i < r->sel->n_output; i++) {
         KL_TRY(kl_expr_eval(r->sel->output[i], r->ev, &r->out[i], err));
     }
-    return kl_eval_charge(r->ev, kl_row_steps(r->out, r->sel->n_output), err);
+    return kl_eval_charge(r->ev, kl_row_output_steps(r->out, r->sel->n_output), err);
 }
 
 static enum kl_rc begin(struct run *r, struct kl_err *err) {
@@ -198,7 +200,10 @@ static enum kl_rc begin(struct run *r, struct kl_err *err) {
 }
 
 static enum kl_rc send(struct run *r, const struct kl_val *vals, struct kl_err *err) {
-    KL_TRY(r->sink->row(r->sink, vals, err));
+    /* A timeout can interrupt the encoding of a large value. A brief budget must not, because the statement cannot
+     * restart after its first row; project() has charged it in advance. */
+    struct kl_steps *outer = kl_steps_enter(kl_steps_prepaid(r->ev->steps));
+    KL_TRY(kl_steps_leave(outer, r->sink->row(r->sink, vals, err), err));
     r->sent++;
     return KL_OK;
 }
@@ -296,7 +301,7 @@ static enum kl_rc fill_sorter(struct run *r, struct kl_sorter *s, struct kl_err 
 /* Sends the sorted rows within OFFSET and LIMIT, and locks them if the query has a locking clause. Rows that
  * SKIP LOCKED omits count toward neither. */
 static enum kl_rc send_sorted(struct run *r, struct kl_sorter *s, struct kl_err *err) {
-    kl_sorter__finish(s);
+    KL_TRY(kl_sorter__finish(s, r->ev->steps, err));
     if (s->n > 0 && s->n == s->bound) {
         narrow_reads(r, s->n_keys > 0 ? s->rows[s->n - 1]->vals : NULL);
     }

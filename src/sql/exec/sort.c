@@ -5,8 +5,9 @@
  * typically do. With a bound (LIMIT), the rows form a binary max-heap once the bound is reached. Its root is the last
  * row that still qualifies, and a row that sorts after the root is rejected before anything is copied.
  *
- * Ties are broken by arrival order, which makes the sort stable even though qsort is not. */
+ * Ties are broken by arrival order, which makes the sort stable even though the heap reorders the rows. */
 #include "sql/exec/rows.h"
+#include "base/sort.h"
 
 #include <stdlib.h>
 
@@ -64,7 +65,7 @@ static int compare_rows(const struct kl_sorter *s, const struct kl_sort_row *a, 
     return c ? c : (a->seq > b->seq) - (a->seq < b->seq);
 }
 
-static int compare_for_qsort(const void *a, const void *b, void *ctx) {
+static int compare_row_pointers(const void *a, const void *b, void *ctx) {
     return compare_rows(ctx, *(struct kl_sort_row *const *)a, *(struct kl_sort_row *const *)b);
 }
 
@@ -192,24 +193,27 @@ enum kl_rc kl_sorter__add(
 }
 
 /* Sorts the rows with the stable radix sort. They must still be in arrival order. */
-static void sort_rows(struct kl_sorter *s) {
-    struct kl_order_item *items = kl_xmalloc(s->n * sizeof(*items));
+static enum kl_rc sort_rows(struct kl_sorter *s, struct kl_steps *steps, struct kl_err *err) {
+    kl_autofree struct kl_order_item *items = kl_xmalloc(s->n * sizeof(*items));
     for (size_t i = 0; i < s->n; i++) {
         items[i].keys = s->rows[i]->vals;
     }
-    kl_order_sort(s->order, s->n_keys, items, s->n);
+    KL_TRY(kl_order_sort(s->order, s->n_keys, items, s->n, steps, err));
     for (size_t i = 0; i < s->n; i++) {
         s->rows[i] = (struct kl_sort_row *)((const char *)items[i].keys - offsetof(struct kl_sort_row, vals));
     }
-    free(items);
+    return KL_OK;
 }
 
-void kl_sorter__finish(struct kl_sorter *s) {
+enum kl_rc kl_sorter__finish(struct kl_sorter *s, struct kl_steps *steps, struct kl_err *err) {
     if (!s->in_order && s->n < s->bound) {
-        sort_rows(s);
-    } else if (!s->in_order) {
-        qsort_r(s->rows, s->n, sizeof(*s->rows), compare_for_qsort, s);
-    } else if (s->n == s->bound) {
+        return sort_rows(s, steps, err);
+    }
+    if (!s->in_order) {
+        return kl_sort((struct kl_sort){s->rows, s->n, sizeof(*s->rows), compare_row_pointers, s}, steps, err);
+    }
+    if (s->n == s->bound) {
         reverse(s);
     }
+    return KL_OK;
 }

@@ -1,6 +1,7 @@
 /* Computes the values of one execution: the casts of parameters, the parameter values of a nested query, and the key of
  * a point lookup. */
 #include "sql/exec/exec.h"
+#include "sql/expr/charged.h"
 
 enum kl_rc kl_sql_query_values(const struct kl_bound *outer, struct kl_plan *query, struct kl_arena *arena,
     struct kl_bound *ret, struct kl_err *err) {
@@ -29,11 +30,13 @@ const char kl_sql_placeholder_array[] = "{NULL}";
 
 enum kl_rc kl_sql__derive_row(
     const struct kl_plan *plan, struct kl_val *row, struct kl_arena *arena, struct kl_err *err) {
+    struct kl_eval ev = {.arena = arena, .steps = kl_sql__cast_steps()};
     for (unsigned i = 0; i < plan->n_derived; i++) {
         const struct kl_plan_derived *d = &plan->derived[i];
         struct kl_val from = row[d->from];
         from.null |= from.type == KL_T_TEXT && from.s == kl_sql_placeholder_array;
-        KL_TRY(kl_val_cast_in(plan->time, &from, d->to, KL_CAST_EXPLICIT, arena, &row[plan->n_values + i], err));
+        KL_TRY(kl_eval_cast(&ev, plan->time, d->to, KL_CAST_EXPLICIT, &from, err));
+        row[plan->n_values + i] = from;
     }
     return KL_OK;
 }

@@ -369,7 +369,7 @@ static enum kl_rc sort_rows(
     }
     if (!in_order) {
         const struct kl_val *first = sorted[0].keys;
-        kl_order_sort(w->keys, w->n_keys, sorted, s->n_settled);
+        KL_TRY(kl_order_sort(w->keys, w->n_keys, sorted, s->n_settled, ev->steps, err));
         for (size_t i = 0; i < s->n_settled; i++) {
             sorted[i].number = (size_t)(sorted[i].keys - first) / w->n_keys;
         }

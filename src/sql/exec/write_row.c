@@ -1,17 +1,15 @@
 /* Evaluates the values that a write stores: the rows of an INSERT, the new values of an UPDATE, and defaults. The
  * functions are stateless and may run on any thread. */
-#include "sql/expr/node.h"
+#include "sql/expr/charged.h"
 #include "sql/exec/exec.h"
 #include "types/jsonb.h"
-#include "types/tsvector.h"
 #include "types/array.h"
 
 static enum kl_rc to_embedding(const struct kl_column *c, struct kl_eval *ev, struct kl_val *v, struct kl_err *err) {
-    struct kl_val input = *v;
     struct kl_type any = c->type;
     any.dim = 0;
-    input.flags |= input.type == KL_T_TEXT ? KL_VAL_UNKNOWN : 0; /* a computed string is parsed like a literal */
-    KL_TRY(kl_val_cast(&input, any, KL_CAST_ASSIGN, ev->arena, v, err));
+    v->flags |= v->type == KL_T_TEXT ? KL_VAL_UNKNOWN : 0; /* a computed string is parsed like a literal */
+    KL_TRY(kl_eval_cast(ev, ev->time, any, KL_CAST_ASSIGN, v, err));
     size_t dim = v->len / sizeof(float);
     if (!v->null && c->type.dim != 0 && dim != c->type.dim) {
         return kl_fail(err, KL_E_TYPE, "Embedding dimension mismatch for column '%s': expected %u, got %zu", c->name,
@@ -29,13 +27,7 @@ static enum kl_rc to_column(const struct kl_column *c, struct kl_eval *ev, struc
     if (kl_type_is_vector(c->type.id) && !v->null) {
         return to_embedding(c, ev, v, err);
     }
-    if (!same && c->type.id == KL_T_TSVECTOR && !v->null) {
-        KL_TRY(kl_eval_charge(ev, KL_TSVECTOR_PARSE_STEPS * kl_val_borrowed(v), err));
-    } else if (c->type.id == KL_T_ARRAY) {
-        KL_TRY(kl_eval_charge(ev, KL_ARRAY_CAST_STEPS * kl_val_borrowed(v), err));
-    }
-    struct kl_val input = *v;
-    return same ? KL_OK : kl_val_cast_in(ev->time, &input, c->type, KL_CAST_ASSIGN, ev->arena, v, err);
+    return same ? KL_OK : kl_eval_cast(ev, ev->time, c->type, KL_CAST_ASSIGN, v, err);
 }
 
 static enum kl_rc check_not_null(const struct kl_column *c, const struct kl_val *v, size_t row, struct kl_err *err) {
@@ -54,8 +46,11 @@ static enum kl_rc fit_declared(const struct kl_column *c, struct kl_eval *ev, st
     if (c->declared.name == KL_DECLARED_JSONB && c->type.id == KL_T_JSON && !v->null) {
         return kl_jsonb_normalize(kl_val_slice(v), ev->steps, ev->arena, v, err);
     }
-    bool is_restricted = c->declared.has_modifier || c->declared.enum_type || c->type.id == KL_T_ARRAY;
-    enum kl_rc rc = is_restricted ? kl_declared_fit_stored(&c->declared, ev->arena, v, err) : KL_OK;
+    if (!c->declared.has_modifier && !c->declared.enum_type && c->type.id != KL_T_ARRAY) {
+        return KL_OK;
+    }
+    struct kl_steps *outer = kl_steps_enter(ev->steps);
+    enum kl_rc rc = kl_steps_leave(outer, kl_declared_fit_stored(&c->declared, ev->arena, v, err), err);
     if (rc != KL_OK) {
         kl_err_hint(err, "The value was assigned to column \"%s\".", c->name);
     }
@@ -121,7 +116,7 @@ enum kl_rc kl_sql_eval_default(
 void kl_sql__convert_cells(
     const struct kl_plan *plan, struct kl_val *vals, size_t width, size_t rows, struct kl_arena *arena) {
     const struct kl_plan_insert *ins = plan->insert;
-    struct kl_eval ev = {.arena = arena, .time = plan->time};
+    struct kl_eval ev = {.arena = arena, .time = plan->time, .steps = kl_sql__cast_steps()};
     for (size_t i = 0; i < ins->n_targets; i++) {
         const struct kl_expr *cell = ins->cells[i];
         if (!cell || cell->kind != KL_EXPR_KIND_PARAM || cell->type.id != KL_T_NULL) {

@@ -1,6 +1,7 @@
 /* Builds and evaluates calls of catalog functions. See catalog.h. Arguments and results are passed as strings, because
  * most of the functions accept both a name and an OID. */
 #include "sql/expr/catalog.h"
+#include "sql/expr/charged.h"
 
 #include "catalog/pg_relations.h"
 
@@ -25,14 +26,13 @@ static enum kl_rc call_with(const struct kl_expr *e, struct kl_eval *ev, const s
         return kl_fail(err, KL_E_UNSUPPORTED, "function %s() is not supported here", e->func->name);
     }
     struct kl_val args[1 + KL_CATALOG_MAX_ARGS] = {kl_val_i64((const struct entry *)e->func - entries)};
-    uint64_t steps = CALL_STEPS;
     for (uint32_t i = 0; i < e->n_args; i++) {
-        KL_TRY(kl_val_cast(&vals[i], KL_TYPE(TEXT), KL_CAST_EXPLICIT, ev->arena, &args[i + 1], err));
-        steps += args[i + 1].len;
+        args[i + 1] = vals[i];
+        KL_TRY(kl_eval_cast(ev, KL_TIME_DEFAULTS, KL_TYPE(TEXT), KL_CAST_EXPLICIT, &args[i + 1], err));
     }
     struct kl_val result = kl_val_null(KL_T_TEXT);
     KL_TRY(ev->catalog->call(ev->catalog, args, e->n_args + 1, ev->arena, &result, err));
-    KL_TRY(kl_eval_charge(ev, steps + result.len, err));
+    KL_TRY(kl_eval_charge(ev, CALL_STEPS + result.len, err));
     return kl_val_cast(&result, type, KL_CAST_EXPLICIT, ev->arena, ret, err);
 }
 

@@ -11,12 +11,14 @@
  * - A built node never changes, so any number of threads may evaluate it. */
 #include "sql/expr/node.h"
 #include "types/array.h"
+#include "types/cost.h"
 
 /* maximum number of nodes in an expression, counting a shared node at each use; sharing, as of the row operand of IN,
  * multiplies the count at each nesting level */
 #define MAX_SIZE 1000000
 /* expressions up to this many nodes are not charged to the CPU budget, because row limits bound their cost */
 #define LARGE_SIZE 256
+#define LONG_VALUE_BYTES 64
 #define NODE_STEPS 8 /* CPU steps charged for evaluating one node */
 
 struct kl_type kl_expr_type(const struct kl_expr *e) {
@@ -361,7 +363,10 @@ enum kl_rc kl_expr_eval(const struct kl_expr *e, struct kl_eval *ev, struct kl_v
     if (e->size > LARGE_SIZE) {
         KL_TRY(kl_eval_charge(ev, (uint64_t)e->size * NODE_STEPS, err));
     }
-    return e->eval(e, ev, ret, err);
+    KL_TRY(e->eval(e, ev, ret, err));
+
+    /* The executor obtains every key and argument here, and then compares, hashes or copies it. */
+    return ret->len < LONG_VALUE_BYTES ? KL_OK : kl_eval_charge(ev, kl_val_read_steps(ret), err);
 }
 
 enum kl_rc kl_expr_test_row(const struct kl_expr *e, struct kl_eval *ev, bool *ret, struct kl_err *err) {

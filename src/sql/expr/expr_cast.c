@@ -9,29 +9,22 @@
  * is 0. Such a type is unconstrained. */
 #include "sql/expr/catalog.h"
 #include "sql/expr/expr_in.h"
-#include "types/tsvector.h"
 #include "types/array.h"
+#include "sql/expr/charged.h"
 
 /* ---- evaluating ---- */
 
-/* Evaluates the operand of a cast that reads the whole value, and charges CPU steps for its length. */
-static enum kl_rc eval_operand(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
-    KL_TRY(e->args[0]->eval(e->args[0], ev, ret, err));
-    size_t per_byte = e->type.id == KL_T_TSVECTOR ? KL_TSVECTOR_PARSE_STEPS : 1;
-    if (e->type.id == KL_T_ARRAY || ret->type == KL_T_ARRAY) {
-        per_byte = KL_ARRAY_CAST_STEPS;
-    }
-    return ret->null ? KL_OK : kl_eval_charge(ev, per_byte * ret->len, err);
+enum kl_rc kl_eval_cast(struct kl_eval *ev, struct kl_time_settings time, struct kl_type to, enum kl_cast mode,
+    struct kl_val *v, struct kl_err *err) {
+    const struct kl_val input = *v;
+    KL_TRY(kl_eval_charge(ev, kl_val_cast_steps(v, to.id), err));
+    struct kl_steps *outer = kl_steps_enter(ev->steps);
+    return kl_steps_leave(outer, kl_val_cast_in(time, &input, to, mode, ev->arena, v, err), err);
 }
 
 static enum kl_rc eval_cast(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
-    struct kl_val v;
-    KL_TRY(eval_operand(e, ev, &v, err));
-    if (v.null) {
-        *ret = kl_val_null(e->type.id);
-        return KL_OK;
-    }
-    return kl_val_cast_in(e->time, &v, e->type, KL_CAST_EXPLICIT, ev->arena, ret, err);
+    KL_TRY(e->args[0]->eval(e->args[0], ev, ret, err));
+    return kl_eval_cast(ev, e->time, e->type, KL_CAST_EXPLICIT, ret, err);
 }
 
 /* Evaluates a cast of an array to a vector. If the array is the same for all rows, as in a nearest-neighbor search, it
@@ -51,11 +44,12 @@ static enum kl_rc eval_to_vector(const struct kl_expr *e, struct kl_eval *ev, st
 
 /* Evaluates TRY_CAST, which returns NULL if the value cannot be cast. */
 static enum kl_rc eval_try_cast(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
-    struct kl_val v;
+    KL_TRY(e->args[0]->eval(e->args[0], ev, ret, err));
     struct kl_err ignored = {0};
-    KL_TRY(eval_operand(e, ev, &v, err));
-    enum kl_rc rc =
-        v.null ? KL_E_TYPE : kl_val_cast_in(e->time, &v, e->type, KL_CAST_EXPLICIT, ev->arena, ret, &ignored);
+    enum kl_rc rc = kl_eval_cast(ev, e->time, e->type, KL_CAST_EXPLICIT, ret, &ignored);
+
+    /* Running out of time or memory does not mean that the value is invalid. */
+    KL_TRY(kl_eval_charge(ev, rc != KL_OK ? KL_PRINTF_STEPS : 0, err));
     if (rc == KL_E_TOO_LARGE || rc == KL_E_NOMEM) {
         return kl_sql__no_memory(err);
     }
@@ -95,7 +89,8 @@ static enum kl_rc to_numeric(const struct kl_val *v, struct kl_val *ret, struct 
 
 static enum kl_rc eval_to_numeric(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     struct kl_val v;
-    KL_TRY(eval_operand(e, ev, &v, err));
+    KL_TRY(e->args[0]->eval(e->args[0], ev, &v, err));
+    KL_TRY(kl_eval_charge(ev, kl_val_borrowed(&v), err));
     if (v.null) {
         *ret = kl_val_null(KL_T_DECIMAL);
         return KL_OK;
@@ -131,8 +126,9 @@ static enum kl_rc type_const(struct kl_expr_builder *b, struct kl_expr *e, struc
     if (!e->value.null && to.id == KL_T_DECIMAL && !exact) {
         KL_TRY(with_position(to_numeric(&e->value, &v, err), position, err));
     } else if (!e->value.null) {
-        KL_TRY(
-            with_position(kl_val_cast_in(b->time, &e->value, to, KL_CAST_EXPLICIT, b->arena, &v, err), position, err));
+        struct kl_eval ev = {.arena = b->arena, .steps = kl_sql__cast_steps()};
+        v = e->value;
+        KL_TRY(with_position(kl_eval_cast(&ev, b->time, to, KL_CAST_EXPLICIT, &v, err), position, err));
         v.flags = 0;
     }
     KL_TRY(kl_expr_const(b, v, ret, err));

@@ -4,7 +4,7 @@
  * doubles have specialized functions, and integers are compared with decimals exactly. If either side is
  * floating-point, both are compared as doubles, as in PostgreSQL, where NaN equals itself and is greater than all other
  * values. */
-#include "sql/expr/node.h"
+#include "sql/expr/charged.h"
 #include "types/array.h"
 
 #include <math.h>
@@ -160,6 +160,7 @@ static bool holds(unsigned op, int c) {
 
 static enum kl_rc eval_cmp(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     BOTH_SIDES();
+    KL_TRY(kl_eval_charge_cmp(ev, &a, &b, err));
     *ret = kl_val_bool(holds(e->op, e->cmp(&a, &b)));
     return KL_OK;
 }
@@ -196,6 +197,7 @@ static bool may_compare_with_clock(const struct kl_expr *l, const struct kl_expr
 
 static enum kl_rc eval_bytes_eq(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     BOTH_SIDES();
+    KL_TRY(kl_eval_charge_cmp(ev, &a, &b, err));
     bool equal = a.len == b.len && (a.len == 0 || memcmp(a.s, b.s, a.len) == 0);
     *ret = kl_val_bool(equal == (e->op == KL_OP_EQ));
     return KL_OK;
@@ -248,6 +250,7 @@ static enum kl_rc eval_distinct(const struct kl_expr *e, struct kl_eval *ev, str
     struct kl_val a, b;
     KL_TRY(e->args[0]->eval(e->args[0], ev, &a, err));
     KL_TRY(e->args[1]->eval(e->args[1], ev, &b, err));
+    KL_TRY(kl_eval_charge_cmp(ev, &a, &b, err));
     bool distinct = a.null || b.null ? a.null != b.null : e->cmp(&a, &b) != 0;
     *ret = kl_val_bool(distinct != e->negate);
     return KL_OK;
@@ -290,6 +293,7 @@ static enum kl_rc eval_between(const struct kl_expr *e, struct kl_eval *ev, stru
             unknown = true;
             continue;
         }
+        KL_TRY(kl_eval_charge_cmp(ev, &v, &bound, err));
         int c = e->cmps[i](&v, &bound);
         if (i == 0 ? c < 0 : c > 0) {
             *ret = kl_val_bool(e->negate);
@@ -344,6 +348,7 @@ static enum kl_rc eval_rows(const struct kl_expr *e, struct kl_eval *ev, struct 
             *ret = kl_val_null(KL_T_BOOLEAN);
             return KL_OK;
         }
+        KL_TRY(kl_eval_charge_cmp(ev, &l, &r, err));
         c = e->cmps[i / 2](&l, &r);
     }
     *ret = kl_val_bool(holds(e->op, c));

@@ -2,6 +2,8 @@
  * binary-searched. Constants are sorted at plan time. Parameters are sorted at the first row of an execution, provided
  * that it has ev->sets to hold the result (see kl_expr__sets_free). */
 #include "sql/expr/expr_in.h"
+#include "base/sort.h"
+#include "sql/expr/charged.h"
 
 #include <stdlib.h>
 
@@ -14,6 +16,7 @@ static enum kl_rc eval_in(const struct kl_expr *e, struct kl_eval *ev, struct kl
     bool unknown = false;
     for (uint32_t i = 1; i < e->n_args; i++) {
         KL_TRY(e->args[i]->eval(e->args[i], ev, &b, err));
+        KL_TRY(kl_eval_charge_cmp(ev, &a, &b, err));
         if (a.null || b.null) {
             unknown = true;
         } else if (e->cmps[i - 1](&a, &b) == 0) {
@@ -29,10 +32,8 @@ static enum kl_rc eval_in(const struct kl_expr *e, struct kl_eval *ev, struct kl
 
 static int by_cmp(const void *a, const void *b, void *cmp) { return (*(kl_expr_cmp_fn *const *)cmp)(a, b); }
 
-void kl_expr_set__sort(struct kl_expr_set *set) {
-    if (set->n > 1) {
-        qsort_r(set->vals, set->n, sizeof(*set->vals), by_cmp, &set->cmp);
-    }
+enum kl_rc kl_expr_set__sort(struct kl_expr_set *set, struct kl_steps *steps, struct kl_err *err) {
+    return kl_sort((struct kl_sort){set->vals, set->n, sizeof(*set->vals), by_cmp, &set->cmp}, steps, err);
 }
 
 /* Evaluates the list's elements into a sorted set. `buffer` must have space for n_args - 1 values. */
@@ -45,8 +46,7 @@ static enum kl_rc build_set(
         ret->has_null |= v->null;
         ret->n += !v->null;
     }
-    kl_expr_set__sort(ret);
-    return KL_OK;
+    return kl_expr_set__sort(ret, ev->steps, err);
 }
 
 bool kl_expr_set__has(const struct kl_expr_set *set, const struct kl_val *v) {
@@ -67,6 +67,7 @@ static enum kl_rc eval_with(const struct kl_expr *e, const struct kl_expr_set *s
     struct kl_val *ret, struct kl_err *err) {
     struct kl_val v;
     KL_TRY(e->args[0]->eval(e->args[0], ev, &v, err));
+    KL_TRY(kl_eval_charge(ev, kl_val_read_steps(&v), err));
     if (!v.null && kl_expr_set__has(set, &v)) {
         *ret = kl_val_bool(!e->negate);
     } else {
@@ -138,7 +139,7 @@ static enum kl_rc use_set(struct kl_expr_builder *b, struct kl_expr *e, struct k
     if (!e->set || !buffer) {
         return kl_sql__no_memory(err);
     }
-    struct kl_eval none = {.arena = b->arena};
+    struct kl_eval none = {.arena = b->arena, .steps = kl_sql__cast_steps()};
     KL_TRY(build_set(e, &none, buffer, e->set, err));
     e->eval = eval_const_set;
     return KL_OK;

@@ -15,8 +15,8 @@ struct kl_expr_set {
     bool has_null;
 };
 
-/* Sorts the set's values with set->cmp. */
-void kl_expr_set__sort(struct kl_expr_set *set);
+/* Sorts the set's values with set->cmp. Fails if the CPU budget stops the sort. */
+enum kl_rc kl_expr_set__sort(struct kl_expr_set *set, struct kl_steps *steps, struct kl_err *err);
 /* Returns true if the sorted set contains v, which must not be NULL. */
 bool kl_expr_set__has(const struct kl_expr_set *set, const struct kl_val *v);
 /* Returns the sorted values in ev->sets that were built for the specified IN node, or NULL. */

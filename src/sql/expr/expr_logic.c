@@ -1,6 +1,6 @@
 /* AND, OR, NOT, IS tests and CASE, with three-valued logic. As in PostgreSQL, arguments are evaluated from left to
  * right until the result is known, so errors in later arguments are not raised. */
-#include "sql/expr/node.h"
+#include "sql/expr/charged.h"
 
 /* ---- AND, OR, NOT ---- */
 
@@ -116,6 +116,7 @@ static enum kl_rc eval_case(const struct kl_expr *e, struct kl_eval *ev, struct 
     }
     for (uint32_t i = first; i < end; i += 2) {
         KL_TRY(e->args[i]->eval(e->args[i], ev, &v, err));
+        KL_TRY(kl_eval_charge_cmp(ev, &operand, &v, err));
         bool hit =
             e->has_operand ? !operand.null && !v.null && e->cmps[(i - first) / 2](&operand, &v) == 0 : !v.null && v.b;
         if (hit) {

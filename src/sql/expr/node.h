@@ -294,7 +294,6 @@ enum kl_func_flag {
     KL_FUNC_REGEX = 16,   /* the second argument is a regular expression */
     KL_FUNC_SESSION = 32, /* with KL_FUNC_STABLE: reads the session; other stable functions read the clock */
     KL_FUNC_CLAIMS = 64,  /* with KL_FUNC_SESSION: reads the claims of the session's token */
-    KL_FUNC_SLOW = 128,   /* takes tens of nanoseconds or more for each byte of its arguments */
 };
 /* Implements a function. No argument is NULL unless the function has KL_FUNC_CALLED_ON_NULL. On entry, *ret is a NULL
  * of the result type. */

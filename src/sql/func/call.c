@@ -7,6 +7,7 @@
 #include "sql/expr/catalog.h"
 #include "sql/func/array.h"
 #include "types/zone.h"
+#include "sql/expr/charged.h"
 
 #include <stdio.h>
 
@@ -20,8 +21,9 @@ const size_t kl_func__count = KL_LEN(kl_func__table);
 
 #define MAX_ARGS 100
 #define LOCAL_ARGS 4
-/* CPU steps (struct kl_steps) charged per argument byte for a KL_FUNC_SLOW function; other functions are charged 1 */
-#define SLOW_BYTE_STEPS 50
+/* CPU steps (struct kl_steps) charged for a call, in addition to one for each byte of its arguments. A function that is
+ * much slower than that charges each iteration of its loops. */
+#define CALL_STEPS 20
 
 /* ---- evaluation ---- */
 
@@ -40,8 +42,9 @@ static enum kl_rc call_with(
     if (null && !(e->func->flags & KL_FUNC_CALLED_ON_NULL)) {
         return KL_OK;
     }
-    KL_TRY(kl_eval_charge(ev, e->func->flags & KL_FUNC_SLOW ? SLOW_BYTE_STEPS * bytes : bytes, err));
-    return e->func->fn(e, ev, vals, ret, err);
+    KL_TRY(kl_eval_charge(ev, CALL_STEPS + bytes, err));
+    struct kl_steps *outer = kl_steps_enter(ev->steps);
+    return kl_steps_leave(outer, e->func->fn(e, ev, vals, ret, err), err);
 }
 
 static enum kl_rc eval_call(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
@@ -356,6 +359,7 @@ static enum kl_rc eval_extreme(const struct kl_expr *e, struct kl_eval *ev, stru
     *ret = kl_val_null(e->type.id);
     for (uint32_t i = 0; i < e->n_args; i++) {
         KL_TRY(e->args[i]->eval(e->args[i], ev, &v, err));
+        KL_TRY(kl_eval_charge_cmp(ev, &v, ret, err));
         if (!v.null && (ret->null || (want_less ? cmp(&v, ret) < 0 : cmp(&v, ret) > 0))) {
             *ret = v;
         }
@@ -368,6 +372,7 @@ static enum kl_rc eval_nullif(const struct kl_expr *e, struct kl_eval *ev, struc
     KL_TRY(e->args[0]->eval(e->args[0], ev, ret, err));
     KL_TRY(e->args[1]->eval(e->args[1], ev, &other, err));
     kl_expr_cmp_fn *cmp = kl_expr__cmp_fn(e->args[0]->type, e->args[1]->type);
+    KL_TRY(kl_eval_charge_cmp(ev, ret, &other, err));
     if (!ret->null && !other.null && cmp(ret, &other) == 0) {
         *ret = kl_val_null(e->type.id);
     }

@@ -4,6 +4,7 @@
 #define KL_SQL_FUNC_FAMILY_H
 
 #include "base/json.h"
+#include "base/steps_scope.h"
 #include "sql/func/func.h"
 
 #define KL_FUNC_ARGS                                                                                                   \
@@ -12,6 +13,11 @@
 #define F(name, params, result, flags, fn) kl_func_fn fn;
 #include "sql/func/func.def"
 #undef F
+
+/* Returns an empty buffer for a result, which counts toward the user's memory limit. */
+static inline struct kl_buf kl_func__buf(const struct kl_eval *ev) {
+    return (struct kl_buf){.charge = ev->arena->charge};
+}
 
 /* Copies the contents of `out` into ev->arena and stores them in *ret as a value of the given type. Always frees `out`.
  * Fails if an append to `out` has failed or the arena is full. */

@@ -6,11 +6,10 @@
 #define ELEMENT_STEPS 20 /* CPU steps charged for decoding, comparing or copying one element */
 #define EXTENSION_MAX 1000000
 
-/* Opens an array whose elements will be visited, and charges CPU steps for them. */
-static enum kl_rc visit(
-    struct kl_eval *ev, const struct kl_val *array, struct kl_array_reader *ret, struct kl_err *err) {
-    *ret = kl_array_read(array);
-    return kl_eval_charge(ev, ELEMENT_STEPS * ret->count, err);
+/* Reads the next element, and charges CPU steps for it. Returns false after the last one, and also if the budget is
+ * exhausted, in which case the call of the function fails. */
+static bool next_element(struct kl_array_reader *r, struct kl_val *ret) {
+    return kl_steps_spend(ELEMENT_STEPS, NULL) == KL_OK && kl_array_next(r, ret);
 }
 
 static struct kl_array_builder result_builder(const struct kl_expr *e, struct kl_eval *ev) {
@@ -61,7 +60,7 @@ enum kl_rc kl_func__array_ndims(KL_FUNC_ARGS) {
 
 enum kl_rc kl_func__array_dims(KL_FUNC_ARGS) {
     struct kl_array_shape shape = kl_array_read(&args[0]).shape;
-    struct kl_buf out = {0};
+    struct kl_buf out = kl_func__buf(ev);
     for (unsigned i = 0; i < shape.n; i++) {
         kl_buf_printf(&out, "[%d:%d]", shape.dims[i].lower, upper_bound(shape.dims[i]));
     }
@@ -96,8 +95,7 @@ enum kl_rc kl_func__array_subscript(KL_FUNC_ARGS) {
 /* Replaces an element of a column's array, which is extended with NULLs if the subscript is beyond its end. */
 enum kl_rc kl_func__array_assign(KL_FUNC_ARGS) {
     struct kl_array_builder out = result_builder(e, ev);
-    struct kl_array_reader r;
-    KL_TRY(visit(ev, &args[0], &r, err));
+    struct kl_array_reader r = kl_array_read(&args[0]);
     if (args[1].null) {
         return kl_fail_state(
             err, KL_E_EXEC, KL_STATE_NULL_VALUE_NOT_ALLOWED, "array subscript in assignment must not be null");
@@ -120,8 +118,7 @@ enum kl_rc kl_func__array_assign(KL_FUNC_ARGS) {
 /* The array is followed by the lower and upper bounds of its leading dimensions. */
 enum kl_rc kl_func__array_slice(KL_FUNC_ARGS) {
     struct kl_array_builder out = result_builder(e, ev);
-    struct kl_array_reader r;
-    KL_TRY(visit(ev, &args[0], &r, err));
+    struct kl_array_reader r = kl_array_read(&args[0]);
     struct kl_array_shape shape = r.shape;
     int64_t skipped[KL_ARRAY_MAX_DIMENSIONS];
     unsigned n_ranges = e->n_args / 2;
@@ -138,7 +135,7 @@ enum kl_rc kl_func__array_slice(KL_FUNC_ARGS) {
         shape.dims[i] = (struct kl_array_dimension){(int32_t)(to - from + 1), 1};
     }
     struct kl_val v;
-    for (int64_t offset = 0; kl_array_next(&r, &v); offset++) {
+    for (int64_t offset = 0; next_element(&r, &v); offset++) {
         bool is_inside = true;
         int64_t rest = offset;
         for (unsigned i = shape.n; i-- > 0; rest /= r.shape.dims[i].length) {
@@ -201,10 +198,10 @@ enum kl_rc kl_func__array_cat(KL_FUNC_ARGS) {
 
 /* ---- searching ---- */
 
-/* Opens the first argument like visit(), for a function that requires at most one dimension. */
-static enum kl_rc visit_flat(const struct kl_expr *e, struct kl_eval *ev, const struct kl_val *args,
-    struct kl_array_reader *ret, struct kl_err *err) {
-    KL_TRY(visit(ev, &args[0], ret, err));
+/* Opens the first argument of a function that requires at most one dimension. */
+static enum kl_rc read_flat(
+    const struct kl_expr *e, const struct kl_val *args, struct kl_array_reader *ret, struct kl_err *err) {
+    *ret = kl_array_read(&args[0]);
     if (ret->shape.n > 1) {
         return kl_fail_state(err, KL_E_EXEC, KL_STATE_FEATURE_NOT_SUPPORTED,
             "%s() does not support multidimensional arrays", e->func->name);
@@ -215,8 +212,8 @@ static enum kl_rc visit_flat(const struct kl_expr *e, struct kl_eval *ev, const 
 enum kl_rc kl_func__array_remove(KL_FUNC_ARGS) {
     struct kl_array_builder out = result_builder(e, ev);
     struct kl_array_reader r;
-    KL_TRY(visit_flat(e, ev, args, &r, err));
-    for (struct kl_val v; kl_array_next(&r, &v);) {
+    KL_TRY(read_flat(e, args, &r, err));
+    for (struct kl_val v; next_element(&r, &v);) {
         if (!is_not_distinct(&v, &args[1])) {
             kl_array_add(&out, &v);
         }
@@ -226,9 +223,8 @@ enum kl_rc kl_func__array_remove(KL_FUNC_ARGS) {
 
 enum kl_rc kl_func__array_replace(KL_FUNC_ARGS) {
     struct kl_array_builder out = result_builder(e, ev);
-    struct kl_array_reader r;
-    KL_TRY(visit(ev, &args[0], &r, err));
-    for (struct kl_val v; kl_array_next(&r, &v);) {
+    struct kl_array_reader r = kl_array_read(&args[0]);
+    for (struct kl_val v; next_element(&r, &v);) {
         v = is_not_distinct(&v, &args[1]) ? args[2] : v;
         KL_TRY(kl_eval_charge(ev, kl_val_borrowed(&v), err));
         kl_array_add(&out, &v);
@@ -239,11 +235,11 @@ enum kl_rc kl_func__array_replace(KL_FUNC_ARGS) {
 enum kl_rc kl_func__array_position(KL_FUNC_ARGS) {
     struct kl_array_reader r;
     struct kl_val v;
-    KL_TRY(visit_flat(e, ev, args, &r, err));
+    KL_TRY(read_flat(e, args, &r, err));
     if (e->n_args > 2 && args[2].null && r.count > 0) {
         return kl_fail_state(err, KL_E_EXEC, KL_STATE_NULL_VALUE_NOT_ALLOWED, "initial position must not be null");
     }
-    for (int64_t i = r.shape.dims[0].lower; ret->null && kl_array_next(&r, &v); i++) {
+    for (int64_t i = r.shape.dims[0].lower; ret->null && next_element(&r, &v); i++) {
         if ((e->n_args == 2 || i >= args[2].i) && is_not_distinct(&v, &args[1])) {
             *ret = kl_val_int(KL_T_INT, i);
         }
@@ -254,8 +250,8 @@ enum kl_rc kl_func__array_position(KL_FUNC_ARGS) {
 enum kl_rc kl_func__array_positions(KL_FUNC_ARGS) {
     struct kl_array_builder out = result_builder(e, ev);
     struct kl_array_reader r;
-    KL_TRY(visit_flat(e, ev, args, &r, err));
-    for (struct kl_val v, index = kl_val_int(KL_T_INT, r.shape.dims[0].lower); kl_array_next(&r, &v); index.i++) {
+    KL_TRY(read_flat(e, args, &r, err));
+    for (struct kl_val v, index = kl_val_int(KL_T_INT, r.shape.dims[0].lower); next_element(&r, &v); index.i++) {
         if (is_not_distinct(&v, &args[1])) {
             kl_array_add(&out, &index);
         }
@@ -267,18 +263,19 @@ enum kl_rc kl_func__array_positions(KL_FUNC_ARGS) {
 static enum kl_rc find_elements(struct kl_eval *ev, const struct kl_val *array, const struct kl_val *wanted, bool all,
     struct kl_val *ret, struct kl_err *err) {
     struct kl_array_reader r = kl_array_read(array), w = kl_array_read(wanted);
-    uint64_t comparisons = (r.count + w.count) * (uint64_t)(64 - __builtin_clzll(r.count + 1));
-    KL_TRY(kl_eval_charge(ev, ELEMENT_STEPS * comparisons, err));
     struct kl_expr_set set = {.cmp = kl_val_cmp, .vals = KL_ARENA_ARRAY(ev->arena, struct kl_val, r.count + 1)};
     if (set.vals == NULL) {
         return kl_sql__no_memory(err);
     }
-    while (kl_array_next(&r, &set.vals[set.n])) {
+    while (next_element(&r, &set.vals[set.n])) {
         set.n += !set.vals[set.n].null;
     }
-    kl_expr_set__sort(&set);
+    KL_TRY(kl_expr_set__sort(&set, ev->steps, err));
+
+    uint64_t comparisons = (uint64_t)(64 - __builtin_clzll(set.n + 1));
     bool found = all;
-    for (struct kl_val v; found == all && kl_array_next(&w, &v);) {
+    for (struct kl_val v; found == all && next_element(&w, &v);) {
+        KL_TRY(kl_eval_charge(ev, ELEMENT_STEPS * comparisons, err));
         found = !v.null && kl_expr_set__has(&set, &v);
     }
     *ret = kl_val_bool(found);
@@ -302,10 +299,9 @@ enum kl_rc kl_func__array_to_string(KL_FUNC_ARGS) {
     }
     const struct kl_val if_null = e->n_args > 2 ? args[2] : kl_val_null(KL_T_TEXT);
     struct kl_array_reader r = kl_array_read(&args[0]);
-    KL_TRY(kl_eval_charge(ev, r.count * ((uint64_t)ELEMENT_STEPS + args[1].len + if_null.len), err));
-    struct kl_buf out = {.charge = ev->arena->charge};
+    struct kl_buf out = kl_func__buf(ev);
     struct kl_slice delimiter = KL_S("");
-    for (struct kl_val v; kl_array_next(&r, &v);) {
+    for (struct kl_val v; kl_steps_may_append(&out, delimiter.len + if_null.len) && next_element(&r, &v);) {
         v = v.null ? if_null : v;
         if (!v.null) {
             kl_buf_slice(&out, delimiter);

@@ -3,6 +3,8 @@
 
 #include <openssl/evp.h>
 
+#define ESCAPE_STEPS 20 /* CPU steps charged for writing a byte in the escape format */
+
 /* ---- digests ---- */
 
 static enum kl_rc digest(
@@ -16,9 +18,8 @@ static enum kl_rc digest(
 enum kl_rc kl_func__md5(KL_FUNC_ARGS) {
     unsigned char raw[EVP_MAX_MD_SIZE];
     unsigned len;
-    struct kl_buf out;
+    struct kl_buf out = kl_func__buf(ev);
     KL_TRY(digest(kl_val_slice(&args[0]), EVP_md5(), raw, &len, err));
-    kl_buf_init(&out, 0);
     kl_hex_encode(&out, kl_slice((const char *)raw, len));
     return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }
@@ -52,9 +53,8 @@ static enum kl_rc sha(
     const EVP_MD *md, struct kl_eval *ev, const struct kl_val *v, struct kl_val *ret, struct kl_err *err) {
     unsigned char raw[EVP_MAX_MD_SIZE];
     unsigned len;
-    struct kl_buf out;
+    struct kl_buf out = kl_func__buf(ev);
     KL_TRY(digest(kl_val_slice(v), md, raw, &len, err));
-    kl_buf_init(&out, 0);
     kl_buf_append(&out, raw, len);
     return kl_func__return_buf(ev, &out, KL_T_BYTES, ret, err);
 }
@@ -123,8 +123,7 @@ static bool put_decoded(struct kl_buf *out, struct kl_slice s, bool hex) {
 }
 
 enum kl_rc kl_func__encode(KL_FUNC_ARGS) {
-    struct kl_buf out;
-    kl_buf_init(&out, 0);
+    struct kl_buf out = kl_func__buf(ev);
     if (named(&args[1], "hex")) {
         kl_hex_encode(&out, kl_val_slice(&args[0]));
     } else if (named(&args[1], "base64")) {
@@ -132,7 +131,7 @@ enum kl_rc kl_func__encode(KL_FUNC_ARGS) {
     } else if (named(&args[1], "escape")) {
         /* Write zero bytes and non-ASCII bytes as \ooo, and double each backslash. */
         struct kl_slice s = kl_val_slice(&args[0]);
-        for (size_t i = 0; i < s.len; i++) {
+        for (size_t i = 0; i < s.len && kl_steps_may_append(&out, ESCAPE_STEPS); i++) {
             unsigned char c = (unsigned char)s.ptr[i];
             if (c == 0 || c >= 0x80) {
                 kl_buf_printf(&out, "\\%03o", c);
@@ -148,9 +147,8 @@ enum kl_rc kl_func__encode(KL_FUNC_ARGS) {
 }
 
 enum kl_rc kl_func__decode(KL_FUNC_ARGS) {
-    struct kl_buf out;
+    struct kl_buf out = kl_func__buf(ev);
     bool hex = named(&args[1], "hex"), base64 = named(&args[1], "base64"), ok;
-    kl_buf_init(&out, 0);
     if (!hex && !base64 && !named(&args[1], "escape")) {
         return bad_encoding(&args[1], err);
     }

@@ -21,8 +21,7 @@ enum kl_rc kl_func__read_local(KL_FUNC_ARGS) {
 }
 
 enum kl_rc kl_func__to_hex(KL_FUNC_ARGS) {
-    struct kl_buf out;
-    kl_buf_init(&out, 0);
+    struct kl_buf out = kl_func__buf(ev);
     kl_buf_printf(&out, "%llx", (unsigned long long)args[0].i);
     return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }
@@ -35,7 +34,7 @@ enum kl_rc kl_func__to_hex32(KL_FUNC_ARGS) {
 void kl_func__put_plain(struct kl_time_settings time, const struct kl_val *v, struct kl_buf *out) {
     if (v->type == KL_T_BOOLEAN) {
         kl_buf_putc(out, v->b ? 't' : 'f');
-    } else {
+    } else if (kl_steps_may_append(out, kl_val_borrowed(v))) {
         kl_val_to_text_in(time, v, out);
     }
 }

@@ -8,7 +8,7 @@
 /* Implements file_url(reference, seconds). Returns NULL if the first argument is not a file reference. */
 enum kl_rc kl_func__file_url(KL_FUNC_ARGS) {
     struct kl_slice json = kl_val_slice(&args[0]);
-    struct kl_buf out = {0};
+    struct kl_buf out = kl_func__buf(ev);
     struct kl_file f = {0};
     KL_ASSERT(ev->session != NULL);
     KL_TRY(kl_agent_reject(ev->session, "FILE_URL, which creates a public link to the file,", err));

@@ -12,6 +12,8 @@
 
 #include <stdio.h>
 
+#define TOKEN_STEPS 150 /* CPU steps charged for each token of a format */
+
 enum pattern {
     P_NONE,
     P_AD,
@@ -400,12 +402,11 @@ enum kl_rc kl_func__to_char(KL_FUNC_ARGS) {
     const struct kl_val v =
         args[0].type == KL_T_DATE ? kl_val_int(KL_T_DATETIME, kl_val_utc_us(e->time, args)) : args[0];
     struct date_fields b = break_down(e->time, &v);
-    struct kl_buf out;
+    struct kl_buf out = kl_func__buf(ev);
     struct token t;
     bool in_quotes = false;
     enum kl_rc rc = KL_OK;
-    kl_buf_init(&out, 0);
-    while (rc == KL_OK && next_token(&format, &in_quotes, &t)) {
+    while (rc == KL_OK && kl_steps_may_append(&out, TOKEN_STEPS) && next_token(&format, &in_quotes, &t)) {
         if (!t.word) {
             kl_buf_slice(&out, t.literal);
         } else if (!put_field(&t, &b, &out)) {
@@ -706,6 +707,7 @@ static enum kl_rc read_text(struct kl_time_settings time, struct kl_slice text, 
     bool in_quotes = false;
     skip_spaces(&s);
     while (next_token(&format, &in_quotes, &t)) {
+        KL_TRY(kl_steps_spend(TOKEN_STEPS, err));
         if (s.len == 0) {
             break; /* the input has ended, so the remaining fields keep their defaults */
         }

@@ -42,7 +42,7 @@ enum kl_rc kl_func__inet_overlaps(KL_FUNC_ARGS) {
 }
 
 enum kl_rc kl_func__inet_host(KL_FUNC_ARGS) {
-    struct kl_buf out = {0};
+    struct kl_buf out = kl_func__buf(ev);
     struct kl_inet a;
     kl_inet_of(&args[0], &a);
     kl_inet_host(&a, &out);

@@ -3,16 +3,23 @@
 #include "sql/func/family.h"
 #include "types/array.h"
 #include "types/jsonb.h"
+#include "base/sort.h"
 
 #include <stdlib.h>
 
 #define COMPARISON_COST 30 /* CPU steps (struct kl_steps) charged for comparing two values */
 
+/* Returns true if the value at this depth of a path exists, and the CPU budget allows scanning it again. The call has
+ * already been charged for the first scan. */
+static bool can_descend(struct kl_slice at, size_t depth) {
+    return at.ptr != NULL && kl_steps_spend(depth > 0 ? at.len : 0, NULL) == KL_OK;
+}
+
 /* Follows the keys and array indexes in args[1..] from the document args[0]. The result has a NULL ptr if the path does
  * not exist. */
 static struct kl_slice follow(const struct kl_expr *e, const struct kl_val *args) {
     struct kl_slice at = kl_val_slice(&args[0]);
-    for (uint32_t i = 1; i < e->n_args && at.ptr; i++) {
+    for (uint32_t i = 1; i < e->n_args && can_descend(at, i - 1); i++) {
         bool index = args[i].type != KL_T_TEXT;
         at = index ? kl_json_element(at, args[i].i) : kl_json_member(at, kl_val_slice(&args[i]));
     }
@@ -210,7 +217,7 @@ static struct kl_slice step_into(struct kl_slice at, struct kl_slice key) {
 
 static struct kl_slice follow_keys(const struct kl_expr *e, const struct kl_val *args) {
     struct kl_slice at = kl_val_slice(&args[0]);
-    for (uint32_t i = 1; i < e->n_args && at.ptr; i++) {
+    for (uint32_t i = 1; i < e->n_args && can_descend(at, i - 1); i++) {
         at = step_into(at, kl_val_slice(&args[i]));
     }
     return at;
@@ -220,7 +227,7 @@ static enum kl_rc follow_path(const struct kl_val *args, struct kl_eval *ev, str
     struct kl_json_path path;
     KL_TRY(kl_func__read_path(&args[1], ev->arena, &path, err));
     *ret = kl_val_slice(&args[0]);
-    for (size_t i = 0; i < path.n && ret->ptr; i++) {
+    for (size_t i = 0; i < path.n && can_descend(*ret, i); i++) {
         *ret = step_into(*ret, path.steps[i]);
     }
     return KL_OK;
@@ -344,6 +351,7 @@ static bool any_element_contains(struct comparison *m, struct kl_slice array, st
         return false;
     }
     while (m->rc == KL_OK && kl_json_next(&w, &k, &v)) {
+        m->rc = kl_eval_charge(m->ev, v.len + b.len, m->err);
         if (kl_func__is_container(v) == kl_func__is_container(b) && value_contains(m, v, b, false)) {
             return true;
         }
@@ -424,13 +432,13 @@ struct part {
     struct kl_slice key, value; /* the key is empty for an array element */
 };
 
-static int compare_keys(const void *a, const void *b) {
+static int compare_keys(const void *a, const void *b, void *ctx) {
     struct kl_slice x = ((const struct part *)a)->key, y = ((const struct part *)b)->key;
     return x.len != y.len ? (x.len > y.len) - (x.len < y.len) : kl_slice_cmp(x, y);
 }
 
 /* Returns the n elements of an array, or the n members of an object sorted by key. Returns NULL if the arena is
- * full. */
+ * full or the CPU budget is exhausted. */
 static struct part *parts_of(struct comparison *m, struct kl_slice json, size_t n) {
     struct part *parts = KL_ARENA_ARRAY(m->arena, struct part, n + 1);
     bool object = kl_json_kind(json) == KL_JSON_OBJECT;
@@ -442,8 +450,9 @@ static struct part *parts_of(struct comparison *m, struct kl_slice json, size_t 
             return NULL;
         }
     }
-    if (parts && object) {
-        qsort(parts, n, sizeof(*parts), compare_keys);
+    const struct kl_sort by_key = {parts, n, sizeof(*parts), compare_keys, NULL};
+    if (parts && object && kl_sort(by_key, m->ev->steps, NULL) != KL_OK) {
+        return NULL;
     }
     return parts;
 }

@@ -2,10 +2,18 @@
  * and values that are copied from an argument keep their original formatting. */
 #include "sql/func/family.h"
 #include "types/array.h"
+#include "sql/expr/expr_in.h"
 
 #include <math.h>
 
+#define MEMBER_STEPS 30 /* CPU steps charged for copying a member or an element */
+
 /* ---- modification ---- */
+
+/* Reads the next member or element to copy to `out`. Returns false after the last one, or if `out` has failed. */
+static bool next_member(struct kl_buf *out, struct kl_json_walk *w, struct kl_slice *ret_key, struct kl_slice *ret) {
+    return kl_json_next(w, ret_key, ret) && kl_steps_may_append(out, MEMBER_STEPS + ret->len);
+}
 
 static enum kl_rc finish(struct kl_eval *ev, struct kl_buf *out, uint8_t type, struct kl_val *ret, struct kl_err *err) {
     return kl_func__return_buf(ev, out, type, ret, err);
@@ -25,30 +33,37 @@ static void put_member(struct kl_buf *out, bool *first, struct kl_slice k, struc
     kl_buf_slice(out, kl_slice_trim(v));
 }
 
+/* Returns true if a sorted set contains the JSON string `quoted`. Marks `out` as failed if that cannot be decoded. */
+static bool has_key(
+    const struct kl_expr_set *keys, struct kl_slice quoted, struct kl_arena *arena, struct kl_buf *out) {
+    struct kl_slice text = KL_SLICE_NONE;
+    out->failed |= kl_json_unquote(quoted, arena, &text, NULL) != KL_OK;
+    const struct kl_val key = kl_val_text(text);
+    return kl_expr_set__has(keys, &key);
+}
+
 /* Appends the concatenation of two objects. A member of `b` replaces a member of `a` that has the same key. */
-static void concat_objects(struct kl_buf *out, struct kl_slice a, struct kl_slice b, struct kl_arena *arena) {
+static void concat_objects(struct kl_buf *out, struct kl_slice a, struct kl_slice b, struct kl_eval *ev) {
     struct kl_json_walk w;
-    struct kl_slice k, v, key;
-    struct kl_map replaced;
-    bool first = true;
-    kl_map_init(&replaced);
-    kl_json_walk(&w, b, true);
-    while (kl_json_next(&w, &k, &v) && !out->failed) {
-        out->failed = kl_json_unquote(k, arena, &key, NULL) != KL_OK;
-        kl_map_put(&replaced, out->failed ? KL_SLICE_NONE : key, out);
+    struct kl_slice k, v, key = KL_SLICE_NONE;
+    struct kl_expr_set replaced = {
+        .cmp = kl_val_cmp, .vals = KL_ARENA_ARRAY(ev->arena, struct kl_val, (size_t)kl_json_length(b) + 1)};
+    out->failed |= replaced.vals == NULL;
+    for (kl_json_walk(&w, b, true); next_member(out, &w, &k, &v);) {
+        out->failed |= kl_json_unquote(k, ev->arena, &key, NULL) != KL_OK;
+        replaced.vals[replaced.n++] = kl_val_text(key);
     }
+    out->failed |= kl_expr_set__sort(&replaced, ev->steps, NULL) != KL_OK;
+
+    bool first = true;
     kl_buf_putc(out, '{');
-    kl_json_walk(&w, a, true);
-    while (kl_json_next(&w, &k, &v) && !out->failed) {
-        if (kl_json_unquote(k, arena, &key, NULL) != KL_OK) {
-            out->failed = true;
-        } else if (!kl_map_get(&replaced, key)) {
+    for (kl_json_walk(&w, a, true); next_member(out, &w, &k, &v);) {
+        if (!has_key(&replaced, k, ev->arena, out)) {
             put_member(out, &first, k, v);
         }
     }
-    kl_map_deinit(&replaced);
     kl_json_walk(&w, b, true);
-    while (kl_json_next(&w, &k, &v)) {
+    while (next_member(out, &w, &k, &v)) {
         put_member(out, &first, k, v);
     }
     kl_buf_putc(out, '}');
@@ -62,7 +77,7 @@ static void put_elements(struct kl_buf *out, bool *first, struct kl_slice s) {
         return;
     }
     kl_json_walk(&w, s, false);
-    while (kl_json_next(&w, &k, &v)) {
+    while (next_member(out, &w, &k, &v)) {
         put_member(out, first, KL_SLICE_NONE, v);
     }
 }
@@ -71,11 +86,10 @@ enum kl_rc kl_func__json_concat(KL_FUNC_ARGS) {
     KL_TRY(kl_func__check_json(&args[0], err));
     KL_TRY(kl_func__check_json(&args[1], err));
     struct kl_slice a = kl_val_slice(&args[0]), b = kl_val_slice(&args[1]);
-    struct kl_buf out;
+    struct kl_buf out = kl_func__buf(ev);
     bool first = true;
-    kl_buf_init(&out, 0);
     if (kl_json_kind(a) == KL_JSON_OBJECT && kl_json_kind(b) == KL_JSON_OBJECT) {
-        concat_objects(&out, a, b, ev->arena);
+        concat_objects(&out, a, b, ev);
     } else {
         kl_buf_putc(&out, '[');
         put_elements(&out, &first, a);
@@ -133,7 +147,7 @@ static void change_object(struct kl_buf *out, struct kl_slice at, const struct c
     bool first = true, found = false;
     kl_buf_putc(out, '{');
     kl_json_walk(&w, at, true);
-    while (kl_json_next(&w, &k, &v)) {
+    while (next_member(out, &w, &k, &v)) {
         if (kl_json_string_is(k, key)) {
             found = true;
             put_part(out, &first, k, v, c, depth);
@@ -167,7 +181,7 @@ static void change_array(struct kl_buf *out, struct kl_slice at, const struct ch
         put_member(out, &first, KL_SLICE_NONE, *c->with);
     }
     kl_json_walk(&w, at, false);
-    for (; kl_json_next(&w, &k, &v); i++) {
+    for (; next_member(out, &w, &k, &v); i++) {
         if (i == index) {
             put_part(out, &first, KL_SLICE_NONE, v, c, depth);
         } else {
@@ -193,12 +207,11 @@ static void put_changed(struct kl_buf *out, struct kl_slice at, const struct cha
 
 static enum kl_rc change(
     struct kl_eval *ev, struct kl_slice json, const struct change *c, struct kl_val *ret, struct kl_err *err) {
-    struct kl_buf out;
+    struct kl_buf out = kl_func__buf(ev);
     if (c->path->n == 0) {
         *ret = kl_val_str(KL_T_JSON, json);
         return KL_OK;
     }
-    kl_buf_init(&out, 0);
     put_changed(&out, json, c, 0);
     return finish(ev, &out, KL_T_JSON, ret, err);
 }
@@ -207,17 +220,17 @@ enum kl_rc kl_func__json_delete_key(KL_FUNC_ARGS) {
     KL_TRY(kl_func__check_json(&args[0], err));
     struct kl_slice json = kl_val_slice(&args[0]), key = kl_val_slice(&args[1]), k, v;
     struct kl_json_walk w;
-    struct kl_buf out;
+    struct kl_buf out = kl_func__buf(ev);
     bool first = true;
     KL_TRY(check_deletable(json, false, err));
     if (kl_json_kind(json) == KL_JSON_OBJECT) {
         struct kl_json_path path = {.steps = {key}, .n = 1};
         return change(ev, json, &(struct change){.path = &path}, ret, err);
     }
-    kl_buf_init(&out, 0); /* For an array, remove the string elements that equal the key. */
+    /* For an array, remove the string elements that equal the key. */
     kl_buf_putc(&out, '[');
     kl_json_walk(&w, json, false);
-    while (kl_json_next(&w, &k, &v)) {
+    while (next_member(&out, &w, &k, &v)) {
         if (kl_json_kind(v) != KL_JSON_STRING || !kl_json_string_is(v, key)) {
             put_member(&out, &first, KL_SLICE_NONE, v);
         }
@@ -241,33 +254,27 @@ enum kl_rc kl_func__json_delete_keys(KL_FUNC_ARGS) {
         return kl_fail_state(err, KL_E_TYPE, KL_STATE_INVALID_TEXT_REPRESENTATION, "malformed array literal: \"%.*s\"",
             KL_FMT(kl_utf8_cut(kl_val_slice(&args[1]), 100)));
     }
-    KL_TRY(kl_eval_charge(ev, json.len + args[1].len, err));
-    struct kl_map removed;
-    kl_map_init(&removed);
+
+    struct kl_expr_set removed = {.cmp = kl_val_cmp, .vals = keys.vals};
     for (size_t i = 0; i < keys.n; i++) {
         if (!keys.vals[i].null) {
-            kl_map_put(&removed, kl_val_slice(&keys.vals[i]), &keys);
+            removed.vals[removed.n++] = keys.vals[i];
         }
     }
+    KL_TRY(kl_expr_set__sort(&removed, ev->steps, err));
+
     bool is_object = kl_json_kind(json) == KL_JSON_OBJECT, first = true;
     struct kl_json_walk w;
-    struct kl_buf out;
-    kl_buf_init(&out, 0);
+    struct kl_buf out = kl_func__buf(ev);
     kl_buf_putc(&out, is_object ? '{' : '[');
     kl_json_walk(&w, json, is_object);
-    while (!out.failed && kl_json_next(&w, &k, &v)) {
+    while (next_member(&out, &w, &k, &v)) {
         struct kl_slice name = is_object ? k : v;
-        bool is_retained = kl_json_kind(name) != KL_JSON_STRING;
-        if (!is_retained) {
-            out.failed = kl_json_unquote(name, ev->arena, &name, NULL) != KL_OK;
-            is_retained = !out.failed && kl_map_get(&removed, name) == NULL;
-        }
-        if (is_retained) {
+        if (kl_json_kind(name) != KL_JSON_STRING || !has_key(&removed, name, ev->arena, &out)) {
             put_member(&out, &first, is_object ? k : KL_SLICE_NONE, v);
         }
     }
     kl_buf_putc(&out, is_object ? '}' : ']');
-    kl_map_deinit(&removed);
     return finish(ev, &out, KL_T_JSON, ret, err);
 }
 
@@ -320,7 +327,7 @@ static enum kl_rc put_stripped(struct kl_buf *out, struct kl_slice at, struct kl
     KL_TRY(kl_eval_charge(ev, at.len, err));
     kl_buf_putc(out, object ? '{' : '[');
     kl_json_walk(&w, at, object);
-    while (kl_json_next(&w, &k, &v)) {
+    while (next_member(out, &w, &k, &v)) {
         if (object && kl_json_kind(v) == KL_JSON_NULL) {
             continue;
         }
@@ -336,9 +343,8 @@ static enum kl_rc put_stripped(struct kl_buf *out, struct kl_slice at, struct kl
 }
 
 enum kl_rc kl_func__json_strip_nulls(KL_FUNC_ARGS) {
-    struct kl_buf out;
+    struct kl_buf out = kl_func__buf(ev);
     KL_TRY(kl_func__check_json(&args[0], err)); /* valid JSON has a limited depth, which bounds the recursion */
-    kl_buf_init(&out, 0);
     enum kl_rc rc = put_stripped(&out, kl_val_slice(&args[0]), ev, err);
     if (rc != KL_OK) {
         kl_buf_deinit(&out);
@@ -361,7 +367,7 @@ static void put_timestamp(struct kl_time_settings time, const struct kl_val *v, 
 }
 
 void kl_func__put_json(struct kl_time_settings time, const struct kl_val *v, struct kl_buf *out) {
-    struct kl_buf text;
+    struct kl_buf text = {.charge = out->charge};
     if (v->null) {
         kl_buf_puts(out, "null");
         return;
@@ -394,7 +400,6 @@ void kl_func__put_json(struct kl_time_settings time, const struct kl_val *v, str
         kl_val_to_text_in(time, v, out);
         return;
     }
-    kl_buf_init(&text, 0);
     kl_val_to_text_in(time, v, &text);
     kl_json_str(out, kl_buf_view(&text));
     out->failed |= text.failed;
@@ -402,8 +407,7 @@ void kl_func__put_json(struct kl_time_settings time, const struct kl_val *v, str
 }
 
 enum kl_rc kl_func__to_json(KL_FUNC_ARGS) {
-    struct kl_buf out;
-    kl_buf_init(&out, 0);
+    struct kl_buf out = kl_func__buf(ev);
     kl_func__put_json(e->time, &args[0], &out);
     return finish(ev, &out, e->type.id, ret, err);
 }
@@ -412,7 +416,7 @@ enum kl_rc kl_func__to_json(KL_FUNC_ARGS) {
  * values are already JSON text and are copied unchanged. */
 static enum kl_rc build(const struct kl_expr *e, struct kl_eval *ev, const struct kl_val *args, bool object,
     bool is_encoded, struct kl_val *ret, struct kl_err *err) {
-    struct kl_buf out, key;
+    struct kl_buf out = kl_func__buf(ev), key = kl_func__buf(ev);
     enum kl_rc rc = KL_OK;
     if (object && e->n_args % 2) {
         rc = kl_fail_state(
@@ -420,10 +424,8 @@ static enum kl_rc build(const struct kl_expr *e, struct kl_eval *ev, const struc
         kl_err_hint(err, "The arguments must consist of alternating keys and values.");
         return rc;
     }
-    kl_buf_init(&out, 0);
-    kl_buf_init(&key, 0);
     kl_buf_putc(&out, object ? '{' : '[');
-    for (uint32_t i = 0; i < e->n_args && rc == KL_OK; i++) {
+    for (uint32_t i = 0; i < e->n_args && rc == KL_OK && kl_steps_may_append(&out, kl_val_borrowed(&args[i])); i++) {
         bool is_key = object && i % 2 == 0;
         if (i > 0) {
             kl_buf_puts(&out, object && !is_key ? ":" : ",");
@@ -436,6 +438,7 @@ static enum kl_rc build(const struct kl_expr *e, struct kl_eval *ev, const struc
             kl_buf_clear(&key);
             kl_val_to_text_in(e->time, &args[i], &key);
             kl_json_str(&out, kl_buf_view(&key));
+            out.failed |= key.failed;
         } else if (is_encoded) {
             kl_buf_slice(&out, args[i].null ? KL_S("null") : kl_val_slice(&args[i]));
         } else {

@@ -237,7 +237,7 @@ enum kl_rc kl_func__jsonpath_first(KL_FUNC_ARGS) {
 
 enum kl_rc kl_func__jsonpath_array(KL_FUNC_ARGS) {
     struct items items = {0};
-    struct kl_buf out = {0};
+    struct kl_buf out = kl_func__buf(ev);
     KL_TRY(query(e, ev, args, &items, err));
     kl_buf_putc(&out, '[');
     for (size_t i = 0; i < items.n; i++) {

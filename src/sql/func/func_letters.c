@@ -4,6 +4,8 @@
 
 #include <wctype.h>
 
+#define CHARACTER_STEPS 10 /* CPU steps charged for decoding and converting a character */
+
 static size_t put_char(char *out, uint32_t code) {
     struct kl_buf b = {.data = out, .cap = 4, .limit = 4};
     kl_utf8_put(&b, code);
@@ -27,6 +29,7 @@ static enum kl_rc map_case(
             return kl_fail(err, KL_E_UNSUPPORTED,
                 "case conversion of non-ASCII letters requires the locale C.UTF-8 on the server");
         } else {
+            KL_TRY(kl_eval_charge(ev, CHARACTER_STEPS, err));
             n += put_char(out + n, to_upper ? kl_utf8_upper(code) : kl_utf8_lower(code));
         }
     }
@@ -42,9 +45,8 @@ enum kl_rc kl_func__initcap(KL_FUNC_ARGS) {
     struct kl_slice s = kl_val_slice(&args[0]);
     locale_t locale = kl_utf8_locale();
     bool inside = false;
-    struct kl_buf out;
-    kl_buf_init(&out, 0);
-    for (size_t i = 0; i < s.len;) {
+    struct kl_buf out = kl_func__buf(ev);
+    for (size_t i = 0; i < s.len && kl_steps_may_append(&out, CHARACTER_STEPS);) {
         uint32_t code;
         i += kl_utf8_char(kl_slice_from(s, i), &code);
         kl_utf8_put(&out, inside ? kl_utf8_lower(code) : kl_utf8_upper(code));
@@ -201,14 +203,12 @@ static struct kl_slice char_at(struct kl_slice s, size_t position) {
 
 enum kl_rc kl_func__translate(KL_FUNC_ARGS) {
     struct kl_slice s = kl_val_slice(&args[0]), from = kl_val_slice(&args[1]), to = kl_val_slice(&args[2]);
-    struct kl_buf out;
+    struct kl_buf out = kl_func__buf(ev);
     if ((uint64_t)s.len * from.len > UINT32_MAX) {
         return kl_fail(err, KL_E_TOO_LARGE, "string and character set are too long for translate()");
     }
-    /* charge the CPU budget for a linear search of `from` for each character */
-    KL_TRY(kl_eval_charge(ev, (uint64_t)s.len * from.len, err));
-    kl_buf_init(&out, 0);
-    for (size_t i = 0; i < s.len;) {
+    /* Each character needs a linear search of `from`. */
+    for (size_t i = 0; i < s.len && kl_steps_may_append(&out, CHARACTER_STEPS + from.len);) {
         uint32_t code;
         size_t position, width = kl_utf8_char(kl_slice_from(s, i), &code);
         if (find_char(from, code, &position)) {
@@ -244,8 +244,7 @@ enum kl_rc kl_func__chr(KL_FUNC_ARGS) {
     if (code >= 0xD800 && code <= 0xDFFF) {
         return kl_fail(err, KL_E_EXEC, "requested character not valid for encoding: %lld", (long long)code);
     }
-    struct kl_buf out;
-    kl_buf_init(&out, 0);
+    struct kl_buf out = kl_func__buf(ev);
     kl_utf8_put(&out, (uint32_t)code);
     return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }

@@ -9,6 +9,8 @@
 
 #define MAX_DIGITS 400 /* maximum number of digits in a double and in a template */
 
+#define ITEM_STEPS 50 /* CPU steps charged for reading each item of a template */
+
 enum pattern {
     LITERAL,
     NINE,
@@ -85,6 +87,7 @@ static enum kl_rc read_template(struct kl_slice format, struct template *t, stru
     bool in_quotes = false;
     *t = (struct template){0};
     while (next_item(&rest, &in_quotes, &item)) {
+        KL_TRY(kl_steps_spend(ITEM_STEPS, err));
         switch (item.pattern) {
         case NINE:
         case ZERO:
@@ -394,12 +397,11 @@ enum kl_rc kl_func__number_to_char(KL_FUNC_ARGS) {
         memset(d.text, '#', t.whole + d.part);
         d.whole = t.whole;
     }
-    struct kl_buf out;
-    kl_buf_init(&out, 0);
+    struct kl_buf out = kl_func__buf(ev);
     struct formatter f = {.t = &t, .d = &d, .out = &out, .relevant = relevant_part(&t, &d)};
     struct item item;
     bool in_quotes = false;
-    while (next_item(&format, &in_quotes, &item)) {
+    while (kl_steps_may_append(&out, ITEM_STEPS) && next_item(&format, &in_quotes, &item)) {
         put_item(&f, &item);
     }
     return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);

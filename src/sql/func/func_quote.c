@@ -54,8 +54,7 @@ void kl_sql_quote_ident(struct kl_slice s, struct kl_buf *out) {
 }
 
 enum kl_rc kl_func__quote_literal(KL_FUNC_ARGS) {
-    struct kl_buf out;
-    kl_buf_init(&out, 0);
+    struct kl_buf out = kl_func__buf(ev);
     put_literal(&out, kl_val_slice(&args[0]));
     return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }
@@ -69,8 +68,7 @@ enum kl_rc kl_func__quote_nullable(KL_FUNC_ARGS) {
 }
 
 enum kl_rc kl_func__quote_ident(KL_FUNC_ARGS) {
-    struct kl_buf out;
-    kl_buf_init(&out, 0);
+    struct kl_buf out = kl_func__buf(ev);
     kl_sql_quote_ident(kl_val_slice(&args[0]), &out);
     return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }
@@ -278,11 +276,10 @@ static enum kl_rc format_into(
 }
 
 enum kl_rc kl_func__format(KL_FUNC_ARGS) {
-    struct kl_buf out;
+    struct kl_buf out = kl_func__buf(ev);
     if (args[0].null) {
         return KL_OK;
     }
-    kl_buf_init(&out, 0);
     enum kl_rc rc = format_into(e, ev, args, &out, err);
     if (rc != KL_OK) {
         kl_buf_deinit(&out);

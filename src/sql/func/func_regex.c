@@ -250,8 +250,7 @@ static enum kl_rc replace(
 
 static enum kl_rc return_replaced(struct kl_eval *ev, struct search *s, const struct kl_val *with, int64_t nth,
     bool all, struct kl_val *ret, struct kl_err *err) {
-    struct kl_buf out;
-    kl_buf_init(&out, 0);
+    struct kl_buf out = kl_func__buf(ev);
     enum kl_rc rc = replace(s, kl_val_slice(with), nth, all, &out, err);
     if (rc != KL_OK) {
         kl_buf_deinit(&out);
@@ -301,7 +300,7 @@ static void put_captures(const struct search *s, struct kl_buf *out) {
 
 enum kl_rc kl_func__regexp_match(KL_FUNC_ARGS) {
     struct search s;
-    struct kl_buf out;
+    struct kl_buf out = kl_func__buf(ev);
     unsigned flags;
     bool global, found;
     KL_TRY(read_flags(arg(e, args, 2), &flags, &global, err));
@@ -311,7 +310,6 @@ enum kl_rc kl_func__regexp_match(KL_FUNC_ARGS) {
     if (!found) {
         return KL_OK;
     }
-    kl_buf_init(&out, 0);
     put_captures(&s, &out);
     return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }
@@ -359,12 +357,11 @@ static enum kl_rc put_split(struct search *s, struct kl_buf *out, struct kl_err 
 static enum kl_rc return_json_array(const struct kl_expr *e, struct kl_eval *ev, const struct kl_val *args, bool split,
     struct kl_val *ret, struct kl_err *err) {
     struct search s;
-    struct kl_buf out;
+    struct kl_buf out = kl_func__buf(ev);
     unsigned flags;
     bool global;
     KL_TRY(read_flags(arg(e, args, 2), &flags, &global, err));
     KL_TRY(begin_search(&s, ev, args, flags, 1, err));
-    kl_buf_init(&out, 0);
     enum kl_rc rc = split ? put_split(&s, &out, err) : put_matches(&s, global, &out, err);
     if (rc != KL_OK) {
         kl_buf_deinit(&out);

@@ -25,7 +25,7 @@ static enum kl_rc return_vector(
 
 enum kl_rc kl_func__to_tsvector(KL_FUNC_ARGS) {
     size_t last = e->n_args - 1;
-    struct kl_buf out = {.charge = ev->arena->charge};
+    struct kl_buf out = kl_func__buf(ev);
     int language;
     KL_TRY(language_of(last ? &args[0] : NULL, &language, err));
     return return_vector(kl_text_vector(language, kl_val_slice(&args[last]), ev->steps, &out, err), ev, &out, ret, err);
@@ -33,7 +33,7 @@ enum kl_rc kl_func__to_tsvector(KL_FUNC_ARGS) {
 
 enum kl_rc kl_func__json_to_tsvector(KL_FUNC_ARGS) {
     size_t last = e->n_args - 1;
-    struct kl_buf out = {.charge = ev->arena->charge};
+    struct kl_buf out = kl_func__buf(ev);
     int language;
     KL_TRY(language_of(last ? &args[0] : NULL, &language, err));
     return return_vector(
@@ -41,7 +41,7 @@ enum kl_rc kl_func__json_to_tsvector(KL_FUNC_ARGS) {
 }
 
 enum kl_rc kl_func__setweight(KL_FUNC_ARGS) {
-    struct kl_buf out = {.charge = ev->arena->charge};
+    struct kl_buf out = kl_func__buf(ev);
     int weight = args[1].len > 0 ? kl_tsvector_weight(args[1].s[0]) : -1;
     if (weight < 0) {
         return kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_PARAMETER_VALUE, "weight must be A, B, C or D");
@@ -51,7 +51,7 @@ enum kl_rc kl_func__setweight(KL_FUNC_ARGS) {
 }
 
 enum kl_rc kl_func__strip(KL_FUNC_ARGS) {
-    struct kl_buf out = {.charge = ev->arena->charge};
+    struct kl_buf out = kl_func__buf(ev);
     return return_vector(
         kl_text_vector_set_weight(kl_val_slice(&args[0]), KL_TEXT_STRIP, ev->steps, &out, err), ev, &out, ret, err);
 }
@@ -65,7 +65,7 @@ enum kl_rc kl_func__regconfig(KL_FUNC_ARGS) {
 
 enum kl_rc kl_func__tsquery(KL_FUNC_ARGS) {
     struct kl_text_query *q;
-    struct kl_buf out = {0};
+    struct kl_buf out = kl_func__buf(ev);
     KL_TRY(kl_text_query_stored(kl_val_slice(&args[0]), &q, err));
     kl_text_query_print(q, &out);
     return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
@@ -92,11 +92,10 @@ enum kl_rc kl_func__combine_queries(KL_FUNC_ARGS) {
 static enum kl_rc build_query(KL_FUNC_ARGS, enum kl_text_syntax syntax) {
     size_t last = e->n_args - 1;
     struct kl_text_query *q;
-    struct kl_buf out;
+    struct kl_buf out = kl_func__buf(ev);
     int language;
     KL_TRY(language_of(last ? &args[0] : NULL, &language, err));
     KL_TRY(kl_text_query_get(language, syntax, kl_val_slice(&args[last]), &q, err));
-    kl_buf_init(&out, 0);
     kl_text_query_print(q, &out);
     return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }
@@ -108,7 +107,7 @@ enum kl_rc kl_func__websearch_to_tsquery(KL_FUNC_ARGS) { return build_query(e, e
 enum kl_rc kl_func__question_to_tsquery(KL_FUNC_ARGS) { return build_query(e, ev, args, ret, err, KL_TEXT_QUESTION); }
 
 enum kl_rc kl_func__join_vectors(KL_FUNC_ARGS) {
-    struct kl_buf out = {.charge = ev->arena->charge};
+    struct kl_buf out = kl_func__buf(ev);
     enum kl_rc rc = kl_text_vector_join(kl_val_slice(&args[0]), kl_val_slice(&args[1]), ev->steps, &out, err);
     return return_vector(rc, ev, &out, ret, err);
 }
@@ -215,8 +214,7 @@ enum kl_rc kl_func__rank_vector(KL_FUNC_ARGS) {
 
 static enum kl_rc highlight(struct kl_eval *ev, struct kl_text_query *q, int language, const struct kl_val *text,
     const struct kl_text_marks *m, struct kl_val *ret, struct kl_err *err) {
-    struct kl_buf out;
-    kl_buf_init(&out, 0);
+    struct kl_buf out = kl_func__buf(ev);
     enum kl_rc rc = kl_text_highlight(q, language, kl_val_slice(text), m, ev->steps, &out, err);
     if (rc != KL_OK) {
         kl_buf_deinit(&out);

@@ -186,8 +186,7 @@ enum kl_rc kl_func__replace(KL_FUNC_ARGS) {
 /* ---- concatenation and other functions ---- */
 
 enum kl_rc kl_func__concat(KL_FUNC_ARGS) {
-    struct kl_buf out;
-    kl_buf_init(&out, 0);
+    struct kl_buf out = kl_func__buf(ev);
     for (uint32_t i = 0; i < e->n_args; i++) {
         if (!args[i].null) {
             kl_func__put_plain(e->time, &args[i], &out);
@@ -202,8 +201,7 @@ enum kl_rc kl_func__concat_ws(KL_FUNC_ARGS) {
     }
     /* charge the CPU budget for the copies of the separator */
     KL_TRY(kl_eval_charge(ev, (uint64_t)args[0].len * (e->n_args - 2), err));
-    struct kl_buf out;
-    kl_buf_init(&out, 0);
+    struct kl_buf out = kl_func__buf(ev);
     bool first = true;
     for (uint32_t i = 1; i < e->n_args; i++) {
         if (args[i].null) {
@@ -232,8 +230,7 @@ enum kl_rc kl_func__overlay(KL_FUNC_ARGS) {
     if (from > INT32_MAX || __builtin_add_overflow(from, count, &end) || end > INT32_MAX || end < INT32_MIN) {
         return kl_expr__out_of_range(KL_T_INT, err);
     }
-    struct kl_buf out;
-    kl_buf_init(&out, 0);
+    struct kl_buf out = kl_func__buf(ev);
     kl_buf_append(&out, s.ptr, kl_func__prefix_bytes(s, (uint64_t)(from - 1)));
     kl_buf_slice(&out, with);
     kl_buf_slice(&out, kl_slice_from(s, kl_func__prefix_bytes(s, (uint64_t)KL_MAX(end - 1, 0))));

@@ -24,7 +24,6 @@ static enum kl_rc read_elements(
     struct kl_type type = kl_type_is_integer(e->args[0]->type.id) ? KL_TYPE(BIGINT) : e->args[0]->type;
     struct kl_val array;
     KL_TRY(kl_expr_eval(e->args[1], ev, &array, err));
-    KL_TRY(kl_eval_charge(ev, kl_val_borrowed(&array), err));
     struct kl_array_reader r = kl_array_read(&array);
     struct kl_val *vals = KL_ARENA_ARRAY(ev->arena, struct kl_val, r.count + 1);
     if (vals == NULL) {
@@ -38,8 +37,7 @@ static enum kl_rc read_elements(
         vals[ret->n] = element;
         ret->n += !element.null;
     }
-    kl_expr_set__sort(ret);
-    return KL_OK;
+    return kl_expr_set__sort(ret, ev->steps, err);
 }
 
 enum kl_rc kl_in_array_elements(
@@ -59,10 +57,30 @@ enum kl_rc kl_in_array_elements(
     return KL_OK;
 }
 
+/* Searches the array linearly. This is cheaper than sorting it if the set cannot be retained, as in a live filter. */
+static enum kl_rc search_once(
+    const struct kl_expr *e, struct kl_eval *ev, const struct kl_val *v, struct kl_val *ret, struct kl_err *err) {
+    struct kl_val array;
+    KL_TRY(e->args[1]->eval(e->args[1], ev, &array, err));
+    KL_TRY(kl_eval_charge(ev, kl_val_borrowed(&array), err));
+
+    struct kl_array_reader r = kl_array_read(&array);
+    bool has = false, is_unknown = array.null;
+    for (struct kl_val element; !has && kl_array_next(&r, &element);) {
+        is_unknown |= v->null || element.null;
+        has = !v->null && !element.null && kl_val_cmp(v, &element) == 0;
+    }
+    *ret = !has && is_unknown ? kl_val_null(KL_T_BOOLEAN) : kl_val_bool(has);
+    return KL_OK;
+}
+
 static enum kl_rc eval_in_array(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     const struct kl_expr_set *set;
     struct kl_val v;
     KL_TRY(kl_expr_eval(e->args[0], ev, &v, err));
+    if (ev->sets == NULL) {
+        return search_once(e, ev, &v, ret, err);
+    }
     KL_TRY(kl_in_array_elements(e, ev, &set, err));
     bool has = !v.null && kl_expr_set__has(set, &v);
     *ret = !has && (set->has_null || (v.null && set->n > 0)) ? kl_val_null(KL_T_BOOLEAN) : kl_val_bool(has);

@@ -20,7 +20,10 @@
 static __thread struct kl_sql_budget *current;
 
 /* Returns the error of an exhausted budget, or KL_OK. */
-static enum kl_rc budget_error(const struct kl_sql_budget *b, struct kl_err *err) {
+static enum kl_rc budget_error(struct kl_sql_budget *b, struct kl_err *err) {
+    if (b->rc == KL_OK) {
+        b->rc = kl_steps_charge(&b->casts, 0, NULL);
+    }
     switch (b->rc) {
     case KL_OK:
         return KL_OK;
@@ -56,7 +59,8 @@ enum kl_rc kl_sql__budget_leave(struct kl_sql_budget *previous, enum kl_rc rc, s
         kl_charge_sub(b->charge, b->charged);
         b->charged = 0;
     }
-    if (b->rc != KL_OK) { /* the binder may have ignored the error, or failed later with a misleading one */
+    /* The binder may have ignored the error, or failed later with a misleading one. */
+    if (budget_error(b, NULL) != KL_OK) {
         kl_err_clear(err);
         return budget_error(b, err);
     }
@@ -109,4 +113,16 @@ enum kl_rc kl_sql__work_of_parser(size_t tokens, struct kl_err *err) {
         b->rc = KL_E_TOO_LARGE;
     }
     return budget_error(b, err);
+}
+
+struct kl_steps *kl_sql__cast_steps(void) {
+    struct kl_sql_budget *b = current;
+    if (b == NULL) {
+        return NULL;
+    }
+    if (b->cpu_ns > 0 && !b->casts.brief) {
+        b->casts = (struct kl_steps){.left = b->cpu_ns, .brief = true};
+    }
+    b->casts.until = b->until;
+    return &b->casts;
 }

@@ -9,7 +9,7 @@
 #define KL_SQL_LEX_WORK_H
 
 #include "base/budget.h"
-#include "base/deadline.h"
+#include "base/steps.h"
 
 #define KL_SQL_NODE_STEPS 200 /* cost of visiting one node of a parse tree, in steps of about a nanosecond */
 
@@ -24,6 +24,7 @@ struct kl_sql_budget {
     uint64_t steps; /* steps of work reported since the time limits were last checked */
     int64_t cpu_end_ns;
     size_t charged;
+    struct kl_steps casts; /* see kl_sql__cast_steps */
 };
 
 /* Makes b the thread's budget, and returns the previous one. If b is NULL, the previous one stays in effect. */
@@ -36,5 +37,8 @@ enum kl_rc kl_sql__budget_leave(struct kl_sql_budget *previous, enum kl_rc rc, s
 enum kl_rc kl_sql__work(uint64_t steps, struct kl_err *err);
 /* Charges the time and the memory for parsing a text with this many tokens. */
 enum kl_rc kl_sql__work_of_parser(size_t tokens, struct kl_err *err);
+/* Returns the CPU budget for casting literals and parameters, or NULL if the thread has no budget. Exhausting it has
+ * the same effect as a failure of kl_sql__work. */
+struct kl_steps *kl_sql__cast_steps(void);
 
 #endif

@@ -70,7 +70,7 @@ static void sort_agrees_with_comparison(void **state) {
                 items[i].keys = vals[i];
             }
         }
-        kl_order_sort(order, n_keys, items, n);
+        assert_int_equal(kl_order_sort(order, n_keys, items, n, NULL, NULL), KL_OK);
         for (size_t i = 1; i < n; i++) {
             int c = kl_order_compare(order, n_keys, items[i - 1].keys, items[i].keys);
             if (c > 0 || (c == 0 && items[i - 1].keys >= items[i].keys)) {
