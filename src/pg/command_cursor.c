@@ -252,8 +252,8 @@ static enum kl_rc begin_fetched(struct kl_pg *s, struct kl_wire__portal *p, cons
     return KL_OK;
 }
 
-/* Copies a bounded batch of rows from the cursor to the FETCH result, and schedules itself again if more remain. */
-static void copy_rows(struct kl_pg *s) {
+/* Copies a bounded batch of rows from the cursor to the FETCH result. */
+static enum kl_rc copy_batch(struct kl_pg *s) {
     struct kl_pg_result *to = &s->portal->result;
     struct fetch *f = s->portal->state;
     const struct kl_pg_result *from = &f->cursor->result;
@@ -272,10 +272,19 @@ static void copy_rows(struct kl_pg *s) {
         f->next += f->step;
         f->left--;
     }
+    return s->rc;
+}
+
+/* Copies the remaining rows of a FETCH, one batch in each step. */
+static void copy_rows(struct kl_pg *s) {
+    const struct kl_pg_result *to = &s->portal->result;
+    const struct fetch *f = s->portal->state;
     if (s->rc == KL_OK && f->left > 0) {
         /* count this batch as 16 requests, so that the session yields to other sessions after a few batches */
         s->requests += 16;
         kl_wire__push_step(s, copy_rows);
+        bool is_slow = to->binary != NULL && kl_wire__has_slow_column(to->cols, to->n_cols, f->cursor->result.rows.len);
+        kl_wire__convert(s, is_slow, copy_batch);
     }
 }
 

@@ -131,13 +131,13 @@ enum kl_rc kl_wire__describe_execute(struct kl_wire__parser *w, struct kl_arena 
     return KL_OK;
 }
 
-/* Converts the evaluated EXECUTE arguments, which are one row in the text format, to the parameter values of portal
- * `p`. */
-static enum kl_rc read_arguments(struct kl_pg *s, struct kl_wire__portal *p, struct kl_slice row) {
+/* Converts the DataRow in s->bind, which holds the arguments of EXECUTE, to the parameters of the current portal. */
+static enum kl_rc read_arguments(struct kl_pg *s) {
+    struct kl_wire__portal *p = s->portal;
     const struct kl_description *d = &s->statement->description;
     struct kl_val *vals = KL_ARENA_ARRAY(&p->arena, struct kl_val, d->n_params + 1);
     struct kl_reader r;
-    kl_reader_init(&r, kl_arena_dup(&p->arena, row));
+    kl_reader_init(&r, kl_arena_dup(&p->arena, s->bind));
     if (vals == NULL || r.ptr == NULL) {
         return kl_wire__no_memory(s);
     }
@@ -159,16 +159,21 @@ static enum kl_rc read_arguments(struct kl_pg *s, struct kl_wire__portal *p, str
 
 static void clear_error_position(struct kl_pg *s) { helper_failed(s); }
 
-static void run_prepared(struct kl_pg *s, struct kl_slice arguments) {
+static void on_arguments_read(struct kl_pg *s) {
     struct kl_wire__portal *p = s->portal;
     struct kl_wire__text own = p->text;
-    s->rc = read_arguments(s, p, arguments);
     if (s->rc == KL_OK) {
         p->text = (struct kl_wire__text){.sql = s->statement->text.sql};
         kl_wire__push_step(s, clear_error_position);
         kl_wire__exec(s, p);
         p->text = own;
     }
+}
+
+static void run_prepared(struct kl_pg *s, struct kl_slice arguments) {
+    s->bind = arguments;
+    kl_wire__push_step(s, on_arguments_read);
+    kl_wire__convert(s, kl_wire__has_slow_param(&s->statement->description, arguments.len), read_arguments);
 }
 
 static void on_arguments_evaluated(struct kl_pg *s) {

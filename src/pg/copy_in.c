@@ -175,7 +175,12 @@ static enum kl_rc read_binary_row(struct kl_pg *s, struct kl_wire__copy_in *c) {
 }
 
 /* Reads the header if necessary, and then adds rows to the batch. Returns KL_OK when the batch is full. */
-static enum kl_rc fill_batch(struct kl_pg *s, struct kl_wire__copy_in *c) {
+static enum kl_rc fill_batch(struct kl_pg *s) {
+    struct kl_wire__copy_in *c = s->copy_in;
+    if (c->has_ended) {
+        return KL_E_END;
+    }
+
     bool binary = c->copy->format == KL_WIRE__BINARY;
     if (!c->has_begun) {
         if (binary) {
@@ -266,14 +271,11 @@ static void insert_batch(struct kl_pg *s, struct kl_wire__copy_in *c) {
     kl_wire__exec_inner(s, kl_wire__inner_portal(s, kl_buf_view(&c->insert), c->vals, c->n_batch * c->n_cols));
 }
 
-/* Parses the buffered input. Inserts the batch if it is full or the data has ended; otherwise waits for more
- * CopyData. */
-static void process_input(struct kl_pg *s) {
+/* Inserts the batch if it is full or the data has ended; otherwise waits for more CopyData. */
+static void on_parsed(struct kl_pg *s) {
     struct kl_wire__copy_in *c = s->copy_in;
-    if (kl_wire__has_stopped(s)) {
-        return;
-    }
-    enum kl_rc rc = c->has_ended ? KL_E_END : fill_batch(s, c);
+    enum kl_rc rc = s->rc;
+    s->rc = KL_OK;
     c->has_ended = rc == KL_E_END;
     if (rc != KL_OK && rc != KL_E_END && rc != KL_E_AGAIN) {
         s->rc = rc;
@@ -284,6 +286,14 @@ static void process_input(struct kl_pg *s) {
         insert_batch(s, c);
     } else {
         s->reads_copy = !c->in.ended;
+    }
+}
+
+static void process_input(struct kl_pg *s) {
+    struct kl_wire__copy_in *c = s->copy_in;
+    if (!kl_wire__has_stopped(s)) {
+        kl_wire__push_step(s, on_parsed);
+        kl_wire__convert(s, kl_wire__has_slow_column(c->cols, c->n_cols, c->in.len - c->in.at), fill_batch);
     }
 }
 

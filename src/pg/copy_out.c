@@ -88,33 +88,39 @@ static size_t begin_data(struct kl_buf *out, const struct copy_out *c) {
 }
 
 /* Starts the header or the next row. A binary row is converted completely in this call. */
-static void begin_line(struct kl_pg *s, struct copy_out *c) {
+static enum kl_rc begin_line(struct kl_pg *s) {
+    struct copy_out *c = s->portal->state;
     struct kl_wire__portal *from = s->helper;
+    kl_buf_clear(c->line);
     begin_data(c->line, c);
     c->in_line = true;
     c->next_col = 0;
     if (c->in_header) {
-        return;
+        return KL_OK;
     }
     struct kl_slice row = kl_wire__row_at(&from->result, from->sent);
     from->sent += row.len;
     c->n_rows++;
     kl_wire__read_row(&c->row, row);
     if (c->binary != NULL) {
-        s->rc = kl_wire__put_fields(s, &from->result, row, c->binary, c->line);
         c->next_col = from->result.n_cols;
+        return kl_wire__put_fields(s, &from->result, row, c->binary, c->line);
     }
+    return KL_OK;
+}
+
+static bool starts_slow_row(const struct kl_pg *s, const struct copy_out *c) {
+    const struct kl_pg_result *r = &s->helper->result;
+    return c->binary != NULL && !c->in_line &&
+           kl_wire__has_slow_column(r->cols, r->n_cols, kl_wire__row_at(r, s->helper->sent).len);
 }
 
 /* Adds the next part to the current line, and sends the line if it is complete. Returns the number of bytes added. */
 static size_t continue_line(struct kl_pg *s, struct copy_out *c) {
     const struct kl_pg_result *r = &s->helper->result;
+    size_t before = c->in_line ? c->line->len : 0;
     if (!c->in_line) {
-        kl_buf_clear(c->line);
-    }
-    size_t before = c->line->len;
-    if (!c->in_line) {
-        begin_line(s, c);
+        s->rc = begin_line(s);
     }
     if (c->rest.len > 0) {
         continue_field(c);
@@ -156,6 +162,11 @@ static void send_data(struct kl_pg *s) {
     struct copy_out *c = s->portal->state;
     size_t bytes = 0;
     while (bytes < KL_WIRE__OUTPUT_BYTES && s->unsent.len == 0 && !kl_wire__has_stopped(s) && has_more(s, c)) {
+        if (starts_slow_row(s, c)) {
+            kl_wire__push_step(s, send_data);
+            kl_wire__convert(s, true, begin_line);
+            return;
+        }
         bytes += continue_line(s, c);
     }
     if (s->rc == KL_OK && (s->unsent.len > 0 || has_more(s, c))) {

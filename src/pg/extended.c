@@ -83,6 +83,17 @@ static enum kl_rc read_formats(struct kl_pg *s, struct kl_reader *r, struct form
 
 static bool is_binary(const struct formats *f, size_t i) { return f->n > 0 && f->codes.ptr[f->n > 1 ? 2 * i + 1 : 1]; }
 
+/* Rejects an array whose text form cannot be within the engine's limit, before time is spent on converting it. */
+static enum kl_rc check_array_size(struct kl_pg *s, struct kl_type t, size_t index, size_t bytes) {
+    const size_t shrinkage = 8; /* the text of an element is at most this many times shorter than its binary form */
+    size_t most = s->options.max_param_bytes;
+    if (most > 0 && kl_pg_is_array(t) && bytes / shrinkage > most) {
+        return kl_fail(kl_wire__err(s), KL_E_INVALID_PARAMETER,
+            "parameter $%zu exceeds the limit of %zu bytes (execution.max_parameter_size_bytes)", index + 1, most);
+    }
+    return KL_OK;
+}
+
 /* Reads the parameter formats and values of a Bind message into portal `p`. */
 static enum kl_rc read_params(struct kl_pg *s, struct kl_reader *r, struct kl_wire__portal *p) {
     const struct kl_description *d = &p->statement->description;
@@ -107,6 +118,7 @@ static enum kl_rc read_params(struct kl_pg *s, struct kl_reader *r, struct kl_wi
         if (r->failed) {
             return kl_wire__read_end(s, r);
         }
+        KL_TRY(check_array_size(s, d->params[i], i, bytes.len));
         KL_TRY(
             kl_pg_read_value(time, d->params[i], is_binary(&formats, i), bytes, &p->arena, &vals[i], kl_wire__err(s)));
     }
@@ -139,12 +151,27 @@ static enum kl_rc read_result_formats(struct kl_pg *s, struct kl_reader *r, stru
     return kl_wire__read_end(s, r);
 }
 
-static void bind_values(struct kl_pg *s) {
-    struct kl_wire__portal *p = s->portal;
+static enum kl_rc read_bind(struct kl_pg *s) {
     struct kl_reader r;
     kl_reader_init(&r, s->bind);
-    s->rc = s->rc == KL_OK ? read_params(s, &r, p) : s->rc;
-    s->rc = s->rc == KL_OK ? read_result_formats(s, &r, p) : s->rc;
+    KL_TRY(read_params(s, &r, s->portal));
+    return read_result_formats(s, &r, s->portal);
+}
+
+static void bind_values(struct kl_pg *s) {
+    if (s->rc != KL_OK) {
+        return;
+    }
+    const struct kl_wire__statement *st = s->portal->statement;
+    bool is_slow = kl_wire__has_slow_param(&st->description, s->bind.len);
+    if (is_slow) {
+        kl_wire__set_active(s, st->text.sent);
+    }
+    kl_wire__convert(s, is_slow, read_bind);
+}
+
+static void complete_bind(struct kl_pg *s) {
+    struct kl_wire__portal *p = s->portal;
     if (s->rc == KL_OK) {
         kl_wire__put_empty(s, '2');
     } else {
@@ -171,6 +198,7 @@ void kl_wire__bind(struct kl_pg *s, struct kl_reader *body) {
     if (s->bind.ptr == NULL) {
         kl_wire__no_memory(s);
     }
+    kl_wire__push_step(s, complete_bind);
     kl_wire__push_step(s, bind_values);
     if (s->rc == KL_OK && kl_wire__is_stale(s, st)) {
         kl_wire__set_active(s, st->text.sent);

@@ -106,6 +106,10 @@ enum kl_wire__phase {
     KL_WIRE__CLOSED,
 };
 
+/* Converts values for the current message. It may run on another thread, so it must not write output, push steps or
+ * call the session's owner. */
+typedef enum kl_rc kl_wire__conversion(struct kl_pg *s);
+
 struct kl_pg {
     struct kl_pg_options options;
     enum kl_wire__phase phase;
@@ -159,7 +163,7 @@ struct kl_pg {
     struct kl_wire__statement *statement; /* the statement that is being described; holds a reference */
     struct kl_wire__portal *portal;       /* the portal that is currently running */
     struct kl_wire__portal *helper;       /* portal for an internal query that the current command runs */
-    struct kl_slice bind;                 /* the unparsed remainder of a Bind message; stored in the portal's arena */
+    struct kl_slice bind;                 /* the unparsed values of a Bind message or an EXECUTE statement */
     uint64_t rows_left, rows_sent;        /* rows that the current Execute may still send, and rows that it has sent */
     struct kl_slice savepoint; /* the savepoint name in the current statement; stored in the portal's arena */
     struct {
@@ -168,6 +172,10 @@ struct kl_pg {
         struct kl_stmt_text *list;
         size_t n, i;
     } query;
+    struct {
+        kl_wire__conversion *run;
+        int64_t deadline_ns;
+    } conversion;          /* the work of kl_pg_convert */
     enum kl_rc rc;         /* result of the last operation; the error details are in request.request.err */
     const char *sqlstate;  /* SQLSTATE of the current error; NULL to derive it from the error itself */
     struct kl_arena arena; /* memory of the current engine request */
@@ -230,6 +238,15 @@ const struct kl_wire__current *kl_wire__current(struct kl_pg *s);
 struct kl_slice kl_wire__namespace(struct kl_pg *s);
 /* Writes a ParameterStatus message for each reported setting that has changed. */
 void kl_wire__report_settings(struct kl_pg *s);
+
+/* ==== convert.c ==== */
+/* Returns true if converting `bytes` bytes of a statement's parameters can take too long for the session's thread. */
+bool kl_wire__has_slow_param(const struct kl_description *d, size_t bytes);
+/* Returns true if converting `bytes` bytes of rows with these columns can take too long for the session's thread. */
+bool kl_wire__has_slow_column(const struct kl_sink_col *cols, size_t n, size_t bytes);
+/* Runs a conversion, on another thread if `is_slow` is set. The next step finds its result in s->rc. This must be the
+ * last call of the current step. */
+void kl_wire__convert(struct kl_pg *s, bool is_slow, kl_wire__conversion *convert);
 
 /* ==== portal.c: prepared statements and portals. Functions that return NULL also set s->rc ==== */
 /* Creates a statement with copies of `name` and `sent`, and one reference. It cannot be found by name until

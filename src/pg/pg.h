@@ -133,6 +133,9 @@ struct kl_pg_ops {
     /* Returns the next message of an event queue, which is valid until the next call for that queue. Returns an empty
      * slice if there is none; the session's owner then calls kl_pg_wake when one arrives. */
     struct kl_slice (*next_message)(void *ctx, enum kl_pg_feed feed);
+    /* Calls kl_pg_convert on another thread on behalf of `user`, and then kl_pg_convert_done on the session's thread.
+     * If this pointer is NULL, the session converts all values itself. */
+    void (*convert)(void *ctx, struct kl_slice user);
 };
 struct kl_pg_options {
     const struct kl_pg_ops *ops;
@@ -140,6 +143,7 @@ struct kl_pg_options {
     struct kl_budget *budget; /* memory budget for messages, statements and results after the login; may be NULL */
     size_t max_message_bytes, max_result_bytes;
     size_t max_params, max_sql_bytes; /* the engine's limits for one statement; 0 means no limit */
+    size_t max_param_bytes;           /* the engine's limit for the text of a parameter; 0 means no limit */
     int64_t statement_timeout_ms;     /* the server's statement timeout; 0 means no timeout */
 };
 /* Creates a session with a copy of the options. The caller frees it with kl_pg_free. */
@@ -164,6 +168,10 @@ bool kl_pg_is_waiting(const struct kl_pg *s);
 void kl_pg_warn(struct kl_pg *s, const char *sqlstate, const char *message);
 /* Notifies the session that it has work to do, such as a new SUBSCRIBE or LISTEN message. May call ops->wake. */
 void kl_pg_wake(struct kl_pg *s);
+/* Does the work of an ops->convert request. May be called on any thread. */
+void kl_pg_convert(struct kl_pg *s);
+/* Completes an ops->convert request. May call ops->wake. */
+void kl_pg_convert_done(struct kl_pg *s);
 /* Completes an ops->lock request. May call ops->wake. */
 void kl_pg_lock_done(struct kl_pg *s);
 /* Returns whether a statement that is waiting for subscription messages was canceled. The session handles the

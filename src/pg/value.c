@@ -8,8 +8,10 @@
  *                 | per element: i32 length (-1 for NULL), bytes */
 #include "pg/value.h"
 #include "types/array.h"
+#include "base/steps_scope.h"
 
 #define JSONB_VERSION 1
+#define ELEMENT_STEPS 50  /* CPU steps charged for each element of a binary array, in addition to its bytes */
 #define MODIFIER_OFFSET 4 /* PostgreSQL adds the size of the varlena header to type modifiers */
 
 /* ---- types ---- */
@@ -108,6 +110,7 @@ static enum kl_rc write_binary_array(struct writer *w, struct kl_type t, struct 
         kl_buf_be32(w->out, (uint32_t)r.shape.dims[i].lower);
     }
     for (struct kl_val v; kl_array_next(&r, &v);) {
+        KL_TRY(kl_steps_spend(ELEMENT_STEPS + kl_val_borrowed(&v), w->err));
         kl_buf_be32(w->out, UINT32_MAX);
         size_t start = w->out->len;
         if (v.null) {
@@ -245,6 +248,7 @@ static enum kl_rc read_binary_array(
         uint32_t len = kl_read_be32(&r);
         struct kl_slice payload = kl_read_bytes(&r, len == UINT32_MAX ? 0 : len);
         struct kl_val v = kl_val_null(out.element);
+        KL_TRY(kl_steps_spend(ELEMENT_STEPS + payload.len, err));
         if (len != UINT32_MAX && !r.failed) {
             KL_TRY(read_scalar(KL_TIME_DEFAULTS, element, true, payload, arena, &v, err));
         }
@@ -267,6 +271,7 @@ enum kl_rc kl_pg_read_value(struct kl_time_settings time, struct kl_type t, bool
         *ret = kl_pg_null(t);
         return KL_OK;
     }
+    KL_TRY(kl_steps_spend(bytes.len, err));
     if (!is_array(t)) {
         return read_scalar(time, t, binary, bytes, arena, ret, err);
     }

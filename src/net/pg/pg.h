@@ -29,6 +29,7 @@ struct kl_net__pg {
      * none of its output, or 0 if it is reading */
     int64_t opened_ms, stuck_ms;
     struct kl_task turn;
+    struct kl_fair_task conversion;
     struct kl_net__pg_login *logging_in; /* state of the login in progress (pg_login.c) */
     struct kl_net__login *login;         /* NULL until the client has logged in */
     struct kl_net__pg_locks *locks;      /* advisory lock state (pg_locks.c); NULL until the first lock request */

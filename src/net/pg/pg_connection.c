@@ -146,6 +146,23 @@ static bool has_namespace(void *ctx, struct kl_slice name) {
 
 static void wake(void *ctx) { advance(ctx); }
 
+static void on_converted(struct kl_task *t) {
+    kl_pg_convert_done(KL_CONTAINER_OF(t, struct kl_net__pg, conversion.task)->session);
+}
+
+static void convert_in_pool(struct kl_task *t) {
+    struct kl_net__pg *c = KL_CONTAINER_OF(t, struct kl_net__pg, conversion.task);
+    kl_pg_convert(c->session);
+    t->run = on_converted;
+    kl_loop_post(c->loop->loop, t);
+}
+
+static void convert(void *ctx, struct kl_slice user) {
+    struct kl_net__pg *c = ctx;
+    c->conversion = (struct kl_fair_task){.task.run = convert_in_pool};
+    kl_engine_pool_post_for(c->loop->net->options.engine, &c->conversion, user);
+}
+
 /* ---- timeouts ---- */
 
 static bool has_stopped_reading(const struct kl_net__pg *c, int64_t now_ms) {
@@ -209,7 +226,8 @@ static struct kl_pg *new_session(struct kl_net__pg *c) {
         .lock = kl_net__pg_lock,
         .subscribe = kl_net__pg_subscribe,
         .unsubscribe = kl_net__pg_unsubscribe,
-        .next_message = kl_net__pg_next_message};
+        .next_message = kl_net__pg_next_message,
+        .convert = convert};
     const struct kl_net_options *o = &c->loop->net->options;
     return kl_pg_new(&(struct kl_pg_options){.ops = &ops,
         .ctx = c,
@@ -217,6 +235,7 @@ static struct kl_pg *new_session(struct kl_net__pg *c) {
         .max_message_bytes = o->max_body_bytes,
         .max_result_bytes = o->max_result_bytes,
         .max_params = o->postgres.max_params,
+        .max_param_bytes = o->engine->options.max_param_bytes,
         .max_sql_bytes = o->postgres.max_sql_bytes,
         .statement_timeout_ms = o->postgres.statement_timeout_ms});
 }
