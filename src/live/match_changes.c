@@ -17,8 +17,10 @@
  * The changes of one commit to one partition also have a step budget. Once it is spent, all subscriptions of the
  * partition read the rest of the commit from storage, so that a large commit does not block the writer thread. */
 #include "live/registry.h"
+#include "base/steps_scope.h"
 
-#define LONG_EVENT_BYTES 16384
+#define LONG_EVENT_STEPS 16384
+#define EVENT_STEPS_MAX ((int64_t)10 * KL_BRIEF_STEPS)
 #define TIME_SHARE 5
 #define BURST_NS (25 * 1000000)
 /* Maximum time charged for matching one row; a longer time means that the thread was descheduled. */
@@ -31,10 +33,11 @@ enum kind { KIND_INSERT = 1, KIND_UPDATE, KIND_DELETE };
 
 /* ---- encoding, once for each plan and kind ---- */
 
-/* Encodes an event, or returns NULL if it is too large. For a long event, the group's user is charged one nanosecond
- * per byte. */
-static struct kl_frame *encode_event(
+/* Encodes an event in r->text, and charges the group's user for a long one. Returns KL_E_COSTLY if that takes too long
+ * for the writer thread. */
+static enum kl_rc encode_event(
     struct kl_live__registry *r, const struct kl_live__group *g, const struct kl_live__versions *v, int kind) {
+    struct kl_steps steps = {.left = EVENT_STEPS_MAX, .brief = true}, *outer = kl_steps_enter(&steps);
     const struct kl_plan *p = g->query->plan;
     kl_buf_clear(&r->text);
     if (kind == KIND_INSERT) {
@@ -45,30 +48,36 @@ static struct kl_frame *encode_event(
         struct kl_live__row gone = {.vals = v->old.vals, .seq = v->change->seq, .prev_seq = v->change->prev_seq};
         kl_live__encode_delete(&r->text, p, &gone, false);
     }
-    if (r->text.len > LONG_EVENT_BYTES) {
+
+    int64_t spent = EVENT_STEPS_MAX - steps.left + (int64_t)r->text.len;
+    if (spent > LONG_EVENT_STEPS) {
         int64_t *paid_until_ns = &r->paid_until_ns[g->lane], now_ns = kl_clock_mono_ns();
-        *paid_until_ns = KL_MAX(*paid_until_ns, now_ns) + TIME_SHARE * (int64_t)r->text.len;
+        *paid_until_ns = KL_MAX(*paid_until_ns, now_ns) + TIME_SHARE * spent;
     }
-    return kl_live__frame_of(&r->text);
+    return kl_steps_leave(outer, KL_OK, NULL);
 }
 
-/* Returns the event for the group's plan, encoding it unless it is cached. The frame is borrowed from r->encoded.
- * Returns NULL if the event is too large. */
-static struct kl_frame *find_event(
-    struct kl_live__registry *r, const struct kl_live__group *g, const struct kl_live__versions *v, int kind) {
+/* Finds the event for the group's plan, encoding it unless it is cached. *ret is borrowed from r->encoded, and is NULL
+ * if the event is too large. Fails as encode_event does. */
+static enum kl_rc find_event(struct kl_live__registry *r, const struct kl_live__group *g,
+    const struct kl_live__versions *v, int kind, struct kl_frame **ret) {
     const struct kl_plan *p = g->query->plan;
     for (size_t i = 0; i < r->n_encoded; i++) {
         if (r->encoded[i].plan == p && r->encoded[i].kind == kind) {
-            return r->encoded[i].event;
+            *ret = r->encoded[i].event;
+            return KL_OK;
         }
     }
-    struct kl_frame *event = encode_event(r, g, v, kind);
+
+    KL_TRY(encode_event(r, g, v, kind));
+    struct kl_frame *event = kl_live__frame_of(&r->text);
     if (event != NULL) {
         size_t at = r->n_encoded < KL_LEN(r->encoded) ? r->n_encoded++ : r->change_no % KL_LEN(r->encoded);
         kl_frame_unref(r->encoded[at].event);
         r->encoded[at] = (struct kl_live__encoded){p, kind, event};
     }
-    return event;
+    *ret = event;
+    return KL_OK;
 }
 
 /* ---- matching ---- */
@@ -141,7 +150,11 @@ static void match_group(struct kl_live__registry *r, struct kl_live__versions *v
     if (new_matches) {
         kind = old_matches ? KIND_UPDATE : KIND_INSERT;
     }
-    struct kl_frame *event = find_event(r, g, v, kind);
+    struct kl_frame *event;
+    if (find_event(r, g, v, kind, &event) != KL_OK) {
+        kl_live__batch_mark_lost(r, g, v->change->seq);
+        return;
+    }
     if (event == NULL) {
         kl_live__batch_error(
             r, g, "SUBSCRIPTION_FAILED", "a changed row exceeds the maximum size of a subscription message");

@@ -3,6 +3,7 @@
 #include "query/request/results.h"
 #include "query/request/run.h"
 #include "txn/txn.h"
+#include "types/cost.h"
 
 struct kl__buffered_result {
     struct kl__buffered_result *next;
@@ -58,6 +59,24 @@ static void results_message(struct kl_sink *s, uint64_t n, struct kl_slice messa
 void kl__results_init(struct kl__results *a, struct kl_exec *x) {
     *a = (struct kl__results){.sink = {results_begin, results_row, results_end, results_message}, .request = x};
     a->end = &a->first;
+}
+
+size_t kl__result_weight(const struct kl__rows *rows) {
+    size_t bytes = 0;
+    struct kl__rows_pos position = {0};
+    const struct kl_val *row;
+    while (rows != NULL && bytes <= KL__LOOP_BYTES_MAX && (row = kl__rows_next(rows, &position)) != NULL) {
+        bytes += kl_row_output_steps(row, rows->n_cols);
+    }
+    return bytes;
+}
+
+size_t kl__results_weight(const struct kl__results *a) {
+    size_t bytes = 0;
+    for (const struct kl__buffered_result *r = a->first; r != NULL; r = r->next) {
+        bytes += kl__result_weight(r->rows);
+    }
+    return bytes;
 }
 
 size_t kl__results_bytes(const struct kl__results *a) {

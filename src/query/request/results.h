@@ -16,6 +16,11 @@ struct kl__results {
 };
 /* Initializes an empty result buffer for the request x. */
 void kl__results_init(struct kl__results *a, struct kl_exec *x);
+/* Returns the number of bytes of plain text that take as long to send as `rows`, which may be NULL. Stops counting
+ * above KL__LOOP_BYTES_MAX. */
+size_t kl__result_weight(const struct kl__rows *rows);
+/* Returns the sum of kl__result_weight over the buffered results. */
+size_t kl__results_weight(const struct kl__results *a);
 size_t kl__results_bytes(const struct kl__results *a); /* Returns the number of bytes that the buffered rows occupy. */
 /* Discards the buffered results and frees their rows. The buffer may already be empty. */
 void kl__results_clear(struct kl__results *a);

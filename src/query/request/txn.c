@@ -350,7 +350,7 @@ static void end_transaction(struct kl__run *r) {
         r->request->change = x->change != 0 ? x->change : r->request->change;
         bool has_results = r->idempotency != NULL && x->writes;
         if (!has_results) {
-            kl__run_send(r, kl__results_bytes(&x->results), send_results, release_transaction);
+            kl__run_send(r, kl__results_weight(&x->results), send_results, release_transaction);
             return;
         }
         r->rc = KL_OK;

@@ -259,7 +259,7 @@ static void statement_done(struct kl__run *r) {
     } else {
         r->current = x->to - 1;
         entry->writes += x->entry.writes;
-        kl__run_send(r, kl__results_bytes(&x->results), send_results, release_results);
+        kl__run_send(r, kl__results_weight(&x->results), send_results, release_results);
         return;
     }
     release_results(r);

@@ -19,6 +19,7 @@
 #include "storage/shard/pool.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/dml/trigger_queue.h"
+#include "query/request/results.h"
 
 enum kl_rc kl__write_send_result(
     struct kl__run *r, const struct kl__write *x, const struct kl__workspace *ws, struct kl_err *err) {
@@ -68,8 +69,7 @@ static void send_result(struct kl__run *r) {
 }
 
 static void start_sending(struct kl__run *r) {
-    const struct kl__rows *rows = r->write.returning;
-    kl__run_send(r, rows != NULL ? rows->arena.used : 0, send_result, end_write);
+    kl__run_send(r, kl__result_weight(r->write.returning), send_result, end_write);
 }
 
 static void find_notice(struct kl__run *r) {
