@@ -218,11 +218,14 @@ interface Signature {
   over: boolean; // true for an aggregate or window function
 }
 
-function readSignatures(): Signature[] {
+/** Reads the functions, operators and aggregates from the tables in the source of the server. */
+export function readSignatures(): Signature[] {
   const dir = join(root, 'src/sql');
   const native = readFileSync(join(dir, 'func/func.def'), 'utf8').matchAll(/^F\("([^:"][^"]*)", "([^"]*)"/gm);
   const aggregates = readFileSync(join(dir, 'bind/bind_aggregate.c'), 'utf8').matchAll(/"(\w+)", KL_(?:AGG|WINDOW)_/g);
-  const sets = readFileSync(join(dir, 'bind/list_functions.c'), 'utf8').matchAll(/FUNCTION\("(\w+)"/g);
+  const sets = readFileSync(join(dir, 'bind/list_functions.c'), 'utf8')
+    .replace(/JSON_FUNCTIONS\("(\w+)"/g, 'FUNCTION("json$1" FUNCTION("jsonb$1"')
+    .matchAll(/FUNCTION\("(\w+)"/g);
   const all = [
     ...[...native].map(([, name, args]) => ({ name, args, over: false })),
     ...[...aggregates].map(([, name]) => ({ name, args: '?', over: true })),
