@@ -217,7 +217,8 @@ static enum kl_rc check_row_security(const struct kl_session *s, const struct kl
  * NOT EXISTS has found the column. */
 static const struct kl_sql_piece *prepare_action(const struct kl__stmt *s) {
     const struct kl__stmt *column = s;
-    while (column->action != NULL && column->action->constraint != NULL) {
+    while (s->action != NULL && (column->action->constraint != NULL || column->action->action != s->action->action)) {
+        KL_ASSERT(column->piece > 0); /* columns are added before constraints */
         column--;
     }
     if (column != s) {

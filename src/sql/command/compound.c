@@ -1,9 +1,9 @@
 /* Splits a statement with several actions or names into pieces, each bound after the preceding ones have run.
  * DROP TABLE a, b CASCADE becomes one statement per name. ALTER TABLE keeps its text, and gets a list of the positions
- * of its actions, which ddl_alter.c parses.
+ * of its actions, which alter_order.c orders and ddl_alter.c parses.
  *
  * Splitting works on tokens alone and does not validate the statement. */
-#include "sql/command/parse.h"
+#include "sql/command/alter_order.h"
 
 struct pieces {
     struct kl_parser parser;
@@ -33,10 +33,13 @@ static void skip(struct kl_parser *p) {
     } while (depth > 0 && p->tok.kind != KL_TOK_END && p->tok.kind != KL_TOK_BAD);
 }
 
-static void skip_name(struct kl_parser *p) {
+/* Skips a qualified name, and returns its last part. */
+static struct kl_slice skip_name(struct kl_parser *p) {
+    struct kl_slice name;
     do {
-        kl_sql__advance(p);
+        name = kl_sql__skip_token_as_name(p);
     } while (kl_sql__take_punct(p, '.'));
+    return name;
 }
 
 static enum kl_rc add(struct pieces *x, struct kl_sql_piece piece) {
@@ -126,9 +129,10 @@ enum kl_rc kl_sql_split_compound(
         return KL_OK;
     }
     kl_sql__take(p, "if exists");
+    struct kl_slice table = KL_SLICE_NONE;
     if (alters) {
         kl_sql__take(p, "only");
-        skip_name(p);
+        table = skip_name(p);
         do {
             KL_TRY(list_action(&x));
         } while (kl_sql__take_punct(&x.parser, ','));
@@ -142,7 +146,11 @@ enum kl_rc kl_sql_split_compound(
     if (*ret == NULL) {
         return kl_sql__no_memory(err);
     }
-    memcpy(*ret, all, x.n * sizeof(*all));
+    if (alters) {
+        KL_TRY(kl_sql__order_actions(p, table, all, x.n, *ret));
+    } else {
+        memcpy(*ret, all, x.n * sizeof(*all));
+    }
     *ret_n = x.n;
     return KL_OK;
 }

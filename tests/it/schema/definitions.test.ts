@@ -29,6 +29,7 @@ test('schema changes have the same results as in PostgreSQL', { skip: Postgres.m
 
   await root.fail('ALTER TABLE defs.q ADD COLUMN u INT UNIQUE DEFERRABLE', undefined, /a deferred constraint/);
   await root.fail('ALTER TABLE defs.p ALTER id TYPE REAL', undefined, /foreign key "c_p_fkey"/);
+  await root.fail('ALTER TABLE defs.ph ALTER b TYPE INT USING d, ALTER d TYPE INT USING b', undefined, /each other/);
   await servers.server.restart();
   assert.match(String(await root.rows('SHOW CREATE TABLE defs.c')), /ALTER TABLE defs.p DISABLE TRIGGER ALL/);
   assert.deepEqual(await root.rows('INSERT INTO defs.c (p, v) VALUES (1, 11) RETURNING v'), [[11]]);
