@@ -220,8 +220,12 @@ export class Server {
     });
     ended.catch(() => undefined);
     let timer: NodeJS.Timeout | undefined;
+    const seconds = isSanitized ? 120 : 30;
     const late = new Promise<never>((_, fail) => {
-      timer = setTimeout(() => fail(new Error(`server is not ready after 30 s:\n${out}${this.log()}`)), 30_000);
+      timer = setTimeout(
+        () => fail(new Error(`server is not ready after ${seconds} s:\n${out}${this.log()}`)),
+        seconds * 1000,
+      );
     });
     try {
       return await Promise.race([line, ended, late]);
