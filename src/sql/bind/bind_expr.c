@@ -260,24 +260,6 @@ static bool is_flat_constructor(const PgQuery__Node *n) {
                                                               : first->node_case != PG_QUERY__NODE__NODE_A_ARRAY_EXPR;
 }
 
-/* Binds json ?| ARRAY['a', 'b'] or json ?& ARRAY['a', 'b'] as a call that takes the keys as separate arguments. */
-static enum kl_rc bind_keys(
-    struct kl_binder *b, const PgQuery__AExpr *e, struct kl_expr *json, struct kl_expr **ret, struct kl_err *err) {
-    const PgQuery__AArrayExpr *keys = e->rexpr->a_array_expr;
-    struct kl_slice name = op_name(e);
-    struct kl_expr **args = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, keys->n_elements + 1);
-    bool any = kl_slice_eq_str(name, "?|");
-    if (!args) {
-        return kl_sql__no_memory(err);
-    }
-    args[0] = json;
-    for (size_t i = 0; i < keys->n_elements; i++) {
-        KL_TRY(kl_sql__bind_expr(b, keys->elements[i], &args[i + 1], err));
-    }
-    return kl_expr_call(
-        &b->eb, any ? KL_S("?|*") : KL_S("?&*"), args, keys->n_elements + 1, kl_sql__at(b, e->location), ret, err);
-}
-
 enum kl_rc kl_sql__bind_search(struct kl_binder *b, struct kl_slice name, struct kl_expr *text, struct kl_expr *query,
     int position, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr *args[3] = {text, query};
@@ -290,7 +272,7 @@ enum kl_rc kl_sql__bind_search(struct kl_binder *b, struct kl_slice name, struct
     return kl_expr_call(&b->eb, name, args, language ? 3 : 2, position, ret, err);
 }
 
-/* Binds a unary or binary operator. Row comparisons, JSON operators with key arrays, and @@ are handled separately. */
+/* Binds a unary or binary operator. Row comparisons and @@ are handled separately. */
 static enum kl_rc bind_op(struct kl_binder *b, const PgQuery__AExpr *e, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr *l = NULL, *r;
     enum kl_expr_opcode op = kl_expr__opcode(op_name(e));
@@ -309,9 +291,6 @@ static enum kl_rc bind_op(struct kl_binder *b, const PgQuery__AExpr *e, struct k
     }
     if (!e->rexpr) {
         return unsupported(b, e->location, err, "a postfix operator");
-    }
-    if (l && (op == KL_OP_JSON_HAS_ANY || op == KL_OP_JSON_HAS_ALL) && is_flat_constructor(e->rexpr)) {
-        return bind_keys(b, e, l, ret, err);
     }
     KL_TRY(kl_sql__bind_expr(b, e->rexpr, &r, err));
     if (l && kl_slice_eq_str(op_name(e), "@@")) {

@@ -112,6 +112,7 @@ static enum kl_rc bind_record(struct kl_select_scope *s, const PgQuery__List *de
     struct kl_planner *p = s->planner;
     size_t n = l->call.width = defs->n_items;
     const char **names = KL_ARENA_ARRAY(&p->scratch, const char *, n);
+    l->call.of_objects = true;
     l->names = names;
     l->enums = KL_ARENA_ARRAY(&p->scratch, const struct kl_enum *, n);
     l->call.types = KL_ARENA_ARRAY(p->eb->arena, struct kl_type, n);

@@ -99,10 +99,28 @@ static enum kl_rc json_cell(
     return KL_OK;
 }
 
-/* Reads element or member n of a JSON value. Another kind of value than the expected one yields no items. */
+/* Fails unless a JSON value is SQL NULL or has the expected kind, which is an object or an array. */
+static enum kl_rc require_kind(const struct kl_val *json, enum kl_json_kind expected, struct kl_err *err) {
+    enum kl_json_kind kind = json->null ? expected : kl_json_kind(kl_val_slice(json));
+    if (kind == expected) {
+        return KL_OK;
+    }
+
+    const char *container = kind == KL_JSON_OBJECT ? "an object" : "an array";
+    kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_PARAMETER_VALUE, "cannot extract %s from %s",
+        expected == KL_JSON_OBJECT ? "members" : "elements",
+        kind == KL_JSON_OBJECT || kind == KL_JSON_ARRAY ? container : "a scalar");
+    kl_err_hint(err, "Check the value with jsonb_typeof(). A string may be JSON that was encoded twice.");
+    return KL_E_EXEC;
+}
+
+/* Reads element or member n of a JSON value. */
 static enum kl_rc next_in_json(struct position *at, size_t n, struct kl_eval *ev, struct kl_err *err) {
     bool is_object = at->call->kind == KL_LIST_MEMBERS;
     struct kl_slice key = {0}, value;
+    if (n == 0) {
+        KL_TRY(require_kind(at->args, is_object ? KL_JSON_OBJECT : KL_JSON_ARRAY, err));
+    }
     if (n == 0 && (at->args->null || !kl_json_walk(&at->json, kl_val_slice(at->args), is_object))) {
         return KL_E_END;
     }
@@ -172,6 +190,9 @@ enum kl_rc kl_list_rows_next(
         }
         at->has_ended = rc == KL_E_END;
         has_row |= !at->has_ended;
+        if (!at->has_ended && at->call->of_objects) {
+            KL_TRY(require_kind(own.row, KL_JSON_OBJECT, err));
+        }
         for (size_t c = 0; c < at->call->width; c++, cell++) {
             if (at->has_ended) {
                 *cell = kl_val_null(at->call->types[c].id);

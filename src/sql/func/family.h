@@ -40,15 +40,9 @@ static inline bool kl_func__is_container(struct kl_slice json) {
     return kind == KL_JSON_OBJECT || kind == KL_JSON_ARRAY;
 }
 #define KL_JSON_MAX_DEPTH 512
-#define KL_JSON_MAX_PATH 64
-struct kl_json_path {
-    struct kl_slice steps[KL_JSON_MAX_PATH];
-    size_t n;
-};
 /* Parses an array literal such as {a,1,"b c"} into the keys and indexes of a JSON path, which are allocated in the
- * arena. Returns KL_E_TYPE if the literal is malformed or has more than KL_JSON_MAX_PATH elements. */
-enum kl_rc kl_func__read_path(
-    const struct kl_val *v, struct kl_arena *arena, struct kl_json_path *ret, struct kl_err *err);
+ * arena. Returns KL_E_TYPE if the literal is malformed. */
+enum kl_rc kl_func__read_path(const struct kl_val *v, struct kl_arena *arena, struct kl_array *ret, struct kl_err *err);
 
 /* Prepares the two arguments of the vector function `name` at bind time. An untyped literal becomes an EMBEDDING
  * constant. An untyped parameter that is compared with an EMBEDDING is converted once per statement. Fails if a literal

@@ -90,7 +90,8 @@ enum kl_rc kl_func__json_in_elements(KL_FUNC_ARGS) {
         return KL_OK;
     }
     if (!kl_json_walk(&w, kl_val_slice(&args[1]), false)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "cannot extract elements from a non-array");
+        return kl_fail_state(
+            err, KL_E_INVALID_INPUT, KL_STATE_INVALID_PARAMETER_VALUE, "cannot extract elements from a non-array");
     }
     while (kl_json_next(&w, &key, &element)) {
         struct kl_val text = kl_val_null(KL_T_TEXT), v;
@@ -194,15 +195,10 @@ enum kl_rc kl_func__json_array_length(KL_FUNC_ARGS) {
 /* ---- paths: {a,1,"b c"} ---- */
 
 enum kl_rc kl_func__read_path(
-    const struct kl_val *v, struct kl_arena *arena, struct kl_json_path *ret, struct kl_err *err) {
-    struct kl_array a;
-    if (!kl_sql__read_array(kl_val_slice(v), arena, &a) || a.n > KL_JSON_MAX_PATH) {
+    const struct kl_val *v, struct kl_arena *arena, struct kl_array *ret, struct kl_err *err) {
+    if (!kl_sql__read_array(kl_val_slice(v), arena, ret)) {
         return kl_fail_state(err, KL_E_TYPE, KL_STATE_INVALID_TEXT_REPRESENTATION, "malformed array literal: \"%.*s\"",
-            (int)KL_MIN(v->len, 100u), v->s);
-    }
-    ret->n = a.n;
-    for (size_t i = 0; i < a.n; i++) {
-        ret->steps[i] = a.vals[i].null ? KL_S("NULL") : kl_val_slice(&a.vals[i]);
+            KL_FMT(kl_utf8_cut(kl_val_slice(v), 100)));
     }
     return KL_OK;
 }
@@ -224,11 +220,11 @@ static struct kl_slice follow_keys(const struct kl_expr *e, const struct kl_val 
 }
 
 static enum kl_rc follow_path(const struct kl_val *args, struct kl_eval *ev, struct kl_slice *ret, struct kl_err *err) {
-    struct kl_json_path path;
+    struct kl_array path;
     KL_TRY(kl_func__read_path(&args[1], ev->arena, &path, err));
     *ret = kl_val_slice(&args[0]);
     for (size_t i = 0; i < path.n && can_descend(*ret, i); i++) {
-        *ret = step_into(*ret, path.steps[i]);
+        *ret = path.vals[i].null ? KL_SLICE_NONE : step_into(*ret, kl_val_slice(&path.vals[i]));
     }
     return KL_OK;
 }
@@ -257,13 +253,12 @@ enum kl_rc kl_func__json_path_text(KL_FUNC_ARGS) {
 
 static enum kl_rc has_keys(
     struct kl_eval *ev, const struct kl_val *args, bool all, struct kl_val *ret, struct kl_err *err) {
-    struct kl_json_path keys;
+    struct kl_array keys;
     bool result = all;
     KL_TRY(kl_func__read_path(&args[1], ev->arena, &keys, err));
-    for (size_t i = 0; i < keys.n; i++) {
+    for (size_t i = 0; i < keys.n && result == all; i++) {
         KL_TRY(kl_eval_charge(ev, args[0].len, err));
-        bool has = kl_json_has(kl_val_slice(&args[0]), keys.steps[i]);
-        result = all ? result && has : result || has;
+        result = keys.vals[i].null ? all : kl_json_has(kl_val_slice(&args[0]), kl_val_slice(&keys.vals[i]));
     }
     *ret = kl_val_bool(result);
     return KL_OK;
@@ -272,26 +267,6 @@ static enum kl_rc has_keys(
 enum kl_rc kl_func__json_has_any(KL_FUNC_ARGS) { return has_keys(ev, args, false, ret, err); }
 
 enum kl_rc kl_func__json_has_all(KL_FUNC_ARGS) { return has_keys(ev, args, true, ret, err); }
-
-enum kl_rc kl_func__json_has_any_of(KL_FUNC_ARGS) {
-    bool result = false;
-    for (uint32_t i = 1; i < e->n_args && !result; i++) {
-        KL_TRY(kl_eval_charge(ev, args[0].len, err));
-        result = kl_json_has(kl_val_slice(&args[0]), kl_val_slice(&args[i]));
-    }
-    *ret = kl_val_bool(result);
-    return KL_OK;
-}
-
-enum kl_rc kl_func__json_has_all_of(KL_FUNC_ARGS) {
-    bool result = true;
-    for (uint32_t i = 1; i < e->n_args && result; i++) {
-        KL_TRY(kl_eval_charge(ev, args[0].len, err));
-        result = kl_json_has(kl_val_slice(&args[0]), kl_val_slice(&args[i]));
-    }
-    *ret = kl_val_bool(result);
-    return KL_OK;
-}
 
 /* ---- containment ---- */
 

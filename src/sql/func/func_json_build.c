@@ -102,7 +102,8 @@ enum kl_rc kl_func__json_concat(KL_FUNC_ARGS) {
 static enum kl_rc check_deletable(struct kl_slice json, bool index, struct kl_err *err) {
     enum kl_json_kind kind = kl_json_kind(json);
     if (kind == KL_JSON_OBJECT && index) {
-        return kl_fail(err, KL_E_EXEC, "cannot delete from object using integer index");
+        return kl_fail_state(
+            err, KL_E_EXEC, KL_STATE_INVALID_PARAMETER_VALUE, "cannot delete from object using integer index");
     }
     if (kind != KL_JSON_OBJECT && kind != KL_JSON_ARRAY) {
         return kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_PARAMETER_VALUE, "cannot delete from scalar");
@@ -115,15 +116,16 @@ static enum kl_rc check_deletable(struct kl_slice json, bool index, struct kl_er
 struct change {
     const struct kl_slice *with;
     bool create;
-    const struct kl_json_path *path;
+    const struct kl_array *path;
+    size_t invalid_step; /* output: the 1-based position of a step that is NULL, or is not an index of an array; or 0 */
 };
 
-static void put_changed(struct kl_buf *out, struct kl_slice at, const struct change *c, size_t depth);
+static void put_changed(struct kl_buf *out, struct kl_slice at, struct change *c, size_t depth);
 
 /* Appends the member or element that the path selects at this depth. At the last step, replaces or omits the value; at
  * earlier steps, applies the change inside it. */
 static void put_part(
-    struct kl_buf *out, bool *first, struct kl_slice k, struct kl_slice v, const struct change *c, size_t depth) {
+    struct kl_buf *out, bool *first, struct kl_slice k, struct kl_slice v, struct change *c, size_t depth) {
     bool last = depth + 1 == c->path->n;
     if (last && !c->with) {
         return;
@@ -141,8 +143,8 @@ static void put_part(
 }
 
 /* Appends a copy of the object `at` with the change applied to the member that step `depth` of the path names. */
-static void change_object(struct kl_buf *out, struct kl_slice at, const struct change *c, size_t depth) {
-    struct kl_slice key = c->path->steps[depth], k, v;
+static void change_object(struct kl_buf *out, struct kl_slice at, struct change *c, size_t depth) {
+    struct kl_slice key = kl_val_slice(&c->path->vals[depth]), k, v;
     struct kl_json_walk w;
     bool first = true, found = false;
     kl_buf_putc(out, '{');
@@ -166,13 +168,13 @@ static void change_object(struct kl_buf *out, struct kl_slice at, const struct c
 
 /* Appends a copy of the array `at` with the change applied to the element at the index in step `depth` of the path. A
  * negative index counts from the end. With `create`, an index that is out of range prepends or appends the value. */
-static void change_array(struct kl_buf *out, struct kl_slice at, const struct change *c, size_t depth) {
+static void change_array(struct kl_buf *out, struct kl_slice at, struct change *c, size_t depth) {
     struct kl_slice k, v;
     struct kl_json_walk w;
     bool first = true, add = c->with && c->create && depth + 1 == c->path->n;
     int64_t index = 0, length = kl_json_length(at), i = 0;
-    if (!kl_parse_i64(c->path->steps[depth], &index)) {
-        kl_buf_slice(out, kl_slice_trim(at));
+    if (!kl_parse_i64(kl_val_slice(&c->path->vals[depth]), &index) || !kl_int_fits(KL_T_INT, index)) {
+        c->invalid_step = depth + 1;
         return;
     }
     index += index < 0 ? length : 0;
@@ -194,9 +196,11 @@ static void change_array(struct kl_buf *out, struct kl_slice at, const struct ch
     kl_buf_putc(out, ']');
 }
 
-static void put_changed(struct kl_buf *out, struct kl_slice at, const struct change *c, size_t depth) {
+static void put_changed(struct kl_buf *out, struct kl_slice at, struct change *c, size_t depth) {
     enum kl_json_kind kind = kl_json_kind(at);
-    if (kind == KL_JSON_OBJECT) {
+    if (c->path->vals[depth].null) {
+        c->invalid_step = depth + 1;
+    } else if (kind == KL_JSON_OBJECT) {
         change_object(out, at, c, depth);
     } else if (kind == KL_JSON_ARRAY) {
         change_array(out, at, c, depth);
@@ -205,15 +209,32 @@ static void put_changed(struct kl_buf *out, struct kl_slice at, const struct cha
     }
 }
 
+/* Returns a copy of a JSON object or array with the change applied. */
 static enum kl_rc change(
-    struct kl_eval *ev, struct kl_slice json, const struct change *c, struct kl_val *ret, struct kl_err *err) {
+    struct kl_eval *ev, struct kl_slice json, struct change *c, struct kl_val *ret, struct kl_err *err) {
     struct kl_buf out = kl_func__buf(ev);
-    if (c->path->n == 0) {
+    struct kl_json_walk w;
+    struct kl_slice k, v;
+    bool is_empty = kl_json_walk(&w, json, kl_json_kind(json) == KL_JSON_OBJECT) && !kl_json_next(&w, &k, &v);
+    if (c->path->n == 0 || (is_empty && !c->create)) { /* PostgreSQL does not examine the path in these cases */
         *ret = kl_val_str(KL_T_JSON, json);
         return KL_OK;
     }
+
     put_changed(&out, json, c, 0);
-    return finish(ev, &out, KL_T_JSON, ret, err);
+    if (c->invalid_step == 0) {
+        return finish(ev, &out, KL_T_JSON, ret, err);
+    }
+
+    kl_buf_deinit(&out);
+    const struct kl_val *step = &c->path->vals[c->invalid_step - 1];
+    if (step->null) {
+        return kl_fail_state(
+            err, KL_E_EXEC, KL_STATE_NULL_VALUE_NOT_ALLOWED, "path element at position %zu is null", c->invalid_step);
+    }
+    return kl_fail_state(err, KL_E_TYPE, KL_STATE_INVALID_TEXT_REPRESENTATION,
+        "path element at position %zu is not an integer: \"%.*s\"", c->invalid_step,
+        KL_FMT(kl_utf8_cut(kl_val_slice(step), 100)));
 }
 
 enum kl_rc kl_func__json_delete_key(KL_FUNC_ARGS) {
@@ -224,7 +245,8 @@ enum kl_rc kl_func__json_delete_key(KL_FUNC_ARGS) {
     bool first = true;
     KL_TRY(check_deletable(json, false, err));
     if (kl_json_kind(json) == KL_JSON_OBJECT) {
-        struct kl_json_path path = {.steps = {key}, .n = 1};
+        struct kl_val step = args[1];
+        const struct kl_array path = {&step, 1};
         return change(ev, json, &(struct change){.path = &path}, ret, err);
     }
     /* For an array, remove the string elements that equal the key. */
@@ -250,10 +272,7 @@ enum kl_rc kl_func__json_delete_keys(KL_FUNC_ARGS) {
     }
     KL_TRY(kl_func__check_json(&args[0], err));
     KL_TRY(check_deletable(json, false, err));
-    if (!kl_sql__read_array(kl_val_slice(&args[1]), ev->arena, &keys)) {
-        return kl_fail_state(err, KL_E_TYPE, KL_STATE_INVALID_TEXT_REPRESENTATION, "malformed array literal: \"%.*s\"",
-            KL_FMT(kl_utf8_cut(kl_val_slice(&args[1]), 100)));
-    }
+    KL_TRY(kl_func__read_path(&args[1], ev->arena, &keys, err));
 
     struct kl_expr_set removed = {.cmp = kl_val_cmp, .vals = keys.vals};
     for (size_t i = 0; i < keys.n; i++) {
@@ -280,20 +299,20 @@ enum kl_rc kl_func__json_delete_keys(KL_FUNC_ARGS) {
 
 enum kl_rc kl_func__json_delete_index(KL_FUNC_ARGS) {
     KL_TRY(kl_func__check_json(&args[0], err));
-    struct kl_json_path path = {.n = 1};
     struct kl_slice json = kl_val_slice(&args[0]);
     KL_TRY(check_deletable(json, true, err));
     char *text = kl_arena_printf(ev->arena, "%lld", (long long)args[1].i);
     if (!text) {
         return kl_sql__no_memory(err);
     }
-    path.steps[0] = kl_slice_str(text);
+    struct kl_val step = kl_val_text(kl_slice_str(text));
+    const struct kl_array path = {&step, 1};
     return change(ev, json, &(struct change){.path = &path}, ret, err);
 }
 
 enum kl_rc kl_func__json_delete_path(KL_FUNC_ARGS) {
     KL_TRY(kl_func__check_json(&args[0], err));
-    struct kl_json_path path;
+    struct kl_array path;
     KL_TRY(check_deletable(kl_val_slice(&args[0]), false, err));
     KL_TRY(kl_func__read_path(&args[1], ev->arena, &path, err));
     return change(ev, kl_val_slice(&args[0]), &(struct change){.path = &path}, ret, err);
@@ -301,7 +320,7 @@ enum kl_rc kl_func__json_delete_path(KL_FUNC_ARGS) {
 
 /* Implements jsonb_set(target, path, value [, create_missing]). */
 enum kl_rc kl_func__json_set(KL_FUNC_ARGS) {
-    struct kl_json_path path;
+    struct kl_array path;
     struct kl_slice with = kl_val_slice(&args[2]), json = kl_val_slice(&args[0]);
     KL_TRY(kl_func__check_json(&args[0], err));
     KL_TRY(kl_func__check_json(&args[2], err));
@@ -432,6 +451,9 @@ static enum kl_rc build(const struct kl_expr *e, struct kl_eval *ev, const struc
         }
         if (is_key && args[i].null) {
             rc = kl_fail(err, KL_E_EXEC, "argument %u cannot be null", i + 1);
+        } else if (is_key && (args[i].type == KL_T_ARRAY || args[i].type == KL_T_JSON)) {
+            rc = kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_PARAMETER_VALUE,
+                "key value must be scalar, not array, composite, or json");
         } else if (is_key && args[i].type == KL_T_TEXT) {
             kl_json_str(&out, kl_val_slice(&args[i]));
         } else if (is_key) {

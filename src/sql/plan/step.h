@@ -38,7 +38,8 @@ struct kl_list_call {
         KL_LIST_MEMBERS,  /* a JSON object, expanded into its keys and their values */
         KL_LIST_LEVEL,    /* the identifier of a level of a recursion (kl_step.by_levels), expanded into its rows */
     } kind;
-    bool as_text; /* whether JSON values are converted to TEXT, as by ->> */
+    bool as_text;    /* whether JSON values are converted to TEXT, as by ->> */
+    bool of_objects; /* whether each item must be a JSON object, whose members `columns` reads */
     size_t n_args, width;
     struct kl_type *types;    /* the types of the `width` columns */
     struct kl_expr **columns; /* expressions over an item; NULL if the item's values are the columns */

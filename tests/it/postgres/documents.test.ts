@@ -106,6 +106,37 @@ const failures = [
   ...['$.', '@', '$ ? (1)', '$[', '$ && $', '$."a'].map((path) => `SELECT '${path}'::jsonpath`),
 ];
 
+// Applies the JSON functions to each kind of value, and to valid and invalid paths.
+const kinds = ['null', '1', '"[1]"', '[]', '{}', '[{"a": 1}]', '[[2], "a"]', '[null]', '{"a": [1], "NULL": 2}'];
+const keyLists = ['{}', '{a}', '{0}', '{a,a}', '{0,a}', '{NULL}', '{a,NULL}', '{9999999999}', `{${'b,'.repeat(200)}a}`];
+const uses = [
+  ...['json', 'jsonb'].flatMap((type) => [
+    ...['array_elements', 'array_elements_text', 'each', 'each_text', 'object_keys', 'array_length'].map(
+      (name) => `count(x) FROM ${type}_${name}(@::${type}) x`,
+    ),
+    ...['to_record', 'to_recordset'].map((name) => `a FROM ${type}_${name}(@::${type}) AS (a text)`),
+  ]),
+  "'a' NOT IN (SELECT jsonb_array_elements_text(@))",
+  `@ ?| ARRAY[${"'b', ".repeat(200)}NULL, 'a']`,
+  'jsonb_build_object(@, 1)',
+  ...keyLists
+    .flatMap((keys) => [
+      ...['?|', '?&', '#>', '#-', '-'].map((operator) => `@ ${operator} '${keys}'::text[]`),
+      ...[true, false].map((creates) => `jsonb_set(@, '${keys}', '7', ${creates})`),
+    ])
+    .concat('@ - 0', "@ - 'a'")
+    .map((expression) => `(${expression})::text::jsonb`),
+];
+const mismatches = [
+  ...kinds.flatMap((json) => uses.map((use) => `SELECT ${use.replace('@', `'${json}'::jsonb`)}`)),
+  // A condition on the outer row protects the function.
+  "SELECT count(*) FROM docs, jsonb_array_elements(body) WHERE jsonb_typeof(body) = 'array'",
+  'SELECT count(*) FROM docs LEFT JOIN LATERAL jsonb_each(body) ON true WHERE id < 4',
+  'SELECT count(*) FROM docs JOIN pages USING (id), jsonb_each(body) WHERE words IS NOT NULL AND pages.id < 5',
+  "SELECT count(*) FROM docs WHERE jsonb_typeof(body) = 'array' AND EXISTS (SELECT FROM jsonb_array_elements(body))",
+  "SELECT jsonb_object_keys(body) FROM docs WHERE jsonb_typeof(body) = 'object' ORDER BY 1",
+];
+
 describe('documents', { skip: Postgres.missing() }, () => {
   let postgres: Postgres, theirs: Wire;
   before(async () => {
@@ -134,6 +165,17 @@ describe('documents', { skip: Postgres.missing() }, () => {
           if (actual !== expected) wrong.push(`${sql}\n${actual}\n${expected}`);
         }
         assert.ok(wrong.length === 0, wrong.join('\n\n'));
+      });
+
+      test('JSON functions reject the same values and paths as in PostgreSQL', async () => {
+        const wrong: string[] = [];
+        for (const sql of mismatches) {
+          const [actual, expected] = await Promise.all(
+            [ours, theirs].map((wire) => wire.rows(sql).then(JSON.stringify, (error) => error.fields.C)),
+          );
+          if (actual !== expected) wrong.push(`${sql}: ${actual}, expected ${expected}`);
+        }
+        assert.ok(wrong.length === 0, wrong.join('\n'));
       });
 
       test('errors have the same SQLSTATE as in PostgreSQL', async () => {
