@@ -5,6 +5,7 @@
  * then restarts with the safe order. If the statement's budget is exceeded too, the caller restarts the query on
  * another thread or executor. Rows are buffered in the meantime, so that none is sent twice. */
 #include "query/request/read_join.h"
+#include "base/steps_scope.h"
 
 #include <stdlib.h>
 
@@ -53,6 +54,7 @@ struct row_buffer {
     struct kl_sink sink;
     struct kl_sink *to;
     struct kl_budget *budget;
+    struct kl_steps *steps; /* lets a timeout interrupt the encoding of a row; NULL on an event loop */
     bool on_loop, is_flushed;
     const struct kl_sink_col *cols;
     size_t n_cols;
@@ -66,7 +68,8 @@ static enum kl_rc flush_rows(struct row_buffer *h, struct kl_err *err) {
     h->budget->limit = UINT64_MAX;
     KL_TRY(h->to->begin(h->to, h->cols, h->n_cols, err));
     for (const struct kl_materialized_row *row = h->rows.first; row != NULL; row = row->next) {
-        KL_TRY(h->to->row(h->to, row->vals, err));
+        struct kl_steps *outer = kl_steps_enter(h->steps);
+        KL_TRY(kl_steps_leave(outer, h->to->row(h->to, row->vals, err), err));
     }
     kl_materialized_clear(&h->rows);
     return KL_OK;
@@ -107,8 +110,11 @@ static void buffer_end(struct kl_sink *s, uint64_t rows) {
  * query, or NULL for a join. */
 static enum kl_rc run_buffered(struct kl__run *r, const struct kl_select *order, struct kl_source *rows,
     struct kl_sink *to, struct kl_eval *ev, struct kl_err *err) {
-    struct row_buffer h = {
-        .sink = {buffer_begin, buffer_row, buffer_end, NULL}, .to = to, .budget = ev->budget, .on_loop = r->on_loop};
+    struct row_buffer h = {.sink = {buffer_begin, buffer_row, buffer_end, NULL},
+        .to = to,
+        .budget = ev->budget,
+        .steps = kl_steps_prepaid(ev->steps),
+        .on_loop = r->on_loop};
     struct kl_select_limits limits = {
         .until = {.cancelled = r->ctx.until.cancelled, .deadline_ns = r->on_loop ? 0 : r->ctx.until.deadline_ns}};
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);

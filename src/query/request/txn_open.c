@@ -21,6 +21,7 @@
 #include "txn/dml/foreign_keys.h"
 #include "txn/open.h"
 #include "txn/validate.h"
+#include "base/steps_scope.h"
 
 static const char conflict_message[] = "could not serialize access: another transaction has changed data that this "
                                        "transaction depends on; retry the transaction";
@@ -238,7 +239,10 @@ static void run_in_pool(struct kl__run *r) {
 
 /* ---- on the event loop ---- */
 
-static void send_results(struct kl__run *r) { r->rc = kl__results_send(&r->txn->results, r->txn->ws, r->err); }
+static void send_results(struct kl__run *r) {
+    struct kl_steps steps = kl_steps_with_deadline(r->ctx.until), *outer = kl_steps_enter(&steps);
+    r->rc = kl_steps_leave(outer, kl__results_send(&r->txn->results, r->txn->ws, r->err), r->err);
+}
 
 static void release_results(struct kl__run *r) {
     kl__results_clear(&r->txn->results);

@@ -1,6 +1,7 @@
 /* The native side of a running accelerated query. See accelerate.h. */
 #include "sql/accelerate/accelerate.h"
 #include "sql/expr/node.h"
+#include "base/steps_scope.h"
 
 #include <stdlib.h>
 
@@ -26,7 +27,8 @@ static enum kl_rc send_row(struct kl_sink *sink, const struct kl_val *vals, stru
         KL_TRY(kl_expr_eval(a->plan->duck->native->outputs[i], &a->ev, &a->row[i], err));
     }
     KL_TRY(begin_result(a, err));
-    return a->to->row(a->to, a->row, err);
+    struct kl_steps *outer = kl_steps_enter(a->ev.steps);
+    return kl_steps_leave(outer, a->to->row(a->to, a->row, err), err);
 }
 
 static void note_end(struct kl_sink *sink, uint64_t n_rows) {

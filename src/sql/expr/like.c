@@ -8,7 +8,7 @@
  * result for most strings. */
 #include "sql/expr/node.h"
 
-#define CHARGE_EVERY 4096 /* matcher iterations, of a few nanoseconds each, between charges to the CPU budget */
+#define CHARGE_EVERY 16 /* matcher iterations, of a few nanoseconds each, between charges to the CPU budget */
 #define STEP_COST 8
 
 /* The kinds of pattern elements: end of pattern, %, _, a literal character, and a dangling escape. */

@@ -176,6 +176,8 @@ describe('known expensive work', () => {
     ['greatest(@0, @0, @0, @0, @0, @0, @0, @0) IS NULL', 'empty_strings'],
     ['to_char(now(), @0)', 'time_format'],
     ['@0::text', 'doubles'],
+    ['@0 LIKE @0', 'accents'],
+    ['@0 @> @0', 'json_arrays'],
     ['@0::jsonb[]', 'exponents'],
   ];
   for (const [sql, ...names] of calls) {
@@ -215,6 +217,12 @@ describe('known expensive work', () => {
   test('sorting by arrays stops at the timeout', async () => {
     const key = `${await read(named('empty_strings'), MEDIUM)} || md5(g::text)`;
     await assertWithinLimits(100, /57014|^$/, query(`SELECT g FROM generate_series(1, 6000) g ORDER BY ${key}`));
+  });
+
+  test('printing a result stops at the timeout', async () => {
+    const select = `SELECT ${await read(named('doubles'), LARGE)}`;
+    await assertWithinLimits(50, timesOut, query(select));
+    await assertWithinLimits(50, timesOut, query(`INSERT INTO s_doubles VALUES (1, NULL); ${select}; SELECT 1`));
   });
 
   test('an assignment in PL/pgSQL stops at the timeout', async () => {
