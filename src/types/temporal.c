@@ -147,7 +147,7 @@ const struct kl_type_ops kl_types__DATE = {.name = "date",
     .cast = cast};
 
 const struct kl_type_ops kl_types__TIME = {.name = "time",
-    .spellings = "time|time with time zone|time without time zone|timetz",
+    .spellings = "time|time without time zone",
     .is_key = true,
     .letter = "T",
     .parse = parse,

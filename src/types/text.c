@@ -68,10 +68,10 @@ static enum kl_rc from_binary(
     return parse(t, kl_types__read_rest(r), arena, ret, err);
 }
 
-/* Besides these spellings, any one-word type name that ends in "text" or "string" means TEXT (type_names.c). */
 const struct kl_type_ops kl_types__TEXT = {.name = "text",
     .spellings = "text|string|varchar|character varying|char varying|character|char|bpchar|nvarchar|nchar|"
-                 "national character|national char|national character varying|clob|array|enum|set|struct",
+                 "national character|national char|national character varying|clob|array|enum|set|struct|"
+                 "tinytext|mediumtext|longtext|ntext",
     .is_key = true,
     .letter = "t",
     .parse = parse,

@@ -145,10 +145,6 @@ static enum kl_rc decimal(const struct parsed_name *w, struct kl_type *ret, stru
     return KL_OK;
 }
 
-static bool ends_with(struct kl_slice s, struct kl_slice tail) {
-    return s.len >= tail.len && memcmp(s.ptr + s.len - tail.len, tail.ptr, tail.len) == 0;
-}
-
 /* Returns true if `name` is one of the entries in a list such as "bigint|int8". */
 static bool is_listed(const char *list, struct kl_slice name) {
     for (;; list++) {
@@ -169,9 +165,32 @@ static uint8_t find(struct kl_slice words) {
             return id;
         }
     }
-    bool one_word = !memchr(words.ptr, ' ', words.len);
-    bool texty = ends_with(words, KL_S("text")) || ends_with(words, KL_S("string"));
-    return one_word && texty ? KL_T_TEXT : KL_T_NULL;
+    return KL_T_NULL;
+}
+
+/* Rejects a name that no type has. A type of PostgreSQL or of a common extension is reported as a missing feature. */
+static enum kl_rc reject_name(struct kl_slice name, struct kl_slice words, struct kl_err *err) {
+    static const struct {
+        const char *names, *hint;
+    } missing[] = {{"timetz|time with time zone", "Use TIMESTAMPTZ, or store a TIME and the name of its zone."},
+        {"citext", "Use TEXT, with a unique index on lower(column)."},
+        {"money", "Use NUMERIC(19,2), which holds the same values."}, {"cidr", "Use INET."}, {"hstore", "Use JSONB."},
+        {"int4range|int8range|numrange|tsrange|tstzrange|daterange|int4multirange|int8multirange|nummultirange|"
+         "tsmultirange|tstzmultirange|datemultirange",
+            "Store the bounds in separate columns."},
+        {"bit|bit varying|varbit|xml|macaddr|macaddr8|point|line|lseg|box|path|polygon|circle|tsquery|jsonpath|"
+         "name|oid|tid|xid|xid8|cid|int2vector|oidvector|aclitem|refcursor|pg_lsn|pg_snapshot|txid_snapshot|"
+         "regclass|regcollation|regconfig|regdictionary|regnamespace|regoper|regoperator|regproc|regprocedure|"
+         "regrole|regtype|ltree|halfvec|sparsevec|geometry|geography",
+            "Store the values as TEXT."}};
+    enum kl_rc rc = unsupported(name, err);
+    for (size_t i = 0; err != NULL && i < KL_LEN(missing); i++) {
+        if (is_listed(missing[i].names, words)) {
+            err->state = KL_STATE_FEATURE_NOT_SUPPORTED;
+            kl_err_hint(err, "%s", missing[i].hint);
+        }
+    }
+    return rc;
 }
 
 enum kl_rc kl_type_parse(struct kl_slice name, struct kl_type *ret, struct kl_err *err) {
@@ -190,7 +209,7 @@ enum kl_rc kl_type_parse(struct kl_slice name, struct kl_type *ret, struct kl_er
     }
     switch (id) {
     case KL_T_NULL:
-        return unsupported(name, err);
+        return reject_name(name, words, err);
     case KL_T_EMBEDDING:
         return embedding(&w, ret, err);
     case KL_T_DECIMAL:

@@ -146,11 +146,11 @@ static enum kl_rc take_scalar_type(
     }
     enum kl_rc rc = kl_type_parse(kl_slice(from, (size_t)(end - from)), ret, p->err);
     if (rc == KL_OK && ret->id == KL_T_INTERVAL) {
-        rc = kl_fail_state(p->err, KL_E_INVALID_SQL, KL_STATE_UNDEFINED_OBJECT,
+        rc = kl_fail_state(p->err, KL_E_INVALID_SQL, KL_STATE_FEATURE_NOT_SUPPORTED,
             "Unsupported data type: INTERVAL cannot be used as a column type");
         kl_err_hint(p->err, "Store seconds in a BIGINT column, and read them as seconds * INTERVAL '1 second'.");
-    } else if (rc != KL_OK && kl_slice_ieq_str(kl_slice(from, (size_t)(end - from)), "money")) {
-        kl_err_hint(p->err, "Use NUMERIC(19,2), which holds the same values.");
+    } else if (rc != KL_OK && kl_slice_ieq_str(first, "pg_catalog")) {
+        rc = unsupported(p, "a column type that is qualified with pg_catalog");
     }
     if (rc != KL_OK) {
         if (p->err) {
@@ -402,7 +402,7 @@ struct nulls {
 
 static enum kl_rc refuse_second_default(struct kl_parser *p, const struct kl_column_def *c) {
     if (c->def.kind != KL_DEFAULT_NONE) {
-        return kl_fail_at(p->err, KL_E_INVALID_SQL, kl_sql__here(p),
+        return kl_fail_state_at(p->err, KL_E_INVALID_SQL, KL_STATE_SYNTAX_ERROR, kl_sql__here(p),
             "multiple default values specified for column \"%.*s\"", KL_FMT(c->name));
     }
     return KL_OK;
@@ -499,8 +499,8 @@ enum kl_rc kl_sql__parse_column(struct kl_parser *p, struct kl_parsed_column *re
         c->def = c->def.kind == KL_DEFAULT_NONE ? kl_sql__new_sequence(KL_SEQUENCE_SERIAL) : c->def;
     }
     if (nulls.null && (nulls.not_null || c->pk_pos > 0)) {
-        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "conflicting NULL/NOT NULL declarations for column \"%.*s\"",
-            KL_FMT(c->name));
+        return kl_fail_state_at(p->err, KL_E_INVALID_SQL, KL_STATE_SYNTAX_ERROR, at,
+            "conflicting NULL/NOT NULL declarations for column \"%.*s\"", KL_FMT(c->name));
     }
     c->nullable = !nulls.not_null && c->pk_pos == 0;
     return check_default(p, c->name, c->type, c->def.kind, at);

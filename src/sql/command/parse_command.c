@@ -167,6 +167,43 @@ static enum kl_rc reject_by_name(struct kl_parser *p) {
     return reject_statement(n > 0 ? name : "this statement", p->err);
 }
 
+/* Checks a statement with PostgreSQL's parser. Fails with its syntax error, or if the statement is empty. */
+static enum kl_rc check_postgres_syntax(struct kl_slice stmt, struct kl_err *err) {
+    struct kl_arena scratch;
+    PgQuery__ParseResult *tree = NULL;
+    char *text;
+    kl_arena_init(&scratch, 0);
+    enum kl_rc rc = kl_sql__plain_text(stmt, &scratch, &text, err);
+    if (rc == KL_OK) {
+        rc = kl_pg__parse(text, true, &tree, err);
+    }
+    kl_arena_deinit(&scratch);
+    KL_TRY(rc);
+
+    bool nothing = tree->n_stmts == 0;
+    pg_query__parse_result__free_unpacked(tree, NULL);
+    return nothing ? kl_fail(err, KL_E_EMPTY_SQL, "No SQL statements provided") : KL_OK;
+}
+
+/* Changes the SQLSTATE of a KL_E_INVALID_SQL error from 42601 to 0A000 if the statement is in PostgreSQL's grammar, so
+ * that exception handlers do not hide it. An error that PostgreSQL also raises must therefore name its condition. */
+static void mark_unsupported(const struct kl_parser *p) {
+    enum kl_plan_kind kind = p->plan->kind;
+    bool has_body = kind == KL_PLAN_DO || kind == KL_PLAN_CREATE_FUNCTION; /* a string, for PostgreSQL's parser */
+    if (p->err == NULL || p->err->state != KL_STATE_DEFAULT || has_body ||
+        !(p->err->is_syntax || kl_statement_has(kind, KL_STATEMENT_TXN_DDL))) {
+        return;
+    }
+
+    struct kl_err ignored = {0};
+    if (check_postgres_syntax(p->stmt, &ignored) == KL_OK) {
+        p->err->state = KL_STATE_FEATURE_NOT_SUPPORTED;
+        if (p->err->is_syntax && p->err->hint[0] == '\0') {
+            kl_err_hint(p->err, "PostgreSQL accepts this syntax, but KalamDB does not support it.");
+        }
+    }
+}
+
 /* Reports the error for text that none of KalamDB's parsers recognized: an unsupported statement, a syntax error or an
  * empty statement. Always fails. */
 static enum kl_rc parse_other(struct kl_parser *p) {
@@ -186,21 +223,8 @@ static enum kl_rc parse_other(struct kl_parser *p) {
         }
     }
     /* The statement is unknown, so let PostgreSQL's parser find the position of any syntax error. */
-    struct kl_arena scratch;
-    PgQuery__ParseResult *tree = NULL;
-    char *text;
-    kl_arena_init(&scratch, 0);
-    enum kl_rc rc = kl_sql__plain_text(p->stmt, &scratch, &text, p->err);
-    if (rc == KL_OK) {
-        rc = kl_pg__parse(text, true, &tree, p->err);
-    }
-    kl_arena_deinit(&scratch);
-    if (rc != KL_OK) {
-        return rc;
-    }
-    bool nothing = tree->n_stmts == 0;
-    pg_query__parse_result__free_unpacked(tree, NULL);
-    return nothing ? kl_fail(p->err, KL_E_EMPTY_SQL, "No SQL statements provided") : reject_by_name(p);
+    KL_TRY(check_postgres_syntax(p->stmt, p->err));
+    return reject_by_name(p);
 }
 
 /* Adds a syntax summary as the hint of an error that has none, for statements that are not in PostgreSQL's manual. */
@@ -263,6 +287,7 @@ enum kl_rc kl_sql__bind_command(const struct kl_sql_ctx *ctx, struct kl_slice st
     }
     if (rc == KL_E_INVALID_SQL) {
         hint_syntax(&p);
+        mark_unsupported(&p);
     }
     if (rc != KL_OK) {
         kl_plan_unref(p.plan);

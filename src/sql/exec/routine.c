@@ -211,6 +211,10 @@ enum kl_rc kl_routine_step(
 /* Only errors that the statement itself caused can be caught. A handler must not hide a limit, a conflict, a request to
  * restart the statement, or a feature that PostgreSQL would have executed. */
 bool kl_routine_catch(struct kl_frame *f, enum kl_rc rc, const struct kl_err *err) {
+    if (err->state == KL_STATE_FEATURE_NOT_SUPPORTED && f->at->op != KL_DO_RAISE && f->at->op != KL_DO_RERAISE) {
+        return false; /* PostgreSQL would have run the statement instead of the handler */
+    }
+
     bool is_catchable = rc == KL_E_EXEC || rc == KL_E_NOT_FOUND || rc == KL_E_EXISTS || rc == KL_E_CONSTRAINT ||
                         rc == KL_E_TYPE || rc == KL_E_INVALID_SQL || rc == KL_E_INVALID_INPUT ||
                         rc == KL_E_PERMISSION_DENIED;

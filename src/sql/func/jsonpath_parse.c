@@ -25,7 +25,16 @@ static enum kl_rc require(struct parser *p, bool valid) {
     if (valid) {
         return KL_OK;
     }
-    kl_fail_state(p->err, KL_E_EXEC, KL_STATE_SYNTAX_ERROR, "invalid or unsupported jsonpath syntax at \"%.*s\"",
+
+    static const char *const missing[] = {
+        "like_regex", "starts", "is ", "last", "to ", "(", ",", "+", "-", "*", "/", "%"};
+    enum kl_sqlstate state = KL_STATE_SYNTAX_ERROR;
+    for (size_t i = 0; i < KL_LEN(missing); i++) {
+        if (kl_slice_starts_with(kl_slice_trim(p->rest), kl_slice_str(missing[i]))) {
+            state = KL_STATE_FEATURE_NOT_SUPPORTED;
+        }
+    }
+    kl_fail_state(p->err, KL_E_EXEC, state, "invalid or unsupported jsonpath syntax at \"%.*s\"",
         KL_FMT(kl_utf8_cut(p->rest, 40)));
     kl_err_hint(p->err, "A path can use $, @, $name, .key, .*, [n], [*], ? (...), exists, comparisons, &&, || and !.");
     return KL_E_EXEC;

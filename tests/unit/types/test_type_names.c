@@ -33,13 +33,13 @@ static void test_spellings(void **state) {
         {KL_T_FLOAT, "FLOAT;REAL;FLOAT4;float(24);FLOAT(1)"},
         {KL_T_TEXT, "TEXT;STRING;VARCHAR(20);varchar;CHAR(3);character varying(10);CHARACTER "
                     "VARYING;NVARCHAR(5);CLOB;"
-                    "MEDIUMTEXT;LongText;citext;ARRAY;ARRAY<INT>;ENUM('a','b');enum('x)y');SET('a')"
+                    "MEDIUMTEXT;LongText;ARRAY;ARRAY<INT>;ENUM('a','b');enum('x)y');SET('a')"
                     ";STRUCT<a INT>;bpchar"},
         {KL_T_TIMESTAMP, "TIMESTAMP;timestamp(3);TIMESTAMP WITH TIME ZONE;timestamp(6) with time zone;"
                          "TIMESTAMP WITHOUT TIME ZONE"},
         {KL_T_DATETIME, "DATETIME;TIMESTAMPTZ;timestamptz(3)"},
         {KL_T_DATE, "DATE;date "},
-        {KL_T_TIME, "TIME;time(3);TIME WITHOUT TIME ZONE;TIME WITH TIME ZONE"},
+        {KL_T_TIME, "TIME;time(3);TIME WITHOUT TIME ZONE"},
         {KL_T_JSON, "JSON;JSONB"},
         {KL_T_BYTES, "BYTES;BYTEA;BINARY;VARBINARY(16);BLOB"},
         {KL_T_UUID, "UUID;  uuid  "},
