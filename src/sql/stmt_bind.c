@@ -9,6 +9,7 @@
 #include "sql/bind/search_path.h"
 #include "sql/plan/plan_cache.h"
 #include "sql/bind/table_expressions.h"
+#include "sql/bind/postgres_rules.h"
 
 #include <stdio.h>
 
@@ -303,14 +304,15 @@ static enum kl_rc bind_by_fingerprint(struct binding *b, struct kl_slice prefix)
 }
 
 #define PATH_BYTES (KL_SEARCH_PATH_MAX * (1 + 64))
-#define PREFIX_BYTES (184 + PATH_BYTES)
+#define PREFIX_BYTES (185 + PATH_BYTES)
 
 /* Builds the prefix of the plan cache key in `buf`. It encodes everything that a plan depends on other than the
  * fingerprint and the catalog version. */
 static struct kl_slice key_prefix(const struct kl_sql_ctx *ctx, char *buf, size_t cap) {
     const struct kl_session *s = ctx->session;
     const uint8_t fields[] = {s->role, kl_auth_bypasses_policies(s), kl_session_delegate(s).len > 0, s->in_definer,
-        s->connection != NULL, ctx->users, ctx->executor, (bool)ctx->live, (bool)ctx->inferred, (bool)ctx->as_of};
+        s->connection != NULL, kl_sql__follows_postgres(s), ctx->users, ctx->executor, (bool)ctx->live,
+        (bool)ctx->inferred, (bool)ctx->as_of};
     size_t n = 0;
     for (; n < KL_LEN(fields); n++) {
         buf[n] = (char)('0' + fields[n]);

@@ -279,6 +279,15 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
         .inferred = r->inferred,
         .budget = cache == r->engine_loop->cache ? &r->binding : &in_pool,
     };
+    /* A migration is bound with PostgreSQL's rules. Any client can mark a request, so the cause must not reach the
+     * statement's own session, where it would lift quotas. */
+    struct kl_session migrating;
+    if (kl__migration_is_marked(r)) {
+        migrating = s->session;
+        migrating.cause = KL_CAUSE_MIGRATION;
+        ctx.session = &migrating;
+    }
+
     enum kl_rc rc = KL_OK;
     if (s->step != NULL) {
         ctx.step = s->step;

@@ -321,9 +321,13 @@ static const struct kl_table *find_user_table(const struct kl_plan *p) {
     return find_user_table(kl__is_dml(p) ? p->write->query : p->query);
 }
 
-enum kl_rc kl__migration_check_marked(const struct kl__run *r, const struct kl__stmt *s, struct kl_err *err) {
+bool kl__migration_is_marked(const struct kl__run *r) {
     const struct kl_slice sql = r->request->n_parts > 0 ? r->request->parts[0].sql : KL_SLICE_NONE;
-    if (sql.len < MARKER.len || !kl_slice_eq(kl_slice_from(sql, sql.len - MARKER.len), MARKER)) {
+    return sql.len >= MARKER.len && kl_slice_eq(kl_slice_from(sql, sql.len - MARKER.len), MARKER);
+}
+
+enum kl_rc kl__migration_check_marked(const struct kl__run *r, const struct kl__stmt *s, struct kl_err *err) {
+    if (!kl__migration_is_marked(r)) {
         return KL_OK;
     }
     const struct kl_plan *p = s->bound.plan;

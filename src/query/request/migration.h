@@ -12,6 +12,8 @@ enum kl_rc kl__migration_check(struct kl__run *r, const struct kl__stmt *s, stru
  * kl__migration_check even though no transaction is open. */
 bool kl__migration_spans_request(const struct kl__run *r, const struct kl__stmt *s);
 
+/* Returns true if the request is marked as a migration, as those of `kalam migrate` are. */
+bool kl__migration_is_marked(const struct kl__run *r);
 /* Returns KL_E_UNSUPPORTED if the request is marked as a migration, and the plan of `s` uses the rows of a USER table
  * without EXECUTE AS. Called on any thread that binds the statement. */
 enum kl_rc kl__migration_check_marked(const struct kl__run *r, const struct kl__stmt *s, struct kl_err *err);

@@ -6,6 +6,7 @@
 #include "sql/command/parse_time.h"
 #include "types/jsonb.h"
 #include "types/array.h"
+#include "sql/bind/postgres_rules.h"
 
 enum kl_rc kl_sql__reject_system_column(struct kl_parser *p, struct kl_slice name, const char *verb, int at) {
     if (kl_column_is_reserved(name)) {
@@ -427,6 +428,20 @@ static enum kl_rc drop_not_null(struct kl_parser *p, const struct kl_table *t, s
         p->err, KL_E_EXEC, at, "Column '%.*s' is a PRIMARY KEY and cannot be nullable", KL_FMT(a->column));
 }
 
+/* Checks that the session may change the type of column c without a USING clause. */
+static enum kl_rc check_automatic_cast(struct kl_parser *p, const struct kl_column *c, const struct kl_alter *a) {
+    const struct kl_enum *from = c->declared.enum_type, *to = a->declared.enum_type;
+    bool has_labels =
+        to == NULL || (from != NULL && strcmp(from->ns, to->ns) == 0 && strcmp(from->name, to->name) == 0);
+    if (!kl_sql__follows_postgres(p->ctx->session) || (has_labels && kl_sql__is_assignable(c->type, a->type))) {
+        return KL_OK;
+    }
+    kl_fail(p->err, KL_E_TYPE, "column \"%s\" cannot be cast automatically to type %s", c->name,
+        to != NULL ? to->name : kl_type_ops(a->type.id)->name);
+    kl_err_hint(p->err, "Specify the conversion in a USING clause.");
+    return KL_E_TYPE;
+}
+
 /* Parses the USING expression of a type change. If it is just the column, optionally cast to the new type either
  * directly or through TEXT, it is dropped: that is the default conversion, which rewrites no rows. Any other expression
  * is stored in plan->text. */
@@ -443,6 +458,9 @@ static enum kl_rc take_using(struct kl_parser *p, const struct kl_table *t, cons
     }
     is_cast = is_cast && type.id == a->type.id && type.pg == a->type.pg && (!call || kl_sql__take_punct(p, ')')) &&
               (!bracket || kl_sql__take_punct(p, ')'));
+    /* The default conversion would read an integer as microseconds, which no cast does. */
+    is_cast = is_cast && !(kl_type_is_integer(kl_type_scalar(column_of(t, a->column)->type).id) &&
+                             kl_type_is_temporal(kl_type_scalar(a->type).id));
     if (is_cast && (p->tok.kind == KL_TOK_END || p->tok.punct == ';' || p->tok.punct == ',')) {
         return KL_OK;
     }
@@ -494,6 +512,8 @@ static enum kl_rc take_new_type(struct kl_parser *p, const struct kl_table *t, s
     }
     if (kl_sql__take(p, "using")) {
         KL_TRY(take_using(p, t, a));
+    } else {
+        KL_TRY(check_automatic_cast(p, column_of(t, a->column), a));
     }
     const struct kl_column *c = column_of(t, a->column);
     if (c->pk_pos > 0) {

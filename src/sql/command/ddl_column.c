@@ -3,6 +3,7 @@
  * ignored. */
 #include "sql/command/parse.h"
 #include "types/array.h"
+#include "sql/bind/postgres_rules.h"
 
 static enum kl_rc unsupported(struct kl_parser *p, const char *feature) {
     return kl_sql__unsupported_here(p, feature, NULL);
@@ -166,12 +167,10 @@ static enum kl_rc take_scalar_type(
         *ret = KL_TYPE(INT);
     }
     *ret_serial = is_one_of(first, small) || is_one_of(first, plain) || is_one_of(first, big);
-    if (ret->id == KL_T_TIMESTAMP && with_zone && p->ctx->session->connection) {
-        /* WITH TIME ZONE selects DATETIME only for PostgreSQL connections. Over HTTP the type stays TIMESTAMP, because
-         * existing clients depend on that. */
+    if (ret->id == KL_T_TIMESTAMP && with_zone && kl_sql__follows_postgres(p->ctx->session)) {
         *ret = KL_TYPE(DATETIME);
     }
-    if (p->ctx->session->connection && kl_slice_ieq_str(kl_slice(from, (size_t)(end - from)), "float")) {
+    if (kl_sql__follows_postgres(p->ctx->session) && kl_slice_ieq_str(kl_slice(from, (size_t)(end - from)), "float")) {
         *ret = KL_TYPE(DOUBLE); /* over HTTP, FLOAT has 32 bits */
     }
     if (kl_slice_ieq_str(kl_slice(from, (size_t)(end - from)), "numeric")) {
@@ -361,7 +360,10 @@ enum kl_rc kl_sql__take_default(
         return check_default(p, column, type, ret->kind, at);
     }
     struct kl_val v = ret->value;
-    if (p->ctx->session->connection != NULL) {
+    if (!v.null) {
+        KL_TRY(kl_sql__check_assignment(p->ctx->session, kl_sql__param_type(&v), column, type, p->err));
+    }
+    if (kl_sql__follows_postgres(p->ctx->session)) {
         v.flags |= KL_VAL_IGNORE_ZONE;
     }
     rc = kl_val_cast_in(p->plan->time, &v, type, KL_CAST_ASSIGN, p->arena, &ret->value, p->err);

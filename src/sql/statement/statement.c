@@ -5,6 +5,7 @@
 #include "sql/bind/bind_list.h"
 #include "sql/statement/each_user.h"
 #include "sql/settings/database.h"
+#include "sql/bind/postgres_rules.h"
 
 /* Returns the function that `n` calls, or NULL if it is not a plain call of a user-defined function. */
 static const struct kl_function *called_function(const struct kl_sql_ctx *ctx, const PgQuery__Node *n) {
@@ -122,6 +123,9 @@ enum kl_rc kl_sql__bind_statement(const struct kl_sql_ctx *ctx, const struct kl_
     enum kl_rc rc = kl_sql__track_seq(ctx, in, n, &scratch, &seq, err);
     if (rc == KL_OK) {
         rc = bind_node(ctx, in, n, plan, err);
+    }
+    if (rc == KL_OK && plan->write != NULL) {
+        rc = kl_sql__check_assignments(ctx->session, plan, err);
     }
     if (rc == KL_OK && plan->write != NULL) {
         rc = kl_sql__bind_write_triggers(ctx, plan, err);
