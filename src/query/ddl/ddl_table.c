@@ -84,7 +84,7 @@ enum kl_rc kl__ddl_drop_namespace(struct kl__ddl *d, struct kl_err *err) {
 
 enum kl_rc kl__ddl_ensure_namespace(struct kl__ddl *d, struct kl_slice ns, bool *ret_made, struct kl_err *err) {
     struct kl_err ignored;
-    *ret_made = kl_cat_namespace(kl__writer_current()->cat, ns) == NULL &&
+    *ret_made = d->stmt->session.connection == NULL && kl_cat_namespace(kl__writer_current()->cat, ns) == NULL &&
                 kl_auth_may(d->stmt->session.role, KL_MAY_NAMESPACE_DDL, &ignored) == KL_OK;
     return *ret_made ? kl_cat_create_namespace(d->catalog, ns, kl_clock_wall_us(), err) : KL_OK;
 }

@@ -72,3 +72,15 @@ enum kl_rc kl_sql__check_assignments(const struct kl_session *s, const struct kl
     }
     return KL_OK;
 }
+
+enum kl_rc kl_sql__check_case(
+    const struct kl_session *s, struct kl_slice written, const char *stored, struct kl_err *err) {
+    if (!kl_sql__follows_postgres(s) || kl_slice_eq_str(written, stored) || !kl_slice_ieq_str(written, stored)) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_UNSUPPORTED, "name \"%.*s\" differs only in case from the existing name \"%s\"", KL_FMT(written),
+        stored);
+    kl_err_hint(
+        err, "To refer to the existing object, write \"%s\" in double quotes. Otherwise use another name.", stored);
+    return KL_E_UNSUPPORTED;
+}

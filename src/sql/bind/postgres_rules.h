@@ -17,5 +17,9 @@ enum kl_rc kl_sql__check_assignment(
     const struct kl_session *s, struct kl_type from, struct kl_slice column, struct kl_type to, struct kl_err *err);
 /* Applies kl_sql__check_assignment to each value that the plan of an INSERT, UPDATE or DELETE assigns. */
 enum kl_rc kl_sql__check_assignments(const struct kl_session *s, const struct kl_plan *plan, struct kl_err *err);
+/* Fails with KL_E_UNSUPPORTED if the two names differ only in case and the session follows PostgreSQL, where they would
+ * name different objects. */
+enum kl_rc kl_sql__check_case(
+    const struct kl_session *s, struct kl_slice written, const char *stored, struct kl_err *err);
 
 #endif

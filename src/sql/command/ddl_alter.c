@@ -7,6 +7,7 @@
 #include "types/jsonb.h"
 #include "types/array.h"
 #include "sql/bind/postgres_rules.h"
+#include "sql/command/name_case.h"
 
 enum kl_rc kl_sql__reject_system_column(struct kl_parser *p, struct kl_slice name, const char *verb, int at) {
     if (kl_column_is_reserved(name)) {
@@ -88,6 +89,7 @@ static enum kl_rc take_used_index(
     struct kl_parser *p, const struct kl_table *t, struct kl_alter *a, struct kl_key_columns *ret) {
     struct kl_table *owner;
     int at = kl_sql__here(p);
+    KL_TRY(kl_sql__check_constraint_case(p, t));
     KL_TRY(kl_sql__take_name(p, &a->column));
     const struct kl_index *x = kl_cat_index(p->ctx->cat, kl_slice_str(t->ns), a->column, &owner);
     if (x == NULL) {
@@ -185,6 +187,7 @@ static enum kl_rc parse_add(struct kl_parser *p, struct kl_table *t, struct kl_a
     struct kl_parsed_column c;
     p->plan->if_not_exists = kl_sql__take(p, "if not exists");
     int at = kl_sql__here(p);
+    KL_TRY(kl_sql__check_column_case(p, t));
     KL_TRY(kl_sql__parse_column(p, &c));
     if (p->tok.punct == ')') {
         return kl_sql__syntax_error(p);
@@ -218,6 +221,7 @@ static enum kl_rc parse_add(struct kl_parser *p, struct kl_table *t, struct kl_a
 static enum kl_rc take_existing_column(
     struct kl_parser *p, const struct kl_table *t, const char *verb, struct kl_slice *ret) {
     int at = kl_sql__here(p);
+    KL_TRY(kl_sql__check_column_case(p, t));
     KL_TRY(kl_sql__take_name(p, ret));
     KL_TRY(kl_sql__reject_system_column(p, *ret, verb, at));
     if (kl_table_col(t, *ret) >= 0) {
@@ -232,6 +236,7 @@ static enum kl_rc take_existing_column(
 static enum kl_rc drop_constraint(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
     p->plan->if_exists = kl_sql__take(p, "if exists");
     int at = kl_sql__here(p);
+    KL_TRY(kl_sql__check_constraint_case(p, t));
     KL_TRY(kl_sql__take_name(p, &a->column));
     kl_sql__take_cascade(p);
     a->op = KL_ALTER_DROP_CHECK;
@@ -282,6 +287,7 @@ static enum kl_rc parse_drop(struct kl_parser *p, struct kl_table *t, struct kl_
     p->plan->if_exists = kl_sql__take(p, "if exists");
     if (p->plan->if_exists) {
         int at = kl_sql__here(p);
+        KL_TRY(kl_sql__check_column_case(p, t));
         KL_TRY(kl_sql__take_name(p, &a->column));
         KL_TRY(kl_sql__reject_system_column(p, a->column, "drop", at));
     } else {
@@ -313,6 +319,7 @@ static enum kl_rc parse_rename(struct kl_parser *p, struct kl_table *t, struct k
     if (!column && kl_sql__take(&ahead, "constraint") && !kl_sql__at_word(&ahead, "to")) {
         kl_sql__advance(p);
         a->op = KL_ALTER_RENAME_CONSTRAINT;
+        KL_TRY(kl_sql__check_constraint_case(p, t));
         KL_TRY(kl_sql__take_name(p, &a->column));
         KL_TRY(kl_sql__need(p, "to"));
         return kl_sql__take_spelled_name(p, &a->new_name);

@@ -1,6 +1,7 @@
 /* Parses REFERENCES, FOREIGN KEY, VALIDATE CONSTRAINT and SET CONSTRAINTS. The catalog, not the parser, checks whether
  * a foreign key is valid between the two tables. */
 #include "sql/command/parse.h"
+#include "sql/command/name_case.h"
 
 #define KEYS_MAX 1024 /* maximum number of names in one SET CONSTRAINTS statement */
 
@@ -106,6 +107,7 @@ static bool has_other_constraint(const struct kl_table *t, struct kl_slice name)
 enum kl_rc kl_sql__take_validate(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
     int at = kl_sql__here(p);
     a->op = KL_ALTER_VALIDATE;
+    KL_TRY(kl_sql__check_constraint_case(p, t));
     KL_TRY(kl_sql__take_name(p, &a->column));
     if (kl_table_foreign_key(t, a->column) || has_other_constraint(t, a->column)) {
         return KL_OK;

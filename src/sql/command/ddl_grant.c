@@ -5,6 +5,7 @@
 #include "catalog/sequence.h"
 #include "sql/command/parse.h"
 #include "sql/plan/grant.h"
+#include "sql/command/name_case.h"
 
 /* Privileges that tables do not store. The values continue those of enum kl_privilege. */
 enum { EXECUTE = 32, USAGE = 64, CREATE = 128, REFERENCES_OR_TRIGGER = 256, CONNECT_OR_TEMPORARY = 512 };
@@ -32,6 +33,7 @@ static enum kl_rc take_columns(struct kl_parser *p, const struct kl_table *t, un
     do {
         struct kl_slice name;
         int at = kl_sql__here(p);
+        KL_TRY(kl_sql__check_column_case(p, t));
         KL_TRY(kl_sql__take_name(p, &name));
         int col = kl_table_col(t, name);
         if (col < 0) {

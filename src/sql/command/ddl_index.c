@@ -1,6 +1,7 @@
 /* Parses CREATE INDEX, ALTER INDEX, DROP INDEX and ALTER TABLE .. ADD UNIQUE. ddl_index_clauses.c parses the part of
  * CREATE INDEX after the table's name. */
 #include "sql/command/parse.h"
+#include "sql/bind/postgres_rules.h"
 
 #define UNSUPPORTED(p, feature) kl_sql__unsupported_here(p, feature, NULL)
 
@@ -119,6 +120,11 @@ enum kl_rc kl_sql__parse_create_index(struct kl_parser *p, bool unique) {
     KL_TRY(kl_sql__take_table(p, &name));
     KL_TRY(kl_sql__lookup_table(p, &name, &t));
     KL_TRY(check_indexable(p, t, name.position));
+    struct kl_table *owner;
+    const struct kl_index *existing = def.name.len > 0 ? kl_cat_index(p->ctx->cat, name.ns, def.name, &owner) : NULL;
+    if (existing != NULL) {
+        KL_TRY(kl_sql__check_case(p->ctx->session, def.name, existing->name, p->err));
+    }
     KL_TRY(kl_sql__take_index_clauses(p, t, def));
     return kl_sql__table_label(p, &name, &p->plan->name);
 }

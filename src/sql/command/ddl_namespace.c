@@ -1,6 +1,7 @@
 /* Parses CREATE, ALTER and DROP NAMESPACE, as well as USE and SET NAMESPACE. */
 #include "base/json.h"
 #include "sql/command/parse.h"
+#include "sql/command/name_case.h"
 
 #define TABLE_TYPE_OPTION "default_table_type"
 
@@ -15,6 +16,7 @@ static enum kl_rc parse_drop(struct kl_parser *p, bool only_empty) {
     kl_sql__start_plan(p, KL_PLAN_DROP_NAMESPACE);
     p->plan->if_exists = kl_sql__take(p, "if exists");
     KL_TRY(kl_sql__take_spelled_name(p, &p->plan->name));
+    KL_TRY(kl_sql__check_namespace_case(p, p->plan->name));
     if (p->tok.punct == ',') {
         return kl_sql__unsupported_here(
             p, "DROP SCHEMA of several schemas", "Use a separate DROP SCHEMA for each schema.");
@@ -130,6 +132,7 @@ enum kl_rc kl_sql__parse_create_namespace(struct kl_parser *p) {
         KL_TRY(kl_sql__reject_keyword(p));
     }
     KL_TRY(kl_sql__take_spelled_name(p, &p->plan->name));
+    KL_TRY(kl_sql__check_namespace_case(p, p->plan->name));
     KL_TRY(kl_sql__take(p, "with") ? parse_options(p) : kl_sql__need_end(p));
     return kl_name_check(
         "namespace", kl_temporary_number(p->plan->name) != 0 ? KL_S("pg_temp") : p->plan->name, p->err);

@@ -1,5 +1,7 @@
 /* Parses CREATE, ALTER and DROP TYPE, which support only enums, and the name of an enum as a column's type. */
 #include "sql/command/parse.h"
+#include "sql/bind/postgres_rules.h"
+#include "sql/command/name_case.h"
 
 static enum kl_rc take_label(struct kl_parser *p, const char **ret) {
     struct kl_slice s;
@@ -27,16 +29,15 @@ static enum kl_rc begin_statement(struct kl_parser *p, enum kl_plan_kind kind, e
     KL_TRY(kl_auth_may_create(role, KL_TABLE_SHARED, KL_ACCESS_PRIVATE, p->err));
     kl_sql__start_plan(p, kind);
     p->plan->if_exists = op == KL_ENUM_DROP && kl_sql__take(p, "if exists");
-    if (op == KL_ENUM_CREATE) {
-        KL_TRY(kl_sql__take_new_table(p, &name));
-    } else {
-        KL_TRY(kl_sql__take_table(p, &name));
-    }
+    KL_TRY(kl_sql__take_qualified(p, op == KL_ENUM_CREATE, &name));
     KL_TRY(kl_auth_may_use_namespace(role, name.ns, p->err));
     *x = (struct kl_enum_change){.op = op, .ns = name.ns, .name = name.name};
     p->plan->enum_change = x;
-    const struct kl_enum *e = op != KL_ENUM_CREATE ? kl_cat_enum(p->ctx->cat, name.ns, name.name) : NULL;
-    for (size_t i = 0; e && i < kl_cat_n_tables(p->ctx->cat); i++) {
+    const struct kl_enum *e = kl_cat_enum(p->ctx->cat, name.ns, name.name);
+    if (e != NULL) {
+        KL_TRY(kl_sql__check_case(p->ctx->session, name.name, e->name, p->err));
+    }
+    for (size_t i = 0; e && op != KL_ENUM_CREATE && i < kl_cat_n_tables(p->ctx->cat); i++) {
         const struct kl_table *t = kl_cat_table_at(p->ctx->cat, i);
         if (kl_table_enum_col(t, e) >= 0) {
             KL_TRY(kl_sql__may_alter(p, t));
@@ -133,10 +134,11 @@ enum kl_rc kl_sql__take_enum(struct kl_parser *p, const struct kl_enum **ret) {
         return KL_OK;
     }
     const struct kl_enum *e =
-        kl_sql__take_table(&ahead, &name) == KL_OK ? kl_cat_enum(p->ctx->cat, name.ns, name.name) : NULL;
+        kl_sql__take_qualified(&ahead, false, &name) == KL_OK ? kl_cat_enum(p->ctx->cat, name.ns, name.name) : NULL;
     if (!e) {
         return KL_OK;
     }
+    KL_TRY(kl_sql__check_case(p->ctx->session, name.name, e->name, p->err));
     p->scan = ahead.scan;
     p->tok = ahead.tok;
     *ret = kl_enum_dup(e, p->arena);

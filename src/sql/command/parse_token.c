@@ -3,6 +3,8 @@
 #include "sql/command/parse.h"
 #include "catalog/sequence.h"
 #include "sql/settings/database.h"
+#include "sql/bind/postgres_rules.h"
+#include "sql/command/name_case.h"
 #include <stdarg.h>
 #include <stdio.h>
 
@@ -120,8 +122,54 @@ enum kl_rc kl_sql__take_new_column(struct kl_parser *p, struct kl_slice *ret) {
     return kl_sql__take_spelled_name(p, ret);
 }
 
+/* Applies kl_sql__check_case if the statement is DDL. The kind of its plan may not be known yet. */
+static enum kl_rc check_case(const struct kl_parser *p, struct kl_slice written, const char *stored) {
+    static const char *const verbs[] = {"create", "alter", "drop", "comment", "grant", "revoke"};
+    if (!kl_slice_ieq_str(written, stored) || kl_slice_eq_str(written, stored)) {
+        return KL_OK;
+    }
+    struct kl_parser start;
+    kl_sql__parser_init(&start, p->ctx, p->stmt, NULL);
+    for (size_t i = 0; i < KL_LEN(verbs); i++) {
+        if (kl_sql__at_word(&start, verbs[i])) {
+            return kl_sql__check_case(p->ctx->session, written, stored, p->err);
+        }
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_sql__check_namespace_case(const struct kl_parser *p, struct kl_slice name) {
+    const struct kl_namespace *ns = kl_cat_namespace(p->ctx->cat, name);
+    return check_case(p, name, ns != NULL ? ns->name : "public");
+}
+
+enum kl_rc kl_sql__check_column_case(const struct kl_parser *p, const struct kl_table *t) {
+    struct kl_parser ahead = *p;
+    struct kl_slice name;
+    KL_TRY(kl_sql__take_spelled_name(&ahead, &name));
+    int col = kl_table_col(t, name);
+    return col >= 0 ? check_case(p, name, t->cols[col].name) : KL_OK;
+}
+
+enum kl_rc kl_sql__check_constraint_case(const struct kl_parser *p, const struct kl_table *t) {
+    struct kl_parser ahead = *p;
+    struct kl_slice name;
+    KL_TRY(kl_sql__take_spelled_name(&ahead, &name));
+    for (size_t i = 0; i < t->n_checks; i++) {
+        KL_TRY(check_case(p, name, t->checks[i].name));
+    }
+    for (size_t i = 0; i < t->n_indexes; i++) {
+        KL_TRY(check_case(p, name, t->indexes[i].name));
+    }
+    for (size_t i = 0; i < t->n_foreign_keys; i++) {
+        KL_TRY(check_case(p, name, t->foreign_keys[i].name));
+    }
+    return t->n_pk > 0 ? check_case(p, name, t->pk_name) : KL_OK;
+}
+
 enum kl_rc kl_sql__take_namespace(struct kl_parser *p, struct kl_slice *ret) {
     KL_TRY(kl_sql__take_spelled_name(p, ret));
+    KL_TRY(kl_sql__check_namespace_case(p, *ret));
     return kl_sql__plan_dup(
         p->plan, kl_sql_namespace_of(p->ctx->cat, p->ctx->session, *ret, KL_SLICE_NONE), ret, p->err);
 }
@@ -196,9 +244,7 @@ enum kl_rc kl_sql__take_count(struct kl_parser *p, const char *label, int64_t mi
     return KL_OK;
 }
 
-/* Consumes [[database.]namespace.]name and resolves the namespace. If `is_new` is true, an unqualified name gets the
- * session's namespace. The name of an existing table is normalized to its spelling in the catalog. */
-static enum kl_rc take_relation(struct kl_parser *p, bool is_new, struct kl_table_name *ret) {
+enum kl_rc kl_sql__take_qualified(struct kl_parser *p, bool is_new, struct kl_table_name *ret) {
     ret->position = kl_sql__here(p);
     ret->ns = is_new ? p->ctx->session->ns : KL_SLICE_NONE;
     KL_TRY(kl_sql__take_spelled_name(p, &ret->name));
@@ -209,12 +255,25 @@ static enum kl_rc take_relation(struct kl_parser *p, bool is_new, struct kl_tabl
         ret->ns = ret->name;
         KL_TRY(kl_sql__take_spelled_name(p, &ret->name));
     }
-    ret->ns = kl_arena_dup(p->arena, kl_sql_namespace_of(p->ctx->cat, p->ctx->session, ret->ns, ret->name));
-    const struct kl_table *t = ret->ns.ptr ? kl_cat_table(p->ctx->cat, ret->ns, ret->name) : NULL;
-    if (t != NULL && kl_slice_ieq_str(ret->name, t->name)) {
-        ret->name = kl_arena_dup(p->arena, kl_slice_str(t->name));
+    if (ret->ns.len > 0 && ret->ns.ptr != p->ctx->session->ns.ptr) {
+        KL_TRY(kl_sql__check_namespace_case(p, ret->ns));
     }
-    return ret->ns.ptr && ret->name.ptr ? KL_OK : kl_sql__no_memory(p->err);
+    ret->ns = kl_arena_dup(p->arena, kl_sql_namespace_of(p->ctx->cat, p->ctx->session, ret->ns, ret->name));
+    return ret->ns.ptr ? KL_OK : kl_sql__no_memory(p->err);
+}
+
+/* Consumes the name of a relation. The name of an existing table is normalized to its spelling in the catalog. */
+static enum kl_rc take_relation(struct kl_parser *p, bool is_new, struct kl_table_name *ret) {
+    KL_TRY(kl_sql__take_qualified(p, is_new, ret));
+    struct kl_table *t = kl_cat_table(p->ctx->cat, ret->ns, ret->name);
+    if (t != NULL && kl_slice_ieq_str(ret->name, t->name)) {
+        KL_TRY(check_case(p, ret->name, t->name));
+        ret->name = kl_arena_dup(p->arena, kl_slice_str(t->name));
+        return ret->name.ptr ? KL_OK : kl_sql__no_memory(p->err);
+    }
+
+    const struct kl_index *index = kl_cat_index(p->ctx->cat, ret->ns, ret->name, &t);
+    return index != NULL ? check_case(p, ret->name, index->name) : KL_OK;
 }
 
 enum kl_rc kl_sql__take_table(struct kl_parser *p, struct kl_table_name *ret) { return take_relation(p, false, ret); }
