@@ -10,6 +10,7 @@
 #include "sql/bind/search_path.h"
 #include "sql/func/func.h"
 #include "types/array.h"
+#include "sql/bind/builtin_names.h"
 
 /* ---- finding the enum type ---- */
 
@@ -41,10 +42,7 @@ const struct kl_enum *kl_sql__enum_of_type(const struct kl_binder *b, const PgQu
         return NULL;
     }
     const struct kl_enum *e = enum_named(b, kl_pg__slice(ns), kl_slice_str(name));
-    struct kl_type built_in;
-    /* a quoted name such as "File" may be an enum, but lowercase file is the built-in type */
-    bool is_lower = !strpbrk(name, "ABCDEFGHIJKLMNOPQRSTUVWXYZ");
-    return e && !ns && is_lower && kl_type_parse(kl_slice_str(name), &built_in, NULL) == KL_OK ? NULL : e;
+    return e && !ns && kl_sql__prefers_builtin_type(kl_slice_str(name), e) ? NULL : e;
 }
 
 /* ---- conversions ---- */

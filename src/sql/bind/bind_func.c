@@ -6,6 +6,7 @@
 #include "sql/bind/bind_catalog.h"
 #include "sql/func/func.h"
 #include "sql/bind/routine_compiler.h"
+#include "sql/bind/builtin_names.h"
 
 #include <stdio.h>
 
@@ -246,7 +247,8 @@ enum kl_rc kl_sql__bind_call(
     bool aggregate = kl_sql__aggregate_kind(f, &kind);
     bool plain = !f->over && !f->agg_filter && f->n_agg_order == 0 && !f->agg_distinct;
     bool window = f->over;
-    if (plain && !aggregate && !f->agg_star && !f->func_variadic && (name.len == 0 || !kl_expr_has_function(name))) {
+    bool is_builtin = kl_expr_has_function(name) && !(f->n_funcname == 1 && kl_sql__is_function_hidden(b->ctx, name));
+    if (plain && !aggregate && !f->agg_star && !f->func_variadic && !is_builtin) {
         KL_TRY(kl_sql__bind_routine_call(b, kl_sql__bind_expr, f, ret, err));
         if (*ret == NULL) {
             KL_TRY(kl_sql__bind_catalog_call(b, kl_sql__bind_expr, f, ret, err));

@@ -8,6 +8,7 @@
 #include "sql/expr/node.h"
 #include "auth/privilege.h"
 #include "base/steps_scope.h"
+#include "sql/bind/builtin_names.h"
 
 #define CALL_DEPTH_MAX 16
 
@@ -148,6 +149,11 @@ const struct kl_function *kl_sql__find_function(const struct kl_sql_ctx *ctx, st
         }
     }
     return NULL;
+}
+
+bool kl_sql__is_function_hidden(const struct kl_sql_ctx *ctx, struct kl_slice name) {
+    struct kl_qualified function = {.name = kl_sql__added_function(name)};
+    return function.name != NULL && ctx != NULL && ctx->cat != NULL && kl_sql__find_function(ctx, &function) != NULL;
 }
 
 /* ---- bodies ---- */

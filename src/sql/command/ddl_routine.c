@@ -3,6 +3,7 @@
 #include "sql/bind/routine.h"
 #include "sql/command/parse.h"
 #include "catalog/sequence.h"
+#include "sql/bind/builtin_names.h"
 
 #define NAME_BYTES 63
 #define WHEN_BYTES 65536
@@ -142,6 +143,7 @@ enum kl_rc kl_sql__parse_create_function(struct kl_parser *p) {
     struct kl_function_header header;
     const char *definition;
     KL_TRY(take_function(p, &routine->name));
+    KL_TRY(kl_sql__check_function_name(routine->name, p->err));
     if (p->tok.punct != '(') {
         return kl_sql__syntax_error(p);
     }
@@ -199,6 +201,7 @@ enum kl_rc kl_sql__parse_alter_function(struct kl_parser *p) {
     struct kl_function *function = &p->plan->routine->function;
     if (kl_sql__take(p, "rename to")) {
         KL_TRY(take_name(p, &function->name));
+        KL_TRY(kl_sql__check_function_name((struct kl_qualified){p->plan->routine->name.ns, function->name}, p->err));
         return kl_sql__need_end(p);
     }
     struct kl_parser ahead = *p;

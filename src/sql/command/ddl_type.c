@@ -2,6 +2,7 @@
 #include "sql/command/parse.h"
 #include "sql/bind/postgres_rules.h"
 #include "sql/command/name_case.h"
+#include "sql/bind/builtin_names.h"
 
 static enum kl_rc take_label(struct kl_parser *p, const char **ret) {
     struct kl_slice s;
@@ -49,6 +50,7 @@ static enum kl_rc begin_statement(struct kl_parser *p, enum kl_plan_kind kind, e
 enum kl_rc kl_sql__parse_create_type(struct kl_parser *p) {
     KL_TRY(begin_statement(p, KL_PLAN_CREATE_TYPE, KL_ENUM_CREATE));
     struct kl_enum_change *x = p->plan->enum_change;
+    KL_TRY(kl_sql__check_type_name(x->name, p->err));
     if (!kl_sql__take(p, "as enum")) {
         return kl_sql__unsupported_here(
             p, "CREATE TYPE of anything but an ENUM", "Use a JSON column to store a composite value.");
@@ -100,6 +102,7 @@ enum kl_rc kl_sql__parse_alter_type(struct kl_parser *p) {
         struct kl_slice name;
         x->op = KL_ENUM_RENAME;
         KL_TRY(kl_sql__take_spelled_name(p, &name));
+        KL_TRY(kl_sql__check_type_name(name, p->err));
         x->other = kl_arena_dup(p->arena, name).ptr;
         if (!x->other) {
             return kl_sql__no_memory(p->err);
@@ -122,20 +125,15 @@ enum kl_rc kl_sql__parse_drop_type(struct kl_parser *p) {
     return kl_sql__need_end(p);
 }
 
-/* A built-in type takes precedence over an enum of the same name, unless the name is quoted or qualified. */
 enum kl_rc kl_sql__take_enum(struct kl_parser *p, const struct kl_enum **ret) {
     struct kl_parser ahead = *p, second = *p;
     struct kl_table_name name;
-    struct kl_type built_in;
     ahead.err = NULL;
     kl_sql__advance(&second);
     *ret = NULL;
-    if (p->tok.kind == KL_TOK_WORD && second.tok.punct != '.' && kl_type_parse(p->tok.text, &built_in, NULL) == KL_OK) {
-        return KL_OK;
-    }
     const struct kl_enum *e =
         kl_sql__take_qualified(&ahead, false, &name) == KL_OK ? kl_cat_enum(p->ctx->cat, name.ns, name.name) : NULL;
-    if (!e) {
+    if (!e || (second.tok.punct != '.' && kl_sql__prefers_builtin_type(name.name, e))) {
         return KL_OK;
     }
     KL_TRY(kl_sql__check_case(p->ctx->session, name.name, e->name, p->err));

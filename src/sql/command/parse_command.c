@@ -3,6 +3,7 @@
 #include "sql/bind/binder.h"
 #include "sql/command/parse.h"
 #include "sql/command/parse_undo.h"
+#include "sql/bind/builtin_names.h"
 
 /* Parses CREATE of a table, view, index, function, trigger or user. Returns KL_E_DECLINED for other objects. */
 static enum kl_rc parse_create(struct kl_parser *p) {
@@ -264,6 +265,35 @@ static void hint_syntax(const struct kl_parser *p) {
     }
 }
 
+/* Rejects an unqualified call of a hidden function in the definition of a table, policy or index. Their expressions
+ * are bound without the application's functions, so they would call the built-in one. */
+static enum kl_rc reject_hidden_calls(const struct kl_parser *p) {
+    enum kl_plan_kind kind = p->plan->kind;
+    if (kind != KL_PLAN_CREATE_TABLE && kind != KL_PLAN_ALTER_TABLE && kind != KL_PLAN_CREATE_INDEX) {
+        return KL_OK;
+    }
+
+    struct kl_parser at;
+    kl_sql__parser_init(&at, p->ctx, p->stmt, NULL);
+    while (at.tok.kind != KL_TOK_END && at.tok.kind != KL_TOK_BAD) {
+        bool is_qualified = kl_sql__take_punct(&at, '.');
+        const struct kl_tok word = at.tok;
+        kl_sql__advance(&at);
+        if (is_qualified || at.tok.punct != '(' || (word.kind != KL_TOK_WORD && word.kind != KL_TOK_IDENT)) {
+            continue;
+        }
+        struct kl_slice name = kl_sql__spelled_name(&word, p->arena);
+        if (kl_sql__is_function_hidden(p->ctx, name)) {
+            kl_fail_at(p->err, KL_E_UNSUPPORTED, kl_sql__tok_pos(&at.scan, &word),
+                "user-defined function %.*s() is not supported in the definition of a table, policy or index",
+                KL_FMT(name));
+            kl_err_hint(p->err, "To call the built-in function, write pg_catalog.%.*s().", KL_FMT(name));
+            return KL_E_UNSUPPORTED;
+        }
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl_sql__bind_command(const struct kl_sql_ctx *ctx, struct kl_slice stmt, struct kl_params params,
     struct kl_plan **ret, struct kl_err *err) {
     struct kl_parser p;
@@ -279,6 +309,9 @@ enum kl_rc kl_sql__bind_command(const struct kl_sql_ctx *ctx, struct kl_slice st
     if (rc == KL_E_DECLINED) {
         rc = parse_other(&p);
         KL_ASSERT(rc != KL_OK);
+    }
+    if (rc == KL_OK) {
+        rc = reject_hidden_calls(&p);
     }
     /* A missing privilege takes precedence over other errors in the statement. */
     if (rc != KL_E_PERMISSION_DENIED && !kl_statement_has(p.plan->kind, KL_STATEMENT_TENANT) &&

@@ -6,6 +6,7 @@
 #include "sql/statement/each_user.h"
 #include "sql/settings/database.h"
 #include "sql/bind/postgres_rules.h"
+#include "sql/bind/builtin_names.h"
 
 /* Returns the function that `n` calls, or NULL if it is not a plain call of a user-defined function. */
 static const struct kl_function *called_function(const struct kl_sql_ctx *ctx, const PgQuery__Node *n) {
@@ -19,7 +20,9 @@ static const struct kl_function *called_function(const struct kl_sql_ctx *ctx, c
     struct kl_slice builtin = kl_sql__func_name(f);
     struct kl_qualified name = {
         f->n_funcname > 1 ? kl_pg__string(f->funcname[0]) : NULL, kl_pg__string(f->funcname[f->n_funcname - 1])};
-    return builtin.len > 0 && kl_expr_has_function(builtin) ? NULL : kl_sql__find_function(ctx, &name);
+    return kl_expr_has_function(builtin) && !kl_sql__is_function_hidden(ctx, builtin)
+               ? NULL
+               : kl_sql__find_function(ctx, &name);
 }
 
 /* Replaces the `*` of SELECT * FROM f(..) with the call. Returns false if `target` or `from` has another form. */

@@ -1,0 +1,51 @@
+/* Lists the built-in types and functions that PostgreSQL lacks. See builtin_names.h. */
+#include "sql/bind/builtin_names.h"
+
+static const char *const type_aliases[] = {"array", "binary", "blob", "clob", "enum", "float64", "int64", "longtext",
+    "mediumint", "mediumtext", "ntext", "nvarchar", "set", "string", "struct", "tinytext", "varbinary", NULL};
+static const char *const reserved_types[] = {
+    "bytes", "datetime", "document", "double", "embedding", "encrypted", "file", "vector", NULL};
+static const char *const added_functions[] = {"cosine_distance", "current_user_id", "dot_product", "file_url",
+    "inner_product", "json_as_text", "json_contains", "json_get", "json_get_bool", "json_get_float", "json_get_int",
+    "json_get_json", "json_get_str", "json_length", "l2_distance", "log2", "snowflake_id", "ulid", "uuid_generate_v4",
+    "uuid_v7", "vector_dims", "vector_norm", NULL};
+static const char *const reserved_functions[] = {"_enum_label", "_enum_position", "_enum_value", "_jsonb", "_jsonb_key",
+    "any_value", "highlight", "hybrid", "kdb_current_user", "question_to_tsquery", "sequence_state", "similar_to",
+    "try_cast", NULL};
+static const char *const auth_functions[] = {"actor", "email", "jwt", "role", "uid", NULL};
+
+static const char *find(const char *const *list, struct kl_slice name) {
+    while (*list != NULL && !kl_slice_eq_str(name, *list)) {
+        list++;
+    }
+    return *list;
+}
+
+bool kl_sql__prefers_builtin_type(struct kl_slice written, const struct kl_enum *e) {
+    struct kl_type type;
+    for (size_t i = 0; i < written.len; i++) {
+        if (written.ptr[i] >= 'A' && written.ptr[i] <= 'Z') {
+            return false; /* a quoted name such as "File" */
+        }
+    }
+    bool is_hidden = find(type_aliases, written) != NULL && kl_slice_eq_str(written, e->name);
+    return !is_hidden && kl_type_parse(written, &type, NULL) == KL_OK;
+}
+
+const char *kl_sql__added_function(struct kl_slice name) { return find(added_functions, name); }
+
+static enum kl_rc fail_reserved(const char *kind, struct kl_slice name, struct kl_err *err) {
+    kl_fail(err, KL_E_UNSUPPORTED, "name \"%.*s\" is reserved for a built-in %s", KL_FMT(name), kind);
+    kl_err_hint(err, "Use the built-in %s, or choose another name.", kind);
+    return KL_E_UNSUPPORTED;
+}
+
+enum kl_rc kl_sql__check_type_name(struct kl_slice name, struct kl_err *err) {
+    return find(reserved_types, name) != NULL ? fail_reserved("type", name, err) : KL_OK;
+}
+
+enum kl_rc kl_sql__check_function_name(struct kl_qualified name, struct kl_err *err) {
+    struct kl_slice last = kl_slice_str(name.name);
+    bool is_auth = strcmp(name.ns, "auth") == 0 && find(auth_functions, last) != NULL;
+    return is_auth || find(reserved_functions, last) != NULL ? fail_reserved("function", last, err) : KL_OK;
+}
