@@ -65,7 +65,9 @@ enum kl_rc kl_dump__routines(struct kl_dump *d, struct kl_buf *out, struct kl_er
     enum kl_rc rc = kl_dump__query(d->cli, "SELECT * FROM system.routines", &reply, err);
     KL_DUMP_EACH_ROW(&reply, i, row) {
         if (kl_dump__includes(d, kl_dump__text(&reply, row, "namespace_id"))) {
-            kl_buf_printf(out, "%s;\n", kl_dump__text(&reply, row, "definition"));
+            /* A body may use an object that comes later in the dump, or that has been dropped. */
+            const char *rest = kl_dump__text(&reply, row, "definition");
+            kl_buf_printf(out, "CREATE /* kalam: unchecked */%s;\n", rest + strcspn(rest, " "));
         }
     }
     kl_reply_deinit(&reply);

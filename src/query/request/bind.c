@@ -17,6 +17,7 @@
 #include "sql/settings/settings.h"
 #include "storage/shard/pool.h"
 #include "txn/open.h"
+#include "sql/command/routine_syntax.h"
 
 #define BIND_ON_LOOP_BYTES 32768 /* longer SQL text is bound in the query pool */
 #define BIND_ON_LOOP_STMTS 16
@@ -525,6 +526,7 @@ enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
         rc = kl__run_bind(r, s, cache);
         if (rc != KL_OK && ddl_before &&
             may_defer_error(rc, altered_before, in_transaction || defers_all || s->piece > 0)) {
+            defers_all |= kl_sql_defines_function(s->text.text); /* later statements may call it */
             rc = KL_OK;
             continue;
         }

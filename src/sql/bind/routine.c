@@ -331,6 +331,33 @@ static bool needs_statements(const struct kl_routine *routine) {
     return false;
 }
 
+/* Applies kl_compiler__unsupported to the functions that an expression calls. */
+static const struct kl_err *unsupported_call(const struct kl_expr *e) {
+    const struct kl_err *problem = NULL;
+    if (e == NULL || !kl_expr_volatile(e)) {
+        return NULL;
+    }
+    const struct kl_routine_call *call = e->eval == eval_call ? (const struct kl_routine_call *)e->func : NULL;
+    for (const struct kl_instruction *in = call ? call->routine->first : NULL; in && !problem; in = in->next) {
+        problem = kl_compiler__unsupported(in);
+    }
+    for (size_t i = 0; problem == NULL && i < e->n_args; i++) {
+        problem = unsupported_call(e->args[i]);
+    }
+    return problem;
+}
+
+const struct kl_err *kl_compiler__unsupported(const struct kl_instruction *in) {
+    if (in->error != NULL) {
+        return strcmp(kl_err_sqlstate(in->error, in->error->rc), "0A000") == 0 ? in->error : NULL;
+    }
+    const struct kl_err *problem = NULL;
+    for (size_t i = 0; problem == NULL && i < in->n_exprs; i++) {
+        problem = unsupported_call(in->exprs[i]);
+    }
+    return problem;
+}
+
 /* Returns true if an argument is converted implicitly. Integers may narrow, because HTTP literals are BIGINT. */
 static bool accepts_argument(struct kl_type from, struct kl_type to) {
     struct kl_type common;

@@ -43,6 +43,8 @@ enum kl_rc kl_compiler__begin(struct kl_compiler *c);
 enum kl_rc kl_compiler__body(struct kl_compiler *c);
 /* Compiles a stored function with its own search path, if it has one. Fills *header, which c->header then borrows. */
 enum kl_rc kl_compiler__function(struct kl_compiler *c, const struct kl_function *f, struct kl_function_header *header);
+/* Returns the error for a missing feature that the instruction, or a function that it calls, can raise, or NULL. */
+const struct kl_err *kl_compiler__unsupported(const struct kl_instruction *in);
 
 /* Plans a statement that only calls a function, without inlining it. `name` is the name of the result column. */
 enum kl_rc kl_sql__plan_routine_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, const PgQuery__FuncCall *call,
@@ -50,6 +52,12 @@ enum kl_rc kl_sql__plan_routine_call(struct kl_binder *b, kl_sql__bind_fn *bind_
 /* Attaches the statements of `f` to the plan of a statement that only calls it, if the call needs them. */
 enum kl_rc kl_sql__attach_statements(
     const struct kl_sql_ctx *ctx, const struct kl_function *f, struct kl_plan *plan, struct kl_err *err);
+
+/* ---- routine_statement.c ---- */
+/* Compiles f, which may be NULL, as a trigger's function for c->event. If that fails, the routine raises the error when
+ * the trigger fires. */
+enum kl_rc kl_compiler__trigger(struct kl_compiler *c, const struct kl_trigger *trigger, const struct kl_function *f,
+    struct kl_bound_trigger *bound);
 
 /* ---- routine_inline.c ---- */
 /* Binds a call of the compiled function as a subquery. Leaves *ret unchanged if the body is not one plain query. */

@@ -74,9 +74,8 @@ enum kl_rc kl_sql__check_trigger(const struct kl_sql_ctx *ctx, const struct kl_t
     return KL_OK;
 }
 
-/* Compiles a trigger's function for c->event. If that fails, the routine raises the error when the trigger fires. */
-static enum kl_rc compile_trigger(
-    struct kl_compiler *c, const struct kl_trigger *trigger, struct kl_bound_trigger *bound) {
+enum kl_rc kl_compiler__trigger(struct kl_compiler *c, const struct kl_trigger *trigger, const struct kl_function *f,
+    struct kl_bound_trigger *bound) {
     static const char *const operations[] = {
         [KL_TRIGGER_INSERT] = "INSERT", [KL_TRIGGER_DELETE] = "DELETE", [KL_TRIGGER_UPDATE] = "UPDATE"};
     const char *const variables[][2] = {{"tg_op", operations[c->event]}, {"tg_name", trigger->name},
@@ -88,7 +87,6 @@ static enum kl_rc compile_trigger(
     for (size_t i = 0, index; i < KL_LEN(variables); i++) {
         KL_TRY(kl_compiler__declare_value(c, variables[i][0], kl_val_text(kl_slice_str(variables[i][1])), &index));
     }
-    const struct kl_function *f = kl_cat_function(c->ctx->cat, trigger->function);
     struct kl_function_header header;
     enum kl_rc rc;
     if (f != NULL && strcmp(f->result, "trigger") == 0) {
@@ -143,7 +141,7 @@ static enum kl_rc bind_triggers(const struct kl_sql_ctx *ctx, const struct kl_tr
         const struct kl_bound_trigger **list = body.runs_statements ? ret_after : ret_before;
         *bound = (struct kl_bound_trigger){
             .next = *list, .when = when.routine, .is_per_row = trigger->type & KL_TRIGGER_ROW};
-        KL_TRY(compile_trigger(&body, trigger, bound));
+        KL_TRY(kl_compiler__trigger(&body, trigger, kl_cat_function(ctx->cat, trigger->function), bound));
         bound->body = body.routine;
         *list = bound;
     }

@@ -4,6 +4,8 @@
 #include "sql/command/parse.h"
 #include "catalog/sequence.h"
 #include "sql/bind/builtin_names.h"
+#include "sql/command/check_routine.h"
+#include "sql/command/routine_syntax.h"
 
 #define NAME_BYTES 63
 #define WHEN_BYTES 65536
@@ -83,6 +85,12 @@ static enum kl_rc take_rest(struct kl_parser *p, const char **ret) {
 
 /* ---- functions ---- */
 
+bool kl_sql_defines_function(struct kl_slice stmt) {
+    struct kl_parser p;
+    kl_sql__parser_init(&p, NULL, stmt, NULL);
+    return kl_sql__take(&p, "create function") || kl_sql__take(&p, "create or replace function");
+}
+
 /* Consumes the statements and the END that follow BEGIN ATOMIC. Returns them after `clauses` as an equivalent
  * definition whose body is a string. */
 static enum kl_rc take_atomic_body(struct kl_parser *p, const char *clauses, const char **ret) {
@@ -156,7 +164,7 @@ enum kl_rc kl_sql__parse_create_function(struct kl_parser *p) {
     }
     routine->function = (struct kl_function){
         .name = routine->name.name, .signature = header.signature, .result = header.result, .definition = definition};
-    return KL_OK;
+    return kl_sql__check_new_function(p, &header);
 }
 
 /* Consumes a function's name and its optional argument list. */
@@ -353,7 +361,8 @@ enum kl_rc kl_sql__parse_create_trigger(struct kl_parser *p) {
     if (!kl_sql__take_punct(p, ')')) {
         return kl_sql__unavailable(p->err, "a trigger with arguments");
     }
-    return kl_sql__need_end(p);
+    KL_TRY(kl_sql__need_end(p));
+    return kl_sql__check_new_trigger(p);
 }
 
 enum kl_rc kl_sql__parse_drop_trigger(struct kl_parser *p) {

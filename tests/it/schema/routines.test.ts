@@ -102,7 +102,8 @@ test('the compilation of a routine is bounded', { timeout: 60_000 }, async () =>
     CREATE TABLE deep.children (id INT REFERENCES deep.parents ON DELETE CASCADE);
     INSERT INTO deep.parents VALUES (1); INSERT INTO deep.children VALUES (1);
     CREATE FUNCTION deep.t() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM deep.f0(); RETURN OLD; END';
-    CREATE TRIGGER t BEFORE DELETE ON deep.children FOR EACH ROW EXECUTE FUNCTION deep.t()`);
+    CREATE /* kalam: unchecked */ TRIGGER t BEFORE DELETE ON deep.children
+      FOR EACH ROW EXECUTE FUNCTION deep.t()`);
   for (let i = 0; i <= 12; i++) {
     await define(
       i,
@@ -265,9 +266,11 @@ test('a function writes exactly once with an Idempotency-Key, an agent or EXECUT
   assert.equal(await root.value('SELECT count(*) FROM once.t'), '0');
 });
 
+/** Defines a trigger function without the checks at creation, so that those during a write are tested. */
 const defineFunction = (name: string, body: string) =>
   root.ok(
-    `CREATE OR REPLACE FUNCTION ${name}() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN ${body}; RETURN NULL; END $$`,
+    `CREATE /* kalam: unchecked */ OR REPLACE FUNCTION ${name}() RETURNS trigger LANGUAGE plpgsql
+      AS $$ BEGIN ${body}; RETURN NULL; END $$`,
   );
 
 test("the guide's unread count is live, stays in its partition, and survives a restore", async () => {

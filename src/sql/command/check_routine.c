@@ -1,0 +1,200 @@
+/* Compiles and binds the bodies of new functions and triggers without running them. See check_routine.h. */
+#include "sql/command/check_routine.h"
+#include "sql/bind/routine_call.h"
+#include "sql/bind/routine_compiler.h"
+#include "sql/settings/settings.h"
+
+#define UNCHECKED "CREATE /* kalam: unchecked */"
+
+static bool is_exempt(const struct kl_parser *p) { return kl_slice_starts_with(p->stmt, KL_S(UNCHECKED)); }
+
+/* Returns true if an instruction runs a query, INSERT, UPDATE or DELETE. */
+static bool is_query(const struct kl_instruction *in) {
+    static const char *const verbs[] = {"select", "insert", "update", "delete", "with", "values", "table"};
+    struct kl_parser start;
+    kl_sql__parser_init(&start, NULL, kl_slice_str(in->sql), NULL);
+    bool found = start.tok.punct == '(';
+    for (size_t i = 0; i < KL_LEN(verbs); i++) {
+        found |= kl_sql__at_word(&start, verbs[i]);
+    }
+    return found;
+}
+
+/* Binds the SQL of an instruction, with the variables as parameters. On success, the caller owns *ret. */
+static enum kl_rc bind_instruction(
+    const struct kl_compiler *c, const char *search_path, const struct kl_instruction *in, struct kl_plan **ret) {
+    struct kl_session session = *c->ctx->session;
+    kl_sql_enter_function(&session, search_path, false);
+    const struct kl_sql_ctx ctx = {
+        .cat = c->ctx->cat, .session = &session, .executor = KL_EXECUTOR_NATIVE, .skips_triggers = true};
+
+    size_t n = c->routine->n_variables;
+    kl_autofree struct kl_type *types = kl_xcalloc(n + 1, sizeof(*types));
+    for (size_t i = 0; i < n; i++) {
+        types[i] = c->routine->variables[i].column.type;
+    }
+    const struct kl_query_input input = {
+        .text = in->sql, .types = types, .n_types = (unsigned)n, .plain = true, .declared = true, .narrow = true};
+    enum kl_rc rc = kl_sql__bind_query(&ctx, &input, ret, c->err);
+    c->err->position = 0;
+    return rc;
+}
+
+/* ---- triggers ---- */
+
+/* Fails if one of the statements of an AFTER trigger is not supported. As in PostgreSQL, names need not exist yet. */
+static enum kl_rc check_after_statement(
+    const struct kl_compiler *c, const char *search_path, const struct kl_instruction *in) {
+    struct kl_plan *plan;
+    enum kl_rc rc = bind_instruction(c, search_path, in, &plan);
+    if (rc != KL_OK) {
+        return strcmp(kl_err_sqlstate(c->err, rc), "0A000") == 0 ? rc : KL_OK;
+    }
+
+    if (kl_sql_statement_call(plan) != NULL) {
+        rc = kl_sql__unavailable(c->err, "calling a function that accesses tables from a trigger");
+    }
+    for (const struct kl_plan *part = plan; part != NULL; part = part->write != NULL ? part->write->query : NULL) {
+        const struct kl_table *t;
+        for (size_t i = 0; (t = kl_plan_next_table(part, &i)) != NULL;) {
+            if (t->type != KL_TABLE_USER && t->type != KL_TABLE_SHARED) {
+                rc = kl_fail(
+                    c->err, KL_E_UNSUPPORTED, "a trigger cannot use the STREAM or system table \"%s\"", t->name);
+            }
+        }
+    }
+    kl_plan_unref(plan);
+    return rc;
+}
+
+/* Checks that f can run as a trigger of t. The supported features are the same for all events, so one is compiled. */
+static enum kl_rc check_trigger(
+    struct kl_parser *p, const struct kl_table *t, const struct kl_trigger *trigger, const struct kl_function *f) {
+    struct kl_err cause = {0};
+    struct kl_arena scratch;
+    kl_arena_init(&scratch, 0);
+    struct kl_compiler c = {.ctx = p->ctx,
+        .bind_expr = kl_sql__bind_expr,
+        .arena = &scratch,
+        .err = &cause,
+        .table = t,
+        .event = KL_TRIGGER_UPDATE,
+        .is_trigger = true,
+        .is_per_statement = !(trigger->type & KL_TRIGGER_ROW),
+        .runs_statements = !(trigger->type & KL_TRIGGER_BEFORE)};
+    struct kl_bound_trigger bound = {0};
+    enum kl_rc rc = kl_compiler__trigger(&c, trigger, f, &bound);
+
+    for (const struct kl_instruction *in = rc == KL_OK ? c.routine->first : NULL; rc == KL_OK && in != NULL;
+         in = in->next) {
+        const struct kl_err *problem = kl_compiler__unsupported(in);
+        if (problem != NULL) {
+            cause = *problem;
+            rc = KL_E_UNSUPPORTED;
+        } else if (c.runs_statements && in->error == NULL && in->sql != NULL) {
+            rc = check_after_statement(&c, bound.search_path, in);
+        }
+    }
+    kl_arena_deinit(&scratch);
+
+    if (rc != KL_OK) {
+        *p->err = cause;
+        kl_err_prefix(p->err, "trigger \"%s\" on table \"%s\" cannot run", trigger->name, t->name);
+    }
+    return rc;
+}
+
+enum kl_rc kl_sql__check_new_trigger(struct kl_parser *p) {
+    const struct kl_trigger *trigger = &p->plan->routine->trigger;
+    return is_exempt(p) ? KL_OK
+                        : check_trigger(p, p->plan->table, trigger, kl_cat_function(p->ctx->cat, trigger->function));
+}
+
+/* Checks f with each trigger of the function that it replaces. */
+static enum kl_rc check_existing_triggers(struct kl_parser *p, const struct kl_function *f) {
+    const struct kl_qualified name = p->plan->routine->name;
+    for (size_t i = 0; i < kl_cat_n_tables(p->ctx->cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(p->ctx->cat, i);
+        for (size_t k = 0; k < t->n_triggers; k++) {
+            const struct kl_qualified used = t->triggers[k].function;
+            if (strcmp(used.ns, name.ns) == 0 && strcmp(used.name, name.name) == 0) {
+                KL_TRY(check_trigger(p, t, &t->triggers[k], f));
+            }
+        }
+    }
+    return KL_OK;
+}
+
+/* ---- SQL functions ---- */
+
+/* Returns true if an error from binding a statement of a new function would also occur in every call. */
+static bool is_mistake(const struct kl_compiler *c, const struct kl_instruction *in, enum kl_rc rc) {
+    if (c->err->state == KL_STATE_UNDEFINED_FUNCTION && rc == KL_E_UNSUPPORTED) {
+        /* The function itself is not in the catalog yet, so a recursive call cannot be bound. */
+        struct kl_parser at;
+        for (kl_sql__parser_init(&at, NULL, kl_slice_str(in->sql), NULL); at.tok.kind != KL_TOK_END;) {
+            struct kl_slice word = at.tok.kind == KL_TOK_IDENT ? kl_sql__tok_body(&at.tok) : at.tok.text;
+            kl_sql__advance(&at);
+            if (at.tok.punct == '(' && kl_slice_ieq_str(word, c->name)) {
+                return false;
+            }
+        }
+        return true;
+    }
+
+    /* The type of an argument's name is uncertain, because a column of that name hides it in an inlined call. */
+    return rc == KL_E_NOT_FOUND || c->err->state == KL_STATE_UNDEFINED_COLUMN ||
+           c->err->state == KL_STATE_UNDEFINED_TABLE || c->err->state == KL_STATE_UNDEFINED_OBJECT ||
+           c->err->state == KL_STATE_AMBIGUOUS_COLUMN || (rc == KL_E_TYPE && in->uses == NULL);
+}
+
+/* Binds the statements of an SQL function, up to the first DDL statement, which may create what the others use. */
+static enum kl_rc check_sql_body(struct kl_parser *p, const struct kl_function *f) {
+    struct kl_err cause = {0};
+    struct kl_compiler c = {.ctx = p->ctx, .arena = p->arena, .err = &cause, .runs_statements = true};
+    struct kl_function_header header;
+    if (kl_compiler__begin(&c) != KL_OK || kl_compiler__function(&c, f, &header) != KL_OK) {
+        return KL_OK; /* kl_sql__check_function has reported this */
+    }
+
+    for (const struct kl_instruction *in = c.routine->first; in->sql != NULL && is_query(in); in = in->next) {
+        struct kl_plan *plan;
+        enum kl_rc rc = bind_instruction(&c, header.search_path, in, &plan);
+        if (rc == KL_OK) {
+            kl_plan_unref(plan);
+        } else if (is_mistake(&c, in, rc)) {
+            *p->err = cause;
+            kl_err_prefix(p->err, "function %s()", f->name);
+            return rc;
+        }
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_sql__check_new_function(struct kl_parser *p, const struct kl_function_header *header) {
+    if (is_exempt(p)) {
+        return KL_OK;
+    }
+
+    /* The compiler would search the catalog for the namespace of a SECURITY DEFINER function. */
+    struct kl_function f = p->plan->routine->function;
+    if (header->is_security_definer && header->search_path == NULL) {
+        const struct kl_namespace *ns = kl_cat_namespace(p->ctx->cat, kl_slice_str(p->plan->routine->name.ns));
+        if (ns == NULL) {
+            return KL_OK; /* the statement fails when it runs */
+        }
+        f.definition = kl_arena_printf(p->arena, "%s SET search_path = '%s'", f.definition, ns->name);
+        if (f.definition == NULL) {
+            return kl_sql__no_memory(p->err);
+        }
+    }
+    if (strcmp(f.result, "trigger") == 0) {
+        return p->plan->replace ? check_existing_triggers(p, &f) : KL_OK;
+    }
+
+    const struct kl_connection *connection = p->ctx->session->connection;
+    struct kl_slice checks;
+    KL_TRY(kl_settings_get(
+        connection != NULL ? connection->settings : NULL, KL_S("check_function_bodies"), p->arena, &checks, p->err));
+    return strcmp(header->language, "sql") == 0 && kl_slice_eq_str(checks, "on") ? check_sql_body(p, &f) : KL_OK;
+}
