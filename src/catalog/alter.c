@@ -798,7 +798,7 @@ enum kl_rc kl_cat_alter_table(struct kl_catalog *c, struct kl_slice ns, struct k
         kl_table_ref(t);
         rc = store_version(c, &n, now_us, err);
         if (rc == KL_OK) {
-            rc = kl_cat_link_sequences(c, t->id, t, false, err);
+            rc = kl_cat_link_sequences(c, t->id, t, err);
         }
         kl_table_unref(t);
         version += !n.same_version;

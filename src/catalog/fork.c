@@ -170,16 +170,24 @@ static enum kl_rc add_new_tables(const struct merge *m) {
     return KL_OK;
 }
 
-/* Applies the transaction's catalog changes to `onto`, an unpublished snapshot that already contains the changes of
+/* Applies the transaction's catalog changes to `onto`, an unpublished copy of `newest`, which has the changes of
  * concurrent transactions. */
-static enum kl_rc merge(const struct kl_catalog *fork, struct kl_cat *onto, struct kl_err *err) {
+static enum kl_rc merge(
+    const struct kl_catalog *fork, const struct kl_cat *newest, struct kl_cat *onto, struct kl_err *err) {
     const struct merge m = {fork->base, fork->current, onto, err};
     KL_TRY(remove_old_tables(&m));
     KL_TRY(remove_old_topics(&m));
     KL_TRY(merge_namespaces(&m));
     KL_TRY(add_new_topics(&m));
     KL_TRY(add_new_tables(&m));
-    return kl_cat_check_enums(onto, err);
+    KL_TRY(kl_cat_check_enums(onto, err));
+
+    /* One side may have added a definition that uses an object which the other side has changed. */
+    if (fork->check_merge != NULL && newest != fork->base) {
+        KL_TRY(fork->check_merge(fork->current, onto, err));
+        KL_TRY(fork->check_merge(newest, onto, err));
+    }
+    return KL_OK;
 }
 
 /* ---- fork operations ---- */
@@ -201,6 +209,8 @@ struct kl_catalog *kl_catalog_fork(struct kl_catalog *parent) {
     pthread_cond_init(&c->published, NULL);
     return c;
 }
+
+void kl_catalog_set_merge_check(struct kl_catalog *fork, kl_merge_check *check) { fork->check_merge = check; }
 
 const struct kl_cat *kl_catalog_base(const struct kl_catalog *fork) { return fork->base; }
 
@@ -224,7 +234,7 @@ enum kl_rc kl_catalog_rebase(struct kl_catalog *fork, struct kl_err *err) {
     enum kl_rc rc = KL_OK;
     if (merged != newest) {
         merged->version = kl_catalog__private_version();
-        rc = merge(fork, merged, err);
+        rc = merge(fork, newest, merged, err);
     }
     if (rc != KL_OK) {
         kl_cat_release(merged);
@@ -240,7 +250,7 @@ enum kl_rc kl_catalog_merge(struct kl_catalog *c, const struct kl_catalog *fork,
     if (fork->current == fork->base) {
         return KL_OK;
     }
-    KL_TRY(merge(fork, kl_catalog__draft(c), err));
+    KL_TRY(merge(fork, c->current, kl_catalog__draft(c), err));
     return kl_cat_store_counter(c, err);
 }
 

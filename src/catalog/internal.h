@@ -4,6 +4,7 @@
 
 #include "catalog/catalog.h"
 #include "catalog/routine.h"
+#include "catalog/compare.h"
 #include <pthread.h>
 
 #define KL_CATALOG_RECORD_MAX (16u << 20)     /* maximum size of a record, in bytes */
@@ -65,7 +66,8 @@ struct kl_catalog {
     struct kl_cat *draft;   /* next snapshot, or NULL until the first modification */
     uint32_t next_id;       /* lowest unallocated ID; used only in the main catalog; protected by lock */
     /* The following fields are set only in a transaction's private catalog (fork.c). */
-    struct kl_catalog *parent; /* the main catalog, or NULL if this is the main catalog */
+    struct kl_catalog *parent;   /* the main catalog, or NULL if this is the main catalog */
+    kl_merge_check *check_merge; /* set only in a fork; may be NULL */
     struct kl_cat *base; /* snapshot of the main catalog that this private catalog is based on; holds a reference */
 };
 

@@ -65,10 +65,10 @@ void kl_function_privileges_text(
 void kl_trigger_text(const struct kl_cat *cat, const struct kl_table *t, const struct kl_trigger *trigger,
     kl_write_name *write_name, struct kl_buf *out);
 
-/* Replaces the function `name`, which need not exist, with `function`. If `function` is NULL, drops the function and,
- * with `cascade`, its triggers. After an error, the caller must abort the change. */
+/* Replaces the function `name`, which need not exist, with `function`. If `function` is NULL, drops the function and
+ * its triggers. After an error, the caller must abort the change. */
 enum kl_rc kl_cat_change_function(struct kl_catalog *c, struct kl_qualified name, const struct kl_function *function,
-    bool cascade, int64_t now_us, struct kl_err *err);
+    int64_t now_us, struct kl_err *err);
 /* Drops the triggers that call any function of the namespace. */
 enum kl_rc kl_cat_drop_triggers_using(struct kl_catalog *c, const char *ns, int64_t now_us, struct kl_err *err);
 

@@ -4,10 +4,10 @@
 
 #define FUNCTIONS_BYTES (KL_CATALOG_RECORD_MAX / 4)
 
-/* Makes the triggers of the function `from` call `to`. If `to` is NULL, drops them, which requires `cascade`. A NULL
+/* Makes the triggers of the function `from` call `to`. If `to` is NULL, drops them. A NULL
  * from.name matches every function of the namespace. */
 static enum kl_rc redirect_triggers(
-    struct kl_catalog *c, struct kl_qualified from, const char *to, bool cascade, int64_t now_us, struct kl_err *err) {
+    struct kl_catalog *c, struct kl_qualified from, const char *to, int64_t now_us, struct kl_err *err) {
     enum kl_rc rc = KL_OK;
     for (size_t i = 0; rc == KL_OK && i < kl_catalog__base(c)->n_tables; i++) {
         struct kl_table *t = kl_catalog__base(c)->tables[i];
@@ -17,13 +17,6 @@ static enum kl_rc redirect_triggers(
             if (strcmp(trigger.function.ns, from.ns) != 0 ||
                 (from.name != NULL && strcmp(trigger.function.name, from.name) != 0)) {
                 continue;
-            }
-            if (to == NULL && !cascade) {
-                rc = kl_fail_state(err, KL_E_EXEC, KL_STATE_DEPENDENT_OBJECTS_STILL_EXIST,
-                    "cannot drop function %s() because trigger %s on table %s depends on it", trigger.function.name,
-                    trigger.name, t->qualified.ptr);
-                kl_err_hint(err, "Use DROP ... CASCADE to drop the dependent objects too.");
-                break;
             }
             trigger.function.name = to;
             const struct kl_alter alter = {
@@ -37,7 +30,7 @@ static enum kl_rc redirect_triggers(
 }
 
 enum kl_rc kl_cat_drop_triggers_using(struct kl_catalog *c, const char *ns, int64_t now_us, struct kl_err *err) {
-    return redirect_triggers(c, (struct kl_qualified){.ns = ns}, NULL, true, now_us, err);
+    return redirect_triggers(c, (struct kl_qualified){.ns = ns}, NULL, now_us, err);
 }
 
 /* Appends a function to `out`, and its privileges to `privileges`. Returns true if they differ from the default. */
@@ -64,9 +57,9 @@ void kl_catalog__store_functions(struct kl_catalog *c, struct kl_slice ns, struc
 }
 
 enum kl_rc kl_cat_change_function(struct kl_catalog *c, struct kl_qualified name, const struct kl_function *function,
-    bool cascade, int64_t now_us, struct kl_err *err) {
+    int64_t now_us, struct kl_err *err) {
     if (function == NULL || strcmp(function->name, name.name) != 0) {
-        KL_TRY(redirect_triggers(c, name, function != NULL ? function->name : NULL, cascade, now_us, err));
+        KL_TRY(redirect_triggers(c, name, function != NULL ? function->name : NULL, now_us, err));
     }
 
     const struct kl_namespace *ns;

@@ -136,20 +136,13 @@ static enum kl_rc attach(
 
 /* Updates the defaults that use a sequence, after it was renamed to `now`, or dropped if that is NULL. */
 static enum kl_rc update_uses(
-    struct kl_catalog *c, const struct kl_table *before, const struct kl_table *now, bool cascade, struct kl_err *err) {
+    struct kl_catalog *c, const struct kl_table *before, const struct kl_table *now, struct kl_err *err) {
     struct kl_default def = {0};
     struct kl_table *t;
     if (now != NULL) {
         def = (struct kl_default){.kind = KL_DEFAULT_NEXTVAL, .value = kl_val_text(now->qualified)};
     }
     for (const struct kl_column *col; (col = find_use(kl_catalog__base(c), before, &t)) != NULL;) {
-        if (now == NULL && !cascade) {
-            kl_fail_state(err, KL_E_EXEC, KL_STATE_DEPENDENT_OBJECTS_STILL_EXIST,
-                "cannot drop sequence %s because the default of column %s of table %s depends on it", before->name,
-                col->name, t->name);
-            kl_err_hint(err, "Use DROP SEQUENCE ... CASCADE to drop the default too.");
-            return KL_E_EXEC;
-        }
         KL_TRY(set_default(c, t, col->name, def, err));
     }
     return KL_OK;
@@ -157,12 +150,12 @@ static enum kl_rc update_uses(
 
 /* Drops the sequences whose owning column no longer exists, and updates the others if their table was renamed. */
 static enum kl_rc update_owned(
-    struct kl_catalog *c, const struct kl_table *before, const struct kl_table *now, bool cascade, struct kl_err *err) {
+    struct kl_catalog *c, const struct kl_table *before, const struct kl_table *now, struct kl_err *err) {
     struct kl_table *sequence;
     for (size_t i = 0; (sequence = kl_cat_next_owned_sequence(kl_catalog__base(c), before, &i)) != NULL;) {
         struct kl_default def = sequence->cols[0].def;
         if (now == NULL || column_by_id(now, def.sequence.owner_column) == NULL) {
-            KL_TRY(update_uses(c, sequence, NULL, cascade, err));
+            KL_TRY(update_uses(c, sequence, NULL, err));
             KL_TRY(kl_catalog__drop_table(c, sequence, err));
             i--;
         } else if (strcmp(now->name, before->name) != 0) {
@@ -191,13 +184,12 @@ static enum kl_rc attach_defaults(
     return KL_OK;
 }
 
-enum kl_rc kl_cat_link_sequences(
-    struct kl_catalog *c, uint32_t id, const struct kl_table *before, bool cascade, struct kl_err *err) {
+enum kl_rc kl_cat_link_sequences(struct kl_catalog *c, uint32_t id, const struct kl_table *before, struct kl_err *err) {
     struct kl_table *now = kl_cat_table_by_id(kl_catalog__base(c), id), *owner;
     if (before != NULL && !kl_table_is_sequence(before)) {
-        KL_TRY(update_owned(c, before, now, cascade, err));
+        KL_TRY(update_owned(c, before, now, err));
     } else if (before != NULL && (now == NULL || !kl_slice_ieq(now->qualified, before->qualified))) {
-        KL_TRY(update_uses(c, before, now, cascade, err));
+        KL_TRY(update_uses(c, before, now, err));
     }
     if (now == NULL) {
         return KL_OK;

@@ -26,8 +26,7 @@ struct kl_table *kl_cat_next_owned_sequence(const struct kl_cat *cat, const stru
 
 /* Checks and updates the references between tables and sequences, after the entry `id` was created, altered or dropped
  * in the current catalog change. `before` is its previous definition, or NULL; the caller holds a reference to it.
- * With `cascade`, defaults that use a dropped sequence are dropped instead of causing an error. */
-enum kl_rc kl_cat_link_sequences(
-    struct kl_catalog *c, uint32_t id, const struct kl_table *before, bool cascade, struct kl_err *err);
+ * Defaults that use a dropped sequence are dropped. */
+enum kl_rc kl_cat_link_sequences(struct kl_catalog *c, uint32_t id, const struct kl_table *before, struct kl_err *err);
 
 #endif

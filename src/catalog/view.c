@@ -3,6 +3,7 @@
  *
  * Thread: the metadata shard's writer, between kl_catalog_begin and publish or abort. */
 #include "catalog/internal.h"
+#include "catalog/view.h"
 
 /* Validates the number of a view's columns, and checks that their names are valid and distinct. */
 static enum kl_rc check_columns(const struct kl_table_def *def, struct kl_err *err) {
@@ -112,4 +113,22 @@ enum kl_rc kl_cat_create_view(struct kl_catalog *c, const struct kl_table_def *d
     }
     *ret_id = spec.id;
     return KL_OK;
+}
+
+enum kl_rc kl_cat_set_view_text(
+    struct kl_catalog *c, const struct kl_table *view, const char *sql, int64_t now_us, struct kl_err *err) {
+    KL_ASSERT(view->type == KL_TABLE_VIEW);
+    if (strlen(sql) > KL_CATALOG_VIEW_MAX) {
+        return kl_fail(err, KL_E_TOO_LARGE, "the query of view %s would exceed %u bytes", view->qualified.ptr,
+            KL_CATALOG_VIEW_MAX);
+    }
+
+    struct kl_table_version v = {
+        .version = view->version + 1, .created_us = now_us, .cols = view->cols, .n_cols = view->n_cols};
+    struct kl_table spec = kl_catalog__spec(view);
+    spec.versions = &v;
+    spec.n_versions = 1;
+    spec.view_sql = sql;
+    spec.updated_us = now_us;
+    return kl_catalog__store_spec(c, &spec, err);
 }

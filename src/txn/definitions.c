@@ -6,6 +6,8 @@
  * are committed atomically. */
 #include "storage/shard/ranges.h"
 #include "txn/internal.h"
+#include "catalog/compare.h"
+#include "sql/depend/depend.h"
 
 struct kl_catalog *kl__workspace_catalog(const struct kl__workspace *ws) {
     return ws->own != NULL ? ws->own : ws->engine->options.catalog;
@@ -108,6 +110,7 @@ enum kl_rc kl__workspace_begin_ddl(
     struct kl__shard *meta = kl__txn_open_shard(ws, KL_SHARD_META);
     if (ws->own == NULL) {
         ws->own = kl_catalog_fork(ws->engine->options.catalog);
+        kl_catalog_set_merge_check(ws->own, kl_transition_check_merge);
         reload_catalog(ws);
     }
     *ret = ws->own;

@@ -7,6 +7,7 @@
 #include "admin/backup/schedule.h"
 #include "modules/users/users.h"
 #include "query/ddl/ddl_connector.h"
+#include "query/ddl/dependents.h"
 
 #include <stdlib.h>
 
@@ -248,7 +249,7 @@ static enum kl_rc op_switch(struct kl__ddl_change *c, struct kl_err *err) {
     /* Check all enum references, because tables in other namespaces may use enums that the restore replaced. */
     KL_TRY(kl_cat_check_enums(kl_catalog_draft(catalog), err));
     /* Check all policies, because those in other namespaces may refer to tables that the restore replaced. */
-    KL_TRY(kl__ddl_check_policies(catalog, NULL, err));
+    KL_TRY(kl__ddl_check_restored_policies(catalog, err));
     for (size_t i = 0; i < j->topics.n; i++) {
         /* A topic that already exists is left unchanged, so that it keeps its messages and the offsets of its consumer
          * groups. */

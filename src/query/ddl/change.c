@@ -10,6 +10,7 @@
 #include "query/request/lock_tables.h"
 #include "storage/jobs/all_users_record.h"
 #include "storage/shard/replicate.h"
+#include "query/ddl/dependents.h"
 
 #include <stdio.h>
 
@@ -102,9 +103,15 @@ enum kl_rc kl__ddl_audit(struct kl__ddl *d, const char *details) {
     return KL_OK;
 }
 
+/* Applies an operation to the draft catalog. All DDL passes through here, inside and outside transactions. */
+static enum kl_rc apply(struct kl__ddl *d, kl__ddl_op *op, struct kl_err *err) {
+    KL_TRY(op(d, err));
+    return kl__ddl_update_dependents(d, err);
+}
+
 static enum kl_rc run_op(struct kl__ddl_change *c, struct kl_err *err) {
     struct kl__ddl *d = c->ctx;
-    return d->op(d, err);
+    return apply(d, d->op, err);
 }
 
 void kl__ddl_finish(struct kl__ddl *d, enum kl_rc rc) {
@@ -149,7 +156,7 @@ static void prepare_change(struct kl__ddl *d, kl__ddl_op *op, bool pause) {
 /* Runs the operation on the transaction's private catalog. */
 static enum kl_rc run_op_in_transaction(struct kl__ddl *d, kl__ddl_op *op, struct kl_err *err) {
     KL_TRY(kl__workspace_begin_ddl(d->ws, &d->catalog, &d->change.batch, err));
-    enum kl_rc rc = op(d, err);
+    enum kl_rc rc = apply(d, op, err);
     d->change.changed = rc == KL_OK;
     kl__workspace_end_ddl(d->ws, d->change.changed);
     return rc == KL_E_UNCHANGED ? KL_OK : rc;

@@ -144,12 +144,12 @@ static enum kl_rc change_in_transaction(struct kl__run *r, struct kl__workspace 
     return d->rc;
 }
 
-/* For DROP TABLE a, b, binds the remaining tables early, because their foreign keys must not prevent dropping the
- * current one. Bind errors are ignored here and reported when that table is reached. */
+/* For DROP TABLE a, b and DROP VIEW a, b, binds the remaining names early, because their definitions must not prevent
+ * dropping the current one. Bind errors are ignored here and reported when that name is reached. */
 static void bind_later_pieces(struct kl__ddl *d) {
     const struct kl_plan *p = d->stmt->bound.plan;
-    bool is_referenced = p->kind == KL_PLAN_DROP_TABLE && p->table != NULL && p->table->n_children > 0;
-    for (size_t i = 1; is_referenced && d->stmt->piece + i < d->stmt->n_pieces; i++) {
+    bool drops = (p->kind == KL_PLAN_DROP_TABLE || p->kind == KL_PLAN_DROP_VIEW) && p->table != NULL;
+    for (size_t i = 1; drops && d->stmt->piece + i < d->stmt->n_pieces; i++) {
         if (kl__run_bind(d->run, d->stmt + i, NULL) != KL_OK) {
             kl_err_clear(d->run->err);
         }

@@ -55,10 +55,6 @@ struct kl__ddl_change {
  * until the commit is done and, if c->pause is set, until the other writers have paused. Afterwards, every writer sees
  * the new catalog snapshot before its next batch. */
 enum kl_rc kl__ddl_change(struct kl__ddl_change *c, struct kl_err *err);
-/* Verifies that creating, altering or dropping tables in the draft catalog has not broken a policy or changed its
- * meaning, and returns KL_E_EXEC if it has (see ddl_policy.c). `by` is the session that makes the change, or NULL for
- * an administrator. */
-enum kl_rc kl__ddl_check_policies(struct kl_catalog *catalog, const struct kl_session *by, struct kl_err *err);
 
 /* Creates the index of email addresses and, if sign-up is enabled, the topic auth.mails, unless they exist. Logs a
  * warning on failure. Blocks until the metadata writer has finished. */

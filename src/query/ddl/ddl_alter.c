@@ -472,7 +472,7 @@ static enum kl_rc drop_unique(
 }
 
 /* Binds the table's CHECK conditions and DEFAULT expressions again before the change is committed. They are stored as
- * text, which a column rename rewrites and a type change may invalidate. */
+ * text, which a type change may invalidate. */
 static enum kl_rc check_expressions(struct kl__ddl *d, const struct kl_table *t, struct kl_err *err) {
     for (size_t i = 0; i < t->n_checks; i++) {
         struct kl_expr *e;
@@ -516,14 +516,14 @@ static void report_unchanged(struct kl__ddl *d, const struct kl_table *t, const 
     kl_buf_deinit(&description);
 }
 
-/* Applies the operation to the draft catalog, updates dependent key entries and views, checks policies, and writes the
+/* Applies the operation to the draft catalog, updates dependent key entries, and writes the
  * message and audit entry. Returns KL_E_UNCHANGED if the operation has no effect. */
 static enum kl_rc change_table(
     struct kl__ddl *d, const struct kl_table *t, const struct kl_alter *a, struct kl_err *err) {
     uint32_t version;
     KL_TRY(kl_cat_alter_table(
         d->catalog, kl_slice_str(t->ns), kl_slice_str(t->name), a, kl__ddl_now_us(d->run->engine), &version, err));
-    if ((a->op == KL_ALTER_RENAME || a->op == KL_ALTER_TYPE) && version != t->version) {
+    if (a->op == KL_ALTER_TYPE && version != t->version) {
         KL_TRY(kl__ddl_check_expressions(d, kl_slice_str(t->ns), kl_slice_str(t->name), err));
     }
     if (version == t->version) {
@@ -532,14 +532,6 @@ static enum kl_rc change_table(
     }
     if (a->op == KL_ALTER_ADD_KEY || a->op == KL_ALTER_DROP_KEY || a->changes_keys) {
         KL_TRY(kl__ddl_update_key_entries(d, t, err));
-    }
-    if (a->op == KL_ALTER_RENAME_TABLE) {
-        KL_TRY(kl__ddl_rename_in_views(d, t, a->new_name, err));
-    } else if (a->op == KL_ALTER_DROP && d->stmt->bound.plan->cascade) {
-        KL_TRY(kl__ddl_drop_dependents(d, t, err));
-    }
-    if (a->op != KL_ALTER_POLICY && (kl_table_is_shared(t) || t->n_policies > 0)) {
-        KL_TRY(kl__ddl_check_policies(d->catalog, &d->stmt->session, err));
     }
     const char *notice = d->stmt->bound.plan->notice;
     struct kl_buf description;

@@ -11,7 +11,7 @@ static enum kl_rc change_function(struct kl__ddl *d, const struct kl_plan_grant 
         function.granted |= g->change.roles;
         function.revoked &= (uint8_t)~g->change.roles;
     }
-    return kl_cat_change_function(d->catalog, g->name, &function, false, kl__ddl_now_us(d->run->engine), err);
+    return kl_cat_change_function(d->catalog, g->name, &function, kl__ddl_now_us(d->run->engine), err);
 }
 
 enum kl_rc kl__ddl_change_privileges(struct kl__ddl *d, struct kl_err *err) {

@@ -90,13 +90,6 @@ enum kl_rc kl__ddl_columns(
 /* Starts CREATE VIEW in the query pool: determines the view's columns, and then changes the catalog. */
 void kl__ddl_view_start(struct kl__ddl *d);
 kl__ddl_op kl__ddl_drop_view;
-/* Rewrites the views that refer to `t` so that they use its new name. Call it after renaming `t` in the draft catalog.
- * Returns KL_E_EXEC if a rewritten view no longer binds. */
-enum kl_rc kl__ddl_rename_in_views(
-    struct kl__ddl *d, const struct kl_table *t, struct kl_slice name, struct kl_err *err);
-/* Implements CASCADE: drops the views that no longer bind after `t`, or one of its columns, was dropped from the draft
- * catalog. Returns KL_E_PERMISSION_DENIED if there is such a view and the caller is not an administrator. */
-enum kl_rc kl__ddl_drop_dependents(struct kl__ddl *d, const struct kl_table *t, struct kl_err *err);
 
 /* ---- ddl_ctas.c ---- */
 /* Starts CREATE TABLE AS in the query pool. */
@@ -131,9 +124,5 @@ void kl__ddl_storage_start(struct kl__ddl *d);
 /* ---- ddl_routine.c ---- */
 kl__ddl_op kl__ddl_change_function, kl__ddl_change_trigger;
 kl__ddl_op kl__ddl_change_privileges;
-
-/* Works like kl__ddl_check_policies for a statement with several schema changes, which began at the catalog `old`. */
-enum kl_rc kl__ddl_check_policies_since(
-    struct kl_cat *old, struct kl_catalog *catalog, const struct kl_session *by, struct kl_err *err);
 
 #endif

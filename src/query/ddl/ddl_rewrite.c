@@ -5,7 +5,6 @@
  * Stored values are cast to the column's newest type when they are read, but values that need USING have no such cast.
  * The new values are therefore stored in a temporary column while the original column is set to NULL and changes its
  * type. Keys, indexes and CHECK constraints on the column are dropped first, and created again afterwards. */
-#include "catalog/compare.h"
 #include "catalog/index.h"
 #include "query/ddl/ddl_internal.h"
 #include "storage/history/history.h"
@@ -15,7 +14,6 @@
 
 struct rewrite {
     struct kl__ddl *ddl;
-    struct kl_cat *before;        /* reference to the catalog before the statement, because each step replaces it */
     const struct kl_table *table; /* table definition before the statement */
     struct kl_alter alter;        /* schema change that is being applied */
     const struct kl_index *index; /* index of `table` that is being created again */
@@ -308,7 +306,6 @@ static enum kl_rc change_type_and_keys(
 static enum kl_rc end_op(struct kl__ddl *d, struct kl_err *err) {
     const struct rewrite *x = d->ctx;
     KL_TRY(kl__ddl_check_expressions(d, kl_slice_str(x->table->ns), kl_slice_str(x->table->name), err));
-    KL_TRY(kl__ddl_check_policies_since(x->before, d->catalog, &d->stmt->session, err));
     return kl__ddl_audit(d, d->stmt->bound.plan->alter->op == KL_ALTER_ADD ? "ADD COLUMN" : "ALTER COLUMN TYPE");
 }
 
@@ -335,9 +332,7 @@ static enum kl_rc run_steps(struct rewrite *x, struct kl_err *err) {
 }
 
 enum kl_rc kl__ddl_rewrite(struct kl__ddl *d, struct kl_err *err) {
-    struct rewrite x = {.ddl = d, .before = kl_cat_ref(kl__writer_current()->cat), .table = d->stmt->bound.plan->table};
+    struct rewrite x = {.ddl = d, .table = d->stmt->bound.plan->table};
     d->ctx = &x;
-    enum kl_rc rc = run_steps(&x, err);
-    kl_cat_release(x.before);
-    return rc;
+    return run_steps(&x, err);
 }

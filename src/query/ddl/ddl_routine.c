@@ -61,8 +61,8 @@ enum kl_rc kl__ddl_change_function(struct kl__ddl *d, struct kl_err *err) {
             return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
         }
     }
-    KL_TRY(kl_cat_change_function(d->catalog, name, p->kind == KL_PLAN_DROP_FUNCTION ? NULL : &function, p->cascade,
-        kl__ddl_now_us(d->run->engine), err));
+    KL_TRY(kl_cat_change_function(
+        d->catalog, name, p->kind == KL_PLAN_DROP_FUNCTION ? NULL : &function, kl__ddl_now_us(d->run->engine), err));
     kl__ddl_set_message(d, "Function %.*s %s successfully%s%s", KL_FMT(p->name), verb,
         p->notice != NULL ? ". Notice: " : "", p->notice != NULL ? p->notice : "");
     return kl__ddl_audit(d, "");

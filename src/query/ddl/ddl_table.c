@@ -74,7 +74,6 @@ enum kl_rc kl__ddl_drop_namespace(struct kl__ddl *d, struct kl_err *err) {
         return KL_E_UNCHANGED;
     }
     KL_TRY(rc);
-    KL_TRY(kl__ddl_check_policies(d->catalog, &d->stmt->session, err));
     KL_TRY(kl__connectors_after_drop(d, p->name, !p->only_empty, err));
     const char *stored_name = kl_cat_namespace(kl__writer_current()->cat, p->name)->name;
     KL_TRY(kl_cat_drop_triggers_using(d->catalog, stored_name, kl__ddl_now_us(d->run->engine), err));
@@ -110,11 +109,8 @@ enum kl_rc kl__ddl_create_table(struct kl__ddl *d, struct kl_err *err) {
         return KL_E_UNCHANGED;
     }
     KL_TRY(rc);
-    KL_TRY(kl_cat_link_sequences(d->catalog, id, NULL, false, err));
+    KL_TRY(kl_cat_link_sequences(d->catalog, id, NULL, err));
     KL_TRY(kl__ddl_check_expressions(d, def->ns, def->name, err));
-    if (!kl_role_is_admin(d->stmt->session.role) && def->type == KL_TABLE_SHARED) {
-        KL_TRY(kl__ddl_check_policies(d->catalog, &d->stmt->session, err));
-    }
     if (p->drop_on_commit) {
         KL_TRY(kl__open_drop_on_commit(d->run->open, id, err));
     }
@@ -127,31 +123,6 @@ enum kl_rc kl__ddl_create_table(struct kl__ddl *d, struct kl_err *err) {
         KL_FMT(def->ns), KL_FMT(def->name), namespace_notice, p->notice != NULL ? ". Notice: " : "",
         p->notice != NULL ? p->notice : "");
     return kl__ddl_audit(d, kl_table_type_name(def->type));
-}
-
-/* Returns true if `t` appears later in the list of the current DROP TABLE a, b statement. */
-static bool is_dropped_later(struct kl__ddl *d, const struct kl_table *t) {
-    for (size_t i = 1; d->stmt->piece + i < d->stmt->n_pieces; i++) {
-        const struct kl__stmt *s = d->stmt + i;
-        if (s->is_bound && s->bound.plan->table != NULL && s->bound.plan->table->id == t->id) {
-            return true;
-        }
-    }
-    return false;
-}
-
-static enum kl_rc check_unreferenced(struct kl__ddl *d, const struct kl_table *t, struct kl_err *err) {
-    for (struct kl_referencing r = {0}; kl_cat_next_referencing(kl__writer_current()->cat, t, &r);) {
-        if (r.child->id != t->id && !is_dropped_later(d, r.child)) {
-            kl_fail_state(err, KL_E_EXEC, KL_STATE_DEPENDENT_OBJECTS_STILL_EXIST,
-                "cannot drop table %s because other objects depend on it: constraint %s on table %s references it",
-                t->name, r.key->name, r.child->name);
-            kl_err_hint(err, "Use DROP TABLE ... CASCADE to drop the constraint too. The rows of %s are not deleted.",
-                r.child->name);
-            return KL_E_EXEC;
-        }
-    }
-    return KL_OK;
 }
 
 enum kl_rc kl__ddl_drop_table(struct kl__ddl *d, struct kl_err *err) {
@@ -171,18 +142,11 @@ enum kl_rc kl__ddl_drop_table(struct kl__ddl *d, struct kl_err *err) {
         kl_err_hint(err, "Use DROP VIEW to remove a view.");
         return KL_E_INVALID_SQL;
     }
-    if (!p->cascade) {
-        KL_TRY(check_unreferenced(d, t, err));
-    }
     kl__cleanup_job_id(t->id, job);
     kl__ddl_set_message(d, "Table %s dropped successfully. Cleanup job%s: %s", t->qualified.ptr,
         d->ws != NULL ? " after the commit" : "", job);
     KL_TRY(kl_cat_drop_table(d->catalog, kl_slice_str(t->ns), kl_slice_str(t->name), err));
-    KL_TRY(kl_cat_link_sequences(d->catalog, t->id, t, p->cascade, err));
-    if (p->cascade) {
-        KL_TRY(kl__ddl_drop_dependents(d, t, err));
-    }
-    KL_TRY(kl__ddl_check_policies(d->catalog, &d->stmt->session, err));
+    KL_TRY(kl_cat_link_sequences(d->catalog, t->id, t, err));
     return kl__ddl_audit(d, "");
 }
 
@@ -203,7 +167,7 @@ enum kl_rc kl__ddl_create_sequence(struct kl__ddl *d, struct kl_err *err) {
         return KL_E_UNCHANGED;
     }
     KL_TRY(rc);
-    KL_TRY(kl_cat_link_sequences(d->catalog, id, NULL, false, err));
+    KL_TRY(kl_cat_link_sequences(d->catalog, id, NULL, err));
     kl__ddl_set_message(d, "Sequence %.*s created successfully", KL_FMT(p->name));
     return kl__ddl_audit(d, "");
 }
@@ -219,7 +183,7 @@ enum kl_rc kl__ddl_drop_sequence(struct kl__ddl *d, struct kl_err *err) {
         return KL_E_STALE_PLAN;
     }
     KL_TRY(kl_cat_drop_table(d->catalog, kl_slice_str(t->ns), kl_slice_str(t->name), err));
-    KL_TRY(kl_cat_link_sequences(d->catalog, t->id, t, p->cascade, err));
+    KL_TRY(kl_cat_link_sequences(d->catalog, t->id, t, err));
     kl__ddl_set_message(d, "Sequence %s dropped successfully", t->qualified.ptr);
     return kl__ddl_audit(d, "");
 }

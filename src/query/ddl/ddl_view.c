@@ -72,8 +72,13 @@ static enum kl_rc bind_view(
     return rc;
 }
 
+/* Stores the view d->def in the draft catalog, and checks that it can be read. */
 static enum kl_rc create_view(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
+    if (!kl__plan_is_valid(kl__writer_current()->cat, p->query)) {
+        return KL_E_STALE_PLAN; /* the query may have other columns by now */
+    }
+
     uint32_t id;
     bool existed = kl_cat_table(kl__writer_current()->cat, d->def.ns, d->def.name) != NULL;
     enum kl_rc rc = kl_cat_create_view(d->catalog, &d->def, p->replace, kl_clock_wall_us(), &id, err);
@@ -98,97 +103,7 @@ void kl__ddl_view_start(struct kl__ddl *d) {
     kl__ddl_to_writer(d, create_view);
 }
 
-/* ---- renaming a table that views refer to ---- */
-
-/* Replaces the query text of view `v` in the draft catalog, keeping its columns. */
-static enum kl_rc replace_text(struct kl__ddl *d, const struct kl_table *v, struct kl_slice sql, struct kl_err *err) {
-    struct kl_column_def *cols = KL_ARENA_ARRAY(d->run->request->arena, struct kl_column_def, v->n_cols + 1);
-    if (cols == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "request exceeds its memory limit");
-    }
-    for (size_t i = 0; i < v->n_cols; i++) {
-        cols[i] =
-            (struct kl_column_def){.name = kl_slice_str(v->cols[i].name), .type = v->cols[i].type, .nullable = true};
-    }
-    struct kl_table_def def = {.ns = kl_slice_str(v->ns),
-        .name = kl_slice_str(v->name),
-        .type = KL_TABLE_VIEW,
-        .cols = cols,
-        .n_cols = v->n_cols,
-        .view_sql = sql,
-        .view_ns = kl_slice_str(v->view_ns)};
-    uint32_t id;
-    return kl_cat_create_view(d->catalog, &def, true, kl_clock_wall_us(), &id, err);
-}
-
-static bool may_reference(const struct kl_table *v, const struct kl_table *t) {
-    return v->type == KL_TABLE_VIEW && v->id != t->id && strcasestr(v->view_sql, t->name) != NULL;
-}
-
-enum kl_rc kl__ddl_rename_in_views(
-    struct kl__ddl *d, const struct kl_table *t, struct kl_slice name, struct kl_err *err) {
-    struct kl_cat *before = kl__writer_current()->cat;
-    for (size_t i = 0; i < kl_cat_n_tables(before); i++) {
-        const struct kl_table *v = kl_cat_table_at(before, i);
-        struct kl_buf sql = {0};
-        enum kl_rc rc = may_reference(v, t) ? kl_sql_rename_relation(before, v, t, name, &sql, err) : KL_OK;
-        if (rc == KL_OK && sql.len > 0 && !kl_slice_eq_str(kl_buf_view(&sql), v->view_sql)) {
-            rc = replace_text(d, v, kl_buf_view(&sql), err);
-        }
-        kl_buf_deinit(&sql);
-        KL_TRY(rc);
-    }
-    for (size_t i = 0; i < kl_cat_n_tables(before); i++) {
-        /* bind the views only after all have been rewritten, because they may read each other */
-        const struct kl_table *v = kl_cat_table_at(before, i);
-        struct kl_slice ns = kl_slice_str(v->ns), own = kl_slice_str(v->name);
-        struct kl_err ignored;
-        if (may_reference(v, t) && bind_view(d, kl_catalog_draft(d->catalog), ns, own, &ignored) != KL_OK &&
-            bind_view(d, before, ns, own, &ignored) == KL_OK) {
-            kl_fail(err, KL_E_EXEC, "view \"%s\" cannot be updated to use the new name of \"%s\"", v->qualified.ptr,
-                t->qualified.ptr);
-            kl_err_hint(err, "Give the table an alias in the view, and use the alias to qualify its columns.");
-            return KL_E_EXEC;
-        }
-    }
-    return KL_OK;
-}
-
 /* ---- DROP VIEW ---- */
-
-/* The catalog does not track view dependencies. A view is considered to depend on `t` if its text contains the name of
- * `t`, it could be bound before the change, and it cannot be bound now. */
-enum kl_rc kl__ddl_drop_dependents(struct kl__ddl *d, const struct kl_table *t, struct kl_err *err) {
-    struct kl_cat *before = kl__writer_current()->cat;
-    const struct kl_table **dropped =
-        KL_ARENA_ARRAY(d->run->request->arena, const struct kl_table *, kl_cat_n_tables(before) + 1);
-    size_t n = 0;
-    if (dropped == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "request exceeds its memory limit");
-    }
-    dropped[n++] = t;
-    for (size_t k = 0; k < n; k++) {
-        for (size_t i = 0; i < kl_cat_n_tables(before); i++) {
-            const struct kl_table *v = kl_cat_table_at(before, i);
-            struct kl_cat *now = kl_catalog_draft(d->catalog);
-            struct kl_slice ns = kl_slice_str(v->ns), name = kl_slice_str(v->name);
-            struct kl_err ignored;
-            if (v->type != KL_TABLE_VIEW || kl_cat_table_by_id(now, v->id) == NULL ||
-                strcasestr(v->view_sql, dropped[k]->name) == NULL || bind_view(d, now, ns, name, &ignored) == KL_OK ||
-                bind_view(d, before, ns, name, &ignored) != KL_OK) {
-                continue;
-            }
-            if (!kl_role_is_admin(d->stmt->session.role)) {
-                return kl_fail(err, KL_E_PERMISSION_DENIED,
-                    "view \"%s\" depends on this object, and only DBA or System roles can drop views",
-                    v->qualified.ptr);
-            }
-            KL_TRY(kl_cat_drop_table(d->catalog, ns, name, err));
-            dropped[n++] = v;
-        }
-    }
-    return KL_OK;
-}
 
 enum kl_rc kl__ddl_drop_view(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
@@ -206,9 +121,6 @@ enum kl_rc kl__ddl_drop_view(struct kl__ddl *d, struct kl_err *err) {
         return KL_E_INVALID_SQL;
     }
     KL_TRY(kl_cat_drop_table(d->catalog, kl_slice_str(t->ns), kl_slice_str(t->name), err));
-    if (p->cascade) {
-        KL_TRY(kl__ddl_drop_dependents(d, t, err));
-    }
     kl__ddl_set_message(d, "View %s dropped successfully", t->qualified.ptr);
     return kl__ddl_audit(d, "");
 }

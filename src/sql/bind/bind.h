@@ -56,9 +56,9 @@ enum kl_rc kl_sql__check_filter(
     const struct kl_table *t, struct kl_slice expr, struct kl_arena *arena, struct kl_err *err);
 
 /* Checks that the conditions of a policy are valid for the table, and that the caller may read the tables that they
- * refer to. *ret_names receives a hash of the tables and columns that their names resolve to. */
-enum kl_rc kl_sql_check_policy(const struct kl_sql_ctx *ctx, const struct kl_table *t, const struct kl_policy *p,
-    uint64_t *ret_names, struct kl_err *err);
+ * refer to. */
+enum kl_rc kl_sql_check_policy(
+    const struct kl_sql_ctx *ctx, const struct kl_table *t, const struct kl_policy *p, struct kl_err *err);
 /* Returns a table that is read by a subquery of policy p and has row-level security, or would have it once p is added
  * to table t. Returns NULL if there is no such table. */
 const struct kl_table *kl_sql__protected_table_read(
@@ -78,10 +78,6 @@ typedef void kl_visit_relation(void *ctx, struct kl_slice ns, struct kl_slice na
 /* Parses a query and calls `visit` for every relation name in its FROM clauses. An unqualified name is skipped if a
  * WITH clause anywhere in the query defines it. */
 enum kl_rc kl_sql_each_relation(const char *query, kl_visit_relation *visit, void *ctx, struct kl_err *err);
-/* Appends to `out` the view's SQL with every reference to `t` changed to `new_name`. A reference without an alias gets
- * the old name as its alias. `cat` must still contain the old name. */
-enum kl_rc kl_sql_rename_relation(const struct kl_cat *cat, const struct kl_table *view, const struct kl_table *t,
-    struct kl_slice new_name, struct kl_buf *out, struct kl_err *err);
 /* Calls `visit` for every SQL keyword. `category` is the catcode that pg_get_keywords() reports. */
 void kl_sql_each_keyword(void (*visit)(void *ctx, struct kl_slice word, char category), void *ctx);
 

@@ -3,6 +3,7 @@
 #include "sql/bind/bind_catalog.h"
 
 #include "catalog/pg_relations.h"
+#include "sql/bind/uses.h"
 
 /* ---- templates ---- */
 
@@ -31,7 +32,9 @@ enum kl_rc kl_sql__bind_template(struct kl_binder *b, kl_sql__bind_fn *bind, con
         {.ctx = b->ctx, .plan = b->plan, .in = b->in, .eb = b->eb, .narrow = true, .bind_column = bind_argument}, args};
     PgQuery__ParseResult *tree;
     KL_TRY(kl_pg__parse(text, false, &tree, err));
+    kl_uses__pause();
     enum kl_rc rc = bind(&inner.binder, tree->stmts[0]->stmt->select_stmt->target_list[0]->res_target->val, ret, err);
+    kl_uses__resume();
     pg_query__parse_result__free_unpacked(tree, NULL);
     return rc;
 }

@@ -11,6 +11,7 @@
 #include "sql/func/func.h"
 #include "types/array.h"
 #include "sql/bind/builtin_names.h"
+#include "sql/bind/uses.h"
 
 /* ---- finding the enum type ---- */
 
@@ -35,7 +36,8 @@ static const struct kl_enum *enum_named(const struct kl_binder *b, struct kl_sli
     return e;
 }
 
-const struct kl_enum *kl_sql__enum_of_type(const struct kl_binder *b, const PgQuery__TypeName *t) {
+/* Returns the enum that a type name refers to, or NULL. */
+static const struct kl_enum *find_enum(const struct kl_binder *b, const PgQuery__TypeName *t) {
     const char *name = t && t->n_names > 0 && t->n_typmods == 0 ? kl_pg__string(t->names[t->n_names - 1]) : NULL;
     const char *ns = name && t->n_names > 1 ? kl_pg__string(t->names[t->n_names - 2]) : NULL;
     if (!name || (ns && strcmp(ns, "pg_catalog") == 0)) {
@@ -43,6 +45,15 @@ const struct kl_enum *kl_sql__enum_of_type(const struct kl_binder *b, const PgQu
     }
     const struct kl_enum *e = enum_named(b, kl_pg__slice(ns), kl_slice_str(name));
     return e && !ns && kl_sql__prefers_builtin_type(kl_slice_str(name), e) ? NULL : e;
+}
+
+const struct kl_enum *kl_sql__enum_of_type(const struct kl_binder *b, const PgQuery__TypeName *t) {
+    const struct kl_enum *e = find_enum(b, t);
+    if (e != NULL) {
+        kl_uses__add(
+            &(struct kl_use){.kind = KL_USE_TYPE, .location = t->location, .name = e->name, .enum_id = e->created_us});
+    }
+    return e;
 }
 
 /* ---- conversions ---- */
@@ -57,6 +68,7 @@ static enum kl_rc call(
     struct kl_binder *b, const char *name, const struct kl_enum *type, struct kl_expr **e, struct kl_err *err) {
     struct kl_expr *args[2] = {*e};
     struct kl_buf text = {0};
+    kl_uses__mark_label(*e, type);
     put_word(&text, type->name);
     for (size_t i = 0; i < type->n_labels; i++) {
         put_word(&text, type->labels[i]);
@@ -140,6 +152,7 @@ enum kl_rc kl_sql__enum_unify(
         if (type == NULL) {
             KL_TRY(kl_sql__set_enum(b, NULL, &list[i], err));
         } else if (kl_expr__is_unknown(list[i])) {
+            kl_uses__mark_label(list[i], type);
             KL_TRY(kl_expr__coerce(&b->eb, list[i], base, 0, &list[i], err));
             KL_TRY(kl_sql__enum_cast(b, type, &list[i], err));
         }

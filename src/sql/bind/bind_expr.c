@@ -9,6 +9,7 @@
 #include "sql/bind/scope.h"
 #include "sql/expr/condition_order.h"
 #include "sql/func/jsonb_key.h"
+#include "sql/bind/uses.h"
 
 static enum kl_rc unsupported(struct kl_binder *b, int location, struct kl_err *err, const char *what) {
     return kl_fail_at(err, KL_E_UNSUPPORTED, kl_sql__at(b, location), "%s is not supported here", what);
@@ -70,6 +71,7 @@ static enum kl_rc bind_const(struct kl_binder *b, const PgQuery__AConst *c, stru
         v.flags = string_flags(b);
         KL_TRY(kl_expr_const(&b->eb, v, ret, err));
         (*ret)->position = kl_sql__at(b, c->location);
+        kl_uses__add(&(struct kl_use){.kind = KL_USE_STRING, .location = c->location, .name = s.ptr, .literal = *ret});
         return KL_OK;
     }
     case PG_QUERY__A__CONST__VAL_BSVAL:
@@ -167,6 +169,7 @@ enum kl_rc kl_sql__bind_column(struct kl_binder *b, const PgQuery__ColumnRef *re
     if (col == KL_COL_NONE) {
         return kl_sql__no_column(b->table, n > 1 ? parts[n - 2] : KL_SLICE_NONE, parts[n - 1], at, err);
     }
+    kl_uses__add_column(b->table, col, ref->location);
     *ret_col = col;
     return KL_OK;
 }
@@ -622,7 +625,9 @@ static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, str
     KL_TRY(c->type_name->pct_type ? kl_expr_try_cast(&b->eb, arg, to, at, ret, err)
                                   : kl_expr_cast(&b->eb, arg, to, at, ret, err));
     KL_TRY(kl_sql__truncate(b, c->type_name, ret, err));
-    return kl_sql__enum_cast(b, kl_sql__enum_of_type(b, c->type_name), ret, err);
+    const struct kl_enum *labels = kl_sql__enum_of_type(b, c->type_name);
+    kl_uses__mark_label(arg, labels);
+    return kl_sql__enum_cast(b, labels, ret, err);
 }
 
 /* Binds a CASE expression in either its simple or its searched form. */

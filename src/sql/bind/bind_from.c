@@ -8,6 +8,7 @@
 #include "catalog/pg_relations.h"
 #include "sql/bind/bind_rows.h"
 #include "sql/exec/stages.h"
+#include "sql/bind/uses.h"
 
 #define NESTING_MAX 128
 #define VIEWS_MAX 32 /* maximum nesting of views */
@@ -164,8 +165,11 @@ static enum kl_rc bind_view(
     KL_TRY(kl_sql__parse_view(to->scope->binder.ctx, view, &tree, p->err));
     p->changed_us = 0;
     p->view_depth++;
+    kl_uses__add_view_depth(p->view_depth);
+    kl_uses__pause();
     enum kl_rc rc = tree->n_stmts == 1 ? bind_view_text(to, view, tree->stmts[0]->stmt, n)
                                        : kl_fail(p->err, KL_E_CORRUPT, "the definition is not a SELECT statement");
+    kl_uses__resume();
     p->view_depth--;
     p->changed_us = KL_MAX(p->changed_us, changed_us);
     pg_query__parse_result__free_unpacked(tree, NULL);
@@ -266,6 +270,8 @@ static enum kl_rc bind_name(const struct kl_from_side *to, const PgQuery__RangeV
         }
     }
     KL_TRY(kl_sql__readable_table(s->binder.ctx, &name, &t, s->planner->err));
+    kl_uses__add(&(struct kl_use){
+        .kind = KL_USE_RELATION, .location = v->location, .name = t->name, .has_alias = v->alias != NULL, .table = t});
     return t->type == KL_TABLE_VIEW ? bind_view(to, t, name.position, &n) : kl_from__add_table(to, t, &n);
 }
 

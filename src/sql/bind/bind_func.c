@@ -7,6 +7,7 @@
 #include "sql/func/func.h"
 #include "sql/bind/routine_compiler.h"
 #include "sql/bind/builtin_names.h"
+#include "sql/bind/uses.h"
 
 #include <stdio.h>
 
@@ -293,6 +294,7 @@ enum kl_rc kl_sql__bind_call(
         return kl_sql__bind_template(b, kl_sql__bind_expr, "CASE WHEN #1 IS NOT NULL THEN 0 END", args, ret, err);
     }
     if (n > 0 && (kl_sql__func_uses(name, n) & KL_USES_SEQUENCE || kl_slice_eq_str(name, "currval"))) {
+        kl_uses__mark_sequence(args[0]);
         KL_TRY(kl_expr_oid_as_name(&b->eb, &args[0], err));
     }
     if (n == 2 && (kl_slice_eq_str(name, "rank") || kl_slice_eq_str(name, "highlight"))) {

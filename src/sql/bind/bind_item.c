@@ -20,6 +20,11 @@ static enum kl_rc rename_columns(struct kl_planner *p, struct kl_scope_item *ite
 }
 
 enum kl_rc kl_from__add_names(struct kl_select_scope *s, struct kl_scope_item *item, const struct kl_from_naming *n) {
+    for (size_t i = 0; item->table != NULL && i < item->table->n_cols; i++) {
+        item->columns[i].table = item->table;
+        item->columns[i].column = &item->table->cols[i];
+    }
+
     item->name = n->alias != NULL ? n->alias->aliasname : n->name;
     item->hidden_name = n->alias != NULL ? n->name : NULL;
     item->table = n->alias != NULL ? NULL : item->table;

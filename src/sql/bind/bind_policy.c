@@ -113,29 +113,6 @@ enum kl_rc kl_sql__bind_policy_filter(const struct kl_sql_ctx *ctx, struct kl_pl
 
 /* ---- validating a single policy, for DDL ---- */
 
-static uint64_t mix(uint64_t hash, uint64_t value) { return (hash ^ value) * 0x9E3779B97F4A7C15u + 1; }
-
-/* Adds to the hash the ID of each column and the name of each table that e refers to. Tables are hashed by name because
- * a restore changes their IDs. */
-static uint64_t hash_names(uint64_t hash, const struct kl_plan *plan, const struct kl_table *t, const int16_t *slots,
-    const struct kl_expr *e) {
-    if (e == NULL) {
-        return hash;
-    }
-    hash = e->kind == KL_EXPR_KIND_SLOT ? mix(hash, t->cols[slots[e->index]].id) : hash;
-    for (uint32_t i = 0; i < e->n_args; i++) {
-        hash = hash_names(mix(hash, i), plan, t, slots, e->args[i]);
-    }
-    if (e->kind == KL_EXPR_KIND_SUBQUERY) {
-        const struct kl_subquery *q = plan->subqueries[e->index];
-        const struct kl_expr *inner[] = {q->fixed, q->rest, q->value};
-        for (size_t i = 0; i < KL_LEN(inner); i++) {
-            hash = hash_names(mix(hash, kl_slice_hash(q->table->qualified)), plan, q->table, q->slots, inner[i]);
-        }
-    }
-    return hash;
-}
-
 /* Rejects a comparison of text with JSON, for which PostgreSQL has no operator either. A JSON string includes its
  * quotes and never equals the text, so the policy would silently admit no rows, or all rows with <>. */
 static enum kl_rc reject_text_json_comparison(const struct kl_plan *plan, const struct kl_expr *e, struct kl_err *err) {
@@ -164,14 +141,13 @@ static enum kl_rc reject_text_json_comparison(const struct kl_plan *plan, const 
     return KL_OK;
 }
 
-/* Binds a policy's USING and WITH CHECK conditions into `plan`, hashes the names that they use, and checks that the
+/* Binds a policy's USING and WITH CHECK conditions into `plan`, and checks that the
  * caller may read the tables in their subqueries. */
 static enum kl_rc check_policy(const struct kl_sql_ctx *ctx, struct kl_plan *plan, const struct kl_table *t,
-    const struct kl_policy *p, uint64_t *ret_names, struct kl_err *err) {
+    const struct kl_policy *p, struct kl_err *err) {
     const char *texts[] = {p->using, p->check};
     struct kl_policy_scope s;
     unsigned attempts;
-    *ret_names = 0;
     KL_TRY(kl_sql__policy_scope(&s, ctx, plan, t, &attempts, err));
     for (size_t i = 0; i < KL_LEN(texts); i++) {
         struct kl_expr *test = NULL;
@@ -185,7 +161,6 @@ static enum kl_rc check_policy(const struct kl_sql_ctx *ctx, struct kl_plan *pla
             return KL_E_UNSUPPORTED;
         }
         KL_TRY(reject_text_json_comparison(plan, test, err));
-        *ret_names = hash_names(*ret_names, plan, t, s.binder.slots, test);
     }
     for (size_t i = 0; i < plan->n_subqueries; i++) {
         const struct kl_table *read = plan->subqueries[i]->table;
@@ -194,10 +169,10 @@ static enum kl_rc check_policy(const struct kl_sql_ctx *ctx, struct kl_plan *pla
     return KL_OK;
 }
 
-enum kl_rc kl_sql_check_policy(const struct kl_sql_ctx *ctx, const struct kl_table *t, const struct kl_policy *p,
-    uint64_t *ret_names, struct kl_err *err) {
+enum kl_rc kl_sql_check_policy(
+    const struct kl_sql_ctx *ctx, const struct kl_table *t, const struct kl_policy *p, struct kl_err *err) {
     struct kl_plan *plan = kl_sql__plan_new(KL_PLAN_SELECT, ctx);
-    enum kl_rc rc = check_policy(ctx, plan, t, p, ret_names, err);
+    enum kl_rc rc = check_policy(ctx, plan, t, p, err);
     kl_plan_unref(plan);
     return rc;
 }
@@ -212,10 +187,9 @@ static const struct kl_table *find_read(const struct kl_cat *cat, const struct k
     const struct kl_sql_ctx ctx = {.cat = (struct kl_cat *)cat, .session = &admin};
     struct kl_plan *plan = kl_sql__plan_new(KL_PLAN_SELECT, &ctx);
     struct kl_err ignored = {0};
-    uint64_t names;
     const struct kl_table *found = NULL;
     /* errors are ignored, because an invalid policy admits no rows */
-    (void)check_policy(&ctx, plan, of, p, &names, &ignored);
+    (void)check_policy(&ctx, plan, of, p, &ignored);
     for (size_t i = 0; found == NULL && i < plan->n_subqueries; i++) {
         found = matches(plan->subqueries[i]->table, t) ? plan->subqueries[i]->table : NULL;
     }

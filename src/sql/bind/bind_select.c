@@ -11,6 +11,7 @@
 #include "sql/bind/hybrid.h"
 #include "sql/bind/scope.h"
 #include "sql/expr/slots.h"
+#include "sql/bind/uses.h"
 
 /* Returns the error on which the caller binds the query again with kl_sql__bind_joins, if its context allows joins. */
 static enum kl_rc needs_joins(struct kl_err *err, const char *what) {
@@ -123,6 +124,11 @@ static enum kl_rc add_scope_star(
     size_t n;
     KL_TRY(kl_scope__star(b->scope, ref, &columns, &n));
     for (size_t i = 0; i < n; i++) {
+        kl_uses__add(&(struct kl_use){.kind = KL_USE_OUTPUT,
+            .location = ref->location,
+            .star_position = i + 1,
+            .name = columns[i]->result_col.name.ptr});
+        kl_scope__record_use(columns[i], ref->location, i + 1);
         KL_TRY(add_scope_column(b, o, columns[i], NULL, err));
     }
     return KL_OK;
@@ -163,6 +169,16 @@ static enum kl_rc add_star(
     return KL_OK;
 }
 
+static void record_output(const PgQuery__ResTarget *target) {
+    if (kl_uses__is_active()) {
+        bool has_alias = kl_pg__slice(target->name).len > 0;
+        kl_uses__add(&(struct kl_use){.kind = KL_USE_OUTPUT,
+            .location = target->location,
+            .name = has_alias ? target->name : kl_sql__output_name(target->val),
+            .has_alias = has_alias});
+    }
+}
+
 enum kl_rc kl_sql__bind_outputs(
     struct kl_binder *b, PgQuery__Node *const *targets, size_t n_targets, struct kl_outputs *o, struct kl_err *err) {
     size_t n = 0;
@@ -187,6 +203,7 @@ enum kl_rc kl_sql__bind_outputs(
             }
             continue;
         }
+        record_output(target);
         if (b->scope && kl_sql__is_row_value(b, target->val)) {
             struct kl_row_value *row;
             const char *name = target->name && target->name[0] ? target->name : kl_sql__output_name(target->val);

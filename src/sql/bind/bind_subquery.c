@@ -18,6 +18,7 @@
 #include "sql/bind/bind_enum.h"
 #include "sql/bind/query.h"
 #include "sql/exec/subquery.h"
+#include "sql/bind/uses.h"
 
 #define TABLES_MAX 4
 #define CONDITIONS_MAX 64
@@ -69,6 +70,8 @@ static enum kl_rc find_table(
     }
     name.ns = name.ns.len > 0 ? name.ns : kl_slice_str(s->binder.table->ns);
     KL_TRY(kl_sql__find_table(s->binder.ctx, &name, ret, err));
+    kl_uses__add(
+        &(struct kl_use){.kind = KL_USE_RELATION, .location = v->location, .name = (*ret)->name, .table = *ret});
     if ((*ret)->type != KL_TABLE_SHARED) {
         kl_fail(err, KL_E_UNSUPPORTED, "a policy can read SHARED tables only, and %s is a %s %s", (*ret)->qualified.ptr,
             (*ret)->type == KL_TABLE_VIEW ? "stored" : kl_table_type_name((*ret)->type),

@@ -248,7 +248,6 @@ struct relations {
     struct kl_map ctes; /* the names of all common table expressions in the query */
     kl_visit_relation *visit;
     void *ctx;
-    const PgQuery__RangeVar *current; /* the node being visited; valid only during the callback */
 };
 
 static void note_cte(void *ctx, ProtobufCMessage *m) {
@@ -260,7 +259,6 @@ static void note_relation(void *ctx, ProtobufCMessage *m) {
     const PgQuery__RangeVar *v = (PgQuery__RangeVar *)m;
     struct kl_slice ns = kl_pg__slice(v->schemaname), name = kl_pg__slice(v->relname);
     if (ns.len > 0 || !kl_map_get(&r->ctes, name)) {
-        r->current = v;
         r->visit(r->ctx, ns, name);
     }
 }
@@ -278,53 +276,4 @@ static enum kl_rc visit_relations(const char *query, struct relations *r, struct
 
 enum kl_rc kl_sql_each_relation(const char *query, kl_visit_relation *visit, void *ctx, struct kl_err *err) {
     return visit_relations(query, &(struct relations){.visit = visit, .ctx = ctx}, err);
-}
-
-struct mention {
-    uint8_t parts; /* number of dotted parts in the table name, or 0 if no reference starts at this byte */
-    bool has_alias;
-};
-struct mentions {
-    struct relations relations;
-    const struct kl_cat *cat;
-    const struct kl_table *view, *table;
-    struct mention *at; /* table references in the view's SQL text, indexed by byte offset */
-};
-
-static void note_mention(void *ctx, struct kl_slice ns, struct kl_slice name) {
-    struct mentions *m = ctx;
-    const PgQuery__RangeVar *v = m->relations.current;
-    struct kl_slice resolved = kl_cat_resolve_namespace(m->cat, ns.len > 0 ? ns : kl_slice_str(m->view->view_ns));
-    const struct kl_table *t = kl_cat_table(m->cat, resolved, name);
-    if (t != NULL && t->id == m->table->id && v->location >= 0) {
-        int parts = 1 + (ns.len > 0) + (kl_pg__slice(v->catalogname).len > 0);
-        m->at[v->location] = (struct mention){(uint8_t)parts, v->alias != NULL};
-    }
-}
-
-enum kl_rc kl_sql_rename_relation(const struct kl_cat *cat, const struct kl_table *view, const struct kl_table *t,
-    struct kl_slice new_name, struct kl_buf *out, struct kl_err *err) {
-    struct kl_slice text = kl_slice_str(view->view_sql);
-    struct mentions m = {{.visit = note_mention, .ctx = &m}, cat, view, t, kl_xcalloc(text.len + 1, sizeof(*m.at))};
-    enum kl_rc rc = visit_relations(view->view_sql, &m.relations, err);
-    for (size_t i = 0; rc == KL_OK && i < text.len; i++) {
-        struct mention here = m.at[i];
-        if (here.parts == 0) {
-            kl_buf_putc(out, text.ptr[i]);
-            continue;
-        }
-        struct kl_lexer scan;
-        struct kl_tok last = {0};
-        kl_sql__scan_init(&scan, kl_slice_from(text, i));
-        for (int k = 0; k < 2 * here.parts - 1; k++) {
-            kl_sql__scan(&scan, &last);
-        }
-        kl_buf_printf(out, "\"%s\".\"%.*s\"", t->ns, KL_FMT(new_name));
-        if (!here.has_alias) {
-            kl_buf_printf(out, " AS %.*s", KL_FMT(last.text));
-        }
-        i = (size_t)(last.text.ptr - text.ptr) + last.text.len - 1;
-    }
-    free(m.at);
-    return rc == KL_OK && out->failed ? kl_sql__no_memory(err) : rc;
 }

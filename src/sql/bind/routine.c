@@ -9,6 +9,7 @@
 #include "auth/privilege.h"
 #include "base/steps_scope.h"
 #include "sql/bind/builtin_names.h"
+#include "sql/bind/uses.h"
 
 #define CALL_DEPTH_MAX 16
 
@@ -282,7 +283,9 @@ enum kl_rc kl_compiler__function(
     kl_sql_enter_function(&session, header->search_path, header->is_security_definer);
     c->ctx = &ctx;
     callers[n_callers++] = f;
+    kl_uses__pause();
     enum kl_rc rc = kl_compiler__body(c);
+    kl_uses__resume();
     n_callers--;
     c->ctx = outer;
     return rc;
@@ -431,11 +434,19 @@ static enum kl_rc bind_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, con
     }
     KL_TRY(rc);
 
+    const struct kl_enum *result_enum = c.routine->variables[c.routine->result].column.declared.enum_type;
+    kl_uses__add(&(struct kl_use){.kind = KL_USE_FUNCTION,
+        .location = call->location,
+        .name = f->name,
+        .qualifier = name.ns,
+        .enum_id = result_enum != NULL ? result_enum->created_us : 0});
+
     struct kl_expr *args[KL_ROUTINE_ARGUMENTS_MAX];
     PgQuery__Node *nodes[KL_ROUTINE_ARGUMENTS_MAX];
     bool matches = order_arguments(call, &header, nodes);
     for (size_t i = 0; matches && i < call->n_args; i++) {
         KL_TRY(bind_expr(b, nodes[i], &args[i], err));
+        kl_uses__mark_label(args[i], c.routine->variables[i].column.declared.enum_type);
         kl_expr_expect(&b->eb, args[i], c.routine->variables[i].column.type);
         matches = accepts_argument(args[i]->type, c.routine->variables[i].column.type);
     }
@@ -474,7 +485,8 @@ static enum kl_rc bind_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, con
 
 enum kl_rc kl_sql__bind_routine_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, const PgQuery__FuncCall *call,
     struct kl_expr **ret, struct kl_err *err) {
-    return bind_call(b, bind_expr, call, true, ret, err);
+    /* A definition does not depend on the objects in a function's body. */
+    return bind_call(b, bind_expr, call, !kl_uses__is_active(), ret, err);
 }
 
 /* ---- calls that are whole statements ---- */

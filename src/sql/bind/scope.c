@@ -1,6 +1,7 @@
 /* Resolves column and relation names in a scope and in its enclosing scopes. */
 #include "sql/bind/scope.h"
 #include "sql/bind/bind_enum.h"
+#include "sql/bind/uses.h"
 
 #include <strings.h>
 
@@ -9,6 +10,18 @@
 
 static bool is_named(const char *stored, const char *written) {
     return stored != NULL && written != NULL && strncasecmp(stored, written, NAME_BYTES) == 0;
+}
+
+void kl_scope__record_use(const struct kl_scope_column *c, int location, size_t star_position) {
+    kl_uses__add(&(struct kl_use){.kind = KL_USE_COLUMN,
+        .location = location,
+        .star_position = star_position,
+        .name = c->result_col.name.ptr,
+        .qualifier = c->qualifier,
+        .depth = c->depth,
+        .table = c->table,
+        .column = c->column,
+        .enum_id = c->expr->enum_type != NULL ? c->expr->enum_type->created_us : 0});
 }
 
 /* ---- adding items ---- */
@@ -46,6 +59,8 @@ enum kl_rc kl_scope__add(struct kl_select_scope *s, const struct kl_scope_item *
     KL_TRY(reserve_columns(s, item->n_columns));
     s->items[s->n_items++] = *item;
     for (size_t i = 0; i < item->n_columns; i++) {
+        item->columns[i].qualifier = item->name;
+        item->columns[i].depth = s->depth;
         s->columns[s->n_columns++] = &item->columns[i];
     }
     return KL_OK;
@@ -110,12 +125,15 @@ static enum kl_rc merge_pair(struct kl_select_scope *s, const size_t at[2], PgQu
     if (merged == NULL) {
         return kl_sql__no_memory(p->err);
     }
+    kl_scope__record_use(l, -1, 0);
+    kl_scope__record_use(r, -1, 0);
     *merged = is_right ? *r : *l;
     KL_TRY(kl_sql__enum_unify(&s->binder, pair, 2, "JOIN/USING", p->err));
     if (kind == PG_QUERY__JOIN_TYPE__JOIN_FULL || l->expr->type.id != r->expr->type.id) {
         merged->result_col = (struct kl_sink_col){.name = merged->result_col.name};
         KL_TRY(kl_expr__unify(p->eb, pair, 2, "JOIN/USING", 0, &merged->result_col.type, p->err));
         merged->expr = pair[is_right];
+        merged->qualifier = NULL; /* the column differs from those of both sides */
     }
     if (kind == PG_QUERY__JOIN_TYPE__JOIN_FULL) {
         KL_TRY(kl_expr_call(p->eb, KL_S("coalesce"), pair, 2, 0, &merged->expr, p->err));
@@ -244,6 +262,7 @@ const struct kl_scope_column *kl_scope__column(const struct kl_select_scope *s, 
     if (find_column(s, ref, &c) != 1) {
         return NULL;
     }
+    kl_scope__record_use(c, ref->location, 0);
     kl_planner__count_repeated(s->planner, c->expr);
     return c;
 }

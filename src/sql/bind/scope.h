@@ -11,6 +11,11 @@ struct kl_scope_column {
     const struct kl_row_value *row; /* the names and types of the fields, if the column holds a row as JSON */
     bool is_system;                 /* true for _seq and _deleted */
     bool is_hidden; /* true for tableoid and xmin of a catalog relation, system columns that `*` never includes */
+    /* The origin of the column, for kl_scope__record_use. */
+    const char *qualifier;          /* name of its FROM item, or NULL */
+    unsigned depth;                 /* depth of that item's scope */
+    const struct kl_table *table;   /* its table or view, or NULL */
+    const struct kl_column *column; /* its definition in `table` */
 };
 /* A named item of a FROM clause. */
 struct kl_scope_item {
@@ -94,6 +99,8 @@ enum kl_rc kl_scope__merge_columns(
 enum kl_rc kl_scope__copy_columns(struct kl_select_scope *s, size_t from, size_t to, struct kl_scope_item *item);
 /* Returns the column that a reference resolves to, or NULL if the reference is unknown or ambiguous. */
 const struct kl_scope_column *kl_scope__column(const struct kl_select_scope *s, const PgQuery__ColumnRef *ref);
+/* Records that a stored definition uses a column. The last two arguments are those of struct kl_use (uses.h). */
+void kl_scope__record_use(const struct kl_scope_column *c, int location, size_t star_position);
 /* Implements kl_binder.bind_column by resolving the reference in b->scope. Fails if it is unknown or ambiguous. */
 enum kl_rc kl_scope__bind_column(
     struct kl_binder *b, const PgQuery__ColumnRef *ref, struct kl_expr **ret, struct kl_err *err);

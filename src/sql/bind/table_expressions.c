@@ -3,6 +3,7 @@
 #include "sql/bind/binder.h"
 #include "sql/bind/bind_group.h"
 #include "types/array.h"
+#include "sql/bind/uses.h"
 
 #include <stdlib.h>
 
@@ -91,7 +92,9 @@ enum kl_rc kl_sql_table_expressions(
         struct kl_table_expressions *all = kl_xcalloc(1, sizeof(*all));
         struct kl_arena *none = NULL;
         kl_arena_init(&all->arena, ARENA_BYTES);
+        kl_uses__pause();
         enum kl_rc rc = bind_all(t, all, err);
+        kl_uses__resume();
         if (rc != KL_OK || !atomic_compare_exchange_strong(&((struct kl_table *)t)->expressions, &none, &all->arena)) {
             kl_arena_deinit(&all->arena);
             free(all);

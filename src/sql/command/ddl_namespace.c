@@ -21,7 +21,8 @@ static enum kl_rc parse_drop(struct kl_parser *p, bool only_empty) {
         return kl_sql__unsupported_here(
             p, "DROP SCHEMA of several schemas", "Use a separate DROP SCHEMA for each schema.");
     }
-    p->plan->only_empty = !kl_sql__take(p, "cascade") && (kl_sql__take(p, "restrict") || only_empty);
+    p->plan->cascade = kl_sql__take(p, "cascade");
+    p->plan->only_empty = !p->plan->cascade && (kl_sql__take(p, "restrict") || only_empty);
     bool is_public = kl_cat_namespace(p->ctx->cat, p->plan->name) == NULL && kl_slice_ieq_str(p->plan->name, "public");
     /* tools reset a database with DROP SCHEMA public, so the default namespace is emptied but not dropped */
     p->plan->truncate = is_public && only_empty;

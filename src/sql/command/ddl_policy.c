@@ -169,7 +169,6 @@ static enum kl_rc warn_of_subqueries(struct kl_parser *p, const struct kl_policy
  * clauses keep their values from `base`. */
 static enum kl_rc take_clauses(struct kl_parser *p, struct kl_policy base) {
     struct kl_policy *policy = KL_ARENA_NEW(p->arena, struct kl_policy);
-    uint64_t names;
     if (policy == NULL) {
         return kl_sql__no_memory(p->err);
     }
@@ -191,7 +190,7 @@ static enum kl_rc take_clauses(struct kl_parser *p, struct kl_policy base) {
         return KL_E_INVALID_SQL;
     }
     p->plan->alter->policy = policy;
-    KL_TRY(kl_sql_check_policy(p->ctx, p->plan->table, policy, &names, p->err));
+    KL_TRY(kl_sql_check_policy(p->ctx, p->plan->table, policy, p->err));
     return warn_of_subqueries(p, policy);
 }
 

@@ -116,7 +116,8 @@ enum kl_rc kl_sql__parse_alter_type(struct kl_parser *p) {
 
 enum kl_rc kl_sql__parse_drop_type(struct kl_parser *p) {
     KL_TRY(begin_statement(p, KL_PLAN_DROP_TYPE, KL_ENUM_DROP));
-    p->plan->enum_change->cascade = kl_sql__take(p, "cascade");
+    p->plan->cascade = kl_sql__take(p, "cascade");
+    p->plan->enum_change->cascade = p->plan->cascade;
     if (p->plan->enum_change->cascade) {
         KL_TRY(may_replace_labels(p));
     } else {

@@ -2,6 +2,7 @@
  * the views that depend on a table. */
 #include "catalog/sequence.h"
 #include "system/pg_catalog/internal.h"
+#include "sql/depend/depend.h"
 
 /* Appends a row that records that `o` depends on `on`. `dep_type` is 'n' (normal: dropping `on` requires CASCADE), 'a'
  * (automatic: `o` is dropped with `on`) or 'i' (internal: `o` is part of `on`). */
@@ -86,31 +87,51 @@ static void add_default_dependencies(struct kl__pg_rows *r, const struct kl__pg_
     }
 }
 
-struct view_walk {
-    struct kl__pg_rows *rows;
-    const struct kl__pg_object *rule;
-};
+/* Appends the dependencies of a view's rule on the columns of `t` that it uses, or on `t` itself if there are none. */
+static void add_relation_uses(
+    struct kl__pg_rows *r, const struct kl__pg_object *rule, const struct kl_uses *uses, const struct kl_table *t) {
+    const struct kl__pg_object *relation = kl__pg_object_of(r->catalog, t);
+    if (relation == NULL || !kl__pg_is_user_defined(relation)) {
+        return;
+    }
 
-static void add_view_dependency(void *ctx, struct kl_slice ns, struct kl_slice name) {
-    struct view_walk *w = ctx;
-    const struct kl_cat *cat = w->rows->catalog->cat;
-    ns = kl_cat_resolve_namespace(cat, ns.len > 0 ? ns : kl_slice_str(w->rule->table->view_ns));
-    const struct kl_table *t = kl_cat_table(cat, ns, name);
-    const struct kl__pg_object *named = t != NULL ? kl__pg_object_of(w->rows->catalog, t) : NULL;
-    if (named != NULL) {
-        add_dependency(w->rows, w->rule, named, 0, 'n');
+    bool is_listed[KL_ROW_MAX_COLS] = {0}, has_columns = false;
+    for (size_t i = 0; i < uses->n; i++) {
+        const struct kl_use *use = &uses->items[i];
+        if (use->kind == KL_USE_COLUMN && use->table == t && !is_listed[use->column - t->cols]) {
+            is_listed[use->column - t->cols] = has_columns = true;
+            add_dependency(r, rule, relation, kl__pg_attnum(t, use->column), 'n');
+        }
+    }
+    if (!has_columns) {
+        add_dependency(r, rule, relation, 0, 'n');
     }
 }
 
-/* Appends the dependencies of a view's rule. They refer to whole tables, whereas PostgreSQL lists individual
- * columns. */
+/* Appends the dependencies of a view's rule on its view, and on the relations that it reads. */
 static enum kl_rc add_rule_dependencies(struct kl__pg_rows *r, const struct kl__pg_object *o, struct kl_err *err) {
     add_dependency(r, o, o->relation, 0, 'i');
     KL_TRY(kl_deadline_check(r->catalog->until, err));
     if (!kl__pg_sees_views(r->catalog)) {
         return KL_OK;
     }
-    return kl_sql_each_relation(o->table->view_sql, add_view_dependency, &(struct view_walk){r, o}, err);
+
+    /* A view that a restore has broken still depends on the relations that were found before the error. */
+    const struct kl_definition view = kl_definition_of_view(o->table);
+    struct kl_uses uses;
+    (void)!kl_definition_uses(&view, r->catalog->cat, &uses, &(struct kl_err){0});
+
+    struct kl_map listed;
+    kl_map_init(&listed);
+    for (size_t i = 0; i < uses.n; i++) {
+        struct kl_use *use = &uses.items[i];
+        if (use->kind == KL_USE_RELATION && kl_map_put(&listed, use->table->qualified, use) == NULL) {
+            add_relation_uses(r, o, &uses, use->table);
+        }
+    }
+    kl_map_deinit(&listed);
+    kl_uses_deinit(&uses);
+    return KL_OK;
 }
 
 enum kl_rc kl__pg_fill_depend(struct kl__pg_rows *r, struct kl_err *err) {

@@ -1,0 +1,224 @@
+/* Maintains the invariant that DDL never changes what a stored definition refers to.
+ *
+ * Definitions are stored as text, and their names are resolved at each use. For example, after `members.room` is
+ * renamed, `room` in a policy's subquery would resolve to the outer row's column, and be true for every user. change.c
+ * therefore calls this file after every operation, to compare the dependency graphs (sql/depend/) before and after it.
+ *
+ * The catalog itself updates or removes the parts of a table that refer to a renamed or dropped object, such as foreign
+ * keys and triggers. This file decides whether the statement was allowed to remove them. Policies are never rewritten
+ * or dropped implicitly, because dropping a restrictive policy would reveal rows.
+ *
+ * Runs on the thread that changes the catalog. */
+#include "query/ddl/dependents.h"
+#include "catalog/routine.h"
+#include "catalog/view.h"
+#include "sql/depend/depend.h"
+
+#define DESCRIPTION_BYTES 320
+
+/* ---- errors ---- */
+
+/* Reports that a definition cannot keep its meaning. */
+static enum kl_rc fail_changed(const struct kl_definition *old, const char *reason, struct kl_err *err) {
+    char name[DESCRIPTION_BYTES];
+    kl_definition_describe(old, name, sizeof(name));
+    kl_fail_state(err, KL_E_EXEC, KL_STATE_DEPENDENT_OBJECTS_STILL_EXIST,
+        "cannot make this change because %s depends on what it changes: %s", name, reason);
+    kl_err_hint(err, "Drop the dependent object, make the change and create the object again. Use one transaction so "
+                     "that other sessions never see it missing.");
+    return KL_E_EXEC;
+}
+
+/* Reports that a definition uses a dropped object, and that the statement has no CASCADE. */
+static enum kl_rc fail_dropped(const struct kl_definition *old, const struct kl_use *use, struct kl_err *err) {
+    static const char *const nouns[] = {[KL_USE_RELATION] = "table",
+        [KL_USE_COLUMN] = "column",
+        [KL_USE_TYPE] = "type",
+        [KL_USE_FUNCTION] = "function",
+        [KL_USE_LABEL] = "the type of label",
+        [KL_USE_SEQUENCE] = "sequence"};
+    bool is_view = use->kind == KL_USE_RELATION && use->table->type == KL_TABLE_VIEW;
+    char name[DESCRIPTION_BYTES];
+    kl_definition_describe(old, name, sizeof(name));
+    kl_fail_state(err, KL_E_EXEC, KL_STATE_DEPENDENT_OBJECTS_STILL_EXIST,
+        "cannot drop %s %s because other objects depend on it: %s depends on it", is_view ? "view" : nouns[use->kind],
+        use->name, name);
+    kl_err_hint(err, "Drop the dependent objects first, or use DROP ... CASCADE to drop them too.");
+    return KL_E_EXEC;
+}
+
+/* ---- dropped objects ---- */
+
+/* Returns true if `t` appears later in the list of the current DROP TABLE a, b or DROP VIEW a, b. */
+static bool is_dropped_later(const struct kl__ddl *d, const struct kl_table *t) {
+    enum kl_plan_kind kind = d->stmt->bound.plan->kind;
+    if (t == NULL || (kind != KL_PLAN_DROP_TABLE && kind != KL_PLAN_DROP_VIEW)) {
+        return false;
+    }
+    for (size_t i = 1; d->stmt->piece + i < d->stmt->n_pieces; i++) {
+        const struct kl__stmt *s = d->stmt + i;
+        if (s->is_bound && s->bound.plan->table != NULL && s->bound.plan->table->id == t->id) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Returns the first use of a dropped relation, or else of any dropped object, or NULL. A view that is dropped later
+ * counts already, because its readers may no longer bind by then. */
+static const struct kl_use *find_dropped(
+    const struct kl__ddl *d, const struct kl_transition *x, const struct kl_definition *old) {
+    const struct kl_use *found = NULL;
+    for (size_t i = 0; i < old->uses.n; i++) {
+        const struct kl_use *use = &old->uses.items[i];
+        struct kl_use now;
+        bool exists = kl_transition_follow(x, use, &now);
+        if (use->kind == KL_USE_RELATION &&
+            (!exists || (use->table->type == KL_TABLE_VIEW && is_dropped_later(d, use->table)))) {
+            return use;
+        }
+        if (!exists && found == NULL) {
+            found = use;
+        }
+    }
+    return found;
+}
+
+/* Drops a definition that uses a dropped object, if the statement allows that. */
+static enum kl_rc drop_dependent(
+    struct kl__ddl *d, const struct kl_definition *old, const struct kl_use *use, struct kl_err *err) {
+    bool can_drop = old->kind == KL_DEFINITION_VIEW || old->kind == KL_DEFINITION_FUNCTION;
+    if (!can_drop) {
+        return fail_changed(old, "it uses a dropped object", err);
+    }
+    if (!d->stmt->bound.plan->cascade) {
+        return fail_dropped(old, use, err);
+    }
+    if (!kl_role_is_admin(d->stmt->session.role)) {
+        const char *noun = old->kind == KL_DEFINITION_VIEW ? "view" : "function";
+        return kl_fail(err, KL_E_PERMISSION_DENIED,
+            "%s \"%s.%s\" depends on this object, and only DBA or System roles can drop %ss", noun, old->ns, old->name,
+            noun);
+    }
+
+    if (old->kind == KL_DEFINITION_VIEW) {
+        return kl_cat_drop_table(d->catalog, kl_slice_str(old->ns), kl_slice_str(old->name), err);
+    }
+    return kl_cat_change_function(
+        d->catalog, (struct kl_qualified){old->ns, old->name}, NULL, kl__ddl_now_us(d->run->engine), err);
+}
+
+/* ---- changed objects ---- */
+
+/* Stores a new text for a view whose old text has lost its meaning, or fails if that does not restore the meaning. */
+static enum kl_rc rewrite_view(struct kl__ddl *d, const struct kl_transition *x, const struct kl_definition *old,
+    struct kl_definition now, struct kl_err *err) {
+    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf text = {0};
+    kl_transition_rewrite_view(x, old, &text);
+    kl_buf_putc(&text, '\0');
+    if (text.failed) {
+        return fail_changed(old, "its query would be too long", err);
+    }
+
+    struct kl_err reason = {0};
+    now.text = kl_slice_str(text.data);
+    if (kl_transition_compare(x, old, &now, &reason) != KL_OK) {
+        /* The reason can quote the query, which only administrators may read. */
+        bool may_see = kl_role_is_admin(d->stmt->session.role);
+        return fail_changed(old, may_see ? reason.msg : "its meaning would change", err);
+    }
+    return kl_cat_set_view_text(d->catalog, now.table, text.data, kl__ddl_now_us(d->run->engine), err);
+}
+
+/* Handles a definition that was already broken, for example by a restore. A change that repairs a policy determines
+ * which rows it allows, so only a caller who bypasses the table's policies may make such a change. */
+static enum kl_rc check_repair(
+    const struct kl__ddl *d, const struct kl_transition *x, const struct kl_definition *now, struct kl_err *err) {
+    if (now->kind != KL_DEFINITION_POLICY || kl_auth_bypasses_policies_of(&d->stmt->session, now->table)) {
+        return KL_OK;
+    }
+    struct kl_uses uses;
+    struct kl_err ignored = {0};
+    bool is_valid = kl_definition_uses(now, x->after, &uses, &ignored) == KL_OK;
+    kl_uses_deinit(&uses);
+    return is_valid ? fail_changed(now, "only an administrator can repair it", err) : KL_OK;
+}
+
+/* Returns true if the statement itself gives the definition a new meaning. */
+static bool is_redefined(const struct kl_plan *p, const struct kl_definition *old, const struct kl_definition *now) {
+    switch (old->kind) {
+    case KL_DEFINITION_VIEW:
+        return p->kind == KL_PLAN_CREATE_VIEW && old->table != now->table;
+    case KL_DEFINITION_FUNCTION:
+    case KL_DEFINITION_DEFAULT:
+        return !kl_slice_eq(old->text, now->text);
+    case KL_DEFINITION_COLUMN:
+        return p->kind == KL_PLAN_ALTER_TABLE;
+    default:
+        return false;
+    }
+}
+
+/* Keeps, rewrites or drops one definition. The definitions that it uses have already been updated. */
+static enum kl_rc update_dependent(
+    struct kl__ddl *d, const struct kl_transition *x, const struct kl_definition *old, struct kl_err *err) {
+    const struct kl_plan *p = d->stmt->bound.plan;
+    struct kl_definition now;
+    bool exists = kl_definition_find(old, x->after, &now);
+    if (is_dropped_later(d, old->table) || (exists && is_redefined(p, old, &now))) {
+        return KL_OK;
+    }
+    if (!old->is_valid) {
+        return exists ? check_repair(d, x, &now, err) : KL_OK;
+    }
+
+    const struct kl_use *dropped = find_dropped(d, x, old);
+    if (!exists) {
+        /* A definition needs no CASCADE to be dropped with its own table, or with a column of that table. */
+        bool needs_cascade = dropped != NULL && old->table != NULL && dropped->table != old->table &&
+                             kl_cat_table_by_id(x->after, old->table->id) != NULL;
+        return needs_cascade && !p->cascade ? fail_dropped(old, dropped, err) : KL_OK;
+    }
+    if (dropped != NULL) {
+        return drop_dependent(d, old, dropped, err);
+    }
+
+    struct kl_err reason = {0};
+    if (kl_transition_compare(x, old, &now, &reason) == KL_OK) {
+        return KL_OK;
+    }
+    return old->kind == KL_DEFINITION_VIEW ? rewrite_view(d, x, old, now, err) : fail_changed(old, reason.msg, err);
+}
+
+enum kl_rc kl__ddl_update_dependents(struct kl__ddl *d, struct kl_err *err) {
+    const struct kl_transition x = {.before = kl__writer_current()->cat, .after = kl_catalog_draft(d->catalog)};
+    if (x.before == x.after) {
+        return KL_OK;
+    }
+
+    __attribute__((cleanup(kl_definitions_deinit))) struct kl_definitions affected = {0};
+    kl_transition_affected(&x, &affected);
+    for (size_t i = 0; i < affected.n; i++) {
+        KL_TRY(update_dependent(d, &x, &affected.items[i], err));
+        KL_ASSERT(kl_catalog_draft(d->catalog) == x.after); /* operations modify the draft in place */
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__ddl_check_restored_policies(struct kl_catalog *catalog, struct kl_err *err) {
+    const struct kl_transition x = {
+        .before = kl__writer_current()->cat, .after = kl_catalog_draft(catalog), .is_restore = true};
+    __attribute__((cleanup(kl_definitions_deinit))) struct kl_definitions affected = {0};
+    kl_transition_affected(&x, &affected);
+
+    for (size_t i = 0; i < affected.n; i++) {
+        const struct kl_definition *old = &affected.items[i];
+        struct kl_definition now;
+        struct kl_err reason = {0};
+        if (old->kind == KL_DEFINITION_POLICY && old->is_valid && kl_definition_find(old, x.after, &now) &&
+            kl_transition_compare(&x, old, &now, &reason) != KL_OK) {
+            return fail_changed(old, reason.msg, err);
+        }
+    }
+    return KL_OK;
+}

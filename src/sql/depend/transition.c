@@ -1,0 +1,378 @@
+/* Compares the meaning of definitions in two catalog snapshots. See depend.h.
+ *
+ * Binding every definition for each DDL statement would be too slow. A name can resolve differently only if an object
+ * of that name, or a relation that the text names, has changed. A search for words therefore selects the candidates,
+ * and only those are bound. */
+#include "catalog/routine.h"
+#include "catalog/sequence.h"
+#include "sql/depend/depend.h"
+#include "sql/bind/table_expressions.h"
+
+#include <ctype.h>
+#include <stdlib.h>
+
+/* ---- following objects ---- */
+
+static const struct kl_enum *enum_by_id(const struct kl_cat *cat, int64_t id) {
+    for (size_t i = 0; i < kl_cat_n_namespaces(cat); i++) {
+        const struct kl_enums *enums = kl_cat_namespace_at(cat, i)->enums;
+        for (size_t k = 0; enums != NULL && k < enums->n; k++) {
+            if (enums->all[k].created_us == id) {
+                return &enums->all[k];
+            }
+        }
+    }
+    return NULL;
+}
+
+/* Returns the new spelling of a label, or NULL if it is unknown. A rename keeps all positions. */
+static const char *follow_label(const struct kl_enum *old, const struct kl_enum *now, const char *label) {
+    int position = kl_enum_position(old, kl_slice_str(label));
+    if (position >= 0 && old->n_labels == now->n_labels) {
+        return now->labels[position];
+    }
+    return kl_enum_position(now, kl_slice_str(label)) >= 0 ? label : NULL;
+}
+
+static bool keeps_label(const struct kl_enum *old, const struct kl_enum *now, size_t i) {
+    if (i < now->n_labels && strcmp(old->labels[i], now->labels[i]) == 0) {
+        return true;
+    }
+    return old->n_labels != now->n_labels && kl_enum_position(now, kl_slice_str(old->labels[i])) >= 0;
+}
+
+static const struct kl_table *follow_table(const struct kl_transition *x, const struct kl_table *t) {
+    if (t->type == KL_TABLE_SYSTEM) {
+        return t;
+    }
+    const struct kl_table *now = kl_cat_table_by_id(x->after, t->id);
+    /* A sequence gets a new ID when the first USER table uses it. */
+    if (now == NULL && (x->is_restore || kl_table_is_sequence(t))) {
+        return kl_cat_table(x->after, kl_slice_str(t->ns), kl_slice_str(t->name));
+    }
+    return now;
+}
+
+/* Finds a column in a later version of its table. Views are matched by name, because replacing one renumbers them. */
+static const struct kl_column *follow_column(const struct kl_table *now, const struct kl_column *c) {
+    bool by_name = now->type == KL_TABLE_VIEW || now->type == KL_TABLE_SYSTEM;
+    for (size_t i = 0; i < now->n_cols; i++) {
+        if (by_name ? strcmp(now->cols[i].name, c->name) == 0 : now->cols[i].id == c->id) {
+            return &now->cols[i];
+        }
+    }
+    return NULL;
+}
+
+/* Returns the new name of a function, or NULL. Functions have no IDs, so a rename shows as a new name with the same
+ * definition. */
+static const char *follow_function(const struct kl_transition *x, struct kl_qualified name) {
+    if (kl_cat_function(x->after, name) != NULL) {
+        return name.name;
+    }
+    const struct kl_function *old = kl_cat_function(x->before, name);
+    const struct kl_namespace *ns = kl_cat_namespace(x->after, kl_slice_str(name.ns));
+    for (size_t i = 0; ns != NULL && ns->functions != NULL && i < ns->functions->n; i++) {
+        const struct kl_function *f = &ns->functions->all[i];
+        if (strcmp(f->definition, old->definition) == 0 &&
+            kl_cat_function(x->before, (struct kl_qualified){name.ns, f->name}) == NULL) {
+            return f->name;
+        }
+    }
+    return NULL;
+}
+
+bool kl_transition_follow(const struct kl_transition *x, const struct kl_use *use, struct kl_use *ret) {
+    *ret = *use;
+    if (use->kind == KL_USE_FUNCTION) {
+        ret->name = follow_function(x, (struct kl_qualified){use->qualifier, use->name});
+        return ret->name != NULL;
+    }
+    if (use->kind == KL_USE_TYPE || use->kind == KL_USE_LABEL) {
+        const struct kl_enum *old = enum_by_id(x->before, use->enum_id), *now = enum_by_id(x->after, use->enum_id);
+        if (old == NULL || now == NULL) {
+            return false;
+        }
+        ret->name = use->kind == KL_USE_TYPE ? now->name : follow_label(old, now, use->name);
+        return ret->name != NULL;
+    }
+    if (use->table == NULL) {
+        return true;
+    }
+
+    ret->table = follow_table(x, use->table);
+    if (ret->table == NULL) {
+        return false;
+    }
+    if (use->kind == KL_USE_RELATION) {
+        ret->name = ret->table->name;
+        return true;
+    }
+
+    ret->column = follow_column(ret->table, use->column);
+    if (ret->column == NULL) {
+        return false;
+    }
+    if (use->kind == KL_USE_SEQUENCE) {
+        return ret->column->def.kind == KL_DEFAULT_SEQUENCE;
+    }
+    if (strcmp(use->name, use->column->name) == 0) { /* otherwise the name is an alias */
+        ret->name = ret->column->name;
+    }
+    return true;
+}
+
+/* ---- selecting candidates ---- */
+
+/* A set of lowercase words. */
+struct words {
+    struct kl_map map;
+    bool has_all;
+};
+
+static bool is_word_byte(char c) { return isalnum((unsigned char)c) || c == '_'; }
+
+/* Consumes the next word of *text, and returns it in `buffer`, folded and truncated like an identifier. Returns an
+ * empty slice at the end. Quotes are ignored, because strings can name objects too. */
+static struct kl_slice next_word(struct kl_slice *text, char buffer[KL_NAME_PARSED_BYTES]) {
+    size_t at = 0, n = 0;
+    while (at < text->len && !is_word_byte(text->ptr[at])) {
+        at++;
+    }
+    for (; at < text->len && is_word_byte(text->ptr[at]); at++) {
+        if (n < KL_NAME_PARSED_BYTES) {
+            buffer[n++] = (char)tolower((unsigned char)text->ptr[at]);
+        }
+    }
+    *text = kl_slice_from(*text, at);
+    return kl_slice(buffer, n);
+}
+
+static void add_name(struct words *w, struct kl_slice name) {
+    char buffer[KL_NAME_PARSED_BYTES];
+    struct kl_slice key = next_word(&name, buffer);
+    if (key.len == 0) {
+        w->has_all = true;
+    } else {
+        kl_map_put(&w->map, key, w);
+    }
+}
+
+static bool mentions(const struct words *w, struct kl_slice text) {
+    if (w->has_all || memmem(text.ptr, text.len, "&\"", 2) != NULL) { /* U&"..." can spell any name */
+        return true;
+    }
+    char buffer[KL_NAME_PARSED_BYTES];
+    for (struct kl_slice word; (word = next_word(&text, buffer)).len > 0;) {
+        if (kl_map_get(&w->map, word) != NULL) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static bool same_type(const struct kl_column *a, const struct kl_column *b) {
+    const struct kl_enum *x = a->declared.enum_type, *y = b->declared.enum_type;
+    return kl_type_same(a->type, b->type) && (x != NULL && y != NULL ? x->created_us == y->created_us : x == y);
+}
+
+static struct kl_slice sequence_name(const struct kl_column *c) {
+    return c->def.kind == KL_DEFAULT_SEQUENCE ? kl_val_slice(&c->def.value) : KL_S("");
+}
+
+/* Returns true if two versions of a table are alike for binding. The primary key matters for GROUP BY. */
+static bool binds_alike(const struct kl_table *a, const struct kl_table *b) {
+    if (a == NULL || b == NULL || a->n_cols != b->n_cols || !kl_slice_eq(a->qualified, b->qualified)) {
+        return false;
+    }
+    for (size_t i = 0; i < a->n_cols; i++) {
+        const struct kl_column *x = &a->cols[i], *y = &b->cols[i];
+        if (x->id != y->id || x->pk_pos != y->pk_pos || strcmp(x->name, y->name) != 0 || !same_type(x, y) ||
+            !kl_slice_eq(sequence_name(x), sequence_name(y))) {
+            return false;
+        }
+    }
+    return a->type != KL_TABLE_VIEW || (strcmp(a->view_sql, b->view_sql) == 0 && strcmp(a->view_ns, b->view_ns) == 0);
+}
+
+/* Adds the names of the objects of `cat` that are missing or different in `other`. */
+static void add_changed_names(struct words *w, const struct kl_cat *cat, const struct kl_cat *other) {
+    for (struct kl_cat_diff diff = {0}; kl_cat_diff(cat, other, &diff);) {
+        const struct kl_table *t = diff.old_table;
+        if (t == NULL || binds_alike(t, diff.new_table)) {
+            continue;
+        }
+        add_name(w, kl_slice_str(t->name));
+        for (size_t i = 0; i < t->n_cols; i++) {
+            if (sequence_name(&t->cols[i]).len > 0) {
+                add_name(w, sequence_name(&t->cols[i]));
+            }
+        }
+    }
+
+    for (size_t i = 0; i < kl_cat_n_namespaces(cat); i++) {
+        const struct kl_namespace *ns = kl_cat_namespace_at(cat, i);
+        const struct kl_namespace *peer = kl_cat_namespace(other, kl_slice_str(ns->name));
+        bool functions_differ = ns->functions != NULL && (peer == NULL || peer->functions != ns->functions);
+        for (size_t k = 0; functions_differ && k < ns->functions->n; k++) {
+            const struct kl_function *f = &ns->functions->all[k];
+            const struct kl_function *g = kl_cat_function(other, (struct kl_qualified){ns->name, f->name});
+            if (g == NULL || strcmp(f->definition, g->definition) != 0) {
+                add_name(w, kl_slice_str(f->name));
+            }
+        }
+
+        bool enums_differ = ns->enums != NULL && (peer == NULL || peer->enums != ns->enums);
+        for (size_t k = 0; enums_differ && k < ns->enums->n; k++) {
+            const struct kl_enum *e = &ns->enums->all[k], *same = enum_by_id(other, e->created_us);
+            if (same == NULL || strcmp(e->name, same->name) != 0) {
+                add_name(w, kl_slice_str(e->name));
+            }
+            for (size_t label = 0; same != NULL && label < e->n_labels; label++) {
+                if (!keeps_label(e, same, label)) {
+                    add_name(w, kl_slice_str(e->labels[label]));
+                }
+            }
+        }
+    }
+}
+
+void kl_transition_affected(const struct kl_transition *x, struct kl_definitions *list) {
+    KL_ASSERT(list->n == 0);
+    struct words changed = {0};
+    add_changed_names(&changed, x->before, x->after);
+    add_changed_names(&changed, x->after, x->before);
+    if (changed.has_all || changed.map.count > 0) {
+        kl_definitions_list(list, x->before);
+    }
+
+    /* Move the candidates to the front. A view or function among them makes its users candidates too. */
+    size_t n = 0;
+    for (bool has_new_name = true; has_new_name;) {
+        has_new_name = false;
+        for (size_t i = n; i < list->n; i++) {
+            const struct kl_definition d = list->items[i];
+            if (!mentions(&changed, d.text) && (d.table == NULL || !mentions(&changed, kl_slice_str(d.table->name)))) {
+                continue;
+            }
+            list->items[i] = list->items[n];
+            list->items[n++] = d;
+            if (d.kind == KL_DEFINITION_VIEW || d.kind == KL_DEFINITION_FUNCTION) {
+                add_name(&changed, kl_slice_str(d.name));
+                has_new_name = true;
+            }
+        }
+    }
+    list->n = n;
+
+    kl_map_deinit(&changed.map);
+    kl_definitions_resolve(list, x->before);
+}
+
+/* ---- comparing ---- */
+
+/* Returns true if two uses in the same snapshot refer to the same object. */
+static bool same_target(const struct kl_use *a, const struct kl_use *b) {
+    if (a->kind == KL_USE_STRING || b->kind == KL_USE_STRING) {
+        /* A string can become a label, or the name of a sequence that did not exist yet. */
+        return a->kind >= KL_USE_STRING && b->kind >= KL_USE_STRING && a->kind != KL_USE_SEQUENCE &&
+               strcmp(a->name, b->name) == 0;
+    }
+    if (a->kind != b->kind || a->table != b->table || a->column != b->column || a->depth != b->depth ||
+        strcmp(a->qualifier, b->qualifier) != 0) {
+        return false;
+    }
+    if (a->kind == KL_USE_TYPE) {
+        return a->enum_id == b->enum_id;
+    }
+    if (a->kind == KL_USE_LABEL || a->kind == KL_USE_FUNCTION) {
+        return strcmp(a->name, b->name) == 0;
+    }
+    return a->table != NULL || kl_name_same(kl_slice_str(a->name), kl_slice_str(b->name));
+}
+
+/* Fails if a string could be a renamed label of the enum. The binder does not recognize labels in all contexts, such as
+ * array literals. */
+static enum kl_rc check_strings(
+    const struct kl_transition *x, const struct kl_uses *uses, int64_t enum_id, struct kl_err *err) {
+    const struct kl_enum *old = enum_by_id(x->before, enum_id), *now = enum_by_id(x->after, enum_id);
+    for (size_t i = 0; old != NULL && now != NULL && old != now && i < old->n_labels; i++) {
+        if (keeps_label(old, now, i)) {
+            continue;
+        }
+        for (size_t k = 0; k < uses->n; k++) {
+            const char *text = uses->items[k].name, *label = old->labels[i];
+            if (uses->items[k].kind == KL_USE_STRING &&
+                (strchr(text, '{') != NULL ? strstr(text, label) != NULL : strcmp(text, label) == 0)) {
+                return kl_fail(err, KL_E_EXEC, "it contains the label \"%s\"", label);
+            }
+        }
+    }
+    return KL_OK;
+}
+
+/* Returns true if a definition can follow a column to its new type. As in PostgreSQL, the expressions of a table can,
+ * and a view cannot. A policy admits the same rows if an integer becomes wider. */
+static bool allows_type(const struct kl_definition *d, const struct kl_column *old, const struct kl_column *now) {
+    if (same_type(old, now)) {
+        return true;
+    }
+    if (d->kind == KL_DEFINITION_POLICY) {
+        return kl_type_is_integer(old->type.id) && kl_sql__is_widening(old->type, now->type);
+    }
+    return d->kind != KL_DEFINITION_VIEW;
+}
+
+/* Compares the uses of `old` with those in the later snapshot, in the order of the text. */
+static enum kl_rc compare_uses(
+    const struct kl_transition *x, const struct kl_definition *old, const struct kl_uses *now, struct kl_err *err) {
+    if (now->n != old->uses.n) {
+        return kl_fail(err, KL_E_EXEC, "it would refer to other objects");
+    }
+
+    for (size_t i = 0; i < now->n; i++) {
+        const struct kl_use *use = &old->uses.items[i];
+        struct kl_use expected;
+        if (!kl_transition_follow(x, use, &expected) || !same_target(&expected, &now->items[i])) {
+            return kl_fail(err, KL_E_EXEC, "the meaning of \"%s\" would change", use->name);
+        }
+        if (use->kind == KL_USE_COLUMN && use->column != NULL && !allows_type(old, use->column, expected.column)) {
+            return kl_fail(err, KL_E_EXEC, "the type of column \"%s\" would change", use->column->name);
+        }
+        if (use->enum_id != 0) {
+            KL_TRY(check_strings(x, &old->uses, use->enum_id, err));
+        }
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_transition_compare(const struct kl_transition *x, const struct kl_definition *old,
+    const struct kl_definition *now, struct kl_err *err) {
+    KL_ASSERT(old->is_valid);
+    __attribute__((cleanup(kl_uses_deinit))) struct kl_uses uses = {0};
+    KL_TRY(kl_definition_uses(now, x->after, &uses, err));
+    return compare_uses(x, old, &uses, err);
+}
+
+enum kl_rc kl_transition_check_merge(const struct kl_cat *side, const struct kl_cat *merged, struct kl_err *err) {
+    const struct kl_transition x = {.before = side, .after = merged};
+    __attribute__((cleanup(kl_definitions_deinit))) struct kl_definitions affected = {0};
+    kl_transition_affected(&x, &affected);
+
+    for (size_t i = 0; i < affected.n; i++) {
+        const struct kl_definition *old = &affected.items[i];
+        struct kl_definition now;
+        struct kl_err reason = {0};
+        /* A definition that the merge took from the other side is checked against that side. */
+        bool is_from_side =
+            kl_definition_find(old, merged, &now) && now.table == old->table && now.text.ptr == old->text.ptr;
+        if (old->is_valid && is_from_side && kl_transition_compare(&x, old, &now, &reason) != KL_OK) {
+            char name[320];
+            kl_definition_describe(old, name, sizeof(name));
+            return kl_fail(err, KL_E_CONFLICT,
+                "could not serialize access: a concurrent schema change conflicts with %s; retry the transaction",
+                name);
+        }
+    }
+    return KL_OK;
+}
