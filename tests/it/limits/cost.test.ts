@@ -178,7 +178,6 @@ describe('known expensive work', () => {
     ['@0::text', 'doubles'],
     ['@0 LIKE @0', 'accents'],
     ['@0 @> @0', 'json_arrays'],
-    ['@0::jsonb[]', 'exponents'],
   ];
   for (const [sql, ...names] of calls) {
     test(sql, async () => assert.equal(await check(expression(sql), names.map(named)), ''));
@@ -212,11 +211,6 @@ describe('known expensive work', () => {
     );
     await eventually(() => assert.match(messages.join(), /e-310,42\]/));
     socket.drop();
-  });
-
-  test('sorting by arrays stops at the timeout', async () => {
-    const key = `${await read(named('empty_strings'), MEDIUM)} || md5(g::text)`;
-    await assertWithinLimits(100, /57014|^$/, query(`SELECT g FROM generate_series(1, 6000) g ORDER BY ${key}`));
   });
 
   test('printing a result stops at the timeout', async () => {

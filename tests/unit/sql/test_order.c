@@ -9,6 +9,7 @@
 #include <stdlib.h>
 
 #include "sql/exec/rows.h"
+#include "types/array.h"
 
 #define KEYS 3
 #define ROWS 700
@@ -80,7 +81,36 @@ static void sort_agrees_with_comparison(void **state) {
     }
 }
 
+/* A few long arrays must exhaust a budget, so the comparisons are charged by size. No item may be lost. */
+static void sorting_arrays_can_be_interrupted(void **state) {
+    struct kl_arena arena = {0};
+    struct kl_array_builder builder = {.arena = &arena, .element = KL_T_INT};
+    struct kl_val array, element = kl_val_int(KL_T_INT, 1);
+    for (size_t i = 0; i < 20000; i++) {
+        kl_array_add(&builder, &element);
+    }
+    assert_int_equal(kl_array_finish(&builder, NULL, &array, NULL), KL_OK);
+
+    struct kl_order_item items[16];
+    for (size_t i = 0; i < KL_LEN(items); i++) {
+        vals[i][0] = array;
+        vals[i][1] = kl_val_i64((int64_t)(i * 7 % KL_LEN(items)));
+        items[i].keys = vals[i];
+    }
+    const struct kl_order_key order[2] = {0};
+    struct kl_steps brief = kl_steps_brief(), late = kl_steps_with_deadline((struct kl_deadline){.deadline_ns = 1});
+    assert_int_equal(kl_order_sort(order, 2, items, KL_LEN(items), &brief, NULL), KL_E_COSTLY);
+    assert_int_equal(kl_order_sort(order, 2, items, KL_LEN(items), &late, NULL), KL_E_TIMEOUT);
+
+    assert_int_equal(kl_order_sort(order, 2, items, KL_LEN(items), NULL, NULL), KL_OK);
+    for (size_t i = 0; i < KL_LEN(items); i++) {
+        assert_int_equal(items[i].keys[1].i, i);
+    }
+    kl_arena_deinit(&arena);
+}
+
 int main(void) {
-    const struct CMUnitTest tests[] = {cmocka_unit_test(sort_agrees_with_comparison)};
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(sort_agrees_with_comparison), cmocka_unit_test(sorting_arrays_can_be_interrupted)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
