@@ -24,6 +24,7 @@ struct kl__undo_table {
     struct kl_map rows;
     struct kl_map deleted;  /* UNDO only: the rows that the changes deleted, by origin_seq */
     int64_t first_seq;      /* UNDO only: _seq of the first row that the oldest change wrote to this table */
+    bool has_reverted_rows; /* UNDO only: a row has been reverted, or will be in the next step */
     struct kl_map triggers; /* UNDO only: maps an event to its struct kl__undo_triggers */
 };
 
@@ -55,6 +56,7 @@ struct kl__undo_row {
     const struct kl__undo_triggers *triggers; /* those that the write fires; NULL if the table has none */
     bool is_pending;                          /* the next step must decide about this row */
     bool is_written;                          /* the current step replaces version `current` with version `target` */
+    bool is_modified;                         /* a BEFORE trigger has replaced a value that the undo restores */
     const char *outcome;                      /* set once a step or its triggers have reverted the row */
     const char *skipped;                      /* the reason why the row is left unchanged; NULL if it is not skipped */
     /* Rows that are connected by updates of primary keys form a group, which is reverted or skipped as a whole. This is
@@ -131,7 +133,7 @@ enum kl_rc kl__undo_write_rows(struct kl__undo *u);
  * `is_untouched` is false if the row was updated after the changes to undo. Returns a row error if the row must be
  * skipped. */
 enum kl_rc kl__undo_fire_before(struct kl__undo *u, struct kl__undo_row *r, bool is_untouched);
-/* If the step fires AFTER triggers, moves the rows that fire none to the next step where possible. The triggers may
+/* If the step fires AFTER triggers, moves the rows that they may change to the next step where possible. They may
  * revert those rows themselves, and reverting a row twice could violate a constraint. */
 enum kl_rc kl__undo_postpone_rows(struct kl__undo *u);
 /* Fires the AFTER triggers for the rows that the step has written. Any error fails the statement. */

@@ -58,7 +58,8 @@ static enum kl_rc open_versions(struct kl__undo *u, const struct kl__undo_row *r
 
 /* Fires the BEFORE UPDATE triggers, and checks the columns that the undo must not assign: those that were changed
  * later, and those that the caller may not update. They enter the triggers with their current values. The update is
- * allowed if the triggers replace all of them, as for updated_at, because any other update would do so too. */
+ * allowed if the triggers replace all of them, as for updated_at, because any other update would do so too.
+ * A later change of a string is never exempt, because a trigger may have derived its value from the user's input. */
 static enum kl_rc fire_before_update(struct kl__undo *u, struct kl__undo_row *r, struct kl_trigger_row *row) {
     struct kl__undo_table *t = r->undo_table;
     const struct kl_session *s = u->call->ctx->session;
@@ -90,7 +91,8 @@ static enum kl_rc fire_before_update(struct kl__undo *u, struct kl__undo_row *r,
     }
 
     for (size_t i = 0; i < t->table->n_cols; i++) {
-        if ((edited[i] || denied[i]) && kl_val_same(&current[i], &row->new_values[i])) {
+        bool may_hold_input = edited[i] && kl_type_is_varlen(t->table->cols[i].type.id);
+        if (may_hold_input || ((edited[i] || denied[i]) && kl_val_same(&current[i], &row->new_values[i]))) {
             return edited[i] ? kl_fail(u->err, KL_E_CONSTRAINT, "the row has since been changed")
                              : kl_auth_need_privilege(s, t->table, KL_PRIVILEGE_UPDATE, (int)i, u->err);
         }
@@ -109,6 +111,16 @@ static enum kl_rc set_target(struct kl__undo *u, struct kl__undo_row *r, struct 
         if (!kl_slice_eq(kl_key_view(&key), r->identity)) {
             return kl_fail(u->err, KL_E_CONSTRAINT, "a trigger would give the row another primary key");
         }
+    }
+
+    /* Report replaced values, except for the timestamps and counters that any update changes. */
+    struct kl_val *earlier = r->undo_table->a;
+    KL_TRY(kl__undo_open(u, r->undo_table, r->before, earlier));
+    for (size_t i = 0; i < d->table->n_cols; i++) {
+        const struct kl_column *c = &d->table->cols[i];
+        r->is_modified |= c->def.kind != KL_DEFAULT_GENERATED &&
+                          (r->current.bytes.len == 0 || kl_type_is_varlen(c->type.id)) &&
+                          !kl_val_same(&earlier[i], &vals[i]);
     }
 
     struct kl_row_head head;
@@ -134,7 +146,12 @@ enum kl_rc kl__undo_fire_before(struct kl__undo *u, struct kl__undo_row *r, bool
         KL_TRY(fire_before_update(u, r, &row));
     } else {
         KL_TRY(find_triggers(u, t, row.old_values != NULL ? KL_TRIGGER_DELETE : KL_TRIGGER_INSERT, NULL, &r->triggers));
-        KL_TRY(kl_sql_fire_triggers(r->triggers->before, t->table, &t->dml.ev, &row, u->err));
+
+        /* An administrator recovers a deleted row exactly. Its triggers would, for example, record a new author. */
+        const struct kl_session *s = u->call->ctx->session;
+        if (row.old_values != NULL || !kl_role_is_admin(s->role) || s->agent != NULL) {
+            KL_TRY(kl_sql_fire_triggers(r->triggers->before, t->table, &t->dml.ev, &row, u->err));
+        }
     }
     if (row.is_skipped) {
         return kl_fail(u->err, KL_E_CONSTRAINT, "a trigger has discarded the write");
@@ -177,14 +194,20 @@ static enum kl_rc affects_keys(struct kl__undo *u, const struct kl__undo_row *r,
     return KL_OK;
 }
 
+/* Ranks a write by how likely it is to be the cause of others. Triggers usually update counters for inserted and
+ * deleted rows, and a counter can have triggers of its own. */
+static int precedence(const struct kl__undo_row *r) {
+    return fires_after(r) ? 1 + (r->triggers->type != KL_TRIGGER_UPDATE) : 0;
+}
+
 enum kl_rc kl__undo_postpone_rows(struct kl__undo *u) {
-    bool has_triggers = false;
+    int highest = 0;
     for (const struct kl__undo_row *r = u->rows; r != NULL; r = r->next) {
-        has_triggers |= fires_after(r);
+        highest = KL_MAX(highest, precedence(r));
     }
-    for (struct kl__undo_row *r = u->rows; has_triggers && r != NULL; r = r->next) {
+    for (struct kl__undo_row *r = u->rows; highest > 0 && r != NULL; r = r->next) {
         KL_TRY(kl__undo_check_stop(u));
-        if (r->is_written && !fires_after(r) && r->group == NULL) {
+        if (r->is_written && precedence(r) < highest && r->group == NULL) {
             KL_TRY(kl__undo_skip(u, r, affects_keys(u, r, &r->is_written)));
             r->is_pending = !r->is_written && r->skipped == NULL;
             kl_arena_reset(u->scratch);

@@ -465,6 +465,17 @@ static enum kl_rc follow_trigger(struct kl__undo *u, const struct kl_change *c, 
     struct kl_key identity;
     KL_TRY(identify_row(u, t, c->op == KL_CHANGE_DELETE ? old : new, &identity));
     struct kl__undo_row *r = kl_map_get(&t->rows, kl_key_view(&identity));
+    if (r == NULL && c->op == KL_CHANGE_INSERT && t->has_reverted_rows) {
+        /* The new row compensates for a reverted one, as in a ledger, or replaces it under a generated key. Keeping it
+         * would count the undo twice. */
+        if (is_partial) {
+            kl_fail(u->err, KL_E_EXEC, "cannot undo only some rows, because triggers add rows to table %s",
+                t->table->qualified.ptr);
+            kl_err_hint(u->err, "Undo the later changes first, or revert the rows with ordinary statements.");
+            return KL_E_EXEC;
+        }
+        KL_TRY(find_row(u, t, new, &r));
+    }
     if (r == NULL || (r->outcome == NULL && !r->is_pending)) {
         return KL_OK;
     }
@@ -494,6 +505,7 @@ static enum kl_rc run_step(struct kl__undo *u) {
         if (r->is_written) {
             set_outcome(r);
         }
+        r->undo_table->has_reverted_rows |= r->is_written || r->is_pending;
         r->is_written = false;
         r->group = r->moved_to = NULL;
     }
@@ -565,11 +577,14 @@ static enum kl_rc send_outcomes(struct kl__undo *u) {
     size_t key_bytes = 0;
     for (const struct kl__undo_row *r = u->rows; r != NULL; r = r->next) {
         const char *outcome = r->outcome;
-        const char *detail = r->has_gap ? "reverted only to an intervening edit; earlier changes are kept" : "";
+        const char *detail = r->is_modified ? "a trigger has modified the earlier values" : "";
+        if (r->has_gap) {
+            detail = "reverted only to an intervening edit; earlier changes are kept";
+        }
         if (r->skipped != NULL || outcome != NULL) {
             key_bytes += r->key.len;
             struct kl_slice key = key_bytes <= KEYS_BYTES ? r->key : KL_SLICE_NONE;
-            if (outcome == NULL) {
+            if (r->skipped != NULL) { /* this includes a reverted row that keeps a later write of a trigger */
                 outcome = "skipped";
                 detail = r->skipped;
             }

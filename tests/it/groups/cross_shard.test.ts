@@ -118,10 +118,10 @@ test('the triggers of an UNDO stay in its scope', async () => {
   await alice.ok('INSERT INTO a.undone VALUES (1)');
   const undo = `UNDO ${await alice.value('SELECT max(change_id) FROM system.changes')}`;
   await alice.fail(undo, 'CROSS_SHARD');
-  await root.ok(logTo('a.undone'));
+  await root.all(`CREATE USER TABLE a.undo_log (id INT); ${logTo('a.undo_log')}`);
   await alice.ok(undo);
-  assert.equal(await alice.value('SELECT id FROM a.undone'), 190);
-  await root.ok('DROP TABLE a.undone');
+  assert.equal(await alice.value('SELECT id FROM a.undo_log'), 190);
+  await root.ok('DROP TABLE a.undone, a.undo_log');
 });
 
 test('UNDO ALL commits once for each scope, and returns one result', async () => {

@@ -527,7 +527,10 @@ describe('triggers', () => {
     const deleted = await change(ann, `DELETE FROM ${t} WHERE true`);
     await trigger('BEFORE INSERT', t, 'NEW.v := upper(NEW.v); NEW.id := NEW.id % 3');
     await root.ok(`CREATE POLICY p ON ${t} AS RESTRICTIVE FOR INSERT WITH CHECK (v <> 'B')`);
-    assert.match(String(await undo(ann, deleted)), /1 returned,2 skipped: policy.*3 skipped: .*another primary key/);
+    assert.match(
+      String(await undo(ann, deleted)),
+      /1 returned: a trigger has modified.*,2 skipped: policy.*3 skipped: .*another primary key/,
+    );
     assert.equal(await rows(ann, t), '1 A');
   });
 
@@ -571,6 +574,58 @@ describe('triggers', () => {
     await ann.all(`INSERT INTO ${t} VALUES (1); UPDATE ${settings} SET v = 'custom' WHERE true`);
     await undo(ann, await change(ann, `DELETE FROM ${t} WHERE true`));
     assert.equal(await rows(ann, settings), '1 custom');
+  });
+
+  test('a row that a trigger creates again under another key is replaced by the earlier one', async () => {
+    const t = await table();
+    const profiles = await table(`id SERIAL PRIMARY KEY, owner INT UNIQUE REFERENCES ${t} ON DELETE CASCADE, v TEXT`);
+    await trigger('AFTER INSERT', t, `INSERT INTO ${profiles} (owner) VALUES (NEW.id)`);
+    await ann.all(`INSERT INTO ${t} VALUES (1); UPDATE ${profiles} SET v = 'custom' WHERE true`);
+    await undo(ann, await change(ann, `DELETE FROM ${t} WHERE true`));
+    assert.equal(await rows(ann, profiles), '1 custom');
+  });
+
+  for (const key of ['SERIAL PRIMARY KEY', 'INT']) {
+    test(`a ledger with the id ${key} stays balanced`, async () => {
+      const [orders, ledger] = [await table(), await table(`id ${key}, v INT`)];
+      await trigger('AFTER INSERT OR DELETE', orders, `INSERT INTO ${ledger} (v) VALUES (${SIGN})`, 'DEFINER');
+      const order = () => change(ann, `INSERT INTO ${orders} VALUES (1), (2)`);
+      await undo(ann, await order());
+      assert.equal(await rows(ann, ledger), '');
+
+      const ordered = await order();
+      await ann.ok(`UPDATE ${orders} SET v = 'edited' WHERE id = 2`);
+      await ann.fail(`UNDO ${ordered}`, undefined, /cannot undo only some rows/);
+      await root.ok(`REVOKE DELETE ON ${ledger} FROM authenticated`);
+      await undo(ann, ordered);
+      assert.deepEqual([await rows(ann, orders), await rows(ann, ledger, 'v')], ['2 edited', '-1, 1, 1']);
+    });
+  }
+
+  test("an administrator's UNDO keeps the author of a deleted row", async () => {
+    const t = await table(undefined, "TYPE = 'SHARED', HISTORY = '1 day'");
+    await root.ok(`CREATE POLICY p ON ${t} USING (v = current_user)`);
+    await trigger('BEFORE INSERT', t, 'NEW.v := current_user');
+    await ann.ok(`INSERT INTO ${t} VALUES (1)`);
+    await undo(root, await change(root, `DELETE FROM ${t} WHERE true`));
+    assert.equal(await rows(ann, t), '1 ann');
+  });
+
+  test('a counter with its own trigger is decremented once', async () => {
+    const [t, counter] = [await table(), await table('id INT PRIMARY KEY, v INT CHECK (v >= 0)')];
+    await ann.ok(`INSERT INTO ${counter} VALUES (1, 0)`);
+    await trigger('AFTER INSERT OR DELETE', t, `UPDATE ${counter} SET v = v + ${SIGN} WHERE true`);
+    await trigger('AFTER UPDATE', counter, 'NULL');
+    await undo(ann, await change(ann, `INSERT INTO ${t} VALUES (1)`));
+    assert.equal(await rows(ann, counter), '1 0');
+  });
+
+  test('a later edit that a trigger has decorated is kept', async () => {
+    const t = await table();
+    await trigger('BEFORE UPDATE', t, "NEW.v := NEW.v || ' (edited)'");
+    const inserted = await change(ann, `INSERT INTO ${t} VALUES (1, 'a')`);
+    await ann.ok(`UPDATE ${t} SET v = 'b' WHERE true`);
+    assert.deepEqual(await undo(ann, inserted), ['1 skipped: the row has since been changed']);
   });
 
   test('UNDO fails if a trigger always changes the reverted row', async () => {
