@@ -293,10 +293,14 @@ static void fail_statement(struct kl__run *r, enum kl_rc rc) {
 
 /* Finishes statement r->current and advances to the next one. Returns false if the caller must stop: either the
  * statement failed, which ends the request, or it was the last part of a split statement (such as DROP TABLE a, b) and
- * the commit of all parts has started. */
+ * the commit of all parts has started, or its withheld result is being sent. */
 static bool end_statement(struct kl__run *r) {
-    kl__slow_check(r, &r->stmts[r->current], r->rc);
     kl__locks_release(&r->locker);
+    if (r->rc == KL_OK && r->compound_results != NULL && !kl__compound_must_commit(r) && kl__compound_send_row(r)) {
+        return false;
+    }
+
+    kl__slow_check(r, &r->stmts[r->current], r->rc);
     if (r->rc != KL_OK) {
         fail_statement(r, r->rc);
         return false;
@@ -310,11 +314,6 @@ static bool end_statement(struct kl__run *r) {
         if (kl__compound_must_commit(r)) {
             kl__compound_before_commit(r);
             kl__open_commit(r);
-            return false;
-        }
-        r->rc = kl__compound_send_row(r);
-        if (r->rc != KL_OK) {
-            fail_statement(r, r->rc);
             return false;
         }
         kl__compound_end(r, true);

@@ -9,6 +9,7 @@
 #include "query/request/function_call.h"
 #include "storage/shard/replicate.h"
 #include "txn/open.h"
+#include "types/cost.h"
 
 #define MESSAGE_BYTES 2000
 
@@ -22,7 +23,8 @@ struct kl__compound_results {
     struct kl_buf messages;
     bool can_restart;
     struct kl__call_retries retries;
-    /* the withheld result of a call that can restart; borrowed from its plan and from the request's arena */
+    struct kl_arena attempt; /* the variables of a block that can restart */
+    /* the withheld result of a call that can restart; borrowed from its plan and from `attempt` */
     const struct kl_sink_col *column;
     const struct kl_val *value;
 };
@@ -75,6 +77,7 @@ enum kl_rc kl__compound_begin(struct kl__run *r) {
     bool is_block = s->bound.plan->kind == KL_PLAN_DO || kl__is_block_call(r, s);
     *g = (struct kl__compound_results){.sink = {forward_begin, forward_row, collect_end, collect_message},
         .to = r->request->sink,
+        .attempt = {.limit = r->request->arena->limit, .charge = r->ctx.charge},
         .has_own_transaction = r->open == NULL,
         .can_restart = is_block && r->open == NULL && r->request->session.connection == NULL};
     if (r->open == NULL) {
@@ -111,25 +114,36 @@ bool kl__compound_restart(struct kl__run *r) {
 
     g->value = NULL;
     g->rows = 0;
+    kl_arena_reset(&g->attempt);
     kl_buf_clear(&g->messages);
     kl_err_clear(r->err);
     r->retries = 1; /* the statement keeps its deadline, and is not audited again */
     return true;
 }
 
-enum kl_rc kl__compound_send_row(struct kl__run *r) {
-    const struct kl__compound_results *g = r->compound_results;
-    if (g->value == NULL) {
-        return KL_OK;
+struct kl_arena *kl__compound_arena(struct kl__run *r) {
+    struct kl__compound_results *g = r->compound_results;
+    return g != NULL && g->can_restart ? &g->attempt : r->request->arena;
+}
+
+static void send_value(struct kl__run *r) {
+    struct kl__compound_results *g = r->compound_results;
+    r->rc = g->to->begin(g->to, g->column, 1, r->err);
+    if (r->rc == KL_OK) {
+        r->rc = g->to->row(g->to, g->value, r->err);
     }
-    enum kl_rc rc = g->to->begin(g->to, g->column, 1, r->err);
-    if (rc == KL_OK) {
-        rc = g->to->row(g->to, g->value, r->err);
-    }
-    if (rc != KL_OK) {
+    if (r->rc != KL_OK) {
         kl_err_prefix(r->err, "the transaction has committed, but its results cannot be sent");
     }
-    return rc;
+    g->value = NULL;
+}
+
+bool kl__compound_send_row(struct kl__run *r) {
+    const struct kl_val *value = r->compound_results->value;
+    if (value != NULL) {
+        kl__run_send(r, kl_row_output_steps(value, 1), send_value, r->resume);
+    }
+    return value != NULL;
 }
 
 void kl__compound_end(struct kl__run *r, bool done) {
@@ -144,4 +158,5 @@ void kl__compound_end(struct kl__run *r, bool done) {
         kl__run_end_open(r);
     }
     kl_buf_deinit(&g->messages);
+    kl_arena_deinit(&g->attempt);
 }

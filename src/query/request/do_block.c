@@ -7,6 +7,7 @@
 #include "sql/bind/routine_call.h"
 #include "storage/shard/pool.h"
 #include "txn/open.h"
+#include "base/steps_scope.h"
 
 #define DEPTH_MAX 16
 #define SAVEPOINT KL_S("") /* a name that SQL cannot specify */
@@ -142,11 +143,11 @@ static void pass_arguments(struct kl__run *r, struct kl__do_block *block) {
     }
 }
 
-static enum kl_rc send_return_value(const struct kl__do_block *block, struct kl_sink *to, struct kl_err *err) {
-    KL_TRY(to->begin(to, block->call->plan->select->cols, 1, err));
-    KL_TRY(to->row(to, &block->frame.values[block->frame.routine->result], err));
-    to->end(to, 1);
-    return KL_OK;
+static enum kl_rc send_return_value(struct kl__run *r, const struct kl__do_block *block) {
+    struct kl_sink *to = block->outer.sink;
+    KL_TRY(to->begin(to, block->call->plan->select->cols, 1, r->err));
+    struct kl_steps steps = kl_steps_with_deadline(r->ctx.until), *outer = kl_steps_enter(&steps);
+    return kl_steps_leave(outer, to->row(to, &block->frame.values[block->frame.routine->result], r->err), r->err);
 }
 
 /* Restores the request's own statements, and resumes it with r->rc. Runs on the event loop. */
@@ -172,7 +173,7 @@ static void finish(struct kl__run *r) {
         kl_err_prefix(r->err, "in function %s", kl_sql_statement_call(block->call->plan)->func.name);
     }
     if (r->rc == KL_OK && block->call != NULL) {
-        r->rc = send_return_value(block, r->request->sink, r->err);
+        r->request->sink->end(r->request->sink, 1);
     } else if (r->rc == KL_OK) {
         r->request->sink->message(
             r->request->sink, 0, block->notices.len > 0 ? kl_buf_view(&block->notices) : KL_S("DO"));
@@ -198,6 +199,10 @@ static void advance(struct kl__run *r) {
     }
     while (block->frame.at == NULL && r->rc == KL_OK && block->n_savepoints > 0) {
         r->rc = release_savepoint(r);
+    }
+
+    if (!block->awaits_result && r->rc == KL_OK && block->call != NULL) {
+        r->rc = send_return_value(r, block);
     }
     if (block->awaits_result) {
         kl__run_to_loop(r, block->run);
@@ -246,8 +251,8 @@ void kl__do_start(struct kl__run *r, void (*run)(struct kl__run *r)) {
             .outer = {r->stmts, r->n_stmts, r->cap_stmts, r->current, r->started_ns, r->request->sink,
                 r->compound_results, r->do_block, r->request->session.ns, r->request->session.in_view,
                 r->request->session.in_definer}};
-        r->rc = kl_routine_start(
-            &block->frame, call != NULL ? call->statements : s->bound.plan->block, r->request->arena, r->err);
+        struct kl_arena *arena = r->do_block != NULL ? r->do_block->frame.arena : kl__compound_arena(r);
+        r->rc = kl_routine_start(&block->frame, call != NULL ? call->statements : s->bound.plan->block, arena, r->err);
     }
     if (block == NULL || r->rc != KL_OK) {
         kl__run_resume(r);

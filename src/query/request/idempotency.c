@@ -35,6 +35,7 @@
 #include "query/request/idempotency.h"
 #include "query/request/write_reach.h"
 #include "storage/shard/module.h"
+#include "base/steps_scope.h"
 
 #include "storage/shard/peer_requests.h"
 #include "storage/shard/routing.h"
@@ -51,6 +52,7 @@
 /* Limit on the in-memory size of the result rows. Larger results are not even encoded, because that would delay other
  * writes. */
 #define ROWS_MAX (64 * RESPONSE_MAX)
+#define RESPONSE_STEPS ((int64_t)20 * KL_BRIEF_STEPS) /* enough to print RESPONSE_MAX bytes of ordinary floats */
 #define SWEEP_BATCH 512
 #define REUSED "this Idempotency-Key was already used for a different request"
 
@@ -471,7 +473,10 @@ enum kl_rc kl__idempotency_store(struct kl__run *r, const struct kl__results *a,
     int64_t change, struct kl_err *err) {
     bool fits = kl__results_bytes(a) <= ROWS_MAX;
     if (fits) {
-        KL_TRY(kl__results_send(a, ws, err));
+        struct kl_steps steps = {.left = RESPONSE_STEPS, .brief = true}, *outer = kl_steps_enter(&steps);
+        enum kl_rc rc = kl_steps_leave(outer, kl__results_send(a, ws, err), err);
+        fits = rc != KL_E_COSTLY;
+        KL_TRY(fits ? rc : KL_OK);
     }
     struct kl_slice response = r->request->get_response(r->request);
     if (!fits || response.len > RESPONSE_MAX) {

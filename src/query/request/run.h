@@ -316,8 +316,11 @@ void kl__compound_before_commit(struct kl__run *r);
 /* Prepares to run the current DO block or function call again after KL_E_CONFLICT. Returns false if the client must
  * receive the error instead. */
 bool kl__compound_restart(struct kl__run *r);
-/* Sends the return value of a function call, if it was withheld until the commit. */
-enum kl_rc kl__compound_send_row(struct kl__run *r);
+/* Returns the arena for the variables of a block. A restart of the block resets it. */
+struct kl_arena *kl__compound_arena(struct kl__run *r);
+/* Returns true if the return value of a function call was withheld until the commit. In that case, sends it and resumes
+ * the request, which the caller must no longer use. */
+bool kl__compound_send_row(struct kl__run *r);
 /* Returns true if the open transaction was begun for a multi-action statement and must still be committed. Called after
  * the last action. */
 bool kl__compound_must_commit(const struct kl__run *r);

@@ -219,6 +219,20 @@ describe('known expensive work', () => {
     await assertWithinLimits(50, timesOut, query(`INSERT INTO s_doubles VALUES (1, NULL); ${select}; SELECT 1`));
   });
 
+  test('return values and stored responses do not hold a shared thread', async () => {
+    await server.root().ok(`CREATE FUNCTION echo(a float8[]) RETURNS float8[] LANGUAGE plpgsql
+      AS 'BEGIN DELETE FROM s_count WHERE n = 0; RETURN a; END'`);
+    const value = "string_to_array(repeat('1.234567890123e-310,', 20000) || '1', ',')::float8[]";
+    await assertWithinLimits(0, succeeds, query(`SELECT echo(${value})`));
+
+    const eve = await server.login('eve');
+    const post = (sql: string, headers = {}) =>
+      measure(0, async () => `${(await eve.post('/v1/api/sql', { sql }, headers)).status}`);
+    assert.deepEqual(await post(`SELECT echo(${value})`), { excess: '', state: '200' });
+    const insert = `INSERT INTO s_count VALUES (0) RETURNING ${value}`;
+    assert.deepEqual(await post(insert, { 'Idempotency-Key': 'k' }), { excess: '', state: '400' });
+  });
+
   test('an assignment in PL/pgSQL stops at the timeout', async () => {
     const sql = `DO $$DECLARE t text; BEGIN t := ${await read(named('doubles'), LARGE)}; END$$`;
     await assertWithinLimits(50, timesOut, query(sql));
