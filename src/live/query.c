@@ -12,7 +12,7 @@
 #define RANGE_VALUES_MAX 4096     /* maximum number of column values under which the writer thread indexes a query */
 #define INDEX_BYTES ((size_t)128) /* estimated size of one value's entry in the writer thread's index */
 #define SMALL_BYTES ((size_t)32 << 10)
-#define FILTER_STEPS 200000 /* CPU budget for filtering one row; see base/steps.h */
+#define FILTER_STEPS 400000 /* CPU budget for filtering one row; see base/steps.h */
 
 _Static_assert(KL_USER_ID_MAX <= UINT8_MAX, "a query stores the length of a user ID in one byte");
 

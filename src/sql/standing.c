@@ -251,12 +251,9 @@ enum kl_rc kl_standing_test(const struct kl_plan *p, struct kl_eval *ev, bool *r
     return rc;
 }
 
-/* Printing a row has its own CPU budget, which suffices for the longest embedding. */
-#define PRINTING_STEPS ((int64_t)30 * KL_BRIEF_STEPS)
-
-enum kl_rc kl_standing_project(const struct kl_plan *p, struct kl_eval *ev, struct kl_buf *out, struct kl_err *err) {
+/* Implements kl_standing_project within the scope of ev->steps. */
+static enum kl_rc project(const struct kl_plan *p, struct kl_eval *ev, struct kl_buf *out, struct kl_err *err) {
     const struct kl_select *s = p->select;
-    struct kl_steps printing = {.left = PRINTING_STEPS, .brief = true};
     for (size_t i = 0; i < s->n_output; i++) {
         struct kl_val v;
         if (kl_slice_eq_str(s->cols[i].name, "_deleted")) {
@@ -266,19 +263,22 @@ enum kl_rc kl_standing_project(const struct kl_plan *p, struct kl_eval *ev, stru
         KL_TRY(kl_expr_eval(s->output[i], ev, &v, err));
         kl_json_str(out, s->cols[i].name);
         kl_buf_putc(out, ':');
-        struct kl_steps *outer = kl_steps_enter(&printing);
         kl_val_to_json(&v, out);
-        if (kl_steps_leave(outer, KL_OK, NULL) != KL_OK) {
-            out->failed = true;
-            break;
-        }
         kl_buf_putc(out, ',');
     }
-
-    ev->steps->left -= PRINTING_STEPS - printing.left; /* counts toward the budget of the commit */
     return out->failed
                ? kl_fail(err, KL_E_TOO_LARGE, "the output row of the standing query is too large for a topic message")
                : KL_OK;
+}
+
+enum kl_rc kl_standing_project(const struct kl_plan *p, struct kl_eval *ev, struct kl_buf *out, struct kl_err *err) {
+    /* Lend the budget enough steps to print the longest embedding. Those that are used count against the commit. */
+    const int64_t loan = (int64_t)20 * KL_BRIEF_STEPS;
+    ev->steps->left += loan;
+    struct kl_steps *outer = kl_steps_enter(ev->steps);
+    enum kl_rc rc = kl_steps_leave(outer, project(p, ev, out, err), err);
+    ev->steps->left -= loan;
+    return rc;
 }
 
 /* ---- groups ---- */

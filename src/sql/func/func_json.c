@@ -9,10 +9,12 @@
 
 #define COMPARISON_COST 30 /* CPU steps (struct kl_steps) charged for comparing two values */
 
-/* Returns true if the value at this depth of a path exists, and the CPU budget allows scanning it again. The call has
- * already been charged for the first scan. */
+/* Returns true if the value at this depth of a path exists, and the CPU budget allows scanning it again. The charge for
+ * the call covers a short path, so that the filter of a live query can read a large document. */
 static bool can_descend(struct kl_slice at, size_t depth) {
-    return at.ptr != NULL && kl_steps_spend(depth > 0 ? at.len : 0, NULL) == KL_OK;
+    const size_t short_path = 4;
+    struct kl_steps *steps = depth < short_path ? kl_steps_prepaid(kl_steps_current()) : kl_steps_current();
+    return at.ptr != NULL && kl_steps_charge(steps, at.len, NULL) == KL_OK;
 }
 
 /* Follows the keys and array indexes in args[1..] from the document args[0]. The result has a NULL ptr if the path does

@@ -29,7 +29,7 @@ static enum kl_rc map_case(
             return kl_fail(err, KL_E_UNSUPPORTED,
                 "case conversion of non-ASCII letters requires the locale C.UTF-8 on the server");
         } else {
-            KL_TRY(kl_eval_charge(ev, CHARACTER_STEPS, err));
+            KL_TRY(kl_steps_charge(kl_steps_prepaid(ev->steps), CHARACTER_STEPS, err));
             n += put_char(out + n, to_upper ? kl_utf8_upper(code) : kl_utf8_lower(code));
         }
     }

@@ -141,6 +141,9 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     }
     KL_TRY(begin_returning(x, err));
     x->ctx->steps = kl__writer_may_wait(w) ? kl_steps_with_deadline(x->ctx->until) : kl_steps_brief();
+    if (t->type == KL_TABLE_STREAM) { /* the write cannot move to the query pool, so a batch gets up to 10 ms more */
+        x->ctx->steps.left += (int64_t)KL_MIN(n_input, (size_t)100) * (KL_BRIEF_STEPS / 10);
+    }
     struct kl_expr_set *sets = NULL;
     struct kl__dml d = {
         .cmd = x,
