@@ -305,11 +305,15 @@ static enum kl_rc bind_definition(
     return KL_OK;
 }
 
-enum kl_rc kl_definition_uses(
-    const struct kl_definition *d, const struct kl_cat *cat, struct kl_uses *ret, struct kl_err *err) {
+/* Implements kl_definition_uses for a reader with a PostgreSQL connection, or without one if that is NULL. */
+static enum kl_rc record_uses(const struct kl_definition *d, const struct kl_cat *cat,
+    const struct kl_connection *connection, struct kl_uses *ret, struct kl_err *err) {
     const char *ns = d->kind == KL_DEFINITION_VIEW ? d->table->view_ns : d->ns;
-    const struct kl_session admin = {
-        .role = KL_ROLE_SYSTEM, .actor_role = KL_ROLE_SYSTEM, .ns = kl_slice_str(ns), .in_view = true};
+    const struct kl_session admin = {.role = KL_ROLE_SYSTEM,
+        .actor_role = KL_ROLE_SYSTEM,
+        .ns = kl_slice_str(ns),
+        .in_view = true,
+        .connection = connection};
     const struct kl_sql_ctx ctx = {.cat = (struct kl_cat *)cat, .session = &admin};
     struct kl_arena arena;
     kl_arena_init(&arena, 0);
@@ -320,6 +324,20 @@ enum kl_rc kl_definition_uses(
 
     kl_arena_deinit(&arena);
     return is_complete ? rc : kl_sql__no_memory(err);
+}
+
+enum kl_rc kl_definition_uses(
+    const struct kl_definition *d, const struct kl_cat *cat, struct kl_uses *ret, struct kl_err *err) {
+    enum kl_rc rc = record_uses(d, cat, NULL, ret, err);
+    if (rc == KL_OK || d->kind != KL_DEFINITION_VIEW) {
+        return rc;
+    }
+
+    /* Some views are valid only over the PostgreSQL protocol, whose information_schema has more columns. */
+    const struct kl_connection connection = {.database = KL_S("")};
+    kl_uses_deinit(ret);
+    kl_err_clear(err);
+    return record_uses(d, cat, &connection, ret, err);
 }
 
 /* Orders definitions by their dependencies, and then by name. A view nests deeper than any view that it reads. */
