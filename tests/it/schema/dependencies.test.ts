@@ -1,15 +1,15 @@
 // Tests that a schema change preserves the meaning of stored definitions, or fails with 2BP01.
 import assert from 'node:assert/strict';
-import {after, before, test} from 'node:test';
-import {Server} from '../lib/server.js';
-import {Wire} from '../lib/wire.js';
+import { after, before, test } from 'node:test';
+import { Server } from '../lib/server.js';
+import { Wire } from '../lib/wire.js';
 
 let server: Server;
 let db: Wire;
-const connect = () => Wire.connect(server, {user : 'token', password : server.rootToken()});
+const connect = () => Wire.connect(server, { user: 'token', password: server.rootToken() });
 before(async () => {
-    server = await Server.start();
-    db = await connect();
+  server = await Server.start();
+  db = await connect();
 });
 after(() => server.stop());
 
@@ -25,142 +25,144 @@ const tables = `
 const run = (sql: string, wire = db) => wire.rows(sql).catch((error) => assert.fail(`${sql}: ${error.message}`));
 
 async function fails(sql: string, code = '2BP01') {
-    const reply = await db.exec(sql);
-    assert.ok(reply.includes(`E ${code}`), `${sql}: ${reply}`);
+  const reply = await db.exec(sql);
+  assert.ok(reply.includes(`E ${code}`), `${sql}: ${reply}`);
 }
 
 let schemas = 0;
 async function setUp(definitions: string) {
-    const schema = `s${++schemas}`;
-    await run(`CREATE SCHEMA ${schema}; SET search_path = ${schema}`);
-    await run(`${tables}; ${definitions}`);
-    return schema;
+  const schema = `s${++schemas}`;
+  await run(`CREATE SCHEMA ${schema}; SET search_path = ${schema}`);
+  await run(`${tables}; ${definitions}`);
+  return schema;
 }
 
 const changes = [
-    'ALTER TABLE u ADD id SERIAL',
-    'ALTER TABLE t ADD k INT DEFAULT 7',
-    'ALTER TABLE u RENAME a TO c',
-    'DO $$ BEGIN ALTER TABLE t RENAME a TO "Old"; ALTER TABLE t RENAME b TO a; END $$',
-    'ALTER TABLE t RENAME TO former; CREATE TABLE t (id INT, a INT)',
-    "ALTER TYPE state RENAME VALUE 'done' TO 'it''s over'",
-    "ALTER TYPE state RENAME VALUE 'open' TO 'done'",
-    'ALTER TYPE state RENAME TO phase',
-    'ALTER FUNCTION twice RENAME TO doubled',
-    'ALTER SEQUENCE counter RENAME TO tally',
-    'ALTER VIEW base RENAME TO bottom',
+  'ALTER TABLE u ADD id SERIAL',
+  'ALTER TABLE t ADD k INT DEFAULT 7',
+  'ALTER TABLE u RENAME a TO c',
+  'DO $$ BEGIN ALTER TABLE t RENAME a TO "Old"; ALTER TABLE t RENAME b TO a; END $$',
+  'ALTER TABLE t RENAME TO former; CREATE TABLE t (id INT, a INT)',
+  "ALTER TYPE state RENAME VALUE 'done' TO 'it''s over'",
+  "ALTER TYPE state RENAME VALUE 'open' TO 'done'",
+  'ALTER TYPE state RENAME TO phase',
+  'ALTER FUNCTION twice RENAME TO doubled',
+  'ALTER SEQUENCE counter RENAME TO tally',
+  'ALTER VIEW base RENAME TO bottom',
 ];
-for (const query of ['SELECT * FROM t',
-         'SELECT t.*, k FROM t LEFT JOIN u ON k = id',
-         'SELECT * FROM t JOIN base USING (id)',
-         'SELECT a::text, CASE WHEN id IS DISTINCT FROM 1 THEN 0 ELSE b END FROM t ORDER BY b LIMIT 1',
-         'SELECT id FROM t WHERE a IN (SELECT a FROM u)',
-         'SELECT id FROM t WHERE EXISTS (SELECT * FROM u WHERE k = id)',
-         'SELECT a, sum(b), rank() OVER (ORDER BY a) FROM t GROUP BY a HAVING min(b) > 0',
-         'WITH w AS (SELECT * FROM t) SELECT x.a, y.b FROM w x, w y UNION SELECT * FROM u',
-         'SELECT row_to_json(q)::text FROM (SELECT a, b FROM t) q',
-         'SELECT x, y FROM t AS r(x, y), LATERAL (SELECT b) l',
-         "SELECT id, 'done'::state > s AS early, s IN ('done') AS listed FROM t WHERE s <> 'open'",
-         "SELECT id, CASE status WHEN 'done' THEN 1 END, coalesce(status, 'open') = status AS same FROM base",
-         "SELECT twice(a), NULL::state, nextval('counter') > 0 AS counts FROM t",
+for (const query of [
+  'SELECT * FROM t',
+  'SELECT t.*, k FROM t LEFT JOIN u ON k = id',
+  'SELECT * FROM t JOIN base USING (id)',
+  'SELECT a::text, CASE WHEN id IS DISTINCT FROM 1 THEN 0 ELSE b END FROM t ORDER BY b LIMIT 1',
+  'SELECT id FROM t WHERE a IN (SELECT a FROM u)',
+  'SELECT id FROM t WHERE EXISTS (SELECT * FROM u WHERE k = id)',
+  'SELECT a, sum(b), rank() OVER (ORDER BY a) FROM t GROUP BY a HAVING min(b) > 0',
+  'WITH w AS (SELECT * FROM t) SELECT x.a, y.b FROM w x, w y UNION SELECT * FROM u',
+  'SELECT row_to_json(q)::text FROM (SELECT a, b FROM t) q',
+  'SELECT x, y FROM t AS r(x, y), LATERAL (SELECT b) l',
+  "SELECT id, 'done'::state > s AS early, s IN ('done') AS listed FROM t WHERE s <> 'open'",
+  "SELECT id, CASE status WHEN 'done' THEN 1 END, coalesce(status, 'open') = status AS same FROM base",
+  "SELECT twice(a), NULL::state, nextval('counter') > 0 AS counts FROM t",
 ]) {
-    test(`a view keeps its rows: ${query}`, async () => {
-        await setUp(`CREATE VIEW base AS SELECT id, s AS status FROM t; CREATE VIEW v AS ${query}`);
-        // Enum columns are omitted, because they show the renamed labels.
-        const read = () => run("SELECT (to_jsonb(v) - 's' - 'status')::text FROM v ORDER BY 1");
-        const expected = await read();
+  test(`a view keeps its rows: ${query}`, async () => {
+    await setUp(`CREATE VIEW base AS SELECT id, s AS status FROM t; CREATE VIEW v AS ${query}`);
+    // Enum columns are omitted, because they show the renamed labels.
+    const read = () => run("SELECT (to_jsonb(v) - 's' - 'status')::text FROM v ORDER BY 1");
+    const expected = await read();
 
-        for (const change of changes) {
-            await run(change);
-            assert.deepEqual(await read(), expected, change);
-        }
-    });
+    for (const change of changes) {
+      await run(change);
+      assert.deepEqual(await read(), expected, change);
+    }
+  });
 }
 
 const view = (query: string) => `CREATE VIEW v AS ${query}`;
 const policy = (condition: string) => `CREATE POLICY p ON t USING (${condition})`;
 const renameLabel = "ALTER TYPE state RENAME VALUE 'done' TO 'closed'";
-for (const [definition, ...rejected] of [[
-         view('SELECT * FROM t'), 'DROP TABLE t', 'ALTER TABLE t DROP b',
-         'ALTER TABLE t ALTER b TYPE TEXT USING b::text'
-     ],
-         [ view('SELECT id FROM t NATURAL JOIN u'), 'ALTER TABLE u ADD b INT', 'ALTER TABLE u RENAME a TO c' ],
-         [ view('SELECT id FROM t JOIN u USING (a)'), 'ALTER TABLE u DROP a', 'ALTER TABLE u RENAME a TO c' ],
-         [ view('SELECT y FROM t AS r(w, x, y)'), 'ALTER TABLE t DROP a' ],
-         [ view('SELECT row_to_json(u) FROM u'), 'ALTER TABLE u ADD u JSON' ],
-         [ view("SELECT id FROM t WHERE s = ANY ('{done}')"), renameLabel ],
-         [ view("SELECT twice(1), nextval('counter')"), 'DROP FUNCTION twice', 'DROP SEQUENCE counter' ],
-         [
-             view('SELECT 1 AS x; CREATE VIEW w AS SELECT x FROM v'), 'DROP VIEW v',
-             'CREATE OR REPLACE VIEW v AS SELECT 1 AS y'
-         ],
-         [ policy('EXISTS (SELECT 1 FROM u WHERE k = id)'), 'ALTER TABLE u ADD id SERIAL', 'DROP TABLE u CASCADE' ],
-         [ policy("s NOT IN ('done')"), renameLabel ],
-         [ 'ALTER TABLE t ADD CHECK (t.a > 0)', 'ALTER TABLE t RENAME TO other' ],
-         [ "ALTER TABLE t ALTER a SET DEFAULT 1 + nextval('counter')", 'ALTER SEQUENCE counter RENAME TO other' ],
-         [ "CREATE FUNCTION f(x state) RETURNS INT LANGUAGE sql AS 'SELECT 1'", 'ALTER TYPE state RENAME TO other' ],
+for (const [definition, ...rejected] of [
+  [view('SELECT * FROM t'), 'DROP TABLE t', 'ALTER TABLE t DROP b', 'ALTER TABLE t ALTER b TYPE TEXT USING b::text'],
+  [view('SELECT id FROM t NATURAL JOIN u'), 'ALTER TABLE u ADD b INT', 'ALTER TABLE u RENAME a TO c'],
+  [view('SELECT id FROM t JOIN u USING (a)'), 'ALTER TABLE u DROP a', 'ALTER TABLE u RENAME a TO c'],
+  [view('SELECT y FROM t AS r(w, x, y)'), 'ALTER TABLE t DROP a'],
+  [view('SELECT row_to_json(u) FROM u'), 'ALTER TABLE u ADD u JSON'],
+  [view("SELECT id FROM t WHERE s = ANY ('{done}')"), renameLabel],
+  [view("SELECT twice(1), nextval('counter')"), 'DROP FUNCTION twice', 'DROP SEQUENCE counter'],
+  [view('SELECT 1 AS x; CREATE VIEW w AS SELECT x FROM v'), 'DROP VIEW v', 'CREATE OR REPLACE VIEW v AS SELECT 1 AS y'],
+  [policy('EXISTS (SELECT 1 FROM u WHERE k = id)'), 'ALTER TABLE u ADD id SERIAL', 'DROP TABLE u CASCADE'],
+  [policy("s NOT IN ('done')"), renameLabel],
+  [view('SELECT ulid()'), "CREATE FUNCTION ulid() RETURNS TEXT LANGUAGE sql AS 'SELECT 1::text'"],
+  [view('SELECT NULL::string'), "CREATE TYPE string AS ENUM ('a')"],
+  [view('SELECT 1 AS x FROM pg_class'), 'CREATE TABLE pg_class (id INT)'],
+  [view('SELECT a, udt_name FROM t, information_schema.columns'), 'DROP TABLE t'],
+  ['ALTER TABLE t ADD CHECK (t.a > 0)', 'ALTER TABLE t RENAME TO other'],
+  ["ALTER TABLE t ALTER a SET DEFAULT 1 + nextval('counter')", 'ALTER SEQUENCE counter RENAME TO other'],
+  ["CREATE FUNCTION f(x state) RETURNS INT LANGUAGE sql AS 'SELECT 1'", 'ALTER TYPE state RENAME TO other'],
 ]) {
-    test(`changes are rejected after ${definition}`, async () => {
-        await setUp(definition!);
-        for (const change of rejected) {
-            await fails(change);
-            await fails(`DO $$ BEGIN ${change}; END $$`);
-        }
-    });
+  test(`changes are rejected after ${definition}`, async () => {
+    await setUp(definition!);
+    for (const change of rejected) {
+      await fails(change);
+      await fails(`DO $$ BEGIN ${change}; END $$`);
+    }
+  });
 }
 
-for (const drop of ['DROP TABLE t CASCADE',
-         'ALTER TABLE t DROP a CASCADE',
-         'DROP TYPE state CASCADE',
-         'DROP FUNCTION twice CASCADE',
-         'DROP SEQUENCE counter CASCADE',
-         'DROP VIEW v, middle, above',
-         'DROP VIEW v, middle CASCADE',
+for (const drop of [
+  'DROP TABLE t CASCADE',
+  'ALTER TABLE t DROP a CASCADE',
+  'DROP TYPE state CASCADE',
+  'DROP FUNCTION twice CASCADE',
+  'DROP SEQUENCE counter CASCADE',
+  'DROP VIEW v, middle, above',
+  'DROP VIEW v, middle CASCADE',
 ]) {
-    test(`${drop} drops exactly the dependent views`, async () => {
-        const schema = await setUp(`CREATE VIEW v AS SELECT twice(a), s, nextval('counter') FROM t;
+  test(`${drop} drops exactly the dependent views`, async () => {
+    const schema = await setUp(`CREATE VIEW v AS SELECT twice(a), s, nextval('counter') FROM t;
       CREATE VIEW middle AS SELECT 1 AS x FROM v; CREATE VIEW above AS SELECT * FROM middle;
       CREATE VIEW apart AS WITH t AS (SELECT a FROM u) SELECT a FROM t`);
-        await run(drop);
-        assert.deepEqual(await run(`SELECT viewname FROM pg_views WHERE schemaname = '${schema}'`), [ [ 'apart' ] ]);
-    });
+    await run(drop);
+    assert.deepEqual(await run(`SELECT viewname FROM pg_views WHERE schemaname = '${schema}'`), [['apart']]);
+  });
 }
 
 test('DROP NAMESPACE needs CASCADE if another namespace depends on it', async () => {
-    for (const definition of ['ALTER TABLE u ADD s @.state',
-             'ALTER TABLE u ADD FOREIGN KEY (k) REFERENCES @.t',
-             'CREATE TRIGGER g BEFORE INSERT ON u FOR EACH ROW EXECUTE FUNCTION @.pass()',
-             'CREATE VIEW v AS SELECT id FROM @.t',
-    ]) {
-        const used = await setUp("CREATE FUNCTION pass() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END'");
-        const user = await setUp(definition.replace('@', used));
-        await fails(`DROP NAMESPACE ${used}`);
-        await run(`DROP NAMESPACE ${used} CASCADE`);
-        await run('INSERT INTO u VALUES (5, 5)');
-        await run(`DROP NAMESPACE ${user}`);
-    }
+  for (const definition of [
+    'ALTER TABLE u ADD s @.state',
+    'ALTER TABLE u ADD FOREIGN KEY (k) REFERENCES @.t',
+    'CREATE TRIGGER g BEFORE INSERT ON u FOR EACH ROW EXECUTE FUNCTION @.pass()',
+    'CREATE VIEW v AS SELECT id FROM @.t',
+  ]) {
+    const used = await setUp("CREATE FUNCTION pass() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END'");
+    const user = await setUp(definition.replace('@', used));
+    await fails(`DROP NAMESPACE ${used}`);
+    await run(`DROP NAMESPACE ${used} CASCADE`);
+    await run('INSERT INTO u VALUES (5, 5)');
+    await run(`DROP NAMESPACE ${user}`);
+  }
 });
 
 test('a new definition conflicts with a concurrent change of its meaning', async () => {
-    const other = await connect();
-    const pair = [ view('SELECT id FROM t WHERE EXISTS (SELECT 1 FROM u WHERE k = id)'), 'ALTER TABLE u ADD id INT' ];
-    for (const [first, second] of [pair, [...pair ].reverse()]) {
-        await run(`SET search_path = ${await setUp('')}`, other);
-        await run(`BEGIN; ${first}`);
-        await run(second!, other);
-        await fails('COMMIT', '40001');
-    }
+  const other = await connect();
+  const pair = [view('SELECT id FROM t WHERE EXISTS (SELECT 1 FROM u WHERE k = id)'), 'ALTER TABLE u ADD id INT'];
+  for (const [first, second] of [pair, [...pair].reverse()]) {
+    await run(`SET search_path = ${await setUp('')}`, other);
+    await run(`BEGIN; ${first}`);
+    await run(second!, other);
+    await fails('COMMIT', '40001');
+  }
 });
 
 test('a view follows a renamed label in the argument of a function', async () => {
-    await setUp("CREATE FUNCTION label(x state) RETURNS TEXT LANGUAGE sql AS 'SELECT x::text'");
-    await run(`${view("SELECT label('done')")}; ${renameLabel}`);
-    assert.deepEqual(await run('SELECT * FROM v'), [ [ 'closed' ] ]);
+  await setUp("CREATE FUNCTION label(x state) RETURNS TEXT LANGUAGE sql AS 'SELECT x::text'");
+  await run(`${view("SELECT label('done')")}; ${renameLabel}`);
+  assert.deepEqual(await run('SELECT * FROM v'), [['closed']]);
 });
 
 test('pg_depend lists the columns that a view uses', async () => {
-    await setUp(view('SELECT b FROM t, u WHERE b > id'));
-    const rows = await run(`SELECT c.relname, refobjsubid FROM pg_depend JOIN pg_rewrite r ON r.oid = objid
+  await setUp(view('SELECT b FROM t, u WHERE b > id'));
+  const rows = await run(`SELECT c.relname, refobjsubid FROM pg_depend JOIN pg_rewrite r ON r.oid = objid
     JOIN pg_class c ON c.oid = refobjid WHERE ev_class = 'v'::regclass AND deptype = 'n' ORDER BY 1, 2`);
-    assert.deepEqual(rows.map(String), [ 't,1', 't,3', 'u,0' ]);
+  assert.deepEqual(rows.map(String), ['t,1', 't,3', 'u,0']);
 });
