@@ -347,7 +347,16 @@ enum kl_rc kl__open_rollback_to(struct kl__open_txn *t, struct kl_slice name, st
         kl__workspace_forget(t->ws, &s->at);
     }
     kl__open_restore(t, &to->at);
-    t->uses.n = to->n_uses;
+
+    /* Reads stay recorded, because their results can still decide which statements run. */
+    size_t n_uses = to->n_uses;
+    for (size_t i = n_uses; i < t->uses.n; i++) {
+        if (t->uses.list[i].kind == KL__USE_READ) {
+            t->uses.list[n_uses++] = t->uses.list[i];
+        }
+    }
+    t->uses.n = n_uses;
+
     drop_savepoints(t, to);
     to->at = kl__workspace_save(t->ws);
     t->state = KL__OPEN;

@@ -27,7 +27,7 @@ enum kl__open_state { KL__OPEN, KL__OPEN_FAILED, KL__OPEN_TIMED_OUT };
  * (request/migration.c). */
 struct kl__table_use {
     uint32_t table;
-    enum kl__use_kind { KL__USE_ALTER, KL__USE_DROP, KL__USE_UPDATE, KL__USE_COPY } kind;
+    enum kl__use_kind { KL__USE_ALTER, KL__USE_DROP, KL__USE_UPDATE, KL__USE_COPY, KL__USE_READ } kind;
     char user[KL_USER_ID_MAX + 1];
 };
 struct kl__table_uses {

@@ -12,6 +12,8 @@
  * So is filling a new table from it, because a later transaction usually drops the original. If no other user has rows,
  * the table is watched until the commit, which fails if a row arrives in the meantime.
  *
+ * Dropping the table or a column is also rejected after a query of the table, which may have found it to be empty.
+ *
  * A write of EXECUTE AS ALL USERS that covers every account is accepted. Its tables are watched from before it runs, so
  * that the commit of such a combination fails if the write has missed a concurrent row.
  *
@@ -58,7 +60,7 @@ static enum kl_rc find_other_users(struct kl__task *task, struct kl_err *err) {
 
 const struct kl__task_kind kl__other_users_task = {.name = "other_users", .run = find_other_users};
 
-/* Fails if a user other than use->user has rows in the table. `use` updates the table's rows or copies them; `ddl`
+/* Fails if a user other than use->user has rows in the table. `use` updates, copies or reads the table's rows; `ddl`
  * names the DDL statement that it is combined with. */
 static enum kl_rc check_other_users(
     const struct check *c, struct kl_table *t, const struct kl__table_use *use, const char *ddl) {
@@ -87,6 +89,14 @@ static enum kl_rc check_other_users(
     }
     if (!found) {
         return KL_OK;
+    }
+
+    if (use->kind == KL__USE_READ) {
+        kl_fail(c->err, KL_E_UNSUPPORTED,
+            "cannot run %s after a query of USER table %s: other users have rows in it, which the query did not see",
+            ddl, t->qualified.ptr);
+        kl_err_hint(c->err, "Query the table with EXECUTE AS ALL USERS, or run %s in a separate transaction.", ddl);
+        return KL_E_UNSUPPORTED;
     }
     kl_fail(c->err, KL_E_UNSUPPORTED,
         "cannot combine %s with %s USER table %s: other users have rows in it, and only the current user's rows would "
@@ -148,6 +158,31 @@ static enum kl_rc add_use(const struct check *c, const struct kl_table *table, e
     return KL_OK;
 }
 
+/* Records the tables of which a query sees only one user's rows. */
+static enum kl_rc add_reads(const struct check *c, const struct kl_plan *query) {
+    const struct kl_table *t;
+    for (size_t i = 0; c->user.len > 0 && (t = kl_plan_next_table(query, &i)) != NULL;) {
+        if (t->per_user == NULL) {
+            KL_TRY(add_use(c, t, KL__USE_READ));
+        }
+    }
+    return KL_OK;
+}
+
+/* Records that a statement drops the table (KL__USE_DROP) or a column (KL__USE_ALTER). Fails if an earlier query of the
+ * transaction has missed rows of the table. */
+static enum kl_rc add_drop(const struct check *c, const struct kl_table *table, enum kl__use_kind kind) {
+    KL_TRY(add_use(c, table, kind));
+    struct kl_table *t = committed_user_table(c->cat, table);
+    for (size_t i = 0; t != NULL && c->uses != NULL && i < c->uses->n; i++) {
+        const struct kl__table_use *earlier = &c->uses->list[i];
+        if (earlier->table == t->id && earlier->kind == KL__USE_READ) {
+            KL_TRY(check_other_users(c, t, earlier, kind == KL__USE_DROP ? "DROP" : "DROP COLUMN"));
+        }
+    }
+    return KL_OK;
+}
+
 /* Records the tables that the query inside a write reads. If `fills_new_table` is true, copying their rows is rejected
  * even without other DDL. */
 static enum kl_rc add_sources(const struct check *c, const struct kl_plan *query, bool fills_new_table) {
@@ -188,7 +223,7 @@ static enum kl_rc add_namespace(const struct check *c, struct kl_slice ns) {
     for (size_t i = 0; i < kl_cat_n_tables(c->cat); i++) {
         const struct kl_table *t = kl_cat_table_at(c->cat, i);
         if (kl_slice_eq_str(ns, t->ns)) {
-            KL_TRY(add_use(c, t, KL__USE_DROP));
+            KL_TRY(add_drop(c, t, KL__USE_DROP));
         }
     }
     return KL_OK;
@@ -202,10 +237,15 @@ static enum kl_rc add_statement(const struct check *c, const struct kl__stmt *s)
     case KL_PLAN_UPDATE:
     case KL_PLAN_DELETE:
         return add_write(c, s);
+    case KL_PLAN_SELECT:
+        return s->bound.explain == KL_EXPLAIN_PLAN ? KL_OK : add_reads(c, p);
     case KL_PLAN_ALTER_TABLE:
+        if (p->table != NULL && p->alter->op == KL_ALTER_DROP && kl_table_col(p->table, p->alter->column) >= 0) {
+            return add_drop(c, p->table, KL__USE_ALTER);
+        }
         return add_use(c, p->table, KL__USE_ALTER);
     case KL_PLAN_DROP_TABLE:
-        return add_use(c, p->table, KL__USE_DROP);
+        return add_drop(c, p->table, KL__USE_DROP);
     case KL_PLAN_DROP_NAMESPACE:
         return add_namespace(c, p->name);
     case KL_PLAN_CREATE_TABLE_AS:
@@ -289,7 +329,8 @@ static enum kl_rc check_request(
 }
 
 enum kl_rc kl__migration_check(struct kl__run *r, const struct kl__stmt *s, struct kl_err *err) {
-    if (!kl_plan_is_write(s->bound.plan)) {
+    bool may_run_ddl = r->request->session.role > KL_ROLE_USER || s->session.role > KL_ROLE_USER;
+    if (!kl_plan_is_write(s->bound.plan) && !may_run_ddl) {
         return KL_OK;
     }
     struct kl_cat *cat = kl_catalog_acquire(r->engine->options.catalog);

@@ -60,6 +60,24 @@ describe('migrations of a USER table', () => {
     assert.deepEqual(await alice.rows('SELECT id, a FROM t'), [[1, 10]]);
   });
 
+  test('do not drop data after a query that has missed the rows of other users', async () => {
+    for (const sql of [
+      'DO $$ BEGIN IF NOT EXISTS (SELECT 1 FROM t) THEN DROP TABLE t; END IF; END $$',
+      `DO $$ BEGIN IF (SELECT count(a) FROM t) = 0 THEN ${drop}; END IF; END $$`,
+      'DO $$ DECLARE n INT; BEGIN SELECT a INTO STRICT n FROM t; EXCEPTION WHEN OTHERS THEN DROP TABLE t; END $$',
+      `${add}; SELECT a FROM t WHERE id = 1; ${drop}`,
+      'SELECT * FROM other JOIN t USING (id); DROP SCHEMA public CASCADE',
+    ]) {
+      await root.fail(`BEGIN; ${sql}; COMMIT`, undefined, /after a query of USER table/);
+      assert.equal(await errorOf(sql), '0A000', sql);
+    }
+    assert.equal(await errorOf('SELECT * FROM t', add), undefined);
+    assert.equal(await errorOf(drop, 'SELECT * FROM t'), undefined);
+    assert.equal(await errorOf('SELECT * FROM other', 'DROP TABLE other'), undefined);
+    assert.equal(await errorOf('EXECUTE AS ALL USERS (SELECT count(*) FROM t)', drop), undefined);
+    assert.deepEqual(await alice.rows('SELECT id, a FROM t'), [[1, 10]]);
+  });
+
   test('do not drop data in a later transaction of the same request', async () => {
     await root.ok("CREATE TABLE u (id INT PRIMARY KEY, a INT, c INT) WITH (TYPE = 'USER')");
     await alice.ok('INSERT INTO u VALUES (1, 10, 20)');
