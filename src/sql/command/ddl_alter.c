@@ -546,6 +546,18 @@ static enum kl_rc parse_modify(struct kl_parser *p, struct kl_table *t, struct k
     return KL_OK;
 }
 
+/* Fails for an identity column, which would lose its sequence if its default were replaced. */
+static enum kl_rc reject_identity(struct kl_parser *p, const struct kl_table *t, struct kl_slice column) {
+    const struct kl_column *c = column_of(t, column);
+    if (c->def.kind != KL_DEFAULT_SEQUENCE || c->def.sequence.kind == KL_SEQUENCE_SERIAL) {
+        return KL_OK;
+    }
+    kl_fail_state(p->err, KL_E_EXEC, KL_STATE_SYNTAX_ERROR, "column \"%s\" of relation \"%s\" is an identity column",
+        c->name, t->name);
+    kl_err_hint(p->err, "Run ALTER COLUMN %s DROP IDENTITY first.", c->name);
+    return KL_E_EXEC;
+}
+
 /* Parses ALTER [COLUMN], which changes a column's nullability, default, type or identity. */
 static enum kl_rc alter_column(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
     kl_sql__take(p, "column");
@@ -559,13 +571,14 @@ static enum kl_rc alter_column(struct kl_parser *p, struct kl_table *t, struct k
         return drop_not_null(p, t, a, at);
     }
     if (kl_sql__take(p, "set default")) {
+        KL_TRY(reject_identity(p, t, a->column));
         a->op = KL_ALTER_SET_DEFAULT;
         return kl_sql__take_default(p, a->column, column_of(t, a->column)->type, &a->def);
     }
     a->force = kl_sql__take(p, "drop expression");
     if (a->force || kl_sql__take(p, "drop default")) {
         a->op = KL_ALTER_DROP_DEFAULT;
-        return KL_OK;
+        return reject_identity(p, t, a->column);
     }
     if (kl_sql__take(p, "type") || kl_sql__take(p, "set data type")) {
         return take_new_type(p, t, a);

@@ -61,6 +61,12 @@ UPDATE e SET _id = 'x'; ALTER TABLE e RENAME _n TO _version; CREATE INDEX "1 e.i
 SELECT conname, contype FROM pg_constraint WHERE connamespace = 'defs'::regnamespace ORDER BY conname::text COLLATE "C"
 SELECT indexname FROM pg_indexes WHERE schemaname = 'defs' ORDER BY indexname::text COLLATE "C"
 ALTER TABLE e DROP CONSTRAINT a_name_that_is_much_longer_than_the_sixty_three_bytes_of_an_idea
+-- Identities
+CREATE TABLE ids (a int GENERATED ALWAYS AS IDENTITY, b serial)
+ALTER TABLE ids ALTER a SET DEFAULT 5
+ALTER TABLE ids ALTER a DROP DEFAULT
+ALTER TABLE ids ALTER a SET DEFAULT 5, ALTER a DROP IDENTITY, ALTER b SET DEFAULT 6
+INSERT INTO ids DEFAULT VALUES RETURNING a, b
 -- Triggers
 CREATE FUNCTION shift() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.v := NEW.v + 100; RETURN NEW; END'
 CREATE TRIGGER shift BEFORE INSERT OR UPDATE ON c FOR EACH ROW EXECUTE FUNCTION shift()
