@@ -3,7 +3,8 @@
  *
  * Inside a transaction, a B-tree is built immediately if it is UNIQUE, has an expression or predicate, or replaces an
  * index, or if the transaction created the table. Its entries become part of the transaction's changes, as do those of
- * an added or dropped primary key. Other indexes are built after the commit. */
+ * an added or dropped primary key. Other indexes are built after the commit, but the statement checks that their
+ * entries fit. */
 #include "query/ddl/ddl_internal.h"
 #include "storage/index/vector.h"
 #include "catalog/index.h"
@@ -11,6 +12,7 @@
 
 #include <stdlib.h>
 
+#define CHECK_EVERY 256
 #define ENTRIES_BYTES ((size_t)128 << 20) /* memory limit for the entries of one partition */
 
 struct entries {
@@ -18,6 +20,7 @@ struct entries {
     struct kl_table *table;
     const struct kl_index *ix; /* index to build, or NULL for the primary key */
     bool removes;              /* delete the primary key entries instead of writing them */
+    bool only_checks;          /* encode the entries, but do not write them */
     const struct kl_scope *scope;
     struct kl_arena arena;
     struct entry {
@@ -25,7 +28,7 @@ struct entries {
         struct kl_slice key;
         bool unique;
     } * all;
-    size_t n, cap;
+    size_t n, cap, n_visited;
 };
 
 /* Encodes the key of a row's primary key entry into *ret. Fails if a key column is NULL. */
@@ -53,6 +56,9 @@ static enum kl_rc add_row(void *ctx, struct kl_slice bytes, int64_t seq, struct 
     struct kl__writer *w = kl__writer_current();
     struct kl_row_view view;
     struct kl__index_entry entry = {.exists = true, .sole = true};
+    if (e->n_visited++ % CHECK_EVERY == 0) {
+        KL_TRY(kl_deadline_check(&e->ddl->run->ctx.until, err));
+    }
     enum kl_rc rc = kl_table_open_row(e->table, bytes, seq, &view);
     if (rc != KL_OK) {
         return kl_fail(err, rc, "a row of table %s cannot be read", e->table->qualified.ptr);
@@ -64,7 +70,7 @@ static enum kl_rc add_row(void *ctx, struct kl_slice bytes, int64_t seq, struct 
         KL_TRY(primary_key(e, &view, &entry.key, err));
     }
     kl_arena_reset(&w->scratch);
-    if (!entry.exists) {
+    if (!entry.exists || e->only_checks) {
         return KL_OK;
     }
     KL_GROW(e->all, e->cap, e->n + 1);
@@ -154,14 +160,37 @@ enum kl_rc kl__ddl_update_key_entries(struct kl__ddl *d, const struct kl_table *
     return after->n_pk > 0 ? put_entries((struct entries){.ddl = d, .table = after}, err) : KL_OK;
 }
 
+static enum kl_rc check_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
+    struct entries *e = ctx;
+    struct kl__partition_at at = {.table = e->table, .scope = scope};
+    e->scope = scope;
+    kl__workspace_set_source(e->ddl->ws, &at);
+    return kl__each_row(e->ddl->run->engine, &at, add_row, e, err);
+}
+
+/* Fails if a row's values are too long for an entry of a B-tree on plain columns. */
+static enum kl_rc check_entries(struct kl__ddl *d, struct kl_table *t, const struct kl_index *ix, struct kl_err *err) {
+    struct entries e = {.ddl = d, .table = t, .ix = ix, .only_checks = true};
+    for (size_t i = 0; i < ix->n_cols; i++) {
+        struct kl_type type = t->cols[ix->cols[i]].type;
+        if (kl_type_is_varlen(type.id) && type.id != KL_T_UUID) {
+            return kl__workspace_each_partition(d->ws, t->id, check_partition, &e, err);
+        }
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl__ddl_build_in_transaction(struct kl__ddl *d, uint32_t table, uint32_t index, struct kl_err *err) {
     struct kl_table *t = kl_cat_table_by_id(kl_catalog_draft(d->catalog), table);
     const struct kl_index *ix = kl_table_index(t, index);
     bool created = kl__workspace_created_table(d->ws, table);
     /* A build that fails after the commit drops its index, and can no longer fail the transaction. */
     bool may_fail = ix->unique || kl_index_is_computed(ix) || d->stmt->bound.plan->kind == KL_PLAN_ALTER_TABLE;
-    if (ix->method != KL_INDEX_BTREE || (!created && !may_fail)) {
+    if (ix->method != KL_INDEX_BTREE) {
         return ix->method == KL_INDEX_HNSW ? kl__vector_available(err) : KL_OK;
+    }
+    if (!created && !may_fail) {
+        return check_entries(d, t, ix, err);
     }
     KL_TRY(put_entries((struct entries){.ddl = d, .table = t, .ix = ix}, err));
     return kl_cat_index_ready(d->catalog, table, index, err);

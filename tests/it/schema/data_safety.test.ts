@@ -320,3 +320,13 @@ describe('live queries', () => {
     await socket.close();
   });
 });
+
+test('a transaction fails if a value is too long for its new index', async () => {
+  await root.ok('CREATE USER TABLE pages (body TEXT)');
+  const [index, insert] = ['CREATE INDEX by_body ON pages (body)', "INSERT INTO pages VALUES (repeat('x', 9000))"];
+  await root.fail(`BEGIN; ${index}; ${insert}; COMMIT`, undefined, /by_body/);
+  await root.fail(`BEGIN; ${insert}; ${index}; COMMIT`, undefined, /by_body/);
+  await alice.ok(insert);
+  await root.fail(`BEGIN; INSERT INTO pages VALUES ('a'); ${index}; COMMIT`, undefined, /by_body/);
+  assert.deepEqual(await root.rows('SELECT body FROM pages'), []);
+});
