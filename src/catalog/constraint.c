@@ -10,6 +10,7 @@
  *
  * Thread: the metadata shard's writer, between kl_catalog_begin and publish or abort. */
 #include "catalog/internal.h"
+#include "catalog/reindex.h"
 #include "catalog/index.h"
 #include <ctype.h>
 #include <stdio.h>
@@ -291,6 +292,34 @@ enum kl_rc kl_cat_drop_index(struct kl_catalog *c, uint32_t table_id, uint32_t i
         memmove(&spec.indexes[at], &spec.indexes[at + 1], (spec.n_indexes - at) * sizeof(*spec.indexes));
         rc = kl_catalog__store_spec(c, &spec, err);
     }
+    kl_arena_deinit(&arena);
+    return rc;
+}
+
+/* Implements kl_cat_reindex, with temporary memory from `arena`. */
+static enum kl_rc reindex(
+    struct kl_catalog *c, const struct kl_table *t, struct kl_slice name, struct kl_arena *arena, struct kl_err *err) {
+    struct kl_table spec = kl_catalog__spec(t);
+    KL_TRY(kl_catalog__reserve(&spec, 0, 0, arena, err));
+    for (size_t i = 0; i < spec.n_indexes; i++) {
+        struct kl_index *x = &spec.indexes[i];
+        if (name.len > 0 && !kl_slice_ieq_str(name, x->name)) {
+            continue;
+        }
+        if (x->state != KL_INDEX_READY) {
+            return kl_fail_state(err, KL_E_EXEC, KL_STATE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+                "index \"%s\" is still being built", x->name);
+        }
+        KL_TRY(kl_cat_allocate_ids(c, 1, &x->id, err));
+        x->state = x->unique ? KL_INDEX_READY : KL_INDEX_BUILDING;
+    }
+    return kl_catalog__store_spec(c, &spec, err);
+}
+
+enum kl_rc kl_cat_reindex(struct kl_catalog *c, const struct kl_table *t, struct kl_slice name, struct kl_err *err) {
+    struct kl_arena arena;
+    kl_arena_init(&arena, KL_CATALOG_RECORD_MAX);
+    enum kl_rc rc = reindex(c, t, name, &arena, err);
     kl_arena_deinit(&arena);
     return rc;
 }

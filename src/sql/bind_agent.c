@@ -83,6 +83,9 @@ static size_t max_entry_bytes(const struct kl_column *c) {
  * vector indexes are updated after the commit and reject nothing. */
 static enum kl_rc check_new_index(const struct kl_session *s, const struct kl_plan *p, struct kl_err *err) {
     size_t bytes = sizeof(int64_t); /* every index entry includes the row's 8-byte version number, _seq */
+    if (p->replace) {
+        return kl_agent_reject(s, "REINDEX", err);
+    }
     if (p->index->unique) {
         return kl_agent_reject(s, "creating a unique index, which constrains the rows of all users,", err);
     }

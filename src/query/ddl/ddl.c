@@ -100,6 +100,9 @@ static void (*preparation_of(enum kl_plan_kind k))(struct kl__ddl *d) {
 /* ---- inside a transaction ---- */
 
 bool kl__ddl_alters_each_row(const struct kl_plan *p) {
+    if (p->kind == KL_PLAN_CREATE_INDEX) {
+        return p->replace; /* REINDEX */
+    }
     return p->kind == KL_PLAN_ALTER_TABLE && p->table != NULL &&
            (p->alter->op == KL_ALTER_ADD_KEY || p->alter->op == KL_ALTER_DROP_KEY || p->alter->changes_keys ||
                p->text.len > 0);

@@ -1,5 +1,5 @@
-/* CREATE INDEX and DROP INDEX. index_build.c builds a new index concurrently with other writes, and the statement waits
- * for the build.
+/* CREATE INDEX, REINDEX and DROP INDEX. index_build.c builds a new index concurrently with other writes, and the
+ * statement waits for the build.
  *
  * Inside a transaction, a B-tree is built immediately if it is UNIQUE, has an expression or predicate, or replaces an
  * index, or if the transaction created the table. Its entries become part of the transaction's changes, as do those of
@@ -8,6 +8,7 @@
 #include "query/ddl/ddl_internal.h"
 #include "storage/index/vector.h"
 #include "catalog/index.h"
+#include "catalog/reindex.h"
 #include "sql/bind/table_expressions.h"
 
 #include <stdlib.h>
@@ -185,7 +186,8 @@ enum kl_rc kl__ddl_build_in_transaction(struct kl__ddl *d, uint32_t table, uint3
     const struct kl_index *ix = kl_table_index(t, index);
     bool created = kl__workspace_created_table(d->ws, table);
     /* A build that fails after the commit drops its index, and can no longer fail the transaction. */
-    bool may_fail = ix->unique || kl_index_is_computed(ix) || d->stmt->bound.plan->kind == KL_PLAN_ALTER_TABLE;
+    bool may_fail = ix->unique || kl_index_is_computed(ix) || d->stmt->bound.plan->kind == KL_PLAN_ALTER_TABLE ||
+                    d->stmt->bound.plan->replace;
     if (ix->method != KL_INDEX_BTREE) {
         return ix->method == KL_INDEX_HNSW ? kl__vector_available(err) : KL_OK;
     }
@@ -206,12 +208,34 @@ static void build_index(struct kl__ddl *d) {
     }
 }
 
+/* Rebuilds the index or primary key `name` of t in the open transaction, or all of them if `name` is empty. */
+static enum kl_rc reindex(struct kl__ddl *d, const struct kl_table *t, struct kl_slice name, struct kl_err *err) {
+    KL_ASSERT(d->ws != NULL);
+    KL_TRY(kl_cat_reindex(d->catalog, t, name, err));
+    if (t->n_pk > 0 && (name.len == 0 || kl_slice_ieq_str(name, t->pk_name))) {
+        KL_TRY(kl__ddl_update_key_entries(d, t, err));
+    }
+
+    for (size_t i = 0; i < t->n_indexes; i++) {
+        /* Each build replaces the table's definition in the draft. */
+        uint32_t id = kl_cat_table_by_id(kl_catalog_draft(d->catalog), t->id)->indexes[i].id;
+        if (id != t->indexes[i].id) {
+            KL_TRY(kl__ddl_build_in_transaction(d, t->id, id, err));
+        }
+    }
+    kl__ddl_set_message(d, "Reindexed %.*s", KL_FMT(d->stmt->bound.plan->name));
+    return kl__ddl_audit(d, "REINDEX");
+}
+
 enum kl_rc kl__ddl_create_index(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
     const struct kl_table *t = kl_cat_table_by_id(kl__writer_current()->cat, p->table->id);
     d->then = build_index;
     if (t == NULL || t->version != p->table->version) {
         return KL_E_STALE_PLAN;
+    }
+    if (p->replace) {
+        return reindex(d, t, p->index->name, err);
     }
     enum kl_rc rc = kl_cat_create_index(
         d->catalog, kl_slice_str(t->ns), kl_slice_str(t->name), p->index, kl_clock_wall_us(), &d->index_id, err);

@@ -353,7 +353,7 @@ enum kl_rc kl_sql__parse_no_op(struct kl_parser *p);
 enum kl_rc kl_sql__take_no_op_action(struct kl_parser *p);
 /* Returns true if an index or a primary key has this name. */
 bool kl_sql__index_exists(const struct kl_cat *cat, const struct kl_table_name *name);
-/* Parses REINDEX INDEX or REINDEX TABLE, which only return a notice. Returns KL_E_DECLINED for other forms. */
+/* Parses REINDEX INDEX or REINDEX TABLE. Returns KL_E_DECLINED for other forms. */
 enum kl_rc kl_sql__parse_reindex(struct kl_parser *p);
 /* Parses LOCK [TABLE] with a single table. */
 enum kl_rc kl_sql__parse_lock(struct kl_parser *p);

@@ -237,15 +237,20 @@ enum kl_rc kl_sql__parse_no_op(struct kl_parser *p) {
     return KL_OK;
 }
 
-bool kl_sql__index_exists(const struct kl_cat *cat, const struct kl_table_name *name) {
+/* Returns the table of an index or primary key, or NULL. */
+static struct kl_table *indexed_table(const struct kl_cat *cat, const struct kl_table_name *name) {
     struct kl_table *t;
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
         t = kl_cat_table_at(cat, i);
         if (kl_slice_ieq_str(name->ns, t->ns) && t->n_pk > 0 && kl_slice_ieq_str(name->name, t->pk_name)) {
-            return true;
+            return t;
         }
     }
-    return kl_cat_index(cat, name->ns, name->name, &t) != NULL;
+    return kl_cat_index(cat, name->ns, name->name, &t) != NULL ? t : NULL;
+}
+
+bool kl_sql__index_exists(const struct kl_cat *cat, const struct kl_table_name *name) {
+    return indexed_table(cat, name) != NULL;
 }
 
 enum kl_rc kl_sql__parse_reindex(struct kl_parser *p) {
@@ -259,13 +264,33 @@ enum kl_rc kl_sql__parse_reindex(struct kl_parser *p) {
         return kl_fail(p->err, KL_E_PERMISSION_DENIED,
             "REINDEX requires the dba or system role, or a service account without FOR");
     }
-    kl_sql__take(p, "concurrently");
+    if (kl_sql__at_word(p, "concurrently")) {
+        return kl_sql__unsupported_here(
+            p, "REINDEX CONCURRENTLY", "Create a new index, which does not block writes, and then drop the old one.");
+    }
     KL_TRY(kl_sql__take_table(p, &name));
     if (is_table) {
         KL_TRY(kl_sql__lookup_table(p, &name, &t));
-    } else if (!kl_sql__index_exists(p->ctx->cat, &name)) {
+    } else if ((t = indexed_table(p->ctx->cat, &name)) == NULL) {
         return kl_fail_state(
             p->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_TABLE, "index \"%.*s\" does not exist", KL_FMT(name.name));
     }
-    return plan_no_op(p, "REINDEX", "nothing was rebuilt, because the server maintains indexes automatically");
+    KL_TRY(kl_sql__may_alter(p, t));
+    KL_TRY(kl_sql__need_table(p, t, name.position));
+    if (!kl_table_is_stored(t)) {
+        return plan_no_op(p, "REINDEX", "the table has no indexes");
+    }
+
+    /* The plan replaces the named index with an equal one. An empty name selects all indexes of the table. */
+    struct kl_index_def *index = KL_ARENA_NEW(p->arena, struct kl_index_def);
+    if (index == NULL) {
+        return kl_sql__no_memory(p->err);
+    }
+    *index = (struct kl_index_def){.name = is_table ? KL_SLICE_NONE : name.name};
+    kl_sql__start_plan(p, KL_PLAN_CREATE_INDEX);
+    kl_sql__plan_set_table(p->plan, t);
+    p->plan->index = index;
+    p->plan->replace = true;
+    KL_TRY(kl_sql__table_label(p, &name, &p->plan->name));
+    return kl_sql__need_end(p);
 }

@@ -98,4 +98,7 @@ SELECT typinput = 'array_in(cstring,oid,integer)'::regprocedure FROM pg_type WHE
 SET intervalstyle = iso_8601
 SELECT interval '1 day 2 hours', interval '0', interval '-14 months -61.25 seconds', interval '10 seconds'
 REINDEX INDEX "defs"."by_n"; REINDEX TABLE p
+REINDEX INDEX p_pkey; REINDEX TABLE ph; SELECT id FROM p WHERE n = 1; INSERT INTO ph (b, e, f) VALUES (1, 3, 1)
+INSERT INTO ph (b, e) VALUES (1, 1)
+INSERT INTO p VALUES (1)
 SELECT tgname FROM pg_trigger WHERE tgfoid = '"defs".shift()'::regprocedure

@@ -37,7 +37,7 @@ test('schema changes have the same results as in PostgreSQL', { skip: Postgres.m
   assert.match(checkData(servers.server.dataDir), /no problems found$/);
 });
 
-test("a type change rebuilds the keys in every user's partition", async (t) => {
+test("a type change and REINDEX rebuild the keys in every user's partition", async (t) => {
   const server = await Server.start();
   t.after(() => server.stop());
   const root = server.root();
@@ -56,6 +56,14 @@ test("a type change rebuilds the keys in every user's partition", async (t) => {
       await user.fail('INSERT INTO u.t VALUES (1, 1)', undefined, /Primary key violation/);
     }
     await flushAll(root, ['u.t']);
+  }
+
+  await root.all('ALTER TABLE u.t ADD v EMBEDDING(2); CREATE INDEX near ON u.t USING hnsw (v vector_l2_ops)');
+  for (const target of ['INDEX u.near', 'INDEX u.t_pkey', 'TABLE u.t']) {
+    assert.match(await root.message(`REINDEX ${target}`), /^Reindexed/);
+    assert.deepEqual(await root.rows("SELECT index_name FROM system.indexes WHERE state <> 'ready'"), []);
+    assert.deepEqual(await users[1].rows('SELECT id FROM u.t WHERE n = 9'), [[1]]);
+    await users[1].fail('INSERT INTO u.t VALUES (1, 1)', undefined, /Primary key violation/);
   }
   await server.stop();
   assert.match(checkData(server.dataDir), /no problems found$/);
