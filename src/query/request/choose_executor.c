@@ -228,6 +228,9 @@ static bool is_short(const struct kl__run *r, const struct kl_plan *p) {
     if (p->table == NULL || a->pk != NULL) {
         return true;
     }
+    if (p->uses & KL_USES_SEQUENCE) {
+        return false; /* a restart in the query pool would advance the sequence again */
+    }
     if (!kl_table_is_stored(p->table)) {
         return may_read_on_loop(p->table);
     }

@@ -285,7 +285,7 @@ static enum kl_rc order_key(struct kl_binder *b, const PgQuery__SelectStmt *s, c
     } else if (n->node_case == PG_QUERY__NODE__NODE_COLUMN_REF) {
         KL_TRY(by_name(b, n->column_ref, o, &ret->expr, err));
     }
-    if (ret->expr == NULL && s->n_group_clause + s->n_distinct_clause > 0) {
+    if (ret->expr == NULL && (s->n_group_clause + s->n_distinct_clause > 0 || b->uses & KL_USES_RANDOM)) {
         ret->expr = kl_sql__repeated_output(s, sel, n);
     }
     kl_sql__order_direction(sort, &ret->descending, &ret->nulls_first);

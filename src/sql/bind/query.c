@@ -330,10 +330,21 @@ static enum kl_rc map_locks(struct kl_mapping *m, struct kl_select *s) {
 }
 
 enum kl_rc kl_mapping__select(struct kl_mapping *m, struct kl_select *s) {
-    const struct kl_order_key *order = s->order;
+    const struct kl_order_key *old_order = s->order, *order = s->order;
+    const struct kl_expr **old_output = s->output;
     KL_TRY(map_keys(m, &order, s->n_order));
     s->order = (struct kl_order_key *)order;
     KL_TRY(map_list(m, &s->output, s->n_output));
+
+    /* A volatile output that is also a sort key must remain one node, so that it is evaluated once. */
+    for (size_t key = 0; key < s->n_order; key++) {
+        for (size_t i = 0; kl_expr_volatile(old_order[key].expr) && i < s->n_output; i++) {
+            if (old_order[key].expr == old_output[i]) {
+                s->order[key].expr = s->output[i];
+            }
+        }
+    }
+
     s->aggs = copy_array(m, s->aggs, s->n_aggs, sizeof(*s->aggs));
     if (s->aggs == NULL) {
         return kl_sql__no_memory(m->planner->err);

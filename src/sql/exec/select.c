@@ -7,6 +7,9 @@
  *
  * Groups, windows and DISTINCT are stages between the filter and one of the first three modes (stages.h).
  *
+ * As in PostgreSQL, a volatile output is evaluated once for each row, in the order of the result, until the limit is
+ * reached. The sorter holds its inputs instead of its value, unless the output is itself a sort key.
+ *
  * Nothing is sent to the sink until the scan is certain to stay within max_scan_rows, so that another executor can
  * restart the query. Each row is evaluated in ev->arena, which is rewound afterwards. Cancellation and the deadline are
  * checked every 256 rows. */
@@ -37,6 +40,9 @@ struct run {
     size_t first_read; /* index of the first row dependency in ev->reads that this run recorded for a live query */
     struct kl_arena_mark mark;
     bool marked, staged;
+    bool has_volatile_output;
+    /* positions in `row` that volatile outputs read after the sort; their values follow the locks in `out` */
+    size_t *late_inputs, n_late_inputs;
 };
 
 /* ---- LIMIT and OFFSET ---- */
@@ -219,6 +225,129 @@ static void narrow_reads(const struct run *r, const struct kl_val *keys) {
     }
 }
 
+/* ---- volatile outputs ---- */
+
+static size_t row_width(const struct kl_select *sel) {
+    return sel->n_slots + sel->n_aggs + (sel->stages != NULL ? sel->stages->n_windows : 0);
+}
+
+/* Returns the position of the sort key that refers to an output, or n_order if there is none. */
+static size_t key_of_output(const struct kl_select *sel, size_t output) {
+    size_t key = 0;
+    while (key < sel->n_order && sel->order[key].expr != sel->output[output]) {
+        key++;
+    }
+    return key;
+}
+
+/* Returns true if an output is evaluated after the sort. */
+static bool is_late(const struct kl_select *sel, size_t output) {
+    return kl_expr_volatile(sel->output[output]) && key_of_output(sel, output) == sel->n_order;
+}
+
+static void add_late_inputs(struct run *r, const struct kl_expr *e, bool *is_listed) {
+    if (e->kind == KL_EXPR_KIND_SLOT || e->kind == KL_EXPR_KIND_RESULT) {
+        size_t at = e->kind == KL_EXPR_KIND_SLOT ? e->index : r->sel->n_slots + e->index;
+        KL_ASSERT(at < row_width(r->sel));
+        if (!is_listed[at]) {
+            is_listed[at] = true;
+            r->late_inputs[r->n_late_inputs++] = at;
+        }
+    }
+    for (size_t i = 0; i < e->n_args; i++) {
+        add_late_inputs(r, e->args[i], is_listed);
+    }
+}
+
+/* Sets r->has_volatile_output and r->late_inputs. */
+static enum kl_rc find_late_inputs(struct run *r, struct kl_err *err) {
+    const struct kl_select *sel = r->sel;
+    for (size_t i = 0; i < sel->n_output; i++) {
+        r->has_volatile_output |= (sel->output[i]->flags & KL_EXPR_VOLATILE) != 0;
+    }
+    if (!r->has_volatile_output) {
+        return KL_OK;
+    }
+
+    bool *is_listed = KL_ARENA_ARRAY(r->ev->arena, bool, row_width(sel) + 1);
+    r->late_inputs = KL_ARENA_ARRAY(r->ev->arena, size_t, row_width(sel) + 1);
+    if (is_listed == NULL || r->late_inputs == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    for (size_t i = 0; i < sel->n_output; i++) {
+        if (is_late(sel, i)) {
+            add_late_inputs(r, sel->output[i], is_listed);
+        }
+    }
+    return KL_OK;
+}
+
+/* Works like project(), but evaluates no volatile output, and copies the inputs that project_late() needs. */
+static enum kl_rc project_early(struct run *r, struct kl_err *err) {
+    const struct kl_select *sel = r->sel;
+    for (size_t i = 0; i < sel->n_output; i++) {
+        if (!kl_expr_volatile(sel->output[i])) {
+            KL_TRY(kl_expr_eval(sel->output[i], r->ev, &r->out[i], err));
+        } else {
+            r->out[i] = is_late(sel, i) ? kl_val_null(KL_T_NULL) : r->keys[key_of_output(sel, i)];
+        }
+    }
+    for (size_t i = 0; i < r->n_late_inputs; i++) {
+        r->out[sel->n_output + sel->n_locks + i] = r->row[r->late_inputs[i]];
+    }
+    return kl_eval_charge(r->ev, kl_row_output_steps(r->out, sel->n_output + sel->n_locks + r->n_late_inputs), err);
+}
+
+/* Completes a row of project_early() after the sort, and appends it to `to`. */
+static enum kl_rc project_late(struct run *r, const struct kl_val *early, struct kl_sorter *to, struct kl_err *err) {
+    const struct kl_select *sel = r->sel;
+    struct kl_arena_mark mark = kl_arena_mark(r->ev->arena);
+    for (size_t i = 0; i < r->n_late_inputs; i++) {
+        r->row[r->late_inputs[i]] = early[sel->n_output + sel->n_locks + i];
+    }
+
+    for (size_t i = 0; i < sel->n_output; i++) {
+        r->out[i] = early[i];
+        if (is_late(sel, i)) {
+            KL_TRY(kl_expr_eval(sel->output[i], r->ev, &r->out[i], err));
+            KL_TRY(kl_eval_charge(r->ev, kl_row_output_steps(&r->out[i], 1), err));
+        }
+    }
+    if (kl_sorter__accepts(to, r->keys)) {
+        KL_TRY(kl_sorter__add(to, r->keys, r->out, err));
+    }
+    kl_arena_rewind(r->ev->arena, mark);
+    return KL_OK;
+}
+
+/* Locks and completes the sorted rows up to the limit in `done`, and then sends those after the offset. No row is sent
+ * earlier, because an output can exhaust the budget, which restarts the query. */
+static enum kl_rc send_late(struct run *r, const struct kl_sorter *s, struct kl_sorter *done, struct kl_err *err) {
+    r->ev->row = r->row;
+    r->ev->results = r->row + r->sel->n_slots;
+    for (size_t i = 0; i < s->n && (done->n < r->offset || done->n - r->offset < r->limit); i++) {
+        const struct kl_val *early = s->rows[i]->vals + s->n_keys;
+        bool is_locked;
+        if (i % CHECK_EVERY == 0) {
+            KL_TRY(kl_deadline_check(&r->limits->until, err));
+        }
+        KL_TRY(lock_row(r, early, &is_locked, err));
+        if (!is_locked) {
+            KL_TRY(project_late(r, early, done, err));
+        }
+    }
+
+    KL_TRY(begin(r, err));
+    for (uint64_t i = r->offset; i < done->n; i++) {
+        if (i % CHECK_EVERY == 0) {
+            KL_TRY(kl_deadline_check(&r->limits->until, err));
+        }
+        KL_TRY(send(r, done->rows[i]->vals, err));
+    }
+    r->sink->end(r->sink, r->sent);
+    return KL_OK;
+}
+
 /* ---- execution modes ---- */
 
 /* Sends each matching row to the sink immediately, applying OFFSET and LIMIT. */
@@ -228,16 +357,19 @@ static enum kl_rc run_stream(struct run *r, struct kl_err *err) {
     enum kl_rc rc = KL_OK;
     while (r->sent < r->limit && (rc = next_match(r, err)) == KL_OK) {
         bool is_locked = false;
-        if (skipped >= r->offset || r->sel->n_locks > 0) {
+        bool needs_output = skipped >= r->offset || r->has_volatile_output;
+        if (needs_output || r->sel->n_locks > 0) {
             KL_TRY(fill(r, r->sel->n_filter_slots, r->sel->n_slots, err));
             KL_TRY(project_seqs(r, err));
             KL_TRY(lock_row(r, r->out, &is_locked, err));
+        }
+        if (needs_output && !is_locked) {
+            KL_TRY(project(r, err));
         }
         if (is_locked || skipped < r->offset) {
             skipped += !is_locked;
             continue;
         }
-        KL_TRY(project(r, err));
         KL_TRY(send(r, r->out, err));
     }
     if (rc != KL_OK && rc != KL_E_END) {
@@ -287,8 +419,8 @@ static enum kl_rc fill_sorter(struct run *r, struct kl_sorter *s, struct kl_err 
             continue;
         }
         KL_TRY(fill(r, r->sel->n_order_slots, r->sel->n_slots, err));
-        KL_TRY(project(r, err));
         KL_TRY(project_seqs(r, err));
+        KL_TRY(r->has_volatile_output ? project_early(r, err) : project(r, err));
         KL_TRY(kl_sorter__add(s, r->keys, r->out, err));
         if (ordered && r->sel->n_presorted == 0) {
             /* With presorted input, narrowing the source's range would hide the row that ends the scan. */
@@ -305,6 +437,15 @@ static enum kl_rc send_sorted(struct run *r, struct kl_sorter *s, struct kl_err 
     if (s->n > 0 && s->n == s->bound) {
         narrow_reads(r, s->n_keys > 0 ? s->rows[s->n - 1]->vals : NULL);
     }
+    if (r->has_volatile_output) {
+        const struct kl_select unsorted = {.n_output = r->sel->n_output};
+        struct kl_sorter done;
+        kl_sorter__init(&done, &unsorted, UINT64_MAX, max_bytes(r), r->ev->arena->charge);
+        enum kl_rc rc = send_late(r, s, &done, err);
+        kl_sorter__deinit(&done);
+        return rc;
+    }
+
     KL_TRY(begin(r, err));
     for (uint64_t i = 0, skipped = 0; i < s->n && r->sent < r->limit; i++) {
         const struct kl_val *out = s->rows[i]->vals + s->n_keys;
@@ -328,6 +469,7 @@ static enum kl_rc send_sorted(struct run *r, struct kl_sorter *s, struct kl_err 
 static enum kl_rc run_sorted(struct run *r, struct kl_err *err) {
     struct kl_sorter s;
     kl_sorter__init(&s, r->sel, r->limit == 0 ? 0 : rows_needed(r), max_bytes(r), r->ev->arena->charge);
+    s.n_out += r->n_late_inputs;
     if (r->sorter != NULL && r->sel->stages == NULL) {
         *r->sorter = &s;
     }
@@ -343,7 +485,8 @@ static enum kl_rc run_sorted(struct run *r, struct kl_err *err) {
 
 static enum kl_rc run_rows(struct run *r, struct kl_err *err) {
     uint64_t skipped = 0;
-    if (r->sel->n_order == 0 && r->offset > 0 && r->limit > 0 && r->src->skip != NULL && r->sel->n_locks == 0) {
+    if (r->sel->n_order == 0 && r->offset > 0 && r->limit > 0 && r->src->skip != NULL && r->sel->n_locks == 0 &&
+        !r->has_volatile_output) {
         KL_TRY(r->src->skip(r->src, r->offset, &skipped, err));
         r->offset -= skipped;
     }
@@ -417,10 +560,6 @@ static enum kl_rc aggregate(struct run *r, struct kl_aggregator *a, struct kl_er
     return KL_OK;
 }
 
-static size_t row_width(const struct kl_select *sel) {
-    return sel->n_slots + sel->n_aggs + (sel->stages != NULL ? sel->stages->n_windows : 0);
-}
-
 /* Builds the chain of stages for grouping, windows and DISTINCT, and uses the last one as the source of a second run
  * that applies ORDER BY and LIMIT. */
 static enum kl_rc run_stages(struct run *r, struct kl_err *err) {
@@ -459,9 +598,10 @@ static enum kl_rc run_stages(struct run *r, struct kl_err *err) {
 static enum kl_rc run_query(struct run *r, struct kl_err *err) {
     const struct kl_select *sel = r->sel;
     KL_TRY(eval_limits(r, err));
+    KL_TRY(find_late_inputs(r, err));
     r->row = KL_ARENA_ARRAY(r->ev->arena, struct kl_val, row_width(sel) + 1);
     r->keys = KL_ARENA_ARRAY(r->ev->arena, struct kl_val, KL_MAX(sel->n_order, sel->n_order_requested) + 1);
-    r->out = KL_ARENA_ARRAY(r->ev->arena, struct kl_val, sel->n_output + sel->n_locks + 1);
+    r->out = KL_ARENA_ARRAY(r->ev->arena, struct kl_val, sel->n_output + sel->n_locks + r->n_late_inputs + 1);
     if (!r->row || !r->keys || !r->out) {
         return kl_sql__no_memory(err);
     }

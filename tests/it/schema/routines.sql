@@ -241,3 +241,14 @@ UPDATE made SET n = below(n) WHERE n > child_of(1) RETURNING n
 DELETE FROM made WHERE n = below(1)
 CREATE VIEW counted AS SELECT below(n) FROM made; SELECT * FROM counted ORDER BY 1
 SET search_path = pg_catalog; SELECT 1, public.second(1); RESET search_path
+-- Volatile outputs
+CREATE SEQUENCE vs; CREATE TABLE vt (k int PRIMARY KEY, s text); INSERT INTO vt VALUES (1, 'c'), (2, 'a'), (3, 'b')
+SELECT nextval('vs'), s || currval('vs'), k FROM vt ORDER BY s
+SELECT nextval('vs'), k FROM vt ORDER BY s LIMIT 1 OFFSET 1
+SELECT nextval('vs'), k FROM vt ORDER BY k LIMIT 1 OFFSET 1
+SELECT nextval('vs'), k FROM vt ORDER BY s LIMIT 2 FOR UPDATE SKIP LOCKED
+SELECT nextval('vs') AS n FROM vt ORDER BY n DESC
+SELECT nextval('vs') + i FROM generate_series(1, 3) i ORDER BY 1 DESC
+SELECT s || nextval('vs') * sum(k) + rank() OVER (ORDER BY s) FROM vt GROUP BY s ORDER BY sum(k) LIMIT 2
+SELECT a.s || nextval('vs') || (SELECT max(s) FROM vt WHERE k >= b.k) FROM vt a JOIN vt b USING (k) ORDER BY b.s
+INSERT INTO vt SELECT nextval('vs'), s FROM vt ORDER BY s RETURNING k, s
