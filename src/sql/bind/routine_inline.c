@@ -78,6 +78,27 @@ static enum kl_rc add_arguments(struct kl_compiler *c, struct kl_select_scope *s
     return kl_scope__add(scope, &item);
 }
 
+/* Fails if a VOLATILE function, whose relations are numbered from `first`, reads the table that the statement writes.
+ * In PostgreSQL, each call sees the rows that the statement has written so far, but a subquery does not. */
+static enum kl_rc reject_read_of_target(struct kl_compiler *c, const struct kl_select_scope *caller, unsigned first) {
+    const struct kl_planner *p = caller->planner;
+    const struct kl_table *target = p->top->in->target;
+    bool inserts_one_row = caller->depth == 0 && caller->stmt->n_values_lists == 1;
+    if (target == NULL || c->header->volatility != 'v' || inserts_one_row) {
+        return KL_OK;
+    }
+
+    for (unsigned i = first; i < p->n_relations; i++) {
+        if (p->relations[i]->table != NULL && p->relations[i]->table->id == target->id) {
+            kl_fail(c->err, KL_E_UNSUPPORTED, "volatile function %s() cannot read table %s, which its statement writes",
+                c->name, target->qualified.ptr);
+            kl_err_hint(c->err, "Declare the function STABLE if it does not need to see the statement's own changes.");
+            return KL_E_UNSUPPORTED;
+        }
+    }
+    return KL_OK;
+}
+
 /* Binds the output of write_subquery with the caller's privileges and the function's search path. */
 static enum kl_rc bind_subquery(
     struct kl_compiler *c, struct kl_binder *b, const char *sql, struct kl_expr **args, struct kl_expr **ret) {
@@ -110,6 +131,7 @@ static enum kl_rc bind_subquery(
     KL_TRY(kl_sql__plain_text(kl_slice_str(sql), c->arena, &plain, c->err));
     KL_TRY(kl_pg__parse(plain, false, &tree, c->err));
     const PgQuery__Node *link = tree->stmts[0]->stmt->select_stmt->target_list[0]->res_target->val;
+    unsigned first_relation = scope.planner->n_relations;
     uint16_t outer_uses = scope.planner->uses;
     scope.planner->uses &= (uint16_t)~KL_USES_RANDOM;
     enum kl_rc rc = b->bind_link(&scope.binder, link->sub_link, ret, c->err);
@@ -120,6 +142,7 @@ static enum kl_rc bind_subquery(
     scope.planner->uses |= outer_uses;
     pg_query__parse_result__free_unpacked(tree, NULL);
     KL_TRY(rc);
+    KL_TRY(reject_read_of_target(c, b->scope, first_relation));
     KL_TRY(convert(c, b, c->routine->result, ret));
     for (size_t i = 0; c->header->is_strict && i < c->header->n_arguments; i++) {
         struct kl_expr_when when = {.result = *ret};

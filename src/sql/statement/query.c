@@ -56,5 +56,6 @@ enum kl_rc kl_sql__bind_subplan(struct kl_binder *b, PgQuery__SelectStmt *s, str
     struct kl_query_input in = *b->in;
     in.unordered = true;
     in.declared = true;
+    in.target = b->table; /* the table of the UPDATE or DELETE, which volatile functions must not read */
     return kl_sql__new_select(b->ctx, &in, s, ret, err);
 }

@@ -363,3 +363,22 @@ test("a trigger's statement waits for a row lock, and loses no update", async ()
   );
   assert.equal(await root.value('SELECT n FROM total'), 12);
 });
+
+test('a volatile function cannot read the table that its statement writes', async () => {
+  const body = "AS 'SELECT coalesce(max(place), 0) + 1 FROM deck'";
+  await root.all(`CREATE TABLE deck (place INT); CREATE FUNCTION next_place() RETURNS INT LANGUAGE sql ${body};
+    CREATE FUNCTION stable_place() RETURNS INT LANGUAGE sql STABLE ${body}`);
+  for (const sql of [
+    'INSERT INTO deck SELECT next_place() FROM generate_series(1, 3)',
+    'INSERT INTO deck VALUES (next_place()), (next_place())',
+    'INSERT INTO deck VALUES (next_place()) UNION ALL VALUES (next_place())',
+    'UPDATE deck SET place = next_place() WHERE TRUE',
+    'DELETE FROM deck WHERE place = next_place() - 1',
+  ]) {
+    const error = await root.fail(sql, undefined, /which its statement writes/);
+    assert.equal(error.sqlstate, '0A000');
+  }
+  await root.ok('INSERT INTO deck VALUES (next_place())');
+  await root.ok('INSERT INTO deck VALUES (stable_place()), (stable_place())');
+  assert.deepEqual(await root.rows('SELECT place FROM deck ORDER BY 1'), [[1], [2], [2]]);
+});
