@@ -10,6 +10,8 @@
  * A token that consists of several words, such as joe@example.com, becomes a phrase. */
 #include "text/query.h"
 
+#include <ctype.h>
+
 static bool is_blank(char c) { return c == ' ' || (c >= '\t' && c <= '\r'); }
 
 static bool at_end(const struct kl_text__builder *b) { return b->at >= b->text.len; }
@@ -71,6 +73,15 @@ static enum kl_rc add_words(struct kl_text__builder *b, struct kl_slice text, en
 
 /* ---- web ---- */
 
+/* Returns true for a character that ends a token. The operators of the formula syntax have no other meaning here. */
+static bool is_separator(char c) { return is_blank(c) || (c != '\0' && strchr("&|!()<", c) != NULL); }
+
+static void skip_separators(struct kl_text__builder *b) {
+    while (is_separator(next(b))) {
+        b->at++;
+    }
+}
+
 /* Parses one operand of the web syntax: a phrase in double quotes, or a token that may end in '*' for a prefix
  * match. */
 static enum kl_rc web_operand(struct kl_text__builder *b, struct kl_text__part *ret) {
@@ -84,7 +95,7 @@ static enum kl_rc web_operand(struct kl_text__builder *b, struct kl_text__part *
         return add_words(b, quoted, KL_TEXT__PHRASE, KL_TEXT_WHOLE, ret);
     }
     size_t start = b->at;
-    while (!at_end(b) && !is_blank(next(b)) && next(b) != '"') {
+    while (!at_end(b) && !is_separator(next(b)) && next(b) != '"' && (next(b) != ':' || b->at == start)) {
         b->at++;
     }
     struct kl_slice word = kl_slice(b->text.ptr + start, b->at - start);
@@ -99,9 +110,13 @@ static enum kl_rc web_operand(struct kl_text__builder *b, struct kl_text__part *
 /* Consumes the keyword "or" and returns true, if it appears between two operands. */
 static bool consume_or(struct kl_text__builder *b, bool has_left) {
     struct kl_slice rest = kl_slice_from(b->text, b->at);
-    bool found = has_left && rest.len > 3 && kl_slice_ieq(kl_slice(rest.ptr, 2), KL_S("or")) && is_blank(rest.ptr[2]) &&
-                 kl_slice_trim(kl_slice_from(rest, 3)).len > 0;
-    b->at += found ? 3 : 0;
+    if (!has_left || rest.len <= 3 || !kl_slice_ieq(kl_slice(rest.ptr, 2), KL_S("or"))) {
+        return false;
+    }
+    unsigned char after = (unsigned char)rest.ptr[2];
+    bool continues_word = after >= 0x80 || isalnum(after) || after == '-' || after == '_';
+    bool found = !continues_word && kl_slice_trim(kl_slice_from(rest, 3)).len > 0;
+    b->at += found ? 2 : 0;
     return found;
 }
 
@@ -109,7 +124,7 @@ static bool consume_or(struct kl_text__builder *b, bool has_left) {
 static enum kl_rc parse_web(struct kl_text__builder *b, struct kl_text__part *ret) {
     struct kl_text__part before = {.node = KL_TEXT__NONE}, all = before, ruled_out = before, one;
     bool has_or = false, has_left = false, any = b->syntax == KL_TEXT_QUESTION;
-    for (skip_blanks(b); !at_end(b); skip_blanks(b)) {
+    for (skip_separators(b); !at_end(b); skip_separators(b)) {
         if (!any && consume_or(b, has_left)) {
             if (has_or) {
                 KL_TRY(kl_text__join(b, KL_TEXT__OR, 0, before, all, &before));
@@ -123,6 +138,9 @@ static enum kl_rc parse_web(struct kl_text__builder *b, struct kl_text__part *re
         }
         bool negated = next(b) == '-';
         b->at += negated;
+        while (is_separator(next(b)) && !is_blank(next(b))) { /* as in -(word) */
+            b->at++;
+        }
         KL_TRY(web_operand(b, &one));
         if (negated) {
             KL_TRY(kl_text__negate(b, one, &one));

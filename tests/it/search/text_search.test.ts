@@ -64,6 +64,17 @@ describe('text search matches PostgreSQL', { skip: Postgres.missing() }, () => {
     await Promise.all([pg.stop(), ...servers.map((s) => s.stop())]);
   });
 
+  test('separators in web searches', async () => {
+    const searches = [...':&|!()<'].flatMap((c) =>
+      ['cat#dog', '#cat# dog#', 'cat or#dog', 'cat#or dog', 'cat -#dog', '"cat#dog"'].map((s) => s.replaceAll('#', c)),
+    );
+    searches.push('"cat"or"dog"', '(cat)or(dog)', 'cat or,dog', 'cat or ()', 'cat orb', 'cat or');
+    for (const words of searches) {
+      const sql = `SELECT websearch_to_tsquery('simple', ${quoted(words)})::text`;
+      assert.deepEqual([words, await servers[0]!.root().rows(sql)], [words, (await reference.ok(sql)).rows]);
+    }
+  });
+
   test('vectors, queries, matches and ranks', async () => {
     const r = seeded('text search');
     for (let i = 0; i < scaled(80); i++) {
