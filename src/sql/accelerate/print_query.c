@@ -275,6 +275,17 @@ static const struct kl_relation *next_relation(const struct kl_query_block *q, k
     return NULL;
 }
 
+/* Returns true if one of the conditions relates r to the relations in `printed`, and reads no others. */
+static bool joins(struct kl_conditions c, kl_relation_set printed, const struct kl_relation *r) {
+    for (size_t i = 0; i < c.n; i++) {
+        kl_relation_set reads = c.list[i].reads;
+        if (reads & printed && reads & r->provides && !(reads & ~(printed | r->provides))) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* Prints all clauses of q except its select list. DuckDB finds the conditions of inner joins in WHERE. */
 static void print_block(
     struct kl_printer *p, struct kl_print_scope *outer, const struct kl_query_block *q, struct kl_print_select *ret) {
@@ -292,8 +303,16 @@ static void print_block(
     if (r == NULL || kl_query__is_left(&simple, r)) {
         kl_print__append(p, &s->items, "", "(SELECT 1)");
     }
+    bool has_cross_product = false;
     for (; r != NULL && p->rc == KL_OK; r = next_relation(&simple, s->relations)) {
-        bool is_left = kl_query__is_left(&simple, r);
+        bool is_left = kl_query__is_left(&simple, r), is_lateral = (r->needs & s->relations) != 0;
+        /* DuckDB computes the whole join that precedes a LATERAL item, whereas the native executor can reorder it. */
+        if (is_lateral && has_cross_product) {
+            kl_print__decline(p);
+        }
+        has_cross_product |=
+            s->relations != 0 && !is_lateral && !joins(is_left ? r->on : simple.where, s->relations, r);
+
         const char *item = print_relation(p, s, r, is_left && !q->is_full_join ? r->on : simple.where);
         kl_print__append(p, &s->items, is_left ? outer_join : " CROSS JOIN ", item);
         s->relations |= r->provides;
