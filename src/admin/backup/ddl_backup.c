@@ -8,6 +8,7 @@
 #include "admin/backup/peer.h"
 #include "query/ddl/ddl.h"
 #include "storage/shard/shard_map.h"
+#include "sql/plan/restore.h"
 
 #include <errno.h>
 #include <stdio.h>
@@ -198,7 +199,9 @@ static void put_member(struct kl_buf *out, const char *name, struct kl_slice val
 
 static void put_restore_time(struct kl_buf *out, int64_t us) {
     struct kl_buf timestamp = {0};
-    if (us != 0) {
+    if (us == KL_RESTORE_LATEST) {
+        put_member(out, "to", KL_S("latest"));
+    } else if (us != 0) {
         kl_rfc3339(&timestamp, us);
         put_member(out, "to", kl_buf_view(&timestamp));
     }

@@ -191,6 +191,8 @@ enum kl_rc kl__log_files(
             l.all[n] = l.all[i];
             l.all[n++].from = position;
             position = l.all[i].next;
+        } else if (n > 0 && l.all[i].first > position) {
+            l.all[n - 1].precedes_gap = true;
         }
     }
     *ret = l.all;

@@ -38,7 +38,8 @@ char *kl__log_temp_path(const struct kl_engine *e);
 struct kl__log_file {
     uint64_t first, next;
     int64_t until_us;
-    uint64_t from; /* commits before this position are already in earlier files or in the backup */
+    uint64_t from;     /* commits before this position are already in earlier files or in the backup */
+    bool precedes_gap; /* later files exist, but the one that continues this file is missing */
 };
 /* Stores `records`, which kl__log_encode_record or kl__log_encrypt produced, as a new log file that is named after
  * `file`. */

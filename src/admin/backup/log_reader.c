@@ -347,9 +347,6 @@ static enum kl_rc catch_up(struct pass *p, struct reader *r, struct kl_err *err)
         if (has_all && rc == KL_E_END) {
             r->read_us = KL_MAX(r->read_us, now_us);
         }
-        if (p->engine->cluster != NULL || rc != KL_E_END) {
-            now_us = r->read_us;
-        }
         bool full = rc == KL_OK, old = r->is_due || kl_clock_mono_ns() - r->since_ns >= FILE_NS;
         if (rc != KL_OK && rc != KL_E_END) {
             r->read_rc = rc;
@@ -357,7 +354,7 @@ static enum kl_rc catch_up(struct pass *p, struct reader *r, struct kl_err *err)
             break;
         }
         if (full || p->flush || (old && needs_file(p, r))) {
-            rc = put_file(p, r, now_us, err);
+            rc = put_file(p, r, r->read_us, err);
             if (rc != KL_OK) {
                 /* KL_E_NOT_FOUND here means that the backup's directory is missing. Return KL_E_IO instead, because
                  * KL_E_NOT_FOUND would be treated as a gap in the log. */
@@ -365,7 +362,7 @@ static enum kl_rc catch_up(struct pass *p, struct reader *r, struct kl_err *err)
             }
         }
         if (r->records.len == 0) {
-            set_logged_until(p->engine, r, now_us);
+            set_logged_until(p->engine, r, r->read_us);
         }
         if (!full) {
             return KL_OK;

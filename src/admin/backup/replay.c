@@ -506,9 +506,11 @@ static enum kl_rc check_restore_time(const struct kl__replay *r, struct kl_err *
         return KL_OK;
     }
     bool has_groups = kl_backup_info(r->run->backup)->n_parts > 0 || r->run->task != NULL;
-    return fail_with_time(has_groups ? "the backup's log, which does not continue across a shard move, ends at"
-                                     : "the backup's log ends at",
+    fail_with_time(has_groups ? "the backup's log, which does not continue across a shard move, ends at"
+                              : "the backup's log ends at",
         until_us, err);
+    kl_err_hint(err, "Use TO LATEST to restore up to the end of the log.");
+    return KL_E_EXEC;
 }
 
 enum kl_rc kl__replay_open(

@@ -1,4 +1,5 @@
 /* The steps that all kinds of restore share. See restore.h. */
+#include "admin/backup/log_end.h"
 #include "admin/backup/log_groups.h"
 #include "admin/backup/restore_groups.h"
 #include "admin/backup/replay.h"
@@ -6,6 +7,7 @@
 #include "base/fault.h"
 #include "modules/users/erasure.h"
 #include "query/ddl/ddl.h"
+#include "sql/plan/restore.h"
 #include "storage/archive/archive.h"
 #include "storage/history/history.h"
 #include "storage/jobs/all_users_record.h"
@@ -277,6 +279,11 @@ enum kl_rc kl__restore_open(struct kl__restore_run *run, struct kl_err *err) {
         if (run->task != NULL && kl__owns_global_data(run->engine)) {
             kl__log_flush_groups(run->engine);
         }
+    }
+    if (rc == KL_OK && run->restore_time_us == KL_RESTORE_LATEST) {
+        rc = kl__restore_log_end(run, &run->restore_time_us, err);
+    }
+    if (rc == KL_OK && run->restore_time_us != 0) {
         rc = kl__replay_open(run, &location->rules, &run->replay, err);
     }
     free(location);
@@ -381,6 +388,7 @@ enum kl_rc kl__restore_init(struct kl_engine *e, struct kl__job *job, struct kl_
 
 enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__restore_run *run,
     enum kl_rc (*steps)(struct kl__restore_run *run, struct kl_err *err), struct kl_err *err) {
+    bool is_latest = run->restore_time_us == KL_RESTORE_LATEST;
     run->token = kl_random_u64();
     run->task = kl__has_other_groups(e) ? run->task : NULL;
     enum kl_rc rc = kl__restore_init(e, job, run, err);
@@ -393,6 +401,7 @@ enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__
         rc = rc == KL_OK ? steps(run, err) : rc;
     }
     if (rc == KL_OK) {
+        kl__restore_report_log(run, is_latest);
         kl__restore_report_keys(run);
     }
     if (rc == KL_OK && run->lost_versions > 0) {

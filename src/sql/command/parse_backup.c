@@ -1,14 +1,15 @@
 /* Parses BACKUP DATABASE [ns] TO location, BACKUP USER 'pattern' TO location, and the statements that restore rows:
  *
- *   RESTORE DATABASE [ns] FROM location [TO TIMESTAMP '...'] [KEYRING location]
- *   RESTORE TABLE t [FOR USER 'x'] FROM location [TO TIMESTAMP '...'] [KEYRING location] [INTO t2]
- *   RESTORE USER 'x' FROM location [TO TIMESTAMP '...'] [KEYRING location]
- *   RESTORE SHARDS FROM location [TO TIMESTAMP '...'] [KEYRING location]
+ *   RESTORE DATABASE [ns] FROM location [TO {LATEST | TIMESTAMP '...'}] [KEYRING location]
+ *   RESTORE TABLE t [FOR USER 'x'] FROM location [TO {LATEST | TIMESTAMP '...'}] [KEYRING location] [INTO t2]
+ *   RESTORE USER 'x' FROM location [TO {LATEST | TIMESTAMP '...'}] [KEYRING location]
+ *   RESTORE SHARDS FROM location [TO {LATEST | TIMESTAMP '...'}] [KEYRING location]
  *
  * It also parses ALTER ENCRYPTION SET KEYRING TO location [REPLACE].
  *
  * A location is either 'path' or STORAGE 'id' 'path'. */
 #include "sql/command/parse.h"
+#include "sql/plan/restore.h"
 
 enum kl_rc kl_sql__take_database(struct kl_parser *p, bool must_exist) {
     int at = kl_sql__here(p);
@@ -39,10 +40,14 @@ static enum kl_rc take_location(struct kl_parser *p, struct kl_slice *ret) {
 
 enum kl_rc kl_sql__take_backup_location(struct kl_parser *p) { return take_location(p, &p->plan->text); }
 
-/* Consumes an optional TO TIMESTAMP clause, whose time must be in the past, and stores the time in the plan. */
+/* Consumes an optional TO LATEST or TO TIMESTAMP clause, and stores the time in the plan. It must be in the past. */
 static enum kl_rc take_restore_time(struct kl_parser *p) {
     struct kl_slice text;
     struct kl_val v;
+    if (kl_sql__take(p, "to latest")) {
+        p->plan->restore_time_us = KL_RESTORE_LATEST;
+        return KL_OK;
+    }
     if (!kl_sql__take(p, "to timestamp")) {
         return KL_OK;
     }

@@ -237,8 +237,8 @@ static void hint_syntax(const struct kl_parser *p) {
         {KL_PLAN_BACKUP,
             "BACKUP DATABASE [namespace] TO '/srv/backups/monday'; one tenant: BACKUP USER 'acme-%' TO 'path'"},
         {KL_PLAN_RESTORE,
-            "RESTORE DATABASE [namespace] FROM '/srv/backups/monday' [TO TIMESTAMP '2026-01-31 12:00']; one table: "
-            "RESTORE TABLE"},
+            "RESTORE DATABASE [namespace] FROM '/srv/backups/monday' [TO LATEST | TO TIMESTAMP '2026-01-31 12:00']; "
+            "one table: RESTORE TABLE"},
         {KL_PLAN_RESTORE_TABLE, "RESTORE TABLE chat.messages [FOR USER 'alice'] FROM 'path' [TO TIMESTAMP '2026-01-31 "
                                 "12:00'] [INTO chat.found]"},
         {KL_PLAN_CREATE_BACKUP_SCHEDULE,

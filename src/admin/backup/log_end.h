@@ -1,0 +1,13 @@
+/* Finds the end of a backup's log, for RESTORE .. TO LATEST and for the message of a restore. The functions block. */
+#ifndef KL_ADMIN_BACKUP_LOG_END_H
+#define KL_ADMIN_BACKUP_LOG_END_H
+
+#include "admin/backup/restore.h"
+
+/* Sets *ret_us to the latest time that the logs of run->backup and of all its parts cover, or to 0 if there is none.
+ * Fails if a file is missing in the middle of a log. */
+enum kl_rc kl__restore_log_end(const struct kl__restore_run *run, int64_t *ret_us, struct kl_err *err);
+/* Adds the time that TO LATEST has reached to the job's message, or a warning if the restore has ignored a log. */
+void kl__restore_report_log(const struct kl__restore_run *run, bool is_latest);
+
+#endif
