@@ -3,6 +3,7 @@
  *
  * Threads: any thread may encode and decode. Changes run on the metadata shard's writer. */
 #include "catalog/internal.h"
+#include "catalog/topic_copy.h"
 
 void kl_namespace_encode(const struct kl_namespace *ns, struct kl_buf *out) { kl_catalog__ns_encode(out, ns); }
 
@@ -155,7 +156,7 @@ static const struct kl_table *find_qualified(const struct kl_cat *cat, struct kl
     return dot != NULL ? kl_cat_table(cat, kl_slice(name.ptr, ns), kl_slice_from(name, ns + 1)) : NULL;
 }
 
-/* Stores a restored topic under a new ID. Resolves its source tables by the names in `names`, and omits those that do
+/* Stores a restored topic under t->id. Resolves its source tables by the names in `names`, and omits those that do
  * not exist. */
 static enum kl_rc restore_topic(struct kl_catalog *c, struct kl_topic *t, struct kl_reader *names, struct kl_err *err) {
     struct kl_slice ns = kl_slice_str(t->ns), name = kl_slice_str(t->name);
@@ -179,15 +180,27 @@ static enum kl_rc restore_topic(struct kl_catalog *c, struct kl_topic *t, struct
     if (names->failed) {
         return kl_fail(err, KL_E_CORRUPT, "the definition of topic %s is corrupt", t->qualified.ptr);
     }
-    KL_TRY(kl_cat_allocate_ids(c, 1, &spec.id, err));
+    spec.id = t->id;
     return kl_catalog__store_topic(c, &spec, err);
 }
 
+enum kl_rc kl_topic_decode_copy(struct kl_slice record, struct kl_topic **ret, struct kl_err *err) {
+    struct kl_reader r;
+    kl_reader_init(&r, record);
+    return kl_catalog__topic_decode(1, kl_read_lstr(&r), ret, err);
+}
+
 enum kl_rc kl_cat_copy_topic(struct kl_catalog *c, struct kl_slice record, struct kl_err *err) {
+    uint32_t id;
+    KL_TRY(kl_cat_allocate_ids(c, 1, &id, err));
+    return kl_cat_copy_topic_as(c, record, id, err);
+}
+
+enum kl_rc kl_cat_copy_topic_as(struct kl_catalog *c, struct kl_slice record, uint32_t id, struct kl_err *err) {
     struct kl_reader r;
     struct kl_topic *t;
     kl_reader_init(&r, record);
-    KL_TRY(kl_catalog__topic_decode(1, kl_read_lstr(&r), &t, err));
+    KL_TRY(kl_catalog__topic_decode(id, kl_read_lstr(&r), &t, err));
     enum kl_rc rc = restore_topic(c, t, &r, err);
     kl_topic_unref(t);
     return rc;

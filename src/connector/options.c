@@ -5,6 +5,7 @@
 #include "auth/auth.h"
 #include "blob/blob.h"
 #include "connector/internal.h"
+#include "connector/secrets.h"
 
 #include <stdlib.h>
 
@@ -102,6 +103,13 @@ enum kl_rc kl_connector__unseal(
         kl_connector__set(c, option->name, NULL);
     }
     return rc;
+}
+
+enum kl_rc kl_connector_check_secrets(struct kl_connectors *all, const struct kl_connector *c, struct kl_err *err) {
+    __attribute__((cleanup(kl_arena_deinit))) struct kl_arena arena;
+    struct kl_connector copy = *c;
+    kl_arena_init(&arena, 0);
+    return kl_connector__unseal(&all->host, &copy, &arena, err);
 }
 
 /* ---- CREATE and ALTER ---- */

@@ -80,9 +80,7 @@ static struct kl_slice read_group_key(struct kl_slice key, uint32_t *ret_partiti
     return kl_slice(r.ptr, (size_t)(r.end - r.ptr));
 }
 
-/* Decodes a group's stored record into a new struct kl_progress, which is marked as corrupt on failure. `end` is the
- * end offset of the partition. */
-static struct kl_progress *read_record(struct kl_slice record, uint64_t end) {
+struct kl_progress *kl_topic__group_decode(struct kl_slice record, uint64_t end) {
     struct group *group = kl_xcalloc(1, sizeof(*group));
     struct kl_progress *p = &group->progress;
     struct kl_reader r;
@@ -115,7 +113,7 @@ static enum kl_rc load_groups(
             break;
         }
         if (kl_topic__has_log(s, partition) && name.len <= KL_GROUP_NAME_MAX) {
-            struct kl_progress *p = read_record(kl_iter_value(it), kl_topic__log(s, partition)->end);
+            struct kl_progress *p = kl_topic__group_decode(kl_iter_value(it), kl_topic__log(s, partition)->end);
             kl_map_put(&s->groups, make_group_id(&id, partition, name), p);
             kl_topic__restore_leases(ts, s->id, partition, name, p);
             if (p->corrupt) {
@@ -399,15 +397,18 @@ static bool writes_same_record(const struct kl_topic_op *a, const struct kl_topi
            a->topic->id == b->topic->id && a->partition == b->partition && kl_slice_eq(a->group, b->group);
 }
 
+void kl_topic__group_encode(const struct kl_progress *p, uint64_t generation, struct kl_buf *out) {
+    kl_buf_u8(out, generation != 0 ? FORMAT_GENERATION : FORMAT);
+    kl_buf_le64(out, (uint64_t)kl_clock_wall_us());
+    if (generation != 0) {
+        kl_buf_le64(out, generation);
+    }
+    kl_progress_encode(p, out);
+}
+
 static void put_record(struct kl_progress *p, struct kl_slice key, struct kl_batch *batch) {
     struct kl_buf record = {0};
-    uint64_t generation = group_of(p)->generation;
-    kl_buf_u8(&record, generation != 0 ? FORMAT_GENERATION : FORMAT);
-    kl_buf_le64(&record, (uint64_t)kl_clock_wall_us());
-    if (generation != 0) {
-        kl_buf_le64(&record, generation);
-    }
-    kl_progress_encode(p, &record);
+    kl_topic__group_encode(p, group_of(p)->generation, &record);
     kl_batch_put(batch, KL_CF_META, key, kl_buf_view(&record));
     kl_buf_deinit(&record);
     p->stored = true; /* safe to set before the commit, because a failed commit reloads the group from the store */

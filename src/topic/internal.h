@@ -38,6 +38,7 @@ struct kl_topics {
     pthread_mutex_t publish_lock; /* held from kl_publish until kl_publish_end */
     pthread_mutex_t state_lock;   /* held only briefly; acquired after publish_lock */
     struct kl_map states;         /* topic id u32 -> struct kl_topic__state; protected by state_lock */
+    struct kl_map loading;        /* set of the ids of the topics that a restore loads; protected by state_lock */
     struct kl_map leases;         /* replicated lease records (leases.c); protected by state_lock */
     size_t leases_swept;      /* size of `leases` after expired records were last removed; protected by state_lock */
     struct kl_map conditions; /* cache of compiled topic source conditions (conditions.c); protected by state_lock */
@@ -98,6 +99,10 @@ enum kl_rc kl_topic__state_get(
 void kl_topic__state_unref(struct kl_topic__state *s);
 /* Releases the in-memory state of topics that are no longer in the catalog. */
 void kl_topic__forget_dropped(struct kl_topics *ts, struct kl_catalog *catalog);
+/* Appends the KL_META_TOPIC_LOG record for l->first, l->next and l->bytes. */
+void kl_topic__log_encode(const struct kl_topic__log *l, struct kl_buf *out);
+/* Reads such a record into l->begin, l->next and l->bytes. Returns false if it is corrupt. */
+bool kl_topic__log_decode(struct kl_slice record, struct kl_topic__log *l);
 /* Advances the start of a partition to `first` in the current commit, and adds the record of its offset range to the
  * batch. Requires publish_lock. */
 void kl_topic__put_log(
@@ -106,6 +111,8 @@ void kl_topic__put_log(
 struct kl_topic__schema_id {
     uint32_t partition, table, version;
 };
+/* Builds the key of a schema in the log column family. */
+void kl_topic__schema_key(struct kl_topic__key *k, uint32_t topic, struct kl_topic__schema_id id);
 /* Returns a new reference to the table schema with which a row was written. Returns KL_E_CORRUPT if the schema record
  * is missing. Requires state_lock. */
 enum kl_rc kl_topic__schema(struct kl_topics *ts, struct kl_topic__state *s, struct kl_topic__schema_id id,
@@ -119,6 +126,11 @@ void kl_topic__forget_schemas(struct kl_topic__state *s);
 void kl_topic__forget_groups(struct kl_topic__state *s);
 
 /* ---- group.c ---- */
+/* Decodes a group's stored record into a new struct kl_progress, which is marked as corrupt on failure. `end` is the
+ * end offset of the partition. */
+struct kl_progress *kl_topic__group_decode(struct kl_slice record, uint64_t end);
+/* Appends a group's stored record. The generation is 0 without sharding. */
+void kl_topic__group_encode(const struct kl_progress *p, uint64_t generation, struct kl_buf *out);
 /* Returns KL_E_INVALID_INPUT if a group name is too long or contains a NUL byte. */
 enum kl_rc kl_topic__check_group(struct kl_slice group, struct kl_err *err);
 /* Loads all consumer groups of the topic from the store, unless they are already in memory. Requires state_lock. */

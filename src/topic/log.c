@@ -38,6 +38,21 @@ void kl_topic__meta_key(
 
 static struct kl_slice key_slice(const struct kl_topic__key *k) { return kl_slice(k->data, k->len); }
 
+void kl_topic__log_encode(const struct kl_topic__log *l, struct kl_buf *out) {
+    kl_buf_varint(out, l->first);
+    kl_buf_varint(out, l->next);
+    kl_buf_varint(out, l->bytes);
+}
+
+bool kl_topic__log_decode(struct kl_slice record, struct kl_topic__log *l) {
+    struct kl_reader r;
+    kl_reader_init(&r, record);
+    l->begin = kl_read_varint(&r);
+    l->next = kl_read_varint(&r);
+    l->bytes = kl_read_varint(&r);
+    return !r.failed && r.ptr == r.end && l->begin <= l->next;
+}
+
 /* ---- state ---- */
 
 void kl_topic__forget_schemas(struct kl_topic__state *s) {
@@ -83,12 +98,7 @@ static enum kl_rc read_log_record(
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
-    struct kl_reader r;
-    kl_reader_init(&r, p.value);
-    l->begin = kl_read_varint(&r);
-    l->next = kl_read_varint(&r);
-    l->bytes = kl_read_varint(&r);
-    bool bad = r.failed || r.ptr != r.end || l->begin > l->next;
+    bool bad = !kl_topic__log_decode(p.value, l);
     kl_pinned_release(&p);
     if (bad) {
         return kl_fail(err, KL_E_CORRUPT, "the log record of topic %u, partition %u is corrupt", topic, partition);
@@ -184,7 +194,8 @@ static struct kl_topic__state *find_dropped(struct kl_topics *ts, struct kl_cat 
     struct kl_map_entry *e;
     for (size_t it = 0; (e = kl_map_next(&ts->states, &it));) {
         struct kl_topic__state *s = e->value;
-        if (s->waiters == NULL && kl_cat_topic_by_id(cat, s->id) == NULL) {
+        bool is_loading = kl_map_get(&ts->loading, kl_slice(&s->id, sizeof(s->id))) != NULL;
+        if (!is_loading && s->waiters == NULL && kl_cat_topic_by_id(cat, s->id) == NULL) {
             return s;
         }
     }
@@ -211,9 +222,7 @@ void kl_topic__put_log(
     l->first = KL_MAX(l->first, KL_MIN(first, l->end));
     pthread_mutex_unlock(&ts->state_lock);
     kl_topic__meta_key(&key, KL_META_TOPIC_LOG, s->id, partition, KL_SLICE_NONE);
-    kl_buf_varint(&record, l->first);
-    kl_buf_varint(&record, l->next);
-    kl_buf_varint(&record, l->bytes);
+    kl_topic__log_encode(l, &record);
     kl_batch_put(batch, KL_CF_META, kl_buf_view(&key), kl_buf_view(&record));
     kl_buf_deinit(&key);
     kl_buf_deinit(&record);
@@ -263,6 +272,7 @@ void kl_topics_close(struct kl_topics *ts) {
         free(e->value);
     }
     kl_map_deinit(&ts->leases);
+    kl_map_deinit(&ts->loading);
     for (size_t it = 0; (e = kl_map_next(&ts->states, &it));) {
         kl_topic__state_unref(e->value);
     }
@@ -279,7 +289,7 @@ struct kl_topics_counts kl_topics_counts(const struct kl_topics *ts) {
 
 /* ---- schemas ---- */
 
-static void make_schema_key(struct kl_topic__key *k, uint32_t topic, struct kl_topic__schema_id id) {
+void kl_topic__schema_key(struct kl_topic__key *k, uint32_t topic, struct kl_topic__schema_id id) {
     struct kl_buf b = kl_buf_on(k->data, sizeof(k->data));
     kl_buf_be32(&b, topic);
     if (id.partition < KL_SHARD_PARTITION0) {
@@ -296,7 +306,7 @@ static void make_schema_key(struct kl_topic__key *k, uint32_t topic, struct kl_t
 enum kl_rc kl_topic__schema(struct kl_topics *ts, struct kl_topic__state *s, struct kl_topic__schema_id id,
     struct kl_table **ret, struct kl_err *err) {
     struct kl_topic__key key;
-    make_schema_key(&key, s->id, id);
+    kl_topic__schema_key(&key, s->id, id);
     struct kl_table *t = kl_map_get(&s->schemas, key_slice(&key));
     if (t == NULL) {
         struct kl_pinned p;
@@ -321,7 +331,7 @@ enum kl_rc kl_topic__schema(struct kl_topics *ts, struct kl_topic__state *s, str
 enum kl_rc kl_topic__put_schema(struct kl_topics *ts, struct kl_topic__state *s, uint32_t partition,
     const struct kl_table *t, struct kl_batch *batch, struct kl_err *err) {
     struct kl_topic__key key;
-    make_schema_key(&key, s->id, (struct kl_topic__schema_id){partition, t->id, t->version});
+    kl_topic__schema_key(&key, s->id, (struct kl_topic__schema_id){partition, t->id, t->version});
     pthread_mutex_lock(&ts->state_lock);
     bool known = kl_map_get(&s->schemas, key_slice(&key)) != NULL;
     if (!known) {

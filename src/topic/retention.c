@@ -197,7 +197,15 @@ static enum kl_rc delete_topic(
 
 /* Returns true if the topic is not in the current catalog. Call this after seeing one of its keys: a topic enters the
  * catalog before its first message is written, so a new topic is never mistaken for a dropped one. */
-static bool is_dropped(struct kl_catalog *catalog, uint32_t topic) {
+static bool is_dropped(struct kl_topics *ts, struct kl_catalog *catalog, uint32_t topic) {
+    /* A restored topic is the exception. It leaves this set only after it has entered the catalog. */
+    pthread_mutex_lock(&ts->state_lock);
+    bool is_loading = kl_map_get(&ts->loading, kl_slice(&topic, sizeof(topic))) != NULL;
+    pthread_mutex_unlock(&ts->state_lock);
+    if (is_loading) {
+        return false;
+    }
+
     struct kl_cat *cat = kl_catalog_acquire(catalog);
     bool dropped = kl_cat_topic_by_id(cat, topic) == NULL;
     kl_cat_release(cat);
@@ -212,7 +220,7 @@ static enum kl_rc sweep_dropped(
         if (topic == 0) {
             return KL_OK;
         }
-        if (is_dropped(catalog, topic)) {
+        if (is_dropped(ts, catalog, topic)) {
             KL_TRY(delete_topic(ts, cf, prefix, topic, err));
         }
     }

@@ -10,6 +10,7 @@
  *     input    snapshot id u64 | group u16 of each part
  *     result   files u32 | bytes u64 | s digest of the part's manifest */
 #include "admin/backup/backup_queries.h"
+#include "admin/backup/backup_topics.h"
 #include "admin/backup/bucket_reuse.h"
 #include "admin/backup/encrypt.h"
 #include "admin/backup/schedule.h"
@@ -37,6 +38,7 @@ struct job {
     struct kl_backup_info info;
     uint32_t *files;       /* number of each table's row file, indexed by the table's position in the catalog */
     uint32_t records_file; /* number of the user records file; 0 if there is none */
+    uint32_t topics_file;  /* number of the topic records file; 0 if there is none */
     struct kl_map stored;  /* set of the ids of the tables whose rows have been written */
     struct kl_backup_out *out;
     struct kl_buf record;
@@ -231,6 +233,11 @@ static enum kl_rc write_definitions(struct job *j, struct kl_backup_info *info, 
         kl_buf_le32(&j->record, j->records_file);
         KL_TRY(put_record(j, err));
     }
+    if (j->topics_file != 0) {
+        kl_buf_u8(&j->record, KL__BACKUP_TOPIC_RECORDS);
+        kl_buf_le32(&j->record, j->topics_file);
+        KL_TRY(put_record(j, err));
+    }
     if (is_main && j->subject.users.len == 0) {
         KL_TRY(write_topics(j, info, err));
         KL_TRY(kl_connectors_each(j->run.engine->options.store, j->run.snap, write_connector, j, err));
@@ -307,6 +314,9 @@ static enum kl_rc write_files(void *ctx, struct kl_err *err) {
         kl__job_progress(j->job, (double)(i + 1) / (double)(n + 1));
     }
     KL_TRY(kl__backup_user_records(&j->run, &j->stored, j->info.only_namespace == NULL, &j->records_file, err));
+    if (j->subject.users.len == 0) {
+        KL_TRY(kl__backup_topics(&j->run, j->at.cat, j->subject.ns, &j->topics_file, err));
+    }
     KL_TRY(write_definitions(j, &j->info, err));
     kl_snapshot_release(j->run.engine->options.store, j->run.snap);
     j->run.snap = j->at.snap = NULL;

@@ -13,12 +13,13 @@
  * file of a backup contains the definitions:
  *   'n'  s name | namespace record                 'g'  s id | storage record (credentials are encrypted)
  *   'u'  s id   | user record                      't'  u32 number of the row file, or 0 | table record
- *   'o'  s namespace | topic record (messages are not included)
+ *   'o'  s namespace | topic record
  *   'q'  s namespace | s topic name | s key | standing query record (its published result is not included)
  *   'b'  s name | backup schedule record (its state and list of backups are not included)
  *   'c'  s qualified name | connector record (secrets are encrypted; counters and positions are not included)
  *   'a'  s key without its kind byte | agent token record (auth/agent.c)
  *   'h'  u32 number of the user records file
+ *   'm'  u32 number of the topic records file (backup_topics.h)
  * Each row file contains:
  *   'p'  user, empty for a SHARED table            starts a partition
  *   'r'  i64 _seq | row bytes                      a hot row or a tombstone
@@ -53,6 +54,7 @@ enum kl__backup_kind {
     KL__BACKUP_CONNECTOR = 'c',
     KL__BACKUP_QUERY = 'q',
     KL__BACKUP_TOKEN = 'a',
+    KL__BACKUP_TOPIC_RECORDS = 'm',
     KL__BACKUP_USER_RECORDS = 'h',
     KL__BACKUP_USER_RECORD = 'x',
     KL__BACKUP_PARTITION = 'p',

@@ -8,7 +8,8 @@ static bool read_definition(struct kl_slice bytes, struct kl__backup_definition 
     struct kl_reader r;
     kl_reader_init(&r, bytes);
     *ret = (struct kl__backup_definition){.kind = (enum kl__backup_kind)kl_read_u8(&r)};
-    bool has_file = ret->kind == KL__BACKUP_TABLE || ret->kind == KL__BACKUP_USER_RECORDS;
+    bool has_file =
+        ret->kind == KL__BACKUP_TABLE || ret->kind == KL__BACKUP_USER_RECORDS || ret->kind == KL__BACKUP_TOPIC_RECORDS;
     ret->file = has_file ? kl_read_le32(&r) : 0;
     ret->name = has_file ? KL_SLICE_NONE : kl_read_lstr(&r);
     ret->record = rest_of(&r);

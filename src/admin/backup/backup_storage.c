@@ -13,6 +13,7 @@
 
 #include <stdio.h>
 #include <stdlib.h>
+#include <unistd.h>
 
 #define SCHEME "storage://"
 #define MANIFEST "backup.json"
@@ -305,6 +306,9 @@ enum kl_rc kl__backup_fetch(struct kl_engine *e, const char *location, const str
     char object[OBJECT_BYTES], name[24], file[KL_BACKUP_FILE_PATH_BYTES];
     struct remote r;
     kl_backup_file_path(b, number, file);
+    if (access(file, F_OK) == 0) { /* a restore reads some files more than once */
+        return KL_OK;
+    }
     if (b->node != 0) {
         snprintf(name, sizeof(name), "%u", number);
         return kl__peer_get_part(&(struct kl__peer_backup){e, b->node, location, {.cancelled = stop}}, name, file, err);

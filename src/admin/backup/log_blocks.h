@@ -10,7 +10,7 @@
  *
  *   i64 time of the backup | the three numbers in the file's name, u64 each | SHA-256 of the blocks before the seal
  *
- * Operations that no restore uses are omitted, such as topic messages, audit records and key pages. The records of
+ * Operations that no restore uses are omitted, such as login sessions, audit records and key pages. The records of
  * encrypt.h are added as operations on the meta key `KL_META_KEYS | kind | user`. These functions may block. */
 #ifndef KL_ADMIN_BACKUP_LOG_BLOCKS_H
 #define KL_ADMIN_BACKUP_LOG_BLOCKS_H

@@ -24,6 +24,7 @@
 #include "log/filter.h"
 #include "store/scrub.h"
 #include "system/state.h"
+#include "topic/backup.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -227,7 +228,7 @@ static enum kl_rc append_entry(
                 r->read_us = read_us;
                 return kl_fail(err, KL_E_NOT_FOUND, "a shard was moved since the last backup");
             }
-            is_needed |= kl_op_has_kind(&op, KL_META_TABLE);
+            is_needed |= kl_op_has_kind(&op, KL_META_TABLE) || kl_topic_record_parse(&op, &(struct kl_topic_record){0});
             if (is_main || e.shard >= KL_SHARD_USER0) {
                 KL_TRY(save_file(p, r, &op, err));
             }

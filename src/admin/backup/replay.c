@@ -40,6 +40,8 @@ struct kl__replay {
     struct kl_map partitions; /* new table id (u32) | user -> struct partition */
     struct kl_arena arena;
     struct kl__restore_out *out;
+    kl_visit_topic_record *visit_topic; /* the arguments of kl__replay_topics */
+    void *topic_ctx;
     /* files of FILE columns whose records are buffered; their contents are copied after the commit */
     struct kl_file files_due[FILES_AT_ONCE];
     size_t n_due;
@@ -242,7 +244,8 @@ static enum kl_rc walk_entry(void *ctx, struct kl_slice bytes, struct kl_err *er
         if (e.time_us > w->replay->run->restore_time_us) {
             return KL_E_END;
         }
-        /* In the log of a part, the internal shards have only feed entries and the group's own records. */
+        /* In the log of a part, the internal shards have only feed entries, the group's own records, and
+         * changes to the partitions of topics. */
         bool is_skipped = w->replay->source.backup->info.group != 0 && e.shard < KL_SHARD_USER0;
         uint64_t last = w->replay->numbers[e.shard];
         w->replay->numbers[e.shard] = e.number;
@@ -250,7 +253,9 @@ static enum kl_rc walk_entry(void *ctx, struct kl_slice bytes, struct kl_err *er
             return kl_fail(err, KL_E_CORRUPT, "commits are missing from the backup's log");
         }
         while ((rc = kl_entry_op(&e, &op, err)) == KL_OK) {
-            KL_TRY(is_skipped ? KL_OK : w->visit(w->replay, &e, &op, err));
+            if (!is_skipped || kl_topic_record_parse(&op, &(struct kl_topic_record){0})) {
+                KL_TRY(w->visit(w->replay, &e, &op, err));
+            }
         }
         if (rc != KL_E_END) {
             return rc;
@@ -476,6 +481,19 @@ enum kl_rc kl__replay_rows(struct kl__replay *r, struct kl_err *err) {
             (unsigned long long)r->lost);
     }
     return KL_OK;
+}
+
+/* ---- topics ---- */
+
+static enum kl_rc visit_topic_op(
+    struct kl__replay *r, const struct kl_entry *e, const struct kl_op *op, struct kl_err *err) {
+    return kl_topic_record_parse(op, &(struct kl_topic_record){0}) ? r->visit_topic(r->topic_ctx, op, err) : KL_OK;
+}
+
+enum kl_rc kl__replay_topics(struct kl__replay *r, kl_visit_topic_record *visit, void *ctx, struct kl_err *err) {
+    r->visit_topic = visit;
+    r->topic_ctx = ctx;
+    return walk_log(r, visit_topic_op, err);
 }
 
 /* ---- open ---- */

@@ -14,6 +14,7 @@
 
 #include "admin/backup/log_dir.h"
 #include "admin/backup/restore.h"
+#include "topic/backup.h"
 
 /* Opens the log of run->source and scans it up to run->restore_time_us. Returns KL_E_EXEC if the log does not cover
  * that time. The caller frees *ret with kl__replay_free. */
@@ -27,5 +28,7 @@ enum kl_rc kl__replay_definitions(
 /* Applies the logged commits up to the target time. Call after the rows of run->tables have been loaded. Waits for the
  * writer threads. */
 enum kl_rc kl__replay_rows(struct kl__replay *r, struct kl_err *err);
+/* Visits the logged changes to the records of topics, up to the target time. */
+enum kl_rc kl__replay_topics(struct kl__replay *r, kl_visit_topic_record *visit, void *ctx, struct kl_err *err);
 
 #endif

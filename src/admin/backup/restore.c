@@ -3,11 +3,16 @@
  * queries, and backup schedules. Durable streams and agent calls are then restored user by user. If the server stops
  * during that phase, the next run of the job repeats only that phase. */
 #include "admin/backup/backup_queries.h"
+#include "admin/backup/backup_topics.h"
 #include "admin/backup/restore_groups.h"
 #include "admin/backup/schedule.h"
+#include "catalog/topic_copy.h"
+#include "connector/secrets.h"
+#include "modules/topics/topics.h"
 #include "modules/users/users.h"
 #include "query/ddl/ddl_connector.h"
 #include "query/ddl/dependents.h"
+#include "storage/shard/pool.h"
 
 #include <stdlib.h>
 
@@ -15,6 +20,7 @@ struct job {
     struct kl__restore_run run;
     struct kl_slice ns; /* namespace to restore; empty means the whole database */
     struct kl__restore_list topics, schedules, connectors;
+    struct kl_topic_load *messages;     /* the messages and groups of the topics that this server does not have */
     struct kl__restore_list query_keys; /* keys of the standing queries that were restored */
     struct kl__restore_list changed;    /* users who must log in again because their role or credentials changed */
     struct kl__restore_list displaced;  /* users whose email address was given to a restored account */
@@ -66,7 +72,30 @@ static enum kl_rc add_definition(void *ctx, const struct kl__backup_definition *
     default:
         return kl_fail(err, KL_E_CORRUPT, "the backup is corrupt: it has a definition of an unknown kind");
     }
-    return wanted ? kl__restore_list_add(&j->run, list, d->name, d->record, err) : KL_OK;
+    if (wanted) {
+        KL_TRY(kl__restore_list_add(&j->run, list, d->name, d->record, err));
+        list->items[list->n - 1].old_id = d->id;
+    }
+    return KL_OK;
+}
+
+/* Loads the messages and consumer groups of the topics that the restore will create. */
+static enum kl_rc load_topics(struct job *j, struct kl_err *err) {
+    j->messages = kl_topic_load_new(j->run.engine->topics);
+    for (size_t i = 0; i < j->topics.n; i++) {
+        const struct kl__restore_item *x = &j->topics.items[i];
+        struct kl_topic *t;
+        KL_TRY(kl_topic_decode_copy(x->record, &t, err));
+
+        struct kl_cat *cat = kl_catalog_acquire(j->run.engine->options.catalog);
+        bool exists = kl_cat_topic(cat, kl_slice_str(t->ns), kl_slice_str(t->name)) != NULL;
+        kl_cat_release(cat);
+        if (!exists && x->old_id != 0 && kl__backup_has_messages(t)) {
+            kl_topic_load_add(j->messages, x->old_id, t->options.partitions);
+        }
+        kl_topic_unref(t);
+    }
+    return kl__restore_load_topics(&j->run, j->messages, err);
 }
 
 /* ---- the last step ---- */
@@ -253,7 +282,10 @@ static enum kl_rc op_switch(struct kl__ddl_change *c, struct kl_err *err) {
     for (size_t i = 0; i < j->topics.n; i++) {
         /* A topic that already exists is left unchanged, so that it keeps its messages and the offsets of its consumer
          * groups. */
-        enum kl_rc rc = kl_cat_copy_topic(catalog, j->topics.items[i].record, err);
+        const struct kl__restore_item *x = &j->topics.items[i];
+        uint32_t id = kl_topic_load_id(j->messages, x->old_id);
+        enum kl_rc rc =
+            id != 0 ? kl_cat_copy_topic_as(catalog, x->record, id, err) : kl_cat_copy_topic(catalog, x->record, err);
         if (rc != KL_OK && rc != KL_E_EXISTS) {
             return rc;
         }
@@ -312,6 +344,46 @@ static enum kl_rc restore_tenant(struct job *j, const char *users, struct kl_err
     return kl__restore_users(&j->run, err);
 }
 
+/* Warns about the backup's connectors and storages whose secrets this server cannot decrypt. The job's message has a
+ * limited length, so it names only the first one. */
+static void report_secrets(struct job *j) {
+    struct kl__restore_run *run = &j->run;
+    struct kl_engine *e = run->engine;
+    struct kl_slice first = KL_SLICE_NONE;
+    size_t n = 0;
+    for (size_t i = 0; i < j->connectors.n; i++) {
+        const struct kl_slice name = j->connectors.items[i].name;
+        struct kl_connector c;
+        struct kl_err err = {0};
+        if (kl_connector_get(e->options.store, name, &run->arena, &c, &err) == KL_OK &&
+            kl_connector_check_secrets(e->connectors, &c, &err) != KL_OK) {
+            kl_log_warn("backup", "restored connector %s: %s", c.name, err.msg);
+            first = n++ == 0 ? name : first;
+        }
+    }
+
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
+    const struct kl_slice secret =
+        kl_slice_str(e->options.credentials_secret != NULL ? e->options.credentials_secret : "");
+    for (size_t i = 0; i < run->storages.n; i++) {
+        const struct kl_storage *s = kl_cat_storage(cat, run->storages.items[i].name);
+        const char *plain;
+        if (s != NULL && s->credentials != NULL && strcmp(s->type, "filesystem") != 0 &&
+            (secret.len == 0 || kl_blob_unseal(secret, s->id, s->credentials, &run->arena, &plain, NULL) != KL_OK)) {
+            kl_log_warn("backup", "cannot decrypt the credentials of restored storage %s", s->id);
+            first = n++ == 0 ? run->storages.items[i].name : first;
+        }
+    }
+    kl_cat_release(cat);
+
+    if (n > 0) {
+        kl__job_add_message(run->job,
+            "warning: cannot decrypt the secrets of %zu connector(s) or storage(s), including %.*s (restart with the "
+            "original storage.credentials_secret, or set them again)",
+            n, KL_FMT(first));
+    }
+}
+
 /* Runs the steps of RESTORE DATABASE. If an earlier run has already published the tables, runs only the steps after
  * that. */
 static enum kl_rc restore_database(struct kl__restore_run *run, struct kl_err *err) {
@@ -335,6 +407,7 @@ static enum kl_rc restore_database(struct kl__restore_run *run, struct kl_err *e
     }
     KL_TRY(kl__restore_load(run, err));
     if (!run->was_done) {
+        KL_TRY(load_topics(j, err));
         KL_TRY(switch_tables(j, err));
     }
     KL_TRY(kl__restore_repeat_erasures(run, is_in_namespace, err));
@@ -345,6 +418,7 @@ static enum kl_rc restore_database(struct kl__restore_run *run, struct kl_err *e
         kl__job_set_message(
             run->job, "Restored %zu table(s) and view(s) in %zu namespace(s)", run->n_tables, run->namespaces.n);
     }
+    report_secrets(j);
     if (j->n_lost_addresses > 0) {
         kl__job_add_message(run->job, "%zu account(s) lost their email address to a restored account, including '%.*s'",
             j->n_lost_addresses, KL_FMT(j->first_lost_address));
@@ -362,6 +436,10 @@ static enum kl_rc run_restore(struct kl_engine *e, struct kl__job *job, struct k
         .ns = subject.ns};
     kl__backup_split_subject(job, &j.run.keyring);
     enum kl_rc rc = kl__restore_job(e, job, &j.run, restore_database, err);
+    kl_topic_load_free(j.messages);
+    if (rc != KL_OK && j.messages != NULL && !e->stopping) {
+        kl__timer_run_now(e, kl__topics_sweep);
+    }
     free(j.topics.items);
     free(j.query_keys.items);
     free(j.schedules.items);

@@ -21,6 +21,7 @@
 
 #include "admin/backup/backup.h"
 #include "admin/backup/keys.h"
+#include "topic/backup.h"
 
 #define KL__RESTORE_TEXT_BYTES ((size_t)1 << 30) /* memory limit for the lists of one restore */
 
@@ -45,6 +46,7 @@ struct kl__restore_list {
     struct kl__restore_item {
         struct kl_slice name, record;
         size_t position; /* the item's original index, in the order in which the backup was read */
+        uint32_t old_id; /* for a topic, its id in the backup */
     } * items;
     size_t n, cap;
 };
@@ -145,6 +147,8 @@ enum kl_rc kl__restore_list_add(struct kl__restore_run *run, struct kl__restore_
 /* Allocates ids for run->tables and loads their data, which stays invisible to clients. Waits for the writer
  * threads. */
 enum kl_rc kl__restore_load(struct kl__restore_run *run, struct kl_err *err);
+/* Loads the messages and groups of the topics in `load`, which stay invisible too. Group 0 loads those of all parts. */
+enum kl_rc kl__restore_load_topics(struct kl__restore_run *run, struct kl_topic_load *load, struct kl_err *err);
 struct kl__ddl_change;
 /* Runs `op` as the catalog change that makes the restored tables visible, with `run` as its context, and waits for the
  * commit. If `pause` is set, the other writer threads are paused (see ddl.h). Returns KL_E_CANCELLED if the job was

@@ -42,6 +42,9 @@ enum kl_rc kl__restore_load_shards(struct kl__restore_run *run, struct kl_err *e
 enum kl_rc kl__restore_find_queries(struct kl__restore_run *run, struct kl_err *err);
 /* Reads the key records of all parts and their logs, because group 0 imports the keys for all groups. */
 enum kl_rc kl__restore_find_part_keys(struct kl__restore_run *run, struct kl_err *err);
+/* Visits the topic records of the backup and of all its parts, each followed by those of its log. */
+enum kl_rc kl__restore_read_topics(
+    struct kl__restore_run *run, kl_visit_topic_record *visit, void *ctx, struct kl_err *err);
 /* Performs KL__RESTORE_FINISH. Skips what an earlier run of the job has completed. */
 enum kl_rc kl__restore_finish_shards(struct kl__restore_run *run, struct kl_err *err);
 /* Makes storage quotas measure the restored users again, because loading a table does not update their usage. An error

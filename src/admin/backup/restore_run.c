@@ -13,7 +13,7 @@
 
 enum kl_rc kl__restore_list_add(struct kl__restore_run *run, struct kl__restore_list *l, struct kl_slice name,
     struct kl_slice record, struct kl_err *err) {
-    struct kl__restore_item x = {kl_arena_dup(&run->arena, name), kl_arena_dup(&run->arena, record), l->n};
+    struct kl__restore_item x = {kl_arena_dup(&run->arena, name), kl_arena_dup(&run->arena, record), l->n, 0};
     if (x.name.ptr == NULL || x.record.ptr == NULL) {
         return kl_fail(err, KL_E_TOO_LARGE, "the schema of the backup exceeds the memory limit of %zu MiB",
             KL__RESTORE_TEXT_BYTES >> 20);

@@ -1,4 +1,5 @@
 /* Restores the data of the shards that this Raft group owns. See restore_groups.h. */
+#include "admin/backup/backup_topics.h"
 #include "admin/backup/replay.h"
 #include "admin/backup/restore_groups.h"
 #include "modules/users/erasure.h"
@@ -44,7 +45,7 @@ static enum kl_rc open_part_log(struct kl__restore_run *run, struct kl__replay *
 }
 
 /* Loads the part in run->source, and then its log. A user's data is in only one part, so their order is irrelevant. */
-static enum kl_rc load_part(struct kl__restore_run *run, struct kl_err *err) {
+static enum kl_rc load_part(struct kl__restore_run *run, void *ctx, struct kl_err *err) {
     struct kl__replay *replay = NULL;
     KL_TRY(open_part_log(run, &replay, err));
     enum kl_rc rc = kl__backup_definitions(run->source.backup, load_definition, run, err);
@@ -73,7 +74,7 @@ enum parts { NEEDED_PARTS, ALL_PARTS };
 
 /* Calls `visit` with run->source set to each part. */
 static enum kl_rc each_part(struct kl__restore_run *run, enum parts which,
-    enum kl_rc (*visit)(struct kl__restore_run *run, struct kl_err *err), struct kl_err *err) {
+    enum kl_rc (*visit)(struct kl__restore_run *run, void *ctx, struct kl_err *err), void *ctx, struct kl_err *err) {
     const struct kl_backup_info *info = kl_backup_info(run->backup);
     const struct kl__restore_source whole = run->source;
     for (size_t i = 0; i < info->n_parts; i++) {
@@ -86,7 +87,7 @@ static enum kl_rc each_part(struct kl__restore_run *run, enum parts which,
             (struct kl__restore_source){part.location, part.backup, whole.token + (i + 1) * KL_RAFT_GROUPS_MAX};
         enum kl_rc rc = kl__restore_prepare_file(run, kl_backup_n_files(part.backup), err);
         rc = rc == KL_OK ? kl__part_unlock(part.backup, run->backup, err) : rc;
-        rc = rc == KL_OK ? visit(run, err) : rc;
+        rc = rc == KL_OK ? visit(run, ctx, err) : rc;
         run->source = whole;
         if (rc != KL_OK) {
             kl_err_prefix(err, "the part of group %u", info->parts[i].group);
@@ -107,20 +108,20 @@ enum kl_rc kl__restore_load_shards(struct kl__restore_run *run, struct kl_err *e
         KL_TRY(kl__replay_rows(run->replay, err));
     }
     if (!kl__restore_is_shared_table(run)) {
-        KL_TRY(each_part(run, NEEDED_PARTS, load_part, err));
+        KL_TRY(each_part(run, NEEDED_PARTS, load_part, NULL, err));
     }
     return kl__restore_changes(run, false, err);
 }
 
-static enum kl_rc find_queries(struct kl__restore_run *run, struct kl_err *err) {
+static enum kl_rc find_queries(struct kl__restore_run *run, void *ctx, struct kl_err *err) {
     return kl__backup_definitions(run->source.backup, add_query, run, err);
 }
 
 enum kl_rc kl__restore_find_queries(struct kl__restore_run *run, struct kl_err *err) {
-    return each_part(run, NEEDED_PARTS, find_queries, err);
+    return each_part(run, NEEDED_PARTS, find_queries, NULL, err);
 }
 
-static enum kl_rc find_keys(struct kl__restore_run *run, struct kl_err *err) {
+static enum kl_rc find_keys(struct kl__restore_run *run, void *ctx, struct kl_err *err) {
     struct kl__replay *replay = NULL;
     KL_TRY(kl__restore_read_keys(run, err));
     KL_TRY(open_part_log(run, &replay, err));
@@ -129,8 +130,53 @@ static enum kl_rc find_keys(struct kl__restore_run *run, struct kl_err *err) {
 }
 
 enum kl_rc kl__restore_find_part_keys(struct kl__restore_run *run, struct kl_err *err) {
-    return run->keys.store != NULL && !kl__restore_is_shared_table(run) ? each_part(run, ALL_PARTS, find_keys, err)
-                                                                        : KL_OK;
+    return run->keys.store != NULL && !kl__restore_is_shared_table(run)
+               ? each_part(run, ALL_PARTS, find_keys, NULL, err)
+               : KL_OK;
+}
+
+/* ---- topics ---- */
+
+struct topic_reading {
+    kl_visit_topic_record *visit;
+    void *ctx;
+};
+
+static enum kl_rc find_topics_file(void *ctx, const struct kl__backup_definition *d, struct kl_err *err) {
+    if (d->kind == KL__BACKUP_TOPIC_RECORDS) {
+        *(uint32_t *)ctx = d->file;
+    }
+    return KL_OK;
+}
+
+/* Visits the topic records of run->source, and then those of its log. */
+static enum kl_rc read_topics(struct kl__restore_run *run, void *ctx, struct kl_err *err) {
+    const struct topic_reading *r = ctx;
+    uint32_t file = 0;
+    KL_TRY(kl__backup_definitions(run->source.backup, find_topics_file, &file, err));
+    if (file != 0) {
+        KL_TRY(kl__restore_prepare_file(run, file, err));
+        KL_TRY(kl__backup_each_topic_record(run->source.backup, file, r->visit, r->ctx, err));
+    }
+    if (run->replay == NULL) {
+        return KL_OK;
+    }
+    if (run->source.backup == run->backup) {
+        return kl__replay_topics(run->replay, r->visit, r->ctx, err);
+    }
+
+    struct kl__replay *replay = NULL;
+    KL_TRY(open_part_log(run, &replay, err));
+    enum kl_rc rc = kl__replay_topics(replay, r->visit, r->ctx, err);
+    kl__replay_free(replay);
+    return rc;
+}
+
+enum kl_rc kl__restore_read_topics(
+    struct kl__restore_run *run, kl_visit_topic_record *visit, void *ctx, struct kl_err *err) {
+    struct topic_reading r = {visit, ctx};
+    KL_TRY(read_topics(run, &r, err));
+    return each_part(run, ALL_PARTS, read_topics, &r, err);
 }
 
 /* ---- storage quotas ---- */

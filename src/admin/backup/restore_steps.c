@@ -25,6 +25,7 @@
 struct step {
     struct kl_shard_call call;
     struct kl__ddl_change change;
+    const struct kl__restore_run *run;
     enum kl_rc rc;
     struct kl_err err;
     struct kl__wait wait;
@@ -32,7 +33,7 @@ struct step {
 
 static void run_step(struct kl_shard_call *call) {
     struct step *s = KL_CONTAINER_OF(call, struct step, call);
-    const struct kl__restore_run *run = s->change.ctx;
+    const struct kl__restore_run *run = s->run;
     /* Check the stop flag on the writer thread, because that thread sets the flag when leadership is lost. Another
      * leader may have removed the loaded data since then. */
     s->rc =
@@ -40,10 +41,12 @@ static void run_step(struct kl_shard_call *call) {
     kl__wait_done(&s->wait);
 }
 
+/* Runs `op` as a catalog change with this context, and waits for the commit. */
 static enum kl_rc change_catalog(struct kl__restore_run *run,
-    enum kl_rc (*op)(struct kl__ddl_change *c, struct kl_err *err), bool pause, struct kl_err *err) {
+    enum kl_rc (*op)(struct kl__ddl_change *c, struct kl_err *err), void *ctx, bool pause, struct kl_err *err) {
     struct step s = {.call = {.shard = KL_SHARD_META, .run = run_step},
-        .change = {.engine = run->engine, .op = op, .ctx = run, .pause = pause}};
+        .change = {.engine = run->engine, .op = op, .ctx = ctx, .pause = pause},
+        .run = run};
     kl__wait_init(&s.wait);
     kl_engine_call_always(run->engine, &s.call);
     kl__wait_for(&s.wait);
@@ -72,6 +75,9 @@ static enum kl_rc find_definition(void *ctx, const struct kl__backup_definition 
     }
     if (d->kind == KL__BACKUP_USER_RECORDS) {
         run->records_file = d->file;
+        return KL_OK;
+    }
+    if (d->kind == KL__BACKUP_TOPIC_RECORDS) {
         return KL_OK;
     }
     if (d->kind != KL__BACKUP_TABLE) {
@@ -206,11 +212,62 @@ enum kl_rc kl__restore_load(struct kl__restore_run *run, struct kl_err *err) {
     }
     KL_TRY(kl__restore_find_part_keys(run, err));
     KL_TRY(kl__restore_import_keys(run, err));
-    KL_TRY(change_catalog(run, op_begin, false, err));
+    KL_TRY(change_catalog(run, op_begin, run, false, err));
     kl__storages_mark(run->engine);
     run->begun = true;
     kl__restore_find_histories(run);
     return kl__restore_in_groups(run, KL__RESTORE_LOAD, err);
+}
+
+/* ---- loading topics ---- */
+
+struct topic_host {
+    struct kl__restore_run *run;
+    struct kl__restore_out *out;
+    uint32_t n_ids, first_id;
+};
+
+static enum kl_rc read_topics(void *ctx, kl_visit_topic_record *visit, void *visit_ctx, struct kl_err *err) {
+    const struct topic_host *h = ctx;
+    kl__job_set_message(h->run->job, "Loading topics");
+    return kl__restore_read_topics(h->run, visit, visit_ctx, err);
+}
+
+static enum kl_rc op_allocate(struct kl__ddl_change *c, struct kl_err *err) {
+    struct topic_host *h = c->ctx;
+    return kl_cat_allocate_ids(c->engine->options.catalog, h->n_ids, &h->first_id, err);
+}
+
+static enum kl_rc allocate_ids(void *ctx, uint32_t n, uint32_t *ret_first, struct kl_err *err) {
+    struct topic_host *h = ctx;
+    h->n_ids = n;
+    KL_TRY(change_catalog(h->run, op_allocate, h, false, err));
+    *ret_first = h->first_id;
+    return KL_OK;
+}
+
+static int64_t find_erasure(void *ctx, struct kl_slice user) {
+    return kl__restore_erased_us(((const struct topic_host *)ctx)->run, user);
+}
+
+static enum kl_rc write_topic_record(void *ctx, const struct kl_op *op, struct kl_err *err) {
+    const struct topic_host *h = ctx;
+    if (*h->run->stop) {
+        return kl_fail(err, KL_E_CANCELLED, "the restore was stopped");
+    }
+    KL_TRY(kl__restore_out_add(h->out, KL_SHARD_META, op, err));
+    return kl__restore_out_is_full(h->out) ? kl__restore_out_commit(h->out, err) : KL_OK;
+}
+
+enum kl_rc kl__restore_load_topics(struct kl__restore_run *run, struct kl_topic_load *load, struct kl_err *err) {
+    struct topic_host h = {.run = run, .out = kl__restore_out_new(run->engine)};
+    const struct kl_topic_load_host host = {&h, read_topics, allocate_ids, find_erasure, write_topic_record};
+    enum kl_rc rc = kl_topic_load_run(load, &host, err);
+    if (rc == KL_OK) {
+        rc = kl__restore_out_commit(h.out, err);
+    }
+    kl__restore_out_free(h.out);
+    return rc;
 }
 
 /* ---- publish ---- */
@@ -220,7 +277,7 @@ enum kl_rc kl__restore_publish(struct kl__restore_run *run,
     if (!kl__job_last_step(run->job)) {
         return kl_fail(err, KL_E_CANCELLED, "the restore was stopped");
     }
-    KL_TRY(change_catalog(run, op, pause, err));
+    KL_TRY(change_catalog(run, op, run, pause, err));
     run->published = true;
     return KL_OK;
 }

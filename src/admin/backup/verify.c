@@ -2,6 +2,7 @@
  * as a restore would. It writes nothing and needs no running server. */
 #include "admin/backup/parts.h"
 #include "admin/backup/backup_queries.h"
+#include "admin/backup/backup_topics.h"
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/log_dir.h"
 #include "admin/backup/verify.h"
@@ -246,6 +247,8 @@ static enum kl_rc verify_definition(void *ctx, const struct kl__backup_definitio
     switch (d->kind) {
     case KL__BACKUP_USER_RECORDS:
         return kl__backup_each_user_record(v->backup, d->file, verify_user_record, v, err);
+    case KL__BACKUP_TOPIC_RECORDS:
+        return kl__backup_each_topic_record(v->backup, d->file, NULL, NULL, err);
     case KL__BACKUP_TOKEN:
         v->tokens++;
         return kl__backup_token_read(d->name, d->record, &key, &token, err) == KL_OK ? KL_OK

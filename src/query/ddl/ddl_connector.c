@@ -12,7 +12,7 @@
 
 /* ---- consumer groups ---- */
 
-enum group_change { START_EARLIEST, START_LATEST, FORGET };
+enum group_change { START_EARLIEST, START_LATEST, START_IF_MISSING, FORGET };
 
 /* Adds the creation or deletion of the connector's group to the commit of the catalog change. */
 static enum kl_rc change_group(
@@ -23,6 +23,10 @@ static enum kl_rc change_group(
         .kind = how == FORGET ? KL_TOPIC_FORGET : KL_TOPIC_SEEK, .topic = topic, .group = kl_connector_group(c, group)};
     for (; kl_topic_next_partition(w->engine->topics, topic, &op.partition); op.partition++) {
         struct kl_topic_position at;
+        if (how == START_IF_MISSING &&
+            kl_topic_position(w->engine->topics, topic, op.partition, op.group, &at, &(struct kl_err){0}) == KL_OK) {
+            continue;
+        }
         KL_TRY(kl_topic_position(w->engine->topics, topic, op.partition, KL_SLICE_NONE, &at, err));
         op.offset = how == START_EARLIEST ? at.begin : at.end;
         KL_TRY(kl_publisher_add(w->publisher, &op, err));
@@ -438,5 +442,6 @@ enum kl_rc kl__connector_restore(struct kl__ddl_change *change, struct kl_slice 
     c.state = KL_CONNECTOR_PAUSED;
     c.error = "the connector was restored from a backup; run ALTER CONNECTOR ... RESUME if it should run here";
     kl_connector_put(change->batch, &c);
-    return topic != NULL ? change_group(&c, topic, START_LATEST, err) : KL_OK;
+    /* A restored topic already has the group, at its first unsent message. */
+    return topic != NULL ? change_group(&c, topic, START_IF_MISSING, err) : KL_OK;
 }

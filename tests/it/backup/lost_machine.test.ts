@@ -1,12 +1,15 @@
 // Tests the procedure "A lost machine" of docs/operating/backups.md.
 import assert from 'node:assert/strict';
-import { readdirSync, rmSync } from 'node:fs';
+import { readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { test, type TestContext } from 'node:test';
-import { awaitJob, jobOf } from '../lib/cold.js';
+import { awaitJob, checkData, jobOf } from '../lib/cold.js';
+import { filesWith, masterKey } from '../lib/encryption.js';
 import type { Client } from '../lib/http.js';
+import { startS3 } from '../lib/objectstores.js';
 import { eventually } from '../lib/random.js';
 import { makeTempDir, Server } from '../lib/server.js';
+import { Receiver } from '../lib/webhooks.js';
 
 delete process.env.KL_IT_ENCRYPT; // these tests choose the encryption themselves
 const WAIT_MS = 90_000;
@@ -56,4 +59,135 @@ test('TO LATEST replays the whole log, and a restore reports a log that is unuse
   rmSync(join(log, readdirSync(log).sort()[1]));
   assert.match(await run(target, `RESTORE DATABASE FROM '${backup}' TO LATEST`, 'failed'), /log is missing after 2/);
   assert.equal(await count(), 2);
+});
+
+/** Returns the statements of the procedure, with the path of this backup. */
+function procedure(backup: string): string[] {
+  const page = readFileSync(new URL('../../../docs/operating/backups.md', import.meta.url), 'utf8');
+  const block = /### A lost machine.*?```\n(.*?);\n```/s.exec(page)![1];
+  return block.replace(/'\/var\/backups.*?'/, `'${backup}'`).split(';\n');
+}
+
+/** Answers the available questions that `accepts` selects, and returns the number of messages that it received. */
+async function work(root: Client, accepts = (_id: number) => true): Promise<number> {
+  const messages = await root.objects("CONSUME FROM app.asked GROUP 'worker' LIMIT 20");
+  for (const m of messages) {
+    const { id, body } = JSON.parse(String(m.payload));
+    if (accepts(id)) {
+      // The primary key rejects a second answer, so an acknowledged message must not be delivered again.
+      await root.all(`BEGIN; INSERT INTO app.answers VALUES (${id}, '${body}');
+        ACK app.asked GROUP 'worker' PARTITION ${m.partition_id} OFFSET ${m.offset}; COMMIT`);
+    }
+  }
+  return messages.length;
+}
+
+for (const encrypted of [false, true]) {
+  test(`the procedure recovers rows and pending messages (${encrypted ? 'encrypted' : 'plaintext'})`, async (t) => {
+    const dir = makeTempDir();
+    const config = {
+      'storage.credentials_secret': 'secret of this test'.repeat(2),
+      'encryption.master_key': encrypted ? masterKey('a') : '',
+    };
+    const [lost, receiver] = await Promise.all([start(t, config), Receiver.start(t)]);
+    let root = lost.root();
+    if (encrypted) await root.ok(`ALTER ENCRYPTION SET KEYRING TO '${dir}/keys'`);
+    await root.all(`CREATE NAMESPACE app; CREATE USER TABLE app.questions (id INT PRIMARY KEY, body TEXT);
+      CREATE SHARED TABLE app.answers (id INT PRIMARY KEY, body TEXT);
+      CREATE TOPIC app.asked PARTITIONS 2; ALTER TOPIC app.asked ADD SOURCE app.questions ON INSERT;
+      CREATE TOPIC app.news; PUBLISH TO app.news VALUE 'cleared'`);
+    await root.ok(`CREATE CONNECTOR app.hook FROM TOPIC app.news TO WEBHOOK '${receiver.url}' WITH (private = true)`);
+    await root.ok('ALTER CONNECTOR app.hook PAUSE');
+    await work(root); // creates the group
+    const [ann, bob, eve] = await Promise.all(['ann', 'bob', 'eve'].map((name) => lost.createUser(name)));
+    const ask = (user: Client, id: number) =>
+      user.ok(`INSERT INTO app.questions (id, body) VALUES (${id}, 'canary ${id}')`);
+
+    // The worker holds the negative questions without answering them. Some are in the backup, and some only in its log.
+    await ask(eve, -1);
+    await ask(ann, -2);
+    const backup = await schedule(root, dir);
+    await root.ok('ALTER TABLE app.questions ADD COLUMN n INT');
+    await ask(eve, -3);
+    await ask(bob, -4);
+    await root.all('CLEAR TOPIC app.news; CREATE TOPIC app.late');
+    await root.all("PUBLISH TO app.news VALUE 'unsent'; PUBLISH TO app.late VALUE 'canary without a group'");
+    if (encrypted) await run(root, `BACKUP DATABASE TO '${dir}/early'`); // logs her messages before her key is destroyed
+    await run(root, "DROP USER 'eve' IMMEDIATELY");
+
+    const committed = [-2, -4];
+    let nextId = 1;
+    let isKilled = false;
+    async function untilKilled(step: () => Promise<unknown>): Promise<void> {
+      try {
+        while (!isKilled) await step();
+      } catch (error) {
+        if (!isKilled) throw error;
+      }
+    }
+    async function write(user: Client): Promise<void> {
+      const id = nextId++;
+      await ask(user, id);
+      committed.push(id);
+    }
+    const clients = [() => write(ann), () => write(bob), () => work(root, (id) => id > 0)].map(untilKilled);
+    await eventually(async () => assert.ok(await root.value('SELECT count(*) > 5 FROM app.answers')), WAIT_MS);
+    const logged = [...committed];
+    await run(root, `BACKUP DATABASE TO '${dir}/unused'`); // also writes a log file
+    isKilled = true;
+    await Promise.all([lost.kill(), ...clients]);
+    rmSync(lost.dataDir, { recursive: true });
+    assert.equal(filesWith(dir, 'canary').length === 0, encrypted);
+
+    const server = await start(t, config);
+    root = server.root();
+    const [restore, resume] = procedure(backup);
+    assert.doesNotMatch(await run(root, encrypted ? `${restore} KEYRING '${dir}/keys'` : restore), /warning/);
+    if (encrypted) await root.ok(`ALTER ENCRYPTION SET KEYRING TO '${dir}/new-keys'`);
+    await root.all(`${resume}; ALTER CONNECTOR app.hook RESUME`);
+    await ask(await server.login('ann'), nextId);
+
+    const questions = await root.rows('EXECUTE AS ALL USERS (SELECT id, body FROM app.questions ORDER BY id)');
+    const ids = new Set(questions.map(([id]) => id));
+    assert.deepEqual(
+      logged.filter((id) => !ids.has(id)),
+      [],
+    );
+    assert.ok(!ids.has(-1) && !ids.has(-3));
+    while ((await work(root)) > 0);
+    assert.deepEqual(await root.rows('SELECT id, body FROM app.answers ORDER BY id'), questions);
+    assert.match((await receiver.until(1))[0].body, /unsent/);
+    const payloads = async (topic: string) =>
+      (await root.objects(`CONSUME FROM ${topic} FROM EARLIEST`)).map((m) => `${m.offset} ${m.payload}`);
+    assert.deepEqual(await payloads('app.news'), ['1 unsent']);
+    assert.deepEqual(await payloads('app.late'), ['0 canary without a group']);
+
+    if (!encrypted) {
+      // The backup has a message that was erased later, which only the receipt on this server reveals.
+      await run(root, "DROP USER 'ann' IMMEDIATELY");
+      await root.ok('DROP TOPIC app.asked');
+      await run(root, `RESTORE DATABASE app FROM '${backup}' TO LATEST`);
+      const messages = await root.objects('CONSUME FROM app.asked FROM EARLIEST LIMIT 1000');
+      assert.deepEqual([...new Set(messages.map((m) => m.user_id))], ['bob']);
+      await server.stop();
+      assert.match(checkData(server.dataDir), /no problems/i);
+    }
+  });
+}
+
+test('messages are restored from a bucket, and a storage with unreadable credentials is reported', async (t) => {
+  const store = await startS3();
+  t.after(() => store.stop());
+  const servers = await Promise.all(['a', 'b'].map((c) => start(t, { 'storage.credentials_secret': c.repeat(32) })));
+  const [source, target] = servers.map((server) => server.root());
+  const bucket = `TYPE ${store.type} BUCKET '${store.bucket}'
+    CREDENTIALS '${JSON.stringify(store.credentials)}' CONFIG '${JSON.stringify(store.config)}'`;
+  await source.all(`CREATE STORAGE offsite ${bucket}; CREATE NAMESPACE app; CREATE TOPIC app.news`);
+  await source.ok("PUBLISH TO app.news VALUE 'pending'");
+  await run(source, "BACKUP DATABASE TO STORAGE 'offsite' 'all'");
+
+  await target.ok(`CREATE STORAGE found ${bucket}`);
+  const job = await run(target, "RESTORE DATABASE FROM STORAGE 'found' 'all' TO LATEST");
+  assert.match(job, /cannot decrypt the secrets of 1 .* offsite .*storage\.credentials_secret/);
+  assert.equal((await target.objects('CONSUME FROM app.news FROM EARLIEST'))[0].payload, 'pending');
 });

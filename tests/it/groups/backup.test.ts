@@ -160,6 +160,45 @@ test('a backup fails if the groups do not share its directory', async () => {
   assert.match(await run(zero, "BACKUP DATABASE TO 'relative'", 'failed'), /group \d cannot access the backup/);
 });
 
+test('the pending messages of all groups and their logs are restored', async (t) => {
+  const root = zero.root();
+  const consume = (server: Server, group: string) =>
+    server.root().objects(`CONSUME FROM q.work GROUP '${group}' LIMIT 100`);
+  async function receive(server: Server, group: string, count: number) {
+    const messages: Awaited<ReturnType<typeof consume>> = [];
+    await eventually(async () => {
+      messages.push(...(await consume(server, group)));
+      assert.equal(messages.length, count);
+    }, 30_000);
+    return messages;
+  }
+  await root.all(`CREATE NAMESPACE q; CREATE USER TABLE q.jobs (id INT PRIMARY KEY);
+    CREATE TOPIC q.work; ALTER TOPIC q.work ADD SOURCE q.jobs ON INSERT`);
+  await consume(zero, 'busy');
+  await consume(zero, 'idle');
+  await asEach('INSERT INTO q.jobs VALUES (1), (2) RETURNING id');
+  await root.ok(`CREATE BACKUP SCHEDULE queue TO '${backups}/queue' EVERY '1 day' WITH LOG`);
+  const restore = `RESTORE DATABASE q FROM '${await nextBackup()}' TO LATEST`;
+  await asEach('INSERT INTO q.jobs VALUES (3), (4) RETURNING id');
+  for (const m of (await receive(zero, 'busy', 12)).filter((m) => Number(m.key) % 2 === 1)) {
+    await root.ok(`ACK q.work GROUP 'busy' PARTITION ${m.partition_id} OFFSET ${m.offset}`);
+  }
+  await run(zero, restore); // writes the logs of all groups
+  await root.ok('DROP BACKUP SCHEDULE queue');
+
+  const two = await startGroups([1, 1]);
+  t.after(() => stopGroups(two));
+  const [target] = two.groups[0];
+  await run(target, restore);
+  const pending = (await receive(target, 'busy', 6)).map((m) => `${m.user_id} ${m.key}`);
+  assert.deepEqual(
+    pending.sort(),
+    USERS.flatMap((user) => [`${user} 2`, `${user} 4`]),
+  );
+  await receive(target, 'idle', 12);
+  await root.ok('DROP NAMESPACE q CASCADE');
+});
+
 longTest('a restore survives the crashes of groups in each phase, and a backup fails cleanly', async () => {
   const [node] = cluster.groups[2];
   const crashDuring = async (sql: string, fault: string, withZero = false) => {

@@ -16,11 +16,11 @@ export interface QueryMessage {
  * with the earlier ones fails the test, because it indicates a lost or duplicate message.
  */
 export class Listener {
-  private offset = 0;
   private readonly results = new Map<string, Map<string, Row>>();
   constructor(
     public client: Client,
     private readonly topic: string,
+    private offset = 0,
   ) {}
 
   /** Consumes and returns the messages that were published since the last call. */

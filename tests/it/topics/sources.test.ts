@@ -136,6 +136,7 @@ test('a restored table remains a source of the topics of the table that it repla
   };
   await assertPublishes('INSERT INTO s.pool VALUES (50, 1)', 'insert pool 50 1');
   await run("BACKUP DATABASE s TO 'backups/s'");
+  const endsInBackup = [...next];
   await assertPublishes('DELETE FROM s.pool WHERE id = 50', 'delete pool 50 1');
   await run("RESTORE DATABASE s FROM 'backups/s'");
   assert.deepEqual(await newMessages(), [], 'restored rows are not published');
@@ -145,8 +146,8 @@ test('a restored table remains a source of the topics of the table that it repla
   await assertPublishes('INSERT INTO s.own VALUES (51, 1)', 'insert own 51 1');
   await root.ok('DROP TOPIC s.log');
   await run("RESTORE DATABASE s FROM 'backups/s'");
-  next.fill(0);
-  assert.deepEqual(await newMessages(), [], 'a recreated topic is empty');
+  next.splice(0, partitions, ...endsInBackup);
+  assert.deepEqual(await newMessages(), [], 'a recreated topic ends where it did in the backup');
   await assertPublishes(
     'INSERT INTO s.own VALUES (52, 1); UPDATE s.pool SET v = 5 WHERE id = 50',
     'insert own 52 1',

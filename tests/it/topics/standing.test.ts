@@ -352,6 +352,7 @@ test('backups and dumps include standing queries', async () => {
   const listener = await setUp('r', 'SELECT id FROM tasks WHERE n = 1', 'WITH (user_queries = 5)');
   await ann.all(`INSERT INTO r.tasks (id, n) VALUES (1, 1), (2, 1);
     ALTER TOPIC r.t ADD QUERY 'it''s mine' (SELECT n FROM r.tasks WHERE id = 2)`);
+  await untilCurrent(root);
   await runJob(root, "BACKUP DATABASE r TO 'backups/r'");
   await ann.all('DELETE FROM r.tasks WHERE id = 1; INSERT INTO r.tasks (id, n) VALUES (3, 1)');
   await listener.poll();
@@ -362,12 +363,17 @@ test('backups and dumps include standing queries', async () => {
   const kalam = (args: string[], input?: string) =>
     execFileSync(cliBinary, ['--url', server.url, ...args], { env: cleanEnv(server.dir), input }).toString();
   const dump = kalam(['dump', 'r']);
-  for (const restore of [() => runJob(root, "RESTORE DATABASE r FROM 'backups/r'"), () => kalam(['-f', '-'], dump)]) {
+  const restores = [
+    { restore: () => runJob(root, "RESTORE DATABASE r FROM 'backups/r'"), restoredMessages: 3 },
+    { restore: () => kalam(['-f', '-'], dump), restoredMessages: 0 },
+  ];
+  for (const { restore, restoredMessages } of restores) {
     await root.ok('DROP NAMESPACE r CASCADE');
     await restore();
     await untilCurrent(root);
     assert.deepEqual(await root.rows(list), queries);
-    assert.deepEqual((await new Listener(root, 'r.t').brief()).sort(), ['insert 1', 'insert 2', 'insert 2']);
+    const published = await new Listener(root, 'r.t', restoredMessages).brief();
+    assert.deepEqual(published.sort(), ['insert 1', 'insert 2', 'insert 2']);
   }
 });
 

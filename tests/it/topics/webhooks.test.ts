@@ -328,6 +328,7 @@ test('secrets are rotated and hidden, and a connector that is restored elsewhere
   const runJob = async (client: Client, sql: string) =>
     assert.equal((await awaitJob(client, /Job ID: (\S+)$/.exec(await client.message(sql))![1]!)).status, 'completed');
   const backup = join(makeTempDir(), 'backup');
+  await untilConnector(root, 'w.hook', { lag: 0 }); // an unacknowledged message would be restored
   await runJob(root, `BACKUP DATABASE w TO '${backup}'`);
   const visible = JSON.stringify([
     await root.sql(`ALTER CONNECTOR w.hook SET (secret = '${next}', concurrency = 0)`),
@@ -349,6 +350,10 @@ test('secrets are rotated and hidden, and a connector that is restored elsewhere
   t.after(() => other.stop());
   const admin = other.root();
   await runJob(admin, `RESTORE DATABASE w FROM '${backup}'`);
+  assert.match(
+    String(await admin.value("SELECT message FROM system.jobs WHERE job_type = 'restore'")),
+    /cannot decrypt the secrets of 1 .* w\.hook .*storage\.credentials_secret/,
+  );
   await admin.ok('INSERT INTO w.t VALUES (2, 0)');
   await untilConnector(admin, 'w.hook', { state: 'paused', lag: 1 });
   await admin.ok('ALTER CONNECTOR w.hook RESUME');
