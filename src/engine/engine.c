@@ -2,6 +2,7 @@
 #include "admin/state.h"
 #include "engine/engine.h"
 #include "engine/modules.h"
+#include "engine/verify_backup.h"
 #include "groups/groups.h"
 #include "modules/state.h"
 #include "replica/follow.h"
@@ -130,6 +131,11 @@ enum kl_rc kl_engine_start(const struct kl_engine_options *o, struct kl_engine *
 
 struct kl_connectors *kl_engine_connectors(const struct kl_engine *e) {
     return e->connectors;
+}
+
+enum kl_rc kl_engine_verify_backup(
+    const char *path, const struct kl_offline_keyring *keyring, const struct kl_backup_report *to, struct kl_err *err) {
+    return kl__verify_backup(&kl__all_modules, path, keyring, to, err);
 }
 
 enum kl_rc kl_engine_check(const struct kl_engine_options *o, struct kl_check_report *report, struct kl_err *err) {

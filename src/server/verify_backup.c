@@ -1,6 +1,6 @@
 /* Implements kalamdb-server --verify-backup and --unseal. The backup's contents are listed on standard output, and
  * progress is shown on standard error if that is a terminal. */
-#include "admin/backup/verify.h"
+#include "engine/verify_backup.h"
 #include "server/server.h"
 
 #include <errno.h>

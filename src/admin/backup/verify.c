@@ -8,9 +8,7 @@
 #include "admin/backup/verify.h"
 #include "connector/connector.h"
 #include "log/log.h"
-#include "modules/agents/call_log.h"
-#include "modules/durable/internal.h"
-#include "storage/history/format.h"
+#include "storage/shard/module.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -24,14 +22,16 @@ struct verify {
     struct kl_backup *backup;
     const struct kl_backup_report *to;
     struct kl_arena arena;
-    struct kl_table *table;     /* the table whose rows are being read */
-    struct kl_map users;        /* set of the users that have rows in the table being read */
-    bool in_partition;          /* a partition record has been read for the current table */
-    int64_t last_shared_change; /* an encrypted backup has several versions of such a record */
+    struct kl_table *table; /* the table whose rows are being read */
+    struct kl_map users;    /* set of the users that have rows in the table being read */
+    bool in_partition;      /* a partition record has been read for the current table */
+    const struct kl__engine_registry *registry;
+    struct kl_map counts;   /* id of a record kind -> number of its objects */
+    struct kl_buf last_key; /* id and key of the previous counted record, if it is in the shared scope */
     uint64_t rows, archived, dead;
     uint64_t commits;                                         /* number of commits in the backup's log */
     uint64_t namespaces, tables, accounts, topics, schedules; /* totals of the definitions in the backup */
-    uint64_t changes, calls, streams, tokens; /* totals of the user records and agent tokens in the backup */
+    uint64_t tokens;
 };
 
 /* Replaces control characters with '?'. Names in a backup are untrusted, and must not inject escape sequences into the
@@ -180,32 +180,52 @@ static enum kl_rc verify_rows(struct verify *v, uint32_t file, struct kl_err *er
 
 /* ---- user records ---- */
 
-/* Decodes and counts one record of history, agent calls or durable streams, without checking it against other
- * records. */
+static uintptr_t count_of(const struct verify *v, uint32_t id) {
+    return (uintptr_t)kl_map_get(&v->counts, kl_slice(&id, sizeof(id)));
+}
+
+/* Counts an object once, although an encrypted backup may have several versions of a record in the shared scope. */
+static void count_record(struct verify *v, struct kl_slice user, const struct kl__backup_entry *x) {
+    struct kl_buf key = {0};
+    if (user.len == 0) {
+        kl_buf_le32(&key, x->id);
+        kl_buf_slice(&key, x->key);
+    }
+    if (user.len > 0 || !kl_slice_eq(kl_buf_view(&key), kl_buf_view(&v->last_key))) {
+        kl_map_put(&v->counts, kl_slice(&x->id, sizeof(x->id)), (void *)(count_of(v, x->id) + 1));
+    }
+    kl_buf_deinit(&v->last_key);
+    v->last_key = key;
+}
+
+/* Has a record's module decode it, without checking it against other records. An unknown kind is corrupt. */
 static enum kl_rc verify_user_record(
     void *ctx, struct kl_slice user, const struct kl__backup_entry *x, struct kl_err *err) {
     struct verify *v = ctx;
-    struct kl__change_record change;
-    struct kl__history_entry entry;
-    struct kl__logged_call call;
-    struct kl_durable_stream stream;
-    const size_t seq_bytes = sizeof(int64_t);
-    bool good = true;
-    if (x->id == KL_CHANGES_ID && x->key.len == seq_bytes) {
-        v->changes += user.len > 0 || kl_key_row_seq(x->key) != v->last_shared_change;
-        v->last_shared_change = user.len == 0 ? kl_key_row_seq(x->key) : 0;
-        good = kl__record_decode(x->value, kl_key_row_seq(x->key), &v->arena, &change, err) == KL_OK;
-    } else if (x->id == KL_HISTORY_ID && x->key.len == sizeof(uint32_t) + seq_bytes) {
-        good = kl__entry_decode(x->value, kl_key_row_seq(x->key), &entry, err) == KL_OK;
-    } else if (x->id == KL_CALLS_ID && kl__is_call_key(x->key)) {
-        v->calls++;
-        good = kl__call_decode(x->value, kl_key_row_seq(x->key), &call, err) == KL_OK;
-    } else if (x->id == KL_STREAMS_ID && kl__durable_is_stream_key(x->key)) {
-        v->streams++;
-        good = kl__durable_decode(x->value, &stream);
+    enum kl__verified result = KL__RECORD_CORRUPT;
+    for (struct kl__kind_iter it = {0}; kl__kind_next_in(v->registry, &it);) {
+        if (it.kind->id == x->id && it.kind->verify != NULL) {
+            result = it.kind->verify(&(struct kl_op){.key = x->key, .value = x->value}, &v->arena);
+            break;
+        }
     }
     kl_arena_reset(&v->arena);
-    return good ? KL_OK : kl__backup_fail_records(err);
+
+    if (result == KL__RECORD_COUNTED) {
+        count_record(v, user, x);
+    }
+    return result != KL__RECORD_CORRUPT ? KL_OK : kl__backup_fail_records(err);
+}
+
+static void describe_user_records(const struct verify *v) {
+    struct kl_buf line = {0};
+    for (struct kl__kind_iter it = {0}; kl__kind_next_in(v->registry, &it);) {
+        if (it.kind->counted_as != NULL) {
+            kl_buf_printf(&line, "%llu %s, ", (unsigned long long)count_of(v, it.kind->id), it.kind->counted_as);
+        }
+    }
+    report(v, "%.*s%llu agent token(s)", KL_FMT(kl_buf_view(&line)), (unsigned long long)v->tokens);
+    kl_buf_deinit(&line);
 }
 
 /* ---- definitions ---- */
@@ -417,10 +437,8 @@ static enum kl_rc verify_all(struct verify *v, const struct kl_offline_keyring *
     if (keys.destroyed.count > 0) {
         report(v, "%zu erased user(s) cannot be decrypted", keys.destroyed.count);
     }
-    if (v->changes + v->calls + v->streams + v->tokens > 0) {
-        report(v, "%llu change(s) in history, %llu durable stream(s), %llu agent token(s), %llu call(s)",
-            (unsigned long long)v->changes, (unsigned long long)v->streams, (unsigned long long)v->tokens,
-            (unsigned long long)v->calls);
+    if (v->counts.count > 0 || v->tokens > 0) {
+        describe_user_records(v);
     }
     report(v, "%llu namespace(s), %llu table(s) and view(s), %llu topic(s), %llu user(s), %llu backup schedule(s)",
         (unsigned long long)v->namespaces, (unsigned long long)v->tables, (unsigned long long)v->topics,
@@ -429,10 +447,10 @@ static enum kl_rc verify_all(struct verify *v, const struct kl_offline_keyring *
     return KL_OK;
 }
 
-enum kl_rc kl_engine_verify_backup(
-    const char *path, const struct kl_offline_keyring *keyring, const struct kl_backup_report *to, struct kl_err *err) {
+enum kl_rc kl__verify_backup(const struct kl__engine_registry *registry, const char *path,
+    const struct kl_offline_keyring *keyring, const struct kl_backup_report *to, struct kl_err *err) {
     static const struct kl_backup_rules unrestricted = {.base = "/"};
-    struct verify v = {.to = to};
+    struct verify v = {.to = to, .registry = registry};
     /* Resolve symbolic links, which are allowed here because the user already has shell access. */
     char *real = realpath(path, NULL);
     if (real == NULL) {
@@ -446,6 +464,8 @@ enum kl_rc kl_engine_verify_backup(
     if (rc != KL_OK) {
         drop_controls(err->msg);
     }
+    kl_map_deinit(&v.counts);
+    kl_buf_deinit(&v.last_key);
     kl_arena_deinit(&v.arena);
     kl_backup_close(v.backup);
     return rc;

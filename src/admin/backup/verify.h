@@ -14,11 +14,12 @@ struct kl_offline_keyring {
     const char *path; /* absolute path of an existing directory */
     const struct kl_master_key *master;
 };
+struct kl__engine_registry;
 /* Reads the backup at `path` as a restore would, and reports its contents to `to`. Blocks, and needs no running server.
  * Returns KL_E_CORRUPT with a description of the problem if the backup is corrupt. If `keyring` is NULL, only the
  * checksums of an encrypted backup are verified. */
-enum kl_rc kl_engine_verify_backup(
-    const char *path, const struct kl_offline_keyring *keyring, const struct kl_backup_report *to, struct kl_err *err);
+enum kl_rc kl__verify_backup(const struct kl__engine_registry *registry, const char *path,
+    const struct kl_offline_keyring *keyring, const struct kl_backup_report *to, struct kl_err *err);
 /* Writes the plaintext of an encrypted segment, upload or export to `fd` (unseal.c). Blocks. */
 enum kl_rc kl_engine_unseal(const char *path, const struct kl_offline_keyring *keyring, int fd, struct kl_err *err);
 

@@ -2,7 +2,10 @@
 #include "file/file.h"
 #include "modules/durable/internal.h"
 #include "modules/state.h"
+#include "os/zip_stream.h"
 #include "storage/shard/module.h"
+
+#include <stdio.h>
 
 extern const struct kl__due_task kl__streams_task;
 
@@ -47,11 +50,72 @@ static enum kl_rc restore_record(const struct kl__restored_user *to, const struc
     return kl__durable_restore(&in, record, to->token, err);
 }
 
+static enum kl__verified verify_record(const struct kl_op *record, struct kl_arena *scratch) {
+    struct kl_durable_stream stream;
+    if (!kl__durable_is_stream_key(record->key)) {
+        return KL__RECORD_VALID;
+    }
+    bool is_valid = kl__durable_decode(record->value, &stream);
+    return is_valid ? KL__RECORD_COUNTED : KL__RECORD_CORRUPT;
+}
+
+struct stream_export {
+    struct kl__user_export *to;
+    struct kl__durable_scope in;
+    uint64_t streams;
+};
+
+static enum kl_rc write_piece(void *ctx, struct kl_slice bytes, struct kl_err *err) {
+    const struct kl__user_export *to = ctx;
+    return *to->stop ? kl_deadline_fail(KL_E_CANCELLED, err) : kl_zip_write(to->zip, bytes, err);
+}
+
+/* Adds an unexpired durable stream to the zip file. A stream's path is not safe as a file name, so the entry is
+ * numbered and the manifest records the path. */
+static enum kl_rc add_stream(void *ctx, const char *path, const struct kl_durable_stream *s, struct kl_err *err) {
+    struct stream_export *x = ctx;
+    char name[48];
+    if (kl__durable_has_ended(s, kl_clock_wall_us())) {
+        return KL_OK;
+    }
+
+    const char *extension = "bin";
+    if (kl_durable_is_json(s->content_type)) {
+        extension = "json";
+    } else if (kl_durable_is_text(s->content_type)) {
+        extension = "txt";
+    }
+    snprintf(name, sizeof(name), "streams/%llu.%s", (unsigned long long)++x->streams, extension);
+    kl_buf_printf(&x->to->manifest, "%s\n{\"file\":\"%s\",\"path\":", x->streams == 1 ? ",\"streams\":[" : ",", name);
+    kl_json_str(&x->to->manifest, kl_slice_str(path));
+    kl_buf_puts(&x->to->manifest, ",\"content_type\":");
+    kl_json_str(&x->to->manifest, kl_slice_str(s->content_type));
+    kl_buf_printf(&x->to->manifest, ",\"closed\":%s}", s->closed ? "true" : "false");
+
+    KL_TRY(kl_zip_begin(x->to->zip, name, true, err));
+    KL_TRY(kl__durable_content(&x->in, s, write_piece, x->to, err));
+    return kl_zip_end(x->to->zip, err);
+}
+
+static enum kl_rc export_streams(struct kl__user_export *to, struct kl_err *err) {
+    struct stream_export x = {.to = to, .in = kl__durable_scope(to->engine, to->user)};
+    x.in.snap = to->snap;
+    KL_TRY(kl__durable_each(&x.in, add_stream, &x, err));
+    kl_buf_puts(&to->manifest, x.streams > 0 ? "\n]" : "");
+    return KL_OK;
+}
+
 const struct kl__module kl__durable_module = {
     .name = "durable",
     .records =
         {
-            {.id = KL_STREAMS_ID, .apply = apply_stream, .backup = KL__WITH_USERS, .restore = restore_record},
+            {.id = KL_STREAMS_ID,
+                .apply = apply_stream,
+                .backup = KL__WITH_USERS,
+                .restore = restore_record,
+                .verify = verify_record,
+                .counted_as = "durable stream(s)",
+                .export_user = export_streams},
             {.id = KL__DOCUMENTS_ID, .apply = apply_document},
         },
     .due = {[KL__DUE_STREAMS] = &kl__streams_task},

@@ -20,9 +20,16 @@ static enum kl_rc reload_definitions(struct kl_engine *e, const struct kl_map *p
     return KL_OK;
 }
 
+static enum kl_rc export_queries(struct kl__user_export *to, struct kl_err *err) {
+    return kl__standing_each(to->engine, to->user, to->add_row, to, err);
+}
+
 const struct kl__module kl__standing_module = {
     .name = "standing",
-    .records = {{.id = KL_QUERIES_ID, .apply = apply_record}},
+    .records = {{.id = KL_QUERIES_ID,
+        .apply = apply_record,
+        .export_user = export_queries,
+        .export_table = KL_SYS_TOPIC_QUERIES}},
     .timers = {{kl__standing_schedule_maintenance, MAINTENANCE_MS, MAINTENANCE_MS, KL__ON_LEADER}},
     .due = {[KL__DUE_STANDING] = &kl__standing_task},
     .tasks = {&kl__standing_backfill_task, &kl__standing_cleanup_task},

@@ -19,19 +19,17 @@
 #include "auth/privilege.h"
 #include "catalog/sequence.h"
 #include "crypto/pipe.h"
-#include "modules/agents/call_log.h"
 #include "modules/durable/internal.h"
-#include "modules/standing/standing.h"
 #include "modules/users/erasure.h"
 #include "modules/users/export_files.h"
 #include "os/zip_stream.h"
 #include "sql/exec/subquery.h"
 #include "sql/plan/undo.h"
-#include "storage/history/list.h"
 #include "storage/scan/encrypted_upload.h"
 #include "storage/scan/replicas.h"
 #include "storage/shard/duck_pool.h"
 #include "storage/shard/erased.h"
+#include "storage/shard/module.h"
 #include "storage/shard/owner_key.h"
 #include "types/array.h"
 
@@ -54,7 +52,7 @@ struct export {
     struct kl_snapshot *snap;
     struct kl_zip *zip;
     struct kl_crypto_writer encrypted; /* writes the zip file if encryption is enabled; the job owns its descriptor */
-    uint64_t streams;
+    struct kl__user_export modules;
     struct kl_duck *duck;
     char zip_path[KL__SEGMENT_PATH_BYTES], parquet_path[KL__SEGMENT_PATH_BYTES];
     struct kl_buf manifest, line;
@@ -433,76 +431,54 @@ static enum kl_rc add_files(struct export *x, const struct kl_table *t, struct k
     return kl_iter_end(it, rc, err);
 }
 
-/* ---- system relations ---- */
+/* ---- the records of modules ---- */
 
-/* Exports the user's rows of system.calls, system.changes or system.topic_queries as a .jsonl entry, and lists the
- * entry in the manifest. Adds nothing if there are no rows. */
-static enum kl_rc export_relation(struct export *x, const struct kl_cat *cat, uint32_t relation, struct kl_err *err) {
-    const struct kl_session session = {.user = x->user, .role = KL_ROLE_USER};
-    const struct kl__change_list changes = {
-        .engine = x->engine, .cat = cat, .snap = x->snap, .session = &session, .visit = write_line, .ctx = x};
-    x->table = kl_cat_table_by_id(cat, relation);
-    x->n = 0;
-    if (relation == KL_SYS_CALLS) {
-        KL_TRY(kl__calls_each(x->engine, x->user, x->snap, write_line, x, err));
-    } else if (relation == KL_SYS_CHANGES) {
-        KL_TRY(kl__changes_list(&changes, err));
-    } else {
-        KL_TRY(kl__standing_each(x->engine, x->user, write_line, x, err));
-    }
-    if (x->n == 0) {
-        return KL_OK;
-    }
-    describe_export(x);
-    return kl_zip_end(x->zip, err);
+static enum kl_rc add_module_row(void *ctx, const struct kl_val *row, struct kl_err *err) {
+    struct export *x = KL_CONTAINER_OF((struct kl__user_export *)ctx, struct export, modules);
+    KL_ASSERT(x->table != NULL);
+    return write_line(x, row, err);
 }
 
-/* ---- durable streams ---- */
+/* Lets each module export the user's records. A kind's rows become a .jsonl entry, which the manifest lists. */
+static enum kl_rc export_records(struct export *x, const struct kl_cat *cat, struct kl_err *err) {
+    x->modules = (struct kl__user_export){.engine = x->engine,
+        .user = x->user,
+        .snap = x->snap,
+        .cat = cat,
+        .stop = kl__job_stop(x->job),
+        .add_row = add_module_row,
+        .zip = x->zip};
+
+    for (struct kl__kind_iter it = {0}; kl__kind_next(x->engine, &it);) {
+        if (it.kind->export_user == NULL) {
+            continue;
+        }
+        x->table = it.kind->export_table != 0 ? kl_cat_table_by_id(cat, it.kind->export_table) : NULL;
+        x->n = 0;
+        KL_TRY(it.kind->export_user(&x->modules, err));
+        if (x->n > 0) {
+            describe_export(x);
+            KL_TRY(kl_zip_end(x->zip, err));
+        }
+    }
+    return KL_OK;
+}
+
+/* ---- documents ---- */
 
 static enum kl_rc write_piece(void *ctx, struct kl_slice bytes, struct kl_err *err) {
     const struct export *x = ctx;
     return *kl__job_stop(x->job) ? kl_deadline_fail(KL_E_CANCELLED, err) : kl_zip_write(x->zip, bytes, err);
 }
 
-static struct kl__durable_scope streams_of(const struct export *x) {
-    struct kl__durable_scope in = kl__durable_scope(x->engine, x->user);
-    in.snap = x->snap;
-    return in;
-}
-
-/* Adds an unexpired durable stream to the zip file. A stream's path is not safe as a file name, so the entry is
- * numbered and the manifest records the path. */
-static enum kl_rc add_stream(void *ctx, const char *path, const struct kl_durable_stream *s, struct kl_err *err) {
-    struct export *x = ctx;
-    const struct kl__durable_scope in = streams_of(x);
-    char name[48];
-    if (kl__durable_has_ended(s, kl_clock_wall_us())) {
-        return KL_OK;
-    }
-    const char *extension = "bin";
-    if (kl_durable_is_json(s->content_type)) {
-        extension = "json";
-    } else if (kl_durable_is_text(s->content_type)) {
-        extension = "txt";
-    }
-    snprintf(name, sizeof(name), "streams/%llu.%s", (unsigned long long)++x->streams, extension);
-    kl_buf_printf(&x->manifest, "%s\n{\"file\":\"%s\",\"path\":", x->streams == 1 ? "\n],\"streams\":[" : ",", name);
-    kl_json_str(&x->manifest, kl_slice_str(path));
-    kl_buf_puts(&x->manifest, ",\"content_type\":");
-    kl_json_str(&x->manifest, kl_slice_str(s->content_type));
-    kl_buf_printf(&x->manifest, ",\"closed\":%s}", s->closed ? "true" : "false");
-    KL_TRY(kl_zip_begin(x->zip, name, true, err));
-    KL_TRY(kl__durable_content(&in, s, write_piece, x, err));
-    return kl_zip_end(x->zip, err);
-}
-
 /* Adds the documents that the user's rows in this table reference to the zip file. */
 static enum kl_rc add_documents(struct export *x, const struct kl_table *t, struct kl_err *err) {
-    struct kl__durable_scope in = streams_of(x);
+    struct kl__durable_scope in = kl__durable_scope(x->engine, x->user);
     struct kl_key prefix;
     enum kl_rc rc = KL_OK;
     in.scope = kl_table_scope(t, x->user, x->engine->user_shards);
     in.table = t->id;
+    in.snap = x->snap;
     kl_file_key_document_size(&prefix, &in.scope, t->id, -1);
     const struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&prefix), .snap = x->snap};
     struct kl_iter *it = kl_iter_new(x->engine->options.store, &o);
@@ -586,8 +562,7 @@ static enum kl_rc export_visible(struct export *x, struct kl_cat *cat, struct kl
     return rc;
 }
 
-/* Exports every table in which the user can own rows, with its files, and then the user's calls, standing queries and
- * changes. */
+/* Exports every table in which the user can own rows, with its files, and then the records of the modules. */
 static enum kl_rc export_tables(struct export *x, struct kl_err *err) {
     /* The catalog is acquired after the snapshot, so that it has the schema version of every row in the snapshot. */
     struct kl_cat *cat = kl_catalog_acquire(x->engine->options.catalog);
@@ -605,9 +580,9 @@ static enum kl_rc export_tables(struct export *x, struct kl_err *err) {
         }
         kl__job_progress(x->job, (double)i / (double)n);
     }
-    rc = rc == KL_OK ? export_relation(x, cat, KL_SYS_CALLS, err) : rc;
-    rc = rc == KL_OK ? export_relation(x, cat, KL_SYS_TOPIC_QUERIES, err) : rc;
-    rc = rc == KL_OK ? export_relation(x, cat, KL_SYS_CHANGES, err) : rc;
+    if (rc == KL_OK) {
+        rc = export_records(x, cat, err);
+    }
     kl_map_deinit(&x->files);
     kl_arena_deinit(&owners);
     kl_cat_release(cat);
@@ -638,10 +613,10 @@ static enum kl_rc write_archive(struct export *x, uint64_t *ret_bytes, struct kl
     kl_buf_puts(&x->manifest, ",\"tables\":[");
     kl_buf_deinit(&time);
     KL_TRY(export_tables(x, err));
-    const struct kl__durable_scope streams = streams_of(x);
-    KL_TRY(kl__durable_each(&streams, add_stream, x, err));
-    kl_buf_puts(&x->manifest, "\n]}\n");
-    if (x->manifest.failed) {
+    kl_buf_puts(&x->manifest, "\n]");
+    kl_buf_slice(&x->manifest, kl_buf_view(&x->modules.manifest));
+    kl_buf_puts(&x->manifest, "}\n");
+    if (x->manifest.failed || x->modules.manifest.failed) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
     KL_TRY(kl_zip_begin(x->zip, "manifest.json", true, err));
@@ -683,6 +658,7 @@ static enum kl_rc run_export(struct kl_engine *e, struct kl__job *job, struct kl
     kl_zip_free(x.zip);
     kl_arena_deinit(&x.arena);
     kl_buf_deinit(&x.manifest);
+    kl_buf_deinit(&x.modules.manifest);
     kl_buf_deinit(&x.line);
     unlink(x.parquet_path);
     unlink(x.zip_path); /* the temporary ZIP file still exists only if it was not moved to its final path */

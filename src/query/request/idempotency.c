@@ -631,7 +631,7 @@ const struct kl__due_task kl__idempotency_task = {.action = "remove expired idem
 
 const struct kl__module kl__idempotency_module = {
     .name = "idempotency",
-    .records = {{.id = KL_IDEMPOTENCY_ID}},
+    .records = {{.id = KL_IDEMPOTENCY_ID, .is_unexported = true}},
     .services = {&fetch_service},
     .due = {[KL__DUE_IDEMPOTENCY] = &kl__idempotency_task},
 };

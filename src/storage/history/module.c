@@ -40,14 +40,45 @@ static enum kl_rc acquire_shard(struct kl_engine *e, uint16_t shard, struct kl_e
     return KL_OK;
 }
 
+static enum kl__verified verify_entry(const struct kl_op *record, struct kl_arena *scratch) {
+    struct kl__history_entry entry;
+    if (record->key.len != sizeof(uint32_t) + sizeof(int64_t)) {
+        return KL__RECORD_VALID;
+    }
+    bool is_valid = kl__entry_decode(record->value, kl_key_row_seq(record->key), &entry, NULL) == KL_OK;
+    return is_valid ? KL__RECORD_VALID : KL__RECORD_CORRUPT;
+}
+
+static enum kl__verified verify_change(const struct kl_op *record, struct kl_arena *scratch) {
+    struct kl__change_record change;
+    if (record->key.len != sizeof(int64_t)) {
+        return KL__RECORD_VALID;
+    }
+    bool is_valid = kl__record_decode(record->value, kl_key_row_seq(record->key), scratch, &change, NULL) == KL_OK;
+    return is_valid ? KL__RECORD_COUNTED : KL__RECORD_CORRUPT;
+}
+
+/* Exports the user's changes, without their rows. */
+static enum kl_rc export_changes(struct kl__user_export *to, struct kl_err *err) {
+    const struct kl_session session = {.user = to->user, .role = KL_ROLE_USER};
+    const struct kl__change_list changes = {
+        .engine = to->engine, .cat = to->cat, .snap = to->snap, .session = &session, .visit = to->add_row, .ctx = to};
+    return kl__changes_list(&changes, err);
+}
+
 const struct kl__module kl__history_module = {
     .name = "history",
     .records =
         {
-            {.id = KL_HISTORY_ID, .backup = KL__WITH_TABLES},
-            {.id = KL_CHANGES_ID, .backup = KL__WITH_TABLES},
-            {.id = KL_CHANGES_BY_USER_ID},
-            {.id = KL_ERASED_ROWS_ID},
+            {.id = KL_HISTORY_ID, .backup = KL__WITH_TABLES, .verify = verify_entry, .is_unexported = true},
+            {.id = KL_CHANGES_ID,
+                .backup = KL__WITH_TABLES,
+                .verify = verify_change,
+                .counted_as = "change(s) in history",
+                .export_user = export_changes,
+                .export_table = KL_SYS_CHANGES},
+            {.id = KL_CHANGES_BY_USER_ID, .is_unexported = true},
+            {.id = KL_ERASED_ROWS_ID, .is_unexported = true},
         },
     .timers = {{kl__history_complete_index, KL__STARTED_MS, KL__SWEEP_MS, KL__ON_LEADER},
         {kl__history_raise_starts, KL__STARTED_MS, RAISE_MS, KL__ON_LEADER}},

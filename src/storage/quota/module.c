@@ -24,7 +24,7 @@ static enum kl_rc erase_usage(struct kl__writer *w, struct kl__shard *s, struct 
 
 const struct kl__module kl__quotas_module = {
     .name = "quotas",
-    .records = {{.id = KL_USAGE_ID, .erase = erase_usage}},
+    .records = {{.id = KL_USAGE_ID, .is_unexported = true, .erase = erase_usage}},
     .init = init,
     .deinit = deinit,
 };

@@ -1,9 +1,9 @@
 /* Looks up the record kinds of the modules. The descriptors are constant, so any thread may call these functions. */
 #include "storage/shard/module.h"
 
-bool kl__kind_next(const struct kl_engine *e, struct kl__kind_iter *it) {
-    for (; it->module < e->registry.n; it->module++, it->next = 0) {
-        const struct kl__module *m = e->registry.modules[it->module];
+bool kl__kind_next_in(const struct kl__engine_registry *registry, struct kl__kind_iter *it) {
+    for (; it->module < registry->n; it->module++, it->next = 0) {
+        const struct kl__module *m = registry->modules[it->module];
         if (it->next < KL_LEN(m->records) && m->records[it->next].id != 0) {
             it->kind = &m->records[it->next++];
             return true;
@@ -11,6 +11,8 @@ bool kl__kind_next(const struct kl_engine *e, struct kl__kind_iter *it) {
     }
     return false;
 }
+
+bool kl__kind_next(const struct kl_engine *e, struct kl__kind_iter *it) { return kl__kind_next_in(&e->registry, it); }
 
 struct kl__kind_iter kl__kind_find(const struct kl_engine *e, uint32_t id) {
     for (struct kl__kind_iter it = {0}; kl__kind_next(e, &it);) {
@@ -48,6 +50,12 @@ enum kl_rc kl__kinds_verify(const struct kl_engine *e, struct kl_err *err) {
         /* The staging area of a restore identifies a reserved id by its lowest byte. */
         if (kind->backup == KL__WITH_USERS && (kind->restore == NULL || kind->id - KL_IDEMPOTENCY_ID > UINT8_MAX)) {
             return kl_fail(err, KL_E_INTERNAL, "record kind %u is backed up but cannot be restored", kind->id);
+        }
+        if (kind->backup != KL__NOT_IN_BACKUP && kind->verify == NULL) {
+            return kl_fail(err, KL_E_INTERNAL, "record kind %u is backed up but cannot be verified", kind->id);
+        }
+        if (kl__is_reserved_id(kind->id) && (kind->export_user == NULL) != kind->is_unexported) {
+            return kl_fail(err, KL_E_INTERNAL, "record kind %u must set either export_user or is_unexported", kind->id);
         }
     }
     return KL_OK;

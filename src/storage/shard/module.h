@@ -40,6 +40,26 @@ struct kl__restored_user {
     uint64_t token; /* differs between restores */
 };
 
+/* The export of one user's data, on the job's thread. */
+struct kl__user_export {
+    struct kl_engine *engine;
+    struct kl_slice user;
+    struct kl_snapshot *snap;
+    const struct kl_cat *cat;
+    const _Atomic bool *stop;
+    /* Adds a row of the kind's `export_table`. Its context is this struct. */
+    enum kl_rc (*add_row)(void *ctx, const struct kl_val *row, struct kl_err *err);
+    struct kl_zip *zip;     /* receives the files of a kind that has no `export_table` */
+    struct kl_buf manifest; /* additional members of the manifest, each preceded by a comma */
+};
+
+/* The result of decoding a record in a backup. */
+enum kl__verified {
+    KL__RECORD_CORRUPT,
+    KL__RECORD_VALID,
+    KL__RECORD_COUNTED, /* valid, and the main record of an object that the report counts */
+};
+
 /* How a backup and its log include the records of a reserved id (ADR 081). */
 enum kl__backup_rule {
     KL__NOT_IN_BACKUP,
@@ -58,6 +78,13 @@ struct kl__record_kind {
     enum kl_rc (*erase)(struct kl__writer *w, struct kl__shard *s, struct kl_slice user, struct kl_err *err);
     /* Adds a record from a backup to the commit. Its key excludes the scope and the id. */
     enum kl_rc (*restore)(const struct kl__restored_user *to, const struct kl_op *record, struct kl_err *err);
+    /* Decodes such a record for --verify-backup, without an engine. Every kind in a backup requires it. */
+    enum kl__verified (*verify)(const struct kl_op *record, struct kl_arena *scratch);
+    const char *counted_as; /* name of the counted objects in the report */
+    /* Adds a user's records to an export. Every reserved id requires either this or `is_unexported`. */
+    enum kl_rc (*export_user)(struct kl__user_export *to, struct kl_err *err);
+    uint32_t export_table; /* the system table that describes the exported rows, or 0 */
+    bool is_unexported;
 };
 
 /* ---- the descriptor ---- */
@@ -135,11 +162,13 @@ struct kl__kind_iter {
 };
 /* Advances to the next record kind. Returns false after the last one. */
 bool kl__kind_next(const struct kl_engine *e, struct kl__kind_iter *it);
+/* Does the same without an engine. */
+bool kl__kind_next_in(const struct kl__engine_registry *registry, struct kl__kind_iter *it);
 /* Finds a record kind and its owner. The result's `kind` is NULL if no module declares the id. */
 struct kl__kind_iter kl__kind_find(const struct kl_engine *e, uint32_t id);
 /* Returns the backup rule of any id in a scope. It is KL__NOT_IN_BACKUP unless the id is reserved and known. */
 enum kl__backup_rule kl__backup_rule_of(const struct kl_engine *e, uint32_t id);
-/* Fails if a meta kind has no owner, a record kind has several, or a restore could not load a kind. */
+/* Fails if a meta kind has no owner, a record kind has several, or a kind lacks a required callback. */
 enum kl_rc kl__kinds_verify(const struct kl_engine *e, struct kl_err *err);
 
 #endif

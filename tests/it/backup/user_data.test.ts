@@ -114,7 +114,7 @@ test("a tenant can be moved to another server without other users' data", async 
   const verified = verifyBackup(join(backups, 'acme')).stdout;
   assert.match(
     verified,
-    /Backup of the users acme-%[^]*8 change\(s\) in history, 4 durable stream\(s\), 2 agent token\(s\)/,
+    /Backup of the users acme-%[^]*8 change\(s\) in history, \d+ call\(s\), 4 durable stream\(s\), 2 agent token\(s\)/,
   );
   assert.equal(spawnSync('grep', ['-r', 'other', join(backups, 'acme')]).status, 1);
   await run(second, `RESTORE USER 'acme-%' FROM '${backups}/acme'`);

@@ -22,17 +22,24 @@ static enum kl_rc verify_with(const struct kl__module *extra) {
     return kl__kinds_verify(&engine, &err);
 }
 
-/* Checks a kind with two owners, a kind that cannot be restored, and a kind without an owner. */
+/* Checks a kind with two owners, kinds that lack a callback, and a kind without an owner. */
 static void test_invalid_descriptors_are_rejected(void **state) {
     static const struct kl__module empty = {.name = "x"};
     static const struct kl__module duplicate = {.name = "x", .records = {{.id = KL_CALLS_ID}}};
     static const struct kl__module unrestorable = {
         .name = "x", .records = {{.id = KL_IDEMPOTENCY_ID + UINT8_MAX, .backup = KL__WITH_USERS}}};
+    static const struct kl__module unverifiable = {
+        .name = "x", .records = {{.id = KL_IDEMPOTENCY_ID + UINT8_MAX, .backup = KL__WITH_TABLES}}};
+    static const struct kl__module unexported = {.name = "x", .records = {{.id = KL_IDEMPOTENCY_ID + UINT8_MAX}}};
     assert_int_equal(verify_with(&empty), KL_OK);
     assert_int_equal(verify_with(&duplicate), KL_E_INTERNAL);
     assert_non_null(strstr(err.msg, "modules agents and x both own"));
     assert_int_equal(verify_with(&unrestorable), KL_E_INTERNAL);
     assert_non_null(strstr(err.msg, "cannot be restored"));
+    assert_int_equal(verify_with(&unverifiable), KL_E_INTERNAL);
+    assert_non_null(strstr(err.msg, "cannot be verified"));
+    assert_int_equal(verify_with(&unexported), KL_E_INTERNAL);
+    assert_non_null(strstr(err.msg, "either export_user or is_unexported"));
 
     engine.registry.n = 1;
     kl_err_clear(&err);

@@ -6,7 +6,7 @@
 #include <stdint.h>
 
 #include "admin/backup/backup.h"
-#include "admin/backup/verify.h"
+#include "engine/verify_backup.h"
 #include "harness.h"
 #include "../wait.h"
 
