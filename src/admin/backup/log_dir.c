@@ -29,6 +29,7 @@ struct kl__log_dir {
     /* for a backup on another node: the backup's location on that node, and the local download directory that `blob`
      * reads from */
     char *location, *fetched;
+    bool has_gap;
 };
 
 /* ---- open ---- */
@@ -191,14 +192,16 @@ enum kl_rc kl__log_files(
             l.all[n] = l.all[i];
             l.all[n++].from = position;
             position = l.all[i].next;
-        } else if (n > 0 && l.all[i].first > position) {
-            l.all[n - 1].precedes_gap = true;
+        } else if (l.all[i].first > position) {
+            f->has_gap = true;
         }
     }
     *ret = l.all;
     *ret_n = n;
     return KL_OK;
 }
+
+bool kl__log_has_gap(const struct kl__log_dir *f) { return f->has_gap; }
 
 /* ---- contents of FILE columns ---- */
 

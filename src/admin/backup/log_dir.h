@@ -38,8 +38,7 @@ char *kl__log_temp_path(const struct kl_engine *e);
 struct kl__log_file {
     uint64_t first, next;
     int64_t until_us;
-    uint64_t from;     /* commits before this position are already in earlier files or in the backup */
-    bool precedes_gap; /* later files exist, but the one that continues this file is missing */
+    uint64_t from; /* commits before this position are already in earlier files or in the backup */
 };
 /* Stores `records`, which kl__log_encode_record or kl__log_encrypt produced, as a new log file that is named after
  * `file`. */
@@ -48,6 +47,8 @@ enum kl_rc kl__log_put(
 /* Lists the log files in order, from the one that contains `position` up to the first gap. The caller frees *ret. */
 enum kl_rc kl__log_files(
     struct kl__log_dir *f, uint64_t position, struct kl__log_file **ret, size_t *ret_n, struct kl_err *err);
+/* Returns true if kl__log_files has omitted files that follow a gap. */
+bool kl__log_has_gap(const struct kl__log_dir *f);
 /* Copies the content of a file in a FILE column into the log, unless the log already has it. Returns KL_OK without
  * copying if the content is no longer in its storage. */
 enum kl_rc kl__log_save_file(struct kl__log_dir *f, const struct kl_file *file, struct kl_err *err);

@@ -27,14 +27,15 @@ static enum kl_rc limit_to_log(const struct kl__restore_run *run, const char *lo
     const struct kl__log_location source = {&paths.rules, location, b->node};
     KL_TRY(kl__log_dir_open(run->engine, &source, (struct kl_deadline){.cancelled = run->stop}, &dir, err));
     enum kl_rc rc = kl__log_files(dir, b->info.position, &files, &n, err);
+    bool has_gap = kl__log_has_gap(dir);
     kl__log_dir_close(dir);
     KL_TRY(rc);
 
-    if (n > 0 && files[n - 1].precedes_gap) {
+    if (has_gap) {
         __attribute__((cleanup(kl_buf_deinit))) struct kl_buf time = {0};
-        kl_rfc3339(&time, files[n - 1].until_us);
+        kl_rfc3339(&time, n > 0 ? files[n - 1].until_us : b->info.taken_us);
         kl_fail(err, KL_E_CORRUPT, "a file of the backup's log is missing after %.*s", KL_FMT(kl_buf_view(&time)));
-        kl_err_hint(err, "Copy the backup again, or use TO TIMESTAMP with that time.");
+        kl_err_hint(err, "Copy the backup again, or %s.", n > 0 ? "use TO TIMESTAMP with that time" : "omit TO LATEST");
         return KL_E_CORRUPT;
     }
     *end_us = n > 0 ? KL_MIN(*end_us, files[n - 1].until_us) : 0;

@@ -5,7 +5,7 @@
 #include "admin/backup/restore.h"
 
 /* Sets *ret_us to the latest time that the logs of run->backup and of all its parts cover, or to 0 if there is none.
- * Fails if a file is missing in the middle of a log. */
+ * Fails if a log has a gap. */
 enum kl_rc kl__restore_log_end(const struct kl__restore_run *run, int64_t *ret_us, struct kl_err *err);
 /* Adds the time that TO LATEST has reached to the job's message, or a warning if the restore has ignored a log. */
 void kl__restore_report_log(const struct kl__restore_run *run, bool is_latest);

@@ -56,8 +56,13 @@ test('TO LATEST replays the whole log, and a restore reports a log that is unuse
   assert.doesNotMatch(await run(target, `RESTORE DATABASE FROM '${dir}/2'`), /warning/);
 
   const log = join(backup, 'data/log');
-  rmSync(join(log, readdirSync(log).sort()[1]));
-  assert.match(await run(target, `RESTORE DATABASE FROM '${backup}' TO LATEST`, 'failed'), /log is missing after 2/);
+  const [first, second] = readdirSync(log)
+    .filter((name) => name.endsWith('.log'))
+    .sort();
+  for (const file of [second, first]) {
+    rmSync(join(log, file));
+    assert.match(await run(target, `RESTORE DATABASE FROM '${backup}' TO LATEST`, 'failed'), /log is missing after 2/);
+  }
   assert.equal(await count(), 2);
 });
 
