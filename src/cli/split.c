@@ -1,10 +1,10 @@
-/* Splits SQL text into statements, following the lexical rules of PostgreSQL for quotes, E-strings, dollar quotes and
- * nested comments. A semicolon inside parentheses does not end a statement. Parsing is left to the server. This file
- * performs no I/O.
+/* Splits SQL text into statements with the server's lexer, so that both agree on where strings and comments end. A
+ * semicolon inside parentheses does not end a statement. Parsing is left to the server. This file performs no I/O.
  *
  * Each call scans from the start of a statement. If an interactive caller gets KL_SPLIT_OPEN, it calls again with more
  * text. */
 #include "cli/internal.h"
+#include "sql/lex/lex.h"
 
 #include <ctype.h>
 
@@ -23,106 +23,42 @@ static void skip_line(struct scan *s) {
     }
 }
 
-/* Skips a block comment, including nested ones. Sets s->open if it is unterminated. */
-static void skip_comment(struct scan *s) {
-    int depth = 0;
-    while (s->p < s->end) {
-        bool pair = s->end - s->p >= 2;
-        if (pair && s->p[0] == '/' && s->p[1] == '*') {
-            depth++;
-            s->p += 2;
-        } else if (pair && s->p[0] == '*' && s->p[1] == '/') {
-            s->p += 2;
-            if (--depth == 0) {
-                return;
-            }
-        } else {
-            s->p++;
-        }
-    }
-    s->open = '*';
+/* Returns the next token without consuming it. */
+static struct kl_tok peek(const struct scan *s) {
+    struct kl_lexer lexer;
+    struct kl_tok token;
+    kl_sql__scan_init(&lexer, kl_slice(s->p, (size_t)(s->end - s->p)));
+    kl_sql__scan(&lexer, &token);
+    return token;
 }
 
-/* Skips a quoted string or identifier, honoring backslash escapes if `escapes` is set. Sets s->open if it is
- * unterminated. */
-static void skip_quoted(struct scan *s, char quote, bool escapes) {
-    s->p++;
-    while (s->p < s->end) {
-        if (escapes && *s->p == '\\') {
-            s->p += s->end - s->p >= 2 ? 2 : 1;
-        } else if (*s->p != quote) {
-            s->p++;
-        } else if (s->end - s->p >= 2 && s->p[1] == quote) {
-            s->p += 2;
-        } else {
-            s->p++;
-            return;
-        }
+/* Skips whitespace and comments. Sets s->open if a comment is unterminated. */
+static void skip_blank(struct scan *s) {
+    struct kl_tok token = peek(s);
+    s->p = token.text.ptr;
+    if (token.flags & KL_TOK_OPEN_COMMENT) {
+        s->p = s->end;
+        s->open = '*';
     }
-    s->open = quote;
 }
 
-/* Skips a dollar-quoted string ($tag$ … $tag$), or a dollar sign that does not start one, such as the parameter $1. */
-static void skip_dollar(struct scan *s) {
-    const char *tag = s->p++;
-    while (s->p < s->end && (isalnum((unsigned char)*s->p) || *s->p == '_' || (*s->p & 0x80))) {
-        s->p++;
-    }
-    bool number = s->p > tag + 1 && isdigit((unsigned char)tag[1]);
-    if (s->p == s->end || *s->p != '$' || number) {
+/* Skips one token, or a run of whitespace and comments. Sets s->open if it is unterminated. */
+static void skip_token(struct scan *s) {
+    struct kl_tok token = peek(s);
+    if (token.text.ptr > s->p) {
+        s->p = token.text.ptr;
         return;
     }
-    size_t n = (size_t)(++s->p - tag);
-    const char *found = memmem(s->p, (size_t)(s->end - s->p), tag, n);
-    if (found == NULL) {
-        s->p = s->end;
-        s->open = '$';
-    } else {
-        s->p = found + n;
-    }
-}
 
-/* Skips whitespace and comments. */
-static void skip_blank(struct scan *s) {
-    while (s->p < s->end && s->open == 0) {
-        if (isspace((unsigned char)*s->p)) {
-            s->p++;
-        } else if (s->end - s->p >= 2 && s->p[0] == '-' && s->p[1] == '-') {
-            skip_line(s);
-        } else if (s->end - s->p >= 2 && s->p[0] == '/' && s->p[1] == '*') {
-            skip_comment(s);
-        } else {
-            return;
+    s->p += token.text.len;
+    if (token.flags & KL_TOK_OPEN_COMMENT) {
+        s->open = '*';
+    } else if (token.flags & KL_TOK_OPEN_QUOTE) {
+        const char *quote = token.text.ptr;
+        while (isalpha((unsigned char)*quote) || *quote == '&') { /* a prefix such as E or U& */
+            quote++;
         }
-    }
-}
-
-static void skip_word(struct scan *s) {
-    const char *start = s->p;
-    while (s->p < s->end && is_word(*s->p)) {
-        s->p++;
-    }
-    bool escapes = s->p - start == 1 && (*start == 'e' || *start == 'E');
-    if (escapes && s->p < s->end && *s->p == '\'') {
-        skip_quoted(s, '\'', true);
-    }
-}
-
-/* Skips one token, or a run of whitespace and comments. */
-static void skip_token(struct scan *s) {
-    char c = *s->p;
-    const char *before = s->p;
-    if (c == '\'' || c == '"') {
-        skip_quoted(s, c, false);
-    } else if (c == '$') {
-        skip_dollar(s);
-    } else if (is_word(c)) {
-        skip_word(s);
-    } else {
-        skip_blank(s);
-        if (s->p == before && s->open == 0) {
-            s->p++;
-        }
+        s->open = *quote;
     }
 }
 

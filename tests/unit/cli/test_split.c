@@ -178,9 +178,25 @@ static void live_options(void **state) {
     check_options("select a OPTIONS (last_rows = 1,)", NULL, "unknown");
 }
 
+/* A dump contains text that users wrote. It must neither end a statement nor name a local file. */
+static void untrusted_text(void **state) {
+    static const char *const texts[] = {"SELECT --\r'\n; x';", "SELECT `;`;", "SELECT E'a'\n'\\';';",
+        "ALTER TOPIC a.b ADD QUERY q (SELECT 1 FROM t file(\"id\"));"};
+    for (size_t i = 0; i < KL_LEN(texts); i++) {
+        struct kl_split_part part;
+        struct kl_cli_files files;
+        kl_cli__split_next(kl_slice_str(texts[i]), &(size_t){0}, &part);
+        assert_int_equal(part.kind, KL_SPLIT_STATEMENT);
+        assert_int_equal(part.text.len, strlen(texts[i]));
+        kl_cli__find_files(part.text, &files);
+        assert_int_equal(files.n, 0);
+    }
+}
+
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(statements),
+        cmocka_unit_test(untrusted_text),
         cmocka_unit_test(dollars),
         cmocka_unit_test(parentheses),
         cmocka_unit_test(transactions),
