@@ -283,7 +283,8 @@ static enum kl_rc configure(const struct kl_connector_host *host, struct kl_conn
 
     struct kl_kafka_client *client;
     KL_TRY(kl_connector__kafka_new(c, properties, NULL, &client, err));
-    rc = old == NULL ? find_start(client, change, err) : KL_OK;
+    bool needs_broker = c->state != KL_CONNECTOR_PAUSED || strcmp(kl_connector_option(c, "start", ""), "latest") == 0;
+    rc = old == NULL && needs_broker ? find_start(client, change, err) : KL_OK;
     kl_connector__kafka_free(client);
     return rc;
 }

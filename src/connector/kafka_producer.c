@@ -258,7 +258,8 @@ static enum kl_rc configure(const struct kl_connector_host *host, struct kl_conn
     }
     struct kl_kafka_client *client;
     KL_TRY(kl_connector__kafka_new(&change->connector, (const char *[]){NULL}, NULL, &client, err));
-    enum kl_rc rc = old == NULL ? kl_connector__kafka_probe(client, &(int){0}, err) : KL_OK;
+    bool probes = old == NULL && change->connector.state != KL_CONNECTOR_PAUSED;
+    enum kl_rc rc = probes ? kl_connector__kafka_probe(client, &(int){0}, err) : KL_OK;
     kl_connector__kafka_free(client);
     return rc;
 }

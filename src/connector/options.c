@@ -114,9 +114,28 @@ enum kl_rc kl_connector_check_secrets(struct kl_connectors *all, const struct kl
 
 /* ---- CREATE and ALTER ---- */
 
+/* Applies the option `paused`, which is stored as the connector's state. */
+static enum kl_rc apply_paused(struct kl_connector_change *change, const char *value, struct kl_err *err) {
+    if (!change->is_new) {
+        kl_fail(err, KL_E_INVALID_SQL, "option paused cannot be changed");
+        kl_err_hint(err, "Use ALTER CONNECTOR ... PAUSE or RESUME.");
+        return KL_E_INVALID_SQL;
+    }
+    bool is_paused = strcasecmp(value, "true") == 0;
+    if (!is_paused && strcasecmp(value, "false") != 0) {
+        return kl_fail(err, KL_E_INVALID_SQL, "paused must be true or false");
+    }
+    change->connector.state = is_paused ? KL_CONNECTOR_PAUSED : KL_CONNECTOR_RUNNING;
+    return KL_OK;
+}
+
 /* Applies one option of the statement to the definition. */
 static enum kl_rc apply_option(const struct kl_connector__kind *kind, struct kl_connector_change *change,
     const struct kl_connector_option *option, struct kl_err *err) {
+    if (strcmp(option->name, "paused") == 0) {
+        return apply_paused(change, option->value, err);
+    }
+
     const struct kl_connector__option_spec *spec = find_spec(kind, option->name);
     if (spec == NULL || (spec->use == KL_OPTION_ADDRESS && change->is_new)) {
         return kl_fail(err, KL_E_INVALID_SQL, "unknown %s option \"%s\"", kind->name, option->name);
