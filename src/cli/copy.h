@@ -79,6 +79,7 @@ bool kl_copy__is_in_memory(struct kl_cli *cli, struct kl_slice name);
 struct kl_copy_pages {
     struct kl_cli *cli;
     const char *owner;
+    bool all_users; /* reads the pages with EXECUTE AS ALL USERS; `where` must then select one user */
     struct kl_slice query;
     struct kl_slice table, where;   /* `where` is the filter condition, or empty */
     struct kl_copy_columns columns; /* columns of the returned rows; leave empty to select all of them */

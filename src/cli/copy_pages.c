@@ -71,7 +71,9 @@ static enum kl_rc fetch_page(struct kl_copy_pages *p, struct kl_err *err) {
         if (p->query.len > 0) {
             kl_buf_slice(&sql, p->query);
         } else {
+            kl_buf_puts(&sql, p->all_users ? "EXECUTE AS ALL USERS (" : "");
             put_page(p, &sql);
+            kl_buf_puts(&sql, p->all_users ? ")" : "");
         }
         enum kl_rc rc = kl_copy__query(p->cli, p->owner, kl_buf_view(&sql), &p->page, err);
         kl_buf_deinit(&sql);

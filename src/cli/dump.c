@@ -1,9 +1,8 @@
 /* Implements `kalam dump [NAMESPACE]`, which writes SQL that recreates the users, tables, rows, views and topics on an
  * empty server.
  *
- * Rows of a USER table are inserted as their owner. Policies and foreign keys come after all tables and rows. Topics
- * come after the rows, so that loading the rows does not publish messages. Standing queries do publish their results
- * again. */
+ * The server lists the steps and prints the definitions (system/pg_catalog/dump.c). This file adds the data, and
+ * reports everything that the script lacks on standard error. */
 #include "cli/dump.h"
 
 #include <errno.h>
@@ -12,70 +11,6 @@
 
 #define STATEMENT_ROWS 500
 #define STATEMENT_BYTES ((size_t)256 << 10)
-
-/* ---- users ---- */
-
-/* Writes CREATE USER for every account except root. Passwords are not dumped, so a user who had one cannot log in until
- * a new one is set. */
-static void put_users(struct kl_dump *d) {
-    size_t i;
-    json_t *row;
-    KL_DUMP_EACH_ROW(&d->users, i, row) {
-        const char *name = kl_dump__text(&d->users, row, "user_id"), *data = kl_dump__text(&d->users, row, "auth_data");
-        if (strcmp(name, "root") == 0) {
-            continue;
-        }
-        const char *acts_for = kl_dump__text(&d->users, row, "acts_for"),
-                   *email = kl_dump__text(&d->users, row, "email");
-        bool oauth = strcmp(kl_dump__text(&d->users, row, "auth_type"), "oauth") == 0;
-        kl_buf_puts(&d->out, "CREATE USER IF NOT EXISTS ");
-        kl_text_to_sql(kl_slice_str(name), &d->out);
-        if (oauth) {
-            kl_buf_puts(&d->out, " WITH OAUTH ");
-            kl_text_to_sql(kl_slice_str(data[0] != '\0' ? data : "{}"), &d->out);
-        }
-        kl_buf_printf(&d->out, " ROLE '%s'", kl_dump__text(&d->users, row, "role"));
-        if (email[0] != '\0') {
-            kl_buf_puts(&d->out, " EMAIL ");
-            kl_text_to_sql(kl_slice_str(email), &d->out);
-        }
-        kl_buf_puts(&d->out,
-            json_is_true(kl_cli__cell_of(kl_dump__result(&d->users), row, "create_role")) ? " CREATEROLE" : "");
-        const char *all_users = kl_dump__text(&d->users, row, "all_users");
-        kl_buf_puts(&d->out, strcmp(all_users, "read") == 0 ? " ALL USERS READ" : "");
-        kl_buf_puts(&d->out, strcmp(all_users, "write") == 0 ? " ALL USERS WRITE" : "");
-        if (acts_for[0] != '\0') {
-            kl_buf_puts(&d->out, " FOR ");
-            kl_text_to_sql(kl_slice_str(acts_for), &d->out);
-        }
-        bool password = kl_dump__text(&d->users, row, "password_hash")[0] != '\0';
-        kl_buf_puts(&d->out, password ? "; -- had a password\n" : ";\n");
-    }
-}
-
-/* Writes the users' storage quotas, unless the server is too old to support quotas. A quota that an account has by
- * default is written too, because CREATE USER would create the account without one. The quotas are written after the
- * rows, because a user's rows may already exceed the quota. */
-static enum kl_rc put_storage_limits(struct kl_dump *d, struct kl_err *err) {
-    struct kl_reply reply = {0};
-    size_t i;
-    json_t *row;
-    if (!kl_dump__has_system_table(d, "quotas")) {
-        return KL_OK;
-    }
-    /* The condition excludes the quotas of tables. It avoids table_name, because older servers lack that column. */
-    enum kl_rc rc = kl_dump__query(d->cli,
-        "SELECT user_id, limit_bytes::TEXT AS bytes FROM system.quotas "
-        "WHERE stream_bytes IS NOT NULL ORDER BY user_id",
-        &reply, err);
-    KL_DUMP_EACH_ROW(&reply, i, row) {
-        kl_buf_puts(&d->out, i == 0 ? "\nALTER USER " : "ALTER USER ");
-        kl_text_to_sql(kl_slice_str(kl_dump__text(&reply, row, "user_id")), &d->out);
-        kl_buf_printf(&d->out, " SET STORAGE LIMIT %s;\n", kl_dump__text(&reply, row, "bytes"));
-    }
-    kl_reply_deinit(&reply);
-    return rc;
-}
 
 /* ---- rows ---- */
 
@@ -95,42 +30,31 @@ static void put_cell(struct kl_buf *out, const json_t *cell, struct kl_type type
     kl_buf_deinit(&text);
 }
 
-static void put_owner(struct kl_dump *d, const struct kl_copy_pages *p) {
-    if (p->owner != NULL) {
-        kl_buf_puts(&d->out, "EXECUTE AS USER ");
-        kl_text_to_sql(kl_slice_str(p->owner), &d->out);
-        kl_buf_puts(&d->out, " (");
+/* Starts a statement that runs as the partition's user, and returns the text that ends it. The data of root will belong
+ * to the account that runs the script. */
+static const char *start_statement(struct kl_dump *d, const struct kl_dump_partition *part) {
+    if (part->user == NULL || strcmp(part->user, "root") == 0) {
+        return ";\n";
     }
+    kl_buf_puts(&d->out, "EXECUTE AS USER ");
+    kl_text_to_sql(kl_slice_str(part->user), &d->out);
+    kl_buf_puts(&d->out, " (");
+    return ");\n";
 }
 
-/* Writes statements that advance each sequence of the table past the highest value in its column. */
-static void put_setvals(struct kl_dump *d, const struct kl_copy_pages *p, const char *end) {
-    size_t i;
-    json_t *row;
-    KL_DUMP_EACH_ROW(&d->serials, i, row) {
-        const char *column = kl_dump__text(&d->serials, row, "column_name");
-        put_owner(d, p);
-        kl_buf_puts(&d->out, "SELECT setval(pg_get_serial_sequence(");
-        kl_text_to_sql(p->table, &d->out);
-        kl_buf_puts(&d->out, ", ");
-        kl_text_to_sql(kl_slice_str(column), &d->out);
-        kl_buf_printf(&d->out, "), max(\"%s\")) FROM %.*s WHERE \"%s\" > 0%s", column, KL_FMT(p->table), column, end);
-    }
-}
-
-static void put_head(struct kl_dump *d, const struct kl_copy_pages *p) {
-    put_owner(d, p);
+static void put_head(struct kl_dump *d, const struct kl_copy_pages *p, bool overrides) {
     kl_buf_printf(&d->out, "INSERT INTO %.*s (", KL_FMT(p->table));
     for (size_t i = 0; i < p->columns.n; i++) {
         kl_buf_puts(&d->out, i > 0 ? ", " : "");
         kl_name_to_sql(kl_slice_str(p->columns.all[i].name), &d->out);
     }
-    kl_buf_puts(&d->out, d->overrides ? ") OVERRIDING SYSTEM VALUE VALUES" : ") VALUES");
+    kl_buf_puts(&d->out, overrides ? ") OVERRIDING SYSTEM VALUE VALUES" : ") VALUES");
 }
 
-/* Writes the rows of one partition as batched INSERT statements, and then the statements that advance its sequences. */
-static enum kl_rc put_rows(struct kl_dump *d, struct kl_copy_pages *p, struct kl_err *err) {
-    const char *end = p->owner != NULL ? ");\n" : ";\n";
+/* Writes the rows of one partition as batched INSERT statements. */
+static enum kl_rc put_rows(
+    struct kl_dump *d, const struct kl_dump_partition *part, struct kl_copy_pages *p, struct kl_err *err) {
+    const char *end = "";
     const json_t *row;
     size_t n = 0;
     enum kl_rc rc;
@@ -141,7 +65,8 @@ static enum kl_rc put_rows(struct kl_dump *d, struct kl_copy_pages *p, struct kl
             n = 0;
         }
         if (n == 0) {
-            put_head(d, p);
+            end = start_statement(d, part);
+            put_head(d, p, kl_dump__flag(&d->steps, part->step, "has_generated"));
         }
         kl_buf_puts(&d->out, n++ > 0 ? ",\n(" : "\n(");
         for (size_t i = 0; i < p->columns.n; i++) {
@@ -150,259 +75,141 @@ static enum kl_rc put_rows(struct kl_dump *d, struct kl_copy_pages *p, struct kl
         }
         kl_buf_putc(&d->out, ')');
     }
-    if (n > 0) {
-        kl_buf_puts(&d->out, end);
-        put_setvals(d, p, end);
-    }
-    return rc == KL_E_END ? kl_dump__flush(d, err) : rc;
+    kl_buf_puts(&d->out, end);
+    return rc == KL_E_END ? KL_OK : rc;
 }
 
-static enum kl_rc put_partition(struct kl_dump *d, struct kl_slice table, const char *owner, struct kl_err *err) {
-    struct kl_copy_pages pages = {.cli = d->cli, .owner = owner, .table = table};
-    enum kl_rc rc = kl_copy__open_table(&pages, err);
-    rc = rc == KL_OK ? put_rows(d, &pages, err) : rc;
-    kl_copy__close_pages(&pages);
-    return rc;
+static enum kl_rc put_partition(struct kl_dump *d, const struct kl_dump_partition *part, struct kl_err *err) {
+    return kl_dump__read_rows(d, part, put_rows, err);
 }
 
-/* Writes every user's partition of a USER table. The rows of root are written without EXECUTE AS USER, so they will
- * belong to the user who runs the script. */
-static enum kl_rc put_partitions(struct kl_dump *d, struct kl_slice table, struct kl_err *err) {
-    size_t i;
-    json_t *row;
-    KL_DUMP_EACH_ROW(&d->users, i, row) {
-        const char *name = kl_dump__text(&d->users, row, "user_id");
-        KL_TRY(put_partition(d, table, strcmp(name, "root") == 0 ? NULL : name, err));
+/* Writes the statement that restores the position of a sequence in one partition. */
+static enum kl_rc put_position(struct kl_dump *d, const struct kl_dump_partition *part, struct kl_err *err) {
+    struct kl_dump_position position;
+    KL_TRY(kl_dump__read_position(d, part, &position, err));
+    if (!position.is_initial) {
+        kl_autofree char *name = kl_dump__step_name(d, part->step);
+        const char *end = start_statement(d, part);
+        kl_buf_puts(&d->out, "SELECT setval(");
+        kl_dump__sequence(d, part->step, kl_slice_str(name), &d->out);
+        kl_buf_printf(&d->out, ", %lld, %s)%s", (long long)position.value, position.is_called ? "true" : "false", end);
     }
     return KL_OK;
 }
 
-/* ---- tables and views, in creation order ---- */
+/* ---- the script ---- */
 
-/* Returns the offset of the first REVOKE, policy, quota or foreign key in a table definition, or its length if
- * there is none. These statements always come last. */
-static size_t find_policies(struct kl_slice definition) {
-    struct kl_split_part part;
-    size_t pos = 0;
-    do {
-        kl_cli__split_next(definition, &pos, &part);
-        bool is_key = kl_slice_starts_with(part.text, KL_S("ALTER TABLE ")) &&
-                      (memmem(part.text.ptr, part.text.len, " FOREIGN KEY (", 14) != NULL ||
-                          memmem(part.text.ptr, part.text.len, " DISABLE TRIGGER ", 17) != NULL);
-        bool is_quota = kl_slice_starts_with(part.text, KL_S("ALTER TABLE ")) &&
-                        memmem(part.text.ptr, part.text.len, " SET (USER_", 11) != NULL;
-        if (is_key || is_quota || kl_slice_starts_with(part.text, KL_S("REVOKE ")) ||
-            kl_slice_starts_with(part.text, KL_S("CREATE POLICY "))) {
-            return part.offset;
-        }
-    } while (part.kind == KL_SPLIT_STATEMENT);
-    return definition.len;
+static bool is_omitted(const struct kl_dump *d, const json_t *step) {
+    return strcmp(kl_dump__text(&d->steps, step, "phase"), "omitted") == 0;
 }
 
-/* Writes the definition of a table or view. Its policies, quotas and foreign keys are saved in d->deferred, to be
- * written after all rows. */
-static enum kl_rc put_definition(struct kl_dump *d, struct kl_slice table, struct kl_err *err) {
-    struct kl_reply reply = {0};
-    char *sql = kl_xprintf("SHOW CREATE TABLE %.*s", KL_FMT(table));
-    enum kl_rc rc = kl_dump__query(d->cli, sql, &reply, err);
-    const char *text = json_string_value(kl_cli__cell(kl_dump__result(&reply), "create_statement"));
-    if (rc == KL_OK && text == NULL) {
-        rc = kl_fail(err, KL_E_CORRUPT, "the server returned no definition for table %.*s", KL_FMT(table));
-    }
-    char *definition = kl_xprintf("\n%s;\n", text != NULL ? text : "");
-    d->overrides = strstr(definition, "GENERATED ALWAYS AS ") != NULL;
-    size_t policies = find_policies(kl_slice_str(definition));
-    kl_buf_slice(&d->out, kl_slice(definition, policies));
-    kl_buf_puts(&d->deferred, definition + policies);
-    free(definition);
-    kl_reply_deinit(&reply);
-    free(sql);
-    return rc;
-}
+/* Writes the whole dump as a script for `kalam -f`. */
+static enum kl_rc put_script(struct kl_dump *d, struct kl_err *err) {
+    kl_buf_printf(&d->out, "-- kalam dump%s%s: restore with \"kalam -f FILE\" on an empty server\n",
+        d->only_namespace ? " " : "", d->only_namespace ? d->only_namespace : "");
+    kl_dump__users(d);
 
-/* Writes the definition of a table or view, and then its rows if it is a SHARED or USER table. */
-static enum kl_rc put_table(
-    struct kl_dump *d, const char *space, const char *name, const char *kind, struct kl_err *err) {
-    struct kl_buf table = {0};
-    kl_name_to_sql(kl_slice_str(space), &table);
-    kl_buf_putc(&table, '.');
-    kl_name_to_sql(kl_slice_str(name), &table);
-    d->n_tables++;
-    if (d->file != stdout && isatty(STDERR_FILENO)) {
-        fprintf(stderr, "\r\x1b[K%.*s", KL_FMT(kl_buf_view(&table)));
-    }
-    char *serials = kl_xprintf("SELECT column_name FROM information_schema.columns WHERE table_schema = '%s' AND "
-                               "table_name = '%s' AND column_default LIKE 'nextval(%%::regclass)'",
-        space, name);
-    enum kl_rc rc = put_definition(d, kl_buf_view(&table), err);
-    rc = rc == KL_OK ? kl_dump__query(d->cli, serials, &d->serials, err) : rc;
-    if (rc == KL_OK && strcmp(kind, "shared") == 0) {
-        rc = put_partition(d, kl_buf_view(&table), NULL, err);
-    } else if (rc == KL_OK && strcmp(kind, "user") == 0) {
-        rc = put_partitions(d, kl_buf_view(&table), err);
-    }
-    kl_reply_deinit(&d->serials);
-    d->serials = (struct kl_reply){0};
-    free(serials);
-    kl_buf_deinit(&table);
-    return rc;
-}
-
-static enum kl_rc put_tables(struct kl_dump *d, bool views, struct kl_err *err) {
     size_t i;
-    json_t *row;
-    KL_DUMP_EACH_ROW(&d->tables, i, row) {
-        const char *space = kl_dump__text(&d->tables, row, "namespace_id"),
-                   *kind = kl_dump__text(&d->tables, row, "table_type");
-        const char *name = kl_dump__text(&d->tables, row, "table_name");
-        bool is_ledger = d->only_namespace == NULL && strcmp(space, "dba") == 0 && strcmp(name, "migrations") == 0;
-        if ((is_ledger || kl_dump__includes(d, space)) && (strcmp(kind, "view") == 0) == views) {
-            KL_TRY(put_table(d, space, name, kind, err));
-        }
-    }
-    return KL_OK;
-}
-
-/* ---- topics ---- */
-
-/* Writes the CREATE TOPIC statement for a row of system.topics. */
-static void put_topic(struct kl_dump *d, const json_t *row) {
-    static const char *const options[][2] = {{"retention_seconds", "retention_seconds"},
-        {"retention_max_bytes", "retention_bytes"}, {"visibility_timeout_seconds", "visibility_timeout_seconds"},
-        {"max_deliveries", "max_deliveries"}};
-    const json_t *result = kl_dump__result(&d->topics);
-    const char *comma = "";
-    const char *name = kl_dump__text(&d->topics, row, "topic_id");
-    bool built_in = strcmp(name, "auth.mails") == 0; /* a server with sign-up enabled creates this topic at startup */
-    kl_buf_printf(&d->out, "\nCREATE TOPIC %s%s PARTITIONS %lld WITH (", built_in ? "IF NOT EXISTS " : "", name,
-        (long long)json_integer_value(kl_cli__cell_of(result, row, "partitions")));
-    for (size_t i = 0; i < KL_LEN(options); i++) {
-        const json_t *cell = kl_cli__cell_of(result, row, options[i][0]);
-        if (cell != NULL && !json_is_null(cell)) {
-            kl_buf_printf(&d->out, "%s%s = ", comma, options[i][1]);
-            kl_cli__cell_text(cell, KL_TYPE(BIGINT), &d->out);
-            comma = ", ";
-        }
-    }
-    json_int_t user_queries = json_integer_value(kl_cli__cell_of(result, row, "user_queries"));
-    if (user_queries > 0) {
-        kl_buf_printf(&d->out, "%suser_queries = %lld", comma, (long long)user_queries);
-    }
-    kl_buf_puts(&d->out, ");\n");
-}
-
-/* Writes the statements that set a topic's dead-letter topic and add its sources. */
-static void put_sources(struct kl_dump *d, const json_t *row) {
-    const char *topic = kl_dump__text(&d->topics, row, "topic_id"),
-               *dead = kl_dump__text(&d->topics, row, "dead_letter");
-    json_t *routes = json_loads(kl_dump__text(&d->topics, row, "routes"), 0, NULL), *route;
-    size_t i;
-    if (dead[0] != '\0') {
-        kl_buf_printf(&d->out, "ALTER TOPIC %s SET (dead_letter = '%s');\n", topic, dead);
-    }
-    json_array_foreach(routes, i, route) {
-        const char *filter = json_string_value(json_object_get(route, "filter"));
-        kl_buf_printf(&d->out, "ALTER TOPIC %s ADD SOURCE %s ON %s", topic,
-            json_string_value(json_object_get(route, "table")), json_string_value(json_object_get(route, "op")));
-        kl_buf_printf(&d->out, filter != NULL ? " WHERE %s" : "%s", filter != NULL ? filter : "");
-        const char *causes = json_string_value(json_object_get(route, "causes")); /* older servers publish all */
-        kl_buf_printf(&d->out, " WITH (payload = '%s', causes = '%s');\n",
-            json_string_value(json_object_get(route, "payload")), causes != NULL ? causes : "write, undo, migration");
-    }
-    json_decref(routes);
-}
-
-/* Writes the topics in two passes. All topics are created first, because one may be the dead-letter topic of
- * another. */
-static void put_topics(struct kl_dump *d) {
-    for (int sources = 0; sources < 2; sources++) {
-        size_t i;
-        json_t *row;
-        KL_DUMP_EACH_ROW(&d->topics, i, row) {
-            const char *id = kl_dump__text(&d->topics, row, "topic_id"), *dot = strchr(id, '.');
-            char *space = kl_xprintf("%.*s", dot != NULL ? (int)(dot - id) : 0, id);
-            bool included = kl_dump__includes(d, space);
-            if (included && sources) {
-                put_sources(d, row);
-            } else if (included) {
-                put_topic(d, row);
+    json_t *step;
+    KL_DUMP_EACH_ROW(&d->steps, i, step) {
+        if (kl_dump__step_is(d, step, "rows")) {
+            if (d->file != stdout && isatty(STDERR_FILENO)) {
+                fprintf(stderr, "\r\x1b[K%s", kl_dump__text(&d->steps, step, "name"));
             }
-            free(space);
+            KL_TRY(kl_dump__each_partition(d, step, put_partition, err));
+        } else if (kl_dump__step_is(d, step, "position")) {
+            KL_TRY(kl_dump__each_partition(d, step, put_position, err));
+        } else if (kl_dump__includes_step(d, step) && !is_omitted(d, step)) {
+            kl_dump__definition(d, step);
+            d->n_tables += kl_dump__step_is(d, step, "table") || kl_dump__step_is(d, step, "view");
         }
     }
-}
 
-/* Writes the statement that adds a standing query. Switches to the namespace in which the query was added, because its
- * table name is resolved there; *space tracks the current namespace. A query that no longer matches its table is
- * skipped, because adding it would fail. */
-static void put_query(struct kl_dump *d, const struct kl_reply *reply, const json_t *row, const char **space) {
-    const char *topic = kl_dump__text(reply, row, "topic"), *user = kl_dump__text(reply, row, "user_id");
-    if (strcmp(kl_dump__text(reply, row, "state"), "broken") == 0) {
-        kl_buf_printf(&d->out, "-- skipped a broken standing query of topic %s\n", topic);
-        return;
-    }
-    if (strcmp(*space, kl_dump__text(reply, row, "namespace_id")) != 0) {
-        *space = kl_dump__text(reply, row, "namespace_id");
-        kl_buf_puts(&d->out, "USE NAMESPACE ");
-        kl_name_to_sql(kl_slice_str(*space), &d->out);
-        kl_buf_puts(&d->out, ";\n");
-    }
-    kl_buf_printf(&d->out, "ALTER TOPIC %s ADD QUERY ", topic);
-    kl_text_to_sql(kl_slice_str(kl_dump__text(reply, row, "name")), &d->out);
-    kl_buf_printf(&d->out, " (%s)%s", kl_dump__text(reply, row, "query"), user[0] != '\0' ? " FOR USER " : "");
-    if (user[0] != '\0') {
-        kl_text_to_sql(kl_slice_str(user), &d->out);
-    }
-    kl_buf_puts(&d->out, ";\n");
-}
-
-/* Writes the standing queries of the dumped topics in creation order, except for those of deleted users. */
-static enum kl_rc put_queries(struct kl_dump *d, struct kl_err *err) {
-    struct kl_reply reply = {0};
-    const char *space = "";
-    size_t i;
-    json_t *row;
-    enum kl_rc rc = kl_dump__query(d->cli,
-        "SELECT *, split_part(topic, '.', 1) AS space FROM system.topic_queries WHERE user_id IS NULL OR user_id IN "
-        "(SELECT user_id FROM system.users WHERE deleted_at IS NULL) ORDER BY created_at, name",
-        &reply, err);
-    KL_DUMP_EACH_ROW(&reply, i, row) {
-        if (kl_dump__includes(d, kl_dump__text(&reply, row, "space"))) {
-            put_query(d, &reply, row, &space);
-        }
-    }
-    kl_reply_deinit(&reply);
-    return rc;
+    /* The queries come last, because users wrote them, and the script stops at its first error. */
+    KL_TRY(kl_dump__storage_limits(d, err));
+    KL_TRY(kl_dump__standing_queries(d, err));
+    return kl_dump__flush(d, err);
 }
 
 /* ---- entry point ---- */
 
-/* Loads the lists of users, tables and topics, and writes the whole dump in the selected format. */
-static enum kl_rc write_all(struct kl_dump *d, struct kl_err *err) {
-    KL_TRY(
-        kl_dump__query(d->cli, "SELECT * FROM system.users WHERE deleted_at IS NULL ORDER BY user_id", &d->users, err));
+/* A condition on system.users. Only the role system can read the data of accounts with that role. */
+#define IS_READABLE "(role <> 'system' OR CURRENT_USER IN (SELECT user_id FROM system.users WHERE role = 'system'))"
+
+/* Counts the rows of a FROM clause. */
+static enum kl_rc count_rows(struct kl_dump *d, const char *from, long long *ret, struct kl_err *err) {
+    kl_autofree char *sql = kl_xprintf("SELECT count(*)::INT AS n FROM %s", from);
+    struct kl_reply reply = {0};
+    enum kl_rc rc = kl_dump__query(d->cli, sql, &reply, err);
+    *ret = json_integer_value(kl_cli__cell(kl_dump__result(&reply), "n"));
+    kl_reply_deinit(&reply);
+    return rc;
+}
+
+/* Loads the steps and the users. Fails if the dump would be incomplete or its namespace does not exist. */
+static enum kl_rc load(struct kl_dump *d, struct kl_err *err) {
+    KL_TRY(kl_dump__query(d->cli, "SELECT * FROM kalam_definitions() ORDER BY step", &d->steps, err));
     KL_TRY(kl_dump__query(d->cli,
-        "SELECT namespace_id, table_name, table_type FROM system.tables ORDER BY created_at, table_name", &d->tables,
-        err));
-    KL_TRY(kl_dump__query(d->cli, "SELECT * FROM system.topics ORDER BY created_at, topic_id", &d->topics, err));
-    if (d->cli->options.copy.postgres) {
-        return kl_dump__postgres(d, err);
+        "SELECT *, user_id = CURRENT_USER AS is_caller, " IS_READABLE " AS is_readable "
+        "FROM system.users WHERE deleted_at IS NULL ORDER BY user_id",
+        &d->users, err));
+
+    long long n_limits;
+    KL_TRY(count_rows(d,
+        "system.settings WHERE name IN ('limits.max_query_limit', 'limits.default_query_limit') AND value <> '0'",
+        &n_limits, err));
+    if (n_limits > 0) {
+        kl_fail(err, KL_E_EXEC, "cannot dump a server that truncates the results of queries");
+        kl_err_hint(err, "Set limits.max_query_limit and limits.default_query_limit to 0.");
+        return KL_E_EXEC;
     }
-    kl_buf_printf(&d->out, "-- kalam dump%s%s: restore with \"kalam -f FILE\" on an empty server\n",
-        d->only_namespace ? " " : "", d->only_namespace ? d->only_namespace : "");
-    put_users(d);
-    KL_TRY(kl_dump__namespaces(d, err));
-    KL_TRY(kl_dump__sequences(d, err));
-    KL_TRY(put_tables(d, false, err));
-    kl_buf_puts(&d->out, d->deferred.len > 0 ? "\n" : "");
-    kl_buf_slice(&d->out, kl_buf_view(&d->deferred));
-    d->out.failed |= d->deferred.failed;
-    KL_TRY(kl_dump__routines(d, &d->out, err));
-    KL_TRY(put_tables(d, true, err));
-    put_topics(d);
-    KL_TRY(put_queries(d, err));
-    KL_TRY(put_storage_limits(d, err));
-    return kl_dump__flush(d, err);
+
+    size_t i;
+    json_t *step;
+    bool exists = d->only_namespace == NULL;
+    KL_DUMP_EACH_ROW(&d->steps, i, step) { exists |= kl_dump__step_is(d, step, "namespace"); }
+    return exists ? KL_OK : kl_fail(err, KL_E_NOT_FOUND, "namespace \"%s\" does not exist", d->only_namespace);
+}
+
+/* Lists on standard error what the dump does not contain. */
+static enum kl_rc report_omissions(struct kl_dump *d, struct kl_err *err) {
+    static const struct {
+        const char *what, *from;
+    } records[] = {
+        {"passwords", "system.users WHERE password_hash <> '' AND deleted_at IS NULL"},
+        {"dropped users who can still be restored", "system.users WHERE deleted_at IS NOT NULL"},
+        {"the rows of system accounts, which only the role system can read", "system.users WHERE NOT " IS_READABLE},
+        {"agent tokens", "system.tokens"},
+        {"broken standing queries", "system.topic_queries WHERE state = 'broken'"},
+        {"storages, and their assignment to users", "system.storages WHERE storage_id <> 'local'"},
+        {"backup schedules", "system.backup_schedules"},
+    };
+    fputs("The dump omits:\n  any durable streams, row history, sessions, jobs and logs\n", stderr);
+    if (d->cli->options.copy.postgres) {
+        fputs("  accounts, quotas, topics, standing queries and connectors\n", stderr);
+    }
+    for (size_t i = 0; i < KL_LEN(records); i++) {
+        long long n;
+        KL_TRY(count_rows(d, records[i].from, &n, err));
+        if (n > 0) {
+            fprintf(stderr, "  %s (%lld)\n", records[i].what, n);
+        }
+    }
+
+    size_t i;
+    json_t *step;
+    KL_DUMP_EACH_ROW(&d->steps, i, step) {
+        if (is_omitted(d, step) && kl_dump__includes_step(d, step)) {
+            fprintf(stderr, "  %s\n", kl_dump__text(&d->steps, step, "definition"));
+        }
+    }
+    return KL_OK;
+}
+
+static enum kl_rc write_all(struct kl_dump *d, struct kl_err *err) {
+    KL_TRY(load(d, err));
+    KL_TRY(report_omissions(d, err));
+    return d->cli->options.copy.postgres ? kl_dump__postgres(d, err) : put_script(d, err);
 }
 
 bool kl_cli__dump(struct kl_cli *cli, const char *space, const char *path) {
@@ -411,7 +218,6 @@ bool kl_cli__dump(struct kl_cli *cli, const char *space, const char *path) {
         .cli = cli, .only_namespace = space, .path = path != NULL ? path : "standard output", .file = stdout};
     struct kl_err err = {0};
     kl_buf_init(&d.out, (size_t)1 << 30);
-    kl_buf_init(&d.deferred, (size_t)1 << 30);
     if (path != NULL) {
         d.file = fopen(path, "we");
     }
@@ -429,9 +235,7 @@ bool kl_cli__dump(struct kl_cli *cli, const char *space, const char *path) {
         kl_buf_deinit(&summary);
     }
     kl_reply_deinit(&d.users);
-    kl_reply_deinit(&d.tables);
-    kl_reply_deinit(&d.topics);
+    kl_reply_deinit(&d.steps);
     kl_buf_deinit(&d.out);
-    kl_buf_deinit(&d.deferred);
     return rc == KL_OK;
 }

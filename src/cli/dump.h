@@ -10,13 +10,17 @@ struct kl_dump {
     const char *path;
     FILE *file;
     struct kl_buf out;
-    struct kl_buf deferred; /* statements that must be written after all tables and rows, such as foreign keys */
-    struct kl_reply users, tables, topics;
+    struct kl_reply steps;     /* the result of kalam_definitions() */
+    struct kl_reply users;     /* the active accounts, with the additional columns is_caller and is_readable */
     size_t n_tables;           /* number of tables and views written */
     struct kl_reply generated; /* generated columns of the current table, in the PostgreSQL output format */
-    /* The remaining fields are used only for the KalamDB output format (dump.c). */
-    bool overrides;          /* true if the current table has a GENERATED ALWAYS column */
-    struct kl_reply serials; /* columns of the current table whose default comes from a sequence */
+};
+
+/* The data of one step that belongs to one user, or to all users of a SHARED table. */
+struct kl_dump_partition {
+    const json_t *step;
+    const char *user;    /* NULL for shared data */
+    const char *read_as; /* `user`, or NULL if that is the caller */
 };
 
 /* ---- dump_parts.c ---- */
@@ -32,21 +36,49 @@ const char *kl_dump__text(const struct kl_reply *reply, const json_t *row, const
 enum kl_rc kl_dump__flush(struct kl_dump *d, struct kl_err *err);
 /* Returns true if the dump includes this namespace. System namespaces are included only if requested by name. */
 bool kl_dump__includes(const struct kl_dump *d, const char *space);
-/* Writes the statements that create the namespaces, and then their enum types. Returns KL_E_NOT_FOUND if the requested
- * namespace does not exist. */
-enum kl_rc kl_dump__namespaces(struct kl_dump *d, struct kl_err *err);
-/* Writes the functions and triggers. They must follow the rows, so that loading the dump fires no trigger. */
-enum kl_rc kl_dump__routines(struct kl_dump *d, struct kl_buf *out, struct kl_err *err);
-/* Appends the qualified name of an object as SQL. In a dump for PostgreSQL, the namespace "default" becomes
- * "public". */
-void kl_dump__name(const struct kl_dump *d, const char *space, const char *name, struct kl_buf *out);
-/* Returns true if the server is new enough to have this system table. */
-bool kl_dump__has_system_table(const struct kl_dump *d, const char *name);
-/* Writes the standalone sequences with their positions, and saves their OWNED BY clauses in d->deferred. */
-enum kl_rc kl_dump__sequences(struct kl_dump *d, struct kl_err *err);
+/* Returns true if the named column of a row is TRUE. */
+bool kl_dump__flag(const struct kl_reply *reply, const json_t *row, const char *column);
+/* Returns true if the dump includes the object of a step. */
+bool kl_dump__includes_step(const struct kl_dump *d, const json_t *step);
+/* Returns true if a step has this kind, and is part of the dump. */
+bool kl_dump__step_is(const struct kl_dump *d, const json_t *step, const char *kind);
+/* Returns the quoted, qualified name of a step's object. The caller frees it. */
+char *kl_dump__step_name(const struct kl_dump *d, const json_t *step);
+/* Writes the statements of a step, if it has any. */
+void kl_dump__definition(struct kl_dump *d, const json_t *step);
+
+typedef enum kl_rc kl_dump_visit(struct kl_dump *d, const struct kl_dump_partition *part, struct kl_err *err);
+/* Calls `visit` for each partition of a step that the caller may read, and flushes the output before each. */
+enum kl_rc kl_dump__each_partition(struct kl_dump *d, const json_t *step, kl_dump_visit *visit, struct kl_err *err);
+typedef enum kl_rc kl_dump_rows(
+    struct kl_dump *d, const struct kl_dump_partition *part, struct kl_copy_pages *pages, struct kl_err *err);
+/* Calls `put` with a cursor over all rows of a partition, including those that rules hide from its user. */
+enum kl_rc kl_dump__read_rows(
+    struct kl_dump *d, const struct kl_dump_partition *part, kl_dump_rows *put, struct kl_err *err);
+
+struct kl_dump_position {
+    int64_t value;
+    bool is_called;
+    bool is_initial; /* a new sequence has the same position */
+};
+/* Appends an expression for the name of the sequence of a "position" step. `relation` is the SQL name of its object. */
+void kl_dump__sequence(const struct kl_dump *d, const json_t *step, struct kl_slice relation, struct kl_buf *out);
+/* Reads the position of a sequence in one partition. */
+enum kl_rc kl_dump__read_position(
+    struct kl_dump *d, const struct kl_dump_partition *part, struct kl_dump_position *ret, struct kl_err *err);
+
+/* ---- dump_users.c ---- */
+/* Writes CREATE USER, without a password, for every account except root. */
+void kl_dump__users(struct kl_dump *d);
+/* Writes the users' storage limits. They must follow the rows, which may already exceed them. A default limit is
+ * written too, because CREATE USER would create the account without one. */
+enum kl_rc kl_dump__storage_limits(struct kl_dump *d, struct kl_err *err);
+/* Writes the standing queries of the dumped topics in creation order, except for broken ones and those of dropped
+ * users. */
+enum kl_rc kl_dump__standing_queries(struct kl_dump *d, struct kl_err *err);
 
 /* ---- dump_postgres.c ---- */
-/* Writes the whole dump as a script for psql. The caller must have loaded d->users, d->tables and d->topics. */
+/* Writes the whole dump as a script for psql. The caller must have loaded d->steps and d->users. */
 enum kl_rc kl_dump__postgres(struct kl_dump *d, struct kl_err *err);
 
 #endif

@@ -1,8 +1,8 @@
-/* Helpers for both formats of `kalam dump`: running queries, writing the output, and dumping namespaces and enum
- * types. */
+/* Helpers for both formats of `kalam dump`: selecting steps, reading their data, and writing the output. */
 #include "cli/dump.h"
 
 #include <errno.h>
+#include <stdlib.h>
 
 enum kl_rc kl_dump__query(struct kl_cli *cli, const char *sql, struct kl_reply *ret, struct kl_err *err) {
     KL_TRY(kl_cli__query(cli, kl_slice_str(sql), ret, err));
@@ -26,181 +26,121 @@ bool kl_dump__includes(const struct kl_dump *d, const char *space) {
     return d->only_namespace != NULL ? strcasecmp(space, d->only_namespace) == 0 : !is_system;
 }
 
-void kl_dump__name(const struct kl_dump *d, const char *space, const char *name, struct kl_buf *out) {
-    kl_name_to_sql(
-        kl_slice_str(d->cli->options.copy.postgres && strcmp(space, "default") == 0 ? "public" : space), out);
-    kl_buf_putc(out, '.');
-    kl_name_to_sql(kl_slice_str(name), out);
+bool kl_dump__flag(const struct kl_reply *reply, const json_t *row, const char *column) {
+    return json_is_true(kl_cli__cell_of(kl_dump__result(reply), row, column));
 }
 
-/* Writes a CREATE TYPE statement for each enum type in the dumped namespaces. */
-static enum kl_rc put_enums(struct kl_dump *d, struct kl_err *err) {
-    struct kl_reply reply = {0};
-    size_t i, k;
-    json_t *row, *label;
-    enum kl_rc rc = kl_dump__query(d->cli, "SELECT * FROM system.enums", &reply, err);
-    KL_DUMP_EACH_ROW(&reply, i, row) {
-        if (!kl_dump__includes(d, kl_dump__text(&reply, row, "namespace_id"))) {
-            continue;
-        }
-        json_t *labels = json_loads(kl_dump__text(&reply, row, "labels"), 0, NULL);
-        kl_buf_puts(&d->out, "CREATE TYPE ");
-        kl_dump__name(d, kl_dump__text(&reply, row, "namespace_id"), kl_dump__text(&reply, row, "type_name"), &d->out);
-        kl_buf_puts(&d->out, " AS ENUM (");
-        json_array_foreach(labels, k, label) {
-            kl_buf_puts(&d->out, k > 0 ? ", " : "");
-            kl_text_to_sql(kl_slice_str(json_string_value(label)), &d->out);
-        }
-        kl_buf_puts(&d->out, ");\n");
-        json_decref(labels);
-    }
-    kl_reply_deinit(&reply);
-    return rc;
+/* ---- steps ---- */
+
+bool kl_dump__includes_step(const struct kl_dump *d, const json_t *step) {
+    const char *space = kl_dump__text(&d->steps, step, "namespace_id");
+    bool is_ledger = strcmp(space, "dba") == 0 && strcmp(kl_dump__text(&d->steps, step, "name"), "migrations") == 0;
+    return kl_dump__includes(d, space) || (is_ledger && d->only_namespace == NULL && !d->cli->options.copy.postgres);
 }
 
-enum kl_rc kl_dump__routines(struct kl_dump *d, struct kl_buf *out, struct kl_err *err) {
-    struct kl_reply reply = {0};
-    size_t i;
-    json_t *row;
-    enum kl_rc rc = kl_dump__query(d->cli, "SELECT * FROM system.routines", &reply, err);
-    KL_DUMP_EACH_ROW(&reply, i, row) {
-        if (kl_dump__includes(d, kl_dump__text(&reply, row, "namespace_id"))) {
-            /* A body may use an object that comes later in the dump, or that has been dropped. */
-            const char *rest = kl_dump__text(&reply, row, "definition");
-            kl_buf_printf(out, "CREATE /* kalam: unchecked */%s;\n", rest + strcspn(rest, " "));
-        }
-    }
-    kl_reply_deinit(&reply);
-    return rc;
+bool kl_dump__step_is(const struct kl_dump *d, const json_t *step, const char *kind) {
+    return strcmp(kl_dump__text(&d->steps, step, "kind"), kind) == 0 &&
+           strcmp(kl_dump__text(&d->steps, step, "phase"), "omitted") != 0 && kl_dump__includes_step(d, step);
 }
 
-enum kl_rc kl_dump__namespaces(struct kl_dump *d, struct kl_err *err) {
-    struct kl_reply reply = {0};
-    size_t i, n = 0;
-    json_t *row;
-    enum kl_rc rc = kl_dump__query(d->cli,
-        "SELECT name, options ->> 'default_table_type' AS table_type FROM system.namespaces ORDER BY name", &reply,
-        err);
-    KL_DUMP_EACH_ROW(&reply, i, row) {
-        const char *name = kl_dump__text(&reply, row, "name");
-        if (!kl_dump__includes(d, name)) {
-            continue;
-        }
-        n++;
-        if (strcmp(name, "default") != 0) { /* the default namespace exists on every server */
-            kl_buf_puts(&d->out,
-                d->cli->options.copy.postgres ? "CREATE SCHEMA IF NOT EXISTS " : "CREATE NAMESPACE IF NOT EXISTS ");
-            kl_name_to_sql(kl_slice_str(name), &d->out);
-            kl_buf_puts(&d->out, ";\n");
-        }
-        const struct kl_slice table_type = kl_slice_str(kl_dump__text(&reply, row, "table_type"));
-        if (table_type.len > 0 && !d->cli->options.copy.postgres) {
-            kl_buf_puts(&d->out, "ALTER NAMESPACE ");
-            kl_name_to_sql(kl_slice_str(name), &d->out);
-            kl_buf_puts(&d->out, " SET OPTIONS (default_table_type = ");
-            kl_text_to_sql(table_type, &d->out);
-            kl_buf_puts(&d->out, ");\n");
-        }
-    }
-    kl_reply_deinit(&reply);
-    rc = rc == KL_OK ? put_enums(d, err) : rc;
-    if (rc == KL_OK && n == 0 && d->only_namespace != NULL) {
-        return kl_fail(err, KL_E_NOT_FOUND, "namespace \"%s\" does not exist", d->only_namespace);
-    }
-    return rc;
+char *kl_dump__step_name(const struct kl_dump *d, const json_t *step) {
+    /* The names of namespaces and relations cannot contain quotes. */
+    return kl_xprintf(
+        "\"%s\".\"%s\"", kl_dump__text(&d->steps, step, "namespace_id"), kl_dump__text(&d->steps, step, "name"));
 }
 
-bool kl_dump__has_system_table(const struct kl_dump *d, const char *name) {
-    size_t i;
-    json_t *row;
-    KL_DUMP_EACH_ROW(&d->tables, i, row) {
-        if (strcmp(kl_dump__text(&d->tables, row, "namespace_id"), "system") == 0 &&
-            strcmp(kl_dump__text(&d->tables, row, "table_name"), name) == 0) {
-            return true;
-        }
+void kl_dump__definition(struct kl_dump *d, const json_t *step) {
+    const char *sql = kl_dump__text(&d->steps, step, "definition");
+    if (sql[0] != '\0') {
+        kl_buf_printf(&d->out, "\n%s;\n", sql);
     }
-    return false;
 }
 
-/* ---- sequences ---- */
+/* ---- data ---- */
 
-/* Writes the statement that restores the position of a sequence, for one user or, if `user` is NULL, for the caller.
- * PostgreSQL has one counter for all users, which gets the highest position. */
-static enum kl_rc put_position(struct kl_dump *d, struct kl_slice name, const char *user, struct kl_err *err) {
-    struct kl_buf as = {0};
-    struct kl_reply reply = {0};
-    if (user != NULL) {
-        kl_buf_puts(&as, "EXECUTE AS USER ");
-        kl_text_to_sql(kl_slice_str(user), &as);
-        kl_buf_puts(&as, " (");
-    }
-    const char *end = user != NULL ? ")" : "";
-    kl_autofree char *sql = kl_xprintf("%.*sSELECT sequence_state('%.*s') ->> 'last_value' AS last_value, "
-                                       "sequence_state('%.*s') ->> 'is_called' AS is_called%s",
-        KL_FMT(kl_buf_view(&as)), KL_FMT(name), KL_FMT(name), end);
-    enum kl_rc rc = kl_dump__query(d->cli, sql, &reply, err);
-
-    size_t i;
-    json_t *row;
-    KL_DUMP_EACH_ROW(&reply, i, row) {
-        const char *value = kl_dump__text(&reply, row, "last_value"), *called = kl_dump__text(&reply, row, "is_called");
-        if (d->cli->options.copy.postgres) {
-            kl_buf_printf(&d->out,
-                "SELECT setval('%.*s', %s, %s) FROM %.*s WHERE (last_value, is_called) < (%s, %s);\n", KL_FMT(name),
-                value, called, KL_FMT(name), value, called);
-        } else {
-            kl_buf_printf(&d->out, "%.*sSELECT setval('%.*s', %s, %s)%s;\n", KL_FMT(kl_buf_view(&as)), KL_FMT(name),
-                value, called, end);
-        }
-    }
-    kl_reply_deinit(&reply);
-    kl_buf_deinit(&as);
-    return rc == KL_OK ? kl_dump__flush(d, err) : rc;
-}
-
-/* Writes the definition and positions of the sequence in a row of system.sequences. */
-static enum kl_rc put_sequence(struct kl_dump *d, const struct kl_reply *list, const json_t *row, struct kl_err *err) {
-    const char *space = kl_dump__text(list, row, "namespace_id"), *owner = kl_dump__text(list, row, "owner_table");
-    bool per_user = json_is_true(kl_cli__cell_of(kl_dump__result(list), row, "per_user"));
-    struct kl_buf text = {0};
-    kl_dump__name(d, space, kl_dump__text(list, row, "sequence_name"), &text);
-    struct kl_slice name = kl_buf_view(&text);
-    kl_buf_printf(&d->out, "\nCREATE SEQUENCE %.*s %s%s;\n", KL_FMT(name), kl_dump__text(list, row, "options"),
-        per_user && !d->cli->options.copy.postgres ? " PER USER" : "");
-    if (owner[0] != '\0') {
-        kl_buf_printf(&d->deferred, "ALTER SEQUENCE %.*s OWNED BY ", KL_FMT(name));
-        kl_dump__name(d, space, owner, &d->deferred);
-        kl_buf_putc(&d->deferred, '.');
-        kl_name_to_sql(kl_slice_str(kl_dump__text(list, row, "owner_column")), &d->deferred);
-        kl_buf_puts(&d->deferred, ";\n");
+enum kl_rc kl_dump__each_partition(struct kl_dump *d, const json_t *step, kl_dump_visit *visit, struct kl_err *err) {
+    struct kl_dump_partition part = {.step = step};
+    if (!kl_dump__flag(&d->steps, step, "per_user")) {
+        KL_TRY(kl_dump__flush(d, err));
+        return visit(d, &part, err);
     }
 
     size_t i;
     json_t *user;
-    enum kl_rc rc = put_position(d, name, NULL, err);
     KL_DUMP_EACH_ROW(&d->users, i, user) {
-        const char *id = kl_dump__text(&d->users, user, "user_id");
-        if (rc == KL_OK && per_user && strcmp(id, "root") != 0) {
-            rc = put_position(d, name, id, err);
+        if (kl_dump__flag(&d->users, user, "is_readable")) {
+            part.user = kl_dump__text(&d->users, user, "user_id");
+            part.read_as = kl_dump__flag(&d->users, user, "is_caller") ? NULL : part.user;
+            KL_TRY(kl_dump__flush(d, err));
+            KL_TRY(visit(d, &part, err));
         }
     }
-    kl_buf_deinit(&text);
+    return KL_OK;
+}
+
+enum kl_rc kl_dump__read_rows(
+    struct kl_dump *d, const struct kl_dump_partition *part, kl_dump_rows *put, struct kl_err *err) {
+    kl_autofree char *table = kl_dump__step_name(d, part->step);
+    struct kl_copy_pages pages = {.cli = d->cli, .table = kl_slice_str(table)};
+    struct kl_buf where = {0};
+
+    /* Only EXECUTE AS ALL USERS bypasses rules. Other tables avoid it, because it scans the partition for each page. */
+    if (part->user != NULL && kl_dump__flag(&d->steps, part->step, "has_rules")) {
+        kl_buf_puts(&where, "_user = ");
+        kl_text_to_sql(kl_slice_str(part->user), &where);
+        pages.where = kl_buf_view(&where);
+        pages.all_users = true;
+    } else {
+        pages.owner = part->read_as;
+    }
+
+    enum kl_rc rc = kl_copy__open_table(&pages, err);
+    if (rc == KL_OK) {
+        rc = put(d, part, &pages, err);
+    }
+    if (rc != KL_OK) {
+        kl_err_prefix(err, "%s", table);
+    }
+    kl_copy__close_pages(&pages);
+    kl_buf_deinit(&where);
     return rc;
 }
 
-enum kl_rc kl_dump__sequences(struct kl_dump *d, struct kl_err *err) {
-    struct kl_reply list = {0};
-    size_t i;
-    json_t *row;
-    if (!kl_dump__has_system_table(d, "sequences")) {
-        return KL_OK;
+void kl_dump__sequence(const struct kl_dump *d, const json_t *step, struct kl_slice relation, struct kl_buf *out) {
+    struct kl_slice column = kl_slice_str(kl_dump__text(&d->steps, step, "column_name"));
+    kl_buf_puts(out, column.len > 0 ? "pg_get_serial_sequence(" : "");
+    kl_text_to_sql(relation, out);
+    if (column.len > 0) {
+        kl_buf_puts(out, ", ");
+        kl_text_to_sql(column, out);
+        kl_buf_putc(out, ')');
     }
-    enum kl_rc rc = kl_dump__query(d->cli, "SELECT * FROM system.sequences ORDER BY 1, 2", &list, err);
-    KL_DUMP_EACH_ROW(&list, i, row) {
-        if (rc == KL_OK && kl_dump__includes(d, kl_dump__text(&list, row, "namespace_id"))) {
-            rc = put_sequence(d, &list, row, err);
-        }
+}
+
+enum kl_rc kl_dump__read_position(
+    struct kl_dump *d, const struct kl_dump_partition *part, struct kl_dump_position *ret, struct kl_err *err) {
+    kl_autofree char *name = kl_dump__step_name(d, part->step);
+    struct kl_buf sql = {0};
+    struct kl_reply reply = {0};
+    kl_buf_puts(&sql, "SELECT sequence_state(");
+    kl_dump__sequence(d, part->step, kl_slice_str(name), &sql);
+    kl_buf_puts(&sql, ")::TEXT AS state");
+    enum kl_rc rc = kl_copy__query(d->cli, part->read_as, kl_buf_view(&sql), &reply, err);
+    kl_buf_deinit(&sql);
+
+    json_t *state = json_loads(json_string_value(kl_cli__cell(kl_dump__result(&reply), "state")), 0, NULL);
+    if (rc == KL_OK && state == NULL) {
+        rc = kl_fail(err, KL_E_EXEC, "cannot read the sequence of %s: %s", name,
+            reply.failed ? reply.message : "it was dropped");
     }
-    kl_reply_deinit(&list);
+
+    int64_t start;
+    ret->value = json_integer_value(json_object_get(state, "last_value"));
+    ret->is_called = json_is_true(json_object_get(state, "is_called"));
+    ret->is_initial = !ret->is_called &&
+                      kl_parse_i64(kl_slice_str(kl_dump__text(&d->steps, part->step, "start_value")), &start) &&
+                      ret->value == start;
+    json_decref(state);
+    kl_reply_deinit(&reply);
     return rc;
 }

@@ -1,8 +1,8 @@
 /* Implements `kalam dump --postgres`, which writes a script for psql. The server generates the definitions with SHOW
  * CREATE TABLE ... FOR POSTGRESQL. The script has two parts:
  *
- * 1. One transaction creates the schemas and types, then each table with its rows, keys and indexes, and then the
- *    foreign keys.
+ * 1. One transaction creates the schemas and types, then the tables with their rows, and then the keys, indexes
+ *    and foreign keys.
  * 2. Statements that contain expressions run individually, because PostgreSQL may not support an expression. If one of
  *    them fails, the others still take effect. */
 #include "cli/dump.h"
@@ -33,6 +33,13 @@ static const struct {
     {"auth.uid", "CREATE FUNCTION auth.uid() RETURNS text STABLE RETURN current_user::text"},
     {"auth.actor", "CREATE FUNCTION auth.actor() RETURNS text STABLE RETURN nullif(session_user, current_user)::text"},
 };
+
+/* Returns the quoted name of an object in PostgreSQL, where "default" is called "public". The caller frees it. */
+static char *postgres_name(const struct kl_reply *reply, const json_t *row) {
+    const char *space = kl_dump__text(reply, row, "namespace_id");
+    return kl_xprintf(
+        "\"%s\".\"%s\"", strcmp(space, "default") == 0 ? "public" : space, kl_dump__text(reply, row, "name"));
+}
 
 /* ---- rows, in the text format of COPY ---- */
 
@@ -82,99 +89,117 @@ static bool is_generated(const struct kl_dump *d, const char *column) {
     return false;
 }
 
-/* Writes the rows of one partition as COPY data. For a USER table, `owner` is appended as the last column; for a SHARED
- * table it is NULL. */
-static enum kl_rc put_rows(struct kl_dump *d, struct kl_slice table, const char *owner, struct kl_err *err) {
-    struct kl_copy_pages p = {
-        .cli = d->cli, .owner = owner && strcmp(owner, "root") != 0 ? owner : NULL, .table = table};
+/* Writes the rows of one partition as COPY data. For a USER table, the user is appended as the last column. */
+static enum kl_rc put_rows(
+    struct kl_dump *d, const struct kl_dump_partition *part, struct kl_copy_pages *p, struct kl_err *err) {
     const json_t *row;
-    enum kl_rc rc = kl_copy__open_table(&p, err);
-    while (rc == KL_OK && (rc = kl_copy__next_row(&p, &row, err)) == KL_OK) {
-        for (size_t i = 0, written = 0; rc == KL_OK && i < p.columns.n; i++) {
-            if (is_generated(d, p.columns.all[i].name)) {
-                continue;
+    enum kl_rc rc;
+    while ((rc = kl_copy__next_row(p, &row, err)) == KL_OK) {
+        for (size_t i = 0, written = 0; i < p->columns.n; i++) {
+            if (!is_generated(d, p->columns.all[i].name)) {
+                kl_buf_puts(&d->out, written++ > 0 ? "\t" : "");
+                KL_TRY(put_cell(&d->out, json_array_get(row, i), p->columns.all[i].type, err));
             }
-            kl_buf_puts(&d->out, written++ > 0 ? "\t" : "");
-            rc = put_cell(&d->out, json_array_get(row, i), p.columns.all[i].type, err);
         }
-        if (rc == KL_OK && owner != NULL) {
+        if (part->user != NULL) {
             kl_buf_putc(&d->out, '\t');
-            rc = put_value(&d->out, kl_slice_str(owner), err);
+            KL_TRY(put_value(&d->out, kl_slice_str(part->user), err));
         }
         kl_buf_putc(&d->out, '\n');
-        rc = rc == KL_OK && d->out.len > FLUSH_BYTES ? kl_dump__flush(d, err) : rc;
+
+        if (d->out.len > FLUSH_BYTES) {
+            KL_TRY(kl_dump__flush(d, err));
+        }
     }
-    kl_copy__close_pages(&p);
     return rc == KL_E_END ? KL_OK : rc;
 }
 
-/* Writes a COPY statement with all rows of a SHARED or USER table. Writes nothing for other table types. */
-static enum kl_rc put_copy(struct kl_dump *d, struct kl_slice table, const json_t *listed, struct kl_err *err) {
-    const char *kind = kl_dump__text(&d->tables, listed, "table_type");
-    size_t i;
-    json_t *user;
-    if (strcmp(kind, "shared") != 0 && strcmp(kind, "user") != 0) {
-        return KL_OK;
+static enum kl_rc put_partition(struct kl_dump *d, const struct kl_dump_partition *part, struct kl_err *err) {
+    return kl_dump__read_rows(d, part, put_rows, err);
+}
+
+/* Writes a COPY statement with all rows of a table. */
+static enum kl_rc put_copy(struct kl_dump *d, const json_t *step, struct kl_err *err) {
+    kl_autofree char *name = postgres_name(&d->steps, step);
+    kl_autofree char *generated =
+        kl_xprintf("SELECT column_name FROM information_schema.columns WHERE "
+                   "table_schema = '%s' AND table_name = '%s' AND column_default LIKE 'GENERATED %%'",
+            kl_dump__text(&d->steps, step, "namespace_id"), kl_dump__text(&d->steps, step, "name"));
+    enum kl_rc rc = kl_dump__query(d->cli, generated, &d->generated, err);
+    if (rc == KL_OK) {
+        kl_buf_printf(&d->out, "\nCOPY %s FROM stdin;\n", name);
+        rc = kl_dump__each_partition(d, step, put_partition, err);
+        kl_buf_puts(&d->out, "\\.\n");
     }
-    kl_buf_puts(&d->out, "COPY ");
-    kl_dump__name(
-        d, kl_dump__text(&d->tables, listed, "namespace_id"), kl_dump__text(&d->tables, listed, "table_name"), &d->out);
-    kl_buf_puts(&d->out, " FROM stdin;\n");
-    if (strcmp(kind, "shared") == 0) {
-        KL_TRY(put_rows(d, table, NULL, err));
-    } else {
-        KL_DUMP_EACH_ROW(&d->users, i, user) {
-            KL_TRY(put_rows(d, table, kl_dump__text(&d->users, user, "user_id"), err));
+    kl_reply_deinit(&d->generated);
+    d->generated = (struct kl_reply){0};
+    return rc;
+}
+
+/* ---- sequences ---- */
+
+/* Writes the standalone sequences. */
+static enum kl_rc put_sequences(struct kl_dump *d, struct kl_err *err) {
+    struct kl_reply list = {0};
+    size_t i;
+    json_t *row;
+    enum kl_rc rc = kl_dump__query(
+        d->cli, "SELECT namespace_id, sequence_name AS name, options FROM system.sequences ORDER BY 1, 2", &list, err);
+    KL_DUMP_EACH_ROW(&list, i, row) {
+        if (kl_dump__includes(d, kl_dump__text(&list, row, "namespace_id"))) {
+            kl_autofree char *name = postgres_name(&list, row);
+            kl_buf_printf(&d->out, "CREATE SEQUENCE %s %s;\n", name, kl_dump__text(&list, row, "options"));
         }
     }
-    kl_buf_puts(&d->out, "\\.\n");
+    kl_reply_deinit(&list);
+    return rc;
+}
+
+/* Writes a statement that advances a sequence to its position in one partition. PostgreSQL has one counter for all
+ * users, so the statement never moves it back. */
+static enum kl_rc put_position(struct kl_dump *d, const struct kl_dump_partition *part, struct kl_err *err) {
+    struct kl_dump_position position;
+    KL_TRY(kl_dump__read_position(d, part, &position, err));
+    if (!position.is_initial) {
+        kl_autofree char *name = postgres_name(&d->steps, part->step);
+        kl_buf_printf(&d->out,
+            "SELECT format('SELECT setval(%%1$L, %%2$s, %%3$L) FROM %%1$s "
+            "WHERE ((last_value::numeric - %%2$s) * %%4$s, is_called) < (0, %%3$L)',\n"
+            "  seqrelid::regclass, %lld, %s, seqincrement) FROM pg_sequence WHERE seqrelid = ",
+            (long long)position.value, position.is_called ? "true" : "false");
+        kl_dump__sequence(d, part->step, kl_slice_str(name), &d->out);
+        kl_buf_puts(&d->out, "::regclass \\gexec\n");
+    }
     return KL_OK;
 }
 
 /* ---- tables and views ---- */
 
-/* Writes the definition, rows and indexes of a table. Saves its foreign keys in d->deferred, and its statements with
- * expressions in `expressions`. */
-static enum kl_rc put_table(struct kl_dump *d, const json_t *listed, struct kl_buf *expressions, struct kl_err *err) {
+/* The statements that follow the rows of all tables. */
+struct deferred {
+    struct kl_buf indexes, foreign_keys, expressions;
+};
+
+/* Writes the definition of a table or view, and saves its other statements. */
+static enum kl_rc put_table(struct kl_dump *d, const json_t *step, struct deferred *later, struct kl_err *err) {
     struct kl_reply reply = {0};
-    kl_autofree char *table = kl_xprintf("\"%s\".\"%s\"", kl_dump__text(&d->tables, listed, "namespace_id"),
-        kl_dump__text(&d->tables, listed, "table_name"));
+    kl_autofree char *table = kl_dump__step_name(d, step);
     kl_autofree char *sql = kl_xprintf("SHOW CREATE TABLE %s FOR POSTGRESQL", table);
     enum kl_rc rc = kl_dump__query(d->cli, sql, &reply, err);
+
     const json_t *row = json_array_get(json_object_get(kl_dump__result(&reply), "rows"), 0);
     if (rc == KL_OK) {
         const char *definition = kl_dump__text(&reply, row, "definition");
         kl_buf_printf(&d->out, "%s%s", definition[0] != '\0' ? "\n" : "", definition);
-        kl_autofree char *generated =
-            kl_xprintf("SELECT column_name FROM information_schema.columns WHERE "
-                       "table_schema = '%s' AND table_name = '%s' AND column_default LIKE 'GENERATED %%'",
-                kl_dump__text(&d->tables, listed, "namespace_id"), kl_dump__text(&d->tables, listed, "table_name"));
-        rc = kl_dump__query(d->cli, generated, &d->generated, err);
-        rc = rc == KL_OK ? put_copy(d, kl_slice_str(table), listed, err) : rc;
-        kl_reply_deinit(&d->generated);
-        d->generated = (struct kl_reply){0};
-        kl_buf_puts(&d->out, kl_dump__text(&reply, row, "indexes"));
-        kl_buf_puts(&d->deferred, kl_dump__text(&reply, row, "foreign_keys"));
-        kl_buf_puts(expressions, kl_dump__text(&reply, row, "expressions"));
-    }
-    if (rc != KL_OK) {
+        kl_buf_puts(&later->indexes, kl_dump__text(&reply, row, "indexes"));
+        kl_buf_puts(&later->foreign_keys, kl_dump__text(&reply, row, "foreign_keys"));
+        kl_buf_puts(&later->expressions, kl_dump__text(&reply, row, "expressions"));
+    } else {
         kl_err_prefix(err, "%s", table);
     }
     d->n_tables++;
     kl_reply_deinit(&reply);
     return rc;
-}
-
-static enum kl_rc put_tables(struct kl_dump *d, bool views, struct kl_buf *expressions, struct kl_err *err) {
-    size_t i;
-    json_t *row;
-    KL_DUMP_EACH_ROW(&d->tables, i, row) {
-        bool is_view = strcmp(kl_dump__text(&d->tables, row, "table_type"), "view") == 0;
-        if (is_view == views && kl_dump__includes(d, kl_dump__text(&d->tables, row, "namespace_id"))) {
-            KL_TRY(put_table(d, row, expressions, err));
-        }
-    }
-    return KL_OK;
 }
 
 /* Writes `sql` after the objects that it depends on. */
@@ -295,33 +320,55 @@ static void put_expressions(struct kl_dump *d, const struct kl_buf *expressions)
     put_with_needed(d, expressions);
 }
 
-static void put_topics(struct kl_dump *d) {
+/* Writes the script, with `later` as scratch space. */
+static enum kl_rc put_script(struct kl_dump *d, struct deferred *later, struct kl_err *err) {
     size_t i;
-    json_t *row;
-    KL_DUMP_EACH_ROW(&d->topics, i, row) {
-        const char *id = kl_dump__text(&d->topics, row, "topic_id");
-        kl_autofree char *space = kl_xprintf("%.*s", (int)strcspn(id, "."), id);
-        if (kl_dump__includes(d, space)) {
-            kl_buf_printf(&d->out, "-- Topic %s has no equivalent in PostgreSQL.\n", id);
+    json_t *step;
+    kl_buf_puts(&d->out, head);
+    KL_DUMP_EACH_ROW(&d->steps, i, step) {
+        const char *name = kl_dump__text(&d->steps, step, "name");
+        if (kl_dump__step_is(d, step, "namespace") && strcmp(name, "default") != 0) {
+            kl_buf_printf(&d->out, "CREATE SCHEMA IF NOT EXISTS \"%s\";\n", name);
         }
     }
+    KL_TRY(put_sequences(d, err));
+
+    KL_DUMP_EACH_ROW(&d->steps, i, step) {
+        if (kl_dump__step_is(d, step, "type") || kl_dump__step_is(d, step, "sequence_owner")) {
+            kl_dump__definition(d, step);
+        } else if (kl_dump__step_is(d, step, "table") || kl_dump__step_is(d, step, "view")) {
+            KL_TRY(put_table(d, step, later, err));
+        } else if (kl_dump__step_is(d, step, "rows")) {
+            KL_TRY(put_copy(d, step, err));
+        } else if (kl_dump__step_is(d, step, "topic")) {
+            kl_buf_printf(&d->out, "-- Topic %s.%s has no equivalent in PostgreSQL.\n",
+                kl_dump__text(&d->steps, step, "namespace_id"), kl_dump__text(&d->steps, step, "name"));
+        }
+    }
+
+    /* The positions follow `indexes`, which also sets each identity column's sequence to the highest id. */
+    kl_buf_slice(&d->out, kl_buf_view(&later->indexes));
+    kl_buf_slice(&d->out, kl_buf_view(&later->foreign_keys));
+    KL_DUMP_EACH_ROW(&d->steps, i, step) {
+        if (kl_dump__step_is(d, step, "position")) {
+            KL_TRY(kl_dump__each_partition(d, step, put_position, err));
+        }
+    }
+    kl_buf_puts(&d->out, "COMMIT;\n");
+
+    KL_TRY(put_routines(d, err));
+    if (later->expressions.len > 0) {
+        put_expressions(d, &later->expressions);
+    }
+    d->out.failed |= later->indexes.failed || later->foreign_keys.failed || later->expressions.failed;
+    return kl_dump__flush(d, err);
 }
 
 enum kl_rc kl_dump__postgres(struct kl_dump *d, struct kl_err *err) {
-    struct kl_buf expressions;
-    kl_buf_init(&expressions, (size_t)1 << 30);
-    kl_buf_puts(&d->out, head);
-    enum kl_rc rc = kl_dump__namespaces(d, err);
-    rc = rc == KL_OK ? kl_dump__sequences(d, err) : rc;
-    rc = rc == KL_OK ? put_tables(d, false, &expressions, err) : rc;
-    rc = rc == KL_OK ? put_tables(d, true, &expressions, err) : rc;
-    kl_buf_printf(&d->out, "\n%.*sCOMMIT;\n", KL_FMT(kl_buf_view(&d->deferred)));
-    rc = rc == KL_OK ? put_routines(d, err) : rc;
-    if (expressions.len > 0) {
-        put_expressions(d, &expressions);
-    }
-    put_topics(d);
-    d->out.failed |= d->deferred.failed || expressions.failed;
-    kl_buf_deinit(&expressions);
-    return rc == KL_OK ? kl_dump__flush(d, err) : rc;
+    struct deferred later = {0};
+    enum kl_rc rc = put_script(d, &later, err);
+    kl_buf_deinit(&later.indexes);
+    kl_buf_deinit(&later.foreign_keys);
+    kl_buf_deinit(&later.expressions);
+    return rc;
 }

@@ -5,6 +5,7 @@
 #include "catalog/privilege.h"
 #include "catalog/sequence.h"
 #include "sql/bind/routine.h"
+#include "sql/command/show_create.h"
 #include "storage/archive/archive.h"
 #include "storage/scan/storages.h"
 #include "system/system_internal.h"
@@ -60,13 +61,9 @@ static void put_sequences(struct kl__sys *r) {
         if (!kl_table_is_sequence(t)) {
             continue;
         }
-        const struct kl_sequence *s = &t->cols[0].def.sequence;
         const struct kl_column *column = kl_cat_sequence_owner(r->cat, t, &owner);
         struct kl_buf options = {0};
-        kl_buf_puts(&options, "AS ");
-        kl_type_sql_name(t->cols[0].type, &options);
-        kl_buf_printf(&options, " INCREMENT BY %lld MINVALUE %lld MAXVALUE %lld START WITH %lld", (long long)s->step,
-            (long long)s->min, (long long)kl_sequence_max(s, t->cols[0].type), (long long)s->start);
+        kl_sql_print_sequence_options(t, &options);
 
         kl__sys_copy(r, KL_T_TEXT, kl_slice_str(t->ns));
         kl__sys_copy(r, KL_T_TEXT, kl_slice_str(t->name));
@@ -79,8 +76,6 @@ static void put_sequences(struct kl__sys *r) {
 }
 
 /* ---- functions and triggers ---- */
-
-static void write_name(const char *name, struct kl_buf *out) { kl_name_to_sql(kl_slice_str(name), out); }
 
 /* Appends the column `arguments` of a function. */
 static void put_arguments(struct kl__sys *r, const struct kl_function *f) {
@@ -106,18 +101,6 @@ static void put_arguments(struct kl__sys *r, const struct kl_function *f) {
     kl_buf_deinit(&json);
 }
 
-static void put_function_privileges(
-    const struct kl_cat *cat, const char *ns, const struct kl_function *f, struct kl_buf *out) {
-    struct kl_function_header header;
-    struct kl_arena arena;
-    struct kl_err ignored;
-    kl_arena_init(&arena, 0);
-    out->failed |= kl_sql_function_header(f->definition, &arena, &header, &ignored) != KL_OK;
-    kl_function_privileges_text(
-        cat, (struct kl_qualified){ns, f->name}, kl_sql_function_roles(f, &header), write_name, out);
-    kl_arena_deinit(&arena);
-}
-
 /* Lists the functions, and then the triggers. */
 static void put_routines(struct kl__sys *r) {
     struct kl_buf text = {0};
@@ -127,8 +110,7 @@ static void put_routines(struct kl__sys *r) {
             kl__sys_copy(r, KL_T_TEXT, kl_slice_str(ns->name));
             kl__sys_copy(r, KL_T_TEXT, kl_slice_str(ns->functions->all[k].name));
             kl__sys_null(r, KL_T_TEXT);
-            kl_function_text(r->cat, ns->name, &ns->functions->all[k], write_name, &text);
-            put_function_privileges(r->cat, ns->name, &ns->functions->all[k], &text);
+            kl_sql_print_function(r->cat, ns->name, &ns->functions->all[k], &text);
             kl__sys_buf(r, KL_T_TEXT, &text);
             put_arguments(r, &ns->functions->all[k]);
             kl__sys_copy(r, KL_T_TEXT, kl_slice_str(ns->functions->all[k].result));
@@ -140,15 +122,7 @@ static void put_routines(struct kl__sys *r) {
             kl__sys_copy(r, KL_T_TEXT, kl_slice_str(t->ns));
             kl__sys_copy(r, KL_T_TEXT, kl_slice_str(t->triggers[k].name));
             kl__sys_copy(r, KL_T_TEXT, kl_slice_str(t->name));
-            kl_trigger_text(r->cat, t, &t->triggers[k], write_name, &text);
-            if (t->triggers[k].is_disabled) {
-                kl_buf_puts(&text, ";\nALTER TABLE ");
-                write_name(kl_cat_schema_name(r->cat, t->ns), &text);
-                kl_buf_putc(&text, '.');
-                write_name(t->name, &text);
-                kl_buf_puts(&text, " DISABLE TRIGGER ");
-                write_name(t->triggers[k].name, &text);
-            }
+            kl_sql_print_trigger(r->cat, t, &t->triggers[k], &text);
             kl__sys_buf(r, KL_T_TEXT, &text);
             kl__sys_null(r, KL_T_JSON);
             kl__sys_null(r, KL_T_TEXT);

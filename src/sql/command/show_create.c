@@ -1,5 +1,6 @@
-/* Prints a table or view for SHOW CREATE TABLE, as the statements that recreate it. Names are quoted only where
- * necessary, and default settings are omitted. */
+/* Implements show_create.h and SHOW CREATE TABLE. The default settings of a table are omitted. */
+#include "sql/command/show_create.h"
+#include "sql/bind/routine.h"
 #include "sql/command/parse.h"
 #include "catalog/privilege.h"
 #include "catalog/index.h"
@@ -294,7 +295,7 @@ static void put_view(struct kl_buf *out, const struct kl_table *t) {
     kl_buf_printf(out, ") AS %s", t->view_sql);
 }
 
-void kl_sql__print_create(const struct kl_cat *cat, const struct kl_table *t, struct kl_buf *out) {
+void kl_sql_print_relation(const struct kl_table *t, struct kl_buf *out) {
     if (t->type == KL_TABLE_VIEW) {
         put_view(out, t);
         put_comments(out, t);
@@ -311,8 +312,56 @@ void kl_sql__print_create(const struct kl_cat *cat, const struct kl_table *t, st
     put_options(out, t);
     put_indexes(out, t);
     put_comments(out, t);
+}
+
+void kl_sql_print_rules(const struct kl_cat *cat, const struct kl_table *t, struct kl_buf *out) {
     put_privileges(out, t);
     put_row_security(out, t);
     put_foreign_keys(out, cat, t);
     put_quotas(out, t);
+}
+
+void kl_sql__print_create(const struct kl_cat *cat, const struct kl_table *t, struct kl_buf *out) {
+    kl_sql_print_relation(t, out);
+    if (t->type != KL_TABLE_VIEW) {
+        kl_sql_print_rules(cat, t, out);
+    }
+}
+
+/* ---- sequences, functions and triggers ---- */
+
+void kl_sql_print_sequence_options(const struct kl_table *t, struct kl_buf *out) {
+    const struct kl_sequence *s = &t->cols[0].def.sequence;
+    kl_buf_puts(out, "AS ");
+    kl_type_sql_name(t->cols[0].type, out);
+    kl_buf_printf(out, " INCREMENT BY %lld MINVALUE %lld MAXVALUE %lld START WITH %lld", (long long)s->step,
+        (long long)s->min, (long long)kl_sequence_max(s, t->cols[0].type), (long long)s->start);
+}
+
+static void write_name(const char *name, struct kl_buf *out) { kl_name_to_sql(kl_slice_str(name), out); }
+
+void kl_sql_print_function(const struct kl_cat *cat, const char *ns, const struct kl_function *f, struct kl_buf *out) {
+    kl_function_text(cat, ns, f, write_name, out);
+
+    struct kl_function_header header;
+    struct kl_arena arena;
+    struct kl_err ignored;
+    kl_arena_init(&arena, 0);
+    out->failed |= kl_sql_function_header(f->definition, &arena, &header, &ignored) != KL_OK;
+    kl_function_privileges_text(
+        cat, (struct kl_qualified){ns, f->name}, kl_sql_function_roles(f, &header), write_name, out);
+    kl_arena_deinit(&arena);
+}
+
+void kl_sql_print_trigger(
+    const struct kl_cat *cat, const struct kl_table *t, const struct kl_trigger *trigger, struct kl_buf *out) {
+    kl_trigger_text(cat, t, trigger, write_name, out);
+    if (trigger->is_disabled) {
+        kl_buf_puts(out, ";\nALTER TABLE ");
+        write_name(kl_cat_schema_name(cat, t->ns), out);
+        kl_buf_putc(out, '.');
+        write_name(t->name, out);
+        kl_buf_puts(out, " DISABLE TRIGGER ");
+        write_name(trigger->name, out);
+    }
 }

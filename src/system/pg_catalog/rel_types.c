@@ -1,6 +1,6 @@
 /* Fills the pg_catalog relations that describe types and other built-in objects, such as functions, access methods and
  * collations. */
-#include "system/pg_catalog/internal.h"
+#include "system/pg_catalog/dump.h"
 
 #include <stdio.h>
 
@@ -240,4 +240,4 @@ static enum kl_rc fill_keywords(struct kl__pg_rows *r, struct kl_err *err) {
 const struct kl__pg_filler kl__pg_type_fillers[] = {{"pg_type", fill_type}, {"pg_enum", fill_enum},
     {"pg_extension", fill_extension}, {"pg_proc", fill_proc}, {"pg_trigger", kl__pg_fill_trigger},
     {"pg_opclass", fill_opclass}, {"pg_am", fill_am}, {"pg_collation", fill_collation}, {"pg_language", fill_language},
-    {"pg_get_keywords", fill_keywords}, {NULL}};
+    {"pg_get_keywords", fill_keywords}, {"kalam_definitions", kl__pg_fill_definitions}, {NULL}};

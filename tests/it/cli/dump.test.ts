@@ -3,10 +3,10 @@ import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { test } from 'node:test';
+import { after, before, describe, test } from 'node:test';
 import { Server, cleanEnv, cliBinary } from '../lib/server.js';
 
-function kalam(server: Server, ...args: string[]): string {
+function run(server: Server, ...args: string[]) {
   const r = spawnSync(cliBinary, ['-p', String(server.port), ...args], {
     cwd: server.dir,
     env: cleanEnv(server.dir),
@@ -14,8 +14,10 @@ function kalam(server: Server, ...args: string[]): string {
     timeout: 25_000,
   });
   assert.equal(r.status, 0, `kalam ${args.join(' ')}: ${r.stderr}`);
-  return r.stdout;
+  return r;
 }
+
+const kalam = (server: Server, ...args: string[]) => run(server, ...args).stdout;
 
 test('a dump loads into an empty server, which then produces the same dump', async () => {
   const [one, two] = [await Server.start(), await Server.start()];
@@ -86,4 +88,87 @@ test('dumps and exports never round a NUMERIC column', async () => {
   assert.deepEqual(readFileSync(join(server.dir, 't.csv'), 'utf8').trim().split(/\s+/).sort(), [...values, 'n']);
   assert.throws(() => kalam(server, 'export', 'd.t', 't.parquet'), /"n" has more than 10 fractional digits/);
   await server.stop();
+});
+
+describe('a loaded dump', () => {
+  let one: Server, two: Server, script: string, omitted: string;
+  const same = async (sql: string, count: number) => {
+    const expected = await one.root().rows(sql);
+    assert.equal(expected.length, count, sql);
+    assert.deepEqual(await two.root().rows(sql), expected, sql);
+  };
+
+  before(async () => {
+    [one, two] = await Promise.all([Server.start(), Server.start()]);
+    const root = one.root();
+    const eve = await one.createUser('eve');
+    await root.all(`CREATE NAMESPACE n; ALTER NAMESPACE n SET OPTIONS (team = 'it''s', size = 2); CREATE NAMESPACE gone;
+      CREATE USER 'left'; DROP USER 'left';
+      CREATE TABLE n.t (id SERIAL PRIMARY KEY, f FILE); INSERT INTO n.t (f) VALUES (NULL), (NULL);
+      DELETE FROM n.t WHERE id = 2;
+      CREATE VIEW n.v1 AS SELECT id FROM n.t; USE n; CREATE VIEW v2 AS SELECT id FROM t;
+      CREATE OR REPLACE VIEW v1 AS SELECT id FROM v2;
+      CREATE USER TABLE emptied (id INT GENERATED ALWAYS AS IDENTITY (START WITH 5 INCREMENT BY 5));
+      CREATE USER TABLE notes (id INT PRIMARY KEY, body TEXT); CREATE USER TABLE keyless (body TEXT);
+      CREATE USER TABLE hidden (id INT PRIMARY KEY);
+      CREATE TOPIC n.alerts WITH (user_queries = 5, retention_seconds = 0)`);
+    await eve.all(`INSERT INTO n.emptied DEFAULT VALUES; DELETE FROM n.emptied WHERE true;
+      INSERT INTO n.keyless VALUES ('a'), ('a'); INSERT INTO n.hidden VALUES (1), (2);
+      INSERT INTO n.notes VALUES (1, repeat('x', 2000))`);
+    await eve.ok('INSERT INTO n.notes VALUES (2, $1)', ['a\rb\\']);
+    for (const sql of [
+      "ALTER TOPIC n.alerts ADD QUERY a (SELECT id FROM n.notes WHERE body <> --\r'\n); SELECT 1; --')",
+      'ALTER TOPIC n.alerts ADD QUERY b (SELECT id AS `);` FROM n.notes)',
+      'USE gone; ALTER TOPIC n.alerts ADD QUERY c (SELECT id FROM n.notes)',
+    ]) {
+      await eve.all(sql);
+    }
+    await root.all(`DROP NAMESPACE gone; ALTER USER eve SET STORAGE LIMIT '1 kB';
+      CREATE POLICY some_rows ON n.hidden AS RESTRICTIVE USING (id = 1); REVOKE ALL ON n.keyless FROM authenticated;
+      CREATE CONNECTOR n.z FROM TABLE n.t TO WEBHOOK 'https://a.example/x?token=hush'
+        WITH (paused = true, concurrency = 2, headers = '{"X-Key": "hush"}', dead_letter = 'n.alerts');
+      ALTER TOPIC n.z DROP SOURCE n.t ON DELETE;
+      CREATE CONNECTOR n.a FROM TOPIC n.z TO KAFKA '127.0.0.1:1' WITH (paused = true, topic = 'out');
+      CREATE CONNECTOR n.b FROM KAFKA '127.0.0.1:1' TO TOPIC n.alerts WITH (paused = true, topic = 'in');
+      CREATE TOPIC n.idle; CREATE CONNECTOR n.c FROM TOPIC n.idle TO WEBHOOK 'https://a.example/'`);
+    assert.match((await eve.fail('SELECT * FROM kalam_definitions()')).message, /requires the role dba/);
+
+    omitted = run(one, 'dump', '-o', 'all.sql').stderr;
+    script = readFileSync(join(one.dir, 'all.sql'), 'utf8');
+    kalam(two, '-f', join(one.dir, 'all.sql'));
+  });
+  after(() => Promise.all([one.stop(), two.stop()]));
+
+  test('has views that read newer views by unqualified names', () => same('SELECT * FROM n.v1', 1));
+
+  test('has the options of namespaces and topics', async () => {
+    await same("SELECT options FROM system.namespaces WHERE name = 'n'", 1);
+    await same('SELECT topic_id, partitions, retention_seconds, routes FROM system.topics ORDER BY 1', 3);
+  });
+
+  test('does not reuse the ids of deleted rows', async () => {
+    await same("SELECT nextval(pg_get_serial_sequence('n.t', 'id'))", 1);
+    await same("EXECUTE AS USER 'eve' (SELECT nextval(pg_get_serial_sequence('n.emptied', 'id')))", 1);
+  });
+
+  test('has all rows, including those that rules hide from their user', async () => {
+    for (const column of ['id FROM n.hidden', 'body FROM n.keyless', 'body FROM n.notes']) {
+      await same(`EXECUTE AS ALL USERS (SELECT _user, ${column} ORDER BY 2)`, 2);
+    }
+  });
+
+  test('has the standing queries and storage limits of users', async () => {
+    await same('SELECT name, user_id, query FROM system.topic_queries ORDER BY 1', 3);
+    await same('SELECT user_id, limit_bytes FROM system.quotas', 1);
+  });
+
+  test('has paused connectors without their secrets', async () => {
+    await same('SELECT name, source, target, options::JSONB FROM system.connectors ORDER BY 1', 4);
+    assert.deepEqual(await two.root().rows('SELECT DISTINCT state FROM system.connectors'), [['paused']]);
+    assert.doesNotMatch(script, /hush|whsec_/);
+  });
+
+  test('lacks only what the command has listed', () => {
+    assert.match(omitted, /passwords.*dropped users.*files of column n\.t\.f.*topic n\.alerts.*URL query.* n\.z/s);
+  });
 });

@@ -60,6 +60,12 @@ test('PostgreSQL loads the dump and has the same rows, constraints and policies'
     CREATE FUNCTION wipe() RETURNS trigger SECURITY DEFINER SET search_path = app LANGUAGE plpgsql
       AS 'BEGIN DELETE FROM items WHERE true; RETURN NULL; END';
     CREATE TRIGGER wipe AFTER INSERT ON app.lists FOR EACH ROW WHEN (NEW.id\n> 0) EXECUTE FUNCTION wipe()`);
+  await root.all(`CREATE USER TABLE hidden (id SERIAL PRIMARY KEY);
+    EXECUTE AS USER 'ann' (INSERT INTO hidden VALUES (DEFAULT), (DEFAULT));
+    EXECUTE AS USER 'ann' (DELETE FROM hidden WHERE id = 2);
+    CREATE POLICY nothing ON hidden AS RESTRICTIVE USING (false);
+    CREATE VIEW v1 AS SELECT id FROM hidden; CREATE VIEW v2 AS SELECT id FROM hidden;
+    CREATE OR REPLACE VIEW v1 AS SELECT id FROM v2`);
   const dump = run(cliBinary, '-p', String(server.port), 'dump', '--postgres', '-o', 'all.sql');
   assert.equal(dump.status, 0, dump.stderr);
   const postgres = await Postgres.start();
@@ -77,6 +83,8 @@ test('PostgreSQL loads the dump and has the same rows, constraints and policies'
   assert.deepEqual(await rows(all), await root.rows(all));
   assert.deepEqual(await rows('SELECT vec FROM all_types WHERE id = 5'), [['{0.1,-2,3.5}']]);
   assert.deepEqual(await rows('INSERT INTO tenth DEFAULT VALUES RETURNING id'), [['21']]);
+  await pg.ok('INSERT INTO hidden DEFAULT VALUES');
+  assert.deepEqual(await rows('SELECT id FROM v1 ORDER BY id'), [['1'], ['3']]);
   const added = await rows('INSERT INTO all_types DEFAULT VALUES RETURNING id, ok, mood');
   assert.deepEqual(added, [['9007199254740994', 't', 'sad']]);
   assert.deepEqual(await rows("SELECT count(*) FROM pg_indexes WHERE indexname = 'words'"), [['1']]);

@@ -1,0 +1,274 @@
+/* Implements kalam_definitions(), which lists the steps that recreate one catalog snapshot on an empty server.
+ *
+ * The steps are ordered by kind, because a definition uses only earlier kinds (sql/depend/depend.h). Views also use
+ * each other, so the dependency graph sorts them. Everything that could reject, change or publish a loaded row follows
+ * the rows. Runs in the query pool. */
+#include "system/pg_catalog/dump.h"
+#include "base/json.h"
+#include "catalog/privilege.h"
+#include "catalog/sequence.h"
+#include "sql/command/show_create.h"
+#include "sql/depend/depend.h"
+
+void kl__dump_add(struct kl__dump *d, const char *kind, const char *ns, const char *name) {
+    struct kl__pg_rows *r = d->rows;
+    d->n_rows++;
+    ROW(r, COL(step, d->n_rows), COL(phase, d->phase), COL(kind, kind),
+        COL(namespace_id, kl__pg_copy(r, kl_slice_str(ns))), COL(name, kl__pg_copy(r, kl_slice_str(name))),
+        COL(definition, kl__pg_take_text(r)));
+}
+
+void kl__dump_omit(struct kl__dump *d, const char *kind, const char *ns, const char *name) {
+    kl__dump_add(d, kind, ns, name);
+    SET(d->rows, COL(phase, "omitted"));
+}
+
+void kl__dump_name(struct kl__dump *d, const char *prefix, const char *ns, const char *name) {
+    kl_buf_puts(d->text, prefix);
+    kl_name_print(ns, d->text);
+    kl_buf_putc(d->text, '.');
+    kl_name_print(name, d->text);
+}
+
+/* ---- namespaces, types and functions ---- */
+
+/* Appends a JSON string, number or boolean as an SQL literal. */
+static void put_json_literal(struct kl__dump *d, struct kl_slice json) {
+    if (kl_json_kind(json) == KL_JSON_STRING) {
+        d->text->failed |= kl_json_unquote(json, &d->rows->arena, &json, NULL) != KL_OK;
+        kl_text_to_sql(json, d->text);
+    } else {
+        kl_buf_slice(d->text, json);
+    }
+}
+
+/* Adds a namespace with its options. The default namespace exists on every server. */
+static void add_namespace(struct kl__dump *d, const struct kl_namespace *ns) {
+    if (strcmp(ns->name, "default") != 0) {
+        kl_buf_puts(d->text, "CREATE NAMESPACE IF NOT EXISTS ");
+        kl_name_print(ns->name, d->text);
+    }
+
+    struct kl_json_walk options;
+    struct kl_slice json = kl_slice_str(ns->options_json), key, value;
+    if (json.len > 0 && kl_json_length(json) > 0 && kl_json_walk(&options, json, true)) {
+        kl_buf_puts(d->text, d->text->len > 0 ? ";\nALTER NAMESPACE " : "ALTER NAMESPACE ");
+        kl_name_print(ns->name, d->text);
+        for (size_t i = 0; kl_json_next(&options, &key, &value); i++) {
+            kl_buf_puts(d->text, i > 0 ? ", " : " SET OPTIONS (");
+            put_json_literal(d, key);
+            kl_buf_puts(d->text, " = ");
+            put_json_literal(d, value);
+        }
+        kl_buf_putc(d->text, ')');
+    }
+    kl__dump_add(d, "namespace", ns->name, ns->name);
+}
+
+/* Adds the enum types of a namespace, in a form that PostgreSQL accepts too. */
+static void add_types(struct kl__dump *d, const struct kl_namespace *ns) {
+    for (size_t i = 0; ns->enums != NULL && i < ns->enums->n; i++) {
+        const struct kl_enum *type = &ns->enums->all[i];
+        kl__dump_name(d, "CREATE TYPE ", kl_cat_schema_name(d->cat, ns->name), type->name);
+        kl_buf_puts(d->text, " AS ENUM (");
+        for (size_t k = 0; k < type->n_labels; k++) {
+            kl_buf_puts(d->text, k > 0 ? ", " : "");
+            kl_text_to_sql(kl_slice_str(type->labels[k]), d->text);
+        }
+        kl_buf_putc(d->text, ')');
+        kl__dump_add(d, "type", ns->name, type->name);
+    }
+}
+
+/* Adds the functions of a namespace. They are unchecked, because a body may use a later or a dropped object. */
+static void add_functions(struct kl__dump *d, const struct kl_namespace *ns) {
+    for (size_t i = 0; ns->functions != NULL && i < ns->functions->n; i++) {
+        struct kl_buf sql = {0};
+        kl_sql_print_function(d->cat, ns->name, &ns->functions->all[i], &sql);
+        d->text->failed |= sql.failed;
+        if (!sql.failed) {
+            kl_buf_puts(d->text, "CREATE /* kalam: unchecked */");
+            kl_buf_slice(d->text, kl_slice_from(kl_buf_view(&sql), strlen("CREATE")));
+        }
+        kl_buf_deinit(&sql);
+        kl__dump_add(d, "function", ns->name, ns->functions->all[i].name);
+    }
+}
+
+static void each_namespace(struct kl__dump *d, void (*add)(struct kl__dump *d, const struct kl_namespace *ns)) {
+    for (size_t i = 0; i < kl_cat_n_namespaces(d->cat); i++) {
+        const struct kl_namespace *ns = kl_cat_namespace_at(d->cat, i);
+        if (kl_temporary_number(kl_slice_str(ns->name)) == 0) {
+            add(d, ns);
+        }
+    }
+}
+
+/* ---- sequences and tables ---- */
+
+static void add_sequence(struct kl__dump *d, const struct kl_table *t) {
+    kl__dump_name(d, "CREATE SEQUENCE ", t->ns, t->name);
+    kl_buf_putc(d->text, ' ');
+    kl_sql_print_sequence_options(t, d->text);
+    kl_buf_puts(d->text, t->type == KL_TABLE_USER ? " PER USER" : "");
+    kl__dump_add(d, "sequence", t->ns, t->name);
+}
+
+static void add_sequence_owner(struct kl__dump *d, const struct kl_table *t) {
+    struct kl_table *owner;
+    const struct kl_column *column = kl_cat_sequence_owner(d->cat, t, &owner);
+    if (column != NULL) {
+        const char *schema = kl_cat_schema_name(d->cat, t->ns);
+        kl__dump_name(d, "ALTER SEQUENCE ", schema, t->name);
+        kl__dump_name(d, " OWNED BY ", schema, owner->name);
+        kl_buf_putc(d->text, '.');
+        kl_name_print(column->name, d->text);
+        kl__dump_add(d, "sequence_owner", t->ns, t->name);
+    }
+}
+
+static void add_table(struct kl__dump *d, const struct kl_table *t) {
+    kl_sql_print_relation(t, d->text);
+    kl__dump_add(d, "table", t->ns, t->name);
+}
+
+/* Adds the step in which the client copies a table's rows, and lists the data that rows do not contain. */
+static void add_rows(struct kl__dump *d, const struct kl_table *t) {
+    if (!kl_table_is_stored(t)) {
+        kl_buf_printf(d->text, "the rows of STREAM table %s", t->qualified.ptr);
+        kl__dump_omit(d, "rows", t->ns, t->name);
+        return;
+    }
+
+    bool has_generated = t->has_generated;
+    for (const struct kl_column *c = t->cols; c < t->cols + t->n_cols; c++) {
+        has_generated |= c->def.kind == KL_DEFAULT_SEQUENCE && c->def.sequence.kind == KL_SEQUENCE_ALWAYS;
+        if (kl_type_is_reference(c->type.id)) {
+            const char *kind = c->type.id == KL_T_FILE ? "files" : "documents";
+            kl_buf_printf(d->text, "the %s of column %s.%s", kind, t->qualified.ptr, c->name);
+            kl__dump_omit(d, kind, t->ns, t->name);
+        }
+    }
+
+    kl__dump_add(d, "rows", t->ns, t->name);
+    SET(d->rows, COL(per_user, t->type == KL_TABLE_USER), COL(has_generated, has_generated),
+        COL(has_rules,
+            kl_table_has_revoked(t) || t->n_policies > 0 || t->options.row_security != KL_ROW_SECURITY_UNSET));
+}
+
+/* Adds the steps in which the client copies the position of a sequence, or those of a table's serial columns. */
+static void add_positions(struct kl__dump *d, const struct kl_table *t) {
+    for (const struct kl_column *c = t->cols; kl_table_is_stored(t) && c < t->cols + t->n_cols; c++) {
+        if (c->def.kind == KL_DEFAULT_SEQUENCE) {
+            const char *column = kl_table_is_sequence(t) ? NULL : c->name;
+            kl__dump_add(d, "position", t->ns, t->name);
+            SET(d->rows, COL(per_user, t->type == KL_TABLE_USER), COL(column_name, column),
+                COL(start_value, c->def.sequence.start));
+        }
+    }
+}
+
+static void add_rules(struct kl__dump *d, const struct kl_table *t) {
+    struct kl_buf sql = {0};
+    kl_sql_print_rules(d->cat, t, &sql);
+    d->rows->failed |= sql.failed;
+    if (sql.len > 0) {
+        kl_buf_slice(d->text, kl_slice_from(kl_buf_view(&sql), strlen(";\n")));
+        kl__dump_add(d, "rules", t->ns, t->name);
+    }
+    kl_buf_deinit(&sql);
+}
+
+static void add_triggers(struct kl__dump *d, const struct kl_table *t) {
+    for (size_t i = 0; i < t->n_triggers; i++) {
+        kl_sql_print_trigger(d->cat, t, &t->triggers[i], d->text);
+        kl__dump_add(d, "trigger", t->ns, t->name);
+    }
+}
+
+static bool is_table(const struct kl_table *t) {
+    return t->type != KL_TABLE_SYSTEM && t->type != KL_TABLE_VIEW && !kl_table_is_sequence(t);
+}
+
+static void each_relation(struct kl__dump *d, bool (*matches)(const struct kl_table *t),
+    void (*add)(struct kl__dump *d, const struct kl_table *t)) {
+    for (size_t i = 0; i < kl_cat_n_tables(d->cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(d->cat, i);
+        if (matches(t) && kl_temporary_number(kl_slice_str(t->ns)) == 0) {
+            add(d, t);
+        }
+    }
+}
+
+/* ---- views ---- */
+
+/* Returns true if a view may use an object of the namespace in which its unqualified names are resolved. Otherwise the
+ * dump does not name that namespace, because it need not exist on the new server. */
+static bool needs_namespace(const struct kl_cat *cat, const struct kl_definition *view) {
+    const char *ns = view->table->view_ns;
+    bool is_used = false;
+    for (size_t i = 0; i < view->uses.n; i++) {
+        const struct kl_use *use = &view->uses.items[i];
+        is_used |= use->kind == KL_USE_TYPE || use->kind == KL_USE_FUNCTION ||
+                   (use->table != NULL && strcasecmp(use->table->ns, ns) == 0);
+    }
+    return is_used && strcmp(ns, "default") != 0 && kl_cat_namespace(cat, kl_slice_str(ns)) != NULL;
+}
+
+/* Adds a resolved view. An invalid one is omitted, because it would stop the script before the policies. */
+static void add_view(struct kl__dump *d, const struct kl_definition *view) {
+    if (!view->is_valid) {
+        kl_buf_printf(d->text, "view %s, whose query is no longer valid", view->table->qualified.ptr);
+        kl__dump_omit(d, "view", view->ns, view->name);
+        return;
+    }
+
+    bool switches = needs_namespace(d->cat, view);
+    if (switches) {
+        kl_buf_puts(d->text, "USE NAMESPACE ");
+        kl_name_print(view->table->view_ns, d->text);
+        kl_buf_puts(d->text, ";\n");
+    }
+    kl_sql_print_relation(view->table, d->text);
+    kl_buf_puts(d->text, switches ? ";\nUSE NAMESPACE \"default\"" : "");
+    kl__dump_add(d, "view", view->ns, view->name);
+}
+
+static void add_views(struct kl__dump *d) {
+    struct kl_definitions list = {0};
+    kl_definitions_list(&list, d->cat);
+    kl_definitions_resolve(&list, d->cat);
+    for (size_t i = 0; i < list.n; i++) {
+        if (list.items[i].kind == KL_DEFINITION_VIEW && kl_temporary_number(kl_slice_str(list.items[i].ns)) == 0) {
+            add_view(d, &list.items[i]);
+        }
+    }
+    kl_definitions_deinit(&list);
+}
+
+enum kl_rc kl__pg_fill_definitions(struct kl__pg_rows *r, struct kl_err *err) {
+    if (!kl_role_is_admin(r->catalog->session->role)) {
+        return kl_fail(err, KL_E_PERMISSION_DENIED, "kalam_definitions() requires the role dba or system");
+    }
+
+    struct kl__dump d = {.rows = r, .cat = r->catalog->cat, .text = &r->text, .phase = "before_data"};
+    each_namespace(&d, add_namespace);
+    each_namespace(&d, add_types);
+    each_relation(&d, kl_table_is_sequence, add_sequence);
+    each_relation(&d, is_table, add_table);
+
+    /* The positions are read after the rows, so that they cover the ids of all copied rows. */
+    d.phase = "data";
+    each_relation(&d, is_table, add_rows);
+    each_relation(&d, is_table, add_positions);
+    each_relation(&d, kl_table_is_sequence, add_positions);
+
+    /* Triggers follow the rules, which disable a foreign key with DISABLE TRIGGER ALL. */
+    d.phase = "after_data";
+    each_relation(&d, kl_table_is_sequence, add_sequence_owner);
+    each_namespace(&d, add_functions);
+    add_views(&d);
+    each_relation(&d, is_table, add_rules);
+    each_relation(&d, is_table, add_triggers);
+    return kl__dump_topics(&d, err);
+}
