@@ -120,6 +120,35 @@ static enum kl_rc reject_document(struct kl__dml *d, const struct kl_column *c) 
     return KL_E_CONSTRAINT;
 }
 
+/* Rejects an id that comes from another table, because its content would not follow it. A query can read ids from any
+ * partition or file. Other statements, such as that of a trigger, are checked against the user's and the shared
+ * documents. */
+static enum kl_rc reject_copied_document(struct kl__dml *d, const struct kl_column *c, int64_t id) {
+    const struct kl_bound *bound = d->cmd->bound;
+    if (bound != NULL && bound->plan->write != NULL && bound->plan->write->query != NULL) {
+        return reject_document(d, c);
+    }
+
+    const struct kl_engine *e = d->writer->engine;
+    const struct kl_slice user = d->cmd->ctx->session->user;
+    for (size_t i = 0; i < kl_cat_n_tables(d->writer->cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(d->writer->cat, i);
+        if (!t->has_files || !kl_table_is_stored(t) || (t->type == KL_TABLE_USER && user.len == 0)) {
+            continue;
+        }
+        const struct kl_scope scope = kl_table_scope(t, user, e->user_shards);
+        struct kl_pinned size = {0};
+        struct kl_key key;
+        kl_file_key_document_size(&key, &scope, t->id, id);
+        enum kl_rc rc = kl_store_get(e->options.store, NULL, KL_CF_IDX, kl_key_view(&key), &size, d->err);
+        kl_pinned_release(&size);
+        if (rc != KL_E_NOT_FOUND) {
+            return rc == KL_OK ? reject_document(d, c) : rc;
+        }
+    }
+    return KL_OK;
+}
+
 /* Validates a new DOCUMENT value. The row's policies protect the content, so no two rows may ever have the same id. An
  * id from a client, as in a dump, is therefore replaced with a random one. It is rejected if the client evidently
  * expects to copy or replace content. */
@@ -142,6 +171,7 @@ static enum kl_rc resolve_document(struct kl__dml *d, const struct kl_column *c,
     if (bytes > 0 || replaces) {
         return reject_document(d, c);
     }
+    KL_TRY(reject_copied_document(d, c, id));
     const char *text = kl_arena_printf(&d->writer->scratch, "%lld", (long long)kl__document_new_id(0));
     *v = kl_val_str(KL_T_DOCUMENT, kl_slice_str(text));
     return text != NULL ? KL_OK : kl_fail(d->err, KL_E_NOMEM, "out of memory");

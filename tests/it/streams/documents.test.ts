@@ -62,6 +62,32 @@ before(async () => {
 });
 after(() => server.stop());
 
+test('a statement that would copy a row without its document fails', async () => {
+  await root(`CREATE USER TABLE moving.pages (id INT PRIMARY KEY, content DOCUMENT);
+    CREATE USER TABLE moving.archive (id INT PRIMARY KEY, content DOCUMENT);
+    CREATE FUNCTION moving.keep() RETURNS trigger LANGUAGE plpgsql AS
+      'BEGIN INSERT INTO moving.archive VALUES (OLD.id, OLD.content); RETURN OLD; END'`);
+  await ada.ok('INSERT INTO moving.pages VALUES (1, NULL), (2, NULL)');
+  await open(ada, 'moving.pages').append('novel');
+  const id = await ada.value('SELECT content FROM moving.pages WHERE id = 1');
+  const fails = (sql: string) => assert.rejects(ada.all(sql), /another document/);
+
+  await fails(`WITH moved AS (DELETE FROM moving.pages WHERE id = 1 RETURNING id, content)
+    INSERT INTO moving.archive SELECT * FROM moved`);
+  await fails(`INSERT INTO d.team VALUES (9, 'ada', NULL, '${id}')`);
+  await fails(`BEGIN; INSERT INTO moving.archive VALUES (1, '${id}'); COMMIT`);
+  await root('CREATE TRIGGER keep AFTER DELETE ON moving.pages FOR EACH ROW EXECUTE FUNCTION moving.keep()');
+  await fails('DELETE FROM moving.pages WHERE id = 1');
+  // The id is unused for root, like one in a dump.
+  await root(`CREATE TABLE moving.loaded (id INT PRIMARY KEY, content DOCUMENT);
+    INSERT INTO moving.loaded VALUES (1, '${id}')`);
+  await assert.rejects(root('CREATE TABLE moving.copied AS SELECT id, content FROM moving.loaded'), /another document/);
+
+  await ada.ok('INSERT INTO moving.archive SELECT id, content FROM moving.pages WHERE id = 2');
+  assert.deepEqual(await open(ada, 'moving.pages').read(), ['novel']);
+  await root('DROP NAMESPACE moving CASCADE');
+});
+
 test('triggers see an edit as a change of the column, and can discard it', async () => {
   await root(`CREATE USER TABLE guarded.pages (id INT PRIMARY KEY, content DOCUMENT, locked BOOL, edits INT DEFAULT 0);
     CREATE FUNCTION guarded.keep() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
