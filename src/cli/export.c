@@ -18,6 +18,7 @@ struct export {
     struct kl_buf out;
     struct kl_arena arena;
     int64_t drawn_ms;
+    bool has_warned; /* about the JSON value null */
 };
 
 static void draw_progress(struct export *x) {
@@ -116,6 +117,15 @@ static void put_json_cell(struct kl_buf *out, const json_t *cell, struct kl_type
     kl_buf_deinit(&text);
 }
 
+/* Warns once if a cell has the JSON value null, which a JSON file cannot distinguish from NULL. */
+static void warn_about_null(struct export *x, const json_t *cell, struct kl_type type) {
+    if (!x->has_warned && type.id == KL_T_JSON && json_is_string(cell) &&
+        kl_slice_eq_str(kl_slice_trim(kl_slice_str(json_string_value(cell))), "null")) {
+        fputs("Warning: the JSON value null will be loaded as NULL. CSV and Parquet preserve it.\n", stderr);
+        x->has_warned = true;
+    }
+}
+
 static void put_object(struct export *x, const json_t *row) {
     bool lines = x->options->format == KL_COPY_JSONL;
     if (!lines) {
@@ -125,6 +135,7 @@ static void put_object(struct export *x, const json_t *row) {
         kl_buf_putc(&x->out, i > 0 ? ',' : '{');
         kl_json_str(&x->out, kl_slice_str(x->pages.columns.all[i].name));
         kl_buf_putc(&x->out, ':');
+        warn_about_null(x, json_array_get(row, i), x->pages.columns.all[i].type);
         put_json_cell(&x->out, json_array_get(row, i), x->pages.columns.all[i].type);
     }
     kl_buf_puts(&x->out, lines ? "}\n" : "}");

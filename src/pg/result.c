@@ -74,12 +74,12 @@ static bool contains(struct kl_slice text, const char *part) {
  * the command tag is enough, unless the statement did nothing or produced a warning. KalamDB's own statements always
  * send their message, which may name a job. */
 static bool needs_notice(const char *tag, struct kl_slice message) {
-    static const char *const plain[] = {"INSERT", "SELECT", "COPY", "COMMIT", "ROLLBACK", "SAVEPOINT", "RELEASE", "SET",
-        "REVOKE", "VACUUM", "ANALYZE", "LOCK"};
+    static const char *const plain[] = {
+        "INSERT", "SELECT", "COMMIT", "ROLLBACK", "SAVEPOINT", "RELEASE", "SET", "REVOKE", "VACUUM", "ANALYZE", "LOCK"};
     static const char *const definitions[] = {"CREATE", "ALTER", "DROP"};
     struct kl_slice verb = kl_slice(tag, strcspn(tag, " "));
     if (kl_slice_eq_str(verb, "UPDATE") || kl_slice_eq_str(verb, "DELETE") || kl_slice_eq_str(verb, "TRUNCATE") ||
-        kl_slice_eq_str(verb, "COMMENT") || kl_slice_eq_str(verb, "GRANT")) {
+        kl_slice_eq_str(verb, "COMMENT") || kl_slice_eq_str(verb, "GRANT") || kl_slice_eq_str(verb, "COPY")) {
         return contains(message, " Notice: ");
     }
     if (contains(message, " Warning: group ")) {

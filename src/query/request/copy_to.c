@@ -26,6 +26,7 @@ struct copy {
         int whole, scale;
     } * digits; /* for each NUMERIC column, the most digits before and after the point */
     uint64_t rows;
+    bool has_json_null; /* a JSON file has received the JSON value null, which it cannot distinguish from NULL */
     char path[KL__DATA_PATH_BYTES], file[KL__SEGMENT_PATH_BYTES];
 };
 
@@ -83,6 +84,8 @@ static enum kl_rc spool_row(struct kl_sink *s, const struct kl_val *vals, struct
     for (size_t i = 0; i < c->select->n_output; i++) {
         struct kl_type t = c->cols[i].type;
         c->row[i] = vals[i];
+        c->has_json_null |= c->to->format == KL_DATA_JSON && vals[i].type == KL_T_JSON && !vals[i].null &&
+                            kl_slice_eq_str(kl_slice_trim(kl_val_slice(&vals[i])), "null");
         if (!vals[i].null && (vals[i].type == KL_T_ARRAY || vals[i].type == KL_T_DECIMAL) && t.id == KL_T_JSON) {
             kl_buf_clear(&c->json);
             kl_func__put_json(KL_TIME_DEFAULTS, &vals[i], &c->json);
@@ -281,7 +284,8 @@ enum kl_rc kl__copy_to(struct kl__run *r, const struct kl_bound *b, struct kl__w
     kl_arena_deinit(&c.arena);
     kl_buf_deinit(&c.json);
     if (rc == KL_OK) {
-        kl__run_message(r, c.rows, "Copied %llu row(s)", (unsigned long long)c.rows);
+        kl__run_message(r, c.rows, "Copied %llu row(s)%s", (unsigned long long)c.rows,
+            c.has_json_null ? ". Notice: the JSON value null will be loaded as NULL. CSV and Parquet preserve it" : "");
     }
     return rc;
 }

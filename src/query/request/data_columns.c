@@ -104,6 +104,17 @@ static void put_from(const struct kl__data_reader *r, const struct columns *c, b
     }
 }
 
+/* Returns true if the values of a column are returned as JSON, in which a string has quotes. */
+static bool is_read_as_json(const struct kl_plan_file *file, const struct column *col) {
+    const struct kl_slice names = file->json_columns;
+    for (size_t at = 0; at < names.len; at += strlen(names.ptr + at) + 1) {
+        if (kl_slice_ieq(col->name, kl_slice_str(names.ptr + at))) {
+            return true;
+        }
+    }
+    return col->inferred == KL_T_JSON && !file->all_text;
+}
+
 /* Appends the expression for a column's value, which yields text if the column is read as text. */
 static void put_value(
     const struct kl__data_reader *r, const struct columns *c, const struct column *col, struct kl_buf *out) {
@@ -116,7 +127,7 @@ static void put_value(
         kl_buf_puts(out, "nullif(CAST(kl_objects.json AS VARCHAR), 'null')");
         return;
     }
-    bool is_json = col->inferred == KL_T_JSON && !r->file->all_text;
+    bool is_json = is_read_as_json(r->file, col);
     kl_buf_puts(out, "kl_json_member(kl_objects.json, ");
     kl_text_to_sql(col->name, out);
     kl_buf_puts(out, is_json ? ", false)" : ", true)");
@@ -128,7 +139,7 @@ static void put_column(
     bool is_number = col->is_rounded && kl_type_is_number(col->inferred);
     bool is_decimal = is_number && !col->exceeds_decimal && col->whole + col->scale <= DECIMAL_DIGITS;
     bool is_double = is_number && !col->exceeds_double;
-    bool is_json = col->inferred == KL_T_JSON && !r->file->all_text;
+    bool is_json = is_read_as_json(r->file, col);
     kl_buf_puts(out, is_double || is_decimal || is_json ? "CAST(" : "");
     put_value(r, c, col, out);
     if (is_double) {

@@ -267,7 +267,8 @@ static enum kl_rc open_files(struct kl__data_files *f, struct file_table *t, str
 
 static bool is_same_call(const struct kl_plan_file *a, const struct kl_plan_file *b) {
     return a->format == b->format && kl_slice_eq(a->storage, b->storage) && kl_slice_eq(a->path, b->path) &&
-           a->header == b->header && a->delimiter == b->delimiter && a->all_text == b->all_text;
+           a->header == b->header && a->delimiter == b->delimiter && a->all_text == b->all_text &&
+           kl_slice_eq(a->json_columns, b->json_columns);
 }
 
 /* Opens the files of a call, and appends their table to f->tables. */
@@ -275,7 +276,8 @@ static enum kl_rc add_table(struct kl__data_files *f, const struct kl_plan_file 
     struct file_table t = {.file = *file};
     t.file.storage = kl_arena_dup(&f->arena, file->storage);
     t.file.path = kl_arena_dup(&f->arena, file->path);
-    if (t.file.storage.ptr == NULL || t.file.path.ptr == NULL) {
+    t.file.json_columns = kl_arena_dup(&f->arena, file->json_columns);
+    if (t.file.json_columns.ptr == NULL || t.file.storage.ptr == NULL || t.file.path.ptr == NULL) {
         return fail_memory(err);
     }
     KL_TRY(open_files(f, &t, err));

@@ -192,10 +192,40 @@ static enum kl_rc put_source(struct kl_parser *p, const struct kl_table *t, stru
     return out->failed ? kl_sql__no_memory(p->err) : KL_OK;
 }
 
-static enum kl_rc bind_insert(struct kl_parser *p, struct kl_slice text, int position) {
+/* Describes files for COPY FROM, which reads a JSON file according to the types of the target's columns. */
+struct target_describer {
+    struct kl_file_describer base, *next;
+    const struct kl_table *target;
+};
+
+/* Implements kl_file_describer.describe by adding the target's JSON columns to the call. */
+static enum kl_rc describe_for_target(struct kl_file_describer *base, const struct kl_plan_file *file,
+    struct kl_table **ret, const struct kl_sink_col **ret_cols, struct kl_err *err) {
+    const struct target_describer *d = KL_CONTAINER_OF(base, struct target_describer, base);
+    struct kl_buf names = {0};
+    for (size_t i = 0; file->format == KL_DATA_JSON && i < d->target->n_cols; i++) {
+        const struct kl_column *c = &d->target->cols[i];
+        if (c->type.id == KL_T_JSON) {
+            kl_buf_append(&names, c->name, strlen(c->name) + 1);
+        }
+    }
+
+    struct kl_plan_file call = *file;
+    call.json_columns = kl_buf_view(&names);
+    enum kl_rc rc = names.failed ? kl_sql__no_memory(err) : d->next->describe(d->next, &call, ret, ret_cols, err);
+    kl_buf_deinit(&names);
+    return rc;
+}
+
+/* Replaces p->plan with the plan of `text`, an INSERT into t. */
+static enum kl_rc bind_insert(struct kl_parser *p, const struct kl_table *t, struct kl_slice text, int position) {
+    struct target_describer files = {.base.describe = describe_for_target, .next = p->ctx->files, .target = t};
+    struct kl_sql_ctx ctx = *p->ctx;
+    ctx.files = files.next != NULL ? &files.base : NULL;
+
     struct kl_plan *plan;
     const struct kl_query_input in = {.text = text.ptr, .plain = true};
-    enum kl_rc rc = kl_sql__bind_query(p->ctx, &in, &plan, p->err);
+    enum kl_rc rc = kl_sql__bind_query(&ctx, &in, &plan, p->err);
     if (rc != KL_OK && p->err) {
         p->err->position = position; /* positions in the generated INSERT do not correspond to the statement */
     }
@@ -230,7 +260,7 @@ static enum kl_rc copy_from(struct kl_parser *p, struct kl_plan_file *f) {
     kl_buf_printf(&text, "INSERT INTO %s OVERRIDING SYSTEM VALUE SELECT ", target);
     enum kl_rc rc = put_source(p, t, kl_slice_str(columns), f, &text);
     kl_buf_u8(&text, 0);
-    rc = rc == KL_OK ? bind_insert(p, kl_buf_view(&text), name.position) : rc;
+    rc = rc == KL_OK ? bind_insert(p, t, kl_buf_view(&text), name.position) : rc;
     kl_buf_deinit(&text);
     return rc;
 }

@@ -287,6 +287,8 @@ struct kl_plan_file {
     struct kl_slice storage, path;
     /* when reading: 1-based index of the parameter or literal that supplies the path, or 0 to use `path` */
     unsigned path_value;
+    /* for COPY FROM a JSON file: the NUL-terminated names of the members whose strings keep their quotes */
+    struct kl_slice json_columns;
     char delimiter;                             /* field delimiter for CSV */
     bool all_text;                              /* for read_csv: read every column as TEXT */
     bool lines;                                 /* for JSON: the file has one object per line */

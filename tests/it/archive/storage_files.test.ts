@@ -58,6 +58,19 @@ describe('files in storages', { concurrency: false }, () => {
     }
   });
 
+  test('JSON strings survive a round trip, and a JSON null does or causes a notice', async () => {
+    await root.ok('CREATE TABLE s.scalars (a JSONB, "B" JSON, t TEXT, n JSONB)');
+    const row = `SELECT '"123"'::jsonb AS a, '"s"'::json AS "B", 's' AS t, 'null'::jsonb AS n`;
+    for (const format of ['json', 'csv', 'parquet']) {
+      const { message } = await root.ok(`COPY (${row}) TO STORAGE 'lake' 'scalars.${format}'`);
+      assert.equal(/Notice: the JSON value null/.test(String(message)), format === 'json');
+      await root.ok(`COPY s.scalars FROM STORAGE 'lake' 'scalars.${format}'`);
+      assert.deepEqual(await root.rows('DELETE FROM s.scalars WHERE TRUE RETURNING a::text, "B"::text, t, n::text'), [
+        ['"123"', '"s"', 's', format === 'json' ? null : 'null'],
+      ]);
+    }
+  });
+
   test('JSON files keep every digit', async () => {
     const n = '123456789012345.678912345';
     const row = `SELECT '${n}'::numeric AS a, '[\n${n}]'::json AS a, ${n} AS "B""", NULL::json AS j, NULL::int AS i`;

@@ -90,6 +90,13 @@ test('dumps and exports never round a NUMERIC column', async () => {
   await server.stop();
 });
 
+test('an export to JSON warns about the JSON value null', async () => {
+  const server = await Server.start();
+  await server.root().all("CREATE TABLE t (j JSONB); INSERT INTO t VALUES ('null')");
+  assert.match(run(server, 'export', 't', 't.json').stderr, /null will be loaded as NULL/);
+  await server.stop();
+});
+
 describe('a loaded dump', () => {
   let one: Server, two: Server, script: string, omitted: string;
   const same = async (sql: string, count: number) => {
