@@ -11,6 +11,7 @@
 
 #define STATEMENT_ROWS 500
 #define STATEMENT_BYTES ((size_t)256 << 10)
+#define DEFAULT_MAX_SQL_BYTES ((size_t)1 << 20)
 
 /* ---- rows ---- */
 
@@ -74,6 +75,7 @@ static enum kl_rc put_rows(
             put_cell(&d->out, json_array_get(row, i), p->columns.all[i].type);
         }
         kl_buf_putc(&d->out, ')');
+        d->longest_insert = KL_MAX(d->longest_insert, d->out.len + strlen(end));
     }
     kl_buf_puts(&d->out, end);
     return rc == KL_E_END ? KL_OK : rc;
@@ -123,6 +125,10 @@ static enum kl_rc put_script(struct kl_dump *d, struct kl_err *err) {
             kl_dump__definition(d, step);
             d->n_tables += kl_dump__step_is(d, step, "table") || kl_dump__step_is(d, step, "view");
         }
+    }
+
+    if (d->longest_insert > DEFAULT_MAX_SQL_BYTES) {
+        fprintf(stderr, "Warning: to load this dump, set limits.max_sql_bytes to at least %zu.\n", d->longest_insert);
     }
 
     /* The queries come last, because users wrote them, and the script stops at its first error. */

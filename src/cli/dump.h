@@ -12,6 +12,7 @@ struct kl_dump {
     struct kl_buf out;
     struct kl_reply steps;     /* the result of kalam_definitions() */
     struct kl_reply users;     /* the active accounts, with the additional columns is_caller and is_readable */
+    size_t longest_insert;     /* in bytes */
     size_t n_tables;           /* number of tables and views written */
     struct kl_reply generated; /* generated columns of the current table, in the PostgreSQL output format */
 };

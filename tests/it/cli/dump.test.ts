@@ -90,10 +90,12 @@ test('dumps and exports never round a NUMERIC column', async () => {
   await server.stop();
 });
 
-test('an export to JSON warns about the JSON value null', async () => {
+test('exports and dumps warn about values that would not load', async () => {
   const server = await Server.start();
   await server.root().all("CREATE TABLE t (j JSONB); INSERT INTO t VALUES ('null')");
   assert.match(run(server, 'export', 't', 't.json').stderr, /null will be loaded as NULL/);
+  await server.root().ok("INSERT INTO t VALUES (to_jsonb(repeat('x', 1100000)))");
+  assert.match(run(server, 'dump', '-o', 'all.sql').stderr, /max_sql_bytes to at least 1100\d{3}/);
   await server.stop();
 });
 
