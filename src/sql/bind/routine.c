@@ -486,7 +486,7 @@ static enum kl_rc bind_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, con
 enum kl_rc kl_sql__bind_routine_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, const PgQuery__FuncCall *call,
     struct kl_expr **ret, struct kl_err *err) {
     /* A definition does not depend on the objects in a function's body. */
-    return bind_call(b, bind_expr, call, !kl_uses__is_active(), ret, err);
+    return bind_call(b, bind_expr, call, kl_uses__may_inline(), ret, err);
 }
 
 /* ---- calls that are whole statements ---- */

@@ -66,6 +66,8 @@ void kl_uses_deinit(struct kl_uses *uses) {
 
 bool kl_uses__is_active(void) { return current != NULL; }
 
+bool kl_uses__may_inline(void) { return current == NULL || current->with_bodies; }
+
 void kl_uses__pause(void) {
     if (current != NULL) {
         current->n_pauses++;

@@ -43,6 +43,7 @@ struct kl_uses {
     struct kl_use *items; /* sorted by location */
     size_t n, cap;
     unsigned view_depth; /* the deepest nesting of views below the definition */
+    bool with_bodies;    /* functions are inlined, so that the uses of their bodies are recorded too */
     /* The remaining fields are private. */
     const struct kl_cat *cat;
     const char *ns;
@@ -59,6 +60,8 @@ bool kl_uses__stop(void);
 void kl_uses_deinit(struct kl_uses *uses);
 /* Returns true if the thread has a recorder, even a paused one. */
 bool kl_uses__is_active(void);
+/* Returns false if the thread has a recorder that must not see the bodies of functions. */
+bool kl_uses__may_inline(void);
 /* Suspends the recording while another text is bound, such as that of a nested view. Calls can be nested. */
 void kl_uses__pause(void);
 /* Reverts one call of kl_uses__pause. */

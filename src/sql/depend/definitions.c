@@ -319,6 +319,7 @@ static enum kl_rc record_uses(const struct kl_definition *d, const struct kl_cat
     kl_arena_init(&arena, 0);
 
     kl_uses__start(ret, cat, ns);
+    ret->with_bodies = d->with_bodies;
     enum kl_rc rc = bind_definition(&ctx, d, &arena, err);
     bool is_complete = kl_uses__stop();
 

@@ -33,6 +33,7 @@ struct kl_definition {
     const char *ns, *name;
     size_t part;          /* distinguishes the definitions of one index, policy, trigger or topic */
     struct kl_slice text; /* contains the names of all objects that are used, except for those of `table` */
+    bool with_bodies;     /* also finds the uses of inlined functions; their locations are invalid */
     /* The following fields are set by kl_definitions_resolve. */
     struct kl_uses uses;
     bool is_valid; /* false if the definition cannot be bound, for example after a partial restore */

@@ -234,10 +234,15 @@ static void add_view(struct kl__dump *d, const struct kl_definition *view) {
     kl__dump_add(d, "view", view->ns, view->name);
 }
 
+/* Adds the views in dependency order. CREATE VIEW inlines functions, so it also needs the views that they read. */
 static void add_views(struct kl__dump *d) {
     struct kl_definitions list = {0};
     kl_definitions_list(&list, d->cat);
+    for (size_t i = 0; i < list.n; i++) {
+        list.items[i].with_bodies = list.items[i].kind == KL_DEFINITION_VIEW;
+    }
     kl_definitions_resolve(&list, d->cat);
+
     for (size_t i = 0; i < list.n; i++) {
         if (list.items[i].kind == KL_DEFINITION_VIEW && kl_temporary_number(kl_slice_str(list.items[i].ns)) == 0) {
             add_view(d, &list.items[i]);

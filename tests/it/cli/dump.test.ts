@@ -117,6 +117,10 @@ describe('a loaded dump', () => {
       DELETE FROM n.t WHERE id = 2;
       CREATE VIEW n.v1 AS SELECT id FROM n.t; USE n; CREATE VIEW v2 AS SELECT id FROM t;
       CREATE OR REPLACE VIEW v1 AS SELECT id FROM v2;
+      CREATE FUNCTION top() RETURNS int STABLE LANGUAGE sql AS 'SELECT max(id) FROM n.v1';
+      CREATE VIEW b AS SELECT top() AS id;
+      CREATE FUNCTION again() RETURNS int STABLE LANGUAGE sql AS 'SELECT max(id) FROM n.b';
+      CREATE VIEW a AS SELECT again() AS id;
       CREATE USER TABLE emptied (id INT GENERATED ALWAYS AS IDENTITY (START WITH 5 INCREMENT BY 5));
       CREATE USER TABLE notes (id INT PRIMARY KEY, body TEXT); CREATE USER TABLE keyless (body TEXT);
       CREATE USER TABLE hidden (id INT PRIMARY KEY);
@@ -149,6 +153,8 @@ describe('a loaded dump', () => {
   after(() => Promise.all([one.stop(), two.stop()]));
 
   test('has views that read newer views by unqualified names', () => same('SELECT * FROM n.v1', 1));
+
+  test('has views that read views through functions', () => same('SELECT * FROM n.a', 1));
 
   test('has the options of namespaces and topics', async () => {
     await same("SELECT options FROM system.namespaces WHERE name = 'n'", 1);
