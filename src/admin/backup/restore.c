@@ -252,9 +252,9 @@ static enum kl_rc put_schedules(struct job *j, struct kl_batch *batch, struct kl
     return KL_OK;
 }
 
-/* Records the topics that the restore creates, for which the other groups later restore their standing queries. */
+/* Records the topics that the restore creates, whose standing queries and consumers the last phase completes. */
 static void mark_new_topics(const struct job *j, const struct kl_cat *draft, struct kl_batch *batch) {
-    for (size_t i = 0; j->run.task != NULL && i < kl_cat_n_topics(draft); i++) {
+    for (size_t i = 0; kl__is_sharded(j->run.engine) && i < kl_cat_n_topics(draft); i++) {
         char part[KL__TOPIC_PART_BYTES];
         uint32_t id = kl_cat_topic_at(draft, i)->id;
         if (kl_cat_topic_by_id(kl__writer_current()->cat, id) == NULL) {

@@ -3,29 +3,51 @@
 #include "admin/backup/directory_internal.h"
 #include "storage/shard/peer_requests.h"
 
-/* Appends the ids of the topics that any run of the job has created. */
-static enum kl_rc encode_topics(const struct kl__restore_run *run, struct kl_buf *out, struct kl_err *err) {
-    struct kl_cat *cat = kl_catalog_acquire(run->engine->options.catalog);
-    struct kl_buf ids = {0};
+struct phase {
+    struct kl__restore_run *run;
+    enum kl__restore_phase kind;
+    struct kl_buf topics, consumers; /* those parts of the plan */
+};
+
+static void phase_deinit(struct phase *p) {
+    kl_buf_deinit(&p->topics);
+    kl_buf_deinit(&p->consumers);
+}
+
+static void add_name(void *ctx, const struct kl_topic_group *g) { kl_map_put(ctx, g->name, ctx); }
+
+static enum kl_rc add_topic(struct phase *p, struct kl_topic *t, struct kl_err *err) {
+    __attribute__((cleanup(kl_map_deinit))) struct kl_map names = {0};
+    const struct kl_map_entry *e;
+    kl_buf_le32(&p->topics, t->id);
+    KL_TRY(kl_topic_groups(p->run->engine->topics, t, add_name, &names, err));
+    for (size_t i = 0; (e = kl_map_next(&names, &i)) != NULL;) {
+        kl_buf_le32(&p->consumers, t->id);
+        kl_buf_lstr(&p->consumers, kl_slice(e->key, e->key_len));
+    }
+    return p->topics.failed || p->consumers.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+}
+
+/* Lists the topics that any run of the job has created on a sharded cluster, with their consumer groups. */
+static enum kl_rc find_new_topics(struct phase *p, struct kl_err *err) {
+    struct kl_cat *cat = kl_catalog_acquire(p->run->engine->options.catalog);
     enum kl_rc rc = KL_OK;
     for (size_t i = 0; rc == KL_OK && i < kl_cat_n_topics(cat); i++) {
         char part[KL__TOPIC_PART_BYTES];
-        uint32_t id = kl_cat_topic_at(cat, i)->id;
+        struct kl_topic *t = kl_cat_topic_at(cat, i);
         bool is_new;
-        rc = kl__restore_was_done(run, kl__restore_topic_part(id, part), &is_new, err);
+        rc = kl__restore_was_done(p->run, kl__restore_topic_part(t->id, part), &is_new, err);
         if (is_new) {
-            kl_buf_le32(&ids, id);
+            rc = add_topic(p, t, err);
         }
     }
-    kl_buf_le32(out, (uint32_t)(ids.len / sizeof(uint32_t)));
-    kl_buf_slice(out, kl_buf_view(&ids));
-    kl_buf_deinit(&ids);
     kl_cat_release(cat);
     return rc;
 }
 
 /* Appends the plan without its phase. It lists only the USER tables. */
-static enum kl_rc encode_plan(const struct kl__restore_run *run, struct kl_buf *out, struct kl_err *err) {
+static enum kl_rc encode_plan(const struct phase *p, struct kl_buf *out, struct kl_err *err) {
+    const struct kl__restore_run *run = p->run;
     kl_buf_lstr(out, kl_slice_str(run->location));
     kl_buf_lstr(out, run->keyring);
     kl_buf_lstr(out, run->user);
@@ -37,7 +59,9 @@ static enum kl_rc encode_plan(const struct kl__restore_run *run, struct kl_buf *
     kl_buf_u8(out, (run->is_pattern ? KL__PLAN_PATTERN : 0) | (run->with_activity ? KL__PLAN_ACTIVITY : 0) |
                        (run->is_by_table ? KL__PLAN_BY_TABLE : 0) | (run->published ? KL__PLAN_PUBLISHED : 0) |
                        (run->was_done ? KL__PLAN_DONE : 0));
-    KL_TRY(encode_topics(run, out, err));
+    kl_buf_le32(out, (uint32_t)(p->topics.len / sizeof(uint32_t)));
+    kl_buf_slice(out, kl_buf_view(&p->topics));
+    kl_buf_lstr(out, kl_buf_view(&p->consumers));
 
     for (size_t i = 0; i < run->n_tables; i++) {
         const struct kl__restore_table *t = &run->tables[i];
@@ -57,14 +81,13 @@ static enum kl_rc encode_plan(const struct kl__restore_run *run, struct kl_buf *
     return KL_OK;
 }
 
-struct phase {
-    struct kl__restore_run *run;
-    enum kl__restore_phase kind;
-};
-
 static enum kl_rc run_own_shards(void *ctx, struct kl_err *err) {
     const struct phase *p = ctx;
-    return p->kind == KL__RESTORE_LOAD ? kl__restore_load_shards(p->run, err) : kl__restore_finish_shards(p->run, err);
+    if (p->kind == KL__RESTORE_LOAD) {
+        return kl__restore_load_shards(p->run, err);
+    }
+    KL_TRY(kl__restore_start_consumers(p->run->engine, kl_buf_view(&p->consumers), err));
+    return kl__restore_finish_shards(p->run, err);
 }
 
 static enum kl_rc add_counters(void *ctx, uint16_t group, struct kl_slice result, struct kl_err *err) {
@@ -91,7 +114,8 @@ static uint64_t count_losses(const struct kl__restore_run *run, uint16_t task_sh
 }
 
 enum kl_rc kl__restore_in_groups(struct kl__restore_run *run, enum kl__restore_phase phase, struct kl_err *err) {
-    struct phase p = {run, phase};
+    __attribute__((cleanup(phase_deinit))) struct phase p = {.run = run, .kind = phase};
+    KL_TRY(find_new_topics(&p, err));
     if (run->task == NULL || kl__restore_is_shared_table(run)) {
         return run_own_shards(&p, err);
     }
@@ -101,7 +125,7 @@ enum kl_rc kl__restore_in_groups(struct kl__restore_run *run, enum kl__restore_p
 
     __attribute__((cleanup(kl_buf_deinit))) struct kl_buf plan = {.limit = KL__TASK_BYTES_MAX};
     kl_buf_u8(&plan, (uint8_t)phase);
-    KL_TRY(encode_plan(run, &plan, err));
+    KL_TRY(encode_plan(&p, &plan, err));
     kl__job_set_message(run->job, phase == KL__RESTORE_LOAD ? "Loading" : "Finishing");
     bool is_one_user = run->user.len > 0 && !run->is_pattern;
     const struct kl__task_request q = {.kind = run->task,

@@ -6,7 +6,9 @@
  * another group does not discard what it has loaded.
  *
  *     plan     phase u8 | s location | s keyring | s user | s shards | s digest of the manifest | target time i64 |
- *              token u64 | staging id u32 | flags u8 | count u32 | id u32 of each new topic | tables
+ *              token u64 | staging id u32 | flags u8 | count u32 | id u32 of each new topic | s consumers |
+ *              tables
+ *     consumer topic id u32 | s name, for each consumer group of a new topic
  *     table    s qualified name | id u32 | target id u32 | flags u8 | history start i64 | last rewrite i64
  *     result   segment files u64 | partitions u64 | rows u64 | lost versions u64
  *
@@ -45,6 +47,9 @@ enum kl_rc kl__restore_find_part_keys(struct kl__restore_run *run, struct kl_err
 /* Visits the topic records of the backup and of all its parts, each followed by those of its log. */
 enum kl_rc kl__restore_read_topics(
     struct kl__restore_run *run, kl_visit_topic_record *visit, void *ctx, struct kl_err *err);
+/* Starts the plan's consumer groups at the beginning of the served shard partitions in which they are missing. A group
+ * would otherwise skip the messages that are written before its first request. */
+enum kl_rc kl__restore_start_consumers(struct kl_engine *e, struct kl_slice consumers, struct kl_err *err);
 /* Performs KL__RESTORE_FINISH. Skips what an earlier run of the job has completed. */
 enum kl_rc kl__restore_finish_shards(struct kl__restore_run *run, struct kl_err *err);
 /* Makes storage quotas measure the restored users again, because loading a table does not update their usage. An error

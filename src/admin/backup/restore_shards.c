@@ -2,8 +2,12 @@
 #include "admin/backup/backup_topics.h"
 #include "admin/backup/replay.h"
 #include "admin/backup/restore_groups.h"
+#include "modules/topics/topics.h"
 #include "modules/users/erasure.h"
 #include "storage/quota/quota.h"
+#include "topic/shards.h"
+
+#include <stdlib.h>
 
 /* ---- loading ---- */
 
@@ -177,6 +181,36 @@ enum kl_rc kl__restore_read_topics(
     struct topic_reading r = {visit, ctx};
     KL_TRY(read_topics(run, &r, err));
     return each_part(run, ALL_PARTS, read_topics, &r, err);
+}
+
+/* Creates a consumer group in the served shard partitions that lack it, in one commit. */
+static enum kl_rc start_consumer(struct kl_engine *e, struct kl_topic *t, struct kl_slice name, struct kl_err *err) {
+    kl_autofree struct kl_topic_op *ops = kl_xcalloc(e->user_shards, sizeof(*ops));
+    size_t n = 0;
+    for (uint32_t partition = KL_SHARD_PARTITION0; kl_topic_next_partition(e->topics, t, &partition); partition++) {
+        struct kl_consume c = {.topic = t, .group = name, .partition = (int)partition, .start = KL_START_EARLIEST};
+        KL_TRY(kl_topic_create_group(e->topics, &c, err));
+        if (c.began) {
+            KL_ASSERT(n < e->user_shards);
+            ops[n++] = (struct kl_topic_op){.kind = KL_TOPIC_KEEP, .topic = t, .group = name, .partition = partition};
+        }
+    }
+    return kl__topic_commit_all(e, ops, n, err);
+}
+
+enum kl_rc kl__restore_start_consumers(struct kl_engine *e, struct kl_slice consumers, struct kl_err *err) {
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
+    struct kl_reader r;
+    enum kl_rc rc = KL_OK;
+    for (kl_reader_init(&r, consumers); rc == KL_OK && r.ptr != r.end && !r.failed;) {
+        struct kl_topic *t = kl_cat_topic_by_id(cat, kl_read_le32(&r));
+        const struct kl_slice name = kl_read_lstr(&r);
+        if (t != NULL && !r.failed) {
+            rc = start_consumer(e, t, name, err);
+        }
+    }
+    kl_cat_release(cat);
+    return rc;
 }
 
 /* ---- storage quotas ---- */

@@ -15,7 +15,7 @@ struct planned_table {
 struct work {
     struct kl__restore_run run;
     enum kl__restore_phase phase;
-    struct kl_slice digest;
+    struct kl_slice digest, consumers;
     struct kl_map topics; /* set of the ids of the topics that the restore has created */
     struct kl_map tables; /* qualified name -> struct planned_table */
 };
@@ -47,6 +47,7 @@ static enum kl_rc decode_plan(struct work *w, struct kl_slice plan, struct kl_er
         uint32_t id = kl_read_le32(&r);
         kl_map_put(&w->topics, kl_slice(&id, sizeof(id)), w);
     }
+    w->consumers = kl_read_lstr(&r);
     while (r.ptr != r.end && !r.failed) {
         struct planned_table *t = KL_ARENA_NEW(&run->arena, struct planned_table);
         if (t == NULL) {
@@ -133,6 +134,7 @@ static enum kl_rc finish(struct work *w, struct kl_err *err) {
         kl__restore_reset_usage(run);
     }
     if (w->topics.count > 0) {
+        KL_TRY(kl__restore_start_consumers(run->engine, w->consumers, err));
         KL_TRY(kl__restore_find_queries(run, err));
         KL_TRY(kl__restore_own_queries(run, &w->topics, err));
     }

@@ -189,13 +189,17 @@ test('the pending messages of all groups and their logs are restored', async (t)
   const two = await startGroups([1, 1]);
   t.after(() => stopGroups(two));
   const [target] = two.groups[0];
+  await move(target, USERS[0], 1);
   await run(target, restore);
-  const pending = (await receive(target, 'busy', 6)).map((m) => `${m.user_id} ${m.key}`);
+  for (const name of USERS) {
+    await (await target.createUser(name)).ok('INSERT INTO q.jobs VALUES (5)'); // precedes the groups' first requests
+  }
+  const pending = (await receive(target, 'busy', 9)).map((m) => `${m.user_id} ${m.key}`);
   assert.deepEqual(
     pending.sort(),
-    USERS.flatMap((user) => [`${user} 2`, `${user} 4`]),
+    USERS.flatMap((user) => [`${user} 2`, `${user} 4`, `${user} 5`]),
   );
-  await receive(target, 'idle', 12);
+  await receive(target, 'idle', 15);
   await root.ok('DROP NAMESPACE q CASCADE');
 });
 
