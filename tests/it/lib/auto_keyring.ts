@@ -25,7 +25,7 @@ export async function withKeyring(client: Client, sql: string): Promise<string> 
     await client.ok(`ALTER ENCRYPTION SET KEYRING TO '${dir}'`);
     for (const name of readdirSync(dir)) keyrings.set(name, keyrings.get(name) ?? dir);
   }
-  return sql.replace(/^RESTORE .* FROM '(\/[^']*)'( TO TIMESTAMP '[^']*')?/, (start, path: string) => {
+  return sql.replace(/^RESTORE .* FROM '(\/[^']*)'( TO LATEST| TO TIMESTAMP '[^']*')?/, (start, path: string) => {
     const keyring = keyringOf(path);
     return keyring ? `${start} KEYRING '${keyring}'` : start;
   });
