@@ -1,4 +1,5 @@
 /* Backslash commands, which control the session or are shortcuts for SQL statements. */
+#include "cli/documents.h"
 #include "cli/internal.h"
 
 #include <ctype.h>
@@ -315,6 +316,7 @@ static const struct command {
     {"connect", .run = use},
     {"i", .run = include},
     {"copy", .run = kl_cli__copy},
+    {"document", .run = kl_cli__append_document},
     {"x", .run = set_expanded},
     {"timing", .run = set_timing},
     {"pager", .run = set_pager},

@@ -4,6 +4,7 @@
  * The server lists the steps and prints the definitions (system/pg_catalog/dump.c). This file adds the data, and
  * reports everything that the script lacks on standard error. */
 #include "cli/dump.h"
+#include "cli/documents.h"
 
 #include <errno.h>
 #include <stdlib.h>
@@ -31,14 +32,13 @@ static void put_cell(struct kl_buf *out, const json_t *cell, struct kl_type type
     kl_buf_deinit(&text);
 }
 
-/* Starts a statement that runs as the partition's user, and returns the text that ends it. The data of root will belong
- * to the account that runs the script. */
+/* Starts a statement that runs as the partition's user, and returns the text that ends it. */
 static const char *start_statement(struct kl_dump *d, const struct kl_dump_partition *part) {
-    if (part->user == NULL || strcmp(part->user, "root") == 0) {
+    if (part->write_as == NULL) {
         return ";\n";
     }
     kl_buf_puts(&d->out, "EXECUTE AS USER ");
-    kl_text_to_sql(kl_slice_str(part->user), &d->out);
+    kl_text_to_sql(kl_slice_str(part->write_as), &d->out);
     kl_buf_puts(&d->out, " (");
     return ");\n";
 }
@@ -52,7 +52,7 @@ static void put_head(struct kl_dump *d, const struct kl_copy_pages *p, bool over
     kl_buf_puts(&d->out, overrides ? ") OVERRIDING SYSTEM VALUE VALUES" : ") VALUES");
 }
 
-/* Writes the rows of one partition as batched INSERT statements. */
+/* Writes the rows of one partition as batched INSERT statements, each followed by its documents. */
 static enum kl_rc put_rows(
     struct kl_dump *d, const struct kl_dump_partition *part, struct kl_copy_pages *p, struct kl_err *err) {
     const char *end = "";
@@ -62,7 +62,7 @@ static enum kl_rc put_rows(
     while ((rc = kl_copy__next_row(p, &row, err)) == KL_OK) {
         if (n == STATEMENT_ROWS || d->out.len > STATEMENT_BYTES) {
             kl_buf_puts(&d->out, end);
-            KL_TRY(kl_dump__flush(d, err));
+            KL_TRY(kl_dump__documents(d, part, err));
             n = 0;
         }
         if (n == 0) {
@@ -76,9 +76,10 @@ static enum kl_rc put_rows(
         }
         kl_buf_putc(&d->out, ')');
         d->longest_insert = KL_MAX(d->longest_insert, d->out.len + strlen(end));
+        kl_dump__list_documents(d, part, p, row);
     }
     kl_buf_puts(&d->out, end);
-    return rc == KL_E_END ? KL_OK : rc;
+    return rc == KL_E_END ? kl_dump__documents(d, part, err) : rc;
 }
 
 static enum kl_rc put_partition(struct kl_dump *d, const struct kl_dump_partition *part, struct kl_err *err) {
@@ -192,7 +193,7 @@ static enum kl_rc report_omissions(struct kl_dump *d, struct kl_err *err) {
     };
     fputs("The dump omits:\n  any durable streams, row history, sessions, jobs and logs\n", stderr);
     if (d->cli->options.copy.postgres) {
-        fputs("  accounts, quotas, topics, standing queries and connectors\n", stderr);
+        fputs("  accounts, quotas, documents, topics, standing queries and connectors\n", stderr);
     }
     for (size_t i = 0; i < KL_LEN(records); i++) {
         long long n;
@@ -243,5 +244,6 @@ bool kl_cli__dump(struct kl_cli *cli, const char *space, const char *path) {
     kl_reply_deinit(&d.users);
     kl_reply_deinit(&d.steps);
     kl_buf_deinit(&d.out);
+    kl_buf_deinit(&d.documents);
     return rc == KL_OK;
 }

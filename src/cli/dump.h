@@ -12,6 +12,7 @@ struct kl_dump {
     struct kl_buf out;
     struct kl_reply steps;     /* the result of kalam_definitions() */
     struct kl_reply users;     /* the active accounts, with the additional columns is_caller and is_readable */
+    struct kl_buf documents;   /* paths of the documents of the current INSERT */
     size_t longest_insert;     /* in bytes */
     size_t n_tables;           /* number of tables and views written */
     struct kl_reply generated; /* generated columns of the current table, in the PostgreSQL output format */
@@ -20,8 +21,9 @@ struct kl_dump {
 /* The data of one step that belongs to one user, or to all users of a SHARED table. */
 struct kl_dump_partition {
     const json_t *step;
-    const char *user;    /* NULL for shared data */
-    const char *read_as; /* `user`, or NULL if that is the caller */
+    const char *user;     /* NULL for shared data */
+    const char *read_as;  /* `user`, or NULL if that is the caller */
+    const char *write_as; /* `user`, or NULL for root, whose data will belong to the account that runs the script */
 };
 
 /* ---- dump_parts.c ---- */

@@ -71,6 +71,7 @@ enum kl_rc kl_dump__each_partition(struct kl_dump *d, const json_t *step, kl_dum
         if (kl_dump__flag(&d->users, user, "is_readable")) {
             part.user = kl_dump__text(&d->users, user, "user_id");
             part.read_as = kl_dump__flag(&d->users, user, "is_caller") ? NULL : part.user;
+            part.write_as = strcmp(part.user, "root") == 0 ? NULL : part.user;
             KL_TRY(kl_dump__flush(d, err));
             KL_TRY(visit(d, &part, err));
         }

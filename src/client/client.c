@@ -138,6 +138,7 @@ static bool token_ok(const char *token) {
 
 /* The body of a request, which is either JSON or streamed, and any extra headers. */
 struct payload {
+    bool is_get; /* the request has no body */
     struct kl_slice json;
     const struct kl_client__body *body;
     const struct kl_client_extras *extras; /* NULL for the default headers */
@@ -326,10 +327,12 @@ bool kl_client__renew(struct kl_client *client, bool expired) {
     return client->options.renew != NULL && client->options.renew(client, client->options.renew_ctx);
 }
 
-static enum kl_rc post_once(struct kl_client *client, const char *path, const struct payload *p,
+/* Sends a request with the access token, and repeats it once with a renewed token if the server rejects that. */
+static enum kl_rc send_with_token(struct kl_client *client, const char *path, const struct payload *p,
     struct kl_client_response *ret, struct kl_err *err) {
+    const char *method = p->is_get ? "GET" : "POST";
     static const char code[] = "\"TOKEN_EXPIRED\"";
-    KL_TRY(send_request(client, "POST", path, client->token, p, ret, err));
+    KL_TRY(send_request(client, method, path, client->token, p, ret, err));
     if (ret->status != 401) {
         return KL_OK;
     }
@@ -339,14 +342,14 @@ static enum kl_rc post_once(struct kl_client *client, const char *path, const st
     }
     /* Resend even if token renewal fails, because its request may have overwritten the response in *ret. */
     kl_client__renew(client, expired);
-    return send_request(client, "POST", path, client->token, p, ret, err);
+    return send_request(client, method, path, client->token, p, ret, err);
 }
 
 static enum kl_rc post(struct kl_client *client, const char *path, const struct payload *p,
     struct kl_client_response *ret, struct kl_err *err) {
     for (size_t i = 0;; i++) {
         KL_TRY(kl_client_connect(client, err)); /* connecting fails only if none of the server addresses is reachable */
-        enum kl_rc rc = post_once(client, path, p, ret, err);
+        enum kl_rc rc = send_with_token(client, path, p, ret, err);
         bool unavailable = rc == KL_E_IO || (rc == KL_OK && ret->status >= 502 && ret->status <= 504);
         if (unavailable) {
             kl_client__fail_over(client);
@@ -360,6 +363,15 @@ static enum kl_rc post(struct kl_client *client, const char *path, const struct 
 enum kl_rc kl_client_post(struct kl_client *client, const char *path, struct kl_slice json,
     struct kl_client_response *ret, struct kl_err *err) {
     return post(client, path, &(struct payload){.json = json}, ret, err);
+}
+
+enum kl_rc kl_client_get(
+    struct kl_client *client, const char *path, struct kl_client_response *ret, struct kl_err *err) {
+    return send_with_token(client, path, &(struct payload){.is_get = true}, ret, err);
+}
+
+struct kl_slice kl_client_header(const struct kl_client *client, const char *name) {
+    return kl_http_header(&client->http, name);
 }
 
 enum kl_rc kl_client_post_with(struct kl_client *client, const char *path, const struct kl_client_extras *extras,

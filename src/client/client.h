@@ -82,6 +82,11 @@ enum kl_rc kl_client_request(struct kl_client *client, const char *method, const
  * callback. */
 enum kl_rc kl_client_post(struct kl_client *client, const char *path, struct kl_slice json,
     struct kl_client_response *ret, struct kl_err *err);
+/* Sends a GET request, and renews the token like kl_client_post. */
+enum kl_rc kl_client_get(
+    struct kl_client *client, const char *path, struct kl_client_response *ret, struct kl_err *err);
+/* Returns a header of the last response, which is valid until the next request. It is empty if the header is absent. */
+struct kl_slice kl_client_header(const struct kl_client *client, const char *name);
 /* Extra headers and an event callback for kl_client_post_with. */
 struct kl_client_extras {
     const char *headers; /* header lines, each ending with CRLF; must include Accept */

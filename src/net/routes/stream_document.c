@@ -4,6 +4,7 @@
  * Access is authorized by ordinary statements on the row, which run as the caller. A SELECT returns the document's id.
  * A write then runs an UPDATE of the column, whose commit also stores the data. If the UPDATE finds no row, the SELECT
  * is repeated: either a snapshot has changed the id, or a policy forbids the write. */
+#include "modules/users/users.h"
 #include "net/routes/stream.h"
 #include "query/request/stream_row.h"
 
@@ -45,8 +46,14 @@ static enum kl_rc receive_id(struct kl_sink *s, const struct kl_val *vals, struc
 
 enum kl_rc kl_net__document_new(struct kl_net__request *r, struct kl_err *err) {
     if (kl_session_delegate(&r->session).len > 0) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "parameter \"user_id\" is not supported for a document");
+        if (!kl_role_is_admin(r->session.actor_role)) {
+            return kl_fail(
+                err, KL_E_INVALID_INPUT, "parameter \"user_id\" of a document requires the role dba or system");
+        }
+        kl_engine_audit_act_as(r->loop->net->options.engine, &r->session,
+            kl_net__is_read_method(r) ? KL_PLAN_SELECT : KL_PLAN_UPDATE, &r->arena);
     }
+
     struct kl_net__document *d = r->stream->document = KL_ARENA_NEW(&r->arena, struct kl_net__document);
     if (d == NULL) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");

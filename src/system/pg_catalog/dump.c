@@ -143,10 +143,9 @@ static void add_rows(struct kl__dump *d, const struct kl_table *t) {
     bool has_generated = t->has_generated;
     for (const struct kl_column *c = t->cols; c < t->cols + t->n_cols; c++) {
         has_generated |= c->def.kind == KL_DEFAULT_SEQUENCE && c->def.sequence.kind == KL_SEQUENCE_ALWAYS;
-        if (kl_type_is_reference(c->type.id)) {
-            const char *kind = c->type.id == KL_T_FILE ? "files" : "documents";
-            kl_buf_printf(d->text, "the %s of column %s.%s", kind, t->qualified.ptr, c->name);
-            kl__dump_omit(d, kind, t->ns, t->name);
+        if (c->type.id == KL_T_FILE) {
+            kl_buf_printf(d->text, "the files of column %s.%s", t->qualified.ptr, c->name);
+            kl__dump_omit(d, "files", t->ns, t->name);
         }
     }
 

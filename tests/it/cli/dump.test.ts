@@ -99,6 +99,45 @@ test('exports and dumps warn about values that would not load', async () => {
   await server.stop();
 });
 
+test('a dump has the content of documents, and names those that it cannot read', async () => {
+  const server = await Server.start();
+  const [ada, backend] = await Promise.all([server.createUser('ada'), server.createUser('backend', 'service')]);
+  const key = "it's ü/?;";
+  const send = (user: typeof ada, table: string, method: string, query: string, body?: string) =>
+    fetch(`${server.url}/v1/streams/_documents/d.${table}/content/${encodeURIComponent(key)}?${query}`, {
+      method,
+      body,
+      headers: { authorization: `Bearer ${user.token}` },
+    });
+  async function read(table: string, offset = '-1'): Promise<string> {
+    const page = await send(ada, table, 'GET', `offset=${offset}`);
+    assert.equal(page.status, 200);
+    const text = Buffer.from(await page.arrayBuffer()).toString('latin1');
+    const next = page.headers.get('stream-next-offset')!;
+    return page.headers.has('stream-up-to-date') ? text : text + (await read(table, next));
+  }
+
+  const columns = '(content DOCUMENT, id TEXT PRIMARY KEY)';
+  await server.root().all(`CREATE NAMESPACE d; CREATE USER TABLE d.own ${columns};
+    CREATE USER TABLE d.hidden ${columns}; CREATE TABLE d.team ${columns}; CREATE POLICY open ON d.team USING (true)`);
+  for (const table of ['own', 'team', 'hidden']) {
+    await ada.ok(`INSERT INTO d.${table} (id) VALUES ($1), ('empty')`, [key]);
+    const offset = (await send(ada, table, 'POST', '', 'old')).headers.get('stream-next-offset');
+    assert.equal((await send(ada, table, 'PUT', `snapshot=${offset}`, '\0snapshot\n')).status, 204);
+  }
+  for (const letter of 'abc') await send(ada, 'own', 'POST', '', letter.repeat(700_000));
+  await server.root().ok('CREATE POLICY nothing ON d.hidden AS RESTRICTIVE USING (false)');
+  const expected = (await read('own')) + (await read('team'));
+  assert.ok(expected.length > 2_100_000);
+  assert.equal((await send(backend, 'own', 'GET', 'user_id=ada')).status, 400);
+
+  assert.deepEqual(run(server, 'dump', '-o', 'all.sql').stderr.match(/(?<=omits document )[\w.]+/g), ['d.hidden']);
+  await server.root().ok('DROP NAMESPACE d CASCADE');
+  kalam(server, '-f', 'all.sql');
+  assert.ok((await read('own')) + (await read('team')) === expected);
+  await server.stop();
+});
+
 describe('a loaded dump', () => {
   let one: Server, two: Server, script: string, omitted: string;
   const same = async (sql: string, count: number) => {
