@@ -8,6 +8,7 @@
  *                 | per element: i32 length (-1 for NULL), bytes */
 #include "pg/value.h"
 #include "types/array.h"
+#include "types/tsvector.h"
 #include "base/steps_scope.h"
 
 #define JSONB_VERSION 1
@@ -83,6 +84,8 @@ static enum kl_rc write_scalar(struct writer *w, uint8_t pg, const struct kl_val
     } else {
         if (pg == KL_PG_JSONB) {
             kl_buf_u8(w->out, JSONB_VERSION);
+        } else if (v.type == KL_T_TSVECTOR) {
+            KL_TRY(kl_tsvector_check_binary(kl_val_slice(&v), w->err));
         }
         kl_type_ops(v.type)->to_binary(&v, w->out);
     }

@@ -257,7 +257,23 @@ static enum kl_rc from_binary(
     return finish_value(&b, arena, ret, err);
 }
 
-/* Appends the binary format, which omits the positions that exceed PostgreSQL's limits. */
+enum kl_rc kl_tsvector_check_binary(struct kl_slice value, struct kl_err *err) {
+    struct kl_tsvector_reader r;
+    size_t n = 0;
+    for (kl_tsvector_read(&r, value); kl_tsvector_next(&r);) {
+        n = r.is_first ? 1 : n + 1;
+        if (n > BINARY_POSITIONS || r.lexeme.position > BINARY_POSITION_MAX) {
+            kl_fail(err, KL_E_TOO_LARGE,
+                "the binary format of a tsvector is limited to %d positions per word, up to position %d",
+                BINARY_POSITIONS, BINARY_POSITION_MAX);
+            kl_err_hint(err, "Cast the value to text, or request the text format.");
+            return KL_E_TOO_LARGE;
+        }
+    }
+    return KL_OK;
+}
+
+/* Appends the binary format of a value that has passed kl_tsvector_check_binary. */
 static void to_binary(const struct kl_val *v, struct kl_buf *out) {
     struct kl_tsvector_reader r;
     kl_buf_be32(out, kl_tsvector_length(kl_val_slice(v)));
@@ -267,7 +283,8 @@ static void to_binary(const struct kl_val *v, struct kl_buf *out) {
         kl_buf_slice(out, r.lexeme.text);
         kl_buf_u8(out, 0);
         do {
-            if (r.lexeme.position > 0 && r.lexeme.position <= BINARY_POSITION_MAX && n < BINARY_POSITIONS) {
+            if (r.lexeme.position > 0) {
+                KL_ASSERT(r.lexeme.position <= BINARY_POSITION_MAX && n < BINARY_POSITIONS);
                 positions[n++] = (uint16_t)((uint32_t)r.lexeme.weight << 14 | r.lexeme.position);
             }
             more = kl_tsvector_next(&r);

@@ -30,6 +30,8 @@ void kl_tsvector_read(struct kl_tsvector_reader *r, struct kl_slice text);
 bool kl_tsvector_next(struct kl_tsvector_reader *r);
 /* Returns the number of distinct lexemes in a value. */
 uint32_t kl_tsvector_length(struct kl_slice value);
+/* Returns KL_E_TOO_LARGE if PostgreSQL's binary format cannot represent all positions of a value. */
+enum kl_rc kl_tsvector_check_binary(struct kl_slice value, struct kl_err *err);
 
 /* Collects occurrences in any order. Initialize it with zeros, and free it with kl_tsvector_finish. All of its
  * memory counts against texts.charge, if that is set. */

@@ -12,7 +12,12 @@ static void check_round_trip(struct kl_type t, bool binary, const struct kl_val 
     struct kl_buf out = {0};
     struct kl_val back;
     kl_buf_reserve(&out, 1); /* ensures a non-NULL pointer, so that an empty value is not mistaken for NULL */
-    KL_ASSERT(kl_pg_write_value(KL_TIME_DEFAULTS, t, binary, v, &out, NULL) == KL_OK);
+    enum kl_rc rc = kl_pg_write_value(KL_TIME_DEFAULTS, t, binary, v, &out, NULL);
+    if (rc == KL_E_TOO_LARGE && binary && (kl_pg_type_id(t) & ~KL_PG_ARRAY) == KL_PG_TSVECTOR) {
+        kl_buf_deinit(&out); /* the binary format has lower limits than the type */
+        return;
+    }
+    KL_ASSERT(rc == KL_OK);
     KL_ASSERT(kl_pg_read_value(KL_TIME_DEFAULTS, t, binary, kl_buf_view(&out), arena, &back, NULL) == KL_OK);
     KL_ASSERT(kl_val_cmp(v, &back) == 0);
     kl_buf_deinit(&out);

@@ -125,6 +125,16 @@ static void test_value_is_written_as_the_declared_type(void **state) {
         kl_pg_write_value(KL_TIME_DEFAULTS, kl_pg_array_of(KL_TYPE(INT)), true, &ragged, &out, &last_err), KL_E_TYPE);
 }
 
+static void test_binary_tsvector_never_loses_positions(void **state) {
+    const struct kl_val last = kl_val_text(KL_S("a:16383")), beyond = kl_val_text(KL_S("a:16384"));
+    const struct kl_type t = KL_TYPE(TSVECTOR);
+    struct kl_buf out = {0};
+    assert_int_equal(kl_pg_write_value(KL_TIME_DEFAULTS, t, true, &last, &out, &last_err), KL_OK);
+    assert_int_equal(kl_pg_write_value(KL_TIME_DEFAULTS, t, true, &beyond, &out, &last_err), KL_E_TOO_LARGE);
+    assert_int_equal(kl_pg_write_value(KL_TIME_DEFAULTS, t, false, &beyond, &out, &last_err), KL_OK);
+    kl_buf_deinit(&out);
+}
+
 static void test_values_in_errors_are_not_parsed_as_names(void **state) {
     struct kl_pg_error e;
     kl_fail_at(&last_err, KL_E_CONSTRAINT, 6,
@@ -142,6 +152,7 @@ int main(void) {
         cmocka_unit_test(test_unusual_binary_is_accepted),
         cmocka_unit_test(test_decimals_round_trip),
         cmocka_unit_test(test_value_is_written_as_the_declared_type),
+        cmocka_unit_test(test_binary_tsvector_never_loses_positions),
         cmocka_unit_test(test_values_in_errors_are_not_parsed_as_names),
     };
     return cmocka_run_group_tests(tests, setup, teardown);
