@@ -247,10 +247,7 @@ static enum kl_rc rename_column(struct next_version *n, const struct kl_alter *a
     KL_TRY(find_user_column(n, "rename", alter->column, &i, err));
     KL_TRY(kl_name_check("column", alter->new_name, err));
     int other = find_column(n, alter->new_name);
-    if (other == i) {
-        return KL_OK;
-    }
-    if (other >= 0) {
+    if (other >= 0 && (other != i || kl_slice_eq_str(alter->new_name, n->cols[i].name))) {
         return kl_fail_state(
             err, KL_E_EXISTS, KL_STATE_DUPLICATE_COLUMN, "Column '%.*s' already exists", KL_FMT(alter->new_name));
     }
@@ -469,10 +466,9 @@ static enum kl_rc set_default(
 
 static enum kl_rc rename_table(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
     KL_TRY(kl_name_check("table", alter->new_name, err));
-    if (kl_slice_eq_str(alter->new_name, n->spec.name)) {
-        return KL_OK;
-    }
-    if (!kl_slice_ieq_str(alter->new_name, n->spec.name) &&
+    bool changes_case =
+        kl_slice_ieq_str(alter->new_name, n->spec.name) && !kl_slice_eq_str(alter->new_name, n->spec.name);
+    if (!changes_case &&
         kl_catalog__name_taken(kl_catalog__base(n->catalog), NULL, kl_slice_str(n->spec.ns), alter->new_name)) {
         return kl_fail_state(err, KL_E_EXISTS, KL_STATE_DUPLICATE_TABLE, "Already exists: Table %s.%.*s already exists",
             n->spec.ns, KL_FMT(alter->new_name));

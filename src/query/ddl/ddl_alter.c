@@ -14,6 +14,7 @@
 #include "sql/bind/table_expressions.h"
 #include "types/jsonb.h"
 #include "types/array.h"
+#include "query/ddl/dependents.h"
 
 #include <stdio.h>
 
@@ -430,7 +431,10 @@ void kl__ddl_alter_start(struct kl__ddl *d) {
     *p = (struct row_check){.ddl = d, .table = d->stmt->bound.plan->table, .alter = d->stmt->bound.plan->alter};
     d->ctx = p;
     d->end = end_watch;
-    enum kl_rc rc = p->table != NULL ? choose_row_check(p, r->err) : KL_OK;
+    enum kl_rc rc = kl__ddl_check_type_change(d, r->err);
+    if (rc == KL_OK && p->table != NULL) {
+        rc = choose_row_check(p, r->err);
+    }
     rc = rc == KL_OK ? check_other_groups(p, r->err) : rc;
     if (rc == KL_OK && d->ws != NULL) {
         rc = check_in_transaction(p, r->err);

@@ -9,6 +9,7 @@
 #include "query/ddl/ddl_internal.h"
 #include "storage/history/history.h"
 #include "txn/validate.h"
+#include "query/ddl/dependents.h"
 
 #define TEMP_COLUMN "new value of USING"
 
@@ -284,6 +285,10 @@ static enum kl_rc change_type_and_keys(
         return KL_E_STALE_PLAN; /* the indexes have changed */
     }
     const struct kl_column *c = &x->table->cols[kl_table_col(x->table, a->column)];
+    if (using.len > 0 && c->def.kind == KL_DEFAULT_GENERATED) {
+        return kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_INVALID_TABLE_DEFINITION,
+            "USING is not allowed for generated column \"%s\"", c->name);
+    }
     KL_TRY(reject_running_build(x, c, err));
     KL_TRY(alter(x, (struct kl_alter){.op = KL_ALTER_DROP_DEPENDENTS, .column = a->column}));
     /* A cast between integers preserves the values, so the primary key and the foreign keys to it can stay. */
@@ -315,6 +320,7 @@ static enum kl_rc run_steps(struct rewrite *x, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
     const struct kl_alter *a = p->alter;
     if (a->op == KL_ALTER_TYPE) {
+        KL_TRY(kl__ddl_check_type_change(d, err));
         KL_TRY(change_type_and_keys(x, a, p->text, err));
     } else if (p->if_not_exists && kl_table_col(x->table, a->add.name) >= 0) {
         kl__ddl_set_message(

@@ -5,6 +5,7 @@
 #include "query/ddl/ddl_internal.h"
 #include "sql/expr/node.h"
 #include "types/pg_type.h"
+#include "sql/bind/postgres_rules.h"
 
 #include <stdlib.h>
 
@@ -72,6 +73,20 @@ static enum kl_rc bind_view(
     return rc;
 }
 
+/* Checks that a view's new query keeps the names, types and order of its columns, on which clients rely. */
+static enum kl_rc check_replacement(const struct kl_table *old, const struct kl_table_def *def, struct kl_err *err) {
+    for (size_t i = 0; i < old->n_cols && !is_system(kl_slice_str(old->cols[i].name)); i++) {
+        if (i == def->n_cols || !kl_slice_eq_str(def->cols[i].name, old->cols[i].name) ||
+            def->cols[i].type.id != old->cols[i].type.id) {
+            kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_INVALID_TABLE_DEFINITION,
+                "cannot drop, rename or change the type of view column \"%s\"", old->cols[i].name);
+            kl_err_hint(err, "Add new columns at the end, or drop the view and create it again.");
+            return KL_E_INVALID_SQL;
+        }
+    }
+    return KL_OK;
+}
+
 /* Stores the view d->def in the draft catalog, and checks that it can be read. */
 static enum kl_rc create_view(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
@@ -79,8 +94,12 @@ static enum kl_rc create_view(struct kl__ddl *d, struct kl_err *err) {
         return KL_E_STALE_PLAN; /* the query may have other columns by now */
     }
 
+    const struct kl_table *old = kl_cat_table(kl__writer_current()->cat, d->def.ns, d->def.name);
+    if (old != NULL && old->type == KL_TABLE_VIEW && p->replace && kl_sql__follows_postgres(&d->stmt->session)) {
+        KL_TRY(check_replacement(old, &d->def, err));
+    }
+
     uint32_t id;
-    bool existed = kl_cat_table(kl__writer_current()->cat, d->def.ns, d->def.name) != NULL;
     enum kl_rc rc = kl_cat_create_view(d->catalog, &d->def, p->replace, kl_clock_wall_us(), &id, err);
     if (rc == KL_E_EXISTS && p->if_not_exists) {
         kl__ddl_set_message(d, "View %.*s.%.*s already exists (skipped)", KL_FMT(d->def.ns), KL_FMT(d->def.name));
@@ -90,7 +109,7 @@ static enum kl_rc create_view(struct kl__ddl *d, struct kl_err *err) {
     /* the new definition may have made the view refer to itself */
     KL_TRY(bind_view(d, kl_catalog_draft(d->catalog), d->def.ns, d->def.name, err));
     kl__ddl_set_message(d, "View %.*s.%.*s created successfully", KL_FMT(d->def.ns), KL_FMT(d->def.name));
-    return kl__ddl_audit(d, existed ? "replaced" : "");
+    return kl__ddl_audit(d, old != NULL ? "replaced" : "");
 }
 
 void kl__ddl_view_start(struct kl__ddl *d) {

@@ -13,6 +13,7 @@
 #include "catalog/routine.h"
 #include "catalog/view.h"
 #include "sql/depend/depend.h"
+#include "sql/bind/postgres_rules.h"
 
 #define DESCRIPTION_BYTES 320
 
@@ -203,6 +204,35 @@ enum kl_rc kl__ddl_update_dependents(struct kl__ddl *d, struct kl_err *err) {
         KL_ASSERT(kl_catalog_draft(d->catalog) == x.after); /* operations modify the draft in place */
     }
     return KL_OK;
+}
+
+enum kl_rc kl__ddl_check_type_change(struct kl__ddl *d, struct kl_err *err) {
+    const struct kl_plan *p = d->stmt->bound.plan;
+    if (p->table == NULL || p->alter->op != KL_ALTER_TYPE || !kl_sql__follows_postgres(&d->stmt->session)) {
+        return KL_OK;
+    }
+    int col = kl_table_col(p->table, p->alter->column);
+    struct kl_cat *cat = kl_catalog_acquire(kl__run_catalog(d->run));
+    struct kl_definitions users = {0};
+    kl_definitions_near(&users, cat, p->table);
+
+    enum kl_rc rc = KL_OK;
+    for (size_t i = 0; col >= 0 && i < users.n && rc == KL_OK; i++) {
+        const struct kl_definition *user = &users.items[i];
+        bool is_fixed = user->kind == KL_DEFINITION_VIEW || user->kind == KL_DEFINITION_POLICY ||
+                        user->kind == KL_DEFINITION_TRIGGER;
+        for (size_t k = 0; is_fixed && k < user->uses.n && rc == KL_OK; k++) {
+            const struct kl_use *use = &user->uses.items[k];
+            if (use->kind == KL_USE_COLUMN && use->column != NULL && use->table->id == p->table->id &&
+                use->column->id == p->table->cols[col].id) {
+                rc = fail_changed(user, "the type of a column that it uses cannot be altered", err);
+            }
+        }
+    }
+
+    kl_definitions_deinit(&users);
+    kl_cat_release(cat);
+    return rc;
 }
 
 enum kl_rc kl__ddl_check_restored_policies(struct kl_catalog *catalog, struct kl_err *err) {

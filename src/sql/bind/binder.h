@@ -414,6 +414,4 @@ int32_t kl_pg__leftmost(const PgQuery__Node *n);
 /* Returns true if two identifiers are equal, ignoring case. */
 bool kl_pg__same_name(const char *a, const char *b);
 
-/* ---- protecting the tables that policies read (bind_policy.c) ---- */
-
 #endif

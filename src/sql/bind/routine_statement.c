@@ -1,5 +1,6 @@
 /* Compiles the routines that a statement defines or fires: DO blocks, new functions, and triggers. See routine.h. */
 #include "sql/bind/routine_compiler.h"
+#include "sql/bind/uses.h"
 
 enum kl_rc kl_sql__compile_do(const struct kl_sql_ctx *ctx, const char *body, struct kl_arena *arena,
     const struct kl_routine **ret, struct kl_err *err) {
@@ -69,6 +70,17 @@ enum kl_rc kl_sql__check_trigger(const struct kl_sql_ctx *ctx, const struct kl_t
             (source == KL_VARIABLE_NEW && trigger->type & KL_TRIGGER_DELETE)) {
             return kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_INVALID_OBJECT_DEFINITION,
                 "a WHEN condition cannot reference OLD in an INSERT trigger, or NEW in a DELETE trigger");
+        }
+
+        size_t col = (size_t)c.routine->variables[i].position;
+        if ((source != KL_VARIABLE_NEW && source != KL_VARIABLE_OLD) || col >= t->n_cols) {
+            continue;
+        }
+        kl_uses__add_column(t, (int)col, -1);
+        if (source == KL_VARIABLE_NEW && trigger->type & KL_TRIGGER_BEFORE &&
+            t->cols[col].def.kind == KL_DEFAULT_GENERATED) {
+            return kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_INVALID_OBJECT_DEFINITION,
+                "the WHEN condition of a BEFORE trigger cannot reference a generated column of NEW");
         }
     }
     return KL_OK;

@@ -296,6 +296,11 @@ static enum kl_rc bind_definition(
         if (kl_cat_function(ctx->cat, trigger->function) == NULL) {
             return kl_fail(err, KL_E_NOT_FOUND, "function %s does not exist", text);
         }
+        for (size_t i = 0; i < t->n_cols; i++) {
+            if (kl_trigger_lists_column(trigger, t->cols[i].id)) {
+                kl_uses__add_column(t, (int)i, -1);
+            }
+        }
         use.kind = KL_USE_FUNCTION;
         use.qualifier = trigger->function.ns;
         break;

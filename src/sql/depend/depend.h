@@ -68,6 +68,8 @@ struct kl_transition {
 };
 /* Fills the empty `list` with the resolved definitions of x->before whose meaning the transition might change. */
 void kl_transition_affected(const struct kl_transition *x, struct kl_definitions *list);
+/* Fills the empty `list` with the resolved definitions that might use table t. */
+void kl_definitions_near(struct kl_definitions *list, const struct kl_cat *cat, const struct kl_table *t);
 /* Stores in *ret what a use of x->before must resolve to in x->after, with the object's new name. Returns false if the
  * object has been dropped. */
 bool kl_transition_follow(const struct kl_transition *x, const struct kl_use *use, struct kl_use *ret);

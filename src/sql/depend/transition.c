@@ -237,13 +237,11 @@ static void add_changed_names(struct words *w, const struct kl_cat *cat, const s
     }
 }
 
-void kl_transition_affected(const struct kl_transition *x, struct kl_definitions *list) {
+/* Lists and resolves the definitions that mention one of the words, and frees the words. */
+static void select_candidates(struct words changed, const struct kl_cat *cat, struct kl_definitions *list) {
     KL_ASSERT(list->n == 0);
-    struct words changed = {0};
-    add_changed_names(&changed, x->before, x->after);
-    add_changed_names(&changed, x->after, x->before);
     if (changed.has_all || changed.map.count > 0) {
-        kl_definitions_list(list, x->before);
+        kl_definitions_list(list, cat);
     }
 
     /* Move the candidates to the front. A view or function among them makes its users candidates too. */
@@ -266,7 +264,20 @@ void kl_transition_affected(const struct kl_transition *x, struct kl_definitions
     list->n = n;
 
     kl_map_deinit(&changed.map);
-    kl_definitions_resolve(list, x->before);
+    kl_definitions_resolve(list, cat);
+}
+
+void kl_transition_affected(const struct kl_transition *x, struct kl_definitions *list) {
+    struct words changed = {0};
+    add_changed_names(&changed, x->before, x->after);
+    add_changed_names(&changed, x->after, x->before);
+    select_candidates(changed, x->before, list);
+}
+
+void kl_definitions_near(struct kl_definitions *list, const struct kl_cat *cat, const struct kl_table *t) {
+    struct words name = {0};
+    add_name(&name, kl_slice_str(t->name));
+    select_candidates(name, cat, list);
 }
 
 /* ---- comparing ---- */
