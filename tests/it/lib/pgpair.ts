@@ -101,13 +101,20 @@ export class ServerPair {
     await server.createUser('ada', 'dba');
     return new ServerPair(server, postgres);
   }
-  // Connects to both servers, creates `schema` on each, and makes it the search path.
-  async connect(schema: string): Promise<Pair> {
+  async connectAs(here: string, there: string): Promise<Pair> {
     const pair = new Pair(
-      await Wire.connect(this.server, { user: 'ada' }),
-      await Wire.connect(join(this.postgres.dir, '.s.PGSQL.5432'), { user: 'postgres' }),
+      await Wire.connect(this.server, { user: here }),
+      await Wire.connect(join(this.postgres.dir, '.s.PGSQL.5432'), {
+        user: there,
+        parameters: { database: 'postgres' },
+      }),
     );
     this.wires.push(pair.here, pair.there);
+    return pair;
+  }
+  // Connects to both servers, creates `schema` on each, and makes it the search path.
+  async connect(schema: string): Promise<Pair> {
+    const pair = await this.connectAs('ada', 'postgres');
     await pair.ok(`CREATE SCHEMA ${schema}`);
     await pair.ok(`SET search_path = ${schema}`);
     return pair;
