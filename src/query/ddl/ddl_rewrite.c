@@ -285,10 +285,6 @@ static enum kl_rc change_type_and_keys(
         return KL_E_STALE_PLAN; /* the indexes have changed */
     }
     const struct kl_column *c = &x->table->cols[kl_table_col(x->table, a->column)];
-    if (using.len > 0 && c->def.kind == KL_DEFAULT_GENERATED) {
-        return kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_INVALID_TABLE_DEFINITION,
-            "USING is not allowed for generated column \"%s\"", c->name);
-    }
     KL_TRY(reject_running_build(x, c, err));
     KL_TRY(alter(x, (struct kl_alter){.op = KL_ALTER_DROP_DEPENDENTS, .column = a->column}));
     /* A cast between integers preserves the values, so the primary key and the foreign keys to it can stay. */

@@ -453,6 +453,11 @@ static enum kl_rc check_automatic_cast(struct kl_parser *p, const struct kl_colu
  * directly or through TEXT, it is dropped: that is the default conversion, which rewrites no rows. Any other expression
  * is stored in plan->text. */
 static enum kl_rc take_using(struct kl_parser *p, const struct kl_table *t, const struct kl_alter *a) {
+    if (column_of(t, a->column)->def.kind == KL_DEFAULT_GENERATED) {
+        return kl_fail_state(p->err, KL_E_INVALID_SQL, KL_STATE_INVALID_TABLE_DEFINITION,
+            "USING is not allowed for generated column \"%.*s\"", KL_FMT(a->column));
+    }
+
     const struct kl_parser start = *p;
     struct kl_declared declared;
     struct kl_type type = a->type;
