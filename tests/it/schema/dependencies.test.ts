@@ -89,7 +89,7 @@ for (const [definition, ...rejected] of [
   [view('SELECT row_to_json(u) FROM u'), 'ALTER TABLE u ADD u JSON'],
   [view("SELECT id FROM t WHERE s = ANY ('{done}')"), renameLabel],
   [view("SELECT twice(1), nextval('counter')"), 'DROP FUNCTION twice', 'DROP SEQUENCE counter'],
-  [view('SELECT 1 AS x; CREATE VIEW w AS SELECT x FROM v'), 'DROP VIEW v', 'CREATE OR REPLACE VIEW v AS SELECT 1 AS y'],
+  [view('SELECT 1 AS x; CREATE VIEW w AS SELECT x FROM v'), 'DROP VIEW v'],
   [policy('EXISTS (SELECT 1 FROM u WHERE k = id)'), 'ALTER TABLE u ADD id SERIAL', 'DROP TABLE u CASCADE'],
   [policy("s NOT IN ('done')"), renameLabel],
   [view('SELECT ulid()'), "CREATE FUNCTION ulid() RETURNS TEXT LANGUAGE sql AS 'SELECT 1::text'"],
@@ -108,6 +108,13 @@ for (const [definition, ...rejected] of [
     }
   });
 }
+
+test('a replacement cannot rename a column of a view', async () => {
+  const change = 'CREATE OR REPLACE VIEW v AS SELECT 1 AS y';
+  await setUp(view('SELECT 1 AS x; CREATE VIEW w AS SELECT x FROM v'));
+  await fails(change, '42P16');
+  await fails(`DO $$ BEGIN ${change}; END $$`, '42P16');
+});
 
 for (const drop of [
   'DROP TABLE t CASCADE',
