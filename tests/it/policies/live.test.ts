@@ -147,7 +147,7 @@ test('a row with an expensive policy check does not end a subscription, whether 
   const crowded = '(SELECT count(*) FROM members m WHERE m.room = messages.room) > 1';
   for (const policy of [`${crowded} AND ${mine}`, "body::JSON ->> 'to' = CURRENT_USER()"]) {
     await createTables(root, policy);
-    await root.ok(`INSERT INTO t.members (user_id, room) SELECT 'u' || i, 1 + i % 2 FROM generate_series(1, 6000) g(i)
+    await root.ok(`INSERT INTO t.members (user_id, room) SELECT 'u' || i, 1 + i % 2 FROM generate_series(1, 8000) g(i)
       UNION ALL SELECT 'alice', 1`);
     const copy = await watch(users[0], 'SELECT id FROM t.messages');
     const body = (to: string) => `'{"x":"' || repeat('x', 900000) || '","to":"${to}"}'`;
