@@ -43,8 +43,7 @@ static bool same(const struct entry *e, const struct kl_sink_col *cols, size_t n
     }
     for (size_t i = 0; i < n; i++) {
         const struct kl_sink_col *a = &e->cols[i], *b = &cols[i];
-        if (a->type.id != b->type.id || a->type.precision != b->type.precision || a->type.scale != b->type.scale ||
-            a->type.dim != b->type.dim || a->flags != b->flags || !kl_slice_eq(a->name, b->name)) {
+        if (!kl_type_same(a->type, b->type) || a->flags != b->flags || !kl_slice_eq(a->name, b->name)) {
             return false;
         }
     }

@@ -128,8 +128,7 @@ static void describe_change(
     if (strcmp(before->name, now->name) != 0) {
         kl_buf_printf(out, "renamed from %s", before->name);
     }
-    if (before->type.id != now->type.id || before->type.precision != now->type.precision ||
-        before->type.scale != now->type.scale || before->type.dim != now->type.dim) {
+    if (!kl_type_same(before->type, now->type)) {
         append_change(out, "type changed from ");
         kl_type_sql_name(before->type, out);
     }

@@ -9,6 +9,7 @@
 
 #include "messages/messages.h"
 #include "net/parts/parts.h"
+#include "types/array.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -85,6 +86,17 @@ static void distinguishes_columns(void **state) {
     kl_schema_cache_free(c);
 }
 
+static void distinguishes_array_elements(void **state) {
+    struct kl_schema_cache *c = kl_schema_cache_new();
+    struct kl_sink_col col = {KL_S("v"), kl_array_type(KL_TYPE(BIGINT)), 0};
+    check(c, &col, 1);
+    check(c, &col, 1);
+
+    col.type = kl_array_type(KL_TYPE(DATETIME));
+    check(c, &col, 1);
+    kl_schema_cache_free(c);
+}
+
 /* Checks more columns than the cache stores, names of many lengths, and an output buffer that is too small. */
 static void limits(void **state) {
     enum { MANY = 2000 };
@@ -120,6 +132,7 @@ int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(writes_expected_json),
         cmocka_unit_test(distinguishes_columns),
+        cmocka_unit_test(distinguishes_array_elements),
         cmocka_unit_test(limits),
     };
     int failed = cmocka_run_group_tests(tests, NULL, NULL);
