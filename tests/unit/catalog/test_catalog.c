@@ -275,6 +275,7 @@ static void alter_errors(void **state) {
         {alter_drop("zz"), KL_E_NOT_FOUND, "Column 'zz' does not exist"},
         {alter_drop("_seq"), KL_E_INVALID_SQL, "Cannot drop column '_seq': system column cannot be modified"},
         {alter_rename("body", "id"), KL_E_EXISTS, "Column 'id' already exists"},
+        {alter_rename("body", "body"), KL_E_EXISTS, "Column 'body' already exists"},
         {alter_rename("body", "_seq"), KL_E_INVALID_SQL, "Column name '_seq' is reserved and cannot be used"},
         {alter_rename("zz", "y"), KL_E_NOT_FOUND, "Column 'zz' does not exist"},
         {{.op = KL_ALTER_ACCESS, .access = KL_ACCESS_PUBLIC}, KL_E_INVALID_SQL,
@@ -292,7 +293,7 @@ static void alter_errors(void **state) {
     struct kl_alter last = alter_drop("only");
     assert_int_equal(alter("default", "single", &last, NULL), KL_E_EXEC);
     assert_err("column \"only\" is the last column and cannot be dropped");
-    struct kl_alter same = alter_rename("body", "body");
+    struct kl_alter same = {.op = KL_ALTER_DROP_DEFAULT, .column = KL_S("body")};
     uint64_t before = kl_catalog_version(world.catalog);
     assert_int_equal(alter("default", "t", &same, &version), KL_OK);
     assert_int_equal(version, 1);
