@@ -26,9 +26,7 @@ bool kl_sql__same_expr(const struct kl_expr *a, const struct kl_expr *b) {
     if (a == b || a == NULL || b == NULL) {
         return a == b;
     }
-    bool same = a->kind == b->kind && a->eval == b->eval && a->n_args == b->n_args && a->type.id == b->type.id &&
-                a->type.precision == b->type.precision && a->type.scale == b->type.scale &&
-                a->type.dim == b->type.dim && (a->type.id != KL_T_ARRAY || a->type.pg == b->type.pg) &&
+    bool same = a->kind == b->kind && a->eval == b->eval && a->n_args == b->n_args && kl_type_same(a->type, b->type) &&
                 !kl_expr_volatile(a) && same_node(a, b);
     for (uint32_t i = 0; same && i < a->n_args; i++) {
         same = kl_sql__same_expr(a->args[i], b->args[i]);
