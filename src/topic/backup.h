@@ -13,9 +13,9 @@ typedef enum kl_rc kl_visit_topic_record(void *ctx, const struct kl_op *op, stru
 struct kl_topic_record {
     enum { KL_TOPIC_MESSAGE, KL_TOPIC_SCHEMA, KL_TOPIC_START, KL_TOPIC_POSITION } kind;
     uint32_t topic, partition;
-    uint64_t offset;         /* of a message */
-    uint32_t table, version; /* of a schema */
-    struct kl_slice group;   /* of a position */
+    uint64_t offset;         /* set for KL_TOPIC_MESSAGE */
+    uint32_t table, version; /* set for KL_TOPIC_SCHEMA */
+    struct kl_slice group;   /* set for KL_TOPIC_POSITION */
 };
 /* Parses the key of an operation. Returns false unless it writes a topic's record or deletes a group's position. */
 bool kl_topic_record_parse(const struct kl_op *op, struct kl_topic_record *ret);
