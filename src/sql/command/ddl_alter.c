@@ -426,10 +426,22 @@ static const struct kl_column *column_of(const struct kl_table *t, struct kl_sli
     return &t->cols[kl_table_col(t, name)];
 }
 
+/* Fails for an identity column, which must keep its sequence and its NOT NULL constraint. */
+static enum kl_rc reject_identity(struct kl_parser *p, const struct kl_table *t, struct kl_slice column) {
+    const struct kl_column *c = column_of(t, column);
+    if (c->def.kind != KL_DEFAULT_SEQUENCE || c->def.sequence.kind == KL_SEQUENCE_SERIAL) {
+        return KL_OK;
+    }
+    kl_fail_state(p->err, KL_E_EXEC, KL_STATE_SYNTAX_ERROR, "column \"%s\" of relation \"%s\" is an identity column",
+        c->name, t->name);
+    kl_err_hint(p->err, "Run ALTER COLUMN %s DROP IDENTITY first.", c->name);
+    return KL_E_EXEC;
+}
+
 static enum kl_rc drop_not_null(struct kl_parser *p, const struct kl_table *t, struct kl_alter *a, int at) {
     a->op = KL_ALTER_DROP_NOT_NULL;
     if (column_of(t, a->column)->pk_pos == 0) {
-        return KL_OK;
+        return reject_identity(p, t, a->column);
     }
     return kl_fail_at(
         p->err, KL_E_EXEC, at, "Column '%.*s' is a PRIMARY KEY and cannot be nullable", KL_FMT(a->column));
@@ -549,18 +561,6 @@ static enum kl_rc parse_modify(struct kl_parser *p, struct kl_table *t, struct k
         a->null = KL_ALTER_NULL_YES;
     }
     return KL_OK;
-}
-
-/* Fails for an identity column, which would lose its sequence if its default were replaced. */
-static enum kl_rc reject_identity(struct kl_parser *p, const struct kl_table *t, struct kl_slice column) {
-    const struct kl_column *c = column_of(t, column);
-    if (c->def.kind != KL_DEFAULT_SEQUENCE || c->def.sequence.kind == KL_SEQUENCE_SERIAL) {
-        return KL_OK;
-    }
-    kl_fail_state(p->err, KL_E_EXEC, KL_STATE_SYNTAX_ERROR, "column \"%s\" of relation \"%s\" is an identity column",
-        c->name, t->name);
-    kl_err_hint(p->err, "Run ALTER COLUMN %s DROP IDENTITY first.", c->name);
-    return KL_E_EXEC;
 }
 
 /* Parses ALTER [COLUMN], which changes a column's nullability, default, type or identity. */
