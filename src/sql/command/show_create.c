@@ -13,9 +13,13 @@ static void put_table(struct kl_buf *out, const struct kl_table *t) {
     put_name(out, t->name);
 }
 
+static bool has_options(const struct kl_sequence *s) {
+    return s->start != 1 || s->step != 1 || s->min != 1 || s->max != INT64_MAX;
+}
+
 static void put_identity(struct kl_buf *out, const struct kl_sequence *s) {
     kl_buf_printf(out, " GENERATED %s AS IDENTITY", s->kind == KL_SEQUENCE_ALWAYS ? "ALWAYS" : "BY DEFAULT");
-    if (s->start != 1 || s->step != 1 || s->min != 1 || s->max != INT64_MAX) {
+    if (has_options(s)) {
         kl_buf_printf(out, " (START WITH %lld INCREMENT BY %lld MINVALUE %lld", (long long)s->start, (long long)s->step,
             (long long)s->min);
         kl_buf_printf(out, s->max != INT64_MAX ? " MAXVALUE %lld)" : ")", (long long)s->max);
@@ -28,7 +32,7 @@ static void put_column(struct kl_buf *out, const struct kl_table *t, const struc
     put_name(out, c->name);
     kl_buf_putc(out, ' ');
     const struct kl_sequence *s = c->def.kind == KL_DEFAULT_SEQUENCE ? &c->def.sequence : NULL;
-    bool serial = s && s->kind == KL_SEQUENCE_SERIAL && s->start == 1 && s->step == 1 && s->max == INT64_MAX;
+    bool serial = s && s->kind == KL_SEQUENCE_SERIAL;
     if (serial && c->type.id == KL_T_INT) {
         kl_buf_puts(out, "SERIAL");
     } else if (serial) {
@@ -46,6 +50,32 @@ static void put_column(struct kl_buf *out, const struct kl_table *t, const struc
     } else if (!s && c->def.kind != KL_DEFAULT_NONE) {
         kl_buf_puts(out, c->def.kind == KL_DEFAULT_GENERATED ? " " : " DEFAULT ");
         kl_default_text(&c->def, out);
+    }
+}
+
+static void put_alter_column(struct kl_buf *out, const struct kl_table *t, const struct kl_column *c) {
+    kl_buf_puts(out, ";\nALTER TABLE ");
+    put_table(out, t);
+    kl_buf_puts(out, " ALTER COLUMN ");
+    put_name(out, c->name);
+}
+
+/* Prints the statements for those properties of serial columns that CREATE TABLE cannot express. */
+static void put_serial_changes(struct kl_buf *out, const struct kl_table *t) {
+    for (const struct kl_column *c = t->cols; c < t->cols + t->n_cols; c++) {
+        const struct kl_sequence *s = &c->def.sequence;
+        if (c->def.kind != KL_DEFAULT_SEQUENCE || s->kind != KL_SEQUENCE_SERIAL) {
+            continue;
+        }
+        if (c->nullable) {
+            put_alter_column(out, t, c);
+            kl_buf_puts(out, " DROP NOT NULL");
+        }
+        if (has_options(s)) {
+            put_alter_column(out, t, c);
+            kl_buf_printf(out, " SET START WITH %lld SET INCREMENT BY %lld SET MINVALUE %lld SET MAXVALUE %lld RESTART",
+                (long long)s->start, (long long)s->step, (long long)s->min, (long long)kl_sequence_max(s, c->type));
+        }
     }
 }
 
@@ -310,6 +340,7 @@ void kl_sql_print_relation(const struct kl_table *t, struct kl_buf *out) {
     }
     put_constraints(out, t);
     put_options(out, t);
+    put_serial_changes(out, t);
     put_indexes(out, t);
     put_comments(out, t);
 }

@@ -154,6 +154,8 @@ describe('a loaded dump', () => {
       CREATE USER 'left'; DROP USER 'left';
       CREATE TABLE n.t (id SERIAL PRIMARY KEY, f FILE); INSERT INTO n.t (f) VALUES (NULL), (NULL);
       DELETE FROM n.t WHERE id = 2;
+      CREATE TABLE n.loose (a SERIAL); ALTER TABLE n.loose ALTER a DROP NOT NULL; INSERT INTO n.loose VALUES (NULL);
+      ALTER SEQUENCE n.loose_a_seq START 7 INCREMENT 3 RESTART;
       CREATE VIEW n.v1 AS SELECT id FROM n.t; USE n; CREATE VIEW v2 AS SELECT id FROM t;
       CREATE OR REPLACE VIEW v1 AS SELECT id FROM v2;
       CREATE FUNCTION top() RETURNS int STABLE LANGUAGE sql AS 'SELECT max(id) FROM n.v1';
@@ -203,6 +205,11 @@ describe('a loaded dump', () => {
   test('does not reuse the ids of deleted rows', async () => {
     await same("SELECT nextval(pg_get_serial_sequence('n.t', 'id'))", 1);
     await same("EXECUTE AS USER 'eve' (SELECT nextval(pg_get_serial_sequence('n.emptied', 'id')))", 1);
+  });
+
+  test('has serial columns that were altered', async () => {
+    await same('INSERT INTO n.loose VALUES (DEFAULT), (DEFAULT), (NULL) RETURNING a', 3);
+    await same("SELECT attidentity FROM pg_attribute WHERE attrelid = 'n.loose'::regclass", 1);
   });
 
   test('has all rows, including those that rules hide from their user', async () => {

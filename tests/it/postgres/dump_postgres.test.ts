@@ -49,7 +49,8 @@ test('PostgreSQL loads the dump and has the same rows, constraints and policies'
   const root = server.root();
   await root.all(schema);
   await root.all(`CREATE SEQUENCE tens INCREMENT 10; CREATE SHARED TABLE tenth (id INT DEFAULT nextval('tens'));
-    ALTER SEQUENCE tens OWNED BY tenth.id; INSERT INTO tenth VALUES (DEFAULT), (DEFAULT)`);
+    ALTER SEQUENCE tens OWNED BY tenth.id; INSERT INTO tenth VALUES (DEFAULT), (DEFAULT);
+    CREATE TABLE loose (a SERIAL); ALTER TABLE loose ALTER a DROP NOT NULL; INSERT INTO loose VALUES (NULL), (DEFAULT)`);
   for (const user of [root, await server.createUser('ann'), await server.createUser('bob')]) {
     await user.all("INSERT INTO app.lists (name) VALUES ('a'), ('b'); INSERT INTO app.items (list) VALUES (1), (2)");
   }
@@ -83,6 +84,7 @@ test('PostgreSQL loads the dump and has the same rows, constraints and policies'
   assert.deepEqual(await rows(all), await root.rows(all));
   assert.deepEqual(await rows('SELECT vec FROM all_types WHERE id = 5'), [['{0.1,-2,3.5}']]);
   assert.deepEqual(await rows('INSERT INTO tenth DEFAULT VALUES RETURNING id'), [['21']]);
+  assert.deepEqual(await rows('INSERT INTO loose DEFAULT VALUES RETURNING a'), [['2']]);
   await pg.ok('INSERT INTO hidden DEFAULT VALUES');
   assert.deepEqual(await rows('SELECT id FROM v1 ORDER BY id'), [['1'], ['3']]);
   const added = await rows('INSERT INTO all_types DEFAULT VALUES RETURNING id, ok, mood');
