@@ -25,10 +25,10 @@ export interface Schema {
 }
 
 /**
- * Reads the objects of the current schema from PostgreSQL. Names are quoted where necessary. The sequences of serial
+ * Reads the objects of the current schema from pg_catalog. Names are quoted where necessary. The sequences of serial
  * columns are omitted, because KalamDB renames them together with their table or column.
  */
-export async function readSchema(postgres: Wire): Promise<Schema> {
+export async function readSchema(wire: Wire): Promise<Schema> {
   const sql = `SELECT json_build_object(
     'relations', ARRAY(SELECT json_build_object('name', quote_ident(relname), 'kind', relkind,
       'columns', ARRAY(SELECT json_build_object('name', quote_ident(attname), 'type', atttypid::regtype,
@@ -46,7 +46,7 @@ export async function readSchema(postgres: Wire): Promise<Schema> {
       ORDER BY 1) ORDER BY typname), '{}') FROM pg_type t WHERE typnamespace = n.oid AND typtype = 'e'),
     'functions', ARRAY(SELECT proname FROM pg_proc WHERE pronamespace = n.oid ORDER BY 1))
     FROM pg_namespace n WHERE nspname = current_schema()`;
-  return JSON.parse((await postgres.value(sql))!);
+  return JSON.parse((await wire.value(sql))!);
 }
 
 export const USERS = ['ann', 'bob'];
@@ -63,7 +63,11 @@ class NoSuchObject extends Error {}
 export class Migrations {
   private schema!: Schema;
   private lastKey = 10;
-  constructor(private readonly random: Random) {}
+  /** With `userTables`, half of the tables are USER tables, which PostgreSQL does not accept. */
+  constructor(
+    private readonly random: Random,
+    private readonly options = { userTables: false },
+  ) {}
 
   /** Returns one DDL statement, followed by any statements that must commit together with it. */
   ddl(schema: Schema): string {
@@ -153,9 +157,14 @@ export class Migrations {
     const name = this.newName(RELATIONS);
     const columns = COLUMNS.filter(() => this.random.chance(0.45)).map((name) => ({ name, type: this.type() }));
     const rows = [1, 2, 3, 4].map((k) => `(${[k, ...columns.map((c) => this.literal(c.type))]})`);
+    const definition = `${name} (${['k int PRIMARY KEY', ...columns.map((c) => `${c.name} ${c.type}`)].join(', ')})`;
+    if (this.options.userTables && this.random.chance(0.5)) {
+      return `CREATE USER TABLE ${definition}; INSERT INTO ${name} VALUES ${rows}`;
+    }
+
     const isOpen = this.random.chance(0.4);
     return [
-      `CREATE TABLE ${name} (${['k int PRIMARY KEY', ...columns.map((c) => `${c.name} ${c.type}`)].join(', ')})`,
+      `CREATE TABLE ${definition}`,
       `INSERT INTO ${name} VALUES ${rows}`,
       `ALTER TABLE ${name} ENABLE ROW LEVEL SECURITY`,
       `CREATE POLICY ${isOpen ? 'open' : 'closed'} ON ${name} USING (${isOpen})`,
