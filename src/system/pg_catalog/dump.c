@@ -1,8 +1,6 @@
 /* Implements kalam_definitions(), which lists the steps that recreate one catalog snapshot on an empty server.
  *
- * The steps are ordered by kind, because a definition uses only earlier kinds (sql/depend/depend.h). Views also use
- * each other, so the dependency graph sorts them. Everything that could reject, change or publish a loaded row follows
- * the rows. Runs in the query pool. */
+ * objects.def determines the order of the steps. Runs in the query pool. */
 #include "system/pg_catalog/dump.h"
 #include "base/json.h"
 #include "catalog/privilege.h"
@@ -10,17 +8,17 @@
 #include "sql/command/show_create.h"
 #include "sql/depend/depend.h"
 
-void kl__dump_add(struct kl__dump *d, const char *kind, const char *ns, const char *name) {
+void kl__dump_add(struct kl__dump *d, const char *ns, const char *name) {
     struct kl__pg_rows *r = d->rows;
     d->n_rows++;
-    ROW(r, COL(step, d->n_rows), COL(phase, d->phase), COL(kind, kind),
+    ROW(r, COL(step, d->n_rows), COL(phase, d->phase), COL(kind, d->kind),
         COL(namespace_id, kl__pg_copy(r, kl_slice_str(ns))), COL(name, kl__pg_copy(r, kl_slice_str(name))),
         COL(definition, kl__pg_take_text(r)));
 }
 
 void kl__dump_omit(struct kl__dump *d, const char *kind, const char *ns, const char *name) {
-    kl__dump_add(d, kind, ns, name);
-    SET(d->rows, COL(phase, "omitted"));
+    kl__dump_add(d, ns, name);
+    SET(d->rows, COL(phase, "omitted"), COL(kind, kind));
 }
 
 void kl__dump_name(struct kl__dump *d, const char *prefix, const char *ns, const char *name) {
@@ -62,7 +60,7 @@ static void add_namespace(struct kl__dump *d, const struct kl_namespace *ns) {
         }
         kl_buf_putc(d->text, ')');
     }
-    kl__dump_add(d, "namespace", ns->name, ns->name);
+    kl__dump_add(d, ns->name, ns->name);
 }
 
 /* Adds the enum types of a namespace, in a form that PostgreSQL accepts too. */
@@ -76,7 +74,7 @@ static void add_types(struct kl__dump *d, const struct kl_namespace *ns) {
             kl_text_to_sql(kl_slice_str(type->labels[k]), d->text);
         }
         kl_buf_putc(d->text, ')');
-        kl__dump_add(d, "type", ns->name, type->name);
+        kl__dump_add(d, ns->name, type->name);
     }
 }
 
@@ -91,17 +89,18 @@ static void add_functions(struct kl__dump *d, const struct kl_namespace *ns) {
             kl_buf_slice(d->text, kl_slice_from(kl_buf_view(&sql), strlen("CREATE")));
         }
         kl_buf_deinit(&sql);
-        kl__dump_add(d, "function", ns->name, ns->functions->all[i].name);
+        kl__dump_add(d, ns->name, ns->functions->all[i].name);
     }
 }
 
-static void each_namespace(struct kl__dump *d, void (*add)(struct kl__dump *d, const struct kl_namespace *ns)) {
+static enum kl_rc each_namespace(struct kl__dump *d, void (*add)(struct kl__dump *d, const struct kl_namespace *ns)) {
     for (size_t i = 0; i < kl_cat_n_namespaces(d->cat); i++) {
         const struct kl_namespace *ns = kl_cat_namespace_at(d->cat, i);
         if (kl_temporary_number(kl_slice_str(ns->name)) == 0) {
             add(d, ns);
         }
     }
+    return KL_OK;
 }
 
 /* ---- sequences and tables ---- */
@@ -111,7 +110,7 @@ static void add_sequence(struct kl__dump *d, const struct kl_table *t) {
     kl_buf_putc(d->text, ' ');
     kl_sql_print_sequence_options(t, d->text);
     kl_buf_puts(d->text, t->type == KL_TABLE_USER ? " PER USER" : "");
-    kl__dump_add(d, "sequence", t->ns, t->name);
+    kl__dump_add(d, t->ns, t->name);
 }
 
 static void add_sequence_owner(struct kl__dump *d, const struct kl_table *t) {
@@ -123,13 +122,13 @@ static void add_sequence_owner(struct kl__dump *d, const struct kl_table *t) {
         kl__dump_name(d, " OWNED BY ", schema, owner->name);
         kl_buf_putc(d->text, '.');
         kl_name_print(column->name, d->text);
-        kl__dump_add(d, "sequence_owner", t->ns, t->name);
+        kl__dump_add(d, t->ns, t->name);
     }
 }
 
 static void add_table(struct kl__dump *d, const struct kl_table *t) {
     kl_sql_print_relation(t, d->text);
-    kl__dump_add(d, "table", t->ns, t->name);
+    kl__dump_add(d, t->ns, t->name);
 }
 
 /* Adds the step in which the client copies a table's rows, and lists the data that rows do not contain. */
@@ -149,7 +148,7 @@ static void add_rows(struct kl__dump *d, const struct kl_table *t) {
         }
     }
 
-    kl__dump_add(d, "rows", t->ns, t->name);
+    kl__dump_add(d, t->ns, t->name);
     SET(d->rows, COL(per_user, t->type == KL_TABLE_USER), COL(has_generated, has_generated),
         COL(has_rules,
             kl_table_has_revoked(t) || t->n_policies > 0 || t->options.row_security != KL_ROW_SECURITY_UNSET));
@@ -160,7 +159,7 @@ static void add_positions(struct kl__dump *d, const struct kl_table *t) {
     for (const struct kl_column *c = t->cols; kl_table_is_stored(t) && c < t->cols + t->n_cols; c++) {
         if (c->def.kind == KL_DEFAULT_SEQUENCE) {
             const char *column = kl_table_is_sequence(t) ? NULL : c->name;
-            kl__dump_add(d, "position", t->ns, t->name);
+            kl__dump_add(d, t->ns, t->name);
             SET(d->rows, COL(per_user, t->type == KL_TABLE_USER), COL(column_name, column),
                 COL(start_value, c->def.sequence.start));
         }
@@ -173,7 +172,7 @@ static void add_rules(struct kl__dump *d, const struct kl_table *t) {
     d->rows->failed |= sql.failed;
     if (sql.len > 0) {
         kl_buf_slice(d->text, kl_slice_from(kl_buf_view(&sql), strlen(";\n")));
-        kl__dump_add(d, "rules", t->ns, t->name);
+        kl__dump_add(d, t->ns, t->name);
     }
     kl_buf_deinit(&sql);
 }
@@ -181,15 +180,17 @@ static void add_rules(struct kl__dump *d, const struct kl_table *t) {
 static void add_triggers(struct kl__dump *d, const struct kl_table *t) {
     for (size_t i = 0; i < t->n_triggers; i++) {
         kl_sql_print_trigger(d->cat, t, &t->triggers[i], d->text);
-        kl__dump_add(d, "trigger", t->ns, t->name);
+        kl__dump_add(d, t->ns, t->name);
     }
 }
 
-static bool is_table(const struct kl_table *t) {
-    return t->type != KL_TABLE_SYSTEM && t->type != KL_TABLE_VIEW && !kl_table_is_sequence(t);
+static bool is_table_or_sequence(const struct kl_table *t) {
+    return t->type != KL_TABLE_SYSTEM && t->type != KL_TABLE_VIEW;
 }
 
-static void each_relation(struct kl__dump *d, bool (*matches)(const struct kl_table *t),
+static bool is_table(const struct kl_table *t) { return is_table_or_sequence(t) && !kl_table_is_sequence(t); }
+
+static enum kl_rc each_relation(struct kl__dump *d, bool (*matches)(const struct kl_table *t),
     void (*add)(struct kl__dump *d, const struct kl_table *t)) {
     for (size_t i = 0; i < kl_cat_n_tables(d->cat); i++) {
         const struct kl_table *t = kl_cat_table_at(d->cat, i);
@@ -197,6 +198,7 @@ static void each_relation(struct kl__dump *d, bool (*matches)(const struct kl_ta
             add(d, t);
         }
     }
+    return KL_OK;
 }
 
 /* ---- views ---- */
@@ -230,11 +232,11 @@ static void add_view(struct kl__dump *d, const struct kl_definition *view) {
     }
     kl_sql_print_relation(view->table, d->text);
     kl_buf_puts(d->text, switches ? ";\nUSE NAMESPACE \"default\"" : "");
-    kl__dump_add(d, "view", view->ns, view->name);
+    kl__dump_add(d, view->ns, view->name);
 }
 
 /* Adds the views in dependency order. CREATE VIEW inlines functions, so it also needs the views that they read. */
-static void add_views(struct kl__dump *d) {
+static enum kl_rc add_views(struct kl__dump *d) {
     struct kl_definitions list = {0};
     kl_definitions_list(&list, d->cat);
     for (size_t i = 0; i < list.n; i++) {
@@ -248,6 +250,7 @@ static void add_views(struct kl__dump *d) {
         }
     }
     kl_definitions_deinit(&list);
+    return KL_OK;
 }
 
 enum kl_rc kl__pg_fill_definitions(struct kl__pg_rows *r, struct kl_err *err) {
@@ -255,24 +258,14 @@ enum kl_rc kl__pg_fill_definitions(struct kl__pg_rows *r, struct kl_err *err) {
         return kl_fail(err, KL_E_PERMISSION_DENIED, "kalam_definitions() requires the role dba or system");
     }
 
-    struct kl__dump d = {.rows = r, .cat = r->catalog->cat, .text = &r->text, .phase = "before_data"};
-    each_namespace(&d, add_namespace);
-    each_namespace(&d, add_types);
-    each_relation(&d, kl_table_is_sequence, add_sequence);
-    each_relation(&d, is_table, add_table);
-
-    /* The positions are read after the rows, so that they cover the ids of all copied rows. */
-    d.phase = "data";
-    each_relation(&d, is_table, add_rows);
-    each_relation(&d, is_table, add_positions);
-    each_relation(&d, kl_table_is_sequence, add_positions);
-
-    /* Triggers follow the rules, which disable a foreign key with DISABLE TRIGGER ALL. */
-    d.phase = "after_data";
-    each_relation(&d, kl_table_is_sequence, add_sequence_owner);
-    each_namespace(&d, add_functions);
-    add_views(&d);
-    each_relation(&d, is_table, add_rules);
-    each_relation(&d, is_table, add_triggers);
-    return kl__dump_topics(&d, err);
+    struct kl__dump d = {.rows = r, .cat = r->catalog->cat, .text = &r->text, .err = err};
+#define STEP(kind_name, phase_name, function, ...)                                                                     \
+    d.kind = #kind_name;                                                                                               \
+    d.phase = #phase_name;                                                                                             \
+    KL_TRY(function(&d, ##__VA_ARGS__));
+#define PART(kind, step)
+#define OMITTED(kind)
+#define EXTERNAL(kind)
+#include "system/pg_catalog/objects.def"
+    return KL_OK;
 }

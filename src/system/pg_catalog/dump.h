@@ -7,22 +7,27 @@
 struct kl__dump {
     struct kl__pg_rows *rows;
     const struct kl_cat *cat;
-    struct kl_buf *text; /* the definition of the next row */
-    const char *phase;
+    struct kl_buf *text;      /* the definition of the next row */
+    const char *phase, *kind; /* of the current entry of objects.def */
+    struct kl_err *err;
     int64_t n_rows;
 };
 
 /* ---- dump.c ---- */
 kl__pg_fill kl__pg_fill_definitions;
-/* Appends a row of the current phase, and moves d->text into it. Copies the names. */
-void kl__dump_add(struct kl__dump *d, const char *kind, const char *ns, const char *name);
+/* Appends a row of the current phase and kind, and moves d->text into it. Copies the names. */
+void kl__dump_add(struct kl__dump *d, const char *ns, const char *name);
 /* Like kl__dump_add, but d->text describes a part of the object that a dump cannot recreate. */
 void kl__dump_omit(struct kl__dump *d, const char *kind, const char *ns, const char *name);
 /* Appends `prefix` and a qualified name to d->text. */
 void kl__dump_name(struct kl__dump *d, const char *prefix, const char *ns, const char *name);
 
 /* ---- dump_topics.c ---- */
-/* Appends the rows for topics and connectors. */
-enum kl_rc kl__dump_topics(struct kl__dump *d, struct kl_err *err);
+/* Adds the topics, without their options and sources. */
+enum kl_rc kl__dump_topics(struct kl__dump *d);
+/* Adds the options and sources of the topics. */
+enum kl_rc kl__dump_topic_options(struct kl__dump *d);
+/* Adds the connectors. */
+enum kl_rc kl__dump_connectors(struct kl__dump *d);
 
 #endif

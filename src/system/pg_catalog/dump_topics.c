@@ -73,7 +73,7 @@ static enum kl_rc add_topic(struct kl__dump *d, const struct kl_topic *t, struct
         kl__dump_name(d, may_exist ? "CREATE TOPIC IF NOT EXISTS " : "CREATE TOPIC ", t->ns, t->name);
         kl_buf_printf(d->text, " PARTITIONS %u", t->options.partitions);
     }
-    kl__dump_add(d, "topic", t->ns, t->name);
+    kl__dump_add(d, t->ns, t->name);
     return KL_OK;
 }
 
@@ -118,7 +118,7 @@ static void add_topic_options(struct kl__dump *d, const struct kl_topic *t) {
     for (size_t i = 0; i < t->n_sources; i++) {
         put_source(d, t, &t->sources[i]);
     }
-    kl__dump_add(d, "topic_options", t->ns, t->name);
+    kl__dump_add(d, t->ns, t->name);
 
     kl_buf_printf(d->text, "the messages and consumer groups of topic %s", t->qualified.ptr);
     kl__dump_omit(d, "messages", t->ns, t->name);
@@ -152,7 +152,7 @@ static enum kl_rc add_connector(void *ctx, const struct kl_connector *c, struct 
         kl_text_to_sql(kl_slice_str(dead_letter), d->text);
         kl_buf_putc(d->text, ')');
     }
-    kl__dump_add(d, "connector", ns, name);
+    kl__dump_add(d, ns, name);
 
     kl_buf_printf(d->text, "the secrets%s and position of connector %s%s",
         strpbrk(c->address, "?#") != NULL ? ", URL query" : "", c->name,
@@ -161,12 +161,20 @@ static enum kl_rc add_connector(void *ctx, const struct kl_connector *c, struct 
     return KL_OK;
 }
 
-enum kl_rc kl__dump_topics(struct kl__dump *d, struct kl_err *err) {
+enum kl_rc kl__dump_topics(struct kl__dump *d) {
     for (size_t i = 0; i < kl_cat_n_topics(d->cat); i++) {
-        KL_TRY(add_topic(d, kl_cat_topic_at(d->cat, i), err));
+        KL_TRY(add_topic(d, kl_cat_topic_at(d->cat, i), d->err));
     }
+    return KL_OK;
+}
+
+enum kl_rc kl__dump_topic_options(struct kl__dump *d) {
     for (size_t i = 0; i < kl_cat_n_topics(d->cat); i++) {
         add_topic_options(d, kl_cat_topic_at(d->cat, i));
     }
-    return kl_connectors_each(d->rows->catalog->engine->options.store, NULL, add_connector, d, err);
+    return KL_OK;
+}
+
+enum kl_rc kl__dump_connectors(struct kl__dump *d) {
+    return kl_connectors_each(d->rows->catalog->engine->options.store, NULL, add_connector, d, d->err);
 }
