@@ -110,7 +110,6 @@ static bool is_omitted(const struct kl_dump *d, const json_t *step) {
 static enum kl_rc put_script(struct kl_dump *d, struct kl_err *err) {
     kl_buf_printf(&d->out, "-- kalam dump%s%s: restore with \"kalam -f FILE\" on an empty server\n",
         d->only_namespace ? " " : "", d->only_namespace ? d->only_namespace : "");
-    kl_dump__users(d);
 
     size_t i;
     json_t *step;
@@ -132,9 +131,6 @@ static enum kl_rc put_script(struct kl_dump *d, struct kl_err *err) {
         fprintf(stderr, "Warning: to load this dump, set limits.max_sql_bytes to at least %zu.\n", d->longest_insert);
     }
 
-    /* The queries come last, because users wrote them, and the script stops at its first error. */
-    KL_TRY(kl_dump__storage_limits(d, err));
-    KL_TRY(kl_dump__standing_queries(d, err));
     return kl_dump__flush(d, err);
 }
 
@@ -157,7 +153,7 @@ static enum kl_rc count_rows(struct kl_dump *d, const char *from, long long *ret
 static enum kl_rc load(struct kl_dump *d, struct kl_err *err) {
     KL_TRY(kl_dump__query(d->cli, "SELECT * FROM kalam_definitions() ORDER BY step", &d->steps, err));
     KL_TRY(kl_dump__query(d->cli,
-        "SELECT *, user_id = CURRENT_USER AS is_caller, " IS_READABLE " AS is_readable "
+        "SELECT user_id, user_id = CURRENT_USER AS is_caller, " IS_READABLE " AS is_readable "
         "FROM system.users WHERE deleted_at IS NULL ORDER BY user_id",
         &d->users, err));
 

@@ -11,7 +11,7 @@ struct kl_dump {
     FILE *file;
     struct kl_buf out;
     struct kl_reply steps;     /* the result of kalam_definitions() */
-    struct kl_reply users;     /* the active accounts, with the additional columns is_caller and is_readable */
+    struct kl_reply users;     /* the active accounts, with the columns user_id, is_caller and is_readable */
     struct kl_buf documents;   /* paths of the documents of the current INSERT */
     size_t longest_insert;     /* in bytes */
     size_t n_tables;           /* number of tables and views written */
@@ -47,7 +47,7 @@ bool kl_dump__includes_step(const struct kl_dump *d, const json_t *step);
 bool kl_dump__step_is(const struct kl_dump *d, const json_t *step, const char *kind);
 /* Returns the quoted, qualified name of a step's object. The caller frees it. */
 char *kl_dump__step_name(const struct kl_dump *d, const json_t *step);
-/* Writes the statements of a step, if it has any. */
+/* Writes the statements of a step in the output format, if it has any. */
 void kl_dump__definition(struct kl_dump *d, const json_t *step);
 
 typedef enum kl_rc kl_dump_visit(struct kl_dump *d, const struct kl_dump_partition *part, struct kl_err *err);
@@ -69,16 +69,6 @@ void kl_dump__sequence(const struct kl_dump *d, const json_t *step, struct kl_sl
 /* Reads the position of a sequence in one partition. */
 enum kl_rc kl_dump__read_position(
     struct kl_dump *d, const struct kl_dump_partition *part, struct kl_dump_position *ret, struct kl_err *err);
-
-/* ---- dump_users.c ---- */
-/* Writes CREATE USER, without a password, for every account except root. */
-void kl_dump__users(struct kl_dump *d);
-/* Writes the users' storage limits. They must follow the rows, which may already exceed them. A default limit is
- * written too, because CREATE USER would create the account without one. */
-enum kl_rc kl_dump__storage_limits(struct kl_dump *d, struct kl_err *err);
-/* Writes the standing queries of the dumped topics in creation order, except for broken ones and those of dropped
- * users. */
-enum kl_rc kl_dump__standing_queries(struct kl_dump *d, struct kl_err *err);
 
 /* ---- dump_postgres.c ---- */
 /* Writes the whole dump as a script for psql. The caller must have loaded d->steps and d->users. */

@@ -35,7 +35,9 @@ bool kl_dump__flag(const struct kl_reply *reply, const json_t *row, const char *
 bool kl_dump__includes_step(const struct kl_dump *d, const json_t *step) {
     const char *space = kl_dump__text(&d->steps, step, "namespace_id");
     bool is_ledger = strcmp(space, "dba") == 0 && strcmp(kl_dump__text(&d->steps, step, "name"), "migrations") == 0;
-    return kl_dump__includes(d, space) || (is_ledger && d->only_namespace == NULL && !d->cli->options.copy.postgres);
+    bool is_account = space[0] == '\0';
+    return is_account || kl_dump__includes(d, space) ||
+           (is_ledger && d->only_namespace == NULL && !d->cli->options.copy.postgres);
 }
 
 bool kl_dump__step_is(const struct kl_dump *d, const json_t *step, const char *kind) {
@@ -50,7 +52,8 @@ char *kl_dump__step_name(const struct kl_dump *d, const json_t *step) {
 }
 
 void kl_dump__definition(struct kl_dump *d, const json_t *step) {
-    const char *sql = kl_dump__text(&d->steps, step, "definition");
+    const char *sql =
+        kl_dump__text(&d->steps, step, d->cli->options.copy.postgres ? "postgres_definition" : "definition");
     if (sql[0] != '\0') {
         kl_buf_printf(&d->out, "\n%s;\n", sql);
     }

@@ -138,23 +138,6 @@ static enum kl_rc put_copy(struct kl_dump *d, const json_t *step, struct kl_err 
 
 /* ---- sequences ---- */
 
-/* Writes the standalone sequences. */
-static enum kl_rc put_sequences(struct kl_dump *d, struct kl_err *err) {
-    struct kl_reply list = {0};
-    size_t i;
-    json_t *row;
-    enum kl_rc rc = kl_dump__query(
-        d->cli, "SELECT namespace_id, sequence_name AS name, options FROM system.sequences ORDER BY 1, 2", &list, err);
-    KL_DUMP_EACH_ROW(&list, i, row) {
-        if (kl_dump__includes(d, kl_dump__text(&list, row, "namespace_id"))) {
-            kl_autofree char *name = postgres_name(&list, row);
-            kl_buf_printf(&d->out, "CREATE SEQUENCE %s %s;\n", name, kl_dump__text(&list, row, "options"));
-        }
-    }
-    kl_reply_deinit(&list);
-    return rc;
-}
-
 /* Writes a statement that advances a sequence to its position in one partition. PostgreSQL has one counter for all
  * users, so the statement never moves it back. */
 static enum kl_rc put_position(struct kl_dump *d, const struct kl_dump_partition *part, struct kl_err *err) {
@@ -326,23 +309,15 @@ static enum kl_rc put_script(struct kl_dump *d, struct deferred *later, struct k
     json_t *step;
     kl_buf_puts(&d->out, head);
     KL_DUMP_EACH_ROW(&d->steps, i, step) {
-        const char *name = kl_dump__text(&d->steps, step, "name");
-        if (kl_dump__step_is(d, step, "namespace") && strcmp(name, "default") != 0) {
-            kl_buf_printf(&d->out, "CREATE SCHEMA IF NOT EXISTS \"%s\";\n", name);
-        }
-    }
-    KL_TRY(put_sequences(d, err));
-
-    KL_DUMP_EACH_ROW(&d->steps, i, step) {
-        if (kl_dump__step_is(d, step, "type") || kl_dump__step_is(d, step, "sequence_owner")) {
-            kl_dump__definition(d, step);
-        } else if (kl_dump__step_is(d, step, "table") || kl_dump__step_is(d, step, "view")) {
+        if (kl_dump__step_is(d, step, "table") || kl_dump__step_is(d, step, "view")) {
             KL_TRY(put_table(d, step, later, err));
         } else if (kl_dump__step_is(d, step, "rows")) {
             KL_TRY(put_copy(d, step, err));
         } else if (kl_dump__step_is(d, step, "topic")) {
             kl_buf_printf(&d->out, "-- Topic %s.%s has no equivalent in PostgreSQL.\n",
                 kl_dump__text(&d->steps, step, "namespace_id"), kl_dump__text(&d->steps, step, "name"));
+        } else if (kl_dump__includes_step(d, step)) {
+            kl_dump__definition(d, step);
         }
     }
 

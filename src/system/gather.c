@@ -8,6 +8,7 @@
 #include "storage/shard/routing.h"
 #include "system/gather.h"
 
+#include "catalog/pg_relations.h"
 #include <stdlib.h>
 
 #define COLUMNS_MAX 32
@@ -47,7 +48,9 @@ static const struct gathered *find_table(uint32_t relation) {
     return NULL;
 }
 
-bool kl__system_is_gathered(const struct kl_engine *e, uint32_t relation) {
+bool kl__system_is_gathered(const struct kl_engine *e, const struct kl_table *t) {
+    bool reads_queries = kl_table_is_pg_relation(t) && strcmp(t->name, "kalam_definitions") == 0;
+    uint32_t relation = reads_queries ? KL_SYS_TOPIC_QUERIES : t->id;
     return kl__has_other_groups(e) && find_table(relation) != NULL;
 }
 

@@ -5,7 +5,7 @@
 #include "system/system_internal.h"
 
 /* Returns true if a scan of the table contacts other groups, and therefore blocks. */
-bool kl__system_is_gathered(const struct kl_engine *e, uint32_t relation);
+bool kl__system_is_gathered(const struct kl_engine *e, const struct kl_table *t);
 /* Appends the rows of all groups to `r`. Fails, and names the group, if one is unavailable. */
 enum kl_rc kl__sys_gather(struct kl__sys *r, const struct kl_table *t, struct kl_err *err);
 extern const struct kl_peer_source kl__gather_service;

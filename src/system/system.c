@@ -55,7 +55,7 @@ enum kl_rc kl__system_scan(const struct kl__system_reader *reader, const struct 
         .arena = scan->arena,
         .width = t->n_cols};
     kl__sys_users_init(&r.users, path, ev);
-    if (!kl__system_is_gathered(r.engine, t->id)) {
+    if (!kl__system_is_gathered(r.engine, t)) {
         return kl__sys_open_local(&r, reader, scan, ret, err);
     }
     KL_TRY(kl__sys_gather(&r, t, err));

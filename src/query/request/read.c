@@ -87,16 +87,16 @@ static enum kl_rc open_rows(struct kl__run *r, struct kl_table *t, const struct 
         *ret = kl__rows_source(r->stmts[t->id - KL_ROWS_TABLE_BASE].rows, scan->slots, scan->n_slots);
         return KL_OK;
     }
+    if (t->type == KL_TABLE_SYSTEM && kl__system_is_gathered(r->engine, t) &&
+        (r->on_loop || (r->writer != NULL && !kl__writer_may_wait(r->writer)))) {
+        return KL_E_COSTLY;
+    }
     if (kl_table_is_pg_relation(t)) {
         return kl__pg_catalog_scan(r->pg_catalog, t, scan->slots, scan->n_slots, ret, err);
     }
     scan->table = t;
     scan->until = &r->ctx.until;
     if (t->type == KL_TABLE_SYSTEM) {
-        if (kl__system_is_gathered(r->engine, t->id) &&
-            (r->on_loop || (r->writer != NULL && !kl__writer_may_wait(r->writer)))) {
-            return KL_E_COSTLY;
-        }
         scan->filter_ranges = kl__path_ranges(r->engine, t, path, ev, NULL);
         return kl__system_scan(
             &(struct kl__system_reader){r->engine, kl__run_catalog(r), r->ctx.session, r->remote_rows}, scan, path, ev,

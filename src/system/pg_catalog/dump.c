@@ -12,8 +12,8 @@ void kl__dump_add(struct kl__dump *d, const char *ns, const char *name) {
     struct kl__pg_rows *r = d->rows;
     d->n_rows++;
     ROW(r, COL(step, d->n_rows), COL(phase, d->phase), COL(kind, d->kind),
-        COL(namespace_id, kl__pg_copy(r, kl_slice_str(ns))), COL(name, kl__pg_copy(r, kl_slice_str(name))),
-        COL(definition, kl__pg_take_text(r)));
+        COL(namespace_id, ns != NULL ? kl__pg_copy(r, kl_slice_str(ns)) : kl_val_null(KL_T_TEXT)),
+        COL(name, kl__pg_copy(r, kl_slice_str(name))), COL(definition, kl__pg_take_text(r)));
 }
 
 void kl__dump_omit(struct kl__dump *d, const char *kind, const char *ns, const char *name) {
@@ -26,6 +26,13 @@ void kl__dump_name(struct kl__dump *d, const char *prefix, const char *ns, const
     kl_name_print(ns, d->text);
     kl_buf_putc(d->text, '.');
     kl_name_print(name, d->text);
+}
+
+/* Adds a step whose definition PostgreSQL accepts too. */
+static void add_portable(struct kl__dump *d, const char *ns, const char *name) {
+    struct kl_val sql = kl__pg_copy(d->rows, kl_buf_view(d->text));
+    kl__dump_add(d, ns, name);
+    SET(d->rows, COL(postgres_definition, sql));
 }
 
 /* ---- namespaces, types and functions ---- */
@@ -61,6 +68,11 @@ static void add_namespace(struct kl__dump *d, const struct kl_namespace *ns) {
         kl_buf_putc(d->text, ')');
     }
     kl__dump_add(d, ns->name, ns->name);
+
+    if (strcmp(ns->name, "default") != 0) {
+        kl_buf_printf(d->text, "CREATE SCHEMA IF NOT EXISTS \"%s\"", ns->name);
+        SET(d->rows, COL(postgres_definition, kl__pg_take_text(d->rows)));
+    }
 }
 
 /* Adds the enum types of a namespace, in a form that PostgreSQL accepts too. */
@@ -74,7 +86,7 @@ static void add_types(struct kl__dump *d, const struct kl_namespace *ns) {
             kl_text_to_sql(kl_slice_str(type->labels[k]), d->text);
         }
         kl_buf_putc(d->text, ')');
-        kl__dump_add(d, ns->name, type->name);
+        add_portable(d, ns->name, type->name);
     }
 }
 
@@ -111,6 +123,10 @@ static void add_sequence(struct kl__dump *d, const struct kl_table *t) {
     kl_sql_print_sequence_options(t, d->text);
     kl_buf_puts(d->text, t->type == KL_TABLE_USER ? " PER USER" : "");
     kl__dump_add(d, t->ns, t->name);
+
+    kl_buf_printf(d->text, "CREATE SEQUENCE \"%s\".\"%s\" ", strcmp(t->ns, "default") == 0 ? "public" : t->ns, t->name);
+    kl_sql_print_sequence_options(t, d->text);
+    SET(d->rows, COL(postgres_definition, kl__pg_take_text(d->rows)));
 }
 
 static void add_sequence_owner(struct kl__dump *d, const struct kl_table *t) {
@@ -122,7 +138,7 @@ static void add_sequence_owner(struct kl__dump *d, const struct kl_table *t) {
         kl__dump_name(d, " OWNED BY ", schema, owner->name);
         kl_buf_putc(d->text, '.');
         kl_name_print(column->name, d->text);
-        kl__dump_add(d, t->ns, t->name);
+        add_portable(d, t->ns, t->name);
     }
 }
 
@@ -265,7 +281,6 @@ enum kl_rc kl__pg_fill_definitions(struct kl__pg_rows *r, struct kl_err *err) {
     KL_TRY(function(&d, ##__VA_ARGS__));
 #define PART(kind, step)
 #define OMITTED(kind)
-#define EXTERNAL(kind)
 #include "system/pg_catalog/objects.def"
     return KL_OK;
 }

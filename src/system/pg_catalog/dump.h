@@ -15,7 +15,7 @@ struct kl__dump {
 
 /* ---- dump.c ---- */
 kl__pg_fill kl__pg_fill_definitions;
-/* Appends a row of the current phase and kind, and moves d->text into it. Copies the names. */
+/* Appends a row of the current phase and kind, and moves d->text into it. Copies the names. `ns` may be NULL. */
 void kl__dump_add(struct kl__dump *d, const char *ns, const char *name);
 /* Like kl__dump_add, but d->text describes a part of the object that a dump cannot recreate. */
 void kl__dump_omit(struct kl__dump *d, const char *kind, const char *ns, const char *name);
@@ -29,5 +29,13 @@ enum kl_rc kl__dump_topics(struct kl__dump *d);
 enum kl_rc kl__dump_topic_options(struct kl__dump *d);
 /* Adds the connectors. */
 enum kl_rc kl__dump_connectors(struct kl__dump *d);
+
+/* ---- dump_users.c ---- */
+/* Adds every active account except root, without its password. */
+enum kl_rc kl__dump_users(struct kl__dump *d);
+/* Adds the storage limits of the accounts. */
+enum kl_rc kl__dump_storage_limits(struct kl__dump *d);
+/* Adds the standing queries, except for those of dropped users. Blocks in a sharded cluster. */
+enum kl_rc kl__dump_standing_queries(struct kl__dump *d);
 
 #endif

@@ -56,7 +56,10 @@ test('a dump loads into an empty server, which then produces the same dump', asy
   assert.match(text, /causes = 'undo'/);
   assert.match(text, /DISABLE TRIGGER ALL.*DISABLE TRIGGER "?idle/s);
   kalam(two, '-f', join(one.dir, 'all.sql'));
-  assert.equal(kalam(two, 'dump').replaceAll(' -- had a password', ''), text.replaceAll(' -- had a password', ''));
+  assert.equal(
+    kalam(two, 'dump').replaceAll(' /* had a password */', ''),
+    text.replaceAll(' /* had a password */', ''),
+  );
 
   await two.root().all("ALTER USER 'uma' SET PASSWORD 'Long-Enough-7!'");
   const again = await two.login('uma');
@@ -151,7 +154,7 @@ describe('a loaded dump', () => {
     const root = one.root();
     const eve = await one.createUser('eve');
     await root.all(`CREATE NAMESPACE n; ALTER NAMESPACE n SET OPTIONS (team = 'it''s', size = 2); CREATE NAMESPACE gone;
-      CREATE USER 'left'; DROP USER 'left';
+      CREATE USER 'left'; DROP USER 'left'; CREATE USER 'vip'; ALTER USER vip SET STORAGE LIMIT NONE;
       CREATE TABLE n.t (id SERIAL PRIMARY KEY, f FILE); INSERT INTO n.t (f) VALUES (NULL), (NULL);
       DELETE FROM n.t WHERE id = 2;
       CREATE TABLE n.loose (a SERIAL); ALTER TABLE n.loose ALTER a DROP NOT NULL; INSERT INTO n.loose VALUES (NULL);
@@ -221,6 +224,7 @@ describe('a loaded dump', () => {
   test('has the standing queries and storage limits of users', async () => {
     await same('SELECT name, user_id, query FROM system.topic_queries ORDER BY 1', 3);
     await same('SELECT user_id, limit_bytes FROM system.quotas', 1);
+    assert.match(script, /'vip' SET STORAGE LIMIT NONE/);
   });
 
   test('has paused connectors without their secrets', async () => {

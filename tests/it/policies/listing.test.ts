@@ -143,7 +143,7 @@ CREATE POLICY "Members ""read""; all." ON s.posts FOR SELECT TO anon, authentica
   t.after(() => other.stop());
   kalam(server, 'dump', '-o', 'all.sql');
   kalam(other, '-f', join(server.dir, 'all.sql'));
-  assert.equal(kalam(other, 'dump'), kalam(server, 'dump').replaceAll(' -- had a password', ''));
+  assert.equal(kalam(other, 'dump'), kalam(server, 'dump').replaceAll(' /* had a password */', ''));
   assert.deepEqual(await other.root().rows("EXECUTE AS USER 'ann' (SELECT id FROM s.posts)"), [[1]]);
   await other.root().fail("EXECUTE AS USER 'ann' (INSERT INTO s.members VALUES ('ann', 2))");
 });
