@@ -74,12 +74,15 @@ enum kl_rc kl_copy__read_table(struct kl_cli *cli, const char *owner, struct kl_
 /* Returns true if the table is a STREAM table. The check uses EXPLAIN, which every role may run. */
 bool kl_copy__is_in_memory(struct kl_cli *cli, struct kl_slice name);
 
+#define KL_COPY_TEXT_MAX (16 * KL_COPY_ROW_MAX) /* limit for the text form of one stored value, in bytes */
+
 /* A cursor over rows fetched from the server (copy_pages.c). Before opening it, the caller sets `cli`, `owner`, and
  * either `query`, or `table` with the optional `where` and `columns`. */
 struct kl_copy_pages {
     struct kl_cli *cli;
     const char *owner;
-    bool all_users; /* reads the pages with EXECUTE AS ALL USERS; `where` must then select one user */
+    bool all_users;    /* reads the pages with EXECUTE AS ALL USERS; `where` must then select one user */
+    bool accepts_text; /* a row that exceeds the limit of a response is returned with its long values as strings */
     struct kl_slice query;
     struct kl_slice table, where;   /* `where` is the filter condition, or empty */
     struct kl_copy_columns columns; /* columns of the returned rows; leave empty to select all of them */

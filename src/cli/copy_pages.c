@@ -2,10 +2,13 @@
  *
  * A table is read with keyset pagination, so its size is not limited: each page starts after the last key of the
  * previous page. Tables without a primary key are paged by _seq, and so are STREAM tables, whose keys may repeat. A
- * view has neither a key nor _seq, so it is fetched as one page. */
+ * view has neither a key nor _seq, so it is fetched as one page.
+ *
+ * A single row can exceed the limit of a response, because JSON expands it. Its values are then read in pieces. */
 #include "cli/copy.h"
 
 #define PAGE_ROWS 20000
+#define PIECE_CHARS ((size_t)4 << 20)
 
 static void put_names(const struct kl_copy_columns *c, struct kl_buf *sql) {
     for (size_t i = 0; i < c->n; i++) {
@@ -14,12 +17,21 @@ static void put_names(const struct kl_copy_columns *c, struct kl_buf *sql) {
     }
 }
 
-/* Appends the SELECT statement for the next page. The key columns are selected after the requested columns. */
-static void put_page(struct kl_copy_pages *p, struct kl_buf *sql) {
-    kl_buf_puts(sql, "SELECT ");
-    put_names(&p->columns, sql);
+static bool may_be_long(struct kl_type type) { return kl_type_is_varlen(type.id) && !kl_type_is_reference(type.id); }
+
+/* Appends the SELECT statement for the next page. The key columns are selected after the requested columns. With
+ * `only_lengths`, each value that may be long is replaced by the length of its text, and the last column is _seq. */
+static void put_page(struct kl_copy_pages *p, bool only_lengths, struct kl_buf *sql) {
+    for (size_t i = 0; i < p->columns.n; i++) {
+        bool is_replaced = only_lengths && may_be_long(p->columns.all[i].type);
+        kl_buf_printf(sql, "%s%s", i > 0 ? ", " : "SELECT ", is_replaced ? "length(" : "");
+        kl_name_to_sql(kl_slice_str(p->columns.all[i].name), sql);
+        kl_buf_puts(sql, is_replaced ? "::TEXT) AS \"?length?\"" : "");
+    }
     kl_buf_puts(sql, p->keys.n > 0 ? ", " : "");
     put_names(&p->keys, sql);
+    kl_buf_puts(sql, only_lengths ? ", _seq" : "");
+
     kl_buf_printf(sql, " FROM %.*s", KL_FMT(p->table));
     /* The newline before the parenthesis ends a -- comment that the user's condition may end with. */
     if (p->where.len > 0) {
@@ -62,27 +74,98 @@ static enum kl_rc page_error(struct kl_copy_pages *p, struct kl_err *err) {
     return KL_E_EXEC;
 }
 
-/* Fetches the next page into p->page. If the response would exceed the server's size limit, halves the page size and
- * retries. */
-static enum kl_rc fetch_page(struct kl_copy_pages *p, struct kl_err *err) {
-    for (;;) {
-        struct kl_buf sql = {0};
-        kl_reply_deinit(&p->page);
-        if (p->query.len > 0) {
-            kl_buf_slice(&sql, p->query);
-        } else {
-            kl_buf_puts(&sql, p->all_users ? "EXECUTE AS ALL USERS (" : "");
-            put_page(p, &sql);
-            kl_buf_puts(&sql, p->all_users ? ")" : "");
+/* Runs a query for the cursor's user, and replaces *reply. */
+static enum kl_rc run_query(struct kl_copy_pages *p, struct kl_slice sql, struct kl_reply *reply, struct kl_err *err) {
+    kl_autofree char *wrapped = p->all_users ? kl_xprintf("EXECUTE AS ALL USERS (%.*s)", KL_FMT(sql)) : NULL;
+    kl_reply_deinit(reply);
+    return kl_copy__query(p->cli, p->owner, wrapped != NULL ? kl_slice_str(wrapped) : sql, reply, err);
+}
+
+static enum kl_rc request_page(struct kl_copy_pages *p, bool only_lengths, struct kl_err *err) {
+    struct kl_buf sql = {0};
+    if (p->query.len > 0) {
+        kl_buf_slice(&sql, p->query);
+    } else {
+        put_page(p, only_lengths, &sql);
+    }
+    enum kl_rc rc = run_query(p, kl_buf_view(&sql), &p->page, err);
+    kl_buf_deinit(&sql);
+    return rc;
+}
+
+/* Replaces the length in one column of a row by the text of the value. Selecting by _seq ensures that all pieces belong
+ * to the same version of the row. */
+static enum kl_rc fetch_value(struct kl_copy_pages *p, json_t *row, size_t column, struct kl_err *err) {
+    const char *seq = json_string_value(json_array_get(row, json_array_size(row) - 1));
+    size_t length = (size_t)json_integer_value(json_array_get(row, column)), piece_chars = PIECE_CHARS;
+    struct kl_slice where = p->where.len > 0 ? p->where : KL_S("TRUE");
+    struct kl_buf sql = {0}, text;
+    struct kl_reply reply = {0};
+    enum kl_rc rc = KL_OK;
+    kl_buf_init(&text, KL_COPY_TEXT_MAX);
+
+    for (size_t at = 0; rc == KL_OK && at < length;) {
+        kl_buf_clear(&sql);
+        kl_buf_puts(&sql, "SELECT substr(");
+        kl_name_to_sql(kl_slice_str(p->columns.all[column].name), &sql);
+        kl_buf_printf(&sql, "::TEXT, %zu, %zu) AS piece FROM %.*s WHERE _seq = %s AND (%.*s\n)", at + 1, piece_chars,
+            KL_FMT(p->table), seq != NULL ? seq : "NULL", KL_FMT(where));
+        rc = run_query(p, kl_buf_view(&sql), &reply, err);
+        if (rc != KL_OK) {
+            break;
         }
-        enum kl_rc rc = kl_copy__query(p->cli, p->owner, kl_buf_view(&sql), &p->page, err);
-        kl_buf_deinit(&sql);
-        KL_TRY(rc);
+
+        const json_t *piece = kl_cli__cell(json_array_get(reply.results, 0), "piece");
+        if (json_is_string(piece)) {
+            kl_cli__cell_text(piece, KL_TYPE(TEXT), &text);
+            at += piece_chars;
+        } else if (is_too_large(&reply) && piece_chars > 1) {
+            piece_chars /= 2;
+        } else {
+            rc = kl_fail(err, KL_E_EXEC, "cannot read a large row: %s",
+                reply.failed ? reply.message : "it was changed concurrently");
+        }
+    }
+
+    if (rc == KL_OK &&
+        (text.failed || json_array_set_new(row, column, json_stringn(text.len > 0 ? text.data : "", text.len)) != 0)) {
+        rc = kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
+    kl_reply_deinit(&reply);
+    kl_buf_deinit(&text);
+    kl_buf_deinit(&sql);
+    return rc;
+}
+
+/* Fetches a page that consists of one row, whose long values become strings. */
+static enum kl_rc fetch_large_row(struct kl_copy_pages *p, struct kl_err *err) {
+    KL_TRY(request_page(p, true, err));
+    if (p->page.failed) {
+        return page_error(p, err);
+    }
+    json_t *row = json_array_get(json_object_get(json_array_get(p->page.results, 0), "rows"), 0);
+    for (size_t i = 0; row != NULL && i < p->columns.n; i++) {
+        if (may_be_long(p->columns.all[i].type) && !json_is_null(json_array_get(row, i))) {
+            KL_TRY(fetch_value(p, row, i, err));
+        }
+    }
+    return KL_OK;
+}
+
+/* Fetches the next page into p->page. If the response would exceed the server's size limit, retries with fewer rows.
+ * The pages grow again afterward, so that one large row does not slow down the rest of the table. */
+static enum kl_rc fetch_page(struct kl_copy_pages *p, struct kl_err *err) {
+    p->page_rows = KL_MIN(p->page_rows + p->page_rows / 4 + 1, (size_t)PAGE_ROWS);
+    for (;;) {
+        KL_TRY(request_page(p, false, err));
         if (!p->page.failed) {
             return KL_OK;
         }
-        if (p->keys.n == 0 || p->page_rows == 1 || !is_too_large(&p->page)) {
+        if (p->keys.n == 0 || !is_too_large(&p->page)) {
             return page_error(p, err);
+        }
+        if (p->page_rows == 1) {
+            return p->accepts_text ? fetch_large_row(p, err) : page_error(p, err);
         }
         p->page_rows /= 2;
     }

@@ -12,23 +12,27 @@
 
 #define STATEMENT_ROWS 500
 #define STATEMENT_BYTES ((size_t)256 << 10)
-#define DEFAULT_MAX_SQL_BYTES ((size_t)1 << 20)
+#define SHORT_VALUE_BYTES 128
+#define SCRIPT_BYTES ((uint64_t)1 << 30)
+#define PIECES "\"default\".kalam_dump_pieces"
 
 /* ---- rows ---- */
 
+/* Appends a cell as an SQL literal. */
 static void put_cell(struct kl_buf *out, const json_t *cell, struct kl_type type) {
     struct kl_buf text;
     if (json_is_null(cell)) {
         kl_buf_puts(out, "NULL");
         return;
     }
-    kl_buf_init(&text, 4 * KL_COPY_ROW_MAX);
+    kl_buf_init(&text, KL_COPY_TEXT_MAX);
     kl_cli__cell_text(cell, type, &text);
     if (kl_type_is_integer(type.id) || type.id == KL_T_DECIMAL || type.id == KL_T_BOOLEAN) {
         kl_buf_slice(out, kl_buf_view(&text));
     } else {
         kl_text_to_sql(kl_buf_view(&text), out);
     }
+    out->failed |= text.failed;
     kl_buf_deinit(&text);
 }
 
@@ -49,10 +53,63 @@ static void put_head(struct kl_dump *d, const struct kl_copy_pages *p, bool over
         kl_buf_puts(&d->out, i > 0 ? ", " : "");
         kl_name_to_sql(kl_slice_str(p->columns.all[i].name), &d->out);
     }
-    kl_buf_puts(&d->out, overrides ? ") OVERRIDING SYSTEM VALUE VALUES" : ") VALUES");
+    kl_buf_puts(&d->out, overrides ? ") OVERRIDING SYSTEM VALUE" : ")");
 }
 
-/* Writes the rows of one partition as batched INSERT statements, each followed by its documents. */
+/* Writes the statements that store the text of one column in the table PIECES. */
+static void put_pieces(struct kl_dump *d, const struct kl_dump_partition *part, size_t column, struct kl_slice text) {
+    for (size_t n = 0; text.len > 0; n++) {
+        struct kl_slice piece = kl_utf8_cut(text, STATEMENT_BYTES);
+        const char *end = start_statement(d, part);
+        kl_buf_printf(&d->out, "INSERT INTO " PIECES " VALUES (%zu, %zu, ", column, n);
+        kl_text_to_sql(piece, &d->out);
+        kl_buf_printf(&d->out, ")%s", end);
+        text = kl_slice_from(text, piece.len);
+    }
+}
+
+/* Writes a row that is too long for one statement. Its long values are loaded into a scratch table, from which a single
+ * INSERT assembles them, so that constraints see only the complete row. COPY is no alternative, because the text of a
+ * row can exceed its limit too. */
+static void put_long_row(
+    struct kl_dump *d, const struct kl_dump_partition *part, const struct kl_copy_pages *p, const json_t *row) {
+    kl_buf_printf(&d->out, "CREATE %s TABLE " PIECES " (col INT, n INT, piece TEXT, PRIMARY KEY (col, n));\n",
+        part->user != NULL ? "USER" : "SHARED");
+
+    struct kl_buf text;
+    size_t n_long = 0;
+    kl_buf_init(&text, KL_COPY_TEXT_MAX);
+    kl_buf_clear(&d->row);
+    for (size_t i = 0; i < p->columns.n; i++) {
+        struct kl_type type = p->columns.all[i].type;
+        kl_buf_clear(&text);
+        kl_cli__cell_text(json_array_get(row, i), type, &text);
+        d->out.failed |= text.failed;
+        kl_buf_puts(&d->row, i > 0 ? ", " : "");
+        if (type.id == KL_T_DOCUMENT) {
+            kl_buf_puts(&d->row, "NULL"); /* a query must not supply an id; the first update assigns one */
+        } else if (text.len <= SHORT_VALUE_BYTES || d->row.len + text.len <= STATEMENT_BYTES) {
+            put_cell(&d->row, json_array_get(row, i), type);
+        } else {
+            put_pieces(d, part, i, kl_buf_view(&text));
+            kl_buf_printf(&d->row, "texts[%zu]::", ++n_long);
+            kl_type_sql_name(type, &d->row);
+        }
+    }
+    kl_buf_deinit(&text);
+
+    const char *end = start_statement(d, part);
+    put_head(d, p, kl_dump__flag(&d->steps, part->step, "has_generated"));
+    kl_buf_printf(&d->out,
+        "\nSELECT %.*s\nFROM (SELECT array_agg(whole ORDER BY col) AS texts FROM\n"
+        "  (SELECT col, string_agg(piece, '' ORDER BY n) AS whole FROM " PIECES " GROUP BY col) a) b%s",
+        KL_FMT(kl_buf_view(&d->row)), end);
+    kl_buf_puts(&d->out, "DROP TABLE " PIECES ";\n");
+    d->out.failed |= d->row.failed;
+}
+
+/* Writes the rows of one partition as batched INSERT statements, each followed by its documents. Every statement is
+ * shorter than the default of limits.max_sql_bytes. */
 static enum kl_rc put_rows(
     struct kl_dump *d, const struct kl_dump_partition *part, struct kl_copy_pages *p, struct kl_err *err) {
     const char *end = "";
@@ -60,23 +117,32 @@ static enum kl_rc put_rows(
     size_t n = 0;
     enum kl_rc rc;
     while ((rc = kl_copy__next_row(p, &row, err)) == KL_OK) {
-        if (n == STATEMENT_ROWS || d->out.len > STATEMENT_BYTES) {
+        kl_buf_clear(&d->row);
+        for (size_t i = 0; i < p->columns.n; i++) {
+            kl_buf_puts(&d->row, i > 0 ? ", " : "");
+            put_cell(&d->row, json_array_get(row, i), p->columns.all[i].type);
+        }
+        bool is_long = d->row.failed || d->row.len > 2 * STATEMENT_BYTES;
+
+        if (is_long || n == STATEMENT_ROWS || d->out.len > STATEMENT_BYTES) {
             kl_buf_puts(&d->out, end);
             KL_TRY(kl_dump__documents(d, part, err));
+            end = "";
             n = 0;
         }
+        kl_dump__list_documents(d, part, p, row);
+        if (is_long) {
+            put_long_row(d, part, p, row);
+            continue;
+        }
+
         if (n == 0) {
             end = start_statement(d, part);
             put_head(d, p, kl_dump__flag(&d->steps, part->step, "has_generated"));
         }
-        kl_buf_puts(&d->out, n++ > 0 ? ",\n(" : "\n(");
-        for (size_t i = 0; i < p->columns.n; i++) {
-            kl_buf_puts(&d->out, i > 0 ? ", " : "");
-            put_cell(&d->out, json_array_get(row, i), p->columns.all[i].type);
-        }
+        kl_buf_puts(&d->out, n++ > 0 ? ",\n(" : " VALUES\n(");
+        kl_buf_slice(&d->out, kl_buf_view(&d->row));
         kl_buf_putc(&d->out, ')');
-        d->longest_insert = KL_MAX(d->longest_insert, d->out.len + strlen(end));
-        kl_dump__list_documents(d, part, p, row);
     }
     kl_buf_puts(&d->out, end);
     return rc == KL_E_END ? kl_dump__documents(d, part, err) : rc;
@@ -127,10 +193,9 @@ static enum kl_rc put_script(struct kl_dump *d, struct kl_err *err) {
         }
     }
 
-    if (d->longest_insert > DEFAULT_MAX_SQL_BYTES) {
-        fprintf(stderr, "Warning: to load this dump, set limits.max_sql_bytes to at least %zu.\n", d->longest_insert);
+    if (d->written_bytes + d->out.len > SCRIPT_BYTES) {
+        fputs("Warning: kalam -f accepts at most 1 GiB. Split the dump between statements, or use a backup.\n", stderr);
     }
-
     return kl_dump__flush(d, err);
 }
 
@@ -240,6 +305,7 @@ bool kl_cli__dump(struct kl_cli *cli, const char *space, const char *path) {
     kl_reply_deinit(&d.users);
     kl_reply_deinit(&d.steps);
     kl_buf_deinit(&d.out);
+    kl_buf_deinit(&d.row);
     kl_buf_deinit(&d.documents);
     return rc == KL_OK;
 }

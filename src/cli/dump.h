@@ -10,10 +10,11 @@ struct kl_dump {
     const char *path;
     FILE *file;
     struct kl_buf out;
-    struct kl_reply steps;     /* the result of kalam_definitions() */
-    struct kl_reply users;     /* the active accounts, with the columns user_id, is_caller and is_readable */
-    struct kl_buf documents;   /* paths of the documents of the current INSERT */
-    size_t longest_insert;     /* in bytes */
+    struct kl_reply steps;   /* the result of kalam_definitions() */
+    struct kl_reply users;   /* the active accounts, with the columns user_id, is_caller and is_readable */
+    struct kl_buf documents; /* paths of the documents of the current INSERT */
+    struct kl_buf row;       /* the values of the current row, as SQL */
+    uint64_t written_bytes;
     size_t n_tables;           /* number of tables and views written */
     struct kl_reply generated; /* generated columns of the current table, in the PostgreSQL output format */
 };

@@ -16,6 +16,7 @@ const char *kl_dump__text(const struct kl_reply *reply, const json_t *row, const
 
 enum kl_rc kl_dump__flush(struct kl_dump *d, struct kl_err *err) {
     bool ok = !d->out.failed && fwrite(d->out.data ? d->out.data : "", 1, d->out.len, d->file) == d->out.len;
+    d->written_bytes += d->out.len;
     kl_buf_clear(&d->out);
     return ok ? KL_OK : kl_fail(err, KL_E_IO, "%s: %s", d->path, strerror(errno));
 }
@@ -85,7 +86,7 @@ enum kl_rc kl_dump__each_partition(struct kl_dump *d, const json_t *step, kl_dum
 enum kl_rc kl_dump__read_rows(
     struct kl_dump *d, const struct kl_dump_partition *part, kl_dump_rows *put, struct kl_err *err) {
     kl_autofree char *table = kl_dump__step_name(d, part->step);
-    struct kl_copy_pages pages = {.cli = d->cli, .table = kl_slice_str(table)};
+    struct kl_copy_pages pages = {.cli = d->cli, .table = kl_slice_str(table), .accepts_text = true};
     struct kl_buf where = {0};
 
     /* Only EXECUTE AS ALL USERS bypasses rules. Other tables avoid it, because it scans the partition for each page. */

@@ -65,7 +65,7 @@ static enum kl_rc put_cell(struct kl_buf *out, const json_t *cell, struct kl_typ
         kl_buf_puts(out, "\\N");
         return KL_OK;
     }
-    kl_buf_init(&text, 4 * KL_COPY_ROW_MAX);
+    kl_buf_init(&text, KL_COPY_TEXT_MAX);
     kl_cli__cell_text(cell, type, &text);
     if (kl_type_is_vector(type.id) && text.len > 1) {
         text.data[0] = '{';

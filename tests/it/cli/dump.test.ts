@@ -3,7 +3,9 @@ import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, before, describe, test } from 'node:test';
+import { after, before, describe, test, type TestContext } from 'node:test';
+import { copyByDump } from '../lib/copies.js';
+import { longTest } from '../lib/long.js';
 import { Server, cleanEnv, cliBinary } from '../lib/server.js';
 
 function run(server: Server, ...args: string[]) {
@@ -93,14 +95,64 @@ test('dumps and exports never round a NUMERIC column', async () => {
   await server.stop();
 });
 
-test('exports and dumps warn about values that would not load', async () => {
+test('an export warns about a JSON null, which would not load', async () => {
   const server = await Server.start();
   await server.root().all("CREATE TABLE t (j JSONB); INSERT INTO t VALUES ('null')");
   assert.match(run(server, 'export', 't', 't.json').stderr, /null will be loaded as NULL/);
-  await server.root().ok("INSERT INTO t VALUES (to_jsonb(repeat('x', 1100000)))");
-  assert.match(run(server, 'dump', '-o', 'all.sql').stderr, /max_sql_bytes to at least 1100\d{3}/);
   await server.stop();
 });
+
+// Copies rows that have the given [type, expression] pairs, in a SHARED table and in USER tables.
+async function assertCopiesRow(t: TestContext, values: string[][], config = {}): Promise<void> {
+  const [one, two] = await Promise.all([Server.start({ config }), Server.start()]);
+  t.after(() => Promise.all([one.stop(), two.stop()]));
+  const columns = values.map(([type], i) => `c${i} ${type}`);
+  await one.root().all(`CREATE USER 'eve'; CREATE TYPE mood AS ENUM ('reasonably good');
+    CREATE TABLE team (id INT, ${columns});
+    CREATE USER TABLE own (id TEXT PRIMARY KEY, ${columns}, present BOOLEAN GENERATED ALWAYS AS (c0 IS NOT NULL) STORED);
+    CREATE POLICY visible ON own AS RESTRICTIVE USING (true)`);
+  const on = (table: string, sql: string) => (table === 'own' ? `EXECUTE AS USER 'eve' (${sql})` : sql);
+  for (const table of ['team', 'own']) {
+    const large = `(id, ${values.map((_, i) => `c${i}`)}) SELECT '2', ${values.map(([, value]) => value)}`;
+    for (const rest of ["(id) VALUES ('1')", large, "(id) VALUES ('3')"]) {
+      await one.root().ok(on(table, `INSERT INTO ${table} ${rest}`));
+    }
+  }
+
+  await copyByDump(one, two, []);
+  const digests = (table: string) => `SELECT id, ${values.map((_, i) => `md5(c${i}::TEXT)`)} FROM ${table} ORDER BY id`;
+  for (const sql of [digests('team'), on('own', digests('own')), 'SELECT count(*) FROM system.tables']) {
+    assert.deepEqual(await two.root().rows(sql), await one.root().rows(sql));
+  }
+}
+
+test('a dump has rows that exceed the limits of a response and of a statement', (t) =>
+  assertCopiesRow(
+    t,
+    [
+      ['TEXT CHECK (length(c0) = 900000)', "repeat('€''\\', 300000)"],
+      ['BYTES', "decode(repeat('00ff', 70000), 'hex')"],
+      ['JSONB', "to_jsonb(repeat('x', 300000))"],
+      ['JSON', "('[1.10,' || repeat(' ', 300000) || '2]')::JSON"],
+      ['mood[]', "string_to_array(repeat('reasonably good,', 20000) || 'reasonably good', ',')::mood[]"],
+      ['TEXT', "''"],
+      ['TEXT', 'NULL'],
+      ['EMBEDDING(2)', "'[1,2]'"],
+      ['TIMESTAMPTZ', "'2026-01-31 10:00+02'"],
+      ['DECIMAL(5, 2)', '-1.5'],
+      ['mood', "'reasonably good'"],
+      ['INET', "'10.0.0.1'"],
+    ],
+    { 'limits.max_result_bytes': 500_000 },
+  ));
+
+for (const [name, values] of Object.entries({
+  'control characters': [['TEXT', 'repeat(chr(1), 16000000)']],
+  bytes: [['BYTES', "decode(repeat('ff', 16000000), 'hex')"]],
+  'many columns': Array(1000).fill(['TEXT', 'repeat(chr(39), 2000)']),
+})) {
+  longTest(`a dump has a very large row of ${name}`, (t) => assertCopiesRow(t, values));
+}
 
 test('a dump has the content of documents, and names those that it cannot read', async () => {
   const server = await Server.start();
@@ -120,7 +172,7 @@ test('a dump has the content of documents, and names those that it cannot read',
     return page.headers.has('stream-up-to-date') ? text : text + (await read(table, next));
   }
 
-  const columns = '(content DOCUMENT, id TEXT PRIMARY KEY)';
+  const columns = '(content DOCUMENT, id TEXT PRIMARY KEY, padding TEXT)';
   await server.root().all(`CREATE NAMESPACE d; CREATE USER TABLE d.own ${columns};
     CREATE USER TABLE d.hidden ${columns}; CREATE TABLE d.team ${columns}; CREATE POLICY open ON d.team USING (true)`);
   for (const table of ['own', 'team', 'hidden']) {
@@ -128,6 +180,7 @@ test('a dump has the content of documents, and names those that it cannot read',
     const offset = (await send(ada, table, 'POST', '', 'old')).headers.get('stream-next-offset');
     assert.equal((await send(ada, table, 'PUT', `snapshot=${offset}`, '\0snapshot\n')).status, 204);
   }
+  await ada.ok("UPDATE d.own SET padding = repeat('x', 600000) WHERE id = $1", [key]);
   for (const letter of 'abc') await send(ada, 'own', 'POST', '', letter.repeat(700_000));
   await server.root().ok('CREATE POLICY nothing ON d.hidden AS RESTRICTIVE USING (false)');
   const expected = (await read('own')) + (await read('team'));
