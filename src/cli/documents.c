@@ -64,11 +64,13 @@ static char *with_user(const char *path, const char *user) {
     return target;
 }
 
-/* Reads all pages of a document into `content`, which stays empty if the document is missing or hidden. */
-static enum kl_rc read_document(struct kl_cli *cli, const char *target, struct kl_buf *content, struct kl_err *err) {
+/* Reads all pages of a document into `content`, which stays empty if the document is missing. */
+static enum kl_rc read_document(
+    struct kl_cli *cli, const char *target, bool bypass_rules, struct kl_buf *content, struct kl_err *err) {
     char position[128] = "offset=-1";
     for (int i = 0; i < PAGES_MAX; i++) {
-        kl_autofree char *url = kl_xprintf(STREAMS "%s%c%s", target, strchr(target, '?') != NULL ? '&' : '?', position);
+        kl_autofree char *url = kl_xprintf(STREAMS "%s%c%s%s", target, strchr(target, '?') != NULL ? '&' : '?',
+            position, bypass_rules ? "&bypass_rules=true" : "");
         struct kl_client_response page;
         KL_TRY(request(cli, url, KL_SLICE_NONE, &page, err));
 
@@ -124,12 +126,13 @@ static enum kl_rc put_updates(struct kl_dump *d, const char *target, struct kl_s
 
 enum kl_rc kl_dump__documents(struct kl_dump *d, const struct kl_dump_partition *part, struct kl_err *err) {
     KL_TRY(kl_dump__flush(d, err));
+    bool bypass_rules = part->user != NULL && kl_dump__flag(&d->steps, part->step, "has_rules");
     for (size_t at = 0; at < d->documents.len; at += strlen(d->documents.data + at) + 1) {
         kl_autofree char *source = with_user(d->documents.data + at, part->read_as);
         kl_autofree char *target = with_user(d->documents.data + at, part->write_as);
         struct kl_buf content;
         kl_buf_init(&content, CONTENT_BYTES);
-        enum kl_rc rc = read_document(d->cli, source, &content, err);
+        enum kl_rc rc = read_document(d->cli, source, bypass_rules, &content, err);
         if (rc == KL_OK) {
             rc = put_updates(d, target, kl_buf_view(&content), err);
         }

@@ -154,7 +154,7 @@ for (const [name, values] of Object.entries({
   longTest(`a dump has a very large row of ${name}`, (t) => assertCopiesRow(t, values));
 }
 
-test('a dump has the content of documents, and names those that it cannot read', async () => {
+test('a dump has the content of documents, including those that rules hide', async () => {
   const server = await Server.start();
   const [ada, backend] = await Promise.all([server.createUser('ada'), server.createUser('backend', 'service')]);
   const key = "it's ü/?;";
@@ -182,15 +182,22 @@ test('a dump has the content of documents, and names those that it cannot read',
   }
   await ada.ok("UPDATE d.own SET padding = repeat('x', 600000) WHERE id = $1", [key]);
   for (const letter of 'abc') await send(ada, 'own', 'POST', '', letter.repeat(700_000));
+  const hidden = await read('hidden');
   await server.root().ok('CREATE POLICY nothing ON d.hidden AS RESTRICTIVE USING (false)');
   const expected = (await read('own')) + (await read('team'));
   assert.ok(expected.length > 2_100_000);
   assert.equal((await send(backend, 'own', 'GET', 'user_id=ada')).status, 400);
+  assert.equal((await send(ada, 'hidden', 'GET', 'bypass_rules=true')).status, 400);
+  const dba = await server.createUser('dba1', 'dba');
+  assert.equal((await send(dba, 'hidden', 'POST', 'user_id=ada&bypass_rules=true', 'x')).status, 400);
 
-  assert.deepEqual(run(server, 'dump', '-o', 'all.sql').stderr.match(/(?<=omits document )[\w.]+/g), ['d.hidden']);
+  assert.doesNotMatch(run(server, 'dump', '-o', 'all.sql').stderr, /omits document/);
   await server.root().ok('DROP NAMESPACE d CASCADE');
   kalam(server, '-f', 'all.sql');
   assert.ok((await read('own')) + (await read('team')) === expected);
+  assert.equal((await send(ada, 'hidden', 'GET', '')).status, 404);
+  await server.root().ok('ALTER POLICY nothing ON d.hidden USING (true)');
+  assert.equal(await read('hidden'), hidden);
   await server.stop();
 });
 

@@ -101,6 +101,7 @@ export const SAMPLES: Record<string, Sample> = {
   document: {
     create: [
       'CREATE USER TABLE o.pages (id INT PRIMARY KEY, content DOCUMENT)',
+      'REVOKE DELETE ON o.pages FROM PUBLIC', // a dump reads tables with rules in a different way
       write('INSERT INTO o.pages (id) VALUES (1)'),
       document('written by'),
     ],
