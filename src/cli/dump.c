@@ -239,6 +239,27 @@ static enum kl_rc load(struct kl_dump *d, struct kl_err *err) {
     return exists ? KL_OK : kl_fail(err, KL_E_NOT_FOUND, "namespace \"%s\" does not exist", d->only_namespace);
 }
 
+static bool is_reference(const struct kl_dump *d, const json_t *step) {
+    return strcmp(kl_dump__text(&d->steps, step, "kind"), "reference") == 0;
+}
+
+/* Lists on standard error the other namespaces that the dump of one namespace needs, each with one reason. */
+static void report_references(const struct kl_dump *d) {
+    fputs("  all other namespaces, even if function bodies or standing queries use them\n", stderr);
+
+    json_t *reported = json_object(), *step;
+    size_t i;
+    KL_DUMP_EACH_ROW(&d->steps, i, step) {
+        const char *other = kl_dump__text(&d->steps, step, "name");
+        if (is_reference(d, step) && kl_dump__includes_step(d, step) && json_object_get(reported, other) == NULL) {
+            json_object_set_new(reported, other, json_true());
+            fprintf(stderr, "Warning: load namespace %s before this dump, because %s uses it.\n", other,
+                kl_dump__text(&d->steps, step, "definition"));
+        }
+    }
+    json_decref(reported);
+}
+
 /* Lists on standard error what the dump does not contain. */
 static enum kl_rc report_omissions(struct kl_dump *d, struct kl_err *err) {
     static const struct {
@@ -267,7 +288,7 @@ static enum kl_rc report_omissions(struct kl_dump *d, struct kl_err *err) {
     size_t i;
     json_t *step;
     KL_DUMP_EACH_ROW(&d->steps, i, step) {
-        if (is_omitted(d, step) && kl_dump__includes_step(d, step)) {
+        if (is_omitted(d, step) && !is_reference(d, step) && kl_dump__includes_step(d, step)) {
             fprintf(stderr, "  %s\n", kl_dump__text(&d->steps, step, "definition"));
         }
     }
@@ -277,6 +298,9 @@ static enum kl_rc report_omissions(struct kl_dump *d, struct kl_err *err) {
 static enum kl_rc write_all(struct kl_dump *d, struct kl_err *err) {
     KL_TRY(load(d, err));
     KL_TRY(report_omissions(d, err));
+    if (d->only_namespace != NULL) {
+        report_references(d);
+    }
     return d->cli->options.copy.postgres ? kl_dump__postgres(d, err) : put_script(d, err);
 }
 

@@ -21,6 +21,14 @@ void kl__dump_omit(struct kl__dump *d, const char *kind, const char *ns, const c
     SET(d->rows, COL(phase, "omitted"), COL(kind, kind));
 }
 
+void kl__dump_reference(struct kl__dump *d, const char *ns, const char *other, const char *noun, const char *name) {
+    KL_ASSERT(d->text->len == 0);
+    if (other != NULL && strcasecmp(ns, other) != 0) {
+        kl_buf_printf(d->text, "%s%s", noun, name);
+        kl__dump_omit(d, "reference", ns, other);
+    }
+}
+
 void kl__dump_name(struct kl__dump *d, const char *prefix, const char *ns, const char *name) {
     kl_buf_puts(d->text, prefix);
     kl_name_print(ns, d->text);
@@ -217,6 +225,37 @@ static enum kl_rc each_relation(struct kl__dump *d, bool (*matches)(const struct
     return KL_OK;
 }
 
+/* ---- references between namespaces ---- */
+
+/* Returns the namespace of a used object, or NULL if every server has that object. */
+static const char *namespace_of(const struct kl_cat *cat, const struct kl_use *use) {
+    if (use->kind == KL_USE_RELATION || use->kind == KL_USE_SEQUENCE) {
+        return use->table != NULL && use->table->type != KL_TABLE_SYSTEM ? use->table->ns : NULL;
+    }
+    if (use->kind == KL_USE_FUNCTION) {
+        const struct kl_namespace *ns = kl_cat_namespace(cat, kl_slice_str(use->qualifier));
+        return ns != NULL ? ns->name : NULL;
+    }
+    for (size_t i = 0; use->kind == KL_USE_TYPE && i < kl_cat_n_namespaces(cat); i++) {
+        const struct kl_namespace *ns = kl_cat_namespace_at(cat, i);
+        for (size_t k = 0; ns->enums != NULL && k < ns->enums->n; k++) {
+            if (ns->enums->all[k].created_us == use->enum_id) {
+                return ns->name;
+            }
+        }
+    }
+    return NULL;
+}
+
+/* Lists the other namespaces that a resolved definition uses. */
+static void add_references(struct kl__dump *d, const struct kl_definition *definition) {
+    char description[256];
+    kl_definition_describe(definition, description, sizeof(description));
+    for (size_t i = 0; i < definition->uses.n; i++) {
+        kl__dump_reference(d, definition->ns, namespace_of(d->cat, &definition->uses.items[i]), "", description);
+    }
+}
+
 /* ---- views ---- */
 
 /* Returns true if a view may use an object of the namespace in which its unqualified names are resolved. Otherwise the
@@ -251,7 +290,8 @@ static void add_view(struct kl__dump *d, const struct kl_definition *view) {
     kl__dump_add(d, view->ns, view->name);
 }
 
-/* Adds the views in dependency order. CREATE VIEW inlines functions, so it also needs the views that they read. */
+/* Adds the views in dependency order. CREATE VIEW inlines functions, so it also needs the views that they read.
+ * Also lists the references of all definitions, so that the graph is resolved only once. */
 static enum kl_rc add_views(struct kl__dump *d) {
     struct kl_definitions list = {0};
     kl_definitions_list(&list, d->cat);
@@ -261,9 +301,14 @@ static enum kl_rc add_views(struct kl__dump *d) {
     kl_definitions_resolve(&list, d->cat);
 
     for (size_t i = 0; i < list.n; i++) {
-        if (list.items[i].kind == KL_DEFINITION_VIEW && kl_temporary_number(kl_slice_str(list.items[i].ns)) == 0) {
-            add_view(d, &list.items[i]);
+        const struct kl_definition *definition = &list.items[i];
+        if (kl_temporary_number(kl_slice_str(definition->ns)) != 0) {
+            continue;
         }
+        if (definition->kind == KL_DEFINITION_VIEW) {
+            add_view(d, definition);
+        }
+        add_references(d, definition);
     }
     kl_definitions_deinit(&list);
     return KL_OK;

@@ -19,6 +19,8 @@ kl__pg_fill kl__pg_fill_definitions;
 void kl__dump_add(struct kl__dump *d, const char *ns, const char *name);
 /* Like kl__dump_add, but d->text describes a part of the object that a dump cannot recreate. */
 void kl__dump_omit(struct kl__dump *d, const char *kind, const char *ns, const char *name);
+/* Records that an object of namespace `ns` uses the namespace `other`, unless that is the same one or NULL. */
+void kl__dump_reference(struct kl__dump *d, const char *ns, const char *other, const char *noun, const char *name);
 /* Appends `prefix` and a qualified name to d->text. */
 void kl__dump_name(struct kl__dump *d, const char *prefix, const char *ns, const char *name);
 

@@ -14,6 +14,14 @@ static void put_qualified(struct kl__dump *d, const char *prefix, const char *qu
     kl__dump_name(d, prefix, ns, qualified + strlen(ns) + 1);
 }
 
+/* Records that an object uses the table or topic "namespace.name". Ignores NULL and unqualified names. */
+static void add_reference(struct kl__dump *d, const char *ns, const char *used, const char *noun, const char *name) {
+    if (used != NULL && strchr(used, '.') != NULL) {
+        kl_autofree char *other = kl_xprintf("%.*s", KL_FMT(kl_connector_namespace(kl_slice_str(used))));
+        kl__dump_reference(d, ns, other, noun, name);
+    }
+}
+
 /* Returns a table from which the connector can create its own topic, or NULL. */
 static const struct kl_table *source_table(const struct kl_cat *cat, const struct kl_connector *c) {
     const struct kl_topic *topic = c->owns_topic ? kl_cat_topic_by_id(cat, c->topic_id) : NULL;
@@ -120,6 +128,12 @@ static void add_topic_options(struct kl__dump *d, const struct kl_topic *t) {
     }
     kl__dump_add(d, t->ns, t->name);
 
+    add_reference(d, t->ns, o->dead_letter, "topic ", t->qualified.ptr);
+    for (size_t i = 0; i < t->n_sources; i++) {
+        const struct kl_table *table = kl_cat_table_by_id(d->cat, t->sources[i].table_id);
+        kl__dump_reference(d, t->ns, table != NULL ? table->ns : NULL, "topic ", t->qualified.ptr);
+    }
+
     kl_buf_printf(d->text, "the messages and consumer groups of topic %s", t->qualified.ptr);
     kl__dump_omit(d, "messages", t->ns, t->name);
 }
@@ -153,6 +167,8 @@ static enum kl_rc add_connector(void *ctx, const struct kl_connector *c, struct 
         kl_buf_putc(d->text, ')');
     }
     kl__dump_add(d, ns, name);
+    add_reference(d, ns, c->direction == KL_CONNECTOR_OUTGOING ? c->topic : c->target, "connector ", c->name);
+    add_reference(d, ns, dead_letter, "connector ", c->name);
 
     kl_buf_printf(d->text, "the secrets%s and position of connector %s%s",
         strpbrk(c->address, "?#") != NULL ? ", URL query" : "", c->name,

@@ -201,6 +201,22 @@ test('a dump has the content of documents, including those that rules hide', asy
   await server.stop();
 });
 
+test('the dump of one namespace names the other namespaces that it needs', async () => {
+  const server = await Server.start();
+  await server.root().all(`${[...'abcdefn'].map((name) => `CREATE NAMESPACE ${name};`).join('')}
+    CREATE TABLE a.t (id INT); CREATE VIEW n.v AS SELECT id FROM a.t JOIN a.t u USING (id), pg_class;
+    CREATE TYPE b.mood AS ENUM ('low'); CREATE VIEW n.w AS SELECT 'low'::b.mood::TEXT AS mood;
+    CREATE FUNCTION c.f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END';
+    CREATE TABLE n.t (id INT); CREATE TRIGGER g BEFORE INSERT ON n.t FOR ROW EXECUTE FUNCTION c.f();
+    CREATE TOPIC d.lost; CREATE TOPIC n.work WITH (max_deliveries = 3, dead_letter = 'd.lost');
+    CREATE TABLE e.t (id INT); ALTER TOPIC n.work ADD SOURCE e.t ON INSERT;
+    CREATE TOPIC f.out; CREATE CONNECTOR n.c FROM TOPIC f.out TO WEBHOOK 'https://a.example/' WITH (paused = true)`);
+  const needed = (...args: string[]) => run(server, 'dump', ...args).stderr.match(/(?<=load namespace )\w+/g) ?? [];
+  assert.deepEqual(needed('n').sort(), [...'abcdef']);
+  assert.deepEqual([...needed('e'), ...needed()], []);
+  await server.stop();
+});
+
 describe('a loaded dump', () => {
   let one: Server, two: Server, script: string, omitted: string;
   const same = async (sql: string, count: number) => {
@@ -295,5 +311,6 @@ describe('a loaded dump', () => {
 
   test('lacks only what the command has listed', () => {
     assert.match(omitted, /passwords.*dropped users.*files of column n\.t\.f.*topic n\.alerts.*URL query.* n\.z/s);
+    assert.match(omitted, /connector n\.b, which will start at the earliest message/);
   });
 });
