@@ -34,6 +34,11 @@ test('a schedule creates a backup, from which a dropped table is restored', asyn
 
   await root.ok('DROP TABLE b.t');
   await backups.getByRole('button', { name: 'Restore' }).click();
+  await dialog.getByLabel('Restore to').selectOption('A point in time');
+  await dialog.getByLabel('Point in time (UTC)').fill('2026-01-31 11:59');
+  await dialog.getByText("TO TIMESTAMP '2026-01-31 11:59'").waitFor();
+  await dialog.getByLabel('Restore to').selectOption('latest');
+  await dialog.getByText('TO LATEST').waitFor();
   await dialog.getByLabel('Type b to confirm').fill('b');
   await dialog.getByRole('button', { name: 'Restore' }).click();
   await dialog.waitFor({ state: 'detached' });

@@ -2,9 +2,12 @@
 import { quoteText } from './catalog.js';
 import type { Job } from './jobs.js';
 
+/** The restore point at the end of a backup's log. */
+export const LATEST = 'latest';
+
 /**
  * Returns the statement that starts a job. `target` is a table, a namespace, a user, or `t FOR USER 'name'` for one
- * user's rows of a table. The remaining arguments apply to backups and restores.
+ * user's rows of a table. The remaining arguments apply to backups and restores. `time` may be `LATEST`.
  */
 export function jobSql(type: string, target: string, path = '', storage = '', time = ''): string {
   switch (type) {
@@ -14,11 +17,10 @@ export function jobSql(type: string, target: string, path = '', storage = '', ti
     default: {
       const source = `${storage && `STORAGE ${quoteText(storage)} `}${quoteText(path)}`;
       const [verb, of = 'database'] = type.split('_');
+      const point = time === LATEST ? ' TO LATEST' : time && ` TO TIMESTAMP ${quoteText(time)}`;
       return (
         `${verb} ${of} `.toUpperCase() +
-        `${target && `${target} `}${type === 'backup' ? 'TO' : 'FROM'} ${source}${
-          time && ` TO TIMESTAMP ${quoteText(time)}`
-        }`
+        `${target && `${target} `}${type === 'backup' ? 'TO' : 'FROM'} ${source}${point}`
       );
     }
   }

@@ -5,7 +5,7 @@ import { fullName, isSystem, quoteName, quoteText, tables, useCatalog } from '..
 import { useSql } from '../data/load.js';
 import { Action } from './Action.js';
 import { Field, named, Select } from './controls.js';
-import { jobSql } from '../data/tasks.js';
+import { jobSql, LATEST } from '../data/tasks.js';
 import { useUserId } from '../data/users.js';
 
 export type Task = 'flush' | 'compact' | 'backup' | 'restore';
@@ -25,7 +25,7 @@ export const tasks: Record<Task, { title: string; about: ComponentChildren }> = 
   },
   restore: {
     title: 'Restore',
-    about: 'Replaces the current data with a backup. Changes made since the backup are lost.',
+    about: 'Replaces the current data with a backup. Changes made after the restored time are lost.',
   },
 };
 
@@ -57,6 +57,7 @@ export function NewJob({
   const [storage, setStorage] = useState('');
   const [typed, setTyped] = useState('');
   const { id: user, error } = useUserId(typed);
+  const [point, setPoint] = useState('');
   const [time, setTime] = useState('');
   const storages = useSql<{ storage_id: string }>("SELECT storage_id FROM system.storages WHERE storage_id <> 'local'");
   useCatalog();
@@ -68,7 +69,8 @@ export function NewJob({
   const one = task === 'restore' ? own.find((table) => fullName(table) === scope) : undefined;
   const ofUser = scope === ALL_OF_USER;
   const needsUser = ofUser || one?.kind === 'user';
-  const ready = copies ? path.trim() && !(needsUser && !user) : scope;
+  const until = point === 'time' ? time.trim() : point;
+  const ready = copies ? path.trim() && !(needsUser && !user) && !(point && !until) : scope;
   let target = scope;
   let type: string = task;
   if (ofUser) {
@@ -86,7 +88,7 @@ export function NewJob({
       title={title}
       danger={task === 'restore'}
       name={task === 'restore' ? replaced : undefined}
-      sql={ready ? jobSql(type, target, path.trim(), storage, time.trim()) : undefined}
+      sql={ready ? jobSql(type, target, path.trim(), storage, until) : undefined}
       done={done}
       close={close}
     >
@@ -119,11 +121,19 @@ export function NewJob({
             hint={storage ? 'A path in the storage' : 'Absolute, or relative to the backup directory'}
           />
           {task === 'restore' && (
+            <Select
+              label="Restore to"
+              value={point}
+              set={setPoint}
+              of={{ '': 'The time of the backup', [LATEST]: "The end of the backup's log", time: 'A point in time' }}
+            />
+          )}
+          {point === 'time' && (
             <Field
               label="Point in time (UTC)"
               value={time}
               set={setTime}
-              hint="Optional, such as 2026-01-31 11:59. Requires a schedule with point-in-time restore."
+              hint="For example, 2026-01-31 11:59. Requires a schedule with point-in-time restore."
             />
           )}
         </>
