@@ -70,7 +70,7 @@ install_set() {
 }
 
 [ $# -gt 0 ] || set -- node python mcp mcp-python mcp-python1 durable-streams prisma prisma6 dbt pgx sqlx jdbc \
-    psql17 kafka flink tink aws python-sdk assistant-web programs-node programs-python lobehub activerecord
+    psql17 postgres18 kafka flink tink aws python-sdk assistant-web programs-node programs-python lobehub activerecord
 for name in "$@"; do
     case "$name" in
     node | mcp | durable-streams | prisma | prisma6 | assistant-web | programs-node) install_set "$name" npm from_npm ;;
@@ -83,7 +83,7 @@ for name in "$@"; do
     sqlx) install_set sqlx cargo from_crates ;;
     jdbc) install_set jdbc mvn from_maven ;;
     kafka | flink) install_set "$name" mvn from_pom ;;
-    psql17) install_set psql17 micromamba from_conda ;;
+    psql17 | postgres18) install_set "$name" micromamba from_conda ;;
     *)
         echo "unknown set \"$name\": the sets are the directories in scripts/clients" >&2
         exit 2

@@ -74,6 +74,7 @@ const sections: [string, string, string[]][] = [
       'drivers-other',
       'time-zones',
       'frameworks',
+      'pg-dump',
       'private-partitions',
     ],
   ],

@@ -91,8 +91,16 @@ struct kl_index_declaration kl_index_declaration(const struct kl_table *t, const
     return d;
 }
 
-void kl_index_print(const struct kl_index_declaration *d, bool pretty, void (*put_name)(const char *, struct kl_buf *),
-    struct kl_buf *out) {
+const char *kl_operator_class_extension(unsigned operator_class) {
+    const struct kl_operator_class *k = &kl_operator_classes[operator_class];
+    if (k->operand == KL_OPERAND_VECTOR) {
+        return "vector";
+    }
+    return k->operand == KL_OPERAND_TEXT && k->method != KL_USING_BTREE ? "pg_trgm" : NULL;
+}
+
+void kl_index_print(const struct kl_index_declaration *d, bool pretty, const char *extension_prefix,
+    void (*put_name)(const char *, struct kl_buf *), struct kl_buf *out) {
     static const char *const orders[] = {"", " DESC NULLS LAST", " NULLS FIRST", " DESC"};
     kl_buf_printf(out, " USING %s (", kl_access_method_names[d->method]);
     for (size_t i = 0; i < d->n_parts; i++) {
@@ -109,7 +117,8 @@ void kl_index_print(const struct kl_index_declaration *d, bool pretty, void (*pu
             kl_buf_printf(out, " COLLATE \"%s\"", kl_collation_names[p->collation]);
         }
         if (!kl_operator_classes[p->operator_class].is_default) {
-            kl_buf_printf(out, " %s", kl_operator_classes[p->operator_class].name);
+            kl_buf_printf(out, " %s%s", kl_operator_class_extension(p->operator_class) != NULL ? extension_prefix : "",
+                kl_operator_classes[p->operator_class].name);
         }
         kl_buf_puts(out, orders[p->order]);
     }

@@ -87,12 +87,16 @@ const char *kl_index_key_text(const struct kl_table *t, const struct kl_index *x
  * parameters from the columns. The result borrows from the table. */
 struct kl_index_declaration kl_index_declaration(const struct kl_table *t, const struct kl_index *x);
 /* Appends a declaration as SQL, from " USING" to the predicate. Unless `pretty` is set, expressions get the additional
- * parentheses that PostgreSQL prints. */
-void kl_index_print(const struct kl_index_declaration *d, bool pretty, void (*put_name)(const char *, struct kl_buf *),
-    struct kl_buf *out);
+ * parentheses that PostgreSQL prints.
+ * `extension_prefix` precedes the operator classes of extensions. */
+void kl_index_print(const struct kl_index_declaration *d, bool pretty, const char *extension_prefix,
+    void (*put_name)(const char *, struct kl_buf *), struct kl_buf *out);
 
 /* Replaces x->declared with a copy in `arena` in which a column is renamed. Returns false if the arena is full. */
 bool kl_catalog__index_rename_column(
     struct kl_index *x, struct kl_slice from, struct kl_slice to, struct kl_arena *arena);
+
+/* Returns the name of the PostgreSQL extension that has an operator class, or NULL. */
+const char *kl_operator_class_extension(unsigned operator_class);
 
 #endif

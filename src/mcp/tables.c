@@ -212,7 +212,7 @@ static void put_definition(struct kl_buf *out, const struct kl_cat *cat, struct 
         const struct kl_index *x = &t->indexes[i];
         kl_buf_puts(out, x->unique ? "UNIQUE INDEX" : "INDEX");
         if (x->declared != NULL) {
-            kl_index_print(x->declared, true, kl_name_print, out);
+            kl_index_print(x->declared, true, "", kl_name_print, out);
         } else {
             kl_buf_printf(out, " USING %s ", kl_index_method_name(x->method));
             put_names(out, t, x->cols, x->n_cols);

@@ -11,8 +11,9 @@
 /* A parsed COPY statement. */
 struct kl_wire__copy {
     bool is_from;
-    struct kl_slice table; /* the table name as written; empty for COPY (query) TO */
-    struct kl_slice query; /* a query whose result columns are the columns to copy */
+    struct kl_slice table;   /* the table name as written; empty for COPY (query) TO */
+    struct kl_slice columns; /* the column list as written, or empty */
+    struct kl_slice query;   /* a query whose result columns are the columns to copy */
     enum { KL_WIRE__TEXT, KL_WIRE__CSV, KL_WIRE__BINARY } format;
     char delimiter, quote, escape;
     const char *null_text;

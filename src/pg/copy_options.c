@@ -113,6 +113,7 @@ static enum kl_rc parse_table(struct kl_wire__parser *w, struct kl_arena *arena,
     KL_TRY(parse_names(w, '.', &o->table));
     if (kl_wire__accept_char(w, '(')) {
         KL_TRY(parse_names(w, ',', &columns));
+        o->columns = columns;
         KL_TRY(expect_char(w, ')'));
     }
     kl_buf_printf(&text, "SELECT %.*s FROM %.*s", KL_FMT(columns), KL_FMT(o->table));

@@ -2,17 +2,25 @@
  * the client reads.
  *
  * A line can be far longer than its row because of quoting and the NULL option. It is therefore built in a buffer that
- * is charged to the user, in steps of bounded size, and sent when it is complete. Runs on the event loop. */
+ * is charged to the user, in steps of bounded size, and sent when it is complete. Runs on the event loop.
+ *
+ * A result must fit in memory, so the tables of pg_dump are read in pages, ordered by _seq. Its transaction keeps one
+ * snapshot, in which every row therefore belongs to exactly one page. */
 #include "copy/copy.h"
 #include "pg/copy.h"
 
 #include <stdio.h>
+
+#define PAGE_ROWS_MAX 4096
+#define PAGE_BYTES ((size_t)2 << 20) /* intended size of a page */
 
 struct copy_out {
     const struct kl_wire__copy *copy;
     struct kl_slice null_text;
     const bool *binary, *force_quote; /* arrays with one flag per column; `binary` is NULL for text and CSV */
     uint64_t n_rows;
+    size_t page_rows; /* LIMIT of the current page; 0 if there is no further page */
+    int64_t last_seq; /* _seq of the last row that has been read */
     /* The line that is being built */
     struct kl_buf *line; /* the CopyData message; reuses the otherwise empty row buffer of the portal's result */
     bool in_line, in_header;
@@ -157,6 +165,54 @@ static bool has_more(const struct kl_pg *s, const struct copy_out *c) {
     return c->in_line || c->in_header || s->helper->sent < s->helper->result.rows.len;
 }
 
+/* Runs after the query of a page. Hides its last column, which is _seq, and determines the next page. */
+static void finish_page(struct kl_pg *s) {
+    struct copy_out *c = s->portal->state;
+    struct kl_pg_result *r = &s->helper->result;
+    if (s->rc != KL_OK) {
+        return;
+    }
+    KL_ASSERT(r->n_cols > 1);
+    r->n_cols--;
+
+    struct kl_slice last = KL_SLICE_NONE;
+    size_t n = 0;
+    for (size_t at = 0; at < r->rows.len; at += last.len, n++) {
+        last = kl_wire__row_at(r, at);
+    }
+    if (n == 0 || n < c->page_rows) {
+        c->page_rows = 0;
+        return;
+    }
+
+    struct kl_reader row;
+    kl_wire__read_row(&row, last);
+    for (size_t i = 0; i < r->n_cols; i++) {
+        kl_wire__read_field(&row);
+    }
+    if (!kl_parse_i64(kl_wire__read_field(&row), &c->last_seq)) { /* the _seq of a view can be NULL */
+        kl_wire__fail(s, "42809", "pg_dump can copy only tables");
+        return;
+    }
+
+    /* Grow gradually, because a few rows are a poor sample. */
+    size_t bytes = KL_MIN(PAGE_BYTES, s->options.max_result_bytes / 8);
+    size_t most = KL_MIN(4 * n, (size_t)PAGE_ROWS_MAX);
+    c->page_rows = KL_MIN(n * bytes / r->rows.len + 1, most);
+}
+
+/* Starts the query of the next page. */
+static void read_page(struct kl_pg *s, const struct copy_out *c) {
+    struct kl_wire__portal *inner = kl_wire__inner_portal(s, KL_S(""), NULL, 0);
+    struct kl_buf sql = {0};
+    kl_buf_printf(&sql, "SELECT %.*s, _seq FROM %.*s WHERE _seq > %lld ORDER BY _seq LIMIT %zu",
+        KL_FMT(c->copy->columns), KL_FMT(c->copy->table), (long long)c->last_seq, c->page_rows);
+    if (kl_wire__save_text(s, &sql, &inner->arena, &inner->text.sql) == KL_OK) {
+        kl_wire__push_step(s, finish_page);
+        kl_wire__exec_inner(s, inner);
+    }
+}
+
 /* Produces about KL_WIRE__OUTPUT_BYTES of data, and schedules itself again unless the COPY has ended. */
 static void send_data(struct kl_pg *s) {
     struct copy_out *c = s->portal->state;
@@ -180,6 +236,9 @@ static void send_data(struct kl_pg *s) {
     if (s->helper == s->live) {
         kl_wire__push_step(s, send_data);
         kl_wire__more_rows(s, s->helper);
+    } else if (c->page_rows > 0) {
+        kl_wire__push_step(s, send_data);
+        read_page(s, c);
     } else {
         end_data(s, c);
     }
@@ -219,6 +278,15 @@ void kl_wire__copy_out(struct kl_pg *s, const struct kl_wire__copy *o) {
     *c = (struct copy_out){.copy = o, .null_text = kl_slice_str(o->null_text), .line = &p->result.rows};
     kl_wire__parser_init(&w, s, o->query);
     kl_wire__push_step(s, begin_copy);
+
+    const struct kl_wire__current *current = kl_wire__current(s);
+    bool has_snapshot = s->transaction.block == KL_WIRE__BEGUN && current->read_only && !current->read_committed;
+    if (has_snapshot && o->columns.len > 0 && kl_session_is_dump(&s->caller)) {
+        c->page_rows = 1;
+        read_page(s, c);
+        return;
+    }
+
     struct kl_wire__portal *inner = kl_wire__inner_portal(s, o->query, p->params, p->n_params);
     if (kl_wire__accept_words(&w, "subscribe")) {
         kl_wire__subscribe(s, inner);

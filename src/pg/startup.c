@@ -88,7 +88,7 @@ static void negotiate(struct kl_pg *s, uint32_t n_extensions) {
 }
 
 /* Parses and validates a StartupMessage, and then starts the lookup of the user's account. Rejects replication
- * connections and pg_dump. */
+ * connections and pg_dumpall. */
 static void handle_startup(struct kl_pg *s, uint32_t version, struct kl_slice message) {
     struct kl_wire__startup *u = s->startup;
     struct kl_reader r;
@@ -109,10 +109,9 @@ static void handle_startup(struct kl_pg *s, uint32_t version, struct kl_slice me
     } else if (!kl_slice_eq_str(replication, "0") && !kl_slice_eq_str(replication, "false") &&
                !kl_slice_eq_str(replication, "off") && !kl_slice_eq_str(replication, "no")) {
         kl_pg_end(s, "0A000", "PostgreSQL replication is not supported; use a topic to receive the changes of a table");
-    } else if (kl_slice_eq_str(program, "pg_dump") || kl_slice_eq_str(program, "pg_dumpall")) {
+    } else if (kl_slice_eq_str(program, "pg_dumpall")) {
         kl_pg_end(s, "0A000",
-            "pg_dump is not supported because it would miss the rows of other users; use kalam dump --postgres to "
-            "write a dump that PostgreSQL can load");
+            "pg_dumpall is not supported because a server has only one database; use pg_dump or kalam dump --postgres");
     } else {
         s->connection.database =
             kl_utf8_cut(s->connection.database.len > 0 ? s->connection.database : u->login.user, DATABASE_NAME_MAX);

@@ -214,6 +214,38 @@ static enum kl_rc check_row_security(const struct kl_session *s, const struct kl
     return KL_E_PERMISSION_DENIED;
 }
 
+/* Fails if pg_dump reads a table of which it would write an incomplete or inconsistent copy. */
+static enum kl_rc check_dump(const struct kl__run *r, const struct kl__stmt *s) {
+    const struct kl_plan *p = s->bound.plan;
+    const struct kl_exec_block *block = &r->request->block;
+    if (!block->read_only || p->kind != KL_PLAN_SELECT || !kl_session_is_dump(&s->session)) {
+        return KL_OK;
+    }
+
+    const struct kl_table *t;
+    for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
+        if (t->type == KL_TABLE_STREAM) {
+            kl_fail(r->err, KL_E_UNSUPPORTED, "pg_dump cannot read the rows of STREAM table %s", t->qualified.ptr);
+            kl_err_hint(r->err, "Skip these rows with --exclude-table-data.");
+            return KL_E_UNSUPPORTED;
+        }
+        if (kl_table_has_owners(t)) {
+            kl_fail(r->err, KL_E_UNSUPPORTED, "pg_dump would omit the rows that other users have in table %s",
+                t->qualified.ptr);
+            kl_err_hint(r->err, "Use kalam dump --postgres to dump the rows of all users, or skip these rows with "
+                                "--exclude-table-data.");
+            return KL_E_UNSUPPORTED;
+        }
+        /* pg_dump has already read the definition, and its ACCESS SHARE lock does not block DDL. */
+        if (block->started_us != 0 && t->updated_us > block->started_us) {
+            kl_fail(r->err, KL_E_EXEC, "the definition of table %s has changed during the dump", t->qualified.ptr);
+            kl_err_hint(r->err, "Run pg_dump again.");
+            return KL_E_EXEC;
+        }
+    }
+    return KL_OK;
+}
+
 /* Returns the statement's action of ALTER TABLE, or NULL. For an inline constraint, records whether its ADD COLUMN IF
  * NOT EXISTS has found the column. */
 static const struct kl_sql_piece *prepare_action(const struct kl__stmt *s) {
@@ -320,6 +352,9 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
     }
     if (rc == KL_OK && (rc = kl__migration_check_marked(r, s, r->err)) != KL_OK) {
         shift_position(r, s);
+    }
+    if (rc == KL_OK) {
+        rc = check_dump(r, s);
     }
     if (rc == KL_OK && policy_table != NULL) {
         rc = check_row_security(&s->session, s->bound.plan, policy_table, r->request->arena, r->err);

@@ -1,5 +1,6 @@
 /* A sink that enforces the configured row limits of a SELECT. See row_limit.h. */
 #include "query/request/row_limit.h"
+#include "sql/settings/settings.h"
 
 static enum kl_rc limited_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct kl__row_limit *l = KL_CONTAINER_OF(s, struct kl__row_limit, sink);
@@ -27,8 +28,8 @@ struct kl_sink *kl__limit_rows(struct kl__run *r, struct kl_sink *to, bool has_l
     if (!has_limit && o->default_query_limit > 0) {
         most = KL_MIN(most, o->default_query_limit);
     }
-    /* The row limit applies only to results sent to the client, not to a query inside a write. */
-    if (most == UINT64_MAX || to != r->request->sink) {
+    /* The row limit applies only to results sent to the client, not to a query inside a write, nor to pg_dump. */
+    if (most == UINT64_MAX || to != r->request->sink || kl_session_is_dump(&r->request->session)) {
         return to;
     }
     *l = (struct kl__row_limit){.sink = {limited_begin, limited_row, limited_end, NULL}, .to = to, .left = most};

@@ -30,6 +30,10 @@ bool kl_sql__is_in_namespace(const struct kl_sql_ctx *ctx, const struct kl_table
  * Also finds pg_catalog relations and the results of earlier steps of the statement. */
 enum kl_rc kl_sql__readable_table(
     const struct kl_sql_ctx *ctx, const struct kl_rel_name *name, struct kl_table **ret, struct kl_err *err);
+/* Returns the column that has the counter of the named sequence, and its table in *ret_table. Returns NULL if the
+ * caller sees no such sequence. */
+const struct kl_column *kl_sql__visible_sequence(
+    const struct kl_sql_ctx *ctx, const struct kl_rel_name *name, struct kl_table **ret_table);
 /* Sets the error `column "x" does not exist` at `position`, suggests a similar column name in the hint, and returns
  * KL_E_EXEC. `qualifier` may be empty. */
 enum kl_rc kl_sql__no_column(

@@ -1,6 +1,7 @@
 /* Binds array constructors, casts, subscripts, ANY and ALL. See bind_array.h. */
 #include "sql/bind/bind_array.h"
 #include "sql/bind/bind_catalog.h"
+#include "sql/bind/bind_catalog.h"
 #include "sql/bind/bind_enum.h"
 #include "sql/func/func.h"
 #include "sql/func/in_array.h"
@@ -109,6 +110,15 @@ enum kl_rc kl_sql__bind_subscripts(struct kl_binder *b, kl_sql__bind_fn *bind, P
     bool is_slice = false;
     if ((*e)->type.id == KL_T_JSON) {
         return bind_json_subscripts(b, bind, items, n, e, err);
+    }
+    if ((*e)->type.pg == KL_PG_NAME && n == 1 && items[0]->node_case == PG_QUERY__NODE__NODE_A_INDICES &&
+        !items[0]->a_indices->is_slice) {
+        /* A name is an array of 64 bytes that starts at 0. "char" displays a non-ASCII byte as an octal escape. */
+        KL_TRY(bind_bound(b, bind, items[0]->a_indices->uidx, 0, &args[1], err));
+        return kl_sql__bind_template(b, bind,
+            "CASE WHEN #2 BETWEEN 0 AND 63 THEN replace(encode(substr(convert_to(#1, 'UTF8'), #2 + 1, 1), 'escape'), "
+            "'\\\\', '\\') END",
+            args, e, err);
     }
     for (size_t i = 0; i < n; i++) {
         if (items[i]->node_case != PG_QUERY__NODE__NODE_A_INDICES || !kl_expr_may_be_array(*e)) {

@@ -180,6 +180,38 @@ static enum kl_rc bind_view(
     return rc;
 }
 
+/* Binds a sequence as a query with one row. sequence_state() checks the caller's privileges. */
+static enum kl_rc bind_sequence(const struct kl_from_side *to, const char *ns, const struct kl_from_naming *n) {
+    struct kl_planner *p = to->scope->planner;
+    const char *name = kl_arena_printf(&p->scratch, "\"%s\".\"%s\"", ns, n->name);
+    if (name == NULL) {
+        return kl_sql__no_memory(p->err);
+    }
+
+    struct kl_buf text = {0};
+    PgQuery__ParseResult *tree = NULL;
+    kl_buf_puts(&text, "SELECT (s->>'last_value')::int8 AS last_value, 0::int8 AS log_cnt, "
+                       "(s->>'is_called')::bool AS is_called FROM (SELECT sequence_state(");
+    kl_text_to_sql(kl_slice_str(name), &text);
+    kl_buf_puts(&text, ") AS s) AS state");
+    kl_buf_putc(&text, '\0');
+    enum kl_rc rc = text.failed ? kl_sql__no_memory(p->err) : kl_pg__parse(text.data, false, &tree, p->err);
+    kl_buf_deinit(&text);
+    if (tree == NULL) {
+        return rc;
+    }
+
+    struct kl_select_scope *inner;
+    kl_uses__pause();
+    rc = open_scope(p, to->scope, NULL, tree->stmts[0]->stmt, &inner);
+    if (rc == KL_OK) {
+        rc = bind_query_item(to, inner, n);
+    }
+    kl_uses__resume();
+    pg_query__parse_result__free_unpacked(tree, NULL);
+    return rc;
+}
+
 /* ---- WITH ---- */
 
 /* Binds the query of a WITH item in a new scope below s. */
@@ -249,7 +281,7 @@ static bool names_later_item(const struct kl_scope_with *w, const char *name) {
     return does;
 }
 
-/* Binds a name in FROM, which refers to a WITH item, a view or a table. WITH items take precedence. */
+/* Binds a name in FROM, which refers to a WITH item, a view, a table or a sequence. WITH items take precedence. */
 static enum kl_rc bind_name(const struct kl_from_side *to, const PgQuery__RangeVar *v) {
     struct kl_select_scope *s = to->scope;
     struct kl_rel_name name = kl_sql__rel_name(&s->binder, v);
@@ -269,7 +301,21 @@ static enum kl_rc bind_name(const struct kl_from_side *to, const PgQuery__RangeV
             return kl_planner__decline(s->planner, "a forward reference to a WITH query");
         }
     }
-    KL_TRY(kl_sql__readable_table(s->binder.ctx, &name, &t, s->planner->err));
+    enum kl_rc rc = kl_sql__readable_table(s->binder.ctx, &name, &t, s->planner->err);
+    if (rc != KL_OK) {
+        const struct kl_column *counter = kl_sql__visible_sequence(s->binder.ctx, &name, &t);
+        if (counter == NULL) {
+            return rc;
+        }
+        kl_err_clear(s->planner->err);
+        kl_uses__add(&(struct kl_use){.kind = KL_USE_SEQUENCE,
+            .location = v->location,
+            .has_alias = v->alias != NULL,
+            .name = v->relname,
+            .table = t,
+            .column = counter});
+        return bind_sequence(to, t->ns, &n);
+    }
     kl_uses__add(&(struct kl_use){
         .kind = KL_USE_RELATION, .location = v->location, .name = t->name, .has_alias = v->alias != NULL, .table = t});
     return t->type == KL_TABLE_VIEW ? bind_view(to, t, name.position, &n) : kl_from__add_table(to, t, &n);

@@ -168,6 +168,13 @@ enum kl_rc kl_sql__visible_table(
     return fail_no_table(ctx, name, kl_sql_namespace_of(ctx->cat, ctx->session, name->ns, name->name), err);
 }
 
+const struct kl_column *kl_sql__visible_sequence(
+    const struct kl_sql_ctx *ctx, const struct kl_rel_name *name, struct kl_table **ret_table) {
+    struct kl_slice ns = kl_sql_namespace_of(ctx->cat, ctx->session, name->ns, name->name);
+    const struct kl_column *column = kl_cat_sequence(ctx->cat, ns, name->name, ret_table);
+    return column != NULL && kl_auth_may_query(ctx->session, *ret_table) ? column : NULL;
+}
+
 /* Checks that the role may subscribe to a table. System tables never support live queries. */
 static enum kl_rc may_subscribe(enum kl_role role, const struct kl_table *t, struct kl_err *err) {
     if (kl_auth_may_read(role, t, err) == KL_OK) {

@@ -375,7 +375,10 @@ static enum kl_rc bind_from(struct kl_binder *b, const PgQuery__SelectStmt *s, s
     if (b->internal) {
         KL_TRY(kl_sql__find_table(b->ctx, &name, &t, err));
     } else {
-        KL_TRY(kl_sql__readable_table(b->ctx, &name, &t, err));
+        enum kl_rc rc = kl_sql__readable_table(b->ctx, &name, &t, err);
+        if (rc != KL_OK) {
+            return kl_sql__visible_sequence(b->ctx, &name, &t) != NULL ? needs_joins(err, "a sequence") : rc;
+        }
     }
     if (t->type == KL_TABLE_VIEW) {
         return needs_joins(err, "a view");

@@ -2,6 +2,7 @@
  * They are stored as the original SQL, so every plan that writes to the table binds them again. DDL binds them first to
  * decide whether they are valid. */
 #include "sql/bind/binder.h"
+#include "sql/bind/uses.h"
 #include "sql/bind/routine_compiler.h"
 #include "sql/bind/table_expressions.h"
 
@@ -62,7 +63,7 @@ static enum kl_rc as_select(struct kl_slice expr, struct kl_arena *arena, char *
     KL_TRY(kl_sql__check_text(expr, err));
     KL_TRY(kl_sql__plain_text(expr, arena, &plain, err));
     /* the newline terminates a trailing comment in the expression */
-    *ret = kl_arena_printf(arena, "SELECT (%s\n)", plain);
+    *ret = kl_arena_printf(arena, KL_STORED_PREFIX "%s\n)", plain);
     return *ret ? KL_OK : kl_sql__no_memory(err);
 }
 

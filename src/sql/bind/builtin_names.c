@@ -34,6 +34,10 @@ bool kl_sql__prefers_builtin_type(struct kl_slice written, const struct kl_enum 
 
 const char *kl_sql__added_function(struct kl_slice name) { return find(added_functions, name); }
 
+bool kl_sql__is_added_type(struct kl_slice name) {
+    return find(type_aliases, name) != NULL || find(reserved_types, name) != NULL;
+}
+
 static enum kl_rc fail_reserved(const char *kind, struct kl_slice name, struct kl_err *err) {
     kl_fail(err, KL_E_UNSUPPORTED, "name \"%.*s\" is reserved for a built-in %s", KL_FMT(name), kind);
     kl_err_hint(err, "Use the built-in %s, or choose another name.", kind);

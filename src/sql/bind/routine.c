@@ -37,6 +37,50 @@ static enum kl_rc copy_text(const char *text, struct kl_arena *arena, const char
     return *ret != NULL ? KL_OK : kl_sql__no_memory(err);
 }
 
+/* Appends a SET clause to h->settings as name=value, unless it has no value. */
+static enum kl_rc add_setting(
+    const PgQuery__VariableSetStmt *set, struct kl_arena *arena, struct kl_function_header *h, struct kl_err *err) {
+    if (set->n_args == 0) {
+        return KL_OK;
+    }
+    struct kl_buf text = {0};
+    for (size_t i = 0; i < set->n_args; i++) {
+        const PgQuery__AConst *number =
+            set->args[i]->node_case == PG_QUERY__NODE__NODE_A_CONST ? set->args[i]->a_const : NULL;
+        const char *value = kl_pg__text_const(set->args[i]);
+        kl_buf_printf(&text, i == 0 ? "%s=" : ", ", set->name);
+        if (value != NULL && strcmp(set->name, "search_path") == 0) {
+            bool is_plain = value[0] != '\0' && value[strspn(value, "abcdefghijklmnopqrstuvwxyz0123456789_")] == '\0';
+            kl_buf_printf(&text, is_plain ? "%s" : "\"%s\"", strcmp(value, "default") == 0 ? "public" : value);
+        } else if (value != NULL) {
+            kl_buf_puts(&text, value);
+        } else if (number != NULL && number->val_case == PG_QUERY__A__CONST__VAL_IVAL) {
+            kl_buf_i64(&text, number->ival->ival);
+        } else if (number != NULL && number->val_case == PG_QUERY__A__CONST__VAL_FVAL) {
+            kl_buf_puts(&text, number->fval->fval);
+        }
+    }
+
+    const char *copy = text.failed ? NULL : kl_arena_dup(arena, kl_buf_view(&text)).ptr;
+    kl_buf_deinit(&text);
+    h->settings[h->n_settings++] = copy;
+    return copy != NULL ? KL_OK : kl_sql__no_memory(err);
+}
+
+/* Appends a parameter to h->parameters. */
+static enum kl_rc add_parameter(
+    const PgQuery__FunctionParameter *p, struct kl_arena *arena, struct kl_function_header *h, struct kl_err *err) {
+    static const char modes[] = {[PG_QUERY__FUNCTION_PARAMETER_MODE__FUNC_PARAM_IN] = 'i',
+        [PG_QUERY__FUNCTION_PARAMETER_MODE__FUNC_PARAM_OUT] = 'o',
+        [PG_QUERY__FUNCTION_PARAMETER_MODE__FUNC_PARAM_INOUT] = 'b',
+        [PG_QUERY__FUNCTION_PARAMETER_MODE__FUNC_PARAM_VARIADIC] = 'v',
+        [PG_QUERY__FUNCTION_PARAMETER_MODE__FUNC_PARAM_TABLE] = 't',
+        [PG_QUERY__FUNCTION_PARAMETER_MODE__FUNC_PARAM_DEFAULT] = 'i'};
+    struct kl_function_parameter *added = &h->parameters[h->n_parameters++];
+    *added = (struct kl_function_parameter){.type = type_text(p->arg_type, arena), .mode = modes[p->mode]};
+    return added->type != NULL ? copy_text(p->name, arena, &added->name, err) : kl_sql__no_memory(err);
+}
+
 /* Reads one option of CREATE FUNCTION. COST, ROWS, PARALLEL and LEAKPROOF only advise PostgreSQL's planner. */
 static enum kl_rc read_option(
     const PgQuery__DefElem *option, struct kl_arena *arena, struct kl_function_header *h, struct kl_err *err) {
@@ -56,6 +100,7 @@ static enum kl_rc read_option(
     } else if (strcmp(name, "set") == 0) {
         const PgQuery__VariableSetStmt *set = option->arg->variable_set_stmt;
         size_t n = 0;
+        KL_TRY(add_setting(set, arena, h, err));
         h->search_path = "pg_catalog";
         for (size_t i = 0; i < set->n_args; i++) {
             const char *schema = kl_pg__text_const(set->args[i]);
@@ -81,8 +126,15 @@ static enum kl_rc read_header(
     if (s->sql_body != NULL) {
         return kl_sql__unavailable(err, "a function body that is not a string");
     }
+    h->parameters = KL_ARENA_ARRAY(arena, struct kl_function_parameter, s->n_parameters + 1);
+    h->settings = KL_ARENA_ARRAY(arena, const char *, s->n_options + 1);
+    if (h->parameters == NULL || h->settings == NULL) {
+        return kl_sql__no_memory(err);
+    }
+
     for (size_t i = 0; i < s->n_parameters; i++) {
         const PgQuery__FunctionParameter *p = s->parameters[i]->function_parameter;
+        KL_TRY(add_parameter(p, arena, h, err));
         if (p->mode != PG_QUERY__FUNCTION_PARAMETER_MODE__FUNC_PARAM_IN &&
             p->mode != PG_QUERY__FUNCTION_PARAMETER_MODE__FUNC_PARAM_DEFAULT) {
             h->unsupported = "an OUT, INOUT or VARIADIC argument";
@@ -94,14 +146,13 @@ static enum kl_rc read_header(
             p->mode == PG_QUERY__FUNCTION_PARAMETER_MODE__FUNC_PARAM_TABLE) {
             continue;
         }
-        const char *type = type_text(p->arg_type, arena);
-        h->signature =
-            type != NULL ? kl_arena_printf(arena, "%s%s%s", h->signature, h->n_arguments > 0 ? ", " : "", type) : NULL;
+        const char *type = h->parameters[i].type;
+        h->signature = kl_arena_printf(arena, "%s%s%s", h->signature, h->n_arguments > 0 ? ", " : "", type);
         if (h->signature == NULL) {
             return kl_sql__no_memory(err);
         }
         h->types[h->n_arguments] = type;
-        KL_TRY(copy_text(p->name, arena, &h->names[h->n_arguments++], err));
+        h->names[h->n_arguments++] = h->parameters[i].name;
     }
     for (size_t i = 0; i < s->n_options; i++) {
         KL_TRY(read_option(s->options[i]->def_elem, arena, h, err));

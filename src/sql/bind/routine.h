@@ -7,6 +7,11 @@
 
 #define KL_ROUTINE_ARGUMENTS_MAX 64
 
+/* An input or output of a function. */
+struct kl_function_parameter {
+    const char *name, *type;
+    char mode; /* as in pg_proc.proargmodes */
+};
 /* The clauses of CREATE FUNCTION. */
 struct kl_function_header {
     const char *language, *body, *signature, *result;
@@ -14,6 +19,10 @@ struct kl_function_header {
     const char *unsupported; /* a clause that prevents calls of the function, or NULL */
     const char *names[KL_ROUTINE_ARGUMENTS_MAX], *types[KL_ROUTINE_ARGUMENTS_MAX]; /* input arguments */
     size_t n_arguments;
+    struct kl_function_parameter *parameters;
+    size_t n_parameters;
+    const char **settings; /* the SET clauses, as in pg_proc.proconfig */
+    size_t n_settings;
     char volatility; /* as in pg_proc.provolatile */
     bool is_strict, is_security_definer, returns_set;
 };

@@ -10,6 +10,9 @@
 
 struct kl_expr;
 
+/* Precedes a stored expression when it is parsed, and therefore counts toward the locations of its uses. */
+#define KL_STORED_PREFIX "SELECT ("
+
 enum kl_use_kind {
     KL_USE_OUTPUT, /* the name of a select list entry, to which enclosing queries and ORDER BY can refer */
     KL_USE_RELATION,

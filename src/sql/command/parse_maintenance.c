@@ -3,6 +3,7 @@
 #include "catalog/pg_relations.h"
 #include "sql/bind/binder.h"
 #include "sql/command/parse.h"
+#include "sql/settings/settings.h"
 
 void kl_sql__plan_no_op(struct kl_parser *p, const char *statement, const char *notice) {
     kl_sql__start_plan(p, KL_PLAN_NO_OP);
@@ -121,6 +122,9 @@ enum kl_rc kl_sql__parse_lock(struct kl_parser *p) {
     KL_TRY(kl_sql__lookup_table(p, &name, &t));
     KL_TRY(kl_auth_may_write(kl_auth_role_for_table(p->ctx->session, t), t, p->err));
     KL_TRY(kl_sql_may_change_policy_source(p->ctx, t, p->err));
+    if (is_access_share && kl_session_is_dump(p->ctx->session)) {
+        return plan_no_op(p, "LOCK TABLE", NULL); /* pg_dump locks STREAM tables too, and would print each notice */
+    }
     if (!kl_table_is_stored(t)) {
         return kl_fail_at(p->err, KL_E_EXEC, name.position, "LOCK is only supported for USER and SHARED tables");
     }

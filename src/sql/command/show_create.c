@@ -192,7 +192,7 @@ static void put_indexes(struct kl_buf *out, const struct kl_table *t) {
             kl_buf_puts(out, " ON ");
             put_table(out, t);
             if (x->declared) {
-                kl_index_print(x->declared, true, kl_name_print, out);
+                kl_index_print(x->declared, true, "", kl_name_print, out);
                 continue;
             }
             if (x->method == KL_INDEX_HNSW) {

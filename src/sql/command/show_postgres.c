@@ -259,7 +259,7 @@ static void put_declaration(struct kl_buf *out, const struct kl_table *t, struct
         memmove(d.parts + 1, d.parts, (d.n_parts - 1) * sizeof(*d.parts));
         d.parts[0] = (struct kl_index_part){.expr = OWNER};
     }
-    kl_index_print(&d, true, put_quoted, out);
+    kl_index_print(&d, true, "", put_quoted, out);
 }
 
 /* Returns true if PostgreSQL may lack a function or operator class that the index needs. */

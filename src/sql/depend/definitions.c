@@ -9,11 +9,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-/* Values of kl_definition.part. */
-enum { POLICY_USING, POLICY_CHECK };
-enum { TRIGGER_FUNCTION, TRIGGER_WHEN };
-enum { INDEX_PREDICATE = KL_INDEX_PARTS_MAX };
-
 /* ---- listing ---- */
 
 static void add(struct kl_definitions *list, struct kl_definition d) {
@@ -81,18 +76,18 @@ static void list_table(struct kl_definitions *list, const struct kl_table *t) {
         for (size_t k = 0; k < x->declared->n_keys; k++) {
             add(list, of_table(t, KL_DEFINITION_INDEX, x->name, k, x->declared->parts[k].expr));
         }
-        add(list, of_table(t, KL_DEFINITION_INDEX, x->name, INDEX_PREDICATE, x->declared->predicate));
+        add(list, of_table(t, KL_DEFINITION_INDEX, x->name, KL_PART_PREDICATE, x->declared->predicate));
     }
 
     for (size_t i = 0; i < t->n_policies; i++) {
         const struct kl_policy *p = &t->policies[i];
-        add(list, of_table(t, KL_DEFINITION_POLICY, p->name, POLICY_USING, p->using));
-        add(list, of_table(t, KL_DEFINITION_POLICY, p->name, POLICY_CHECK, p->check));
+        add(list, of_table(t, KL_DEFINITION_POLICY, p->name, KL_PART_USING, p->using));
+        add(list, of_table(t, KL_DEFINITION_POLICY, p->name, KL_PART_CHECK, p->check));
     }
     for (size_t i = 0; i < t->n_triggers; i++) {
         const struct kl_trigger *trigger = &t->triggers[i];
-        add(list, of_table(t, KL_DEFINITION_TRIGGER, trigger->name, TRIGGER_FUNCTION, trigger->function.name));
-        add(list, of_table(t, KL_DEFINITION_TRIGGER, trigger->name, TRIGGER_WHEN, trigger->when));
+        add(list, of_table(t, KL_DEFINITION_TRIGGER, trigger->name, KL_PART_FUNCTION, trigger->function.name));
+        add(list, of_table(t, KL_DEFINITION_TRIGGER, trigger->name, KL_PART_WHEN, trigger->when));
     }
 }
 
@@ -217,6 +212,30 @@ static enum kl_rc bind_view(
     return rc;
 }
 
+bool kl_view_names_its_columns(const struct kl_table *view) {
+    PgQuery__ParseResult *tree;
+    if (kl_pg__parse(view->view_sql, false, &tree, &(struct kl_err){0}) != KL_OK) {
+        return false;
+    }
+    bool is_select = tree->n_stmts == 1 && tree->stmts[0]->stmt->node_case == PG_QUERY__NODE__NODE_SELECT_STMT;
+    const PgQuery__SelectStmt *s = is_select ? tree->stmts[0]->stmt->select_stmt : NULL;
+    while (s != NULL && s->larg != NULL) {
+        s = s->larg;
+    }
+
+    bool does = s != NULL && s->n_target_list == view->n_cols;
+    for (size_t i = 0; does && i < view->n_cols; i++) {
+        const PgQuery__ResTarget *target = s->target_list[i]->res_target;
+        const char *name = target->name;
+        if (kl_pg__slice(name).len == 0 && target->val->node_case == PG_QUERY__NODE__NODE_COLUMN_REF) {
+            name = kl_pg__string(target->val->column_ref->fields[target->val->column_ref->n_fields - 1]);
+        }
+        does = name != NULL && strcmp(name, view->cols[i].name) == 0;
+    }
+    pg_query__parse_result__free_unpacked(tree, NULL);
+    return does;
+}
+
 /* Resolves the enum types of a function's arguments and result. `text` follows the name in CREATE FUNCTION. */
 static enum kl_rc bind_signature(
     const struct kl_sql_ctx *ctx, const char *text, struct kl_arena *arena, struct kl_err *err) {
@@ -271,7 +290,7 @@ static enum kl_rc bind_definition(
         return kl_sql_bind_check(KL_TIME_DEFAULTS, t, d->text, arena, &e, err);
     case KL_DEFINITION_INDEX:
         return kl_sql_bind_immutable(
-            t, text, d->part == INDEX_PREDICATE ? KL_STORED_PREDICATE : KL_STORED_KEY, arena, &e, err);
+            t, text, d->part == KL_PART_PREDICATE ? KL_STORED_PREDICATE : KL_STORED_KEY, arena, &e, err);
     case KL_DEFINITION_FOREIGN_KEY:
         use.kind = KL_USE_RELATION;
         use.table =
@@ -284,13 +303,13 @@ static enum kl_rc bind_definition(
         return bind_view(ctx, t, text, err);
     case KL_DEFINITION_POLICY: {
         struct kl_policy policy = *kl_table_policy(t, d->name);
-        policy.using = d->part == POLICY_USING ? text : "";
-        policy.check = d->part == POLICY_CHECK ? text : "";
+        policy.using = d->part == KL_PART_USING ? text : "";
+        policy.check = d->part == KL_PART_CHECK ? text : "";
         return kl_sql_check_policy(ctx, t, &policy, err);
     }
     case KL_DEFINITION_TRIGGER: {
         const struct kl_trigger *trigger = kl_table_trigger(t, d->name);
-        if (d->part == TRIGGER_WHEN) {
+        if (d->part == KL_PART_WHEN) {
             return kl_sql__check_trigger(ctx, t, trigger, arena, err);
         }
         if (kl_cat_function(ctx->cat, trigger->function) == NULL) {

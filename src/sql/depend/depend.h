@@ -8,6 +8,7 @@
 #ifndef KL_SQL_DEPEND_DEPEND_H
 #define KL_SQL_DEPEND_DEPEND_H
 
+#include "catalog/index.h"
 #include "sql/bind/uses.h"
 
 /* ---- definitions.c ---- */
@@ -26,6 +27,10 @@ enum kl_definition_kind {
     KL_DEFINITION_TRIGGER, /* the function, or the WHEN condition */
     KL_DEFINITION_TOPIC,   /* the condition of a source */
 };
+/* Values of kl_definition.part for a policy, a trigger and an index. */
+enum { KL_PART_USING, KL_PART_CHECK };
+enum { KL_PART_FUNCTION, KL_PART_WHEN };
+enum { KL_PART_PREDICATE = KL_INDEX_PARTS_MAX };
 struct kl_definition {
     enum kl_definition_kind kind;
     const struct kl_table *table;   /* the view itself, or the table that has the definition; NULL for a function */
@@ -51,6 +56,8 @@ void kl_definitions_resolve(struct kl_definitions *list, const struct kl_cat *ca
 void kl_definitions_deinit(struct kl_definitions *list);
 /* Returns the definition of a view. */
 struct kl_definition kl_definition_of_view(const struct kl_table *view);
+/* Returns true if the select list of a view spells the name of each of its columns. */
+bool kl_view_names_its_columns(const struct kl_table *view);
 /* Finds the definition in `cat` that corresponds to `d` of another snapshot. Returns false if it has been dropped. */
 bool kl_definition_find(const struct kl_definition *d, const struct kl_cat *cat, struct kl_definition *ret);
 /* Binds a definition with all privileges. The caller frees *ret with kl_uses_deinit, even after an error. */

@@ -101,6 +101,8 @@ const struct kl_setting_def kl_setting_list[] = {
     {"statement_timeout", "0", DURATION, 0, NULL,
         "The maximum duration of a statement. 0 disables the timeout. Only dba and system can exceed the server's "
         "limit."},
+    {"synchronize_seqscans", "on", BOOL, 0, NULL,
+        "If off while search_path is empty, the connection is treated as that of pg_dump."},
     {"synchronous_commit", "on", ENUM, 0, "on|off|local|remote_write|remote_apply", NO_EFFECT},
     {"TimeZone", "UTC", TEXT, REPORTED, NULL, "The time zone for parsing and displaying timestamps."},
     {"transaction_deferrable", "off", BOOL, KL_SETTING_TRANSACTION, NULL, NO_EFFECT},

@@ -85,6 +85,11 @@ static bool is_set_to(struct kl_settings *s, struct kl_slice name, const char *e
 
 bool kl_settings_all_users(struct kl_settings *s) { return is_set_to(s, KL_S("kalam.users"), "all"); }
 
+bool kl_session_is_dump(const struct kl_session *session) {
+    struct kl_settings *s = session->connection != NULL ? session->connection->settings : NULL;
+    return is_set_to(s, KL_S("synchronize_seqscans"), "off") && is_set_to(s, KL_S("search_path"), "");
+}
+
 /* Updates s->time. Returns false if the zone is unknown. The caller holds the lock. */
 static bool parse_time_settings(struct kl_settings *s) {
     const char *zone = changed_value(s, KL_S("TimeZone"), KL_SETTING_LOCAL);

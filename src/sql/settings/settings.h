@@ -61,6 +61,9 @@ enum kl_rc kl_settings_get(
 struct kl_time_settings kl_session_time(const struct kl_session *session);
 /* Returns true if kalam.users is 'all'. Accepts NULL. */
 bool kl_settings_all_users(struct kl_settings *s);
+/* Returns true if the session has the settings that pg_dump makes before its first query. Its application_name is not
+ * reliable, because users can change it. */
+bool kl_session_is_dump(const struct kl_session *session);
 /* Parses the value of a DURATION setting into milliseconds. Returns -1 if it is invalid. */
 int64_t kl_setting_ms(struct kl_slice value);
 /* Returns a counter that increases with every change to the settings. */

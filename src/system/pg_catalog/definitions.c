@@ -1,5 +1,6 @@
 /* Formats defaults, indexes, constraints and views as SQL. The layout follows PostgreSQL's, because tools parse it with
- * regular expressions. Expressions are shown as the user wrote them, whereas PostgreSQL deparses its parse tree. */
+ * regular expressions. Except for pg_dump, expressions are shown as the user wrote them, whereas PostgreSQL
+ * deparses its parse tree. */
 #include "catalog/sequence.h"
 #include "system/pg_catalog/internal.h"
 
@@ -19,18 +20,35 @@ static void write_literal(const struct kl__pg_catalog *c, const struct kl_column
     kl_buf_deinit(&text);
 }
 
-static void write_nextval(const struct kl__pg_catalog *c, const struct kl__pg_object *sequence, struct kl_buf *out) {
+struct kl_definition kl__pg_definition(
+    const struct kl__pg_object *o, enum kl_definition_kind kind, size_t part, const char *text) {
+    const struct kl_table *t = o->relation->table;
+    bool has_column = kind == KL_DEFINITION_DEFAULT || kind == KL_DEFINITION_GENERATED;
+    return (struct kl_definition){.kind = kind,
+        .table = t,
+        .column = has_column ? o->column : NULL,
+        .ns = t->ns,
+        .name = o->name,
+        .part = part,
+        .text = kl_slice_str(text != NULL ? text : "")};
+}
+
+void kl__pg_write_regclass(const struct kl__pg_catalog *c, const struct kl__pg_object *o, struct kl_buf *out) {
     struct kl_buf name = {0};
-    kl__pg_write_name(c, sequence, false, &name);
-    kl_buf_puts(out, "nextval(");
+    kl__pg_write_name(c, o, false, &name);
     kl_text_to_sql(kl_buf_view(&name), out);
-    kl_buf_puts(out, "::regclass)");
+    kl_buf_puts(out, "::regclass");
     kl_buf_deinit(&name);
+}
+
+static void write_nextval(const struct kl__pg_catalog *c, const struct kl__pg_object *sequence, struct kl_buf *out) {
+    kl_buf_puts(out, "nextval(");
+    kl__pg_write_regclass(c, sequence, out);
+    kl_buf_putc(out, ')');
 }
 
 void kl__pg_write_default(const struct kl__pg_catalog *c, const struct kl__pg_object *o, struct kl_buf *out) {
     const struct kl_default *d = &o->column->def;
-    size_t start = out->len;
     if (d->kind == KL_DEFAULT_LITERAL) {
         write_literal(c, o->column, out);
     } else if (d->kind == KL_DEFAULT_SEQUENCE) {
@@ -43,14 +61,26 @@ void kl__pg_write_default(const struct kl__pg_catalog *c, const struct kl__pg_ob
             kl_default_text(d, out);
         }
     } else if (d->kind == KL_DEFAULT_GENERATED) {
-        kl__pg_write_condition(d->value.s, out);
+        kl_buf_putc(out, '(');
+        kl__pg_write_sql(c, kl__pg_definition(o, KL_DEFINITION_GENERATED, 0, d->value.s), out);
+        kl_buf_putc(out, ')');
     } else if (d->kind == KL_DEFAULT_CURRENT_USER) {
         kl_buf_puts(out, "CURRENT_USER");
+    } else if (d->kind == KL_DEFAULT_EXPR && c->for_dump) {
+        kl_buf_putc(out, '(');
+        kl__pg_write_sql(c, kl__pg_definition(o, KL_DEFINITION_DEFAULT, 0, d->value.s), out);
+        kl_buf_putc(out, ')');
     } else {
-        kl_default_text(d, out);
-        for (size_t i = start; d->kind != KL_DEFAULT_EXPR && i < out->len; i++) {
-            out->data[i] = (char)kl_utf8_lower((unsigned char)out->data[i]);
+        struct kl_definition call = kl__pg_definition(o, KL_DEFINITION_DEFAULT, 0, NULL);
+        struct kl_buf text = {0};
+        kl_default_text(d, &text);
+        for (size_t i = 0; d->kind != KL_DEFAULT_EXPR && i < text.len; i++) {
+            text.data[i] = (char)kl_utf8_lower((unsigned char)text.data[i]);
         }
+        call.text = kl_buf_view(&text);
+        kl__pg_write_sql(c, call, out);
+        out->failed |= text.failed;
+        kl_buf_deinit(&text);
     }
 }
 
@@ -58,6 +88,28 @@ static void write_columns(const struct kl_table *t, const uint16_t *cols, size_t
     for (size_t i = 0; i < n; i++) {
         kl_buf_puts(out, i > 0 ? ", " : "");
         kl__pg_write_ident(t->cols[cols[i]].name, out);
+    }
+}
+
+/* Writes the clauses of a declared index. */
+static void write_declaration(
+    const struct kl__pg_catalog *c, const struct kl__pg_object *o, bool pretty, struct kl_buf *out) {
+    struct kl_index_declaration d = *o->index->declared;
+    struct kl_buf texts[KL_INDEX_PARTS_MAX + 1] = {0};
+    for (size_t i = 0; i <= d.n_keys; i++) {
+        const char **sql = i < d.n_keys ? &d.parts[i].expr : &d.predicate;
+        if (*sql != NULL) {
+            kl__pg_write_sql(
+                c, kl__pg_definition(o, KL_DEFINITION_INDEX, i < d.n_keys ? i : KL_PART_PREDICATE, *sql), &texts[i]);
+            kl_buf_putc(&texts[i], '\0');
+            out->failed |= texts[i].failed;
+            *sql = texts[i].failed ? "" : texts[i].data;
+        }
+    }
+
+    kl_index_print(&d, pretty, c->for_dump ? "public." : "", kl__pg_write_ident, out);
+    for (size_t i = 0; i <= d.n_keys; i++) {
+        kl_buf_deinit(&texts[i]);
     }
 }
 
@@ -69,15 +121,22 @@ void kl__pg_write_index(
     kl__pg_write_ident(o->name, out);
     kl_buf_puts(out, " ON ");
     kl__pg_write_name(c, o->relation, !pretty, out);
+    if (c->for_dump && method == KL_INDEX_TEXT && kl_index_declaration(o->table, o->index).method == KL_USING_TEXT) {
+        kl_buf_printf(out, " USING gin (to_tsvector('%s', ", o->index->options);
+        write_columns(o->table, o->cols, o->n_cols, out);
+        kl_buf_puts(out, "))");
+        return;
+    }
     if (o->index != NULL && o->index->declared != NULL) {
-        kl_index_print(o->index->declared, pretty, kl__pg_write_ident, out);
+        write_declaration(c, o, pretty, out);
         return;
     }
     kl_buf_printf(out, " USING %s (", kl_index_method_name(method));
     write_columns(o->table, o->cols, o->n_cols, out);
     if (method == KL_INDEX_HNSW) {
         struct kl_hnsw h = kl_index_hnsw(o->index);
-        kl_buf_printf(out, " vector_%s_ops) WITH (m=%u, ef_construction=%u", metrics[h.metric], h.m, h.ef);
+        kl_buf_printf(out, " %svector_%s_ops) WITH (m=%u, ef_construction=%u", c->for_dump ? "public." : "",
+            metrics[h.metric], h.m, h.ef);
     } else if (method == KL_INDEX_TEXT) {
         kl_buf_printf(out, ") WITH (language='%s'", o->index->options);
     }
@@ -112,7 +171,9 @@ static void write_reference(const struct kl__pg_catalog *c, const struct kl__pg_
 void kl__pg_write_constraint(
     const struct kl__pg_catalog *c, const struct kl__pg_object *o, bool pretty, struct kl_buf *out) {
     if (o->letter == 'c') {
-        kl_buf_printf(out, pretty ? "CHECK (%s)" : "CHECK ((%s))", o->check->expr);
+        kl_buf_puts(out, pretty ? "CHECK (" : "CHECK ((");
+        kl__pg_write_sql(c, kl__pg_definition(o, KL_DEFINITION_CHECK, 0, o->check->expr), out);
+        kl_buf_puts(out, pretty ? ")" : "))");
         return;
     }
     if (o->letter == 'p') {
@@ -129,4 +190,12 @@ void kl__pg_write_constraint(
     }
 }
 
-void kl__pg_write_view(const struct kl_table *view, struct kl_buf *out) { kl_buf_printf(out, " %s;", view->view_sql); }
+void kl__pg_write_view(const struct kl__pg_catalog *c, const struct kl_table *view, struct kl_buf *out) {
+    kl_buf_putc(out, ' ');
+    if (c->for_dump) {
+        kl__pg_write_portable_view(c, view, out);
+    } else {
+        kl_buf_puts(out, view->view_sql);
+    }
+    kl_buf_putc(out, ';');
+}

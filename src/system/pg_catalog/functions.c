@@ -159,7 +159,7 @@ enum kl_rc kl__pg_call_viewdef(struct kl__pg_call *f) {
     KL_TRY(kl__pg_argument(f, 0, KL__PG_CLASS, &o));
     f->is_null = o == NULL || o->table->type != KL_TABLE_VIEW || !kl__pg_sees_views(f->catalog);
     if (!f->is_null) {
-        kl__pg_write_view(o->table, &f->out);
+        kl__pg_write_view(f->catalog, o->table, &f->out);
     }
     return KL_OK;
 }
@@ -172,22 +172,7 @@ enum kl_rc kl__pg_call_ruledef(struct kl__pg_call *f) {
         kl_buf_puts(&f->out, "CREATE RULE \"_RETURN\" AS\n    ON SELECT TO ");
         kl__pg_write_name(f->catalog, o->relation, !is_true_at(f, 1), &f->out);
         kl_buf_puts(&f->out, " DO INSTEAD ");
-        kl__pg_write_view(o->table, &f->out);
-    }
-    return KL_OK;
-}
-
-enum kl_rc kl__pg_call_function_result(struct kl__pg_call *f) {
-    const struct kl__pg_object *o;
-    KL_TRY(kl__pg_argument(f, 0, KL__PG_FUNCTION, &o));
-    uint32_t oid = 0;
-    if (o != NULL) {
-        oid = o->function != NULL ? kl__pg_type_named(f->catalog, o->function->result) : o->returns;
-    }
-    const struct kl__pg_object *type = kl__pg_by_oid(f->catalog, KL__PG_TYPE, oid);
-    f->is_null = type == NULL;
-    if (type != NULL) {
-        kl__pg_write_type(f->catalog, type, -1, &f->out);
+        kl__pg_write_view(f->catalog, o->table, &f->out);
     }
     return KL_OK;
 }
@@ -249,6 +234,11 @@ enum kl_rc kl__pg_call_parse_ident(struct kl__pg_call *f) {
 enum kl_rc kl__pg_call_current_schemas(struct kl__pg_call *f) {
     const char *current = kl__pg_current_schema(f->catalog);
     kl_buf_puts(&f->out, is_true_at(f, 0) ? "[\"pg_catalog\"" : "[");
+    if (f->catalog->for_dump) { /* the result becomes the search path of the script */
+        kl_buf_putc(&f->out, ']');
+        return KL_OK;
+    }
+
     if (current != NULL) {
         kl_buf_puts(&f->out, f->out.len > 1 ? "," : "");
         kl_json_str(&f->out, kl_slice_str(current));

@@ -4,6 +4,7 @@
 #define KL_SYSTEM_PG_CATALOG_INTERNAL_H
 
 #include "catalog/routine.h"
+#include "sql/depend/depend.h"
 #include "sql/expr/catalog.h"
 #include "sql/sql.h"
 #include "storage/shard/writer.h"
@@ -93,6 +94,7 @@ struct kl__pg_catalog {
     struct kl_arena arena;
     const char *database;
     const struct kl__pg_object *temporary; /* schema of the connection's temporary tables, or NULL */
+    bool for_dump; /* the client is pg_dump, so definitions must be valid in PostgreSQL with an empty search path */
     bool listed, has_accounts;
     bool failed; /* true after an allocation from the arena has failed */
     struct kl_map by_oid, by_name;
@@ -206,7 +208,25 @@ void kl__pg_write_constraint(
 /* Writes a condition in parentheses, or nothing if it is empty. */
 void kl__pg_write_condition(const char *sql, struct kl_buf *out);
 /* Writes a view's query with a leading space and a final semicolon, as PostgreSQL does. */
-void kl__pg_write_view(const struct kl_table *view, struct kl_buf *out);
+void kl__pg_write_view(const struct kl__pg_catalog *c, const struct kl_table *view, struct kl_buf *out);
+/* Writes the name of a relation as a constant of type regclass. */
+void kl__pg_write_regclass(const struct kl__pg_catalog *c, const struct kl__pg_object *o, struct kl_buf *out);
+/* Returns the definition for a text of `o`, which belongs to a table. `text` may be NULL. */
+struct kl_definition kl__pg_definition(
+    const struct kl__pg_object *o, enum kl_definition_kind kind, size_t part, const char *text);
+
+/* ---- portable.c: stored SQL text for pg_dump ---- */
+/* Writes the text of a definition. It is unchanged unless c->for_dump is set. */
+void kl__pg_write_sql(const struct kl__pg_catalog *c, struct kl_definition d, struct kl_buf *out);
+/* Writes a function's body or the default of an argument in the same way, but does not qualify relations. */
+void kl__pg_write_body(const struct kl__pg_catalog *c, const struct kl__pg_object *function, struct kl_slice text,
+    bool is_definer, struct kl_buf *out);
+/* Returns true if a view may group by the primary key of `t`, or of any table if that is NULL. */
+bool kl__pg_groups_by_key(const struct kl_table *view, const struct kl_uses *uses, const struct kl_table *t);
+/* Writes the query of a view for pg_dump. */
+void kl__pg_write_portable_view(const struct kl__pg_catalog *c, const struct kl_table *view, struct kl_buf *out);
+/* Returns the visible sequence that a use refers to, or NULL. Accepts NULL. */
+const struct kl__pg_object *kl__pg_used_sequence(const struct kl__pg_catalog *c, const struct kl_use *use);
 
 /* ---- access.c: privileges, and the table sizes that a caller may see ---- */
 enum kl__pg_privilege { KL__PG_SELECT, KL__PG_INSERT, KL__PG_UPDATE, KL__PG_DELETE, KL__PG_TRUNCATE, KL__PG_ALTER };
@@ -305,10 +325,11 @@ kl__pg_fill kl__pg_fill_depend;
 
 /* ---- rel_routines.c ---- */
 kl__pg_fill kl__pg_fill_trigger;
-/* Returns the OID of the type with this SQL name, or 0 if there is none. */
-uint32_t kl__pg_type_named(struct kl__pg_catalog *c, const char *name);
+/* Returns the type that a name in the signature of a function refers to, or NULL. */
+const struct kl__pg_object *kl__pg_signature_type(
+    struct kl__pg_catalog *c, const struct kl__pg_object *function, const char *name);
 /* Sets the columns of the last row of pg_proc that depend on a function's definition. */
-enum kl_rc kl__pg_describe_function(struct kl__pg_rows *r, const struct kl_function *function, struct kl_err *err);
+enum kl_rc kl__pg_describe_function(struct kl__pg_rows *r, const struct kl__pg_object *o, struct kl_err *err);
 
 /* ---- rel_types.c ---- */
 struct kl__pg_storage {
@@ -321,6 +342,8 @@ struct kl__pg_storage {
 struct kl__pg_storage kl__pg_storage_of(const struct kl__pg_object *type);
 /* Returns the OID of the default B-tree operator class for a type. */
 uint32_t kl__pg_opclass_of(const struct kl__pg_object *type);
+/* Returns the OID of kl_pg_extensions[i]. */
+uint32_t kl__pg_extension_oid(const struct kl__pg_catalog *c, unsigned i);
 /* Returns the OID of an index's access method. */
 uint32_t kl__pg_method_of(const struct kl__pg_object *index);
 

@@ -168,6 +168,8 @@ void kl__pg_write_type(
     const char *zone = strstr(name, " with"); /* a suffix such as "with time zone" goes after the modifier */
     if (kl__pg_is_user_defined(base)) {
         kl__pg_write_name(c, base, false, out);
+    } else if (c->for_dump && base->builtin == KL_PG_VECTOR) {
+        kl_buf_puts(out, "public.");
     }
     kl_buf_append(out, name, zone != NULL ? (size_t)(zone - name) : strlen(name));
     write_modifier(base, modifier, out);

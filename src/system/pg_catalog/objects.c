@@ -86,6 +86,9 @@ const struct kl__pg_object *kl__pg_by_name(
 }
 
 bool kl__pg_is_visible(const struct kl__pg_catalog *c, const struct kl__pg_object *o) {
+    if (c->for_dump) {
+        return kl__pg_oid(o->schema) == KL__OID_PG_CATALOG;
+    }
     return kl__pg_by_name(c, o->kind, NULL, kl_slice_str(o->name)) == o;
 }
 
@@ -184,6 +187,25 @@ static void add_builtin_types(struct kl__pg_catalog *c) {
     }
 }
 
+/* Returns true for the tables that the server creates itself, which pg_dump would mistake for those of a user. */
+static bool is_internal_table(const struct kl_table *t) {
+    return kl_slice_eq_str(t->qualified, "dba.stats") || kl_slice_eq_str(t->qualified, "dba.notifications");
+}
+
+/* Returns true for "system", and for "dba" unless a user has created an object there. */
+static bool is_internal_schema(const struct kl_cat *cat, const struct kl_namespace *ns) {
+    if (strcmp(ns->name, "dba") != 0) {
+        return strcmp(ns->name, "system") == 0;
+    }
+    for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(cat, i);
+        if (strcmp(t->ns, ns->name) == 0 && !is_internal_table(t)) {
+            return false;
+        }
+    }
+    return ns->enums == NULL && ns->functions == NULL;
+}
+
 /* Adds pg_catalog and every namespace that the session may see. */
 static void add_schemas(struct kl__pg_catalog *c) {
     ADD(c, SCHEMA, .oid = KL__OID_PG_CATALOG, .name = "pg_catalog");
@@ -197,7 +219,8 @@ static void add_schemas(struct kl__pg_catalog *c) {
         } else if (strcmp(name, "system") == 0) {
             oid = OID_SYSTEM;
         }
-        if (kl_auth_sees_namespace(c->session, name)) {
+        if (kl_auth_sees_namespace(c->session, name) &&
+            !(c->for_dump && is_internal_schema(c->cat, kl_cat_namespace_at(c->cat, i)))) {
             const struct kl__pg_object *o = ADD(c, SCHEMA, .oid = oid, .name = name);
             c->temporary = kl_temporary_number(kl_slice_str(name)) != 0 ? o : c->temporary;
         }
@@ -324,7 +347,8 @@ static void add_parts(struct kl__pg_catalog *c, const struct kl__pg_object *tabl
  * as views. */
 static void add_table(struct kl__pg_catalog *c, struct kl_table *t) {
     const struct kl__pg_object *schema = schema_of(c, kl_cat_schema_name(c->cat, t->ns));
-    if (schema == NULL || schema->oid == OID_INFORMATION_SCHEMA || !kl_auth_may_query(c->session, t)) {
+    if (schema == NULL || schema->oid == OID_INFORMATION_SCHEMA || !kl_auth_may_query(c->session, t) ||
+        (c->for_dump && is_internal_table(t))) {
         return;
     }
     if (t->type == KL_TABLE_SYSTEM) {
@@ -384,6 +408,11 @@ static enum kl_rc check_memory(const struct kl__pg_catalog *c, struct kl_err *er
 }
 
 enum kl_rc kl__pg_list_objects(struct kl__pg_catalog *c, struct kl_err *err) {
+    if (c->for_dump && !kl_role_is_admin(c->session->role)) {
+        kl_fail(err, KL_E_PERMISSION_DENIED, "pg_dump would omit the tables and rows that this account cannot see");
+        kl_err_hint(err, "Run pg_dump with a dba account.");
+        return KL_E_PERMISSION_DENIED;
+    }
     if (c->listed) {
         return check_memory(c, err);
     }

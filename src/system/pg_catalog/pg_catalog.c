@@ -2,6 +2,7 @@
  * function that implements it. */
 #include "system/pg_catalog/internal.h"
 #include "sql/settings/database.h"
+#include "sql/settings/settings.h"
 
 #include <stdlib.h>
 
@@ -13,6 +14,7 @@ struct kl__pg_catalog *kl__pg_catalog_new(
     c->cat = kl_cat_without_temporary(kl_catalog_acquire(reader->catalog), kl_session_temporary(reader->session));
     c->session = reader->session;
     c->until = until;
+    c->for_dump = kl_session_is_dump(c->session);
     kl_arena_init(&c->arena, reader->engine->options.query_memory_bytes);
     c->arena.charge = charge;
     c->database = connection != NULL ? kl_arena_dup(&c->arena, connection->database).ptr : KL_DEFAULT_DATABASE;

@@ -148,3 +148,32 @@ enum kl_rc kl__pg_call_has_role(struct kl__pg_call *f) {
                                            kl__pg_group_of(f->catalog, member) == role);
     return holds_any(f, (struct privilege[]){{"member", is_member}, {"usage", is_member}, {NULL}});
 }
+
+/* Implements acldefault(), which returns PostgreSQL's initial privileges for a kind of object. */
+enum kl_rc kl__pg_call_default_acl(struct kl__pg_call *f) {
+    static const struct {
+        const char *kind, *of_public, *of_owner;
+    } defaults[] = {{"c", NULL, NULL}, {"r", NULL, "arwdDxt"}, {"s", NULL, "rwU"}, {"d", "Tc", "CTc"}, {"f", "X", "X"},
+        {"l", "U", "U"}, {"L", NULL, "rw"}, {"n", NULL, "UC"}, {"p", NULL, "sA"}, {"t", NULL, "C"}, {"F", NULL, "U"},
+        {"S", NULL, "U"}, {"T", "U", "U"}};
+    size_t i = 0;
+    while (i < KL_LEN(defaults) && !kl_slice_eq_str(kl_val_slice(&f->args[0]), defaults[i].kind)) {
+        i++;
+    }
+    if (i == KL_LEN(defaults)) {
+        return kl_fail(f->err, KL_E_INVALID_INPUT, "unrecognized object type abbreviation: %.*s",
+            KL_FMT(kl_utf8_cut(kl_val_slice(&f->args[0]), 20)));
+    }
+
+    const struct kl__pg_object *owner;
+    KL_TRY(kl__pg_argument(f, 1, KL__PG_ROLE, &owner));
+    kl_buf_putc(&f->out, '[');
+    if (owner != NULL && defaults[i].of_public != NULL) {
+        kl_buf_printf(&f->out, "\"=%s/%s\",", defaults[i].of_public, owner->name);
+    }
+    if (owner != NULL && defaults[i].of_owner != NULL) {
+        kl_buf_printf(&f->out, "\"%s=%s/%s\"", owner->name, defaults[i].of_owner, owner->name);
+    }
+    kl_buf_putc(&f->out, ']');
+    return KL_OK;
+}

@@ -2,7 +2,7 @@
  * the views that depend on a table. */
 #include "catalog/sequence.h"
 #include "system/pg_catalog/internal.h"
-#include "sql/depend/depend.h"
+#include "sql/bind/routine.h"
 
 /* Appends a row that records that `o` depends on `on`. `dep_type` is 'n' (normal: dropping `on` requires CASCADE), 'a'
  * (automatic: `o` is dropped with `on`) or 'i' (internal: `o` is part of `on`). */
@@ -11,6 +11,7 @@ static void add_dependency(
     static const uint32_t listed_in[KL__PG_KINDS] = {[KL__PG_SCHEMA] = 2615,
         [KL__PG_CLASS] = 1259,
         [KL__PG_TYPE] = 1247,
+        [KL__PG_FUNCTION] = 1255,
         [KL__PG_CONSTRAINT] = 2606,
         [KL__PG_DEFAULT] = 2604,
         [KL__PG_POLICY] = 3256,
@@ -72,6 +73,39 @@ static void add_class_dependencies(struct kl__pg_rows *r, const struct kl__pg_ob
     }
 }
 
+/* Appends the dependencies of `o` on the sequences and functions that it uses. */
+static void add_calls(struct kl__pg_rows *r, const struct kl__pg_object *o, const struct kl_uses *uses) {
+    const struct kl__pg_catalog *c = r->catalog;
+    for (size_t i = 0; i < uses->n; i++) {
+        const struct kl_use *use = &uses->items[i];
+        const struct kl__pg_object *on = kl__pg_used_sequence(c, use);
+        if (use->kind == KL_USE_FUNCTION) {
+            on = kl__pg_by_name(c, KL__PG_SCHEMA, NULL, kl_slice_str(kl_cat_schema_name(c->cat, use->qualifier)));
+            on = on != NULL ? kl__pg_by_name(c, KL__PG_FUNCTION, on, kl_slice_str(use->name)) : NULL;
+        }
+        if (on != NULL) {
+            add_dependency(r, o, on, 0, 'n');
+        }
+    }
+}
+
+/* Appends the dependencies of a function on its schema and on the types of its signature. */
+static enum kl_rc add_function_dependencies(struct kl__pg_rows *r, const struct kl__pg_object *o, struct kl_err *err) {
+    struct kl_function_header h;
+    KL_TRY(kl_deadline_check(r->catalog->until, err));
+    KL_TRY(kl_sql_function_header(o->function->definition, &r->arena, &h, err));
+
+    add_dependency(r, o, o->schema, 0, 'n');
+    for (size_t i = 0; i <= h.n_parameters; i++) {
+        const struct kl__pg_object *type =
+            kl__pg_signature_type(r->catalog, o, i < h.n_parameters ? h.parameters[i].type : o->function->result);
+        if (type != NULL && kl__pg_is_user_defined(type)) {
+            add_dependency(r, o, type, 0, 'n');
+        }
+    }
+    return KL_OK;
+}
+
 /* Appends the dependencies of a column default: its column, and its sequence if it has one. */
 static void add_default_dependencies(struct kl__pg_rows *r, const struct kl__pg_object *o) {
     const struct kl_default *d = &o->column->def;
@@ -84,6 +118,12 @@ static void add_default_dependencies(struct kl__pg_rows *r, const struct kl__pg_
         if (s != NULL) {
             add_dependency(r, o, s, 0, 'n');
         }
+    } else if (d->kind == KL_DEFAULT_EXPR) {
+        const struct kl_definition expression = kl__pg_definition(o, KL_DEFINITION_DEFAULT, 0, d->value.s);
+        struct kl_uses uses;
+        (void)!kl_definition_uses(&expression, r->catalog->cat, &uses, &(struct kl_err){0});
+        add_calls(r, o, &uses);
+        kl_uses_deinit(&uses);
     }
 }
 
@@ -105,6 +145,13 @@ static void add_relation_uses(
     }
     if (!has_columns) {
         add_dependency(r, rule, relation, 0, 'n');
+    }
+
+    /* A query that groups by a primary key is valid only after pg_dump's script has added the key. A needless
+     * dependency only postpones the view. */
+    if (r->catalog->for_dump && kl__pg_groups_by_key(rule->table, uses, t)) {
+        KL_ASSERT(relation->next->letter == 'i' && relation->next->index == NULL);
+        add_dependency(r, rule, relation->next->partner, 0, 'n');
     }
 }
 
@@ -130,6 +177,7 @@ static enum kl_rc add_rule_dependencies(struct kl__pg_rows *r, const struct kl__
         }
     }
     kl_map_deinit(&listed);
+    add_calls(r, o, &uses);
     kl_uses_deinit(&uses);
     return KL_OK;
 }
@@ -146,8 +194,13 @@ enum kl_rc kl__pg_fill_depend(struct kl__pg_rows *r, struct kl_err *err) {
             add_dependency(r, o, owner != NULL ? owner : o->schema, 0, owner != NULL ? 'i' : 'n');
         } else if (o->oid == kl_pg_types[KL_PG_VECTOR].oid) {
             ROW(r, COL(classid, kl__pg_oid_of_relation("pg_type")), COL(objid, o->oid),
-                COL(refclassid, kl__pg_oid_of_relation("pg_extension")), COL(refobjid, KL__OID_VECTOR_EXTENSION),
-                COL(deptype, (char)'e'));
+                COL(refclassid, kl__pg_oid_of_relation("pg_extension")),
+                COL(refobjid, kl__pg_extension_oid(r->catalog, 0)), COL(deptype, (char)'e'));
+        }
+    }
+    KL__PG_EACH(o, r->catalog, KL__PG_FUNCTION) {
+        if (o->function != NULL) {
+            KL_TRY(add_function_dependencies(r, o, err));
         }
     }
     KL__PG_EACH(o, r->catalog, KL__PG_CONSTRAINT) { add_constraint_dependencies(r, o); }

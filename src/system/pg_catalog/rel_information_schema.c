@@ -57,7 +57,7 @@ static enum kl_rc fill_views(struct kl__pg_rows *r, struct kl_err *err) {
             continue;
         }
         if (o->table->type == KL_TABLE_VIEW && kl__pg_sees_views(r->catalog)) {
-            kl__pg_write_view(o->table, &r->text);
+            kl__pg_write_view(r->catalog, o->table, &r->text);
         }
         table_row(r, o);
         SET(r, COL(view_definition, kl__pg_take_text(r)), COL(check_option, "NONE"), COL(is_updatable, "NO"),

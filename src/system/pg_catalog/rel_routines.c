@@ -1,28 +1,91 @@
 /* Describes user-defined functions and triggers. Like the queries of views, function bodies and WHEN conditions can
  * contain secrets, so only roles that may create views see them. */
 #include "sql/bind/routine.h"
+#include "sql/lex/lex.h"
 #include "system/pg_catalog/internal.h"
 
-uint32_t kl__pg_type_named(struct kl__pg_catalog *c, const char *name) {
-    const struct kl__pg_object *type = NULL;
-    struct kl_err ignored;
-    return kl__pg_find(c, KL__PG_TYPE, kl_slice_str(name), &c->arena, &type, &ignored) == KL_OK ? kl__pg_oid(type) : 0;
+const struct kl__pg_object *kl__pg_signature_type(
+    struct kl__pg_catalog *c, const struct kl__pg_object *function, const char *name) {
+    const struct kl__pg_object *type = NULL, *own = NULL;
+    struct kl_err ignored = {0};
+    if (kl__pg_find(c, KL__PG_TYPE, kl_slice_str(name), &c->arena, &type, &ignored) == KL_OK &&
+        !kl__pg_is_user_defined(type)) {
+        return type;
+    }
+
+    /* The function's schema takes precedence over the reader's search path. */
+    const char *qualified = kl_arena_printf(&c->arena, "\"%s\".%s", function->schema->name, name);
+    c->failed |= qualified == NULL;
+    return qualified != NULL && kl__pg_find(c, KL__PG_TYPE, kl_slice_str(qualified), &c->arena, &own, &ignored) == KL_OK
+               ? own
+               : type;
 }
 
-enum kl_rc kl__pg_describe_function(struct kl__pg_rows *r, const struct kl_function *function, struct kl_err *err) {
+/* Returns the type of a function's result. A single output parameter determines it. */
+static const char *result_of(const struct kl_function *function, const struct kl_function_header *h) {
+    const char *type = NULL;
+    size_t n_outputs = 0;
+    for (size_t i = 0; i < h->n_parameters; i++) {
+        if (strchr("obt", h->parameters[i].mode) != NULL) {
+            type = h->parameters[i].type;
+            n_outputs++;
+        }
+    }
+    return n_outputs == 1 ? type : function->result;
+}
+
+/* Returns proconfig. A dump states the search path that SECURITY DEFINER implies, with temporary tables last. */
+static struct kl_val settings_of(
+    struct kl__pg_rows *r, const struct kl__pg_object *o, const struct kl_function_header *h) {
+    if (r->catalog->for_dump && h->is_security_definer && (h->n_settings == 0 || h->unsupported == NULL)) {
+        const char *schema =
+            h->search_path != NULL ? kl_cat_schema_name(r->catalog->cat, h->search_path) : o->schema->name;
+        kl_buf_printf(&r->text, "[\"search_path=\\\"%s\\\", pg_temp\"]", schema);
+        return kl__pg_take_text(r);
+    }
+    for (size_t i = 0; kl__pg_sees_views(r->catalog) && i < h->n_settings; i++) {
+        kl_buf_puts(&r->text, i == 0 ? "[" : "");
+        kl_json_str(&r->text, kl_slice_str(h->settings[i]));
+        kl_buf_putc(&r->text, i + 1 < h->n_settings ? ',' : ']');
+    }
+    return kl__pg_take_text(r);
+}
+
+/* Returns proacl for a dump, without which every role of PostgreSQL could call the function. */
+static struct kl_val acl_of(struct kl__pg_rows *r, unsigned roles) {
+    if (r->catalog->for_dump && roles != KL_POLICY_TO_PUBLIC) {
+        kl_buf_puts(&r->text, "[\"dba=X/dba\"");
+        KL__PG_EACH(o, r->catalog, KL__PG_ROLE) {
+            if (o->letter == 'g' && roles & 1u << o->account.role) {
+                kl_buf_printf(&r->text, ",\"%s=X/dba\"", o->name);
+            }
+        }
+        kl_buf_putc(&r->text, ']');
+    }
+    return kl__pg_take_text(r);
+}
+
+enum kl_rc kl__pg_describe_function(struct kl__pg_rows *r, const struct kl__pg_object *o, struct kl_err *err) {
+    const struct kl_function *function = o->function;
     struct kl_function_header h;
     int64_t types[KL_ROUTINE_ARGUMENTS_MAX];
     KL_TRY(kl_deadline_check(r->catalog->until, err));
     KL_TRY(kl_sql_function_header(function->definition, &r->arena, &h, err));
     for (size_t i = 0; i < h.n_arguments; i++) {
-        types[i] = kl__pg_type_named(r->catalog, h.types[i]);
+        types[i] = kl__pg_oid(kl__pg_signature_type(r->catalog, o, h.types[i]));
     }
     SET(r, COL(prolang, kl_slice_eq_str(kl_slice_str(h.language), "sql") ? KL__OID_SQL : KL__OID_PLPGSQL),
-        COL(procost, 100), COL(prorettype, kl__pg_type_named(r->catalog, function->result)),
+        COL(procost, 100), COL(prorettype, kl__pg_oid(kl__pg_signature_type(r->catalog, o, result_of(function, &h)))),
         COL(prosecdef, h.is_security_definer), COL(proisstrict, h.is_strict), COL(proretset, h.returns_set),
         COL(provolatile, h.volatility), COL(proparallel, 'u'), COL(pronargs, h.n_arguments),
-        COL(proargtypes, kl__pg_numbers(r, types, h.n_arguments)),
-        COL(prosrc, kl__pg_sees_views(r->catalog) ? h.body : ""));
+        COL(proargtypes, kl__pg_numbers(r, types, h.n_arguments)), COL(prorows, h.returns_set ? 1000 : 0),
+        COL(prosrc, ""));
+    SET(r, COL(proconfig, settings_of(r, o, &h)), COL(proacl, acl_of(r, kl_sql_function_roles(function, &h))));
+
+    if (kl__pg_sees_views(r->catalog) && h.body != NULL && h.body[0] != '\0') {
+        kl__pg_write_body(r->catalog, o, kl_slice_str(h.body), h.is_security_definer, &r->text);
+        SET(r, COL(prosrc, kl__pg_take_text(r)));
+    }
     return KL_OK;
 }
 
@@ -58,10 +121,18 @@ enum kl_rc kl__pg_call_trigger_definition(struct kl__pg_call *f) {
         struct kl_trigger trigger = *o->trigger;
         const struct kl__pg_object *visible =
             kl__pg_by_name(f->catalog, KL__PG_FUNCTION, NULL, kl_slice_str(trigger.function.name));
-        if (visible != NULL && visible->function == kl_cat_function(f->catalog->cat, trigger.function)) {
+        if (visible != NULL && kl__pg_is_visible(f->catalog, visible) &&
+            visible->function == kl_cat_function(f->catalog->cat, trigger.function)) {
             trigger.function.ns = NULL; /* the search path finds the function */
         }
+
+        struct kl_buf when = {0};
+        kl__pg_write_sql(f->catalog, kl__pg_definition(o, KL_DEFINITION_TRIGGER, KL_PART_WHEN, trigger.when), &when);
+        kl_buf_putc(&when, '\0');
+        f->out.failed |= when.failed;
+        trigger.when = when.failed ? "" : when.data;
         kl_trigger_text(f->catalog->cat, o->relation->table, &trigger, kl__pg_write_ident, &f->out);
+        kl_buf_deinit(&when);
     }
     return KL_OK;
 }
@@ -76,30 +147,107 @@ enum kl_rc kl__pg_call_function_definition(struct kl__pg_call *f) {
     return KL_OK;
 }
 
-enum kl_rc kl__pg_call_function_arguments(struct kl__pg_call *f) {
+/* ---- signatures ---- */
+
+/* Returns the text of the default of the parameter at `position`, which is empty if it has none. */
+static struct kl_slice default_of(const struct kl_function *function, size_t position) {
+    struct kl_slice text = KL_SLICE_NONE;
+    struct kl_lexer lexer;
+    struct kl_tok token;
+    size_t current = 0;
+    int depth = 0;
+    kl_sql__scan_init(&lexer, kl_slice_str(function->definition));
+    do {
+        kl_sql__scan(&lexer, &token);
+        depth += (token.punct == '(' || token.punct == '[') - (token.punct == ')' || token.punct == ']');
+        current += depth == 1 && token.punct == ',';
+        if (current != position || depth == 0) {
+            continue;
+        }
+        if (text.ptr != NULL) {
+            text.len = (size_t)(lexer.cur - text.ptr);
+        } else if (kl_slice_ieq_str(token.text, "default") || kl_slice_eq_str(token.text, "=")) {
+            text.ptr = lexer.cur;
+        }
+    } while (depth > 0 && token.kind != KL_TOK_END);
+    return text.len > 0 ? kl_slice_trim(text) : text;
+}
+
+static void put_type(struct kl__pg_call *f, const struct kl__pg_object *o, const char *name) {
+    const struct kl__pg_object *type = kl__pg_signature_type(f->catalog, o, name);
+    if (type != NULL) {
+        kl__pg_write_type(f->catalog, type, -1, &f->out);
+    } else {
+        kl_buf_puts(&f->out, name);
+    }
+}
+
+/* Writes the parameters that have one of the modes. */
+static void put_parameters(struct kl__pg_call *f, const struct kl__pg_object *o, const struct kl_function_header *h,
+    const char *modes, bool with_defaults) {
+    static const char *const keywords[] = {
+        ['i'] = "", ['o'] = "OUT ", ['b'] = "INOUT ", ['v'] = "VARIADIC ", ['t'] = ""};
+    const char *separator = "";
+    for (size_t i = 0; i < h->n_parameters; i++) {
+        const struct kl_function_parameter *p = &h->parameters[i];
+        if (strchr(modes, p->mode) == NULL) {
+            continue;
+        }
+        kl_buf_printf(&f->out, "%s%s", separator, keywords[(unsigned char)p->mode]);
+        separator = ", ";
+        if (p->name[0] != '\0') {
+            kl__pg_write_ident(p->name, &f->out);
+            kl_buf_putc(&f->out, ' ');
+        }
+        put_type(f, o, p->type);
+
+        struct kl_slice value = with_defaults ? default_of(o->function, i) : KL_SLICE_NONE;
+        if (value.len > 0) {
+            kl_buf_puts(&f->out, " DEFAULT ");
+            kl__pg_write_body(f->catalog, o, value, false, &f->out);
+        }
+    }
+}
+
+static enum kl_rc return_arguments(struct kl__pg_call *f, bool with_defaults) {
     const struct kl__pg_object *o;
     struct kl_function_header h;
     KL_TRY(kl__pg_argument(f, 0, KL__PG_FUNCTION, &o));
     f->is_null = o == NULL || o->function == NULL;
-    if (f->is_null) {
-        return KL_OK;
-    }
-    KL_TRY(kl_sql_function_header(o->function->definition, f->arena, &h, f->err));
-    for (size_t i = 0; i < h.n_arguments; i++) {
-        const struct kl__pg_object *type =
-            kl__pg_by_oid(f->catalog, KL__PG_TYPE, kl__pg_type_named(f->catalog, h.types[i]));
-        kl_buf_puts(&f->out, i > 0 ? ", " : "");
-        if (h.names[i][0] != '\0') {
-            kl__pg_write_ident(h.names[i], &f->out);
-            kl_buf_putc(&f->out, ' ');
-        }
-        if (type != NULL) {
-            kl__pg_write_type(f->catalog, type, -1, &f->out);
-        } else {
-            kl_buf_puts(&f->out, h.types[i]);
-        }
+    if (!f->is_null) {
+        KL_TRY(kl_sql_function_header(o->function->definition, f->arena, &h, f->err));
+        put_parameters(f, o, &h, "iobv", with_defaults);
     }
     return KL_OK;
 }
 
-enum kl_rc kl__pg_call_identity_arguments(struct kl__pg_call *f) { return kl__pg_call_function_arguments(f); }
+enum kl_rc kl__pg_call_function_arguments(struct kl__pg_call *f) {
+    return return_arguments(f, kl__pg_sees_views(f->catalog));
+}
+
+enum kl_rc kl__pg_call_identity_arguments(struct kl__pg_call *f) { return return_arguments(f, false); }
+
+enum kl_rc kl__pg_call_function_result(struct kl__pg_call *f) {
+    const struct kl__pg_object *o;
+    KL_TRY(kl__pg_argument(f, 0, KL__PG_FUNCTION, &o));
+    if (o == NULL || o->function == NULL) {
+        const struct kl__pg_object *type = o != NULL ? kl__pg_by_oid(f->catalog, KL__PG_TYPE, o->returns) : NULL;
+        f->is_null = type == NULL;
+        if (type != NULL) {
+            kl__pg_write_type(f->catalog, type, -1, &f->out);
+        }
+        return KL_OK;
+    }
+
+    struct kl_function_header h;
+    KL_TRY(kl_sql_function_header(o->function->definition, f->arena, &h, f->err));
+    if (h.n_parameters > 0 && h.parameters[h.n_parameters - 1].mode == 't') {
+        kl_buf_puts(&f->out, "TABLE(");
+        put_parameters(f, o, &h, "t", false);
+        kl_buf_putc(&f->out, ')');
+    } else {
+        kl_buf_puts(&f->out, h.returns_set ? "SETOF " : "");
+        put_type(f, o, result_of(o->function, &h));
+    }
+    return KL_OK;
+}

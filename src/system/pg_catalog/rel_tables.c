@@ -7,6 +7,9 @@
 static enum kl_rc fill_namespace(struct kl__pg_rows *r, struct kl_err *err) {
     KL__PG_EACH(o, r->catalog, KL__PG_SCHEMA) {
         ROW(r, COL(oid, o->oid), COL(nspname, o->name), COL(nspowner, KL__OID_OWNER));
+        if (r->catalog->for_dump && strcmp(o->name, "public") == 0) { /* otherwise the script revokes its usage */
+            SET(r, COL(nspacl, "[\"dba=UC/dba\",\"=U/dba\"]"));
+        }
     }
     return KL_OK;
 }
@@ -19,6 +22,7 @@ static bool has_index(const struct kl_table *t) { return t->type != KL_TABLE_SYS
  * with triggers, so psql queries the foreign keys only of tables that report triggers. */
 static bool has_triggers(const struct kl_table *t) { return t->n_foreign_keys + t->n_children + t->n_triggers > 0; }
 
+/* Sets the columns of the last row of pg_class that describe a table or view. */
 static enum kl_rc set_table(struct kl__pg_rows *r, const struct kl__pg_object *o, struct kl_err *err) {
     struct kl_table *t = o->table;
     struct kl__pg_size size = {-1, -1};
@@ -32,6 +36,9 @@ static enum kl_rc set_table(struct kl__pg_rows *r, const struct kl__pg_object *o
         COL(relchecks, t->n_checks), COL(relhasrules, !table), COL(relhastriggers, has_triggers(t)),
         COL(relrowsecurity, kl_table_has_row_security(t)), COL(relforcerowsecurity, t->options.force_row_security),
         COL(relreplident, table ? 'd' : 'n'));
+    if (r->catalog->for_dump && t->type == KL_TABLE_VIEW) { /* otherwise the view would bypass policies */
+        SET(r, COL(reloptions, "[\"security_invoker=true\"]"));
+    }
     return KL_OK;
 }
 
@@ -71,7 +78,7 @@ static enum kl_rc fill_class(struct kl__pg_rows *r, struct kl_err *err) {
         } else if (o->letter == 'i') {
             set_index(r, o);
         } else {
-            /* a PostgreSQL sequence has three columns, although they cannot be selected here */
+            /* last_value, log_cnt and is_called */
             SET(r, COL(relnatts, 3));
         }
     }
@@ -97,11 +104,23 @@ static void attribute_row(
     }
 }
 
+/* Appends rows for the dropped columns that directly precede column i, because pg_dump rejects gaps in attnum. */
+static void add_dropped_before(struct kl__pg_rows *r, const struct kl__pg_object *o, size_t i) {
+    const struct kl_table *t = o->table;
+    for (int n = i > 0 ? kl__pg_attnum(t, &t->cols[i - 1]) + 1 : 1; n < kl__pg_attnum(t, &t->cols[i]); n++) {
+        kl_buf_printf(&r->text, "........pg.dropped.%d........", n);
+        ROW(r, COL(attrelid, o->oid), COL(attname, kl__pg_take_text(r)), COL(attnum, n), COL(attisdropped, true));
+    }
+}
+
 /* Lists the columns of tables and views, and the parts of indexes. */
 static enum kl_rc fill_attribute(struct kl__pg_rows *r, struct kl_err *err) {
     KL__PG_EACH(o, r->catalog, KL__PG_CLASS) {
         const struct kl_table *t = o->table;
         for (size_t i = 0; kl__pg_is_table(o) && i < t->n_cols; i++) {
+            if (r->catalog->for_dump) {
+                add_dropped_before(r, o, i);
+            }
             attribute_row(r, o, &t->cols[i], kl__pg_attnum(t, &t->cols[i]));
         }
         if (o->letter != 'i') {
@@ -228,8 +247,13 @@ static enum kl_rc fill_constraint(struct kl__pg_rows *r, struct kl_err *err) {
 
 /* ---- policies and views ---- */
 
-static struct kl_val condition_of(struct kl__pg_rows *r, const char *sql) {
-    kl__pg_write_condition(kl_auth_bypasses_policies(r->catalog->session) ? sql : "", &r->text);
+static struct kl_val condition_of(struct kl__pg_rows *r, const struct kl__pg_object *o, size_t part) {
+    const char *sql = part == KL_PART_USING ? o->policy->using : o->policy->check;
+    if (sql[0] != '\0' && kl_auth_bypasses_policies(r->catalog->session)) {
+        kl_buf_putc(&r->text, '(');
+        kl__pg_write_sql(r->catalog, kl__pg_definition(o, KL_DEFINITION_POLICY, part, sql), &r->text);
+        kl_buf_putc(&r->text, ')');
+    }
     return kl__pg_take_text(r);
 }
 
@@ -263,8 +287,8 @@ static enum kl_rc fill_policy(struct kl__pg_rows *r, struct kl_err *err) {
         const struct kl_policy *p = o->policy;
         ROW(r, COL(oid, o->oid), COL(polname, o->name), COL(polrelid, o->relation->oid),
             COL(polcmd, letters[p->commands]), COL(polpermissive, !p->restrictive),
-            COL(polroles, roles_of(r, p, false)), COL(polqual, condition_of(r, p->using)),
-            COL(polwithcheck, condition_of(r, p->check)));
+            COL(polroles, roles_of(r, p, false)), COL(polqual, condition_of(r, o, KL_PART_USING)),
+            COL(polwithcheck, condition_of(r, o, KL_PART_CHECK)));
     }
     return KL_OK;
 }
@@ -274,15 +298,15 @@ static enum kl_rc fill_policies(struct kl__pg_rows *r, struct kl_err *err) {
         const struct kl_policy *p = o->policy;
         ROW(r, COL(schemaname, o->schema->name), COL(tablename, o->relation->name), COL(policyname, o->name),
             COL(permissive, p->restrictive ? "RESTRICTIVE" : "PERMISSIVE"), COL(roles, roles_of(r, p, true)),
-            COL(cmd, kl_policy_command_name(p->commands)), COL(qual, condition_of(r, p->using)),
-            COL(with_check, condition_of(r, p->check)));
+            COL(cmd, kl_policy_command_name(p->commands)), COL(qual, condition_of(r, o, KL_PART_USING)),
+            COL(with_check, condition_of(r, o, KL_PART_CHECK)));
     }
     return KL_OK;
 }
 
 static struct kl_val query_of(struct kl__pg_rows *r, const struct kl_table *t) {
     if (t->type == KL_TABLE_VIEW && kl__pg_sees_views(r->catalog)) {
-        kl__pg_write_view(t, &r->text);
+        kl__pg_write_view(r->catalog, t, &r->text);
     }
     return kl__pg_take_text(r);
 }
@@ -301,6 +325,11 @@ static enum kl_rc fill_rewrite(struct kl__pg_rows *r, struct kl_err *err) {
 static enum kl_rc fill_description(struct kl__pg_rows *r, struct kl_err *err) {
     ROW(r, COL(objoid, KL__OID_PLPGSQL), COL(classoid, kl__pg_oid_of_relation("pg_language")),
         COL(description, "PL/pgSQL procedural language"));
+    if (r->catalog->for_dump) { /* otherwise the script erases PostgreSQL's comment */
+        ROW(r, COL(objoid, kl__pg_oid(kl__pg_by_name(r->catalog, KL__PG_SCHEMA, NULL, KL_S("public")))),
+            COL(classoid, kl__pg_oid_of_relation("pg_namespace")), COL(description, "standard public schema"));
+    }
+
     uint32_t pg_class = kl__pg_oid_of_relation("pg_class");
     KL__PG_EACH(o, r->catalog, KL__PG_CLASS) {
         for (size_t i = 0; kl__pg_is_table(o) && i <= o->table->n_cols; i++) {

@@ -109,11 +109,38 @@ static enum kl_rc fill_type(struct kl__pg_rows *r, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Returns true if PostgreSQL needs the extension for a column or an index. */
+static bool is_needed(const struct kl__pg_catalog *c, const char *extension) {
+    bool is_vector = strcmp(extension, "vector") == 0;
+    KL__PG_EACH(o, c, KL__PG_CLASS) {
+        for (size_t i = 0; is_vector && kl__pg_is_table(o) && i < o->table->n_cols; i++) {
+            if (kl_type_is_vector(kl_type_scalar(o->table->cols[i].type).id)) {
+                return true;
+            }
+        }
+        const struct kl_index_declaration *d = o->letter == 'i' && o->index != NULL ? o->index->declared : NULL;
+        for (size_t i = 0; d != NULL && i < d->n_keys; i++) {
+            const char *needed = kl_operator_class_extension(d->parts[i].operator_class);
+            if (needed != NULL && strcmp(needed, extension) == 0) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
+/* pg_dump creates only the extensions with the OID of a user's object. objects.c assigns none of the OIDs that follow
+ * that of the type vector in steps of 8. */
+uint32_t kl__pg_extension_oid(const struct kl__pg_catalog *c, unsigned i) {
+    return c->for_dump && is_needed(c, kl_pg_extensions[i].name) ? kl_pg_types[KL_PG_VECTOR].oid + 8 * (i + 1)
+                                                                 : KL__OID_VECTOR_EXTENSION + i;
+}
+
 /* Lists the built-in extensions, in the schema of the type vector. */
 static enum kl_rc fill_extension(struct kl__pg_rows *r, struct kl_err *err) {
     const struct kl__pg_object *type = kl__pg_by_oid(r->catalog, KL__PG_TYPE, kl_pg_types[KL_PG_VECTOR].oid);
     for (unsigned i = 0; i < KL_PG_EXTENSIONS; i++) {
-        ROW(r, COL(oid, KL__OID_VECTOR_EXTENSION + i), COL(extname, kl_pg_extensions[i].name),
+        ROW(r, COL(oid, kl__pg_extension_oid(r->catalog, i)), COL(extname, kl_pg_extensions[i].name),
             COL(extowner, KL__OID_OWNER), COL(extnamespace, type->schema->oid),
             COL(extversion, kl_pg_extensions[i].version));
     }
@@ -135,7 +162,7 @@ static enum kl_rc fill_proc(struct kl__pg_rows *r, struct kl_err *err) {
             COL(provolatile, 'i'), COL(proparallel, 's'), COL(prorettype, o->returns), COL(proargtypes, "[]"),
             COL(prosrc, o->name));
         if (o->function != NULL) {
-            KL_TRY(kl__pg_describe_function(r, o->function, err));
+            KL_TRY(kl__pg_describe_function(r, o, err));
         }
     }
     return KL_OK;

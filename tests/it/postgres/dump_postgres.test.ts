@@ -1,4 +1,4 @@
-// Tests loading the output of `kalam dump --postgres` into PostgreSQL with psql, and the error that pg_dump receives.
+// Tests loading the output of `kalam dump --postgres` into PostgreSQL with psql, and the error of pg_dumpall.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { join } from 'node:path';
@@ -112,7 +112,7 @@ test('PostgreSQL loads the dump and has the same rows, constraints and policies'
   await postgres.stop();
 });
 
-test('pg_dump gets an error that recommends kalam dump --postgres', { skip }, () => {
-  const r = run(join(pgBin, 'pg_dump'), '-h', '127.0.0.1', '-p', String(server.port), '-U', 'ann', '-w', 'kalam');
+test('pg_dumpall gets an error that recommends kalam dump --postgres', { skip }, () => {
+  const r = run(join(pgBin, 'pg_dumpall'), '-h', '127.0.0.1', '-p', String(server.port), '-U', 'ann', '-w');
   assert.match(r.stderr, /kalam dump --postgres/);
 });
