@@ -125,13 +125,26 @@ static bool is_dropped(struct kl_live *l, const struct kl_table *old, const stru
     return dropped || (now != NULL && now->plan->table != NULL && now->plan->table->id != old->id);
 }
 
+/* Returns true if a label may have been renamed. Both arguments may be NULL. */
+static bool labels_differ(const struct kl_enum *old, const struct kl_enum *now) {
+    if (old == NULL || now == NULL) {
+        return old != now;
+    }
+    bool differ = old->n_labels != now->n_labels; /* a new label may have the former name of another one */
+    for (size_t i = 0; !differ && i < old->n_labels; i++) {
+        differ = strcmp(old->labels[i], now->labels[i]) != 0;
+    }
+    return differ;
+}
+
 /* Returns true if column `a` of `t` and column `b` of `u` have the same id and type, or are the same system column
  * (KL_COL_*). A column that was dropped and added again counts as different. */
 static bool is_same_column(const struct kl_table *t, int a, const struct kl_table *u, int b) {
     if (a < 0 || b < 0) {
         return a == b;
     }
-    return t->cols[a].id == u->cols[b].id && kl_type_same(t->cols[a].type, u->cols[b].type);
+    return t->cols[a].id == u->cols[b].id && kl_type_same(t->cols[a].type, u->cols[b].type) &&
+           !labels_differ(t->cols[a].declared.enum_type, u->cols[b].declared.enum_type);
 }
 
 /* Returns true if the schema and the rows that the client received under plan `a` are still correct under plan `b`. */
