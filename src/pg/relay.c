@@ -1,13 +1,14 @@
 /* Serializes requests that are forwarded to the leader of a cluster, and the leader's responses. Integers are
  * little-endian, and `s` is a LEB128 length followed by that many bytes.
  *
- *   request  u8 format 1 | s user | u8 role | s claims | s client ip | s request id | s namespace | u32 connection
+ *   request  u8 format 2 | s user | u8 role | s claims | s client ip | s request id | s namespace | u32 connection
  *            | s database | state | s transaction | s role to act as | u8 flags | i64 timeout
  *            | with HAS_START: i64 start time of the transaction
  *            | s sql | u16 n | values | with DESCRIBES: u16 n, types; else: u8 described, columns, u8 binary per column
- *   response u8 format 1 | s code | s SQLSTATE | u32 position | s message | s hint | s transaction | s namespace
+ *   response u8 format 2 | s code | s SQLSTATE | u32 position | s message | s hint | s transaction | s namespace
  *            | state | on success, with DESCRIBES: u16 n, types, columns; else: columns | s tag | s notice | s rows
  *   state    s settings | u64 temporary namespace | last generated ids: 16 times varint table, column, value
+ *            | queried tables: u8 overflowed, u8 n, n times u32 table, u8 over all users
  *   columns  u8 has rows | u16 n | per column: s name, type
  *   type     u8 id | u8 precision | u8 scale | u8 pg | u16 dim
  *   value    u8 type | u8 null | u8 scale | u8 flags | unless null: s bytes, or the 16 bytes of its payload
@@ -19,7 +20,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#define FORMAT 1
+#define FORMAT 2
 
 enum {
     ACTS_FOR_ALL = 1,
@@ -135,7 +136,9 @@ static struct kl_val read_value(struct source *from) {
 
 /* ---- connection state that a statement can change ---- */
 
-static void put_state(struct kl_buf *out, const struct kl_connection *c) {
+/* Appends the state of the request's connection, which read_state decodes. */
+static void put_state(struct kl_buf *out, const struct kl_exec *x) {
+    const struct kl_connection *c = x->session.connection;
     struct kl_buf bytes = {0};
     kl_settings_encode(c->settings, &bytes);
     kl_buf_lstr(out, kl_buf_view(&bytes));
@@ -146,10 +149,17 @@ static void put_state(struct kl_buf *out, const struct kl_connection *c) {
         kl_buf_varint(out, c->last_ids.of[i].column);
         kl_buf_varint(out, (uint64_t)c->last_ids.of[i].value);
     }
+
+    kl_buf_u8(out, x->queried.has_overflowed);
+    kl_buf_u8(out, x->queried.n);
+    for (size_t i = 0; i < x->queried.n; i++) {
+        kl_buf_le32(out, x->queried.list[i].id);
+        kl_buf_u8(out, x->queried.list[i].over_all_users);
+    }
 }
 
-/* Reads the connection state into `c`. Leaves the connection unchanged if the input is truncated. */
-static void read_state(struct kl_reader *r, struct kl_connection *c) {
+/* Reads the connection state into `c` and *ret_queried. Leaves both unchanged if the input is truncated. */
+static void read_state(struct kl_reader *r, struct kl_connection *c, struct kl_queried_tables *ret_queried) {
     struct kl_slice settings = kl_read_lstr(r);
     uint64_t temporary = kl_read_le64(r);
     struct kl_last_ids ids;
@@ -158,10 +168,20 @@ static void read_state(struct kl_reader *r, struct kl_connection *c) {
         ids.of[i].column = (uint32_t)kl_read_varint(r);
         ids.of[i].value = (int64_t)kl_read_varint(r);
     }
+
+    struct kl_queried_tables queried = {.has_overflowed = kl_read_u8(r) != 0};
+    queried.n = kl_read_u8(r);
+    r->failed |= queried.n > KL_LEN(queried.list);
+    for (size_t i = 0; !r->failed && i < queried.n; i++) {
+        queried.list[i].id = kl_read_le32(r);
+        queried.list[i].over_all_users = kl_read_u8(r) != 0;
+    }
+
     r->failed = r->failed || !kl_settings_decode(c->settings, settings);
     if (!r->failed) {
         c->temporary = temporary;
         c->last_ids = ids;
+        *ret_queried = queried;
     }
 }
 
@@ -180,7 +200,7 @@ void kl_pg_request_encode(const struct kl_pg_request *r, struct kl_buf *out) {
     kl_buf_lstr(out, s->ns);
     kl_buf_le32(out, (uint32_t)s->connection->id);
     kl_buf_lstr(out, s->connection->database);
-    put_state(out, x->session.connection);
+    put_state(out, x);
     kl_buf_lstr(out, x->transaction_id);
     kl_buf_lstr(out, x->role);
     kl_buf_u8(
@@ -220,7 +240,7 @@ static void read_caller(struct source *from, struct kl_pg_relayed *p) {
     s->connection = &p->connection;
     p->connection.id = (int32_t)kl_read_le32(&from->reader);
     p->connection.database = read_text(from);
-    read_state(&from->reader, &p->connection);
+    read_state(&from->reader, &p->connection, &p->request.request.queried);
     from->reader.failed |= s->role > KL_ROLE_SYSTEM || kl_user_id_check(s->user, NULL) != KL_OK;
 }
 
@@ -321,7 +341,7 @@ void kl_pg_response_encode(const struct kl_pg_request *r, struct kl_buf *out) {
     kl_buf_lstr(out, kl_slice_str(x->err.hint));
     kl_buf_lstr(out, x->transaction_id);
     kl_buf_lstr(out, x->session.ns);
-    put_state(out, x->session.connection);
+    put_state(out, x);
     if (x->rc == KL_OK && x->describe != NULL) {
         put_types(out, x->describe);
         put_columns(out, x->describe->has_rows, x->describe->cols, x->describe->n_cols);
@@ -384,7 +404,7 @@ bool kl_pg_response_decode(struct kl_pg_request *r, struct kl_slice bytes) {
     x->rc = read_error(&from, r);
     struct kl_slice id = read_text(&from), ns = read_text(&from);
     /* casting away const is safe, because a running request has exclusive use of its connection state */
-    read_state(&from.reader, (struct kl_connection *)x->session.connection);
+    read_state(&from.reader, (struct kl_connection *)x->session.connection, &x->queried);
     if (from.reader.failed) {
         return false;
     }

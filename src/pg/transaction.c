@@ -39,6 +39,8 @@ static void end_block(struct kl_pg *s, bool has_committed) {
     t->block = KL_WIRE__IDLE;
     t->has_error = t->has_run = false;
     t->started_us = 0;
+    s->request.request.queried.n = 0;
+    s->request.request.queried.has_overflowed = false;
 }
 
 static void on_committed(struct kl_pg *s) {

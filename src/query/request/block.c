@@ -3,7 +3,6 @@
 #include "query/request/function_call.h"
 #include "query/request/txn.h"
 #include "storage/shard/replicate.h"
-#include "storage/shard/shard_map.h"
 #include "txn/open.h"
 
 static bool is_query(const struct kl_plan *p) { return p->kind == KL_PLAN_SELECT; }
@@ -11,30 +10,6 @@ static bool is_query(const struct kl_plan *p) { return p->kind == KL_PLAN_SELECT
 static bool can_roll_back(const struct kl_plan *p) {
     return kl__is_transactional_ddl(p) || p->kind == KL_PLAN_ACK || p->kind == KL_PLAN_PUBLISH ||
            ((kl__is_dml(p) || p->kind == KL_PLAN_COPY) && kl__table_is_transactional(p->table));
-}
-
-/* Returns true for an administrator's query of a USER table that the transaction must record, because the client may
- * drop the table depending on the result (migration.c). */
-static bool may_precede_drop(const struct kl__run *r, const struct kl__stmt *s) {
-    const struct kl_exec_block *b = &r->request->block;
-    const struct kl_plan *p = s->bound.plan;
-    if (b->implicit || b->read_only || !kl_role_is_admin(s->session.role) || !is_query(p) || s->all_users ||
-        s->bound.explain != KL_EXPLAIN_NONE || s->bound.as_of_us != 0) {
-        return false;
-    }
-    if (kl__has_other_groups(r->engine)) {
-        return false; /* an open transaction would confine the later statements to this group */
-    }
-
-    bool reads_own_rows = false;
-    const struct kl_table *t;
-    for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
-        if (!kl__table_is_transactional(t) || t->per_user != NULL) {
-            return false;
-        }
-        reads_own_rows |= kl_table_has_owners(t);
-    }
-    return reads_own_rows;
 }
 
 /* Returns true if a statement in a transaction block requires an open transaction in the engine. */
@@ -85,7 +60,7 @@ enum kl_rc kl__block_enter(struct kl__run *r, const struct kl__stmt *s) {
         /* A forwarded statement was waiting for a lock, but has not been sent again. */
         kl__locks_release_after(&r->open->locker, r->open->locker.n_locks - 1);
     }
-    if (!x->block.begun || r->open != NULL || !(needs_open(&x->block, s) || may_precede_drop(r, s))) {
+    if (!x->block.begun || r->open != NULL || !needs_open(&x->block, s)) {
         return KL_OK;
     }
     if (r->engine->follows) {

@@ -13,6 +13,7 @@
  * the table is watched until the commit, which fails if a row arrives in the meantime.
  *
  * Dropping the table or a column is also rejected after a query of the table, which may have found it to be empty.
+ * Queries are recorded in the request too, because they need no open transaction.
  *
  * A write of EXECUTE AS ALL USERS that covers every account is accepted. Its tables are watched from before it runs, so
  * that the commit of such a combination fails if the write has missed a concurrent row.
@@ -95,7 +96,8 @@ static enum kl_rc check_other_users(
         kl_fail(c->err, KL_E_UNSUPPORTED,
             "cannot run %s after a query of USER table %s: other users have rows in it, which the query did not see",
             ddl, t->qualified.ptr);
-        kl_err_hint(c->err, "Query the table with EXECUTE AS ALL USERS, or run %s in a separate transaction.", ddl);
+        kl_err_hint(
+            c->err, "Query the table with EXECUTE AS ALL USERS, or run %s in a separate transaction and request.", ddl);
         return KL_E_UNSUPPORTED;
     }
     kl_fail(c->err, KL_E_UNSUPPORTED,
@@ -129,6 +131,16 @@ static enum kl_rc check_pair(
     return KL_OK;
 }
 
+static bool has_use(const struct kl__table_uses *uses, const struct kl__table_use *use) {
+    for (size_t i = 0; i < uses->n; i++) {
+        const struct kl__table_use *earlier = &uses->list[i];
+        if (earlier->table == use->table && earlier->kind == use->kind && strcmp(earlier->user, use->user) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* Checks how a statement uses a USER table against the transaction's earlier uses of it, and records the use. */
 static enum kl_rc add_use(const struct check *c, const struct kl_table *table, enum kl__use_kind kind) {
     struct kl__table_uses *uses = c->uses;
@@ -141,11 +153,8 @@ static enum kl_rc add_use(const struct check *c, const struct kl_table *table, e
     if (c->user.len == 0 && !c->spans_transactions) {
         KL_TRY(kl__workspace_watch(c->run->open->ws, t->id, false, c->err));
     }
-    for (size_t i = 0; i < uses->n; i++) {
-        const struct kl__table_use *earlier = &uses->list[i];
-        if (earlier->table == use.table && earlier->kind == kind && strcmp(earlier->user, use.user) == 0) {
-            return KL_OK;
-        }
+    if (has_use(uses, &use)) {
+        return KL_OK;
     }
     for (size_t i = 0; i < uses->n; i++) {
         if (uses->list[i].table == use.table) {
@@ -158,30 +167,96 @@ static enum kl_rc add_use(const struct check *c, const struct kl_table *table, e
     return KL_OK;
 }
 
-/* Records the tables of which a query sees only one user's rows. */
-static enum kl_rc add_reads(const struct check *c, const struct kl_plan *query) {
-    const struct kl_table *t;
-    for (size_t i = 0; c->user.len > 0 && (t = kl_plan_next_table(query, &i)) != NULL;) {
-        if (t->per_user == NULL) {
-            KL_TRY(add_use(c, t, KL__USE_READ));
+/* ---- queries that precede a drop ---- */
+
+static bool contains(const struct kl_queried_tables *set, struct kl_queried_table table) {
+    for (size_t i = 0; i < set->n; i++) {
+        if (set->list[i].id == table.id && set->list[i].over_all_users == table.over_all_users) {
+            return true;
         }
+    }
+    return set->has_overflowed;
+}
+
+/* Returns the record of a query. A query as any single user is attributed to the caller, so that only the caller's own
+ * rows can be dropped after it. */
+static struct kl__table_use use_of_query(const struct kl__run *r, struct kl_queried_table table) {
+    struct kl__table_use use = {.table = table.id, .kind = KL__USE_READ};
+    if (!table.over_all_users) {
+        memcpy(use.user, r->request->session.user.ptr, r->request->session.user.len);
+    }
+    return use;
+}
+
+void kl__migration_note_query(struct kl__run *r, const struct kl_plan *query) {
+    const struct kl_session *caller = &r->request->session;
+    bool may_run_ddl = caller->role > KL_ROLE_USER || caller->agent != NULL;
+    if (!may_run_ddl || r->current >= r->n_stmts || kl__write_reach(&r->stmts[r->current]) == KL__REACH_ALL) {
+        return; /* a write over all users repeats its queries for each of them */
+    }
+
+    struct kl_queried_tables *set = &r->request->queried;
+    const struct kl_table *t;
+    for (size_t i = 0; (t = kl_plan_next_table(query, &i)) != NULL;) {
+        if (t->type != KL_TABLE_USER) {
+            continue;
+        }
+        const struct kl_queried_table table = {t->id, t->per_user != NULL};
+        if (!contains(set, table)) {
+            set->has_overflowed = set->n == KL_LEN(set->list);
+            if (!set->has_overflowed) {
+                set->list[set->n++] = table;
+            }
+        }
+
+        /* Over HTTP, only the transaction outlives the request. */
+        if (r->open != NULL && caller->connection == NULL) {
+            struct kl__table_uses *uses = &r->open->uses;
+            const struct kl__table_use use = use_of_query(r, table);
+            if (!has_use(uses, &use)) {
+                KL_GROW(uses->list, uses->cap, uses->n + 1);
+                uses->list[uses->n++] = use;
+            }
+        }
+    }
+}
+
+static bool was_queried(const struct kl__run *r, struct kl_queried_table table) {
+    const struct kl__table_use use = use_of_query(r, table);
+    return contains(&r->request->queried, table) || (r->open != NULL && has_use(&r->open->uses, &use));
+}
+
+/* Records that a statement drops the table (KL__USE_DROP) or the values of a column (KL__USE_ALTER). Fails if an
+ * earlier query has missed rows of the table. */
+static enum kl_rc add_drop(const struct check *c, const struct kl_table *table, enum kl__use_kind kind) {
+    KL_TRY(add_use(c, table, kind));
+    struct kl_table *t = committed_user_table(c->cat, table);
+    if (t == NULL || c->spans_transactions) {
+        return KL_OK;
+    }
+
+    const char *ddl = kind == KL__USE_DROP ? "DROP" : "this change of a column";
+    const struct kl_queried_table as_one = {t->id, false}, over_all = {t->id, true};
+    if (was_queried(c->run, as_one)) {
+        const struct kl__table_use use = use_of_query(c->run, as_one);
+        return check_other_users(c, t, &use, ddl);
+    }
+
+    bool found = false;
+    if (was_queried(c->run, over_all)) {
+        KL_TRY(kl__table_has_dropped_users(c->run->engine, t, &found, c->err));
+    }
+    if (found) {
+        kl_fail(c->err, KL_E_UNSUPPORTED,
+            "cannot run %s after a query of USER table %s: dropped users have rows in it, which the query did not see",
+            ddl, t->qualified.ptr);
+        kl_err_hint(c->err, "Restore or erase those users, or run %s in a separate transaction and request.", ddl);
+        return KL_E_UNSUPPORTED;
     }
     return KL_OK;
 }
 
-/* Records that a statement drops the table (KL__USE_DROP) or a column (KL__USE_ALTER). Fails if an earlier query of the
- * transaction has missed rows of the table. */
-static enum kl_rc add_drop(const struct check *c, const struct kl_table *table, enum kl__use_kind kind) {
-    KL_TRY(add_use(c, table, kind));
-    struct kl_table *t = committed_user_table(c->cat, table);
-    for (size_t i = 0; t != NULL && c->uses != NULL && i < c->uses->n; i++) {
-        const struct kl__table_use *earlier = &c->uses->list[i];
-        if (earlier->table == t->id && earlier->kind == KL__USE_READ) {
-            KL_TRY(check_other_users(c, t, earlier, kind == KL__USE_DROP ? "DROP" : "DROP COLUMN"));
-        }
-    }
-    return KL_OK;
-}
+/* ---- statements ---- */
 
 /* Records the tables that the query inside a write reads. If `fills_new_table` is true, copying their rows is rejected
  * even without other DDL. */
@@ -218,7 +293,29 @@ static enum kl_rc add_write(const struct check *c, const struct kl__stmt *s) {
     return add_sources(c, p->write->query, is_new);
 }
 
-/* Records every table of the namespace as dropped. */
+/* Records the columns of an enum type as dropped. An empty `name` selects the columns outside the namespace that
+ * have any of its types. */
+static enum kl_rc add_types(const struct check *c, struct kl_slice ns, struct kl_slice name) {
+    /* The transaction may have renamed the type, or assigned it to a column. */
+    const struct kl__run *r = c->run;
+    struct kl_cat *cat =
+        kl_catalog_acquire(r->open != NULL ? kl__workspace_catalog(r->open->ws) : r->engine->options.catalog);
+    enum kl_rc rc = KL_OK;
+    for (size_t i = 0; rc == KL_OK && i < kl_cat_n_tables(cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(cat, i);
+        for (size_t k = 0; rc == KL_OK && k < t->n_cols; k++) {
+            const struct kl_enum *e = t->cols[k].declared.enum_type;
+            if (e != NULL && kl_slice_ieq_str(ns, e->ns) &&
+                (name.len > 0 ? kl_slice_ieq_str(name, e->name) : !kl_slice_eq_str(ns, t->ns))) {
+                rc = add_drop(c, t, KL__USE_ALTER);
+            }
+        }
+    }
+    kl_cat_release(cat);
+    return rc;
+}
+
+/* Records every table and type of the namespace as dropped. */
 static enum kl_rc add_namespace(const struct check *c, struct kl_slice ns) {
     for (size_t i = 0; i < kl_cat_n_tables(c->cat); i++) {
         const struct kl_table *t = kl_cat_table_at(c->cat, i);
@@ -226,7 +323,17 @@ static enum kl_rc add_namespace(const struct check *c, struct kl_slice ns) {
             KL_TRY(add_drop(c, t, KL__USE_DROP));
         }
     }
-    return KL_OK;
+    return add_types(c, ns, KL_S(""));
+}
+
+/* Returns true for a statement that deletes a table, or deletes or overwrites a column, in every partition. */
+static bool drops_data(const struct kl_plan *p) {
+    if (p->kind == KL_PLAN_ALTER_TABLE && p->table != NULL) {
+        bool has_using = p->alter->op == KL_ALTER_TYPE && p->text.len > 0;
+        return has_using || p->alter->op == KL_ALTER_DROP;
+    }
+    return p->kind == KL_PLAN_DROP_TABLE || p->kind == KL_PLAN_DROP_NAMESPACE ||
+           (p->kind == KL_PLAN_DROP_TYPE && p->cascade);
 }
 
 /* Records how a statement of any kind uses USER tables. */
@@ -237,10 +344,10 @@ static enum kl_rc add_statement(const struct check *c, const struct kl__stmt *s)
     case KL_PLAN_UPDATE:
     case KL_PLAN_DELETE:
         return add_write(c, s);
-    case KL_PLAN_SELECT:
-        return s->bound.explain == KL_EXPLAIN_PLAN ? KL_OK : add_reads(c, p);
+    case KL_PLAN_DROP_TYPE:
+        return p->cascade ? add_types(c, p->enum_change->ns, p->enum_change->name) : KL_OK;
     case KL_PLAN_ALTER_TABLE:
-        if (p->table != NULL && p->alter->op == KL_ALTER_DROP && kl_table_col(p->table, p->alter->column) >= 0) {
+        if (drops_data(p) && kl_table_col(p->table, p->alter->column) >= 0) {
             return add_drop(c, p->table, KL__USE_ALTER);
         }
         return add_use(c, p->table, KL__USE_ALTER);
@@ -265,15 +372,6 @@ static struct kl_slice covered_user(const struct kl__stmt *s) {
     return covers_all ? KL_S("") : s->session.user;
 }
 
-/* Returns true for a statement that deletes a table, or deletes or overwrites a column, in every partition. */
-static bool drops_data(const struct kl_plan *p) {
-    if (p->kind == KL_PLAN_ALTER_TABLE && p->table != NULL) {
-        bool has_using = p->alter->op == KL_ALTER_TYPE && p->text.len > 0;
-        return has_using || p->alter->op == KL_ALTER_DROP;
-    }
-    return p->kind == KL_PLAN_DROP_TABLE || p->kind == KL_PLAN_DROP_NAMESPACE;
-}
-
 /* Returns the last committed INSERT, UPDATE or DELETE of the request before `s`, or NULL. */
 static const struct kl__stmt *previous_write(const struct kl__run *r, const struct kl__stmt *s) {
     bool is_rolled_back = false;
@@ -291,29 +389,19 @@ static const struct kl__stmt *previous_write(const struct kl__run *r, const stru
     return NULL;
 }
 
-/* Returns true if another Raft group may have run a write of this request. The statements that it has run precede
- * r->stmts, and are not bound. */
-static bool is_continued(const struct kl__run *r) {
-    if (!kl__has_other_groups(r->engine)) {
-        return false;
-    }
-    for (const struct kl__stmt *s = r->stmts; s->number > 1; s--) {
-        if (r->do_block != NULL || s[-1].step != NULL ||
-            !kl_slice_ieq_str(kl_slice_head(kl_slice_trim(s[-1].text.text), 7), "SELECT ")) {
-            return true;
-        }
-    }
-    return false;
-}
+/* Returns true if another Raft group may have run a write or query of this request. The statements that it has run
+ * precede r->stmts, and are not bound. */
+static bool is_continued(const struct kl__run *r) { return kl__has_other_groups(r->engine) && r->stmts[0].number > 1; }
 
 bool kl__migration_spans_request(const struct kl__run *r, const struct kl__stmt *s) {
-    return drops_data(s->bound.plan) && (is_continued(r) || previous_write(r, s) != NULL);
+    return drops_data(s->bound.plan) && (r->request->queried.n > 0 || is_continued(r) || previous_write(r, s) != NULL);
 }
 
 /* Checks `s` against the committed writes that precede it in the request. */
 static enum kl_rc check_request(
     struct kl__run *r, const struct kl_cat *cat, const struct kl__stmt *s, struct kl_err *err) {
-    if (is_continued(r) && committed_user_table(cat, s->bound.plan->table) != NULL) {
+    const struct kl_plan *p = s->bound.plan;
+    if (is_continued(r) && (p->kind == KL_PLAN_DROP_TYPE || committed_user_table(cat, p->table) != NULL)) {
         kl_fail(err, KL_E_UNSUPPORTED, "cannot drop other users' data in a request that began in another group");
         kl_err_hint(err, "The earlier statements are committed. Send this statement in its own request.");
         return KL_E_UNSUPPORTED;
@@ -329,15 +417,14 @@ static enum kl_rc check_request(
 }
 
 enum kl_rc kl__migration_check(struct kl__run *r, const struct kl__stmt *s, struct kl_err *err) {
-    bool may_run_ddl = r->request->session.role > KL_ROLE_USER || s->session.role > KL_ROLE_USER;
-    if (!kl_plan_is_write(s->bound.plan) && !may_run_ddl) {
+    if (!kl_plan_is_write(s->bound.plan)) {
         return KL_OK;
     }
     struct kl_cat *cat = kl_catalog_acquire(r->engine->options.catalog);
     struct kl__table_uses *uses = r->open != NULL ? &r->open->uses : NULL;
-    enum kl_rc rc = add_statement(&(struct check){r, cat, covered_user(s), uses, false, err}, s);
-    if (rc == KL_OK && kl__migration_spans_request(r, s)) {
-        rc = check_request(r, cat, s, err);
+    enum kl_rc rc = kl__migration_spans_request(r, s) ? check_request(r, cat, s, err) : KL_OK;
+    if (rc == KL_OK) {
+        rc = add_statement(&(struct check){r, cat, covered_user(s), uses, false, err}, s);
     }
     kl_cat_release(cat);
     return rc;

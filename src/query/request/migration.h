@@ -4,12 +4,15 @@
 
 #include "query/request/run.h"
 
+/* Records the USER tables of a query that is about to run. The executor calls this for every query, including those of
+ * triggers and functions, on the thread that owns the request. */
+void kl__migration_note_query(struct kl__run *r, const struct kl_plan *query);
 /* Records how the statement uses USER tables in r->open, if that is not NULL. Returns KL_E_UNSUPPORTED if this makes
  * the transaction a migration that skips the rows of other users. Called in the query pool, before the statement runs
  * and while the workspace is paused. */
 enum kl_rc kl__migration_check(struct kl__run *r, const struct kl__stmt *s, struct kl_err *err);
-/* Returns true if `s` drops data after writes in earlier transactions of its request. Such a statement needs
- * kl__migration_check even though no transaction is open. */
+/* Returns true if `s` drops data after a query, or after writes in earlier transactions of its request. Such a
+ * statement needs kl__migration_check even though no transaction is open. */
 bool kl__migration_spans_request(const struct kl__run *r, const struct kl__stmt *s);
 
 /* Returns true if the request is marked as a migration, as those of `kalam migrate` are. */

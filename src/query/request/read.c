@@ -5,6 +5,7 @@
  * partition, unless the statement is authorized to read all users (all_users.h). */
 #include "duck/prepared.h"
 #include "query/request/data_files.h"
+#include "query/request/migration.h"
 #include "query/request/read_join.h"
 #include "query/request/read_parquet.h"
 #include "query/request/row_limit.h"
@@ -322,6 +323,7 @@ static enum kl_rc select_rows(
 enum kl_rc kl__read_on_loop(struct kl__run *r, const struct kl_bound *b, struct kl_err *err) {
     const struct kl_plan *p = b->plan;
     struct kl__read_view view;
+    kl__migration_note_query(r, p);
     r->on_loop = true;
     r->rows = r->engine_loop->rows;
     bool stored = p->table != NULL && kl_table_is_stored(p->table);
@@ -617,6 +619,7 @@ enum kl_rc kl__read(
     struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl__worker *w, struct kl_err *err) {
     KL_ASSERT(!r->on_loop && b->plan->kind == KL_PLAN_SELECT);
     KL_TRY(kl_deadline_check(&r->ctx.until, err)); /* the statement may have timed out in the pool's queue */
+    kl__migration_note_query(r, b->plan);
     bool is_past = b->as_of_us != 0;
     if (is_past && r->writer != NULL && r->writer->kind == KL__ON_WRITER) {
         /* AS OF needs a snapshot, so the transaction must be rerun with optimistic execution instead of on the writer

@@ -51,6 +51,16 @@ struct kl_exec_block {
     int64_t started_us;  /* the value of now(), or 0 to use the engine's clock */
 };
 
+/* The USER tables whose rows may have influenced the caller's later statements (migration.c). */
+struct kl_queried_tables {
+    struct kl_queried_table {
+        uint32_t id;
+        bool over_all_users;
+    } list[32];
+    uint8_t n;
+    bool has_overflowed; /* if true, every table counts as queried */
+};
+
 /* A hook that writes additional records in the caller's scope, which are committed atomically with a transaction's
  * rows. */
 struct kl__writer;
@@ -77,6 +87,8 @@ struct kl_exec {
     struct kl_feed *feed; /* input data for the request's only statement, which must be a COPY; NULL if there is none */
     struct kl_exec_commit_hook *commit_hook; /* optional commit hook; requires `transaction` and at least one write */
     struct kl_exec_block block;
+    /* The engine adds to this set. A PostgreSQL connection keeps it until its transaction ends. */
+    struct kl_queried_tables queried;
     struct kl_slice role;    /* if not empty, every statement runs as this user, as if it were inside EXECUTE AS USER */
     bool sets_timeout;       /* true if timeout_ms overrides the server's statement timeout */
     int64_t timeout_ms;      /* statement timeout if sets_timeout is true; 0 means no timeout */

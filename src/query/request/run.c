@@ -29,6 +29,10 @@ struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*
     if (r == NULL) {
         return NULL;
     }
+    if (x->session.connection == NULL) {
+        x->queried.n = 0;
+        x->queried.has_overflowed = false;
+    }
     r->request = x;
     r->err = &x->err;
     r->engine_loop = l;

@@ -168,6 +168,20 @@ enum kl_rc kl__table_has_other_users(
     return KL_OK;
 }
 
+static enum kl_rc check_if_dropped(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
+    const struct row_search *a = ctx;
+    enum kl_role role;
+    enum kl_rc rc = kl_user_role_at(a->engine->options.store, NULL, scope->user, &role, err);
+    return rc == KL_E_NOT_FOUND ? check_partition(ctx, scope, err) : rc;
+}
+
+enum kl_rc kl__table_has_dropped_users(struct kl_engine *e, struct kl_table *table, bool *ret, struct kl_err *err) {
+    struct row_search a = {.engine = e, .table = table};
+    enum kl_rc rc = kl__each_partition(e, table->id, check_if_dropped, &a, err);
+    *ret = a.found;
+    return rc == KL_E_END ? KL_OK : rc;
+}
+
 /* Searches the partition's primary key entries, which exist for exactly the live rows, including archived ones. A table
  * without a primary key needs its rows to be read. */
 static enum kl_rc probe_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {

@@ -101,6 +101,8 @@ struct kl_source *kl__scan_values(
 /* Sets *ret to whether any partition of the table has a row. Seeks from one scope to the next instead of reading all
  * keys. */
 enum kl_rc kl__table_any_row(struct kl_engine *e, struct kl_table *table, bool *ret, struct kl_err *err);
+/* Sets *ret to whether a dropped user has a committed row in the USER table. Reads storage. */
+enum kl_rc kl__table_has_dropped_users(struct kl_engine *e, struct kl_table *table, bool *ret, struct kl_err *err);
 /* Sets *ret to whether a user other than `user` has a committed row in the USER table. Reads storage. */
 enum kl_rc kl__table_has_other_users(
     struct kl_engine *e, struct kl_table *table, struct kl_slice user, bool *ret, struct kl_err *err);

@@ -8,6 +8,7 @@ import type { Client } from '../lib/http.js';
 import { Agent } from '../lib/mcp.js';
 import { eventually } from '../lib/random.js';
 import { makeStorageDir, type Server } from '../lib/server.js';
+import { Wire } from '../lib/wire.js';
 import { Socket } from '../lib/ws.js';
 
 let cluster: Sharded, zero: Server, root: Client, ann: Client, admin: Client;
@@ -108,7 +109,12 @@ test("a migration does not drop a column that has another group's values", async
   await ann.ok("INSERT INTO a.m (id, old) VALUES (1, 'kept')");
   for (const client of [root, admin]) {
     await client.fail('UPDATE a.m SET new = old WHERE TRUE; ALTER TABLE a.m DROP COLUMN old', undefined, /other users/);
+    await client.fail('SELECT count(old) FROM a.m; ALTER TABLE a.m DROP COLUMN old', undefined, /other users/);
   }
+  const wire = await Wire.connect(cluster.groups[1][0], { user: 'dan' });
+  await wire.rows('BEGIN; SELECT count(old) FROM a.m');
+  await assert.rejects(wire.rows('ALTER TABLE a.m DROP COLUMN old'), /after a query/);
+  wire.close();
   assert.equal(await ann.value('SELECT old FROM a.m'), 'kept');
 });
 

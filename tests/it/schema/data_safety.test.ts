@@ -78,6 +78,47 @@ describe('migrations of a USER table', () => {
     assert.deepEqual(await alice.rows('SELECT id, a FROM t'), [[1, 10]]);
   });
 
+  test('notice every kind of query before every kind of drop', async () => {
+    await wire.rows(`CREATE SCHEMA kinds; CREATE TYPE kinds.mood AS ENUM ('good')`);
+    await wire.rows(`CREATE USER TABLE g (id INT PRIMARY KEY, a INT, m kinds.mood); CREATE USER TABLE probe (n INT);
+      CREATE FUNCTION peek() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM 1 FROM g; RETURN NULL; END';
+      CREATE FUNCTION total() RETURNS BIGINT LANGUAGE plpgsql AS 'BEGIN PERFORM 1; RETURN (SELECT count(*) FROM g); END';
+      CREATE TRIGGER peek AFTER INSERT ON probe FOR EACH ROW EXECUTE FUNCTION peek()`);
+    const bob = await server.createUser('bob');
+    await bob.ok("INSERT INTO g VALUES (1, 10, 'good')");
+    const rejects = async (sql: string) => {
+      await root.fail(sql, undefined, /after a query of USER table/);
+      assert.ok((await wire.exec(sql)).includes('E 0A000'), sql);
+      assert.equal(await errorOf(sql), '0A000', sql);
+    };
+
+    for (const query of [
+      'SELECT a FROM g WHERE id = 1',
+      'SELECT count(*) FROM g WHERE EXISTS (SELECT 1 FROM information_schema.tables)',
+      "DO $$ BEGIN IF EXISTS (SELECT 1 FROM g) THEN RAISE 'not empty'; END IF; END $$",
+      'INSERT INTO probe VALUES (1)',
+      "EXECUTE AS USER 'alice' (SELECT total())",
+    ]) {
+      await rejects(`${query}; DROP TABLE g`);
+    }
+    for (const change of [
+      'ALTER TABLE g DROP a',
+      'ALTER TABLE g ALTER a TYPE TEXT USING NULL',
+      'DROP TYPE kinds.mood CASCADE',
+      'DROP SCHEMA kinds CASCADE',
+    ]) {
+      await rejects(`SELECT count(*) FROM g; ${change}`);
+    }
+    assert.equal(await errorOf('INSERT INTO probe SELECT a FROM g', 'DROP TYPE kinds.mood CASCADE'), '0A000');
+    await root.ok("DROP USER 'bob'");
+    await rejects('EXECUTE AS ALL USERS (SELECT count(*) FROM g); DROP TABLE g');
+
+    // A query neither restricts what its transaction can read, nor affects the next transaction.
+    assert.equal(await errorOf('SELECT * FROM g', 'SELECT 1 FROM g, pg_class'), undefined);
+    await wire.rows('SELECT * FROM g');
+    await wire.rows('DROP TABLE g');
+  });
+
   test('do not drop data in a later transaction of the same request', async () => {
     await root.ok("CREATE TABLE u (id INT PRIMARY KEY, a INT, c INT) WITH (TYPE = 'USER')");
     await alice.ok('INSERT INTO u VALUES (1, 10, 20)');
@@ -296,6 +337,17 @@ describe('live queries', () => {
     assert.deepEqual(await events(copy), ['resync']);
     assert.equal(copy.rows.size, 3);
     await copy.socket!.close();
+  });
+
+  test('a renamed enum label is sent to subscribers', async () => {
+    await root.all("CREATE TYPE shade AS ENUM ('dim'); CREATE USER TABLE lamps (id INT PRIMARY KEY, s shade)");
+    await alice.ok("INSERT INTO lamps VALUES (1, 'dim')");
+    const socket = await Socket.open(alice);
+    socket.subscribe('w', 'SELECT * FROM lamps', { last_rows: 1 });
+    await socket.find((m) => m.type === 'initial_data_batch');
+    await root.ok("ALTER TYPE shade RENAME VALUE 'dim' TO 'dark'");
+    await socket.find((m) => (m as Change).rows?.[0]?.s === 'dark');
+    await socket.close();
   });
 
   test('last_rows works with a condition on NOW()', async () => {
