@@ -4,8 +4,7 @@
  *
  *     $2b$12$<53 characters> " scram:4096:" base64(salt 16 | StoredKey 32 | ServerKey 32)
  *
- * The verifier is computed from the password after SASLprep (RFC 4013), as in PostgreSQL and its clients. Verifiers
- * written by earlier versions used the password's bytes unchanged; they stay valid until the password is set again. */
+ * The verifier is computed from the password after SASLprep (RFC 4013), as in PostgreSQL and its clients. */
 #include "auth/internal.h"
 
 #include <openssl/crypto.h>

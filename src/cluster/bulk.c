@@ -238,7 +238,7 @@ static void run_call(struct kl_task *t) {
             kl_buf_clear(&out);
             kl_buf_lstr(&out, kl_slice_str(kl_rc_name(rc)));
             kl_buf_puts(&out, err.msg);
-            if (err.state != KL_STATE_DEFAULT) { /* older releases stop reading at the NUL byte */
+            if (err.state != KL_STATE_DEFAULT) {
                 kl_buf_putc(&out, '\0');
                 kl_buf_puts(&out, kl_err_sqlstate(&err, rc));
             }

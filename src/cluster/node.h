@@ -92,7 +92,7 @@ enum {
     KL__FRAME_REPORT
 };
 enum { KL__FRAME_PEERS = KL__FRAME_NODE + 24, KL__FRAME_REMOVED }; /* frames that peers.c handles */
-/* Sent by the leader, without a body, to a member that has lost acknowledged entries. Older servers ignore it. */
+/* Sent by the leader, without a body, to a member that has lost acknowledged entries. */
 enum { KL__FRAME_STALE = KL__FRAME_NODE + 26 };
 
 #define KL__CORRUPT_LOG_HINT                                                                                           \

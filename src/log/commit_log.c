@@ -65,7 +65,7 @@ enum kl_rc kl__state_decode(struct kl_slice key, struct kl_slice value, struct k
     uint8_t version = kl_read_u8(&v);
     ret->last_seq = (int64_t)kl_read_le64(&v);
     ret->number = kl_read_le64(&v);
-    ret->time_us = v.ptr < v.end ? (int64_t)kl_read_le64(&v) : 0;
+    ret->time_us = (int64_t)kl_read_le64(&v);
     bool bad = k.failed || k.ptr != k.end || v.failed || version != 1 || ret->shard >= MAX_SHARDS;
     if (bad || ret->last_seq < 0 || ret->last_seq > KL_SEQ_MAX) {
         return kl_fail(err, KL_E_CORRUPT, "state record of shard %u cannot be read", ret->shard);

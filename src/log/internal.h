@@ -9,7 +9,7 @@ struct kl__state {
     uint16_t shard;
     int64_t last_seq;
     uint64_t number; /* number of commits of the shard so far */
-    int64_t time_us; /* commit time in microseconds since 1970, or 0 if an older version wrote the record */
+    int64_t time_us; /* commit time in microseconds since 1970 */
 };
 /* Finishes the current shard's section of a log entry by writing the shard's state into the section header. Returns
  * KL_E_TOO_LARGE if the section does not fit. */

@@ -9,8 +9,7 @@
  *
  *   applied, key 17:             u8 version 1 | index u64 | term u64 | last _seq i64
  *
- * Key prefixes are hexadecimal, and integers in values are little-endian. State records written by older versions have
- * no commit time. */
+ * Key prefixes are hexadecimal, and integers in values are little-endian. */
 #ifndef KL_LOG_H
 #define KL_LOG_H
 

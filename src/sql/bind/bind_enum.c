@@ -117,14 +117,10 @@ enum kl_rc kl_sql__enum_result(
 
 /* ---- common type ---- */
 
-/* Returns false for policies and the expressions of a table. Earlier versions stored those without checking how they
- * combine enums, and an error would make the table unusable. */
-static bool is_checked(const struct kl_binder *b) { return b->ctx != NULL && !b->eb.in_policy; }
-
 enum kl_rc kl_sql__enum_check(
     struct kl_binder *b, struct kl_expr *const *list, size_t n, const char *construct, struct kl_err *err) {
     const struct kl_enum *type = kl_expr__first_enum(list, n);
-    for (size_t i = 0; type != NULL && is_checked(b) && i < n; i++) {
+    for (size_t i = 0; type != NULL && i < n; i++) {
         const struct kl_enum *own = list[i]->enum_type;
         if (own != NULL && own->created_us != type->created_us) {
             kl_fail_state(err, KL_E_TYPE, construct != NULL ? KL_STATE_CANNOT_COERCE : KL_STATE_UNDEFINED_FUNCTION,
@@ -140,7 +136,7 @@ enum kl_rc kl_sql__enum_check(
 enum kl_rc kl_sql__enum_unify(
     struct kl_binder *b, struct kl_expr **list, size_t n, const char *construct, struct kl_err *err) {
     const struct kl_enum *type = kl_expr__first_enum(list, n);
-    if (type == NULL || !is_checked(b)) {
+    if (type == NULL) {
         return KL_OK;
     }
     KL_TRY(kl_sql__enum_check(b, list, n, construct, err));
@@ -194,10 +190,6 @@ enum kl_rc kl_sql__enum_operands(
     *l = pair[0];
     *r = pair[1];
     return KL_OK;
-}
-
-enum kl_rc kl_sql__enum_equality(struct kl_binder *b, struct kl_expr **l, struct kl_expr **r, struct kl_err *err) {
-    return is_checked(b) ? kl_sql__enum_operands(b, KL_OP_EQ, l, r, err) : KL_OK;
 }
 
 enum kl_rc kl_sql__enum_aggregate(

@@ -25,8 +25,6 @@ enum kl_rc kl_sql__enum_positions(struct kl_binder *b, struct kl_expr **list, si
  * remains usable. For <, <=, > and >=, both become positions. Rejects different enums. */
 enum kl_rc kl_sql__enum_operands(
     struct kl_binder *b, enum kl_expr_opcode op, struct kl_expr **l, struct kl_expr **r, struct kl_err *err);
-/* Prepares the operands of an implied equality, as in NULLIF. Does nothing in a policy or an expression of a table. */
-enum kl_rc kl_sql__enum_equality(struct kl_binder *b, struct kl_expr **l, struct kl_expr **r, struct kl_err *err);
 /* Returns the enum type of an aggregate's result, or NULL. Changes min and max to take and return positions. */
 enum kl_rc kl_sql__enum_aggregate(
     struct kl_binder *b, struct kl_agg *agg, const struct kl_enum **ret, struct kl_err *err);

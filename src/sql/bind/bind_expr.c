@@ -452,7 +452,7 @@ static enum kl_rc bind_pair(struct kl_binder *b, const PgQuery__AExpr *e, struct
     KL_TRY(kl_sql__bind_expr(b, e->lexpr, &pair[0], err));
     KL_TRY(kl_sql__bind_expr(b, e->rexpr, &pair[1], err));
     return kl_expr__is_unknown(pair[0]) ? kl_sql__enum_unify(b, pair, 2, NULL, err)
-                                        : kl_sql__enum_equality(b, &pair[0], &pair[1], err);
+                                        : kl_sql__enum_operands(b, KL_OP_EQ, &pair[0], &pair[1], err);
 }
 
 /* Binds an A_Expr node, which represents an operator, ANY, ALL, IN, LIKE, BETWEEN, NULLIF or IS DISTINCT FROM. */
@@ -648,7 +648,7 @@ static enum kl_rc bind_case(struct kl_binder *b, const PgQuery__CaseExpr *c, str
         if (is_jsonb) {
             KL_TRY(kl_expr_call(&b->eb, KL_S(KL_FUNC_JSONB_KEY), &whens[i].cond, 1, 0, &whens[i].cond, err));
         } else if (operand) {
-            KL_TRY(kl_sql__enum_equality(b, &operand, &whens[i].cond, err));
+            KL_TRY(kl_sql__enum_operands(b, KL_OP_EQ, &operand, &whens[i].cond, err));
         }
         KL_TRY(kl_sql__bind_expr(b, w->result, &results[i], err));
     }

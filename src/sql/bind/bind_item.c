@@ -189,10 +189,7 @@ enum kl_rc kl_from__name_as_view(
         struct kl_sink_col *shown = &item->columns[i].result_col;
         struct kl_type stored = view->cols[i].type;
         if (needs_narrowing(inner, view, item->columns[i].expr, stored) ||
-            (shown->type.id != stored.id && kl_type_is_float(shown->type.id) && kl_type_is_float(stored.id)) ||
-            ((shown->type.id == KL_T_TSVECTOR || item->columns[i].row != NULL) && stored.id == KL_T_TEXT)) {
-            /* Earlier versions stored DOUBLE as the type of an expression such as COALESCE(real, 0), FLOAT for a
-             * distance, and TEXT for a tsvector. A view returns a row as TEXT. */
+            (item->columns[i].row != NULL && stored.id == KL_T_TEXT)) { /* a view returns a row as TEXT */
             struct kl_expr **e = &item->columns[i].expr;
             KL_TRY(kl_expr_cast(inner->planner->eb, *e, stored, 0, e, inner->planner->err));
             inner->query->select.output[i] = *e;

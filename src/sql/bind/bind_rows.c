@@ -5,6 +5,7 @@
 #include "sql/bind/bind_rows.h"
 #include "sql/bind/bind_array.h"
 #include "sql/bind/bind_enum.h"
+#include "sql/bind/uses.h"
 #include "sql/func/jsonb_key.h"
 
 /* The context of one operation. */
@@ -64,7 +65,7 @@ static enum kl_rc distinct(const struct operation *o, bool negate, const struct 
     if (n == 0 || l->row->present != NULL || r->row->present != NULL) {
         KL_TRY(scalar_of(o, l, &pair[0]));
         KL_TRY(scalar_of(o, r, &pair[1]));
-        KL_TRY(kl_sql__enum_equality(o->b, &pair[0], &pair[1], o->err));
+        KL_TRY(kl_sql__enum_operands(o->b, KL_OP_EQ, &pair[0], &pair[1], o->err));
         KL_TRY(kl_expr_jsonb_keys(&o->b->eb, &pair[0], &pair[1], 1, o->err));
         KL_TRY(kl_expr_distinct(&o->b->eb, negate, pair[0], pair[1], o->at, &each[n++], o->err));
     }
@@ -106,7 +107,7 @@ static enum kl_rc comparable_pair(const struct operation *o, enum kl_expr_opcode
     KL_TRY(scalar_of(o, l, ret_l));
     KL_TRY(scalar_of(o, r, ret_r));
     if (l->row == NULL || r->row == NULL) {
-        KL_TRY(is_equality ? kl_sql__enum_equality(o->b, ret_l, ret_r, o->err) : KL_OK);
+        KL_TRY(is_equality ? kl_sql__enum_operands(o->b, KL_OP_EQ, ret_l, ret_r, o->err) : KL_OK);
         return is_equality ? kl_expr_jsonb_keys(eb, ret_l, ret_r, 1, o->err)
                            : kl_sql__enum_operands(o->b, op, ret_l, ret_r, o->err);
     }
@@ -265,6 +266,9 @@ static enum kl_rc select_field(const struct operation *o, const char *name, stru
     if (n != 1) {
         return kl_fail_state(o->err, KL_E_EXEC, n == 0 ? KL_STATE_UNDEFINED_COLUMN : KL_STATE_AMBIGUOUS_COLUMN,
             "could not identify column \"%s\" in record data type", name);
+    }
+    if (value->column != NULL) {
+        kl_uses__add_column(value->table, (int)(value->column - value->table->cols), -1);
     }
     return KL_OK;
 }

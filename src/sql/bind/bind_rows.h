@@ -12,6 +12,8 @@ struct kl_row_value {
         struct kl_slice name;
         struct kl_expr *expr;           /* NULL if the field is itself a row */
         const struct kl_row_value *row; /* that row */
+        const struct kl_table *table;   /* the table or view of which the field is a column, or NULL */
+        const struct kl_column *column;
     } * fields;
     size_t n;
     struct kl_expr *present; /* TRUE, or NULL if the row itself is null; a NULL pointer if the row is never null */

@@ -240,7 +240,8 @@ static enum kl_rc add_columns(
             KL_TRY(kl_row__from_json(b, c->row, c->expr, &nested, err));
         }
         if (!c->is_system) {
-            row->fields[row->n++] = (struct kl_row_field){c->result_col.name, nested ? NULL : c->expr, nested};
+            row->fields[row->n++] =
+                (struct kl_row_field){c->result_col.name, nested ? NULL : c->expr, nested, c->table, c->column};
             /* The name must outlive the parse tree of a view. */
             KL_TRY(kl_sql__plan_dup(b->plan, c->result_col.name, &row->fields[row->n - 1].name, err));
         }
@@ -265,6 +266,11 @@ static enum kl_rc bind_constructor(struct kl_binder *b, kl_sql__bind_fn *bind, c
     for (size_t i = 0; i < r->n_args; i++) {
         const struct kl_scope_item *item = star_item(b, r->args[i]);
         if (item != NULL) {
+            for (size_t k = 0; k < item->n_columns; k++) {
+                if (!item->columns[k].is_system) {
+                    kl_scope__record_use(&item->columns[k], r->args[i]->column_ref->location, k + 1);
+                }
+            }
             KL_TRY(add_columns(b, item, row, err));
         } else if (kl_sql__is_row_value(b, r->args[i])) {
             KL_TRY(kl_sql__bind_row(b, bind, r->args[i], &nested, err));

@@ -32,7 +32,7 @@ enum kl__relay_kind {
     KL__RELAY_SHARD,
     KL__RELAY_LEASES,    /* leases on topic messages; see topic/leases.c */
     KL__RELAY_COPY_DONE, /* marks the end of the full copy that starts a session; has no body */
-    KL__RELAY_CLEAR,     /* all rows of a STREAM partition were deleted (stream_relay.c); added in format 4 */
+    KL__RELAY_CLEAR,     /* all rows of a STREAM partition were deleted (stream_relay.c) */
     KL__RELAY_NOTIFY,    /* committed notifications (channels.h) */
 };
 struct kl__relay_record {

@@ -4,7 +4,7 @@
  *     ROWS     partition | rows                              rows appended by one statement
  *     REMOVED  partition | the row's _seq i64 | _seq i64     a row was deleted, expired or evicted
  *     USER     s user                                        a user was erased
- *     CLEAR    partition | _seq i64                          all rows were deleted; since format 4
+ *     CLEAR    partition | _seq i64                          all rows were deleted
  *     SHARD    shard u16 | _seq i64 | partitions with rows   full copy of a shard
  *
  *     partition   table u32 | s user                         user is empty for a shared stream
