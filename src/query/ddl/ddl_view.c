@@ -73,11 +73,16 @@ static enum kl_rc bind_view(
     return rc;
 }
 
+/* Ignores the precision and scale of a DECIMAL, because PostgreSQL has none for a computed value. */
+static bool is_same_type(struct kl_type a, struct kl_type b) {
+    return kl_type_same(a, b) || (a.id == KL_T_DECIMAL && b.id == KL_T_DECIMAL);
+}
+
 /* Checks that a view's new query keeps the names, types and order of its columns, on which clients rely. */
 static enum kl_rc check_replacement(const struct kl_table *old, const struct kl_table_def *def, struct kl_err *err) {
     for (size_t i = 0; i < old->n_cols && !is_system(kl_slice_str(old->cols[i].name)); i++) {
         if (i == def->n_cols || !kl_slice_eq_str(def->cols[i].name, old->cols[i].name) ||
-            def->cols[i].type.id != old->cols[i].type.id) {
+            !is_same_type(def->cols[i].type, old->cols[i].type)) {
             kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_INVALID_TABLE_DEFINITION,
                 "cannot drop, rename or change the type of view column \"%s\"", old->cols[i].name);
             kl_err_hint(err, "Add new columns at the end, or drop the view and create it again.");
