@@ -105,16 +105,22 @@ static enum kl_rc reject_if_generated(const struct kl_column *c, const char *act
     return KL_E_EXEC;
 }
 
-/* Returns KL_E_EXEC if the column is the owner column, or if an index, a CHECK constraint or a topic filter depends on
- * it. `action`, such as "be dropped", completes the error message. */
-static enum kl_rc reject_if_used(
-    const struct next_version *n, const struct kl_column *c, const char *action, struct kl_err *err) {
-    const struct kl_table *t = &n->spec;
+static enum kl_rc reject_if_owner(
+    const struct kl_table *t, const struct kl_column *c, const char *action, struct kl_err *err) {
     if (c->id == t->options.owner_column) {
         kl_fail(err, KL_E_EXEC, "column \"%s\" is the OWNER_COLUMN and cannot %s", c->name, action);
         kl_err_hint(err, "Run ALTER TABLE %s.%s SET (OWNER_COLUMN = NULL) first.", t->ns, t->name);
         return KL_E_EXEC;
     }
+    return KL_OK;
+}
+
+/* Returns KL_E_EXEC if the column is the owner column, or if an index, a CHECK constraint or a generated column
+ * holds results for its old values. `action`, such as "change its type", completes the error message. */
+static enum kl_rc reject_if_used(
+    const struct next_version *n, const struct kl_column *c, const char *action, struct kl_err *err) {
+    const struct kl_table *t = &n->spec;
+    KL_TRY(reject_if_owner(t, c, action, err));
     for (size_t i = 0; i < t->n_indexes; i++) {
         const struct kl_index *x = &t->indexes[i];
         if (kl_index_uses_column(x, c)) {
@@ -136,19 +142,10 @@ static enum kl_rc reject_if_used(
             return KL_E_EXEC;
         }
     }
-    for (size_t i = 0; i < t->n_triggers; i++) {
-        const struct kl_trigger *trigger = &t->triggers[i];
-        if (kl_trigger_lists_column(trigger, c->id) ||
-            kl_catalog__expr_uses_column(trigger->when, kl_slice_str(c->name))) {
-            return kl_fail_state(err, KL_E_EXEC, KL_STATE_DEPENDENT_OBJECTS_STILL_EXIST,
-                "column \"%s\" is used by trigger \"%s\" and cannot %s", c->name, trigger->name, action);
-        }
-    }
-    KL_TRY(reject_if_generates(n, c, action, err));
-    return kl_catalog__reject_if_in_topic_filter(n->catalog, t, kl_slice_str(c->name), action, err);
+    return reject_if_generates(n, c, action, err);
 }
 
-/* Removes the indexes and CHECK constraints that use a column that is being dropped. */
+/* Removes the indexes and CHECK constraints that may use a column, so that the caller can create them again. */
 static enum kl_rc drop_dependents(struct next_version *n, const struct kl_column *c, struct kl_err *err) {
     struct kl_table *t = &n->spec;
     size_t indexes = 0, checks = 0;
@@ -176,7 +173,29 @@ static enum kl_rc drop_key(struct next_version *n, struct kl_err *err) {
     return kl_catalog__set_pk_name(&n->spec, KL_SLICE_NONE, n->arena, err);
 }
 
-/* Drops a column together with the indexes, CHECK constraints and foreign keys that use it. */
+/* Removes the indexes and triggers whose column list contains `c`. */
+static enum kl_rc drop_column_lists(struct next_version *n, const struct kl_column *c, struct kl_err *err) {
+    struct kl_table *t = &n->spec;
+    size_t n_indexes = 0;
+    KL_TRY(kl_catalog__reserve(t, 0, 0, n->arena, err));
+    for (size_t i = 0; i < t->n_indexes; i++) {
+        if (!kl_catalog__index_lists_column(&t->indexes[i], c)) {
+            t->indexes[n_indexes++] = t->indexes[i];
+        }
+    }
+    t->n_indexes = n_indexes;
+
+    for (size_t i = t->n_triggers; i-- > 0;) {
+        if (kl_trigger_lists_column(&t->triggers[i], c->id)) {
+            const struct kl_alter drop = {.op = KL_ALTER_TRIGGER, .column = kl_slice_str(t->triggers[i].name)};
+            KL_TRY(kl_catalog__change_trigger(t, &drop, n->arena, err));
+        }
+    }
+    return KL_OK;
+}
+
+/* Drops a column together with the keys, indexes and triggers that list it. The caller handles the expressions that use
+ * it, because only the binder can find them (query/ddl/dependents.c). */
 static enum kl_rc drop_column(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
     int i;
     KL_TRY(find_user_column(n, "drop", alter->column, &i, err));
@@ -188,8 +207,8 @@ static enum kl_rc drop_column(struct next_version *n, const struct kl_alter *alt
     if (n->n_cols == 1) {
         return kl_fail(err, KL_E_EXEC, "column \"%s\" is the last column and cannot be dropped", n->cols[i].name);
     }
-    KL_TRY(drop_dependents(n, &n->cols[i], err));
-    KL_TRY(reject_if_used(n, &n->cols[i], "be dropped", err));
+    KL_TRY(reject_if_owner(&n->spec, &n->cols[i], "be dropped", err));
+    KL_TRY(drop_column_lists(n, &n->cols[i], err));
     KL_TRY(kl_catalog__drop_keys_of_column(&n->spec, n->cols[i].id, n->arena, err));
     n->n_cols--;
     memmove(&n->cols[i], &n->cols[i + 1], (n->n_cols - (size_t)i) * sizeof(*n->cols));
@@ -251,8 +270,6 @@ static enum kl_rc rename_column(struct next_version *n, const struct kl_alter *a
         return kl_fail_state(
             err, KL_E_EXISTS, KL_STATE_DUPLICATE_COLUMN, "Column '%.*s' already exists", KL_FMT(alter->new_name));
     }
-    KL_TRY(
-        kl_catalog__reject_if_in_topic_filter(n->catalog, &n->spec, kl_slice_str(n->cols[i].name), "be renamed", err));
     KL_TRY(rename_in_checks(n, kl_slice_str(n->cols[i].name), alter->new_name, err));
     n->cols[i].name = kl_arena_dup(n->arena, alter->new_name).ptr;
     n->changed = true;
@@ -389,25 +406,31 @@ static enum kl_rc change_type(struct next_version *n, const struct kl_alter *alt
     return alter->null == KL_ALTER_NULL_KEEP ? KL_OK : make_nullable(n, c, alter->null == KL_ALTER_NULL_YES, err);
 }
 
-/* Updates the columns of an altered enum type. Rejects renaming a label if a key, index or condition uses the column,
- * because key and index entries contain the label's text, and conditions may contain it. */
+/* Fails if a key, index or condition uses the column, because key and index entries contain a label's text, and
+ * conditions may contain it. */
+static enum kl_rc check_label_rename(const struct next_version *n, const struct kl_column *c, struct kl_err *err) {
+    if (c->pk_pos) {
+        return kl_fail(err, KL_E_EXEC, "column \"%s\" is a PRIMARY KEY and cannot have a label renamed", c->name);
+    }
+    if (c->type.id == KL_T_ARRAY) {
+        return kl_fail(err, KL_E_EXEC, "column \"%s\" is an array and cannot have a label renamed", c->name);
+    }
+    KL_TRY(reject_if_generated(c, "have a label renamed", err));
+    KL_TRY(reject_if_used(n, c, "have a label renamed", err));
+    return kl_catalog__reject_if_in_foreign_key(&n->spec, c, "have a label renamed", err);
+}
+
+/* Updates the columns of an altered enum type. */
 static enum kl_rc update_enum_columns(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
     const struct kl_enum *before = alter->old_enum, *after = alter->declared.enum_type;
     for (struct kl_column *c = n->cols; c < n->cols + n->n_cols; c++) {
         if (!kl_catalog__has_enum(c, before)) {
             continue;
         }
-        if (kl_catalog__renamed_label(before, after) >= 0) {
-            if (c->pk_pos) {
-                return kl_fail(
-                    err, KL_E_EXEC, "column \"%s\" is a PRIMARY KEY and cannot have a label renamed", c->name);
-            }
-            if (c->type.id == KL_T_ARRAY) {
-                return kl_fail(err, KL_E_EXEC, "column \"%s\" is an array and cannot have a label renamed", c->name);
-            }
-            KL_TRY(reject_if_generated(c, "have a label renamed", err));
-            KL_TRY(reject_if_used(n, c, "have a label renamed", err));
-            KL_TRY(kl_catalog__reject_if_in_foreign_key(&n->spec, c, "have a label renamed", err));
+        if (kl_catalog__renamed_label(before, after) >= 0 && check_label_rename(n, c, err) != KL_OK) {
+            /* PostgreSQL allows the rename, so this code keeps exception handlers from hiding the error. */
+            err->state = KL_STATE_DEPENDENT_OBJECTS_STILL_EXIST;
+            return err->rc = KL_E_UNSUPPORTED;
         }
         kl_catalog__apply_label_rename(before, after, &c->missing);
         if (c->def.kind == KL_DEFAULT_LITERAL) {

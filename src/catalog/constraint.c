@@ -326,6 +326,19 @@ enum kl_rc kl_cat_reindex(struct kl_catalog *c, const struct kl_table *t, struct
 
 /* ---- CHECK ---- */
 
+/* Returns the name of the column that a condition uses, or an empty slice unless there is exactly one. */
+static struct kl_slice only_column(const struct kl_table_version *t, const char *expr) {
+    struct kl_slice name = KL_SLICE_NONE;
+    size_t n = 0;
+    for (size_t i = 0; i < t->n_cols; i++) {
+        if (kl_catalog__expr_uses_column(expr, kl_slice_str(t->cols[i].name))) {
+            name = kl_slice_str(t->cols[i].name);
+            n++;
+        }
+    }
+    return n == 1 ? name : KL_SLICE_NONE;
+}
+
 enum kl_rc kl_catalog__add_check(struct kl_catalog *c, struct kl_table *spec, const struct kl_check_def *def,
     struct kl_arena *arena, struct kl_err *err) {
     struct kl_check k = {0};
@@ -333,14 +346,18 @@ enum kl_rc kl_catalog__add_check(struct kl_catalog *c, struct kl_table *spec, co
         return kl_fail(
             err, KL_E_TOO_LARGE, "the condition of a CHECK constraint can have at most %u bytes", KL_CATALOG_CHECK_MAX);
     }
+    k.expr = kl_catalog__text(arena, def->expr);
+    if (!k.expr) {
+        return kl_catalog__too_large(err);
+    }
     if (def->name.len == 0) {
-        k.name = kl_catalog__generate_name(kl_catalog__base(c), spec, KL_SLICE_NONE, "check", arena);
+        k.name = kl_catalog__generate_name(
+            kl_catalog__base(c), spec, only_column(&spec->versions[spec->n_versions - 1], k.expr), "check", arena);
     } else {
         KL_TRY(kl_catalog__check_constraint_name(spec, def->name, err));
         k.name = kl_catalog__text(arena, def->name);
     }
-    k.expr = kl_catalog__text(arena, def->expr);
-    if (!k.name || !k.expr) {
+    if (!k.name) {
         return kl_catalog__too_large(err);
     }
     spec->checks[spec->n_checks++] = k;
@@ -475,25 +492,6 @@ bool kl_catalog__expr_uses_column(const char *expr, struct kl_slice column) {
 bool kl_column_is_generated_from(const struct kl_column *c, const struct kl_column *source) {
     return c->def.kind == KL_DEFAULT_GENERATED &&
            kl_catalog__expr_uses_column(c->def.value.s, kl_slice_str(source->name));
-}
-
-enum kl_rc kl_catalog__reject_if_in_topic_filter(
-    struct kl_catalog *c, const struct kl_table *t, struct kl_slice column, const char *action, struct kl_err *err) {
-    const struct kl_cat *cat = kl_catalog__base(c);
-    for (size_t i = 0; i < cat->n_topics; i++) {
-        const struct kl_topic *topic = cat->topics[i];
-        for (size_t k = 0; k < topic->n_sources; k++) {
-            const struct kl_topic_source *s = &topic->sources[k];
-            if (s->table_id == t->id && s->filter && kl_catalog__expr_uses_column(s->filter, column)) {
-                kl_fail(err, KL_E_EXEC, "column \"%.*s\" is used by a source of topic \"%.*s\" and cannot %s",
-                    KL_FMT(column), KL_FMT(topic->qualified), action);
-                kl_err_hint(err, "Run ALTER TOPIC %.*s DROP SOURCE %s.%s ON %s first.", KL_FMT(topic->qualified), t->ns,
-                    t->name, kl_change_op_name(s->op));
-                return KL_E_EXEC;
-            }
-        }
-    }
-    return KL_OK;
 }
 
 /* Returns true if the name can be written without quotes. */

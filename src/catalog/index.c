@@ -25,18 +25,26 @@ const struct kl_operator_class kl_operator_classes[] = {
     {"vector_ip_ops", KL_USING_IVFFLAT, KL_OPERAND_VECTOR, false, KL_METRIC_DOT},
 };
 
+bool kl_catalog__index_lists_column(const struct kl_index *x, const struct kl_column *c) {
+    const struct kl_index_declaration *d = x->declared;
+    bool lists = false;
+    for (size_t i = 0; i < x->n_cols; i++) {
+        lists |= x->column_ids[i] == c->id;
+    }
+    for (size_t i = 0; d != NULL && i < d->n_parts; i++) {
+        lists |= d->parts[i].expr == NULL && kl_slice_ieq_str(kl_slice_str(c->name), d->parts[i].name);
+    }
+    return lists;
+}
+
 bool kl_index_uses_column(const struct kl_index *x, const struct kl_column *c) {
     const struct kl_index_declaration *d = x->declared;
     struct kl_slice name = kl_slice_str(c->name);
     bool uses = d != NULL && d->predicate != NULL && kl_catalog__expr_uses_column(d->predicate, name);
-    for (size_t i = 0; i < x->n_cols; i++) {
-        uses |= x->column_ids[i] == c->id;
-    }
     for (size_t i = 0; d != NULL && i < d->n_parts; i++) {
-        const struct kl_index_part *p = &d->parts[i];
-        uses |= p->expr != NULL ? kl_catalog__expr_uses_column(p->expr, name) : kl_slice_ieq_str(name, p->name);
+        uses |= d->parts[i].expr != NULL && kl_catalog__expr_uses_column(d->parts[i].expr, name);
     }
-    return uses;
+    return uses || kl_catalog__index_lists_column(x, c);
 }
 
 bool kl_catalog__index_rename_column(

@@ -15,19 +15,18 @@
 #include "sql/depend/depend.h"
 #include "sql/bind/postgres_rules.h"
 
-#define DESCRIPTION_BYTES 320
-
 /* ---- errors ---- */
 
-/* Reports that a definition cannot keep its meaning. */
+/* Reports that a definition cannot keep its meaning. PostgreSQL allows many such changes, so the code is one that no
+ * exception handler catches. */
 static enum kl_rc fail_changed(const struct kl_definition *old, const char *reason, struct kl_err *err) {
-    char name[DESCRIPTION_BYTES];
+    char name[KL_DEFINITION_DESCRIPTION_BYTES];
     kl_definition_describe(old, name, sizeof(name));
-    kl_fail_state(err, KL_E_EXEC, KL_STATE_DEPENDENT_OBJECTS_STILL_EXIST,
+    kl_fail_state(err, KL_E_UNSUPPORTED, KL_STATE_DEPENDENT_OBJECTS_STILL_EXIST,
         "cannot make this change because %s depends on what it changes: %s", name, reason);
     kl_err_hint(err, "Drop the dependent object, make the change and create the object again. Use one transaction so "
                      "that other sessions never see it missing.");
-    return KL_E_EXEC;
+    return KL_E_UNSUPPORTED;
 }
 
 /* Reports that a definition uses a dropped object, and that the statement has no CASCADE. */
@@ -39,7 +38,7 @@ static enum kl_rc fail_dropped(const struct kl_definition *old, const struct kl_
         [KL_USE_LABEL] = "the type of label",
         [KL_USE_SEQUENCE] = "sequence"};
     bool is_view = use->kind == KL_USE_RELATION && use->table->type == KL_TABLE_VIEW;
-    char name[DESCRIPTION_BYTES];
+    char name[KL_DEFINITION_DESCRIPTION_BYTES];
     kl_definition_describe(old, name, sizeof(name));
     kl_fail_state(err, KL_E_EXEC, KL_STATE_DEPENDENT_OBJECTS_STILL_EXIST,
         "cannot drop %s %s because other objects depend on it: %s depends on it", is_view ? "view" : nouns[use->kind],
@@ -85,10 +84,39 @@ static const struct kl_use *find_dropped(
     return found;
 }
 
+/* Drops a CHECK constraint, an index or a trigger. */
+static enum kl_rc drop_table_part(struct kl__ddl *d, const struct kl_definition *old, struct kl_err *err) {
+    const struct kl_table *t = old->table;
+    for (size_t i = 0; old->kind == KL_DEFINITION_INDEX && i < t->n_indexes; i++) {
+        if (strcmp(t->indexes[i].name, old->name) == 0) {
+            return kl_cat_drop_index(d->catalog, t->id, t->indexes[i].id, err);
+        }
+    }
+
+    KL_ASSERT(old->kind == KL_DEFINITION_CHECK || old->kind == KL_DEFINITION_TRIGGER);
+    const struct kl_alter drop = {.op = old->kind == KL_DEFINITION_CHECK ? KL_ALTER_DROP_CHECK : KL_ALTER_TRIGGER,
+        .column = kl_slice_str(old->name)};
+    uint32_t version;
+    return kl_cat_alter_table(
+        d->catalog, kl_slice_str(t->ns), kl_slice_str(t->name), &drop, kl__ddl_now_us(d->run->engine), &version, err);
+}
+
+/* Returns true if the definition uses a column that has been dropped. */
+static bool has_lost_column(const struct kl_transition *x, const struct kl_definition *old) {
+    for (size_t i = 0; i < old->uses.n; i++) {
+        struct kl_use now;
+        if (old->uses.items[i].kind == KL_USE_COLUMN && !kl_transition_follow(x, &old->uses.items[i], &now)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* Drops a definition that uses a dropped object, if the statement allows that. */
 static enum kl_rc drop_dependent(
     struct kl__ddl *d, const struct kl_definition *old, const struct kl_use *use, struct kl_err *err) {
-    bool can_drop = old->kind == KL_DEFINITION_VIEW || old->kind == KL_DEFINITION_FUNCTION;
+    bool can_drop =
+        old->kind == KL_DEFINITION_VIEW || old->kind == KL_DEFINITION_FUNCTION || old->kind == KL_DEFINITION_TRIGGER;
     if (!can_drop) {
         return fail_changed(old, "it uses a dropped object", err);
     }
@@ -97,11 +125,15 @@ static enum kl_rc drop_dependent(
     }
     if (!kl_role_is_admin(d->stmt->session.role)) {
         const char *noun = old->kind == KL_DEFINITION_VIEW ? "view" : "function";
+        noun = old->kind == KL_DEFINITION_TRIGGER ? "trigger" : noun;
         return kl_fail(err, KL_E_PERMISSION_DENIED,
             "%s \"%s.%s\" depends on this object, and only DBA or System roles can drop %ss", noun, old->ns, old->name,
             noun);
     }
 
+    if (old->kind == KL_DEFINITION_TRIGGER) {
+        return drop_table_part(d, old, err);
+    }
     if (old->kind == KL_DEFINITION_VIEW) {
         return kl_cat_drop_table(d->catalog, kl_slice_str(old->ns), kl_slice_str(old->name), err);
     }
@@ -174,11 +206,18 @@ static enum kl_rc update_dependent(
     }
 
     const struct kl_use *dropped = find_dropped(d, x, old);
+    if (old->kind == KL_DEFINITION_TRIGGER && has_lost_column(x, old) &&
+        kl_cat_table_by_id(x->after, old->table->id) != NULL) {
+        return drop_dependent(d, old, dropped, err); /* needs permission, even if the catalog has removed it */
+    }
     if (!exists) {
         /* A definition needs no CASCADE to be dropped with its own table, or with a column of that table. */
         bool needs_cascade = dropped != NULL && old->table != NULL && dropped->table != old->table &&
                              kl_cat_table_by_id(x->after, old->table->id) != NULL;
         return needs_cascade && !p->cascade ? fail_dropped(old, dropped, err) : KL_OK;
+    }
+    if ((old->kind == KL_DEFINITION_CHECK || old->kind == KL_DEFINITION_INDEX) && has_lost_column(x, old)) {
+        return drop_table_part(d, old, err);
     }
     if (dropped != NULL) {
         return drop_dependent(d, old, dropped, err);
@@ -206,6 +245,24 @@ enum kl_rc kl__ddl_update_dependents(struct kl__ddl *d, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Returns true if a string in a constraint or index could denote another value after a column changes its type. For
+ * example, '2020-01-01 12:00' loses its time if it is compared with a date. */
+static bool may_reinterpret_string(const struct kl_definition *d, struct kl_type from, struct kl_type to) {
+    bool are_numbers = kl_type_is_number(from.id) && kl_type_is_number(to.id);
+    bool are_timestamps =
+        (from.id == KL_T_TIMESTAMP || from.id == KL_T_DATETIME) && (to.id == KL_T_TIMESTAMP || to.id == KL_T_DATETIME);
+    if ((d->kind != KL_DEFINITION_CHECK && d->kind != KL_DEFINITION_INDEX) || from.id == to.id || are_numbers ||
+        are_timestamps) {
+        return false;
+    }
+    for (size_t i = 0; i < d->uses.n; i++) {
+        if (d->uses.items[i].kind == KL_USE_STRING) {
+            return true;
+        }
+    }
+    return false;
+}
+
 enum kl_rc kl__ddl_check_type_change(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
     if (p->table == NULL || p->alter->op != KL_ALTER_TYPE || !kl_sql__follows_postgres(&d->stmt->session)) {
@@ -220,7 +277,8 @@ enum kl_rc kl__ddl_check_type_change(struct kl__ddl *d, struct kl_err *err) {
     for (size_t i = 0; col >= 0 && i < users.n && rc == KL_OK; i++) {
         const struct kl_definition *user = &users.items[i];
         bool is_fixed = user->kind == KL_DEFINITION_VIEW || user->kind == KL_DEFINITION_POLICY ||
-                        user->kind == KL_DEFINITION_TRIGGER;
+                        user->kind == KL_DEFINITION_TRIGGER ||
+                        may_reinterpret_string(user, p->table->cols[col].type, p->alter->type);
         for (size_t k = 0; is_fixed && k < user->uses.n && rc == KL_OK; k++) {
             const struct kl_use *use = &user->uses.items[k];
             if (use->kind == KL_USE_COLUMN && use->column != NULL && use->table->id == p->table->id &&

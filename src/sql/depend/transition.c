@@ -323,7 +323,7 @@ static enum kl_rc check_strings(
 }
 
 /* Returns true if a definition can follow a column to its new type. As in PostgreSQL, the expressions of a table can,
- * and a view cannot. A policy admits the same rows if an integer becomes wider. */
+ * and a view or trigger cannot. A policy admits the same rows if an integer becomes wider. */
 static bool allows_type(const struct kl_definition *d, const struct kl_column *old, const struct kl_column *now) {
     if (same_type(old, now)) {
         return true;
@@ -331,7 +331,7 @@ static bool allows_type(const struct kl_definition *d, const struct kl_column *o
     if (d->kind == KL_DEFINITION_POLICY) {
         return kl_type_is_integer(old->type.id) && kl_sql__is_widening(old->type, now->type);
     }
-    return d->kind != KL_DEFINITION_VIEW;
+    return d->kind != KL_DEFINITION_VIEW && d->kind != KL_DEFINITION_TRIGGER && d->kind != KL_DEFINITION_TOPIC;
 }
 
 /* Compares the uses of `old` with those in the later snapshot, in the order of the text. */
@@ -378,7 +378,7 @@ enum kl_rc kl_transition_check_merge(const struct kl_cat *side, const struct kl_
         bool is_from_side =
             kl_definition_find(old, merged, &now) && now.table == old->table && now.text.ptr == old->text.ptr;
         if (old->is_valid && is_from_side && kl_transition_compare(&x, old, &now, &reason) != KL_OK) {
-            char name[320];
+            char name[KL_DEFINITION_DESCRIPTION_BYTES];
             kl_definition_describe(old, name, sizeof(name));
             return kl_fail(err, KL_E_CONFLICT,
                 "could not serialize access: a concurrent schema change conflicts with %s; retry the transaction",

@@ -80,6 +80,9 @@ for (const query of [
 
 const view = (query: string) => `CREATE VIEW v AS ${query}`;
 const policy = (condition: string) => `CREATE POLICY p ON t USING (${condition})`;
+const trigger = (columns: string, when: string) =>
+  `CREATE FUNCTION pass() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END';
+  CREATE TRIGGER g BEFORE UPDATE ${columns} ON t FOR EACH ROW ${when} EXECUTE FUNCTION pass()`;
 const renameLabel = "ALTER TYPE state RENAME VALUE 'done' TO 'closed'";
 for (const [definition, ...rejected] of [
   [view('SELECT * FROM t'), 'DROP TABLE t', 'ALTER TABLE t DROP b', 'ALTER TABLE t ALTER b TYPE TEXT USING b::text'],
@@ -92,6 +95,12 @@ for (const [definition, ...rejected] of [
   [view('SELECT 1 AS x; CREATE VIEW w AS SELECT x FROM v'), 'DROP VIEW v'],
   [policy('EXISTS (SELECT 1 FROM u WHERE k = id)'), 'ALTER TABLE u ADD id SERIAL', 'DROP TABLE u CASCADE'],
   [policy("s NOT IN ('done')"), renameLabel],
+  [view('SELECT (t).a FROM t'), 'ALTER TABLE t ALTER a TYPE TEXT', 'ALTER TABLE t DROP a'],
+  [view('SELECT ROW(t.*)::text FROM t'), 'ALTER TABLE t DROP a'],
+  [trigger('OF a', ''), 'ALTER TABLE t DROP a'],
+  [trigger('', "WHEN (NEW.s = 'done')"), 'ALTER TABLE t DROP s', renameLabel],
+  ['CREATE TABLE g (a INT, b INT GENERATED ALWAYS AS (a + 1) STORED)', 'ALTER TABLE g DROP a'],
+  ["ALTER TABLE t ADD CHECK (a > '0')", 'ALTER TABLE t ALTER a TYPE TEXT'],
   [view('SELECT ulid()'), "CREATE FUNCTION ulid() RETURNS TEXT LANGUAGE sql AS 'SELECT 1::text'"],
   [view('SELECT NULL::string'), "CREATE TYPE string AS ENUM ('a')"],
   [view('SELECT 1 AS x FROM pg_class'), 'CREATE TABLE pg_class (id INT)'],
@@ -133,6 +142,42 @@ for (const drop of [
     assert.deepEqual(await run(`SELECT viewname FROM pg_views WHERE schemaname = '${schema}'`), [['apart']]);
   });
 }
+
+test('a replacement cannot change the element type of a column', async () => {
+  await setUp(view('SELECT ARRAY[1] AS x'));
+  await fails("CREATE OR REPLACE VIEW v AS SELECT ARRAY['a'] AS x", '42P16');
+  await run('CREATE VIEW w AS SELECT a * 1.5 AS x FROM t; CREATE OR REPLACE VIEW w AS SELECT a * 1.25 AS x FROM t');
+});
+
+test('DROP COLUMN drops exactly the constraints and indexes that use the column', async () => {
+  await setUp(`CREATE TABLE w (time TEXT, precision INT, x TIMESTAMPTZ, n INT PRIMARY KEY, z INT);
+    ALTER TABLE w ADD CHECK (n::double precision > 0), ADD CHECK (z > 0);
+    CREATE UNIQUE INDEX ON w (((x AT TIME ZONE 'UTC')::date)) WHERE n > 0; INSERT INTO w (n) VALUES (9)`);
+  await run('ALTER TABLE w DROP time, DROP precision, DROP CONSTRAINT w_z_check');
+  await fails('INSERT INTO w VALUES (now(), -1)', '23514');
+  await fails('INSERT INTO w VALUES (now(), 1), (now(), 2)', '23505');
+  await run('ALTER TABLE w DROP n');
+  await run('INSERT INTO w VALUES (now()), (now())');
+});
+
+test('DROP COLUMN CASCADE drops the triggers that use the column', async () => {
+  for (const definition of [
+    trigger('OF a', ''),
+    trigger('', 'WHEN (NEW.a > 0)'),
+    trigger('OF a', 'WHEN (NEW.a > 0)'),
+  ]) {
+    await setUp(definition);
+    await run('ALTER TABLE t DROP a CASCADE');
+    await run('DROP FUNCTION pass');
+  }
+});
+
+test('an exception handler does not hide a change that PostgreSQL would make', async () => {
+  await setUp(`${policy('a > 0')}; ALTER TABLE t ADD UNIQUE (s)`);
+  for (const change of ['ALTER TABLE t RENAME a TO z', renameLabel]) {
+    await fails(`DO $$ BEGIN ${change}; EXCEPTION WHEN OTHERS THEN NULL; END $$`);
+  }
+});
 
 test('DROP NAMESPACE needs CASCADE if another namespace depends on it', async () => {
   for (const definition of [

@@ -387,7 +387,7 @@ test('diff payloads show each update, and large messages are split across respon
     diffs.map((m) => JSON.parse(m.payload as string)._changes),
     [{ v: { old: 1, new: 2 } }, { v: { old: 2, new: 3 } }],
   );
-  await root.fail('ALTER TABLE chat.t DROP COLUMN v', undefined, /used by a source of topic "chat.diff"/);
+  await root.fail('ALTER TABLE chat.t DROP COLUMN v', undefined, /a source of topic "chat.diff" .* depends on/);
   const large = 'x'.repeat(500_000);
   for (let i = 0; i < 30; i++) {
     await root.ok('PUBLISH TO chat.diff VALUE $1', [large]);

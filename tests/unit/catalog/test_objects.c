@@ -162,9 +162,9 @@ static void constraints_of_a_new_table(void **state) {
     assert_true(t->indexes[0].unique && t->indexes[0].constraint && t->indexes[0].state == KL_INDEX_READY);
     assert_string_equal(t->indexes[1].name, "both");
     assert_int_equal(t->n_checks, 3);
-    assert_string_equal(t->checks[0].name, "t_check");
+    assert_string_equal(t->checks[0].name, "t_b_check");
     assert_string_equal(t->checks[1].name, "short");
-    assert_string_equal(t->checks[2].name, "t_check1");
+    assert_string_equal(t->checks[2].name, "t_b_check1");
     assert_string_equal(t->checks[2].expr, "b < 9");
     assert_string_equal(t->comment, "it's a table");
     kl_table_unref(t);
@@ -227,11 +227,11 @@ static void every_alter(void **state) {
     OK(ALTER(.op = KL_ALTER_RENAME, .column = S("a"), .new_name = S("words")));
     t = get_table("app", "t");
     assert_string_equal(t->checks[0].expr, "length(words) > 0 and \"words\" <> 'b'");
-    assert_string_equal(t->checks[0].name, "t_check");
+    assert_string_equal(t->checks[0].name, "t_a_check");
     assert_int_equal(t->n_indexes, 1);
     kl_table_unref(t);
     assert_int_equal(ALTER(.op = KL_ALTER_DROP_CHECK, .column = S("nope")), KL_E_NOT_FOUND);
-    OK(ALTER(.op = KL_ALTER_DROP_CHECK, .column = S("t_check")));
+    OK(ALTER(.op = KL_ALTER_DROP_CHECK, .column = S("t_a_check")));
     OK(ALTER(.op = KL_ALTER_DROP, .column = S("words")));
     uint32_t before = version;
     OK(ALTER(.op = KL_ALTER_COMMENT, .comment = S("first")));
@@ -290,7 +290,7 @@ static void old_values_are_cast_through_each_type_change(void **state) {
     kl_table_unref(t);
 }
 
-/* Checks which CHECK expressions count as using a column, and are therefore dropped together with that column. */
+/* Checks which CHECK expressions count as using a column, and are therefore created again if its type changes. */
 static void column_references_in_check_constraints(void **state) {
     static const struct {
         const char *expr, *column;
@@ -309,7 +309,7 @@ static void column_references_in_check_constraints(void **state) {
         }
         OK(make_table_of(KL_TABLE_USER, "app", "t", cols, 2, NULL));
         OK(ALTER(.op = KL_ALTER_ADD_CHECK, .check = S(cases[i].expr)));
-        OK(ALTER(.op = KL_ALTER_DROP, .column = S(cases[i].column)));
+        OK(ALTER(.op = KL_ALTER_DROP_DEPENDENTS, .column = S(cases[i].column)));
         struct kl_table *t = get_table("app", "t");
         if (t->n_checks != !cases[i].uses) {
             fail_msg("%s", cases[i].expr);
