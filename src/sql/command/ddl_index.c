@@ -196,6 +196,10 @@ enum kl_rc kl_sql__parse_drop_index(struct kl_parser *p) {
     struct kl_table *t = NULL;
     const struct kl_index *index = kl_cat_index(p->ctx->cat, name.ns, name.name, &t);
     if (!index) {
+        if (kl_cat_table(p->ctx->cat, name.ns, name.name) != NULL) {
+            return kl_fail_state_at(p->err, KL_E_EXEC, KL_STATE_WRONG_OBJECT_TYPE, name.position,
+                "\"%.*s\" is not an index", KL_FMT(name.name));
+        }
         if (p->plan->if_exists) {
             return KL_OK;
         }
