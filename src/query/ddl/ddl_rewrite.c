@@ -57,6 +57,7 @@ static enum kl_rc bind_update(struct rewrite *x, const struct kl_session *s, str
 static struct kl_session session_of(const struct rewrite *x, struct kl_slice user) {
     return (struct kl_session){.user = user,
         .time = x->ddl->stmt->bound.plan->time,
+        .connection = x->ddl->stmt->session.connection, /* USING has the same meaning as in a query */
         .role = KL_ROLE_SYSTEM,
         .actor = user,
         .actor_role = KL_ROLE_SYSTEM,

@@ -120,6 +120,9 @@ static bool reads_column(const struct order *o, const struct action *a, struct k
     if (a->using.len == 0) {
         return false;
     }
+    if (memmem(a->using.ptr, a->using.len, "&\"", 2) != NULL) {
+        return true; /* U&"..." can spell any name */
+    }
     struct kl_parser p;
     kl_sql__parser_init(&p, NULL, a->using, o->parser->err);
     while (!at_end(&p)) {

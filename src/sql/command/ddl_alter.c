@@ -461,6 +461,13 @@ static enum kl_rc check_automatic_cast(struct kl_parser *p, const struct kl_colu
     return KL_E_TYPE;
 }
 
+/* Returns true if the cast of column c to its new type must be stored, because the default conversion differs from it.
+ * That conversion reads an integer as microseconds, and 'now' as the time of each read. */
+static bool must_store_cast(const struct kl_column *c, struct kl_type type) {
+    struct kl_type from = kl_type_scalar(c->type), to = kl_type_scalar(type);
+    return (kl_type_is_integer(from.id) || from.id == KL_T_TEXT) && kl_type_is_temporal(to.id);
+}
+
 /* Parses the USING expression of a type change. If it is just the column, optionally cast to the new type either
  * directly or through TEXT, it is dropped: that is the default conversion, which rewrites no rows. Any other expression
  * is stored in plan->text. */
@@ -471,20 +478,25 @@ static enum kl_rc take_using(struct kl_parser *p, const struct kl_table *t, cons
     }
 
     const struct kl_parser start = *p;
-    struct kl_declared declared;
+    struct kl_declared declared = a->declared;
     struct kl_type type = a->type;
     struct kl_slice name;
     bool serial, bracket = kl_sql__take_punct(p, '('), call = kl_sql__take(p, "cast") && kl_sql__take_punct(p, '(');
     bool is_cast = kl_sql__take_name(p, &name) == KL_OK && kl_slice_ieq(name, a->column);
     for (bool first = true; is_cast && (call ? kl_sql__take(p, "as") : kl_sql__take_op(p, "::")); first = false) {
-        is_cast =
-            (first || kl_type_scalar(type).id == KL_T_TEXT) && kl_sql__take_type(p, &type, &declared, &serial) == KL_OK;
+        bool is_plain_text =
+            kl_type_scalar(type).id == KL_T_TEXT && !declared.has_modifier && declared.enum_type == NULL;
+        is_cast = (first || is_plain_text) && kl_sql__take_type(p, &type, &declared, &serial) == KL_OK;
     }
-    is_cast = is_cast && type.id == a->type.id && type.pg == a->type.pg && (!call || kl_sql__take_punct(p, ')')) &&
-              (!bracket || kl_sql__take_punct(p, ')'));
-    /* The default conversion would read an integer as microseconds, which no cast does. */
-    is_cast = is_cast && !(kl_type_is_integer(kl_type_scalar(column_of(t, a->column)->type).id) &&
-                             kl_type_is_temporal(kl_type_scalar(a->type).id));
+    is_cast = is_cast && (!call || kl_sql__take_punct(p, ')')) && (!bracket || kl_sql__take_punct(p, ')'));
+
+    /* The cast must not round, truncate or validate differently from the column. */
+    is_cast =
+        is_cast && kl_type_same(type, a->type) && type.pg == a->type.pg &&
+        (!declared.has_modifier || (a->declared.has_modifier && declared.modifier == a->declared.modifier)) &&
+        (declared.enum_type == NULL ||
+            (a->declared.enum_type != NULL && declared.enum_type->created_us == a->declared.enum_type->created_us)) &&
+        !must_store_cast(column_of(t, a->column), a->type);
     if (is_cast && (p->tok.kind == KL_TOK_END || p->tok.punct == ';' || p->tok.punct == ',')) {
         return KL_OK;
     }
@@ -520,6 +532,21 @@ static enum kl_rc cast_in_session_zone(
     return p->plan->text.ptr != NULL ? KL_OK : kl_sql__no_memory(p->err);
 }
 
+/* Adds a USING expression if column c becomes JSONB, whose values are stored in a normal form. */
+static enum kl_rc normalize_json(
+    struct kl_parser *p, const struct kl_table *t, const struct kl_column *c, const struct kl_alter *a) {
+    if (p->plan->text.len > 0 || a->declared.name != KL_DECLARED_JSONB || c->declared.name == KL_DECLARED_JSONB ||
+        !kl_table_is_stored(t)) {
+        return KL_OK;
+    }
+    const char *sql = kl_arena_printf(p->arena, "\"%s\"::jsonb%s", c->name, a->type.id == KL_T_ARRAY ? "[]" : "");
+    if (sql == NULL) {
+        return kl_sql__no_memory(p->err);
+    }
+    p->plan->text = kl_slice_str(sql);
+    return KL_OK;
+}
+
 /* Parses the new type of a column and its USING clause, and determines whether keys must be rebuilt. */
 static enum kl_rc take_new_type(struct kl_parser *p, const struct kl_table *t, struct kl_alter *a) {
     bool serial;
@@ -543,6 +570,7 @@ static enum kl_rc take_new_type(struct kl_parser *p, const struct kl_table *t, s
     if (c->pk_pos > 0) {
         KL_TRY(kl_sql__may_index(p, a->column, a->type, at));
     }
+    KL_TRY(normalize_json(p, t, c, a));
     KL_TRY(cast_in_session_zone(p, t, c, a->type));
     a->changes_keys = kl_table_is_stored(t) && (p->plan->text.len > 0 || kl_table_type_needs_rebuild(t, c, a->type));
     return KL_OK;

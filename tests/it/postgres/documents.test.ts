@@ -225,11 +225,9 @@ describe('documents', { skip: Postgres.missing() }, () => {
         }
       });
 
-      test('a value with a NUL escape can be compared', async () => {
+      test('a value with a NUL escape cannot become jsonb', async () => {
         await ours.rows(`CREATE TABLE old (j json); INSERT INTO old VALUES ('"\\u0000"')`);
-        await ours.rows('ALTER TABLE old ALTER j TYPE jsonb');
-        const sql = "SELECT j IN ('1', '2'), j IS DISTINCT FROM '1', j IN (SELECT j FROM old) FROM old";
-        assert.deepEqual(await ours.rows(sql), [['f', 't', 't']]);
+        await assert.rejects(ours.rows('ALTER TABLE old ALTER j TYPE jsonb'), /22P05/);
       });
 
       test('an index with a cast to jsonb can be a conflict target', async () => {

@@ -218,3 +218,37 @@ test('a trigger that cannot run is rejected', async () => {
     await expect('ok', 'INSERT INTO notes VALUES (1)', 'DROP FUNCTION act CASCADE');
   }
 });
+
+test('a type change stores the value of its cast', async () => {
+  const create = (type: string, value: string) =>
+    wire.rows(`DROP TABLE IF EXISTS cast_once; CREATE TABLE cast_once (a ${type}, b INT);
+      INSERT INTO cast_once VALUES ('${value}')`);
+  for (const [type, value, change, condition] of [
+    ['numeric', '1.555', 'numeric USING a::numeric(9, 2)', 'a = 1.56'],
+    ['numeric(9, 3)', '1.555', 'numeric(9, 2) USING a::numeric(9, 0)', 'a = 2'],
+    ['text', 'abcdef', 'text USING a::varchar(3)', "a = 'abc'"],
+    ['text', '1234', 'int USING a::varchar(3)::int', 'a = 123'],
+    ['text', '2020-01-01 10:00+03', 'timestamp USING a::timestamp', "a = '2020-01-01 10:00'"],
+    ['text', 'now', 'timestamptz USING a::timestamptz', 'a < now()'],
+    ['json', '{"b":1,"a":2,"a":3}', 'jsonb', '(SELECT count(*) FROM jsonb_each(a)) = 2'],
+    ['int', '5', 'bigint USING a * 100, ALTER b TYPE bigint USING U&"\\0061"', 'b = 5'],
+  ] as const) {
+    await create(type, value);
+    await expect('ok', `ALTER TABLE cast_once ALTER a TYPE ${change}`, holds(`SELECT ${condition} FROM cast_once`));
+  }
+
+  await create('text', 'bad');
+  await expect('ok', "CREATE TYPE verdict AS ENUM ('good')");
+  await expect('22P02', 'ALTER TABLE cast_once ALTER a TYPE text USING a::verdict');
+  await expect('42809', 'DROP INDEX IF EXISTS cast_once');
+});
+
+test('policies and constraints cannot compare different enums', async () => {
+  await expect(
+    'ok',
+    "CREATE TYPE lhs AS ENUM ('x')",
+    "CREATE TYPE rhs AS ENUM ('x')",
+    'CREATE TABLE sides (l lhs, r rhs)',
+  );
+  await expect('42883', 'CREATE POLICY p ON sides USING (l = r)', 'ALTER TABLE sides ADD CHECK (l = r)');
+});
