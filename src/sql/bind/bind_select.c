@@ -11,6 +11,7 @@
 #include "sql/bind/hybrid.h"
 #include "sql/bind/scope.h"
 #include "sql/expr/slots.h"
+#include "sql/bind/table_expressions.h"
 #include "sql/bind/uses.h"
 
 /* Returns the error on which the caller binds the query again with kl_sql__bind_joins, if its context allows joins. */
@@ -287,6 +288,10 @@ static enum kl_rc order_key(struct kl_binder *b, const PgQuery__SelectStmt *s, c
     }
     if (ret->expr == NULL && (s->n_group_clause + s->n_distinct_clause > 0 || b->uses & KL_USES_RANDOM)) {
         ret->expr = kl_sql__repeated_output(s, sel, n);
+        /* A key can match a volatile output only if their literals have not become separate parameters. */
+        for (size_t i = 0; ret->expr == NULL && n->node_case != PG_QUERY__NODE__NODE_COLUMN_REF && i < o->n; i++) {
+            kl_sql__missed_constants += kl_expr_volatile(o->exprs[i]);
+        }
     }
     kl_sql__order_direction(sort, &ret->descending, &ret->nulls_first);
     size_t output = 0;

@@ -292,7 +292,9 @@ static enum kl_rc find_columns(struct layout *l, size_t i, kl_relation_set befor
     l->delivers[i] = no_variables(p);
     for (size_t c = 0; has_own_queries && r->list == NULL && c < r->query->select.n_output; c++) {
         struct kl_expr *column;
-        if (!kl_relation__has_whole_rows(r) && !has_side_effects(p, r, c)) {
+        /* A volatile LATERAL query runs for each outer row, even if only an unread column refers to that row. */
+        bool stays_lateral = r->query->is_volatile && r->needs != 0;
+        if (!kl_relation__has_whole_rows(r) && !stays_lateral && !has_side_effects(p, r, c)) {
             continue;
         }
         KL_TRY(kl_planner__variable(p, r, c, r->query->select.output[c]->type, true, &column));

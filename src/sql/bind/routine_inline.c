@@ -78,18 +78,27 @@ static enum kl_rc add_arguments(struct kl_compiler *c, struct kl_select_scope *s
     return kl_scope__add(scope, &item);
 }
 
+/* Returns true if the statement may have written to t before a call in `caller` is evaluated. A WITH item whose result
+ * is not read does not count, because PostgreSQL runs it last. */
+static bool is_written_before(const struct kl_select_scope *caller, const struct kl_table *t) {
+    const struct kl_binder *top = caller->planner->top;
+    for (size_t i = 0; i < top->ctx->n_cte_results; i++) {
+        const struct kl_plan *item = top->ctx->cte_results[i].plan;
+        if (item->kind != KL_PLAN_SELECT && item->table->id == t->id) {
+            return true;
+        }
+    }
+    bool inserts_one_row = caller->depth == 0 && caller->stmt->n_values_lists == 1;
+    return top->in->target != NULL && top->in->target->id == t->id && !inserts_one_row;
+}
+
 /* Fails if a VOLATILE function, whose relations are numbered from `first`, reads the table that the statement writes.
  * In PostgreSQL, each call sees the rows that the statement has written so far, but a subquery does not. */
 static enum kl_rc reject_read_of_target(struct kl_compiler *c, const struct kl_select_scope *caller, unsigned first) {
     const struct kl_planner *p = caller->planner;
-    const struct kl_table *target = p->top->in->target;
-    bool inserts_one_row = caller->depth == 0 && caller->stmt->n_values_lists == 1;
-    if (target == NULL || c->header->volatility != 'v' || inserts_one_row) {
-        return KL_OK;
-    }
-
-    for (unsigned i = first; i < p->n_relations; i++) {
-        if (p->relations[i]->table != NULL && p->relations[i]->table->id == target->id) {
+    for (unsigned i = first; c->header->volatility == 'v' && i < p->n_relations; i++) {
+        const struct kl_table *target = p->relations[i]->table;
+        if (target != NULL && is_written_before(caller, target)) {
             kl_fail(c->err, KL_E_UNSUPPORTED, "volatile function %s() cannot read table %s, which its statement writes",
                 c->name, target->qualified.ptr);
             kl_err_hint(c->err, "Declare the function STABLE if it does not need to see the statement's own changes.");

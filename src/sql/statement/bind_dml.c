@@ -99,6 +99,24 @@ static enum kl_rc mark_defaults(
 }
 
 /* ---- UPDATE, DELETE and TRUNCATE ---- */
+
+/* Fails if the source query is volatile and SET has the form (a, b) = (SELECT ...), which runs once for each column. */
+static enum kl_rc reject_repeated_volatile(
+    const struct kl_change_parts *parts, const struct kl_plan *query, struct kl_err *err) {
+    for (size_t i = 0; query->uses & KL_USES_RANDOM && i < parts->n_set; i++) {
+        const PgQuery__Node *value = parts->set[i]->res_target->val;
+        if (value->node_case == PG_QUERY__NODE__NODE_MULTI_ASSIGN_REF && value->multi_assign_ref->ncolumns > 1 &&
+            value->multi_assign_ref->source->node_case == PG_QUERY__NODE__NODE_SUB_LINK) {
+            kl_fail(err, KL_E_UNSUPPORTED,
+                "cannot combine a volatile function with the assignment of a subquery to several columns");
+            kl_err_hint(err, "Assign each column separately, or use UPDATE ... FROM.");
+            return KL_E_UNSUPPORTED;
+        }
+    }
+    return KL_OK;
+}
+
+/* Binds an UPDATE or DELETE directly if possible, and otherwise with a query that selects its rows and values. */
 static enum kl_rc bind_change(
     struct kl_binder *b, const struct kl_change_parts *parts, struct kl_plan_dml *dml, struct kl_err *err) {
     struct kl_err native = {0};
@@ -121,6 +139,7 @@ static enum kl_rc bind_change(
         KL_TRY(mark_defaults(b, parts, dml, err));
         KL_TRY(kl_sql__change_source(b, parts, dml->set_cols, &s, err));
         KL_TRY(kl_sql__bind_subplan(b, s, &b->plan->write->query, err));
+        KL_TRY(reject_repeated_volatile(parts, b->plan->write->query, err));
     } else if (rc != KL_OK) {
         if (err) {
             *err = native;

@@ -252,3 +252,5 @@ SELECT nextval('vs') + i FROM generate_series(1, 3) i ORDER BY 1 DESC
 SELECT s || nextval('vs') * sum(k) + rank() OVER (ORDER BY s) FROM vt GROUP BY s ORDER BY sum(k) LIMIT 2
 SELECT a.s || nextval('vs') || (SELECT max(s) FROM vt WHERE k >= b.k) FROM vt a JOIN vt b USING (k) ORDER BY b.s
 INSERT INTO vt SELECT nextval('vs'), s FROM vt ORDER BY s RETURNING k, s
+SELECT nextval('vs') + 1 FROM vt ORDER BY nextval('vs') + 1 DESC
+SELECT x FROM vt, LATERAL (SELECT nextval('vs') AS x, vt.s) l ORDER BY x

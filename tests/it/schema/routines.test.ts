@@ -373,6 +373,7 @@ test('a volatile function cannot read the table that its statement writes', asyn
     'INSERT INTO deck VALUES (next_place()), (next_place())',
     'INSERT INTO deck VALUES (next_place()) UNION ALL VALUES (next_place())',
     'UPDATE deck SET place = next_place() WHERE TRUE',
+    'WITH added AS (INSERT INTO deck VALUES (1) RETURNING place) SELECT next_place() FROM added',
     'DELETE FROM deck WHERE place = next_place() - 1',
   ]) {
     const error = await root.fail(sql, undefined, /which its statement writes/);
@@ -381,4 +382,11 @@ test('a volatile function cannot read the table that its statement writes', asyn
   await root.ok('INSERT INTO deck VALUES (next_place())');
   await root.ok('INSERT INTO deck VALUES (stable_place()), (stable_place())');
   assert.deepEqual(await root.rows('SELECT place FROM deck ORDER BY 1'), [[1], [2], [2]]);
+});
+
+test('a volatile subquery cannot be assigned to several columns', async () => {
+  await root.ok('CREATE TABLE drawn (a DOUBLE, b DOUBLE)');
+  for (const query of ['SELECT random(), drawn.a', 'SELECT x, x FROM (SELECT random() AS x) s']) {
+    await root.fail(`UPDATE drawn SET (a, b) = (${query}) WHERE TRUE`, undefined, /volatile function/);
+  }
 });
