@@ -5,6 +5,7 @@
  * that covers more columns than the condition, or that can evaluate only part of the query, returns extra rows but
  * never misses one. */
 #include "sql/bind/binder.h"
+#include "sql/bind/table_expressions.h"
 #include "text/text.h"
 
 static bool calls(const struct kl_expr *e, const char *name) {
@@ -16,10 +17,18 @@ static bool calls(const struct kl_expr *e, const char *name) {
 struct cover {
     const struct kl_access_input *in;
     const struct kl_index *index;
+    bool trusts_params; /* a parameter is assumed to have the value that the index needs */
 };
 
+static bool is_trusted(const struct cover *c, const struct kl_expr *e) {
+    return c->trusts_params && (e->flags & KL_EXPR_STATEMENT) &&
+           !(e->flags & (KL_EXPR_ROW | KL_EXPR_OUTER_PARAM | KL_EXPR_QUERY));
+}
+
 static bool has_column(const struct cover *c, const struct kl_expr *e) {
-    int col = e->index < c->in->n_slots ? c->in->slots[e->index] : KL_COL_NONE;
+    const struct kl_access_input *in = c->in;
+    int col =
+        e->index >= in->first && e->index - in->first < in->n_slots ? in->slots[e->index - in->first] : KL_COL_NONE;
     for (size_t i = 0; i < c->index->n_cols; i++) {
         if (c->index->cols[i] == col) {
             return true;
@@ -30,11 +39,11 @@ static bool has_column(const struct cover *c, const struct kl_expr *e) {
 
 /* Returns true if e is a string constant without any words. If `separates` is set, it must also contain a space, so
  * that it separates the adjacent strings. */
-static bool is_blank(const struct kl_expr *e, bool separates) {
+static bool is_blank(const struct cover *c, const struct kl_expr *e, bool separates) {
     struct kl_text_reader r;
     struct kl_text_word w;
     if (!kl_expr__is_const(e) || e->value.null || e->value.type != KL_T_TEXT) {
-        return false;
+        return is_trusted(c, e);
     }
     struct kl_slice text = kl_val_slice(&e->value);
     kl_text_read(&r, KL_TEXT_SIMPLE, text);
@@ -49,7 +58,7 @@ static bool covers_joined(const struct cover *c, const struct kl_expr *e, const 
     if (e->kind == KL_EXPR_KIND_OP && e->op == KL_OP_CONCAT) {
         return covers_joined(c, e->args[0], last) && covers_joined(c, e->args[1], last);
     }
-    bool separates = !*last || is_blank(*last, true) || is_blank(e, true);
+    bool separates = !*last || is_blank(c, *last, true) || is_blank(c, e, true);
     *last = e;
     return separates && covers(c, e);
 }
@@ -64,25 +73,13 @@ static bool covers(const struct cover *c, const struct kl_expr *e) {
     if (e->kind == KL_EXPR_KIND_OP && e->op == KL_OP_CONCAT) {
         return covers_joined(c, e, &last);
     }
-    bool coalesce = calls(e, "coalesce"), listed = calls(e, "concat_ws") && is_blank(e->args[0], true);
+    bool coalesce = calls(e, "coalesce"), listed = calls(e, "concat_ws") && is_blank(c, e->args[0], true);
     for (uint32_t i = listed; i < e->n_args; i++) {
         if ((!coalesce && !listed) || !covers(c, e->args[i])) {
             return false;
         }
     }
-    return coalesce || listed || is_blank(e, false);
-}
-
-static const struct kl_index *index_of(const struct kl_access_input *in, const struct kl_expr *text, int language) {
-    const struct kl_table *t = in->table;
-    for (size_t i = 0; i < t->n_indexes; i++) {
-        struct cover c = {in, &t->indexes[i]};
-        if (c.index->method == KL_INDEX_TEXT && c.index->state == KL_INDEX_READY &&
-            strcmp(c.index->options, kl_text_language_name(language)) == 0 && covers(&c, text)) {
-            return c.index;
-        }
-    }
-    return NULL;
+    return coalesce || listed || is_blank(c, e, false);
 }
 
 /* ---- finding the condition ---- */
@@ -98,7 +95,7 @@ static bool language_of(const struct kl_expr *named, int *ret) {
 
 /* Fills *ret for one @@ condition. Returns true if its query does not depend on the row and a text index covers its
  * document. */
-static bool match(const struct kl_access_input *in, const struct kl_expr *e, struct kl_access_search *ret) {
+static bool match(struct cover c, const struct kl_expr *e, struct kl_access_search *ret) {
     const struct kl_expr *text = e->args[0], *query = e->args[1], *named = e->n_args > 2 ? e->args[2] : NULL;
     if (calls(query, "to_tsvector")) {
         text = e->args[1];
@@ -111,22 +108,31 @@ static bool match(const struct kl_access_input *in, const struct kl_expr *e, str
     } else {
         ret->is_tsquery = query->type.precision == KL_FORM_TSQUERY;
     }
-    if ((query->flags & (KL_EXPR_ROW | KL_EXPR_VOLATILE)) || !language_of(named, &ret->language)) {
+    bool any_language = named != NULL && is_trusted(&c, named);
+    if ((query->flags & (KL_EXPR_ROW | KL_EXPR_VOLATILE)) || (!any_language && !language_of(named, &ret->language))) {
         return false;
     }
-    const struct kl_index *ix = index_of(in, text, ret->language);
-    ret->index_id = ix ? ix->id : 0;
-    ret->query = query;
-    return ix != NULL;
+
+    const struct kl_table *t = c.in->table;
+    for (size_t i = 0; i < t->n_indexes; i++) {
+        c.index = &t->indexes[i];
+        if (c.index->method == KL_INDEX_TEXT && c.index->state == KL_INDEX_READY &&
+            (any_language || strcmp(c.index->options, kl_text_language_name(ret->language)) == 0) && covers(&c, text)) {
+            ret->index_id = c.index->id;
+            ret->query = query;
+            return true;
+        }
+    }
+    return false;
 }
 
 /* Finds the first operand of the top-level AND that can use a text index. Returns false if there is none. */
-static bool find(const struct kl_access_input *in, const struct kl_expr *e, struct kl_access_search *ret) {
+static bool find(struct cover c, const struct kl_expr *e, struct kl_access_search *ret) {
     if (calls(e, "@@")) {
-        return match(in, e, ret);
+        return match(c, e, ret);
     }
     for (uint32_t i = 0; e->kind == KL_EXPR_KIND_LOGIC && e->op == KL_EXPR_AND && i < e->n_args; i++) {
-        if (find(in, e->args[i], ret)) {
+        if (find(c, e->args[i], ret)) {
             return true;
         }
     }
@@ -137,7 +143,8 @@ enum kl_rc kl_sql__find_search(
     const struct kl_access_input *in, const struct kl_access_search **ret, struct kl_err *err) {
     struct kl_access_search found = {0}, *copy;
     *ret = NULL;
-    if (!find(in, in->filter, &found)) {
+    if (!find((struct cover){.in = in}, in->filter, &found)) {
+        kl_sql__missed_constants += find((struct cover){.in = in, .trusts_params = true}, in->filter, &found);
         return KL_OK;
     }
     copy = KL_ARENA_NEW(in->arena, struct kl_access_search);

@@ -18,7 +18,8 @@
 enum level_flag {
     L_ITEMS = 1 /* the tokens are in an ORDER BY or GROUP BY list */,
     L_WHERE = 2,
-    L_TYPE = 4 /* the tokens are in the modifiers of a type name, as in DECIMAL(10, 2) */
+    L_TYPE = 4 /* the tokens are in the modifiers of a type name, as in DECIMAL(10, 2) */,
+    L_DOCUMENT = 8 /* the tokens are in the arguments of to_tsvector in a condition */
 };
 enum prev { P_NONE, P_WORD, P_OP, P_NUMBER, P_DOT, P_CLOSE, P_OPEN, P_PUNCT, P_MARK };
 enum outcome { DONE, AGAIN, UNUSABLE, FAILED };
@@ -363,6 +364,9 @@ static bool may_replace(const struct fingerprinter *s) {
     if ((l & L_TYPE) || ((l & L_ITEMS) && !operand) || (s->only_where && !(l & L_WHERE))) {
         return false;
     }
+    if (l & L_DOCUMENT) {
+        return false; /* the language and the separators determine which text index applies */
+    }
     if (s->level > 0 && s->prev == P_WORD && s->prev_word == KL_W_LIMIT) {
         return false; /* the LIMIT of a subquery remains a constant of the plan */
     }
@@ -549,8 +553,13 @@ static enum outcome on_operator(struct fingerprinter *s) {
 }
 
 /* ---- brackets and rows ---- */
+static bool ends_with(const struct fingerprinter *s, struct kl_slice word) {
+    return s->len >= word.len && memcmp(s->key + s->len - word.len, word.ptr, word.len) == 0;
+}
+
+/* Appends an opening bracket, and starts a level with the context of the tokens inside it. */
 static enum outcome open_bracket(struct fingerprinter *s) {
-    uint8_t up = s->levels[s->level], l = up & (L_WHERE | L_TYPE);
+    uint8_t up = s->levels[s->level], l = up & (L_WHERE | L_TYPE | L_DOCUMENT);
     bool group =
         s->prev == P_OPEN || s->prev == P_PUNCT || s->prev == P_OP || (s->prev == P_WORD && s->prev_word != KL_W_NONE);
     if ((up & L_ITEMS) && group) {
@@ -558,6 +567,9 @@ static enum outcome open_bracket(struct fingerprinter *s) {
     }
     if (s->type_next == 2 && s->prev == P_WORD) {
         l |= L_TYPE;
+    }
+    if ((up & L_WHERE) && ends_with(s, KL_S("to_tsvector"))) {
+        l |= L_DOCUMENT;
     }
     if (s->level + 1 == MAX_LEVELS) {
         return UNUSABLE;

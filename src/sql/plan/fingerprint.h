@@ -19,7 +19,9 @@
  * A literal stays in the text if replacing it with a parameter would change its meaning. This applies to literals after
  * a type name, type modifiers, and items of ORDER BY and GROUP BY (except strings that follow an operator). With GROUP
  * BY or DISTINCT, where expressions must match each other, it applies to all literals outside WHERE, ON and LIMIT. If
- * PostgreSQL's parser rejects a fingerprint, the statement is planned from its original text. */
+ * PostgreSQL's parser rejects a fingerprint, the statement is planned from its original text.
+ *
+ * The literals in a condition's call of to_tsvector also stay, because they determine which text index applies. */
 #ifndef KL_SQL_PLAN_FINGERPRINT_H
 #define KL_SQL_PLAN_FINGERPRINT_H
 
