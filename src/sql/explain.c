@@ -24,6 +24,7 @@
 struct print {
     struct kl_buf *out;
     int indent;
+    struct kl_bound bound;      /* holds the values of the parameters of `plan` */
     const struct kl_plan *plan; /* the plan being printed, which contains the subqueries of its access paths */
     const struct kl_table *table;
     struct kl_slice *names; /* column name for each slot */
@@ -48,8 +49,13 @@ static void text(struct print *p, const char *s) { kl_buf_puts(p->out, s); }
 
 static void put_outer_param_or_subquery(void *ctx, const struct kl_expr *e, struct kl_buf *out);
 
+static struct kl_expr_names names_of(struct print *p) {
+    return (struct kl_expr_names){p->names, p->n_names, put_outer_param_or_subquery, p, p->bound.vals, p->bound.n_vals};
+}
+
 static void put_expr(struct print *p, const struct kl_expr *e, struct kl_buf *out) {
-    kl_expr_print_with(e, &(struct kl_expr_names){p->names, p->n_names, put_outer_param_or_subquery, p}, out);
+    const struct kl_expr_names names = names_of(p);
+    kl_expr_print_with(e, &names, out);
 }
 
 static void expr(struct print *p, const struct kl_expr *e) { put_expr(p, e, p->out); }
@@ -101,7 +107,7 @@ static void set_names(
 }
 
 static void access_path(struct print *p, const struct kl_access_path *a) {
-    const struct kl_expr_names names = {p->names, p->n_names, put_outer_param_or_subquery, p};
+    const struct kl_expr_names names = names_of(p);
     kl_sql__explain_path(&(struct kl_path_print){p->out, p->indent, p->plan, p->table, &names, p->path_stats}, a);
 }
 
@@ -488,6 +494,13 @@ static void write_plan(struct print *p, const struct kl_plan *plan, struct kl_ar
     policy_filters(p, "New rows, policies", w ? w->insert_policy_filter : NULL);
     policy_filters(p, "Changed rows, policies", w ? w->update_policy_filter : NULL);
     if (w && w->query) {
+        struct kl_bound query = {0};
+        struct kl_err ignored = {0};
+        if (kl_sql_query_values(&p->bound, w->query, arena, &query, &ignored) == KL_OK) {
+            p->bound = query;
+        } else {
+            p->bound.n_vals = KL_MIN(p->bound.n_vals, (size_t)plan->n_values); /* a cast has failed */
+        }
         line(p, "Rows:");
         p->indent++;
         any_plan(p, w->query, arena);
@@ -514,13 +527,11 @@ static void any_plan(struct print *p, const struct kl_plan *plan, struct kl_aren
     }
 }
 
-void kl_sql_explain_run(const struct kl_plan *p, const struct kl_step_stats *stats,
+void kl_sql_explain(const struct kl_bound *b, const struct kl_step_stats *stats,
     const struct kl_path_stats_list *path_stats, struct kl_buf *out) {
     struct kl_arena arena;
-    struct print print = {.out = out, .arena = &arena, .stats = stats, .path_stats = path_stats};
+    struct print print = {.out = out, .bound = *b, .arena = &arena, .stats = stats, .path_stats = path_stats};
     kl_arena_init(&arena, 0);
-    any_plan(&print, p, &arena);
+    any_plan(&print, b->plan, &arena);
     kl_arena_deinit(&arena);
 }
-
-void kl_sql_explain(const struct kl_plan *p, struct kl_buf *out) { kl_sql_explain_run(p, NULL, NULL, out); }

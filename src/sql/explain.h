@@ -1,4 +1,4 @@
-/* EXPLAIN ANALYZE: the execution statistics that are displayed with a plan. */
+/* EXPLAIN: prints a plan, and the statistics of its execution. */
 #ifndef KL_SQL_EXPLAIN_H
 #define KL_SQL_EXPLAIN_H
 
@@ -20,9 +20,10 @@ struct kl_path_stats_list {
     size_t n;
 };
 
-/* Appends the plan like kl_sql_explain, but shows the join orders that ran, the statistics of each step, and the access
- * paths that were used. `stats` is indexed by step number. */
-void kl_sql_explain_run(const struct kl_plan *p, const struct kl_step_stats *stats,
+/* Appends the EXPLAIN output for a statement as newline-separated lines, which contain its values but no row data. If
+ * the statement has run, the statistics show the join orders and access paths that were used; otherwise they are NULL.
+ * `stats` is indexed by step number. */
+void kl_sql_explain(const struct kl_bound *b, const struct kl_step_stats *stats,
     const struct kl_path_stats_list *path_stats, struct kl_buf *out);
 
 #endif

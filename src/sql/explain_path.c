@@ -200,6 +200,27 @@ static void alternatives(const struct kl_path_print *p, const struct kl_access_p
     }
 }
 
+/* Prints a text or vector search, and the scans that replaced it because the index could not serve the query. */
+static void search(const struct kl_path_print *p, const struct kl_access_path *a) {
+    const struct kl_path_stats scans = find_stats(p->path_stats, a, NULL);
+    int64_t searches = find_stats(p->path_stats, a, a).times;
+    if (scans.times > 0) {
+        used_alternative(p, &scans, "Access: ", scans.times + searches);
+    }
+
+    line(p, scans.times > 0 && searches == 0 ? "Not chosen: " : "Access: ");
+    if (a->nearest) {
+        const struct kl_index *x = kl_table_index(p->table, a->nearest->index_id);
+        kl_buf_printf(p->out, "vector index %s: nearest neighbors, plus rows not yet indexed", x ? x->name : "");
+    }
+    const struct kl_access_search *words = a->nearest ? a->nearest->search : a->search;
+    if (words) {
+        const struct kl_index *x = kl_table_index(p->table, words->index_id);
+        kl_buf_printf(p->out, "%stext index %s: ", a->nearest ? "; " : "", x ? x->name : "");
+        expr(p, words->query);
+    }
+}
+
 void kl_sql__explain_path(const struct kl_path_print *p, const struct kl_access_path *a) {
     const struct kl_table *t = p->table;
     line(p, "Partition: ");
@@ -216,29 +237,17 @@ void kl_sql__explain_path(const struct kl_path_print *p, const struct kl_access_
         }
         return;
     }
-    if (!a->nearest && a->n_alternatives > 0 && find_stats(p->path_stats, a->alternatives, a->alternatives).times > 0) {
+    if (a->search || a->nearest) {
+        search(p, a);
+        return;
+    }
+    if (a->n_alternatives > 0 && find_stats(p->path_stats, a->alternatives, a->alternatives).times > 0) {
         alternatives(p, a->alternatives, "Access: "); /* a skip scan was used instead of the planned path */
         return;
     }
     line(p, "Access: ");
     if (a->pk) {
         point(p, a);
-        return;
-    }
-    if (a->search) {
-        const struct kl_index *x = kl_table_index(t, a->search->index_id);
-        kl_buf_printf(p->out, "text index %s: ", x ? x->name : "");
-        expr(p, a->search->query);
-        return;
-    }
-    if (a->nearest) {
-        const struct kl_index *x = kl_table_index(t, a->nearest->index_id);
-        kl_buf_printf(p->out, "vector index %s: nearest neighbors, plus rows not yet indexed", x ? x->name : "");
-        if (a->nearest->search) {
-            x = kl_table_index(t, a->nearest->search->index_id);
-            kl_buf_printf(p->out, "; text index %s: ", x ? x->name : "");
-            expr(p, a->nearest->search->query);
-        }
         return;
     }
     rows(p, a);

@@ -49,9 +49,5 @@ enum kl_rc kl_sql_bind_live(const struct kl_sql_ctx *ctx, struct kl_slice query,
     struct kl_arena *arena, struct kl_bound *ret, struct kl_err *err);
 /* Appends the SELECT text of a subscription, with `vals` written as literals. */
 void kl_sql_live_text(const struct kl_plan *p, const struct kl_val *vals, size_t n_vals, struct kl_buf *out);
-/* Appends the EXPLAIN output for a plan as newline-separated lines: the executor, the access path and chosen index, the
- * filter and the sort order. Names and conditions appear as the caller wrote them. The
- * output contains no row data. */
-void kl_sql_explain(const struct kl_plan *p, struct kl_buf *out);
 
 #endif

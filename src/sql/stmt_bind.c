@@ -422,8 +422,10 @@ static enum kl_rc check_impersonation(struct binding *b) {
     return KL_E_EXEC;
 }
 
-/* Binds EXPLAIN. The inner statement is planned from its original text, so that conditions are shown with their actual
- * values. The permission check also considers the role of the impersonating user, so an administrator can see a user's
+static enum kl_rc bind_any(struct binding *b);
+
+/* Binds EXPLAIN. The inner statement is bound as if it had been sent alone, so that it has the same plan.
+ * The permission check also considers the role of the impersonating user, so an administrator can see a user's
  * plan inside EXECUTE AS USER. */
 static enum kl_rc bind_explain(struct binding *b) {
     struct kl_sql_ctx ctx = *b->ctx;
@@ -437,7 +439,7 @@ static enum kl_rc bind_explain(struct binding *b) {
     }
     ctx.cache = NULL;
     inner.ctx = &ctx;
-    enum kl_rc rc = bind_as_of(&inner, bind_plain);
+    enum kl_rc rc = bind_any(&inner);
     if (rc != KL_OK && b->err && b->err->position > 0) {
         b->err->position += (int)(inner.stmt.ptr - b->stmt.ptr);
     }

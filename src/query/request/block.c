@@ -16,7 +16,7 @@ static bool can_roll_back(const struct kl_plan *p) {
 static bool needs_open(const struct kl_exec_block *b, const struct kl__stmt *s) {
     const struct kl_plan *p = s->bound.plan;
     if (s->bound.explain != KL_EXPLAIN_NONE) {
-        return false;
+        return s->bound.explain == KL_EXPLAIN_ANALYZE && !b->read_committed;
     }
     if (is_query(p) && s->step == NULL) {
         return !b->read_committed || kl__plan_locks_rows(p) || kl__statement_notifies(s) || kl__is_function_call(s);

@@ -174,7 +174,7 @@ static enum kl_rc send_buffer(struct kl__run *r, struct kl_buf *text, struct kl_
 enum kl_rc kl__explain(struct kl__run *r, const struct kl_bound *b, struct kl_err *err) {
     struct kl_buf text;
     kl_buf_init(&text, 0);
-    kl_sql_explain(b->plan, &text);
+    kl_sql_explain(b, NULL, NULL, &text);
     enum kl_rc rc = send_buffer(r, &text, err);
     kl_buf_deinit(&text);
     return rc;
@@ -213,10 +213,14 @@ enum kl_rc kl__explain_analyze(struct kl__run *r, const struct kl_bound *b, stru
     struct kl__analysis analysis = {0};
     uint64_t files = 0;
     struct kl_buf text;
-    if (b->explain == KL_EXPLAIN_POLICIES && r->writer != NULL) {
+    if (b->explain == KL_EXPLAIN_POLICIES && (r->writer != NULL || r->snap != NULL)) {
         return kl_fail(err, KL_E_UNSUPPORTED,
             "EXPLAIN (POLICIES) cannot run inside a transaction, because it counts committed rows");
     }
+    if (r->on_loop || (r->writer != NULL && !kl__writer_may_wait(r->writer))) {
+        return KL_E_COSTLY; /* counting the archived files has no budget */
+    }
+
     int64_t start = kl_clock_mono_ns();
     kl_map_init(&scanned.files);
     r->scanned = &scanned;
@@ -235,7 +239,7 @@ enum kl_rc kl__explain_analyze(struct kl__run *r, const struct kl_bound *b, stru
         KL_TRY(kl__cold_count(r->engine, reads[i].table, reads[i].user, &files, err));
     }
     kl_buf_init(&text, 0);
-    kl_sql_explain_run(b->plan, r->fallback_cost != KL__IMMEDIATE_FALLBACK ? analysis.steps : NULL, &path_stats, &text);
+    kl_sql_explain(b, r->fallback_cost != KL__IMMEDIATE_FALLBACK ? analysis.steps : NULL, &path_stats, &text);
     put_executor(r, b->plan, &analysis, &text);
     kl_buf_printf(&text, "\nRows read: %llu\nRows returned: %llu", (unsigned long long)scanned.rows,
         (unsigned long long)out.rows);

@@ -101,7 +101,11 @@ static enum kl_rc run_read(struct kl__txn *x, struct kl__stmt *s, struct kl__wor
         s->rows = kl__rows_new(x->run->ctx.charge);
         sink = &s->rows->sink;
     }
-    KL_TRY(kl__read(x->run, &s->bound, sink, q, err));
+    if (s->bound.explain == KL_EXPLAIN_PLAN) {
+        return kl__explain(x->run, &s->bound, err);
+    }
+    KL_TRY(s->bound.explain == KL_EXPLAIN_NONE ? kl__read(x->run, &s->bound, sink, q, err)
+                                               : kl__explain_analyze(x->run, &s->bound, q, err));
     enum kl_rc rc = kl__txn_note_read(x, &s->bound, &q->scratch, err);
     kl_arena_reset(&q->scratch);
     return rc;

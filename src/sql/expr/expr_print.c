@@ -1,7 +1,10 @@
 /* Prints expressions as SQL, for EXPLAIN and messages. Operators are parenthesized, casts appear as ::type, and
- * parameters as $1. Columns appear by name if names are supplied, and otherwise by slot number, as in #0. */
+ * parameters without a value as $1. Columns appear by name if names are supplied, and otherwise by slot number, as in
+ * #0. */
 #include "sql/expr/node.h"
 #include "sql/expr/print.h"
+
+#define PARAM_BYTES 256
 
 static void print(const struct kl_expr *e, const struct kl_expr_names *s, struct kl_buf *out);
 
@@ -115,6 +118,18 @@ static void print_value(const struct kl_val *v, struct kl_buf *out) {
         v->len / sizeof(float));
 }
 
+/* Prints a parameter's value if it is known. A long value is omitted, because a statement can repeat it many times. */
+static void print_param(const struct kl_expr *e, const struct kl_expr_names *s, struct kl_buf *out) {
+    const struct kl_val *v = e->index < s->n_params ? &s->params[e->index] : NULL;
+    if (v == NULL) {
+        kl_buf_printf(out, "$%u", e->index + 1);
+    } else if (kl_val_borrowed(v) > PARAM_BYTES && !kl_type_is_vector(v->type)) {
+        kl_buf_printf(out, "(value of %u bytes)", v->len);
+    } else {
+        print_value(v, out);
+    }
+}
+
 /* Prints any expression node, with parentheses around operators. */
 static void print(const struct kl_expr *e, const struct kl_expr_names *s, struct kl_buf *out) {
     switch ((enum kl_expr_kind)e->kind) {
@@ -125,7 +140,7 @@ static void print(const struct kl_expr *e, const struct kl_expr_names *s, struct
         kl_buf_printf(out, "result %u", e->index + 1);
         return;
     case KL_EXPR_KIND_PARAM:
-        kl_buf_printf(out, "$%u", e->index + 1);
+        print_param(e, s, out);
         return;
     case KL_EXPR_KIND_SLOT:
         if (e->index < s->n) {

@@ -10,6 +10,8 @@ struct kl_expr_names {
     /* An optional callback that prints a subquery or a reference to a column of an enclosing query. */
     void (*print)(void *ctx, const struct kl_expr *e, struct kl_buf *out);
     void *ctx;
+    const struct kl_val *params; /* values to print in place of the first n_params parameters */
+    size_t n_params;
 };
 /* Appends the expression to `out` as SQL, using the specified names. */
 void kl_expr_print_with(const struct kl_expr *e, const struct kl_expr_names *names, struct kl_buf *out);
