@@ -14,6 +14,7 @@
 #include "storage/history/history.h"
 #include "storage/index/text.h"
 #include "storage/index/vector.h"
+#include "storage/scan/path_stats.h"
 #include "storage/scan/scan_users.h"
 #include "storage/shard/duck_pool.h"
 #include "storage/shard/pool.h"
@@ -120,20 +121,20 @@ static enum kl_rc open_rows(struct kl__run *r, struct kl_table *t, const struct 
         return KL_OK;
     }
     if (r->as_of != NULL) {
+        kl__record_search(scan, path, false);
         return kl__as_of_open(r->as_of, scan, path, ev, ret, err);
     }
-    if (path->search != NULL && scan->snap != NULL && scan->batch == NULL) {
-        enum kl_rc rc = kl__text_open(r->engine, scan, path, ev, ret, err);
-        if (rc != KL_E_NOT_FOUND) {
-            return rc;
-        }
+    if (path->search != NULL && (scan->snap != NULL || scan->batch != NULL)) {
+        return kl__text_open(r->engine, scan, path, ev, ret, err);
     }
     if (path->nearest != NULL) {
-        enum kl_rc rc = kl__vector_search(r->engine, scan, path->nearest, ev, ret, err);
+        const struct kl__vector_read read = {scan, path, r->view != NULL ? r->view->snap : r->snap};
+        enum kl_rc rc = kl__vector_search(r->engine, &read, ev, ret, err);
         if (rc != KL_E_DECLINED) {
             return rc;
         }
     }
+    kl__record_search(scan, path, false);
     return kl__open_path(r->engine, scan, path, ev, r->rows, ret, err);
 }
 

@@ -14,14 +14,19 @@
  * sends the blocks to the shard's writer thread. That thread interleaves them with other commands, and rejects them if
  * the index was dropped or the user was erased.
  *
+ * A transaction searches through its batch. The batch hides the rows that it has replaced, and its new rows have a
+ * greater _seq than any indexed row, so they are scanned like other unindexed rows.
+ *
  * Row versions are immutable, so a posting never becomes wrong. An interrupted extension is simply repeated, and a _seq
  * may then appear in two blocks. Searches ignore the postings of deleted rows, and the index is rebuilt when most of
  * its rows have been deleted. */
 #include "storage/index/text.h"
+#include "storage/scan/path_stats.h"
 #include "storage/scan/tiers.h"
 #include "storage/shard/erased.h"
 #include "storage/shard/peer_requests.h"
 #include "storage/shard/ranges.h"
+#include "storage/shard/writer.h"
 
 #include <stdlib.h>
 
@@ -44,7 +49,7 @@
 /* minimum interval between a follower's requests that the leader index new rows; a later search repeats a dropped
  * request */
 #define REQUEST_INTERVAL_MS 100
-#define LOOP_BLOCKS 16               /* maximum blocks that a search may read on an event loop */
+#define LOOP_BLOCKS 16               /* maximum blocks that a search may read on an event loop or a writer */
 #define SORT_IDS ((size_t)256 << 10) /* number of row ids that a prefix search collects before it removes duplicates */
 
 /* ---- keys ---- */
@@ -73,36 +78,44 @@ struct state {
 
 /* Reads the index's state record. Returns a zeroed state if the record is missing, malformed or has a different
  * version. */
-static enum kl_rc read_state(struct kl_store *store, struct kl_snapshot *snap, const struct kl_scope *scope,
-    uint32_t index, struct state *ret, struct kl_err *err) {
+static enum kl_rc read_state(const struct kl__partition *p, uint32_t index, struct state *ret, struct kl_err *err) {
     struct kl_key k;
-    struct kl_pinned value;
+    struct kl_pinned value = {0};
+    struct kl_buf copy = {0};
     struct kl_reader r;
-    state_key(&k, scope, index);
-    enum kl_rc rc = kl_store_get(store, snap, KL_CF_IDX, kl_key_view(&k), &value, err);
+    state_key(&k, &p->scope, index);
+    enum kl_rc rc = p->batch != NULL
+                        ? kl_batch_get(p->batch, KL_CF_IDX, kl_key_view(&k), &copy, err)
+                        : kl_store_get(p->engine->options.store, p->snap, KL_CF_IDX, kl_key_view(&k), &value, err);
     *ret = (struct state){0};
     if (rc != KL_OK) {
+        kl_buf_deinit(&copy);
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
-    kl_reader_init(&r, value.value);
+
+    kl_reader_init(&r, p->batch != NULL ? kl_buf_view(&copy) : value.value);
     uint8_t version = kl_read_u8(&r);
     struct state s = {.upto = (int64_t)kl_read_varint(&r)};
     s.added = kl_read_varint(&r);
     s.recount_at = kl_read_varint(&r);
     *ret = !r.failed && version == VERSION ? s : *ret;
     kl_pinned_release(&value);
+    kl_buf_deinit(&copy);
     return KL_OK;
 }
 
 struct lookup {
-    struct kl_engine *engine;
-    struct kl_snapshot *snap;
-    struct kl_scope scope;
+    struct kl__partition partition;
     uint32_t index;
     int64_t upto;
     size_t blocks_left;
     struct kl_steps *steps;
 };
+
+static struct kl_iter *open_entries(const struct kl__partition *p, const struct kl_key *prefix) {
+    struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(prefix), .snap = p->snap};
+    return p->batch != NULL ? kl_batch_iter(p->batch, &o) : kl_iter_new(p->engine->options.store, &o);
+}
 
 static int compare_ids(const void *a, const void *b) {
     int64_t x = *(const int64_t *)a, y = *(const int64_t *)b;
@@ -167,9 +180,8 @@ static enum kl_rc read_blocks(struct lookup *l, struct kl_iter *it, struct ids *
 
 static enum kl_rc add_rows_of(struct lookup *l, struct kl_slice stem, bool whole, struct ids *ids, struct kl_err *err) {
     struct kl_key k;
-    word_key(&k, &l->scope, l->index, WORD, stem, whole, 0);
-    struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&k), .snap = l->snap};
-    struct kl_iter *it = kl_iter_new(l->engine->options.store, &o);
+    word_key(&k, &l->partition.scope, l->index, WORD, stem, whole, 0);
+    struct kl_iter *it = open_entries(&l->partition, &k);
     enum kl_rc rc = read_blocks(l, it, ids, err);
     kl_iter_free(it);
     return rc;
@@ -181,9 +193,8 @@ static enum kl_rc add_rows_written(struct lookup *l, struct kl_slice written, st
     struct kl_map seen;
     struct kl_key k;
     enum kl_rc rc = KL_OK;
-    word_key(&k, &l->scope, l->index, WRITTEN, written, false, 0);
-    struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&k), .snap = l->snap};
-    struct kl_iter *it = kl_iter_new(l->engine->options.store, &o);
+    word_key(&k, &l->partition.scope, l->index, WRITTEN, written, false, 0);
+    struct kl_iter *it = open_entries(&l->partition, &k);
     kl_map_init(&seen);
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         struct kl_slice stem = kl_iter_value(it);
@@ -568,7 +579,8 @@ static void run(struct kl_task *t) {
     bool more = false;
     x->snap = kl_snapshot_take(store);
     const struct kl_index *ix = refresh_table(x);
-    enum kl_rc rc = ix ? read_state(store, x->snap, &x->scope, x->index, &x->state, &x->err) : KL_OK;
+    const struct kl__partition p = {.engine = x->engine, .scope = x->scope, .snap = x->snap};
+    enum kl_rc rc = ix ? read_state(&p, x->index, &x->state, &x->err) : KL_OK;
     rc = ix && rc == KL_OK ? clear_if_mostly_dead(x) : rc;
     x->upto = x->state.upto;
     x->n_words = x->n_rows = 0;
@@ -695,29 +707,28 @@ static enum kl_rc find_candidates(struct lookup *l, const struct kl_access_searc
 
 enum kl_rc kl__text_find(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_search *search,
     struct kl_eval *ev, struct kl__found *ret, struct kl_err *err) {
-    struct lookup l = {.engine = e,
-        .snap = scan->snap,
-        .scope = kl_table_scope(scan->table, scan->user, e->user_shards),
+    bool is_on_writer = scan->batch != NULL && !kl__writer_may_wait(kl__writer_current());
+    struct lookup l = {.partition = kl__partition_of(e, scan),
         .index = search->index_id,
-        .blocks_left = scan->limit_reads ? LOOP_BLOCKS : SIZE_MAX,
+        .blocks_left = scan->limit_reads || is_on_writer ? LOOP_BLOCKS : SIZE_MAX,
         .steps = ev->steps};
     struct kl_text_set set = {0};
     struct state state;
     bool any = false;
-    /* A scan without a read view (scan->view) belongs to a read-only transaction, which has already validated the plans
-     * of all its statements. */
-    if (scan->view) {
+    if (scan->view != NULL || !scan->plan_checked) {
         KL_TRY(kl__index_still_ready(e, scan->table->id, l.index));
     }
-    KL_TRY(read_state(e->options.store, scan->snap, &l.scope, l.index, &state, err));
+    KL_TRY(read_state(&l.partition, l.index, &state, err));
     l.upto = state.upto;
     KL_TRY(find_candidates(&l, search, ev, &set, &any, err));
-    const struct kl__partition p = {.engine = e, .table = scan->table, .scope = l.scope, .snap = l.snap};
+
+    /* Only committed rows can be indexed, so the batch is left out. */
+    const struct kl__partition p = {.engine = e, .table = scan->table, .scope = l.partition.scope, .snap = scan->snap};
     if (kl__is_tail_long(&p, l.upto, TAIL_ROWS)) {
         if (e->follows) {
-            request_extension(e, scan->table, l.scope.user, l.index);
+            request_extension(e, scan->table, p.scope.user, l.index);
         } else {
-            extend(e, scan->table, &l.scope, l.index);
+            extend(e, scan->table, &p.scope, l.index);
         }
     }
     *ret = (struct kl__found){.seqs = set.ids, .n = set.n, .upto = l.upto};
@@ -730,7 +741,12 @@ enum kl_rc kl__text_open(struct kl_engine *e, const struct kl_scan *scan, const 
     if (!found) {
         return kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
     }
-    KL_TRY(kl__text_find(e, scan, path->search, ev, found, err));
+    enum kl_rc rc = kl__text_find(e, scan, path->search, ev, found, err);
+    kl__record_search(scan, path, rc == KL_OK);
+    if (rc != KL_OK) {
+        return rc == KL_E_NOT_FOUND ? kl__open_path(e, scan, path, ev, NULL, ret, err) : rc;
+    }
+
     struct kl_scan rows = *scan;
     rows.newest_likely = path->newest_likely;
     return kl__scan_found(e, &rows, found, ret, err);

@@ -15,12 +15,13 @@ void kl__text_indexing_free(struct kl__text_indexing *x);
 extern const struct kl_peer_source kl__text_extend_requests;
 
 /* Finds the candidate rows of scan->table for a text search: the _seq values that the index lists, in ascending order,
- * plus all rows after ret->upto, which are not indexed yet. Requires scan->snap. If many rows are not indexed,
- * schedules an extension of the index in the query pool. Returns KL_E_NOT_FOUND if the index cannot help because the
- * query requires no word, and KL_E_STALE_PLAN if the index has been dropped. */
+ * plus all rows after ret->upto, which are not indexed yet. Requires scan->snap or scan->batch. If many rows are not
+ * indexed, schedules an extension of the index in the query pool. Returns KL_E_NOT_FOUND if the index cannot help
+ * because the query requires no word, and KL_E_STALE_PLAN if the index has been dropped. */
 enum kl_rc kl__text_find(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_search *search,
     struct kl_eval *ev, struct kl__found *ret, struct kl_err *err);
-/* Opens a source over the rows that kl__text_find returns for path->search. The caller closes it. */
+/* Opens a source over the rows that kl__text_find returns for path->search, or over all rows if the index cannot help.
+ * The caller closes it. */
 enum kl_rc kl__text_open(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
     struct kl_eval *ev, struct kl_source **ret, struct kl_err *err);
 

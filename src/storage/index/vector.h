@@ -9,7 +9,8 @@
  * A search takes candidates from the graph, discards those that are not live in its snapshot, and scans the tail. The
  * statement then applies its own condition, order and limit to these rows, as it would for a scan. Committed inserts
  * and deletes therefore take effect immediately, and a search never returns a row that a scan of the caller's partition
- * would not return.
+ * would not return. A transaction reads through its batch, which hides the rows that it has replaced, and adds its new
+ * rows to the tail.
  *
  * A search that encounters a long tail schedules an extension of the graph, which runs incrementally in the query pool.
  * A graph whose rows are mostly dead is rebuilt while the old one remains in use. Small partitions have no graph,
@@ -34,11 +35,16 @@ struct kl__vectors *kl__vectors_new(size_t max_bytes);
 void kl__vectors_free(struct kl__vectors *x);
 /* Returns the memory used by all graphs, in bytes. May be called from any thread. */
 size_t kl__vectors_bytes(struct kl__vectors *x);
+struct kl__vector_read {
+    const struct kl_scan *scan;
+    const struct kl_access_path *path;
+    struct kl_snapshot *snap; /* the snapshot that the scan or its batch reads; NULL on a writer thread */
+};
 /* Opens a source over the candidate rows of scan->table for a nearest-neighbor search. The caller must still filter and
  * sort them. Returns KL_E_DECLINED if the caller must scan all rows instead, and KL_E_STALE_PLAN if an index has been
- * dropped. Runs in the query pool. */
-enum kl_rc kl__vector_search(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_nearest *nearest,
-    struct kl_eval *ev, struct kl_source **ret, struct kl_err *err);
+ * dropped. Outside the query pool, returns KL_E_COSTLY if a graph exists, because its lock may block. */
+enum kl_rc kl__vector_search(struct kl_engine *e, const struct kl__vector_read *read, struct kl_eval *ev,
+    struct kl_source **ret, struct kl_err *err);
 /* Returns true if the partition's graph is in memory, so that a search need not read the whole partition. May be called
  * from any thread. */
 bool kl__vector_has_graph(struct kl_engine *e, const struct kl_table *t, uint32_t index, struct kl_slice user);

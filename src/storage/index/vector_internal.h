@@ -33,9 +33,10 @@ enum kl_rc kl__graph_load(struct kl__graph *g, const char *path, uint64_t bytes,
 
 /* ---- vector_parts.c: access to a partition's graph during a search ---- */
 struct kl__vector_part;
+struct kl__partition;
 /* Locks the partition's graph for reading, which blocks additions until kl__vector_release. Returns NULL if there is no
- * graph, or if the graph is newer than the snapshot in scan->view. */
-struct kl__vector_part *kl__vector_acquire(struct kl_engine *e, const struct kl_index *ix, const struct kl_scan *scan);
+ * graph, or if the graph is newer than partition->snap. */
+struct kl__vector_part *kl__vector_acquire(const struct kl__partition *partition, uint32_t index);
 /* Returns the graph of an acquired partition and its watermark, the last _seq that it covers. The graph is valid until
  * the partition is released. */
 struct kl__graph *kl__vector_graph(const struct kl__vector_part *p, int64_t *ret_watermark);

@@ -6,13 +6,14 @@
  *
  * A search may use an older snapshot than the graph. A row that was replaced between the two snapshots is then neither
  * in the graph, because it was already dead when the graph was extended, nor in the tail. Each graph therefore records
- * when it was last extended, and a search that began earlier scans all rows.
+ * the last commit that its newest snapshot contained, and a search whose snapshot lacks that commit scans all rows.
  *
  * All graphs share one memory budget. The least recently used graph is evicted, but its file is kept. A graph that
  * exceeds the whole budget is disabled until the next restart.
  *
  * The lock order is vectors.lock, then a part's lock. */
 #include "storage/index/vector_internal.h"
+#include "storage/scan/load_cache.h"
 #include "storage/scan/tiers.h"
 
 #include <stdlib.h>
@@ -30,7 +31,8 @@
 /* A graph and the progress of its construction. */
 struct graph_state {
     struct kl__graph *graph;
-    int64_t watermark, since_ns;
+    int64_t watermark;
+    int64_t since_seq; /* the graph serves the snapshots that contain the commit with this _seq */
     size_t rows;
 };
 
@@ -176,10 +178,17 @@ static enum kl_rc open_step(struct kl__vector_part *p, struct step *s) {
     return KL_OK;
 }
 
+/* Returns the _seq of the last commit in a snapshot, or INT64_MAX if it cannot be read, which disables the graph. */
+static int64_t last_commit(const struct kl__vector_part *p, struct kl_snapshot *snap) {
+    const struct kl__partition partition = {.engine = p->engine, .scope = p->scope, .snap = snap};
+    int64_t seq;
+    return kl__last_seq_at(&partition, &seq) ? seq : INT64_MAX;
+}
+
 /* Adds one row to the graph `to` and advances its watermark, the last _seq that it covers. Takes the write lock if
  * searches can see that graph. */
 static enum kl_rc add_row(
-    struct kl__vector_part *p, struct graph_state *to, int64_t seq, const struct kl_val *vals, int64_t since_ns) {
+    struct kl__vector_part *p, struct graph_state *to, int64_t seq, const struct kl_val *vals, int64_t since_seq) {
     struct kl_err err;
     bool shared = to == &p->current;
     kl_err_clear(&err);
@@ -189,7 +198,7 @@ static enum kl_rc add_row(
     enum kl_rc rc = kl__graph_add(to->graph, seq, vals, &err);
     if (rc == KL_OK) {
         to->watermark = seq;
-        to->since_ns = since_ns;
+        to->since_seq = since_seq;
         to->rows++;
     }
     if (shared) {
@@ -205,14 +214,14 @@ static enum kl_rc add_row(
  * the snapshot have been added, so that searches need not skip the trailing deleted rows. Returns KL_E_END on
  * success. */
 static enum kl_rc skip_deleted(struct kl__vector_part *p, const struct step *s, struct graph_state *to,
-    struct kl_snapshot *snap, int64_t since_ns, struct kl_err *err) {
+    struct kl_snapshot *snap, int64_t since_seq, struct kl_err *err) {
     const struct kl__partition partition = {.engine = p->engine, .table = s->table, .scope = p->scope, .snap = snap};
     int64_t newest;
     KL_TRY(kl__newest_seq(&partition, &newest, err));
     if (newest > to->watermark) {
         pthread_rwlock_wrlock(&p->lock);
         to->watermark = newest;
-        to->since_ns = since_ns;
+        to->since_seq = since_seq;
         pthread_rwlock_unlock(&p->lock);
     }
     return KL_E_END;
@@ -224,7 +233,7 @@ static enum kl_rc add_batch(struct kl__vector_part *p, struct step *s, struct gr
     const int16_t slots[] = {(int16_t)s->ix->cols[0], KL_COL_SEQ};
     struct kl_val row[2];
     struct kl_snapshot *snap = kl_snapshot_take(p->engine->options.store);
-    int64_t since_ns = kl_clock_mono_ns();
+    int64_t since_seq = last_commit(p, snap);
     struct kl_scan scan = {.table = s->table,
         .bypass_policies = true,
         .user = p->scope.user,
@@ -238,14 +247,14 @@ static enum kl_rc add_batch(struct kl__vector_part *p, struct step *s, struct gr
     if (rc == KL_OK) {
         for (size_t i = 0; i < BATCH_ROWS && (rc = src->next(src, row, err)) == KL_OK; i++) {
             KL_ASSERT(row[1].i > to->watermark);
-            rc = add_row(p, to, row[1].i, row, since_ns);
+            rc = add_row(p, to, row[1].i, row, since_seq);
             if (rc != KL_OK) {
                 break;
             }
         }
         src->close(src);
     }
-    rc = rc == KL_E_END ? skip_deleted(p, s, to, snap, since_ns, err) : rc;
+    rc = rc == KL_E_END ? skip_deleted(p, s, to, snap, since_seq, err) : rc;
     kl_snapshot_release(p->engine->options.store, snap);
     kl_arena_reset(&s->arena);
     return rc;
@@ -271,8 +280,10 @@ static enum kl_rc prepare_graphs(struct kl__vector_part *p, struct step *s, stru
         }
         p->load_attempted = true;
         p->saved_rows = progress.rows;
+        int64_t since_seq = last_commit(p, NULL); /* the file may be newer than the snapshot of an open transaction */
         pthread_rwlock_wrlock(&p->lock);
-        p->current = (struct graph_state){.graph = graph, .watermark = progress.watermark, .rows = progress.rows};
+        p->current = (struct graph_state){
+            .graph = graph, .watermark = progress.watermark, .since_seq = since_seq, .rows = progress.rows};
         pthread_rwlock_unlock(&p->lock);
     }
     return needs_rebuild(p) && p->next.graph == NULL ? kl__graph_new(s->table, s->ix, &p->next.graph, err) : KL_OK;
@@ -421,11 +432,15 @@ enum kl_rc kl__vector_build(struct kl_engine *e, struct kl_table *t, const struc
 
 /* ---- searching ---- */
 
-struct kl__vector_part *kl__vector_acquire(struct kl_engine *e, const struct kl_index *ix, const struct kl_scan *scan) {
-    struct kl__vectors *x = e->indexes.vectors;
-    struct kl_slice user = scan->table->type == KL_TABLE_USER ? scan->user : KL_SLICE_NONE;
+struct kl__vector_part *kl__vector_acquire(const struct kl__partition *partition, uint32_t index) {
+    struct kl__vectors *x = partition->engine->indexes.vectors;
+    int64_t last_seq;
+    if (!kl__last_seq_at(partition, &last_seq)) {
+        return NULL;
+    }
+
     pthread_mutex_lock(&x->lock);
-    struct kl__vector_part *p = find_part(x, ix->id, user);
+    struct kl__vector_part *p = find_part(x, index, partition->scope.user);
     if (p != NULL) {
         p->refs++;
         p->used_at = ++x->clock;
@@ -435,7 +450,7 @@ struct kl__vector_part *kl__vector_acquire(struct kl_engine *e, const struct kl_
         return NULL;
     }
     pthread_rwlock_rdlock(&p->lock);
-    if (p->current.graph != NULL && scan->view->not_before_ns > p->current.since_ns) {
+    if (p->current.graph != NULL && last_seq >= p->current.since_seq) {
         return p;
     }
     pthread_rwlock_unlock(&p->lock);

@@ -7,6 +7,7 @@
  * repeated with those results. */
 #include "storage/index/text.h"
 #include "storage/index/vector_internal.h"
+#include "storage/scan/path_stats.h"
 #include "storage/scan/tiers.h"
 
 #include <stdlib.h>
@@ -23,7 +24,8 @@ struct search {
     struct kl_table *table;
     struct kl_slice user;
     uint32_t index;
-    int64_t *seqs; /* _seq values of the rows that the index search found; owned by this source */
+    struct kl__partition committed; /* the partition at the snapshot, without the changes of the transaction */
+    int64_t *seqs;                  /* _seq values of the rows that the index search found; owned by this source */
     struct kl__found found;
     /* returns the rows that the index search found, and then the rows that are not indexed yet */
     struct kl_source *rows;
@@ -173,14 +175,15 @@ static size_t limit_of(const struct kl_access_nearest *nearest, struct kl_eval *
 static enum kl_rc search_graph(
     struct search *s, const struct kl_scan *scan, struct kl__graph_query *q, struct tester *j) {
     int64_t watermark;
-    struct kl__vector_part *p = kl__vector_acquire(s->engine, kl_table_index(scan->table, s->index), scan);
+    struct kl__vector_part *p = kl__vector_acquire(&s->committed, s->index);
     if (p == NULL) {
         return KL_E_DECLINED;
     }
     j->until_ns = kl_clock_mono_ns() + HOLD_NS;
     j->found = j->dead = 0;
     enum kl_rc rc = kl__graph_find(kl__vector_graph(p, &watermark), q, s->seqs);
-    kl__vector_release(p, j->found, j->dead);
+    /* Rows that the transaction has replaced may return, so they must not cause a rebuild. */
+    kl__vector_release(p, j->found, scan->batch == NULL ? j->dead : 0);
     rc = j->rc != KL_OK ? j->rc : rc;
     s->found = rc == KL_OK ? (struct kl__found){s->seqs, q->limit, watermark} : (struct kl__found){0};
     return rc;
@@ -245,17 +248,20 @@ static enum kl_rc find_candidates(struct search *s, const struct kl_scan *scan, 
     kl_map_deinit(&j.known);
     free(j.deferred);
     KL_TRY(rc);
-    const struct kl__partition p = kl__partition_of(s->engine, scan);
-    s->is_tail_long = kl__is_tail_long(&p, s->found.upto, TAIL_ROWS);
+    s->is_tail_long = kl__is_tail_long(&s->committed, s->found.upto, TAIL_ROWS);
     return nearest->search != NULL ? add_text_matches(s, scan, nearest->search, ev, err) : KL_OK;
 }
 
-enum kl_rc kl__vector_search(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_nearest *nearest,
-    struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
+enum kl_rc kl__vector_search(struct kl_engine *e, const struct kl__vector_read *read, struct kl_eval *ev,
+    struct kl_source **ret, struct kl_err *err) {
+    const struct kl_scan *scan = read->scan;
+    const struct kl_access_nearest *nearest = read->path->nearest;
     const struct kl_index *ix = kl_table_index(scan->table, nearest->index_id);
-    if (scan->view == NULL || scan->batch != NULL || scan->nonblocking || scan->limit_reads || ix == NULL) {
-        /* Fall back to a scan; in particular, a transaction has its own snapshot and uncommitted rows. */
+    if (ix == NULL) {
         return KL_E_DECLINED;
+    }
+    if (read->snap == NULL || scan->nonblocking || scan->limit_reads) {
+        return kl__vector_has_graph(e, scan->table, ix->id, scan->user) ? KL_E_COSTLY : KL_E_DECLINED;
     }
     if (scan->after_seq > 0) {
         /* DuckDB reads the archived rows directly from their files, so the vector graph is not used. That only happens
@@ -270,10 +276,15 @@ enum kl_rc kl__vector_search(struct kl_engine *e, const struct kl_scan *scan, co
     s->table = scan->table;
     s->user = scan->user;
     s->index = ix->id;
+    s->committed = kl__partition_of(e, scan);
+    s->committed.batch = NULL;
+    s->committed.snap = read->snap;
+
     enum kl_rc rc = find_candidates(s, scan, nearest, ev, err);
     if (rc == KL_OK || rc == KL_E_DECLINED) {
         /* if the graph cannot serve the search, the whole partition is read as unindexed rows */
         s->found = rc == KL_OK ? s->found : (struct kl__found){0};
+        kl__record_search(scan, read->path, s->found.upto > 0);
         rc = kl__scan_found(e, scan, &s->found, &s->rows, err);
     }
     if (rc != KL_OK) {

@@ -25,7 +25,7 @@ void kl__finder_free(struct kl__finder *f) {
 enum kl_rc kl__finder_new(
     struct kl_engine *e, const struct kl_scan *scan, struct kl__finder **ret, struct kl_err *err) {
     struct kl__finder *f = kl_xcalloc(1, sizeof(*f) + scan->n_slots * sizeof(int16_t));
-    KL_ASSERT(scan->snap != NULL && scan->batch == NULL);
+    KL_ASSERT((scan->snap != NULL) != (scan->batch != NULL));
     kl__row_source_init(&f->base, scan, scan->table, f->slots);
     kl__fetch_init(&f->fetch, e, scan);
     enum kl_rc rc = kl__fetch_open(&f->fetch, scan, err);

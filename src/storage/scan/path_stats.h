@@ -27,4 +27,12 @@ static inline void kl__record_path_stats(const struct kl_scan *scan, const struc
     }
 }
 
+/* Records whether a planned text or vector search used its index, or read the whole partition. */
+static inline void kl__record_search(const struct kl_scan *scan, const struct kl_access_path *path, bool used_index) {
+    if (path->search != NULL || path->nearest != NULL) {
+        kl__record_path_stats(
+            scan, &(struct kl_path_stats){.path = path, .chosen = used_index ? path : NULL, .times = 1});
+    }
+}
+
 #endif

@@ -16,11 +16,9 @@
 /* The snapshot that a statement reads outside a transaction. */
 struct kl__read_view {
     struct kl_snapshot *snap;
-    int64_t not_before_ns; /* value of kl_clock_mono_ns just before the snapshot was taken */
 };
-/* Takes a snapshot of the store and records the time. The caller releases ret->snap. */
+/* Takes a snapshot of the store. The caller releases ret->snap. */
 static inline void kl__read_view_take(struct kl_store *store, struct kl__read_view *ret) {
-    ret->not_before_ns = kl_clock_mono_ns();
     ret->snap = kl_snapshot_take(store);
 }
 struct kl_scan {

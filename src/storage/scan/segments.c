@@ -165,7 +165,7 @@ static enum kl_rc read_block(const struct kl__partition *p, const struct kl_segm
 
 enum kl_rc kl__segment_block(const struct kl__partition *p, const struct kl_segment *s, size_t group,
     struct kl_block **ret, struct kl_err *err) {
-    bool may_block = p->batch == NULL ? !p->nonblocking : kl__writer_may_wait(kl__writer_current());
+    bool may_block = !p->nonblocking && (p->batch == NULL || kl__writer_may_wait(kl__writer_current()));
     if (may_block && p->scanned != NULL) {
         kl_map_put(&p->scanned->files, kl_slice_str(s->path), p->scanned);
     }

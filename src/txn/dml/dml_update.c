@@ -8,6 +8,7 @@
 #include "sql/exec/routine.h"
 #include "sql/expr/node.h"
 #include "storage/history/history.h"
+#include "storage/index/text.h"
 #include "storage/quota/quota.h"
 #include "storage/scan/tiers.h"
 #include "storage/shard/standing_ops.h"
@@ -176,7 +177,8 @@ static enum kl_rc collect_stored(struct kl__dml *d, struct kl_val *row, struct m
         .bypass_policies = p->policy_filter == NULL,
         .policy_state = d->policy_state,
     };
-    KL_TRY(kl__open_path(d->writer->engine, &scan, &p->access, &d->ev, NULL, &src, d->err));
+    KL_TRY(p->access.search != NULL ? kl__text_open(d->writer->engine, &scan, &p->access, &d->ev, &src, d->err)
+                                    : kl__open_path(d->writer->engine, &scan, &p->access, &d->ev, NULL, &src, d->err));
     enum kl_rc rc = collect_seqs(d, src, row, m);
     src->close(src);
     for (struct match *x = m->first; rc == KL_OK && x != NULL; x = x->next) {
