@@ -1,18 +1,22 @@
 // Benchmarks text search on 100,000 messages of twenty words with a text index, compared with the same rows in
 // PostgreSQL with a GIN index on to_tsvector. It searches for a rare word, and for the newest messages with two
-// frequent words. Then it measures INSERT with and without the index.
+// frequent words. Then it measures INSERT with and without the index. Before that, it compares the CPU time of
+// searches over the PostgreSQL protocol.
 //
 //   make bench NAME=search
 //
 // KL_BENCH_SECONDS (5) is the duration of each measurement.
+import assert from 'node:assert/strict';
 import { execFile, execFileSync } from 'node:child_process';
-import { writeFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { loadavg } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { Postgres, pgBin } from '../../tests/it/lib/pg.js';
 import { eventually } from '../../tests/it/lib/random.js';
 import { Server, build, makeTempDir } from '../../tests/it/lib/server.js';
+import { Wire, bind, execute, parse, sync } from '../../tests/it/lib/wire.js';
+import { startPeer } from '../lib/pgbench.js';
 
 const seconds = Number(process.env.KL_BENCH_SECONDS ?? 5);
 const messages = 100_000;
@@ -56,7 +60,60 @@ function pgbench(pg: Postgres, script: string): number {
   return 1000 * Number(/latency average = ([\d.]+) ms/.exec(text)![1]);
 }
 
+/** Compares the CPU time per search of 20,000 rows with a GIN expression index. Both servers are durable and use TCP. */
+async function compareCpu(): Promise<void> {
+  const [server, { peer, port }] = await Promise.all([Server.start(), startPeer()]);
+  await server.createUser('postgres', 'dba');
+  const [ours, theirs] = await Promise.all([server, { port }].map((to) => Wire.connect(to, { user: 'postgres' })));
+  const search = (words: string) =>
+    `SELECT id, body FROM notes WHERE to_tsvector('english', body) @@ plainto_tsquery('english', ${words})`;
+  const rows = Array.from({ length: 20_000 }, (_, i) => `('${body(i)}')`);
+  for (const db of [ours, theirs]) {
+    await db.rows('CREATE TABLE notes (id BIGSERIAL PRIMARY KEY, body TEXT)');
+    for (let i = 0; i < rows.length; i += 5000) {
+      await db.rows(`INSERT INTO notes (body) VALUES ${rows.slice(i, i + 5000)}`);
+    }
+    await db.rows(`CREATE INDEX ON notes USING gin (to_tsvector('english', body))`);
+    await db.exec(parse(search('$1'), 'search'), parse('INSERT INTO notes (body) VALUES ($1)', 'insert'), sync);
+  }
+  await theirs.rows('VACUUM ANALYZE notes');
+  await eventually(async () => {
+    assert.match(String(await ours.rows(`EXPLAIN ANALYZE ${search(`'absent'`)}`)), /Rows read: 0/);
+  }, 120_000);
+
+  const run = async (db: Wire, name: string, value: string) =>
+    assert.match((await db.exec(bind([value], name), execute(), sync)).at(-2)!, /^C /);
+  const workloads: Record<string, (db: Wire, i: number) => Promise<unknown>> = {
+    'a search with a literal': (db, i) => db.rows(search(`'${rareWord(i)}'`)),
+    'a prepared search': (db, i) => run(db, 'search', rareWord(i)),
+    'BEGIN, INSERT, a search and COMMIT': async (db, i) => {
+      await db.rows('BEGIN');
+      await run(db, 'insert', body(i));
+      await run(db, 'search', rareWord(i));
+      await db.rows('COMMIT');
+    },
+  };
+
+  // PostgreSQL's figure omits its background processes.
+  const backend = `/proc/${await theirs.value('SELECT pg_backend_pid()')}/schedstat`;
+  for (const [name, work] of Object.entries(workloads)) {
+    const measure = async (db: Wire, cpuNs: () => number) => {
+      const [count, start] = [400 * seconds, cpuNs()];
+      for (let i = 0; i < count; i++) await work(db, i);
+      return (cpuNs() - start) / 1000 / count;
+    };
+    const us = await measure(ours, () => server.threadCpuNs());
+    const peerUs = await measure(theirs, () => parseInt(readFileSync(backend, 'utf8'), 10));
+    show(
+      `CPU time: ${name}`,
+      `${us.toFixed(0)} us, PostgreSQL ${peerUs.toFixed(0)} us, ratio ${(us / peerUs).toFixed(2)}`,
+    );
+  }
+  await Promise.all([server.stop(), peer.stop()]);
+}
+
 console.log(`load average before the run: ${loadavg()[0]!.toFixed(1)}`);
+await compareCpu();
 const [server, pg] = await Promise.all([Server.start(), Postgres.start()]);
 writeFileSync(token, server.rootToken());
 const [root, peer] = [server.root(), await pg.connect()];
