@@ -35,7 +35,8 @@
 /* WORD and WRITTEN are the key bytes that mark an index entry as a word's postings or as a written form's stem. */
 #define WORD 1
 #define WRITTEN 2
-#define TAIL_ROWS 256 /* a search that finds this many unindexed rows starts a task that indexes them */
+#define TAIL_ROWS 256      /* a search that finds this many unindexed rows starts a task that indexes them */
+#define TASK_COST_ROWS 512 /* an indexing task costs about as much as scanning this many rows */
 #define BLOCK_BYTES 4096
 #define ROWS_MAX 50000 /* maximum rows that one step of an indexing task adds */
 #define WORDS_MAX ((size_t)48 << 20)
@@ -705,6 +706,14 @@ static enum kl_rc find_candidates(struct lookup *l, const struct kl_access_searc
     return kl_text_candidates(q, find_word, l, ev->arena, ret, ret_any, err);
 }
 
+/* Decides whether a search starts an indexing task. A short tail is also worth indexing if it is scanned often. The
+ * probability is proportional to its length, so tasks cost about as much as these scans, without a counter for each
+ * partition. A small partition gets no entries at all. */
+static bool needs_extension(const struct kl__partition *p, int64_t upto) {
+    size_t rows = upto > 0 ? 1 + kl_random_below(TASK_COST_ROWS) : TAIL_ROWS;
+    return kl__is_tail_long(p, upto, KL_MIN(rows, (size_t)TAIL_ROWS));
+}
+
 enum kl_rc kl__text_find(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_search *search,
     struct kl_eval *ev, struct kl__found *ret, struct kl_err *err) {
     bool is_on_writer = scan->batch != NULL && !kl__writer_may_wait(kl__writer_current());
@@ -724,7 +733,7 @@ enum kl_rc kl__text_find(struct kl_engine *e, const struct kl_scan *scan, const 
 
     /* Only committed rows can be indexed, so the batch is left out. */
     const struct kl__partition p = {.engine = e, .table = scan->table, .scope = l.partition.scope, .snap = scan->snap};
-    if (kl__is_tail_long(&p, l.upto, TAIL_ROWS)) {
+    if (needs_extension(&p, l.upto)) {
         if (e->follows) {
             request_extension(e, scan->table, p.scope.user, l.index);
         } else {

@@ -145,3 +145,8 @@ test('a snapshot keeps the rows that were deleted before the indexes reached the
   assert.match(await analyze(NEAREST), /Not chosen: vector index/);
   await admin.rows('COMMIT');
 });
+
+test('repeated searches index a short tail', async () => {
+  await admin.rows(insert(6001, 6200));
+  await eventually(async () => assertIndexed(await analyze(WORDS)));
+});
