@@ -1,6 +1,6 @@
 // Compares the variants of a workload in alternation. KL_BENCH_ROUNDS (5) is the number of rounds.
 const rounds = Number(process.env.KL_BENCH_ROUNDS ?? 5);
-const median = (values: number[]) => values.toSorted((a, b) => a - b)[values.length >> 1]!;
+export const median = (values: number[]) => values.toSorted((a, b) => a - b)[values.length >> 1]!;
 
 /** Runs each variant, which returns microseconds, and prints its median and the ratio to the first variant. */
 export async function compare(title: string, parts: Record<string, () => Promise<number>>): Promise<void> {

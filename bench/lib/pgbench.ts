@@ -20,11 +20,17 @@ export const pgbenchTables = (scale: number) => [
   ),
 ];
 
+export interface Load {
+  clients: number;
+  seconds: number;
+}
+
 /** Returns the transactions per second of the script that the option `script` selects. Throws if any of them fails. */
 export async function pgbench(
   port: number,
   script: string,
-  { clients, seconds }: { clients: number; seconds: number },
+  { clients, seconds }: Load,
+  user = 'postgres',
 ): Promise<number> {
   const { stdout } = await promisify(execFile)(
     `${pgBin}/pgbench`,
@@ -44,7 +50,7 @@ export async function pgbench(
       '-p',
       `${port}`,
       '-U',
-      'postgres',
+      user,
       'postgres',
     ],
     { env: { PGPASSWORD: PASSWORD, PGSSLMODE: 'disable' } },

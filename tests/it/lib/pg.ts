@@ -1,7 +1,7 @@
 // Runs PostgreSQL as a reference for comparisons: a private instance of version 15 in a temporary directory.
 // The client connects over a Unix socket and uses only the simple query protocol.
 import { execFileSync, spawn, spawnSync, type ChildProcess } from 'node:child_process';
-import { chownSync, existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { chownSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { createConnection, type Socket } from 'node:net';
 import { join } from 'node:path';
 import { sleep } from './random.js';
@@ -206,6 +206,23 @@ export class Postgres {
     instances.add(instance);
     await instance.ready();
     return instance;
+  }
+
+  // Returns the processor time of the postmaster and its children, including those that have exited, in milliseconds.
+  cpuMs(): number {
+    const pid = `${this.child.pid}`;
+    let ticks = 0;
+    for (const other of readdirSync('/proc').filter((name) => /^\d+$/.test(name))) {
+      try {
+        const fields = readFileSync(`/proc/${other}/stat`, 'utf8')
+          .replace(/^.*\) /, '')
+          .split(' ');
+        if (other === pid || fields[1] === pid) ticks += fields.slice(11, 15).reduce((sum, n) => sum + Number(n), 0);
+      } catch {
+        // The process has just exited.
+      }
+    }
+    return ticks * 10;
   }
 
   private async ready(): Promise<void> {

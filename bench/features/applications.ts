@@ -1,0 +1,60 @@
+// Runs pgbench, sysbench and a chat transaction against KalamDB and PostgreSQL, with 32 clients and with one.
+//
+//   make bench NAME=applications [ARGS='tpcb-like chat-user']
+//
+// The servers alternate for KL_BENCH_ROUNDS (3) rounds of KL_BENCH_SECONDS (5).
+import assert from 'node:assert/strict';
+import { mkdirSync, writeFileSync } from 'node:fs';
+import { availableParallelism } from 'node:os';
+import { dirname } from 'node:path';
+import {
+  APPLICATIONS_OUTPUT,
+  type ApplicationResults,
+  applicationsTable,
+  type Measurement,
+} from '../../scripts/docs/benchmark_applications.js';
+import { startKalamDB, startPostgres, WORKLOADS } from '../lib/applications.js';
+import { median } from '../lib/compare.js';
+
+const CLIENTS = 32;
+const rounds = Number(process.env.KL_BENCH_ROUNDS ?? 3);
+const seconds = Number(process.env.KL_BENCH_SECONDS ?? 5);
+const names = process.argv.length > 2 ? process.argv.slice(2) : Object.keys(WORKLOADS);
+const date = new Date().toISOString().slice(0, 10);
+const data: ApplicationResults = { date, cores: availableParallelism(), rounds, seconds, results: [] };
+
+for (const name of names) {
+  const workload = WORKLOADS[name];
+  assert.ok(workload, `unknown workload "${name}": the names are ${Object.keys(WORKLOADS).join(', ')}`);
+  console.error(`measuring ${name}`);
+  const targets = await Promise.all([startKalamDB(workload), startPostgres(workload)]);
+  for (const target of targets) await workload.run(target, { clients: CLIENTS, seconds }); // warms up the caches
+
+  for (const clients of [CLIENTS, 1]) {
+    const measured = targets.map((): Measurement[] => []);
+    for (let round = 0; round < rounds; round++) {
+      for (const [i, target] of targets.entries()) {
+        const before = target.server.cpuMs();
+        const rate = await workload.run(target, { clients, seconds });
+        measured[i]!.push({ per_second: rate, cpu_us: ((target.server.cpuMs() - before) * 1000) / (rate * seconds) });
+      }
+    }
+    const [kalamdb, postgresql] = measured.map((all) => ({
+      per_second: Math.round(median(all.map((m) => m.per_second))),
+      cpu_us: Math.round(median(all.map((m) => m.cpu_us))),
+    }));
+    const target = clients === CLIENTS ? workload.target : undefined;
+    data.results.push({ title: workload.title, clients, target, kalamdb: kalamdb!, postgresql: postgresql! });
+  }
+
+  for (const target of targets) {
+    const [row] = await target.admin.rows(workload.invariant(target));
+    assert.equal(row![0], row![1], `${name} has left inconsistent rows`);
+    target.admin.close();
+    await target.server.stop();
+  }
+}
+
+mkdirSync(dirname(APPLICATIONS_OUTPUT), { recursive: true });
+writeFileSync(APPLICATIONS_OUTPUT, `${JSON.stringify(data, null, 2)}\n`);
+console.log(applicationsTable(data));
