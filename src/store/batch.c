@@ -44,6 +44,7 @@ struct kl_batch {
     struct kl_bulk *bulk; /* large commit (bulk.c) whose table files are ingested with this batch, or NULL; borrowed */
     size_t bulk_op;       /* index of the operation that writes the commit record of `bulk` */
     size_t range_op;      /* 1 + index of the first range deletion, or 0; can be stale after a rollback */
+    unsigned families;    /* bitmap of the column families of the operations, including rolled back ones */
 };
 
 static void start(struct kl_batch *b) {
@@ -73,6 +74,7 @@ struct kl_batch *kl_batch_copy(const struct kl_batch *b) {
     c->len = b->len;
     c->n_ops = b->n_ops;
     c->range_op = b->range_op;
+    c->families = b->families;
     return c;
 }
 
@@ -174,6 +176,7 @@ static struct kl_batch__op *add(struct kl_batch *b, enum kl_cf cf, struct kl_sli
     }
     b->len = (size_t)(p - b->rep);
     b->n_ops++;
+    b->families |= 1u << cf;
     return op;
 }
 
@@ -298,6 +301,7 @@ static void truncate_batch(struct kl_batch *b, size_t n_ops, size_t len) {
 
 void kl_batch_clear(struct kl_batch *b) {
     b->n_saves = 0;
+    b->families = 0;
     if (b->cap <= KEEP_BYTES && b->n_heads <= KEEP_OPS) {
         truncate_batch(b, 0, KL_BATCH__HEADER);
         return;
@@ -422,6 +426,19 @@ struct kl_slice kl_batch__value(const struct kl_batch *b, const struct kl_batch_
 }
 
 bool kl_batch_has(struct kl_batch *b, enum kl_cf cf, struct kl_slice key) { return find(b, cf, key) != NULL; }
+
+bool kl_batch__has_prefix(const struct kl_batch *b, enum kl_cf cf, struct kl_slice prefix) {
+    for (size_t i = b->families >> cf & 1 ? b->n_ops : 0; i-- > 0;) {
+        if (b->ops[i].cf == cf && kl_slice_starts_with(kl_batch__key(b, &b->ops[i]), prefix)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+struct kl_snapshot *kl_batch__snapshot(const struct kl_batch *b) {
+    return b->snap;
+}
 
 enum kl_rc kl_batch_get(
     struct kl_batch *b, enum kl_cf cf, struct kl_slice key, struct kl_buf *out, struct kl_err *err) {

@@ -71,6 +71,7 @@ struct kl_store {
     pthread_mutex_t before_lock;
     struct kl_snapshot *before; /* snapshot taken just before the large commit in progress; protected by before_lock */
     _Atomic uint64_t keys_visited; /* see counters.h */
+    struct kl_store__recent *recent;
 };
 
 /* A reference-counted RocksDB snapshot. It includes read options that are bound to the snapshot, so that a point read
@@ -79,7 +80,26 @@ struct kl_snapshot {
     const rocksdb_snapshot_t *snap;
     rocksdb_readoptions_t *read;
     _Atomic uint32_t refs;
+    uint64_t commit;   /* the snapshot contains all commits up to this number (recent.h) */
+    uint64_t position; /* it contains no operation after this position */
 };
+
+/* ---- recent.c ---- */
+/* Creates the record of recent commits, which the caller frees with kl_store__recent_free. */
+struct kl_store__recent *kl_store__recent_new(void);
+/* Frees the record. No commit may be in progress. */
+void kl_store__recent_free(struct kl_store__recent *r);
+/* A commit in progress. */
+struct kl_store__commit {
+    struct kl_store__commit *next;
+    uint64_t number, position;
+};
+/* Records what the batches change, before they are written. *c must stay valid until kl_store__commit_end. */
+void kl_store__commit_begin(struct kl_store *s, struct kl_batch *const *batches, size_t n, struct kl_store__commit *c);
+/* Records that the commit is visible, or has failed. */
+void kl_store__commit_end(struct kl_store *s, struct kl_store__commit *c, bool has_succeeded);
+/* Returns a number such that all commits up to it have finished. */
+uint64_t kl_store__finished_commit(const struct kl_store *s);
 
 /* ---- reading the latest state (latest.c) ---- */
 /* State of one read of the latest data. The read must be retried if kl_store__latest_end reports that a large commit
@@ -246,6 +266,10 @@ struct kl_slice kl_batch__value(const struct kl_batch *b, const struct kl_batch_
 #define KL_BATCH__HEADER 12
 /* Returns the batch serialized in RocksDB's format. The bytes are valid until the batch changes. */
 struct kl_slice kl_batch__rep(struct kl_batch *b);
+/* Returns the snapshot that reads through the batch use, or NULL for the latest state. */
+struct kl_snapshot *kl_batch__snapshot(const struct kl_batch *b);
+/* Returns true if the key of an operation in this column family starts with the prefix. */
+bool kl_batch__has_prefix(const struct kl_batch *b, enum kl_cf cf, struct kl_slice prefix);
 /* Returns true if the batch contains a range deletion. */
 bool kl_batch__has_range(const struct kl_batch *b);
 /* Appends a copy of an operation of `from`, replacing provisional _seq values with final ones from `seqs`. The

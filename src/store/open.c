@@ -110,6 +110,7 @@ enum kl_rc kl_store_open(const struct kl_store_options *options, struct kl_store
         s->bulk_ops = options->bulk_ops > 0 ? options->bulk_ops : DEFAULT_BULK_OPS;
     }
     pthread_mutex_init(&s->before_lock, NULL);
+    s->recent = kl_store__recent_new();
     pthread_mutex_init(&s->keys_lock, NULL);
     pthread_mutex_init(&s->retained_lock, NULL);
     init_commit_lock(&s->commits);
@@ -187,6 +188,7 @@ void kl_store_close(struct kl_store *s) {
     kl_keyset_free(s->keys);
     pthread_rwlock_destroy(&s->commits);
     pthread_mutex_destroy(&s->before_lock);
+    kl_store__recent_free(s->recent);
     pthread_mutex_destroy(&s->keys_lock);
     pthread_mutex_destroy(&s->retained_lock);
     free(s->retained);

@@ -221,6 +221,9 @@ enum kl_rc kl_store_commit(
     for (size_t i = 0; i < n; i++) {
         large |= kl_batch__bulk(batches[i]) != NULL;
     }
+
+    struct kl_store__commit recorded;
+    kl_store__commit_begin(s, batches, n, &recorded);
     enum kl_rc rc;
     if (large) {
         rc = commit_bulks(s, batches, n, err);
@@ -229,6 +232,8 @@ enum kl_rc kl_store_commit(
         rc = commit(s, batches, n, sync, err);
         pthread_rwlock_unlock(&s->commits);
     }
+    kl_store__commit_end(s, &recorded, rc == KL_OK);
+
     if (rc != KL_OK && rc != KL_E_DISK_FULL) {
         mark_failed(s);
     }

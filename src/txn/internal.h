@@ -5,6 +5,7 @@
 #include "storage/archive/archive.h"
 #include "storage/scan/tiers.h"
 #include "storage/shard/watch.h"
+#include "store/recent.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/footprint.h"
 #include "txn/txn.h"
@@ -17,12 +18,13 @@ struct kl__txn_partition {
     struct kl_scope scope;
     /* user for whom the partition was first opened; for a SHARED table, `scope` does not identify a user */
     struct kl_slice user;
-    int64_t seen;      /* newest _seq at the last validation; rows above it were written later by other transactions */
-    int64_t watermark; /* rows up to this _seq had been archived at the last validation */
-    int64_t horizon;   /* highest _seq up to which tombstones may have been purged, as of the last validation */
-    bool read;         /* true if the whole partition is in the read set */
-    bool written;      /* true if a completed statement has changed rows in the partition */
-    bool locked;       /* true if the transaction has locked rows of the partition without changing them */
+    int64_t seen;       /* newest _seq at the last validation; rows above it were written later by other transactions */
+    int64_t watermark;  /* rows up to this _seq had been archived at the last validation */
+    int64_t horizon;    /* highest _seq up to which tombstones may have been purged, as of the last validation */
+    bool read;          /* true if the whole partition is in the read set */
+    bool written;       /* true if a completed statement has changed rows in the partition */
+    bool locked;        /* true if the transaction has locked rows of the partition without changing them */
+    bool is_key_shared; /* true if it has locked one FOR KEY SHARE, which also covers the row's later versions */
     /* `seen`, `horizon` and the time of the snapshot when the transaction first used the partition */
     int64_t first_seen, first_horizon, first_ms;
     bool used;         /* true if a statement has completed since the partition's rows were first used */
@@ -53,6 +55,7 @@ struct kl__seq_set {
 
 /* A row version that a transaction has locked but not replaced. */
 struct kl__locked_row {
+    const struct kl__txn_partition *partition;
     int64_t seq, origin_seq;
     bool is_key_share; /* true if only a deletion of the row is a conflict */
 };
@@ -67,8 +70,9 @@ struct kl__workspace {
     /* the engine's first_id when the transaction began; that value changes with each new leadership */
     int64_t first_id;
     struct kl__txn_watch *watches;
-    bool reads_all_users; /* the read set includes the rows of all users, which cannot be validated */
-    int64_t validated_ms; /* wall-clock time of the last validation */
+    bool reads_all_users;      /* the read set includes the rows of all users, which cannot be validated */
+    int64_t validated_ms;      /* wall-clock time of the last validation */
+    uint64_t validated_commit; /* no commit up to this number (store/recent.h) remains to be validated */
     struct kl__writer writer;
     /* private copies of the shards, which hold the transaction's changes; writer.n_own of them are in use */
     struct kl__shard *shards;
@@ -144,6 +148,17 @@ enum kl_rc kl__txn_validate(struct kl__workspace *ws, struct kl_snapshot *snap, 
 enum kl_rc kl__txn_validate_migration(const struct kl__workspace *ws, struct kl_err *err);
 /* Records the row versions that the transaction has replaced or locked so far, for use in later validations. */
 void kl__txn_note_replaced(struct kl__workspace *ws);
+
+/* ---- screen.c ---- */
+/* The state of one validation's calls of kl__txn_may_conflict. It starts zeroed. */
+struct kl__screen {
+    const struct kl_batch *checked; /* the latest private batch whose keys were looked up */
+    bool overlaps;                  /* true if one of them may have changed */
+};
+/* Returns false if none of the changes `recent` can conflict with what the transaction has done in the partition. Reads
+ * only memory. */
+bool kl__txn_may_conflict(
+    struct kl__workspace *ws, const struct kl__txn_partition *p, const struct kl_recent *recent, struct kl__screen *s);
 
 /* ---- locked_rows.c ---- */
 /* Makes the transaction depend on a row version that it has locked. This is the private writer's record_locked_row

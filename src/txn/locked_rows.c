@@ -8,14 +8,16 @@ enum kl_rc kl__txn_record_locked_row(struct kl__writer *w, struct kl_table *t, s
         return KL_OK; /* a row that the transaction wrote itself is already validated as a write */
     }
     KL_TRY(kl__workspace_open(ws, t, user, err));
-    kl__txn_partition_of(ws, &(struct kl_change){.table = t, .user = user}, NULL)->locked = true;
+    struct kl__txn_partition *p = kl__txn_partition_of(ws, &(struct kl_change){.table = t, .user = user}, NULL);
+    p->locked = true;
+    p->is_key_shared |= mode == KL_LOCK_KEY_SHARE;
     /* The list and the sets that are built from it have no memory limit, so their size is charged to the arena. */
     if (kl_arena_alloc(&w->drain, 4 * sizeof(*ws->locked_rows)) == NULL) {
         return kl_fail(err, KL_E_TOO_LARGE, "the transaction exceeds its memory limit, because it locks too many rows");
     }
     KL_GROW(ws->locked_rows, ws->cap_locked_rows, ws->n_locked_rows + 1);
     ws->locked_rows[ws->n_locked_rows++] =
-        (struct kl__locked_row){head->seq, head->origin_seq, mode == KL_LOCK_KEY_SHARE};
+        (struct kl__locked_row){p, head->seq, head->origin_seq, mode == KL_LOCK_KEY_SHARE};
     return KL_OK;
 }
 

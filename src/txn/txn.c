@@ -126,6 +126,7 @@ enum kl_rc kl__workspace_begin(struct kl__workspace *ws, struct kl_err *err) {
         return rc;
     }
     ws->snap = snap;
+    ws->validated_commit = kl_snapshot_commit(snap);
     ws->snap_ns = kl_clock_mono_ns();
     ws->writer.cat_is_ahead = kl_cat_version(ws->own != NULL ? kl_catalog_base(ws->own) : ws->cat) != version;
     ws->validated_ms = first ? kl_clock_wall_ms() : ws->validated_ms;

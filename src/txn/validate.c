@@ -13,9 +13,12 @@
  *   a row of a table that a policy has read                                if the policy can tell (policy_reads.c)
  *   a tombstone horizon beyond the last validation                         always, as deletions may have been missed
  *
+ * Usually screen.c proves from memory that no rule can apply, and the rows are not read.
+ *
  * tests/unit/engine/test_workspace.c has a case for each rule, which fails if that rule is removed. */
 #include "txn/validate.h"
 
+#include "base/self_check.h"
 #include "txn/internal.h"
 
 #include <stdlib.h>
@@ -103,6 +106,7 @@ struct validation {
     struct kl_batch *own; /* the transaction's private batch for the partition's shard */
     struct kl_arena scratch;
     struct kl_buf tmp;
+    struct kl__screen screen;
     size_t n;
     bool changed; /* true if any of the transaction's partitions may have been written since the last validation */
 };
@@ -242,16 +246,53 @@ static enum kl_rc validate_rows(
     return KL_OK;
 }
 
+/* Returns the changes in a shard that remain to be validated. */
+static struct kl_recent changes_in(const struct kl__workspace *ws, uint16_t shard, const struct kl_snapshot *snap) {
+    return (struct kl_recent){.store = ws->engine->options.store,
+        .after = ws->validated_commit,
+        .pending = snap == NULL ? kl__shard(ws->engine, shard)->batch : NULL};
+}
+
+/* Advances p->seen past rows that cannot conflict. The writer thread leaves it, as it does ws->validated_commit. */
+static enum kl_rc skip_rows(
+    struct validation *l, struct kl__txn_partition *p, const struct kl__partition *now, struct kl_err *err) {
+    if (kl_self_checks) {
+        struct kl__txn_partition copy = *p;
+        size_t n = l->n;
+        l->partition = &copy;
+        enum kl_rc rc = validate_rows(l, &copy, now, err);
+        if (rc == KL_OK && !p->unique_in_doubt) {
+            rc = kl__txn_validate_unique_parents(&copy, now, err);
+        }
+        KL_ASSERT(rc != KL_E_CONFLICT);
+        l->partition = p;
+        l->n = n;
+        KL_TRY(rc);
+    }
+
+    int64_t newest = 0;
+    if (now->snap != NULL) {
+        KL_TRY(kl__newest_seq(now, &newest, err));
+    }
+    p->seen = KL_MAX(p->seen, newest);
+    return KL_OK;
+}
+
 /* Validates everything that other transactions have done in the partition since the last validation. */
 static enum kl_rc validate_partition(
     struct validation *l, struct kl__txn_partition *p, struct kl_snapshot *snap, struct kl_err *err) {
     struct kl__partition now = kl__txn_partition(l->ws, p, snap);
-    now.batch = snap == NULL ? kl__shard(l->ws->engine, p->scope.shard)->batch : NULL;
+    const struct kl_recent recent = changes_in(l->ws, p->scope.shard, snap);
+    now.batch = recent.pending;
     l->own = kl__writer_shard(&l->ws->writer, p->scope.shard)->batch;
     int64_t horizon = kl__gc_horizon(l->ws->engine, p->table->id);
     l->partition = p;
     KL_TRY(validate_archived(l, p, &now, err));
-    KL_TRY(validate_rows(l, p, &now, err));
+    if (kl__txn_may_conflict(l->ws, p, &recent, &l->screen)) {
+        KL_TRY(validate_rows(l, p, &now, err));
+    } else {
+        KL_TRY(skip_rows(l, p, &now, err));
+    }
     KL_TRY(kl__txn_validate_unique_parents(p, &now, err));
     if (horizon != p->horizon && horizon > kl_snowflake_floor(l->ws->validated_ms - CLOCK_MS)) {
         return KL_E_CONFLICT;
@@ -282,6 +323,12 @@ static enum kl_rc validate_keys(struct validation *l, struct kl_snapshot *snap, 
         if (k->cf == KL_CF_PK && !l->changed) {
             continue;
         }
+        const struct kl_recent recent = changes_in(l->ws, k->shard, snap);
+        bool may_differ = kl_recent_has_key(&recent, k->cf, k->key);
+        if (!may_differ && !kl_self_checks) {
+            continue;
+        }
+
         enum kl_rc rc = snap == NULL ? kl_batch_get(kl__shard(e, k->shard)->batch, k->cf, k->key, &l->tmp, err)
                                      : kl_store_get(e->options.store, snap, k->cf, k->key, &stored, err);
         if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
@@ -294,6 +341,7 @@ static enum kl_rc validate_keys(struct validation *l, struct kl_snapshot *snap, 
             kl_pinned_release(&stored);
         }
         if (!same) {
+            KL_ASSERT(may_differ);
             return KL_E_CONFLICT;
         }
     }
@@ -440,6 +488,9 @@ enum kl_rc kl__txn_validate(struct kl__workspace *ws, struct kl_snapshot *snap, 
     kl_buf_deinit(&l.tmp);
     kl_arena_deinit(&l.scratch);
     ws->validated_ms = now_ms;
+    if (rc == KL_OK && snap != NULL && ws->snap == NULL) { /* otherwise statements may still read the older snapshot */
+        ws->validated_commit = kl_snapshot_commit(snap);
+    }
     *ret_new = l.n;
     return rc;
 }

@@ -2,6 +2,7 @@
 #include "storage/scan/replicas.h"
 #include "storage/scan/tiers.h"
 #include "storage/shard/owner_key.h"
+#include "store/recent.h"
 
 #include <stdlib.h>
 
@@ -50,10 +51,10 @@ enum kl_rc kl__segment_of(const struct kl__partition *p, struct kl_iter *it, str
 }
 
 enum kl_rc kl__watermark(const struct kl__partition *p, int64_t *ret, struct kl_err *err) {
-    struct kl_iter *it = kl__partition_iter(p, KL_CF_SEG);
-    kl_iter_seek_last(it);
-    *ret = kl_iter_valid(it) ? kl_key_row_seq(kl_iter_key(it)) : 0;
-    return kl_iter_end(it, KL_OK, err);
+    struct kl_key prefix;
+    kl_key_partition(&prefix, &p->scope, p->table->id);
+    const struct kl_iter_options o = {.cf = KL_CF_SEG, .prefix = kl_key_view(&prefix), .snap = p->snap};
+    return kl_store_last_seq(p->engine->options.store, p->batch, &o, ret, err);
 }
 
 enum kl_rc kl__segment_at(

@@ -1,5 +1,6 @@
 /* Inspects the newest rows of a partition, to determine how far a text or vector index lags behind. */
 #include "storage/scan/tiers.h"
+#include "store/recent.h"
 
 enum kl_rc kl__newest_seq(const struct kl__partition *p, int64_t *ret, struct kl_err *err) {
     struct kl_key prefix, from;
@@ -11,10 +12,10 @@ enum kl_rc kl__newest_seq(const struct kl__partition *p, int64_t *ret, struct kl
     kl_key_row(&from, &p->scope, p->table->id, *ret);
     struct kl_iter_options o = {
         .cf = KL_CF_ROW, .prefix = kl_key_view(&prefix), .from = kl_key_view(&from), .snap = p->snap};
-    struct kl_iter *it = p->batch != NULL ? kl_batch_iter(p->batch, &o) : kl_iter_new(p->engine->options.store, &o);
-    kl_iter_seek_last(it);
-    *ret = kl_iter_valid(it) ? KL_MAX(*ret, kl_key_row_seq(kl_iter_key(it))) : *ret;
-    return kl_iter_end(it, KL_OK, err);
+    int64_t last;
+    KL_TRY(kl_store_last_seq(p->engine->options.store, p->batch, &o, &last, err));
+    *ret = KL_MAX(*ret, last);
+    return KL_OK;
 }
 
 bool kl__is_tail_long(const struct kl__partition *p, int64_t upto, size_t rows) {

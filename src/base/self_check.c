@@ -1,0 +1,4 @@
+/* Defines the flag of self_check.h. */
+#include "base/self_check.h"
+
+bool kl_self_checks;
