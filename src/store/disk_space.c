@@ -15,11 +15,15 @@
  * disk if that is less. Another process can still use up the space. In that case, RocksDB cannot finish its table
  * files, and rejects writes until it succeeds. It retries every five seconds.
  *
+ * While there is ample space, commits count their bytes, and measure the disk only every MEASURE_NS.
+ *
  * The functions can be called from any thread. */
 #include "store/internal.h"
 #include <sys/statvfs.h>
 
 #define SMALL_DISK_DIVISOR 8
+#define MEASURE_NS 100000000
+#define AMPLE_BYTES ((uint64_t)2 << 30) /* more than anything else can write within MEASURE_NS */
 /* time after which a stalled store is considered deadlocked; twice the interval at which RocksDB retries */
 #define DEADLOCK_NS ((int64_t)10 * 1000000000)
 
@@ -28,18 +32,22 @@ struct disk_space {
 };
 
 /* Returns the free disk space and the headroom that commits must leave unused, and updates s->is_low. A file system
- * that reports no size is never considered full. */
-static struct disk_space measure_disk(struct kl_store *s) {
+ * that reports no size is never considered full, unless a fault point simulates that. */
+static struct disk_space measure(struct kl_store *s, bool simulates_full) {
     struct statvfs fs;
     struct disk_space r = {.free = UINT64_MAX, .headroom = s->headroom_bytes};
     if (statvfs(s->path, &fs) == 0 && fs.f_blocks > 0) {
         r.free = (uint64_t)fs.f_bavail * fs.f_frsize;
         r.headroom = KL_MIN(r.headroom, (uint64_t)fs.f_blocks * fs.f_frsize / SMALL_DISK_DIVISOR);
     }
-    r.free = kl_fault("store.room") ? 0 : r.free;
+    r.free = simulates_full ? 0 : r.free;
     atomic_store_explicit(&s->is_low, r.free < 2 * r.headroom, memory_order_relaxed);
+    s->unmeasured_bytes = 0;
+    s->ample_until_ns = r.free >= AMPLE_BYTES + 3 * r.headroom ? kl_clock_mono_ns() + MEASURE_NS : 0;
     return r;
 }
+
+static struct disk_space measure_disk(struct kl_store *s) { return measure(s, kl_fault("store.room")); }
 
 static enum kl_rc fail_disk_full(const struct disk_space *r, uint64_t needed, struct kl_err *err) {
     kl_fail(err, KL_E_DISK_FULL, "the disk is full: %llu MiB are free, and this write needs %llu MiB",
@@ -50,7 +58,13 @@ static enum kl_rc fail_disk_full(const struct disk_space *r, uint64_t needed, st
 
 enum kl_rc kl_store_check_commit(struct kl_store *s, size_t bytes, struct kl_err *err) {
     KL_TRY(kl_store__check_not_failed(s, err));
-    struct disk_space r = measure_disk(s);
+    bool simulates_full = kl_fault("store.room");
+    uint64_t unmeasured = atomic_fetch_add(&s->unmeasured_bytes, bytes) + bytes;
+    if (unmeasured < s->headroom_bytes / 2 && kl_clock_mono_ns() < s->ample_until_ns && !simulates_full) {
+        return KL_OK;
+    }
+
+    struct disk_space r = measure(s, simulates_full);
     uint64_t needed = r.headroom + 2 * (uint64_t)bytes; /* the data is written twice: to the log and to a table file */
     return r.free < needed ? fail_disk_full(&r, needed, err) : KL_OK;
 }

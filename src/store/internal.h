@@ -31,9 +31,11 @@ struct kl_store {
     uint64_t headroom_bytes; /* free disk space that commits must leave unused; see disk_space.c */
     /* True if the file that reserves disk space for startup exists, or if the file system cannot allocate it. */
     atomic_bool has_reserve;
-    atomic_bool is_low;     /* free disk space was below twice headroom_bytes at the last check */
-    atomic_bool is_stalled; /* RocksDB rejected a write because it ran out of disk space for a table file */
-    atomic_bool failed;     /* a write has failed and the store is read-only; set by any thread, never cleared */
+    _Atomic int64_t ample_until_ns;    /* monotonic time until which commits need not measure the free space */
+    _Atomic uint64_t unmeasured_bytes; /* size of the commits since it was last measured */
+    atomic_bool is_low;                /* free disk space was below twice headroom_bytes at the last check */
+    atomic_bool is_stalled;            /* RocksDB rejected a write because it ran out of disk space for a table file */
+    atomic_bool failed; /* a write has failed and the store is read-only; set by any thread, never cleared */
     /* time since which a deadlock has been suspected, or 0; used only by kl_store_is_deadlocked */
     int64_t suspect_since_ns;
     _Atomic uint64_t deleted_bytes[KL_CF_COUNT]; /* bytes that were deleted but may still occupy disk space */
