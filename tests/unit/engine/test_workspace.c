@@ -7,6 +7,7 @@
 #include <stdint.h>
 #include <cmocka.h>
 
+#include "base/self_check.h"
 #include "query/ddl/ddl.h"
 #include "storage/archive/archive.h"
 #include "storage/scan/storages.h"
@@ -380,5 +381,6 @@ int main(void) {
         CASE(ddl_fails_after_leadership_change),
         CASE(failed_index_build_is_retried),
     };
+    kl_self_checks = true;
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
