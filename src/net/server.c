@@ -348,8 +348,10 @@ enum kl_rc kl_net_start(const struct kl_net_options *o, struct kl_net **ret, str
     n->requests = limiter(o->max_requests_per_ip_per_sec);
     n->auths = limiter(o->max_auth_per_ip_per_sec);
     n->signups = limiter(o->max_signups_per_ip_per_hour);
-    n->queries = limiter(o->max_queries_per_sec);
-    n->prepares = limiter(o->max_queries_per_sec);
+    n->backend_rates.queries = limiter(o->max_backend_queries_per_sec);
+    n->backend_rates.prepares = limiter(o->max_backend_queries_per_sec);
+    n->user_rates.queries = limiter(o->max_queries_per_sec);
+    n->user_rates.prepares = limiter(o->max_queries_per_sec);
     n->provisions = kl_pool_new(&(struct kl_pool_options){.name = "accounts", .threads = 8, .capacity = 4096});
     n->scraper = kl_pool_new(&(struct kl_pool_options){.name = "metrics", .threads = 1, .capacity = SCRAPES_MAX});
     enum kl_rc rc = parse_proxies(n, err);
@@ -531,8 +533,10 @@ void kl_net_free(struct kl_net *n) {
     kl_limiter_free(n->requests);
     kl_limiter_free(n->auths);
     kl_limiter_free(n->signups);
-    kl_limiter_free(n->queries);
-    kl_limiter_free(n->prepares);
+    kl_limiter_free(n->user_rates.queries);
+    kl_limiter_free(n->backend_rates.queries);
+    kl_limiter_free(n->user_rates.prepares);
+    kl_limiter_free(n->backend_rates.prepares);
     pthread_mutex_destroy(&n->lock);
     pthread_cond_destroy(&n->stopped);
     kl_net__ui_deinit(&n->ui);

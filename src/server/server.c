@@ -429,6 +429,7 @@ static enum kl_rc start_net(struct kl_server *s, struct kl_err *err) {
         .max_requests_per_ip_per_sec = (uint32_t)c->rate_limit_max_requests_per_ip_per_sec,
         .max_signups_per_ip_per_hour = (uint32_t)c->rate_limit_max_signups_per_ip_per_hour,
         .max_auth_per_ip_per_sec = (uint32_t)c->rate_limit_max_auth_requests_per_ip_per_sec,
+        .max_backend_queries_per_sec = (uint32_t)c->rate_limit_max_backend_queries_per_sec,
         .max_queries_per_sec = (uint32_t)c->rate_limit_max_queries_per_sec,
         .ws_messages_per_sec = (uint32_t)c->rate_limit_max_messages_per_sec,
         .ws_max_message_bytes = (size_t)c->security_max_ws_message_size,

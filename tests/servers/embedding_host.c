@@ -37,7 +37,8 @@ static int exec(const char *user, const char *sql, const char *part) {
 static void run(const char *user, const char *sql) { assert(exec(user, sql, "\"status\":\"success\"") == KALAM_OK); }
 
 static void open_notes(void) {
-    const char *toml = "auth.bcrypt_cost = 4\nauth.jwt_secret = 'weak'\nrate_limit.max_queries_per_sec = 5";
+    const char *toml = "auth.bcrypt_cost = 4\nauth.jwt_secret = 'weak'\nrate_limit.max_queries_per_sec = 5\n"
+                       "rate_limit.max_backend_queries_per_sec = 5";
     assert(kalam_open("data", toml, &db, NULL) == KALAM_OK);
     run(NULL, "CREATE USER TABLE IF NOT EXISTS notes (id BIGSERIAL PRIMARY KEY, body TEXT)");
 }

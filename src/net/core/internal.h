@@ -196,9 +196,12 @@ struct kl_net {
     unsigned n_loops;
     const char *_Atomic host; /* like `port`, the address of kl_net_listen */
     _Atomic int port;
-    _Atomic unsigned n_in_process; /* number of calls of kl_net_connect, which selects the next loop */
-    struct kl_limiter *requests, *auths, *signups, *queries; /* rate limiters; usable from any thread */
-    char root_token[128];                                    /* local root token; constant once its length is set */
+    _Atomic unsigned n_in_process;                 /* number of calls of kl_net_connect, which selects the next loop */
+    struct kl_limiter *requests, *auths, *signups; /* rate limiters; usable from any thread */
+    struct kl_net__query_rates {
+        struct kl_limiter *queries, *prepares; /* Parse messages are counted separately, with the same rate */
+    } user_rates, backend_rates;
+    char root_token[128]; /* local root token; constant once its length is set */
     _Atomic size_t root_token_len;
     struct kl_login_codes *codes;
     struct kl_budget *staging;  /* budget for the bytes of files that are being uploaded; usable from any thread */
@@ -225,8 +228,11 @@ struct kl_net {
     struct kl_net__advisory *advisory; /* advisory lock table and its thread pool (pg_locks.c) */
     /* state for forwarding PostgreSQL statements (pg_relay.c); NULL without a cluster */
     struct kl_net__pg_relay *relay;
-    struct kl_limiter *prepares; /* rate limiter for Parse messages; separate from `queries`, with the same rate */
 };
+/* Returns the rate limiters for the queries of a login. An agent never counts as a backend. */
+static inline const struct kl_net__query_rates *kl_net__rates_of(const struct kl_net *n, const struct kl_session *s) {
+    return s->agent == NULL && kl_auth_bypasses_policies(s) ? &n->backend_rates : &n->user_rates;
+}
 
 /* Returns true if `peer` is in one of the configured ranges of trusted proxies. */
 static inline bool kl_net__trusted_proxy(const struct kl_net *n, const struct kl_ip *peer) {

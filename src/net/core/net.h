@@ -44,7 +44,7 @@ struct kl_net_options {
     size_t max_body_bytes;    /* larger request bodies are rejected with 413 BODY_TOO_LARGE */
     size_t max_result_bytes;
     /* Rate limits; 0 means no limit. */
-    uint32_t max_requests_per_ip_per_sec, max_auth_per_ip_per_sec, max_queries_per_sec;
+    uint32_t max_requests_per_ip_per_sec, max_auth_per_ip_per_sec, max_queries_per_sec, max_backend_queries_per_sec;
     uint32_t max_signups_per_ip_per_hour; /* 0 means no limit */
     uint32_t ws_messages_per_sec;
     size_t ws_max_message_bytes;

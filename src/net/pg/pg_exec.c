@@ -128,19 +128,20 @@ static enum kl_rc check_caller(struct kl_exec *x) {
 /* Applies the user's query rate limit, and returns false if it is exceeded. Retries, COMMIT and ROLLBACK are not
  * counted. */
 static bool is_within_rate(struct kl_net__pg *c) {
-    const struct kl_net *n = c->loop->net;
     const struct kl_pg_request *r = c->request;
-    return n->options.max_queries_per_sec == 0 || r->rolls_back || r->commits || c->locked_ms != 0 ||
-           c->leader_deadline_ms != 0 ||
-           kl_limiter_take(
-               r->request.describe != NULL ? n->prepares : n->queries, r->request.session.user, kl_clock_mono_ns());
+    const struct kl_net__query_rates *rates = kl_net__rates_of(c->loop->net, &r->request.session);
+    return r->rolls_back || r->commits || c->locked_ms != 0 || c->leader_deadline_ms != 0 ||
+           kl_limiter_take(r->request.describe != NULL ? rates->prepares : rates->queries, r->request.session.user,
+               kl_clock_mono_ns());
 }
 
 static void wait_for_rate(struct kl_net__pg *c) {
     if (!c->rate_warned) {
         c->rate_warned = true;
         kl_pg_warn(c->session, "01000",
-            "statements are being delayed because this user exceeds rate_limit.max_queries_per_sec");
+            kl_net__rates_of(c->loop->net, &c->request->request.session) == &c->loop->net->user_rates
+                ? "statements are being delayed because this user exceeds rate_limit.max_queries_per_sec"
+                : "statements are being delayed because this user exceeds rate_limit.max_backend_queries_per_sec");
     }
     kl_loop_post_later(c->loop->loop, &c->later, RATE_WAIT_MS);
 }

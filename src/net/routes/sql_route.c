@@ -92,7 +92,8 @@ bool kl_net__check_query_rate(struct kl_net__request *r) {
         agents[key.len] = '\0';
         key = kl_slice(agents, key.len + 1);
     }
-    if ((r->conn != NULL && r->conn->in_process) || kl_limiter_take(r->loop->net->queries, key, r->start_ns)) {
+    if ((r->conn != NULL && r->conn->in_process) ||
+        kl_limiter_take(kl_net__rates_of(r->loop->net, &r->session)->queries, key, r->start_ns)) {
         return true;
     }
     respond_rate_limited(r);

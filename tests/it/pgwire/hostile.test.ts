@@ -202,4 +202,10 @@ test('the query rate limit slows a session down with one notice and no errors', 
   assert.deepEqual([letters.match(/D/g)?.length, letters.match(/[NE]/g)], [125, ['N']]);
   assert.ok(performance.now() - begun > 400);
   wire.close();
+
+  await server.createUser('busy_backend', 'service');
+  const backend = await Wire.connect(server, { user: 'busy_backend' });
+  backend.send(query('SELECT 1;'.repeat(500)));
+  assert.doesNotMatch((await backend.until()).map((m) => m.letter).join(''), /[NE]/);
+  backend.close();
 });

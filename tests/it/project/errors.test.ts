@@ -462,7 +462,7 @@ const catalog: Record<string, Trigger> = {
     });
   },
   async RATE_LIMIT({ isolated }) {
-    await isolated({ config: { 'rate_limit.max_queries_per_sec': 2 } }, async (s) => {
+    await isolated({ config: { 'rate_limit.max_backend_queries_per_sec': 2 } }, async (s) => {
       const r = s.root();
       const rejected = (await Promise.all(Array.from({ length: 20 }, () => r.sql('SELECT 1')))).filter(
         (x) => x.status === 'error',

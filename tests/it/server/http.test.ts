@@ -250,7 +250,10 @@ describe('errors of /v1/api/sql', () => {
   test('queries over the rate limit return 429', async () => {
     const slow = await Server.start({ config: { 'rate_limit.max_queries_per_sec': 5 } });
     try {
-      const r = slow.root();
+      for (const backend of [slow.root(), await slow.createUser('backend', 'service')]) {
+        await Promise.all(Array.from({ length: 40 }, () => backend.ok('SELECT 1')));
+      }
+      const r = await slow.createUser('hasty');
       const start = performance.now();
       const replies = await Promise.all(Array.from({ length: 40 }, () => r.sql('SELECT 1')));
       const refilled = 5 * Math.floor((performance.now() - start) / 1000);
