@@ -89,7 +89,7 @@ struct kl_wire__current {
     uint64_t version;
     struct kl_arena arena;
     struct kl_slice role; /* the role from SET ROLE; empty if the session acts as the logged-in user */
-    uint64_t names;       /* hash of role and search_path, used to detect that either has changed */
+    uint64_t names;       /* hash of the settings that affect result columns, such as search_path */
     struct kl_slice *path;
     size_t n_path;
     bool read_committed, read_only, notices, warnings, creates_users;

@@ -46,7 +46,7 @@ const struct kl_wire__current *kl_wire__current(struct kl_pg *s) {
     kl_arena_reset(&c->arena);
     struct kl_slice role = value_of(s, "role"), path = value_of(s, "search_path");
     struct kl_slice level = value_of(s, "transaction_isolation"), messages = value_of(s, "client_min_messages");
-    uint64_t names = kl_slice_hash(role) * 31 + kl_slice_hash(path) + kl_settings_all_users(s->connection.settings);
+    uint64_t names = kl_slice_hash(path) + kl_settings_all_users(s->connection.settings);
     s->changes += names != c->names;
     c->names = names;
     c->role = kl_slice_eq_str(role, "none") || kl_slice_eq(role, s->caller.user) ? KL_SLICE_NONE : role;
@@ -76,11 +76,13 @@ struct kl_slice kl_wire__namespace(struct kl_pg *s) {
 }
 
 void kl_wire__report_settings(struct kl_pg *s) {
-    if (s->reported_version == kl_wire__current(s)->version) {
+    kl_wire__current(s);
+    uint64_t version = kl_settings_reported_version(s->connection.settings);
+    if (s->reported_version == version) {
         return;
     }
     bool all = s->reported_version == 0;
-    s->reported_version = s->current.version;
+    s->reported_version = version;
     for (size_t i = 0, n = 0; i < kl_setting_count; i++) {
         const struct kl_setting_def *d = &kl_setting_list[i];
         if (!(d->flags & KL_SETTING_REPORTED)) {

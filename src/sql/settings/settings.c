@@ -20,13 +20,14 @@ struct change {
     char *name; /* one allocation that holds the name, its NUL terminator and the value */
     const char *value;
     enum kl_setting_scope scope;
+    bool is_reported;
 };
 
 struct kl_settings {
-    pthread_mutex_t lock; /* protects all fields except `version` */
+    pthread_mutex_t lock; /* protects all fields except the atomic ones */
     struct change *changes;
     size_t n, cap, n_committed, bytes;
-    _Atomic uint64_t version;
+    _Atomic uint64_t version, reported_version;
     struct kl_time_settings time; /* the parsed values as of time_version */
     uint64_t time_version;
 };
@@ -39,6 +40,7 @@ struct kl_settings *kl_settings_new(void) {
 
 static void free_change(struct kl_settings *s, struct change *c) {
     s->bytes -= strlen(c->name) + strlen(c->value);
+    s->reported_version += c->is_reported;
     free(c->name);
 }
 
@@ -60,13 +62,17 @@ void kl_settings_free(struct kl_settings *s) {
 
 uint64_t kl_settings_version(const struct kl_settings *s) { return s->version; }
 
+uint64_t kl_settings_reported_version(const struct kl_settings *s) { return 1 + s->reported_version; }
+
 /* ---- reading ---- */
 
 /* Returns the value of the newest change to `name` whose scope is at most `max_scope`, or NULL if there is none. */
 static const char *changed_value(const struct kl_settings *s, struct kl_slice name, enum kl_setting_scope max_scope) {
     for (size_t i = s != NULL ? s->n : 0; i-- > 0;) {
-        if (s->changes[i].scope <= max_scope && kl_slice_ieq_str(name, s->changes[i].name)) {
-            return s->changes[i].value;
+        const struct change *c = &s->changes[i];
+        size_t name_len = (size_t)(c->value - c->name) - 1;
+        if (name_len == name.len && c->scope <= max_scope && kl_slice_ieq_str(name, c->name)) {
+            return c->value;
         }
     }
     return NULL;
@@ -159,7 +165,10 @@ static void append(struct kl_settings *s, struct kl_slice name, struct kl_slice 
     char *both = kl_xprintf("%.*s%c%.*s", KL_FMT(name), '=', KL_FMT(value));
     both[name.len] = '\0';
     KL_GROW(s->changes, s->cap, s->n + 1);
-    s->changes[s->n++] = (struct change){both, both + name.len + 1, scope};
+    const struct kl_setting_def *d = kl_setting_find(name);
+    bool is_reported = d != NULL && d->flags & KL_SETTING_REPORTED;
+    s->changes[s->n++] = (struct change){both, both + name.len + 1, scope, is_reported};
+    s->reported_version += is_reported;
     s->bytes += name.len + value.len;
     s->version++;
 }

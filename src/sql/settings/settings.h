@@ -68,6 +68,8 @@ bool kl_session_is_dump(const struct kl_session *session);
 int64_t kl_setting_ms(struct kl_slice value);
 /* Returns a counter that increases with every change to the settings. */
 uint64_t kl_settings_version(const struct kl_settings *s);
+/* Returns a positive counter that increases with every change to a setting that has KL_SETTING_REPORTED. */
+uint64_t kl_settings_reported_version(const struct kl_settings *s);
 
 /* Returns a savepoint (a mark) for kl_settings_roll_back. The mark 0 is the start of the transaction. */
 size_t kl_settings_mark(struct kl_settings *s);
