@@ -121,16 +121,76 @@ static void run_alone(struct kl_shard_call *call) {
         c->cmd.rc = run_command(c, w);
         w->no_messages = c->no_messages;
         /* The command may be freed as soon as it is committed. */
+        KL_ASSERT(w->first == NULL);
+        kl__writer_add(w, &c->cmd);
         if (pauses_writers) {
-            kl__writer_commit_all(w, &c->cmd);
+            kl__writer_flush_all(w);
         } else {
-            kl__writer_commit_one(w, &c->cmd);
+            kl__writer_flush(w);
         }
         w->no_messages = false;
     }
     if (pauses_writers) {
         kl__writers_resume(w);
     }
+}
+
+/* ---- group commit across writers ---- */
+
+static size_t pending_bytes(const struct kl__txn_command *c, const struct kl__writer *w) {
+    size_t bytes = kl_publisher_bytes(w->publisher);
+    for (size_t i = 0; i < c->n_shards; i++) {
+        bytes += kl_batch_bytes(c->shards[i].shard->batch);
+    }
+    return bytes;
+}
+
+/* Runs the collected commands under one pause, and commits them with one sync. */
+static void run_collected(struct kl_shard_call *call) {
+    struct kl__writer *w = kl__writer_current();
+    struct kl_engine *e = w->engine;
+    struct kl__cmd *next = w->spanning;
+    w->spanning = w->last_spanning = NULL;
+
+    kl__writers_pause_for_rows(w);
+    while (next != NULL) {
+        struct kl__txn_command *c = KL_CONTAINER_OF(next, struct kl__txn_command, cmd);
+        uint16_t shard;
+        next = next->next;
+        if (c->closed != NULL && c->closed(c, &shard)) {
+            kl__wait_for_opening(&e->writers[kl_engine_writer_of(e, shard)], &c->cmd.task);
+            continue;
+        }
+        size_t before = pending_bytes(c, w);
+        c->cmd.rc = run_command(c, w);
+        w->bytes += pending_bytes(c, w) - before;
+        kl__writer_add(w, &c->cmd);
+        if (w->bytes > KL__BATCH_BYTES) {
+            kl__writer_flush_all(w);
+        }
+    }
+    kl__writer_flush_all(w);
+    kl__writers_resume(w);
+}
+
+/* Adds a command to the next pause. That begins after the tasks that are in the mailbox of writer 0 now. */
+static void collect(struct kl_task *t) {
+    struct kl__txn_command *c = KL_CONTAINER_OF(t, struct kl__txn_command, cmd.task);
+    struct kl__writer *w = kl__writer_current();
+    if (w->index != 0) { /* the command has waited for a closed partition */
+        kl_mailbox_post_always(&w->engine->writers[0].box, t);
+        return;
+    }
+
+    c->cmd.next = NULL;
+    if (w->spanning == NULL) {
+        w->spanning = &c->cmd;
+        c->call = (struct kl_shard_call){.shard = KL_SHARD_META, .run = run_collected};
+        kl_engine_call_always(w->engine, &c->call);
+    } else {
+        w->last_spanning->next = &c->cmd;
+    }
+    w->last_spanning = &c->cmd;
 }
 
 enum kl_rc kl__txn_command_post(struct kl__txn_command *c) {
@@ -148,9 +208,14 @@ enum kl_rc kl__txn_command_post(struct kl__txn_command *c) {
     c->cmd.apply = apply_command;
     c->cmd.reads_batch = true;
     c->cmd.durable = false;
-    if (!c->pauses_writers && !c->alone && !c->no_messages) {
-        return kl__cmd_post(&c->cmd);
+
+    if (c->changes_catalog || c->alone || c->no_messages) {
+        c->call = (struct kl_shard_call){.shard = c->pauses_writers ? KL_SHARD_META : first, .run = run_alone};
+        return kl_engine_call(e, &c->call);
     }
-    c->call = (struct kl_shard_call){.shard = c->pauses_writers ? KL_SHARD_META : first, .run = run_alone};
-    return kl_engine_call(e, &c->call);
+    if (c->pauses_writers) {
+        c->cmd.task.run = collect;
+        return kl_mailbox_post(&e->writers[0].box, &c->cmd.task);
+    }
+    return kl__cmd_post(&c->cmd);
 }

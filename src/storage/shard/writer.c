@@ -30,8 +30,6 @@
 
 #define TARGET "engine"
 #define DRAIN_BYTES ((size_t)1 << 30)
-/* pending batches larger than this in total are committed before the next command */
-#define BATCH_BYTES ((size_t)16 << 20)
 #define SCRATCH_BYTES ((size_t)256 << 20)
 #define KEEP_CHANGES 65536 /* largest capacity of the change lists that is kept between batches */
 
@@ -74,8 +72,18 @@ static enum kl_rc apply_cmd(struct kl__cmd *c, struct kl__writer *w, struct kl__
     return kl__fence_batch(c->engine, s->batch, first, &c->err);
 }
 
+void kl__writer_add(struct kl__writer *w, struct kl__cmd *c) {
+    if (w->n_changes > w->earlier_changes) {
+        w->engine->registry.standing->end_command(w, c);
+    }
+    kl_arena_reset(&w->scratch);
+    c->next = NULL;
+    *(w->last != NULL ? &w->last->next : &w->first) = c;
+    w->last = c;
+}
+
 /* Applies a command under a savepoint, and adds it to the current batch. Postpones the command if another transaction
- * has exclusive use of its partition. Flushes the batch if it exceeds BATCH_BYTES. */
+ * has exclusive use of its partition. Flushes the batch if it exceeds KL__BATCH_BYTES. */
 static void run_cmd(struct kl_task *t) {
     struct kl__cmd *c = KL_CONTAINER_OF(t, struct kl__cmd, task);
     struct kl__writer *w = current_writer;
@@ -105,18 +113,8 @@ static void run_cmd(struct kl_task *t) {
         s->dirty = true;
         w->bytes += kl_batch_bytes(s->batch) + kl_publisher_bytes(w->publisher) - bytes;
     }
-    if (w->n_changes > changes) {
-        c->engine->registry.standing->end_command(w, c);
-    }
-    kl_arena_reset(&w->scratch);
-    c->next = NULL;
-    if (w->last != NULL) {
-        w->last->next = c;
-    } else {
-        w->first = c;
-    }
-    w->last = c;
-    if (w->bytes > BATCH_BYTES) {
+    kl__writer_add(w, c);
+    if (w->bytes > KL__BATCH_BYTES) {
         kl__writer_flush(w);
     }
 }
@@ -559,19 +557,7 @@ static void flush_batch(struct kl__writer *w, bool all) {
 
 void kl__writer_flush(struct kl__writer *w) { flush_batch(w, false); }
 
-void kl__writer_commit_all(struct kl__writer *w, struct kl__cmd *c) {
-    KL_ASSERT(w->first == NULL);
-    c->next = NULL;
-    w->first = w->last = c;
-    flush_batch(w, true);
-}
-
-void kl__writer_commit_one(struct kl__writer *w, struct kl__cmd *c) {
-    KL_ASSERT(w->first == NULL);
-    c->next = NULL;
-    w->first = w->last = c;
-    flush_batch(w, false);
-}
+void kl__writer_flush_all(struct kl__writer *w) { flush_batch(w, true); }
 
 /* ---- catalog ---- */
 
@@ -667,7 +653,21 @@ static void run_pause(struct kl_task *t) {
     kl__writer_refresh(w);
 }
 
-void kl__writers_pause(struct kl__writer *w) {
+/* Pauses a writer that is waiting for tasks, without waking it. Returns false if it is busy, or has table changes to
+ * report before further rows. */
+static bool try_borrow(struct kl__writer *other) {
+    if (pthread_mutex_trylock(&other->busy) != 0) {
+        return false;
+    }
+    if (other->cat == NULL || kl_cat_version(other->cat) != kl_catalog_version(other->engine->options.catalog)) {
+        pthread_mutex_unlock(&other->busy);
+        return false;
+    }
+    KL_ASSERT(other->first == NULL);
+    return true;
+}
+
+static void pause_writers(struct kl__writer *w, bool wakes_all) {
     struct kl_engine *e = w->engine;
     KL_ASSERT(w->index == 0);
     pthread_mutex_lock(&e->pause.lock);
@@ -676,20 +676,36 @@ void kl__writers_pause(struct kl__writer *w) {
     }
     e->pause.wanted = true;
     pthread_mutex_unlock(&e->pause.lock);
-    for (unsigned i = 1; i < e->n_writers; i++) {
-        struct kl_task *t = kl_xcalloc(1, sizeof(*t));
-        t->run = run_pause;
-        kl_mailbox_post_always(&e->writers[i].box, t);
+
+    unsigned n_woken = 0;
+    for (struct kl__writer *other = w + 1; other < w + e->n_writers; other++) {
+        other->is_borrowed = !wakes_all && try_borrow(other);
+        if (!other->is_borrowed) {
+            struct kl_task *t = kl_xcalloc(1, sizeof(*t));
+            t->run = run_pause;
+            kl_mailbox_post_always(&other->box, t);
+            n_woken++;
+        }
     }
+
     pthread_mutex_lock(&e->pause.lock);
-    while (e->pause.n_paused < e->n_writers - 1) {
+    while (e->pause.n_paused < n_woken) {
         pthread_cond_wait(&e->pause.cond, &e->pause.lock);
     }
     pthread_mutex_unlock(&e->pause.lock);
 }
 
+void kl__writers_pause(struct kl__writer *w) { pause_writers(w, true); }
+
+void kl__writers_pause_for_rows(struct kl__writer *w) { pause_writers(w, false); }
+
 void kl__writers_resume(struct kl__writer *w) {
     struct kl_engine *e = w->engine;
+    for (struct kl__writer *other = w + 1; other < w + e->n_writers; other++) {
+        if (other->is_borrowed) {
+            pthread_mutex_unlock(&other->busy);
+        }
+    }
     pthread_mutex_lock(&e->pause.lock);
     e->pause.wanted = false;
     pthread_cond_broadcast(&e->pause.cond);
@@ -753,10 +769,13 @@ static void *writer_main(void *arg) {
     snprintf(name, sizeof(name), "writer-%u", w->index);
     kl_thread_name(name);
     current_writer = w;
+    pthread_mutex_lock(&w->busy);
     kl__writer_refresh(w);
     for (;;) {
         int64_t timeout = run_timers(w);
+        pthread_mutex_unlock(&w->busy);
         struct kl_task *list = kl_mailbox_wait(&w->box, KL__DRAIN_MAX, timeout);
+        pthread_mutex_lock(&w->busy);
         if (list == NULL) {
             if (kl_mailbox_closed(&w->box)) {
                 break;
@@ -776,6 +795,7 @@ static void *writer_main(void *arg) {
     }
     kl_cat_release(w->cat);
     w->cat = NULL;
+    pthread_mutex_unlock(&w->busy);
     return NULL;
 }
 
@@ -811,7 +831,9 @@ static enum kl_rc writer_start(struct kl_engine *e, unsigned index, struct kl_er
     w->index = index;
     w->locks.locker.locks = e->locks;
     kl_mailbox_init(&w->box, KL__WRITER_BOX);
+    pthread_mutex_init(&w->busy, NULL);
     kl__writer_buffers_init(w);
+    w->worker = kl__worker_new(e);
     w->commits = kl_xcalloc(e->n_shards, sizeof(*w->commits));
     w->dirty = kl_xcalloc(e->n_shards, sizeof(*w->dirty));
     if (kl_thread_start(&w->thread, writer_main, w) != 0) {
@@ -857,6 +879,7 @@ void kl__writers_free(struct kl_engine *e) {
             continue;
         }
         kl_mailbox_deinit(&w->box);
+        pthread_mutex_destroy(&w->busy);
         kl__writer_buffers_deinit(w);
         free(w->commits);
         free(w->dirty);

@@ -10,10 +10,11 @@
 #include "storage/shard/state.h"
 #include "topic/topic.h"
 
-#define KL__DRAIN_MAX 512   /* maximum number of commands in one batch */
-#define KL__WRITER_BOX 8192 /* capacity of a writer thread's mailbox */
-#define KL__POOL_BOX 4096   /* capacity of the query pool's queue */
-#define KL__POOL_SPARE 16   /* extra query threads that run while others wait for object storage or run long queries */
+#define KL__DRAIN_MAX 512                  /* maximum number of commands in one batch */
+#define KL__BATCH_BYTES ((size_t)16 << 20) /* larger pending batches are committed before the next command */
+#define KL__WRITER_BOX 8192                /* capacity of a writer thread's mailbox */
+#define KL__POOL_BOX 4096                  /* capacity of the query pool's queue */
+#define KL__POOL_SPARE 16 /* extra query threads that run while others wait for object storage or run long queries */
 #define KL__LONG_WRITES_BYTES ((size_t)2 << 30) /* total memory for uncommitted optimistic writes */
 
 struct kl__writer;
@@ -105,6 +106,8 @@ struct kl__quota_changes {
 struct kl__writer {
     struct kl_engine *engine;
     enum kl__writer_kind kind;
+    /* KL__PRIVATE only: the transaction is in use on an event loop, so long work fails with KL_E_COSTLY */
+    bool is_on_loop;
     struct kl__shard *own;
     size_t n_own;
     /* KL__PRIVATE only: queries see only the changes made before the last call to kl__workspace_mark. */
@@ -142,7 +145,7 @@ struct kl__writer {
     struct kl_arena scratch; /* reset after each command */
     /* Scratch buffers for encoding rows and keys; reused to avoid allocations. */
     struct kl_buf row, pk, old, idx, value;
-    struct kl__worker *worker; /* runs queries inside transactions; created on first use */
+    struct kl__worker *worker; /* runs queries outside the query pool; borrowed if KL__PRIVATE */
     uint64_t *changing;        /* hashes of keys that the batch changes */
     size_t n_changing, cap_changing;
     struct kl_publisher *publisher; /* collects the topic messages of the commit */
@@ -160,9 +163,14 @@ struct kl__writer {
     /* List of the partitions that a transaction uses exclusively, so that other writes must wait. */
     struct kl__closed *closed;
     struct kl_task *waiting, *last_waiting; /* tasks that are waiting for a partition to be reopened */
+    /* writer 0 only: the commands that are waiting for the next pause of the other writers (txn/command.c) */
+    struct kl__cmd *spanning, *last_spanning;
+    /* Held by the writer thread except while it waits for tasks, and then by writer 0 if `is_borrowed` is true. */
+    pthread_mutex_t busy;
+    bool is_borrowed; /* accessed by writer 0 only */
 };
-/* Returns true if a statement may block on disk I/O or run for a long time, because it is not on a writer thread. */
-static inline bool kl__writer_may_wait(const struct kl__writer *w) { return w->kind != KL__ON_WRITER; }
+/* Returns true if a statement may block on disk I/O or run for a long time, because it is in the query pool. */
+static inline bool kl__writer_may_wait(const struct kl__writer *w) { return w->kind == KL__PRIVATE && !w->is_on_loop; }
 struct kl__writer *kl__writer_current(void); /* Returns the calling thread's writer, or NULL. */
 /* Makes the KL__PRIVATE writer w the calling thread's writer. Pass NULL to reset it. */
 void kl__writer_set_current(struct kl__writer *w);
@@ -213,12 +221,11 @@ void kl__awaited_init(struct kl__awaited *a, struct kl_engine *e, uint16_t shard
 enum kl_rc kl__awaited_end(struct kl__awaited *a, enum kl_rc posted, struct kl_err *err);
 /* Commits the writer's pending batches, notifies the listener, and finishes the commands. Writer thread only. */
 void kl__writer_flush(struct kl__writer *w);
-/* Commits the batches of all shards, regardless of which writer owns them, and finishes the command c. Must be called
- * on writer 0 while the other writers are paused. */
-void kl__writer_commit_all(struct kl__writer *w, struct kl__cmd *c);
-/* Commits the operations that c added to the batches of this writer's shards, and finishes c. No other command may be
- * pending. */
-void kl__writer_commit_one(struct kl__writer *w, struct kl__cmd *c);
+/* Adds a command that has already run to the pending commit. */
+void kl__writer_add(struct kl__writer *w, struct kl__cmd *c);
+/* Works like kl__writer_flush for the batches of all shards, regardless of which writer owns them. Must be called on
+ * writer 0 while the other writers are paused. */
+void kl__writer_flush_all(struct kl__writer *w);
 /* Reports the recorded row changes to the table watches (kl__watch_begin) and the listener, and clears them. Call after
  * the commit, once the caches have been updated. */
 void kl__writer_end_batch(struct kl__writer *w);
@@ -258,6 +265,9 @@ enum kl_rc kl__writer_take(
 struct kl__shard *kl__shard(struct kl_engine *e, uint16_t id);
 /* Pauses all other writer threads between two batches, until kl__writers_resume. Writer 0 only. */
 void kl__writers_pause(struct kl__writer *w);
+/* Works like kl__writers_pause for a commit that leaves the catalog unchanged. Idle writers are not woken, and the tasks
+ * in their mailboxes may run after the pause. */
+void kl__writers_pause_for_rows(struct kl__writer *w);
 /* Resumes the writer threads that kl__writers_pause paused. */
 void kl__writers_resume(struct kl__writer *w);
 
