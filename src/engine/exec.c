@@ -156,7 +156,7 @@ static bool start_read(struct kl__run *r, const struct kl_bound *b) {
     if (kl__runs_on_loop(r, b)) {
         struct kl__empty_watch watch;
         kl__empty_watch_start(r, &watch);
-        r->rc = kl__read_on_loop(r, b, r->err);
+        r->rc = kl__read_on_loop(r, b, r->request->sink, r->err);
         if (kl__empty_watch_stop(r, &watch)) {
             kl__run_enter(r);
             if (kl__run_to_pool(r, kl__empty_result_end) == KL_OK) {

@@ -74,6 +74,7 @@ struct kl_store {
     struct kl_snapshot *before; /* snapshot taken just before the large commit in progress; protected by before_lock */
     _Atomic uint64_t keys_visited; /* see counters.h */
     struct kl_store__recent *recent;
+    _Atomic uint64_t finished_commit; /* all commits up to this number (recent.h) have finished */
 };
 
 /* A reference-counted RocksDB snapshot. It includes read options that are bound to the snapshot, so that a point read
@@ -100,8 +101,6 @@ struct kl_store__commit {
 void kl_store__commit_begin(struct kl_store *s, struct kl_batch *const *batches, size_t n, struct kl_store__commit *c);
 /* Records that the commit is visible, or has failed. */
 void kl_store__commit_end(struct kl_store *s, struct kl_store__commit *c, bool has_succeeded);
-/* Returns a number such that all commits up to it have finished. */
-uint64_t kl_store__finished_commit(const struct kl_store *s);
 
 /* ---- reading the latest state (latest.c) ---- */
 /* State of one read of the latest data. The read must be retried if kl_store__latest_end reports that a large commit

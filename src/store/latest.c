@@ -13,7 +13,7 @@
 static struct kl_snapshot *take_snapshot(struct kl_store *s) {
     struct kl_snapshot *snap = kl_xcalloc(1, sizeof(*snap));
     snap->refs = 1;
-    snap->commit = kl_store__finished_commit(s);
+    snap->commit = s->finished_commit;
     snap->snap = rocksdb_create_snapshot(s->db);
     snap->position = kl_store_last_position(s);
     snap->read = rocksdb_readoptions_create();

@@ -34,7 +34,6 @@ struct kl_store__recent {
     pthread_mutex_t lock; /* orders the commits, and protects the next two fields */
     uint64_t n_commits;
     struct kl_store__commit *running; /* the commits in progress, oldest first */
-    _Atomic uint64_t finished;        /* all commits up to this one have finished */
     _Atomic uint64_t unlisted;        /* the latest commit that may have changed any key */
     _Atomic uint64_t keys[KEY_SLOTS];
     pthread_mutex_t partition_locks[PARTITION_LOCKS]; /* leaf locks */
@@ -58,8 +57,6 @@ void kl_store__recent_free(struct kl_store__recent *r) {
     }
     free(r);
 }
-
-uint64_t kl_store__finished_commit(const struct kl_store *s) { return s->recent->finished; }
 
 uint64_t kl_snapshot_commit(const struct kl_snapshot *snap) { return snap->commit; }
 
@@ -169,7 +166,7 @@ void kl_store__commit_end(struct kl_store *s, struct kl_store__commit *c, bool h
         link = &(*link)->next;
     }
     *link = c->next;
-    r->finished = r->running != NULL ? r->running->number - 1 : r->n_commits;
+    s->finished_commit = r->running != NULL ? r->running->number - 1 : r->n_commits;
     pthread_mutex_unlock(&r->lock);
 }
 
@@ -268,7 +265,7 @@ enum kl_rc kl_store_last_seq(struct kl_store *s, struct kl_batch *batch, const s
     }
 
     /* A read of the latest state sees the finished commits, and possibly any others. */
-    const struct kl_snapshot latest = {.commit = s->recent->finished, .position = UINT64_MAX};
+    const struct kl_snapshot latest = {.commit = s->finished_commit, .position = UINT64_MAX};
     const struct kl_snapshot *snap = o.snap != NULL ? o.snap : &latest;
     uint64_t id = hash_of(o.cf, o.prefix);
     int64_t known = recall(s->recent, id, snap);

@@ -29,7 +29,6 @@
  * rest. */
 #define FEW_ROWS 256
 #define RECENT_MS 20
-#define FEW_CHANGES 32
 /* maximum number of validation rounds in the query pool, after which the writer validates the rest */
 #define VALIDATION_ROUNDS 5
 #define AHEAD_MS 2000 /* base time allowed for writing a large transaction's operations to files before its commit */
@@ -43,10 +42,7 @@ static enum kl_rc validate_until_few(struct kl__workspace *ws, struct kl_err *er
     size_t n = FEW_ROWS;
     for (int i = 0; i < VALIDATION_ROUNDS && n >= FEW_ROWS; i++) {
         size_t watched;
-        struct kl_snapshot *snap = kl_snapshot_take(ws->engine->options.store);
-        enum kl_rc rc = kl__txn_validate(ws, snap, &n, err);
-        kl_snapshot_release(ws->engine->options.store, snap);
-        KL_TRY(rc);
+        KL_TRY(kl__txn_validate_latest(ws, &n, err));
         KL_TRY(kl__txn_validate_watched(ws, &watched, err));
         n += watched;
     }
@@ -113,19 +109,28 @@ enum kl_rc kl__workspace_prepare(struct kl__workspace *ws, struct kl_err *err) {
 }
 
 bool kl__workspace_try_fast_prepare(struct kl__workspace *ws) {
-    int64_t age_ms = kl_clock_wall_ms() - ws->validated_ms;
-    if (age_ms < 0 || age_ms > RECENT_MS || ws->writer.n_changes > FEW_CHANGES ||
-        kl__workspace_bytes(ws) > SORT_BYTES || count_large(ws) > 0 || ws->bulks != NULL || ws->watches != NULL ||
-        ws->own != NULL) {
+    if (!kl__workspace_is_small(ws) || count_large(ws) > 0) {
         return false;
     }
     KL_ASSERT(ws->snap == NULL);
+    kl__txn_note_replaced(ws);
+
+    /* Errors can be ignored here, because kl__workspace_prepare repeats the work and reports them. */
+    int64_t age_ms = kl_clock_wall_ms() - ws->validated_ms;
+    if (age_ms < 0 || age_ms > RECENT_MS) {
+        struct kl_err ignored = {0};
+        size_t n;
+        ws->writer.is_on_loop = true;
+        enum kl_rc rc = kl__txn_validate_latest(ws, &n, &ignored);
+        ws->writer.is_on_loop = false;
+        if (rc != KL_OK) {
+            return false;
+        }
+    }
     if (ws->writer.journal != NULL && kl__journal_put_entries(&ws->writer, NULL) != KL_OK) {
-        /* The error can be ignored here, because kl__workspace_prepare writes the same keys again and reports it. */
         return false;
     }
     ws->prepared = true;
-    kl__txn_note_replaced(ws);
     return true;
 }
 

@@ -143,6 +143,8 @@ bool kl__txn_has_replaced(const struct kl__workspace *ws, int64_t seq);
  * and the pending batches are read instead. *ret_new receives the number of new rows from other transactions. Returns
  * KL_E_CONFLICT on a conflict, or KL_E_STALE_PLAN if a table has changed. */
 enum kl_rc kl__txn_validate(struct kl__workspace *ws, struct kl_snapshot *snap, size_t *ret_new, struct kl_err *err);
+/* Calls kl__txn_validate with a new snapshot. */
+enum kl_rc kl__txn_validate_latest(struct kl__workspace *ws, size_t *ret_new, struct kl_err *err);
 /* Returns KL_E_CONFLICT if the transaction drops or renames a table or column, and another one has written to that
  * table since this one first used its rows. Called on the writer thread while the other writers are paused. */
 enum kl_rc kl__txn_validate_migration(const struct kl__workspace *ws, struct kl_err *err);

@@ -47,17 +47,23 @@ bool kl__await_unlocked_batches(struct kl_engine *e, struct kl__locker *locker) 
     return has_waited;
 }
 
-bool kl__workspace_is_outdated(struct kl__workspace *ws, struct kl__locker *locker, bool has_new_locks) {
-    struct kl_err ignored = {0}; /* the next validation reports errors other than a conflict */
-    size_t n;
-    if (!kl__await_unlocked_batches(ws->engine, locker) && !has_new_locks) {
-        return false;
+enum kl_rc kl__workspace_check_outdated(
+    struct kl__workspace *ws, struct kl__locker *locker, bool has_new_locks, bool *ret) {
+    *ret = false;
+    if (ws->writer.is_on_loop && kl__locks_are_unsettled(locker)) {
+        return KL_E_COSTLY;
     }
-    struct kl_snapshot *snap = kl_snapshot_take(ws->engine->options.store);
+    if (!kl__await_unlocked_batches(ws->engine, locker) && !has_new_locks) {
+        return KL_OK;
+    }
+
+    struct kl_err ignored; /* the next validation reports errors other than a conflict */
+    size_t n;
+    kl_err_clear(&ignored);
     kl__txn_note_replaced(ws);
-    enum kl_rc rc = kl__txn_validate(ws, snap, &n, &ignored);
-    kl_snapshot_release(ws->engine->options.store, snap);
-    return rc == KL_E_CONFLICT || rc == KL_E_STALE_PLAN;
+    enum kl_rc rc = kl__txn_validate_latest(ws, &n, &ignored);
+    *ret = rc == KL_E_CONFLICT || rc == KL_E_STALE_PLAN;
+    return rc == KL_E_COSTLY ? rc : KL_OK;
 }
 
 enum kl_rc kl__workspace_lock(

@@ -144,7 +144,7 @@ enum kl_rc kl__txn_record_policy_read(struct kl__writer *w, const struct kl_subq
     struct kl__workspace *ws = KL_CONTAINER_OF(w, struct kl__workspace, writer);
     KL_TRY(kl__workspace_open(ws, q->table, KL_SLICE_NONE, err));
     struct kl__txn_partition *p = kl__txn_partition_of(ws, &(struct kl_change){.table = q->table}, NULL);
-    struct kl__policy_read wanted, *read = NULL;
+    struct kl__policy_read wanted, *read = NULL, *earlier = p->policy_reads;
     if (!p->is_read_by_policy && p->table == p->committed_table && describe(q, path, ev, &wanted)) {
         read = find_or_add(p, &wanted, &w->drain);
     }
@@ -157,16 +157,28 @@ enum kl_rc kl__txn_record_policy_read(struct kl__writer *w, const struct kl_subq
     const struct kl_scan scan = {.table = q->table,
         .snap = ws->snap,
         .plan_checked = true,
+        .limit_reads = w->is_on_loop,
         .until = &ev->steps->until,
         .slots = read->slots,
         .n_slots = read->n_cols + read->n_identity,
         .arena = ev->arena,
         .bypass_policies = true};
     struct kl_source *source;
-    KL_TRY(kl__open_path(ws->engine, &scan, path, ev, NULL, &source, err));
-    enum kl_rc rc = add_rows(w, read, source, ev, err);
-    source->close(source);
-    p->is_read_by_policy |= rc != KL_E_END;
+    enum kl_rc rc = kl__open_path(ws->engine, &scan, path, ev, NULL, &source, err);
+    if (rc == KL_OK) {
+        rc = add_rows(w, read, source, ev, err);
+        source->close(source);
+    }
+
+    /* A statement that moves to the query pool records the read again. An earlier entry already has all its rows. */
+    if (w->is_on_loop && (rc == KL_E_COSTLY || rc == KL_E_ARCHIVED || rc == KL_E_TIMEOUT)) {
+        if (p->policy_reads != earlier) {
+            kl_map_deinit(&read->rows);
+            p->policy_reads = earlier;
+        }
+        return rc;
+    }
+    p->is_read_by_policy |= rc != KL_E_END && rc != KL_E_STALE_PLAN;
     return rc == KL_E_END || rc == KL_E_TOO_LARGE ? KL_OK : rc;
 }
 

@@ -6,6 +6,8 @@
 #include <stdlib.h>
 
 #define PARTITION_BYTES ((size_t)16 << 20)
+#define SMALL_ITEMS 1024   /* total operations, locks and reads of a transaction that an event loop may handle */
+#define PARTITION_ITEMS 32 /* what one partition counts toward that limit */
 #define LARGE_BYTES ((size_t)1 << 20)
 
 struct kl__workspace *kl__workspace_new(struct kl_engine *e, struct kl_charge *charge) {
@@ -144,6 +146,26 @@ struct kl_snapshot *kl__workspace_snapshot(const struct kl__workspace *ws) {
 const struct kl_cat *kl__workspace_cat(const struct kl__workspace *ws) { return ws->cat; }
 
 /* ---- statements ---- */
+
+bool kl__workspace_is_small(const struct kl__workspace *ws) {
+    const struct kl__writer *w = &ws->writer;
+    size_t n = ws->n_locked_rows + ws->n_parents + kl_publisher_count(w->publisher);
+    for (size_t i = 0; i < w->n_own; i++) {
+        n += kl_batch_count(ws->shards[i].batch);
+    }
+    for (const struct kl__txn_partition *p = ws->partitions; p != NULL && n <= SMALL_ITEMS; p = p->next) {
+        n += PARTITION_ITEMS;
+    }
+    for (const struct kl__key_read *k = w->read_set; k != NULL && n <= SMALL_ITEMS; k = k->next) {
+        n++;
+    }
+    return n <= SMALL_ITEMS && ws->own == NULL && ws->watches == NULL && !kl__workspace_is_large(ws);
+}
+
+void kl__workspace_set_loop(struct kl__workspace *ws, struct kl__worker *worker) {
+    ws->writer.is_on_loop = worker != NULL;
+    ws->writer.worker = worker;
+}
 
 struct kl__writer *kl__workspace_enter(struct kl__workspace *ws) {
     ws->prepared = false;

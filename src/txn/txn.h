@@ -1,5 +1,5 @@
-/* Optimistic transactions. A transaction runs in the query pool in a private workspace, and a writer thread commits it
- * in one short step.
+/* Optimistic transactions. A transaction runs in a private workspace, in the query pool or on an event loop, and a
+ * writer thread commits it in one short step.
  *
  *   statements   see a snapshot with the transaction's own changes on top. INSERT, UPDATE and DELETE use the code in
  *                dml/ with a private writer (KL__PRIVATE), whose batches are never committed directly. Rows get
@@ -42,7 +42,12 @@ void kl__workspace_free(struct kl__workspace *ws);
  * KL_E_TOO_LARGE. */
 enum kl_rc kl__workspace_error(const struct kl__workspace *ws, enum kl_rc rc, struct kl_err *err);
 
-/* ---- running statements, in the query pool ---- */
+/* ---- running statements, in the query pool or on an event loop ---- */
+/* Returns true if the transaction has no DDL, and is small enough to be validated and rolled back on an event loop. */
+bool kl__workspace_is_small(const struct kl__workspace *ws);
+/* Declares that a small transaction is used on an event loop, whose queries run with `worker`, until the call with
+ * NULL. Meanwhile, any function that would block or take long returns KL_E_COSTLY or KL_E_ARCHIVED instead. */
+void kl__workspace_set_loop(struct kl__workspace *ws, struct kl__worker *worker);
 /* Takes the newest snapshot, and then the newest catalog, so that no row in the snapshot is newer than the catalog. A
  * transaction that has already run statements is validated first. */
 enum kl_rc kl__workspace_begin(struct kl__workspace *ws, struct kl_err *err);
@@ -129,10 +134,11 @@ enum kl_rc kl__workspace_validate_policies(struct kl__workspace *ws, struct kl_e
 /* Waits for the writer threads' batches that began without locks before `locker` took its own. Returns false if there
  * were none. Called in the query pool. */
 bool kl__await_unlocked_batches(struct kl_engine *e, struct kl__locker *locker);
-/* Returns true if a row that the latest statement locked had changed since the snapshot, so that the statement must be
- * rolled back and run again. If the result is false, its rows can no longer change. Called in the query pool after
- * kl__workspace_leave. It may wait for a writer thread's commit. */
-bool kl__workspace_is_outdated(struct kl__workspace *ws, struct kl__locker *locker, bool has_new_locks);
+/* Sets *ret to true if a row that the latest statement locked had changed since the snapshot, so that the statement
+ * must be rolled back and run again. Otherwise its rows can no longer change. Called after kl__workspace_leave. It may
+ * wait for a writer thread's commit; on an event loop, it returns KL_E_COSTLY instead. */
+enum kl_rc kl__workspace_check_outdated(
+    struct kl__workspace *ws, struct kl__locker *locker, bool has_new_locks, bool *ret);
 /* Returns true if the transaction has locked rows without changing them. */
 bool kl__workspace_has_locked_rows(const struct kl__workspace *ws);
 /* Acquires the locks on the transaction's changes for the writer thread w, before kl__workspace_commit. Returns
@@ -145,8 +151,8 @@ enum kl_rc kl__workspace_lock(
 /* Does the part of the commit that can be done before the writer thread takes over. Called in the query pool after the
  * last statement and kl__workspace_pause. */
 enum kl_rc kl__workspace_prepare(struct kl__workspace *ws, struct kl_err *err);
-/* Prepares the commit of a small transaction that has just been validated, which leaves little for the writer thread to
- * validate. May be called on any thread. Returns false if the transaction needs kl__workspace_prepare instead. */
+/* Prepares the commit of a small transaction on an event loop, if little remains for the writer thread to
+ * validate. Returns false if the transaction needs kl__workspace_prepare instead. */
 bool kl__workspace_try_fast_prepare(struct kl__workspace *ws);
 /* Validates a prepared workspace and moves its changes into the pending batches of their shards. Called on the writer
  * thread that owns the shards, or while the other writers are paused. After an error, the caller rolls the batches

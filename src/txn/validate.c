@@ -23,9 +23,8 @@
 
 #include <stdlib.h>
 
-#define CLOCK_MS 60000 /* maximum time by which the timestamp in a _seq may precede its commit */
-/* Up to this many keys are validated directly, which is cheaper than checking whether any partition has changed. */
-#define FEW_KEYS 4
+#define CLOCK_MS 60000                   /* maximum time by which the timestamp in a _seq may precede its commit */
+#define LOOP_ROWS 512                    /* maximum number of rows that one validation reads on an event loop */
 #define SCRATCH_BYTES ((size_t)64 << 20) /* memory limit for the decoded columns of one row */
 
 /* ---- replaced row versions ---- */
@@ -107,8 +106,7 @@ struct validation {
     struct kl_arena scratch;
     struct kl_buf tmp;
     struct kl__screen screen;
-    size_t n;
-    bool changed; /* true if any of the transaction's partitions may have been written since the last validation */
+    size_t n, bytes; /* the rows that have been read */
 };
 
 static enum kl_rc read_columns(struct validation *l, const struct kl__txn_partition *p, const struct kl_row_view *view,
@@ -167,6 +165,11 @@ static enum kl_rc validate_row(void *ctx, struct kl_slice bytes, int64_t seq, st
     struct validation *l = ctx;
     struct kl__txn_partition *p = l->partition;
     l->n++;
+    l->bytes += bytes.len;
+    if (l->ws->writer.is_on_loop && (l->n > LOOP_ROWS || l->bytes > KL__LOOP_BYTES_MAX)) {
+        return KL_E_COSTLY;
+    }
+
     struct kl_row_view view;
     if (p->read || p->is_read_by_policy) {
         return KL_E_CONFLICT;
@@ -197,17 +200,6 @@ static enum kl_rc validate_row(void *ctx, struct kl_slice bytes, int64_t seq, st
 
 /* ---- partitions ---- */
 
-/* Sets l->changed if the partition has a newer _seq, or tombstones have been removed from it. Otherwise no primary key
- * can have changed, because every such change writes a row or a tombstone. */
-static enum kl_rc detect_change(
-    struct validation *l, const struct kl__txn_partition *p, struct kl_snapshot *snap, struct kl_err *err) {
-    const struct kl__partition now = kl__txn_partition(l->ws, p, snap);
-    int64_t newest;
-    KL_TRY(kl__newest_seq(&now, &newest, err));
-    l->changed = newest != p->seen || kl__gc_horizon(l->ws->engine, p->table->id) != p->horizon;
-    return KL_OK;
-}
-
 /* Validates the rows that were both written and archived since the last validation, and advances p->seen past them. A
  * writer thread must not wait for a file, so it reports a conflict instead. */
 static enum kl_rc validate_archived(
@@ -223,6 +215,9 @@ static enum kl_rc validate_archived(
         l->ws->has_missed_flush = true;
         return KL_E_CONFLICT;
     }
+    if (l->ws->writer.is_on_loop) {
+        return KL_E_COSTLY;
+    }
     KL_TRY(kl__each_archived_change(now, p->seen, watermark, validate_row, l, err));
     p->seen = watermark;
     return KL_OK;
@@ -232,11 +227,17 @@ static enum kl_rc validate_archived(
  * if none conflicts. */
 static enum kl_rc validate_rows(
     struct validation *l, struct kl__txn_partition *p, const struct kl__partition *now, struct kl_err *err) {
-    struct kl_key from;
+    struct kl_key prefix, from;
     int64_t seen = p->seen;
     enum kl_rc rc = KL_OK;
     kl_key_row(&from, &p->scope, p->table->id, seen + 1);
-    struct kl_iter *it = kl__partition_iter(now, KL_CF_ROW);
+    kl_key_partition(&prefix, &p->scope, p->table->id);
+    const struct kl_iter_options o = {.cf = KL_CF_ROW,
+        .prefix = kl_key_view(&prefix),
+        .snap = now->snap,
+        .max_deleted = l->ws->writer.is_on_loop ? LOOP_ROWS : 0};
+    struct kl_iter *it =
+        now->batch != NULL ? kl_batch_iter(now->batch, &o) : kl_iter_new(now->engine->options.store, &o);
     for (kl_iter_seek(it, kl_key_view(&from)); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         seen = kl_key_row_seq(kl_iter_key(it));
         rc = validate_row(l, kl_iter_value(it), seen, err);
@@ -314,18 +315,32 @@ static bool is_late_entry(const struct validation *l, const struct kl__key_read 
     return has_seq(&l->ws->replaced, (int64_t)__builtin_bswap64(be));
 }
 
-/* Reads each key in the read set again, and returns KL_E_CONFLICT if its value has changed. Primary keys are skipped if
- * no partition has changed. */
+/* Returns false if none of the transaction's partitions has changed, and therefore none of their primary keys. */
+static bool may_have_new_rows(const struct kl__workspace *ws, const struct kl_snapshot *snap) {
+    for (const struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
+        const struct kl_recent recent = changes_in(ws, p->scope.shard, snap);
+        struct kl_key prefix;
+        kl_key_partition(&prefix, &p->scope, p->table->id);
+        if (kl_recent_has_partition(&recent, kl_key_view(&prefix))) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Reads each key in the read set again, and returns KL_E_CONFLICT if its value has changed. Keys that no commit
+ * has touched are skipped. */
 static enum kl_rc validate_keys(struct validation *l, struct kl_snapshot *snap, struct kl_err *err) {
     struct kl_engine *e = l->ws->engine;
+    bool skips_primary_keys = snap != NULL && l->ws->writer.read_set != NULL && !may_have_new_rows(l->ws, snap);
     for (const struct kl__key_read *k = l->ws->writer.read_set; k != NULL; k = k->next) {
         struct kl_pinned stored = {0};
-        if (k->cf == KL_CF_PK && !l->changed) {
+        if (k->cf == KL_CF_PK && skips_primary_keys) {
             continue;
         }
         const struct kl_recent recent = changes_in(l->ws, k->shard, snap);
         bool may_differ = kl_recent_has_key(&recent, k->cf, k->key);
-        if (!may_differ && !kl_self_checks) {
+        if (!may_differ && !(kl_self_checks && snap == NULL)) {
             continue;
         }
 
@@ -453,14 +468,6 @@ static enum kl_rc check_tables(struct kl__workspace *ws, const struct kl_cat *ca
     return KL_OK;
 }
 
-static bool has_few_keys(const struct kl__workspace *ws) {
-    const struct kl__key_read *k = ws->writer.read_set;
-    for (size_t i = 0; i < FEW_KEYS && k != NULL; i++) {
-        k = k->next;
-    }
-    return k == NULL;
-}
-
 void kl__workspace_reads_all_users(struct kl__workspace *ws) { ws->reads_all_users = true; }
 
 enum kl_rc kl__txn_validate(struct kl__workspace *ws, struct kl_snapshot *snap, size_t *ret_new, struct kl_err *err) {
@@ -471,8 +478,7 @@ enum kl_rc kl__txn_validate(struct kl__workspace *ws, struct kl_snapshot *snap, 
         return KL_E_UNSUPPORTED;
     }
 
-    /* The final validation on the writer thread always checks every key. */
-    struct validation l = {.ws = ws, .changed = snap == NULL || has_few_keys(ws)};
+    struct validation l = {.ws = ws};
     int64_t now_ms = kl_clock_wall_ms();
     /* The catalog must be acquired after the snapshot. */
     struct kl_cat *cat = snap != NULL ? kl_catalog_acquire(ws->engine->options.catalog) : NULL;
@@ -481,17 +487,25 @@ enum kl_rc kl__txn_validate(struct kl__workspace *ws, struct kl_snapshot *snap, 
     kl_arena_init(&l.scratch, SCRATCH_BYTES);
     kl_buf_init(&l.tmp, KL_ROW_MAX_BYTES);
     for (struct kl__txn_partition *p = ws->partitions; rc == KL_OK && p != NULL; p = p->next) {
-        rc = l.changed ? KL_OK : detect_change(&l, p, snap, err);
-        rc = rc == KL_OK && kl__txn_depends_on(p) ? validate_partition(&l, p, snap, err) : rc;
+        rc = kl__txn_depends_on(p) ? validate_partition(&l, p, snap, err) : KL_OK;
     }
     rc = rc == KL_OK ? validate_keys(&l, snap, err) : rc;
     kl_buf_deinit(&l.tmp);
     kl_arena_deinit(&l.scratch);
-    ws->validated_ms = now_ms;
+    if (rc == KL_OK) {
+        ws->validated_ms = now_ms;
+    }
     if (rc == KL_OK && snap != NULL && ws->snap == NULL) { /* otherwise statements may still read the older snapshot */
         ws->validated_commit = kl_snapshot_commit(snap);
     }
     *ret_new = l.n;
+    return rc;
+}
+
+enum kl_rc kl__txn_validate_latest(struct kl__workspace *ws, size_t *ret_new, struct kl_err *err) {
+    struct kl_snapshot *snap = kl_snapshot_take(ws->engine->options.store);
+    enum kl_rc rc = kl__txn_validate(ws, snap, ret_new, err);
+    kl_snapshot_release(ws->engine->options.store, snap);
     return rc;
 }
 

@@ -1,14 +1,19 @@
 /* Drives the interpreter (sql/exec/routine.h) for AFTER triggers, and for the function calls that cannot run like
- * a DO block (function_call.h). Runs in the query pool.
+ * a DO block (function_call.h). Runs on the thread of the statement.
  *
  * A trigger runs to its end within the statement that fired it, in the same workspace, with the same user and deadline.
  * Its writes therefore commit, roll back and restart with that statement. Each statement of a trigger has its own queue
- * of events (dml/trigger_queue.h), which fire before the trigger continues. */
+ * of events (dml/trigger_queue.h), which fire before the trigger continues.
+ *
+ * A writer thread has no workspace. It runs triggers directly over its pending batch, so that they cannot conflict. A
+ * trigger that needs more than that returns KL_E_COSTLY. */
+#include "query/request/attempt.h"
 #include "query/request/cross_shard.h"
 #include "query/request/home.h"
 #include "query/request/txn.h"
 #include "sql/bind/routine_call.h"
 #include "sql/statement/statement.h"
+#include "storage/shard/exclusive.h"
 #include "txn/dml/trigger_queue.h"
 
 #define DEPTH_MAX 16
@@ -52,7 +57,7 @@ static enum kl_rc fail_too_large(struct kl_err *err) {
 
 static enum kl_rc bind_sql(struct firing *f, struct kl_slice sql, struct kl_bound *ret, struct kl_err *err) {
     const struct kl_exec_part part = {sql, f->frame.values, f->frame.routine->n_variables};
-    struct kl_sql_budget budget = kl__run_pool_budget(f->txn->run);
+    struct kl_sql_budget budget = kl__run_nested_budget(f->txn->run);
     struct kl_sql_step *steps;
     size_t n_steps;
     KL_TRY(kl_sql_steps(sql, &budget, &f->arena, &steps, &n_steps, err));
@@ -120,7 +125,7 @@ static enum kl_rc run_query(
     /* The read set is recorded first, because a handler can observe an error that the rows have caused. */
     KL_TRY(kl__txn_note_read(f->txn, b, &f->arena, err));
     struct kl__rows *rows = kl__rows_new(r->ctx.charge);
-    enum kl_rc rc = kl__read(r, b, &rows->sink, kl_pool_thread_state(), err);
+    enum kl_rc rc = kl__read(r, b, &rows->sink, kl__run_worker(r), err);
     if (rc == KL_OK) {
         rc = keep_result(f, b->plan, rows, ret, err);
     }
@@ -134,7 +139,7 @@ static enum kl_rc run_write(
     struct kl__run *r = f->txn->run;
     const struct kl_plan *p = write->bound->plan;
     const struct kl_scope scope = kl_table_scope(p->table, r->ctx.session->user, r->engine->user_shards);
-    enum kl_rc rc = p->write->query != NULL ? kl__write_query(r, write, kl_pool_thread_state(), &f->arena, err) : KL_OK;
+    enum kl_rc rc = p->write->query != NULL ? kl__write_query(r, write, kl__run_worker(r), &f->arena, err) : KL_OK;
     if (rc == KL_OK) {
         rc = kl__dml_run(write, r->writer, kl__writer_shard(r->writer, scope.shard), err);
         kl_arena_reset(&r->writer->scratch);
@@ -148,6 +153,35 @@ static enum kl_rc run_write(
         KL_TRY(keep_result(f, p, write->returning, ret, err));
     }
     return fire_queue(f->txn, write->triggers, f->depth + 1, err);
+}
+
+/* Returns true if a writer thread can run a trigger's statement. It must be simple, and stay in the scope of the
+ * client's statement, because the command can roll back only that shard. */
+static bool fits_writer(const struct kl__run *r, const struct kl_plan *p) {
+    const struct kl_table *fired = r->stmts[r->current].bound.plan->table, *t = p->table;
+    if (!kl__plan_may_be_short(p) || p->uses & KL_USES_SEQUENCE || p->truncate ||
+        (p->n_subqueries > 0 && fired->type != KL_TABLE_SHARED)) {
+        return false;
+    }
+    if (t == NULL) {
+        return true;
+    }
+    const struct kl_scope scope = kl_table_scope(t, r->ctx.session->user, r->engine->user_shards);
+    return t->type == fired->type && t->per_user == NULL && !kl__scope_is_closed(r->engine, &scope, t->id);
+}
+
+/* Checks that the transaction can access the tables of a plan, and opens them in its workspace. */
+static enum kl_rc open_tables(const struct firing *f, const struct kl_plan *p, struct kl_err *err) {
+    struct kl__run *r = f->txn->run;
+    KL_TRY(check_tables(f, p, err));
+    if (f->txn->ws == NULL) {
+        return fits_writer(r, p) ? KL_OK : KL_E_COSTLY;
+    }
+    KL_TRY(kl__footprint_add_plan(r, p, err));
+    if (!kl__owns_global_data(r->engine) && kl__plan_may_read_shared(p, KL_TABLE_SHARED)) {
+        KL_TRY(kl__run_check_global_data(r, err));
+    }
+    return kl__txn_open_plan(f->txn->ws, r->ctx.session->user, p, err);
 }
 
 /* Checks and runs the bound SQL of the current instruction. */
@@ -167,12 +201,7 @@ static enum kl_rc run_statement(
             .first_row = KL_ARENA_NEW(&f->arena, struct kl_val), .n_columns = 1, .n_rows = 1, .returns_rows = true};
         return ret->first_row != NULL ? call_function(f, b, ret->first_row, err) : fail_too_large(err);
     }
-    KL_TRY(check_tables(f, b->plan, err));
-    KL_TRY(kl__footprint_add_plan(r, b->plan, err));
-    if (!kl__owns_global_data(r->engine) && kl__plan_may_read_shared(b->plan, KL_TABLE_SHARED)) {
-        KL_TRY(kl__run_check_global_data(r, err));
-    }
-    KL_TRY(kl__txn_open_plan(f->txn->ws, r->ctx.session->user, b->plan, err));
+    KL_TRY(open_tables(f, b->plan, err));
     r->row_locker = kl__plan_locks_rows(b->plan) ? &f->txn->row_locker : NULL;
     if (!kl__is_dml(b->plan)) {
         return run_query(f, b, ret, err);
@@ -190,6 +219,9 @@ static enum kl_rc run_statement(
 /* ---- blocks with exception handlers ---- */
 
 static enum kl_rc begin_block(struct firing *f, struct kl_err *err) {
+    if (f->txn->ws == NULL) {
+        return KL_E_COSTLY;
+    }
     struct handler_savepoint *savepoint = KL_ARENA_NEW(&f->arena, struct handler_savepoint);
     if (savepoint == NULL) {
         return fail_too_large(err);
@@ -237,7 +269,8 @@ static enum kl_rc run_instruction(struct firing *f, struct kl_err *err) {
     } else if (in->op == KL_DO_CATCH || in->op == KL_DO_END_TRY) {
         end_block(f, in->op == KL_DO_END_TRY);
     }
-    struct kl_steps steps = kl_steps_with_deadline(f->txn->run->ctx.until);
+    const struct kl__run *r = f->txn->run;
+    struct kl_steps steps = kl__writer_may_wait(r->writer) ? kl_steps_with_deadline(r->ctx.until) : kl_steps_brief();
     return kl_routine_step(&f->frame, &result, &steps, err);
 }
 
@@ -356,8 +389,18 @@ static enum kl_rc fire_queue(
     return rc;
 }
 
-enum kl_rc kl__txn_fire_triggers(struct kl__txn *x, struct kl_err *err) {
+/* Fires the events within the time that the transaction may still use on the writer thread. */
+static enum kl_rc fire_on_writer(struct kl__txn *x, struct kl_err *err) {
+    int64_t begun_ns = kl_clock_mono_ns();
+    int64_t deadline_ns = kl__deadline_shorten(&x->run->ctx, KL__TXN_READ_NS - x->read_ns);
     enum kl_rc rc = fire_queue(x, x->triggers, 1, err);
+    x->read_ns += kl_clock_mono_ns() - begun_ns;
+    return kl__deadline_restore(&x->run->ctx, deadline_ns, rc);
+}
+
+enum kl_rc kl__txn_fire_triggers(struct kl__txn *x, struct kl_err *err) {
+    bool is_on_writer = x->ws == NULL && x->triggers->first != NULL;
+    enum kl_rc rc = is_on_writer ? fire_on_writer(x, err) : fire_queue(x, x->triggers, 1, err);
     if (rc == KL_E_CROSS_SHARD) {
         kl_err_prefix(err, "in a trigger");
     }

@@ -378,8 +378,8 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
 
 enum kl_rc kl__run_bind_nested(struct kl__run *r, const struct kl_exec_part *sql, struct kl_arena *arena,
     struct kl_bound *ret, struct kl_err *err) {
-    struct kl__worker *worker = kl_pool_thread_state();
-    struct kl_sql_budget budget = kl__run_pool_budget(r);
+    struct kl__worker *worker = kl__run_worker(r);
+    struct kl_sql_budget budget = kl__run_nested_budget(r);
     struct kl__file_describer files = {{kl__data_files_describe}, r, sql};
     const struct kl_sql_ctx ctx = {
         .files = &files.base,

@@ -158,7 +158,10 @@ enum kl_rc kl__lock_tables(struct kl__run *r, const struct kl__stmt *s, struct k
     } else if (kl_statement_has(p->kind, KL_STATEMENT_TXN_DDL)) {
         KL_TRY(lock_for_ddl(r, p));
     }
-    if (r->open != NULL) {
+    if (r->open != NULL && kl__locks_are_unsettled(r->ctx.locker)) {
+        if (kl_loop_is_current(r->engine_loop->loop)) {
+            return KL_E_COSTLY;
+        }
         kl__await_unlocked_batches(r->engine, r->ctx.locker);
     }
     return KL_OK;

@@ -65,6 +65,9 @@ const struct kl__task_kind kl__other_users_task = {.name = "other_users", .run =
  * names the DDL statement that it is combined with. */
 static enum kl_rc check_other_users(
     const struct check *c, struct kl_table *t, const struct kl__table_use *use, const char *ddl) {
+    if (c->run->open != NULL && kl_loop_is_current(c->run->engine_loop->loop)) {
+        return KL_E_COSTLY;
+    }
     KL_TRY(kl__check_no_lost_rows(c->run->engine, t, c->err));
     if (use->user[0] == '\0') {
         bool is_atomic = c->run->open != NULL && !c->spans_transactions;

@@ -321,7 +321,7 @@ static enum kl_rc select_rows(
     return rc;
 }
 
-enum kl_rc kl__read_on_loop(struct kl__run *r, const struct kl_bound *b, struct kl_err *err) {
+enum kl_rc kl__read_on_loop(struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl_err *err) {
     const struct kl_plan *p = b->plan;
     struct kl__read_view view;
     kl__migration_note_query(r, p);
@@ -332,7 +332,7 @@ enum kl_rc kl__read_on_loop(struct kl__run *r, const struct kl_bound *b, struct 
         /* Take a snapshot, unless the query reads no stored table or is a single primary key lookup. */
         begin_view(r, &view);
     }
-    enum kl_rc rc = select_rows(r, b, r->request->sink, &r->engine_loop->scratch, err);
+    enum kl_rc rc = select_rows(r, b, to, &r->engine_loop->scratch, err);
     end_view(r);
     kl_arena_reset(&r->engine_loop->scratch);
     r->rows = NULL;
@@ -621,6 +621,9 @@ enum kl_rc kl__read(
     KL_ASSERT(!r->on_loop && b->plan->kind == KL_PLAN_SELECT);
     KL_TRY(kl_deadline_check(&r->ctx.until, err)); /* the statement may have timed out in the pool's queue */
     kl__migration_note_query(r, b->plan);
+    if (r->writer != NULL && r->writer->is_on_loop) {
+        return kl__runs_on_loop(r, b) ? kl__read_on_loop(r, b, to, err) : KL_E_COSTLY;
+    }
     bool is_past = b->as_of_us != 0;
     if (is_past && r->writer != NULL && r->writer->kind == KL__ON_WRITER) {
         /* AS OF needs a snapshot, so the transaction must be rerun with optimistic execution instead of on the writer

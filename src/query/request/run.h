@@ -235,6 +235,16 @@ void kl__run_release_statements(struct kl__run *r);
 static inline struct kl_sql_budget kl__run_pool_budget(const struct kl__run *r) {
     return (struct kl_sql_budget){.until = r->ctx.until, .charge = r->request->charge};
 }
+/* Returns the budget for binding a statement while r->writer is running another one. */
+static inline struct kl_sql_budget kl__run_nested_budget(const struct kl__run *r) {
+    struct kl_sql_budget budget = kl__run_pool_budget(r);
+    budget.cpu_ns = kl__writer_may_wait(r->writer) ? 0 : KL__TURN_NS;
+    return budget;
+}
+/* Returns the calling thread's state for queries, while r->writer is running a statement. */
+static inline struct kl__worker *kl__run_worker(const struct kl__run *r) {
+    return kl__writer_may_wait(r->writer) ? kl_pool_thread_state() : r->writer->worker;
+}
 /* Returns the catalog against which statements are bound: the open transaction's own catalog if it has one, or else the
  * engine's. */
 struct kl_catalog *kl__run_catalog(const struct kl__run *r);
@@ -252,7 +262,7 @@ bool kl__plan_is_valid_now(struct kl_engine *e, const struct kl_plan *p);
 bool kl__runs_on_loop(const struct kl__run *r, const struct kl_bound *b);
 /* Runs a short query on the event loop. Returns KL_E_COSTLY or KL_E_ARCHIVED, without having sent anything, if the
  * query must move to the query pool after all. */
-enum kl_rc kl__read_on_loop(struct kl__run *r, const struct kl_bound *b, struct kl_err *err);
+enum kl_rc kl__read_on_loop(struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl_err *err);
 /* Runs a query and sends its rows to `to`. b is the current statement or the query inside it. Called in the query pool,
  * or on a writer (with r->writer set), where rows are read through the batches of their shards. */
 enum kl_rc kl__read(

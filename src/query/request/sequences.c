@@ -194,7 +194,8 @@ static enum kl_rc call(struct kl__run *r, struct kl_cat *cat, struct kl_sequence
         kl_err_hint(err, "Use pg_get_serial_sequence('table', 'column') to get the name of a sequence.");
         return KL_E_NOT_FOUND;
     }
-    const struct kl__counter_ref ref = {t, column, kl_table_scope(t, c->session->user, r->engine->user_shards)};
+    const struct kl__counter_ref ref = {
+        t, column, kl_table_scope(t, c->session->user, r->engine->user_shards), r->ctx.counter_moves};
     if (kl__has_other_groups(r->engine) && c->op != KL_CURRVAL) {
         KL_TRY(kl__fence_shard(r->engine, ref.scope.shard, NULL, NULL, err));
     }

@@ -20,6 +20,7 @@
  *     └──> READING ──────────────────────┘
  *
  * A failing statement rolls all shards back to the command's savepoints. ROLLBACK does the same without an error. */
+#include "query/request/attempt.h"
 #include "query/request/function_call.h"
 #include "query/request/home.h"
 #include "query/request/idempotency.h"
@@ -104,7 +105,9 @@ static enum kl_rc run_on_writer(struct kl__txn *x, struct kl__writer *w, struct 
         KL_TRY(kl__workspace_commit(x->ws, w, err));
         x->change = kl__workspace_change(x->ws);
     } else {
-        KL_TRY(kl__txn_run(x, w, w->worker, err));
+        struct kl__attempt attempt;
+        kl__attempt_begin(&attempt, &r->ctx);
+        KL_TRY(kl__attempt_end(&attempt, r->engine, &r->ctx, kl__txn_run(x, w, w->worker, err)));
         KL_TRY(kl__quota_end(w, err));
         KL_TRY(kl__journal_end(w, &x->change, err));
     }
@@ -119,9 +122,6 @@ static enum kl_rc run_on_writer(struct kl__txn *x, struct kl__writer *w, struct 
 }
 
 static enum kl_rc run_short(struct kl__txn_command *c, struct kl__writer *w, struct kl_err *err) {
-    if (w->worker == NULL) {
-        w->worker = kl__worker_new(w->engine);
-    }
     return run_on_writer(KL_CONTAINER_OF(c, struct kl__txn, command), w, &c->cmd, err);
 }
 
@@ -276,7 +276,7 @@ static void command_done(struct kl_task *t) {
         kl__run_to_pool(r, prepare_again) == KL_OK) {
         return;
     }
-    if (x->stage == KL__STAGE_SHORT && (r->rc == KL_E_COSTLY || r->rc == KL_E_ARCHIVED)) {
+    if (x->stage == KL__STAGE_SHORT && kl__needs_pool(r->rc)) {
         start_optimistic(x);
         return;
     }
@@ -363,15 +363,12 @@ static void end_transaction(struct kl__run *r) {
 /* Returns true if the plans suggest that the transaction is short enough to run on the writer thread. */
 static bool may_be_short(const struct kl__txn *x) {
     for (size_t i = x->from; i < x->to; i++) {
-        const struct kl_plan *p = x->run->stmts[i].bound.plan;
-        bool joins = p->kind == KL_PLAN_SELECT && (p->n_steps > 0 || p->select->stages != NULL);
+        const struct kl__stmt *s = &x->run->stmts[i];
+        const struct kl_plan *p = s->bound.plan;
         if ((p->kind == KL_PLAN_ACK || p->kind == KL_PLAN_PUBLISH) && kl__is_sharded(x->run->engine)) {
             return false;
         }
-        if (x->run->stmts[i].step != NULL || joins || p->kind == KL_PLAN_SET_CONSTRAINTS || p->kind == KL_PLAN_UNDO ||
-            p->kind == KL_PLAN_SHOW_CHANGE || (kl__is_dml(p) && p->write->query != NULL) || kl__plan_locks_rows(p) ||
-            p->uses & (KL_USES_NOTIFY | KL_USES_FILES | KL_USES_CATALOG) || x->run->stmts[i].all_users ||
-            kl__is_function_call(&x->run->stmts[i])) {
+        if (s->step != NULL || s->all_users || kl__is_function_call(s) || !kl__plan_may_be_short(p)) {
             return false;
         }
     }

@@ -12,7 +12,7 @@
 #include "txn/footprint.h"
 #include "txn/txn.h"
 
-#define KL__TXN_READ_NS 5000000 /* total time that a transaction's reads may take on a writer thread */
+#define KL__TXN_READ_NS 5000000 /* total time that a transaction's reads and triggers may take on a writer thread */
 
 /* The stage of a transaction. txn.c has the state diagram and the table of allowed transitions. */
 enum kl__txn_stage {
@@ -37,6 +37,7 @@ struct kl__txn {
     /* true if there is no BEGIN and COMMIT, as for a whole request or one statement with a data-modifying WITH */
     bool implicit;
     bool writes, rollback, read_only;
+    bool needs_pool; /* the statement of an open transaction is too costly for the event loop */
     /* true if the transaction depends only on the rows that it writes or locks, and not on those that it reads */
     bool read_committed;
     struct kl_row_locker row_locker; /* locks the rows of queries with FOR UPDATE */
@@ -55,7 +56,7 @@ struct kl__txn {
     struct kl__workspace *ws;
     /* while a statement with a data-modifying WITH runs, the rows that it writes have a _seq at or above this value */
     int64_t unseen_seq;
-    struct kl__trigger_queue *triggers; /* pending AFTER triggers of the current statement; NULL without `ws` */
+    struct kl__trigger_queue *triggers; /* pending AFTER triggers of the current statement; NULL if read-only */
     int64_t change;                     /* ID of the commit in the history; 0 if there is none */
     uint64_t matched; /* number of rows that the writes changed or found to have the new values already */
     int64_t read_ns;  /* time spent on reads while running on the writer thread */
@@ -90,7 +91,7 @@ enum kl_rc kl__txn_note_read(struct kl__txn *x, const struct kl_bound *b, struct
 /* Works like kl__txn_note_read, for a write that has run. */
 enum kl_rc kl__txn_note_write(
     struct kl__txn *x, const struct kl__write *w, struct kl_arena *scratch, struct kl_err *err);
-/* Fires the triggers in x->triggers through the workspace's writer, and empties the queue. After an error, the caller
+/* Fires the triggers in x->triggers through r->writer, and empties the queue. After an error, the caller
  * must roll back the statement. Defined in after_triggers.c. */
 enum kl_rc kl__txn_fire_triggers(struct kl__txn *x, struct kl_err *err);
 /* Runs a function call (function_call.h) in the transaction's workspace, and sends its result. */

@@ -1,9 +1,12 @@
 /* Runs statements in a transaction that outlives its request (txn/open.h).
  *
- * Each statement runs in the query pool, at the newest snapshot with the transaction's own changes on top, and its
+ * Each statement runs at the newest snapshot with the transaction's own changes on top, and its
  * result is sent immediately. The server therefore cannot retry the transaction if other commits change its read set.
  * It fails with KL_E_CONFLICT at the next statement or at COMMIT, and the client must restart it. COMMIT follows the
  * same path as for other transactions (txn.c).
+ *
+ * A statement starts on the event loop, unless its plan or its transaction is large. If it would block or exceeds
+ * LOOP_NS, it is rolled back, and runs again in the query pool.
  *
  * Until a serializable transaction writes or locks a row, it keeps its first snapshot instead, and cannot conflict.
  *
@@ -12,16 +15,22 @@
  *
  * An error rolls back only the statement that failed. The transaction then accepts only ROLLBACK TO a savepoint, or a
  * statement that ends it. */
+#include "query/request/attempt.h"
+#include "query/request/function_call.h"
 #include "query/request/inbox.h"
 #include "query/request/home.h"
 #include "query/request/lock_tables.h"
 #include "query/request/migration.h"
 #include "query/request/txn.h"
+#include "query/request/write_reach.h"
 #include "storage/shard/replicate.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/open.h"
 #include "txn/validate.h"
 #include "base/steps_scope.h"
+
+#define LOOP_NS 2000000
+#define LOOP_SCRATCH_BYTES ((size_t)64 << 20)
 
 static const char conflict_message[] = "could not serialize access: another transaction has changed data that this "
                                        "transaction depends on; retry the transaction";
@@ -56,7 +65,7 @@ void kl__open_start_whole(struct kl__run *r) {
     kl__run_resume(r);
 }
 
-/* ---- running a statement in the query pool ---- */
+/* ---- running a statement, on the event loop or in the query pool ---- */
 
 /* Converts a stale plan or a conflict to KL_E_CONFLICT. Keeps an existing message, which names the definition that
  * another transaction changed. */
@@ -156,8 +165,10 @@ static enum kl_rc attempt_step(struct kl__run *r, kl__step_in_open *step, bool *
     if (has_old_policies) {
         rc = check_access(ws, rc, err);
     }
-    *ret_outdated = rc == KL_OK && !shares && kl__workspace_is_outdated(ws, locker, locker->n_acquired != n_acquired);
-    if (rc == KL_E_LOCKED || *ret_outdated) {
+    if (rc == KL_OK && !shares) {
+        rc = kl__workspace_check_outdated(ws, locker, locker->n_acquired != n_acquired, ret_outdated);
+    }
+    if (rc == KL_E_LOCKED || kl__needs_pool(rc) || *ret_outdated) {
         w->read_set = read_set; /* the client never sees the results of this attempt */
     } else if (rc == KL_OK) {
         rc = kl__open_charge(r->open, err);
@@ -196,45 +207,53 @@ static enum kl_rc run_statement(struct kl__run *r, struct kl__workspace *ws, str
         }
     }
     KL_TRY(kl__txn_open_tables(x, err));
-    return kl__txn_run(x, r->writer, kl_pool_thread_state(), err);
+    return kl__txn_run(x, r->writer, kl__run_worker(r), err);
 }
 
 static void statement_done(struct kl__run *r);
-static void run_in_pool(struct kl__run *r);
+static void start_statement(struct kl__run *r);
 
 static void run_after_wait(struct kl__run *r) {
-    enum kl_rc rc = r->rc == KL_OK ? kl__run_to_pool(r, run_in_pool) : r->rc;
-    if (rc != KL_OK) {
-        r->rc = rc;
+    if (r->rc == KL_OK) {
+        start_statement(r);
+    } else {
         statement_done(r);
     }
+}
+
+/* Locks the tables of the current statement, and runs it. */
+static enum kl_rc lock_and_run(struct kl__run *r) {
+    for (size_t i = r->txn->from; i < r->txn->to; i++) {
+        KL_TRY(kl__lock_tables(r, &r->stmts[i], r->err));
+        KL_TRY(kl__migration_check(r, &r->stmts[i], r->err));
+    }
+    r->ctx.holds_locks = r->open->read_committed || r->open->locks_writes;
+    enum kl_rc rc = kl__open_step(r, run_statement, r->err);
+    r->ctx.holds_locks = false;
+    return rc;
+}
+
+/* Releases the locks that only earlier attempts of the statement needed. */
+static void release_leftovers(struct kl__run *r) {
+    if (r->rc == KL_E_CONFLICT && r->open->locks_writes) {
+        kl__locks_keep_all(&r->open->locker); /* a restart needs the lock for which the statement has waited */
+    }
+    kl__locks_end_statement(&r->open->locker);
 }
 
 /* Runs the current statement on a pool thread. Then waits for the row lock that it needs, if any, or continues on the
  * event loop. */
 static void run_in_pool(struct kl__run *r) {
-    r->rc = KL_OK;
-    for (size_t i = r->txn->from; i < r->txn->to && r->rc == KL_OK; i++) {
-        r->rc = kl__lock_tables(r, &r->stmts[i], r->err);
-        r->rc = r->rc == KL_OK ? kl__migration_check(r, &r->stmts[i], r->err) : r->rc;
-    }
-    if (r->rc == KL_OK) {
-        r->ctx.holds_locks = r->open->read_committed || r->open->locks_writes;
-        r->rc = kl__open_step(r, run_statement, r->err);
-        r->ctx.holds_locks = false;
-    }
+    r->rc = lock_and_run(r);
     if (r->rc == KL_E_LOCKED) {
         kl__run_wait_for_lock(r, run_after_wait);
-    } else {
-        if (r->rc != KL_OK && kl__inbox_is_used(r->open->ws)) {
-            r->rc = kl__inbox_settle(r->engine, r->open->ws, r->rc, r->err);
-        }
-        if (r->rc == KL_E_CONFLICT && r->open->locks_writes) {
-            kl__locks_keep_all(&r->open->locker); /* a restart needs the lock for which the statement has waited */
-        }
-        kl__locks_end_statement(&r->open->locker);
-        kl__run_to_loop(r, statement_done);
+        return;
     }
+    if (r->rc != KL_OK && kl__inbox_is_used(r->open->ws)) {
+        r->rc = kl__inbox_settle(r->engine, r->open->ws, r->rc, r->err);
+    }
+    release_leftovers(r);
+    kl__run_to_loop(r, statement_done);
 }
 
 /* ---- on the event loop ---- */
@@ -269,8 +288,67 @@ static void statement_done(struct kl__run *r) {
     release_results(r);
 }
 
-/* Checks the statement and posts it to the query pool, which owns the request's state if the result is KL_OK. */
-static enum kl_rc start_in_pool(struct kl__run *r) {
+/* Returns true if nothing that is known in advance keeps the current statement off the event loop. */
+static bool may_run_on_loop(const struct kl__run *r) {
+    const struct kl__stmt *s = &r->stmts[r->current];
+    const struct kl_plan *p = s->bound.plan;
+    if (r->txn->needs_pool || s->step != NULL || s->n_pieces > 0 || s->all_users || kl__is_function_call(s)) {
+        return false;
+    }
+    if (kl__is_dml(p) ? p->truncate || kl__write_reach(s) != KL__REACH_ONE : !kl__runs_on_loop(r, &s->bound)) {
+        return false;
+    }
+    /* The version differs while a catalog change is being committed, for which the statement would wait. */
+    return p->catalog_version == kl_catalog_version(r->engine->options.catalog) &&
+           kl__workspace_is_small(r->open->ws) && !kl__inbox_is_used(r->open->ws);
+}
+
+static enum kl_rc attempt_on_loop(struct kl__run *r) {
+    struct kl__worker worker = {.engine = r->engine, .cache = r->engine_loop->cache};
+    struct kl__attempt attempt;
+    kl_arena_init(&worker.scratch, LOOP_SCRATCH_BYTES);
+    kl__workspace_set_loop(r->open->ws, &worker);
+    kl__attempt_begin(&attempt, &r->ctx);
+
+    int64_t deadline_ns = kl__deadline_shorten(&r->ctx, LOOP_NS);
+    enum kl_rc rc = kl__deadline_restore(&r->ctx, deadline_ns, lock_and_run(r));
+
+    kl__workspace_set_loop(r->open->ws, NULL);
+    kl_arena_deinit(&worker.scratch);
+    return kl__attempt_end(&attempt, r->engine, &r->ctx, rc);
+}
+
+/* Runs the current statement here or in the query pool. statement_done follows, possibly before this returns. */
+static void start_statement(struct kl__run *r) {
+    struct kl__txn *x = r->txn;
+    r->current = x->from;
+    r->rc = may_run_on_loop(r) ? attempt_on_loop(r) : KL_E_COSTLY;
+    if (r->rc == KL_E_LOCKED) {
+        kl__run_wait_for_lock(r, run_after_wait);
+        return;
+    }
+    if (kl__needs_pool(r->rc)) {
+        x->needs_pool = true;
+        r->current = x->from;
+        kl_err_clear(r->err);
+        enum kl_rc rc = kl__run_to_pool(r, run_in_pool);
+        if (rc == KL_OK) {
+            return;
+        }
+        r->rc = rc;
+    }
+    release_leftovers(r);
+
+    /* If more statements can follow, other requests run first. That also bounds the depth of the stack. */
+    if (r->rc == KL_OK && x->to == r->n_stmts && r->do_block == NULL) {
+        statement_done(r);
+    } else {
+        kl__run_to_loop(r, statement_done);
+    }
+}
+
+/* Checks and starts the statement. If the result is KL_OK, the caller no longer owns the request's state. */
+static enum kl_rc check_and_start(struct kl__run *r) {
     size_t n = KL_MAX(r->stmts[r->current].n_steps, 1u);
     struct kl__txn *x = kl__txn_new(r, r->current, r->current + n);
     if (x == NULL) {
@@ -291,7 +369,8 @@ static enum kl_rc start_in_pool(struct kl__run *r) {
         kl__run_audit(r, &r->stmts[i]);
     }
     r->open->entry.tables = KL_MAX(r->open->entry.tables, x->entry.tables);
-    return kl__run_to_pool(r, run_in_pool);
+    start_statement(r);
+    return KL_OK;
 }
 
 /* ---- ending the transaction ---- */
@@ -450,7 +529,7 @@ void kl__open_run(struct kl__run *r) {
     } else if (p->kind == KL_PLAN_SAVEPOINT || p->kind == KL_PLAN_RELEASE) {
         change_savepoint(r, p);
     } else {
-        enum kl_rc rc = start_in_pool(r);
+        enum kl_rc rc = check_and_start(r);
         if (rc != KL_OK) {
             r->rc = rc;
             kl__run_resume(r);

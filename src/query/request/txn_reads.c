@@ -1,4 +1,4 @@
-/* Records the partitions and the read set of a statement in its workspace. Runs in the query pool. */
+/* Records the partitions and the read set of a statement in its workspace. Runs on the statement's thread. */
 #include "query/request/txn.h"
 #include "txn/validate.h"
 

@@ -1,6 +1,7 @@
-/* Runs the statements of a transaction in order, either on a writer thread or in the query pool, where the
- * transaction's workspace records its read set. */
+/* Runs the statements of a transaction in order, either on a writer thread or in the transaction's workspace,
+ * which records its read set. */
 #include "modules/undo/undo.h"
+#include "query/request/attempt.h"
 #include "query/request/each_user.h"
 #include "query/request/function_call.h"
 #include "query/request/migration.h"
@@ -235,8 +236,6 @@ static enum kl_rc run_timed(
  * long. INSERT is limited by the bytes that the transaction has written and by the steps of its expressions, instead of
  * by time. */
 static enum kl_rc run_short(struct kl__txn *x, struct kl__stmt *s, struct kl__writer *w, struct kl_err *err) {
-    int64_t *deadline_ns = &x->run->ctx.until.deadline_ns;
-    int64_t begun = kl_clock_mono_ns(), until = *deadline_ns;
     if (s->bound.plan->kind == KL_PLAN_INSERT) {
         if (x->insert_steps + x->entry.bytes > SHORT_STEPS) {
             return KL_E_COSTLY;
@@ -245,13 +244,12 @@ static enum kl_rc run_short(struct kl__txn *x, struct kl__stmt *s, struct kl__wr
         x->insert_steps += (uint64_t)(KL_BRIEF_STEPS - x->run->ctx.steps.left);
         return KL_OK;
     }
-    int64_t stop = begun + KL__TXN_READ_NS - x->read_ns;
-    *deadline_ns = until > 0 ? KL_MIN(until, stop) : stop;
+
+    int64_t begun_ns = kl_clock_mono_ns();
+    int64_t deadline_ns = kl__deadline_shorten(&x->run->ctx, KL__TXN_READ_NS - x->read_ns);
     enum kl_rc rc = run_timed(x, s, w, w->worker, err);
-    int64_t now = kl_clock_mono_ns();
-    *deadline_ns = until;
-    x->read_ns += now - begun;
-    return rc == KL_E_TIMEOUT && (until == 0 || now < until) ? KL_E_COSTLY : rc;
+    x->read_ns += kl_clock_mono_ns() - begun_ns;
+    return kl__deadline_restore(&x->run->ctx, deadline_ns, rc);
 }
 
 /* ---- running all statements ---- */
@@ -291,7 +289,7 @@ static enum kl_rc run_all(struct kl__txn *x, struct kl__writer *w, struct kl__wo
             return kl_deadline_fail(KL_E_CANCELLED, err);
         }
         begin_step(x, s);
-        if (w != NULL && !kl__writer_may_wait(w)) {
+        if (w != NULL && w->kind == KL__ON_WRITER) {
             KL_TRY(run_short(x, s, w, err));
         } else {
             KL_TRY(run_timed(x, s, w, q, err));
@@ -342,7 +340,7 @@ enum kl_rc kl__txn_run(struct kl__txn *x, struct kl__writer *w, struct kl__worke
     r->writer = w;
     struct kl__trigger_queue triggers;
     kl__trigger_queue_init(&triggers, w->scratch.charge);
-    x->triggers = x->ws != NULL ? &triggers : NULL;
+    x->triggers = &triggers;
     enum kl_rc rc = run_all(x, w, q, err);
     x->triggers = NULL;
     kl__trigger_queue_clear(&triggers);

@@ -2,7 +2,7 @@
  *
  *   loop ── writer (dml.c) ── loop: result
  *             └ many rows, archived rows or a slow expression ┐
- *   loop ── a query or AFTER triggers ──────────────────────> optimistic execution (optimistic.c) ── loop: result
+ *   loop ── a query or costly triggers ─────────────────────> optimistic execution (optimistic.c) ── loop: result
  *
  * A write that contains a query therefore sees what it would see in PostgreSQL's READ COMMITTED, and never overwrites a
  * row version that it has not seen.
@@ -10,16 +10,21 @@
  * Rows of STREAM tables are stored in the writer thread's own memory, so no other thread can write them. For such a
  * table, the nested query runs in the query pool and its rows are passed to the writer. Policy subqueries that the
  * writer cannot evaluate immediately, and the slow filter of a DELETE, are also evaluated in the pool. */
+#include "query/request/attempt.h"
 #include "query/request/cross_shard.h"
 #include "query/request/lock_tables.h"
 #include "query/request/migration.h"
 #include "query/request/txn.h"
 #include "sql/expr/node.h"
+#include "storage/history/history.h"
+#include "storage/quota/quota.h"
 #include "storage/shard/exclusive.h"
 #include "storage/shard/pool.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/dml/trigger_queue.h"
 #include "query/request/results.h"
+
+#define BYPASSED_WRITES 32 /* see kl_engine_loop.costly_triggers */
 
 enum kl_rc kl__write_send_result(
     struct kl__run *r, const struct kl__write *x, const struct kl__workspace *ws, struct kl_err *err) {
@@ -87,20 +92,30 @@ static void finish_write(struct kl__run *r) {
 
 /* ---- optimistic execution ---- */
 
-/* Runs a write that is a transaction of its own, then its AFTER triggers, and then the deferred foreign key checks. */
+/* Runs a write that is a transaction of its own, then its AFTER triggers, and then the deferred foreign key checks.
+ * `ws` is NULL on a writer thread, which defers no checks. */
 static enum kl_rc write_with_triggers(
-    struct kl__txn *txn, struct kl__write *x, struct kl__writer *w, struct kl_err *err) {
+    struct kl__run *r, struct kl__workspace *ws, struct kl__write *x, struct kl__writer *w, struct kl_err *err) {
     const struct kl_table *t = x->bound->plan->table;
     const struct kl_scope scope = kl_table_scope(t, x->ctx->session->user, w->engine->user_shards);
     if (x->rejected_rows == NULL && (t->n_triggers > 0 || t->n_children > 0)) {
         x->keys = KL__KEYS_AS_DECLARED; /* a trigger may still satisfy a deferred foreign key */
     }
-    KL_TRY(kl__dml_run(x, w, kl__writer_shard(w, scope.shard), err));
-    txn->run->writer = w;
-    enum kl_rc rc = kl__txn_fire_triggers(txn, err);
-    txn->run->writer = NULL;
-    KL_TRY(rc);
-    return kl__keys_check_deferred(w, x->ctx, true, err);
+
+    struct kl__trigger_queue triggers;
+    struct kl__txn txn = {
+        .run = r, .ws = ws, .read_committed = true, .row_locker.lock = kl__txn_lock_row, .triggers = &triggers};
+    kl__trigger_queue_init(&triggers, w->scratch.charge);
+    x->triggers = &triggers;
+    enum kl_rc rc = kl__dml_run(x, w, kl__writer_shard(w, scope.shard), err);
+    if (rc == KL_OK) {
+        r->writer = w;
+        rc = kl__txn_fire_triggers(&txn, err);
+        r->writer = NULL;
+    }
+    x->triggers = NULL;
+    kl__trigger_queue_clear(&triggers);
+    return rc == KL_OK && ws != NULL ? kl__keys_check_deferred(w, x->ctx, true, err) : rc;
 }
 
 enum kl_rc kl__write_in_workspace(
@@ -109,14 +124,7 @@ enum kl_rc kl__write_in_workspace(
     KL_TRY(kl__workspace_open(ws, x->bound->plan->table, user, err));
     KL_TRY(kl__footprint_add_write(r, x->bound->plan->table, err)); /* selects the partition for pg_notify() */
     struct kl__writer *w = kl__workspace_enter(ws);
-    struct kl__trigger_queue triggers;
-    struct kl__txn txn = {
-        .run = r, .ws = ws, .read_committed = true, .row_locker.lock = kl__txn_lock_row, .triggers = &triggers};
-    kl__trigger_queue_init(&triggers, w->scratch.charge);
-    x->triggers = &triggers;
-    enum kl_rc rc = write_with_triggers(&txn, x, w, err);
-    x->triggers = NULL;
-    kl__trigger_queue_clear(&triggers);
+    enum kl_rc rc = write_with_triggers(r, ws, x, w, err);
     kl__workspace_leave(ws);
     if (rc == KL_E_CONFLICT) {
         return kl_fail(err, KL_E_INTERNAL, "unexpected write conflict in a statement that runs on a private snapshot");
@@ -170,6 +178,23 @@ static void start_optimistic(struct kl__run *r) {
 }
 
 /* ---- on the writer thread ---- */
+
+static enum kl_rc apply_with_triggers(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    struct kl__run *r = KL_CONTAINER_OF(c, struct kl__run, write.cmd);
+    if (!kl__plan_is_valid(w->cat, r->write.bound->plan)) {
+        return KL_E_STALE_PLAN;
+    }
+    struct kl__attempt attempt;
+    kl__attempt_begin(&attempt, &r->ctx);
+    KL_TRY(kl__attempt_end(&attempt, r->engine, &r->ctx, write_with_triggers(r, NULL, &r->write, w, &c->err)));
+    KL_TRY(kl__quota_end(w, &c->err));
+    return kl__journal_end(w, &r->write.change, &c->err);
+}
+
+static uint8_t *writes_to_bypass(const struct kl__run *r) {
+    struct kl_engine_loop *l = r->engine_loop;
+    return &l->costly_triggers[r->write.bound->plan->table->id % KL_LEN(l->costly_triggers)];
+}
 
 static bool is_closed(const struct kl__cmd *c) {
     const struct kl__write *x = KL_CONTAINER_OF(c, const struct kl__write, cmd);
@@ -285,8 +310,11 @@ static void write_done(struct kl_task *t) {
         kl__run_wait_for_lock(r, repost_after_wait);
         return;
     }
-    bool takes_long = r->rc == KL_E_COSTLY || r->rc == KL_E_ARCHIVED;
+    bool takes_long = kl__needs_pool(r->rc);
     if (takes_long && !in_stream) {
+        if (c->apply == apply_with_triggers && r->rc == KL_E_COSTLY) {
+            *writes_to_bypass(r) = BYPASSED_WRITES;
+        }
         start_optimistic(r);
         return;
     }
@@ -325,18 +353,21 @@ static void run_stream_query(struct kl__run *r) {
 void kl__write_start(struct kl__run *r) {
     const struct kl_bound *b = &r->stmts[r->current].bound;
     const struct kl_scope scope = kl_table_scope(b->plan->table, r->ctx.session->user, r->engine->user_shards);
-    bool has_query = b->plan->write->query != NULL;
+    const struct kl_plan_write *write = b->plan->write;
+    bool has_query = write->query != NULL;
+    bool has_triggers = write->after_insert != NULL || write->after_update != NULL || write->after_delete != NULL;
     kl__write_init(r, b, &r->write);
     r->write.cmd = (struct kl__cmd){.engine = r->engine,
         .loop = r->engine_loop->loop,
         .shard = scope.shard,
         .is_closed = is_closed,
-        .apply = kl__dml_apply,
+        .apply = has_triggers ? apply_with_triggers : kl__dml_apply,
         .reads_batch = b->plan->table->type != KL_TABLE_STREAM,
         .finish = write_done};
-    const struct kl_plan_write *write = b->plan->write;
-    bool has_triggers = write->after_insert != NULL || write->after_update != NULL || write->after_delete != NULL;
-    if (has_triggers || (has_query && b->plan->table->type != KL_TABLE_STREAM)) {
+
+    bool bypasses_writer = has_triggers && *writes_to_bypass(r) > 0;
+    *writes_to_bypass(r) -= bypasses_writer;
+    if (bypasses_writer || (has_query && b->plan->table->type != KL_TABLE_STREAM)) {
         start_optimistic(r);
         return;
     }

@@ -287,7 +287,7 @@ enum kl_rc kl_routine_check_ambiguity(
             kl_err_hint(err, "It could refer to either a PL/pgSQL variable or a table column.");
             return KL_E_EXEC;
         }
-        if (rc == KL_E_TOO_LARGE || rc == KL_E_TIMEOUT || rc == KL_E_CANCELLED) {
+        if (rc == KL_E_TOO_LARGE || rc == KL_E_TIMEOUT || rc == KL_E_CANCELLED || rc == KL_E_COSTLY) {
             return rc;
         }
         kl_err_clear(err);

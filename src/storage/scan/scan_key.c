@@ -175,26 +175,25 @@ static enum kl_rc find_row(struct kl_engine *e, const struct kl_scan *scan, cons
     struct kl_scope scope = kl_table_scope(scan->table, scan->user, e->user_shards);
     struct kl_key pk;
     KL_TRY(key_of(scan->table, &scope, key, &pk, err));
-    if (scan->batch) {
-        return find_in_batch(e, scan, &scope, &pk, s, err);
-    }
-    if (!cache || scan->snap) {
-        return find_by_key(e, scan, &scope, &pk, s, err);
-    }
     struct kl_slice name = kl_key_view(&pk);
     uint64_t hash = kl_slice_hash(name), stamp = kl__key_stamp(e->cache.key_stamps, hash);
     if (kl__key_is_large(stamp) && scan->limit_reads) {
         return KL_E_COSTLY;
     }
-    if (kl__row_cache_get(cache, hash, name, stamp, &s->seq, &s->row.value)) {
+    bool uses_cache = cache != NULL && scan->snap == NULL && scan->batch == NULL;
+    if (uses_cache && kl__row_cache_get(cache, hash, name, stamp, &s->seq, &s->row.value)) {
         s->found = s->cached = true;
         return KL_OK;
     }
-    KL_TRY(find_by_key(e, scan, &scope, &pk, s, err));
-    if (s->row.value.len > KL__LOOP_BYTES_MAX) {
+
+    KL_TRY(
+        scan->batch != NULL ? find_in_batch(e, scan, &scope, &pk, s, err) : find_by_key(e, scan, &scope, &pk, s, err));
+    if (KL_MAX(s->row.value.len, s->bytes.len) > KL__LOOP_BYTES_MAX) {
         kl__key_mark_large(e->cache.key_stamps, hash);
     }
-    kl__row_cache_put(cache, hash, name, stamp, s->seq, s->row.value);
+    if (uses_cache) {
+        kl__row_cache_put(cache, hash, name, stamp, s->seq, s->row.value);
+    }
     return KL_OK;
 }
 

@@ -166,7 +166,8 @@ static enum kl_rc read_block(const struct kl__partition *p, const struct kl_segm
 
 enum kl_rc kl__segment_block(const struct kl__partition *p, const struct kl_segment *s, size_t group,
     struct kl_block **ret, struct kl_err *err) {
-    bool may_block = !p->nonblocking && (p->batch == NULL || kl__writer_may_wait(kl__writer_current()));
+    const struct kl__writer *w = kl__writer_current();
+    bool may_block = !p->nonblocking && (p->batch == NULL ? w == NULL || !w->is_on_loop : kl__writer_may_wait(w));
     if (may_block && p->scanned != NULL) {
         kl_map_put(&p->scanned->files, kl_slice_str(s->path), p->scanned);
     }

@@ -10,8 +10,11 @@ enum kl_rc kl__newest_seq(const struct kl__partition *p, int64_t *ret, struct kl
     }
     kl_key_partition(&prefix, &p->scope, p->table->id);
     kl_key_row(&from, &p->scope, p->table->id, *ret);
-    struct kl_iter_options o = {
-        .cf = KL_CF_ROW, .prefix = kl_key_view(&prefix), .from = kl_key_view(&from), .snap = p->snap};
+    struct kl_iter_options o = {.cf = KL_CF_ROW,
+        .prefix = kl_key_view(&prefix),
+        .from = kl_key_view(&from),
+        .snap = p->snap,
+        .max_deleted = p->nonblocking ? KL__DELETED_MAX : 0};
     int64_t last;
     KL_TRY(kl_store_last_seq(p->engine->options.store, p->batch, &o, &last, err));
     *ret = KL_MAX(*ret, last);

@@ -444,6 +444,15 @@ bool kl__locks_next_unsettled(struct kl__locker *me, uint16_t *ret_shard) {
     return found;
 }
 
+bool kl__locks_are_unsettled(const struct kl__locker *me) {
+    for (size_t i = 0; i < me->n_interests; i++) {
+        if (me->interests[i].is_unsettled) {
+            return true;
+        }
+    }
+    return false;
+}
+
 enum kl_rc kl__locks_check(const struct kl__locker *me, struct kl_err *err) {
     if (me->n_lost == 0) {
         return KL_OK;

@@ -108,6 +108,8 @@ enum kl_rc kl__lock_acquire(struct kl__locker *me, struct kl__lock lock);
 /* Returns true, and a shard in *ret_shard, if that shard's pending batch may change a key that `me` has locked. Each
  * shard is returned once, so the caller must wait until the batch has been committed. */
 bool kl__locks_next_unsettled(struct kl__locker *me, uint16_t *ret_shard);
+/* Returns true if kl__locks_next_unsettled would return a shard. */
+bool kl__locks_are_unsettled(const struct kl__locker *me);
 /* Returns KL_E_CONFLICT if `me` has lost a lock that it has not released since. */
 enum kl_rc kl__locks_check(const struct kl__locker *me, struct kl_err *err);
 /* Forgets the locks that `me` has lost. Called before all of its work runs again and acquires its locks. */

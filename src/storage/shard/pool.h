@@ -12,6 +12,9 @@ struct kl_engine_loop {
     struct kl_arena scratch;
     struct kl__row_cache *rows;
     size_t plans_counted;
+    /* By table ID modulo its length: the number of writes with AFTER triggers that bypass the writer thread, because
+     * a recent one was too costly for it. */
+    uint8_t costly_triggers[256];
     struct kl_cat *cat; /* latest catalog snapshot seen, cached so that statements need not lock the catalog */
 };
 /* State of a query pool thread. */

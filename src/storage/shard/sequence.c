@@ -9,15 +9,11 @@
 /* idle time before a counter is freed; far longer than the time from a statement to its commit */
 #define UNUSED_NS (INT64_C(600) * 1000000000)
 
-struct position {
-    int64_t value;
-    bool is_taken;
-};
-
 struct kl__counter {
     _Atomic unsigned holders;
-    /* The next four fields are protected by the registry's lock. */
-    struct position at;
+    /* The next five fields are protected by the registry's lock. */
+    struct kl__counter_position at;
+    uint64_t n_moves; /* increases whenever `at` is set */
     /* engine->first_id when the counter was loaded; it changes with each new leadership, which forces a reload */
     int64_t first_id;
     int64_t loaded_ns, used_ns;
@@ -84,7 +80,7 @@ void kl__counters_forget(struct kl_engine *e, const struct kl_scope *scope) {
 
 /* ---- records ---- */
 
-static void put_record(struct kl_batch *b, const struct kl__counter *c, struct position at) {
+static void put_record(struct kl_batch *b, const struct kl__counter *c, struct kl__counter_position at) {
     char storage[RECORD_BYTES + 1];
     struct kl_buf record = kl_buf_on(storage, sizeof(storage));
     kl_buf_le64(&record, (uint64_t)c->since_us);
@@ -94,7 +90,7 @@ static void put_record(struct kl_batch *b, const struct kl__counter *c, struct p
 }
 
 /* Parses a stored record into *ret. Returns false if the record is malformed or predates a RESTART. */
-static bool read_record(const struct kl__counter *c, struct kl_slice record, struct position *ret) {
+static bool read_record(const struct kl__counter *c, struct kl_slice record, struct kl__counter_position *ret) {
     struct kl_reader r;
     kl_reader_init(&r, record);
     if (record.len != RECORD_BYTES || (int64_t)kl_read_le64(&r) != c->since_us) {
@@ -107,7 +103,7 @@ static bool read_record(const struct kl__counter *c, struct kl_slice record, str
 
 /* Returns true, with the position in *ret, if the transaction has restarted the counter. The position is then kept in
  * the transaction's batch, so that rolling back to a savepoint undoes the restart. */
-static bool read_own(const struct kl__counter *c, struct kl_batch *own, struct position *ret) {
+static bool read_own(const struct kl__counter *c, struct kl_batch *own, struct kl__counter_position *ret) {
     struct kl_buf record = {0};
     bool has = own != NULL && kl_batch_has(own, KL_CF_IDX, key_of(c)) &&
                kl_batch_get(own, KL_CF_IDX, key_of(c), &record, NULL) == KL_OK &&
@@ -120,6 +116,7 @@ static bool is_loaded(const struct kl_engine *e, const struct kl__counter *c) {
     return c->first_id == e->first_id && !kl__shard_arrived_since(e, c->shard, c->loaded_ns);
 }
 
+/* Reads the counter's position from the store. The caller holds the lock. */
 static enum kl_rc load(struct kl_engine *e, struct kl__counter *c, const struct kl_sequence *s, struct kl_err *err) {
     struct kl_pinned record;
     int64_t first_id = e->first_id;
@@ -127,12 +124,13 @@ static enum kl_rc load(struct kl_engine *e, struct kl__counter *c, const struct 
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         return rc;
     }
-    c->at = (struct position){.value = s->first};
+    c->at = (struct kl__counter_position){.value = s->first};
     if (rc == KL_OK) {
         read_record(c, record.value, &c->at);
         kl_pinned_release(&record);
     }
     c->first_id = first_id;
+    c->n_moves++;
     return KL_OK;
 }
 
@@ -187,7 +185,7 @@ static enum kl_rc open_counter(struct kl_engine *e, const struct kl__counter_ref
     return KL_OK;
 }
 
-static enum kl_rc advance(const struct kl_column *column, struct position *at, struct kl_err *err) {
+static enum kl_rc advance(const struct kl_column *column, struct kl__counter_position *at, struct kl_err *err) {
     int64_t next = at->value, max = kl_sequence_max(&column->def.sequence, column->type);
     if ((at->is_taken && __builtin_add_overflow(next, column->def.sequence.step, &next)) || next > max) {
         kl_fail_state(err, KL_E_TYPE, KL_STATE_SEQUENCE_GENERATOR_LIMIT_EXCEEDED,
@@ -196,19 +194,54 @@ static enum kl_rc advance(const struct kl_column *column, struct position *at, s
         kl_err_hint(err, "Use a BIGINT column for a larger range.");
         return KL_E_TYPE;
     }
-    *at = (struct position){next, true};
+    *at = (struct kl__counter_position){next, true};
     return KL_OK;
+}
+
+/* Records that the counter is about to change. `moves` may be NULL. The caller holds the lock. */
+static void record_move(struct kl__counter_moves *moves, struct kl__counter *c) {
+    c->n_moves++;
+    size_t i = 0;
+    while (moves != NULL && i < moves->n && moves->all[i].counter != c) {
+        i++;
+    }
+    if (moves == NULL || i == KL_LEN(moves->all)) {
+        return;
+    }
+
+    struct kl__counter_move *m = &moves->all[i];
+    bool is_consecutive = i < moves->n && m->n_moves + 1 == c->n_moves;
+    *m = (struct kl__counter_move){c, is_consecutive ? m->from : c->at, c->n_moves};
+    if (i == moves->n) {
+        moves->n++;
+        c->holders++;
+    }
+}
+
+void kl__counter_moves_end(struct kl_engine *e, struct kl__counter_moves *moves, bool undo) {
+    for (; moves->n > 0; moves->n--) {
+        const struct kl__counter_move *m = &moves->all[moves->n - 1];
+        if (undo) {
+            pthread_mutex_lock(&e->counters->lock);
+            if (m->counter->n_moves == m->n_moves) {
+                m->counter->at = m->from;
+            }
+            pthread_mutex_unlock(&e->counters->lock);
+        }
+        m->counter->holders--;
+    }
 }
 
 /* Sets the counter to *to, or advances it by one step if `to` is NULL. Stores the new value in *ret. */
 static enum kl_rc move(struct kl_engine *e, const struct kl__counter_ref *ref, struct kl_batch *own,
-    struct kl__held_counters *held, const struct position *to, int64_t *ret, struct kl_err *err) {
+    struct kl__held_counters *held, const struct kl__counter_position *to, int64_t *ret, struct kl_err *err) {
     struct kl__counter *c;
-    struct position restarted;
+    struct kl__counter_position restarted;
     pthread_mutex_lock(&e->counters->lock);
     enum kl_rc rc = open_counter(e, ref, held, &c, err);
     if (rc == KL_OK) {
-        struct position *at = read_own(c, own, &restarted) ? &restarted : &c->at;
+        struct kl__counter_position *at = read_own(c, own, &restarted) ? &restarted : &c->at;
+        record_move(ref->moves, c);
         *at = to != NULL ? *to : *at;
         rc = to != NULL ? KL_OK : advance(ref->column, at, err);
         *ret = at->value;
@@ -227,7 +260,7 @@ enum kl_rc kl__counter_next(struct kl_engine *e, const struct kl__counter_ref *r
 
 enum kl_rc kl__counter_set(struct kl_engine *e, const struct kl__counter_ref *ref, struct kl_batch *own,
     struct kl__held_counters *held, int64_t value, bool is_taken, struct kl_err *err) {
-    return move(e, ref, own, held, &(struct position){value, is_taken}, &value, err);
+    return move(e, ref, own, held, &(struct kl__counter_position){value, is_taken}, &value, err);
 }
 
 enum kl_rc kl__counter_get(
@@ -257,6 +290,9 @@ enum kl_rc kl__counter_raise(struct kl_engine *e, const struct kl__counter_ref *
     if (rc == KL_OK && (source->at.value > c->at.value || (source->at.value == c->at.value && source->at.is_taken))) {
         c->at = source->at;
     }
+    if (rc == KL_OK) {
+        c->n_moves++;
+    }
     pthread_mutex_unlock(&e->counters->lock);
     kl__counters_release(&read);
     return rc;
@@ -269,7 +305,7 @@ enum kl_rc kl__counter_restart(struct kl_engine *e, const struct kl__counter_ref
     enum kl_rc rc = open_counter(e, ref, held, &c, err);
     pthread_mutex_unlock(&e->counters->lock);
     if (rc == KL_OK) {
-        put_record(own, c, (struct position){.value = ref->column->def.sequence.start});
+        put_record(own, c, (struct kl__counter_position){.value = ref->column->def.sequence.start});
     }
     return rc;
 }
@@ -292,8 +328,8 @@ void kl__counter_store(
     struct kl_engine *e, struct kl__counter *c, const struct kl_cat *cat, struct kl__shard *s, struct kl_batch *own) {
     KL_ASSERT(s->id == c->shard);
     pthread_mutex_lock(&e->counters->lock);
-    read_own(c, own, &c->at);
-    struct position at = c->at;
+    c->n_moves += read_own(c, own, &c->at);
+    struct kl__counter_position at = c->at;
     bool is_current = is_loaded(e, c);
     c->used_ns = kl_clock_mono_ns();
     pthread_mutex_unlock(&e->counters->lock);

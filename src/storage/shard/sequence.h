@@ -6,18 +6,36 @@
  *   idx   scope | table id u32 | 's' | column id u32   -> i64 le sequence's since_us | i64 le value | u8 is_taken
  *
  * The record is in the partition's key range, so it is replicated, backed up, restored, dropped and erased with the
- * rows. Only the shard's writer thread stores it, so a later record never has an earlier position. Functions may be
- * called on any thread unless noted. */
+ * rows. Only the shard's writer thread stores it, so a later record covers all ids that were committed before.
+ * Functions may be called on any thread unless noted. */
 #ifndef KL_STORAGE_SHARD_SEQUENCE_H
 #define KL_STORAGE_SHARD_SEQUENCE_H
 
 #include "storage/shard/writer.h"
+
+struct kl__counter_position {
+    int64_t value;
+    bool is_taken;
+};
+/* How one caller has moved counters since another caller last did. Further counters are not recorded. */
+struct kl__counter_moves {
+    size_t n;
+    struct kl__counter_move {
+        struct kl__counter *counter;
+        struct kl__counter_position from;
+        uint64_t n_moves; /* the counter's number of changes afterwards */
+    } all[8];
+};
+/* Stops recording. If `undo` is true, the counters that have not changed since return to their earlier positions; the
+ * caller must not have used any of their values. */
+void kl__counter_moves_end(struct kl_engine *e, struct kl__counter_moves *moves, bool undo);
 
 /* Identifies a counter by its column and its scope (one user's data, or the shared data). */
 struct kl__counter_ref {
     const struct kl_table *table;
     const struct kl_column *column;
     struct kl_scope scope;
+    struct kl__counter_moves *moves; /* records kl__counter_next and kl__counter_set; may be NULL */
 };
 
 /* Creates an empty counter registry. Free it with kl__counters_free. */

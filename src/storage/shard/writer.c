@@ -667,6 +667,7 @@ static bool try_borrow(struct kl__writer *other) {
     return true;
 }
 
+/* Returns once every other writer is either borrowed or blocked in run_pause. */
 static void pause_writers(struct kl__writer *w, bool wakes_all) {
     struct kl_engine *e = w->engine;
     KL_ASSERT(w->index == 0);
@@ -825,6 +826,7 @@ void kl__writer_buffers_deinit(struct kl__writer *w) {
     free(w->quota.all);
 }
 
+/* Initializes a writer and starts its thread. */
 static enum kl_rc writer_start(struct kl_engine *e, unsigned index, struct kl_err *err) {
     struct kl__writer *w = &e->writers[index];
     w->engine = e;

@@ -265,8 +265,8 @@ enum kl_rc kl__writer_take(
 struct kl__shard *kl__shard(struct kl_engine *e, uint16_t id);
 /* Pauses all other writer threads between two batches, until kl__writers_resume. Writer 0 only. */
 void kl__writers_pause(struct kl__writer *w);
-/* Works like kl__writers_pause for a commit that leaves the catalog unchanged. Idle writers are not woken, and the tasks
- * in their mailboxes may run after the pause. */
+/* Works like kl__writers_pause for a commit that leaves the catalog unchanged. Idle writers are not woken, and the
+ * tasks in their mailboxes may run after the pause. */
 void kl__writers_pause_for_rows(struct kl__writer *w);
 /* Resumes the writer threads that kl__writers_pause paused. */
 void kl__writers_resume(struct kl__writer *w);

@@ -113,6 +113,10 @@ enum kl_rc kl__dml_find_key(struct kl__dml *d, const struct kl_key *key, int64_t
         return KL_E_NOT_FOUND;
     }
     KL_TRY(kl_batch_get(d->shard->batch, KL_CF_PK, kl_key_view(key), &d->writer->value, d->err));
+    if (d->writer->is_on_loop &&
+        kl__key_is_large(kl__key_stamp(d->writer->engine->cache.key_stamps, kl_slice_hash(kl_key_view(key))))) {
+        return KL_E_COSTLY;
+    }
     kl_reader_init(&r, kl_buf_view(&d->writer->value));
     uint8_t tag = kl_read_u8(&r);
     *ret_seq = (int64_t)kl_read_be64(&r);

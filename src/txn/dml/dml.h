@@ -20,9 +20,10 @@ struct kl__context {
     uint32_t document_table;
     /* the statement is part of an erasure: it records no history, and its files are due for deletion immediately */
     bool is_erasure;
-    bool is_restore;              /* the statement inserts rows from a backup, which keep their documents */
-    struct kl_charge *charge;     /* account charged for rows held in memory, or NULL */
-    struct kl_last_ids *last_ids; /* the client's latest sequence values, or NULL */
+    bool is_restore;                         /* the statement inserts rows from a backup, which keep their documents */
+    struct kl_charge *charge;                /* account charged for rows held in memory, or NULL */
+    struct kl_last_ids *last_ids;            /* the client's latest sequence values, or NULL */
+    struct kl__counter_moves *counter_moves; /* set while the statement may have to give its sequence values back */
     /* owner of the statement's row locks; if NULL, its writes ignore the locks of others */
     struct kl__locker *locker;
     bool holds_locks;      /* writes lock their rows until the transaction ends, and not only for its commit */

@@ -71,8 +71,10 @@ static enum kl_rc write_with_policies(struct kl__dml *d) {
     kl_policy_state_init(&g, d->writer->engine, p, &d->ev);
     g.writer = d->writer;
     g.uses_shared_batch = d->table->type == KL_TABLE_USER;
-    g.base_scan = (struct kl_scan){
-        .batch = d->shard->batch, .plan_checked = d->writer->kind == KL__PRIVATE, .until = &d->cmd->ctx->until};
+    g.base_scan = (struct kl_scan){.batch = d->shard->batch,
+        .plan_checked = d->writer->kind == KL__PRIVATE,
+        .limit_reads = d->writer->is_on_loop,
+        .until = &d->cmd->ctx->until};
     g.subqueries.unseen_seq = d->first_seq;
     g.subqueries.sets = kl_sets_ref(d->cmd->sets);
     d->policy_state = &g;

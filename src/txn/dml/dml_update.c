@@ -108,9 +108,9 @@ static bool has_listeners(const struct kl__dml *d) {
 static bool can_delete_unread(const struct kl__dml *d) {
     const struct kl_plan *p = d->cmd->bound->plan;
     return d->writer->kind == KL__ON_WRITER && p->kind == KL_PLAN_DELETE && p->access.key_only &&
-           p->write->before_delete == NULL && p->write->n_returning == 0 && d->table->n_indexes == 0 &&
-           !d->table->has_files && d->table->n_children == 0 && !d->writer->quota.is_tracked &&
-           d->table->options.quotas.bytes == 0 && !has_listeners(d) &&
+           p->write->before_delete == NULL && p->write->after_delete == NULL && p->write->n_returning == 0 &&
+           d->table->n_indexes == 0 && !d->table->has_files && d->table->n_children == 0 &&
+           !d->writer->quota.is_tracked && d->table->options.quotas.bytes == 0 && !has_listeners(d) &&
            !kl__keeps_history(d->table, d->cmd->ctx->session);
 }
 
@@ -169,6 +169,7 @@ static enum kl_rc collect_stored(struct kl__dml *d, struct kl_val *row, struct m
         .user = d->scope.user,
         .batch = d->shard->batch,
         .plan_checked = d->writer->kind == KL__PRIVATE,
+        .limit_reads = d->writer->is_on_loop,
         .slots = p->dml->slots,
         .n_slots = p->dml->n_slots,
         .arena = &d->writer->scratch,

@@ -299,6 +299,7 @@ static enum kl_rc each_by_scan(struct kl__dml *d, const struct kl__children *c) 
         .user = d->scope.user,
         .batch = d->shard->batch,
         .plan_checked = d->writer->kind == KL__PRIVATE,
+        .limit_reads = d->writer->is_on_loop,
         .slots = slots,
         .n_slots = r->key->n_cols + 1,
         .arena = &d->writer->scratch,

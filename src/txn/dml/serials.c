@@ -17,7 +17,7 @@ void kl__last_id_record(struct kl_last_ids *last, struct kl_last_id id) {
 
 enum kl_rc kl__dml_next_id(struct kl_serials *s, const struct kl_column *c, int64_t *ret, struct kl_err *err) {
     struct kl__dml *d = KL_CONTAINER_OF(s, struct kl__dml, serials);
-    struct kl__counter_ref ref = {d->table, c, d->scope};
+    struct kl__counter_ref ref = {d->table, c, d->scope, d->cmd->ctx->counter_moves};
     if (c->def.kind == KL_DEFAULT_NEXTVAL) {
         struct kl_table *sequence;
         KL_TRY(kl_cat_default_sequence(d->writer->cat, d->table, &c->def, &sequence, err));

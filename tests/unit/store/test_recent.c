@@ -29,6 +29,7 @@ static int64_t last_seq(struct kl_store *s, struct kl_snapshot *snap, uint32_t t
     return seq;
 }
 
+/* Checks that pending, committed and range operations all count as changes. */
 static void reports_later_changes(void **state) {
     struct kl_store *s = open_store(clean_test_dir("recent"));
     struct kl_batch *b = kl_batch_new(s);
@@ -56,6 +57,7 @@ static void reports_later_changes(void **state) {
     kl_store_close(s);
 }
 
+/* Checks that the last _seq is known before and after a commit, and ignores a failed one. */
 static void follows_commits_without_reading(void **state) {
     struct kl_store *s = open_store(clean_test_dir("recent"));
     struct kl_batch *b = kl_batch_new(s);
@@ -89,6 +91,7 @@ struct writer {
     _Atomic bool is_done;
 };
 
+/* Puts and deletes keys near the end of the writer's partition. */
 static void *write_randomly(void *arg) {
     struct writer *w = arg;
     struct kl_batch *b = kl_batch_new(w->store);
@@ -112,6 +115,7 @@ static void *write_randomly(void *arg) {
     return NULL;
 }
 
+/* Reads old and new snapshots while several threads commit. */
 static void agrees_with_iterators_during_commits(void **state) {
     struct kl_store *s = open_store(clean_test_dir("recent"));
     struct writer writers[PARTITIONS];

@@ -1,0 +1,38 @@
+/* Implements attempt.h. Runs on the thread that owns the request. */
+#include "query/request/attempt.h"
+
+#include "query/request/run.h"
+
+void kl__attempt_begin(struct kl__attempt *a, struct kl__context *ctx) {
+    KL_ASSERT(ctx->counter_moves == NULL);
+    a->moves.n = 0;
+    a->last_ids = *ctx->last_ids;
+    ctx->counter_moves = &a->moves;
+}
+
+enum kl_rc kl__attempt_end(struct kl__attempt *a, struct kl_engine *e, struct kl__context *ctx, enum kl_rc rc) {
+    ctx->counter_moves = NULL;
+    kl__counter_moves_end(e, &a->moves, kl__needs_pool(rc));
+    if (kl__needs_pool(rc)) {
+        *ctx->last_ids = a->last_ids;
+    }
+    return rc;
+}
+
+int64_t kl__deadline_shorten(struct kl__context *ctx, int64_t limit_ns) {
+    int64_t own_ns = ctx->until.deadline_ns, stop_ns = kl_clock_mono_ns() + limit_ns;
+    ctx->until.deadline_ns = own_ns > 0 ? KL_MIN(own_ns, stop_ns) : stop_ns;
+    return own_ns;
+}
+
+enum kl_rc kl__deadline_restore(struct kl__context *ctx, int64_t deadline_ns, enum kl_rc rc) {
+    ctx->until.deadline_ns = deadline_ns;
+    return rc == KL_E_TIMEOUT && (deadline_ns == 0 || kl_clock_mono_ns() < deadline_ns) ? KL_E_COSTLY : rc;
+}
+
+bool kl__plan_may_be_short(const struct kl_plan *p) {
+    bool joins = p->kind == KL_PLAN_SELECT && (p->n_steps > 0 || p->select->stages != NULL);
+    return !joins && p->kind != KL_PLAN_SET_CONSTRAINTS && p->kind != KL_PLAN_UNDO && p->kind != KL_PLAN_SHOW_CHANGE &&
+           !(kl__is_dml(p) && p->write->query != NULL) && !kl__plan_locks_rows(p) &&
+           !(p->uses & (KL_USES_NOTIFY | KL_USES_FILES | KL_USES_CATALOG));
+}
