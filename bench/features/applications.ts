@@ -13,6 +13,7 @@ import {
   applicationsTable,
   type Measurement,
 } from '../../scripts/docs/benchmark_applications.js';
+import { sleep } from '../../tests/it/lib/random.js';
 import { startKalamDB, startPostgres, WORKLOADS } from '../lib/applications.js';
 import { median } from '../lib/compare.js';
 
@@ -36,6 +37,7 @@ for (const name of names) {
       for (const [i, target] of targets.entries()) {
         const before = target.server.cpuMs();
         const rate = await workload.run(target, { clients, seconds });
+        await sleep(200); // PostgreSQL's backends exit, and their time passes to the postmaster
         measured[i]!.push({ per_second: rate, cpu_us: ((target.server.cpuMs() - before) * 1000) / (rate * seconds) });
       }
     }
