@@ -21,6 +21,7 @@
  * One request can also contain several transactions. Across them, only the statement that would drop the data is
  * rejected. */
 #include "query/request/migration.h"
+#include "auth/directory.h"
 #include "query/request/validation.h"
 #include "query/request/write_reach.h"
 #include "storage/scan/scan.h"
@@ -246,7 +247,11 @@ static enum kl_rc add_drop(const struct check *c, const struct kl_table *table, 
     }
 
     bool found = false;
-    if (was_queried(c->run, over_all)) {
+    if (was_queried(c->run, over_all) && kl__has_other_groups(c->run->engine)) {
+        struct kl_directory_counts counts; /* any dropped user may have rows in another group */
+        KL_TRY(kl_directory_count(c->run->engine->options.store, &counts, c->err));
+        found = counts.accounts > counts.users;
+    } else if (was_queried(c->run, over_all)) {
         KL_TRY(kl__table_has_dropped_users(c->run->engine, t, &found, c->err));
     }
     if (found) {
@@ -404,7 +409,8 @@ bool kl__migration_spans_request(const struct kl__run *r, const struct kl__stmt 
 static enum kl_rc check_request(
     struct kl__run *r, const struct kl_cat *cat, const struct kl__stmt *s, struct kl_err *err) {
     const struct kl_plan *p = s->bound.plan;
-    if (is_continued(r) && (p->kind == KL_PLAN_DROP_TYPE || committed_user_table(cat, p->table) != NULL)) {
+    bool drops_many = p->kind == KL_PLAN_DROP_TYPE || (p->kind == KL_PLAN_DROP_NAMESPACE && !p->only_empty);
+    if (is_continued(r) && (drops_many || committed_user_table(cat, p->table) != NULL)) {
         kl_fail(err, KL_E_UNSUPPORTED, "cannot drop other users' data in a request that began in another group");
         kl_err_hint(err, "The earlier statements are committed. Send this statement in its own request.");
         return KL_E_UNSUPPORTED;

@@ -74,6 +74,14 @@ describe('tasks across groups', { concurrency: false }, () => {
     assert.deepEqual(await root.rows('EXECUTE AS ALL USERS (SELECT n FROM a.resumed WHERE id = 1)'), [[2], [2]]);
   });
 
+  test('a table is not dropped after a query that may have missed a dropped user in another group', async () => {
+    await create('a.checked');
+    await root.all("CREATE USER 'departed' WITH PASSWORD 'Long-Enough-7!' ROLE user; DROP USER 'departed'");
+    const sql = 'EXECUTE AS ALL USERS (SELECT count(*) FROM a.checked); DROP TABLE a.checked';
+    await root.fail(sql, undefined, /dropped users/);
+    await root.ok('DROP TABLE a.checked');
+  });
+
   test("CREATE TABLE AS copies a USER table only if no group has another user's rows", async () => {
     await create('a.original');
     const copy = 'CREATE USER TABLE a.duplicate AS SELECT id FROM a.original';
