@@ -13,7 +13,6 @@
 #define KL_CONNECTOR_OPTIONS_MAX 16
 #define KL_CONNECTOR_TEXT_MAX 16384 /* maximum size of an address or of an option's value */
 #define KL_CONNECTOR_ERROR_BYTES 640
-#define KL_CONNECTOR_GROUP_PREFIX "connector/"
 
 /* ---- records (record.c) ---- */
 enum kl_connector_state { /* the numeric values are stored on disk */

@@ -18,7 +18,7 @@
 #include <stdlib.h>
 #include <xxhash.h>
 
-#define DELIVERIES_MAX KL_PROGRESS_WINDOW_MAX
+#define DELIVERIES_MAX 65536
 #define READS_PER_STEP 512 /* lets the other connectors run */
 #define PENDING_OPS_MAX 4096
 #define PENDING_BYTES_MAX ((size_t)2 << 20)
@@ -199,7 +199,7 @@ void kl_connector__feed_committed(struct kl_connector__feed *feed, const struct 
         feed->n_deliveries--;
         feed->n_unfinished[kl_topic_index_of(feed->topic, d->partition)]--;
     }
-    feed->has_more = true; /* the group's window may have advanced */
+    feed->has_more = true; /* there is capacity for new deliveries */
 }
 
 /* ---- reading ---- */

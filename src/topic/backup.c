@@ -10,8 +10,8 @@ bool kl_topic_record_parse(const struct kl_op *op, struct kl_topic_record *ret) 
     ret->partition = kl_read_be16(&r);
 
     if (meta_kind == KL_META_TOPIC_GROUP) {
-        ret->kind = KL_TOPIC_POSITION;
         ret->group = kl_slice(r.ptr, (size_t)(r.end - r.ptr));
+        ret->kind = kl_topic__split_bitmap_key(&ret->group, &ret->offset) ? KL_TOPIC_BITMAP : KL_TOPIC_POSITION;
         return !r.failed && op->kind != KL_OP_RANGE && ret->group.len <= KL_GROUP_NAME_MAX;
     }
     if (meta_kind == KL_META_TOPIC_LOG) {

@@ -11,13 +11,13 @@ typedef enum kl_rc kl_visit_topic_record(void *ctx, const struct kl_op *op, stru
 /* ---- backup.c ---- */
 
 struct kl_topic_record {
-    enum { KL_TOPIC_MESSAGE, KL_TOPIC_SCHEMA, KL_TOPIC_START, KL_TOPIC_POSITION } kind;
+    enum { KL_TOPIC_MESSAGE, KL_TOPIC_SCHEMA, KL_TOPIC_START, KL_TOPIC_POSITION, KL_TOPIC_BITMAP } kind;
     uint32_t topic, partition;
-    uint64_t offset;         /* set for KL_TOPIC_MESSAGE */
+    uint64_t offset;         /* set for KL_TOPIC_MESSAGE and KL_TOPIC_BITMAP */
     uint32_t table, version; /* set for KL_TOPIC_SCHEMA */
-    struct kl_slice group;   /* set for KL_TOPIC_POSITION */
+    struct kl_slice group;   /* set for KL_TOPIC_POSITION and KL_TOPIC_BITMAP */
 };
-/* Parses the key of an operation. Returns false unless it writes a topic's record or deletes a group's position. */
+/* Parses the key of an operation. Returns false unless it writes a topic's record or deletes a group's record. */
 bool kl_topic_record_parse(const struct kl_op *op, struct kl_topic_record *ret);
 /* Visits a topic's records at the snapshot, in the partitions that this Raft group serves. */
 enum kl_rc kl_topic_each_record(struct kl_topics *ts, struct kl_snapshot *snap, uint32_t topic,

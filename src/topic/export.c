@@ -20,7 +20,7 @@ enum kl_rc kl_topic_peek(
     p->trimmed = 0;
     p->untracked_end = kl_topic__log(s, cursor->partition)->end; /* lets SET GROUP .. SKIP acknowledge these messages */
 
-    uint64_t end = KL_MIN(p->untracked_end, p->floor + KL_PROGRESS_WINDOW_MAX);
+    uint64_t end = p->untracked_end;
     cursor->offset = KL_MAX(cursor->offset, p->floor);
     while (cursor->offset < end && kl_progress_is_done(p, cursor->offset)) {
         cursor->offset++;

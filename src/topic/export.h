@@ -17,7 +17,7 @@ struct kl_topic_cursor {
 };
 enum kl_topic_peek {
     KL_PEEK_MESSAGE, /* the cursor is at an unacknowledged message */
-    KL_PEEK_END,     /* the cursor is at the end of the partition or of the group's window */
+    KL_PEEK_END,     /* the cursor is at the end of the partition */
     KL_PEEK_MOVED    /* the epoch has changed, so the consumer must start over with a new cursor */
 };
 /* Advances the cursor past acknowledged messages. Returns KL_E_NOT_FOUND if the group does not exist. */

@@ -6,6 +6,9 @@
  *
  * Format 2, which only sharding uses, has the generation, a u64, after the time.
  *
+ * The acknowledgments above the floor are bitmaps (kl_progress_flush) of the same record kind. Their keys extend the
+ * group's key with NUL | first offset u64 big-endian. A name contains no NUL, so they directly follow its record.
+ *
  * A commit writes the record for each acknowledgment, and in two other cases. It is written when a group is created, so
  * that a group that starts at the latest offset misses nothing after a restart. It is also written when a message is
  * redelivered, so that a message that always fails eventually reaches max_deliveries.
@@ -80,6 +83,23 @@ static struct kl_slice read_group_key(struct kl_slice key, uint32_t *ret_partiti
     return kl_slice(r.ptr, (size_t)(r.end - r.ptr));
 }
 
+void kl_topic__bitmap_key(struct kl_buf *key, uint64_t first) {
+    kl_buf_u8(key, 0);
+    kl_buf_be64(key, first);
+}
+
+bool kl_topic__split_bitmap_key(struct kl_slice *name, uint64_t *ret_first) {
+    const size_t suffix = 1 + sizeof(*ret_first);
+    if (name->len < suffix || name->ptr[name->len - suffix] != 0) {
+        return false;
+    }
+    struct kl_reader r;
+    kl_reader_init(&r, kl_slice_from(*name, name->len - sizeof(*ret_first)));
+    *ret_first = kl_read_be64(&r);
+    name->len -= suffix;
+    return true;
+}
+
 struct kl_progress *kl_topic__group_decode(struct kl_slice record, uint64_t end) {
     struct group *group = kl_xcalloc(1, sizeof(*group));
     struct kl_progress *p = &group->progress;
@@ -96,6 +116,23 @@ struct kl_progress *kl_topic__group_decode(struct kl_slice record, uint64_t end)
     return p;
 }
 
+/* Decodes the group record at the iterator, and advances the iterator past the group's bitmaps. */
+static struct kl_progress *read_group(struct kl_iter *it, uint64_t end) {
+    struct kl_progress *p = kl_topic__group_decode(kl_iter_value(it), end);
+    struct kl_buf group_key = {0};
+    kl_buf_slice(&group_key, kl_iter_key(it));
+    for (kl_iter_next(it); kl_iter_valid(it); kl_iter_next(it)) {
+        struct kl_slice key = kl_iter_key(it);
+        uint64_t first;
+        if (!kl_topic__split_bitmap_key(&key, &first) || !kl_slice_eq(key, kl_buf_view(&group_key))) {
+            break;
+        }
+        p->corrupt |= !kl_progress_load_bitmap(p, first, kl_iter_value(it));
+    }
+    kl_buf_deinit(&group_key);
+    return p;
+}
+
 /* Loads the stored groups of the partitions from `first` to `last`, which must have none in memory. */
 static enum kl_rc load_groups(
     struct kl_topics *ts, struct kl_topic__state *s, uint32_t first, uint32_t last, struct kl_err *err) {
@@ -105,21 +142,26 @@ static enum kl_rc load_groups(
         kl_topic__meta_key(&start, KL_META_TOPIC_GROUP, s->id, first, KL_SLICE_NONE);
         kl_iter_seek(it, kl_buf_view(&start));
     }
-    for (; kl_iter_valid(it); kl_iter_next(it)) {
+    while (kl_iter_valid(it)) {
         struct group_id id;
         uint32_t partition;
         struct kl_slice name = read_group_key(kl_slice_from(kl_iter_key(it), prefix.len), &partition);
         if (partition > last) {
             break;
         }
-        if (kl_topic__has_log(s, partition) && name.len <= KL_GROUP_NAME_MAX) {
-            struct kl_progress *p = kl_topic__group_decode(kl_iter_value(it), kl_topic__log(s, partition)->end);
-            kl_map_put(&s->groups, make_group_id(&id, partition, name), p);
-            kl_topic__restore_leases(ts, s->id, partition, name, p);
-            if (p->corrupt) {
-                kl_log_error("topic", "the position of group \"%.*s\" in partition %u of topic %u is corrupt",
-                    KL_FMT(name), partition, s->id);
-            }
+        if (!kl_topic__has_log(s, partition) || kl_topic__check_group(name, NULL) != KL_OK) {
+            kl_iter_next(it);
+            continue;
+        }
+
+        struct kl_slice key = make_group_id(&id, partition, name);
+        name.ptr = id.name; /* the iterator is about to move */
+        struct kl_progress *p = read_group(it, kl_topic__log(s, partition)->end);
+        kl_map_put(&s->groups, key, p);
+        kl_topic__restore_leases(ts, s->id, partition, name, p);
+        if (p->corrupt) {
+            kl_log_error("topic", "the position of group \"%.*s\" in partition %u of topic %u is corrupt", KL_FMT(name),
+                partition, s->id);
         }
     }
     enum kl_rc rc = kl_iter_end(it, KL_OK, err);
@@ -388,8 +430,8 @@ static size_t apply_op(struct kl_progress *p, const struct kl_topic_op *op) {
     }
 }
 
-/* Returns true if operation `b` will write the same group record as `a`. A record lists all out-of-order
- * acknowledgments, so writing it for each of a thousand acknowledgments would be expensive. */
+/* Returns true if operation `b` will write the same group record as `a`. Encoding it visits all open
+ * messages, so writing it for each of a thousand acknowledgments would be expensive. */
 static bool writes_same_record(const struct kl_topic_op *a, const struct kl_topic_op *b) {
     return b != NULL &&
            (b->kind == KL_TOPIC_ACK || b->kind == KL_TOPIC_ACK_UPTO || b->kind == KL_TOPIC_ACK_CURSOR ||
@@ -406,11 +448,30 @@ void kl_topic__group_encode(const struct kl_progress *p, uint64_t generation, st
     kl_progress_encode(p, out);
 }
 
+struct bitmap_writer {
+    struct kl_slice group_key;
+    struct kl_batch *batch;
+};
+
+static void put_bitmap(void *ctx, uint64_t first, struct kl_slice bitmap) {
+    const struct bitmap_writer *w = ctx;
+    char storage[KL_GROUP_NAME_MAX + 32];
+    struct kl_buf key = kl_buf_on(storage, sizeof(storage));
+    kl_buf_slice(&key, w->group_key);
+    kl_topic__bitmap_key(&key, first);
+    if (bitmap.len > 0) {
+        kl_batch_put(w->batch, KL_CF_META, kl_buf_view(&key), bitmap);
+    } else {
+        kl_batch_del(w->batch, KL_CF_META, kl_buf_view(&key));
+    }
+}
+
 static void put_record(struct kl_progress *p, struct kl_slice key, struct kl_batch *batch) {
     struct kl_buf record = {0};
     kl_topic__group_encode(p, group_of(p)->generation, &record);
     kl_batch_put(batch, KL_CF_META, key, kl_buf_view(&record));
     kl_buf_deinit(&record);
+    kl_progress_flush(p, put_bitmap, &(struct bitmap_writer){key, batch});
     p->stored = true; /* safe to set before the commit, because a failed commit reloads the group from the store */
 }
 
@@ -420,18 +481,22 @@ enum kl_rc kl_topic__put_ack(struct kl_topics *ts, struct kl_topic__state *s, co
     struct kl_buf key = {0};
     pthread_mutex_lock(&ts->state_lock);
     enum kl_rc rc = kl_topic__find_group(ts, s, op->partition, op->group, &p, err);
-    if ((rc == KL_E_NOT_FOUND || rc == KL_E_CORRUPT) && op->kind == KL_TOPIC_SEEK) {
-        kl_topic__forget_group(s, op->partition, op->group);
+    if (rc == KL_E_NOT_FOUND && op->kind == KL_TOPIC_SEEK) {
         p = create_group(s, op->partition, op->group, op->offset);
         rc = KL_OK;
+    } else if (rc == KL_E_CORRUPT && (op->kind == KL_TOPIC_SEEK || op->kind == KL_TOPIC_FORGET)) {
+        p = kl_topic__cached_group(s, op->partition, op->group);
+        rc = p != NULL ? KL_OK : rc;
     }
+
     kl_topic__meta_key(&key, KL_META_TOPIC_GROUP, s->id, op->partition, op->group);
     if (rc == KL_E_NOT_FOUND) { /* the group was dropped after validation, which must not fail the commit */
         rc = KL_OK;
-    } else if (op->kind == KL_TOPIC_FORGET && (rc == KL_OK || rc == KL_E_CORRUPT)) {
+    } else if (rc == KL_OK && op->kind == KL_TOPIC_FORGET) {
+        kl_progress_seek(p, 0); /* empties the bitmaps, so that the flush deletes them */
+        kl_progress_flush(p, put_bitmap, &(struct bitmap_writer){kl_buf_view(&key), batch});
         kl_topic__forget_group(s, op->partition, op->group);
         kl_batch_del(batch, KL_CF_META, kl_buf_view(&key));
-        rc = KL_OK;
     } else if (rc == KL_OK) {
         size_t n = apply_op(p, op);
         ts->acknowledged += n;
@@ -490,7 +555,7 @@ static enum kl_rc measure_group(
         uint64_t end = kl_topic__log(s, g->partition)->end;
         g->acknowledged = p->floor;
         g->next = p->next;
-        g->lag = n.open + (end > p->next ? end - p->next : 0);
+        g->lag = kl_progress_lag(p, end);
         g->trimmed = p->trimmed;
         g->in_flight = n.in_flight;
         g->consumers = n.consumers;
@@ -529,6 +594,9 @@ enum kl_rc kl_topic_groups(struct kl_topics *ts, struct kl_topic *t,
         struct kl_topic_group g = {0};
         struct kl_reader record;
         g.name = read_group_key(kl_slice_from(kl_iter_key(it), prefix.len), &g.partition);
+        if (kl_topic__split_bitmap_key(&g.name, &(uint64_t){0})) {
+            continue;
+        }
         kl_reader_init(&record, kl_iter_value(it));
         kl_read_u8(&record);
         g.changed_us = (int64_t)kl_read_le64(&record);

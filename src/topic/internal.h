@@ -2,6 +2,7 @@
 #ifndef KL_TOPIC_INTERNAL_H
 #define KL_TOPIC_INTERNAL_H
 
+#include "topic/progress.h"
 #include "topic/shards.h"
 
 #include <pthread.h>
@@ -131,6 +132,11 @@ void kl_topic__forget_groups(struct kl_topic__state *s);
 struct kl_progress *kl_topic__group_decode(struct kl_slice record, uint64_t end);
 /* Appends a group's stored record. The generation is 0 without sharding. */
 void kl_topic__group_encode(const struct kl_progress *p, uint64_t generation, struct kl_buf *out);
+/* Extends the key of a group's record to that of its bitmap for the offsets from `first` on. */
+void kl_topic__bitmap_key(struct kl_buf *key, uint64_t first);
+/* Parses the part of a KL_META_TOPIC_GROUP key after the partition. If it belongs to a bitmap, shortens *name to the
+ * group's name, sets *ret_first and returns true. */
+bool kl_topic__split_bitmap_key(struct kl_slice *name, uint64_t *ret_first);
 /* Returns KL_E_INVALID_INPUT if a group name is too long or contains a NUL byte. */
 enum kl_rc kl_topic__check_group(struct kl_slice group, struct kl_err *err);
 /* Loads all consumer groups of the topic from the store, unless they are already in memory. Requires state_lock. */

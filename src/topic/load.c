@@ -16,11 +16,16 @@
 #define ID_KEY(id) kl_slice(&(id), sizeof(id))
 #define scoped_buf __attribute__((cleanup(kl_buf_deinit))) struct kl_buf
 
+struct bitmap {
+    size_t len;
+    char bytes[];
+};
 struct partition {
     uint64_t begin, end;             /* the offsets to load */
     uint64_t begin_bytes, end_bytes; /* their byte positions; the first is known only for a shard partition */
     uint64_t shift, shift_bytes;     /* added to the offsets and byte positions, modulo 2^64 */
     struct kl_map groups;            /* name -> owned struct kl_progress */
+    struct kl_map bitmaps;           /* key of the record -> owned struct bitmap */
 };
 struct topic {
     uint32_t id, n_declared;
@@ -96,6 +101,15 @@ static enum kl_rc survey_record(void *ctx, const struct kl_op *op, struct kl_err
         p->end = KL_MAX(p->end, log.next);
         p->end_bytes = KL_MAX(p->end_bytes, log.bytes);
         break;
+    case KL_TOPIC_BITMAP:
+        free(kl_map_del(&p->bitmaps, op->key));
+        if (op->kind == KL_OP_PUT) {
+            struct bitmap *b = kl_xmalloc(sizeof(*b) + op->value.len);
+            b->len = op->value.len;
+            memcpy(b->bytes, op->value.ptr, b->len);
+            kl_map_put(&p->bitmaps, op->key, b);
+        }
+        break;
     case KL_TOPIC_POSITION:
         free_progress(kl_map_del(&p->groups, x.group));
         if (op->kind == KL_OP_PUT) {
@@ -110,11 +124,35 @@ static enum kl_rc survey_record(void *ctx, const struct kl_op *op, struct kl_err
     return KL_OK;
 }
 
-/* Advances the start of each shard partition past the messages that all of its groups have acknowledged. */
+/* Adds the final bitmaps to their groups. The messages of a corrupt bitmap are delivered again. */
+static void apply_bitmaps(struct partition *p) {
+    const struct kl_map_entry *e;
+    for (size_t i = 0; (e = kl_map_next(&p->bitmaps, &i)) != NULL;) {
+        const struct bitmap *b = e->value;
+        const struct kl_op op = {KL_OP_PUT, KL_CF_META, kl_slice(e->key, e->key_len), kl_slice(b->bytes, b->len)};
+        struct kl_topic_record x;
+        struct kl_progress *g = kl_topic_record_parse(&op, &x) ? kl_map_get(&p->groups, x.group) : NULL;
+
+        /* Acknowledge the messages again, because the new topic does not have the record yet. */
+        struct kl_progress stored;
+        kl_progress_init(&stored, 0);
+        bool is_valid = g != NULL && kl_progress_load_bitmap(&stored, x.offset, op.value);
+        for (uint64_t at = x.offset; is_valid && at < KL_MIN(stored.next, p->end); at++) {
+            if (kl_progress_is_done(&stored, at)) {
+                kl_progress_ack_one(g, at);
+            }
+        }
+        kl_progress_deinit(&stored);
+    }
+}
+
+/* Completes the groups, and advances the start of each shard partition past the messages that all of them have
+ * acknowledged. */
 static void skip_acknowledged(struct kl_topic_load *l, struct topic *t) {
     const struct kl_map_entry *e, *group;
     for (size_t i = 0; (e = kl_map_next(&t->partitions, &i)) != NULL;) {
         struct partition *p = e->value;
+        apply_bitmaps(p);
         if (number_of(e) < t->n_declared) {
             continue;
         }
@@ -141,8 +179,7 @@ static enum kl_rc measure_record(void *ctx, const struct kl_op *op, struct kl_er
     return KL_OK;
 }
 
-/* Places a shard partition at the end of a declared one, and transfers its acknowledgments. Those that exceed a group's
- * limits for out-of-order acknowledgments are omitted, so their messages are delivered again. */
+/* Places a shard partition at the end of a declared one, and transfers its acknowledgments. */
 static void append_partition(struct partition *to, struct partition *from) {
     uint64_t start = to->end;
     from->shift = to->end - from->begin;
@@ -160,13 +197,7 @@ static void append_partition(struct partition *to, struct partition *from) {
             kl_map_put(&to->groups, kl_slice(e->key, e->key_len), g);
         }
         kl_progress_trim(g, to->begin);
-        if (g->floor >= start && old->floor > from->begin) {
-            kl_progress_trim(g, KL_MIN(old->floor, from->end) + from->shift);
-        }
-
-        /* Half of each limit remains for the group's consumers. */
-        uint64_t end = KL_MIN(to->end, g->floor + KL_PROGRESS_WINDOW_MAX / 2);
-        for (uint64_t at = KL_MAX(start, g->floor); at < end && g->runs < KL_PROGRESS_RUNS_MAX / 2; at++) {
+        for (uint64_t at = start; at < to->end && at - from->shift < old->next; at++) {
             if (kl_progress_is_done(old, at - from->shift)) {
                 kl_progress_ack_one(g, at);
             }
@@ -179,6 +210,23 @@ static void append_partition(struct partition *to, struct partition *from) {
 static enum kl_rc put(
     const struct kl_topic_load *l, enum kl_cf cf, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
     return l->host->write(l->host->ctx, &(struct kl_op){KL_OP_PUT, cf, key, value}, err);
+}
+
+struct bitmap_writer {
+    const struct kl_topic_load *load;
+    struct kl_slice group_key;
+    enum kl_rc rc;
+    struct kl_err *err;
+};
+
+static void put_bitmap(void *ctx, uint64_t first, struct kl_slice bitmap) {
+    struct bitmap_writer *w = ctx;
+    scoped_buf key = {0};
+    kl_buf_slice(&key, w->group_key);
+    kl_topic__bitmap_key(&key, first);
+    if (w->rc == KL_OK) {
+        w->rc = put(w->load, KL_CF_META, kl_buf_view(&key), bitmap, w->err);
+    }
 }
 
 /* Appends the shard partitions to the declared ones, and writes the resulting offset ranges and groups. */
@@ -204,6 +252,10 @@ static enum kl_rc write_positions(const struct kl_topic_load *l, struct topic *t
             kl_buf_clear(&record);
             kl_topic__group_encode(e->value, 0, &record);
             KL_TRY(put(l, KL_CF_META, kl_buf_view(&key), kl_buf_view(&record), err));
+
+            struct bitmap_writer w = {l, kl_buf_view(&key), KL_OK, err};
+            kl_progress_flush(e->value, put_bitmap, &w);
+            KL_TRY(w.rc);
         }
     }
     return KL_OK;
@@ -354,6 +406,10 @@ static void free_topic(struct topic *t) {
         for (size_t k = 0; (group = kl_map_next(&p->groups, &k)) != NULL;) {
             free_progress(group->value);
         }
+        for (size_t k = 0; (group = kl_map_next(&p->bitmaps, &k)) != NULL;) {
+            free(group->value);
+        }
+        kl_map_deinit(&p->bitmaps);
         kl_map_deinit(&p->groups);
         free(p);
     }

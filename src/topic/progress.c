@@ -1,142 +1,225 @@
-/* Implements progress.h. The slots from floor to next form a ring buffer, so an in-order acknowledgment takes constant
- * time. */
+/* Implements progress.h. The offsets are divided into blocks, each of which has a bitmap of its acknowledgments and a
+ * sorted array of slots. The size of a block therefore bounds the cost of adding or removing a slot.
+ *
+ * No bit is set at or below the floor, so a group that acknowledges in order stores no bitmap. */
 #include "topic/progress.h"
 
 #include <stdlib.h>
 
-struct kl_progress_slot {
+#define WORDS (KL_PROGRESS_BLOCK / 64)
+#define SLOTS_MAX ((uint64_t)2 * KL_PROGRESS_OPEN_MAX)
+#define FAILURE_RANGES_MAX 4096
+
+struct slot {
+    uint64_t offset;
     int64_t due; /* time from which the message may be delivered or redelivered */
     uint64_t consumer;
     char *reason; /* reason for the last nack, or NULL */
     uint32_t deliveries;
-    bool acked, claimed;
+    bool claimed;
 };
 
-static size_t window(const struct kl_progress *p) { return p->next - p->floor; }
+struct kl_progress_block {
+    uint64_t first; /* a multiple of KL_PROGRESS_BLOCK */
+    struct slot *slots;
+    size_t n_slots, cap_slots;
+    uint32_t n_acked;
+    bool is_stored, is_dirty; /* the bitmap has a record, and has changed since the last flush */
+    uint64_t acked[WORDS];
+};
 
-static struct kl_progress_slot *slot_at(const struct kl_progress *p, uint64_t offset) {
-    KL_ASSERT(offset >= p->floor && offset < p->next);
-    return &p->slots[(p->head + (offset - p->floor)) & (p->cap - 1)];
+/* ---- blocks and slots ---- */
+
+/* Returns the index of the first block that ends after the offset. */
+static size_t block_index(const struct kl_progress *p, uint64_t offset) {
+    size_t lo = 0, hi = p->n_blocks;
+    while (lo < hi) {
+        size_t mid = lo + (hi - lo) / 2;
+        if (p->blocks[mid]->first + KL_PROGRESS_BLOCK <= offset) {
+            lo = mid + 1;
+        } else {
+            hi = mid;
+        }
+    }
+    return lo;
+}
+
+static struct kl_progress_block *find_block(const struct kl_progress *p, uint64_t offset) {
+    size_t i = block_index(p, offset);
+    return i < p->n_blocks && p->blocks[i]->first <= offset ? p->blocks[i] : NULL;
+}
+
+static struct kl_progress_block *find_or_add_block(struct kl_progress *p, uint64_t offset) {
+    size_t i = block_index(p, offset);
+    if (i == p->n_blocks || p->blocks[i]->first > offset) {
+        KL_GROW(p->blocks, p->cap_blocks, p->n_blocks + 1);
+        memmove(p->blocks + i + 1, p->blocks + i, (p->n_blocks++ - i) * sizeof(struct kl_progress_block *));
+        p->blocks[i] = kl_xcalloc(1, sizeof(struct kl_progress_block));
+        p->blocks[i]->first = offset - offset % KL_PROGRESS_BLOCK;
+    }
+    return p->blocks[i];
+}
+
+static bool has_bit(const struct kl_progress_block *b, uint64_t offset) {
+    return b != NULL && (b->acked[offset / 64 % WORDS] >> offset % 64 & 1) != 0;
+}
+
+static void flip_bit(struct kl_progress *p, struct kl_progress_block *b, uint64_t offset) {
+    int change = has_bit(b, offset) ? -1 : 1;
+    b->acked[offset / 64 % WORDS] ^= UINT64_C(1) << offset % 64;
+    b->n_acked += (uint32_t)change;
+    p->n_acked += (uint64_t)change;
+    b->is_dirty = true;
+}
+
+/* Returns the index of the block's first slot at or after the offset. */
+static size_t slot_index(const struct kl_progress_block *b, uint64_t offset) {
+    size_t lo = 0, hi = b->n_slots;
+    while (lo < hi) {
+        size_t mid = lo + (hi - lo) / 2;
+        if (b->slots[mid].offset < offset) {
+            lo = mid + 1;
+        } else {
+            hi = mid;
+        }
+    }
+    return lo;
+}
+
+/* Returns the slot of an open message, or NULL. It is valid until a slot is added or removed. */
+static struct slot *find_slot(const struct kl_progress *p, uint64_t offset) {
+    const struct kl_progress_block *b = offset < p->next ? find_block(p, offset) : NULL;
+    size_t i = b != NULL ? slot_index(b, offset) : 0;
+    return b != NULL && i < b->n_slots && b->slots[i].offset == offset ? &b->slots[i] : NULL;
+}
+
+/* Adds a slot for an undelivered message. The caller must update first_due. */
+static struct slot *add_slot(struct kl_progress *p, uint64_t offset) {
+    struct kl_progress_block *b = find_or_add_block(p, offset);
+    size_t i = slot_index(b, offset);
+    KL_ASSERT(offset >= p->floor && !has_bit(b, offset) && (i == b->n_slots || b->slots[i].offset > offset));
+    KL_GROW(b->slots, b->cap_slots, b->n_slots + 1);
+    memmove(b->slots + i + 1, b->slots + i, (b->n_slots++ - i) * sizeof(*b->slots));
+    b->slots[i] = (struct slot){.offset = offset, .due = INT64_MIN};
+    p->n_open++;
+    p->next = KL_MAX(p->next, offset + 1);
+    return &b->slots[i];
+}
+
+static void set_reason(struct kl_progress *p, struct slot *s, char *reason) {
+    p->reasons += (uint32_t)(reason != NULL) - (uint32_t)(s->reason != NULL);
+    free(s->reason);
+    s->reason = reason;
+}
+
+/* Removes a block's slots from index `from` up to, but excluding, `to`. */
+static void remove_slots(struct kl_progress *p, struct kl_progress_block *b, size_t from, size_t to) {
+    if (from == to) {
+        return;
+    }
+    for (size_t i = from; i < to; i++) {
+        set_reason(p, &b->slots[i], NULL);
+    }
+    memmove(b->slots + from, b->slots + to, (b->n_slots - to) * sizeof(*b->slots));
+    b->n_slots -= to - from;
+    p->n_open -= to - from;
+
+    if (b->n_slots == 0) { /* the bitmap may remain for a long time */
+        free(b->slots);
+        b->slots = NULL;
+        b->cap_slots = 0;
+    }
+}
+
+/* An iterator over the slots in ascending order. It starts zeroed. */
+struct walk {
+    size_t block, slot;
+};
+
+static struct slot *next_slot(const struct kl_progress *p, struct walk *w) {
+    for (; w->block < p->n_blocks; w->block++, w->slot = 0) {
+        if (w->slot < p->blocks[w->block]->n_slots) {
+            return &p->blocks[w->block]->slots[w->slot++];
+        }
+    }
+    return NULL;
+}
+
+static void advance_floor(struct kl_progress *p) {
+    for (struct kl_progress_block *b; (b = find_block(p, p->floor)) != NULL && has_bit(b, p->floor);) {
+        flip_bit(p, b, p->floor++);
+    }
 }
 
 void kl_progress_init(struct kl_progress *p, uint64_t floor) {
     *p = (struct kl_progress){.floor = floor, .next = floor, .first_due = INT64_MAX};
 }
 
-static void set_reason(struct kl_progress *p, struct kl_progress_slot *s, char *reason) {
-    p->reasons += (uint32_t)(reason != NULL) - (uint32_t)(s->reason != NULL);
-    free(s->reason);
-    s->reason = reason;
-}
-
 void kl_progress_deinit(struct kl_progress *p) {
-    for (uint64_t o = p->floor; p->reasons > 0 && o < p->next; o++) {
-        set_reason(p, slot_at(p, o), NULL);
+    for (size_t i = 0; i < p->n_blocks; i++) {
+        remove_slots(p, p->blocks[i], 0, p->blocks[i]->n_slots);
+        free(p->blocks[i]);
     }
-    free(p->slots);
+    free(p->blocks);
     kl_progress_init(p, p->floor);
-}
-
-static void grow_ring(struct kl_progress *p) {
-    size_t cap = p->cap ? p->cap * 2 : 64, n = window(p);
-    struct kl_progress_slot *slots = kl_xmalloc(cap * sizeof(*slots));
-    for (size_t i = 0; i < n; i++) {
-        slots[i] = p->slots[(p->head + i) & (p->cap - 1)];
-    }
-    free(p->slots);
-    p->slots = slots;
-    p->cap = cap;
-    p->head = 0;
-}
-
-/* Appends a slot for the offset `next`, growing the ring if needed. */
-static void push_slot(struct kl_progress *p, struct kl_progress_slot slot) {
-    if (window(p) == p->cap) {
-        grow_ring(p);
-    }
-    p->next++;
-    *slot_at(p, p->next - 1) = slot;
-}
-
-/* Removes the first slot of the ring (offset `floor`). If it was the last of an acknowledged range, decrements the
- * range count. */
-static void pop_slot(struct kl_progress *p) {
-    bool acked = slot_at(p, p->floor)->acked;
-    set_reason(p, slot_at(p, p->floor), NULL);
-    p->head = (p->head + 1) & (p->cap - 1);
-    p->floor++;
-    if (acked && (p->floor == p->next || !slot_at(p, p->floor)->acked)) {
-        p->runs--;
-    }
-}
-
-static void pop_acked(struct kl_progress *p) {
-    while (p->floor < p->next && slot_at(p, p->floor)->acked) {
-        pop_slot(p);
-    }
 }
 
 /* ---- delivery ---- */
 
-static void lease_again(struct kl_progress_slot *s, uint64_t consumer, int64_t until) {
+static bool is_due(const struct slot *s, int64_t now) { return !s->claimed && s->due <= now; }
+
+static struct kl_lease lease_slot(struct kl_progress *p, struct slot *s, uint64_t consumer, int64_t until) {
     s->due = until;
     s->consumer = consumer;
-    s->deliveries++;
-}
-
-/* Leases up to `max` messages that are due for redelivery, in ascending order, and recomputes first_due. Returns the
- * count. */
-static size_t take_due(struct kl_progress *p, uint64_t consumer, uint64_t end, int64_t now, int64_t until,
-    struct kl_lease *ret, size_t max) {
-    size_t n = 0;
-    int64_t first = INT64_MAX;
-    for (uint64_t o = p->floor; o < p->next && o < end; o++) {
-        struct kl_progress_slot *s = slot_at(p, o);
-        if (s->acked || s->claimed) {
-            continue;
-        }
-        if (s->due <= now && n < max) {
-            lease_again(s, consumer, until);
-            ret[n++] = (struct kl_lease){.offset = o, .deliveries = s->deliveries};
-        }
-        first = KL_MIN(first, s->due);
-    }
-    p->first_due = first;
-    return n;
+    p->first_due = KL_MIN(p->first_due, until);
+    return (struct kl_lease){.offset = s->offset, .deliveries = ++s->deliveries};
 }
 
 size_t kl_progress_take(struct kl_progress *p, uint64_t consumer, uint64_t end, int64_t now, int64_t until,
     struct kl_lease *ret, size_t max) {
     KL_ASSERT(until > now);
-    size_t n = p->first_due <= now ? take_due(p, consumer, end, now, until, ret, max) : 0;
-    while (n < max && p->next < end && window(p) < KL_PROGRESS_WINDOW_MAX) {
-        ret[n++] = (struct kl_lease){.offset = p->next, .deliveries = 1};
-        push_slot(p, (struct kl_progress_slot){.due = until, .consumer = consumer, .deliveries = 1});
-        p->first_due = KL_MIN(p->first_due, until);
+    size_t n = 0;
+    struct slot *s;
+    bool may_be_due = p->first_due <= now, is_full = p->n_open >= KL_PROGRESS_OPEN_MAX;
+    p->undelivered = KL_MAX(p->undelivered, p->floor);
+
+    /* Below the first undelivered message, only slots need to be visited. */
+    uint64_t slots_end = is_full ? end : KL_MIN(end, p->undelivered);
+    for (struct walk w = {0}; may_be_due && n < max && (s = next_slot(p, &w)) != NULL && s->offset < slots_end;) {
+        if (is_due(s, now)) {
+            ret[n++] = lease_slot(p, s, consumer, until);
+        }
+    }
+
+    /* After a reload, later messages can also be open or acknowledged. */
+    for (; n < max && p->undelivered < end && p->n_open < KL_PROGRESS_OPEN_MAX; p->undelivered++) {
+        s = find_slot(p, p->undelivered);
+        if (s != NULL ? is_due(s, now) : !kl_progress_is_done(p, p->undelivered)) {
+            ret[n++] = lease_slot(p, s != NULL ? s : add_slot(p, p->undelivered), consumer, until);
+        }
+    }
+    if (may_be_due) {
+        kl_progress_next_due(p);
     }
     return n;
-}
-
-static bool is_exhausted(const struct kl_progress_slot *s, uint32_t deliveries, int64_t now) {
-    return !s->acked && !s->claimed && s->due <= now && s->deliveries >= deliveries;
 }
 
 size_t kl_progress_take_exhausted(struct kl_progress *p, uint64_t consumer, uint32_t deliveries, int64_t now,
     int64_t until, struct kl_lease *ret, size_t max) {
     size_t n = 0;
-    for (uint64_t o = p->floor; p->first_due <= now && o < p->next && n < max; o++) {
-        struct kl_progress_slot *s = slot_at(p, o);
-        if (is_exhausted(s, deliveries, now)) {
-            lease_again(s, consumer, until);
-            ret[n++] = (struct kl_lease){.offset = o, .deliveries = s->deliveries};
+    struct slot *s;
+    for (struct walk w = {0}; p->first_due <= now && n < max && (s = next_slot(p, &w)) != NULL;) {
+        if (is_due(s, now) && s->deliveries >= deliveries) {
+            ret[n++] = lease_slot(p, s, consumer, until);
         }
     }
     return n;
 }
 
 bool kl_progress_has_exhausted(const struct kl_progress *p, uint32_t deliveries, int64_t now) {
-    for (uint64_t o = p->floor; p->first_due <= now && o < p->next; o++) {
-        if (is_exhausted(slot_at(p, o), deliveries, now)) {
+    const struct slot *s;
+    for (struct walk w = {0}; p->first_due <= now && (s = next_slot(p, &w)) != NULL;) {
+        if (is_due(s, now) && s->deliveries >= deliveries) {
             return true;
         }
     }
@@ -145,9 +228,9 @@ bool kl_progress_has_exhausted(const struct kl_progress *p, uint32_t deliveries,
 
 int64_t kl_progress_next_due(struct kl_progress *p) {
     int64_t first = INT64_MAX;
-    for (uint64_t o = p->floor; o < p->next; o++) {
-        const struct kl_progress_slot *s = slot_at(p, o);
-        first = s->acked || s->claimed ? first : KL_MIN(first, s->due);
+    const struct slot *s;
+    for (struct walk w = {0}; (s = next_slot(p, &w)) != NULL;) {
+        first = s->claimed ? first : KL_MIN(first, s->due);
     }
     return p->first_due = first;
 }
@@ -155,10 +238,9 @@ int64_t kl_progress_next_due(struct kl_progress *p) {
 struct kl_progress_count kl_progress_count(const struct kl_progress *p, int64_t now) {
     struct kl_progress_count n = {0};
     struct kl_map holders = {0};
-    for (uint64_t o = p->floor; o < p->next; o++) {
-        const struct kl_progress_slot *s = slot_at(p, o);
-        n.open += !s->acked;
-        if (!s->acked && s->deliveries > 0 && s->due > now && s->consumer != 0) {
+    const struct slot *s;
+    for (struct walk w = {0}; (s = next_slot(p, &w)) != NULL;) {
+        if (s->deliveries > 0 && s->due > now && s->consumer != 0) {
             n.in_flight++;
             kl_map_put(&holders, kl_slice((const char *)&s->consumer, sizeof(s->consumer)), (void *)p);
         }
@@ -168,69 +250,60 @@ struct kl_progress_count kl_progress_count(const struct kl_progress *p, int64_t 
     return n;
 }
 
+uint64_t kl_progress_lag(const struct kl_progress *p, uint64_t end) {
+    return KL_MAX(end, p->next) - p->floor - p->n_acked;
+}
+
 bool kl_progress_is_done(const struct kl_progress *p, uint64_t offset) {
-    return offset < p->floor || (offset < p->next && slot_at(p, offset)->acked);
+    return offset < p->floor || (offset < p->next && has_bit(find_block(p, offset), offset));
 }
 
 uint32_t kl_progress_deliveries(const struct kl_progress *p, uint64_t offset) {
-    return offset >= p->floor && offset < p->next ? slot_at(p, offset)->deliveries : 0;
+    const struct slot *s = find_slot(p, offset);
+    return s != NULL ? s->deliveries : 0;
 }
 
 uint64_t kl_progress_held_by(const struct kl_progress *p, uint64_t consumer, int64_t now) {
     uint64_t n = 0;
-    for (uint64_t o = p->floor; o < p->next; o++) {
-        const struct kl_progress_slot *s = slot_at(p, o);
-        n += !s->acked && s->due > now && s->consumer == consumer;
+    const struct slot *s;
+    for (struct walk w = {0}; (s = next_slot(p, &w)) != NULL;) {
+        n += s->due > now && s->consumer == consumer;
     }
     return n;
 }
 
 /* ---- acknowledgments ---- */
 
-/* Appends a slot for a message that is either acknowledged or due for immediate delivery. */
-static void push_due(struct kl_progress *p, bool acked) {
-    push_slot(p, (struct kl_progress_slot){.due = INT64_MIN, .acked = acked});
-    p->first_due = INT64_MIN;
-}
-
-/* Appends slots up to and including `offset`, each due for immediate delivery. Returns false if that would exceed
- * KL_PROGRESS_WINDOW_MAX. */
-static bool extend_window(struct kl_progress *p, uint64_t offset) {
-    while (p->next <= offset && window(p) < KL_PROGRESS_WINDOW_MAX) {
-        push_due(p, false);
+/* Like find_slot, but adds a due slot for a message that may have been delivered before the group was loaded. */
+static struct slot *find_delivered(struct kl_progress *p, uint64_t offset) {
+    struct slot *s = find_slot(p, offset);
+    if (s != NULL || offset >= p->untracked_end || p->n_open >= SLOTS_MAX || kl_progress_is_done(p, offset)) {
+        return s;
     }
-    return offset < p->next;
-}
-
-static bool was_delivered(struct kl_progress *p, uint64_t offset) {
-    return offset < p->next || (offset < p->untracked_end && extend_window(p, offset));
+    p->first_due = INT64_MIN;
+    return add_slot(p, offset);
 }
 
 enum kl_rc kl_progress_check(
     struct kl_progress *p, uint64_t consumer, uint64_t offset, int64_t now, struct kl_err *err) {
-    if (!was_delivered(p, offset)) {
+    if (kl_progress_is_done(p, offset)) {
+        return KL_OK;
+    }
+    const struct slot *s = find_delivered(p, offset);
+    if (s == NULL) {
         return kl_fail_state(err, KL_E_NOT_FOUND, KL_STATE_LOCK_NOT_AVAILABLE, "offset %llu was not handed out yet",
             (unsigned long long)offset);
     }
-    if (offset < p->floor) {
-        return KL_OK;
-    }
-    const struct kl_progress_slot *s = slot_at(p, offset);
-    if (!s->acked && consumer != 0 && s->consumer != 0 && s->consumer != consumer && s->due > now) {
+    if (consumer != 0 && s->consumer != 0 && s->consumer != consumer && s->due > now) {
         return kl_fail_state(err, KL_E_EXEC, KL_STATE_LOCK_NOT_AVAILABLE,
             "the lease of offset %llu has expired, and another consumer holds the message", (unsigned long long)offset);
-    }
-    if (p->runs >= KL_PROGRESS_RUNS_MAX && offset > p->floor) {
-        return kl_fail(err, KL_E_TOO_LARGE,
-            "too many out-of-order acknowledgments (%u ranges); acknowledge offset %llu first", p->runs,
-            (unsigned long long)p->floor);
     }
     return KL_OK;
 }
 
 enum kl_rc kl_progress_claim(struct kl_progress *p, uint64_t offset, struct kl_err *err) {
-    struct kl_progress_slot *s = offset >= p->floor && offset < p->next ? slot_at(p, offset) : NULL;
-    if (s == NULL || s->acked || s->claimed) {
+    struct slot *s = find_delivered(p, offset);
+    if (s == NULL || s->claimed) {
         return kl_fail_state(err, KL_E_EXEC, KL_STATE_OBJECT_NOT_IN_PREREQUISITE_STATE,
             "offset %llu is acknowledged already", (unsigned long long)offset);
     }
@@ -239,8 +312,8 @@ enum kl_rc kl_progress_claim(struct kl_progress *p, uint64_t offset, struct kl_e
 }
 
 bool kl_progress_unclaim(struct kl_progress *p, uint64_t offset) {
-    struct kl_progress_slot *s = offset >= p->floor && offset < p->next ? slot_at(p, offset) : NULL;
-    if (s == NULL || s->acked || !s->claimed) {
+    struct slot *s = find_slot(p, offset);
+    if (s == NULL || !s->claimed) {
         return false;
     }
     s->claimed = false;
@@ -249,37 +322,43 @@ bool kl_progress_unclaim(struct kl_progress *p, uint64_t offset) {
 }
 
 bool kl_progress_ack_one(struct kl_progress *p, uint64_t offset) {
-    if (offset < p->floor || !extend_window(p, offset) || slot_at(p, offset)->acked) {
+    if (kl_progress_is_done(p, offset)) {
         return false;
     }
-    bool before = offset > p->floor && slot_at(p, offset - 1)->acked;
-    bool after = offset + 1 < p->next && slot_at(p, offset + 1)->acked;
-    slot_at(p, offset)->acked = true;
-    set_reason(p, slot_at(p, offset), NULL);
-    p->runs += 1 - (uint32_t)before - (uint32_t)after;
-    pop_acked(p);
+    struct kl_progress_block *b = find_or_add_block(p, offset);
+    remove_slots(p, b, slot_index(b, offset), slot_index(b, offset + 1));
+    flip_bit(p, b, offset);
+    p->next = KL_MAX(p->next, offset + 1);
+    advance_floor(p);
     return true;
 }
 
 size_t kl_progress_ack_upto(struct kl_progress *p, uint64_t consumer, uint64_t upto) {
-    size_t n = 0;
-    for (uint64_t o = p->floor; o < p->next && o <= upto; o++) {
-        if (o < p->floor) {
-            continue; /* an earlier acknowledgment has moved floor past this offset */
+    uint64_t n_open = p->n_open;
+    for (size_t i = 0; i < p->n_blocks && p->blocks[i]->first <= upto; i++) {
+        /* Swap the acknowledged slots to the end, which preserves the order of the others. */
+        struct kl_progress_block *b = p->blocks[i];
+        size_t n_remaining = 0;
+        for (size_t k = 0; k < b->n_slots; k++) {
+            struct slot s = b->slots[k];
+            if (s.offset <= upto && s.consumer == consumer) {
+                flip_bit(p, b, s.offset);
+            } else {
+                b->slots[k] = b->slots[n_remaining];
+                b->slots[n_remaining++] = s;
+            }
         }
-        const struct kl_progress_slot *s = slot_at(p, o);
-        if (!s->acked && s->consumer == consumer) {
-            n += kl_progress_ack_one(p, o);
-        }
+        remove_slots(p, b, n_remaining, b->n_slots);
     }
-    return n;
+    advance_floor(p);
+    return n_open - p->n_open;
 }
 
 bool kl_progress_renew(struct kl_progress *p, uint64_t consumer, uint64_t offset, int64_t until) {
-    if (!was_delivered(p, offset) || offset < p->floor || slot_at(p, offset)->acked) {
+    struct slot *s = find_delivered(p, offset);
+    if (s == NULL) {
         return false;
     }
-    struct kl_progress_slot *s = slot_at(p, offset);
     /* True if the message has not been leased since the group was loaded from disk. */
     bool is_free = s->consumer == 0 && s->due == INT64_MIN;
     if (s->consumer != consumer && !is_free) {
@@ -292,40 +371,38 @@ bool kl_progress_renew(struct kl_progress *p, uint64_t consumer, uint64_t offset
 }
 
 void kl_progress_extend(struct kl_progress *p, uint64_t offset, int64_t until) {
-    if (offset >= p->floor && slot_at(p, offset)->due < until) {
-        slot_at(p, offset)->due = until;
+    struct slot *s = find_slot(p, offset);
+    if (s != NULL) {
+        s->due = KL_MAX(s->due, until);
     }
 }
 
 void kl_progress_nack(struct kl_progress *p, uint64_t offset, int64_t due) {
-    if (offset >= p->floor && !slot_at(p, offset)->acked) {
-        struct kl_progress_slot *s = slot_at(p, offset);
+    struct slot *s = find_delivered(p, offset);
+    if (s != NULL) {
         s->due = due;
         s->consumer = 0;
         p->first_due = KL_MIN(p->first_due, due);
     }
 }
 
-static bool is_open(const struct kl_progress *p, uint64_t offset) {
-    return offset >= p->floor && offset < p->next && !slot_at(p, offset)->acked;
-}
-
 const char *kl_progress_reason(const struct kl_progress *p, uint64_t offset) {
-    return is_open(p, offset) && slot_at(p, offset)->reason != NULL ? slot_at(p, offset)->reason : "";
+    const struct slot *s = find_slot(p, offset);
+    return s != NULL && s->reason != NULL ? s->reason : "";
 }
 
 void kl_progress_set_reason(struct kl_progress *p, uint64_t offset, struct kl_slice reason) {
-    bool has_capacity = offset == p->floor || p->reasons < KL_PROGRESS_REASONS_MAX || *kl_progress_reason(p, offset);
-    if (reason.len == 0 || !has_capacity || !is_open(p, offset)) {
-        return;
+    struct slot *s = find_slot(p, offset);
+    if (s != NULL && reason.len > 0 &&
+        (offset == p->floor || p->reasons < KL_PROGRESS_REASONS_MAX || s->reason != NULL)) {
+        reason = kl_utf8_cut(reason, KL_NACK_REASON_BYTES - 1);
+        set_reason(p, s, kl_xprintf("%.*s", KL_FMT(reason)));
     }
-    reason = kl_utf8_cut(reason, KL_PROGRESS_REASON_BYTES - 1);
-    set_reason(p, slot_at(p, offset), kl_xprintf("%.*s", KL_FMT(reason)));
 }
 
 bool kl_progress_return(struct kl_progress *p, uint64_t consumer, uint64_t offset, uint32_t deliveries) {
-    const struct kl_progress_slot *s = offset >= p->floor && offset < p->next ? slot_at(p, offset) : NULL;
-    bool holds = s != NULL && !s->acked && s->consumer == consumer && s->deliveries == deliveries;
+    const struct slot *s = find_slot(p, offset);
+    bool holds = s != NULL && s->consumer == consumer && s->deliveries == deliveries;
     if (holds) {
         kl_progress_nack(p, offset, INT64_MIN);
     }
@@ -334,10 +411,10 @@ bool kl_progress_return(struct kl_progress *p, uint64_t consumer, uint64_t offse
 
 size_t kl_progress_release(struct kl_progress *p, uint64_t consumer) {
     size_t n = 0;
-    for (uint64_t o = p->floor; o < p->next; o++) {
-        const struct kl_progress_slot *s = slot_at(p, o);
-        if (!s->acked && s->consumer == consumer) {
-            kl_progress_nack(p, o, INT64_MIN);
+    const struct slot *s;
+    for (struct walk w = {0}; (s = next_slot(p, &w)) != NULL;) {
+        if (s->consumer == consumer) {
+            kl_progress_nack(p, s->offset, INT64_MIN);
             n++;
         }
     }
@@ -346,57 +423,73 @@ size_t kl_progress_release(struct kl_progress *p, uint64_t consumer) {
 
 void kl_progress_untake(struct kl_progress *p, uint64_t consumer, const struct kl_lease *lease) {
     if (kl_progress_return(p, consumer, lease->offset, lease->deliveries)) {
-        slot_at(p, lease->offset)->deliveries--;
+        find_slot(p, lease->offset)->deliveries--;
     }
 }
 
 /* ---- repositioning ---- */
 
+/* Removes the slots and bits below `end`. The blocks remain until a flush has deleted their records. */
+static void clear_below(struct kl_progress *p, uint64_t end) {
+    for (size_t i = 0; i < p->n_blocks && p->blocks[i]->first < end; i++) {
+        struct kl_progress_block *b = p->blocks[i];
+        remove_slots(p, b, 0, slot_index(b, end));
+        for (uint64_t offset = b->first; b->n_acked > 0 && offset < end; offset++) {
+            if (has_bit(b, offset)) {
+                flip_bit(p, b, offset);
+            }
+        }
+    }
+}
+
 void kl_progress_seek(struct kl_progress *p, uint64_t offset) {
-    bool stored = p->stored;
-    uint64_t trimmed = p->trimmed;
-    kl_progress_deinit(p);
-    kl_progress_init(p, offset);
-    p->stored = stored;
-    p->trimmed = trimmed;
+    clear_below(p, UINT64_MAX);
+    p->floor = p->next = p->undelivered = offset;
+    p->first_due = INT64_MAX;
+    p->untracked_end = p->epoch = 0;
+    p->corrupt = false;
 }
 
 void kl_progress_trim(struct kl_progress *p, uint64_t first) {
-    while (p->floor < KL_MIN(first, p->next)) {
-        p->trimmed += !slot_at(p, p->floor)->acked;
-        pop_slot(p);
+    if (first <= p->floor) {
+        return;
     }
-    if (first > p->next) {
-        p->trimmed += first - p->next;
-        p->floor = p->next = first;
-    }
-    pop_acked(p);
+    uint64_t n_acked = p->n_acked;
+    clear_below(p, first);
+    p->trimmed += first - p->floor - (n_acked - p->n_acked);
+    p->floor = first;
+    p->next = KL_MAX(p->next, first);
+    advance_floor(p);
 }
 
-/* ---- stored record ---- */
+/* ---- stored records ---- */
 
-static uint32_t failures_of(const struct kl_progress_slot *s) {
-    return s->acked || s->deliveries == 0 ? 0 : s->deliveries - (s->consumer != 0);
+static uint32_t failures_of(const struct slot *s) {
+    return s->deliveries == 0 ? 0 : s->deliveries - (s->consumer != 0);
 }
 
-/* Appends the ranges of messages with equal counts of failed deliveries. At most KL_PROGRESS_RUNS_MAX ranges are
- * stored; the counts of later messages restart at zero after a reload. */
-static void encode_failures(const struct kl_progress *p, struct kl_buf *out) {
+/* At most FAILURE_RANGES_MAX ranges are stored; the counts of later messages restart at zero after a reload. */
+void kl_progress_encode(const struct kl_progress *p, struct kl_buf *out) {
     struct kl_buf list = {0};
-    uint64_t last = p->floor, end;
+    struct walk w = {0};
+    uint64_t last = p->floor;
     size_t n = 0;
-    for (uint64_t o = p->floor; o < p->next && n < KL_PROGRESS_RUNS_MAX; o = end) {
-        uint32_t failures = failures_of(slot_at(p, o));
-        for (end = o + 1; end < p->next && failures_of(slot_at(p, end)) == failures; end++) {
+    for (const struct slot *s = next_slot(p, &w), *after; s != NULL && n < FAILURE_RANGES_MAX; s = after) {
+        uint64_t end = s->offset + 1;
+        while ((after = next_slot(p, &w)) != NULL && after->offset == end && failures_of(after) == failures_of(s)) {
+            end++;
         }
-        if (failures > 0) {
-            kl_buf_varint(&list, o - last);
-            kl_buf_varint(&list, end - o);
-            kl_buf_varint(&list, failures);
+        if (failures_of(s) > 0) {
+            kl_buf_varint(&list, s->offset - last);
+            kl_buf_varint(&list, end - s->offset);
+            kl_buf_varint(&list, failures_of(s));
             last = end;
             n++;
         }
     }
+
+    kl_buf_varint(out, p->floor);
+    kl_buf_varint(out, p->trimmed);
     if (n > 0) {
         kl_buf_varint(out, n);
         kl_buf_slice(out, kl_buf_view(&list));
@@ -404,59 +497,23 @@ static void encode_failures(const struct kl_progress *p, struct kl_buf *out) {
     kl_buf_deinit(&list);
 }
 
-void kl_progress_encode(const struct kl_progress *p, struct kl_buf *out) {
-    kl_buf_varint(out, p->floor);
-    kl_buf_varint(out, p->runs);
-    uint64_t last = p->floor;
-    for (uint64_t o = p->floor; o < p->next; o++) {
-        uint64_t begin = o;
-        while (o < p->next && slot_at(p, o)->acked) {
-            o++;
-        }
-        if (o > begin) {
-            kl_buf_varint(out, begin - last);
-            kl_buf_varint(out, o - begin);
-            last = o;
-        }
-    }
-    encode_failures(p, out);
-}
-
-static void decode_failures(struct kl_progress *p, struct kl_reader *r) {
-    uint64_t at = p->floor;
-    for (uint64_t n = r->ptr < r->end ? kl_read_varint(r) : 0; n > 0 && !r->failed; n--) {
-        uint64_t gap = kl_read_varint(r), len = kl_read_varint(r), failures = kl_read_varint(r);
-        r->failed |= len == 0 || failures == 0 || failures > UINT32_MAX || gap > KL_PROGRESS_WINDOW_MAX ||
-                     len > KL_PROGRESS_WINDOW_MAX || at - p->floor + gap + len > KL_PROGRESS_WINDOW_MAX;
-        uint64_t end = r->failed ? at : at + gap + len;
-        while (p->next < end) {
-            push_due(p, false);
-        }
-        for (at += r->failed ? 0 : gap; at < end; at++) {
-            slot_at(p, at)->deliveries = (uint32_t)failures;
-        }
-    }
-}
-
 enum kl_rc kl_progress_decode(struct kl_progress *p, struct kl_slice record, struct kl_err *err) {
     struct kl_reader r;
     kl_reader_init(&r, record);
     kl_progress_init(p, kl_read_varint(&r));
-    uint64_t runs = kl_read_varint(&r);
-    r.failed |= runs > KL_PROGRESS_WINDOW_MAX || p->floor > INT64_MAX;
-    for (uint64_t i = 0; i < runs && !r.failed; i++) {
-        uint64_t gap = kl_read_varint(&r), len = kl_read_varint(&r);
-        if (gap == 0 || len == 0 || gap > KL_PROGRESS_WINDOW_MAX || len > KL_PROGRESS_WINDOW_MAX ||
-            window(p) + gap + len > KL_PROGRESS_WINDOW_MAX) {
-            r.failed = true;
-            break;
+    p->trimmed = kl_read_varint(&r);
+    r.failed |= p->floor > INT64_MAX;
+
+    for (uint64_t n = r.ptr < r.end ? kl_read_varint(&r) : 0; n > 0 && !r.failed; n--) {
+        uint64_t gap = kl_read_varint(&r), len = kl_read_varint(&r), failures = kl_read_varint(&r);
+        uint64_t first = p->next + gap;
+        r.failed |= len == 0 || len > SLOTS_MAX - p->n_open || failures == 0 || failures > UINT32_MAX ||
+                    gap > INT64_MAX || first > INT64_MAX - len;
+        for (uint64_t i = 0; !r.failed && i < len; i++) {
+            add_slot(p, first + i)->deliveries = (uint32_t)failures;
         }
-        for (uint64_t k = 0; k < gap + len; k++) {
-            push_due(p, k >= gap);
-        }
-        p->runs++;
+        p->first_due = INT64_MIN;
     }
-    decode_failures(p, &r);
     if (r.failed || r.ptr != r.end) {
         kl_progress_deinit(p);
         return kl_fail(err, KL_E_CORRUPT, "the stored position of a consumer group is corrupt");
@@ -464,21 +521,88 @@ enum kl_rc kl_progress_decode(struct kl_progress *p, struct kl_slice record, str
     return KL_OK;
 }
 
+static void encode_bitmap(const struct kl_progress_block *b, struct kl_buf *out) {
+    uint64_t full = 0, partial = 0;
+    for (unsigned i = 0; i < WORDS; i++) {
+        full |= (uint64_t)(b->acked[i] == UINT64_MAX) << i;
+        partial |= (uint64_t)(b->acked[i] != UINT64_MAX && b->acked[i] != 0) << i;
+    }
+    kl_buf_le64(out, full);
+    kl_buf_le64(out, partial);
+    for (; partial != 0; partial &= partial - 1) {
+        kl_buf_le64(out, b->acked[__builtin_ctzll(partial)]);
+    }
+}
+
+void kl_progress_flush(struct kl_progress *p, kl_progress_store *store, void *ctx) {
+    size_t n = 0;
+    for (size_t i = 0; i < p->n_blocks; i++) {
+        struct kl_progress_block *b = p->blocks[i];
+        if (b->n_acked == 0 && b->is_stored) {
+            store(ctx, b->first, KL_S(""));
+        } else if (b->n_acked > 0 && b->is_dirty) {
+            char storage[2 * sizeof(b->acked)];
+            struct kl_buf bitmap = kl_buf_on(storage, sizeof(storage));
+            encode_bitmap(b, &bitmap);
+            store(ctx, b->first, kl_buf_view(&bitmap));
+        }
+        b->is_stored = b->n_acked > 0;
+        b->is_dirty = false;
+
+        if (b->n_acked > 0 || b->n_slots > 0) {
+            p->blocks[n++] = b;
+        } else {
+            free(b);
+        }
+    }
+    p->n_blocks = n;
+}
+
+bool kl_progress_load_bitmap(struct kl_progress *p, uint64_t first, struct kl_slice bitmap) {
+    if (first % KL_PROGRESS_BLOCK != 0 || first > INT64_MAX) {
+        return false;
+    }
+    struct kl_progress_block *b = find_or_add_block(p, first);
+    KL_ASSERT(b->n_acked == 0);
+    b->is_stored = true; /* even if it is malformed, so that a seek deletes it */
+
+    struct kl_reader r;
+    kl_reader_init(&r, bitmap);
+    uint64_t full = kl_read_le64(&r), partial = kl_read_le64(&r);
+    for (uint64_t i = 0; i < WORDS; i++) {
+        uint64_t word = (partial >> i & 1) != 0 ? kl_read_le64(&r) : -(full >> i & 1), at = first + 64 * i;
+        if (word != 0) {
+            b->acked[i] = word;
+            b->n_acked += (uint32_t)__builtin_popcountll(word);
+            p->next = KL_MAX(p->next, at + 64 - (uint64_t)__builtin_clzll(word));
+            r.failed |= at + (uint64_t)__builtin_ctzll(word) <= p->floor;
+        }
+    }
+    p->n_acked += b->n_acked;
+
+    for (size_t i = 0; i < b->n_slots; i++) {
+        r.failed |= has_bit(b, b->slots[i].offset);
+    }
+    return !r.failed && r.ptr == r.end;
+}
+
 /* ---- leases ---- */
 
-static bool is_same_lease(const struct kl_progress_slot *a, const struct kl_progress_slot *b) {
-    return a->acked == b->acked && a->due == b->due && a->consumer == b->consumer && a->deliveries == b->deliveries;
+static bool is_same_lease(const struct slot *a, const struct slot *b) {
+    return a->due == b->due && a->consumer == b->consumer && a->deliveries == b->deliveries;
 }
 
 int64_t kl_progress_encode_leases(const struct kl_progress *p, int64_t now, struct kl_buf *out) {
     int64_t last = now;
-    for (uint64_t o = p->floor, end; o < p->next; o = end) {
-        const struct kl_progress_slot *s = slot_at(p, o);
-        for (end = o + 1; end < p->next && is_same_lease(s, slot_at(p, end)); end++) {
+    struct walk w = {0};
+    for (const struct slot *s = next_slot(p, &w), *after; s != NULL; s = after) {
+        uint64_t end = s->offset + 1;
+        while ((after = next_slot(p, &w)) != NULL && after->offset == end && is_same_lease(s, after)) {
+            end++;
         }
-        if (!s->acked && s->due > now) {
-            kl_buf_varint(out, o);
-            kl_buf_varint(out, end - o);
+        if (s->due > now) {
+            kl_buf_varint(out, s->offset);
+            kl_buf_varint(out, end - s->offset);
             kl_buf_le64(out, s->consumer);
             kl_buf_varint(out, s->deliveries);
             kl_buf_varint(out, (uint64_t)(s->due - now));
@@ -494,12 +618,14 @@ void kl_progress_restore_leases(struct kl_progress *p, struct kl_slice leases, i
         uint64_t first = kl_read_varint(&r), n = kl_read_varint(&r), consumer = kl_read_le64(&r);
         uint32_t deliveries = (uint32_t)kl_read_varint(&r);
         int64_t due = (int64_t)((uint64_t)then + kl_read_varint(&r));
-        for (uint64_t o = KL_MAX(first, p->floor); !r.failed && o - first < n && was_delivered(p, o); o++) {
-            struct kl_progress_slot *s = slot_at(p, o);
-            s->due = due;
-            s->consumer = consumer;
-            s->deliveries = deliveries;
-            p->first_due = KL_MIN(p->first_due, due);
+        for (uint64_t i = 0; !r.failed && i < KL_MIN(n, SLOTS_MAX); i++) {
+            struct slot *s = find_delivered(p, first + i);
+            if (s != NULL) {
+                s->due = due;
+                s->consumer = consumer;
+                s->deliveries = deliveries;
+                p->first_due = KL_MIN(p->first_due, due);
+            }
         }
     }
 }

@@ -1,13 +1,16 @@
 /* The progress of one consumer group in one partition of a topic, including which consumer holds which message.
  *
- *   offsets    0 ........ floor ......................... next ........ end of the log
- *              acknowledged     acknowledged, leased or due    never delivered
+ *   offsets    0 ........ floor ................................ next ........ end of the log
+ *              acknowledged     acknowledged, open or undelivered     undelivered
+ *
+ * A message is open from its first delivery until it is acknowledged. Only open messages have a slot. An acknowledgment
+ * above the floor takes one bit, so the distance from `floor` to `next` has no limit.
  *
  * A delivered message is leased to its consumer until a deadline. When the lease expires or the consumer returns the
  * message (nack), it becomes due, and is redelivered before any new message. Two consumers of a group never hold the
  * same message at the same time.
  *
- * Leases are not durable. kl_progress_encode stores only the acknowledgments and the number of failed deliveries, and
+ * Leases are not durable. Only the acknowledgments and the number of failed deliveries are stored, and
  * after kl_progress_decode all other messages are delivered again. Delivery is therefore at least once. A consumer that
  * is still processing a message keeps it by renewing or acknowledging it before another consumer receives it.
  *
@@ -16,26 +19,23 @@
 #ifndef KL_TOPIC_PROGRESS_H
 #define KL_TOPIC_PROGRESS_H
 
-#include "base/base.h"
+#include "topic/topic.h"
 
-/* maximum distance from the first unacknowledged offset to the first undelivered one; at this limit, only redeliveries
- * happen */
-#define KL_PROGRESS_WINDOW_MAX 65536
-#define KL_PROGRESS_RUNS_MAX 4096 /* maximum number of separate ranges of messages acknowledged out of order */
-
-#define KL_PROGRESS_REASON_BYTES 256 /* maximum size of the reason for a nack, including the terminating NUL */
+#define KL_PROGRESS_OPEN_MAX 65536 /* with this many open messages, kl_progress_take only redelivers */
+#define KL_PROGRESS_BLOCK 4096     /* number of offsets in one stored bitmap */
 /* maximum number of messages with a stored nack reason, not counting the first unacknowledged one */
 #define KL_PROGRESS_REASONS_MAX 256
 
-struct kl_progress_slot;
+struct kl_progress_block;
 struct kl_progress {
-    uint64_t floor;                 /* every message below this offset is acknowledged */
-    uint64_t next;                  /* first offset that has never been delivered */
-    struct kl_progress_slot *slots; /* ring buffer with one slot for each offset from floor to next */
-    size_t cap, head;
-    int64_t first_due; /* lower bound on the time at which the next message becomes due for redelivery */
-    uint32_t runs;     /* number of ranges of consecutive acknowledged slots */
-    uint32_t reasons;  /* number of slots that have a nack reason */
+    uint64_t floor;                    /* every message below this offset is acknowledged */
+    uint64_t next;                     /* no message from this offset on is open or acknowledged */
+    uint64_t undelivered;              /* every message below this offset is open or acknowledged */
+    struct kl_progress_block **blocks; /* owned, and ordered by offset */
+    size_t n_blocks, cap_blocks;
+    uint64_t n_open, n_acked; /* numbers of open messages, and of acknowledged ones above the floor */
+    int64_t first_due;        /* lower bound on the time at which the next message becomes due for redelivery */
+    uint32_t reasons;         /* number of slots that have a nack reason */
     /* set by the caller: offsets below this may have been delivered before the group was loaded from disk */
     uint64_t untracked_end;
     uint64_t epoch;   /* set by the caller, and reset to 0 by a seek; see struct kl_topic_cursor */
@@ -52,8 +52,8 @@ struct kl_lease {
     uint64_t offset;
     uint32_t deliveries; /* number of deliveries, including this one */
 };
-/* Leases up to `max` messages below `end` to a consumer: first those due for redelivery, then new ones, each in
- * ascending order. `now` and the lease deadline `until` are in nanoseconds. Returns the count. */
+/* Leases up to `max` messages below `end` to a consumer in ascending order, both due and undelivered ones.
+ * `now` and the lease deadline `until` are in nanoseconds. Returns the count. */
 size_t kl_progress_take(struct kl_progress *p, uint64_t consumer, uint64_t end, int64_t now, int64_t until,
     struct kl_lease *ret, size_t max);
 /* Leases up to `max` due messages that have already been delivered at least `deliveries` times, so that the caller can
@@ -70,21 +70,23 @@ void kl_progress_untake(struct kl_progress *p, uint64_t consumer, const struct k
 int64_t kl_progress_next_due(struct kl_progress *p);
 /* Statistics about the delivered messages, from the first unacknowledged one on. */
 struct kl_progress_count {
-    uint64_t open, in_flight; /* number of unacknowledged messages, and how many of them are leased */
-    uint32_t consumers;       /* number of consumers that hold a lease */
+    uint64_t in_flight; /* number of leased messages */
+    uint32_t consumers; /* number of consumers that hold a lease */
 };
-/* Counts the unacknowledged messages, active leases and consumers at the time `now`. */
+/* Counts the active leases and consumers at the time `now`. */
 struct kl_progress_count kl_progress_count(const struct kl_progress *p, int64_t now);
+/* Returns the number of unacknowledged messages below `end`, the end of the log. */
+uint64_t kl_progress_lag(const struct kl_progress *p, uint64_t end);
 /* Returns true if the message is acknowledged or was skipped. */
 bool kl_progress_is_done(const struct kl_progress *p, uint64_t offset);
-/* Returns how often a message has been delivered, or 0 if its offset is outside [p->floor, p->next). */
+/* Returns how often a message has been delivered, or 0 if it is not open. */
 uint32_t kl_progress_deliveries(const struct kl_progress *p, uint64_t offset);
 /* Returns the number of messages on which a consumer holds an active lease. */
 uint64_t kl_progress_held_by(const struct kl_progress *p, uint64_t consumer, int64_t now);
 
 /* Checks whether a consumer may acknowledge a message; consumer 0 matches any holder. Returns KL_E_NOT_FOUND if the
- * offset has not been delivered, KL_E_EXEC if another consumer holds it, or KL_E_TOO_LARGE if too many messages are
- * acknowledged out of order. An already acknowledged message is not an error. */
+ * offset has not been delivered, or KL_E_EXEC if another consumer holds it.
+ * An already acknowledged message is not an error. */
 enum kl_rc kl_progress_check(
     struct kl_progress *p, uint64_t consumer, uint64_t offset, int64_t now, struct kl_err *err);
 /* Reserves a message for the one commit that acknowledges it, and suspends its redelivery. Returns KL_E_EXEC if it is
@@ -96,8 +98,7 @@ bool kl_progress_unclaim(struct kl_progress *p, uint64_t offset);
 /* Acknowledges the messages up to and including `upto` that were last delivered to this consumer. Messages of other
  * consumers are not affected, because their processing may have failed. Returns the count. */
 size_t kl_progress_ack_upto(struct kl_progress *p, uint64_t consumer, uint64_t upto);
-/* Acknowledges one delivered message. If it was delivered before the group was reloaded from disk, the earlier messages
- * that have no slot yet become due for redelivery. Returns false if it was already acknowledged. */
+/* Acknowledges one message, which need not be open. Returns false if it was already acknowledged. */
 bool kl_progress_ack_one(struct kl_progress *p, uint64_t offset);
 /* Extends the lease of a message that the consumer holds, or held before the group was reloaded from disk. Returns
  * false if the consumer no longer holds it. */
@@ -123,15 +124,23 @@ void kl_progress_seek(struct kl_progress *p, uint64_t offset);
 /* Skips the messages below `first`, which have been removed from the log. */
 void kl_progress_trim(struct kl_progress *p, uint64_t first);
 
-/* Appends the durable state to `out`. All numbers are varints:
+/* Appends the durable state, except for the bitmaps, to `out`. All numbers are varints:
  *
- *     floor | n | n acknowledged ranges: gap after the previous range, length
- *           | n | n ranges with failed deliveries: gap, length, number of failures
+ *     floor | trimmed | n | n ranges with failed deliveries: gap, length, number of failures
  *
- * The second list is omitted if it is empty. A delivery that is still in progress does not count as a failure. */
+ * The list is omitted if it is empty. A delivery that is still in progress does not count as a failure. */
 void kl_progress_encode(const struct kl_progress *p, struct kl_buf *out);
 /* Initializes `p` from the output of kl_progress_encode. Returns KL_E_CORRUPT if the record is malformed. */
 enum kl_rc kl_progress_decode(struct kl_progress *p, struct kl_slice record, struct kl_err *err);
+/* Callback that stores the bitmap of the offsets from `first` on, or deletes it if `bitmap` is empty. */
+typedef void kl_progress_store(void *ctx, uint64_t first, struct kl_slice bitmap);
+/* Passes each bitmap that has changed since the last call to `store`. The caller must commit them together with the
+ * output of kl_progress_encode. A bitmap has 64 words, and all fields are little-endian u64:
+ *
+ *     mask of the words with all bits set | mask of the other nonzero words | those other words */
+void kl_progress_flush(struct kl_progress *p, kl_progress_store *store, void *ctx);
+/* Adds a stored bitmap to the result of kl_progress_decode. Returns false if it is malformed. */
+bool kl_progress_load_bitmap(struct kl_progress *p, uint64_t first, struct kl_slice bitmap);
 /* Appends the messages that are not due yet, for replication to another node. Returns the time at which the last of
  * them becomes due. Each range is encoded as:
  *

@@ -16,7 +16,9 @@
 #define KL_TOPIC_H
 
 #include "sql/sql.h"
-#include "topic/progress.h"
+
+#define KL_CONNECTOR_GROUP_PREFIX "connector/"
+#define KL_NACK_REASON_BYTES 256 /* maximum size of the reason for a nack, including the terminating NUL */
 
 #define KL_GROUP_NAME_MAX 128
 #define KL_GROUP_PARTITIONS_MAX 100000 /* maximum number of (consumer group, partition) pairs in a topic */
@@ -216,7 +218,7 @@ void kl_topic_return(struct kl_topics *ts, struct kl_topic *t, struct kl_slice g
 struct kl_topic_position {
     uint64_t begin, end;         /* offset of the first stored message, and the offset after the last one */
     uint64_t bytes;              /* total size of all messages ever written to the partition */
-    uint64_t acknowledged, next; /* the group's first unacknowledged offset, and its first undelivered offset */
+    uint64_t acknowledged, next; /* the group's first unacknowledged offset, and the end of its deliveries */
 };
 /* Returns the offsets of a partition, and the position of `group` unless that is empty. Returns KL_E_NOT_FOUND for an
  * unknown partition or group. May read the store. */
@@ -234,12 +236,12 @@ struct kl_topic_group {
     uint32_t partition;
     int64_t changed_us; /* time at which the group was created, was last repositioned, or last acknowledged a message */
     int64_t oldest_ms;  /* timestamp of the oldest unacknowledged message; 0 if there is none */
-    uint64_t acknowledged, next; /* first unacknowledged offset, and first undelivered offset */
-    uint64_t lag, in_flight;     /* number of unacknowledged messages, and how many of them are leased */
-    uint64_t trimmed;            /* unacknowledged messages that were removed, and that no cursor has reported */
-    uint32_t consumers;          /* number of consumers that hold a lease */
-    uint32_t deliveries;         /* delivery count of the first unacknowledged message */
-    char reason[KL_PROGRESS_REASON_BYTES]; /* reason for that message's last nack, or empty */
+    uint64_t acknowledged, next;       /* first unacknowledged offset, and the offset after the highest delivered one */
+    uint64_t lag, in_flight;           /* number of unacknowledged messages, and how many of them are leased */
+    uint64_t trimmed;                  /* unacknowledged messages that were removed, and that no cursor has reported */
+    uint32_t consumers;                /* number of consumers that hold a lease */
+    uint32_t deliveries;               /* delivery count of the first unacknowledged message */
+    char reason[KL_NACK_REASON_BYTES]; /* reason for that message's last nack, or empty */
 };
 /* Calls `visit` for every group of a topic, ordered by partition and name. Blocks. */
 enum kl_rc kl_topic_groups(struct kl_topics *ts, struct kl_topic *t,

@@ -42,9 +42,6 @@ static void take(struct kl_progress *p, uint64_t floor) {
             continue;
         }
         if (o >= model_next) {
-            if (o - floor >= KL_PROGRESS_WINDOW_MAX) {
-                break;
-            }
             model_next = o + 1;
         }
         assert_true(want < n);
@@ -110,15 +107,27 @@ static void renew(struct kl_progress *p, uint64_t floor) {
     }
 }
 
+static struct kl_buf bitmaps[LOG_MAX / KL_PROGRESS_BLOCK + 1];
+
+static void store_bitmap(void *ctx, uint64_t first, struct kl_slice bitmap) {
+    kl_buf_clear(&bitmaps[first / KL_PROGRESS_BLOCK]);
+    kl_buf_slice(&bitmaps[first / KL_PROGRESS_BLOCK], bitmap);
+}
+
 /* Simulates a restart by encoding and decoding the consumer group's state. Leases are lost, while acknowledgments and
  * the counts of failed deliveries are preserved. */
 static void restart(struct kl_progress *p, uint64_t floor) {
     struct kl_buf record = {0};
     kl_progress_encode(p, &record);
+    kl_progress_flush(p, store_bitmap, NULL);
     kl_progress_deinit(p);
     struct kl_err err;
     assert_int_equal(kl_progress_decode(p, kl_buf_view(&record), &err), KL_OK);
     kl_buf_deinit(&record);
+    for (size_t i = 0; i < KL_LEN(bitmaps); i++) {
+        assert_true(bitmaps[i].len == 0 || kl_progress_load_bitmap(p, i * KL_PROGRESS_BLOCK, kl_buf_view(&bitmaps[i])));
+    }
+    p->untracked_end = p->next;
     uint64_t last = floor;
     for (uint64_t o = floor; o < model_next; o++) {
         model[o].deliveries -= model[o].deliveries > 0 && model[o].consumer != 0;
@@ -190,6 +199,7 @@ static void a_corrupt_record_is_an_error(void **state) {
             bytes[k] = (char)seeded_u64();
         }
         if (kl_progress_decode(&p, kl_slice(bytes, n), &err) == KL_OK) {
+            assert_false(kl_progress_load_bitmap(&p, 0, kl_slice(bytes, n)));
             kl_progress_deinit(&p);
         }
     }

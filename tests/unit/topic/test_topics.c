@@ -753,6 +753,51 @@ static void bad_input_is_an_error(void **state) {
     kl_topic_unref(t);
 }
 
+static void publish_many(const char *user, size_t n) {
+    struct kl_topic *t = get_topic("events");
+    const struct kl_topic_op op = {
+        .kind = KL_TOPIC_PUBLISH, .topic = t, .user = kl_slice_str(user), .value = KL_S("1")};
+    for (size_t i = 0; i < n; i++) {
+        OK(kl_publisher_add(publisher, &op, &world.err));
+    }
+    commit_changes(NULL, 0);
+    kl_topic_unref(t);
+}
+
+static void change_group(enum kl_topic_op_kind kind, const char *group) {
+    const struct kl_topic_op op = {.kind = kind, .topic = get_topic("events"), .group = kl_slice_str(group)};
+    OK(commit_ops(NULL, &op, 1, &world.err));
+    kl_topic_unref(op.topic);
+}
+
+/* Consumes and acknowledges all available messages, and returns their number. */
+static size_t drain(const char *group) {
+    size_t n = 0;
+    while (consume_as("events", group, 2, KL_CONSUME_MAX).count > 0) {
+        for (const char *at = seen.data; (at = strchr(at, '\n')) != NULL; at++) {
+            n++;
+        }
+        acknowledge("events", group, 2, INT64_MAX);
+    }
+    return n;
+}
+
+/* Also checks that the later acknowledgments survive a restart, and are deleted with their group. */
+static void an_unacknowledged_message_does_not_stop_later_ones(void **state) {
+    make_ns("app");
+    create_topic("events", 1);
+    publish_many("", 100001);
+    consume_as("events", "g", 1, 1);
+    assert_int_equal(drain("g"), 100000);
+    restart();
+    assert_int_equal(consume_as("events", "g", 1, 10).count, 1);
+
+    change_group(KL_TOPIC_FORGET, "g");
+    change_group(KL_TOPIC_SEEK, "g");
+    restart();
+    assert_int_equal(consume_as("events", "g", 1, 10).count, 10);
+}
+
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown(a_row_becomes_a_message, setup, teardown),
@@ -774,6 +819,7 @@ int main(void) {
         cmocka_unit_test_setup_teardown(reading_without_a_group_merges_partitions_by_time, setup, teardown),
         cmocka_unit_test_setup_teardown(a_commit_wakes_the_waiters_of_its_partition, setup, teardown),
         cmocka_unit_test_setup_teardown(an_erased_user_leaves_no_message, setup, teardown),
+        cmocka_unit_test_setup_teardown(an_unacknowledged_message_does_not_stop_later_ones, setup, teardown),
         cmocka_unit_test_setup_teardown(bad_input_is_an_error, setup, teardown),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
