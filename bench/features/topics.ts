@@ -1,6 +1,7 @@
 // Compares topics with Redis Streams in the same run and with the same client (kl_topic_take): four consumers of one
 // group receive and acknowledge 100 messages at a time. Then measures the latency of one row to a live query and to a
 // push consumer. Finally, measures INSERT with 64 clients into a table with and without a topic source.
+// It also compares a fair topic with an ordinary one.
 //
 //   make bench NAME=topics
 //
@@ -37,6 +38,43 @@ async function consume(server: Server): Promise<void> {
   const connection = ['--port', String(server.port), '--tokens', token];
   show('KalamDB over HTTP: consume, acknowledge', consumeRate('http', ...connection));
   show('KalamDB over a WebSocket, one batch ahead', consumeRate('ws', ...connection));
+}
+
+// Drains the same backlog of 20 users from an ordinary and a fair topic. Each user writes 1,000 consecutive messages, so
+// a fair batch reads from 20 positions in the log.
+async function compareFair(server: Server): Promise<void> {
+  const root = server.root();
+  await root.all(`CREATE USER TABLE t.own (id BIGINT PRIMARY KEY, v TEXT);
+    CREATE TOPIC t.users; ALTER TOPIC t.users ADD SOURCE t.own ON INSERT`);
+  const users = [];
+  for (let i = 0; i < 20; i++) {
+    users.push(await server.createUser(`writer${i}`));
+  }
+  for (let id = 0; id < 5000 * seconds; id += 1000) {
+    for (const user of users) {
+      await user.ok(`INSERT INTO t.own SELECT i, '${value}' FROM generate_series(${id}, ${id + 999}) AS g(i)`);
+    }
+  }
+
+  const rounds = 3;
+  const ordinary = { name: 'An ordinary topic', rate: 0, cpuUs: 0 };
+  const fair = { name: 'A fair topic', rate: 0, cpuUs: 0 };
+  const args = ['--port', String(server.port), '--tokens', token, '--topic', 't.users', '--duration-ms', '600000'];
+  for (let round = 0; round < rounds; round++) {
+    for (const mean of [ordinary, fair]) {
+      await root.ok(`ALTER TOPIC t.users SET (fair = ${mean === fair})`);
+      const cpuMs = server.cpuMs();
+      const { messages, messages_per_s } = run('kl_topic_take', ...args);
+      mean.rate += messages_per_s! / rounds;
+      mean.cpuUs += ((server.cpuMs() - cpuMs) * 1000) / messages! / rounds;
+      await root.ok("ALTER TOPIC t.users DROP GROUP 'http'");
+    }
+  }
+  for (const { name, rate, cpuUs } of [ordinary, fair]) {
+    show(`${name}, ${cpuUs.toFixed(2)} us of CPU each`, rate);
+  }
+  const ratios = [fair.rate / ordinary.rate, ordinary.cpuUs / fair.cpuUs].map((ratio) => ratio.toFixed(2));
+  console.log(`fair to ordinary: ${ratios[0]} times the messages per second, ${ratios[1]} per CPU second`);
 }
 
 async function redis(): Promise<void> {
@@ -93,6 +131,7 @@ const server = await Server.start();
 const port = ['--port', String(server.port)];
 writeFileSync(token, server.rootToken());
 await consume(server);
+await compareFair(server);
 await redis();
 run('kl_bench_setup', ...port, '--root-token', token, '--users', '64', '--tokens', tokens, '--rows', '0');
 const push = run('kl_topic_push', ...port, '--tokens', token);

@@ -13,5 +13,6 @@ CREATE USER IF NOT EXISTS 'agent' WITH PASSWORD 'Change-Me-7!' ROLE 'service';
 
 -- Each user message is published to agent.questions. After five failed deliveries, it moves to agent.unanswered.
 CREATE TOPIC IF NOT EXISTS agent.unanswered;
-CREATE TOPIC IF NOT EXISTS agent.questions PARTITIONS 4 WITH (max_deliveries = 5, dead_letter = 'agent.unanswered');
+CREATE TOPIC IF NOT EXISTS agent.questions PARTITIONS 4
+  WITH (fair = true, max_deliveries = 5, dead_letter = 'agent.unanswered');
 ALTER TOPIC agent.questions ADD SOURCE IF NOT EXISTS agent.messages ON INSERT WHERE role_id = 'user';

@@ -814,6 +814,7 @@ struct kl_topic_options {
     /* Topic ("ns.topic") that receives the messages that reach max_deliveries. If NULL, they are discarded. */
     const char *dead_letter;
     uint32_t user_queries; /* number of standing queries that each user may add to the topic */
+    bool fair;             /* groups receive messages round-robin across users */
 };
 #define KL_TOPIC_DEFAULTS                                                                                              \
     ((struct kl_topic_options){                                                                                        \

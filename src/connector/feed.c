@@ -1,7 +1,9 @@
 /* Selects the messages that an outgoing connector sends next. Connector thread only.
  *
- *     topic -> [waits for its key -> ready] -> held by the kind -> finished -> committed
- *                                     ^-- delayed <--'
+ *     topic -> waiting -> [waits for its key -> ready] -> sent by the kind -> finished -> committed
+ *                                                ^-- delayed <--'
+ *
+ * Each queue of topic/fair.h has a lane. The lanes that can send take turns, for both new messages and retries.
  *
  * A delivery holds only an offset, and the message is read for each attempt. The backlog therefore needs little memory,
  * and the message of a user who was erased in the meantime is not sent.
@@ -16,9 +18,11 @@
 
 #include <inttypes.h>
 #include <stdlib.h>
+#include <sys/queue.h>
 #include <xxhash.h>
 
-#define DELIVERIES_MAX 65536
+#define DELIVERIES_MAX 65536 /* above this total, a lane can have only one unfinished delivery */
+#define USER_DELIVERIES_MAX 1024
 #define READS_PER_STEP 512 /* lets the other connectors run */
 #define PENDING_OPS_MAX 4096
 #define PENDING_BYTES_MAX ((size_t)2 << 20)
@@ -30,18 +34,34 @@ struct queue {
     struct kl_connector__delivery *first, *last;
 };
 
+/* The unacknowledged messages of one user in one partition, or those without a user. */
+struct kl_connector__lane {
+    struct lane_id {
+        uint64_t queue, cursor;
+    } id;
+    struct kl_fair_heap waiting; /* messages that have no delivery yet */
+    struct queue ready;
+    size_t n_deliveries, n_sending;
+    bool is_scheduled; /* the lane is in the feed's `turns` */
+    TAILQ_ENTRY(kl_connector__lane) link;
+};
+
 struct kl_connector__feed {
     struct kl_connector__run *run;
     struct kl_topic *topic; /* holds a reference */
     char group[KL_GROUP_NAME_MAX + 1];
     struct kl_topic_cursor *cursors; /* one for each partition */
-    size_t *n_unfinished;            /* for each cursor, the deliveries whose acknowledgment is not committed */
+    size_t *n_unfinished;            /* for each cursor, the scanned messages whose acknowledgment is not committed */
     uint32_t n_cursors;
-    uint32_t turn; /* index of the cursor that was read last */
+    struct kl_map lanes; /* struct lane_id -> owned lane */
+    TAILQ_HEAD(, kl_connector__lane) turns;
+    size_t n_waiting;
+    bool is_scanning; /* nothing is sent until the backlog is in the lanes, because any user may be at its end */
+    bool is_limited;  /* a lane has reached its limit of deliveries since the last commit */
     bool orders_by_key;
     struct kl_topic_waiter waiter;
     _Atomic bool has_more; /* a cursor may be able to advance; writer threads set it */
-    struct queue ready, delayed, finished, unused;
+    struct queue delayed, finished, unused;
     struct kl_map last_of_key; /* key hash -> the newest delivery with that key */
     size_t n_deliveries, n_retrying;
     size_t n_chained; /* deliveries that wait for an earlier one with their key */
@@ -86,6 +106,51 @@ static void add_op(struct kl_connector__feed *feed, struct kl_topic_op op) {
     pending->ops[pending->n_ops++] = op;
 }
 
+/* ---- lanes ---- */
+
+static bool may_start(const struct kl_connector__feed *feed, const struct kl_connector__lane *lane) {
+    bool is_below_limit = lane->id.queue == KL_FAIR_SHARED || lane->n_deliveries < USER_DELIVERIES_MAX;
+    return lane->waiting.n > 0 && is_below_limit && (feed->n_deliveries < DELIVERIES_MAX || lane->n_deliveries == 0);
+}
+
+/* Schedules a lane if it can send, or frees it if it is empty. Call this after each change of the lane. */
+static void update_lane(struct kl_connector__feed *feed, struct kl_connector__lane *lane) {
+    size_t sends_max = lane->id.queue == KL_FAIR_SHARED ? 0 : feed->run->user_sends_max;
+    bool has_slot = sends_max == 0 || lane->n_sending < sends_max;
+    feed->is_limited |= lane->waiting.n > 0 && !may_start(feed, lane);
+    if (lane->is_scheduled) {
+        return;
+    }
+    if (has_slot && (lane->ready.first != NULL || may_start(feed, lane))) {
+        TAILQ_INSERT_TAIL(&feed->turns, lane, link);
+        lane->is_scheduled = true;
+    } else if (lane->waiting.n == 0 && lane->n_deliveries == 0) {
+        kl_map_del(&feed->lanes, kl_slice(&lane->id, sizeof(lane->id)));
+        free(lane->waiting.offsets);
+        free(lane);
+    }
+}
+
+/* Records that the kind has returned a delivery. */
+static void end_send(struct kl_connector__feed *feed, struct kl_connector__delivery *d) {
+    KL_ASSERT(d->lane->n_sending > 0);
+    d->lane->n_sending--;
+    update_lane(feed, d->lane);
+}
+
+static void make_ready(struct kl_connector__feed *feed, struct kl_connector__delivery *d) {
+    push(&d->lane->ready, d);
+    update_lane(feed, d->lane);
+}
+
+static void free_delivery(struct kl_connector__feed *feed, struct kl_connector__delivery *d) {
+    push(&feed->unused, d);
+    feed->n_deliveries--;
+    feed->n_unfinished[d->lane->id.cursor]--;
+    d->lane->n_deliveries--;
+    update_lane(feed, d->lane);
+}
+
 /* ---- outcomes ---- */
 
 static void acknowledge(struct kl_connector__feed *feed, struct kl_connector__delivery *d) {
@@ -98,6 +163,7 @@ static void acknowledge(struct kl_connector__feed *feed, struct kl_connector__de
                      .offset = d->offset});
     feed->n_retrying -= d->due_ns != 0;
     push(&feed->finished, d);
+    end_send(feed, d);
 }
 
 void kl_connector__delivered(struct kl_connector__feed *feed, struct kl_connector__delivery *d) {
@@ -110,6 +176,7 @@ void kl_connector__retry(struct kl_connector__feed *feed, struct kl_connector__d
     d->due_ns = kl_clock_mono_ns() + delay_ns;
     feed->scan_ns = KL_MIN(feed->scan_ns, d->due_ns);
     push(&feed->delayed, d);
+    end_send(feed, d);
 }
 
 static enum kl_rc read_event(struct kl_connector__feed *feed, const struct kl_connector__delivery *d,
@@ -183,6 +250,8 @@ void kl_connector__give_up(
 }
 
 void kl_connector__feed_committed(struct kl_connector__feed *feed, const struct kl_connector_commit *commit) {
+    bool was_full = feed->n_deliveries >= DELIVERIES_MAX;
+    feed->is_limited = false;
     for (size_t i = 0; i < commit->n_ops; i++) {
         if (commit->ops[i].kind != KL_TOPIC_ACK_CURSOR) {
             continue;
@@ -190,16 +259,19 @@ void kl_connector__feed_committed(struct kl_connector__feed *feed, const struct 
         struct kl_connector__delivery *d = pop(&feed->finished);
         KL_ASSERT(d != NULL);
         if (d->successor != NULL) {
-            push(&feed->ready, d->successor);
+            make_ready(feed, d->successor);
             feed->n_chained--;
         } else {
             kl_map_del(&feed->last_of_key, key_of(d));
         }
-        push(&feed->unused, d);
-        feed->n_deliveries--;
-        feed->n_unfinished[kl_topic_index_of(feed->topic, d->partition)]--;
+        free_delivery(feed, d);
     }
-    feed->has_more = true; /* there is capacity for new deliveries */
+
+    const struct kl_map_entry *e;
+    for (size_t it = 0; was_full && feed->n_deliveries < DELIVERIES_MAX && (e = kl_map_next(&feed->lanes, &it));) {
+        update_lane(feed, e->value);
+    }
+    feed->has_more = true; /* there is capacity for more waiting messages */
 }
 
 /* ---- reading ---- */
@@ -243,37 +315,96 @@ static void on_published(struct kl_topic_waiter *waiter) {
     kl_connector__wake(feed->run->all);
 }
 
-/* Creates a delivery for the next unread message, visiting the partitions in turn. Returns NULL if there is none. */
-static struct kl_connector__delivery *take_new(struct kl_connector__feed *feed) {
-    struct kl_connector__run *run = feed->run;
-    if (feed->n_deliveries == DELIVERIES_MAX || !atomic_exchange(&feed->has_more, false)) {
-        return NULL;
+/* Adds a limited number of the cursor's next messages to their lanes. */
+static void scan_partition(struct kl_connector__feed *feed, uint32_t index) {
+    struct kl_topic_cursor *cursor = &feed->cursors[index];
+    struct kl_fair_scan scan;
+    struct kl_err err;
+    enum kl_rc rc = kl_topic_advance(feed->run->host->topics, cursor, &scan, &err);
+    if (rc == KL_E_WRONG_GROUP || rc == KL_E_CLUSTER_UNAVAILABLE || rc == KL_E_NOT_FOUND) {
+        return; /* the next peek handles these errors */
     }
+    if (rc != KL_OK) {
+        kl_connector__halt(feed->run, KL_CONNECTOR_FAILED, err.msg);
+        return;
+    }
+
+    for (size_t i = 0; i < scan.n; i++) {
+        const struct lane_id id = {scan.messages[i].queue, index};
+        struct kl_connector__lane *lane = kl_map_get(&feed->lanes, kl_slice(&id, sizeof(id)));
+        if (lane == NULL) {
+            lane = kl_xcalloc(1, sizeof(*lane));
+            lane->id = id;
+            kl_map_put(&feed->lanes, kl_slice(&id, sizeof(id)), lane);
+        }
+        kl_fair_push(&lane->waiting, scan.messages[i].offset);
+        update_lane(feed, lane);
+    }
+    feed->n_waiting += scan.n;
+    feed->n_unfinished[index] += scan.n;
+    feed->is_scanning |= cursor->offset < cursor->end;
+}
+
+/* Scans each partition once. If that leaves messages, it continues in the next step, so that other connectors run. */
+static void scan_topic(struct kl_connector__feed *feed) {
+    struct kl_connector__run *run = feed->run;
     /* Register first, so that no commit is missed. */
     kl_topic_unwait(run->host->topics, &feed->waiter);
     kl_topic_wait(run->host->topics, feed->topic, &feed->waiter);
+
+    feed->is_scanning = false;
     for (uint32_t i = 0; i < feed->n_cursors; i++) {
-        feed->turn = (feed->turn + 1) % feed->n_cursors;
-        struct kl_topic_cursor *cursor = &feed->cursors[feed->turn];
-        if (!peek(feed, cursor)) {
-            continue;
+        if (peek(feed, &feed->cursors[i]) && kl_fair_may_scan(feed->n_unfinished[i], feed->n_waiting)) {
+            scan_partition(feed, i);
         }
-        feed->has_more = true;
-        if (run->all->is_stale) {
-            return NULL; /* the message may have been written after ALTER CONNECTOR returned */
-        }
-        struct kl_connector__delivery *d = pop(&feed->unused);
-        if (d == NULL) {
-            d = KL_ARENA_NEW(&run->arena, struct kl_connector__delivery);
-        }
-        if (d != NULL) {
-            *d = (struct kl_connector__delivery){.partition = cursor->partition, .offset = cursor->offset++};
-            feed->n_deliveries++;
-            feed->n_unfinished[feed->turn]++;
-        }
-        return d;
     }
-    return NULL;
+    if (feed->is_scanning) {
+        on_published(&feed->waiter);
+    }
+}
+
+/* Creates a delivery for the lane's first waiting message. Returns NULL if all of them have been removed from the
+ * topic, or if the run has no memory left. */
+static struct kl_connector__delivery *start_delivery(struct kl_connector__feed *feed, struct kl_connector__lane *lane) {
+    const struct kl_topic_cursor *cursor = &feed->cursors[lane->id.cursor];
+    while (lane->waiting.n > 0 && lane->waiting.offsets[0] < cursor->floor) {
+        kl_fair_pop(&lane->waiting);
+        feed->n_waiting--;
+        feed->n_unfinished[lane->id.cursor]--;
+    }
+    if (lane->waiting.n == 0) {
+        return NULL;
+    }
+
+    struct kl_connector__delivery *d = pop(&feed->unused);
+    d = d != NULL ? d : KL_ARENA_NEW(&feed->run->arena, struct kl_connector__delivery);
+    if (d != NULL) {
+        *d = (struct kl_connector__delivery){
+            .partition = cursor->partition, .offset = kl_fair_pop(&lane->waiting), .lane = lane};
+        feed->n_waiting--;
+        feed->n_deliveries++;
+        lane->n_deliveries++;
+    }
+    return d;
+}
+
+/* Takes a delivery from the next scheduled lane, which then moves to the end. Returns NULL if that lane has none. A
+ * probe skips to the first lane that has an untried message. */
+static struct kl_connector__delivery *take_turn(struct kl_connector__feed *feed, bool *ret_is_new) {
+    struct kl_connector__lane *lane = TAILQ_FIRST(&feed->turns);
+    while (feed->run->is_probing && lane != NULL && !may_start(feed, lane)) {
+        lane = TAILQ_NEXT(lane, link);
+    }
+    lane = lane != NULL ? lane : TAILQ_FIRST(&feed->turns);
+    KL_ASSERT(lane != NULL);
+    TAILQ_REMOVE(&feed->turns, lane, link);
+    lane->is_scheduled = false;
+
+    *ret_is_new = may_start(feed, lane) && (lane->ready.first == NULL || feed->run->is_probing);
+    struct kl_connector__delivery *d = *ret_is_new ? start_delivery(feed, lane) : pop(&lane->ready);
+    lane->n_sending += d != NULL;
+    update_lane(feed, lane);
+    return d;
 }
 
 /* Appends a new delivery to the chain of its key. Returns true if it must wait for an earlier one. All of a user's rows
@@ -288,6 +419,7 @@ static bool wait_for_key(
     if (previous != NULL) {
         previous->successor = d;
         feed->n_chained++;
+        end_send(feed, d);
     }
     return previous != NULL;
 }
@@ -297,18 +429,19 @@ struct kl_connector__delivery *kl_connector__next(struct kl_connector__feed *fee
     const struct kl_connector_commit *pending = &run->pending;
     while (pending->state == KL_CONNECTOR_RUNNING && !run->must_restart && pending->n_ops < PENDING_OPS_MAX &&
            pending->texts.used < PENDING_BYTES_MAX) {
+        /* If the definitions are stale, a message may have been written after ALTER CONNECTOR returned. */
+        if (TAILQ_EMPTY(&feed->turns) || feed->is_scanning || run->all->is_stale) {
+            break;
+        }
         if (feed->reads_left == 0) {
             kl_connector__wake(run->all);
             break;
         }
         feed->reads_left--;
-        struct kl_connector__delivery *d = feed->ready.first == NULL || run->is_probing ? take_new(feed) : NULL;
-        bool is_new = d != NULL;
-        if (!is_new) {
-            d = pop(&feed->ready);
-        }
+        bool is_new;
+        struct kl_connector__delivery *d = take_turn(feed, &is_new);
         if (d == NULL) {
-            break;
+            continue;
         }
 
         struct kl_err err;
@@ -337,11 +470,10 @@ int64_t kl_connector__feed_tick(struct kl_connector__feed *feed, int64_t now_ns)
         feed->poll_ns = now_ns + KL_CONNECTOR__SECOND_NS;
         /* Enabling sharding adds partitions. */
         feed->run->must_restart |= feed->n_cursors != kl_topic_n_partitions(feed->run->host->topics, feed->topic);
-        for (uint32_t i = 0; i < feed->n_cursors; i++) {
-            if (peek(feed, &feed->cursors[i])) {
-                feed->has_more = true;
-            }
-        }
+        feed->has_more = true;
+    }
+    if (atomic_exchange(&feed->has_more, false)) {
+        scan_topic(feed);
     }
     if (now_ns >= feed->scan_ns) {
         struct queue delayed = feed->delayed;
@@ -349,7 +481,7 @@ int64_t kl_connector__feed_tick(struct kl_connector__feed *feed, int64_t now_ns)
         feed->scan_ns = INT64_MAX;
         for (struct kl_connector__delivery *d; (d = pop(&delayed)) != NULL;) {
             if (d->due_ns <= now_ns) {
-                push(&feed->ready, d);
+                make_ready(feed, d);
             } else {
                 push(&feed->delayed, d);
                 feed->scan_ns = KL_MIN(feed->scan_ns, d->due_ns);
@@ -363,7 +495,7 @@ int64_t kl_connector__feed_tick(struct kl_connector__feed *feed, int64_t now_ns)
 bool kl_connector__feed_is_retrying(const struct kl_connector__feed *feed) { return feed->n_retrying > 0; }
 
 bool kl_connector__feed_needs_commit(const struct kl_connector__feed *feed) {
-    return feed->n_chained > 0 || feed->run->pending.n_ops >= PENDING_OPS_MAX / 2;
+    return feed->n_chained > 0 || feed->is_limited || feed->run->pending.n_ops >= PENDING_OPS_MAX / 2;
 }
 
 enum kl_rc kl_connector__feed_open(struct kl_connector__run *run, bool orders_by_key, struct kl_err *err) {
@@ -388,6 +520,7 @@ enum kl_rc kl_connector__feed_open(struct kl_connector__run *run, bool orders_by
         .orders_by_key = orders_by_key,
         .waiter = {.wake = on_published, .partition = -1},
         .has_more = true};
+    TAILQ_INIT(&feed->turns);
     kl_arena_init(&feed->scratch, SCRATCH_BYTES);
     struct kl_slice group = kl_connector_group(&run->connector, feed->group);
     for (uint32_t i = 0; i < n_cursors; i++) {
@@ -404,6 +537,12 @@ void kl_connector__feed_close(struct kl_connector__feed *feed) {
     }
     kl_topic_unwait(feed->run->host->topics, &feed->waiter);
     kl_topic_unref(feed->topic);
+    const struct kl_map_entry *e;
+    for (size_t it = 0; (e = kl_map_next(&feed->lanes, &it)) != NULL;) {
+        free(((struct kl_connector__lane *)e->value)->waiting.offsets);
+        free(e->value);
+    }
+    kl_map_deinit(&feed->lanes);
     kl_map_deinit(&feed->last_of_key);
     kl_arena_deinit(&feed->scratch);
     free(feed->cursors);

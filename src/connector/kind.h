@@ -27,10 +27,11 @@ struct kl_connector__run {
     struct kl_connector connector; /* with decrypted secrets */
     struct kl_arena arena;         /* freed when the run ends */
     struct kl_connector__feed *feed;
-    void *peer;                         /* state of the kind */
-    bool is_unreachable;                /* set by the kind while it waits for the peer to recover */
-    bool is_probing;                    /* set by the kind to get new messages before those that it has retried */
-    bool has_copies;                    /* set by the kind while it buffers messages without a time limit */
+    void *peer;            /* state of the kind */
+    size_t user_sends_max; /* set by the kind: deliveries of one user that it accepts at a time, or 0 for any */
+    bool is_unreachable;   /* set by the kind while it waits for the peer to recover */
+    bool is_probing;       /* set by the kind to get new messages before those that it has retried */
+    bool has_copies;       /* set by the kind while it buffers messages without a time limit */
     struct kl_connector_commit pending; /* progress since the last commit began */
     bool is_dirty;                      /* `pending` must be committed even if it has no operations */
     bool must_restart;
@@ -85,6 +86,7 @@ struct kl_connector__delivery {
     /* Private to the feed. */
     uint64_t key; /* hash of the user and key, or 0 if the order does not matter */
     int64_t due_ns;
+    struct kl_connector__lane *lane;
     struct kl_connector__delivery *next, *successor; /* next in the same queue, and next with the same key */
 };
 /* Returns the next message to send, or NULL. *ret is valid until the next call to the feed. The caller must pass the

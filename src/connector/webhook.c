@@ -191,6 +191,7 @@ static enum kl_rc open_webhook(struct kl_connector__run *run, struct kl_err *err
     struct webhook *hook = kl_xcalloc(1, sizeof(*hook) + (size_t)settings.concurrency * sizeof(struct request));
     hook->settings = settings;
     run->peer = hook;
+    run->user_sends_max = (size_t)settings.concurrency - 1; /* leaves a slot for the others, unless there is only one */
     return KL_OK;
 }
 

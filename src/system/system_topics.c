@@ -141,6 +141,7 @@ static enum kl_rc put_topic(struct kl__sys *r, struct kl_topic *t, struct kl_err
     put_sources(r, t);
     KL_TRY(put_lag(r, t, err));
     kl__sys_i32(r, o->user_queries);
+    kl__sys_bool(r, o->fair);
     return kl__sys_rc(r);
 }
 

@@ -8,12 +8,6 @@
 
 #define SKIPPED_MAX 100000 /* maximum number of erased messages that one read without a group skips */
 
-/* A message that has been selected but not yet read. */
-struct selected {
-    uint32_t partition;
-    struct kl_lease lease;
-};
-
 /* ---- reading ---- */
 
 struct reader {
@@ -119,7 +113,8 @@ static size_t size_of(const struct kl_message *m) { return m->payload.len + 6 * 
 /* Reads the selected messages and passes them to `visit`, until the size limit is reached. Sets *ret_n to the number
  * processed. */
 static enum kl_rc visit_messages(struct kl_topics *ts, struct kl_topic__state *s, const struct kl_consume *c,
-    const struct selected *selected, size_t n, kl_visit_message *visit, void *ctx, size_t *ret_n, struct kl_err *err) {
+    const struct kl_topic__selected *selected, size_t n, kl_visit_message *visit, void *ctx, size_t *ret_n,
+    struct kl_err *err) {
     struct reader r;
     enum kl_rc rc = KL_OK;
     size_t i = 0, bytes = 0, max_bytes = c->max_bytes > 0 ? c->max_bytes : KL_CONSUME_BYTES;
@@ -170,7 +165,12 @@ static size_t find_credit(
 /* Leases messages from the requested partitions. Even after an error, *ret_n messages are leased. Requires
  * state_lock. */
 static enum kl_rc lease_messages(struct kl_topics *ts, struct kl_topic__state *s, struct kl_consume *c,
-    struct selected *ret, size_t *ret_n, struct kl_err *err) {
+    struct kl_topic__selected *ret, size_t *ret_n, struct kl_err *err) {
+    bool is_fair = c->topic->options.fair;
+    if (is_fair) {
+        KL_TRY(kl_topic__fair_fill(ts, s, c, err));
+    }
+
     int64_t now = kl_clock_mono_ns(), until = now + c->topic->options.visibility_seconds * 1000000000ll;
     uint32_t n_logs = c->partition >= 0 ? 1 : kl_topic__count(s);
     /* Shard partitions outnumber the consumers, so a fixed start would let one busy shard delay all later ones. */
@@ -181,6 +181,11 @@ static enum kl_rc lease_messages(struct kl_topics *ts, struct kl_topic__state *s
     /* a consumer that has reached its lease limit should retry at the time `until`, by which its current leases have
      * expired */
     c->next_due_ns = c->full ? until : INT64_MAX;
+    if (is_fair) {
+        const struct kl_lease_terms terms = {c->consumer, now, until, ++s->turns};
+        *ret_n = n = kl_topic__fair_take(ts, s, c, &terms, ret, limit);
+    }
+
     for (uint32_t i = 0; i < n_logs; i++) {
         /* visit every partition, so that a new group is created in all of them at once */
         uint32_t partition = c->partition >= 0 ? (uint32_t)c->partition : kl_topic__at(s, (first + i) % n_logs);
@@ -189,36 +194,44 @@ static enum kl_rc lease_messages(struct kl_topics *ts, struct kl_topic__state *s
             continue;
         }
         KL_TRY(kl_topic__find_or_create_group(ts, s, partition, c, &p, err));
-        if (n > 0 && n == limit) {
-            continue;
+        if (!is_fair && n < limit) {
+            kl_fair_free(p->fair); /* the option may have been turned off */
+            p->fair = NULL;
+            size_t got =
+                kl_progress_take(p, c->consumer, kl_topic__log(s, partition)->end, now, until, leases, limit - n);
+            for (size_t k = 0; k < got; k++) {
+                ret[n++] = (struct kl_topic__selected){partition, leases[k]};
+            }
+            *ret_n = n;
         }
-        size_t got = kl_progress_take(p, c->consumer, kl_topic__log(s, partition)->end, now, until, leases, limit - n);
-        for (size_t k = 0; k < got; k++) {
-            ret[n++] = (struct selected){partition, leases[k]};
-        }
-        *ret_n = n;
-        if (got > 0) {
-            kl_topic__replicate_leases(ts, s, partition, c->group);
-        }
-        if (got > 0 || i == 0) {
+        if (i == 0) {
             c->next_partition = partition;
-            c->next_offset = got > 0 ? leases[got - 1].offset + 1 : p->next;
+            c->next_offset = p->next;
         }
         if (n == 0 && !c->full) { /* the time of the next redelivery is needed only if nothing is delivered */
             c->next_due_ns = KL_MIN(c->next_due_ns, kl_progress_next_due(p));
+        }
+        if (is_fair && p->fair == NULL) { /* the group was reloaded while its queues were filled */
+            c->next_due_ns = now;
+        }
+    }
+
+    for (size_t i = 0; i < n; i++) {
+        if (i + 1 == n || ret[i + 1].partition != ret[i].partition) {
+            kl_topic__replicate_leases(ts, s, ret[i].partition, c->group);
         }
     }
     return KL_OK;
 }
 
-static size_t lease_exhausted(struct kl_topic__state *s, struct kl_consume *c, struct selected *ret) {
+static size_t lease_exhausted(struct kl_topic__state *s, struct kl_consume *c, struct kl_topic__selected *ret) {
     struct kl_progress *p = kl_topic__cached_group(s, (uint32_t)c->partition, c->group);
     const struct kl_topic_options *o = &c->topic->options;
     int64_t now = kl_clock_mono_ns(), until = now + o->visibility_seconds * 1000000000ll;
     struct kl_lease leases[KL_CONSUME_MAX];
     size_t n = p ? kl_progress_take_exhausted(p, c->consumer, o->max_deliveries, now, until, leases, c->limit) : 0;
     for (size_t i = 0; i < n; i++) {
-        ret[i] = (struct selected){(uint32_t)c->partition, leases[i]};
+        ret[i] = (struct kl_topic__selected){(uint32_t)c->partition, leases[i]};
     }
     return n;
 }
@@ -246,7 +259,7 @@ size_t kl_topic_find_exhausted(
 
 /* Undoes the leases of messages that were never passed to the consumer, as if they had not been delivered. */
 static void untake(struct kl_topics *ts, struct kl_topic__state *s, const struct kl_consume *c,
-    const struct selected *selected, size_t n) {
+    const struct kl_topic__selected *selected, size_t n) {
     struct kl_err err;
     struct kl_progress *p;
     if (n == 0) {
@@ -256,6 +269,7 @@ static void untake(struct kl_topics *ts, struct kl_topic__state *s, const struct
     for (size_t i = 0; i < n; i++) {
         if (kl_topic__find_group(ts, s, selected[i].partition, c->group, &p, &err) == KL_OK) {
             kl_progress_untake(p, c->consumer, &selected[i].lease);
+            kl_topic__fair_postpone(p, selected[i].lease.offset);
         }
         if (s->has_groups && (i + 1 == n || selected[i + 1].partition != selected[i].partition)) {
             kl_topic__replicate_leases(ts, s, selected[i].partition, c->group);
@@ -282,7 +296,7 @@ static void forget_unstored_group(struct kl_topics *ts, struct kl_topic__state *
  * all of them after an error. */
 static enum kl_rc take_for_group(struct kl_topics *ts, struct kl_topic__state *s, struct kl_consume *c,
     kl_visit_message *visit, void *ctx, struct kl_err *err) {
-    struct selected selected[KL_CONSUME_MAX];
+    struct kl_topic__selected selected[KL_CONSUME_MAX];
     size_t n = 0, visited = 0;
     pthread_mutex_lock(&ts->state_lock);
     enum kl_rc rc = KL_OK;
@@ -299,7 +313,7 @@ static enum kl_rc take_for_group(struct kl_topics *ts, struct kl_topic__state *s
     if (c->began && rc != KL_OK) {
         forget_unstored_group(ts, s, c);
     }
-    if (delivered > 0 && delivered < n) {
+    if (delivered > 0) {
         c->next_partition = selected[delivered - 1].partition;
         c->next_offset = selected[delivered - 1].lease.offset + 1;
     }
@@ -384,8 +398,8 @@ static int choose_span(const struct merge_scan *l) {
 
 /* Selects up to c->limit messages by merging the partitions on their timestamps. The result is oldest first, even for a
  * backward scan. */
-static enum kl_rc choose_messages(
-    struct merge_scan *l, const struct kl_consume *c, struct selected *ret, size_t *ret_n, struct kl_err *err) {
+static enum kl_rc choose_messages(struct merge_scan *l, const struct kl_consume *c, struct kl_topic__selected *ret,
+    size_t *ret_n, struct kl_err *err) {
     size_t n = 0;
     for (uint32_t i = 0; i < l->n; i++) {
         KL_TRY(read_ahead(l, i, err));
@@ -393,12 +407,12 @@ static enum kl_rc choose_messages(
     for (int i; n < c->limit && (i = choose_span(l)) >= 0;) {
         struct span *s = &l->spans[i];
         uint64_t offset = l->backward ? --s->to : s->from++;
-        ret[n++] = (struct selected){s->partition, {.offset = offset, .deliveries = 1}};
+        ret[n++] = (struct kl_topic__selected){s->partition, {.offset = offset, .deliveries = 1}};
         s->read = false;
         KL_TRY(read_ahead(l, (uint32_t)i, err));
     }
     for (size_t i = 0; l->backward && i < n / 2; i++) {
-        struct selected other = ret[i];
+        struct kl_topic__selected other = ret[i];
         ret[i] = ret[n - 1 - i];
         ret[n - 1 - i] = other;
     }
@@ -409,7 +423,7 @@ static enum kl_rc choose_messages(
 /* Reads messages without a group or leases, passes them to `visit`, and sets the output fields of `c`. */
 static enum kl_rc read_without_group(struct kl_topics *ts, struct kl_topic__state *s, struct kl_consume *c,
     kl_visit_message *visit, void *ctx, struct kl_err *err) {
-    struct selected selected[KL_CONSUME_MAX];
+    struct kl_topic__selected selected[KL_CONSUME_MAX];
     struct merge_scan l = {
         .ts = ts, .state = s, .n = c->partition >= 0 ? 1 : kl_topic__count(s), .backward = c->start == KL_START_NEWEST};
     size_t n = 0, visited = 0;

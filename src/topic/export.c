@@ -20,17 +20,37 @@ enum kl_rc kl_topic_peek(
     p->trimmed = 0;
     p->untracked_end = kl_topic__log(s, cursor->partition)->end; /* lets SET GROUP .. SKIP acknowledge these messages */
 
-    uint64_t end = p->untracked_end;
-    cursor->offset = KL_MAX(cursor->offset, p->floor);
-    while (cursor->offset < end && kl_progress_is_done(p, cursor->offset)) {
-        cursor->offset++;
-    }
+    cursor->floor = p->floor;
+    cursor->end = p->untracked_end;
+    cursor->offset = kl_progress_skip_done(p, cursor->offset);
     if (cursor->epoch != p->epoch) {
         *ret = KL_PEEK_MOVED;
     } else {
-        *ret = cursor->offset < end ? KL_PEEK_MESSAGE : KL_PEEK_END;
+        *ret = cursor->offset < cursor->end ? KL_PEEK_MESSAGE : KL_PEEK_END;
     }
     pthread_mutex_unlock(&ts->state_lock);
+    return KL_OK;
+}
+
+enum kl_rc kl_topic_advance(
+    struct kl_topics *ts, struct kl_topic_cursor *cursor, struct kl_fair_scan *ret, struct kl_err *err) {
+    ret->from = cursor->offset;
+    ret->to = cursor->end;
+    KL_TRY(kl_topic__scan(ts, cursor->topic->id, cursor->partition, ret, err));
+
+    struct kl_topic__state *s;
+    struct kl_progress *p;
+    const struct kl_topic_op op = {.topic = cursor->topic, .group = cursor->group, .partition = cursor->partition};
+    KL_TRY(kl_topic__lock_group(ts, &op, &s, &p, err));
+    size_t n = 0;
+    for (size_t i = 0; i < ret->n; i++) {
+        if (!kl_progress_is_done(p, ret->messages[i].offset)) {
+            ret->messages[n++] = ret->messages[i];
+        }
+    }
+    pthread_mutex_unlock(&ts->state_lock);
+    ret->n = n;
+    cursor->offset = ret->to;
     return KL_OK;
 }
 

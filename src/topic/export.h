@@ -2,7 +2,7 @@
 #ifndef KL_TOPIC_EXPORT_H
 #define KL_TOPIC_EXPORT_H
 
-#include "topic/topic.h"
+#include "topic/fair.h"
 
 /* Iterates over the unacknowledged messages of a group that has a single consumer. A cursor leases nothing, so neither
  * the topic's visibility timeout nor its delivery limit applies. Acknowledge with KL_TOPIC_ACK_CURSOR. */
@@ -11,9 +11,10 @@ struct kl_topic_cursor {
     struct kl_slice group;
     uint32_t partition;
     /* The following fields start at 0. */
-    uint64_t epoch;   /* identifies the group's position; it changes if the group is moved or reloaded */
-    uint64_t offset;  /* the caller increments it to pass a message */
-    uint64_t trimmed; /* incremented for each message that was removed before it was acknowledged */
+    uint64_t epoch;      /* identifies the group's position; it changes if the group is moved or reloaded */
+    uint64_t offset;     /* first offset that kl_topic_advance has not listed */
+    uint64_t floor, end; /* first unacknowledged offset and end of the partition, as of the last kl_topic_peek */
+    uint64_t trimmed;    /* incremented for each message that was removed before it was acknowledged */
 };
 enum kl_topic_peek {
     KL_PEEK_MESSAGE, /* the cursor is at an unacknowledged message */
@@ -23,6 +24,9 @@ enum kl_topic_peek {
 /* Advances the cursor past acknowledged messages. Returns KL_E_NOT_FOUND if the group does not exist. */
 enum kl_rc kl_topic_peek(
     struct kl_topics *ts, struct kl_topic_cursor *cursor, enum kl_topic_peek *ret, struct kl_err *err);
+/* Lists the next unacknowledged messages below cursor->end, and moves the cursor past them. */
+enum kl_rc kl_topic_advance(
+    struct kl_topics *ts, struct kl_topic_cursor *cursor, struct kl_fair_scan *ret, struct kl_err *err);
 /* Fills in the status of the group that g->name and g->partition identify, except for g->changed_us. */
 enum kl_rc kl_topic_measure_group(
     struct kl_topics *ts, const struct kl_topic *t, struct kl_topic_group *g, struct kl_err *err);

@@ -30,6 +30,7 @@ struct kl_topic__state {
     struct kl_map groups;  /* maps (u32 partition, group name) to struct kl_progress; protected by state_lock */
     bool has_groups;       /* all stored consumer groups have been loaded into `groups`; protected by state_lock */
     struct kl_map schemas; /* schema key -> reference to a struct kl_table; protected by state_lock */
+    uint64_t turns;        /* logical clock of fair deliveries; protected by state_lock */
     struct kl_topic_waiter *waiters; /* list of consumers that wait for messages; protected by state_lock */
 };
 struct kl_topics {
@@ -178,6 +179,25 @@ void kl_topic__replicate_leases(
 void kl_topic__restore_leases(
     struct kl_topics *ts, uint32_t topic, uint32_t partition, struct kl_slice group, struct kl_progress *p);
 
+/* ---- fair.c ---- */
+/* A message that has been selected but not yet read. */
+struct kl_topic__selected {
+    uint32_t partition;
+    struct kl_lease lease;
+};
+/* Lists the messages from scan->from up to scan->to, which it lowers if there are too many. Needs no lock. */
+enum kl_rc kl_topic__scan(
+    struct kl_topics *ts, uint32_t topic, uint32_t partition, struct kl_fair_scan *scan, struct kl_err *err);
+/* Creates the consumer's group if needed, and queues its new messages. Requires state_lock, but releases it to read. */
+enum kl_rc kl_topic__fair_fill(
+    struct kl_topics *ts, struct kl_topic__state *s, struct kl_consume *c, struct kl_err *err);
+/* Leases up to `max` queued messages round-robin, and sorts them by partition and offset. Returns the count. Requires
+ * state_lock. */
+size_t kl_topic__fair_take(struct kl_topics *ts, struct kl_topic__state *s, const struct kl_consume *c,
+    const struct kl_lease_terms *terms, struct kl_topic__selected *ret, size_t max);
+/* Puts a message whose lease was undone into the next batch, if the group is fair. Requires state_lock. */
+void kl_topic__fair_postpone(struct kl_progress *p, uint64_t offset);
+
 /* ---- wait.c ---- */
 /* Wakes the waiters of a partition, or of all partitions if `partition` is -1. Requires state_lock. */
 void kl_topic__wake(struct kl_topic__state *s, int partition);
@@ -231,6 +251,18 @@ enum kl_rc kl_topic__put_key(struct kl_buf *out, const struct kl_topic__row *r, 
  * schema from kl_topic__schema, or NULL if the message needs none. */
 enum kl_rc kl_topic__decode(const struct kl_topic__head *head, struct kl_slice rest, const struct kl_table *table,
     struct kl_arena *arena, struct kl_buf *text, struct kl_message *ret, struct kl_err *err);
+
+/* ---- iterating over a partition (log.c); needs no lock ---- */
+struct kl_topic__stored {
+    uint64_t offset;
+    size_t size;
+    struct kl_topic__head head; /* zeroed if it is corrupt; its strings are valid until the iterator moves */
+    bool is_corrupt;
+};
+/* Opens an iterator at the partition's first stored message from `offset` on. The caller ends it with kl_iter_end. */
+struct kl_iter *kl_topic__iterate(struct kl_topics *ts, uint32_t topic, uint32_t partition, uint64_t offset);
+/* Describes the message at the iterator. Returns false at the end of the partition or after an error. */
+bool kl_topic__current(struct kl_iter *it, struct kl_topic__stored *ret);
 
 /* ---- conditions.c ---- */
 /* The compiled condition of a topic source, bound to one version of its table. Immutable. */

@@ -38,6 +38,31 @@ void kl_topic__meta_key(
 
 static struct kl_slice key_slice(const struct kl_topic__key *k) { return kl_slice(k->data, k->len); }
 
+struct kl_iter *kl_topic__iterate(struct kl_topics *ts, uint32_t topic, uint32_t partition, uint64_t offset) {
+    struct kl_topic__key key;
+    kl_topic__message_key(&key, topic, partition, offset);
+    struct kl_iter *it = kl_iter_new(
+        ts->store, &(struct kl_iter_options){.cf = KL_CF_LOG, .prefix = kl_slice(key.data, MESSAGES_PREFIX_BYTES)});
+    kl_iter_seek(it, key_slice(&key));
+    return it;
+}
+
+bool kl_topic__current(struct kl_iter *it, struct kl_topic__stored *ret) {
+    if (!kl_iter_valid(it)) {
+        return false;
+    }
+    struct kl_reader r;
+    struct kl_slice record = kl_iter_value(it), rest;
+    kl_reader_init(&r, kl_slice_from(kl_iter_key(it), MESSAGES_PREFIX_BYTES - 1));
+    ret->offset = kl_read_be64(&r);
+    ret->size = record.len;
+    ret->is_corrupt = kl_topic__head_decode(record, &ret->head, &rest) != KL_OK;
+    if (ret->is_corrupt) {
+        ret->head = (struct kl_topic__head){0};
+    }
+    return true;
+}
+
 void kl_topic__log_encode(const struct kl_topic__log *l, struct kl_buf *out) {
     kl_buf_varint(out, l->first);
     kl_buf_varint(out, l->next);

@@ -7,16 +7,17 @@
 #include <stdlib.h>
 
 #define WORDS (KL_PROGRESS_BLOCK / 64)
-#define SLOTS_MAX ((uint64_t)2 * KL_PROGRESS_OPEN_MAX)
 #define FAILURE_RANGES_MAX 4096
 
 struct slot {
     uint64_t offset;
     int64_t due; /* time from which the message may be delivered or redelivered */
     uint64_t consumer;
-    char *reason; /* reason for the last nack, or NULL */
+    char *reason;          /* reason for the last nack, or NULL */
+    uint64_t queue, batch; /* set by kl_progress_take_one, and otherwise 0 */
     uint32_t deliveries;
     bool claimed;
+    bool needs_requeue;
 };
 
 struct kl_progress_block {
@@ -161,6 +162,7 @@ void kl_progress_deinit(struct kl_progress *p) {
         free(p->blocks[i]);
     }
     free(p->blocks);
+    kl_fair_free(p->fair);
     kl_progress_init(p, p->floor);
 }
 
@@ -170,6 +172,7 @@ static bool is_due(const struct slot *s, int64_t now) { return !s->claimed && s-
 
 static struct kl_lease lease_slot(struct kl_progress *p, struct slot *s, uint64_t consumer, int64_t until) {
     s->due = until;
+    s->batch = 0;
     s->consumer = consumer;
     p->first_due = KL_MIN(p->first_due, until);
     return (struct kl_lease){.offset = s->offset, .deliveries = ++s->deliveries};
@@ -202,6 +205,62 @@ size_t kl_progress_take(struct kl_progress *p, uint64_t consumer, uint64_t end, 
         kl_progress_next_due(p);
     }
     return n;
+}
+
+bool kl_progress_take_one(
+    struct kl_progress *p, uint64_t offset, uint64_t queue, const struct kl_lease_terms *terms, struct kl_lease *ret) {
+    if (kl_progress_is_done(p, offset)) {
+        return false;
+    }
+    struct slot *s = find_slot(p, offset);
+    s = s != NULL ? s : add_slot(p, offset);
+    if (queue != 0) {
+        s->queue = queue;
+        s->needs_requeue = true;
+    }
+
+    if (!is_due(s, terms->now)) {
+        return false;
+    }
+    *ret = lease_slot(p, s, terms->consumer, terms->until);
+    s->batch = terms->batch;
+    return true;
+}
+
+void kl_progress_requeue(
+    struct kl_progress *p, int64_t now, void (*enqueue)(void *ctx, uint64_t queue, uint64_t offset), void *ctx) {
+    if (p->first_due > now || kl_progress_next_due(p) > now) {
+        return;
+    }
+    struct slot *s;
+    for (struct walk w = {0}; (s = next_slot(p, &w)) != NULL;) {
+        if (s->needs_requeue && is_due(s, now)) {
+            s->needs_requeue = false;
+            enqueue(ctx, s->queue, s->offset);
+        }
+    }
+}
+
+void kl_progress_open_queues(const struct kl_progress *p, struct kl_map *set) {
+    uint64_t previous = 0;
+    const struct slot *s;
+    for (struct walk w = {0}; (s = next_slot(p, &w)) != NULL; previous = s->queue) {
+        if (s->queue != previous) {
+            kl_map_put(set, kl_slice(&s->queue, sizeof(s->queue)), set);
+        }
+    }
+}
+
+bool kl_progress_is_undelivered(const struct kl_progress *p, uint64_t offset) {
+    return !kl_progress_is_done(p, offset) && find_slot(p, offset) == NULL;
+}
+
+uint64_t kl_progress_skip_done(const struct kl_progress *p, uint64_t offset) {
+    offset = KL_MAX(offset, p->floor);
+    for (const struct kl_progress_block *b; (b = find_block(p, offset)) != NULL && has_bit(b, offset);) {
+        offset = b->n_acked == KL_PROGRESS_BLOCK ? b->first + KL_PROGRESS_BLOCK : offset + 1;
+    }
+    return offset;
 }
 
 size_t kl_progress_take_exhausted(struct kl_progress *p, uint64_t consumer, uint32_t deliveries, int64_t now,
@@ -277,7 +336,8 @@ uint64_t kl_progress_held_by(const struct kl_progress *p, uint64_t consumer, int
 /* Like find_slot, but adds a due slot for a message that may have been delivered before the group was loaded. */
 static struct slot *find_delivered(struct kl_progress *p, uint64_t offset) {
     struct slot *s = find_slot(p, offset);
-    if (s != NULL || offset >= p->untracked_end || p->n_open >= SLOTS_MAX || kl_progress_is_done(p, offset)) {
+    if (s != NULL || offset >= p->untracked_end || p->n_open >= KL_PROGRESS_SLOTS_MAX ||
+        kl_progress_is_done(p, offset)) {
         return s;
     }
     p->first_due = INT64_MIN;
@@ -334,6 +394,8 @@ bool kl_progress_ack_one(struct kl_progress *p, uint64_t offset) {
 }
 
 size_t kl_progress_ack_upto(struct kl_progress *p, uint64_t consumer, uint64_t upto) {
+    const struct slot *named = find_slot(p, upto);
+    uint64_t last_batch = named != NULL && named->consumer == consumer ? named->batch : UINT64_MAX;
     uint64_t n_open = p->n_open;
     for (size_t i = 0; i < p->n_blocks && p->blocks[i]->first <= upto; i++) {
         /* Swap the acknowledged slots to the end, which preserves the order of the others. */
@@ -341,7 +403,7 @@ size_t kl_progress_ack_upto(struct kl_progress *p, uint64_t consumer, uint64_t u
         size_t n_remaining = 0;
         for (size_t k = 0; k < b->n_slots; k++) {
             struct slot s = b->slots[k];
-            if (s.offset <= upto && s.consumer == consumer) {
+            if (s.offset <= upto && s.consumer == consumer && s.batch <= last_batch) {
                 flip_bit(p, b, s.offset);
             } else {
                 b->slots[k] = b->slots[n_remaining];
@@ -444,6 +506,8 @@ static void clear_below(struct kl_progress *p, uint64_t end) {
 
 void kl_progress_seek(struct kl_progress *p, uint64_t offset) {
     clear_below(p, UINT64_MAX);
+    kl_fair_free(p->fair);
+    p->fair = NULL;
     p->floor = p->next = p->undelivered = offset;
     p->first_due = INT64_MAX;
     p->untracked_end = p->epoch = 0;
@@ -507,7 +571,7 @@ enum kl_rc kl_progress_decode(struct kl_progress *p, struct kl_slice record, str
     for (uint64_t n = r.ptr < r.end ? kl_read_varint(&r) : 0; n > 0 && !r.failed; n--) {
         uint64_t gap = kl_read_varint(&r), len = kl_read_varint(&r), failures = kl_read_varint(&r);
         uint64_t first = p->next + gap;
-        r.failed |= len == 0 || len > SLOTS_MAX - p->n_open || failures == 0 || failures > UINT32_MAX ||
+        r.failed |= len == 0 || len > KL_PROGRESS_SLOTS_MAX - p->n_open || failures == 0 || failures > UINT32_MAX ||
                     gap > INT64_MAX || first > INT64_MAX - len;
         for (uint64_t i = 0; !r.failed && i < len; i++) {
             add_slot(p, first + i)->deliveries = (uint32_t)failures;
@@ -618,7 +682,7 @@ void kl_progress_restore_leases(struct kl_progress *p, struct kl_slice leases, i
         uint64_t first = kl_read_varint(&r), n = kl_read_varint(&r), consumer = kl_read_le64(&r);
         uint32_t deliveries = (uint32_t)kl_read_varint(&r);
         int64_t due = (int64_t)((uint64_t)then + kl_read_varint(&r));
-        for (uint64_t i = 0; !r.failed && i < KL_MIN(n, SLOTS_MAX); i++) {
+        for (uint64_t i = 0; !r.failed && i < KL_MIN(n, (uint64_t)KL_PROGRESS_SLOTS_MAX); i++) {
             struct slot *s = find_delivered(p, first + i);
             if (s != NULL) {
                 s->due = due;

@@ -19,10 +19,11 @@
 #ifndef KL_TOPIC_PROGRESS_H
 #define KL_TOPIC_PROGRESS_H
 
-#include "topic/topic.h"
+#include "topic/fair.h"
 
-#define KL_PROGRESS_OPEN_MAX 65536 /* with this many open messages, kl_progress_take only redelivers */
-#define KL_PROGRESS_BLOCK 4096     /* number of offsets in one stored bitmap */
+#define KL_PROGRESS_OPEN_MAX 65536   /* with this many open messages, kl_progress_take only redelivers */
+#define KL_PROGRESS_SLOTS_MAX 131072 /* maximum number of open messages */
+#define KL_PROGRESS_BLOCK 4096       /* number of offsets in one stored bitmap */
 /* maximum number of messages with a stored nack reason, not counting the first unacknowledged one */
 #define KL_PROGRESS_REASONS_MAX 256
 
@@ -34,6 +35,7 @@ struct kl_progress {
     struct kl_progress_block **blocks; /* owned, and ordered by offset */
     size_t n_blocks, cap_blocks;
     uint64_t n_open, n_acked; /* numbers of open messages, and of acknowledged ones above the floor */
+    struct kl_fair *fair;     /* owned; set by the caller in a fair topic, and discarded by a seek */
     int64_t first_due;        /* lower bound on the time at which the next message becomes due for redelivery */
     uint32_t reasons;         /* number of slots that have a nack reason */
     /* set by the caller: offsets below this may have been delivered before the group was loaded from disk */
@@ -56,6 +58,24 @@ struct kl_lease {
  * `now` and the lease deadline `until` are in nanoseconds. Returns the count. */
 size_t kl_progress_take(struct kl_progress *p, uint64_t consumer, uint64_t end, int64_t now, int64_t until,
     struct kl_lease *ret, size_t max);
+struct kl_lease_terms {
+    uint64_t consumer;
+    int64_t now, until;
+    uint64_t batch; /* increases with each batch of a fair topic */
+};
+/* Leases a message that was removed from a queue (fair.h), and returns false if it is not available. An open message
+ * remembers `queue` in either case, unless that is 0. An undelivered one requires a free slot. */
+bool kl_progress_take_one(
+    struct kl_progress *p, uint64_t offset, uint64_t queue, const struct kl_lease_terms *terms, struct kl_lease *ret);
+/* Calls `enqueue` for each due message that has not returned to its queue yet. */
+void kl_progress_requeue(
+    struct kl_progress *p, int64_t now, void (*enqueue)(void *ctx, uint64_t queue, uint64_t offset), void *ctx);
+/* Adds the ids of the queues that have open messages to a set. */
+void kl_progress_open_queues(const struct kl_progress *p, struct kl_map *set);
+/* Returns true if the message is neither open nor acknowledged. */
+bool kl_progress_is_undelivered(const struct kl_progress *p, uint64_t offset);
+/* Returns the first unacknowledged offset at or after `offset`. */
+uint64_t kl_progress_skip_done(const struct kl_progress *p, uint64_t offset);
 /* Leases up to `max` due messages that have already been delivered at least `deliveries` times, so that the caller can
  * dead-letter them. Returns the count. */
 size_t kl_progress_take_exhausted(struct kl_progress *p, uint64_t consumer, uint32_t deliveries, int64_t now,
@@ -96,7 +116,8 @@ enum kl_rc kl_progress_claim(struct kl_progress *p, uint64_t offset, struct kl_e
  * claimed. */
 bool kl_progress_unclaim(struct kl_progress *p, uint64_t offset);
 /* Acknowledges the messages up to and including `upto` that were last delivered to this consumer. Messages of other
- * consumers are not affected, because their processing may have failed. Returns the count. */
+ * consumers are not affected, because their processing may have failed. In a fair topic, neither are those of batches
+ * after the one that contained `upto`, which the consumer may have prefetched. Returns the count. */
 size_t kl_progress_ack_upto(struct kl_progress *p, uint64_t consumer, uint64_t upto);
 /* Acknowledges one message, which need not be open. Returns false if it was already acknowledged. */
 bool kl_progress_ack_one(struct kl_progress *p, uint64_t offset);

@@ -42,5 +42,5 @@ CREATE FUNCTION app.ask(chat UUID, question TEXT) RETURNS BIGINT LANGUAGE sql AS
 $$;
 
 -- The worker's queue. It delivers a question again 10 seconds after a worker crashes.
-CREATE TOPIC app.unanswered WITH (visibility_timeout_seconds = 10, max_deliveries = 10);
+CREATE TOPIC app.unanswered WITH (fair = true, visibility_timeout_seconds = 10, max_deliveries = 10);
 ALTER TOPIC app.unanswered ADD SOURCE app.questions ON INSERT;

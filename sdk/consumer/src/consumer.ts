@@ -116,8 +116,8 @@ interface Holder {
   client: Client;
   /** The consumer's name in its group. */
   consumer: string;
-  /** True if each message is acknowledged individually, and false if acknowledgements are cumulative. */
-  alone: boolean;
+  /** Returns true if each message is acknowledged individually, and false if acknowledgements are cumulative. */
+  alone(): boolean;
   /** Aborted when the worker stops, after which acknowledgements are retried only briefly. */
   stopped: AbortSignal;
   /** Called when a message has been acknowledged or released. */
@@ -132,7 +132,7 @@ function hold<T>({ client, consumer, alone, stopped, settled }: Holder, message:
     user,
     message,
     async ack() {
-      await withRetries(() => send('ack', alone ? { offset } : { upto_offset: offset }), stopped);
+      await withRetries(() => send('ack', alone() ? { offset } : { upto_offset: offset }), stopped);
       settled(context);
     },
     async nack(delay_seconds = 0, cause?: unknown) {
@@ -186,6 +186,7 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
     let renewMs = RENEW_MS;
     const busy = new Set<unknown>(); // the ordering keys of the messages in progress
     let ahead = 1;
+    let hasDeferred = false; // a handler has returned without acknowledging its message
     let failure: { error: unknown } | undefined;
     let wake = () => {};
     const change = () => new Promise<void>((done) => (wake = done));
@@ -197,7 +198,8 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
     const holder: Holder = {
       client,
       consumer,
-      alone: configured !== undefined,
+      // A cumulative acknowledgement is used only if necessary, because prefetched messages can have lower offsets.
+      alone: () => configured !== undefined || !hasDeferred,
       stopped: stopped.signal,
       settled: (context) => void held.delete(context as ConsumeContext<T>),
     };
@@ -235,7 +237,7 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
         await context.nack(0, error);
       }
       ahead = AHEAD_MS / (Date.now() - startedAt + 1);
-      held.delete(context);
+      hasDeferred = held.delete(context) || hasDeferred;
       busy.delete(key);
       begin();
       wake();

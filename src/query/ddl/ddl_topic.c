@@ -62,6 +62,7 @@ static struct kl_topic_options new_options(const struct kl_topic *topic, const s
     o.max_deliveries = t->specified & KL_TOPIC_MAX_DELIVERIES ? to->max_deliveries : o.max_deliveries;
     o.dead_letter = t->specified & KL_TOPIC_DEAD_LETTER ? to->dead_letter : o.dead_letter;
     o.user_queries = t->specified & KL_TOPIC_USER_QUERIES ? to->user_queries : o.user_queries;
+    o.fair = t->specified & KL_TOPIC_FAIR ? to->fair : o.fair;
     return o;
 }
 

@@ -104,13 +104,19 @@ static enum kl_rc take_option(struct kl_parser *p, struct kl_topic_options *o) {
         KL_TRY(kl_sql__take_count(p, "user_queries", 0, KL_TOPIC_USER_QUERIES_MAX, &n));
         o->user_queries = (uint32_t)n;
         *specified |= KL_TOPIC_USER_QUERIES;
+    } else if (kl_slice_eq(name, KL_S("fair"))) {
+        o->fair = kl_sql__take(p, "true");
+        if (!o->fair && !kl_sql__take(p, "false")) {
+            return kl_fail_at(p->err, KL_E_INVALID_SQL, kl_sql__here(p), "topic option fair must be true or false");
+        }
+        *specified |= KL_TOPIC_FAIR;
     } else if (kl_slice_eq(name, KL_S("dead_letter"))) {
         *specified |= KL_TOPIC_DEAD_LETTER;
         return take_dead_letter(p, &o->dead_letter);
     } else {
         return kl_fail_at(p->err, KL_E_INVALID_SQL, at,
             "unknown topic option \"%.*s\"; expected retention_seconds, retention_bytes, visibility_timeout_seconds, "
-            "max_deliveries, dead_letter or user_queries",
+            "max_deliveries, dead_letter, user_queries or fair",
             KL_FMT(name));
     }
     return KL_OK;

@@ -171,10 +171,10 @@ export const SAMPLES: Record<string, Sample> = {
   },
   topic_options: {
     create: [
-      `ALTER TOPIC o.work SET (max_deliveries = 3, dead_letter = 'o.failed', user_queries = 2);
+      `ALTER TOPIC o.work SET (max_deliveries = 3, dead_letter = 'o.failed', user_queries = 2, fair = true);
       ALTER TOPIC o.work ADD SOURCE o.notes ON INSERT WHERE id > 5`,
     ],
-    read: ['SELECT topic_id, max_deliveries, dead_letter, user_queries, routes FROM system.topics'],
+    read: ['SELECT topic_id, max_deliveries, dead_letter, user_queries, fair, routes FROM system.topics'],
   },
   connector: {
     create: ["CREATE CONNECTOR o.hook FROM TABLE o.board TO WEBHOOK 'https://a.example/' WITH (paused = true)"],
@@ -189,8 +189,12 @@ export const SAMPLES: Record<string, Sample> = {
     read: [read('SELECT topic, name, user_id, query FROM system.topic_queries')],
   },
   messages: {
-    create: [`PUBLISH TO o.failed VALUE '{}'`],
-    read: ["SELECT messages FROM system.topics WHERE topic_id = 'o.failed' AND messages > 0"],
+    create: [
+      "PUBLISH TO o.failed VALUE '{}';".repeat(3),
+      "CONSUME FROM o.failed GROUP 'g' FROM EARLIEST",
+      "ACK o.failed GROUP 'g' OFFSET 1",
+    ],
+    read: ["SELECT messages, lag FROM system.topics WHERE topic_id = 'o.failed' AND messages > 0"],
   },
   files: {
     create: [

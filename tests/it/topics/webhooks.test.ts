@@ -233,16 +233,18 @@ test('dead letters cannot form a cycle', async (t) => {
   );
 });
 
-test('a receiver that hangs gets `concurrency` requests, and does not delay shutdown', async (t) => {
+test('a receiver that hangs gets `concurrency` requests of several users, and does not delay shutdown', async (t) => {
   const { receiver } = await setUp(t, 'concurrency = 2, timeout_seconds = 60');
   receiver.respond = () => undefined;
   await root.ok('INSERT INTO w.t VALUES (1, 0), (2, 0), (3, 0)');
-  await soon(() => assert.equal(receiver.requests.length, 2));
+  await soon(() => assert.equal(receiver.requests.length, 1));
+  await (await server.createUser('cy')).ok('INSERT INTO w.t VALUES (1, 0)');
+  await soon(() => assert.equal(receiver.requests[1]?.data.user, 'cy'));
   await server.stop();
   assert.equal(receiver.requests.length, 2);
   receiver.respond = () => 200;
   await server.start();
-  await receiver.until(3);
+  await receiver.until(4);
 });
 
 test('messages that are deleted before delivery count as lost once', async (t) => {

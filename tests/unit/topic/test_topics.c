@@ -798,6 +798,38 @@ static void an_unacknowledged_message_does_not_stop_later_ones(void **state) {
     assert_int_equal(consume_as("events", "g", 1, 10).count, 10);
 }
 
+static void create_fair_topic(uint64_t retention_bytes) {
+    uint32_t id;
+    struct kl_topic_options o = options_of(1);
+    o.fair = true;
+    o.retention_bytes = retention_bytes;
+    make_ns("app");
+    OK(CHANGE(kl_cat_create_topic(world.catalog, KL_S("app"), KL_S("events"), &o, 1, &id, &world.err)));
+}
+
+/* Checks that a user displaces no other user by filling the responses, or by never being acknowledged. */
+static void the_limits_of_a_fair_group_stop_no_other_user(void **state) {
+    create_fair_topic(0);
+    publish_many("eve", 70000);
+    publish_many("ann", 1);
+    struct kl_consume c = {.topic = get_topic("events"),
+        .group = KL_S("g"),
+        .consumer = 1,
+        .start = KL_START_EARLIEST,
+        .limit = 2,
+        .max_bytes = 1};
+    OK(kl_topic_take(topics, &c, record_message, NULL, &world.err));
+    OK(kl_topic_take(topics, &c, record_message, NULL, &world.err));
+    assert_int_equal(c.next_offset, 70001);
+    kl_topic_unref(c.topic);
+
+    while (consume_as("events", "g", 1, KL_CONSUME_MAX).count > 0) {
+    }
+    assert_in_range(kl_topics_counts(topics).consumed, KL_PROGRESS_OPEN_MAX, KL_PROGRESS_OPEN_MAX + KL_CONSUME_MAX);
+    publish_many("bob", 3);
+    assert_int_equal(drain("g"), 3);
+}
+
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown(a_row_becomes_a_message, setup, teardown),
@@ -820,6 +852,7 @@ int main(void) {
         cmocka_unit_test_setup_teardown(a_commit_wakes_the_waiters_of_its_partition, setup, teardown),
         cmocka_unit_test_setup_teardown(an_erased_user_leaves_no_message, setup, teardown),
         cmocka_unit_test_setup_teardown(an_unacknowledged_message_does_not_stop_later_ones, setup, teardown),
+        cmocka_unit_test_setup_teardown(the_limits_of_a_fair_group_stop_no_other_user, setup, teardown),
         cmocka_unit_test_setup_teardown(bad_input_is_an_error, setup, teardown),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

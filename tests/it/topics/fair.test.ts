@@ -1,0 +1,74 @@
+// Tests round-robin delivery to consumer groups and connectors.
+import assert from 'node:assert/strict';
+import { after, before, test } from 'node:test';
+import type { Client } from '../lib/http.js';
+import { Server } from '../lib/server.js';
+import { Receiver, soon } from '../lib/webhooks.js';
+
+let server: Server;
+let root: Client;
+let ann: Client;
+before(async () => {
+  server = await Server.start();
+  root = server.root();
+  ann = await server.createUser('ann');
+  await root.ok('CREATE NAMESPACE f');
+});
+after(() => server.stop());
+
+const create = (name: string, partitions = 1) =>
+  root.all(`CREATE USER TABLE f.${name}_rows (id INT PRIMARY KEY, body TEXT);
+    CREATE TOPIC f.${name} PARTITIONS ${partitions} WITH (fair = true);
+    ALTER TOPIC f.${name} ADD SOURCE f.${name}_rows ON INSERT`);
+const insert = (user: Client, name: string, from: number, to: number) =>
+  user.ok(`INSERT INTO f.${name}_rows SELECT i, '' FROM generate_series(${from}, ${to}) AS g(i)`);
+const consume = (name: string, limit: number) =>
+  root.objects(`CONSUME FROM f.${name} GROUP 'g' FROM EARLIEST LIMIT ${limit}`);
+const offsets = async (name: string, limit: number) => (await consume(name, limit)).map((m) => Number(m.offset));
+
+test("a message behind 100,000 of another user's is among the next two, also after a crash", async (t) => {
+  await create('a');
+  for (let i = 0; i < 100_000; i += 10_000) {
+    await insert(root, 'a', i, i + 9999);
+  }
+  await insert(ann, 'a', 1, 2);
+  assert.deepEqual(await offsets('a', 2), [0, 100_000]);
+  await root.ok("ACK f.a GROUP 'g' UPTO OFFSET 100000");
+  await server.kill();
+  await server.start();
+  assert.deepEqual([await offsets('a', 1), await offsets('a', 1)], [[1], [100_001]]);
+
+  const receiver = await Receiver.start(t);
+  receiver.respond = () => (receiver.requests.length < 2 ? 200 : undefined);
+  await root.ok(`CREATE CONNECTOR f.hook FROM TOPIC f.a TO WEBHOOK '${receiver.url}'
+    WITH (private = true, start = 'earliest', concurrency = 1)`);
+  await soon(() => assert.equal(receiver.requests[1]?.data.user, 'ann'));
+  await root.ok('DROP CONNECTOR f.hook');
+});
+
+test("a redelivery uses its user's turn, and UPTO does not cover a prefetched batch", async () => {
+  await create('b');
+  await insert(root, 'b', 0, 4);
+  await insert(ann, 'b', 5, 9);
+  assert.deepEqual(await offsets('b', 2), [0, 5]);
+  assert.deepEqual(await offsets('b', 4), [1, 2, 6, 7]);
+  await root.ok("ACK f.b GROUP 'g' UPTO OFFSET 5");
+  await root.all("NACK f.b GROUP 'g' OFFSET 2; NACK f.b GROUP 'g' OFFSET 1");
+  assert.deepEqual(await offsets('b', 2), [1, 8]);
+
+  await root.fail('ALTER TOPIC f.b SET (fair = 2)', undefined, /true or false/);
+  await root.ok('ALTER TOPIC f.b SET (fair = false)');
+  assert.deepEqual(await offsets('b', 2), [2, 3]);
+  await root.all("ALTER TOPIC f.b SET (fair = true); NACK f.b GROUP 'g' OFFSET 3");
+  assert.deepEqual(await offsets('b', 10), [3, 4, 9]);
+});
+
+test('partitions take turns across requests', async () => {
+  await create('c', 3);
+  await root.all("PUBLISH TO f.c VALUE '1';".repeat(9));
+  const partitions = new Set();
+  for (let i = 0; i < 3; i++) {
+    partitions.add((await consume('c', 1))[0]!.partition_id);
+  }
+  assert.equal(partitions.size, 3);
+});
