@@ -56,6 +56,7 @@ struct kl_connector {
 /* The progress of a connector, which is committed together with its acknowledgments. */
 struct kl_connector_status {
     uint64_t done, given_up, lost;
+    uint64_t held;       /* undeliverable messages that the current run has set aside */
     int64_t lost_us;     /* time at which `lost` last increased */
     int64_t retrying_us; /* time since which deliveries are being retried, or 0 */
     uint64_t lag;        /* backlog of an incoming connector */

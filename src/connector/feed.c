@@ -11,6 +11,9 @@
  * The next message with the same key becomes ready only when the acknowledgment is durable. After a crash, a receiver
  * may thus get a row's latest message again, but never an earlier one.
  *
+ * An undeliverable message is held until the run ends. The feed forgets later messages with its key without
+ * acknowledging them, so they count toward no limit, and the next run finds them again.
+ *
  * With sharding, the feed skips the partitions of other Raft groups. If a partition with unfinished deliveries is
  * frozen or leaves, the run ends, which aborts them. */
 #include "connector/internal.h"
@@ -61,8 +64,9 @@ struct kl_connector__feed {
     bool orders_by_key;
     struct kl_topic_waiter waiter;
     _Atomic bool has_more; /* a cursor may be able to advance; writer threads set it */
-    struct queue delayed, finished, unused;
+    struct queue delayed, held, finished, unused;
     struct kl_map last_of_key; /* key hash -> the newest delivery with that key */
+    struct kl_map held_of_key; /* key hash -> the first held delivery with that key */
     size_t n_deliveries, n_retrying;
     size_t n_chained; /* deliveries that wait for an earlier one with their key */
     unsigned reads_left;
@@ -166,7 +170,45 @@ static void acknowledge(struct kl_connector__feed *feed, struct kl_connector__de
     end_send(feed, d);
 }
 
+/* Frees a delivery, and returns true, if an earlier message with its key is held. */
+static bool drop_if_blocked(struct kl_connector__feed *feed, struct kl_connector__delivery *d) {
+    const struct kl_connector__delivery *held = kl_map_get(&feed->held_of_key, key_of(d));
+    if (held == NULL || (held->partition == d->partition && held->offset > d->offset)) {
+        return false;
+    }
+    KL_ASSERT(d->successor == NULL);
+    feed->n_retrying -= d->due_ns != 0;
+    end_send(feed, d);
+    free_delivery(feed, d);
+    return true;
+}
+
+/* Sets an undeliverable message aside, and frees the deliveries that wait for it. */
+static void hold(struct kl_connector__feed *feed, struct kl_connector__delivery *d) {
+    if (drop_if_blocked(feed, d)) {
+        return;
+    }
+    for (struct kl_connector__delivery *later = d->successor; later != NULL; later = later->successor) {
+        feed->n_chained--;
+        free_delivery(feed, later);
+    }
+    if (d->key != 0) {
+        kl_map_del(&feed->last_of_key, key_of(d));
+        kl_map_put(&feed->held_of_key, key_of(d), d);
+    }
+
+    push(&feed->held, d);
+    end_send(feed, d);
+    feed->n_retrying -= d->due_ns != 0;
+    feed->run->pending.status.held++;
+    feed->run->is_dirty = true;
+}
+
 void kl_connector__delivered(struct kl_connector__feed *feed, struct kl_connector__delivery *d) {
+    /* Without orders_by_key, this message may have overtaken a held one. It must then be sent again after that one. */
+    if (drop_if_blocked(feed, d)) {
+        return;
+    }
     feed->run->pending.status.done++;
     acknowledge(feed, d);
 }
@@ -244,7 +286,8 @@ void kl_connector__give_up(
             kl_xprintf("could not deliver offset %" PRIu64
                        " of partition %u: %s; fix the cause or set dead_letter, then run ALTER CONNECTOR %s RESUME",
                 d->offset, d->partition, failure->reason, run->connector.name);
-        kl_connector__halt(run, KL_CONNECTOR_PAUSED, error);
+        kl_connector__set_error(run, error);
+        hold(feed, d);
     }
     kl_cat_release(cat);
 }
@@ -276,6 +319,20 @@ void kl_connector__feed_committed(struct kl_connector__feed *feed, const struct 
 
 /* ---- reading ---- */
 
+/* Returns true if retention or CLEAR TOPIC has removed a held message, so that its key can proceed in a new run. */
+static bool has_lost_held(const struct kl_connector__feed *feed, const struct kl_topic_cursor *cursor) {
+    bool is_done = false;
+    struct kl_topic_op op = {.topic = feed->topic, .group = cursor->group, .partition = cursor->partition};
+    for (const struct kl_connector__delivery *d = feed->held.first; d != NULL && !is_done; d = d->next) {
+        op.offset = d->offset;
+        if (d->partition == op.partition &&
+            kl_topic_generation(feed->run->host->topics, &op, &(uint64_t){0}, &is_done, &(struct kl_err){0}) != KL_OK) {
+            return true;
+        }
+    }
+    return is_done;
+}
+
 /* Returns true if the cursor is at a message. Also counts lost messages, and ends the run if the group has moved. */
 static bool peek(struct kl_connector__feed *feed, struct kl_topic_cursor *cursor) {
     struct kl_connector__run *run = feed->run;
@@ -300,6 +357,7 @@ static bool peek(struct kl_connector__feed *feed, struct kl_topic_cursor *cursor
         run->pending.status.lost += cursor->trimmed;
         run->pending.status.lost_us = kl_clock_wall_us();
         cursor->trimmed = 0;
+        run->must_restart |= has_lost_held(feed, cursor);
         /* Store the new position, so that these messages are not counted again after a restart. */
         add_op(feed,
             (struct kl_topic_op){
@@ -411,10 +469,19 @@ static struct kl_connector__delivery *take_turn(struct kl_connector__feed *feed,
  * without a primary key share one chain. */
 static bool wait_for_key(
     struct kl_connector__feed *feed, struct kl_connector__delivery *d, const struct kl_topic_event *event) {
-    if (!feed->orders_by_key || (event->key.ptr == NULL && event->row.ptr == NULL)) {
+    bool is_row = event->op != NULL && strcmp(event->op, "publish") != 0;
+    if (is_row || event->key.ptr != NULL) {
+        d->key = XXH3_64bits_withSeed(event->key.ptr, event->key.len, d->lane->id.queue) | 1;
+    }
+    d->origin = d->lane->id.queue != KL_FAIR_SHARED ? d->lane->id.queue : d->key;
+    d->origin = d->origin != 0 ? d->origin : d->offset << 16 | d->partition;
+
+    if (drop_if_blocked(feed, d)) {
+        return true;
+    }
+    if (!feed->orders_by_key || d->key == 0) {
         return false;
     }
-    d->key = XXH3_64bits_withSeed(event->key.ptr, event->key.len, XXH3_64bits(event->user.ptr, event->user.len)) | 1;
     struct kl_connector__delivery *previous = kl_map_put(&feed->last_of_key, key_of(d), d);
     if (previous != NULL) {
         previous->successor = d;
@@ -450,11 +517,13 @@ struct kl_connector__delivery *kl_connector__next(struct kl_connector__feed *fee
             run->must_restart = true;
         } else if (rc == KL_E_NOT_FOUND) {
             acknowledge(feed, d);
+        } else if (is_new && wait_for_key(feed, d, ret)) { /* the key is known even if the row is too large */
+            continue;
         } else if (rc == KL_E_CORRUPT || rc == KL_E_TOO_LARGE) {
             kl_connector__give_up(feed, d, &(struct kl_connector__failure){.reason = err.msg});
         } else if (rc != KL_OK) {
             kl_connector__halt(run, KL_CONNECTOR_FAILED, err.msg);
-        } else if (!is_new || !wait_for_key(feed, d, ret)) {
+        } else {
             return d;
         }
     }
@@ -544,6 +613,7 @@ void kl_connector__feed_close(struct kl_connector__feed *feed) {
     }
     kl_map_deinit(&feed->lanes);
     kl_map_deinit(&feed->last_of_key);
+    kl_map_deinit(&feed->held_of_key);
     kl_arena_deinit(&feed->scratch);
     free(feed->cursors);
     free(feed->n_unfinished);

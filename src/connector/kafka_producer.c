@@ -130,7 +130,7 @@ static bool encode_next(struct producer *p) {
     if (!p->is_debezium) {
         kl_connector__event_json(&event, &p->text);
     } else if (!kl_connector__event_debezium(&event, &p->text)) {
-        /* Any service account may publish, and must not be able to pause the connector. */
+        /* Any service account may publish, and must not be able to make the connector hold messages. */
         const struct kl_connector__failure failure = {
             .reason = "format 'debezium' requires the change of a row with payload = 'both'",
             .may_skip = event.row.ptr == NULL};

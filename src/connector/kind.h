@@ -83,6 +83,8 @@ struct kl_connector__delivery {
     uint32_t partition;
     uint32_t failures;  /* number of failed attempts in this run; the kind increments it */
     int64_t backoff_ns; /* for use by the kind; starts at 0 */
+    uint64_t successes; /* for use by the kind; starts at 0 */
+    uint64_t origin;    /* identifies the user, or else the key, or else the message */
     /* Private to the feed. */
     uint64_t key; /* hash of the user and key, or 0 if the order does not matter */
     int64_t due_ns;
@@ -102,7 +104,7 @@ struct kl_connector__failure {
     struct kl_slice response;
     bool may_skip; /* without a dead-letter topic, the message is discarded */
 };
-/* Moves a message to the dead-letter topic, or pauses the connector if there is none. */
+/* Moves a message to the dead-letter topic, or else holds it, and the later ones with its key, for this run. */
 void kl_connector__give_up(
     struct kl_connector__feed *feed, struct kl_connector__delivery *d, const struct kl_connector__failure *failure);
 

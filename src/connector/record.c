@@ -235,6 +235,7 @@ enum kl_rc kl_connector__status_get(
     uint8_t format = kl_read_u8(&r);
     struct kl_connector_status status = {.done = kl_read_varint(&r)};
     status.given_up = kl_read_varint(&r);
+    status.held = kl_read_varint(&r);
     status.lost = kl_read_varint(&r);
     status.lost_us = (int64_t)kl_read_varint(&r);
     status.retrying_us = (int64_t)kl_read_varint(&r);
@@ -314,6 +315,7 @@ enum kl_rc kl_connector_commit_apply(
     kl_buf_u8(&record, FORMAT);
     kl_buf_varint(&record, status->done);
     kl_buf_varint(&record, status->given_up);
+    kl_buf_varint(&record, status->held);
     kl_buf_varint(&record, status->lost);
     kl_buf_varint(&record, (uint64_t)status->lost_us);
     kl_buf_varint(&record, (uint64_t)status->retrying_us);

@@ -222,6 +222,7 @@ static enum kl_rc start_runner(void *ctx, const struct kl_connector *c, struct k
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
     kl_map_put(&all->runners, name, r);
+    run->pending.status.held = 0; /* each run tries these messages again */
     run->is_dirty = true;
     begin_commit(r);
     return KL_OK;
@@ -340,7 +341,7 @@ static void *run_thread(void *arg) {
             struct runner *r = entry->value;
             int64_t runner_ns = step_runner(r, now_ns);
             due_ns = KL_MIN(due_ns, runner_ns);
-            r->run.must_restart |= must_discard && r->run.has_copies;
+            r->run.must_restart |= must_discard && (r->run.has_copies || r->run.pending.status.held > 0);
             if (r->run.must_restart) {
                 all->is_stale = true;
                 due_ns = now_ns;

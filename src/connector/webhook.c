@@ -4,8 +4,9 @@
  * If the receiver is unreachable or overloaded, the webhook sends one request at a time, a probe, with exponential
  * backoff. Only a probe ends that state, because other responses belong to requests from before the outage.
  *
- * One message can cause the same symptoms, for example by crashing the receiver. Probes therefore prefer new messages,
- * and each message also has its own backoff. */
+ * A gateway error or a closed connection can also be caused by one message, for example if it crashes the receiver. It
+ * therefore delays only that message, until the first attempts of several users have failed in a row. It counts as an
+ * attempt only if the receiver has accepted another message since the previous one. Probes prefer untried messages. */
 #include "connector/webhook.h"
 
 #include <inttypes.h>
@@ -19,6 +20,7 @@
 #define BACKOFF_MAX_NS (60 * KL_CONNECTOR__SECOND_NS)
 #define RETRY_AFTER_MAX_S INT64_C(3600)
 #define OWN_HEADERS 4
+#define OUTAGE_ORIGINS 5
 
 struct request {
     struct kl_connector__run *run;
@@ -32,6 +34,9 @@ struct webhook {
     struct kl_webhook_settings settings;
     int64_t backoff_ns; /* delay before the latest probe, or 0 if the receiver is available */
     int64_t resume_ns;  /* no request starts before this time */
+    uint64_t successes;
+    uint64_t failing[OUTAGE_ORIGINS]; /* distinct origins whose first attempts have failed in a row */
+    size_t n_failing;
     int64_t n_requests;
     size_t body_bytes;
     struct request requests[]; /* settings.concurrency slots */
@@ -44,13 +49,25 @@ static bool is_unavailable(const struct kl_fetch_result *result) {
     return (status == 0 && !result->timed_out) || status == 429 || (status >= 502 && status <= 504);
 }
 
-static void slow_down(struct webhook *hook, bool is_probe, int64_t retry_after_s) {
+/* Records a result for which is_unavailable is true. Returns true if the whole connector must back off. */
+static bool detect_outage(
+    struct webhook *hook, const struct kl_connector__delivery *d, const struct kl_fetch_result *result) {
+    bool is_new = d->failures == 0 && d->backoff_ns == 0;
+    for (size_t i = 0; i < hook->n_failing; i++) {
+        is_new &= hook->failing[i] != d->origin;
+    }
+    if (is_new && hook->n_failing < OUTAGE_ORIGINS) {
+        hook->failing[hook->n_failing++] = d->origin;
+    }
+    return hook->n_failing == OUTAGE_ORIGINS || result->status == 429 || (result->status == 0 && !result->connected);
+}
+
+static void slow_down(struct webhook *hook, bool is_probe, int64_t requested_ns) {
     if (hook->backoff_ns == 0) {
         hook->backoff_ns = BACKOFF_MIN_NS;
     } else if (is_probe) {
         hook->backoff_ns = KL_MIN(2 * hook->backoff_ns, BACKOFF_MAX_NS);
     }
-    int64_t requested_ns = KL_MIN(retry_after_s, RETRY_AFTER_MAX_S) * KL_CONNECTOR__SECOND_NS;
     int64_t resume_ns = kl_clock_mono_ns() + KL_MAX(hook->backoff_ns, requested_ns);
     hook->resume_ns = KL_MAX(hook->resume_ns, resume_ns);
 }
@@ -73,10 +90,15 @@ static void on_response(void *ctx, const struct kl_fetch_result *result) {
     kl_buf_deinit(&request->signed_text);
     request->delivery = NULL;
 
-    if (request->is_probe && !is_unavailable(result)) {
+    bool is_outage = is_unavailable(result) && detect_outage(hook, d, result);
+    if (!is_unavailable(result)) {
+        hook->n_failing = 0;
+    }
+    if (request->is_probe && !is_outage) {
         hook->backoff_ns = 0;
     }
     if (result->status >= 200 && result->status < 300) {
+        hook->successes++;
         kl_connector__delivered(run->feed, d);
         return;
     }
@@ -85,16 +107,23 @@ static void on_response(void *ctx, const struct kl_fetch_result *result) {
     snprintf(status, sizeof(status), "the receiver responded with status %d", result->status);
     const char *reason = result->status != 0 ? status : result->error;
     kl_connector__set_error(run, reason);
+
+    bool others_succeed = (d->failures > 0 || d->backoff_ns > 0) && d->successes != hook->successes;
+    int64_t requested_ns = KL_MIN(result->retry_after_s, RETRY_AFTER_MAX_S) * KL_CONNECTOR__SECOND_NS;
+    d->successes = hook->successes;
     if (result->status == 410) {
         kl_autofree char *error =
             kl_xprintf("%s (Gone); drop the connector, or run ALTER CONNECTOR %s RESUME", reason, run->connector.name);
         kl_connector__halt(run, KL_CONNECTOR_PAUSED, error);
-    } else if (is_unavailable(result)) {
-        slow_down(hook, request->is_probe, result->retry_after_s);
-        kl_connector__retry(run->feed, d, d->backoff_ns);
-        d->backoff_ns = KL_MIN(2 * d->backoff_ns + BACKOFF_MIN_NS, BACKOFF_MAX_NS);
+    } else if (is_outage || (is_unavailable(result) && !others_succeed)) {
+        if (is_outage) {
+            slow_down(hook, request->is_probe, requested_ns);
+        }
+        d->backoff_ns = d->backoff_ns == 0 ? BACKOFF_MIN_NS : KL_MIN(2 * d->backoff_ns, BACKOFF_MAX_NS);
+        kl_connector__retry(run->feed, d, KL_MAX(d->backoff_ns, requested_ns));
     } else if (++d->failures <= hook->settings.n_retries) {
-        kl_connector__retry(run->feed, d, with_jitter_ns(hook->settings.retry_s[d->failures - 1]));
+        int64_t delay_ns = with_jitter_ns(hook->settings.retry_s[d->failures - 1]);
+        kl_connector__retry(run->feed, d, KL_MAX(delay_ns, requested_ns));
     } else {
         kl_connector__give_up(run->feed, d,
             &(struct kl_connector__failure){.reason = reason, .status = result->status, .response = result->body});

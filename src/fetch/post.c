@@ -150,6 +150,7 @@ static void report(struct kl_fetch_transfer *t, CURLcode code) {
     kl_curl.easy_getinfo(t->easy, CURLINFO_RESPONSE_CODE, &status);
     kl_curl.easy_getinfo(t->easy, CURLINFO_RETRY_AFTER, &retry_after_s);
     struct kl_fetch_result result = {.status = status >= 200 ? (int)status : 0,
+        .connected = t->connected,
         .timed_out = t->connected && code == CURLE_OPERATION_TIMEDOUT,
         .retry_after_s = KL_MAX(retry_after_s, (curl_off_t)0),
         .body = kl_slice(t->body, t->body_bytes),

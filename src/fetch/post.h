@@ -13,6 +13,7 @@ enum kl_rc kl_fetch_check_url(const char *url, bool allow_private, struct kl_err
 
 struct kl_fetch_result {
     int status;            /* 0 if no response was received */
+    bool connected;        /* a connection was established */
     bool timed_out;        /* a connection was established, but the response did not arrive in time */
     int64_t retry_after_s; /* value of the Retry-After header, or 0 */
     struct kl_slice body;

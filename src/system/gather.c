@@ -33,7 +33,7 @@ static const struct gathered {
     {.relation = KL_SYS_QUOTAS, .user = "user_id"},
     {.relation = KL_SYS_MANIFEST, .user = "scope"},
     {.relation = KL_SYS_TOPICS, .n_keys = 1, .sums = {"messages", "bytes", "lag"}},
-    {.relation = KL_SYS_CONNECTORS, .n_keys = 2, .sums = {"lag", "done", "given_up", "lost"}},
+    {.relation = KL_SYS_CONNECTORS, .n_keys = 2, .sums = {"lag", "done", "given_up", "held", "lost"}},
     {.relation = KL_SYS_TABLE_STATS,
         .n_keys = 2,
         .sums = {"partitions", "rows", "hot_bytes", "cold_bytes", "cold_files", "uploads", "upload_bytes"}},

@@ -82,6 +82,8 @@ static const struct {
     [KL_PROBLEM_CONNECTOR_STOPPED] = {"connector_stopped", true, "Fix the cause, then run ALTER CONNECTOR … RESUME."},
     [KL_PROBLEM_CONNECTOR_RETRYING] = {"connector_retrying", false,
         "Check the receiver or broker. The connector retries automatically."},
+    [KL_PROBLEM_CONNECTOR_HELD] = {"connector_held", true,
+        "Fix the cause or set dead_letter, then run ALTER CONNECTOR … RESUME."},
     [KL_PROBLEM_CONNECTOR_LOST] = {"connector_lost", true,
         "Resynchronize the receiver, and increase the retention of the connector's topic."},
     [KL_PROBLEM_ENCRYPTING] = {"encrypting", false,
@@ -548,6 +550,11 @@ static void check_connector(void *ctx, const struct kl_connector_report *c) {
     } else if (c->state == KL_CONNECTOR_RETRYING && is_overdue) {
         kl_buf_printf(&l->message, "Connector %s is retrying: %s", name, c->error);
         report_connector(l, KL_PROBLEM_CONNECTOR_RETRYING, name, c->status.retrying_us);
+    }
+    if (c->status.held > 0) {
+        kl_buf_printf(&l->message, "Connector %s holds undeliverable messages (%llu in total): %s", name,
+            (unsigned long long)c->status.held, c->status.error);
+        report_connector(l, KL_PROBLEM_CONNECTOR_HELD, name, 0);
     }
     if (c->status.lost_us > l->now_us - KL_US_PER_DAY) {
         kl_buf_printf(&l->message, "Messages were deleted before connector %s sent them (%llu in total)", name,

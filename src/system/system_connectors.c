@@ -16,6 +16,7 @@ static void connector_row(void *ctx, const struct kl_connector_report *report) {
     kl__sys_i64(r, (int64_t)report->lag_seconds);
     kl__sys_i64(r, (int64_t)report->status.done);
     kl__sys_i64(r, (int64_t)report->status.given_up);
+    kl__sys_i64(r, (int64_t)report->status.held);
     kl__sys_i64(r, (int64_t)report->status.lost);
     kl__sys_optional(r, KL_T_TEXT, kl_slice_str(report->error));
     kl__sys_copy(r, KL_T_JSON, report->options);

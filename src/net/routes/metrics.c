@@ -171,6 +171,7 @@ static void add_connector(void *ctx, const struct kl_connector_report *c) {
     put_value(lines, "connector_lag_seconds", labels, c->lag_seconds);
     put_value(lines, "connector_done_total", labels, c->status.done);
     put_value(lines, "connector_given_up_total", labels, c->status.given_up);
+    put_value(lines, "connector_held", labels, c->status.held);
     put_value(lines, "connector_lost_total", labels, c->status.lost);
 }
 
@@ -335,6 +336,7 @@ static const struct metric metrics[] = {
     {"connector_done_total", COUNTER, "Messages that a connector has delivered.", BY(put_connectors)},
     {"connector_given_up_total", COUNTER, "Messages that a connector has moved to its dead-letter topic.",
         BY(put_connectors)},
+    {"connector_held", GAUGE, "Undeliverable messages that a connector holds.", BY(put_connectors)},
     {"connector_lost_total", COUNTER, "Messages that were deleted before a connector delivered them.",
         BY(put_connectors)},
 

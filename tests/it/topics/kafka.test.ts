@@ -106,6 +106,16 @@ describe('Kafka', { concurrency: true }, () => {
     assert.match((await deadLetters())[0].reason, /message.max.bytes/);
   });
 
+  test('without a dead-letter topic, a message that is too large delays only its key', async (t) => {
+    const { root, create, until } = await setUp(t, 'CREATE TOPIC k.events');
+    await root.all(`PUBLISH TO k.events KEY 'a' VALUE '${'x'.repeat(3000)}';
+      PUBLISH TO k.events KEY 'a' VALUE '1'; PUBLISH TO k.events KEY 'b' VALUE '2'`);
+    await create('FROM TOPIC k.events TO KAFKA', `start = 'earliest', config = '{"message.max.bytes": 2000}'`);
+    await until({ state: 'running', done: 1, held: 1, lag: 2 });
+    await root.ok("ALTER CONNECTOR k.c SET (config = '{}')");
+    await until({ done: 3, held: 0, lag: 0 });
+  });
+
   test('an unreachable broker is reported, and both directions recover', async (t) => {
     const { kafka, root, create, until } = await setUp(t, 'CREATE TOPIC k.events');
     await create('FROM TOPIC k.events TO KAFKA');

@@ -7,6 +7,7 @@ import { after, before, test, type TestContext } from 'node:test';
 import { Webhook } from 'standardwebhooks';
 import { awaitJob } from '../lib/cold.js';
 import type { Client } from '../lib/http.js';
+import { longTest } from '../lib/long.js';
 import { makeTempDir, Server } from '../lib/server.js';
 import { makeSecret, Receiver, soon, untilConnector, verify } from '../lib/webhooks.js';
 
@@ -161,17 +162,17 @@ test('a failing message delays only its row, and can be skipped and replayed', a
   await receiver.until(5);
 });
 
-test('after the last attempt, the connector pauses unless it has a dead-letter topic', async (t) => {
+test('after the last attempt, the connector holds a message unless it has a dead-letter topic', async (t) => {
   const { receiver } = await setUp(t, "retry_seconds = '0'");
   receiver.responseBody = '€'.repeat(5000);
   receiver.respond = (_, response) => response.setHeader('location', '/elsewhere') && 307;
   await root.ok('INSERT INTO w.t VALUES (1, 0)');
-  await untilHook({ state: 'paused', lag: 1, last_error: /307.*RESUME/ });
+  await untilHook({ state: 'running', held: 1, lag: 1, last_error: /307.*RESUME/ });
   assert.deepEqual(
     receiver.requests.map((request) => request.url),
     ['/in?k=1', '/in?k=1'],
   );
-  assert.deepEqual(await problems(), ['connector_stopped']);
+  assert.deepEqual(await problems(), ['connector_held']);
 
   await root.all("ALTER CONNECTOR w.hook SET (dead_letter = 'w.dead'); ALTER CONNECTOR w.hook RESUME");
   await untilHook({ state: 'running', lag: 0, given_up: 1 });
@@ -222,6 +223,47 @@ test('messages that crash the receiver do not block the others', async (t) => {
   await untilHook({ state: 'retrying' });
   await root.ok('INSERT INTO w.t SELECT i, 1 FROM generate_series(3, 102) AS g(i)');
   await untilHook({ done: 100, lag: 2 });
+});
+
+test('an oversized message delays only its row, however many changes follow', async (t) => {
+  const { receiver } = await setUp(t, '', 'body TEXT');
+  await root.ok('INSERT INTO w.t VALUES (1, repeat(chr(1), 4300000))');
+  for (let i = 0; i < 22; i++) {
+    await root.all('UPDATE w.t SET body = random()::TEXT WHERE id = 1;'.repeat(50));
+  }
+  await root.ok("INSERT INTO w.t VALUES (2, '')");
+  await untilHook({ state: 'running', held: 1, done: 1, lag: 1101 });
+  assert.equal(receiver.requests.length, 1);
+  await root.all("CLEAR TOPIC w.hook; UPDATE w.t SET body = '' WHERE id = 1");
+  await untilHook({ held: 0, done: 2, lag: 0, lost: 1101 });
+});
+
+test('a gateway error counts as an attempt while other messages succeed', async (t) => {
+  const { receiver } = await setUp(t, "retry_seconds = '', dead_letter = 'w.dead'");
+  receiver.respond = ({ data }) => (data.row.n === 0 ? 504 : 200);
+  await root.ok('INSERT INTO w.t VALUES (1, 0)');
+  await soon(() => assert.ok(receiver.requests.length >= 2));
+  await root.ok('INSERT INTO w.t VALUES (2, 1)');
+  await untilHook({ state: 'running', done: 1, given_up: 1 });
+});
+
+test('gateway errors for five keys make the whole connector back off', async (t) => {
+  const { receiver } = await setUp(t, 'concurrency = 1');
+  receiver.respond = () => (receiver.requests.length <= 5 ? 503 : 200);
+  await root.all([1, 2, 3, 4, 5, 6].map((key) => `PUBLISH TO w.hook KEY '${key}' VALUE '1';`).join(''));
+  await untilHook({ done: 6 });
+  const times = receiver.requests.map((request) => request.at);
+  assert.ok(times[5]! - times[0]! >= 240);
+});
+
+longTest('a failing message does not stop 100,000 later ones', async (t) => {
+  const { receiver } = await setUp(t, "retry_seconds = '3600'");
+  receiver.respond = ({ data }) => (data.row.n === 0 ? 500 : 200);
+  await root.ok('INSERT INTO w.t VALUES (0, 0)');
+  for (let done = 10_000; done <= 100_000; done += 10_000) {
+    await root.ok(`INSERT INTO w.t SELECT i, 1 FROM generate_series(${done - 9999}, ${done}) AS g(i)`);
+    await untilHook({ done, lag: 1 });
+  }
 });
 
 test('dead letters cannot form a cycle', async (t) => {

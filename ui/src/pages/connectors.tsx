@@ -23,6 +23,7 @@ interface Connector {
   lag_seconds: string;
   done: string;
   given_up: string;
+  held: string;
   lost: string;
   last_error: string | null;
   options: Record<string, string>;
@@ -101,6 +102,7 @@ function Detail({ connector, again }: { connector: Connector; again: () => void 
           Target: <code>{connector.target}</code>,
           Delay: Number(connector.lag) > 0 ? duration(Number(connector.lag_seconds) * 1000) : 'none',
           'Dead letters': count(Number(connector.given_up)),
+          Held: count(Number(connector.held)),
           Lost: count(Number(connector.lost)),
           ...connector.options,
         }}
