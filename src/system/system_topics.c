@@ -86,7 +86,7 @@ static enum kl_rc put_partitions(struct kl__sys *r, struct kl_topic *t, struct k
         kl__sys_i32(r, i);
         kl__sys_i64(r, (int64_t)p.at.begin);
         kl__sys_i64(r, (int64_t)p.at.end);
-        kl__sys_i64(r, (int64_t)(p.at.end - p.at.begin));
+        kl__sys_i64(r, (int64_t)(p.at.end - p.at.begin - p.at.gaps));
         kl__sys_i64(r, (int64_t)p.bytes);
         kl__sys_time(r, last_ms * 1000);
     }
@@ -121,7 +121,7 @@ static enum kl_rc put_topic(struct kl__sys *r, struct kl_topic *t, struct kl_err
     for (uint32_t i = 0; kl_topic_next_partition(r->engine->topics, t, &i); i++) {
         struct partition p;
         KL_TRY(measure(r->engine, t, i, &p, err));
-        messages += p.at.end - p.at.begin;
+        messages += p.at.end - p.at.begin - p.at.gaps;
         bytes += p.bytes;
     }
     kl__sys_copy(r, KL_T_TEXT, t->qualified);

@@ -107,6 +107,23 @@ static const char *find_reason(struct reader *r, const struct kl_consume *c, con
     return copy;
 }
 
+/* Makes the group skip a message that find_message did not find, and the rest of its gap. Returns the gap's end. */
+static uint64_t skip_gap(struct reader *r, const struct kl_consume *c, const struct kl_message *m) {
+    struct kl_topic__stored next;
+    struct kl_progress *p;
+    struct kl_err ignored;
+    const struct kl_delivery at = {.offset = m->offset, .partition = m->partition};
+    if (kl_topic__find_stored(r->ts, r->state->id, at, false, &next, &ignored) != KL_OK) {
+        return m->offset;
+    }
+    pthread_mutex_lock(&r->ts->state_lock);
+    if (kl_topic__find_group(r->ts, r->state, m->partition, c->group, &p, &ignored) == KL_OK) {
+        kl_progress_skip_gap(p, m->offset, next.offset);
+    }
+    pthread_mutex_unlock(&r->ts->state_lock);
+    return next.offset;
+}
+
 /* Returns an upper bound on a message's size in a response, allowing for JSON escapes in the key. */
 static size_t size_of(const struct kl_message *m) { return m->payload.len + 6 * m->key.len; }
 
@@ -128,7 +145,11 @@ static enum kl_rc visit_messages(struct kl_topics *ts, struct kl_topic__state *s
         struct kl_slice record;
         rc = find_message(&r, m.partition, m.offset, &record, err);
         if (rc == KL_E_NOT_FOUND) {
-            rc = KL_OK; /* retention has just removed the message */
+            rc = KL_OK; /* retention has removed the message */
+            uint64_t gap_end = c->group.len > 0 ? skip_gap(&r, c, &m) : m.offset;
+            while (i + 1 < n && selected[i + 1].partition == m.partition && selected[i + 1].lease.offset < gap_end) {
+                i++;
+            }
             continue;
         }
         rc = rc == KL_OK ? decode_message(&r, record, &m, err) : rc;
@@ -360,6 +381,19 @@ static enum kl_rc begin_spans(struct merge_scan *l, const struct kl_consume *c, 
     return KL_OK;
 }
 
+/* Moves a span from a removed message to the next stored one in the direction of the scan. */
+static enum kl_rc skip_removed(struct merge_scan *l, struct span *s, uint64_t offset, struct kl_err *err) {
+    struct kl_topic__stored m;
+    const struct kl_delivery at = {.offset = offset, .partition = s->partition};
+    enum kl_rc rc = kl_topic__find_stored(l->ts, l->state->id, at, l->backward, &m, err);
+    if (l->backward) {
+        s->to = rc == KL_OK ? m.offset + 1 : s->from;
+    } else {
+        s->from = rc == KL_OK ? m.offset : s->to;
+    }
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
 /* Reads the timestamp of a partition's next message, skipping erased and unreadable messages. */
 static enum kl_rc read_ahead(struct merge_scan *l, uint32_t i, struct kl_err *err) {
     struct span *s = &l->spans[i];
@@ -367,7 +401,11 @@ static enum kl_rc read_ahead(struct merge_scan *l, uint32_t i, struct kl_err *er
         struct kl_topic__head head = {0};
         uint64_t offset = l->backward ? s->to - 1 : s->from;
         enum kl_rc rc = kl_topic__read_head(l->ts, l->state->id, s->partition, offset, &head, err);
-        if (rc != KL_OK && rc != KL_E_NOT_FOUND && rc != KL_E_CORRUPT) {
+        if (rc == KL_E_NOT_FOUND) {
+            KL_TRY(skip_removed(l, s, offset, err));
+            continue;
+        }
+        if (rc != KL_OK && rc != KL_E_CORRUPT) {
             return rc;
         }
         s->at_ms = head.timestamp_ms;

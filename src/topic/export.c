@@ -44,6 +44,8 @@ enum kl_rc kl_topic_advance(
     KL_TRY(kl_topic__lock_group(ts, &op, &s, &p, err));
     size_t n = 0;
     for (size_t i = 0; i < ret->n; i++) {
+        kl_progress_skip_gap(p, cursor->offset, ret->messages[i].offset);
+        cursor->offset = ret->messages[i].offset + 1;
         if (!kl_progress_is_done(p, ret->messages[i].offset)) {
             ret->messages[n++] = ret->messages[i];
         }

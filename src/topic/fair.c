@@ -18,7 +18,7 @@ enum kl_rc kl_topic__scan(
     size_t bytes = 0;
     for (scan->n = 0; kl_topic__current(it, &m) && m.offset < scan->to; kl_iter_next(it)) {
         if (scan->n == KL_FAIR_SCAN_MAX || bytes >= SCAN_BYTES) {
-            scan->to = m.offset;
+            scan->to = scan->messages[scan->n - 1].offset + 1; /* so that each gap precedes a listed message */
             break;
         }
         scan->messages[scan->n].offset = m.offset;
@@ -80,6 +80,7 @@ static enum kl_rc fill_partition(struct kl_topics *ts, struct kl_topic__state *s
         if (scan.from <= f->scanned && f->scanned < scan.to) {
             for (size_t i = 0; i < scan.n; i++) {
                 uint64_t offset = scan.messages[i].offset;
+                kl_progress_skip_gap(p, i > 0 ? scan.messages[i - 1].offset + 1 : scan.from, offset);
                 if (offset >= f->scanned && !kl_progress_is_done(p, offset)) {
                     enqueue(f, scan.messages[i].queue, offset);
                     ++*n_waiting;

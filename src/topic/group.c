@@ -530,7 +530,8 @@ enum kl_rc kl_topic_position(struct kl_topics *ts, struct kl_topic *t, uint32_t 
     rc = rc == KL_OK && group.len > 0 ? kl_topic__find_group(ts, s, partition, group, &p, err) : rc;
     if (rc == KL_OK) {
         const struct kl_topic__log *l = kl_topic__log(s, partition);
-        *ret = (struct kl_topic_position){.begin = l->begin, .end = l->end, .bytes = l->end_bytes};
+        *ret = (struct kl_topic_position){
+            .begin = l->begin, .end = l->end, .bytes = l->end_bytes, .gaps = l->gaps.n, .gap_bytes = l->gaps.bytes};
         if (p != NULL) {
             ret->acknowledged = p->floor;
             ret->next = p->next;
@@ -615,7 +616,7 @@ enum kl_rc kl_topic_groups(struct kl_topics *ts, struct kl_topic *t,
     return rc;
 }
 
-/* ---- sharding ---- */
+/* ---- eviction ---- */
 
 /* Acquires state_lock, which remains held even after an error, and loads the topic with its groups. */
 static enum kl_rc lock_groups(
@@ -624,6 +625,54 @@ static enum kl_rc lock_groups(
     KL_TRY(kl_topic__state_get(ts, t->id, t->options.partitions, ret, err));
     return kl_topic__read_groups(ts, *ret, err);
 }
+
+enum kl_rc kl_topic__first_needed(
+    struct kl_topics *ts, const struct kl_topic *t, uint32_t partition, uint64_t *ret, struct kl_err *err) {
+    struct kl_topic__state *s;
+    const struct kl_map_entry *e;
+    *ret = UINT64_MAX;
+    enum kl_rc rc = lock_groups(ts, t, &s, err);
+    for (size_t it = 0; rc == KL_OK && (e = kl_map_next(&s->groups, &it));) {
+        uint32_t found;
+        struct kl_slice name;
+        kl_topic__read_group_id(kl_slice(e->key, e->key_len), &found, &name);
+        if (found == partition && (t->options.fair || kl_slice_starts_with(name, KL_S(KL_CONNECTOR_GROUP_PREFIX)))) {
+            *ret = KL_MIN(*ret, ((const struct kl_progress *)e->value)->floor);
+        }
+    }
+    pthread_mutex_unlock(&ts->state_lock);
+    return rc;
+}
+
+enum kl_rc kl_topic__put_evicted(struct kl_topics *ts, struct kl_topic__state *s, uint32_t partition,
+    struct kl_slice offsets, struct kl_batch *batch, struct kl_err *err) {
+    KL_TRY(kl_topic__read_groups(ts, s, err));
+    struct kl_buf key = {0};
+    const struct kl_map_entry *e;
+    for (size_t it = 0; (e = kl_map_next(&s->groups, &it));) {
+        struct kl_progress *p = e->value;
+        uint32_t found;
+        struct kl_slice name;
+        kl_topic__read_group_id(kl_slice(e->key, e->key_len), &found, &name);
+        if (found != partition || p->corrupt) {
+            continue;
+        }
+
+        uint64_t before = p->trimmed;
+        struct kl_reader r;
+        for (kl_reader_init(&r, offsets); r.ptr < r.end && !r.failed;) {
+            p->trimmed += kl_progress_ack_one(p, kl_read_varint(&r));
+        }
+        if (p->trimmed > before) {
+            kl_topic__meta_key(&key, KL_META_TOPIC_GROUP, s->id, partition, name);
+            put_record(p, kl_buf_view(&key), batch);
+        }
+    }
+    kl_buf_deinit(&key);
+    return KL_OK;
+}
+
+/* ---- sharding ---- */
 
 enum kl_rc kl_topic_extend_groups(struct kl_topics *ts, const struct kl_topic *t, uint32_t n_shards,
     struct kl_batch *batch, size_t *n_lagging, struct kl_err *err) {

@@ -7,6 +7,10 @@
 
 #include <pthread.h>
 
+/* The messages that were evicted between the start and the end of a log. */
+struct kl_topic__gaps {
+    uint64_t n, bytes;
+};
 /* The log of one partition. Readers see the offsets from `begin` to `end`. When the commit in progress finishes,
  * `first` becomes the new `begin` and `next` the new `end`. */
 struct kl_topic__log {
@@ -14,6 +18,7 @@ struct kl_topic__log {
     uint64_t begin, end, end_bytes;
     /* offsets after the commit in progress, and total bytes of all messages ever written; protected by publish_lock */
     uint64_t first, next, bytes;
+    struct kl_topic__gaps gaps, next_gaps; /* protected like `end` and `next` */
     int64_t epoch;    /* for a shard partition, the epoch in which it was loaded, or -1; protected by state_lock */
     bool is_acquired; /* the groups in memory are from before that epoch; protected by state_lock */
 };
@@ -101,14 +106,10 @@ enum kl_rc kl_topic__state_get(
 void kl_topic__state_unref(struct kl_topic__state *s);
 /* Releases the in-memory state of topics that are no longer in the catalog. */
 void kl_topic__forget_dropped(struct kl_topics *ts, struct kl_catalog *catalog);
-/* Appends the KL_META_TOPIC_LOG record for l->first, l->next and l->bytes. */
+/* Appends the KL_META_TOPIC_LOG record for l->first, l->next, l->bytes and l->next_gaps. */
 void kl_topic__log_encode(const struct kl_topic__log *l, struct kl_buf *out);
-/* Reads such a record into l->begin, l->next and l->bytes. Returns false if it is corrupt. */
+/* Reads such a record into l->begin, l->next, l->bytes and l->next_gaps. Returns false if it is corrupt. */
 bool kl_topic__log_decode(struct kl_slice record, struct kl_topic__log *l);
-/* Advances the start of a partition to `first` in the current commit, and adds the record of its offset range to the
- * batch. Requires publish_lock. */
-void kl_topic__put_log(
-    struct kl_topics *ts, struct kl_topic__state *s, uint32_t partition, uint64_t first, struct kl_batch *batch);
 /* Identifies the stored schema of a message. */
 struct kl_topic__schema_id {
     uint32_t partition, table, version;
@@ -164,6 +165,13 @@ uint64_t kl_topic__starting_offset(const struct kl_consume *c, const struct kl_t
  * record if `next`, the following operation of the commit or NULL, will write it. */
 enum kl_rc kl_topic__put_ack(struct kl_topics *ts, struct kl_topic__state *s, const struct kl_topic_op *op,
     const struct kl_topic_op *next, struct kl_batch *batch, struct kl_err *err);
+/* Makes all groups of a partition skip evicted messages, whose offsets are a list of varints, and adds the groups'
+ * records to the batch. Requires state_lock. */
+enum kl_rc kl_topic__put_evicted(struct kl_topics *ts, struct kl_topic__state *s, uint32_t partition,
+    struct kl_slice offsets, struct kl_batch *batch, struct kl_err *err);
+/* Finds the first offset of a partition that a fair group or a connector still needs, or else UINT64_MAX. */
+enum kl_rc kl_topic__first_needed(
+    struct kl_topics *ts, const struct kl_topic *t, uint32_t partition, uint64_t *ret, struct kl_err *err);
 /* Releases a message that kl_topic_claim reserved for an exclusive acknowledgment, unless it has been acknowledged.
  * Acquires state_lock. */
 void kl_topic__unclaim(struct kl_topics *ts, const struct kl_topic_op *op);
@@ -264,6 +272,11 @@ struct kl_iter *kl_topic__iterate(struct kl_topics *ts, uint32_t topic, uint32_t
 /* Describes the message at the iterator. Returns false at the end of the partition or after an error. */
 bool kl_topic__current(struct kl_iter *it, struct kl_topic__stored *ret);
 
+/* Describes the first stored message from `at` on, or with `backward` the last one up to it, without the strings of
+ * its header. Returns KL_E_NOT_FOUND if there is none. */
+enum kl_rc kl_topic__find_stored(struct kl_topics *ts, uint32_t topic, struct kl_delivery at, bool backward,
+    struct kl_topic__stored *ret, struct kl_err *err);
+
 /* ---- conditions.c ---- */
 /* The compiled condition of a topic source, bound to one version of its table. Immutable. */
 struct kl_topic__condition {
@@ -282,6 +295,11 @@ void kl_topic__condition_unref(struct kl_topic__condition *c);
 void kl_topic__conditions_clear(struct kl_topics *ts);
 
 /* ---- retention.c ---- */
+/* Applies a KL_TOPIC_TRIM in the current commit. Requires publish_lock. The value is:
+ *
+ *     number of gaps afterward varint | their bytes varint | offsets of the messages to evict, each a varint */
+enum kl_rc kl_topic__put_trim(struct kl_topics *ts, struct kl_topic__state *s, const struct kl_topic_op *op,
+    struct kl_batch *batch, struct kl_err *err);
 /* Reads a message's header from the store. Returns KL_E_NOT_FOUND if the message has been removed. Needs no lock. */
 enum kl_rc kl_topic__read_head(struct kl_topics *ts, uint32_t topic, uint32_t partition, uint64_t offset,
     struct kl_topic__head *ret, struct kl_err *err);

@@ -26,6 +26,9 @@ struct partition {
     uint64_t shift, shift_bytes;     /* added to the offsets and byte positions, modulo 2^64 */
     struct kl_map groups;            /* name -> owned struct kl_progress */
     struct kl_map bitmaps;           /* key of the record -> owned struct bitmap */
+    /* The messages that were written to a declared partition, from which its gaps follow. */
+    struct kl_progress written;         /* used as a set of offsets */
+    uint64_t written_bytes, span_bytes; /* their size, and the distance from the first one to end_bytes */
 };
 struct topic {
     uint32_t id, n_declared;
@@ -229,7 +232,7 @@ static void put_bitmap(void *ctx, uint64_t first, struct kl_slice bitmap) {
     }
 }
 
-/* Appends the shard partitions to the declared ones, and writes the resulting offset ranges and groups. */
+/* Appends the shard partitions to the declared ones, and writes the resulting groups. */
 static enum kl_rc write_positions(const struct kl_topic_load *l, struct topic *t, struct kl_err *err) {
     const struct kl_map_entry *e;
     for (size_t i = 0; (e = kl_map_next(&t->partitions, &i)) != NULL;) {
@@ -241,12 +244,7 @@ static enum kl_rc write_positions(const struct kl_topic_load *l, struct topic *t
     scoped_buf key = {0}, record = {0};
     for (uint32_t number = 0; number < t->n_declared; number++) {
         struct partition *p = partition_of(t, number);
-        kl_topic__meta_key(&key, KL_META_TOPIC_LOG, t->id, number, KL_SLICE_NONE);
-        kl_buf_clear(&record);
-        kl_topic__log_encode(
-            &(struct kl_topic__log){.first = p->begin, .next = p->end, .bytes = p->end_bytes}, &record);
-        KL_TRY(put(l, KL_CF_META, kl_buf_view(&key), kl_buf_view(&record), err));
-
+        kl_progress_init(&p->written, p->begin);
         for (size_t i = 0; (e = kl_map_next(&p->groups, &i)) != NULL;) {
             kl_topic__meta_key(&key, KL_META_TOPIC_GROUP, t->id, number, kl_slice(e->key, e->key_len));
             kl_buf_clear(&record);
@@ -257,6 +255,25 @@ static enum kl_rc write_positions(const struct kl_topic_load *l, struct topic *t
             kl_progress_flush(e->value, put_bitmap, &w);
             KL_TRY(w.rc);
         }
+    }
+    return KL_OK;
+}
+
+/* Writes the offset range and the gaps of each declared partition. The gaps are counted again, because replaying a
+ * backup's log does not delete evicted messages. */
+static enum kl_rc write_ranges(const struct kl_topic_load *l, struct topic *t, struct kl_err *err) {
+    for (uint32_t number = 0; number < t->n_declared; number++) {
+        const struct partition *p = partition_of(t, number);
+        struct kl_topic__log log = {.first = p->begin, .next = p->end, .bytes = p->end_bytes};
+        log.next_gaps.n = kl_progress_lag(&p->written, p->end);
+        if (log.next_gaps.n > 0 && p->span_bytes > p->written_bytes) {
+            log.next_gaps.bytes = p->span_bytes - p->written_bytes;
+        }
+
+        scoped_buf key = {0}, record = {0};
+        kl_topic__meta_key(&key, KL_META_TOPIC_LOG, t->id, number, KL_SLICE_NONE);
+        kl_topic__log_encode(&log, &record);
+        KL_TRY(put(l, KL_CF_META, kl_buf_view(&key), kl_buf_view(&record), err));
     }
     return KL_OK;
 }
@@ -326,6 +343,15 @@ static enum kl_rc write_record(void *ctx, const struct kl_op *op, struct kl_err 
     if (message.failed) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
+
+    struct partition *to = partition_of(t, x.partition % t->n_declared);
+    struct kl_topic__head head;
+    kl_progress_ack_one(&to->written, x.offset + p->shift);
+    to->written_bytes += op->value.len;
+    if (kl_topic__head_decode(kl_buf_view(&message), &head, &(struct kl_slice){0}) == KL_OK) {
+        to->span_bytes = KL_MAX(to->span_bytes, to->end_bytes - head.at);
+    }
+
     kl_topic__message_key(&key, t->id, x.partition % t->n_declared, x.offset + p->shift);
     return put(l, KL_CF_LOG, kl_slice(key.data, key.len), kl_buf_view(&message), err);
 }
@@ -371,7 +397,11 @@ enum kl_rc kl_topic_load_run(struct kl_topic_load *l, const struct kl_topic_load
     for (size_t i = 0; (e = kl_map_next(&l->topics, &i)) != NULL;) {
         KL_TRY(write_positions(l, e->value, err));
     }
-    return host->read(host->ctx, write_record, l, err);
+    KL_TRY(host->read(host->ctx, write_record, l, err));
+    for (size_t i = 0; (e = kl_map_next(&l->topics, &i)) != NULL;) {
+        KL_TRY(write_ranges(l, e->value, err));
+    }
+    return KL_OK;
 }
 
 struct kl_topic_load *kl_topic_load_new(struct kl_topics *ts) {
@@ -399,6 +429,7 @@ uint32_t kl_topic_load_id(const struct kl_topic_load *l, uint32_t old_id) {
     return t != NULL ? t->id : 0;
 }
 
+/* Frees a topic with its partitions. */
 static void free_topic(struct topic *t) {
     const struct kl_map_entry *e, *group;
     for (size_t i = 0; (e = kl_map_next(&t->partitions, &i)) != NULL;) {
@@ -410,6 +441,7 @@ static void free_topic(struct topic *t) {
             free(group->value);
         }
         kl_map_deinit(&p->bitmaps);
+        kl_progress_deinit(&p->written);
         kl_map_deinit(&p->groups);
         free(p);
     }

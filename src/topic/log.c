@@ -2,7 +2,7 @@
  *
  * When messages are removed, a KL_META_TOPIC_LOG record is written to the meta column family:
  *
- *     begin varint | next varint | bytes varint
+ *     begin varint | next varint | bytes varint | number of gaps varint | bytes of the gaps varint
  *
  * `next` and `bytes` are the values at that time, and are needed only if no message remains.
  *
@@ -63,10 +63,25 @@ bool kl_topic__current(struct kl_iter *it, struct kl_topic__stored *ret) {
     return true;
 }
 
+enum kl_rc kl_topic__find_stored(struct kl_topics *ts, uint32_t topic, struct kl_delivery at, bool backward,
+    struct kl_topic__stored *ret, struct kl_err *err) {
+    struct kl_iter *it = kl_topic__iterate(ts, topic, at.partition, at.offset);
+    bool found = kl_topic__current(it, ret);
+    if (backward && found && ret->offset > at.offset) { /* a log never ends with a gap */
+        kl_iter_prev(it);
+        found = kl_topic__current(it, ret);
+    }
+    ret->head.user = ret->head.actor = KL_SLICE_NONE;
+    KL_TRY(kl_iter_end(it, KL_OK, err));
+    return found ? KL_OK : KL_E_NOT_FOUND;
+}
+
 void kl_topic__log_encode(const struct kl_topic__log *l, struct kl_buf *out) {
     kl_buf_varint(out, l->first);
     kl_buf_varint(out, l->next);
     kl_buf_varint(out, l->bytes);
+    kl_buf_varint(out, l->next_gaps.n);
+    kl_buf_varint(out, l->next_gaps.bytes);
 }
 
 bool kl_topic__log_decode(struct kl_slice record, struct kl_topic__log *l) {
@@ -75,6 +90,8 @@ bool kl_topic__log_decode(struct kl_slice record, struct kl_topic__log *l) {
     l->begin = kl_read_varint(&r);
     l->next = kl_read_varint(&r);
     l->bytes = kl_read_varint(&r);
+    l->next_gaps.n = kl_read_varint(&r);
+    l->next_gaps.bytes = kl_read_varint(&r);
     return !r.failed && r.ptr == r.end && l->begin <= l->next;
 }
 
@@ -162,6 +179,7 @@ static enum kl_rc open_log(
     kl_iter_free(it);
     l->first = l->begin;
     l->end = l->next;
+    l->gaps = l->next_gaps;
     l->end_bytes = l->bytes;
     return rc;
 }
@@ -237,20 +255,6 @@ void kl_topic__forget_dropped(struct kl_topics *ts, struct kl_catalog *catalog) 
     }
     kl_cat_release(cat);
     pthread_mutex_unlock(&ts->state_lock);
-}
-
-void kl_topic__put_log(
-    struct kl_topics *ts, struct kl_topic__state *s, uint32_t partition, uint64_t first, struct kl_batch *batch) {
-    struct kl_topic__log *l = kl_topic__log(s, partition);
-    struct kl_buf key = {0}, record = {0};
-    pthread_mutex_lock(&ts->state_lock);
-    l->first = KL_MAX(l->first, KL_MIN(first, l->end));
-    pthread_mutex_unlock(&ts->state_lock);
-    kl_topic__meta_key(&key, KL_META_TOPIC_LOG, s->id, partition, KL_SLICE_NONE);
-    kl_topic__log_encode(l, &record);
-    kl_batch_put(batch, KL_CF_META, kl_buf_view(&key), kl_buf_view(&record));
-    kl_buf_deinit(&key);
-    kl_buf_deinit(&record);
 }
 
 enum kl_rc kl_topic_follow(struct kl_topics *ts, uint32_t topic, uint32_t partition, struct kl_err *err) {

@@ -514,6 +514,12 @@ void kl_progress_seek(struct kl_progress *p, uint64_t offset) {
     p->corrupt = false;
 }
 
+void kl_progress_skip_gap(struct kl_progress *p, uint64_t from, uint64_t to) {
+    while (from < to && (from = kl_progress_skip_done(p, from)) < to) {
+        kl_progress_ack_one(p, from);
+    }
+}
+
 void kl_progress_trim(struct kl_progress *p, uint64_t first) {
     if (first <= p->floor) {
         return;

@@ -41,7 +41,7 @@ struct kl_progress {
     /* set by the caller: offsets below this may have been delivered before the group was loaded from disk */
     uint64_t untracked_end;
     uint64_t epoch;   /* set by the caller, and reset to 0 by a seek; see struct kl_topic_cursor */
-    uint64_t trimmed; /* number of unacknowledged messages that kl_progress_trim has skipped */
+    uint64_t trimmed; /* number of unacknowledged messages that were trimmed or evicted */
     bool stored;      /* set by the caller: the group has a record on disk */
     bool corrupt;     /* set by the caller: the stored record could not be decoded */
 };
@@ -142,6 +142,8 @@ size_t kl_progress_release(struct kl_progress *p, uint64_t consumer);
 
 /* Moves the group to another offset, which may be an earlier one, and discards all leases. */
 void kl_progress_seek(struct kl_progress *p, uint64_t offset);
+/* Skips the messages from `from` up to `to`, which were evicted before the group needed them. */
+void kl_progress_skip_gap(struct kl_progress *p, uint64_t from, uint64_t to);
 /* Skips the messages below `first`, which have been removed from the log. */
 void kl_progress_trim(struct kl_progress *p, uint64_t first);
 

@@ -372,8 +372,7 @@ static enum kl_rc apply_op(struct kl_publisher *p, struct kl_topic__state *s, si
         publish_text(p, s, op, now_ms, batch);
         return KL_OK;
     case KL_TOPIC_TRIM:
-        kl_topic__put_log(p->ts, s, op->partition, op->offset, batch);
-        return KL_OK;
+        return kl_topic__put_trim(p->ts, s, op, batch, err);
     case KL_TOPIC_REPLACE:
         kl_topic__message_key(&key, s->id, op->partition, op->offset);
         kl_batch_put(batch, KL_CF_LOG, kl_slice(key.data, key.len), op->value);
@@ -407,6 +406,7 @@ static void roll_back(struct kl_topic__state *s) {
         struct kl_topic__log *l = kl_topic__log(s, kl_topic__at(s, i));
         l->first = l->begin;
         l->next = l->end;
+        l->next_gaps = l->gaps;
         l->bytes = l->end_bytes;
     }
     kl_topic__forget_groups(s);
@@ -421,6 +421,7 @@ static uint64_t make_visible(struct kl_topic__state *s) {
         uint64_t more = l->next - l->end;
         l->begin = l->first;
         l->end = l->next;
+        l->gaps = l->next_gaps;
         l->end_bytes = l->bytes;
         if (more > 0) {
             kl_topic__wake(s, (int)kl_topic__at(s, i));

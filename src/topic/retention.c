@@ -2,10 +2,16 @@
  *
  * Each message stores its timestamp and the total size of all earlier messages, so a binary search finds the first one
  * to keep. Removal has two steps: the partition's log record is updated with the new first offset, and then the key
- * range is deleted. A crash in between leaves unreachable messages, which the next removal deletes. */
+ * range is deleted. A crash in between leaves unreachable messages, which the next removal deletes.
+ *
+ * If the size limit would remove a message that a fair group or a connector needs, the oldest messages of the largest
+ * queues are evicted instead. That leaves gaps, whose totals are in the log record. The commit that deletes a message
+ * also acknowledges it in all groups. A group that is created or moved later skips the gaps when it reads them. */
 #include "topic/internal.h"
 
 #include <stdlib.h>
+
+#define EVICT_MAX 4096 /* maximum number of gaps that one commit adds */
 
 /* ---- finding the messages to keep ---- */
 
@@ -21,32 +27,36 @@ enum kl_rc kl_topic__read_head(struct kl_topics *ts, uint32_t topic, uint32_t pa
     return rc == KL_OK ? KL_OK : kl_fail(err, rc, "message %llu is corrupt", (unsigned long long)offset);
 }
 
+static uint64_t subtract(uint64_t a, uint64_t b) { return a > b ? a - b : 0; }
+
 /* Lower bounds for a search. The result is the first message that satisfies both. */
 struct bounds {
     int64_t since_ms;
     uint64_t bytes_before; /* minimum byte position of the message in the log */
 };
 
-/* Finds by binary search the first offset that satisfies `bounds`, or the partition's end if none does. */
+/* Finds by binary search the first stored message that satisfies `bounds`, or the partition's end if none does. */
 static enum kl_rc find_first(struct kl_topics *ts, const struct kl_topic *t, uint32_t partition,
     const struct kl_topic_position *at, struct bounds bounds, uint64_t *ret, struct kl_err *err) {
-    uint64_t lo = at->begin, hi = at->end;
+    uint64_t lo = at->begin, hi = at->end, first = at->end;
     while (lo < hi) {
         uint64_t mid = lo + (hi - lo) / 2;
-        struct kl_topic__head h;
-        enum kl_rc rc = kl_topic__read_head(ts, t->id, partition, mid, &h, err);
-        if (rc != KL_OK && rc != KL_E_NOT_FOUND && rc != KL_E_CORRUPT) {
+        struct kl_topic__stored m;
+        enum kl_rc rc = kl_topic__find_stored(
+            ts, t->id, (struct kl_delivery){.offset = mid, .partition = partition}, false, &m, err);
+        if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
             return rc;
         }
-        bool fits = rc == KL_OK && h.timestamp_ms >= bounds.since_ms && h.at >= bounds.bytes_before;
         /* Treat a corrupt message as within the bounds, because retaining too much is safer. */
-        if (fits || rc == KL_E_CORRUPT) {
+        if (rc == KL_OK &&
+            (m.is_corrupt || (m.head.timestamp_ms >= bounds.since_ms && m.head.at >= bounds.bytes_before))) {
             hi = mid;
-        } else { /* this message is outside the bounds or was just removed, and so are all earlier ones */
-            lo = mid + 1;
+            first = KL_MIN(m.offset, at->end);
+        } else { /* this message is outside the bounds, and so are all earlier ones */
+            lo = rc == KL_OK ? m.offset + 1 : hi;
         }
     }
-    *ret = lo;
+    *ret = first;
     return KL_OK;
 }
 
@@ -60,14 +70,15 @@ enum kl_rc kl_topic_offset_at(
 enum kl_rc kl_topic_size(
     struct kl_topics *ts, struct kl_topic *t, uint32_t partition, uint64_t *ret, struct kl_err *err) {
     struct kl_topic_position at;
-    struct kl_topic__head first;
+    struct kl_topic__stored first;
     *ret = 0;
     KL_TRY(kl_topic_position(ts, t, partition, KL_SLICE_NONE, &at, err));
     if (at.begin == at.end) {
         return KL_OK;
     }
-    enum kl_rc rc = kl_topic__read_head(ts, t->id, partition, at.begin, &first, err);
-    *ret = rc == KL_OK ? at.bytes - first.at : 0;
+    enum kl_rc rc = kl_topic__find_stored(
+        ts, t->id, (struct kl_delivery){.offset = at.begin, .partition = partition}, false, &first, err);
+    *ret = rc == KL_OK && !first.is_corrupt ? subtract(at.bytes, first.head.at + at.gap_bytes) : 0;
     return kl_topic__is_unreadable(rc) ? KL_OK : rc;
 }
 
@@ -85,15 +96,49 @@ enum kl_rc kl_topic_last_ms(
     return kl_topic__is_unreadable(rc) ? KL_OK : rc;
 }
 
-static struct bounds retention_bounds(const struct kl_topic_options *o, uint64_t bytes, int64_t now_ms) {
-    struct bounds w = {0};
-    if (o->retention_seconds > 0) {
-        w.since_ms = now_ms - (int64_t)o->retention_seconds * 1000 + 1;
+/* A new start of a partition, and the gaps that remain after it. */
+struct cut {
+    uint64_t offset;
+    struct kl_topic__gaps gaps;
+};
+
+/* The application of the retention limits to one partition. */
+struct sweep {
+    struct kl_topics *ts;
+    struct kl_topic *topic;
+    uint32_t partition;
+    struct kl_topic_position at;
+};
+
+/* Finds the first message from offset `from` on after which at most max_bytes remain. */
+static enum kl_rc find_cut(
+    const struct sweep *w, uint64_t from, uint64_t max_bytes, struct cut *ret, struct kl_err *err) {
+    const struct kl_topic_position *at = &w->at;
+    *ret = (struct cut){at->begin, {at->gaps, at->gap_bytes}};
+    if (at->gaps == 0 && at->gap_bytes == 0) {
+        if (at->bytes > max_bytes) {
+            const struct bounds bounds = {.bytes_before = at->bytes - max_bytes};
+            KL_TRY(find_first(w->ts, w->topic, w->partition, at, bounds, &ret->offset, err));
+        }
+        ret->offset = KL_MAX(ret->offset, from);
+        return KL_OK;
     }
-    if (o->retention_bytes > 0 && o->retention_bytes < bytes) {
-        w.bytes_before = bytes - o->retention_bytes;
+
+    /* Only the totals of the gaps are stored, so visit the messages to remove, and subtract the gaps between them. */
+    struct kl_iter *it = kl_topic__iterate(w->ts, w->topic->id, w->partition, at->begin);
+    struct kl_topic__stored m;
+    for (uint64_t previous_end = UINT64_MAX; kl_topic__current(it, &m) && m.offset < at->end; kl_iter_next(it)) {
+        ret->gaps.n = subtract(ret->gaps.n, m.offset - ret->offset);
+        ret->gaps.bytes = subtract(ret->gaps.bytes, subtract(m.head.at, previous_end));
+        if (m.offset >= from && subtract(at->bytes, m.head.at + ret->gaps.bytes) <= max_bytes) {
+            ret->offset = m.offset;
+            return kl_iter_end(it, KL_OK, err);
+        }
+        ret->offset = m.offset + 1;
+        previous_end = m.is_corrupt ? UINT64_MAX : m.head.at + m.size;
     }
-    return w;
+    *ret = (struct cut){.offset = at->end};
+    return kl_iter_end(it, KL_OK, err);
 }
 
 /* ---- removing messages ---- */
@@ -103,24 +148,185 @@ static enum kl_rc delete_range(
     return ts->commits.delete_range(ts->commits.ctx, cf, from, to, err);
 }
 
-enum kl_rc kl_topic_trim(
-    struct kl_topics *ts, struct kl_topic *t, uint32_t partition, uint64_t offset, struct kl_err *err) {
-    struct kl_topic_position at;
+enum kl_rc kl_topic__put_trim(struct kl_topics *ts, struct kl_topic__state *s, const struct kl_topic_op *op,
+    struct kl_batch *batch, struct kl_err *err) {
+    struct kl_topic__log *l = kl_topic__log(s, op->partition);
+    if (op->offset < l->first) {
+        return KL_OK; /* CLEAR TOPIC has overtaken a sweep */
+    }
+    struct kl_reader r;
+    kl_reader_init(&r, op->value);
+    l->next_gaps.n = kl_read_varint(&r);
+    l->next_gaps.bytes = kl_read_varint(&r);
+    struct kl_slice evicted = kl_slice(r.ptr, (size_t)(r.end - r.ptr));
+
+    pthread_mutex_lock(&ts->state_lock);
+    l->first = KL_MIN(op->offset, l->end);
+    enum kl_rc rc = evicted.len > 0 ? kl_topic__put_evicted(ts, s, op->partition, evicted, batch, err) : KL_OK;
+    pthread_mutex_unlock(&ts->state_lock);
+    KL_TRY(rc);
+    while (r.ptr < r.end && !r.failed) {
+        struct kl_topic__key message;
+        kl_topic__message_key(&message, s->id, op->partition, kl_read_varint(&r));
+        kl_batch_del(batch, KL_CF_LOG, kl_slice(message.data, message.len));
+    }
+
+    struct kl_buf key = {0}, record = {0};
+    kl_topic__meta_key(&key, KL_META_TOPIC_LOG, s->id, op->partition, KL_SLICE_NONE);
+    kl_topic__log_encode(l, &record);
+    kl_batch_put(batch, KL_CF_META, kl_buf_view(&key), kl_buf_view(&record));
+    kl_buf_deinit(&key);
+    kl_buf_deinit(&record);
+    return KL_OK;
+}
+
+/* Commits a cut together with the eviction of n later messages, and then deletes the messages before the cut. */
+static enum kl_rc commit_cut(struct sweep *w, struct cut cut, const uint64_t *evicted, size_t n, struct kl_err *err) {
+    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf value = {0};
+    kl_buf_varint(&value, cut.gaps.n);
+    kl_buf_varint(&value, cut.gaps.bytes);
+    for (size_t i = 0; i < n; i++) {
+        kl_buf_varint(&value, evicted[i]);
+    }
+    if (value.failed) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
+    const struct kl_topic_op op = {.kind = KL_TOPIC_TRIM,
+        .topic = w->topic,
+        .partition = w->partition,
+        .offset = cut.offset,
+        .value = kl_buf_view(&value)};
+    KL_TRY(w->ts->commits.commit(w->ts->commits.ctx, &op, 1, err));
+    if (cut.offset <= w->at.begin) {
+        return KL_OK;
+    }
+
+    struct kl_topic_position now;
     struct kl_topic__key from, to;
-    const struct kl_topic_op op = {.kind = KL_TOPIC_TRIM, .topic = t, .partition = partition, .offset = offset};
-    KL_TRY(ts->commits.commit(ts->commits.ctx, &op, 1, err));
-    KL_TRY(kl_topic_position(ts, t, partition, KL_SLICE_NONE, &at, err));
+    KL_TRY(kl_topic_position(w->ts, w->topic, w->partition, KL_SLICE_NONE, &now, err));
     if (kl_fault("topic.trim")) {
         return kl_fail(err, KL_E_IO, "cannot remove messages: fault point");
     }
-    kl_topic__message_key(&from, t->id, partition, 0);
-    kl_topic__message_key(&to, t->id, partition, at.begin);
-    return delete_range(ts, KL_CF_LOG, kl_slice(from.data, from.len), kl_slice(to.data, to.len), err);
+    w->at.begin = now.begin;
+    kl_topic__message_key(&from, w->topic->id, w->partition, 0);
+    kl_topic__message_key(&to, w->topic->id, w->partition, now.begin);
+    return delete_range(w->ts, KL_CF_LOG, kl_slice(from.data, from.len), kl_slice(to.data, to.len), err);
+}
+
+/* Callers clear the whole partition, so no gaps remain. */
+enum kl_rc kl_topic_trim(
+    struct kl_topics *ts, struct kl_topic *t, uint32_t partition, uint64_t offset, struct kl_err *err) {
+    return commit_cut(
+        &(struct sweep){.ts = ts, .topic = t, .partition = partition}, (struct cut){.offset = offset}, NULL, 0, err);
 }
 
 static int compare_sizes(const void *a, const void *b) {
     uint64_t x = *(const uint64_t *)a, y = *(const uint64_t *)b;
     return (x > y) - (x < y);
+}
+
+/* Returns the size to which the largest of n parts must shrink so that all fit into `space`, or 0 if they already fit.
+ * Sorts the sizes. */
+static uint64_t find_share(uint64_t *sizes, size_t n, uint64_t space) {
+    qsort(sizes, n, sizeof(*sizes), compare_sizes);
+    for (size_t i = 0; i < n; space -= sizes[i++]) {
+        if (sizes[i] > space / (n - i)) {
+            return KL_MAX(space / (n - i), (uint64_t)1);
+        }
+    }
+    return 0;
+}
+
+/* The stored messages of a partition. */
+struct backlog {
+    struct kl_map sizes; /* queue id -> its bytes, as an integer */
+    uint64_t n, bytes;
+    uint64_t share; /* size to which the largest queues must shrink, or 0 */
+};
+
+static void backlog_deinit(struct backlog *b) { kl_map_deinit(&b->sizes); }
+
+/* Totals the messages from offset `from` on by queue, and computes each queue's share of `space`. */
+static enum kl_rc measure_backlog(
+    const struct sweep *w, uint64_t from, uint64_t space, struct backlog *b, struct kl_err *err) {
+    struct kl_iter *it = kl_topic__iterate(w->ts, w->topic->id, w->partition, from);
+    for (struct kl_topic__stored m; kl_topic__current(it, &m) && m.offset < w->at.end; kl_iter_next(it)) {
+        uint64_t queue = kl_fair_queue_of(m.head.user);
+        struct kl_slice id = kl_slice(&queue, sizeof(queue));
+        kl_map_put(&b->sizes, id, (void *)((uintptr_t)kl_map_get(&b->sizes, id) + m.size));
+        b->n++;
+        b->bytes += m.size;
+    }
+    KL_TRY(kl_iter_end(it, KL_OK, err));
+
+    kl_autofree uint64_t *sizes = kl_xcalloc(b->sizes.count + 1, sizeof(*sizes));
+    const struct kl_map_entry *e;
+    for (size_t i = 0, n = 0; (e = kl_map_next(&b->sizes, &i)) != NULL;) {
+        sizes[n++] = (uintptr_t)e->value;
+    }
+    b->share = find_share(sizes, b->sizes.count, space);
+    return KL_OK;
+}
+
+/* Removes the messages below `from`, and then the oldest ones of the largest queues, until the rest fit into `space`.
+ * The last message always remains, so that a stored message follows every gap. */
+static enum kl_rc evict(struct sweep *w, uint64_t from, uint64_t space, struct kl_err *err) {
+    __attribute__((cleanup(backlog_deinit))) struct backlog b = {0};
+    KL_TRY(measure_backlog(w, from, space, &b, err));
+
+    uint64_t evicted[EVICT_MAX];
+    size_t n = 0;
+    struct kl_topic__stored m, first = {.offset = UINT64_MAX}; /* `first` is the first message that remains */
+    enum kl_rc rc = KL_OK;
+    struct kl_iter *it = kl_topic__iterate(w->ts, w->topic->id, w->partition, from);
+    for (bool is_done = false; rc == KL_OK && !is_done && kl_topic__current(it, &m) && m.offset < w->at.end;
+         kl_iter_next(it)) {
+        uint64_t queue = kl_fair_queue_of(m.head.user);
+        struct kl_slice id = kl_slice(&queue, sizeof(queue));
+        uintptr_t size = (uintptr_t)kl_map_get(&b.sizes, id);
+        is_done = b.bytes <= space || m.offset + 1 == w->at.end;
+        if (!is_done && size > b.share) {
+            kl_map_put(&b.sizes, id, (void *)(uintptr_t)subtract(size, m.size));
+            b.n--;
+            b.bytes = subtract(b.bytes, m.size);
+            if (first.offset < m.offset) { /* otherwise, the cut removes the message */
+                evicted[n++] = m.offset;
+            }
+        } else if (m.offset < first.offset) {
+            first = m;
+        }
+
+        if (is_done || n == EVICT_MAX) {
+            const struct kl_topic__gaps gaps = {.n = subtract(w->at.end, first.offset + b.n),
+                .bytes = first.is_corrupt ? 0 : subtract(w->at.bytes, first.head.at + b.bytes)};
+            rc = commit_cut(w, (struct cut){first.offset, gaps}, evicted, n, err);
+            n = 0;
+        }
+    }
+    return kl_iter_end(it, rc, err);
+}
+
+/* Applies the limits in `o` to one partition. */
+static enum kl_rc sweep_partition(
+    struct sweep *w, const struct kl_topic_options *o, int64_t now_ms, struct kl_err *err) {
+    KL_TRY(kl_topic_position(w->ts, w->topic, w->partition, KL_SLICE_NONE, &w->at, err));
+    uint64_t unexpired = w->at.begin;
+    if (o->retention_seconds > 0) {
+        const struct bounds bounds = {.since_ms = now_ms - (int64_t)o->retention_seconds * 1000 + 1};
+        KL_TRY(find_first(w->ts, w->topic, w->partition, &w->at, bounds, &unexpired, err));
+    }
+    struct cut cut;
+    KL_TRY(find_cut(w, unexpired, o->retention_bytes > 0 ? o->retention_bytes : UINT64_MAX, &cut, err));
+
+    /* An eviction reads the whole partition, so it frees an extra tenth of the limit. */
+    if (o->retention_bytes > 0 && cut.offset > unexpired) {
+        uint64_t needed;
+        KL_TRY(kl_topic__first_needed(w->ts, w->topic, w->partition, &needed, err));
+        if (needed < cut.offset) {
+            return evict(w, KL_MAX(unexpired, needed), o->retention_bytes - o->retention_bytes / 10, err);
+        }
+    }
+    return cut.offset > w->at.begin ? commit_cut(w, cut, NULL, 0, err) : KL_OK;
 }
 
 /* Computes the size limit of one shard partition, or 0 for none. The shard partitions of a Raft group share the space
@@ -137,13 +343,7 @@ static enum kl_rc find_shard_limit(struct kl_topics *ts, struct kl_topic *t, uin
     for (uint32_t i = KL_SHARD_PARTITION0; kl_topic_next_partition(ts, t, &i); i++) {
         KL_TRY(kl_topic_size(ts, t, i, &sizes[n++], err));
     }
-    qsort(sizes, n, sizeof(*sizes), compare_sizes);
-    for (uint32_t i = 0; i < n; space -= sizes[i++]) {
-        if (sizes[i] > space / (n - i)) {
-            *ret = KL_MAX(space / (n - i), (uint64_t)1);
-            break;
-        }
-    }
+    *ret = find_share(sizes, n, space);
     return KL_OK;
 }
 
@@ -153,13 +353,7 @@ static enum kl_rc sweep_topic(struct kl_topics *ts, struct kl_topic *t, int64_t 
     KL_TRY(find_shard_limit(ts, t, &of_shards.retention_bytes, err));
     for (uint32_t i = 0; kl_topic_next_partition(ts, t, &i); i++) {
         const struct kl_topic_options *o = i < KL_SHARD_PARTITION0 ? &t->options : &of_shards;
-        struct kl_topic_position at;
-        uint64_t keep;
-        KL_TRY(kl_topic_position(ts, t, i, KL_SLICE_NONE, &at, err));
-        KL_TRY(find_first(ts, t, i, &at, retention_bounds(o, at.bytes, now_ms), &keep, err));
-        if (keep > at.begin) {
-            KL_TRY(kl_topic_trim(ts, t, i, keep, err));
-        }
+        KL_TRY(sweep_partition(&(struct sweep){.ts = ts, .topic = t, .partition = i}, o, now_ms, err));
     }
     return KL_OK;
 }

@@ -218,6 +218,7 @@ void kl_topic_return(struct kl_topics *ts, struct kl_topic *t, struct kl_slice g
 struct kl_topic_position {
     uint64_t begin, end;         /* offset of the first stored message, and the offset after the last one */
     uint64_t bytes;              /* total size of all messages ever written to the partition */
+    uint64_t gaps, gap_bytes;    /* number and size of the evicted messages between `begin` and `end` */
     uint64_t acknowledged, next; /* the group's first unacknowledged offset, and the end of its deliveries */
 };
 /* Returns the offsets of a partition, and the position of `group` unless that is empty. Returns KL_E_NOT_FOUND for an

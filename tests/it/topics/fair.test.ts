@@ -1,9 +1,10 @@
 // Tests round-robin delivery to consumer groups and connectors.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
+import { awaitJob } from '../lib/cold.js';
 import type { Client } from '../lib/http.js';
-import { Server } from '../lib/server.js';
-import { Receiver, soon } from '../lib/webhooks.js';
+import { makeTempDir, Server } from '../lib/server.js';
+import { Receiver, soon, untilConnector } from '../lib/webhooks.js';
 
 let server: Server;
 let root: Client;
@@ -71,4 +72,32 @@ test('partitions take turns across requests', async () => {
     partitions.add((await consume('c', 1))[0]!.partition_id);
   }
   assert.equal(partitions.size, 3);
+});
+
+test('a flood evicts only its own messages, and a restore preserves the gaps', async (t) => {
+  const receiver = await Receiver.start(t);
+  await root.all(`CREATE NAMESPACE e; CREATE USER TABLE e.t (id INT PRIMARY KEY, body TEXT);
+    CREATE TOPIC e.log; ALTER TOPIC e.log ADD SOURCE e.t ON INSERT;
+    CREATE CONNECTOR e.hook FROM TOPIC e.log TO WEBHOOK '${receiver.url}' WITH (private = true, paused = true)`);
+  await ann.ok("INSERT INTO e.t VALUES (0, '')");
+  await root.ok("INSERT INTO e.t SELECT i, repeat('x', 10000) FROM generate_series(1, 20) AS g(i)");
+  // Dropping a topic starts a sweep.
+  await root.all('ALTER TOPIC e.log SET (retention_bytes = 50000); CREATE TOPIC e.other');
+  await root.ok('DROP TOPIC e.other');
+  await untilConnector(root, 'e.hook', { lost: 16, lag: 5 });
+
+  const totals = () => root.rows("SELECT messages, bytes, lag FROM system.topics WHERE topic_id = 'e.log'");
+  const runJob = async (sql: string) =>
+    assert.equal((await awaitJob(root, /Job ID: (\S+)$/.exec(await root.message(sql))![1]!)).status, 'completed');
+  const [original, backup] = [await totals(), `${makeTempDir()}/backup`];
+  await runJob(`BACKUP DATABASE e TO '${backup}'`);
+  await root.ok('DROP NAMESPACE e');
+  await runJob(`RESTORE DATABASE e FROM '${backup}'`);
+  assert.deepEqual(await totals(), original);
+
+  await root.ok('ALTER CONNECTOR e.hook RESUME');
+  await untilConnector(root, 'e.hook', { done: 5, lag: 0 });
+  assert.deepEqual(new Set(receiver.requests.map(({ data }) => data.row.id)), new Set([0, 17, 18, 19, 20]));
+  await root.ok("ALTER TOPIC e.log SET GROUP 'connector/e.hook' EARLIEST");
+  await untilConnector(root, 'e.hook', { done: 10, lag: 0 });
 });

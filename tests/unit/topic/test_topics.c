@@ -1,6 +1,7 @@
 /* Tests topics from table changes to consumers, on a real store: which rows become messages, their order, and what
  * survives a restart, a failed commit or a dropped table. */
 #include "../catalog/helper.h"
+#include "topic/export.h"
 #include "topic/internal.h"
 
 static struct kl_topics *topics;
@@ -830,6 +831,70 @@ static void the_limits_of_a_fair_group_stop_no_other_user(void **state) {
     assert_int_equal(drain("g"), 3);
 }
 
+/* Compares the reported number and size of the messages with the stored ones, and returns the number. */
+static uint64_t check_totals(uint64_t min_bytes, uint64_t max_bytes) {
+    struct kl_topic *t = get_topic("events");
+    uint64_t n = 0, bytes = 0, size;
+    struct kl_iter *it = kl_topic__iterate(topics, t->id, 0, 0);
+    for (struct kl_topic__stored m; kl_topic__current(it, &m); kl_iter_next(it)) {
+        n++;
+        bytes += m.size;
+    }
+    kl_iter_free(it);
+
+    struct kl_topic_position at;
+    OK(kl_topic_position(topics, t, 0, KL_SLICE_NONE, &at, &world.err));
+    OK(kl_topic_size(topics, t, 0, &size, &world.err));
+    assert_int_equal(at.end - at.begin - at.gaps, n);
+    assert_int_equal(size, bytes);
+    assert_in_range(size, min_bytes, max_bytes);
+    kl_topic_unref(t);
+    return n;
+}
+
+/* Also checks that every kind of reader, and later sweeps, allow for the gaps. */
+static void the_largest_backlog_is_evicted(void **state) {
+    create_fair_topic(10000);
+    change_group(KL_TOPIC_SEEK, "g");
+    for (int i = 0; i < 3; i++) {
+        publish_many("eve", 10);
+        publish_many("ann", 5);
+        publish_many("eve", 5000);
+        OK(kl_topics_sweep(topics, world.catalog, kl_clock_wall_ms(), &world.err));
+        check_totals(8900, 9000);
+    }
+    restart();
+    uint64_t n = check_totals(8900, 9000);
+    assert_int_equal(consume_as("events", "", 1, 15).count, 15);
+    assert_null(strstr(seen.data, "eve"));
+    struct kl_topic *t = get_topic("events");
+    struct kl_consume newest = {.topic = t, .consumer = 1, .start = KL_START_NEWEST, .limit = KL_CONSUME_MAX};
+    OK(kl_topic_take(topics, &newest, record_message, NULL, &world.err));
+    assert_int_equal(newest.count, n);
+
+    struct kl_topic_group g = {.name = KL_S("g")};
+    OK(kl_topic_measure_group(topics, t, &g, &world.err));
+    assert_int_equal(g.lag, n);
+    assert_int_equal(g.trimmed, 15045 - n);
+
+    const char *groups[] = {"g", "fair", "ordinary"};
+    struct kl_topic_options o = t->options;
+    for (size_t i = 0; i < KL_LEN(groups); i++) {
+        o.fair = i < 2;
+        o.retention_bytes = 8850;
+        OK(CHANGE(kl_cat_set_topic(world.catalog, t, &o, 3, &world.err)));
+        assert_int_equal(drain(groups[i]), n);
+        g.name = kl_slice_str(groups[i]);
+        OK(kl_topic_measure_group(topics, t, &g, &world.err));
+        assert_int_equal(g.lag, 0);
+    }
+    OK(kl_topics_sweep(topics, world.catalog, kl_clock_wall_ms(), &world.err));
+    check_totals(8820, 8850);
+    OK(kl_topic_trim(topics, t, 0, UINT64_MAX, &world.err));
+    check_totals(0, 0);
+    kl_topic_unref(t);
+}
+
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown(a_row_becomes_a_message, setup, teardown),
@@ -853,6 +918,7 @@ int main(void) {
         cmocka_unit_test_setup_teardown(an_erased_user_leaves_no_message, setup, teardown),
         cmocka_unit_test_setup_teardown(an_unacknowledged_message_does_not_stop_later_ones, setup, teardown),
         cmocka_unit_test_setup_teardown(the_limits_of_a_fair_group_stop_no_other_user, setup, teardown),
+        cmocka_unit_test_setup_teardown(the_largest_backlog_is_evicted, setup, teardown),
         cmocka_unit_test_setup_teardown(bad_input_is_an_error, setup, teardown),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
