@@ -73,7 +73,7 @@ describe('topics in a cluster', { concurrency: false }, () => {
       const topic_id = `q.${end}_held`,
         first = { topic_id, group_id: 'g', consumer_id: 'first' };
       const { leader, others } = await roles();
-      await leader.root().ok(`CREATE TOPIC ${topic_id}`);
+      await leader.root().ok(`CREATE TOPIC ${topic_id} WITH (fair = ${end === 'kill'})`);
       for (const value of ['a', 'b', 'c']) {
         await call(others[0], 'publish', { topic_id, value });
       }

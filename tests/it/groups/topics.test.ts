@@ -112,7 +112,16 @@ test('consumers use the partitions of all groups through any node', async (t) =>
   const [first, second] = cluster.groups.map(([node]) => node.root());
   await first.all(SCHEMA);
   const own = await partitionOf(first, 'root');
+  await first.all(`CREATE USER TABLE a.jobs (id INT); CREATE TOPIC a.fair WITH (fair = true);
+    ALTER TOPIC a.fair ADD SOURCE a.jobs ON INSERT`);
+  await first.ok('INSERT INTO a.jobs VALUES (0), (1), (2)');
+  await consume(first, "a.fair GROUP 'f' FROM EARLIEST LIMIT 2");
+  await first.ok(`ACK a.fair GROUP 'f' PARTITION ${own} OFFSET 1`);
+  await first.ok(`NACK a.fair GROUP 'f' PARTITION ${own} OFFSET 0`);
   await first.ok(`CLUSTER MOVE SHARD ${own - 1024} TO GROUP 1`);
+  // An acknowledgment that is out of order moves with its shard.
+  assert.deepEqual(await consume(second, `a.fair GROUP 'f' PARTITION ${own}`), [`${own}:0`, `${own}:2`]);
+  await first.ok('DROP TOPIC a.fair');
 
   for (const [i, client] of [second, first].entries()) {
     const post = async (action: string, body: object) =>
