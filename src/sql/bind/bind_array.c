@@ -1,7 +1,6 @@
 /* Binds array constructors, casts, subscripts, ANY and ALL. See bind_array.h. */
 #include "sql/bind/bind_array.h"
 #include "sql/bind/bind_catalog.h"
-#include "sql/bind/bind_catalog.h"
 #include "sql/bind/bind_enum.h"
 #include "sql/func/func.h"
 #include "sql/func/in_array.h"
