@@ -155,6 +155,23 @@ static struct kl_slice sequence_of(const struct kl_use *use) {
     return kl_table_is_sequence(use->table) ? kl_slice_str(use->table->name) : kl_val_slice(&use->column->def.value);
 }
 
+/* Replaces the name of a sequence, which is a string in a call of a function, and an identifier in FROM. */
+static void rename_sequence(struct editor *e, const struct kl_use *use, const struct kl_use *now, struct extent name) {
+    struct kl_lexer lexer;
+    struct kl_tok token;
+    kl_sql__scan_init(&lexer, kl_slice_from(e->text, (size_t)use->location));
+    kl_sql__scan(&lexer, &token);
+    bool is_identifier = token.kind == KL_TOK_WORD || token.kind == KL_TOK_IDENT;
+    const char *quote = is_identifier ? "" : "'";
+
+    cut(e, (size_t)use->location, name.end);
+    kl_buf_printf(e->out, "%s\"%s\".\"%.*s\"%s", quote, kl_cat_schema_name(e->transition->after, now->table->ns),
+        KL_FMT(sequence_of(now)), quote);
+    if (is_identifier && !use->has_alias) {
+        kl_buf_printf(e->out, " AS %.*s", (int)(name.end - name.last), e->text.ptr + name.last);
+    }
+}
+
 /* Replaces the text of `use`, if necessary, so that it resolves to `now`. */
 static void edit(struct editor *e, const struct kl_use *use, const struct kl_use *now) {
     size_t start = (size_t)use->location;
@@ -197,9 +214,7 @@ static void edit(struct editor *e, const struct kl_use *use, const struct kl_use
         break;
     case KL_USE_SEQUENCE:
         if (!kl_slice_eq(sequence_of(use), sequence_of(now))) {
-            cut(e, start, name.end);
-            kl_buf_printf(e->out, "'\"%s\".\"%.*s\"'", kl_cat_schema_name(e->transition->after, now->table->ns),
-                KL_FMT(sequence_of(now)));
+            rename_sequence(e, use, now, name);
         }
         break;
     case KL_USE_STRING:

@@ -194,3 +194,12 @@ test("a service can reset neither a counter that is in use, nor the sequence of 
   await service.fail("SELECT setval('bills.owned', 1)", 'PERMISSION_DENIED');
   await service.fail('ALTER SEQUENCE bills.owned RESTART', 'PERMISSION_DENIED');
 });
+
+test('a view that reads a sequence follows its new name', async (t) => {
+  const own = await Server.start();
+  t.after(() => own.stop());
+  await own.root().all(`CREATE SEQUENCE s START 5; CREATE TABLE t (id SERIAL);
+    CREATE VIEW v AS SELECT s.last_value + q.last_value AS n FROM s, t_id_seq q;
+    ALTER SEQUENCE s RENAME TO s2; ALTER TABLE t RENAME TO t2`);
+  assert.equal(await own.root().value('SELECT n FROM v'), '6');
+});
