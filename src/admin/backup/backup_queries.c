@@ -58,6 +58,98 @@ enum kl_rc kl__verify_query(struct kl_slice record, struct kl_err *err) {
     return read_query(record, &topic, &d, err);
 }
 
+/* ---- changes in the log ---- */
+
+enum kl_rc kl__logged_queries_add(struct kl__logged_queries *log, const struct kl_engine *engine,
+    const struct kl_entry *e, const struct kl_op *op, struct kl_err *err) {
+    if (!kl__standing_changes_definition(e->id, op)) {
+        return KL_OK;
+    }
+    const struct kl_scope scope = kl__standing_scope(engine, e->scope.user);
+    struct kl_key key;
+    kl_key_pk(&key, &scope, KL_QUERIES_ID, op->key);
+
+    struct kl_buf *record = kl_map_get(&log->records, kl_key_view(&key));
+    if (record == NULL) {
+        record = kl_xcalloc(1, sizeof(*record));
+        kl_map_put(&log->records, kl_key_view(&key), record);
+    }
+    kl_buf_deinit(record);
+    if (op->kind == KL_OP_PUT) {
+        kl_buf_slice(record, op->value);
+    }
+    return record->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+}
+
+struct merge {
+    const struct kl__logged_queries *log;
+    const struct kl_engine *engine;
+    const struct kl_map *topics;
+    kl__visit_definition *visit;
+    void *ctx;
+};
+
+/* Visits a query of the backup, unless the log has changed it or has dropped its topic. */
+static enum kl_rc visit_unchanged(void *ctx, const struct kl__backup_definition *d, struct kl_err *err) {
+    const struct merge *m = ctx;
+    struct kl__standing_definition query;
+    struct kl__standing_key key;
+    struct kl_slice topic;
+    if (d->kind != KL__BACKUP_QUERY) {
+        return KL_OK;
+    }
+    KL_TRY(read_query(d->record, &topic, &query, err));
+
+    kl__standing_definition_key(m->engine, &query, &key);
+    bool is_changed = kl_map_get(&m->log->records, kl__standing_key_view(&key)) != NULL;
+    bool has_topic = kl_map_get(m->topics, kl_slice(&query.topic, sizeof(query.topic))) != NULL;
+    return has_topic && !is_changed ? m->visit(m->ctx, d, err) : KL_OK;
+}
+
+/* Visits a query of the log in the form that write_query produces, unless its topic was dropped. */
+static enum kl_rc visit_logged(const struct merge *m, struct kl_slice key, struct kl_slice record, struct kl_err *err) {
+    struct kl__standing_definition query;
+    KL_TRY(kl__standing_definition_decode(key, record, &query, err));
+    const struct kl_topic *t = kl_map_get(m->topics, kl_slice(&query.topic, sizeof(query.topic)));
+    if (t == NULL) {
+        return KL_OK;
+    }
+
+    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf out = {0};
+    kl_buf_lstr(&out, kl_slice_str(t->name));
+    kl_buf_lstr(&out, key);
+    kl_buf_slice(&out, record);
+    const struct kl__backup_definition d = {
+        .kind = KL__BACKUP_QUERY, .name = kl_slice_str(t->ns), .record = kl_buf_view(&out)};
+    return out.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : m->visit(m->ctx, &d, err);
+}
+
+enum kl_rc kl__logged_queries_merge(const struct kl__logged_queries *log, const struct kl__restore_run *run,
+    const struct kl_map *topics, kl__visit_definition *visit, void *ctx, struct kl_err *err) {
+    struct merge m = {log, run->engine, topics, visit, ctx};
+    KL_TRY(kl__backup_definitions(run->source.backup, visit_unchanged, &m, err));
+
+    const struct kl_map_entry *e;
+    for (size_t at = 0; (e = kl_map_next(&log->records, &at)) != NULL;) {
+        const struct kl_slice record = kl_buf_view(e->value);
+        if (record.len > 0) {
+            KL_TRY(visit_logged(&m, kl_slice(e->key, e->key_len), record, err));
+        }
+    }
+    return KL_OK;
+}
+
+void kl__logged_queries_deinit(struct kl__logged_queries *log) {
+    const struct kl_map_entry *e;
+    for (size_t at = 0; (e = kl_map_next(&log->records, &at)) != NULL;) {
+        kl_buf_deinit(e->value);
+        free(e->value);
+    }
+    kl_map_deinit(&log->records);
+}
+
+/* ---- restoring ---- */
+
 static bool is_restorable(const struct kl__restore_run *run, const struct kl__standing_definition *d) {
     bool is_erased = d->user.len > 0 && kl__restore_erased_us(run, d->user) >= d->created_us;
     return !is_erased && kl__restore_loads_user(run, d->user);

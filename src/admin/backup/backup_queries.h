@@ -3,10 +3,26 @@
 #define KL_ADMIN_BACKUP_BACKUP_QUERIES_H
 
 #include "admin/backup/restore.h"
+#include "log/log.h"
 
 /* Writes to `out` the standing queries of the topics in namespace `ns`, or of all topics if `ns` is empty. */
 enum kl_rc kl__backup_queries(const struct kl__backup_run *run, const struct kl_cat *cat, struct kl_slice ns,
     struct kl_backup_out *out, struct kl_err *err);
+
+/* The changes that one log makes to standing queries. A zeroed struct is empty. */
+struct kl__logged_queries {
+    struct kl_map records; /* key of a definition -> struct kl_buf with its last record, which is empty if dropped */
+};
+/* Records the operation if it changes the definition of a standing query. */
+enum kl_rc kl__logged_queries_add(struct kl__logged_queries *log, const struct kl_engine *engine,
+    const struct kl_entry *e, const struct kl_op *op, struct kl_err *err);
+/* Visits the queries of run->source with the changes applied. `topics` maps the old ids of the topics that exist at the
+ * target time to their struct kl_topic. */
+enum kl_rc kl__logged_queries_merge(const struct kl__logged_queries *log, const struct kl__restore_run *run,
+    const struct kl_map *topics, kl__visit_definition *visit, void *ctx, struct kl_err *err);
+/* Frees the records. */
+void kl__logged_queries_deinit(struct kl__logged_queries *log);
+
 /* Checks that the backup record of a standing query can be decoded, and returns the decoding error if not. */
 enum kl_rc kl__verify_query(struct kl_slice record, struct kl_err *err);
 /* Restores one standing query, and adds its key to `keys` for kl__restored_queries. Skips the query if this restore did

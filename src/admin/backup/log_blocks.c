@@ -5,6 +5,7 @@
 #include "admin/backup/log_blocks.h"
 #include "crypto/object.h"
 #include "log/filter.h"
+#include "modules/standing/standing.h"
 #include "modules/state.h"
 #include "modules/users/erasure.h"
 #include "modules/users/keyring.h"
@@ -94,7 +95,6 @@ struct writing {
     struct kl_engine *engine;
     struct kl__log_encryption *log;
     struct kl_snapshot *snap;
-    struct kl_cat *cat;
     struct kl__backup_keys keys;
     struct kl_map streams; /* user -> struct stream */
     struct kl_buf *order;  /* the stream of the database key */
@@ -231,11 +231,7 @@ static enum kl_rc put_meta(struct writing *w, struct kl_err *err) {
 }
 
 /* Appends the current operation, which changes a topic's record, in the form that backup_topics.h describes. */
-static enum kl_rc put_topic_record(struct writing *w, uint32_t topic, struct kl_err *err) {
-    const struct kl_topic *t = kl_cat_topic_by_id(w->cat, topic);
-    if (t != NULL && !kl__backup_has_messages(t)) {
-        return KL_OK;
-    }
+static enum kl_rc put_topic_record(struct writing *w, struct kl_err *err) {
     scoped_buf placeholder = {0};
     const struct kl_slice user = kl_topic_record_owner(&w->op, &placeholder);
     if (user.len > 0) {
@@ -253,10 +249,13 @@ static enum kl_rc put_op(struct writing *w, struct kl_err *err) {
     uint32_t id = w->entry.id;
     struct kl_topic_record record;
     if (kl_topic_record_parse(op, &record)) {
-        return put_topic_record(w, record.topic, err);
+        return put_topic_record(w, err);
     }
     if (op->cf == KL_CF_META) {
         return put_meta(w, err);
+    }
+    if (kl__standing_changes_definition(id, op)) {
+        return put_owned(w, w->entry.scope.user, op->value, err);
     }
     if (op->cf == KL_CF_LOG || (kl__is_reserved_id(id) && kl__backup_rule_of(w->engine, id) == KL__NOT_IN_BACKUP)) {
         return KL_OK;
@@ -336,12 +335,10 @@ enum kl_rc kl__log_encrypt(struct kl__log_encryption *x, struct kl_engine *e, co
     struct writing w = {.engine = e,
         .log = x,
         .snap = kl_snapshot_take(e->options.store),
-        .cat = kl_catalog_acquire(e->options.catalog),
         .keys.store = e->options.user_keys,
         .scratch.limit = UINT32_MAX};
     enum kl_rc rc = encrypt_records(&w, file, records, out, err);
     kl_snapshot_release(e->options.store, w.snap);
-    kl_cat_release(w.cat);
     kl__backup_keys_deinit(&w.keys);
     free_streams(&w.streams);
     kl_map_deinit(&w.erased);

@@ -9,8 +9,17 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-/* Lowers *end_us to the end of the log of one backup or part, which is 0 if it has no log. */
-static enum kl_rc limit_to_log(const struct kl__restore_run *run, const char *location, const struct kl_backup *b,
+/* The logs of healthy groups end up to one file apart, and a file covers a minute. */
+#define USUAL_SPREAD_US (INT64_C(90) * 1000000)
+
+/* The ends of the logs of a backup and its parts. A missing log ends at 0. */
+struct log_ends {
+    int64_t first_us, last_us;
+    unsigned first_group; /* the group whose log ends first */
+};
+
+/* Sets *end_us to the end of the log of one backup or part, which is 0 if it has no log. */
+static enum kl_rc find_end(const struct kl__restore_run *run, const char *location, const struct kl_backup *b,
     int64_t *end_us, struct kl_err *err) {
     /* Opening a missing local log would create it, but the backup may be read-only. */
     bool is_local = b->node == 0 && !kl__backup_is_remote(location);
@@ -38,45 +47,74 @@ static enum kl_rc limit_to_log(const struct kl__restore_run *run, const char *lo
         kl_err_hint(err, "Copy the backup again, or %s.", n > 0 ? "use TO TIMESTAMP with that time" : "omit TO LATEST");
         return KL_E_CORRUPT;
     }
-    *end_us = n > 0 ? KL_MIN(*end_us, files[n - 1].until_us) : 0;
+    *end_us = n > 0 ? files[n - 1].until_us : 0;
+    return KL_OK;
+}
+
+/* Reads the ends of all logs. Fails if one has a gap. */
+static enum kl_rc find_ends(const struct kl__restore_run *run, struct log_ends *ret, struct kl_err *err) {
+    const struct kl_backup_info *info = kl_backup_info(run->backup);
+    int64_t end_us = 0;
+    KL_TRY(find_end(run, run->location, run->backup, &end_us, err));
+    struct log_ends ends = {end_us, end_us, 0};
+
+    for (size_t i = 0; i < info->n_parts; i++) {
+        __attribute__((cleanup(kl__part_close))) struct kl__open_part part;
+        KL_TRY(kl__part_open(run->engine, run->location, &info->parts[i], &part, err));
+        KL_TRY(find_end(run, part.location, part.backup, &end_us, err));
+        ends.last_us = KL_MAX(ends.last_us, end_us);
+        if (end_us < ends.first_us) {
+            ends.first_us = end_us;
+            ends.first_group = info->parts[i].group;
+        }
+    }
+    ends.first_us = ends.first_us >= info->taken_us ? ends.first_us : 0;
+    *ret = ends;
     return KL_OK;
 }
 
 enum kl_rc kl__restore_log_end(const struct kl__restore_run *run, int64_t *ret_us, struct kl_err *err) {
-    const struct kl_backup_info *info = kl_backup_info(run->backup);
-    int64_t end_us = INT64_MAX;
-    KL_TRY(limit_to_log(run, run->location, run->backup, &end_us, err));
-
     /* All groups stop at the same time, because the rows of a part depend on the definitions in the main log. */
-    for (size_t i = 0; end_us != 0 && i < info->n_parts; i++) {
-        __attribute__((cleanup(kl__part_close))) struct kl__open_part part;
-        KL_TRY(kl__part_open(run->engine, run->location, &info->parts[i], &part, err));
-        KL_TRY(limit_to_log(run, part.location, part.backup, &end_us, err));
-    }
-    *ret_us = end_us >= info->taken_us ? end_us : 0;
+    struct log_ends ends;
+    KL_TRY(find_ends(run, &ends, err));
+    *ret_us = ends.first_us;
     return KL_OK;
 }
 
+static void report_time(const struct kl__restore_run *run, const char *before, int64_t us, const char *after) {
+    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf time = {0};
+    kl_rfc3339(&time, us);
+    kl__job_add_message(run->job, "%s %.*s%s", before, KL_FMT(kl_buf_view(&time)), after);
+}
+
 void kl__restore_report_log(const struct kl__restore_run *run, bool is_latest) {
-    struct kl_err err = {0};
-    int64_t end_us = run->restore_time_us;
-    if (run->backup == NULL || (!is_latest && end_us != 0)) {
+    bool has_replayed = run->restore_time_us != 0;
+    if (run->backup == NULL || (has_replayed && !is_latest)) {
         return;
     }
-    if (!is_latest && kl__restore_log_end(run, &end_us, &err) != KL_OK) {
-        kl__job_add_message(run->job, "warning: the backup's log was not used, and cannot be read: %s", err.msg);
+    if (has_replayed) {
+        report_time(run, "replayed the log up to", run->restore_time_us, "");
+    }
+
+    struct log_ends ends;
+    struct kl_err err = {0};
+    if (find_ends(run, &ends, &err) != KL_OK) {
+        kl__job_add_message(run->job, "warning: the backup's log %s: %s",
+            has_replayed ? "can no longer be read" : "was not used, and cannot be read", err.msg);
         return;
     }
 
-    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf text = {0};
-    kl_rfc3339(&text, end_us != 0 ? end_us : kl_backup_info(run->backup)->taken_us);
-    const struct kl_slice time = kl_buf_view(&text);
-    if (is_latest && end_us != 0) {
-        kl__job_add_message(run->job, "replayed the log up to %.*s", KL_FMT(time));
-    } else if (is_latest) {
-        kl__job_add_message(run->job, "warning: no log continues the backup, which was taken at %.*s", KL_FMT(time));
-    } else if (end_us != 0) {
-        kl__job_add_message(
-            run->job, "warning: the backup's log up to %.*s was not used (add TO LATEST to replay it)", KL_FMT(time));
+    if (ends.last_us - ends.first_us > USUAL_SPREAD_US) {
+        kl_autofree char *cause = kl_xprintf(" cannot be used, because that of group %u %s", ends.first_group,
+            ends.first_us == 0 ? "is missing" : "ends earlier");
+        report_time(run, "warning: the logs up to", ends.last_us, cause);
+    } else if (is_latest && !has_replayed) {
+        report_time(
+            run, "warning: no log continues the backup, which was taken at", kl_backup_info(run->backup)->taken_us, "");
+    }
+    if (!is_latest && ends.first_us != 0) {
+        /* A second restore would keep the topics, accounts and tokens that this one has created. */
+        report_time(run, "warning: the backup's log up to", ends.first_us,
+            " was not used (add TO LATEST to replay it; to recover a lost server, start again with an empty one)");
     }
 }

@@ -15,6 +15,7 @@
  * restart, even if the backup is on another node (peer.h). If that node stays unreachable, a new backup is started.
  * log_groups.h describes the differences with several Raft groups. */
 #include "admin/backup/log_groups.h"
+#include "admin/backup/backup_topics.h"
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/log_blocks.h"
 #include "admin/backup/restore.h"
@@ -203,6 +204,43 @@ static enum kl_rc save_file(struct pass *p, const struct reader *r, const struct
     return rc == KL_E_NOT_FOUND ? KL_E_IO : rc;
 }
 
+/* Returns true if the operation changes a topic whose messages must not be in a backup. */
+static bool is_secret(struct kl_engine *e, const struct kl_op *op) {
+    struct kl_topic_record record;
+    if (!kl_topic_record_parse(op, &record)) {
+        return false;
+    }
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
+    const struct kl_topic *t = kl_cat_topic_by_id(cat, record.topic);
+    bool is_excluded = t != NULL && !kl__backup_has_messages(t);
+    kl_cat_release(cat);
+    return is_excluded;
+}
+
+/* Copies a valid entry without its secret operations. Empty sections remain, because a replay checks their numbers. */
+static enum kl_rc remove_secrets(
+    struct kl_engine *engine, struct kl_slice bytes, struct kl_buf *out, struct kl_err *err) {
+    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf encoded = {.limit = UINT32_MAX};
+    struct kl_entry_writer w;
+    struct kl_entry e;
+    struct kl_op op;
+    KL_TRY(kl_entry_open(bytes, &e, err));
+    kl_entry_begin(&w, out);
+
+    while (kl_entry_section(&e, err) == KL_OK) {
+        while (kl_entry_op(&e, &op, err) == KL_OK) {
+            if (!is_secret(engine, &op)) {
+                kl_buf_clear(&encoded);
+                kl_entry_encode_op(&e, &op, &encoded);
+                kl_entry_add_encoded(&w, kl_buf_view(&encoded));
+                out->failed |= encoded.failed;
+            }
+        }
+        KL_TRY(kl_entry_end_section(&w, &e, err));
+    }
+    return kl_entry_end(&w, err);
+}
+
 /* Buffers a log entry for the next log file, and saves the contents of the FILE columns that it references. `next` is
  * the position after the entry. Returns KL_E_NOT_FOUND if the entry is a restore or a move after which the log cannot
  * continue. */
@@ -214,7 +252,7 @@ static enum kl_rc append_entry(
     int64_t read_us = r->read_us;
     /* A part needs only its users' commits. A new table definition marks the point where a replay to an earlier time
      * must stop, even if this group's clock is behind. */
-    bool is_main = kl__owns_global_data(p->engine), is_needed = is_main;
+    bool is_main = kl__owns_global_data(p->engine), is_needed = is_main, has_secrets = false;
     KL_TRY(kl_entry_open(bytes, &e, err));
     while ((rc = kl_entry_section(&e, err)) == KL_OK) {
         read_us = KL_MAX(read_us, e.time_us);
@@ -229,6 +267,7 @@ static enum kl_rc append_entry(
                 return kl_fail(err, KL_E_NOT_FOUND, "a shard was moved since the last backup");
             }
             is_needed |= kl_op_has_kind(&op, KL_META_TABLE) || kl_topic_record_parse(&op, &(struct kl_topic_record){0});
+            has_secrets |= is_secret(p->engine, &op);
             if (is_main || e.shard >= KL_SHARD_USER0) {
                 KL_TRY(save_file(p, r, &op, err));
             }
@@ -239,6 +278,12 @@ static enum kl_rc append_entry(
     }
     if (rc != KL_E_END) {
         return rc;
+    }
+
+    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf filtered = {.limit = UINT32_MAX};
+    if (has_secrets) {
+        KL_TRY(remove_secrets(p->engine, bytes, &filtered, err));
+        bytes = kl_buf_view(&filtered);
     }
     if (is_needed) {
         kl__log_encode_record(&r->records, next, bytes);

@@ -1,6 +1,8 @@
 /* Replays a backup's log over the data that was loaded from the backup. See replay.h. */
+#include "admin/backup/backup_queries.h"
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/replay.h"
+#include "catalog/topic_copy.h"
 #include "log/filter.h"
 
 #include <stdlib.h>
@@ -32,7 +34,9 @@ struct kl__replay {
     struct kl__log_dir *log_dir;
     struct kl__log_file *files;
     size_t n_files;
-    struct kl_map names; /* old table id (u32) -> the table's qualified name at the target time */
+    struct kl_map names;  /* old table id (u32) -> the table's qualified name at the target time */
+    struct kl_map topics; /* old topic id (u32) -> reference to the topic at the target time */
+    struct kl__logged_queries queries;
     /* Definitions changed in the log; maps u8 kind followed by the name (the id for a table or topic) to struct
      * change. */
     struct kl_map changes;
@@ -136,11 +140,18 @@ static enum kl_rc scan_op(struct kl__replay *r, const struct kl_entry *e, const 
     if (op->cf == KL_CF_ROW && op->kind == KL_OP_RANGE && e->id == 0 && e->scope.kind == KL_SCOPE_USER) {
         kl__restore_record_erasure(r->run, e->scope.user, e->time_us);
     }
-    return KL_OK;
+    return kl__logged_queries_add(&r->queries, r->run->engine, e, op, err);
 }
 
-/* Records a table's name at the target time, because a backup identifies the sources of a topic by name. */
-static enum kl_rc record_table_name(struct kl__replay *r, const struct kl__backup_definition *d, struct kl_err *err) {
+/* Records the name of a table or topic at the target time, because a backup identifies the sources of a topic and the
+ * topic of a standing query by name. */
+static enum kl_rc record_name(struct kl__replay *r, const struct kl__backup_definition *d, struct kl_err *err) {
+    if (d->kind == KL__BACKUP_TOPIC) {
+        struct kl_topic *topic;
+        KL_TRY(kl_topic_decode_copy(d->record, &topic, err));
+        kl_topic_unref(kl_map_put(&r->topics, kl_slice(&d->id, sizeof(d->id)), topic));
+    }
+
     struct kl_table *t;
     if (d->kind != KL__BACKUP_TABLE) {
         return KL_OK;
@@ -176,6 +187,9 @@ static enum kl_rc merge_definition(void *ctx, const struct kl__backup_definition
     struct kl__backup_definition d = *original;
     struct kl_buf key_buf = {0};
     char id[sizeof(uint32_t)];
+    if (d.kind == KL__BACKUP_QUERY) {
+        return KL_OK; /* kl__replay_queries visits them when the topics are known */
+    }
     if (has_id(d.kind) && d.id == 0) {
         return kl_fail(err, KL_E_CORRUPT, "the backup is corrupt: the ids of tables or topics are missing");
     }
@@ -183,6 +197,12 @@ static enum kl_rc merge_definition(void *ctx, const struct kl__backup_definition
     kl_buf_deinit(&key_buf);
     if (c != NULL) {
         c->done = true;
+        if (d.kind == KL__BACKUP_USER || d.kind == KL__BACKUP_TOKEN) {
+            c->definition.base = kl_arena_dup(&m->replay->arena, d.record);
+            if (c->definition.base.ptr == NULL) {
+                return no_memory(err);
+            }
+        }
         d.base = d.record;
         d.record = c->definition.record;
         if (c->removed) {
@@ -192,7 +212,7 @@ static enum kl_rc merge_definition(void *ctx, const struct kl__backup_definition
             KL_TRY(export_topic(m->replay, &d, err));
         }
     }
-    KL_TRY(record_table_name(m->replay, &d, err));
+    KL_TRY(record_name(m->replay, &d, err));
     return m->visit(m->ctx, &d, err);
 }
 
@@ -211,14 +231,32 @@ enum kl_rc kl__replay_definitions(
             if (!c->done && !c->removed && (c->definition.kind == KL__BACKUP_TOPIC) == topics) {
                 if (topics) {
                     KL_TRY(export_topic(r, &c->definition, err));
-                } else {
-                    KL_TRY(record_table_name(r, &c->definition, err));
                 }
+                KL_TRY(record_name(r, &c->definition, err));
                 KL_TRY(visit(ctx, &c->definition, err));
             }
         }
     }
+    return kl__replay_queries(r, visit, ctx, err);
+}
+
+enum kl_rc kl__replay_changed_logins(
+    const struct kl__replay *r, kl__visit_definition *visit, void *ctx, struct kl_err *err) {
+    const struct kl_map_entry *e;
+    for (size_t at = 0; (e = kl_map_next(&r->changes, &at)) != NULL;) {
+        const struct change *c = e->value;
+        struct kl__backup_definition d = c->definition;
+        if (d.base.ptr != NULL) {
+            d.record = c->removed ? KL_SLICE_NONE : d.record;
+            KL_TRY(visit(ctx, &d, err));
+        }
+    }
     return KL_OK;
+}
+
+enum kl_rc kl__replay_queries(struct kl__replay *r, kl__visit_definition *visit, void *ctx, struct kl_err *err) {
+    KL_ASSERT(r->source.backup == r->run->source.backup);
+    return kl__logged_queries_merge(&r->queries, r->run, &r->run->replay->topics, visit, ctx, err);
 }
 
 /* ---- reading the log up to the target time ---- */
@@ -559,6 +597,12 @@ void kl__replay_free(struct kl__replay *r) {
     }
     kl__restore_out_free(r->out);
     kl__log_dir_close(r->log_dir);
+    const struct kl_map_entry *e;
+    for (size_t at = 0; (e = kl_map_next(&r->topics, &at)) != NULL;) {
+        kl_topic_unref(e->value);
+    }
+    kl_map_deinit(&r->topics);
+    kl__logged_queries_deinit(&r->queries);
     kl_map_deinit(&r->names);
     kl_map_deinit(&r->changes);
     kl_map_deinit(&r->targets);

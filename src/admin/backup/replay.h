@@ -25,6 +25,12 @@ void kl__replay_free(struct kl__replay *r); /* Closes the log and frees the repl
  * kl__backup_definitions. */
 enum kl_rc kl__replay_definitions(
     struct kl__replay *r, struct kl_backup *b, kl__visit_definition *visit, void *ctx, struct kl_err *err);
+/* Visits the backup's accounts and tokens that the log changes. `base` is the backup's record, and `record` is the one
+ * at the target time, or empty if there is none. Call after kl__replay_definitions. Does not block. */
+enum kl_rc kl__replay_changed_logins(
+    const struct kl__replay *r, kl__visit_definition *visit, void *ctx, struct kl_err *err);
+/* Visits the standing queries of a part at the target time. Call after kl__replay_definitions for the main log. */
+enum kl_rc kl__replay_queries(struct kl__replay *r, kl__visit_definition *visit, void *ctx, struct kl_err *err);
 /* Applies the logged commits up to the target time. Call after the rows of run->tables have been loaded. Waits for the
  * writer threads. */
 enum kl_rc kl__replay_rows(struct kl__replay *r, struct kl_err *err);

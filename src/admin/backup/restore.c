@@ -4,6 +4,7 @@
  * during that phase, the next run of the job repeats only that phase. */
 #include "admin/backup/backup_queries.h"
 #include "admin/backup/backup_topics.h"
+#include "admin/backup/replay.h"
 #include "admin/backup/restore_groups.h"
 #include "admin/backup/schedule.h"
 #include "catalog/topic_copy.h"
@@ -20,12 +21,14 @@ struct job {
     struct kl__restore_run run;
     struct kl_slice ns; /* namespace to restore; empty means the whole database */
     struct kl__restore_list topics, schedules, connectors;
-    struct kl_topic_load *messages;     /* the messages and groups of the topics that this server does not have */
-    struct kl__restore_list query_keys; /* keys of the standing queries that were restored */
-    struct kl__restore_list changed;    /* users who must log in again because their role or credentials changed */
-    struct kl__restore_list displaced;  /* users whose email address was given to a restored account */
-    size_t n_lost_addresses;            /* number of those users who are left without an address */
-    struct kl_slice first_lost_address; /* the first such user */
+    struct kl_topic_load *messages;      /* the messages and groups of the topics that this server does not have */
+    struct kl__restore_list query_keys;  /* keys of the standing queries that were restored */
+    struct kl__restore_list changed;     /* users who must log in again because their role or credentials changed */
+    struct kl__restore_list displaced;   /* users whose email address was given to a restored account */
+    size_t n_lost_addresses;             /* number of those users who are left without an address */
+    struct kl_slice first_lost_address;  /* the first such user */
+    struct kl__restore_list kept_topics; /* the backup's topics that this server already has */
+    size_t n_kept_accounts;              /* number of the backup's accounts that this server already has */
 };
 
 /* ---- definitions ---- */
@@ -93,7 +96,12 @@ static enum kl_rc load_topics(struct job *j, struct kl_err *err) {
         if (!exists && x->old_id != 0 && kl__backup_has_messages(t)) {
             kl_topic_load_add(j->messages, x->old_id, t->options.partitions);
         }
+        enum kl_rc rc = KL_OK;
+        if (exists && kl__backup_has_messages(t)) {
+            rc = kl__restore_list_add(&j->run, &j->kept_topics, t->qualified, KL_S(""), err);
+        }
         kl_topic_unref(t);
+        KL_TRY(rc);
     }
     return kl__restore_load_topics(&j->run, j->messages, err);
 }
@@ -188,6 +196,8 @@ static enum kl_rc put_user(
     }
     if (rc == KL_E_NOT_FOUND || old.created_us != u.created_us) {
         kl__restore_new_account(&j->run, &u);
+    } else {
+        j->n_kept_accounts++;
     }
     if (rc == KL_OK) {
         if (kl_slice_eq(u.id, KL_S("root")) && u.password_hash.len == 0) {
@@ -231,6 +241,54 @@ static enum kl_rc remove_duplicate_address(
     u.updated_us = kl_clock_wall_us();
     KL_TRY(kl_user_change(batch, &u, KL_EMAIL_REJECT, &j->run.arena, err));
     return kl__restore_list_add(&j->run, &j->changed, user, KL_S(""), err);
+}
+
+/* Drops a token of the backup if the log has dropped or replaced it. */
+static enum kl_rc revoke_token(
+    struct job *j, struct kl_batch *batch, const struct kl__backup_definition *d, struct kl_err *err) {
+    struct kl_agent_token before, after, existing;
+    struct kl_key key;
+    enum kl_rc rc = kl__backup_token_read(d->name, d->base, &key, &before, err);
+    if (rc != KL_OK) {
+        return rc == KL_E_UNCHANGED ? KL_OK : rc;
+    }
+    if (d->record.len > 0) {
+        KL_TRY(kl__backup_token_read(d->name, d->record, &key, &after, err));
+        if (strcmp(before.agent.id, after.agent.id) == 0) {
+            return KL_OK;
+        }
+    }
+
+    rc = kl_agent_token_get(NULL, batch, kl_slice_str(before.agent.id), &j->run.arena, &existing, err);
+    if (rc == KL_OK) {
+        kl_agent_token_remove(batch, &existing);
+        return kl__restore_list_add(&j->run, &j->changed, existing.user, KL_S(""), err);
+    }
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
+/* Drops an account or token that the log has removed, but that an earlier restore of the backup has created here. */
+static enum kl_rc revoke_login(void *ctx, const struct kl__backup_definition *d, struct kl_err *err) {
+    struct kl__ddl_change *c = ctx;
+    struct job *j = KL_CONTAINER_OF((struct kl__restore_run *)c->ctx, struct job, run);
+    if (d->kind == KL__BACKUP_TOKEN) {
+        return revoke_token(j, c->batch, d, err);
+    }
+    if (d->record.len > 0) {
+        return KL_OK; /* put_user has replaced the account */
+    }
+
+    struct kl_user before, u;
+    KL_TRY(kl_user_decode(d->name, d->base, &before, err));
+    enum kl_rc rc = kl_user_get_in_batch(c->batch, d->name, &j->run.arena, &u, err);
+    if (rc != KL_OK || u.created_us != before.created_us || u.deleted_us != 0) {
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+
+    u.deleted_us = u.updated_us = kl_clock_wall_us();
+    u.token_epoch++;
+    KL_TRY(kl_user_change(c->batch, &u, KL_EMAIL_REJECT, &j->run.arena, err));
+    return kl__restore_list_add(&j->run, &j->changed, d->name, KL_S(""), err);
 }
 
 /* Restores the backup schedules that do not exist on this server. They start paused, because the original server may
@@ -308,6 +366,9 @@ static enum kl_rc op_switch(struct kl__ddl_change *c, struct kl_err *err) {
     for (size_t i = 0; i < j->displaced.n; i++) {
         KL_TRY(remove_duplicate_address(j, c->batch, j->displaced.items[i].name, err));
     }
+    if (j->run.replay != NULL && j->ns.len == 0) {
+        KL_TRY(kl__replay_changed_logins(j->run.replay, revoke_login, c, err));
+    }
     KL_TRY(kl__restore_tokens(&j->run, c->batch, err));
     kl__restore_mark(&j->run, c->batch, KL_SLICE_NONE, j->run.files > 0);
     return KL_OK;
@@ -384,6 +445,23 @@ static void report_secrets(struct job *j) {
     }
 }
 
+/* Reports the existing objects whose state the restore has not replaced. */
+static void report_kept(const struct job *j) {
+    const struct kl__restore_list *topics = &j->kept_topics;
+    for (size_t i = 0; i < topics->n; i++) {
+        kl_log_warn("backup", "the restore skipped the existing topic %.*s", KL_FMT(topics->items[i].name));
+    }
+    if (topics->n > 0) {
+        kl__job_add_message(j->run.job,
+            "warning: skipped the messages and queries of %zu existing topic(s), including %.*s", topics->n,
+            KL_FMT(topics->items[0].name));
+    }
+    if (j->n_kept_accounts > 0 && j->run.tokens.n > 0) {
+        kl__job_add_message(
+            j->run.job, "warning: no tokens were added to the %zu existing account(s)", j->n_kept_accounts);
+    }
+}
+
 /* Runs the steps of RESTORE DATABASE. If an earlier run has already published the tables, runs only the steps after
  * that. */
 static enum kl_rc restore_database(struct kl__restore_run *run, struct kl_err *err) {
@@ -419,6 +497,7 @@ static enum kl_rc restore_database(struct kl__restore_run *run, struct kl_err *e
             run->job, "Restored %zu table(s) and view(s) in %zu namespace(s)", run->n_tables, run->namespaces.n);
     }
     report_secrets(j);
+    report_kept(j);
     if (j->n_lost_addresses > 0) {
         kl__job_add_message(run->job, "%zu account(s) lost their email address to a restored account, including '%.*s'",
             j->n_lost_addresses, KL_FMT(j->first_lost_address));
@@ -441,6 +520,7 @@ static enum kl_rc run_restore(struct kl_engine *e, struct kl__job *job, struct k
         kl__timer_run_now(e, kl__topics_sweep);
     }
     free(j.topics.items);
+    free(j.kept_topics.items);
     free(j.query_keys.items);
     free(j.schedules.items);
     free(j.connectors.items);

@@ -120,6 +120,11 @@ void kl__standing_definition_delete(
     }
 }
 
+bool kl__standing_changes_definition(uint32_t id, const struct kl_op *op) {
+    return id == KL_QUERIES_ID && op->cf == KL_CF_DEAD && op->kind != KL_OP_RANGE && op->key.len > 0 &&
+           op->key.len <= KL_PK_MAX && op->key.ptr[0] == KL__STANDING_DEFINITION;
+}
+
 enum kl_rc kl__standing_definition_decode(
     struct kl_slice key, struct kl_slice record, struct kl__standing_definition *ret, struct kl_err *err) {
     struct kl__standing_definition d = {0};

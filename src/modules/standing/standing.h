@@ -61,6 +61,8 @@ void kl__standing_definition_delete(
 /* Decodes a definition, whose slices point into `key` and `record`. Returns KL_E_CORRUPT if either is invalid. */
 enum kl_rc kl__standing_definition_decode(
     struct kl_slice key, struct kl_slice record, struct kl__standing_definition *ret, struct kl_err *err);
+/* Returns true if a logged operation under the prefix `id` writes or deletes one definition. */
+bool kl__standing_changes_definition(uint32_t id, const struct kl_op *op);
 /* Callback for kl__standing_each_record. Any result other than KL_OK stops the iteration. */
 typedef enum kl_rc kl__visit_standing(void *ctx, struct kl_slice key, struct kl_slice record, struct kl_err *err);
 /* Calls `visit` for every definition in the snapshot, including those of dropped topics. Stops at the first result

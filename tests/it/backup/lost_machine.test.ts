@@ -66,6 +66,28 @@ test('TO LATEST replays the whole log, and a restore reports a log that is unuse
   assert.equal(await count(), 2);
 });
 
+test('a second restore revokes the logins that the log drops, and reports what it skips', async (t) => {
+  const dir = makeTempDir();
+  const [source, target] = (await Promise.all([start(t), start(t)])).map((server) => server.root());
+  await source.all(`CREATE NAMESPACE IF NOT EXISTS auth; CREATE TOPIC auth.mails; CREATE NAMESPACE n; CREATE TOPIC n.news;
+    CREATE USER 'zed'; CREATE USER 'ann'`);
+  for (const name of ['kept', 'dropped', 'replaced']) await source.ok(`CREATE TOKEN '${name}'`);
+  const backup = await schedule(source, dir);
+  await source.all("PUBLISH TO auth.mails VALUE 'secret-link'; PUBLISH TO n.news VALUE 'plain-news'");
+  await source.all("DROP TOKEN 'dropped'; DROP TOKEN 'replaced'; CREATE TOKEN 'replaced'");
+  await run(source, "DROP USER 'zed' IMMEDIATELY");
+  await run(source, `BACKUP DATABASE TO '${dir}/unused'`); // also writes a log file
+  assert.deepEqual(filesWith(dir, 'secret-link'), []);
+  assert.notDeepEqual(filesWith(backup, 'plain-news'), []);
+
+  assert.match(await run(target, `RESTORE DATABASE FROM '${backup}'`), /start again with an empty one/);
+  const job = await run(target, `RESTORE DATABASE FROM '${backup}' TO LATEST`);
+  assert.match(job, /skipped the messages .* n\.news.*no tokens were added.*replayed the log/);
+  assert.deepEqual(await target.rows('SELECT name FROM system.tokens'), [['kept']]);
+  const active = 'SELECT user_id FROM system.users WHERE deleted_at IS NULL ORDER BY 1';
+  assert.deepEqual(await target.rows(active), await source.rows(active));
+});
+
 /** Returns the statements of the procedure, with the path of this backup. */
 function procedure(backup: string): string[] {
   const page = readFileSync(new URL('../../../docs/operating/backups.md', import.meta.url), 'utf8');
@@ -111,7 +133,18 @@ for (const encrypted of [false, true]) {
     // The worker holds the negative questions without answering them. Some are in the backup, and some only in its log.
     await ask(eve, -1);
     await ask(ann, -2);
+    const watch = (user: Client, topic: string, name: string) =>
+      user.ok(`ALTER TOPIC app.${topic} ADD QUERY ${name} (SELECT id FROM app.questions WHERE id = 0)`);
+    await root.all('CREATE TOPIC app.alerts WITH (user_queries = 5); CREATE TOPIC app.replaced');
+    await Promise.all([
+      watch(ann, 'alerts', 'kept'),
+      watch(ann, 'alerts', 'dropped'),
+      watch(root, 'replaced', 'early'),
+    ]);
     const backup = await schedule(root, dir);
+    await ann.ok('ALTER TOPIC app.alerts DROP QUERY dropped');
+    await root.all('DROP TOPIC app.replaced; CREATE TOPIC app.replaced');
+    await Promise.all([watch(bob, 'alerts', 'added'), watch(eve, 'alerts', 'erased'), watch(root, 'replaced', 'late')]);
     await root.ok('ALTER TABLE app.questions ADD COLUMN n INT');
     await ask(eve, -3);
     await ask(bob, -4);
@@ -152,6 +185,8 @@ for (const encrypted of [false, true]) {
     await root.all(`${resume}; ALTER CONNECTOR app.hook RESUME`);
     await ask(await server.login('ann'), nextId);
 
+    const queries = await root.rows('SELECT name FROM system.topic_queries ORDER BY 1');
+    assert.deepEqual(queries.flat(), ['added', 'kept', 'late']);
     const questions = await root.rows('EXECUTE AS ALL USERS (SELECT id, body FROM app.questions ORDER BY id)');
     const ids = new Set(questions.map(([id]) => id));
     assert.deepEqual(

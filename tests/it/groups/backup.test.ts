@@ -1,6 +1,6 @@
 // Tests backups of several Raft groups, and restores on a different number of groups.
 import assert from 'node:assert/strict';
-import { cpSync, existsSync, rmSync, statSync } from 'node:fs';
+import { cpSync, existsSync, readdirSync, rmSync, statSync } from 'node:fs';
 import { after, before, test } from 'node:test';
 import { awaitJob, checkData, flush, jobOf, verifyBackup } from '../lib/cold.js';
 import { Streams } from '../lib/durable.js';
@@ -177,8 +177,16 @@ test('the pending messages of all groups and their logs are restored', async (t)
   await consume(zero, 'busy');
   await consume(zero, 'idle');
   await asEach('INSERT INTO q.jobs VALUES (1), (2) RETURNING id');
+  const alterAsEach = async (action: string) => {
+    for (const user of USERS) await (await zero.login(user)).ok(`ALTER TOPIC q.alerts ${action}`);
+  };
+  await root.ok('CREATE TOPIC q.alerts WITH (user_queries = 5)');
+  await alterAsEach('ADD QUERY dropped (SELECT id FROM q.jobs)');
   await root.ok(`CREATE BACKUP SCHEDULE queue TO '${backups}/queue' EVERY '1 day' WITH LOG`);
-  const restore = `RESTORE DATABASE q FROM '${await nextBackup()}' TO LATEST`;
+  const backup = await nextBackup();
+  const restore = `RESTORE DATABASE q FROM '${backup}' TO LATEST`;
+  await alterAsEach('DROP QUERY dropped');
+  await alterAsEach('ADD QUERY added (SELECT id FROM q.jobs)');
   await asEach('INSERT INTO q.jobs VALUES (3), (4) RETURNING id');
   for (const m of (await receive(zero, 'busy', 12)).filter((m) => Number(m.key) % 2 === 1)) {
     await root.ok(`ACK q.work GROUP 'busy' PARTITION ${m.partition_id} OFFSET ${m.offset}`);
@@ -200,6 +208,14 @@ test('the pending messages of all groups and their logs are restored', async (t)
     USERS.flatMap((user) => [`${user} 2`, `${user} 4`, `${user} 5`]),
   );
   await receive(target, 'idle', 15);
+  assert.deepEqual(
+    await target.root().rows('SELECT user_id, name FROM system.topic_queries ORDER BY 1'),
+    USERS.map((user) => [user, 'added']),
+  );
+
+  const files = readdirSync(backup, { recursive: true, encoding: 'utf8' });
+  rmSync(`${backup}/${files.find((name) => name.endsWith('/data/log'))}`, { recursive: true });
+  assert.match(await run(target, restore), /logs up to 2.* cannot be used, because that of group [12] is missing/);
   await root.ok('DROP NAMESPACE q CASCADE');
 });
 
