@@ -267,6 +267,15 @@ static void begin_copy(struct kl_pg *s) {
     send_data(s);
 }
 
+/* Converts the position of an error in the copy of the query to one in the client's text, if there is one. */
+static void locate_error(struct kl_pg *s) {
+    const struct copy_out *c = s->portal->state;
+    struct kl_err *err = kl_wire__err(s);
+    uintptr_t offset = (uintptr_t)c->copy->query.ptr - (uintptr_t)s->text.sql.ptr;
+    bool has_position = s->rc != KL_OK && err->position > 0 && offset < s->text.sql.len;
+    err->position = has_position ? (int)offset + KL_MIN(err->position, (int)c->copy->query.len + 1) : 0;
+}
+
 void kl_wire__copy_out(struct kl_pg *s, const struct kl_wire__copy *o) {
     struct kl_wire__portal *p = s->portal;
     struct kl_wire__parser w;
@@ -281,7 +290,7 @@ void kl_wire__copy_out(struct kl_pg *s, const struct kl_wire__copy *o) {
 
     const struct kl_wire__current *current = kl_wire__current(s);
     bool has_snapshot = s->transaction.block == KL_WIRE__BEGUN && current->read_only && !current->read_committed;
-    if (has_snapshot && o->columns.len > 0 && kl_session_is_dump(&s->caller)) {
+    if (has_snapshot && o->columns.len > 0 && kl_role_is_admin(s->caller.role) && kl_session_is_dump(&s->caller)) {
         c->page_rows = 1;
         read_page(s, c);
         return;
@@ -290,7 +299,14 @@ void kl_wire__copy_out(struct kl_pg *s, const struct kl_wire__copy *o) {
     struct kl_wire__portal *inner = kl_wire__inner_portal(s, o->query, p->params, p->n_params);
     if (kl_wire__accept_words(&w, "subscribe")) {
         kl_wire__subscribe(s, inner);
-    } else {
-        kl_wire__exec_inner(s, inner);
+        return;
+    }
+
+    /* The comment turns a truncated result into an error (query/request/row_limit.h). */
+    struct kl_buf sql = {0};
+    kl_buf_printf(&sql, "%.*s\n/* kalam: complete */", KL_FMT(o->query));
+    if (kl_wire__save_text(s, &sql, &inner->arena, &inner->text.sql) == KL_OK) {
+        kl_wire__push_step(s, locate_error);
+        kl_wire__exec(s, inner);
     }
 }

@@ -1,5 +1,8 @@
 /* Limits the number of rows that a SELECT returns. default_query_limit applies to queries without a LIMIT, and
- * max_query_limit to all queries. Both are disabled by default. */
+ * max_query_limit to all queries. Both are disabled by default.
+ *
+ * An export must not be truncated, so it ends its SQL with a line that has the comment "kalam: complete". Such a query
+ * has no default limit, and fails if it exceeds the maximum. */
 #ifndef KL_QUERY_REQUEST_ROW_LIMIT_H
 #define KL_QUERY_REQUEST_ROW_LIMIT_H
 
@@ -9,6 +12,7 @@ struct kl__row_limit {
     struct kl_sink sink;
     struct kl_sink *to;
     uint64_t left, seen;
+    bool must_be_complete;
 };
 /* Returns the sink that the executor should use: `to` if no limit applies, or else l's sink, which stops the executor
  * with KL_E_END at the limit. */
