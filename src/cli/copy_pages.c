@@ -37,8 +37,11 @@ static void put_page(struct kl_copy_pages *p, bool only_lengths, struct kl_buf *
     if (p->where.len > 0) {
         kl_buf_printf(sql, " WHERE (%.*s\n)", KL_FMT(p->where));
     }
+    if (p->max_seq != 0) {
+        kl_buf_printf(sql, " %s _seq <= %lld", p->where.len > 0 ? "AND" : "WHERE", (long long)p->max_seq);
+    }
     if (p->last.len > 0) {
-        kl_buf_puts(sql, p->where.len > 0 ? " AND (" : " WHERE (");
+        kl_buf_puts(sql, p->where.len > 0 || p->max_seq != 0 ? " AND (" : " WHERE (");
         put_names(&p->keys, sql);
         kl_buf_printf(sql, ") > (%.*s)", KL_FMT(kl_buf_view(&p->last)));
     }
@@ -184,6 +187,11 @@ static enum kl_rc next_page(struct kl_copy_pages *p, struct kl_err *err) {
 
 enum kl_rc kl_copy__next_row(struct kl_copy_pages *p, const json_t **ret, struct kl_err *err) {
     while (p->at == json_array_size(p->rows)) {
+        if (p->ended && p->max_seq != 0 && p->n_rows != (uint64_t)p->n_expected) {
+            kl_fail(err, KL_E_EXEC, "rows of a table without a primary key were changed while it was being read");
+            kl_err_hint(err, "Run the command again while no rows are updated or deleted, or add a primary key.");
+            return KL_E_EXEC;
+        }
         if (p->ended) {
             return KL_E_END;
         }
@@ -192,6 +200,26 @@ enum kl_rc kl_copy__next_row(struct kl_copy_pages *p, const json_t **ret, struct
     *ret = json_array_get(p->rows, p->at++);
     p->n_rows++;
     return KL_OK;
+}
+
+/* Restarts a cursor that pages by _seq, and restricts it to the row versions that exist now. An update assigns a higher
+ * _seq, so the row would otherwise be read twice. If the cursor finds all of these versions, it has read a snapshot. */
+static enum kl_rc restart_at_current_versions(struct kl_copy_pages *p, struct kl_err *err) {
+    struct kl_slice where = p->where.len > 0 ? p->where : KL_S("TRUE");
+    kl_autofree char *sql = kl_xprintf("SELECT count(*) AS n, coalesce(max(_seq), -1) AS seq FROM %.*s WHERE (%.*s\n)",
+        KL_FMT(p->table), KL_FMT(where));
+    KL_TRY(run_query(p, kl_slice_str(sql), &p->page, err));
+    if (p->page.failed) {
+        return page_error(p, err);
+    }
+
+    const json_t *result = json_array_get(p->page.results, 0);
+    if (!kl_parse_i64(kl_slice_str(json_string_value(kl_cli__cell(result, "n"))), &p->n_expected) ||
+        !kl_parse_i64(kl_slice_str(json_string_value(kl_cli__cell(result, "seq"))), &p->max_seq)) {
+        return kl_fail(err, KL_E_EXEC, "cannot count the rows of table %.*s", KL_FMT(p->table));
+    }
+    kl_buf_clear(&p->last);
+    return next_page(p, err);
 }
 
 enum kl_rc kl_copy__open_table(struct kl_copy_pages *p, struct kl_err *err) {
@@ -210,7 +238,8 @@ enum kl_rc kl_copy__open_table(struct kl_copy_pages *p, struct kl_err *err) {
         size_t at = kl_copy_find_column(&all, kl_slice_str(p->columns.all[i].name), i);
         p->columns.all[i].type = at != SIZE_MAX ? all.all[at].type : KL_TYPE(NULL);
     }
-    if (p->keys.n == 0 && all.versioned) {
+    bool is_by_seq = p->keys.n == 0 && all.versioned;
+    if (is_by_seq) {
         kl_copy_add_column(&p->keys, KL_S("_seq"), KL_TYPE(BIGINT), true);
     }
     if (p->columns.n == 0) {
@@ -218,8 +247,12 @@ enum kl_rc kl_copy__open_table(struct kl_copy_pages *p, struct kl_err *err) {
     } else {
         kl_copy_columns_free(&all);
     }
+    KL_TRY(rc);
+
+    /* A single page is a snapshot, and the rows of a STREAM table are expected to expire. */
     p->page_rows = PAGE_ROWS;
-    return rc == KL_OK ? next_page(p, err) : rc;
+    KL_TRY(next_page(p, err));
+    return is_by_seq && !in_memory && !p->ended ? restart_at_current_versions(p, err) : KL_OK;
 }
 
 enum kl_rc kl_copy__open_query(struct kl_copy_pages *p, struct kl_err *err) {

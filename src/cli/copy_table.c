@@ -71,13 +71,15 @@ struct kl_slice kl_copy__missing_namespace(struct kl_cli *cli, struct kl_slice t
 enum kl_rc kl_copy__query(
     struct kl_cli *cli, const char *owner, struct kl_slice sql, struct kl_reply *ret, struct kl_err *err) {
     struct kl_buf whole;
-    if (owner == NULL) {
-        return kl_cli__query(cli, sql, ret, err);
-    }
     kl_buf_init(&whole, 0);
-    kl_buf_puts(&whole, "EXECUTE AS USER ");
-    kl_text_to_sql(kl_slice_str(owner), &whole);
-    kl_buf_printf(&whole, " (%.*s)", KL_FMT(sql));
+    if (owner == NULL) {
+        kl_buf_slice(&whole, sql);
+    } else {
+        kl_buf_puts(&whole, "EXECUTE AS USER ");
+        kl_text_to_sql(kl_slice_str(owner), &whole);
+        kl_buf_printf(&whole, " (%.*s)", KL_FMT(sql));
+    }
+    kl_buf_puts(&whole, "\n/* kalam: complete */");
     enum kl_rc rc = kl_cli__query(cli, kl_buf_view(&whole), ret, err);
     kl_buf_deinit(&whole);
     return rc;
