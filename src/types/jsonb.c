@@ -7,6 +7,10 @@
 #define DEPTH_MAX 512
 #define EXPONENT_MAX 324 /* covers every double, and limits the growth of a number */
 #define VALUE_STEPS 30   /* CPU steps charged for each value, in addition to its bytes */
+/* The range of a number in PostgreSQL */
+#define WHOLE_DIGITS_MAX 131072
+#define FRACTION_DIGITS_MAX 16383
+#define WRITTEN_EXPONENT_MAX (INT32_MAX / 2 - 1)
 
 struct writer {
     struct kl_buf out;
@@ -39,6 +43,24 @@ static enum kl_rc unquote(struct writer *w, struct kl_slice quoted, struct kl_sl
         "unsupported Unicode escape sequence: jsonb cannot contain \\u0000 or an unpaired surrogate");
     kl_err_hint(w->err, "Remove the character, or use the type json.");
     return KL_E_TYPE;
+}
+
+/* Returns true if a valid JSON number is in PostgreSQL's range. Any other would make a dump fail to load there. */
+static bool is_in_range(struct kl_slice number) {
+    int64_t significant = 0, fraction = 0, exponent = 0;
+    size_t i = 0;
+    for (bool in_fraction = false; i < number.len && (number.ptr[i] | 0x20) != 'e'; i++) {
+        char c = number.ptr[i];
+        significant += c > '0' || (c == '0' && significant > 0);
+        fraction += in_fraction;
+        in_fraction |= c == '.';
+    }
+
+    if (i < number.len && !kl_parse_i64(kl_slice_from(number, i + 1 + (number.ptr[i + 1] == '+')), &exponent)) {
+        return false;
+    }
+    return exponent >= fraction - FRACTION_DIGITS_MAX && exponent <= WRITTEN_EXPONENT_MAX &&
+           (significant == 0 || significant - fraction + exponent <= WHOLE_DIGITS_MAX);
 }
 
 /* Writes a number without an exponent. A key also has no trailing zeros in its fraction. The number is copied if its
@@ -140,6 +162,11 @@ static enum kl_rc put_value(struct writer *w, struct kl_slice json, unsigned dep
         kl_json_str(&w->out, value);
         break;
     case KL_JSON_NUMBER:
+        if (!w->is_key && !is_in_range(json)) {
+            kl_fail_state(w->err, KL_E_TYPE, KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE, "value overflows numeric format");
+            kl_err_hint(w->err, "Write the number as a string, or use the type json.");
+            return KL_E_TYPE;
+        }
         put_number(w, json);
         KL_TRY(kl_steps_charge(w->steps, w->out.len - start, w->err));
         break;

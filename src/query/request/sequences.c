@@ -12,8 +12,31 @@
 #include "storage/shard/shard_map.h"
 #include "txn/open.h"
 #include "sql/bind/bind.h"
+#include "sql/settings/settings.h"
 
 /* ---- sequence functions ---- */
+
+/* Implements sequence_state(), whose result is always valid for setval(). */
+static enum kl_rc read_state(
+    struct kl__run *r, const struct kl__counter_ref *ref, struct kl_sequence_call *c, struct kl_err *err) {
+    const struct kl_table *t = ref->table;
+    if (kl_table_is_sequence(t) && t->type == KL_TABLE_USER && kl_session_is_dump(c->session)) {
+        kl_fail(err, KL_E_UNSUPPORTED, "pg_dump would omit the positions that other users have in sequence %s",
+            t->qualified.ptr);
+        kl_err_hint(err, "Use kalam dump --postgres, or skip the position with --exclude-table-data.");
+        return KL_E_UNSUPPORTED;
+    }
+    KL_TRY(kl__counter_get(r->engine, ref, &c->value, &c->is_called, err));
+
+    /* ALTER does not visit the counters, so one can be outside the new bounds. Past the end, it is exhausted. */
+    const struct kl_sequence *s = &ref->column->def.sequence;
+    int64_t max = kl_sequence_max(s, ref->column->type);
+    if (c->value < s->min || c->value > max) {
+        c->is_called = (c->value > max) == (s->step > 0);
+        c->value = c->value > max ? max : s->min;
+    }
+    return KL_OK;
+}
 
 /* Implements pg_get_serial_sequence(): appends the qualified name of the column's sequence to c->text, or nothing if
  * the column has none. */
@@ -204,7 +227,7 @@ static enum kl_rc call(struct kl__run *r, struct kl_cat *cat, struct kl_sequence
     }
     if (c->op == KL_SEQUENCE_STATE) {
         KL_TRY(may_change_counter(c->session, t, err));
-        return kl__counter_get(r->engine, &ref, &c->value, &c->is_called, err);
+        return read_state(r, &ref, c, err);
     }
     if (c->op == KL_CURRVAL) {
         return find_last(r->ctx.last_ids, &ref, &c->value, err);

@@ -96,6 +96,9 @@ static void put_type(struct kl_buf *out, const struct kl_column *c) {
         kl_buf_puts(out, "real[] /* VECTOR; pgvector casts it to vector */");
     } else if (c->type.id == KL_T_FILE) {
         kl_buf_puts(out, "jsonb /* FILE: its reference, without its content */");
+    } else if (d->name == KL_DECLARED_CHAR) {
+        /* PostgreSQL's CHAR ignores trailing spaces, so distinct keys could become equal. */
+        kl_buf_printf(out, d->has_modifier ? "VARCHAR(%u)" : "VARCHAR", d->modifier);
     } else if (c->type.id == KL_T_TEXT || c->type.id == KL_T_JSON || c->type.id == KL_T_DECIMAL) {
         kl_declared_text(d, c->type, out);
     } else {

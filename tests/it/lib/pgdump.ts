@@ -20,7 +20,8 @@ const IN_APP = ['"Teams"', 'members', 'posts', 'log', 'visible', 'counted', 'a_l
   (name) => `app.${name}`,
 );
 const DEFINITIONS = [
-  `SELECT table_name, column_name, udt_name, is_nullable, is_identity, character_maximum_length
+  `SELECT table_name, column_name, replace(udt_name, 'bpchar', 'varchar'), is_nullable, is_identity,
+    character_maximum_length
     FROM information_schema.columns WHERE table_name IN ('all_types', 'ids', 'Teams', 'posts') ORDER BY 1, 2`,
   "SELECT indexname FROM pg_indexes WHERE schemaname IN ('public', 'app') ORDER BY 1",
   `SELECT conname, contype, condeferred, confdeltype FROM pg_constraint
@@ -156,6 +157,7 @@ export function testPgDump(bin: string, hasVectors: boolean): void {
     };
     fails(dump('-U', 'worker', '--enable-row-security'), /with a dba account/);
     await kalam.rows('CREATE USER TABLE notes (id SERIAL PRIMARY KEY)');
+    await server.root().ok("EXECUTE AS USER 'worker' (INSERT INTO notes VALUES (1))");
     await kalam.rows('CREATE STREAM TABLE typing (who TEXT) WITH (TTL_SECONDS = 5)');
     for (const options of [[], ['--inserts', '-t', 'notes']]) {
       fails(dump(...options), /other users have in table default\.notes.*kalam dump --postgres/s);
@@ -173,5 +175,24 @@ export function testPgDump(bin: string, hasVectors: boolean): void {
     await compare([], DEFINITIONS);
     assert.deepEqual(await rows('TABLE ids'), []);
     succeeds(dump('--exclude-table-data=notes|typing'));
+
+    await kalam.rows('CREATE SEQUENCE own PER USER');
+    fails(dump('-t', 'own'), /positions that other users have/);
+    succeeds(dump('-t', 'own', '--exclude-table-data=own'));
+  });
+
+  test('CHAR keys keep their trailing spaces', async () => {
+    await kalam.rows("CREATE TABLE codes (code CHAR(3) PRIMARY KEY); INSERT INTO codes VALUES ('a'), ('a ')");
+    transfer('-t', 'codes');
+    await compare(['codes']);
+  });
+
+  test('JSONB accepts only the numbers that PostgreSQL can load', async () => {
+    await kalam.rows('CREATE TABLE numbers (j JSONB)');
+    for (const n of ['1e131071', '1e131072', '0.01e131073', '0e999999', '1e-16383', '-1.0e-16383', '0e9999999999']) {
+      const { error } = await pg.query(`SELECT '[${n}]'::jsonb IS NULL`);
+      const insert = kalam.rows(`INSERT INTO numbers VALUES ('[${n}]')`);
+      await (error ? assert.rejects(insert, /overflows numeric format/, n) : insert);
+    }
   });
 }
