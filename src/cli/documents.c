@@ -36,8 +36,9 @@ static enum kl_rc fail_request(const char *url, const struct kl_client_response 
 
 void kl_dump__list_documents(
     struct kl_dump *d, const struct kl_dump_partition *part, const struct kl_copy_pages *p, const json_t *row) {
-    /* Only a table with a single-column primary key can have content. */
-    for (size_t i = 0; p->keys.n == 1 && i < p->columns.n; i++) {
+    /* A path requires a single-column primary key. The server lists the documents of other tables as omitted. */
+    bool has_paths = p->keys.n == 1 && strcmp(p->keys.all[0].name, "_seq") != 0;
+    for (size_t i = 0; has_paths && i < p->columns.n; i++) {
         if (p->columns.all[i].type.id != KL_T_DOCUMENT || json_is_null(json_array_get(row, i))) {
             continue;
         }

@@ -14,7 +14,6 @@
 #define STATEMENT_BYTES ((size_t)256 << 10)
 #define SHORT_VALUE_BYTES 128
 #define SCRIPT_BYTES ((uint64_t)1 << 30)
-#define PIECES "\"default\".kalam_dump_pieces"
 
 /* ---- rows ---- */
 
@@ -56,12 +55,12 @@ static void put_head(struct kl_dump *d, const struct kl_copy_pages *p, bool over
     kl_buf_puts(&d->out, overrides ? ") OVERRIDING SYSTEM VALUE" : ")");
 }
 
-/* Writes the statements that store the text of one column in the table PIECES. */
+/* Writes the statements that store the text of one column in the scratch table. */
 static void put_pieces(struct kl_dump *d, const struct kl_dump_partition *part, size_t column, struct kl_slice text) {
     for (size_t n = 0; text.len > 0; n++) {
         struct kl_slice piece = kl_utf8_cut(text, STATEMENT_BYTES);
         const char *end = start_statement(d, part);
-        kl_buf_printf(&d->out, "INSERT INTO " PIECES " VALUES (%zu, %zu, ", column, n);
+        kl_buf_printf(&d->out, "INSERT INTO %s VALUES (%zu, %zu, ", d->pieces, column, n);
         kl_text_to_sql(piece, &d->out);
         kl_buf_printf(&d->out, ")%s", end);
         text = kl_slice_from(text, piece.len);
@@ -73,8 +72,8 @@ static void put_pieces(struct kl_dump *d, const struct kl_dump_partition *part, 
  * row can exceed its limit too. */
 static void put_long_row(
     struct kl_dump *d, const struct kl_dump_partition *part, const struct kl_copy_pages *p, const json_t *row) {
-    kl_buf_printf(&d->out, "CREATE %s TABLE " PIECES " (col INT, n INT, piece TEXT, PRIMARY KEY (col, n));\n",
-        part->user != NULL ? "USER" : "SHARED");
+    kl_buf_printf(&d->out, "CREATE %s TABLE %s (col INT, n INT, piece TEXT, PRIMARY KEY (col, n));\n",
+        part->user != NULL ? "USER" : "SHARED", d->pieces);
 
     struct kl_buf text;
     size_t n_long = 0;
@@ -86,9 +85,7 @@ static void put_long_row(
         kl_cli__cell_text(json_array_get(row, i), type, &text);
         d->out.failed |= text.failed;
         kl_buf_puts(&d->row, i > 0 ? ", " : "");
-        if (type.id == KL_T_DOCUMENT) {
-            kl_buf_puts(&d->row, "NULL"); /* a query must not supply an id; the first update assigns one */
-        } else if (text.len <= SHORT_VALUE_BYTES || d->row.len + text.len <= STATEMENT_BYTES) {
+        if (text.len <= SHORT_VALUE_BYTES || d->row.len + text.len <= STATEMENT_BYTES) {
             put_cell(&d->row, json_array_get(row, i), type);
         } else {
             put_pieces(d, part, i, kl_buf_view(&text));
@@ -102,9 +99,9 @@ static void put_long_row(
     put_head(d, p, kl_dump__flag(&d->steps, part->step, "has_generated"));
     kl_buf_printf(&d->out,
         "\nSELECT %.*s\nFROM (SELECT array_agg(whole ORDER BY col) AS texts FROM\n"
-        "  (SELECT col, string_agg(piece, '' ORDER BY n) AS whole FROM " PIECES " GROUP BY col) a) b%s",
-        KL_FMT(kl_buf_view(&d->row)), end);
-    kl_buf_puts(&d->out, "DROP TABLE " PIECES ";\n");
+        "  (SELECT col, string_agg(piece, '' ORDER BY n) AS whole FROM %s GROUP BY col) a) b%s",
+        KL_FMT(kl_buf_view(&d->row)), d->pieces, end);
+    kl_buf_printf(&d->out, "DROP TABLE %s;\n", d->pieces);
     d->out.failed |= d->row.failed;
 }
 
@@ -145,6 +142,7 @@ static enum kl_rc put_rows(
         kl_buf_putc(&d->out, ')');
     }
     kl_buf_puts(&d->out, end);
+    d->has_root_rows |= p->n_rows > 0 && part->user != NULL && part->write_as == NULL;
     return rc == KL_E_END ? kl_dump__documents(d, part, err) : rc;
 }
 
@@ -193,6 +191,11 @@ static enum kl_rc put_script(struct kl_dump *d, struct kl_err *err) {
         }
     }
 
+    if (d->has_root_rows) {
+        fputs("Warning: root's rows in USER tables go to the account that loads the dump. Load it as root, or as an "
+              "account that it does not contain.\n",
+            stderr);
+    }
     if (d->written_bytes + d->out.len > SCRIPT_BYTES) {
         fputs("Warning: kalam -f accepts at most 1 GiB. Split the dump between statements, or use a backup.\n", stderr);
     }
@@ -295,13 +298,38 @@ static enum kl_rc report_omissions(struct kl_dump *d, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Fails if a table was altered, replaced or dropped after the steps were read, because the copied rows may then be
+ * incomplete, or may not fit the dumped definition. */
+static enum kl_rc check_unchanged(struct kl_dump *d, struct kl_err *err) {
+    __attribute__((cleanup(kl_reply_deinit))) struct kl_reply now = {0};
+    KL_TRY(kl_dump__query(d->cli, "SELECT revision FROM kalam_definitions() WHERE phase = 'data'", &now, err));
+    json_auto_t *revisions = json_object();
+    size_t i;
+    json_t *step;
+    KL_DUMP_EACH_ROW(&now, i, step) {
+        json_object_set_new(revisions, kl_dump__text(&now, step, "revision"), json_true());
+    }
+
+    KL_DUMP_EACH_ROW(&d->steps, i, step) {
+        const char *revision = kl_dump__text(&d->steps, step, "revision");
+        if (revision[0] != '\0' && kl_dump__includes_step(d, step) && json_object_get(revisions, revision) == NULL) {
+            kl_autofree char *name = kl_dump__step_name(d, step);
+            kl_fail(err, KL_E_EXEC, "the definition of %s has changed during the dump", name);
+            kl_err_hint(err, "Discard the output, and run the command again.");
+            return KL_E_EXEC;
+        }
+    }
+    return KL_OK;
+}
+
 static enum kl_rc write_all(struct kl_dump *d, struct kl_err *err) {
     KL_TRY(load(d, err));
     KL_TRY(report_omissions(d, err));
     if (d->only_namespace != NULL) {
         report_references(d);
     }
-    return d->cli->options.copy.postgres ? kl_dump__postgres(d, err) : put_script(d, err);
+    KL_TRY(d->cli->options.copy.postgres ? kl_dump__postgres(d, err) : put_script(d, err));
+    return check_unchanged(d, err);
 }
 
 bool kl_cli__dump(struct kl_cli *cli, const char *space, const char *path) {
@@ -309,6 +337,7 @@ bool kl_cli__dump(struct kl_cli *cli, const char *space, const char *path) {
     struct kl_dump d = {
         .cli = cli, .only_namespace = space, .path = path != NULL ? path : "standard output", .file = stdout};
     struct kl_err err = {0};
+    snprintf(d.pieces, sizeof(d.pieces), "\"default\".kalam_dump_pieces_%08x", (unsigned)kl_random_u64());
     kl_buf_init(&d.out, (size_t)1 << 30);
     if (path != NULL) {
         d.file = fopen(path, "we");

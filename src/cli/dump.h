@@ -15,7 +15,9 @@ struct kl_dump {
     struct kl_buf documents; /* paths of the documents of the current INSERT */
     struct kl_buf row;       /* the values of the current row, as SQL */
     uint64_t written_bytes;
-    size_t n_tables;           /* number of tables and views written */
+    char pieces[64];    /* name of the scratch table for long rows; random, because a failed load leaves it behind */
+    bool has_root_rows; /* root has rows in a USER table */
+    size_t n_tables;    /* number of tables and views written */
     struct kl_reply generated; /* generated columns of the current table, in the PostgreSQL output format */
 };
 
@@ -38,7 +40,7 @@ static inline const json_t *kl_dump__result(const struct kl_reply *reply) { retu
 const char *kl_dump__text(const struct kl_reply *reply, const json_t *row, const char *column);
 /* Writes d->out to the output file and clears the buffer. Returns KL_E_IO on failure. */
 enum kl_rc kl_dump__flush(struct kl_dump *d, struct kl_err *err);
-/* Returns true if the dump includes this namespace. System namespaces are included only if requested by name. */
+/* Returns true if the dump includes this namespace. */
 bool kl_dump__includes(const struct kl_dump *d, const char *space);
 /* Returns true if the named column of a row is TRUE. */
 bool kl_dump__flag(const struct kl_reply *reply, const json_t *row, const char *column);

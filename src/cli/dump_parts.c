@@ -22,9 +22,7 @@ enum kl_rc kl_dump__flush(struct kl_dump *d, struct kl_err *err) {
 }
 
 bool kl_dump__includes(const struct kl_dump *d, const char *space) {
-    bool is_system =
-        strcmp(space, "system") == 0 || strcmp(space, "information_schema") == 0 || strcmp(space, "dba") == 0;
-    return d->only_namespace != NULL ? strcasecmp(space, d->only_namespace) == 0 : !is_system;
+    return d->only_namespace == NULL || strcasecmp(space, d->only_namespace) == 0;
 }
 
 bool kl_dump__flag(const struct kl_reply *reply, const json_t *row, const char *column) {
@@ -35,10 +33,8 @@ bool kl_dump__flag(const struct kl_reply *reply, const json_t *row, const char *
 
 bool kl_dump__includes_step(const struct kl_dump *d, const json_t *step) {
     const char *space = kl_dump__text(&d->steps, step, "namespace_id");
-    bool is_ledger = strcmp(space, "dba") == 0 && strcmp(kl_dump__text(&d->steps, step, "name"), "migrations") == 0;
     bool is_account = space[0] == '\0';
-    return is_account || kl_dump__includes(d, space) ||
-           (is_ledger && d->only_namespace == NULL && !d->cli->options.copy.postgres);
+    return is_account || kl_dump__includes(d, space);
 }
 
 bool kl_dump__step_is(const struct kl_dump *d, const json_t *step, const char *kind) {

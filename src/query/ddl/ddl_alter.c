@@ -7,6 +7,7 @@
  *
  * This way no row escapes the check, and the writers are normally paused only while a few rows are checked. */
 #include "query/ddl/ddl_groups.h"
+#include "sql/command/show_create.h"
 #include "query/ddl/ddl_internal.h"
 #include "storage/scan/tiers.h"
 #include "storage/scan/walk_rows.h"
@@ -249,6 +250,13 @@ static enum kl_rc check_new_column(struct row_check *p, struct kl_alter *a, stru
     return is_jsonb ? kl_jsonb_normalize(kl_val_slice(&a->missing), ev.steps, ev.arena, &a->missing, err) : KL_OK;
 }
 
+/* Returns true if an administrator adds a CHECK constraint of a dump, which the rows have passed on another server. */
+static bool is_unchecked(const struct kl__stmt *s) {
+    const struct kl_slice marker = KL_S(KL_SQL_ALTER_UNCHECKED);
+    return s->bound.plan->alter->op == KL_ALTER_ADD_CHECK && kl_role_is_admin(s->session.role) &&
+           kl_slice_eq(kl_slice_head(s->inner, marker.len), marker);
+}
+
 /* Selects the row check for the operation and stores it in p->check_row. An unknown column name is not an error here,
  * because the catalog reports it later. */
 static enum kl_rc choose_row_check(struct row_check *p, struct kl_err *err) {
@@ -269,6 +277,8 @@ static enum kl_rc choose_row_check(struct row_check *p, struct kl_err *err) {
         } else {
             p->check_row = NULL;
         }
+    } else if (a->op == KL_ALTER_ADD_CHECK && is_unchecked(p->ddl->stmt)) {
+        p->check_row = NULL;
     } else if (a->op == KL_ALTER_ADD_CHECK) {
         struct kl_expr *e;
         KL_TRY(kl_sql_bind_check(

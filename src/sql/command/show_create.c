@@ -88,7 +88,7 @@ static void put_index_columns(struct kl_buf *out, const struct kl_table *t, cons
     kl_buf_putc(out, ')');
 }
 
-/* Prints the table constraints: a composite or named primary key, UNIQUE constraints and CHECK constraints. */
+/* Prints the table constraints: a composite or named primary key, and UNIQUE constraints. */
 static void put_constraints(struct kl_buf *out, const struct kl_table *t) {
     if (t->n_pk > 1 || t->has_pk_name) {
         kl_buf_puts(out, ",\n  ");
@@ -109,6 +109,9 @@ static void put_constraints(struct kl_buf *out, const struct kl_table *t) {
             put_index_columns(out, t, x->cols, x->n_cols);
         }
     }
+}
+
+static void put_checks(struct kl_buf *out, const struct kl_table *t) {
     for (size_t i = 0; i < t->n_checks; i++) {
         kl_buf_puts(out, ",\n  CONSTRAINT ");
         put_name(out, t->checks[i].name);
@@ -325,7 +328,8 @@ static void put_view(struct kl_buf *out, const struct kl_table *t) {
     kl_buf_printf(out, ") AS %s", t->view_sql);
 }
 
-void kl_sql_print_relation(const struct kl_table *t, struct kl_buf *out) {
+/* Prints a table or view with its indexes and comments. */
+static void put_relation(struct kl_buf *out, const struct kl_table *t, bool with_checks) {
     if (t->type == KL_TABLE_VIEW) {
         put_view(out, t);
         put_comments(out, t);
@@ -339,11 +343,16 @@ void kl_sql_print_relation(const struct kl_table *t, struct kl_buf *out) {
         put_column(out, t, &t->cols[i]);
     }
     put_constraints(out, t);
+    if (with_checks) {
+        put_checks(out, t);
+    }
     put_options(out, t);
     put_serial_changes(out, t);
     put_indexes(out, t);
     put_comments(out, t);
 }
+
+void kl_sql_print_relation(const struct kl_table *t, struct kl_buf *out) { put_relation(out, t, false); }
 
 void kl_sql_print_rules(const struct kl_cat *cat, const struct kl_table *t, struct kl_buf *out) {
     put_privileges(out, t);
@@ -353,7 +362,7 @@ void kl_sql_print_rules(const struct kl_cat *cat, const struct kl_table *t, stru
 }
 
 void kl_sql__print_create(const struct kl_cat *cat, const struct kl_table *t, struct kl_buf *out) {
-    kl_sql_print_relation(t, out);
+    put_relation(out, t, true);
     if (t->type != KL_TABLE_VIEW) {
         kl_sql_print_rules(cat, t, out);
     }

@@ -4,7 +4,10 @@
 
 #include "catalog/routine.h"
 
-/* Appends the statements that create a table or view with its indexes and comments. */
+/* Starts an ALTER TABLE whose new CHECK constraint applies only to later writes. */
+#define KL_SQL_ALTER_UNCHECKED "ALTER /* kalam: unchecked */"
+
+/* Appends the statements that create a table or view with its indexes and comments, but without CHECK constraints. */
 void kl_sql_print_relation(const struct kl_table *t, struct kl_buf *out);
 /* Appends the statements for a table's privileges, policies, foreign keys and quotas, each preceded by a semicolon and
  * a newline. */

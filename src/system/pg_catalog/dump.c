@@ -55,9 +55,9 @@ static void put_json_literal(struct kl__dump *d, struct kl_slice json) {
     }
 }
 
-/* Adds a namespace with its options. The default namespace exists on every server. */
+/* Adds a namespace with its options. The namespaces "default" and "dba" exist on every server. */
 static void add_namespace(struct kl__dump *d, const struct kl_namespace *ns) {
-    if (strcmp(ns->name, "default") != 0) {
+    if (strcmp(ns->name, "default") != 0 && strcmp(ns->name, "dba") != 0) {
         kl_buf_puts(d->text, "CREATE NAMESPACE IF NOT EXISTS ");
         kl_name_print(ns->name, d->text);
     }
@@ -77,7 +77,7 @@ static void add_namespace(struct kl__dump *d, const struct kl_namespace *ns) {
     }
     kl__dump_add(d, ns->name, ns->name);
 
-    if (strcmp(ns->name, "default") != 0) {
+    if (strcmp(ns->name, "default") != 0 && !kl__pg_is_internal_schema(d->cat, ns)) {
         kl_buf_printf(d->text, "CREATE SCHEMA IF NOT EXISTS \"%s\"", ns->name);
         SET(d->rows, COL(postgres_definition, kl__pg_take_text(d->rows)));
     }
@@ -116,7 +116,7 @@ static void add_functions(struct kl__dump *d, const struct kl_namespace *ns) {
 static enum kl_rc each_namespace(struct kl__dump *d, void (*add)(struct kl__dump *d, const struct kl_namespace *ns)) {
     for (size_t i = 0; i < kl_cat_n_namespaces(d->cat); i++) {
         const struct kl_namespace *ns = kl_cat_namespace_at(d->cat, i);
-        if (kl_temporary_number(kl_slice_str(ns->name)) == 0) {
+        if (kl_temporary_number(kl_slice_str(ns->name)) == 0 && !kl_namespace_is_system(kl_slice_str(ns->name))) {
             add(d, ns);
         }
     }
@@ -155,6 +155,18 @@ static void add_table(struct kl__dump *d, const struct kl_table *t) {
     kl__dump_add(d, t->ns, t->name);
 }
 
+static void omit_internal_table(struct kl__dump *d, const struct kl_table *t) {
+    kl_buf_printf(d->text, "the rows and rules of table %s, which every server creates", t->qualified.ptr);
+    kl__dump_omit(d, "table", t->ns, t->name);
+}
+
+/* Adds a step of the phase "data". */
+static void add_data_step(struct kl__dump *d, const struct kl_table *t) {
+    kl__dump_add(d, t->ns, t->name);
+    kl_buf_printf(d->text, "%s %u %lld", t->qualified.ptr, t->id, (long long)t->updated_us);
+    SET(d->rows, COL(per_user, t->type == KL_TABLE_USER), COL(revision, kl__pg_take_text(d->rows)));
+}
+
 /* Adds the step in which the client copies a table's rows, and lists the data that rows do not contain. */
 static void add_rows(struct kl__dump *d, const struct kl_table *t) {
     if (!kl_table_is_stored(t)) {
@@ -169,11 +181,15 @@ static void add_rows(struct kl__dump *d, const struct kl_table *t) {
         if (c->type.id == KL_T_FILE) {
             kl_buf_printf(d->text, "the files of column %s.%s", t->qualified.ptr, c->name);
             kl__dump_omit(d, "files", t->ns, t->name);
+        } else if (c->type.id == KL_T_DOCUMENT && t->n_pk != 1) {
+            kl_buf_printf(d->text, "the documents of column %s.%s, whose table has no single-column primary key",
+                t->qualified.ptr, c->name);
+            kl__dump_omit(d, "document", t->ns, t->name);
         }
     }
 
-    kl__dump_add(d, t->ns, t->name);
-    SET(d->rows, COL(per_user, t->type == KL_TABLE_USER), COL(has_generated, has_generated),
+    add_data_step(d, t);
+    SET(d->rows, COL(has_generated, has_generated),
         COL(has_rules,
             kl_table_has_revoked(t) || t->n_policies > 0 || t->options.row_security != KL_ROW_SECURITY_UNSET));
 }
@@ -183,9 +199,8 @@ static void add_positions(struct kl__dump *d, const struct kl_table *t) {
     for (const struct kl_column *c = t->cols; kl_table_is_stored(t) && c < t->cols + t->n_cols; c++) {
         if (c->def.kind == KL_DEFAULT_SEQUENCE) {
             const char *column = kl_table_is_sequence(t) ? NULL : c->name;
-            kl__dump_add(d, t->ns, t->name);
-            SET(d->rows, COL(per_user, t->type == KL_TABLE_USER), COL(column_name, column),
-                COL(start_value, c->def.sequence.start));
+            add_data_step(d, t);
+            SET(d->rows, COL(column_name, column), COL(start_value, c->def.sequence.start));
         }
     }
 }
@@ -201,6 +216,18 @@ static void add_rules(struct kl__dump *d, const struct kl_table *t) {
     kl_buf_deinit(&sql);
 }
 
+/* Adds the CHECK constraints without validation. A row has passed them when it was written, but their result may depend
+ * on the time, the user or the session's time zone. */
+static void add_checks(struct kl__dump *d, const struct kl_table *t) {
+    for (size_t i = 0; i < t->n_checks; i++) {
+        kl__dump_name(d, KL_SQL_ALTER_UNCHECKED " TABLE ", t->ns, t->name);
+        kl_buf_puts(d->text, " ADD CONSTRAINT ");
+        kl_name_print(t->checks[i].name, d->text);
+        kl_buf_printf(d->text, " CHECK (%s)", t->checks[i].expr);
+        kl__dump_add(d, t->ns, t->name);
+    }
+}
+
 static void add_triggers(struct kl__dump *d, const struct kl_table *t) {
     for (size_t i = 0; i < t->n_triggers; i++) {
         kl_sql_print_trigger(d->cat, t, &t->triggers[i], d->text);
@@ -209,7 +236,7 @@ static void add_triggers(struct kl__dump *d, const struct kl_table *t) {
 }
 
 static bool is_table_or_sequence(const struct kl_table *t) {
-    return t->type != KL_TABLE_SYSTEM && t->type != KL_TABLE_VIEW;
+    return t->type != KL_TABLE_SYSTEM && t->type != KL_TABLE_VIEW && !kl__pg_is_internal_table(t);
 }
 
 static bool is_table(const struct kl_table *t) { return is_table_or_sequence(t) && !kl_table_is_sequence(t); }
@@ -327,5 +354,5 @@ enum kl_rc kl__pg_fill_definitions(struct kl__pg_rows *r, struct kl_err *err) {
 #define PART(kind, step)
 #define OMITTED(kind)
 #include "system/pg_catalog/objects.def"
-    return KL_OK;
+    return each_relation(&d, kl__pg_is_internal_table, omit_internal_table);
 }

@@ -13,6 +13,12 @@ struct kl__dump {
     int64_t n_rows;
 };
 
+/* ---- objects.c ---- */
+/* Returns true for the ordinary tables that the server creates itself, which no dump contains. */
+bool kl__pg_is_internal_table(const struct kl_table *t);
+/* Returns true for "system", and for "dba" unless a user has created an object there. */
+bool kl__pg_is_internal_schema(const struct kl_cat *cat, const struct kl_namespace *ns);
+
 /* ---- dump.c ---- */
 kl__pg_fill kl__pg_fill_definitions;
 /* Appends a row of the current phase and kind, and moves d->text into it. Copies the names. `ns` may be NULL. */

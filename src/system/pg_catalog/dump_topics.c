@@ -173,6 +173,10 @@ static enum kl_rc add_connector(void *ctx, const struct kl_connector *c, struct 
     kl_buf_printf(d->text, "the secrets%s and position of connector %s%s",
         strpbrk(c->address, "?#") != NULL ? ", URL query" : "", c->name,
         c->direction != KL_CONNECTOR_OUTGOING ? ", which will start at the earliest message" : "");
+    const char *host = strstr(c->address, "://"), *path = host != NULL ? strpbrk(host + strlen("://"), "/?#") : NULL;
+    if (path != NULL && strcspn(path, "?#") > 1) {
+        kl_buf_puts(d->text, " (but its definition has the path of its URL, which may be a secret)");
+    }
     kl__dump_omit(d, "connector", ns, name);
     return KL_OK;
 }

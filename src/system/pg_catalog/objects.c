@@ -10,7 +10,7 @@
  * in use, the object gets the next free one. */
 #include "catalog/sequence.h"
 #include "sql/bind/search_path.h"
-#include "system/pg_catalog/internal.h"
+#include "system/pg_catalog/dump.h"
 
 #include <xxhash.h>
 
@@ -187,19 +187,17 @@ static void add_builtin_types(struct kl__pg_catalog *c) {
     }
 }
 
-/* Returns true for the tables that the server creates itself, which pg_dump would mistake for those of a user. */
-static bool is_internal_table(const struct kl_table *t) {
+bool kl__pg_is_internal_table(const struct kl_table *t) {
     return kl_slice_eq_str(t->qualified, "dba.stats") || kl_slice_eq_str(t->qualified, "dba.notifications");
 }
 
-/* Returns true for "system", and for "dba" unless a user has created an object there. */
-static bool is_internal_schema(const struct kl_cat *cat, const struct kl_namespace *ns) {
+bool kl__pg_is_internal_schema(const struct kl_cat *cat, const struct kl_namespace *ns) {
     if (strcmp(ns->name, "dba") != 0) {
         return strcmp(ns->name, "system") == 0;
     }
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
-        if (strcmp(t->ns, ns->name) == 0 && !is_internal_table(t)) {
+        if (strcmp(t->ns, ns->name) == 0 && !kl__pg_is_internal_table(t)) {
             return false;
         }
     }
@@ -220,7 +218,7 @@ static void add_schemas(struct kl__pg_catalog *c) {
             oid = OID_SYSTEM;
         }
         if (kl_auth_sees_namespace(c->session, name) &&
-            !(c->for_dump && is_internal_schema(c->cat, kl_cat_namespace_at(c->cat, i)))) {
+            !(c->for_dump && kl__pg_is_internal_schema(c->cat, kl_cat_namespace_at(c->cat, i)))) {
             const struct kl__pg_object *o = ADD(c, SCHEMA, .oid = oid, .name = name);
             c->temporary = kl_temporary_number(kl_slice_str(name)) != 0 ? o : c->temporary;
         }
@@ -348,7 +346,7 @@ static void add_parts(struct kl__pg_catalog *c, const struct kl__pg_object *tabl
 static void add_table(struct kl__pg_catalog *c, struct kl_table *t) {
     const struct kl__pg_object *schema = schema_of(c, kl_cat_schema_name(c->cat, t->ns));
     if (schema == NULL || schema->oid == OID_INFORMATION_SCHEMA || !kl_auth_may_query(c->session, t) ||
-        (c->for_dump && is_internal_table(t))) {
+        (c->for_dump && kl__pg_is_internal_table(t))) {
         return;
     }
     if (t->type == KL_TABLE_SYSTEM) {

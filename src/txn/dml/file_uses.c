@@ -8,6 +8,7 @@
  * A user who cannot read all rows can reference only files that the user uploaded or that a visible row references.
  * Other files appear not to exist. */
 #include "storage/quota/documents.h"
+#include "sql/expr/node.h"
 #include "storage/quota/file_records.h"
 #include "storage/scan/tiers.h"
 #include "txn/dml/dml.h"
@@ -120,12 +121,27 @@ static enum kl_rc reject_document(struct kl__dml *d, const struct kl_column *c) 
     return KL_E_CONSTRAINT;
 }
 
+/* Returns true if the query of an INSERT supplies a literal or a parameter for the column, as VALUES would. */
+static bool selects_literal(const struct kl_plan *p, size_t column) {
+    const struct kl_select *select = p->write->query->select;
+    for (size_t i = 0; p->kind == KL_PLAN_INSERT && select != NULL && i < p->insert->n_targets; i++) {
+        if (p->insert->targets[i] == column && i < select->n_output && p->insert->conflict == NULL) {
+            const struct kl_expr *e = select->output[i];
+            e = e->kind == KL_EXPR_KIND_CAST ? e->args[0] : e;
+            /* CREATE TABLE AS binds NULL as a placeholder for the values of its own query. */
+            return (kl_expr__is_const(e) && !e->value.null) || e->kind == KL_EXPR_KIND_PARAM;
+        }
+    }
+    return false;
+}
+
 /* Rejects an id that comes from another table, because its content would not follow it. A query can read ids from any
  * partition or file. Other statements, such as that of a trigger, are checked against the user's and the shared
  * documents. */
 static enum kl_rc reject_copied_document(struct kl__dml *d, const struct kl_column *c, int64_t id) {
     const struct kl_bound *bound = d->cmd->bound;
-    if (bound != NULL && bound->plan->write != NULL && bound->plan->write->query != NULL) {
+    if (bound != NULL && bound->plan->write != NULL && bound->plan->write->query != NULL &&
+        !selects_literal(bound->plan, (size_t)(c - d->table->cols))) {
         return reject_document(d, c);
     }
 

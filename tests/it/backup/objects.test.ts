@@ -68,7 +68,10 @@ async function addGroupFor(cluster: Sharded, user: string): Promise<Server> {
 async function testDump(t: TestContext, name: string, from: Server, original: State, start = startSingle) {
   await t.test(name, async (t) => {
     const copy = await start(t);
-    await copyByDump(from, copy, USERS);
+    const omissions = await copyByDump(from, copy, USERS);
+    for (const kind of KINDS.filter((kind) => !DUMPED.includes(kind))) {
+      assert.match(omissions, new RegExp(kind.replaceAll('_', ' ')));
+    }
     await assertSamples(copy, original, DUMPED);
   });
 }

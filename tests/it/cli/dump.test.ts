@@ -1,12 +1,14 @@
 // Tests `kalam dump`, which writes SQL that recreates the database on another server.
 import assert from 'node:assert/strict';
-import { spawnSync } from 'node:child_process';
+import { spawn, spawnSync } from 'node:child_process';
+import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test, type TestContext } from 'node:test';
 import { copyByDump } from '../lib/copies.js';
 import { longTest } from '../lib/long.js';
 import { Server, cleanEnv, cliBinary } from '../lib/server.js';
+import { Wire } from '../lib/wire.js';
 
 function run(server: Server, ...args: string[]) {
   const r = spawnSync(cliBinary, ['-p', String(server.port), ...args], {
@@ -100,6 +102,57 @@ test('an export warns about a JSON null, which would not load', async () => {
   await server.root().all("CREATE TABLE t (j JSONB); INSERT INTO t VALUES ('null')");
   assert.match(run(server, 'export', 't', 't.json').stderr, /null will be loaded as NULL/);
   await server.stop();
+});
+
+test('row limits never truncate an export, and a user cannot disable them', async (t) => {
+  const server = await Server.start({ config: { 'limits.max_query_limit': 3, 'limits.default_query_limit': 2 } });
+  t.after(() => server.stop());
+  await server.root().all('CREATE TABLE t (id INT PRIMARY KEY); INSERT INTO t SELECT generate_series(1, 7)');
+  assert.equal(kalam(server, '-c', 'COPY t TO STDOUT').replace(/\s/g, ''), '1234567');
+  const exported = (source: string) => kalam(server, 'export', source, '-', '--format', 'csv').replace(/\s/g, '');
+  assert.equal(exported('t'), 'id1234567');
+  assert.equal(exported('SELECT id FROM t WHERE id < 4 ORDER BY id;'), 'id123');
+  assert.throws(() => exported('SELECT id FROM t'), /exceeds limits.max_query_limit/);
+
+  await server.createUser('eve');
+  const eve = await Wire.connect(server, { user: 'eve' });
+  await eve.rows("SELECT set_config('search_path', '', false); SET synchronize_seqscans = off");
+  assert.equal((await eve.rows('SELECT generate_series(1, 9) LIMIT 9')).length, 3);
+  assert.match(String(await eve.exec('COPY (SELECT generate_series(1, 3)) TO STDOUT')), /COPY 3/);
+  await assert.rejects(eve.rows('COPY (SELECT generate_series(1, 4)) TO STDOUT'), /exceeds limits.max_query_limit/);
+  eve.close();
+});
+
+test('a concurrent change fails a dump instead of omitting or duplicating rows', async (t) => {
+  const server = await Server.start({ config: { 'limits.max_result_bytes': 500_000 } });
+  t.after(() => server.stop());
+  await server.root().all(`CREATE TABLE a (id INT, body TEXT); CREATE TYPE mood AS ENUM ('low');
+    INSERT INTO a SELECT g, repeat('x', 10000) FROM generate_series(1, 300) g; CREATE USER TABLE z (m mood)`);
+
+  // Runs the statement while a full pipe blocks the dump inside the first table.
+  async function dumpDuring(sql: string) {
+    const child = spawn(cliBinary, ['-p', String(server.port), 'dump'], { env: cleanEnv(server.dir) });
+    const [errors, exit] = [child.stderr.toArray(), once(child, 'close')];
+    let script = '';
+    let hasRun = false;
+    for await (const chunk of child.stdout) {
+      script += chunk;
+      if (!hasRun && script.includes('xxx')) {
+        hasRun = true;
+        await server.root().all(sql);
+      }
+    }
+    return (await exit)[0] === 0 ? `${script.match(/^\(\d+, /gm)!.length} rows` : (await errors).join('');
+  }
+  assert.equal(await dumpDuring("UPDATE a SET body = 'y' WHERE id = 1; CREATE USER 'late'"), '300 rows');
+  assert.match(await dumpDuring("UPDATE a SET body = 'y' WHERE id = 300"), /changed while it was being read/);
+  for (const sql of [
+    'CREATE POLICY p ON z AS RESTRICTIVE USING (false)',
+    "ALTER TYPE mood RENAME VALUE 'low' TO 'sad'",
+    'ALTER TABLE z RENAME TO y; CREATE USER TABLE z (m mood)',
+  ]) {
+    assert.match(await dumpDuring(sql), /"z" has changed during the dump/, sql);
+  }
 });
 
 // Copies rows that have the given [type, expression] pairs, in a SHARED table and in USER tables.
@@ -256,6 +309,13 @@ describe('a loaded dump', () => {
     ]) {
       await eve.all(sql);
     }
+    await root.all(`CREATE TABLE dba.mine (id INT); INSERT INTO dba.mine VALUES (1);
+      CREATE TABLE n.signed (author TEXT CHECK (author = current_user)); CREATE POLICY open ON n.signed USING (true);
+      CREATE USER TABLE n.full (id SERIAL); INSERT INTO n.full VALUES (0);
+      CREATE TABLE n.long (id INT PRIMARY KEY, d DOCUMENT, p TEXT); INSERT INTO n.long VALUES (1, '${2n ** 62n}', NULL);
+      UPDATE n.long SET p = repeat('x', 600000) WHERE id = 1`);
+    await eve.all("INSERT INTO n.signed VALUES ('eve'); INSERT INTO n.full VALUES (DEFAULT), (DEFAULT), (DEFAULT)");
+    await root.ok('ALTER SEQUENCE n.full_id_seq MAXVALUE 2');
     await root.all(`DROP NAMESPACE gone; ALTER USER eve SET STORAGE LIMIT '1 kB';
       CREATE POLICY some_rows ON n.hidden AS RESTRICTIVE USING (id = 1); REVOKE ALL ON n.keyless FROM authenticated;
       CREATE CONNECTOR n.z FROM TABLE n.t TO WEBHOOK 'https://a.example/x?token=hush'
@@ -275,6 +335,20 @@ describe('a loaded dump', () => {
   test('has views that read newer views by unqualified names', () => same('SELECT * FROM n.v1', 1));
 
   test('has views that read views through functions', () => same('SELECT * FROM n.a', 1));
+
+  test('has the tables in the namespace dba', () => same('SELECT id FROM dba.mine', 1));
+
+  test('has the document id of a long row', () => same('SELECT id FROM n.long WHERE d IS NOT NULL', 1));
+
+  test('has a check that depends on the session, and the rows that have passed it', async () => {
+    await same('SELECT author FROM n.signed', 1);
+    await same('SHOW CREATE TABLE n.signed', 1);
+    assert.match((await two.root().fail("INSERT INTO n.signed VALUES ('eve')")).message, /check constraint/);
+  });
+
+  test('has an exhausted sequence for a position beyond the maximum', async () => {
+    assert.match((await two.root().fail("EXECUTE AS USER 'eve' (SELECT nextval('n.full_id_seq'))")).message, /maximum/);
+  });
 
   test('has the options of namespaces and topics', async () => {
     await same("SELECT options FROM system.namespaces WHERE name = 'n'", 1);
@@ -309,7 +383,8 @@ describe('a loaded dump', () => {
     assert.doesNotMatch(script, /hush|whsec_/);
   });
 
-  test('lacks only what the command has listed', () => {
+  test('comes with a list of omissions and warnings', () => {
+    assert.match(omitted, /path of its URL.*table dba\.notifications.*Load it as root/s);
     assert.match(omitted, /passwords.*dropped users.*files of column n\.t\.f.*topic n\.alerts.*URL query.* n\.z/s);
     assert.match(omitted, /connector n\.b, which will start at the earliest message/);
   });

@@ -10,14 +10,18 @@ import { PASSWORD } from './wire.js';
 const kalam = (server: Server, ...args: string[]) =>
   promisify(execFile)(cliBinary, ['-p', String(server.port), ...args], { cwd: server.dir, env: cleanEnv(server.dir) });
 
-/** Loads a dump of `from` into the empty server `to`, and gives `users` the default password there. */
-export async function copyByDump(from: Server, to: Server, users: string[]): Promise<void> {
+/**
+ * Loads a dump of `from` into the empty server `to`, and gives `users` the default password there. Returns the list of
+ * the dump's omissions.
+ */
+export async function copyByDump(from: Server, to: Server, users: string[]): Promise<string> {
   const script = join(from.dir, 'all.sql');
-  await kalam(from, 'dump', '-o', script);
+  const { stderr } = await kalam(from, 'dump', '-o', script);
   await kalam(to, '-f', script);
   for (const user of users) {
     await to.root().ok(`ALTER USER '${user}' SET PASSWORD '${PASSWORD}'`);
   }
+  return stderr;
 }
 
 async function runJob(server: Server, sql: string): Promise<void> {

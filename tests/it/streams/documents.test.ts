@@ -75,6 +75,7 @@ test('a statement that would copy a row without its document fails', async () =>
   await fails(`WITH moved AS (DELETE FROM moving.pages WHERE id = 1 RETURNING id, content)
     INSERT INTO moving.archive SELECT * FROM moved`);
   await fails(`INSERT INTO d.team VALUES (9, 'ada', NULL, '${id}')`);
+  await fails(`INSERT INTO moving.archive SELECT g, '${id}' FROM generate_series(1, 1) g`);
   await fails(`BEGIN; INSERT INTO moving.archive VALUES (1, '${id}'); COMMIT`);
   await root('CREATE TRIGGER keep AFTER DELETE ON moving.pages FOR EACH ROW EXECUTE FUNCTION moving.keep()');
   await fails('DELETE FROM moving.pages WHERE id = 1');
@@ -82,6 +83,8 @@ test('a statement that would copy a row without its document fails', async () =>
   await root(`CREATE TABLE moving.loaded (id INT PRIMARY KEY, content DOCUMENT);
     INSERT INTO moving.loaded VALUES (1, '${id}')`);
   await assert.rejects(root('CREATE TABLE moving.copied AS SELECT id, content FROM moving.loaded'), /another document/);
+  const union = `SELECT 1, '${2n ** 62n}'::DOCUMENT UNION ALL SELECT 2, content FROM moving.loaded`;
+  await assert.rejects(root(`INSERT INTO moving.archive ${union}`), /another document/);
 
   await ada.ok('INSERT INTO moving.archive SELECT id, content FROM moving.pages WHERE id = 2');
   assert.deepEqual(await open(ada, 'moving.pages').read(), ['novel']);
