@@ -60,7 +60,7 @@ function pgbench(pg: Postgres, script: string): number {
   return 1000 * Number(/latency average = ([\d.]+) ms/.exec(text)![1]);
 }
 
-/** Compares the CPU time per search of 20,000 rows with a GIN expression index. Both servers are durable and use TCP. */
+/** Compares the CPU time per search of 20,000 rows with a GIN expression index. Both servers use TCP and fsync. */
 async function compareCpu(): Promise<void> {
   const [server, { peer, port }] = await Promise.all([Server.start(), startPeer()]);
   await server.createUser('postgres', 'dba');

@@ -79,7 +79,8 @@ test('the plan cache keeps the literals that select an index', async () => {
   assert.match(await analyze(otherLanguage), /Access: rows by _seq/);
 
   for (const sql of [
-    `SELECT id FROM x.t WHERE to_tsvector('english'::regconfig, coalesce(title, '') || ' ' || body) @@ to_tsquery('tag7')`,
+    `SELECT id FROM x.t WHERE to_tsvector('english'::regconfig, coalesce(title, '') || ' ' || body)
+      @@ to_tsquery('tag7')`,
     `SELECT id FROM x.t WHERE concat_ws(' ', title, body) @@ 'tag7'`,
     `SELECT t.id FROM x.log l LEFT JOIN x.t ON t.body @@ 'tag7' AND t.n > l.id`,
     'SELECT id FROM x.t WHERE coalesce(n, 0) = 7',
