@@ -37,6 +37,7 @@ const sections: [string, string, string[]][] = [
       'group-chat',
       'documents',
       'encrypted-columns',
+      'react-native',
       'pagination',
       'files',
       'arrays',

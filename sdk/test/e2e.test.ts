@@ -234,7 +234,7 @@ declare function stored(): Promise<string>;
 
 const PAGE = `
   import { Auth, createClient } from '@kalamdb/client';
-  import { settled } from '@kalamdb/client/database';
+  import { settled } from '@kalamdb/client/indexed_db';
   import { createQueue } from '@kalamdb/client/offline';
   import { createKeys } from '@kalamdb/e2e';
   const [url, token] = location.hash.slice(1).split(',');

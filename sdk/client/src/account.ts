@@ -4,22 +4,10 @@
 // storage, so the session is read again whenever a token is needed: another tab may have used the refresh token or
 // logged out. The core only sees the account as an `authProvider`.
 import { timeLeft, type AuthCredentials } from './auth.js';
-import type { Core } from './core.js';
+import type { Core, CoreOptions } from './core.js';
 import { KalamError, notify } from './errors.js';
 import { post, type PostOptions } from './http.js';
 import type { LoginResponse, SignupResponse, User } from './messages.js';
-
-export interface AccountOptions {
-  /**
-   * Storage for the session of a client that has no credentials. The default in a browser is `localStorage`. With null,
-   * the session is held in memory only.
-   */
-  storage?: {
-    getItem(key: string): string | null;
-    setItem(key: string, value: string): void;
-    removeItem(key: string): void;
-  } | null;
-}
 
 /**
  * Account methods. They require a client that was created without `auth` and `authProvider`, and otherwise throw a
@@ -82,12 +70,12 @@ function attempt<T>(work: () => T): T | undefined {
   }
 }
 
-export function createAccount(
-  { servers, tokens, live, device, keys, request }: Core,
-  options: AccountOptions,
-): Account {
+export function createAccount({ servers, tokens, live, device, keys, request }: Core, options: CoreOptions): Account {
   let { storage = globalThis.document && attempt(() => localStorage) } = options;
   const key = `kalamdb ${servers.name}`;
+  if (attempt(() => storage instanceof Promise || 'then' in Object(storage!.getItem(key)))) {
+    throw new TypeError('`storage` is asynchronous: pass `await openAsyncStorage(AsyncStorage)`');
+  }
   const listeners = new Set<(user: User | null) => void>();
   const load = () => attempt(() => JSON.parse(storage!.getItem(key)!) as LoginResponse | null) ?? null;
   const postAuth = <T = LoginResponse>(route: string, body?: object, more?: PostOptions) =>
@@ -218,9 +206,10 @@ export function createAccount(
         if (current()) {
           // This request removes the session if the server rejects it. After any other failure the session remains,
           // because it is the only access to an anonymous account. The timeout lets an offline application start.
-          await request('/v1/api/sql', { sql: 'SELECT 1' }, { signal: AbortSignal.timeout(3000) }).catch(
-            () => undefined,
-          );
+          const timeout = new AbortController(); // React Native lacks AbortSignal.timeout
+          const timer = setTimeout(() => timeout.abort(), 3000);
+          await request('/v1/api/sql', { sql: 'SELECT 1' }, { signal: timeout.signal }).catch(() => undefined);
+          clearTimeout(timer);
         }
         return (
           current() ??

@@ -70,7 +70,9 @@ export async function resolveAuthProviderWithRetry(
 export function claims(token: string): { sub?: string; exp?: number } {
   try {
     const bytes = atob(token.split('.')[1]!.replace(/-/g, '+').replace(/_/g, '/'));
-    return JSON.parse(new TextDecoder().decode(Uint8Array.from(bytes, (c) => c.charCodeAt(0)))) as object;
+    // React Native lacks TextDecoder, so the UTF-8 is decoded by way of percent-encoding.
+    const escaped = bytes.replace(/[%\x80-\xff]/g, (c) => `%${c.charCodeAt(0).toString(16)}`);
+    return JSON.parse(decodeURIComponent(escaped)) as object;
   } catch {
     return {};
   }

@@ -1,6 +1,6 @@
 // `createClient`: combines all groups of methods into one client, on top of a shared core.
 import { createWatches, type WatchCalls } from './watch.js'; // first, for a smaller compressed bundle
-import { createAccount, withoutAccount, type Account, type AccountCalls, type AccountOptions } from './account.js';
+import { createAccount, withoutAccount, type Account, type AccountCalls } from './account.js';
 import { createLiveCalls, type LiveCalls } from './callbacks.js';
 import { createOlderLiveCalls, type OlderLiveCalls } from './compat/subscribe.js';
 import { core, createCore, type Core } from './core.js';
@@ -11,7 +11,7 @@ import type { AnyTables, Tables } from './schema.js';
 import { createSessionCalls, type SessionCalls, type SessionOptions } from './session.js';
 import type { PlainOptions } from './values/plain.js';
 
-export interface ClientOptions extends SessionOptions, AccountOptions, PlainOptions {}
+export interface ClientOptions extends SessionOptions, PlainOptions {}
 
 /** Ends a subscription. */
 export type Unsubscribe = () => Promise<void>;

@@ -15,6 +15,7 @@ import type { AttachedQueue, WriteQueue } from './offline.js';
 import { createServers, type Servers } from './servers.js';
 import type { SocketOptions } from './socket.js';
 import { tableParts } from './statements.js';
+import type { DeviceStorage } from './storage.js';
 import { createConnection, type Connection } from './subscriptions.js';
 import { rowRequest } from './writes.js';
 
@@ -62,6 +63,11 @@ export interface CoreOptions extends SocketOptions {
    * An offline queue from `createQueue()` in `@kalamdb/client/offline`. It stores writes until the server is reachable.
    */
   queue?: WriteQueue;
+  /**
+   * Storage for the queue, and for the session of a client that has no credentials. A browser uses IndexedDB and
+   * `localStorage` by default. With null, the session is held in memory only.
+   */
+  storage?: DeviceStorage | null;
   /** The result of `createKeys()` in `@kalamdb/e2e`, which encrypts and decrypts columns on this device. */
   keys?: KeyProvider;
 }
@@ -166,7 +172,7 @@ export function createCore(options: CoreOptions, account?: Credentials): Core {
     reload: (id) => live.reload(id),
   });
   const live = createConnection(servers, options, tokens, keys?.socket);
-  const device = options.queue?.attach({ servers, namespace, tokens, run, keys });
+  const device = options.queue?.attach({ servers, namespace, tokens, run, keys, storage: options.storage });
   const runQueued = device?.run ?? run;
   return {
     servers,

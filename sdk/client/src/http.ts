@@ -103,8 +103,11 @@ export const toParams = (params: readonly unknown[]): Promise<unknown[]> =>
       if (value === undefined) {
         throw new KalamError('INVALID_INPUT', `parameter $${i + 1} is undefined; use null for NULL`);
       }
-      if ([Blob, ArrayBuffer, DataView, Uint8Array].some((type) => value instanceof type)) {
-        return { type: 'Buffer', data: new Uint8Array(await new Blob([value as Blob]).arrayBuffer()) };
+      // React Native's Blob can neither be created from bytes nor return them.
+      const binary = value instanceof Blob ? await new Response(value).arrayBuffer() : value;
+      const view = binary instanceof ArrayBuffer ? new Uint8Array(binary) : binary;
+      if (view instanceof DataView || view instanceof Uint8Array) {
+        return { type: 'Buffer', data: new Uint8Array(view.buffer, view.byteOffset, view.byteLength).slice() };
       }
       // NaN and the infinities are sent as strings, which is how the server writes them.
       return typeof value === 'number' && !isFinite(value) ? String(value) : value;

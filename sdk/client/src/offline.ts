@@ -1,7 +1,7 @@
 // `@kalamdb/client/offline`: a write queue that survives lost connections and page reloads, and a cache of the last
 // rows of watches.
 //
-// A write is stored in IndexedDB before the page displays it (outbox.ts), and writes are sent in order (sender.ts). A
+// A write is stored on the device before the page displays it (outbox.ts), and writes are sent in order (sender.ts). A
 // write that the server rejects is retained until the application retries or discards it. A write is only ever sent or
 // shown as the user who made it. Passwords and tokens are not stored.
 import type { Core } from './core.js';
@@ -11,8 +11,11 @@ import { aborted, encode, newKey, withParams, type RequestOptions } from './http
 import type { SqlRequest, SqlResponse } from './messages.js';
 import { createOutbox, packed, tablesOf, unpacked, type Outbox, type Stored } from './outbox.js';
 import { createSender, MAX_QUEUED } from './sender.js';
+import type { DeviceStorage } from './storage.js';
 import type { Device } from './store.js';
 import { createWrites, rowRequest, type RowWrite } from './writes.js';
+
+export { openAsyncStorage, type AsyncItems } from './async_storage.js';
 
 /** A write that is waiting in the queue, or that the server has rejected. */
 export interface QueuedWrite {
@@ -58,7 +61,7 @@ export interface WriteQueue {
   /** Removes a write from the queue. If its promise is still pending, it rejects with the code `DISCARDED`. */
   discard(write: QueuedWrite): Promise<void>;
   /** Connects the queue to a client. Only `createClient` calls this. */
-  attach(core: Pick<Core, 'servers' | 'namespace' | 'tokens' | 'run' | 'keys'>): AttachedQueue | undefined;
+  attach(core: Host): AttachedQueue;
 }
 
 export interface AttachedQueue extends Device {
@@ -93,7 +96,7 @@ async function toStored(
   };
 }
 
-type Host = Parameters<WriteQueue['attach']>[0];
+type Host = Pick<Core, 'servers' | 'namespace' | 'tokens' | 'run' | 'keys'> & { storage?: DeviceStorage | null };
 type Attached = AttachedQueue & Pick<WriteQueue, 'retry' | 'discard'>;
 
 function attachQueue(
@@ -103,7 +106,7 @@ function attachQueue(
 ): Attached {
   const { servers, namespace, tokens, run } = core;
   const name = `kalamdb ${servers.name}`;
-  const database = createDatabase(name);
+  const database = createDatabase(name, core.storage);
   const writes = createWrites(namespace);
   const outbox = createOutbox(name, tokens, database, writes, changed);
   const { callers, uid } = outbox;
@@ -256,7 +259,7 @@ function attachQueue(
  *
  * Every INSERT, UPDATE and DELETE of that client then resolves when the server has committed it, however long that
  * takes. A write fails with `QUEUE_FULL` if 1,000 are already waiting, and with `NOT_STORED` if it can be neither
- * stored nor sent.
+ * stored nor sent. `createClient` throws a `TypeError` if there is neither IndexedDB nor a `storage` with a database.
  */
 export function createQueue(options: QueueOptions = {}): WriteQueue {
   const listeners = new Set<() => void>();
@@ -288,7 +291,6 @@ export function createQueue(options: QueueOptions = {}): WriteQueue {
     },
     retry: async (...call) => attached?.retry(...call),
     discard: async (write) => attached?.discard(write),
-    // Without IndexedDB, such as in Node, the client works without a queue.
-    attach: (core) => (attached = typeof indexedDB === 'undefined' ? undefined : attachQueue(core, options, changed)),
+    attach: (core) => (attached = attachQueue(core, options, changed)),
   };
 }

@@ -1,15 +1,16 @@
 // The writes on this device that are waiting for the server or were rejected. All tabs see the same writes, because
-// every change is stored in IndexedDB and then announced to this tab and the others.
+// every change is stored on the device and then announced to this tab and the others.
 import type { Tokens } from './auth.js';
-import { settled, type Database } from './database.js';
+import type { Database } from './database.js';
 import { KalamError } from './errors.js';
 import type { SqlRequest, SqlResponse } from './messages.js';
 import type { QueuedWrite } from './offline.js';
+import type { RecordKey, Records } from './storage.js';
 import { writtenRow, type Writes } from './writes.js';
 
 export interface Stored extends QueuedWrite {
-  /** The auto-incremented key in the object store, which determines the order of the writes. */
-  id?: IDBValidKey;
+  /** The generated key of the record, which determines the order of the writes. */
+  id?: RecordKey;
   error?: KalamError;
   claimedBy?: string;
   claimedUntil?: number;
@@ -18,8 +19,8 @@ export interface Stored extends QueuedWrite {
 /** A change to one write in the outbox. If `write` is absent, the write was removed. */
 export interface Update {
   key: string;
-  /** The IndexedDB key of a removed write, in case this tab has not loaded that write. */
-  id?: IDBValidKey;
+  /** The record key of a removed write, in case this tab has not loaded that write. */
+  id?: RecordKey;
   write?: Stored;
   answer?: SqlResponse;
   error?: KalamError;
@@ -50,12 +51,12 @@ export interface Outbox {
   uid(): Promise<string>;
   /** Loads the writes and metadata that earlier pages have stored. */
   load(): Promise<void>;
-  change(updates: readonly Update[], durability?: IDBTransactionDurability): Promise<void>;
+  change(updates: readonly Update[], durability?: 'strict'): Promise<void>;
   /** Announces changes that are already stored to this tab and the others. */
   emit(updates: readonly Update[]): void;
 }
 
-/** Converts an error to a plain object, because IndexedDB and messages between tabs do not preserve its class. */
+/** Converts an error to a plain object, because storage and messages between tabs do not preserve its class. */
 export const packed = ({ code, message, ...more }: KalamError) => ({ ...more, code, message }) as KalamError;
 export const unpacked = (error: KalamError) => new KalamError(error.code, error.message, error);
 
@@ -75,6 +76,12 @@ const WRITES = new RegExp(
 export const tablesOf = ({ sql = '', statements = [{ sql }] }: SqlRequest) =>
   statements.map((one) => WRITES.exec(one.sql.replace(IGNORED, (_, name?: string) => name ?? ' '))?.[1] ?? '');
 
+/** Reads an existing write, whose date the storage may have converted to a string. */
+export async function readWrite(records: Records, id: RecordKey): Promise<Stored> {
+  const write = (await records.get(id)) as Stored;
+  return { ...write, id, createdAt: new Date(write.createdAt) };
+}
+
 /** Creates the outbox. `changed` is called with it after every change. */
 export function createOutbox(
   name: string,
@@ -85,7 +92,7 @@ export function createOutbox(
 ): Outbox {
   const known = new Map<string, Stored>();
   const callers = new Map<string, Caller>();
-  const channel = typeof BroadcastChannel === 'function' ? new BroadcastChannel(name) : undefined;
+  const channel = database.isShared && typeof BroadcastChannel === 'function' ? new BroadcastChannel(name) : undefined;
   (channel as { unref?(): void } | undefined)?.unref?.();
   const isWaiting = (write?: Stored) => write && !write.error && write.user === outbox.user;
 
@@ -143,10 +150,10 @@ export function createOutbox(
     },
 
     async load() {
-      const [found, ids] = await database.change('writes', (all) =>
-        Promise.all([settled(all.getAll() as IDBRequest<Stored[]>), settled(all.getAllKeys())]),
+      const found = await database.change('writes', async (all) =>
+        Promise.all((await all.keys()).map((id) => readWrite(all, id))),
       );
-      found.forEach((write, i) => known.has(write.key) || known.set(write.key, { ...write, id: ids[i] }));
+      found.forEach((write) => known.has(write.key) || known.set(write.key, write));
       outbox.user ??= (await database.read('user')) as string | undefined;
       outbox.streams = ((await database.read('streams')) as string[] | undefined) ?? [];
       if (known.size > 0) {
@@ -160,11 +167,12 @@ export function createOutbox(
         'writes',
         (all) =>
           Promise.all(
-            updates.map(({ key, write, id = write?.id ?? known.get(key)?.id }) => {
-              if (write) {
-                return settled(id ? all.put(write, id) : all.add(write));
+            updates.map(async ({ key, write, id = write?.id ?? known.get(key)?.id }) => {
+              if (!id) {
+                return write && all.add(write);
               }
-              return id && settled(all.delete(id));
+              await (write ? all.put(id, write) : all.delete(id));
+              return id;
             }),
           ),
         durability,

@@ -3,12 +3,12 @@
 // that tab closes, the claim expires and another tab continues.
 import { claims } from './auth.js';
 import type { Core } from './core.js';
-import { settled, type Database } from './database.js';
+import type { Database } from './database.js';
 import { KalamError, notify } from './errors.js';
 import { isKeyless, newKey, pause, post } from './http.js';
 import type { Row, SqlResponse } from './messages.js';
 import type { QueueOptions } from './offline.js';
-import { packed, tablesOf, type Outbox, type Stored } from './outbox.js';
+import { packed, readWrite, tablesOf, type Outbox, type Stored } from './outbox.js';
 import { keysOf } from './rows.js';
 import { rowRequest, writtenRow, type RowWrite } from './writes.js';
 
@@ -110,14 +110,15 @@ export function createSender(
     const token = await tokens.current();
     const owner = claims(token).sub ?? '';
     return database.change('writes', async (all) => {
-      const cursor = all.openCursor();
-      for (let found = await settled(cursor); found; found.continue(), found = await settled(cursor)) {
-        const write = { ...(found.value as Stored), id: found.primaryKey };
+      for (const id of await all.keys()) {
+        const write = await readWrite(all, id);
         if (write.user === owner && !write.error) {
           if (write.claimedBy !== me && write.claimedUntil! > Date.now()) {
             return 'busy';
           }
-          await settled(found.update({ ...write, claimedBy: me, claimedUntil: Date.now() + CLAIM_MS }));
+          if (database.isShared) {
+            await all.put(id, { ...write, claimedBy: me, claimedUntil: Date.now() + CLAIM_MS });
+          }
           return { write, token };
         }
       }
@@ -135,7 +136,7 @@ export function createSender(
   async function sendUnqueued({ key, id, request, createdAt }: Stored): Promise<void> {
     outbox.streams = [...new Set([...outbox.streams, ...tablesOf(request)])];
     database.write('streams', outbox.streams).catch(() => undefined);
-    await database.change('writes', (all) => settled(all.delete(id!)));
+    await database.change('writes', (all) => all.delete(id!));
     const isLate = !callers.has(key) || Date.now() - createdAt.getTime() > CLAIM_MS;
     const sending = isLate
       ? Promise.reject(new KalamError('DROPPED', 'the queued write to a STREAM table expired before it could be sent'))

@@ -87,7 +87,15 @@ export function createWatches<S extends Tables<S> = AnyTables>(
 ): WatchCalls<S> {
   const writes = source.device?.writes ?? createWrites(source.namespace);
   const stores = new Map<string, WeakRef<Watch<never>>>();
-  const unused = new FinalizationRegistry((key: string) => stores.get(key)?.deref() ?? stores.delete(key));
+  let sweepSize = 0;
+
+  /** Removes the entries of collected stores whenever the map has doubled. React Native lacks FinalizationRegistry. */
+  function sweep(): void {
+    if (stores.size > sweepSize) {
+      stores.forEach((held, key) => held.deref() ?? stores.delete(key));
+      sweepSize = 2 * stores.size;
+    }
+  }
 
   // After the user changes, a watch with an active subscription resets itself and is already loading. Watches that have
   // stopped or failed do not, so they are refetched here.
@@ -111,7 +119,7 @@ export function createWatches<S extends Tables<S> = AnyTables>(
       if (!store) {
         store = createWatch<T>(source, writes, spec, initial);
         stores.set(key, new WeakRef(store as Watch<never>));
-        unused.register(store, key);
+        sweep();
       }
       return store;
     }) as WatchCalls<S>['watch'],
