@@ -236,11 +236,36 @@ test('the text is sent again after a network error, and never to an encrypted co
 test('saving resumes when an oversized paste is deleted', async () => {
   const editor = open(0);
   const history = new Y.UndoManager(editor.doc.getText());
-  await assert.rejects(type(editor, 'x'.repeat(4_300_000)), { status: 413 });
-  editor.doc.getText().delete(0, 4_300_000);
+  editor.doc.getText().insertEmbed(0, { image: 'x'.repeat(4_300_000) });
+  await assert.rejects(editor.synced(), { status: 413 });
+  editor.doc.getText().delete(0, 1);
   await type(editor, 'small');
   assert.equal(await storedText(), 'small');
   history.destroy();
+});
+
+test('edits from before a reload are saved even if they exceed the limit of an update together', async () => {
+  const doc = new Y.Doc();
+  for (let i = 0; i < 5; i++) {
+    doc.getArray('pictures').push([String(i).repeat(900_000)]);
+  }
+  doc.clientID++;
+  doc.getText().insert(0, `ab${'😀'.repeat(1_100_001)}`);
+  doc.getText().delete(0, 2);
+  await open(0, doc).synced();
+  const reader = open(1);
+  await reader.synced();
+  assert.ok(textOf(reader) === doc.getText().toString());
+  assert.ok(reader.doc.getArray('pictures').toArray().join() === doc.getArray('pictures').toArray().join());
+});
+
+test('an update is split if the server or a proxy has a lower limit', async (t) => {
+  const send = fetch;
+  t.mock.method(globalThis, 'fetch', async (url: string, init: RequestInit) =>
+    (init.body as Blob)?.size > 30_000 ? new Response('', { status: 413 }) : send(url, init),
+  );
+  await type(open(0), 'x'.repeat(100_000));
+  assert.equal((await storedText()).length, 100_000);
 });
 
 test('documents with the same key have separate cursors', async () => {

@@ -7,6 +7,7 @@ import { core, KalamError, type Client } from '@kalamdb/client';
 import { Awareness } from 'y-protocols/awareness';
 import * as Y from 'yjs';
 import { sharePresence } from './presence.js';
+import { split } from './split.js';
 import { DocumentStream, type DocumentTarget, type Page } from './stream.js';
 
 export type { DocumentTarget };
@@ -33,6 +34,9 @@ const TEXT_DELAY_MS = 2000;
 const COMPACT_MIN_BYTES = 8192;
 const MERGED_UPDATES_MAX = 64;
 const MERGED_BYTES_MAX = 16_384;
+/** The server's default limit for an update. If it rejects a smaller one, that is split too, down to the minimum. */
+const UPDATE_BYTES_MAX = 4 << 20;
+const SPLIT_BYTES_MIN = 16_384;
 
 const deleted = () => new KalamError('NOT_FOUND', 'the document was deleted');
 const backoffMs = (failures: number) => Math.min(100 * 2 ** failures, 4000) * (0.5 + Math.random());
@@ -237,10 +241,8 @@ export class KalamProvider {
     this.writeError = undefined;
     for (let failures = 0; this.unsent.length > 0 && this.state.status === 'live' && !this.writeError; ) {
       await this.pause(failures > 0 ? backoffMs(failures) : BATCH_MS);
-      const batch = [...this.unsent];
       try {
-        await this.stream.append(merge(this.doc, batch));
-        this.unsent.splice(0, batch.length);
+        await this.sendBatch();
         failures = 0;
         this.scheduleText();
         this.setState({ error: undefined });
@@ -256,6 +258,31 @@ export class KalamProvider {
       }
     }
     this.isSending = false;
+  }
+
+  /** Sends the updates that are unsent now, in one request if they fit. */
+  private async sendBatch(): Promise<void> {
+    let count = this.unsent.length;
+    const parts = [merge(this.doc, [...this.unsent])];
+    for (let part = parts.shift(); part; part = parts.shift()) {
+      let halves = part.length > UPDATE_BYTES_MAX && split(part);
+      try {
+        await (halves || this.stream.append(part));
+      } catch (error) {
+        halves = (error as KalamError).status === 413 && part.length > SPLIT_BYTES_MIN && split(part);
+        if (!halves) {
+          throw error;
+        }
+      }
+
+      if (halves) {
+        parts.unshift(...halves);
+      } else {
+        // Record the progress, so that this part is not stored again after a later failure.
+        this.unsent.splice(0, count, ...parts);
+        count = parts.length;
+      }
+    }
   }
 
   private scheduleText(): void {
