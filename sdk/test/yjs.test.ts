@@ -226,7 +226,10 @@ test('the text is sent again after a network error, and never to an encrypted co
   const text = { column: 'plain', value: () => 'copy' };
   await type(open(0, new Y.Doc(), { text }), 'a');
   const copy = () => server.root().rows(`SELECT plain FROM app.docs WHERE id = '${key}'`);
-  await eventually(async () => assert.deepEqual(await copy(), [['copy']]), 30_000);
+  assert.deepEqual(await copy(), [['copy']], 'synced() waits for the text');
+  text.value = () => 'later';
+  providers[0].doc.getText().insert(0, 'b');
+  await eventually(async () => assert.deepEqual(await copy(), [['later']]), 30_000);
 
   const client = createClient({ url: server.url, keys: createKeys({ 'app.docs': { columns: ['Plain'] } }) });
   const target = { table: 'app.docs', column: 'content', key };

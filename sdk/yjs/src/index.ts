@@ -96,6 +96,10 @@ export class KalamProvider {
   /** True if this client has edited since its last snapshot. Clients that only read never compact. */
   private hasEdited = false;
   private textTimer?: ReturnType<typeof setTimeout>;
+  private textWrite?: Promise<void>;
+  /** The readable copy is outdated while it includes fewer batches than were sent. */
+  private batchesSent = 0;
+  private batchesInText = 0;
   private stopPresence?: () => void;
 
   constructor(
@@ -123,8 +127,23 @@ export class KalamProvider {
     return () => void this.listeners.delete(listener);
   };
 
-  /** Resolves when the document is loaded and the server has all local edits. Rejects if the server rejects either. */
-  synced(): Promise<void> {
+  /**
+   * Resolves when the document is loaded, and the server has all local edits and their readable copy. Rejects if the
+   * server rejects the read or an edit.
+   */
+  async synced(): Promise<void> {
+    await this.acknowledged();
+    const { batchesSent } = this;
+    for (let attempts = 0; this.options.text && this.batchesInText < batchesSent; attempts++) {
+      if (attempts > 0) {
+        await this.pause(backoffMs(attempts));
+        await this.acknowledged();
+      }
+      await this.writeText();
+    }
+  }
+
+  private acknowledged(): Promise<void> {
     void this.sendUpdates();
     return new Promise((resolve, reject) => {
       const check = ({ status, unsent, error }: ProviderState) => {
@@ -243,6 +262,7 @@ export class KalamProvider {
       await this.pause(failures > 0 ? backoffMs(failures) : BATCH_MS);
       try {
         await this.sendBatch();
+        this.batchesSent++;
         failures = 0;
         this.scheduleText();
         this.setState({ error: undefined });
@@ -286,13 +306,29 @@ export class KalamProvider {
   }
 
   private scheduleText(): void {
-    const { text } = this.options;
     clearTimeout(this.textTimer);
-    if (text && !this.stopped.signal.aborted) {
-      const onError = (error: KalamError) =>
-        error.retryable || error.code === 'CONFLICT' ? this.scheduleText() : this.report(error);
-      this.textTimer = setTimeout(() => this.stream.put(undefined, text).catch(onError), TEXT_DELAY_MS);
+    if (this.options.text && this.batchesInText < this.batchesSent && !this.stopped.signal.aborted) {
+      this.textTimer = setTimeout(() => this.writeText(), TEXT_DELAY_MS);
     }
+  }
+
+  /** Writes the readable copy, or joins the write in progress, so that an older text cannot overtake a newer one. */
+  private writeText(): Promise<void> {
+    const write = async (batches: number) => {
+      try {
+        await this.stream.put(undefined, this.options.text);
+        this.batchesInText = batches;
+      } catch (cause) {
+        const error = cause as KalamError;
+        if (!error.retryable && error.code !== 'CONFLICT' && !this.stopped.signal.aborted) {
+          this.batchesInText = batches; // the same text would be rejected again
+          this.report(error);
+        }
+      }
+      this.textWrite = undefined;
+      this.scheduleText();
+    };
+    return (this.textWrite ??= write(this.batchesSent));
   }
 
   private async readUpdates(): Promise<void> {
