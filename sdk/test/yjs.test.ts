@@ -271,6 +271,22 @@ test('an update is split if the server or a proxy has a lower limit', async (t) 
   assert.equal((await storedText()).length, 100_000);
 });
 
+test('a new provider for the same Y.Doc has a visible cursor', async () => {
+  const options = { presence: 'app.cursors' };
+  const [first, other] = [0, 1].map((user) => open(user, new Y.Doc(), options));
+  const shows = (state?: object) =>
+    eventually(() => assert.deepEqual(other.awareness.getStates().get(first.doc.clientID), state));
+  for (let at = 0; at <= 200; at++) {
+    first.awareness.setLocalState({ at });
+  }
+  await shows({ at: 200 });
+  first.destroy();
+  await shows(undefined);
+  await server.root().ok(`DELETE FROM app.cursors WHERE document = '${key}'`); // as if the rows had expired
+  open(0, first.doc, options).awareness.setLocalState({ at: 0 });
+  await shows({ at: 0 });
+});
+
 test('documents with the same key have separate cursors', async () => {
   const options = { presence: 'app.cursors' };
   providers.push(new KalamProvider(users[0].client, { table: 'app.docs', column: 'other', key }, new Y.Doc(), options));

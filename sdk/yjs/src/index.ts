@@ -4,9 +4,9 @@
 // repeated. After each read of the whole document, the provider also sends any local state that the server lacks. That
 // covers edits from before a reload, and a server that was restored from a backup.
 import { core, KalamError, type Client } from '@kalamdb/client';
-import { Awareness } from 'y-protocols/awareness';
+import type { Awareness } from 'y-protocols/awareness';
 import * as Y from 'yjs';
-import { sharePresence } from './presence.js';
+import { createAwareness, sharePresence } from './presence.js';
 import { split } from './split.js';
 import { DocumentStream, type DocumentTarget, type Page } from './stream.js';
 
@@ -112,7 +112,7 @@ export class KalamProvider {
       throw new TypeError(`the text column ${options.text.column} is encrypted`);
     }
     this.stream = new DocumentStream(client[core], target, this.stopped.signal);
-    this.awareness = new Awareness(doc);
+    this.awareness = createAwareness(doc);
     doc.on('update', this.onUpdate);
     doc.on('destroy', this.destroy);
     void this.readUpdates();

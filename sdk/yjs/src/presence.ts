@@ -4,12 +4,8 @@
 // The column `document` has the row's key, for the policies. Documents in different tables or columns can share a key,
 // so `state` starts with `table/column` and a NUL byte.
 import { core, type Client, type KalamError } from '@kalamdb/client';
-import {
-  applyAwarenessUpdate,
-  encodeAwarenessUpdate,
-  removeAwarenessStates,
-  type Awareness,
-} from 'y-protocols/awareness';
+import { applyAwarenessUpdate, encodeAwarenessUpdate, removeAwarenessStates, Awareness } from 'y-protocols/awareness';
+import type { Doc } from 'yjs';
 import type { DocumentTarget } from './stream.js';
 
 const HEARTBEAT_MS = 4000;
@@ -18,6 +14,16 @@ const THROTTLE_MS = 100;
 interface Cursor {
   client: string;
   state: Uint8Array | null;
+}
+
+const latest = new WeakMap<Doc, Awareness>();
+
+/** Creates an awareness that continues the document's previous clock, because other editors ignore older states. */
+export function createAwareness(doc: Doc): Awareness {
+  const awareness = new Awareness(doc);
+  awareness.meta.get(doc.clientID)!.clock = (latest.get(doc)?.meta.get(doc.clientID)?.clock ?? 0) + 1;
+  latest.set(doc, awareness);
+  return awareness;
 }
 
 /** Starts sharing the states of a document, and returns a function that removes the local state and stops. */
