@@ -5,13 +5,14 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, test } from 'node:test';
 import { Auth, createClient, type Client, type KalamError, type Row, type Watch } from '@kalamdb/client';
-import type { WriteQueue } from '@kalamdb/client/offline';
+import { createQueue, openAsyncStorage, type WriteQueue } from '@kalamdb/client/offline';
 import { createKeys, type Keys } from '@kalamdb/e2e';
 import type { Page } from 'playwright-core';
 import { eventually } from '../../tests/it/lib/random.js';
 import { makeTempDir, Server } from '../../tests/it/lib/server.js';
 import { bundle, openBrowser, Site } from './lib/browser.js';
 import { blocks } from './lib/documents.js';
+import { createItems } from './lib/native.js';
 
 const schema = readFileSync(join(import.meta.dirname, '../e2e/schema.sql'), 'utf8');
 const tables = {
@@ -35,9 +36,9 @@ after(async () => {
 });
 
 /** Creates a client with its own keys. Without a user, it logs in through the account methods. */
-function device(user?: { token?: string }) {
+function device(user?: { token?: string }, options?: object) {
   const keys = createKeys(tables, { workFactor: 14 });
-  const client = createClient({ url: server.url, keys, auth: user && Auth.jwt(user.token!) });
+  const client = createClient({ url: server.url, keys, auth: user && Auth.jwt(user.token!), ...options });
   clients.push(client);
   return { keys, client };
 }
@@ -142,6 +143,30 @@ test('setup succeeds once, pairing codes expire, and a reset invalidates the old
 
 const bodies = async (client: Client, table = 'talk.notes') =>
   (await client.sql(`SELECT * FROM ${table}`)).map((row) => row.$error ?? row.body);
+
+test('a write with a replaced key is rejected, and a queued one can be retried with the new key', async () => {
+  const user = await server.createUser('rhea');
+  const queue = createQueue();
+  const [phone, laptop] = [device(user), device(user)];
+  const tablet = device(user, { queue, storage: await openAsyncStorage(createItems(new Map())) });
+  await tablet.keys.unlock({ code: (await laptop.keys.setUp()).recoveryCode });
+  const { recoveryCode: code } = await phone.keys.reset();
+  const id = crypto.randomUUID();
+  for (const { client } of [laptop, tablet]) {
+    await assert.rejects(client.insert('talk.notes', { id, body: 'late' }), { code: 'LOCKED' });
+  }
+  const cell = await laptop.keys.seal('talk.notes.body', { id }, 'sealed');
+  await laptop.keys.unlock({ code });
+  await assert.rejects(laptop.client.query('INSERT INTO talk.notes (id, body) VALUES ($1, $2)', [id, cell]), {
+    code: 'LOCKED',
+  });
+  assert.equal(await laptop.keys.open(cell), 'sealed');
+  assert.deepEqual(await bodies(phone.client), []);
+
+  await tablet.keys.unlock({ code });
+  await queue.retry(queue.refused[0]);
+  await eventually(async () => assert.deepEqual(await bodies(phone.client), ['late']));
+});
 
 test('values survive a write from a locked device, and the loss of the slots', async () => {
   const gus = await server.createUser('gus');

@@ -136,6 +136,7 @@ export function createCore(options: CoreOptions, account?: Credentials): Core {
   async function run(statements: SqlRequest, more?: RequestOptions): Promise<SqlResponse> {
     const { sql = '' } = statements;
     const body = { namespace_id: namespace, max_staleness_ms: more?.maxStalenessMs, ...(await withParams(statements)) };
+    await keys?.verify(body);
     const ownKey =
       !more?.idempotencyKey && (options.repeatWrites ?? servers.others) && (more?.isCall || WRITES.test(sql));
     const send = (idempotencyKey?: string) =>

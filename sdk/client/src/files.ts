@@ -70,11 +70,13 @@ export interface FileCalls {
   ): Promise<Reply>;
 }
 
-export const createFileCalls = ({ namespace, request }: Core): FileCalls => ({
+export const createFileCalls = ({ namespace, request, keys }: Core): FileCalls => ({
   async queryWithFiles(sql, files, params = [], onProgress, options) {
+    const values = await toParams(params);
+    await keys?.verify({ sql, params: values });
     const form = new FormData();
     form.set('sql', sql);
-    form.set('params', encode(await toParams(params)));
+    form.set('params', encode(values));
     if (namespace) {
       form.set('namespace_id', namespace);
     }

@@ -1,6 +1,7 @@
 // The interface between the client and `@kalamdb/e2e`, which encrypts columns. Applications do not use these types.
 import type { Core } from './core.js';
 import type { encode } from './http.js';
+import type { SqlRequest } from './messages.js';
 import type { AttachedQueue } from './offline.js';
 import type { SocketFactory } from './socket.js';
 import type { tableParts } from './statements.js';
@@ -21,6 +22,8 @@ export interface KeyHooks {
   run(run: Core['run']): Core['run'];
   socket(create: SocketFactory): SocketFactory;
   device(device: AttachedQueue): AttachedQueue;
+  /** Rejects with `LOCKED` if a request that is about to be sent has values whose key was replaced. */
+  verify(request: SqlRequest): Promise<void>;
   /** Returns the values to store when the application changes a queued write. */
   revise(write: RowWrite, changes: object): Promise<object>;
   /** Returns true if the application has listed the column as encrypted. */

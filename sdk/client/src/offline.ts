@@ -243,7 +243,8 @@ function attachQueue(
       }
       const key = newKey();
       const { row: old, request } = rejected;
-      const revised = changes && core.keys ? await core.keys.revise(old!, changes) : changes;
+      const isResealed = old && (changes || rejected.error!.code === 'LOCKED');
+      const revised = isResealed && core.keys ? await core.keys.revise(old, changes ?? {}) : changes;
       const row = old && { ...old, id: key, values: { ...old.values, ...revised }, at: Date.now() };
       await add(row ? rowRequest(row, request.sql!.endsWith('RETURNING *')) : request, key, row, rejected);
       void sendAll();

@@ -87,7 +87,7 @@ async function markRejected(outbox: Outbox, write: Stored, error: KalamError): P
  * is already in progress.
  */
 export function createSender(
-  { servers, tokens, run }: Pick<Core, 'servers' | 'tokens' | 'run'>,
+  { servers, tokens, run, keys }: Pick<Core, 'servers' | 'tokens' | 'run' | 'keys'>,
   outbox: Outbox,
   database: Database,
   onConflict: QueueOptions['onConflict'],
@@ -155,6 +155,7 @@ export function createSender(
       if (write.row?.after) {
         throw new KalamError('NOT_FOUND', 'the write depends on a queued insert that did not succeed', { status: 404 });
       }
+      await keys?.verify(write.request);
       // Use exactly this token, because a renewed one could belong to a different user.
       const options = { token, idempotencyKey: write.key, repeatable: false };
       await finish(outbox, write, await post<SqlResponse>(servers, '/v1/api/sql', write.request, options));

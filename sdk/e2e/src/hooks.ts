@@ -10,8 +10,8 @@ import {
   type SqlResponse,
 } from '@kalamdb/client';
 import { decrypt, encrypt } from './cell.js';
-import { isEncrypted, type Columns } from './columns.js';
-import type { Vault } from './vault.js';
+import { isEncrypted, type Columns, type Plaintext } from './columns.js';
+import { replacedKeyOf, type Vault } from './vault.js';
 
 interface Subscription {
   sql: string;
@@ -189,7 +189,7 @@ const wrapDevice =
     },
   });
 
-export function createHooks(host: KeysHost, vault: Vault, columns: Columns): Omit<KeyHooks, 'clear'> {
+export function createHooks(host: KeysHost, vault: Vault, columns: Columns): Omit<KeyHooks, 'clear' | 'verify'> {
   /** The writes whose values are plaintext. The queue stores a copy, which takes its values from the request. */
   const unsealed = new WeakSet<RowWrite>();
 
@@ -226,13 +226,22 @@ export function createHooks(host: KeysHost, vault: Vault, columns: Columns): Omi
       return openResponse(sealed, await run(sealed, { ...options, row }));
     },
 
-    // All values are encrypted again, because the changes may include the primary key.
+    // All values are encrypted again, because the changes may include the primary key, and after a reset.
     async revise(write, changes) {
       const table = columns.find(write.table);
       if (!table) {
         return changes;
       }
-      const values = { ...(await openWrite(write)).values, ...changes };
+      const values = { ...(await openWrite(write)).values };
+      const key = await vault.current();
+      for (const [name, cell] of Object.entries(write.values)) {
+        const replaced = isEncrypted(table, name) && replacedKeyOf(key, cell);
+        if (replaced) {
+          values[name] = (await decrypt<Plaintext>(replaced, cell))[2];
+        }
+      }
+
+      Object.assign(values, changes);
       const [error] = errorsOf(values);
       if (error) {
         throw error;

@@ -1,11 +1,18 @@
 // `createKeys`: creates and unlocks a user's key. The server stores the key only in the slots of `e2e.slots`, one for
 // each unlock method. The recovery slot always exists, and its `key_id` identifies the user's current key.
-import { KalamError, type KeyProvider, type KeysHost, type Row, type SqlStatement } from '@kalamdb/client';
+import {
+  KalamError,
+  type KeyProvider,
+  type KeysHost,
+  type Row,
+  type SqlRequest,
+  type SqlStatement,
+} from '@kalamdb/client';
 import { decrypt, locked, random, toHex } from './cell.js';
 import { createColumns, isEncrypted, type Columns, type EncryptedTable, type Plaintext } from './columns.js';
 import { createHooks } from './hooks.js';
 import { runInWorker, runTask, type SlotTask } from './slot.js';
-import { createVault, fromBundle, toBundle, type Bundle, type Unlocked, type Vault } from './vault.js';
+import { createVault, fromBundle, replacedKeyOf, toBundle, type Bundle, type Unlocked, type Vault } from './vault.js';
 
 export interface KeysOptions {
   /** Starts a worker that calls `serveKeys`. Without this option, scrypt blocks the calling thread. */
@@ -38,6 +45,7 @@ export interface Keys extends KeyProvider {
 
 /** A code has 128 random bits, so it needs no key stretching. */
 const CODE_WORK_FACTOR = 10;
+const CURRENT_KEY = { sql: "SELECT key_id FROM e2e.slots WHERE kind = 'recovery'" };
 
 const newCode = () => toHex(random(16)).match(/.{4}/g)!.join('-');
 const normalizeCode = (code: string) =>
@@ -116,6 +124,39 @@ export function createKeys(tables: Record<string, EncryptedTable>, options: Keys
     return { user: operation.user(), key, code, slot };
   }
 
+  /** Unlocks this device. It retains its previous keys, because queued writes may still be encrypted with them. */
+  async function adopt(operation: Operation, key: Unlocked): Promise<void> {
+    const { vault } = client();
+    const old = await vault.current();
+    const previous = old ? [{ id: old.id, aes: old.aes }, ...(old.replaced ?? [])] : [];
+    await vault.store(operation.user(), { ...key, replaced: previous.filter(({ id }) => id !== key.id) });
+  }
+
+  /**
+   * Implements `KeyHooks.verify`. The check need not be atomic with the write: a reset between them is concurrent with
+   * the write, and has the same result as a reset just after it.
+   */
+  async function verify({ sql, params, statements }: SqlRequest): Promise<void> {
+    const { host, vault } = client();
+    const text = host.encode({ sql, params, statements });
+    const key = text.includes('\\x01') && (await vault.current());
+    const used = key ? [key, ...(key.replaced ?? [])].filter(({ id }) => text.includes(`\\x01${id}`)) : [];
+    if (used.length === 0) {
+      return;
+    }
+
+    // If a restore has removed the slots, the key is still valid, because setUp() stores it again.
+    const operation = await begin();
+    const [slot] = await operation.query(CURRENT_KEY);
+    operation.user(); // throws if the user has changed during the query
+    if (slot && used.some(({ id }) => id !== slot[0])) {
+      throw new KalamError('LOCKED', 'the encryption key of this write was replaced', {
+        status: 409, // makes the offline queue retain the write as rejected
+        hint: 'Call keys.unlock(), and repeat the write.',
+      });
+    }
+  }
+
   /** Stores a recovery slot in one transaction with the statements `before`, and unlocks this device. */
   async function create(operation: Operation, recovery: Recovery, ...before: SqlStatement[]): Promise<string> {
     const { key, code, slot } = recovery;
@@ -129,7 +170,7 @@ export function createKeys(tables: Record<string, EncryptedTable>, options: Keys
     if (created.length === 0) {
       throw new KalamError('KEY_EXISTS', 'the user already has an encryption key', { hint: 'Call keys.unlock().' });
     }
-    await client().vault.store(operation.user(), key);
+    await adopt(operation, key);
     return code;
   }
 
@@ -163,6 +204,7 @@ export function createKeys(tables: Record<string, EncryptedTable>, options: Keys
       vault.onUnlock.add(() => (unconfirmed = undefined));
       return {
         ...createHooks(host, vault, attached.columns),
+        verify,
         clear(user) {
           unconfirmed = undefined;
           return vault.clear(user);
@@ -175,7 +217,7 @@ export function createKeys(tables: Record<string, EncryptedTable>, options: Keys
       const key = await vault.current();
       try {
         const operation = await begin();
-        const [slot] = await operation.query({ sql: "SELECT key_id FROM e2e.slots WHERE kind = 'recovery'" });
+        const [slot] = await operation.query(CURRENT_KEY);
         if (!slot) {
           return 'none';
         }
@@ -240,7 +282,7 @@ export function createKeys(tables: Record<string, EncryptedTable>, options: Keys
         const key = await fromBundle(bundle);
         const consume = { sql: 'DELETE FROM e2e.slots WHERE data = $1 RETURNING kind', params: [slot] };
         if (kind !== 'pairing' || (await operation.query(consume)).length > 0) {
-          return client().vault.store(operation.user(), key);
+          return adopt(operation, key);
         }
       }
       throw new KalamError('WRONG_SECRET', isCode ? 'the code is wrong, used or expired' : 'the passphrase is wrong');
@@ -271,6 +313,9 @@ export function createKeys(tables: Record<string, EncryptedTable>, options: Keys
       return cell;
     },
 
-    open: async (cell) => (cell === null ? null : (await decrypt<Plaintext>(await client().vault.current(), cell))[2]),
+    async open(cell) {
+      const key = await client().vault.current();
+      return cell === null ? null : (await decrypt<Plaintext>(replacedKeyOf(key, cell) ?? key, cell))[2];
+    },
   };
 }

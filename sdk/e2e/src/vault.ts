@@ -15,7 +15,13 @@ export interface Unlocked extends DataKey {
   readonly deviceKey: DataKey;
   /** True if the server has a different key. This key then still decrypts, but must not encrypt cells. */
   readonly isObsolete?: boolean;
+  /** The keys that this device had before a reset. They serve only to recover the values of rejected writes. */
+  readonly replaced?: readonly DataKey[];
 }
+
+/** Returns the replaced key that has encrypted a cell, if this device had it. */
+export const replacedKeyOf = (key: Unlocked | undefined, cell: unknown) =>
+  key?.replaced?.find(({ id }) => typeof cell === 'string' && cell.startsWith(`\\x01${id}`));
 
 export async function fromBundle(bundle: Bundle): Promise<Unlocked> {
   const deviceKey = await importKey(random(32));
