@@ -8,6 +8,7 @@
 #   build/deps/raft      libraft, a static library from the release that scripts/debian.sources names
 #   build/deps/llhttp    llhttp, a static library from the same release
 #   build/deps/postgresql  PostgreSQL 15, if LIST includes "test" and the system has another version
+#   build/deps/regress   PostgreSQL 15's regression suite, if LIST includes "regress"
 #   build/deps/clients   the packages that test the Python SDK and the project template, if LIST includes "test"
 #   ui/node_modules      the console's build tools; a link into build/deps
 #   docs/node_modules    the generator of the documentation site, if LIST includes "docs"; a link into build/deps
@@ -105,11 +106,11 @@ install_usearch() {
     mark_done usearch scripts/usearch/package-lock.json
 }
 
-# unpack_debian DIRECTORY SOURCES PACKAGE...: unpacks packages into a new directory, without modifying the system.
+# download_debian DIRECTORY SOURCES COMMAND...: runs an apt-get command in DIRECTORY/apt, without modifying the system.
 # SOURCES is the text of an apt source. apt verifies the packages with Debian's signature. A hash would stop matching
 # when Debian publishes a fix, so only the release is pinned, which fixes their interfaces.
-unpack_debian() {
-    local file apt=$PWD/$1/apt
+download_debian() {
+    local apt=$PWD/$1/apt
     local get=(apt-get -qq -o Acquire::Retries=3 -o Acquire::Languages=none -o APT::Sandbox::User=root
         -o "Dir::Etc::SourceList=$apt/debian.sources" -o Dir::Etc::SourceParts=-
         -o "Dir::State=$apt" -o "Dir::State::status=$apt/status" -o "Dir::Cache=$apt")
@@ -118,11 +119,17 @@ unpack_debian() {
     touch "$apt/status"
     echo "$2" >"$apt/debian.sources"
     retry "${get[@]}" --error-on=any update
-    (cd "$apt" && retry "${get[@]}" download "${@:3}")
-    for file in "$apt"/*.deb; do
+    (cd "$apt" && retry "${get[@]}" "${@:3}")
+}
+
+# unpack_debian DIRECTORY SOURCES PACKAGE...: unpacks binary packages into a new directory.
+unpack_debian() {
+    local file
+    download_debian "$1" "$2" download "${@:3}"
+    for file in "$1"/apt/*.deb; do
         dpkg-deb --extract "$file" "$1"
     done
-    rm -rf "$apt"
+    rm -rf "$1/apt"
 }
 
 # Provides Debian 12's PostgreSQL 15 on other systems, because the tests compare with the results of that version. The
@@ -140,6 +147,18 @@ install_postgresql() {
     patchelf --force-rpath --set-rpath "\$ORIGIN/../../../$libraries" "$new/usr/lib/postgresql/15/bin/postgres"
     rm -rf "$new"/usr/{lib/postgresql/15/lib/bitcode,share/{doc,locale,postgresql/15/man}}
     mv "$new/usr" "$deps/postgresql"
+    rm -rf "$new"
+}
+
+# Extracts the statements and data files of PostgreSQL's regression suite from Debian 12's source package.
+install_regress() {
+    local new=$deps/debian-source sources
+    [ -d "$deps/regress" ] && return
+    sources=$(sed 's/^Suites:.*/Suites: bookworm/; s/^Types:.*/Types: deb-src/' scripts/debian.sources)
+    download_debian "$new" "$sources" source --download-only postgresql-15
+    tar -xf "$new"/apt/*.orig.tar.bz2 -C "$new" --no-same-owner --strip-components=3 \
+        --wildcards '*/src/test/regress/sql' '*/src/test/regress/data'
+    mv "$new/regress" "$deps/regress"
     rm -rf "$new"
 }
 
@@ -211,3 +230,4 @@ case " $* " in *" test "*) install_root_packages npm ;; *) install_sdk_packages 
 case " $* " in *" test "*) scripts/setup-clients.sh python-sdk assistant-web ;; esac
 case " $* " in *" test "*) install_postgresql ;; esac
 case " $* " in *" docs "*) install_docs_packages ;; esac
+case " $* " in *" regress "*) install_regress ;; esac

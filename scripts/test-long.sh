@@ -3,10 +3,13 @@
 # failure and ends with one line for each stage. tests/README.md describes the stages.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
-stages=(suite clients scenarios simulator models cluster fuzz fresh)
+stages=(suite regress clients scenarios simulator models cluster fuzz fresh)
 
 stage_suite() {
     scripts/test.sh --long sql/ it/ encrypted/ sdk/ ui/ unit/
+}
+stage_regress() {
+    scripts/test-regress.sh
 }
 stage_clients() {
     scripts/setup-clients.sh && scripts/test.sh --long clients/
