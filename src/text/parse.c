@@ -1,7 +1,7 @@
 /* Parsers for the query syntaxes.
  *
  *   web      the syntax of web search boxes; any input is valid
- *   question like web, but any word that is not negated is enough for a match
+ *   question like web, but any word that is not negated is enough for a match, and excess words are ignored
  *   plain    all words must occur
  *   phrase   the words must occur consecutively
  *   formula  or := and ('|' and)*   and := phrase ('&' phrase)*   phrase := not (('<->' | '<N>') not)*
@@ -22,6 +22,11 @@ static void skip_blanks(struct kl_text__builder *b) {
     }
 }
 
+/* Returns true if the rest of a question must be ignored. The other syntaxes fail at the limit instead. */
+static bool is_full(const struct kl_text__builder *b) {
+    return b->syntax == KL_TEXT_QUESTION && b->words == KL_TEXT_QUERY_WORDS;
+}
+
 /* Adds the term for one word. The syntax determines whether the accented form, the unaccented form or both are used. */
 static enum kl_rc add_word(
     struct kl_text__builder *b, const struct kl_text_word *w, enum kl_text_part part, struct kl_text__part *ret) {
@@ -30,7 +35,7 @@ static enum kl_rc add_word(
         return kl_text__add_word(b, part == KL_TEXT_WHOLE ? w->plain : w->written, part, ret);
     }
     KL_TRY(kl_text__add_word(b, w->stem, part, ret));
-    if (b->syntax != KL_TEXT_QUESTION || !w->accents) {
+    if (b->syntax != KL_TEXT_QUESTION || !w->accents || is_full(b)) {
         return KL_OK;
     }
     KL_TRY(kl_text__add_word(b, w->plain, part, &plain));
@@ -52,7 +57,7 @@ static enum kl_rc add_words(struct kl_text__builder *b, struct kl_slice text, en
     struct kl_text_word w;
     bool any = false;
     *ret = (struct kl_text__part){.node = KL_TEXT__NONE};
-    for (kl_text_read(&r, b->language, text); kl_text_next(&r, &w); any = true) {
+    for (kl_text_read(&r, b->language, text); !is_full(b) && kl_text_next(&r, &w); any = true) {
         enum kl_text_part part = b->syntax == KL_TEXT_FORMULA || is_last_word(r) ? last : KL_TEXT_WHOLE;
         struct kl_text__part one = {.node = KL_TEXT__NONE};
         if (!w.stop || (part != KL_TEXT_WHOLE && b->syntax != KL_TEXT_FORMULA)) {
@@ -124,7 +129,7 @@ static bool consume_or(struct kl_text__builder *b, bool has_left) {
 static enum kl_rc parse_web(struct kl_text__builder *b, struct kl_text__part *ret) {
     struct kl_text__part before = {.node = KL_TEXT__NONE}, all = before, ruled_out = before, one;
     bool has_or = false, has_left = false, any = b->syntax == KL_TEXT_QUESTION;
-    for (skip_separators(b); !at_end(b); skip_separators(b)) {
+    for (skip_separators(b); !at_end(b) && !is_full(b); skip_separators(b)) {
         if (!any && consume_or(b, has_left)) {
             if (has_or) {
                 KL_TRY(kl_text__join(b, KL_TEXT__OR, 0, before, all, &before));

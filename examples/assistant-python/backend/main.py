@@ -67,7 +67,7 @@ async def recall(user: AsyncSession, text: str) -> list[AppMemories]:
     """Returns the memories that share the most words with the text."""
     return await user.sql(
         "SELECT * FROM app.memories WHERE body @@ question_to_tsquery('english', $1) ORDER BY RANK() DESC LIMIT 20",
-        " ".join(re.findall(r"[^\W_]+", text))[:250],  # stays below the limit of 256 words, even in Chinese
+        " ".join(re.findall(r"[^\W_]+", text)),  # quotes and minus signs would be search operators
         model=AppMemories,
     )
 
