@@ -85,17 +85,25 @@ static enum kl_rc log_in(kalam *db, struct kl_client *client, const char *user, 
     return rc;
 }
 
-/* Returns the JSON members "code" and "message" of an error between `head` and `tail`. The caller frees the string. */
-static char *error_json(const char *head, enum kl_rc rc, const struct kl_err *err, const char *tail) {
+/* Returns an error as a response or as an event of a subscription. The caller frees the string. */
+static char *error_json(bool is_event, enum kl_rc rc, const char *message) {
+    const char *head = is_event ? "{\"type\":\"error\"," : "{\"status\":\"error\",\"results\":[],\"error\":{";
     struct kl_buf out = {0};
     kl_buf_printf(&out, "%s\"code\":\"%s\",\"message\":", head, kl_rc_wire(rc));
-    kl_json_str(&out, kl_slice_str(err->msg));
-    char *json = kl_xprintf("%.*s%s", KL_FMT(kl_buf_view(&out)), tail);
+    kl_json_str(&out, kl_slice_str(message));
+    char *json = kl_xprintf("%.*s%s", KL_FMT(kl_buf_view(&out)), is_event ? "}" : "}}");
     kl_buf_deinit(&out);
     return json;
 }
 
 int kalam_exec(kalam *db, const char *user, const char *request, char **response) {
+    if (db == NULL) {
+        if (response != NULL) {
+            *response = error_json(false, KL_E_INVALID_INPUT, "the database handle is NULL");
+        }
+        return KALAM_ERROR;
+    }
+
     struct kl_client *client = begin_call(db);
     struct kl_client_response http = {0};
     struct kl_err err = {0};
@@ -104,8 +112,7 @@ int kalam_exec(kalam *db, const char *user, const char *request, char **response
         rc = kl_client_request(client, "POST", "/v1/api/sql", kl_slice_str(request ? request : ""), &http, &err);
     }
     if (response != NULL) {
-        *response = rc == KL_OK ? kl_xprintf("%.*s", KL_FMT(http.body))
-                                : error_json("{\"status\":\"error\",\"results\":[],\"error\":{", rc, &err, "}}");
+        *response = rc == KL_OK ? kl_xprintf("%.*s", KL_FMT(http.body)) : error_json(false, rc, err.msg);
     }
     return end_call(db, client, rc == KL_OK && http.status == 200);
 }
@@ -159,8 +166,21 @@ static bool is_closing(kalam *db) {
     return closing;
 }
 
+static void report_error(int (*event)(void *ctx, const char *json), void *ctx, enum kl_rc rc, const char *message) {
+    kl_autofree char *json = error_json(true, rc, message);
+    event(ctx, json);
+}
+
 int kalam_subscribe(
     kalam *db, const char *user, const char *subscription, int (*event)(void *ctx, const char *json), void *ctx) {
+    if (event == NULL) {
+        return KALAM_ERROR;
+    }
+    if (db == NULL) {
+        report_error(event, ctx, KL_E_INVALID_INPUT, "the database handle is NULL");
+        return KALAM_ERROR;
+    }
+
     struct kl_client *client = begin_call(db);
     struct subscription s = {.db = db, .user = user, .renew_at_ms = kl_clock_wall_ms() + RENEW_MS};
     struct kl_err err = {0};
@@ -175,9 +195,7 @@ int kalam_subscribe(
     }
     kl_ws_free(s.ws);
     if (rc != KL_OK && !is_closing(db)) {
-        char *json = error_json("{\"type\":\"error\",", rc, &err, "}");
-        event(ctx, json);
-        free(json);
+        report_error(event, ctx, rc, err.msg);
     }
     return end_call(db, client, rc == KL_OK && !has_failed);
 }

@@ -8,7 +8,9 @@
 
 #include <errno.h>
 #include <stdatomic.h>
+#include <stdio.h>
 #include <stdlib.h>
+#include <unistd.h>
 
 /* The log, the data format version and the keys of file links belong to the process, so databases cannot share it. */
 static atomic_flag has_database = ATOMIC_FLAG_INIT;
@@ -43,6 +45,16 @@ static void *run_server(void *arg) {
     return NULL;
 }
 
+/* Ends a forked child before exit() reaches the static destructors of RocksDB, which would wait for threads that exist
+ * only in the parent. Exit handlers run in reverse order and cannot be removed, so this one is registered after the
+ * store has been opened, and the child skips all earlier ones. */
+static void exit_if_forked(int status, void *parent) {
+    if (getpid() != (intptr_t)parent) {
+        fflush(NULL);
+        _exit(status);
+    }
+}
+
 /* Loads the configuration and starts the server. After a failure, no thread is running. */
 static enum kl_rc start(kalam *db, const char *dir, struct kl_err *err) {
     if (dir == NULL || dir[0] == '\0') {
@@ -70,6 +82,9 @@ static enum kl_rc start(kalam *db, const char *dir, struct kl_err *err) {
         pthread_cond_wait(&db->changed, &db->lock);
     }
     pthread_mutex_unlock(&db->lock);
+
+    /* RocksDB's threads also outlive a failed start. */
+    KL_ASSERT(on_exit(exit_if_forked, (void *)(intptr_t)getpid()) == 0);
     if (db->state == KL_EMBED__FAILED) {
         pthread_join(db->thread, NULL);
         *err = db->start_err;
@@ -97,6 +112,9 @@ static void free_database(kalam *db) {
 
 int kalam_open(const char *dir, const char *toml, kalam **ret, char **error) {
     struct kl_err err = {0};
+    if (ret == NULL) {
+        return report(kl_fail(&err, KL_E_INVALID_INPUT, "the pointer for the database handle is NULL"), &err, error);
+    }
     *ret = NULL;
     if (atomic_flag_test_and_set(&has_database)) {
         kl_fail(&err, KL_E_EXISTS, "this process already has an open database");
@@ -132,6 +150,9 @@ static enum kl_rc serve(kalam *db, const char *address, struct kl_err *err) {
 
 int kalam_serve(kalam *db, const char *address, int *port, char **error) {
     struct kl_err err = {0};
+    if (db == NULL) {
+        return report(kl_fail(&err, KL_E_INVALID_INPUT, "the database handle is NULL"), &err, error);
+    }
     pthread_mutex_lock(&db->lock);
     enum kl_rc rc = serve(db, address, &err);
     if (rc == KL_OK && port != NULL) {

@@ -11,6 +11,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/resource.h>
+#include <sys/wait.h>
 #include <unistd.h>
 
 #define NOTES "{\"id\":\"n\",\"sql\":\"SELECT * FROM notes\"}"
@@ -133,6 +134,10 @@ static void expect_open_error(const char *dir, const char *toml, const char *par
 /* Passes invalid arguments to each function. */
 static void errors(void) {
     char *error;
+    assert(kalam_open("data", NULL, NULL, NULL) == KALAM_ERROR);
+    assert(exec(NULL, "SELECT 1", "handle is NULL") == KALAM_ERROR);
+    expect_subscription_error(NULL, NOTES, "handle is NULL");
+    assert(kalam_serve(NULL, "127.0.0.1:0", NULL, NULL) == KALAM_ERROR);
     expect_open_error(NULL, NULL, "data directory");
     expect_open_error("/dev/null/data", NULL, "/dev/null");
     expect_open_error("data", "server.port = 'x'", "server.port");
@@ -143,6 +148,8 @@ static void errors(void) {
     assert(access("data", F_OK) != 0);
     open_notes();
     expect_open_error("other", NULL, "already has an open database");
+    assert(kalam_exec(db, NULL, NULL, NULL) == KALAM_ERROR);
+    assert(kalam_subscribe(db, NULL, NOTES, NULL, NULL) == KALAM_ERROR);
     assert(kalam_exec(db, NULL, "SELECT 1", NULL) == KALAM_ERROR);
     assert(exec(NULL, "SELECT * FROM nowhere", "42P01") == KALAM_ERROR);
     expect_subscription_error(NULL, "{\"id\":\"n\",\"sql\":\"SELECT * FROM nowhere\"}", "42P01");
@@ -154,6 +161,30 @@ static void errors(void) {
     assert(kalam_serve(db, "127.0.0.1:0", NULL, &error) == KALAM_ERROR);
     expect(error, "already serves");
     kalam_close(db);
+}
+
+/* Checks that a child can exit, and keeps its status and its buffered output. */
+static void expect_child_exit(void) {
+    FILE *output = tmpfile();
+    int status;
+    if (fork() == 0) {
+        alarm(60);
+        fputc('x', output);
+        exit(7);
+    }
+    assert(wait(&status) > 0 && WIFEXITED(status) && WEXITSTATUS(status) == 7);
+    assert(lseek(fileno(output), 0, SEEK_END) == 1);
+    fclose(output);
+}
+
+static void forks(void) {
+    open_notes();
+    expect_child_exit();
+    run(NULL, "INSERT INTO notes (body) VALUES ('mine')");
+    run(NULL, "COPY (SELECT * FROM notes) TO STORAGE 'local' 'notes.parquet'"); /* loads DuckDB */
+    expect_child_exit();
+    kalam_close(db);
+    expect_child_exit();
 }
 
 static sem_t progress;
@@ -217,8 +248,8 @@ int main(int argc, char **argv) {
     static const struct {
         const char *name;
         void (*run)(void);
-    } scenarios[] = {
-        {"reopen", reopen}, {"users", users}, {"errors", errors}, {"close", close_while_busy}, {"serve", serve}};
+    } scenarios[] = {{"reopen", reopen}, {"users", users}, {"errors", errors}, {"close", close_while_busy},
+        {"serve", serve}, {"fork", forks}};
     for (size_t i = 0; argc == 2 && i < sizeof scenarios / sizeof *scenarios; i++) {
         if (strcmp(argv[1], scenarios[i].name) == 0) {
             scenarios[i].run();

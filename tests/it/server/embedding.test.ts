@@ -19,6 +19,7 @@ for (const [scenario, title] of Object.entries({
   reopen: 'a process opens a database 20 times, and keeps its descriptors, signal handlers and limits',
   users: 'a call has the partition and the privileges of its user',
   errors: 'invalid arguments cause errors',
+  fork: 'a forked child can exit, while the database is open and afterward',
   close: 'closing ends the calls of other threads, and keeps exactly the acknowledged writes',
 })) {
   test(title, { timeout: 200_000 }, () => assert.doesNotThrow(() => run(host, [scenario])));
