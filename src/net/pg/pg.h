@@ -28,6 +28,7 @@ struct kl_net__pg {
     /* opened_ms is the time at which the connection was opened; stuck_ms is the time since which the client has read
      * none of its output, or 0 if it is reading */
     int64_t opened_ms, stuck_ms;
+    uint64_t acked; /* bytes that the client had acknowledged at the last check of a full socket */
     struct kl_task turn;
     struct kl_fair_task conversion;
     struct kl_net__pg_login *logging_in; /* state of the login in progress (pg_login.c) */

@@ -165,16 +165,27 @@ static void convert(void *ctx, struct kl_slice user) {
 
 /* ---- timeouts ---- */
 
-static bool has_stopped_reading(const struct kl_net__pg *c, int64_t now_ms) {
+/* Returns true if the client has read nothing for too long. A full socket becomes writable only after a large part of
+ * its buffer has drained, so the progress of a slow client shows only in its acknowledgments. */
+static bool has_stopped_reading(struct kl_net__pg *c, int64_t now_ms) {
+    if (c->closed || c->stuck_ms == 0) {
+        return false;
+    }
+    uint64_t acked = kl_net__tcp_bytes_acked(c->transport.fd);
+    if (acked != c->acked && !kl_pg_is_closed(c->session)) {
+        c->acked = acked;
+        c->stuck_ms = now_ms;
+    }
+
     int64_t limit_ms =
         kl_pg_is_closed(c->session) ? FINAL_OUTPUT_MS : (int64_t)c->loop->net->options.write_timeout_s * 1000;
-    return c->stuck_ms > 0 && limit_ms > 0 && now_ms - c->stuck_ms > limit_ms;
+    return limit_ms > 0 && now_ms - c->stuck_ms > limit_ms;
 }
 
 /* Applies the timeouts and the periodic checks to a connection. Returns true if the caller must run the session. */
 static bool check_connection(struct kl_net__pg *c, int64_t now_ms, int64_t now_us) {
     const struct kl_net__loop *l = c->loop;
-    if (has_stopped_reading(c, now_ms) && !c->closed) {
+    if (has_stopped_reading(c, now_ms)) {
         close_transport(c);
     } else if (l->phase != KL_NET_SERVING && now_ms - l->stopping_ns / 1000000 > STOP_GRACE_MS) {
         kl_pg_end(c->session, "57P01", KL_NET__PG_SHUTDOWN_MESSAGE);

@@ -4,7 +4,7 @@ import { readFileSync } from 'node:fs';
 import { after, afterEach, before, test } from 'node:test';
 import { longTest } from '../lib/long.js';
 import { scrape } from '../lib/metrics.js';
-import { eventually, seeded } from '../lib/random.js';
+import { eventually, seeded, sleep } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import {
   Wire,
@@ -145,6 +145,20 @@ test('a client that sends without reading is throttled and then disconnected', a
     assert.ok((sent += batch.length) < 64 * MIB, 'the server reads input without a limit');
   }
   await eventually(async () => assert.equal(await connections(), 1));
+});
+
+// The client must read in every second, which a loaded machine does not guarantee.
+longTest('a client that reads slowly but steadily stays connected', async () => {
+  const wire = await mallory();
+  wire.socket.pause();
+  wire.send(...Array(100).fill(run("SELECT repeat('x', 100000)")), sync);
+  for (let i = 0; i < 40; i++) {
+    await sleep(100); // limits the rate to 500 kB per second
+    wire.socket.read(50_000);
+  }
+  wire.socket.resume();
+  assert.equal((await wire.until()).filter((m) => m.letter === 'D').length, 100);
+  wire.close();
 });
 
 test('wrong cancel keys are rate-limited like logins', {
