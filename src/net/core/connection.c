@@ -307,6 +307,7 @@ static void consume(struct kl_net__conn *c, struct kl_slice *in) {
     if (c->state == KL_CONN_IDLE && in->len > 0) {
         c->request = kl_net__request_new(c);
         c->state = KL_CONN_HEAD;
+        start_timeout(c, &c->loop->reading); /* the idle time does not count against the request */
     }
     if (c->state == KL_CONN_HEAD) {
         read_head(c, in);
@@ -387,9 +388,17 @@ static void on_gone(struct kl_net__transport *w) {
     schedule(c);
 }
 
+/* Returns true if the beginning of a request has arrived, but the event loop has been too busy to read it. */
+static bool has_unread_request(const struct kl_net__conn *c) {
+    char byte;
+    return c->state == KL_CONN_IDLE && recv(c->transport.fd, &byte, 1, MSG_PEEK | MSG_DONTWAIT) > 0;
+}
+
 static void time_out(struct kl_net__conn *c) {
     if (c->state == KL_CONN_HANDLING) {
         end_piece(c->request, piece_len(c->request) >= PACE_BYTES ? KL_OK : KL_E_TIMEOUT);
+    } else if (has_unread_request(c)) {
+        start_timeout(c, &c->loop->reading);
     } else {
         destroy(c);
     }

@@ -7,6 +7,7 @@ import { connect, type Socket } from 'node:net';
 import { after, before, describe, test } from 'node:test';
 import { connect as connectTls } from 'node:tls';
 import { createCertificate } from '../lib/certificate.js';
+import { longTest } from '../lib/long.js';
 import { eventually, sleep } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 
@@ -238,6 +239,23 @@ for (const scheme of ['http', 'https']) {
     });
   });
 }
+
+longTest('a request that begins before the keep-alive period ends is served after it', async (t) => {
+  const strict = await Server.start({ config: { 'performance.keepalive_timeout': 3 } });
+  t.after(() => strict.stop());
+  const socket = connect(strict.port, '127.0.0.1');
+  socket.write(LAST.replace('close', 'keep-alive'));
+  await once(socket, 'readable');
+  const responses = readAll(socket);
+
+  // One connection's timeout shows that the period of the older one has also ended.
+  const expired = readAll(connect(strict.port, '127.0.0.1'));
+  await sleep(1500); // half of the period
+  socket.write(LAST.slice(0, 5));
+  await expired;
+  socket.write(LAST.slice(5));
+  assert.deepEqual(statuses(await responses), [200, 200]);
+});
 
 test('connections that are reset at any point of a request are released', async () => {
   const request = sized(`{"sql":"SELECT repeat('x', 900000)"}`.padEnd(100_000)).repeat(2);
