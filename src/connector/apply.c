@@ -130,6 +130,7 @@ static enum kl_rc run_attempt(struct attempt *a, struct kl_err *err) {
         return rc; /* the statement may have been generated for an earlier version of the table */
     }
     a->commit.status.done--;
+    kl_connector__rows_explain(a->rows, err);
     KL_TRY(reject(a, a->from, user, err));
     return kl_connector__incoming_commit(in, NULL, 0, &a->commit, err);
 }

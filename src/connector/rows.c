@@ -1,9 +1,13 @@
-/* Converts JSON and Debezium messages to INSERT and DELETE statements. Runs on an incoming connector's thread.
+/* Converts JSON and Debezium messages to statements. Runs on an incoming connector's thread.
  *
  * The statements keep the order of the messages. Consecutive rows share an INSERT if they have the same user and
- * columns and different keys. All values, and the user, are parameters. */
+ * columns and different keys. All values, and the user, are parameters.
+ *
+ * Debezium does not send a large value that an update left unchanged. This partial change cannot be an upsert, because
+ * a new row would lack the value. It becomes an UPDATE, after a query that fails unless the row exists. */
 #include "auth/auth.h"
 #include "base/json.h"
+#include "connector/debezium.h"
 #include "connector/incoming.h"
 #include "copy/json.h"
 
@@ -12,11 +16,27 @@
 #define STATEMENT_ROWS 100 /* each number of rows has its own cached plan */
 #define STATEMENT_PARAMS 4000
 
+/* How a partial change treats a column. */
+enum availability {
+    AVAILABLE,
+    UNCHANGED,
+    UNCHANGED_OR_NULL, /* can be applied only if the stored value is NULL, because both meanings then agree */
+};
+
 struct change {
     bool is_delete;
-    struct kl_slice user;  /* empty for a SHARED table */
-    struct kl_slice key;   /* encoding of the primary key; ptr is NULL if the row has no complete key */
-    struct kl_val *values; /* one for each column; KL_VAL_ABSENT marks those that the message omits */
+    enum availability *partial; /* one for each column, or NULL if the change is not partial */
+    struct kl_slice user;       /* empty for a SHARED table */
+    struct kl_slice key;        /* encoding of the primary key; ptr is NULL if the row has no complete key */
+    struct kl_val *values;      /* one for each column; KL_VAL_ABSENT marks those that the message omits */
+};
+
+/* A row or a key in a message. */
+struct image {
+    struct kl_slice object, schema;
+    bool is_encoded;         /* see struct kl_connector__field */
+    bool may_be_partial;     /* placeholders are not ordinary values */
+    bool has_ambiguous_null; /* see kl_connector__lacks_placeholder */
 };
 
 struct kl_connector__rows {
@@ -28,6 +48,8 @@ struct kl_connector__rows {
     bool is_debezium;
     struct kl_copy_columns columns;
     struct kl_copy_reader reader;
+    struct kl_slice schema;         /* the schema that was used last */
+    struct kl_slice *field_schemas; /* its entry for each column */
     struct change *changes;
     size_t n_changes, cap_changes;
     struct kl_buf text;
@@ -73,8 +95,11 @@ struct kl_connector__rows *kl_connector__rows_new(
         .owner = kl_slice_str(kl_connector_option(&in->connector, "owner", "")),
         .is_debezium = kl_connector__is_debezium(&in->connector)};
     for (size_t i = 0; i < table->n_cols; i++) {
-        kl_copy_add_column(&rows->columns, kl_slice_str(table->cols[i].name), table->cols[i].type, false);
+        /* The cell of a JSON column is the unconverted member, which debezium.c needs. */
+        struct kl_type type = rows->is_debezium ? KL_TYPE(JSON) : table->cols[i].type;
+        kl_copy_add_column(&rows->columns, kl_slice_str(table->cols[i].name), type, false);
     }
+    rows->field_schemas = kl_xcalloc(table->n_cols, sizeof(*rows->field_schemas));
     kl_copy_reader_init(&rows->reader, NULL, KL_COPY_JSON);
     rows->reader.names = &rows->columns;
     return rows;
@@ -85,6 +110,7 @@ void kl_connector__rows_free(struct kl_connector__rows *rows) {
         kl_copy_reader_deinit(&rows->reader);
         kl_copy_columns_free(&rows->columns);
         kl_buf_deinit(&rows->text);
+        free(rows->field_schemas);
         free(rows->changes);
         free(rows);
     }
@@ -126,82 +152,153 @@ static enum kl_rc parse_user(
     return KL_OK;
 }
 
-/* Converts a cell to a value in the arena. */
-static enum kl_rc parse_value(struct kl_connector__rows *rows, struct kl_type type, const struct kl_copy_cell *cell,
-    struct kl_val *ret, struct kl_err *err) {
-    struct kl_slice text;
-    if (cell->kind == KL_COPY_ABSENT || cell->kind == KL_COPY_NULL) {
-        *ret = kl_val_null(type.id);
-        ret->flags = cell->kind == KL_COPY_ABSENT ? KL_VAL_ABSENT : 0;
+/* Sets rows->field_schemas from the schema of a row, which may be absent. */
+static enum kl_rc use_schema(struct kl_connector__rows *rows, struct kl_slice schema, struct kl_err *err) {
+    if (kl_slice_eq(schema, rows->schema)) {
         return KL_OK;
     }
-    if (rows->is_debezium && type.id == KL_T_BYTES) {
-        kl_buf_clear(&rows->text);
-        if (!kl_base64_decode(&rows->text, cell->text, false)) {
-            return kl_fail(err, KL_E_TYPE, "value is not valid Base64");
-        }
-        KL_TRY(save_text(rows, &text, err));
-        *ret = kl_val_str(KL_T_BYTES, text);
-        return KL_OK;
+
+    /* Turn the list of fields into an object, so that its names match the same columns as those of the row. */
+    struct kl_json_walk walk;
+    bool has_fields = kl_json_walk(&walk, kl_json_member(schema, KL_S("fields")), false);
+    kl_buf_clear(&rows->text);
+    kl_buf_putc(&rows->text, '{');
+    for (struct kl_slice key, field; has_fields && kl_json_next(&walk, &key, &field);) {
+        kl_buf_puts(&rows->text, rows->text.len > 1 ? "," : "");
+        kl_buf_slice(&rows->text, kl_json_member(field, KL_S("field")));
+        kl_buf_putc(&rows->text, ':');
+        kl_buf_slice(&rows->text, field);
     }
-    text = kl_arena_dup(rows->arena, cell->text);
-    if (text.ptr == NULL) {
-        return no_memory(err);
+    kl_buf_putc(&rows->text, '}');
+    struct kl_slice object;
+    KL_TRY(save_text(rows, &object, err));
+    if (kl_copy_json_object(&rows->reader, object, err) != KL_OK) {
+        return kl_fail(err, KL_E_TYPE, "the schema of the message is invalid");
     }
-    if (memchr(text.ptr, 0, text.len) != NULL) {
-        return kl_fail(err, KL_E_TYPE, "value contains a NUL byte");
+
+    for (size_t i = 0; i < rows->table->n_cols; i++) {
+        rows->field_schemas[i] = rows->reader.cells[i].text;
     }
-    if (type.id != KL_T_TEXT) {
-        return kl_val_parse(type, text, rows->arena, ret, err);
-    }
-    *ret = kl_val_text(text);
-    ret->flags |= KL_VAL_UNKNOWN; /* the column may be an enum */
+    rows->schema = schema;
     return KL_OK;
 }
 
-/* Parses a row into a change whose is_delete is set. A deletion uses only the primary key. */
-static enum kl_rc parse_row(
-    struct kl_connector__rows *rows, struct kl_slice object, struct change *change, struct kl_err *err) {
-    const struct kl_table *table = rows->table;
-    if (rows->owner.len > 0 && kl_json_kind(object) == KL_JSON_OBJECT) {
-        KL_TRY(parse_user(rows, object, &change->user, err));
+static bool has_value(const struct change *change, size_t column) {
+    return (change->values[column].flags & KL_VAL_ABSENT) == 0;
+}
+
+static enum kl_rc mark_partial(struct kl_connector__rows *rows, struct change *change, size_t column,
+    enum availability availability, struct kl_err *err) {
+    if (change->partial == NULL) {
+        change->partial = KL_ARENA_ARRAY(rows->arena, enum availability, rows->table->n_cols);
+        if (change->partial == NULL) {
+            return no_memory(err);
+        }
     }
-    KL_TRY(kl_copy_json_object(&rows->reader, object, err));
-    change->values = KL_ARENA_ARRAY(rows->arena, struct kl_val, table->n_cols);
-    if (change->values == NULL) {
+    change->partial[column] = availability;
+    return KL_OK;
+}
+
+/* Converts the reader's cell for column i, and stores it in the change. */
+static enum kl_rc parse_value(
+    struct kl_connector__rows *rows, const struct image *image, size_t i, struct change *change, struct kl_err *err) {
+    const struct kl_column *column = &rows->table->cols[i];
+    const struct kl_copy_cell *cell = &rows->reader.cells[i];
+    if (cell->kind == KL_COPY_NULL) {
+        if (image->has_ambiguous_null && kl_connector__lacks_placeholder(column)) {
+            return mark_partial(rows, change, i, UNCHANGED_OR_NULL, err);
+        }
+        change->values[i] = kl_val_null(column->type.id);
+        return KL_OK;
+    }
+    if (image->may_be_partial && kl_connector__is_placeholder(cell->text)) {
+        return column->pk_pos == 0 ? mark_partial(rows, change, i, UNCHANGED, err) : KL_OK;
+    }
+
+    struct kl_slice text = kl_arena_dup(rows->arena, cell->text);
+    if (text.ptr == NULL) {
         return no_memory(err);
     }
-    bool has_column = false, has_key = table->n_pk > 0;
+    if (!rows->is_debezium) {
+        return kl_connector__parse_text(text, column->type, rows->arena, &change->values[i], err);
+    }
+    const struct kl_connector__field field = {text, rows->field_schemas[i], image->is_encoded};
+    return kl_connector__decode_field(field, column->type, rows->arena, &change->values[i], err);
+}
+
+/* Adds the values that the change does not have yet, and sets its key if that is then complete. */
+static enum kl_rc parse_values(struct kl_connector__rows *rows, const struct image *image, bool only_key,
+    struct change *change, struct kl_err *err) {
+    const struct kl_table *table = rows->table;
+    if (rows->is_debezium) {
+        KL_TRY(use_schema(rows, image->schema, err));
+    }
+    KL_TRY(kl_copy_json_object(&rows->reader, image->object, err));
     for (size_t i = 0; i < table->n_cols; i++) {
-        struct kl_copy_cell *cell = &rows->reader.cells[i];
-        if (change->is_delete && table->cols[i].pk_pos == 0) {
-            cell->kind = KL_COPY_ABSENT;
+        if (rows->reader.cells[i].kind == KL_COPY_ABSENT || has_value(change, i) ||
+            (only_key && table->cols[i].pk_pos == 0)) {
+            continue;
         }
-        has_column |= cell->kind != KL_COPY_ABSENT;
-        enum kl_rc rc = parse_value(rows, table->cols[i].type, cell, &change->values[i], err);
+        enum kl_rc rc = parse_value(rows, image, i, change, err);
         if (rc != KL_OK) {
             kl_err_prefix(err, "%s", table->cols[i].name);
             return rc;
         }
-        has_key &= table->cols[i].pk_pos == 0 || !change->values[i].null;
     }
-    if (!has_key && change->is_delete) {
-        return kl_fail(err, KL_E_TYPE, "the message does not have the primary key of the row to delete");
-    }
-    if (!has_key) {
-        return has_column ? KL_OK : kl_fail(err, KL_E_TYPE, "no field of the message matches a column");
-    }
+
+    /* No text form contains a NUL byte, so that byte can separate the values. */
     kl_buf_clear(&rows->text);
     for (size_t i = 0; i < table->n_pk; i++) {
-        kl_buf_lstr(&rows->text, rows->reader.cells[table->pk[i]].text);
+        if (change->values[table->pk[i]].null) {
+            return KL_OK;
+        }
+        kl_val_to_text(&change->values[table->pk[i]], &rows->text);
+        kl_buf_putc(&rows->text, '\0');
     }
-    return save_text(rows, &change->key, err);
+    return table->n_pk > 0 ? save_text(rows, &change->key, err) : KL_OK;
 }
 
 /* Removes the envelope that Kafka Connect adds if schemas are enabled. */
-static struct kl_slice without_schema(struct kl_slice json) {
-    struct kl_slice payload = kl_json_member(json, KL_S("payload"));
-    return payload.ptr != NULL && kl_json_member(json, KL_S("schema")).ptr != NULL ? payload : json;
+static struct image unwrap(struct kl_slice json) {
+    struct image image = {
+        .object = kl_json_member(json, KL_S("payload")), .schema = kl_json_member(json, KL_S("schema"))};
+    return image.object.ptr != NULL && image.schema.ptr != NULL ? image : (struct image){.object = json};
+}
+
+/* Parses a row into a change whose is_delete is set. A deletion uses only the primary key. The optional `message_key`
+ * provides the key columns that the row lacks. */
+static enum kl_rc parse_row(struct kl_connector__rows *rows, struct image row, struct kl_slice message_key,
+    struct change *change, struct kl_err *err) {
+    const struct kl_table *table = rows->table;
+    if (rows->owner.len > 0 && kl_json_kind(row.object) == KL_JSON_OBJECT) {
+        KL_TRY(parse_user(rows, row.object, &change->user, err));
+    }
+    change->values = KL_ARENA_ARRAY(rows->arena, struct kl_val, table->n_cols);
+    if (change->values == NULL) {
+        return no_memory(err);
+    }
+    for (size_t i = 0; i < table->n_cols; i++) {
+        change->values[i] = (struct kl_val){.null = true, .flags = KL_VAL_ABSENT};
+    }
+
+    KL_TRY(parse_values(rows, &row, change->is_delete, change, err));
+    if (change->key.ptr == NULL && kl_json_kind(message_key) == KL_JSON_OBJECT) {
+        struct image key = unwrap(message_key);
+        key.is_encoded = row.is_encoded;
+        key.may_be_partial = row.may_be_partial;
+        KL_TRY(parse_values(rows, &key, true, change, err));
+    }
+
+    /* Only a plain JSON message may leave the key to the column's default. */
+    if (change->key.ptr == NULL && (change->is_delete || rows->is_debezium)) {
+        return kl_fail(err, KL_E_TYPE, "the message does not have the primary key of its row");
+    }
+    for (size_t i = 0; i < table->n_cols; i++) {
+        if (has_value(change, i)) {
+            return KL_OK;
+        }
+    }
+    return kl_fail(err, KL_E_TYPE, "no field of the message matches a column");
 }
 
 /* Parses the key of a message without a value. It is a JSON object, or a single key column as text or JSON. */
@@ -210,7 +307,7 @@ static enum kl_rc parse_tombstone(
     const struct kl_table *table = rows->table;
     change->is_delete = true;
     if (key.ptr != NULL && kl_json_kind(key) == KL_JSON_OBJECT) {
-        return parse_row(rows, without_schema(key), change, err);
+        return parse_row(rows, unwrap(key), KL_SLICE_NONE, change, err);
     }
     if (key.ptr == NULL || table->n_pk != 1 || !kl_utf8_valid(key)) {
         return kl_fail(err, KL_E_TYPE, "the message has no value, and its key does not identify a row");
@@ -226,7 +323,7 @@ static enum kl_rc parse_tombstone(
     }
     kl_buf_putc(&rows->text, '}');
     KL_TRY(save_text(rows, &key, err));
-    return parse_row(rows, key, change, err);
+    return parse_row(rows, (struct image){.object = key}, KL_SLICE_NONE, change, err);
 }
 
 static void add_change(struct kl_connector__rows *rows, const struct change *change) {
@@ -234,21 +331,45 @@ static void add_change(struct kl_connector__rows *rows, const struct change *cha
     rows->changes[rows->n_changes++] = *change;
 }
 
+/* Returns the row "before" or "after" of an envelope, with its schema. */
+static struct image row_of(const struct image *envelope, struct kl_slice name) {
+    struct image row = {.object = kl_json_member(envelope->object, name), .is_encoded = envelope->is_encoded};
+    struct kl_json_walk walk;
+    bool has_fields = kl_json_walk(&walk, kl_json_member(envelope->schema, KL_S("fields")), false);
+    for (struct kl_slice key, field; has_fields && row.schema.ptr == NULL && kl_json_next(&walk, &key, &field);) {
+        if (kl_json_has(kl_json_member(field, KL_S("field")), name)) {
+            row.schema = field;
+        }
+    }
+    return row;
+}
+
 /* Parses a Debezium envelope. If an update changes the key or the user, also adds the deletion of the old row. */
-static enum kl_rc parse_envelope(
-    struct kl_connector__rows *rows, struct kl_slice json, struct change *change, struct kl_err *err) {
-    struct kl_slice envelope = without_schema(json), op = kl_json_member(envelope, KL_S("op"));
-    if (!kl_json_valid(json) || op.len != 3 || op.ptr[0] != '"' || strchr("crud", op.ptr[1]) == NULL) {
+static enum kl_rc parse_envelope(struct kl_connector__rows *rows, const struct kl_connector__message *message,
+    struct change *change, struct kl_err *err) {
+    struct image envelope = unwrap(message->value);
+    struct kl_slice op = kl_json_member(envelope.object, KL_S("op"));
+    if (!kl_json_valid(message->value) || op.len != 3 || op.ptr[0] != '"' || strchr("crud", op.ptr[1]) == NULL) {
         return kl_fail(err, KL_E_TYPE, "the message is not a Debezium envelope whose op is c, r, u or d");
     }
-    struct kl_slice before = kl_json_member(envelope, KL_S("before"));
+    struct kl_slice producer = kl_json_member(kl_json_member(envelope.object, KL_S("source")), KL_S("connector"));
+    bool is_own = kl_json_has(producer, KL_S("kalamdb"));
+    envelope.is_encoded = producer.ptr != NULL && !is_own;
+
+    /* An update of the key is sent as "d" and "c", so only a snapshot is always complete. With REPLICA IDENTITY FULL,
+     * an update has the old row, from which Debezium takes the unchanged values. */
+    struct image before = row_of(&envelope, KL_S("before")), after = row_of(&envelope, KL_S("after"));
+    after.may_be_partial = op.ptr[1] != 'r' && !is_own;
+    after.has_ambiguous_null =
+        op.ptr[1] == 'u' && kl_json_has(producer, KL_S("postgresql")) && kl_json_kind(before.object) != KL_JSON_OBJECT;
+
     change->is_delete = op.ptr[1] == 'd';
-    KL_TRY(parse_row(rows, change->is_delete ? before : kl_json_member(envelope, KL_S("after")), change, err));
+    KL_TRY(parse_row(rows, change->is_delete ? before : after, message->key, change, err));
     if (op.ptr[1] != 'u') {
         return KL_OK;
     }
     struct change old = {.is_delete = true};
-    enum kl_rc rc = parse_row(rows, before, &old, err);
+    enum kl_rc rc = parse_row(rows, before, KL_SLICE_NONE, &old, err);
     if (rc == KL_OK && (!kl_slice_eq(old.key, change->key) || !kl_slice_eq(old.user, change->user))) {
         add_change(rows, &old);
     }
@@ -267,9 +388,9 @@ enum kl_rc kl_connector__rows_add(struct kl_connector__rows *rows, const struct 
     } else if (message->value.len > 0 && message->value.ptr[0] == '\0') {
         rc = kl_fail(err, KL_E_UNSUPPORTED, "the message is not JSON; Avro and schema registries are not supported");
     } else if (rows->is_debezium) {
-        rc = parse_envelope(rows, message->value, &change, err);
+        rc = parse_envelope(rows, message, &change, err);
     } else {
-        rc = parse_row(rows, message->value, &change, err);
+        rc = parse_row(rows, (struct image){.object = message->value}, KL_SLICE_NONE, &change, err);
     }
     *ret_user = change.user;
     if (rc == KL_OK) {
@@ -280,15 +401,11 @@ enum kl_rc kl_connector__rows_add(struct kl_connector__rows *rows, const struct 
 
 /* ---- statements ---- */
 
-static bool has_value(const struct change *change, size_t column) {
-    return (change->values[column].flags & KL_VAL_ABSENT) == 0;
-}
-
 /* Returns true if first[n] can be part of the same statement as the n changes before it. */
 static bool can_join(const struct kl_table *table, const struct change *first, size_t n) {
     const struct change *next = &first[n];
     bool can = n < STATEMENT_ROWS && n * table->n_cols < STATEMENT_PARAMS && !first->is_delete && !next->is_delete &&
-               kl_slice_eq(first->user, next->user);
+               first->partial == NULL && next->partial == NULL && kl_slice_eq(first->user, next->user);
     for (size_t i = 0; can && i < table->n_cols; i++) {
         can = has_value(first, i) == has_value(next, i);
     }
@@ -303,20 +420,85 @@ static void put_name(struct kl_buf *sql, const char *prefix, const char *name) {
     kl_name_to_sql(kl_slice_str(name), sql);
 }
 
-/* Appends the part of an upsert of n rows that follows the table's name. */
-static void put_upsert(struct kl_buf *sql, const struct kl_table *table, const struct change *first, size_t n) {
+/* A statement that is being generated. */
+struct builder {
+    const struct kl_table *table;
+    struct kl_buf *sql;
+    struct kl_val *params;
+    size_t n_params;
+};
+
+static void put_param(struct builder *b, const char *prefix, struct kl_val value) {
+    b->params[b->n_params++] = value;
+    kl_buf_puts(b->sql, prefix);
+    kl_buf_putc(b->sql, '$');
+    kl_buf_u64(b->sql, b->n_params);
+}
+
+static void put_table(struct builder *b, const char *prefix) {
+    put_name(b->sql, prefix, b->table->ns);
+    put_name(b->sql, ".", b->table->name);
+}
+
+static void put_where(struct builder *b, const struct change *change) {
+    KL_ASSERT(change->key.ptr != NULL);
+    for (size_t i = 0; i < b->table->n_pk; i++) {
+        put_name(b->sql, i == 0 ? " WHERE " : " AND ", b->table->cols[b->table->pk[i]].name);
+        put_param(b, " = ", change->values[b->table->pk[i]]);
+    }
+}
+
+/* Appends a query that divides by zero unless the stored row completes a partial change. SQL has no other way to abort
+ * the transaction; kl_connector__rows_explain replaces the error. */
+static void put_check(struct builder *b, const struct change *change) {
+    put_table(b, "SELECT 1 / count(*) FROM ");
+    put_where(b, change);
+    for (size_t i = 0; i < b->table->n_cols; i++) {
+        if (change->partial[i] == UNCHANGED_OR_NULL) {
+            put_name(b->sql, " AND ", b->table->cols[i].name);
+            kl_buf_puts(b->sql, " IS NULL");
+        }
+    }
+}
+
+/* Appends the UPDATE of a partial change. Unchanged columns are assigned to themselves, so the list is never empty. */
+static void put_update(struct builder *b, const struct change *change) {
+    put_table(b, "UPDATE ");
+    for (size_t i = 0, assigned = 0; i < b->table->n_cols; i++) {
+        const struct kl_column *column = &b->table->cols[i];
+        if (change->partial[i] != AVAILABLE) {
+            put_name(b->sql, assigned++ == 0 ? " SET " : ",", column->name);
+            put_name(b->sql, " = ", column->name);
+        } else if (has_value(change, i) && column->pk_pos == 0) {
+            put_name(b->sql, assigned++ == 0 ? " SET " : ",", column->name);
+            put_param(b, " = ", change->values[i]);
+        }
+    }
+    put_where(b, change);
+}
+
+/* Appends an upsert of n rows. */
+static void put_upsert(struct builder *b, const struct change *first, size_t n) {
+    const struct kl_table *table = b->table;
+    struct kl_buf *sql = b->sql;
     size_t width = 0, assigned = 0;
+    put_table(b, "INSERT INTO ");
     for (size_t i = 0; i < table->n_cols; i++) {
         if (has_value(first, i)) {
             put_name(sql, width++ == 0 ? " (" : ",", table->cols[i].name);
         }
     }
-    kl_buf_puts(sql, ") OVERRIDING SYSTEM VALUE VALUES ($1");
-    for (size_t i = 1; width > 0 && i < n * width; i++) {
-        kl_buf_puts(sql, i % width == 0 ? "),($" : ",$");
-        kl_buf_u64(sql, i + 1);
+    for (const struct change *change = first; change < first + n; change++) {
+        const char *separator = change == first ? ") OVERRIDING SYSTEM VALUE VALUES (" : "),(";
+        for (size_t i = 0; i < table->n_cols; i++) {
+            if (has_value(change, i)) {
+                put_param(b, separator, change->values[i]);
+                separator = ",";
+            }
+        }
     }
     kl_buf_putc(sql, ')');
+
     if (first->key.ptr == NULL) {
         return; /* a generated key must not overwrite an existing row */
     }
@@ -334,49 +516,50 @@ static void put_upsert(struct kl_buf *sql, const struct kl_table *table, const s
     }
 }
 
-/* Generates the statement for n changes. */
-static enum kl_rc build_statement(struct kl_connector__rows *rows, const struct change *first, size_t n,
+/* Generates the statement for n changes, or the check that precedes a partial change. */
+static enum kl_rc build_statement(struct kl_connector__rows *rows, const struct change *first, size_t n, bool is_check,
     struct kl_connector_statement *ret, struct kl_err *err) {
-    const struct kl_table *table = rows->table;
-    struct kl_buf *sql = &rows->text;
-    struct kl_val *params = KL_ARENA_ARRAY(rows->arena, struct kl_val, n * table->n_cols + 1);
-    if (params == NULL) {
+    struct builder b = {.table = rows->table, .sql = &rows->text};
+    b.params = KL_ARENA_ARRAY(rows->arena, struct kl_val, n * b.table->n_cols + 1);
+    if (b.params == NULL) {
         return no_memory(err);
     }
-    *ret = (struct kl_connector_statement){.params = params};
-    for (const struct change *change = first; change < first + n; change++) {
-        for (size_t i = 0; i < table->n_cols; i++) {
-            if (has_value(change, i)) {
-                params[ret->n_params++] = change->values[i];
-            }
-        }
+
+    kl_buf_clear(b.sql);
+    if (b.table->type == KL_TABLE_USER) {
+        put_param(&b, "EXECUTE AS USER ", kl_val_text(first->user));
+        kl_buf_puts(b.sql, " (");
+    }
+    if (is_check) {
+        put_check(&b, first);
+    } else if (first->partial != NULL) {
+        put_update(&b, first);
+    } else if (first->is_delete) {
+        put_table(&b, "DELETE FROM ");
+        put_where(&b, first);
+    } else {
+        put_upsert(&b, first, n);
+    }
+    if (b.table->type == KL_TABLE_USER) {
+        kl_buf_putc(b.sql, ')');
     }
 
-    kl_buf_clear(sql);
-    if (table->type == KL_TABLE_USER) {
-        params[ret->n_params++] = kl_val_text(first->user);
-        kl_buf_printf(sql, "EXECUTE AS USER $%zu (", ret->n_params);
-    }
-    put_name(sql, first->is_delete ? "DELETE FROM " : "INSERT INTO ", table->ns);
-    put_name(sql, ".", table->name);
-    if (!first->is_delete) {
-        put_upsert(sql, table, first, n);
-    }
-    for (size_t i = 0, number = 0; first->is_delete && i < table->n_cols; i++) {
-        if (has_value(first, i)) {
-            put_name(sql, number++ == 0 ? " WHERE " : " AND ", table->cols[i].name);
-            kl_buf_printf(sql, " = $%zu", number);
-        }
-    }
-    if (table->type == KL_TABLE_USER) {
-        kl_buf_putc(sql, ')');
-    }
+    *ret = (struct kl_connector_statement){.params = b.params, .n_params = b.n_params};
     return save_text(rows, &ret->sql, err);
+}
+
+void kl_connector__rows_explain(const struct kl_connector__rows *rows, struct kl_err *err) {
+    KL_ASSERT(rows->n_changes > 0);
+    if (rows->changes[rows->n_changes - 1].partial != NULL && err->state == KL_STATE_DIVISION_BY_ZERO) {
+        kl_fail(err, KL_E_TYPE,
+            "the message omits a large value that cannot be determined from the stored row; "
+            "set REPLICA IDENTITY FULL on the source table");
+    }
 }
 
 enum kl_rc kl_connector__rows_finish(
     struct kl_connector__rows *rows, struct kl_connector_statement **ret, size_t *ret_n, struct kl_err *err) {
-    *ret = KL_ARENA_ARRAY(rows->arena, struct kl_connector_statement, rows->n_changes + 1);
+    *ret = KL_ARENA_ARRAY(rows->arena, struct kl_connector_statement, 2 * rows->n_changes + 1);
     *ret_n = 0;
     if (*ret == NULL) {
         return no_memory(err);
@@ -386,7 +569,10 @@ enum kl_rc kl_connector__rows_finish(
         while (i + n < rows->n_changes && can_join(rows->table, &rows->changes[i], n)) {
             n++;
         }
-        KL_TRY(build_statement(rows, &rows->changes[i], n, &(*ret)[(*ret_n)++], err));
+        if (rows->changes[i].partial != NULL) {
+            KL_TRY(build_statement(rows, &rows->changes[i], n, true, &(*ret)[(*ret_n)++], err));
+        }
+        KL_TRY(build_statement(rows, &rows->changes[i], n, false, &(*ret)[(*ret_n)++], err));
         i += n;
     }
     return KL_OK;

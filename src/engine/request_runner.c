@@ -32,6 +32,12 @@ static void finish_request(struct kl_exec *x) {
     kl__wait_done(&runner->wait);
 }
 
+static enum kl_rc ignore_columns(struct kl_sink *sink, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
+    return KL_OK;
+}
+
+static enum kl_rc ignore_row(struct kl_sink *sink, const struct kl_val *values, struct kl_err *err) { return KL_OK; }
+static void ignore_end(struct kl_sink *sink, uint64_t row_count) {}
 static void ignore_message(struct kl_sink *sink, uint64_t row_count, struct kl_slice message) {}
 
 bool kl__request_runner_init(struct kl__request_runner *runner, struct kl_engine *e, const _Atomic bool *stop) {
@@ -52,7 +58,7 @@ void kl__request_runner_deinit(struct kl__request_runner *runner) {
 }
 
 enum kl_rc kl__request_runner_commit(struct kl__request_runner *runner, struct kl_exec *x, struct kl_err *err) {
-    struct kl_sink sink = {.message = ignore_message};
+    struct kl_sink sink = {.begin = ignore_columns, .row = ignore_row, .end = ignore_end, .message = ignore_message};
     struct kl_arena arena;
     kl_arena_init(&arena, REQUEST_BYTES);
     x->transaction = x->commit_hook != NULL;

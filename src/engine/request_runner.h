@@ -21,7 +21,7 @@ bool kl__request_runner_init(struct kl__request_runner *runner, struct kl_engine
 /* Stops the event loop. */
 void kl__request_runner_deinit(struct kl__request_runner *runner);
 /* Runs the statements of x as one transaction if it has a commit hook.
- * Provides its arena and callback. Only rows require a sink. */
+ * Provides its arena and callback. Discards the results if x has no sink. */
 enum kl_rc kl__request_runner_commit(struct kl__request_runner *runner, struct kl_exec *x, struct kl_err *err);
 
 /* Runs the writes to SHARED tables that other Raft groups send (query/request/shared_write.h). */

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, test, type TestContext } from 'node:test';
+import { gunzipSync } from 'node:zlib';
 import { findLeader, makeLeader, startCluster } from '../lib/cluster.js';
 import { awaitJob } from '../lib/cold.js';
 import { assertExactlyOnce, MockKafka } from '../lib/kafka.js';
@@ -88,6 +89,70 @@ describe('Kafka', { concurrency: true }, () => {
     await untilConnector(root, 'k.back', { done: 7 });
     assert.deepEqual(await ann.rows('SELECT id FROM k.mirror'), []);
     assert.deepEqual(await root.rows('SELECT id FROM k.mirror ORDER BY id'), [['1'], ['2']]);
+  });
+
+  const fixture = (name: string) => readFileSync(join(import.meta.dirname, 'debezium', name));
+  const recording = JSON.parse(String(gunzipSync(fixture('recording.json.gz'))));
+  for (const { options, messages } of recording.runs) {
+    test(`recorded Debezium messages reproduce PostgreSQL's rows: ${options}`, async (t) => {
+      const definitions = String(fixture('source.sql'))
+        .match(/^CREATE [^;]+/gm)!
+        .join(';');
+      const { kafka, root, create, until, deadLetters } = await setUp(
+        t,
+        `USE k; ${definitions.replace('TABLE', 'SHARED TABLE')}`,
+      );
+      await kafka.produce('t', messages);
+      await create('FROM KAFKA TO TABLE k.t', "format = 'debezium', dead_letter = 'k.dead'");
+      await until({ done: /^[1-9]/, lag: 0 });
+      for (const { reason } of await deadLetters()) assert.match(reason, /REPLICA IDENTITY FULL/);
+      await until({ done: messages.length - 2, given_up: 2 });
+      const columns = Object.keys(recording.rows[0]).map((name) => `${name}::text AS ${name}`);
+      assert.deepEqual(await root.objects(`SELECT ${columns} FROM k.t ORDER BY t.id`), recording.rows);
+    });
+  }
+
+  test('a Debezium change uses the key of its message, and is rejected if a value is ambiguous', async (t) => {
+    const { kafka, server, create, until, deadLetters } = await setUp(
+      t,
+      'CREATE USER TABLE k.t (id SERIAL PRIMARY KEY, body TEXT NOT NULL, n NUMERIC, at TIMESTAMP, b BYTES, list BYTES[])',
+    );
+    const ann = await server.createUser('ann');
+    const change = (row: object, connector = 'mysql') => ({
+      op: 'u',
+      after: { u: 'ann', ...row },
+      source: { connector },
+    });
+    const typed = (field: string, value: unknown, type: string, name?: string) => ({
+      schema: { fields: [{ field: 'after', fields: [{ field, type, name }] }] },
+      payload: change({ id: 7, body: 'x', [field]: value }),
+    });
+    const body = '__debezium_unavailable_value';
+    const rejected: [object, RegExp][] = [
+      [change({ body: 'x' }), /primary key/],
+      [change({ id: 9, body }), /REPLICA IDENTITY FULL/],
+      [change({ id: 7, body, at: 1 }), /unit of the time/],
+      [typed('AT', 9e18, 'int64', 'io.debezium.time.Timestamp'), /out of range/],
+      [typed('n', 1, 'int64', 'io.debezium.time.MicroDuration'), /not supported/],
+      [typed('n', { scale: 39, value: 'AQ==' }, 'struct', 'io.debezium.data.VariableScaleDecimal'), /38 digits/],
+      [typed('n', '', 'bytes', 'org.apache.kafka.connect.data.Decimal'), /invalid/],
+      [typed('b', '00ff', 'string'), /binary.handling.mode/],
+      [typed('body', 'AQ==', 'bytes'), /BYTES column/],
+      [change({ id: 7, body, list: [['AQ==']] }), /one dimension/],
+    ];
+    await kafka.produce('t', [
+      ...[{ body: 'long' }, { body, n: 2 }, { body }].map((row) => `{"id":7}|${JSON.stringify(change(row))}`),
+      change({ id: 8, body, list: ['AQ==', null] }, 'kalamdb'),
+      ...rejected.map(([message]) => message),
+    ]);
+    await create('FROM KAFKA TO TABLE k.t', "format = 'debezium', owner = 'u', dead_letter = 'k.dead'");
+    await until({ done: /^[1-9]/, lag: 0 });
+    (await deadLetters()).forEach(({ reason }, i) => assert.match(reason, rejected[i]![1]));
+    await until({ done: 4, given_up: rejected.length });
+    assert.deepEqual(await ann.rows('SELECT id, body, n, list FROM k.t ORDER BY id'), [
+      [7, 'long', '2', null],
+      [8, body, null, [[1], null]],
+    ]);
   });
 
   test('rejected batches are sent again in order, and only a message that is too large is given up', async (t) => {
