@@ -116,6 +116,22 @@ static enum kl_rc reject_repeated_volatile(
     return KL_OK;
 }
 
+/* Fails for RETURNING * with FROM or USING, where the * would also have to return the columns of the other tables. */
+static enum kl_rc reject_joined_star(struct kl_binder *b, const struct kl_change_parts *parts, struct kl_err *err) {
+    const PgQuery__ColumnRef *star;
+    for (size_t i = 0; parts->n_from > 0 && i < parts->n_returning; i++) {
+        if (kl_pg__is_star(parts->returning[i]->res_target->val, &star) && star->n_fields == 1) {
+            const PgQuery__RangeVar *target = parts->relation;
+            kl_fail_at(err, KL_E_UNSUPPORTED, kl_sql__at(b, star->location), "RETURNING * is not supported with %s",
+                parts->set ? "FROM" : "USING");
+            kl_err_hint(err, "Write RETURNING \"%s\".* to return the columns of the target table.",
+                target->alias ? target->alias->aliasname : target->relname);
+            return KL_E_UNSUPPORTED;
+        }
+    }
+    return KL_OK;
+}
+
 /* Binds an UPDATE or DELETE directly if possible, and otherwise with a query that selects its rows and values. */
 static enum kl_rc bind_change(
     struct kl_binder *b, const struct kl_change_parts *parts, struct kl_plan_dml *dml, struct kl_err *err) {
@@ -151,6 +167,7 @@ static enum kl_rc bind_change(
             KL_TRY(kl_sql__may_assign(&b->table->cols[dml->set_cols[i]], err));
         }
     }
+    KL_TRY(reject_joined_star(b, parts, err));
     KL_TRY(kl_sql__bind_returning(b, parts->returning, parts->n_returning, err));
     KL_TRY(kl_sql__bind_write_policies(b, err));
     return b->plan->write->query ? KL_OK : choose_access(b, dml, err);

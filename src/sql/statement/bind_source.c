@@ -6,6 +6,7 @@
  * tree. In the copy:
  * - a top-level * is expanded to its columns without _seq and _deleted, which cannot be inserted;
  * - an untyped literal is cast to the type of its target column. */
+#include "sql/bind/bind_list.h"
 #include "sql/statement/write.h"
 #include "types/array.h"
 
@@ -339,6 +340,10 @@ static enum kl_rc subquery_column(
     return KL_OK;
 }
 
+static bool is_set_call(const PgQuery__Node *n) {
+    return n->node_case == PG_QUERY__NODE__NODE_FUNC_CALL && kl_sql__list_function(n->func_call) != NULL;
+}
+
 /* Builds the select list entry for one assignment. DEFAULT becomes a NULL constant. */
 static enum kl_rc assigned_output(
     struct kl_binder *b, const PgQuery__ResTarget *r, unsigned col, PgQuery__Node **ret, struct kl_err *err) {
@@ -360,6 +365,21 @@ static enum kl_rc assigned_output(
     if (!out) {
         return kl_sql__no_memory(err);
     }
+
+    /* The select list would expand a * into several columns, which later assignments would receive as their values. */
+    const PgQuery__ColumnRef *star;
+    const PgQuery__AIndirection *fields =
+        out->node_case == PG_QUERY__NODE__NODE_A_INDIRECTION ? out->a_indirection : NULL;
+    if (kl_pg__is_star(out, &star) ||
+        (fields && fields->indirection[fields->n_indirection - 1]->node_case == PG_QUERY__NODE__NODE_A_STAR)) {
+        kl_fail_at(err, KL_E_UNSUPPORTED, kl_sql__at(b, r->location), "cannot assign * to column \"%s\"", r->name);
+        kl_err_hint(err, "Name the source column instead.");
+        return KL_E_UNSUPPORTED;
+    }
+    if (kl_pg__any(out, is_set_call)) {
+        return kl_sql__no_set_calls("UPDATE", err);
+    }
+
     KL_TRY(cast_untyped(b, out, col, &out, err));
     *ret = target_node(b, out, r->location);
     return *ret ? KL_OK : kl_sql__no_memory(err);
