@@ -322,7 +322,7 @@ static struct kl_slice key_prefix(const struct kl_sql_ctx *ctx, char *buf, size_
         n += (size_t)snprintf(buf + n, cap - n, "\4%u%+d,%d", time.zone, time.offset_minutes, time.iso_intervals);
     }
 
-    size_t ns_len = KL_MIN(s->ns.len, cap - n - 2 - KL_TEMPORARY_NAME_BYTES - PATH_BYTES);
+    size_t ns_len = KL_MIN(s->ns.len, cap - n - 3 - KL_TEMPORARY_NAME_BYTES - PATH_BYTES);
     if (ns_len > 0) {
         memcpy(buf + n, s->ns.ptr, ns_len);
         n += ns_len;
@@ -336,6 +336,7 @@ static struct kl_slice key_prefix(const struct kl_sql_ctx *ctx, char *buf, size_
 
     struct kl_search_path path;
     kl_sql_search_path(ctx->cat, s, &path);
+    buf[n++] = (char)('0' + path.before_temporary);
     for (size_t i = 0; i < path.n; i++) {
         size_t len = strnlen(path.names[i], 64);
         buf[n++] = '\2';

@@ -64,10 +64,22 @@ static struct kl_slice find_in_search_path(const struct kl_cat *cat, const struc
     return first;
 }
 
+/* Returns true if the search path lists pg_temp after a namespace that contains the name. */
+static bool hides_temporary(const struct kl_cat *cat, const struct kl_session *s, struct kl_slice name) {
+    struct kl_search_path path;
+    kl_sql_search_path(cat, s, &path);
+    for (size_t i = 0; name.len > 0 && i < path.before_temporary; i++) {
+        if (has_name(cat, i == 0 ? kl_cat_resolve_namespace(cat, s->ns) : kl_slice_str(path.names[i - 1]), name)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 struct kl_slice kl_sql_namespace_of(
     const struct kl_cat *cat, const struct kl_session *s, struct kl_slice ns, struct kl_slice name) {
     uint64_t own = kl_session_temporary(s);
-    if (own != 0 && (ns.len == 0 || kl_slice_ieq_str(ns, "pg_temp"))) {
+    if (own != 0 && (ns.len == 0 ? !hides_temporary(cat, s, name) : kl_slice_ieq_str(ns, "pg_temp"))) {
         char text[KL_TEMPORARY_NAME_BYTES];
         struct kl_table *t;
         kl_temporary_name(own, text);

@@ -18,7 +18,7 @@ static void add(const struct kl_cat *cat, struct kl_slice first, struct kl_slice
 }
 
 void kl_sql_search_path(const struct kl_cat *cat, const struct kl_session *s, struct kl_search_path *ret) {
-    ret->n = 0;
+    ret->n = ret->before_temporary = 0;
     if (s->connection == NULL || s->in_view) {
         return;
     }
@@ -29,11 +29,19 @@ void kl_sql_search_path(const struct kl_cat *cat, const struct kl_session *s, st
         struct kl_slice first = kl_cat_resolve_namespace(cat, s->ns);
         struct kl_lexer scan;
         struct kl_tok t;
+        bool has_first = false, has_temporary = false;
         kl_sql__scan_init(&scan, text);
         for (kl_sql__scan(&scan, &t); t.kind != KL_TOK_END && ret->n < KL_SEARCH_PATH_MAX; kl_sql__scan(&scan, &t)) {
-            if (t.kind == KL_TOK_WORD || t.kind == KL_TOK_IDENT) {
-                add(cat, first, kl_sql__name(&t, &arena), ret);
+            if (t.kind != KL_TOK_WORD && t.kind != KL_TOK_IDENT) {
+                continue;
             }
+            struct kl_slice name = kl_sql__name(&t, &arena);
+            if (!has_temporary && kl_slice_eq_str(name, "pg_temp")) {
+                has_temporary = true;
+                ret->before_temporary = has_first ? 1 + ret->n : 0;
+            }
+            has_first |= kl_name_same(first, kl_cat_resolve_namespace(cat, name));
+            add(cat, first, name, ret);
         }
     }
     kl_arena_deinit(&arena);

@@ -12,6 +12,7 @@
 struct kl_search_path {
     size_t n;
     const char *names[KL_SEARCH_PATH_MAX]; /* namespace names in path order; the catalog owns the strings */
+    size_t before_temporary; /* number of namespaces that precede pg_temp, including the session's; 0 if unlisted */
 };
 /* Fills *ret with the session's additional namespaces. The list is empty for HTTP requests and inside the query of a
  * view. */
