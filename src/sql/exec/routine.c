@@ -35,12 +35,25 @@ enum kl_rc kl_routine_start(
     return KL_OK;
 }
 
+/* Returns true if the cast between the types is only for explicit use, like that of an integer to a timestamp. PL/pgSQL
+ * parses the text of the value instead. */
+static bool converts_as_text(uint8_t from, uint8_t to) {
+    uint8_t other = kl_type_is_number(from) ? to : from;
+    return (kl_type_is_number(from) || kl_type_is_number(to)) &&
+           (kl_type_is_point(other) || other == KL_T_TIME || other == KL_T_BOOLEAN);
+}
+
 enum kl_rc kl_routine_assign(struct kl_frame *f, size_t variable, struct kl_val value, struct kl_err *err) {
     const struct kl_column *column = &f->routine->variables[variable].column;
     struct kl_val converted;
     if (value.null && !column->nullable) {
         return kl_fail_state(err, KL_E_EXEC, KL_STATE_NULL_VALUE_NOT_ALLOWED,
             "null value cannot be assigned to variable \"%s\" declared NOT NULL", column->name);
+    }
+
+    if (converts_as_text(value.type, column->type.id)) {
+        KL_TRY(kl_val_cast_in(f->routine->time, &value, KL_TYPE(TEXT), KL_CAST_EXPLICIT, f->arena, &converted, err));
+        value = converted;
     }
     if (value.type != column->type.id) {
         KL_TRY(kl_steps_spend(kl_val_cast_steps(&value, column->type.id), err));
