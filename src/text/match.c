@@ -91,6 +91,7 @@ struct positions {
     const uint32_t *at;
     uint32_t n, width;
     bool negated;
+    bool unknown;  /* true if the result depends on a word that the document has without positions */
     uint32_t *own; /* heap memory that must be freed with this struct, or NULL */
 };
 enum { BOTH = 1, LEFT = 2, RIGHT = 4 };
@@ -121,6 +122,9 @@ static bool find(const struct kl_text_query *q, uint32_t at, struct positions *r
 
 static bool find_not(const struct kl_text_query *q, uint32_t at, struct positions *ret) {
     bool matched = find(q, at, ret);
+    if (ret->unknown) {
+        return true;
+    }
     if (matched && ret->n == 0 && ret->negated) { /* the operand matches everywhere, so its negation matches nowhere */
         ret->negated = false;
         return false;
@@ -165,10 +169,12 @@ static bool find_pair(const struct kl_text_query *q, const struct kl_text__node 
     struct positions l = {0}, r = {0};
     bool has_l = find(q, n->left, &l), has_r = (has_l || n->op == KL_TEXT__OR) && find(q, n->right, &r);
     bool possible = n->op == KL_TEXT__OR ? has_l || has_r : has_l && has_r;
-    if (!possible || kl_steps_charge(kl_steps_prepaid(kl_steps_current()), (uint64_t)l.n + r.n, NULL) != KL_OK) {
+    ret->unknown = possible && (l.unknown || r.unknown);
+    if (!possible || ret->unknown ||
+        kl_steps_charge(kl_steps_prepaid(kl_steps_current()), (uint64_t)l.n + r.n, NULL) != KL_OK) {
         free(l.own);
         free(r.own);
-        return false;
+        return ret->unknown;
     }
     /* An OR operand that does not occur must not shift the positions of the other operand. */
     l.width = has_l ? l.width : 0;
@@ -197,8 +203,8 @@ static bool find(const struct kl_text_query *q, uint32_t at, struct positions *r
     *ret = (struct positions){0};
     if (n->op == KL_TEXT__WORD) {
         const struct kl_text__positions *p = &q->terms[n->left].positions;
-        *ret = (struct positions){.at = p->at, .n = p->n};
-        return p->n > 0;
+        *ret = (struct positions){.at = p->at, .n = p->n, .unknown = p->n == 0 && q->terms[n->left].count > 0};
+        return p->n > 0 || ret->unknown;
     }
     return n->op == KL_TEXT__NOT ? find_not(q, n->left, ret) : find_pair(q, n, ret);
 }
@@ -207,7 +213,7 @@ static bool phrase_matches(const struct kl_text_query *q, uint32_t at) {
     struct positions found;
     bool matched = find(q, at, &found);
     free(found.own);
-    return matched;
+    return matched && !found.unknown;
 }
 
 static bool node_matches(const struct kl_text_query *q, uint32_t at) {
