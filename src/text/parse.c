@@ -209,9 +209,10 @@ static enum kl_rc formula_word(struct kl_text__builder *b, struct kl_text__part 
         rc = quoted(b, &text);
     } else {
         for (; !at_end(b) && !is_blank(next(b)) && !strchr("&|!()<:", next(b)); b->at++) {
+            b->at += next(b) == '\\'; /* a backslash escapes the next character, which must exist */
             kl_buf_putc(&text, next(b));
         }
-        rc = text.len ? KL_OK : bad_formula(b);
+        rc = text.len && b->at <= b->text.len ? KL_OK : bad_formula(b);
     }
     if (rc == KL_OK) {
         rc = flags(b, &prefix);
