@@ -539,10 +539,17 @@ static uint32_t build_repetition(struct kl_regex *re, uint32_t x, uint32_t min, 
     if (min == 0 || !re->nodes[x].captures || re->nodes[x].has_backrefs) {
         return add_repeat(re, x, min, max, prefers);
     }
-    if (max == 1) {
+    if (max == 1 && !prefers) {
         return x;
     }
-    uint32_t before = add_repeat(re, x, min - 1, max == KL_REGEX_NO_MAX ? max : max - 1, prefers);
+
+    uint32_t before;
+    if (max == 1) { /* {1,1} and {1,1}? only override the greediness, which a sequence takes from its first node */
+        before = add_node(re, KL_REGEX__RE_EMPTY, 0);
+        re->nodes[before].prefers = prefers;
+    } else {
+        before = add_repeat(re, x, min - 1, max == KL_REGEX_NO_MAX ? max : max - 1, prefers);
+    }
     re->nodes[before].captures = false;
     struct list both = {0};
     append(re, &both, before);
