@@ -485,6 +485,18 @@ static int64_t full_year(int64_t year, int digits) {
     return year + (year < 70 ? 2000 : 1900);
 }
 
+/* Sets a field, unless an earlier pattern gave it another value. As in PostgreSQL, 0 counts as no value. */
+static enum kl_rc set_field(const struct token *t, int64_t *field, int64_t value, struct kl_err *err) {
+    if (*field != 0 && *field != value) {
+        kl_fail_state(err, KL_E_TYPE, KL_STATE_INVALID_DATETIME_FORMAT,
+            "conflicting values for \"%s\" field in formatting string", t->word->text);
+        kl_err_hint(err, "Use one pattern for each field. MM is the month, and MI is the minute.");
+        return KL_E_TYPE;
+    }
+    *field = value;
+    return KL_OK;
+}
+
 /* Parses the non-numeric input of a pattern: a month or day name, a Roman month, AM or PM, or the sign of TZH. Does
  * nothing for other patterns. */
 static enum kl_rc read_word(const struct token *t, struct kl_slice *s, struct fields *f, struct kl_err *err) {
@@ -495,14 +507,12 @@ static enum kl_rc read_word(const struct token *t, struct kl_slice *s, struct fi
         if (!read_name(s, months, 12, t->word->pattern == P_MON ? 3 : 0, &v) && !read_name(s, months, 12, 3, &v)) {
             return bad_field(t, *s, err);
         }
-        f->month = v + 1;
-        return KL_OK;
+        return set_field(t, &f->month, v + 1, err);
     case P_RM:
         for (size_t i = 12; i-- > 0;) { /* Try longer numerals first, because shorter ones are their prefixes. */
             static const int order[] = {0, 4, 9, 1, 3, 5, 8, 10, 2, 6, 11, 7};
             if (read_name(s, &romans[order[i]], 1, 0, &v)) {
-                f->month = order[i] + 1;
-                return KL_OK;
+                return set_field(t, &f->month, order[i] + 1, err);
             }
         }
         return bad_field(t, *s, err);
@@ -514,8 +524,7 @@ static enum kl_rc read_word(const struct token *t, struct kl_slice *s, struct fi
         if (!read_name(s, halves, 4, 0, &v)) {
             return bad_field(t, *s, err);
         }
-        f->half = v % 2 + 1;
-        return KL_OK;
+        return set_field(t, &f->half, v % 2 + 1, err);
     }
     case P_TZH:
         f->negative_offset = s->len > 0 && *s->ptr == '-';
@@ -534,34 +543,25 @@ static enum kl_rc store_number(
     const struct token *t, int64_t v, int digits, struct kl_slice input, struct fields *f, struct kl_err *err) {
     switch (t->word->pattern) {
     case P_Y:
-        f->year = full_year(v, t->word->digits == 4 ? KL_MAX(digits, 4) : digits);
         f->has_year = true;
-        return KL_OK;
+        return set_field(t, &f->year, full_year(v, t->word->digits == 4 ? KL_MAX(digits, 4) : digits), err);
     case P_MM:
-        f->month = v;
-        return KL_OK;
+        return set_field(t, &f->month, v, err);
     case P_DD:
-        f->day = v;
-        return KL_OK;
+        return set_field(t, &f->day, v, err);
     case P_DDD:
-        f->year_day = v;
-        return KL_OK;
+        return set_field(t, &f->year_day, v, err);
     case P_HH12:
         f->hour12 = true;
-        f->hour = v;
-        return KL_OK;
+        return set_field(t, &f->hour, v, err);
     case P_HH24:
-        f->hour = v;
-        return KL_OK;
+        return set_field(t, &f->hour, v, err);
     case P_MI:
-        f->minute = v;
-        return KL_OK;
+        return set_field(t, &f->minute, v, err);
     case P_SS:
-        f->second = v;
-        return KL_OK;
+        return set_field(t, &f->second, v, err);
     case P_SSSS:
-        f->seconds_of_day = v;
-        return KL_OK;
+        return set_field(t, &f->seconds_of_day, v, err);
     case P_MS:
         f->us = v * power_of_ten(3 - digits) * 1000;
         return KL_OK;
@@ -571,15 +571,12 @@ static enum kl_rc store_number(
         f->precision = t->word->pattern == P_FF ? t->word->digits : f->precision;
         return KL_OK;
     case P_J:
-        f->julian = v;
-        return KL_OK;
+        return set_field(t, &f->julian, v, err);
     case P_TZH:
         f->has_offset = true;
-        f->offset_hours = v;
-        return KL_OK;
+        return set_field(t, &f->offset_hours, v, err);
     case P_TZM:
-        f->offset_minutes = v;
-        return KL_OK;
+        return set_field(t, &f->offset_minutes, v, err);
     case P_D:
     case P_ID:
     case P_Q:
@@ -593,9 +590,10 @@ static bool is_word(enum pattern p) {
     return p == P_MONTH || p == P_MON || p == P_RM || p == P_DAY || p == P_DY || p == P_AM;
 }
 
-/* Parses the input for one pattern into `f`, and advances *s past it. */
+/* Parses the input for one pattern into `f`, and advances *s past it. `next` is the pattern that directly
+ * follows it, or NULL, in which case a number can be wider than its pattern. */
 static enum kl_rc read_field(
-    const struct token *t, bool any_width, struct kl_slice *s, struct fields *f, struct kl_err *err) {
+    const struct token *t, const struct pattern_word *next, struct kl_slice *s, struct fields *f, struct kl_err *err) {
     int64_t v;
     int digits;
     struct kl_slice input = *s;
@@ -607,7 +605,13 @@ static enum kl_rc read_field(
     if (t->word->pattern == P_Y && s->len > 0 && *s->ptr == '-') {
         return kl_fail(err, KL_E_UNSUPPORTED, "years before 1 are not supported");
     }
-    KL_TRY(read_number(t, any_width, s, &v, &digits, err));
+
+    /* Only their widths separate adjacent numbers, so a short one is ambiguous. */
+    KL_TRY(read_number(t, next == NULL, s, &v, &digits, err));
+    bool precedes_number = next != NULL && !is_word(next->pattern) && next->pattern != P_TZH;
+    if (precedes_number && t->padded && !t->ordinal && digits < t->word->digits) {
+        return bad_field(t, input, err);
+    }
     if (t->ordinal && s->len >= 2) {
         *s = kl_slice_from(*s, 2);
     }
@@ -682,10 +686,6 @@ static void skip_literal(const struct token *t, struct kl_slice *s) {
     }
 }
 
-/* Returns true if the remaining format does not start with a pattern, so that the current field may consume more digits
- * than its width. */
-static bool ends_field(struct kl_slice format) { return format.len == 0 || !word_at(format); }
-
 /* Rounds a timestamp to `precision` fractional digits. As in PostgreSQL, a tie is rounded away from 2000-01-01. */
 static enum kl_rc round_timestamp(int64_t *us, int precision, struct kl_slice text, struct kl_err *err) {
     int64_t unit = power_of_ten(6 - precision), epoch = kl_date_from_ymd(2000, 1, 1) * KL_US_PER_DAY;
@@ -715,7 +715,7 @@ static enum kl_rc read_text(struct kl_time_settings time, struct kl_slice text, 
             if (t.word->pattern != P_TZH && s.len > 0 && is_separator(*s.ptr) && *s.ptr != '-' && *s.ptr != '+') {
                 s = kl_slice_from(s, 1);
             }
-            KL_TRY(read_field(&t, ends_field(format), &s, &f, err));
+            KL_TRY(read_field(&t, format.len > 0 ? word_at(format) : NULL, &s, &f, err));
         } else {
             skip_literal(&t, &s);
         }
