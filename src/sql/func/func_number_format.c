@@ -51,7 +51,7 @@ static bool next_item(struct kl_slice *format, bool *in_quotes, struct item *ret
         return false;
     }
     *ret = (struct item){LITERAL, kl_slice(format->ptr, 1)};
-    if (*in_quotes && format->ptr[0] == '\\' && format->len > 1) {
+    if (format->ptr[0] == '\\' && format->len > 1 && (*in_quotes || format->ptr[1] == '"')) {
         ret->text = kl_slice(format->ptr + 1, 1);
         *format = kl_slice_from(*format, 2);
         return true;
@@ -284,6 +284,7 @@ static void put_fraction_digit(struct formatter *f, bool zero) {
     if (i < f->d->part && (i < f->relevant || zero)) {
         put_sign(f);
         kl_buf_putc(f->out, f->d->text[f->d->whole + i]);
+        f->begun = true;
     }
 }
 
