@@ -26,12 +26,35 @@ static void put_word(struct kl_slice word, struct kl_buf *out) {
     }
 }
 
+static bool starts_with_words(struct kl_slice text, const char *words) {
+    struct kl_lexer in_text, in_words;
+    struct kl_tok found, wanted;
+    kl_sql__scan_init(&in_text, text);
+    kl_sql__scan_init(&in_words, kl_slice_str(words));
+    do {
+        kl_sql__scan(&in_text, &found);
+        kl_sql__scan(&in_words, &wanted);
+    } while (wanted.kind != KL_TOK_END && kl_slice_ieq(found.text, wanted.text));
+    return wanted.kind == KL_TOK_END;
+}
+
 /* Appends the tag formed by a statement's first words. Modifiers are dropped, so CREATE UNIQUE INDEX becomes CREATE
  * INDEX. */
 static void put_words(struct kl_slice text, struct kl_buf *out) {
     static const char *const verbs[] = {"create", "alter", "drop"};
     static const char *const adjectives[] = {
         "or", "replace", "unique", "global", "local", "temp", "temporary", "unlogged", "shared", "stream", "vector"};
+    static const char *const long_tags[] = {"SET CONSTRAINTS", "DROP ACCESS METHOD", "DROP EVENT TRIGGER",
+        "DROP FOREIGN DATA WRAPPER", "DROP FOREIGN TABLE", "DROP MATERIALIZED VIEW", "DROP OPERATOR CLASS",
+        "DROP OPERATOR FAMILY", "DROP TEXT SEARCH CONFIGURATION", "DROP TEXT SEARCH DICTIONARY",
+        "DROP TEXT SEARCH PARSER", "DROP TEXT SEARCH TEMPLATE"};
+    for (size_t i = 0; i < KL_LEN(long_tags); i++) {
+        if (starts_with_words(text, long_tags[i])) {
+            kl_buf_puts(out, long_tags[i]);
+            return;
+        }
+    }
+
     struct kl_lexer scan;
     struct kl_tok t, next;
     kl_sql__scan_init(&scan, text);
