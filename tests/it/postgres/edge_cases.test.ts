@@ -1,0 +1,105 @@
+// Compares edge cases with PostgreSQL, of the kinds that tests/regress finds only in the long run.
+import assert from 'node:assert/strict';
+import { after, before, describe, test } from 'node:test';
+import { Postgres } from '../lib/pg.js';
+import { ServerPair, same } from '../lib/pgpair.js';
+
+const cases: Record<string, string[]> = {
+  'the position of pg_temp in the search path': [
+    "CREATE SCHEMA early; CREATE TABLE early.a AS SELECT 'early' AS v",
+    "CREATE SCHEMA late; CREATE TABLE late.b AS SELECT 'late' AS v",
+    'SET search_path = early, late, pg_temp',
+    "CREATE TEMP TABLE a AS SELECT 'temporary' AS v",
+    "CREATE TEMP TABLE b (v TEXT UNIQUE CHECK (v <> 'late')); INSERT INTO pg_temp.b VALUES ('temporary')",
+    "INSERT INTO pg_temp.b VALUES ('temporary')",
+    ...['early, late', 'missing, pg_temp, early, late', 'early, pg_temp, late', 'early, late, pg_temp'].flatMap(
+      (path) => [`SET search_path = ${path}`, 'SELECT * FROM a, b'],
+    ),
+    'DROP TABLE a',
+    'SELECT * FROM a',
+  ],
+  'PL/pgSQL parses the text of a value that has no assignment cast': [
+    ['DATE', '20240229'],
+    ['DATE', '5'],
+    ['TIMESTAMP', '7'],
+    ['BIGINT', "TIMESTAMP '2024-02-29'"],
+    ['BOOLEAN', '1'],
+    ['BOOLEAN', '2'],
+    ['INT', 'true'],
+    ['INT', '2.5'],
+    ['DATE', 'NULL::INT'],
+  ].flatMap(([type, value], i) => [
+    `CREATE FUNCTION f${i}() RETURNS ${type} LANGUAGE plpgsql AS $$ BEGIN RETURN ${value}; END $$`,
+    `SELECT f${i}()`,
+  ]),
+  'conflicting and short fields of to_timestamp': [
+    ['2024-03-09 10:11', 'YYYY-MM-DD HH24:MM'],
+    ['2024-03 Mar', 'YYYY-MM Mon'],
+    ['2024-03 Apr', 'YYYY-MM Mon'],
+    ['2024 2025', 'YYYY YYYY'],
+    ['20243', 'YYYYMMDD'],
+    ['20243/9', 'YYYYMMDD'],
+    ['2024039', 'YYYYMMDD'],
+    ['9Mar2024 3PM', 'DDMonYYYY HHAM'],
+    ['2024 3+02', 'YYYY HH24TZH'],
+  ].map(([text, format]) => `SELECT to_timestamp('${text}', '${format}')`),
+  'quotes and separators of to_char': [`SELECT to_char(27, '99\\"FM'), to_char(0.1234, '9.99,99')`],
+  'phrases over words without positions': [
+    '!cat <-> !dog',
+    'dog <-> !cat',
+    '(cat | dog) <-> owl',
+    '!(cat <-> bee) <-> owl',
+    '!(cat <-> dog)',
+  ].map((query) => `SELECT 'cat dog:1 owl:2'::tsvector @@ '${query}'::tsquery`),
+  'backslashes in a tsquery': ["SELECT 'r\\&d | a\\ b'::tsquery", "SELECT 'r\\\\d'::tsquery"],
+  '{1,1} overrides greediness': [
+    '(\\d+){1,1}?(\\d*)$',
+    '(\\d+?){1,1}(\\d*)',
+    '(\\d+?){1}(\\d*)$',
+    '(?:(.*?)(\\d+)(.*)){1,1}',
+  ].map((pattern) => `SELECT regexp_match('no 4711', '${pattern}')`),
+  'command tags of several words': [
+    'BEGIN; SET CONSTRAINTS ALL DEFERRED; COMMIT',
+    'DROP MATERIALIZED VIEW IF EXISTS v',
+  ],
+  'UPDATE accepts a set-returning function only in a subquery': [
+    'CREATE TABLE t AS SELECT 1 AS n',
+    'UPDATE t SET n = 1 + unnest(ARRAY[5, 6])',
+    'UPDATE t SET n = (SELECT unnest(ARRAY[5])) RETURNING n',
+  ],
+  'COPY of a write without RETURNING changes nothing': [
+    'CREATE TABLE t (id SERIAL, n INT)',
+    'COPY (INSERT INTO t (n) VALUES (1)) TO STDOUT',
+    'COPY (WITH w AS (INSERT INTO t (n) VALUES (2) RETURNING n) INSERT INTO t (n) SELECT n FROM w) TO STDOUT',
+    'SELECT * FROM t',
+  ],
+};
+
+describe('edge cases', { skip: Postgres.missing() }, () => {
+  let servers: ServerPair;
+  before(async () => {
+    servers = await ServerPair.start();
+  });
+  after(() => servers.stop());
+
+  for (const [i, [name, statements]] of Object.entries(cases).entries()) {
+    test(name, async () => {
+      const pair = await servers.connect(`case${i}`);
+      for (const sql of statements) await same(pair, sql);
+    });
+  }
+
+  test('a write rejects a * that it cannot expand as PostgreSQL does', async () => {
+    const pair = await servers.connect('stars');
+    await pair.ok('CREATE TABLE t (a INT, b INT); INSERT INTO t VALUES (1, 2)');
+    for (const sql of [
+      'UPDATE t SET a = s.*, b = 0 FROM (SELECT 8 x, 9 y) s',
+      'UPDATE t SET a = (s).*, b = 0 FROM (SELECT 8 x, 9 y) s',
+      'UPDATE t SET a = x FROM (SELECT 8 x) s RETURNING *',
+      'DELETE FROM t USING (SELECT 8 x) s RETURNING a, *',
+    ]) {
+      await assert.rejects(pair.here.rows(sql), /0A000/, sql);
+    }
+    await same(pair, 'UPDATE t SET a = a + x FROM (SELECT 8 x) s RETURNING t.*');
+  });
+});
