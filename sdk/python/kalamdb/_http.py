@@ -3,11 +3,13 @@
 import asyncio
 import inspect
 import logging
+import os
 import random
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from ssl import SSLContext
 from typing import NamedTuple, TypeVar
+from weakref import WeakSet
 
 import aiohttp
 import msgspec
@@ -26,6 +28,23 @@ _UNSENT_ERRORS = (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError)
 _RETRIES = 3
 _MAX_WAIT_SECONDS = 30
 OUTAGE_SECONDS = 600
+
+_all_pools: WeakSet[aiohttp.ClientSession] = WeakSet()
+
+
+def _leak_pools() -> None:
+    """Prevents a forked child from finalizing its parent's connections, even when the interpreter exits.
+
+    Closing them would remove them from the epoll instance that both processes share, and end their TLS sessions.
+    """
+    if pools := list(_all_pools):
+        import ctypes
+
+        ctypes.pythonapi.Py_IncRef(ctypes.py_object(pools))
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_leak_pools)
 
 
 def backoff(failures: int) -> float:
@@ -112,6 +131,7 @@ class Servers:
                 cookie_jar=aiohttp.DummyCookieJar(),
                 timeout=aiohttp.ClientTimeout(total=15, sock_connect=3),  # for WebSocket handshakes
             )
+            _all_pools.add(self._pools[loop])
         return self._pools[loop]
 
     async def close(self) -> None:
@@ -180,7 +200,7 @@ class Login:
         """Returns the current token, or obtains one if it is `rejected`. Concurrent callers share one renewal."""
         if self._token is not None and self._token != rejected:
             return self._token
-        if self._renewal is None or self._renewal.done():
+        if self._renewal is None or self._renewal.done() or self._renewal.get_loop() is not asyncio.get_running_loop():
             self._renewal = asyncio.create_task(self._renew())
         return await asyncio.shield(self._renewal)
 

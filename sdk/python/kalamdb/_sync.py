@@ -80,14 +80,17 @@ def _blocking(
 def _entered(
     manager: AbstractAsyncContextManager[T], wrap: Callable[[T], U], enter: Callable[[Awaitable[T]], T] = _wait
 ) -> Iterator[U]:
+    process = os.getpid()  # A forked child that leaves the block must not end its parent's transaction or stream.
     value = enter(manager.__aenter__())
     try:
         yield wrap(value)
     except BaseException:
         # The original exception stays in this thread, because KeyboardInterrupt or SystemExit would stop the loop.
-        _wait(manager.__aexit__(RuntimeError, RuntimeError("the block was aborted"), None))
+        if os.getpid() == process:
+            _wait(manager.__aexit__(RuntimeError, RuntimeError("the block was aborted"), None))
         raise
-    _wait(manager.__aexit__(None, None, None))
+    if os.getpid() == process:
+        _wait(manager.__aexit__(None, None, None))
 
 
 def _iterate(source: AsyncIterator[T]) -> Iterator[T]:
