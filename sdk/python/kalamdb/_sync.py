@@ -8,7 +8,6 @@ import asyncio
 import functools
 import inspect
 import os
-import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager, nullcontext
@@ -17,6 +16,7 @@ from typing import Any, Concatenate, ParamSpec, TypeVar
 from typing_extensions import Self, Unpack
 
 from ._client import AsyncKalam, AsyncUser, ClientOptions, on_termination
+from ._loop import background_loop
 from ._session import AsyncSession
 from ._sql import AsyncBatch, AsyncQueries, AsyncTransaction, Attempt
 from ._streams import AsyncStreamWriter
@@ -27,19 +27,6 @@ P = ParamSpec("P")
 T = TypeVar("T")
 U = TypeVar("U")
 
-_loops: dict[int, asyncio.AbstractEventLoop] = {}  # by process, because a thread does not survive fork()
-
-
-def _loop() -> asyncio.AbstractEventLoop:
-    process = os.getpid()
-    if process not in _loops:
-        loop = asyncio.new_event_loop()
-        if _loops.setdefault(process, loop) is loop:
-            threading.Thread(target=loop.run_forever, name="kalamdb", daemon=True).start()
-        else:
-            loop.close()
-    return _loops[process]
-
 
 def _wait(work: Awaitable[T]) -> T:
     """Awaits `work` on the background loop, and cancels it if the caller is interrupted."""
@@ -47,7 +34,7 @@ def _wait(work: Awaitable[T]) -> T:
     async def run() -> T:
         return await work
 
-    future = asyncio.run_coroutine_threadsafe(run(), _loop())
+    future = asyncio.run_coroutine_threadsafe(run(), background_loop())
     try:
         return future.result()
     finally:
@@ -274,4 +261,4 @@ class Kalam(Session):
             _wait(self._inner.run(grace=grace, signals=False))
 
     def stop(self) -> None:
-        _loop().call_soon_threadsafe(self._inner.stop)
+        background_loop().call_soon_threadsafe(self._inner.stop)

@@ -92,9 +92,9 @@ with Kalam(timeout=20) as db, db.watch(f"SELECT id FROM {sys.argv[1]}") as live:
     assert next(live) == []
     with db.transaction() as transaction:
         transaction.insert(sys.argv[1], id=1)
-        if os.fork() == 0:
+        if (child := os.fork()) == 0:
             sys.exit(db.value("SELECT 7"))
-        assert os.waitstatus_to_exitcode(os.wait()[1]) == 7
+        assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 7
     assert next(live)[0]["id"] == 1
     assert asyncio._get_running_loop() is None
 """
@@ -102,6 +102,11 @@ with Kalam(timeout=20) as db, db.watch(f"SELECT id FROM {sys.argv[1]}") as live:
 
 def test_the_exit_of_a_child_does_not_affect_its_parent(table: str) -> None:
     subprocess.run([sys.executable, "-c", FORKING_PROGRAM, table], check=True, timeout=60)
+
+
+def test_gevent_sees_no_event_loop(table: str) -> None:
+    program = "from gevent import monkey; monkey.patch_all()" + FORKING_PROGRAM
+    subprocess.run([sys.executable, "-c", program, table], check=True, timeout=60)
 
 
 async def test_a_lost_response_never_repeats_a_write(proxy: Proxy, table: str, admin: Kalam) -> None:
