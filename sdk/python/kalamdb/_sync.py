@@ -21,7 +21,7 @@ from ._session import AsyncSession
 from ._sql import AsyncBatch, AsyncQueries, AsyncTransaction, Attempt
 from ._streams import AsyncStreamWriter
 from ._values import Model
-from ._worker import AsyncJob, Message, WorkerOptions, reject_generator
+from ._worker import AsyncJob, Message, WorkerOptions, reject_deferred, reject_generator
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -242,15 +242,15 @@ class Kalam(Session):
                 raise TypeError("an async handler needs AsyncKalam")
             threads = ThreadPoolExecutor(options.get("concurrency", 1), f"kalamdb-{group}")
 
-            def call(job: Job[Model]) -> None:
+            def call(run: Callable[[Job[Model]], object], job: Job[Model]) -> None:
                 try:
-                    handler(job)
+                    reject_deferred(run(job))
                 except (SystemExit, KeyboardInterrupt, StopIteration) as error:  # An event loop cannot pass them on.
                     raise RuntimeError(f"the handler raised {error!r}") from error
 
             @self._inner.worker(topic, group=group, model=model, **options)
             async def handle(job: AsyncJob[Model]) -> None:
-                await asyncio.wrap_future(threads.submit(call, Job(job)))
+                await asyncio.wrap_future(threads.submit(call, handler, Job(job)))
 
             return handler
 

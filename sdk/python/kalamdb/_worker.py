@@ -146,6 +146,15 @@ def reject_generator(handler: object) -> None:
         raise TypeError("a handler cannot use yield; write its output to a stream instead")
 
 
+def reject_deferred(result: object) -> None:
+    """Raises TypeError if a handler has returned its work instead of running it, which a decorator can conceal."""
+    if inspect.iscoroutine(result):
+        result.close()
+        raise TypeError("the handler returned a coroutine that never ran; await it in a handler of AsyncKalam")
+    if inspect.isgenerator(result) or inspect.isasyncgen(result):
+        raise TypeError("the handler returned a generator that never ran; write its output to a stream instead")
+
+
 class Worker(Generic[Model]):
     """One member of a consumer group. An instance runs only once."""
 
@@ -155,7 +164,7 @@ class Worker(Generic[Model]):
         topic: str,
         group: str,
         model: type[Model] | None,
-        handler: Handler[Model],
+        handler: Callable[[AsyncJob[Model]], Awaitable[object]],
         options: WorkerOptions,
     ) -> None:
         if unknown := options.keys() - WorkerOptions.__annotations__.keys():
@@ -299,7 +308,7 @@ class Worker(Generic[Model]):
         outage_end = None
         while True:
             try:
-                await self._handler(job)
+                reject_deferred(await self._handler(job))
                 break
             except Exception as error:
                 is_outage = isinstance(error, KalamError) and (error.unavailable or error.status == 507)

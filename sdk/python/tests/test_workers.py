@@ -208,3 +208,19 @@ async def test_generators_are_rejected(db: AsyncKalam, admin: Kalam) -> None:
         for handler in (blocking, asynchronous):
             with pytest.raises(TypeError, match="yield"):
                 client.worker("app.any", group="g")(handler)
+
+
+@pytest.mark.parametrize("defer", [lambda: asyncio.sleep(0), lambda: (n for n in [1])])
+def test_work_that_never_ran_fails_the_attempt(topic: str, defer: Any) -> None:
+    seen = []
+    with Kalam() as db:
+        db.publish(topic, 1, key="k")
+        db.publish(topic, 2, key="k")
+
+        @db.worker(topic, group="g", model=int, start="earliest", attempts=2)
+        def handle(job: Job[int]) -> Any:
+            seen.append(job.row)
+            return defer() if job.row == 1 else db.stop()
+
+        db.run(signals=False)
+    assert seen == [1, 1, 2]
