@@ -55,13 +55,23 @@ class AsyncWatch(Generic[Model]):
         if self._task.done():
             self._task.result()
 
+    async def _token(self, rejected: str | None) -> str:
+        """Returns a token. After the first result, a failure of the application's token function is retryable."""
+        try:
+            return await self._login.token(rejected)
+        except Exception as error:
+            if isinstance(error, KalamError) or not self._has_loaded:
+                raise
+            log.warning("the token function of a live query failed, retrying: %r", error)
+            raise KalamError("AUTH_PROVIDER", "the token function failed", retryable=True) from error
+
     async def _follow(self) -> None:
         servers = self._login.servers
         token = rejected = None
         while True:
             url = servers.urls[0]
             try:
-                token = await self._login.token(rejected)
+                token = await self._token(rejected)
                 url = servers.urls[0]
                 await self._listen(url, token)
             except KalamError as error:

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import os
 from contextlib import AsyncExitStack
 from pathlib import Path
 
@@ -63,3 +64,20 @@ def test_schema_changes_and_errors(admin: Kalam, table: str) -> None:
         pass
     with Kalam(token="forged") as db, pytest.raises(KalamError, match="INVALID_CREDENTIALS"), db.watch("SELECT 1"):
         pass
+
+
+async def test_a_failure_of_the_token_function_is_retried(admin: Kalam, proxy: Proxy, table: str) -> None:
+    outcomes = [True, False, True]
+
+    def token() -> str:
+        if not outcomes.pop():
+            raise OSError("the identity provider is unreachable")
+        return os.environ["ANN_TOKEN"]
+
+    async with AsyncKalam(proxy.url, token=token) as db, db.watch(f"SELECT id FROM {table}") as live:
+        db._login._token = "expired"
+        proxy.disconnect()
+        admin.as_user("ann").insert(table, id=1)
+        proxy.offline = False
+        await reach(live, [{"id": 1}])
+    assert not outcomes
