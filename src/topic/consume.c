@@ -3,6 +3,7 @@
  * Messages are selected under state_lock and read after it is released. Consecutive messages cost one iterator step
  * each. */
 #include "topic/internal.h"
+#include "topic/schemas.h"
 
 #include <stdlib.h>
 
@@ -16,6 +17,7 @@ struct reader {
     struct kl_iter *it; /* iterator over the topic's messages */
     bool positioned;
     struct kl_table *table; /* reference to the schema of the last row, or NULL */
+    struct kl_table *newer; /* reference to that table's current schema if it is newer, or NULL */
     struct kl_arena arena;  /* scratch memory for one message */
     struct kl_buf text;     /* rendered key and payload of one message */
 };
@@ -32,6 +34,7 @@ static void reader_init(struct reader *r, struct kl_topics *ts, struct kl_topic_
 static void reader_deinit(struct reader *r) {
     kl_iter_free(r->it);
     kl_table_unref(r->table);
+    kl_table_unref(r->newer);
     kl_arena_deinit(&r->arena);
     kl_buf_deinit(&r->text);
 }
@@ -58,11 +61,21 @@ static enum kl_rc find_message(
     return KL_OK;
 }
 
-/* Sets r->table to the schema with which a row was written. This is usually the schema of the previous message. */
+void kl_topics_set_catalog(struct kl_topics *ts, struct kl_catalog *catalog) { ts->catalog = catalog; }
+
+/* Sets r->table and r->newer for a row. They are usually those of the previous message. */
 static enum kl_rc find_schema(struct reader *r, struct kl_topic__schema_id id, struct kl_err *err) {
     if (r->table != NULL && r->table->id == id.table && r->table->version == id.version) {
         return KL_OK;
     }
+
+    kl_table_unref(r->newer);
+    r->newer = r->ts->catalog != NULL ? kl_catalog_table(r->ts->catalog, id.table) : NULL;
+    if (r->newer != NULL && r->newer->version <= id.version) {
+        kl_table_unref(r->newer);
+        r->newer = NULL;
+    }
+
     kl_table_unref(r->table);
     r->table = NULL;
     pthread_mutex_lock(&r->ts->state_lock);
@@ -83,7 +96,7 @@ static enum kl_rc decode_message(struct reader *r, struct kl_slice record, struc
     }
     kl_arena_reset(&r->arena);
     kl_buf_clear(&r->text);
-    return kl_topic__decode(&head, rest, r->table, &r->arena, &r->text, m, err);
+    return kl_topic__decode(&head, rest, (struct kl_topic__versions){r->table, r->newer}, &r->arena, &r->text, m, err);
 }
 
 /* Logs an unreadable message and sets its `exhausted` flag, so that it is acknowledged and does not block the consumer

@@ -145,7 +145,7 @@ static enum kl_rc save_text(struct kl_buf *text, struct kl_arena *arena, struct 
 static enum kl_rc export_text(const struct kl_topic__head *head, struct kl_slice rest, struct kl_arena *arena,
     struct kl_buf *text, struct kl_topic_event *ret) {
     struct kl_message m = {0};
-    KL_TRY(kl_topic__decode(head, rest, NULL, arena, text, &m, NULL));
+    KL_TRY(kl_topic__decode(head, rest, (struct kl_topic__versions){0}, arena, text, &m, NULL));
     ret->key = m.key;
     if (head->op == KL_TOPIC__PUBLISHED) {
         ret->value = m.payload;

@@ -40,6 +40,7 @@ struct kl_topic__state {
 };
 struct kl_topics {
     struct kl_store *store;
+    struct kl_catalog *catalog; /* borrowed, or NULL */
     struct kl_topic_commits commits;
     struct kl_topic_sharding sharding;
     pthread_mutex_t publish_lock; /* held from kl_publish until kl_publish_end */
@@ -255,9 +256,14 @@ enum kl_rc kl_topic__open_rows(struct kl_slice rest, const struct kl_table *tabl
     struct kl_topic__row *ret_before);
 /* Appends the message key: the text of a single-column primary key, or a JSON object for a composite key. */
 enum kl_rc kl_topic__put_key(struct kl_buf *out, const struct kl_topic__row *r, struct kl_arena *arena);
-/* Decodes a message into `ret`. A row's key and payload are rendered into `text`, which must be empty. `table` is the
- * schema from kl_topic__schema, or NULL if the message needs none. */
-enum kl_rc kl_topic__decode(const struct kl_topic__head *head, struct kl_slice rest, const struct kl_table *table,
+/* The schemas with which a row message is rendered. */
+struct kl_topic__versions {
+    const struct kl_table *written;
+    const struct kl_table *newer; /* a later version, whose added columns the row receives, or NULL */
+};
+/* Decodes a message into `ret`. A row's key and payload are rendered into `text`, which must be empty. `versions` is
+ * empty if the message needs no schema. */
+enum kl_rc kl_topic__decode(const struct kl_topic__head *head, struct kl_slice rest, struct kl_topic__versions versions,
     struct kl_arena *arena, struct kl_buf *text, struct kl_message *ret, struct kl_err *err);
 
 /* ---- iterating over a partition (log.c); needs no lock ---- */

@@ -116,11 +116,29 @@ static void put_system_cells(struct kl_buf *out, const struct kl_topic__row *r, 
     kl_buf_putc(out, '"');
 }
 
-static enum kl_rc put_all_cells(
-    struct kl_buf *out, const struct kl_topic__row *r, struct kl_arena *arena, bool *first) {
+/* Returns true if `c`, a column of a later version of `written`, was added with one value for all existing rows. */
+static bool is_added(const struct kl_table *written, const struct kl_column *c) {
+    for (size_t i = 0; i < written->n_cols; i++) {
+        if (written->cols[i].id == c->id) {
+            return false;
+        }
+    }
+    /* A dropped or renamed column keeps its name in the message. */
+    return kl_table_col(written, kl_slice_str(c->name)) < 0 && (c->nullable || !c->missing.null);
+}
+
+/* Appends the columns of a row, followed by those that were added in `newer`, which may be NULL. */
+static enum kl_rc put_all_cells(struct kl_buf *out, const struct kl_topic__row *r, const struct kl_table *newer,
+    struct kl_arena *arena, bool *first) {
     for (size_t i = 0; i < r->table->n_cols; i++) {
         put_name(out, r->table->cols[i].name, first);
         KL_TRY(put_cell(out, r, i, arena));
+    }
+    for (size_t i = 0; newer != NULL && i < newer->n_cols; i++) {
+        if (is_added(r->table, &newer->cols[i])) {
+            put_name(out, newer->cols[i].name, first);
+            kl_val_to_json(&newer->cols[i].missing, out);
+        }
     }
     return KL_OK;
 }
@@ -275,22 +293,22 @@ enum kl_rc kl_topic__open_rows(struct kl_slice rest, const struct kl_table *tabl
 }
 
 /* Renders a row message into `text`: first the key, whose length is returned in *ret_key_len, then the JSON payload. */
-static enum kl_rc decode_row(const struct kl_topic__head *head, struct kl_slice rest, const struct kl_table *table,
+static enum kl_rc decode_row(const struct kl_topic__head *head, struct kl_slice rest, struct kl_topic__versions table,
     struct kl_buf *text, size_t *ret_key_len, struct kl_arena *arena) {
     struct kl_topic__row now, before;
     bool first = true;
-    KL_TRY(kl_topic__open_rows(rest, table, &now, &before));
+    KL_TRY(kl_topic__open_rows(rest, table.written, &now, &before));
     KL_TRY(kl_topic__put_key(text, &now, arena));
     *ret_key_len = text->len;
     kl_buf_putc(text, '{');
     bool deleted = head->op == KL_CHANGE_DELETE;
     if (head->payload != KL_PAYLOAD_DIFF) {
-        KL_TRY(put_all_cells(text, deleted && before.exists ? &before : &now, arena, &first));
+        KL_TRY(put_all_cells(text, deleted && before.exists ? &before : &now, table.newer, arena, &first));
         put_system_cells(text, &now, deleted, &first);
         if (!deleted && before.exists) {
             first = true;
             kl_buf_puts(text, ",\"_old\":{");
-            KL_TRY(put_all_cells(text, &before, arena, &first));
+            KL_TRY(put_all_cells(text, &before, table.newer, arena, &first));
             kl_buf_putc(text, '}');
         }
     } else {
@@ -316,7 +334,7 @@ static enum kl_rc decode_text(struct kl_slice rest, struct kl_message *ret) {
     return r.failed ? KL_E_CORRUPT : KL_OK;
 }
 
-enum kl_rc kl_topic__decode(const struct kl_topic__head *head, struct kl_slice rest, const struct kl_table *table,
+enum kl_rc kl_topic__decode(const struct kl_topic__head *head, struct kl_slice rest, struct kl_topic__versions versions,
     struct kl_arena *arena, struct kl_buf *text, struct kl_message *ret, struct kl_err *err) {
     enum kl_rc rc;
     if (head->op == KL_TOPIC__ERASED) {
@@ -329,11 +347,17 @@ enum kl_rc kl_topic__decode(const struct kl_topic__head *head, struct kl_slice r
     ret->actor = head->actor.len > 0 ? head->actor : KL_SLICE_NONE;
     ret->timestamp_ms = head->timestamp_ms;
     if (has_row(head)) {
+        const struct kl_table *table = versions.written, *newer = versions.newer;
         size_t key_len = 0;
-        rc = decode_row(head, rest, table, text, &key_len, arena);
+        rc = decode_row(head, rest, versions, text, &key_len, arena);
         size_t end = text->len;
         for (size_t i = 0; i < table->n_cols; i++) {
             add_type(text, end, kl_slice_str(table->cols[i].name), table->cols[i].type);
+        }
+        for (size_t i = 0; newer != NULL && i < newer->n_cols; i++) {
+            if (is_added(table, &newer->cols[i])) {
+                add_type(text, end, kl_slice_str(newer->cols[i].name), newer->cols[i].type);
+            }
         }
         rc = rc == KL_OK && text->failed ? KL_E_TOO_LARGE : rc;
         ret->key = table->n_pk > 0 ? kl_slice(text->data, key_len) : KL_SLICE_NONE;

@@ -5,6 +5,7 @@ import os
 import signal
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from datetime import date
 from typing import Any
 
 import pytest
@@ -224,3 +225,26 @@ def test_work_that_never_ran_fails_the_attempt(topic: str, defer: Any) -> None:
 
         db.run(signals=False)
     assert seen == [1, 1, 2]
+
+
+def test_an_older_message_receives_added_columns(admin: Kalam, table: str, topic: str) -> None:
+    admin.insert(table, id=1, body="question")
+    for change in (
+        "RENAME scan TO picture",
+        "ADD scan INT DEFAULT 5",
+        "ADD tone TEXT",
+        "ADD due DATE NOT NULL DEFAULT '2030-01-02'",
+        "ALTER due SET DEFAULT '2040-01-01'",
+        "ADD tag UUID NOT NULL DEFAULT gen_random_uuid()",
+    ):
+        admin.execute(f"ALTER TABLE {table} {change}")
+    seen = []
+    with Kalam() as db:
+
+        @db.worker(topic, group="g", start="earliest")
+        def handle(job: Job) -> None:
+            db.stop()
+            seen.append({name: value for name, value in job.row.items() if name[0] != "_"})
+
+        db.run(signals=False)
+    assert seen == [{"id": "1", "body": "question", "scan": None, "tone": None, "due": date(2030, 1, 2)}]

@@ -8,6 +8,7 @@
 #include "storage/shard/relay.h"
 #include "storage/shard/standing_ops.h"
 #include "txn/topic_ops.h"
+#include "topic/schemas.h"
 
 #include <stdlib.h>
 #include <xxhash.h>
@@ -160,6 +161,7 @@ static enum kl_rc fence_shard(void *engine, uint16_t shard, struct kl_err *err) 
 void kl__topics_open(struct kl_engine *e) {
     e->topics = kl_topics_open(e->options.store,
         &(struct kl_topic_commits){e, commit_ops, delete_range, e->options.follows ? relay_leases : NULL});
+    kl_topics_set_catalog(e->topics, kl_engine_catalog(e));
     kl_topics_set_sharding(e->topics, &(struct kl_topic_sharding){count_shards, shard_epoch, fence_shard});
 }
 
