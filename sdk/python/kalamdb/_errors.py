@@ -49,6 +49,12 @@ def from_response(status: int, headers: Mapping[str, str], content: bytes) -> Ka
             error = KalamError(fields.pop("code"), fields.pop("message"), **fields)
         else:
             error = KalamError(body.get("code") or str(found).upper(), body.get("message", found))
+            if error.code == "BODY_TOO_LARGE" and "max_bytes" in body:
+                error.message = f"request body exceeds the limit of {body['max_bytes']} bytes"
+                error.hint = (
+                    "Send less data at once, or raise rate_limit.request_body_limit_bytes. "
+                    "In a batch, a vector is smaller if its parameter is written as $1::vector."
+                )
     except (msgspec.DecodeError, ValueError, KeyError, TypeError):
         error = KalamError("HTTP_ERROR", f"status {status} {content[:200].decode(errors='replace')}")
     error.status = status

@@ -2,6 +2,7 @@
 
 import asyncio
 import inspect
+import io
 import logging
 import os
 import random
@@ -26,6 +27,7 @@ log = logging.getLogger("kalamdb")
 
 _UNSENT_ERRORS = (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError)
 _RETRIES = 3
+_STREAM_BYTES = 1 << 20  # aiohttp warns that sending more at once blocks the event loop.
 _MAX_WAIT_SECONDS = 30
 OUTAGE_SECONDS = 600
 
@@ -170,11 +172,12 @@ class Servers:
             await asyncio.sleep(delay)
 
     async def _send_to(self, url: str, request: Request) -> Response:
+        body = request.body() if callable(request.body) else request.body
         try:
             async with self.pool().request(
                 request.method,
                 self.locate(url, request.path),
-                data=request.body() if callable(request.body) else request.body,
+                data=io.BytesIO(body) if isinstance(body, bytes) and len(body) > _STREAM_BYTES else body,
                 headers=request.headers,
                 allow_redirects=False,
                 timeout=aiohttp.ClientTimeout(total=self._timeout + request.waits, sock_connect=3),

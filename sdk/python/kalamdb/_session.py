@@ -75,7 +75,7 @@ class AsyncSession(AsyncQueries):
         """Commits the block's statements in one request. With a key, a repetition within a day has no effect."""
         statements = Statements()
         yield AsyncBatch(statements, self._user)
-        body = statements.end()
+        body = await statements.end(self._login)
         if body["statements"]:
             await self._login.post(SQL_PATH, body, key=idempotency_key)
 

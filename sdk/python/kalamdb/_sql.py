@@ -9,12 +9,15 @@ from contextlib import asynccontextmanager, suppress
 from functools import lru_cache
 from typing import Any
 
+import msgspec
+
 from ._errors import KalamError
 from ._http import Login
-from ._values import Json, Model, read_rows, read_value, to_param
+from ._values import Json, Model, pack_vector, read_rows, read_value, to_param, type_name
 
 SQL_PATH = "/v1/api/sql"
 _ATTEMPTS = 5
+_PACK_BYTES = 1 << 20  # A batch with less JSON than this does not justify a request for the types of its columns.
 _NAME = r'("(?:[^"]|"")+"|[\w$]+)'
 _QUALIFIED_NAME = re.compile(rf"(?:{_NAME}\.)?{_NAME}")
 
@@ -199,11 +202,28 @@ def check_user(user: str) -> str:
     return user
 
 
+async def _is_vector_column(login: Login, table: str, column: str, user: str | None) -> bool:
+    query = statement(f"SELECT {quote(column)} FROM {_qualified(table)} LIMIT 0", (), user)
+    try:
+        response = await login.post(SQL_PATH, query, repeatable=True)
+    except KalamError as error:
+        if error.retryable:
+            raise
+        return False  # The user may only insert, or the batch creates the table.
+    return type_name(response["results"][0]["schema"][0]["data_type"]) in ("Embedding", "Vector")
+
+
+def _uncast_params(sql: str) -> set[int]:
+    """Returns the numbers of the parameters that occur without a cast to a vector."""
+    return set(map(int, re.findall(r"(?i)\$(\d+)\b(?!\s*::\s*(?:vector|embedding)\b)", sql)))
+
+
 class Statements:
     """The statements of a batch, which all of its views share."""
 
     def __init__(self) -> None:
         self._list: list[Json] = []
+        self._targets: dict[int, tuple[str, list[str], str | None]] = {}  # table, columns and user of each insert
         self._ended = False
 
     def add(self, sql: str, params: Sequence[object], user: str | None) -> None:
@@ -211,9 +231,36 @@ class Statements:
             raise RuntimeError("the batch has ended")
         self._list.append(statement(sql, params, user))
 
-    def end(self) -> Json:
-        """Returns the body of the request."""
+    def add_insert(self, table: str, values: Json, user: str | None) -> None:
+        self.add(_insert_sql(table, values), list(values.values()), user)
+        self._targets[len(self._list) - 1] = table, list(values), user
+
+    async def _pack_vectors(self, login: Login) -> None:
+        """Packs the lists that are known to become vectors. Any other list would lose precision as 32-bit floats."""
+        is_vector: dict[tuple[str, str], bool] = {}
+        packed = []
+        for position, one in enumerate(self._list):
+            params, uncast = list(one["params"]), _uncast_params(one["sql"])
+            for i, param in enumerate(params):
+                if not isinstance(param, msgspec.Raw) or memoryview(param)[0] != ord("["):
+                    continue
+                if position in self._targets:
+                    table, columns, user = self._targets[position]
+                    if (table, columns[i]) not in is_vector:
+                        is_vector[table, columns[i]] = await _is_vector_column(login, table, columns[i], user)
+                    if is_vector[table, columns[i]]:
+                        params[i] = pack_vector(param)
+                elif i + 1 not in uncast:
+                    params[i] = pack_vector(param)
+            packed.append({**one, "params": params})
+        self._list = packed
+
+    async def end(self, login: Login) -> Json:
+        """Returns the body of the request. It can be called again after a failure."""
         self._ended = True
+        params = (param for one in self._list for param in one["params"])
+        if sum(len(param) for param in params if isinstance(param, msgspec.Raw)) > _PACK_BYTES:
+            await self._pack_vectors(login)
         return {"transaction": True, "json_strings": True, "statements": self._list}
 
 
@@ -230,7 +277,7 @@ class AsyncBatch:
 
     async def insert(self, table: str, /, **values: object) -> None:
         """Adds an INSERT of one row."""
-        await self.execute(_insert_sql(table, values), *values.values())
+        self._statements.add_insert(table, values, self._user)
 
     def as_user(self, user: str) -> "AsyncBatch":
         """Returns a view of the same batch whose statements run as `user`."""

@@ -1,8 +1,10 @@
 """Conversion between Python values and the JSON of the HTTP API, which docs/reference/types.md describes."""
 
+import base64
 import dataclasses
 import json
 import math
+import struct
 from collections.abc import Callable, Mapping
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
@@ -78,6 +80,16 @@ def to_param(value: object) -> object:
     if isinstance(value, dict | list | tuple | str | int):
         return msgspec.Raw(to_json(value))
     return to_param(_simplify(value))
+
+
+def pack_vector(param: msgspec.Raw) -> object:
+    """Returns the binary form of a parameter that becomes a vector. An invalid one is left for the server to report."""
+    try:
+        numbers = msgspec.json.decode(param, type=list[float])
+        binary = struct.pack(f">HH{len(numbers)}f", len(numbers), 0, *numbers)
+    except (msgspec.DecodeError, OverflowError, struct.error):
+        return param
+    return {"$vector": base64.urlsafe_b64encode(binary).decode()}
 
 
 def _timestamp(microseconds: int | str) -> datetime:

@@ -122,7 +122,7 @@ class AsyncJob(Message[Model]):
         # If a response is lost and the request is repeated, this statement fails before any other runs.
         statements.add(f"{worker.ack_sql} PARTITION {self.partition} OFFSET {self.offset}", [worker.group], None)
         yield AsyncBatch(statements, self.user)
-        body = statements.end()
+        body = await through_outage(lambda: statements.end(worker.login))
         try:
             await through_outage(lambda: worker.login.post(SQL_PATH, body, repeatable=True))
         except KalamError as error:

@@ -155,3 +155,27 @@ def test_models(admin: Kalam) -> None:
     assert admin.value("SELECT $1::JSON", Note(id=1)) == {"id": 1}
     with pytest.raises(KalamError, match="does not match Note"):
         admin.first("SELECT 'x' AS id", model=Note)
+
+
+def test_a_large_batch_packs_only_its_vectors(admin: Kalam, table: str) -> None:
+    admin.execute(f"ALTER TABLE {table} ADD v EMBEDDING(1536), ADD exact DOUBLE[], ADD doc JSON")
+    ann = admin.as_user("ann")
+    vector = [-1 / (n + 300) for n in range(1536)]
+    ann.insert(table, id=1, v=vector)
+    with ann.batch() as batch:
+        batch.insert(table, id=2, exact=vector, doc=vector)
+        batch.execute(f"INSERT INTO {table} (id, v, exact, doc) VALUES (3, $1::vector, $2, $1)", vector, vector)
+        for _ in range(250):
+            batch.insert(table, v=vector)
+            batch.execute(f"INSERT INTO {table} (v) VALUES ($1::vector)", vector)
+    assert ann.value(f"SELECT count(*) FROM {table} WHERE v <-> $1::vector = 0", vector) == 502
+    assert ann.sql(f"SELECT exact, doc FROM {table} WHERE id IN (2, 3)") == [{"exact": vector, "doc": vector}] * 2
+
+
+def test_invalid_vectors_and_oversized_requests(admin: Kalam) -> None:
+    assert admin.value("SELECT $1", {"$vector": "AAEAAD-AAAA"}) == [1]
+    for text in ("", "!", "AAIAAD-AAAA", "AAEAAH-AAAA", "A" * 100_000):
+        with pytest.raises(KalamError, match="not a binary vector"):
+            admin.value("SELECT $1", {"$vector": text})
+    with pytest.raises(KalamError, match=r"(?s)10485760 bytes.*request_body_limit_bytes"):
+        admin.value("SELECT $1", "x" * (10 << 20))
