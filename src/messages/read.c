@@ -51,11 +51,11 @@ struct kl_msg_shape {
     static const struct kl_msg_shape shape = {sizeof(self), fields};                                                   \
     return &shape;                                                                                                     \
     }
-#define FIELD(k, field, p) .name = KL_S(#field), .kind = k, .presence = p, .offset = offsetof(self, field)
+#define FIELD(k, field, p) .name = KL_S(#field), .kind = (k), .presence = (p), .offset = offsetof(self, field)
 #define KL_CLOSED() {.kind = CLOSED},
 #define KL_ALIAS(alias, field) {.name = KL_S(#alias), .kind = ALIAS, .alias_of = #field},
 #define KL_TEXT(name, presence, doc) {FIELD(TEXT, name, presence)},
-#define KL_SHORT(name, presence, bytes, doc) {FIELD(TEXT, name, presence), .max = bytes},
+#define KL_SHORT(name, presence, bytes, doc) {FIELD(TEXT, name, presence), .max = (bytes)},
 #define KL_BOOL(name, presence, doc) {FIELD(BOOL, name, presence)},
 #define KL_WHOLE(name, typescript, doc) {FIELD(WHOLE, name, MAYBE)},
 #define KL_PARAMS(name, doc) {FIELD(PARAMS, name, MAYBE)},
