@@ -2,6 +2,7 @@
 #include "sql/command/check_routine.h"
 #include "sql/bind/routine_call.h"
 #include "sql/bind/routine_compiler.h"
+#include "sql/depend/function_body.h"
 #include "sql/settings/settings.h"
 
 #define UNCHECKED "CREATE /* kalam: unchecked */"
@@ -20,33 +21,13 @@ static bool is_query(const struct kl_instruction *in) {
     return found;
 }
 
-/* Binds the SQL of an instruction, with the variables as parameters. On success, the caller owns *ret. */
-static enum kl_rc bind_instruction(
-    const struct kl_compiler *c, const char *search_path, const struct kl_instruction *in, struct kl_plan **ret) {
-    struct kl_session session = *c->ctx->session;
-    kl_sql_enter_function(&session, search_path, false);
-    const struct kl_sql_ctx ctx = {
-        .cat = c->ctx->cat, .session = &session, .executor = KL_EXECUTOR_NATIVE, .skips_triggers = true};
-
-    size_t n = c->routine->n_variables;
-    kl_autofree struct kl_type *types = kl_xcalloc(n + 1, sizeof(*types));
-    for (size_t i = 0; i < n; i++) {
-        types[i] = c->routine->variables[i].column.type;
-    }
-    const struct kl_query_input input = {
-        .text = in->sql, .types = types, .n_types = (unsigned)n, .plain = true, .declared = true, .narrow = true};
-    enum kl_rc rc = kl_sql__bind_query(&ctx, &input, ret, c->err);
-    c->err->position = 0;
-    return rc;
-}
-
 /* ---- triggers ---- */
 
 /* Fails if one of the statements of an AFTER trigger is not supported. As in PostgreSQL, names need not exist yet. */
 static enum kl_rc check_after_statement(
     const struct kl_compiler *c, const char *search_path, const struct kl_instruction *in) {
     struct kl_plan *plan;
-    enum kl_rc rc = bind_instruction(c, search_path, in, &plan);
+    enum kl_rc rc = kl_sql__bind_instruction(c, search_path, in, &plan);
     if (rc != KL_OK) {
         return strcmp(kl_err_sqlstate(c->err, rc), "0A000") == 0 ? rc : KL_OK;
     }
@@ -159,7 +140,7 @@ static enum kl_rc check_sql_body(struct kl_parser *p, const struct kl_function *
 
     for (const struct kl_instruction *in = c.routine->first; in->sql != NULL && is_query(in); in = in->next) {
         struct kl_plan *plan;
-        enum kl_rc rc = bind_instruction(&c, header.search_path, in, &plan);
+        enum kl_rc rc = kl_sql__bind_instruction(&c, header.search_path, in, &plan);
         if (rc == KL_OK) {
             kl_plan_unref(plan);
         } else if (is_mistake(&c, in, rc)) {

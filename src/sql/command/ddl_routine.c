@@ -5,6 +5,7 @@
 #include "catalog/sequence.h"
 #include "sql/bind/builtin_names.h"
 #include "sql/command/check_routine.h"
+#include "sql/depend/function_body.h"
 #include "sql/command/routine_syntax.h"
 
 #define NAME_BYTES 63
@@ -123,7 +124,7 @@ static enum kl_rc take_atomic_body(struct kl_parser *p, const char *clauses, con
                            : p->ctx->session->ns,
             &text);
     }
-    kl_buf_puts(&text, " AS ");
+    kl_buf_puts(&text, KL_ATOMIC_BODY);
     kl_val_to_sql(&body, &text);
     enum kl_rc rc = text.failed ? kl_sql__no_memory(p->err) : store_text(p, kl_buf_view(&text), ret);
     kl_buf_deinit(&text);

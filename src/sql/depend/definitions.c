@@ -5,6 +5,7 @@
 #include "sql/bind/routine.h"
 #include "sql/bind/table_expressions.h"
 #include "sql/depend/depend.h"
+#include "sql/depend/function_body.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -25,9 +26,9 @@ static struct kl_definition of_table(
         .kind = kind, .table = t, .ns = t->ns, .name = name, .part = part, .text = kl_pg__slice(text)};
 }
 
-static struct kl_definition of_function(const char *ns, const struct kl_function *f) {
+static struct kl_definition of_function(const char *ns, const struct kl_function *f, size_t part) {
     return (struct kl_definition){
-        .kind = KL_DEFINITION_FUNCTION, .ns = ns, .name = f->name, .text = kl_slice_str(f->definition)};
+        .kind = KL_DEFINITION_FUNCTION, .ns = ns, .name = f->name, .part = part, .text = kl_slice_str(f->definition)};
 }
 
 struct kl_definition kl_definition_of_view(const struct kl_table *view) {
@@ -108,7 +109,11 @@ void kl_definitions_list(struct kl_definitions *list, const struct kl_cat *cat) 
     for (size_t i = 0; i < kl_cat_n_namespaces(cat); i++) {
         const struct kl_namespace *ns = kl_cat_namespace_at(cat, i);
         for (size_t k = 0; ns->functions != NULL && k < ns->functions->n; k++) {
-            add(list, of_function(ns->name, &ns->functions->all[k]));
+            const struct kl_function *f = &ns->functions->all[k];
+            add(list, of_function(ns->name, f, KL_PART_SIGNATURE));
+            if (strstr(f->definition, KL_ATOMIC_BODY) != NULL) {
+                add(list, of_function(ns->name, f, KL_PART_BODY));
+            }
         }
     }
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
@@ -139,7 +144,7 @@ bool kl_definition_find(const struct kl_definition *d, const struct kl_cat *cat,
     if (d->kind == KL_DEFINITION_FUNCTION) {
         const struct kl_function *f = kl_cat_function(cat, (struct kl_qualified){d->ns, d->name});
         if (f != NULL) {
-            *ret = of_function(d->ns, f);
+            *ret = of_function(d->ns, f, d->part);
         }
         return f != NULL;
     }
@@ -271,6 +276,10 @@ static enum kl_rc bind_definition(
 
     switch (d->kind) {
     case KL_DEFINITION_FUNCTION:
+        if (d->part == KL_PART_BODY) {
+            const struct kl_function *f = kl_cat_function(ctx->cat, (struct kl_qualified){d->ns, d->name});
+            return kl_sql__bind_function_body(ctx, f, arena, err);
+        }
         return bind_signature(ctx, text, arena, err);
     case KL_DEFINITION_COLUMN:
         use.kind = KL_USE_TYPE;
@@ -354,11 +363,11 @@ static enum kl_rc record_uses(const struct kl_definition *d, const struct kl_cat
 enum kl_rc kl_definition_uses(
     const struct kl_definition *d, const struct kl_cat *cat, struct kl_uses *ret, struct kl_err *err) {
     enum kl_rc rc = record_uses(d, cat, NULL, ret, err);
-    if (rc == KL_OK || d->kind != KL_DEFINITION_VIEW) {
+    if (rc == KL_OK || (d->kind != KL_DEFINITION_VIEW && d->kind != KL_DEFINITION_FUNCTION)) {
         return rc;
     }
 
-    /* Some views are valid only over the PostgreSQL protocol, whose information_schema has more columns. */
+    /* Some queries are valid only over the PostgreSQL protocol, whose information_schema has more columns. */
     const struct kl_connection connection = {.database = KL_S("")};
     kl_uses_deinit(ret);
     kl_err_clear(err);

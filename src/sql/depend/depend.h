@@ -2,7 +2,7 @@
  *
  * Its nodes are the *definitions*, the parts of the catalog that refer to other objects by name. Its edges are their
  * *uses* (bind/uses.h), which are found by binding them. The graph is never stored, because a restore changes IDs. The
- * bodies of functions are not part of it.
+ * bodies of functions are part of it only if they were written with BEGIN ATOMIC.
  *
  * Results borrow from the snapshots. Any thread. */
 #ifndef KL_SQL_DEPEND_DEPEND_H
@@ -15,7 +15,7 @@
 
 /* A definition can use only tables, types, sequences, and definitions of an earlier kind. Views also use views. */
 enum kl_definition_kind {
-    KL_DEFINITION_FUNCTION, /* the types of a function's arguments and result */
+    KL_DEFINITION_FUNCTION, /* the types of a function's arguments and result, or its BEGIN ATOMIC body */
     KL_DEFINITION_COLUMN,   /* the enum type of a column */
     KL_DEFINITION_DEFAULT,
     KL_DEFINITION_GENERATED,
@@ -27,7 +27,8 @@ enum kl_definition_kind {
     KL_DEFINITION_TRIGGER, /* the function, or the WHEN condition */
     KL_DEFINITION_TOPIC,   /* the condition of a source */
 };
-/* Values of kl_definition.part for a policy, a trigger and an index. */
+/* Values of kl_definition.part for a function, a policy, a trigger and an index. */
+enum { KL_PART_SIGNATURE, KL_PART_BODY };
 enum { KL_PART_USING, KL_PART_CHECK };
 enum { KL_PART_FUNCTION, KL_PART_WHEN };
 enum { KL_PART_PREDICATE = KL_INDEX_PARTS_MAX };

@@ -331,7 +331,8 @@ static bool allows_type(const struct kl_definition *d, const struct kl_column *o
     if (d->kind == KL_DEFINITION_POLICY) {
         return kl_type_is_integer(old->type.id) && kl_sql__is_widening(old->type, now->type);
     }
-    return d->kind != KL_DEFINITION_VIEW && d->kind != KL_DEFINITION_TRIGGER && d->kind != KL_DEFINITION_TOPIC;
+    return d->kind != KL_DEFINITION_VIEW && d->kind != KL_DEFINITION_TRIGGER && d->kind != KL_DEFINITION_TOPIC &&
+           d->kind != KL_DEFINITION_FUNCTION;
 }
 
 /* Compares the uses of `old` with those in the later snapshot, in the order of the text. */

@@ -218,3 +218,21 @@ test('pg_depend lists the columns that a view uses', async () => {
     JOIN pg_class c ON c.oid = refobjid WHERE ev_class = 'v'::regclass AND deptype = 'n' ORDER BY 1, 2`);
   assert.deepEqual(rows.map(String), ['t,1', 't,3', 'u,0']);
 });
+
+test('a BEGIN ATOMIC body keeps its meaning', async () => {
+  await setUp('SELECT 1');
+  await run('CREATE FUNCTION top() RETURNS INT LANGUAGE sql BEGIN ATOMIC SELECT max(a) FROM t; END');
+  await run(`CREATE FUNCTION reset(n INT) RETURNS INT LANGUAGE sql BEGIN ATOMIC
+    UPDATE u SET a = n; SELECT max(b) FROM t; END`);
+  await run('CREATE VIEW v AS SELECT top()');
+  for (const change of ['t RENAME a TO c', 't RENAME b TO c', 'u RENAME a TO c', 't RENAME TO former', 't DROP a']) {
+    await fails(`ALTER TABLE ${change}`);
+  }
+  await fails('ALTER TABLE t ALTER a TYPE text');
+  await fails('DROP TABLE u');
+  await run('ALTER TABLE t ADD z INT; ALTER TABLE t RENAME s TO status; DROP TABLE u CASCADE');
+  await fails('SELECT reset(1)', '42883');
+  assert.deepEqual(await run('SELECT * FROM v'), [['20']]);
+  await run('DROP TABLE t CASCADE');
+  await fails('SELECT * FROM v', '42P01');
+});

@@ -1,0 +1,17 @@
+/* Binds the statements of a function without running them. Any thread. */
+#ifndef KL_SQL_DEPEND_FUNCTION_BODY_H
+#define KL_SQL_DEPEND_FUNCTION_BODY_H
+
+#include "sql/bind/routine_compiler.h"
+
+/* Binds the SQL of an instruction, with the variables as parameters. On success, the caller owns *ret. */
+enum kl_rc kl_sql__bind_instruction(
+    const struct kl_compiler *c, const char *search_path, const struct kl_instruction *in, struct kl_plan **ret);
+
+/* Precedes the string into which a BEGIN ATOMIC body was converted. It depends on the objects that it names. */
+#define KL_ATOMIC_BODY " /* BEGIN ATOMIC */ AS "
+/* Binds the statements of an SQL function for the thread's recorder of uses (bind/uses.h). */
+enum kl_rc kl_sql__bind_function_body(
+    const struct kl_sql_ctx *ctx, const struct kl_function *f, struct kl_arena *arena, struct kl_err *err);
+
+#endif
