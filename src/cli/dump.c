@@ -277,6 +277,7 @@ static enum kl_rc report_omissions(struct kl_dump *d, struct kl_err *err) {
         {"backup schedules", "system.backup_schedules"},
     };
     fputs("The dump omits:\n  any durable streams, row history, sessions, jobs and logs\n", stderr);
+    fputs("  possibly rows that are written or moved while it runs, because it is not a snapshot\n", stderr);
     if (d->cli->options.copy.postgres) {
         fputs("  accounts, quotas, documents, topics, standing queries and connectors\n", stderr);
     }
