@@ -23,9 +23,11 @@
 #include <sanitizer/asan_interface.h>
 #define POISON(p, n) ASAN_POISON_MEMORY_REGION((p), (n))
 #define UNPOISON(p, n) ASAN_UNPOISON_MEMORY_REGION((p), (n))
+#define SPARES_MAX 0 /* reuse would hide a use after free */
 #else
 #define POISON(p, n) ((void)0)
 #define UNPOISON(p, n) ((void)0)
+#define SPARES_MAX 64
 #endif
 
 #define DEFAULT_LIMIT ((size_t)64 << 20)
@@ -52,6 +54,42 @@ struct kl_arena_chunk {
 _Static_assert(sizeof(struct big_block) % 16 == 0, "payload alignment");
 _Static_assert(sizeof(struct kl_arena_chunk) % 16 == 0, "payload alignment");
 
+/* Unused chunks of the first size. Most arenas need only one, which is too large for malloc's cache per thread. */
+static _Thread_local struct {
+    struct kl_arena_chunk *first;
+    size_t room; /* number of chunks that may still be added */
+} spares;
+
+void kl_arena_keep_spares(bool keeps) {
+    while (spares.first != NULL) {
+        struct kl_arena_chunk *c = spares.first;
+        spares.first = c->older;
+        free(c);
+    }
+    spares.room = keeps ? SPARES_MAX : 0;
+}
+
+static void *take_memory(size_t size) {
+    struct kl_arena_chunk *c = size == FIRST_CHUNK ? spares.first : NULL;
+    if (c == NULL) {
+        return malloc(size);
+    }
+    spares.first = c->older;
+    spares.room++;
+    return c;
+}
+
+static void return_memory(void *p, size_t size) {
+    if (size != FIRST_CHUNK || spares.room == 0) {
+        free(p);
+        return;
+    }
+    struct kl_arena_chunk *c = p;
+    c->older = spares.first;
+    spares.first = c;
+    spares.room--;
+}
+
 static size_t budget_left(const struct kl_arena *a) {
     size_t limit = a->limit ? a->limit : DEFAULT_LIMIT;
     return limit > a->used ? limit - a->used : 0;
@@ -63,7 +101,7 @@ static void *alloc_charged(struct kl_arena *a, size_t size) {
     if (a->charge && !kl_charge_add(a->charge, size)) {
         return NULL;
     }
-    void *p = malloc(size);
+    void *p = take_memory(size);
     if (p) {
         a->used += size;
     } else if (a->charge) {
@@ -74,7 +112,7 @@ static void *alloc_charged(struct kl_arena *a, size_t size) {
 
 static void free_charged(struct kl_arena *a, void *p, size_t size) {
     a->used -= size;
-    free(p);
+    return_memory(p, size);
     if (a->charge) {
         kl_charge_sub(a->charge, size);
     }

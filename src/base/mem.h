@@ -47,6 +47,8 @@ struct kl_arena {
 void kl_arena_init(struct kl_arena *a, size_t limit);
 /* Frees all memory of the arena. */
 void kl_arena_deinit(struct kl_arena *a);
+/* Makes the calling thread keep up to 256 KiB of freed arena memory for reuse. It must pass false before it exits. */
+void kl_arena_keep_spares(bool keeps);
 /* Frees all allocations, but keeps one chunk of at most 64 KiB for reuse. */
 void kl_arena_reset(struct kl_arena *a);
 /* Allocates uninitialized memory. Returns NULL if the arena's limit or budget is exceeded. */

@@ -174,11 +174,13 @@ void kl_loop_post_list(struct kl_loop *l, struct kl_task *first, struct kl_task 
 void kl_loop_run_here(struct kl_loop *l) {
     struct kl_loop *outer = current;
     current = l;
+    kl_arena_keep_spares(true);
     /* uv_run() also returns if other code calls uv_stop(), so repeat it until kl_loop_stop() is called. */
     while (!atomic_load(&l->stopping)) {
         uv_run(&l->uv, UV_RUN_DEFAULT);
     }
     run_all(l);
+    kl_arena_keep_spares(outer != NULL);
     current = outer;
 }
 

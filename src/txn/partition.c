@@ -52,8 +52,7 @@ struct kl__shard *kl__txn_open_shard(struct kl__workspace *ws, uint16_t id) {
         }
     }
     struct kl__shard *s = &ws->shards[ws->writer.n_own++];
-    s->id = id;
-    s->batch = kl_batch_new(ws->engine->options.store);
+    *s = (struct kl__shard){.id = id, .batch = kl_batch_new(ws->engine->options.store)};
     kl_batch_set_snapshot(s->batch, ws->snap);
     return s;
 }

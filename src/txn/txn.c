@@ -20,7 +20,7 @@ struct kl__workspace *kl__workspace_new(struct kl_engine *e, struct kl_charge *c
     ws->writer.record_policy_read = kl__txn_record_policy_read;
     ws->writer.record_foreign_key_read = kl__txn_relate;
     ws->writer.record_locked_row = kl__txn_record_locked_row;
-    ws->writer.own = ws->shards = kl_xcalloc(e->n_shards, sizeof(*ws->shards));
+    ws->writer.own = ws->shards = kl_xmalloc(e->n_shards * sizeof(*ws->shards));
     kl_arena_init(&ws->arena, PARTITION_BYTES);
     kl__writer_buffers_init(&ws->writer);
     ws->writer.drain.charge = ws->writer.scratch.charge = charge;
@@ -283,7 +283,7 @@ bool kl__workspace_is_large(const struct kl__workspace *ws) {
 
 /* ---- state needed for the commit ---- */
 
-bool kl__workspace_needs_prepare(const struct kl__workspace *ws) { return ws->has_missed_flush; }
+bool kl__workspace_needs_prepare(const struct kl__workspace *ws) { return ws->needs_prepare; }
 
 bool kl__workspace_has_deferred_checks(const struct kl__workspace *ws) { return ws->writer.deferred.checks != NULL; }
 

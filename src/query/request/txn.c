@@ -377,7 +377,7 @@ static bool may_be_short(const struct kl__txn *x) {
 
 struct kl__txn *kl__txn_new(struct kl__run *r, size_t from, size_t to) {
     struct kl__txn *x = KL_ARENA_NEW(r->request->arena, struct kl__txn);
-    struct kl__txn_shard *shards = KL_ARENA_ARRAY(r->request->arena, struct kl__txn_shard, r->engine->n_shards);
+    struct kl__txn_shard *shards = kl_arena_alloc(r->request->arena, r->engine->n_shards * sizeof(*shards));
     if (x == NULL || shards == NULL) {
         return NULL;
     }
