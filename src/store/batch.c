@@ -44,13 +44,14 @@ struct kl_batch {
     struct kl_bulk *bulk; /* large commit (bulk.c) whose table files are ingested with this batch, or NULL; borrowed */
     size_t bulk_op;       /* index of the operation that writes the commit record of `bulk` */
     size_t range_op;      /* 1 + index of the first range deletion, or 0; can be stale after a rollback */
-    unsigned families;    /* bitmap of the column families of the operations, including rolled back ones */
+    /* for each column family, the table_bit of its operations, including rolled back ones */
+    uint64_t tables[KL_CF_COUNT + 1];
 };
 
 static void start(struct kl_batch *b) {
     b->n_heads = 64;
     b->heads = kl_xcalloc(b->n_heads, sizeof(*b->heads));
-    KL_GROW(b->rep, b->cap, 4096);
+    KL_GROW(b->rep, b->cap, 1024);
     memset(b->rep, 0, KL_BATCH__HEADER);
     b->len = KL_BATCH__HEADER;
 }
@@ -74,7 +75,7 @@ struct kl_batch *kl_batch_copy(const struct kl_batch *b) {
     c->len = b->len;
     c->n_ops = b->n_ops;
     c->range_op = b->range_op;
-    c->families = b->families;
+    memcpy(c->tables, b->tables, sizeof(c->tables));
     return c;
 }
 
@@ -155,6 +156,9 @@ static char *put_bytes(struct kl_batch *b, char *p, struct kl_slice s, uint32_t 
     return p + s.len;
 }
 
+/* Returns one of 64 bits for the table ID with which the prefix of a partition ends. */
+static uint64_t table_bit(struct kl_slice prefix) { return UINT64_C(1) << (uint8_t)prefix.ptr[prefix.len - 1] % 64; }
+
 /* Appends an operation and returns it. Reserves value_len bytes for the value, which the caller fills in. A negative
  * value_len makes the operation a deletion. */
 static struct kl_batch__op *add(struct kl_batch *b, enum kl_cf cf, struct kl_slice key, int64_t value_len) {
@@ -176,7 +180,7 @@ static struct kl_batch__op *add(struct kl_batch *b, enum kl_cf cf, struct kl_sli
     }
     b->len = (size_t)(p - b->rep);
     b->n_ops++;
-    b->families |= 1u << cf;
+    b->tables[cf] |= key.len > sizeof(int64_t) ? table_bit(kl_slice_head(key, key.len - sizeof(int64_t))) : 0;
     return op;
 }
 
@@ -301,7 +305,7 @@ static void truncate_batch(struct kl_batch *b, size_t n_ops, size_t len) {
 
 void kl_batch_clear(struct kl_batch *b) {
     b->n_saves = 0;
-    b->families = 0;
+    memset(b->tables, 0, sizeof(b->tables));
     if (b->cap <= KEEP_BYTES && b->n_heads <= KEEP_OPS) {
         truncate_batch(b, 0, KL_BATCH__HEADER);
         return;
@@ -428,7 +432,8 @@ struct kl_slice kl_batch__value(const struct kl_batch *b, const struct kl_batch_
 bool kl_batch_has(struct kl_batch *b, enum kl_cf cf, struct kl_slice key) { return find(b, cf, key) != NULL; }
 
 bool kl_batch__has_prefix(const struct kl_batch *b, enum kl_cf cf, struct kl_slice prefix) {
-    for (size_t i = b->families >> cf & 1 ? b->n_ops : 0; i-- > 0;) {
+    KL_ASSERT(cf == KL_CF_ROW || cf == KL_CF_SEG); /* their keys are a partition and a _seq */
+    for (size_t i = b->tables[cf] & table_bit(prefix) ? b->n_ops : 0; i-- > 0;) {
         if (b->ops[i].cf == cf && kl_slice_starts_with(kl_batch__key(b, &b->ops[i]), prefix)) {
             return true;
         }

@@ -269,7 +269,7 @@ struct kl_slice kl_batch__value(const struct kl_batch *b, const struct kl_batch_
 struct kl_slice kl_batch__rep(struct kl_batch *b);
 /* Returns the snapshot that reads through the batch use, or NULL for the latest state. */
 struct kl_snapshot *kl_batch__snapshot(const struct kl_batch *b);
-/* Returns true if the key of an operation in this column family starts with the prefix. */
+/* Returns true if an operation on a row or a segment is in the partition with this prefix. */
 bool kl_batch__has_prefix(const struct kl_batch *b, enum kl_cf cf, struct kl_slice prefix);
 /* Returns true if the batch contains a range deletion. */
 bool kl_batch__has_range(const struct kl_batch *b);
