@@ -132,7 +132,7 @@ void kl__standing_end_command(struct kl__writer *w, struct kl__cmd *c) {
     own->ends[own->n_ends++] = (struct kl__standing_end){w->n_changes, c};
 }
 
-/* Any changes after the last recorded transaction boundary belong to a command that is committed by itself. */
+/* Any changes after the last recorded transaction boundary were made outside a command. */
 enum kl_rc kl__standing_match(struct kl__writer *w, struct kl_err *err) {
     struct kl__standing *s = w->engine->modules->standing;
     struct kl__standing_writer *own = &s->writers[w->index];

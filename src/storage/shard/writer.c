@@ -25,7 +25,6 @@
 #include "storage/shard/writer.h"
 
 #include <stdio.h>
-
 #include <stdlib.h>
 
 #define TARGET "engine"
@@ -557,7 +556,24 @@ static void flush_batch(struct kl__writer *w, bool all) {
 
 void kl__writer_flush(struct kl__writer *w) { flush_batch(w, false); }
 
-void kl__writer_flush_all(struct kl__writer *w) { flush_batch(w, true); }
+static void run_wakeup(struct kl_task *t) { free(t); }
+
+void kl__writer_flush_all(struct kl__writer *w) {
+    /* A standing query can leave a backlog or an alarm for the owner of its shard, which must wake up to notice it. */
+    struct kl_engine *e = w->engine;
+    bool leaves_work = false;
+    for (size_t i = 0; !leaves_work && i < w->n_changes; i++) {
+        leaves_work = e->registry.standing->wants(e, w->changes[i].table->id, w->changes[i].user);
+    }
+    for (unsigned i = 1; leaves_work && i < e->n_writers; i++) {
+        if (e->writers[i].is_borrowed) {
+            struct kl_task *t = kl_xcalloc(1, sizeof(*t));
+            t->run = run_wakeup;
+            kl_mailbox_post_always(&e->writers[i].box, t);
+        }
+    }
+    flush_batch(w, true);
+}
 
 /* ---- catalog ---- */
 
