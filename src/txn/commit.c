@@ -92,7 +92,7 @@ enum kl_rc kl__workspace_prepare(struct kl__workspace *ws, struct kl_err *err) {
         KL_TRY(kl__journal_put_entries(&ws->writer, err));
     }
     ws->prepared = true;
-    ws->has_missed_flush = false;
+    ws->needs_prepare = false;
     kl__txn_note_replaced(ws);
     for (size_t i = 0; i < ws->writer.n_own; i++) {
         if (kl_batch_bytes(ws->shards[i].batch) > SORT_BYTES || kl_batch_is_large(ws->shards[i].batch)) {
@@ -231,7 +231,13 @@ enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, 
     size_t n;
     KL_ASSERT(ws->prepared);
     KL_TRY(check_leadership(ws, err));
-    KL_TRY(kl__txn_validate(ws, NULL, &n, err));
+    enum kl_rc rc = kl__txn_validate(ws, NULL, &n, err);
+    if (rc == KL_E_COSTLY) {
+        kl_err_clear(err);
+        ws->needs_prepare = true;
+        return KL_E_CONFLICT;
+    }
+    KL_TRY(rc);
     KL_TRY(kl__txn_validate_watched(ws, &n, err));
     for (size_t i = 0; !kl__owns_global_data(ws->engine) && i < own->n_changes; i++) {
         const struct kl_change *c = &own->changes[i];

@@ -88,7 +88,7 @@ struct kl__workspace {
     size_t n_parents; /* number of entries ever added to the partitions' needed_keys and needed_unique */
     /* number of row changes when the transaction last stopped running statements (kl__workspace_leave) */
     size_t n_left;
-    bool has_missed_flush;          /* see kl__workspace_needs_prepare */
+    bool needs_prepare;             /* see kl__workspace_needs_prepare */
     bool prepared;                  /* true if nothing has been written since kl__workspace_prepare */
     struct kl_snowflake_block seqs; /* final _seq values of the transaction's rows; n is 0 before the commit */
     int64_t change;                 /* ID of the commit in the undo history; 0 if there is none */
@@ -141,7 +141,8 @@ void kl__txn_end_watches(struct kl__workspace *ws);
 bool kl__txn_has_replaced(const struct kl__workspace *ws, int64_t seq);
 /* Validates the transaction against the commits visible in `snap`. On a writer thread, `snap` is NULL, and the store
  * and the pending batches are read instead. *ret_new receives the number of new rows from other transactions. Returns
- * KL_E_CONFLICT on a conflict, or KL_E_STALE_PLAN if a table has changed. */
+ * KL_E_CONFLICT on a conflict, or KL_E_STALE_PLAN if a table has changed. Outside the query pool, returns
+ * KL_E_COSTLY if it would take long. */
 enum kl_rc kl__txn_validate(struct kl__workspace *ws, struct kl_snapshot *snap, size_t *ret_new, struct kl_err *err);
 /* Calls kl__txn_validate with a new snapshot. */
 enum kl_rc kl__txn_validate_latest(struct kl__workspace *ws, size_t *ret_new, struct kl_err *err);

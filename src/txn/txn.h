@@ -159,7 +159,7 @@ bool kl__workspace_try_fast_prepare(struct kl__workspace *ws);
  * back. The workspace cannot run more statements, but must stay allocated until the commit has finished, because the
  * changes point into its memory. */
 enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, struct kl_err *err);
-/* Returns true after kl__workspace_commit has failed only because it would have had to read archived rows. The commit
+/* Returns true after kl__workspace_commit has failed only because its validation was too costly there. The commit
  * can be repeated after kl__workspace_prepare. */
 bool kl__workspace_needs_prepare(const struct kl__workspace *ws);
 /* Returns true if deferred foreign key checks are pending. */

@@ -106,7 +106,8 @@ struct validation {
     struct kl_arena scratch;
     struct kl_buf tmp;
     struct kl__screen screen;
-    size_t n, bytes; /* the rows that have been read */
+    struct kl_steps steps; /* budget for index expressions; zeroed in the query pool, which has no limit */
+    size_t n, bytes;       /* the rows that have been read */
 };
 
 static enum kl_rc read_columns(struct validation *l, const struct kl__txn_partition *p, const struct kl_row_view *view,
@@ -141,7 +142,7 @@ static enum kl_rc validate_unique_values(
     struct validation *l, const struct kl__txn_partition *p, const struct kl_row_view *view, struct kl_err *err) {
     for (size_t i = 0; i < p->table->n_indexes; i++) {
         const struct kl_index *ix = &p->table->indexes[i];
-        const struct kl__indexer in = {p->table, &p->scope, &l->scratch, &l->tmp};
+        const struct kl__indexer in = {p->table, &p->scope, &l->scratch, &l->tmp, l->steps.brief ? &l->steps : NULL};
         struct kl__index_entry entry;
         if (!ix->unique) {
             continue;
@@ -200,8 +201,8 @@ static enum kl_rc validate_row(void *ctx, struct kl_slice bytes, int64_t seq, st
 
 /* ---- partitions ---- */
 
-/* Validates the rows that were both written and archived since the last validation, and advances p->seen past them. A
- * writer thread must not wait for a file, so it reports a conflict instead. */
+/* Validates the rows that were both written and archived since the last validation, and advances p->seen past them.
+ * Only the query pool may wait for a file. */
 static enum kl_rc validate_archived(
     struct validation *l, struct kl__txn_partition *p, const struct kl__partition *now, struct kl_err *err) {
     int64_t watermark = 0;
@@ -211,11 +212,7 @@ static enum kl_rc validate_archived(
     if (watermark <= p->seen) {
         return KL_OK;
     }
-    if (now->snap == NULL) {
-        l->ws->has_missed_flush = true;
-        return KL_E_CONFLICT;
-    }
-    if (l->ws->writer.is_on_loop) {
+    if (now->snap == NULL || l->ws->writer.is_on_loop) {
         return KL_E_COSTLY;
     }
     KL_TRY(kl__each_archived_change(now, p->seen, watermark, validate_row, l, err));
@@ -468,6 +465,12 @@ static enum kl_rc check_tables(struct kl__workspace *ws, const struct kl_cat *ca
     return KL_OK;
 }
 
+/* Returns the committed catalog. Returns NULL on an event loop if that would wait for the commit of a change. */
+static struct kl_cat *acquire_catalog(const struct kl__workspace *ws) {
+    struct kl_catalog *catalog = ws->engine->options.catalog;
+    return ws->writer.is_on_loop ? kl_catalog_try_acquire(catalog) : kl_catalog_acquire(catalog);
+}
+
 void kl__workspace_reads_all_users(struct kl__workspace *ws) { ws->reads_all_users = true; }
 
 enum kl_rc kl__txn_validate(struct kl__workspace *ws, struct kl_snapshot *snap, size_t *ret_new, struct kl_err *err) {
@@ -479,9 +482,15 @@ enum kl_rc kl__txn_validate(struct kl__workspace *ws, struct kl_snapshot *snap, 
     }
 
     struct validation l = {.ws = ws};
+    if (snap == NULL || ws->writer.is_on_loop) {
+        l.steps = kl_steps_brief();
+    }
     int64_t now_ms = kl_clock_wall_ms();
     /* The catalog must be acquired after the snapshot. */
-    struct kl_cat *cat = snap != NULL ? kl_catalog_acquire(ws->engine->options.catalog) : NULL;
+    struct kl_cat *cat = snap != NULL ? acquire_catalog(ws) : NULL;
+    if (snap != NULL && cat == NULL) {
+        return KL_E_COSTLY;
+    }
     enum kl_rc rc = check_tables(ws, snap != NULL ? cat : kl__writer_current()->cat);
     kl_cat_release(cat);
     kl_arena_init(&l.scratch, SCRATCH_BYTES);
@@ -525,12 +534,12 @@ static enum kl_rc validate_policy_table(struct validation *l, const struct kl__t
 
 enum kl_rc kl__workspace_validate_policies(struct kl__workspace *ws, struct kl_err *err) {
     struct kl_snapshot *snap = kl_snapshot_take(ws->engine->options.store);
-    struct kl_cat *cat = kl_catalog_acquire(ws->engine->options.catalog);
-    struct validation l = {.ws = ws};
+    struct kl_cat *cat = acquire_catalog(ws);
+    struct validation l = {.ws = ws, .steps = ws->writer.is_on_loop ? kl_steps_brief() : (struct kl_steps){0}};
     kl_arena_init(&l.scratch, SCRATCH_BYTES);
     kl_buf_init(&l.tmp, KL_ROW_MAX_BYTES);
 
-    enum kl_rc rc = KL_OK;
+    enum kl_rc rc = cat != NULL ? KL_OK : KL_E_COSTLY;
     for (struct kl__txn_partition *p = ws->partitions; rc == KL_OK && p != NULL; p = p->next) {
         if (p->policy_reads != NULL || p->is_read_by_policy) {
             rc = validate_policy_table(&l, p, cat, snap, err);

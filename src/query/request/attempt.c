@@ -2,19 +2,26 @@
 #include "query/request/attempt.h"
 
 #include "query/request/run.h"
+#include "sql/settings/settings.h"
 
 void kl__attempt_begin(struct kl__attempt *a, struct kl__context *ctx) {
     KL_ASSERT(ctx->counter_moves == NULL);
     a->moves.n = 0;
     a->last_ids = *ctx->last_ids;
     ctx->counter_moves = &a->moves;
+    a->settings = ctx->session->connection != NULL ? ctx->session->connection->settings : NULL;
+    a->settings_mark = a->settings != NULL ? kl_settings_mark(a->settings) : 0;
 }
 
 enum kl_rc kl__attempt_end(struct kl__attempt *a, struct kl_engine *e, struct kl__context *ctx, enum kl_rc rc) {
     ctx->counter_moves = NULL;
-    kl__counter_moves_end(e, &a->moves, kl__needs_pool(rc));
-    if (kl__needs_pool(rc)) {
+    bool is_abandoned = kl__needs_pool(rc) || rc == KL_E_LOCKED;
+    kl__counter_moves_end(e, &a->moves, is_abandoned);
+    if (is_abandoned) {
         *ctx->last_ids = a->last_ids;
+    }
+    if (is_abandoned && a->settings != NULL) {
+        kl_settings_roll_back(a->settings, a->settings_mark);
     }
     return rc;
 }

@@ -13,10 +13,13 @@ static inline bool kl__needs_pool(enum kl_rc rc) { return rc == KL_E_COSTLY || r
 struct kl__attempt {
     struct kl__counter_moves moves;
     struct kl_last_ids last_ids;
+    struct kl_settings *settings; /* NULL without a PostgreSQL connection */
+    size_t settings_mark;
 };
 /* Starts to record such effects in *a, until kl__attempt_end. */
 void kl__attempt_begin(struct kl__attempt *a, struct kl__context *ctx);
-/* Returns rc. If the attempt is abandoned, gives its sequence values back, so that it leaves no gap in the IDs. */
+/* Returns rc. If the statement will run again, in the pool or after a wait for a lock, undoes its set_config() calls
+ * and gives its sequence values back. */
 enum kl_rc kl__attempt_end(struct kl__attempt *a, struct kl_engine *e, struct kl__context *ctx, enum kl_rc rc);
 
 /* Lets the statement run for at most limit_ns from now, and returns its own deadline. */

@@ -30,6 +30,7 @@
 #include "base/steps_scope.h"
 
 #define LOOP_NS 2000000
+#define YIELD_NS 250000 /* after a longer statement, other connections run before the next one of a pipeline */
 #define LOOP_SCRATCH_BYTES ((size_t)64 << 20)
 
 static const char conflict_message[] = "could not serialize access: another transaction has changed data that this "
@@ -321,6 +322,7 @@ static enum kl_rc attempt_on_loop(struct kl__run *r) {
 /* Runs the current statement here or in the query pool. statement_done follows, possibly before this returns. */
 static void start_statement(struct kl__run *r) {
     struct kl__txn *x = r->txn;
+    int64_t begun_ns = kl_clock_mono_ns();
     r->current = x->from;
     r->rc = may_run_on_loop(r) ? attempt_on_loop(r) : KL_E_COSTLY;
     if (r->rc == KL_E_LOCKED) {
@@ -340,7 +342,7 @@ static void start_statement(struct kl__run *r) {
     release_leftovers(r);
 
     /* If more statements can follow, other requests run first. That also bounds the depth of the stack. */
-    if (r->rc == KL_OK && x->to == r->n_stmts && r->do_block == NULL) {
+    if (r->rc == KL_OK && x->to == r->n_stmts && r->do_block == NULL && kl_clock_mono_ns() - begun_ns < YIELD_NS) {
         statement_done(r);
     } else {
         kl__run_to_loop(r, statement_done);

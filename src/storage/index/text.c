@@ -716,10 +716,10 @@ static bool needs_extension(const struct kl__partition *p, int64_t upto) {
 
 enum kl_rc kl__text_find(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_search *search,
     struct kl_eval *ev, struct kl__found *ret, struct kl_err *err) {
-    bool is_on_writer = scan->batch != NULL && !kl__writer_may_wait(kl__writer_current());
+    bool others_wait = scan->batch != NULL && !kl__writer_may_wait(kl__writer_current());
     struct lookup l = {.partition = kl__partition_of(e, scan),
         .index = search->index_id,
-        .blocks_left = scan->limit_reads || is_on_writer ? LOOP_BLOCKS : SIZE_MAX,
+        .blocks_left = scan->limit_reads || others_wait ? LOOP_BLOCKS : SIZE_MAX,
         .steps = ev->steps};
     struct kl_text_set set = {0};
     struct state state;

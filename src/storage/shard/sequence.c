@@ -201,12 +201,12 @@ static enum kl_rc advance(const struct kl_column *column, struct kl__counter_pos
 /* Records that the counter is about to change. `moves` may be NULL. The caller holds the lock. */
 static void record_move(struct kl__counter_moves *moves, struct kl__counter *c) {
     c->n_moves++;
-    size_t i = 0;
-    while (moves != NULL && i < moves->n && moves->all[i].counter != c) {
-        i++;
-    }
-    if (moves == NULL || i == KL_LEN(moves->all)) {
+    if (moves == NULL) {
         return;
+    }
+    size_t i = 0;
+    while (i < moves->n && moves->all[i].counter != c) {
+        i++;
     }
 
     struct kl__counter_move *m = &moves->all[i];
@@ -225,6 +225,7 @@ void kl__counter_moves_end(struct kl_engine *e, struct kl__counter_moves *moves,
             pthread_mutex_lock(&e->counters->lock);
             if (m->counter->n_moves == m->n_moves) {
                 m->counter->at = m->from;
+                m->counter->n_moves++;
             }
             pthread_mutex_unlock(&e->counters->lock);
         }
@@ -237,6 +238,9 @@ static enum kl_rc move(struct kl_engine *e, const struct kl__counter_ref *ref, s
     struct kl__held_counters *held, const struct kl__counter_position *to, int64_t *ret, struct kl_err *err) {
     struct kl__counter *c;
     struct kl__counter_position restarted;
+    if (ref->moves != NULL && ref->moves->n == KL_LEN(ref->moves->all)) {
+        return KL_E_COSTLY;
+    }
     pthread_mutex_lock(&e->counters->lock);
     enum kl_rc rc = open_counter(e, ref, held, &c, err);
     if (rc == KL_OK) {

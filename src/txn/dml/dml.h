@@ -278,6 +278,7 @@ struct kl__indexer {
     const struct kl_scope *scope;
     struct kl_arena *arena;
     struct kl_buf *tmp;
+    struct kl_steps *steps; /* budget for the expressions of kl__index_entry_of, or NULL */
 };
 /* Computes the entry of a stored row. The row may belong to any user, so errors do not quote a USER table's values. */
 enum kl_rc kl__index_entry_of(const struct kl__indexer *in, const struct kl_index *ix, const struct kl_row_view *row,

@@ -48,7 +48,7 @@ enum kl_rc kl__index_entry_of(const struct kl__indexer *in, const struct kl_inde
         unsigned col = is_computed ? i : ix->cols[i];
         KL_TRY(kl_table_get(t, row, col, in->arena, &vals[col]));
     }
-    struct kl_eval ev = {.row = vals, .arena = in->arena};
+    struct kl_eval ev = {.row = vals, .arena = in->arena, .steps = in->steps};
     enum kl_rc rc = compute_entry(in, ix, &ev, row->head.seq, ret, err);
     if (rc != KL_OK && is_computed && t->type == KL_TABLE_USER) {
         kl_err_clear(err);

@@ -1,5 +1,5 @@
 /* The events that a statement has queued for its AFTER triggers. request/after_triggers.c fires them when the statement
- * ends. Only optimistic transactions have a queue, which belongs to the thread that runs the statement. */
+ * ends. A queue belongs to the thread that runs the statement. */
 #ifndef KL_TXN_DML_TRIGGER_QUEUE_H
 #define KL_TXN_DML_TRIGGER_QUEUE_H
 

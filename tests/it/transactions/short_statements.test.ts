@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { after, before, beforeEach, test } from 'node:test';
 import { flush } from '../lib/cold.js';
+import { eventually } from '../lib/random.js';
 import { isSanitized, Server } from '../lib/server.js';
 import { query, Wire } from '../lib/wire.js';
 
@@ -81,8 +82,8 @@ for (const [name, wrap] of [
       "DELETE FROM many WHERE md5(repeat('x', 20000 + id)) = ''",
       'INSERT INTO rooms SELECT 2, count(*) FROM many a, many b WHERE a.id + b.id * a.id = 7',
     ]) {
-      const share = await shareOf('loop', () => db.rows(wrap(sql)));
-      assert.ok(share < 0.4, `the event loops have used ${share} of the CPU time for ${sql}`);
+      const share = await shareOf('query', () => db.rows(wrap(sql)));
+      assert.ok(share > 0.5, `the pool has used ${share} of the CPU time for ${sql}`);
     }
   });
 }
@@ -119,6 +120,51 @@ test('transactions that span writer threads share their syncs', async () => {
   process.kill(server.pid, 'SIGCONT');
   await Promise.all(wires.map((wire) => wire.until()));
   const used = (await syncs()) - before;
-  assert.ok(used > 0 && used < wires.length, `${used} syncs`);
+  assert.ok(used > 0 && used <= wires.length / 2, `${used} syncs`);
   assert.equal(await db.value('SELECT count(*) FROM rooms'), '25');
+});
+
+test('an abandoned attempt leaves no settings behind', async () => {
+  const next = "set_config('app.n', (current_setting('app.n')::int + 1)::text, true)::int";
+  await db.rows(`BEGIN; INSERT INTO rooms SELECT i, 0 FROM generate_series(2, 100) i; SET LOCAL app.n = 0;
+    UPDATE rooms SET n = ${next} + 0 * length(md5(repeat('x', 30000 + id))); COMMIT`);
+  assert.deepEqual(await db.rows('SELECT min(n), max(n) FROM rooms'), [['1', '100']]);
+});
+
+test('ids that are given back do not collide with those of other clients', async () => {
+  await setTrigger("PERFORM md5(repeat('x', NEW.id % 2 * 1500000));");
+  await db.rows('INSERT INTO rooms SELECT i, 0 FROM generate_series(2, 6) i');
+  await Promise.all(
+    Array.from({ length: 6 }, async (_, room) => {
+      const wire = await connect();
+      for (let i = 0; i < 15; i++) await wire.rows(`BEGIN; INSERT INTO messages (room) VALUES (${room + 1}); COMMIT`);
+      wire.close();
+    }),
+  );
+  assert.equal(await db.value('SELECT count(DISTINCT id) FROM messages'), '90');
+});
+
+test('a transaction that spans writer threads starts the timers and backlogs of standing queries', async () => {
+  const root = server.root();
+  await root.ok('CREATE USER TABLE tasks (id INT PRIMARY KEY, due TIMESTAMP)');
+  await root.ok('CREATE TOPIC public.overdue FROM QUERY (SELECT id FROM public.tasks WHERE due < now())');
+  const wires = await Promise.all(['s0', 's1', 's2'].map((user) => Wire.connect(server, { user })));
+  for (const wire of wires) {
+    await wire.rows(`BEGIN; INSERT INTO tasks VALUES (0, now() + interval '0.3 seconds'); ${SEND}; COMMIT`);
+  }
+  await eventually(async () => assert.equal((await root.rows('CONSUME FROM public.overdue FROM EARLIEST')).length, 3));
+  for (const wire of wires) {
+    await wire.rows(`BEGIN; INSERT INTO tasks SELECT i, '2000-01-01' FROM generate_series(1, 1000) i; ${SEND}; COMMIT`);
+  }
+});
+
+test('validation evaluates a costly index expression only in the query pool', async () => {
+  await db.rows(`CREATE TABLE pages (id INT PRIMARY KEY); INSERT INTO pages VALUES (0);
+    CREATE UNIQUE INDEX ON pages (md5(repeat('x', 900000 + id)))`);
+  const other = await connect();
+  for (const [i, last] of ['SELECT id FROM pages WHERE id = 0; COMMIT', 'COMMIT'].entries()) {
+    await db.rows('BEGIN; SELECT id FROM pages WHERE id = 0 FOR KEY SHARE');
+    await other.rows(`INSERT INTO pages SELECT ${i * 100} + i FROM generate_series(1, 30) i`);
+    assert.ok((await shareOf('query', () => db.rows(last))) > 0.5, last);
+  }
 });
