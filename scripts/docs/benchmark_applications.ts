@@ -54,7 +54,7 @@ export function applicationsSection(data: ApplicationResults) {
     .map((bar) => ({ ...bar, text: `${bar.value.toFixed(2)}×` }));
   const paragraphs = [
     '## Application transactions',
-    'Applications send `BEGIN`, several statements and `COMMIT`. Both servers receive the same prepared statements ' +
+    'Applications send `BEGIN`, several statements and `COMMIT`. Both servers receive prepared statements ' +
       'over TCP, and sync every commit.',
     `![${caption}. ${bars.map(({ label, text }) => `${label}: ${text}.`).join(' ')}](../${CHART})`,
     "The table shows transactions per second. Its last column is KalamDB's CPU time per transaction divided by " +

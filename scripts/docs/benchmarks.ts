@@ -2,6 +2,7 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { dirname, join, relative } from 'node:path';
 import { type Bar, barChart } from './bar_chart.js';
+import { APPLICATIONS_FILE, type ApplicationResults, applicationsSection } from './benchmark_applications.js';
 import { DATA_FILE, type Published, type Run, valueOf } from './benchmark_data.js';
 import { GROUPS_FILE, type GroupResults, groupsSection } from './benchmark_groups.js';
 import { SCALE_FILE, type Scale, scaleSection } from './benchmark_users.js';
@@ -88,7 +89,7 @@ function summary(comparisons: Comparison[]): string[] {
   const outcomes = comparisons.flatMap(outcomesOf);
   const [faster, equal, slower] = VERDICTS.map((v) => outcomes.filter(({ verdict }) => verdict === v).length);
   return [
-    '## Summary',
+    '## Summary of single statements and live queries',
     `KalamDB is faster in ${faster} of ${outcomes.length} comparisons, about equal in ${equal}, and slower in ` +
       `${slower}. Results within ${EQUAL_PERCENT}% of each other count as about equal. Each factor is the larger ` +
       'result divided by the smaller one.',
@@ -147,13 +148,14 @@ function describeWorkload(data: Published, workload: Workload): string[] {
 }
 
 /** Returns the paragraphs of the page. */
-function page(data: Published, comparisons: Comparison[], scale: string[]): string[] {
+function page(data: Published, comparisons: Comparison[], applications: string[], scale: string[]): string[] {
   return [
     '# Benchmarks',
     `<!-- Generated from ${DATA_FILE} by \`make generate\`. Do not edit. -->`,
     `This page compares KalamDB with PostgreSQL and Redis on one machine with ${data.machine.cores} cores. The ` +
       "systems in each chart were measured in the same run. KalamDB's developers chose the workloads, so also " +
       '[run the benchmarks](#reproduce-the-results) on your hardware, and test your own queries.',
+    ...applications,
     ...summary(comparisons),
     ...setup(data),
     ...Object.entries(SECTIONS).flatMap(([section, workloads]) => [
@@ -190,14 +192,17 @@ export function renderBenchmarks(
   data: Published,
   scale?: Scale,
   groups?: GroupResults,
+  applications?: ApplicationResults,
 ): { path: string; text: string }[] {
   const comparisons = Object.values(SECTIONS)
     .flat()
     .flatMap((workload) => compare(data, workload));
   const { paragraphs = [], charts = [] } = scale ? scaleSection(scale) : {};
   if (groups) paragraphs.push(...groupsSection(groups));
+  const first = applications && applicationsSection(applications);
+  if (first) charts.push(first.chart);
   return [
-    { path: PAGE, text: `${page(data, comparisons, paragraphs).join('\n\n')}\n` },
+    { path: PAGE, text: `${page(data, comparisons, first?.paragraphs ?? [], paragraphs).join('\n\n')}\n` },
     ...comparisons.map((c) => ({ path: chartPath(c), text: barChart(captionOf(c.metric), barsOf(c)) })),
     ...charts,
   ];
@@ -208,6 +213,6 @@ export function benchmarkFiles(root: string): { path: string; text: string }[] {
   if (!existsSync(join(root, DATA_FILE))) throw new Error(`${DATA_FILE} does not exist: run make bench-page`);
   const read = <T>(file: string) => JSON.parse(readFileSync(join(root, file), 'utf8')) as T;
   const groups = existsSync(join(root, GROUPS_FILE)) ? read<GroupResults>(GROUPS_FILE) : undefined;
-  const files = renderBenchmarks(read<Published>(DATA_FILE), read<Scale>(SCALE_FILE), groups);
+  const files = renderBenchmarks(read<Published>(DATA_FILE), read<Scale>(SCALE_FILE), groups, read(APPLICATIONS_FILE));
   return files.map(({ path, text }) => ({ path: join(root, path), text }));
 }
