@@ -200,11 +200,11 @@ export function renderBenchmarks(
   const { paragraphs = [], charts = [] } = scale ? scaleSection(scale) : {};
   if (groups) paragraphs.push(...groupsSection(groups));
   const first = applications && applicationsSection(applications);
-  if (first) charts.push(first.chart);
   return [
     { path: PAGE, text: `${page(data, comparisons, first?.paragraphs ?? [], paragraphs).join('\n\n')}\n` },
     ...comparisons.map((c) => ({ path: chartPath(c), text: barChart(captionOf(c.metric), barsOf(c)) })),
     ...charts,
+    ...(first ? [first.chart] : []),
   ];
 }
 
