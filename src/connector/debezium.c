@@ -15,6 +15,12 @@ static bool is_string(struct kl_slice json, const char *text) {
 }
 
 bool kl_connector__is_placeholder(struct kl_slice json) {
+    /* An hstore has one entry, and is sent as an object or as a string. */
+    if (is_string(kl_json_member(json, KL_S(PLACEHOLDER)), PLACEHOLDER) ||
+        is_string(json, "{\"" PLACEHOLDER "\":\"" PLACEHOLDER "\"}")) {
+        return true;
+    }
+
     int64_t length = kl_json_kind(json) == KL_JSON_ARRAY ? kl_json_length(json) : 0;
     if (length <= 1) {
         struct kl_slice item = length == 1 ? kl_json_element(json, 0) : json;
@@ -22,15 +28,35 @@ bool kl_connector__is_placeholder(struct kl_slice json) {
                (length == 1 && is_string(item, PLACEHOLDER_UUID));
     }
 
-    /* An array of integers has one element for each character. */
+    /* An array of numbers has one element for each character. */
     bool matches = length == (int64_t)strlen(PLACEHOLDER);
     for (int64_t i = 0, code; matches && i < length; i++) {
-        matches = kl_parse_i64(kl_json_element(json, i), &code) && code == PLACEHOLDER[i];
+        struct kl_slice number = kl_json_element(json, i);
+        if (number.len > 2 && kl_slice_eq_str(kl_slice_from(number, number.len - 2), ".0")) {
+            number.len -= 2;
+        }
+        matches = kl_parse_i64(number, &code) && code == PLACEHOLDER[i];
     }
     return matches;
 }
 
-bool kl_connector__lacks_placeholder(const struct kl_column *column) {
+/* Returns false if an array whose elements have this schema is known to have no placeholder. */
+static bool may_have_placeholder(struct kl_slice items) {
+    struct kl_slice name = kl_json_member(items, KL_S("name")), type = kl_json_member(items, KL_S("type"));
+    if (name.ptr != NULL) {
+        return is_string(name, "io.debezium.data.Json") || is_string(name, "io.debezium.data.Uuid");
+    }
+    return is_string(type, "string") || is_string(type, "int32") || is_string(type, "int64") ||
+           is_string(type, "bytes");
+}
+
+bool kl_connector__lacks_placeholder(const struct kl_column *column, struct kl_slice schema) {
+    struct kl_slice items = kl_json_member(schema, KL_S("items"));
+    if (items.ptr != NULL && !may_have_placeholder(items)) {
+        return true;
+    }
+
+    /* The column matters even with a schema, which declares types such as inet as plain strings. */
     if (column->type.id != KL_T_ARRAY) {
         return kl_type_is_vector(column->type.id);
     }

@@ -39,6 +39,8 @@ struct kl_connector__message {
     int32_t partition;
     int64_t offset;
     struct kl_slice key, value; /* ptr is NULL if absent */
+    bool has_new_key;           /* Debezium has marked this deletion as the first half of a change of the key */
+    bool keeps_key;             /* Debezium's headers are present, and this is not the second half */
 };
 /* Finds the target of an incoming connector, and checks it against the options. Sets one of the results to an object
  * that is borrowed from `cat`, and the other to NULL. Any thread. */

@@ -11,7 +11,8 @@
 #define KL_KAFKA_FUNCTIONS(X) \
     X(conf_destroy) X(conf_new) X(conf_set) X(conf_set_dr_msg_cb) X(conf_set_error_cb) X(conf_set_log_cb) \
     X(conf_set_opaque) X(consume_queue) X(consume_start_queue) X(consume_stop) X(destroy) X(err2str) \
-    X(get_watermark_offsets) X(last_error) X(message_destroy) X(message_errstr) X(message_timestamp) X(metadata) \
+    X(get_watermark_offsets) X(header_get_last) X(last_error) X(message_destroy) X(message_errstr) \
+    X(message_headers) X(message_timestamp) X(metadata) \
     X(metadata_destroy) X(new) X(offsets_for_times) X(poll) X(producev) X(purge) X(query_watermark_offsets) \
     X(queue_cb_event_enable) X(queue_destroy) X(queue_get_main) X(queue_new) X(topic_destroy) X(topic_new) \
     X(topic_partition_list_add) X(topic_partition_list_destroy) X(topic_partition_list_new) X(version)

@@ -147,6 +147,13 @@ static enum kl_rc handle_error(struct consumer *c, const rd_kafka_message_t *m, 
 
 /* ---- batches ---- */
 
+static bool has_header(const rd_kafka_message_t *m, const char *name) {
+    rd_kafka_headers_t *headers;
+    const void *value;
+    size_t size;
+    return kl_kafka.message_headers(m, &headers) == 0 && kl_kafka.header_get_last(headers, name, &value, &size) == 0;
+}
+
 /* Fills the batch with the messages that have arrived. Returns the error that ended it, or NULL. */
 static rd_kafka_message_t *fill_batch(struct consumer *c, int wait_ms) {
     c->batch.n = 0;
@@ -164,8 +171,10 @@ static rd_kafka_message_t *fill_batch(struct consumer *c, int wait_ms) {
         }
         c->after[m->partition] = m->offset + 1;
         c->received[c->batch.n] = m;
-        c->messages[c->batch.n++] = (struct kl_connector__message){
-            c->topic, m->partition, m->offset, kl_slice(m->key, m->key_len), kl_slice(m->payload, m->len)};
+        c->messages[c->batch.n++] =
+            (struct kl_connector__message){c->topic, m->partition, m->offset, kl_slice(m->key, m->key_len),
+                kl_slice(m->payload, m->len), .has_new_key = has_header(m, "__debezium.newkey"),
+                .keeps_key = has_header(m, "__debezium.context.connectorName") && !has_header(m, "__debezium.oldkey")};
         bytes += m->key_len + m->len;
     }
     return NULL;

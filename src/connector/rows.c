@@ -4,7 +4,11 @@
  * columns and different keys. All values, and the user, are parameters.
  *
  * Debezium does not send a large value that an update left unchanged. This partial change cannot be an upsert, because
- * a new row would lack the value. It becomes an UPDATE, after a query that fails unless the row exists. */
+ * a new row would lack the value. It becomes an UPDATE, after a query that fails unless the row exists.
+ *
+ * A change of the key is a deletion and an insertion, possibly in different partitions. The insertion does not show
+ * whether its NULLs are real. The deletion does: it has all old values exactly if the insertion is complete. It is
+ * therefore a partial change too, whose query fails if the stored row has a value that could be lost. */
 #include "auth/auth.h"
 #include "base/json.h"
 #include "connector/debezium.h"
@@ -205,7 +209,7 @@ static enum kl_rc parse_value(
     const struct kl_column *column = &rows->table->cols[i];
     const struct kl_copy_cell *cell = &rows->reader.cells[i];
     if (cell->kind == KL_COPY_NULL) {
-        if (image->has_ambiguous_null && kl_connector__lacks_placeholder(column)) {
+        if (image->has_ambiguous_null && kl_connector__lacks_placeholder(column, rows->field_schemas[i])) {
             return mark_partial(rows, change, i, UNCHANGED_OR_NULL, err);
         }
         change->values[i] = kl_val_null(column->type.id);
@@ -235,8 +239,10 @@ static enum kl_rc parse_values(struct kl_connector__rows *rows, const struct ima
     }
     KL_TRY(kl_copy_json_object(&rows->reader, image->object, err));
     for (size_t i = 0; i < table->n_cols; i++) {
-        if (rows->reader.cells[i].kind == KL_COPY_ABSENT || has_value(change, i) ||
-            (only_key && table->cols[i].pk_pos == 0)) {
+        const struct kl_copy_cell *cell = &rows->reader.cells[i];
+        bool is_needed =
+            !only_key || table->cols[i].pk_pos > 0 || (image->has_ambiguous_null && cell->kind == KL_COPY_NULL);
+        if (!is_needed || cell->kind == KL_COPY_ABSENT || has_value(change, i)) {
             continue;
         }
         enum kl_rc rc = parse_value(rows, image, i, change, err);
@@ -360,8 +366,11 @@ static enum kl_rc parse_envelope(struct kl_connector__rows *rows, const struct k
      * an update has the old row, from which Debezium takes the unchanged values. */
     struct image before = row_of(&envelope, KL_S("before")), after = row_of(&envelope, KL_S("after"));
     after.may_be_partial = op.ptr[1] != 'r' && !is_own;
-    after.has_ambiguous_null =
-        op.ptr[1] == 'u' && kl_json_has(producer, KL_S("postgresql")) && kl_json_kind(before.object) != KL_JSON_OBJECT;
+    if (kl_json_has(producer, KL_S("postgresql"))) {
+        after.may_be_partial &= op.ptr[1] != 'c' || !message->keeps_key;
+        after.has_ambiguous_null = op.ptr[1] == 'u' && kl_json_kind(before.object) != KL_JSON_OBJECT;
+        before.has_ambiguous_null = op.ptr[1] == 'd' && message->has_new_key;
+    }
 
     change->is_delete = op.ptr[1] == 'd';
     KL_TRY(parse_row(rows, change->is_delete ? before : after, message->key, change, err));
@@ -381,6 +390,9 @@ enum kl_rc kl_connector__rows_add(struct kl_connector__rows *rows, const struct 
     struct change change = {.user = KL_S("")};
     enum kl_rc rc;
     if (message->value.ptr == NULL) {
+        if (rows->is_debezium && message->has_new_key) {
+            return KL_OK; /* the row must remain if the previous message was rejected */
+        }
         rc = parse_tombstone(rows, message->key, &change, err);
         if (rc == KL_E_TYPE && rows->is_debezium) {
             return KL_OK; /* the key may lack the user, but the previous message has deleted the row */
@@ -448,17 +460,19 @@ static void put_where(struct builder *b, const struct change *change) {
     }
 }
 
-/* Appends a query that divides by zero unless the stored row completes a partial change. SQL has no other way to abort
- * the transaction; kl_connector__rows_explain replaces the error. */
+/* Appends a query that divides by zero unless the stored row agrees with a partial change. Only a deletion accepts a
+ * missing row. SQL has no other way to abort the transaction; kl_connector__rows_explain replaces the error. */
 static void put_check(struct builder *b, const struct change *change) {
-    put_table(b, "SELECT 1 / count(*) FROM ");
+    put_table(b, change->is_delete ? "SELECT 1 / (1 - count(*)) FROM " : "SELECT 1 / count(*) FROM ");
     put_where(b, change);
+    kl_buf_puts(b->sql, change->is_delete ? " AND NOT (true" : " AND (true");
     for (size_t i = 0; i < b->table->n_cols; i++) {
         if (change->partial[i] == UNCHANGED_OR_NULL) {
             put_name(b->sql, " AND ", b->table->cols[i].name);
             kl_buf_puts(b->sql, " IS NULL");
         }
     }
+    kl_buf_putc(b->sql, ')');
 }
 
 /* Appends the UPDATE of a partial change. Unchanged columns are assigned to themselves, so the list is never empty. */
@@ -532,11 +546,11 @@ static enum kl_rc build_statement(struct kl_connector__rows *rows, const struct 
     }
     if (is_check) {
         put_check(&b, first);
-    } else if (first->partial != NULL) {
-        put_update(&b, first);
     } else if (first->is_delete) {
         put_table(&b, "DELETE FROM ");
         put_where(&b, first);
+    } else if (first->partial != NULL) {
+        put_update(&b, first);
     } else {
         put_upsert(&b, first, n);
     }

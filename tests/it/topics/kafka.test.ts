@@ -155,6 +155,45 @@ describe('Kafka', { concurrency: true }, () => {
     ]);
   });
 
+  test('no unchanged value is lost if the column has another type, or if the key changes', async (t) => {
+    const unavailable = { __debezium_unavailable_value: '__debezium_unavailable_value' };
+    const { kafka, root, create, until, deadLetters } = await setUp(
+      t,
+      `CREATE SHARED TABLE k.t (id INT PRIMARY KEY, vec JSON, i2_a INT[], mood_a TEXT[], txt_a TEXT[], js JSON);
+      INSERT INTO k.t VALUES (1, '[1]', '{1}', '{a}', '{a}', '1');
+      INSERT INTO k.t (id, vec) VALUES (2, '[2]'), (3, NULL)`,
+    );
+    const { schema } = JSON.parse(recording.runs[0].messages[0].split('|')[1]);
+    const change = (op: string, row: object) => ({
+      schema,
+      payload: { op, [op === 'd' ? 'before' : 'after']: row, source: { connector: 'postgresql' } },
+    });
+    await kafka.produce('t', [
+      ...['vec', 'i2_a', 'mood_a', 'txt_a'].map((column) => change('u', { id: 1, [column]: null })),
+      ...[unavailable, JSON.stringify(unavailable)].map((js) => change('u', { id: 1, js })), // the modes of hstore
+    ]);
+    const placeholder = '__debezium_unavailable_value';
+    const deletions = [null, [2], null, null].map((vec, i) => change('d', { id: i + 1, vec }));
+    await kafka.produce('t', [...deletions, '{"id":1}|'], '-H', '__debezium.newkey={"id":9}');
+    const context = ['-H', '__debezium.context.connectorName=postgresql'];
+    await kafka.produce('t', [change('c', { id: 9, txt_a: [placeholder] })], ...context, '-H', '__debezium.oldkey=1');
+    const floats = `1|{"op":"u","after":{"id":1,"vec":[${Buffer.from(placeholder).join('.0,')}.0]}}`;
+    await kafka.produce('t', [floats, change('c', { id: 5, txt_a: [placeholder] })], ...context);
+
+    await create('FROM KAFKA TO TABLE k.t', "format = 'debezium', dead_letter = 'k.dead'");
+    await until({ done: /^[1-9]/, lag: 0 });
+    assert.deepEqual(await root.rows('SELECT id, vec, i2_a, mood_a, txt_a, js FROM k.t ORDER BY id'), [
+      [1, '[1]', [1], ['a'], null, '1'],
+      [5, null, null, null, [placeholder], null],
+    ]);
+    const letters = await deadLetters();
+    assert.deepEqual(
+      letters.map(({ offset }) => offset),
+      [0, 1, 2, 6, 11],
+    );
+    for (const { reason } of letters) assert.match(reason, /REPLICA IDENTITY FULL/);
+  });
+
   test('rejected batches are sent again in order, and only a message that is too large is given up', async (t) => {
     const { kafka, root, create, until, deadLetters } = await setUp(t, 'CREATE TOPIC k.events');
     await kafka.call('push_request_errors', PRODUCE, 2, MESSAGE_TOO_LARGE, TOPIC_AUTHORIZATION_FAILED);

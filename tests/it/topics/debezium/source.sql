@@ -61,7 +61,7 @@ VALUES (
   array_fill('a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11'::UUID, '{520}'), array_fill('a'::VARCHAR(9), '{520}'));
 UPDATE t SET i4 = 1 WHERE id = 6;
 
--- Large values for which it sends NULL. The update must be rejected.
+-- Large values for which it sends NULL, except in day_a and ch_a. The update must be rejected.
 INSERT INTO t (
   id, vec, bool_a, i2_a, f4_a, f8_a, fixed_a, num_a, day_a, t3_a, t6_a, ts3_a, ts6_a, tz_a, ip_a, mood_a, ch_a)
 VALUES (
