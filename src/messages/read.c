@@ -17,8 +17,6 @@
 #include <math.h>
 #include <stdio.h>
 
-#define VECTOR_BYTES_MAX 65536 /* exceeds the binary form of the longest vector */
-
 /* ---- field descriptions of each message type ---- */
 
 enum presence { ALWAYS, MAYBE, NULLABLE };
@@ -391,25 +389,6 @@ static enum kl_rc detect_bytes(struct reader *r, struct kl_val *v) {
     return KL_OK;
 }
 
-/* Converts {"$vector":"<base64 of pgvector's binary format>"} to VECTOR. Any other value is left unchanged. */
-static enum kl_rc detect_vector(struct reader *r, struct kl_val *v) {
-    const struct kl_slice json = kl_val_slice(v);
-    struct kl_json_walk walk;
-    struct kl_slice key, value;
-    if (!kl_json_walk(&walk, json, true) || !kl_json_next(&walk, &key, &value) ||
-        !kl_json_string_is(key, KL_S("$vector")) || kl_json_kind(value) != KL_JSON_STRING ||
-        kl_json_length(json) != 1) {
-        return KL_OK;
-    }
-
-    struct kl_buf binary;
-    kl_buf_init(&binary, VECTOR_BYTES_MAX);
-    bool is_valid = kl_base64_decode(&binary, kl_slice(value.ptr + 1, value.len - 2), true) && !binary.failed &&
-                    kl_val_from_binary(KL_TYPE(VECTOR), kl_buf_view(&binary), r->arena, v, NULL) == KL_OK;
-    kl_buf_deinit(&binary);
-    return is_valid ? KL_OK : syntax_error(r, "\"$vector\" is not a binary vector in URL-safe base64");
-}
-
 /* Parses one JSON value as a SQL parameter. A string becomes text whose type is inferred from the statement. */
 static enum kl_rc read_param(struct reader *r, struct kl_val *ret) {
     struct kl_slice text;
@@ -432,8 +411,7 @@ static enum kl_rc read_param(struct reader *r, struct kl_val *ret) {
     } else {
         /* An array or object is passed as JSON. BYTES, EMBEDDING and JSON columns each convert it to their own type. */
         *ret = kl_val_str(KL_T_JSON, kl_slice(begin, (size_t)(r->p - begin)));
-        KL_TRY(detect_bytes(r, ret));
-        return ret->type == KL_T_JSON ? detect_vector(r, ret) : KL_OK;
+        return detect_bytes(r, ret);
     }
     return KL_OK;
 }

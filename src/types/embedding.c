@@ -2,12 +2,14 @@
  * bytes, but a VECTOR column stores them as a string of variable length. See distance.c for the distance functions. */
 #include "types/internal.h"
 #include "types/array.h"
+#include "base/json.h"
 #include "base/steps_scope.h"
 
 #include <math.h>
 #include <stdio.h>
 
 #define DIMENSIONS_MAX 8192
+#define BINARY_BYTES_MAX 65536 /* exceeds the binary form of the longest vector */
 
 static const char *skip_spaces(const char *p, const char *end) {
     while (p < end && kl_types__is_space(*p)) {
@@ -126,14 +128,36 @@ static enum kl_rc cast_array(const struct kl_types__cast *c, struct kl_val *ret)
     return parse(c->to, kl_val_slice(&text), c->arena, ret, c->err);
 }
 
-/* Casts an array, a JSON array or a vector of the right dimension. An explicit cast also accepts a string. */
+/* Converts a JSON array, or {"$vector":"<URL-safe base64 of the binary format>"}. */
+static enum kl_rc cast_json(const struct kl_types__cast *c, struct kl_val *ret) {
+    const struct kl_slice json = kl_val_slice(c->v), packed = kl_json_member(json, KL_S("$vector"));
+    if (kl_json_kind(packed) != KL_JSON_STRING || kl_json_length(json) != 1) {
+        return kl_types__parse_text(c, ret);
+    }
+
+    struct kl_buf binary;
+    struct kl_val vector;
+    kl_buf_init(&binary, BINARY_BYTES_MAX);
+    enum kl_rc rc = KL_E_TYPE;
+    if (kl_base64_decode(&binary, kl_slice(packed.ptr + 1, packed.len - 2), true) && !binary.failed) {
+        rc = kl_val_from_binary(KL_TYPE(VECTOR), kl_buf_view(&binary), c->arena, &vector, c->err);
+    }
+    kl_buf_deinit(&binary);
+    if (rc == KL_E_TYPE) {
+        return kl_fail_state(
+            c->err, rc, KL_STATE_INVALID_TEXT_REPRESENTATION, "\"$vector\" is not a binary vector in URL-safe base64");
+    }
+    return rc != KL_OK ? rc : kl_val_cast(&vector, c->to, c->mode, c->arena, ret, c->err);
+}
+
+/* Casts an array, a JSON value or a vector of the right dimension. An explicit cast also accepts a string. */
 static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
     const struct kl_val *v = c->v;
     if (v->type == KL_T_ARRAY) {
         return cast_array(c, ret);
     }
     if (v->type == KL_T_JSON) {
-        return kl_types__parse_text(c, ret);
+        return cast_json(c, ret);
     }
     if (!kl_type_is_vector(v->type)) {
         return kl_types__parse_explicit(c, ret);

@@ -173,9 +173,11 @@ def test_a_large_batch_packs_only_its_vectors(admin: Kalam, table: str) -> None:
 
 
 def test_invalid_vectors_and_oversized_requests(admin: Kalam) -> None:
-    assert admin.value("SELECT $1", {"$vector": "AAEAAD-AAAA"}) == [1]
+    assert admin.value("SELECT $1::vector", {"$vector": "AAEAAD-AAAA"}) == [1]
     for text in ("", "!", "AAIAAD-AAAA", "AAEAAH-AAAA", "A" * 100_000):
         with pytest.raises(KalamError, match="not a binary vector"):
-            admin.value("SELECT $1", {"$vector": text})
+            admin.value("SELECT $1::vector", {"$vector": text})
+    for text in ("!", "AAEAAD-AAAA"):
+        assert admin.value("SELECT $1::JSON", {"$vector": text}) == {"$vector": text}
     with pytest.raises(KalamError, match=r"(?s)10485760 bytes.*request_body_limit_bytes"):
         admin.value("SELECT $1", "x" * (10 << 20))
