@@ -41,7 +41,7 @@ async function storedText(): Promise<string> {
 }
 
 before(async () => {
-  server = await Server.start();
+  server = await Server.start({ config: { 'durable_streams.max_stream_bytes': 10_000_000 } });
   await server.root().all(blocks('docs/guides/documents.md', 'sql'));
   await server
     .root()
@@ -260,6 +260,13 @@ test('edits from before a reload are saved even if they exceed the limit of an u
   await reader.synced();
   assert.ok(textOf(reader) === doc.getText().toString());
   assert.ok(reader.doc.getArray('pictures').toArray().join() === doc.getArray('pictures').toArray().join());
+});
+
+test('no part is stored of an edit that exceeds the limit of the document', async () => {
+  const editor = open(0);
+  await type(editor, 'small');
+  await assert.rejects(type(editor, 'x'.repeat(10_000_000)), { status: 413, message: /max_stream_bytes/ });
+  assert.equal((await storedText()).length, 5);
 });
 
 test('an update is split if the server or a proxy has a lower limit', async (t) => {

@@ -37,6 +37,8 @@ const MERGED_BYTES_MAX = 16_384;
 /** The server's default limit for an update. If it rejects a smaller one, that is split too, down to the minimum. */
 const UPDATE_BYTES_MAX = 4 << 20;
 const SPLIT_BYTES_MIN = 16_384;
+/** The server adds this to the size of each update. */
+const UPDATE_OVERHEAD_BYTES = 32;
 
 const deleted = () => new KalamError('NOT_FOUND', 'the document was deleted');
 const backoffMs = (failures: number) => Math.min(100 * 2 ** failures, 4000) * (0.5 + Math.random());
@@ -289,7 +291,8 @@ export class KalamProvider {
       try {
         await (halves || this.stream.append(part));
       } catch (error) {
-        halves = (error as KalamError).status === 413 && part.length > SPLIT_BYTES_MIN && split(part);
+        const { status, code } = error as KalamError;
+        halves = status === 413 && code !== 'QUOTA_EXCEEDED' && part.length > SPLIT_BYTES_MIN && split(part);
         if (!halves) {
           throw error;
         }
@@ -297,6 +300,8 @@ export class KalamProvider {
 
       if (halves) {
         parts.unshift(...halves);
+        // The first parts of an edit that cannot fit would fill the document for all editors.
+        await this.stream.checkSpace(parts.reduce((bytes, { length }) => bytes + length + UPDATE_OVERHEAD_BYTES, 0));
       } else {
         // Record the progress, so that this part is not stored again after a later failure.
         this.unsent.splice(0, count, ...parts);

@@ -81,6 +81,17 @@ export class DocumentStream {
     };
   }
 
+  /** Rejects if the document has less than `bytes` of free space. */
+  async checkSpace(bytes: number): Promise<void> {
+    // Without an epoch, the document does not exist yet.
+    const response = this.epoch ? await this.send('GET', { offset: 'now' }) : undefined;
+    const free = Number(response?.headers.get('document-free-bytes') ?? Infinity);
+    if (bytes > free) {
+      const message = `the edit has ${bytes} bytes, but only ${free} are free (durable_streams.max_stream_bytes)`;
+      throw new KalamError('TOO_LARGE', message, { status: 413 });
+    }
+  }
+
   /** Fails the waiting read with a retryable error. */
   interrupt(): void {
     this.poll?.abort(INTERRUPTED);
@@ -123,7 +134,7 @@ export class DocumentStream {
 
     const { url } = servers;
     const request = new AbortController();
-    if (method === 'GET') {
+    if (query.live) {
       this.poll = request;
     }
     const abort = () => request.abort();
