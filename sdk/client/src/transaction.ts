@@ -2,10 +2,10 @@
 import type { Core } from './core.js';
 import { notify, type KalamError } from './errors.js';
 import { isUnavailable, pause, withParams, type PostOptions, type RequestOptions } from './http.js';
-import type { SqlRequest, SqlResponse } from './messages.js';
+import type { SqlRequest, SqlResponse, SqlStatement } from './messages.js';
 
 type Run = Core['run'];
-type Server = Pick<Core, 'namespace' | 'request'>;
+type Server = Pick<Core, 'namespace' | 'request' | 'keys'>;
 
 export interface TransactionOptions extends RequestOptions {
   /**
@@ -37,6 +37,8 @@ async function attempt<T>(
   // Set if a statement fails with a retryable error. It is recorded separately, because `work` may catch that error.
   let retry: Retry | undefined;
   let ended = false;
+  // The statements that may contain encrypted values. Their key can be replaced at any time before the commit.
+  const sent: SqlStatement[] = [];
 
   const run = (statements: SqlRequest, more?: PostOptions) => {
     const before = last;
@@ -46,11 +48,15 @@ async function attempt<T>(
       }
       await before;
       const { row: _, ...rest } = { ...options, ...more };
+      const request = await withParams(statements);
+      if (server.keys) {
+        sent.push(request as SqlStatement);
+      }
       return server.request<SqlResponse>(
         path,
         {
           namespace_id: server.namespace,
-          ...(await withParams(statements)),
+          ...request,
           reason: rest.reason,
           keep_transaction: true,
           transaction_id: id,
@@ -77,6 +83,7 @@ async function attempt<T>(
     if (retry) {
       throw retry;
     }
+    await server.keys?.verify({ statements: sent });
     notify(options?.onCommit, (await end('COMMIT', { idempotencyKey: id })).change_id);
     return result;
   } catch (error) {
