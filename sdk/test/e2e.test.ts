@@ -154,6 +154,8 @@ test('a write with a replaced key is rejected, and a queued one can be retried w
   const id = crypto.randomUUID();
   for (const { client } of [laptop, tablet]) {
     await assert.rejects(client.insert('talk.notes', { id, body: 'late' }), { code: 'LOCKED' });
+    const transaction = client.transaction((tx) => tx.insert('talk.notes', { id, body: 'late' }));
+    await assert.rejects(transaction, { code: 'LOCKED' });
   }
   const cell = await laptop.keys.seal('talk.notes.body', { id }, 'sealed');
   await laptop.keys.unlock({ code });
@@ -166,6 +168,38 @@ test('a write with a replaced key is rejected, and a queued one can be retried w
   await tablet.keys.unlock({ code });
   await queue.retry(queue.refused[0]);
   await eventually(async () => assert.deepEqual(await bodies(phone.client), ['late']));
+});
+
+test('the retry of a rejected insert includes the changes that were queued after it', async (t) => {
+  const user = await server.createUser('saul');
+  const queue = createQueue();
+  const { client, keys } = device(user, { queue, storage: await openAsyncStorage(createItems(new Map())) });
+  await keys.setUp();
+  const { recoveryCode: code } = await device(user).keys.reset();
+
+  const offline = t.mock.method(globalThis, 'fetch', () => Promise.reject(new TypeError('offline')));
+  const [edited, deleted] = [crypto.randomUUID(), crypto.randomUUID()];
+  const writes = Promise.allSettled([
+    ...[edited, deleted].map((id) => client.insert('talk.notes', { id, body: 'old', n: 0 })),
+    client.update('talk.notes', edited, { body: 'new', n: 1 }),
+    client.update('talk.notes', edited, { n: 2 }),
+    client.delete('talk.notes', deleted),
+    client.insert('talk.notes', { id: deleted, n: 3 }),
+    client.update('talk.notes', deleted, { n: 4 }),
+  ]);
+  await eventually(() => assert.equal(queue.pending, 7));
+  offline.mock.restore();
+  await writes;
+
+  await keys.unlock({ code });
+  assert.equal(queue.refused.length, 1);
+  await queue.retry(queue.refused[0]);
+  await eventually(() => assert.equal(queue.pending, 0));
+  const rows = await client.sql('SELECT * FROM talk.notes ORDER BY n');
+  assert.deepEqual(
+    rows.map(({ n, body }) => `${n} ${body}`),
+    ['2 new', '4 null'],
+  );
 });
 
 test('values survive a write from a locked device, and the loss of the slots', async () => {

@@ -1,8 +1,9 @@
 // Tests the storage adapter for React Native. offline.test.ts covers IndexedDB.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { createClient } from '@kalamdb/client';
+import { Auth, createClient } from '@kalamdb/client';
 import { createQueue, openAsyncStorage, type AsyncItems } from '@kalamdb/client/offline';
+import { eventually } from '../../tests/it/lib/random.js';
 import { bundle } from './lib/browser.js';
 import { application, checkRestarts, createItems } from './lib/native.js';
 
@@ -35,6 +36,39 @@ test('a transaction is atomic and leaves no garbage, at whichever write the stor
     assert.equal(hasCommitted, limit >= 4);
     assert.deepEqual([disk.size, ...values], hasCommitted ? [4, long, 'c'] : [3, 'a', 'b']);
   }
+});
+
+test('a transaction has committed if the write of the index fails after taking effect', async () => {
+  const items = createItems(new Map());
+  const setItem = (key: string, value: string) =>
+    items.setItem(key, value).then(() => assert.doesNotMatch(key, /index/));
+  const database = (await openAsyncStorage({ ...items, setItem })).openDatabase!('test');
+  const key = await database.change('writes', (all) => all.add('a'));
+  assert.equal(await database.change('writes', (all) => all.get(key)), 'a');
+});
+
+test('a corrupt write is reported, and later writes are sent', async (t) => {
+  const send = t.mock.method(globalThis, 'fetch', (..._: unknown[]) => new Promise<Response>(() => {}));
+  async function start(disk: Map<string, string>) {
+    const queue = createQueue();
+    const auth = Auth.jwt(`x.${btoa('{"sub":"u1"}')}.x`);
+    const storage = await openAsyncStorage(createItems(disk));
+    return { queue, client: createClient({ url: 'http://127.0.0.1:1', auth, queue, storage }) };
+  }
+  const disk = new Map<string, string>();
+  const { client } = await start(disk);
+  for (const body of ['x'.repeat(600_000), 'second']) {
+    client.query('INSERT INTO t VALUES ($1)', [body]).catch(() => undefined);
+  }
+  await eventually(() => assert.ok(send.mock.callCount() === 1 && [...disk.values()].join().includes('second')));
+
+  // Without its middle chunk, the first write is still valid JSON.
+  const { queue } = await start(new Map([...disk].filter(([, value]) => !/^x+$/.test(value))));
+  await eventually(() => assert.equal(send.mock.callCount(), 2));
+  assert.ok(JSON.stringify(send.mock.calls[1].arguments).includes('second'));
+  await assert.rejects(queue.retry(queue.refused[0]), { code: 'CORRUPT' });
+  await queue.discard(queue.refused[0]);
+  assert.deepEqual(queue.refused, []);
 });
 
 test('with the globals of React Native, offline writes survive a restart and are applied once', async (t) =>

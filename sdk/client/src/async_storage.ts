@@ -7,6 +7,7 @@
 // A transaction writes new chunks, commits by replacing the index, and then removes the chunks that it has replaced.
 // A crash therefore leaves only unreferenced chunks, which the next start removes. Operations run one at a time, and
 // only one process may use the items.
+import { KalamError } from './errors.js';
 import type { DeviceStorage, RecordKey, Records } from './storage.js';
 
 /** The methods of `@react-native-async-storage/async-storage` that the client uses. */
@@ -40,6 +41,15 @@ async function readIndex(items: AsyncItems, store: string): Promise<Index> {
   return text ? (JSON.parse(text) as Index) : { counter: 0, records: [] };
 }
 
+function parseRecord(chunks: (string | null)[]): unknown {
+  try {
+    // The remaining chunks could be valid JSON if one is missing from the middle of a string.
+    return JSON.parse(chunks.includes(null) ? '' : chunks.join(''));
+  } catch {
+    throw new KalamError('CORRUPT', 'a record in the storage of this device is corrupt');
+  }
+}
+
 /** Runs one transaction. No other may be in progress. */
 async function transact<T>(items: AsyncItems, store: string, work: (records: Records) => Promise<T>): Promise<T> {
   const before = await readIndex(items, store);
@@ -61,7 +71,7 @@ async function transact<T>(items: AsyncItems, store: string, work: (records: Rec
   }
   async function get(key: RecordKey): Promise<unknown> {
     const parts = records.get(JSON.stringify(key))?.map((n) => added.get(n) ?? items.getItem(chunkName(store, n)));
-    return parts && JSON.parse((await Promise.all(parts)).join(''));
+    return parts && parseRecord(await Promise.all(parts));
   }
   const remove = (chunks: number[]) => Promise.allSettled(chunks.map((n) => items.removeItem(chunkName(store, n))));
 
@@ -84,8 +94,11 @@ async function transact<T>(items: AsyncItems, store: string, work: (records: Rec
     }
     await items.setItem(INDEX + store, JSON.stringify(after));
   } catch (error) {
-    await remove([...added.keys()]);
-    throw error;
+    // A failed write may have taken effect. If the index is unreadable too, the next start removes the unused chunks.
+    if ((await items.getItem(INDEX + store)) !== JSON.stringify(after)) {
+      await remove([...added.keys()]);
+      throw error;
+    }
   }
 
   const used = new Set(chunksOf(after));

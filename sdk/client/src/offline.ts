@@ -9,7 +9,7 @@ import { createDatabase, createRowCache } from './database.js';
 import { KalamError, notify } from './errors.js';
 import { aborted, encode, newKey, withParams, type RequestOptions } from './http.js';
 import type { SqlRequest, SqlResponse } from './messages.js';
-import { createOutbox, packed, tablesOf, unpacked, type Outbox, type Stored } from './outbox.js';
+import { createOutbox, packed, tablesOf, UNKNOWN_USER, unpacked, type Outbox, type Stored } from './outbox.js';
 import { createSender, MAX_QUEUED } from './sender.js';
 import type { DeviceStorage } from './storage.js';
 import type { Device } from './store.js';
@@ -111,7 +111,7 @@ function attachQueue(
   const outbox = createOutbox(name, tokens, database, writes, changed);
   const { callers, uid } = outbox;
   const rows = createRowCache(database, tokens, uid);
-  const sendAll = createSender(core, outbox, database, onConflict);
+  const sendAll = createSender(core, outbox, database, writes, onConflict);
   const loaded = outbox.load().then(
     () => void sendAll(),
     () => undefined,
@@ -237,6 +237,9 @@ function attachQueue(
       const rejected = outbox.refused().find(({ key }) => key === write.key);
       if (!rejected) {
         return; // another tab has already retried or discarded this write
+      }
+      if (rejected.user === UNKNOWN_USER) {
+        throw unpacked(rejected.error!);
       }
       if (changes && !rejected.row) {
         throw new KalamError('INVALID_INPUT', '`changes` requires a single-row write');

@@ -76,9 +76,21 @@ const WRITES = new RegExp(
 export const tablesOf = ({ sql = '', statements = [{ sql }] }: SqlRequest) =>
   statements.map((one) => WRITES.exec(one.sql.replace(IGNORED, (_, name?: string) => name ?? ' '))?.[1] ?? '');
 
-/** Reads an existing write, whose date the storage may have converted to a string. */
-export async function readWrite(records: Records, id: RecordKey): Promise<Stored> {
-  const write = (await records.get(id)) as Stored;
+/** The user of a corrupt write, which is shown to all users because its owner is unknown. */
+export const UNKNOWN_USER = '?';
+
+/**
+ * Reads an existing write, whose date the storage may have converted to a string. If the record is corrupt, returns
+ * its copy from `loaded`, or else an empty rejected write.
+ */
+export async function readWrite(records: Records, id: RecordKey, loaded: Stored[] = []): Promise<Stored> {
+  const write = (await records.get(id).catch((error: KalamError) => {
+    if (error.code !== 'CORRUPT') {
+      throw error;
+    }
+    const empty = { key: `corrupt ${id}`, user: UNKNOWN_USER, request: {}, createdAt: 0, error: packed(error) };
+    return loaded.find((one) => one.id === id) ?? empty;
+  })) as Stored;
   return { ...write, id, createdAt: new Date(write.createdAt) };
 }
 
@@ -126,7 +138,7 @@ export function createOutbox(
     streams: [],
     all: () => [...known.values()],
     waiting: () => outbox.all().filter(isWaiting),
-    refused: () => outbox.all().filter((write) => write.error && write.user === outbox.user),
+    refused: () => outbox.all().filter((write) => write.error && [outbox.user, UNKNOWN_USER].includes(write.user)),
 
     async uid() {
       try {

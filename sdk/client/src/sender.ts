@@ -10,7 +10,7 @@ import type { Row, SqlResponse } from './messages.js';
 import type { QueueOptions } from './offline.js';
 import { packed, readWrite, tablesOf, type Outbox, type Stored } from './outbox.js';
 import { keysOf } from './rows.js';
-import { rowRequest, writtenRow, type RowWrite } from './writes.js';
+import { rowRequest, writtenRow, type RowWrite, type Writes } from './writes.js';
 
 /** The maximum number of waiting writes per user, and of rejected writes that are retained. */
 export const MAX_QUEUED = 1000;
@@ -39,7 +39,7 @@ const isPermanent = ({ status, retryable, code, retryAfterMs }: KalamError) =>
 const withRow = (write: Stored, row: RowWrite): Stored => ({
   ...write,
   row,
-  request: { ...write.request, ...rowRequest(row) },
+  request: { ...write.request, ...rowRequest(row, write.request.sql!.endsWith('RETURNING *')) },
 });
 
 /**
@@ -63,18 +63,47 @@ async function finish(outbox: Outbox, { key, id, row }: Stored, answer: SqlRespo
   ]);
 }
 
+/** Returns true if `change` is an update or a delete whose key equals the values of `insert`. */
+function hasKeyOf(insert: RowWrite | undefined, change: RowWrite, nameOf: Writes['nameOf']): boolean {
+  const text = (value: unknown) => (typeof value === 'string' ? value : JSON.stringify(value));
+  const keys = Object.entries(change.keys);
+  return (
+    insert?.kind === 'insert' &&
+    nameOf(insert.table) === nameOf(change.table) &&
+    keys.length > 0 &&
+    keys.every(([name, value]) => text(insert.values[name]) === text(value))
+  );
+}
+
+/** Returns the waiting changes to the row that a write inserts, until another write inserts the same key. */
+function changesTo({ key, user, row: insert }: Stored, outbox: Outbox, nameOf: Writes['nameOf']): Stored[] {
+  const waiting = outbox.all().filter((other) => other.user === user && other.key !== key && other.row && !other.error);
+  return waiting.filter(({ row }, i) =>
+    row!.after
+      ? row!.after === insert!.id
+      : hasKeyOf(insert, row!, nameOf) && !waiting.slice(0, i).some((other) => hasKeyOf(other.row, row!, nameOf)),
+  );
+}
+
 /**
  * Marks a write as rejected and retains it for its user. If it is an insert, later changes to the row are merged into
  * it, and a later delete discards it. Returns the rejected write.
  */
-async function markRejected(outbox: Outbox, write: Stored, error: KalamError): Promise<Stored> {
+async function markRejected(
+  outbox: Outbox,
+  write: Stored,
+  error: KalamError,
+  nameOf: Writes['nameOf'],
+): Promise<Stored> {
   const { key, id, row } = write;
-  const later = row?.kind === 'insert' ? outbox.all().filter((other) => other.row?.after === row.id) : [];
+  const later = row?.kind === 'insert' ? changesTo(write, outbox, nameOf) : [];
   const values = Object.assign({}, row?.values, ...later.map((other) => other.row!.values)) as Row;
   const rejected = { ...(later.length > 0 ? withRow(write, { ...row!, values }) : write), id, error: packed(error) };
   const isRemoved = later.some((other) => other.row!.kind === 'remove');
   const before = outbox.refused();
-  const dropped = [...later, ...(before.length < MAX_QUEUED ? [] : before.slice(0, 1))];
+  // After a unique violation, a row with this key may exist, so the changes that name the key are still sent.
+  const merged = later.filter((other) => other.row!.after || error.sqlstate !== '23505');
+  const dropped = [...merged, ...(before.length < MAX_QUEUED ? [] : before.slice(0, 1))];
   await outbox.change([
     { key, id, error: rejected.error, ...(!isRemoved && { write: rejected }) },
     ...dropped.map((other) => ({ key: other.key, error: rejected.error })),
@@ -90,6 +119,7 @@ export function createSender(
   { servers, tokens, run, keys }: Pick<Core, 'servers' | 'tokens' | 'run' | 'keys'>,
   outbox: Outbox,
   database: Database,
+  { nameOf }: Writes,
   onConflict: QueueOptions['onConflict'],
 ): () => Promise<void> {
   const { callers } = outbox;
@@ -111,7 +141,7 @@ export function createSender(
     const owner = claims(token).sub ?? '';
     return database.change('writes', async (all) => {
       for (const id of await all.keys()) {
-        const write = await readWrite(all, id);
+        const write = await readWrite(all, id, outbox.all());
         if (write.user === owner && !write.error) {
           if (write.claimedBy !== me && write.claimedUntil! > Date.now()) {
             return 'busy';
@@ -164,7 +194,7 @@ export function createSender(
       if (isKeyless(error)) {
         await sendUnqueued(write);
       } else if (isPermanent(error)) {
-        notify(onConflict, await markRejected(outbox, write, error), error);
+        notify(onConflict, await markRejected(outbox, write, error, nameOf), error);
       } else {
         await (error.status === 401 && tokens.renew(token));
         return false;
