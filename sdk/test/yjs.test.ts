@@ -269,6 +269,17 @@ test('no part is stored of an edit that exceeds the limit of the document', asyn
   assert.equal((await storedText()).length, 5);
 });
 
+test('the namespaces public and default have the same documents', async () => {
+  const { client } = users[0];
+  await server.root().ok('CREATE USER TABLE public.notes (id INT PRIMARY KEY, content DOCUMENT)');
+  await client.insert('public.notes', { id: key });
+  for (const table of ['public.notes', 'default.notes']) {
+    providers.push(new KalamProvider(client, { table, column: 'content', key }, new Y.Doc()));
+    await type(providers.at(-1)!, 'a');
+  }
+  await eventually(() => assert.deepEqual(providers.map(textOf), ['aa', 'aa']));
+});
+
 test('an update is split if the server or a proxy has a lower limit', async (t) => {
   const send = fetch;
   t.mock.method(globalThis, 'fetch', async (url: string, init: RequestInit) =>

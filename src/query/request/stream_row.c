@@ -175,7 +175,7 @@ static enum kl_rc find_cell(
             "%.*s/<namespace>.<table>/<column>/<primary key>",
             KL_FMT(prefix), KL_FMT(prefix));
     }
-    const struct kl_table *t = kl_cat_table(cat, ns, name);
+    const struct kl_table *t = kl_cat_table(cat, kl_cat_resolve_namespace(cat, ns), name);
     if (t == NULL || (kl_table_is_for_admins(t) && !kl_role_is_admin(x->session->role))) {
         return REFUSE(x, "the stream's target table %.*s.%.*s does not exist", KL_FMT(ns), KL_FMT(name));
     }
