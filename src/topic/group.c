@@ -159,6 +159,7 @@ static enum kl_rc load_groups(
         struct kl_progress *p = read_group(it, kl_topic__log(s, partition)->end);
         kl_map_put(&s->groups, key, p);
         kl_topic__restore_leases(ts, s->id, partition, name, p);
+        s->turns = KL_MAX(s->turns, p->restored_batch);
         if (p->corrupt) {
             kl_log_error("topic", "the position of group \"%.*s\" in partition %u of topic %u is corrupt", KL_FMT(name),
                 partition, s->id);
@@ -302,6 +303,15 @@ enum kl_rc kl_topic_check(struct kl_topics *ts, const struct kl_topic_op *op, st
         }
         return KL_OK;
     }
+    if (op->kind == KL_TOPIC_ACK_UPTO && op->partition == KL_TOPIC_ALL_PARTITIONS) {
+        /* In another partition, the offset could name a message that the consumer has only prefetched. */
+        if (op->topic->options.fair && op->topic->options.partitions + kl_topic__n_shards(ts) > 1) {
+            return kl_fail(err, KL_E_INVALID_INPUT,
+                "a cumulative acknowledgment in fair topic \"%.*s\" must specify the message's partition",
+                KL_FMT(op->topic->qualified));
+        }
+        return KL_OK;
+    }
     if (op->kind != KL_TOPIC_ACK && op->kind != KL_TOPIC_ACK_UPTO) {
         KL_TRY(kl_topic__check_partition(ts, op->topic, op->partition, err));
         return kl_topic__check_group(op->group, err);
@@ -421,7 +431,7 @@ static size_t apply_op(struct kl_progress *p, const struct kl_topic_op *op) {
         p->epoch = 0; /* the owner of a cursor must stop retrying a message that an operator has skipped */
         return kl_progress_ack_one(p, op->offset);
     case KL_TOPIC_ACK_UPTO:
-        return kl_progress_ack_upto(p, op->consumer, op->offset);
+        return kl_progress_ack_upto(p, op->consumer, op->offset, op->topic->options.fair);
     case KL_TOPIC_SEEK:
         kl_progress_seek(p, op->offset);
         return 0;

@@ -393,9 +393,18 @@ bool kl_progress_ack_one(struct kl_progress *p, uint64_t offset) {
     return true;
 }
 
-size_t kl_progress_ack_upto(struct kl_progress *p, uint64_t consumer, uint64_t upto) {
+size_t kl_progress_ack_upto(struct kl_progress *p, uint64_t consumer, uint64_t upto, bool is_fair) {
+    /* In fair delivery, only the named message's batch shows which lower offsets the consumer received before it. An
+     * offset that was never delivered names no message, and covers all batches. */
     const struct slot *named = find_slot(p, upto);
-    uint64_t last_batch = named != NULL && named->consumer == consumer ? named->batch : UINT64_MAX;
+    bool is_held = named != NULL && named->consumer == consumer;
+    uint64_t last_batch = UINT64_MAX;
+    if (is_held && named->batch != 0) {
+        last_batch = named->batch;
+    } else if (is_fair && upto < KL_MAX(p->next, p->untracked_end)) {
+        return is_held && kl_progress_ack_one(p, upto);
+    }
+
     uint64_t n_open = p->n_open;
     for (size_t i = 0; i < p->n_blocks && p->blocks[i]->first <= upto; i++) {
         /* Swap the acknowledged slots to the end, which preserves the order of the others. */
@@ -443,7 +452,7 @@ void kl_progress_nack(struct kl_progress *p, uint64_t offset, int64_t due) {
     struct slot *s = find_delivered(p, offset);
     if (s != NULL) {
         s->due = due;
-        s->consumer = 0;
+        s->consumer = s->batch = 0;
         p->first_due = KL_MIN(p->first_due, due);
     }
 }
@@ -659,7 +668,7 @@ bool kl_progress_load_bitmap(struct kl_progress *p, uint64_t first, struct kl_sl
 /* ---- leases ---- */
 
 static bool is_same_lease(const struct slot *a, const struct slot *b) {
-    return a->due == b->due && a->consumer == b->consumer && a->deliveries == b->deliveries;
+    return a->due == b->due && a->consumer == b->consumer && a->deliveries == b->deliveries && a->batch == b->batch;
 }
 
 int64_t kl_progress_encode_leases(const struct kl_progress *p, int64_t now, struct kl_buf *out) {
@@ -676,6 +685,7 @@ int64_t kl_progress_encode_leases(const struct kl_progress *p, int64_t now, stru
             kl_buf_le64(out, s->consumer);
             kl_buf_varint(out, s->deliveries);
             kl_buf_varint(out, (uint64_t)(s->due - now));
+            kl_buf_varint(out, s->batch);
             last = KL_MAX(last, s->due);
         }
     }
@@ -688,12 +698,15 @@ void kl_progress_restore_leases(struct kl_progress *p, struct kl_slice leases, i
         uint64_t first = kl_read_varint(&r), n = kl_read_varint(&r), consumer = kl_read_le64(&r);
         uint32_t deliveries = (uint32_t)kl_read_varint(&r);
         int64_t due = (int64_t)((uint64_t)then + kl_read_varint(&r));
+        uint64_t batch = kl_read_varint(&r);
+        p->restored_batch = KL_MAX(p->restored_batch, batch);
         for (uint64_t i = 0; !r.failed && i < KL_MIN(n, (uint64_t)KL_PROGRESS_SLOTS_MAX); i++) {
             struct slot *s = find_delivered(p, first + i);
             if (s != NULL) {
                 s->due = due;
                 s->consumer = consumer;
                 s->deliveries = deliveries;
+                s->batch = batch;
                 p->first_due = KL_MIN(p->first_due, due);
             }
         }

@@ -38,6 +38,7 @@ struct kl_progress {
     struct kl_fair *fair;     /* owned; set by the caller in a fair topic, and discarded by a seek */
     int64_t first_due;        /* lower bound on the time at which the next message becomes due for redelivery */
     uint32_t reasons;         /* number of slots that have a nack reason */
+    uint64_t restored_batch;  /* highest batch of a restored lease; later batches must exceed it */
     /* set by the caller: offsets below this may have been delivered before the group was loaded from disk */
     uint64_t untracked_end;
     uint64_t epoch;   /* set by the caller, and reset to 0 by a seek; see struct kl_topic_cursor */
@@ -117,8 +118,9 @@ enum kl_rc kl_progress_claim(struct kl_progress *p, uint64_t offset, struct kl_e
 bool kl_progress_unclaim(struct kl_progress *p, uint64_t offset);
 /* Acknowledges the messages up to and including `upto` that were last delivered to this consumer. Messages of other
  * consumers are not affected, because their processing may have failed. In a fair topic, neither are those of batches
- * after the one that contained `upto`, which the consumer may have prefetched. Returns the count. */
-size_t kl_progress_ack_upto(struct kl_progress *p, uint64_t consumer, uint64_t upto);
+ * after the one that contained `upto`, which the consumer may have prefetched; if that batch is unknown, at most
+ * `upto` itself is acknowledged. Returns the count. */
+size_t kl_progress_ack_upto(struct kl_progress *p, uint64_t consumer, uint64_t upto, bool is_fair);
 /* Acknowledges one message, which need not be open. Returns false if it was already acknowledged. */
 bool kl_progress_ack_one(struct kl_progress *p, uint64_t offset);
 /* Extends the lease of a message that the consumer holds, or held before the group was reloaded from disk. Returns
@@ -167,7 +169,8 @@ bool kl_progress_load_bitmap(struct kl_progress *p, uint64_t first, struct kl_sl
 /* Appends the messages that are not due yet, for replication to another node. Returns the time at which the last of
  * them becomes due. Each range is encoded as:
  *
- *     offset varint | count varint | consumer u64 | deliveries varint | nanoseconds from `now` until due, varint */
+ *     offset varint | count varint | consumer u64 | deliveries varint | nanoseconds from `now` until due, varint |
+ *     batch varint */
 int64_t kl_progress_encode_leases(const struct kl_progress *p, int64_t now, struct kl_buf *out);
 /* Applies leases that were encoded at the time `then` to the result of kl_progress_decode. Leases outside the range of
  * delivered messages are ignored. */

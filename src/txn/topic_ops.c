@@ -24,6 +24,7 @@ static enum kl_rc add_for_each_partition(
 enum kl_rc kl__topic_add(struct kl__writer *w, const struct kl_topic_op *requested, struct kl_err *err) {
     struct kl_topic_op op = *requested;
     if (op.partition == KL_TOPIC_ALL_PARTITIONS) {
+        KL_TRY(kl_topic_check(w->engine->topics, &op, err));
         return add_for_each_partition(w, requested, err);
     }
     if (op.kind == KL_TOPIC_PUBLISH) {

@@ -105,6 +105,11 @@ static enum kl_rc route(struct kl_engine *e, struct kl__topic_call *call, struct
 }
 
 enum kl_rc kl__topic_route(struct kl_engine *e, struct kl__topic_call *call, struct kl_err *err) {
+    if (call->verb == KL__TOPIC_ACK_UPTO && call->on.partition < 0) {
+        const struct kl_topic_op op = {
+            .kind = KL_TOPIC_ACK_UPTO, .topic = call->on.topic, .partition = KL_TOPIC_ALL_PARTITIONS};
+        KL_TRY(kl_topic_check(e->topics, &op, err));
+    }
     KL_TRY(route(e, call, NULL, err));
     bool is_missing = call->verb == KL__TOPIC_ACK_UPTO || call->verb == KL__TOPIC_FORGET;
     for (size_t i = 0; i < call->n_items; i++) {

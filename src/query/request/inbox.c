@@ -14,6 +14,9 @@ static enum kl_rc fail_acknowledged(const struct kl_topic_op *op, struct kl_err 
 }
 
 enum kl_rc kl__inbox_add_op(struct kl__writer *w, struct kl_topic_op op, struct kl_err *err) {
+    if (op.partition == KL_TOPIC_ALL_PARTITIONS) {
+        KL_TRY(kl_topic_check(w->engine->topics, &op, err));
+    }
     if (w->kind != KL__PRIVATE) {
         return KL_E_COSTLY;
     }

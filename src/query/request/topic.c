@@ -185,8 +185,8 @@ static enum kl_rc send_ack_result(struct kl__run *r, const struct kl_topic_op *o
         is_open |= at[i].acknowledged < at[i].next && at[i].acknowledged <= op->offset;
     }
     if (op->kind == KL_TOPIC_ACK_UPTO && n_messages == 0 && is_open) {
-        kl__run_message(r, 0, "Nothing was acknowledged: this consumer holds no message up to offset %llu",
-            (unsigned long long)op->offset);
+        kl__run_message(r, 0, "Nothing was acknowledged: this consumer holds no message %s offset %llu",
+            op->topic->options.fair ? "at" : "up to", (unsigned long long)op->offset);
         return KL_OK;
     }
     return send_positions(r, op, at, n, err);

@@ -54,6 +54,7 @@ test("a redelivery uses its user's turn, and UPTO does not cover a prefetched ba
   assert.deepEqual(await offsets('b', 2), [0, 5]);
   assert.deepEqual(await offsets('b', 4), [1, 2, 6, 7]);
   await root.ok("ACK f.b GROUP 'g' UPTO OFFSET 5");
+  assert.match(await root.message("ACK f.b GROUP 'g' UPTO OFFSET 5"), /holds no message at offset 5/);
   await root.all("NACK f.b GROUP 'g' OFFSET 2; NACK f.b GROUP 'g' OFFSET 1");
   assert.deepEqual(await offsets('b', 2), [1, 8]);
 
@@ -72,6 +73,20 @@ test('partitions take turns across requests', async () => {
     partitions.add((await consume('c', 1))[0]!.partition_id);
   }
   assert.equal(partitions.size, 3);
+  await root.fail("ACK f.c GROUP 'g' UPTO OFFSET 0", undefined, /must specify the message's partition/);
+});
+
+test('after a restart, UPTO covers only the message that it names', async () => {
+  await create('d');
+  await insert(root, 'd', 0, 1);
+  await insert(ann, 'd', 2, 2);
+  assert.deepEqual([await offsets('d', 2), await offsets('d', 1)], [[0, 2], [1]]);
+  await server.restart();
+  const identity = { topic_id: 'f.d', group_id: 'g', consumer_id: 'c' };
+  const messages = [0, 1, 2].map((offset) => ({ partition_id: 0, offset }));
+  await (await root.post('/v1/api/topics/renew', { ...identity, messages })).text();
+  await (await root.post('/v1/api/topics/ack', { ...identity, upto_offset: 2 })).text();
+  assert.equal(await root.value("SELECT lag FROM system.topic_groups WHERE topic_id = 'f.d'"), '2');
 });
 
 test('a flood evicts only its own messages, and a restore preserves the gaps', async (t) => {

@@ -71,7 +71,7 @@ static void acknowledge(struct kl_progress *p, uint64_t floor) {
         kl_progress_ack_one(p, o);
         m->acked = true;
     } else {
-        kl_progress_ack_upto(p, consumer, o);
+        kl_progress_ack_upto(p, consumer, o, false);
         for (uint64_t i = floor; i <= o; i++) {
             model[i].acked |= model[i].consumer == consumer;
         }
