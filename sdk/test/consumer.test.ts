@@ -152,6 +152,25 @@ test('consumer().run(): an ack covers all earlier messages, and a failed message
   assert.deepEqual(seen, [0, 1, 2, 3, 4, 4]);
 });
 
+test('consumer().run(): an ack covers the handled messages of a fair topic, unless they have moved', async () => {
+  await root.all(`CREATE USER TABLE work.turns (id INT PRIMARY KEY); CREATE TOPIC work.fair WITH (fair = true);
+    ALTER TOPIC work.fair ADD SOURCE work.turns ON INSERT; INSERT INTO work.turns VALUES (0), (1);
+    EXECUTE AS USER 'ann' (INSERT INTO work.turns VALUES (2))`);
+  const consumer = client.consumer({ topic: 'work.fair', group_id: 'g', start: 'earliest', batch_size: 1 });
+  const seen: number[] = [];
+  await consumer.run(async ({ message, ack }) => {
+    if (seen.push(message.offset) === 3) {
+      // Another consumer takes over offset 0.
+      await root.all("ALTER TOPIC work.fair SET GROUP 'g' EARLIEST; CONSUME FROM work.fair GROUP 'g'");
+      await root.all("NACK work.fair GROUP 'g' OFFSET 1; NACK work.fair GROUP 'g' OFFSET 2");
+      await ack();
+      consumer.stop();
+    }
+  });
+  assert.deepEqual(seen, [0, 2, 1]);
+  assert.equal(await root.value("SELECT lag FROM system.topic_groups WHERE topic_id = 'work.fair'"), '1');
+});
+
 test('a failing handler is retried, then onFailed is called and the message is acknowledged', async () => {
   await createTopic('work.tries');
   await add([10, 'a'], [11, 'a']);

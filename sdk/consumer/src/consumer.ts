@@ -112,27 +112,49 @@ function textOf(error: unknown): string | undefined {
   }
 }
 
+type Position = Pick<ConsumeMessage, 'partition_id' | 'offset'>;
+const idOf = ({ partition_id, offset }: Position) => `${partition_id}/${offset}`;
+const CONCURRENT_ACKS = 16;
+
 interface Holder {
   client: Client;
   /** The consumer's name in its group. */
   consumer: string;
-  /** Returns true if each message is acknowledged individually, and false if acknowledgements are cumulative. */
-  alone(): boolean;
+  /** Returns the deferred messages that the acknowledgement of this one also covers. */
+  earlier(message: Position): Position[];
   /** Aborted when the worker stops, after which acknowledgements are retried only briefly. */
   stopped: AbortSignal;
   /** Called when a message has been acknowledged or released. */
-  settled(context: object): void;
+  settled(context: { message: Position }): void;
 }
 
-function hold<T>({ client, consumer, alone, stopped, settled }: Holder, message: ConsumeMessage<T>): ConsumeContext<T> {
+function hold<T>(
+  { client, consumer, earlier, stopped, settled }: Holder,
+  message: ConsumeMessage<T>,
+): ConsumeContext<T> {
   const { topic, group_id, partition_id, offset, user } = message;
   const send = (action: 'ack' | 'nack', fields: object) =>
     post(client, action, { topic_id: topic, group_id, consumer_id: consumer, partition_id, ...fields });
+  const acknowledge = (at: Position) => withRetries(() => send('ack', { offset: at.offset }), stopped);
+  async function acknowledgeDeferred(at: Position): Promise<void> {
+    await acknowledge(at).catch((error: KalamError) => {
+      // Deferred leases are not renewed, so another consumer may hold the message. The group may also have moved.
+      if (error.status !== 409 && error.status !== 404) {
+        throw error;
+      }
+    });
+    settled({ message: at });
+  }
+
   const context: ConsumeContext<T> = {
     user,
     message,
     async ack() {
-      await withRetries(() => send('ack', alone() ? { offset } : { upto_offset: offset }), stopped);
+      // `upto_offset` cannot replace these requests, because redeliveries and fair topics are not in offset order.
+      for (const rest = earlier(message); rest.length > 0; ) {
+        await Promise.all(rest.splice(0, CONCURRENT_ACKS).map(acknowledgeDeferred));
+      }
+      await acknowledge(message);
       settled(context);
     },
     async nack(delay_seconds = 0, cause?: unknown) {
@@ -186,7 +208,7 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
     let renewMs = RENEW_MS;
     const busy = new Set<unknown>(); // the ordering keys of the messages in progress
     let ahead = 1;
-    let hasDeferred = false; // a handler has returned without acknowledging its message
+    const deferred = new Map<string, Position>(); // handled but unacknowledged messages, in the order of handling
     let failure: { error: unknown } | undefined;
     let wake = () => {};
     const change = () => new Promise<void>((done) => (wake = done));
@@ -198,10 +220,17 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
     const holder: Holder = {
       client,
       consumer,
-      // A cumulative acknowledgement is used only if necessary, because prefetched messages can have lower offsets.
-      alone: () => configured !== undefined || !hasDeferred,
+      earlier(message) {
+        const candidates = [...deferred.values()].filter((m) => m.partition_id === message.partition_id);
+        const index = candidates.findIndex((m) => m.offset === message.offset);
+        const isInProgress = [...held].some((context) => context.message === message);
+        return isInProgress ? candidates : candidates.slice(0, Math.max(index, 0));
+      },
       stopped: stopped.signal,
-      settled: (context) => void held.delete(context as ConsumeContext<T>),
+      settled(context) {
+        held.delete(context as ConsumeContext<T>);
+        deferred.delete(idOf(context.message));
+      },
     };
 
     // Renews the leases of all held messages, because waiting and processing can take longer than a lease. A waiting
@@ -237,7 +266,10 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
         await context.nack(0, error);
       }
       ahead = AHEAD_MS / (Date.now() - startedAt + 1);
-      hasDeferred = held.delete(context) || hasDeferred;
+      if (held.delete(context) && configured === undefined) {
+        const { partition_id, offset } = context.message;
+        deferred.set(idOf(context.message), { partition_id, offset });
+      }
       busy.delete(key);
       begin();
       wake();
