@@ -10,6 +10,7 @@
 #include <stdlib.h>
 
 #define SCAN_BYTES ((size_t)8 << 20)
+#define STALE_MAX 65536
 
 enum kl_rc kl_topic__scan(
     struct kl_topics *ts, uint32_t topic, uint32_t partition, struct kl_fair_scan *scan, struct kl_err *err) {
@@ -52,8 +53,11 @@ static void enqueue(void *fair, uint64_t id, uint64_t offset) {
 
 /* Returns the group's queues, which are created on first use, and advances `scanned` past acknowledged messages. */
 static struct kl_fair *queues_of(struct kl_progress *p) {
-    if (p->fair == NULL) {
+    /* Dropping many removed messages one at a time would hold state_lock for too long, whereas a scan releases it. */
+    if (p->fair == NULL || p->trimmed > p->fair->trimmed + STALE_MAX) {
+        kl_fair_free(p->fair);
         p->fair = kl_xcalloc(1, sizeof(*p->fair));
+        p->fair->trimmed = p->trimmed;
         TAILQ_INIT(&p->fair->turns);
     }
     p->fair->scanned = kl_progress_skip_done(p, p->fair->scanned);
@@ -92,11 +96,22 @@ static enum kl_rc fill_partition(struct kl_topics *ts, struct kl_topic__state *s
             break;
         }
 
+        if (f->is_scanning) {
+            pthread_cond_wait(&ts->scanned, &ts->state_lock);
+            continue;
+        }
+        f->is_scanning = true;
         scan.from = f->scanned;
         scan.to = end;
         pthread_mutex_unlock(&ts->state_lock);
         enum kl_rc rc = kl_topic__scan(ts, s->id, partition, &scan, err);
         pthread_mutex_lock(&ts->state_lock);
+
+        p = kl_topic__cached_group(s, partition, c->group);
+        if (p != NULL && p->fair != NULL) {
+            p->fair->is_scanning = false;
+        }
+        pthread_cond_broadcast(&ts->scanned);
         KL_TRY(rc);
     }
     return KL_OK;
@@ -163,6 +178,7 @@ static bool take_turn(const struct source *from, const struct kl_lease_terms *te
         while (!found && q->waiting.n > 0 && (may_open || !kl_progress_is_undelivered(p, q->waiting.offsets[0]))) {
             found = kl_progress_take_one(p, kl_fair_pop(&q->waiting), q->id, terms, ret);
             f->n_waiting--;
+            f->trimmed += !found && f->trimmed < p->trimmed;
         }
 
         if (q->waiting.n == 0) {

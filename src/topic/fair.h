@@ -38,6 +38,8 @@ struct kl_fair {
     TAILQ_HEAD(, kl_fair_queue) turns; /* the same queues, in the order of their next turns */
     struct kl_fair_heap rest;          /* messages that had their turn, but did not fit into the response */
     size_t n_waiting;
+    bool is_scanning;   /* a consumer is reading headers, and will signal kl_topics.scanned */
+    uint64_t trimmed;   /* kl_progress.trimmed minus the estimated number of removed messages in the queues */
     uint64_t scanned;   /* first offset whose header has not been read */
     uint64_t last_turn; /* value of kl_topic__state.turns when this partition was last served */
 };

@@ -45,6 +45,7 @@ struct kl_topics {
     struct kl_topic_sharding sharding;
     pthread_mutex_t publish_lock; /* held from kl_publish until kl_publish_end */
     pthread_mutex_t state_lock;   /* held only briefly; acquired after publish_lock */
+    pthread_cond_t scanned;       /* used with state_lock; see kl_fair.is_scanning */
     struct kl_map states;         /* topic id u32 -> struct kl_topic__state; protected by state_lock */
     struct kl_map loading;        /* set of the ids of the topics that a restore loads; protected by state_lock */
     struct kl_map leases;         /* replicated lease records (leases.c); protected by state_lock */

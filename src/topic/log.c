@@ -289,6 +289,7 @@ struct kl_topics *kl_topics_open(struct kl_store *store, const struct kl_topic_c
     ts->commits = *commits;
     pthread_mutex_init(&ts->publish_lock, NULL);
     pthread_mutex_init(&ts->state_lock, NULL);
+    pthread_cond_init(&ts->scanned, NULL);
     return ts;
 }
 
@@ -309,6 +310,7 @@ void kl_topics_close(struct kl_topics *ts) {
     kl_topic__conditions_clear(ts);
     pthread_mutex_destroy(&ts->publish_lock);
     pthread_mutex_destroy(&ts->state_lock);
+    pthread_cond_destroy(&ts->scanned);
     free(ts);
 }
 

@@ -65,12 +65,19 @@ static bool has_bit(const struct kl_progress_block *b, uint64_t offset) {
     return b != NULL && (b->acked[offset / 64 % WORDS] >> offset % 64 & 1) != 0;
 }
 
-static void flip_bit(struct kl_progress *p, struct kl_progress_block *b, uint64_t offset) {
-    int change = has_bit(b, offset) ? -1 : 1;
-    b->acked[offset / 64 % WORDS] ^= UINT64_C(1) << offset % 64;
-    b->n_acked += (uint32_t)change;
-    p->n_acked += (uint64_t)change;
-    b->is_dirty = true;
+/* Sets or clears the block's bits for the offsets from `from` up to, but excluding, `to`. */
+static void set_bits(struct kl_progress *p, struct kl_progress_block *b, uint64_t from, uint64_t to, bool value) {
+    to = KL_MIN(to, b->first + KL_PROGRESS_BLOCK);
+    for (uint64_t at = KL_MAX(from, b->first), n; at < to; at += n) {
+        n = KL_MIN(to - at, 64 - at % 64);
+        uint64_t *word = &b->acked[at / 64 % WORDS];
+        uint64_t changed = UINT64_MAX >> (64 - n) << at % 64 & (value ? ~*word : *word);
+        int change = __builtin_popcountll(changed) * (value ? 1 : -1);
+        *word ^= changed;
+        b->n_acked += (uint32_t)change;
+        p->n_acked += (uint64_t)change;
+        b->is_dirty |= changed != 0;
+    }
 }
 
 /* Returns the index of the block's first slot at or after the offset. */
@@ -147,9 +154,11 @@ static struct slot *next_slot(const struct kl_progress *p, struct walk *w) {
 }
 
 static void advance_floor(struct kl_progress *p) {
-    for (struct kl_progress_block *b; (b = find_block(p, p->floor)) != NULL && has_bit(b, p->floor);) {
-        flip_bit(p, b, p->floor++);
+    uint64_t floor = kl_progress_skip_done(p, p->floor);
+    for (size_t i = block_index(p, p->floor); i < p->n_blocks && p->blocks[i]->first < floor; i++) {
+        set_bits(p, p->blocks[i], p->floor, floor, false);
     }
+    p->floor = floor;
 }
 
 void kl_progress_init(struct kl_progress *p, uint64_t floor) {
@@ -385,11 +394,7 @@ bool kl_progress_ack_one(struct kl_progress *p, uint64_t offset) {
     if (kl_progress_is_done(p, offset)) {
         return false;
     }
-    struct kl_progress_block *b = find_or_add_block(p, offset);
-    remove_slots(p, b, slot_index(b, offset), slot_index(b, offset + 1));
-    flip_bit(p, b, offset);
-    p->next = KL_MAX(p->next, offset + 1);
-    advance_floor(p);
+    kl_progress_skip_gap(p, offset, offset + 1);
     return true;
 }
 
@@ -413,7 +418,7 @@ size_t kl_progress_ack_upto(struct kl_progress *p, uint64_t consumer, uint64_t u
         for (size_t k = 0; k < b->n_slots; k++) {
             struct slot s = b->slots[k];
             if (s.offset <= upto && s.consumer == consumer && s.batch <= last_batch) {
-                flip_bit(p, b, s.offset);
+                set_bits(p, b, s.offset, s.offset + 1, true);
             } else {
                 b->slots[k] = b->slots[n_remaining];
                 b->slots[n_remaining++] = s;
@@ -505,11 +510,7 @@ static void clear_below(struct kl_progress *p, uint64_t end) {
     for (size_t i = 0; i < p->n_blocks && p->blocks[i]->first < end; i++) {
         struct kl_progress_block *b = p->blocks[i];
         remove_slots(p, b, 0, slot_index(b, end));
-        for (uint64_t offset = b->first; b->n_acked > 0 && offset < end; offset++) {
-            if (has_bit(b, offset)) {
-                flip_bit(p, b, offset);
-            }
-        }
+        set_bits(p, b, 0, end, false);
     }
 }
 
@@ -524,9 +525,18 @@ void kl_progress_seek(struct kl_progress *p, uint64_t offset) {
 }
 
 void kl_progress_skip_gap(struct kl_progress *p, uint64_t from, uint64_t to) {
-    while (from < to && (from = kl_progress_skip_done(p, from)) < to) {
-        kl_progress_ack_one(p, from);
+    from = KL_MAX(from, p->floor);
+    if (from >= to) {
+        return;
     }
+    while (from < to) {
+        struct kl_progress_block *b = find_or_add_block(p, from);
+        remove_slots(p, b, slot_index(b, from), slot_index(b, to));
+        set_bits(p, b, from, to, true);
+        from = b->first + KL_PROGRESS_BLOCK;
+    }
+    p->next = KL_MAX(p->next, to);
+    advance_floor(p);
 }
 
 void kl_progress_trim(struct kl_progress *p, uint64_t first) {

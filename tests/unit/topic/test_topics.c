@@ -831,6 +831,24 @@ static void the_limits_of_a_fair_group_stop_no_other_user(void **state) {
     assert_int_equal(drain("g"), 3);
 }
 
+static void a_cleared_backlog_is_discarded_at_once(void **state) {
+    create_fair_topic(0);
+    publish_many("eve", 70000);
+    consume_as("events", "g", 1, 1);
+    struct kl_topic *t = get_topic("events");
+    OK(kl_topic_trim(topics, t, 0, 70000, &world.err));
+    publish_many("ann", 1);
+
+    struct kl_topic__state *s;
+    struct kl_progress *p;
+    OK(kl_topic__lock_group(topics, &(struct kl_topic_op){.topic = t, .group = KL_S("g")}, &s, &p, &world.err));
+    OK(kl_topic__fair_fill(topics, s, &(struct kl_consume){.topic = t, .group = KL_S("g")}, &world.err));
+    pthread_mutex_unlock(&topics->state_lock);
+    assert_int_equal(p->fair->n_waiting, 1);
+    assert_int_equal(drain("g"), 1);
+    kl_topic_unref(t);
+}
+
 /* Compares the reported number and size of the messages with the stored ones, and returns the number. */
 static uint64_t check_totals(uint64_t min_bytes, uint64_t max_bytes) {
     struct kl_topic *t = get_topic("events");
@@ -918,6 +936,7 @@ int main(void) {
         cmocka_unit_test_setup_teardown(an_erased_user_leaves_no_message, setup, teardown),
         cmocka_unit_test_setup_teardown(an_unacknowledged_message_does_not_stop_later_ones, setup, teardown),
         cmocka_unit_test_setup_teardown(the_limits_of_a_fair_group_stop_no_other_user, setup, teardown),
+        cmocka_unit_test_setup_teardown(a_cleared_backlog_is_discarded_at_once, setup, teardown),
         cmocka_unit_test_setup_teardown(the_largest_backlog_is_evicted, setup, teardown),
         cmocka_unit_test_setup_teardown(bad_input_is_an_error, setup, teardown),
     };
