@@ -636,18 +636,19 @@ static enum kl_rc lock_groups(
     return kl_topic__read_groups(ts, *ret, err);
 }
 
-enum kl_rc kl_topic__first_needed(
-    struct kl_topics *ts, const struct kl_topic *t, uint32_t partition, uint64_t *ret, struct kl_err *err) {
+enum kl_rc kl_topic__find_needed(struct kl_topics *ts, const struct kl_topic *t, uint32_t partition, uint64_t offset,
+    struct kl_topic__needed *ret, struct kl_err *err) {
     struct kl_topic__state *s;
     const struct kl_map_entry *e;
-    *ret = UINT64_MAX;
+    *ret = (struct kl_topic__needed){.first = UINT64_MAX, .block = offset - offset % KL_PROGRESS_BLOCK};
     enum kl_rc rc = lock_groups(ts, t, &s, err);
     for (size_t it = 0; rc == KL_OK && (e = kl_map_next(&s->groups, &it));) {
         uint32_t found;
         struct kl_slice name;
         kl_topic__read_group_id(kl_slice(e->key, e->key_len), &found, &name);
         if (found == partition && (t->options.fair || kl_slice_starts_with(name, KL_S(KL_CONNECTOR_GROUP_PREFIX)))) {
-            *ret = KL_MIN(*ret, ((const struct kl_progress *)e->value)->floor);
+            ret->first = KL_MIN(ret->first, ((const struct kl_progress *)e->value)->floor);
+            kl_progress_mark_needed(e->value, ret->block, ret->bitmap);
         }
     }
     pthread_mutex_unlock(&ts->state_lock);

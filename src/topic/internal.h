@@ -171,9 +171,15 @@ enum kl_rc kl_topic__put_ack(struct kl_topics *ts, struct kl_topic__state *s, co
  * records to the batch. Requires state_lock. */
 enum kl_rc kl_topic__put_evicted(struct kl_topics *ts, struct kl_topic__state *s, uint32_t partition,
     struct kl_slice offsets, struct kl_batch *batch, struct kl_err *err);
-/* Finds the first offset of a partition that a fair group or a connector still needs, or else UINT64_MAX. */
-enum kl_rc kl_topic__first_needed(
-    struct kl_topics *ts, const struct kl_topic *t, uint32_t partition, uint64_t *ret, struct kl_err *err);
+/* The messages of a partition that a fair group or a connector has not acknowledged. */
+struct kl_topic__needed {
+    uint64_t first; /* the lowest offset, or UINT64_MAX if there is no such group */
+    uint64_t block; /* first offset of the bitmap */
+    uint64_t bitmap[KL_PROGRESS_BLOCK / 64];
+};
+/* Finds the needed messages, with the bitmap of the block that contains `offset`. Acquires state_lock. */
+enum kl_rc kl_topic__find_needed(struct kl_topics *ts, const struct kl_topic *t, uint32_t partition, uint64_t offset,
+    struct kl_topic__needed *ret, struct kl_err *err);
 /* Releases a message that kl_topic_claim reserved for an exclusive acknowledgment, unless it has been acknowledged.
  * Acquires state_lock. */
 void kl_topic__unclaim(struct kl_topics *ts, const struct kl_topic_op *op);

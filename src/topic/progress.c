@@ -272,6 +272,14 @@ uint64_t kl_progress_skip_done(const struct kl_progress *p, uint64_t offset) {
     return offset;
 }
 
+void kl_progress_mark_needed(const struct kl_progress *p, uint64_t first, uint64_t bitmap[WORDS]) {
+    const struct kl_progress_block *b = find_block(p, first);
+    for (uint64_t at = KL_MAX(first, p->floor); at < first + KL_PROGRESS_BLOCK; at += 64 - at % 64) {
+        size_t i = at / 64 % WORDS;
+        bitmap[i] |= UINT64_MAX << at % 64 & ~(b != NULL ? b->acked[i] : 0);
+    }
+}
+
 size_t kl_progress_take_exhausted(struct kl_progress *p, uint64_t consumer, uint32_t deliveries, int64_t now,
     int64_t until, struct kl_lease *ret, size_t max) {
     size_t n = 0;

@@ -77,6 +77,8 @@ void kl_progress_open_queues(const struct kl_progress *p, struct kl_map *set);
 bool kl_progress_is_undelivered(const struct kl_progress *p, uint64_t offset);
 /* Returns the first unacknowledged offset at or after `offset`. */
 uint64_t kl_progress_skip_done(const struct kl_progress *p, uint64_t offset);
+/* Sets the bits of the unacknowledged messages in a bitmap of the block that starts at offset `first`. */
+void kl_progress_mark_needed(const struct kl_progress *p, uint64_t first, uint64_t bitmap[KL_PROGRESS_BLOCK / 64]);
 /* Leases up to `max` due messages that have already been delivered at least `deliveries` times, so that the caller can
  * dead-letter them. Returns the count. */
 size_t kl_progress_take_exhausted(struct kl_progress *p, uint64_t consumer, uint32_t deliveries, int64_t now,

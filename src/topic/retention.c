@@ -4,9 +4,10 @@
  * to keep. Removal has two steps: the partition's log record is updated with the new first offset, and then the key
  * range is deleted. A crash in between leaves unreachable messages, which the next removal deletes.
  *
- * If the size limit would remove a message that a fair group or a connector needs, the oldest messages of the largest
- * queues are evicted instead. That leaves gaps, whose totals are in the log record. The commit that deletes a message
- * also acknowledges it in all groups. A group that is created or moved later skips the gaps when it reads them. */
+ * If the size limit would remove a message that a fair group or a connector needs, other messages are evicted instead:
+ * first those that are not needed, and then the oldest ones of the largest queues. That leaves gaps, whose totals are
+ * in the log record. The commit that deletes a message also acknowledges it in all groups. A group that is created or
+ * moved later skips the gaps when it reads them. */
 #include "topic/internal.h"
 
 #include <stdlib.h>
@@ -108,6 +109,7 @@ struct sweep {
     struct kl_topic *topic;
     uint32_t partition;
     struct kl_topic_position at;
+    struct kl_topic__needed needed;
 };
 
 /* Finds the first message from offset `from` on after which at most max_bytes remain. */
@@ -241,14 +243,13 @@ static uint64_t find_share(uint64_t *sizes, size_t n, uint64_t space) {
 struct backlog {
     struct kl_map sizes; /* queue id -> its bytes, as an integer */
     uint64_t n, bytes;
-    uint64_t share; /* size to which the largest queues must shrink, or 0 */
+    uint64_t share; /* size to which the largest queues must shrink, or 0 to evict only unneeded messages */
 };
 
 static void backlog_deinit(struct backlog *b) { kl_map_deinit(&b->sizes); }
 
-/* Totals the messages from offset `from` on by queue, and computes each queue's share of `space`. */
-static enum kl_rc measure_backlog(
-    const struct sweep *w, uint64_t from, uint64_t space, struct backlog *b, struct kl_err *err) {
+/* Totals the messages from offset `from` on by queue. */
+static enum kl_rc measure_backlog(const struct sweep *w, uint64_t from, struct backlog *b, struct kl_err *err) {
     struct kl_iter *it = kl_topic__iterate(w->ts, w->topic->id, w->partition, from);
     for (struct kl_topic__stored m; kl_topic__current(it, &m) && m.offset < w->at.end; kl_iter_next(it)) {
         uint64_t queue = kl_fair_queue_of(m.head.user);
@@ -257,23 +258,12 @@ static enum kl_rc measure_backlog(
         b->n++;
         b->bytes += m.size;
     }
-    KL_TRY(kl_iter_end(it, KL_OK, err));
-
-    kl_autofree uint64_t *sizes = kl_xcalloc(b->sizes.count + 1, sizeof(*sizes));
-    const struct kl_map_entry *e;
-    for (size_t i = 0, n = 0; (e = kl_map_next(&b->sizes, &i)) != NULL;) {
-        sizes[n++] = (uintptr_t)e->value;
-    }
-    b->share = find_share(sizes, b->sizes.count, space);
-    return KL_OK;
+    return kl_iter_end(it, KL_OK, err);
 }
 
-/* Removes the messages below `from`, and then the oldest ones of the largest queues, until the rest fit into `space`.
+/* Removes the messages below `from`, and then those that b->share selects, until the rest fit into `space`.
  * The last message always remains, so that a stored message follows every gap. */
-static enum kl_rc evict(struct sweep *w, uint64_t from, uint64_t space, struct kl_err *err) {
-    __attribute__((cleanup(backlog_deinit))) struct backlog b = {0};
-    KL_TRY(measure_backlog(w, from, space, &b, err));
-
+static enum kl_rc evict_pass(struct sweep *w, struct backlog *b, uint64_t from, uint64_t space, struct kl_err *err) {
     uint64_t evicted[EVICT_MAX];
     size_t n = 0;
     struct kl_topic__stored m, first = {.offset = UINT64_MAX}; /* `first` is the first message that remains */
@@ -281,14 +271,20 @@ static enum kl_rc evict(struct sweep *w, uint64_t from, uint64_t space, struct k
     struct kl_iter *it = kl_topic__iterate(w->ts, w->topic->id, w->partition, from);
     for (bool is_done = false; rc == KL_OK && !is_done && kl_topic__current(it, &m) && m.offset < w->at.end;
          kl_iter_next(it)) {
+        if (m.offset / KL_PROGRESS_BLOCK != w->needed.block / KL_PROGRESS_BLOCK &&
+            (rc = kl_topic__find_needed(w->ts, w->topic, w->partition, m.offset, &w->needed, err)) != KL_OK) {
+            break;
+        }
+        bool is_needed = (w->needed.bitmap[m.offset % KL_PROGRESS_BLOCK / 64] >> m.offset % 64 & 1) != 0;
+
         uint64_t queue = kl_fair_queue_of(m.head.user);
         struct kl_slice id = kl_slice(&queue, sizeof(queue));
-        uintptr_t size = (uintptr_t)kl_map_get(&b.sizes, id);
-        is_done = b.bytes <= space || m.offset + 1 == w->at.end;
-        if (!is_done && size > b.share) {
-            kl_map_put(&b.sizes, id, (void *)(uintptr_t)subtract(size, m.size));
-            b.n--;
-            b.bytes = subtract(b.bytes, m.size);
+        uintptr_t size = (uintptr_t)kl_map_get(&b->sizes, id);
+        is_done = b->bytes <= space || m.offset + 1 == w->at.end;
+        if (!is_done && (b->share > 0 ? size > b->share : !is_needed)) {
+            kl_map_put(&b->sizes, id, (void *)(uintptr_t)subtract(size, m.size));
+            b->n--;
+            b->bytes = subtract(b->bytes, m.size);
             if (first.offset < m.offset) { /* otherwise, the cut removes the message */
                 evicted[n++] = m.offset;
             }
@@ -297,13 +293,28 @@ static enum kl_rc evict(struct sweep *w, uint64_t from, uint64_t space, struct k
         }
 
         if (is_done || n == EVICT_MAX) {
-            const struct kl_topic__gaps gaps = {.n = subtract(w->at.end, first.offset + b.n),
-                .bytes = first.is_corrupt ? 0 : subtract(w->at.bytes, first.head.at + b.bytes)};
+            const struct kl_topic__gaps gaps = {.n = subtract(w->at.end, first.offset + b->n),
+                .bytes = first.is_corrupt ? 0 : subtract(w->at.bytes, first.head.at + b->bytes)};
             rc = commit_cut(w, (struct cut){first.offset, gaps}, evicted, n, err);
             n = 0;
         }
     }
     return kl_iter_end(it, rc, err);
+}
+
+/* Shrinks the partition to `space` bytes. Needed messages are evicted only if the others do not free enough. */
+static enum kl_rc evict(struct sweep *w, uint64_t from, uint64_t space, struct kl_err *err) {
+    __attribute__((cleanup(backlog_deinit))) struct backlog b = {0};
+    KL_TRY(measure_backlog(w, from, &b, err));
+    KL_TRY(evict_pass(w, &b, from, space, err));
+
+    kl_autofree uint64_t *sizes = kl_xcalloc(b.sizes.count + 1, sizeof(*sizes));
+    const struct kl_map_entry *e;
+    for (size_t i = 0, n = 0; (e = kl_map_next(&b.sizes, &i)) != NULL;) {
+        sizes[n++] = (uintptr_t)e->value;
+    }
+    b.share = find_share(sizes, b.sizes.count, space);
+    return b.share > 0 ? evict_pass(w, &b, KL_MAX(from, w->at.begin), space, err) : KL_OK;
 }
 
 /* Applies the limits in `o` to one partition. */
@@ -320,10 +331,9 @@ static enum kl_rc sweep_partition(
 
     /* An eviction reads the whole partition, so it frees an extra tenth of the limit. */
     if (o->retention_bytes > 0 && cut.offset > unexpired) {
-        uint64_t needed;
-        KL_TRY(kl_topic__first_needed(w->ts, w->topic, w->partition, &needed, err));
-        if (needed < cut.offset) {
-            return evict(w, KL_MAX(unexpired, needed), o->retention_bytes - o->retention_bytes / 10, err);
+        KL_TRY(kl_topic__find_needed(w->ts, w->topic, w->partition, unexpired, &w->needed, err));
+        if (w->needed.first < cut.offset) {
+            return evict(w, KL_MAX(unexpired, w->needed.first), o->retention_bytes - o->retention_bytes / 10, err);
         }
     }
     return cut.offset > w->at.begin ? commit_cut(w, cut, NULL, 0, err) : KL_OK;

@@ -831,6 +831,7 @@ static void the_limits_of_a_fair_group_stop_no_other_user(void **state) {
     assert_int_equal(drain("g"), 3);
 }
 
+/* Checks that the removed offsets are gone before selection, which would visit each of them under state_lock. */
 static void a_cleared_backlog_is_discarded_at_once(void **state) {
     create_fair_topic(0);
     publish_many("eve", 70000);
@@ -868,6 +869,21 @@ static uint64_t check_totals(uint64_t min_bytes, uint64_t max_bytes) {
     assert_in_range(size, min_bytes, max_bytes);
     kl_topic_unref(t);
     return n;
+}
+
+static void acknowledged_messages_are_evicted_first(void **state) {
+    create_fair_topic(10000);
+    publish_many("ann", 1);
+    consume_as("events", "g", 1, 1);
+    publish_many("ann", 9000);
+    assert_int_equal(drain("g"), 9000);
+    publish_many("eve", 2000);
+    OK(kl_topics_sweep(topics, world.catalog, kl_clock_wall_ms(), &world.err));
+    uint64_t n = check_totals(8900, 9000);
+
+    restart();
+    assert_int_equal(consume_as("events", "g", 1, 1).next_offset, 1);
+    assert_int_equal(drain("g"), n - 1);
 }
 
 /* Also checks that every kind of reader, and later sweeps, allow for the gaps. */
@@ -937,6 +953,7 @@ int main(void) {
         cmocka_unit_test_setup_teardown(an_unacknowledged_message_does_not_stop_later_ones, setup, teardown),
         cmocka_unit_test_setup_teardown(the_limits_of_a_fair_group_stop_no_other_user, setup, teardown),
         cmocka_unit_test_setup_teardown(a_cleared_backlog_is_discarded_at_once, setup, teardown),
+        cmocka_unit_test_setup_teardown(acknowledged_messages_are_evicted_first, setup, teardown),
         cmocka_unit_test_setup_teardown(the_largest_backlog_is_evicted, setup, teardown),
         cmocka_unit_test_setup_teardown(bad_input_is_an_error, setup, teardown),
     };
