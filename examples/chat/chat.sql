@@ -50,5 +50,5 @@ CREATE POLICY say ON team.typing FOR INSERT
 -- The assistant's account and the topic of its messages. Change the password if other people can reach the server.
 CREATE USER 'assistant' WITH PASSWORD 'Change-Me-7!' ROLE 'service';
 INSERT INTO team.people VALUES ('assistant', 'Assistant');
-CREATE TOPIC team.questions WITH (fair = true);
+CREATE TOPIC team.questions;
 ALTER TOPIC team.questions ADD SOURCE team.messages ON INSERT WHERE body LIKE '@assistant %' AND sender <> 'assistant';
