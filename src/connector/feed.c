@@ -9,7 +9,8 @@
  * and the message of a user who was erased in the meantime is not sent.
  *
  * The next message with the same key becomes ready only when the acknowledgment is durable. After a crash, a receiver
- * may thus get a row's latest message again, but never an earlier one.
+ * may thus get a row's latest message again, but never an earlier one. A message that waits for its key has no
+ * delivery, so a failing key uses only one, however often it changes.
  *
  * An undeliverable message is held until the run ends. The feed forgets later messages with its key without
  * acknowledging them, so they count toward no limit, and the next run finds them again.
@@ -24,7 +25,9 @@
 #include <sys/queue.h>
 #include <xxhash.h>
 
-#define DELIVERIES_MAX 65536 /* above this total, a lane can have only one unfinished delivery */
+/* Above this total, a lane can have only one unfinished delivery. User lanes and shared lanes have separate totals. */
+#define DELIVERIES_MAX 65536
+#define OFFSET_BITS 48 /* a position has the index of the cursor above the offset */
 #define USER_DELIVERIES_MAX 1024
 #define READS_PER_STEP 512 /* lets the other connectors run */
 #define PENDING_OPS_MAX 4096
@@ -45,6 +48,7 @@ struct kl_connector__lane {
     struct kl_fair_heap waiting; /* messages that have no delivery yet */
     struct queue ready;
     size_t n_deliveries, n_sending;
+    size_t weight;     /* of the deliveries that are being sent */
     bool is_scheduled; /* the lane is in the feed's `turns` */
     TAILQ_ENTRY(kl_connector__lane) link;
 };
@@ -55,20 +59,25 @@ struct kl_connector__feed {
     char group[KL_GROUP_NAME_MAX + 1];
     struct kl_topic_cursor *cursors; /* one for each partition */
     size_t *n_unfinished;            /* for each cursor, the scanned messages whose acknowledgment is not committed */
+    uint64_t *backlog_ends;          /* for each cursor, the end of the partition when is_behind was set */
     uint32_t n_cursors;
     struct kl_map lanes; /* struct lane_id -> owned lane */
     TAILQ_HEAD(, kl_connector__lane) turns;
     size_t n_waiting;
-    bool is_scanning; /* nothing is sent until the backlog is in the lanes, because any user may be at its end */
-    bool is_limited;  /* a lane has reached its limit of deliveries since the last commit */
+    bool is_behind;          /* the last scan did not reach the end of the topic */
+    bool is_scanning;        /* nothing is sent until the backlog is in the lanes, because any user may be at its end */
+    bool is_limited;         /* a lane has reached its limit of deliveries since the last commit */
+    bool has_capacity_again; /* a total has fallen below DELIVERIES_MAX since the last commit */
     bool orders_by_key;
     struct kl_topic_waiter waiter;
     _Atomic bool has_more; /* a cursor may be able to advance; writer threads set it */
     struct queue delayed, held, finished, unused;
-    struct kl_map last_of_key; /* key hash -> the newest delivery with that key */
+    struct kl_map first_of_key; /* key hash -> the delivery for which later messages with that key wait */
+    struct kl_map key_of_seq; /* _seq of the last unfinished change of a SHARED row without a primary key -> key hash */
     struct kl_map held_of_key; /* key hash -> the first held delivery with that key */
-    size_t n_deliveries, n_retrying;
-    size_t n_chained; /* deliveries that wait for an earlier one with their key */
+    size_t n_deliveries[2];    /* indexed by is_shared */
+    size_t n_retrying;
+    size_t n_chained; /* messages that wait for an earlier one with their key */
     unsigned reads_left;
     int64_t scan_ns, poll_ns; /* when to scan the delayed messages, and when to poll the cursors */
     struct kl_arena scratch;  /* holds the current event */
@@ -112,20 +121,36 @@ static void add_op(struct kl_connector__feed *feed, struct kl_topic_op op) {
 
 /* ---- lanes ---- */
 
+static struct kl_connector__lane *find_or_add_lane(struct kl_connector__feed *feed, struct lane_id id) {
+    struct kl_connector__lane *lane = kl_map_get(&feed->lanes, kl_slice(&id, sizeof(id)));
+    if (lane == NULL) {
+        lane = kl_xcalloc(1, sizeof(*lane));
+        lane->id = id;
+        kl_map_put(&feed->lanes, kl_slice(&id, sizeof(id)), lane);
+    }
+    return lane;
+}
+
+static bool is_shared(const struct kl_connector__lane *lane) { return lane->id.queue == KL_FAIR_SHARED; }
+
 static bool may_start(const struct kl_connector__feed *feed, const struct kl_connector__lane *lane) {
-    bool is_below_limit = lane->id.queue == KL_FAIR_SHARED || lane->n_deliveries < USER_DELIVERIES_MAX;
-    return lane->waiting.n > 0 && is_below_limit && (feed->n_deliveries < DELIVERIES_MAX || lane->n_deliveries == 0);
+    bool is_below_limit = is_shared(lane) || lane->n_deliveries < USER_DELIVERIES_MAX;
+    return lane->waiting.n > 0 && is_below_limit &&
+           (feed->n_deliveries[is_shared(lane)] < DELIVERIES_MAX || lane->n_deliveries == 0);
+}
+
+static bool has_slot(const struct kl_connector__feed *feed, const struct kl_connector__lane *lane) {
+    size_t sends_max = is_shared(lane) ? 0 : feed->run->user_sends_max;
+    return sends_max == 0 || (lane->n_sending < sends_max && lane->weight < 2 * KL_CONNECTOR__WEIGHT_MAX);
 }
 
 /* Schedules a lane if it can send, or frees it if it is empty. Call this after each change of the lane. */
 static void update_lane(struct kl_connector__feed *feed, struct kl_connector__lane *lane) {
-    size_t sends_max = lane->id.queue == KL_FAIR_SHARED ? 0 : feed->run->user_sends_max;
-    bool has_slot = sends_max == 0 || lane->n_sending < sends_max;
     feed->is_limited |= lane->waiting.n > 0 && !may_start(feed, lane);
     if (lane->is_scheduled) {
         return;
     }
-    if (has_slot && (lane->ready.first != NULL || may_start(feed, lane))) {
+    if (has_slot(feed, lane) && (lane->ready.first != NULL || may_start(feed, lane))) {
         TAILQ_INSERT_TAIL(&feed->turns, lane, link);
         lane->is_scheduled = true;
     } else if (lane->waiting.n == 0 && lane->n_deliveries == 0) {
@@ -139,6 +164,8 @@ static void update_lane(struct kl_connector__feed *feed, struct kl_connector__la
 static void end_send(struct kl_connector__feed *feed, struct kl_connector__delivery *d) {
     KL_ASSERT(d->lane->n_sending > 0);
     d->lane->n_sending--;
+    d->lane->weight -= d->weight;
+    d->weight = 0;
     update_lane(feed, d->lane);
 }
 
@@ -147,12 +174,64 @@ static void make_ready(struct kl_connector__feed *feed, struct kl_connector__del
     update_lane(feed, d->lane);
 }
 
+/* Creates a delivery. If the run has no memory left, ends the run and returns NULL. */
+static struct kl_connector__delivery *new_delivery(
+    struct kl_connector__feed *feed, struct kl_connector__lane *lane, uint64_t offset) {
+    struct kl_connector__delivery *d = pop(&feed->unused);
+    d = d != NULL ? d : KL_ARENA_NEW(&feed->run->arena, struct kl_connector__delivery);
+    if (d == NULL) {
+        feed->run->must_restart = true;
+        return NULL;
+    }
+    *d = (struct kl_connector__delivery){
+        .partition = feed->cursors[lane->id.cursor].partition, .offset = offset, .lane = lane};
+    feed->n_deliveries[is_shared(lane)]++;
+    lane->n_deliveries++;
+    return d;
+}
+
 static void free_delivery(struct kl_connector__feed *feed, struct kl_connector__delivery *d) {
+    KL_ASSERT(d->successors.offsets == NULL);
     push(&feed->unused, d);
-    feed->n_deliveries--;
+    feed->has_capacity_again |= feed->n_deliveries[is_shared(d->lane)]-- == DELIVERIES_MAX;
     feed->n_unfinished[d->lane->id.cursor]--;
     d->lane->n_deliveries--;
     update_lane(feed, d->lane);
+}
+
+/* Forgets the messages that wait for a delivery. */
+static void drop_successors(struct kl_connector__feed *feed, struct kl_connector__delivery *d) {
+    for (size_t i = 0; i < d->successors.n; i++) {
+        feed->n_unfinished[d->successors.offsets[i] >> OFFSET_BITS]--;
+    }
+    feed->n_chained -= d->successors.n;
+    free(d->successors.offsets);
+    d->successors = (struct kl_fair_heap){0};
+    kl_map_del(&feed->first_of_key, key_of(d));
+}
+
+/* Passes a delivery's key to the next message that waits for it, which becomes ready. */
+static void release_key(struct kl_connector__feed *feed, struct kl_connector__delivery *d) {
+    struct kl_connector__delivery *next = NULL;
+    if (d->successors.n > 0) {
+        uint64_t position = kl_fair_pop(&d->successors);
+        const struct lane_id id = {d->lane->id.queue, position >> OFFSET_BITS};
+        next = new_delivery(feed, find_or_add_lane(feed, id), position - (id.cursor << OFFSET_BITS));
+        feed->n_chained--;
+    }
+
+    if (next != NULL) {
+        next->key = d->key;
+        next->origin = d->origin;
+        next->successors = d->successors;
+        d->successors = (struct kl_fair_heap){0};
+        kl_map_put(&feed->first_of_key, key_of(next), next);
+        make_ready(feed, next);
+    } else {
+        drop_successors(feed, d);
+    }
+    kl_map_del(&feed->key_of_seq, kl_slice(&d->seq, sizeof(d->seq)));
+    d->key = 0;
 }
 
 /* ---- outcomes ---- */
@@ -176,24 +255,19 @@ static bool drop_if_blocked(struct kl_connector__feed *feed, struct kl_connector
     if (held == NULL || (held->partition == d->partition && held->offset > d->offset)) {
         return false;
     }
-    KL_ASSERT(d->successor == NULL);
     feed->n_retrying -= d->due_ns != 0;
     end_send(feed, d);
     free_delivery(feed, d);
     return true;
 }
 
-/* Sets an undeliverable message aside, and frees the deliveries that wait for it. */
+/* Sets an undeliverable message aside, and forgets the messages that wait for it. */
 static void hold(struct kl_connector__feed *feed, struct kl_connector__delivery *d) {
     if (drop_if_blocked(feed, d)) {
         return;
     }
-    for (struct kl_connector__delivery *later = d->successor; later != NULL; later = later->successor) {
-        feed->n_chained--;
-        free_delivery(feed, later);
-    }
     if (d->key != 0) {
-        kl_map_del(&feed->last_of_key, key_of(d));
+        drop_successors(feed, d);
         kl_map_put(&feed->held_of_key, key_of(d), d);
     }
 
@@ -293,7 +367,6 @@ void kl_connector__give_up(
 }
 
 void kl_connector__feed_committed(struct kl_connector__feed *feed, const struct kl_connector_commit *commit) {
-    bool was_full = feed->n_deliveries >= DELIVERIES_MAX;
     feed->is_limited = false;
     for (size_t i = 0; i < commit->n_ops; i++) {
         if (commit->ops[i].kind != KL_TOPIC_ACK_CURSOR) {
@@ -301,19 +374,15 @@ void kl_connector__feed_committed(struct kl_connector__feed *feed, const struct 
         }
         struct kl_connector__delivery *d = pop(&feed->finished);
         KL_ASSERT(d != NULL);
-        if (d->successor != NULL) {
-            make_ready(feed, d->successor);
-            feed->n_chained--;
-        } else {
-            kl_map_del(&feed->last_of_key, key_of(d));
-        }
+        release_key(feed, d);
         free_delivery(feed, d);
     }
 
     const struct kl_map_entry *e;
-    for (size_t it = 0; was_full && feed->n_deliveries < DELIVERIES_MAX && (e = kl_map_next(&feed->lanes, &it));) {
+    for (size_t it = 0; feed->has_capacity_again && (e = kl_map_next(&feed->lanes, &it));) {
         update_lane(feed, e->value);
     }
+    feed->has_capacity_again = false;
     feed->has_more = true; /* there is capacity for more waiting messages */
 }
 
@@ -388,19 +457,14 @@ static void scan_partition(struct kl_connector__feed *feed, uint32_t index) {
     }
 
     for (size_t i = 0; i < scan.n; i++) {
-        const struct lane_id id = {scan.messages[i].queue, index};
-        struct kl_connector__lane *lane = kl_map_get(&feed->lanes, kl_slice(&id, sizeof(id)));
-        if (lane == NULL) {
-            lane = kl_xcalloc(1, sizeof(*lane));
-            lane->id = id;
-            kl_map_put(&feed->lanes, kl_slice(&id, sizeof(id)), lane);
-        }
+        struct kl_connector__lane *lane = find_or_add_lane(feed, (struct lane_id){scan.messages[i].queue, index});
         kl_fair_push(&lane->waiting, scan.messages[i].offset);
         update_lane(feed, lane);
     }
     feed->n_waiting += scan.n;
     feed->n_unfinished[index] += scan.n;
-    feed->is_scanning |= cursor->offset < cursor->end;
+    feed->is_behind |= cursor->offset < cursor->end;
+    feed->is_scanning |= cursor->offset < feed->backlog_ends[index];
 }
 
 /* Scans each partition once. If that leaves messages, it continues in the next step, so that other connectors run. */
@@ -410,13 +474,17 @@ static void scan_topic(struct kl_connector__feed *feed) {
     kl_topic_unwait(run->host->topics, &feed->waiter);
     kl_topic_wait(run->host->topics, feed->topic, &feed->waiter);
 
-    feed->is_scanning = false;
+    /* Later messages do not extend the backlog, because a writer that outpaces the scan would stop all deliveries. */
+    bool was_behind = feed->is_behind;
+    feed->is_behind = feed->is_scanning = false;
     for (uint32_t i = 0; i < feed->n_cursors; i++) {
-        if (peek(feed, &feed->cursors[i]) && kl_fair_may_scan(feed->n_unfinished[i], feed->n_waiting)) {
+        if (peek(feed, &feed->cursors[i]) &&
+            kl_fair_may_scan(feed->n_unfinished[i], feed->n_waiting + feed->n_chained)) {
+            feed->backlog_ends[i] = was_behind ? feed->backlog_ends[i] : feed->cursors[i].end;
             scan_partition(feed, i);
         }
     }
-    if (feed->is_scanning) {
+    if (feed->is_behind) {
         on_published(&feed->waiter);
     }
 }
@@ -434,16 +502,8 @@ static struct kl_connector__delivery *start_delivery(struct kl_connector__feed *
         return NULL;
     }
 
-    struct kl_connector__delivery *d = pop(&feed->unused);
-    d = d != NULL ? d : KL_ARENA_NEW(&feed->run->arena, struct kl_connector__delivery);
-    if (d != NULL) {
-        *d = (struct kl_connector__delivery){
-            .partition = cursor->partition, .offset = kl_fair_pop(&lane->waiting), .lane = lane};
-        feed->n_waiting--;
-        feed->n_deliveries++;
-        lane->n_deliveries++;
-    }
-    return d;
+    feed->n_waiting--;
+    return new_delivery(feed, lane, kl_fair_pop(&lane->waiting));
 }
 
 /* Takes a delivery from the next scheduled lane, which then moves to the end. Returns NULL if that lane has none. A
@@ -457,6 +517,9 @@ static struct kl_connector__delivery *take_turn(struct kl_connector__feed *feed,
     KL_ASSERT(lane != NULL);
     TAILQ_REMOVE(&feed->turns, lane, link);
     lane->is_scheduled = false;
+    if (!has_slot(feed, lane)) {
+        return NULL; /* the lane was scheduled before the weight of its last message was known */
+    }
 
     *ret_is_new = may_start(feed, lane) && (lane->ready.first == NULL || feed->run->is_probing);
     struct kl_connector__delivery *d = *ret_is_new ? start_delivery(feed, lane) : pop(&lane->ready);
@@ -465,14 +528,27 @@ static struct kl_connector__delivery *take_turn(struct kl_connector__feed *feed,
     return d;
 }
 
-/* Appends a new delivery to the chain of its key. Returns true if it must wait for an earlier one. All of a user's rows
- * without a primary key share one chain. */
+/* Returns the key hash of a new delivery. All of a user's rows without a primary key share one. SHARED rows have
+ * different writers, who must not block each other, so there a change inherits the hash of the version it replaced. */
+static uint64_t assign_key(
+    struct kl_connector__feed *feed, const struct kl_connector__delivery *d, const struct kl_topic_event *event) {
+    if (event->is_shared && event->key.ptr == NULL) {
+        int64_t seq = event->previous_seq != 0 ? event->previous_seq : event->seq;
+        uint64_t key = (uintptr_t)kl_map_del(&feed->key_of_seq, kl_slice(&seq, sizeof(seq)));
+        key = key != 0 ? key : XXH3_64bits(&seq, sizeof(seq)) | 1;
+        kl_map_put(&feed->key_of_seq, kl_slice(&event->seq, sizeof(event->seq)), (void *)(uintptr_t)key);
+        return key;
+    }
+    bool is_row = event->op != NULL && strcmp(event->op, "publish") != 0;
+    return is_row || event->key.ptr != NULL
+               ? XXH3_64bits_withSeed(event->key.ptr, event->key.len, d->lane->id.queue) | 1
+               : 0;
+}
+
+/* Frees a new delivery, and returns true, if its message must wait for an earlier one with the same key. */
 static bool wait_for_key(
     struct kl_connector__feed *feed, struct kl_connector__delivery *d, const struct kl_topic_event *event) {
-    bool is_row = event->op != NULL && strcmp(event->op, "publish") != 0;
-    if (is_row || event->key.ptr != NULL) {
-        d->key = XXH3_64bits_withSeed(event->key.ptr, event->key.len, d->lane->id.queue) | 1;
-    }
+    d->key = assign_key(feed, d, event);
     d->origin = d->lane->id.queue != KL_FAIR_SHARED ? d->lane->id.queue : d->key;
     d->origin = d->origin != 0 ? d->origin : d->offset << 16 | d->partition;
 
@@ -482,13 +558,18 @@ static bool wait_for_key(
     if (!feed->orders_by_key || d->key == 0) {
         return false;
     }
-    struct kl_connector__delivery *previous = kl_map_put(&feed->last_of_key, key_of(d), d);
-    if (previous != NULL) {
-        previous->successor = d;
-        feed->n_chained++;
-        end_send(feed, d);
+    struct kl_connector__delivery *first = kl_map_get(&feed->first_of_key, key_of(d));
+    if (first == NULL) {
+        kl_map_put(&feed->first_of_key, key_of(d), d);
+        return false;
     }
-    return previous != NULL;
+
+    kl_fair_push(&first->successors, d->lane->id.cursor << OFFSET_BITS | d->offset);
+    feed->n_chained++;
+    feed->n_unfinished[d->lane->id.cursor]++; /* the message outlives its delivery */
+    end_send(feed, d);
+    free_delivery(feed, d);
+    return true;
 }
 
 struct kl_connector__delivery *kl_connector__next(struct kl_connector__feed *feed, struct kl_topic_event *ret) {
@@ -513,9 +594,11 @@ struct kl_connector__delivery *kl_connector__next(struct kl_connector__feed *fee
 
         struct kl_err err;
         enum kl_rc rc = read_event(feed, d, ret, &err);
+        d->seq = ret->seq;
         if (rc == KL_E_WRONG_GROUP || run->must_restart || !delivers(feed, d->partition)) {
             run->must_restart = true;
         } else if (rc == KL_E_NOT_FOUND) {
+            release_key(feed, d); /* a removed message cannot be sent again, so its successor needs no commit */
             acknowledge(feed, d);
         } else if (is_new && wait_for_key(feed, d, ret)) { /* the key is known even if the row is too large */
             continue;
@@ -524,6 +607,8 @@ struct kl_connector__delivery *kl_connector__next(struct kl_connector__feed *fee
         } else if (rc != KL_OK) {
             kl_connector__halt(run, KL_CONNECTOR_FAILED, err.msg);
         } else {
+            d->weight = KL_MIN(ret->row.len + ret->old.len + ret->value.len, KL_CONNECTOR__WEIGHT_MAX);
+            d->lane->weight += d->weight;
             return d;
         }
     }
@@ -563,6 +648,14 @@ int64_t kl_connector__feed_tick(struct kl_connector__feed *feed, int64_t now_ns)
 
 bool kl_connector__feed_is_retrying(const struct kl_connector__feed *feed) { return feed->n_retrying > 0; }
 
+bool kl_connector__feed_holds_erased(const struct kl_connector__feed *feed) {
+    const struct kl_connector__delivery *d = feed->held.first;
+    while (d != NULL && !kl_topic_is_erased(feed->run->host->topics, cursor_of(feed, d), d->offset)) {
+        d = d->next;
+    }
+    return d != NULL;
+}
+
 bool kl_connector__feed_needs_commit(const struct kl_connector__feed *feed) {
     return feed->n_chained > 0 || feed->is_limited || feed->run->pending.n_ops >= PENDING_OPS_MAX / 2;
 }
@@ -585,6 +678,7 @@ enum kl_rc kl_connector__feed_open(struct kl_connector__run *run, bool orders_by
         .topic = topic,
         .cursors = kl_xcalloc(n_cursors, sizeof(*feed->cursors)),
         .n_unfinished = kl_xcalloc(n_cursors, sizeof(*feed->n_unfinished)),
+        .backlog_ends = kl_xcalloc(n_cursors, sizeof(*feed->backlog_ends)),
         .n_cursors = n_cursors,
         .orders_by_key = orders_by_key,
         .waiter = {.wake = on_published, .partition = -1},
@@ -611,11 +705,17 @@ void kl_connector__feed_close(struct kl_connector__feed *feed) {
         free(((struct kl_connector__lane *)e->value)->waiting.offsets);
         free(e->value);
     }
+    for (size_t it = 0; (e = kl_map_next(&feed->first_of_key, &it)) != NULL;) {
+        free(((struct kl_connector__delivery *)e->value)->successors.offsets);
+    }
+
     kl_map_deinit(&feed->lanes);
-    kl_map_deinit(&feed->last_of_key);
+    kl_map_deinit(&feed->first_of_key);
+    kl_map_deinit(&feed->key_of_seq);
     kl_map_deinit(&feed->held_of_key);
     kl_arena_deinit(&feed->scratch);
     free(feed->cursors);
+    free(feed->backlog_ends);
     free(feed->n_unfinished);
     free(feed);
 }

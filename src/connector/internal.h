@@ -43,6 +43,8 @@ void kl_connector__feed_close(struct kl_connector__feed *feed);
 int64_t kl_connector__feed_tick(struct kl_connector__feed *feed, int64_t now_ns);
 /* Returns true if a message has failed and is not yet acknowledged. */
 bool kl_connector__feed_is_retrying(const struct kl_connector__feed *feed);
+/* Returns true if a held message was erased. */
+bool kl_connector__feed_holds_erased(const struct kl_connector__feed *feed);
 /* Returns true if postponing the pending acknowledgments could delay other messages. */
 bool kl_connector__feed_needs_commit(const struct kl_connector__feed *feed);
 /* Releases the messages that waited for the acknowledgments of a successful commit. */

@@ -77,6 +77,8 @@ void kl_connector__set_error(struct kl_connector__run *run, const char *error);
 void kl_connector__halt(struct kl_connector__run *run, enum kl_connector_state state, const char *error);
 
 /* ---- outgoing messages (feed.c) ---- */
+/* With user_sends_max, the deliveries that one user has in progress weigh less than three times this size. */
+#define KL_CONNECTOR__WEIGHT_MAX ((size_t)2 << 20)
 /* An unacknowledged message. The feed owns it. */
 struct kl_connector__delivery {
     uint64_t offset;
@@ -85,11 +87,14 @@ struct kl_connector__delivery {
     int64_t backoff_ns; /* for use by the kind; starts at 0 */
     uint64_t successes; /* for use by the kind; starts at 0 */
     uint64_t origin;    /* identifies the user, or else the key, or else the message */
+    size_t weight;      /* approximate size of the current attempt, at most KL_CONNECTOR__WEIGHT_MAX */
     /* Private to the feed. */
+    int64_t seq;  /* see struct kl_topic_event */
     uint64_t key; /* hash of the user and key, or 0 if the order does not matter */
     int64_t due_ns;
     struct kl_connector__lane *lane;
-    struct kl_connector__delivery *next, *successor; /* next in the same queue, and next with the same key */
+    struct kl_connector__delivery *next; /* in the same queue */
+    struct kl_fair_heap successors;      /* positions of the later messages with the same key */
 };
 /* Returns the next message to send, or NULL. *ret is valid until the next call to the feed. The caller must pass the
  * delivery to one of the following three functions, unless the run ends first. */

@@ -341,7 +341,9 @@ static void *run_thread(void *arg) {
             struct runner *r = entry->value;
             int64_t runner_ns = step_runner(r, now_ns);
             due_ns = KL_MIN(due_ns, runner_ns);
-            r->run.must_restart |= must_discard && (r->run.has_copies || r->run.pending.status.held > 0);
+            r->run.must_restart |=
+                must_discard &&
+                (r->run.has_copies || (r->run.feed != NULL && kl_connector__feed_holds_erased(r->run.feed)));
             if (r->run.must_restart) {
                 all->is_stale = true;
                 due_ns = now_ns;

@@ -14,7 +14,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#define BODY_BYTES_MAX ((size_t)8 << 20) /* no further request starts while the bodies in progress exceed this */
+#define WEIGHT_MAX (4 * KL_CONNECTOR__WEIGHT_MAX) /* limits the memory of the requests; one user cannot reach it */
 #define ALL_REQUESTS_MAX 512 /* above this total, each webhook is limited to one request, to save file descriptors */
 #define BACKOFF_MIN_NS (KL_CONNECTOR__SECOND_NS / 4)
 #define BACKOFF_MAX_NS (60 * KL_CONNECTOR__SECOND_NS)
@@ -38,7 +38,7 @@ struct webhook {
     uint64_t failing[OUTAGE_ORIGINS]; /* distinct origins whose first attempts have failed in a row */
     size_t n_failing;
     int64_t n_requests;
-    size_t body_bytes;
+    size_t weight;             /* of the requests in progress */
     struct request requests[]; /* settings.concurrency slots */
 };
 
@@ -86,7 +86,7 @@ static void on_response(void *ctx, const struct kl_fetch_result *result) {
     struct kl_connector__delivery *d = request->delivery;
     struct webhook *hook = run->peer;
     hook->n_requests--;
-    hook->body_bytes -= request->signed_text.len;
+    hook->weight -= d->weight;
     kl_buf_deinit(&request->signed_text);
     request->delivery = NULL;
 
@@ -172,7 +172,7 @@ static void send_event(
     }
     *request = (struct request){.run = run, .delivery = d, .signed_text = text, .is_probe = hook->backoff_ns != 0};
     hook->n_requests++;
-    hook->body_bytes += text.len;
+    hook->weight += d->weight;
 
     struct kl_fetch_header headers[OWN_HEADERS + KL_WEBHOOK_HEADERS_MAX] = {{"content-type", "application/json"},
         {"webhook-id", id}, {"webhook-timestamp", timestamp}, {"webhook-signature", signatures}};
@@ -194,9 +194,8 @@ static void send_event(
 
 static bool has_capacity(const struct kl_connector__run *run) {
     const struct webhook *hook = run->peer;
-    return hook->n_requests == 0 ||
-           (hook->backoff_ns == 0 && hook->n_requests < hook->settings.concurrency &&
-               hook->body_bytes < BODY_BYTES_MAX && kl_fetch_multi_count(run->web) < ALL_REQUESTS_MAX);
+    return hook->n_requests == 0 || (hook->backoff_ns == 0 && hook->n_requests < hook->settings.concurrency &&
+                                        hook->weight < WEIGHT_MAX && kl_fetch_multi_count(run->web) < ALL_REQUESTS_MAX);
 }
 
 static int64_t step_webhook(struct kl_connector__run *run, int64_t now_ns) {

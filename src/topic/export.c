@@ -195,6 +195,8 @@ static enum kl_rc export_change(const struct kl_topic__head *head, struct kl_sli
         KL_TRY(kl_topic__put_key(text, &now, arena));
         KL_TRY(save_text(text, arena, &ret->key));
     }
+    ret->seq = now.view.head.seq;
+    ret->previous_seq = now.view.head.prev_seq;
     ret->is_shared = kl_table_is_shared(table);
     KL_TRY(export_row(&now, true, arena, text, &ret->primary_key));
     if (head->op == KL_CHANGE_UPDATE && before.exists) {
@@ -214,6 +216,12 @@ static enum kl_rc find_schema(struct kl_topics *ts, const struct kl_topic *topic
     }
     pthread_mutex_unlock(&ts->state_lock);
     return rc;
+}
+
+bool kl_topic_is_erased(struct kl_topics *ts, const struct kl_topic_cursor *cursor, uint64_t offset) {
+    struct kl_topic__head head;
+    enum kl_rc rc = kl_topic__read_head(ts, cursor->topic->id, cursor->partition, offset, &head, &(struct kl_err){0});
+    return rc == KL_E_NOT_FOUND || (rc == KL_OK && head.op == KL_TOPIC__ERASED);
 }
 
 enum kl_rc kl_topic_read_event(struct kl_topics *ts, const struct kl_topic_cursor *cursor, uint64_t offset,

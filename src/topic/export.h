@@ -42,12 +42,15 @@ struct kl_topic_event {
     struct kl_slice row, old;    /* JSON objects; for a delete, `row` is the deleted row */
     struct kl_slice primary_key; /* JSON object with the key columns, if the message has the whole row of a table */
     bool is_shared;              /* that table is a SHARED table */
+    int64_t seq, previous_seq;   /* _seq of that row and of the version that it replaced, or 0 */
     struct kl_slice value;       /* bytes of a published message */
 };
 /* Reads a message of the cursor's partition into the arena. Returns KL_E_NOT_FOUND if it was removed or its user was
  * erased, and KL_E_CORRUPT or KL_E_TOO_LARGE if it cannot be converted. */
 enum kl_rc kl_topic_read_event(struct kl_topics *ts, const struct kl_topic_cursor *cursor, uint64_t offset,
     struct kl_arena *arena, struct kl_topic_event *ret, struct kl_err *err);
+/* Returns true if a message of the cursor's partition was removed, or its user was erased. */
+bool kl_topic_is_erased(struct kl_topics *ts, const struct kl_topic_cursor *cursor, uint64_t offset);
 /* Appends a value as JSON for third-party consumers. */
 void kl_topic_export_value(const struct kl_val *v, struct kl_buf *out);
 

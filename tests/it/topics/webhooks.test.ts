@@ -238,6 +238,64 @@ test('an oversized message delays only its row, however many changes follow', as
   await untilHook({ held: 0, done: 2, lag: 0, lost: 1101 });
 });
 
+test('a message that is retried delays only its row, however many changes follow', async (t) => {
+  const { receiver } = await setUp(t, "retry_seconds = '3600'");
+  receiver.respond = ({ data }) => (data.row.id !== 0 ? 500 : 200);
+  await root.ok('INSERT INTO w.t SELECT i, 0 FROM generate_series(1, 30) AS g(i)');
+  await root.all('UPDATE w.t SET n = n + 1 WHERE id > 0;'.repeat(40));
+  await root.ok('INSERT INTO w.t VALUES (0, 0)');
+  await untilHook({ done: 1, lag: 1230 });
+});
+
+for (const [outcome, retries] of Object.entries({ held: '', retried: '3600' })) {
+  test(`a SHARED row without a primary key that is ${outcome} delays only its own changes`, async (t) => {
+    const { receiver } = await setUp(t, `retry_seconds = '${retries}'`);
+    receiver.respond = ({ data }) => (data.row.id === 1 ? 500 : 200);
+    await root.all(`CREATE SHARED TABLE w.log (id INT, n INT);
+      ${['INSERT', 'UPDATE', 'DELETE'].map((op) => `ALTER TOPIC w.hook ADD SOURCE w.log ON ${op};`).join('')}
+      INSERT INTO w.log VALUES (1, 0), (2, 0); UPDATE w.log SET n = 1 WHERE true;
+      BEGIN; UPDATE w.log SET n = 2 WHERE true; UPDATE w.log SET n = 3 WHERE true; COMMIT;
+      DELETE FROM w.log WHERE true`);
+    await soon(() =>
+      assert.ok(receiver.requests.some(({ type, data }) => type === 'w.log.delete' && data.row.id === 2)),
+    );
+    const values = (id: number) =>
+      receiver.requests.filter(({ data }) => data.row.id === id).map(({ data }) => data.row.n);
+    await soon(() => assert.deepEqual(values(1), [0]));
+    assert.deepEqual(values(2), values(2).sort());
+  });
+}
+
+test("a user's large requests that hang leave capacity for other users", async (t) => {
+  const { receiver } = await setUp(t, 'timeout_seconds = 60', 'body TEXT');
+  receiver.respond = ({ data }) => (data.user === 'root' ? undefined : 200);
+  for (let id = 0; id < 4; id++) {
+    await root.ok(`INSERT INTO w.t VALUES (${id}, repeat(chr(1), 750000))`);
+  }
+  await soon(() => assert.equal(receiver.requests.length, 2));
+  await (await server.createUser('dee')).ok("INSERT INTO w.t VALUES (1, '')");
+  await untilHook({ done: 1, lag: 4 });
+});
+
+test('an erasure affects held messages only if it removes one', async (t) => {
+  const { receiver } = await setUp(t, "retry_seconds = ''");
+  receiver.respond = ({ data }) => (data.row ? 500 : 200);
+  await root.ok(
+    `CREATE CONNECTOR w.erased FROM TOPIC auth.erasures TO WEBHOOK '${receiver.url}' WITH (private = true)`,
+  );
+  await (await server.createUser('eli')).ok('INSERT INTO w.t VALUES (1, 0)');
+  await untilHook({ held: 1 });
+  await server.createUser('fay');
+  await root.ok("DROP USER 'fay'");
+  await untilConnector(root, 'w.erased', { done: 1 });
+  await untilHook({ held: 1 });
+  assert.equal(receiver.requests.length, 2);
+
+  await root.ok("DROP USER 'eli'");
+  await untilHook({ held: 0, lag: 0 });
+  await untilConnector(root, 'w.erased', { done: 2 });
+});
+
 test('a gateway error counts as an attempt while other messages succeed', async (t) => {
   const { receiver } = await setUp(t, "retry_seconds = '', dead_letter = 'w.dead'");
   receiver.respond = ({ data }) => (data.row.n === 0 ? 504 : 200);
