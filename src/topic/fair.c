@@ -65,8 +65,8 @@ static struct kl_fair *queues_of(struct kl_progress *p) {
 }
 
 void kl_topic__fair_postpone(struct kl_progress *p, uint64_t offset) {
-    if (p->fair != NULL && !kl_progress_is_undelivered(p, offset)) {
-        kl_fair_push(&p->fair->rest, offset);
+    if (p->fair != NULL) {
+        kl_fair_push(&p->fair->rest, kl_progress_queue(p, offset));
     }
 }
 
@@ -165,29 +165,34 @@ static int compare_selected(const void *a, const void *b) {
     return (x->lease.offset > y->lease.offset) - (x->lease.offset < y->lease.offset);
 }
 
-/* Leases the first available message of the queue whose turn it is. Returns false if no queue has one. */
-static bool take_turn(const struct source *from, const struct kl_lease_terms *terms, struct kl_lease *ret) {
+/* Leases a queue's first available message, or returns false. The queue moves to the end, or is freed if empty. */
+static bool take_from(
+    const struct source *from, struct kl_fair_queue *q, const struct kl_lease_terms *terms, struct kl_lease *ret) {
     struct kl_progress *p = from->progress;
     struct kl_fair *f = p->fair;
-    for (size_t left = f->queues.count; left > 0; left--) {
-        struct kl_fair_queue *q = TAILQ_FIRST(&f->turns);
-        bool may_open =
-            p->n_open < KL_PROGRESS_SLOTS_MAX &&
-            (from->limited.count == 0 || kl_map_get(&from->limited, kl_slice(&q->id, sizeof(q->id))) == NULL);
-        bool found = false;
-        while (!found && q->waiting.n > 0 && (may_open || !kl_progress_is_undelivered(p, q->waiting.offsets[0]))) {
-            found = kl_progress_take_one(p, kl_fair_pop(&q->waiting), q->id, terms, ret);
-            f->n_waiting--;
-            f->trimmed += !found && f->trimmed < p->trimmed;
-        }
+    bool may_open = p->n_open < KL_PROGRESS_SLOTS_MAX &&
+                    (from->limited.count == 0 || kl_map_get(&from->limited, kl_slice(&q->id, sizeof(q->id))) == NULL);
+    bool found = false;
+    while (!found && q->waiting.n > 0 && (may_open || !kl_progress_is_undelivered(p, q->waiting.offsets[0]))) {
+        found = kl_progress_take_one(p, kl_fair_pop(&q->waiting), q->id, terms, ret);
+        f->n_waiting--;
+        f->trimmed += !found && f->trimmed < p->trimmed;
+    }
 
-        if (q->waiting.n == 0) {
-            remove_queue(f, q);
-        } else {
-            TAILQ_REMOVE(&f->turns, q, link);
-            TAILQ_INSERT_TAIL(&f->turns, q, link);
-        }
-        if (found) {
+    if (q->waiting.n == 0) {
+        remove_queue(f, q);
+    } else {
+        TAILQ_REMOVE(&f->turns, q, link);
+        TAILQ_INSERT_TAIL(&f->turns, q, link);
+    }
+    return found;
+}
+
+/* Leases a message of the queue whose turn it is. Returns false if no queue has one. */
+static bool take_turn(const struct source *from, const struct kl_lease_terms *terms, struct kl_lease *ret) {
+    struct kl_fair *f = from->progress->fair;
+    for (size_t left = f->queues.count; left > 0; left--) {
+        if (take_from(from, TAILQ_FIRST(&f->turns), terms, ret)) {
             return true;
         }
     }
@@ -204,18 +209,23 @@ size_t kl_topic__fair_take(struct kl_topics *ts, struct kl_topic__state *s, cons
         if (p == NULL || p->fair == NULL) {
             continue;
         }
-        while (n < max && p->fair->rest.n > 0) {
-            ret[n].partition = partition;
-            n += kl_progress_take_one(p, kl_fair_pop(&p->fair->rest), 0, terms, &ret[n].lease);
-        }
+        const struct source from = {.partition = partition, .progress = p};
         kl_progress_requeue(p, terms->now, enqueue, p->fair);
+        for (struct kl_fair_heap *rest = &p->fair->rest; n < max && rest->n > 0;) {
+            uint64_t id = kl_fair_pop(rest);
+            struct kl_fair_queue *q = kl_map_get(&p->fair->queues, kl_slice(&id, sizeof(id)));
+            bool is_duplicate = rest->n > 0 && rest->offsets[0] == id;
+            if (q != NULL && !is_duplicate && take_from(&from, q, terms, &ret[n].lease)) {
+                ret[n++].partition = partition;
+            }
+        }
         if (p->fair->n_waiting > 0) {
-            sources[n_sources++] = (struct source){.partition = partition, .progress = p};
+            sources[n_sources++] = from;
         }
     }
 
-    /* The rest of a truncated batch is delivered alone. Large messages with lower offsets could otherwise displace it
-     * again and again. */
+    /* The queues that a truncated batch left out get a batch of their own, with one message each. Large messages with
+     * lower offsets could otherwise displace them again and again. */
     n_sources = n > 0 ? 0 : n_sources;
     qsort(sources, n_sources, sizeof(*sources), compare_turns);
     for (size_t i = 0; i < n_sources; i++) {

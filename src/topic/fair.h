@@ -36,7 +36,7 @@ struct kl_fair_queue {
 struct kl_fair {
     struct kl_map queues;              /* id -> owned struct kl_fair_queue */
     TAILQ_HEAD(, kl_fair_queue) turns; /* the same queues, in the order of their next turns */
-    struct kl_fair_heap rest;          /* messages that had their turn, but did not fit into the response */
+    struct kl_fair_heap rest;          /* ids of the queues whose messages did not fit into a response */
     size_t n_waiting;
     bool is_scanning;   /* a consumer is reading headers, and will signal kl_topics.scanned */
     uint64_t trimmed;   /* kl_progress.trimmed minus the estimated number of removed messages in the queues */

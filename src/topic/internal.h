@@ -211,7 +211,7 @@ enum kl_rc kl_topic__fair_fill(
  * state_lock. */
 size_t kl_topic__fair_take(struct kl_topics *ts, struct kl_topic__state *s, const struct kl_consume *c,
     const struct kl_lease_terms *terms, struct kl_topic__selected *ret, size_t max);
-/* Puts a message whose lease was undone into the next batch, if the group is fair. Requires state_lock. */
+/* Gives the next turn to the queue of a message whose lease was undone, if it has one. Requires state_lock. */
 void kl_topic__fair_postpone(struct kl_progress *p, uint64_t offset);
 
 /* ---- wait.c ---- */

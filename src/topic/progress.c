@@ -223,10 +223,8 @@ bool kl_progress_take_one(
     }
     struct slot *s = find_slot(p, offset);
     s = s != NULL ? s : add_slot(p, offset);
-    if (queue != 0) {
-        s->queue = queue;
-        s->needs_requeue = true;
-    }
+    s->queue = queue;
+    s->needs_requeue = true;
 
     if (!is_due(s, terms->now)) {
         return false;
@@ -248,6 +246,11 @@ void kl_progress_requeue(
             enqueue(ctx, s->queue, s->offset);
         }
     }
+}
+
+uint64_t kl_progress_queue(const struct kl_progress *p, uint64_t offset) {
+    const struct slot *s = find_slot(p, offset);
+    return s != NULL ? s->queue : 0;
 }
 
 void kl_progress_open_queues(const struct kl_progress *p, struct kl_map *set) {

@@ -65,12 +65,14 @@ struct kl_lease_terms {
     uint64_t batch; /* increases with each batch of a fair topic */
 };
 /* Leases a message that was removed from a queue (fair.h), and returns false if it is not available. An open message
- * remembers `queue` in either case, unless that is 0. An undelivered one requires a free slot. */
+ * remembers `queue` in either case. An undelivered one requires a free slot. */
 bool kl_progress_take_one(
     struct kl_progress *p, uint64_t offset, uint64_t queue, const struct kl_lease_terms *terms, struct kl_lease *ret);
 /* Calls `enqueue` for each due message that has not returned to its queue yet. */
 void kl_progress_requeue(
     struct kl_progress *p, int64_t now, void (*enqueue)(void *ctx, uint64_t queue, uint64_t offset), void *ctx);
+/* Returns the queue from which an open message was taken, or 0. */
+uint64_t kl_progress_queue(const struct kl_progress *p, uint64_t offset);
 /* Adds the ids of the queues that have open messages to a set. */
 void kl_progress_open_queues(const struct kl_progress *p, struct kl_map *set);
 /* Returns true if the message is neither open nor acknowledged. */

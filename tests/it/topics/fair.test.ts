@@ -65,6 +65,28 @@ test("a redelivery uses its user's turn, and UPTO does not cover a prefetched ba
   assert.deepEqual(await offsets('b', 10), [3, 4, 9]);
 });
 
+test("after a truncated batch, each user's first message is next", async () => {
+  await create('e');
+  for (let id = 0; id < 7; id++) {
+    await root.ok(`INSERT INTO f.e_rows VALUES (${id}, repeat('x', 2000000))`);
+  }
+  await insert(ann, 'e', 7, 7);
+  const take = async () => {
+    const body = { topic_id: 'f.e', group_id: 'g', consumer_id: 'c', start: 'Earliest', limit: 100 };
+    const response = await root.post('/v1/api/topics/consume', body);
+    return ((await response.json()) as { messages: { offset: number }[] }).messages.map((m) => m.offset);
+  };
+  assert.deepEqual(await take(), [0, 1, 2, 3, 4]);
+  await root.ok("NACK f.e GROUP 'g' CONSUMER 'c' OFFSET 0");
+  assert.deepEqual(
+    [await take(), await take()],
+    [
+      [0, 7],
+      [5, 6],
+    ],
+  );
+});
+
 test('partitions take turns across requests', async () => {
   await create('c', 3);
   await root.all("PUBLISH TO f.c VALUE '1';".repeat(9));
