@@ -17,6 +17,7 @@
  *
  * With sharding, the feed skips the partitions of other Raft groups. If a partition with unfinished deliveries is
  * frozen or leaves, the run ends, which aborts them. */
+#include "base/json.h"
 #include "connector/internal.h"
 #include "topic/shards.h"
 
@@ -539,10 +540,19 @@ static uint64_t assign_key(
         kl_map_put(&feed->key_of_seq, kl_slice(&event->seq, sizeof(event->seq)), (void *)(uintptr_t)key);
         return key;
     }
+
     bool is_row = event->op != NULL && strcmp(event->op, "publish") != 0;
-    return is_row || event->key.ptr != NULL
-               ? XXH3_64bits_withSeed(event->key.ptr, event->key.len, d->lane->id.queue) | 1
-               : 0;
+    uint64_t key = d->lane->id.queue;
+    struct kl_json_walk walk;
+    if (is_row && kl_slice_starts_with(event->key, KL_S("{")) && kl_json_valid(event->key) &&
+        kl_json_walk(&walk, event->key, true)) {
+        /* Omit the column names of a composite key, because they can change. */
+        for (struct kl_slice name, value; kl_json_next(&walk, &name, &value);) {
+            key = XXH3_64bits_withSeed(value.ptr, value.len, key);
+        }
+        return key | 1;
+    }
+    return is_row || event->key.ptr != NULL ? XXH3_64bits_withSeed(event->key.ptr, event->key.len, key) | 1 : 0;
 }
 
 /* Frees a new delivery, and returns true, if its message must wait for an earlier one with the same key. */

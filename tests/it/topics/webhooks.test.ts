@@ -296,6 +296,16 @@ test('an erasure affects held messages only if it removes one', async (t) => {
   await untilConnector(root, 'w.erased', { done: 2 });
 });
 
+test('renaming a key column does not let a change overtake a held one', async (t) => {
+  const { receiver } = await setUp(t, "retry_seconds = '', concurrency = 1");
+  receiver.respond = ({ type }) => (type === 'w.pairs.insert' ? 500 : 200);
+  await root.all(`CREATE USER TABLE w.pairs (a INT, b INT, PRIMARY KEY (a, b));
+    ALTER TOPIC w.hook ADD SOURCE w.pairs ON INSERT; ALTER TOPIC w.hook ADD SOURCE w.pairs ON DELETE;
+    INSERT INTO w.pairs VALUES (1, 1); ALTER TABLE w.pairs RENAME COLUMN b TO c;
+    DELETE FROM w.pairs WHERE a = 1; INSERT INTO w.t VALUES (1, 0)`);
+  await soon(() => assert.equal(receiver.requests[1]?.type, 'w.t.insert'));
+});
+
 test('a gateway error counts as an attempt while other messages succeed', async (t) => {
   const { receiver } = await setUp(t, "retry_seconds = '', dead_letter = 'w.dead'");
   receiver.respond = ({ data }) => (data.row.n === 0 ? 504 : 200);
