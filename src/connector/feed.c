@@ -616,6 +616,9 @@ struct kl_connector__delivery *kl_connector__next(struct kl_connector__feed *fee
             kl_connector__give_up(feed, d, &(struct kl_connector__failure){.reason = err.msg});
         } else if (rc != KL_OK) {
             kl_connector__halt(run, KL_CONNECTOR_FAILED, err.msg);
+        } else if (is_new && run->is_probing && run->probes_newest && is_shared(d->lane) && may_start(feed, d->lane)) {
+            end_send(feed, d); /* skipped messages must be read, because they may have the key of the last one */
+            make_ready(feed, d);
         } else {
             d->weight = KL_MIN(ret->row.len + ret->old.len + ret->value.len, KL_CONNECTOR__WEIGHT_MAX);
             d->lane->weight += d->weight;

@@ -6,7 +6,8 @@
  *
  * A gateway error or a closed connection can also be caused by one message, for example if it crashes the receiver. It
  * therefore delays only that message, until the first attempts of several users have failed in a row. It counts as an
- * attempt only if the receiver has accepted another message since the previous one. Probes prefer untried messages. */
+ * attempt only if the receiver has accepted another message since the previous one. Probes prefer untried messages.
+ * One writer of SHARED rows can imitate such an outage, so its probes are frequent, and prefer the newest message. */
 #include "connector/webhook.h"
 
 #include <inttypes.h>
@@ -18,6 +19,7 @@
 #define ALL_REQUESTS_MAX 512 /* above this total, each webhook is limited to one request, to save file descriptors */
 #define BACKOFF_MIN_NS (KL_CONNECTOR__SECOND_NS / 4)
 #define BACKOFF_MAX_NS (60 * KL_CONNECTOR__SECOND_NS)
+#define SUSPECTED_BACKOFF_MAX_NS (2 * KL_CONNECTOR__SECOND_NS)
 #define RETRY_AFTER_MAX_S INT64_C(3600)
 #define OWN_HEADERS 4
 #define OUTAGE_ORIGINS 5
@@ -49,6 +51,11 @@ static bool is_unavailable(const struct kl_fetch_result *result) {
     return (status == 0 && !result->timed_out) || status == 429 || (status >= 502 && status <= 504);
 }
 
+/* Returns true if the result cannot have been caused by the message. */
+static bool proves_outage(const struct kl_fetch_result *result) {
+    return result->status == 429 || (result->status == 0 && !result->connected);
+}
+
 /* Records a result for which is_unavailable is true. Returns true if the whole connector must back off. */
 static bool detect_outage(
     struct webhook *hook, const struct kl_connector__delivery *d, const struct kl_fetch_result *result) {
@@ -59,14 +66,14 @@ static bool detect_outage(
     if (is_new && hook->n_failing < OUTAGE_ORIGINS) {
         hook->failing[hook->n_failing++] = d->origin;
     }
-    return hook->n_failing == OUTAGE_ORIGINS || result->status == 429 || (result->status == 0 && !result->connected);
+    return hook->n_failing == OUTAGE_ORIGINS || proves_outage(result);
 }
 
-static void slow_down(struct webhook *hook, bool is_probe, int64_t requested_ns) {
+static void slow_down(struct webhook *hook, bool is_probe, bool is_proven, int64_t requested_ns) {
     if (hook->backoff_ns == 0) {
         hook->backoff_ns = BACKOFF_MIN_NS;
     } else if (is_probe) {
-        hook->backoff_ns = KL_MIN(2 * hook->backoff_ns, BACKOFF_MAX_NS);
+        hook->backoff_ns = KL_MIN(2 * hook->backoff_ns, is_proven ? BACKOFF_MAX_NS : SUSPECTED_BACKOFF_MAX_NS);
     }
     int64_t resume_ns = kl_clock_mono_ns() + KL_MAX(hook->backoff_ns, requested_ns);
     hook->resume_ns = KL_MAX(hook->resume_ns, resume_ns);
@@ -117,7 +124,8 @@ static void on_response(void *ctx, const struct kl_fetch_result *result) {
         kl_connector__halt(run, KL_CONNECTOR_PAUSED, error);
     } else if (is_outage || (is_unavailable(result) && !others_succeed)) {
         if (is_outage) {
-            slow_down(hook, request->is_probe, requested_ns);
+            run->probes_newest = !proves_outage(result);
+            slow_down(hook, request->is_probe, proves_outage(result), requested_ns);
         }
         d->backoff_ns = d->backoff_ns == 0 ? BACKOFF_MIN_NS : KL_MIN(2 * d->backoff_ns, BACKOFF_MAX_NS);
         kl_connector__retry(run->feed, d, KL_MAX(d->backoff_ns, requested_ns));

@@ -324,6 +324,14 @@ test('gateway errors for five keys make the whole connector back off', async (t)
   assert.ok(times[5]! - times[0]! >= 240);
 });
 
+test('gateway errors for many keys do not hide a later message', async (t) => {
+  const { receiver } = await setUp(t);
+  receiver.respond = ({ data }) => (data.key === 'good' ? 200 : 502);
+  const keys = [...Array(200).keys(), 'good'];
+  await root.all(`BEGIN; ${keys.map((key) => `PUBLISH TO w.hook KEY '${key}' VALUE '1';`).join('')} COMMIT`);
+  await untilHook({ done: 1, lag: 200 });
+});
+
 longTest('a failing message does not stop 100,000 later ones', async (t) => {
   const { receiver } = await setUp(t, "retry_seconds = '3600'");
   receiver.respond = ({ data }) => (data.row.n === 0 ? 500 : 200);
