@@ -16,7 +16,7 @@ void kl__attempt_begin(struct kl__attempt *a, struct kl__context *ctx) {
 enum kl_rc kl__attempt_end(struct kl__attempt *a, struct kl_engine *e, struct kl__context *ctx, enum kl_rc rc) {
     ctx->counter_moves = NULL;
     bool is_abandoned = kl__needs_pool(rc) || rc == KL_E_LOCKED;
-    kl__counter_moves_end(e, &a->moves, is_abandoned);
+    kl__counter_moves_end(e, &a->moves, kl__needs_pool(rc)); /* a waiting statement keeps the locks on its IDs */
     if (is_abandoned) {
         *ctx->last_ids = a->last_ids;
     }

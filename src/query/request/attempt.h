@@ -18,8 +18,8 @@ struct kl__attempt {
 };
 /* Starts to record such effects in *a, until kl__attempt_end. */
 void kl__attempt_begin(struct kl__attempt *a, struct kl__context *ctx);
-/* Returns rc. If the statement will run again, in the pool or after a wait for a lock, undoes its set_config() calls
- * and gives its sequence values back. */
+/* Returns rc. If the statement will run again, in the pool or after a wait for a lock, undoes its set_config()
+ * calls. If it moves to the pool, also gives its sequence values back. The caller must have unlocked their keys. */
 enum kl_rc kl__attempt_end(struct kl__attempt *a, struct kl_engine *e, struct kl__context *ctx, enum kl_rc rc);
 
 /* Lets the statement run for at most limit_ns from now, and returns its own deadline. */

@@ -304,6 +304,7 @@ static bool may_run_on_loop(const struct kl__run *r) {
            kl__workspace_is_small(r->open->ws) && !kl__inbox_is_used(r->open->ws);
 }
 
+/* Runs the current statement within the budget of the event loop. */
 static enum kl_rc attempt_on_loop(struct kl__run *r) {
     struct kl__worker worker = {.engine = r->engine, .cache = r->engine_loop->cache};
     struct kl__attempt attempt;
@@ -311,8 +312,12 @@ static enum kl_rc attempt_on_loop(struct kl__run *r) {
     kl__workspace_set_loop(r->open->ws, &worker);
     kl__attempt_begin(&attempt, &r->ctx);
 
+    size_t n_locks = r->open->locker.n_locks;
     int64_t deadline_ns = kl__deadline_shorten(&r->ctx, LOOP_NS);
     enum kl_rc rc = kl__deadline_restore(&r->ctx, deadline_ns, lock_and_run(r));
+    if (kl__needs_pool(rc) && attempt.moves.n > 0) {
+        kl__locks_release_after(&r->open->locker, n_locks); /* others may get the IDs that are given back */
+    }
 
     kl__workspace_set_loop(r->open->ws, NULL);
     kl_arena_deinit(&worker.scratch);

@@ -14,11 +14,14 @@ const setTrigger = (body: string) =>
     UPDATE rooms SET n = n + 1 WHERE id = NEW.room; ${body} RETURN NULL; END $$`);
 const SEND = 'INSERT INTO messages (room) VALUES (1) RETURNING id';
 
-/** Returns the share of the server's CPU time during `work` that the threads with this name have used. */
-async function shareOf(thread: string, work: () => Promise<unknown>): Promise<number> {
-  const [own, all] = [server.threadCpuNs(thread), server.threadCpuNs()];
-  await work();
-  return (server.threadCpuNs(thread) - own) / (server.threadCpuNs() - all);
+const foregroundNs = () => server.threadCpuNs('loop') + server.threadCpuNs('writer');
+
+/** Fails if event loops and writers were busy for most of a statement's time. */
+async function runsInPool(sql: string): Promise<void> {
+  const [ns, start] = [foregroundNs(), performance.now()];
+  await db.rows(sql);
+  const share = (foregroundNs() - ns) / 1e6 / (performance.now() - start);
+  assert.ok(share < 0.5, `event loops and writers have used ${share} of the time of ${sql}`);
 }
 
 before(async () => {
@@ -44,15 +47,15 @@ for (const [name, wrap] of [
 ] as const) {
   test(`concurrent short triggers on one row do not need the query pool, ${name}`, async () => {
     const wires = await Promise.all(Array.from({ length: 8 }, connect));
-    const share = await shareOf('query', () =>
-      Promise.all(
-        wires.map(async (wire) => {
-          for (let i = 0; i < 40; i++) await wire.rows(wrap(SEND));
-        }),
-      ),
+    const [pool, foreground] = [server.threadCpuNs('query'), foregroundNs()];
+    await Promise.all(
+      wires.map(async (wire) => {
+        for (let i = 0; i < 40; i++) await wire.rows(wrap(SEND));
+      }),
     );
+    const share = (server.threadCpuNs('query') - pool) / (foregroundNs() - foreground);
     assert.equal(await db.value('SELECT n FROM rooms'), '320');
-    assert.ok(isSanitized || share < 0.2, `the pool has used ${share} of the CPU time`);
+    assert.ok(isSanitized || share < 0.25, `the pool has used ${share} times the CPU time of the other threads`);
     wires.forEach((wire) => wire.close());
   });
 
@@ -82,8 +85,7 @@ for (const [name, wrap] of [
       "DELETE FROM many WHERE md5(repeat('x', 20000 + id)) = ''",
       'INSERT INTO rooms SELECT 2, count(*) FROM many a, many b WHERE a.id + b.id * a.id = 7',
     ]) {
-      const share = await shareOf('query', () => db.rows(wrap(sql)));
-      assert.ok(share > 0.5, `the pool has used ${share} of the CPU time for ${sql}`);
+      await runsInPool(wrap(sql));
     }
   });
 }
@@ -165,6 +167,16 @@ test('validation evaluates a costly index expression only in the query pool', as
   for (const [i, last] of ['SELECT id FROM pages WHERE id = 0; COMMIT', 'COMMIT'].entries()) {
     await db.rows('BEGIN; SELECT id FROM pages WHERE id = 0 FOR KEY SHARE');
     await other.rows(`INSERT INTO pages SELECT ${i * 100} + i FROM generate_series(1, 30) i`);
-    assert.ok((await shareOf('query', () => db.rows(last))) > 0.5, last);
+    await runsInPool(last);
   }
+});
+
+test('a statement that waits for a row does not block the ids of the transaction that holds it', async () => {
+  await db.rows(`BEGIN; ${SEND}`);
+  const second = (await connect()).rows(`BEGIN; ${SEND}; COMMIT`);
+  const waiting = "SELECT count(*) FROM system.queries WHERE state = 'waiting'";
+  await eventually(async () => assert.equal(await server.root().value(waiting), '1'));
+  await db.rows(`${SEND}; COMMIT`);
+  await second;
+  assert.equal(await db.value('SELECT n FROM rooms'), '3');
 });
