@@ -17,13 +17,14 @@ export default defineConfig({
     assetsInlineLimit: 0,
     modulePreload: { polyfill: false },
     reportCompressedSize: false,
-    // The small modules that several pages share compress much better as one file.
+    // The small modules that several pages share compress much better as one file, as do the small pages.
     rolldownOptions: {
       output: {
         codeSplitting: {
           groups: [
             { name: 'start', tags: ['$initial'] },
             { name: 'shared', test: /ui\/src\/(parts|data)\/\w+\.tsx?$/, minShareCount: 2 },
+            { name: 'small_pages', test: /ui\/src\/pages\/(audit|backups|connectors|logs|requests|settings)\.tsx$/ },
           ],
         },
       },
