@@ -98,11 +98,11 @@ async function compareCpu(): Promise<void> {
   const backend = `/proc/${await theirs.value('SELECT pg_backend_pid()')}/schedstat`;
   for (const [name, work] of Object.entries(workloads)) {
     const measure = async (db: Wire, cpuNs: () => number) => {
-      const [count, start] = [400 * seconds, cpuNs()];
+      const [count, start] = [1000 * seconds, cpuNs()];
       for (let i = 0; i < count; i++) await work(db, i);
       return (cpuNs() - start) / 1000 / count;
     };
-    const us = await measure(ours, () => server.threadCpuNs());
+    const us = await measure(ours, () => server.cpuMs() * 1e6);
     const peerUs = await measure(theirs, () => parseInt(readFileSync(backend, 'utf8'), 10));
     show(
       `CPU time: ${name}`,
