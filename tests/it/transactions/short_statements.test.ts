@@ -111,19 +111,28 @@ test('transactions that span writer threads share their syncs', async () => {
   const wires = await Promise.all(
     Array.from({ length: 24 }, async (_, i) => {
       await server.createUser(`s${i}`, 'service');
-      const wire = await Wire.connect(server, { user: `s${i}` });
-      await wire.rows(`BEGIN; INSERT INTO notes DEFAULT VALUES; INSERT INTO rooms VALUES (${i + 2})`);
-      return wire;
+      return Wire.connect(server, { user: `s${i}` });
     }),
   );
-  const before = await syncs();
-  process.kill(server.pid, 'SIGSTOP'); // so that the requests arrive together
-  wires.forEach((wire) => wire.send(query('COMMIT')));
-  process.kill(server.pid, 'SIGCONT');
-  await Promise.all(wires.map((wire) => wire.until()));
-  const used = (await syncs()) - before;
-  assert.ok(used > 0 && used <= wires.length / 2, `${used} syncs`);
-  assert.equal(await db.value('SELECT count(*) FROM rooms'), '25');
+
+  // A busy machine can interrupt the event loops between two requests, so a round may have to be repeated.
+  const used: number[] = [];
+  while (Math.min(...used) > wires.length / 3) {
+    assert.ok(used.length < 20, `syncs per round: ${used}`);
+    for (const [i, wire] of wires.entries()) {
+      await wire.rows(
+        `BEGIN; INSERT INTO notes DEFAULT VALUES; INSERT INTO rooms VALUES (${used.length * 100 + i + 2})`,
+      );
+    }
+    const before = await syncs();
+    process.kill(server.pid, 'SIGSTOP'); // so that the requests arrive together
+    wires.forEach((wire) => wire.send(query('COMMIT')));
+    process.kill(server.pid, 'SIGCONT');
+    await Promise.all(wires.map((wire) => wire.until()));
+    used.push((await syncs()) - before);
+  }
+  assert.ok(Math.min(...used) > 0);
+  assert.equal(await db.value('SELECT count(*) FROM rooms'), `${1 + used.length * wires.length}`);
 });
 
 test('an abandoned attempt leaves no settings behind', async () => {
