@@ -48,17 +48,19 @@ static void put_words(struct kl_slice text, struct kl_buf *out) {
         "DROP FOREIGN DATA WRAPPER", "DROP FOREIGN TABLE", "DROP MATERIALIZED VIEW", "DROP OPERATOR CLASS",
         "DROP OPERATOR FAMILY", "DROP TEXT SEARCH CONFIGURATION", "DROP TEXT SEARCH DICTIONARY",
         "DROP TEXT SEARCH PARSER", "DROP TEXT SEARCH TEMPLATE"};
+    struct kl_lexer scan;
+    struct kl_tok t, next;
+    kl_sql__scan_init(&scan, text);
+    kl_sql__scan(&scan, &t);
+
     for (size_t i = 0; i < KL_LEN(long_tags); i++) {
-        if (starts_with_words(text, long_tags[i])) {
+        const struct kl_slice verb = {.ptr = long_tags[i], .len = strcspn(long_tags[i], " ")};
+        if (kl_slice_ieq(t.text, verb) && starts_with_words(text, long_tags[i])) {
             kl_buf_puts(out, long_tags[i]);
             return;
         }
     }
 
-    struct kl_lexer scan;
-    struct kl_tok t, next;
-    kl_sql__scan_init(&scan, text);
-    kl_sql__scan(&scan, &t);
     put_word(t.text, out);
     if (!is_one_of(t.text, verbs, KL_LEN(verbs))) {
         return;
