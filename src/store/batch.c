@@ -433,7 +433,10 @@ bool kl_batch_has(struct kl_batch *b, enum kl_cf cf, struct kl_slice key) { retu
 
 bool kl_batch__has_prefix(const struct kl_batch *b, enum kl_cf cf, struct kl_slice prefix) {
     KL_ASSERT(cf == KL_CF_ROW || cf == KL_CF_SEG); /* their keys are a partition and a _seq */
-    for (size_t i = b->tables[cf] & table_bit(prefix) ? b->n_ops : 0; i-- > 0;) {
+    if ((b->tables[cf] & table_bit(prefix)) == 0) {
+        return false;
+    }
+    for (size_t i = b->n_ops; i-- > 0;) {
         if (b->ops[i].cf == cf && kl_slice_starts_with(kl_batch__key(b, &b->ops[i]), prefix)) {
             return true;
         }
