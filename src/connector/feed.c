@@ -49,7 +49,7 @@ struct kl_connector__lane {
     struct kl_fair_heap waiting; /* messages that have no delivery yet */
     struct queue ready;
     size_t n_deliveries, n_sending;
-    size_t weight;     /* of the deliveries that are being sent */
+    size_t weight;     /* total weight of the deliveries that are being sent, in bytes */
     bool is_scheduled; /* the lane is in the feed's `turns` */
     TAILQ_ENTRY(kl_connector__lane) link;
 };

@@ -40,7 +40,7 @@ struct webhook {
     uint64_t failing[OUTAGE_ORIGINS]; /* distinct origins whose first attempts have failed in a row */
     size_t n_failing;
     int64_t n_requests;
-    size_t weight;             /* of the requests in progress */
+    size_t weight;             /* total weight of the requests in progress, in bytes */
     struct request requests[]; /* settings.concurrency slots */
 };
 

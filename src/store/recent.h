@@ -1,4 +1,4 @@
-/* What recent commits have changed, answered from memory.
+/* An in-memory record of the keys and partitions that recent commits have changed.
  *
  * Commits are numbered in the order in which they start. The functions that report a change may return true although
  * nothing has changed, but never the reverse. A commit that is still in progress counts as a change. All functions can

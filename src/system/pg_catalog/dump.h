@@ -8,7 +8,7 @@ struct kl__dump {
     struct kl__pg_rows *rows;
     const struct kl_cat *cat;
     struct kl_buf *text;      /* the definition of the next row */
-    const char *phase, *kind; /* of the current entry of objects.def */
+    const char *phase, *kind; /* copied from the current entry of objects.def */
     struct kl_err *err;
     int64_t n_rows;
 };
