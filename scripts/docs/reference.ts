@@ -38,9 +38,12 @@ export function parseDefinitions(text: string): Entry[] {
       continue;
     }
     const args = [''];
-    for (i += 2; tokens[i]!.text !== ')'; i++) {
+    let depth = 0;
+    for (i += 2; depth > 0 || tokens[i]!.text !== ')'; i++) {
       const { kind, text } = tokens[i]!;
-      if (text === ',') args.push('');
+      if (text === '(') depth++;
+      if (text === ')') depth--;
+      if (text === ',' && depth === 0) args.push('');
       else if (kind !== 'string') args[args.length - 1] += text;
       else
         args[args.length - 1] += text

@@ -4,6 +4,7 @@
 #include "sql/func/jsonb_key.h"
 #include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_group.h"
+#include "sql/func/signature.h"
 #include "types/array.h"
 
 #define GROUPING_ARGS_MAX 31
@@ -26,31 +27,69 @@ enum kl_rc kl_sql__note_reference(struct kl_binder *b, const struct kl_expr *e, 
     return KL_OK;
 }
 
-bool kl_sql__aggregate_kind(const PgQuery__FuncCall *f, enum kl_agg_kind *ret) {
-    static const struct {
-        const char *name;
-        enum kl_agg_kind kind;
-    } known[] = {{"count", KL_AGG_COUNT}, {"sum", KL_AGG_SUM}, {"min", KL_AGG_MIN}, {"max", KL_AGG_MAX},
-        {"avg", KL_AGG_AVG}, {"bool_and", KL_AGG_BOOL_AND}, {"every", KL_AGG_BOOL_AND}, {"bool_or", KL_AGG_BOOL_OR},
-        {"percentile_cont", KL_AGG_PERCENTILE_CONT}, {"percentile_disc", KL_AGG_PERCENTILE_DISC},
-        {"string_agg", KL_AGG_STRING}, {"array_agg", KL_AGG_ARRAY}, {"json_agg", KL_AGG_JSON},
-        {"jsonb_agg", KL_AGG_JSON}, {"json_object_agg", KL_AGG_JSON_OBJECT}, {"jsonb_object_agg", KL_AGG_JSON_OBJECT},
-        {"variance", KL_AGG_VAR_SAMP}, {"stddev", KL_AGG_STDDEV_SAMP}, {"bit_and", KL_AGG_BIT_AND},
-        {"bit_or", KL_AGG_BIT_OR}, {"bit_xor", KL_AGG_BIT_XOR}, {"any_value", KL_AGG_ANY_VALUE}, {"mode", KL_AGG_MODE},
-        {"var_pop", KL_AGG_VAR_POP}, {"var_samp", KL_AGG_VAR_SAMP}, {"stddev_pop", KL_AGG_STDDEV_POP},
-        {"stddev_samp", KL_AGG_STDDEV_SAMP}, {"covar_pop", KL_AGG_COVAR_POP}, {"covar_samp", KL_AGG_COVAR_SAMP},
-        {"corr", KL_AGG_CORR}, {"regr_count", KL_AGG_REGR_COUNT}, {"regr_avgx", KL_AGG_REGR_AVGX},
-        {"regr_avgy", KL_AGG_REGR_AVGY}, {"regr_sxx", KL_AGG_REGR_SXX}, {"regr_syy", KL_AGG_REGR_SYY},
-        {"regr_sxy", KL_AGG_REGR_SXY}, {"regr_slope", KL_AGG_REGR_SLOPE}, {"regr_intercept", KL_AGG_REGR_INTERCEPT},
-        {"regr_r2", KL_AGG_REGR_R2}};
+static const struct aggregate {
+    const char *name;
+    enum kl_agg_kind kind;
+    enum kl_sig result; /* KL_SIG_END if the kind determines the result type */
+} aggregates[] = {
+    {"count", .kind = KL_AGG_COUNT},
+    {"sum", .kind = KL_AGG_SUM},
+    {"min", .kind = KL_AGG_MIN},
+    {"max", .kind = KL_AGG_MAX},
+    {"avg", .kind = KL_AGG_AVG},
+    {"bool_and", .kind = KL_AGG_BOOL_AND},
+    {"every", .kind = KL_AGG_BOOL_AND},
+    {"bool_or", .kind = KL_AGG_BOOL_OR},
+    {"percentile_cont", .kind = KL_AGG_PERCENTILE_CONT},
+    {"percentile_disc", .kind = KL_AGG_PERCENTILE_DISC},
+    {"string_agg", .kind = KL_AGG_STRING},
+    {"array_agg", .kind = KL_AGG_ARRAY},
+    {"json_agg", .kind = KL_AGG_JSON, .result = KL_SIG_JSON},
+    {"jsonb_agg", .kind = KL_AGG_JSON, .result = KL_SIG_JSONB},
+    {"json_object_agg", .kind = KL_AGG_JSON_OBJECT, .result = KL_SIG_JSON},
+    {"jsonb_object_agg", .kind = KL_AGG_JSON_OBJECT, .result = KL_SIG_JSONB},
+    {"variance", .kind = KL_AGG_VAR_SAMP},
+    {"stddev", .kind = KL_AGG_STDDEV_SAMP},
+    {"bit_and", .kind = KL_AGG_BIT_AND},
+    {"bit_or", .kind = KL_AGG_BIT_OR},
+    {"bit_xor", .kind = KL_AGG_BIT_XOR},
+    {"any_value", .kind = KL_AGG_ANY_VALUE},
+    {"mode", .kind = KL_AGG_MODE},
+    {"var_pop", .kind = KL_AGG_VAR_POP},
+    {"var_samp", .kind = KL_AGG_VAR_SAMP},
+    {"stddev_pop", .kind = KL_AGG_STDDEV_POP},
+    {"stddev_samp", .kind = KL_AGG_STDDEV_SAMP},
+    {"covar_pop", .kind = KL_AGG_COVAR_POP},
+    {"covar_samp", .kind = KL_AGG_COVAR_SAMP},
+    {"corr", .kind = KL_AGG_CORR},
+    {"regr_count", .kind = KL_AGG_REGR_COUNT},
+    {"regr_avgx", .kind = KL_AGG_REGR_AVGX},
+    {"regr_avgy", .kind = KL_AGG_REGR_AVGY},
+    {"regr_sxx", .kind = KL_AGG_REGR_SXX},
+    {"regr_syy", .kind = KL_AGG_REGR_SYY},
+    {"regr_sxy", .kind = KL_AGG_REGR_SXY},
+    {"regr_slope", .kind = KL_AGG_REGR_SLOPE},
+    {"regr_intercept", .kind = KL_AGG_REGR_INTERCEPT},
+    {"regr_r2", .kind = KL_AGG_REGR_R2},
+};
+
+static const struct aggregate *find_aggregate(const PgQuery__FuncCall *f) {
     struct kl_slice name = kl_sql__func_name(f);
-    for (size_t i = 0; i < KL_LEN(known); i++) {
-        if (kl_slice_eq_str(name, known[i].name)) {
-            *ret = f->agg_star ? KL_AGG_COUNT_STAR : known[i].kind;
-            return !f->agg_star || known[i].kind == KL_AGG_COUNT;
+    for (size_t i = 0; i < KL_LEN(aggregates); i++) {
+        if (kl_slice_eq_str(name, aggregates[i].name)) {
+            return &aggregates[i];
         }
     }
-    return false;
+    return NULL;
+}
+
+bool kl_sql__aggregate_kind(const PgQuery__FuncCall *f, enum kl_agg_kind *ret) {
+    const struct aggregate *found = find_aggregate(f);
+    if (found == NULL) {
+        return false;
+    }
+    *ret = f->agg_star ? KL_AGG_COUNT_STAR : found->kind;
+    return !f->agg_star || found->kind == KL_AGG_COUNT;
 }
 
 static const struct kl_window_function window_functions[] = {
@@ -244,7 +283,10 @@ static enum kl_rc bind_type(struct kl_binder *b, const PgQuery__FuncCall *f, str
     if (kl_agg_is_ordered_set(agg->kind) && agg->second != NULL && agg->second->type.id == KL_T_ARRAY) {
         agg->type = kl_array_type(agg->type);
     }
-    agg->type = agg->kind >= KL_AGG_JSON ? kl_func__json_type(kl_sql__func_name(f).ptr) : agg->type;
+    enum kl_sig result = find_aggregate(f)->result;
+    if (result != KL_SIG_END) {
+        agg->type = kl_sig_type(result);
+    }
     return rc;
 }
 

@@ -8,6 +8,7 @@
 #include "sql/bind/routine_compiler.h"
 #include "sql/bind/builtin_names.h"
 #include "sql/bind/uses.h"
+#include "sql/func/signature.h"
 
 #include <stdio.h>
 
@@ -47,20 +48,15 @@ enum kl_rc kl_sql__bind_as_json(struct kl_binder *b, const PgQuery__Node *n, str
  * clock. */
 uint16_t kl_sql__func_uses(struct kl_slice name, size_t n_args) {
     uint16_t uses = 0;
-    if (kl_slice_eq_str(name, "nextval") || kl_slice_eq_str(name, "setval") ||
-        kl_slice_eq_str(name, "sequence_state")) {
-        return KL_USES_RANDOM | KL_USES_SEQUENCE;
-    }
-    if (kl_slice_eq_str(name, "pg_notify")) {
-        return KL_USES_RANDOM | KL_USES_SEQUENCE | KL_USES_NOTIFY;
-    }
     for (size_t i = 0; i < kl_func__count; i++) {
         const struct kl_func *f = &kl_func__table[i];
-        bool fits = f->flags & KL_FUNC_SESSION || n_args == kl_func__min_args(f->args);
+        bool fits = f->flags & (KL_FUNC_SESSION | KL_FUNC_VOLATILE) || n_args == kl_sig_min_args(f->params);
         if (!fits || !kl_slice_eq_str(name, f->name)) {
             continue;
         }
         uses |= f->flags & KL_FUNC_CLAIMS ? KL_USES_CLAIMS : 0;
+        uses |= f->flags & KL_FUNC_SEQUENCE ? KL_USES_SEQUENCE : 0;
+        uses |= f->flags & KL_FUNC_NOTIFY ? KL_USES_SEQUENCE | KL_USES_NOTIFY : 0;
         if (f->flags & KL_FUNC_VOLATILE) {
             uses |= KL_USES_RANDOM;
         } else if (f->flags & KL_FUNC_STABLE) {
@@ -70,12 +66,12 @@ uint16_t kl_sql__func_uses(struct kl_slice name, size_t n_args) {
     return uses;
 }
 
-/* Returns true for nextval, setval or currval with a 'name'::regclass argument. The native functions take the name
+/* Returns true for a sequence function with a 'name'::regclass argument. The native functions take the name
  * without the cast. */
 static bool names_sequence(const PgQuery__FuncCall *f) {
     struct kl_slice name = kl_sql__func_name(f);
     if (f->n_args == 0 || f->args[0]->node_case != PG_QUERY__NODE__NODE_TYPE_CAST ||
-        !(kl_slice_eq_str(name, "nextval") || kl_slice_eq_str(name, "setval") || kl_slice_eq_str(name, "currval"))) {
+        !(kl_func__flags(name) & KL_FUNC_NAMES_SEQUENCE)) {
         return false;
     }
     const PgQuery__TypeName *type = f->args[0]->type_cast->type_name;
@@ -134,18 +130,6 @@ enum kl_rc kl_sql__named_args(const PgQuery__FuncCall *f, struct kl_arena *arena
     *ret = args;
     *ret_n = KL_LEN(names);
     return ok ? KL_OK : kl_fail_at(err, KL_E_UNSUPPORTED, position, "a named argument is not supported");
-}
-
-/* Returns true if the named function converts its argument i to JSON. */
-static bool takes_json(struct kl_slice name, size_t i) {
-    static const char *const names[] = {
-        "to_json", "to_jsonb", "json_build_array", "jsonb_build_array", "json_build_object", "jsonb_build_object"};
-    for (size_t k = 0; k < KL_LEN(names); k++) {
-        if (kl_slice_eq_str(name, names[k])) {
-            return i % 2 == 1 || strstr(names[k], "object") == NULL;
-        }
-    }
-    return false;
 }
 
 /* Binds json_object_keys(json, path..) outside FROM, which returns an array to HTTP clients. */
@@ -282,8 +266,9 @@ enum kl_rc kl_sql__bind_call(
     if (!args) {
         return kl_sql__no_memory(err);
     }
+    uint32_t flags = kl_func__flags(name);
     for (size_t i = 0; i < n; i++) {
-        if (takes_json(name, i)) {
+        if (flags & KL_FUNC_JSON_VALUES || (flags & KL_FUNC_JSON_PAIRS && i % 2 == 1)) {
             KL_TRY(kl_sql__bind_as_json(b, arg_nodes[i], &args[i], err));
         } else {
             KL_TRY(kl_sql__bind_expr(b, arg_nodes[i], &args[i], err));
@@ -293,11 +278,13 @@ enum kl_rc kl_sql__bind_call(
         /* All rows of the catalog are as new as the statement. */
         return kl_sql__bind_template(b, kl_sql__bind_expr, "CASE WHEN #1 IS NOT NULL THEN 0 END", args, ret, err);
     }
-    if (n > 0 && (kl_sql__func_uses(name, n) & KL_USES_SEQUENCE || kl_slice_eq_str(name, "currval"))) {
+    if (n > 0 && flags & KL_FUNC_NAMES_SEQUENCE) {
         kl_uses__mark_sequence(args[0]);
+    }
+    if (n > 0 && flags & (KL_FUNC_NAMES_SEQUENCE | KL_FUNC_NOTIFY)) {
         KL_TRY(kl_expr_oid_as_name(&b->eb, &args[0], err));
     }
-    if (n == 2 && (kl_slice_eq_str(name, "rank") || kl_slice_eq_str(name, "highlight"))) {
+    if (n == 2 && flags & KL_FUNC_SEARCH) {
         return kl_sql__bind_search(b, name, args[0], args[1], at, ret, err);
     }
     return kl_expr_call(&b->eb, name, args, n, at, ret, err);

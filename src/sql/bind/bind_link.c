@@ -258,7 +258,7 @@ static enum kl_rc bind_link(
     if (l.kind == KL_QUERY_VALUE && l.query->n_relations + l.query->where.n == 0 && kl_query__is_plain(l.query)) {
         /* (SELECT auth.uid()) must be comparable with a UUID, like the call itself. */
         *ret = (struct kl_expr *)l.query->select.output[0];
-        if ((*ret)->kind == KL_EXPR_KIND_CALL && strcmp((*ret)->func->name, "auth.uid") == 0) {
+        if ((*ret)->kind == KL_EXPR_KIND_CALL && (*ret)->func->flags & KL_FUNC_USER_ID) {
             return KL_OK;
         }
     }

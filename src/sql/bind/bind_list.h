@@ -21,7 +21,7 @@ struct kl_list {
 /* ---- list_functions.c ---- */
 /* A set-returning function. */
 struct kl_list_function {
-    struct kl_func func; /* only its name and flags are set */
+    struct kl_func func; /* has no parameters; its result, if set, is the type of the items that `build` reads */
     size_t min_args, max_args;
     /* Replaces the arguments in *l with those of the list step, and completes l->call. */
     enum kl_rc (*build)(struct kl_select_scope *s, const struct kl_list_function *fn, struct kl_list *l);

@@ -3,6 +3,7 @@
 #include "sql/bind/bind_group.h"
 #include "sql/bind/bind_list.h"
 #include "sql/func/array.h"
+#include "sql/func/signature.h"
 
 static enum kl_rc no_function(struct kl_planner *p, const struct kl_list_function *fn) {
     return kl_fail_state(
@@ -69,7 +70,7 @@ static enum kl_rc build_series(struct kl_select_scope *s, const struct kl_list_f
 
 /* Builds a call that returns the elements of a JSON array. */
 static enum kl_rc build_elements(struct kl_select_scope *s, const struct kl_list_function *fn, struct kl_list *l) {
-    struct kl_type json = kl_func__json_type(fn->func.name);
+    struct kl_type json = kl_sig_type(fn->func.result);
     if (!kl_expr__is_unknown(l->args[0]) && !kl_type_is_text(l->args[0]->type.id)) {
         return no_function(s->planner, fn);
     }
@@ -186,19 +187,20 @@ static enum kl_rc build_absent(struct kl_select_scope *s, const struct kl_list_f
     return kl_expr_array(s->planner->eb, l->args, 0, 0, l->args, s->planner->err);
 }
 
-#define FUNCTION(called, ...)                                                                                          \
-    { {.name = called, .args = "|a*", .flags = KL_FUNC_CALLED_ON_NULL}, __VA_ARGS__ }
+#define TYPED_FUNCTION(called, type, ...)                                                                              \
+    { {.name = called, .result = KL_SIG_##type, .flags = KL_FUNC_CALLED_ON_NULL}, __VA_ARGS__ }
+#define FUNCTION(called, ...) TYPED_FUNCTION(called, END, __VA_ARGS__)
 #define JSON_FUNCTIONS(suffix, ...)                                                                                    \
-    FUNCTION("json" suffix, 1, 1, __VA_ARGS__), FUNCTION("jsonb" suffix, 1, 1, __VA_ARGS__)
+    TYPED_FUNCTION("json" suffix, JSON, 1, 1, __VA_ARGS__), TYPED_FUNCTION("jsonb" suffix, JSONB, 1, 1, __VA_ARGS__)
 
 static const struct kl_list_function functions[] = {
-    FUNCTION("unnest", 1, 1, .build = build_unnest),
+    TYPED_FUNCTION("unnest", ELEMENT, 1, 1, .build = build_unnest),
     FUNCTION("generate_series", 2, 3, .build = build_series),
     FUNCTION("generate_subscripts", 2, 3, .build = build_subscripts),
     FUNCTION("string_to_table", 2, 3, build_unnest, .source = "string_to_array"),
-    FUNCTION("regexp_matches", 2, 3, build_matches, ":regexp_matches", .as_text = true),
-    FUNCTION("regexp_split_to_table", 2, 3, build_elements, ":regexp_split", .as_text = true),
-    FUNCTION("jsonb_path_query", 2, 4, build_elements, .source = "jsonb_path_query_array"),
+    TYPED_FUNCTION("regexp_matches", JSONB, 2, 3, build_matches, ":regexp_matches", .as_text = true),
+    TYPED_FUNCTION("regexp_split_to_table", JSONB, 2, 3, build_elements, ":regexp_split", .as_text = true),
+    TYPED_FUNCTION("jsonb_path_query", JSONB, 2, 4, build_elements, .source = "jsonb_path_query_array"),
     FUNCTION("_pg_expandarray", 1, 1, build_expanded, .columns = {"x", "n"}),
     FUNCTION("pg_options_to_table", 1, 1, build_options, .columns = {"option_name", "option_value"}),
     FUNCTION("pg_partition_ancestors", 1, 1, build_absent, .columns = {"relid"}),
@@ -263,7 +265,7 @@ enum kl_rc kl_sql__build_list(struct kl_select_scope *s, const struct kl_list_fu
         KL_TRY(kl_expr_call(p->eb, kl_slice_str(fn->source), args, n, 0, ret->args, p->err));
         ret->call.n_args = 1;
     }
-    ret->enums = strcmp(fn->func.name, "unnest") == 0 ? &args[0]->enum_type : NULL;
+    ret->enums = fn->func.result == KL_SIG_ELEMENT ? &args[0]->enum_type : NULL;
     ret->element_row = ret->enums != NULL ? args[0]->row_type : NULL;
     p->uses |= KL_USES_SETS;
     return fn->build(s, fn, ret);

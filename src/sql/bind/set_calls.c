@@ -62,7 +62,7 @@ static enum kl_rc collect(struct calls *c, const struct kl_expr *e, size_t *leve
         KL_TRY(collect(c, e->args[i], &below));
     }
     if (below > 0 &&
-        (e->kind == KL_EXPR_KIND_CASE || (e->kind == KL_EXPR_KIND_CALL && strcmp(e->func->name, "coalesce") == 0))) {
+        (e->kind == KL_EXPR_KIND_CASE || (e->kind == KL_EXPR_KIND_CALL && e->func->flags & KL_FUNC_COALESCE))) {
         return kl_sql__no_set_calls("CASE or COALESCE", p->err);
     }
     *level = KL_MAX(*level, below + kl_expr__is_set_call(e));

@@ -175,7 +175,7 @@ static const struct kl_expr *skip_casts(const struct kl_expr *e) {
 static bool depends_on_session(const struct kl_expr *e) {
     bool converts = e->kind == KL_EXPR_KIND_CAST || e->kind == KL_EXPR_KIND_OP || e->kind == KL_EXPR_KIND_CALL;
     if (!converts || (e->kind == KL_EXPR_KIND_CALL &&
-                         (strcmp(e->func->name, "coalesce") == 0 || strcmp(e->func->name, "timezone") == 0))) {
+                         (e->func->flags & KL_FUNC_COALESCE || strcmp(e->func->name, "timezone") == 0))) {
         return false;
     }
     struct kl_time_settings time = e->time;
@@ -210,8 +210,8 @@ bool kl_sql__matches_indexed(const struct kl_index_matcher *m, const struct kl_e
     bool same = a->op == b->op && a->negate == b->negate && a->fold == b->fold && a->has_operand == b->has_operand &&
                 a->has_else == b->has_else && a->type.scale == b->type.scale;
     if (a->kind == KL_EXPR_KIND_CALL) {
-        same = same && a->func == b->func &&
-               (a->type.id == b->type.id || (integers && strcmp(a->func->name, "coalesce") == 0));
+        same =
+            same && a->func == b->func && (a->type.id == b->type.id || (integers && a->func->flags & KL_FUNC_COALESCE));
     } else if (a->kind == KL_EXPR_KIND_CAST) {
         same = same && a->type.id == b->type.id && a->type.precision == b->type.precision &&
                a->type.dim == b->type.dim && (a->type.id != KL_T_ARRAY || a->type.pg == b->type.pg);

@@ -12,7 +12,7 @@ static const struct entry {
     struct kl_func func;
     const char *result;
 } entries[] = {
-#define CALL(name, min, max, result, fn) {{#name, "", 't', KL_FUNC_STABLE | KL_FUNC_SESSION, NULL}, result},
+#define CALL(called, min, max, result, fn) {{.name = #called, .flags = KL_FUNC_STABLE | KL_FUNC_SESSION}, result},
 #define MACRO(...) {.result = NULL},
 #include "sql/expr/pg_functions.def"
 };

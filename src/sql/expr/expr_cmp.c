@@ -85,8 +85,7 @@ static enum kl_rc number_as_text(
  * nothing. */
 static enum kl_rc uid_as_uuid(
     struct kl_expr_builder *b, struct kl_expr **e, const struct kl_expr *other, int position, struct kl_err *err) {
-    bool is =
-        other->type.id == KL_T_UUID && (*e)->kind == KL_EXPR_KIND_CALL && strcmp((*e)->func->name, "auth.uid") == 0;
+    bool is = other->type.id == KL_T_UUID && (*e)->kind == KL_EXPR_KIND_CALL && (*e)->func->flags & KL_FUNC_USER_ID;
     return is ? kl_expr_try_cast(b, *e, KL_TYPE(UUID), position, e, err) : KL_OK;
 }
 

@@ -100,7 +100,7 @@ static void print_call(const struct kl_expr *e, const struct kl_expr_names *s, s
         return;
     }
     /* the internal enum functions have an extra last argument that encodes the enum type */
-    bool has_type = strncmp(e->func->name, "_enum_", 6) == 0;
+    bool has_type = e->func->flags & KL_FUNC_ENUM;
     kl_buf_printf(out, "%s(", e->func->name);
     print_list(e, s, 0, e->n_args - has_type, ", ", out);
     kl_buf_putc(out, ')');

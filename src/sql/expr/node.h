@@ -290,49 +290,32 @@ enum kl_func_flag {
     KL_FUNC_STABLE = 1, /* reads statement state, and is constant within a statement */
     KL_FUNC_VOLATILE = 2,
     KL_FUNC_CALLED_ON_NULL = 4,
-    KL_FUNC_NULLABLE = 8, /* may return NULL even if no argument is NULL */
-    KL_FUNC_REGEX = 16,   /* the second argument is a regular expression */
-    KL_FUNC_SESSION = 32, /* with KL_FUNC_STABLE: reads the session; other stable functions read the clock */
-    KL_FUNC_CLAIMS = 64,  /* with KL_FUNC_SESSION: reads the claims of the session's token */
+    KL_FUNC_NULLABLE = 8,            /* may return NULL even if no argument is NULL */
+    KL_FUNC_REGEX = 16,              /* the second argument is a regular expression */
+    KL_FUNC_SESSION = 32,            /* with KL_FUNC_STABLE: reads the session; other stable functions read the clock */
+    KL_FUNC_CLAIMS = 64,             /* with KL_FUNC_SESSION: reads the claims of the session's token */
+    KL_FUNC_SEQUENCE = 1 << 7,       /* reads or changes the stored state of a sequence */
+    KL_FUNC_NAMES_SEQUENCE = 1 << 8, /* the first argument is the name of a sequence */
+    KL_FUNC_NOTIFY = 1 << 9,         /* sends a notification */
+    KL_FUNC_JSON_VALUES = 1 << 10,   /* converts its arguments to JSON, so they can be rows */
+    KL_FUNC_JSON_PAIRS = 1 << 11,    /* takes alternating keys and values, and converts the values to JSON */
+    KL_FUNC_SEARCH = 1 << 12,        /* takes a document and a query, which are bound like the operands of @@ */
+    KL_FUNC_SILENT = 1 << 13,        /* returns NULL if a JSON path has the wrong kind of result */
+    KL_FUNC_ENUM = 1 << 14,          /* the last argument encodes an enum type, and is not printed */
+    KL_FUNC_USER_ID = 1 << 15,       /* returns the user's id as text, which can be compared with a UUID */
+    KL_FUNC_COALESCE = 1 << 16,      /* returns the first argument that is not NULL, and skips the others */
+    KL_FUNC_LEAST = 1 << 17,         /* distinguishes LEAST from GREATEST */
 };
 /* Implements a function. No argument is NULL unless the function has KL_FUNC_CALLED_ON_NULL. On entry, *ret is a NULL
  * of the result type. */
 typedef enum kl_rc kl_func_fn(
     const struct kl_expr *e, struct kl_eval *ev, const struct kl_val *args, struct kl_val *ret, struct kl_err *err);
-/* Describes one signature of an SQL function. Types are written as the letters that src/types/ defines in .letter, for
- * example t for text, i for bigint and b for boolean. V is a tsvector and Q is a tsquery.
- *
- * `args` has one letter per parameter. Parameters after a | are optional, and a final * repeats the last one. These
- * letters accept several types:
- *
- *     i     any integer, passed as BIGINT        I  SMALLINT or INT, passed as INT
- *     d     any number, for a double             n  any number, unchanged
- *     D     decimal                              N  integer or decimal
- *     t, j  any text-like type                   s  date or point in time
- *     y     bytes or an untyped string           k  JSON key (text or integer)
- *     c     time of day                          v  vector
- *     q     tsquery or an untyped string         a  any type
- *     J     JSON, but no other string
- *     [     array                                .  element; all [ and . are cast to a common element type
- *
- * `ret` is a type letter or one of these:
- *
- *     -  void
- *     [  the type of the array parameters
- *     .  their element type
- *     {  text[]
- *     #  integer[]
- *     x  decimal with scale 6
- *     0  decimal with scale 0
- *     e  decimal like the first argument
- *     1  the type of the first argument
- *     p  point in time like the second argument (a date becomes a datetime)
- *     w  datetime if the second argument is a timestamp, and vice versa */
+/* Describes one signature of an SQL function. Its types are values of enum kl_sig (func/signature.h). */
 struct kl_func {
     const char *name;
-    const char *args;
-    char ret;
-    uint8_t flags;
+    const uint8_t *params; /* ends with KL_SIG_END; NULL unless the function is listed in func.def */
+    uint8_t result;
+    uint32_t flags;
     kl_func_fn *fn;
 };
 

@@ -1,6 +1,7 @@
 /* Array constructors, ANY and ALL, and the typing of array operands. See array.h. */
 #include "sql/func/array.h"
 #include "sql/func/func.h"
+#include "sql/func/signature.h"
 
 /* ---- operands ---- */
 
@@ -30,14 +31,14 @@ enum kl_rc kl_expr_as_array(
     return kl_expr__coerce(b, *e, kl_array_type(like), position, e, err);
 }
 
-enum kl_rc kl_expr_unify_arrays(struct kl_expr_builder *b, const char *signature, struct kl_expr **args, size_t n,
+enum kl_rc kl_expr_unify_arrays(struct kl_expr_builder *b, const uint8_t *params, struct kl_expr **args, size_t n,
     int position, struct kl_err *err) {
     struct kl_type common = KL_TYPE(NULL);
     for (size_t i = 0; i < n; i++) {
-        char letter = kl_func__letter(signature, i);
-        if (letter == '[' && !is_untyped_array(args[i])) {
+        enum kl_sig param = kl_sig_param(params, i);
+        if (param == KL_SIG_ANY_ARRAY && !is_untyped_array(args[i])) {
             KL_TRY(kl_expr_as_array(b, &args[i], common, position, err));
-        } else if (letter != '.' || kl_expr__is_unknown(args[i])) {
+        } else if (param != KL_SIG_ELEMENT || kl_expr__is_unknown(args[i])) {
             continue;
         }
         KL_TRY(kl_type_check_comparable(args[i]->type, err));
@@ -50,12 +51,12 @@ enum kl_rc kl_expr_unify_arrays(struct kl_expr_builder *b, const char *signature
     }
     common = kl_array_type(common);
     for (size_t i = 0; i < n; i++) {
-        char letter = kl_func__letter(signature, i);
-        if (letter == '[' || letter == '.') {
-            struct kl_type to = letter == '[' ? common : kl_array_element(common);
+        enum kl_sig param = kl_sig_param(params, i);
+        if (param == KL_SIG_ANY_ARRAY || param == KL_SIG_ELEMENT) {
+            struct kl_type to = param == KL_SIG_ANY_ARRAY ? common : kl_array_element(common);
             KL_TRY(kl_expr__coerce(b, args[i], to, position, &args[i], err));
         }
-        if (letter == '.' && common.pg == (KL_PG_JSONB | KL_PG_ARRAY)) {
+        if (param == KL_SIG_ELEMENT && common.pg == (KL_PG_JSONB | KL_PG_ARRAY)) {
             KL_TRY(kl_expr_call(b, KL_S("_jsonb"), &args[i], 1, position, &args[i], err));
         }
     }
@@ -100,7 +101,8 @@ enum kl_rc kl_expr_array(struct kl_expr_builder *b, struct kl_expr **items, size
                 kl_type_ops(type.id)->name, kl_type_ops(items[i]->type.id)->name);
         }
     }
-    KL_TRY(kl_expr_unify_arrays(b, is_nested ? "[*" : ".*", items, n, position, err));
+    const uint8_t params[] = {is_nested ? KL_SIG_ANY_ARRAY : KL_SIG_ELEMENT, KL_SIG_REPEATED, KL_SIG_END};
+    KL_TRY(kl_expr_unify_arrays(b, params, items, n, position, err));
     for (size_t i = 0; kl_type_scalar(type).id == KL_T_DECIMAL && i < n; i++) {
         kl_type_common(type, items[i]->type, &type); /* an untyped item has become a decimal of any scale */
     }

@@ -15,7 +15,7 @@ enum kl_rc kl_expr_as_array(
     struct kl_expr_builder *b, struct kl_expr **e, struct kl_type like, int position, struct kl_err *err);
 /* Casts, in place, the array and element arguments of a function signature (struct kl_func) to a common element
  * type. Returns KL_E_TYPE if there is none. */
-enum kl_rc kl_expr_unify_arrays(struct kl_expr_builder *b, const char *signature, struct kl_expr **args, size_t n,
+enum kl_rc kl_expr_unify_arrays(struct kl_expr_builder *b, const uint8_t *params, struct kl_expr **args, size_t n,
     int position, struct kl_err *err);
 /* Replaces *e with its text form, such as "1 2", if it is an int2vector or oidvector. */
 enum kl_rc kl_expr_catalog_vector_text(struct kl_expr_builder *b, struct kl_expr **e, struct kl_err *err);

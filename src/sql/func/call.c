@@ -6,13 +6,24 @@
 #include "sql/func/family.h"
 #include "sql/expr/catalog.h"
 #include "sql/func/array.h"
+#include "sql/func/signature.h"
 #include "types/zone.h"
 #include "sql/expr/charged.h"
 
 #include <stdio.h>
 
+/* ARGS adds the prefix of enum kl_sig to at most nine items. A longer list does not compile. */
+#define ARGS(...) PREFIXED(__VA_ARGS__, END, END, END, END, END, END, END, END, END, END)
+#define NO_ARGS ARGS(END)
+#define PREFIXED(a, b, c, d, e, f, g, h, i, last, ...)                                                                 \
+    (const uint8_t[]) {                                                                                                \
+        KL_SIG_##a, KL_SIG_##b, KL_SIG_##c, KL_SIG_##d, KL_SIG_##e, KL_SIG_##f, KL_SIG_##g, KL_SIG_##h, KL_SIG_##i,    \
+            ARGS_##last                                                                                                \
+    }
+#define ARGS_END KL_SIG_END
+
 const struct kl_func kl_func__table[] = {
-#define F(name, args, ret, flags, fn) {name, args, ret, flags, fn},
+#define F(name, params, result, flags, fn) {name, params, KL_SIG_##result, flags, fn},
 #include "sql/func/func.def"
 #undef F
 };
@@ -62,54 +73,6 @@ static enum kl_rc eval_call_many(const struct kl_expr *e, struct kl_eval *ev, st
 
 /* ---- argument matching ---- */
 
-char kl_func__letter(const char *args, size_t i) {
-    char last = '\0';
-    for (; *args; args++) {
-        if (*args == '|') {
-            continue;
-        }
-        if (*args == '*') {
-            return last;
-        }
-        last = *args;
-        if (i-- == 0) {
-            return last;
-        }
-    }
-    return '\0';
-}
-
-size_t kl_func__min_args(const char *args) {
-    const char *bar = strchr(args, '|');
-    return bar ? (size_t)(bar - args) : strlen(args);
-}
-
-struct kl_type kl_func__type(char letter) {
-    switch (letter) {
-    case '-':
-        return kl_pg_type(KL_PG_VOID);
-    case '{':
-        return kl_array_type(KL_TYPE(TEXT));
-    case '#':
-        return kl_array_type(KL_TYPE(INT));
-    case 'J':
-        return KL_TYPE(JSON);
-    case 'Q':
-        return (struct kl_type){.id = KL_T_TEXT, .precision = KL_FORM_TSQUERY};
-    case 'x':
-        return (struct kl_type){.id = KL_T_DECIMAL, .precision = 38, .scale = 6};
-    case 'c':
-        return KL_TYPE(TIME);
-    default:
-        break;
-    }
-    uint8_t id = letter ? KL_T_LIMIT - 1 : KL_T_NULL;
-    while (id > KL_T_NULL && kl_type_ops(id)->letter[0] != letter) {
-        id--;
-    }
-    return (struct kl_type){.id = id};
-}
-
 const char *kl_func__cast_function(struct kl_type to) {
     switch (to.pg) {
     case KL_PG_TSQUERY:
@@ -123,151 +86,20 @@ const char *kl_func__cast_function(struct kl_type to) {
     }
 }
 
-bool kl_func__fits(char letter, struct kl_type t, struct kl_type *ret_to) {
-    bool untyped = t.id == KL_T_NULL;
-    struct kl_type own = kl_func__type(letter);
-    *ret_to = KL_TYPE(NULL);
-    switch (letter) {
-    case 't':
-        *ret_to = KL_TYPE(TEXT);
-        return untyped || kl_type_is_text(t.id);
-    case 'j':
-        *ret_to = untyped ? KL_TYPE(TEXT) : *ret_to;
-        return untyped || kl_type_is_text(t.id);
-    case 'i':
-        *ret_to = KL_TYPE(BIGINT);
-        return untyped || kl_type_is_integer(t.id);
-    case 'I':
-        *ret_to = KL_TYPE(INT);
-        return t.id == KL_T_INT || t.id == KL_T_SMALLINT;
-    case 'S':
-        *ret_to = KL_TYPE(SMALLINT);
-        return t.id == KL_T_SMALLINT;
-    case 'd':
-    case 'n':
-        *ret_to = untyped ? KL_TYPE(DOUBLE) : *ret_to;
-        return untyped || kl_type_is_number(t.id);
-    case '.':
-        return t.id != KL_T_ARRAY;
-    case 'D':
-        return t.id == KL_T_DECIMAL;
-    case 'N':
-        return t.id == KL_T_DECIMAL || kl_type_is_integer(t.id);
-    case 'a':
-        *ret_to = untyped ? KL_TYPE(TEXT) : *ret_to;
-        return true;
-    case 'B':
-    case 'J':
-    case 'V':
-    case 'f':
-        return t.id == own.id;
-    case 'y':
-        *ret_to = untyped ? KL_TYPE(BYTES) : *ret_to;
-        return untyped || t.id == KL_T_BYTES;
-    case 'k':
-        *ret_to = kl_type_is_integer(t.id) ? KL_TYPE(BIGINT) : KL_TYPE(TEXT);
-        return untyped || kl_type_is_integer(t.id) || kl_type_is_text(t.id);
-    case 's':
-        *ret_to = untyped ? KL_TYPE(TIMESTAMP) : *ret_to;
-        return untyped || kl_type_is_point(t.id);
-    case 'c':
-        return t.id == KL_T_TIME;
-    case 'q':
-        *ret_to = untyped ? KL_TYPE(TEXT) : *ret_to;
-        return untyped || (t.id == KL_T_TEXT && t.precision == KL_FORM_TSQUERY);
-    case 'Q':
-        return t.id == KL_T_TEXT && t.precision == KL_FORM_TSQUERY;
-    case 'v':
-        *ret_to = untyped ? KL_TYPE(TEXT) : *ret_to;
-        *ret_to = t.id == KL_T_ARRAY ? KL_TYPE(VECTOR) : *ret_to;
-        return untyped || t.id == KL_T_ARRAY || kl_type_is_vector(t.id) || kl_type_is_text(t.id);
-    default:
-        *ret_to = untyped ? own : *ret_to;
-        return own.id != KL_T_NULL && (untyped || t.id == own.id);
-    }
-}
-
-/* Returns the type that a client should send for argument i if the function parses it from text: a JSON type or an
- * array. Returns KL_T_NULL for any other argument. */
-static struct kl_type expected_param_type(const struct kl_func *f, size_t i) {
-    static const char *const with_keys[] = {
-        "#>", "#>>", "#-", "?|", "?&", ":json_delete_keys", "jsonb_set", "jsonb_exists_any", "jsonb_exists_all"};
-    for (size_t k = 0; i == 1 && k < KL_LEN(with_keys); k++) {
-        if (strcmp(f->name, with_keys[k]) == 0) {
-            return kl_pg_array_of(KL_TYPE(TEXT));
-        }
-    }
-    if (i == 0 && f->args[0] == 't' && kl_slice_starts_with(kl_slice_str(f->name), KL_S("ts_rank"))) {
-        return kl_pg_array_of(KL_TYPE(FLOAT));
-    }
-    return kl_func__letter(f->args, i) == 'j' ? kl_func__json_type(f->name) : KL_TYPE(NULL);
-}
-
 static bool matches(const struct kl_func *f, struct kl_expr *const *args, size_t n) {
     struct kl_type ignored;
-    if (n < kl_func__min_args(f->args)) {
+    if (n < kl_sig_min_args(f->params)) {
         return false;
     }
     for (size_t i = 0; i < n; i++) {
-        char letter = kl_func__letter(f->args, i);
-        bool fits = letter == '[' ? kl_expr_may_be_array(args[i]) : kl_func__fits(letter, args[i]->type, &ignored);
-        if (!fits && !(args[i]->type.id == KL_T_ARRAY && kl_pg_is_array(expected_param_type(f, i)))) {
+        enum kl_sig param = kl_sig_param(f->params, i);
+        bool fits =
+            param == KL_SIG_ANY_ARRAY ? kl_expr_may_be_array(args[i]) : kl_sig_accepts(param, args[i]->type, &ignored);
+        if (!fits) {
             return false;
         }
     }
     return true;
-}
-
-/* Returns the precision of the first argument after rounding to an integer, including one digit for a carry. The
- * precision is kept minimal, because excess integer digits reduce the scale of later operations on the result. */
-static uint8_t integer_digits(struct kl_expr *const *args) {
-    struct kl_type t = args[0]->type;
-    return t.id == KL_T_DECIMAL && t.precision > 0 ? (uint8_t)KL_MIN(38, t.precision - t.scale + 1) : 38;
-}
-
-struct kl_type kl_func__json_type(const char *name) {
-    bool plain = name[0] != ':' && strstr(name, "json") != NULL && strstr(name, "jsonb") == NULL;
-    return plain ? kl_pg_type(KL_PG_JSON) : KL_TYPE(JSON);
-}
-
-/* Returns the array type that holds all array and element arguments of a call, whose decimals may differ in scale. */
-static struct kl_type common_array(const struct kl_func *f, struct kl_expr *const *args) {
-    struct kl_type t = kl_array_type(kl_array_element(kl_array_type(args[0]->type)));
-    for (size_t i = 1; f->args[i] == '[' || f->args[i] == '.'; i++) {
-        kl_type_common(kl_array_type(args[i]->type), t, &t);
-    }
-    return t;
-}
-
-/* Returns the result type of a call. For some signatures (see struct kl_func), it depends on the argument types. */
-static struct kl_type result_type(const struct kl_func *f, struct kl_expr *const *args) {
-    switch (f->ret) {
-    case '0':
-        return (struct kl_type){.id = KL_T_DECIMAL, .precision = integer_digits(args)};
-    case 'e':
-        if (args[0]->type.id == KL_T_DECIMAL && args[0]->type.precision == 0) {
-            return args[0]->type;
-        }
-        return (struct kl_type){.id = KL_T_DECIMAL,
-            .precision = (uint8_t)(args[0]->type.id == KL_T_DECIMAL ? KL_MIN(38, args[0]->type.precision + 1) : 38),
-            .scale = args[0]->type.scale};
-    case 'w':
-        return args[1]->type.id == KL_T_DATETIME ? KL_TYPE(TIMESTAMP) : KL_TYPE(DATETIME);
-    case 'p':
-        return args[1]->type.id == KL_T_DATE ? KL_TYPE(DATETIME) : args[1]->type;
-    case '[':
-        return common_array(f, args);
-    case '.':
-        return kl_array_element(args[0]->type);
-    case '1':
-        return args[0]->type;
-    /* The result has type json, not jsonb, if the JSON operand does. Otherwise the function name decides between the
-     * two. */
-    case 'j':
-        return kl_func__json_type(f->args[0] == 'j' && args[0]->type.pg == KL_PG_JSON ? "json" : f->name);
-    default:
-        return kl_func__type(f->ret);
-    }
 }
 
 /* Returns true if a call may read the time zone database. It is not immutable then, because the database can differ
@@ -283,11 +115,11 @@ static bool reads_zone_database(const struct kl_func *f, struct kl_expr *const *
 
 /* Returns true if argument i must be converted to TIMESTAMPTZ, which PostgreSQL prefers to TIMESTAMP. */
 static bool takes_instant(const struct kl_func *f, struct kl_expr *const *args, size_t n, size_t i) {
-    bool has_zone = f->ret == 'w' || f->fn == kl_func__date_trunc_in_zone;
+    bool has_zone = f->result == KL_SIG_OTHER_TIMESTAMP || f->fn == kl_func__date_trunc_in_zone;
     for (size_t k = 0; k < n; k++) {
         has_zone |= args[k]->type.id == KL_T_DATETIME;
     }
-    return has_zone && kl_func__letter(f->args, i) == 's' &&
+    return has_zone && kl_sig_param(f->params, i) == KL_SIG_ANY_TIMESTAMP &&
            (kl_expr__is_unknown(args[i]) || args[i]->type.id == KL_T_DATE);
 }
 
@@ -299,34 +131,38 @@ static enum kl_rc call_node(struct kl_expr_builder *b, const struct kl_func *f, 
     if (!args) {
         return kl_sql__no_memory(err);
     }
+
+    bool has_arrays = false;
+    bool formats = f->result == KL_SIG_TEXT || f->result == KL_SIG_JSON || f->result == KL_SIG_JSONB;
     for (size_t i = 0; i < n; i++) {
+        enum kl_sig param = kl_sig_param(f->params, i);
         struct kl_type to;
-        kl_func__fits(kl_func__letter(f->args, i), inputs[i]->type, &to);
+        kl_sig_accepts(param, inputs[i]->type, &to);
         if (takes_instant(f, inputs, n, i)) {
             to = KL_TYPE(DATETIME);
         }
         args[i] = inputs[i];
-        kl_expr_expect(b, inputs[i], expected_param_type(f, i));
+        kl_expr_expect(b, inputs[i], kl_sig_client_type(param));
         if (to.id != KL_T_NULL) {
             KL_TRY(kl_expr__coerce(b, inputs[i], to, position, &args[i], err));
         }
-        char letter = kl_func__letter(f->args, i);
-        if (letter == 'a' && f->ret == 't') {
+        has_arrays |= param == KL_SIG_ANY_ARRAY;
+        if (param == KL_SIG_ANY && f->result == KL_SIG_TEXT) {
             KL_TRY(kl_expr_catalog_vector_text(b, &args[i], err));
         }
-        if (letter == 'a' || (letter == '[' && (f->ret == 't' || f->ret == 'j'))) { /* the value is formatted */
+        if (param == KL_SIG_ANY || (param == KL_SIG_ANY_ARRAY && formats)) {
             KL_TRY(kl_expr_oid_as_name(b, &args[i], err));
         }
     }
-    if (strchr(f->args, '[') != NULL) {
-        KL_TRY(kl_expr_unify_arrays(b, f->args, args, n, position, err));
+    if (has_arrays) {
+        KL_TRY(kl_expr_unify_arrays(b, f->params, args, n, position, err));
     }
     if (f->flags & KL_FUNC_REGEX) {
         KL_TRY(kl_expr__check_regex(b, args[1], 0, err));
     }
-    KL_TRY(kl_expr__node(b, KL_EXPR_KIND_CALL, result_type(f, args), args, n, &e, err));
+    KL_TRY(kl_expr__node(b, KL_EXPR_KIND_CALL, kl_sig_result(f, args), args, n, &e, err));
     e->func = f;
-    e->enum_type = f->ret == '[' || f->ret == '.' ? kl_expr__first_enum(inputs, n) : NULL;
+    e->enum_type = f->result == KL_SIG_ANY_ARRAY || f->result == KL_SIG_ELEMENT ? kl_expr__first_enum(inputs, n) : NULL;
     e->eval = n <= LOCAL_ARGS ? eval_call : eval_call_many;
     e->flags |= (f->flags & KL_FUNC_VOLATILE ? KL_EXPR_VOLATILE : 0) |
                 (f->flags & KL_FUNC_STABLE || reads_zone_database(f, args) ? KL_EXPR_STATEMENT : 0);
@@ -353,7 +189,7 @@ static enum kl_rc eval_coalesce(const struct kl_expr *e, struct kl_eval *ev, str
 
 /* Evaluates GREATEST or LEAST. NULL arguments are ignored, so the result is NULL only if all arguments are NULL. */
 static enum kl_rc eval_extreme(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
-    bool want_less = e->func->name[0] == 'l';
+    bool want_less = e->func->flags & KL_FUNC_LEAST;
     kl_expr_cmp_fn *cmp = kl_expr__cmp_fn(e->type, e->type);
     struct kl_val v;
     *ret = kl_val_null(e->type.id);
@@ -395,15 +231,15 @@ static enum kl_rc build_unified(struct kl_expr_builder *b, const struct kl_func 
         return kl_sql__no_memory(err);
     }
     memcpy(args, inputs, n * sizeof(*args));
-    const char *construct = "LEAST";
-    if (f->name[0] == 'c') {
+    const char *construct = "GREATEST";
+    if (f->flags & KL_FUNC_COALESCE) {
         construct = "COALESCE";
-    } else if (f->name[0] == 'g') {
-        construct = "GREATEST";
+    } else if (f->flags & KL_FUNC_LEAST) {
+        construct = "LEAST";
     }
     struct kl_type type;
     KL_TRY(kl_expr__unify(b, args, n, construct, position, &type, err));
-    if (f->name[0] != 'c' && !kl_expr__cmp_fn(type, type)) {
+    if (!(f->flags & KL_FUNC_COALESCE) && !kl_expr__cmp_fn(type, type)) {
         return kl_fail_at(err, KL_E_TYPE, position, "could not identify a comparison function for type %s",
             kl_type_ops(type.id)->name);
     }
@@ -414,7 +250,7 @@ static enum kl_rc build_unified(struct kl_expr_builder *b, const struct kl_func 
         }
     }
     e->enum_type = kl_expr__first_enum(args, n);
-    e->eval = f->name[0] == 'c' ? eval_coalesce : eval_extreme;
+    e->eval = f->flags & KL_FUNC_COALESCE ? eval_coalesce : eval_extreme;
     *ret = kl_expr__finish(b, e);
     return KL_OK;
 }
@@ -465,42 +301,14 @@ static const struct {
     enum kl_rc (*build)(struct kl_expr_builder *b, const struct kl_func *f, struct kl_expr *const *args, size_t n,
         int position, struct kl_expr **ret, struct kl_err *err);
 } specials[] = {
-    {{.name = "coalesce"}, 1, MAX_ARGS, build_unified},
+    {{.name = "coalesce", .flags = KL_FUNC_COALESCE}, 1, MAX_ARGS, build_unified},
     {{.name = "greatest"}, 1, MAX_ARGS, build_unified},
-    {{.name = "least"}, 1, MAX_ARGS, build_unified},
+    {{.name = "least", .flags = KL_FUNC_LEAST}, 1, MAX_ARGS, build_unified},
     {{.name = "nullif"}, 2, 2, build_nullif},
     {{.name = "mod"}, 2, 2, build_mod},
 };
 
 /* ---- lookup by name ---- */
-
-static const char *parameter_name(char letter) {
-    static const struct {
-        const char *letters, *name;
-    } known[] = {{"iIS", "integer"}, {"dfnDN", "number"}, {"y", "bytes"}, {"v", "embedding"}, {"V", "tsvector"},
-        {"Qq", "tsquery"}, {"a", "anything"}, {"k", "text"}, {"[", "array"}, {".", "element"}};
-    for (size_t i = 0; i < KL_LEN(known); i++) {
-        if (strchr(known[i].letters, letter) != NULL) {
-            return known[i].name;
-        }
-    }
-    return kl_type_ops(kl_func__type(letter).id)->name;
-}
-
-static void put_signature(const struct kl_func *f, struct kl_buf *out) {
-    bool optional = false;
-    kl_buf_printf(out, "%s(", f->name);
-    for (const char *c = f->args; *c; c++) {
-        if (*c == '|') {
-            optional = true;
-        } else if (*c == '*') {
-            kl_buf_puts(out, " …");
-        } else {
-            kl_buf_printf(out, optional ? "[%s%s]" : "%s%s", c > f->args ? ", " : "", parameter_name(*c));
-        }
-    }
-    kl_buf_puts(out, ")");
-}
 
 /* Sets an error hint that lists the signatures of the function, such as file_url(text, integer). Leaves the hint
  * unchanged if the list does not fit. */
@@ -510,7 +318,7 @@ static void hint_signatures(struct kl_slice name, struct kl_err *err) {
     for (size_t i = 0; i < kl_func__count; i++) {
         if (kl_slice_eq_str(name, kl_func__table[i].name)) {
             kl_buf_clear(&form);
-            put_signature(&kl_func__table[i], &form);
+            kl_sig_print(&kl_func__table[i], &form);
             if (all.len == 0 || memmem(all.data, all.len, form.data, form.len) == NULL) {
                 kl_buf_printf(&all, "%s%.*s", all.len > 0 ? " or " : "", KL_FMT(kl_buf_view(&form)));
             }
@@ -567,6 +375,16 @@ bool kl_expr_has_function(struct kl_slice name) {
     return false;
 }
 
+uint32_t kl_func__flags(struct kl_slice name) {
+    uint32_t flags = 0;
+    for (size_t i = 0; i < kl_func__count; i++) {
+        if (kl_slice_eq_str(name, kl_func__table[i].name)) {
+            flags |= kl_func__table[i].flags;
+        }
+    }
+    return flags;
+}
+
 enum kl_rc kl_expr_call(struct kl_expr_builder *b, struct kl_slice name, struct kl_expr *const *args, size_t n,
     int position, struct kl_expr **ret, struct kl_err *err) {
     if (n > MAX_ARGS) {
@@ -591,7 +409,7 @@ enum kl_rc kl_expr_call(struct kl_expr_builder *b, struct kl_slice name, struct 
         if (!matches(f, args, n)) {
             continue;
         }
-        if (f->args[0] == 'v' && n == 2) {
+        if (f->params[0] == KL_SIG_VECTOR && n == 2) {
             struct kl_expr *pair[2] = {args[0], args[1]};
             KL_TRY(kl_func__prepare_vectors(b, f->name, pair, position, err));
             return call_node(b, f, pair, n, position, ret, err);

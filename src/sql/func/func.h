@@ -19,22 +19,11 @@ enum kl_rc kl_expr_call(struct kl_expr_builder *b, struct kl_slice name, struct 
 /* Returns true if a scalar function with this name exists, for any argument types. */
 bool kl_expr_has_function(struct kl_slice name);
 
-/* ---- function table and signatures (call.c) ---- */
+/* ---- function table (call.c) ---- */
 extern const struct kl_func kl_func__table[];
 extern const size_t kl_func__count;
-/* Returns the type letter of parameter i in the signature `args`, or '\0' if the function accepts fewer arguments. */
-char kl_func__letter(const char *args, size_t i);
-/* Returns the number of required parameters in the signature `args`. */
-size_t kl_func__min_args(const char *args);
-/* Returns the type that a signature letter denotes, as a parameter or as a result. Returns KL_T_NULL if the letter does
- * not denote a single type. */
-struct kl_type kl_func__type(char letter);
-/* Returns the JSON type of the named function: json for names such as to_json, and jsonb for names such as to_jsonb and
- * for operators. */
-struct kl_type kl_func__json_type(const char *name);
-/* Returns true if a parameter with this signature letter accepts an argument of type `t`. Sets *ret_to to the type that
- * the argument must be coerced to, or to KL_T_NULL if it needs no coercion. */
-bool kl_func__fits(char letter, struct kl_type t, struct kl_type *ret_to);
+/* Returns the union of the flags of all overloads of a function in func.def. */
+uint32_t kl_func__flags(struct kl_slice name);
 
 /* Returns the name of the function that casts to tsquery, regconfig or jsonpath, or NULL for other types. */
 const char *kl_func__cast_function(struct kl_type to);

@@ -215,7 +215,7 @@ enum kl_rc kl_func__jsonpath_exists(KL_FUNC_ARGS) {
 enum kl_rc kl_func__jsonpath_match(KL_FUNC_ARGS) {
     struct items items = {0};
     KL_TRY(query(e, ev, args, &items, err));
-    bool silent = strcmp(e->func->name, "@@") == 0 || (e->n_args > 3 && args[3].b);
+    bool silent = e->func->flags & KL_FUNC_SILENT || (e->n_args > 3 && args[3].b);
     enum kl_json_kind kind = items.n == 1 ? kl_json_kind(items.at[0]) : KL_JSON_NONE;
     if (kind == KL_JSON_TRUE || kind == KL_JSON_FALSE) {
         *ret = kl_val_bool(kind == KL_JSON_TRUE);

@@ -3,6 +3,7 @@
 #include "sql/func/func.h"
 #include "sql/func/jsonb_key.h"
 #include "sql/func/array.h"
+#include "sql/func/signature.h"
 
 static enum kl_rc call_operator(struct kl_expr_builder *b, const char *func, struct kl_expr *l, struct kl_expr *r,
     int position, struct kl_expr **ret, struct kl_err *err) {
@@ -44,8 +45,8 @@ static bool is_pair_of(uint8_t type, const struct kl_expr *l, const struct kl_ex
 
 static bool is_tsquery_pair(const struct kl_expr *l, const struct kl_expr *r) {
     struct kl_type ignored;
-    return is_pair_of(KL_T_TEXT, l, r) && kl_func__fits('q', l->type, &ignored) &&
-           kl_func__fits('q', r->type, &ignored);
+    return is_pair_of(KL_T_TEXT, l, r) && kl_sig_accepts(KL_SIG_TSQUERY, l->type, &ignored) &&
+           kl_sig_accepts(KL_SIG_TSQUERY, r->type, &ignored);
 }
 
 enum kl_rc kl_expr_jsonb_keys(
