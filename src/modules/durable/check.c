@@ -38,7 +38,7 @@ static enum kl_rc check_stream(void *ctx, const char *path, const struct kl_dura
         return KL_OK;
     }
     rc = rc == KL_OK ? kl__durable_each_append(&c->in, s, s->base, skip_append, NULL, err) : rc;
-    if (rc == KL_E_CORRUPT || rc == KL_E_DECLINED) {
+    if (rc == KL_E_CORRUPT || rc == KL_E_STREAM_REJECTED) {
         report_problem(c, path, "an append is corrupt or missing");
         return KL_OK;
     }

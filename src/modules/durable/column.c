@@ -18,7 +18,7 @@ static enum kl_rc count_characters(
     for (size_t i = 0; i < append.len; i++) {
         p->characters += ((unsigned char)append.ptr[i] & 0xc0) != 0x80;
         if (c->declared.has_modifier && p->characters > c->declared.modifier && append.ptr[i] != ' ') {
-            return kl_fail(err, KL_E_DECLINED,
+            return kl_fail(err, KL_E_STREAM_REJECTED,
                 "the stream's content would exceed the limit of %u characters of column \"%s\"", c->declared.modifier,
                 c->name);
         }
@@ -58,20 +58,20 @@ static enum kl_rc check_text(
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
     if (!is_utf8) {
-        return kl_fail(err, KL_E_DECLINED, "invalid UTF-8 for column \"%s\"", c->name);
+        return kl_fail(err, KL_E_STREAM_REJECTED, "invalid UTF-8 for column \"%s\"", c->name);
     }
     const struct kl_slice completed = kl_buf_view(text), original = kl_slice_head(completed, len);
     const struct kl_slice whole = kl_utf8_cut(completed, len);
     struct kl_buf context = kl_buf_on(p->context, sizeof(p->context));
     if (c->type.id == KL_T_JSON) {
         if (!kl_json_valid_prefix(completed)) {
-            return kl_fail(err, KL_E_DECLINED, "invalid JSON for column \"%s\"", c->name);
+            return kl_fail(err, KL_E_STREAM_REJECTED, "invalid JSON for column \"%s\"", c->name);
         }
         kl_json_shorten_prefix(whole, &context);
     } else if (c->declared.enum_type != NULL) {
         if (!begins_label(c->declared.enum_type, original)) {
-            return kl_fail(
-                err, KL_E_DECLINED, "the stream's content would not match any label of enum column \"%s\"", c->name);
+            return kl_fail(err, KL_E_STREAM_REJECTED,
+                "the stream's content would not match any label of enum column \"%s\"", c->name);
         }
         kl_buf_slice(&context, whole);
     }
@@ -88,7 +88,7 @@ enum kl_rc kl__durable_check_append(
     struct kl_durable_progress *p = &s->progress;
     bool is_first = s->tail.bytes == 0;
     if (c->type.id != KL_T_BYTES && memchr(append.ptr, '\0', append.len) != NULL) {
-        return kl_fail(err, KL_E_DECLINED, "column \"%s\" cannot store a zero byte", c->name);
+        return kl_fail(err, KL_E_STREAM_REJECTED, "column \"%s\" cannot store a zero byte", c->name);
     }
     if (c->type.id == KL_T_BYTES || (!is_first && p->type != c->type.id)) {
         *p = (struct kl_durable_progress){.type = KL_T_NULL};

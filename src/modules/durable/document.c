@@ -95,7 +95,7 @@ static enum kl_rc read_page(
     enum kl_rc rc = kl__durable_get(in, "", &x->stream, err);
     if (rc == KL_E_NOT_FOUND) {
         x->refusal = KL_DURABLE_CONFLICT;
-        return kl_fail(err, KL_E_DECLINED, "the row has no document yet; create it with PUT");
+        return kl_fail(err, KL_E_STREAM_REJECTED, "the row has no document yet; create it with PUT");
     }
     KL_TRY(rc);
 
@@ -105,7 +105,7 @@ static enum kl_rc read_page(
     }
     if (x->from.appends >= s->base.appends) {
         rc = kl__durable_each_append(in, s, x->from, put_update, p, err);
-        if (rc != KL_E_DECLINED) {
+        if (rc != KL_E_STREAM_REJECTED) {
             return rc;
         }
     }
@@ -160,10 +160,10 @@ static enum kl_rc write_snapshot(struct kl_durable_write *x, const struct kl__du
     struct kl_key key;
     x->refusal = KL_DURABLE_CONFLICT;
     if (x->base.appends <= s->base.appends) {
-        return kl_fail(err, KL_E_DECLINED, "the document already has a snapshot at this offset or a later one");
+        return kl_fail(err, KL_E_STREAM_REJECTED, "the document already has a snapshot at this offset or a later one");
     }
     if (x->base.appends + COPIED_UPDATES_MAX < s->tail.appends || x->base.bytes + COPIED_BYTES_MAX < s->tail.bytes) {
-        return kl_fail(err, KL_E_DECLINED, "more than %d updates or %u bytes follow the offset of the snapshot",
+        return kl_fail(err, KL_E_STREAM_REJECTED, "more than %d updates or %u bytes follow the offset of the snapshot",
             COPIED_UPDATES_MAX, COPIED_BYTES_MAX);
     }
     enum kl_rc rc = kl__durable_each_append(from, s, x->base, collect_update, &later, err);
@@ -213,7 +213,8 @@ enum kl_rc kl__document_apply(struct kl_durable_write *x, struct kl__writer *w, 
     }
     if (s->cost > e->options.durable.max_stream_bytes) {
         x->refusal = KL_DURABLE_TOO_LARGE;
-        return kl_fail(err, KL_E_DECLINED, "a document is limited to %llu bytes (durable_streams.max_stream_bytes)",
+        return kl_fail(err, KL_E_STREAM_REJECTED,
+            "a document is limited to %llu bytes (durable_streams.max_stream_bytes)",
             (unsigned long long)e->options.durable.max_stream_bytes);
     }
     s->id = (uint64_t)id;

@@ -92,7 +92,7 @@ static inline bool kl_durable_is_into(const char *path) {
     return strncmp(path, KL_DURABLE_INTO, sizeof(KL_DURABLE_INTO) - 1) == 0;
 }
 
-/* Reason why a call returned KL_E_DECLINED. The accompanying error has a message for the client. */
+/* Reason why a call returned KL_E_STREAM_REJECTED. The accompanying error has a message for the client. */
 enum kl_durable_refusal {
     KL_DURABLE_INVALID,
     KL_DURABLE_MISSING,
@@ -187,8 +187,8 @@ struct kl_durable_read {
     uint64_t stamp;
 };
 /* Reads one page of the stream and appends it to `out`, as raw bytes or as one JSON array. If `may_wait` is false,
- * returns KL_E_COSTLY when too much remains to be read on an event loop. Returns KL_E_DECLINED, and sets x->refusal, if
- * the stream is missing or the offset is invalid. */
+ * returns KL_E_COSTLY when too much remains to be read on an event loop. Returns KL_E_STREAM_REJECTED, and sets
+ * x->refusal, if the stream is missing or the offset is invalid. */
 enum kl_rc kl_durable_read(
     struct kl_engine *e, struct kl_durable_read *x, bool may_wait, struct kl_buf *out, struct kl_err *err);
 

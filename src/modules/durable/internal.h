@@ -75,7 +75,7 @@ enum kl_rc kl__durable_each(const struct kl__durable_scope *in, kl__visit_stream
 /* Callback for kl__durable_each_append, with the same rules as kl__visit_stream. */
 typedef enum kl_rc kl__visit_append(void *ctx, struct kl_slice bytes, struct kl_err *err);
 /* Calls `visit` for each append from offset `from` to the tail, including appends inherited by forking. Returns
- * KL_E_DECLINED if `from` is not an offset of the stream. */
+ * KL_E_STREAM_REJECTED if `from` is not an offset of the stream. */
 enum kl_rc kl__durable_each_append(const struct kl__durable_scope *in, const struct kl_durable_stream *s,
     struct kl_durable_offset from, kl__visit_append *visit, void *ctx, struct kl_err *err);
 
@@ -84,8 +84,8 @@ enum kl_rc kl__durable_each_append(const struct kl__durable_scope *in, const str
 int64_t kl__durable_end_us(const struct kl_durable_stream *s);
 /* Returns true if the stream is deleted or has expired. */
 bool kl__durable_has_ended(const struct kl_durable_stream *s, int64_t now_us);
-/* Looks up a stream on behalf of a client. Unlike kl__durable_get, returns KL_E_DECLINED and sets *ret_refusal if the
- * stream is missing, deleted or expired. */
+/* Looks up a stream on behalf of a client. Unlike kl__durable_get, returns KL_E_STREAM_REJECTED and sets *ret_refusal
+ * if the stream is missing, deleted or expired. */
 enum kl_rc kl__durable_find(const struct kl__durable_scope *in, const char *path, struct kl_durable_stream *ret,
     enum kl_durable_refusal *ret_refusal, struct kl_err *err);
 /* Removes a stream, and any deleted or expired streams that were kept only because it was forked from them. A stream
@@ -125,8 +125,8 @@ enum kl_rc kl__durable_content(const struct kl__durable_scope *in, const struct 
 
 /* ---- column.c ---- */
 /* Checks that the content of `s`, a stream under into/, can still become a value of its target column after this
- * append, and updates s->progress. Returns KL_E_DECLINED if it cannot. Runs on the writer, in time proportional to the
- * append. */
+ * append, and updates s->progress. Returns KL_E_STREAM_REJECTED if it cannot. Runs on the writer, in time proportional
+ * to the append. */
 enum kl_rc kl__durable_check_append(
     const struct kl_column *c, struct kl_durable_stream *s, struct kl_slice append, struct kl_err *err);
 

@@ -41,11 +41,11 @@ enum kl_rc kl__durable_find(const struct kl__durable_scope *in, const char *path
     }
     if (rc == KL_OK && ret->forks > 0) {
         *ret_refusal = KL_DURABLE_GONE;
-        return kl_fail(err, KL_E_DECLINED,
+        return kl_fail(err, KL_E_STREAM_REJECTED,
             "stream \"%s\" was deleted or has expired, and its path is reserved while it has forks", path);
     }
     *ret_refusal = KL_DURABLE_MISSING;
-    return kl_fail(err, KL_E_DECLINED, "stream \"%s\" does not exist", path);
+    return kl_fail(err, KL_E_STREAM_REJECTED, "stream \"%s\" does not exist", path);
 }
 
 enum kl_rc kl__durable_remove(

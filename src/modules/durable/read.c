@@ -77,7 +77,7 @@ static enum kl_rc find_stream(const struct kl__durable_scope *in, struct kl_dura
     x->refusal = KL_DURABLE_MISSING;
     if (x->writer.len > 0 &&
         (s->shared_seq == 0 || (s->closed && kl_clock_wall_us() - s->used_us > SHARED_LINGER_US))) {
-        return kl_fail(err, KL_E_DECLINED, "stream \"%s\" does not exist", x->path);
+        return kl_fail(err, KL_E_STREAM_REJECTED, "stream \"%s\" does not exist", x->path);
     }
 
     const struct kl_durable_offset start = kl_durable_start(s);
@@ -86,11 +86,11 @@ static enum kl_rc find_stream(const struct kl__durable_scope *in, struct kl_dura
     }
     if (x->from.appends < start.appends) {
         x->refusal = KL_DURABLE_RESTARTED;
-        return kl_fail(
-            err, KL_E_DECLINED, "stream \"%s\" was restarted; discard its content and read from offset -1", x->path);
+        return kl_fail(err, KL_E_STREAM_REJECTED,
+            "stream \"%s\" was restarted; discard its content and read from offset -1", x->path);
     }
     if (x->id != 0 && x->id != s->id) {
-        return kl_fail(err, KL_E_DECLINED, "stream \"%s\" was deleted", x->path);
+        return kl_fail(err, KL_E_STREAM_REJECTED, "stream \"%s\" was deleted", x->path);
     }
     return KL_OK;
 }

@@ -409,7 +409,8 @@ static enum kl_rc find_owner(const struct kl__durable_scope *in, const struct kl
 }
 
 static enum kl_rc fail_offset(struct kl_err *err) {
-    return kl_fail(err, KL_E_DECLINED, "invalid offset for this stream; use an offset that the server returned, or -1");
+    return kl_fail(
+        err, KL_E_STREAM_REJECTED, "invalid offset for this stream; use an offset that the server returned, or -1");
 }
 
 enum kl_rc kl__durable_each_append(const struct kl__durable_scope *in, const struct kl_durable_stream *s,

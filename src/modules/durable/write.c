@@ -1,7 +1,8 @@
 /* Creates, appends to, closes and deletes durable streams. Each write is one command on the writer thread of the user's
  * shard, and commits the append, the producer's sequence number, the stream's record and the user's usage atomically.
  *
- * A rejected write returns KL_E_DECLINED, so the command's savepoint rolls back everything that it has written. */
+ * A rejected write returns KL_E_STREAM_REJECTED, so the command's savepoint rolls back everything that it has
+ * written. */
 #include "auth/agent.h"
 #include "base/json.h"
 #include "modules/durable/internal.h"
@@ -31,7 +32,8 @@ struct write_state {
     struct kl_err *err;
 };
 
-#define REFUSE(w, why, ...) ((w)->write->refusal = KL_DURABLE_##why, kl_fail((w)->err, KL_E_DECLINED, __VA_ARGS__))
+#define REFUSE(w, why, ...)                                                                                            \
+    ((w)->write->refusal = KL_DURABLE_##why, kl_fail((w)->err, KL_E_STREAM_REJECTED, __VA_ARGS__))
 
 bool kl_durable_find_messages(struct kl_durable_write *x, struct kl_arena *arena) {
     const struct kl_slice json = kl_slice_trim(x->body);
@@ -141,7 +143,7 @@ static enum kl_rc store_stream(struct write_state *w, uint64_t old_cost) {
         enum kl_rc rc = kl__quota_check(kl__writer_current(), w->in.scope.user, s->cost - old_cost, w->err);
         if (rc == KL_E_QUOTA) {
             w->write->refusal = KL_DURABLE_QUOTA;
-            return w->err->rc = KL_E_DECLINED;
+            return w->err->rc = KL_E_STREAM_REJECTED;
         }
         KL_TRY(rc);
     }

@@ -113,7 +113,7 @@ static enum kl_rc find_visible_row(
         kl_iter_new(e->options.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = uses, .snap = scan->snap});
     for (kl_iter_seek_first(it); rc == KL_E_NOT_FOUND && kl_iter_valid(it); kl_iter_next(it)) {
         rc = kl__find_row(finder, kl_file_key_last(kl_iter_key(it)), 0, &none, err);
-        rc = rc == KL_E_DECLINED || rc == KL_E_END ? KL_E_NOT_FOUND : rc;
+        rc = rc == KL_E_ROW_FILTERED || rc == KL_E_END ? KL_E_NOT_FOUND : rc;
     }
     kl__finder_free(finder);
     return kl_iter_end(it, rc, err);

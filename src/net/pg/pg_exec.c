@@ -103,7 +103,7 @@ static void on_done(struct kl_exec *x) {
     } else if (c->transaction[0] == '\0' && x->transaction_id.len > 0) {
         c->must_restart = false;
     }
-    if (x->rc == KL_E_DECLINED) {
+    if (x->rc == KL_E_LOCK_PENDING) {
         wait_for_lock(c);
     } else if (x->rc == KL_E_WRONG_GROUP) {
         c->group = (uint16_t)group;

@@ -44,7 +44,7 @@ void kl_net__stream_security_headers(struct kl_net__request *r, bool cacheable);
 /* Fills in the remaining fields of an agent's entry in system.calls, whose callback must be set, and logs the start of
  * the call. `source` is the path of the stream being forked, or NULL. The caller must hold the request. */
 void kl_net__stream_log(struct kl_net__request *r, const char *action, const char *source, struct kl_agent_call *call);
-/* Responds with an error. `refusal` selects the status if rc is KL_E_DECLINED. */
+/* Responds with an error. `refusal` selects the status if rc is KL_E_STREAM_REJECTED. */
 void kl_net__stream_fail(
     struct kl_net__request *r, enum kl_rc rc, enum kl_durable_refusal refusal, const struct kl_err *err);
 
@@ -58,8 +58,8 @@ void kl_net__document_find(
 
 /* ---- stream_shared.c ---- */
 /* Checks that the stream's target is a cell of a SHARED table that the caller can read. Calls `then`, possibly before
- * returning, with KL_OK, with KL_E_DECLINED if it is not, or with another error. The caller must hold the request.
- * Unless `existed_at` is 0, a row that was inserted after that _seq counts as missing. */
+ * returning, with KL_OK, with KL_E_STREAM_REJECTED if it is not, or with another error. The caller must hold the
+ * request. Unless `existed_at` is 0, a row that was inserted after that _seq counts as missing. */
 void kl_net__stream_find_row(struct kl_net__request *r, int64_t existed_at,
     void (*then)(struct kl_net__request *r, enum kl_rc rc, const struct kl_err *err));
 

@@ -108,7 +108,7 @@ static void on_selected(struct kl_exec *x) {
         fail_request(d, x->rc, &x->err);
     } else if (!d->is_visible) {
         d->write.refusal = KL_DURABLE_MISSING;
-        fail_request(d, kl_fail(&x->err, KL_E_DECLINED, "the row of the document does not exist"), &x->err);
+        fail_request(d, kl_fail(&x->err, KL_E_STREAM_REJECTED, "the row of the document does not exist"), &x->err);
     } else {
         d->on_found(r, &d->row.document);
     }
@@ -159,15 +159,15 @@ static void on_updated(struct kl_exec *x) {
         kl_net__stream_position(r, &d->write.stream, d->write.stream.tail);
         kl_net__log_request(r, 204, "", "");
         kl_net__respond(r, 204, NULL);
-    } else if (x->rc == KL_E_UNCHANGED && d->write.rc == KL_E_DECLINED) {
-        fail_request(d, KL_E_DECLINED, &d->write.err);
+    } else if (x->rc == KL_E_UNCHANGED && d->write.rc == KL_E_STREAM_REJECTED) {
+        fail_request(d, KL_E_STREAM_REJECTED, &d->write.err);
     } else if (x->rc == KL_E_UNCHANGED) {
         kl_net__document_find(r, update_row);
     } else if (x->rc == KL_E_NOT_LEADER && !r->forwarded && kl_engine_cluster(e) != NULL) {
         kl_net__forward(r);
     } else if (x->rc == KL_E_QUOTA) {
         d->write.refusal = KL_DURABLE_QUOTA;
-        fail_request(d, KL_E_DECLINED, &x->err);
+        fail_request(d, KL_E_STREAM_REJECTED, &x->err);
     } else {
         fail_request(d, x->rc, &x->err);
     }

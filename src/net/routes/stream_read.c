@@ -265,7 +265,7 @@ static void end_events(struct kl_net__request *r) { kl_net__send(r, KL_SLICE_NON
 
 static void fail_reader(struct kl_net__stream_reader *d, enum kl_rc rc) {
     bool is_resumed = d->mode == EVENTS && (d->has_begun || kl_net__header(d->request, "last-event-id").len > 0);
-    if (is_resumed && rc == KL_E_DECLINED && d->read.refusal == KL_DURABLE_RESTARTED) {
+    if (is_resumed && rc == KL_E_STREAM_REJECTED && d->read.refusal == KL_DURABLE_RESTARTED) {
         /* The response ends, so that a client which ignores this event reconnects with its old offset and fails. */
         if (!d->has_begun) {
             begin_events(d);
@@ -394,7 +394,8 @@ static void on_page(struct kl_net__request *r) {
         }
         return;
     }
-    bool is_missing = d->awaits_creation && x->id == 0 && d->rc == KL_E_DECLINED && x->refusal == KL_DURABLE_MISSING;
+    bool is_missing =
+        d->awaits_creation && x->id == 0 && d->rc == KL_E_STREAM_REJECTED && x->refusal == KL_DURABLE_MISSING;
     enum kl_rc rc = check_token(r);
     rc = rc == KL_OK && !is_missing ? d->rc : rc;
     if (log_page(d, rc)) {

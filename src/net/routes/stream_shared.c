@@ -26,7 +26,7 @@ static void on_selected(struct kl_exec *x) {
     r->stream->row_seq = is_replaced ? 0 : l->seq;
     enum kl_rc rc = x->rc;
     if (rc == KL_E_PERMISSION_DENIED || (rc == KL_OK && r->stream->row_seq == 0)) {
-        rc = kl_fail(&x->err, KL_E_DECLINED, "the stream's target is not an existing row of a SHARED table");
+        rc = kl_fail(&x->err, KL_E_STREAM_REJECTED, "the stream's target is not an existing row of a SHARED table");
     }
     l->then(r, rc, &x->err);
 }

@@ -112,8 +112,8 @@ void kl_net__stream_fail(
         [KL_DURABLE_NEEDS_ROW] = {409, "conflict"},
     };
     kl_net__stream_security_headers(r, false);
-    if (rc == KL_E_DECLINED || rc == KL_E_INVALID_INPUT) {
-        refusal = rc == KL_E_DECLINED ? refusal : KL_DURABLE_INVALID;
+    if (rc == KL_E_STREAM_REJECTED || rc == KL_E_INVALID_INPUT) {
+        refusal = rc == KL_E_STREAM_REJECTED ? refusal : KL_DURABLE_INVALID;
         kl_net__respond_error(r, responses[refusal].status, responses[refusal].code, err->msg);
     } else {
         kl_net__respond_failure(r, rc, err);

@@ -133,8 +133,8 @@ enum kl_rc kl_net__stream_body(struct kl_net__request *r, struct kl_durable_writ
     KL_TRY(kl_net__body(r, r->loop->net->options.max_body_bytes, &x->body, err));
     if (x->body.len > max_bytes) {
         x->refusal = KL_DURABLE_TOO_LARGE;
-        return kl_fail(err, KL_E_DECLINED, "append exceeds the limit of %llu bytes (durable_streams.max_append_bytes)",
-            (unsigned long long)max_bytes);
+        return kl_fail(err, KL_E_STREAM_REJECTED,
+            "append exceeds the limit of %llu bytes (durable_streams.max_append_bytes)", (unsigned long long)max_bytes);
     }
     r->forward_body = x->body = kl_net__own_body(r, x->body);
     if (!x->body.ptr) {
@@ -167,11 +167,11 @@ static enum kl_rc read_request(struct kl_net__request *r, struct kl_durable_writ
 /* ---- the response ---- */
 
 static void respond_rejected(struct kl_net__request *r, const struct kl_durable_write *x) {
-    if (x->rc == KL_E_DECLINED && x->refusal == KL_DURABLE_CLOSED) {
+    if (x->rc == KL_E_STREAM_REJECTED && x->refusal == KL_DURABLE_CLOSED) {
         kl_net__stream_position(r, &x->stream, x->stream.tail);
-    } else if (x->rc == KL_E_DECLINED && x->refusal == KL_DURABLE_STALE_EPOCH) {
+    } else if (x->rc == KL_E_STREAM_REJECTED && x->refusal == KL_DURABLE_STALE_EPOCH) {
         kl_net__add_number(r, "producer-epoch", x->producer_state.epoch);
-    } else if (x->rc == KL_E_DECLINED && x->refusal == KL_DURABLE_SEQ_GAP) {
+    } else if (x->rc == KL_E_STREAM_REJECTED && x->refusal == KL_DURABLE_SEQ_GAP) {
         kl_net__add_number(r, "producer-expected-seq", x->producer_state.seq);
         kl_net__add_number(r, "producer-received-seq", x->producer.seq);
     }
@@ -354,12 +354,12 @@ static void read_content(struct kl_task *t) {
 static void on_written(struct kl_durable_write *x) {
     struct kl_net__stream_write *w = KL_CONTAINER_OF(x, struct kl_net__stream_write, write);
     struct kl_net__request *r = w->request;
-    bool needs_row = x->rc == KL_E_DECLINED && x->refusal == KL_DURABLE_NEEDS_ROW;
+    bool needs_row = x->rc == KL_E_STREAM_REJECTED && x->refusal == KL_DURABLE_NEEDS_ROW;
     enum kl_rc rc = x->rc;
     if (needs_row && w->attempts++ < CLOSE_ATTEMPTS) {
         rc = kl_durable_row_find(r->loop->net->options.engine, x, &r->arena, &w->row);
     } else if (needs_row) {
-        rc = kl_fail(&x->err, KL_E_DECLINED, "could not close the stream because of concurrent appends");
+        rc = kl_fail(&x->err, KL_E_STREAM_REJECTED, "could not close the stream because of concurrent appends");
     }
     if (!needs_row || rc != KL_OK) {
         end_write(w, rc);
@@ -372,7 +372,7 @@ static void on_written(struct kl_durable_write *x) {
 static void on_shared_row(struct kl_net__request *r, enum kl_rc rc, const struct kl_err *err) {
     struct kl_net__stream_write *w = r->stream->write;
     w->write.shared_seq = rc == KL_OK ? r->stream->row_seq : 0;
-    if (rc == KL_OK || rc == KL_E_DECLINED) {
+    if (rc == KL_OK || rc == KL_E_STREAM_REJECTED) {
         submit_write(w);
         return;
     }

@@ -11,12 +11,12 @@ static bool is_forwarded_statement(const struct kl__run *r) {
 }
 
 /* Ends the wait of a forwarded PostgreSQL statement early. Such a statement occupies a thread on both nodes, and the
- * lock's holder may need one of them to commit. After KL_E_DECLINED, the other node sends the statement again, and an
- * open transaction keeps its position in the queue in the meantime. DDL that cannot be sent again is rare, and keeps
+ * lock's holder may need one of them to commit. After KL_E_LOCK_PENDING, the other node sends the statement again, and
+ * an open transaction keeps its position in the queue in the meantime. DDL that cannot be sent again is rare, and keeps
  * waiting. */
 static enum kl_rc check_forwarded(struct kl__run *r, int64_t waited_ms) {
     if (r->is_repeatable) {
-        return r->open != NULL || waited_ms >= FORWARDED_WAIT_MS ? KL_E_DECLINED : KL_OK;
+        return r->open != NULL || waited_ms >= FORWARDED_WAIT_MS ? KL_E_LOCK_PENDING : KL_OK;
     }
     if (waited_ms < FORWARDED_COMMIT_WAIT_MS || r->ctx.locker->blocked.mode > KL_LOCK_ROW_EXCLUSIVE) {
         return KL_OK;
@@ -45,7 +45,7 @@ static void check_wait(struct kl__run *r) {
     struct kl__lock_wait *w = &r->lock_wait;
     r->rc = check_limits(r);
     if (kl__lock_poll(r->ctx.locker, r->engine_loop->loop, r->rc == KL_OK ? &w->granted : NULL)) {
-        r->rc = r->rc == KL_E_DECLINED ? KL_OK : r->rc; /* the limits of the client still apply */
+        r->rc = r->rc == KL_E_LOCK_PENDING ? KL_OK : r->rc; /* the limits of the client still apply */
     } else if (r->rc == KL_OK) {
         r->query.waits = true;
         kl_loop_post_later(r->engine_loop->loop, &w->timer, POLL_MS);

@@ -98,7 +98,7 @@ struct kl_exec {
      * thread. */
     struct kl_slice idempotency_key;
     /* True if another node forwarded the request, which fails with KL_E_NOT_LEADER unless this node is the leader. A
-     * forwarded statement of a PostgreSQL connection may also fail with KL_E_DECLINED instead of waiting for a row
+     * forwarded statement of a PostgreSQL connection may also fail with KL_E_LOCK_PENDING instead of waiting for a row
      * lock. It has then had no effect and must be sent again. */
     bool forwarded;
     int64_t max_staleness_ms; /* in a cluster, how far reads may lag behind the latest commit; -1 means no limit */

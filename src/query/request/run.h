@@ -198,7 +198,7 @@ void kl__slow_check(struct kl__run *r, const struct kl__stmt *s, enum kl_rc rc);
 /* Waits for the lock that made the current statement fail with KL_E_LOCKED, and then calls `then` on the event loop.
  * r->rc is KL_OK if the lock was granted, and otherwise the error that the statement must fail with. */
 void kl__run_wait_for_lock(struct kl__run *r, void (*then)(struct kl__run *r));
-/* Works like kl__run_wait_for_lock, for an open transaction that is still in a lock's queue after KL_E_DECLINED. */
+/* Works like kl__run_wait_for_lock, for an open transaction that is still in a lock's queue after KL_E_LOCK_PENDING. */
 void kl__run_resume_lock_wait(struct kl__run *r, void (*then)(struct kl__run *r));
 /* Returns true if a query, or the query inside a write, has a locking clause such as FOR UPDATE. */
 bool kl__plan_locks_rows(const struct kl_plan *p);

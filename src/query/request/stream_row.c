@@ -23,7 +23,7 @@
 
 #include <openssl/sha.h>
 
-#define REFUSE(x, ...) ((x)->refusal = KL_DURABLE_INVALID, kl_fail(&(x)->err, KL_E_DECLINED, __VA_ARGS__))
+#define REFUSE(x, ...) ((x)->refusal = KL_DURABLE_INVALID, kl_fail(&(x)->err, KL_E_STREAM_REJECTED, __VA_ARGS__))
 
 /* Records which content the SHARED row has received. Rejects older or competing content, because another request may
  * already have closed the stream. */
@@ -93,7 +93,7 @@ static enum kl_rc close_stream(
         return row->needs_close ? KL_OK : record_content(row, w, err);
     }
     enum kl_rc rc = row->is_missing ? KL_OK : kl__durable_apply(row->write, w, &row->read, err);
-    row->is_stale = !row->is_missing && (rc == KL_E_DECLINED || (rc == KL_OK && row->write->repeated));
+    row->is_stale = !row->is_missing && (rc == KL_E_STREAM_REJECTED || (rc == KL_OK && row->write->repeated));
     return row->is_missing || row->is_stale
                ? kl_fail(err, KL_E_UNCHANGED,
                      "the stream was not closed, because it was modified concurrently or the row for its content is "
@@ -190,7 +190,7 @@ static enum kl_rc find_cell(
     if (kl_val_parse(t->cols[t->pk[0]].type, key, arena, &ret->key, &x->err) != KL_OK) {
         kl_err_prefix(&x->err, "the path does not end in a valid primary key of table %s", t->qualified.ptr);
         x->refusal = KL_DURABLE_INVALID;
-        return KL_E_DECLINED;
+        return KL_E_STREAM_REJECTED;
     }
     ret->table = t;
     ret->column = &t->cols[at];
@@ -340,9 +340,9 @@ static enum kl_rc write_document(
         x->rc = kl__document_apply(x, w, &row->document, row->new_id, err);
         if (x->rc == KL_OK && row->epoch != 0 && row->epoch != kl_document_epoch(&row->document, &x->stream)) {
             x->refusal = KL_DURABLE_CONFLICT;
-            x->rc = kl_fail(err, KL_E_DECLINED, "the document was restored or replaced since it was read");
+            x->rc = kl_fail(err, KL_E_STREAM_REJECTED, "the document was restored or replaced since it was read");
         }
-        if (x->rc != KL_E_DECLINED) {
+        if (x->rc != KL_E_STREAM_REJECTED) {
             return x->rc;
         }
         x->err = *err;

@@ -32,7 +32,7 @@ struct kl_durable_row {
     struct kl__cmd close;
 };
 /* Resolves the table, column and primary key in the stream's path, and points x->column into *ret. Returns
- * KL_E_DECLINED, with the reason stored in x, if the target is invalid. */
+ * KL_E_STREAM_REJECTED, with the reason stored in x, if the target is invalid. */
 enum kl_rc kl_durable_row_find(
     struct kl_engine *e, struct kl_durable_write *x, struct kl_arena *arena, struct kl_durable_row *ret);
 /* Returns true if the target, a SHARED row, was inserted at or before `seq`. Does not block, and may therefore return
@@ -51,7 +51,7 @@ void kl_durable_row_committed(struct kl_engine *e, const struct kl_durable_row *
 
 /* The statements that authorize access to a document. The caller runs `select`, and stores its result in document.id.
  * To write, it then runs `update` as a transaction with `commit_hook`. The hook fails with KL_E_UNCHANGED if `update`
- * did not find the row with that id, or if the write is rejected, in which case write->rc is KL_E_DECLINED. */
+ * did not find the row with that id, or if the write is rejected, in which case write->rc is KL_E_STREAM_REJECTED. */
 struct kl_document_row {
     struct kl_document document;
     struct kl_exec_part select, update;

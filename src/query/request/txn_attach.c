@@ -107,9 +107,9 @@ enum kl_rc kl__run_detach_open(struct kl__run *r, enum kl_rc rc) {
         }
         return rc;
     }
-    if (rc != KL_OK && rc != KL_E_DECLINED) {
-        /* KL_E_DECLINED does not fail the transaction: the statement is only waiting for a row lock, and will be sent
-         * again. */
+    if (rc != KL_OK && rc != KL_E_LOCK_PENDING) {
+        /* KL_E_LOCK_PENDING does not fail the transaction: the statement is only waiting for a row lock, and will be
+         * sent again. */
         kl__open_fail(t);
     }
     if (rc == KL_E_CONFLICT && r->err->state != KL_STATE_DEADLOCK_DETECTED) {

@@ -403,14 +403,14 @@ static enum kl_rc check_deferred(struct kl__run *r, struct kl__workspace *ws, st
     return kl__keys_check_deferred(r->writer, &r->ctx, true, err);
 }
 
-/* Continues COMMIT after a step with the result r->rc. After KL_E_DECLINED, the statement will be sent again. */
+/* Continues COMMIT after a step with the result r->rc. After KL_E_LOCK_PENDING, the statement will be sent again. */
 static void continue_commit(struct kl__run *r) {
     r->is_repeatable = false;
     if (r->rc == KL_OK) {
         kl__open_commit(r);
         return;
     }
-    if (r->rc != KL_E_DECLINED) {
+    if (r->rc != KL_E_LOCK_PENDING) {
         r->rc = to_conflict(r->rc == KL_E_OVERLOADED ? KL_E_CONFLICT : r->rc, r->err);
         kl__run_end_open(r);
     }

@@ -114,8 +114,8 @@ static enum kl_rc next_replaced(struct past_rows *s, struct kl_val *row, struct 
         KL_TRY(kl__entry_decode(kl_iter_value(s->entries), kl_key_row_seq(kl_iter_key(s->entries)), &x, err));
         bool was_current = x.before_seq != 0 && x.before_seq <= s->upto;
         enum kl_rc rc =
-            was_current ? kl__row_source_decode(&s->base, x.before, x.before_seq, false, row, err) : KL_E_DECLINED;
-        if (rc != KL_E_DECLINED) {
+            was_current ? kl__row_source_decode(&s->base, x.before, x.before_seq, false, row, err) : KL_E_ROW_FILTERED;
+        if (rc != KL_E_ROW_FILTERED) {
             return rc;
         }
         KL_TRY(kl__scan_charge_discarded(&s->scan, &s->ev, ++s->n_skipped, err));

@@ -98,5 +98,5 @@ enum kl_rc kl__history_check_file_visible(
     rc = rc == KL_OK ? kl__row_source_decode(&rows, holder.before, holder.before_seq, false, &none, err) : rc;
     kl_batch_free(h.batch);
     kl_buf_deinit(&value);
-    return rc == KL_E_DECLINED ? KL_E_NOT_FOUND : rc;
+    return rc == KL_E_ROW_FILTERED ? KL_E_NOT_FOUND : rc;
 }

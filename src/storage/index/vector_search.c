@@ -91,7 +91,7 @@ static enum kl_rc test_row(struct tester *j, struct kl__finder *finder, int64_t 
         rc = kl_expr_test_row(j->nearest->filter, &j->ev, ret, j->err);
     }
     kl_arena_rewind(j->ev.arena, mark);
-    return rc == KL_E_NOT_FOUND || rc == KL_E_DECLINED ? KL_OK : rc;
+    return rc == KL_E_NOT_FOUND || rc == KL_E_ROW_FILTERED ? KL_OK : rc;
 }
 
 /* Callback for the graph search that returns true if the row is a valid result. A row that would have to be read from a

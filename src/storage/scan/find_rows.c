@@ -55,7 +55,7 @@ static enum kl_rc found_next(struct kl_source *source, struct kl_val *row, struc
     while (f->i < list->n) {
         size_t i = f->i++;
         enum kl_rc rc = kl__find_row(f, list->seqs[f->backward ? list->n - 1 - i : i], source->n_first, row, err);
-        if (rc != KL_E_NOT_FOUND && rc != KL_E_END && rc != KL_E_DECLINED) {
+        if (rc != KL_E_NOT_FOUND && rc != KL_E_END && rc != KL_E_ROW_FILTERED) {
             return rc;
         }
     }

@@ -60,8 +60,8 @@ bool kl__scan_needs_row(const struct kl_scan *scan) {
     return scan->policy_filter != NULL;
 }
 
-/* Tests the row in s->view against the policy filter, and returns KL_E_DECLINED if it fails. A tombstone that contains
- * only the key always fails. */
+/* Tests the row in s->view against the policy filter, and returns KL_E_ROW_FILTERED if it fails. A tombstone that
+ * contains only the key always fails. */
 static enum kl_rc test_policy_filter(struct kl__row_source *s, struct kl_err *err) {
     struct kl_eval ev = s->policy_state->ev;
     struct kl_arena_mark mark = kl_arena_mark(ev.arena);
@@ -85,7 +85,7 @@ static enum kl_rc test_policy_filter(struct kl__row_source *s, struct kl_err *er
         KL_TRY(kl_policy_filter_test(s->policy_filter, &ev, &passes, err));
     }
     kl_arena_rewind(ev.arena, mark);
-    return passes ? KL_OK : KL_E_DECLINED;
+    return passes ? KL_OK : KL_E_ROW_FILTERED;
 }
 
 void kl__row_source_init(struct kl__row_source *s, const struct kl_scan *scan, struct kl_table *t, int16_t *slots_buf) {

@@ -29,8 +29,8 @@ static bool has_newer_schema(const struct kl_table *t, struct kl_slice bytes, in
 
 static enum kl_rc stream_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
     struct stream_scan *s = KL_CONTAINER_OF(source, struct stream_scan, base.source);
-    enum kl_rc rc = KL_E_DECLINED;
-    while (rc == KL_E_DECLINED) {
+    enum kl_rc rc = KL_E_ROW_FILTERED;
+    while (rc == KL_E_ROW_FILTERED) {
         struct kl_slice bytes;
         int64_t seq;
         KL_TRY(kl__stream_cursor_next(s->cursor, &bytes, &seq, err));

@@ -144,7 +144,7 @@ struct kl__finder;
 enum kl_rc kl__finder_new(struct kl_engine *e, const struct kl_scan *scan, struct kl__finder **ret, struct kl_err *err);
 void kl__finder_free(struct kl__finder *f); /* Frees the finder. Accepts NULL. */
 /* Reads the first n_slots values of the row with this _seq. They are valid until the next call. Returns KL_E_NOT_FOUND
- * if the row is not live, KL_E_END if scan->filter_ranges excludes it, and KL_E_DECLINED if it fails
+ * if the row is not live, KL_E_END if scan->filter_ranges excludes it, and KL_E_ROW_FILTERED if it fails
  * scan->policy_filter. */
 enum kl_rc kl__find_row(struct kl__finder *f, int64_t seq, size_t n_slots, struct kl_val *row, struct kl_err *err);
 

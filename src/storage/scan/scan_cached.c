@@ -7,8 +7,8 @@ static enum kl_rc cached_next(struct kl_source *source, struct kl_val *row, stru
     struct kl__cached_scan *s = KL_CONTAINER_OF(source, struct kl__cached_scan, base.source);
     struct kl_slice bytes;
     int64_t seq;
-    enum kl_rc rc = KL_E_DECLINED;
-    while (rc == KL_E_DECLINED) {
+    enum kl_rc rc = KL_E_ROW_FILTERED;
+    while (rc == KL_E_ROW_FILTERED) {
         if (!kl__cached_partition_next(s->partition, &s->pos, &seq, &bytes) ||
             (s->pos.backward ? seq <= s->after : s->upto > 0 && seq > s->upto)) {
             return KL_E_END;

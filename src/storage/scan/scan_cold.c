@@ -114,7 +114,7 @@ static enum kl_rc cold_next(struct kl_source *source, struct kl_val *row, struct
             continue;
         }
         enum kl_rc rc = kl__row_source_decode(&s->base, bytes, seq, s->tombstones, row, err);
-        if (rc != KL_E_NOT_FOUND && rc != KL_E_DECLINED) {
+        if (rc != KL_E_NOT_FOUND && rc != KL_E_ROW_FILTERED) {
             return rc;
         }
     }
@@ -126,8 +126,8 @@ static enum kl_rc cached_next(struct kl_source *source, struct kl_val *row, stru
     struct cold_scan *s = KL_CONTAINER_OF(source, struct cold_scan, base.source);
     struct kl_slice bytes;
     int64_t seq;
-    enum kl_rc rc = KL_E_DECLINED;
-    while (rc == KL_E_DECLINED) {
+    enum kl_rc rc = KL_E_ROW_FILTERED;
+    while (rc == KL_E_ROW_FILTERED) {
         if (kl__cached_partition_next(s->cached, &s->pos, &seq, &bytes) && seq > s->after &&
             seq >= s->segment.first_seq) {
             rc = kl__row_source_decode(&s->base, bytes, seq, false, row, err);

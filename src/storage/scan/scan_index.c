@@ -470,8 +470,8 @@ static enum kl_rc next_entry(struct range_scan *s, struct kl__entry *ret, struct
     return KL_OK;
 }
 
-/* Tests the current row against the residual filter, and returns KL_E_DECLINED if it does not match. If the evaluation
- * fails, the row is accepted, so that the caller's own filter reports the error. */
+/* Tests the current row against the residual filter, and returns KL_E_ROW_FILTERED if it does not match. If the
+ * evaluation fails, the row is accepted, so that the caller's own filter reports the error. */
 static enum kl_rc test_residual(struct range_scan *s, struct kl_val *row, struct kl_err *err) {
     const struct kl_residual_filter *residual = s->planned.path->residual;
     const struct kl_val *outer = s->ev.row;
@@ -489,16 +489,17 @@ static enum kl_rc test_residual(struct range_scan *s, struct kl_val *row, struct
         kl_err_clear(err);
         return KL_OK;
     }
-    return rc == KL_OK && !passes ? KL_E_DECLINED : rc;
+    return rc == KL_OK && !passes ? KL_E_ROW_FILTERED : rc;
 }
 
-/* Fetches and decodes the entry's row, and updates the filter statistics. Returns KL_E_DECLINED if the caller should
- * skip the row. */
+/* Fetches and decodes the entry's row, and updates the filter statistics. Returns KL_E_ROW_FILTERED if the caller
+ * should skip the row. */
 static enum kl_rc read_entry_row(
     struct range_scan *s, struct kl__entry *entry, struct kl_val *row, struct kl_err *err) {
     enum kl_rc rc = entry->row.ptr != NULL ? KL_OK : kl__fetch_row(&s->fetch, entry->seq, &entry->row, err);
     if (rc == KL_OK) {
-        rc = entry->row.ptr ? kl__row_source_decode(&s->base, entry->row, entry->seq, false, row, err) : KL_E_DECLINED;
+        rc = entry->row.ptr ? kl__row_source_decode(&s->base, entry->row, entry->seq, false, row, err)
+                            : KL_E_ROW_FILTERED;
     }
     if (rc == KL_E_NOT_FOUND) {
         return kl_fail(
@@ -509,7 +510,7 @@ static enum kl_rc read_entry_row(
     rc = is_visible && is_sampled ? test_residual(s, row, err) : rc;
     s->tested += is_sampled;
     s->passed += is_sampled && rc == KL_OK;
-    if (rc == KL_E_DECLINED) {
+    if (rc == KL_E_ROW_FILTERED) {
         kl__record_path_stats(&s->scan,
             &(struct kl_path_stats){.path = s->planned.path, .chosen = s->planned.path, .discarded_rows = is_visible});
         KL_TRY(kl__scan_charge_discarded(&s->scan, &s->ev, ++s->n_discarded, err));
@@ -540,7 +541,7 @@ static enum kl_rc range_next(struct kl_source *source, struct kl_val *row, struc
         }
         struct kl_arena_mark mark = kl_arena_mark(s->base.arena);
         enum kl_rc rc = read_entry_row(s, &entry, row, err);
-        if (rc != KL_E_DECLINED) {
+        if (rc != KL_E_ROW_FILTERED) {
             return rc;
         }
         kl_arena_rewind(s->base.arena, mark);

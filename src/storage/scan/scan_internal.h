@@ -25,8 +25,8 @@ struct kl__row_source {
  * caller sets the next and close callbacks. */
 void kl__row_source_init(struct kl__row_source *s, const struct kl_scan *scan, struct kl_table *t, int16_t *slots_buf);
 /* Makes `bytes` the current row and decodes the columns that next() must return. The caller skips the row on
- * KL_E_NOT_FOUND (an unwanted tombstone) and on KL_E_DECLINED (the row fails the policy filter). Returns KL_E_COSTLY if
- * the row exceeds the source's remaining byte limit. */
+ * KL_E_NOT_FOUND (an unwanted tombstone) and on KL_E_ROW_FILTERED (the row fails the policy filter). Returns
+ * KL_E_COSTLY if the row exceeds the source's remaining byte limit. */
 enum kl_rc kl__row_source_decode(struct kl__row_source *s, struct kl_slice bytes, int64_t seq, bool tombstones,
     struct kl_val *row, struct kl_err *err);
 /* Implements kl_source.fill: decodes slots [from, to) of the current row into `row`. */

@@ -45,7 +45,7 @@ static enum kl_rc point_next(struct kl_source *source, struct kl_val *row, struc
     if (rc == KL_E_NOT_FOUND) {
         return kl__scan_corrupt(s->base.table, s->seq, err);
     }
-    return rc == KL_E_DECLINED ? KL_E_END : rc;
+    return rc == KL_E_ROW_FILTERED ? KL_E_END : rc;
 }
 
 static void point_close(struct kl_source *source) {

@@ -104,7 +104,7 @@ static enum kl_rc row_scan_next(struct kl_source *source, struct kl_val *row, st
             KL_TRY(complete_tombstone(s, seq, &bytes, err));
         }
         enum kl_rc rc = kl__row_source_decode(&s->base, bytes, seq, s->tombstones, row, err);
-        if (rc != KL_E_NOT_FOUND && rc != KL_E_DECLINED) {
+        if (rc != KL_E_NOT_FOUND && rc != KL_E_ROW_FILTERED) {
             return rc;
         }
     }

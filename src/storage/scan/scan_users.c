@@ -375,7 +375,7 @@ static enum kl_rc users_next(struct kl_source *source, struct kl_val *row, struc
         KL_TRY(count_step(s, err));
         KL_TRY(next_encoded(s, &bytes, &seq, err));
         rc = kl__row_source_decode(&s->base, bytes, seq, false, row, err);
-    } while (rc == KL_E_NOT_FOUND || rc == KL_E_DECLINED);
+    } while (rc == KL_E_NOT_FOUND || rc == KL_E_ROW_FILTERED);
     fill_user(s, 0, source->n_first, row);
     return rc;
 }

@@ -608,6 +608,9 @@ const catalog: Record<string, Trigger> = {
   DECLINED: { never: 'used only inside the server' },
   END: { never: 'used only inside the server' },
   LOCKED: { never: 'used only inside the server' },
+  LOCK_PENDING: { never: 'used only inside the server' },
+  ROW_FILTERED: { never: 'used only inside the server' },
+  STREAM_REJECTED: { never: 'used only inside the server' },
 };
 
 let server: Server;
