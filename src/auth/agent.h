@@ -35,8 +35,8 @@ enum kl_rc kl_agent_scopes_parse(struct kl_slice text, unsigned *ret, struct kl_
 void kl_agent_scopes_format(unsigned scopes, const char *separator, struct kl_buf *out);
 /* Returns the scopes that a token of this account can have. */
 unsigned kl_agent_scopes_of_user(const struct kl_user *u);
-/* Returns KL_E_SCOPE, with the scope in err->detail, if the session belongs to an agent that lacks the scope. `action`
- * is the subject of the error message, such as "appending to a stream". */
+/* Returns KL_E_SCOPE, with the scope in err->argument, if the session belongs to an agent that lacks the scope.
+ * `action` is the subject of the error message, such as "appending to a stream". */
 enum kl_rc kl_agent_require_scope(
     const struct kl_session *s, enum kl_agent_scope scope, const char *action, struct kl_err *err);
 /* Returns KL_E_SCOPE if the session belongs to an agent, and otherwise KL_OK. Used for actions that no scope allows. */

@@ -56,7 +56,7 @@ enum kl_rc kl_agent_require_scope(
         names[__builtin_ctz(scope)], s->agent->name);
     kl_err_hint(err, "Only the token's user can create a token with more scopes.");
     if (err != NULL) {
-        err->detail = scope;
+        err->argument = scope;
     }
     return KL_E_SCOPE;
 }

@@ -74,16 +74,25 @@ static void format_text(char *out, size_t size, const char *fmt, va_list ap) {
     memcpy(out, scratch, strlen(scratch) + 1);
 }
 
+/* Resets everything except the result code and the message. */
+static void clear_fields(struct kl_err *err) {
+    err->state = KL_STATE_DEFAULT;
+    err->mark = KL_MARK_NONE;
+    err->position = 0;
+    err->argument = 0;
+    err->statement = 0;
+    err->label_len = err->suffix_at = err->fields_len = 0;
+    err->is_syntax = false;
+    err->hint[0] = '\0';
+}
+
 static void fail_text(
     struct kl_err *err, enum kl_rc rc, enum kl_sqlstate state, int position, const char *fmt, va_list ap) {
     format_text(err->msg, sizeof err->msg, fmt, ap);
+    clear_fields(err);
     err->rc = rc;
     err->state = state;
-    err->mark = KL_MARK_NONE;
     err->position = position;
-    err->is_syntax = false;
-    err->detail = 0;
-    err->hint[0] = '\0';
 }
 
 enum kl_rc kl_fail(struct kl_err *err, enum kl_rc rc, const char *fmt, ...) {
@@ -127,6 +136,10 @@ enum kl_rc kl_fail_state_at(
     return rc;
 }
 
+enum kl_rc kl_fail_memory_limit(struct kl_err *err) {
+    return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+}
+
 void kl_err_set_mark(struct kl_err *err, enum kl_err_mark mark) {
     if (err) {
         err->mark = mark;
@@ -160,6 +173,11 @@ void kl_err_prefix(struct kl_err *err, const char *fmt, ...) {
     va_end(ap);
     size_t len = strlen(prefix);
     const char *separator = len == 0 || prefix[len - 1] == ' ' ? "" : ": ";
+    err->label_len = 0;
+    if (err->suffix_at > 0) {
+        err->suffix_at = (uint16_t)KL_MIN(err->suffix_at + len + strlen(separator), sizeof err->msg);
+    }
+
     char whole[2 * sizeof err->msg + 2];
     snprintf(whole, sizeof whole, "%s%s%s", prefix, separator, err->msg);
     if (strlen(whole) < sizeof err->msg) {
@@ -174,12 +192,86 @@ void kl_err_prefix(struct kl_err *err, const char *fmt, ...) {
 void kl_err_clear(struct kl_err *err) {
     if (err) {
         err->rc = KL_OK;
-        err->state = KL_STATE_DEFAULT;
-        err->mark = KL_MARK_NONE;
-        err->position = 0;
-        err->is_syntax = false;
-        err->detail = 0;
         err->msg[0] = '\0';
-        err->hint[0] = '\0';
+        clear_fields(err);
     }
+}
+
+/* ---- optional fields ---- */
+
+static void add_field(struct kl_err *err, enum kl_err_field field, const char *text) {
+    const size_t overhead = 2; /* the tag and the NUL byte */
+    if (err == NULL || text == NULL || err->fields_len + overhead >= sizeof err->fields) {
+        return;
+    }
+    char *at = err->fields + err->fields_len;
+    size_t len = kl_utf8_cut(kl_slice_str(text), sizeof err->fields - err->fields_len - overhead).len;
+    at[0] = (char)field;
+    memcpy(at + 1, text, len);
+    at[len + 1] = '\0';
+    err->fields_len = (uint16_t)(err->fields_len + len + overhead);
+}
+
+struct kl_slice kl_err_field(const struct kl_err *err, enum kl_err_field field) {
+    for (const char *at = err->fields; at < err->fields + err->fields_len; at += strlen(at) + 1) {
+        if (at[0] == (char)field) {
+            return kl_slice_str(at + 1);
+        }
+    }
+    return KL_S("");
+}
+
+void kl_err_set_constraint(struct kl_err *err, const char *ns, const char *table, const char *constraint) {
+    add_field(err, KL_ERR_NAMESPACE, ns);
+    add_field(err, KL_ERR_TABLE, table);
+    add_field(err, KL_ERR_CONSTRAINT, constraint);
+}
+
+void kl_err_set_column(struct kl_err *err, const char *ns, const char *table, const char *column) {
+    add_field(err, KL_ERR_NAMESPACE, ns);
+    add_field(err, KL_ERR_TABLE, table);
+    add_field(err, KL_ERR_COLUMN, column);
+}
+
+void kl_err_set_detail(struct kl_err *err, const char *fmt, ...) {
+    char text[sizeof err->fields];
+    va_list ap;
+    va_start(ap, fmt);
+    format_text(text, sizeof text, fmt, ap);
+    va_end(ap);
+    add_field(err, KL_ERR_DETAIL, text);
+}
+
+void kl_err_append_detail(struct kl_err *err) {
+    if (err == NULL) {
+        return;
+    }
+    struct kl_slice detail = kl_err_field(err, KL_ERR_DETAIL);
+    if (detail.len > 0) {
+        detail.len -= detail.ptr[detail.len - 1] == '.';
+        err->suffix_at = (uint16_t)strlen(err->msg);
+        snprintf(err->msg + err->suffix_at, sizeof err->msg - err->suffix_at, ": %.*s", KL_FMT(detail));
+        trim_partial_char(err->msg);
+    }
+}
+
+void kl_err_label(struct kl_err *err, const char *label) {
+    if (err) {
+        kl_err_prefix(err, "%s: ", label);
+        err->label_len = (uint16_t)(strlen(label) + strlen(": "));
+    }
+}
+
+void kl_err_name_statement(struct kl_err *err, size_t number) {
+    if (err) {
+        kl_err_prefix(err, "Statement %zu failed", number);
+        err->statement = (uint32_t)number;
+    }
+}
+
+struct kl_slice kl_err_primary_message(const struct kl_err *err) {
+    size_t end =
+        strnlen(err->msg, err->suffix_at > 0 ? KL_MIN((size_t)err->suffix_at, sizeof err->msg) : sizeof err->msg);
+    size_t start = KL_MIN((size_t)err->label_len, end);
+    return kl_slice(err->msg + start, end - start);
 }

@@ -1,8 +1,9 @@
 /* Result codes and error messages. The codes are defined in api/errors.def, and the conditions in api/sqlstates.def.
  *
  * enum kl_rc identifies the kind of failure. struct kl_err holds the condition, the human-readable message, the
- * position in the statement and a hint. A layer adds context by prefixing the message. Callers identify an error by its
- * result code, condition or mark, and never by its message. A parameter named `err` may be NULL. */
+ * position in the statement, a hint, and optional fields such as the violated constraint. A layer adds context by
+ * prefixing the message. Callers identify an error by its result code, condition, mark or fields, and never by its
+ * message. A parameter named `err` may be NULL unless it is const. */
 #ifndef KL_BASE_ERR_H
 #define KL_BASE_ERR_H
 
@@ -27,15 +28,27 @@ enum kl_sqlstate {
     KL_STATE_COUNT_
 };
 
-/* Identifies an error that a caller must distinguish from others with the same result code and SQLSTATE. */
+/* Identifies an error that a caller must distinguish from others with the same result code and SQLSTATE. The numbers
+ * are sent to other nodes, so new marks must be added at the end. */
 enum kl_err_mark {
     KL_MARK_NONE,
     KL_MARK_NO_OPERATOR,     /* no operator accepts the types of the operands */
     KL_MARK_COLUMNS_CHANGED, /* the result columns of a prepared statement differ from its description */
     KL_MARK_KEY_UNSUPPORTED, /* the table does not accept requests that have an idempotency key */
     KL_MARK_NOT_CONNECTED,   /* the client could not connect, so it did not send the request */
+    KL_MARK_KEY_REJECTED,    /* the request had no effect, and may succeed without its idempotency key */
 };
 
+/* The optional fields of an error. They have the meanings and the tags of PostgreSQL's ErrorResponse. */
+enum kl_err_field {
+    KL_ERR_NAMESPACE = 's',
+    KL_ERR_TABLE = 't',
+    KL_ERR_COLUMN = 'c',
+    KL_ERR_CONSTRAINT = 'n',
+    KL_ERR_DETAIL = 'D',
+};
+
+/* An error owns no memory, and can be copied by assignment. kl_err_clear initializes it without filling its arrays. */
 struct kl_err {
     enum kl_rc rc;
     enum kl_sqlstate state;
@@ -43,10 +56,15 @@ struct kl_err {
     int position; /* 1-based byte offset in the statement text, 0 when unknown */
     /* KL_E_SCOPE: the missing enum kl_agent_scope; KL_E_QUOTA: seconds until the reset; KL_E_WRONG_GROUP: the group
      * that owns the data; otherwise 0 */
-    unsigned detail;
-    char msg[480];  /* UTF-8, truncated at a character boundary */
-    char hint[224]; /* advice for the user; empty if there is none */
-    bool is_syntax; /* the statement could not be parsed; see kl_err_mark_syntax */
+    unsigned argument;
+    uint32_t statement;  /* 1-based number of the failed statement in a request that has several; otherwise 0 */
+    uint16_t label_len;  /* length of the prefix of msg that kl_err_label added */
+    uint16_t suffix_at;  /* offset in msg of the text that kl_err_append_detail added, or 0 */
+    uint16_t fields_len; /* number of bytes of `fields` that are in use */
+    bool is_syntax;      /* the statement could not be parsed; see kl_err_mark_syntax */
+    char msg[480];       /* UTF-8, truncated at a character boundary */
+    char hint[224];      /* advice for the user; empty if there is none */
+    char fields[448];    /* for each optional field: its tag, its text and a NUL byte */
 };
 
 const char *kl_rc_wire(enum kl_rc rc); /* Returns the code that clients receive, such as "SQL_EXECUTION_ERROR". */
@@ -72,6 +90,8 @@ enum kl_rc kl_fail_state(struct kl_err *err, enum kl_rc rc, enum kl_sqlstate sta
 /* Works like kl_fail_at, and also sets the condition. */
 enum kl_rc kl_fail_state_at(
     struct kl_err *err, enum kl_rc rc, enum kl_sqlstate state, int position, const char *fmt, ...) KL_PRINTF(5, 6);
+/* Reports that a request's arena is exhausted. Returns KL_E_TOO_LARGE, because a retry would fail in the same way. */
+enum kl_rc kl_fail_memory_limit(struct kl_err *err);
 /* Sets the mark of err. Call it after kl_fail, which clears the mark. */
 void kl_err_set_mark(struct kl_err *err, enum kl_err_mark mark);
 /* Marks the error that was just set as a syntax error, and returns KL_E_INVALID_SQL. */
@@ -82,6 +102,26 @@ void kl_err_hint(struct kl_err *err, const char *fmt, ...) KL_PRINTF(2, 3);
 void kl_err_prefix(struct kl_err *err, const char *fmt, ...) KL_PRINTF(2, 3);
 /* Resets err to the state without an error. */
 void kl_err_clear(struct kl_err *err);
+
+/* The following setters may each be called once after kl_fail. Set names before the detail, because the fields share
+ * one buffer, and the last one is truncated if it does not fit. */
+
+/* Records the violated constraint, and the table on which it is defined. */
+void kl_err_set_constraint(struct kl_err *err, const char *ns, const char *table, const char *constraint);
+/* Records the column that rejected a value, and its table. */
+void kl_err_set_column(struct kl_err *err, const char *ns, const char *table, const char *column);
+/* Sets the detail, which is a full sentence. It must contain only values that the client is allowed to read. */
+void kl_err_set_detail(struct kl_err *err, const char *fmt, ...) KL_PRINTF(2, 3);
+/* Repeats the detail at the end of the message, without its final period, for clients that show only the message. */
+void kl_err_append_detail(struct kl_err *err);
+/* Works like kl_err_prefix, but kl_err_primary_message omits the label as long as it starts the message. */
+void kl_err_label(struct kl_err *err, const char *label);
+/* Records the number of the failed statement, and prefixes the message with "Statement N failed". */
+void kl_err_name_statement(struct kl_err *err, size_t number);
+/* Returns an optional field, which is borrowed from err, or an empty slice if it is not set. */
+struct kl_slice kl_err_field(const struct kl_err *err, enum kl_err_field field);
+/* Returns the message without its label and its appended detail. The result is borrowed from err. */
+struct kl_slice kl_err_primary_message(const struct kl_err *err);
 
 /* Evaluates expr, and returns its result code from the enclosing function unless it is KL_OK. */
 #define KL_TRY(expr)                                                                                                   \

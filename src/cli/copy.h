@@ -121,8 +121,9 @@ struct kl_load_options {
     /* Idempotency key of the import, under which the server skips rows that it has already processed. If the key is
      * NULL, a request whose response was lost is not retried. */
     const char *id;
-    /* Callback for each rejected row. It may run on any thread, but calls never overlap. */
-    void (*on_reject)(void *ctx, uint64_t line, struct kl_slice raw, const char *reason);
+    /* Callback for each rejected row. It may run on any thread, but calls never overlap. `sqlstate` is NULL unless the
+     * server rejected the row. */
+    void (*on_reject)(void *ctx, uint64_t line, struct kl_slice raw, const char *sqlstate, const char *reason);
     void *ctx;
 };
 #define KL_LOAD_REJECTED_MAX 1000 /* number of rejected rows at which the import is aborted */
@@ -136,7 +137,7 @@ enum kl_rc kl_load_row(struct kl_load *l, struct kl_slice raw, uint64_t line, st
 enum kl_rc kl_load_flush(struct kl_load *l, struct kl_err *err);
 /* Reports a rejected row through the callback, and aborts the import at KL_LOAD_REJECTED_MAX rejected rows. May be
  * called from any thread. */
-void kl_load_reject(struct kl_load *l, uint64_t line, struct kl_slice raw, const char *reason);
+void kl_load_reject(struct kl_load *l, uint64_t line, struct kl_slice raw, const char *sqlstate, const char *reason);
 uint64_t kl_load_row_count(struct kl_load *l); /* Returns the number of rows that the server has imported so far. */
 /* Sends the remaining rows unless `stop` is set, waits for the sender thread, and frees the loader. Sets *ret_rows to
  * the number of imported rows, even on failure. */

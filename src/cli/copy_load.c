@@ -113,10 +113,10 @@ static enum kl_rc send_with_retry(
     }
 }
 
-void kl_load_reject(struct kl_load *l, uint64_t line, struct kl_slice raw, const char *reason) {
+void kl_load_reject(struct kl_load *l, uint64_t line, struct kl_slice raw, const char *sqlstate, const char *reason) {
     struct kl_err err;
     pthread_mutex_lock(&l->lock);
-    l->options.on_reject(l->options.ctx, line, raw, reason);
+    l->options.on_reject(l->options.ctx, line, raw, sqlstate, reason);
     bool enough = ++l->n_rejected == KL_LOAD_REJECTED_MAX;
     pthread_mutex_unlock(&l->lock);
     if (enough) {
@@ -138,10 +138,11 @@ static void apply_response(struct kl_load *l, const struct part *p, const struct
         uint64_t row = 0;
         const char *number = json_string_value(json_array_get(rejected, 0));
         const char *reason = json_string_value(json_array_get(rejected, 2));
+        const char *sqlstate = json_string_value(json_array_get(rejected, 3));
         if (number != NULL && kl_parse_u64(kl_slice_str(number), &row) && row > p->first && row <= p->first + p->n) {
             size_t at = (size_t)(row - p->first) - 1, start = at > 0 ? p->rows[at - 1].end : 0;
             struct kl_slice raw = kl_slice(p->text.data + start, p->rows[at].end - start - 1);
-            kl_load_reject(l, p->rows[at].line, raw, reason != NULL ? reason : "the server rejected the row");
+            kl_load_reject(l, p->rows[at].line, raw, sqlstate, reason != NULL ? reason : "the server rejected the row");
         }
     }
 }

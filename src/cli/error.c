@@ -107,6 +107,11 @@ void kl_cli__format_failure(const struct kl_cli_failure *f, struct kl_buf *out) 
     if (has_position) {
         put_source_line(&line, f->width, out);
     }
+    if (f->detail != NULL) {
+        kl_buf_puts(out, "DETAIL: ");
+        kl_cli__sanitize_lines(out, kl_slice_str(f->detail), "  ");
+        kl_buf_putc(out, '\n');
+    }
     if (f->hint != NULL && f->hint[0] != '\0') {
         kl_buf_puts(out, f->color ? "\x1b[36mHINT\x1b[0m: " : "HINT: ");
         kl_cli__sanitize_lines(out, kl_slice_str(f->hint), "  ");

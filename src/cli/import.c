@@ -13,7 +13,7 @@
 #define SAMPLE_ROWS 100                /* rows sampled for column names if the table already exists */
 #define MAX_REASONS 20                 /* maximum number of rejected rows whose reasons are printed */
 #define DRAW_MS 100
-#define KEY_EXISTS "Primary key violation" /* prefix of the server's error for a duplicate key */
+#define UNIQUE_VIOLATION "23505"
 
 struct import {
     struct kl_cli *cli;
@@ -311,7 +311,7 @@ static void draw_progress(struct import *m) {
 
 /* Appends a rejected row to the file of rejected rows, which is created on first use. Prints the reason for the first
  * MAX_REASONS rows. */
-static void reject(void *ctx, uint64_t line, struct kl_slice raw, const char *reason) {
+static void reject(void *ctx, uint64_t line, struct kl_slice raw, const char *sqlstate, const char *reason) {
     struct import *m = ctx;
     if (m->n_rejected++ == 0) {
         m->rejected = fopen(m->rejected_path, "we");
@@ -323,7 +323,7 @@ static void reject(void *ctx, uint64_t line, struct kl_slice raw, const char *re
         fwrite(raw.ptr, 1, raw.len, m->rejected);
         fputc('\n', m->rejected);
     }
-    m->n_existing += strncmp(reason, KEY_EXISTS, sizeof(KEY_EXISTS) - 1) == 0;
+    m->n_existing += sqlstate != NULL && strcmp(sqlstate, UNIQUE_VIOLATION) == 0;
     if (m->n_rejected <= MAX_REASONS) {
         struct kl_buf text = {0};
         kl_buf_printf(&text, "%s%s:%llu: ", m->terminal ? "\r\x1b[K" : "", m->file.in.name, (unsigned long long)line);
@@ -364,10 +364,10 @@ static enum kl_rc import_row(void *ctx, const struct kl_copy_row *row, struct kl
     m->n_read++;
     const char *rounded = row->fault == NULL ? rounded_column(m, row) : NULL;
     if (row->fault != NULL) {
-        kl_load_reject(m->load, row->line, row->raw, row->fault);
+        kl_load_reject(m->load, row->line, row->raw, NULL, row->fault);
     } else if (rounded != NULL) {
         kl_autofree char *reason = kl_xprintf("the type of column \"%s\" would round the value", rounded);
-        kl_load_reject(m->load, row->line, row->raw, reason);
+        kl_load_reject(m->load, row->line, row->raw, NULL, reason);
     } else {
         rc = kl_load_row(m->load, row->raw, row->line, err);
     }

@@ -154,6 +154,8 @@ struct kl_split_part {
 void kl_cli__split_next(struct kl_slice all, size_t *pos, struct kl_split_part *ret);
 /* Returns true if the text starts with BEGIN or START TRANSACTION. */
 bool kl_cli__begins_transaction(struct kl_slice text);
+/* Returns true if the SQL text starts with a BACKUP or RESTORE statement. */
+bool kl_cli__is_backup_or_restore(struct kl_slice text);
 /* Returns true if the text starts with a statement that commits or rolls back a whole transaction. */
 bool kl_cli__ends_transaction(struct kl_slice text);
 /* Returns the offset of statement `number`, counting from 1 at offset `from`, or SIZE_MAX if there is no such
@@ -220,7 +222,7 @@ void kl_cli__json_rows(const json_t *schema, const json_t *rows, bool lines, str
 /* ---- error.c ---- */
 struct kl_cli_failure {
     const char *code; /* error code; may be NULL */
-    const char *message, *hint;
+    const char *message, *detail, *hint;
     struct kl_slice source; /* SQL text that `offset` refers to; if empty, no position is shown */
     size_t offset;          /* byte offset of the error in `source`; SIZE_MAX if unknown */
     const char *name;       /* name of the script file, or NULL */
@@ -306,9 +308,9 @@ const json_t *kl_cli__cell(const json_t *result, const char *name);
 bool kl_cli__is_hidden(const json_t *column, struct kl_slice sql);
 /* Removes the columns for which kl_cli__is_hidden is true from every result of the reply. */
 void kl_cli__hide_columns(const struct kl_reply *reply, struct kl_slice sql);
-/* Removes the prefix "Statement N failed: " from *message and returns N, or returns 0 if there is no such prefix. The
- * server counts from the start of the request; the caller shows the failing statement instead of its number. */
-size_t kl_cli__strip_statement_number(const char **message);
+/* Returns the message of a failed reply without the prefix that repeats reply->statement, for a caller that shows the
+ * failed statement instead of its number. */
+const char *kl_cli__unnumbered_message(const struct kl_reply *reply);
 /* Prints the error that the server returned for a statement. `offset` is the statement's byte offset in `source`. */
 void kl_cli__show_server_error(
     struct kl_cli *cli, const struct kl_reply *reply, const struct kl_cli_source *source, size_t offset);
@@ -366,8 +368,6 @@ bool kl_cli__flush(struct kl_cli *cli, struct kl_slice rest);
 /* Shows the progress of the jobs that a reply names until they finish, or prints the reply if it names none. Returns
  * false if a job failed or the wait was interrupted. */
 bool kl_cli__show_and_follow(struct kl_cli *cli, const struct kl_reply *reply);
-/* Returns true if the reply reports that a BACKUP or RESTORE job has started. */
-bool kl_cli__is_backup_or_restore(const struct kl_reply *reply);
 /* Returns a running job's message without its progress suffix, such as "(62 %)". Stores the percentage in *ret_percent,
  * or 0 if the message has none. */
 struct kl_slice kl_cli__progress(struct kl_slice message, int *ret_percent);

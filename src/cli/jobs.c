@@ -11,7 +11,6 @@
  * The server reports the progress of a running job at the end of its message: "Moving rows (62 %)". */
 #include "cli/internal.h"
 
-#include <ctype.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -113,19 +112,14 @@ static void add_id(struct follow *f, struct kl_slice id) {
     kl_buf_printf(&f->ids, "%s'%.*s'", f->left++ > 0 ? ", " : "", KL_FMT(id));
 }
 
-/* Adds the job ids in a message of the form "… Job IDs: [FL-1, FL-2]" or "… Job ID: BK-1" to f->ids. */
-static void parse_job_ids(struct follow *f, const char *message) {
-    const char *at = strstr(message, "Job ID");
-    at = at != NULL ? at + strcspn(at, ":") : "";
-    at += strspn(at, ": [");
-    while (isalnum((unsigned char)*at)) {
-        size_t n = 0;
-        while (isalnum((unsigned char)at[n]) || at[n] == '-') {
-            n++;
+/* Adds the jobs that a statement has started to f->ids. Skips ids that would need quoting in SQL. */
+static void add_started_jobs(struct follow *f, const json_t *result) {
+    const json_t *ids = json_object_get(result, "job_ids");
+    for (size_t i = 0; i < json_array_size(ids); i++) {
+        const char *id = json_string_value(json_array_get(ids, i));
+        if (id != NULL && strchr(id, '\'') == NULL) {
+            add_id(f, kl_slice_str(id));
         }
-        add_id(f, kl_slice(at, n));
-        at += n;
-        at += strspn(at, ", ");
     }
 }
 
@@ -303,28 +297,15 @@ static bool can_redraw(struct kl_cli *cli) {
     return kl_cli__terminal_width(cli) > 0 && !(term != NULL && strcmp(term, "dumb") == 0);
 }
 
-static const char *message_of(const struct kl_reply *reply) {
-    const json_t *result = json_array_get(reply->results, 0);
-    const char *message = json_string_value(json_object_get(result, "message"));
-    return message != NULL ? message : "";
-}
-
 bool kl_cli__show_and_follow(struct kl_cli *cli, const struct kl_reply *reply) {
     struct follow f = {.cli = cli, .lines = cli->format == KL_CLI_TABLE, .all_succeeded = true};
-    parse_job_ids(&f, message_of(reply));
+    add_started_jobs(&f, json_array_get(reply->results, 0));
     f.bars = f.lines && can_redraw(cli);
     bool ok = f.left > 0 ? follow_started(&f, reply) : kl_cli__show(cli, reply, reply->took_ms);
     kl_buf_deinit(&f.ids);
     kl_buf_deinit(&f.ended);
     kl_buf_deinit(&f.live);
     return ok;
-}
-
-bool kl_cli__is_backup_or_restore(const struct kl_reply *reply) {
-    const char *message = message_of(reply);
-    return strncmp(message, "Database backup started", 23) == 0 || strncmp(message, "User backup started", 19) == 0 ||
-           strncmp(message, "Database restore started", 24) == 0 ||
-           strncmp(message, "Table restore started", 21) == 0 || strncmp(message, "User restore started", 20) == 0;
 }
 
 /* Returns the statement for \flush, which the caller frees. STORAGE FLUSH TABLE requires a qualified name. */

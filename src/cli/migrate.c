@@ -73,12 +73,13 @@ static bool has_state(const struct kl_reply *reply, const char *sqlstate) {
     return reply->failed && reply->sqlstate != NULL && strcmp(reply->sqlstate, sqlstate) == 0;
 }
 
-/* Prints the warnings in the messages of a request's results. */
+/* Prints the warnings of a request's results. */
 static void show_warnings(struct kl_cli *cli, const struct kl_reply *reply) {
     for (size_t i = 0; i < json_array_size(reply->results); i++) {
-        const char *warning = strstr(kl_project__text(json_array_get(reply->results, i), "message"), "Warning: ");
-        if (warning != NULL) {
-            kl_project__log(cli, "migrate", "%s", warning);
+        const json_t *warnings = json_object_get(json_array_get(reply->results, i), "warnings");
+        for (size_t k = 0; k < json_array_size(warnings); k++) {
+            const char *warning = json_string_value(json_array_get(warnings, k));
+            kl_project__log(cli, "migrate", "Warning: %s", warning != NULL ? warning : "");
         }
     }
 }
@@ -86,8 +87,8 @@ static void show_warnings(struct kl_cli *cli, const struct kl_reply *reply) {
 /* Reports the error of a file's transaction. The request had `prefix` bytes, with two statements, before the file. */
 static void show_failure(
     struct kl_cli *cli, const struct kl_migration *m, const struct kl_reply *reply, size_t prefix) {
-    const char *message = reply->message, *hint = reply->hint;
-    size_t number = kl_cli__strip_statement_number(&message), offset = SIZE_MAX;
+    const char *message = kl_cli__unnumbered_message(reply), *hint = reply->hint;
+    size_t number = reply->statement, offset = SIZE_MAX;
     if ((size_t)reply->position > prefix) {
         offset = KL_MIN((size_t)reply->position - prefix, m->text.len) - 1;
     } else if (number > 2 && number - 2 <= m->n_steps) {

@@ -162,22 +162,20 @@ void kl_cli__hide_columns(const struct kl_reply *reply, struct kl_slice sql) {
 
 /* ---- errors ---- */
 
-size_t kl_cli__strip_statement_number(const char **message) {
-    static const char prefix[] = "Statement ", suffix[] = " failed: ";
-    char *end = NULL;
-    unsigned long long number =
-        strncmp(*message, prefix, sizeof(prefix) - 1) == 0 ? strtoull(*message + sizeof(prefix) - 1, &end, 10) : 0;
-    if (number == 0 || strncmp(end, suffix, sizeof(suffix) - 1) != 0) {
-        return 0;
-    }
-    *message = end + sizeof(suffix) - 1;
-    return (size_t)number;
+const char *kl_cli__unnumbered_message(const struct kl_reply *reply) {
+    char prefix[48];
+    size_t len = (size_t)snprintf(prefix, sizeof prefix, "Statement %zu failed: ", reply->statement);
+    return strncmp(reply->message, prefix, len) == 0 ? reply->message + len : reply->message;
 }
 
 void kl_cli__show_server_error(
     struct kl_cli *cli, const struct kl_reply *reply, const struct kl_cli_source *source, size_t offset) {
-    struct kl_cli_failure failure = {
-        .code = reply->code, .message = reply->message, .hint = reply->hint, .offset = SIZE_MAX, .name = source->name};
+    struct kl_cli_failure failure = {.code = reply->code,
+        .message = reply->message,
+        .detail = reply->constraint == NULL ? reply->detail : NULL, /* a violation's message has its detail */
+        .hint = reply->hint,
+        .offset = SIZE_MAX,
+        .name = source->name};
     if (reply->http_status == 401 && failure.hint == NULL) {
         if (cli->local_token) {
             failure.hint = "The local token file does not belong to this server. Log in with --user NAME.";
@@ -188,12 +186,12 @@ void kl_cli__show_server_error(
         }
     }
     if (source->all.len > 0) {
-        size_t number = kl_cli__strip_statement_number(&failure.message);
+        failure.message = kl_cli__unnumbered_message(reply);
         failure.source = source->all;
         if (reply->position > 0) {
             failure.offset = offset + (size_t)reply->position - 1;
-        } else if (number > 0) {
-            failure.offset = kl_cli__statement_at(source->all, offset, number);
+        } else if (reply->statement > 0) {
+            failure.offset = kl_cli__statement_at(source->all, offset, reply->statement);
         } else if (source->name != NULL) {
             failure.offset = offset;
         }

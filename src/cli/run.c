@@ -39,15 +39,10 @@ static bool follow_subscription(struct kl_cli *cli, const json_t *result) {
 /* Records the new namespace if the result comes from USE NAMESPACE. Requests are stateless, so the client sends the
  * namespace with every later statement. */
 static void track_namespace(struct kl_cli *cli, const json_t *result) {
-    static const char prefix[] = "Namespace switched to '";
-    const char *message = json_string_value(json_object_get(result, "message"));
-    if (message == NULL || strncmp(message, prefix, sizeof(prefix) - 1) != 0) {
-        return;
-    }
-    const char *name = message + sizeof(prefix) - 1, *end = strrchr(name, '\'');
-    if (end != NULL && end > name) {
+    const char *name = json_string_value(json_object_get(result, "namespace_id"));
+    if (name != NULL) {
         free(cli->namespace_id);
-        cli->namespace_id = kl_xprintf("%.*s", (int)(end - name), name);
+        cli->namespace_id = kl_xstrdup(name);
     }
 }
 
@@ -181,7 +176,7 @@ static bool confirm_drop(struct kl_cli *cli, struct kl_slice sql) {
  * failure would suggest that their changes were committed. */
 static void report_rollback(const struct kl_cli *cli, struct kl_slice sql, const struct kl_reply *reply) {
     bool unknown = reply->sqlstate != NULL && strcmp(reply->sqlstate, "40003") == 0;
-    bool whole = strncmp(reply->message, "Statement ", 10) == 0 && kl_cli__begins_transaction(sql);
+    bool whole = reply->statement > 0 && kl_cli__begins_transaction(sql);
     if (whole && cli->transaction == NULL && !unknown) {
         fputs(KL_CLI_ROLLED_BACK, stderr);
     }
@@ -218,7 +213,7 @@ bool kl_cli__run_sql(struct kl_cli *cli, struct kl_slice sql, const struct kl_cl
     }
     kl_cli__hide_columns(&reply, sql);
     /* A failed request may carry the results of the statements before the one that failed. */
-    bool ok = !reply.failed && kl_cli__is_backup_or_restore(&reply)
+    bool ok = !reply.failed && kl_cli__is_backup_or_restore(sql)
                   ? kl_cli__show_and_follow(cli, &reply)
                   : show_and_subscribe(cli, &reply, elapsed_ms) && !reply.failed;
     if (reply.failed) {

@@ -131,8 +131,11 @@ struct kl_reply {
     const char *code;
     const char *sqlstate; /* NULL if the error has no SQLSTATE */
     const char *message;
-    const char *hint; /* NULL if the error has no hint */
-    int position;     /* 1-based byte offset of the error in the SQL text; 0 if unknown */
+    const char *hint;       /* NULL if the error has no hint */
+    int position;           /* 1-based byte offset of the error in the SQL text; 0 if unknown */
+    const char *detail;     /* NULL if the error has no detail */
+    const char *constraint; /* NULL unless a named constraint was violated */
+    size_t statement;       /* 1-based number of the failed statement if the request had several; otherwise 0 */
 };
 
 /* Runs SQL by posting it to /v1/api/sql with kl_client_post. If the server is unavailable and the query has `read_only`

@@ -65,6 +65,10 @@ static bool parse_error(struct kl_reply *reply) {
     reply->message = message ? message : "the server gave no reason";
     reply->sqlstate = json_string_value(json_object_get(from, "sqlstate"));
     reply->hint = json_string_value(json_object_get(from, "hint"));
+    reply->constraint = json_string_value(json_object_get(from, "constraint"));
+    reply->detail = json_string_value(json_object_get(from, "detail"));
+    json_int_t statement = json_integer_value(json_object_get(from, "statement"));
+    reply->statement = statement > 0 ? (size_t)statement : 0;
     json_int_t position = json_integer_value(json_object_get(from, "position"));
     reply->position = position > 0 && position <= INT32_MAX ? (int)position : 0;
     return true;

@@ -1,7 +1,7 @@
 /* File transfers and requests between nodes. In the wire format, s is a length-prefixed string:
  *
  *     request    kind u8 | s name | for kind 1 (file): offset u64; for kind 2 (call): request body
- *     response   s error code, empty on success | on failure: error message, then optionally NUL and the SQLSTATE;
+ *     response   failed u8 | on failure: the error (base/err_codec.h);
  *                for a file: file size u64, then bytes from the offset on; for a call: response body
  *
  * A node downloads a file one chunk at a time, and pauses after each chunk for as long as the chunk took to arrive.
@@ -10,6 +10,7 @@
  *
  * Outgoing calls run on the caller's thread, and incoming ones on a pool. */
 #include "cluster/bulk.h"
+#include "base/err_codec.h"
 #include "cluster/channel.h"
 #include "cluster/members.h"
 #include "cluster/node.h"
@@ -150,7 +151,7 @@ static enum kl_rc put_chunk(struct call *x, const char *name, uint64_t offset, s
     if (fstat(x->file, &st) != 0) {
         return kl_fail(err, KL_E_IO, "cannot read \"%s\": %s", name, strerror(errno));
     }
-    kl_buf_lstr(out, KL_SLICE_NONE);
+    kl_buf_u8(out, false); /* no error */
     kl_buf_le64(out, (uint64_t)st.st_size);
     size_t wanted = offset < (uint64_t)st.st_size ? KL_MIN((uint64_t)st.st_size - offset, CHUNK_BYTES) : 0;
     if (!kl_buf_reserve(out, wanted)) {
@@ -178,7 +179,7 @@ static enum kl_rc put_response(
         return kl_fail(
             err, KL_E_NOT_FOUND, "the cluster handler \"%s\" serves only files and does not accept requests", name);
     }
-    kl_buf_lstr(out, KL_SLICE_NONE);
+    kl_buf_u8(out, false); /* no error */
     KL_TRY(s.handle(s.ctx, x->from, rest, request, out, err));
     return out->failed ? kl_fail(err, KL_E_TOO_LARGE, "the response is too large") : KL_OK;
 }
@@ -236,12 +237,8 @@ static void run_call(struct kl_task *t) {
         rc = handle_request(x, kl_buf_view(&in), &out, &err);
         if (rc != KL_OK) {
             kl_buf_clear(&out);
-            kl_buf_lstr(&out, kl_slice_str(kl_rc_name(rc)));
-            kl_buf_puts(&out, err.msg);
-            if (err.state != KL_STATE_DEFAULT) {
-                kl_buf_putc(&out, '\0');
-                kl_buf_puts(&out, kl_err_sqlstate(&err, rc));
-            }
+            kl_buf_u8(&out, true);
+            kl_err_encode(&err, rc, &out);
         }
         rc = kl__channel_send(&x->channel, kl_buf_view(&out), &err);
     }
@@ -292,22 +289,6 @@ static enum kl_rc dial(struct kl__bulk *b, uint16_t node, const char *other_addr
     return kl__channel_dial(ch, &d, err);
 }
 
-static enum kl_rc rc_named(struct kl_slice name) {
-    for (int i = 0; i < KL_E_COUNT_; i++) {
-        if (kl_slice_eq_str(name, kl_rc_name((enum kl_rc)i))) {
-            return (enum kl_rc)i;
-        }
-    }
-    return KL_E_IO; /* an error code that this version does not know */
-}
-
-/* Sets *err from an error response. The body is the message, optionally followed by a NUL byte and the SQLSTATE. */
-static enum kl_rc read_error(struct kl_slice code, struct kl_slice body, struct kl_err *err) {
-    size_t len = strnlen(body.ptr, body.len);
-    enum kl_sqlstate state = len < body.len ? kl_sqlstate_parse(kl_slice_from(body, len + 1)) : KL_STATE_DEFAULT;
-    return kl_fail_state(err, rc_named(code), state, "%.*s", (int)len, body.ptr);
-}
-
 /* Sends a request, receives the response into `in`, and points *ret at its body. Sets *ret_final if an error came from
  * the other node's handler instead of the connection. */
 static enum kl_rc call(struct kl__channel *ch, struct kl_slice request, struct kl_buf *in, struct kl_slice *ret,
@@ -317,13 +298,13 @@ static enum kl_rc call(struct kl__channel *ch, struct kl_slice request, struct k
     KL_TRY(kl__channel_send(ch, request, err));
     KL_TRY(kl__channel_receive(ch, in, err));
     kl_reader_init(&r, kl_buf_view(in));
-    struct kl_slice code = kl_read_lstr(&r);
+    bool has_failed = kl_read_u8(&r) != 0;
     *ret = kl_slice(r.ptr, (size_t)(r.end - r.ptr));
     if (r.failed) {
         return kl_fail(err, KL_E_IO, "malformed response");
     }
-    *ret_final = code.len > 0;
-    return code.len > 0 ? read_error(code, *ret, err) : KL_OK;
+    *ret_final = has_failed;
+    return has_failed ? kl_err_decode(&r, err) : KL_OK;
 }
 
 static void put_request(struct kl_buf *b, enum request_kind kind, const char *name) {

@@ -416,7 +416,7 @@ static enum kl_rc submit_job(struct waiter *w, struct kl_err *err) {
 void kl__all_users_job_start(struct kl__run *r) {
     struct waiter *w = KL_ARENA_NEW(r->request->arena, struct waiter);
     if (w == NULL) {
-        r->rc = kl_fail(r->err, KL_E_NOMEM, "request exceeds its memory limit");
+        r->rc = kl_fail_memory_limit(r->err);
         kl__run_resume(r);
         return;
     }

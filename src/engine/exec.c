@@ -61,7 +61,7 @@ static enum kl_rc use_namespace(struct kl__run *r, struct kl_slice name) {
             r->err, KL_E_NOT_FOUND, KL_STATE_INVALID_SCHEMA_NAME, "Namespace '%.*s' does not exist", KL_FMT(name));
     }
     r->request->session.ns = kl_arena_dup(r->request->arena, name);
-    kl__run_message(r, 0, "Namespace switched to '%.*s'", KL_FMT(name));
+    kl__run_report_namespace(r, name);
     return KL_OK;
 }
 
@@ -109,6 +109,7 @@ static bool run_immediately(struct kl__run *r, const struct kl__stmt *s) {
             "%s requires an active explicit SQL transaction", "LOCK TABLE");
         return true;
     case KL_PLAN_NO_OP:
+        r->request->result.has_notice = true;
         kl__run_message(r, 0, "%.*s. Notice: %s", KL_FMT(p->name), p->notice);
         r->rc = KL_OK;
         return true;
@@ -272,6 +273,7 @@ static void suggest_batches(const struct kl__stmt *s, struct kl_err *err) {
     if (kl__write_reach(s) == KL__REACH_ALL) {
         kl_err_hint(err,
             "To commit in batches, run the statement outside a transaction, without RETURNING or an Idempotency-Key.");
+        kl_err_set_mark(err, KL_MARK_KEY_REJECTED);
     } else if (kl__ddl_alters_each_row(p) && p->text.len > 0 && kl_table_has_owners(p->table)) {
         kl_err_hint(err, "Add a column without a default, and fill it with EXECUTE AS ALL USERS (UPDATE ...), which "
                          "commits in batches outside a transaction.");
@@ -763,7 +765,7 @@ void kl_engine_exec(struct kl_engine_loop *l, struct kl_exec *x) {
 void kl_engine_resume(struct kl_engine_loop *l, struct kl_exec *x, const struct kl_last_ids *last_ids) {
     struct kl__run *r = kl__run_new(l, x, next_statement);
     if (r == NULL) {
-        x->rc = kl_fail(&x->err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+        x->rc = kl_fail_memory_limit(&x->err);
         x->done(x);
         return;
     }

@@ -17,7 +17,7 @@ void kl_groups_start(struct kl_engine *e, const struct kl_cluster_peer *seeds, s
 /* ---- waiting for the feed (wait.c) ---- */
 
 /* The format of the warning after a KL_FEED_CONFIRMED wait has failed. */
-#define KL_UNCONFIRMED_WARNING "Warning: group %d has not applied the change yet"
+#define KL_UNCONFIRMED_WARNING "group %d has not applied the change yet"
 
 enum kl_feed_condition {
     KL_FEED_CURRENT, /* this node has all global data that was committed before the call */

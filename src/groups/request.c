@@ -121,10 +121,12 @@ static void after_confirmation(struct kl_task *t) {
     struct kl__run *r = KL_CONTAINER_OF(t, struct kl__run, task);
     if (r->missing_group >= 0) {
         kl_log_warn("groups", "group %d has not confirmed a change of definitions or accounts", r->missing_group);
-        const char *text = kl_arena_printf(r->request->arena, "%.*s%s" KL_UNCONFIRMED_WARNING, KL_FMT(r->message),
-            r->message.len > 0 ? ". " : "", r->missing_group);
+        kl_autofree char *warning = kl_xprintf(KL_UNCONFIRMED_WARNING, r->missing_group);
+        const char *text = kl_arena_printf(
+            r->request->arena, "%.*s%sWarning: %s", KL_FMT(r->message), r->message.len > 0 ? ". " : "", warning);
         bool has_sent_result = r->message.len == 0 && r->compound_results == NULL;
         if (text != NULL && !has_sent_result) {
+            kl__run_add_warning(r, warning);
             r->message = kl_slice_str(text);
         }
     }

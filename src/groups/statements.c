@@ -31,15 +31,21 @@ static enum kl_rc enable_sharding(struct kl__ddl_change *c, struct kl_err *err) 
     return put_sharding(c, &lags, err);
 }
 
+/* Runs CLUSTER ENABLE SHARDING, and warns about workloads whose behavior will change. */
 static enum kl_rc run_enable_statement(struct kl__ddl *d, struct kl_err *err) {
     bool lags;
     kl__ddl_set_message(d, "Sharding is already enabled");
     KL_TRY(put_sharding(&d->change, &lags, err));
     unsigned long long n_rejected = kl_engine_cross_shard_transactions(d->run->engine);
-    kl_autofree char *rejected =
-        kl_xprintf(". Warning: %llu transaction(s) since startup would now fail with CROSS_SHARD", n_rejected);
-    kl__ddl_set_message(d, "Sharding is enabled%s%s", n_rejected > 0 ? rejected : "",
-        lags ? ". Warning: lagging consumer groups may receive a user's new messages before the older ones" : "");
+    kl__ddl_set_message(d, "Sharding is enabled");
+    if (n_rejected > 0) {
+        kl_autofree char *warning =
+            kl_xprintf("%llu transaction(s) since startup would now fail with CROSS_SHARD", n_rejected);
+        kl__ddl_add_warning(d, warning);
+    }
+    if (lags) {
+        kl__ddl_add_warning(d, "lagging consumer groups may receive a user's new messages before the older ones");
+    }
     return kl__ddl_audit(d, "CLUSTER ENABLE SHARDING");
 }
 

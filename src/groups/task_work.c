@@ -1,5 +1,6 @@
 /* Runs this group's part of each task on a thread of its own; see tasks_internal.h. The job threads are not used,
  * because in group 0 they may all be waiting for tasks. */
+#include "base/err_codec.h"
 #include "groups/tasks_internal.h"
 #include "storage/shard/module.h"
 #include "storage/shard/relay.h"
@@ -169,14 +170,11 @@ static enum kl_rc poll_work(struct kl__groups_call *call, const char *job, const
     if (w == NULL || !w->is_done || w->number != t->number || is_obsolete(e, w)) {
         return KL_OK;
     }
-    kl_buf_le16(call->response, (uint16_t)w->err.rc);
+    kl_err_encode(&w->err, w->err.rc, call->response);
     if (w->err.rc == KL_OK) {
         kl_buf_lstr(call->response, kl_buf_view(&w->task.result));
         return KL_OK;
     }
-    kl_buf_lstr(call->response, kl_slice_str(w->err.msg));
-    kl_buf_le16(call->response, (uint16_t)w->err.state);
-    kl_buf_lstr(call->response, kl_slice_str(w->err.hint));
     discard(all, w); /* a retry of the job repeats the work */
     return KL_OK;
 }

@@ -1,4 +1,5 @@
 /* Creates and removes the records of tasks, and collects their results in group 0; see tasks_internal.h. */
+#include "base/err_codec.h"
 #include "groups/tasks_internal.h"
 
 #include <stdio.h>
@@ -161,19 +162,10 @@ static enum kl_rc call_group(
 /* Passes a group's result to the caller, or returns the group's error. */
 static enum kl_rc read_result(const struct run *x, uint16_t group, struct kl_reader *r, struct kl_err *err) {
     const struct kl__task_request *q = x->request;
-    enum kl_rc rc = kl_read_le16(r);
+    KL_TRY(kl_err_decode(r, err));
     const struct kl_slice text = kl_read_lstr(r);
     KL_TRY(kl__check_read(r, err));
-    if (rc == KL_OK) {
-        return q->collect != NULL ? q->collect(q->ctx, group, text, err) : KL_OK;
-    }
-    enum kl_sqlstate state = kl_read_le16(r);
-    const struct kl_slice hint = kl_read_lstr(r);
-    r->failed |= rc >= KL_E_COUNT_ || state >= KL_STATE_COUNT_;
-    KL_TRY(kl__check_read(r, err));
-    kl_fail_state(err, rc, state, "%.*s", KL_FMT(text));
-    kl_err_hint(err, "%.*s", KL_FMT(hint));
-    return rc;
+    return q->collect != NULL ? q->collect(q->ctx, group, text, err) : KL_OK;
 }
 
 static bool is_awaited(const struct run *x, uint16_t group) {

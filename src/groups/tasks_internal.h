@@ -3,7 +3,7 @@
  *     KL_META_TASK u8 | job id   -> version u8 1 | number u64 | shard u16 | transient u8 | table u32 |
  *                                   kind | job type | subject | input, each with a length prefix
  *     groups/task                job id | number u64 | feed position u64 | wait in milliseconds u16
- *                                -> nothing if the work is running; otherwise code u16 | result or error
+ *                                -> nothing if the work is running; otherwise error (base/err_codec.h) | result if OK
  *
  * Group 0 polls the leaders, and the first request starts the work, so results are kept only in memory. */
 #ifndef KL_GROUPS_TASKS_INTERNAL_H

@@ -122,7 +122,7 @@ void kl_live_client_error(
 }
 
 void kl_live__output_failure(struct kl_live_client *c, struct kl_slice subscription_id, const struct kl_err *err) {
-    int group = err->rc == KL_E_WRONG_GROUP ? (int)err->detail : -1;
+    int group = err->rc == KL_E_WRONG_GROUP ? (int)err->argument : -1;
     queue_error(c, subscription_id, kl_live__error_code(err->rc), kl_slice_str(err->msg), group);
 }
 

@@ -41,7 +41,7 @@ static const char *default_hint(const struct kl_mcp__call *c) {
 /* Rewrites a KL_E_SCOPE error to suggest the right tool if the token has the missing scope. The engine cannot do this,
  * because it saw only the scopes of the tool that was called. */
 static void suggest_tool(struct kl_mcp__call *c) {
-    unsigned scope = c->err.detail & c->request->session.agent->scopes;
+    unsigned scope = c->err.argument & c->request->session.agent->scopes;
     for (size_t i = 0; i < c->n_tools; i++) {
         if (c->tools[i].scopes & scope) {
             kl_fail(&c->err, KL_E_SCOPE, "the %s tool cannot run this statement; use the %s tool", c->tool->name,
@@ -59,6 +59,10 @@ static void describe_failure(struct kl_mcp__call *c) {
     kl_mcp__result_clear(&c->result);
     bool has_period = message.len == 0 || message.ptr[message.len - 1] == '.';
     kl_mcp__note(&c->result, "%.*s%s%s%s", KL_FMT(message), has_period ? "" : ".", hint[0] != '\0' ? " " : "", hint);
+    struct kl_slice detail = kl_err_field(&c->err, KL_ERR_DETAIL);
+    if (detail.len > 0 && c->err.suffix_at == 0) {
+        kl_mcp__note(&c->result, "%.*s", KL_FMT(detail));
+    }
     for (size_t i = 0; i < c->result.note.len; i++) {
         c->result.note.data[i] = (unsigned char)c->result.note.data[i] < ' ' ? ' ' : c->result.note.data[i];
     }
@@ -289,7 +293,7 @@ void kl_mcp__execute_text(struct kl_mcp__call *c, struct kl_buf *sql, const stru
     struct kl_slice text = sql->failed ? KL_SLICE_NONE : kl_arena_dup(c->request->arena, kl_buf_view(sql));
     kl_buf_deinit(sql);
     if (part == NULL || vals == NULL || text.ptr == NULL) {
-        kl_mcp__finish(c, kl_mcp__no_memory(&c->err));
+        kl_mcp__finish(c, kl_fail_memory_limit(&c->err));
         return;
     }
     for (size_t i = 0; i < n_params; i++) {

@@ -114,11 +114,6 @@ static inline bool kl_mcp__is(struct kl_slice json, const char *text) {
     return json.len > 0 && kl_json_string_is(json, kl_slice_str(text));
 }
 
-/* Reports that the request's arena is full, and returns KL_E_TOO_LARGE. */
-static inline enum kl_rc kl_mcp__no_memory(struct kl_err *err) {
-    return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
-}
-
 /* ==== rpc.c: the JSON-RPC envelope ==== */
 #define KL_MCP__SERVER_INFO "{\"name\":\"kalamdb\",\"title\":\"KalamDB\",\"version\":\"" KL_VERSION "\"}"
 /* Starts a JSON-RPC result in the output buffer. For revision 2026-07-28, the caller must write at least one member

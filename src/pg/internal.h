@@ -15,7 +15,6 @@
 
 #define KL_WIRE__OUTPUT_BYTES ((size_t)64 << 10) /* the session pauses while this many bytes of output are unsent */
 #define KL_WIRE__REPORTED 13                     /* number of settings that are reported with ParameterStatus */
-#define KL_WIRE__COLUMNS_CHANGED "cached plan must not change result type"
 
 typedef void kl_wire__step(struct kl_pg *s);
 struct kl_wire__command;

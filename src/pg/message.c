@@ -109,10 +109,8 @@ void kl_wire__put_error(struct kl_pg *s, const char *severity) {
     kl_pg_error_of(err, s->rc, s->text.sent, &e);
     e.sqlstate = s->sqlstate != NULL ? s->sqlstate : e.sqlstate;
     e.where = kl_slice_str(s->error_context);
-    e.table = e.table.len > 0 ? e.table : kl_slice_str(s->request.request.failed_table);
     put_report(&s->out, 'E', severity, &e);
     s->error_context[0] = '\0';
-    s->request.request.failed_table[0] = '\0';
     kl_wire__flush(s);
     kl_err_clear(err);
     s->rc = KL_OK;

@@ -1,11 +1,11 @@
 /* Serializes requests that are forwarded to the leader of a cluster, and the leader's responses. Integers are
  * little-endian, and `s` is a LEB128 length followed by that many bytes.
  *
- *   request  u8 format 2 | s user | u8 role | s claims | s client ip | s request id | s namespace | u32 connection
+ *   request  u8 format 3 | s user | u8 role | s claims | s client ip | s request id | s namespace | u32 connection
  *            | s database | state | s transaction | s role to act as | u8 flags | i64 timeout
  *            | with HAS_START: i64 start time of the transaction
  *            | s sql | u16 n | values | with DESCRIBES: u16 n, types; else: u8 described, columns, u8 binary per column
- *   response u8 format 2 | s code | s SQLSTATE | u32 position | s message | s hint | s transaction | s namespace
+ *   response u8 format 3 | error (base/err_codec.h) | s SQLSTATE | s transaction | s namespace
  *            | state | on success, with DESCRIBES: u16 n, types, columns; else: columns | s tag | s notice | s rows
  *   state    s settings | u64 temporary namespace | last generated ids: 16 times varint table, column, value
  *            | queried tables: u8 overflowed, u8 n, n times u32 table, u8 over all users
@@ -15,12 +15,13 @@
  *
  * Rows are returned as the DataRow messages that the client will receive. The nodes of a cluster trust each other, so
  * lengths are validated but values are not. */
+#include "base/err_codec.h"
 #include "pg/internal.h"
 
 #include <stdio.h>
 #include <stdlib.h>
 
-#define FORMAT 2
+#define FORMAT 3
 
 enum {
     ACTS_FOR_ALL = 1,
@@ -333,12 +334,8 @@ void kl_pg_relayed_free(struct kl_pg_relayed *p) {
 void kl_pg_response_encode(const struct kl_pg_request *r, struct kl_buf *out) {
     const struct kl_exec *x = &r->request;
     kl_buf_u8(out, FORMAT);
-    /* send the code's name, because its number may differ between releases */
-    kl_buf_lstr(out, kl_slice_str(kl_rc_name(x->rc)));
-    kl_buf_lstr(out, kl_slice_str(kl_err_sqlstate(&x->err, x->rc)));
-    kl_buf_le32(out, (uint32_t)x->err.position);
-    kl_buf_lstr(out, kl_slice_str(x->err.msg));
-    kl_buf_lstr(out, kl_slice_str(x->err.hint));
+    kl_err_encode(&x->err, x->rc, out);
+    kl_buf_lstr(out, kl_slice_str(kl_err_sqlstate(&x->err, x->rc))); /* the receiver may not know the condition */
     kl_buf_lstr(out, x->transaction_id);
     kl_buf_lstr(out, x->session.ns);
     put_state(out, x);
@@ -351,27 +348,6 @@ void kl_pg_response_encode(const struct kl_pg_request *r, struct kl_buf *out) {
         kl_buf_lstr(out, r->result->notice);
         kl_buf_lstr(out, kl_buf_view(&r->result->rows));
     }
-}
-
-/* Reads the error fields of a response into r->request.err, and returns its result code, which is KL_OK on success. */
-static enum kl_rc read_error(struct source *from, struct kl_pg_request *r) {
-    struct kl_slice name = kl_read_lstr(&from->reader);
-    struct kl_err *err = &r->request.err;
-    int rc = 0;
-    while (rc < KL_E_COUNT_ && !kl_slice_eq_str(name, kl_rc_name((enum kl_rc)rc))) {
-        rc++;
-    }
-    kl_err_clear(err);
-    read_into(from, r->sqlstate, sizeof r->sqlstate);
-    err->position = (int)kl_read_le32(&from->reader);
-    read_into(from, err->msg, sizeof err->msg);
-    read_into(from, err->hint, sizeof err->hint);
-    err->state = kl_sqlstate_parse(kl_slice_str(r->sqlstate));
-    /* The format has no field for the mark, so this fixed message of PostgreSQL represents it between nodes. */
-    if (kl_slice_eq_str(kl_slice_str(err->msg), KL_WIRE__COLUMNS_CHANGED)) {
-        err->mark = KL_MARK_COLUMNS_CHANGED;
-    }
-    return err->rc = rc < KL_E_COUNT_ ? (enum kl_rc)rc : KL_E_INTERNAL;
 }
 
 /* Returns whether `rows` is a sequence of complete messages. The session relies on their length fields when it sends
@@ -401,7 +377,8 @@ bool kl_pg_response_decode(struct kl_pg_request *r, struct kl_slice bytes) {
     struct source from = {.arena = x->arena};
     kl_reader_init(&from.reader, bytes);
     from.reader.failed |= kl_read_u8(&from.reader) != FORMAT;
-    x->rc = read_error(&from, r);
+    x->rc = kl_err_decode(&from.reader, &x->err);
+    read_into(&from, r->sqlstate, sizeof r->sqlstate);
     struct kl_slice id = read_text(&from), ns = read_text(&from);
     /* casting away const is safe, because a running request has exclusive use of its connection state */
     read_state(&from.reader, (struct kl_connection *)x->session.connection, &x->queried);

@@ -66,37 +66,26 @@ static void set_tag(struct kl_sink *sink, uint64_t row_count) {
     r->tag[tag.len] = '\0';
 }
 
-static bool contains(struct kl_slice text, const char *part) {
-    return text.len > 0 && memmem(text.ptr, text.len, part, strlen(part)) != NULL;
-}
-
 /* Returns whether a statement's success message should be sent as a notice. For statements that PostgreSQL also has,
  * the command tag is enough, unless the statement did nothing or produced a warning. KalamDB's own statements always
  * send their message, which may name a job. */
-static bool needs_notice(const char *tag, struct kl_slice message) {
+static bool needs_notice(const char *tag, const struct kl_result_fields *fields) {
     static const char *const plain[] = {
         "INSERT", "SELECT", "COMMIT", "ROLLBACK", "SAVEPOINT", "RELEASE", "SET", "REVOKE", "VACUUM", "ANALYZE", "LOCK"};
-    static const char *const definitions[] = {"CREATE", "ALTER", "DROP"};
+    static const char *const standard[] = {
+        "CREATE", "ALTER", "DROP", "UPDATE", "DELETE", "TRUNCATE", "COMMENT", "GRANT", "COPY", "DO"};
     struct kl_slice verb = kl_slice(tag, strcspn(tag, " "));
-    if (kl_slice_eq_str(verb, "UPDATE") || kl_slice_eq_str(verb, "DELETE") || kl_slice_eq_str(verb, "TRUNCATE") ||
-        kl_slice_eq_str(verb, "COMMENT") || kl_slice_eq_str(verb, "GRANT") || kl_slice_eq_str(verb, "COPY")) {
-        return contains(message, " Notice: ");
-    }
-    if (contains(message, " Warning: group ")) {
+    if (fields->n_warnings > 0) {
         return true;
-    }
-    if (kl_slice_eq_str(verb, "DO")) {
-        return !kl_slice_eq(message, verb);
     }
     for (size_t i = 0; i < KL_LEN(plain); i++) {
         if (kl_slice_eq_str(verb, plain[i])) {
             return false;
         }
     }
-    for (size_t i = 0; i < KL_LEN(definitions); i++) {
-        if (kl_slice_eq_str(verb, definitions[i])) {
-            return contains(message, " already exists") || contains(message, " does not exist") ||
-                   contains(message, " (skipped)") || contains(message, " Notice: ");
+    for (size_t i = 0; i < KL_LEN(standard); i++) {
+        if (kl_slice_eq_str(verb, standard[i])) {
+            return fields->has_notice;
         }
     }
     return true;
@@ -118,7 +107,7 @@ static void end_rows(struct kl_sink *sink, uint64_t row_count) {
 static void on_message(struct kl_sink *sink, uint64_t row_count, struct kl_slice message) {
     struct kl_pg_result *r = result_of(sink);
     set_tag(sink, row_count);
-    if (needs_notice(r->tag, message)) {
+    if (needs_notice(r->tag, &r->request->result)) {
         set_notice(r, message);
     }
 }

@@ -40,14 +40,15 @@ enum kl_rc kl_wire__fail(struct kl_pg *s, const char *sqlstate, const char *fmt,
 }
 
 enum kl_rc kl_wire__columns_changed(struct kl_err *err) {
-    kl_fail(err, KL_E_UNSUPPORTED, KL_WIRE__COLUMNS_CHANGED);
+    kl_fail(err, KL_E_UNSUPPORTED, "cached plan must not change result type");
     kl_err_set_mark(err, KL_MARK_COLUMNS_CHANGED);
     return KL_E_UNSUPPORTED;
 }
 
 enum kl_rc kl_wire__no_memory(struct kl_pg *s) {
     if (s->charge.refused == 0) {
-        return kl_wire__fail(s, "54000", "request exceeds its memory limit");
+        s->sqlstate = NULL;
+        return s->rc = kl_fail_memory_limit(kl_wire__err(s));
     }
     s->rc = kl_charge_error(&s->charge, kl_wire__err(s));
     s->sqlstate = "53200";

@@ -126,6 +126,12 @@ export interface MessageResult {
   message: string;
   /** The user as whom the statement ran. */
   as_user: string;
+  /** The ids of the jobs that the statement started. */
+  job_ids?: string[];
+  /** Problems that did not make the statement fail. */
+  warnings?: string[];
+  /** The namespace that `USE` selected. Send it with later requests. */
+  namespace_id?: string;
 }
 
 /** The response to a failed SQL request. */
@@ -156,12 +162,29 @@ export interface SqlError {
   details?: string;
   /** The byte position of the error in the SQL text, starting at 1. */
   position?: number;
+  /** The number of the failed statement, starting at 1, if the request has several statements. */
+  statement?: number;
+  /** More information, such as the duplicate key. It omits values that the caller may not read. */
+  detail?: string;
+  /** The namespace of `table`. */
+  schema?: string;
+  /** The table whose constraint was violated. For a foreign key, this is the referencing table. */
+  table?: string;
+  /** The column whose `NOT NULL` constraint was violated. */
+  column?: string;
+  /** The name of the violated constraint or unique index. */
+  constraint?: string;
   /** A suggestion for correcting the error. */
   hint?: string;
   /** True if the same request may succeed later. */
   retryable?: boolean;
   /** True if the request failed because a STREAM table does not accept an `Idempotency-Key`. */
   key_unsupported?: boolean;
+  /**
+   * True if the request had no effect and may succeed without its `Idempotency-Key`, for example because the response
+   * is too large to store.
+   */
+  key_rejected?: boolean;
   /** In a sharded cluster, the Raft group in which the request or its transaction must be retried. */
   group?: number;
 }

@@ -308,6 +308,7 @@ static enum kl_rc start_job(struct kl__ddl *d, const struct kl__backup_location 
     if (backup) {
         KL_TRY(await_snapshot(d, id, err));
     }
+    KL_TRY(kl__run_add_job(d->run, id, err));
     const char *text =
         kl_arena_printf(d->run->request->arena, "%s %s '%.*s'. Job ID: %s", users.len > 0 ? "User" : "Database",
             backup ? "backup started to" : "restore started from", KL_FMT(p->text), id);
@@ -360,6 +361,7 @@ static enum kl_rc start_table_job(struct kl__ddl *d, const struct kl__backup_loc
     KL_TRY(kl__backup_find_location(d->run->engine, &location->rules, d->stmt->bound.plan->text, path, err));
     KL_TRY(check_source(d->run->engine, &location->rules, path, t->ns, keyring[0] != '\0', err));
     KL_TRY(submit_table_job(d->run->engine, d->stmt->bound.plan, path, keyring, id, err));
+    KL_TRY(kl__run_add_job(d->run, id, err));
     kl__ddl_set_message(d, "%s restore started from '%.400s'. Job ID: %s", what, path, id);
     return KL_OK;
 }

@@ -34,8 +34,10 @@ static enum kl_rc set_keyring(struct kl__ddl *d, struct kl_err *err) {
 
     kl__audit_of(plan, &d->stmt->session, d->run->request->arena, &change.audit);
     KL_TRY(kl__keyring_set(e->modules->keyring, &change, err));
-    kl__ddl_set_message(d, "Keyring set to '%.300s'%s%s", change.location,
-        change.warning.rc != KL_OK ? ". Warning: " : "", change.warning.msg);
+    kl__ddl_set_message(d, "Keyring set to '%.300s'", change.location);
+    if (change.warning.rc != KL_OK) {
+        kl__ddl_add_warning(d, change.warning.msg);
+    }
     return KL_OK;
 }
 
@@ -44,6 +46,7 @@ static enum kl_rc start_rotation(struct kl__ddl *d, struct kl_err *err) {
     struct kl__audit_entry audit;
     KL_TRY(kl__encryption_rotate(d->run->engine, &d->run->request->cancelled, id, err));
     kl__audit_of(d->stmt->bound.plan, &d->stmt->session, d->run->request->arena, &audit);
+    KL_TRY(kl__run_add_job(d->run, id, err));
     kl__ddl_set_message(d, "Key rotation started. Job ID: %s", id);
     return kl__audit_sync(d->run->engine, &audit, err);
 }

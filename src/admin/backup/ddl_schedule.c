@@ -24,7 +24,7 @@ static enum kl_rc create_schedule(struct kl__ddl *d, struct kl_err *err) {
     size_t n = 0;
     enum kl_rc rc = kl_backup_schedule_get(d->change.batch, s.name, arena, &old, err);
     if (rc == KL_OK && plan->if_not_exists) {
-        kl__ddl_set_message(d, "Backup schedule '%.*s' already exists (skipped)", KL_FMT(s.name));
+        kl__ddl_set_notice(d, "Backup schedule '%.*s' already exists (skipped)", KL_FMT(s.name));
         return KL_E_UNCHANGED;
     }
     if (rc != KL_E_NOT_FOUND) {
@@ -106,7 +106,7 @@ static enum kl_rc drop_schedule(struct kl__ddl *d, struct kl_err *err) {
     struct kl_backup_schedule s;
     enum kl_rc rc = kl_backup_schedule_get(d->change.batch, plan->name, &kl__writer_current()->scratch, &s, err);
     if (rc == KL_E_NOT_FOUND && plan->if_exists) {
-        kl__ddl_set_message(d, "Backup schedule '%.*s' does not exist (skipped)", KL_FMT(plan->name));
+        kl__ddl_set_notice(d, "Backup schedule '%.*s' does not exist (skipped)", KL_FMT(plan->name));
         return KL_E_UNCHANGED;
     }
     if (rc != KL_OK && rc != KL_E_CORRUPT) {

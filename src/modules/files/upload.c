@@ -74,7 +74,7 @@ static enum kl_rc substitute_references(
     *ret = text.failed || reference.failed ? KL_SLICE_NONE : kl_arena_dup(x->arena, kl_buf_view(&text));
     kl_buf_deinit(&text);
     kl_buf_deinit(&reference);
-    return ret->ptr != NULL ? KL_OK : kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+    return ret->ptr != NULL ? KL_OK : kl_fail_memory_limit(err);
 }
 
 /* ---- the table ---- */

@@ -67,7 +67,7 @@ static enum kl_rc clear_current(struct kl__undo *u, struct kl__undo_row *r) {
 static enum kl_rc put_earlier(struct kl__undo *u, struct kl__undo_row *r) {
     struct kl__undo_table *t = r->undo_table;
     struct kl__dml *d = &t->dml;
-    bool replaces = r->current.bytes.len > 0, changed = false;
+    bool replaces = r->current.bytes.len > 0;
     struct kl_val *vals = t->b;
     struct kl_row_head head = {0};
     struct kl_key key;
@@ -82,7 +82,7 @@ static enum kl_rc put_earlier(struct kl__undo *u, struct kl__undo_row *r) {
     for (size_t i = 0; i < d->table->n_cols; i++) {
         /* Check the value against the column's current definition, because a NOT NULL constraint, a length limit or an
          * enum type may have been added since the change. */
-        KL_TRY(kl_sql_assign(&d->table->cols[i], &d->ev, vals[i], &vals[i], &changed, u->err));
+        KL_TRY(kl_sql_assign(d->table, &d->table->cols[i], &d->ev, &vals[i], u->err));
     }
     KL_TRY(kl__dml_finish_row(d, NULL, vals));
     KL_TRY(kl__dml_check_files(d, replaces ? t->a : NULL, vals));

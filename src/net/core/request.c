@@ -361,7 +361,7 @@ void kl_net__charge(struct kl_net__request *r) {
     }
 }
 
-/* Clears r->exec except for the 700 bytes of its error strings, which only need their first byte set to 0. */
+/* Clears r->exec except for the arrays of its error, which need not be filled. */
 void kl_net__clear_exec(struct kl_net__request *r) {
     struct kl_exec *x = &r->exec;
     size_t before = offsetof(struct kl_exec, err), after = before + sizeof x->err;

@@ -298,10 +298,17 @@ static void put_failure(struct kl_net__request *r, enum kl_rc rc, const struct k
         .message = kl_slice_str(err->msg),
         .details = kl_role_is_admin(r->session.actor_role) ? r->exec.failed_sql : KL_SLICE_NONE,
         .position = err->position,
+        .statement = err->statement,
+        .detail = kl_err_field(err, KL_ERR_DETAIL),
+        .schema = kl_err_field(err, KL_ERR_NAMESPACE),
+        .table = kl_err_field(err, KL_ERR_TABLE),
+        .column = kl_err_field(err, KL_ERR_COLUMN),
+        .constraint = kl_err_field(err, KL_ERR_CONSTRAINT),
         .hint = kl_slice_str(err->hint),
         .group = group >= 0 ? kl_slice_str(kl_arena_printf(&r->arena, "%d", group)) : KL_SLICE_NONE,
         .retryable = kl_rc_retryable(rc),
-        .key_unsupported = err->mark == KL_MARK_KEY_UNSUPPORTED};
+        .key_unsupported = err->mark == KL_MARK_KEY_UNSUPPORTED,
+        .key_rejected = err->mark == KL_MARK_KEY_REJECTED && r->exec.idempotency_key.len > 0};
     kl_msg_put_sql_failure(&r->out, &(struct kl_msg_sql_failure){.results = KL_S("[]"),
                                         .took = kl_net__stop_clock(r, kl_clock_mono_ns()),
                                         .error = &error,
@@ -341,8 +348,8 @@ void kl_net__respond_failure(struct kl_net__request *r, enum kl_rc rc, const str
     }
     if (status == 503 || rc == KL_E_RATE_LIMIT) {
         kl_net__add_retry(r);
-    } else if (rc == KL_E_QUOTA && err.detail > 0) {
-        r->retry_s = err.detail;
+    } else if (rc == KL_E_QUOTA && err.argument > 0) {
+        r->retry_s = err.argument;
         kl_net__add_retry(r);
     } else if (rc == KL_E_CONTENT_ENCODING) {
         kl_net__add_header(r, "accept-encoding", KL_S("gzip"));

@@ -4,7 +4,7 @@
 
 bool kl_net__redirect(struct kl_net__request *r, struct kl_err *err) {
     struct kl_engine *e = kl_net__engine(r);
-    const uint16_t group = (uint16_t)err->detail;
+    const uint16_t group = (uint16_t)err->argument;
     if (r->needs_callers_group && group != kl__own_group(e) &&
         kl__group_of_user(e, r->session.user) == kl__own_group(e) &&
         !kl__shard_arrived_since(e, kl_shard_of_user(r->session.user, e->user_shards), r->start_ns)) {

@@ -8,7 +8,7 @@
  *
  *     postgres/run      u8 checks | the grant: 16 session, u32 epoch | a request encoded by pg/relay.c
  *     postgres/route    u64 feed position | as postgres/run; used instead of it with several Raft groups. The response
- *                       ends with u32 detail of the error | u64 feed position
+ *                       ends with u64 feed position
  *     postgres/stop     u32 connection: cancels the connection's statement at the leader
  *     postgres/cancel   u32 connection | u32 key: a client's cancel request that arrived at another node */
 #include "cluster/bulk.h"
@@ -126,7 +126,6 @@ static enum kl_rc serve_run(
     }
     kl_pg_response_encode(&p->request, response);
     if (is_routed) {
-        kl_buf_le32(response, x->err.detail);
         kl_buf_le64(response, n->options.engine->sharding->feed_position);
     }
     kl_pg_relayed_free(p);
@@ -232,13 +231,12 @@ static void on_forwarded(struct kl_task *t) {
 }
 
 static bool decode_routed(struct kl_net__pg *c, struct kl_slice response) {
-    const size_t trailer = sizeof(uint32_t) + sizeof(uint64_t);
+    const size_t trailer = sizeof(uint64_t);
     if (response.len < trailer || !kl_pg_response_decode(c->request, kl_slice_head(response, response.len - trailer))) {
         return false;
     }
     struct kl_reader r;
     kl_reader_init(&r, kl_slice_from(response, response.len - trailer));
-    c->request->request.err.detail = kl_read_le32(&r);
     c->feed_position = kl_read_le64(&r);
     return kl_engine_error_group(c->request->request.rc, &c->request->request.err) < KL_RAFT_GROUPS_MAX;
 }

@@ -91,7 +91,7 @@ static void respond_logged_out(struct kl_net__request *r) {
     struct kl_buf text = kl_buf_on(storage, sizeof(storage));
     kl_buf_puts(&text, "Logged out successfully");
     if (r->missing_group >= 0) {
-        kl_buf_printf(&text, ". " KL_UNCONFIRMED_WARNING, r->missing_group);
+        kl_buf_printf(&text, ". Warning: " KL_UNCONFIRMED_WARNING, r->missing_group);
     }
     kl_msg_put_message_response(&r->out, &(struct kl_msg_message_response){.message = kl_buf_view(&text)});
     kl_net__respond_json(r, 200);

@@ -86,15 +86,41 @@ static void sink_end(struct kl_sink *s, uint64_t row_count) {
     kl_msg_put_rows_result_after_rows(
         &r->out, &(struct kl_msg_rows_result){
                      .row_count = (int64_t)row_count, .as_user = user_of(&r->exec), .notice = r->exec.notice});
+    r->exec.result = (struct kl_result_fields){0};
 }
 
+/* Writes strings to `out` as a JSON array, and returns it. Returns an empty slice if there are none. */
+static struct kl_slice string_array(const char *const *strings, size_t n, struct kl_buf *out) {
+    if (n == 0) {
+        return KL_SLICE_NONE;
+    }
+    for (size_t i = 0; i < n; i++) {
+        kl_buf_putc(out, i == 0 ? '[' : ',');
+        kl_json_str(out, kl_slice_str(strings[i]));
+    }
+    kl_buf_putc(out, ']');
+    return kl_buf_view(out);
+}
+
+/* Writes the result of a statement that returns no rows, and resets its fields for the next statement. */
 static void sink_message(struct kl_sink *s, uint64_t row_count, struct kl_slice message) {
     struct kl_net__request *r = owner(s);
     r->exec.rows = row_count;
     begin_result(r);
-    kl_msg_put_message_result(
-        &r->out, &(struct kl_msg_message_result){
-                     .row_count = (int64_t)row_count, .message = message, .as_user = user_of(&r->exec)});
+
+    struct kl_result_fields *fields = &r->exec.result;
+    struct kl_buf job_ids = {0}, warnings = {0};
+    const struct kl_msg_message_result result = {.row_count = (int64_t)row_count,
+        .message = message,
+        .as_user = user_of(&r->exec),
+        .job_ids = string_array(fields->job_ids, fields->n_job_ids, &job_ids),
+        .warnings = string_array(fields->warnings, fields->n_warnings, &warnings),
+        .namespace_id = fields->ns};
+    kl_msg_put_message_result(&r->out, &result);
+    r->out.failed |= job_ids.failed || warnings.failed;
+    kl_buf_deinit(&job_ids);
+    kl_buf_deinit(&warnings);
+    *fields = (struct kl_result_fields){0};
 }
 
 void kl_net__sink_init(struct kl_net__request *r) {

@@ -94,6 +94,31 @@ void kl__ddl_set_message(struct kl__ddl *d, const char *fmt, ...) {
     va_end(ap);
 }
 
+void kl__ddl_set_notice(struct kl__ddl *d, const char *fmt, ...) {
+    va_list ap;
+    va_start(ap, fmt);
+    vsnprintf(d->message, sizeof(d->message), fmt, ap);
+    va_end(ap);
+    d->run->request->result.has_notice = true;
+}
+
+static void extend_message(struct kl__ddl *d, const char *severity, const char *text) {
+    size_t len = strlen(d->message);
+    snprintf(d->message + len, sizeof(d->message) - len, ". %s: %s", severity, text);
+}
+
+void kl__ddl_add_notice(struct kl__ddl *d, const char *notice) {
+    if (notice != NULL) {
+        extend_message(d, "Notice", notice);
+        d->run->request->result.has_notice = true;
+    }
+}
+
+void kl__ddl_add_warning(struct kl__ddl *d, const char *warning) {
+    extend_message(d, "Warning", warning);
+    kl__run_add_warning(d->run, warning);
+}
+
 enum kl_rc kl__ddl_audit(struct kl__ddl *d, const char *details) {
     struct kl__audit_entry e;
     if (kl__audit_of(d->stmt->bound.plan, &d->stmt->session, d->run->request->arena, &e)) {
@@ -204,7 +229,7 @@ void kl__ddl_to_pool(struct kl__ddl *d, void (*step)(struct kl__ddl *d)) {
 struct kl__ddl *kl__ddl_new(struct kl__run *r, struct kl__stmt *s) {
     struct kl__ddl *d = KL_ARENA_NEW(r->request->arena, struct kl__ddl);
     if (d == NULL) {
-        r->rc = kl_fail(r->err, KL_E_NOMEM, "request exceeds its memory limit");
+        r->rc = kl_fail_memory_limit(r->err);
         kl__run_resume(r);
         return NULL;
     }

@@ -97,6 +97,12 @@ struct kl__ddl {
 int64_t kl__ddl_now_us(struct kl_engine *e);
 /* Formats the statement's success message into d->message, truncating it if it does not fit. */
 void kl__ddl_set_message(struct kl__ddl *d, const char *fmt, ...) KL_PRINTF(2, 3);
+/* Works like kl__ddl_set_message, for a message that PostgreSQL clients receive as a notice. */
+void kl__ddl_set_notice(struct kl__ddl *d, const char *fmt, ...) KL_PRINTF(2, 3);
+/* Appends a notice to the success message. Does nothing if `notice` is NULL. */
+void kl__ddl_add_notice(struct kl__ddl *d, const char *notice);
+/* Appends a warning to the success message, and adds it to the result's warnings. */
+void kl__ddl_add_warning(struct kl__ddl *d, const char *warning);
 /* Adds the statement's audit log entry to the batch of the change. Pass "" if there are no details. Always returns
  * KL_OK. */
 enum kl_rc kl__ddl_audit(struct kl__ddl *d, const char *details);

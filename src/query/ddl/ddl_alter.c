@@ -54,9 +54,11 @@ static enum kl_rc check_not_null(struct row_check *p, const struct kl_row_view *
     if (!val.null) {
         return KL_OK;
     }
-    return kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_NOT_NULL_VIOLATION,
+    kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_NOT_NULL_VIOLATION,
         "column \"%s\" of relation \"%s\" contains NULL values and cannot be NOT NULL", p->table->cols[p->col].name,
         p->table->name);
+    kl_err_set_column(err, p->table->ns, p->table->name, p->table->cols[p->col].name);
+    return KL_E_CONSTRAINT;
 }
 
 /* Reports a value that cannot be cast to the new type. The error includes the value only if it is in a SHARED table or
@@ -123,9 +125,12 @@ static enum kl_rc check_condition(struct row_check *p, const struct kl_row_view 
     kl_err_clear(&cause);
     bool fails = kl_expr_eval(p->check, &p->ev, &ok, &cause) != KL_OK;
     if (fails || (!ok.null && !ok.b)) {
-        return kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_CHECK_VIOLATION, "check constraint \"%.*s\" of table %s %s",
+        kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_CHECK_VIOLATION, "check constraint \"%.*s\" of table %s %s",
             KL_FMT(p->alter->new_name), p->table->qualified.ptr,
             fails ? "cannot be evaluated for some row" : "is violated by some row");
+        kl_autofree char *name = kl_xprintf("%.*s", KL_FMT(p->alter->new_name));
+        kl_err_set_constraint(err, p->table->ns, p->table->name, name);
+        return KL_E_CONSTRAINT;
     }
     return KL_OK;
 }
@@ -211,8 +216,11 @@ static enum kl_rc check_new_rows(struct row_check *p, size_t *ret_n, struct kl_e
 /* ---- checks for each operation ---- */
 
 static enum kl_rc fail_not_empty(const struct row_check *p, struct kl_err *err) {
-    kl_fail(err, KL_E_CONSTRAINT, "cannot add NOT NULL column \"%.*s\" without a DEFAULT: table \"%s\" is not empty",
-        KL_FMT(p->alter->add.name), p->table->qualified.ptr);
+    kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_NOT_NULL_VIOLATION,
+        "cannot add NOT NULL column \"%.*s\" without a DEFAULT: table \"%s\" is not empty", KL_FMT(p->alter->add.name),
+        p->table->qualified.ptr);
+    kl_autofree char *name = kl_xprintf("%.*s", KL_FMT(p->alter->add.name));
+    kl_err_set_column(err, p->table->ns, p->table->name, name);
     kl_err_hint(err, "Give the column a DEFAULT, or omit NOT NULL.");
     return KL_E_CONSTRAINT;
 }
@@ -435,7 +443,7 @@ void kl__ddl_alter_start(struct kl__ddl *d) {
     struct row_check *p = KL_ARENA_NEW(r->request->arena, struct row_check);
     kl_err_clear(r->err);
     if (p == NULL) {
-        kl__ddl_finish(d, kl_fail(r->err, KL_E_NOMEM, "request exceeds its memory limit"));
+        kl__ddl_finish(d, kl_fail_memory_limit(r->err));
         return;
     }
     *p = (struct row_check){.ddl = d, .table = d->stmt->bound.plan->table, .alter = d->stmt->bound.plan->alter};
@@ -524,9 +532,9 @@ static void report_unchanged(struct kl__ddl *d, const struct kl_table *t, const 
     kl_buf_init(&description, 1024);
     kl__ddl_describe_change(t, a, &description);
     const char *notice = d->stmt->bound.plan->notice;
-    kl__ddl_set_message(d, "Table %s unchanged: %.*s (version %u - no changes needed)%s%s", t->qualified.ptr,
-        KL_FMT(kl_buf_view(&description)), t->version, notice != NULL ? ". Notice: " : "",
-        notice != NULL ? notice : "");
+    kl__ddl_set_message(d, "Table %s unchanged: %.*s (version %u - no changes needed)", t->qualified.ptr,
+        KL_FMT(kl_buf_view(&description)), t->version);
+    kl__ddl_add_notice(d, notice);
     kl_buf_deinit(&description);
 }
 
@@ -551,8 +559,9 @@ static enum kl_rc change_table(
     struct kl_buf description;
     kl_buf_init(&description, 1024);
     kl__ddl_describe_change(t, a, &description);
-    kl__ddl_set_message(d, "Table %s altered successfully: %.*s (version %u)%s%s", t->qualified.ptr,
-        KL_FMT(kl_buf_view(&description)), version, notice != NULL ? ". Notice: " : "", notice != NULL ? notice : "");
+    kl__ddl_set_message(d, "Table %s altered successfully: %.*s (version %u)", t->qualified.ptr,
+        KL_FMT(kl_buf_view(&description)), version);
+    kl__ddl_add_notice(d, notice);
     kl_buf_putc(&description, 0);
     enum kl_rc rc = kl__ddl_audit(d, description.failed ? "" : description.data);
     kl_buf_deinit(&description);
@@ -562,7 +571,7 @@ static enum kl_rc change_table(
 enum kl_rc kl__ddl_alter_table(struct kl__ddl *d, struct kl_err *err) {
     struct kl_table *t;
     if (d->stmt->bound.plan->table == NULL) {
-        kl__ddl_set_message(d, "Table %.*s does not exist (skipped)", KL_FMT(d->stmt->bound.plan->name));
+        kl__ddl_set_notice(d, "Table %.*s does not exist (skipped)", KL_FMT(d->stmt->bound.plan->name));
         return KL_E_UNCHANGED;
     }
     KL_TRY(find_table(d, &t));

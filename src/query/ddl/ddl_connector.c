@@ -226,12 +226,12 @@ static enum kl_rc define_connector(
         ret->address = p->from.address.ptr;
         ret->topic = ret->position = ret->skip_position = "";
         ret->target = kl_arena_printf(arena, "%.*s.%.*s", KL_FMT(p->to.ns), KL_FMT(p->to.name));
-        return ret->target != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "request exceeds its memory limit");
+        return ret->target != NULL ? KL_OK : kl_fail_memory_limit(err);
     }
     if (!ret->owns_topic) {
         ret->topic = kl_arena_printf(arena, "%.*s.%.*s", KL_FMT(p->from.ns), KL_FMT(p->from.name));
     }
-    return ret->topic != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "request exceeds its memory limit");
+    return ret->topic != NULL ? KL_OK : kl_fail_memory_limit(err);
 }
 
 /* ---- ALTER ---- */
@@ -327,7 +327,7 @@ static enum kl_rc drop_connector(struct kl__ddl *d, struct kl_err *err) {
     struct kl_connector c;
     enum kl_rc rc = kl_connector_get(store, plan->name, d->run->request->arena, &c, err);
     if (rc == KL_E_NOT_FOUND && plan->if_exists) {
-        kl__ddl_set_message(d, "Connector '%.*s' does not exist (skipped)", KL_FMT(plan->name));
+        kl__ddl_set_notice(d, "Connector '%.*s' does not exist (skipped)", KL_FMT(plan->name));
         return KL_E_UNCHANGED;
     }
     KL_TRY(rc);
@@ -359,7 +359,7 @@ static enum kl_rc configure(struct kl__ddl *d, struct kl_err *err) {
     struct kl_connector_change *change = KL_ARENA_NEW(arena, struct kl_connector_change);
     struct kl_connector_option *options = KL_ARENA_ARRAY(arena, struct kl_connector_option, p->n_options + 1);
     if (change == NULL || options == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "request exceeds its memory limit");
+        return kl_fail_memory_limit(err);
     }
     for (size_t i = 0; i < p->n_options; i++) {
         options[i] = (struct kl_connector_option){.name = p->options[i].name.ptr, .value = p->options[i].value.ptr};

@@ -41,8 +41,6 @@ struct kl__ctas {
 
 /* ---- the query ---- */
 
-static enum kl_rc no_memory(struct kl_err *err) { return kl_fail(err, KL_E_NOMEM, "request exceeds its memory limit"); }
-
 /* Receives the query's columns, omits `_seq` and `_deleted`, and derives the table's column definitions from the
  * rest. */
 static enum kl_rc query_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
@@ -53,7 +51,7 @@ static enum kl_rc query_begin(struct kl_sink *s, const struct kl_sink_col *cols,
     c->cols = KL_ARENA_ARRAY(arena, struct kl_sink_col, n + 1);
     c->vals = KL_ARENA_ARRAY(arena, struct kl_val, n + 1);
     if (c->keep == NULL || c->is_seq == NULL || c->cols == NULL || c->vals == NULL) {
-        return no_memory(err);
+        return kl_fail_memory_limit(err);
     }
     c->n_query_cols = n;
     for (size_t i = 0; i < n; i++) {
@@ -175,7 +173,7 @@ static enum kl_rc bind_insert(struct kl__ctas *c, struct kl_err *err) {
     bool failed = sql.failed || text.ptr == NULL;
     kl_buf_deinit(&sql);
     if (failed) {
-        return no_memory(err);
+        return kl_fail_memory_limit(err);
     }
     struct kl_sql_budget budget = kl__run_pool_budget(r);
     struct kl_sql_ctx ctx = {.cat = kl_catalog_acquire(d->catalog),
@@ -235,7 +233,7 @@ static enum kl_rc encode_insert(const struct kl__ddl *d, struct kl_buf *out, str
     }
     out->failed |= sql.failed;
     kl_buf_deinit(&sql);
-    return out->failed ? no_memory(err) : KL_OK;
+    return out->failed ? kl_fail_memory_limit(err) : KL_OK;
 }
 
 static enum kl_rc read_count(void *ctx, uint16_t group, struct kl_slice result, struct kl_err *err) {
@@ -382,7 +380,7 @@ void kl__ddl_ctas_start(struct kl__ddl *d) {
     struct kl__ctas *c = KL_ARENA_NEW(r->request->arena, struct kl__ctas);
     kl_err_clear(r->err);
     if (c == NULL) {
-        kl__ddl_finish(d, no_memory(r->err));
+        kl__ddl_finish(d, kl_fail_memory_limit(r->err));
         return;
     }
     *c = (struct kl__ctas){

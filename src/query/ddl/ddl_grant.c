@@ -29,7 +29,7 @@ enum kl_rc kl__ddl_change_privileges(struct kl__ddl *d, struct kl_err *err) {
         KL_TRY(kl_cat_alter_table(d->catalog, kl_slice_str(g->name.ns), kl_slice_str(g->name.name), &alter,
             kl__ddl_now_us(d->run->engine), &version, err));
     }
-    kl__ddl_set_message(d, "Privileges %s successfully%s%s", p->kind == KL_PLAN_GRANT ? "granted" : "revoked",
-        p->notice != NULL ? ". Notice: " : "", p->notice != NULL ? p->notice : "");
+    kl__ddl_set_message(d, "Privileges %s successfully", p->kind == KL_PLAN_GRANT ? "granted" : "revoked");
+    kl__ddl_add_notice(d, p->notice);
     return kl__ddl_audit(d, p->text.ptr);
 }

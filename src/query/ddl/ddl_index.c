@@ -40,9 +40,11 @@ static enum kl_rc primary_key(
     for (size_t i = 0; i < e->table->n_pk; i++) {
         KL_TRY(kl_table_get(e->table, view, e->table->pk[i], &w->scratch, &vals[i]));
         if (vals[i].null) {
-            return kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_NOT_NULL_VIOLATION,
+            kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_NOT_NULL_VIOLATION,
                 "column \"%s\" of relation \"%s\" contains NULL values and cannot be a PRIMARY KEY",
                 e->table->cols[e->table->pk[i]].name, e->table->name);
+            kl_err_set_column(err, e->table->ns, e->table->name, e->table->cols[e->table->pk[i]].name);
+            return KL_E_CONSTRAINT;
         }
     }
     kl_buf_clear(&w->pk);
@@ -98,9 +100,11 @@ static enum kl_rc put_key(struct entries *e, struct kl_batch *b, const struct en
     /* Only the transaction's batch can contain a duplicate key. Any entries in the store belong to an earlier primary
      * key, and this batch has deleted them. */
     if (kl_batch_has(b, KL_CF_PK, x->key) && kl_batch_get(b, KL_CF_PK, x->key, &w->value, err) == KL_OK) {
-        return kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_UNIQUE_VIOLATION,
+        kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_UNIQUE_VIOLATION,
             "could not create unique index \"%s\": two rows of table %s have the same key", e->table->pk_name,
             e->table->qualified.ptr);
+        kl_err_set_constraint(err, e->table->ns, e->table->name, e->table->pk_name);
+        return KL_E_CONSTRAINT;
     }
     kl__key_put(b, x->key, x->seq);
     return KL_OK;
@@ -249,7 +253,7 @@ enum kl_rc kl__ddl_create_index(struct kl__ddl *d, struct kl_err *err) {
             kl_err_hint(err, "Run the statement again later. The build drops the index if it finds a duplicate.");
             return KL_E_EXEC;
         }
-        kl__ddl_set_message(d, "Index '%.*s' already exists (skipped)", KL_FMT(p->index->name));
+        kl__ddl_set_notice(d, "Index '%.*s' already exists (skipped)", KL_FMT(p->index->name));
         return KL_E_UNCHANGED;
     }
     KL_TRY(rc);
@@ -258,8 +262,8 @@ enum kl_rc kl__ddl_create_index(struct kl__ddl *d, struct kl_err *err) {
     }
     const struct kl_table *after = kl_cat_table_by_id(kl_catalog_draft(d->catalog), t->id);
     const struct kl_index *ix = kl_table_index(after, d->index_id);
-    kl__ddl_set_message(d, "Index '%s' created successfully on table %s%s%s", ix->name, t->qualified.ptr,
-        p->notice != NULL ? ". Notice: " : "", p->notice != NULL ? p->notice : "");
+    kl__ddl_set_message(d, "Index '%s' created successfully on table %s", ix->name, t->qualified.ptr);
+    kl__ddl_add_notice(d, p->notice);
     if (p->text.len > 0) { /* the plan supplies its own success message */
         kl__ddl_set_message(d, "%.*s", KL_FMT(p->text));
     }
@@ -269,7 +273,7 @@ enum kl_rc kl__ddl_create_index(struct kl__ddl *d, struct kl_err *err) {
 enum kl_rc kl__ddl_drop_index(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
     if (p->table == NULL) {
-        kl__ddl_set_message(d, "Index '%.*s' does not exist (skipped)", KL_FMT(p->name));
+        kl__ddl_set_notice(d, "Index '%.*s' does not exist (skipped)", KL_FMT(p->name));
         return KL_E_UNCHANGED;
     }
     const struct kl_table *t = kl_cat_table_by_id(kl__writer_current()->cat, p->table->id);

@@ -50,6 +50,7 @@ static enum kl_rc start_for_table(struct kl__ddl *d, const struct job_type *w, s
         return KL_OK;
     }
     KL_TRY(rc);
+    KL_TRY(kl__run_add_job(d->run, id, err));
     kl__ddl_set_message(d, "Storage %s started for table '%s'. Job ID: %s", w->noun, t->qualified.ptr, id);
     return KL_OK;
 }
@@ -73,6 +74,7 @@ static enum kl_rc try_table(
     KL_TRY(has_work(d->run->engine, w, t, &any, err));
     enum kl_rc rc = any ? kl__table_job(d->run->engine, w->kind, t, KL_SLICE_NONE, id, err) : KL_E_UNCHANGED;
     if (rc == KL_OK) {
+        KL_TRY(kl__run_add_job(d->run, id, err));
         kl_buf_printf(&n->ids, "%s%s", n->started > 0 ? ", " : "", id);
     }
     n->started += rc == KL_OK;
@@ -141,6 +143,7 @@ static enum kl_rc kill_job(struct kl__ddl *d, struct kl_err *err) {
 static enum kl_rc export_data(struct kl__ddl *d, struct kl_err *err) {
     char id[KL__JOB_ID_BYTES];
     KL_TRY(kl__export_submit(d->run->engine, d->stmt->session.user, id, err));
+    KL_TRY(kl__run_add_job(d->run, id, err));
     kl__ddl_set_message(d,
         "User data export started. Job ID: %s. Use SHOW EXPORT to check status and get the "
         "download link.",

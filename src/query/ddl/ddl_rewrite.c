@@ -80,7 +80,7 @@ static enum kl_rc update_partition(void *ctx, const struct kl_scope *scope, stru
     as.session = &session;
     as.last_ids = NULL;
     if (session.user.ptr == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "request exceeds its memory limit");
+        return kl_fail_memory_limit(err);
     }
     KL_TRY(bind_update(x, &session, &update, err));
     struct kl__write write = {.ctx = &as, .bound = &update};
@@ -107,7 +107,7 @@ static enum kl_rc update(struct rewrite *x, const char *assignments, struct kl_e
                  : kl_arena_printf(x->ddl->run->request->arena, "UPDATE \"%s\".\"%s\" SET %s WHERE TRUE", x->table->ns,
                        x->table->name, assignments);
     if (x->sql == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "request exceeds its memory limit");
+        return kl_fail_memory_limit(err);
     }
     KL_TRY(bind_update(x, &session, &tried, err));
     kl_bound_release(&tried);
@@ -320,7 +320,7 @@ static enum kl_rc run_steps(struct rewrite *x, struct kl_err *err) {
         KL_TRY(kl__ddl_check_type_change(d, err));
         KL_TRY(change_type_and_keys(x, a, p->text, err));
     } else if (p->if_not_exists && kl_table_col(x->table, a->add.name) >= 0) {
-        kl__ddl_set_message(
+        kl__ddl_set_notice(
             d, "Table %s unchanged: column %.*s already exists", x->table->qualified.ptr, KL_FMT(a->add.name));
         return KL_OK;
     } else {

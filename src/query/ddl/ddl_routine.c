@@ -43,7 +43,7 @@ enum kl_rc kl__ddl_change_function(struct kl__ddl *d, struct kl_err *err) {
         }
         verb = "created";
     } else if (old == NULL || (written->signature != NULL && strcmp(written->signature, old->signature) != 0)) {
-        kl__ddl_set_message(d, "Function %.*s does not exist (skipped)", KL_FMT(p->name));
+        kl__ddl_set_notice(d, "Function %.*s does not exist (skipped)", KL_FMT(p->name));
         return p->if_exists ? KL_E_UNCHANGED : fail_missing(name, err);
     } else if (p->kind == KL_PLAN_ALTER_FUNCTION) {
         function = *old;
@@ -58,13 +58,13 @@ enum kl_rc kl__ddl_change_function(struct kl__ddl *d, struct kl_err *err) {
                 kl_arena_printf(d->run->request->arena, "%s %s", old->definition, written->definition);
         }
         if (function.definition == NULL) {
-            return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+            return kl_fail_memory_limit(err);
         }
     }
     KL_TRY(kl_cat_change_function(
         d->catalog, name, p->kind == KL_PLAN_DROP_FUNCTION ? NULL : &function, kl__ddl_now_us(d->run->engine), err));
-    kl__ddl_set_message(d, "Function %.*s %s successfully%s%s", KL_FMT(p->name), verb,
-        p->notice != NULL ? ". Notice: " : "", p->notice != NULL ? p->notice : "");
+    kl__ddl_set_message(d, "Function %.*s %s successfully", KL_FMT(p->name), verb);
+    kl__ddl_add_notice(d, p->notice);
     return kl__ddl_audit(d, "");
 }
 
@@ -78,7 +78,7 @@ enum kl_rc kl__ddl_change_trigger(struct kl__ddl *d, struct kl_err *err) {
     }
     bool exists = t != NULL && kl_table_trigger(t, trigger->name) != NULL;
     if (t == NULL || (!exists && p->if_exists)) {
-        kl__ddl_set_message(d, "Trigger %s does not exist (skipped)", trigger->name);
+        kl__ddl_set_notice(d, "Trigger %s does not exist (skipped)", trigger->name);
         return KL_E_UNCHANGED;
     }
 

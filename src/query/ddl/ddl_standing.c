@@ -30,7 +30,7 @@ struct change {
 static enum kl_rc new_change(struct kl__ddl *d, struct change **ret, struct kl_err *err) {
     d->ctx = *ret = KL_ARENA_NEW(d->run->request->arena, struct change);
     if (*ret == NULL) {
-        return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+        return kl_fail_memory_limit(err);
     }
     (*ret)->ddl = d;
     return KL_OK;
@@ -89,7 +89,7 @@ static enum kl_rc define_query(struct change *c, struct kl_slice written, struct
     q->created_us = kl_clock_wall_us();
     KL_TRY(reject_views(q, ctx.cat, err));
     if (q->table_ns.ptr == NULL || q->table_name.ptr == NULL) {
-        return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+        return kl_fail_memory_limit(err);
     }
     return KL_OK;
 }
@@ -183,7 +183,7 @@ static enum kl_rc apply_change(struct kl__cmd *cmd, struct kl__writer *w, struct
     }
     if (adds == (rc == KL_OK)) {
         c->is_skipped = adds ? plan->if_not_exists : plan->if_exists;
-        kl__ddl_set_message(c->ddl, "Query '%.*s' of topic '%.*s.%.*s' %s%s", KL_FMT(q->name), KL_FMT(p->ns),
+        kl__ddl_set_notice(c->ddl, "Query '%.*s' of topic '%.*s.%.*s' %s%s", KL_FMT(q->name), KL_FMT(p->ns),
             KL_FMT(p->topic), adds ? "already exists" : "does not exist", c->is_skipped ? " (skipped)" : "");
         if (c->is_skipped) {
             return KL_OK;

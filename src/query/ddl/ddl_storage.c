@@ -454,7 +454,7 @@ static enum kl_rc drop_storage(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
     enum kl_rc rc = kl_cat_drop_storage(d->run->engine->options.catalog, p->name, err);
     if (rc == KL_E_NOT_FOUND && p->if_exists) {
-        kl__ddl_set_message(d, "Storage '%.*s' does not exist (skipped)", KL_FMT(p->name));
+        kl__ddl_set_notice(d, "Storage '%.*s' does not exist (skipped)", KL_FMT(p->name));
         return KL_E_UNCHANGED;
     }
     KL_TRY(rc);

@@ -11,12 +11,12 @@
 enum kl_rc kl__ddl_create_namespace(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
     if (kl_slice_eq_str(kl_cat_resolve_namespace(kl__writer_current()->cat, p->name), "default")) {
-        kl__ddl_set_message(d, "Namespace '%.*s' already exists: it is an alias of 'default'", KL_FMT(p->name));
+        kl__ddl_set_notice(d, "Namespace '%.*s' already exists: it is an alias of 'default'", KL_FMT(p->name));
         return KL_E_UNCHANGED;
     }
     enum kl_rc rc = kl_cat_create_namespace(d->catalog, p->name, kl_clock_wall_us(), err);
     if (rc == KL_E_EXISTS && p->if_not_exists) {
-        kl__ddl_set_message(d, "Namespace '%.*s' already exists", KL_FMT(p->name));
+        kl__ddl_set_notice(d, "Namespace '%.*s' already exists", KL_FMT(p->name));
         return KL_E_UNCHANGED;
     }
     KL_TRY(rc);
@@ -70,7 +70,7 @@ enum kl_rc kl__ddl_drop_namespace(struct kl__ddl *d, struct kl_err *err) {
         rc = kl_cat_drop_namespace(d->catalog, p->name, err);
     }
     if (rc == KL_E_NOT_FOUND && p->if_exists) {
-        kl__ddl_set_message(d, "Namespace '%.*s' does not exist", KL_FMT(p->name));
+        kl__ddl_set_notice(d, "Namespace '%.*s' does not exist", KL_FMT(p->name));
         return KL_E_UNCHANGED;
     }
     KL_TRY(rc);
@@ -105,7 +105,7 @@ enum kl_rc kl__ddl_create_table(struct kl__ddl *d, struct kl_err *err) {
     }
     enum kl_rc rc = kl_cat_create_table(d->catalog, def, kl__ddl_now_us(d->run->engine), &id, err);
     if (rc == KL_E_EXISTS && p->if_not_exists) {
-        kl__ddl_set_message(d, "Table %.*s.%.*s already exists (skipped)", KL_FMT(def->ns), KL_FMT(def->name));
+        kl__ddl_set_notice(d, "Table %.*s.%.*s already exists (skipped)", KL_FMT(def->ns), KL_FMT(def->name));
         return KL_E_UNCHANGED;
     }
     KL_TRY(rc);
@@ -114,14 +114,13 @@ enum kl_rc kl__ddl_create_table(struct kl__ddl *d, struct kl_err *err) {
     if (p->drop_on_commit) {
         KL_TRY(kl__open_drop_on_commit(d->run->open, id, err));
     }
-    char namespace_notice[160] = "";
+    kl__ddl_set_message(d, "%s table %.*s.%.*s created successfully", kl_table_type_name(def->type), KL_FMT(def->ns),
+        KL_FMT(def->name));
     if (created_namespace) {
-        snprintf(
-            namespace_notice, sizeof(namespace_notice), ". Notice: namespace '%.*s' was created, too", KL_FMT(def->ns));
+        kl_autofree char *notice = kl_xprintf("namespace '%.*s' was created, too", KL_FMT(def->ns));
+        kl__ddl_add_notice(d, notice);
     }
-    kl__ddl_set_message(d, "%s table %.*s.%.*s created successfully%s%s%s", kl_table_type_name(def->type),
-        KL_FMT(def->ns), KL_FMT(def->name), namespace_notice, p->notice != NULL ? ". Notice: " : "",
-        p->notice != NULL ? p->notice : "");
+    kl__ddl_add_notice(d, p->notice);
     return kl__ddl_audit(d, kl_table_type_name(def->type));
 }
 
@@ -129,7 +128,7 @@ enum kl_rc kl__ddl_drop_table(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
     char job[KL__JOB_ID_BYTES];
     if (p->table == NULL) {
-        kl__ddl_set_message(d, "Table %.*s does not exist (skipped)", KL_FMT(p->name));
+        kl__ddl_set_notice(d, "Table %.*s does not exist (skipped)", KL_FMT(p->name));
         return KL_E_UNCHANGED;
     }
     struct kl_table *t = kl_cat_table_by_id(kl__writer_current()->cat, p->table->id);
@@ -163,7 +162,7 @@ enum kl_rc kl__ddl_create_sequence(struct kl__ddl *d, struct kl_err *err) {
         rc = kl_cat_create_table(d->catalog, p->create, kl__ddl_now_us(d->run->engine), &id, err);
     }
     if (rc == KL_E_EXISTS && p->if_not_exists) {
-        kl__ddl_set_message(d, "Sequence %.*s already exists (skipped)", KL_FMT(p->name));
+        kl__ddl_set_notice(d, "Sequence %.*s already exists (skipped)", KL_FMT(p->name));
         return KL_E_UNCHANGED;
     }
     KL_TRY(rc);
@@ -175,7 +174,7 @@ enum kl_rc kl__ddl_create_sequence(struct kl__ddl *d, struct kl_err *err) {
 enum kl_rc kl__ddl_drop_sequence(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
     if (p->table == NULL) {
-        kl__ddl_set_message(d, "Sequence %.*s does not exist (skipped)", KL_FMT(p->name));
+        kl__ddl_set_notice(d, "Sequence %.*s does not exist (skipped)", KL_FMT(p->name));
         return KL_E_UNCHANGED;
     }
     struct kl_table *t = kl_cat_table_by_id(kl__writer_current()->cat, p->table->id);

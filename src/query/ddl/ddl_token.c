@@ -223,6 +223,7 @@ static void token_done(struct kl_task *t) {
     } else if (plan->kind == KL_PLAN_CREATE_TOKEN) {
         r->rc = send_secret(x);
     } else if (name[0] == '\0') {
+        r->request->result.has_notice = true;
         kl__run_message(r, 0, "Token '%.*s' does not exist (skipped)", KL_FMT(plan->name));
     } else if (plan->token->keep_changes) {
         kl__run_message(r, 0, "Changes of token '%s' kept", name);

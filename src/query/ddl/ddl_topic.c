@@ -20,7 +20,7 @@ enum kl_rc kl__ddl_create_topic(struct kl__ddl *d, struct kl_err *err) {
     }
     enum kl_rc rc = kl_cat_create_topic(d->catalog, t->ns, t->name, &options, kl_clock_wall_us(), &id, err);
     if (rc == KL_E_EXISTS && p->if_not_exists) {
-        kl__ddl_set_message(d, "Topic '%.*s.%.*s' already exists (skipped)", KL_FMT(t->ns), KL_FMT(t->name));
+        kl__ddl_set_notice(d, "Topic '%.*s.%.*s' already exists (skipped)", KL_FMT(t->ns), KL_FMT(t->name));
         return KL_E_UNCHANGED;
     }
     KL_TRY(rc);
@@ -78,7 +78,7 @@ enum kl_rc kl__ddl_alter_topic(struct kl__ddl *d, struct kl_err *err) {
     case KL_TOPIC_ADD_SOURCE:;
         enum kl_rc rc = kl_cat_add_source(c, topic, &t->source, kl_clock_wall_us(), err);
         if (rc == KL_E_EXISTS && p->if_not_exists) {
-            kl__ddl_set_message(d, "This source of topic '%.*s' already exists (skipped)", KL_FMT(topic->qualified));
+            kl__ddl_set_notice(d, "This source of topic '%.*s' already exists (skipped)", KL_FMT(topic->qualified));
             return KL_E_UNCHANGED;
         }
         KL_TRY(rc);
@@ -103,7 +103,7 @@ enum kl_rc kl__ddl_drop_topic(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
     struct kl_topic *topic = find_topic(d);
     if (topic == NULL) {
-        kl__ddl_set_message(d, "Topic '%.*s.%.*s' does not exist%s", KL_FMT(p->topic->ns), KL_FMT(p->topic->name),
+        kl__ddl_set_notice(d, "Topic '%.*s.%.*s' does not exist%s", KL_FMT(p->topic->ns), KL_FMT(p->topic->name),
             p->if_exists ? " (skipped)" : "");
         return p->if_exists ? KL_E_UNCHANGED : kl_fail(err, KL_E_NOT_FOUND, "%s", d->message);
     }

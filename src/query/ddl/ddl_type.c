@@ -15,7 +15,7 @@ enum kl_rc kl__ddl_change_type(struct kl__ddl *d, struct kl_err *err) {
     }
     enum kl_rc rc = kl_cat_change_enum(d->catalog, x, kl__ddl_now_us(d->run->engine), err);
     if ((rc == KL_E_NOT_FOUND && p->if_exists) || (rc == KL_E_EXISTS && p->if_not_exists)) {
-        kl__ddl_set_message(
+        kl__ddl_set_notice(
             d, "Type %.*s %s (skipped)", KL_FMT(p->name), p->if_exists ? "does not exist" : "has this label");
         return KL_E_UNCHANGED;
     }

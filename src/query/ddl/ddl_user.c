@@ -138,6 +138,7 @@ static enum kl_rc create_user(
     if (skip) {
         *ret_changed = false;
         snprintf(u->message, sizeof(u->message), "User '%.*s' already exists (skipped)", KL_FMT(p->id));
+        u->run->request->result.has_notice = true;
         return KL_OK;
     }
     if (p->set_password && u->hash[0] == '\0') {
@@ -242,6 +243,7 @@ static enum kl_rc drop_user(struct user_stmt *u, struct kl_user *old, struct kl_
         kl__erasure_job_id(&u->erasure, id);
         snprintf(u->message, sizeof(u->message), "User '%.*s' dropped, all its data is being erased. Job ID: %s",
             KL_FMT(u->erasure.user), id);
+        KL_TRY(kl__run_add_job(u->run, id, &u->cmd.err));
     }
     return KL_OK;
 }
@@ -290,6 +292,7 @@ static enum kl_rc change_user(struct user_stmt *u, struct kl__writer *w, struct 
     if (rc == KL_E_NOT_FOUND || (rc == KL_OK && old.deleted_us != 0 && !applies_to_dropped_user(plan))) {
         if (plan->kind == KL_PLAN_DROP_USER && p->if_exists) {
             snprintf(u->message, sizeof(u->message), "User '%.*s' does not exist (skipped)", KL_FMT(p->id));
+            u->run->request->result.has_notice = true;
             *ret_changed = false;
             return KL_OK;
         }
@@ -379,6 +382,7 @@ static void user_done(struct kl_task *t) {
             r->engine->options.listener.user_changed(r->engine->options.listener.ctx, u->stmt->bound.plan->user->id);
         }
         if (u->is_short) {
+            r->request->result.has_notice = true;
             size_t len = strlen(u->message);
             snprintf(u->message + len, sizeof(u->message) - len,
                 ". Notice: the password has fewer than %u characters; set a longer one before exposing this server to "

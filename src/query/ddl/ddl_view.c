@@ -22,7 +22,7 @@ enum kl_rc kl__ddl_columns(
     struct kl_column_def *defs = KL_ARENA_ARRAY(arena, struct kl_column_def, n + 1);
     size_t n_defs = 0;
     if (defs == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "request exceeds its memory limit");
+        return kl_fail_memory_limit(err);
     }
     for (size_t i = 0; i < n; i++) {
         if (stored && is_system(cols[i].name)) {
@@ -59,7 +59,7 @@ static enum kl_rc bind_view(
     struct kl_bound b;
     char *sql = kl_arena_printf(r->request->arena, "SELECT * FROM \"%.*s\".\"%.*s\"", KL_FMT(ns), KL_FMT(name));
     if (sql == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "request exceeds its memory limit");
+        return kl_fail_memory_limit(err);
     }
     struct kl_sql_budget budget = kl__run_pool_budget(r);
     struct kl_sql_ctx ctx = {
@@ -107,7 +107,7 @@ static enum kl_rc create_view(struct kl__ddl *d, struct kl_err *err) {
     uint32_t id;
     enum kl_rc rc = kl_cat_create_view(d->catalog, &d->def, p->replace, kl_clock_wall_us(), &id, err);
     if (rc == KL_E_EXISTS && p->if_not_exists) {
-        kl__ddl_set_message(d, "View %.*s.%.*s already exists (skipped)", KL_FMT(d->def.ns), KL_FMT(d->def.name));
+        kl__ddl_set_notice(d, "View %.*s.%.*s already exists (skipped)", KL_FMT(d->def.ns), KL_FMT(d->def.name));
         return KL_E_UNCHANGED;
     }
     KL_TRY(rc);
@@ -132,7 +132,7 @@ void kl__ddl_view_start(struct kl__ddl *d) {
 enum kl_rc kl__ddl_drop_view(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
     if (p->table == NULL) {
-        kl__ddl_set_message(d, "View %.*s does not exist (skipped)", KL_FMT(p->name));
+        kl__ddl_set_notice(d, "View %.*s does not exist (skipped)", KL_FMT(p->name));
         return KL_E_UNCHANGED;
     }
     struct kl_table *t = kl_cat_table_by_id(kl__writer_current()->cat, p->table->id);

@@ -107,6 +107,7 @@ enum kl_rc kl__index_fail_duplicate(const struct kl_table *t, const struct kl_in
     kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_UNIQUE_VIOLATION,
         "could not create unique index \"%s\": table %s has rows with the same values%s", ix->name, t->qualified.ptr,
         t->type == KL_TABLE_USER ? " in a user's partition" : "");
+    kl_err_set_constraint(err, t->ns, t->name, ix->name);
     kl_err_hint(err, "Remove the duplicate values first, or create the index without UNIQUE.");
     return KL_E_CONSTRAINT;
 }

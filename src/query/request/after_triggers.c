@@ -49,6 +49,12 @@ static const char *describe(const struct firing *f) {
                           : "a trigger";
 }
 
+/* Marks an error about a restriction if omitting the Idempotency-Key may lift it. Returns KL_E_UNSUPPORTED. */
+static enum kl_rc mark_restriction(const struct firing *f, struct kl_err *err) {
+    kl_err_set_mark(err, f->is_function ? KL_MARK_KEY_REJECTED : KL_MARK_NONE);
+    return KL_E_UNSUPPORTED;
+}
+
 static enum kl_rc fail_too_large(struct kl_err *err) {
     return kl_fail(err, KL_E_TOO_LARGE, "a trigger or function exceeds its memory limit");
 }
@@ -62,7 +68,8 @@ static enum kl_rc bind_sql(struct firing *f, struct kl_slice sql, struct kl_boun
     size_t n_steps;
     KL_TRY(kl_sql_steps(sql, &budget, &f->arena, &steps, &n_steps, err));
     if (n_steps > 0) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "a data-modifying WITH is not supported in %s", describe(f));
+        kl_fail(err, KL_E_UNSUPPORTED, "a data-modifying WITH is not supported in %s", describe(f));
+        return mark_restriction(f, err);
     }
     return kl__run_bind_nested(f->txn->run, &part, &f->arena, ret, err);
 }
@@ -91,8 +98,8 @@ static enum kl_rc check_tables(const struct firing *f, const struct kl_plan *p, 
     const struct kl_table *t;
     for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
         if (!kl__table_is_transactional(t)) {
-            return kl_fail(
-                err, KL_E_UNSUPPORTED, "%s cannot use the STREAM or system table \"%s\"", describe(f), t->name);
+            kl_fail(err, KL_E_UNSUPPORTED, "%s cannot use the STREAM or system table \"%s\"", describe(f), t->name);
+            return mark_restriction(f, err);
         }
     }
     return kl__is_dml(p) && p->write->query != NULL ? check_tables(f, p->write->query, err) : KL_OK;
@@ -189,11 +196,12 @@ static enum kl_rc run_statement(
     struct firing *f, const struct kl_bound *b, struct kl_routine_result *ret, struct kl_err *err) {
     struct kl__run *r = f->txn->run;
     if (!kl__is_dml(b->plan) && b->plan->kind != KL_PLAN_SELECT) {
-        return kl_fail(
-            err, KL_E_UNSUPPORTED, "%s is not supported in %s", kl_plan_kind_name(b->plan->kind), describe(f));
+        kl_fail(err, KL_E_UNSUPPORTED, "%s is not supported in %s", kl_plan_kind_name(b->plan->kind), describe(f));
+        return mark_restriction(f, err);
     }
     if (b->explain != KL_EXPLAIN_NONE) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "EXPLAIN is not supported in %s", describe(f));
+        kl_fail(err, KL_E_UNSUPPORTED, "EXPLAIN is not supported in %s", describe(f));
+        return mark_restriction(f, err);
     }
     KL_TRY(check_ambiguity(f, err));
     if (f->is_function && kl_sql_statement_call(b->plan) != NULL) {

@@ -120,7 +120,7 @@ static enum kl_rc explain_file_call(struct kl__run *r, const struct kl__stmt *s,
 static enum kl_rc list_step_results(struct kl__run *r, const struct kl__stmt *s, struct kl_sql_ctx *ctx) {
     struct kl_cte_result *list = KL_ARENA_ARRAY(r->request->arena, struct kl_cte_result, s->step_index + 1);
     if (list == NULL) {
-        return kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+        return kl_fail_memory_limit(r->err);
     }
     for (const struct kl__stmt *before = s - s->step_index; before < s; before++) {
         if (before->result_table != NULL) {
@@ -571,7 +571,7 @@ enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
         if (rc != KL_OK) {
             if (r->request->session.agent != NULL && r->request->n_parts > 1) {
                 /* Errors of agent tools have no position, so the message names the statement. */
-                kl_err_prefix(r->err, "Statement %zu failed", s->number);
+                kl_err_name_statement(r->err, s->number);
             }
             kl__run_set_failed_sql(r, s);
             break;

@@ -67,7 +67,7 @@ static void collect_end(struct kl_sink *s, uint64_t row_count) {
 enum kl_rc kl__compound_begin(struct kl__run *r) {
     struct kl__compound_results *g = KL_ARENA_NEW(r->request->arena, struct kl__compound_results);
     if (g == NULL) {
-        return kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+        return kl_fail_memory_limit(r->err);
     }
     if (r->engine->follows) {
         return kl__fail_not_leader(r->engine, r->err);

@@ -62,6 +62,7 @@ static const struct kl_sink_col skipped_columns[] = {
     {KL_S("row"), {.id = KL_T_BIGINT}, KL_COL_NOT_NULL},
     {KL_S("line"), {.id = KL_T_BIGINT}, KL_COL_NOT_NULL},
     {KL_S("reason"), {.id = KL_T_TEXT}, KL_COL_NOT_NULL},
+    {KL_S("sqlstate"), {.id = KL_T_TEXT}, KL_COL_NOT_NULL},
 };
 
 static int by_row(const void *a, const void *b) {
@@ -80,8 +81,8 @@ static enum kl_rc send_skipped_rows(struct kl__copy *c, struct kl_err *err) {
     KL_TRY(to->begin(to, skipped_columns, KL_LEN(skipped_columns), err));
     for (size_t i = 0; i < c->position.skipped.n; i++) {
         const struct kl__skipped_row *l = &c->position.skipped.all[i];
-        const struct kl_val row[] = {
-            kl_val_i64((int64_t)l->row), kl_val_i64((int64_t)l->line), kl_val_text(kl_slice_str(l->reason))};
+        const struct kl_val row[] = {kl_val_i64((int64_t)l->row), kl_val_i64((int64_t)l->line),
+            kl_val_text(kl_slice_str(l->reason)), kl_val_text(kl_slice_str(l->sqlstate))};
         if (l->row > c->run->request->feed->rows_before) {
             KL_TRY(to->row(to, row, err));
             n++;
@@ -199,12 +200,13 @@ static void record_skipped_rows(struct kl__copy *c, const struct kl__copy_batch 
     for (size_t i = 0; i < b->parse_errors.n; i++) {
         const struct kl__skipped_row *l = &b->parse_errors.all[i];
         if (l->row <= end) {
-            kl__skipped_rows_add(&c->position.skipped, l->row, l->line, l->reason);
+            kl__skipped_rows_add(&c->position.skipped, l->row, l->line, l->sqlstate, l->reason);
         }
     }
     for (size_t i = 0; i < f->n - f->ended; i++) {
         size_t at = f->all[i].row;
-        kl__skipped_rows_add(&c->position.skipped, b->positions[at].row, b->positions[at].line, f->all[i].message);
+        kl__skipped_rows_add(
+            &c->position.skipped, b->positions[at].row, b->positions[at].line, f->all[i].sqlstate, f->all[i].message);
     }
 }
 
@@ -260,10 +262,13 @@ static void end_batch(struct kl__copy *c, enum kl_rc rc, const struct kl_err *er
         c->was_contended = c->contended;
         atomic_store_explicit(&c->run->request->rows_so_far, c->done.rows, memory_order_relaxed);
         if (f->ended) {
-            struct kl_err reason;
+            struct kl_err reason = f->last_error;
             const struct kl__rejected_row *last = &f->all[f->n - 1];
             unsigned long long line = c->writing->positions[last->row].line;
-            kl_fail_state(&reason, KL_E_CONSTRAINT, last->state, "line %llu: %s", line, last->message);
+            reason.rc = KL_E_CONSTRAINT;
+            reason.position = 0;
+            reason.hint[0] = '\0'; /* end_copy reports the progress in the hint */
+            kl_err_prefix(&reason, "line %llu", line);
             fail_copy(c, KL_E_CONSTRAINT, &reason);
         }
     } else {
@@ -331,7 +336,8 @@ static void submit_batch(struct kl__copy *c) {
     if (full->parse_errors.n > left) {
         const struct kl__skipped_row *l = &full->parse_errors.all[left];
         struct kl_err reason;
-        kl_fail_state(&reason, KL_E_TYPE, l->state, "line %llu: %s", (unsigned long long)l->line, l->reason);
+        kl_fail_state(&reason, KL_E_TYPE, kl_sqlstate_parse(kl_slice_str(l->sqlstate)), "line %llu: %s",
+            (unsigned long long)l->line, l->reason);
         fail_copy(c, KL_E_TYPE, &reason);
         return;
     }

@@ -9,14 +9,15 @@
 struct kl__skipped_row {
     uint64_t row, line; /* 1-based row number in the whole import, and 1-based line number in this request's input */
     char *reason;
-    enum kl_sqlstate state; /* set only for a parse error, which can still fail the import */
+    char sqlstate[6];
 };
 struct kl__skipped_rows {
     struct kl__skipped_row *all;
     size_t n, cap;
 };
-/* Appends a skipped row to the list. The reason is copied. */
-void kl__skipped_rows_add(struct kl__skipped_rows *l, uint64_t row, uint64_t line, const char *reason);
+/* Appends a skipped row to the list. The strings are copied. */
+void kl__skipped_rows_add(
+    struct kl__skipped_rows *l, uint64_t row, uint64_t line, const char *sqlstate, const char *reason);
 void kl__skipped_rows_truncate(struct kl__skipped_rows *l, size_t n); /* Truncates the list to its first n entries. */
 /* Empties the list and frees its memory. The list may already be empty. */
 void kl__skipped_rows_clear(struct kl__skipped_rows *l);

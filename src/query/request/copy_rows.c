@@ -12,9 +12,12 @@
 
 /* ---- skipped rows ---- */
 
-void kl__skipped_rows_add(struct kl__skipped_rows *l, uint64_t row, uint64_t line, const char *reason) {
+void kl__skipped_rows_add(
+    struct kl__skipped_rows *l, uint64_t row, uint64_t line, const char *sqlstate, const char *reason) {
     KL_GROW(l->all, l->cap, l->n + 1);
-    l->all[l->n++] = (struct kl__skipped_row){.row = row, .line = line, .reason = kl_xstrdup(reason)};
+    struct kl__skipped_row *added = &l->all[l->n++];
+    *added = (struct kl__skipped_row){.row = row, .line = line, .reason = kl_xstrdup(reason)};
+    memcpy(added->sqlstate, sqlstate, strnlen(sqlstate, sizeof added->sqlstate - 1));
 }
 
 void kl__skipped_rows_truncate(struct kl__skipped_rows *l, size_t n) {
@@ -215,8 +218,7 @@ static enum kl_rc add_row(
             return KL_E_TYPE;
         }
         t->skips_left--;
-        kl__skipped_rows_add(&b->parse_errors, t->row, row->line, reason.msg);
-        b->parse_errors.all[b->parse_errors.n - 1].state = reason.state;
+        kl__skipped_rows_add(&b->parse_errors, t->row, row->line, kl_err_sqlstate(&reason, KL_E_TYPE), reason.msg);
         return KL_OK;
     }
     KL_GROW(b->positions, b->cap, b->rows->n + 1);

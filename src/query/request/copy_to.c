@@ -149,7 +149,7 @@ static enum kl_rc spool_rows(struct copy *c, const struct kl_bound *q, struct kl
     for (size_t i = 0; i < n; i++) {
         const char *name = kl_arena_printf(arena, "c%zu", i);
         if (c->cols == NULL || c->row == NULL || c->digits == NULL || name == NULL) {
-            return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+            return kl_fail_memory_limit(err);
         }
         c->cols[i] = (struct kl_sink_col){.name = kl_slice_str(name), .type = exported_type(c, i)};
     }
@@ -284,6 +284,7 @@ enum kl_rc kl__copy_to(struct kl__run *r, const struct kl_bound *b, struct kl__w
     kl_arena_deinit(&c.arena);
     kl_buf_deinit(&c.json);
     if (rc == KL_OK) {
+        r->request->result.has_notice = c.has_json_null;
         kl__run_message(r, c.rows, "Copied %llu row(s)%s", (unsigned long long)c.rows,
             c.has_json_null ? ". Notice: the JSON value null will be loaded as NULL. CSV and Parquet preserve it" : "");
     }

@@ -96,6 +96,7 @@ static enum kl_rc fail_cross_shard(const struct access *a, bool names_users, str
     if (a->writes_all_users) {
         kl_fail(err, KL_E_CROSS_SHARD, "a transaction cannot write the rows of all users");
         hint = "Run the statement outside a transaction, without RETURNING or an Idempotency-Key.";
+        kl_err_set_mark(err, KL_MARK_KEY_REJECTED);
     } else if (a->second_user.len > 0 && names_users) {
         kl_fail(err, KL_E_CROSS_SHARD, "a transaction cannot access the tables of both user \"%.*s\" and user \"%.*s\"",
             KL_FMT(kl__footprint_user(f)), KL_FMT(a->second_user));

@@ -12,10 +12,6 @@
 
 static const char placeholder_text[] = "1", placeholder_date[] = "2000-01-01";
 
-static enum kl_rc fail_memory(struct kl_err *err) {
-    return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
-}
-
 /* ---- parameters ---- */
 
 /* Replaces `EXECUTE AS USER $1` with the statement inside it, which has the same columns for every user. */
@@ -86,7 +82,7 @@ enum kl_rc kl__describe_prepare(struct kl__run *r, struct kl_plan_cache *cache) 
     struct kl_type *types = KL_ARENA_ARRAY(r->request->arena, struct kl_type, n + 1);
     struct kl_val *vals = KL_ARENA_ARRAY(r->request->arena, struct kl_val, n + 1);
     if (part == NULL || types == NULL || vals == NULL) {
-        return fail_memory(r->err);
+        return kl_fail_memory_limit(r->err);
     }
     for (size_t i = 0; i < n; i++) {
         types[i] = i < d->n_params ? d->params[i] : KL_TYPE(NULL);
@@ -124,7 +120,7 @@ static enum kl_rc copy_columns(struct kl_sink *s, const struct kl_sink_col *cols
     struct kl_exec *x = KL_CONTAINER_OF(s, struct column_sink, sink)->request;
     struct kl_sink_col *copy = kl_sink_cols_dup(x->arena, cols, n);
     if (copy == NULL) {
-        return fail_memory(err);
+        return kl_fail_memory_limit(err);
     }
     x->describe->has_rows = true;
     x->describe->cols = copy;

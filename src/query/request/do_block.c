@@ -41,14 +41,14 @@ struct kl__do_block {
 static enum kl_rc begin_rows(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct kl__do_block *block = KL_CONTAINER_OF(s, struct kl__do_block, sink);
     block->result = (struct kl_routine_result){KL_ARENA_ARRAY(block->frame.arena, struct kl_val, n + 1), n, 0, true};
-    return block->result.first_row != NULL ? KL_OK : kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+    return block->result.first_row != NULL ? KL_OK : kl_fail_memory_limit(err);
 }
 
 static enum kl_rc add_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
     struct kl__do_block *block = KL_CONTAINER_OF(s, struct kl__do_block, sink);
     for (size_t i = 0; block->result.n_rows == 0 && i < block->result.n_columns; i++) {
         if (!kl_val_dup(block->frame.arena, &vals[i], &block->result.first_row[i])) {
-            return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+            return kl_fail_memory_limit(err);
         }
     }
     block->result.n_rows++;
@@ -175,6 +175,7 @@ static void finish(struct kl__run *r) {
     if (r->rc == KL_OK && block->call != NULL) {
         r->request->sink->end(r->request->sink, 1);
     } else if (r->rc == KL_OK) {
+        r->request->result.has_notice = block->notices.len > 0;
         r->request->sink->message(
             r->request->sink, 0, block->notices.len > 0 ? kl_buf_view(&block->notices) : KL_S("DO"));
     }
@@ -236,7 +237,7 @@ void kl__do_start(struct kl__run *r, void (*run)(struct kl__run *r)) {
     unsigned depth = (r->do_block != NULL ? r->do_block->depth : 0) + (call != NULL);
     struct kl__do_block *block = KL_ARENA_NEW(r->request->arena, struct kl__do_block);
     if (block == NULL) {
-        r->rc = kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+        r->rc = kl_fail_memory_limit(r->err);
     } else if (depth > DEPTH_MAX) {
         r->rc =
             kl_fail(r->err, KL_E_TOO_LARGE, "nested function calls and recursion are limited to %d levels", DEPTH_MAX);

@@ -88,7 +88,7 @@ static enum kl_rc run_as(
         session.role = KL_ROLE_USER;
     }
     if (session.user.ptr == NULL) {
-        return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+        return kl_fail_memory_limit(err);
     }
 
     struct kl_last_ids last_ids = {0}, *caller_ids = r->ctx.last_ids;
@@ -224,6 +224,7 @@ void kl__each_user_send_count(struct kl__run *r, const struct kl__all_users_prog
     static const char *const verbs[] = {
         [KL_PLAN_INSERT] = "Inserted", [KL_PLAN_UPDATE] = "Updated", [KL_PLAN_DELETE] = "Deleted"};
     uint64_t n = totals->affected + (r->request->session.connection != NULL ? totals->unchanged : 0);
+    r->request->result.has_notice = totals->skipped > 0;
     kl__run_message(r, n, "%s %llu row(s)%s", verbs[r->stmts[r->current].bound.plan->kind], (unsigned long long)n,
         totals->skipped > 0 ? ". Notice: administrators and other service accounts were skipped" : "");
 }

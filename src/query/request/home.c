@@ -129,7 +129,7 @@ static enum kl_rc check_named_node(struct kl_engine *e, const struct kl_plan_clu
         return KL_OK;
     }
     kl_fail(err, KL_E_WRONG_GROUP, "node %u is in group %u", c->node, group);
-    err->detail = group;
+    err->argument = group;
     return KL_E_WRONG_GROUP;
 }
 
@@ -165,18 +165,18 @@ enum kl_rc kl__run_check_home(struct kl__run *r) {
 
 /* The detail of the conflict is the group plus one, because that of any other conflict is 0. */
 enum kl_rc kl__fail_restart(struct kl_err *err) {
-    unsigned group = err->detail;
+    unsigned group = err->argument;
     kl_fail(err, KL_E_CONFLICT, "the transaction must be restarted in group %u, which has its data", group);
     kl_err_hint(err, "Retry the transaction. Over HTTP, send BEGIN to /g/%u/v1/api/sql.", group);
-    err->detail = group + 1;
+    err->argument = group + 1;
     return KL_E_CONFLICT;
 }
 
 int kl_engine_error_group(enum kl_rc rc, const struct kl_err *err) {
     if (rc == KL_E_CONFLICT) {
-        return (int)err->detail - 1;
+        return (int)err->argument - 1;
     }
-    return rc == KL_E_WRONG_GROUP ? (int)err->detail : -1;
+    return rc == KL_E_WRONG_GROUP ? (int)err->argument : -1;
 }
 
 enum kl_rc kl__run_redirect(struct kl__run *r, enum kl_rc rc) {
@@ -188,7 +188,7 @@ enum kl_rc kl__run_redirect(struct kl__run *r, enum kl_rc rc) {
     }
 
     int home = home_of(e, s);
-    if (home != ANYWHERE && r->err->detail != kl__own_group(e) && kl__serves_shard(e, (uint16_t)home) &&
+    if (home != ANYWHERE && r->err->argument != kl__own_group(e) && kl__serves_shard(e, (uint16_t)home) &&
         !kl__shard_arrived_since(e, (uint16_t)home, r->started_ns)) {
         return kl__fail_two_groups(e, r->err);
     }
@@ -204,7 +204,7 @@ enum kl_rc kl__run_redirect(struct kl__run *r, enum kl_rc rc) {
     }
     x->session.ns = kl_arena_dup(x->arena, r->stmts[r->n_final].session.ns); /* a later USE will run again */
     if (x->session.ns.ptr == NULL) {
-        return kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+        return kl_fail_memory_limit(r->err);
     }
     x->statement = r->stmts[r->n_final].number - 1;
     x->sets_timeout = r->timeout_is_explicit;

@@ -1,5 +1,5 @@
 /* The home of a statement is the Raft group that must run it. The engine never forwards a request. It fails with
- * KL_E_WRONG_GROUP and the home in err->detail, and the protocol sends the statements from x->statement on to that
+ * KL_E_WRONG_GROUP and the home in err->argument, and the protocol sends the statements from x->statement on to that
  * group. The earlier statements are final, and the others have had no effect.
  *
  * A plan does not show the home of a function call, a DO block, a sequence function or UNDO. Such a statement starts

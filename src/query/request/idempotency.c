@@ -397,16 +397,20 @@ static enum kl_rc check_statements(const struct kl__run *r) {
         if (kl__is_sharded(r->engine) && s->is_bound && kl__write_reach(s) == KL__REACH_NAMED) {
             kl_fail(r->err, KL_E_CROSS_SHARD, "a request with an Idempotency-Key cannot insert rows for named users");
             kl_err_hint(r->err, "Use EXECUTE AS USER.");
+            kl_err_set_mark(r->err, KL_MARK_KEY_REJECTED);
             return KL_E_CROSS_SHARD;
         }
         if (s->is_bound && s->bound.plan->kind == KL_PLAN_BEGIN) {
             kl_fail(r->err, KL_E_INVALID_INPUT,
                 "a request with an Idempotency-Key runs as a single transaction and cannot contain BEGIN");
             kl_err_hint(r->err, "Omit BEGIN and COMMIT.");
+            kl_err_set_mark(r->err, KL_MARK_KEY_REJECTED);
             return KL_E_INVALID_INPUT;
         }
         if (!kl_slice_eq(s->session.user, r->stmts[0].session.user)) {
-            return kl_fail(r->err, KL_E_INVALID_INPUT, "a request with an Idempotency-Key can run as only one user");
+            kl_fail(r->err, KL_E_INVALID_INPUT, "a request with an Idempotency-Key can run as only one user");
+            kl_err_set_mark(r->err, KL_MARK_KEY_REJECTED);
+            return KL_E_INVALID_INPUT;
         }
     }
     return KL_OK;
@@ -483,6 +487,7 @@ enum kl_rc kl__idempotency_store(struct kl__run *r, const struct kl__results *a,
         kl_fail(err, KL_E_TOO_LARGE, "the response to a request with an Idempotency-Key exceeds the limit of %zu bytes",
             RESPONSE_MAX);
         kl_err_hint(err, "The response is stored for retries. Return fewer rows.");
+        kl_err_set_mark(err, KL_MARK_KEY_REJECTED);
         return KL_E_TOO_LARGE;
     }
     put_record(r, &r->idempotency->response, response, change);

@@ -8,7 +8,7 @@
  *
  * Layout of the record's response field:
  *   number of the last processed row, varint | number of inserted rows, varint | then for each skipped row:
- *   row number, varint | line number, varint | reason, varint length and text */
+ *   row number, varint | line number, varint | reason, varint length and text | SQLSTATE, likewise */
 #include "query/request/copy.h"
 #include "query/request/idempotency.h"
 
@@ -32,7 +32,9 @@ static enum kl_rc decode_position(struct kl__import_position *p, struct kl_slice
         uint64_t row = kl_read_varint(&v), line = kl_read_varint(&v);
         struct kl_slice text = kl_read_lstr(&v);
         kl_autofree char *reason = kl_xprintf("%.*s", KL_FMT(text));
-        kl__skipped_rows_add(&p->skipped, row, line, reason);
+        text = kl_read_lstr(&v);
+        kl_autofree char *sqlstate = kl_xprintf("%.*s", KL_FMT(text));
+        kl__skipped_rows_add(&p->skipped, row, line, sqlstate, reason);
     }
     return v.failed ? kl_fail(err, KL_E_CORRUPT, "the progress record of the import is corrupt") : KL_OK;
 }
@@ -107,6 +109,7 @@ enum kl_rc kl__import_position_advance(const struct kl__import_position *p, uint
         kl_buf_varint(&payload, l->row);
         kl_buf_varint(&payload, l->line);
         kl_buf_lstr(&payload, kl_utf8_cut(kl_slice_str(l->reason), REASON_BYTES));
+        kl_buf_lstr(&payload, kl_slice_str(l->sqlstate));
     }
     kl__idempotency_encode(p->request_digest, kl_buf_view(&payload), &rec);
     kl_buf_deinit(&payload);

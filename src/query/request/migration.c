@@ -502,6 +502,7 @@ void kl__migration_add_notice(struct kl__run *r, char *message, size_t size) {
         struct kl_table *t = kl_cat_table_by_id(kl__workspace_cat(r->open->ws), use->table);
         if (t != NULL && use->kind == KL__USE_UPDATE && use->user[0] != '\0' &&
             kl__table_probe_other_users(r->engine, t, kl_slice_str(use->user))) {
+            r->request->result.has_notice = true;
             size_t n = strlen(message);
             snprintf(message + n, size - n,
                 ". Notice: this transaction has changed only one user's rows of USER table %s. Use EXECUTE AS ALL "

@@ -70,6 +70,16 @@ struct kl_exec_commit_hook {
     enum kl_rc (*apply)(struct kl_exec_commit_hook *hook, struct kl__writer *w, uint64_t matched, struct kl_err *err);
 };
 
+/* The facts in a statement's result message that programs need. The strings are valid until the request ends. */
+struct kl_result_fields {
+    const char **job_ids; /* the jobs that the statement has started */
+    size_t n_job_ids;
+    const char *warnings[4];
+    size_t n_warnings;
+    struct kl_slice ns; /* the namespace that USE has selected */
+    bool has_notice;    /* the message reports more than success, for example that the statement was skipped */
+};
+
 struct kl_exec {
     /* input fields */
     struct kl_session session; /* user, role, actor and namespace; USE changes the namespace for later statements */
@@ -125,6 +135,8 @@ struct kl_exec {
     size_t statement;        /* zero-based index of the statement whose result is being written */
     uint64_t rows; /* row count of the latest result or message; set by the sink implementation, which may leave it 0 */
     _Atomic uint64_t rows_so_far; /* number of rows in the current result so far; set by the sink implementation */
+    /* The fields of the next result message. A sink that sends or buffers them must then reset them. */
+    struct kl_result_fields result;
     /* output fields that are valid when `done` is called */
     int64_t change;    /* change ID of the request's last commit that UNDO can revert; 0 if there is none */
     bool under_policy; /* true if a statement uses a table whose policies hide rows from the caller */
@@ -133,8 +145,7 @@ struct kl_exec {
     /* The error. Its message starts with "Statement N failed: " if executing statement N failed. Its position is
      * relative to the request's SQL text, or to one of them if there are several. */
     struct kl_err err;
-    struct kl_slice failed_sql; /* text of the statement that failed */
-    char failed_table[64 + 1];  /* target table of the failed statement after a constraint violation; otherwise empty */
+    struct kl_slice failed_sql;        /* text of the statement that failed */
     struct kl__deliveries *deliveries; /* topic messages that the response delivers to a consumer group, or NULL */
     /* private to the engine */
     void *run;

@@ -13,6 +13,7 @@ struct kl__buffered_result {
     const struct kl_plan *plan; /* plan that produced the rows; borrowed from the statement */
     uint64_t n;
     struct kl_slice message;
+    struct kl_result_fields fields;
 };
 
 static struct kl__buffered_result *new_result(struct kl__results *a) {
@@ -30,7 +31,7 @@ static enum kl_rc results_begin(struct kl_sink *s, const struct kl_sink_col *col
     struct kl__results *a = KL_CONTAINER_OF(s, struct kl__results, sink);
     struct kl__buffered_result *r = new_result(a);
     if (r == NULL) {
-        return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+        return kl_fail_memory_limit(err);
     }
     r->rows = kl__rows_new(a->request->charge);
     const struct kl__run *run = a->request->run;
@@ -53,7 +54,9 @@ static void results_message(struct kl_sink *s, uint64_t n, struct kl_slice messa
     if (r != NULL) {
         r->n = n;
         r->message = kl_arena_dup(a->request->arena, message);
+        r->fields = a->request->result;
     }
+    a->request->result = (struct kl_result_fields){0};
 }
 
 void kl__results_init(struct kl__results *a, struct kl_exec *x) {
@@ -133,6 +136,7 @@ enum kl_rc kl__results_send(const struct kl__results *a, const struct kl__worksp
         a->request->statement = r->statement;
         a->request->as_user = r->as_user;
         if (r->rows == NULL) {
+            a->request->result = r->fields;
             to->message(to, r->n, r->message);
         } else {
             KL_TRY(kl__send_result_rows(r->rows, r->plan, ws, to, err));

@@ -24,7 +24,7 @@
 struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*resume)(struct kl__run *r)) {
     struct kl__run *r = KL_ARENA_NEW(x->arena, struct kl__run);
     x->failed_sql = KL_SLICE_NONE;
-    x->failed_table[0] = '\0';
+    x->result = (struct kl_result_fields){0};
     kl_err_clear(&x->err);
     if (r == NULL) {
         return NULL;
@@ -115,6 +115,7 @@ void kl__run_end(struct kl__run *r, enum kl_rc rc) { end_run(r, prefer_memory_er
 /* Error responses end up in logs and tickets, so they must not repeat passwords or credentials. */
 void kl__run_set_failed_sql(struct kl__run *r, const struct kl__stmt *s) {
     struct kl_buf text = {0};
+    r->err->statement = r->stmts[r->n_stmts - 1].number > 1 ? (uint32_t)s->number : 0;
     r->request->failed_sql = s->text.text;
     if (kl_sql_has_secret(s->text.text)) {
         kl_sql_redact(s->text.text, FAILED_SQL_BYTES, &text);
@@ -167,10 +168,7 @@ void kl__run_fail(struct kl__run *r, enum kl_rc rc) {
         kl_fail(r->err, rc, "%s", rc == KL_E_OVERLOADED ? "the server is overloaded; try again" : kl_rc_name(rc));
     }
     if (r->stmts[r->n_stmts - 1].number > 1 && r->request->session.connection == NULL) {
-        kl_err_prefix(r->err, "Statement %zu failed", s->number);
-    }
-    if (rc == KL_E_CONSTRAINT && s->is_bound && s->bound.plan->table != NULL) {
-        snprintf(r->request->failed_table, sizeof(r->request->failed_table), "%s", s->bound.plan->table->name);
+        kl_err_name_statement(r->err, s->number);
     }
     kl__run_set_failed_sql(r, s);
     end_run(r, rc);
@@ -211,6 +209,41 @@ void kl__run_message(struct kl__run *r, uint64_t rows, const char *fmt, ...) {
     vsnprintf(text, sizeof(text), fmt, ap);
     va_end(ap);
     r->request->sink->message(r->request->sink, rows, kl_slice_str(text));
+}
+
+enum kl_rc kl__run_add_job(struct kl__run *r, const char *id, struct kl_err *err) {
+    struct kl_result_fields *fields = &r->request->result;
+    size_t n = fields->n_job_ids;
+    if ((n & (n - 1)) == 0) { /* the capacity doubles at each power of two */
+        const char **ids = KL_ARENA_ARRAY(r->request->arena, const char *, n > 0 ? 2 * n : 1);
+        if (ids == NULL) {
+            return kl_fail_memory_limit(err);
+        }
+        for (size_t i = 0; i < n; i++) {
+            ids[i] = fields->job_ids[i];
+        }
+        fields->job_ids = ids;
+    }
+
+    fields->job_ids[n] = kl_arena_printf(r->request->arena, "%s", id);
+    if (fields->job_ids[n] == NULL) {
+        return kl_fail_memory_limit(err);
+    }
+    fields->n_job_ids++;
+    return KL_OK;
+}
+
+void kl__run_add_warning(struct kl__run *r, const char *warning) {
+    struct kl_result_fields *fields = &r->request->result;
+    const char *copy = kl_arena_printf(r->request->arena, "%s", warning);
+    if (copy != NULL && fields->n_warnings < KL_LEN(fields->warnings)) {
+        fields->warnings[fields->n_warnings++] = copy;
+    }
+}
+
+void kl__run_report_namespace(struct kl__run *r, struct kl_slice name) {
+    r->request->result.ns = kl_arena_dup(r->request->arena, name);
+    kl__run_message(r, 0, "Namespace switched to '%.*s'", KL_FMT(name));
 }
 
 void kl__eval_init(struct kl__run *r, const struct kl_bound *b, struct kl_arena *arena, struct kl_eval *ret) {

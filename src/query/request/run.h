@@ -186,6 +186,12 @@ void kl__run_audit(struct kl__run *r, const struct kl__stmt *s);
 enum kl_rc kl__run_check_audit(struct kl__run *r);
 /* Sends a formatted message and a row count, instead of rows, as the result of the current statement. */
 void kl__run_message(struct kl__run *r, uint64_t rows, const char *fmt, ...) KL_PRINTF(3, 4);
+/* Adds a copy of a job's id to the result of the current statement. */
+enum kl_rc kl__run_add_job(struct kl__run *r, const char *id, struct kl_err *err);
+/* Adds a copy of a warning to the result of the current statement, unless there is no space for it. */
+void kl__run_add_warning(struct kl__run *r, const char *warning);
+/* Sends the result of USE. */
+void kl__run_report_namespace(struct kl__run *r, struct kl_slice name);
 /* Initializes *ret for evaluating the expressions of b. Their results are allocated in the arena. */
 void kl__eval_init(struct kl__run *r, const struct kl_bound *b, struct kl_arena *arena, struct kl_eval *ret);
 #define KL__ONE_REQUEST_HINT                                                                                           \

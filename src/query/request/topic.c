@@ -85,7 +85,7 @@ static enum kl_rc track_deliveries(
     const struct kl_slice ns = kl_arena_dup(arena, p->ns), topic = kl_arena_dup(arena, p->name),
                           group = kl_arena_dup(arena, p->group);
     if (deliveries == NULL || messages == NULL || ns.ptr == NULL || topic.ptr == NULL || group.ptr == NULL) {
-        return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+        return kl_fail_memory_limit(err);
     }
     *deliveries = (struct kl__deliveries){.next = r->request->deliveries,
         .ns = ns,
@@ -199,7 +199,7 @@ static enum kl_rc send_local_ack_result(
     uint32_t first = all ? 0 : op->partition, n = all ? op->topic->options.partitions : 1;
     struct kl__topic_item *items = KL_ARENA_ARRAY(r->request->arena, struct kl__topic_item, n);
     if (items == NULL) {
-        return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+        return kl_fail_memory_limit(err);
     }
     for (uint32_t i = 0; i < n; i++) {
         struct kl_topic_position at = {0};
@@ -335,7 +335,7 @@ static void change_group_in_pool(struct kl__run *r) {
 static enum kl_rc post_commit(struct kl__run *r, const struct kl_plan *plan) {
     struct kl__topic_stmt *x = KL_ARENA_NEW(r->request->arena, struct kl__topic_stmt);
     if (x == NULL) {
-        return kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+        return kl_fail_memory_limit(r->err);
     }
     x->run = r;
     KL_TRY(kl__topic_find(kl__run_catalog(r), plan->topic->ns, plan->topic->name, &x->topic, r->err));

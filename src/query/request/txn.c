@@ -224,7 +224,7 @@ static void optimistic_done(struct kl__run *r) {
     }
     if (r->rc != KL_OK && x->undo_pass > 0) {
         if (r->rc == KL_E_WRONG_GROUP) { /* the statement has had an effect, so it must not be redirected */
-            r->rc = kl_fail(r->err, KL_E_COMMIT_UNKNOWN, "group %u must complete the statement", r->err->detail);
+            r->rc = kl_fail(r->err, KL_E_COMMIT_UNKNOWN, "group %u must complete the statement", r->err->argument);
             kl_err_hint(r->err, "Run it again.");
         }
         bool is_unknown = r->rc == KL_E_COMMIT_UNKNOWN || r->rc == KL_E_CLUSTER_UNAVAILABLE;
@@ -399,9 +399,7 @@ static void fail_here(struct kl__run *r, enum kl_rc rc) {
     kl__run_resume(r);
 }
 
-static void fail_without_memory(struct kl__run *r) {
-    fail_here(r, kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit"));
-}
+static void fail_without_memory(struct kl__run *r) { fail_here(r, kl_fail_memory_limit(r->err)); }
 
 /* Audits the statements, registers the transaction, and starts its first stage. `at` is the index of the statement that
  * represents the transaction while it runs. */

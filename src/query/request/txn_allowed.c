@@ -47,7 +47,7 @@ static enum kl_rc count_table(struct kl__txn *x, uint32_t id, struct kl_err *err
     }
     struct kl__txn_table *t = KL_ARENA_NEW(x->run->request->arena, struct kl__txn_table);
     if (t == NULL) {
-        return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+        return kl_fail_memory_limit(err);
     }
     *t = (struct kl__txn_table){id, x->tables};
     x->tables = t;
@@ -180,6 +180,7 @@ static enum kl_rc check_statement(struct kl__txn *x, const struct kl__stmt *s, s
                 kl_err_hint(err, "It cannot be rolled back. Send it before BEGIN or after COMMIT.");
             } else if (x->run->idempotency != NULL) {
                 kl_err_hint(err, "A request with an Idempotency-Key cannot contain DDL. Send it without the key.");
+                kl_err_set_mark(err, KL_MARK_KEY_REJECTED);
             } else {
                 kl_err_hint(err, "A transaction that is READ ONLY, or has no BEGIN and COMMIT, cannot contain DDL.");
             }
@@ -249,6 +250,9 @@ enum kl_rc kl__txn_check(struct kl__txn *x) {
     }
     if (r->idempotency != NULL && rc != KL_OK && r->err->hint[0] == '\0') {
         kl_err_hint(r->err, "A request with an Idempotency-Key runs as a single transaction.");
+        if (r->err->mark != KL_MARK_KEY_UNSUPPORTED) {
+            kl_err_set_mark(r->err, KL_MARK_KEY_REJECTED);
+        }
     }
     return rc;
 }

@@ -50,7 +50,7 @@ static enum kl_rc explain_missing(const struct kl__run *r) {
         uint16_t group = kl_engine_transaction_group(r->engine, x->transaction_id);
         if (group != kl__own_group(r->engine)) {
             kl_fail(r->err, KL_E_WRONG_GROUP, "the transaction runs in group %u", group);
-            r->err->detail = group;
+            r->err->argument = group;
             return KL_E_WRONG_GROUP;
         }
         /* The key's record may have moved to another group with the rows. */

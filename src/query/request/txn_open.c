@@ -53,7 +53,7 @@ void kl__open_start(struct kl__run *r) {
     }
     if (r->rc == KL_OK && x->transaction_id.ptr == NULL) {
         kl__run_end_open(r);
-        r->rc = kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+        r->rc = kl_fail_memory_limit(r->err);
     }
     kl__run_resume(r);
 }
@@ -359,7 +359,7 @@ static enum kl_rc check_and_start(struct kl__run *r) {
     size_t n = KL_MAX(r->stmts[r->current].n_steps, 1u);
     struct kl__txn *x = kl__txn_new(r, r->current, r->current + n);
     if (x == NULL) {
-        return kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+        return kl_fail_memory_limit(r->err);
     }
     memcpy(x->id, r->open->id, sizeof(x->id));
     x->implicit = true;

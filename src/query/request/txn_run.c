@@ -189,7 +189,7 @@ static enum kl_rc run_statement(
     x->run->engine->stats.statements++;
     switch (s->bound.plan->kind) {
     case KL_PLAN_USE:
-        kl__run_message(x->run, 0, "Namespace switched to '%.*s'", KL_FMT(s->bound.plan->name));
+        kl__run_report_namespace(x->run, s->bound.plan->name);
         return KL_OK;
     case KL_PLAN_SET_CONSTRAINTS:
         /* Without a workspace for uncommitted changes, the transaction is read-only and SET CONSTRAINTS has no

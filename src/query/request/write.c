@@ -41,6 +41,7 @@ enum kl_rc kl__write_send_result(
     /* PostgreSQL clients expect the number of matched rows, including unchanged ones. */
     uint64_t n = x->affected + (r->request->session.connection != NULL ? x->unchanged : 0);
     if (x->skipped_other_users) {
+        r->request->result.has_notice = true;
         kl__run_message(r, n,
             "%s %llu row(s). Notice: %s is a USER table, so the statement did not apply to the rows of other users. "
             "Use "
@@ -135,7 +136,7 @@ enum kl_rc kl__write_in_workspace(
     struct kl__optimistic *b = r->optimistic;
     b->shards = KL_ARENA_ARRAY(&w->drain, struct kl__txn_shard, w->n_own);
     if (b->shards == NULL) {
-        return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+        return kl_fail_memory_limit(err);
     }
     b->n_shards = 0;
     for (uint16_t shard; kl__workspace_shard(ws, b->n_shards, &shard);) {
@@ -169,7 +170,7 @@ static void optimistic_done(struct kl__run *r) {
 static void start_optimistic(struct kl__run *r) {
     struct kl__optimistic *b = KL_ARENA_NEW(r->request->arena, struct kl__optimistic);
     if (b == NULL) {
-        r->rc = kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+        r->rc = kl_fail_memory_limit(r->err);
         kl__run_to_loop(r, end_write);
         return;
     }

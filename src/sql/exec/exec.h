@@ -217,9 +217,8 @@ enum kl_rc kl_sql_eval_default(
  * NULL or cannot be cast to its column's type. */
 enum kl_rc kl_sql_point_key(const struct kl_expr *const *pk, const struct kl_table *t, struct kl_eval *ev,
     struct kl_val *ret_vals, bool *ret_none, struct kl_err *err);
-/* Casts v to the column's type, checks it against the column's declaration, and stores it in *val. Sets *changed if the
- * value differs from the previous one. */
-enum kl_rc kl_sql_assign(const struct kl_column *c, struct kl_eval *ev, struct kl_val v, struct kl_val *val,
-    bool *changed, struct kl_err *err);
+/* Converts *v in place for assignment to column c of table t. Fails if it violates NOT NULL or does not fit. */
+enum kl_rc kl_sql_assign(
+    const struct kl_table *t, const struct kl_column *c, struct kl_eval *ev, struct kl_val *v, struct kl_err *err);
 
 #endif

@@ -116,10 +116,13 @@ static enum kl_rc raise_message(struct kl_frame *f, const struct kl_routine_resu
         rc = kl_fail(err, KL_E_UNSUPPORTED, "RAISE with the condition \"%.*s\" is not supported: %.*s",
             KL_FMT(condition), KL_FMT(message));
     } else {
-        struct kl_slice first = detail->null ? KL_S("") : kl_val_slice(detail),
-                        second = hint->null ? KL_S("") : kl_val_slice(hint);
         rc = kl_fail_state(err, KL_E_EXEC, state, "%.*s", KL_FMT(message));
-        kl_err_hint(err, "%.*s%s%.*s", KL_FMT(first), first.len > 0 && second.len > 0 ? " " : "", KL_FMT(second));
+        if (!detail->null) {
+            kl_err_set_detail(err, "%.*s", KL_FMT(kl_val_slice(detail)));
+        }
+        if (!hint->null) {
+            kl_err_hint(err, "%.*s", KL_FMT(kl_val_slice(hint)));
+        }
     }
     kl_buf_deinit(&text);
     return rc;
@@ -240,7 +243,7 @@ bool kl_routine_catch(struct kl_frame *f, enum kl_rc rc, const struct kl_err *er
     f->at = f->at->handler;
     struct kl_val *values = &f->values[f->at->variable];
     values[0] = kl_val_text(kl_slice_str(kl_err_sqlstate(copy, rc)));
-    values[1] = kl_val_text(kl_slice_str(copy->msg));
+    values[1] = kl_val_text(kl_err_primary_message(copy));
     values[2] = kl_val_text(kl_slice(copy, 0)); /* the length is 0, so that SQL cannot read the struct */
     return true;
 }
@@ -370,9 +373,9 @@ enum kl_rc kl_sql_fire_triggers(const struct kl_bound_trigger *list, const struc
     }
 
     for (size_t i = 0; row->new_values != NULL && i < t->n_cols; i++) {
-        struct kl_val value = row->old_values != NULL ? row->old_values[i] : row->new_values[i];
-        KL_TRY(kl_sql_assign(&t->cols[i], ev, row->new_values[i], &value, &row->is_changed, err));
-        row->new_values[i] = value;
+        const struct kl_val before = row->old_values != NULL ? row->old_values[i] : row->new_values[i];
+        KL_TRY(kl_sql_assign(t, &t->cols[i], ev, &row->new_values[i], err));
+        row->is_changed |= !kl_val_same(&before, &row->new_values[i]);
     }
     return KL_OK;
 }

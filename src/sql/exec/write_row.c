@@ -30,16 +30,20 @@ static enum kl_rc to_column(const struct kl_column *c, struct kl_eval *ev, struc
     return same ? KL_OK : kl_eval_cast(ev, ev->time, c->type, KL_CAST_ASSIGN, v, err);
 }
 
-static enum kl_rc check_not_null(const struct kl_column *c, const struct kl_val *v, size_t row, struct kl_err *err) {
+static enum kl_rc check_not_null(
+    const struct kl_table *t, const struct kl_column *c, const struct kl_val *v, size_t row, struct kl_err *err) {
     if (!v->null || c->nullable || c->def.kind == KL_DEFAULT_GENERATED) { /* checked by kl__dml_finish_row */
         return KL_OK;
     }
     if (row > 0) {
-        return kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_NOT_NULL_VIOLATION,
+        kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_NOT_NULL_VIOLATION,
             "NOT NULL constraint violation: column '%s' cannot be NULL (row %zu)", c->name, row);
+    } else {
+        kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_NOT_NULL_VIOLATION,
+            "NOT NULL constraint violation: column '%s' cannot be NULL", c->name);
     }
-    return kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_NOT_NULL_VIOLATION,
-        "NOT NULL constraint violation: column '%s' cannot be NULL", c->name);
+    kl_err_set_column(err, t->ns, t->name, c->name);
+    return KL_E_CONSTRAINT;
 }
 
 static enum kl_rc fit_declared(const struct kl_column *c, struct kl_eval *ev, struct kl_val *v, struct kl_err *err) {
@@ -152,7 +156,7 @@ static enum kl_rc complete_row(const struct kl_plan *plan, const bool *has_value
         }
         KL_TRY(rc);
         if (plan->write->before_insert == NULL) { /* otherwise checked after the triggers */
-            KL_TRY(check_not_null(&t->cols[col], &vals[col], number, err));
+            KL_TRY(check_not_null(t, &t->cols[col], &vals[col], number, err));
         }
         KL_TRY(fit_declared(&t->cols[col], ev, &vals[col], err));
     }
@@ -226,14 +230,11 @@ enum kl_rc kl_sql_insert_query_row(const struct kl_bound *b, const struct kl_val
 }
 
 /* ---- updating a row ---- */
-enum kl_rc kl_sql_assign(const struct kl_column *c, struct kl_eval *ev, struct kl_val v, struct kl_val *val,
-    bool *changed, struct kl_err *err) {
-    KL_TRY(to_column(c, ev, &v, err));
-    KL_TRY(check_not_null(c, &v, 0, err));
-    KL_TRY(fit_declared(c, ev, &v, err));
-    *changed |= !kl_val_same(val, &v);
-    *val = v;
-    return KL_OK;
+enum kl_rc kl_sql_assign(
+    const struct kl_table *t, const struct kl_column *c, struct kl_eval *ev, struct kl_val *v, struct kl_err *err) {
+    KL_TRY(to_column(c, ev, v, err));
+    KL_TRY(check_not_null(t, c, v, 0, err));
+    return fit_declared(c, ev, v, err);
 }
 
 /* A list of SET assignments. A NULL element of exprs means DEFAULT. If `values` is not NULL, it holds precomputed
@@ -263,10 +264,11 @@ static enum kl_rc assign_all(const struct kl_plan *plan, const struct assignment
         if (plan->write->before_update != NULL) { /* constraints are checked after the triggers */
             KL_TRY(to_column(c, ev, &v, err));
             KL_TRY(fit_declared(c, ev, &v, err));
-            vals[a->cols[i]] = v;
         } else {
-            KL_TRY(kl_sql_assign(c, ev, v, &vals[a->cols[i]], &changed, err));
+            KL_TRY(kl_sql_assign(plan->table, c, ev, &v, err));
+            changed |= !kl_val_same(&vals[a->cols[i]], &v);
         }
+        vals[a->cols[i]] = v;
     }
     *ret_changed = changed;
     return KL_OK;
@@ -302,8 +304,10 @@ enum kl_rc kl_sql_check_row(const struct kl_bound *b, struct kl_eval *ev, struct
         struct kl_val v;
         KL_TRY(kl_expr_eval(w->checks[i], ev, &v, err));
         if (!v.null && !v.i) {
-            return kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_CHECK_VIOLATION,
+            kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_CHECK_VIOLATION,
                 "new row for relation \"%s\" violates check constraint \"%s\"", t->name, t->checks[i].name);
+            kl_err_set_constraint(err, t->ns, t->name, t->checks[i].name);
+            return KL_E_CONSTRAINT;
         }
     }
     return KL_OK;

@@ -149,7 +149,7 @@ enum kl_rc kl_settings_get(
         pthread_mutex_unlock(&s->lock);
     }
     if (copy.ptr == NULL) {
-        return value == NULL ? unknown(name, err) : kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+        return value == NULL ? unknown(name, err) : kl_fail_memory_limit(err);
     }
     *ret = copy;
     return KL_OK;

@@ -1,6 +1,7 @@
 /* Implements all_users_record.h. */
 #include "storage/jobs/all_users_record.h"
 
+#include "base/err_codec.h"
 #include "storage/jobs/tasks.h"
 
 #include <stdio.h>
@@ -37,11 +38,11 @@ void kl__all_users_encode_progress(const struct kl__all_users_progress *p, struc
         kl_buf_varint(out, p->tables[i]);
     }
     kl_buf_lstr(out, kl_slice_str(p->last_user));
-    const uint64_t numbers[] = {p->affected, p->unchanged, p->skipped, p->is_complete, p->error.rc, p->error.state};
+    const uint64_t numbers[] = {p->affected, p->unchanged, p->skipped, p->is_complete};
     for (size_t i = 0; i < KL_LEN(numbers); i++) {
         kl_buf_varint(out, numbers[i]);
     }
-    kl_buf_lstr(out, kl_slice_str(p->error.msg));
+    kl_err_encode(&p->error, p->error.rc, out);
 }
 
 static void put_progress(struct kl_batch *batch, int64_t number, const struct kl__all_users_progress *p) {
@@ -68,14 +69,11 @@ enum kl_rc kl__all_users_decode_progress(
     ret->unchanged = kl_read_varint(&r);
     ret->skipped = kl_read_varint(&r);
     ret->is_complete = kl_read_varint(&r) != 0;
-    ret->error.rc = (enum kl_rc)kl_read_varint(&r);
-    ret->error.state = (enum kl_sqlstate)kl_read_varint(&r);
-    struct kl_slice message = kl_read_lstr(&r);
+    kl_err_decode(&r, &ret->error);
     if (r.failed || format != FORMAT || ret->n_tables > KL_LEN(ret->tables) || user.len > KL_USER_ID_MAX) {
         return kl_fail(err, KL_E_CORRUPT, "the position of a write over all users is corrupt");
     }
     snprintf(ret->last_user, sizeof(ret->last_user), "%.*s", KL_FMT(user));
-    snprintf(ret->error.msg, sizeof(ret->error.msg), "%.*s", KL_FMT(message));
     return KL_OK;
 }
 

@@ -22,7 +22,7 @@ struct kl__all_users_progress {
     uint64_t affected, unchanged;              /* numbers of rows, as in struct kl__write */
     uint64_t skipped;                          /* number of accounts that were omitted because of their role */
     bool is_complete;
-    struct kl_err error; /* rc, state and msg of a failure; only the process that wrote the codes interprets them */
+    struct kl_err error; /* its rc is KL_OK unless the write has failed */
 };
 
 /* Appends a progress record with the current time. */

@@ -94,7 +94,7 @@ enum kl_rc kl__quota_count_document(struct kl__writer *w, const struct kl_scope 
 
 /* ---- commits (changes.c), on a writer thread; after an error, the caller rolls back its batches ---- */
 /* Adds the usage changes to the users' stored usage records (ledgers). `cat` is the catalog as it will be after the
- * commit. Returns KL_E_QUOTA if a user would exceed a limit, with the seconds until its reset in err->detail. */
+ * commit. Returns KL_E_QUOTA if a user would exceed a limit, with the seconds until its reset in err->argument. */
 enum kl_rc kl__quota_apply(
     struct kl__writer *w, const struct kl__quota_changes *changes, const struct kl_cat *cat, struct kl_err *err);
 /* Applies and clears the usage changes that the current command has collected directly on the writer thread. Returns

@@ -112,7 +112,7 @@ enum kl_rc kl__quota_check_writes(const struct kl__ledger *own, const struct kl_
         kl_err_hint(err, "Write fewer rows in one transaction.");
     } else {
         kl_err_hint(err, "Retry after the reset. system.quotas shows the usage.");
-        err->detail = (unsigned)(v.reset_s - own->now_s);
+        err->argument = (unsigned)(v.reset_s - own->now_s);
     }
     return KL_E_QUOTA;
 }

@@ -23,7 +23,7 @@ static inline enum kl_rc kl__fence_user(struct kl_engine *e, struct kl_slice use
 /* Replaces KL_E_WRONG_GROUP for an operation that also needs this group, so that no group can run it. */
 static inline enum kl_rc kl__fail_two_groups(const struct kl_engine *e, struct kl_err *err) {
     return kl_fail(err, KL_E_UNSUPPORTED, "this operation needs both group %u and group %u, which is not supported yet",
-        kl__own_group(e), err->detail);
+        kl__own_group(e), err->argument);
 }
 
 /* Returns the shard whose group has all rows that the user reads from a system table, or -1 if any group can serve the

@@ -314,7 +314,7 @@ static enum kl_rc fail_not_served(struct kl_engine *e, uint16_t shard, struct kl
         kl_fail(err, KL_E_WRONG_GROUP, "shard %d belongs to group %u, but this node is in group %u", number, p.owner,
             kl__own_group(e));
     }
-    err->detail = p.owner;
+    err->argument = p.owner;
     return KL_E_WRONG_GROUP;
 }
 

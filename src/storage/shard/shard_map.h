@@ -140,7 +140,7 @@ void kl__move_stage_put(struct kl_batch *b, uint16_t shard, enum kl__move_stage 
 
 /* ---- fences ----
  *
- * They return KL_E_WRONG_GROUP with the owner in err->detail. That is this node's own group if the shard is frozen. A
+ * They return KL_E_WRONG_GROUP with the owner in err->argument. That is this node's own group if the shard is frozen. A
  * lost shard causes KL_E_CLUSTER_UNAVAILABLE. Call them only if kl__is_sharded. */
 
 /* Checks that this group serves the shard. If `batch` or `snap` is set, also checks that the shard has not moved since

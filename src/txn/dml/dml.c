@@ -230,10 +230,10 @@ static enum kl_rc generate_columns(struct kl__dml *d, struct kl_val *vals) {
         if (all->generated[i] != NULL) {
             struct kl_column ordinary = d->table->cols[i];
             struct kl_val v;
-            bool changed = false;
             ordinary.def.kind = KL_DEFAULT_NONE;
             KL_TRY(kl_expr_eval(all->generated[i], &ev, &v, d->err));
-            KL_TRY(kl_sql_assign(&ordinary, &ev, v, &vals[i], &changed, d->err));
+            KL_TRY(kl_sql_assign(d->table, &ordinary, &ev, &v, d->err));
+            vals[i] = v;
         }
     }
     return KL_OK;
@@ -368,7 +368,7 @@ enum kl_rc kl__dml_put_tombstone(struct kl__dml *d, const struct kl_val *row, in
 enum kl_rc kl__dml_fail_duplicate_key(struct kl__dml *d, const struct kl_key *key, const struct kl_val *vals) {
     KL_TRY(kl__dml_lock_existing(d, KL_CF_PK, key, KL_LOCK_DUPLICATE));
     enum kl_rc violation = kl__dml_fail_unique(d, NULL, vals);
-    kl_err_prefix(d->err, "Primary key violation"); /* clients recognize the error by this prefix */
+    kl_err_label(d->err, "Primary key violation"); /* older HTTP clients recognize the error by this prefix */
     return violation;
 }
 

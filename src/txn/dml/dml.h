@@ -36,10 +36,11 @@ struct kl__rejected_rows {
     size_t max;
     size_t n, cap;
     struct kl__rejected_row {
-        size_t row; /* zero-based index among the input rows */
-        enum kl_sqlstate state;
+        size_t row;           /* zero-based index among the input rows */
+        const char *sqlstate; /* a static string */
         char *message;
     } * all;
+    struct kl_err last_error; /* the error that ended the statement, if `ended` is true */
     bool ended; /* true if more than `max` rows were rejected, which ended the statement at the last listed row */
 };
 /* Empties the list and frees its messages, but not the array. */

@@ -269,8 +269,12 @@ static bool may_skip(const struct inserting *in, enum kl_rc rc) {
 static bool skip_row(struct inserting *in, size_t row) {
     struct kl__rejected_rows *f = in->dml->cmd->rejected_rows;
     KL_GROW(f->all, f->cap, f->n + 1);
-    f->all[f->n++] = (struct kl__rejected_row){row, in->dml->err->state, kl_xstrdup(in->dml->err->msg)};
+    f->all[f->n++] =
+        (struct kl__rejected_row){row, kl_err_sqlstate(in->dml->err, in->dml->err->rc), kl_xstrdup(in->dml->err->msg)};
     f->ended = f->n > f->max;
+    if (f->ended) {
+        f->last_error = *in->dml->err;
+    }
     kl_err_clear(in->dml->err);
     return !f->ended;
 }

@@ -128,8 +128,10 @@ enum kl_rc kl__fail_no_parent(const struct kl_reference *r, const struct kl_val 
         kl_buf_printf(&detail, " is not present in table \"%s\"", r->parent->name);
     }
     kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_FOREIGN_KEY_VIOLATION,
-        "insert or update on table \"%s\" violates foreign key constraint \"%s\": %.*s", r->child->name, r->key->name,
-        KL_FMT(kl_buf_view(&detail)));
+        "insert or update on table \"%s\" violates foreign key constraint \"%s\"", r->child->name, r->key->name);
+    kl_err_set_constraint(err, r->child->ns, r->child->name, r->key->name);
+    kl_err_set_detail(err, "%.*s.", KL_FMT(kl_buf_view(&detail)));
+    kl_err_append_detail(err);
     kl_buf_deinit(&detail);
     return KL_E_CONSTRAINT;
 }
@@ -138,9 +140,11 @@ enum kl_rc kl__fail_has_children(const struct kl_reference *r, const struct kl_v
     struct kl_buf key = {0};
     describe_key(r->parent, r->parent_cols, r->key->n_cols, vals, &key);
     kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_FOREIGN_KEY_VIOLATION,
-        "update or delete on table \"%s\" violates foreign key constraint \"%s\" on table \"%s\": %.*s is still "
-        "referenced from table \"%s\"",
-        r->parent->name, r->key->name, r->child->name, KL_FMT(kl_buf_view(&key)), r->child->name);
+        "update or delete on table \"%s\" violates foreign key constraint \"%s\" on table \"%s\"", r->parent->name,
+        r->key->name, r->child->name);
+    kl_err_set_constraint(err, r->child->ns, r->child->name, r->key->name);
+    kl_err_set_detail(err, "%.*s is still referenced from table \"%s\".", KL_FMT(kl_buf_view(&key)), r->child->name);
+    kl_err_append_detail(err);
     kl_buf_deinit(&key);
     return KL_E_CONSTRAINT;
 }

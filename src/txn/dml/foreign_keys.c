@@ -365,11 +365,11 @@ static enum kl_rc set_columns(
     for (size_t i = 0; i < a->reference->key->n_cols; i++) {
         const struct kl_column *c = &d->table->cols[a->reference->cols[i]];
         struct kl_val v = action == KL_KEY_CASCADE ? value->new_vals[i] : kl_val_null(c->type.id);
-        bool changed = false;
         if (action == KL_KEY_SET_DEFAULT) {
             KL_TRY(kl_sql_eval_default(c, a->defaults[i], &d->ev, &v, d->err));
         }
-        KL_TRY(kl_sql_assign(c, &d->ev, v, &vals[a->reference->cols[i]], &changed, d->err));
+        KL_TRY(kl_sql_assign(a->reference->child, c, &d->ev, &v, d->err));
+        vals[a->reference->cols[i]] = v;
     }
     return KL_OK;
 }

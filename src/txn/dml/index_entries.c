@@ -81,6 +81,13 @@ enum kl_rc kl__index_owner(
     return r.failed ? kl_fail(err, KL_E_CORRUPT, "an index entry is corrupt") : KL_OK;
 }
 
+static enum kl_rc fail_unique(const struct kl_table *t, const char *constraint, struct kl_err *err) {
+    kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_UNIQUE_VIOLATION,
+        "duplicate key value violates unique constraint \"%s\"", constraint);
+    kl_err_set_constraint(err, t->ns, t->name, constraint);
+    return KL_E_CONSTRAINT;
+}
+
 enum kl_rc kl__dml_fail_unique(struct kl__dml *d, const struct kl_index *ix, const struct kl_val *vals) {
     const char *constraint = ix != NULL ? ix->name : d->table->pk_name;
     struct kl_val key[KL_INDEX_COLS_MAX];
@@ -89,8 +96,7 @@ enum kl_rc kl__dml_fail_unique(struct kl__dml *d, const struct kl_index *ix, con
         !kl_auth_has_privilege(d->cmd->ctx->session, d->table, KL_PRIVILEGE_SELECT, KL_WHOLE_TABLE)) {
         /* Omit the key values from the error, because an UPDATE or a SECURITY DEFINER function may write values
          * that the caller is not allowed to read. */
-        return kl_fail_state(d->err, KL_E_CONSTRAINT, KL_STATE_UNIQUE_VIOLATION,
-            "duplicate key value violates unique constraint \"%s\"", constraint);
+        return fail_unique(d->table, constraint, d->err);
     }
     if (ix != NULL) {
         struct kl_eval ev = {.row = vals, .arena = &d->writer->scratch};
@@ -105,9 +111,10 @@ enum kl_rc kl__dml_fail_unique(struct kl__dml *d, const struct kl_index *ix, con
         kl_buf_puts(&values, i > 0 ? ", " : "");
         kl_val_to_text(ix != NULL ? &key[i] : &vals[d->table->pk[i]], &values);
     }
-    kl_fail_state(d->err, KL_E_CONSTRAINT, KL_STATE_UNIQUE_VIOLATION,
-        "duplicate key value violates unique constraint \"%s\": Key (%.*s)=(%.*s) already exists", constraint,
-        KL_FMT(kl_buf_view(&names)), KL_FMT(kl_utf8_cut(kl_buf_view(&values), 200)));
+    fail_unique(d->table, constraint, d->err);
+    kl_err_set_detail(d->err, "Key (%.*s)=(%.*s) already exists.", KL_FMT(kl_buf_view(&names)),
+        KL_FMT(kl_utf8_cut(kl_buf_view(&values), 200)));
+    kl_err_append_detail(d->err);
     kl_buf_deinit(&names);
     kl_buf_deinit(&values);
     return KL_E_CONSTRAINT;

@@ -154,8 +154,10 @@ enum kl_rc kl__check_definition(const struct kl_table *t, struct kl_expr *const 
                 t->qualified.ptr);
         }
         if (vals[i].null && !c->nullable) {
-            return kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_NOT_NULL_VIOLATION,
+            kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_NOT_NULL_VIOLATION,
                 "column \"%s\" of relation \"%s\" contains NULL values and cannot be NOT NULL", c->name, t->name);
+            kl_err_set_column(err, t->ns, t->name, c->name);
+            return KL_E_CONSTRAINT;
         }
     }
     vals[t->n_cols] = kl_val_i64(row->head.seq);
@@ -169,9 +171,11 @@ enum kl_rc kl__check_definition(const struct kl_table *t, struct kl_expr *const 
         }
         bool fails = kl_expr_eval(checks[i], &ev, &ok, &(struct kl_err){0}) != KL_OK;
         if (fails || (!ok.null && !ok.b)) {
-            return kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_CHECK_VIOLATION,
-                "check constraint \"%s\" of table %s %s", t->checks[i].name, t->qualified.ptr,
+            kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_CHECK_VIOLATION, "check constraint \"%s\" of table %s %s",
+                t->checks[i].name, t->qualified.ptr,
                 fails ? "cannot be evaluated for some row" : "is violated by some row");
+            kl_err_set_constraint(err, t->ns, t->name, t->checks[i].name);
+            return KL_E_CONSTRAINT;
         }
     }
     return KL_OK;

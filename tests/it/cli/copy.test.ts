@@ -88,7 +88,7 @@ describe('formats', () => {
       body: text,
     });
     const { results } = (await reply.json()) as Reply;
-    assert.deepEqual(results[1]!.rows, [['2', '2', 'row is not valid UTF-8']]);
+    assert.deepEqual(results[1]!.rows, [['2', '2', 'row is not valid UTF-8', '22021']]);
     assert.deepEqual(await root.rows('SELECT id, body FROM c.words'), [
       [1, 'Müller'],
       [3, '€'],

@@ -15,7 +15,7 @@ import { startS3 } from '../lib/objectstores.js';
 import { listen } from '../lib/ports.js';
 import { eventually } from '../lib/random.js';
 import type { Server } from '../lib/server.js';
-import { PASSWORD, Wire } from '../lib/wire.js';
+import { PASSWORD, Wire, type WireError } from '../lib/wire.js';
 import { Socket } from '../lib/ws.js';
 
 const proxies: Proxy[] = [];
@@ -52,6 +52,21 @@ describe('a follower', { concurrency: false }, () => {
   after(async () => {
     await Promise.all(nodes.map((n) => n.stop()));
     proxies.forEach((proxy) => proxy.close());
+  });
+
+  test('returns the fields of an error', async (t) => {
+    const sql = 'INSERT INTO f.t VALUES (-1), (-1)';
+    const expected = ['f', 't', 't_pkey', 'Key (id)=(-1) already exists.'];
+    const error = (await root.sql(sql)).error!;
+    assert.deepEqual([error.schema, error.table, error.constraint, error.detail], expected);
+
+    await follower.createUser('fiona', 'dba');
+    const wire = await Wire.connect(follower, { user: 'fiona' });
+    t.after(() => wire.close());
+    await assert.rejects(wire.rows(sql), ({ fields }: WireError) => {
+      assert.deepEqual([fields.s, fields.t, fields.n, fields.D], expected);
+      return true;
+    });
   });
 
   test('accepts small and large writes, sequentially and concurrently', async () => {

@@ -22,6 +22,8 @@ export interface Result {
   rows?: unknown[][];
   row_count: number;
   message?: string;
+  job_ids?: string[];
+  namespace_id?: string;
   as_user: string;
 }
 export interface SqlError {
@@ -32,6 +34,12 @@ export interface SqlError {
   details?: string;
   position?: number;
   hint?: string;
+  statement?: number;
+  schema?: string;
+  table?: string;
+  column?: string;
+  constraint?: string;
+  detail?: string;
 }
 export interface Reply {
   http: number;

@@ -71,7 +71,21 @@ function check(name: string, reply: Reply, errorCase: ErrorCase): void {
   if (errorCase.hint !== undefined) {
     assert.match(error.hint ?? '', errorCase.hint, where);
   }
-  const known = new Set(['code', 'sqlstate', 'message', 'position', 'hint', 'retryable', 'details']);
+  const known = new Set([
+    'code',
+    'sqlstate',
+    'message',
+    'position',
+    'hint',
+    'statement',
+    'detail',
+    'schema',
+    'table',
+    'column',
+    'constraint',
+    'retryable',
+    'details',
+  ]);
   assert.deepEqual(
     Object.keys(error).filter((k) => !known.has(k)),
     [],

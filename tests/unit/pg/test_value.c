@@ -1,6 +1,7 @@
-/* Tests binary values that no driver sends, and the fields that are extracted from error messages. Ordinary values are
+/* Tests binary values that no driver sends, and the fields of an ErrorResponse. Ordinary values are
  * compared with PostgreSQL in tests/it/pgwire/pg_types.test.ts. */
 #include "../types/support.h"
+#include "base/err_codec.h"
 #include "pg/value.h"
 
 static enum kl_rc read_hex(unsigned pg, const char *hex, struct kl_val *ret) {
@@ -137,13 +138,42 @@ static void test_binary_tsvector_never_loses_positions(void **state) {
 
 static void test_values_in_errors_are_not_parsed_as_names(void **state) {
     struct kl_pg_error e;
-    kl_fail_at(&last_err, KL_E_CONSTRAINT, 6,
-        "duplicate key value violates unique constraint \"%s\": Key (a)=(%s) exists", "t_a_key",
-        "column \"b\" of relation \"u\"");
+    kl_fail_at(&last_err, KL_E_CONSTRAINT, 6, "duplicate key");
+    kl_err_set_constraint(&last_err, "app", "t", "t_a_key");
+    kl_err_set_detail(&last_err, "Key (a)=(%s) exists.", "column \"b\" of relation \"u\"");
+    kl_err_append_detail(&last_err);
+    kl_err_label(&last_err, "Primary key violation");
     kl_pg_error_of(&last_err, KL_E_CONSTRAINT, KL_S("'\u00e4' x"), &e);
-    assert_true(kl_slice_eq_str(e.constraint, "t_a_key") && e.column.len == 0 && e.table.len == 0);
+    assert_true(kl_slice_eq_str(e.constraint, "t_a_key") && e.column.len == 0 && kl_slice_eq_str(e.table, "t"));
+    assert_true(kl_slice_eq_str(e.message, "duplicate key"));
     assert_true(kl_slice_starts_with(e.detail, KL_S("Key (a)")));
     assert_int_equal(e.position, 5);
+}
+
+/* Decodes every prefix of an encoded error whose detail is too long. Only the complete encoding is valid. */
+static void test_error_fields_survive_truncation_and_forwarding(void **state) {
+    struct kl_err sent, received;
+    kl_fail_state(&sent, KL_E_CONSTRAINT, KL_STATE_NOT_NULL_VIOLATION, "null");
+    kl_err_set_mark(&sent, KL_MARK_COLUMNS_CHANGED);
+    kl_err_set_column(&sent, "app", "t", "c");
+    kl_err_set_detail(&sent, "%600s", "long");
+    kl_err_append_detail(&sent);
+    kl_err_name_statement(&sent, 3);
+    struct kl_buf bytes = {0};
+    kl_err_encode(&sent, sent.rc, &bytes);
+
+    for (size_t len = 0; len <= bytes.len; len++) {
+        struct kl_reader r;
+        kl_reader_init(&r, kl_slice(bytes.data, len));
+        assert_int_equal(kl_err_decode(&r, &received), len < bytes.len ? KL_E_IO : KL_E_CONSTRAINT);
+    }
+    kl_buf_deinit(&bytes);
+    assert_true(received.state == sent.state && received.mark == sent.mark && received.statement == 3);
+    assert_true(kl_slice_eq_str(kl_err_field(&received, KL_ERR_COLUMN), "c"));
+    assert_true(kl_slice_eq_str(kl_err_primary_message(&received), "Statement 3 failed: null"));
+
+    kl_fail(&received, KL_E_INTERNAL, "hidden");
+    assert_int_equal(kl_err_field(&received, KL_ERR_DETAIL).len, 0);
 }
 
 int main(void) {
@@ -154,6 +184,7 @@ int main(void) {
         cmocka_unit_test(test_value_is_written_as_the_declared_type),
         cmocka_unit_test(test_binary_tsvector_never_loses_positions),
         cmocka_unit_test(test_values_in_errors_are_not_parsed_as_names),
+        cmocka_unit_test(test_error_fields_survive_truncation_and_forwarding),
     };
     return cmocka_run_group_tests(tests, setup, teardown);
 }
