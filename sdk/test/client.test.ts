@@ -62,6 +62,7 @@ test('live() reflects inserts, updates and deletes', async () => {
 
 test('rejected queries and subscriptions throw errors with a code', async () => {
   await assert.rejects(client.query('SELECT * FROM sdk.nowhere'), { name: 'KalamError', sqlstate: '42P01' });
+  await assert.rejects(client.query('SELECT 1; SELECT * FROM sdk.nowhere'), { statement: 2 });
   await assert.rejects(
     client.liveEvents('SELECT * FROM sdk.nowhere', () => undefined),
     { code: 'NOT_FOUND', message: /^Subscription failed \(NOT_FOUND\): / },

@@ -153,7 +153,7 @@ export function createCore(options: CoreOptions, account?: Credentials): Core {
           keyless.clear();
         }
         keyless.add(sql);
-      } else if (!ownKey || !(error.message + error.hint).includes('Idempotency-Key')) {
+      } else if (!ownKey || !(cause as { key_rejected?: boolean }).key_rejected) {
         // The request is retried without its idempotency key only if the client generated the key and the key caused
         // the error. This happens if the response is too large to store, or if the statement reads a system table.
         throw error;

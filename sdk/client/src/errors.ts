@@ -11,6 +11,18 @@ export class KalamError extends Error {
   readonly status: number = 0;
   /** The position of the error in the statement, in bytes starting at 1. */
   declare readonly position?: number;
+  /** The number of the failed statement, starting at 1, if the request had several statements. */
+  declare readonly statement?: number;
+  /** More information, such as the duplicate key. It omits values that the caller may not read. */
+  declare readonly detail?: string;
+  /** The namespace of `table`. */
+  declare readonly schema?: string;
+  /** The table whose constraint was violated. For a foreign key, this is the referencing table. */
+  declare readonly table?: string;
+  /** The column whose `NOT NULL` constraint was violated. */
+  declare readonly column?: string;
+  /** The name of the violated constraint or unique index. */
+  declare readonly constraint?: string;
   /** Advice on how to fix the error. */
   declare readonly hint?: string;
   /** True if the same request may succeed later. */

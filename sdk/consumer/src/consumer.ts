@@ -95,12 +95,13 @@ export async function consumeBatch<T>(
 
 const ACKNOWLEDGED = '55000';
 
-// Adjusts `Statement N failed` in an error, so that N counts only the statements that `work` added and not the ACK
-// before them.
-function countFromWork(error: Error): Error {
+// Adjusts an error's statement number, so that it counts only the statements that `work` added and not the ACK before
+// them.
+function countFromWork(error: KalamError): KalamError {
+  const statement = (error.statement ?? 1) - 1 || undefined;
   const count = (text = '') =>
-    text.replace(/Statement (\d+) failed: /, (_, n) => (n > 1 ? `Statement ${n - 1} failed: ` : ''));
-  return Object.assign(error, { message: count(error.message), stack: count(error.stack) });
+    text.replace(`Statement ${error.statement} failed: `, statement ? `Statement ${statement} failed: ` : '');
+  return Object.assign(error, { statement, message: count(error.message), stack: count(error.stack) });
 }
 
 // Returns a description of a thrown value, or undefined if the value cannot be converted to a string.
@@ -171,7 +172,8 @@ function hold<T>(
       const statements: SqlStatement[] = [{ sql, params: [group_id] }];
       await work(createTransaction(statements));
       await withRetries(() => client.transaction(statements), stopped).catch((error: KalamError) => {
-        if (error.sqlstate !== ACKNOWLEDGED) {
+        // The application's statements can fail with the same SQLSTATE as the ACK.
+        if (error.sqlstate !== ACKNOWLEDGED || (error.statement ?? 1) > 1) {
           throw countFromWork(error);
         }
       });

@@ -29,6 +29,20 @@ class KalamError(Exception):
     """In a sharded cluster, the Raft group in which the transaction must restart."""
     key_unsupported: bool = False
     """True if the statement does not accept an idempotency key."""
+    key_rejected: bool = False
+    """True if the request had no effect and may succeed without its idempotency key."""
+    statement: int | None = None
+    """The number of the failed statement, starting at 1, if the request had several statements."""
+    detail: str | None = None
+    """More information, such as the duplicate key. It omits values that the caller may not read."""
+    schema: str | None = None
+    """The namespace of `table`."""
+    table: str | None = None
+    """The table whose constraint was violated. For a foreign key, this is the referencing table."""
+    column: str | None = None
+    """The column whose `NOT NULL` constraint was violated."""
+    constraint: str | None = None
+    """The name of the violated constraint or unique index."""
 
     def __str__(self) -> str:
         return f"{self.code}: {self.message}" + (f"\nHint: {self.hint}" if self.hint else "")

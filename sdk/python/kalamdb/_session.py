@@ -47,8 +47,7 @@ class AsyncSession(AsyncQueries):
                 return await self._login.post(SQL_PATH, body, key=secrets.token_hex(16))
             except KalamError as error:
                 # STREAM tables and large responses do not support a key. A rejected request has written nothing.
-                mentions_key = error.key_unsupported or "Idempotency-Key" in str(error)
-                if error.unavailable or not mentions_key:
+                if error.unavailable or not (error.key_unsupported or error.key_rejected):
                     raise
         return await self._login.post(SQL_PATH, body, repeatable=bool(_READS.fullmatch(sql)))
 

@@ -8,7 +8,6 @@ import asyncio
 import base64
 import inspect
 import json
-import re
 import secrets
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Hashable
@@ -127,9 +126,9 @@ class AsyncJob(Message[Model]):
             await through_outage(lambda: worker.login.post(SQL_PATH, body, repeatable=True))
         except KalamError as error:
             # The application's statements can fail with the same SQLSTATEs as the ACK.
-            failed = re.match(r"Statement (\d+)", error.message)
-            if failed and failed[1] != "1":
-                error.message = f"Statement {int(failed[1]) - 1}{error.message[failed.end() :]}"
+            if (number := error.statement or 0) > 1:
+                error.statement = number - 1
+                error.message = error.message.replace(f"Statement {number} ", f"Statement {number - 1} ", 1)
                 raise
             if error.sqlstate != _ACKNOWLEDGED:
                 self._settled = error.sqlstate == _LEASE_LOST

@@ -38,6 +38,10 @@ async def test_errors(db: AsyncKalam, table: str) -> None:
     error = pickle.loads(pickle.dumps(raised.value))
     assert (error.sqlstate, error.status, error.position, error.retryable) == ("42703", 400, 8, False)
     assert "body" in error.hint
+    with pytest.raises(KalamError) as raised:
+        await db.sql(f"SELECT 1; INSERT INTO {table} (id) VALUES (NULL)")
+    error = raised.value
+    assert (error.statement, f"{error.schema}.{error.table}", error.column) == (2, table, "id")
     with pytest.raises(ValueError, match="invalid name"):
         await db.insert(f"{table}; SELECT 1", id=1)
 

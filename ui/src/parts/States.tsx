@@ -18,7 +18,7 @@ export function Empty({ title, children }: { title: string; children?: Component
 
 /** Shows an error's message and hint, with its code and request ID. */
 export function ErrorState({ error, again }: { error: Error; again?: () => void }) {
-  const { code, sqlstate, requestId, hint } = error as Partial<KalamError>;
+  const { code, sqlstate, requestId, constraint, detail, hint } = error as Partial<KalamError>;
   if (code === 'PERMISSION_DENIED' || sqlstate === '42501') {
     return (
       <Empty title="Access denied">
@@ -33,6 +33,8 @@ export function ErrorState({ error, again }: { error: Error; again?: () => void 
       <p>
         <strong>{error.message}</strong>
       </p>
+      {/* The message of a constraint violation already ends with the detail. */}
+      {detail && !constraint && <p>{detail}</p>}
       {hint && <p>{hint}</p>}
       <p class="quiet">{[sqlstate ?? code, requestId && `request ${requestId}`].filter(Boolean).join(' · ')}</p>
       {again && (
