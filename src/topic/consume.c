@@ -3,7 +3,6 @@
  * Messages are selected under state_lock and read after it is released. Consecutive messages cost one iterator step
  * each. */
 #include "topic/internal.h"
-#include "topic/schemas.h"
 
 #include <stdlib.h>
 

@@ -43,6 +43,9 @@ struct kl_topic_commits {
 };
 /* Creates the topic manager. Borrows `store` and copies `commits`. */
 struct kl_topics *kl_topics_open(struct kl_store *store, const struct kl_topic_commits *commits);
+/* Makes delivered rows include the columns that were added after they were published. Borrows `catalog`. Call it before
+ * the first read. */
+void kl_topics_set_catalog(struct kl_topics *ts, struct kl_catalog *catalog);
 /* Frees the topic manager. All publishers must have been freed. Accepts NULL. */
 void kl_topics_close(struct kl_topics *ts);
 /* Numbers of messages since startup that were published, delivered to groups (including redeliveries), and

@@ -8,7 +8,6 @@
 #include "storage/shard/relay.h"
 #include "storage/shard/standing_ops.h"
 #include "txn/topic_ops.h"
-#include "topic/schemas.h"
 
 #include <stdlib.h>
 #include <xxhash.h>
