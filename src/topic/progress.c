@@ -8,6 +8,7 @@
 
 #define WORDS (KL_PROGRESS_BLOCK / 64)
 #define FAILURE_RANGES_MAX 4096
+#define HISTORY_FACTOR UINT64_C(0x9e3779b97f4a7c15)
 
 struct slot {
     uint64_t offset;
@@ -15,7 +16,10 @@ struct slot {
     uint64_t consumer;
     char *reason;          /* reason for the last nack, or NULL */
     uint64_t queue, batch; /* set by kl_progress_take_one, and otherwise 0 */
+    uint64_t history;      /* hash of all fair batches that have contained the message */
+    uint64_t holders;      /* Bloom filter of the consumers of those batches, or 0 if they are unknown */
     uint32_t deliveries;
+    bool is_repeated; /* the consumer may also have received the message in an earlier batch */
     bool claimed;
     bool needs_requeue;
 };
@@ -216,6 +220,19 @@ size_t kl_progress_take(struct kl_progress *p, uint64_t consumer, uint64_t end, 
     return n;
 }
 
+/* Adds a batch to the history of a message that is about to be leased. */
+static void record_batch(struct slot *s, const struct kl_lease_terms *terms) {
+    if (s->deliveries == 0) {
+        s->history = s->holders = 0;
+    } else if (s->holders == 0) {
+        s->holders = UINT64_MAX;
+    }
+    uint64_t bits = UINT64_C(1) << (terms->consumer >> 58) | UINT64_C(1) << terms->consumer % 64;
+    s->is_repeated = (s->holders & bits) == bits;
+    s->holders |= bits;
+    s->history = s->history * HISTORY_FACTOR + terms->batch;
+}
+
 bool kl_progress_take_one(
     struct kl_progress *p, uint64_t offset, uint64_t queue, const struct kl_lease_terms *terms, struct kl_lease *ret) {
     if (kl_progress_is_done(p, offset)) {
@@ -229,6 +246,7 @@ bool kl_progress_take_one(
     if (!is_due(s, terms->now)) {
         return false;
     }
+    record_batch(s, terms);
     *ret = lease_slot(p, s, terms->consumer, terms->until);
     s->batch = terms->batch;
     return true;
@@ -421,6 +439,11 @@ size_t kl_progress_ack_upto(struct kl_progress *p, uint64_t consumer, uint64_t u
         return is_held && kl_progress_ack_one(p, upto);
     }
 
+    /* The request does not show which delivery of a repeated message the consumer has processed. Only the messages that
+     * accompanied it each time are certain to have preceded it. */
+    bool is_ambiguous = is_held && named->batch != 0 && named->is_repeated;
+    uint64_t history = is_ambiguous ? named->history : 0;
+
     uint64_t n_open = p->n_open;
     for (size_t i = 0; i < p->n_blocks && p->blocks[i]->first <= upto; i++) {
         /* Swap the acknowledged slots to the end, which preserves the order of the others. */
@@ -428,7 +451,8 @@ size_t kl_progress_ack_upto(struct kl_progress *p, uint64_t consumer, uint64_t u
         size_t n_remaining = 0;
         for (size_t k = 0; k < b->n_slots; k++) {
             struct slot s = b->slots[k];
-            if (s.offset <= upto && s.consumer == consumer && s.batch <= last_batch) {
+            bool precedes = s.batch <= last_batch && (!is_ambiguous || s.history == history);
+            if (s.offset <= upto && s.consumer == consumer && precedes) {
                 set_bits(p, b, s.offset, s.offset + 1, true);
             } else {
                 b->slots[k] = b->slots[n_remaining];
@@ -728,6 +752,8 @@ void kl_progress_restore_leases(struct kl_progress *p, struct kl_slice leases, i
                 s->consumer = consumer;
                 s->deliveries = deliveries;
                 s->batch = batch;
+                s->history = batch * HISTORY_FACTOR + deliveries; /* earlier batches are not replicated */
+                s->is_repeated = deliveries > 1;
                 p->first_due = KL_MIN(p->first_due, due);
             }
         }

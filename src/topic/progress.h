@@ -123,7 +123,8 @@ bool kl_progress_unclaim(struct kl_progress *p, uint64_t offset);
 /* Acknowledges the messages up to and including `upto` that were last delivered to this consumer. Messages of other
  * consumers are not affected, because their processing may have failed. In a fair topic, neither are those of batches
  * after the one that contained `upto`, which the consumer may have prefetched; if that batch is unknown, at most
- * `upto` itself is acknowledged. Returns the count. */
+ * `upto` itself is acknowledged. If the consumer has received `upto` repeatedly, only messages with the same batches
+ * are acknowledged. Returns the count. */
 size_t kl_progress_ack_upto(struct kl_progress *p, uint64_t consumer, uint64_t upto, bool is_fair);
 /* Acknowledges one message, which need not be open. Returns false if it was already acknowledged. */
 bool kl_progress_ack_one(struct kl_progress *p, uint64_t offset);

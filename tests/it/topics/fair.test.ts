@@ -65,6 +65,20 @@ test("a redelivery uses its user's turn, and UPTO does not cover a prefetched ba
   assert.deepEqual(await offsets('b', 10), [3, 4, 9]);
 });
 
+test('UPTO does not cover the batch in which its message has returned to the same consumer', async () => {
+  await create('r');
+  await root.ok('ALTER TOPIC f.r SET (visibility_timeout_seconds = 1)');
+  const status = (column: string) => root.value(`SELECT ${column} FROM system.topic_groups WHERE topic_id = 'f.r'`);
+  await insert(root, 'r', 0, 1);
+  await insert(ann, 'r', 2, 2);
+  assert.deepEqual(await offsets('r', 2), [0, 2]);
+  await soon(async () => assert.equal(Number(await status('in_flight')), 0));
+  assert.deepEqual(await offsets('r', 3), [0, 1, 2]);
+  await root.ok("ACK f.r GROUP 'g' UPTO OFFSET 2");
+  assert.equal(await status('lag'), '1');
+  await soon(async () => assert.deepEqual(await offsets('r', 3), [1]));
+});
+
 test("after a truncated batch, each user's first message is next", async () => {
   await create('e');
   for (let id = 0; id < 7; id++) {
