@@ -61,6 +61,7 @@ struct kl_connector__feed {
     struct kl_topic_cursor *cursors; /* one for each partition */
     size_t *n_unfinished;            /* for each cursor, the scanned messages whose acknowledgment is not committed */
     uint64_t *backlog_ends;          /* for each cursor, the end of the partition when is_behind was set */
+    int64_t backlog_deadline_ns;     /* time at which deliveries resume even if that backlog is not in the lanes */
     uint32_t n_cursors;
     struct kl_map lanes; /* struct lane_id -> owned lane */
     TAILQ_HEAD(, kl_connector__lane) turns;
@@ -465,7 +466,7 @@ static void scan_partition(struct kl_connector__feed *feed, uint32_t index) {
     feed->n_waiting += scan.n;
     feed->n_unfinished[index] += scan.n;
     feed->is_behind |= cursor->offset < cursor->end;
-    feed->is_scanning |= cursor->offset < feed->backlog_ends[index];
+    feed->is_scanning |= cursor->offset < feed->backlog_ends[index] && kl_clock_mono_ns() < feed->backlog_deadline_ns;
 }
 
 /* Scans each partition once. If that leaves messages, it continues in the next step, so that other connectors run. */
@@ -477,6 +478,9 @@ static void scan_topic(struct kl_connector__feed *feed) {
 
     /* Later messages do not extend the backlog, because a writer that outpaces the scan would stop all deliveries. */
     bool was_behind = feed->is_behind;
+    if (!was_behind) {
+        feed->backlog_deadline_ns = kl_clock_mono_ns() + KL_FAIR_SCAN_NS;
+    }
     feed->is_behind = feed->is_scanning = false;
     for (uint32_t i = 0; i < feed->n_cursors; i++) {
         if (peek(feed, &feed->cursors[i]) &&

@@ -200,8 +200,9 @@ static size_t find_credit(
 static enum kl_rc lease_messages(struct kl_topics *ts, struct kl_topic__state *s, struct kl_consume *c,
     struct kl_topic__selected *ret, size_t *ret_n, struct kl_err *err) {
     bool is_fair = c->topic->options.fair;
+    int64_t deadline_ns = kl_clock_mono_ns() + KL_FAIR_SCAN_NS;
     if (is_fair) {
-        KL_TRY(kl_topic__fair_fill(ts, s, c, err));
+        KL_TRY(kl_topic__fair_fill(ts, s, c, deadline_ns, err));
     }
 
     int64_t now = kl_clock_mono_ns(), until = now + c->topic->options.visibility_seconds * 1000000000ll;
@@ -244,7 +245,7 @@ static enum kl_rc lease_messages(struct kl_topics *ts, struct kl_topic__state *s
         if (n == 0 && !c->full) { /* the time of the next redelivery is needed only if nothing is delivered */
             c->next_due_ns = KL_MIN(c->next_due_ns, kl_progress_next_due(p));
         }
-        if (is_fair && p->fair == NULL) { /* the group was reloaded while its queues were filled */
+        if (is_fair && (p->fair == NULL || now >= deadline_ns)) { /* a reload or the deadline has ended the scan */
             c->next_due_ns = now;
         }
     }

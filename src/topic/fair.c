@@ -70,9 +70,15 @@ void kl_topic__fair_postpone(struct kl_progress *p, uint64_t offset) {
     }
 }
 
+/* The state of one call of kl_topic__fair_fill. */
+struct fill {
+    size_t n_waiting; /* queued messages in all partitions */
+    int64_t deadline_ns;
+};
+
 /* Queues the messages that the partition has at the time of the call. Releases state_lock while it reads. */
 static enum kl_rc fill_partition(struct kl_topics *ts, struct kl_topic__state *s, uint32_t partition,
-    struct kl_consume *c, size_t *n_waiting, struct kl_err *err) {
+    struct kl_consume *c, struct fill *fill, struct kl_err *err) {
     struct kl_fair_scan scan;
     scan.from = scan.to = scan.n = 0;
     for (uint64_t end = kl_topic__log(s, partition)->end; kl_topic__serves(ts, s, partition);) {
@@ -87,12 +93,15 @@ static enum kl_rc fill_partition(struct kl_topics *ts, struct kl_topic__state *s
                 kl_progress_skip_gap(p, i > 0 ? scan.messages[i - 1].offset + 1 : scan.from, offset);
                 if (offset >= f->scanned && !kl_progress_is_done(p, offset)) {
                     enqueue(f, scan.messages[i].queue, offset);
-                    ++*n_waiting;
+                    fill->n_waiting++;
                 }
             }
             f->scanned = scan.to;
         }
-        if (f->scanned >= end || !kl_fair_may_scan(f->n_waiting, KL_MAX(*n_waiting, f->n_waiting))) {
+        if (f->scanned >= end || !kl_fair_may_scan(f->n_waiting, KL_MAX(fill->n_waiting, f->n_waiting))) {
+            break;
+        }
+        if (f->n_waiting > 0 && kl_clock_mono_ns() >= fill->deadline_ns) {
             break;
         }
 
@@ -123,20 +132,20 @@ static bool reads(
 }
 
 enum kl_rc kl_topic__fair_fill(
-    struct kl_topics *ts, struct kl_topic__state *s, struct kl_consume *c, struct kl_err *err) {
+    struct kl_topics *ts, struct kl_topic__state *s, struct kl_consume *c, int64_t deadline_ns, struct kl_err *err) {
     /* A new group must be created in all partitions before the lock is released. */
-    size_t n_waiting = 0;
+    struct fill fill = {.deadline_ns = deadline_ns};
     for (uint32_t i = 0; i < kl_topic__count(s); i++) {
         struct kl_progress *p = kl_topic__cached_group(s, kl_topic__at(s, i), c->group);
         if (reads(ts, s, c, kl_topic__at(s, i))) {
             KL_TRY(kl_topic__find_or_create_group(ts, s, kl_topic__at(s, i), c, &p, err));
         }
-        n_waiting += p != NULL && p->fair != NULL ? p->fair->n_waiting : 0;
+        fill.n_waiting += p != NULL && p->fair != NULL ? p->fair->n_waiting : 0;
     }
 
     for (uint32_t i = 0; i < kl_topic__count(s); i++) {
         if (reads(ts, s, c, kl_topic__at(s, i))) {
-            KL_TRY(fill_partition(ts, s, kl_topic__at(s, i), c, &n_waiting, err));
+            KL_TRY(fill_partition(ts, s, kl_topic__at(s, i), c, &fill, err));
         }
     }
     return KL_OK;

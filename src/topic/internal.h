@@ -204,9 +204,10 @@ struct kl_topic__selected {
 /* Lists the messages from scan->from up to scan->to, which it lowers if there are too many. Needs no lock. */
 enum kl_rc kl_topic__scan(
     struct kl_topics *ts, uint32_t topic, uint32_t partition, struct kl_fair_scan *scan, struct kl_err *err);
-/* Creates the consumer's group if needed, and queues its new messages. Requires state_lock, but releases it to read. */
+/* Creates the consumer's group if needed, and queues its new messages. Requires state_lock, but releases it to read.
+ * After the deadline, it scans only the partitions whose queues are empty, and the next call continues. */
 enum kl_rc kl_topic__fair_fill(
-    struct kl_topics *ts, struct kl_topic__state *s, struct kl_consume *c, struct kl_err *err);
+    struct kl_topics *ts, struct kl_topic__state *s, struct kl_consume *c, int64_t deadline_ns, struct kl_err *err);
 /* Leases up to `max` queued messages round-robin, and sorts them by partition and offset. Returns the count. Requires
  * state_lock. */
 size_t kl_topic__fair_take(struct kl_topics *ts, struct kl_topic__state *s, const struct kl_consume *c,

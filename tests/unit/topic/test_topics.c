@@ -831,6 +831,22 @@ static void the_limits_of_a_fair_group_stop_no_other_user(void **state) {
     assert_int_equal(drain("g"), 3);
 }
 
+static void the_scan_of_a_backlog_pauses_at_its_deadline(void **state) {
+    create_fair_topic(0);
+    consume_as("events", "g", 1, 1);
+    publish_many("eve", 5000);
+    struct kl_topic *t = get_topic("events");
+
+    struct kl_topic__state *s;
+    struct kl_progress *p;
+    OK(kl_topic__lock_group(topics, &(struct kl_topic_op){.topic = t, .group = KL_S("g")}, &s, &p, &world.err));
+    OK(kl_topic__fair_fill(topics, s, &(struct kl_consume){.topic = t, .group = KL_S("g")}, 0, &world.err));
+    pthread_mutex_unlock(&topics->state_lock);
+    assert_int_equal(p->fair->n_waiting, KL_FAIR_SCAN_MAX);
+    assert_int_equal(drain("g"), 5000);
+    kl_topic_unref(t);
+}
+
 /* Checks that the removed offsets are gone before selection, which would visit each of them under state_lock. */
 static void a_cleared_backlog_is_discarded_at_once(void **state) {
     create_fair_topic(0);
@@ -843,7 +859,7 @@ static void a_cleared_backlog_is_discarded_at_once(void **state) {
     struct kl_topic__state *s;
     struct kl_progress *p;
     OK(kl_topic__lock_group(topics, &(struct kl_topic_op){.topic = t, .group = KL_S("g")}, &s, &p, &world.err));
-    OK(kl_topic__fair_fill(topics, s, &(struct kl_consume){.topic = t, .group = KL_S("g")}, &world.err));
+    OK(kl_topic__fair_fill(topics, s, &(struct kl_consume){.topic = t, .group = KL_S("g")}, INT64_MAX, &world.err));
     pthread_mutex_unlock(&topics->state_lock);
     assert_int_equal(p->fair->n_waiting, 1);
     assert_int_equal(drain("g"), 1);
@@ -952,6 +968,7 @@ int main(void) {
         cmocka_unit_test_setup_teardown(an_erased_user_leaves_no_message, setup, teardown),
         cmocka_unit_test_setup_teardown(an_unacknowledged_message_does_not_stop_later_ones, setup, teardown),
         cmocka_unit_test_setup_teardown(the_limits_of_a_fair_group_stop_no_other_user, setup, teardown),
+        cmocka_unit_test_setup_teardown(the_scan_of_a_backlog_pauses_at_its_deadline, setup, teardown),
         cmocka_unit_test_setup_teardown(a_cleared_backlog_is_discarded_at_once, setup, teardown),
         cmocka_unit_test_setup_teardown(acknowledged_messages_are_evicted_first, setup, teardown),
         cmocka_unit_test_setup_teardown(the_largest_backlog_is_evicted, setup, teardown),
