@@ -40,31 +40,18 @@ bool kl_connector__is_placeholder(struct kl_slice json) {
     return matches;
 }
 
-/* Returns false if an array whose elements have this schema is known to have no placeholder. */
-static bool may_have_placeholder(struct kl_slice items) {
-    struct kl_slice name = kl_json_member(items, KL_S("name")), type = kl_json_member(items, KL_S("type"));
-    if (name.ptr != NULL) {
-        return is_string(name, "io.debezium.data.Json") || is_string(name, "io.debezium.data.Uuid");
-    }
-    return is_string(type, "string") || is_string(type, "int32") || is_string(type, "int64") ||
-           is_string(type, "bytes");
-}
-
 bool kl_connector__lacks_placeholder(const struct kl_column *column, struct kl_slice schema) {
     struct kl_slice items = kl_json_member(schema, KL_S("items"));
-    if (items.ptr != NULL && !may_have_placeholder(items)) {
-        return true;
+    if (items.ptr == NULL) {
+        return column->type.id == KL_T_ARRAY || kl_type_is_vector(column->type.id);
     }
 
-    /* The column matters even with a schema, which declares types such as inet as plain strings. */
-    if (column->type.id != KL_T_ARRAY) {
-        return kl_type_is_vector(column->type.id);
+    struct kl_slice name = kl_json_member(items, KL_S("name")), type = kl_json_member(items, KL_S("type"));
+    if (name.ptr != NULL) {
+        return !is_string(name, "io.debezium.data.Json") && !is_string(name, "io.debezium.data.Uuid");
     }
-    uint8_t id = kl_array_element(column->type).id;
-    if (id == KL_T_TEXT) {
-        return column->declared.enum_type != NULL;
-    }
-    return id != KL_T_INT && id != KL_T_BIGINT && id != KL_T_JSON && id != KL_T_BYTES && id != KL_T_UUID;
+    /* Arrays of text and bigint have a placeholder, but those of inet and oid have the same schemas. */
+    return !is_string(type, "int32") && !is_string(type, "bytes");
 }
 
 /* ---- declared types ---- */
@@ -192,6 +179,11 @@ static enum kl_rc decode_scalar(struct kl_connector__field field, struct kl_type
     }
     if (is_array && kl_json_member(kl_json_member(field.schema, KL_S("items")), KL_S("name")).ptr != NULL) {
         return kl_fail(err, KL_E_TYPE, "the field is an array, but the column is not");
+    }
+
+    /* For such a column, kl_connector__lacks_placeholder needs the schema to recognize an unchanged array. */
+    if (field.is_encoded && !has_schema && kl_json_kind(field.json) == KL_JSON_ARRAY && !kl_type_is_vector(type.id)) {
+        return kl_fail(err, KL_E_TYPE, "the field is an array, but the column is not; set schemas.enable = true");
     }
 
     /* The other modes of Debezium declare a string, which could be hexadecimal or Base64. */

@@ -16,8 +16,8 @@ enum kl_rc kl_connector__decode_field(struct kl_connector__field field, struct k
     struct kl_val *ret, struct kl_err *err);
 /* Returns true if the value is Debezium's placeholder for a large value that an update did not change. */
 bool kl_connector__is_placeholder(struct kl_slice json);
-/* Returns true if Debezium has no placeholder for a field's type, and sends NULL for such a value instead. The source
- * type is inferred from the column and the field's optional schema. */
+/* Returns true if Debezium may have no placeholder for a field's type, and send NULL for such a value instead. The
+ * source type is inferred from the column and the field's optional schema. */
 bool kl_connector__lacks_placeholder(const struct kl_column *column, struct kl_slice schema);
 /* Parses the text form of a value for a parameter of a statement. The result borrows from `text` or the arena. */
 enum kl_rc kl_connector__parse_text(

@@ -8,7 +8,8 @@
  *
  * A change of the key is a deletion and an insertion, possibly in different partitions. The insertion does not show
  * whether its NULLs are real. The deletion does: it has all old values exactly if the insertion is complete. It is
- * therefore a partial change too, whose query fails if the stored row has a value that could be lost. */
+ * therefore a partial change too, whose query fails if the stored row has a value that could be lost. Without
+ * Debezium's headers, any deletion may belong to a change of the key. */
 #include "auth/auth.h"
 #include "base/json.h"
 #include "connector/debezium.h"
@@ -19,12 +20,16 @@
 
 #define STATEMENT_ROWS 100 /* each number of rows has its own cached plan */
 #define STATEMENT_PARAMS 4000
+/* PostgreSQL moves the largest values out of a row that exceeds 2 kB, which rarely includes a smaller one than this. */
+#define LARGE_VALUE_BYTES 256
+#define FILLER_BYTES_MAX 64 /* instead of an old value, a deletion can have NULL, an empty value or the default */
 
 /* How a partial change treats a column. */
 enum availability {
     AVAILABLE,
     UNCHANGED,
     UNCHANGED_OR_NULL, /* can be applied only if the stored value is NULL, because both meanings then agree */
+    OMITTED_IF_LARGE,  /* a deletion can be applied only if the stored value is not large */
 };
 
 struct change {
@@ -41,6 +46,8 @@ struct image {
     bool is_encoded;         /* see struct kl_connector__field */
     bool may_be_partial;     /* placeholders are not ordinary values */
     bool has_ambiguous_null; /* see kl_connector__lacks_placeholder */
+    bool has_new_key;        /* the row is deleted because its key has changed */
+    bool may_have_new_key;   /* the row is deleted, and the headers do not rule out that reason */
 };
 
 struct kl_connector__rows {
@@ -230,6 +237,20 @@ static enum kl_rc parse_value(
     return kl_connector__decode_field(field, column->type, rows->arena, &change->values[i], err);
 }
 
+/* Returns true if the deletion in the reader must not remove a large value from column i. */
+static bool protects_large_value(const struct kl_connector__rows *rows, const struct image *image, size_t i) {
+    const struct kl_column *column = &rows->table->cols[i];
+    const struct kl_copy_cell *cell = &rows->reader.cells[i];
+    if (!image->may_have_new_key || column->pk_pos > 0) {
+        return false;
+    }
+    /* A tombstone has only the key, whereas a column that an envelope lacks does not exist in the source. */
+    bool is_omitted = cell->kind == KL_COPY_ABSENT ? !image->is_encoded
+                                                   : cell->kind == KL_COPY_NULL || cell->text.len <= FILLER_BYTES_MAX;
+    /* An ordinary deletion is more likely, so it is rejected only if the insertion would not reveal the loss. */
+    return is_omitted && (image->has_new_key || kl_connector__lacks_placeholder(column, rows->field_schemas[i]));
+}
+
 /* Adds the values that the change does not have yet, and sets its key if that is then complete. */
 static enum kl_rc parse_values(struct kl_connector__rows *rows, const struct image *image, bool only_key,
     struct change *change, struct kl_err *err) {
@@ -240,6 +261,9 @@ static enum kl_rc parse_values(struct kl_connector__rows *rows, const struct ima
     KL_TRY(kl_copy_json_object(&rows->reader, image->object, err));
     for (size_t i = 0; i < table->n_cols; i++) {
         const struct kl_copy_cell *cell = &rows->reader.cells[i];
+        if (protects_large_value(rows, image, i)) {
+            KL_TRY(mark_partial(rows, change, i, OMITTED_IF_LARGE, err));
+        }
         bool is_needed =
             !only_key || table->cols[i].pk_pos > 0 || (image->has_ambiguous_null && cell->kind == KL_COPY_NULL);
         if (!is_needed || cell->kind == KL_COPY_ABSENT || has_value(change, i)) {
@@ -309,11 +333,14 @@ static enum kl_rc parse_row(struct kl_connector__rows *rows, struct image row, s
 
 /* Parses the key of a message without a value. It is a JSON object, or a single key column as text or JSON. */
 static enum kl_rc parse_tombstone(
-    struct kl_connector__rows *rows, struct kl_slice key, struct change *change, struct kl_err *err) {
+    struct kl_connector__rows *rows, const struct kl_connector__message *message, struct change *change, struct kl_err *err) {
+    struct kl_slice key = message->key;
     const struct kl_table *table = rows->table;
     change->is_delete = true;
     if (key.ptr != NULL && kl_json_kind(key) == KL_JSON_OBJECT) {
-        return parse_row(rows, unwrap(key), KL_SLICE_NONE, change, err);
+        struct image row = unwrap(key);
+        row.may_have_new_key = rows->is_debezium && !message->keeps_key;
+        return parse_row(rows, row, KL_SLICE_NONE, change, err);
     }
     if (key.ptr == NULL || table->n_pk != 1 || !kl_utf8_valid(key)) {
         return kl_fail(err, KL_E_TYPE, "the message has no value, and its key does not identify a row");
@@ -369,7 +396,8 @@ static enum kl_rc parse_envelope(struct kl_connector__rows *rows, const struct k
     if (kl_json_has(producer, KL_S("postgresql"))) {
         after.may_be_partial &= op.ptr[1] != 'c' || !message->keeps_key;
         after.has_ambiguous_null = op.ptr[1] == 'u' && kl_json_kind(before.object) != KL_JSON_OBJECT;
-        before.has_ambiguous_null = op.ptr[1] == 'd' && message->has_new_key;
+        before.has_ambiguous_null = before.has_new_key = op.ptr[1] == 'd' && message->has_new_key;
+        before.may_have_new_key = op.ptr[1] == 'd' && (message->has_new_key || !message->keeps_key);
     }
 
     change->is_delete = op.ptr[1] == 'd';
@@ -393,7 +421,7 @@ enum kl_rc kl_connector__rows_add(struct kl_connector__rows *rows, const struct 
         if (rows->is_debezium && message->has_new_key) {
             return KL_OK; /* the row must remain if the previous message was rejected */
         }
-        rc = parse_tombstone(rows, message->key, &change, err);
+        rc = parse_tombstone(rows, message, &change, err);
         if (rc == KL_E_TYPE && rows->is_debezium) {
             return KL_OK; /* the key may lack the user, but the previous message has deleted the row */
         }
@@ -470,6 +498,9 @@ static void put_check(struct builder *b, const struct change *change) {
         if (change->partial[i] == UNCHANGED_OR_NULL) {
             put_name(b->sql, " AND ", b->table->cols[i].name);
             kl_buf_puts(b->sql, " IS NULL");
+        } else if (change->partial[i] == OMITTED_IF_LARGE) {
+            put_name(b->sql, " AND coalesce(octet_length(", b->table->cols[i].name);
+            kl_buf_printf(b->sql, "::text), 0) <= %d", LARGE_VALUE_BYTES);
         }
     }
     kl_buf_putc(b->sql, ')');

@@ -138,6 +138,7 @@ describe('Kafka', { concurrency: true }, () => {
       [typed('n', '', 'bytes', 'org.apache.kafka.connect.data.Decimal'), /invalid/],
       [typed('b', '00ff', 'string'), /binary.handling.mode/],
       [typed('body', 'AQ==', 'bytes'), /BYTES column/],
+      [change({ id: 7, body: ['::1'] }), /schemas.enable/],
       [change({ id: 7, body, list: [['AQ==']] }), /one dimension/],
     ];
     await kafka.produce('t', [
@@ -153,6 +154,30 @@ describe('Kafka', { concurrency: true }, () => {
       [7, 'long', '2', null],
       [8, body, null, [[1], null]],
     ]);
+  });
+
+  test('a deletion that may belong to a change of the key does not remove a large value', async (t) => {
+    const { kafka, root, create, until, deadLetters } = await setUp(
+      t,
+      `CREATE SHARED TABLE k.t (id INT PRIMARY KEY, body TEXT, list TEXT[]);
+      INSERT INTO k.t (id, body) SELECT i, repeat('x', 3000) FROM generate_series(1, 4) AS g(i);
+      INSERT INTO k.t (id, list) SELECT i, ARRAY[repeat('x', 3000)] FROM generate_series(5, 6) AS g(i);
+      INSERT INTO k.t VALUES (7, 'short', NULL)`,
+    );
+    const remove = (id: number, body: string | null = null) => [
+      { op: 'd', before: { id, body, list: null }, source: { connector: 'postgresql' } },
+      `{"id":${id}}|`,
+    ];
+    const keyChanges = [remove(1), remove(2, ''), remove(3, 'x'.repeat(3000)), remove(7)].flat();
+    await kafka.produce('t', keyChanges, '-H', '__debezium.newkey={"id":9}');
+    await kafka.produce('t', [...remove(4), ...remove(5)]);
+    await kafka.produce('t', remove(6), '-H', '__debezium.context.connectorName=postgresql');
+
+    await create('FROM KAFKA TO TABLE k.t', "format = 'debezium', dead_letter = 'k.dead'");
+    await until({ done: /^[1-9]/, lag: 0 });
+    for (const { reason } of await deadLetters()) assert.match(reason, /REPLICA IDENTITY FULL/);
+    assert.deepEqual(await root.rows('SELECT id FROM k.t ORDER BY id'), [[1], [2], [5]]);
+    await until({ given_up: 4 });
   });
 
   test('no unchanged value is lost if the column has another type, or if the key changes', async (t) => {
@@ -183,13 +208,13 @@ describe('Kafka', { concurrency: true }, () => {
     await create('FROM KAFKA TO TABLE k.t', "format = 'debezium', dead_letter = 'k.dead'");
     await until({ done: /^[1-9]/, lag: 0 });
     assert.deepEqual(await root.rows('SELECT id, vec, i2_a, mood_a, txt_a, js FROM k.t ORDER BY id'), [
-      [1, '[1]', [1], ['a'], null, '1'],
+      [1, '[1]', [1], ['a'], ['a'], '1'],
       [5, null, null, null, [placeholder], null],
     ]);
     const letters = await deadLetters();
     assert.deepEqual(
       letters.map(({ offset }) => offset),
-      [0, 1, 2, 6, 11],
+      [0, 1, 2, 3, 6, 11],
     );
     for (const { reason } of letters) assert.match(reason, /REPLICA IDENTITY FULL/);
   });
