@@ -41,6 +41,12 @@ struct queue {
     struct kl_connector__delivery *first, *last;
 };
 
+/* The deliveries that are being sent for one user, or for all shared lanes together. */
+struct load {
+    size_t n_sending, n_resending;
+    size_t weight; /* in bytes */
+};
+
 /* The unacknowledged messages of one user in one partition, or those without a user. */
 struct kl_connector__lane {
     struct lane_id {
@@ -48,9 +54,9 @@ struct kl_connector__lane {
     } id;
     struct kl_fair_heap waiting; /* messages that have no delivery yet */
     struct queue ready;
-    size_t n_deliveries, n_sending;
-    size_t weight;     /* total weight of the deliveries that are being sent, in bytes */
-    bool is_scheduled; /* the lane is in the feed's `turns` */
+    size_t n_deliveries;
+    struct load *load, user_load; /* `load` points to user_load, or to the feed's shared_load */
+    bool is_scheduled;            /* the lane is in the feed's `turns` or `stalled` */
     TAILQ_ENTRY(kl_connector__lane) link;
 };
 
@@ -64,7 +70,8 @@ struct kl_connector__feed {
     int64_t backlog_deadline_ns;     /* time at which deliveries resume even if that backlog is not in the lanes */
     uint32_t n_cursors;
     struct kl_map lanes; /* struct lane_id -> owned lane */
-    TAILQ_HEAD(, kl_connector__lane) turns;
+    TAILQ_HEAD(, kl_connector__lane) turns, stalled; /* the latter are shared lanes that wait for a slot */
+    struct load shared_load;
     size_t n_waiting;
     bool is_behind;          /* the last scan did not reach the end of the topic */
     bool is_scanning;        /* nothing is sent until the backlog is in the lanes, because any user may be at its end */
@@ -128,6 +135,7 @@ static struct kl_connector__lane *find_or_add_lane(struct kl_connector__feed *fe
     if (lane == NULL) {
         lane = kl_xcalloc(1, sizeof(*lane));
         lane->id = id;
+        lane->load = id.queue == KL_FAIR_SHARED ? &feed->shared_load : &lane->user_load;
         kl_map_put(&feed->lanes, kl_slice(&id, sizeof(id)), lane);
     }
     return lane;
@@ -142,8 +150,8 @@ static bool may_start(const struct kl_connector__feed *feed, const struct kl_con
 }
 
 static bool has_slot(const struct kl_connector__feed *feed, const struct kl_connector__lane *lane) {
-    size_t sends_max = is_shared(lane) ? 0 : feed->run->user_sends_max;
-    return sends_max == 0 || (lane->n_sending < sends_max && lane->weight < 2 * KL_CONNECTOR__WEIGHT_MAX);
+    size_t sends_max = feed->run->user_sends_max;
+    return sends_max == 0 || (lane->load->n_sending < sends_max && lane->load->weight < 2 * KL_CONNECTOR__WEIGHT_MAX);
 }
 
 /* Schedules a lane if it can send, or frees it if it is empty. Call this after each change of the lane. */
@@ -152,7 +160,7 @@ static void update_lane(struct kl_connector__feed *feed, struct kl_connector__la
     if (lane->is_scheduled) {
         return;
     }
-    if (has_slot(feed, lane) && (lane->ready.first != NULL || may_start(feed, lane))) {
+    if ((is_shared(lane) || has_slot(feed, lane)) && (lane->ready.first != NULL || may_start(feed, lane))) {
         TAILQ_INSERT_TAIL(&feed->turns, lane, link);
         lane->is_scheduled = true;
     } else if (lane->waiting.n == 0 && lane->n_deliveries == 0) {
@@ -164,10 +172,15 @@ static void update_lane(struct kl_connector__feed *feed, struct kl_connector__la
 
 /* Records that the kind has returned a delivery. */
 static void end_send(struct kl_connector__feed *feed, struct kl_connector__delivery *d) {
-    KL_ASSERT(d->lane->n_sending > 0);
-    d->lane->n_sending--;
-    d->lane->weight -= d->weight;
+    struct load *load = d->lane->load;
+    KL_ASSERT(load->n_sending > 0);
+    load->n_sending--;
+    load->n_resending -= d->is_resending;
+    load->weight -= d->weight;
     d->weight = 0;
+    if (is_shared(d->lane)) {
+        TAILQ_CONCAT(&feed->turns, &feed->stalled, link);
+    }
     update_lane(feed, d->lane);
 }
 
@@ -521,14 +534,25 @@ static struct kl_connector__delivery *take_turn(struct kl_connector__feed *feed,
     lane = lane != NULL ? lane : TAILQ_FIRST(&feed->turns);
     KL_ASSERT(lane != NULL);
     TAILQ_REMOVE(&feed->turns, lane, link);
+    if (is_shared(lane) && !has_slot(feed, lane)) {
+        TAILQ_INSERT_TAIL(&feed->stalled, lane, link);
+        return NULL;
+    }
     lane->is_scheduled = false;
     if (!has_slot(feed, lane)) {
         return NULL; /* the lane was scheduled before the weight of its last message was known */
     }
 
-    *ret_is_new = may_start(feed, lane) && (lane->ready.first == NULL || feed->run->is_probing);
+    /* SHARED rows have different writers, so retries that hang leave half of the slots to new messages. */
+    bool prefers_new = is_shared(lane) && feed->orders_by_key && lane->load->n_resending > 0 &&
+                       2 * lane->load->n_resending >= feed->run->user_sends_max;
+    *ret_is_new = may_start(feed, lane) && (lane->ready.first == NULL || prefers_new || feed->run->is_probing);
     struct kl_connector__delivery *d = *ret_is_new ? start_delivery(feed, lane) : pop(&lane->ready);
-    lane->n_sending += d != NULL;
+    if (d != NULL) {
+        d->is_resending = d->due_ns != 0;
+        lane->load->n_resending += d->is_resending;
+        lane->load->n_sending++;
+    }
     update_lane(feed, lane);
     return d;
 }
@@ -625,7 +649,7 @@ struct kl_connector__delivery *kl_connector__next(struct kl_connector__feed *fee
             make_ready(feed, d);
         } else {
             d->weight = KL_MIN(ret->row.len + ret->old.len + ret->value.len, KL_CONNECTOR__WEIGHT_MAX);
-            d->lane->weight += d->weight;
+            d->lane->load->weight += d->weight;
             return d;
         }
     }
@@ -701,6 +725,7 @@ enum kl_rc kl_connector__feed_open(struct kl_connector__run *run, bool orders_by
         .waiter = {.wake = on_published, .partition = -1},
         .has_more = true};
     TAILQ_INIT(&feed->turns);
+    TAILQ_INIT(&feed->stalled);
     kl_arena_init(&feed->scratch, SCRATCH_BYTES);
     struct kl_slice group = kl_connector_group(&run->connector, feed->group);
     for (uint32_t i = 0; i < n_cursors; i++) {

@@ -266,6 +266,25 @@ for (const [outcome, retries] of Object.entries({ held: '', retried: '3600' })) 
   });
 }
 
+test('shared messages that hang leave a slot for users, however many partitions they have', async (t) => {
+  await setUp(t);
+  const receiver = await Receiver.start(t);
+  const open: { end(): void }[] = [];
+  receiver.respond = ({ data }, response) => (data.user ? 200 : void open.push(response));
+  await root.all(`CREATE TOPIC w.mixed PARTITIONS 4; ALTER TOPIC w.mixed ADD SOURCE w.t ON INSERT;
+    CREATE CONNECTOR w.c FROM TOPIC w.mixed TO WEBHOOK '${receiver.url}'
+      WITH (private = true, concurrency = 3, timeout_seconds = 60);
+    ${"PUBLISH TO w.mixed VALUE '1';".repeat(12)}`);
+  await soon(() => assert.ok(open.length >= 2));
+  await root.ok('INSERT INTO w.t VALUES (1, 0)');
+  await untilConnector(root, 'w.c', { done: 1 });
+  assert.equal(open.length, 2);
+
+  receiver.respond = () => 200;
+  open.forEach((response) => response.end());
+  await untilConnector(root, 'w.c', { done: 13, lag: 0 });
+});
+
 test("a user's large requests that hang leave capacity for other users", async (t) => {
   const { receiver } = await setUp(t, 'timeout_seconds = 60', 'body TEXT');
   receiver.respond = ({ data }) => (data.user === 'root' ? undefined : 200);
