@@ -557,11 +557,42 @@ static struct kl_connector__delivery *take_turn(struct kl_connector__feed *feed,
     return d;
 }
 
+/* Returns true if the topic can have two changes of a table's row, but lack an update between them. */
+static bool may_omit_updates(const struct kl_topic *topic, uint32_t table_id) {
+    size_t n_others = 0;
+    for (size_t i = 0; i < topic->n_sources; i++) {
+        const struct kl_topic_source *source = &topic->sources[i];
+        if (source->table_id == table_id && source->op == KL_CHANGE_UPDATE) {
+            /* These causes are omitted by default, and are too rare to justify one key for every such table. */
+            unsigned rare_causes = 1u << KL_CAUSE_UNDO | 1u << KL_CAUSE_MIGRATION;
+            return source->filter != NULL || (source->omitted_causes & ~rare_causes) != 0;
+        }
+        n_others += source->table_id == table_id;
+    }
+    return n_others > 1;
+}
+
+/* Returns true if the topic has begun to omit updates during this run, which invalidates the keys of assign_key. */
+static bool has_stale_keys(const struct kl_connector__feed *feed, const struct kl_topic_event *event) {
+    if (!event->is_shared || event->key.ptr != NULL || may_omit_updates(feed->topic, event->table_id)) {
+        return false;
+    }
+    struct kl_cat *cat = kl_catalog_acquire(feed->run->host->catalog);
+    const struct kl_topic *current = kl_cat_topic_by_id(cat, feed->topic->id);
+    bool is_stale = current != NULL && may_omit_updates(current, event->table_id);
+    kl_cat_release(cat);
+    return is_stale;
+}
+
 /* Returns the key hash of a new delivery. All of a user's rows without a primary key share one. SHARED rows have
- * different writers, who must not block each other, so there a change inherits the hash of the version it replaced. */
+ * different writers, who must not block each other, so there a change inherits the hash of the version it replaced.
+ * If that version may have no message, the rows cannot be distinguished, and share the hash of their table. */
 static uint64_t assign_key(
     struct kl_connector__feed *feed, const struct kl_connector__delivery *d, const struct kl_topic_event *event) {
     if (event->is_shared && event->key.ptr == NULL) {
+        if (may_omit_updates(feed->topic, event->table_id)) {
+            return XXH3_64bits(&event->table_id, sizeof(event->table_id)) | 1;
+        }
         int64_t seq = event->previous_seq != 0 ? event->previous_seq : event->seq;
         uint64_t key = (uintptr_t)kl_map_del(&feed->key_of_seq, kl_slice(&seq, sizeof(seq)));
         key = key != 0 ? key : XXH3_64bits(&seq, sizeof(seq)) | 1;
@@ -633,7 +664,7 @@ struct kl_connector__delivery *kl_connector__next(struct kl_connector__feed *fee
         struct kl_err err;
         enum kl_rc rc = read_event(feed, d, ret, &err);
         d->seq = ret->seq;
-        if (rc == KL_E_WRONG_GROUP || run->must_restart || !delivers(feed, d->partition)) {
+        if (rc == KL_E_WRONG_GROUP || run->must_restart || !delivers(feed, d->partition) || has_stale_keys(feed, ret)) {
             run->must_restart = true;
         } else if (rc == KL_E_NOT_FOUND) {
             release_key(feed, d); /* a removed message cannot be sent again, so its successor needs no commit */

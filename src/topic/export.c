@@ -197,6 +197,7 @@ static enum kl_rc export_change(const struct kl_topic__head *head, struct kl_sli
     }
     ret->seq = now.view.head.seq;
     ret->previous_seq = now.view.head.prev_seq;
+    ret->table_id = table->id;
     ret->is_shared = kl_table_is_shared(table);
     KL_TRY(export_row(&now, true, arena, text, &ret->primary_key));
     if (head->op == KL_CHANGE_UPDATE && before.exists) {

@@ -42,6 +42,7 @@ struct kl_topic_event {
     struct kl_slice row, old;    /* JSON objects; for a delete, `row` is the deleted row */
     struct kl_slice primary_key; /* JSON object with the key columns, if the message has the whole row of a table */
     bool is_shared;              /* that table is a SHARED table */
+    uint32_t table_id;           /* id of that table */
     int64_t seq, previous_seq;   /* _seq of that row and of the version that it replaced, or 0 */
     struct kl_slice value;       /* bytes of a published message */
 };

@@ -285,6 +285,15 @@ test('shared messages that hang leave a slot for users, however many partitions 
   await untilConnector(root, 'w.c', { done: 13, lag: 0 });
 });
 
+test('a filter does not reorder the changes of a SHARED row without a primary key', async (t) => {
+  const { receiver } = await setUp(t, "retry_seconds = '1'");
+  receiver.respond = () => (receiver.requests.length === 1 ? 500 : 200);
+  await root.all(`CREATE SHARED TABLE w.log (n INT); ALTER TOPIC w.hook ADD SOURCE w.log ON UPDATE WHERE n <> 2;
+    INSERT INTO w.log VALUES (0); ${'UPDATE w.log SET n = n + 1 WHERE true;'.repeat(3)}`);
+  await untilHook({ done: 2 });
+  assert.equal(receiver.requests.map(({ data }) => data.row.n).join(), '1,1,3');
+});
+
 test("a user's large requests that hang leave capacity for other users", async (t) => {
   const { receiver } = await setUp(t, 'timeout_seconds = 60', 'body TEXT');
   receiver.respond = ({ data }) => (data.user === 'root' ? undefined : 200);
