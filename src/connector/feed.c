@@ -15,6 +15,10 @@
  * An undeliverable message is held until the run ends. The feed forgets later messages with its key without
  * acknowledging them, so they count toward no limit, and the next run finds them again.
  *
+ * Failing messages must not use up the deliveries of the shared lanes. Above a limit, the feed therefore postpones a
+ * message at its first failure: it forgets the message, and records its key in a Bloom filter, so that later messages
+ * with that key are postponed too. A new run starts when half of the failing deliveries have finished.
+ *
  * With sharding, the feed skips the partitions of other Raft groups. If a partition with unfinished deliveries is
  * frozen or leaves, the run ends, which aborts them. */
 #include "base/json.h"
@@ -28,6 +32,8 @@
 
 /* Above this total, a lane can have only one unfinished delivery. User lanes and shared lanes have separate totals. */
 #define DELIVERIES_MAX 65536
+#define FAILING_MAX (DELIVERIES_MAX * 3 / 4)
+#define POSTPONED_WORDS ((size_t)1 << 20)
 #define OFFSET_BITS 48 /* a position has the index of the cursor above the offset */
 #define USER_DELIVERIES_MAX 1024
 #define READS_PER_STEP 512 /* lets the other connectors run */
@@ -86,6 +92,8 @@ struct kl_connector__feed {
     struct kl_map held_of_key; /* key hash -> the first held delivery with that key */
     size_t n_deliveries[2];    /* indexed by is_shared */
     size_t n_retrying;
+    size_t n_failing;    /* deliveries of shared lanes that were retried or held, if orders_by_key is set */
+    uint64_t *postponed; /* owned Bloom filter of key hashes, or NULL if no message is postponed */
     size_t n_chained; /* messages that wait for an earlier one with their key */
     unsigned reads_left;
     int64_t scan_ns, poll_ns; /* when to scan the delayed messages, and when to poll the cursors */
@@ -208,6 +216,7 @@ static struct kl_connector__delivery *new_delivery(
 static void free_delivery(struct kl_connector__feed *feed, struct kl_connector__delivery *d) {
     KL_ASSERT(d->successors.offsets == NULL);
     push(&feed->unused, d);
+    feed->n_failing -= d->is_failing;
     feed->has_capacity_again |= feed->n_deliveries[is_shared(d->lane)]-- == DELIVERIES_MAX;
     feed->n_unfinished[d->lane->id.cursor]--;
     d->lane->n_deliveries--;
@@ -276,9 +285,55 @@ static bool drop_if_blocked(struct kl_connector__feed *feed, struct kl_connector
     return true;
 }
 
+/* Returns a key's word in the filter of postponed keys, and sets *ret_bits to its bits in that word. */
+static uint64_t *postponed_word(const struct kl_connector__feed *feed, uint64_t key, uint64_t *ret_bits) {
+    *ret_bits = 0;
+    for (unsigned shift = 28; shift < 64; shift += 6) {
+        *ret_bits |= UINT64_C(1) << (key >> shift) % 64;
+    }
+    return &feed->postponed[(key >> 1) % POSTPONED_WORDS];
+}
+
+static bool has_postponed_key(const struct kl_connector__feed *feed, const struct kl_connector__delivery *d) {
+    if (feed->postponed == NULL || d->key == 0 || !is_shared(d->lane)) {
+        return false;
+    }
+    uint64_t bits, word = *postponed_word(feed, d->key, &bits);
+    return (word & bits) == bits;
+}
+
+/* Frees a delivery, and leaves its message for the next run. */
+static void postpone(struct kl_connector__feed *feed, struct kl_connector__delivery *d) {
+    feed->run->pending.status.held++;
+    feed->run->is_dirty = true;
+    end_send(feed, d);
+    free_delivery(feed, d);
+}
+
+/* Counts a delivery as failing. If there are too many of those, postpones it instead, and returns true. */
+static bool postpone_if_full(struct kl_connector__feed *feed, struct kl_connector__delivery *d) {
+    if (d->is_failing || !is_shared(d->lane) || !feed->orders_by_key) {
+        return false;
+    }
+    if (feed->n_failing < FAILING_MAX) {
+        feed->n_failing++;
+        d->is_failing = true;
+        return false;
+    }
+
+    if (feed->postponed == NULL) {
+        feed->postponed = kl_xcalloc(POSTPONED_WORDS, sizeof(*feed->postponed));
+    }
+    uint64_t bits, *word = postponed_word(feed, d->key, &bits);
+    *word |= bits;
+    drop_successors(feed, d);
+    postpone(feed, d);
+    return true;
+}
+
 /* Sets an undeliverable message aside, and forgets the messages that wait for it. */
 static void hold(struct kl_connector__feed *feed, struct kl_connector__delivery *d) {
-    if (drop_if_blocked(feed, d)) {
+    if (drop_if_blocked(feed, d) || postpone_if_full(feed, d)) {
         return;
     }
     if (d->key != 0) {
@@ -303,6 +358,9 @@ void kl_connector__delivered(struct kl_connector__feed *feed, struct kl_connecto
 }
 
 void kl_connector__retry(struct kl_connector__feed *feed, struct kl_connector__delivery *d, int64_t delay_ns) {
+    if (postpone_if_full(feed, d)) {
+        return;
+    }
     feed->n_retrying += d->due_ns == 0;
     d->due_ns = kl_clock_mono_ns() + delay_ns;
     feed->scan_ns = KL_MIN(feed->scan_ns, d->due_ns);
@@ -398,6 +456,7 @@ void kl_connector__feed_committed(struct kl_connector__feed *feed, const struct 
         update_lane(feed, e->value);
     }
     feed->has_capacity_again = false;
+    feed->run->must_restart |= feed->postponed != NULL && feed->n_failing < FAILING_MAX / 2;
     feed->has_more = true; /* there is capacity for more waiting messages */
 }
 
@@ -596,7 +655,9 @@ static uint64_t assign_key(
         int64_t seq = event->previous_seq != 0 ? event->previous_seq : event->seq;
         uint64_t key = (uintptr_t)kl_map_del(&feed->key_of_seq, kl_slice(&seq, sizeof(seq)));
         key = key != 0 ? key : XXH3_64bits(&seq, sizeof(seq)) | 1;
-        kl_map_put(&feed->key_of_seq, kl_slice(&event->seq, sizeof(event->seq)), (void *)(uintptr_t)key);
+        if (event->previous_seq != 0) { /* the hash of an insertion follows from its _seq */
+            kl_map_put(&feed->key_of_seq, kl_slice(&event->seq, sizeof(event->seq)), (void *)(uintptr_t)key);
+        }
         return key;
     }
 
@@ -622,6 +683,10 @@ static bool wait_for_key(
     d->origin = d->origin != 0 ? d->origin : d->offset << 16 | d->partition;
 
     if (drop_if_blocked(feed, d)) {
+        return true;
+    }
+    if (has_postponed_key(feed, d)) {
+        postpone(feed, d);
         return true;
     }
     if (!feed->orders_by_key || d->key == 0) {
@@ -787,6 +852,7 @@ void kl_connector__feed_close(struct kl_connector__feed *feed) {
     kl_map_deinit(&feed->key_of_seq);
     kl_map_deinit(&feed->held_of_key);
     kl_arena_deinit(&feed->scratch);
+    free(feed->postponed);
     free(feed->cursors);
     free(feed->backlog_ends);
     free(feed->n_unfinished);

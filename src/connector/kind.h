@@ -94,6 +94,7 @@ struct kl_connector__delivery {
     uint64_t key; /* hash of the user and key, or 0 if the order does not matter */
     int64_t due_ns;
     bool is_resending; /* the attempt in progress is a retry */
+    bool is_failing;   /* the delivery counts in the feed's n_failing */
     struct kl_connector__lane *lane;
     struct kl_connector__delivery *next; /* in the same queue */
     struct kl_fair_heap successors;      /* positions of the later messages with the same key */

@@ -370,6 +370,24 @@ longTest('a failing message does not stop 100,000 later ones', async (t) => {
   }
 });
 
+longTest('70,000 failing SHARED rows do not stop a later one, and none of them is lost', async (t) => {
+  const { receiver } = await setUp(t, `retry_seconds = '${Array(10).fill(30)}'`);
+  receiver.respond = ({ data }) => (data.row.n === 0 ? 500 : 200);
+  await root.all(`CREATE SHARED TABLE w.s (id INT PRIMARY KEY, n INT);
+    ALTER TOPIC w.hook ADD SOURCE w.s ON INSERT; ALTER TOPIC w.hook ADD SOURCE w.s ON UPDATE`);
+  for (let last = 10_000; last <= 70_000; last += 10_000) {
+    await root.ok(`INSERT INTO w.s SELECT i, 0 FROM generate_series(${last - 9999}, ${last}) AS g(i)`);
+    await soon(() => assert.ok(receiver.requests.some(({ data }) => data.row.id === last)));
+  }
+  await root.all('UPDATE w.s SET n = 1 WHERE id = 69000; INSERT INTO w.s VALUES (0, 1)');
+  await untilHook({ done: 1, lag: 70_001, held: 70_001 - 49_152 });
+
+  receiver.respond = () => 200;
+  await untilHook({ held: 0 });
+  await untilHook({ lag: 0 });
+  assert.equal(new Set(receiver.accepted.map(({ body }) => body)).size, 70_002);
+});
+
 test('dead letters cannot form a cycle', async (t) => {
   await setUp(t, "dead_letter = 'w.dead'");
   await root.fail(
