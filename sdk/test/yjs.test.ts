@@ -269,6 +269,17 @@ test('no part is stored of an edit that exceeds the limit of the document', asyn
   assert.equal((await storedText()).length, 5);
 });
 
+test('no part is stored of an edit whose last value exceeds the limit of an update', async () => {
+  const editor = open(0);
+  await type(editor, 'small');
+  editor.doc.transact(() => {
+    editor.doc.getText().insert(0, 'caption');
+    editor.doc.getArray('pictures').push([new Uint8Array(5_000_000)]);
+  });
+  await assert.rejects(editor.synced(), { status: 413, message: /max_append_bytes/ });
+  assert.equal(await storedText(), 'small');
+});
+
 test('the namespaces public and default have the same documents', async () => {
   const { client } = users[0];
   await server.root().ok('CREATE USER TABLE public.notes (id INT PRIMARY KEY, content DOCUMENT)');

@@ -41,6 +41,7 @@ const SPLIT_BYTES_MIN = 16_384;
 const UPDATE_OVERHEAD_BYTES = 32;
 
 const deleted = () => new KalamError('NOT_FOUND', 'the document was deleted');
+const tooLarge = (message: string) => new KalamError('TOO_LARGE', message, { status: 413 });
 const backoffMs = (failures: number) => Math.min(100 * 2 ** failures, 4000) * (0.5 + Math.random());
 
 function applyAll(doc: Y.Doc, updates: Uint8Array[], origin?: unknown): void {
@@ -285,7 +286,7 @@ export class KalamProvider {
   /** Sends the updates that are unsent now, in one request if they fit. */
   private async sendBatch(): Promise<void> {
     let count = this.unsent.length;
-    const parts = [merge(this.doc, [...this.unsent])];
+    let parts = [merge(this.doc, [...this.unsent])];
     for (let part = parts.shift(); part; part = parts.shift()) {
       let halves = part.length > UPDATE_BYTES_MAX && split(part);
       try {
@@ -299,15 +300,32 @@ export class KalamProvider {
       }
 
       if (halves) {
-        parts.unshift(...halves);
-        // The first parts of an edit that cannot fit would fill the document for all editors.
-        await this.stream.checkSpace(parts.reduce((bytes, { length }) => bytes + length + UPDATE_OVERHEAD_BYTES, 0));
+        parts = await this.fit([...halves, ...parts]);
       } else {
         // Record the progress, so that this part is not stored again after a later failure.
         this.unsent.splice(0, count, ...parts);
         count = parts.length;
       }
     }
+  }
+
+  /** Splits the parts of an edit to the server's limit. Rejects unless all of them fit, so that none is stored. */
+  private async fit(parts: Uint8Array[]): Promise<Uint8Array[]> {
+    const { freeBytes, updateBytes } = await this.stream.limits();
+    const divide = (part: Uint8Array): Uint8Array[] => {
+      const divided = part.length > updateBytes ? split(part)?.flatMap(divide) : [part];
+      if (!divided) {
+        throw tooLarge(`a value exceeds the limit of ${updateBytes} bytes (durable_streams.max_append_bytes)`);
+      }
+      return divided;
+    };
+    const fitting = parts.flatMap(divide);
+
+    const bytes = fitting.reduce((sum, { length }) => sum + length + UPDATE_OVERHEAD_BYTES, 0);
+    if (bytes > freeBytes) {
+      throw tooLarge(`the edit has ${bytes} bytes, but only ${freeBytes} are free (durable_streams.max_stream_bytes)`);
+    }
+    return fitting;
   }
 
   private scheduleText(): void {

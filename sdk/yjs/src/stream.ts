@@ -81,15 +81,14 @@ export class DocumentStream {
     };
   }
 
-  /** Rejects if the document has less than `bytes` of free space. */
-  async checkSpace(bytes: number): Promise<void> {
-    // Without an epoch, the document does not exist yet.
-    const response = this.epoch ? await this.send('GET', { offset: 'now' }) : undefined;
-    const free = Number(response?.headers.get('document-free-bytes') ?? Infinity);
-    if (bytes > free) {
-      const message = `the edit has ${bytes} bytes, but only ${free} are free (durable_streams.max_stream_bytes)`;
-      throw new KalamError('TOO_LARGE', message, { status: 413 });
+  /** Returns the document's free space, and the maximum size of an update. Creates the document if necessary. */
+  async limits(): Promise<{ freeBytes: number; updateBytes: number }> {
+    if (!this.epoch) {
+      await this.put();
     }
+    const { headers } = await this.send('GET', { offset: 'now' });
+    const limit = (name: string) => Number(headers.get(name) ?? Infinity);
+    return { freeBytes: limit('document-free-bytes'), updateBytes: limit('document-max-update-bytes') };
   }
 
   /** Fails the waiting read with a retryable error. */
