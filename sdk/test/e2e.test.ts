@@ -202,6 +202,36 @@ test('the retry of a rejected insert includes the changes that were queued after
   );
 });
 
+test('a reset between the verification of the key and the commit is reported', async (t) => {
+  const user = await server.createUser('ravi');
+  const queue = createQueue();
+  const [phone, laptop] = [device(user), device(user)];
+  const tablet = device(user, { queue, storage: await openAsyncStorage(createItems(new Map())) });
+  let code = (await phone.keys.setUp()).recoveryCode;
+  let resetBefore: RegExp | undefined;
+  const send = fetch;
+  t.mock.method(globalThis, 'fetch', async (url: string, init?: RequestInit) => {
+    if (resetBefore?.test(String(init?.body))) {
+      resetBefore = undefined;
+      code = (await phone.keys.reset()).recoveryCode;
+    }
+    return send(url, init);
+  });
+
+  const note = () => ({ id: crypto.randomUUID(), body: 'late' });
+  for (const { client, keys } of [laptop, tablet]) {
+    await keys.unlock({ code });
+    resetBefore = /INSERT/;
+    await assert.rejects(client.insert('talk.notes', note()), { code: 'KEY_REPLACED' });
+  }
+  assert.equal(queue.refused.length, 1);
+
+  await laptop.keys.unlock({ code });
+  resetBefore = /COMMIT/;
+  const commit = laptop.client.transaction((tx) => tx.insert('talk.notes', note()));
+  await assert.rejects(commit, { code: 'KEY_REPLACED' });
+});
+
 test('values survive a write from a locked device, and the loss of the slots', async () => {
   const gus = await server.createUser('gus');
   const [first, second] = [device(gus), device(gus)];

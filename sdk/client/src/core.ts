@@ -139,8 +139,12 @@ export function createCore(options: CoreOptions, account?: Credentials): Core {
     await keys?.verify(body);
     const ownKey =
       !more?.idempotencyKey && (options.repeatWrites ?? servers.others) && (more?.isCall || WRITES.test(sql));
-    const send = (idempotencyKey?: string) =>
-      request<SqlResponse>('/v1/api/sql', body, { repeatable: READS.test(sql) || undefined, ...more, idempotencyKey });
+    const send = async (idempotencyKey?: string) => {
+      const repeatable = READS.test(sql) || undefined;
+      const response = await request<SqlResponse>('/v1/api/sql', body, { repeatable, ...more, idempotencyKey });
+      await keys?.confirm(body);
+      return response;
+    };
     try {
       const key = ownKey ? newKey() : more?.idempotencyKey;
       return await send(keyless.has(sql) ? undefined : key);

@@ -87,6 +87,8 @@ export const createFileCalls = ({ namespace, request, keys }: Core): FileCalls =
     });
     const hasProgress = onProgress && typeof XMLHttpRequest === 'function';
     const fetch = hasProgress ? fetchWithProgress((sent) => onProgress(progressOf(entries, sent))) : undefined;
-    return request('/v1/api/sql', form, { ...options, fetch });
+    const reply = await request<Reply>('/v1/api/sql', form, { ...options, fetch });
+    await keys?.confirm({ sql, params: values });
+    return reply;
   },
 });

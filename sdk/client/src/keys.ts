@@ -24,6 +24,8 @@ export interface KeyHooks {
   device(device: AttachedQueue): AttachedQueue;
   /** Rejects with `LOCKED` if a request that is about to be sent has values whose key was replaced. */
   verify(request: SqlRequest): Promise<void>;
+  /** Rejects with `KEY_REPLACED` if a request that has committed has values whose key was replaced. */
+  confirm(request: SqlRequest): Promise<void>;
   /** Returns the values to store when the application changes a queued write. */
   revise(write: RowWrite, changes: object): Promise<object>;
   /** Returns true if the application has listed the column as encrypted. */

@@ -188,7 +188,9 @@ export function createSender(
       await keys?.verify(write.request);
       // Use exactly this token, because a renewed one could belong to a different user.
       const options = { token, idempotencyKey: write.key, repeatable: false };
-      await finish(outbox, write, await post<SqlResponse>(servers, '/v1/api/sql', write.request, options));
+      const response = await post<SqlResponse>(servers, '/v1/api/sql', write.request, options);
+      await keys?.confirm(write.request);
+      await finish(outbox, write, response);
     } catch (cause) {
       const error = cause as KalamError;
       if (isKeyless(error)) {

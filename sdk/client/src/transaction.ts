@@ -85,6 +85,7 @@ async function attempt<T>(
     }
     await server.keys?.verify({ statements: sent });
     notify(options?.onCommit, (await end('COMMIT', { idempotencyKey: id })).change_id);
+    await server.keys?.confirm({ statements: sent });
     return result;
   } catch (error) {
     if (!ended) {

@@ -132,27 +132,38 @@ export function createKeys(tables: Record<string, EncryptedTable>, options: Keys
     await vault.store(operation.user(), { ...key, replaced: previous.filter(({ id }) => id !== key.id) });
   }
 
-  /**
-   * Implements `KeyHooks.verify`. The check need not be atomic with the write: a reset between them is concurrent with
-   * the write, and has the same result as a reset just after it.
-   */
-  async function verify({ sql, params, statements }: SqlRequest): Promise<void> {
+  /** Returns true if the request has values that are not encrypted with the user's current key. */
+  async function usesReplacedKey({ sql, params, statements }: SqlRequest): Promise<boolean> {
     const { host, vault } = client();
     const text = host.encode({ sql, params, statements });
     const key = text.includes('\\x01') && (await vault.current());
     const used = key ? [key, ...(key.replaced ?? [])].filter(({ id }) => text.includes(`\\x01${id}`)) : [];
     if (used.length === 0) {
-      return;
+      return false;
     }
 
     // If a restore has removed the slots, the key is still valid, because setUp() stores it again.
     const operation = await begin();
     const [slot] = await operation.query(CURRENT_KEY);
     operation.user(); // throws if the user has changed during the query
-    if (slot && used.some(({ id }) => id !== slot[0])) {
+    return !!slot && used.some(({ id }) => id !== slot[0]);
+  }
+
+  async function verify(request: SqlRequest): Promise<void> {
+    if (await usesReplacedKey(request)) {
       throw new KalamError('LOCKED', 'the encryption key of this write was replaced', {
         status: 409, // makes the offline queue retain the write as rejected
         hint: 'Call keys.unlock(), and repeat the write.',
+      });
+    }
+  }
+
+  /** Detects a reset between `verify` and the commit. A failed query is ignored, because the write has succeeded. */
+  async function confirm(request: SqlRequest): Promise<void> {
+    if (await usesReplacedKey(request).catch(() => false)) {
+      throw new KalamError('KEY_REPLACED', 'the write was committed, but its encryption key has been replaced', {
+        status: 409,
+        hint: 'Call keys.unlock(), and update the encrypted values.',
       });
     }
   }
@@ -205,6 +216,7 @@ export function createKeys(tables: Record<string, EncryptedTable>, options: Keys
       return {
         ...createHooks(host, vault, attached.columns),
         verify,
+        confirm,
         clear(user) {
           unconfirmed = undefined;
           return vault.clear(user);
