@@ -75,7 +75,7 @@ struct kl_connector__feed {
     uint64_t *backlog_ends;          /* for each cursor, the end of the partition when is_behind was set */
     int64_t backlog_deadline_ns;     /* time at which deliveries resume even if that backlog is not in the lanes */
     uint32_t n_cursors;
-    struct kl_map lanes; /* struct lane_id -> owned lane */
+    struct kl_map lanes;                             /* struct lane_id -> owned lane */
     TAILQ_HEAD(, kl_connector__lane) turns, stalled; /* the latter are shared lanes that wait for a slot */
     struct load shared_load;
     size_t n_waiting;
@@ -94,7 +94,7 @@ struct kl_connector__feed {
     size_t n_retrying;
     size_t n_failing;    /* deliveries of shared lanes that were retried or held, if orders_by_key is set */
     uint64_t *postponed; /* owned Bloom filter of key hashes, or NULL if no message is postponed */
-    size_t n_chained; /* messages that wait for an earlier one with their key */
+    size_t n_chained;    /* messages that wait for an earlier one with their key */
     unsigned reads_left;
     int64_t scan_ns, poll_ns; /* when to scan the delayed messages, and when to poll the cursors */
     struct kl_arena scratch;  /* holds the current event */

@@ -332,8 +332,8 @@ static enum kl_rc parse_row(struct kl_connector__rows *rows, struct image row, s
 }
 
 /* Parses the key of a message without a value. It is a JSON object, or a single key column as text or JSON. */
-static enum kl_rc parse_tombstone(
-    struct kl_connector__rows *rows, const struct kl_connector__message *message, struct change *change, struct kl_err *err) {
+static enum kl_rc parse_tombstone(struct kl_connector__rows *rows, const struct kl_connector__message *message,
+    struct change *change, struct kl_err *err) {
     struct kl_slice key = message->key;
     const struct kl_table *table = rows->table;
     change->is_delete = true;

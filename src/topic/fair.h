@@ -12,7 +12,7 @@
 #define KL_FAIR_WAITING_MAX 10000000 /* offsets that one group keeps in its queues */
 #define KL_FAIR_SCAN_MAX 2048
 #define KL_FAIR_SCAN_NS INT64_C(5000000000) /* maximum time for which the scan of a backlog delays deliveries */
-#define KL_FAIR_SHARED 2 /* id of the shared queue; those of users are odd */
+#define KL_FAIR_SHARED 2                    /* id of the shared queue; those of users are odd */
 
 /* Returns the id of a user's queue, or KL_FAIR_SHARED if `user` is empty. */
 uint64_t kl_fair_queue_of(struct kl_slice user);

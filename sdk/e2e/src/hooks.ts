@@ -189,7 +189,11 @@ const wrapDevice =
     },
   });
 
-export function createHooks(host: KeysHost, vault: Vault, columns: Columns): Omit<KeyHooks, 'clear' | 'verify' | 'confirm'> {
+export function createHooks(
+  host: KeysHost,
+  vault: Vault,
+  columns: Columns,
+): Omit<KeyHooks, 'clear' | 'verify' | 'confirm'> {
   /** The writes whose values are plaintext. The queue stores a copy, which takes its values from the request. */
   const unsealed = new WeakSet<RowWrite>();
 

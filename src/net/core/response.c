@@ -13,7 +13,7 @@
 #define STREAM_HEADERS_OUT                                                                                             \
     "ETag,Location,Stream-Next-Offset,Stream-Cursor,Stream-Up-To-Date,Stream-Closed,Stream-TTL,Stream-Expires-At,"     \
     "Stream-Id,Document-Id,Document-Epoch,Document-Restarted,Document-Snapshot-Offset,Document-Free-Bytes,"            \
-    "Document-Max-Update-Bytes," \
+    "Document-Max-Update-Bytes,"                                                                                       \
     "Stream-SSE-Data-Encoding,Producer-Epoch,Producer-Seq,Producer-Expected-Seq,Producer-Received-Seq"
 
 /* ---- headers ---- */

@@ -185,7 +185,8 @@ static void respond_page(struct kl_net__stream_reader *d) {
         kl_net__add_header(r, "document-snapshot-offset", kl_slice_str(kl_durable_offset_text(x->stream.base, offset)));
         kl_net__add_number(r, "document-id", (uint64_t)d->document.id >> (8 * KL_DOCUMENT_VERSION_BYTES));
         kl_net__add_number(r, "document-epoch", d->epoch);
-        kl_net__add_number(r, "document-max-update-bytes", kl_durable_options(r->loop->net->options.engine)->max_append_bytes);
+        kl_net__add_number(
+            r, "document-max-update-bytes", kl_durable_options(r->loop->net->options.engine)->max_append_bytes);
         uint64_t max_bytes = kl_durable_options(r->loop->net->options.engine)->max_stream_bytes;
         kl_net__add_number(r, "document-free-bytes", max_bytes - KL_MIN(max_bytes, x->stream.cost));
         kl_net__add_header(r, "document-restarted", x->restarted ? KL_S("true") : KL_S("false"));
