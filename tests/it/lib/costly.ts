@@ -10,7 +10,7 @@ import { readSignatures } from './statements.js';
 export interface Sample {
   name: string;
   type: string;
-  letters: string; // the parameter letters of func.def that accept it
+  letters: string; // the parameter letters of signatures.ts that accept it
   sql: string; // a value of about `n` bytes
 }
 export interface Form {

@@ -10,6 +10,7 @@ import { parse } from '../../sql/format.js';
 import { Grammar } from './grammar.js';
 import { Growth, growthRows, growthSetUp } from './growth.js';
 import type { Random } from './random.js';
+import { readFunctions } from './signatures.js';
 
 const root = resolve(import.meta.dirname, '../../..');
 
@@ -159,7 +160,7 @@ const intervals = [
   "'1 year -13 months 40 days -25:00:00.000001'",
 ].map((v) => `INTERVAL ${v}`);
 
-// Sample values for each type letter of func.def (see struct kl_func in expr/node.h).
+// Sample values for each type letter of signatures.ts.
 const byLetter: Record<string, string[]> = {
   i: integers,
   I: integers.map((v) => `${v}::INT`),
@@ -221,13 +222,14 @@ interface Signature {
 /** Reads the functions, operators and aggregates from the tables in the source of the server. */
 export function readSignatures(): Signature[] {
   const dir = join(root, 'src/sql');
-  const native = readFileSync(join(dir, 'func/func.def'), 'utf8').matchAll(/^F\("([^:"][^"]*)", "([^"]*)"/gm);
-  const aggregates = readFileSync(join(dir, 'bind/bind_aggregate.c'), 'utf8').matchAll(/"(\w+)", KL_(?:AGG|WINDOW)_/g);
+  const aggregates = readFileSync(join(dir, 'bind/bind_aggregate.c'), 'utf8').matchAll(
+    /"(\w+)", (?:\.kind = )?KL_(?:AGG|WINDOW)_/g,
+  );
   const sets = readFileSync(join(dir, 'bind/list_functions.c'), 'utf8')
     .replace(/JSON_FUNCTIONS\("(\w+)"/g, 'FUNCTION("json$1" FUNCTION("jsonb$1"')
     .matchAll(/FUNCTION\("(\w+)"/g);
   const all = [
-    ...[...native].map(([, name, args]) => ({ name, args, over: false })),
+    ...readFunctions().map(({ name, args }) => ({ name, args, over: false })),
     ...[...aggregates].map(([, name]) => ({ name, args: '?', over: true })),
     ...[...sets].map(([, name]) => ({ name, args: '?', over: false })),
   ];

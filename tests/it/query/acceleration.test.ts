@@ -1,12 +1,11 @@
 // Runs every function and operator on awkward values, natively and in DuckDB, on hot and archived rows, and requires
 // equal results. `make test` runs a sample of the expressions, and `make test-long` runs all of them.
 import assert from 'node:assert/strict';
-import { readFileSync } from 'node:fs';
-import { join } from 'node:path';
 import { after, before, test } from 'node:test';
 import { flush } from '../lib/cold.js';
 import { long } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { readFunctions } from '../lib/signatures.js';
 import { Wire } from '../lib/wire.js';
 
 const TIMES = ['0001-01-01 00:00', '9999-12-31 23:59:59.999999', '1969-12-31 23:59:59.5', '2024-02-29', '1970-01-01'];
@@ -110,17 +109,16 @@ async function compareExpression(expression: string): Promise<boolean> {
 }
 
 test('functions', async () => {
-  // The operand types for the letters of a signature in func.def.
+  // The operand types for the letters of lib/signatures.ts.
   const letters: Record<string, string> = {
     ...{ t: 't', i: 'k', I: 'k', S: 'h', b: 'b', B: 'y', y: 'y', d: 'dl', f: 'r', n: 'drlnx', D: 'nwx', N: 'ln' },
     ...{ j: 'j', J: 'j', k: 'tk', s: 'sze', z: 'z', c: 'c', T: 'c', m: 'm', u: 'u', A: 'a', v: 'v', V: 'f' },
     ...{ a: TYPES.join(''), '[': 'g', '.': 'k' },
   };
-  const definitions = readFileSync(join(import.meta.dirname, '../../../src/sql/func/func.def'), 'utf8');
-  const signatures = [...definitions.matchAll(/^F\("([a-z][\w.]*)", "([^"]+)", '.', ([^,]+),/gm)];
+  const signatures = readFunctions().filter(({ name, args }) => /^[a-z]/.test(name) && args !== '');
   const invalid = [];
   assert.ok(signatures.length > 200);
-  for (const [, name, parameters, flags] of sample(signatures, 7)) {
+  for (const { name, args: parameters, flags } of sample(signatures, 7)) {
     if (/VOLATILE|STABLE/.test(flags)) {
       continue; // two servers give different results
     }
