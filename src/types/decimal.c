@@ -166,7 +166,7 @@ enum kl_rc kl_types__dec_parse_at(struct kl_slice s, int scale, __int128 *ret, u
     for (int i = 0; i < 2 && natural >= 0; i++, natural--) {
         if (at_scale(&t, (int)natural, ret) == KL_OK) {
             *ret_scale = (uint8_t)natural;
-            return KL_OK;
+            return *ret == 0 && !t.zero ? KL_E_TYPE : KL_OK; /* a tiny number must not become 0 */
         }
     }
     return KL_E_TYPE;

@@ -90,6 +90,7 @@ static struct kl_printed print_sum(
         return sum;
     }
 
+    sum.type.precision = sum.type.id == KL_T_DECIMAL ? 38 : 0;
     sum.type.scale = arg.type.scale;
     sum.sql = kl_print__cast(p, sum.sql, sum.type);
     sum = arg.is_packed ? print_packed_sum(p, arg, clauses) : sum;
@@ -101,7 +102,7 @@ static struct kl_printed print_sum(
     if (p->rc == KL_OK) {
         kl_print__check(p, kl_expr__arith(p->planner->eb, KL_OP_DIV, dividend, divisor, 0, &mean, p->planner->err));
     }
-    return kl_print__callback(p, mean, &in, sum.is_packed || agg->type.precision == 0);
+    return kl_print__callback(p, mean, &in, true);
 }
 
 /* Prints an aggregate, followed by `over`. Aggregates that collect their whole input are declined, because DuckDB

@@ -215,7 +215,8 @@ static enum kl_rc coerce_argument(struct kl_binder *b, const PgQuery__FuncCall *
     struct kl_type to = KL_TYPE(TEXT);
     int at = kl_sql__at(b, f->location);
     if (kl_agg_is_statistic(kind)) {
-        return to_double(b, f, KL_TYPE(DOUBLE), e, err);
+        bool is_exact = f->n_args == 1 && (kl_type_is_integer((*e)->type.id) || (*e)->type.id == KL_T_DECIMAL);
+        return is_exact ? KL_OK : to_double(b, f, KL_TYPE(DOUBLE), e, err);
     }
     if (kind >= KL_AGG_BIT_AND && kind <= KL_AGG_BIT_XOR) {
         return kl_type_is_integer((*e)->type.id) ? KL_OK : kl_sql__no_signature(b, f, err);

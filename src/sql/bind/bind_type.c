@@ -23,7 +23,7 @@ struct kl_type kl_sql__wide_decimal(int64_t precision, int64_t scale) {
 
 /* Returns true if `name` is numeric(p, s) with a precision above 38, and stores a substitute type in *ret. Django casts
  * a double to numeric(1000,15) in order to round it. */
-static bool is_wide_decimal(struct kl_slice name, struct kl_type *ret) {
+static bool is_wide_decimal(struct kl_slice name, struct kl_type *ret, int64_t *ret_scale) {
     const char *comma = memchr(name.ptr, ',', name.len);
     size_t first = strlen("numeric("), second = comma ? (size_t)(comma - name.ptr) + 1 : 0;
     int64_t precision, scale;
@@ -34,6 +34,7 @@ static bool is_wide_decimal(struct kl_slice name, struct kl_type *ret) {
         return false;
     }
     *ret = kl_sql__wide_decimal(precision, scale);
+    *ret_scale = scale;
     return true;
 }
 
@@ -58,8 +59,11 @@ enum kl_rc kl_sql__cast_type(struct kl_slice name, struct kl_type *ret, struct k
         *ret = kl_pg_type(pg);
         return KL_OK;
     }
-    if (!is_wide_decimal(name, ret)) {
+    int64_t scale;
+    if (!is_wide_decimal(name, ret, &scale)) {
         KL_TRY(kl_type_parse(name, ret, err));
+    } else if (scale > 38) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "a cast to a decimal with a scale above 38 is not supported");
     }
     bool other = pg != kl_pg_type_id(*ret) || (pg == KL_PG_NUMERIC && open);
     ret->pg = other && kl_pg_types[pg].native_type == ret->id ? pg : KL_PG_DEFAULT;

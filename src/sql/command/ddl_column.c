@@ -173,7 +173,8 @@ static enum kl_rc take_scalar_type(
     if (kl_sql__follows_postgres(p->ctx->session) && kl_slice_ieq_str(kl_slice(from, (size_t)(end - from)), "float")) {
         *ret = KL_TYPE(DOUBLE); /* over HTTP, FLOAT has 32 bits */
     }
-    if (kl_slice_ieq_str(kl_slice(from, (size_t)(end - from)), "numeric")) {
+    if (ret->id == KL_T_DECIMAL && end == first.ptr + first.len &&
+        (kl_sql__follows_postgres(p->ctx->session) || kl_slice_ieq_str(first, "numeric"))) {
         *ret = KL_TYPE_NUMERIC;
     }
     return take_declared(start, end, *ret, ret_declared);

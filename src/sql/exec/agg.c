@@ -13,6 +13,7 @@
 #include "os/os.h"
 #include "sql/exec/rows.h"
 #include "sql/func/func.h"
+#include "sql/expr/decimal_math.h"
 #include "types/array.h"
 #include "base/sort.h"
 
@@ -54,9 +55,7 @@ static enum kl_rc avg_type(struct kl_type arg, struct kl_type *ret, struct kl_er
     case KL_T_INT:
     case KL_T_BIGINT:
     case KL_T_DECIMAL:
-        *ret = (struct kl_type){.id = KL_T_DECIMAL,
-            .precision = arg.id == KL_T_DECIMAL && arg.precision == 0 ? 0 : 38,
-            .scale = (uint8_t)KL_MAX(kl_type_has_any_scale(arg) ? 0 : arg.scale, KL_DEC_QUOTIENT_SCALE)};
+        *ret = KL_TYPE_NUMERIC;
         return KL_OK;
     case KL_T_FLOAT:
     case KL_T_DOUBLE:
@@ -113,6 +112,11 @@ enum kl_rc kl_agg_type(enum kl_agg_kind kind, struct kl_type arg, struct kl_type
     case KL_AGG_STRING:
         *ret = (struct kl_type){.id = arg.id};
         return KL_OK;
+    case KL_AGG_VAR_POP:
+    case KL_AGG_VAR_SAMP:
+    case KL_AGG_STDDEV_POP:
+    case KL_AGG_STDDEV_SAMP:
+        return avg_type(arg, ret, err);
     default: /* The binder has cast the argument to the type of the result. */
         *ret = arg;
         return KL_OK;
@@ -394,6 +398,14 @@ static enum kl_rc add_number(
 
 static enum kl_rc add_statistic(
     struct kl_aggregator *a, struct kl_agg_state *s, const struct kl_val *v, struct kl_err *err) {
+    if (!kl_type_is_float(v->type)) {
+        if (s->count == 1 &&
+            !append(&s->buffer, &a->arena, &(struct kl_dec_moments){0}, sizeof(struct kl_dec_moments))) {
+            return kl_agg__out_of_memory(a, err);
+        }
+        kl_dec_moments_add((struct kl_dec_moments *)s->buffer.bytes, kl_expr__to_dec(v));
+        return KL_OK;
+    }
     if (s->count == 1 && !append(&s->buffer, &a->arena, &(struct kl_moments){0}, sizeof(struct kl_moments))) {
         return kl_agg__out_of_memory(a, err);
     }
@@ -487,9 +499,9 @@ static enum kl_rc finish_avg(
         *ret = kl_val_double(s->value.d / (double)s->count);
         return KL_OK;
     }
-    return agg->type.id == KL_T_INTERVAL ? kl_expr__interval_scale(s->value.iv, (double)s->count, true, ret, err)
-                                         : kl_expr__dec_quotient(kl_expr__to_dec(&s->value),
-                                               (struct kl_dec){(__int128)s->count, 0}, agg->type.scale, ret, err);
+    return agg->type.id == KL_T_INTERVAL
+               ? kl_expr__interval_scale(s->value.iv, (double)s->count, true, ret, err)
+               : kl_dec_divide(kl_expr__to_dec(&s->value), (struct kl_dec){(__int128)s->count, 0}, ret, err);
 }
 
 static int compare_values(const void *left, const void *right, void *order) {
@@ -564,6 +576,11 @@ enum kl_rc kl_agg__finish(
         } else if (agg->kind >= KL_AGG_STRING) {
             KL_TRY(finish_text(a, agg, s, &ret[i], err));
             KL_TRY(agg->kind == KL_AGG_ARRAY ? finish_array(a, agg, &ret[i], err) : KL_OK);
+        } else if (kl_agg_is_statistic(agg->kind) && agg->type.id == KL_T_DECIMAL) {
+            bool is_sample = agg->kind == KL_AGG_VAR_SAMP || agg->kind == KL_AGG_STDDEV_SAMP;
+            bool takes_root = agg->kind == KL_AGG_STDDEV_POP || agg->kind == KL_AGG_STDDEV_SAMP;
+            KL_TRY(kl_eval_charge(a->ev, KL_DEC_SERIES_STEPS, err));
+            KL_TRY(kl_dec_variance((struct kl_dec_moments *)s->buffer.bytes, is_sample, takes_root, &ret[i], err));
         } else if (kl_agg_is_statistic(agg->kind)) {
             ret[i] = kl_moments_result((struct kl_moments *)s->buffer.bytes, agg->kind);
         } else if (kl_agg_is_ordered_set(agg->kind)) {

@@ -4,10 +4,11 @@
  *   integer op integer              the wider type; an integer literal is BIGINT
  *   real op real                    real; any other combination with a floating-point operand is double
  *   decimal op decimal or integer   decimal
- *   ^                               double
+ *   ^                               double, unless the previous rule applies
  *
  * An untyped literal takes the type of the other operand. */
 #include "sql/expr/node.h"
+#include "sql/expr/decimal_math.h"
 
 #include <math.h>
 
@@ -30,7 +31,7 @@ static enum kl_rc eval_float(const struct kl_expr *e, struct kl_eval *ev, struct
     return kl_expr__float_op(e->type.id, e->op, kl_expr__to_double(&a), kl_expr__to_double(&b), ret, err);
 }
 
-/* Evaluates +, -, *, / or % with a decimal result. */
+/* Evaluates +, -, *, /, % or ^ with a decimal result. */
 static enum kl_rc eval_dec(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     OPERANDS();
     struct kl_dec x = kl_expr__to_dec(&a), y = kl_expr__to_dec(&b);
@@ -42,7 +43,10 @@ static enum kl_rc eval_dec(const struct kl_expr *e, struct kl_eval *ev, struct k
     case KL_OP_MUL:
         return kl_expr__dec_mul(x, y, ret, err);
     case KL_OP_DIV:
-        return kl_expr__dec_quotient(x, y, e->type.scale, ret, err);
+        return kl_dec_divide(x, y, ret, err);
+    case KL_OP_POW:
+        KL_TRY(kl_eval_charge(ev, KL_DEC_SERIES_STEPS, err));
+        return kl_dec_power(x, y, ret, err);
     default:
         return kl_expr__dec_mod(x, y, ret, err);
     }
@@ -100,9 +104,8 @@ static struct kl_type decimal_result(enum kl_expr_opcode op, struct kl_type l, s
     } else if (op == KL_OP_MUL) {
         scale = a.scale + b.scale;
         precision = a.precision + b.precision;
-    } else if (op == KL_OP_DIV) {
-        /* The scale of an unconstrained type is nominal. kl_expr__dec_quotient applies the scales of the values. */
-        scale = a.precision == 0 || b.precision == 0 ? KL_DEC_QUOTIENT_SCALE : KL_MAX(wider, KL_DEC_QUOTIENT_SCALE);
+    } else if (op == KL_OP_DIV || op == KL_OP_POW) {
+        return KL_TYPE_NUMERIC;
     } else if (op == KL_OP_MOD) {
         /* A remainder never exceeds either operand in magnitude, so the smaller number of integer digits suffices. */
         precision = KL_MIN(a.precision - a.scale, b.precision - b.scale) + wider;
@@ -128,7 +131,7 @@ static int int_rank(uint8_t id) {
 static bool number_result(
     enum kl_expr_opcode op, struct kl_type l, struct kl_type r, struct kl_type *ret, kl_expr_eval_fn **ret_eval) {
     bool floats = l.id == KL_T_DOUBLE || l.id == KL_T_FLOAT || r.id == KL_T_DOUBLE || r.id == KL_T_FLOAT;
-    if (op == KL_OP_POW) {
+    if (op == KL_OP_POW && (floats || (l.id != KL_T_DECIMAL && r.id != KL_T_DECIMAL))) {
         *ret = KL_TYPE(DOUBLE);
         *ret_eval = eval_pow;
     } else if (floats) {

@@ -67,6 +67,15 @@ static enum kl_rc eval_relabel(const struct kl_expr *e, struct kl_eval *ev, stru
     return KL_OK;
 }
 
+/* Evaluates a cast from BIGINT to oid, which has the same representation. */
+static enum kl_rc eval_to_oid(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
+    KL_TRY(eval_relabel(e, ev, ret, err));
+    if (!ret->null && (ret->i < 0 || ret->i > UINT32_MAX)) {
+        return kl_fail_state(err, KL_E_TYPE, KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE, "OID out of range");
+    }
+    return KL_OK;
+}
+
 /* Converts an integer, decimal or string to a decimal with the value's own scale. */
 static enum kl_rc to_numeric(const struct kl_val *v, struct kl_val *ret, struct kl_err *err) {
     if (kl_type_is_integer(v->type)) {
@@ -77,7 +86,11 @@ static enum kl_rc to_numeric(const struct kl_val *v, struct kl_val *ret, struct 
         __int128 unscaled;
         uint8_t scale, precision;
         struct kl_slice s = kl_slice_trim(kl_val_slice(v));
-        if (kl_dec_parse(s, &unscaled, &scale, &precision) != KL_OK) {
+        enum kl_rc rc = kl_dec_parse(s, &unscaled, &scale, &precision);
+        if (rc == KL_E_TYPE) {
+            return kl_expr__too_many_digits(err);
+        }
+        if (rc != KL_OK) {
             int shown = (int)KL_MIN(s.len, (size_t)120);
             return kl_fail_state(err, KL_E_TYPE, KL_STATE_INVALID_TEXT_REPRESENTATION,
                 "invalid input syntax for type decimal: \"%.*s\"", shown, s.ptr);
@@ -293,6 +306,9 @@ enum kl_rc kl_expr_cast(struct kl_expr_builder *b, struct kl_expr *arg, struct k
     if (kl_expr__is_unknown(arg) || is_json_array) {
         return arg->kind == KL_EXPR_KIND_CONST ? type_const(b, arg, to, true, position, ret, err)
                                                : type_param(b, arg, to, true, position, ret, err);
+    }
+    if (to.pg == KL_PG_OID && kl_pg_type_id(arg->type) == KL_PG_INT8) {
+        return cast_node(b, arg, to, eval_to_oid, ret, err);
     }
     /* A decimal's static scale is only an upper bound, so an explicit cast to the same type must still round, unless
      * the operand is a column. */

@@ -2,8 +2,8 @@
  *
  * Decimals have at most 38 digits, whereas PostgreSQL's numeric is unlimited. Sums, differences and remainders have the
  * larger scale of the operands. A product has the sum of the scales, and a quotient has the scale that the caller
- * requests (see KL_DEC_QUOTIENT_SCALE). If a result would need more than 38 digits, its scale is reduced, rounding half
- * away from zero, until it fits. It is out of range only if the integer part alone does not fit. */
+ * requests (see kl_dec_divide). If a result would need more than 38 digits, its scale is reduced, rounding half
+ * away from zero, until it fits. It is out of range if the integer part alone does not fit, or if it would become 0. */
 #include "sql/expr/node.h"
 
 #include <math.h>
@@ -19,6 +19,13 @@ enum kl_rc kl_expr__out_of_range(uint8_t type, struct kl_err *err) {
     bool is_datetime = kl_type_is_temporal(type) || type == KL_T_INTERVAL;
     enum kl_sqlstate state = is_datetime ? KL_STATE_DATETIME_FIELD_OVERFLOW : KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE;
     return kl_fail_state(err, KL_E_TYPE, state, "%s out of range", kl_type_ops(type)->name);
+}
+
+enum kl_rc kl_expr__too_many_digits(struct kl_err *err) {
+    kl_fail_state(err, KL_E_TYPE, KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE,
+        "decimal out of range: the result needs more than %d digits", DIGITS);
+    kl_err_hint(err, "Cast an operand to DOUBLE PRECISION.");
+    return KL_E_TYPE;
 }
 
 enum kl_rc kl_expr__div_zero(struct kl_err *err) {
@@ -109,15 +116,20 @@ enum kl_rc kl_expr__float_op(
     return KL_OK;
 }
 
-enum kl_rc kl_expr__pow(double a, double b, double *ret, struct kl_err *err) {
-    if (a == 0 && b < 0) {
+enum kl_rc kl_expr__check_power(double base, bool is_negative, bool is_whole, struct kl_err *err) {
+    if (base == 0 && is_negative) {
         return kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_ARGUMENT_FOR_POWER_FUNCTION,
             "zero raised to a negative power is undefined");
     }
-    if (a < 0 && isfinite(a) && isfinite(b) && floor(b) != b) {
+    if (base < 0 && !is_whole) {
         return kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_ARGUMENT_FOR_POWER_FUNCTION,
             "a negative number raised to a non-integer power yields a complex result");
     }
+    return KL_OK;
+}
+
+enum kl_rc kl_expr__pow(double a, double b, double *ret, struct kl_err *err) {
+    KL_TRY(kl_expr__check_power(a, b < 0, isnan(b) || floor(b) == b, err));
     double v = pow(a, b);
     if (isinf(v) && isfinite(a) && isfinite(b)) {
         return float_range(true, err);
@@ -202,14 +214,14 @@ static struct u256 drop_digits(struct u256 n, int drop) {
 static bool fits(struct u256 n) { return n.hi == 0 && n.lo < pow10_of(DIGITS); }
 
 /* Stores n, which has the specified scale, as a decimal with the largest scale (at most 38) at which it fits in 38
- * digits. Fails if the integer part does not fit. */
+ * digits. Fails if the integer part does not fit, or if no significant digit remains. */
 static enum kl_rc fit_decimal(struct u256 n, int scale, bool negative, struct kl_val *ret, struct kl_err *err) {
     for (int drop = KL_MAX(0, scale - DIGITS); drop <= scale; drop++) {
         struct u256 cut = drop_digits(n, drop);
         if (fits(cut)) {
             __int128 v = (__int128)cut.lo;
             *ret = kl_val_decimal(negative ? -v : v, (uint8_t)(scale - drop));
-            return KL_OK;
+            return v == 0 && (n.hi | n.lo) != 0 ? kl_expr__too_many_digits(err) : KL_OK;
         }
     }
     return kl_expr__out_of_range(KL_T_DECIMAL, err);

@@ -222,9 +222,6 @@ double kl_expr__to_double(const struct kl_val *v);     /* Converts any numeric v
 enum kl_rc kl_expr__dec_add(struct kl_dec a, struct kl_dec b, struct kl_val *ret, struct kl_err *err);
 /* Multiplies two decimals. Returns KL_E_TYPE if the integer part exceeds 38 digits. */
 enum kl_rc kl_expr__dec_mul(struct kl_dec a, struct kl_dec b, struct kl_val *ret, struct kl_err *err);
-/* The minimum scale of a quotient; it is larger if an operand has a larger scale. PostgreSQL chooses the scale for each
- * value, but here the result type determines it. */
-#define KL_DEC_QUOTIENT_SCALE 16
 /* Divides a by b, rounding to `scale`. Returns KL_E_EXEC for division by zero, and KL_E_TYPE on overflow. */
 enum kl_rc kl_expr__dec_quotient(struct kl_dec a, struct kl_dec b, int scale, struct kl_val *ret, struct kl_err *err);
 /* Computes the remainder of a / b, with the sign of a. Returns KL_E_EXEC for division by zero. */
@@ -236,6 +233,8 @@ enum kl_rc kl_expr__dec_round(
     struct kl_dec a, int scale, enum kl_dec_round mode, struct kl_val *ret, struct kl_err *err);
 /* Reports that a value is out of range for the type, and returns KL_E_TYPE. */
 enum kl_rc kl_expr__out_of_range(uint8_t type, struct kl_err *err);
+/* Reports that a decimal result cannot be represented in 38 digits, and returns KL_E_TYPE. */
+enum kl_rc kl_expr__too_many_digits(struct kl_err *err);
 /* Reports a division by zero, and returns KL_E_EXEC. */
 enum kl_rc kl_expr__div_zero(struct kl_err *err);
 /* Applies +, -, *, / or % to two integers. Fails on division by zero, or if the result does not fit in `type`. */
@@ -245,6 +244,8 @@ enum kl_rc kl_expr__int_op(
  * division by zero. */
 enum kl_rc kl_expr__float_op(
     uint8_t type, enum kl_expr_opcode op, double a, double b, struct kl_val *ret, struct kl_err *err);
+/* Returns KL_E_EXEC if a power of `base` is undefined or complex. The flags describe the exponent. */
+enum kl_rc kl_expr__check_power(double base, bool is_negative, bool is_whole, struct kl_err *err);
 /* Raises a to the power b. Fails as PostgreSQL does if the result is undefined, complex or out of range. */
 enum kl_rc kl_expr__pow(double a, double b, double *ret, struct kl_err *err);
 

@@ -1,7 +1,7 @@
 /* Mathematical functions. If PostgreSQL has both a numeric and a double precision version, a decimal argument selects
- * the exact version, and an integer selects the double version, as in PostgreSQL. Roots, powers and logarithms are
- * always computed as doubles. */
+ * the exact version, and an integer selects the double version, as in PostgreSQL. */
 #include "sql/func/family.h"
+#include "sql/expr/decimal_math.h"
 
 #include <math.h>
 
@@ -74,11 +74,19 @@ enum kl_rc kl_func__sqrt(KL_FUNC_ARGS) {
         return kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_ARGUMENT_FOR_POWER_FUNCTION,
             "cannot take square root of a negative number");
     }
+    if (e->type.id == KL_T_DECIMAL) {
+        KL_TRY(kl_eval_charge(ev, KL_DEC_SERIES_STEPS, err));
+        return kl_dec_sqrt(kl_expr__to_dec(&args[0]), ret, err);
+    }
     *ret = kl_val_double(sqrt(d));
     return KL_OK;
 }
 
 enum kl_rc kl_func__power(KL_FUNC_ARGS) {
+    if (e->type.id == KL_T_DECIMAL) {
+        KL_TRY(kl_eval_charge(ev, KL_DEC_SERIES_STEPS, err));
+        return kl_dec_power(kl_expr__to_dec(&args[0]), kl_expr__to_dec(&args[1]), ret, err);
+    }
     double v;
     KL_TRY(kl_expr__pow(kl_expr__to_double(&args[0]), kl_expr__to_double(&args[1]), &v, err));
     *ret = kl_val_double(v);
@@ -86,6 +94,10 @@ enum kl_rc kl_func__power(KL_FUNC_ARGS) {
 }
 
 enum kl_rc kl_func__exp(KL_FUNC_ARGS) {
+    if (e->type.id == KL_T_DECIMAL) {
+        KL_TRY(kl_eval_charge(ev, KL_DEC_SERIES_STEPS, err));
+        return kl_dec_exp(kl_expr__to_dec(&args[0]), ret, err);
+    }
     double d = kl_expr__to_double(&args[0]), v = exp(d);
     if ((isinf(v) && isfinite(d)) || (v == 0 && isfinite(d))) {
         return kl_fail_state(err, KL_E_TYPE, KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: %s",
@@ -107,6 +119,10 @@ static enum kl_rc check_log(double d, struct kl_err *err) {
 enum kl_rc kl_func__ln(KL_FUNC_ARGS) {
     double d = kl_expr__to_double(&args[0]);
     KL_TRY(check_log(d, err));
+    if (e->type.id == KL_T_DECIMAL) {
+        KL_TRY(kl_eval_charge(ev, KL_DEC_SERIES_STEPS, err));
+        return kl_dec_ln(kl_expr__to_dec(&args[0]), ret, err);
+    }
     *ret = kl_val_double(log(d));
     return KL_OK;
 }
@@ -114,6 +130,10 @@ enum kl_rc kl_func__ln(KL_FUNC_ARGS) {
 enum kl_rc kl_func__log10(KL_FUNC_ARGS) {
     double d = kl_expr__to_double(&args[0]);
     KL_TRY(check_log(d, err));
+    if (e->type.id == KL_T_DECIMAL) {
+        KL_TRY(kl_eval_charge(ev, KL_DEC_SERIES_STEPS, err));
+        return kl_dec_log((struct kl_dec){10, 0}, kl_expr__to_dec(&args[0]), ret, err);
+    }
     *ret = kl_val_double(log10(d));
     return KL_OK;
 }
@@ -130,11 +150,8 @@ enum kl_rc kl_func__log_base(KL_FUNC_ARGS) {
     double base = kl_expr__to_double(&args[0]), d = kl_expr__to_double(&args[1]);
     KL_TRY(check_log(base, err));
     KL_TRY(check_log(d, err));
-    if (base == 1) {
-        return kl_expr__div_zero(err);
-    }
-    *ret = kl_val_double(log(d) / log(base));
-    return KL_OK;
+    KL_TRY(kl_eval_charge(ev, KL_DEC_SERIES_STEPS, err));
+    return kl_dec_log(kl_expr__to_dec(&args[0]), kl_expr__to_dec(&args[1]), ret, err);
 }
 
 enum kl_rc kl_func__pi(KL_FUNC_ARGS) {

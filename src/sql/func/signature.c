@@ -32,6 +32,7 @@ static const struct {
     [KL_SIG_ANY_ARRAY] = {.name = "array"},
     [KL_SIG_ELEMENT] = {.name = "element"},
     [KL_SIG_ANY] = {.name = "anything"},
+    [KL_SIG_NUMERIC] = {.name = "number"},
     [KL_SIG_ANY_NUMBER] = {.name = "number"},
     [KL_SIG_EXACT_NUMBER] = {.name = "number"},
     [KL_SIG_ANY_TIMESTAMP] = {.name = "timestamp"},
@@ -53,6 +54,8 @@ struct kl_type kl_sig_type(enum kl_sig item) {
         return kl_pg_type(KL_PG_JSON);
     case KL_SIG_TSQUERY:
         return (struct kl_type){.id = KL_T_TEXT, .precision = KL_FORM_TSQUERY};
+    case KL_SIG_NUMERIC:
+        return KL_TYPE_NUMERIC;
     case KL_SIG_DECIMAL_SCALE_6:
         return (struct kl_type){.id = KL_T_DECIMAL, .precision = 38, .scale = 6};
     default:
@@ -118,6 +121,9 @@ bool kl_sig_accepts(enum kl_sig param, struct kl_type t, struct kl_type *ret_to)
         return untyped || kl_type_is_number(t.id);
     case KL_SIG_ELEMENT:
         return t.id != KL_T_ARRAY;
+    case KL_SIG_NUMERIC:
+        *ret_to = untyped ? own : *ret_to;
+        return untyped || t.id == KL_T_DECIMAL || kl_type_is_integer(t.id);
     case KL_SIG_EXACT_NUMBER:
         return t.id == KL_T_DECIMAL || kl_type_is_integer(t.id);
     case KL_SIG_ANY:

@@ -16,6 +16,7 @@ enum kl_sig {
     KL_SIG_INT,      /* a typed SMALLINT or INT */
     KL_SIG_BIGINT,   /* any integer */
     KL_SIG_DECIMAL,  /* typed */
+    KL_SIG_NUMERIC,  /* an integer or a decimal; as a result, each value has its own scale */
     KL_SIG_FLOAT,    /* typed */
     KL_SIG_DOUBLE,   /* any number, which the function converts */
     KL_SIG_TEXT,     /* any text-like type */

@@ -74,7 +74,7 @@ const numbers: (Class | undefined)[] = ['int2', 'int4', 'int8', 'num', 'float8']
 // Returns true if a number may have a different type than in PostgreSQL. Its value is still compared. See
 // docs/reference/differences.md, "Statements that run in DuckDB".
 function otherNumberType(kalam: Class | undefined, pg: Class | undefined, sql: string): boolean {
-  return kalam !== pg && numbers.includes(kalam) && pg === 'num' && /\b(variance|EXTRACT)\(/.test(sql);
+  return kalam !== pg && numbers.includes(kalam) && pg === 'num' && /\bEXTRACT\(/.test(sql);
 }
 // Returns true if the column types match. KalamDB has no interval type in results, and returns intervals as text.
 function sameType(kalam: Class | undefined, pg: Class | undefined, sql: string): boolean {
@@ -143,8 +143,8 @@ export function asReply({ columns, rows, error }: PgReply): Reply {
 }
 
 const trimmed = (n: string) => (n.includes('.') ? n.replace(/0+$/, '').replace(/\.$/, '') : n).replace(/^-0$/, '0');
-// Compares decimals, ignoring trailing zeros and the last digits of long fractions. In KalamDB, a decimal has the scale
-// of its type, and quotients and averages have 16 fractional digits. See docs/reference/differences.md, "Decimals".
+// Compares decimals, ignoring trailing zeros and the last digits of long fractions. In KalamDB, a decimal has at most
+// 38 digits. See docs/reference/differences.md, "Decimals".
 function sameDecimal(a: string, b: string): boolean {
   if (trimmed(a) === trimmed(b)) {
     return true;
@@ -168,8 +168,8 @@ function sameFloat(a: unknown, b: unknown, epsilon: number): boolean {
   }
   return a === b;
 }
-// Normalizes JSON so that values are compared instead of their formatting. Numbers are rounded, because quotients have
-// fewer digits than in PostgreSQL.
+// Normalizes JSON so that values are compared instead of their formatting. Numbers are rounded, because decimals have
+// at most 38 digits.
 function canonical(json: string): string {
   const sorted = (v: unknown): unknown => {
     if (typeof v === 'number') {
@@ -193,23 +193,6 @@ function canonical(json: string): string {
     return json;
   }
 }
-const quotient = / \/ NULLIF\(|\bavg\(/;
-// Tolerates errors that derive from the 16 fractional digits of quotients and averages. The error grows if the quotient
-// is multiplied by a large number or used as a divisor, and an integer result may be off by one. See
-// docs/reference/differences.md, "Decimals".
-function sameMultiple(a: string, b: string, sql: string): boolean {
-  const far = Math.abs(Number(a) - Number(b));
-  // A remainder is small relative to its dividend, so its relative error is larger.
-  const near = / % NULLIF\(/.test(sql) ? 1e-6 : 1e-9;
-  // If the divisor is itself a quotient, the remainder can have any value.
-  const byQuotient = /(\bmod\([^,]+, | % )NULLIF\(\(.* \/ NULLIF\(/.test(sql);
-  return (
-    quotient.test(sql) &&
-    (byQuotient ||
-      far <= near * Math.max(Math.abs(Number(a)), Math.abs(Number(b))) ||
-      (/\bdiv\(/.test(sql) && far === 1))
-  );
-}
 // Tolerates NULL on only one side for corr() and regr_slope(), because the variance of equal values may or may not
 // round to zero. See docs/reference/differences.md, "Statements that run in DuckDB".
 function noVariance(a: unknown, b: unknown, kind: Class, sql: string): boolean {
@@ -222,9 +205,6 @@ function indexOfScalar(a: unknown, b: unknown, sql: string): boolean {
 function same(a: unknown, b: unknown, kind: Class, mine: Class | undefined, digits: DataType, sql: string): boolean {
   if (a === null || b === null) {
     return a === b || noVariance(a, b, kind, sql) || indexOfScalar(a, b, sql);
-  }
-  if (kind === 'num' && sameMultiple(String(a), String(b), sql)) {
-    return true;
   }
   if (otherNumberType(mine, kind, sql)) {
     const [x, y] = [Number(a), Number(b)];
@@ -246,27 +226,6 @@ function same(a: unknown, b: unknown, kind: Class, mine: Class | undefined, digi
     default:
       return a === b;
   }
-}
-// Returns true if two rows at the same position may differ only because of a tie in the sort order. Quotients have 16
-// fractional digits, so KalamDB rounds a smaller one to 0 and orders the tied rows by the following columns. The rows
-// then match up to such a zero and differ after it. See docs/reference/differences.md, "Decimals".
-function tiedByRounding(
-  a: unknown[],
-  b: unknown[],
-  kinds: Class[],
-  alike: (column: number) => boolean,
-  sql: string,
-): boolean {
-  const first = kinds.findIndex((_, i) => !alike(i));
-  return (
-    quotient.test(sql) &&
-    kinds
-      .slice(0, first)
-      .some(
-        (kind, i) =>
-          kind === 'num' && a[i] !== null && Math.abs(Number(a[i])) < 1e-15 && Math.abs(Number(b[i])) < 1e-15,
-      )
-  );
 }
 // Sorts the rows of an unordered result so that both servers' rows end up in the same order. The keys are the exact
 // columns, then the floating-point columns rounded to a few digits, and finally all columns at full precision to break
@@ -345,12 +304,11 @@ export function kalamErrorClass(message: string): ErrorClass {
   return message.startsWith(runtimePrefix) ? 'other' : 'refused';
 }
 
-// The outcome of a comparison. 'lazy' is a documented difference that is tolerated. `tied` means that only the order of
-// the rows may differ; see tiedByRounding().
+// The outcome of a comparison. 'lazy' is a documented difference that is tolerated.
 export type Verdict =
   | { kind: 'same' | 'error' | 'refused' | 'lazy' }
   | { kind: 'unsupported'; reason: string }
-  | { kind: 'different'; what: string; tied?: boolean };
+  | { kind: 'different'; what: string };
 const unsupported = new RegExp(
   'not available|not supported|' +
     'unsupported|takes no|does not exist or is not allowed|(function|operator) .* does not exist',
@@ -510,10 +468,8 @@ export function compare(kalam: Reply, pg: PgReply, how: CompareOptions): Verdict
   if (roundedStatistics(how.sql) || narrowed(how.sql) || signOfZero(how.sql)) {
     return { kind: 'lazy' };
   }
-  const tied = how.sorted && tiedByRounding(a[at], b[at], theirs, (k) => alike(at, k), how.sql);
   return {
     kind: 'different',
     what: `row ${at}: kalamdb ${JSON.stringify(a[at])}; postgresql ${JSON.stringify(b[at])}`,
-    tied,
   };
 }

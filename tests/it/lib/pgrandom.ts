@@ -687,7 +687,6 @@ const aggregates: [kind: Kind, form: string][] = [
 export interface Statement {
   sql: string; // SQL in which BIGINT literals are marked with a tilde, such as ~7, for forKalam() and forPg()
   sorted: boolean; // true if the statement defines the order of its rows
-  unsorted?: string; // the statement without its ORDER BY and LIMIT
   writes?: string; // name of the table that the statement modifies
 }
 
@@ -1114,7 +1113,7 @@ export class Generator {
       (_, i) => `${i + 1}${r.pick(['', '', ' DESC', ' NULLS FIRST', ' DESC NULLS LAST', ' ASC'])}`,
     );
     const limit = r.chance(0.4) ? ` LIMIT ${r.int(8)}${r.chance(0.5) ? ` OFFSET ${r.int(5)}` : ''}` : '';
-    return { sql: `${ctes}${q.sql} ORDER BY ${order.join(', ')}${limit}`, sorted: true, unsorted: ctes + q.sql };
+    return { sql: `${ctes}${q.sql} ORDER BY ${order.join(', ')}${limit}`, sorted: true };
   }
   private setOperation(tables: Table[], depth: number): { sql: string; columns: Column[] } {
     const r = this.r;

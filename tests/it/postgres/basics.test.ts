@@ -127,24 +127,13 @@ class Lane {
       single && theirs.error === undefined && mine.some((r) => r.status === 'error') && (await this.isPlannedNull(pg));
     for (const [i, reply] of mine.entries()) {
       const verdict = compare(reply, theirs, { strict: single, sorted: s.sorted, sql: pg, planning, known });
-      this.count(
-        s,
-        executors[i],
-        verdict.kind === 'different' && verdict.tied && (await this.sameUnsorted(s, i)) ? { kind: 'same' } : verdict,
-      );
+      this.count(s, executors[i], verdict);
     }
     return true;
   }
   private async isPlannedNull(sql: string): Promise<boolean> {
     const plan = await this.pg.ok(`EXPLAIN (VERBOSE) ${sql}`);
     return plan.rows.some(([line]) => /^ *Output: \(?NULL::/.test(line!));
-  }
-  private async sameUnsorted(s: Statement, server: number): Promise<boolean> {
-    const [mine, theirs] = await Promise.all([
-      this.clients[server].sql(forKalam(s.unsorted!), undefined, this.name),
-      this.pg.query(forPg(s.unsorted!)),
-    ]);
-    return compare(mine, theirs, { strict: true, sorted: false, sql: s.unsorted! }).kind === 'same';
   }
   private count(s: Statement, executor: string, verdict: Verdict): void {
     counts.statements += executor === executors[0] ? 1 : 0;

@@ -18,6 +18,12 @@ const tables = [
   'CREATE INDEX stored_n ON stored (n, i)',
   'INSERT INTO stored SELECT t::NUMERIC, d, id FROM prices WHERE t IS NOT NULL',
   'INSERT INTO stored SELECT i * 0.25, i % 3 * -0.5, i FROM generate_series(10, 3000) g(i)',
+  'CREATE TABLE samples (i INT PRIMARY KEY, x DECIMAL, y DEC)',
+  `INSERT INTO samples SELECT i, (i * 7919 % 100003 || 'e' || i % 14 - 11)::NUMERIC, (i * 37 % 41 - 20) * 0.1
+    FROM generate_series(1, 400) g(i)`,
+  'INSERT INTO samples VALUES (401, 1, 0), (402, 0.9, 1), (403, 1.1, 2), (404, 100, 0.5), (405, 1.000001, 1.5)',
+  'CREATE TABLE ratios AS SELECT i, y / x AS ratio FROM samples',
+  'CREATE INDEX ON samples ((i / 7.0))',
 ];
 
 const expressions = [
@@ -30,7 +36,36 @@ const rowsOf = (expression: string) => `(SELECT id, ${expression} AS x FROM pric
 const interest = `WITH RECURSIVE months (n, balance) AS
   (SELECT 0, 10.0 UNION ALL SELECT n + 1, balance * 1.004 FROM months WHERE n < 12)`;
 
+const variances = ['var_pop', 'var_samp', 'stddev_pop', 'stddev_samp'];
+
 const queries = {
+  'computed scales': [
+    ...[
+      'x',
+      'y / x',
+      'x / i',
+      'sqrt(x)',
+      'ln(x)',
+      'log(x)',
+      'log(i + 1, x)',
+      'exp(y * 20)',
+      'x ^ y',
+      'power(2, y)',
+      'y ^ (i % 60)',
+      '(1 + y / 1200) ^ -i',
+      'round(ln(x), 2)',
+      'round((y / 3) * (y / 7), 30)',
+    ].map((e) => `SELECT ${e} FROM samples ORDER BY i`),
+    ...['avg', ...variances].flatMap((f) => [
+      `SELECT ${f}(x), ${f}(i), ${f}(y::NUMERIC(5,2)), round(${f}(y / 7), 30) FROM samples GROUP BY i % 14 ORDER BY i % 14`,
+      `SELECT ${f}(i::BIGINT * i) OVER (ORDER BY i ROWS 2 PRECEDING) FROM samples ORDER BY i`,
+    ]),
+    'SELECT ratio FROM ratios ORDER BY i',
+    'SELECT i FROM samples WHERE i / 7.0 = 1 / 7.0',
+    "SELECT sqrt(0.0), 0.0 ^ 0, 0.0 ^ 1.5, 0.5 ^ 17, 0.5 ^ 1000, (-1.0) ^ 3000000001, power(1.5, '2'), 2 ^ 3, sqrt(2)",
+    'SELECT round(2.0 ^ 126), round(3.0 ^ 79), round(1e37 ^ 1), sqrt(1e-38), ln(9e37), 1e30 / 7',
+    'SELECT round(stddev(x)) FROM (VALUES (9e36), (1e-38), (-9e36)) v(x)',
+  ],
   expressions: expressions.map((e) => `SELECT x::TEXT AS value FROM ${rowsOf(e)} ORDER BY x, id`),
   aggregates: expressions.flatMap((e) => [
     `SELECT sum(x), sum(x) FILTER (WHERE id < 5), count(DISTINCT x) FROM ${rowsOf(e)} GROUP BY id % 2 ORDER BY id % 2`,
@@ -78,6 +113,19 @@ const queries = {
 };
 
 for (const executor of ['native', 'duckdb']) {
-  const errors = ["SELECT (t || 'x')::NUMERIC FROM prices", "SELECT coalesce(n, 'x') FROM prices"];
+  const errors = [
+    "SELECT (t || 'x')::NUMERIC FROM prices",
+    "SELECT coalesce(n, 'x') FROM prices",
+    ...[
+      'sqrt(-1.0)',
+      'ln(0.0)',
+      'log(1.0, 2)',
+      '0.0 ^ -1',
+      '(-2.0) ^ 0.5',
+      "'-inf'::FLOAT8 ^ 0.5",
+      'exp(1e30)',
+      '4294967296::OID',
+    ].map((e) => `SELECT ${e}`),
+  ];
   compareNative(`decimals match PostgreSQL with the ${executor} executor`, tables, queries, errors, executor);
 }

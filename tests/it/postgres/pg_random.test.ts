@@ -126,7 +126,7 @@ class Run {
       known: plan?.rows.some(([line]) => /^ *Output: \(?NULL::/.test(String(line))),
     };
     const verdict = compare(asReply(asText(here)), asText(there), rules);
-    if (verdict.kind === 'different' && !verdict.tied) {
+    if (verdict.kind === 'different') {
       return verdict.what;
     }
     if (verdict.kind === 'error' && single && here.error!.C !== there.error!.C) {
@@ -139,11 +139,8 @@ class Run {
       return undefined;
     }
     this.same++;
-    // Treats float8 as numeric for variance(). See docs/reference/differences.md, Statements that run in DuckDB: "A
-    // number may have another type".
-    const oid = (n: number) => (/\bvariance\(/.test(sql) && n === 701 ? 1700 : n);
     const [mine, theirs] = [here, there].map((x) =>
-      JSON.stringify([x.params, x.columns?.map((c) => `${c.name}:${oid(c.oid)}`), x.tags, x.state]),
+      JSON.stringify([x.params, x.columns?.map((c) => `${c.name}:${c.oid}`), x.tags, x.state]),
     );
     return mine === theirs ? undefined : `described as ${mine}; PostgreSQL ${theirs}`;
   }

@@ -354,8 +354,8 @@ const regressions: [sql: string, wanted: unknown[][] | 'error'][] = [
   ['SELECT round(0.5::DOUBLE), round(1.5::DOUBLE), round(2.5::DOUBLE)', [[0, 2, 2]]], // ties round to even
   ['SELECT round(h) FROM x.e ORDER BY id', [[0], [2]]],
   ['SELECT AVG(j), AVG(n) FROM x.e', [['1.5000000000000000', '1.5000000000000000']]],
-  ['SELECT m / 3 FROM x.e WHERE id = 2', [['0.5000000000000000']]],
-  ['SELECT SUM(m) / 3 FROM x.e', [['0.5000000000000000']]],
+  ['SELECT m / 3 FROM x.e WHERE id = 2', [['0.50000000000000000000']]],
+  ['SELECT SUM(m) / 3 FROM x.e', [['0.50000000000000000000']]],
   ['SELECT COALESCE(1.5, n) FROM x.e WHERE id = 1', [['1.5']]], // each value keeps its scale
   ['SELECT MAX(COALESCE(1.5, n)) FROM x.e', [['1.5']]],
   ['SELECT n * 1.5, n * n FROM x.e WHERE id = 1', [['1.500', '1.0000']]],

@@ -445,7 +445,7 @@ static void aggregates_follow_postgresql(void **state) {
     agg(KL_AGG_MAX, "s");
     agg(KL_AGG_SUM, "d");
     agg(KL_AGG_AVG, "d");
-    expect("5|4|7|1.7500000000000000|a|z|4.50|1.1250000000000000");
+    expect("5|4|7|1.7500000000000000|a|z|4.50|1.12500000000000000000");
     f.sel.filter = ex("k > 100");
     expect("0|0|NULL|NULL|NULL|NULL|NULL|NULL");
     f.sel.limit = ex("0");
@@ -475,7 +475,7 @@ static void sums_do_not_wrap(void **state) {
     agg(KL_AGG_SUM, "k");
     agg(KL_AGG_AVG, "k");
     agg(KL_AGG_MAX, "k");
-    expect("27670116110564327421|9223372036854775807.0000000000000000|9223372036854775807");
+    expect("27670116110564327421|9223372036854775807|9223372036854775807");
     f.sel.n_aggs = f.sel.n_output = 0;
     agg(KL_AGG_SUM, "'1e308'::double precision");
     assert_int_equal(run(), KL_E_TYPE);

@@ -50,7 +50,6 @@ static void test_parse(void **state) {
     /* Excess fractional digits are rounded once, not digit by digit. */
     parses("1.00000000000000000000000000000000000005", "1.0000000000000000000000000000000000001", 37, 38);
     parses("9.99999999999999999999999999999999999999", "10.000000000000000000000000000000000000", 36, 38);
-    parses("0.000000000000000000000000000000000000001", "0.00000000000000000000000000000000000000", 38, 38);
     static const char *const bad[] = {"", "-", ".", "1.2.3", "1e", "1e+", "abc", "1 2", "NaN", "0x10", "1e5.5", "--1"};
     __int128 v;
     uint8_t s, p;
@@ -63,7 +62,8 @@ static void test_parse(void **state) {
     assert_int_equal(kl_dec_parse(KL_S("99999999999999999999999999999999999999.5"), &v, &s, &p), KL_E_TYPE);
     assert_int_equal(kl_dec_parse(KL_S("1e38"), &v, &s, &p), KL_E_TYPE);
     assert_int_equal(kl_dec_parse(KL_S("1e99999999999999999999"), &v, &s, &p), KL_E_TYPE);
-    parses("1e-99999999999999999999", "0.00000000000000000000000000000000000000", 38, 38);
+    assert_int_equal(kl_dec_parse(KL_S("1e-99999999999999999999"), &v, &s, &p), KL_E_TYPE);
+    assert_int_equal(kl_dec_parse(KL_S("0.000000000000000000000000000000000000001"), &v, &s, &p), KL_E_TYPE);
 }
 
 static void test_values(void **state) {
