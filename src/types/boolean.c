@@ -47,7 +47,6 @@ static enum kl_rc from_binary(
 const struct kl_type_ops kl_types__BOOLEAN = {.name = "boolean",
     .spellings = "boolean|bool",
     .is_key = true,
-    .letter = "b",
     .parse = parse,
     .to_binary = to_binary,
     .from_binary = from_binary,

@@ -132,7 +132,6 @@ static enum kl_rc from_binary(
 const struct kl_type_ops kl_types__BYTES = {.name = "bytes",
     .spellings = "bytes|bytea|binary|varbinary|blob",
     .is_key = true,
-    .letter = "B",
     .parse = parse,
     .to_binary = kl_types__put_slice,
     .from_binary = from_binary,

@@ -137,7 +137,6 @@ static enum kl_rc from_binary(
 const struct kl_type_ops kl_types__INET = {.name = "inet",
     .spellings = "inet",
     .is_key = true,
-    .letter = "A",
     .parse = parse,
     .to_binary = to_binary,
     .from_binary = from_binary,

@@ -445,7 +445,6 @@ static void to_text_in(struct kl_time_settings time, const struct kl_val *v, str
 
 const struct kl_type_ops kl_types__INTERVAL = {.name = "interval",
     .spellings = "interval",
-    .letter = "m",
     .parse = parse,
     .to_binary = to_binary,
     .from_binary = from_binary,

@@ -302,7 +302,6 @@ static void to_sql(const struct kl_val *v, struct kl_buf *out) { kl_text_to_sql(
 
 const struct kl_type_ops kl_types__TSVECTOR = {.name = "tsvector",
     .spellings = "tsvector",
-    .letter = "V",
     .parse = parse,
     .to_binary = to_binary,
     .from_binary = from_binary,

@@ -150,7 +150,6 @@ struct kl_type_ops {
     const char *spellings; /* lowercase names that DDL and casts accept, such as "bigint|int8" */
     /* Usable in primary keys and indexes: equal values have equal bytes, and the bytes sort in value order. */
     bool is_key;
-    char letter[2]; /* the type's code in the signatures of SQL functions (sql/func/func.def) */
     enum kl_rc (*parse)(
         struct kl_type t, struct kl_slice text, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err);
     void (*to_text)(const struct kl_val *v, struct kl_buf *out);

@@ -60,7 +60,6 @@ static enum kl_rc from_binary(
 const struct kl_type_ops kl_types__UUID = {.name = "uuid",
     .spellings = "uuid",
     .is_key = true,
-    .letter = "u",
     .parse = parse,
     .to_binary = kl_types__put_slice,
     .from_binary = from_binary,
