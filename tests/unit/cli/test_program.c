@@ -47,7 +47,7 @@ static bool handle_request(int fd, const char *request, const char *body) {
     } else if (sql && strncmp(sql, "USE", 3) == 0) {
         fake_json(fd, 200,
             "{\"status\":\"success\",\"results\":[{\"row_count\":0,\"message\":\"Namespace "
-            "switched to 'app'\"}],"
+            "switched to 'app'\",\"namespace_id\":\"app\"}],"
             "\"took\":1}");
     } else if (sql && strncmp(sql, "big", 3) == 0) {
         size_t n = (size_t)snprintf(json, sizeof(json),
